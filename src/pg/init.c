@@ -13,7 +13,7 @@
  *     session/foreign.c        notes COPY and TRUNCATE of foreign tables
  *     apply/maintenance.c      says that a command holds locks which the applier needs; words its end
  *     others
- *     branch/origin.c          ends a transaction that another node runs, if the command can run only here
+ *     branch/origin.c          fetches a transaction that another node runs, if the command can run only here
  *     ddl/restore.c            refuses what a node cannot do without, before the log hears of the command
  *     ddl/hook.c               reserves and records the command; what is inside sees the catalogs of its place in the log
  *     sequence/utility.c       has the command draw the cluster's values

@@ -9,6 +9,10 @@
 
 #include "compat.h"
 
+#include "executor/tuptable.h"
+#include "nodes/lockoptions.h"
+#include "utils/relcache.h"
+
 extern bool apply_active; /* this process replays: the access method captures nothing */
 /*
  * Before its turn, by a bulk applier: rows of nodedb's own tables are refused, and schema changes
@@ -22,6 +26,8 @@ extern bool apply_ahead;
 extern bool branch_serves;
 /* ... and the last one has failed, for it needs the client's own session. */
 extern bool branch_is_wrong_place;
+/* The transaction has done there what no write set tells: it cannot go on in another process. */
+extern LocalTransactionId branch_bound;
 /* A statement is being started whose rows another node reads and changes: here it does nothing. */
 extern bool runs_elsewhere;
 /*
@@ -29,6 +35,15 @@ extern bool runs_elsewhere;
  * or an error is raised. NULL: the module is not there.
  */
 extern void (*role_come_home)(const char *what);
+/*
+ * Before heap changes or locks a row: waits for who has it on other nodes. False: there is one, and
+ * nobody was to wait. NULL: the module is not there.
+ *
+ * tid   the row as it is; NULL: it is inserted
+ * next  as it will be; NULL: it is deleted or locked, in that mode
+ */
+extern bool (*role_keep_row)(Relation rel, ItemPointer tid, TupleTableSlot *next,
+							 LockTupleMode mode, bool waits);
 /* The applier: this is the only ticket of the transaction, and it is its turn. */
 extern bool apply_alone;
 

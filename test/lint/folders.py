@@ -20,7 +20,7 @@ MAY_USE = {
     "apply": {"compare", "ddl", "largeobject", "sequence", "session", "capture"},
     "copy": set(),
     "stream": set(),
-    "branch": {"sequence", "session", "capture"},
+    "branch": {"apply", "notify", "tableam", "sequence", "session", "capture"},
     "raft_worker": {"branch", "copy"},
     "admin": {"compare", "copy", "ddl", "session", "capture"},
 }

@@ -171,7 +171,8 @@ def nodes_are_replaced_one_by_one_under_load(c):
             error = fails(("55000", "58P01"), c.execute, i, "ALTER EXTENSION nodedb UPDATE")
             equal("node%d" % (i + 1) in str(error), True, str(error))
             # an old node could not store it, and would stop
-            fails("55000", c.execute, i, "ALTER ROLE keeper SET nodedb.read_consistency = bounded")
+            for setting in "read_consistency = bounded", "forward_tables = plain":
+                fails("55000", c.execute, i, "ALTER ROLE keeper SET nodedb." + setting)
         every_kind(c, i, 10 + i, large=i == 1)          # a new node writes, old ones apply
         every_kind(c, i % 3 + 1, 20 + i, large=i == 1)  # and the other way round
         equal(second_lock(c, i, i % 3 + 1), "t")
@@ -216,6 +217,7 @@ def extension_is_updated_on_all_nodes_by_one_command(c):
         1, "SELECT count(*) FROM nodedb.available_extensions WHERE name = 'nodedb.so'") == "3")
     equal(second_lock(c, 1, 2), "t")
     c.execute(1, "ALTER ROLE keeper SET nodedb.read_consistency = bounded")
+    c.execute(1, "ALTER ROLE keeper SET nodedb.forward_tables = plain")
     c.execute(3, "ALTER EXTENSION nodedb UPDATE TO '0.4'")      # who joins later has a newer one
     c.execute(2, "ALTER EXTENSION nodedb UPDATE")
     equal(second_lock(c, 1, 2), "f")

@@ -3,7 +3,7 @@
 import threading
 
 from harness import Error, equal, fails, main, poll, same_everywhere, setup, test
-from scenario import Session, effect, local, make, release, stopped
+from scenario import Session, effect, local, make, release, stop_applier, stopped
 
 HOT = 5
 
@@ -131,6 +131,128 @@ def upserts_of_a_row_that_another_node_leads_wait_too(c):
     equal(c.value(1, "SELECT n FROM seats"), "2")
 
 
+def waits_for_a_key(c, s):
+    """On the node that leads far."""
+    poll("the second one waits", lambda: not s.busy() or local(
+        c, 3, "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted") == "1")
+
+
+# What one does to far, what another does meanwhile, and what that one hears after COMMIT.
+MEETINGS = (
+    ("UPDATE far SET n = 5 WHERE id IN (14, 15)",
+     "UPDATE far SET n = n + 1 WHERE id BETWEEN 15 AND 15 RETURNING n", [("6",)]),
+    ("UPDATE far SET n = 0 WHERE id = 15", "DELETE FROM far WHERE n = 6 RETURNING id", []),
+    ("SELECT add_one(15)", "SELECT n FROM far WHERE id = 15 FOR SHARE", [("1",)]),
+    ("SELECT FROM far WHERE id = 15 FOR SHARE", "SELECT add_one(15)", [("2",)]),
+    ("INSERT INTO far VALUES (30, 0)", "INSERT INTO far VALUES (30, 1)", "23505"),
+    ("UPDATE far SET id = 31 WHERE id = 30", "INSERT INTO far VALUES (31, 1)", "23505"),
+    ("DELETE FROM far WHERE id = 31", "INSERT INTO near VALUES (31)", "23503"),
+    ("INSERT INTO near VALUES (15)", "DELETE FROM far WHERE id = 15", "23503"),
+)
+
+
+@test
+def rows_are_waited_for_however_they_are_found(c):
+    """Both run on node 2: in branches, or as its own client. Node 3 leads far."""
+    make(c, "CREATE TABLE near (id int REFERENCES far)",
+         "CREATE FUNCTION add_one(k int) RETURNS int LANGUAGE sql AS "
+         "'UPDATE far SET n = n + 1 WHERE id = k RETURNING n'")
+    for nodes in (1, 3), (2, 3), (3, 1):
+        for first, second, wanted in MEETINGS:
+            with Session(c, nodes[0]) as one, Session(c, nodes[1]) as two:
+                one.execute("BEGIN; UPDATE hot SET n = n WHERE id = 12; " + first)
+                two.start("BEGIN; UPDATE %s SET n = n WHERE id = 13; %s" % (
+                    "far" if nodes[1] == 3 else "third", second))
+                waits_for_a_key(c, two)
+                equal(two.busy(), True, second)
+                one.execute("COMMIT")
+                equal(two.rows if two.end() == "ok" else two.outcome, wanted, second)
+                two.execute("COMMIT")
+        make(c, "DELETE FROM near")
+
+
+@test
+def who_will_not_wait_for_a_kept_row_does_not(c):
+    """What is shared does not wait at all. After an error the savepoint holds."""
+    with Session(c, 1) as one, Session(c, 1) as two:
+        one.execute("BEGIN; UPDATE hot SET n = n WHERE id = 12; UPDATE far SET n = n WHERE id = 0")
+        two.execute("BEGIN; UPDATE third SET n = 1 WHERE id = 13")
+        equal(two.value("SELECT id FROM far ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"), "1")
+        two.execute("INSERT INTO near VALUES (0); ROLLBACK")
+        two.execute("BEGIN; UPDATE hot SET n = 13 WHERE id = 13; SET LOCAL lock_timeout = 20")
+        for wait in ("NOWAIT", ""):
+            two.execute("SAVEPOINT a")
+            fails("55P03", two.execute, "SELECT FROM far WHERE id = 0 FOR UPDATE " + wait)
+            two.execute("ROLLBACK TO a")
+        two.execute("COMMIT")
+    equal(c.value(3, "SELECT n FROM hot WHERE id = 13"), "13")
+
+
+@test
+def a_session_draws_the_values_of_its_own_node(c):
+    """As without forwarding: they go up, and none is left out."""
+    make(c, "CREATE TABLE drawn (id int GENERATED ALWAYS AS IDENTITY, n int CHECK (n > 0))",
+         "CREATE SEQUENCE few MAXVALUE 2", "CREATE FUNCTION draws(text) RETURNS bigint "
+         "LANGUAGE plpgsql AS 'BEGIN RETURN nextval($1); END'")
+    with c.connect(away(c)) as s:
+        for forward in ("off", "on", "on", "off", "on"):
+            s.execute("SET nodedb.forward = " + forward)
+            s.execute("INSERT INTO drawn (n) VALUES (1)")
+            s.execute("INSERT INTO drawn (n) SELECT 1 WHERE random() > 1")
+            s.execute("INSERT INTO drawn (n) SELECT generate_series(1, 70)")
+        equal(s.execute("SELECT count(*), max(id), lastval() FROM drawn"), [("355",) * 3])
+        fails("23514", s.execute, "INSERT INTO drawn (n) VALUES (1), (1), (1), (1), (0)")
+        s.execute("BEGIN; UPDATE hot SET n = 0 WHERE id = 19")
+        equal(s.value("SELECT draws('drawn_id_seq')"), "361")
+        equal(s.execute("SELECT setval('drawn_id_seq', 5000), draws('drawn_id_seq')"),
+              [("5000", "5001")])
+        s.execute("SAVEPOINT a")
+        fails("2200H", s.execute, "SELECT draws('few') FROM hot")
+        s.execute("ROLLBACK TO a; COMMIT")
+        equal(s.value("SELECT nextval('drawn_id_seq')"), "5002")
+
+
+@test
+def values_that_are_lent_are_never_given_twice(c):
+    def work(forward):
+        with c.connect(away(c)) as s:
+            s.execute("SET nodedb.forward = " + forward)
+            for i in range(60):
+                s.execute("INSERT INTO drawn (n) SELECT generate_series(1, %d)" % (i % 7))
+
+    threads = [threading.Thread(target=work, args=(way,)) for way in ("on", "on", "on", "off")]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    equal(c.execute(1, "SELECT count(*), count(DISTINCT id) FROM drawn WHERE id > 5002"),
+          [("696", "696")])
+
+
+@test
+def a_session_finds_its_commit_on_its_own_node(c):
+    """Also by what does not wait for other sessions' commits."""
+    node = away(c)
+    for key, (sql, wanted) in enumerate((
+            ("SET nodedb.forward = off; INSERT INTO hot VALUES (%d)", "23505"),
+            ("SET nodedb.read_consistency = local; SELECT 1 / count(*) FROM hot WHERE id = %d",
+             "ok"),
+            ("SELECT nodedb.session_token(), %d", "ok")), 40):
+        with Session(c, node) as s:
+            stop_applier(c, node, "apply-read")
+            s.execute("INSERT INTO hot VALUES (%d)" % key)
+            stopped(c, node, "apply-read")
+            s.start(sql % key)
+            poll("it waits for its node", lambda: not s.busy() or local(
+                c, node, "SELECT wait_event_type FROM pg_stat_activity WHERE pid = $1",
+                s.pid) == "Extension")
+            waits = s.busy()
+            stop_applier(c, node, "")
+            release(c, node, "apply-read")
+            equal((waits, s.end()), (True, wanted), sql)
+    c.execute(1, "DELETE FROM hot WHERE id >= 40")
+
+
 @test
 def client_sees_what_it_would_see_here(c):
     with c.connect(away(c)) as s:
@@ -206,6 +328,16 @@ def text_means_what_it_means_now(c):
             if n == "2":
                 make(c, "ALTER DOMAIN part SET DEFAULT 2")
             equal(s.value("INSERT INTO parts DEFAULT VALUES RETURNING n"), n)
+        leader = c.leader()     # it hears of the change while the statement waits there
+        stop_applier(c, leader, "apply-read")
+        s.execute("SET nodedb.schema_wait = 0; ALTER DOMAIN part SET DEFAULT 3")
+        s.send("INSERT INTO parts DEFAULT VALUES RETURNING n")
+        poll("it waits there", lambda: local(
+            c, leader, "SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid) "
+                       "WHERE backend_type = 'nodedb branch'") != "0")
+        stop_applier(c, leader, "")
+        release(c, leader, "apply-read")
+        equal(s.result(), [("3",)])
 
 
 @test
@@ -358,33 +490,7 @@ def what_can_run_only_here_runs_here(c):
         s.execute("BEGIN; UPDATE hot SET n = 7 WHERE id = 16")
         s.execute("CREATE TEMP TABLE other AS SELECT 1 AS id; CREATE INDEX ON other (id)")
         s.execute("TRUNCATE other; DROP TABLE other; COMMIT")
-        s.execute("BEGIN; UPDATE hot SET n = 8 WHERE id = 16")
-        error = fails("40001", s.execute, "SELECT * FROM hot JOIN mine USING (id)")
-        equal("nodedb.forward" in error.hint, True, str(error))
-        s.execute("ROLLBACK")
-        s.execute("BEGIN; UPDATE hot SET n = 8 WHERE id = 16")
-        equal(s.execute("SELECT n FROM hot JOIN mine USING (id)"), [("8",)])
-        s.execute("COMMIT")
-        equal(s.value("SELECT n FROM hot WHERE id = 16"), "8")
-
-
-@test
-def transaction_that_did_nothing_there_goes_on_here(c):
-    with c.connect(away(c)) as s:
-        s.execute("BEGIN; SAVEPOINT one")
-        s.execute("DELETE FROM hot WHERE id = -1")
-        s.execute("CREATE TABLE loaded AS SELECT * FROM hot")
-        s.execute("UPDATE hot SET n = (SELECT count(*) FROM loaded) WHERE id = 16")
-        s.execute("RELEASE one; COMMIT")
-        equal(s.value("SELECT n = (SELECT count(*) FROM hot) FROM hot WHERE id = 16"), "t")
-    for first in ("SELECT FROM hot WHERE id = 16 FOR UPDATE", "DELETE FROM kinds WHERE t = 'none'",
-                  "WITH d AS (DELETE FROM hot WHERE id = 16) SELECT 1 WHERE false"):
-        with c.connect(away(c)) as s:
-            s.execute("BEGIN")
-            s.execute(first)
-            if "kinds" in first:
-                s.execute("SELECT FROM hot WHERE id = 16")
-            fails("40001", s.execute, "CREATE TABLE other (id int)")
+        equal(s.value("SELECT n FROM hot WHERE id = 16"), "7")
 
 
 @test
@@ -412,10 +518,10 @@ def who_finds_no_place_runs_here(c):
     equal(c.value(1, "SELECT count(*) FROM hot WHERE n = 1000"), "16")
 
 
-def runs_there(c, s):
-    """Is a change of calm made on its leader's node? It is committed."""
+def runs_there(c, s, table="calm"):
+    """Is a change of it made on its leader's node? It is committed."""
     s.execute("BEGIN")
-    s.execute("UPDATE calm SET n = n + 1")
+    s.execute("UPDATE %s SET n = n + 1" % table)
     there = local(c, c.leader(), "SELECT count(*) FROM pg_stat_activity WHERE backend_type = "
                                  "'nodedb branch' AND state = 'idle in transaction'")
     s.execute("COMMIT")
@@ -443,6 +549,25 @@ def lost_conflicts_send_the_next_ones_there(c):
             equal(runs_there(c, s), True)
             c.execute(c.leader(), "CALL work()")
             equal(runs_there(c, s), losses == 5, "%d" % losses)
+
+
+@test
+def listed_tables_go_there_at_once(c):
+    make(c, 'CREATE SCHEMA "a,b"', 'CREATE TABLE "a,b"."Stock" (n int)',
+         "CREATE TABLE stock (n int)", "CREATE TABLE days (n int) PARTITION BY LIST (n)",
+         "CREATE TABLE day PARTITION OF days DEFAULT")
+    with c.connect(away(c)) as s:
+        s.execute("SET nodedb.forward = auto")
+        for names, wanted in (("", [False] * 3), (' STOCK , gone', [False, True, False]),
+                              ('"a,b"."Stock", public.days', [True, False, True]),
+                              ('"Stock", other.stock', [True, False, False])):
+            s.execute("SET nodedb.forward_tables = '%s'" % names)
+            equal([runs_there(c, s, table) for table in ('"a,b"."Stock"', "stock", "days")], wanted,
+                  names)
+        s.execute("SET nodedb.forward_tables = stock, days; SET nodedb.forward = off")
+        equal(runs_there(c, s, "stock"), False)
+        for names in ("a b", "a,", '"a', "a.b.c", "a."):
+            fails("22023", s.execute, "SET nodedb.forward_tables = '%s'" % names)
 
 
 # Where a branch commits (src/pg/stop_event.h), and what its client hears when it ends there.

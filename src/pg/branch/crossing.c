@@ -68,12 +68,16 @@ void crossing_end(void)
 		pg_atomic_write_u64(&mine()->born, 0);
 }
 
-void crossing_lock_row(uint64 hash)
+bool crossing_lock_row(uint64 hash, LockTupleMode mode, bool waits)
 {
+	static const LOCKMODE modes[] = {[LockTupleKeyShare] = AccessShareLock,
+									 [LockTupleShare] = RowShareLock,
+									 [LockTupleNoKeyExclusive] = ExclusiveLock,
+									 [LockTupleExclusive] = AccessExclusiveLock};
 	LOCKTAG tag;
 
 	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, (uint32) (hash >> 32), (uint32) hash, ROW_LOCK);
-	(void) LockAcquire(&tag, ExclusiveLock, false, false);
+	return LockAcquire(&tag, modes[mode], false, !waits) != LOCKACQUIRE_NOT_AVAIL;
 }
 
 /* ---- who waits for us ---- */
@@ -112,6 +116,20 @@ static bool has_waited(PGPROC *proc, TimestampTz now)
 
 	return proc->waitLock != NULL && since != 0 &&
 		   TimestampDifferenceExceeds(since, now, DeadlockTimeout);
+}
+
+bool crossing_is_awaited(void)
+{
+	TimestampTz now = GetCurrentTimestamp();
+
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		PGPROC *proc = &ProcGlobal->allProcs[i];
+
+		if (proc->pid != 0 && has_waited(proc, now) && waits_for_me(proc->pid))
+			return true;
+	}
+	return false;
 }
 
 void crossing_end_younger(void)

@@ -15,6 +15,8 @@
 
 #include "nodedb.h"
 
+#include "nodes/lockoptions.h"
+
 extern Size crossing_shmem_size(void);
 extern void crossing_shmem_init(void *at, bool found);
 
@@ -32,7 +34,13 @@ extern void crossing_end_younger(void);
 extern void crossing_watch(ErrorContextCallback *context);
 extern void crossing_watch_end(ErrorContextCallback *context);
 
-/* Until the transaction ends, nobody else has this row's lock on this node: by its key (row.h). */
-extern void crossing_lock_row(uint64 hash);
+/* Has somebody waited for this process for deadlock_timeout? */
+extern bool crossing_is_awaited(void);
+
+/*
+ * Locks a row's key (row.h) on this node until the transaction ends; modes exclude each other as in
+ * heap. False: another one has it, and nobody was to wait.
+ */
+extern bool crossing_lock_row(uint64 hash, LockTupleMode mode, bool waits);
 
 #endif

@@ -1,20 +1,29 @@
 /*
- * keepers.h: a transaction runs on one node; rows that another node leads are waited for there.
+ * keepers.h: a transaction runs on one node; its rows are waited for on the nodes that lead them.
  */
 #ifndef NODEDB_BRANCH_KEEPERS_H
 #define NODEDB_BRANCH_KEEPERS_H
 
-#include "nodedb.h"
+#include "branch/link.h"
 
-#include "executor/execdesc.h"
+#include "executor/tuptable.h"
+#include "nodes/lockoptions.h"
+#include "utils/rel.h"
 
-/*
- * Before a statement runs on that node, this one or another: returns when nobody else has the row that
- * it names. Not 0: its branch has to wait for that row itself, by this hash of its key.
- */
-extern uint64 keepers_wait(const QueryDesc *query, NdNodeId runs_on);
-/* Has this transaction locks on other nodes than where it runs? */
-extern bool keepers_cross(void);
+/* What role_keep_row does (role.h), in the process that runs the transaction. */
+extern bool keepers_wait(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode,
+						 bool waits);
+/* Origin: the answer to a call k of the transaction's branch, which is on that node. */
+extern void keepers_answer(NdNodeId runs_on, StringInfo request, StringInfo answer);
+/* Keeper: the same for a row of this node, which follows the hash in a request K. */
+extern void keepers_keep(uint64 hash, StringInfo request, StringInfo answer);
+
+/* Has this transaction asked for a row, here or elsewhere? */
+extern bool keepers_asked(void);
+/* A statement that may wait for rows of this node begins, or ends. */
+extern void keepers_statement(bool runs);
+/* A rollback to a savepoint may have let some rows go. */
+extern void keepers_forget(void);
 /* End of the transaction. Raises nothing. */
 extern void keepers_end(void);
 

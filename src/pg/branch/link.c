@@ -34,15 +34,15 @@ struct Link
 	int owed; /* answers that nobody waits for */
 	bool busy;
 	bool greeted;
-	bool said;		  /* that its transaction waits elsewhere */
+	bool said;		 /* that its transaction waits elsewhere */
+	bool waits_long; /* for its answer, and the others have heard of it */
+	TimestampTz asked_at;
 	TimestampTz lost; /* since when the node is out of reach; 0: it is not */
 };
 
 static Link *links[LINKS_MAX];
 static int n_links = 0;
 static Link *asked = NULL; /* whose answer is awaited */
-static TimestampTz asked_at;
-static bool waits_long; /* for that answer, and the others have heard of it */
 static TimestampTz not_before = 0;
 
 Link *link_new(void)
@@ -118,12 +118,12 @@ static bool while_waiting(void)
 
 	ResetLatch(MyLatch);
 	CHECK_FOR_INTERRUPTS();
-	if (TimestampDifferenceExceeds(asked_at, now, Min(LOOK_MS, DeadlockTimeout)))
+	if (TimestampDifferenceExceeds(asked->asked_at, now, Min(LOOK_MS, DeadlockTimeout)))
 	{
-		waits_long = true;
+		asked->waits_long = true;
 		link_say_waiting(true);
 	}
-	if (waits_long && TimestampDifferenceExceeds(asked_at, now, DeadlockTimeout))
+	if (asked->waits_long && TimestampDifferenceExceeds(asked->asked_at, now, DeadlockTimeout))
 		crossing_end_younger();
 	if (is_connected())
 		asked->lost = 0;
@@ -156,8 +156,8 @@ static bool take_answer(Link *l, LinkTake take, void *arg)
 
 	l->lost = 0;
 	asked = l;
-	asked_at = GetCurrentTimestamp();
-	waits_long = false;
+	l->asked_at = GetCurrentTimestamp();
+	l->waits_long = false;
 	while ((type = stream_get(l->stream, &m, while_waiting, Min(LOOK_MS, DeadlockTimeout))) !=
 			   'Z' &&
 		   type != 0)
@@ -173,12 +173,13 @@ static bool take_answer(Link *l, LinkTake take, void *arg)
 		}
 		else if (take != NULL && error == NULL)
 			take(type, &m, arg);
+		asked = l; /* a call may have asked another one */
 	}
 	l->busy = false;
+	if (l->waits_long)
+		link_say_waiting(false);
 	if (type == 0)
 		link_close(l);
-	if (waits_long)
-		link_say_waiting(false);
 	if (error != NULL && (tells || (take != NULL && type != 0)))
 		ThrowErrorData(error);
 	return type != 0;
@@ -204,6 +205,12 @@ bool link_ask(Link *l, char type, const char *body, Size len, LinkTake take, voi
 		return false;
 	}
 	return take_answer(l, take, arg);
+}
+
+void link_reply(Link *l, char type, const char *body, Size len)
+{
+	stream_put(l->stream, type, body, len);
+	(void) stream_flush(l->stream);
 }
 
 void link_tell(Link *l, char type)

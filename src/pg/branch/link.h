@@ -28,6 +28,8 @@ extern bool link_could_open(Link *l, NdNodeId node, const char *address);
 extern bool link_ask(Link *l, char type, const char *body, Size len, LinkTake take, void *arg);
 /* The same, without waiting: the answer is passed over at the next request. Raises nothing. */
 extern void link_tell(Link *l, char type);
+/* While an answer is taken: the reply to a call of the branch. */
+extern void link_reply(Link *l, char type, const char *body, Size len);
 extern void link_close(Link *l);
 extern bool link_is_there(const Link *l);
 extern NdNodeId link_node(const Link *l);

@@ -7,15 +7,21 @@
  *
  * Invariants:
  * 1. Once a branch has a transaction, this node neither reads nor changes distributed tables for the
- *    same transaction: it would not see what the branch has changed.
+ *    same transaction: it would not see what the branch has changed. The transaction comes home first.
  * 2. COMMIT here succeeds only when the branch's transaction is committed. An answer that is lost is
  *    asked for by the transaction's id.
  * 3. Behind the branch's commit nothing can fail here but the process.
+ * 4. What came home under a savepoint stays in the branch, too, until no rollback can take it away
+ *    here. After such a rollback the transaction is there again: all that it did here since is undone.
  */
+#include "branch/behind.h"
 #include "branch/branch.h"
+#include "branch/call.h"
 #include "branch/crossing.h"
+#include "branch/home.h"
 #include "branch/keepers.h"
 #include "branch/link.h"
+#include "branch/listed.h"
 #include "branch/message.h"
 #include "branch/settings.h"
 #include "branch/values.h"
@@ -65,15 +71,14 @@ static Link *run_link = NULL;	 /* to the branch that runs the transaction */
 static bool cancel_held = false; /* the branch has committed, or is asked to */
 static LocalTransactionId read_here =
 	InvalidLocalTransactionId; /* a snapshot of this node counts */
-static LocalTransactionId constrained_here =
-	InvalidLocalTransactionId; /* SET CONSTRAINTS was heard here alone */
-
-static bool committed_there = false; /* and this node need not show it yet */
+static LocalTransactionId stays_here =
+	InvalidLocalTransactionId; /* it has come home, or SET CONSTRAINTS was heard here alone */
 
 /* The transaction that a branch has. */
 static struct
 {
 	bool open;
+	int home_level;			   /* of the subtransaction in which it came home; 0: it runs there */
 	bool did;				   /* found a row, or may have changed or locked one */
 	StringInfoData savepoints; /* since the last statement */
 	StringInfoData settings;   /* as they were sent; empty: not yet */
@@ -105,7 +110,17 @@ static Statement *find(const QueryDesc *query)
 	return NULL;
 }
 
+static bool runs_there(void)
+{
+	return there.open && there.home_level == 0;
+}
+
 /* ---- answers ---- */
+
+static void answer_for_row(StringInfo request, StringInfo answer)
+{
+	keepers_answer(link_node(run_link), request, answer);
+}
 
 static void take_besides(char type, StringInfo m)
 {
@@ -113,6 +128,14 @@ static void take_besides(char type, StringInfo m)
 		strlcpy(there.id, pq_getmsgrawstring(m), sizeof(there.id));
 	else if (type == 'h')
 		mixes = true;
+	else if (type == 'k')
+		call_answer(run_link, answer_for_row, m);
+	else if (type == 'n')
+		call_answer(run_link, sequence_answer, m);
+	else if (type == 'm')
+		behind_take(m);
+	else if (type == 'u')
+		sequence_take_back(m);
 	else if (type == 'q')
 	{
 		sequence_take_drawn(m);
@@ -196,18 +219,23 @@ static void put_text(StringInfo m, const PlannedStmt *plan, const char *text)
 	pq_sendbyte(m, 0);
 }
 
+static void put_savepoints(StringInfo m)
+{
+	pq_sendint32(m, there.savepoints.len);
+	pq_sendbytes(m, there.savepoints.data, there.savepoints.len);
+	resetStringInfo(&there.savepoints);
+}
+
 /* A request S up to the statement's parameters. */
-static void put_statement(StringInfo m, int flags, const PlannedStmt *plan, const char *text)
+static void put_statement(StringInfo m, const PlannedStmt *plan, const char *text)
 {
 	initStringInfo(m);
-	pq_sendbyte(m, flags | (there.open ? 0 : FLAG_BEGIN) | (XactReadOnly ? FLAG_READ_ONLY : 0) |
+	pq_sendbyte(m, (there.open ? 0 : FLAG_BEGIN) | (XactReadOnly ? FLAG_READ_ONLY : 0) |
 					   (XactDeferrable ? FLAG_DEFERRABLE : 0));
 	pq_sendbyte(m, XactIsoLevel);
 	pq_sendint64(m, GetCurrentTransactionStartTimestamp());
 	pq_sendint64(m, nodedb_watermark(PLACEMENT_DEFAULT));
-	pq_sendint32(m, there.savepoints.len);
-	pq_sendbytes(m, there.savepoints.data, there.savepoints.len);
-	resetStringInfo(&there.savepoints);
+	put_savepoints(m);
 	put_settings(m);
 	if (m->data[0] & FLAG_SETTINGS)
 		pq_sendbytes(m, there.settings.data, there.settings.len);
@@ -218,20 +246,20 @@ static void put_statement(StringInfo m, int flags, const PlannedStmt *plan, cons
 
 static void send_statement(Statement *s)
 {
-	uint64 row = keepers_wait(s->query, link_node(run_link));
-	int flags = link_version(run_link) >= 2 && (row != 0 || keepers_cross()) ? FLAG_ROW : 0;
+	const PlannedStmt *plan = s->query->plannedstmt;
 	StringInfoData m;
 
-	put_statement(&m, flags, s->query->plannedstmt, s->query->sourceText);
+	put_statement(&m, plan, s->query->sourceText);
 	params_put(&m, s->query->params);
 	row_reader_ask(s->reader, &m);
-	if (flags & FLAG_ROW)
+	if (link_version(run_link) >= 3)
 	{
-		pq_sendint64(&m, keepers_cross() ? crossing_born() : 0);
-		pq_sendint64(&m, row);
+		m.data[0] |= FLAG_CALLS;
+		pq_sendint64(&m, crossing_born());
+		sequence_lend(&m, plan->commandType == CMD_INSERT ? plan->relationOids : NIL);
 	}
 	there.open = true;
-	there.did |= s->query->plannedstmt->hasModifyingCTE || s->query->plannedstmt->rowMarks != NIL;
+	there.did |= plan->hasModifyingCTE || plan->rowMarks != NIL;
 	s->sent = true;
 	if (!link_ask(run_link, 'S', m.data, m.len, take_statement, s))
 		raise_lost();
@@ -243,7 +271,7 @@ static void send_command(const PlannedStmt *plan, const char *text)
 {
 	StringInfoData m;
 
-	put_statement(&m, 0, plan, text);
+	put_statement(&m, plan, text);
 	params_put(&m, NULL);
 	pq_sendint16(&m, 0); /* no columns */
 	if (!link_ask(run_link, 'S', m.data, m.len, take_tag, NULL))
@@ -268,7 +296,7 @@ static void run_there(Statement *s, ScanDirection direction, uint64 count)
 	QueryDesc *query = s->query;
 	bool sends = query->operation == CMD_SELECT || query->plannedstmt->hasReturning;
 
-	if (there.open && !link_is_there(run_link))
+	if (runs_there() && !link_is_there(run_link))
 		raise_lost();
 	if (sends)
 		query->dest->rStartup(query->dest, query->operation, query->tupDesc);
@@ -291,6 +319,95 @@ static void run_there(Statement *s, ScanDirection direction, uint64 count)
 	query->estate->es_processed = s->processed;
 }
 
+/* ---- coming home ---- */
+
+static void let_branch_go(void)
+{
+	link_tell(run_link, 'R');
+	there.open = false;
+	there.home_level = 0;
+	stays_here = pg_lxid(MyProc);
+}
+
+pg_noreturn static void raise_bound(const char *what, const char *why)
+{
+	mixes = true;
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+		 errmsg("the transaction cannot go on: it runs on another node, and %s can run only here",
+				what),
+		 errdetail_internal("%s", why),
+		 errhint("Run it again: transactions of this session stay here from now on. Sessions "
+				 "with \"nodedb.forward\" off begin so.")));
+}
+
+/* NULL: nothing that is known here. */
+static const char *what_binds(void)
+{
+	ListCell *lc;
+
+	if (IsolationUsesXactSnapshot())
+		return "Its snapshot is of that node.";
+	foreach (lc, statements)
+		if (!((Statement *) lfirst(lc))->sent)
+			return "One of its portals was bound to run there, and has not run yet.";
+	return NULL;
+}
+
+/*
+ * Something can run only here. True: the transaction has changes here now that it had not before.
+ *
+ * anew  the caller's snapshot is of no matter, or he can take it anew
+ */
+static bool come_home(const char *what, bool anew)
+{
+	const char *why;
+	StringInfoData m;
+	Homecoming result;
+
+	if (!runs_there())
+		return false;
+	if (!link_is_there(run_link))
+		raise_lost();
+	if ((why = what_binds()) != NULL)
+		raise_bound(what, why);
+	if (link_version(run_link) < 3 && !there.did && there.id[0] == '\0')
+	{
+		let_branch_go();
+		return false;
+	}
+	if (link_version(run_link) < 3)
+		raise_bound(what, "That node has an older version of nodedb.");
+	if (!anew)
+		raise_bound(what, "It is part of a statement that has begun without those changes.");
+	there.home_level = GetCurrentTransactionNestLevel();
+	initStringInfo(&m);
+	put_savepoints(&m);
+	result = home_fetch(run_link, &m, &why);
+	if (result == HOME_LOST)
+		raise_lost();
+	if (result == HOME_BOUND)
+		raise_bound(what, why);
+	if (there.home_level == 1)
+		let_branch_go();
+	return true;
+}
+
+/* It changes one row, and reads no table of the branch's. */
+static void come_home_for_call(const char *what)
+{
+	(void) come_home(what, true);
+	behind_catch_up();
+}
+
+/* While the branch holds what came home, this process would wait for it. */
+static bool keep_row(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode,
+					 bool waits)
+{
+	return there.open || keepers_wait(rel, tid, next, mode, waits);
+}
+
 /* ---- which statements ---- */
 
 /* What is committed under an advisory lock says so, and that lock is this session's. */
@@ -305,34 +422,13 @@ static bool is_under_locks(void)
 static bool may_begin(const QueryDesc *query, NdNodeId *node)
 {
 	return !mixes && (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE) == 0 &&
-		   constrained_here != pg_lxid(MyProc) && nodedb_read_consistency >= READ_STRONG &&
+		   stays_here != pg_lxid(MyProc) && nodedb_read_consistency >= READ_STRONG &&
 		   pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
-		   GetSessionUserId() == GetAuthenticatedUserId() && !writeset_has_ops() &&
-		   !commit_has_id() && !(IsolationUsesXactSnapshot() && read_here == pg_lxid(MyProc)) &&
+		   GetSessionUserId() == GetAuthenticatedUserId() && writeset_body_len() == 0 &&
+		   !keepers_asked() && !commit_has_id() &&
+		   !(IsolationUsesXactSnapshot() && read_here == pg_lxid(MyProc)) &&
 		   where_it_leads(query, node, there.node) && where_it_runs(query) == RUNS_THERE &&
 		   !is_under_locks();
-}
-
-/* Something can run only here. If nothing has been done there, the transaction goes on here. */
-static void come_home(const char *what)
-{
-	if (!there.open)
-		return;
-	mixes = true;
-	if (!there.did && there.id[0] == '\0' && !IsolationUsesXactSnapshot() &&
-		link_is_there(run_link))
-	{
-		link_tell(run_link, 'R');
-		there.open = false;
-		return;
-	}
-	ereport(
-		ERROR,
-		(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-		 errmsg("the transaction cannot go on: it runs on another node, and %s can run only here",
-				what),
-		 errhint("Run it again: transactions of this session stay here from now on. Sessions "
-				 "with \"nodedb.forward\" off begin so.")));
 }
 
 /*
@@ -366,7 +462,7 @@ static bool is_clients(const QueryDesc *query)
 		   session_in_replicated_database();
 }
 
-static bool goes_there(const QueryDesc *query, int eflags)
+static bool goes_there(QueryDesc *query, int eflags)
 {
 	NdNodeId node;
 	Where where;
@@ -374,14 +470,15 @@ static bool goes_there(const QueryDesc *query, int eflags)
 	if (!there.open)
 		return is_clients(query) && eflags == 0 && may_begin(query, &node) && could_begin(node);
 	/* The planner asks functions what they would answer. */
-	if (ActivePortal == NULL)
+	if (ActivePortal == NULL || !runs_there())
 		return false;
 	where = where_it_runs(query);
 	if (where == RUNS_HERE)
 		return false;
 	if (where == RUNS_THERE && eflags == 0 && is_clients(query))
 		return true;
-	come_home("one of its statements");
+	if (come_home("one of its statements", read_can_begin_anew(query)))
+		read_begin_anew(query);
 	return false;
 }
 
@@ -424,9 +521,8 @@ static void executor_start(QueryDesc *query, int eflags)
 		start_there(query, eflags);
 		return;
 	}
-	/* Before the snapshot is settled: it shows what the last one did who had the row. */
-	if (wants_to_forward() && is_clients(query) && eflags == 0)
-		(void) keepers_wait(query, nodedb_shared->self);
+	if (behind_is() && !runs_there() && !where_it_reads_strongly(query))
+		behind_catch_up();
 	if (depth == 0 && MyProc != NULL)
 		read_here = pg_lxid(MyProc);
 	prev_start ? prev_start(query, eflags) : standard_ExecutorStart(query, eflags);
@@ -453,16 +549,16 @@ static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count
 
 	if (s != NULL)
 		run_there(s, direction, count);
-	else if (depth > 0 || !keepers_cross() ||
+	else if (depth > 0 || !wants_to_forward() ||
 			 (query->operation == CMD_SELECT && query->plannedstmt->rowMarks == NIL))
 		pg_executor_run(run_here, query, direction, count, once);
 	else
 	{
 		/* It may have to wait for a row of this node, while others wait for those that are kept. */
 		crossing_watch(&context);
-		link_say_waiting(true);
+		keepers_statement(true);
 		pg_executor_run(run_here, query, direction, count, once);
-		link_say_waiting(false);
+		keepers_statement(false);
 		crossing_watch_end(&context);
 	}
 }
@@ -503,23 +599,28 @@ static void executor_end(QueryDesc *query)
 	prev_end ? prev_end(query) : standard_ExecutorEnd(query);
 }
 
-/* Without a snapshot that would be waited for. */
-static bool looks_at_rows(const Node *stmt)
+/* What begins or ends a transaction, or sets something for it, need not wait. */
+static bool needs_last_commit(Node *stmt)
 {
-	return IsA(stmt, VacuumStmt) || IsA(stmt, ClusterStmt) || IsA(stmt, ReindexStmt);
+	const char *name = IsA(stmt, VariableSetStmt) ? ((VariableSetStmt *) stmt)->name : NULL;
+
+	if (name != NULL)
+		return pg_strcasecmp(name, "nodedb.read_consistency") == 0;
+	return !IsA(stmt, TransactionStmt);
 }
 
 static void utility(PlannedStmt *plan, const char *text, bool read_only,
 					ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *env,
 					DestReceiver *dest, QueryCompletion *done)
 {
-	if (there.open && !where_command_is_apart(plan->utilityStmt))
-		come_home(GetCommandTagName(CreateCommandTag(plan->utilityStmt)));
-	if (committed_there && looks_at_rows(plan->utilityStmt))
-	{
-		read_know_tables();
-		committed_there = false;
-	}
+	/* A part of a command that is apart reads no rows of the branch's. */
+	if (runs_there() && !where_command_is_apart(plan->utilityStmt) &&
+		come_home(GetCommandTagName(CreateCommandTag(plan->utilityStmt)),
+				  context == PROCESS_UTILITY_TOPLEVEL || context == PROCESS_UTILITY_SUBCOMMAND) &&
+		context == PROCESS_UTILITY_TOPLEVEL)
+		read_begin_anew(NULL);
+	if (!runs_there() && needs_last_commit(plan->utilityStmt))
+		behind_catch_up();
 	depth++;
 	PG_TRY();
 	{
@@ -534,10 +635,10 @@ static void utility(PlannedStmt *plan, const char *text, bool read_only,
 	if (!IsA(plan->utilityStmt, ConstraintsSetStmt))
 		return;
 	/* It concerns the triggers that wait there. With IMMEDIATE they fire at once. */
-	if (there.open)
+	if (runs_there())
 		send_command(plan, text);
 	else if (MyProc != NULL)
-		constrained_here = pg_lxid(MyProc);
+		stays_here = pg_lxid(MyProc);
 }
 
 /* ---- the end ---- */
@@ -597,6 +698,7 @@ static void commit_there(void)
 	if (link_is_there(run_link))
 		send_rollbacks();
 	notify_wait(NOTIFY_ALONE);
+	behind_begin();
 	session_enter_commit();
 	HOLD_CANCEL_INTERRUPTS();
 	cancel_held = true;
@@ -605,12 +707,12 @@ static void commit_there(void)
 	if (!link_ask(run_link, 'C', NULL, 0, take_tag, NULL))
 		settle();
 	there.open = false;
-	committed_there = true;
 }
 
 static void forget(void)
 {
 	there.open = false;
+	there.home_level = 0;
 	statements = NIL;
 	depth = 0;
 }
@@ -682,6 +784,14 @@ static void statements_end(SubXactEvent event, SubTransactionId mine, SubTransac
 	}
 }
 
+static void home_level_ends(SubXactEvent event)
+{
+	if (event == SUBXACT_EVENT_ABORT_SUB)
+		there.home_level = 0;
+	else if (event == SUBXACT_EVENT_COMMIT_SUB && --there.home_level == 1)
+		let_branch_go();
+}
+
 static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
 							 void *arg)
 {
@@ -690,7 +800,10 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 	{
 		depth = 0;
 		link_close_busy();
+		keepers_forget();
 	}
+	if (there.home_level == GetCurrentTransactionNestLevel())
+		home_level_ends(event);
 	if (!there.open)
 		return;
 	if (event == SUBXACT_EVENT_START_SUB)
@@ -724,6 +837,7 @@ void branch_guc_init(void)
 		"conflicts lately. on: all that change something. Needs nodedb.max_branches on "
 		"all nodes.",
 		&nodedb_forward, FORWARD_AUTO, forward_options, PGC_USERSET, 0, NULL, NULL, NULL);
+	listed_guc_init();
 	if (nodedb_max_branches > 0 && process_shared_preload_libraries_in_progress)
 		SetConfigOption("max_worker_processes",
 						psprintf("%d", max_worker_processes + nodedb_max_branches), PGC_POSTMASTER,
@@ -738,7 +852,8 @@ void branch_init(void)
 	initStringInfo(&there.settings);
 	run_link = link_new();
 	MemoryContextSwitchTo(old);
-	role_come_home = come_home;
+	role_come_home = come_home_for_call;
+	role_keep_row = keep_row;
 	RegisterXactCallback(xact_callback, NULL);
 	RegisterSubXactCallback(subxact_callback, NULL);
 	prev_start = ExecutorStart_hook;

@@ -6,12 +6,17 @@
  * own protocol, written by PostgreSQL's own functions.
  *
  * Invariants:
- * 1. One request, one ReadyForQuery. While a request runs the other side sends nothing: what comes
- *    then, or its end, means that nobody waits any more, and the process ends without a word.
+ * 1. One request, one ReadyForQuery. While a request runs the other side sends nothing but replies to
+ *    calls: what else comes, or its end, means that nobody waits any more, and the process ends without
+ *    a word.
  * 2. A transaction that is not committed by a request C is rolled back, whatever ends the connection.
  */
+#include "branch/behind.h"
 #include "branch/branch.h"
+#include "branch/call.h"
 #include "branch/crossing.h"
+#include "branch/home.h"
+#include "branch/keepers.h"
 #include "branch/message.h"
 #include "branch/places.h"
 #include "branch/plans.h"
@@ -45,6 +50,7 @@
 #include "tcop/pquery.h"
 #include "tcop/tcopprot.h"
 #include "utils/guc.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/timeout.h"
 #include "utils/timestamp.h"
@@ -62,6 +68,7 @@ static bool told_id = false; /* of this transaction */
 static uint64 told_draws = 0;
 static TimestampTz idle_since = 0;
 static TimestampTz waits_since = 0; /* the transaction on another node; 0: it does not */
+static bool gone_home = false;		/* the transaction goes on at its origin, and may come back */
 static bool forsaken = false;		/* nobody waits for an answer any more */
 
 /* ---- answers: PostgreSQL's functions write here ---- */
@@ -103,7 +110,7 @@ static const PQcommMethods answer_methods = {.comm_reset = answer_reset,
 /* Signal handler. */
 static void look_for_news(void)
 {
-	if (!stream_has_news(stream))
+	if (call_waits || !stream_has_news(stream))
 		return;
 	forsaken = true;
 	QueryCancelPending = true; /* a commit that is proposed goes its way */
@@ -123,6 +130,9 @@ static bool while_idle(void)
 	if (waits_since != 0 &&
 		TimestampDifferenceExceeds(waits_since, GetCurrentTimestamp(), DeadlockTimeout))
 		crossing_end_younger();
+	/* Its origin may wait for that one, and no node would see the circle. */
+	if (gone_home && crossing_is_awaited())
+		return false;
 	if (catchupInterruptPending)
 		ProcessCatchupInterrupt();
 	if (ConfigReloadPending)
@@ -149,6 +159,8 @@ static void begin(int flags, int isolation, TimestampTz at)
 	XactDeferrable = (flags & FLAG_DEFERRABLE) != 0;
 	resetStringInfo(&given);
 	told_id = false;
+	call_begin(stream, 0);
+	sequence_call = NULL;
 }
 
 /* Savepoints are named by their depth here: the client's names may hide each other. */
@@ -234,6 +246,16 @@ static void tell_draws(void)
 	told_draws = sequence_draws();
 }
 
+static void give_back_unused(void)
+{
+	StringInfoData m;
+
+	pq_beginmessage(&m, 'u');
+	sequence_give_back(&m);
+	if (m.len > 0)
+		pq_endmessage(&m);
+}
+
 static void tell_wrong_place(void)
 {
 	if (branch_is_wrong_place)
@@ -245,6 +267,7 @@ static void tell_wrong_place(void)
 static void tell_besides(void)
 {
 	tell_draws();
+	give_back_unused();
 	tell_wrong_place(); /* a function has caught the error */
 	if (!told_id && writeset_has_ops())
 	{
@@ -264,7 +287,19 @@ static void take_row(StringInfo m)
 	if (born != 0)
 		crossing_begin(born);
 	if (hash != 0)
-		crossing_lock_row(hash);
+		(void) crossing_lock_row(hash, LockTupleNoKeyExclusive, true);
+}
+
+static void call_for_sequence(StringInfo request, StringInfo answer)
+{
+	call_origin('n', request, answer);
+}
+
+static void take_calls(StringInfo m)
+{
+	call_begin(stream, pq_getmsgint64(m));
+	sequence_call = call_for_sequence;
+	sequence_borrow(m);
 }
 
 /* A transaction that has but locks. After an error it has none, and is begun anew. */
@@ -273,8 +308,8 @@ static void do_keep(StringInfo m)
 	uint64 born = pq_getmsgint64(m);
 	int timeout = pq_getmsgint(m, 4);
 	uint64 hash = pq_getmsgint64(m);
+	StringInfoData answer;
 
-	pq_getmsgend(m);
 	if (IsAbortedTransactionBlockState())
 		AbortOutOfAnyTransaction();
 	if (IsTransactionBlock())
@@ -286,7 +321,14 @@ static void do_keep(StringInfo m)
 							 GUC_ACTION_LOCAL, true, ERROR, false);
 	debug_query_string = "keeping a row";
 	pgstat_report_activity(STATE_RUNNING, debug_query_string);
-	crossing_lock_row(hash);
+	if (m->cursor == m->len)
+		(void) crossing_lock_row(hash, LockTupleNoKeyExclusive, true);
+	else
+	{
+		pq_beginmessage(&answer, 'a');
+		keepers_keep(hash, m, &answer);
+		pq_endmessage(&answer);
+	}
 	CommitTransactionCommand();
 }
 
@@ -314,21 +356,51 @@ static void do_statement(StringInfo m)
 	if (flags & FLAG_SETTINGS)
 		settings_apply(m, &given);
 	wait_watermark(PLACEMENT_DEFAULT, index, nodedb_commit_timeout);
+	AcceptInvalidationMessages(); /* of what was waited for: plans.c looks before it locks */
 	sequence_take_drawn(m);
 	told_draws = sequence_draws();
-	text = pq_getmsgrawstring(m);
+	text = pstrdup(pq_getmsgrawstring(m)); /* the reply to a call takes the place of m */
 	debug_query_string = text;
 	pgstat_report_activity(STATE_RUNNING, text);
 	params = params_take(m, &types);
 	formats = take_formats(m, &n_formats);
 	if (flags & FLAG_ROW)
 		take_row(m);
+	if (flags & FLAG_CALLS)
+		take_calls(m);
 	pq_getmsgend(m);
 	InitializeQueryCompletion(&done);
 	run(text, types, params, formats, n_formats, &done);
 	tell_besides();
 	CommitTransactionCommand();
 	EndCommand(&done, DestRemote, false);
+}
+
+static void do_home(char type, StringInfo m)
+{
+	debug_query_string = "going back to its client's node";
+	pgstat_report_activity(STATE_RUNNING, debug_query_string);
+	StartTransactionCommand();
+	if (type == 'T')
+		follow_savepoints(m);
+	check_not_aborted();
+	MemoryContextSwitchTo(MessageContext);
+	if (type == 'T')
+		home_give();
+	else
+		home_confirm();
+	CommitTransactionCommand();
+	gone_home = true;
+}
+
+static void tell_committed(void)
+{
+	StringInfoData m;
+
+	give_back_unused(); /* by deferred triggers */
+	pq_beginmessage(&m, 'm');
+	behind_put(&m);
+	pq_endmessage(&m);
 }
 
 static void do_commit(void)
@@ -342,6 +414,7 @@ static void do_commit(void)
 	if (EndTransactionBlock(false))
 	{
 		CommitTransactionCommand();
+		tell_committed();
 		return;
 	}
 	CommitTransactionCommand();
@@ -399,7 +472,7 @@ static char next_request(StringInfo m)
 	idle_since = GetCurrentTimestamp();
 	waits_since = 0;
 	while ((type = stream_get(stream, m, while_idle,
-							  waits_since != 0 ? DeadlockTimeout : KEPT_MS)) == 'W' ||
+							  waits_since != 0 || gone_home ? DeadlockTimeout : KEPT_MS)) == 'W' ||
 		   type == 'w')
 	{
 		waits_since = type == 'W' && IsTransactionBlock() ? GetCurrentTimestamp() : 0;
@@ -420,6 +493,7 @@ static void serve_one(void)
 	report_idle();
 	ReadyForQuery(DestRemote);
 	type = next_request(&m);
+	gone_home = false;
 	crossing_watch(&context);
 	enable_timeout_every(look_timeout, TimestampTzPlusMilliseconds(GetCurrentTimestamp(), LOOK_MS),
 						 LOOK_MS);
@@ -427,6 +501,8 @@ static void serve_one(void)
 		do_statement(&m);
 	else if (type == 'K')
 		do_keep(&m);
+	else if (type == 'T' || type == 'V')
+		do_home(type, &m);
 	else if (type == 'C')
 		do_commit();
 	else if (type == 'R')
@@ -452,6 +528,7 @@ static void recover(void)
 	if (forsaken)
 		proc_exit(0); /* rolls back; nobody wants to know why */
 	tell_draws();
+	give_back_unused();
 	tell_wrong_place();
 	EmitErrorReport();
 	debug_query_string = NULL;

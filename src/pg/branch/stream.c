@@ -208,6 +208,12 @@ void stream_close(Stream *s)
 	pfree(s);
 }
 
+void stream_give_up(Stream *s)
+{
+	s->dead = true;
+	resetStringInfo(&s->in);
+}
+
 pg_noreturn static void give_up(const char *address, const char *why)
 {
 	ereport(ERROR,

@@ -22,6 +22,8 @@ extern Stream *stream_connect(const char *address, int timeout_ms);
 /* The other side: answers who has sent the preamble. Takes fd. */
 extern Stream *stream_accept(int fd);
 extern void stream_close(Stream *s);
+/* Nothing is sent or read any more, as if the other side were gone. */
+extern void stream_give_up(Stream *s);
 
 /* Has the other side sent something, or closed? Callable in a signal handler. */
 extern bool stream_has_news(const Stream *s);

@@ -5,6 +5,7 @@
 
 #include "branch/branch.h"
 #include "branch/here.h"
+#include "branch/listed.h"
 #include "placement.h"
 #include "session/hot.h"
 #include "shmem.h"
@@ -180,6 +181,26 @@ static bool is_ours(const RangeTblEntry *rte)
 			(rte->relkind == RELKIND_RELATION && nodedb_relid_is_distributed(rte->relid)));
 }
 
+bool where_it_reads_strongly(const QueryDesc *query)
+{
+	const PlannedStmt *plan = query->plannedstmt;
+	ListCell *lc;
+
+	if (nodedb_read_consistency < READ_STRONG || plan->commandType != CMD_SELECT ||
+		plan->hasModifyingCTE || calls_users_functions(plan))
+		return false;
+	foreach (lc, plan->rtable)
+		if (is_ours(lfirst_node(RangeTblEntry, lc)))
+			return true;
+	return false;
+}
+
+bool where_is_fought_for(Oid relid)
+{
+	return nodedb_forward == FORWARD_ON ||
+		   (nodedb_forward == FORWARD_AUTO && (hot_is(relid) || listed_is(relid)));
+}
+
 bool where_it_leads(const QueryDesc *query, NdNodeId *node, char *address)
 {
 	const PlannedStmt *plan = query->plannedstmt;
@@ -202,7 +223,7 @@ bool where_it_leads(const QueryDesc *query, NdNodeId *node, char *address)
 		if (first == NULL && RowMarkRequiresRowShareLock(mark->markType) && is_ours(rte))
 			first = rte;
 	}
-	if (first == NULL || (nodedb_forward == FORWARD_AUTO && !hot_is(first->relid)))
+	if (first == NULL || !where_is_fought_for(first->relid))
 		return false;
 	group = group_of(first->relid, first->relkind);
 	return group != 0 && leader_of(group, node, address);

@@ -1,53 +1,89 @@
 /*
- * row.c: the one row that a statement changes or locks (row.h).
+ * row.c: the keys of a row (row.h).
  *
- * It is named when the conditions on its table give a value for each column of the index by which rows
- * are found on other nodes, too. What else they say can only leave it out. INSERT ... ON CONFLICT names
- * the row that may be there: by the values of the unique index that it looks into.
+ * A statement names a row when the conditions on its table give a value for each column of the index
+ * by which rows are found on other nodes, too. What else they say can only leave it out.
  */
 #include "capture/row.h"
 
 #include "capture/writeset_internal.h"
 
+#include "access/heapam.h"
 #include "access/stratnum.h"
 #include "access/table.h"
 #include "nodes/nodeFuncs.h"
 #include "nodes/plannodes.h"
-#include "parser/parsetree.h"
+#include "storage/bufmgr.h"
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
 
-/* NULL: it is no INSERT ... ON CONFLICT. */
-static const ModifyTable *upsert(const PlannedStmt *plan)
-{
-	const ModifyTable *top = (const ModifyTable *) plan->planTree;
+/* ---- a row at hand ---- */
 
-	return plan->commandType == CMD_INSERT && IsA(top, ModifyTable) &&
-				   top->onConflictAction != ONCONFLICT_NONE
-			   ? top
-			   : NULL;
+/* Its identity first, then its value in each other unique index. 0: it has none. */
+static uint64 *hashes_of(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values,
+						 bool *nulls)
+{
+	uint64 *hashes = palloc((1 + info->n_uniques) * sizeof(uint64));
+
+	if (!keys_row(rel, entry, info, values, nulls, &hashes[0]))
+		hashes[0] = 0;
+	for (int i = 0; i < info->n_uniques; i++)
+		if (!keys_unique(rel, info->uniques[i], values, nulls, &hashes[1 + i]))
+			hashes[1 + i] = 0;
+	return hashes;
 }
 
-/* By its place in the range table; 0: none, or several. */
-static Index target(const PlannedStmt *plan)
+/* NULL: it is gone, as heap will say. */
+static uint64 *hashes_at(Relation rel, RelationEntry *entry, RelationInfo *info, ItemPointer tid)
 {
-	const PlanRowMark *mark;
+	TupleDesc desc = RelationGetDescr(rel);
+	Datum *values = palloc(desc->natts * sizeof(Datum));
+	bool *nulls = palloc(desc->natts * sizeof(bool));
+	HeapTupleData tuple = {.t_self = *tid};
+	Buffer buffer;
+	uint64 *hashes;
 
-	if (plan->commandType == CMD_UPDATE || plan->commandType == CMD_DELETE || upsert(plan) != NULL)
-		return list_length(plan->resultRelations) == 1 ? linitial_int(plan->resultRelations) : 0;
-	if (plan->commandType != CMD_SELECT || list_length(plan->rowMarks) != 1)
-		return 0;
-	mark = linitial_node(PlanRowMark, plan->rowMarks);
-	return (mark->markType == ROW_MARK_EXCLUSIVE || mark->markType == ROW_MARK_NOKEYEXCLUSIVE) &&
-				   mark->waitPolicy == LockWaitBlock
-			   ? mark->rti
-			   : 0;
+	if (!heap_fetch(rel, SnapshotAny, &tuple, &buffer, false))
+		return NULL;
+	heap_deform_tuple(&tuple, desc, values, nulls);
+	hashes = hashes_of(rel, entry, info, values, nulls);
+	ReleaseBuffer(buffer);
+	return hashes;
 }
+
+RowKey *row_keys(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode, int *n)
+{
+	RelationEntry *entry = relation_entry_full(rel);
+	RelationInfo *info = entry->info;
+	RowKey *keys = palloc((2 + info->n_uniques) * sizeof(RowKey));
+	uint64 *old = tid != NULL ? hashes_at(rel, entry, info, tid) : NULL;
+	uint64 *new;
+
+	*n = 0;
+	if (old != NULL && old[0] != 0)
+		keys[(*n)++] = (RowKey){old[0], mode};
+	if (next == NULL)
+		return keys;
+	slot_getallattrs(next);
+	new = hashes_of(rel, entry, info, next->tts_values, next->tts_isnull);
+	for (int i = info->has_identity ? 0 : 1; i <= info->n_uniques; i++)
+	{
+		if (new[i] == 0 || (old != NULL && old[i] == new[i]))
+			continue;
+		keys[(*n)++] = (RowKey){new[i], LockTupleExclusive};
+		keys[0].mode = LockTupleExclusive; /* as heap locks a row whose key changes */
+	}
+	return keys;
+}
+
+/* ---- the row that a statement names ---- */
 
 Oid row_wanted_table(const PlannedStmt *plan)
 {
-	Index rti = target(plan);
-	const RangeTblEntry *rte = rti != 0 ? list_nth(plan->rtable, rti - 1) : NULL;
+	bool changes = (plan->commandType == CMD_UPDATE || plan->commandType == CMD_DELETE) &&
+				   list_length(plan->resultRelations) == 1;
+	const RangeTblEntry *rte =
+		changes ? list_nth(plan->rtable, linitial_int(plan->resultRelations) - 1) : NULL;
 
 	return rte != NULL && rte->relkind == RELKIND_RELATION &&
 				   nodedb_relid_is_distributed(rte->relid)
@@ -164,72 +200,6 @@ static bool key_values(const QueryDesc *query, Index rti, const KeyIndex *key, D
 			return false;
 	}
 	return true;
-}
-
-/* Which index does it look into? NULL: one that no hash expresses, or several. */
-static KeyIndex *looks_into(const ModifyTable *insert, const RelationInfo *info)
-{
-	Oid index = insert->arbiterIndexes != NIL ? linitial_oid(insert->arbiterIndexes) : InvalidOid;
-
-	if (list_length(insert->arbiterIndexes) > 1)
-		return NULL;
-	if (info->identity != NULL && (!OidIsValid(index) || info->identity->indexoid == index))
-		return info->identity;
-	for (int i = 0; i < info->n_uniques; i++)
-		if (info->uniques[i]->indexoid == index)
-			return info->uniques[i];
-	return NULL;
-}
-
-/* Of one row of VALUES: its plan gives a value for each column of the table. */
-static bool hash_of_new(const ModifyTable *insert, const RelationInfo *info, ParamListInfo params,
-						uint64 *hash)
-{
-	const Plan *row = insert->plan.lefttree;
-	KeyIndex *key = looks_into(insert, info);
-	Datum values[INDEX_MAX_KEYS];
-
-	if (key == NULL || key->evaluated || !IsA(row, Result) || row->lefttree != NULL)
-		return false;
-	for (int i = 0; i < key->n_columns; i++)
-	{
-		const TargetEntry *entry = get_tle_by_resno(row->targetlist, key->columns[i].attnum);
-
-		if (entry == NULL || !value_of((Node *) entry->expr, params, &values[i]))
-			return false;
-	}
-	*hash = keys_value(key, values);
-	return true;
-}
-
-static bool names_row(const QueryDesc *query, const RelationInfo *info, uint64 *hash)
-{
-	const PlannedStmt *plan = query->plannedstmt;
-	Datum values[INDEX_MAX_KEYS];
-
-	if (upsert(plan) != NULL)
-		return hash_of_new(upsert(plan), info, query->params, hash);
-	if (!key_values(query, target(plan), info->identity, values))
-		return false;
-	*hash = keys_value(info->identity, values);
-	return true;
-}
-
-bool row_named(const QueryDesc *query, NamedRow *row)
-{
-	RelationEntry *entry;
-	Relation rel;
-	bool named;
-
-	row->relid = row_wanted_table(query->plannedstmt);
-	if (!OidIsValid(row->relid))
-		return false;
-	rel = table_open(row->relid, NoLock);
-	entry = relation_entry_full(rel);
-	row->group = entry->group;
-	named = names_row(query, entry->info, &row->hash);
-	table_close(rel, NoLock);
-	return named;
 }
 
 bool row_key(const QueryDesc *query, Oid relid, StringInfo image)

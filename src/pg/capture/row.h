@@ -1,5 +1,5 @@
 /*
- * row.h: does a statement change or lock one row, which it names by its key?
+ * row.h: the keys of a row that is about to be changed or locked, or that a statement names.
  */
 #ifndef NODEDB_CAPTURE_ROW_H
 #define NODEDB_CAPTURE_ROW_H
@@ -9,17 +9,18 @@
 #include "executor/execdesc.h"
 #include "lib/stringinfo.h"
 
-typedef struct NamedRow
+typedef struct RowKey
 {
-	Oid relid;
-	NdGroupId group;
-	uint64 hash; /* of its key: the same on all nodes */
-} NamedRow;
+	uint64 hash; /* the same on all nodes */
+	uint8 mode;	 /* LockTupleMode */
+} RowKey;
 
-/* Whose rows does it change or lock, waiting for them? InvalidOid: none's, or several tables'. */
+/* In what would others get in its way? The arguments are those of role_keep_row (role.h). */
+extern RowKey *row_keys(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode,
+						int *n);
+
+/* Whose rows does it update or delete? InvalidOid: none's, or several tables'. */
 extern Oid row_wanted_table(const PlannedStmt *plan);
-/* False: none, or several. */
-extern bool row_named(const QueryDesc *query, NamedRow *row);
 /*
  * Of a statement whose only table is this distributed one: the key that its conditions name, as bytes.
  * Equal bytes are the same row, which hashes do not say. False: none, or several.

@@ -169,6 +169,8 @@ extern void keys_update(Relation rel, RelationEntry *entry, RelationInfo *info, 
 						bool *nulls, bool identity_changed, uint8 mode);
 /* Hash of the row's identity. False: its changes take the relation key instead. */
 extern bool keys_row(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint64 *hash);
+/* Hash of the row's value in a unique index. False: the index has none that another row could not have. */
+extern bool keys_unique(Relation rel, KeyIndex *key, Datum *values, bool *nulls, uint64 *hash);
 /* Hash of a value of a unique index, from the values of its key columns, none null. */
 extern uint64 keys_value(KeyIndex *key, Datum *values);
 /* Hashes of the first column's value, of the first two columns', and so on, n of them. The row's values, not the index's: by attribute number. */

@@ -117,7 +117,7 @@ static uint64 hash_value(KeyColumn *column, Datum value)
 }
 
 /* false: this row has no entry in the index, or one that conflicts with nothing (a null). */
-static bool index_hash(Relation rel, KeyIndex *key, Datum *row_values, bool *row_nulls, uint64 *hash)
+bool keys_unique(Relation rel, KeyIndex *key, Datum *row_values, bool *row_nulls, uint64 *hash)
 {
 	uint64		hashes[INDEX_MAX_KEYS];
 	Datum		evaluated_values[INDEX_MAX_KEYS];
@@ -173,7 +173,7 @@ static uint64 image_hash(RelationEntry *entry, RelationInfo *info, Datum *values
 bool keys_row(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint64 *hash)
 {
 	if (info->identity != NULL)
-		return index_hash(rel, info->identity, values, nulls, hash);
+		return keys_unique(rel, info->identity, values, nulls, hash);
 	if (info->has_identity)
 		return false;
 	*hash = image_hash(entry, info, values, nulls);
@@ -184,7 +184,7 @@ static bool index_gives(Relation rel, KeyIndex *key, Datum *row_values, bool *ro
 {
 	uint64		hash;
 
-	if (!index_hash(rel, key, row_values, row_nulls, &hash) || hash != wanted)
+	if (!keys_unique(rel, key, row_values, row_nulls, &hash) || hash != wanted)
 		return false;
 	if (key->evaluated)
 		return evaluate(key, RelationGetDescr(rel), row_values, row_nulls, values, nulls);
@@ -259,7 +259,7 @@ static void unique_keys(Relation rel, RelationEntry *entry, RelationInfo *info, 
 	uint64		hash;
 
 	for (int i = 0; i < info->n_uniques; i++)
-		if (index_hash(rel, info->uniques[i], values, nulls, &hash))
+		if (keys_unique(rel, info->uniques[i], values, nulls, &hash))
 			writeset_row_key(entry, hash, KEY_ROW_UPDATE);
 }
 
@@ -356,8 +356,8 @@ void keys_update(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *
 
 		if (!atts_touched(rel, key->atts, old_values, old_nulls, values, nulls))
 			continue;
-		had = index_hash(rel, key, old_values, old_nulls, &old_hash);
-		has = index_hash(rel, key, values, nulls, &new_hash);
+		had = keys_unique(rel, key, old_values, old_nulls, &old_hash);
+		has = keys_unique(rel, key, values, nulls, &new_hash);
 		if (had && has && old_hash == new_hash)
 		{
 			/* The same value stays in the index: whoever inserts it elsewhere sees it there. But a reader may have seen in the index alone how it is written. */

@@ -33,6 +33,7 @@ static const struct
 	{"nodedb.read_consistency", "bounded", WIRE_FORMAT_SCHEMA, WIRE_SCHEMA_FORMAT_BOUNDED},
 	{"nodedb.max_staleness", NULL, WIRE_FORMAT_SCHEMA, WIRE_SCHEMA_FORMAT_BOUNDED},
 	{"nodedb.staleness_wait", NULL, WIRE_FORMAT_SCHEMA, WIRE_SCHEMA_FORMAT_BOUNDED},
+	{"nodedb.forward_tables", NULL, WIRE_FORMAT_SCHEMA, WIRE_SCHEMA_FORMAT_LISTED},
 };
 
 static const char *value_of(VariableSetStmt *set)

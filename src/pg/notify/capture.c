@@ -64,6 +64,12 @@ static void capture(const char *channel, const char *payload)
 	writeset_notification(channel, payload);
 }
 
+void notify_send(const char *channel, const char *payload)
+{
+	Async_Notify(channel, payload);
+	capture(channel, payload);
+}
+
 PG_FUNCTION_INFO_V1(nodedb_pg_notify);
 Datum nodedb_pg_notify(PG_FUNCTION_ARGS)
 {
@@ -73,8 +79,7 @@ Datum nodedb_pg_notify(PG_FUNCTION_ARGS)
 
 	if (result != ACLCHECK_OK)
 		aclcheck_error(result, OBJECT_FUNCTION, "pg_notify");
-	Async_Notify(channel, payload);
-	capture(channel, payload);
+	notify_send(channel, payload);
 	PG_RETURN_VOID();
 }
 

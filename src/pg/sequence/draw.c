@@ -12,7 +12,6 @@
 #include "shmem.h"
 
 #include "commands/sequence.h"
-#include "catalog/namespace.h"
 #include "fmgr.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
@@ -79,16 +78,11 @@ draw_own(Oid sequence, int64 *value)
 {
 	Lease	   *lease = staged_lease(sequence);
 
-	if (lease == NULL || lease->left == 0)
-		return false;
-	*value = lease->next;
-	if (--lease->left > 0)
-		lease->next += lease->increment;
-	return true;
+	return lease != NULL && lease_draw(lease, value);
 }
 
-static int64
-draw(Oid sequence)
+int64
+draw_next(Oid sequence)
 {
 	uint64		block = nodedb_sequence_block;
 
@@ -120,8 +114,8 @@ draw(Oid sequence)
  * A change of the sequence by an open transaction of this node is waited for, as PostgreSQL does. The lock is not kept: a change by another node must not
  * have to kick out everybody who has drawn a value.
  */
-static void
-wait_for_change(Oid sequence)
+void
+draw_wait_for_change(Oid sequence)
 {
 	LockRelationOid(sequence, RowExclusiveLock);
 	UnlockRelationOid(sequence, RowExclusiveLock);
@@ -144,8 +138,9 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 	if (!identity)
 		check_right(info, ACL_USAGE | ACL_UPDATE);
 	check_writable("nextval()");
-	wait_for_change(sequence);
-	info->last = draw(sequence);
+	draw_wait_for_change(sequence);
+	if (!loan_draw(info, &info->last))
+		info->last = draw_next(sequence);
 	info->drawn = true;
 	info->draw = ++draws;
 	last_drawn = sequence;
@@ -194,7 +189,7 @@ set_value(Oid sequence, int64 value, bool called)
 						(long long) info->min, (long long) info->max)));
 	if (info->mine)
 		row_place(info, value, called);
-	else
+	else if (!loan_set(info, value, called))
 		table_ask(sequence, ASK_SET, value, called);
 	if (called)
 	{
@@ -254,9 +249,7 @@ sequence_take_drawn(StringInfo message)
 		const char *name = pq_getmsgrawstring(message);
 		int64		value = pq_getmsgint64(message);
 		bool		is_last = pq_getmsgbyte(message);
-		Oid			namespace = get_namespace_oid(schema, true);
-		Oid			sequence = OidIsValid(namespace) ? get_relname_relid(name, namespace) : InvalidOid;
-		SequenceInfo *info = OidIsValid(sequence) ? info_get(sequence) : NULL;
+		SequenceInfo *info = info_by_name(schema, name);
 
 		if (info == NULL)
 			continue;
@@ -264,6 +257,6 @@ sequence_take_drawn(StringInfo message)
 		info->drawn = true;
 		info->draw = ++draws;
 		if (is_last)
-			last_drawn = sequence;
+			last_drawn = info->oid;
 	}
 }

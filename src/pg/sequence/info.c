@@ -16,6 +16,7 @@
 #include "role.h"
 
 #include "access/htup_details.h"
+#include "catalog/namespace.h"
 #include "catalog/dependency.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_namespace.h"
@@ -53,6 +54,15 @@ static void
 forget_all(Datum arg, int cacheid, uint32 hashvalue)
 {
 	forget_where(InvalidOid, false);
+}
+
+SequenceInfo *
+info_by_name(const char *schema, const char *name)
+{
+	Oid			namespace = get_namespace_oid(schema, true);
+	Oid			sequence = OidIsValid(namespace) ? get_relname_relid(name, namespace) : InvalidOid;
+
+	return OidIsValid(sequence) ? info_get(sequence) : NULL;
 }
 
 void

@@ -39,6 +39,18 @@ extern void sequence_was_used_alone(Oid sequence);
 extern uint64 sequence_draws(void);
 extern void sequence_put_drawn(StringInfo out, uint64 above);
 extern void sequence_take_drawn(StringInfo message);
+/*
+ * Such a session draws the values of its client's node (loan.c). Origin: lend a value of each sequence among these relations; answer a
+ * call; take back what is left.
+ */
+extern void sequence_lend(StringInfo out, List *relations);
+extern void sequence_answer(StringInfo request, StringInfo answer);
+extern void sequence_take_back(StringInfo message);
+/* Branch: how it calls its origin, NULL: it draws its own node's values; take what was lent; give it back, which looks nothing up. */
+typedef void (*SequenceCall) (StringInfo request, StringInfo answer);
+extern SequenceCall sequence_call;
+extern void sequence_borrow(StringInfo message);
+extern void sequence_give_back(StringInfo out);
 /* The lease worker has something to do. */
 extern void sequence_wake_worker(void);
 

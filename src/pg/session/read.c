@@ -341,6 +341,22 @@ can_renew_statement(QueryDesc *query)
 	return read_can_renew_statement(query, utility_portal, query->snapshot == nested_snapshot ? nested_registered : 0);
 }
 
+bool
+read_can_begin_anew(QueryDesc *query)
+{
+	return query == NULL || can_renew_statement(query);
+}
+
+void
+read_begin_anew(QueryDesc *query)
+{
+	waited_lxid = InvalidLocalTransactionId;	/* the snapshot that was kept is older, too */
+	if (query != NULL)
+		read_renew_statement(query);
+	else
+		read_renew_portal(ActivePortal);
+}
+
 /* Has a query under this snapshot nothing to wait for any more? */
 static bool
 is_new_enough(QueryDesc *query, const ReadGroups *groups)

@@ -57,8 +57,6 @@ extern ReadWait read_wait(const ReadGroups *groups, bool lets_go);
 extern bool read_leased(NdGroupId group);
 /* One read round, and nothing else: that which was asked for; NULL: a new one. */
 extern void read_confirm(NdGroupId group, const RoundsRequest *asked);
-/* Wait until this node has what a majority says now that the group's log has. */
-extern void read_know(NdGroupId group);
 /* Sample the watermarks into read_sampled. True: beyond read_seen, so that a snapshot taken now shows more. */
 extern bool read_sample(void);
 /* Is the applier stopped at a lock while somebody waits for one of ours? */

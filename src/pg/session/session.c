@@ -233,6 +233,9 @@ executor_start(QueryDesc *query, int eflags)
 	ScanCover	outer = tableam_scan_cover;
 
 	tableam_scan_cover.relid = InvalidOid;
+	/* It holds their locks here, and may come back to commit here. */
+	if (runs_elsewhere)
+		(void) note_relations(query);
 	if (ours)
 	{
 		bool		changes = note_relations(query);	/* EXPLAIN holds its locks, too */
