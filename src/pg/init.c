@@ -36,6 +36,7 @@
  *     session/start.c          nobody is let in to tables that are behind
  *     stream/walsender.c       who sends changes says of his positions whose they are
  *   emit_log
+ *     branch/crossing.c        the cancel that ends a deadlock over nodes says so
  *     session/session.c        an error that the guard has caused says so
  *
  * Callbacks of transactions run newest first, too: leases are published (sequence/) before the turnstile moves (session/).

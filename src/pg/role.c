@@ -10,7 +10,7 @@ bool branch_serves = false;
 bool branch_is_wrong_place = false;
 LocalTransactionId branch_bound = 0;
 bool runs_elsewhere = false;
-void (*role_come_home)(const char *what) = NULL;
+void (*role_come_home)(Relation rel) = NULL;
 bool (*role_keep_row)(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode,
 					  bool waits) = NULL;
 bool apply_can_ask_alone = false;

@@ -34,7 +34,7 @@ extern bool runs_elsewhere;
  * Before this process changes a distributed table: has another node the transaction? Then it comes back,
  * or an error is raised. NULL: the module is not there.
  */
-extern void (*role_come_home)(const char *what);
+extern void (*role_come_home)(Relation rel);
 /*
  * Before heap changes or locks a row: waits for who has it on other nodes. False: there is one, and
  * nobody was to wait. NULL: the module is not there.

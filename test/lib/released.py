@@ -4,14 +4,18 @@ its own to run in: tests start a node with it, and go on with the new library.
 PostgreSQL finds its libraries and files from where its program lies. So a copy of the program in
 another folder, with links to everything but nodedb's own files, is a server with other extensions.
 """
+import atexit
 import glob
 import os
 import shutil
 import subprocess
+import sys
+import tempfile
 
 from cluster import BIN, run
+from postgres import DEFAULT, MAJOR
 
-COMMITS = {"0.1": "e3d79c4", "0.3": "761b338"}
+COMMITS = {"0.1": "e3d79c4", "0.3": "761b338", "0.5": "3b12229"}
 VERSION = os.environ.get("NODEDB_RELEASED", "0.1")
 COMMIT = COMMITS[VERSION]
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", ".."))
@@ -62,3 +66,21 @@ def _link(source, target):
     for name in os.listdir(source):
         if not name.startswith("nodedb") and not os.path.exists(os.path.join(target, name)):
             os.symlink(os.path.join(source, name), os.path.join(target, name))
+
+
+def skip(why):
+    print(why)
+    print("0 passed, 0 failed")
+    sys.exit(0)
+
+
+def for_this_test():
+    """Its programs, until the test is over. Where it cannot be had, the test is over at once."""
+    if MAJOR != DEFAULT:
+        skip("released versions are built for PostgreSQL %d alone" % DEFAULT)
+    if not in_history():
+        skip("version %s is not in the history of this clone: nothing to upgrade from" % VERSION)
+    folder = tempfile.mkdtemp(prefix="nodedb-released-")
+    os.chmod(folder, 0o755)
+    atexit.register(shutil.rmtree, folder, True)
+    return installed(folder)

@@ -3,11 +3,8 @@
 clients go on. Old and new nodes are one cluster meanwhile: each kind of change passes both ways.
 NODEDB_RELEASED=0.3 begins with that version instead (make test-long).
 """
-import atexit
 import os
-import shutil
 import sys
-import tempfile
 import threading
 import time
 
@@ -15,21 +12,8 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..
 import content  # noqa: E402
 import released  # noqa: E402
 from harness import Error, equal, fails, main, poll, setup, test  # noqa: E402
-from postgres import DEFAULT, MAJOR  # noqa: E402
 
-if MAJOR != DEFAULT:
-    print("the first release was for PostgreSQL %d alone" % DEFAULT)
-    print("0 passed, 0 failed")
-    sys.exit(0)
-if not released.in_history():
-    print("the first release is not in the history of this clone: nothing to upgrade from")
-    print("0 passed, 0 failed")
-    sys.exit(0)
-
-folder = tempfile.mkdtemp(prefix="nodedb-released-")
-os.chmod(folder, 0o755)
-atexit.register(shutil.rmtree, folder, True)
-setup(nodes=3, programs=released.installed(folder), init_options="data_groups => 3",
+setup(nodes=3, programs=released.for_this_test(), init_options="data_groups => 3",
       conf=["nodedb.schema_wait = 60000"])
 
 SCHEMA = """

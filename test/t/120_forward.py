@@ -494,6 +494,17 @@ def what_can_run_only_here_runs_here(c):
 
 
 @test
+def statements_of_a_block_that_caught_an_error_stay_in_it(c):
+    with c.connect(away(c)) as s:
+        s.execute("DO $$ DECLARE v int = 77; BEGIN BEGIN RAISE 'no'; EXCEPTION WHEN OTHERS THEN "
+                  "END; UPDATE hot SET n = v WHERE id = 16; END $$")
+        equal(s.value("SELECT n FROM hot WHERE id = 16"), "77")
+        s.execute("BEGIN; UPDATE hot SET n = 7 WHERE id = 16")
+        equal(local(c, away(c), "SELECT backend_xid FROM pg_stat_activity WHERE pid = $1", s.pid),
+              None, "the next one was not forwarded")
+
+
+@test
 def rule_with_two_statements_runs_each_once(c):
     make(c, "CREATE TABLE seen (id int)",
          "CREATE RULE note AS ON UPDATE TO hot WHERE new.id = 14 DO ALSO "

@@ -1,11 +1,15 @@
 #!/usr/bin/env python3
 """A transaction that runs on another node comes home with its changes (src/pg/branch/home.c)."""
-from harness import equal, fails, main, poll, same_everywhere, setup, test
+import random
+import threading
+
+from harness import Error, equal, fails, main, poll, same_everywhere, setup, test
 from scenario import Session, local, make, release, stopped
 
 HOME, THERE, OTHER = 1, 2, 3
+ROUNDS = 40
 
-setup(nodes=3, conf=["nodedb.max_branches = 8", "nodedb.forward = on",
+setup(nodes=3, conf=["nodedb.max_branches = 16", "nodedb.forward = on",
                      "nodedb.statement_retries = 0", "deadlock_timeout = 200"])
 
 
@@ -148,6 +152,24 @@ def deferred_checks_are_made_at_commit(c):
 
 
 @test
+def writers_queue_for_a_row_but_who_shares_it_goes_first(c):
+    def waits():
+        return local(c, THERE, "SELECT string_agg(locktype, ' ' ORDER BY locktype) FROM pg_locks "
+                               "WHERE NOT granted")
+
+    change = "UPDATE t SET n = n + 1 WHERE id = 12"
+    with Session(c, HOME) as one, Session(c, OTHER) as two, Session(c, THERE) as three:
+        one.execute("BEGIN; SELECT FROM t WHERE id = 12 FOR SHARE")
+        two.start(change)
+        poll("one waits", waits)
+        three.start(change)
+        poll("the next one waits for the key", lambda: waits() == "advisory transactionid")
+        one.execute(change + "; COMMIT")
+        equal((two.end(), three.end()), ("ok", "ok"))
+    equal(c.value(OTHER, "SELECT n FROM t WHERE id = 12"), "3")
+
+
+@test
 def row_locks_come_along(c):
     with session(c) as s, Session(c, HOME, "SET nodedb.forward = off") as other:
         begin(c, s, "SELECT FROM t WHERE id = 8 FOR UPDATE")
@@ -221,6 +243,72 @@ def what_no_write_set_tells_binds_it(c):
             s.execute("ROLLBACK; BEGIN; " + "; ".join(statements))
             comes_home(s)
             s.execute("COMMIT")
+
+
+@test
+def deadlock_on_the_way_home_ends_one(c):
+    """The way leads through a row lock of this node, whose holder waits for a kept row."""
+    c.execute(1, "SELECT nodedb.add_data_groups(1)")
+    for group, table in enumerate(("one", "two"), 1):
+        make(c, "SET nodedb.default_data_group = %d; CREATE TABLE %s (id int PRIMARY KEY, n int)"
+             % (group, table), "INSERT INTO %s SELECT generate_series(0, 2), 0" % table)
+    c.lead(2, OTHER)
+    for older in "comes", "stays":
+        with Session(c, HOME) as comes, Session(c, HOME) as stays:
+            for s in (comes, stays) if older == "comes" else (stays, comes):
+                s.execute("BEGIN")
+            stays.execute("SET nodedb.forward = off; SELECT FROM one WHERE id = 0 FOR UPDATE")
+            comes.execute("UPDATE one SET n = n WHERE id = 0; UPDATE two SET n = n WHERE id = 0")
+            stays.start("SET nodedb.forward = on; UPDATE two SET n = n WHERE id = 0")
+            comes.start("ANALYZE one")
+            equal((comes.end(20), stays.end(20)),
+                  ("ok", "40P01") if older == "comes" else ("40P01", "ok"))
+
+
+def count_up(s, dice):
+    """A transaction of increments, savepoints and homecomings. How many it has committed."""
+    kept = [0]      # at each level
+    s.execute("BEGIN")
+    for table, row in sorted(dice.sample([(t, r) for t in ("one", "two") for r in range(3)], 3)):
+        s.execute("UPDATE %s SET n = n + 1 WHERE id BETWEEN $1 AND $1" % table, row)
+        kept[-1] += 1
+        for step in dice.choices(("save", "home", "back", "none"), (2, 1, 2, 3), k=2):
+            if step == "save":
+                s.execute("SAVEPOINT s%d" % len(kept))
+                kept.append(0)
+            elif step == "home":
+                equal(s.value("SELECT count(*) FROM one WHERE pg_backend_pid() > 0"), "3")
+            elif step == "back" and len(kept) > 1:
+                kept.pop()
+                s.execute("ROLLBACK TO s%d; RELEASE s%d" % (len(kept), len(kept)))
+    s.execute("COMMIT")
+    return sum(kept)
+
+
+@test
+def many_at_once_over_two_groups_lose_nothing(c):
+    counted, failed = [], []
+
+    def work(seed):
+        dice = random.Random(seed)
+        with c.connect(1 + seed % 3, timeout=60) as s:
+            for _ in range(ROUNDS):
+                try:
+                    counted.append(count_up(s, dice))
+                except Error as error:
+                    failed.append(error.sqlstate)
+                    s.execute("ROLLBACK")
+
+    threads = [threading.Thread(target=work, args=(seed,)) for seed in range(6)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    equal(len(counted) + len(failed), 6 * ROUNDS, "a client has broken off")
+    equal(set(failed) - {"40001", "40P01"}, set())
+    equal(c.value(HOME, "SELECT sum(n) FROM (TABLE one UNION ALL TABLE two) both_"),
+          str(sum(counted)))
+    same_everywhere(c, "one", "two")
 
 
 main()

@@ -15,7 +15,8 @@
 #include "utils/memutils.h"
 
 static uint64 *wanted = NULL; /* watermarks, by data group; process life */
-static uint32 n_groups = 0;	  /* of which one is wanted */
+static uint32 n_groups = 0;
+static bool behind = false;
 
 void behind_put(StringInfo m)
 {
@@ -39,17 +40,22 @@ void behind_take(StringInfo m)
 		wanted[g] = pq_getmsgint64(m);
 }
 
+void behind_committed(void)
+{
+	behind = true;
+}
+
 bool behind_is(void)
 {
-	return n_groups > 0;
+	return behind;
 }
 
 /* A read round makes the leader tell of its commits at once. Without a majority it fails, once. */
 void behind_catch_up(void)
 {
-	uint32 n = n_groups;
+	uint32 n = behind ? n_groups : 0;
 
-	n_groups = 0;
+	behind = false;
 	for (NdGroupId g = 1; g <= n; g++)
 		if (nodedb_watermark(g) < wanted[g])
 			read_know(g);

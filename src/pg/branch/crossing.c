@@ -156,15 +156,47 @@ void crossing_end_younger(void)
 
 /* ---- who has to end ---- */
 
+#define DEADLOCK "deadlock detected"
+#define DEADLOCK_DETAIL "This transaction waited for an older one, which waits on another node."
+#define DEADLOCK_HINT "Run it again."
+
+static emit_log_hook_type prev_emit_log = NULL;
+
+static bool is_deadlock(int code)
+{
+	return code == ERRCODE_QUERY_CANCELED && crossings != NULL && MyProc != NULL &&
+		   pg_backend(MyProc) >= 0 && pg_lxid(MyProc) != InvalidLocalTransactionId &&
+		   pg_atomic_read_u32(&mine()->doomed) == pg_lxid(MyProc);
+}
+
 static void name_deadlock(void *arg)
 {
-	if (geterrcode() != ERRCODE_QUERY_CANCELED ||
-		pg_atomic_read_u32(&mine()->doomed) != pg_lxid(MyProc))
+	if (!is_deadlock(geterrcode()))
 		return;
 	errcode(ERRCODE_T_R_DEADLOCK_DETECTED);
-	errmsg("deadlock detected");
-	errdetail("This transaction waited for an older one, which waits on another node.");
-	errhint("Run it again.");
+	errmsg(DEADLOCK);
+	errdetail(DEADLOCK_DETAIL);
+	errhint(DEADLOCK_HINT);
+}
+
+/* Of a wait that nobody watched, which no handler of errors has caught. */
+static void emit_log(ErrorData *error)
+{
+	if (error->elevel == ERROR && is_deadlock(error->sqlerrcode))
+	{
+		error->sqlerrcode = ERRCODE_T_R_DEADLOCK_DETECTED;
+		error->message = pstrdup(DEADLOCK);
+		error->detail = pstrdup(DEADLOCK_DETAIL);
+		error->hint = pstrdup(DEADLOCK_HINT);
+	}
+	if (prev_emit_log != NULL)
+		prev_emit_log(error);
+}
+
+void crossing_init(void)
+{
+	prev_emit_log = emit_log_hook;
+	emit_log_hook = emit_log;
 }
 
 void crossing_watch(ErrorContextCallback *context)

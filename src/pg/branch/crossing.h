@@ -17,6 +17,7 @@
 
 #include "nodes/lockoptions.h"
 
+extern void crossing_init(void); /* a hook */
 extern Size crossing_shmem_size(void);
 extern void crossing_shmem_init(void *at, bool found);
 
@@ -30,7 +31,7 @@ extern uint64 crossing_born(void);
  * who waits for it, for deadlock_timeout.
  */
 extern void crossing_end_younger(void);
-/* Errors between these name the deadlock, if one ends this process's statement. After an error: none. */
+/* A deadlock between these has its SQLSTATE for handlers, too, not only for the client. */
 extern void crossing_watch(ErrorContextCallback *context);
 extern void crossing_watch_end(ErrorContextCallback *context);
 

@@ -14,6 +14,9 @@
  *    and PostgreSQL goes on as after a wait of its own.
  * 3. Whoever wants a row takes its key, also where he runs on the leading node himself.
  * 4. A transaction has one process on each node that takes keys: it never waits for itself.
+ *
+ * With one data group there are no keepers. Who finds a row taken still waits for its key: heap
+ * wakes all who wait for a row at each commit, to find the next one's version, and the key wakes one.
  */
 #include "branch/keepers.h"
 
@@ -31,10 +34,13 @@
 #include "shmem.h"
 #include "wait.h"
 
+#include "access/heapam.h"
 #include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
+#include "storage/bufmgr.h"
 #include "storage/proc.h"
+#include "storage/procarray.h"
 #include "utils/memutils.h"
 
 #define KEEPERS_MAX 8
@@ -246,7 +252,9 @@ static bool take(const RowKey *key, NdGroupId group, bool waits)
 
 	if (n_asked >= keys_max() || is_held(key))
 		return true;
-	if (branch_serves)
+	if (placement_groups() == 1)
+		(void) crossing_lock_row(key->hash, key->mode, true);
+	else if (branch_serves)
 		wait_in_branch(&w);
 	else
 		wait_at_origin(&w, nodedb_shared->self);
@@ -254,20 +262,46 @@ static bool take(const RowKey *key, NdGroupId group, bool waits)
 		return false;
 	n_asked++;
 	held[n_held++] = *key;
-	wait_watermark(group, w.commit, nodedb_commit_timeout);
+	if (w.commit != 0)
+		wait_watermark(group, w.commit, nodedb_commit_timeout);
 	return true;
 }
 
 /* A transaction that was sent to a branch is one of those that fight. */
 static bool is_kept(Relation rel)
 {
-	if (placement_groups() <= 1 || n_asked >= keys_max() || nodedb_max_branches == 0 ||
+	if (nodedb_max_branches == 0 || n_asked >= keys_max() || placement_groups() == 0 ||
 		RelationGetNamespace(rel) == nodedb_schema_oid())
 		return false;
 	if (branch_serves)
 		return call_is_possible();
 	return MyBackendType == B_BACKEND && nodedb_read_consistency >= READ_STRONG &&
 		   where_is_fought_for(RelationGetRelid(rel));
+}
+
+/*
+ * Has another transaction this version, and this one no share in it? A sharer would queue behind
+ * those who wait for him. Under the snapshot of a whole transaction nobody goes on to the next version.
+ */
+static bool is_worth_a_queue(Relation rel, ItemPointer tid, LockTupleMode mode, bool waits)
+{
+	HeapTupleData tuple;
+	Buffer buffer;
+	TransactionId xmax;
+	uint16 bits;
+
+	if (tid == NULL || !waits || mode < LockTupleNoKeyExclusive || IsolationUsesXactSnapshot())
+		return false;
+	tuple.t_self = *tid;
+	if (!heap_fetch(rel, SnapshotAny, &tuple, &buffer, false))
+		return false;
+	LockBuffer(buffer, BUFFER_LOCK_SHARE);
+	bits = tuple.t_data->t_infomask;
+	xmax = HeapTupleHeaderGetRawXmax(tuple.t_data);
+	UnlockReleaseBuffer(buffer);
+	return (bits & (HEAP_XMAX_INVALID | HEAP_XMAX_IS_MULTI)) == 0 &&
+		   !HEAP_XMAX_IS_KEYSHR_LOCKED(bits) && !TransactionIdIsCurrentTransactionId(xmax) &&
+		   (!HEAP_XMAX_IS_LOCKED_ONLY(bits) || TransactionIdIsInProgress(xmax));
 }
 
 bool keepers_wait(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode,
@@ -279,7 +313,7 @@ bool keepers_wait(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTuple
 	bool got = true;
 	int n;
 
-	if (!is_kept(rel))
+	if (!is_kept(rel) || (placement_groups() == 1 && !is_worth_a_queue(rel, tid, mode, waits)))
 		return true;
 	if (held == NULL)
 		held = MemoryContextAlloc(TopMemoryContext, keys_max() * sizeof(RowKey));

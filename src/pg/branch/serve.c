@@ -493,6 +493,7 @@ static void serve_one(void)
 	report_idle();
 	ReadyForQuery(DestRemote);
 	type = next_request(&m);
+	QueryCancelPending = false; /* it was for the last request, as after a client's message */
 	gone_home = false;
 	crossing_watch(&context);
 	enable_timeout_every(look_timeout, TimestampTzPlusMilliseconds(GetCurrentTimestamp(), LOOK_MS),

@@ -169,7 +169,7 @@ session_before_write(Relation rel)
 {
 	/* What comes without a statement: the fast path of libpq, which large objects use. */
 	if (role_come_home != NULL)
-		role_come_home("a call without a statement");
+		role_come_home(rel);
 	/* The full check once per transaction: a member that stops later makes the commit fail. */
 	if (!touched || pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
 		session_before_utility();
