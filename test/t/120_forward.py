@@ -541,10 +541,10 @@ def runs_there(c, s, table="calm"):
 
 @test
 def lost_conflicts_send_the_next_ones_there(c):
-    """One does for 500 commits, five in a row for longer."""
+    """One does for 100 commits, five in a row for longer."""
     first, second = [i for i in c if i != c.leader()]
     make(c, "CREATE TABLE calm (id int PRIMARY KEY, n int)", "INSERT INTO calm VALUES (1, 0)",
-         "CREATE PROCEDURE work() LANGUAGE plpgsql AS $$ BEGIN FOR i IN 1..501 LOOP "
+         "CREATE PROCEDURE work() LANGUAGE plpgsql AS $$ BEGIN FOR i IN 1..101 LOOP "
          "UPDATE hot SET n = 0 WHERE id = 1; COMMIT; END LOOP; END $$")
     with c.connect(second) as s:
         s.execute("SET nodedb.forward = auto")

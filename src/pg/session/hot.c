@@ -15,8 +15,9 @@
 
 #define TABLES 512
 #define HOT_MS 600000
-#define RARE 500 /* commits for which one loss counts */
-#define OFTEN 5	 /* losses in a row, no more than 2 * RARE commits between two: count for HOT_MS */
+#define RARE 100	 /* commits for which one loss counts */
+#define BETWEEN 1000 /* commits between two losses that are in a row */
+#define OFTEN 5		 /* losses in a row: they count for HOT_MS */
 
 typedef struct Heat
 {
@@ -58,7 +59,7 @@ static void note(RelationEntry *entry)
 
 	if (entry->row_serial != writeset_serial() || !entry->hash_known)
 		return;
-	before = commits_since(h, entry->group) <= 2 * RARE ? pg_atomic_read_u32(&h->losses) : 0;
+	before = commits_since(h, entry->group) <= BETWEEN ? pg_atomic_read_u32(&h->losses) : 0;
 	pg_atomic_write_u32(&h->losses, Min(before + 1, OFTEN));
 	pg_atomic_write_u64(&h->index, nodedb_watermark(entry->group));
 	pg_atomic_write_u64(&h->lost_at, GetCurrentTimestamp());

@@ -1,7 +1,7 @@
 /*
  * hot.h: tables whose rows several nodes fight for: transactions of this node lost there lately.
  *
- * A loss counts for the next 500 commits, so that a table where one of thousands loses costs no more
+ * A loss counts for the next 100 commits, so that a table where one of thousands loses costs no more
  * than before; several in a row, with few commits between, count for ten minutes.
  */
 #ifndef NODEDB_HOT_H
