@@ -139,6 +139,7 @@ typedef struct NodeConfig
 	uint32_t	entry_bytes_max;	/* larger proposals: ND_TOOBIG; not above StoreConfig.record_bytes_max; 0: WIRE_ENTRY_BYTES_MAX, which is also the most */
 	uint64_t	undurable_bytes_max;	/* in the store's buffers while the disk lags: above it no entries come in; 0: 128 MB */
 	uint32_t	sleep_after_ticks;	/* an idle group sleeps after so long (core/multiraft); 0: never */
+	bool		spares;			/* followers that commits do not need get their entries in batches: the host calls node_feed_spares() */
 	bool		fixed_leaders;	/* leadership stays where it is: no balance between nodes (balance.c) */
 	uint32_t	orphan_ticks;	/* a member out of reach for so long loses what its transactions reserved and their chunks; 0: never (orphan.c) */
 	uint64_t	scrub_bytes_per_s;	/* how fast the log is read again to find damage (store.h, store_scrub()); 0: never */
@@ -224,6 +225,9 @@ NdStatus	node_handle_join(Node *n, const uint8_t *request, size_t len, NdBuf *an
  */
 bool		node_commit_untold(const Node *n);
 void		node_tell_commit(Node *n);
+/* The same for entries that wait for a spare (core/raft/spare.c). So long a commit may take longer when a follower stalls. */
+bool		node_spares_wait(const Node *n);
+void		node_feed_spares(Node *n);
 /*
  * Is an entry visible on all nodes? node_ask_shown() asks the members to tell when their tables show the entry at index; node_shown_by_all() is the highest
  * one that all connected voters but this one have told of (UINT64_MAX: none is connected). node_shown(): this node's tables show everything up

@@ -529,6 +529,7 @@ void		node__fail_reads(NodeGroup *g, NdStatus reason);
 
 /* tick.c */
 void		node__plan_campaign(NodeGroup *g, NdNodeId gone);
+void		node__outdo_campaign(NodeGroup *g, const RaftMessage *prevote);	/* of a survivor that lacks entries */
 
 /* member.c */
 void		node__take_goal(Node *n, const RaftEntry *e);

@@ -30,6 +30,8 @@ static void take_raft(void *ctx, const RaftMessage *m)
 		node__wake(g);
 	node__disputes_told(g, m);
 	node__event(g, raft_step(g->raft, m));
+	if (m->type == RAFT_MSG_PREVOTE)
+		node__outdo_campaign(g, m);
 }
 
 static void take_proposal(void *ctx, const WireProposal *p)

@@ -14,6 +14,7 @@ static void tell_commit(NodeGroup *g)
 {
 	if (!g->leads || !node__ready(g))
 		return;
+	raft_feed_spares(g->raft);
 	raft_tell_commit(g->raft);
 	node__event(g, ND_OK);
 }

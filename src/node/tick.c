@@ -4,7 +4,8 @@
  * Early campaigns: when the connection to a leader's node breaks, its groups need not wait for an election timeout. The survivor that a group prefers
  * (balance.c) asks for votes at once, the next one a quarter of the timeout later, and so on. Pre-votes make that harmless when only the connection
  * broke: those who still hear the leader refuse (thesis, 9.6). Who lost it as well does not count as hearing it (raft_peer_unreachable()), so the first
- * one is elected; one that was refused because another noticed later asks again, a few times.
+ * one is elected; one that was refused because another noticed later asks again, a few times. One whose log is shorter cannot be elected, as a spare's often is:
+ * who refuses it for that asks at once.
  *
  * Ticks and rounds cost only for groups in Node.active. One that sleeps and waits for nothing leaves it here, and comes back with whatever happens to it.
  *
@@ -96,6 +97,19 @@ static void campaign(NodeGroup *g)
 	node__event(g, raft_campaign(g->raft));
 	if (--g->campaigns_left > 0)
 		g->campaign_tick = n->tick + 1 + nd_random_below(&n->random, n->config.election_ticks / 4 + 1);
+}
+
+void node__outdo_campaign(NodeGroup *g, const RaftMessage *prevote)
+{
+	Node	   *n = g->node;
+
+	if (g->campaign_tick == 0 || !node__ready(g))
+		return;
+	raft_status(g->raft, &n->scratch_status);
+	if (prevote->index >= n->scratch_status.durable_index)
+		return;
+	g->campaign_tick = n->tick;
+	campaign(g);
 }
 
 /* What is not connected cannot be waited for: when it comes, all groups wake. */
@@ -229,6 +243,27 @@ bool node_commit_untold(const Node *n)
 		if (n->active[i]->leads && node__ready(n->active[i]) && raft_commit_untold(n->active[i]->raft))
 			return true;
 	return false;
+}
+
+bool node_spares_wait(const Node *n)
+{
+	for (uint32_t i = 0; n->failed == ND_OK && i < n->n_active; i++)
+		if (n->active[i]->leads && node__ready(n->active[i]) && raft_spares_wait(n->active[i]->raft))
+			return true;
+	return false;
+}
+
+void node_feed_spares(Node *n)
+{
+	for (uint32_t i = 0; n->failed == ND_OK && i < n->n_active; i++)
+	{
+		NodeGroup  *g = n->active[i];
+
+		if (!g->leads || !node__ready(g) || !raft_spares_wait(g->raft))
+			continue;
+		raft_feed_spares(g->raft);
+		node__event(g, ND_OK);
+	}
 }
 
 void node_tell_commit(Node *n)

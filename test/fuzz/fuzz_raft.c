@@ -111,6 +111,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	lying = nd_read_u8(&choices) % 2 == 1;
 	r_init(r, nd_read_u8(&choices));
 	r->h.config.frugal = below(r, 2);
+	r->h.config.spares = r->h.config.frugal && size % 2 == 1;
 	for (int i = 0; i < EVENTS_MAX && !choices.failed && r->h.error[0] == '\0'; i++)
 	{
 		if (lying && below(r, 4) == 0)

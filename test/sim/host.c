@@ -724,6 +724,9 @@ static void work(Host *h)
 	h->work_scheduled = false;
 	/* in every second run: a flush may wait for parts that are to come (node_set_linger()) */
 	node_set_linger(h->node, h->sim->seed % 2 == 1 && (h->linger_end == 0 || h->sim->now < h->linger_end));
+	/* at some moments; else ticks do it */
+	if (h->sim->now % 4 == 0)
+		node_feed_spares(h->node);
 	more = node_work(h->node);
 	if (!node_lingers(h->node))
 		h->linger_end = 0;

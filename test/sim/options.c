@@ -125,6 +125,7 @@ static void choose_more(SimOptions *o, uint64_t seed)
 	}
 	o->node.sleep_after_ticks = nd_random_below(&r, 2) ? o->node.election_ticks * (uint32_t) PICK(&r, 1, 2, 5) : 0;
 	o->node.fixed_leaders = nd_random_below(&r, 4) == 0;
+	o->node.spares = nd_random_below(&r, 2) == 0;
 }
 
 /* Out of a generator of their own: what else a seed chooses stays as it was. */

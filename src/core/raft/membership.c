@@ -131,7 +131,7 @@ static void leave_if_removed(Raft *r)
 
 	if (r->self_voter || r->config->index > r->commit)
 		return;
-	r->tell_commit = true;
+	r->tell_commit = r->feed_spares = true;
 	raft__replicate(r);
 	for (uint32_t i = 0; i < r->n_peers; i++)
 		if (r->peers[i].voter && (best == NULL || r->peers[i].match > best->match))

@@ -113,6 +113,7 @@ static void tick_leader(Raft *r)
 		r->heartbeat_wanted = true;
 	if (r->send_retry)
 		r->send_wanted = true;
+	raft__spare_tick(r);
 	raft_tell_commit(r);
 	raft__age_rounds(r);
 	raft__leave_joint(r);

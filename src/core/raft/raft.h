@@ -153,6 +153,7 @@ typedef struct RaftConfig
 	uint64_t	uncommitted_bytes_max;	/* payload bytes not committed yet: above it raft_propose() says ND_BUSY */
 	bool		frugal;			/* fewer messages: commits are told with the next message, at the next tick, or to who waits for one (raft_commit_wanted());
 								 * a round for reads goes to just a quorum, to all at the next tick */
+	bool		spares;			/* with frugal: peers that commits do not need get their entries at raft_feed_spares(), or at the next tick */
 	uint32_t	priority;			/* 0 = ordinary; a higher one waits less for its election */
 	uint64_t	seed;
 	/* lease.c. The same on all replicas; 0: no promises are asked for, nor given. */
@@ -204,6 +205,9 @@ void		raft_commit_wanted(Raft *r, NdNodeId peer);
 /* With frugal: is there a peer that has not been told all that it could be? Tell all: the time that they may lag is over. */
 bool		raft_commit_untold(const Raft *r);
 void		raft_tell_commit(Raft *r);
+/* With spares, likewise: do entries wait for one? Let them go. */
+bool		raft_spares_wait(const Raft *r);
+void		raft_feed_spares(Raft *r);
 /*
  * A lease: until raft_lease(), by RaftConfig.clock_us, nobody else commits anything, so all that is acknowledged anywhere is at or below our commit of that moment. 0: there is none. What
  * the driver tells its readers of it, it tells before messages of the same update leave. A new leader commits nothing until its predecessor's lease is over. Wanted only when all

@@ -9,6 +9,7 @@
  *   append.c          a follower's side: APPEND, HEARTBEAT, SNAPSHOT
  *   membership.c      a leader: changes of the configuration
  *   replication.c     a leader's side: progress of the peers, APPENDs, commit by counting, proposals
+ *   spare.c           which peers get their entries in batches
  *   readindex.c       rounds and reads
  *   lease.c           promises, and until when nobody else commits
  *   update.c          queues of messages, RaftUpdate, storage completions
@@ -67,6 +68,8 @@ typedef struct RaftPeer
 	uint64_t	next;			/* next entry to send; > match */
 	uint64_t	told_commit;	/* the commit that our last APPEND lets it take */
 	uint64_t	wanted_commit;	/* frugal: it waits for the commit of this entry */
+	bool		spare;			/* spare.c */
+	uint32_t	wants_ticks;	/* ... for so many more it is none */
 	uint64_t	acked_round;	/* newest heartbeat round that it answered */
 	uint64_t	promised_round;	/* newest one that it answered with a promise */
 	bool		in_round;		/* scratch: chosen for a round */
@@ -171,6 +174,8 @@ struct Raft
 	uint64_t	term_start;		/* index of the no-op: an entry of this term is committed when commit reaches it */
 	uint32_t	heartbeat_elapsed;
 	bool		heartbeat_wanted;
+	uint64_t	race;			/* spare.c: the entry that shows who is a spare; 0: that is known */
+	bool		feed_spares;	/* ... they get their entries with the next update */
 	bool		tell_commit;	/* frugal: tell all peers with the next update */
 	bool		send_wanted;	/* look at the peers when the next update is taken */
 	bool		send_retry;		/* memory or the log's reader said "later": look again at the next tick */
@@ -289,6 +294,7 @@ void		raft__configuration_committed(Raft *r);	/* the leader's commit moved: what
 bool		raft__become_leader(Raft *r);	/* false: no memory, nothing changed */
 void		raft__peer_start(Raft *r, RaftPeer *p);
 void		raft__peer_clear(RaftPeer *p);
+bool		raft__inflight_full(const Raft *r, const RaftPeer *p);
 void		raft__replicate(Raft *r);
 void		raft__advance_commit(Raft *r, uint64_t commit);
 void		raft__count(Raft *r);
@@ -296,6 +302,12 @@ void		raft__clear_batches(Raft *r);
 void		raft__handle_append_reply(Raft *r, RaftPeer *p, const RaftMessage *m);
 void		raft__handle_heartbeat_reply(Raft *r, RaftPeer *p, const RaftMessage *m);
 void		raft__handle_snapshot_reply(Raft *r, RaftPeer *p, const RaftMessage *m);
+
+/* spare.c */
+void		raft__spare_tick(Raft *r);
+void		raft__spare_wants(Raft *r, RaftPeer *p);	/* somebody there waits for a commit */
+void		raft__spare_committed(Raft *r);
+bool		raft__spare_waits(const Raft *r, const RaftPeer *p);	/* has it entries to come that may wait? */
 
 /* readindex.c */
 bool		raft__round_due(const Raft *r);

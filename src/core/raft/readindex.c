@@ -64,6 +64,12 @@ static uint64_t get_in_round(const RaftPeer *p)
 	return p->in_round;
 }
 
+/* A spare would be woken for the round alone. */
+static bool answers_better(const RaftPeer *p, const RaftPeer *than)
+{
+	return p->acked_round > than->acked_round || (p->acked_round == than->acked_round && than->spare && !p->spare);
+}
+
 /* Just a quorum: those who answered last. If one of them is silent now, the next tick asks all. */
 static void choose_peers(Raft *r)
 {
@@ -74,7 +80,7 @@ static void choose_peers(Raft *r)
 		RaftPeer   *best = NULL;
 
 		for (uint32_t i = 0; i < r->n_peers; i++)
-			if (r->peers[i].voter && !r->peers[i].in_round && (best == NULL || r->peers[i].acked_round > best->acked_round))
+			if (r->peers[i].voter && !r->peers[i].in_round && (best == NULL || answers_better(&r->peers[i], best)))
 				best = &r->peers[i];
 		if (best != NULL)
 			best->in_round = true;

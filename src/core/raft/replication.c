@@ -23,6 +23,8 @@ void raft__peer_start(Raft *r, RaftPeer *p)
 	p->next = r->log.last + 1;
 	p->told_commit = 0;
 	p->wanted_commit = 0;
+	p->spare = false;
+	p->wants_ticks = 0;
 	p->acked_round = 0;
 	p->promised_round = 0;
 	p->active = false;
@@ -53,7 +55,7 @@ static void enter(RaftPeer *p, RaftPeerState state)
 		p->next = p->match + 1;
 }
 
-static bool inflight_full(const Raft *r, const RaftPeer *p)
+bool raft__inflight_full(const Raft *r, const RaftPeer *p)
 {
 	return p->inflight_n >= r->cfg.inflight_max ||
 		(p->inflight_n > 0 && p->inflight_bytes >= r->cfg.inflight_bytes_max && !MUTANT(RAFT_INFLIGHT_UNBOUNDED));
@@ -260,6 +262,7 @@ void raft_commit_wanted(Raft *r, NdNodeId peer)
 
 void raft__commit_wanted(Raft *r, RaftPeer *p, uint64_t index)
 {
+	raft__spare_wants(r, p);
 	p->wanted_commit = raft__max(p->wanted_commit, index);
 	r->send_wanted = r->send_wanted || commit_due(r, p);
 }
@@ -267,7 +270,7 @@ void raft__commit_wanted(Raft *r, RaftPeer *p, uint64_t index)
 bool raft_commit_untold(const Raft *r)
 {
 	for (uint32_t i = 0; r->state == RAFT_LEADER && r->frozen == NULL && i < r->n_peers; i++)
-		if (r->peers[i].state != PEER_SNAPSHOT && raft__min(r->commit, r->peers[i].match) > r->peers[i].told_commit)
+		if (r->peers[i].state != PEER_SNAPSHOT && raft__min(r->commit, r->peers[i].match) > r->peers[i].told_commit && !raft__spare_waits(r, &r->peers[i]))
 			return true;
 	return false;
 }
@@ -299,7 +302,9 @@ void raft__replicate(Raft *r)
 			send_append(r, p, p->next - 1, p->next <= r->log.last);
 			continue;
 		}
-		while (p->next <= r->log.last && !inflight_full(r, p))
+		if (!r->feed_spares && raft__spare_waits(r, p))
+			continue;
+		while (p->next <= r->log.last && !raft__inflight_full(r, p))
 		{
 			p->check = false;
 			if (!send_append(r, p, p->next - 1, true))
@@ -311,6 +316,7 @@ void raft__replicate(Raft *r)
 			send_append(r, p, p->match, false);
 	}
 	r->tell_commit = false;
+	r->feed_spares = false;
 }
 
 /* ---- commit ---- */
@@ -355,6 +361,7 @@ void raft__count(Raft *r)
 		return;
 	raft__advance_commit(r, index);
 	r->send_wanted = true;
+	raft__spare_committed(r);
 	raft__configuration_committed(r);
 }
 
@@ -369,6 +376,7 @@ bool raft__become_leader(Raft *r)
 	r->election_elapsed = 0;
 	r->heartbeat_elapsed = 0;
 	r->confirmed_round = r->round;
+	r->race = 0;
 	r->send_wanted = true;
 	for (uint32_t i = 0; i < r->n_peers; i++)
 		raft__peer_start(r, &r->peers[i]);

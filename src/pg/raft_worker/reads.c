@@ -37,6 +37,7 @@ static void begin(Under *u, uint64 done)
 	uint32 n = raft_worker_groups();
 	uint64 token = u->round.last;
 
+	applier_is_awaited();
 	u->waiting = 1; /* so that an answer inside node_read() does not end the round early */
 	/* A node that is quarantined may be up to date, with rows that no other node has. */
 	u->failed = n == 0 || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED;

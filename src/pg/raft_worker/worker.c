@@ -326,6 +326,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	config.heartbeat_ticks = Max(1, config.election_ticks / 8);
 	config.append_bytes_max = 1 << 20;
 	config.inflight_max = 256;
+	config.spares = true;
 	config.inflight_bytes_max = 16 << 20;
 	config.uncommitted_bytes_max = 64 << 20;
 	config.certifier = rw.limits;
@@ -687,6 +688,13 @@ transport_ready(const WaitEvent *events, int n)
 	return latch && n == 1;
 }
 
+/* The timeout, or less if this moment comes before. 0: there is none. */
+static long
+until(uint64 moment, uint64 now, long timeout)
+{
+	return moment == 0 ? timeout : Min(timeout, moment > now ? (long) (moment - now) : 0);
+}
+
 static void
 loop(void)
 {
@@ -696,6 +704,8 @@ loop(void)
 	uint64		next_status = 0;
 	uint64		next_durable = 0;
 	uint64		tell_commit = 0;
+	uint64		feed_spares = 0;
+	uint64		wake_applier = 0;
 	uint64		linger_end = 0;
 	bool		awaited = false;
 	bool		more = false;	/* the node was not through with what there was */
@@ -711,10 +721,8 @@ loop(void)
 
 		if (rw.ring_full || awaited || more)
 			timeout = Min(timeout, 1);
-		if (tell_commit != 0)
-			timeout = Min(timeout, tell_commit > now ? (long) (tell_commit - now) : 0);
-		if (linger_end != 0)
-			timeout = Min(timeout, linger_end > now ? (long) (linger_end - now) : 0);
+		timeout = until(tell_commit, now, until(feed_spares, now, timeout));
+		timeout = until(linger_end, now, until(wake_applier, now, timeout));
 		if (set_transport != rw.transport_number)
 		{
 			FreeWaitEventSet(set);
@@ -755,6 +763,11 @@ loop(void)
 		rw.ring_full = false;
 		if (tell_commit != 0 && now >= tell_commit)
 			node_tell_commit(rw.node);
+		if (feed_spares != 0 && now >= feed_spares)
+		{
+			node_feed_spares(rw.node);
+			feed_spares = 0;
+		}
 		node_set_linger(rw.node, vfs_posix_job_us(rw.vfs) >= LINGER_FROM_US && (linger_end == 0 || now < linger_end));
 		awaited = follow_shown();
 		more = true;
@@ -768,6 +781,11 @@ loop(void)
 			tell_commit = 0;
 		else if (tell_commit == 0 || now >= tell_commit)
 			tell_commit = now + COMMIT_LAG_MS;
+		if (!node_spares_wait(rw.node))
+			feed_spares = 0;
+		else if (feed_spares == 0)
+			feed_spares = now + SPARE_LAG_MS;
+		wake_applier = applier_turn(now);
 		if (now >= next_durable)
 		{
 			next_durable = now + 1000;
