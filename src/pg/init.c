@@ -29,7 +29,7 @@
  *     session/session.c        locks, isolation level, who was told to give way (Start)
  *     session/read.c           waits for what the statement has to see, and renews its snapshot (Start, Run)
  *   object_access: each looks at what has happened, after the one inside it
- *     retry/retry.c, largeobject/capture.c, others, ddl/keep.c, ddl/touched.c, sequence/utility.c, session/read.c
+ *     retry/retry.c, largeobject/capture.c, others, branch/variables.c, ddl/keep.c, ddl/touched.c, sequence/utility.c, session/read.c
  *   planner, needs_fmgr
  *     sequence/rewrite.c       calls of nextval() and its like become the cluster's
  *   ClientAuthentication

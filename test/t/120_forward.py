@@ -559,6 +559,7 @@ def lost_conflicts_send_the_next_ones_there(c):
             s.execute("SET nodedb.forward = auto")
             equal(runs_there(c, s), True)
             c.execute(c.leader(), "CALL work()")
+            c.wait_caught_up()
             equal(runs_there(c, s), losses == 5, "%d" % losses)
 
 
@@ -579,6 +580,18 @@ def listed_tables_go_there_at_once(c):
         equal(runs_there(c, s, "stock"), False)
         for names in ("a b", "a,", '"a', "a.b.c", "a."):
             fails("22023", s.execute, "SET nodedb.forward_tables = '%s'" % names)
+
+
+@test
+def triggers_stay_with_the_variables_of_their_library(c):
+    make(c, "CREATE EXTENSION lo", "CREATE TABLE rasters (n int, raster lo)",
+         "CREATE TRIGGER tidy BEFORE DELETE ON rasters FOR EACH ROW EXECUTE FUNCTION "
+         "lo_manage(raster)", "CREATE EXTENSION pgcrypto")
+    with c.connect(away(c)) as s:
+        s.execute("SELECT gen_random_bytes(1)")
+        equal(runs_there(c, s, "rasters"), True, "a function of another library")
+        fails("XX000", s.execute, "SELECT lo_manage()")
+        equal([runs_there(c, s, table) for table in ("rasters", "stock")], [False, True])
 
 
 # Where a branch commits (src/pg/stop_event.h), and what its client hears when it ends there.

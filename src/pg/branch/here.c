@@ -6,9 +6,12 @@
  */
 #include "branch/here.h"
 
+#include "branch/variables.h"
+
 #include "access/transam.h"
 #include "catalog/pg_type.h"
 #include "nodes/nodeFuncs.h"
+#include "storage/lockdefs.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
@@ -51,7 +54,7 @@ static bool is_of_session(Oid function, void *context)
 		case F_SET_CONFIG:
 			return true;
 		default:
-			return is_ours_of_session(function);
+			return is_ours_of_session(function) || variables_matter_to_function(function);
 	}
 }
 
@@ -147,7 +150,23 @@ static bool reads_catalogue(const PlannedStmt *plan)
 	return false;
 }
 
+static bool fires_triggers_of_session(const PlannedStmt *plan)
+{
+	ListCell *lc;
+
+	foreach (lc, plan->rtable)
+	{
+		const RangeTblEntry *rte = lfirst_node(RangeTblEntry, lc);
+
+		if (rte->rtekind == RTE_RELATION && rte->rellockmode == RowExclusiveLock &&
+			variables_matter_to_table(rte->relid))
+			return true;
+	}
+	return false;
+}
+
 bool here_is_meant(const PlannedStmt *plan)
 {
-	return reads_catalogue(plan) || plan_means_here(plan->planTree) || any_plan(plan->subplans);
+	return reads_catalogue(plan) || plan_means_here(plan->planTree) || any_plan(plan->subplans) ||
+		   (variables_are_set() && fires_triggers_of_session(plan));
 }

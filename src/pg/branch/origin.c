@@ -12,6 +12,7 @@
 #include "branch/listed.h"
 #include "branch/statement.h"
 #include "branch/there.h"
+#include "branch/variables.h"
 #include "branch/where.h"
 
 #include "role.h"
@@ -289,6 +290,8 @@ void branch_guc_init(void)
 
 void branch_init(void)
 {
+	if (nodedb_max_branches > 0)
+		variables_init();
 	crossing_init();
 	there_init();
 	statement_init();
