@@ -7,7 +7,7 @@ import threading
 
 from harness import PACE, Cluster, equal, main, poll, setup, test
 from postgres import MAJOR
-from scenario import at_event
+from scenario import Session, at_event
 
 # The second one subscribes to what the first one publishes. Its WAL is flushed late, so that a
 # crash loses much of it.
@@ -73,9 +73,18 @@ def workers_end_behind_the_verdict(other):
     """Their transactions are in the log by then: the applier finishes them."""
     other.execute(1, "ALTER DATABASE nodedb SET nodedb.stop_at = 'granted'")
     yield lambda: poll("a worker at its verdict", lambda: at_event(other, 1, "granted"))
-    for pid in at_event(other, 1, "granted"):
-        os.kill(pid, signal.SIGTERM)
-    other.execute(1, "SET nodedb.stop_at = ''; ALTER DATABASE nodedb RESET nodedb.stop_at")
+
+    def is_reset():
+        """The next worker may get there first, and the command waits behind it."""
+        for pid in at_event(other, 1, "granted"):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+        return not s.busy()
+
+    with Session(other, 1, "SET nodedb.stop_at = ''") as s:
+        s.start("ALTER DATABASE nodedb RESET nodedb.stop_at")
+        poll("the end of the setting", is_reset)
+        equal(s.end(), "ok")
     # one may have begun meanwhile
     other.execute(1, "SELECT pg_terminate_backend(pid) FROM pg_stat_subscription")
 

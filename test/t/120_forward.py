@@ -373,7 +373,8 @@ def a_lock_of_the_session_is_never_left_in_a_branch(c):
             s.execute(change)
             equal(s.value("SELECT pg_advisory_unlock(6)"), "t", call)
             s.execute("SELECT pg_advisory_unlock_all()")
-            equal(s.value("SELECT count(*) FROM nodedb.advisory_locks"), "0", call)
+            poll("no lock to be left of " + call,
+                 lambda: s.value("SELECT count(*) FROM nodedb.advisory_locks") == "0")
 
 
 @test
