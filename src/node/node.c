@@ -394,8 +394,9 @@ bool node_work(Node *n)
 		node__release_clean(n);
 		/* A leader's appends leave before its own flush: the followers' disks work at the same time (thesis, 10.2.1). */
 		node__send_all(n);
-		more |= node__flush_start(n);
+		/* A fast disk is flushed on this thread: what is committed already need not wait for that. */
 		more |= deliver_round(n);
+		more |= node__flush_start(n);
 		for (uint32_t i = 0; i < n->n_active; i++)
 			more |= n->active[i]->dirty && node__ready(n->active[i]);
 	}

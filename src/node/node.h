@@ -4,8 +4,8 @@
  *
  * What it owns: the Raft groups, their certifiers, the table of pending local proposals and reads. It borrows store and transport.
  *
- * One round of node_work(): gather updates of all groups -> store (append, hard states) -> send what may leave now -> start one flush
- * -> when a flush has finished: release what depended on it, raft_persisted() -> deliver newly committed entries that are locally durable.
+ * One round of node_work(): gather updates of all groups -> store (append, hard states) -> send what may leave now -> deliver newly committed entries
+ * that are locally durable -> start one flush -> when a flush has finished: release what depended on it, raft_persisted().
  *
  * Invariants:
  * 1. A message that depends on hard state or entries leaves only after the flush that covers them.
