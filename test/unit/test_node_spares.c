@@ -27,6 +27,7 @@ static NdNodeId with_a_spare(Kit *k, uint32_t which, NdNodeId *spare)
 	kit_tick(k, ELECTION);
 	k->nodes[*spare].stopped = true;
 	assert_int_equal(kit_propose(k, leader, 1, 1, 0, 1, 100), ND_OK);
+	assert_int_equal(kit_propose(k, leader, 1, 3, 0, 3, 100), ND_OK); /* they overlap */
 	kit_settle(k);
 	k->nodes[*spare].stopped = false;
 	kit_settle(k);

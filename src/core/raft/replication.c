@@ -352,6 +352,7 @@ static uint64_t get_match(const RaftPeer *p)
 void raft__count(Raft *r)
 {
 	uint64_t	own = MUTANT(RAFT_COUNT_OWN_UNDURABLE) ? r->log.last : r->log.durable;
+	uint64_t	before = r->commit;
 	uint64_t	index;
 
 	if (r->state != RAFT_LEADER || raft__lease_holds_back(r))
@@ -361,7 +362,7 @@ void raft__count(Raft *r)
 		return;
 	raft__advance_commit(r, index);
 	r->send_wanted = true;
-	raft__spare_committed(r);
+	raft__spare_committed(r, before);
 	raft__configuration_committed(r);
 }
 

@@ -11,10 +11,13 @@
  * 2. Those who are no spares were a quorum at the last race. If one of them stalls, a commit waits
  *    for raft_feed_spares() once; then the spare has been faster, and there is a new race.
  * 3. A peer whose sessions wait for commits, or read, is no spare: they would wait for its flush.
+ * 4. There are none while entries come one after the other: little would share a batch, and its
+ *    flush would be in the way of the next commit (a tenth slower with one client).
  */
 #include "raft_internal.h"
 
 #define ENTRIES_MAX 64 /* that wait for one peer: who catches up is not slowed down */
+#define CROWD_TICKS 2  /* after entries have overlapped more are expected to */
 #define WANTS_TICKS 5  /* after its last question a peer is expected to have another */
 
 static void begin_race(Raft *r)
@@ -33,6 +36,7 @@ void raft__spare_tick(Raft *r)
 		return;
 	for (uint32_t i = 0; i < r->n_peers; i++)
 		r->peers[i].wants_ticks -= r->peers[i].wants_ticks > 0;
+	r->crowd_ticks -= r->crowd_ticks > 0;
 	begin_race(r);
 }
 
@@ -45,15 +49,18 @@ void raft__spare_wants(Raft *r, RaftPeer *p)
 	p->wants_ticks = WANTS_TICKS;
 }
 
-void raft__spare_committed(Raft *r)
+void raft__spare_committed(Raft *r, uint64_t before)
 {
 	bool overtaken = false;
 	bool stepped_in = false;
 
+	if (r->cfg.spares && r->log.last > before + 1)
+		r->crowd_ticks = CROWD_TICKS;
 	if (r->race != 0 && r->commit >= r->race)
 	{
 		for (uint32_t i = 0; i < r->n_peers; i++)
-			r->peers[i].spare = r->peers[i].match < r->race && r->peers[i].wants_ticks == 0;
+			r->peers[i].spare =
+				r->crowd_ticks > 0 && r->peers[i].match < r->race && r->peers[i].wants_ticks == 0;
 		r->race = 0;
 		return;
 	}
