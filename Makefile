@@ -331,6 +331,7 @@ test-long:
 	@NODEDB_LONG=1 test/lint/lint
 	@for t in 034_many_objects 047_copies 049_copies_faults 049_compare 050_many_kills 065_large 130_day 131_prometheus; do NODEDB_LONG=1 test/t/$$t.py || exit 1; done
 	@NODEDB_RELEASED=0.3 test/t/005_upgrade.py
+	@test/pg-suite/run --forward
 	@NODEDB_RELEASED=0.5 test/t/122_forward_upgrade.py
 	@$(MAKE) --no-print-directory test PG=18
 

@@ -2,7 +2,7 @@
  * applier.c: when the raft worker wakes the applier.
  *
  * A batch costs the applier a wake-up, a transaction and the opening of its tables, however few
- * rows it has. So on a node where no session commits or reads strongly, batches are APPLY_LAG_MS
+ * rows it has. So on a node where no session commits or waits to read, batches are APPLY_LAG_MS
  * apart. After a pause the first ticket is applied at once.
  *
  * Invariant: no ticket waits longer than that for its wake-up, and none at all behind a session's

@@ -770,6 +770,8 @@ loop(void)
 		}
 		node_set_linger(rw.node, vfs_posix_job_us(rw.vfs) >= LINGER_FROM_US && (linger_end == 0 || now < linger_end));
 		awaited = follow_shown();
+		if (awaited)
+			applier_is_awaited();
 		more = true;
 		for (int i = 0; more && i < 16; i++)
 			more = node_work(rw.node);

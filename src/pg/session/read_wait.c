@@ -270,9 +270,18 @@ fresh(const ReadGroups *groups, uint32 n)
 static void
 add_token(const ReadGroups *groups, uint32 n)
 {
+	RoundsRequest nobody_waits;
+	bool		behind = false;
+
 	for (NdGroupId g = 1; g < n; g++)
 		if (reads_from(groups, g))
+		{
 			target[g] = Max(target[g], read_token[g]);
+			behind |= nodedb_watermark(g) < read_token[g];
+		}
+	/* So the leader and the applier hear that somebody waits here. */
+	if (behind)
+		rounds_ask(&nobody_waits, n, groups->all, groups->some);
 }
 
 /* False when we are in the way. */
