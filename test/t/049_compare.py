@@ -109,9 +109,10 @@ def a_row_that_differs_is_found(c):
     a_round(c)
     equal(sorted(differences(c)),
           [("node%d" % odd, table) for table in ("keyless", "many", "pg_largeobject", "total")])
-    equal(c.value(1, "SELECT count(*) FROM nodedb.differences WHERE table_name = 'pg_largeobject'"
-                     " AND 1007 > coalesce(after[1], '0')::int"
-                     " AND 1007 <= coalesce(up_to[1], '2000')::int"), "1")
+    # Several nodes may tell of a range, and one that a node has missed is read again.
+    equal(c.value(1, "SELECT bool_and(1007 > coalesce(after[1], '0')::int"
+                     " AND 1007 <= coalesce(up_to[1], '2000')::int)"
+                     " FROM nodedb.differences WHERE table_name = 'pg_largeobject'"), "t")
     row = c.execute(1, """
         SELECT (3, 'n10') > (coalesce(after[1], '-1')::int, coalesce(after[2], '')),
                (3, 'n10') <= (coalesce(up_to[1], '99')::int, coalesce(up_to[2], '')),
