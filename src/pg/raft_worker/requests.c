@@ -22,73 +22,68 @@
 
 typedef struct PendingKey
 {
-	TxnId txn; /* of this life; of a CANCEL any that somebody asked for (session/outcome.c) */
-	uint32 kind;
-	uint32 flags;
+	TxnId		txn;			/* of this life; of a CANCEL any that somebody asked for (session/outcome.c) */
+	uint32		kind;
+	uint32		flags;
 } PendingKey;
 
 typedef struct Pending
 {
-	PendingKey key;
-	NdGroupId group; /* ND_GROUP_SEQUENCER: a MARKER */
-	uint32 slot;
-	uint64 request;
+	PendingKey	key;
+	NdGroupId	group;			/* ND_GROUP_SEQUENCER: a MARKER */
+	uint32		slot;
+	uint64		request;
 	/* MARKER */
-	Verdict verdict; /* of the first MARKER that voted no; VERDICT_NONE: none was delivered here */
-	NdGroupId verdict_group;
-	uint64 verdict_index;
-	uint32 aborts; /* OUTCOMEs that abort, delivered here */
-	uint64
-		until_tick; /* it is aborted, and answered at this tick though no reason is known; 0: not aborted */
+	Verdict		verdict;		/* of the first MARKER that voted no; VERDICT_NONE: none was delivered here */
+	NdGroupId	verdict_group;
+	uint64		verdict_index;
+	uint32		aborts;			/* OUTCOMEs that abort, delivered here */
+	uint64		until_tick;		/* it is aborted, and answered at this tick though no reason is known; 0: not aborted */
 } Pending;
 
-#define REASON_TICKS                                                                               \
-	(1000 /                                                                                        \
-	 TICK_MS) /* how long an abort is not told because the MARKER that says why may be on its way */
+#define REASON_TICKS (1000 / TICK_MS)	/* how long an abort is not told because the MARKER that says why may be on its way */
 
-#define CIRCLE_TICKS                                                                               \
-	(100 /                                                                                         \
-	 TICK_MS) /* how often those who wait for reservations look whether they wait in a circle */
+#define CIRCLE_TICKS (100 / TICK_MS)	/* how often those who wait for reservations look whether they wait in a circle */
 
 typedef struct WaitingKey
 {
-	TxnId txn;
-	NdGroupId group;
-	uint32 zero;
+	TxnId		txn;
+	NdGroupId	group;
+	uint32		zero;
 } WaitingKey;
 
 /* A RESERVE of this life that stands in the queue of a group's certifier. */
 typedef struct Waiting
 {
-	WaitingKey key;
-	uint32 slot;
-	uint64 request;
+	WaitingKey	key;
+	uint32		slot;
+	uint64		request;
 } Waiting;
 
 static HTAB *pending = NULL;
 static uint64 tick = 0;
-static uint32 n_unexplained = 0; /* Pendings with until_tick */
-static uint64 parts_end = 0;	 /* first part not handed out */
+static uint32 n_unexplained = 0;	/* Pendings with until_tick */
+static uint64 parts_end = 0;	/* first part not handed out */
 static HTAB *waiting = NULL;
 
-void requests_init(void)
+void
+requests_init(void)
 {
-	HASHCTL ctl;
+	HASHCTL		ctl;
 
 	memset(&ctl, 0, sizeof(ctl));
 	ctl.keysize = sizeof(PendingKey);
 	ctl.entrysize = sizeof(Pending);
 	/* Process life: the pending requests of all backends. */
 	ctl.hcxt = TopMemoryContext;
-	pending =
-		hash_create("nodedb pending requests", 256, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	pending = hash_create("nodedb pending requests", 256, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 	ctl.keysize = sizeof(WaitingKey);
 	ctl.entrysize = sizeof(Waiting);
-	waiting = hash_create("nodedb waiting reservations", 256, &ctl,
-						  HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	waiting = hash_create("nodedb waiting reservations", 256, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 }
 
-static void wake(uint32 slot)
+static void
+wake(uint32 slot)
 {
 	SetLatch(&ProcGlobal->allProcs[nodedb_slots[slot].pgprocno].procLatch);
 }
@@ -98,22 +93,24 @@ static void wake(uint32 slot)
  * has its answer already, and its backend reads the same fields (another ticket there would let the turnstile stand for ever). When the
  * request is abandoned in between, no harm: a newer one gets its answer from this process, later, and over these fields.
  */
-static bool awaits(uint32 slot, uint64 request)
+static bool
+awaits(uint32 slot, uint64 request)
 {
 	return pg_atomic_read_u64(&nodedb_slots[slot].word) == slot_word(request, SLOT_TAKEN);
 }
 
 /* Show an answer whose fields are written; false when the request was abandoned. */
-static bool answer(uint32 slot, uint64 request, SlotState state)
+static bool
+answer(uint32 slot, uint64 request, SlotState state)
 {
-	uint64 expected = slot_word(request, SLOT_TAKEN);
+	uint64		expected = slot_word(request, SLOT_TAKEN);
 
 	pg_write_barrier();
-	return pg_atomic_compare_exchange_u64(&nodedb_slots[slot].word, &expected,
-										  slot_word(request, state));
+	return pg_atomic_compare_exchange_u64(&nodedb_slots[slot].word, &expected, slot_word(request, state));
 }
 
-static void answer_failed(uint32 slot, uint64 request, NdStatus reason, bool unknown)
+static void
+answer_failed(uint32 slot, uint64 request, NdStatus reason, bool unknown)
 {
 	if (!awaits(slot, request))
 		return;
@@ -123,9 +120,10 @@ static void answer_failed(uint32 slot, uint64 request, NdStatus reason, bool unk
 		wake(slot);
 }
 
-static PendingKey pending_key(TxnId txn, EntryKind kind, uint16 flags)
+static PendingKey
+pending_key(TxnId txn, EntryKind kind, uint16 flags)
 {
-	PendingKey key;
+	PendingKey	key;
 
 	memset(&key, 0, sizeof(key));
 	key.txn = txn;
@@ -134,22 +132,25 @@ static PendingKey pending_key(TxnId txn, EntryKind kind, uint16 flags)
 	return key;
 }
 
-static Pending *find_pending(const EntryHeader *h)
+static Pending *
+find_pending(const EntryHeader *h)
 {
-	PendingKey key = pending_key(h->txn, h->kind, h->flags);
+	PendingKey	key = pending_key(h->txn, h->kind, h->flags);
 
 	return hash_search(pending, &key, HASH_FIND, NULL);
 }
 
 /* A MARKER or an OUTCOME of a transaction over several groups that a backend here waits for. */
-static Pending *find_several(TxnId txn)
+static Pending *
+find_several(TxnId txn)
 {
-	PendingKey key = pending_key(txn, ENTRY_MARKER, 0);
+	PendingKey	key = pending_key(txn, ENTRY_MARKER, 0);
 
 	return hash_search(pending, &key, HASH_FIND, NULL);
 }
 
-static void forget_pending(Pending *p)
+static void
+forget_pending(Pending *p)
 {
 	n_unexplained -= p->until_tick != 0;
 	hash_search(pending, &p->key, HASH_REMOVE, NULL);
@@ -157,7 +158,8 @@ static void forget_pending(Pending *p)
 
 /* ---- taking requests ---- */
 
-static void copy_request(NodedbSlot *slot, NdBlob **copy)
+static void
+copy_request(NodedbSlot *slot, NdBlob **copy)
 {
 	MemoryContext context = CurrentMemoryContext;
 
@@ -193,10 +195,11 @@ static void copy_request(NodedbSlot *slot, NdBlob **copy)
 }
 
 /* What a request is about; node_propose() and node_propose_several() look at the rest. */
-static NdStatus peek_request(const NdBlob *blob, EntryKind kind, EntryHeader *header)
+static NdStatus
+peek_request(const NdBlob *blob, EntryKind kind, EntryHeader *header)
 {
-	SeqEntry entry;
-	NdStatus status;
+	SeqEntry	entry;
+	NdStatus	status;
 
 	if (kind != ENTRY_MARKER)
 		return entry_peek(blob->data, blob->len, header);
@@ -204,36 +207,36 @@ static NdStatus peek_request(const NdBlob *blob, EntryKind kind, EntryHeader *he
 	if (status == ND_OK && entry.kind != SEQ_REQUEST)
 		status = ND_INVALID;
 	if (status == ND_OK)
-		*header = (EntryHeader){.kind = ENTRY_MARKER, .txn = entry.txn};
+		*header = (EntryHeader) {.kind = ENTRY_MARKER, .txn = entry.txn};
 	return status;
 }
 
-static void take(uint32 number)
+static void
+take(uint32 number)
 {
 	NodedbSlot *slot = &nodedb_slots[number];
-	uint64 word = pg_atomic_read_u64(&slot->word);
-	uint64 request = word >> 8;
-	uint64 expected = slot_word(request, SLOT_SUBMITTED);
-	EntryKind kind = slot->kind;
-	NdGroupId group = slot->group;
-	uint32 ticks = Max(1, slot->timeout_ms / TICK_MS);
-	NdBlob *blob = NULL;
+	uint64		word = pg_atomic_read_u64(&slot->word);
+	uint64		request = word >> 8;
+	uint64		expected = slot_word(request, SLOT_SUBMITTED);
+	EntryKind	kind = slot->kind;
+	NdGroupId	group = slot->group;
+	uint32		ticks = Max(1, slot->timeout_ms / TICK_MS);
+	NdBlob	   *blob = NULL;
 	EntryHeader header;
-	PendingKey key;
-	Pending *p;
-	bool found;
-	NdStatus status;
+	PendingKey	key;
+	Pending    *p;
+	bool		found;
+	NdStatus	status;
 
 	if (slot_state(word) == SLOT_SUBMITTED || kind == ENTRY_CANCEL)
 		copy_request(slot, &blob);
 	pg_memory_barrier();
-	pg_atomic_write_u32(&slot->queued, 0); /* the buffer is the backend's again */
+	pg_atomic_write_u32(&slot->queued, 0);	/* the buffer is the backend's again */
 
 	if (kind == ENTRY_CANCEL && slot_state(word) != SLOT_SUBMITTED)
 	{
 		if (blob != NULL && rw.node != NULL)
-			(void) node_propose(rw.node, group, blob,
-								NODE_NO_DEADLINE); /* nobody waits; others wait for what it ends */
+			(void) node_propose(rw.node, group, blob, NODE_NO_DEADLINE);	/* nobody waits; others wait for what it ends */
 		nd_blob_unref(blob);
 		return;
 	}
@@ -248,8 +251,7 @@ static void take(uint32 number)
 		answer_failed(number, request, ND_NOMEM, false);
 		return;
 	}
-	if (kind == ENTRY_RESERVE && rw.node != NULL &&
-		entry_decode(blob->data, blob->len, &header) == ND_OK)
+	if (kind == ENTRY_RESERVE && rw.node != NULL && entry_decode(blob->data, blob->len, &header) == ND_OK)
 		node_end_circle(rw.node, group, header.txn, &header);
 	key = pending_key(header.txn, kind, header.flags);
 	p = hash_search(pending, &key, HASH_ENTER, &found);
@@ -261,8 +263,7 @@ static void take(uint32 number)
 	if (rw.node == NULL)
 		status = ND_NOLEADER;
 	else
-		status = kind == ENTRY_MARKER ? node_propose_several(rw.node, blob, ticks)
-									  : node_propose(rw.node, group, blob, ticks);
+		status = kind == ENTRY_MARKER ? node_propose_several(rw.node, blob, ticks) : node_propose(rw.node, group, blob, ticks);
 	nd_blob_unref(blob);
 	if (status != ND_OK)
 	{
@@ -271,16 +272,17 @@ static void take(uint32 number)
 	}
 }
 
-void requests_take(void)
+void
+requests_take(void)
 {
-	uint32 head = pg_atomic_exchange_u32(&nodedb_shared->queue_head, 0);
-	uint32 reversed = 0;
+	uint32		head = pg_atomic_exchange_u32(&nodedb_shared->queue_head, 0);
+	uint32		reversed = 0;
 
 	orphans_work();
 	/* The list is newest first: turn it round, so that requests enter the log in the order of their submission. */
 	while (head != 0)
 	{
-		uint32 next = nodedb_slots[head - 1].next_queued;
+		uint32		next = nodedb_slots[head - 1].next_queued;
 
 		nodedb_slots[head - 1].next_queued = reversed;
 		reversed = head;
@@ -288,7 +290,7 @@ void requests_take(void)
 	}
 	while (reversed != 0)
 	{
-		uint32 number = reversed - 1;
+		uint32		number = reversed - 1;
 
 		reversed = nodedb_slots[number].next_queued;
 		take(number);
@@ -299,39 +301,35 @@ void requests_take(void)
 /* ---- delivery ---- */
 
 /* Is there room for one more ticket, with so many parts? */
-static bool room_for(uint64 ticket, uint32 n_parts)
+static bool
+room_for(uint64 ticket, uint32 n_parts)
 {
-	uint64 turn = pg_atomic_read_u64(&nodedb_shared->turn);
-	uint64 parts_begin = turn == ticket ? parts_end : nodedb_tickets[turn % TICKETS].first_part;
+	uint64		turn = pg_atomic_read_u64(&nodedb_shared->turn);
+	uint64		parts_begin = turn == ticket ? parts_end : nodedb_tickets[turn % TICKETS].first_part;
 
 	return ticket - turn < TICKETS - 1 && parts_end - parts_begin + n_parts <= PARTS;
 }
 
 /* Its parts, as they stand in the delivery: of a TXN itself. */
-static NodedbPart part_of(const NodeDelivery *d, uint32 i)
+static NodedbPart
+part_of(const NodeDelivery *d, uint32 i)
 {
 	if (d->n_parts == 0)
-		return (NodedbPart){.group = d->group,
-							.index = d->index,
-							.entry = d->index,
-							.term = d->term,
-							.position = d->position};
-	return (NodedbPart){.group = d->parts[i].group,
-						.index = d->parts[i].index,
-						.entry = d->parts[i].marker,
-						.term = d->parts[i].term,
-						.position = d->parts[i].position};
+		return (NodedbPart) {.group = d->group, .index = d->index, .entry = d->index, .term = d->term, .position = d->position};
+	return (NodedbPart) {.group = d->parts[i].group, .index = d->parts[i].index, .entry = d->parts[i].marker, .term = d->parts[i].term,
+		.position = d->parts[i].position};
 }
 
 /* A TXN that commits, or the OUTCOMEs of all parts of a transaction over several groups. */
-static NdStatus deliver_commit(const NodeDelivery *d)
+static NdStatus
+deliver_commit(const NodeDelivery *d)
 {
 	NodedbShared *s = nodedb_shared;
-	uint64 ticket = pg_atomic_read_u64(&s->tickets_end);
+	uint64		ticket = pg_atomic_read_u64(&s->tickets_end);
 	NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
-	uint32 n_parts = Max(d->n_parts, 1);
-	Pending *p = NULL;
-	uint32 owner_slot = 0;
+	uint32		n_parts = Max(d->n_parts, 1);
+	Pending    *p = NULL;
+	uint32		owner_slot = 0;
 
 	if (!room_for(ticket, n_parts))
 	{
@@ -339,8 +337,7 @@ static NdStatus deliver_commit(const NodeDelivery *d)
 		return ND_BUSY;
 	}
 	if (d->local)
-		p = d->header.kind == ENTRY_OUTCOME ? find_several(d->header.txn)
-											: find_pending(&d->header);
+		p = d->header.kind == ENTRY_OUTCOME ? find_several(d->header.txn) : find_pending(&d->header);
 
 	/* Before the ring's places are written: who moved the turnstile past them has let go of this lock. */
 	SpinLockAcquire(&s->watermark_lock);
@@ -385,8 +382,8 @@ static NdStatus deliver_commit(const NodeDelivery *d)
 }
 
 /* An entry that has a verdict and is no commit: whoever waits for it hears of it. */
-static void answer_verdict(Pending *p, SlotState state, uint64 index, uint64 term,
-						   const Verdict *verdict, NdGroupId group)
+static void
+answer_verdict(Pending *p, SlotState state, uint64 index, uint64 term, const Verdict *verdict, NdGroupId group)
 {
 	NodedbSlot *slot = &nodedb_slots[p->slot];
 
@@ -403,7 +400,8 @@ static void answer_verdict(Pending *p, SlotState state, uint64 index, uint64 ter
 }
 
 /* Who did not vote, or voted no for a reason that is not known here. 0: not known any more. */
-static NdGroupId who_refused(TxnId txn)
+static NdGroupId
+who_refused(TxnId txn)
 {
 	const SeqTxn *t = sequencer_find(node_sequencer(rw.node), txn);
 
@@ -415,9 +413,10 @@ static NdGroupId who_refused(TxnId txn)
 	return 0;
 }
 
-static void answer_aborted(Pending *p)
+static void
+answer_aborted(Pending *p)
 {
-	Verdict elsewhere = {.kind = VERDICT_ABORT_ELSEWHERE};
+	Verdict		elsewhere = {.kind = VERDICT_ABORT_ELSEWHERE};
 
 	if (p->verdict.kind != VERDICT_NONE)
 		answer_verdict(p, SLOT_REFUSED, p->verdict_index, 0, &p->verdict, p->verdict_group);
@@ -429,11 +428,12 @@ static void answer_aborted(Pending *p)
  * The guard asks: the applier waits for locks of transactions that wait here. One that has lost already, for what the applier is about to apply or by the vote of one of its groups, needs no
  * majority to hear so: it would wait for a leader, and hold up what was committed. Its entry may still come, and aborts.
  */
-void requests_judge(void)
+void
+requests_judge(void)
 {
 	NodedbShared *s = nodedb_shared;
 	HASH_SEQ_STATUS scan;
-	Pending *p;
+	Pending    *p;
 
 	if (pg_atomic_read_u32(&s->judge) == 0)
 		return;
@@ -445,16 +445,14 @@ void requests_judge(void)
 	while ((p = hash_seq_search(&scan)) != NULL)
 	{
 		NodedbSlot *slot = &nodedb_slots[p->slot];
-		Verdict verdict = p->verdict;
-		NdGroupId by = p->verdict_group;
+		Verdict		verdict = p->verdict;
+		NdGroupId	by = p->verdict_group;
 
-		if ((p->key.kind != ENTRY_TXN && p->key.kind != ENTRY_MARKER) ||
-			slot->judge_request != p->request || !awaits(p->slot, p->request))
+		if ((p->key.kind != ENTRY_TXN && p->key.kind != ENTRY_MARKER) || slot->judge_request != p->request || !awaits(p->slot, p->request))
 			continue;
 		if (p->until_tick != 0)
 			answer_aborted(p);
-		else if ((verdict.kind != VERDICT_NONE && verdict.kind != VERDICT_DUPLICATE) ||
-				 node_is_lost(rw.node, p->group, p->key.txn, p->key.kind, &verdict, &by))
+		else if ((verdict.kind != VERDICT_NONE && verdict.kind != VERDICT_DUPLICATE) || node_is_lost(rw.node, p->group, p->key.txn, p->key.kind, &verdict, &by))
 		{
 			node_forget(rw.node, p->group, p->key.txn, p->key.kind);
 			slot->lost_early = true;
@@ -468,9 +466,10 @@ void requests_judge(void)
  * The decision to abort may come here before the MARKER that says why: the groups' logs do not wait for each other. Then the answer waits for it a moment, unless
  * no group voted no, but one not at all.
  */
-static void deliver_several(const NodeDelivery *d)
+static void
+deliver_several(const NodeDelivery *d)
 {
-	Pending *p = find_several(d->header.txn);
+	Pending    *p = find_several(d->header.txn);
 
 	if (p == NULL || d->verdict.kind == VERDICT_REPEATED || d->verdict.kind == VERDICT_PREPARED)
 		return;
@@ -481,8 +480,7 @@ static void deliver_several(const NodeDelivery *d)
 		n_unexplained += p->until_tick == 0;
 		p->until_tick = tick + REASON_TICKS;
 		p->aborts++;
-		if (p->verdict.kind != VERDICT_NONE || p->aborts == d->header.n_groups ||
-			(t != NULL && t->decided == SEQ_ABORT_SILENT))
+		if (p->verdict.kind != VERDICT_NONE || p->aborts == d->header.n_groups || (t != NULL && t->decided == SEQ_ABORT_SILENT))
 			answer_aborted(p);
 	}
 	else if (p->verdict.kind == VERDICT_NONE)
@@ -496,20 +494,22 @@ static void deliver_several(const NodeDelivery *d)
 }
 
 /* Circles that were closed by those who came later. */
-static void end_circles(void)
+static void
+end_circles(void)
 {
 	HASH_SEQ_STATUS scan;
-	Waiting *w;
+	Waiting    *w;
 
 	hash_seq_init(&scan, waiting);
 	while ((w = hash_seq_search(&scan)) != NULL)
 		node_end_circle(rw.node, w->key.group, w->key.txn, NULL);
 }
 
-void requests_tick(void)
+void
+requests_tick(void)
 {
 	HASH_SEQ_STATUS scan;
-	Pending *p;
+	Pending    *p;
 
 	tick++;
 	disputes_tick();
@@ -525,9 +525,10 @@ void requests_tick(void)
 
 /* ---- reservations that wait ---- */
 
-static Waiting *find_waiting(NdGroupId group, TxnId txn, HASHACTION action)
+static Waiting *
+find_waiting(NdGroupId group, TxnId txn, HASHACTION action)
 {
-	WaitingKey key;
+	WaitingKey	key;
 
 	memset(&key, 0, sizeof(key));
 	key.txn = txn;
@@ -535,10 +536,11 @@ static Waiting *find_waiting(NdGroupId group, TxnId txn, HASHACTION action)
 	return hash_search(waiting, &key, action, NULL);
 }
 
-static void deliver_queued(const NodeDelivery *d)
+static void
+deliver_queued(const NodeDelivery *d)
 {
-	Pending *p = find_pending(&d->header);
-	Waiting *w;
+	Pending    *p = find_pending(&d->header);
+	Waiting    *w;
 
 	if (p == NULL)
 		return;
@@ -551,21 +553,19 @@ static void deliver_queued(const NodeDelivery *d)
 }
 
 /* Whatever its id comes with, it waits no more. */
-static void end_waiting(const NodeDelivery *d)
+static void
+end_waiting(const NodeDelivery *d)
 {
-	Waiting *w =
-		hash_get_num_entries(waiting) > 0 ? find_waiting(d->group, d->header.txn, HASH_FIND) : NULL;
+	Waiting    *w = hash_get_num_entries(waiting) > 0 ? find_waiting(d->group, d->header.txn, HASH_FIND) : NULL;
 	NodedbSlot *slot;
 
-	if (w == NULL || d->header.kind == ENTRY_CHUNK ||
-		(d->header.kind == ENTRY_RESERVE && d->verdict.kind == VERDICT_DUPLICATE))
+	if (w == NULL || d->header.kind == ENTRY_CHUNK || (d->header.kind == ENTRY_RESERVE && d->verdict.kind == VERDICT_DUPLICATE))
 		return;
 	slot = &nodedb_slots[w->slot];
 	if (awaits(w->slot, w->request))
 	{
 		/* its own backend does nothing while it waits: somebody has cancelled it */
-		slot->verdict = (Verdict){
-			.kind = VERDICT_ABORT_CANCELLED, .by_index = d->index, .by_txn = d->header.txn};
+		slot->verdict = (Verdict) {.kind = VERDICT_ABORT_CANCELLED, .by_index = d->index, .by_txn = d->header.txn};
 		slot->verdict_group = d->group;
 		if (answer(w->slot, w->request, SLOT_REFUSED))
 			wake(w->slot);
@@ -573,12 +573,13 @@ static void end_waiting(const NodeDelivery *d)
 	(void) find_waiting(d->group, d->header.txn, HASH_REMOVE);
 }
 
-void requests_granted(void *ctx, NdGroupId group, uint64_t index, TxnId txn)
+void
+requests_granted(void *ctx, NdGroupId group, uint64_t index, TxnId txn)
 {
-	Waiting *w = find_waiting(group, txn, HASH_FIND);
+	Waiting    *w = find_waiting(group, txn, HASH_FIND);
 
 	if (w == NULL || !awaits(w->slot, w->request))
-		orphans_suspect(group, txn); /* its backend has gone on, or is gone */
+		orphans_suspect(group, txn);	/* its backend has gone on, or is gone */
 	else
 	{
 		nodedb_slots[w->slot].index = index;
@@ -589,19 +590,20 @@ void requests_granted(void *ctx, NdGroupId group, uint64_t index, TxnId txn)
 		(void) find_waiting(group, txn, HASH_REMOVE);
 }
 
-NdStatus requests_deliver(void *ctx, const NodeDelivery *d)
+NdStatus
+requests_deliver(void *ctx, const NodeDelivery *d)
 {
 	if (d->group == ND_GROUP_SEQUENCER)
-		return ND_OK; /* nothing in tables, no watermark */
+		return ND_OK;			/* nothing in tables, no watermark */
 	if (d->group >= nodedb_shared->max_groups)
-		return ND_BUSY; /* raft_worker_start_node() refuses this before, and the node makes no more than groups_max */
+		return ND_BUSY;			/* raft_worker_start_node() refuses this before, and the node makes no more than groups_max */
 	/* Before anybody can see a ticket with a part in it, or the watermark of the record that made it. */
 	if (d->group == ND_GROUP_META || d->group >= pg_atomic_read_u32(&nodedb_shared->n_groups))
 		raft_worker_count_groups();
 	if (d->has_header && !d->replayed)
 	{
-		EntryKind kind = d->header.kind;
-		bool good = d->verdict.kind == VERDICT_COMMIT || d->verdict.kind == VERDICT_NONE;
+		EntryKind	kind = d->header.kind;
+		bool		good = d->verdict.kind == VERDICT_COMMIT || d->verdict.kind == VERDICT_NONE;
 
 		end_waiting(d);
 		if (kind == ENTRY_CANCEL)
@@ -628,11 +630,10 @@ NdStatus requests_deliver(void *ctx, const NodeDelivery *d)
 		}
 		else if ((d->local || kind == ENTRY_CANCEL) && d->verdict.kind != VERDICT_DUPLICATE)
 		{
-			Pending *p = find_pending(&d->header);
+			Pending    *p = find_pending(&d->header);
 
 			if (p != NULL)
-				answer_verdict(p, good ? SLOT_GRANTED : SLOT_REFUSED, d->index, d->term,
-							   &d->verdict, d->group);
+				answer_verdict(p, good ? SLOT_GRANTED : SLOT_REFUSED, d->index, d->term, &d->verdict, d->group);
 		}
 		bulk_delivered(d);
 	}
@@ -641,11 +642,11 @@ NdStatus requests_deliver(void *ctx, const NodeDelivery *d)
 	return ND_OK;
 }
 
-void requests_failed(void *ctx, NdGroupId group, TxnId txn, EntryKind kind, NodeOutcome outcome,
-					 NdStatus reason)
+void
+requests_failed(void *ctx, NdGroupId group, TxnId txn, EntryKind kind, NodeOutcome outcome, NdStatus reason)
 {
 	HASH_SEQ_STATUS scan;
-	Pending *p;
+	Pending    *p;
 
 	/* A transaction has one request under way: its kind is enough, but chunks and reservations are told apart by their number. */
 	hash_seq_init(&scan, pending);
@@ -662,7 +663,8 @@ void requests_failed(void *ctx, NdGroupId group, TxnId txn, EntryKind kind, Node
 
 /* ---- where is an entry? ---- */
 
-void requests_finds(void)
+void
+requests_finds(void)
 {
 	NodedbShared *s = nodedb_shared;
 
@@ -671,9 +673,8 @@ void requests_finds(void)
 	if (pg_atomic_read_u32(&s->find_state) != 1)
 		return;
 	pg_read_barrier();
-	s->find_status = rw.node == NULL ? ND_NOTFOUND
-									 : node_entry_position(rw.node, s->find_group, s->find_index,
-														   &s->find_position, &s->find_term);
+	s->find_status = rw.node == NULL ? ND_NOTFOUND :
+		node_entry_position(rw.node, s->find_group, s->find_index, &s->find_position, &s->find_term);
 	pg_write_barrier();
 	pg_atomic_write_u32(&s->find_state, 2);
 	nodedb_wake(&s->applier_latch);
