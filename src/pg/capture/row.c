@@ -11,7 +11,6 @@
 #include "access/heapam.h"
 #include "access/stratnum.h"
 #include "access/table.h"
-#include "nodes/nodeFuncs.h"
 #include "nodes/plannodes.h"
 #include "storage/bufmgr.h"
 #include "utils/datum.h"
@@ -91,8 +90,8 @@ Oid row_wanted_table(const PlannedStmt *plan)
 			   : InvalidOid;
 }
 
-/* The scan of that table, if nothing else is scanned. Its conditions in *first and *second. */
-static bool conditions(const Plan *plan, Index rti, List **first, List **second)
+/* The scan of the statement's table, if nothing else is scanned. Its conditions in *first and *second. */
+static bool conditions(const Plan *plan, List **first, List **second)
 {
 	while (IsA(plan, ModifyTable) || IsA(plan, LockRows) || IsA(plan, Result) || IsA(plan, Limit))
 	{
@@ -109,23 +108,13 @@ static bool conditions(const Plan *plan, Index rti, List **first, List **second)
 		*first = NIL;
 	else
 		return false;
-	return ((const Scan *) plan)->scanrelid == rti;
-}
-
-/* varchar(n), and its like. Of a value that this changes another row is waited for, which harms nobody. */
-static bool only_checks_length(const Node *node)
-{
-	const FuncExpr *f = (const FuncExpr *) node;
-
-	return IsA(f, FuncExpr) && f->funcformat == COERCE_IMPLICIT_CAST &&
-		   exprType(linitial(f->args)) == f->funcresulttype;
+	return ((const Scan *) plan)->scanrelid == 1;
 }
 
 static Node *bare(Node *node)
 {
-	while (IsA(node, RelabelType) || only_checks_length(node))
-		node = IsA(node, RelabelType) ? (Node *) ((RelabelType *) node)->arg
-									  : linitial(((FuncExpr *) node)->args);
+	while (IsA(node, RelabelType))
+		node = (Node *) ((RelabelType *) node)->arg;
 	return node;
 }
 
@@ -185,13 +174,12 @@ static bool gives(const List *quals, const KeyColumn *column, ParamListInfo para
 }
 
 /* What the conditions on this table of the statement give for its key. False: not every column. */
-static bool key_values(const QueryDesc *query, Index rti, const KeyIndex *key, Datum *values)
+static bool key_values(const QueryDesc *query, const KeyIndex *key, Datum *values)
 {
 	List *first;
 	List *second;
 
-	if (key == NULL || key->evaluated ||
-		!conditions(query->plannedstmt->planTree, rti, &first, &second))
+	if (key == NULL || key->evaluated || !conditions(query->plannedstmt->planTree, &first, &second))
 		return false;
 	for (int i = 0; i < key->n_columns; i++)
 	{
@@ -207,7 +195,7 @@ bool row_key(const QueryDesc *query, Oid relid, StringInfo image)
 	Relation rel = table_open(relid, NoLock);
 	const KeyIndex *key = relation_entry_full(rel)->info->identity;
 	Datum values[INDEX_MAX_KEYS];
-	bool named = key_values(query, 1, key, values);
+	bool named = key_values(query, key, values);
 
 	initStringInfo(image);
 	for (int i = 0; named && i < key->n_columns; i++)

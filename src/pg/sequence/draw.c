@@ -225,8 +225,7 @@ put_one(const SequenceInfo *info, void *arg)
 {
 	StringInfo	out = arg;
 
-	appendBinaryStringInfo(out, info->schema, strlen(info->schema) + 1);
-	appendBinaryStringInfo(out, info->name, strlen(info->name) + 1);
+	info_put_name(out, info);
 	pq_sendint64(out, info->last);
 	pq_sendbyte(out, info->oid == last_drawn);
 }

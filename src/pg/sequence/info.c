@@ -56,6 +56,13 @@ forget_all(Datum arg, int cacheid, uint32 hashvalue)
 	forget_where(InvalidOid, false);
 }
 
+void
+info_put_name(StringInfo out, const SequenceInfo *info)
+{
+	appendBinaryStringInfo(out, info->schema, strlen(info->schema) + 1);
+	appendBinaryStringInfo(out, info->name, strlen(info->name) + 1);
+}
+
 SequenceInfo *
 info_by_name(const char *schema, const char *name)
 {

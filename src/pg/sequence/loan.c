@@ -37,12 +37,6 @@ static int n_loans = 0;
 
 /* ---- what is said ---- */
 
-static void put_name(StringInfo m, const SequenceInfo *info)
-{
-	appendBinaryStringInfo(m, info->schema, (int) strlen(info->schema) + 1);
-	appendBinaryStringInfo(m, info->name, (int) strlen(info->name) + 1);
-}
-
 static SequenceInfo *take_name(StringInfo m)
 {
 	const char *schema = pq_getmsgrawstring(m);
@@ -95,7 +89,7 @@ void sequence_lend(StringInfo out, List *relations)
 		lent = lappend_oid(lent, oid);
 		draw_wait_for_change(oid);
 		pq_sendbyte(out, true);
-		put_name(out, info);
+		info_put_name(out, info);
 		lend(out, oid, 1);
 	}
 	pq_sendbyte(out, false);
@@ -169,7 +163,7 @@ static void begin_call(StringInfo m, int what, const SequenceInfo *info, int64 n
 {
 	initStringInfo(m);
 	pq_sendbyte(m, what);
-	put_name(m, info);
+	info_put_name(m, info);
 	pq_sendint64(m, number);
 }
 

@@ -58,6 +58,7 @@ typedef struct SequenceInfo
 
 /* NULL: no such sequence. The pointer lasts as long as the session; its facts until the next invalidation. */
 extern SequenceInfo *info_get(Oid sequence);
+extern void info_put_name(StringInfo out, const SequenceInfo *info);	/* schema and name, for another node */
 extern SequenceInfo *info_by_name(const char *schema, const char *name);
 extern void info_end_of_transaction(void);
 extern void info_forget_drawn(void);	/* DISCARD SEQUENCES */

@@ -344,7 +344,7 @@ can_renew_statement(QueryDesc *query)
 bool
 read_can_begin_anew(QueryDesc *query)
 {
-	return query == NULL || can_renew_statement(query);
+	return can_renew_statement(query);
 }
 
 void

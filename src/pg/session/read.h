@@ -23,7 +23,7 @@ extern void read_know(NdGroupId group);
 extern void read_know_tables(void);
 /*
  * READ COMMITTED: this transaction is about to get changes that were made in another process. Can the statement that is being started
- * (NULL: a client's utility command) be given a snapshot that shows them? And then: give it one.
+ * be given a snapshot that shows them? And then: give it one; NULL: to a client's utility command, which always can.
  */
 extern bool read_can_begin_anew(QueryDesc *query);
 extern void read_begin_anew(QueryDesc *query);
