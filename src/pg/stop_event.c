@@ -4,8 +4,8 @@
  * Owns the array of waiting processes in shared memory, all of it under one spinlock.
  *
  * Invariants:
- * 1. A waiting process serves interrupts wherever its code may; it takes itself off the array first, since an interrupt need not come back.
- * 2. A release that came before is never lost by that.
+ * 1. A waiting process serves interrupts wherever its code may, and keeps its place meanwhile.
+ * 2. Who is shown can be released. Who is released is not shown, though it has not woken yet.
  * 3. A place whose process is gone is free.
  */
 #include "stop_event.h"
@@ -118,17 +118,12 @@ enter(const char *name)
 	return place;
 }
 
-/* Returns whether it was released meanwhile. */
-static bool
+static void
 leave(StopPlace *place)
 {
-	bool		released;
-
 	SpinLockAcquire(&shared->lock);
-	released = place->released;
 	place->pid = 0;
 	SpinLockRelease(&shared->lock);
-	return released;
 }
 
 static bool
@@ -142,6 +137,27 @@ is_released(StopPlace *place)
 	return released;
 }
 
+static pg_noinline void
+stay(StopPlace *place)
+{
+	PG_TRY();
+	{
+		while (!is_released(place))
+		{
+			CHECK_FOR_INTERRUPTS();
+			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH, -1, PG_WAIT_EXTENSION);
+			ResetLatch(MyLatch);
+		}
+	}
+	PG_CATCH();
+	{
+		leave(place);
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
+	leave(place);
+}
+
 void
 stop_event_wait(const char *name)
 {
@@ -149,20 +165,7 @@ stop_event_wait(const char *name)
 
 	if (shared == NULL || !listed(name) || (place = enter(name)) == NULL)
 		return;
-	while (!is_released(place))
-	{
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH, -1, PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		if (InterruptPending && InterruptHoldoffCount == 0 && CritSectionCount == 0)
-		{
-			if (leave(place))
-				return;
-			CHECK_FOR_INTERRUPTS();
-			if ((place = enter(name)) == NULL)
-				return;
-		}
-	}
-	(void) leave(place);
+	stay(place);
 	/* What set the latch meanwhile may be what the code behind the event waits for. */
 	SetLatch(MyLatch);
 }
@@ -184,7 +187,7 @@ nodedb_show_stop_events(PG_FUNCTION_ARGS)
 		Datum		values[2];
 		bool		nulls[2] = {false, false};
 
-		if (places[i].pid == 0 || BackendPidGetProc(places[i].pid) == NULL)
+		if (places[i].pid == 0 || places[i].released || BackendPidGetProc(places[i].pid) == NULL)
 			continue;
 		values[0] = Int32GetDatum(places[i].pid);
 		values[1] = CStringGetTextDatum(places[i].name);
