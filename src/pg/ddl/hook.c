@@ -24,6 +24,7 @@
 #include "placement.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "stop_event.h"
 #include "role.h"
 #include "capture/writeset.h"
 
@@ -338,6 +339,8 @@ run_transaction_command(UtilityCall *call)
 	TransactionStmtKind kind = ((TransactionStmt *) call->pstmt->utilityStmt)->kind;
 	bool		kicked = session_was_rolled_back_idle();
 
+	if (kind == TRANS_STMT_ROLLBACK)
+		STOP_EVENT("before-rollback");
 	run(call);
 	if (!kicked || kind == TRANS_STMT_SAVEPOINT || kind == TRANS_STMT_RELEASE || kind == TRANS_STMT_ROLLBACK_TO)
 		return;

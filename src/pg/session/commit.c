@@ -32,6 +32,7 @@
 #include "pgstat.h"
 #include "replication/syncrep.h"
 #include "storage/dsm.h"
+#include "storage/ipc.h"
 #include "storage/lmgr.h"
 #include "storage/predicate.h"
 #include "storage/proc.h"
@@ -41,6 +42,7 @@
 #include "utils/wait_event.h"
 
 #define COUNTER_RANDOM_BITS 24
+#define CANCEL_WAIT_SHARE 10	/* of nodedb.commit_timeout */
 
 /* The one commit of this backend that may be under way. Static: the ABORT callback must find it whatever was freed. */
 static struct
@@ -70,6 +72,7 @@ static struct
 typedef struct InGroup
 {
 	bool		in_log;			/* a RESERVE or CHUNK of this id may be in the log: something of it stays there until a TXN, an OUTCOME or a CANCEL */
+	bool		owns;			/* a RESERVE was granted */
 	uint64		id_base;		/* applied here when the id was given: whatever becomes of it stands above */
 	uint64		first_base;		/* base of the first entry of this id: a CANCEL that proves something must not have a later one */
 } InGroup;
@@ -179,6 +182,7 @@ leave_log(NdGroupId group)
 {
 	tx.in_logs -= in_group[group].in_log;
 	in_group[group].in_log = false;
+	in_group[group].owns = false;
 }
 
 /* ---- 40003 for whatever goes wrong while the outcome is open ---- */
@@ -441,6 +445,7 @@ session_reserve(NdGroupId group, EntryKey *keys, uint32 n, uint64 age)
 			conflict_raise_refused(&nodedb_my_slot()->verdict, group);
 		return false;
 	}
+	in_group[group].owns = true;
 	index = nodedb_my_slot()->index;
 	wait_watermark(group, index, nodedb_commit_timeout);
 	STOP_EVENT("reserved");
@@ -453,25 +458,29 @@ session_reserve_waited(void)
 	return pg_atomic_read_u64(&nodedb_my_slot()->queued_request) == tx.request;
 }
 
-/* To the raft worker every request that nobody waits for is a CANCEL, whatever it holds. */
-static void
-tell(NdGroupId group, NdBuf *request)
+/*
+ * Submits without an error; false: it could not. To the raft worker every request that nobody waits for (SLOT_ABANDONED) is a CANCEL, whatever it holds.
+ */
+static bool
+tell(NdGroupId group, NdBuf *request, SlotState state)
 {
 	NodedbSlot *slot = nodedb_my_slot();
 	uint32		head;
 	int			tries = 0;
+	bool		told;
 
 	if (request->failed || request->len > SLOT_INLINE_BYTES || nodedb_shared->raft_latch == NULL)
 	{
 		nd_buf_free(request);
-		return;
+		return false;
 	}
 	while (pg_atomic_read_u32(&slot->queued) != 0 && tries++ < 1000)
 	{
 		nodedb_wake(&nodedb_shared->raft_latch);
 		pg_usleep(1000);		/* in an abort callback: no latch, no interrupts */
 	}
-	if (pg_atomic_read_u32(&slot->queued) == 0)
+	told = pg_atomic_read_u32(&slot->queued) == 0;
+	if (told)
 	{
 		memcpy(slot->bytes, request->data, request->len);
 		slot->segment = DSM_HANDLE_INVALID;
@@ -481,7 +490,7 @@ tell(NdGroupId group, NdBuf *request)
 		slot->len = request->len;
 		tx.request = (pg_atomic_read_u64(&slot->word) >> 8) + 1;
 		pg_write_barrier();
-		pg_atomic_write_u64(&slot->word, slot_word(tx.request, SLOT_ABANDONED));
+		pg_atomic_write_u64(&slot->word, slot_word(tx.request, state));
 		pg_atomic_write_u32(&slot->queued, 1);
 		head = pg_atomic_read_u32(&nodedb_shared->queue_head);
 		do
@@ -490,32 +499,26 @@ tell(NdGroupId group, NdBuf *request)
 		nodedb_wake(&nodedb_shared->raft_latch);
 	}
 	nd_buf_free(request);
+	return told;
 }
 
-static void
-propose_cancel(NdGroupId group)
+/* Two sessions that ask for one id have two requests; 0 and the driver's own number are taken. */
+static uint16
+awaited_cancel_flags(void)
+{
+	return (uint16) (1 + (nodedb_my_slot() - nodedb_slots) % (NODE_CANCEL_FLAGS - 1));
+}
+
+static bool
+propose_cancel(NdGroupId group, SlotState state)
 {
 	NdBuf		header;
 
 	nd_buf_init(&header);
-	if (entry_encode_header(&header, ENTRY_CANCEL, 0, commit_txn_id(), in_group[group].first_base, NULL, 0, NULL, 0) != ND_OK)
+	if (entry_encode_header(&header, ENTRY_CANCEL, state == SLOT_SUBMITTED ? awaited_cancel_flags() : 0, commit_txn_id(), in_group[group].first_base,
+							NULL, 0, NULL, 0) != ND_OK)
 		header.failed = true;
-	tell(group, &header);
-}
-
-/*
- * Put a CANCEL of this id into the logs that have something of it: it frees reservations and chunks, and no later TXN or MARKER of the id can commit there. Right
- * also while the outcome is open: the first of them in the log wins.
- */
-static void
-give_up_id(void)
-{
-	for (NdGroupId g = 1; tx.in_logs > 0 && g < nodedb_shared->max_groups; g++)
-		if (in_group[g].in_log)
-		{
-			propose_cancel(g);
-			leave_log(g);
-		}
+	return tell(group, &header, state);
 }
 
 /*
@@ -544,6 +547,53 @@ abandon(void)
 	}
 }
 
+/* True: the log has the CANCEL. Raises no error and serves no interrupt, but stops waiting for one. */
+static bool
+cancel_until(NdGroupId group, TimestampTz end)
+{
+	NodedbSlot *slot = nodedb_my_slot();
+	SlotState	state = SLOT_SUBMITTED;
+
+	if (GetCurrentTimestamp() >= end || !propose_cancel(group, state))
+		return false;
+	for (;;)
+	{
+		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
+
+		state = slot_state(pg_atomic_read_u64(&slot->word));
+		if ((state != SLOT_SUBMITTED && state != SLOT_TAKEN) || left <= 0 || QueryCancelPending || ProcDiePending)
+			break;
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, left, wait_events[WAIT_COMMIT_LOG]);
+		ResetLatch(MyLatch);
+	}
+	abandon();
+	SetLatch(MyLatch);			/* for whatever else has set it meanwhile */
+	return state == SLOT_GRANTED;
+}
+
+/*
+ * Put a CANCEL of this id into the logs that have something of it: it frees reservations and chunks, and no later TXN or MARKER of the id can commit there. Right
+ * also while the outcome is open: the first of them in the log wins.
+ *
+ * The end of a reservation is waited for: else the client's next statement, on another node, could overtake it and get 40001. A lost majority is not waited
+ * for, nor does one wait who stands in the applier's way.
+ */
+static void
+give_up_id(void)
+{
+	TimestampTz end = 0;
+
+	if (tx.in_logs > 0 && !tx.outcome_open && !proc_exit_inprogress && !session_is_doomed())
+		end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout / CANCEL_WAIT_SHARE);
+	for (NdGroupId g = 1; tx.in_logs > 0 && g < nodedb_shared->max_groups; g++)
+		if (in_group[g].in_log)
+		{
+			if (!in_group[g].owns || !cancel_until(g, end))
+				(void) propose_cancel(g, SLOT_ABANDONED);
+			leave_log(g);
+		}
+}
+
 void
 commit_ask(EntryKind kind, NdGroupId group, NdBuf *request)
 {
@@ -556,7 +606,7 @@ commit_tell(NdGroupId group, NdBuf *request)
 {
 	if (tx.request != 0)
 		abandon();
-	tell(group, request);
+	(void) tell(group, request, SLOT_ABANDONED);
 }
 
 uint64
@@ -596,8 +646,7 @@ commit_ask_outcome(TxnId id, NdGroupId group, uint64 base, Verdict *verdict)
 	NdBuf		header;
 
 	nd_buf_init(&header);
-	/* Two sessions that ask for one id have two requests; 0 and the driver's own number are taken. */
-	if (entry_encode_header(&header, ENTRY_CANCEL, (uint16) (1 + (slot - nodedb_slots) % (NODE_CANCEL_FLAGS - 1)), id, base, NULL, 0, NULL, 0) != ND_OK)
+	if (entry_encode_header(&header, ENTRY_CANCEL, awaited_cancel_flags(), id, base, NULL, 0, NULL, 0) != ND_OK)
 		header.failed = true;
 	commit_check(&header);
 	submit(ENTRY_CANCEL, group, &header, 0, 0);

@@ -5,6 +5,7 @@
  *   running               SIGINT; the query-cancel error leaves as 40001 (emit_log hook, which sees every error before the client does)
  *   idle in transaction   SIGINT is ignored there: a catch-up interrupt runs our relcache callback, which rolls back at once; the connection stays,
  *                         later statements get 40001, and COMMIT fails rather than answering ROLLBACK
+ *   in its ROLLBACK       left to end (rollback.c)
  *   proposed              never: the guard demotes instead (commit.c)
  *
  * Invariant: the slot's lxid is set before the first lock on a distributed table that this transaction takes through us, and cleared at its end.
@@ -18,6 +19,7 @@
 #include "idempotency.h"
 #include "lock_sessions.h"
 #include "read.h"
+#include "rollback.h"
 #include "serial.h"
 #include "subscription.h"
 #include "role.h"
@@ -80,6 +82,12 @@ is_doomed(void)
 	return touched && nodedb_my_slot()->doomed_lxid != 0 && nodedb_my_slot()->doomed_lxid == pg_lxid(MyProc);
 }
 
+bool
+session_is_doomed(void)
+{
+	return touched && nodedb_my_slot()->doomed_lxid != 0;
+}
+
 void
 session_check_doomed(void)
 {
@@ -94,6 +102,7 @@ session_announce(void)
 
 	if (touched)
 		return;
+	rollback_shield();
 	slot = nodedb_my_slot();
 	SpinLockAcquire(&slot->kick_lock);
 	slot->lxid = pg_lxid(MyProc);
@@ -292,15 +301,22 @@ emit_log(ErrorData *edata)
 		conflict_turn_into_kicked(edata);
 }
 
+/* As PostgreSQL reports it: Describe and fast-path calls run without debug_query_string. With track_activities off nobody is idle. */
+static bool
+is_idle_in_block(void)
+{
+	return MyBEEntry != NULL && debug_query_string == NULL && IsTransactionBlock() &&
+		(MyBEEntry->st_state == STATE_IDLEINTRANSACTION || MyBEEntry->st_state == STATE_IDLEINTRANSACTION_ABORTED);
+}
+
 /* Runs inside sinval processing; with debug_query_string NULL the client is idle. */
 static void
 relcache_callback(Datum arg, Oid relid)
 {
 	MemoryContext old;
 
-	/* Idle as PostgreSQL reports it: Describe and fast-path calls run without debug_query_string. With track_activities off nobody is idle. */
-	if (!touched || MyProc == NULL || MyBEEntry == NULL || MyBEEntry->st_state != STATE_IDLEINTRANSACTION || debug_query_string != NULL || !is_doomed() || commit_outcome_open() || !IsTransactionBlock() ||
-		IsAbortedTransactionBlockState() || InterruptHoldoffCount > 0 || CritSectionCount > 0)
+	/* A block that has failed is still touched when it failed behind a savepoint: it keeps its older locks. */
+	if (!touched || MyProc == NULL || !is_idle_in_block() || !is_doomed() || commit_outcome_open() || InterruptHoldoffCount > 0 || CritSectionCount > 0)
 		return;
 	old = CurrentMemoryContext;
 	hot_note_loss();			/* it is told later, when nothing is known of the transaction any more */

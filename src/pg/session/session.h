@@ -26,6 +26,7 @@ extern void session_before_utility(void);
 extern void session_announce(void);
 /* Has the applier asked this transaction to die (40001)? Raises it when it is safe. */
 extern void session_check_doomed(void);
+extern bool session_is_doomed(void);	/* also while it aborts */
 /* Before the TXN is proposed: raises 40001 if doomed; afterwards the transaction can only be demoted. */
 extern void session_enter_commit(void);
 /* This transaction wrote something local (heap): its commit must flush WAL. */
