@@ -117,7 +117,7 @@ static void tick_leader(Raft *r)
 	raft_tell_commit(r);
 	raft__age_rounds(r);
 	raft__leave_joint(r);
-	if (r->held_until > 0)
+	if (r->held_until > 0 || r->cfg.spares)
 		raft__count(r);
 	if (r->transferee != 0 && ++r->transfer_elapsed >= r->cfg.election_ticks)
 		r->transferee = 0;

@@ -176,6 +176,7 @@ struct Raft
 	bool		heartbeat_wanted;
 	uint64_t	race;			/* spare.c: the entry that shows who is a spare; 0: that is known */
 	uint32_t	crowd_ticks;	/* ... for so many more there may be spares */
+	bool		awaits_own;		/* ... commits may wait for the own flush, until the next tick */
 	bool		feed_spares;	/* ... they get their entries with the next update */
 	bool		tell_commit;	/* frugal: tell all peers with the next update */
 	bool		send_wanted;	/* look at the peers when the next update is taken */
@@ -307,6 +308,7 @@ void		raft__handle_snapshot_reply(Raft *r, RaftPeer *p, const RaftMessage *m);
 /* spare.c */
 void		raft__spare_tick(Raft *r);
 void		raft__spare_wants(Raft *r, RaftPeer *p);	/* somebody there waits for a commit */
+bool		raft__spare_awaits_own(const Raft *r);	/* is nothing to be committed that is not durable here? */
 void		raft__spare_committed(Raft *r, uint64_t before);	/* the commit has moved on from there */
 bool		raft__spare_waits(const Raft *r, const RaftPeer *p);	/* has it entries to come that may wait? */
 

@@ -358,6 +358,8 @@ void raft__count(Raft *r)
 	if (r->state != RAFT_LEADER || raft__lease_holds_back(r))
 		return;
 	index = raft__quorum_value(r, own, get_match);
+	if (index > own && raft__spare_awaits_own(r))
+		index = own;
 	if (index <= r->commit || (raft__term(&r->log, index) != r->term && !MUTANT(RAFT_COUNT_OLD_TERMS)))
 		return;
 	raft__advance_commit(r, index);

@@ -6,13 +6,17 @@
  * it when it is committed are spares until the next tick. Entries for them wait for
  * raft_feed_spares().
  *
+ * While only the leader's own sessions wait, its own flush is never spare. They get no verdict
+ * before it. A commit without it would only make their strong reads wait for that flush, too.
+ *
  * Invariants:
- * 1. Nothing is changed but when an APPEND leaves: to Raft it is a slow network.
+ * 1. Nothing is changed but when an APPEND leaves or an answer counts: to Raft it is a slow network.
  * 2. Those who are no spares were a quorum at the last race. If one of them stalls, a commit waits
  *    for raft_feed_spares() once; then the spare has been faster, and there is a new race.
  * 3. A peer whose sessions wait for commits, or read, is no spare: they would wait for its flush.
  * 4. There are none while entries come one after the other: little would share a batch, and its
  *    flush would be in the way of the next commit (a tenth slower with one client).
+ * 5. A commit waits for the leader's disk until the next tick at most.
  */
 #include "raft_internal.h"
 
@@ -37,6 +41,7 @@ void raft__spare_tick(Raft *r)
 	for (uint32_t i = 0; i < r->n_peers; i++)
 		r->peers[i].wants_ticks -= r->peers[i].wants_ticks > 0;
 	r->crowd_ticks -= r->crowd_ticks > 0;
+	r->awaits_own = false;
 	begin_race(r);
 }
 
@@ -49,6 +54,14 @@ void raft__spare_wants(Raft *r, RaftPeer *p)
 	p->wants_ticks = WANTS_TICKS;
 }
 
+bool raft__spare_awaits_own(const Raft *r)
+{
+	for (uint32_t i = 0; r->awaits_own && i < r->n_peers; i++)
+		if (r->peers[i].wants_ticks > 0)
+			return false;
+	return r->awaits_own;
+}
+
 void raft__spare_committed(Raft *r, uint64_t before)
 {
 	bool overtaken = false;
@@ -56,6 +69,7 @@ void raft__spare_committed(Raft *r, uint64_t before)
 
 	if (r->cfg.spares && r->log.last > before + 1)
 		r->crowd_ticks = CROWD_TICKS;
+	r->awaits_own = r->crowd_ticks > 0;
 	if (r->race != 0 && r->commit >= r->race)
 	{
 		for (uint32_t i = 0; i < r->n_peers; i++)
