@@ -99,6 +99,11 @@ def main():
             plain.kill()
 
 
+def ratio(runs, others):
+    """Of rates, round by round: the machine changes less within one."""
+    return statistics.median(one[0] / other[0] for one, other in zip(runs, others))
+
+
 def compare(plain, folder, options):
     with cluster.Cluster(3, conf=["nodedb.max_branches = %d" % options.clients]) as c:
         load(lambda sql: c.execute(1, sql), c.dsn(1), options.loads)
@@ -112,15 +117,16 @@ def compare(plain, folder, options):
         for name in options.loads:
             arguments = arguments_of(folder, name)
             seen = {way: [] for way in ways}
+            order = list(ways)
             for _ in range(options.rounds):
-                for way, servers in ways.items():
-                    seen[way].append(run(servers, arguments, options.clients, options.seconds))
-            middle = {way: [statistics.median(column) for column in zip(*rows)]
-                      for way, rows in seen.items()}
+                for way in order:
+                    c.wait_caught_up()
+                    seen[way].append(run(ways[way], arguments, options.clients, options.seconds))
+                order.reverse()  # what a run leaves to do is not always the same one's burden
             for way in WAYS:
                 print("| %s | %s | %.2f | %.2f | %.1f |" % (
-                    name, way, middle[way][0] / middle["plain"][0],
-                    middle[way][0] / middle["off"][0], middle[way][1]), flush=True)
+                    name, way, ratio(seen[way], seen["plain"]), ratio(seen[way], seen["off"]),
+                    statistics.median(again for _, again in seen[way])), flush=True)
 
 
 main()

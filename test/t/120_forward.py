@@ -542,23 +542,23 @@ def runs_there(c, s, table="calm"):
 
 @test
 def lost_conflicts_send_the_next_ones_there(c):
-    """One does for 100 commits, five in a row for longer."""
+    """One sends its own session for 100 commits, three in a row all, five for longer."""
     first, second = [i for i in c if i != c.leader()]
     make(c, "CREATE TABLE calm (id int PRIMARY KEY, n int)", "INSERT INTO calm VALUES (1, 0)",
          "CREATE PROCEDURE work() LANGUAGE plpgsql AS $$ BEGIN FOR i IN 1..101 LOOP "
          "UPDATE hot SET n = 0 WHERE id = 1; COMMIT; END LOOP; END $$")
-    with c.connect(second) as s:
-        s.execute("SET nodedb.forward = auto")
-        equal(runs_there(c, s), False)
-        for losses in (1, 5):
+    with c.connect(second) as s, c.connect(second) as other:
+        other.execute("SET nodedb.forward = auto")
+        equal(runs_there(c, other), False)
+        for losses in (1, 3, 5):
             s.execute("SET nodedb.forward = off")
-            for _ in range(losses):
+            for _ in range(min(losses, 2)):
                 s.execute("BEGIN")
                 s.execute("UPDATE calm SET n = n + 1")
                 c.execute(first, "UPDATE calm SET n = n + 1")
                 fails("40001", s.execute, "COMMIT")
             s.execute("SET nodedb.forward = auto")
-            equal(runs_there(c, s), True)
+            equal([runs_there(c, s), runs_there(c, other)], [True, losses > 1], "%d" % losses)
             c.execute(c.leader(), "CALL work()")
             c.wait_caught_up()
             equal(runs_there(c, s), losses == 5, "%d" % losses)
