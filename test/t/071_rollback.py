@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """ROLLBACK does not fail, and when it has returned nobody meets its transaction any more."""
 from harness import equal, fails, main, poll, setup, test
-from scenario import SECONDS, Session, local, make, metric, release, stopped
+from scenario import SECONDS, Session, local, make, stopped
 
 setup(nodes=3, conf=["nodedb.commit_timeout = '100s'"])
 
@@ -25,21 +25,23 @@ def is_applied(c, n):
 def the_guard_does_not_cancel_a_rollback(c):
     make(c, "CREATE TABLE t (id int PRIMARY KEY, n int)", "INSERT INTO t VALUES (1, 0)")
     spellings = ("ROLLBACK", "abort;\n", " /* a /* b; */ */ -- c;\nRollback work ; /* d */")
+    kicks = "SELECT value FROM nodedb.metrics WHERE name = 'nodedb_kicked_total'"
+    watch = c.connect(1, consistency="local")       # the guard is patient for two seconds only
     for n, rollback in enumerate(spellings * 2, 1):
         with Session(c, 1, "SET nodedb.stop_at = 'before-rollback'") as session:
             session.execute("BEGIN; UPDATE t SET n = -1")
             if n > len(spellings):
                 fail_behind_a_savepoint(session)
-            kicked = metric(c, 1, "nodedb_kicked_total")
+            kicked = watch.value(kicks)
             session.start(rollback)
             stopped(c, 1, "before-rollback", session.pid)
             c.execute(2, "UPDATE t SET n = $1", n)
-            poll("the guard's signal", lambda: metric(c, 1, "nodedb_kicked_total") > kicked,
-                 SECONDS, 0.01)
-            release(c, 1, "before-rollback")
+            poll("the guard's signal", lambda: watch.value(kicks) != kicked, SECONDS, 0.01)
+            watch.execute("SELECT nodedb.continue_from('before-rollback')")
             equal(session.end(), "ok", rollback)
             equal(session.connection.in_transaction, False)
         is_applied(c, n)
+    watch.close()
 
 
 @test

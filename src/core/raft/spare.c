@@ -10,7 +10,7 @@
  * before it. A commit without it would only make their strong reads wait for that flush, too.
  *
  * Invariants:
- * 1. Nothing is changed but when an APPEND leaves or an answer counts: to Raft it is a slow network.
+ * 1. Nothing changes but when an APPEND leaves or an answer counts: to Raft it is a slow network.
  * 2. Those who are no spares were a quorum at the last race. If one of them stalls, a commit waits
  *    for raft_feed_spares() once; then the spare has been faster, and there is a new race.
  * 3. A peer whose sessions wait for commits, or read, is no spare: they would wait for its flush.

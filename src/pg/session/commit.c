@@ -459,7 +459,8 @@ session_reserve_waited(void)
 }
 
 /*
- * Submits without an error; false: it could not. To the raft worker every request that nobody waits for (SLOT_ABANDONED) is a CANCEL, whatever it holds.
+ * Submits without an error; false: it could not. To the raft worker every request that nobody waits
+ * for (SLOT_ABANDONED) is a CANCEL, whatever it holds.
  */
 static bool
 tell(NdGroupId group, NdBuf *request, SlotState state)
@@ -575,8 +576,9 @@ cancel_until(NdGroupId group, TimestampTz end)
  * Put a CANCEL of this id into the logs that have something of it: it frees reservations and chunks, and no later TXN or MARKER of the id can commit there. Right
  * also while the outcome is open: the first of them in the log wins.
  *
- * The end of a reservation is waited for: else the client's next statement, on another node, could overtake it and get 40001. A lost majority is not waited
- * for, nor does one wait who stands in the applier's way.
+ * The end of a reservation is waited for: else the client's next statement, on another node, could
+ * overtake it and get 40001. The wait is short, for the majority may be lost. A transaction that
+ * stands in the applier's way does not wait.
  */
 static void
 give_up_id(void)

@@ -1,9 +1,9 @@
 /*
  * hot.h: tables whose rows several nodes fight for: transactions of this node lost there lately.
  *
- * A loss counts for its own session, for the next 100 commits: so its next attempt waits. Others would
- * each start a process on another node, where perhaps one of thousands loses: they follow after
- * three losses with few commits between. Five count for ten minutes.
+ * A loss counts for its own session, for the next 100 commits: so its next attempt waits. Other
+ * sessions follow after three losses with few commits between, for each has to start a process on
+ * another node. Five such losses count for ten minutes.
  */
 #ifndef NODEDB_HOT_H
 #define NODEDB_HOT_H
