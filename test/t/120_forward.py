@@ -548,11 +548,12 @@ def lost_conflicts_send_the_next_ones_there(c):
          "CREATE PROCEDURE work() LANGUAGE plpgsql AS $$ BEGIN FOR i IN 1..101 LOOP "
          "UPDATE hot SET n = 0 WHERE id = 1; COMMIT; END LOOP; END $$")
     with c.connect(second) as s, c.connect(second) as other:
-        other.execute("SET nodedb.forward = auto")
-        equal(runs_there(c, other), False)
-        for losses in (1, 3, 5):
+        for session in (s, other):
+            session.execute("SET nodedb.forward = auto")
+            equal(runs_there(c, session), False)
+        for more, losses in ((1, 1), (2, 3), (2, 5)):
             s.execute("SET nodedb.forward = off")
-            for _ in range(min(losses, 2)):
+            for _ in range(more):
                 s.execute("BEGIN")
                 s.execute("UPDATE calm SET n = n + 1")
                 c.execute(first, "UPDATE calm SET n = n + 1")

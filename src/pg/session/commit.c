@@ -250,6 +250,22 @@ wait_buffer_free(NodedbSlot *slot)
 	}
 }
 
+/* Shows the newest request, which stands in the slot, to the raft worker. True: its list was empty. */
+static bool
+enqueue(NodedbSlot *slot, SlotState state)
+{
+	uint32		head;
+
+	pg_write_barrier();
+	pg_atomic_write_u64(&slot->word, slot_word(tx.request, state));
+	pg_atomic_write_u32(&slot->queued, 1);
+	head = pg_atomic_read_u32(&nodedb_shared->queue_head);
+	do
+		slot->next_queued = head;
+	while (!pg_atomic_compare_exchange_u32(&nodedb_shared->queue_head, &head, (uint32) (slot - nodedb_slots) + 1));
+	return head == 0;
+}
+
 /* Header and a piece of the body, from header into the slot or a segment; then SUBMITTED and linked. */
 static void
 submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint64 body_len)
@@ -257,7 +273,6 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 	NodedbSlot *slot = nodedb_my_slot();
 	Size		len = header->len + body_len;
 	char	   *to;
-	uint32		head;
 
 	if (nodedb_shared->raft_latch == NULL)
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("nodedb's raft worker is not running")));
@@ -297,15 +312,8 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 		tx.outcome_open = true;
 		push_outcome_context();
 	}
-	pg_write_barrier();
-	pg_atomic_write_u64(&slot->word, slot_word(tx.request, SLOT_SUBMITTED));
-	pg_atomic_write_u32(&slot->queued, 1);
-	head = pg_atomic_read_u32(&nodedb_shared->queue_head);
-	do
-		slot->next_queued = head;
-	while (!pg_atomic_compare_exchange_u32(&nodedb_shared->queue_head, &head, (uint32) (slot - nodedb_slots) + 1));
 	/* Whoever finds the list empty wakes the worker; the others know that it has been woken and has not taken the list yet. */
-	if (head == 0)
+	if (enqueue(slot, SLOT_SUBMITTED))
 		nodedb_wake(&nodedb_shared->raft_latch);
 }
 
@@ -466,7 +474,6 @@ static bool
 tell(NdGroupId group, NdBuf *request, SlotState state)
 {
 	NodedbSlot *slot = nodedb_my_slot();
-	uint32		head;
 	int			tries = 0;
 	bool		told;
 
@@ -490,13 +497,7 @@ tell(NdGroupId group, NdBuf *request, SlotState state)
 		slot->timeout_ms = 60000;
 		slot->len = request->len;
 		tx.request = (pg_atomic_read_u64(&slot->word) >> 8) + 1;
-		pg_write_barrier();
-		pg_atomic_write_u64(&slot->word, slot_word(tx.request, state));
-		pg_atomic_write_u32(&slot->queued, 1);
-		head = pg_atomic_read_u32(&nodedb_shared->queue_head);
-		do
-			slot->next_queued = head;
-		while (!pg_atomic_compare_exchange_u32(&nodedb_shared->queue_head, &head, (uint32) (slot - nodedb_slots) + 1));
+		(void) enqueue(slot, state);
 		nodedb_wake(&nodedb_shared->raft_latch);
 	}
 	nd_buf_free(request);

@@ -76,16 +76,17 @@ session_check_node(void)
 				 errmsg("this is not the replicated database of a cluster's node")));
 }
 
-static inline bool
-is_doomed(void)
-{
-	return touched && nodedb_my_slot()->doomed_lxid != 0 && nodedb_my_slot()->doomed_lxid == pg_lxid(MyProc);
-}
-
 bool
 session_is_doomed(void)
 {
 	return touched && nodedb_my_slot()->doomed_lxid != 0;
+}
+
+/* ... and has not begun to end: PostgreSQL clears its lxid before it calls back. */
+static inline bool
+is_doomed(void)
+{
+	return session_is_doomed() && nodedb_my_slot()->doomed_lxid == pg_lxid(MyProc);
 }
 
 void
