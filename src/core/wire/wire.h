@@ -46,6 +46,8 @@ typedef enum WireFormat
 	WIRE_FORMAT_MEMBER = 6,		/* a member's context there */
 	WIRE_FORMAT_COPY = 7,		/* seeds, for nodes whose tables are replaced by a copy of another's (src/node/seed.h); 0: its host cannot do that */
 	WIRE_FORMAT_LEASE = 8,		/* promises to leaders (src/core/raft/lease.c); 0: its host has no clock for them, or its version does not know them */
+	WIRE_FORMAT_ROWS = 9,		/* records of rows in an entry's body, which only hosts read; 0: those of version 0.5 */
+	WIRE_FORMAT_LOCKS = 10,		/* messages about row and table locks; 0: its host takes no part in them */
 	WIRE_FORMATS
 } WireFormat;
 
@@ -63,7 +65,7 @@ typedef struct WireFormats
 #define WIRE_SCHEMA_FORMAT_LISTED 5	/* ... nodedb.forward_tables */
 
 /* Of the first release, which does not tell: [WIRE_FORMAT_...] in the order above. */
-#define WIRE_FORMATS_FIRST ((WireFormats) {{3, 3, 4, 1, 1, 2, 1, 0, 0}})
+#define WIRE_FORMATS_FIRST ((WireFormats) {{3, 3, 4, 1, 1, 2, 1, 0, 0, 0, 0}})
 
 /* ---- what must be equal on all nodes (wire_traits.c) ---- */
 
