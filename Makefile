@@ -121,9 +121,8 @@ $(P)/pg/%.o: %.c | $(PB_H)
 	@mkdir -p $(@D)
 	$(say)gcc $(PG_FLAGS) -c -o $@ $<
 
-# OpenSSL is in PostgreSQL's processes anyway.
-$(P)/nodedb.so: $(patsubst %.c,$(P)/pg/%.o,$(PG_SRC)) $(call objects,obj,src/transport/tls.c src/transport/tls_files.c) $(B)/obj/libnodedb.a
-	$(say)gcc $(SO_FLAGS) -o $@ $^ -lxxhash -lssl -lcrypto
+$(P)/nodedb.so: $(patsubst %.c,$(P)/pg/%.o,$(PG_SRC)) $(B)/obj/libnodedb.a
+	$(say)gcc $(SO_FLAGS) -o $@ $^ -lxxhash
 
 $(P)/nodedb_worker.so: $(patsubst %.c,$(P)/pg/%.o,$(WORKER_SRC)) $(call objects,obj,$(NET_SRC)) $(B)/obj/libnodedb.a
 	$(say)gcc $(SO_FLAGS) -o $@ $(filter %.o,$^) -Wl,--whole-archive $(B)/obj/libnodedb.a -Wl,--no-whole-archive $(NET_LIBS) $(CORE_LIBS)
@@ -331,7 +330,6 @@ test-long:
 	@NODEDB_LONG=1 test/lint/lint
 	@for t in 034_many_objects 047_copies 049_copies_faults 049_compare 050_many_kills 065_large 130_day 131_prometheus; do NODEDB_LONG=1 test/t/$$t.py || exit 1; done
 	@NODEDB_RELEASED=0.3 test/t/005_upgrade.py
-	@test/pg-suite/run --forward
 	@NODEDB_RELEASED=0.5 test/t/122_forward_upgrade.py
 	@$(MAKE) --no-print-directory test PG=18
 
@@ -391,7 +389,7 @@ bench-locks:
 
 bench-contention:
 	@test/bench/contention.py $(BENCH_ARGS)
-	@test/bench/forward.py
+	@test/bench/row_locks.py
 
 bench-large:
 	@test/bench/large.py $(BENCH_ARGS)

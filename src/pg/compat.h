@@ -197,8 +197,6 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_has_period(foreign_key) false
 #define pg_is_period_index(index) false
 #define PG_ONCE , bool once /* a parameter of ExecutorRun() */
-#define pg_portal_run(portal, count, top, to, other, done) \
-	PortalRun(portal, count, top, true, to, other, done)
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count, once)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \
 	index_beginscan(rel, index, snapshot, n_keys, 0)
@@ -220,8 +218,6 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_has_period(foreign_key) ((foreign_key)->fk_with_period)
 #define pg_is_period_index(index) (get_rel_relam(index) != BTREE_AM_OID)
 #define PG_ONCE
-#define pg_portal_run(portal, count, top, to, other, done) \
-	PortalRun(portal, count, top, to, other, done)
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \
 	index_beginscan(rel, index, snapshot, NULL, n_keys, 0)

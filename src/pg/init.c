@@ -13,7 +13,6 @@
  *     session/foreign.c        notes COPY and TRUNCATE of foreign tables
  *     apply/maintenance.c      says that a command holds locks which the applier needs; words its end
  *     others
- *     branch/origin.c          fetches a transaction that another node runs, if the command can run only here
  *     ddl/restore.c            refuses what a node cannot do without, before the log hears of the command
  *     ddl/hook.c               reserves and records the command; what is inside sees the catalogs of its place in the log
  *     sequence/utility.c       has the command draw the cluster's values
@@ -25,18 +24,16 @@
  *     retry/retry.c            runs the whole statement again, so all others see each attempt (Start, Run, Finish, End)
  *     session/foreign.c        notes writes to foreign tables (Run)
  *     others
- *     branch/origin.c          has the statement run on another node; those inside see only its start (Start, Run, Finish, End)
  *     session/session.c        locks, isolation level, who was told to give way (Start)
  *     session/read.c           waits for what the statement has to see, and renews its snapshot (Start, Run)
  *   object_access: each looks at what has happened, after the one inside it
- *     retry/retry.c, largeobject/capture.c, others, branch/variables.c, ddl/keep.c, ddl/touched.c, sequence/utility.c, session/read.c
+ *     retry/retry.c, largeobject/capture.c, others, ddl/keep.c, ddl/touched.c, sequence/utility.c, session/read.c
  *   planner, needs_fmgr
  *     sequence/rewrite.c       calls of nextval() and its like become the cluster's
  *   ClientAuthentication
  *     session/start.c          nobody is let in to tables that are behind
  *     stream/walsender.c       who sends changes says of his positions whose they are
  *   emit_log
- *     branch/crossing.c        the cancel that ends a deadlock over nodes says so
  *     session/session.c        an error that the guard has caused says so
  *
  * Callbacks of transactions run newest first, too: leases are published (sequence/) before the turnstile moves (session/).
@@ -46,14 +43,13 @@
 #include "advisory/advisory.h"
 #include "apply/maintenance.h"
 #include "background.h"
-#include "branch/branch.h"
-#include "branch/places.h"
 #include "bulk.h"
 #include "chores.h"
 #include "compare/compare.h"
 #include "copy/copy.h"
 #include "copy/takeover.h"
 #include "ddl/ddl.h"
+#include "deprecated.h"
 #include "health.h"
 #include "largeobject/largeobject.h"
 #include "lock_sessions.h"
@@ -63,7 +59,6 @@
 #include "rounds.h"
 #include "sequence/sequence.h"
 #include "session/foreign.h"
-#include "session/hot.h"
 #include "session/session.h"
 #include "shards/online.h"
 #include "shmem.h"
@@ -89,8 +84,6 @@ static const ShmemModule modules[] = {
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
 	{notifications_shmem_size, notifications_shmem_init},
 	{copy_shmem_size, copy_shmem_init},
-	{branch_shmem_size, branch_shmem_init},
-	{hot_shmem_size, hot_shmem_init},
 	{rounds_shmem_size, rounds_shmem_init},
 	{compare_shmem_size, compare_shmem_init},
 	{slots_shmem_size, slots_shmem_init},
@@ -112,7 +105,6 @@ install_inner_hooks(void)
 	ddl_shards_init();
 	ddl_init();
 	ddl_restore_init();
-	branch_init();
 }
 
 static void
@@ -135,7 +127,7 @@ _PG_init(void)
 
 	takeover_init();			/* nothing has read the tables yet */
 	copy_guc_init();
-	branch_guc_init();
+	deprecated_guc_init();
 	advisory_guc_init();
 	notify_guc_init();
 	compare_guc_init();

@@ -6,13 +6,6 @@
 bool apply_active = false;
 bool apply_ahead = false;
 bool apply_alone = false;
-bool branch_serves = false;
-bool branch_is_wrong_place = false;
-LocalTransactionId branch_bound = 0;
-bool runs_elsewhere = false;
-void (*role_come_home)(Relation rel) = NULL;
-bool (*role_keep_row)(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode,
-					  bool waits) = NULL;
 bool apply_can_ask_alone = false;
 bool apply_asked_alone = false;
 

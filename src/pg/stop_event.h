@@ -10,7 +10,6 @@
  *             shards-ready       a table is about to be distributed: every node has its rows prepared, nothing is reserved
  *             shards-taken       ... the builder has committed what this transaction takes, which is locked and not changed yet; the applier as well
  *             before-retry       a statement that lost a conflict is about to run again, in a new transaction
- *             fetched            a transaction comes home: its branch has told what it changed, nothing is replayed
  *             before-propose     the write set is encoded, nothing is in the log
  *             proposed           the raft worker has the request; the verdict is open
  *             granted            the verdict is "commit": the ticket is ours, no ledger row yet

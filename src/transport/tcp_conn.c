@@ -244,21 +244,15 @@ static void foreign_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 	tcp__peer_close(tcp, c, "it speaks another protocol");
 }
 
-/* A caller who wants a process of the host for himself. He sends no more before it answers. */
-static void session_came(Tcp *tcp, Conn *c, size_t len)
-{
-	int fd = c->watch.fd;
-
-	if (len == SESSION_PREAMBLE_BYTES && tcp->callbacks.session != NULL)
-	{
-		(void) epoll_ctl(tcp->epoll, EPOLL_CTL_DEL, fd, NULL);
-		if (tcp->callbacks.session(tcp->callbacks.ctx, fd))
-			c->watch.fd = -1;
-	}
-	tcp__peer_close(tcp, c, "it wanted a session");
-}
-
 /* ---- receiving ---- */
+
+/*
+ * A backend of version 0.5 opens a connection with this preamble to forward a transaction. If the
+ * connection is closed without an answer, the backend runs the transaction on its own node. It is
+ * not a stranger, so it is neither logged nor passed on to gRPC.
+ */
+#define FORWARDING_MAGIC "NDBS"
+#define FORWARDING_PREAMBLE_BYTES 8
 
 static void malformed(Tcp *tcp, Conn *c)
 {
@@ -286,11 +280,11 @@ static size_t take_one(Tcp *tcp, Conn *c, const uint8_t *data, size_t len, size_
 		*want = PREAMBLE_BYTES;
 		if (len < sizeof magic)
 			return 0;
-		if (memcmp(data, SESSION_MAGIC, sizeof magic) == 0 && !c->dialled)
+		if (memcmp(data, FORWARDING_MAGIC, sizeof magic) == 0 && !c->dialled)
 		{
-			if (len < SESSION_PREAMBLE_BYTES)
+			if (len < FORWARDING_PREAMBLE_BYTES)
 				return 0;
-			session_came(tcp, c, len);
+			tcp__peer_close(tcp, c, "statement forwarding is no longer supported");
 		}
 		else if (memcmp(data, magic, sizeof magic) != 0)
 			foreign_came(tcp, c, data, len);

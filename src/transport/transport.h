@@ -16,9 +16,6 @@
 #define WIRE_VERSION_MIN 1
 #define WIRE_VERSION_MAX 1
 #define TRANSPORT_FRAME_BYTES_MAX (16u << 20)	/* larger frames: ND_TOOBIG at send */
-/* The first of eight bytes of a caller who wants a process of the host for himself. The others are between those two. */
-#define SESSION_MAGIC "NDBS"
-#define SESSION_PREAMBLE_BYTES 8
 
 typedef struct TransportCallbacks
 {
@@ -32,8 +29,6 @@ typedef struct TransportCallbacks
 	/* The answer to transport_request(); len 0 and ok = false when the peer could not be reached or the time ran out. */
 	void		(*answer)(void *ctx, uint64_t request_id, bool ok, const uint8_t *data, size_t len);
 	void		(*log)(void *ctx, int level, const char *text);	/* 0 debug, 1 log, 2 warning */
-	/* Somebody called with SESSION_MAGIC, and waits for an answer: the socket, which does not block, is the host's from now on. False: he is not served. NULL: nobody is. */
-	bool		(*session)(void *ctx, int fd);
 	void	   *ctx;
 } TransportCallbacks;
 

@@ -15,7 +15,7 @@ import tempfile
 from cluster import BIN, run
 from postgres import DEFAULT, MAJOR
 
-COMMITS = {"0.1": "e3d79c4", "0.3": "761b338", "0.5": "3b12229"}
+COMMITS = {"0.1": "e3d79c4", "0.3": "761b338", "0.5": "b54cad2"}
 VERSION = os.environ.get("NODEDB_RELEASED", "0.1")
 COMMIT = COMMITS[VERSION]
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", ".."))

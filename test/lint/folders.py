@@ -20,8 +20,7 @@ MAY_USE = {
     "apply": {"compare", "ddl", "largeobject", "sequence", "session", "capture"},
     "copy": set(),
     "stream": set(),
-    "branch": {"apply", "notify", "tableam", "sequence", "session", "capture"},
-    "raft_worker": {"branch", "copy"},
+    "raft_worker": {"copy"},
     "admin": {"compare", "copy", "ddl", "session", "capture"},
 }
 # What puts the modules together.

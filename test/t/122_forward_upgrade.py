@@ -1,71 +1,135 @@
 #!/usr/bin/env python3
-"""Transactions are forwarded between nodes of two versions, both ways. The older one is built
-first, so this runs with NODEDB_RELEASED=0.5 alone (make test-long).
+"""A 0.5 cluster that forwards statements is upgraded node by node under load and loses nothing.
+
+An upgraded node refuses forwarded transactions, which then run on their client's node and can get
+40001. Version 0.5 is built first, so this runs only with NODEDB_RELEASED=0.5 (make test-long).
 """
 import os
 import sys
+import threading
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
 import released  # noqa: E402
-from harness import equal, fails, main, poll, same_everywhere, setup, test  # noqa: E402
-from scenario import Session, local, make  # noqa: E402
-
-NEW, OLD = 1, 2
+from harness import Error, equal, fails, main, poll, same_everywhere, setup, test  # noqa: E402
+from scenario import local, make  # noqa: E402
 
 if released.VERSION != "0.5":
     released.skip("NODEDB_RELEASED is not 0.5")
 setup(nodes=3, programs=released.for_this_test(), init_options="data_groups => 2",
       conf=["nodedb.max_branches = 8", "nodedb.forward = on"])
 
-
-def in_branches(c, node):
-    return local(c, node, "SELECT count(*) FROM pg_stat_activity WHERE xact_start IS NOT NULL "
-                          "AND backend_type = 'nodedb branch'")
+ROLLED_BACK = ("40001", "40P01")
+OUTCOME_UNKNOWN = ("08006", "57P01", "57P02", "57P03", "40003")
 
 
-@test
-def one_node_is_new(c):
-    make(c, "CREATE TABLE t (id serial PRIMARY KEY, n int)", "INSERT INTO t (n) VALUES (0)",
-         "SET nodedb.default_data_group = 2; CREATE TABLE far (id int PRIMARY KEY, n int)",
-         "INSERT INTO far VALUES (1, 0)")
-    c.stop(NEW)
-    c.servers[NEW].programs = released.BIN
-    c.start(NEW)
+class Client(threading.Thread):
+    """Increments a counter in each data group and records the attempt, in one transaction."""
+
+    def __init__(self, c, node):
+        super().__init__(daemon=True)
+        self.c, self.node, self.stop = c, node, False
+        self.acknowledged, self.refused, self.unexpected = set(), set(), []
+        self.start()
+
+    def run(self):
+        connection, attempt = None, 0
+        while not self.stop:
+            attempt += 1
+            name = "%d-%d" % (self.node, attempt)
+            connection = connection or poll("a connection", lambda: self.c.connect(self.node), 300)
+            try:
+                connection.execute("BEGIN")
+                connection.execute("UPDATE near SET n = n + 1 WHERE id = 1")
+                connection.execute("UPDATE far SET n = n + 1 WHERE id = 1")
+                connection.execute("INSERT INTO attempts (name) VALUES ($1)", name)
+                connection.execute("COMMIT")
+                self.acknowledged.add(name)
+            except Error as error:
+                if error.sqlstate in ROLLED_BACK:
+                    self.refused.add(name)
+                elif error.sqlstate not in OUTCOME_UNKNOWN:
+                    self.unexpected.append(str(error))
+                connection.close()
+                connection = None
+        if connection:
+            connection.close()
+
+
+def wait_for_commits(clients):
+    wanted = [len(client.acknowledged) + 5 for client in clients]
+    poll("commits of every client", lambda: all(
+        len(client.acknowledged) >= count for client, count in zip(clients, wanted)), 120)
+
+
+def is_forwarded(c, node, leader):
+    """Does a transaction of a client of this node run on the leader of its data group?"""
+    c.lead(1, leader)
+    with c.connect(node) as session:
+        session.execute("BEGIN")
+        session.execute("INSERT INTO probe DEFAULT VALUES")
+        writers = local(c, leader, "SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid)"
+                        " WHERE relation = 'probe'::regclass AND backend_type = 'nodedb branch'")
+        session.execute("COMMIT")
+    return writers != "0"
+
+
+def upgrade(c, node):
+    c.stop(node)
+    c.servers[node].programs = released.BIN
+    c.start(node)
     c.wait_ready()
-    fails("55000", c.execute, NEW, "ALTER DATABASE nodedb SET nodedb.forward_tables = t")
 
 
 @test
-def either_runs_the_others_transaction(c):
-    for client, leader in (NEW, OLD), (OLD, NEW):
-        c.lead(1, leader)
-        c.lead(2, 3)
-        with c.connect(client) as s:
-            s.execute("BEGIN")
-            drawn = s.value("INSERT INTO t (n) VALUES (1) RETURNING id")
-            equal(in_branches(c, leader), "1")
-            s.execute("UPDATE t SET n = n + 1 WHERE id = 1; UPDATE far SET n = n + 1 WHERE id = 1")
-            s.execute("COMMIT")
-            equal(s.value("SELECT lastval()"), drawn)
-            s.execute("BEGIN; DELETE FROM t WHERE id = 0; ANALYZE t; COMMIT")
-        with c.connect(client) as s:
-            fails("40001", s.execute, "BEGIN; UPDATE t SET n = 0; ANALYZE t")
-    equal(c.value(3, "SELECT t.n + far.n FROM t JOIN far USING (id)"), "4")
-    same_everywhere(c, "t", "far")
+def version_0_5_forwards(c):
+    make(c, "CREATE TABLE near (id int PRIMARY KEY, n int)", "INSERT INTO near VALUES (1, 0)",
+         "CREATE TABLE attempts (id serial PRIMARY KEY, name text)",
+         "CREATE TABLE probe (id serial PRIMARY KEY)",
+         "SET nodedb.default_data_group = 2; CREATE TABLE far (id int PRIMARY KEY, n int)",
+         "INSERT INTO far VALUES (1, 0)",
+         "ALTER DATABASE nodedb SET nodedb.forward_tables = near, far")
+    equal(is_forwarded(c, 2, 1), True)
 
 
 @test
-def new_node_keeps_rows_for_an_old_one(c):
-    c.lead(1, 3)
-    c.lead(2, NEW)
-    with Session(c, OLD) as one, Session(c, NEW) as two:
-        one.execute("BEGIN; UPDATE t SET n = 0 WHERE id = 1; UPDATE far SET n = 10 WHERE id = 1")
-        two.start("BEGIN; UPDATE far SET n = n + 1; COMMIT")
-        poll("the second one waits", lambda: local(
-            c, NEW, "SELECT count(*) FROM pg_locks WHERE NOT granted") == "1")
-        one.execute("COMMIT")
-        equal(two.end(), "ok")
-    equal(c.value(3, "SELECT n FROM far"), "11")
+def nodes_are_upgraded_under_load(c):
+    clients = [Client(c, i) for i in c]
+    wait_for_commits(clients)
+    for new in c:
+        c.lead(1, new)          # forwarded transactions are running on the node when it stops
+        wait_for_commits(clients)
+        upgrade(c, new)
+        other = new % 3 + 1
+        c.lead(2, other)
+        equal(is_forwarded(c, other, new), False)
+        wait_for_commits(clients)
+        c.lead(2, new)          # old nodes ask the new one to hold rows of the second group
+        equal(is_forwarded(c, new, other), False)
+        wait_for_commits(clients)
+        equal("greeting is missing" in c.log(new), False, "a refusal is logged as an intrusion")
+    for client in clients:
+        client.stop = True
+    for client in clients:
+        client.join(120)
+    same_everywhere(c, "near", "far", "attempts", "probe")
+    committed = {row[0] for row in c.execute(1, "SELECT name FROM attempts")}
+    for client in clients:
+        equal(client.unexpected, [])
+        equal(client.acknowledged - committed, set(), "lost commits")
+        equal(client.refused & committed, set(), "commits that were reported as rolled back")
+    equal(c.execute(1, "SELECT near.n, far.n FROM near, far"), [(str(len(committed)),) * 2])
+
+
+@test
+def deprecated_settings_stay_accepted(c):
+    c.execute(1, "ALTER EXTENSION nodedb UPDATE")
+    equal(c.value(2, "SHOW nodedb.forward_tables"), "near, far")
+    equal(c.value(2, "SHOW nodedb.max_branches"), "8")
+    for value in "off", "auto", "on", "true", "false":
+        c.execute(2, "SET nodedb.forward = " + value)
+    c.execute(2, """ALTER DATABASE nodedb SET nodedb.forward_tables = 'public.near, "a,b"'""")
+    for names in "a.b.c", "a,,b", "a,":
+        fails("22023", c.execute, 2, "SET nodedb.forward_tables = '%s'" % names)
 
 
 main()

@@ -61,8 +61,6 @@ typedef struct TestNode
 	char		answer[64];
 	bool		echo;			/* answer each request at once with the same bytes */
 	NdNodeId	reply_to_frames;	/* send each frame back */
-	bool		takes_sessions;
-	int			session;		/* the socket of one; 0: none came */
 } TestNode;
 
 typedef NdStatus (*Create) (const TransportConfig *config, const TransportCallbacks *callbacks, Transport **out, char *error, size_t error_len);
@@ -169,15 +167,6 @@ static void on_log(void *ctx, int level, const char *text)
 		fprintf(stderr, "[node %u] %d %s\n", ((TestNode *) ctx)->config.self, level, text);
 }
 
-static bool on_session(void *ctx, int fd)
-{
-	TestNode   *n = ctx;
-
-	if (n->takes_sessions)
-		n->session = fd;
-	return n->takes_sessions;
-}
-
 /* ---- nodes ---- */
 
 static void reset_nodes(void)
@@ -195,7 +184,7 @@ static void reset_nodes(void)
 static void start_node(unsigned i)
 {
 	TestNode   *n = &nodes[i];
-	TransportCallbacks callbacks = {on_frame, on_up, on_down, on_refused, on_request, on_answer, on_log, on_session, n};
+	TransportCallbacks callbacks = {on_frame, on_up, on_down, on_refused, on_request, on_answer, on_log, n};
 	char		error[256] = "";
 	int64_t		deadline = now_ms() + PATIENCE_MS;
 	NdStatus	status;
@@ -1155,35 +1144,6 @@ static void test_garbage(void **state)
 			close(fds[i]);
 }
 
-/* Who wants a process for himself: his socket is the host's, or he is sent away. */
-static void test_tcp_session(void **state)
-{
-	static const char preamble[SESSION_PREAMBLE_BYTES] = SESSION_MAGIC;
-	char		said[2];
-	int			fd;
-
-	(void) state;
-	nodes[0].takes_sessions = true;
-	start_pair();
-	fd = raw_connect(0);
-	raw_send(fd, preamble, 5);
-	step(now_ms() + 20);
-	assert_int_equal(nodes[0].session, 0);
-	raw_send(fd, preamble + 5, sizeof preamble - 5);
-	WAIT_FOR(nodes[0].session != 0);
-	raw_send(nodes[0].session, "hi", sizeof said);
-	assert_int_equal(recv(fd, said, sizeof said, MSG_WAITALL), sizeof said);
-	close(nodes[0].session);
-	close(fd);
-
-	fd = raw_connect(1);
-	raw_send(fd, preamble, sizeof preamble);
-	while (recv(fd, said, sizeof said, MSG_DONTWAIT) != 0)
-		assert_true(step(now_ms() + PATIENCE_MS));
-	close(fd);
-	assert_int_equal(nodes[0].downs + nodes[1].downs, 0);
-}
-
 /* ---- requests ---- */
 
 static NdStatus ask(unsigned from, unsigned to, const char *text, uint32_t timeout_ms)
@@ -1684,7 +1644,6 @@ int main(void)
 		TEST(test_dead_line),
 		TEST(test_late_name),
 		TEST(test_tcp_strangers),
-		TEST(test_tcp_session),
 		TEST(test_tcp_malformed),
 		TEST(test_tcp_one_side_tls),
 	};

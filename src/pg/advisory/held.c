@@ -13,7 +13,6 @@
  */
 #include "advisory_internal.h"
 
-#include "role.h"
 #include "session/commit.h"
 
 #include "access/xact.h"
@@ -131,16 +130,6 @@ static bool take_new(EntryKey lock, bool of_session, bool wait)
 	return token != 0;
 }
 
-/* It would outlive the transaction in a process that its client cannot speak to. */
-pg_noreturn static void raise_wrong_place(void)
-{
-	branch_is_wrong_place = true;
-	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-					errmsg("the transaction cannot go on: it runs on another node, and a session "
-						   "takes its advisory locks on its own"),
-					errhint("Run it again: transactions of this session stay here from now on.")));
-}
-
 bool held_lock(EntryKey lock, bool of_session, bool wait)
 {
 	LOCKTAG tag = held_tag(lock);
@@ -148,8 +137,6 @@ bool held_lock(EntryKey lock, bool of_session, bool wait)
 	Held *h = find(lock, HASH_FIND);
 	bool is_new = h == NULL;
 
-	if (of_session && branch_serves)
-		raise_wrong_place();
 	if (is_new && !cluster_is_meant())
 		return LockAcquire(&tag, mode, of_session, !wait) != LOCKACQUIRE_NOT_AVAIL;
 	if (is_new && !take_new(lock, of_session, wait))

@@ -14,7 +14,6 @@
 #include "capture/parts.h"
 
 #include "access/xact.h"
-#include "commands/trigger.h"
 #include "ddl/ddl.h"
 #include "miscadmin.h"
 #include "notifications.h"
@@ -46,7 +45,6 @@ typedef struct ApplyBody
 	ApplyTable *inserting;		/* has rows that wait */
 	ApplyTable *shown;			/* what nodedb_show_applying() was told */
 	ApplyRechecks rechecks;
-	const ApplyOwn *own;		/* NULL: it is an entry's */
 	uint64		rows;
 } ApplyBody;
 
@@ -72,7 +70,7 @@ static char *read_string(NdReader *r)
 
 static void show(ApplyBody *a, ApplyTable *table)
 {
-	if (a->shown == table || apply_ahead || a->own != NULL)
+	if (a->shown == table || apply_ahead)
 		return;
 	a->shown = table;
 	nodedb_show_applying(table != NULL ? table->schema : NULL, table != NULL ? table->name : NULL);
@@ -138,7 +136,6 @@ static void read_relation(ApplyBody *a, NdReader *r)
 	if (table == NULL)
 		table = add_table(a->open, schema, name, n_columns);
 	table->rechecks = &a->rechecks;
-	table->own = a->own;
 	/* Leases of sequences and builds of indexes listen to rows before they are committed. */
 	if (apply_ahead && strcmp(table->schema, "nodedb") == 0 && strcmp(table->name, "idempotency_keys") != 0 && strncmp(table->name, "large_object", 12) != 0)
 		not_ahead("a change of nodedb's own tables");
@@ -271,12 +268,10 @@ static void read_table_lock(ApplyBody *a, NdReader *r)
 
 	if (mode > AccessExclusiveLock || mode <= RowExclusiveLock)
 		malformed("mode of a table lock");
-	LockRelationOid(RelationGetRelid(table->rel), a->own != NULL ? mode : Min(mode, ExclusiveLock));
-	if (a->own != NULL)
-		writeset_table_lock(table->rel, mode);
+	LockRelationOid(RelationGetRelid(table->rel), Min(mode, ExclusiveLock));
 }
 
-static void read_notification(ApplyBody *a, NdReader *r)
+static void read_notification(NdReader *r)
 {
 	char	   *strings[2];
 
@@ -289,15 +284,13 @@ static void read_notification(ApplyBody *a, NdReader *r)
 			malformed("notification");
 		strings[i] = pnstrdup((const char *) bytes, len);
 	}
-	(a->own != NULL ? a->own->notify : notifications_collect) (strings[0], strings[1]);
+	notifications_collect(strings[0], strings[1]);
 }
 
 static void run_utility(ApplyBody *a, NdReader *r)
 {
 	int			level;
 
-	if (a->own != NULL)
-		malformed("utility command of another process");
 	/* All of its transaction's body is in one part, whose base says nothing of tables in other groups. */
 	if (apply_ahead && parts_groups() > 1)
 		not_ahead("a schema change over several data groups");
@@ -343,7 +336,7 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 			read_table_lock(a, &r);
 			break;
 		case 'N':
-			read_notification(a, &r);
+			read_notification(&r);
 			break;
 		case 'X':
 			run_utility(a, &r);
@@ -426,22 +419,13 @@ ApplyBody *apply_begin(ApplyTables *tables)
 	return a;
 }
 
-ApplyBody *apply_begin_own(const ApplyOwn *own)
-{
-	ApplyBody  *a = apply_begin(NULL);
-
-	a->own = own;
-	AfterTriggerBeginQuery();
-	return a;
-}
-
 /* fetch NULL: the body is whole. */
 static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 {
 	bool		was_active = apply_active;
 	MemoryContext caller = MemoryContextSwitchTo(a->cx);
 
-	apply_active = a->own == NULL;
+	apply_active = true;
 	apply_writer = &a->writer;
 	PG_TRY();
 	{
@@ -456,8 +440,6 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 			show(a, NULL);
 			close_tables(a->open, a->shares);
 			apply_recheck(&a->rechecks);
-			if (a->own != NULL)
-				apply_own_end();
 		}
 		PopActiveSnapshot();
 	}

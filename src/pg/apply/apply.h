@@ -10,7 +10,6 @@
 #include "nodedb.h"
 #include "role.h"
 #include "lib/stringinfo.h"
-#include "nodes/pg_list.h"
 
 /* Append the next piece of the body to buf; false at the end. Pieces cut records anywhere. */
 typedef bool (*ApplyFetch) (void *ctx, StringInfo buf);
@@ -30,16 +29,5 @@ extern void apply_tables_end(ApplyTables *tables);
 extern ApplyBody *apply_begin(ApplyTables *tables);
 extern void apply_feed(ApplyBody *body, ApplyFetch fetch, void *ctx);
 extern uint64 apply_end(ApplyBody *body);
-
-/*
- * The same in a session, for a body of its own transaction that another process has captured: it goes through the access method, and so into this
- * write set. It has no utility command, and no row of nodedb's own tables.
- */
-typedef struct ApplyOwn
-{
-	List	   *pending;		/* OIDs of the tables whose deferred checks are still to come */
-	void		(*notify) (const char *channel, const char *payload);
-} ApplyOwn;
-extern ApplyBody *apply_begin_own(const ApplyOwn *own);
 
 #endif

@@ -8,7 +8,6 @@
 
 #include "access/genam.h"
 #include "access/skey.h"
-#include "access/tableam.h"
 #include "executor/executor.h"
 #include "rights.h"
 #include "apply.h"
@@ -55,11 +54,8 @@ typedef struct ApplyTable
 	char	   *name;
 	uint64		n_columns;		/* as announced */
 	ApplyRechecks *rechecks;	/* of the body */
-	const ApplyOwn *own;		/* likewise; NULL: it is an entry's */
 
 	Relation	rel;			/* NULL: closed; the rest is valid only when open */
-	const TableAmRoutine *am;	/* the table's for an own body; else heap's, so that nothing is captured */
-	bool		queues;			/* its rows are queued for deferred checks */
 	MemoryContext cx;
 	ResultRelInfo *result_rel;
 	EState	   *estate;
@@ -133,11 +129,6 @@ extern void apply_lock(ApplyTable *table, const WireValue *search, bool by_image
 extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid, List *indexes);
 /* Look at all of it; waits for rows in doubt, ereports a duplicate. No row waits to be inserted. */
 extern void apply_recheck(ApplyRechecks *rechecks);
-
-/* Deferred checks of an own body (apply_own.c). old: NULL for an insertion; new: NULL for a deletion; doubtful: indexes. */
-extern void apply_own_open(ApplyTable *table);
-extern void apply_own_queue(ApplyTable *table, ItemPointer old, TupleTableSlot *new, List *doubtful);
-extern void apply_own_end(void);
 
 /* The body does not fit this replica: ereports. */
 pg_noreturn extern void apply_damaged(const ApplyTable *table, const char *what);

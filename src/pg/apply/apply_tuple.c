@@ -34,6 +34,9 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
+/* Not the table's routine, which is ours: nothing is captured here, whatever the table's access method is. */
+static const TableAmRoutine *heap;
+
 void apply_damaged(const ApplyTable *table, const char *what)
 {
 	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
@@ -170,7 +173,7 @@ void apply_table_open(ApplyTable *table, bool writable)
 	table->cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply table", ALLOCSET_SMALL_SIZES);
 	MemoryContextSetParent(table->cx, GetMemoryChunkContext(table));
 	old = MemoryContextSwitchTo(table->cx);
-	table->am = table->own != NULL ? rel->rd_tableam : GetHeapamTableAmRoutine();
+	heap = GetHeapamTableAmRoutine();
 	table->rel = rel;
 	table->evaluates = false;
 	table->writable = false;	/* it may have been, before a command of the entry */
@@ -180,7 +183,6 @@ void apply_table_open(ApplyTable *table, bool writable)
 	table->estate = CreateExecutorState();
 	table->result_rel = makeNode(ResultRelInfo);
 	InitResultRelInfo(table->result_rel, rel, 0, NULL, 0);
-	apply_own_open(table);
 	if (writable)
 		open_indexes(table);
 	table->found = table_slot_create(rel, &table->estate->es_tupleTable);
@@ -292,31 +294,20 @@ static void fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *
 
 /* ---- insertion ---- */
 
-/* Capture evaluates the expressions of indexes, too, and writes down as whom. */
-static bool captures_as_writer(const ApplyTable *table)
+static void insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool update, bool summaries)
 {
-	return table->own != NULL && table->evaluates;
-}
-
-/* What follows on heap's part of a change. old: NULL for an insertion; slot: NULL for a deletion; entries: the indexes need some. */
-static void finish_row(ApplyTable *table, ItemPointer old, TupleTableSlot *slot, bool entries, bool summaries)
-{
-	List	   *doubtful = NIL;
+	List	   *doubtful;
 	Rights		as;
 
-	if (entries && table->result_rel->ri_NumIndices > 0)
-	{
-		slot->tts_tableOid = RelationGetRelid(table->rel);
-		if (table->evaluates)
-			as = apply_as_writer(table->rel);
-		doubtful = pg_index_entries(table->result_rel, slot, table->estate, old != NULL, summaries);
-		if (table->evaluates)
-			apply_as_end(&as);
-	}
-	if (table->queues)
-		apply_own_queue(table, old, slot, doubtful);
-	else if (doubtful != NIL)
-		apply_recheck_add(table->rechecks, table->rel, &slot->tts_tid, doubtful);
+	if (table->result_rel->ri_NumIndices == 0)
+		return;
+	slot->tts_tableOid = RelationGetRelid(table->rel);
+	if (table->evaluates)
+		as = apply_as_writer(table->rel);
+	doubtful = pg_index_entries(table->result_rel, slot, table->estate, update, summaries);
+	if (table->evaluates)
+		apply_as_end(&as);
+	apply_recheck_add(table->rechecks, table->rel, &slot->tts_tid, doubtful);
 	list_free(doubtful);
 	ResetPerTupleExprContext(table->estate);
 }
@@ -342,22 +333,17 @@ bool apply_insert(ApplyTable *table, const WireValue *tuple)
 static void store_batch(ApplyTable *table)
 {
 	CommandId	cid = GetCurrentCommandId(true);
-	Rights		as;
 
-	if (captures_as_writer(table))
-		as = apply_as_writer(table->rel);
 	if (XLogLogicalInfoActive() && ddl_refills())
 		for (int i = 0; i < table->n_batch; i++)
-			table->am->tuple_insert(table->rel, table->batch[i], cid, TABLE_INSERT_NO_LOGICAL, NULL);
+			heap->tuple_insert(table->rel, table->batch[i], cid, TABLE_INSERT_NO_LOGICAL, NULL);
 	else if (table->n_batch == 1)
-		table->am->tuple_insert(table->rel, table->batch[0], cid, 0, NULL);
+		heap->tuple_insert(table->rel, table->batch[0], cid, 0, NULL);
 	else
-		table->am->multi_insert(table->rel, table->batch, table->n_batch, cid, 0, NULL);
-	if (captures_as_writer(table))
-		apply_as_end(&as);
+		heap->multi_insert(table->rel, table->batch, table->n_batch, cid, 0, NULL);
 	for (int i = 0; i < table->n_batch; i++)
 	{
-		finish_row(table, NULL, table->batch[i], true, false);
+		insert_index_entries(table, table->batch[i], false, false);
 		sequence_row_applied(table->rel, table->batch[i]);
 		ddl_build_row_applied(table->rel);
 		restore_point_row_applied(table->rel, table->batch[i]);
@@ -620,21 +606,17 @@ void apply_update(ApplyTable *table, const WireValue *search, bool by_image, con
 	LockTupleMode mode;
 	TU_UpdateIndexes update_indexes;
 	TM_Result	result;
-	Rights		as;
 
 	do
 	{
 		find(table, search, by_image, false, "update");
 		slot_getallattrs(table->found);
 		fill_slot(table, table->changed, tuple, table->found);
-		if (captures_as_writer(table))
-			as = apply_as_writer(table->rel);
-		result = table->am->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
+		result = heap->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
 											InvalidSnapshot, InvalidSnapshot, true, &failure, &mode, &update_indexes);
-		if (captures_as_writer(table))
-			apply_as_end(&as);
 	} while (!changed_here(table, result, "update"));
-	finish_row(table, &table->found->tts_tid, table->changed, pg_changed_indexes(update_indexes), pg_changed_summaries(update_indexes));
+	if (pg_changed_indexes(update_indexes))
+		insert_index_entries(table, table->changed, true, pg_changed_summaries(update_indexes));
 	sequence_row_applied(table->rel, table->changed);
 	ddl_build_row_applied(table->rel);
 	compare_row_applied(table->rel, table->changed);
@@ -646,19 +628,13 @@ void apply_delete(ApplyTable *table, const WireValue *search, bool by_image)
 {
 	TM_FailureData failure;
 	TM_Result	result;
-	Rights		as;
 
 	do
 	{
 		find(table, search, by_image, false, "delete");
-		if (captures_as_writer(table))
-			as = apply_as_writer(table->rel);
-		result = table->am->tuple_delete(table->rel, &table->found->tts_tid, GetCurrentCommandId(true), InvalidSnapshot,
+		result = heap->tuple_delete(table->rel, &table->found->tts_tid, GetCurrentCommandId(true), InvalidSnapshot,
 											InvalidSnapshot, true, &failure, false);
-		if (captures_as_writer(table))
-			apply_as_end(&as);
 	} while (!changed_here(table, result, "delete"));
-	finish_row(table, &table->found->tts_tid, NULL, false, false);
 	ExecClearTuple(table->found);
 }
 
@@ -674,7 +650,7 @@ void apply_lock(ApplyTable *table, const WireValue *search, bool by_image, LockT
 	do
 	{
 		find(table, search, by_image, true, "row lock");
-		result = table->am->tuple_lock(table->rel, &table->found->tts_tid, InvalidSnapshot, table->changed, GetCurrentCommandId(false), mode,
+		result = heap->tuple_lock(table->rel, &table->found->tts_tid, InvalidSnapshot, table->changed, GetCurrentCommandId(false), mode,
 								  LockWaitBlock, TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS, &failure);
 	} while (!changed_here(table, result, "row lock"));
 	ExecClearTuple(table->changed);

@@ -15,7 +15,12 @@ typedef struct RowKey
 	uint8 mode;	 /* LockTupleMode */
 } RowKey;
 
-/* In what would others get in its way? The arguments are those of role_keep_row (role.h). */
+/*
+ * The keys on which a change or a lock of this row conflicts with other transactions.
+ *
+ * tid   the row as it is, or NULL for an insertion
+ * next  the row as it will be, or NULL if it is deleted or locked in the given mode
+ */
 extern RowKey *row_keys(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode,
 						int *n);
 

@@ -519,17 +519,6 @@ const NdGroupId *writeset_relation_groups(int64 *n)
 	return ws.relation_groups;
 }
 
-List *writeset_relations(void)
-{
-	List	   *relids = NIL;
-
-	for (int64 i = 0; i < ws.n_relations; i++)
-		relids = lappend_oid(relids, ws.relation_oids[i]);
-	list_sort(relids, list_oid_cmp);
-	list_deduplicate_oid(relids);
-	return relids;
-}
-
 bool writeset_key_source(uint64 hash, KeySource *source)
 {
 	WriteKey   *strongest = NULL;

@@ -38,7 +38,6 @@
 extern bool writeset_has_utility(void);		/* a utility command is, or was, among them */
 extern bool writeset_has_ops(void);			/* rows or utility commands: the transaction must go through the log */
 extern uint64 writeset_body_len(void);		/* bytes */
-extern List *writeset_relations(void);		/* OIDs of the tables that have records, each once */
 /* Copy a range of the body (from memory or the spill file). */
 extern void writeset_read(uint64 offset, void *dst, Size len);
 /* The keys of rows become relation keys, as they do above nodedb.bulk_keys. */

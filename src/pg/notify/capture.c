@@ -64,12 +64,6 @@ static void capture(const char *channel, const char *payload)
 	writeset_notification(channel, payload);
 }
 
-void notify_send(const char *channel, const char *payload)
-{
-	Async_Notify(channel, payload);
-	capture(channel, payload);
-}
-
 PG_FUNCTION_INFO_V1(nodedb_pg_notify);
 Datum nodedb_pg_notify(PG_FUNCTION_ARGS)
 {
@@ -79,7 +73,8 @@ Datum nodedb_pg_notify(PG_FUNCTION_ARGS)
 
 	if (result != ACLCHECK_OK)
 		aclcheck_error(result, OBJECT_FUNCTION, "pg_notify");
-	notify_send(channel, payload);
+	Async_Notify(channel, payload);
+	capture(channel, payload);
 	PG_RETURN_VOID();
 }
 

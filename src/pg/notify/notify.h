@@ -8,7 +8,5 @@
 
 extern void notify_guc_init(void);
 extern void notify_init(void); /* hooks */
-/* As pg_notify(), without a look at rights. */
-extern void notify_send(const char *channel, const char *payload);
 
 #endif

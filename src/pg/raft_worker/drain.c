@@ -5,11 +5,7 @@
  * next. Those that are there end when they are between two transactions, as at a server's stop
  * (57P01), and after nodedb.drain_timeout whatever they do. Who has asked for an older state while
  * the node is drained stays: monitoring, and administrators.
- *
- * Transactions that run here for clients of other nodes are waited for as long. No new ones come:
- * others lead the data.
  */
-#include "branches.h"
 #include "changes.h"
 #include "worker.h"
 
@@ -48,11 +44,13 @@ static uint32 count_clients(void)
 	return n;
 }
 
-/* How many of those that were there at `since` still are. `all`: whatever they do. */
-static uint32 end_sessions(TimestampTz since, bool all)
+/* How many of those that were there at `since` still are. */
+static uint32 end_sessions(TimestampTz since)
 {
 	Oid database = replicated_database();
 	int caller = (int) pg_atomic_read_u32(&nodedb_health->drain_caller);
+	bool all = nodedb_drain_timeout >= 0 &&
+			   TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_drain_timeout);
 	uint32 n = 0;
 
 	pgstat_clear_backend_activity_snapshot();
@@ -76,7 +74,6 @@ uint32 drain_turn(void)
 	static uint32 left = 0;
 	bool drained = node_drained(rw.node);
 	uint32 before = left;
-	bool late;
 
 	if (drained != (pg_atomic_read_u32(&nodedb_health->drained) != 0))
 	{
@@ -93,9 +90,7 @@ uint32 drain_turn(void)
 	}
 	if (!drained)
 		return count_clients();
-	late = nodedb_drain_timeout >= 0 &&
-		   TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_drain_timeout);
-	left = end_sessions(since, late) + (late ? 0 : branches_busy());
+	left = end_sessions(since);
 	if (left == 0 && before > 0)
 		ereport(LOG, (errmsg("nodedb: the clients of this drained node have gone")));
 	return left;

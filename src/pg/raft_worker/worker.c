@@ -14,7 +14,6 @@
  * PostgreSQL reinitialises everything, and the log is replayed (docs/internals/rules.md, "A worker that dies").
  */
 #include "worker.h"
-#include "branches.h"
 #include "chunks.h"
 #include "copies.h"
 #include "disputes.h"
@@ -149,7 +148,6 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 	callbacks.request = command_request;
 	callbacks.answer = command_answer;
 	callbacks.log = raft_worker_log;
-	callbacks.session = branches_session;
 	status = transport_tcp_create(&config, &callbacks, &t, error, sizeof(error));
 	if (status != ND_OK)
 		ereport(ERROR,
@@ -755,7 +753,6 @@ loop(void)
 			command_tick();
 		}
 		command_run();
-		branches_turn();
 		if (rw.node == NULL)
 			continue;
 		copies_turn();

@@ -13,7 +13,6 @@
 
 #include "commands/sequence.h"
 #include "fmgr.h"
-#include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
@@ -28,7 +27,6 @@ PG_FUNCTION_INFO_V1(nodedb_setval);
 PG_FUNCTION_INFO_V1(nodedb_setval_called);
 
 static Oid	last_drawn = InvalidOid;	/* by the last nextval() of this session; InvalidOid: PostgreSQL knows */
-static uint64 draws = 0;
 
 void
 draw_forget_last(void)
@@ -78,11 +76,16 @@ draw_own(Oid sequence, int64 *value)
 {
 	Lease	   *lease = staged_lease(sequence);
 
-	return lease != NULL && lease_draw(lease, value);
+	if (lease == NULL || lease->left == 0)
+		return false;
+	*value = lease->next;
+	if (--lease->left > 0)
+		lease->next += lease->increment;
+	return true;
 }
 
-int64
-draw_next(Oid sequence)
+static int64
+draw(Oid sequence)
 {
 	uint64		block = nodedb_sequence_block;
 
@@ -114,8 +117,8 @@ draw_next(Oid sequence)
  * A change of the sequence by an open transaction of this node is waited for, as PostgreSQL does. The lock is not kept: a change by another node must not
  * have to kick out everybody who has drawn a value.
  */
-void
-draw_wait_for_change(Oid sequence)
+static void
+wait_for_change(Oid sequence)
 {
 	LockRelationOid(sequence, RowExclusiveLock);
 	UnlockRelationOid(sequence, RowExclusiveLock);
@@ -138,11 +141,9 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 	if (!identity)
 		check_right(info, ACL_USAGE | ACL_UPDATE);
 	check_writable("nextval()");
-	draw_wait_for_change(sequence);
-	if (!loan_draw(info, &info->last))
-		info->last = draw_next(sequence);
+	wait_for_change(sequence);
+	info->last = draw(sequence);
 	info->drawn = true;
-	info->draw = ++draws;
 	last_drawn = sequence;
 	PG_RETURN_INT64(info->last);
 }
@@ -189,13 +190,12 @@ set_value(Oid sequence, int64 value, bool called)
 						(long long) info->min, (long long) info->max)));
 	if (info->mine)
 		row_place(info, value, called);
-	else if (!loan_set(info, value, called))
+	else
 		table_ask(sequence, ASK_SET, value, called);
 	if (called)
 	{
 		info->last = value;
 		info->drawn = true;
-		info->draw = ++draws;
 	}
 	PG_RETURN_INT64(value);
 }
@@ -210,52 +210,4 @@ Datum
 nodedb_setval_called(PG_FUNCTION_ARGS)
 {
 	PG_RETURN_DATUM(set_value(PG_GETARG_OID(0), PG_GETARG_INT64(1), PG_GETARG_BOOL(2)));
-}
-
-/* ---- a session in two processes ---- */
-
-uint64
-sequence_draws(void)
-{
-	return draws;
-}
-
-static void
-put_one(const SequenceInfo *info, void *arg)
-{
-	StringInfo	out = arg;
-
-	info_put_name(out, info);
-	pq_sendint64(out, info->last);
-	pq_sendbyte(out, info->oid == last_drawn);
-}
-
-void
-sequence_put_drawn(StringInfo out, uint64 above)
-{
-	if (draws > above)
-		info_each_drawn(above, put_one, out);
-	pq_sendbyte(out, 0);
-}
-
-void
-sequence_take_drawn(StringInfo message)
-{
-	const char *schema;
-
-	while (*(schema = pq_getmsgrawstring(message)) != '\0')
-	{
-		const char *name = pq_getmsgrawstring(message);
-		int64		value = pq_getmsgint64(message);
-		bool		is_last = pq_getmsgbyte(message);
-		SequenceInfo *info = info_by_name(schema, name);
-
-		if (info == NULL)
-			continue;
-		info->last = value;
-		info->drawn = true;
-		info->draw = ++draws;
-		if (is_last)
-			last_drawn = info->oid;
-	}
 }

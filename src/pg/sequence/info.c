@@ -16,7 +16,6 @@
 #include "role.h"
 
 #include "access/htup_details.h"
-#include "catalog/namespace.h"
 #include "catalog/dependency.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_namespace.h"
@@ -57,22 +56,6 @@ forget_all(Datum arg, int cacheid, uint32 hashvalue)
 }
 
 void
-info_put_name(StringInfo out, const SequenceInfo *info)
-{
-	appendBinaryStringInfo(out, info->schema, strlen(info->schema) + 1);
-	appendBinaryStringInfo(out, info->name, strlen(info->name) + 1);
-}
-
-SequenceInfo *
-info_by_name(const char *schema, const char *name)
-{
-	Oid			namespace = get_namespace_oid(schema, true);
-	Oid			sequence = OidIsValid(namespace) ? get_relname_relid(name, namespace) : InvalidOid;
-
-	return OidIsValid(sequence) ? info_get(sequence) : NULL;
-}
-
-void
 info_end_of_transaction(void)
 {
 	if (any_mine)
@@ -91,20 +74,6 @@ info_forget_drawn(void)
 	hash_seq_init(&scan, infos);
 	while ((info = hash_seq_search(&scan)) != NULL)
 		info->drawn = false;
-}
-
-void
-info_each_drawn(uint64 above, void (*visit) (const SequenceInfo *info, void *arg), void *arg)
-{
-	HASH_SEQ_STATUS scan;
-	SequenceInfo *info;
-
-	if (infos == NULL)
-		return;
-	hash_seq_init(&scan, infos);
-	while ((info = hash_seq_search(&scan)) != NULL)
-		if (info->drawn && info->draw > above)
-			visit(info, arg);
 }
 
 static bool

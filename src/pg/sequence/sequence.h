@@ -6,7 +6,6 @@
 
 #include "nodedb.h"
 #include "executor/tuptable.h"
-#include "lib/stringinfo.h"
 #include "nodes/nodes.h"
 #include "utils/rel.h"
 
@@ -32,25 +31,6 @@ extern bool sequence_raw_calls(Node *expr);
 extern bool sequence_draws_locally(Node *expr);
 /* This transaction made the sequence, and PostgreSQL drew from it without us: the cluster's goes on from there. */
 extern void sequence_was_used_alone(Oid sequence);
-/*
- * For a session whose statements run in two processes (branch/): how many values it has drawn; what currval() and lastval() answer because of those above a number, as a part of a
- * message; and the same read in the other process.
- */
-extern uint64 sequence_draws(void);
-extern void sequence_put_drawn(StringInfo out, uint64 above);
-extern void sequence_take_drawn(StringInfo message);
-/*
- * Such a session draws the values of its client's node (loan.c). Origin: lend a value of each sequence among these relations; answer a
- * call; take back what is left.
- */
-extern void sequence_lend(StringInfo out, List *relations);
-extern void sequence_answer(StringInfo request, StringInfo answer);
-extern void sequence_take_back(StringInfo message);
-/* Branch: how it calls its origin, NULL: it draws its own node's values; take what was lent; give it back, which looks nothing up. */
-typedef void (*SequenceCall) (StringInfo request, StringInfo answer);
-extern SequenceCall sequence_call;
-extern void sequence_borrow(StringInfo message);
-extern void sequence_give_back(StringInfo out);
 /* The lease worker has something to do. */
 extern void sequence_wake_worker(void);
 

@@ -21,19 +21,6 @@ typedef struct Lease
 	int64		generation;		/* of the row that it was taken from */
 } Lease;
 
-/* False: it is used up. */
-static inline bool
-lease_draw(Lease *lease, int64 *value)
-{
-	if (lease->left == 0)
-		return false;
-	*value = lease->next;
-	/* behind the last value there may be no other number */
-	if (--lease->left > 0)
-		lease->next += lease->increment;
-	return true;
-}
-
 /* ---- info.c: what the catalogs say of a sequence, cached per session ---- */
 typedef struct SequenceInfo
 {
@@ -53,17 +40,12 @@ typedef struct SequenceInfo
 	/* what currval() answers: survives invalidations */
 	bool		drawn;
 	int64		last;
-	uint64		draw;			/* number of that draw in this session */
 } SequenceInfo;
 
 /* NULL: no such sequence. The pointer lasts as long as the session; its facts until the next invalidation. */
 extern SequenceInfo *info_get(Oid sequence);
-extern void info_put_name(StringInfo out, const SequenceInfo *info);	/* schema and name, for another node */
-extern SequenceInfo *info_by_name(const char *schema, const char *name);
 extern void info_end_of_transaction(void);
 extern void info_forget_drawn(void);	/* DISCARD SEQUENCES */
-/* Those whose last draw has a number above this one. */
-extern void info_each_drawn(uint64 above, void (*visit) (const SequenceInfo *info, void *arg), void *arg);
 /* Are sequences of this database leased here and now? Not before there is a cluster, and not in the applier. */
 extern bool sequences_active(void);
 
@@ -87,9 +69,6 @@ typedef struct Ask
 } Ask;
 
 extern bool table_draw(Oid sequence, int64 *value);
-/* So many of the next values at most, perhaps none. They come back only if nobody has drawn since, and the sequence was not set. */
-extern Lease table_lend(Oid sequence, uint64 wanted);
-extern void table_take_back(Oid sequence, const Lease *rest);
 /* Ask the worker and wait; ereports what went wrong. After ASK_LEASE draw again: others may have been faster. */
 extern void table_ask(Oid sequence, AskKind kind, int64 value, bool called);
 /* COMMIT callbacks: never raise. Publishing replaces what was there, or adds to what it continues; no room means that the values are lost. */
@@ -140,12 +119,6 @@ extern bool copy_with_leases(PlannedStmt *pstmt, const char *source, QueryEnviro
 
 /* ---- draw.c ---- */
 extern void draw_forget_last(void);
-extern void draw_wait_for_change(Oid sequence);
-extern int64 draw_next(Oid sequence);	/* of this node, without a look at rights */
-
-/* ---- loan.c: in a branch. False: this node has to do it ---- */
-extern bool loan_draw(const SequenceInfo *info, int64 *value);
-extern bool loan_set(const SequenceInfo *info, int64 value, bool called);
 
 /* ---- utility.c ---- */
 extern void utility_init(void);

@@ -167,7 +167,14 @@ table_draw(Oid sequence, int64 *value)
 	if (entry != NULL)
 	{
 		SpinLockAcquire(&entry->lock);
-		drawn = lease_draw(&entry->lease, value);
+		if (entry->lease.left > 0)
+		{
+			*value = entry->lease.next;
+			/* behind the last value there may be no other number */
+			if (--entry->lease.left > 0)
+				entry->lease.next += entry->lease.increment;
+			drawn = true;
+		}
 		SpinLockRelease(&entry->lock);
 	}
 	LWLockRelease(shared->lock);
@@ -182,43 +189,6 @@ continues(const Lease *old, const Lease *new)
 {
 	return old->left > 0 && old->generation == new->generation && old->increment == new->increment &&
 		old->next + (int128) old->left * old->increment == new->next;
-}
-
-/* The last value stays: a lease without values may have been dropped, and nothing may come back to that. */
-Lease
-table_lend(Oid sequence, uint64 wanted)
-{
-	Lease		lent = {0};
-	Entry	   *entry;
-
-	LWLockAcquire(shared->lock, LW_SHARED);
-	entry = find(sequence);
-	if (entry != NULL)
-	{
-		SpinLockAcquire(&entry->lock);
-		lent = entry->lease;
-		lent.left = lent.left > 0 ? Min(wanted, lent.left - 1) : 0;
-		entry->lease.left -= lent.left;
-		entry->lease.next = (int64) (lent.next + (int128) lent.left * lent.increment);
-		SpinLockRelease(&entry->lock);
-	}
-	LWLockRelease(shared->lock);
-	return lent;
-}
-
-void
-table_take_back(Oid sequence, const Lease *rest)
-{
-	Entry	   *entry;
-
-	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
-	entry = find(sequence);
-	if (entry != NULL && entry->lease.left > 0 && continues(rest, &entry->lease))
-	{
-		entry->lease.next = rest->next;
-		entry->lease.left += rest->left;
-	}
-	LWLockRelease(shared->lock);
 }
 
 void

@@ -144,12 +144,6 @@ commit_txn_id(void)
 	return (TxnId) {.node = nodedb_shared->self, .incarnation = nodedb_shared->incarnation, .counter = tx.counter};
 }
 
-bool
-commit_has_id(void)
-{
-	return tx.counter != 0 || lock_sessions_holds();
-}
-
 char *
 commit_transaction_id(void)
 {

@@ -18,7 +18,6 @@ extern bool commit_granted(void);		/* certified, waiting for its turn or committ
 extern bool commit_outcome_open(void);	/* proposed, no definite answer yet */
 /* Text of this transaction's id, palloc'd: node.incarnation.counter, and .base for each data group. Gives it one if it has none. */
 extern char *commit_transaction_id(void);
-extern bool commit_has_id(void);		/* somebody may know this transaction's id, or it has left something in the log, or its entry has to name advisory locks */
 /*
  * What became of the transaction `id` in this group? Puts a CANCEL of it into its log: the first of that and the TXN or MARKER there wins, so afterwards the answer
  * stands, for this group. base: of the group, applied before the id's TXN can have been proposed. False: no majority within nodedb.commit_timeout.

@@ -12,7 +12,6 @@
  */
 #include "conflict.h"
 
-#include "hot.h"
 
 #include "capture/readset.h"
 #include "capture/writeset.h"
@@ -270,7 +269,6 @@ conflict_raise_refused(const Verdict *v, NdGroupId group)
 	last_reserved = verdict.kind == VERDICT_ABORT_RESERVED;
 	if (verdict.kind == VERDICT_ABORT_CONFLICT || verdict.kind == VERDICT_ABORT_RESERVED)
 	{
-		hot_note_loss();
 		last_index = verdict.by_index;
 		last_group = group;
 		subject = subject_of(verdict.key);
@@ -357,7 +355,6 @@ conflict_turn_into_kicked(ErrorData *edata)
 	MemoryContext context = edata->assoc_context;
 	NodedbSlot *slot = nodedb_my_slot();
 
-	hot_note_loss();
 	edata->sqlerrcode = ERRCODE_T_R_SERIALIZATION_FAILURE;
 	edata->message = MemoryContextStrdup(context, KICKED_MESSAGE);
 	edata->hint = MemoryContextStrdup(context, conflict_hint());
@@ -392,7 +389,6 @@ detail_kicked(NodedbSlot *slot)
 void
 conflict_raise_kicked(void)
 {
-	hot_note_loss();
 	ereport(ERROR,
 			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 			 errmsg(KICKED_MESSAGE),

@@ -131,7 +131,7 @@ static void xact_callback(XactEvent event, void *arg)
 
 static void note_write(void)
 {
-	wrote_lxid = branch_bound = pg_lxid(MyProc);
+	wrote_lxid = pg_lxid(MyProc);
 	/* In front of whoever has registered meanwhile. */
 	UnregisterXactCallback(xact_callback, NULL);
 	RegisterXactCallback(xact_callback, NULL);

@@ -10,7 +10,6 @@
  *   transactions that are    keep it until they are durable, on a synchronous standby, too
  *   not in the log
  *   schema changes           keep it until other nodes show them, which may need this node's applier
- *   who has a branch         has committed there by then, and must not fail here (branch/)
  *
  * Invariant: nobody comes to PostgreSQL's lock in his turn while one of the others has it. A lock of
  * our own sees to it, which is taken before anything is proposed: shared by the first kind, so that

@@ -22,13 +22,11 @@
 #include "capture/parts.h"
 #include "ledger.h"
 #include "strikes.h"
-#include "role.h"
 #include "wait.h"
 
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "storage/latch.h"
-#include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
@@ -41,7 +39,6 @@ Datum
 nodedb_transaction_id(PG_FUNCTION_ARGS)
 {
 	session_check_node();
-	branch_bound = pg_lxid(MyProc);
 	PG_RETURN_TEXT_P(cstring_to_text(commit_transaction_id()));
 }
 

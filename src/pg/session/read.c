@@ -288,7 +288,7 @@ wait_for(const ReadGroups *groups, bool lets_go)
 static bool
 concerned(void)
 {
-	return nodedb_shared != NULL && !apply_active && !runs_elsewhere && !IsParallelWorker() && IsNormalProcessingMode() && IsTransactionState() &&
+	return nodedb_shared != NULL && !apply_active && !IsParallelWorker() && IsNormalProcessingMode() && IsTransactionState() &&
 		session_in_replicated_database() && OidIsValid(nodedb_am_oid());
 }
 
@@ -339,22 +339,6 @@ static bool
 can_renew_statement(QueryDesc *query)
 {
 	return read_can_renew_statement(query, utility_portal, query->snapshot == nested_snapshot ? nested_registered : 0);
-}
-
-bool
-read_can_begin_anew(QueryDesc *query)
-{
-	return can_renew_statement(query);
-}
-
-void
-read_begin_anew(QueryDesc *query)
-{
-	waited_lxid = InvalidLocalTransactionId;	/* the snapshot that was kept is older, too */
-	if (query != NULL)
-		read_renew_statement(query);
-	else
-		read_renew_portal(ActivePortal);
 }
 
 /* Has a query under this snapshot nothing to wait for any more? */

@@ -18,15 +18,8 @@ extern void read_end_of_transaction(void);
 extern void read_know_groups(void);
 /* The same for schema changes: the catalogs are then as new as the log was at the call. */
 extern void read_know_schema(void);
-/* The same for the rows of one data group; and of all. */
+/* The same for the rows of one data group. */
 extern void read_know(NdGroupId group);
-extern void read_know_tables(void);
-/*
- * READ COMMITTED: this transaction is about to get changes that were made in another process. Can the statement that is being started
- * be given a snapshot that shows them? And then: give it one; NULL: to a client's utility command, which always can.
- */
-extern bool read_can_begin_anew(QueryDesc *query);
-extern void read_begin_anew(QueryDesc *query);
 /* The check of a unique index, or of an exclusion constraint, has found this row (read_duplicate.c). root: as the index names it. */
 extern void read_duplicate_found(Relation rel, ItemPointer root);
 /* SERIALIZABLE: an index of the group's log that this transaction's snapshot surely shows. False: unknown, the snapshot was imported. */

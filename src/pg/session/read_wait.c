@@ -390,10 +390,3 @@ read_know_schema(void)
 {
 	read_know(PLACEMENT_DEFAULT);	/* every schema change has a part there */
 }
-
-void
-read_know_tables(void)
-{
-	for (NdGroupId group = 1; group <= placement_groups(); group++)
-		read_know(group);
-}

@@ -15,7 +15,6 @@
 #include "shmem.h"
 #include "commit.h"
 #include "conflict.h"
-#include "hot.h"
 #include "idempotency.h"
 #include "lock_sessions.h"
 #include "read.h"
@@ -177,9 +176,6 @@ session_before_utility(void)
 void
 session_before_write(Relation rel)
 {
-	/* What comes without a statement: the fast path of libpq, which large objects use. */
-	if (role_come_home != NULL)
-		role_come_home(rel);
 	/* The full check once per transaction: a member that stops later makes the commit fail. */
 	if (!touched || pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
 		session_before_utility();
@@ -239,13 +235,10 @@ note_relations(QueryDesc *query)
 static void
 executor_start(QueryDesc *query, int eflags)
 {
-	bool		ours = nodedb_shared != NULL && !apply_active && !runs_elsewhere && !IsParallelWorker() && IsNormalProcessingMode() && session_in_replicated_database();
+	bool		ours = nodedb_shared != NULL && !apply_active && !IsParallelWorker() && IsNormalProcessingMode() && session_in_replicated_database();
 	ScanCover	outer = tableam_scan_cover;
 
 	tableam_scan_cover.relid = InvalidOid;
-	/* It holds their locks here, and may come back to commit here. */
-	if (runs_elsewhere)
-		(void) note_relations(query);
 	if (ours)
 	{
 		bool		changes = note_relations(query);	/* EXPLAIN holds its locks, too */
@@ -293,7 +286,7 @@ emit_log(ErrorData *edata)
 {
 	if (prev_emit_log)
 		prev_emit_log(edata);
-	if (edata->elevel < ERROR || nodedb_shared == NULL || (AmBackgroundWorkerProcess() && !branch_serves) || MyProc == NULL)
+	if (edata->elevel < ERROR || nodedb_shared == NULL || AmBackgroundWorkerProcess() || MyProc == NULL)
 		return;
 	if (edata->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN && lock_sessions_lost())
 		conflict_turn_into_unlocked(edata);
@@ -320,7 +313,6 @@ relcache_callback(Datum arg, Oid relid)
 	if (!touched || MyProc == NULL || !is_idle_in_block() || !is_doomed() || commit_outcome_open() || InterruptHoldoffCount > 0 || CritSectionCount > 0)
 		return;
 	old = CurrentMemoryContext;
-	hot_note_loss();			/* it is told later, when nothing is known of the transaction any more */
 	while (GetCurrentTransactionNestLevel() > 1)
 		RollbackAndReleaseCurrentSubTransaction();
 	AbortCurrentTransaction();

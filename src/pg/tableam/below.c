@@ -240,24 +240,6 @@ static void capture_below(void)
 	list_free(relids);
 }
 
-bool below_is_all_captured(void)
-{
-	for (PgStat_SubXactStatus *level =
-			 pgstat_get_xact_stack_level(GetCurrentTransactionNestLevel());
-		 level != NULL; level = level->prev)
-		for (PgStat_TableXactStatus *t = level->first; t != NULL; t = t->next)
-		{
-			Oid relid = pg_stat_relid(t->parent);
-			Count *above = counts != NULL ? find_count(relid, level->nest_level, HASH_FIND) : NULL;
-
-			if (counted(t) >
-					(above != NULL && nodedb_relid_is_distributed(relid) ? above->rows : 0) &&
-				get_rel_relkind(relid) != RELKIND_TOASTVALUE)
-				return false;
-		}
-	return true;
-}
-
 /* Registered behind that of session.c, so it runs before it: the write set is not read yet. */
 static void xact_callback(XactEvent event, void *arg)
 {

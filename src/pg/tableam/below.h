@@ -11,8 +11,6 @@
 extern void below_init(void);
 /* Heap has changed so many rows for the access method. */
 extern void below_note(Relation rel, int64 rows);
-/* Is every row that this transaction has changed so far in its write set? */
-extern bool below_is_all_captured(void);
 /* The table is about to get a new, empty file. */
 extern void below_new_file(Relation rel);
 

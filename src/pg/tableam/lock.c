@@ -14,18 +14,10 @@
 TM_Result tableam_tuple_lock(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot, CommandId cid, LockTupleMode mode,
 							 LockWaitPolicy wait_policy, uint8 flags, TM_FailureData *tmfd)
 {
-	bool		captures = !apply_active && rel->rd_rel->relkind == RELKIND_RELATION && rel->rd_rel->relpersistence == RELPERSISTENCE_PERMANENT;
-	TM_Result	result;
+	TM_Result	result = tableam_heap->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
 
-	if (captures && role_keep_row != NULL && !role_keep_row(rel, tid, NULL, mode, wait_policy == LockWaitBlock))
-	{
-		if (wait_policy == LockWaitSkip)
-			return TM_WouldBlock;
-		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
-						errmsg("could not obtain lock on row in relation \"%s\"", RelationGetRelationName(rel))));
-	}
-	result = tableam_heap->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
-	if (result == TM_Ok && captures)
+	if (result == TM_Ok && !apply_active && rel->rd_rel->relkind == RELKIND_RELATION &&
+		rel->rd_rel->relpersistence == RELPERSISTENCE_PERMANENT)
 		writeset_row_lock(rel, slot, mode);
 	return result;
 }

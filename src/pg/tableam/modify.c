@@ -35,16 +35,6 @@ bool tableam_captures(Relation rel)
 	return true;
 }
 
-/* Before heap is asked: it finds what the last one has done who had the row on another node. */
-static bool captures_row(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode)
-{
-	if (!tableam_captures(rel))
-		return false;
-	if (role_keep_row != NULL)
-		(void) role_keep_row(rel, tid, next, mode, true);
-	return true;
-}
-
 /*
  * The version that this transaction has just replaced or deleted. It cannot be pruned before the transaction ends; the pin keeps it in place.
  */
@@ -58,7 +48,7 @@ static void fetch_old(Relation rel, ItemPointer tid, HeapTuple tuple, Buffer *bu
 
 void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int options, BulkInsertState bistate)
 {
-	bool		captures = captures_row(rel, NULL, slot, LockTupleExclusive);
+	bool		captures = tableam_captures(rel);
 
 	tableam_heap->tuple_insert(rel, slot, cid, options, bistate);
 	below_note(rel, 1);
@@ -69,7 +59,7 @@ void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int
 void tableam_tuple_insert_speculative(Relation rel, TupleTableSlot *slot, CommandId cid, int options, BulkInsertState bistate,
 									  uint32 token)
 {
-	(void) captures_row(rel, NULL, slot, LockTupleExclusive);
+	(void) tableam_captures(rel);
 	tableam_heap->tuple_insert_speculative(rel, slot, cid, options, bistate, token);
 	below_note(rel, 1);
 }
@@ -87,8 +77,6 @@ void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, Com
 {
 	bool		captures = tableam_captures(rel);
 
-	for (int i = 0; captures && role_keep_row != NULL && i < n_slots; i++)
-		(void) role_keep_row(rel, NULL, slots[i], LockTupleExclusive, true);
 	tableam_heap->multi_insert(rel, slots, n_slots, cid, options, bistate);
 	below_note(rel, n_slots);
 	if (captures)
@@ -99,7 +87,7 @@ void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, Com
 TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Snapshot snapshot, Snapshot crosscheck, bool wait,
 							   TM_FailureData *tmfd, bool changing_part)
 {
-	bool		captures = captures_row(rel, tid, NULL, LockTupleExclusive);
+	bool		captures = tableam_captures(rel);
 	TM_Result	result = tableam_heap->tuple_delete(rel, tid, cid, snapshot, crosscheck, wait, tmfd, changing_part);
 
 	if (result == TM_Ok)
@@ -119,7 +107,7 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *slot, CommandId cid, Snapshot snapshot,
 							   Snapshot crosscheck, bool wait, TM_FailureData *tmfd, LockTupleMode *lockmode, TU_UpdateIndexes *update_indexes)
 {
-	bool		captures = captures_row(rel, otid, slot, LockTupleNoKeyExclusive);
+	bool		captures = tableam_captures(rel);
 	ItemPointerData old_tid = *otid;	/* the caller's pointer may be the slot's own, which heap moves to the new version */
 	TM_Result	result = tableam_heap->tuple_update(rel, otid, slot, cid, snapshot, crosscheck, wait, tmfd, lockmode, update_indexes);
 

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Transactions of several statements on all nodes fight for the same rows: what forwarding gives.
+"""Throughput and retries of transactions that update the same rows from all nodes.
 
-Loads by pgbench, 64 clients on three nodes: three of ten hot rows changed in a transaction ("hot"),
-pgbench's own at scale 1 ("tpcb"), and, for the price where nobody fights, three of a million rows
-("uniform"). Beside them one plain server with the same 64 clients. Each way runs in turns; medians.
-What fails with 40001 is run again by pgbench, and counted.
+pgbench runs 64 clients on three nodes, and the same clients on one plain server. The loads are
+three of ten hot rows per transaction ("hot"), pgbench's own script at scale 1 ("tpcb"), and three
+of a million rows, which shows the cost without contention ("uniform"). The cluster and the server
+take turns, and the medians are reported. pgbench retries and counts transactions that get 40001.
 
-`make bench-contention` runs it behind contention.py.
+`make bench-contention` runs this after contention.py.
 """
 import argparse
 import os
@@ -21,7 +21,6 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..
 import cluster  # noqa: E402
 import pq  # noqa: E402
 
-WAYS = ("off", "auto", "on")
 PGBENCH = os.path.join(cluster.BIN, "pgbench")
 ROWS = """\\set a random(0, %(last)d)
 \\set b random(0, %(last)d)
@@ -85,6 +84,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--clients", type=int, default=64)
     parser.add_argument("--loads", nargs="+", default=["hot", "tpcb", "uniform"])
+    parser.add_argument("--conf", action="append", default=[], help="a line of postgresql.conf")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="nodedb-plain-") as folder:
         os.chmod(folder, 0o755)
@@ -105,15 +105,12 @@ def ratio(runs, others):
 
 
 def compare(plain, folder, options):
-    with cluster.Cluster(3, conf=["nodedb.max_branches = %d" % options.clients]) as c:
+    with cluster.Cluster(3, conf=options.conf) as c:
         load(lambda sql: c.execute(1, sql), c.dsn(1), options.loads)
         c.wait_caught_up()
         c.lead(1, 2)  # node 1 leads the other groups: it stays there
-        ways = {"plain": [plain]}
-        for way in WAYS:
-            ways[way] = [c.dsn(i) + " options='-c nodedb.forward=%s'" % way for i in c]
-        print("| load | way | of one plain server | of off | run again per 100 |\n"
-              "|---|---|---|---|---|")
+        ways = {"plain": [plain], "cluster": [c.dsn(i) for i in c]}
+        print("| load | tps | ratio to one plain server | retries per 100 |\n|---|---|---|---|")
         for name in options.loads:
             arguments = arguments_of(folder, name)
             seen = {way: [] for way in ways}
@@ -123,10 +120,10 @@ def compare(plain, folder, options):
                     c.wait_caught_up()
                     seen[way].append(run(ways[way], arguments, options.clients, options.seconds))
                 order.reverse()  # what a run leaves to do is not always the same one's burden
-            for way in WAYS:
-                print("| %s | %s | %.2f | %.2f | %.1f |" % (
-                    name, way, ratio(seen[way], seen["plain"]), ratio(seen[way], seen["off"]),
-                    statistics.median(again for _, again in seen[way])), flush=True)
+            rates, retries = zip(*seen["cluster"])
+            print("| %s | %.0f | %.2f | %.1f |" % (
+                name, statistics.median(rates), ratio(seen["cluster"], seen["plain"]),
+                statistics.median(retries)), flush=True)
 
 
 main()
