@@ -334,6 +334,7 @@ static NdStatus deliver_one(NodeGroup *g, const RaftEntry *e)
 			pass(node__group(n, parts[i].group));
 	g->held_position = d.position;
 	pass(g);
+	node__locks_delivered(g, &d);
 	return ND_OK;
 }
 

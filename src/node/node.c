@@ -325,6 +325,7 @@ NdStatus node_create(const NodeConfig *config, Store *store, const NodeCallbacks
 
 void node_destroy(Node *n)
 {
+	locks_destroy(n->locks);
 	for (uint32_t i = 0; i < n->n_groups; i++)
 		free_group(n->groups[i]);
 	node__several_destroy(n);
@@ -368,6 +369,15 @@ static bool deliver_round(Node *n)
 	return more;
 }
 
+/* Commits have released locks. Their next holders should not wait for this node's next flush. */
+static void send_lock_grants(Node *n)
+{
+	if (n->locks == NULL)
+		return;
+	(void) locks_flush(n->locks);
+	node__send_all(n);
+}
+
 bool node_work(Node *n)
 {
 	bool		more = true;
@@ -376,6 +386,7 @@ bool node_work(Node *n)
 	{
 		more = node__flush_poll(n);
 		n->turn++;
+		more |= n->locks != NULL && locks_flush(n->locks);
 		/* The list may grow meanwhile: what a callback asks of another group. */
 		for (uint32_t i = 0; i < n->n_active; i++)
 		{
@@ -395,7 +406,11 @@ bool node_work(Node *n)
 		/* A leader's appends leave before its own flush: the followers' disks work at the same time (thesis, 10.2.1). */
 		node__send_all(n);
 		/* A fast disk is flushed on this thread: what is committed already need not wait for that. */
-		more |= deliver_round(n);
+		if (deliver_round(n))
+		{
+			more = true;
+			send_lock_grants(n);
+		}
 		more |= node__flush_start(n);
 		for (uint32_t i = 0; i < n->n_active; i++)
 			more |= n->active[i]->dirty && node__ready(n->active[i]);

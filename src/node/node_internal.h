@@ -29,6 +29,7 @@
  *   formats.c      which formats every member reads
  *   recall.c       what others remember of this node, before it takes part
  *   change.c       planned changes that are asked for on any node
+ *   lock_service.c row and table locks (core/locks)
  *   voters.c       which members vote
  *   member_health.c  how members are, and whether one may stop
  */
@@ -36,6 +37,7 @@
 #define ND_NODE_INTERNAL_H
 
 #include "../core/base/mutant.h"
+#include "../core/locks/locks.h"
 #include "../core/multiraft/multiraft.h"
 #include "../core/sequencer/participant.h"
 #include "address.h"
@@ -280,6 +282,7 @@ struct NodeGroup
 	uint64_t	term;
 	NdNodeId	leader;
 	bool		leads;
+	NdNodeId	lock_leader;	/* the last leader that the lock service was told of */
 	NodeLease	lease;			/* as the host was told */
 
 	/* several groups */
@@ -430,6 +433,7 @@ struct Node
 	uint64_t	silent_tick;
 	uint64_t	silent_said;	/* abort entries up to this position stand in the log of this term */
 
+	Locks	   *locks;			/* NULL: the host takes no part in row and table locks */
 	NodeAddresses addresses;
 	NodeDisputes disputes;
 
@@ -652,6 +656,10 @@ void		node__install_log_durable(NodeGroup *g);
 void		node__take_snapshot_offer(NodeGroup *g, NdNodeId from, const WireSnapshotOffer *o);
 void		node__take_snapshot_chunk(NodeGroup *g, NdNodeId from, const WireSnapshotChunk *c);
 void		node__free_arrival(NodeGroup *g);
+
+/* lock_service.c */
+void		node__locks_follow_leader(NodeGroup *g);
+void		node__locks_delivered(NodeGroup *g, const NodeDelivery *d);
 
 /* linger.c */
 void		node__expect(NodeGroup *g, const RaftEntry *e);	/* it was stored */

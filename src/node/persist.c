@@ -204,6 +204,7 @@ static void take_state(NodeGroup *g)
 		node__requeue(g);
 	}
 	g->leads = raft_is_leader(g->raft);
+	node__locks_follow_leader(g);
 	g->node->changed = true;
 }
 

@@ -118,13 +118,21 @@ static void take_health(void *ctx, const WireHealth *h)
 	node__take_health(r->node, r->from, h);
 }
 
+static void take_locks(void *ctx, const WireLocks *l)
+{
+	Receiving  *r = ctx;
+
+	if (r->node->locks != NULL)
+		locks_receive(r->node->locks, r->from, l->data, l->len);
+}
+
 void node_frame(Node *n, NdNodeId from, const uint8_t *data, size_t len)
 {
 	NodePeer   *p = node__peer(n, from);
 	Receiving	r = {n, from};
 	WireSink	sink = {
 		take_raft, take_proposal, take_answer, take_gossip, take_sleep, &r, take_members, take_snapshot_offer, take_snapshot_chunk, take_snapshot_ack,
-		take_health,
+		take_health, take_locks,
 	};
 	NdStatus	status;
 

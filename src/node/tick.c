@@ -335,6 +335,8 @@ void node_tick(Node *n)
 	for (uint32_t i = 0; n->config.orphan_ticks > 0 && n->tick % n->config.election_ticks == 0 && i < n->n_groups; i++)
 		if (n->groups[i]->leads)
 			node__cancel_orphans(n->groups[i]);
+	if (n->locks != NULL)
+		locks_tick(n->locks);
 	node__several_ticks(n);
 	node__disputes_ticks(n);
 	gossip(n);

@@ -78,7 +78,7 @@ static void take_health(void *ctx, const WireHealth *h)
 
 static NdStatus decode(const uint8_t *data, size_t size, Again *a)
 {
-	WireSink	sink = {take_raft, take_proposal, take_answer, take_gossip, take_sleep, a, take_members, take_offer, take_chunk, take_ack, take_health};
+	WireSink	sink = {take_raft, take_proposal, take_answer, take_gossip, take_sleep, a, take_members, take_offer, take_chunk, take_ack, take_health, NULL};
 
 	nd_buf_init(&a->buf);
 	a->items = 0;

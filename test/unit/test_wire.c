@@ -104,7 +104,7 @@ static void see_ack(void *ctx, const WireSnapshotAck *a)
 
 static NdStatus decode(const uint8_t *data, size_t len, Seen *s)
 {
-	WireSink	sink = {see_raft, see_proposal, see_answer, see_gossip, see_sleep, s, see_members, see_offer, see_chunk, see_ack, NULL};
+	WireSink	sink = {see_raft, see_proposal, see_answer, see_gossip, see_sleep, s, see_members, see_offer, see_chunk, see_ack, NULL, NULL};
 
 	memset(s, 0, sizeof(*s));
 	return wire_decode(data, len, 2, 1, &sink);

@@ -13,6 +13,24 @@
 #define ND_MUTANT_H
 
 #define ND_MUTANT_LIST(X) \
+	X(LOCKS_CLIENT_IGNORES_GAP, "a lock client continues its session after a lost message") \
+	X(LOCKS_LEADER_IGNORES_GAP, "the lock table continues a session after a lost message") \
+	X(LOCKS_RECALL_OMITS_LOCKS, "a grant is returned without the locks that were taken under it") \
+	X(LOCKS_RECALL_NOT_AWAITED, "a lock is granted before a conflicting grant is returned") \
+	X(LOCKS_RETURN_WITHOUT_INDEX, "commits under a returned grant are not covered by later locks' indexes") \
+	X(LOCKS_RELEASE_WITHOUT_INDEX, "a commit is not covered by the next holder's index") \
+	X(LOCKS_NEW_LEADER_NO_INDEX, "a new leader's locks do not cover earlier terms' commits") \
+	X(LOCKS_GRANT_DURING_RECOVERY, "a new leader grants locks before all nodes have listed theirs") \
+	X(LOCKS_SILENT_NODE_KEEPS_LOCKS, "a node that has vanished keeps its locks") \
+	X(LOCKS_ALL_ROWS_IGNORED, "a lock on all rows does not block requests for single rows") \
+	X(LOCKS_BATCH_ANY_NODE, "owners of different nodes hold an exclusive lock together") \
+	X(LOCKS_RELEASE_WAKES_NOBODY, "waiters are not served when a lock is released") \
+	X(LOCKS_FILTER_OMITS_HOLDERS, "a grant covers keys that other nodes hold") \
+	X(LOCKS_LEAVE_WITHOUT_INDEX, "a node unlocks a table before it has applied its owner's commit") \
+	X(LOCKS_TABLE_ONE_REPORT, "a table lock is complete when one node has reported") \
+	X(LOCKS_DEADLOCK_ONE_ROUND, "a cycle counts after a single collection of waits") \
+	X(LOCKS_DEADLOCK_ALL_FAIL, "every overdue waiter of a cycle becomes a victim") \
+	X(LOCKS_COARSE_CYCLE_FAILS, "a cycle that only a coarse lock causes gets a victim") \
 	X(NODE_SEND_BEFORE_FLUSH, "votes and acknowledgements leave before the flush that they depend on") \
 	X(NODE_DELIVER_UNDURABLE, "committed entries are delivered before they are durable here") \
 	X(NODE_SKIP_REPLAYED_VERDICT, "entries that the tables already hold are not certified again after a restart") \

@@ -202,6 +202,8 @@ NdStatus	raft_read_index(Raft *r, uint64_t context);
 NdStatus	raft_transfer(Raft *r, NdNodeId to);
 /* With frugal: the peer waits for the commit of what is in the log now. */
 void		raft_commit_wanted(Raft *r, NdNodeId peer);
+/* The same for the entry at this index instead of the last one. */
+void		raft_index_wanted(Raft *r, NdNodeId peer, uint64_t index);
 /* With frugal: is there a peer that has not been told all that it could be? Tell all: the time that they may lag is over. */
 bool		raft_commit_untold(const Raft *r);
 void		raft_tell_commit(Raft *r);

@@ -254,10 +254,15 @@ static bool commit_due(const Raft *r, const RaftPeer *p)
 
 void raft_commit_wanted(Raft *r, NdNodeId peer)
 {
+	raft_index_wanted(r, peer, r->log.last);
+}
+
+void raft_index_wanted(Raft *r, NdNodeId peer, uint64_t index)
+{
 	RaftPeer   *p = raft__peer(r, peer);
 
 	if (r->state == RAFT_LEADER && p != NULL)
-		raft__commit_wanted(r, p, r->log.last);
+		raft__commit_wanted(r, p, index);
 }
 
 void raft__commit_wanted(Raft *r, RaftPeer *p, uint64_t index)

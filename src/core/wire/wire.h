@@ -217,6 +217,13 @@ typedef struct WireHealth
 	bool		drained;		/* it knows that it is: `clients` are those that have yet to go */
 } WireHealth;
 
+/* A message of the lock service (src/core/locks). Older nodes skip it. */
+typedef struct WireLocks
+{
+	const uint8_t *data;
+	size_t		len;
+} WireLocks;
+
 /* Of the data and where it belongs. */
 uint64_t	wire_snapshot_checksum(const WireSnapshotChunk *c);
 
@@ -231,6 +238,7 @@ void		wire_put_snapshot_offer(NdBuf *buf, const WireSnapshotOffer *o);
 void		wire_put_snapshot_chunk(NdBuf *buf, const WireSnapshotChunk *c);
 void		wire_put_snapshot_ack(NdBuf *buf, const WireSnapshotAck *a);
 void		wire_put_health(NdBuf *buf, const WireHealth *h);
+void		wire_put_locks(NdBuf *buf, const WireLocks *l);
 
 typedef struct WireSink
 {
@@ -245,6 +253,7 @@ typedef struct WireSink
 	void		(*snapshot_chunk)(void *ctx, const WireSnapshotChunk *c);	/* bytes valid during the call */
 	void		(*snapshot_ack)(void *ctx, const WireSnapshotAck *a);
 	void		(*health)(void *ctx, const WireHealth *h);
+	void		(*locks)(void *ctx, const WireLocks *l);	/* bytes valid during the call */
 } WireSink;
 
 /* ND_INVALID, ND_VERSION (a configuration of a newer version): nothing was handed out. ND_NOMEM: perhaps a part, as if the rest were lost. */

@@ -150,6 +150,16 @@ void wire_put_proposal(NdBuf *buf, const WireProposal *p)
 	wire__pack(buf, &frame.base);
 }
 
+void wire_put_locks(NdBuf *buf, const WireLocks *l)
+{
+	Nodedb__Frame frame = NODEDB__FRAME__INIT;
+	ProtobufCBinaryData message = {l->len, (uint8_t *) l->data};
+
+	frame.n_locks = 1;
+	frame.locks = &message;
+	wire__pack(buf, &frame.base);
+}
+
 void wire_put_answer(NdBuf *buf, const WireAnswer *a)
 {
 	Nodedb__Frame frame = NODEDB__FRAME__INIT;
@@ -403,6 +413,8 @@ static void hand_small(const Nodedb__Frame *f, const WireSink *sink)
 
 		sink->sleep(sink->ctx, &(WireSleep) {s->group, s->term, s->commit});
 	}
+	for (size_t i = 0; i < f->n_locks && sink->locks != NULL; i++)
+		sink->locks(sink->ctx, &(WireLocks) {f->locks[i].data, f->locks[i].len});
 	for (size_t i = 0; i < f->n_health && sink->health != NULL; i++)
 	{
 		const Nodedb__Health *h = f->health[i];

@@ -1,0 +1,353 @@
+/*
+ * deadlock.c: finds cycles in the graph of waits, and decides how each is broken.
+ *
+ * An edge is soft if it would not exist on one server: a coarse lock causes it, or a table lock
+ * that its owner has not got on all nodes yet. A cycle with a soft edge is broken without an error.
+ *
+ * For other cycles the victim is the one that PostgreSQL would choose. There every waiter checks
+ * once, when its deadlock_timeout expires, and the first one that finds a cycle fails.
+ *
+ * Invariants:
+ * 1. Only waits and edges that two rounds in a row have shown are used.
+ * 2. A victim is remembered and left out of later searches, so its cycle gets no second victim.
+ * 3. A waiter that PostgreSQL's own detector will fail gets no verdict.
+ */
+#include <stdlib.h>
+
+#include "locks_internal.h"
+
+#define NONE UINT32_MAX
+
+typedef enum ArcKind
+{
+	ARC_LOCAL = 1,
+	ARC_HARD = 2,
+	ARC_COARSE = 4,
+	ARC_PENDING = 8, /* to the owner of an incomplete table lock */
+	ARCS_HARD = ARC_LOCAL | ARC_HARD,
+	ARCS_ALL = 15
+} ArcKind;
+
+typedef struct Arc
+{
+	uint32_t to; /* NONE: this edge is not used */
+	ArcKind kind;
+} Arc;
+
+typedef struct Vertex
+{
+	uint32_t first_arc; /* its arcs end where those of the next vertex begin */
+	uint32_t seen;		/* number of the last search that reached it */
+	bool removed;
+	bool tried;
+} Vertex;
+
+typedef struct Search
+{
+	const LockGraph *graph;
+	Vertex *vertices; /* one for each wait, and one more */
+	Arc *arcs;		  /* one for each edge */
+	uint32_t *stack;
+	uint32_t search_count;
+} Search;
+
+/* ---- normalizing ---- */
+
+static int compare_numbers(uint64_t a, uint64_t b)
+{
+	return (a > b) - (a < b);
+}
+
+static uint64_t process_key(NdNodeId node, uint32_t pid)
+{
+	return (uint64_t) node << 32 | pid;
+}
+
+static int compare_waits(const void *left, const void *right)
+{
+	const LockWait *a = left;
+	const LockWait *b = right;
+
+	return compare_numbers(process_key(a->node, a->pid), process_key(b->node, b->pid));
+}
+
+static int compare_edges(const void *left, const void *right)
+{
+	const LockEdge *a = left;
+	const LockEdge *b = right;
+	int order = compare_numbers(process_key(a->waiter_node, a->waiter_pid),
+								process_key(b->waiter_node, b->waiter_pid));
+
+	if (order == 0)
+		order = compare_numbers(process_key(a->blocker_node, a->blocker_pid),
+								process_key(b->blocker_node, b->blocker_pid));
+	return order != 0 ? order
+					  : compare_numbers((uint64_t) a->blocker_number << 8 | a->flags,
+										(uint64_t) b->blocker_number << 8 | b->flags);
+}
+
+static uint32_t find_wait(const LockGraph *graph, NdNodeId node, uint32_t pid)
+{
+	LockWait key = {.node = node, .pid = pid};
+	const LockWait *found = graph->wait_count > 0 ? bsearch(&key, graph->waits, graph->wait_count,
+															sizeof(LockWait), compare_waits)
+												  : NULL;
+
+	return found != NULL ? (uint32_t) (found - graph->waits) : NONE;
+}
+
+static uint32_t pid_of_alias(const LockGraph *graph, NdNodeId node, uint64_t alias)
+{
+	for (uint32_t i = 0; alias != 0 && i < graph->wait_count; i++)
+		if (graph->waits[i].node == node && graph->waits[i].alias == alias)
+			return graph->waits[i].pid;
+	return 0;
+}
+
+void locks__graph_normalize(LockGraph *graph)
+{
+	uint32_t kept = 0;
+
+	if (graph->wait_count > 0)
+		qsort(graph->waits, graph->wait_count, sizeof(LockWait), compare_waits);
+	for (uint32_t i = 0; i < graph->edge_count; i++)
+	{
+		LockEdge edge = graph->edges[i];
+
+		if (edge.waiter_pid == 0)
+			edge.waiter_pid = pid_of_alias(graph, edge.waiter_node, edge.waiter_alias);
+		if (find_wait(graph, edge.waiter_node, edge.waiter_pid) != NONE &&
+			(edge.waiter_node != edge.blocker_node || edge.waiter_pid != edge.blocker_pid))
+			graph->edges[kept++] = edge;
+	}
+	graph->edge_count = kept;
+	if (kept > 0)
+		qsort(graph->edges, kept, sizeof(LockEdge), compare_edges);
+}
+
+/* ---- searching ---- */
+
+static void end_search(Search *s)
+{
+	nd_free(s->vertices);
+	nd_free(s->arcs);
+	nd_free(s->stack);
+}
+
+static Arc arc_of(const LockGraph *before, const LockGraph *now, const LockEdge *edge)
+{
+	Arc arc = {find_wait(now, edge->blocker_node, edge->blocker_pid), ARC_HARD};
+
+	if ((edge->flags & LOCKS_EDGE_ENDING) || before->edge_count == 0 ||
+		bsearch(edge, before->edges, before->edge_count, sizeof(LockEdge), compare_edges) == NULL)
+		arc.to = NONE;
+	else if (edge->flags & LOCKS_EDGE_COARSE)
+		arc.kind = MUTANT(LOCKS_COARSE_CYCLE_FAILS) ? ARC_HARD : ARC_COARSE;
+	else if (arc.to != NONE && edge->blocker_number != 0 &&
+			 edge->blocker_number == now->waits[arc.to].number)
+		arc.kind = ARC_PENDING;
+	else if (edge->flags & LOCKS_EDGE_LOCAL)
+		arc.kind = ARC_LOCAL;
+	return arc;
+}
+
+static bool begin_search(Search *s, const LockGraph *before, const LockGraph *now)
+{
+	uint32_t edge = 0;
+
+	*s = (Search){.graph = now,
+				  .vertices = nd_zalloc((now->wait_count + 1) * sizeof(Vertex)),
+				  .arcs = nd_alloc((now->edge_count + 1) * sizeof(Arc)),
+				  .stack = nd_alloc((now->wait_count + 1) * sizeof(uint32_t))};
+	if (s->vertices == NULL || s->arcs == NULL || s->stack == NULL)
+	{
+		end_search(s);
+		return false;
+	}
+	for (uint32_t i = 0; i < now->wait_count; i++)
+	{
+		const LockWait *wait = &now->waits[i];
+		uint32_t earlier = find_wait(before, wait->node, wait->pid);
+
+		s->vertices[i].removed = earlier == NONE || before->waits[earlier].id != wait->id;
+		s->vertices[i].first_arc = edge;
+		for (; edge < now->edge_count && now->edges[edge].waiter_node == wait->node &&
+			   now->edges[edge].waiter_pid == wait->pid;
+			 edge++)
+			s->arcs[edge] = arc_of(before, now, &now->edges[edge]);
+	}
+	s->vertices[now->wait_count].first_arc = edge;
+	return true;
+}
+
+static bool is_usable(const Search *s, const Arc *arc, ArcKind kinds)
+{
+	return arc->to != NONE && (arc->kind & kinds) != 0 && !s->vertices[arc->to].removed;
+}
+
+/* Removes the vertices that lead to no cycle. Returns true if any are left. */
+static bool trim_graph(Search *s)
+{
+	bool changed = true;
+	bool left = false;
+
+	while (changed)
+	{
+		changed = left = false;
+		for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		{
+			Vertex *vertex = &s->vertices[i];
+			bool leads_on = false;
+
+			for (uint32_t a = vertex->first_arc; !vertex->removed && a < vertex[1].first_arc; a++)
+				leads_on |= is_usable(s, &s->arcs[a], ARCS_ALL);
+			changed |= !vertex->removed && !leads_on;
+			vertex->removed = !leads_on;
+			left |= leads_on;
+		}
+	}
+	return left;
+}
+
+/* Is there a path of at least one arc, through waits that are at least age_min_ms old? */
+static bool has_path(Search *s, uint32_t from, uint32_t to, ArcKind kinds, int64_t age_min_ms)
+{
+	uint32_t depth = 0;
+
+	s->search_count++;
+	s->stack[depth++] = from;
+	s->vertices[from].seen = s->search_count;
+	while (depth > 0)
+	{
+		const Vertex *vertex = &s->vertices[s->stack[--depth]];
+
+		for (uint32_t a = vertex->first_arc; a < vertex[1].first_arc; a++)
+		{
+			uint32_t next = s->arcs[a].to;
+
+			if (!is_usable(s, &s->arcs[a], kinds) || s->graph->waits[next].age_ms < age_min_ms)
+				continue;
+			if (next == to)
+				return true;
+			if (s->vertices[next].seen != s->search_count)
+				s->stack[depth++] = next;
+			s->vertices[next].seen = s->search_count;
+		}
+	}
+	return false;
+}
+
+bool locks__graph_has_cycle(const LockGraph *graph)
+{
+	Search s;
+	bool found;
+
+	if (graph->edge_count == 0)
+		return false;
+	if (!begin_search(&s, graph, graph))
+		return true;
+	found = trim_graph(&s);
+	end_search(&s);
+	return found;
+}
+
+/* ---- verdicts ---- */
+
+/* Their verdict is sent again, because it may have been lost. */
+static void remove_earlier_victims(Locks *locks, Search *s)
+{
+	const LockWaits *waits = &locks->waits;
+
+	for (uint32_t v = 0; v < waits->victim_count && v < LOCKS_VICTIMS_REMEMBERED; v++)
+	{
+		const LockVictim *victim = &waits->victims[v];
+		uint32_t i = find_wait(s->graph, victim->node, victim->pid);
+
+		if (i == NONE || s->graph->waits[i].id != victim->id || s->vertices[i].removed ||
+			!has_path(s, i, i, ARCS_HARD, 0))
+			continue;
+		s->vertices[i].removed = true;
+		locks__send_verdict(locks, &s->graph->waits[i], LOCKS_VICTIM);
+	}
+}
+
+static int64_t overdue_ms(const LockWait *wait)
+{
+	return (int64_t) wait->age_ms - wait->timeout_ms;
+}
+
+/* The untried waiter whose deadlock_timeout expired first, or NONE. */
+static uint32_t next_overdue(const Search *s)
+{
+	const LockWait *waits = s->graph->waits;
+	uint32_t best = NONE;
+
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		if (!s->vertices[i].removed && !s->vertices[i].tried && overdue_ms(&waits[i]) >= 0 &&
+			(best == NONE || overdue_ms(&waits[i]) > overdue_ms(&waits[best])))
+			best = i;
+	return best;
+}
+
+static void choose_victims(Locks *locks, Search *s)
+{
+	LockWaits *waits = &locks->waits;
+
+	for (uint32_t i = next_overdue(s); i != NONE; i = next_overdue(s))
+	{
+		const LockWait *wait = &s->graph->waits[i];
+		bool local = has_path(s, i, i, ARC_LOCAL, overdue_ms(wait));
+
+		s->vertices[i].tried = true;
+		if (!has_path(s, i, i, ARCS_HARD, overdue_ms(wait)))
+			continue;
+		s->vertices[i].removed = !MUTANT(LOCKS_DEADLOCK_ALL_FAIL);
+		/* PostgreSQL checks only once. If the wait is still there much later, it saw no cycle. */
+		if (local && overdue_ms(wait) < LOCKS_LOCAL_DETECTOR_MS)
+			continue;
+		waits->victims[waits->victim_count++ % LOCKS_VICTIMS_REMEMBERED] =
+			(LockVictim){wait->node, wait->pid, wait->id};
+		locks__send_verdict(locks, wait, LOCKS_VICTIM);
+	}
+}
+
+static void break_soft_cycles(Locks *locks, Search *s)
+{
+	/* A hard cycle whose victim is not due yet would survive a pass or a restart. */
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		s->vertices[i].tried = !s->vertices[i].removed && has_path(s, i, i, ARCS_HARD, 0);
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		s->vertices[i].removed |= s->vertices[i].tried;
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+	{
+		const Vertex *vertex = &s->vertices[i];
+
+		for (uint32_t a = vertex->first_arc; !vertex->removed && a < vertex[1].first_arc; a++)
+		{
+			const Arc *arc = &s->arcs[a];
+			uint32_t yields = arc->kind == ARC_COARSE ? i : arc->to;
+
+			if (!is_usable(s, arc, ARC_COARSE | ARC_PENDING) ||
+				!has_path(s, arc->to, i, ARCS_ALL, 0))
+				continue;
+			s->vertices[yields].removed = true;
+			locks__send_verdict(locks, &s->graph->waits[yields],
+								arc->kind == ARC_COARSE ? LOCKS_PASS : LOCKS_RESTART);
+		}
+	}
+}
+
+void locks__deadlocks_resolve(Locks *locks, const LockGraph *before, const LockGraph *now)
+{
+	Search s;
+
+	if (!begin_search(&s, before, now))
+		return;
+	if (trim_graph(&s))
+	{
+		remove_earlier_victims(locks, &s);
+		choose_victims(locks, &s);
+		break_soft_cycles(locks, &s);
+	}
+	end_search(&s);
+}

@@ -1,0 +1,187 @@
+/*
+ * grants.c: the leader's side of table grants.
+ *
+ * A grant lets one node lock rows of a table in one mode without asking. A node gets it when no
+ * other node has lately asked for a conflicting mode, or when one statement asks for many locks.
+ *
+ * Invariants:
+ * 1. Two nodes never have grants for conflicting modes of one table.
+ * 2. The grant's filter has every key that another node holds or wants in a conflicting mode, and
+ *    no other node gets such a lock before the grant is returned. So a later filter is a subset.
+ */
+#include <string.h>
+
+#include "locks_internal.h"
+
+#define STREAK_MIN 4 /* with a load balancer and few clients, grants would only move around */
+#define FILTER_KEYS_MAX 32768 /* with more keys the filter is nearly full anyway */
+
+static uint8_t conflicting_modes(uint8_t mode)
+{
+	uint8_t mask = 0;
+
+	for (uint8_t other = 0; other < LOCKS_ROW_MODES; other++)
+		mask |= (uint8_t) (locks_modes_conflict(mode, other) << other);
+	return mask;
+}
+
+static LockServer *server_of(const Hold *hold)
+{
+	return hold->use->session->server;
+}
+
+uint64_t locks__grant_index(const LockServer *server, uint64_t table)
+{
+	return locks__max(server->floor_index,
+					  server->any_key_index[locks__mix(table) % LOCKS_TABLE_BUCKETS]);
+}
+
+void locks__grant_note_request(const Hold *hold)
+{
+	uint8_t mode = hold->spec.mode;
+	uint8_t conflicts = conflicting_modes(mode);
+
+	hold->use->asked_tick[mode] = server_of(hold)->locks->tick;
+	hold->use->streak[mode] += hold->use->streak[mode] < STREAK_MIN;
+	LOCKS_EACH (at, &hold->use->table->uses)
+	{
+		TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
+
+		for (int other = 0; use != hold->use && other < LOCKS_ROW_MODES; other++)
+			if (conflicts & 1 << other)
+				use->streak[other] = 0;
+	}
+}
+
+bool locks__grant_recall(const Hold *hold)
+{
+	uint8_t conflicts = conflicting_modes(hold->spec.mode);
+	bool any = false;
+
+	LOCKS_EACH (at, &hold->use->table->uses)
+	{
+		TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
+		uint8_t modes = use != hold->use ? use->granted & conflicts : 0;
+
+		for (uint8_t mode = 0; mode < LOCKS_ROW_MODES; mode++)
+			if (modes & ~use->recalled & 1 << mode)
+				locks__put(server_of(hold)->locks, &use->session->channel,
+						   &(LockRecord){.op = OP_RECALL,
+										 .spec = {.table = hold->spec.table, .mode = mode}});
+		use->recalled |= modes;
+		any |= modes != 0;
+	}
+	return any && !MUTANT(LOCKS_RECALL_NOT_AWAITED);
+}
+
+void locks__grant_returned(LockSession *session, const LockRecord *record)
+{
+	TableUse *use = locks__table_use(session, record->spec.table, false);
+	uint8_t bit = (uint8_t) (1 << record->spec.mode);
+
+	if (use == NULL || (use->granted & bit) == 0)
+		return;
+	use->granted &= ~bit;
+	use->recalled &= ~bit;
+	use->streak[record->spec.mode] = 0;
+	session->grant_count--;
+	if (!MUTANT(LOCKS_RETURN_WITHOUT_INDEX))
+		locks__table_note_index(session->server, record->spec.table, record->value);
+	locks__table_serve(session->server, use->table);
+}
+
+/* ---- filters ---- */
+
+/* Returns the new number of keys, or more than FILTER_KEYS_MAX if the filter must have them all. */
+static uint32_t add_keys(const Hold *hold, const LockList *holds, uint32_t count)
+{
+	LOCKS_EACH (at, holds)
+	{
+		const Hold *other = LOCKS_ITEM(at, Hold, in_table);
+
+		if (other->use == hold->use || !locks_modes_conflict(other->spec.mode, hold->spec.mode))
+			continue;
+		if ((other->spec.flags & LOCKS_ALL_ROWS) || ++count > FILTER_KEYS_MAX)
+			return FILTER_KEYS_MAX + 1;
+		locks__filter_add(&server_of(hold)->locks->filter, other->spec.key);
+	}
+	return count;
+}
+
+uint32_t locks__grant_filter(const Hold *hold, bool with_waiters, NdBuf *out)
+{
+	LockFilter *filter = &server_of(hold)->locks->filter;
+	uint32_t count = 0;
+
+	memset(filter, 0, sizeof(*filter));
+	LOCKS_EACH (at, &hold->use->table->uses)
+	{
+		const TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
+
+		if (use != hold->use && !MUTANT(LOCKS_FILTER_OMITS_HOLDERS))
+			count = add_keys(hold, &use->held, count);
+	}
+	if (with_waiters)
+		count = add_keys(hold, &hold->use->table->waiting, count);
+	if (count > FILTER_KEYS_MAX)
+		memset(filter, 0xff, sizeof(*filter));
+	nd_buf_reset(out);
+	locks__filter_encode(filter, out);
+	return count;
+}
+
+/* ---- offers ---- */
+
+static bool others_are_quiet(const Hold *hold)
+{
+	const Locks *locks = server_of(hold)->locks;
+	uint8_t conflicts = conflicting_modes(hold->spec.mode);
+
+	LOCKS_EACH (at, &hold->use->table->uses)
+	{
+		const TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
+
+		for (int mode = 0; use != hold->use && mode < LOCKS_ROW_MODES; mode++)
+			if ((conflicts & 1 << mode) && use->asked_tick[mode] != 0 &&
+				locks->tick - use->asked_tick[mode] < locks->config.quiet_ticks)
+				return false;
+	}
+	return true;
+}
+
+/* The request has just been granted, so no other node has a conflicting grant. */
+void locks__grant_offer(const Hold *hold)
+{
+	LockServer *server = server_of(hold);
+	TableUse *use = hold->use;
+	NdBuf *filter = &server->locks->scratch;
+	uint8_t mode = hold->spec.mode;
+	uint8_t bit = (uint8_t) (1 << mode);
+	bool stands = (use->granted & bit) != 0;
+	uint32_t count;
+
+	if ((use->recalled & bit) || (stands && (use->filtered & bit) == 0))
+		return;
+	if (((hold->spec.flags & LOCKS_BATCH) == 0 || stands) &&
+		(use->streak[mode] < STREAK_MIN || !others_are_quiet(hold)))
+		return;
+	/* A filter is expensive to build if other nodes hold many locks. */
+	if (use->offer_tick == server->locks->tick)
+		return;
+	use->streak[mode] = 0;
+	count = locks__grant_filter(hold, true, filter);
+	if (count > FILTER_KEYS_MAX / 32)
+		use->offer_tick = server->locks->tick;
+	if (count > FILTER_KEYS_MAX || filter->failed)
+		return;
+	use->session->grant_count += !stands;
+	use->granted |= bit;
+	use->filtered = (uint8_t) (count > 0 ? use->filtered | bit : use->filtered & ~bit);
+	locks__put_with_index(use->session,
+						  &(LockRecord){.op = OP_GRANT,
+										.result = stands,
+										.spec = {.table = hold->spec.table, .mode = mode},
+										.value = locks__grant_index(server, hold->spec.table),
+										.bytes = filter->data,
+										.len = (uint32_t) filter->len});
+}

@@ -1,0 +1,558 @@
+/*
+ * table.c: the leader's lock table: who holds each key, who waits for it, and who is served next.
+ *
+ * Invariants:
+ * 1. As in heap, a request waits only for holders. One that conflicts with no holder passes the
+ *    waiters. When a lock is released, waiters are served oldest first.
+ * 2. Requests of one node in one exclusive mode can hold a key together, because heap orders them
+ *    there. That saves a round trip for each. While another node waits, at most BATCH_MAX do.
+ * 3. No request is granted while another node has a conflicting table grant.
+ * 4. A LOCKS_NOWAIT request is not refused because of a holder whose commit is in the log but not
+ *    delivered yet: its client may have heard of that commit from another node.
+ */
+#include <string.h>
+
+#include "locks_internal.h"
+
+#define BATCH_MAX 8
+
+static uint64_t map_key(uint64_t table, uint64_t key)
+{
+	return locks__mix(table) ^ key;
+}
+
+static LockServer *server_of(const Hold *hold)
+{
+	return hold->owner->session->server;
+}
+
+static bool is_coarse(const Hold *hold)
+{
+	return (hold->spec.flags & (LOCKS_COARSE | LOCKS_ALL_ROWS)) != 0;
+}
+
+static bool same_node(const Hold *a, const Hold *b)
+{
+	return a->owner->session == b->owner->session;
+}
+
+/* ---- indexes ---- */
+
+void locks__table_note_index(LockServer *server, uint64_t table, uint64_t index)
+{
+	uint64_t bucket = locks__mix(table) % LOCKS_TABLE_BUCKETS;
+
+	server->table_index[bucket] = locks__max(server->table_index[bucket], index);
+	server->any_key_index[bucket] = locks__max(server->any_key_index[bucket], index);
+}
+
+static uint64_t *key_index_of(const Hold *hold)
+{
+	return &server_of(hold)->key_index[locks__mix(hold->entry->link.key) % LOCKS_KEY_BUCKETS];
+}
+
+static void note_release_index(const Hold *hold, uint64_t index)
+{
+	LockServer *server = server_of(hold);
+	uint64_t *any = &server->any_key_index[locks__mix(hold->spec.table) % LOCKS_TABLE_BUCKETS];
+
+	if (hold->spec.flags & LOCKS_ALL_ROWS)
+		locks__table_note_index(server, hold->spec.table, index);
+	*key_index_of(hold) = locks__max(*key_index_of(hold), index);
+	*any = locks__max(*any, index);
+}
+
+static uint64_t index_to_apply(const Hold *hold)
+{
+	const LockServer *server = server_of(hold);
+	uint64_t bucket = locks__mix(hold->spec.table) % LOCKS_TABLE_BUCKETS;
+
+	return locks__max(server->floor_index,
+					  locks__max(*key_index_of(hold), server->table_index[bucket]));
+}
+
+/* ---- conflicts ---- */
+
+static bool blocks(const Hold *held, const Hold *want)
+{
+	if (held->owner == want->owner || !locks_modes_conflict(held->spec.mode, want->spec.mode))
+		return false;
+	if (want->spec.mode == LOCKS_RANGE &&
+		((held->spec.flags | want->spec.flags) & LOCKS_ALL_ROWS) == 0 &&
+		(held->spec.high < want->spec.low || want->spec.high < held->spec.low))
+		return false;
+	if (is_coarse(held) || is_coarse(want))
+		return !same_node(held, want) && !want->owner->passes;
+	return true;
+}
+
+/* Calls `visit` for each holder that blocks the request: of its key, or of all rows of its table. */
+static void each_blocker(const Hold *want, void (*visit)(void *ctx, const Hold *, const Hold *),
+						 void *ctx)
+{
+	LockMapLink *all_rows =
+		locks__map_find(&server_of(want)->entries, map_key(want->spec.table, 0));
+	LockEntry *entries[2] = {want->entry, NULL};
+
+	if (all_rows != NULL && all_rows != &want->entry->link && !MUTANT(LOCKS_ALL_ROWS_IGNORED))
+		entries[1] = LOCKS_ITEM(all_rows, LockEntry, link);
+	for (int i = 0; i < 2 && entries[i] != NULL; i++)
+		LOCKS_EACH (at, &entries[i]->held)
+		{
+			const Hold *held = LOCKS_ITEM(at, Hold, in_entry);
+
+			if (blocks(held, want))
+				visit(ctx, held, want);
+		}
+}
+
+typedef struct Blockers
+{
+	uint32_t count;
+	uint32_t alike_count; /* of the same node and mode: see invariant 2 */
+	uint32_t committing_count;
+} Blockers;
+
+static void count_blocker(void *ctx, const Hold *held, const Hold *want)
+{
+	Blockers *blockers = ctx;
+
+	blockers->count++;
+	blockers->alike_count += (same_node(held, want) || MUTANT(LOCKS_BATCH_ANY_NODE)) &&
+							 held->spec.mode == want->spec.mode && want->visits == NULL &&
+							 want->spec.mode != LOCKS_RANGE;
+	blockers->committing_count += held->owner->by_counter.key != 0;
+}
+
+static bool other_node_waits(const Hold *want)
+{
+	LOCKS_EACH (at, &want->entry->waiting)
+	{
+		if (!same_node(LOCKS_ITEM(at, Hold, in_entry), want))
+			return true;
+	}
+	return false;
+}
+
+/* ---- adding and removing ---- */
+
+TableUse *locks__table_use(LockSession *session, uint64_t id, bool create)
+{
+	LockServer *server = session->server;
+	LockMapLink *link = locks__map_find(&server->tables, id);
+	LockedTable *table = link != NULL ? LOCKS_ITEM(link, LockedTable, link) : NULL;
+	TableUse *use;
+
+	if (table != NULL)
+		LOCKS_EACH (at, &table->uses)
+		{
+			if (LOCKS_ITEM(at, TableUse, in_table)->session == session)
+				return LOCKS_ITEM(at, TableUse, in_table);
+		}
+	if (!create || (use = nd_zalloc(sizeof(TableUse))) == NULL)
+		return NULL;
+	if (table == NULL)
+	{
+		table = nd_zalloc(sizeof(LockedTable));
+		if (table == NULL)
+		{
+			nd_free(use);
+			return NULL;
+		}
+		locks__list_init(&table->uses);
+		locks__list_init(&table->waiting);
+		locks__map_add(&server->tables, &table->link, id);
+	}
+	use->table = table;
+	use->session = session;
+	locks__list_init(&use->held);
+	locks__list_append(&table->uses, &use->in_table);
+	locks__list_append(&session->uses, &use->in_session);
+	return use;
+}
+
+static bool is_unused(const TableUse *use)
+{
+	const Locks *locks = use->session->server->locks;
+	uint64_t last_tick = 0;
+
+	for (int mode = 0; mode < LOCKS_ROW_MODES; mode++)
+		last_tick = locks__max(last_tick, use->asked_tick[mode]);
+	return use->hold_count == 0 && use->granted == 0 &&
+		   locks->tick - last_tick > locks->config.silence_ticks;
+}
+
+void locks__table_forget_uses(LockSession *session, bool all)
+{
+	LOCKS_EACH (at, &session->uses)
+	{
+		TableUse *use = LOCKS_ITEM(at, TableUse, in_session);
+		LockedTable *table = use->table;
+
+		if (!all && !is_unused(use))
+			continue;
+		locks__list_remove(&use->in_table);
+		locks__list_remove(&use->in_session);
+		nd_free(use);
+		if (!locks__list_empty(&table->uses))
+			continue;
+		locks__map_remove(&session->server->tables, &table->link);
+		nd_free(table);
+	}
+}
+
+static LockEntry *find_or_add_entry(LockServer *server, uint64_t key)
+{
+	LockMapLink *link = locks__map_find(&server->entries, key);
+	LockEntry *entry = link != NULL ? LOCKS_ITEM(link, LockEntry, link) : nd_alloc(sizeof(*entry));
+
+	if (link != NULL || entry == NULL)
+		return entry;
+	*entry = (LockEntry){0};
+	locks__list_init(&entry->held);
+	locks__list_init(&entry->waiting);
+	locks__map_add(&server->entries, &entry->link, key);
+	return entry;
+}
+
+/* `offset` is that of the list's link in a Hold. */
+static void enqueue_by_age(LockList *queue, Hold *hold, size_t offset)
+{
+	LockList *at = queue->prev;
+
+	while (at != queue && ((Hold *) (void *) ((char *) at - offset))->since_tick > hold->since_tick)
+		at = at->prev;
+	locks__list_insert_after(at, (LockList *) (void *) ((char *) hold + offset));
+}
+
+static void link_as_held(Hold *hold)
+{
+	hold->held = true;
+	locks__list_append(&hold->entry->held, &hold->in_entry);
+	locks__list_append(&hold->use->held, &hold->in_table);
+}
+
+static void link_hold(Hold *hold, bool held)
+{
+	LockList *at = hold->owner->holds.prev;
+
+	while (at != &hold->owner->holds && LOCKS_ITEM(at, Hold, in_owner)->number > hold->number)
+		at = at->prev;
+	locks__list_insert_after(at, &hold->in_owner);
+	hold->use->hold_count++;
+	if (hold->visits != NULL)
+		locks__list_append(&server_of(hold)->table_locks, &hold->visits->link);
+	if (held)
+	{
+		link_as_held(hold);
+		return;
+	}
+	enqueue_by_age(&hold->entry->waiting, hold, offsetof(Hold, in_entry));
+	enqueue_by_age(&hold->use->table->waiting, hold, offsetof(Hold, in_table));
+}
+
+/* Returns true if the entry still exists. */
+static bool remove_hold(Hold *hold, uint64_t index)
+{
+	LockServer *server = server_of(hold);
+	LockEntry *entry = hold->entry;
+
+	if (hold->visits != NULL)
+	{
+		locks__visit_end(hold, index);
+		locks__list_remove(&hold->visits->link);
+		nd_free(hold->visits);
+	}
+	locks__list_remove(&hold->in_entry);
+	locks__list_remove(&hold->in_table);
+	locks__list_remove(&hold->in_owner);
+	hold->use->hold_count--;
+	nd_free(hold);
+	if (!locks__list_empty(&entry->held) || !locks__list_empty(&entry->waiting))
+		return true;
+	locks__map_remove(&server->entries, &entry->link);
+	nd_free(entry);
+	return false;
+}
+
+/* ---- answers ---- */
+
+static LockRecord answer_to(const Hold *hold, LockResult result)
+{
+	return (LockRecord){.op = OP_ANSWER,
+						.owner = hold->owner->by_id.key,
+						.number = hold->number,
+						.result = (uint8_t) result};
+}
+
+/* Keys for which a SKIP LOCKED statement need not ask. */
+static void put_busy_keys(const Hold *want, NdBuf *out)
+{
+	uint32_t looked_at = 0;
+
+	LOCKS_EACH (use_at, &want->use->table->uses)
+	{
+		LOCKS_EACH (at, &LOCKS_ITEM(use_at, TableUse, in_table)->held)
+		{
+			const Hold *held = LOCKS_ITEM(at, Hold, in_table);
+
+			if (looked_at++ == LOCKS_BUSY_KEYS_MAX)
+				return;
+			if (blocks(held, want) && held->owner->by_counter.key == 0)
+				nd_buf_u64(out, held->spec.key);
+		}
+	}
+}
+
+static void send_refusal(const Hold *hold)
+{
+	Locks *locks = server_of(hold)->locks;
+	LockRecord answer = answer_to(hold, LOCKS_REFUSED);
+
+	nd_buf_reset(&locks->scratch);
+	if (hold->spec.flags & LOCKS_SKIP)
+		put_busy_keys(hold, &locks->scratch);
+	answer.bytes = locks->scratch.data;
+	answer.len = locks->scratch.failed ? 0 : (uint32_t) locks->scratch.len;
+	locks__put(locks, &hold->owner->session->channel, &answer);
+}
+
+void locks__table_refuse(Hold *hold)
+{
+	send_refusal(hold);
+	locks__table_release(hold, 0);
+}
+
+static void tell_queued(Hold *hold)
+{
+	LockRecord answer = answer_to(hold, LOCKS_QUEUED);
+
+	if (hold->queued)
+		return;
+	hold->queued = true;
+	locks__put(server_of(hold)->locks, &hold->owner->session->channel, &answer);
+	if (hold->visits != NULL)
+		locks__visit_announce(hold);
+}
+
+static void grant_hold(Hold *hold)
+{
+	LockServer *server = server_of(hold);
+	LockSession *session = hold->owner->session;
+	NdBuf *filter = &server->locks->scratch;
+	LockRecord answer = answer_to(hold, LOCKS_GRANTED);
+
+	locks__list_remove(&hold->in_entry);
+	locks__list_remove(&hold->in_table);
+	link_as_held(hold);
+	if (hold->visits != NULL)
+	{
+		locks__visit_announce(hold);
+		return;
+	}
+	answer.value = index_to_apply(hold);
+	if (hold->spec.flags & LOCKS_ALL_ROWS)
+	{
+		(void) locks__grant_filter(hold, false, filter);
+		session->channel.out.failed |= filter->failed;
+		answer.value = locks__grant_index(server, hold->spec.table);
+		answer.bytes = filter->data;
+		answer.len = (uint32_t) filter->len;
+	}
+	locks__put_with_index(session, &answer);
+	if ((hold->spec.flags & LOCKS_ALL_ROWS) == 0)
+		locks__grant_offer(hold);
+}
+
+/* ---- serving ---- */
+
+/* Invariant 4. */
+static bool must_refuse(Hold *hold, const Blockers *blockers)
+{
+	LockServer *server = server_of(hold);
+	const LockNetwork *network = &server->locks->network;
+	LockLogState log = network->log_state(network->ctx, server->group);
+
+	if (hold->refuse_index == 0)
+		hold->refuse_index = log.commit;
+	if (blockers->committing_count < blockers->count || log.delivered >= hold->refuse_index)
+		return true;
+	if (server->refuse_index == 0 || hold->refuse_index < server->refuse_index)
+		server->refuse_index = hold->refuse_index;
+	return false;
+}
+
+/* Grants or refuses the request, or leaves it waiting. It frees no Hold but this one. */
+static void serve_hold(Hold *hold, uint64_t sweep)
+{
+	LockEntry *entry = hold->entry;
+	Blockers blockers = {0};
+	bool nowait = (hold->spec.flags & LOCKS_NOWAIT) != 0;
+	bool in_batch = entry->sweep == sweep && entry->batch_count < BATCH_MAX;
+
+	each_blocker(hold, count_blocker, &blockers);
+	if (blockers.count > 0 && nowait)
+	{
+		if (!must_refuse(hold, &blockers))
+			return;
+		send_refusal(hold);
+		(void) remove_hold(hold, 0);
+		return;
+	}
+	if (blockers.count > blockers.alike_count ||
+		(blockers.count > 0 && !in_batch && other_node_waits(hold)))
+	{
+		tell_queued(hold);
+		return;
+	}
+	if (hold->visits == NULL && locks__grant_recall(hold))
+		return;
+	if (blockers.count == 0)
+	{
+		entry->sweep = sweep;
+		entry->batch_count = 0;
+	}
+	entry->batch_count++;
+	grant_hold(hold);
+}
+
+static void serve_entry(LockServer *server, LockEntry *entry)
+{
+	uint64_t sweep = ++server->sweep_count;
+	LockList *at = entry->waiting.next;
+	bool more = !server->paused && at != &entry->waiting;
+
+	/* Refusing the last waiter frees the entry, so its list is not looked at afterwards. */
+	while (more)
+	{
+		Hold *hold = LOCKS_ITEM(at, Hold, in_entry);
+
+		at = at->next;
+		more = at != &entry->waiting;
+		serve_hold(hold, sweep);
+	}
+}
+
+void locks__table_serve(LockServer *server, LockedTable *table)
+{
+	uint64_t sweep = ++server->sweep_count;
+
+	if (server->paused)
+		return;
+	LOCKS_EACH (at, &table->waiting)
+		serve_hold(LOCKS_ITEM(at, Hold, in_table), sweep);
+}
+
+void locks__table_serve_all(LockServer *server)
+{
+	LOCKS_EACH (session_at, &server->sessions)
+	{
+		LOCKS_EACH (at, &LOCKS_ITEM(session_at, LockSession, link)->uses)
+			locks__table_serve(server, LOCKS_ITEM(at, TableUse, in_session)->table);
+	}
+}
+
+static TableVisits *create_visits(Hold *hold, const LockRecord *record)
+{
+	TableVisits *visits = nd_zalloc(sizeof(TableVisits));
+
+	if (visits == NULL)
+		return NULL;
+	visits->hold = hold;
+	visits->complete = record->op == OP_HELD;
+	visits->note_len = record->len;
+	if (record->len > 0)
+		memcpy(visits->note, record->bytes, record->len);
+	return visits;
+}
+
+bool locks__table_add(TableOwner *owner, const LockRecord *record)
+{
+	LockServer *server = owner->session->server;
+	bool table_lock = locks_is_table_mode(record->spec.mode);
+	Hold *hold = nd_zalloc(sizeof(Hold));
+
+	if (hold == NULL || (table_lock && (hold->visits = create_visits(hold, record)) == NULL) ||
+		(hold->use = locks__table_use(owner->session, record->spec.table, true)) == NULL ||
+		(hold->entry = find_or_add_entry(server, map_key(record->spec.table, record->spec.key))) ==
+			NULL)
+	{
+		nd_free(hold != NULL ? hold->visits : NULL);
+		nd_free(hold);
+		return false;
+	}
+	hold->owner = owner;
+	hold->spec = record->spec;
+	hold->number = record->number;
+	hold->since_tick = (int64_t) server->locks->tick - (int64_t) (record->value & UINT32_MAX);
+	link_hold(hold, record->op == OP_HELD);
+	if (hold->held)
+		return true;
+	if (!table_lock)
+		locks__grant_note_request(hold);
+	if (!server->paused)
+		serve_hold(hold, ++server->sweep_count);
+	return true;
+}
+
+void locks__table_release(Hold *hold, uint64_t index)
+{
+	LockServer *server = server_of(hold);
+	LockEntry *entry = hold->entry;
+	LockedTable *table = hold->use->table;
+	bool all_rows = (hold->spec.flags & LOCKS_ALL_ROWS) != 0;
+	bool entry_exists;
+
+	note_release_index(hold, index);
+	entry_exists = remove_hold(hold, index);
+	if (all_rows)
+		locks__table_serve(server, table);
+	else if (entry_exists && !MUTANT(LOCKS_RELEASE_WAKES_NOBODY))
+		serve_entry(server, entry);
+}
+
+/* ---- waits ---- */
+
+typedef struct EdgeSink
+{
+	void (*add)(void *ctx, const LockEdge *edge);
+	void *ctx;
+} EdgeSink;
+
+static void report_blocker(void *ctx, const Hold *held, const Hold *want)
+{
+	EdgeSink *sink = ctx;
+	LockEdge edge = {.waiter_node = want->owner->session->channel.peer,
+					 .waiter_pid = locks_owner_pid(want->owner->by_id.key),
+					 .blocker_node = held->owner->session->channel.peer,
+					 .blocker_pid = locks_owner_pid(held->owner->by_id.key),
+					 .blocker_number = held->visits != NULL ? held->number : 0,
+					 .flags = is_coarse(held) || is_coarse(want) ? LOCKS_EDGE_COARSE : 0};
+
+	/* Its process may be in its next transaction already, if this leader lags behind. */
+	if (held->owner->by_counter.key != 0)
+		edge.flags |= LOCKS_EDGE_ENDING;
+	sink->add(sink->ctx, &edge);
+}
+
+void locks__table_edges(const LockServer *server, void (*add)(void *ctx, const LockEdge *edge),
+						void *ctx)
+{
+	EdgeSink sink = {add, ctx};
+
+	LOCKS_EACH (session_at, &server->sessions)
+	{
+		LOCKS_EACH (use_at, &LOCKS_ITEM(session_at, LockSession, link)->uses)
+		{
+			const TableUse *use = LOCKS_ITEM(use_at, TableUse, in_session);
+
+			LOCKS_EACH (at, &use->table->waiting)
+			{
+				const Hold *want = LOCKS_ITEM(at, Hold, in_table);
+
+				if (want->use == use && (want->spec.flags & LOCKS_NOWAIT) == 0)
+					each_blocker(want, report_blocker, &sink);
+			}
+		}
+	}
+}
