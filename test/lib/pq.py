@@ -226,6 +226,24 @@ class Connection:
 			raise failure
 		return rows
 
+	def collect(self, results):
+		"""Append the results that have arrived to the list, without waiting, and return True once all have arrived.
+
+		Each statement of the query string adds either (columns, rows, affected) or an Error.
+		"""
+		while not self.waiting():
+			result = _get_result(self._conn)
+			if not result:
+				return True
+			try:
+				rows = self._take(result)
+				results.append((self.columns, rows, self.affected))
+			except Error as error:
+				results.append(error)
+			if _conn_status(self._conn) != 0:
+				return True
+		return False
+
 	def cancel(self):
 		"""Ask the server to cancel what runs; may be called from another thread."""
 		handle = _get_cancel(self._conn)
