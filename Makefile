@@ -133,7 +133,7 @@ $(B)/nodedb_logdump: $(call objects,obj,$(wildcard src/tools/logdump*.c)) $(B)/o
 PROGRAMS_BUILT := $(B)/nodedb_logdump
 SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so)
 
-.PHONY: help deps all core install-shlibs uninstall-shlibs demo demo-stop test test-pg test-clients test-long test-build sim mutants explore explore-mutants spin bench bench-galera bench-account bench-arrays bench-copies bench-locks bench-contention bench-hot bench-large bench-several bench-core fuzz fuzz-merge coverage format lint clean-build
+.PHONY: help deps all core install-shlibs uninstall-shlibs demo demo-stop test test-pg test-clients test-apps test-long test-build sim mutants explore explore-mutants spin bench bench-galera bench-account bench-arrays bench-copies bench-locks bench-contention bench-hot bench-large bench-several bench-core fuzz fuzz-merge coverage format lint clean-build
 .SECONDARY:
 .DELETE_ON_ERROR:
 
@@ -150,6 +150,7 @@ help:
 	@echo "make installcheck  SQL tests on a running server with nodedb loaded (PGHOST, PGPORT)"
 	@echo "make test-pg     PostgreSQL's own regression and isolation suites on nodedb, compared with heap"
 	@echo "make test-clients  psycopg, pgjdbc, node-postgres and Django on random nodes, two killed (installs them; CLIENTS='jdbc node' some)"
+	@echo "make test-apps   real applications through HAProxy, compared with one plain server (installs them; APPS='gitea redmine' selects some)"
 	@echo "make test-packages  the Debian package, a clone and a tarball installed on systems of their own (root, debootstrap)"
 	@echo "make test-long   twenty kills in a row under load, 100,000 transactions while a node is away; everything on PostgreSQL 18"
 	@echo "make workload    random transactions on three nodes with kills for SECONDS (60); SEED=n for one choice, GROUPS=n data groups"
@@ -316,6 +317,13 @@ test-clients:
 	@$(MAKE) --no-print-directory -j$(JOBS) all
 	@$(SUDO) $(MAKE) --no-print-directory install >/dev/null
 	@test/clients/run $(CLIENTS)
+
+# Real applications behind a load balancer, compared with one plain server. The first run needs the network.
+test-apps:
+	@test/deps apps $(APPS)
+	@$(MAKE) --no-print-directory -j$(JOBS) all
+	@$(SUDO) $(MAKE) --no-print-directory install >/dev/null
+	@test/apps/run $(APPS)
 
 # What users install, where nothing of the checkout is. Needs the network.
 test-packages:
