@@ -29,6 +29,8 @@
 	X(LOCKS_LEAVE_WITHOUT_INDEX, "a node unlocks a table before it has applied its owner's commit") \
 	X(LOCKS_TABLE_ONE_REPORT, "a table lock is complete when one node has reported") \
 	X(LOCKS_DEADLOCK_ONE_ROUND, "a cycle counts after a single collection of waits") \
+	X(LOCKS_DEADLOCK_STALE_EDGES, "a lock table that has missed a release contributes to a cycle") \
+	X(LOCKS_UPGRADE_WAITS_FOR_BATCH, "a holder that wants a stronger mode waits for those who wait for it in heap") \
 	X(LOCKS_DEADLOCK_ALL_FAIL, "every overdue waiter of a cycle becomes a victim") \
 	X(LOCKS_COARSE_CYCLE_FAILS, "a cycle that only a coarse lock causes gets a victim") \
 	X(NODE_SEND_BEFORE_FLUSH, "votes and acknowledgements leave before the flush that they depend on") \

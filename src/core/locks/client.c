@@ -6,7 +6,8 @@
  * 1. The client's lists are the truth. A new leader, a lost message and a lost session all have
  *    the same remedy: a new session, which begins by listing every lock and request.
  * 2. A session begins only when the node has no grant, so its list is complete.
- * 3. A lock that was taken under a grant is unknown to the leader until some grant is returned.
+ * 3. A lock that was taken under a grant is unknown to the leader until some grant is returned, or
+ *    its owner has to wait.
  */
 #include <string.h>
 
@@ -16,6 +17,7 @@ typedef struct ClientLock
 {
 	LockSpec spec;
 	uint32_t number;
+	uint32_t cookie;
 	bool held;
 	bool known;	 /* the leader has been told of it in this session */
 	bool queued; /* the host has been told that it waits */
@@ -29,7 +31,6 @@ typedef struct ClientOwner
 	LockMapLink by_id;
 	LockMapLink by_counter; /* key 0: it is not committing */
 	LockList link;
-	uint32_t cookie;
 	bool known;		 /* the leader has been told of one of its locks in this session */
 	bool known_late; /* ... after its proposal, which the leader may have delivered already */
 	bool passes;
@@ -141,7 +142,8 @@ static void tell_lock(LockClient *client, ClientOwner *owner, ClientLock *lock)
 		return;
 	if (!owner->known && owner->passes)
 		locks__client_put(client, &(LockRecord){.op = OP_PASS, .owner = id});
-	if (!owner->known && owner->by_counter.key != 0)
+	/* The leader may have delivered the commit and forgotten the owner, so it is told again. */
+	if ((!owner->known || !owner->known_late) && owner->by_counter.key != 0)
 		locks__client_put(
 			client,
 			&(LockRecord){.op = OP_COMMITTING, .owner = id, .value = owner->by_counter.key});
@@ -156,15 +158,37 @@ static void tell_lock(LockClient *client, ClientOwner *owner, ClientLock *lock)
 											.len = lock->note_len});
 }
 
+/* The position after the last lock whose number is at most `number`. */
+static uint32_t position_after(const ClientOwner *owner, uint32_t number)
+{
+	uint32_t low = 0;
+	uint32_t high = owner->count;
+
+	if (high == 0 || owner->locks[high - 1].number <= number)
+		return high;
+	while (low < high)
+	{
+		uint32_t middle = low + (high - low) / 2;
+
+		if (owner->locks[middle].number <= number)
+			low = middle + 1;
+		else
+			high = middle;
+	}
+	return low;
+}
+
 static NdStatus add_lock(Locks *locks, const LockRequest *request, bool held)
 {
 	LockGroup *g = locks__group(locks, request->group);
 	ClientLock lock = {.spec = request->spec,
 					   .number = request->number,
+					   .cookie = request->cookie,
 					   .held = held,
 					   .note_len = (uint8_t) request->note_len,
 					   .asked_tick = locks->tick};
 	ClientOwner *owner;
+	uint32_t at;
 
 	if (!locks__spec_valid(&request->spec) || request->note_len > LOCKS_NOTE_BYTES_MAX ||
 		(locks_is_table_mode(request->spec.mode) && request->group != LOCKS_TABLE_GROUP))
@@ -174,13 +198,17 @@ static NdStatus add_lock(Locks *locks, const LockRequest *request, bool held)
 		return ND_NOMEM;
 	if (lock.note_len > 0)
 		memcpy(lock.note, request->note, lock.note_len);
-	owner->cookie = request->cookie;
-	owner->locks[owner->count++] = lock;
+	/* The host may note a lock after it has asked for a later one. */
+	at = position_after(owner, lock.number);
+	memmove(owner->locks + at + 1, owner->locks + at, (owner->count++ - at) * sizeof(ClientLock));
+	owner->locks[at] = lock;
+	if (owner->known_count > at)
+		owner->known_count = at;
 	locks->lock_count++;
 	if (held)
 		locks__grants_used(&g->client, lock.spec.table, lock.spec.mode);
 	else
-		tell_lock(&g->client, owner, &owner->locks[owner->count - 1]);
+		tell_lock(&g->client, owner, &owner->locks[at]);
 	return ND_OK;
 }
 
@@ -192,16 +220,6 @@ NdStatus locks_ask(Locks *locks, const LockRequest *request)
 NdStatus locks_note(Locks *locks, const LockRequest *request)
 {
 	return add_lock(locks, request, true);
-}
-
-/* The position behind the last lock whose number is at most `number`. */
-static uint32_t position_after(const ClientOwner *owner, uint32_t number)
-{
-	uint32_t end = owner->count;
-
-	while (end > 0 && owner->locks[end - 1].number > number)
-		end--;
-	return end;
 }
 
 void locks_release(Locks *locks, NdGroupId group, LockOwnerId id, uint32_t first, uint32_t last,
@@ -293,18 +311,36 @@ void locks__client_committed(LockClient *client, uint64_t counter, uint64_t inde
 
 /* ---- the session ---- */
 
+static void report_owner(LockClient *client, ClientOwner *owner)
+{
+	client->locks->step_count += owner->count - owner->known_count;
+	for (; owner->known_count < owner->count; owner->known_count++)
+		if (!owner->locks[owner->known_count].known)
+			tell_lock(client, owner, &owner->locks[owner->known_count]);
+}
+
 void locks__client_report(LockClient *client)
 {
 	if (!client->open)
 		return;
 	LOCKS_EACH (at, &client->all_owners)
+		report_owner(client, LOCKS_ITEM(at, ClientOwner, link));
+}
+
+void locks__client_mark(LockClient *client, uint64_t round)
+{
+	if (!client->open || locks__list_empty(&client->all_owners))
+		return;
+	LOCKS_EACH (at, &client->all_owners)
 	{
 		ClientOwner *owner = LOCKS_ITEM(at, ClientOwner, link);
 
-		for (; owner->known_count < owner->count; owner->known_count++)
-			if (!owner->locks[owner->known_count].known)
-				tell_lock(client, owner, &owner->locks[owner->known_count]);
+		/* The leader's LOCKS_QUEUED, which has the same effect, may be late. */
+		if (owner->count > 0 && !owner->locks[owner->count - 1].held)
+			report_owner(client, owner);
 	}
+	locks__client_put(client, &(LockRecord){.op = OP_MARK, .value = round});
+	locks__channel_send(client->locks, &client->channel);
 }
 
 void locks__client_open(LockClient *client)
@@ -329,7 +365,6 @@ void locks__client_open(LockClient *client)
 static void answer_host(const LockClient *client, const ClientOwner *owner, LockAnswer *answer)
 {
 	answer->owner = owner->by_id.key;
-	answer->cookie = owner->cookie;
 	client->locks->host.answer(client->locks->host.ctx, answer);
 }
 
@@ -348,7 +383,9 @@ void locks__client_restart(LockClient *client)
 
 			if (lock->queued)
 				answer_host(client, owner,
-							&(LockAnswer){.number = lock->number, .result = LOCKS_ASKING});
+							&(LockAnswer){.cookie = lock->cookie,
+										  .number = lock->number,
+										  .result = LOCKS_ASKING});
 			lock->known = lock->queued = false;
 		}
 	}
@@ -386,8 +423,12 @@ static bool take_answer(LockClient *client, const LockRecord *record)
 			return false;
 		answer.filter = &client->locks->filter;
 	}
+	answer.cookie = lock->cookie;
 	lock->held = answer.result == LOCKS_GRANTED;
 	lock->queued = answer.result == LOCKS_QUEUED;
+	/* The owner may hold this key under a grant, and then it need not wait for its own node. */
+	if (lock->queued)
+		report_owner(client, owner);
 	if (answer.result == LOCKS_REFUSED)
 	{
 		nd_reader_init(&in, record->bytes, record->len);
@@ -471,6 +512,10 @@ void locks__client_tick(LockClient *client)
 	uint64_t silence = client->open ? locks__channel_tick(locks, &client->channel, watched)
 									: locks->tick - client->channel.heard_tick;
 
+	/* A new leader does not wait long for the list of locks, so its loss must show at once. */
+	if (client->channel.expected == 0 && client->channel.out.len == 0 &&
+		client->channel.header.sequence < locks->config.recovery_ticks)
+		locks__client_put(client, &(LockRecord){.op = OP_PING});
 	LOCKS_EACH (at, &client->all_owners)
 	{
 		ClientOwner *owner = LOCKS_ITEM(at, ClientOwner, link);

@@ -7,7 +7,9 @@
  * Invariants:
  * 1. Two nodes never have grants for conflicting modes of one table.
  * 2. The grant's filter has every key that another node holds or wants in a conflicting mode, and
- *    no other node gets such a lock before the grant is returned. So a later filter is a subset.
+ *    every later request of that kind recalls the grant. So a later filter is a subset, and
+ *    deadlock detection learns of all holders that a request waits for.
+ * 3. A request waits only for grants that are older than it, so new grants cannot starve it.
  */
 #include <string.h>
 
@@ -53,11 +55,11 @@ void locks__grant_note_request(const Hold *hold)
 	}
 }
 
-bool locks__grant_recall(const Hold *hold)
+void locks__grant_recall(Hold *hold)
 {
 	uint8_t conflicts = conflicting_modes(hold->spec.mode);
-	bool any = false;
 
+	hold->grant_serial = server_of(hold)->grant_serial;
 	LOCKS_EACH (at, &hold->use->table->uses)
 	{
 		TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
@@ -69,9 +71,27 @@ bool locks__grant_recall(const Hold *hold)
 						   &(LockRecord){.op = OP_RECALL,
 										 .spec = {.table = hold->spec.table, .mode = mode}});
 		use->recalled |= modes;
-		any |= modes != 0;
 	}
-	return any && !MUTANT(LOCKS_RECALL_NOT_AWAITED);
+}
+
+static bool has_conflicting_grant(const Hold *hold, uint64_t serial_max)
+{
+	uint8_t conflicts = conflicting_modes(hold->spec.mode);
+
+	LOCKS_EACH (at, &hold->use->table->uses)
+	{
+		const TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
+
+		for (int mode = 0; use != hold->use && mode < LOCKS_ROW_MODES; mode++)
+			if ((use->granted & conflicts & 1 << mode) && use->grant_serial[mode] <= serial_max)
+				return true;
+	}
+	return false;
+}
+
+bool locks__grant_awaited(const Hold *hold)
+{
+	return has_conflicting_grant(hold, hold->grant_serial) && !MUTANT(LOCKS_RECALL_NOT_AWAITED);
 }
 
 void locks__grant_returned(LockSession *session, const LockRecord *record)
@@ -99,6 +119,7 @@ static uint32_t add_keys(const Hold *hold, const LockList *holds, uint32_t count
 	{
 		const Hold *other = LOCKS_ITEM(at, Hold, in_table);
 
+		server_of(hold)->locks->step_count++;
 		if (other->use == hold->use || !locks_modes_conflict(other->spec.mode, hold->spec.mode))
 			continue;
 		if ((other->spec.flags & LOCKS_ALL_ROWS) || ++count > FILTER_KEYS_MAX)
@@ -118,8 +139,9 @@ uint32_t locks__grant_filter(const Hold *hold, bool with_waiters, NdBuf *out)
 	{
 		const TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
 
-		if (use != hold->use && !MUTANT(LOCKS_FILTER_OMITS_HOLDERS))
-			count = add_keys(hold, &use->held, count);
+		for (uint8_t mode = 0; use != hold->use && mode < LOCKS_ROW_MODES; mode++)
+			if (locks_modes_conflict(mode, hold->spec.mode) && !MUTANT(LOCKS_FILTER_OMITS_HOLDERS))
+				count = add_keys(hold, &use->held[mode], count);
 	}
 	if (with_waiters)
 		count = add_keys(hold, &hold->use->table->waiting, count);
@@ -149,7 +171,6 @@ static bool others_are_quiet(const Hold *hold)
 	return true;
 }
 
-/* The request has just been granted, so no other node has a conflicting grant. */
 void locks__grant_offer(const Hold *hold)
 {
 	LockServer *server = server_of(hold);
@@ -165,6 +186,8 @@ void locks__grant_offer(const Hold *hold)
 	if (((hold->spec.flags & LOCKS_BATCH) == 0 || stands) &&
 		(use->streak[mode] < STREAK_MIN || !others_are_quiet(hold)))
 		return;
+	if (has_conflicting_grant(hold, UINT64_MAX))
+		return;
 	/* A filter is expensive to build if other nodes hold many locks. */
 	if (use->offer_tick == server->locks->tick)
 		return;
@@ -175,6 +198,8 @@ void locks__grant_offer(const Hold *hold)
 	if (count > FILTER_KEYS_MAX || filter->failed)
 		return;
 	use->session->grant_count += !stands;
+	if (!stands)
+		use->grant_serial[mode] = ++server->grant_serial;
 	use->granted |= bit;
 	use->filtered = (uint8_t) (count > 0 ? use->filtered | bit : use->filtered & ~bit);
 	locks__put_with_index(use->session,

@@ -254,7 +254,10 @@ bool locks_flush(Locks *locks);
 
 /* ---- for the host ---- */
 
-/* The locks of an owner have numbers that ascend from 1, over all groups. */
+/*
+ * The locks of an owner have numbers that ascend from 1, over all groups. A number is not used
+ * again after its release, because a late answer would be taken for that of the new request.
+ */
 typedef struct LockRequest
 {
 	NdGroupId group;
@@ -273,13 +276,14 @@ NdStatus locks_note(Locks *locks, const LockRequest *request);
 void locks_revoked(Locks *locks, NdGroupId group, uint64_t table, uint8_t mode);
 /*
  * Releases the locks and requests numbered from `first` to `last`, under which nothing commits.
- * Unless the token is 0, LockHost.released() follows, but not if the leader is lost meanwhile.
+ * Unless the token is 0, LockHost.released() follows, but not if a message or the leader is lost.
+ * An owner that does not commit must end with the range from 1 to UINT32_MAX in each of its groups.
  */
 void locks_release(Locks *locks, NdGroupId group, LockOwnerId owner, uint32_t first, uint32_t last,
 				   uint64_t token);
 /*
  * The owner is about to propose the transaction with this counter (TxnId): its commit releases the
- * owner's locks. Counter 0 takes that back after an abort.
+ * owner's locks. Counter 0 takes that back after an abort. Note its locks before this call.
  */
 void locks_committing(Locks *locks, NdGroupId group, LockOwnerId owner, uint64_t counter);
 /* The owner is gone, but its proposal may still commit. Its locks stay until then, or for a while. */
@@ -293,6 +297,7 @@ void locks_visited(Locks *locks, LockVisitId id, bool locked, uint64_t index);
 void locks_check_deadlocks(Locks *locks);
 /* Collects the waits of all nodes that answer, for LockHost.show(). */
 void locks_show_waits(Locks *locks);
+/* The host must have passed on all releases that the waiting processes made before they waited. */
 void locks_collected(Locks *locks, const LockGraph *local);
 
 /* The locks and requests of this node's owners. */

@@ -48,6 +48,7 @@ typedef enum LockOp
 	OP_PASS,	   /* owner */
 	OP_RETURN,	   /* spec: a grant; value: an index that covers commits under it */
 	OP_VISITED,	   /* node, owner, number; result; value: the host's index */
+	OP_MARK,	   /* value: the round of a deadlock check that the node is answering */
 	/* To the client. */
 	OP_LIST,	 /* all visits follow, up to OP_WELCOME */
 	OP_WELCOME,	 /* all visits are listed; value: an index for those that have ended */
@@ -132,6 +133,8 @@ void locks__client_restart(LockClient *client);
 void locks__client_open(LockClient *client);
 /* Tells the leader of the locks that were taken under grants. */
 void locks__client_report(LockClient *client);
+/* Sends OP_MARK at once, so that it is ahead of the node's report: see waits.c. */
+void locks__client_mark(LockClient *client, uint64_t round);
 /* Does nothing while there is no session. */
 void locks__client_put(LockClient *client, const LockRecord *record);
 
@@ -162,6 +165,7 @@ typedef struct LockSession
 	bool welcomed;
 	bool broken; /* a message was lost: nothing is accepted until a new session begins */
 	uint64_t expedited_index;
+	uint64_t marked_round; /* of its last OP_MARK */
 	uint32_t disconnected_ticks;
 	uint32_t grant_count;
 	LockMap owners;		/* TableOwner by id */
@@ -177,7 +181,8 @@ typedef struct TableOwner
 	LockList link;
 	LockSession *session;
 	bool passes;
-	LockList holds; /* by ascending number */
+	LockList holds;	  /* by ascending number */
+	LockList *cursor; /* in `holds`; it moves to the previous link when its Hold is removed */
 } TableOwner;
 
 /* A table that has locks, grants or recent requests. */
@@ -195,14 +200,15 @@ typedef struct TableUse
 	LockList in_session;
 	LockedTable *table;
 	LockSession *session;
-	LockList held;
-	uint32_t hold_count; /* held or waiting */
-	uint8_t granted;	 /* bit per row mode, like the next two */
+	LockList held[LOCKS_ROW_MODES + 1]; /* by mode; the last one has the table locks */
+	uint32_t hold_count;				/* held or waiting */
+	uint8_t granted;					/* bit per row mode, like the next two */
 	uint8_t recalled;
-	uint8_t filtered;					  /* the grant's filter is not empty */
-	uint8_t streak[LOCKS_ROW_MODES];	  /* requests since another node's conflicting one */
-	uint64_t asked_tick[LOCKS_ROW_MODES]; /* 0: never */
-	uint64_t offer_tick;				  /* when a large filter was last built for it */
+	uint8_t filtered;						/* the grant's filter is not empty */
+	uint8_t streak[LOCKS_ROW_MODES];		/* requests since another node's conflicting one */
+	uint64_t asked_tick[LOCKS_ROW_MODES];	/* 0: never */
+	uint64_t grant_serial[LOCKS_ROW_MODES]; /* orders grants and requests */
+	uint64_t offer_tick;					/* when a large filter was last built for it */
 } TableUse;
 
 /* One key of one table. */
@@ -243,6 +249,7 @@ typedef struct Hold
 	bool held;
 	bool queued;		   /* its client has been told that it waits */
 	int64_t since_tick;	   /* of its request; below 0 if that was before this node started */
+	uint64_t grant_serial; /* of the last grant before it arrived */
 	uint64_t refuse_index; /* LOCKS_NOWAIT: refuse it once this entry is delivered */
 } Hold;
 
@@ -263,6 +270,7 @@ struct LockServer
 	bool visits_untold;	 /* table locks changed while the server was paused */
 	uint64_t left_index; /* the highest index of an OP_LEAVE */
 	uint64_t sweep_count;
+	uint64_t grant_serial; /* of the last grant */
 	uint64_t refuse_index; /* the lowest of any Hold; 0: none */
 	/* Indexes that cover the commits made under released locks. */
 	uint64_t floor_index;						 /* for every key */
@@ -286,6 +294,8 @@ void locks__put_with_index(LockSession *session, const LockRecord *record);
 /* table.c: holders and waiters */
 /* Adds the lock of an OP_ASK or OP_HELD. Returns false if there is no memory. */
 bool locks__table_add(TableOwner *owner, const LockRecord *record);
+/* Moves the owner's cursor to its last Hold whose number is at most `number`, or to the head. */
+void locks__table_seek(TableOwner *owner, uint32_t number);
 /* `index` covers what was committed under it, or is 0. */
 void locks__table_release(Hold *hold, uint64_t index);
 void locks__table_refuse(Hold *hold);
@@ -294,15 +304,18 @@ void locks__table_serve_all(LockServer *server);
 /* Forgets the session's tables that have no locks, no grants and, unless `all`, no recent requests. */
 void locks__table_forget_uses(LockSession *session, bool all);
 TableUse *locks__table_use(LockSession *session, uint64_t table, bool create);
-void locks__table_edges(const LockServer *server, void (*add)(void *ctx, const LockEdge *edge),
-						void *ctx);
+/* Unless marked_round is 0, only edges between sessions that have sent that mark are added. */
+void locks__table_edges(const LockServer *server, uint64_t marked_round,
+						void (*add)(void *ctx, const LockEdge *edge), void *ctx);
 /* Records an index for every key of the table. */
 void locks__table_note_index(LockServer *server, uint64_t table, uint64_t index);
 
 /* grants.c: table grants */
 void locks__grant_note_request(const Hold *hold);
-/* Recalls other nodes' grants that conflict with the request. Returns true if there are any. */
-bool locks__grant_recall(const Hold *hold);
+/* Recalls other nodes' grants that conflict with a lock or request that has just arrived. */
+void locks__grant_recall(Hold *hold);
+/* Is one of those grants still to be returned? */
+bool locks__grant_awaited(const Hold *hold);
 void locks__grant_offer(const Hold *hold);
 void locks__grant_returned(LockSession *session, const LockRecord *record);
 /* Encodes the keys that other nodes hold or want in a conflicting mode. Returns their number. */
@@ -314,6 +327,8 @@ void locks__visit_announce(const Hold *hold);
 void locks__visit_end(const Hold *hold, uint64_t index);
 void locks__visit_resume(LockServer *server);
 void locks__visit_reported(LockSession *session, const LockRecord *record);
+/* The node may have restarted and lost its table locks. If not, its next session reports again. */
+void locks__visit_forget_reports(const LockSession *session);
 void locks__visit_complete(LockServer *server);
 
 /* ---- waits.c: collecting waits; deadlock.c: judging them ---- */
@@ -328,9 +343,17 @@ typedef struct LockVictim
 	uint64_t id;
 } LockVictim;
 
+typedef enum LockRoundKind
+{
+	ROUND_SHOW = 0,
+	ROUND_FIRST, /* of a deadlock check */
+	ROUND_SECOND
+} LockRoundKind;
+
 typedef struct LockCollector
 {
 	NdNodeId node;
+	uint8_t kind; /* LockRoundKind */
 	uint64_t round;
 	bool due; /* the host's current look began after this request arrived */
 } LockCollector;
@@ -383,8 +406,9 @@ struct Locks
 	uint64_t tick;
 	uint32_t session_count;
 	uint64_t lock_count;
-	bool dirty;		/* some channel is urgent */
-	NdBuf loopback; /* messages to this node itself: u32 length, bytes */
+	uint64_t step_count; /* of the loops over many locks; tests check that it grows linearly */
+	bool dirty;			 /* some channel is urgent */
+	NdBuf loopback;		 /* messages to this node itself: u32 length, bytes */
 	NdBuf scratch;
 	LockFilter filter; /* scratch */
 	uint32_t group_end;
@@ -394,6 +418,8 @@ struct Locks
 
 /* NULL: no such group can exist, or there is no memory. */
 LockGroup *locks__group(Locks *locks, NdGroupId group);
+/* For tests: true if no client and no lock table has an owner, a lock or a visit. */
+bool locks__is_empty(const Locks *locks);
 /* Sends the bytes unless the buffer has failed, and empties it. */
 void locks__send(Locks *locks, NdNodeId to, NdBuf *message);
 

@@ -38,6 +38,7 @@ static const uint8_t fields[OP_COUNT] = {
 	[OP_PASS] = FIELD_OWNER,
 	[OP_RETURN] = FIELD_VALUE | FIELD_SPEC,
 	[OP_VISITED] = FIELD_NODE | FIELDS_LOCK | FIELD_RESULT | FIELD_VALUE,
+	[OP_MARK] = FIELD_VALUE,
 	[OP_WELCOME] = FIELD_VALUE,
 	[OP_ANSWER] = FIELDS_LOCK | FIELD_RESULT | FIELD_VALUE | FIELD_BYTES,
 	[OP_RELEASED] = FIELD_VALUE,
@@ -138,8 +139,9 @@ static bool record_valid(const LockRecord *record)
 	{
 		case OP_ASK:
 		case OP_HELD:
-		case OP_VISIT:
 			return record->len <= LOCKS_NOTE_BYTES_MAX;
+		case OP_VISIT:
+			return record->len <= LOCKS_NOTE_BYTES_MAX && locks_is_table_mode(record->spec.mode);
 		case OP_RETURN:
 		case OP_GRANT:
 		case OP_RECALL:

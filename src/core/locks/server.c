@@ -8,6 +8,8 @@
  *    Later locks therefore come with an index that covers the whole log.
  * 3. A session that has lost a message keeps its locks until its node lists them again or falls
  *    silent.
+ * 4. Every index that is sent is committed. A later leader might discard any other entry, and in
+ *    an idle cluster the owner would then wait for that index forever.
  */
 #include "locks_internal.h"
 
@@ -51,8 +53,6 @@ LockServer *locks__server_create(Locks *locks, NdGroupId group, uint64_t term, N
 	server->recovery_end_tick = locks->tick + locks->config.recovery_ticks;
 	locks__list_init(&server->sessions);
 	locks__list_init(&server->table_locks);
-	if (!MUTANT(LOCKS_NEW_LEADER_NO_INDEX))
-		cover_whole_log(server);
 	return server;
 }
 
@@ -82,6 +82,7 @@ static TableOwner *find_owner(LockSession *session, LockOwnerId id, bool create)
 		return NULL;
 	owner->session = session;
 	locks__list_init(&owner->holds);
+	owner->cursor = &owner->holds;
 	locks__list_append(&session->all_owners, &owner->link);
 	locks__map_add(&session->owners, &owner->by_id, id);
 	return owner;
@@ -95,24 +96,17 @@ static void set_committing(TableOwner *owner, uint64_t counter)
 		locks__map_add(&owner->session->committing, &owner->by_counter, counter);
 }
 
-/* Searches from the newest lock again after each release, which may refuse a request of the owner. */
+/* A release may refuse another request of the owner, so only the cursor is a safe position. */
 static void release_range(TableOwner *owner, uint32_t first, uint32_t last, uint64_t index)
 {
-	LockList *at = owner->holds.prev;
-
-	while (at != &owner->holds)
+	locks__table_seek(owner, last);
+	while (owner->cursor != &owner->holds)
 	{
-		Hold *hold = LOCKS_ITEM(at, Hold, in_owner);
+		Hold *hold = LOCKS_ITEM(owner->cursor, Hold, in_owner);
 
 		if (hold->number < first)
 			return;
-		if (hold->number > last)
-		{
-			at = at->prev;
-			continue;
-		}
 		locks__table_release(hold, index);
-		at = owner->holds.prev;
 	}
 }
 
@@ -123,24 +117,6 @@ static void end_owner(TableOwner *owner, uint64_t index)
 	locks__map_remove(&owner->session->owners, &owner->by_id);
 	locks__list_remove(&owner->link);
 	nd_free(owner);
-}
-
-void locks__server_delivered(LockServer *server, uint64_t index, const TxnId *committed)
-{
-	LockSession *session = committed != NULL ? locks__session_of(server, committed->node) : NULL;
-	LockMapLink *link =
-		session != NULL && session->channel.header.session >> 32 == committed->incarnation
-			? locks__map_find(&session->committing, committed->counter)
-			: NULL;
-
-	if (link != NULL)
-		end_owner(LOCKS_ITEM(link, TableOwner, by_counter),
-				  MUTANT(LOCKS_RELEASE_WITHOUT_INDEX) ? 0 : index);
-	if (server->refuse_index != 0 && server->refuse_index <= index)
-	{
-		server->refuse_index = 0;
-		locks__table_serve_all(server);
-	}
 }
 
 /* ---- sessions ---- */
@@ -156,6 +132,7 @@ static void free_session(LockSession *session)
 	locks__list_remove(&session->link);
 	LOCKS_EACH (at, &session->all_owners)
 		end_owner(LOCKS_ITEM(at, TableOwner, link), server->floor_index);
+	locks__visit_forget_reports(session);
 	locks__table_forget_uses(session, true);
 	locks__map_free(&session->owners);
 	locks__map_free(&session->committing);
@@ -189,6 +166,8 @@ static bool awaits_a_node(const LockServer *server)
 
 static void resume(LockServer *server)
 {
+	const LockNetwork *network = &server->locks->network;
+
 	if (!server->paused)
 		return;
 	if (server->recovering && server->locks->tick < server->recovery_end_tick &&
@@ -200,9 +179,30 @@ static void resume(LockServer *server)
 		if (!LOCKS_ITEM(at, LockSession, link)->synced)
 			return;
 	}
+	if (network->log_state(network->ctx, server->group).commit < server->floor_index)
+		return;
 	server->paused = false;
 	locks__table_serve_all(server);
 	locks__visit_resume(server);
+}
+
+void locks__server_delivered(LockServer *server, uint64_t index, const TxnId *committed)
+{
+	LockSession *session = committed != NULL ? locks__session_of(server, committed->node) : NULL;
+	LockMapLink *link =
+		session != NULL && session->channel.header.session >> 32 == committed->incarnation
+			? locks__map_find(&session->committing, committed->counter)
+			: NULL;
+
+	if (link != NULL)
+		end_owner(LOCKS_ITEM(link, TableOwner, by_counter),
+				  MUTANT(LOCKS_RELEASE_WITHOUT_INDEX) ? 0 : index);
+	if (server->refuse_index != 0 && server->refuse_index <= index)
+	{
+		server->refuse_index = 0;
+		locks__table_serve_all(server);
+	}
+	resume(server);
 }
 
 static void send_reset(LockServer *server, NdNodeId to, uint64_t session)
@@ -226,8 +226,8 @@ static LockSession *begin_session(LockServer *server, NdNodeId from, LockBatchHe
 		return NULL;
 	if (old != NULL)
 		free_session(old);
-	/* The node may have committed under locks that it took and released while it had no session. */
-	if (!server->recovering)
+	/* The node may have committed under locks that it no longer lists, in this term or earlier. */
+	if (!MUTANT(LOCKS_NEW_LEADER_NO_INDEX))
 		cover_whole_log(server);
 	server->paused = true;
 	session->server = server;
@@ -304,6 +304,9 @@ static bool take_record(LockSession *session, const LockRecord *record)
 		case OP_RETURN:
 			locks__grant_returned(session, record);
 			return true;
+		case OP_MARK:
+			session->marked_round = record->value;
+			return true;
 		case OP_VISITED:
 			locks__visit_reported(session, record);
 			return true;
@@ -321,6 +324,9 @@ void locks__server_receive(LockServer *server, NdNodeId from, const LockBatchHea
 
 	if (header->session < current)
 		return;
+	/* A node that is trying to begin a new session is not silent. */
+	if (header->session > current && session != NULL)
+		session->channel.heard_tick = server->locks->tick;
 	if (header->session > current || session == NULL)
 		session = header->sequence == 0 ? begin_session(server, from, *header) : NULL;
 	if (session == NULL)

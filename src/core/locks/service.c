@@ -69,6 +69,29 @@ uint64_t locks_count(const Locks *locks)
 	return locks->lock_count;
 }
 
+static bool server_is_empty(const LockServer *server)
+{
+	LOCKS_EACH (at, &server->sessions)
+	{
+		if (LOCKS_ITEM(at, LockSession, link)->owners.count > 0)
+			return false;
+	}
+	return server->entries.count == 0 && locks__list_empty(&server->table_locks);
+}
+
+bool locks__is_empty(const Locks *locks)
+{
+	for (uint32_t i = 0; i < locks->group_end; i++)
+	{
+		const LockGroup *g = locks->groups[i];
+
+		if (g != NULL && (g->client.owners.count > 0 || !locks__list_empty(&g->client.visits) ||
+						  (g->server != NULL && !server_is_empty(g->server))))
+			return false;
+	}
+	return locks->lock_count == 0;
+}
+
 /* Also retried at every tick, in case there was no memory. */
 static void start_server(Locks *locks, LockGroup *g, NdNodeId silent)
 {
@@ -120,8 +143,8 @@ void locks_receive(Locks *locks, NdNodeId from, const uint8_t *data, size_t len)
 		locks__waits_receive(locks, from, header.kind, &in);
 		return;
 	}
-	if (!locks__read_header(&in, &header) || (g = locks->groups[header.group]) == NULL ||
-		header.term != g->client.term)
+	if (header.kind == 0 || !locks__read_header(&in, &header) ||
+		(g = locks->groups[header.group]) == NULL || header.term != g->client.term)
 		return;
 	if (header.kind != MESSAGE_TO_LEADER)
 		locks__client_receive(&g->client, from, &header, &in);

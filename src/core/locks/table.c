@@ -6,9 +6,11 @@
  *    waiters. When a lock is released, waiters are served oldest first.
  * 2. Requests of one node in one exclusive mode can hold a key together, because heap orders them
  *    there. That saves a round trip for each. While another node waits, at most BATCH_MAX do.
- * 3. No request is granted while another node has a conflicting table grant.
+ * 3. No request is granted while another node has a conflicting table grant that covers its key.
  * 4. A LOCKS_NOWAIT request is not refused because of a holder whose commit is in the log but not
  *    delivered yet: its client may have heard of that commit from another node.
+ * 5. An owner that already holds a key does not wait for holders on its own node. They may be
+ *    waiting for it in heap, and that would be a deadlock that one server does not have.
  */
 #include <string.h>
 
@@ -86,6 +88,16 @@ static bool blocks(const Hold *held, const Hold *want)
 	return true;
 }
 
+static bool has_row_lock_on_key(const Hold *want)
+{
+	LOCKS_EACH (at, &want->entry->held)
+	{
+		if (LOCKS_ITEM(at, Hold, in_entry)->owner == want->owner)
+			return want->visits == NULL;
+	}
+	return false;
+}
+
 /* Calls `visit` for each holder that blocks the request: of its key, or of all rows of its table. */
 static void each_blocker(const Hold *want, void (*visit)(void *ctx, const Hold *, const Hold *),
 						 void *ctx)
@@ -93,6 +105,7 @@ static void each_blocker(const Hold *want, void (*visit)(void *ctx, const Hold *
 	LockMapLink *all_rows =
 		locks__map_find(&server_of(want)->entries, map_key(want->spec.table, 0));
 	LockEntry *entries[2] = {want->entry, NULL};
+	bool upgrades = has_row_lock_on_key(want) && !MUTANT(LOCKS_UPGRADE_WAITS_FOR_BATCH);
 
 	if (all_rows != NULL && all_rows != &want->entry->link && !MUTANT(LOCKS_ALL_ROWS_IGNORED))
 		entries[1] = LOCKS_ITEM(all_rows, LockEntry, link);
@@ -101,7 +114,9 @@ static void each_blocker(const Hold *want, void (*visit)(void *ctx, const Hold *
 		{
 			const Hold *held = LOCKS_ITEM(at, Hold, in_entry);
 
-			if (blocks(held, want))
+			if (i == 1 && (held->spec.flags & LOCKS_ALL_ROWS) == 0)
+				continue;
+			if (blocks(held, want) && !(upgrades && same_node(held, want)))
 				visit(ctx, held, want);
 		}
 }
@@ -165,7 +180,8 @@ TableUse *locks__table_use(LockSession *session, uint64_t id, bool create)
 	}
 	use->table = table;
 	use->session = session;
-	locks__list_init(&use->held);
+	for (int mode = 0; mode <= LOCKS_ROW_MODES; mode++)
+		locks__list_init(&use->held[mode]);
 	locks__list_append(&table->uses, &use->in_table);
 	locks__list_append(&session->uses, &use->in_session);
 	return use;
@@ -227,18 +243,36 @@ static void enqueue_by_age(LockList *queue, Hold *hold, size_t offset)
 
 static void link_as_held(Hold *hold)
 {
+	uint8_t mode = hold->visits != NULL ? LOCKS_ROW_MODES : hold->spec.mode;
+
 	hold->held = true;
 	locks__list_append(&hold->entry->held, &hold->in_entry);
-	locks__list_append(&hold->use->held, &hold->in_table);
+	locks__list_append(&hold->use->held[mode], &hold->in_table);
+}
+
+static uint32_t number_at(LockList *at)
+{
+	return LOCKS_ITEM(at, Hold, in_owner)->number;
+}
+
+/* Locks that were taken under a grant arrive late but in order, so each is near the previous one. */
+void locks__table_seek(TableOwner *owner, uint32_t number)
+{
+	LockList *head = &owner->holds;
+	LockList *at =
+		head->prev != head && number_at(head->prev) <= number ? head->prev : owner->cursor;
+
+	for (; at != head && number_at(at) > number; at = at->prev)
+		owner->session->server->locks->step_count++;
+	for (; at->next != head && number_at(at->next) <= number; at = at->next)
+		owner->session->server->locks->step_count++;
+	owner->cursor = at;
 }
 
 static void link_hold(Hold *hold, bool held)
 {
-	LockList *at = hold->owner->holds.prev;
-
-	while (at != &hold->owner->holds && LOCKS_ITEM(at, Hold, in_owner)->number > hold->number)
-		at = at->prev;
-	locks__list_insert_after(at, &hold->in_owner);
+	locks__table_seek(hold->owner, hold->number);
+	locks__list_insert_after(hold->owner->cursor, &hold->in_owner);
 	hold->use->hold_count++;
 	if (hold->visits != NULL)
 		locks__list_append(&server_of(hold)->table_locks, &hold->visits->link);
@@ -265,6 +299,8 @@ static bool remove_hold(Hold *hold, uint64_t index)
 	}
 	locks__list_remove(&hold->in_entry);
 	locks__list_remove(&hold->in_table);
+	if (hold->owner->cursor == &hold->in_owner)
+		hold->owner->cursor = hold->in_owner.prev;
 	locks__list_remove(&hold->in_owner);
 	hold->use->hold_count--;
 	nd_free(hold);
@@ -292,14 +328,22 @@ static void put_busy_keys(const Hold *want, NdBuf *out)
 
 	LOCKS_EACH (use_at, &want->use->table->uses)
 	{
-		LOCKS_EACH (at, &LOCKS_ITEM(use_at, TableUse, in_table)->held)
-		{
-			const Hold *held = LOCKS_ITEM(at, Hold, in_table);
+		const TableUse *use = LOCKS_ITEM(use_at, TableUse, in_table);
 
-			if (looked_at++ == LOCKS_BUSY_KEYS_MAX)
-				return;
-			if (blocks(held, want) && held->owner->by_counter.key == 0)
-				nd_buf_u64(out, held->spec.key);
+		for (uint8_t mode = 0; mode < LOCKS_ROW_MODES; mode++)
+		{
+			if (!locks_modes_conflict(mode, want->spec.mode))
+				continue;
+			LOCKS_EACH (at, &use->held[mode])
+			{
+				const Hold *held = LOCKS_ITEM(at, Hold, in_table);
+
+				if (looked_at++ == LOCKS_BUSY_KEYS_MAX)
+					return;
+				if (blocks(held, want) && held->owner->by_counter.key == 0 &&
+					(held->spec.flags & LOCKS_ALL_ROWS) == 0)
+					nd_buf_u64(out, held->spec.key);
+			}
 		}
 	}
 }
@@ -405,7 +449,7 @@ static void serve_hold(Hold *hold, uint64_t sweep)
 		tell_queued(hold);
 		return;
 	}
-	if (hold->visits == NULL && locks__grant_recall(hold))
+	if (hold->visits == NULL && locks__grant_awaited(hold))
 		return;
 	if (blockers.count == 0)
 	{
@@ -486,12 +530,16 @@ bool locks__table_add(TableOwner *owner, const LockRecord *record)
 	hold->number = record->number;
 	hold->since_tick = (int64_t) server->locks->tick - (int64_t) (record->value & UINT32_MAX);
 	link_hold(hold, record->op == OP_HELD);
-	if (hold->held)
-		return true;
 	if (!table_lock)
+		locks__grant_recall(hold);
+	if (!table_lock && !hold->held)
 		locks__grant_note_request(hold);
-	if (!server->paused)
+	if (!hold->held && !server->paused)
 		serve_hold(hold, ++server->sweep_count);
+	else if (hold->held && table_lock)
+		locks__visit_announce(hold); /* its node may have been dropped, and its visits with it */
+	else if (hold->held)
+		serve_entry(server, hold->entry); /* its owner may be waiting there: see invariant 5 */
 	return true;
 }
 
@@ -517,6 +565,7 @@ typedef struct EdgeSink
 {
 	void (*add)(void *ctx, const LockEdge *edge);
 	void *ctx;
+	uint64_t marked_round;
 } EdgeSink;
 
 static void report_blocker(void *ctx, const Hold *held, const Hold *want)
@@ -529,16 +578,19 @@ static void report_blocker(void *ctx, const Hold *held, const Hold *want)
 					 .blocker_number = held->visits != NULL ? held->number : 0,
 					 .flags = is_coarse(held) || is_coarse(want) ? LOCKS_EDGE_COARSE : 0};
 
+	if (sink->marked_round != 0 && (held->owner->session->marked_round != sink->marked_round ||
+									want->owner->session->marked_round != sink->marked_round))
+		return;
 	/* Its process may be in its next transaction already, if this leader lags behind. */
 	if (held->owner->by_counter.key != 0)
 		edge.flags |= LOCKS_EDGE_ENDING;
 	sink->add(sink->ctx, &edge);
 }
 
-void locks__table_edges(const LockServer *server, void (*add)(void *ctx, const LockEdge *edge),
-						void *ctx)
+void locks__table_edges(const LockServer *server, uint64_t marked_round,
+						void (*add)(void *ctx, const LockEdge *edge), void *ctx)
 {
-	EdgeSink sink = {add, ctx};
+	EdgeSink sink = {add, ctx, marked_round};
 
 	LOCKS_EACH (session_at, &server->sessions)
 	{

@@ -96,6 +96,18 @@ static bool has_reported(const TableVisits *visits, NdNodeId node)
 	return false;
 }
 
+void locks__visit_forget_reports(const LockSession *session)
+{
+	LOCKS_EACH (at, &session->server->table_locks)
+	{
+		TableVisits *visits = LOCKS_ITEM(at, TableVisits, link);
+
+		for (uint32_t i = 0; i < visits->reported_count; i++)
+			if (visits->reported[i] == session->channel.peer)
+				visits->reported[i] = visits->reported[--visits->reported_count];
+	}
+}
+
 static Hold *find_table_lock(const LockServer *server, const LockRecord *record)
 {
 	for (LockList *at = server->table_locks.prev; at != &server->table_locks; at = at->prev)

@@ -2,7 +2,7 @@
  * waits.c: collects the waits of all nodes into one graph, for deadlock detection and for display.
  *
  *   CHECK     nothing; to the leader of LOCKS_TABLE_GROUP
- *   COLLECT   u64 round
+ *   COLLECT   u64 round, u8 LockRoundKind
  *   REPORT    u64 round, u32 wait count, u32 edge count, waits, edges
  *   VERDICT   u32 pid, u64 wait id, u8 LockVerdict
  *
@@ -11,6 +11,9 @@
  *    check are separated by a moment at which all waits that both show existed.
  * 2. Only one node judges at a time, so a cycle gets one victim.
  * 3. A node that does not answer is left out. That can hide a cycle but never makes one.
+ * 4. A lock table can be out of date, if a release is late or lost, or its leader is deposed. So a
+ *    node that answers a first round puts a mark into its sessions, and in the second round a lock
+ *    table reports only edges between nodes whose marks have arrived.
  */
 #include "locks_internal.h"
 
@@ -106,17 +109,19 @@ static void ask_host(Locks *locks)
 	locks->host.collect(locks->host.ctx);
 }
 
-static void take_collect(Locks *locks, NdNodeId from, uint64_t round)
+static void take_collect(Locks *locks, NdNodeId from, NdReader *in)
 {
 	LockWaits *waits = &locks->waits;
+	uint64_t round = nd_read_u64(in);
+	uint8_t kind = nd_read_u8(in);
 	uint32_t i = 0;
 
 	while (i < waits->collector_count && waits->collectors[i].node != from)
 		i++;
-	if (i == LOCKS_NODES_MAX)
+	if (in->failed || kind > ROUND_SECOND || i == LOCKS_NODES_MAX)
 		return;
 	waits->collector_count += i == waits->collector_count;
-	waits->collectors[i] = (LockCollector){.node = from, .round = round};
+	waits->collectors[i] = (LockCollector){.node = from, .kind = kind, .round = round};
 	ask_host(locks);
 }
 
@@ -138,26 +143,39 @@ static void send_report(Locks *locks, const LockCollector *to, const LockGraph *
 	locks__send(locks, to->node, out);
 }
 
-void locks_collected(Locks *locks, const LockGraph *local)
+static void answer_collector(Locks *locks, const LockCollector *to, const LockGraph *local)
 {
-	LockWaits *waits = &locks->waits;
-	uint32_t kept = 0;
+	bool needs_marks = to->kind == ROUND_SECOND && !MUTANT(LOCKS_DEADLOCK_STALE_EDGES);
 	NdBuf edges;
 
 	nd_buf_init(&edges);
 	for (uint32_t i = 0; i < local->edge_count; i++)
 		put_edge(&edges, &local->edges[i]);
 	for (uint32_t i = 0; i < locks->group_end; i++)
-		if (locks->groups[i] != NULL && locks->groups[i]->server != NULL)
-			locks__table_edges(locks->groups[i]->server, put_edge, &edges);
+	{
+		LockGroup *g = locks->groups[i];
+
+		if (g != NULL && to->kind == ROUND_FIRST)
+			locks__client_mark(&g->client, to->round);
+		if (g != NULL && g->server != NULL)
+			locks__table_edges(g->server, needs_marks ? to->round - 1 : 0, put_edge, &edges);
+	}
+	send_report(locks, to, local, &edges);
+	nd_buf_free(&edges);
+}
+
+void locks_collected(Locks *locks, const LockGraph *local)
+{
+	LockWaits *waits = &locks->waits;
+	uint32_t kept = 0;
+
 	for (uint32_t i = 0; i < waits->collector_count; i++)
 	{
 		if (waits->collectors[i].due)
-			send_report(locks, &waits->collectors[i], local, &edges);
+			answer_collector(locks, &waits->collectors[i], local);
 		else
 			waits->collectors[kept++] = waits->collectors[i];
 	}
-	nd_buf_free(&edges);
 	waits->collector_count = kept;
 	waits->host_looks = false;
 	ask_host(locks);
@@ -193,6 +211,7 @@ static void begin_round(Locks *locks)
 		NdBuf *out = begin_message(locks, MESSAGE_COLLECT);
 
 		nd_buf_u64(out, waits->round);
+		nd_buf_u8(out, second ? ROUND_SECOND : waits->checks ? ROUND_FIRST : ROUND_SHOW);
 		locks__send(locks, waits->missing[i], out);
 	}
 }
@@ -307,7 +326,7 @@ void locks__waits_receive(Locks *locks, NdNodeId from, uint8_t kind, NdReader *i
 		begin_round(locks);
 	}
 	else if (kind == MESSAGE_COLLECT)
-		take_collect(locks, from, nd_read_u64(in));
+		take_collect(locks, from, in);
 	else if (kind == MESSAGE_REPORT)
 		take_report(locks, from, in);
 	else if (kind == MESSAGE_VERDICT)

@@ -1,0 +1,240 @@
+/*
+ * test_locks_deadlock.c: which cycles of waits get a victim, and which process it is.
+ */
+#include "locks_kit.h"
+
+static LockWait *add_wait(uint32_t pid, uint32_t age_ms, uint32_t timeout_ms)
+{
+	KitNode *node = &kit.nodes[pid / 10];
+
+	node->waits[node->wait_count] =
+		(LockWait){.pid = pid, .id = pid, .age_ms = age_ms, .timeout_ms = timeout_ms};
+	return &node->waits[node->wait_count++];
+}
+
+static LockEdge *add_edge(uint32_t waiter, uint32_t blocker, uint8_t flags)
+{
+	KitNode *node = &kit.nodes[blocker / 10];
+
+	node->edges[node->edge_count] = (LockEdge){.waiter_node = waiter / 10,
+											   .waiter_pid = waiter,
+											   .blocker_node = blocker / 10,
+											   .blocker_pid = blocker,
+											   .flags = flags};
+	return &node->edges[node->edge_count++];
+}
+
+static const char *check(void)
+{
+	(void) kit_events();
+	locks_check_deadlocks(locks_of(21));
+	return kit_events();
+}
+
+#define expect_verdicts(text) assert_string_equal(check(), text)
+
+/* 21 and 31 wait for each other, in two groups that have different leaders. */
+static void cross_locks(uint8_t flags)
+{
+	kit_elect(2, 3);
+	ask(21, 5, UPDATE, flags);
+	ask_in(2, 31, (LockSpec){KIT_TABLE, 6, .mode = UPDATE});
+	kit_run();
+	ask(31, 5, UPDATE, 0);
+	ask_in(2, 21, (LockSpec){KIT_TABLE, 6, .mode = UPDATE});
+	kit_run();
+}
+
+static void the_first_check_that_sees_the_cycle_fails(void **state)
+{
+	(void) state;
+	cross_locks(0);
+	add_wait(21, 1100, 1000);
+	add_wait(31, 500, 1000);
+	expect_verdicts("victim 21");
+}
+
+static void a_check_that_came_before_the_cycle_does_not_count(void **state)
+{
+	LockWait *newer = add_wait(31, 500, 1000);
+
+	(void) state;
+	cross_locks(0);
+	add_wait(21, 5000, 1000);
+	expect_verdicts("");
+	newer->age_ms = 1000;
+	expect_verdicts("victim 31");
+}
+
+static void a_shorter_timeout_fails_first_and_alone(void **state)
+{
+	(void) state;
+	cross_locks(0);
+	add_wait(21, 1100, 1000);
+	add_wait(31, 900, 10);
+	expect_verdicts("victim 31");
+
+	/* The verdict may have been lost. It is repeated, although the ages now favor the other. */
+	kit.nodes[2].waits[0].age_ms = 1900;
+	kit.nodes[3].waits[0].age_ms = 901;
+	expect_verdicts("victim 31");
+}
+
+static void each_cycle_has_one_victim_and_bystanders_have_none(void **state)
+{
+	(void) state;
+	add_wait(11, 1300, 1000);
+	add_wait(21, 1200, 1000);
+	add_wait(31, 1100, 1000);
+	add_edge(11, 21, 0);
+	add_edge(21, 31, 0);
+	add_edge(31, 11, 0);
+	add_wait(12, 1000, 1000);
+	add_wait(22, 1050, 1000);
+	add_edge(12, 22, 0);
+	add_edge(22, 12, 0);
+	add_wait(33, 1900, 1000);
+	add_edge(33, 11, 0);
+	expect_verdicts("victim 22; victim 11");
+}
+
+static void begin_another_wait(KitMessage message)
+{
+	kit.nodes[3].waits[0].id += message.from == 3 && message.data[0] == MESSAGE_REPORT;
+	kit_post(message);
+}
+
+static void both_rounds_must_show_the_same_waits(void **state)
+{
+	(void) state;
+	cross_locks(0);
+	add_wait(21, 1100, 1000);
+	add_wait(31, 1100, 1000);
+	kit.route = begin_another_wait;
+	expect_verdicts("");
+}
+
+static void delay_session_of_node_2(KitMessage message)
+{
+	message.due_ms += message.from == 2 && message.to == 3;
+	kit_post(message);
+}
+
+static void a_release_that_is_late_makes_no_cycle(void **state)
+{
+	(void) state;
+	cross_locks(0);
+	kit.route = delay_session_of_node_2;
+	locks_release(locks_of(21), 2, 21, 2, 2, 0);
+	add_wait(21, 1100, 1000); /* for something else */
+	add_wait(31, 1100, 1000);
+	expect_verdicts("");
+}
+
+static void a_committing_holder_is_in_no_cycle(void **state)
+{
+	(void) state;
+	cross_locks(0);
+	locks_committing(locks_of(21), 1, 21, 21);
+	add_wait(21, 1100, 1000);
+	add_wait(31, 1100, 1000);
+	expect_verdicts("");
+}
+
+static void a_local_cycle_is_left_to_postgresql_for_a_while(void **state)
+{
+	LockWait *first = add_wait(21, 1100, 1000);
+
+	(void) state;
+	add_wait(22, 1050, 1000);
+	add_edge(21, 22, LOCKS_EDGE_LOCAL);
+	add_edge(22, 21, LOCKS_EDGE_LOCAL);
+	expect_verdicts("");
+	first->age_ms += LOCKS_LOCAL_DETECTOR_MS;
+	expect_verdicts("victim 21");
+}
+
+static void a_coarse_lock_is_passed(void **state)
+{
+	(void) state;
+	cross_locks(LOCKS_COARSE);
+	add_wait(21, 1100, 1000);
+	add_wait(31, 1100, 1000);
+	expect_verdicts("pass 31");
+	locks_pass(locks_of(31), 1, 31);
+	expect("granted 31.2");
+
+	/* A new leader learns that the owner passes. */
+	ask(21, 7, UPDATE, LOCKS_COARSE);
+	kit_elect(1, 2);
+	(void) kit_events();
+	ask(31, 7, UPDATE, 0);
+	expect("granted 31.3");
+}
+
+static void an_incomplete_table_lock_is_restarted(void **state)
+{
+	LockWait *origin = add_wait(21, 1100, 1000);
+	LockEdge *visit = add_edge(21, 31, 0);
+
+	(void) state;
+	add_wait(31, 1050, 1000);
+	add_edge(31, 21, 0)->blocker_number = origin->number = 3;
+	visit->waiter_pid = 0;
+	visit->waiter_alias = origin->alias = 77;
+	expect_verdicts("restart 21");
+
+	/* An alias that no wait has is stale. */
+	origin->alias = 78;
+	expect_verdicts("");
+
+	/* The table lock is complete, and its owner waits for another lock. */
+	origin->alias = 77;
+	origin->number = 4;
+	expect_verdicts("victim 21");
+}
+
+static void a_silent_node_is_left_out(void **state)
+{
+	(void) state;
+	cross_locks(0);
+	add_wait(21, 1100, 1000);
+	add_wait(31, 500, 1000);
+	kit.lose[1][3] = 1;
+	expect_verdicts("");
+	kit_ticks(KIT_RECOVERY_TICKS);
+	expect("");
+	expect_verdicts("victim 21");
+}
+
+static void any_node_can_show_the_waits(void **state)
+{
+	(void) state;
+	cross_locks(0);
+	add_wait(21, 1100, 1000);
+	add_wait(31, 1100, 1000);
+	add_edge(12, 21, 0); /* 12 does not wait */
+	(void) kit_events();
+	locks_show_waits(locks_of(21));
+	expect("2 waits 21>31 31>21");
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		KIT_TEST(the_first_check_that_sees_the_cycle_fails),
+		KIT_TEST(a_check_that_came_before_the_cycle_does_not_count),
+		KIT_TEST(a_shorter_timeout_fails_first_and_alone),
+		KIT_TEST(each_cycle_has_one_victim_and_bystanders_have_none),
+		KIT_TEST(both_rounds_must_show_the_same_waits),
+		KIT_TEST(a_release_that_is_late_makes_no_cycle),
+		KIT_TEST(a_committing_holder_is_in_no_cycle),
+		KIT_TEST(a_local_cycle_is_left_to_postgresql_for_a_while),
+		KIT_TEST(a_coarse_lock_is_passed),
+		KIT_TEST(an_incomplete_table_lock_is_restarted),
+		KIT_TEST(a_silent_node_is_left_out),
+		KIT_TEST(any_node_can_show_the_waits),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
