@@ -144,7 +144,7 @@ static void print_change(NdReader *r, uint8_t op)
 {
 	uint8_t		old;
 
-	if (!print_table(r, op == 'I' ? "INSERT" : op == 'U' ? "UPDATE" : "DELETE"))
+	if (!print_table(r, op == 'I' ? "INSERT" : op == 'U' ? "UPDATE" : op == 'M' ? "MOVE FROM" : "DELETE"))
 		return;
 	if (op != 'I')
 	{
@@ -155,10 +155,10 @@ static void print_change(NdReader *r, uint8_t op)
 			print_tuple(r);
 			printf(") ");
 		}
-		else if (old != 0 || op == 'D')
+		else if (old != 0 || op != 'U')
 			r->failed = true;
 	}
-	if (op != 'D' && !r->failed)
+	if ((op == 'I' || op == 'U') && !r->failed)
 		print_tuple(r);
 	printf("\n");
 }
@@ -173,12 +173,12 @@ static void print_lock(NdReader *r)
 		return;
 	mode = nd_read_u8(r);
 	old = nd_read_u8(r);
-	if (mode > 3 || (old != 1 && old != 2))
+	if (mode > 3 || old < 1 || old > 3)
 	{
 		r->failed = true;
 		return;
 	}
-	printf("FOR %s %s (", modes[mode], old == 1 ? "key" : "row");
+	printf("FOR %s %s (", modes[mode], old == 1 ? "key" : old == 2 ? "row" : "unique");
 	print_tuple(r);
 	printf(")\n");
 }
@@ -278,7 +278,7 @@ void logdump_body(const uint8_t *data, size_t len)
 		op = nd_read_u8(&r);
 		if (op == 'R')
 			print_relation(&r);
-		else if (op == 'I' || op == 'U' || op == 'D')
+		else if (op == 'I' || op == 'U' || op == 'D' || op == 'M')
 			print_change(&r, op);
 		else if (op == 'P')
 			print_path(&r);

@@ -73,6 +73,19 @@ def is_forwarded(c, node, leader):
     return writers != "0"
 
 
+def write_rows_without_keys(c, new, other):
+    """Old nodes must be able to replay a new node's row locks and moves (rows format 1)."""
+    with c.connect(new) as session:
+        session.execute("BEGIN; INSERT INTO child VALUES (1)")
+        c.execute(other, "UPDATE parent SET n = n + 1")
+        c.wait_caught_up()
+        try:
+            session.execute("COMMIT")
+        except Error as error:
+            equal(error.sqlstate, "40001")
+        session.execute("INSERT INTO child VALUES (1); UPDATE task SET done = NOT done")
+
+
 def upgrade(c, node):
     c.stop(node)
     c.servers[node].programs = released.BIN
@@ -87,6 +100,11 @@ def version_0_5_forwards(c):
          "CREATE TABLE probe (id serial PRIMARY KEY)",
          "SET nodedb.default_data_group = 2; CREATE TABLE far (id int PRIMARY KEY, n int)",
          "INSERT INTO far VALUES (1, 0)",
+         "CREATE TABLE parent (code int UNIQUE, n int)", "INSERT INTO parent VALUES (1, 0)",
+         "CREATE TABLE child (code int REFERENCES parent (code))",
+         "CREATE TABLE task (done bool) PARTITION BY LIST (done)",
+         "CREATE TABLE task_open PARTITION OF task FOR VALUES IN (false)",
+         "CREATE TABLE task_done PARTITION OF task DEFAULT", "INSERT INTO task VALUES (false)",
          "ALTER DATABASE nodedb SET nodedb.forward_tables = near, far")
     equal(is_forwarded(c, 2, 1), True)
 
@@ -106,12 +124,13 @@ def nodes_are_upgraded_under_load(c):
         c.lead(2, new)          # old nodes ask the new one to hold rows of the second group
         equal(is_forwarded(c, new, other), False)
         wait_for_commits(clients)
+        write_rows_without_keys(c, new, other)
         equal("greeting is missing" in c.log(new), False, "a refusal is logged as an intrusion")
     for client in clients:
         client.stop = True
     for client in clients:
         client.join(120)
-    same_everywhere(c, "near", "far", "attempts", "probe")
+    same_everywhere(c, "near", "far", "attempts", "probe", "parent", "child", "task")
     committed = {row[0] for row in c.execute(1, "SELECT name FROM attempts")}
     for client in clients:
         equal(client.unexpected, [])

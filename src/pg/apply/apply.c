@@ -213,11 +213,11 @@ static void read_update(ApplyBody *a, NdReader *r)
 	tuple = read_tuple(table, r);
 	flush(a);
 	show(a, table);
-	apply_update(table, search == NULL ? tuple : search, old == 2, tuple);
+	apply_update(table, search == NULL ? tuple : search, old == 0 ? SEARCH_IDENTITY : (SearchForm) old, tuple);
 	CommandCounterIncrement();
 }
 
-static void read_delete(ApplyBody *a, NdReader *r)
+static void read_delete(ApplyBody *a, NdReader *r, bool moved)
 {
 	ApplyTable *table = read_table(a, r, true);
 	uint8		old = nd_read_u8(r);
@@ -227,7 +227,7 @@ static void read_delete(ApplyBody *a, NdReader *r)
 		malformed("form of a deletion");
 	flush(a);
 	show(a, table);
-	apply_delete(table, search, old == 2);
+	apply_delete(table, search, (SearchForm) old, moved);
 	CommandCounterIncrement();
 }
 
@@ -253,11 +253,11 @@ static void read_lock(ApplyBody *a, NdReader *r)
 	uint8		old = nd_read_u8(r);
 	WireValue  *search = read_tuple(table, r);
 
-	if (mode > LockTupleExclusive || (old != 1 && old != 2))
+	if (mode > LockTupleExclusive || old < SEARCH_IDENTITY || old > SEARCH_UNIQUE)
 		malformed("form of a row lock");
 	if (a->inserting != NULL && RelationGetRelid(a->inserting->rel) == RelationGetRelid(table->rel))
 		flush(a);
-	apply_lock(table, search, old == 2, (LockTupleMode) mode);
+	apply_lock(table, search, (SearchForm) old, (LockTupleMode) mode);
 }
 
 /* Only readers are spared: what they have read stands before this entry. */
@@ -324,7 +324,8 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 			read_update(a, &r);
 			break;
 		case 'D':
-			read_delete(a, &r);
+		case 'M':
+			read_delete(a, &r, op == 'M');
 			break;
 		case 'P':
 			read_path(a, &r);

@@ -21,6 +21,14 @@ typedef struct WireValue
 	Size		len;
 } WireValue;
 
+/* How a record names its row. The numbers are those of "old" in writeset.h. */
+typedef enum SearchForm
+{
+	SEARCH_IDENTITY = 1,
+	SEARCH_IMAGE = 2,
+	SEARCH_UNIQUE = 3
+} SearchForm;
+
 typedef struct ValueReader ValueReader;
 
 typedef struct ApplyColumn
@@ -120,10 +128,11 @@ extern bool apply_insert(ApplyTable *table, const WireValue *tuple);
 /* Insert the waiting rows. */
 extern void apply_flush(ApplyTable *table);
 /* Find the row by key columns or by its whole image and replace it. */
-extern void apply_update(ApplyTable *table, const WireValue *search, bool by_image, const WireValue *tuple);
-extern void apply_delete(ApplyTable *table, const WireValue *search, bool by_image);
+extern void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, const WireValue *tuple);
+/* moved: the row went to another partition, which heap reports to sessions that find the old version. */
+extern void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, bool moved);
 /* Find the row and lock it to the end of the transaction, as its origin did. */
-extern void apply_lock(ApplyTable *table, const WireValue *search, bool by_image, LockTupleMode mode);
+extern void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, LockTupleMode mode);
 
 /* Note what an index that was changed for the row at tid wants to see again at the end of the entry. */
 extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid, List *indexes);

@@ -10,6 +10,7 @@
  */
 #include "apply_internal.h"
 
+#include "capture/lock_chain.h"
 #include "compare/compare.h"
 #include "largeobject/largeobject.h"
 #include "restore_point.h"
@@ -434,7 +435,8 @@ static bool find_by_index(ApplyTable *table, const WireValue *search, bool to_lo
 	}
 }
 
-static bool image_matches(ApplyTable *table, const WireValue *search)
+/* partial: unchanged columns match any value. */
+static bool image_matches(ApplyTable *table, const WireValue *search, bool partial)
 {
 	for (uint64 i = 0; i < table->n_columns; i++)
 	{
@@ -444,6 +446,8 @@ static bool image_matches(ApplyTable *table, const WireValue *search)
 		const char *data;
 		Size		len;
 
+		if (partial && search[i].form == VALUE_UNCHANGED)
+			continue;
 		if (table->found->tts_isnull[at] != (search[i].form == VALUE_NULL))
 			return false;
 		if (table->found->tts_isnull[at])
@@ -493,6 +497,19 @@ static bool next_of_image_scan(ApplyTable *table, TableScanDesc rows)
 	return found;
 }
 
+static bool found_matches(ApplyTable *table, MemoryContext work, const WireValue *search, bool partial)
+{
+	MemoryContext caller = MemoryContextSwitchTo(work);
+	bool		matches;
+
+	CHECK_FOR_INTERRUPTS();
+	slot_getallattrs(table->found);
+	matches = image_matches(table, search, partial);
+	MemoryContextSwitchTo(caller);
+	MemoryContextReset(work);
+	return matches;
+}
+
 /* One pass. *doubt: a transaction that makes an equal row doubtful; *locked: an equal row that others lock was left alone. */
 static bool search_image(ApplyTable *table, TableScanDesc scan, MemoryContext work, const WireValue *search, bool take_locked, TransactionId *doubt,
 						 bool *locked)
@@ -502,15 +519,8 @@ static bool search_image(ApplyTable *table, TableScanDesc scan, MemoryContext wo
 	while (next_of_image_scan(table, scan))
 	{
 		TransactionId in_doubt = doubtful_because(table);
-		MemoryContext caller = MemoryContextSwitchTo(work);
-		bool		matches;
 
-		CHECK_FOR_INTERRUPTS();
-		slot_getallattrs(table->found);
-		matches = image_matches(table, search);
-		MemoryContextSwitchTo(caller);
-		MemoryContextReset(work);
-		if (!matches)
+		if (!found_matches(table, work, search, false))
 			continue;
 		if (TransactionIdIsValid(in_doubt))
 			*doubt = in_doubt;
@@ -570,15 +580,66 @@ static bool find_by_image(ApplyTable *table, const WireValue *search)
 	return found;
 }
 
+/* The index may have been created after the origin locked the row, and then the record lacks its columns. */
+static bool index_is_usable(const ApplyTable *table, const WireValue *search)
+{
+	if (table->index == NULL)
+		return false;
+	for (int i = 0; i < table->n_keys; i++)
+		if (search[table->key_columns[i]].form == VALUE_UNCHANGED)
+			return false;
+	return true;
+}
+
+/* One pass. *doubt: the transaction that is creating a matching version, if no other version matches. */
+static bool search_unique(ApplyTable *table, TableScanDesc scan, MemoryContext work, const WireValue *search, TransactionId *doubt)
+{
+	*doubt = InvalidTransactionId;
+	start_image_scan(table, scan);
+	while (next_of_image_scan(table, scan))
+	{
+		if (!found_matches(table, work, search, true))
+			continue;
+		if (!TransactionIdIsValid(table->dirty.xmin))
+			return true;
+		*doubt = table->dirty.xmin;
+	}
+	return false;
+}
+
+/*
+ * Find a row to lock by the columns of its unique indexes. As in find_by_index(), a version that a
+ * local transaction is replacing will do, because heap decides whether the lock conflicts with that.
+ */
+static bool find_by_unique(ApplyTable *table, const WireValue *search)
+{
+	MemoryContext work = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply search", ALLOCSET_SMALL_SIZES);
+	TableScanDesc scan = index_is_usable(table, search) ? NULL : begin_rows(table);
+	int			level = value_settings_begin(table->settings);
+	TransactionId doubt;
+	bool		found;
+
+	if (scan == NULL)
+		set_keys(table, search);
+	while (!(found = search_unique(table, scan, work, search, &doubt)) && TransactionIdIsValid(doubt))
+		XactLockTableWait(doubt, NULL, NULL, XLTW_None);
+	value_settings_end(level);
+	if (scan != NULL)
+		table_endscan(scan);
+	MemoryContextDelete(work);
+	return found;
+}
+
 /*
  * Nothing found is damage only where the caller says so: a scan under a dirty snapshot overlooks a row whose old version dies, by a commit, after
  * its new version went to a place that the scan has passed. At the turnstile no such commit is possible: what changed this row under an earlier
  * ticket is visible, and what changes it under a later one has to wait, in doubt, and is waited for. So an attempt that began there sees the
  * row, and applier.c believes none that began before.
  */
-static void find(ApplyTable *table, const WireValue *search, bool by_image, bool to_lock, const char *op)
+static void find(ApplyTable *table, const WireValue *search, SearchForm form, bool to_lock, const char *op)
 {
-	if (by_image ? find_by_image(table, search) : table->identity != NULL && find_by_index(table, search, to_lock))
+	if (form == SEARCH_IMAGE ? find_by_image(table, search) :
+		form == SEARCH_UNIQUE ? find_by_unique(table, search) : table->identity != NULL && find_by_index(table, search, to_lock))
 		return;
 	apply_damaged(table, psprintf("row of %s not found", op));
 }
@@ -600,7 +661,7 @@ static bool changed_here(ApplyTable *table, TM_Result result, const char *op)
 	}
 }
 
-void apply_update(ApplyTable *table, const WireValue *search, bool by_image, const WireValue *tuple)
+void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, const WireValue *tuple)
 {
 	TM_FailureData failure;
 	LockTupleMode mode;
@@ -609,7 +670,7 @@ void apply_update(ApplyTable *table, const WireValue *search, bool by_image, con
 
 	do
 	{
-		find(table, search, by_image, false, "update");
+		find(table, search, form, false, "update");
 		slot_getallattrs(table->found);
 		fill_slot(table, table->changed, tuple, table->found);
 		result = heap->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
@@ -624,16 +685,16 @@ void apply_update(ApplyTable *table, const WireValue *search, bool by_image, con
 	ExecClearTuple(table->found);
 }
 
-void apply_delete(ApplyTable *table, const WireValue *search, bool by_image)
+void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, bool moved)
 {
 	TM_FailureData failure;
 	TM_Result	result;
 
 	do
 	{
-		find(table, search, by_image, false, "delete");
+		find(table, search, form, false, "delete");
 		result = heap->tuple_delete(table->rel, &table->found->tts_tid, GetCurrentCommandId(true), InvalidSnapshot,
-											InvalidSnapshot, true, &failure, false);
+											InvalidSnapshot, true, &failure, moved);
 	} while (!changed_here(table, result, "delete"));
 	ExecClearTuple(table->found);
 }
@@ -642,17 +703,17 @@ void apply_delete(ApplyTable *table, const WireValue *search, bool by_image)
  * Nobody on this node waits for the lock of a session on another one; so those who hold what excludes it are made to lose, here as everywhere. A version that
  * another transaction is just making is locked as well: it may go on to delete it.
  */
-void apply_lock(ApplyTable *table, const WireValue *search, bool by_image, LockTupleMode mode)
+void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, LockTupleMode mode)
 {
 	TM_FailureData failure;
 	TM_Result	result;
 
 	do
 	{
-		find(table, search, by_image, true, "row lock");
+		find(table, search, form, true, "row lock");
 		result = heap->tuple_lock(table->rel, &table->found->tts_tid, InvalidSnapshot, table->changed, GetCurrentCommandId(false), mode,
 								  LockWaitBlock, TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS, &failure);
-	} while (!changed_here(table, result, "row lock"));
+	} while (!changed_here(table, result, "row lock") || (mode == LockTupleKeyShare && !lock_chain_complete(table->rel, table->changed)));
 	ExecClearTuple(table->changed);
 	ExecClearTuple(table->found);
 }

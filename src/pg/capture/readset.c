@@ -145,7 +145,7 @@ void readset_row(Relation rel, TupleTableSlot *slot)
 	slot_getallattrs(slot);
 	caller = row_begin();
 	/* Without a key that a hash expresses, changes take the relation key. */
-	if (!keys_row(rel, entry, info, slot->tts_values, slot->tts_isnull, &hash))
+	if (!keys_version(rel, entry, info, slot->tts_values, slot->tts_isnull, &hash))
 		hash = entry->hash;
 	row_end(caller);
 	add_key(rel, entry, hash, KEY_ROW_SHARE, &source);

@@ -13,10 +13,13 @@
  */
 #include "writeset_internal.h"
 
+#include "lock_chain.h"
 #include "placement.h"
 #include "rights.h"
+#include "shmem.h"
 
 #include "access/htup_details.h"
+#include "access/tableam.h"
 #include "catalog/namespace.h"
 #include "commands/tablespace.h"
 #include "miscadmin.h"
@@ -558,6 +561,12 @@ void writeset_relation_lock_name(const char *schema, const char *name, LOCKMODE 
 
 /* ---- records ---- */
 
+/* Do all members read rows format 1? test/pg runs without shared memory, and so without other members. */
+static bool all_read_rows_format_1(void)
+{
+	return nodedb_shared == NULL || pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_ROWS]) >= 1;
+}
+
 void writeset_utility(const char *data, Size len)
 {
 	record_begin('X');
@@ -635,7 +644,8 @@ static void announce_path(RelationInfo *info)
 typedef enum TupleKind
 {
 	TUPLE_WHOLE,
-	TUPLE_IDENTITY				/* the columns by which the row is found; the others as null */
+	TUPLE_IDENTITY,				/* the columns by which the row is found; the others as null */
+	TUPLE_UNIQUE				/* the columns of unique indexes; the others as unchanged */
 } TupleKind;
 
 /* old_values: what the row had before, for columns that need not travel again; NULL when there is none. */
@@ -650,6 +660,11 @@ static void put_tuple(Relation rel, RelationInfo *info, Datum *values, bool *nul
 		Size		len;
 		char		bytes[8];
 
+		if (kind == TUPLE_UNIQUE && !column->in_unique)
+		{
+			put_u8(VALUE_UNCHANGED);
+			continue;
+		}
 		if (nulls[at] || (kind == TUPLE_IDENTITY && !column->in_identity))
 		{
 			put_u8(VALUE_NULL);
@@ -790,7 +805,7 @@ void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupl
 	row_end(caller);
 }
 
-void writeset_delete(Relation rel, HeapTuple old)
+static void record_delete(Relation rel, HeapTuple old, char op)
 {
 	RelationEntry *entry = relation_entry_full(rel);
 	RelationInfo *info = entry->info;
@@ -807,13 +822,23 @@ void writeset_delete(Relation rel, HeapTuple old)
 	relno = announce(entry, info);
 	announce_path(info);		/* the applier opens the indexes for any change */
 	level = value_settings_begin(info->settings);
-	record_begin('D');
+	record_begin(op);
 	put_varint(relno);
 	put_u8(info->has_identity ? 1 : 2);
 	put_tuple(rel, info, values, nulls, info->has_identity ? TUPLE_IDENTITY : TUPLE_WHOLE, NULL, NULL);
 	record_end();
 	value_settings_end(level);
 	row_end(caller);
+}
+
+void writeset_delete(Relation rel, HeapTuple old)
+{
+	record_delete(rel, old, 'D');
+}
+
+void writeset_move(Relation rel, HeapTuple old)
+{
+	record_delete(rel, old, all_read_rows_format_1() ? 'M' : 'D');
 }
 
 static LockSeen *lock_place(Relation rel, ItemPointer tid)
@@ -823,19 +848,17 @@ static LockSeen *lock_place(Relation rel, ItemPointer tid)
 	return &ws.locks_seen[at & (LOCKS_SEEN - 1)];
 }
 
-void writeset_row_lock(Relation rel, TupleTableSlot *slot, LockTupleMode mode)
+static void record_lock(Relation rel, TupleTableSlot *slot, LockTupleMode mode)
 {
 	LockSeen   *seen = lock_place(rel, &slot->tts_tid);
-	RelationEntry *entry;
-	RelationInfo *info;
+	RelationEntry *entry = relation_entry_full(rel);
+	RelationInfo *info = entry->info;
+	/* Under any mode but KEY SHARE the image stays as it is until this transaction ends. */
+	TupleKind	kind = info->has_identity ? TUPLE_IDENTITY : mode == LockTupleKeyShare ? TUPLE_UNIQUE : TUPLE_WHOLE;
 	MemoryContext caller;
 	int64		relno;
 	int			level;
 
-	if (lock_is(seen, rel, &slot->tts_tid) && seen->mode >= (uint8) mode)
-		return;
-	entry = relation_entry_full(rel);
-	info = entry->info;
 	slot_getallattrs(slot);
 	caller = row_begin();
 	row_tid = slot->tts_tid;
@@ -846,8 +869,8 @@ void writeset_row_lock(Relation rel, TupleTableSlot *slot, LockTupleMode mode)
 	record_begin('L');
 	put_varint(relno);
 	put_u8((uint8) mode);
-	put_u8(info->has_identity ? 1 : 2);
-	put_tuple(rel, info, slot->tts_values, slot->tts_isnull, info->has_identity ? TUPLE_IDENTITY : TUPLE_WHOLE, NULL, NULL);
+	put_u8(kind == TUPLE_IDENTITY ? 1 : kind == TUPLE_WHOLE ? 2 : 3);
+	put_tuple(rel, info, slot->tts_values, slot->tts_isnull, kind, NULL, NULL);
 	record_end();
 	value_settings_end(level);
 	row_end(caller);
@@ -855,6 +878,56 @@ void writeset_row_lock(Relation rel, TupleTableSlot *slot, LockTupleMode mode)
 	ws.lock = *seen;
 	ws.lock_end = writeset_body_len();
 	ws.lock_subxact = GetCurrentSubTransactionId();
+}
+
+LockTupleMode writeset_row_lock_mode(Relation rel, TupleTableSlot *slot, LockTupleMode mode)
+{
+	RelationInfo *info;
+
+	if (mode != LockTupleKeyShare)
+		return mode;
+	info = relation_entry_full(rel)->info;
+	if (info->has_identity)
+		return mode;
+	slot_getallattrs(slot);
+	return all_read_rows_format_1() && keys_has_unique_value(info, slot->tts_isnull) ? mode : LockTupleShare;
+}
+
+/*
+ * Heap grants KEY SHARE on a version that another transaction has replaced or is replacing, and
+ * other nodes would not find that image. So lock and record the newest version. The caller's lock
+ * guarantees that there is one, and the caller's statement still sees the version that it locked.
+ */
+static void lock_newest_version(Relation rel, ItemPointerData tid, LockTupleMode mode)
+{
+	TupleTableSlot *newest = table_slot_create(rel, NULL);
+	TM_FailureData failure;
+	TM_Result	result = GetHeapamTableAmRoutine()->tuple_lock(rel, &tid, InvalidSnapshot, newest, GetCurrentCommandId(false), mode, LockWaitBlock,
+															   TUPLE_LOCK_FLAG_FIND_LAST_VERSION, &failure);
+
+	/* If this transaction has changed the newest version, the record of that change locks it. */
+	if (result == TM_Ok)
+		record_lock(rel, newest, mode);
+	else if (result != TM_SelfModified)
+		elog(ERROR, "unexpected state %d of a locked row of \"%s\"", result, RelationGetRelationName(rel));
+	ExecDropSingleTupleTableSlot(newest);
+}
+
+void writeset_row_lock(Relation rel, TupleTableSlot *slot, LockTupleMode mode)
+{
+	LockSeen   *seen = lock_place(rel, &slot->tts_tid);
+	LockTupleMode needed;
+
+	if (lock_is(seen, rel, &slot->tts_tid) && seen->mode >= (uint8) mode)
+		return;
+	if (mode == LockTupleKeyShare && !lock_chain_complete(rel, slot))
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("could not serialize access due to concurrent update"),
+						errhint("Retry the transaction.")));
+	needed = writeset_row_lock_mode(rel, slot, mode);
+	if (needed == mode)
+		record_lock(rel, slot, mode);
+	else
+		lock_newest_version(rel, slot->tts_tid, needed);
 }
 
 void writeset_table_lock(Relation rel, LOCKMODE mode)

@@ -6,10 +6,12 @@
  *   'I' insert:   varint relno, tuple
  *   'U' update:   varint relno, u8 old (0: key unchanged, found by the key in the new tuple; 1: old key columns follow; 2: the whole old row follows), [tuple], tuple
  *   'D' delete:   varint relno, u8 old (1 or 2), tuple
+ *   'M' move:     like 'D', for a row that an UPDATE moved to another partition. Since rows format 1.
  *   'P' path:     string search path, zero byte, role: under which path and as whom the rows behind it were put into indexes with expressions or predicates,
  *                 which may call functions that look up others by unqualified names. Before the first such row, and when it changes. Version 0.1 writes the
  *                 path alone, and reads as far as the zero byte.
  *   'L' row lock: varint relno, u8 mode (LockTupleMode), u8 old (1 or 2), tuple; means nothing without a record that changes something
+ *                 Since rows format 1, old may be 3: the tuple has the columns of unique indexes, and all others are "unchanged".
  *   'T' table lock: varint relno, u8 mode (LOCKMODE); likewise
  *   'X' utility:  opaque here, src/pg/ddl
  *   'N' notify:   string channel, string payload; since version 0.4, which writes it when all members read entry format 5
@@ -78,12 +80,23 @@ extern void writeset_notification(const char *channel, const char *payload);
 extern void writeset_insert(Relation rel, TupleTableSlot *slot);
 extern void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupleMode mode);
 extern void writeset_delete(Relation rel, HeapTuple old);
+/* The deletion that moves a row to another partition. The insertion is reported separately. */
+extern void writeset_move(Relation rel, HeapTuple old);
 /* A row of a table whose ACCESS EXCLUSIVE key this transaction has (ddl/rewrite.c): an insertion, without keys of its own. */
 extern void writeset_rewritten(Relation rel, TupleTableSlot *slot);
 /* Before the record that empties it: what a replica needs to make its indexes anew. */
 extern void writeset_emptied(Relation rel);
 /* LOCK TABLE: others must not have changed the table meanwhile, nor change it before this transaction has taken effect. */
 extern void writeset_table_lock(Relation rel, LOCKMODE mode);
+/*
+ * The mode in which this row must be locked if a statement asks for `mode`. KEY SHARE allows
+ * concurrent updates, so it becomes SHARE if other nodes could not find the row after an update.
+ */
+extern LockTupleMode writeset_row_lock_mode(Relation rel, TupleTableSlot *slot, LockTupleMode mode);
+/*
+ * Record a lock that heap has granted. If the mode is weaker than writeset_row_lock_mode(), this
+ * first takes the stronger heap lock, and waits for a transaction that is updating the row.
+ */
 extern void writeset_row_lock(Relation rel, TupleTableSlot *slot, LockTupleMode mode);
 
 #endif

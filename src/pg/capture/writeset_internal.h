@@ -48,6 +48,7 @@ typedef struct Column
 {
 	AttrNumber	attnum;
 	bool		in_identity;
+	bool		in_unique;		/* a key column of a unique index without expressions or a predicate */
 	ValueType	type;
 } Column;
 
@@ -117,6 +118,18 @@ typedef struct ValueIndex
 	bool		trusted;		/* trust_known: readset_index_is_named() */
 } ValueIndex;
 
+/*
+ * A unique index that a foreign key could reference, in a table without an identity index. Heap
+ * locks a row exclusively to change such a column, so KEY SHARE keeps the value as it is.
+ */
+typedef struct NamingIndex
+{
+	char	   *name;
+	KeyIndex   *key;			/* NULL: no hash expresses its values */
+	int			n_columns;
+	AttrNumber	columns[INDEX_MAX_KEYS];
+} NamingIndex;
+
 typedef struct RelationInfo
 {
 	MemoryContext cx;
@@ -129,6 +142,8 @@ typedef struct RelationInfo
 	KeyIndex   *identity;		/* NULL: none, or one that no hash expresses */
 	int			n_uniques;
 	KeyIndex  **uniques;		/* all other unique indexes */
+	int			n_naming;
+	NamingIndex *naming;		/* sorted by name, so that all nodes choose the same index */
 	int			n_values;
 	ValueIndex **values;
 	bool		exclusive;		/* a constraint that no hash expresses: every change takes the relation key alone */
@@ -167,8 +182,20 @@ extern void keys_insert(Relation rel, RelationEntry *entry, RelationInfo *info, 
 extern void keys_delete(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls);
 extern void keys_update(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *old_values, bool *old_nulls, Datum *values,
 						bool *nulls, bool identity_changed, uint8 mode);
-/* Hash of the row's identity. False: its changes take the relation key instead. */
+/*
+ * The key that names the row: its identity, or else its first value in a naming index. Only an
+ * update that locks the row exclusively changes these. A row with neither is named by its image.
+ *
+ * Returns false if no hash expresses the name. Changes of the row then take the relation key.
+ */
 extern bool keys_row(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint64 *hash);
+/*
+ * A key that every release takes when it changes this version of the row: its identity, or else its
+ * image. Returns false if no hash expresses the identity.
+ */
+extern bool keys_version(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint64 *hash);
+/* Whether the row has a value without nulls in a naming index, hashable or not. */
+extern bool keys_has_unique_value(const RelationInfo *info, const bool *nulls);
 /* Hash of the row's value in a unique index. False: the index has none that another row could not have. */
 extern bool keys_unique(Relation rel, KeyIndex *key, Datum *values, bool *nulls, uint64 *hash);
 /* Hash of a value of a unique index, from the values of its key columns, none null. */

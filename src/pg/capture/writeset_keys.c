@@ -18,6 +18,8 @@
  * 4. A value's key depends on the table, its columns and the value, not on the index's name, nor on its predicate.
  * 5. A table without replica identity or primary key names a row by its whole image. Its insertions take no row key: nobody else can mean a row
  *    that he does not see.
+ * 6. An update changes the image while heap keeps a KEY SHARE lock on the row. So updates and locks in such a table also take the row's first value in a
+ *    naming index, in heap's mode. The image stays a key, because releases before 0.6 take no other key for an update.
  */
 #include "writeset_internal.h"
 
@@ -170,7 +172,7 @@ static uint64 image_hash(RelationEntry *entry, RelationInfo *info, Datum *values
 
 /* ---- keys of a change ---- */
 
-bool keys_row(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint64 *hash)
+bool keys_version(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint64 *hash)
 {
 	if (info->identity != NULL)
 		return keys_unique(rel, info->identity, values, nulls, hash);
@@ -178,6 +180,40 @@ bool keys_row(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *val
 		return false;
 	*hash = image_hash(entry, info, values, nulls);
 	return true;
+}
+
+static bool has_value(const NamingIndex *naming, const bool *nulls)
+{
+	for (int i = 0; i < naming->n_columns; i++)
+		if (nulls[naming->columns[i] - 1])
+			return false;
+	return true;
+}
+
+bool keys_has_unique_value(const RelationInfo *info, const bool *nulls)
+{
+	for (int i = 0; i < info->n_naming; i++)
+		if (has_value(&info->naming[i], nulls))
+			return true;
+	return false;
+}
+
+/* The first naming index that has a hashable value for the row, or NULL. */
+static KeyIndex *naming_key(const RelationInfo *info, const bool *nulls)
+{
+	for (int i = 0; i < info->n_naming; i++)
+		if (info->naming[i].key != NULL && has_value(&info->naming[i], nulls))
+			return info->naming[i].key;
+	return NULL;
+}
+
+bool keys_row(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint64 *hash)
+{
+	KeyIndex   *key = naming_key(info, nulls);
+
+	if (key != NULL)
+		return keys_unique(rel, key, values, nulls, hash);
+	return !keys_has_unique_value(info, nulls) && keys_version(rel, entry, info, values, nulls, hash);
 }
 
 static bool index_gives(Relation rel, KeyIndex *key, Datum *row_values, bool *row_nulls, uint64 wanted, Datum *values, bool *nulls)
@@ -250,8 +286,28 @@ static void row_key(Relation rel, RelationEntry *entry, RelationInfo *info, Datu
 {
 	uint64		hash;
 
-	if (keys_row(rel, entry, info, values, nulls, &hash))
+	if (keys_version(rel, entry, info, values, nulls, &hash))
 		writeset_row_key(entry, hash, mode);
+}
+
+/*
+ * The keys of invariant 6. The exclusive mode takes the values of all naming indexes, because a key
+ * update, or an index that was created since another transaction locked the row, can change which
+ * of them is the first.
+ */
+static void naming_keys(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint8 mode)
+{
+	for (int i = 0; i < info->n_naming; i++)
+	{
+		NamingIndex *naming = &info->naming[i];
+		uint64		hash;
+
+		if (naming->key == NULL || !has_value(naming, nulls) || !keys_unique(rel, naming->key, values, nulls, &hash))
+			continue;
+		writeset_row_key(entry, hash, mode);
+		if (mode != KEY_ROW_UPDATE)
+			return;
+	}
 }
 
 static void unique_keys(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls)
@@ -344,6 +400,7 @@ void keys_update(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *
 {
 	relation_keys(entry, info);
 	row_key(rel, entry, info, old_values, old_nulls, identity_changed ? KEY_ROW_UPDATE : mode);
+	naming_keys(rel, entry, info, old_values, old_nulls, mode);
 	if (identity_changed)
 		row_key(rel, entry, info, values, nulls, KEY_ROW_UPDATE);
 	for (int i = 0; i < info->n_uniques; i++)
@@ -383,4 +440,5 @@ void keys_lock(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *va
 		return;
 	}
 	row_key(rel, entry, info, values, nulls, mode);
+	naming_keys(rel, entry, info, values, nulls, mode);
 }

@@ -317,6 +317,35 @@ static void add_values(RelationInfo *info, Relation rel, Relation index, uint64 
 	MemoryContextSwitchTo(before);
 }
 
+/* Are changes of its key columns key updates for heap (INDEX_ATTR_BITMAP_KEY)? */
+static bool is_plain_unique(Relation index)
+{
+	return index->rd_index->indisunique && RelationGetIndexExpressions(index) == NIL && RelationGetIndexPredicate(index) == NIL;
+}
+
+/* key: NULL if no hash expresses the index's values. */
+static void add_naming(RelationInfo *info, Relation index, KeyIndex *key)
+{
+	Form_pg_index form = index->rd_index;
+	NamingIndex *naming;
+
+	for (int i = 0; i < form->indnkeyatts; i++)
+		info->columns[place_of(info, form->indkey.values[i])].in_unique = true;
+	/* A deferrable index allows duplicates for a while. An invalid one may exist on this node only. */
+	if (!form->indimmediate || !form->indisvalid)
+		return;
+	naming = &info->naming[info->n_naming++];
+	naming->name = MemoryContextStrdup(info->cx, RelationGetRelationName(index));
+	naming->key = key;
+	naming->n_columns = form->indnkeyatts;
+	memcpy(naming->columns, form->indkey.values, form->indnkeyatts * sizeof(AttrNumber));
+}
+
+static int compare_naming(const void *a, const void *b)
+{
+	return strcmp(((const NamingIndex *) a)->name, ((const NamingIndex *) b)->name);
+}
+
 static void add_indexes(RelationInfo *info, Relation rel, uint64 relation_hash)
 {
 	List	   *indexes = RelationGetIndexList(rel);
@@ -325,6 +354,7 @@ static void add_indexes(RelationInfo *info, Relation rel, uint64 relation_hash)
 
 	info->uniques = MemoryContextAlloc(info->cx, sizeof(KeyIndex *) * Max(list_length(indexes), 1));
 	info->values = MemoryContextAlloc(info->cx, sizeof(ValueIndex *) * Max(list_length(indexes), 1));
+	info->naming = MemoryContextAlloc(info->cx, sizeof(NamingIndex) * Max(list_length(indexes), 1));
 	foreach(cell, indexes)
 	{
 		Relation	index = index_open(lfirst_oid(cell), AccessShareLock);
@@ -342,6 +372,8 @@ static void add_indexes(RelationInfo *info, Relation rel, uint64 relation_hash)
 				info->exclusive = true;
 			else if (!is_identity)
 				info->uniques[info->n_uniques++] = key;
+			if (!OidIsValid(identity) && is_plain_unique(index))
+				add_naming(info, index, key);
 			if (is_identity)
 			{
 				info->has_identity = true;
@@ -355,6 +387,7 @@ static void add_indexes(RelationInfo *info, Relation rel, uint64 relation_hash)
 		index_close(index, AccessShareLock);
 	}
 	list_free(indexes);
+	qsort(info->naming, info->n_naming, sizeof(NamingIndex), compare_naming);
 }
 
 static RelationInfo *info_create(Relation rel, uint64 relation_hash, MemoryContext cx)

@@ -338,6 +338,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	config.groups_max = Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX);
 	config.formats.newest[WIRE_FORMAT_COPY] = NODE_SEED_FORMAT;
 	config.formats.newest[WIRE_FORMAT_LEASE] = 1;
+	config.formats.newest[WIRE_FORMAT_ROWS] = 1;
 	config.seed = rw.identity.host_id ^ rw.identity.incarnation;
 	memset(&callbacks, 0, sizeof(callbacks));
 	callbacks.deliver = requests_deliver;

@@ -98,7 +98,7 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 		Buffer		buffer;
 
 		fetch_old(rel, tid, &old, &buffer);
-		writeset_delete(rel, &old);
+		(changing_part ? writeset_move : writeset_delete) (rel, &old);
 		ReleaseBuffer(buffer);
 	}
 	return result;
