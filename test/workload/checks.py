@@ -22,6 +22,7 @@ INDEXES = """SELECT indexrelid::regclass::text FROM pg_index JOIN pg_class c ON 
 # what the schema alone does not say
 RULES = (
 	("the sum of account", "SELECT count(*) FROM (SELECT sum(balance) AS s FROM account) x WHERE s <> 4000"),
+	("the rows of mover", "SELECT count(*) FROM (SELECT sum(n) AS s, count(*) AS n FROM mover) x WHERE s <> 0 OR n <> 6"),
 	("overlaps in booking", "SELECT count(*) FROM booking a JOIN booking b ON a.id < b.id AND a.room = b.room AND a.during && b.during"),
 	("generated columns", "SELECT count(*) FROM types WHERE gen IS DISTINCT FROM id * 2"),
 	("domains", "SELECT count(*) FROM types WHERE p <= 0"),

@@ -162,6 +162,30 @@ def keyless(rng):
 		"DELETE FROM full_identity WHERE a = %d" % a])]
 
 
+def labels(rng):
+	column, value = rng.choice(["code", "alias"]), rng.randint(1, 10)
+	where = "WHERE %s = %d" % (column, value)
+	update = "UPDATE label SET n = n + 1 " + where
+	refer = "INSERT INTO labeled (%s) SELECT %s FROM label %s" % (column, column, where)
+	return rng.choice([
+		[update], [update], [refer], [refer], [refer, update],
+		["INSERT INTO label VALUES (%s, %s) ON CONFLICT DO NOTHING" % (or_null(rng, str(value)), or_null(rng, str(rng.randint(1, 10))))],
+		["INSERT INTO label (%s) VALUES (%d) ON CONFLICT (%s) DO UPDATE SET n = label.n + 1" % (column, value, column)],
+		[update, "DELETE FROM label " + where],
+		[update, "UPDATE label SET code = %s %s" % (or_null(rng, str(rng.randint(1, 10))), where)],
+		["SELECT FROM label WHERE code IS NULL FOR KEY SHARE", "DELETE FROM labeled " + where],
+		["UPDATE label SET n = n + 1 WHERE code IS NULL"]])
+
+
+def movers(rng):
+	"""An UPDATE that skipped a row which was moved meanwhile would change the sum."""
+	a, b = sorted(rng.sample(range(1, 7), 2))
+	return rng.choice([
+		["UPDATE mover SET side = 1 - side WHERE id = %d" % a],
+		["SELECT FROM mover WHERE id = %d FOR KEY SHARE" % a],
+		["UPDATE mover SET n = n + CASE id WHEN %d THEN 1 ELSE -1 END WHERE id IN (%d, %d) AND pg_sleep(0.002) IS NOT NULL" % (a, a, b)]])
+
+
 def secured(rng):
 	key = rng.randint(1, 30)
 	return ["SET LOCAL ROLE %s" % rng.choice(["workload_one", "workload_two"]), rng.choice([
@@ -178,12 +202,13 @@ def reads(rng):
 		"SELECT * FROM parent p LEFT JOIN child c USING (a, b) WHERE p.a = %d" % rng.randint(0, 9)])]
 
 
-OPERATIONS = (types, types, types, transfer, parents, children, children, bases, trees, places, bookings, parts, keyless, secured, reads)
+OPERATIONS = (types, types, types, transfer, parents, children, children, bases, trees, places, bookings, parts, keyless, labels, movers, secured, reads)
 
 
 # where there are several data groups: tables over shards, by this column; tables and partitions that are in one group
 DISTRIBUTED = (("account", "id"), ("keyless", "a"), ("secured", "id"))
-PLACED = ("audit", "base", "parent", "child", "strict", "tree", "place", "booking", "types", "part_1", "part_2a", "part_2b", "part_rest", "full_identity", "change")
+PLACED = ("audit", "base", "parent", "child", "strict", "tree", "place", "booking", "types", "part_1", "part_2a", "part_2b", "part_rest", "full_identity", "change",
+		  "label", "labeled", "mover_0", "mover_1")
 
 
 def ddl(rng, groups):

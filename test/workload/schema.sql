@@ -22,6 +22,17 @@ INSERT INTO base SELECT generate_series(1, 12);
 INSERT INTO parent SELECT g % 10, g / 10, 'code ' || g FROM generate_series(1, 60) g;
 INSERT INTO tree VALUES (1, NULL);
 
+-- foreign keys to unique columns of a table without a primary key; a row may have either value, both or none
+CREATE TABLE label (code int UNIQUE, alias int UNIQUE, n int NOT NULL DEFAULT 0);
+CREATE TABLE labeled (code int REFERENCES label (code) ON DELETE CASCADE ON UPDATE CASCADE, alias int REFERENCES label (alias) ON DELETE SET NULL);
+INSERT INTO label SELECT nullif(g, 1), nullif(g, 2) FROM generate_series(1, 8) g;
+
+-- rows without a key that move between partitions; the sum never changes
+CREATE TABLE mover (id int, side int, n int NOT NULL) PARTITION BY LIST (side);
+CREATE TABLE mover_0 PARTITION OF mover FOR VALUES IN (0);
+CREATE TABLE mover_1 PARTITION OF mover FOR VALUES IN (1);
+INSERT INTO mover SELECT g, g % 2, 0 FROM generate_series(1, 6) g;
+
 -- a deferrable unique value, an exclusion constraint
 CREATE TABLE place (id int PRIMARY KEY, pos int NOT NULL UNIQUE DEFERRABLE INITIALLY DEFERRED);
 INSERT INTO place SELECT g, g FROM generate_series(1, 30) g;
