@@ -103,7 +103,7 @@ $(B)/$(1)/libnodedb.a: $(call objects,$(1),$(CORE_SRC) $(PB_C))
 	$$(say)ar qcs $$@ $$^
 
 # what test programs of several modules share: the memory disk, the allocator that fails
-$(B)/$(1)/libtest.a: $(call objects,$(1),$(wildcard test/sim/memvfs*.c) test/unit/nomem_kit.c test/unit/count_kit.c)
+$(B)/$(1)/libtest.a: $(call objects,$(1),$(wildcard test/sim/memvfs*.c test/sim/lock_model*.c) test/unit/nomem_kit.c test/unit/count_kit.c)
 	@rm -f $$@
 	$$(say)ar qcs $$@ $$^
 endef
@@ -215,11 +215,11 @@ demo-stop:
 UNIT_BIN      := $(patsubst %.c,$(B)/san/%,$(wildcard test/unit/test_*.c))
 TRANSPORT_BIN := $(patsubst %.c,$(B)/san/%,$(wildcard test/transport/test_*.c))
 TRACE_BIN     := $(if $(wildcard test/trace/trace.c),$(B)/san/test/trace/trace)
-SIM_SRC       := $(filter-out test/sim/memvfs%,$(wildcard test/sim/*.c))
+SIM_SRC       := $(filter-out test/sim/memvfs% test/sim/lock_model%,$(wildcard test/sim/*.c))
 SIM_BIN       := $(if $(SIM_SRC),$(B)/obj/sim)
 MUT_BIN       := $(if $(SIM_SRC),$(B)/mut/sim $(B)/mut/test/trace/trace $(addprefix $(B)/mut/test/unit/,test_store test_store_faults \
 	test_store_random test_store_scrub test_raft test_raft_lease test_raft_traps test_raft_members test_raft_random test_node test_node_member test_node_groups test_node_snapshot test_certifier test_certifier_order test_certifier_queue test_certifier_advisory \
-	test_node_seed test_node_grow test_node_several test_node_dispute test_dispute test_seq_world))
+	test_node_seed test_node_grow test_node_several test_node_dispute test_dispute test_seq_world test_locks test_locks_deadlock test_locks_random))
 EXPLORE_SRC   := $(wildcard test/explore/*.c)
 EXPLORE_BIN   := $(if $(EXPLORE_SRC),$(B)/exp/explore)
 FUZZ_BIN      := $(patsubst test/fuzz/%.c,$(B)/fuzz/%,$(wildcard test/fuzz/fuzz_*.c))

@@ -76,9 +76,15 @@ static void take_health(void *ctx, const WireHealth *h)
 	wire_put_health(&((Again *) ctx)->buf, h);
 }
 
+static void take_locks(void *ctx, const WireLocks *l)
+{
+	((Again *) ctx)->items++;
+	wire_put_locks(&((Again *) ctx)->buf, l);
+}
+
 static NdStatus decode(const uint8_t *data, size_t size, Again *a)
 {
-	WireSink	sink = {take_raft, take_proposal, take_answer, take_gossip, take_sleep, a, take_members, take_offer, take_chunk, take_ack, take_health, NULL};
+	WireSink	sink = {take_raft, take_proposal, take_answer, take_gossip, take_sleep, a, take_members, take_offer, take_chunk, take_ack, take_health, take_locks};
 
 	nd_buf_init(&a->buf);
 	a->items = 0;

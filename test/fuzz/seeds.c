@@ -285,7 +285,7 @@ static void bodies(NdBuf *buf)
 /* For the targets that read choices: whatever comes is a history. */
 static void histories(NdBuf *buf)
 {
-	static const char *const targets[] = {"fuzz_raft", "fuzz_certifier", "fuzz_node", "fuzz_seq_state"};
+	static const char *const targets[] = {"fuzz_raft", "fuzz_certifier", "fuzz_node", "fuzz_seq_state", "fuzz_locks"};
 	NdRandom	random;
 
 	nd_random_seed(&random, 1);

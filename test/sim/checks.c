@@ -842,6 +842,7 @@ static void ledger_add(Host *h, const NodeDelivery *d, const RaftEntry *raw, uin
 	if (!drivers_cancel(d->header.kind, d->header.flags) && d->header.kind != ENTRY_OUTCOME && d->header.kind != ENTRY_RESERVE &&
 		 !clients_decode_body(d->header.body, d->header.body_len, e->pairs, &e->n_pairs, &e->reads))
 		sim_fail(s, "validity", "group %u entry %" PRIu64 ": not the bytes of a client", d->group, d->index);
+	row_locks_judge(s, d);
 	if (!lockers_judge(s, d))
 	{
 		judge(s, d->group, d->index, e, d->header.flags);
@@ -1361,6 +1362,8 @@ bool check_converged(Sim *s, char *why, size_t why_len)
 	const RaftConfiguration *members = &s->ledgers[0].configuration;
 
 	if (!lockers_settled(s, why, why_len) || !clients_settled(s, why, why_len))
+		return false;
+	if (s->lock_model != NULL && !lock_model_settled(s->lock_model, why, why_len))
 		return false;
 	if (!faults_stable(s))
 	{

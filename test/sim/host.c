@@ -381,7 +381,7 @@ static void on_proposal_failed(void *ctx, NdGroupId group, TxnId txn, EntryKind 
 
 	group = sim_place(h->sim, group);
 	sim_trace(h->sim, T_PROPOSE_FAILED, h->id, group, txn.counter, kind, outcome, reason);
-	if (!lockers_failed(h, txn))
+	if (!lockers_failed(h, txn) && !row_locks_failed(h, txn))
 		clients_failed(h, group, txn, kind, outcome, reason);
 }
 
@@ -596,6 +596,7 @@ void host_start(Host *h)
 	config.seed = nd_random_next(&s->rng);
 	config.formats.newest[WIRE_FORMAT_COPY] = s->o.snapshots ? NODE_SEED_FORMAT : 0;
 	config.formats.newest[WIRE_FORMAT_LEASE] = s->o.leases;
+	config.formats.newest[WIRE_FORMAT_LOCKS] = s->o.row_locks ? LOCKS_FORMAT : 0;
 	status = node_create(&config, h->store, &callbacks, on_applied, &h->node, error, sizeof error);
 	if (status != ND_OK)
 	{
@@ -609,6 +610,7 @@ void host_start(Host *h)
 		if (host_status(h, g).applied_start > h->groups[g].applied)
 			h->groups[g].applied = h->groups[g].applied_at_start = h->groups[g].durable = host_status(h, g).applied_start;
 	node_want_leases(h->node, s->o.leases);
+	row_locks_host_started(h);
 	net_init_transport(h);
 	node_set_transport(h->node, &h->transport.base);
 	for (NdNodeId id = 1; id < s->next_id; id++)
@@ -633,6 +635,7 @@ void host_crash(Host *h, bool silent)
 	s->crashes++;
 	net_host_stopped(h, silent);
 	clients_node_gone(s, h->id);
+	row_locks_host_stopped(h);
 	node_destroy(h->node);
 	store_close(h->store);
 	h->node = NULL;
@@ -800,6 +803,7 @@ static void look_after(Host *h)
 		if ((s->phase == PHASE_CHAOS || s->o.faults_from_start) && sim_chance(&s->rng, s->o.flush_stall))
 			delay += sim_spread(&s->rng, 3 * SIM_S);
 		h->disk_scheduled = true;
+		h->disk_done_us = s->now + delay;
 		sim_post(s, delay, EV_DISK, h->id, 0, 0);
 	}
 }

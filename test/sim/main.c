@@ -294,6 +294,10 @@ int main(int argc, char **argv)
 			   " transactions struck, %" PRIu64 " nodes quarantined, %" PRIu64 " disks put back, %" PRIu64 " writes under an advisory lock, %" PRIu64 " refused for it was lost, %" PRIu64 " reads by leases\n", plan.from, sum.totals.deliveries, sum.totals.elections,
 			   sum.totals.crashes, sum.totals.injuries, sum.totals.found, sum.totals.full, sum.totals.joint, sum.totals.copies, sum.totals.several, sum.totals.grown,
 			   sum.totals.strikes, sum.totals.quarantined, sum.totals.put_back, sum.totals.locked_writes, sum.totals.locked_refused, sum.totals.leased);
+	if (sum.totals.row_locks.locks > 0 && !plan.mutated)
+		printf("lock service: %" PRIu64 " locks on request, %" PRIu64 " under grants, %" PRIu64 " checked, %" PRIu64 " table locks, %" PRIu64 " commits, %" PRIu64
+			   " deadlock victims, %" PRIu64 " soft cycles\n", sum.totals.row_locks.locks, sum.totals.row_locks.noted, sum.totals.row_locks.checked,
+			   sum.totals.row_locks.table_locks, sum.totals.row_locks.commits, sum.totals.row_locks.victims, sum.totals.row_locks.soft_cycles);
 	printf("%" PRIu64 " passed, %" PRIu64 " failed\n", sum.passed, sum.failed);
 	return sum.failed ? 1 : 0;
 }

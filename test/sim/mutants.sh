@@ -14,6 +14,7 @@ cd "$(dirname "$0")/../.."
 SIM=${SIM:-build/mut/sim}
 TESTS=build/mut/test
 SEEDS=${SEEDS:-1..600}
+LOCK_SEEDS=${LOCK_SEEDS:-1000000..1000199}		# for LOCKS_*: only seeds from 1000000 on run the lock service
 SECONDS_EACH=${SECONDS_EACH:-240}
 QUICK="NODE_SEND_BEFORE_FLUSH NODE_SKIP_REPLAYED_VERDICT NODE_NEW_ID NODE_LOSE_BUSY NODE_READ_WITHOUT_ROUND RAFT_ACK_UNMATCHED RAFT_ACK_BEFORE_DURABLE RAFT_COUNT_OLD_TERMS RAFT_NO_NOOP RAFT_VOTE_BEFORE_DURABLE RAFT_VOTE_OLD_LOG RAFT_EARLY_CONFIG RAFT_TWO_CONFIGS RAFT_JOINT_LEFT_EARLY RAFT_READ_WITHOUT_ROUND CERTIFIER_BASE_OFF_BY_ONE CERTIFIER_RESERVATION_IGNORED CERTIFIER_DUPLICATE_MISSED CERTIFIER_READS_IGNORED CERTIFIER_QUEUE_HOLDS_OWNER NODE_PARTS_ALONE SEQ_COMMIT_EARLY STORE_DROP_HARD_STATE STORE_RETRY_SYNC"
 declare -A ELSEWHERE=(
@@ -94,6 +95,7 @@ if [ "${1:-}" = --one ]; then
 		fi
 		exit
 	fi
+	[ "${name#LOCKS_}" = "$name" ] || SEEDS=$LOCK_SEEDS
 	output=$(timeout "$SECONDS_EACH" "$SIM" --mutant "$name" --seeds "$SEEDS" 2>&1)
 	code=$?
 	caught=$(printf '%s\n' "$output" | sed -n 's/^caught by \(.*\) after \([0-9]*\) seeds$/\2 | \1/p')
@@ -114,13 +116,13 @@ names=
 while [ $# -gt 0 ]; do
 	case $1 in
 		quick | --quick) names="$QUICK" ;;
-		--seeds) SEEDS=$2; shift ;;
+		--seeds) SEEDS=$2; LOCK_SEEDS=$2; shift ;;
 		--write) write=1 ;;
 		*) names="$names $1" ;;
 	esac
 	shift
 done
-export SEEDS SECONDS_EACH SIM
+export SEEDS LOCK_SEEDS SECONDS_EACH SIM
 all=$($SIM --list-mutants) || exit 2
 names=${names:-$all}
 table=$(mktemp)

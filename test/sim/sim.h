@@ -14,6 +14,7 @@
 #define ND_SIM_H
 
 #include "../../src/node/seed.h"
+#include "lock_model.h"
 #include "memvfs.h"
 
 #define SIM_NODES_MAX 20		/* ids ever given in one run; ids are 1..SIM_NODES_MAX - 1 */
@@ -23,6 +24,8 @@
 #define SIM_PAIRS_MAX 6			/* rows written by one transaction, chunks included */
 #define SIM_READS_MAX 2			/* rows read by one transaction and not written, in a group */
 #define SIM_PARTS_MAX 3			/* groups of one transaction */
+
+#define SIM_LOCK_SEED_FIRST UINT64_C(1000000)	/* lower seeds run without row and table locks */
 
 #define SIM_MS 1000ull			/* virtual time is in microseconds */
 #define SIM_S 1000000ull
@@ -52,6 +55,7 @@ typedef enum SimEventKind
 	EV_UNBLOCK,					/* a = from, b = to */
 	EV_SPACE,					/* a = node: its full disk has space again */
 	EV_PHASE,
+	EV_ROW_LOCKS,				/* the processes that take row and table locks make a step */
 	EV_KINDS
 } SimEventKind;
 
@@ -136,6 +140,7 @@ typedef struct SimOptions
 	bool		past_forgets;	/* ... when all others have just been started anew */
 	NdRandom	past_rng;
 	bool		leases;			/* clients read by leases, too */
+	bool		row_locks;		/* the hosts run the lock service (row_locks.c) */
 	/* driver */
 	NodeConfig	node;
 	StoreConfig store;
@@ -411,6 +416,7 @@ struct Host
 	bool		work_scheduled;
 	uint64_t	linger_end;		/* until then a flush waits; 0: none does */
 	bool		disk_scheduled;
+	uint64_t	disk_done_us;	/* when its last flush ends */
 	bool		apply_scheduled;
 	uint64_t	ticks;			/* in this life */
 	uint64_t	told[SIM_NODES_MAX];	/* session that the node believes to be up, by peer; 0 = none */
@@ -597,6 +603,7 @@ struct Sim
 	uint32_t	n_lock_line;
 	uint64_t	locked_writes;
 	uint64_t	locked_refused;	/* they had lost the lock */
+	LockModel  *lock_model;		/* NULL without row locks */
 	NdRandom	fault_rng;
 	uint64_t	now;
 	uint64_t	seq;
@@ -684,6 +691,7 @@ typedef struct SimTotals
 	uint64_t	quarantined;
 	uint64_t	put_back;		/* disks that were, and found out */
 	uint64_t	leased;			/* reads that a lease would have answered */
+	ModelTotals row_locks;
 } SimTotals;
 
 extern SimTotals sim_totals;
@@ -815,6 +823,15 @@ bool		lockers_granted(Host *h, TxnId txn);
 bool		lockers_failed(Host *h, TxnId txn);
 bool		lockers_judge(Sim *s, const NodeDelivery *d);	/* the first delivery of an entry anywhere; true: judged */
 bool		lockers_settled(const Sim *s, char *why, size_t why_len);
+
+/* ---- row_locks.c ---- */
+void		row_locks_choose(SimOptions *o, uint64_t seed);
+void		row_locks_init(Sim *s);
+void		row_locks_event(Sim *s);
+void		row_locks_host_started(Host *h);
+void		row_locks_host_stopped(Host *h);
+void		row_locks_judge(Sim *s, const NodeDelivery *d);	/* the first delivery of an entry anywhere */
+bool		row_locks_failed(Host *h, TxnId txn);	/* true: the proposal was the model's */
 
 /* ---- faults.c ---- */
 void		faults_init(Sim *s);

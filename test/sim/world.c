@@ -329,6 +329,9 @@ static void dispatch(Sim *s, SimEvent *e)
 		case EV_LOCKER:
 			locker_event(s, (uint32_t) e->a, e->b);
 			break;
+		case EV_ROW_LOCKS:
+			row_locks_event(s);
+			break;
 		case EV_START:
 			if (!s->hosts[e->node].up && !s->hosts[e->node].dead)
 				host_start(&s->hosts[e->node]);
@@ -392,6 +395,7 @@ static void found(Sim *s)
 		return;
 	clients_init(s);
 	lockers_init(s);
+	row_locks_init(s);
 	if (s->o.faults_from_start)
 		faults_init(s);
 	phase_enter(s, PHASE_FOUND);
@@ -447,6 +451,7 @@ static void dispose(Sim *s)
 		copies_forget(h);
 		free(h->tickets);
 	}
+	lock_model_destroy(s->lock_model, &sim_totals.row_locks);
 	for (uint32_t i = 0; i < s->n_heap; i++)
 		free(s->heap[i].data);
 	free(s->heap);

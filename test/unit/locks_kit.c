@@ -120,9 +120,11 @@ static bool on_grant(void *ctx, NdGroupId group, uint64_t table, uint8_t mode, u
 {
 	KitNode *node = ctx;
 
-	(void) group, (void) table;
+	(void) group;
 	if (node->refuses_grants)
 		return false;
+	node->granted_table = table;
+	node->granted_mode = mode;
 	node->filter = *filter;
 	begin_event();
 	add_text("n%u grant %u", node->id, mode);

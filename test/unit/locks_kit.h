@@ -52,7 +52,9 @@ typedef struct KitNode
 	bool must_collect;
 	uint32_t last_number[10]; /* by owner */
 	LockFilter filter;		  /* of the last grant or lock on all rows */
-	LockVisit visit;		  /* the last one */
+	uint64_t granted_table;	  /* of the last grant */
+	uint8_t granted_mode;
+	LockVisit visit; /* the last one */
 	LockWait waits[8];
 	LockEdge edges[8];
 	uint32_t wait_count;

@@ -128,6 +128,15 @@ static void nor_if_it_holds_the_key_under_a_grant(void **state)
 	expect("queued 21.2; granted 21.2");
 }
 
+static void nor_if_it_holds_all_rows(void **state)
+{
+	(void) state;
+	ask(21, 0, NO_KEY_UPDATE, LOCKS_ALL_ROWS);
+	ask(22, 5, NO_KEY_UPDATE, 0);
+	ask(21, 5, UPDATE, 0);
+	expect("granted 21.1; granted 22.1; granted 21.2");
+}
+
 static void a_skipping_request_learns_the_busy_keys(void **state)
 {
 	(void) state;
@@ -661,6 +670,7 @@ int main(void)
 		KIT_TEST(at_most_eight_of_one_node_pass_another_node),
 		KIT_TEST(a_holder_does_not_wait_for_its_own_batch),
 		KIT_TEST(nor_if_it_holds_the_key_under_a_grant),
+		KIT_TEST(nor_if_it_holds_all_rows),
 		KIT_TEST(a_skipping_request_learns_the_busy_keys),
 		KIT_TEST(nowait_waits_for_a_commit_that_the_leader_has_yet_to_deliver),
 		KIT_TEST(ranges_conflict_if_they_overlap),

@@ -862,6 +862,34 @@ static void test_token_hash(void **state)
 	}
 }
 
+static void see_locks(void *ctx, const WireLocks *l)
+{
+	note(ctx, "locks %.*s\n", (int) l->len, (const char *) l->data);
+}
+
+/* Lock messages keep their order in a frame, and a node without the lock service skips them. */
+static void test_locks(void **state)
+{
+	static const uint8_t golden[] = {0x6a, 3, 'o', 'n', 'e'};
+	WireProposal proposal = {.group = 1, .request = 17, .entry = (const uint8_t *) "entry", .len = 5};
+	Seen		s = {0};
+	WireSink	sink = {.ctx = &s, .locks = see_locks};
+	NdBuf		buf;
+
+	(void) state;
+	nd_buf_init(&buf);
+	wire_put_locks(&buf, &(WireLocks) {(const uint8_t *) "one", 3});
+	assert_int_equal(buf.len, sizeof(golden));
+	assert_memory_equal(buf.data, golden, sizeof(golden));
+	wire_put_locks(&buf, &(WireLocks) {(const uint8_t *) "two", 3});
+	assert_int_equal(wire_decode(buf.data, buf.len, 2, 1, &sink), ND_OK);
+	assert_string_equal(s.text, "locks one\nlocks two\n");
+	wire_put_proposal(&buf, &proposal);
+	assert_int_equal(decode(buf.data, buf.len, &s), ND_OK);
+	assert_string_equal(s.text, "proposal g1 #17 entry\n");
+	nd_buf_free(&buf);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -870,6 +898,7 @@ int main(void)
 		cmocka_unit_test(test_two_frames_in_a_row_are_one),
 		cmocka_unit_test(test_formats_of_other_versions),
 		cmocka_unit_test(test_leases),
+		cmocka_unit_test(test_locks),
 		cmocka_unit_test(test_members),
 		cmocka_unit_test(test_snapshot_chunk),
 		cmocka_unit_test(test_bad_snapshots),

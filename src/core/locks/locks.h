@@ -111,7 +111,11 @@ typedef struct LockVisitId
 	uint32_t number;
 } LockVisitId;
 
-/* A request for a table lock, as every node sees it, its origin included. */
+/*
+ * A request for a table lock, as every node sees it, its origin included. Until a node has locked
+ * the table, it reports an edge to each local holder of a conflicting lock, also while the visit is
+ * inactive. Otherwise two holders that both want a stronger lock get LOCKS_RESTART forever.
+ */
 typedef struct LockVisit
 {
 	LockVisitId id;
@@ -215,7 +219,10 @@ typedef struct LockHost
 	 * lock the table and call locks_visited().
 	 */
 	void (*visit)(void *ctx, const LockVisit *visit);
-	/* Unlock the table once `index` of LOCKS_TABLE_GROUP is applied. */
+	/*
+	 * Unlock the table once `index` of LOCKS_TABLE_GROUP is applied. Processes that wait for it
+	 * must get it before the next visit does, or LOCKS_RESTART would not break their cycle.
+	 */
 	void (*leave)(void *ctx, LockVisitId id, uint64_t index);
 	/* Look at this node's waits, later than this call, and pass them to locks_collected(). */
 	void (*collect)(void *ctx);

@@ -9,8 +9,8 @@
  * 3. No request is granted while another node has a conflicting table grant that covers its key.
  * 4. A LOCKS_NOWAIT request is not refused because of a holder whose commit is in the log but not
  *    delivered yet: its client may have heard of that commit from another node.
- * 5. An owner that already holds a key does not wait for holders on its own node. They may be
- *    waiting for it in heap, and that would be a deadlock that one server does not have.
+ * 5. An owner that already holds the key, or all rows, does not wait for holders on its own node.
+ *    They may be waiting for it in heap, and one server does not have that deadlock.
  */
 #include <string.h>
 
@@ -88,12 +88,16 @@ static bool blocks(const Hold *held, const Hold *want)
 	return true;
 }
 
-static bool has_row_lock_on_key(const Hold *want)
+static bool has_row_lock_in(const LockEntry *entry, const TableOwner *owner)
 {
-	LOCKS_EACH (at, &want->entry->held)
+	if (entry == NULL)
+		return false;
+	LOCKS_EACH (at, &entry->held)
 	{
-		if (LOCKS_ITEM(at, Hold, in_entry)->owner == want->owner)
-			return want->visits == NULL;
+		const Hold *held = LOCKS_ITEM(at, Hold, in_entry);
+
+		if (held->owner == owner && held->visits == NULL)
+			return true;
 	}
 	return false;
 }
@@ -105,10 +109,13 @@ static void each_blocker(const Hold *want, void (*visit)(void *ctx, const Hold *
 	LockMapLink *all_rows =
 		locks__map_find(&server_of(want)->entries, map_key(want->spec.table, 0));
 	LockEntry *entries[2] = {want->entry, NULL};
-	bool upgrades = has_row_lock_on_key(want) && !MUTANT(LOCKS_UPGRADE_WAITS_FOR_BATCH);
+	bool upgrades;
 
 	if (all_rows != NULL && all_rows != &want->entry->link && !MUTANT(LOCKS_ALL_ROWS_IGNORED))
 		entries[1] = LOCKS_ITEM(all_rows, LockEntry, link);
+	upgrades =
+		want->visits == NULL && !MUTANT(LOCKS_UPGRADE_WAITS_FOR_BATCH) &&
+		(has_row_lock_in(entries[0], want->owner) || has_row_lock_in(entries[1], want->owner));
 	for (int i = 0; i < 2 && entries[i] != NULL; i++)
 		LOCKS_EACH (at, &entries[i]->held)
 		{
