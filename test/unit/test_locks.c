@@ -517,6 +517,20 @@ static void a_commit_during_recovery_is_covered(void **state)
 	expect("granted 11.1 @1");
 }
 
+static void also_if_its_node_never_lists_its_locks(void **state)
+{
+	(void) state;
+	ask(21, 5, UPDATE, 0);
+	expect("granted 21.1");
+	kit.lose[2][3] = 2;
+	kit_elect(1, 3);
+	ask(11, 5, UPDATE, 0);
+	commit(21);
+	kit_crash(2);
+	kit_ticks(1);
+	expect("granted 11.1 @1");
+}
+
 /* The next leader could discard entry 1, and the owner would wait for it forever. */
 static void an_index_is_sent_only_when_it_is_committed(void **state)
 {
@@ -695,6 +709,7 @@ int main(void)
 		KIT_TEST(an_owner_that_returns_has_its_table_locked_again),
 		KIT_TEST(locks_and_the_order_of_waiters_survive_a_leader_change),
 		KIT_TEST(a_commit_during_recovery_is_covered),
+		KIT_TEST(also_if_its_node_never_lists_its_locks),
 		KIT_TEST(an_index_is_sent_only_when_it_is_committed),
 		KIT_TEST(a_new_leader_waits_for_a_limited_time),
 		KIT_TEST(the_locks_of_a_crashed_node_pass_on),

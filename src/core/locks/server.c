@@ -173,6 +173,9 @@ static void resume(LockServer *server)
 	if (server->recovering && server->locks->tick < server->recovery_end_tick &&
 		awaits_a_node(server) && !MUTANT(LOCKS_GRANT_DURING_RECOVERY))
 		return;
+	/* A node that crashed or fell silent before it listed its locks may have committed under them. */
+	if (server->recovering && !MUTANT(LOCKS_NEW_LEADER_NO_INDEX))
+		cover_whole_log(server);
 	server->recovering = false;
 	LOCKS_EACH (at, &server->sessions)
 	{
