@@ -735,6 +735,13 @@ static void test_meta_formats(void **state)
 	assert_string_equal(back.traits, m.traits);
 	buf.data[63] = 6;
 	assert_int_equal(wire_decode_meta(buf.data, buf.len - 8, &back), ND_INVALID);
+	/* the formats added after version 0.5 are written only when they are in use */
+	m.formats.newest[WIRE_FORMAT_LOCKS] = 1;
+	nd_buf_reset(&buf);
+	assert_int_equal(wire_encode_meta(&m, &buf), ND_OK);
+	assert_int_equal(buf.data[63], WIRE_FORMAT_LOCKS + 1);
+	assert_int_equal(wire_decode_meta(buf.data, buf.len, &back), ND_OK);
+	assert_memory_equal(&back.formats, &m.formats, sizeof(m.formats));
 	/* format 4 */
 	m.formats.newest[WIRE_FORMAT_META] = 4;
 	m.voters = 5;

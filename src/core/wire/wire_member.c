@@ -108,9 +108,13 @@ static bool has_formats(const WireMeta *m)
 static void put_formats(const WireMeta *m, NdBuf *out)
 {
 	size_t		len = text_len(m->traits, WIRE_TRAITS_MAX - 1);
+	int			count = WIRE_FORMATS;
 
-	nd_buf_u8(out, WIRE_FORMATS);
-	for (int i = 0; i < WIRE_FORMATS; i++)
+	/* A record that uses none of the formats added after version 0.5 has the same bytes as in that version. */
+	while (count > WIRE_FORMAT_ROWS && m->formats.newest[count - 1] == 0)
+		count--;
+	nd_buf_u8(out, (uint8_t) count);
+	for (int i = 0; i < count; i++)
 		nd_buf_u32(out, m->formats.newest[i]);
 	nd_buf_u16(out, (uint16_t) len);
 	nd_buf_bytes(out, m->traits, len);
