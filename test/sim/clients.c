@@ -564,6 +564,9 @@ static void check_answer_due(Sim *s, Client *c)
 	/* What is delivered late is answered late: the applier took nothing. */
 	if (h->stood_at > 0 && s->now - h->stood_at < 2 * SIM_S)
 		return;
+	/* The entry may have its verdict already, and wait for room in the applier's queue. */
+	if (c->state != CLIENT_READING && h->refused_index[c->group] != 0)
+		return;
 	if (c->outstanding && h->up && h->life == c->life && h->paused_until <= s->now && h->ticks > c->answer_by_tick)
 		sim_fail(s, "answer", "node %u group %u: %s %" PRIu64 " has no answer %" PRIu64 " ticks after its deadline", c->node, c->group,
 				 c->state == CLIENT_READING ? "read" : "proposal", c->state == CLIENT_READING ? c->token : c->txn.counter,

@@ -152,6 +152,19 @@ static void a_skipping_request_learns_the_busy_keys(void **state)
 	assert_int_equal(locks_count(locks_of(31)), 1);
 }
 
+static void the_list_of_busy_keys_is_bounded(void **state)
+{
+	(void) state;
+	kit.quiet = kit.nodes[2].refuses_grants = true;
+	for (uint64_t key = 1; key <= 2 * LOCKS_BUSY_KEYS_MAX; key++)
+		ask(21, key, UPDATE, 0);
+	kit_run();
+	kit.sent_bytes = 0;
+	ask(31, 5, UPDATE, LOCKS_NOWAIT | LOCKS_SKIP);
+	kit_run();
+	assert_in_range(kit.sent_bytes, 8 * LOCKS_BUSY_KEYS_MAX, 8 * LOCKS_BUSY_KEYS_MAX + 100);
+}
+
 static void nowait_waits_for_a_commit_that_the_leader_has_yet_to_deliver(void **state)
 {
 	(void) state;
@@ -271,6 +284,7 @@ static void invalid_requests_are_rejected(void **state)
 	(void) state;
 	for (size_t i = 0; i < sizeof(requests) / sizeof(requests[0]); i++)
 		assert_int_equal(locks_ask(locks_of(21), &requests[i]), ND_INVALID);
+	assert_int_not_equal(locks_ask(locks_of(21), &(LockRequest){.group = 0}), ND_OK);
 	assert_true(kit_is_empty());
 }
 
@@ -379,10 +393,15 @@ static void a_lock_can_be_noted_after_a_later_request(void **state)
 	obtain_grant(29, UPDATE);
 	kit.nodes[2].last_number[1] = 1;
 	ask(21, 6, LOCKS_VALUE, 0);
-	assert_int_equal(locks_note(locks_of(21), &early), ND_OK);
 	expect("granted 21.2");
+	locks__client_report(&locks_of(21)->groups[1]->client);
+	assert_int_equal(locks_note(locks_of(21), &early), ND_OK);
 	locks_release(locks_of(21), 1, 21, 2, UINT32_MAX, 0);
 	assert_int_equal(locks_count(locks_of(21)), 1);
+	ask(31, 5, UPDATE, 0);
+	expect("n2 revoke 3");
+	locks_revoked(locks_of(21), 1, KIT_TABLE, UPDATE);
+	expect("queued 31.1");
 }
 
 /* ---- table locks ---- */
@@ -686,6 +705,7 @@ int main(void)
 		KIT_TEST(nor_if_it_holds_the_key_under_a_grant),
 		KIT_TEST(nor_if_it_holds_all_rows),
 		KIT_TEST(a_skipping_request_learns_the_busy_keys),
+		KIT_TEST(the_list_of_busy_keys_is_bounded),
 		KIT_TEST(nowait_waits_for_a_commit_that_the_leader_has_yet_to_deliver),
 		KIT_TEST(ranges_conflict_if_they_overlap),
 		KIT_TEST(a_lock_on_all_rows_covers_the_keys_that_are_free),

@@ -207,6 +207,20 @@ static void a_silent_node_is_left_out(void **state)
 	expect_verdicts("victim 21");
 }
 
+static void a_report_is_bounded(void **state)
+{
+	static LockEdge edges[2 * LOCKS_REPORT_ITEMS_MAX];
+
+	(void) state;
+	locks_show_waits(locks_of(11));
+	locks_receive(locks_of(21), 1, kit.queue[0].data, kit.queue[0].len);
+	kit.sent_bytes = 0;
+	locks_collected(locks_of(21),
+					&(LockGraph){.edges = edges, .edge_count = 2 * LOCKS_REPORT_ITEMS_MAX});
+	assert_in_range(kit.sent_bytes, 29 * LOCKS_REPORT_ITEMS_MAX, 30 * LOCKS_REPORT_ITEMS_MAX);
+	expect("0 waits");
+}
+
 static void any_node_can_show_the_waits(void **state)
 {
 	(void) state;
@@ -233,6 +247,7 @@ int main(void)
 		KIT_TEST(a_coarse_lock_is_passed),
 		KIT_TEST(an_incomplete_table_lock_is_restarted),
 		KIT_TEST(a_silent_node_is_left_out),
+		KIT_TEST(a_report_is_bounded),
 		KIT_TEST(any_node_can_show_the_waits),
 	};
 

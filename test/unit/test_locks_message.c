@@ -237,6 +237,26 @@ static void a_malformed_batch_is_like_a_lost_one(void **state)
 	expect("asking 31.1; granted 31.1");
 }
 
+static void a_record_for_the_other_side_ends_the_session(void **state)
+{
+	LockClient *client = &locks_of(21)->groups[1]->client;
+	LockServer *server = locks_of(11)->groups[1]->server;
+	uint32_t session_count = client->locks->session_count;
+
+	(void) state;
+	locks__client_put(client, &(LockRecord){.op = OP_WELCOME});
+	kit_run();
+	assert_int_equal(client->locks->session_count, session_count + 1);
+	locks__put(server->locks, &locks__session_of(server, 2)->channel,
+			   &(LockRecord){.op = OP_SYNCED});
+	kit_run();
+	assert_int_equal(client->locks->session_count, session_count + 2);
+
+	/* An empty batch takes no sequence number. */
+	locks__channel_send(client->locks, &client->channel);
+	assert_int_equal(client->channel.header.sequence, 1);
+}
+
 static void run_without_memory(void *arg)
 {
 	(void) arg;
@@ -266,6 +286,7 @@ int main(void)
 		KIT_TEST(format_1_has_these_bytes),
 		KIT_TEST(damaged_messages_do_no_lasting_harm),
 		KIT_TEST(a_malformed_batch_is_like_a_lost_one),
+		KIT_TEST(a_record_for_the_other_side_ends_the_session),
 		KIT_TEST(any_allocation_can_fail),
 	};
 

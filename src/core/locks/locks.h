@@ -44,8 +44,9 @@ enum
 {
 	LOCKS_VALUE = 4, /* a unique value that is added or removed; conflicts only with itself */
 	LOCKS_RANGE = 5, /* likewise under an exclusion constraint, if the intervals overlap */
-	LOCKS_ROW_MODES = 6
 };
+
+#define LOCKS_ROW_MODES 6
 
 enum
 {
