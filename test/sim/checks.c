@@ -1062,7 +1062,8 @@ static void check_first_members(Host *h, NdGroupId group, const Raft *r)
 	if (l->n_configurations == 0)
 	{
 		l->configurations = sim_grow(l->configurations, &l->cap_configurations, 1, sizeof *l->configurations);
-		l->configurations[l->n_configurations++] = l->configuration = *c;
+		raft_configuration_copy(&l->configuration, c);
+		l->configurations[l->n_configurations++] = l->configuration;
 	}
 	same = l->configurations[0].n == c->n;
 	for (uint32_t i = 0; same && i < c->n; i++)

@@ -45,7 +45,7 @@ void past_keep(Sim *s)
 	p->host = h->id;
 	p->last = store_last_index(h->store, 1);
 	memcpy(p->groups, h->groups, sizeof p->groups);
-	p->known = *raft_configuration(host_raft(h, 0));
+	raft_configuration_copy(&p->known, raft_configuration(host_raft(h, 0)));
 	memvfs_set_manual(p->disk, true);
 }
 
