@@ -346,6 +346,8 @@ void		node_set_scrub_rate(Node *n, uint64_t bytes_per_s);	/* NodeConfig.scrub_by
 uint64_t	node_certifier_checksum(const Node *n, NdGroupId group);
 /* certifier_reservation() of a data group, as of what is delivered. */
 bool		node_reservation(const Node *n, NdGroupId group, uint64_t i, CertifierReservation *out);
+/* Whether a waiting reservation, as node_reservation() has returned it, waits for this transaction. */
+bool		node_reservation_waits_for(const Node *n, NdGroupId group, const CertifierReservation *waiter, TxnId by);
 /*
  * A transaction of this node asks, or is about to ask, for the keys of a RESERVE in a group (`wants`; NULL: those for which it stands in the group's line), though it may own something in a higher
  * one. Who waits for it, and for whom it would wait, is cancelled (circle.c). Not inside deliver(); call it again as long as it waits.

@@ -41,17 +41,33 @@ void background_register(const char *name, const char *library, const char *func
 	RegisterBackgroundWorker(&worker);
 }
 
-bool background_start(const char *name, const char *function, BackgroundWorkerHandle **handle)
+static bool start_worker(BackgroundWorker *worker, BackgroundWorkerHandle **handle)
 {
-	BackgroundWorker worker = describe(name, "nodedb", function, true);
 	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
 	bool started;
 
 	if (handle != NULL)
 		*handle = NULL;
-	started = RegisterDynamicBackgroundWorker(&worker, handle);
+	started = RegisterDynamicBackgroundWorker(worker, handle);
 	MemoryContextSwitchTo(old);
 	return started;
+}
+
+bool background_start(const char *name, const char *function, BackgroundWorkerHandle **handle)
+{
+	BackgroundWorker worker = describe(name, "nodedb", function, true);
+
+	return start_worker(&worker, handle);
+}
+
+bool background_start_with(const char *name, const char *function, const void *extra, Size size,
+						   BackgroundWorkerHandle **handle)
+{
+	BackgroundWorker worker = describe(name, "nodedb", function, true);
+
+	memcpy(worker.bgw_extra, extra, size);
+	worker.bgw_notify_pid = MyProcPid;
+	return start_worker(&worker, handle);
 }
 
 void background_settings(void)

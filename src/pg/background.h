@@ -14,6 +14,9 @@
  */
 extern bool background_start(const char *name, const char *function,
 							 BackgroundWorkerHandle **handle);
+/* The same, with at most BGW_EXTRALEN bytes for its bgw_extra. The caller can wait for its end. */
+extern bool background_start_with(const char *name, const char *function, const void *extra,
+								  Size size, BackgroundWorkerHandle **handle);
 /*
  * A process that runs from the server's start on, and again a second after its end. For _PG_init().
  * connects: to a database.

@@ -24,7 +24,7 @@
  *     retry/retry.c            runs the whole statement again, so all others see each attempt (Start, Run, Finish, End)
  *     session/foreign.c        notes writes to foreign tables (Run)
  *     others
- *     session/session.c        locks, isolation level, who was told to give way (Start)
+ *     session/session.c        locks, isolation level, who was told to give way (Start); releases unused row locks (Run)
  *     session/read.c           waits for what the statement has to see, and renews its snapshot (Start, Run)
  *   object_access: each looks at what has happened, after the one inside it
  *     retry/retry.c, largeobject/capture.c, others, ddl/keep.c, ddl/touched.c, sequence/utility.c, session/read.c
@@ -34,7 +34,7 @@
  *     session/start.c          nobody is let in to tables that are behind
  *     stream/walsender.c       who sends changes says of his positions whose they are
  *   emit_log
- *     session/session.c        an error that the guard has caused says so
+ *     session/session.c        an error that the guard has caused says so, a deadlock across nodes too
  *
  * Callbacks of transactions run newest first, too: leases are published (sequence/) before the turnstile moves (session/).
  */
@@ -53,6 +53,7 @@
 #include "health.h"
 #include "largeobject/largeobject.h"
 #include "lock_sessions.h"
+#include "locks/owner.h"
 #include "notifications.h"
 #include "notify/notify.h"
 #include "retry/retry.h"
@@ -82,6 +83,7 @@ static const ShmemModule modules[] = {
 	{stop_event_shmem_size, stop_event_shmem_init},
 	{health_shmem_size, health_shmem_init},
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
+	{lock_shared_size, lock_shared_init},
 	{notifications_shmem_size, notifications_shmem_init},
 	{copy_shmem_size, copy_shmem_init},
 	{rounds_shmem_size, rounds_shmem_init},
@@ -129,6 +131,7 @@ _PG_init(void)
 	copy_guc_init();
 	deprecated_guc_init();
 	advisory_guc_init();
+	lock_owner_guc_init();
 	notify_guc_init();
 	compare_guc_init();
 	stream_guc_init();

@@ -22,6 +22,7 @@ wait_name_events(void)
 		[WAIT_COMMIT_TURN] = "NodedbCommitTurn",
 		[WAIT_READ_ROUND] = "NodedbReadRound",
 		[WAIT_READ_APPLIED] = "NodedbReadApplied",
+		[WAIT_LOCK_LEADER] = "NodedbLockLeader",
 		[WAIT_RAFT_WORKER] = "NodedbRaftWorkerMain",
 		[WAIT_APPLIER] = "NodedbApplierMain",
 		[WAIT_GUARD] = "NodedbGuardMain",
@@ -99,41 +100,46 @@ wait_settled(void)
 	}
 }
 
-static void wait_reached(NdGroupId group, uint64 index, int timeout_ms);
+static bool
+wait_reached(NdGroupId group, uint64 index, int timeout_ms)
+{
+	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), timeout_ms);
+	long		left = timeout_ms;
+
+	nodedb_wake(&nodedb_shared->applier_latch); /* the raft worker lets it lag on a node without requests */
+	ConditionVariablePrepareToSleep(&nodedb_shared->applied_cv);
+	while (nodedb_watermark(group) < index && left > 0)
+	{
+		check_applying();
+		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, Min(left, 1000), PG_WAIT_EXTENSION);
+		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
+	}
+	ConditionVariableCancelSleep();
+	if (nodedb_watermark(group) >= index)
+		return true;
+	check_applying();
+	return false;
+}
+
+bool
+wait_watermark_briefly(NdGroupId group, uint64 index, int timeout_ms)
+{
+	if (nodedb_watermark(group) < index && !wait_reached(group, index, timeout_ms))
+		return false;
+	wait_settled();
+	return true;
+}
 
 void
 wait_watermark(NdGroupId group, uint64 index, int timeout_ms)
 {
-	if (nodedb_watermark(group) < index)
-		wait_reached(group, index, timeout_ms);
-	wait_settled();
-}
-
-static void
-wait_reached(NdGroupId group, uint64 index, int timeout_ms)
-{
-	TimestampTz end = 0;
-
-	end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), timeout_ms);
-	ConditionVariablePrepareToSleep(&nodedb_shared->applied_cv);
-	while (nodedb_watermark(group) < index)
-	{
-		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
-
-		check_applying();
-		if (left <= 0)
-		{
-			ConditionVariableCancelSleep();
-			ereport(ERROR,
-					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-					 errmsg("this node has not caught up with the cluster within %d ms", timeout_ms),
-					 errdetail("Group %u is applied up to entry " UINT64_FORMAT ", entry " UINT64_FORMAT " is wanted.",
-							   group, nodedb_watermark(group), index),
-					 errhint("Wait, use another node, or set nodedb.read_consistency to \"local\" to read an older state.")));
-		}
-		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, Min(left, 1000), PG_WAIT_EXTENSION);
-	}
-	ConditionVariableCancelSleep();
+	if (!wait_watermark_briefly(group, index, timeout_ms))
+		ereport(ERROR,
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+				 errmsg("this node has not caught up with the cluster within %d ms", timeout_ms),
+				 errdetail("Group %u is applied up to entry " UINT64_FORMAT ", entry " UINT64_FORMAT " is wanted.",
+						   group, nodedb_watermark(group), index),
+				 errhint("Wait, use another node, or set nodedb.read_consistency to \"local\" to read an older state.")));
 }
 
 /* Asks, without waiting: the answer is there when somebody looks again. */

@@ -13,6 +13,7 @@ typedef enum WaitName
 	WAIT_COMMIT_TURN,
 	WAIT_READ_ROUND,			/* for a majority */
 	WAIT_READ_APPLIED,			/* for this node's tables */
+	WAIT_LOCK_LEADER,			/* for the answer to a lock request or release */
 	WAIT_RAFT_WORKER,
 	WAIT_APPLIER,
 	WAIT_GUARD,
@@ -25,6 +26,8 @@ extern void wait_name_events(void);	/* postmaster, once shared memory is there *
 extern void wait_turn_passed(uint64 ticket);
 /* Until the effects of entry `index` are visible; ereports after timeout_ms, or when the node stops applying. */
 extern void wait_watermark(NdGroupId group, uint64 index, int timeout_ms);
+/* The same, but returns false after timeout_ms. */
+extern bool wait_watermark_briefly(NdGroupId group, uint64 index, int timeout_ms);
 
 /*
  * Until all connected nodes show entry `index` too, at most timeout_ms. Raises no error: it is called when the transaction is committed, before its locks

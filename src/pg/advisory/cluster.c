@@ -17,6 +17,7 @@
 #include "advisory_internal.h"
 
 #include "lock_sessions.h"
+#include "locks/waiting.h"
 #include "node/locks.h"
 #include "session/commit.h"
 #include "session/conflict.h"
@@ -167,20 +168,32 @@ static SlotState await(EntryKey *lock)
 	{
 		SlotState state = state_of(slot);
 		bool in_line = lock != NULL && session_reserve_waited();
+		long sleep_ms = LOOK_MS;
 
 		if (is_answer(state))
+		{
+			lock_waiting_end();
 			return state;
+		}
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
 		session_check_doomed();
+		if (in_line)
+		{
+			lock_waiting_begin((LockWait){
+				.kind = LOCK_WAIT_ADVISORY,
+				.alias = mine.id.counter,
+				.mode = (lock->mode & LOCK_EXCLUSIVE) != 0 ? KEY_REL_EXCLUSIVE : KEY_REL_SHARE});
+			sleep_ms = time_left(began, LOOK_MS);
+			(void) lock_waiting_check();
+		}
 		if (in_line && GetCurrentTimestamp() >= look)
 		{
 			wait_beside(*lock);
 			look = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), LOOK_MS);
 			continue;
 		}
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-						 in_line ? time_left(began, LOOK_MS) : LOOK_MS,
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep_ms,
 						 in_line ? PG_WAIT_LOCK | LOCKTAG_ADVISORY : PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}

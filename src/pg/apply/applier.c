@@ -27,6 +27,7 @@
 
 #include "shmem.h"
 #include "stop_event.h"
+#include "visits.h"
 #include "wait.h"
 #include "apply.h"
 
@@ -224,6 +225,7 @@ xact_callback(XactEvent event, void *arg)
 	else if (event == XACT_EVENT_ABORT)
 	{
 		notifications_forget();
+		visits_note_abort();
 		forget_batch();
 	}
 }
@@ -699,6 +701,7 @@ nodedb_applier_main(Datum arg)
 	{
 		uint64		first;
 		uint32		n;
+		long		visit_ms;
 
 		MemoryContextSwitchTo(loop_context);
 		MemoryContextReset(loop_context);
@@ -709,12 +712,13 @@ nodedb_applier_main(Datum arg)
 			ProcessConfigFile(PGC_SIGHUP);
 		}
 		(void) pgstat_report_stat(false);	/* autovacuum lives on it */
+		visit_ms = visits_serve();
 		n = pg_atomic_read_u32(&s->member_state) == MEMBER_QUARANTINED ? 0 : next_batch(&first, retry.single || XLogLogicalInfoActive() ? 1 : nodedb_apply_batch);
 		if (n == 0)
 		{
 			pg_atomic_write_u64(&s->applier_ticket, 0);
 			pgstat_report_activity(STATE_IDLE, NULL);
-			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, IDLE_MS, wait_events[WAIT_APPLIER]);
+			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, visit_ms >= 0 ? visit_ms : IDLE_MS, wait_events[WAIT_APPLIER]);
 			ResetLatch(MyLatch);
 			continue;
 		}

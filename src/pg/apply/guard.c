@@ -26,6 +26,7 @@
 #include "activity.h"
 #include "shmem.h"
 #include "wait.h"
+#include "wait_graph.h"
 
 #include "access/twophase.h"
 #include "access/xlog.h"
@@ -403,6 +404,7 @@ nodedb_guard_main(Datum arg)
 	while (!ShutdownRequestPending)
 	{
 		bool		sleep;
+		long		idle_ms;
 		bool		busy = pg_atomic_read_u64(&nodedb_shared->applier_ticket) != 0;
 
 		if (ConfigReloadPending)
@@ -422,6 +424,7 @@ nodedb_guard_main(Datum arg)
 		follow_durability();
 		walwriter_mind();
 		line_watch();
+		idle_ms = wait_graph_serve(IDLE_MS);
 		sleep = attentive == 0;
 		if (sleep)
 		{
@@ -431,7 +434,7 @@ nodedb_guard_main(Datum arg)
 		}
 		else
 			attentive--;
-		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep ? IDLE_MS : POLL_MS, wait_events[WAIT_GUARD]) & WL_LATCH_SET)
+		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep ? idle_ms : Min(idle_ms, POLL_MS), wait_events[WAIT_GUARD]) & WL_LATCH_SET)
 			attentive = ATTENTIVE_POLLS;
 		ResetLatch(MyLatch);
 		pg_atomic_write_u32(&nodedb_shared->guard_asleep, 0);

@@ -1,5 +1,5 @@
 /*
- * row.c: the keys of a row (row.h).
+ * row.c: finds the row that a statement names (row.h).
  *
  * A statement names a row when the conditions on its table give a value for each column of the index
  * by which rows are found on other nodes, too. What else they say can only leave it out.
@@ -8,74 +8,12 @@
 
 #include "capture/writeset_internal.h"
 
-#include "access/heapam.h"
 #include "access/stratnum.h"
 #include "access/table.h"
 #include "nodes/plannodes.h"
-#include "storage/bufmgr.h"
+#include "optimizer/optimizer.h"
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
-
-/* ---- a row at hand ---- */
-
-/* Its identity first, then its value in each other unique index. 0: it has none. */
-static uint64 *hashes_of(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values,
-						 bool *nulls)
-{
-	uint64 *hashes = palloc((1 + info->n_uniques) * sizeof(uint64));
-
-	if (!keys_row(rel, entry, info, values, nulls, &hashes[0]))
-		hashes[0] = 0;
-	for (int i = 0; i < info->n_uniques; i++)
-		if (!keys_unique(rel, info->uniques[i], values, nulls, &hashes[1 + i]))
-			hashes[1 + i] = 0;
-	return hashes;
-}
-
-/* NULL: it is gone, as heap will say. */
-static uint64 *hashes_at(Relation rel, RelationEntry *entry, RelationInfo *info, ItemPointer tid)
-{
-	TupleDesc desc = RelationGetDescr(rel);
-	Datum *values = palloc(desc->natts * sizeof(Datum));
-	bool *nulls = palloc(desc->natts * sizeof(bool));
-	HeapTupleData tuple = {.t_self = *tid};
-	Buffer buffer;
-	uint64 *hashes;
-
-	if (!heap_fetch(rel, SnapshotAny, &tuple, &buffer, false))
-		return NULL;
-	heap_deform_tuple(&tuple, desc, values, nulls);
-	hashes = hashes_of(rel, entry, info, values, nulls);
-	ReleaseBuffer(buffer);
-	return hashes;
-}
-
-RowKey *row_keys(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode, int *n)
-{
-	RelationEntry *entry = relation_entry_full(rel);
-	RelationInfo *info = entry->info;
-	RowKey *keys = palloc((2 + info->n_uniques) * sizeof(RowKey));
-	uint64 *old = tid != NULL ? hashes_at(rel, entry, info, tid) : NULL;
-	uint64 *new;
-
-	*n = 0;
-	if (old != NULL && old[0] != 0)
-		keys[(*n)++] = (RowKey){old[0], mode};
-	if (next == NULL)
-		return keys;
-	slot_getallattrs(next);
-	new = hashes_of(rel, entry, info, next->tts_values, next->tts_isnull);
-	for (int i = info->has_identity ? 0 : 1; i <= info->n_uniques; i++)
-	{
-		if (new[i] == 0 || (old != NULL && old[i] == new[i]))
-			continue;
-		keys[(*n)++] = (RowKey){new[i], LockTupleExclusive};
-		keys[0].mode = LockTupleExclusive; /* as heap locks a row whose key changes */
-	}
-	return keys;
-}
-
-/* ---- the row that a statement names ---- */
 
 Oid row_wanted_table(const PlannedStmt *plan)
 {
@@ -211,4 +149,53 @@ bool row_key(const QueryDesc *query, Oid relid, StringInfo image)
 	}
 	table_close(rel, NoLock);
 	return named;
+}
+
+/* ---- the row that a statement is going to lock ---- */
+
+static bool blocking_row_mark(const PlannedStmt *plan, LockTupleMode *mode)
+{
+	const PlanRowMark *mark = list_length(plan->rowMarks) == 1 ? linitial(plan->rowMarks) : NULL;
+
+	if (mark == NULL || mark->waitPolicy != LockWaitBlock || mark->strength == LCS_NONE)
+		return false;
+	*mode = (LockTupleMode) (LockTupleKeyShare + mark->strength - LCS_FORKEYSHARE);
+	return true;
+}
+
+Oid row_locked_table(const PlannedStmt *plan, LockTupleMode *mode)
+{
+	const RangeTblEntry *rte = list_length(plan->rtable) == 1 ? linitial(plan->rtable) : NULL;
+
+	if (rte == NULL || rte->relkind != RELKIND_RELATION || plan->subplans != NIL)
+		return InvalidOid;
+	if (plan->commandType == CMD_UPDATE)
+		*mode = LockTupleNoKeyExclusive;
+	else if (plan->commandType == CMD_DELETE)
+		*mode = LockTupleExclusive;
+	else if (plan->commandType != CMD_SELECT || !blocking_row_mark(plan, mode))
+		return InvalidOid;
+	return nodedb_relid_is_distributed(rte->relid) ? rte->relid : InvalidOid;
+}
+
+/* Such a function may sleep or wait for another lock before the row is locked. */
+static bool calls_volatile_function(const Plan *plan)
+{
+	for (; plan != NULL; plan = plan->lefttree)
+		if (contain_volatile_functions((Node *) plan->qual) ||
+			contain_volatile_functions((Node *) plan->targetlist) ||
+			(IsA(plan, Result) && ((const Result *) plan)->resconstantqual != NULL))
+			return true;
+	return false;
+}
+
+bool row_key_hash(const QueryDesc *query, Relation rel, uint64 *hash)
+{
+	KeyIndex *key = relation_entry_full(rel)->info->identity;
+	Datum values[INDEX_MAX_KEYS];
+
+	if (!key_values(query, key, values) || calls_volatile_function(query->plannedstmt->planTree))
+		return false;
+	*hash = keys_value(key, values);
+	return true;
 }

@@ -1,5 +1,5 @@
 /*
- * row.h: the keys of a row that is about to be changed or locked, or that a statement names.
+ * row.h: the row that a statement names by its key.
  */
 #ifndef NODEDB_CAPTURE_ROW_H
 #define NODEDB_CAPTURE_ROW_H
@@ -9,21 +9,6 @@
 #include "executor/execdesc.h"
 #include "lib/stringinfo.h"
 
-typedef struct RowKey
-{
-	uint64 hash; /* the same on all nodes */
-	uint8 mode;	 /* LockTupleMode */
-} RowKey;
-
-/*
- * The keys on which a change or a lock of this row conflicts with other transactions.
- *
- * tid   the row as it is, or NULL for an insertion
- * next  the row as it will be, or NULL if it is deleted or locked in the given mode
- */
-extern RowKey *row_keys(Relation rel, ItemPointer tid, TupleTableSlot *next, LockTupleMode mode,
-						int *n);
-
 /* Whose rows does it update or delete? InvalidOid: none's, or several tables'. */
 extern Oid row_wanted_table(const PlannedStmt *plan);
 /*
@@ -31,5 +16,10 @@ extern Oid row_wanted_table(const PlannedStmt *plan);
  * Equal bytes are the same row, which hashes do not say. False: none, or several.
  */
 extern bool row_key(const QueryDesc *query, Oid relid, StringInfo image);
+
+/* The only table of a statement that changes rows or waits for their locks, or InvalidOid. */
+extern Oid row_locked_table(const PlannedStmt *plan, LockTupleMode *mode);
+/* For that table: the hash of the row's key. False if the row cannot be locked in advance. */
+extern bool row_key_hash(const QueryDesc *query, Relation rel, uint64 *hash);
 
 #endif

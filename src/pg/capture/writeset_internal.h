@@ -200,6 +200,7 @@ extern bool keys_has_unique_value(const RelationInfo *info, const bool *nulls);
 extern bool keys_unique(Relation rel, KeyIndex *key, Datum *values, bool *nulls, uint64 *hash);
 /* Hash of a value of a unique index, from the values of its key columns, none null. */
 extern uint64 keys_value(KeyIndex *key, Datum *values);
+extern uint64 keys_value_or_null(KeyIndex *key, Datum *values, const bool *nulls);
 /* Hashes of the first column's value, of the first two columns', and so on, n of them. The row's values, not the index's: by attribute number. */
 extern void keys_prefixes(ValueIndex *index, Datum *values, bool *nulls, uint64 *hashes);
 /* Hash of the first n columns' values, in the order of the index. */

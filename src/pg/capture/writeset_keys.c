@@ -242,13 +242,18 @@ Oid keys_index(RelationInfo *info, Relation rel, Datum *row_values, bool *row_nu
 	return InvalidOid;
 }
 
-uint64 keys_value(KeyIndex *key, Datum *values)
+uint64 keys_value_or_null(KeyIndex *key, Datum *values, const bool *nulls)
 {
 	uint64		hashes[INDEX_MAX_KEYS];
 
 	for (int i = 0; i < key->n_columns; i++)
-		hashes[i] = hash_value(&key->columns[i], values[i]);
+		hashes[i] = nulls != NULL && nulls[i] ? HASH_OF_NULL : hash_value(&key->columns[i], values[i]);
 	return nd_checksum(hashes, key->n_columns * sizeof(uint64), key->seed);
+}
+
+uint64 keys_value(KeyIndex *key, Datum *values)
+{
+	return keys_value_or_null(key, values, NULL);
 }
 
 uint64 keys_any_value(const RelationEntry *entry)

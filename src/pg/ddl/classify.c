@@ -274,6 +274,18 @@ check_template(RangeVar *template)
 				 errhint("Name the columns, or use CREATE TABLE ... AS TABLE ... WITH NO DATA.")));
 }
 
+/* They stay apart from c->relations until the command is classified. */
+static void
+add_only_referenced(DdlCommand *c, Oid relid)
+{
+	List	   *others = c->relations;
+
+	c->relations = c->only_referenced;
+	add_relation(c, relid);
+	c->only_referenced = c->relations;
+	c->relations = others;
+}
+
 static void
 add_referenced(DdlCommand *c, Node *element)
 {
@@ -293,7 +305,7 @@ add_referenced(DdlCommand *c, Node *element)
 						 errhint("Use a foreign key on whole columns, or tables of one node: CREATE TABLE ... USING heap.")));
 			/* a table may refer to itself before it is there; mixing is found afterwards (touched.c) */
 			if (OidIsValid(relid) && ddl_relation_scope(relid) == DDL_CLUSTER)
-				add_relation(c, relid);
+				add_only_referenced(c, relid);
 		}
 }
 
@@ -1014,12 +1026,15 @@ ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = NIL;
+	c->relations = c->only_referenced = NIL;
+	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = false;
 	for (int i = 0; i < lengthof(shapes); i++)
 		if (shapes[i].tag == nodeTag(c->stmt))
 		{
 			shapes[i].classify(c);
+			c->only_referenced = list_difference_oid(c->only_referenced, c->relations);
+			c->relations = list_concat(c->relations, c->only_referenced);
 			/* Found in several ways; looking for each at once would take its time with thousands. */
 			list_sort(c->relations, list_oid_cmp);
 			list_deduplicate_oid(c->relations);

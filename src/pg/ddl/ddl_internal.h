@@ -25,6 +25,8 @@ typedef struct DdlCommand
 	DdlScope	scope;
 	bool		retry_fresh;	/* the answer may be due to catalogs that lag behind: reserve, then ask again */
 	List	   *relations;		/* oids of replicated relations that it locks: reserved before it runs */
+	List	   *only_referenced;	/* those among them that only a new foreign key refers to */
+	bool		concurrently;	/* DROP INDEX CONCURRENTLY */
 	bool		fills;			/* CREATE MATERIALIZED VIEW ... WITH DATA */
 	bool		found_node;
 	bool		found_cluster;
@@ -48,6 +50,8 @@ extern uint64 ddl_global_key(void);
 /* ---- queue.c: before a reservation ---- */
 /* Wait for this node's earlier writers of these tables, and for its other schema changes; until the transaction's end those wait for us. */
 extern void ddl_queue(DdlCommand *c, List *relids);
+/* The same without waiting for other schema changes. Returns false if one is open. */
+extern bool ddl_try_queue(DdlCommand *c, List *relids);
 /* Until sessions of this node that hold a lock on it that this mode conflicts with have ended their transactions; nothing is locked. */
 extern void ddl_wait_for_holders(Oid relid, LOCKMODE mode);
 /*
@@ -55,7 +59,7 @@ extern void ddl_wait_for_holders(Oid relid, LOCKMODE mode);
  * enough: rights to a parent hold for its partitions.
  */
 extern bool ddl_may_reserve(DdlCommand *c);
-/* The mode in which it reserves its tables, and in which they stand in its entry: not weaker than any lock that it takes on them. */
+/* An upper bound for its locks. ddl_relation_lock_mode() refines it. */
 extern LOCKMODE ddl_lock_mode(Node *stmt);
 
 /* ---- hook.c ---- */

@@ -3,7 +3,7 @@
  *
  * A replicated command goes through five steps:
  *   classify   whom it concerns, which tables it locks
- *   queue      behind the transactions of this node that it would only refuse (queue.c)
+ *   lock       those tables on all nodes (table_locks.c), and queue behind the other schema changes of this node (queue.c)
  *   reserve    one global key, so that schema changes are one after another in the whole cluster, and the keys of those tables, each in its group: from then on no
  *              other node's transaction on them commits, so the command cannot lose (reserve.c)
  *   record     the command's text and all that it depends on enter the write set, before the rows that it may produce
@@ -20,6 +20,7 @@
 #include "reserve.h"
 #include "forward.h"
 #include "roles.h"
+#include "table_locks.h"
 
 #include "placement.h"
 #include "session/session.h"
@@ -156,7 +157,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (ddl_places(c->stmt))
 		writeset_key(placement_key(), KEY_REL_ACCESS_EXCLUSIVE);
 	for (int i = 0; i < list_length(c->relations); i++)
-		writeset_relation_lock(list_nth_oid(c->relations, i), ddl_lock_mode(c->stmt));
+		writeset_relation_lock(list_nth_oid(c->relations, i), ddl_relation_lock_mode(c, list_nth_oid(c->relations, i)));
 	if (c->rewritten != NIL)
 	{
 		own_copy(call);
@@ -171,6 +172,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (!IsA(c->stmt, CallStmt))
 		ddl_before_change(c->relations);
 	run(call);
+	ddl_lock_as_taken(c);
 	ddl_touched_finish(c);
 	ddl_roles_note(c->stmt);
 	ddl_placement_of_new(c);
@@ -268,6 +270,15 @@ ship_locks(LockStmt *stmt)
 				table_close(rel, NoLock);
 			}
 	}
+}
+
+static void
+run_lock(UtilityCall *call, LockStmt *stmt)
+{
+	ddl_lock_named_tables(stmt, call->context == PROCESS_UTILITY_TOPLEVEL);
+	run(call);
+	ddl_lock_tables_of_views(stmt);
+	ship_locks(stmt);
 }
 
 static void
@@ -381,12 +392,10 @@ run_schema_command(UtilityCall *call)
 		outer = ddl_touched_begin(c);
 	PG_TRY();
 	{
-		if (c->scope == DDL_PASS)
-		{
+		if (c->scope == DDL_PASS && IsA(c->stmt, LockStmt))
+			run_lock(call, (LockStmt *) c->stmt);
+		else if (c->scope == DDL_PASS)
 			run(call);
-			if (IsA(c->stmt, LockStmt))
-				ship_locks((LockStmt *) c->stmt);
-		}
 		else if (c->scope == DDL_NODE)
 			run_local(call, c);
 		else

@@ -481,7 +481,7 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 void
 ddl_drop_unfinished(IndexStmt *stmt)
 {
-	Oid			table = RangeVarGetRelid(stmt->relation, AccessExclusiveLock, true);	/* the builder gives way */
+	Oid			table = RangeVarGetRelid(stmt->relation, ShareLock, true);	/* the builder gives way */
 	Oid			index = OidIsValid(table) ? get_relname_relid(stmt->idxname, get_rel_namespace(table)) : InvalidOid;
 	HeapTuple	tuple = OidIsValid(index) ? SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index)) : NULL;
 	ObjectAddress object;

@@ -297,7 +297,7 @@ ddl_unique_apply(const DdlRecord *r)
 	schema = get_namespace_oid(r->keys[0], false);
 	table = get_relname_relid(r->values[1], schema);
 	if (OidIsValid(table))
-		LockRelationOid(table, AccessExclusiveLock);	/* the builder gives way */
+		LockRelationOid(table, ShareLock);	/* the builder gives way */
 	index = get_relname_relid(r->values[0], schema);
 	if (!OidIsValid(index))
 		return;					/* the command makes it */

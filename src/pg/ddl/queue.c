@@ -1,18 +1,19 @@
 /*
  * queue.c: schema changes of one node stand in line, behind the writers that were there before them.
  *
- * A reservation refuses whoever comes to its commit behind it. Between nodes there is no other way; among the sessions of one node PostgreSQL's locks can do
- * better, and that is what its users know: a schema change waits for the transactions that have written to its tables, and one schema change waits for
- * another that is open. So a reservation is asked for only when both are over here. What still loses is a writer that begins in between.
+ * A command normally has the cluster's locks on its tables by now (table_locks.c). Without them (weak modes, or older members) its reservation would refuse the writers
+ * that are under way, so it waits for those of this node. One schema change waits for another that is open.
  *
  * Invariants:
- * 1. No lock on a table is held or queued for while it waits: an applier never stands behind a schema change that has not reserved anything.
+ * 1. It queues for no lock on a table: an applier never stands behind a schema change that has not reserved anything.
  * 2. Every wait is for a heavyweight lock: lock_timeout, the deadlock detector and the guard's kick-out end it, pg_locks shows it.
  * 3. The lock of the line is held from before the reservation to the end of the (sub)transaction that asked: so is the reservation (session_reserve()).
  */
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "line.h"
+
+#include "locks/tables.h"
 
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
@@ -129,11 +130,12 @@ wait_for_earlier(Node *stmt, List *relids)
 	ListCell   *lc;
 
 	foreach(lc, relids)
-		ddl_wait_for_holders(lfirst_oid(lc), waits_for(stmt));
+		if (table_locks_local_mode(lfirst_oid(lc)) < ShareLock)
+			ddl_wait_for_holders(lfirst_oid(lc), waits_for(stmt));
 }
 
-void
-ddl_queue(DdlCommand *c, List *relids)
+static bool
+enter_line(DdlCommand *c, List *relids, bool waits)
 {
 	LOCKTAG		line = line_tag(MyDatabaseId);
 	LOCKTAG		ordinary = line_tag_of_ordinary(MyDatabaseId);
@@ -142,14 +144,14 @@ ddl_queue(DdlCommand *c, List *relids)
 
 	wait_for_earlier(c->stmt, relids);
 	if (pg_holds_lock(&line, ExclusiveLock))
-		return;
+		return true;
 	CurrentResourceOwner = CurTransactionResourceOwner;
 	PG_TRY();
 	{
 		result = LockAcquire(&line, ExclusiveLock, false, true);
-		if (result == LOCKACQUIRE_NOT_AVAIL)
+		if (result == LOCKACQUIRE_NOT_AVAIL && waits)
 			(void) LockAcquire(&line, ExclusiveLock, false, false);
-		if (!superuser())
+		if ((result != LOCKACQUIRE_NOT_AVAIL || waits) && !superuser())
 			(void) LockAcquire(&ordinary, ShareLock, false, false);
 	}
 	PG_FINALLY();
@@ -158,6 +160,19 @@ ddl_queue(DdlCommand *c, List *relids)
 	}
 	PG_END_TRY();
 	/* Standing in line takes as long as others' transactions do: new writers may have come. */
-	if (result == LOCKACQUIRE_NOT_AVAIL)
+	if (result == LOCKACQUIRE_NOT_AVAIL && waits)
 		wait_for_earlier(c->stmt, relids);
+	return result != LOCKACQUIRE_NOT_AVAIL || waits;
+}
+
+void
+ddl_queue(DdlCommand *c, List *relids)
+{
+	(void) enter_line(c, relids, true);
+}
+
+bool
+ddl_try_queue(DdlCommand *c, List *relids)
+{
+	return enter_line(c, relids, false);
 }

@@ -11,14 +11,19 @@
  *    has given stays reserved meanwhile.
  * 3. Who may not run the command reserves nothing (allowed.c), and neither does a command that
  *    finds nothing to do on catalogs as new as the log.
+ * 4. A command does not keep new table locks while it waits for the global key, and it asks for
+ *    that key before its tables only if it was busy. Either wait could close a cycle that one
+ *    server does not have.
  */
 #include "reserve.h"
 #include "ddl.h"
+#include "table_locks.h"
 
 #include "placement.h"
 #include "session/commit.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "subtransaction.h"
 #include "capture/writeset.h"
 
 #include "miscadmin.h"
@@ -101,15 +106,16 @@ typedef struct RelationKey
 	Oid relid;
 	NdGroupId group; /* 0: in all groups */
 	uint64 hash;
+	uint8 mode;
 } RelationKey;
 
-static RelationKey *relation_keys(List *relids, uint32 *n)
+static RelationKey *relation_keys(const DdlCommand *c, uint32 *n)
 {
-	RelationKey *keys = palloc((list_length(relids) + 1) * sizeof(RelationKey));
+	RelationKey *keys = palloc((list_length(c->relations) + 1) * sizeof(RelationKey));
 	ListCell *lc;
 
 	*n = 0;
-	foreach (lc, relids)
+	foreach (lc, c->relations)
 	{
 		Oid relid = lfirst_oid(lc);
 		char *name = get_rel_name(relid);
@@ -118,7 +124,8 @@ static RelationKey *relation_keys(List *relids, uint32 *n)
 		if (schema != NULL)
 			keys[(*n)++] = (RelationKey){
 				relid, nodedb_relid_is_distributed(relid) ? placement_group(relid) : 0,
-				writeset_relation_hash(schema, name)};
+				writeset_relation_hash(schema, name),
+				KEY_REL_ACCESS_SHARE - AccessShareLock + ddl_relation_lock_mode(c, relid)};
 	}
 	return keys;
 }
@@ -127,9 +134,8 @@ static RelationKey *relation_keys(List *relids, uint32 *n)
 static GroupKey *missing_keys(const DdlCommand *c, uint32 *n, List **relids)
 {
 	uint32 groups = placement_groups();
-	uint8 mode = KEY_REL_ACCESS_SHARE - AccessShareLock + ddl_lock_mode(c->stmt);
 	uint32 n_relations;
-	RelationKey *relations = relation_keys(c->relations, &n_relations);
+	RelationKey *relations = relation_keys(c, &n_relations);
 	Size cap = 1;
 	GroupKey *keys;
 
@@ -146,9 +152,9 @@ static GroupKey *missing_keys(const DdlCommand *c, uint32 *n, List **relids)
 		{
 			const RelationKey *r = &relations[i];
 
-			if ((r->group != 0 && r->group != group) || is_reserved(group, r->hash, mode))
+			if ((r->group != 0 && r->group != group) || is_reserved(group, r->hash, r->mode))
 				continue;
-			keys[(*n)++] = (GroupKey){group, {.hash = r->hash, .mode = mode}};
+			keys[(*n)++] = (GroupKey){group, {.hash = r->hash, .mode = r->mode}};
 			*relids = lappend_oid(*relids, r->relid);
 		}
 	list_sort(*relids, list_oid_cmp);
@@ -162,7 +168,7 @@ static void reserve_in(NdGroupId group, EntryKey *keys, uint32 n, TimestampTz be
 {
 	long wait_ms = BACKOFF_FIRST_MS;
 
-	while (!session_reserve(group, keys, n, 0))
+	while (!session_reserve(group, keys, n, true))
 	{
 		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
 			ereport(
@@ -184,8 +190,11 @@ static void reserve_in(NdGroupId group, EntryKey *keys, uint32 n, TimestampTz be
 	remember_reserved(group, keys, n);
 }
 
-/* One RESERVE a group: the first in the default one, which has the global key. */
-static void reserve(const GroupKey *keys, uint32 n)
+/*
+ * One RESERVE a group: the first in the default one, which has the global key. Returns false if
+ * that one is busy and `waits` is not set.
+ */
+static bool reserve(const GroupKey *keys, uint32 n, bool waits)
 {
 	TimestampTz began = GetCurrentTimestamp();
 	EntryKey *part = MemoryContextAllocHuge(CurrentMemoryContext, n * sizeof(EntryKey));
@@ -197,9 +206,15 @@ static void reserve(const GroupKey *keys, uint32 n)
 
 		while (i < n && keys[i].group == group)
 			part[m++] = keys[i++].key;
-		reserve_in(group, part, m, began);
+		if (waits || group != PLACEMENT_DEFAULT)
+			reserve_in(group, part, m, began);
+		else if (session_reserve(group, part, m, false))
+			remember_reserved(group, part, m);
+		else
+			return false;
 	}
 	pfree(part);
+	return true;
 }
 
 void ddl_reserve_schema(void)
@@ -208,7 +223,25 @@ void ddl_reserve_schema(void)
 
 	session_before_utility();
 	if (!is_reserved(key.group, key.key.hash, key.key.mode))
-		reserve(&key, 1);
+		(void) reserve(&key, 1, true);
+}
+
+static bool has_global_key(void)
+{
+	return is_reserved(PLACEMENT_DEFAULT, ddl_global_key(), DDL_GLOBAL_KEY_MODE);
+}
+
+/* Returns false if another schema change is open. */
+static bool lock_and_try_to_reserve(void *arg)
+{
+	DdlCommand *c = arg;
+	List *relids;
+	GroupKey *keys;
+	uint32 n;
+
+	(void) ddl_lock_relations(c);
+	keys = missing_keys(c, &n, &relids);
+	return ddl_try_queue(c, relids) && reserve(keys, n, false);
 }
 
 /* False: there is nothing more to be had. */
@@ -224,11 +257,22 @@ static bool get_more(DdlCommand *c)
 			read_know_schema();
 		return !c->fresh;
 	}
+	if (!has_global_key() && ddl_locks_relations(c))
+	{
+		if (!subtransaction_keep_if(lock_and_try_to_reserve, c))
+		{
+			ddl_queue(c, NIL);
+			ddl_reserve_schema();
+		}
+		return true;
+	}
+	if (ddl_lock_relations(c))
+		return true;
 	keys = missing_keys(c, &n, &relids);
 	if (n > 0)
 	{
 		ddl_queue(c, relids);
-		reserve(keys, n);
+		(void) reserve(keys, n, true);
 	}
 	pfree(keys);
 	return n > 0 || !c->fresh;

@@ -8,6 +8,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "table_locks.h"
 
 #include "session/session.h"
 #include "role.h"
@@ -42,7 +43,7 @@ static void
 lock_key(Oid relid)
 {
 	if (nodedb_relid_is_distributed(relid))
-		writeset_relation_lock(relid, ddl_lock_mode(current->stmt));
+		writeset_relation_lock(relid, ddl_relation_lock_mode(current, relid));
 }
 
 /* The new rows of the catalogs are not visible yet: looked at when the command is done. */
@@ -81,6 +82,8 @@ object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *
 
 		ObjectAddressSet(object, classid, objid);
 		relid = ddl_owning_table(&object);
+		if (OidIsValid(relid) && (access == OAT_DROP || access == OAT_TRUNCATE))
+			ddl_lock_touched(current, classid, relid);
 		if (OidIsValid(relid))
 			lock_key(relid);
 	}
@@ -286,7 +289,7 @@ finish_cluster(DdlCommand *c)
 		char	   *name = get_rel_name(lfirst_oid(lc));
 
 		if (name != NULL)
-			writeset_relation_lock_name(get_namespace_name(get_rel_namespace(lfirst_oid(lc))), name, AccessExclusiveLock);
+			writeset_relation_lock_name(get_namespace_name(get_rel_namespace(lfirst_oid(lc))), name, ddl_relation_lock_mode(c, lfirst_oid(lc)));
 	}
 	/* An extension's script names what it makes. And where a node has made the extension by hand before, nothing is made. */
 	if (ddl_is_extension(c->stmt))

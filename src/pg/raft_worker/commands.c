@@ -231,9 +231,7 @@ ask_to_join(NodedbCommand *c)
 	request.host_id = GetSystemIdentifier();
 	request.format_min = 1;
 	request.format_max = ENTRY_FORMAT;
-	request.formats.newest[WIRE_FORMAT_COPY] = NODE_SEED_FORMAT;
-	request.formats.newest[WIRE_FORMAT_LEASE] = 1;
-	request.formats.newest[WIRE_FORMAT_ROWS] = 1;
+	raft_worker_add_formats(&request.formats);
 	node_own_formats(&request.formats);
 	strlcpy(request.traits, c->traits, sizeof(request.traits));
 	request.groups_max = Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX);

@@ -12,6 +12,7 @@
  * 5. A RESERVE that waits has its answer when its turn comes (`waiting`), or when its id ends: a TXN, a CANCEL by whomever. Its backend may have gone on without.
  */
 #include "worker.h"
+#include "lock_host.h"
 #include "disputes.h"
 #include "chunks.h"
 #include "locks.h"
@@ -278,6 +279,7 @@ requests_take(void)
 	uint32		head = pg_atomic_exchange_u32(&nodedb_shared->queue_head, 0);
 	uint32		reversed = 0;
 
+	lock_host_take_events();	/* after the list was taken, so that every proposal follows its locks */
 	orphans_work();
 	/* The list is newest first: turn it round, so that requests enter the log in the order of their submission. */
 	while (head != 0)

@@ -14,6 +14,7 @@
  * PostgreSQL reinitialises everything, and the log is replayed (docs/internals/rules.md, "A worker that dies").
  */
 #include "worker.h"
+#include "lock_host.h"
 #include "chunks.h"
 #include "copies.h"
 #include "disputes.h"
@@ -292,6 +293,15 @@ tell_addresses(void)
 }
 
 void
+raft_worker_add_formats(WireFormats *formats)
+{
+	formats->newest[WIRE_FORMAT_COPY] = NODE_SEED_FORMAT;
+	formats->newest[WIRE_FORMAT_LEASE] = 1;
+	formats->newest[WIRE_FORMAT_ROWS] = 1;
+	formats->newest[WIRE_FORMAT_LOCKS] = LOCKS_FORMAT;
+}
+
+void
 raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 {
 	NodeConfig	config;
@@ -336,9 +346,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	config.sequencer.groups_max = ENTRY_GROUPS_MAX; /* a schema change is a transaction over all groups */
 	config.sequencer.request_bytes_max = REQUEST_BYTES_MAX;
 	config.groups_max = Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX);
-	config.formats.newest[WIRE_FORMAT_COPY] = NODE_SEED_FORMAT;
-	config.formats.newest[WIRE_FORMAT_LEASE] = 1;
-	config.formats.newest[WIRE_FORMAT_ROWS] = 1;
+	raft_worker_add_formats(&config.formats);
 	config.seed = rw.identity.host_id ^ rw.identity.incarnation;
 	memset(&callbacks, 0, sizeof(callbacks));
 	callbacks.deliver = requests_deliver;
@@ -355,6 +363,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	status = node_create(&config, rw.store, &callbacks, applied, &rw.node, error, sizeof(error));
 	if (status != ND_OK)
 		ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not start the node: %s", error[0] ? error : nd_status_text(status))));
+	lock_host_start();
 	/* The ledger ends with the last transaction. What the checkpoint holds behind it changed no table, and is not delivered again. */
 	for (uint32 i = 1; i < raft_worker_groups(); i++)
 	{
@@ -722,6 +731,7 @@ loop(void)
 			timeout = Min(timeout, 1);
 		timeout = until(tell_commit, now, until(feed_spares, now, timeout));
 		timeout = until(linger_end, now, until(wake_applier, now, timeout));
+		timeout = until(lock_host_due_ms(), now, timeout);
 		if (set_transport != rw.transport_number)
 		{
 			FreeWaitEventSet(set);
@@ -772,7 +782,10 @@ loop(void)
 			applier_is_awaited();
 		more = true;
 		for (int i = 0; more && i < 16; i++)
+		{
 			more = node_work(rw.node);
+			more |= lock_host_turn(now);
+		}
 		if (!node_lingers(rw.node))
 			linger_end = 0;
 		else if (linger_end == 0)

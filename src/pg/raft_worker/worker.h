@@ -44,6 +44,8 @@ extern RaftWorker rw;
 /* worker.c */
 /* The log in rw.dir, new or not, of the node in rw.identity. A member takes the same entries whenever it was started. */
 extern NdStatus raft_worker_open_store(char *error, Size size);
+/* Sets the formats that depend on this host, and not on the core. */
+extern void raft_worker_add_formats(WireFormats *formats);
 extern void raft_worker_start_node(const WireMember *seeds, uint32 n_seeds);	/* identity is in rw; ereports */
 /* False: there is no room for one more worker. */
 extern bool raft_worker_start_helper(const char *name, const char *function, bool connects, int number, BackgroundWorkerHandle **handle);

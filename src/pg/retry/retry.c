@@ -11,12 +11,7 @@
  *
  * SELECT nodedb.submit(...) (submit.c) is run in the same way, only that it must be alone: what its function does is known only while it runs.
  *
- * After nodedb.reserve_after failures the statement does not rely on luck any more: the keys of its last attempt are reserved in the log before it runs,
- * so that nobody else can change them (OLLP; Thomson et al. 2012, section 3.2.1); at once, when it lost against a reservation: then others stand in line, and the end of the
- * line is the only place from which it gets anywhere. If even that fails (rows that it came to only now), the tables.
- *
- * A session whose last reservation had to wait for others, and that is given the same statement with the same parameters again, lines up before the first attempt: that one would
- * be lost, and hold the row's lock meanwhile against the one of this node whose turn it is. When it need not wait, the next one tries its luck again.
+ * After nodedb.reserve_after failures the statement does not rely on luck any more: it locks the rows of its last attempt before it takes its snapshot (lock_first.h).
  *
  * Invariants:
  * 1. Nothing is run again but after an error that says that nothing happened: errors behind the proposal are 40003, unless the log's answer was definite.
@@ -31,9 +26,7 @@
 #include "shmem.h"
 #include "stop_event.h"
 #include "role.h"
-#include "capture/parts.h"
-#include "capture/readset.h"
-#include "capture/writeset.h"
+#include "lock_first.h"
 #include "session/conflict.h"
 #include "session/portal.h"
 #include "submit.h"
@@ -55,7 +48,6 @@
 #include "storage/proc.h"
 #include "tcop/pquery.h"
 #include "tcop/utility.h"
-#include "utils/datum.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
@@ -64,9 +56,6 @@
 
 #define BACKOFF_FIRST_MS 1
 #define BACKOFF_LAST_MS 100
-#define REMEMBERED_KEYS_MAX 32
-#define RESERVED_ENTRIES 65536	/* for so many entries of the log at most, from the one on at which its turn came */
-#define RESERVED_KEYS_MAX 1000	/* more are reserved as tables */
 
 static ExecutorStart_hook_type prev_start = NULL;
 static ExecutorRun_hook_type prev_run = NULL;
@@ -177,21 +166,8 @@ typedef struct Statement
 	uint64		processed;
 	bool		committed;
 	MemoryContext context;		/* the portal's: outlives transactions */
-	TxnPart    *parts;			/* of the last attempt: their keys are to be reserved */
-	uint32		n_parts;		/* 0: none */
-	uint64		hash;			/* of its text and parameters */
-	bool		waited;			/* it stood in line for what it has reserved */
-	bool		waited_in_vain; /* the last attempt, for nodedb.commit_timeout */
+	FirstLocks	first_locks;	/* of the last attempt */
 } Statement;
-
-/* The last statement of this session that stood in line, and its keys. */
-static struct
-{
-	uint64		statement;		/* hash of text and parameters; 0: none */
-	NdGroupId	group;
-	uint32		n_keys;
-	EntryKey	keys[REMEMBERED_KEYS_MAX];
-}			contended;
 
 static void
 execute(Statement *s, PlannedStmt *plan)
@@ -254,87 +230,6 @@ back_off(int failures)
 	pause_ms(ms * (0.5 + pg_prng_double(&pg_global_prng_state)));
 }
 
-/* The relations instead of their rows: nobody else changes them then. */
-static void
-keep_tables(TxnPart *part)
-{
-	uint32		n = 0;
-
-	for (uint32 i = 0; i < part->n_keys; i++)
-		if (part->keys[i].mode >= KEY_REL_ROW_EXCLUSIVE)
-			part->keys[n++] = (EntryKey) {.hash = part->keys[i].hash, .mode = Max(part->keys[i].mode, KEY_REL_EXCLUSIVE)};
-	part->n_keys = n;
-}
-
-/* How many keys they have; those of reads are among the others. */
-static uint64
-take_parts(Statement *s)
-{
-	uint64		n = 0;
-
-	s->parts = parts_make(&s->n_parts);
-	for (uint32 i = 0; i < s->n_parts; i++)
-	{
-		TxnPart    *part = &s->parts[i];
-
-		part->keys = repalloc_huge(part->keys, ((Size) part->n_keys + part->n_reads + 1) * sizeof(EntryKey));
-		if (part->n_reads > 0)
-			memcpy(part->keys + part->n_keys, part->reads, part->n_reads * sizeof(EntryKey));
-		part->n_keys += part->n_reads;
-		n += part->n_keys;
-	}
-	return n;
-}
-
-/*
- * What the failed attempt changed, locked and, if SERIALIZABLE, read, as far as it came. Its transaction is not yet rolled back. Values that it changed are one key of their
- * table: they mean something only to those who have reserved what they read.
- */
-static void
-keep_keys(Statement *s, int failures)
-{
-	bool		many;
-
-	writeset_join_values();
-	many = take_parts(s) > RESERVED_KEYS_MAX;
-	if (many)
-	{
-		readset_escalate();
-		(void) take_parts(s);
-	}
-	for (uint32 i = 0; i < s->n_parts && (failures > nodedb_reserve_after + 1 || many); i++)
-		keep_tables(&s->parts[i]);
-}
-
-/* Ends with the transaction. When others hold what is wanted for too long, the statement tries its luck without; lost against a reservation, that is its last attempt. Groups ascend: nobody waits in a circle. */
-static void
-reserve(Statement *s)
-{
-	TimestampTz began = GetCurrentTimestamp();
-	double		ms = 1;
-
-	s->waited = s->waited_in_vain = false;
-	for (uint32 i = 0; i < s->n_parts;)
-	{
-		TxnPart    *part = &s->parts[i];
-
-		if (part->n_keys == 0 || session_reserve(part->group, part->keys, part->n_keys, RESERVED_ENTRIES))
-		{
-			s->waited = s->waited || (part->n_keys > 0 && session_reserve_waited());
-			i++;
-			continue;
-		}
-		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
-		{
-			s->waited_in_vain = true;
-			return;
-		}
-		pause_ms(ms * (0.5 + pg_prng_double(&pg_global_prng_state)));
-		ms = Min(ms * 2, 50);
-	}
-	pg_atomic_fetch_add_u64(&nodedb_shared->retry_reservations, 1);
-}
-
 static bool
 is_conflict(const ErrorData *e)
 {
@@ -345,67 +240,6 @@ static int
 retries_of(const Statement *s)
 {
 	return s->submit ? Max(nodedb_statement_retries, SUBMIT_RETRIES) : nodedb_statement_retries;
-}
-
-/* 0: it cannot be told from others. */
-static uint64
-statement_hash(const Statement *s)
-{
-	ParamListInfo params = s->query->params;
-	uint64		hash = nd_checksum(s->text, strlen(s->text), GetUserId());
-
-	if (params != NULL && params->paramFetch != NULL)
-		return 0;
-	for (int i = 0; params != NULL && i < params->numParams; i++)
-	{
-		const ParamExternData *p = &params->params[i];
-		uint64		type = (uint64) p->ptype << 1 | p->isnull;
-		int16		len;
-		bool		by_value;
-
-		hash = nd_checksum(&type, sizeof(type), hash);
-		if (p->isnull || !OidIsValid(p->ptype))
-			continue;
-		get_typlenbyval(p->ptype, &len, &by_value);
-		if (by_value)
-			hash = nd_checksum(&p->value, sizeof(Datum), hash);
-		else
-			hash = nd_checksum(DatumGetPointer(p->value), datumGetSize(p->value, by_value, len), hash);
-	}
-	return hash;
-}
-
-/* Before the first attempt: nothing has happened yet that the rollback could undo. */
-static void
-line_up_early(Statement *s)
-{
-	if (s->hash == 0 || s->hash != contended.statement || nodedb_reserve_after == 0)
-		return;
-	s->n_parts = 1;
-	s->parts = MemoryContextAllocZero(s->context, sizeof(TxnPart));
-	s->parts->group = contended.group;
-	s->parts->n_keys = contended.n_keys;
-	s->parts->keys = MemoryContextAlloc(s->context, sizeof(contended.keys));
-	memcpy(s->parts->keys, contended.keys, sizeof(contended.keys));
-	retry_watch_begin();		/* our rollback, not our callers' */
-	AbortCurrentTransaction();
-	StartTransactionCommand();
-	retry_watching = false;
-	MemoryContextSwitchTo(s->context);
-}
-
-static void
-note_contention(const Statement *s)
-{
-	if (s->waited && s->hash != 0 && s->n_parts == 1 && s->parts->n_keys <= REMEMBERED_KEYS_MAX)
-	{
-		contended.statement = s->hash;
-		contended.group = s->parts->group;
-		contended.n_keys = s->parts->n_keys;
-		memcpy(contended.keys, s->parts->keys, s->parts->n_keys * sizeof(EntryKey));
-	}
-	else if (contended.statement == s->hash)
-		contended.statement = 0;
 }
 
 /* May it run again? In the transaction of the next attempt; else the error's hint says why not. */
@@ -419,8 +253,6 @@ may_run_again(Statement *s, int failures, ErrorData *e)
 		return false;
 	if (failures > retries_of(s))
 		why = psprintf("The server did so %d times (nodedb.statement_retries).", retries_of(s));
-	else if (s->waited_in_vain && conflict_was_reserved())
-		why = psprintf("It has waited for %d ms (nodedb.commit_timeout); nodedb.reservations shows for whom.", nodedb_commit_timeout);
 	else if ((effect = retry_watch_verdict()) != NULL)
 		why = psprintf("The server does not do it by itself, for the statement used %s, whose effects a rollback may not undo.", effect);
 	else
@@ -447,8 +279,8 @@ clean_up(Statement *s, int failures)
 	kicked = session_take_kick(e);
 	if (s->committed)
 		e->sqlerrcode = ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN;
-	else if (is_conflict(e) && nodedb_reserve_after > 0 && (failures >= nodedb_reserve_after || conflict_was_reserved()) && failures <= retries_of(s))
-		keep_keys(s, failures);
+	else if (is_conflict(e) && nodedb_reserve_after > 0 && failures >= nodedb_reserve_after)
+		lock_first_note(&s->first_locks);
 	AbortCurrentTransaction();
 	jit_reset_after_error();
 	/* The guard signals again and again until the transaction is gone: none of that is meant for the next one. */
@@ -465,22 +297,17 @@ attempt(Statement *s, int failures, NdGroupId group, uint64 behind, ErrorData *l
 	PlannedStmt *plan = s->query->plannedstmt;
 
 	retry_watch_begin();
-	if (failures > 0 || s->n_parts > 0)
+	if (failures > 0)
 	{
-		/* In line nobody meets anybody again. */
-		if (s->n_parts == 0)
+		if (s->first_locks.count == 0)
 			back_off(failures);
 		STOP_EVENT("before-retry");
 		/* With nodedb.read_consistency = local nobody else waits until what won is here. */
 		if (behind != 0)
 			wait_watermark(group, behind, nodedb_commit_timeout);
-		if (s->n_parts > 0)
-			reserve(s);
+		pg_atomic_fetch_add_u64(&nodedb_shared->retry_reservations, s->first_locks.count > 0);
+		lock_first_take(&s->first_locks);
 		plan = plan_again(s);
-		if (plan == NULL && last == NULL)
-			ereport(ERROR,
-					(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-					 errmsg("could not serialize access due to a concurrent schema change")));
 		if (plan == NULL)
 			ReThrowError(last);
 		PushActiveSnapshot(GetTransactionSnapshot());
@@ -497,7 +324,6 @@ run_attempts(Statement *s)
 	ErrorData  *volatile last = NULL;
 	volatile int failures = 0;
 
-	line_up_early(s);
 	for (;;)
 	{
 		volatile bool done = false;
@@ -533,7 +359,6 @@ run_attempts(Statement *s)
 	}
 	if (failures > 0)
 		pg_atomic_fetch_add_u64(&nodedb_shared->retried, 1);
-	note_contention(s);
 }
 
 /* The rows of a SELECT, which its portal has not kept for others. */
@@ -557,7 +382,6 @@ run_managed(QueryDesc *query)
 	Statement	s = {.query = query, .portal = ActivePortal, .dest = query->dest, .context = CurrentMemoryContext};
 
 	s.text = pstrdup(query->sourceText);	/* a cached plan may go away with the transaction */
-	s.hash = statement_hash(&s);
 	s.returning = s.portal->strategy != PORTAL_MULTI_QUERY;
 	s.submit = s.portal->strategy == PORTAL_ONE_SELECT;
 	if (s.submit)

@@ -12,6 +12,7 @@
  * 2. A granted ticket is either committed here or handed over, exactly once: handing over is a compare-and-swap of the ticket's owner.
  * 3. The ledger row stands in the same local transaction as the changes.
  * 4. A commit that carries a ticket never waits for a standby, and not for its WAL either, unless it also wrote local tables.
+ * 5. A transaction is proposed again only after a verdict in the log, under a new id and with a new base.
  */
 #include "commit_internal.h"
 
@@ -38,11 +39,14 @@
 #include "storage/proc.h"
 #include "capture/readset.h"
 #include "capture/writeset.h"
+#include "locks/acquire.h"
+#include "locks/waiting.h"
 #include "utils/memutils.h"
 #include "utils/wait_event.h"
 
 #define COUNTER_RANDOM_BITS 24
 #define CANCEL_WAIT_SHARE 10	/* of nodedb.commit_timeout */
+#define PROPOSALS_MAX 4
 
 /* The one commit of this backend that may be under way. Static: the ABORT callback must find it whatever was freed. */
 static struct
@@ -312,24 +316,20 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 }
 
 /*
- * A RESERVE in the queue: how long may it wait? Waiting for others ends by lock_timeout, as that for a lock does, and by nodedb.commit_timeout; true then. What is not in the log
- * yet is the raft worker's to end.
+ * For a RESERVE in the queue: how long the backend may sleep, or 0 if it has to give up. It waits like for any lock. Without the cluster's deadlock detector, which older members
+ * lack, nodedb.commit_timeout ends the wait.
  */
-static bool
-queue_timed_out(NodedbSlot *slot, TimestampTz began)
+static long
+wait_in_queue(TimestampTz began)
 {
-	TimestampTz now;
+	long		sleep_ms;
 
-	if (pg_atomic_read_u64(&slot->queued_request) != tx.request)
-		return false;
 	session_check_doomed();
-	now = GetCurrentTimestamp();
-	if (LockTimeout > 0 && TimestampDifferenceExceeds(began, now, LockTimeout))
-		ereport(ERROR,
-				(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
-				 errmsg("canceling statement due to lock timeout"),
-				 errdetail("It waited for a reservation of other transactions; see nodedb.reservations.")));
-	return TimestampDifferenceExceeds(began, now, nodedb_commit_timeout);
+	lock_waiting_begin((LockWait) {.kind = LOCK_WAIT_RESERVATION, .alias = tx.counter, .mode = KEY_REL_EXCLUSIVE});
+	sleep_ms = lock_waiting_check();
+	if (lock_owner_policy() != LOCK_POLICY_NONE)
+		return sleep_ms;
+	return Min(sleep_ms, TimestampDifferenceMilliseconds(GetCurrentTimestamp(), TimestampTzPlusMilliseconds(began, nodedb_commit_timeout)));
 }
 
 /* Wait for the raft worker's answer to the newest request. SLOT_TAKEN: it waits in the queue of reservations, for too long. */
@@ -338,13 +338,12 @@ await_answer(void)
 {
 	NodedbSlot *slot = nodedb_my_slot();
 	TimestampTz began = slot->kind == ENTRY_RESERVE ? GetCurrentTimestamp() : 0;
-	long		pause_ms = 1000;
 
-	if (began != 0)
-		pause_ms = Min(Min(pause_ms, nodedb_commit_timeout), LockTimeout > 0 ? LockTimeout : pause_ms);
 	for (;;)
 	{
 		SlotState	state = slot_state(pg_atomic_read_u64(&slot->word));
+		bool		queued = began != 0 && session_reserve_waited();
+		long		pause_ms = 1000;
 
 		if (state == SLOT_GRANTED || state == SLOT_REFUSED || state == SLOT_FAILED)
 		{
@@ -358,9 +357,9 @@ await_answer(void)
 					 hint_outcome()));
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
-		if (began != 0 && queue_timed_out(slot, began))
+		if (queued && (pause_ms = wait_in_queue(began)) == 0)
 			return SLOT_TAKEN;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, pause_ms, wait_events[WAIT_COMMIT_LOG]);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, pause_ms, queued ? PG_WAIT_LOCK | LOCKTAG_OBJECT : wait_events[WAIT_COMMIT_LOG]);
 		ResetLatch(MyLatch);
 	}
 }
@@ -393,6 +392,7 @@ await_side_request(NdGroupId group)
 	NodedbSlot *slot = nodedb_my_slot();
 	SlotState	state = await_answer();
 
+	lock_waiting_end();
 	if (state == SLOT_FAILED)
 		commit_raise_failed(slot->failure);
 	return state == SLOT_GRANTED;
@@ -423,7 +423,7 @@ commit_base(NdGroupId group)
 /* ---- reservation ---- */
 
 bool
-session_reserve(NdGroupId group, EntryKey *keys, uint32 n, uint64 age)
+session_reserve(NdGroupId group, EntryKey *keys, uint32 n, bool queues)
 {
 	NdBuf		header;
 	TxnId		id = commit_txn_id();
@@ -433,7 +433,8 @@ session_reserve(NdGroupId group, EntryKey *keys, uint32 n, uint64 age)
 	nd_buf_init(&header);
 	if (entry_encode_header(&header, ENTRY_RESERVE, ++tx.reserves, id, base, keys, n, NULL, 0) != ND_OK)
 		header.failed = true;
-	nd_buf_varint(&header, age);
+	if (queues)
+		nd_buf_varint(&header, 0);	/* no age limit */
 	commit_check(&header);
 	if (tx.reserve_level == 0)
 		tx.reserve_level = GetCurrentTransactionNestLevel();
@@ -606,6 +607,16 @@ commit_tell(NdGroupId group, NdBuf *request)
 	(void) tell(group, request, SLOT_ABANDONED);
 }
 
+/* The transaction goes on under another id. */
+static void
+forget_id(void)
+{
+	give_up_id();
+	tx.counter = 0;
+	nodedb_my_slot()->counter = 0;
+	tx.reserve_level = 0;
+}
+
 uint64
 commit_reserving(void)
 {
@@ -627,10 +638,7 @@ commit_subxact(SubXactEvent event)
 	else if (event == SUBXACT_EVENT_ABORT_SUB && tx.told_groups == 0)
 	{
 		abandon();
-		give_up_id();
-		tx.counter = 0;			/* the transaction goes on under another one */
-		nodedb_my_slot()->counter = 0;
-		tx.reserve_level = 0;
+		forget_id();
 	}
 }
 
@@ -794,6 +802,7 @@ SlotState
 commit_submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 offset, Size len)
 {
 	STOP_EVENT("before-propose");
+	lock_owner_committing(tx.counter);
 	submit(kind, group, header, offset, len);
 	nd_buf_free(header);
 	STOP_EVENT("proposed");
@@ -813,6 +822,7 @@ propose_one(const TxnPart *part)
 	EntryLocks	locks;
 	bool		locked = commit_locks != NULL && commit_locks->under(&locks);
 
+	commit_reserve_tables(part, 1, n_chunks > 0);
 	notify_wait(writeset_has_utility() ? NOTIFY_ALONE : NOTIFY_IN_TURN);
 	session_enter_commit();
 	nd_buf_init(&header);
@@ -834,6 +844,17 @@ raise_unknown(void)
 			 hint_outcome()));
 }
 
+/* A definite answer: errors keep their own code from here. */
+static void
+close_outcome(SlotState state, const TxnPart *parts, uint32 n)
+{
+	tx.outcome_open = false;
+	pop_outcome_context();
+	lock_owner_committing(0);
+	for (uint32 i = 0; state == SLOT_REFUSED && !nodedb_my_slot()->lost_early && i < n; i++)
+		leave_log(parts[i].group);	/* a verdict in the log ends whatever the id had there; one that was never sent does not */
+}
+
 /* The answer was not that the transaction is committed. */
 static void
 raise_refused(SlotState state, const TxnPart *parts, uint32 n)
@@ -844,16 +865,36 @@ raise_refused(SlotState state, const TxnPart *parts, uint32 n)
 
 	if (state == SLOT_FAILED && slot->outcome_unknown && !(no_room && settle(parts[0].group)))
 		raise_unknown();
-	/* A definite answer: errors keep their own code from here. */
-	tx.outcome_open = false;
-	pop_outcome_context();
-	for (uint32 i = 0; state == SLOT_REFUSED && !slot->lost_early && i < n; i++)
-		leave_log(parts[i].group);	/* a verdict in the log ends whatever the id had there; one that was never sent does not */
+	close_outcome(state, parts, n);
 	if (state == SLOT_REFUSED)
 		conflict_raise_refused(&slot->verdict, n > 1 ? slot->verdict_group : parts[0].group);
 	if (no_room)
 		raise_no_room(reason);
 	commit_raise_failed(reason);
+}
+
+/* A schema change would lose its reservation, and a client may ask for the outcome of an id that it was told. */
+static bool
+may_propose_again(const TxnPart *parts, uint32 n)
+{
+	NodedbSlot *slot = nodedb_my_slot();
+
+	return !slot->lost_early && tx.told_groups == 0 && !writeset_has_utility() && commit_tables_refused(parts, n, &slot->verdict);
+}
+
+static SlotState
+propose(TxnPart **parts, uint32 *n)
+{
+	for (int proposals = 1;; proposals++)
+	{
+		SlotState	state = *n == 1 ? propose_one(*parts) : commit_several(parts, n);
+
+		if (state != SLOT_REFUSED || proposals == PROPOSALS_MAX || !may_propose_again(*parts, *n))
+			return state;
+		close_outcome(state, *parts, *n);
+		forget_id();
+		session_leave_commit();
+	}
 }
 
 /* Reads of one group stand in its order, whatever else happens. */
@@ -910,7 +951,8 @@ commit_pre_commit(void)
 				 errmsg("could not serialize access: data groups were added after the transaction's id was told"),
 				 errdetail("The id names %u of them, and the transaction has a part in data group %u.", tx.told_groups, parts[n - 1].group),
 				 errhint("Retry the transaction.")));
-	state = n == 1 ? propose_one(&parts[0]) : commit_several(&parts, &n);
+	lock_acquire_deferred();
+	state = propose(&parts, &n);
 	if (state != SLOT_GRANTED)
 		raise_refused(state, parts, n);
 
@@ -978,6 +1020,7 @@ end_of_transaction(void)
 		request_segment = NULL;
 	}
 	in_turn_forget();
+	commit_tables_forget();
 	if (tx.counter != 0)
 		nodedb_my_slot()->counter = 0;	/* nobody works on this id any more (raft_worker/orphans.c) */
 	memset(&tx, 0, sizeof(tx));
@@ -1010,6 +1053,7 @@ commit_done(void)
 	if (commit_locks != NULL)
 		commit_locks->committed();
 	give_up_id();
+	lock_owner_end(tx.granted ? LOCK_END_COMMITTED : LOCK_END_NOTHING_PROPOSED);
 	end_of_transaction();
 }
 
@@ -1017,6 +1061,7 @@ commit_done(void)
 void
 commit_prepared(void)
 {
+	lock_owner_end(LOCK_END_NOTHING_PROPOSED);
 	give_up_id();
 	end_of_transaction();
 }
@@ -1027,6 +1072,7 @@ commit_aborted(void)
 	if (tx.request != 0)
 		abandon();
 	give_up_id();
+	lock_owner_end(tx.outcome_open ? LOCK_END_UNKNOWN : LOCK_END_NOTHING_PROPOSED);
 	if (commit_locks != NULL)
 		commit_locks->aborted();
 	end_of_transaction();

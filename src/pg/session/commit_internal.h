@@ -29,6 +29,14 @@ extern SlotState commit_submit(EntryKind kind, NdGroupId group, NdBuf *header, u
 extern uint64 commit_read_base(NdGroupId group);
 extern void commit_check(NdBuf *buf);
 
+/* ---- commit_tables.c ---- */
+
+/* Whether the verdict is about a table's key alone. If so, the next proposal reserves the tables. */
+extern bool commit_tables_refused(const TxnPart *parts, uint32 n, const Verdict *verdict);
+/* Just before a proposal. `large`: its chunks would have to be sent again after a refusal. */
+extern void commit_reserve_tables(const TxnPart *parts, uint32 n, bool large);
+extern void commit_tables_forget(void);
+
 /* ---- commit_several.c ---- */
 
 /* The way of a transaction over several groups, as far as the answer to its request. May escalate the parts' keys. */

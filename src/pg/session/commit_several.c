@@ -207,6 +207,7 @@ commit_several(TxnPart **parts, uint32 *n)
 		if ((*parts)[i].n_reads > 0)
 			(void) commit_read_base((*parts)[i].group);
 	out = send_bodies(*parts, *n);
+	commit_reserve_tables(*parts, *n, writeset_body_len() > REQUEST_BODIES_MAX);
 	notify_wait(writeset_has_utility() ? NOTIFY_ALONE : NOTIFY_IN_TURN);
 	session_enter_commit();
 	nd_buf_init(&request);

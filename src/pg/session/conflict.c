@@ -51,7 +51,6 @@ typedef struct Subject
 const char *(*conflict_hint) (void) = NULL;
 
 static uint64 last_index = 0;	/* of the entry that won, or of the reservation */
-static bool last_reserved = false;	/* it was a reservation */
 static NdGroupId last_group = 0;
 
 uint64
@@ -61,14 +60,7 @@ conflict_take_index(NdGroupId *group)
 
 	*group = last_group;
 	last_index = 0;
-	last_reserved = false;
 	return index;
-}
-
-bool
-conflict_was_reserved(void)
-{
-	return last_reserved;
 }
 
 /* ---- which row ---- */
@@ -266,7 +258,6 @@ conflict_raise_refused(const Verdict *v, NdGroupId group)
 
 	pg_atomic_fetch_add_u64(&nodedb_shared->aborts_conflict, 1);
 	last_index = 0;
-	last_reserved = verdict.kind == VERDICT_ABORT_RESERVED;
 	if (verdict.kind == VERDICT_ABORT_CONFLICT || verdict.kind == VERDICT_ABORT_RESERVED)
 	{
 		last_index = verdict.by_index;

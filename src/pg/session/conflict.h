@@ -17,8 +17,6 @@ pg_noreturn extern void conflict_raise_refused(const Verdict *verdict, NdGroupId
 
 /* The entry that won against the session's last refused one, and its group; then none (0). */
 extern uint64 conflict_take_index(NdGroupId *group);
-/* Was the last conflict lost against a reservation? Then others stand in line. */
-extern bool conflict_was_reserved(void);
 
 /* What a client that lost should do, and why the server did not do it for him. Set by retry/, which stands outside of sessions. */
 extern const char *(*conflict_hint) (void);

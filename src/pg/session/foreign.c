@@ -65,7 +65,7 @@ static void reserve_part(TxnPart *part)
 {
 	TimestampTz began = GetCurrentTimestamp();
 
-	while (part->n_keys > 0 && !session_reserve(part->group, part->keys, part->n_keys, 0))
+	while (part->n_keys > 0 && !session_reserve(part->group, part->keys, part->n_keys, true))
 	{
 		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
 			ereport(

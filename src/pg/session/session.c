@@ -24,6 +24,10 @@
 #include "role.h"
 #include "capture/readset.h"
 #include "capture/writeset.h"
+#include "locks/on_conflict.h"
+#include "locks/owner.h"
+#include "locks/rows.h"
+#include "locks/waiting.h"
 
 #include "access/parallel.h"
 #include "access/xact.h"
@@ -44,6 +48,7 @@
 
 static emit_log_hook_type prev_emit_log = NULL;
 static ExecutorStart_hook_type prev_executor_start = NULL;
+static ExecutorRun_hook_type prev_executor_run = NULL;
 
 static bool rolled_back_idle = false;	/* this block was rolled back under an idle client */
 static bool touched = false;			/* this transaction has announced itself in its slot */
@@ -128,6 +133,16 @@ session_enter_commit(void)
 		slot->committing = true;
 	SpinLockRelease(&slot->kick_lock);
 	session_check_doomed();
+}
+
+void
+session_leave_commit(void)
+{
+	NodedbSlot *slot = nodedb_my_slot();
+
+	SpinLockAcquire(&slot->kick_lock);
+	slot->committing = false;
+	SpinLockRelease(&slot->kick_lock);
 }
 
 static void
@@ -246,6 +261,8 @@ executor_start(QueryDesc *query, int eflags)
 		pgstat_track_counts = true; /* tableam/below.c finds by them what C code changes */
 		if (!(eflags & EXEC_FLAG_EXPLAIN_ONLY))
 		{
+			on_conflict_note_plan(query->plannedstmt);
+			row_locks_prefetch(query);
 			read_before_executor(query);
 			/* Behind it: the claim reads only what is applied here, and must not be what settles the snapshot. */
 			if (changes)
@@ -259,6 +276,13 @@ executor_start(QueryDesc *query, int eflags)
 	if (ours)
 		serial_executor_started(query, eflags);
 	tableam_scan_cover = outer;
+}
+
+static void
+executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+{
+	pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
+	row_locks_settle();
 }
 
 /* ---- kick-out ---- */
@@ -288,6 +312,7 @@ emit_log(ErrorData *edata)
 		prev_emit_log(edata);
 	if (edata->elevel < ERROR || nodedb_shared == NULL || AmBackgroundWorkerProcess() || MyProc == NULL)
 		return;
+	lock_waiting_explain(edata);
 	if (edata->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN && lock_sessions_lost())
 		conflict_turn_into_unlocked(edata);
 	/* Its savepoints are gone as well: to go back to one is what many clients do first. */
@@ -353,6 +378,7 @@ end_of_transaction(void)
 		SpinLockRelease(&slot->kick_lock);
 		touched = false;
 	}
+	row_locks_forget(true);
 	writeset_reset();
 	readset_reset();
 	serial_forget();
@@ -409,6 +435,8 @@ subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId par
 	commit_subxact(event);
 	if (event == SUBXACT_EVENT_ABORT_SUB)
 	{
+		lock_owner_abort_subtransaction(mine);
+		row_locks_forget(false);
 		serial_forget();
 		idempotency_forget();
 	}
@@ -425,4 +453,6 @@ session_init(void)
 	emit_log_hook = emit_log;
 	prev_executor_start = ExecutorStart_hook;
 	ExecutorStart_hook = executor_start;
+	prev_executor_run = ExecutorRun_hook;
+	ExecutorRun_hook = executor_run;
 }

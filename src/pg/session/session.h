@@ -29,16 +29,18 @@ extern void session_check_doomed(void);
 extern bool session_is_doomed(void);	/* also while it aborts */
 /* Before the TXN is proposed: raises 40001 if doomed; afterwards the transaction can only be demoted. */
 extern void session_enter_commit(void);
+/* The proposal was refused, and the transaction goes on: it can be asked to die again. */
+extern void session_leave_commit(void);
 /* This transaction wrote something local (heap): its commit must flush WAL. */
 extern void session_note_local_write(void);
 /*
- * Put a RESERVE entry for these keys into the group's log, and wait until they are this transaction's and everything before is applied here. Others that hold them, or asked
- * before, are waited for, first come, first served. false: not its turn within nodedb.commit_timeout; or, at once, the queue is full, or this transaction has reserved something in
- * the group before and asks for more that others hold (try again later). ereports when there is no quorum, and after lock_timeout. The reservation ends with the
- * transaction; or, when age is not 0, after so many entries, which takes the protection and nothing else. Who reserves in several groups does so in ascending order: then nobody waits
- * in a circle.
+ * Puts a RESERVE entry for these keys into the group's log, and waits until they are this transaction's and everything before is applied here. The reservation ends with the
+ * transaction. If `queues` is set, others that hold the keys or asked before are waited for, as for a lock. Reserving groups in ascending order avoids deadlocks.
+ *
+ * Returns false if the keys are busy and the request cannot wait: `queues` is not set, the queue is full, or the transaction has reserved something in the group before. While some
+ * member has no deadlock detector, it also does so after nodedb.commit_timeout. Raises an error when there is no quorum, and after lock_timeout.
  */
-extern bool session_reserve(NdGroupId group, EntryKey *keys, uint32 n, uint64 age);
+extern bool session_reserve(NdGroupId group, EntryKey *keys, uint32 n, bool queues);
 /* Did the last one that succeeded have to wait for others? */
 extern bool session_reserve_waited(void);
 

@@ -108,6 +108,7 @@ Datum nodedb_tableam_handler(PG_FUNCTION_ARGS)
 		routine.scan_begin = tableam_scan_begin;
 		pg_set_bitmap_next_block(&routine, tableam_scan_bitmap_next_block);
 		routine.scan_bitmap_next_tuple = tableam_scan_bitmap_next_tuple;
+		routine.index_fetch_begin = tableam_index_fetch_begin;
 		routine.index_fetch_tuple = tableam_index_fetch_tuple;
 		routine.tuple_fetch_row_version = tableam_tuple_fetch_row_version;
 		routine.relation_toast_am = relation_toast_am;

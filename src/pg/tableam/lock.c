@@ -7,17 +7,75 @@
 #include "tableam.h"
 
 #include "catalog/pg_class.h"
+#include "locks/rows.h"
 #include "role.h"
 #include "capture/writeset.h"
 #include "utils/rel.h"
+#include "utils/snapmgr.h"
+
+static TM_Result report_busy(Relation rel, LockWaitPolicy wait_policy)
+{
+	if (wait_policy == LockWaitError)
+		ereport(ERROR,
+				(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+				 errmsg("could not obtain lock on row in relation \"%s\"", RelationGetRelationName(rel))));
+	return TM_WouldBlock;
+}
+
+/* KEY SHARE becomes SHARE for a row that other nodes can only find by all of its values. */
+static LockTupleMode needed_mode(Relation rel, ItemPointer tid, TupleTableSlot *slot, LockTupleMode mode)
+{
+	if (mode != LockTupleKeyShare || OidIsValid(rel->rd_pkindex) || !tableam_heap->tuple_fetch_row_version(rel, tid, SnapshotAny, slot))
+		return mode;
+	return writeset_row_lock_mode(rel, slot, mode);
+}
+
+/*
+ * Heap would follow an updated row and lock its newest version without the cluster's lock, and that
+ * version may have another key. So the versions are followed here.
+ */
+static TM_Result lock_with_cluster(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot, CommandId cid, LockTupleMode mode,
+								   LockWaitPolicy wait_policy, uint8 flags, TM_FailureData *tmfd)
+{
+	ItemPointerData version = *tid;
+	bool		traversed = false;
+	TM_Result	result;
+
+	for (;;)
+	{
+		ItemPointerData tried = version;
+
+		tmfd->traversed = false;
+		if (!row_locks_before_lock(rel, &version, mode, wait_policy))
+			return report_busy(rel, wait_policy);
+		result = tableam_heap->tuple_lock(rel, &version, snapshot, slot, cid, mode, wait_policy, flags & ~TUPLE_LOCK_FLAG_FIND_LAST_VERSION, tmfd);
+		if (result != TM_Updated || !(flags & TUPLE_LOCK_FLAG_FIND_LAST_VERSION))
+			break;
+		version = tried;
+		/* The row was deleted, moved to another partition, or changed by this transaction. Heap says which. */
+		if (!row_locks_find_latest(rel, &version) || ItemPointerEquals(&version, &tried) || row_locks_is_own_version(rel, &version))
+		{
+			*tid = tried;
+			return tableam_heap->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
+		}
+		traversed = true;
+	}
+	*tid = version;
+	tmfd->traversed = traversed;
+	return result;
+}
 
 TM_Result tableam_tuple_lock(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot, CommandId cid, LockTupleMode mode,
 							 LockWaitPolicy wait_policy, uint8 flags, TM_FailureData *tmfd)
 {
-	TM_Result	result = tableam_heap->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
+	TM_Result	result;
 
-	if (result == TM_Ok && !apply_active && rel->rd_rel->relkind == RELKIND_RELATION &&
-		rel->rd_rel->relpersistence == RELPERSISTENCE_PERMANENT)
+	if (apply_active || rel->rd_rel->relkind != RELKIND_RELATION || rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT)
+		return tableam_heap->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
+	mode = needed_mode(rel, tid, slot, mode);
+	result = lock_with_cluster(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
+	row_locks_after(result);
+	if (result == TM_Ok)
 		writeset_row_lock(rel, slot, mode);
 	return result;
 }

@@ -2,7 +2,7 @@
  * modify.c: row changes: heap does them, then they are written down.
  *
  * Invariants:
- * 1. Heap first: only what heap reported as done enters the write set. An error in between aborts the (sub)transaction, which cuts both.
+ * 1. The cluster lock comes first (locks/rows.h), then heap: only what heap reported as done enters the write set. An error in between aborts the (sub)transaction, which cuts both.
  * 2. A speculative insertion is written down when it is confirmed.
  * 3. The key of an updated row gets the lock mode that heap found, since that is what the other sessions of this node compete with.
  */
@@ -13,6 +13,7 @@
 #include "catalog/pg_class.h"
 #include "commands/extension.h"
 #include "ddl/ddl.h"
+#include "locks/rows.h"
 #include "session/session.h"
 #include "storage/bufmgr.h"
 #include "own_table.h"
@@ -46,10 +47,21 @@ static void fetch_old(Relation rel, ItemPointer tid, HeapTuple tuple, Buffer *bu
 			 RelationGetRelationName(rel));
 }
 
+static void lock_new_rows(Relation rel, TupleTableSlot **slots, int n_slots)
+{
+	for (int i = 0; i < n_slots; i++)
+	{
+		row_locks_before_insert(rel, slots[i]);
+		row_locks_after(TM_Ok);
+	}
+}
+
 void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int options, BulkInsertState bistate)
 {
 	bool		captures = tableam_captures(rel);
 
+	if (captures)
+		lock_new_rows(rel, &slot, 1);
 	tableam_heap->tuple_insert(rel, slot, cid, options, bistate);
 	below_note(rel, 1);
 	if (captures)
@@ -59,7 +71,8 @@ void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int
 void tableam_tuple_insert_speculative(Relation rel, TupleTableSlot *slot, CommandId cid, int options, BulkInsertState bistate,
 									  uint32 token)
 {
-	(void) tableam_captures(rel);
+	if (tableam_captures(rel))
+		row_locks_before_insert(rel, slot);
 	tableam_heap->tuple_insert_speculative(rel, slot, cid, options, bistate, token);
 	below_note(rel, 1);
 }
@@ -69,7 +82,10 @@ void tableam_tuple_complete_speculative(Relation rel, TupleTableSlot *slot, uint
 	tableam_heap->tuple_complete_speculative(rel, slot, token, succeeded);
 	if (!succeeded)
 		below_note(rel, 1);		/* heap has deleted it */
-	if (succeeded && tableam_captures(rel))
+	if (!tableam_captures(rel))
+		return;
+	row_locks_after(succeeded ? TM_Ok : TM_Deleted);
+	if (succeeded)
 		writeset_insert(rel, slot);
 }
 
@@ -77,6 +93,8 @@ void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, Com
 {
 	bool		captures = tableam_captures(rel);
 
+	if (captures)
+		lock_new_rows(rel, slots, n_slots);
 	tableam_heap->multi_insert(rel, slots, n_slots, cid, options, bistate);
 	below_note(rel, n_slots);
 	if (captures)
@@ -88,8 +106,13 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 							   TM_FailureData *tmfd, bool changing_part)
 {
 	bool		captures = tableam_captures(rel);
-	TM_Result	result = tableam_heap->tuple_delete(rel, tid, cid, snapshot, crosscheck, wait, tmfd, changing_part);
+	TM_Result	result;
 
+	if (captures)
+		row_locks_before_delete(rel, tid);
+	result = tableam_heap->tuple_delete(rel, tid, cid, snapshot, crosscheck, wait, tmfd, changing_part);
+	if (captures)
+		row_locks_after(result);
 	if (result == TM_Ok)
 		below_note(rel, 1);
 	if (captures && result == TM_Ok)
@@ -109,8 +132,13 @@ TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *s
 {
 	bool		captures = tableam_captures(rel);
 	ItemPointerData old_tid = *otid;	/* the caller's pointer may be the slot's own, which heap moves to the new version */
-	TM_Result	result = tableam_heap->tuple_update(rel, otid, slot, cid, snapshot, crosscheck, wait, tmfd, lockmode, update_indexes);
+	TM_Result	result;
 
+	if (captures)
+		row_locks_before_update(rel, otid, slot);
+	result = tableam_heap->tuple_update(rel, otid, slot, cid, snapshot, crosscheck, wait, tmfd, lockmode, update_indexes);
+	if (captures)
+		row_locks_after(result);
 	if (result == TM_Ok)
 		below_note(rel, 1);
 	if (captures && result == TM_Ok)

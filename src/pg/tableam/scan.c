@@ -10,6 +10,8 @@
 #include "tableam.h"
 
 #include "capture/readset.h"
+#include "locks/on_conflict.h"
+#include "locks/rows.h"
 #include "session/read.h"
 #include "utils/snapmgr.h"
 
@@ -48,6 +50,12 @@ bool tableam_scan_bitmap_next_tuple(PG_BITMAP_PARAMETERS)
 	return found;
 }
 
+struct IndexFetchTableData *tableam_index_fetch_begin(Relation rel)
+{
+	on_conflict_watch_indexes(rel);
+	return tableam_heap->index_fetch_begin(rel);
+}
+
 bool tableam_index_fetch_tuple(struct IndexFetchTableData *scan, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot, bool *call_again,
 							   bool *all_dead)
 {
@@ -55,7 +63,10 @@ bool tableam_index_fetch_tuple(struct IndexFetchTableData *scan, ItemPointer tid
 	bool		found = tableam_heap->index_fetch_tuple(scan, tid, snapshot, slot, call_again, all_dead);
 
 	if (found && snapshot->snapshot_type == SNAPSHOT_DIRTY)
+	{
 		read_duplicate_found(scan->rel, &root);
+		row_locks_value_found();
+	}
 	if (unlikely(IsolationIsSerializable()) && IsMVCCSnapshot(snapshot) && readset_wanted(scan->rel))
 	{
 		if (tableam_scan_cover.relid != RelationGetRelid(scan->rel))

@@ -35,6 +35,7 @@ extern TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nke
 										uint32 flags);
 extern bool tableam_scan_bitmap_next_block(TableScanDesc scan, struct TBMIterateResult *page);
 extern bool tableam_scan_bitmap_next_tuple(PG_BITMAP_PARAMETERS);
+extern struct IndexFetchTableData *tableam_index_fetch_begin(Relation rel);
 extern bool tableam_index_fetch_tuple(struct IndexFetchTableData *scan, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot,
 									  bool *call_again, bool *all_dead);
 extern bool tableam_tuple_fetch_row_version(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot);

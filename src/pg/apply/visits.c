@@ -1,0 +1,444 @@
+/*
+ * visits.c: locks tables on this node for transactions of the whole cluster (visits.h).
+ *
+ * The applier holds the strong lock itself, because it has to replay the owner's transaction. But
+ * it must not wait for that lock, because the sessions in its way may be waiting for the applier.
+ * If the table is busy:
+ *
+ * 1. The applier *pins* the table with ROW EXCLUSIVE. PostgreSQL lets a holder pass any waiter.
+ * 2. A *queue worker* waits for the strong lock, so that later statements queue behind it. On the
+ *    origin's node the owner's backend does that itself.
+ * 3. When the last other holder is gone, the applier takes the strong lock ahead of the queue. On
+ *    the origin's node it gives up the pin instead, once the request is ready.
+ *
+ * Invariants:
+ * 1. No queue worker, and no owner whose request is not ready, waits while the table is unpinned.
+ * 2. The applier waits for a lock here for BLOCKED_MS at most.
+ */
+#include "visits.h"
+
+#include "background.h"
+#include "locks/shared.h"
+#include "locks/waiting.h"
+#include "scope.h"
+#include "shmem.h"
+#include "subtransaction.h"
+
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "miscadmin.h"
+#include "pgstat.h"
+#include "storage/ipc.h"
+#include "storage/procarray.h"
+#include "tcop/tcopprot.h"
+#include "utils/inval.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+
+#define BLOCKED_MS 5
+#define EAGER_POLL_MS 1
+#define EAGER_FOR_MS 100 /* most transactions that are in the way end sooner */
+#define POLL_MS 10
+
+PGDLLEXPORT void nodedb_queue_worker_main(Datum arg);
+
+/* What this process has for the shared visit with the same position. */
+typedef struct HeldVisit
+{
+	bool looked_up;
+	bool pinned;
+	bool locked;
+	bool finished; /* nothing is left to do until the visit ends */
+	LOCKTAG tag;
+	LOCKMODE mode;
+	BackgroundWorkerHandle *queue_worker;
+} HeldVisit;
+
+static HeldVisit held[LOCK_VISITS];
+static bool any_held;
+static bool locks_lost;
+static bool unfinished = true; /* a new applier looks at what its predecessor has left */
+static TimestampTz changed_at;
+
+/* ---- the queue worker ---- */
+
+typedef struct QueueRequest
+{
+	LOCKTAG tag;
+	LOCKMODE mode;
+	uint32 position;
+} QueueRequest;
+
+StaticAssertDecl(sizeof(QueueRequest) <= BGW_EXTRALEN, "a request fits into bgw_extra");
+
+static void set_queue_state(uint32 i, bool starting, int pid)
+{
+	SpinLockAcquire(&lock_shared->visit_lock);
+	lock_shared->visits[i].queue_starting = starting;
+	lock_shared->visits[i].queue_pid = pid;
+	SpinLockRelease(&lock_shared->visit_lock);
+}
+
+/* Being stopped is the normal end, so it leaves no message in the log. */
+static void exit_quietly(ErrorData *error)
+{
+	error->output_to_server &= error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN;
+}
+
+static void exit_with_success(int code, Datum arg)
+{
+	AbortOutOfAnyTransaction();
+}
+
+void nodedb_queue_worker_main(Datum arg)
+{
+	QueueRequest request;
+
+	memcpy(&request, MyBgworkerEntry->bgw_extra, sizeof(request));
+	pqsignal(SIGTERM, die);
+	emit_log_hook = exit_quietly;
+	BackgroundWorkerUnblockSignals();
+	pg_connect_worker(NULL);
+	before_shmem_exit(exit_with_success, (Datum) 0);
+	LockTimeout = 0;
+	set_queue_state(request.position, false, MyProcPid);
+	StartTransactionCommand();
+	pgstat_report_activity(STATE_RUNNING, "waiting for a table lock of another node");
+	(void) LockAcquire(&request.tag, request.mode, false, false);
+	proc_exit(0);
+}
+
+static bool queue_worker_runs(HeldVisit *visit)
+{
+	pid_t pid;
+
+	if (visit->queue_worker != NULL &&
+		GetBackgroundWorkerPid(visit->queue_worker, &pid) == BGWH_STOPPED)
+	{
+		pfree(visit->queue_worker);
+		visit->queue_worker = NULL;
+		set_queue_state((uint32) (visit - held), false, 0);
+	}
+	return visit->queue_worker != NULL;
+}
+
+/* Without a free worker the applier only polls, and later statements can overtake the request. */
+static void start_queue_worker(uint32 i)
+{
+	QueueRequest request = {held[i].tag, held[i].mode, i};
+
+	if (queue_worker_runs(&held[i]))
+		return;
+	set_queue_state(i, true, 0);
+	if (!background_start_with("nodedb queue worker", "nodedb_queue_worker_main", &request,
+							   sizeof(request), &held[i].queue_worker))
+		set_queue_state(i, false, 0);
+}
+
+static void stop_queue_worker(HeldVisit *visit)
+{
+	if (!queue_worker_runs(visit))
+		return;
+	TerminateBackgroundWorker(visit->queue_worker);
+	(void) WaitForBackgroundWorkerShutdown(visit->queue_worker);
+	(void) queue_worker_runs(visit);
+}
+
+/* ---- the owner's backend, on its own node ---- */
+
+static bool is_own(const SharedVisit *shared)
+{
+	return shared->id.node == nodedb_shared->self;
+}
+
+static PGPROC *owner_process(const SharedVisit *shared)
+{
+	PGPROC *proc = BackendPidGetProc((int) locks_owner_pid(shared->id.owner));
+
+	return proc != NULL && pg_backend(proc) >= 0 ? proc : NULL;
+}
+
+/* If the backend is in the queue when its pin goes too early, it leaves it and starts again. */
+static void tell_owner(const SharedVisit *shared, bool pinned, bool too_early)
+{
+	PGPROC *proc = owner_process(shared);
+	LockSlot *slot;
+	LockWait wait;
+
+	if (proc == NULL)
+		return;
+	slot = &lock_slots[pg_backend(proc)];
+	SpinLockAcquire(&slot->lock);
+	if (pinned ||
+		(slot->pinned_owner == shared->id.owner && slot->pinned_number == shared->id.number))
+	{
+		slot->pinned_owner = shared->id.owner;
+		slot->pinned_number = pinned ? shared->id.number : 0;
+	}
+	wait = slot->wait;
+	SpinLockRelease(&slot->lock);
+	if (too_early && wait.id != 0 && wait.kind == LOCK_WAIT_TABLE &&
+		wait.number == shared->id.number)
+		lock_waiting_interrupt(proc, wait.id, LOCKS_RESTART);
+	SetLatch(&proc->procLatch);
+}
+
+/* ---- locks ---- */
+
+static bool try_lock(const HeldVisit *visit, LOCKMODE mode)
+{
+	bool got = LockAcquire(&visit->tag, mode, true, true) != LOCKACQUIRE_NOT_AVAIL;
+
+	any_held |= got;
+	return got;
+}
+
+static bool try_pin(HeldVisit *visit)
+{
+	if (!visit->pinned && visit->mode >= ShareLock)
+		visit->pinned = try_lock(visit, RowExclusiveLock);
+	return visit->pinned;
+}
+
+static void release_pin(HeldVisit *visit)
+{
+	if (visit->pinned)
+		(void) LockRelease(&visit->tag, RowExclusiveLock, true);
+	visit->pinned = false;
+}
+
+static void wait_for_lock(void *arg)
+{
+	const HeldVisit *visit = arg;
+
+	(void) LockAcquire(&visit->tag, visit->mode, true, false);
+}
+
+static bool is_lock_timeout(void *arg, const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE ||
+		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
+}
+
+/* Before PostgreSQL 17, only a request that is willing to wait can pass the queue. */
+static bool try_to_pass_queue(HeldVisit *visit)
+{
+	int holder_count;
+	bool got;
+
+	(void) GetLockConflicts(&visit->tag, visit->mode, &holder_count);
+	if (holder_count > 0)
+		return false;
+	LockTimeout = BLOCKED_MS;
+	got = subtransaction_try(wait_for_lock, is_lock_timeout, visit);
+	LockTimeout = 0;
+	any_held |= got;
+	return got;
+}
+
+/* ---- one visit ---- */
+
+static void set_progress(uint32 i, LockVisitProgress progress)
+{
+	SharedVisit *shared = &lock_shared->visits[i];
+	bool changes;
+
+	SpinLockAcquire(&lock_shared->visit_lock);
+	changes = shared->progress < progress;
+	if (changes)
+		shared->progress = progress;
+	shared->relid = held[i].tag.locktag_field2;
+	SpinLockRelease(&lock_shared->visit_lock);
+	if (!changes || progress == VISIT_WAITING)
+		return;
+	pg_atomic_write_u32(&lock_shared->progress_changed, 1);
+	nodedb_wake(&nodedb_shared->raft_latch);
+}
+
+/* An object of this node alone that has the same name is not locked. */
+static void look_up_table(uint32 i, const SharedVisit *shared)
+{
+	Oid schema = get_namespace_oid(shared->note.schema, true);
+	Oid relid = OidIsValid(schema) ? get_relname_relid(shared->note.name, schema) : InvalidOid;
+
+	if (OidIsValid(relid) && ddl_relation_scope(relid) != DDL_CLUSTER)
+		relid = InvalidOid;
+	SET_LOCKTAG_RELATION(held[i].tag, MyDatabaseId, relid);
+	held[i].mode = lock_shared_table_mode(shared->spec.mode);
+	/* The table lock that an inactive visit waits for may rename or replace the table. */
+	held[i].looked_up = shared->state != VISIT_INACTIVE;
+	set_progress(i, shared->state != VISIT_INACTIVE ? VISIT_WAITING : VISIT_UNSEEN);
+}
+
+static void serve_other_node(uint32 i, const SharedVisit *shared)
+{
+	HeldVisit *visit = &held[i];
+
+	if (shared->progress == VISIT_REFUSED || !OidIsValid(visit->tag.locktag_field2))
+		visit->finished = true;
+	else if (try_lock(visit, visit->mode))
+		visit->locked = true;
+	else if ((shared->spec.flags & LOCKS_NOWAIT) && shared->progress != VISIT_LOCKED)
+	{
+		set_progress(i, VISIT_REFUSED);
+		visit->finished = true;
+	}
+	else if (try_pin(visit) && try_to_pass_queue(visit))
+		visit->locked = true;
+	else if (visit->pinned || visit->mode < ShareLock)
+		start_queue_worker(i);
+	visit->finished |= visit->locked;
+	if (!visit->finished)
+		return;
+	set_progress(i, VISIT_LOCKED);
+	stop_queue_worker(visit);
+	release_pin(visit);
+}
+
+static void serve_own_node(uint32 i, const SharedVisit *shared)
+{
+	HeldVisit *visit = &held[i];
+	bool ready =
+		shared->state == VISIT_COMPLETE && nodedb_watermark(shared->note.group) >= shared->index;
+	bool nowait = (shared->spec.flags & LOCKS_NOWAIT) != 0;
+
+	if (ready)
+	{
+		release_pin(visit);
+		visit->finished = true;
+		tell_owner(shared, true, false);
+	}
+	else if (!nowait && !visit->pinned && OidIsValid(visit->tag.locktag_field2) && try_pin(visit))
+		tell_owner(shared, true, false);
+}
+
+static void end_visit(uint32 i, const SharedVisit *shared)
+{
+	HeldVisit *visit = &held[i];
+
+	stop_queue_worker(visit);
+	if (is_own(shared))
+		tell_owner(shared, false, visit->pinned);
+	release_pin(visit);
+	if (visit->locked)
+		(void) LockRelease(&visit->tag, visit->mode, true);
+	*visit = (HeldVisit){0};
+	SpinLockAcquire(&lock_shared->visit_lock);
+	lock_shared->visits[i].state = VISIT_FREE;
+	SpinLockRelease(&lock_shared->visit_lock);
+}
+
+/* Visits that end go first. Returns true if one of them waits for entries to be applied. */
+static bool end_visits(uint32 end, uint64 *awaited_index)
+{
+	SharedVisit shared;
+
+	*awaited_index = 0;
+	for (uint32 i = 0; i < end; i++)
+	{
+		if (!lock_shared_visit(i, &shared) || shared.state != VISIT_LEFT)
+			continue;
+		if (!held[i].locked || nodedb_watermark(LOCKS_TABLE_GROUP) >= shared.index)
+			end_visit(i, &shared);
+		else
+			*awaited_index = Max(*awaited_index, shared.index);
+	}
+	return *awaited_index != 0;
+}
+
+/* Returns true if the visit needs another look. */
+static bool serve_visit(uint32 i, const SharedVisit *shared, bool earlier_commit_awaited)
+{
+	HeldVisit *visit = &held[i];
+
+	if (!visit->looked_up)
+	{
+		/* The name means the right table only after the schema changes before it. */
+		if (nodedb_watermark(LOCKS_TABLE_GROUP) < shared->note.schema_index ||
+			earlier_commit_awaited)
+			return true;
+		look_up_table(i, shared);
+	}
+	if (shared->state == VISIT_INACTIVE)
+		return false;
+	if (is_own(shared))
+		serve_own_node(i, shared);
+	else
+		serve_other_node(i, shared);
+	return !visit->finished;
+}
+
+/* ---- all visits ---- */
+
+void visits_note_abort(void)
+{
+	locks_lost |= any_held;
+	any_held = false;
+}
+
+static void forget_lost_locks(uint32 end)
+{
+	SharedVisit shared;
+
+	for (uint32 i = 0; i < end; i++)
+	{
+		if (!held[i].pinned && !held[i].locked)
+			continue;
+		stop_queue_worker(&held[i]);
+		if (lock_shared_visit(i, &shared) && is_own(&shared))
+			tell_owner(&shared, false, true);
+		held[i].pinned = held[i].locked = held[i].finished = false;
+	}
+	locks_lost = false;
+}
+
+static void serve_all(void)
+{
+	uint32 end = pg_atomic_read_u32(&lock_shared->visit_end);
+	SharedVisit shared;
+	uint64 awaited_index;
+	bool awaits;
+
+	if (locks_lost)
+		forget_lost_locks(end);
+	StartTransactionCommand();
+	unfinished = awaits = end_visits(end, &awaited_index);
+	for (uint32 i = 0; i < end; i++)
+		if (!held[i].finished && lock_shared_visit(i, &shared) && shared.state != VISIT_LEFT)
+			unfinished |= serve_visit(i, &shared, awaits);
+	CommitTransactionCommand();
+}
+
+long visits_serve(void)
+{
+	MemoryContext context = CurrentMemoryContext;
+	bool changed = pg_atomic_read_u32(&lock_shared->visits_changed) != 0 &&
+				   pg_atomic_exchange_u32(&lock_shared->visits_changed, 0) != 0;
+
+	if (!changed && !unfinished && !locks_lost)
+		return -1;
+	if (changed)
+		changed_at = GetCurrentTimestamp();
+	PG_TRY();
+	{
+		serve_all();
+	}
+	PG_CATCH();
+	{
+		/* For example, the server's lock table is full. */
+		HOLD_INTERRUPTS();
+		FlushErrorState();
+		AbortCurrentTransaction();
+		RESUME_INTERRUPTS();
+		LockTimeout = 0;
+		unfinished = true;
+	}
+	PG_END_TRY();
+	MemoryContextSwitchTo(context);
+	if (!unfinished)
+		return -1;
+	return TimestampDifferenceExceeds(changed_at, GetCurrentTimestamp(), EAGER_FOR_MS)
+			   ? POLL_MS
+			   : EAGER_POLL_MS;
+}

@@ -1,0 +1,18 @@
+/*
+ * visits.h: the applier holds this node's part of the cluster's table locks.
+ */
+#ifndef NODEDB_APPLY_VISITS_H
+#define NODEDB_APPLY_VISITS_H
+
+#include "nodedb.h"
+
+/*
+ * Takes and releases table locks. The applier calls it outside any transaction, before each batch
+ * and before it sleeps. It raises no error. Returns the milliseconds after which it wants to be
+ * called again, or -1 if only the raft worker can give it more to do.
+ */
+extern long visits_serve(void);
+/* Call it when the applier's transaction aborts, because that releases its session locks too. */
+extern void visits_note_abort(void);
+
+#endif

@@ -1,0 +1,353 @@
+/*
+ * wait_graph.c: what the processes of this node wait for, and which processes here block others
+ * (wait_graph.h). The guard does this because it takes every lock partition, which the raft worker
+ * must never wait for.
+ *
+ * Invariants:
+ * 1. A process has one wait. A wait for a cluster lock hides the heavyweight waits that it makes.
+ * 2. The applier and the queue workers never appear. A process that they block waits for the owner
+ *    of the table lock that they serve.
+ */
+#include "wait_graph.h"
+
+#include "locks/shared.h"
+#include "locks/waiting.h"
+#include "shmem.h"
+
+#include "miscadmin.h"
+#include "storage/procarray.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+
+#define TABLE_CHECK_FROM_MS                                                                        \
+	20 /* a holder of the table passes such a request at once on one server */
+#define CHECK_AGAIN_MS 1000
+
+/* When each process's current wait is to be checked next. */
+typedef struct CheckSchedule
+{
+	uint64 wait_id;
+	long due_ms;
+} CheckSchedule;
+
+static CheckSchedule *schedules; /* by slot; lives as long as the guard */
+
+typedef struct Collection
+{
+	LockData *data;
+	SharedVisit *visits;
+	uint32 visit_count;
+} Collection;
+
+/* ---- waits ---- */
+
+static bool is_applier(int pid)
+{
+	return pid == nodedb_shared->applier_pid;
+}
+
+/* Fills in all but the age, and for a heavyweight lock what it is on. False: it does not wait. */
+static bool read_wait(PGPROC *proc, LockWait *wait, LockSpec *last_row)
+{
+	int number = pg_backend(proc);
+	int pid = proc->pid;
+	LockSlot *slot;
+
+	if (pid == 0 || number < 0 || number >= MaxBackends || is_applier(pid))
+		return false;
+	slot = &lock_slots[number];
+	*wait = (LockWait){0};
+	*last_row = (LockSpec){0};
+	SpinLockAcquire(&slot->lock);
+	if (slot->wait_pid == pid)
+	{
+		*wait = slot->wait;
+		*last_row = slot->last_row;
+	}
+	SpinLockRelease(&slot->lock);
+	if (wait->id == 0)
+		*wait = (LockWait){.id = proc->waitLock != NULL ? pg_atomic_read_u64(&proc->waitStart) : 0,
+						   .timeout_ms = wait->timeout_ms};
+	wait->pid = (uint32) pid;
+	if (wait->timeout_ms == 0)
+		wait->timeout_ms = (uint32) DeadlockTimeout;
+	return wait->id != 0;
+}
+
+static long age_ms(const LockWait *wait, TimestampTz now)
+{
+	return (long) Min(Max(0, (now - (TimestampTz) wait->id) / 1000), PG_INT32_MAX);
+}
+
+static long next_due_ms(const LockWait *wait, long age)
+{
+	long next = age + CHECK_AGAIN_MS;
+
+	if (wait->kind == LOCK_WAIT_TABLE)
+		next = Min(next, Max(TABLE_CHECK_FROM_MS, 2 * age));
+	return age < wait->timeout_ms ? Min(next, wait->timeout_ms) : next;
+}
+
+static long ask_for_checks(long longest_ms)
+{
+	TimestampTz now = GetCurrentTimestamp();
+	bool due = false;
+
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		PGPROC *proc = &ProcGlobal->allProcs[i];
+		CheckSchedule *schedule;
+		LockSpec last_row;
+		LockWait wait;
+		long age;
+
+		if (!read_wait(proc, &wait, &last_row))
+			continue;
+		schedule = &schedules[Max(0, pg_backend(proc))];
+		age = age_ms(&wait, now);
+		if (schedule->wait_id != wait.id)
+			*schedule = (CheckSchedule){
+				wait.id, wait.kind == LOCK_WAIT_TABLE ? next_due_ms(&wait, 0) : wait.timeout_ms};
+		if (age >= schedule->due_ms)
+		{
+			due = true;
+			schedule->due_ms = next_due_ms(&wait, age);
+		}
+		longest_ms = Min(longest_ms, schedule->due_ms - age);
+	}
+	if (due)
+	{
+		pg_atomic_write_u32(&lock_shared->check_wanted, 1);
+		nodedb_wake(&nodedb_shared->raft_latch);
+	}
+	return longest_ms;
+}
+
+/* ---- edges ---- */
+
+static void add_edge(LockEdge edge)
+{
+	if (lock_shared->edge_count < lengthof(lock_shared->edges))
+		lock_shared->edges[lock_shared->edge_count++] = edge;
+}
+
+static bool holds_conflicting(const LockInstanceData *lock, LOCKMODE wanted)
+{
+	for (LOCKMODE mode = 1; mode <= MaxLockMode; mode++)
+		if ((lock->holdMask & LOCKBIT_ON(mode)) && DoLockModesConflict(mode, wanted))
+			return true;
+	return false;
+}
+
+static bool is_on_table(const LockInstanceData *lock, Oid relid)
+{
+	int applier = nodedb_shared->applier_pgprocno;
+
+	return lock->locktag.locktag_type == LOCKTAG_RELATION && applier >= 0 &&
+		   lock->locktag.locktag_field1 == ProcGlobal->allProcs[applier].databaseId &&
+		   lock->locktag.locktag_field2 == relid;
+}
+
+static bool is_queue_worker(const Collection *c, int pid)
+{
+	for (uint32 i = 0; i < c->visit_count; i++)
+		if (c->visits[i].queue_pid == pid)
+			return true;
+	return false;
+}
+
+/* Returns the table's hash if some visit has it, and otherwise 0. */
+static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *waiter)
+{
+	uint64 table = 0;
+
+	for (uint32 i = 0; i < c->visit_count; i++)
+	{
+		const SharedVisit *visit = &c->visits[i];
+
+		if (!is_on_table(waiter, visit->relid))
+			continue;
+		table = visit->spec.table;
+		if (visit->state != VISIT_INACTIVE && visit->state != VISIT_LEFT &&
+			DoLockModesConflict(lock_shared_table_mode(visit->spec.mode), waiter->waitLockMode))
+			add_edge((LockEdge){.waiter_node = nodedb_shared->self,
+								.waiter_pid = (uint32) waiter->leaderPid,
+								.blocker_node = visit->id.node,
+								.blocker_pid = locks_owner_pid(visit->id.owner),
+								.blocker_number = visit->id.number});
+	}
+	return table;
+}
+
+static bool serves_a_visit(const Collection *c, int pid)
+{
+	for (uint32 i = 0; i < c->visit_count; i++)
+		if (c->visits[i].id.node == nodedb_shared->self &&
+			locks_owner_pid(c->visits[i].id.owner) == (uint32) pid &&
+			c->visits[i].state == VISIT_ACTIVE)
+			return true;
+	return is_applier(pid) || is_queue_worker(c, pid);
+}
+
+/* PostgreSQL does not show the order of a queue. It is nearly always that of the start times. */
+static void add_edges_to_processes(const Collection *c, const LockInstanceData *waiter)
+{
+	for (int i = 0; i < c->data->nelements; i++)
+	{
+		const LockInstanceData *other = &c->data->locks[i];
+		bool holds;
+		bool ahead;
+
+		if (other->leaderPid == waiter->leaderPid || other->pid == 0 || is_applier(other->pid) ||
+			memcmp(&other->locktag, &waiter->locktag, sizeof(LOCKTAG)) != 0)
+			continue;
+		holds = holds_conflicting(other, waiter->waitLockMode);
+		ahead = other->waitLockMode != NoLock && other->waitStart < waiter->waitStart &&
+				other->locktag.locktag_type == LOCKTAG_RELATION &&
+				DoLockModesConflict(other->waitLockMode, waiter->waitLockMode) &&
+				!holds_conflicting(waiter, other->waitLockMode) && !serves_a_visit(c, other->pid);
+		if (holds || ahead)
+			add_edge((LockEdge){.waiter_node = nodedb_shared->self,
+								.waiter_pid = (uint32) waiter->leaderPid,
+								.blocker_node = nodedb_shared->self,
+								.blocker_pid = (uint32) other->leaderPid,
+								.flags = LOCKS_EDGE_LOCAL});
+	}
+}
+
+static const LockInstanceData *awaited_lock(const Collection *c, int pid)
+{
+	for (int i = 0; i < c->data->nelements; i++)
+		if (c->data->locks[i].pid == pid && c->data->locks[i].waitLockMode != NoLock)
+			return &c->data->locks[i];
+	return NULL;
+}
+
+/* The owner of a table lock request waits for every holder here, at each stage of the request. */
+static void add_edges_of_visit(const Collection *c, const SharedVisit *visit)
+{
+	if (visit->state == VISIT_LEFT || visit->progress > VISIT_WAITING || !OidIsValid(visit->relid))
+		return;
+	/* nodedb.locks does not show the wait before later statements queue behind it. */
+	if (visit->queue_starting ||
+		(visit->queue_pid != 0 && awaited_lock(c, visit->queue_pid) == NULL))
+		return;
+	for (int i = 0; i < c->data->nelements; i++)
+	{
+		const LockInstanceData *holder = &c->data->locks[i];
+
+		if (is_on_table(holder, visit->relid) && holder->pid != 0 && !is_applier(holder->pid) &&
+			!is_queue_worker(c, holder->pid) &&
+			holds_conflicting(holder, lock_shared_table_mode(visit->spec.mode)))
+			add_edge((LockEdge){.waiter_node = visit->id.node,
+								.waiter_pid = locks_owner_pid(visit->id.owner),
+								.blocker_node = nodedb_shared->self,
+								.blocker_pid = (uint32) holder->leaderPid});
+	}
+}
+
+/* For a relation that no visit names, the key is its OID on this node. */
+static void describe_heavyweight_wait(LockWait *wait, const LockInstanceData *lock, uint64 table,
+									  const LockSpec *last_row)
+{
+	LockTagType type = (LockTagType) lock->locktag.locktag_type;
+	bool on_row =
+		type == LOCKTAG_TUPLE || type == LOCKTAG_TRANSACTION || type == LOCKTAG_SPECULATIVE_TOKEN;
+
+	wait->kind = LOCK_WAIT_OTHER;
+	wait->mode = lock_shared_key_mode(lock->waitLockMode);
+	if (type == LOCKTAG_RELATION)
+	{
+		wait->kind = LOCK_WAIT_TABLE;
+		wait->table = table;
+		wait->key =
+			is_on_table(lock, lock->locktag.locktag_field2) ? lock->locktag.locktag_field2 : 0;
+	}
+	else if (type == LOCKTAG_ADVISORY && lock->locktag.locktag_field4 <= 2)
+		wait->kind = LOCK_WAIT_ADVISORY;
+	else if (on_row && last_row->table != 0)
+	{
+		wait->kind = LOCK_WAIT_ROW;
+		wait->mode = last_row->mode;
+		wait->table = last_row->table;
+		wait->key = last_row->key;
+	}
+}
+
+static void add_process(const Collection *c, PGPROC *proc, TimestampTz now)
+{
+	const LockInstanceData *lock;
+	LockSpec last_row;
+	LockWait wait;
+
+	if (!read_wait(proc, &wait, &last_row) || is_queue_worker(c, (int) wait.pid) ||
+		lock_shared->wait_count == lengthof(lock_shared->waits))
+		return;
+	lock = awaited_lock(c, (int) wait.pid);
+	/* The lock table was read a moment before the process, which may have moved on since. */
+	if (wait.kind == 0 && (lock == NULL || (uint64) lock->waitStart != wait.id))
+		return;
+	if (lock != NULL)
+	{
+		uint64 table = add_edges_to_visits(c, lock);
+
+		add_edges_to_processes(c, lock);
+		if (wait.kind == 0)
+			describe_heavyweight_wait(&wait, lock, table, &last_row);
+	}
+	wait.age_ms = (uint32) age_ms(&wait, now);
+	lock_shared->waits[lock_shared->wait_count++] = wait;
+}
+
+static void collect_waits(void)
+{
+	uint32 end = pg_atomic_read_u32(&lock_shared->visit_end);
+	Collection c = {.visits = palloc((end + 1) * sizeof(SharedVisit))};
+	TimestampTz now;
+
+	for (uint32 i = 0; i < end; i++)
+		c.visit_count += lock_shared_visit(i, &c.visits[c.visit_count]);
+	c.data = GetLockStatusData();
+	now = GetCurrentTimestamp();
+	lock_shared->wait_count = lock_shared->edge_count = 0;
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+		add_process(&c, &ProcGlobal->allProcs[i], now);
+	for (uint32 i = 0; i < c.visit_count; i++)
+		add_edges_of_visit(&c, &c.visits[i]);
+}
+
+/* ---- the guard's turn ---- */
+
+static void carry_out_verdicts(void)
+{
+	uint32 begin = pg_atomic_read_u32(&lock_shared->verdict_begin);
+	uint32 end = pg_atomic_read_u32(&lock_shared->verdict_end);
+
+	pg_read_barrier();
+	for (; begin != end; begin++)
+	{
+		SharedVerdict verdict = lock_shared->verdicts[begin % LOCK_VERDICTS];
+		PGPROC *proc = BackendPidGetProc(verdict.pid);
+
+		if (proc != NULL)
+			lock_waiting_interrupt(proc, verdict.wait_id, verdict.verdict);
+		pg_atomic_write_u32(&lock_shared->verdict_begin, begin + 1);
+	}
+}
+
+long wait_graph_serve(long longest_ms)
+{
+	uint32 asked = pg_atomic_read_u32(&lock_shared->collect_asked);
+
+	if (schedules == NULL)
+		schedules = MemoryContextAllocZero(TopMemoryContext, MaxBackends * sizeof(CheckSchedule));
+	carry_out_verdicts();
+	if (asked != pg_atomic_read_u32(&lock_shared->collect_done))
+	{
+		collect_waits();
+		pg_write_barrier();
+		pg_atomic_write_u32(&lock_shared->collect_done, asked);
+		nodedb_wake(&nodedb_shared->raft_latch);
+	}
+	return lock_shared_enabled() ? ask_for_checks(longest_ms) : longest_ms;
+}

@@ -1,0 +1,16 @@
+/*
+ * wait_graph.h: the guard's part in deadlock detection across nodes.
+ */
+#ifndef NODEDB_APPLY_WAIT_GRAPH_H
+#define NODEDB_APPLY_WAIT_GRAPH_H
+
+#include "nodedb.h"
+
+/*
+ * Asks for a deadlock check when a wait has lasted for deadlock_timeout, reports this node's waits
+ * when the raft worker asks, and carries out verdicts. Returns the milliseconds until the next
+ * check is due, or `longest_ms` if that is sooner.
+ */
+extern long wait_graph_serve(long longest_ms);
+
+#endif

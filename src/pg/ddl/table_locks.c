@@ -1,0 +1,259 @@
+/*
+ * table_locks.c: takes the cluster's table locks for schema changes and LOCK TABLE.
+ *
+ * PostgreSQL has no hook between a command's privilege check and its lock, so the locks are taken
+ * before the command runs, in the modes that it is known to use.
+ *
+ * Invariants:
+ * 1. A user who may not run the command locks nothing.
+ * 2. A mode is never weaker than what the command takes on a replica. Where it is not known
+ *    exactly it is stronger, because a later upgrade could deadlock where one server would not.
+ * 3. Modes below SHARE stay on their node in a schema change. They block no reader and no writer,
+ *    and the appliers' locks order them with the strong ones.
+ */
+#include "table_locks.h"
+
+#include "ddl.h"
+
+#include "capture/writeset.h"
+#include "locks/owner.h"
+#include "locks/tables.h"
+#include "session/session.h"
+
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_attrdef.h"
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_inherits.h"
+#include "catalog/pg_policy.h"
+#include "catalog/pg_rewrite.h"
+#include "catalog/pg_trigger.h"
+#include "commands/tablecmds.h"
+#include "miscadmin.h"
+#include "optimizer/optimizer.h"
+#include "rewrite/rewriteHandler.h"
+#include "utils/acl.h"
+#include "utils/lsyscache.h"
+
+/* ---- modes ---- */
+
+static bool is_partition_of(Oid relid, RangeVar *name)
+{
+	Oid top = RangeVarGetRelid(name, NoLock, true);
+
+	return OidIsValid(top) && list_member_oid(find_all_inheritors(top, NoLock, NULL), relid);
+}
+
+static LOCKMODE alter_table_mode(AlterTableStmt *stmt, Oid relid)
+{
+	const AlterTableCmd *first = linitial_node(AlterTableCmd, stmt->cmds);
+
+	/* Writers of the other partitions are excluded too, because their routing changes. */
+	if (first->subtype == AT_AttachPartition)
+		return is_partition_of(relid, ((PartitionCmd *) first->def)->name) ? AccessExclusiveLock
+																		   : ShareRowExclusiveLock;
+	if (first->subtype == AT_DetachPartition)
+		return AccessExclusiveLock;
+	return Max(ShareRowExclusiveLock, AlterTableGetLockLevel(stmt->cmds));
+}
+
+LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
+{
+	LOCKMODE mode = ddl_lock_mode(c->stmt);
+
+	/* Members without table locks rely on the strongest key to refuse what is in the way. */
+	if (mode < ShareLock || lock_owner_policy() == LOCK_POLICY_NONE)
+		return mode;
+	if (list_member_oid(c->only_referenced, relid))
+		return ShareRowExclusiveLock;
+	switch (nodeTag(c->stmt))
+	{
+		case T_IndexStmt:
+			return ShareLock;
+		case T_AlterTableStmt:
+			return alter_table_mode((AlterTableStmt *) c->stmt, relid);
+		case T_CreateStmt:
+			return ((CreateStmt *) c->stmt)->partbound != NULL ? mode : ShareRowExclusiveLock;
+		case T_CreateTrigStmt:
+		case T_AlterSeqStmt:
+			return ShareRowExclusiveLock;
+		case T_RefreshMatViewStmt:
+			return ((RefreshMatViewStmt *) c->stmt)->concurrent ? ExclusiveLock : mode;
+		default:
+			return mode;
+	}
+}
+
+/* ---- schema changes ---- */
+
+static TableLockWait wait_of(const DdlCommand *c)
+{
+	return c->concurrently || OidIsValid(ddl_adopting) || OidIsValid(c->adopted) ? TABLE_LOCK_POLITE
+																				 : TABLE_LOCK_QUEUE;
+}
+
+/* Tables that refer to others come first, as their writers lock them. */
+static List *in_locking_order(const DdlCommand *c)
+{
+	return list_concat(list_difference_oid(c->relations, c->only_referenced), c->only_referenced);
+}
+
+bool ddl_locks_relations(const DdlCommand *c)
+{
+	/* The script of an extension names its own locks while it runs. */
+	return c->relations != NIL && ddl_lock_mode(c->stmt) >= ShareLock &&
+		   !ddl_is_extension(c->stmt) && lock_owner_policy() != LOCK_POLICY_NONE;
+}
+
+bool ddl_lock_relations(const DdlCommand *c)
+{
+	bool any = false;
+	ListCell *cell;
+
+	if (!ddl_locks_relations(c))
+		return false;
+	foreach (cell, in_locking_order(c))
+	{
+		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
+
+		/* Each node's shard builder reads the table until the command takes its files. */
+		if (IsA(c->stmt, CallStmt))
+			mode = ExclusiveLock;
+		if (mode >= ShareLock)
+			any |= table_locks_acquire(lfirst_oid(cell), mode, wait_of(c));
+	}
+	return any;
+}
+
+void ddl_lock_touched(const DdlCommand *c, Oid classid, Oid relid)
+{
+	bool exclusive = classid == RelationRelationId || classid == ConstraintRelationId ||
+					 classid == TriggerRelationId || classid == RewriteRelationId ||
+					 classid == PolicyRelationId || classid == AttrDefaultRelationId;
+	char relkind = get_rel_relkind(relid);
+
+	if (!exclusive || IsA(c->stmt, CallStmt) || IsA(c->stmt, RefreshMatViewStmt) ||
+		relkind == RELKIND_TOASTVALUE || relkind == RELKIND_COMPOSITE_TYPE ||
+		relkind == RELKIND_SEQUENCE || relkind == '\0' || ddl_relation_scope(relid) != DDL_CLUSTER)
+		return;
+	if (table_locks_acquire(relid, AccessExclusiveLock, wait_of(c)))
+		writeset_relation_lock(relid, AccessExclusiveLock);
+}
+
+void ddl_lock_as_taken(const DdlCommand *c)
+{
+	ListCell *cell;
+
+	foreach (cell, c->relations)
+	{
+		Oid relid = lfirst_oid(cell);
+		LOCKMODE taken = table_locks_local_mode(relid);
+		LOCKMODE expected = ddl_is_extension(c->stmt) ? NoLock : ddl_relation_lock_mode(c, relid);
+
+		if (taken < ShareLock || taken <= expected || get_rel_name(relid) == NULL)
+			continue;
+		(void) table_locks_acquire(relid, taken, wait_of(c));
+		writeset_relation_lock(relid, taken);
+	}
+}
+
+/* ---- LOCK TABLE ---- */
+
+static bool needs_all_nodes(const LockStmt *stmt)
+{
+	return stmt->mode >= ShareUpdateExclusiveLock;
+}
+
+static void lock_replicated(const LockStmt *stmt, Oid relid)
+{
+	if (get_rel_name(relid) == NULL || ddl_relation_scope(relid) != DDL_CLUSTER)
+		return;
+	session_before_utility();
+	(void) table_locks_acquire(relid, stmt->mode,
+							   stmt->nowait ? TABLE_LOCK_NOWAIT : TABLE_LOCK_QUEUE);
+}
+
+/* As PostgreSQL's LockTableAclCheck() for the strong modes. */
+static bool may_lock(Oid relid)
+{
+	char relkind = get_rel_relkind(relid);
+	bool missing = false;
+
+	return (relkind == RELKIND_RELATION || relkind == RELKIND_PARTITIONED_TABLE ||
+			relkind == RELKIND_VIEW) &&
+		   pg_class_aclcheck_ext(relid, GetUserId(),
+								 ACL_MAINTAIN | ACL_UPDATE | ACL_DELETE | ACL_TRUNCATE,
+								 &missing) == ACLCHECK_OK;
+}
+
+/* Returns false if PostgreSQL is going to refuse the name. */
+static bool lock_named_table(const LockStmt *stmt, RangeVar *name)
+{
+	Oid locked = InvalidOid;
+	Oid relid;
+	ListCell *cell;
+
+	/* The name can mean another table after the wait. */
+	while ((relid = RangeVarGetRelid(name, NoLock, true)) != locked)
+	{
+		if (!OidIsValid(relid) || !may_lock(relid))
+			return false;
+		lock_replicated(stmt, relid);
+		locked = relid;
+	}
+	if (OidIsValid(relid) && name->inh)
+		foreach (cell, find_all_inheritors(relid, NoLock, NULL))
+			lock_replicated(stmt, lfirst_oid(cell));
+	return OidIsValid(relid);
+}
+
+void ddl_lock_named_tables(const LockStmt *stmt, bool toplevel)
+{
+	ListCell *cell;
+
+	if (!needs_all_nodes(stmt) || !IsInTransactionBlock(toplevel))
+		return;
+	foreach (cell, stmt->relations)
+		if (!lock_named_table(stmt, lfirst_node(RangeVar, cell)))
+			return;
+}
+
+/* PostgreSQL has checked the privileges, and has locked here what the view reads. */
+static void lock_tables_of_view(const LockStmt *stmt, Oid view, List **seen)
+{
+	Relation rel;
+	List *relids;
+	List *other_dependencies;
+	bool row_security;
+	ListCell *cell;
+	ListCell *child;
+
+	if (get_rel_relkind(view) != RELKIND_VIEW || list_member_oid(*seen, view))
+		return;
+	*seen = lappend_oid(*seen, view);
+	rel = table_open(view, NoLock);
+	extract_query_dependencies((Node *) get_view_query(rel), &relids, &other_dependencies,
+							   &row_security);
+	table_close(rel, NoLock);
+	foreach (cell, relids)
+		foreach (child, find_all_inheritors(lfirst_oid(cell), NoLock, NULL))
+		{
+			if (table_locks_local_mode(lfirst_oid(child)) < stmt->mode)
+				continue;
+			lock_replicated(stmt, lfirst_oid(child));
+			lock_tables_of_view(stmt, lfirst_oid(child), seen);
+		}
+}
+
+void ddl_lock_tables_of_views(const LockStmt *stmt)
+{
+	List *seen = NIL;
+	ListCell *cell;
+
+	if (!needs_all_nodes(stmt))
+		return;
+	foreach (cell, stmt->relations)
+		lock_tables_of_view(stmt, RangeVarGetRelid(lfirst_node(RangeVar, cell), NoLock, false),
+							&seen);
+}

@@ -1,0 +1,376 @@
+/*
+ * acquire.c: the ways to a row lock, from the cheapest: the transaction has it, has all rows of the
+ * table, its node has a table grant, or the leader is asked (acquire.h).
+ *
+ * Invariants:
+ * 1. A transaction lists at most about nodedb.bulk_keys locks, and fewer when the node is crowded.
+ *    Beyond that it locks all rows of a table at once, and takes no locks on values.
+ * 2. A backend whose node lags does not keep a new lock while it waits for the applier.
+ */
+#include "acquire.h"
+
+#include "events.h"
+#include "holders.h"
+#include "shmem.h"
+#include "wait.h"
+#include "waiting.h"
+
+#include "miscadmin.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/rel.h"
+#include "utils/timestamp.h"
+#include "utils/wait_event.h"
+
+#define CROWDED_LOCKS_MAX 1000
+#define BATCH_FROM 16 /* locks of one statement in one table and mode */
+#define BATCH_COUNTERS 8
+#define LAG_MS 100
+#define LOCAL_WAIT_FROM_MS 5 /* shorter waits are not worth showing in pg_locks */
+
+/* A lock with LOCKS_ALL_ROWS. */
+typedef struct AllRows
+{
+	struct AllRows *next;
+	uint64 table;
+	uint8 mode;
+	uint32 number;
+	LockFilter filter;
+} AllRows;
+
+static AllRows *all_rows; /* in TopTransactionContext */
+
+/* Of the client's current statement. */
+static struct
+{
+	TimestampTz began;
+	struct
+	{
+		uint64 table;
+		uint8 mode;
+		uint32 count;
+	} counters[BATCH_COUNTERS];
+} statement;
+
+/* Keys that a SKIP LOCKED need not ask for: they were busy earlier in the same command. */
+static struct
+{
+	TimestampTz statement_began;
+	CommandId command;
+	uint64 table;
+	uint8 mode;
+	uint32 count;
+	uint64 keys[LOCKS_BUSY_KEYS_MAX];
+} busy;
+
+/* The index of a lock that lock_acquire_begin() took under a grant; UINT64_MAX: it has asked. */
+static uint64 begun_index;
+
+void lock_acquire_forget(void)
+{
+	all_rows = NULL;
+	busy.count = 0;
+}
+
+/* ---- waiting ---- */
+
+void lock_acquire_check_leader(TimestampTz since)
+{
+	if (TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_commit_timeout))
+		ereport(ERROR,
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+				 errmsg("could not reach a majority of the cluster's nodes within %d ms",
+						nodedb_commit_timeout),
+				 errdetail("No leader has answered a request for a lock. The statement had no "
+						   "effect."),
+				 errhint("See nodedb.nodes and nodedb.groups. The node recovers by itself when a "
+						 "majority is back; nodedb.commit_timeout says how long to wait.")));
+}
+
+/* Returns how long the backend may sleep. */
+static long wait_in_queue(const LockWanted *wanted, uint32 number, bool *looked_locally)
+{
+	lock_waiting_begin((LockWait){.kind = LOCK_WAIT_ROW,
+								  .number = number,
+								  .mode = wanted->spec.mode,
+								  .table = wanted->spec.table,
+								  .key = wanted->spec.key});
+	if (lock_waiting_take_verdict(LOCKS_PASS))
+		lock_owner_pass(wanted->group);
+	if (wanted->tid == NULL || *looked_locally)
+		return lock_waiting_check();
+	if (lock_waiting_elapsed_ms() < LOCAL_WAIT_FROM_MS)
+		return Min(LOCAL_WAIT_FROM_MS, lock_waiting_check());
+	*looked_locally = !lock_holders_wait(wanted->rel, wanted->tid, wanted->spec.mode);
+	return 0;
+}
+
+static void await_reply(const LockWanted *wanted, uint32 number, LockReply *reply)
+{
+	TimestampTz asking_since = 0;
+	bool looked_locally = false;
+
+	for (bool first = true;; first = false)
+	{
+		bool replied = lock_events_reply(lock_owner_id(), number, reply);
+		bool queued = replied && reply->result == LOCKS_QUEUED;
+		long sleep_ms = Min(1000, nodedb_commit_timeout);
+
+		if (replied && (reply->result == LOCKS_GRANTED || reply->result == LOCKS_REFUSED))
+			break;
+		if (first && !replied)
+			lock_events_wake_worker();
+		check_applying();
+		CHECK_FOR_INTERRUPTS();
+		if (queued)
+			sleep_ms = wait_in_queue(wanted, number, &looked_locally);
+		else if (asking_since != 0)
+			lock_acquire_check_leader(asking_since);
+		if (queued || asking_since == 0)
+			asking_since = queued ? 0 : GetCurrentTimestamp();
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep_ms,
+						 queued ? PG_WAIT_LOCK | LOCKTAG_TUPLE : wait_events[WAIT_LOCK_LEADER]);
+		ResetLatch(MyLatch);
+	}
+	lock_waiting_end();
+}
+
+/* Returns false if the node lags: then the lock is released, and has to be taken again. */
+static bool apply_or_release(NdGroupId group, uint64 index, uint32 number)
+{
+	if (nodedb_watermark(group) >= index)
+		return true;
+	/* A grant's index can be newer than what the applier has been woken for. */
+	if (wait_watermark_briefly(group, index, LAG_MS))
+		return true;
+	lock_owner_release(number, number);
+	wait_watermark(group, index, nodedb_commit_timeout);
+	return false;
+}
+
+/* ---- asking ---- */
+
+static bool is_batch(const LockSpec *spec)
+{
+	int i = (int) ((spec->table + spec->mode) % BATCH_COUNTERS);
+
+	if (statement.began != GetCurrentStatementStartTimestamp())
+	{
+		memset(&statement, 0, sizeof(statement));
+		statement.began = GetCurrentStatementStartTimestamp();
+	}
+	if (statement.counters[i].table != spec->table || statement.counters[i].mode != spec->mode)
+	{
+		statement.counters[i].table = spec->table;
+		statement.counters[i].mode = spec->mode;
+		statement.counters[i].count = 0;
+	}
+	return ++statement.counters[i].count > BATCH_FROM;
+}
+
+static uint32 ask_leader(const LockWanted *wanted, bool batch)
+{
+	LockSpec spec = wanted->spec;
+
+	spec.flags |= batch ? LOCKS_BATCH : 0;
+	spec.flags |= wanted->policy != LockWaitBlock ? LOCKS_NOWAIT : 0;
+	spec.flags |= wanted->policy == LockWaitSkip ? LOCKS_SKIP : 0;
+	return lock_owner_ask(wanted->group, &spec);
+}
+
+static void remember_busy_keys(const LockSpec *spec, const LockReply *reply)
+{
+	busy.statement_began = GetCurrentStatementStartTimestamp();
+	busy.command = GetCurrentCommandId(false);
+	busy.table = spec->table;
+	busy.mode = spec->mode;
+	busy.count = reply->busy_key_count;
+	memcpy(busy.keys, lock_events_slot()->busy_keys, busy.count * sizeof(uint64));
+}
+
+static bool is_known_busy(const LockSpec *spec)
+{
+	if (busy.table != spec->table || busy.mode != spec->mode ||
+		busy.statement_began != GetCurrentStatementStartTimestamp() ||
+		busy.command != GetCurrentCommandId(false))
+		return false;
+	for (uint32 i = 0; i < busy.count; i++)
+		if (busy.keys[i] == spec->key)
+			return true;
+	return false;
+}
+
+/* Returns the lock's number, or 0 if it is refused. */
+static uint32 take_lock(const LockWanted *wanted, uint64 *index)
+{
+	bool batch = is_batch(&wanted->spec);
+	uint32 number = (wanted->spec.flags & LOCKS_ALL_ROWS) == 0
+						? lock_owner_take_granted(wanted->group, &wanted->spec, index)
+						: 0;
+	LockReply reply;
+
+	if (number != 0)
+		return number;
+	number = ask_leader(wanted, batch);
+	await_reply(wanted, number, &reply);
+	*index = reply.index;
+	if (reply.result == LOCKS_GRANTED)
+		return number;
+	remember_busy_keys(&wanted->spec, &reply);
+	lock_owner_release(number, number);
+	return 0;
+}
+
+static uint32 take_and_apply(const LockWanted *wanted)
+{
+	uint64 index;
+	uint32 number = take_lock(wanted, &index);
+
+	if (number == 0 || apply_or_release(wanted->group, index, number))
+		return number;
+	/* Once only: on a node that stays behind, the backend would never keep the lock. */
+	number = take_lock(wanted, &index);
+	if (number != 0)
+		wait_watermark(wanted->group, index, nodedb_commit_timeout);
+	return number;
+}
+
+/* ---- very many locks ---- */
+
+static bool has_too_many(void)
+{
+	uint32 count = lock_owner_count();
+
+	return count >= (uint32) nodedb_bulk_keys ||
+		   (count >= CROWDED_LOCKS_MAX && pg_atomic_read_u32(&lock_shared->crowded) != 0);
+}
+
+/* Forgets those that a rollback has released. */
+static const AllRows *find_all_rows(const LockSpec *spec)
+{
+	for (AllRows **at = &all_rows; *at != NULL;)
+	{
+		AllRows *lock = *at;
+
+		if (lock->table != spec->table || lock->mode < spec->mode)
+			at = &lock->next;
+		else if (lock_owner_has(&(LockSpec){.table = lock->table, .mode = lock->mode}) &&
+				 lock_owner_lists(lock->number))
+			return lock;
+		else
+		{
+			*at = lock->next;
+			pfree(lock);
+		}
+	}
+	return NULL;
+}
+
+/* Returns NULL if another transaction is in the way and the policy forbids waiting. */
+static const AllRows *lock_all_rows(const LockWanted *wanted)
+{
+	LockWanted all = *wanted;
+	AllRows *lock = MemoryContextAlloc(TopTransactionContext, sizeof(AllRows));
+
+	all.spec =
+		(LockSpec){.table = wanted->spec.table, .mode = wanted->spec.mode, .flags = LOCKS_ALL_ROWS};
+	all.tid = NULL;
+	*lock = (AllRows){.table = all.spec.table, .mode = all.spec.mode};
+	lock->number = take_and_apply(&all);
+	if (lock->number == 0)
+	{
+		pfree(lock);
+		return NULL;
+	}
+	lock->filter = lock_events_slot()->filter;
+	lock->next = all_rows;
+	all_rows = lock;
+	return lock;
+}
+
+/* The lock on all rows keeps other nodes away, so a key in its filter only has to become free. */
+static bool acquire_in_bulk(const LockWanted *wanted, const AllRows *lock)
+{
+	uint32 number;
+
+	if (lock == NULL)
+		return false;
+	if (!locks_filter_has(&lock->filter, wanted->spec.key))
+		return true;
+	number = take_and_apply(wanted);
+	if (number != 0)
+		lock_owner_release(number, number);
+	return number != 0;
+}
+
+/* ---- the entry points ---- */
+
+bool lock_acquire(const LockWanted *wanted, uint32 *number)
+{
+	bool of_row = wanted->spec.mode <= KEY_ROW_UPDATE;
+	const AllRows *lock;
+
+	*number = 0;
+	if (lock_owner_has(&wanted->spec))
+		return true;
+	if (lock_owner_policy() == LOCK_POLICY_AT_COMMIT)
+	{
+		if (!has_too_many())
+			*number = lock_owner_defer(wanted->group, &wanted->spec, RelationGetRelid(wanted->rel));
+		return true;
+	}
+	if (wanted->policy == LockWaitSkip && is_known_busy(&wanted->spec))
+		return false;
+	if (of_row && (lock = find_all_rows(&wanted->spec)) != NULL)
+		return acquire_in_bulk(wanted, lock);
+	if (has_too_many())
+		return !of_row || acquire_in_bulk(wanted, lock_all_rows(wanted));
+	*number = take_and_apply(wanted);
+	return *number != 0;
+}
+
+uint32 lock_acquire_begin(const LockWanted *wanted)
+{
+	uint32 number;
+
+	if (lock_owner_has(&wanted->spec) || all_rows != NULL || has_too_many())
+		return 0;
+	number = lock_owner_take_granted(wanted->group, &wanted->spec, &begun_index);
+	if (number != 0)
+		return number;
+	begun_index = UINT64_MAX;
+	return ask_leader(wanted, false);
+}
+
+void lock_acquire_finish(const LockWanted *wanted, uint32 *number)
+{
+	LockReply reply = {.index = begun_index};
+
+	if (begun_index == UINT64_MAX)
+		await_reply(wanted, *number, &reply);
+	if (!apply_or_release(wanted->group, reply.index, *number))
+		*number = take_and_apply(wanted);
+}
+
+/* The certifier finds what was committed meanwhile, so the index is not waited for. */
+static void try_deferred(NdGroupId group, const LockSpec *spec, Oid relid)
+{
+	LockWanted wanted = {.group = group, .spec = *spec, .policy = LockWaitError};
+	uint64 index;
+
+	if (take_lock(&wanted, &index) != 0 || (spec->flags & LOCKS_COARSE))
+		return;
+	pg_atomic_fetch_add_u64(&nodedb_shared->aborts_conflict, 1);
+	ereport(ERROR,
+			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+			 errmsg("could not serialize access due to a lock of another transaction"),
+			 errdetail("Another transaction has locked a row or a unique value of table "
+					   "\"%s\" that this transaction changed or locked.",
+					   get_rel_name(relid)),
+			 errhint("Retry the transaction, or turn nodedb.row_locks on to wait instead.")));
+}
+
+void lock_acquire_deferred(void)
+{
+	lock_owner_each_deferred(try_deferred);
+}

@@ -1,0 +1,39 @@
+/*
+ * acquire.h: gets one row, value or range lock of the cluster, and waits for it.
+ */
+#ifndef NODEDB_LOCKS_ACQUIRE_H
+#define NODEDB_LOCKS_ACQUIRE_H
+
+#include "owner.h"
+
+#include "nodes/lockoptions.h"
+#include "storage/itemptr.h"
+
+typedef struct LockWanted
+{
+	Relation rel;
+	NdGroupId group;
+	LockSpec spec;
+	LockWaitPolicy policy;
+	ItemPointer tid; /* the version of the row, or NULL for a value */
+} LockWanted;
+
+/*
+ * Returns false if the lock is busy and the policy forbids waiting. Otherwise the transaction has
+ * the lock, and this node has applied what earlier holders committed. *number is that of the new
+ * lock, or 0 if none had to be added.
+ */
+extern bool lock_acquire(const LockWanted *wanted, uint32 *number);
+/* Starts a request without waiting, and returns its number or 0. */
+extern uint32 lock_acquire_begin(const LockWanted *wanted);
+/* Completes it like lock_acquire(). No other lock may have been asked for since. */
+extern void lock_acquire_finish(const LockWanted *wanted, uint32 *number);
+/* Before the proposal, for nodedb.row_locks = off. Raises 40001 if another node has a lock. */
+extern void lock_acquire_deferred(void);
+/* At the end of the transaction. */
+extern void lock_acquire_forget(void);
+
+/* Raises 57P03 if no leader has answered for nodedb.commit_timeout since then. */
+extern void lock_acquire_check_leader(TimestampTz since);
+
+#endif

@@ -1,0 +1,196 @@
+/*
+ * exclusion.c: turns a row's entry in an exclusion constraint into a LOCKS_RANGE lock.
+ *
+ * The columns that are compared with a hashable equality make the key. One column of integers,
+ * dates or timestamps that is compared with && makes the interval. If the constraint has other
+ * columns, the lock is coarse: it makes some rows wait that would not conflict.
+ *
+ * Invariant: two entries that violate the constraint get conflicting locks.
+ */
+#include "exclusion.h"
+
+#include "core/locks/locks.h"
+
+#include "access/genam.h"
+#include "catalog/index.h"
+#include "catalog/pg_operator_d.h"
+#include "catalog/pg_type_d.h"
+#include "executor/executor.h"
+#include "nodes/nodeFuncs.h"
+#include "utils/datum.h"
+#include "utils/lsyscache.h"
+#include "utils/rangetypes.h"
+
+typedef struct IndexEntry
+{
+	bool present; /* false: the row cannot conflict in this index */
+	Datum values[INDEX_MAX_KEYS];
+	bool nulls[INDEX_MAX_KEYS];
+} IndexEntry;
+
+static void form_entry(Relation rel, IndexInfo *info, EState *estate, Datum *values, bool *nulls,
+					   IndexEntry *entry)
+{
+	TupleDesc desc = RelationGetDescr(rel);
+	ExprContext *context = GetPerTupleExprContext(estate);
+	TupleTableSlot *row;
+
+	entry->present = false;
+	if (values == NULL)
+		return;
+	row = MakeSingleTupleTableSlot(CreateTupleDescCopyConstr(desc), &TTSOpsVirtual);
+	memcpy(row->tts_values, values, desc->natts * sizeof(Datum));
+	memcpy(row->tts_isnull, nulls, desc->natts * sizeof(bool));
+	context->ecxt_scantuple = ExecStoreVirtualTuple(row);
+	if (!ExecQual(ExecPrepareQual(info->ii_Predicate, estate), context))
+		return;
+	FormIndexDatum(info, row, estate, entry->values, entry->nulls);
+	entry->present = true;
+	for (int i = 0; i < info->ii_NumIndexKeyAttrs; i++)
+		entry->present &= !entry->nulls[i] || info->ii_NullsNotDistinct;
+}
+
+/* The type of the indexed value, which the index may store in another form. */
+static Oid column_type(Relation rel, const IndexInfo *info, int column)
+{
+	AttrNumber attnum = info->ii_IndexAttrNumbers[column];
+	int expression = 0;
+
+	if (attnum != 0)
+		return TupleDescAttr(RelationGetDescr(rel), attnum - 1)->atttypid;
+	for (int i = 0; i < column; i++)
+		expression += info->ii_IndexAttrNumbers[i] == 0;
+	return exprType(list_nth(info->ii_Expressions, expression));
+}
+
+static bool entries_equal(Relation rel, const IndexInfo *info, const IndexEntry *a,
+						  const IndexEntry *b)
+{
+	for (int i = 0; i < info->ii_NumIndexKeyAttrs; i++)
+	{
+		int16 len;
+		bool by_value;
+
+		get_typlenbyval(column_type(rel, info, i), &len, &by_value);
+		if (a->nulls[i] != b->nulls[i] ||
+			(!a->nulls[i] && !datum_image_eq(a->values[i], b->values[i], by_value, len)))
+			return false;
+	}
+	return true;
+}
+
+/* `step` leads from an exclusive bound to the nearest value inside the range. */
+static int64 bound_value(const RangeBound *bound, bool narrow, int step)
+{
+	int64 outermost = step > 0 ? PG_INT64_MIN : PG_INT64_MAX;
+	int64 value = narrow ? DatumGetInt32(bound->val) : DatumGetInt64(bound->val);
+
+	if (bound->infinite)
+		return outermost;
+	if (bound->inclusive || value == PG_INT64_MIN || value == PG_INT64_MAX)
+		return value;
+	return value + step;
+}
+
+/* Returns false for other types. An empty range gives an interval with low above high. */
+static bool set_interval(Oid type, Datum value, LockSpec *spec)
+{
+	bool narrow = type == INT4RANGEOID || type == DATERANGEOID;
+	RangeBound lower;
+	RangeBound upper;
+	bool empty;
+
+	if (!narrow && type != INT8RANGEOID && type != TSRANGEOID && type != TSTZRANGEOID)
+		return false;
+	range_deserialize(lookup_type_cache(type, TYPECACHE_RANGE_INFO), DatumGetRangeTypeP(value),
+					  &lower, &upper, &empty);
+	spec->low = empty ? 1 : bound_value(&lower, narrow, 1);
+	spec->high = empty ? 0 : Max(spec->low, bound_value(&upper, narrow, -1));
+	return true;
+}
+
+/* Returns false unless the operator is an equality whose hash is the same on every node. */
+static bool add_to_key(Oid comparison, Oid type, Oid collation, Datum value, LockSpec *spec)
+{
+	RegProcedure function;
+	uint32 hash;
+
+	if (value_holds_oids(type) || !op_hashjoinable(comparison, type) ||
+		!get_op_hash_functions(comparison, &function, NULL))
+		return false;
+	hash = DatumGetUInt32(OidFunctionCall1Coll(function, collation, value));
+	spec->key = nd_checksum(&hash, sizeof(hash), spec->key);
+	return true;
+}
+
+static List *add_lock(List *locks, Relation rel, Relation index, const IndexInfo *info,
+					  const IndexEntry *entry, uint64 table)
+{
+	const char *name = RelationGetRelationName(index);
+	LockSpec *spec;
+	bool has_interval = false;
+
+	if (!entry->present)
+		return locks;
+	spec = palloc(sizeof(LockSpec));
+	*spec = (LockSpec){.table = table,
+					   .key = nd_checksum(name, strlen(name), table),
+					   .low = PG_INT64_MIN,
+					   .high = PG_INT64_MAX,
+					   .mode = LOCKS_RANGE};
+	for (int i = 0; i < info->ii_NumIndexKeyAttrs; i++)
+	{
+		Oid comparison = info->ii_ExclusionOps != NULL ? info->ii_ExclusionOps[i] : InvalidOid;
+		Oid type = getBaseType(column_type(rel, info, i));
+
+		if (comparison == OID_RANGE_OVERLAP_OP && !has_interval &&
+			set_interval(type, entry->values[i], spec))
+			has_interval = true;
+		else if (!OidIsValid(comparison) ||
+				 !add_to_key(comparison, type, index->rd_indcollation[i], entry->values[i], spec))
+			spec->flags = LOCKS_COARSE;
+	}
+	return spec->low <= spec->high ? lappend(locks, spec) : locks;
+}
+
+static bool has_value_locks(const RelationInfo *info, Oid index)
+{
+	for (int i = 0; i < info->n_uniques; i++)
+		if (info->uniques[i]->indexoid == index)
+			return true;
+	return info->identity != NULL && info->identity->indexoid == index;
+}
+
+List *exclusion_locks(Relation rel, const RelationEntry *entry, const RelationInfo *info,
+					  Datum *values, bool *nulls, TupleTableSlot *next)
+{
+	EState *estate = CreateExecutorState();
+	List *indexes = RelationGetIndexList(rel);
+	List *locks = NIL;
+	ListCell *cell;
+
+	foreach (cell, indexes)
+	{
+		Relation index = index_open(lfirst_oid(cell), AccessShareLock);
+
+		if ((index->rd_index->indisunique || index->rd_index->indisexclusion) &&
+			!has_value_locks(info, lfirst_oid(cell)))
+		{
+			IndexInfo *index_info = BuildIndexInfo(index);
+			IndexEntry old;
+			IndexEntry new;
+
+			form_entry(rel, index_info, estate, values, nulls, &old);
+			form_entry(rel, index_info, estate, next != NULL ? next->tts_values : NULL,
+					   next != NULL ? next->tts_isnull : NULL, &new);
+			if (!old.present || !new.present || !entries_equal(rel, index_info, &old, &new))
+			{
+				locks = add_lock(locks, rel, index, index_info, &old, entry->hash);
+				locks = add_lock(locks, rel, index, index_info, &new, entry->hash);
+			}
+		}
+		index_close(index, AccessShareLock);
+	}
+	FreeExecutorState(estate);
+	return locks;
+}

@@ -1,0 +1,92 @@
+/*
+ * on_conflict.c: intercepts ON CONFLICT's search for an existing row (on_conflict.h).
+ *
+ * Waiting in tuple_insert_speculative() is too late: if another node inserts the row during that
+ * wait, a second unique index raises 23505. Waiting in index_fetch_tuple() is impossible, because
+ * B-tree calls it with a page locked. PostgreSQL searches with an index scan under a dirty
+ * snapshot, so the amrescan callback in this backend's copy of the index's routines is wrapped.
+ */
+#include "on_conflict.h"
+
+#include "rows.h"
+
+#include "capture/writeset_internal.h"
+
+#include "access/nbtree.h"
+#include "storage/proc.h"
+
+/* The last transaction that has started a statement with ON CONFLICT. */
+static LocalTransactionId watching_lxid = InvalidLocalTransactionId;
+
+static bool has_on_conflict(const Plan *plan)
+{
+	return plan != NULL && IsA(plan, ModifyTable) &&
+		   ((const ModifyTable *) plan)->onConflictAction != ONCONFLICT_NONE;
+}
+
+void on_conflict_note_plan(const PlannedStmt *plan)
+{
+	bool found = has_on_conflict(plan->planTree);
+	ListCell *cell;
+
+	foreach (cell, plan->subplans)
+		found |= has_on_conflict(lfirst(cell));
+	if (found)
+		watching_lxid = pg_lxid(MyProc);
+}
+
+static KeyIndex *find_key_index(Relation rel, Oid index)
+{
+	const RelationInfo *info = relation_entry_full(rel)->info;
+
+	for (int i = 0; i < info->n_uniques; i++)
+		if (info->uniques[i]->indexoid == index)
+			return info->uniques[i];
+	return info->identity != NULL && info->identity->indexoid == index ? info->identity : NULL;
+}
+
+static void lock_searched_value(IndexScanDesc scan, ScanKey keys, int key_count)
+{
+	KeyIndex *index = find_key_index(scan->heapRelation, RelationGetRelid(scan->indexRelation));
+	Datum values[INDEX_MAX_KEYS];
+	bool nulls[INDEX_MAX_KEYS];
+
+	if (index == NULL || keys == NULL || index->n_columns != key_count)
+		return;
+	for (int i = 0; i < key_count; i++)
+	{
+		values[i] = keys[i].sk_argument;
+		nulls[i] = (keys[i].sk_flags & SK_ISNULL) != 0;
+	}
+	row_locks_before_value_search(scan->heapRelation, keys_value_or_null(index, values, nulls));
+}
+
+static void rescan_unique(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orderbys,
+						  int orderby_count)
+{
+	if (watching_lxid == pg_lxid(MyProc) && scan->heapRelation != NULL &&
+		scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY)
+		lock_searched_value(scan, keys, key_count);
+	btrescan(scan, keys, key_count, orderbys, orderby_count);
+}
+
+void on_conflict_watch_indexes(Relation rel)
+{
+	List *indexes;
+	ListCell *cell;
+
+	if (watching_lxid != pg_lxid(MyProc) || !nodedb_is_distributed(rel))
+		return;
+	indexes = RelationGetIndexList(rel);
+	foreach (cell, indexes)
+	{
+		Relation index = RelationIdGetRelation(lfirst_oid(cell));
+
+		if (!RelationIsValid(index))
+			continue;
+		if (index->rd_index->indisunique && index->rd_indam->amrescan == btrescan)
+			index->rd_indam->amrescan = rescan_unique;
+		RelationClose(index);
+	}
+	list_free(indexes);
+}

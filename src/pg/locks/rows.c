@@ -1,0 +1,434 @@
+/*
+ * rows.c: which cluster locks a row needs, and for how long (rows.h).
+ *
+ * A row is locked by its certification key, in the mode that heap will use. A change also locks
+ * each unique value that it adds or removes, as an insertion on one server would wait for those.
+ *
+ * Invariants:
+ * 1. The cluster lock comes before heap's lock, so a waiting backend never blocks the applier.
+ * 2. A lock is provisional until heap has locked or changed the row. Otherwise it is released, so
+ *    the transaction ends up with cluster locks on exactly what heap has locked.
+ * 3. Provisional locks are the newest in the transaction's list: the row's, then those of values.
+ */
+#include "rows.h"
+
+#include "acquire.h"
+#include "exclusion.h"
+#include "waiting.h"
+
+#include "capture/row.h"
+#include "capture/writeset_internal.h"
+
+#include "access/heapam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "storage/bufmgr.h"
+#include "storage/lmgr.h"
+#include "tcop/pquery.h"
+#include "utils/datum.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+/* The key of every row of a table whose identity has no hash function. */
+#define UNHASHED_KEY 1
+
+static struct
+{
+	uint32 row_number; /* 0: none */
+	LockSpec row;
+	bool row_requested;	 /* prefetched, and not waited for yet */
+	uint32 first_value;	 /* no lock below this number is a provisional value; 0: there is none */
+	bool searches_value; /* the values are those that ON CONFLICT looks for */
+} provisional;
+
+static LockedRow remembered[ROW_LOCKS_REMEMBERED];
+static int remembered_count;
+
+/* The table and the row that one call is about. */
+typedef struct RowCall
+{
+	Relation rel;
+	RelationEntry *entry;
+	RelationInfo *info;
+	MemoryContext caller;
+	Datum *values; /* of the existing version; NULL: there is none */
+	bool *nulls;
+	bool current; /* no committed transaction, nor this one, has replaced that version */
+} RowCall;
+
+static MemoryContext scratch;
+
+/* ---- provisional locks ---- */
+
+static void release_values(void)
+{
+	if (provisional.first_value != 0)
+		lock_owner_release(provisional.first_value, UINT32_MAX);
+	provisional.first_value = 0;
+	provisional.searches_value = false;
+}
+
+static void release_row(void)
+{
+	if (provisional.row_number != 0)
+		lock_owner_release(provisional.row_number, provisional.row_number);
+	provisional.row_number = 0;
+	provisional.row_requested = false;
+}
+
+void row_locks_settle(void)
+{
+	release_values();
+	release_row();
+}
+
+void row_locks_after(TM_Result result)
+{
+	if (result == TM_Ok)
+		memset(&provisional, 0, sizeof(provisional));
+	else if (result == TM_Updated)
+		release_values();
+	else
+		row_locks_settle();
+}
+
+void row_locks_forget(bool whole_transaction)
+{
+	if (!whole_transaction)
+	{
+		row_locks_settle();
+		return;
+	}
+	memset(&provisional, 0, sizeof(provisional));
+	remembered_count = 0;
+	lock_acquire_forget();
+}
+
+/* ---- one call ---- */
+
+/* No other node can have rows of a table that this transaction has created or truncated. */
+static bool needs_locks(Relation rel)
+{
+	return lock_owner_policy() != LOCK_POLICY_NONE &&
+		   rel->rd_createSubid == InvalidSubTransactionId &&
+		   RelationGetNamespace(rel) != nodedb_schema_oid();
+}
+
+static void begin_call(RowCall *call, Relation rel)
+{
+	RelationEntry *entry = relation_entry_full(rel);
+
+	if (scratch == NULL)
+		scratch = AllocSetContextCreate(TopMemoryContext, "nodedb row locks", ALLOCSET_SMALL_SIZES);
+	*call = (RowCall){.rel = rel, .entry = entry, .info = entry->info};
+	call->caller = MemoryContextSwitchTo(scratch);
+}
+
+static void end_call(const RowCall *call)
+{
+	MemoryContextSwitchTo(call->caller);
+	/* An index expression can lock rows itself. */
+	if (call->caller != scratch && call->caller->parent != scratch)
+		MemoryContextReset(scratch);
+}
+
+static void read_version(RowCall *call, ItemPointer tid)
+{
+	TupleDesc desc = RelationGetDescr(call->rel);
+	HeapTupleData tuple = {.t_self = *tid};
+	Buffer buffer;
+
+	call->current = heap_fetch(call->rel, SnapshotSelf, &tuple, &buffer, true);
+	if (!BufferIsValid(buffer))
+		return;
+	call->values = palloc(desc->natts * sizeof(Datum));
+	call->nulls = palloc(desc->natts * sizeof(bool));
+	heap_deform_tuple(heap_copytuple(&tuple), desc, call->values, call->nulls);
+	ReleaseBuffer(buffer);
+}
+
+static bool is_current(Relation rel, ItemPointer tid)
+{
+	HeapTupleData tuple = {.t_self = *tid};
+	Buffer buffer;
+
+	if (!heap_fetch(rel, SnapshotSelf, &tuple, &buffer, false))
+		return false;
+	ReleaseBuffer(buffer);
+	return true;
+}
+
+bool row_locks_find_latest(Relation rel, ItemPointer tid)
+{
+	TableScanDesc scan = table_beginscan_tid(rel, SnapshotSelf);
+	bool valid = table_tuple_tid_valid(scan, tid);
+
+	if (valid)
+		heap_get_latest_tid(scan, tid);
+	table_endscan(scan);
+	return valid && is_current(rel, tid);
+}
+
+bool row_locks_is_own_version(Relation rel, ItemPointer tid)
+{
+	HeapTupleData tuple = {.t_self = *tid};
+	Buffer buffer;
+	bool own;
+
+	if (!heap_fetch(rel, SnapshotAny, &tuple, &buffer, false))
+		return false;
+	own = TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetRawXmin(tuple.t_data));
+	ReleaseBuffer(buffer);
+	return own;
+}
+
+/* ---- rows ---- */
+
+static void remember_row(Relation rel, ItemPointer tid, LockTupleMode mode)
+{
+	if (remembered_count < ROW_LOCKS_REMEMBERED)
+		remembered[remembered_count++] = (LockedRow){RelationGetRelid(rel), *tid, mode};
+}
+
+int row_locks_remembered(const LockedRow **rows)
+{
+	*rows = remembered;
+	return remembered_count;
+}
+
+static bool is_provisional_row(const LockSpec *spec)
+{
+	return provisional.row_number != 0 && provisional.row.table == spec->table &&
+		   provisional.row.key == spec->key && provisional.row.mode == spec->mode;
+}
+
+static bool lock_row(RowCall *call, ItemPointer tid, LockTupleMode mode, LockWaitPolicy policy)
+{
+	LockWanted wanted = {.rel = call->rel,
+						 .group = call->entry->group,
+						 .spec = {.table = call->entry->hash, .mode = (uint8) mode},
+						 .policy = policy,
+						 .tid = tid};
+
+	if (!keys_row(call->rel, call->entry, call->info, call->values, call->nulls, &wanted.spec.key))
+	{
+		wanted.spec.key = UNHASHED_KEY;
+		wanted.spec.flags = LOCKS_COARSE;
+	}
+	remember_row(call->rel, tid, mode);
+	release_values();
+	lock_waiting_note_row(&wanted.spec);
+	if (!is_provisional_row(&wanted.spec) || (provisional.row_requested && policy != LockWaitBlock))
+	{
+		release_row();
+		provisional.row = wanted.spec;
+		return lock_acquire(&wanted, &provisional.row_number);
+	}
+	if (provisional.row_requested)
+		lock_acquire_finish(&wanted, &provisional.row_number);
+	provisional.row_requested = false;
+	return true;
+}
+
+/*
+ * For a version that is outdated here heap reports TM_Updated or TM_Deleted and locks nothing. A
+ * prefetched request keeps its place in the queue for the newer version.
+ */
+static bool lock_if_current(RowCall *call, ItemPointer tid, LockTupleMode mode)
+{
+	if (call->values != NULL && !call->current)
+		remember_row(call->rel, tid, mode);
+	if (!call->current)
+		return false;
+	(void) lock_row(call, tid, mode, LockWaitBlock);
+	/* If it changed during the wait, its values may belong to another row by now. */
+	return is_current(call->rel, tid);
+}
+
+/* ---- values ---- */
+
+static void lock_value(Relation rel, const RelationEntry *entry, const LockSpec *spec)
+{
+	LockWanted wanted = {.rel = rel, .group = entry->group, .spec = *spec};
+	uint32 number;
+
+	if (provisional.row_requested)
+		release_row();
+	if (provisional.first_value == 0)
+		provisional.first_value = lock_owner_next_number();
+	lock_waiting_note_row(spec);
+	(void) lock_acquire(&wanted, &number);
+}
+
+static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableSlot *next)
+{
+	LockSpec old = {.table = call->entry->hash, .mode = LOCKS_VALUE};
+	LockSpec new = old;
+	bool had =
+		call->values != NULL && keys_unique(call->rel, index, call->values, call->nulls, &old.key);
+	bool has =
+		next != NULL && keys_unique(call->rel, index, next->tts_values, next->tts_isnull, &new.key);
+
+	if (had && has && old.key == new.key)
+		return;
+	if (had)
+		lock_value(call->rel, call->entry, &old);
+	if (has)
+		lock_value(call->rel, call->entry, &new);
+}
+
+/* `next` is NULL for a deletion. Unless `keys_change`, only expressions can give new values. */
+static void lock_values(const RowCall *call, TupleTableSlot *next, bool keys_change)
+{
+	const RelationInfo *info = call->info;
+	ListCell *cell;
+
+	if (info->identity != NULL && keys_change)
+		lock_unique_values(call, info->identity, next);
+	for (int i = 0; i < info->n_uniques; i++)
+		if (keys_change || info->uniques[i]->evaluated)
+			lock_unique_values(call, info->uniques[i], next);
+	if (!info->exclusive)
+		return;
+	foreach (cell, exclusion_locks(call->rel, call->entry, info, call->values, call->nulls, next))
+		lock_value(call->rel, call->entry, lfirst(cell));
+}
+
+void row_locks_before_value_search(Relation rel, uint64 value)
+{
+	RelationEntry *entry;
+
+	if (!needs_locks(rel))
+		return;
+	entry = relation_entry(RelationGetRelid(rel));
+	if (!provisional.searches_value)
+		release_values();
+	/* After TM_Updated, ON CONFLICT searches again. Losing the row's lock could starve it. */
+	if (provisional.row.table != entry->hash)
+		release_row();
+	lock_value(rel, entry, &(LockSpec){.table = entry->hash, .key = value, .mode = LOCKS_VALUE});
+	provisional.searches_value = true;
+}
+
+void row_locks_value_found(void)
+{
+	if (provisional.searches_value)
+		release_values();
+}
+
+/* ---- changes ---- */
+
+void row_locks_before_insert(Relation rel, TupleTableSlot *row)
+{
+	RowCall call;
+
+	release_row();
+	if (!needs_locks(rel))
+		return;
+	slot_getallattrs(row);
+	begin_call(&call, rel);
+	provisional.searches_value = false;
+	lock_values(&call, row, true);
+	end_call(&call);
+}
+
+/* As heap_update() decides: by the bytes of all columns that a foreign key could reference. */
+static bool changes_key(const RowCall *call, TupleTableSlot *next)
+{
+	Bitmapset *columns = RelationGetIndexAttrBitmap(call->rel, INDEX_ATTR_BITMAP_KEY);
+
+	for (int bit = -1; (bit = bms_next_member(columns, bit)) >= 0;)
+	{
+		int i = bit + FirstLowInvalidHeapAttributeNumber - 1;
+		Form_pg_attribute column = TupleDescAttr(RelationGetDescr(call->rel), i);
+
+		if (call->nulls[i] != next->tts_isnull[i] ||
+			(!call->nulls[i] &&
+			 !datumIsEqual(call->values[i], next->tts_values[i], column->attbyval, column->attlen)))
+			return true;
+	}
+	return false;
+}
+
+void row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row)
+{
+	RowCall call;
+	bool keys_change;
+
+	if (!needs_locks(rel))
+	{
+		row_locks_settle();
+		return;
+	}
+	slot_getallattrs(row);
+	begin_call(&call, rel);
+	read_version(&call, tid);
+	keys_change = call.values != NULL && changes_key(&call, row);
+	if (lock_if_current(&call, tid, keys_change ? LockTupleExclusive : LockTupleNoKeyExclusive))
+		lock_values(&call, row, keys_change);
+	end_call(&call);
+}
+
+void row_locks_before_delete(Relation rel, ItemPointer tid)
+{
+	RowCall call;
+
+	if (!needs_locks(rel))
+	{
+		row_locks_settle();
+		return;
+	}
+	begin_call(&call, rel);
+	read_version(&call, tid);
+	if (lock_if_current(&call, tid, LockTupleExclusive))
+		lock_values(&call, NULL, true);
+	end_call(&call);
+}
+
+bool row_locks_before_lock(Relation rel, ItemPointer tid, LockTupleMode mode, LockWaitPolicy policy)
+{
+	RowCall call;
+	bool available = true;
+
+	if (!needs_locks(rel))
+	{
+		row_locks_settle();
+		return true;
+	}
+	begin_call(&call, rel);
+	read_version(&call, tid);
+	/* KEY SHARE succeeds on an outdated version if the updates have kept the key. */
+	if (call.current || (call.values != NULL && mode == LockTupleKeyShare))
+		available = lock_row(&call, tid, mode, policy);
+	else if (call.values != NULL)
+		remember_row(rel, tid, mode);
+	end_call(&call);
+	return available;
+}
+
+/* ---- prefetching ---- */
+
+void row_locks_prefetch(QueryDesc *query)
+{
+	LockWanted wanted = {0};
+	LockTupleMode mode;
+	Oid relid = row_locked_table(query->plannedstmt, &mode);
+	RelationEntry *entry;
+
+	/* A cursor may not fetch its row for a long time. */
+	if (!OidIsValid(relid) || lock_owner_policy() != LOCK_POLICY_WAIT || ActivePortal == NULL ||
+		ActivePortal->name[0] != '\0')
+		return;
+	wanted.rel = table_open(relid, NoLock);
+	entry = relation_entry(relid);
+	wanted.group = entry->group;
+	wanted.spec = (LockSpec){.table = entry->hash, .mode = (uint8) mode};
+	if (needs_locks(wanted.rel) && row_key_hash(query, wanted.rel, &wanted.spec.key))
+	{
+		row_locks_settle();
+		provisional.row = wanted.spec;
+		provisional.row_number = lock_acquire_begin(&wanted);
+		provisional.row_requested = provisional.row_number != 0;
+	}
+	table_close(wanted.rel, NoLock);
+}

@@ -1,0 +1,286 @@
+/*
+ * tables.c: the origin's side of a table lock (tables.h). apply/visits.c is the other side.
+ *
+ * The request is ready when all other nodes have locked the table, and this node has applied what
+ * their writers committed. Until then the applier must be able to write the table here.
+ *
+ * Invariants:
+ * 1. The backend queues for its own node's lock only while the applier has pinned the table, or
+ *    when the request is ready. A pin lets the applier pass the queue.
+ * 2. The backend does not keep its node's lock before the request is ready.
+ */
+#include "tables.h"
+
+#include "acquire.h"
+#include "events.h"
+#include "rows.h"
+#include "waiting.h"
+
+#include "capture/writeset.h"
+#include "placement.h"
+#include "shmem.h"
+#include "subtransaction.h"
+#include "wait.h"
+
+#include "miscadmin.h"
+#include "storage/lmgr.h"
+#include "utils/inval.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
+#include "utils/timestamp.h"
+#include "utils/wait_event.h"
+
+#define POLL_MS 10
+#define POLITE_ATTEMPT_MS 50
+#define POLITE_PAUSE_MS_MAX 400
+
+typedef struct TableRequest
+{
+	Oid relid;
+	LOCKMODE mode;
+	TableLockWait wait;
+	LockSpec spec;
+	TableLockNote note;
+	uint32 number;
+	TimestampTz began;
+	TimestampTz answered; /* when a leader last showed that it has the request */
+	bool locked;
+} TableRequest;
+
+LOCKMODE table_locks_local_mode(Oid relid)
+{
+	LOCKTAG tag;
+	LOCKMODE mode = MaxLockMode;
+
+	SET_LOCKTAG_RELATION(tag, MyDatabaseId, relid);
+	while (mode > NoLock && !pg_holds_lock(&tag, mode))
+		mode--;
+	return mode;
+}
+
+pg_noreturn static void raise_busy(const TableRequest *request)
+{
+	ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+					errmsg("could not obtain lock on relation \"%s\"", request->note.name)));
+}
+
+/* Returns false if the relation needs no lock on other nodes. */
+static bool describe_request(TableRequest *request)
+{
+	char *name = get_rel_name(request->relid);
+	Oid schema = get_rel_namespace(request->relid);
+	char *schema_name = get_namespace_name(schema);
+
+	if (name == NULL || schema_name == NULL || schema == nodedb_schema_oid())
+		return false;
+	/* Without a lock the relation could be dropped while its relcache entry is built. */
+	if (table_locks_local_mode(request->relid) != NoLock)
+	{
+		Relation rel = RelationIdGetRelation(request->relid);
+		bool is_new = rel->rd_createSubid != InvalidSubTransactionId;
+
+		RelationClose(rel);
+		if (is_new)
+			return false;
+	}
+	request->spec = (LockSpec){.table = writeset_relation_hash(schema_name, name),
+							   .mode = lock_shared_key_mode(request->mode),
+							   .flags = request->wait == TABLE_LOCK_NOWAIT ? LOCKS_NOWAIT : 0};
+	strlcpy(request->note.schema, schema_name, NAMEDATALEN);
+	strlcpy(request->note.name, name, NAMEDATALEN);
+	request->note.schema_index = nodedb_watermark(LOCKS_TABLE_GROUP);
+	request->note.group = placement_group(request->relid);
+	request->note.patience_ms = (uint32) Max(nodedb_schema_wait, 1000);
+	return !lock_owner_has(&request->spec);
+}
+
+/* ---- one attempt ---- */
+
+static bool is_pinned(const TableRequest *request)
+{
+	LockSlot *slot = lock_events_slot();
+	bool pinned;
+
+	SpinLockAcquire(&slot->lock);
+	pinned = slot->pinned_number == request->number && slot->pinned_owner == lock_owner_id();
+	SpinLockRelease(&slot->lock);
+	return pinned;
+}
+
+static LockResult current_result(const TableRequest *request, uint64 *index)
+{
+	LockReply reply;
+
+	if (!lock_events_reply(lock_owner_id(), request->number, &reply))
+		return LOCKS_ASKING;
+	*index = reply.index;
+	return reply.result;
+}
+
+static bool is_ready(const TableRequest *request)
+{
+	uint64 index;
+
+	return current_result(request, &index) == LOCKS_GRANTED &&
+		   nodedb_watermark(request->note.group) >= index;
+}
+
+/* PostgreSQL starts lock_timeout anew for each wait in its queue. */
+static void lock_locally(const TableRequest *request, LOCKMODE mode)
+{
+	int timeout_ms = LockTimeout;
+
+	(void) lock_waiting_check();
+	if (timeout_ms > 0)
+		LockTimeout = (int) Max(1, timeout_ms - lock_waiting_elapsed_ms());
+	if (request->wait == TABLE_LOCK_POLITE)
+		LockTimeout = timeout_ms > 0 ? Min(LockTimeout, POLITE_ATTEMPT_MS) : POLITE_ATTEMPT_MS;
+	PG_TRY();
+	{
+		LockRelationOid(request->relid, mode);
+	}
+	PG_FINALLY();
+	{
+		LockTimeout = timeout_ms;
+	}
+	PG_END_TRY();
+}
+
+/* Returns true if the backend has its node's lock, and may keep it. */
+static bool try_to_finish(TableRequest *request)
+{
+	if (!is_pinned(request) && !is_ready(request))
+		return false;
+	lock_locally(request, request->mode);
+	if (is_ready(request))
+		return true;
+	UnlockRelationOid(request->relid, request->mode);
+	return false;
+}
+
+/* The table's other strong lock is visible here too. Waiting for it shows in pg_blocking_pids(). */
+static void wait_behind_holder(const TableRequest *request)
+{
+	if (request->mode < ShareLock)
+		return;
+	lock_locally(request, RowExclusiveLock);
+	UnlockRelationOid(request->relid, RowExclusiveLock);
+}
+
+static void finish_without_waiting(TableRequest *request, uint64 index)
+{
+	wait_watermark(request->note.group, index, nodedb_commit_timeout);
+	/* The applier may still hold the table for a transaction that has ended. */
+	while (!is_pinned(request) && !TimestampDifferenceExceeds(request->began, GetCurrentTimestamp(),
+															  (int) request->note.patience_ms))
+	{
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
+						 wait_events[WAIT_LOCK_LEADER]);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+	if (!ConditionalLockRelationOid(request->relid, request->mode))
+		raise_busy(request);
+}
+
+/* Returns true when the attempt is over. */
+static bool advance_request(TableRequest *request)
+{
+	uint64 index = 0;
+	LockResult result = current_result(request, &index);
+
+	check_applying();
+	CHECK_FOR_INTERRUPTS();
+	if (result != LOCKS_ASKING)
+		request->answered = GetCurrentTimestamp();
+	lock_acquire_check_leader(request->answered);
+	if (result == LOCKS_REFUSED)
+		raise_busy(request);
+	if (request->wait == TABLE_LOCK_NOWAIT)
+	{
+		if (result == LOCKS_GRANTED)
+			finish_without_waiting(request, index);
+		return request->locked = result == LOCKS_GRANTED;
+	}
+	(void) lock_waiting_check();
+	if (lock_waiting_take_verdict(LOCKS_RESTART))
+		return true;
+	if (try_to_finish(request))
+		return request->locked = true;
+	if (request->wait == TABLE_LOCK_POLITE && result == LOCKS_QUEUED &&
+		TimestampDifferenceExceeds(request->began, GetCurrentTimestamp(), POLITE_ATTEMPT_MS))
+		return true;
+	if (result == LOCKS_QUEUED)
+		wait_behind_holder(request);
+	return false;
+}
+
+static void make_attempt(void *arg)
+{
+	TableRequest *request = arg;
+
+	request->began = GetCurrentTimestamp();
+	lock_events_slot()->note = request->note;
+	request->number = lock_owner_ask(LOCKS_TABLE_GROUP, &request->spec);
+	lock_events_wake_worker();
+	if (request->wait != TABLE_LOCK_NOWAIT)
+		lock_waiting_set_number(request->number);
+	while (!advance_request(request))
+	{
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
+						 request->wait != TABLE_LOCK_NOWAIT ? PG_WAIT_LOCK | LOCKTAG_RELATION
+															: wait_events[WAIT_LOCK_LEADER]);
+		ResetLatch(MyLatch);
+	}
+	if (!request->locked)
+		lock_owner_release(request->number, request->number);
+}
+
+/* Called before the attempt's subtransaction is rolled back. */
+static bool ends_only_attempt(void *arg, const ErrorData *error)
+{
+	const TableRequest *request = arg;
+
+	if (error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED)
+		return lock_waiting_take_verdict(LOCKS_RESTART);
+	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE && request->wait == TABLE_LOCK_POLITE;
+}
+
+static void pause_politely(int attempts)
+{
+	long pause_ms = Min(POLITE_PAUSE_MS_MAX, (long) POLITE_ATTEMPT_MS * attempts);
+	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), pause_ms);
+
+	while ((pause_ms = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end)) > 0)
+	{
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
+						 Min(pause_ms, lock_waiting_check()), PG_WAIT_LOCK | LOCKTAG_RELATION);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+}
+
+bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait)
+{
+	TableRequest request = {.relid = relid, .mode = mode, .wait = wait};
+
+	if (lock_owner_policy() == LOCK_POLICY_NONE || !describe_request(&request))
+		return false;
+	row_locks_settle();
+	request.answered = GetCurrentTimestamp();
+	if (wait != TABLE_LOCK_NOWAIT)
+		lock_waiting_begin((LockWait){
+			.kind = LOCK_WAIT_TABLE, .mode = request.spec.mode, .table = request.spec.table});
+	for (int attempts = 1; !request.locked; attempts++)
+	{
+		(void) subtransaction_try(make_attempt, ends_only_attempt, &request);
+		if (!request.locked && wait == TABLE_LOCK_POLITE)
+		{
+			pause_politely(attempts);
+			request.answered = GetCurrentTimestamp();
+		}
+	}
+	lock_waiting_end();
+	AcceptInvalidationMessages();
+	return true;
+}

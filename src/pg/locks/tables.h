@@ -1,0 +1,31 @@
+/*
+ * tables.h: takes a strong lock on a table on every node.
+ */
+#ifndef NODEDB_LOCKS_TABLES_H
+#define NODEDB_LOCKS_TABLES_H
+
+#include "nodedb.h"
+
+#include "storage/lockdefs.h"
+
+typedef enum TableLockWait
+{
+	TABLE_LOCK_QUEUE,  /* as PostgreSQL waits: later statements wait behind the request */
+	TABLE_LOCK_NOWAIT, /* 55P03 if the table is busy */
+	TABLE_LOCK_POLITE  /* for CONCURRENTLY: later statements wait for a moment at most */
+} TableLockWait;
+
+/*
+ * Locks a replicated relation on this node and on all others, until the transaction or
+ * subtransaction ends. The mode is SHARE UPDATE EXCLUSIVE or stronger, and the caller has checked
+ * the user's privileges. Afterwards this node has applied what earlier holders committed, so the
+ * relation may have been renamed or dropped.
+ *
+ * It does nothing while the cluster has no locks, for nodedb's own tables, and for a relation that
+ * this transaction has created. Returns true if it has taken a lock.
+ */
+extern bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait);
+/* The strongest mode in which this backend has locked the relation on this node, or NoLock. */
+extern LOCKMODE table_locks_local_mode(Oid relid);
+
+#endif

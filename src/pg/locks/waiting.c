@@ -1,0 +1,188 @@
+/*
+ * waiting.c: publishes a backend's wait, and ends it by a timeout or a verdict (waiting.h).
+ *
+ * Invariant: a wait keeps its id, which is its start time, while the backend moves between its
+ * latch and PostgreSQL's lock manager. A verdict names that id, so it never hits a later wait.
+ */
+#include "waiting.h"
+
+#include "events.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "pgstat.h"
+#include "utils/timestamp.h"
+
+#define SLEEP_MS_MAX 1000
+#define DEADLOCK_DETAIL "Transactions on several nodes were waiting for each other's locks."
+#define DEADLOCK_HINT "Retry the transaction."
+
+static LockWait current; /* id 0: none */
+static SubTransactionId began_in;
+static bool logged;
+
+static const char *awaited_object(void)
+{
+	switch ((LockWaitKind) current.kind)
+	{
+		case LOCK_WAIT_ROW:
+			return "a row lock";
+		case LOCK_WAIT_TABLE:
+			return "a table lock";
+		case LOCK_WAIT_ADVISORY:
+			return "an advisory lock";
+		default:
+			return "a reservation";
+	}
+}
+
+static void publish_wait(void)
+{
+	LockSlot *slot = lock_events_slot();
+
+	SpinLockAcquire(&slot->lock);
+	slot->wait = current;
+	slot->wait.timeout_ms = (uint32) DeadlockTimeout;
+	slot->wait_pid = MyProcPid;
+	SpinLockRelease(&slot->lock);
+}
+
+void lock_waiting_begin(LockWait wait)
+{
+	if (current.id != 0)
+		return;
+	current = wait;
+	current.id = (uint64) GetCurrentTimestamp();
+	began_in = GetCurrentSubTransactionId();
+	logged = false;
+	publish_wait();
+}
+
+void lock_waiting_set_number(uint32 number)
+{
+	current.number = number;
+	publish_wait();
+}
+
+void lock_waiting_end(void)
+{
+	if (current.id == 0)
+		return;
+	current.id = 0;
+	publish_wait();
+}
+
+void lock_waiting_abort_subtransaction(SubTransactionId id)
+{
+	if (began_in >= id)
+		lock_waiting_end();
+}
+
+void lock_waiting_note_row(const LockSpec *spec)
+{
+	LockSlot *slot = lock_events_slot();
+
+	SpinLockAcquire(&slot->lock);
+	slot->last_row = *spec;
+	slot->wait.timeout_ms = (uint32) DeadlockTimeout;
+	slot->wait_pid = MyProcPid;
+	SpinLockRelease(&slot->lock);
+}
+
+long lock_waiting_elapsed_ms(void)
+{
+	return current.id == 0 ? 0 : (long) ((GetCurrentTimestamp() - (TimestampTz) current.id) / 1000);
+}
+
+bool lock_waiting_take_verdict(LockVerdict verdict)
+{
+	LockSlot *slot = lock_events_slot();
+	bool given;
+
+	SpinLockAcquire(&slot->lock);
+	given = current.id != 0 && slot->verdict_id == current.id && slot->verdict == verdict;
+	if (given)
+		slot->verdict_id = 0;
+	SpinLockRelease(&slot->lock);
+	return given;
+}
+
+long lock_waiting_check(void)
+{
+	long elapsed_ms = lock_waiting_elapsed_ms();
+	long sleep_ms = SLEEP_MS_MAX;
+
+	if (lock_waiting_take_verdict(LOCKS_VICTIM))
+	{
+		pgstat_report_deadlock();
+		ereport(ERROR, (errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
+						errdetail(DEADLOCK_DETAIL " Process %d was waiting for %s.", MyProcPid,
+								  awaited_object()),
+						errhint(DEADLOCK_HINT)));
+	}
+	if (LockTimeout > 0 && elapsed_ms >= LockTimeout)
+		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+						errmsg("canceling statement due to lock timeout"),
+						current.kind == LOCK_WAIT_RESERVATION
+							? errdetail("It waited for a reservation of other transactions; see "
+										"nodedb.reservations.")
+							: errdetail("It waited for %s; see nodedb.locks.", awaited_object())));
+	if (LockTimeout > 0)
+		sleep_ms = Min(sleep_ms, LockTimeout - elapsed_ms);
+	if (log_lock_waits && !logged && elapsed_ms >= DeadlockTimeout)
+	{
+		logged = true;
+		ereport(LOG, (errmsg("process %d still waiting for %s of the cluster after %ld ms",
+							 MyProcPid, awaited_object(), elapsed_ms),
+					  errhint("The view nodedb.locks shows which process it waits for.")));
+	}
+	return log_lock_waits && !logged ? Min(sleep_ms, DeadlockTimeout - elapsed_ms) : sleep_ms;
+}
+
+void lock_waiting_explain(ErrorData *edata)
+{
+	if (edata->sqlerrcode != ERRCODE_T_R_DEADLOCK_DETECTED || edata->detail == NULL ||
+		edata->detail[0] != '\0')
+		return;
+	edata->detail = MemoryContextStrdup(edata->assoc_context, DEADLOCK_DETAIL);
+	edata->detail_log = NULL;
+	edata->hint = MemoryContextStrdup(edata->assoc_context, DEADLOCK_HINT);
+}
+
+/* ---- in other processes ---- */
+
+/* Returns whether the process has the wait as a lock of the cluster. */
+static bool set_verdict(PGPROC *proc, uint64 wait_id, LockVerdict verdict)
+{
+	LockSlot *slot = &lock_slots[pg_backend(proc)];
+	bool waits;
+
+	SpinLockAcquire(&slot->lock);
+	waits = slot->wait_pid == proc->pid && slot->wait.id == wait_id;
+	if (waits)
+	{
+		slot->verdict_id = wait_id;
+		slot->verdict = verdict;
+	}
+	SpinLockRelease(&slot->lock);
+	return waits;
+}
+
+/* All partitions are locked, as in PostgreSQL's CheckDeadLock(), so the process cannot move. */
+void lock_waiting_interrupt(PGPROC *proc, uint64 wait_id, LockVerdict verdict)
+{
+	bool waits;
+
+	if (pg_backend(proc) < 0)
+		return;
+	for (int i = 0; i < NUM_LOCK_PARTITIONS; i++)
+		LWLockAcquire(LockHashPartitionLockByIndex(i), LW_EXCLUSIVE);
+	waits = set_verdict(proc, wait_id, verdict) ||
+			(verdict == LOCKS_VICTIM && pg_atomic_read_u64(&proc->waitStart) == wait_id);
+	if (waits && verdict != LOCKS_PASS && proc->waitLock != NULL &&
+		proc->waitStatus == PROC_WAIT_STATUS_WAITING)
+		RemoveFromWaitQueue(proc, LockTagHashCode(&proc->waitLock->tag));
+	for (int i = NUM_LOCK_PARTITIONS - 1; i >= 0; i--)
+		LWLockRelease(LockHashPartitionLockByIndex(i));
+	SetLatch(&proc->procLatch);
+}

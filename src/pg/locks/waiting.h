@@ -1,0 +1,44 @@
+/*
+ * waiting.h: a backend's waits for locks of the cluster, as the guard and the client see them.
+ */
+#ifndef NODEDB_LOCKS_WAITING_H
+#define NODEDB_LOCKS_WAITING_H
+
+#include "shared.h"
+
+#include "datatype/timestamp.h"
+#include "storage/proc.h"
+
+/*
+ * Shows the deadlock detector and nodedb.locks that this backend waits. Only kind, number, alias,
+ * mode, table and key of the argument are used. Nothing changes if it is waiting already.
+ */
+extern void lock_waiting_begin(LockWait wait);
+/* The wait continues with a new request to the leader. */
+extern void lock_waiting_set_number(uint32 number);
+/* Also called when a transaction aborts. */
+extern void lock_waiting_end(void);
+/* Ends the wait unless it began outside this subtransaction. */
+extern void lock_waiting_abort_subtransaction(SubTransactionId id);
+/*
+ * Call it whenever a waiting backend wakes. It raises 40P01 for a deadlock's victim and 55P03 after
+ * lock_timeout, and obeys log_lock_waits. Returns how many milliseconds the backend may sleep.
+ */
+extern long lock_waiting_check(void);
+/* Returns true, once, if the deadlock detector has sent this wait the verdict. */
+extern bool lock_waiting_take_verdict(LockVerdict verdict);
+/* The milliseconds since lock_waiting_begin(). */
+extern long lock_waiting_elapsed_ms(void);
+/* Names the row for nodedb.locks, in case heap makes this backend wait for it. */
+extern void lock_waiting_note_row(const LockSpec *spec);
+/* Adds a detail to the 40P01 of a victim that was waiting in PostgreSQL's lock manager. */
+extern void lock_waiting_explain(ErrorData *edata);
+
+/*
+ * For other processes: gives a verdict to the wait with this id, if it still exists. Unless the
+ * verdict is LOCKS_PASS, a process that sleeps in PostgreSQL's lock manager is taken out of the
+ * queue and raises 40P01, exactly as after a local deadlock.
+ */
+extern void lock_waiting_interrupt(PGPROC *proc, uint64 wait_id, LockVerdict verdict);
+
+#endif

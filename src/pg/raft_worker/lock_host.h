@@ -1,0 +1,39 @@
+/*
+ * lock_host.h: connects the node's lock service (core/locks) to backends, applier and guard.
+ */
+#ifndef NODEDB_LOCK_HOST_H
+#define NODEDB_LOCK_HOST_H
+
+#include "locks/shared.h"
+
+extern Locks *lock_service; /* NULL until the node runs */
+
+/* ---- lock_host.c ---- */
+
+/* Once the node exists. Raises an error if there is no memory. */
+extern void lock_host_start(void);
+/* Passes on the backends' events. Call it before their proposals are taken. */
+extern void lock_host_take_events(void);
+/* Does what the service's callbacks have asked for. Returns true if node_work() has more to do. */
+extern bool lock_host_turn(uint64 now_ms);
+/* When lock_host_turn() has to be called again, or 0. */
+extern uint64 lock_host_due_ms(void);
+/* Passes a reply to the backend with this slot number, and wakes it. */
+extern void lock_host_reply(uint32 slot, const LockReply *reply);
+
+/* ---- lock_visits.c ---- */
+
+extern void lock_visits_begin(void *ctx, const LockVisit *visit);
+extern void lock_visits_leave(void *ctx, LockVisitId id, uint64_t index);
+/* All other nodes have locked the table for a request of this node. */
+extern void lock_visits_complete(LockOwnerId owner, uint32 number, uint64 index);
+extern bool lock_visits_turn(uint64 now_ms);
+
+/* ---- lock_waits.c ---- */
+
+extern void lock_waits_collect(void *ctx);
+extern void lock_waits_verdict(void *ctx, uint32_t pid, uint64_t wait_id, LockVerdict verdict);
+extern void lock_waits_show(void *ctx, const LockGraph *graph);
+extern bool lock_waits_turn(void);
+
+#endif

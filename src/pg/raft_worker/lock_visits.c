@@ -1,0 +1,173 @@
+/*
+ * lock_visits.c: hands the cluster's table locks to the applier, and reports its progress.
+ *
+ * Invariant: a node that cannot lock a table does not hold up the cluster. If its applier has not
+ * begun with a visit within the origin's patience, or there is no room for the visit, the node
+ * reports it as locked. The guard then ends whatever blocks the owner's commit here.
+ */
+#include "lock_host.h"
+
+#include "worker.h"
+
+#include "nodes/pg_list.h"
+#include "utils/memutils.h"
+
+/* For the shared visit with the same position: when to stop waiting for the applier. */
+static uint64 deadline_ms[LOCK_VISITS];
+static bool unreported[LOCK_VISITS];
+static uint32 unreported_count;
+static uint64 clock_ms;
+static uint64 looked_ms;
+static List *skipped = NIL; /* LockVisitId to report at once; in TopMemoryContext */
+
+static void wake_applier(void)
+{
+	pg_write_barrier();
+	pg_atomic_write_u32(&lock_shared->visits_changed, 1);
+	applier_is_awaited();
+	nodedb_wake(&nodedb_shared->applier_latch);
+}
+
+/* Only this process writes ids, and it makes a place used, so it can read both without the lock. */
+static int find_visit(LockVisitId id)
+{
+	for (int i = (int) pg_atomic_read_u32(&lock_shared->visit_end) - 1; i >= 0; i--)
+	{
+		const SharedVisit *visit = &lock_shared->visits[i];
+
+		if (visit->state != VISIT_FREE && visit->state != VISIT_LEFT && visit->id.node == id.node &&
+			visit->id.owner == id.owner && visit->id.number == id.number)
+			return i;
+	}
+	return -1;
+}
+
+static int find_free_place(void)
+{
+	uint32 end = pg_atomic_read_u32(&lock_shared->visit_end);
+
+	for (uint32 i = 0; i < end; i++)
+		if (*(volatile LockVisitState *) &lock_shared->visits[i].state == VISIT_FREE)
+			return (int) i;
+	if (end == LOCK_VISITS)
+		return -1;
+	pg_atomic_write_u32(&lock_shared->visit_end, end + 1);
+	return (int) end;
+}
+
+static void set_state(int i, LockVisitState state, uint64 index)
+{
+	SpinLockAcquire(&lock_shared->visit_lock);
+	lock_shared->visits[i].state = state;
+	lock_shared->visits[i].index = index;
+	SpinLockRelease(&lock_shared->visit_lock);
+	wake_applier();
+}
+
+static void set_unreported(int i, bool value)
+{
+	unreported_count += (int) value - (int) unreported[i];
+	unreported[i] = value;
+}
+
+static void skip_visit(LockVisitId id)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+	LockVisitId *copy = palloc(sizeof(id));
+
+	*copy = id;
+	skipped = lappend(skipped, copy);
+	MemoryContextSwitchTo(caller);
+}
+
+/* Being visited tells the owner's backend that a leader has its request. */
+static void tell_owner(LockVisitId id)
+{
+	for (uint32 slot = 0; slot < nodedb_shared->n_slots; slot++)
+	{
+		const LockReply *last = &lock_slots[slot].reply;
+
+		if (nodedb_slots[slot].pid == (int) locks_owner_pid(id.owner) &&
+			(last->owner != id.owner || last->number < id.number || last->result >= LOCKS_QUEUED))
+			lock_host_reply(slot, &(LockReply){id.owner, id.number, LOCKS_QUEUED});
+	}
+}
+
+void lock_visits_begin(void *ctx, const LockVisit *visit)
+{
+	SharedVisit shared = {.state = VISIT_INACTIVE, .id = visit->id, .spec = visit->spec};
+	bool own = visit->id.node == nodedb_shared->self;
+	int i = find_visit(visit->id);
+
+	if (own)
+		tell_owner(visit->id);
+	if (i < 0 && lock_shared_decode_note(visit->note, visit->note_len, &shared.note) &&
+		(i = find_free_place()) >= 0)
+	{
+		SpinLockAcquire(&lock_shared->visit_lock);
+		lock_shared->visits[i] = shared;
+		SpinLockRelease(&lock_shared->visit_lock);
+	}
+	if (i < 0)
+	{
+		if (visit->active && !own)
+			skip_visit(visit->id);
+		return;
+	}
+	deadline_ms[i] = clock_ms + lock_shared->visits[i].note.patience_ms;
+	set_unreported(i, visit->active && !own);
+	set_state(i, visit->active ? VISIT_ACTIVE : VISIT_INACTIVE, 0);
+}
+
+void lock_visits_leave(void *ctx, LockVisitId id, uint64_t index)
+{
+	int i = find_visit(id);
+
+	if (i < 0)
+		return;
+	set_unreported(i, false);
+	set_state(i, VISIT_LEFT, index);
+}
+
+void lock_visits_complete(LockOwnerId owner, uint32 number, uint64 index)
+{
+	int i = find_visit((LockVisitId){owner, nodedb_shared->self, number});
+
+	if (i >= 0)
+		set_state(i, VISIT_COMPLETE, index);
+}
+
+static bool report_visit(uint32 i)
+{
+	bool applies = pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
+	SharedVisit visit;
+
+	if (!lock_shared_visit(i, &visit) || (visit.progress == VISIT_WAITING && applies) ||
+		(visit.progress == VISIT_UNSEEN && applies && clock_ms < deadline_ms[i]))
+		return false;
+	set_unreported((int) i, false);
+	/* The writers that the applier has waited for were delivered before they committed. */
+	locks_visited(lock_service, visit.id, visit.progress != VISIT_REFUSED,
+				  pg_atomic_read_u64(&nodedb_groups[visit.note.group].delivered));
+	return true;
+}
+
+bool lock_visits_turn(uint64 now_ms)
+{
+	bool reported = skipped != NIL;
+	ListCell *cell;
+
+	clock_ms = now_ms;
+	foreach (cell, skipped)
+		locks_visited(lock_service, *(LockVisitId *) lfirst(cell), true, 0);
+	list_free_deep(skipped);
+	skipped = NIL;
+	if (unreported_count == 0 || (pg_atomic_exchange_u32(&lock_shared->progress_changed, 0) == 0 &&
+								  now_ms < looked_ms + TICK_MS))
+		return reported;
+	looked_ms = now_ms;
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (unreported[i])
+			reported |= report_visit(i);
+	return reported;
+}

@@ -1,0 +1,150 @@
+/*
+ * lock_waits.c: passes waits from the guard to the lock service, and verdicts and the cluster's
+ * waits back.
+ *
+ * Advisory locks and reservations wait in the certifiers, which name a waiter by an id instead of
+ * a process. Each node reports the edges whose blocker is its own, because only it can tell which
+ * process that is. The waiter's node reports the id as the alias of the wait.
+ */
+#include "lock_host.h"
+
+#include "worker.h"
+
+#include "lock_sessions.h"
+#include "node/locks.h"
+
+static bool collecting;
+static bool showing;
+static uint32 show_number; /* the newest request that the collection under way answers */
+
+void lock_waits_collect(void *ctx)
+{
+	collecting = true;
+	pg_atomic_fetch_add_u32(&lock_shared->collect_asked, 1);
+	nodedb_wake(&nodedb_shared->guard_latch);
+}
+
+/* If the guard is too far behind, the verdict is dropped. The next check repeats it. */
+void lock_waits_verdict(void *ctx, uint32_t pid, uint64_t wait_id, LockVerdict verdict)
+{
+	uint32 end = pg_atomic_read_u32(&lock_shared->verdict_end);
+
+	if (end - pg_atomic_read_u32(&lock_shared->verdict_begin) == LOCK_VERDICTS)
+		return;
+	lock_shared->verdicts[end % LOCK_VERDICTS] = (SharedVerdict){(int) pid, wait_id, verdict};
+	pg_write_barrier();
+	pg_atomic_write_u32(&lock_shared->verdict_end, end + 1);
+	nodedb_wake(&nodedb_shared->guard_latch);
+}
+
+/* Both lists are sorted by the waiting process. */
+void lock_waits_show(void *ctx, const LockGraph *graph)
+{
+	const LockWait *wait = graph->waits;
+	uint32 count = 0;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
+	for (uint32 i = 0; i < graph->edge_count && count < LOCK_SHOWN_WAITS; i++)
+	{
+		const LockEdge *edge = &graph->edges[i];
+
+		if (i > 0 && edge[-1].waiter_node == edge->waiter_node &&
+			edge[-1].waiter_pid == edge->waiter_pid &&
+			edge[-1].blocker_node == edge->blocker_node &&
+			edge[-1].blocker_pid == edge->blocker_pid)
+			continue;
+		while (wait->node != edge->waiter_node || wait->pid != edge->waiter_pid)
+			wait++;
+		lock_shared->shown[count++] = (ShownWait){*wait, edge->blocker_node, edge->blocker_pid};
+	}
+	lock_shared->shown_count = count;
+	LWLockRelease(nodedb_shared->status_lock);
+	showing = false;
+	pg_atomic_write_u32(&lock_shared->show_done, show_number);
+	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
+}
+
+/* ---- edges of the certifiers ---- */
+
+static bool is_own(TxnId id)
+{
+	return id.node == nodedb_shared->self && id.incarnation == nodedb_shared->incarnation;
+}
+
+static void add_edge(TxnId waiter, TxnId blocker)
+{
+	for (uint32 i = 0; i < nodedb_shared->n_slots; i++)
+		if ((nodedb_slots[i].counter == blocker.counter ||
+			 lock_sessions_of(i) == blocker.counter) &&
+			lock_shared->edge_count < lengthof(lock_shared->edges))
+			lock_shared->edges[lock_shared->edge_count++] =
+				(LockEdge){.waiter_node = waiter.node,
+						   .waiter_alias = waiter.counter,
+						   .blocker_node = blocker.node,
+						   .blocker_pid = (uint32) nodedb_slots[i].pid};
+}
+
+static bool advisory_blocks(const CertifierAdvisory *other, const CertifierAdvisory *waiter)
+{
+	return other->lock.hash == waiter->lock.hash &&
+		   (other->lock.mode & LOCK_PAIR) == (waiter->lock.mode & LOCK_PAIR) &&
+		   ((other->lock.mode | waiter->lock.mode) & LOCK_EXCLUSIVE) != 0 && !other->waits;
+}
+
+static void add_advisory_edges(void)
+{
+	CertifierAdvisory waiter;
+	CertifierAdvisory other;
+
+	for (uint64 i = 0; node_lock(rw.node, i, &waiter); i++)
+		for (uint64 k = 0; waiter.waits && node_lock(rw.node, k, &other); k++)
+			if (is_own(other.session) && advisory_blocks(&other, &waiter))
+				add_edge(waiter.session, other.session);
+}
+
+static void add_reservation_edges(NdGroupId group)
+{
+	CertifierReservation waiter;
+	CertifierReservation other;
+
+	for (uint64 i = 0; node_reservation(rw.node, group, i, &waiter); i++)
+		for (uint64 k = 0; waiter.since == 0 && node_reservation(rw.node, group, k, &other); k++)
+			if (k != i && is_own(other.txn) &&
+				node_reservation_waits_for(rw.node, group, &waiter, other.txn))
+				add_edge(waiter.txn, other.txn);
+}
+
+static void finish_collection(void)
+{
+	pg_read_barrier();
+	collecting = false;
+	add_advisory_edges();
+	for (NdGroupId group = 1; group < raft_worker_groups(); group++)
+		add_reservation_edges(group);
+	locks_collected(lock_service, &(LockGraph){lock_shared->waits, lock_shared->edges,
+											   lock_shared->wait_count, lock_shared->edge_count});
+}
+
+bool lock_waits_turn(void)
+{
+	uint32 show_asked = pg_atomic_read_u32(&lock_shared->show_asked);
+	bool checks = pg_atomic_read_u32(&lock_shared->check_wanted) != 0;
+	bool collected = collecting && pg_atomic_read_u32(&lock_shared->collect_done) ==
+									   pg_atomic_read_u32(&lock_shared->collect_asked);
+	bool shows = !showing && show_asked != show_number;
+
+	if (collected)
+		finish_collection();
+	if (checks)
+	{
+		pg_atomic_write_u32(&lock_shared->check_wanted, 0);
+		locks_check_deadlocks(lock_service);
+	}
+	if (shows)
+	{
+		showing = true;
+		show_number = show_asked;
+		locks_show_waits(lock_service);
+	}
+	return collected || checks || shows;
+}

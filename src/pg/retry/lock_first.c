@@ -1,0 +1,61 @@
+/*
+ * lock_first.c: locks the rows of a statement's last attempt again (lock_first.h).
+ *
+ * Rows are remembered by their place. If one has been pruned meanwhile it is skipped, and if its
+ * place has been reused another row of the same table is locked in vain. Neither changes a result.
+ */
+#include "lock_first.h"
+
+#include "locks/owner.h"
+#include "session/session.h"
+
+#include "access/relation.h"
+#include "access/xact.h"
+#include "utils/snapmgr.h"
+
+void lock_first_note(FirstLocks *first)
+{
+	const LockedRow *rows;
+
+	first->count = row_locks_remembered(&rows);
+	memcpy(first->rows, rows, first->count * sizeof(LockedRow));
+}
+
+static void lock_latest_version(Relation rel, const LockedRow *row, Snapshot snapshot)
+{
+	TupleTableSlot *slot = table_slot_create(rel, NULL);
+	ItemPointerData tid = row->tid;
+	TM_Result result = TM_Updated;
+	TM_FailureData failure;
+
+	/* Heap would raise an error if it followed the row to another partition. */
+	while (result == TM_Updated && row_locks_find_latest(rel, &tid))
+		result = table_tuple_lock(rel, &tid, snapshot, slot, GetCurrentCommandId(true), row->mode,
+								  LockWaitBlock, TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS, &failure);
+	ExecDropSingleTupleTableSlot(slot);
+}
+
+void lock_first_take(const FirstLocks *first)
+{
+	Snapshot snapshot;
+
+	if (first->count == 0)
+		return;
+	session_announce();
+	lock_owner_insist();
+	/* It keeps versions from being pruned during a wait, and is not the transaction's snapshot. */
+	snapshot = RegisterSnapshot(GetCatalogSnapshot(RelationRelationId));
+	PushActiveSnapshot(snapshot);
+	for (int i = 0; i < first->count; i++)
+	{
+		Relation rel = try_relation_open(first->rows[i].relid, RowShareLock);
+
+		if (rel != NULL && nodedb_is_distributed(rel))
+			lock_latest_version(rel, &first->rows[i], snapshot);
+		if (rel != NULL)
+			relation_close(rel, NoLock);
+	}
+	row_locks_settle();
+	PopActiveSnapshot();
+	UnregisterSnapshot(snapshot);
+}

@@ -1,0 +1,73 @@
+/*
+ * subtransaction.c: internal subtransactions, as PL/pgSQL uses them (subtransaction.h).
+ *
+ * Invariant: the function runs in the caller's memory context, so its results outlive a rollback.
+ */
+#include "subtransaction.h"
+
+#include "access/xact.h"
+#include "utils/resowner.h"
+
+typedef struct Work
+{
+	void (*run)(void *arg);
+	bool (*decide)(void *arg); /* instead of `run` */
+	bool (*expected)(void *arg, const ErrorData *error);
+	void *arg;
+} Work;
+
+static bool do_work(const Work *work)
+{
+	if (work->decide != NULL)
+		return work->decide(work->arg);
+	work->run(work->arg);
+	return true;
+}
+
+static bool run_in_subtransaction(const Work *work)
+{
+	MemoryContext context = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	ErrorData *volatile unexpected = NULL;
+	volatile bool keep = false;
+
+	BeginInternalSubTransaction(NULL);
+	MemoryContextSwitchTo(context);
+	PG_TRY();
+	{
+		keep = do_work(work);
+	}
+	PG_CATCH();
+	{
+		ErrorData *error;
+
+		MemoryContextSwitchTo(context);
+		error = CopyErrorData();
+		FlushErrorState();
+		if (work->expected != NULL && work->expected(work->arg, error))
+			FreeErrorData(error);
+		else
+			unexpected = error;
+	}
+	PG_END_TRY();
+	if (keep)
+		ReleaseCurrentSubTransaction();
+	else
+		RollbackAndReleaseCurrentSubTransaction();
+	MemoryContextSwitchTo(context);
+	CurrentResourceOwner = owner;
+	if (unexpected != NULL)
+		ReThrowError(unexpected);
+	return keep;
+}
+
+bool subtransaction_try(void (*run)(void *arg), bool (*expected)(void *arg, const ErrorData *error),
+						void *arg)
+{
+	return run_in_subtransaction(&(Work){.run = run, .expected = expected, .arg = arg});
+}
+
+bool subtransaction_keep_if(bool (*run)(void *arg), void *arg)
+{
+	return run_in_subtransaction(&(Work){.decide = run, .arg = arg});
+}
