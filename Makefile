@@ -437,4 +437,4 @@ clean: clean-build
 clean-build:
 	rm -rf $(B)
 
--include $(shell find $(B) -name '*.d' 2>/dev/null)
+-include $(shell find $(B) -path $(B)/apps -prune -o -type f -name '*.d' -print 2>/dev/null)
