@@ -5,8 +5,8 @@
  * where one waits never falls, for who owns something there waits in a higher one, and within a group each waits for an earlier place. But a schema change whose second command
  * comes to a table of a lower group than its first asks there with something that others wait for in its hand.
  *
- * So its own node looks, when it asks and as long as it waits, and ends the other one: a schema change has done more by then, and never loses; the other is a statement
- * that has not begun, and is run again.
+ * So its own node looks, when it asks and as long as it waits, and ends the other one: a schema change has done more by then, and never loses; the other is a transaction
+ * that has reserved its tables in order to commit.
  *
  * Invariants:
  * 1. Only for an id that owns something in a higher group than it asks in: every circle has one, and if somebody looks for each there is no other.

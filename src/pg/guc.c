@@ -168,7 +168,7 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.statement_retries", "How often the server runs a single statement again that lost a conflict (40001); 0 turns it off.",
 							"Only statements that are alone in their transaction and call nothing with effects that a rollback leaves. Set 0 where the client retries by itself.",
 							&nodedb_statement_retries, 5, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.reserve_after", "After how many lost conflicts a statement reserves what it changes before it runs again; 0 turns it off.",
+	DefineCustomIntVariable("nodedb.reserve_after", "After how many lost conflicts a statement locks its rows before it runs again; 0 turns it off.",
 							"Lower it where hot rows make statements fail often, raise it where others of the same rows shall not be held up.",
 							&nodedb_reserve_after, 2, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.retry_budget", "How many statements per second the server runs again for one role on this node; 0: any number.",

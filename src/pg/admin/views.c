@@ -213,7 +213,7 @@ nodedb_show_metrics(PG_FUNCTION_ARGS)
 			{"nodedb_conflicts_total", pg_atomic_read_u64(&s->aborts_conflict), "transactions of this node's clients that the log refused (40001)"},
 			{"nodedb_statement_retries_total", pg_atomic_read_u64(&s->retries), "times that the server ran a statement of this node's clients again after a conflict"},
 			{"nodedb_statements_retried_total", pg_atomic_read_u64(&s->retried), "statements that committed after that"},
-			{"nodedb_retry_reservations_total", pg_atomic_read_u64(&s->retry_reservations), "reservations that such statements made"},
+			{"nodedb_retry_reservations_total", pg_atomic_read_u64(&s->retry_reservations), "retries that locked their rows first"},
 			{"nodedb_handed_over_total", pg_atomic_read_u64(&s->handed_over), "certified transactions whose backend failed and that the applier applied"},
 			{"nodedb_kicked_total", pg_atomic_read_u64(&s->kicked), "local transactions told to give way to the applier (40001)"},
 			{"nodedb_lost_early_total", pg_atomic_read_u64(&s->lost_early), "proposed local transactions that were told of a lost conflict before the log came to them (40001)"},

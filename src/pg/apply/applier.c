@@ -619,8 +619,10 @@ apply_by_bulk(uint64 first)
 		bulk_give_turn(b, first);
 	while (pg_atomic_read_u32(&b->state) == BULK_TURN || pg_atomic_read_u32(&b->state) == BULK_DROPPED)
 	{
+		long		visit_ms = visits_serve();
+
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, visit_ms >= 0 ? visit_ms : 1000, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 	if (pg_atomic_read_u64(&nodedb_shared->turn) != first)

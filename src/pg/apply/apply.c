@@ -11,6 +11,7 @@
  * 4. Bytes that do not parse are damage, never an assertion.
  */
 #include "apply_internal.h"
+#include "visits.h"
 #include "capture/parts.h"
 
 #include "access/xact.h"
@@ -299,6 +300,7 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	close_tables(a->open, false);
 	PopActiveSnapshot();
 	level = apply_path_begin();	/* a command brings its own */
+	visits_before_schema_change();
 	ddl_apply((const char *) r->p, nd_reader_left(r));
 	apply_path_end(level);
 	CommandCounterIncrement();

@@ -17,6 +17,8 @@
  */
 #include "visits.h"
 
+#include "lending.h"
+
 #include "background.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
@@ -49,6 +51,7 @@ typedef struct HeldVisit
 	bool looked_up;
 	bool pinned;
 	bool locked;
+	bool lent;	   /* a bulk applier may hold the table too */
 	bool finished; /* nothing is left to do until the visit ends */
 	LOCKTAG tag;
 	LOCKMODE mode;
@@ -86,9 +89,11 @@ static void exit_quietly(ErrorData *error)
 	error->output_to_server &= error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN;
 }
 
+/* The postmaster would log any other exit code. */
 static void exit_with_success(int code, Datum arg)
 {
-	AbortOutOfAnyTransaction();
+	if (code != 0)
+		proc_exit(0);
 }
 
 void nodedb_queue_worker_main(Datum arg)
@@ -410,7 +415,33 @@ static void serve_all(void)
 	CommitTransactionCommand();
 }
 
-long visits_serve(void)
+/* Returns true if a bulk applier may come to wait for one of the tables. */
+static bool admit_bulk_appliers(void)
+{
+	bool holds = false;
+
+	if (!any_held || !lending_is_wanted())
+		return false;
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+	{
+		HeldVisit *visit = &held[i];
+
+		if (!visit->locked && !visit->pinned)
+			continue;
+		holds = true;
+		visit->lent |= lending_admit(&visit->tag, visit->locked ? MaxLockMode : RowExclusiveLock);
+	}
+	return holds;
+}
+
+void visits_before_schema_change(void)
+{
+	for (uint32 i = 0; any_held && i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (held[i].lent && held[i].locked)
+			lending_await_return(&held[i].tag, held[i].mode);
+}
+
+static long serve_changes(void)
 {
 	MemoryContext context = CurrentMemoryContext;
 	bool changed = pg_atomic_read_u32(&lock_shared->visits_changed) != 0 &&
@@ -441,4 +472,11 @@ long visits_serve(void)
 	return TimestampDifferenceExceeds(changed_at, GetCurrentTimestamp(), EAGER_FOR_MS)
 			   ? POLL_MS
 			   : EAGER_POLL_MS;
+}
+
+long visits_serve(void)
+{
+	long sleep_ms = serve_changes();
+
+	return admit_bulk_appliers() ? EAGER_POLL_MS : sleep_ms;
 }

@@ -12,6 +12,8 @@
  * called again, or -1 if only the raft worker can give it more to do.
  */
 extern long visits_serve(void);
+/* Before the applier replays a utility command. */
+extern void visits_before_schema_change(void);
 /* Call it when the applier's transaction aborts, because that releases its session locks too. */
 extern void visits_note_abort(void);
 

@@ -75,6 +75,11 @@ static void note_table(Oid relid)
 	MemoryContextSwitchTo(old);
 }
 
+bool readset_has_table(Oid relid)
+{
+	return list_member_oid(tables, relid);
+}
+
 void readset_relation_oid(Oid relid)
 {
 	KeySource	source = {.relid = relid};

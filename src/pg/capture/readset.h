@@ -27,6 +27,8 @@
 
 /* Must reads of this table by this transaction be noted? Only tables whose changes are replicated, and not by the applier. */
 extern bool readset_wanted(Relation rel);
+/* Whether the transaction has read anything of the table. */
+extern bool readset_has_table(Oid relid);
 extern void readset_relation(Relation rel);
 extern void readset_relation_oid(Oid relid);
 extern void readset_row(Relation rel, TupleTableSlot *slot);

@@ -254,7 +254,8 @@ static bool may_alter_table(const DdlCommand *c, const AlterTableStmt *stmt)
 	/* Besides, it may name tables for its foreign keys. */
 	return stmt->objtype == OBJECT_TYPE
 			   ? owns(stmt->relation)
-			   : owns(stmt->relation) && may_lock_all(c->relations, ACL_REFERENCES);
+			   : owns(stmt->relation) &&
+					 may_lock_all(list_difference_oid(c->relations, c->partners), ACL_REFERENCES);
 }
 
 bool ddl_may_reserve(DdlCommand *c)
@@ -267,7 +268,7 @@ bool ddl_may_reserve(DdlCommand *c)
 			return may_alter_table(c, (AlterTableStmt *) stmt);
 		case T_CreateStmt:
 			return owns_all(((CreateStmt *) stmt)->inhRelations) &&
-				   may_lock_all(c->relations, ACL_REFERENCES);
+				   may_lock_all(list_difference_oid(c->relations, c->partners), ACL_REFERENCES);
 		case T_CreateTrigStmt:
 			return may_lock_all(c->relations, ACL_TRIGGER);
 		case T_RefreshMatViewStmt:

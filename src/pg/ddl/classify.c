@@ -23,6 +23,7 @@
 #include "access/tableam.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
+#include "catalog/heap.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_depend.h"
@@ -286,6 +287,19 @@ add_only_referenced(DdlCommand *c, Oid relid)
 	c->relations = others;
 }
 
+/* A partition that comes or goes gets or loses its parent's foreign keys, which locks their other tables. */
+static void
+add_foreign_key_partners(DdlCommand *c, Oid parent)
+{
+	ListCell   *lc;
+
+	if (!OidIsValid(parent))
+		return;
+	foreach(lc, ddl_sharding_locks(parent))
+		if (ddl_relation_scope(lfirst_oid(lc)) == DDL_CLUSTER)
+			c->partners = list_concat(c->partners, find_all_inheritors(lfirst_oid(lc), NoLock, NULL));
+}
+
 static void
 add_referenced(DdlCommand *c, Node *element)
 {
@@ -328,6 +342,8 @@ classify_create_table(DdlCommand *c)
 	{
 		check_parent(lfirst_node(RangeVar, lc), DDL_CLUSTER);
 		(void) add_range(c, lfirst_node(RangeVar, lc));
+		if (stmt->partbound != NULL)
+			add_foreign_key_partners(c, RangeVarGetRelid(lfirst_node(RangeVar, lc), NoLock, true));
 	}
 	foreach(lc, stmt->tableElts)
 	{
@@ -486,6 +502,7 @@ classify_alter_table(DdlCommand *c)
 		{
 			check_parent(((PartitionCmd *) cmd->def)->name, c->scope);
 			(void) add_range(c, ((PartitionCmd *) cmd->def)->name);
+			add_foreign_key_partners(c, relid);
 		}
 		else if (cmd->subtype == AT_AddInherit || cmd->subtype == AT_DropInherit)
 		{
@@ -565,6 +582,22 @@ classify_statistics(DdlCommand *c)
 }
 
 static void
+add_referencing(DdlCommand *c)
+{
+	List	   *found_before = list_copy(c->relations);
+	List	   *more;
+	ListCell   *lc;
+
+	while ((more = heap_truncate_find_FKs(found_before)) != NIL)
+	{
+		foreach(lc, more)
+			if (ddl_relation_scope(lfirst_oid(lc)) == DDL_CLUSTER)
+				c->relations = lappend_oid(c->relations, lfirst_oid(lc));
+		found_before = list_concat(found_before, more);
+	}
+}
+
+static void
 classify_truncate(DdlCommand *c)
 {
 	ListCell   *lc;
@@ -572,6 +605,8 @@ classify_truncate(DdlCommand *c)
 	foreach(lc, castNode(TruncateStmt, c->stmt)->relations)
 		(void) add_range(c, lfirst_node(RangeVar, lc));
 	by_found(c);
+	if (c->scope == DDL_CLUSTER && castNode(TruncateStmt, c->stmt)->behavior == DROP_CASCADE)
+		add_referencing(c);
 }
 
 /* ---- commands on objects of any kind ---- */
@@ -1026,14 +1061,15 @@ ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = c->only_referenced = NIL;
+	c->relations = c->only_referenced = c->partners = NIL;
 	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = false;
 	for (int i = 0; i < lengthof(shapes); i++)
 		if (shapes[i].tag == nodeTag(c->stmt))
 		{
 			shapes[i].classify(c);
-			c->only_referenced = list_difference_oid(c->only_referenced, c->relations);
+			c->partners = list_difference_oid(list_difference_oid(c->partners, c->relations), c->only_referenced);
+			c->only_referenced = list_concat(list_difference_oid(c->only_referenced, c->relations), c->partners);
 			c->relations = list_concat(c->relations, c->only_referenced);
 			/* Found in several ways; looking for each at once would take its time with thousands. */
 			list_sort(c->relations, list_oid_cmp);

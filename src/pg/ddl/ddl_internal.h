@@ -25,7 +25,8 @@ typedef struct DdlCommand
 	DdlScope	scope;
 	bool		retry_fresh;	/* the answer may be due to catalogs that lag behind: reserve, then ask again */
 	List	   *relations;		/* oids of replicated relations that it locks: reserved before it runs */
-	List	   *only_referenced;	/* those among them that only a new foreign key refers to */
+	List	   *only_referenced;	/* those among them that it locks only for the sake of a foreign key */
+	List	   *partners;		/* those among these that PostgreSQL locks without checking a privilege */
 	bool		concurrently;	/* DROP INDEX CONCURRENTLY */
 	bool		fills;			/* CREATE MATERIALIZED VIEW ... WITH DATA */
 	bool		found_node;

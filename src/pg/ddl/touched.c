@@ -29,7 +29,9 @@
 #include "catalog/pg_depend.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
+#include "miscadmin.h"
 #include "utils/builtins.h"
+#include "utils/acl.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -82,7 +84,8 @@ object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *
 
 		ObjectAddressSet(object, classid, objid);
 		relid = ddl_owning_table(&object);
-		if (OidIsValid(relid) && (access == OAT_DROP || access == OAT_TRUNCATE))
+		/* TRUNCATE calls this hook before it checks the privilege. */
+		if (OidIsValid(relid) && (access == OAT_DROP || (access == OAT_TRUNCATE && pg_class_aclcheck(relid, GetUserId(), ACL_TRUNCATE) == ACLCHECK_OK)))
 			ddl_lock_touched(current, classid, relid);
 		if (OidIsValid(relid))
 			lock_key(relid);

@@ -106,12 +106,13 @@ void row_locks_forget(bool whole_transaction)
 
 /* ---- one call ---- */
 
-/* No other node can have rows of a table that this transaction has created or truncated. */
+/* No other node can have rows of a table that this transaction has created. */
 static bool needs_locks(Relation rel)
 {
 	return lock_owner_policy() != LOCK_POLICY_NONE &&
 		   rel->rd_createSubid == InvalidSubTransactionId &&
-		   RelationGetNamespace(rel) != nodedb_schema_oid();
+		   (RelationGetNamespace(rel) != nodedb_schema_oid() ||
+			strcmp(RelationGetRelationName(rel), "large_objects") == 0);
 }
 
 static void begin_call(RowCall *call, Relation rel)

@@ -9,6 +9,8 @@
  */
 #include "tableam.h"
 
+#include "access/htup_details.h"
+#include "access/xact.h"
 #include "capture/readset.h"
 #include "locks/on_conflict.h"
 #include "locks/rows.h"
@@ -50,6 +52,25 @@ bool tableam_scan_bitmap_next_tuple(PG_BITMAP_PARAMETERS)
 	return found;
 }
 
+/*
+ * A SERIALIZABLE transaction that has looked for a key and not seen it must not be told that it exists. PostgreSQL
+ * raises 40001 there too, but it does not know what a transaction of another node has read.
+ */
+static void check_duplicate_is_visible(Relation rel, TupleTableSlot *slot, Snapshot dirty)
+{
+	HeapTupleHeader row = ExecFetchSlotHeapTuple(slot, false, NULL)->t_data;
+	TransactionId xmin = HeapTupleHeaderGetXmin(row);
+
+	if (TransactionIdIsValid(dirty->xmin) || TransactionIdIsValid(dirty->xmax) || !readset_has_table(RelationGetRelid(rel)) ||
+		TransactionIdIsCurrentTransactionId(xmin) || !XidInMVCCSnapshot(xmin, GetTransactionSnapshot()))
+		return;
+	ereport(ERROR,
+			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+			 errmsg("could not serialize access due to read/write dependencies among transactions"),
+			 errdetail("A concurrent transaction has written a row of \"%s\" with a conflicting key.", RelationGetRelationName(rel)),
+			 errhint("The transaction might succeed if retried.")));
+}
+
 struct IndexFetchTableData *tableam_index_fetch_begin(Relation rel)
 {
 	on_conflict_watch_indexes(rel);
@@ -66,6 +87,8 @@ bool tableam_index_fetch_tuple(struct IndexFetchTableData *scan, ItemPointer tid
 	{
 		read_duplicate_found(scan->rel, &root);
 		row_locks_value_found();
+		if (unlikely(IsolationIsSerializable()) && readset_wanted(scan->rel))
+			check_duplicate_is_visible(scan->rel, slot, snapshot);
 	}
 	if (unlikely(IsolationIsSerializable()) && IsMVCCSnapshot(snapshot) && readset_wanted(scan->rel))
 	{

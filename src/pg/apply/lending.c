@@ -1,0 +1,91 @@
+/*
+ * lending.c: grants a bulk applier a table lock out of turn (lending.h).
+ *
+ * A large transaction that has locked a table on all nodes is replayed by a bulk applier, while the
+ * applier holds the lock. If the applier released it, the sessions in the queue would come first.
+ * So the applier grants the request itself, as PostgreSQL's ProcLockWakeup() would, and both
+ * processes hold the lock.
+ *
+ * Invariant: the applier changes no table's definition while a bulk applier shares its lock. For
+ * rows it asks for another mode, which PostgreSQL checks against the bulk applier's.
+ */
+#include "lending.h"
+
+#include "bulk.h"
+
+#include "storage/proc.h"
+#include "storage/procarray.h"
+
+static bool is_replaying(NodedbBulk *bulk)
+{
+	BulkState state = (BulkState) pg_atomic_read_u32(&bulk->state);
+
+	return state != BULK_FREE && state != BULK_FAILED;
+}
+
+bool lending_is_wanted(void)
+{
+	for (int i = 0; i < nodedb_bulk_appliers; i++)
+		if (is_replaying(&nodedb_bulks[i]))
+			return true;
+	return false;
+}
+
+/* Under the lock's partition lock. */
+static bool has_other_holder(const PGPROC *waiter, const LOCKTAG *tag)
+{
+	for (LOCKMODE mode = 1; mode <= MaxLockMode; mode++)
+	{
+		int known =
+			((waiter->waitProcLock->holdMask & LOCKBIT_ON(mode)) != 0) + pg_holds_lock(tag, mode);
+
+		if (DoLockModesConflict(mode, waiter->waitLockMode) &&
+			waiter->waitLock->granted[mode] > known)
+			return true;
+	}
+	return false;
+}
+
+static bool admit_process(PGPROC *proc, const LOCKTAG *tag, LOCKMODE strongest)
+{
+	LWLock *partition = LockHashPartitionLock(LockTagHashCode(tag));
+	LOCK *lock;
+	bool admits;
+
+	LWLockAcquire(partition, LW_EXCLUSIVE);
+	/* If it waits in another partition the pointer can change, but never to this lock. */
+	lock = *(LOCK *volatile *) &proc->waitLock;
+	admits = lock != NULL && memcmp(&lock->tag, tag, sizeof(LOCKTAG)) == 0 &&
+			 proc->waitStatus == PROC_WAIT_STATUS_WAITING && proc->waitLockMode <= strongest &&
+			 !has_other_holder(proc, tag);
+	if (admits)
+	{
+		GrantLock(lock, proc->waitProcLock, proc->waitLockMode);
+		(void) ProcWakeup(proc, PROC_WAIT_STATUS_OK);
+	}
+	LWLockRelease(partition);
+	return admits;
+}
+
+bool lending_admit(const LOCKTAG *tag, LOCKMODE strongest)
+{
+	bool any = false;
+
+	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	{
+		PGPROC *proc =
+			is_replaying(&nodedb_bulks[i]) ? BackendPidGetProc(nodedb_bulks[i].pid) : NULL;
+
+		if (proc != NULL && proc->waitLock != NULL)
+			any |= admit_process(proc, tag, strongest);
+	}
+	return any;
+}
+
+/* The guard ends a bulk applier that the applier waits for. */
+void lending_await_return(const LOCKTAG *tag, LOCKMODE mode)
+{
+	for (VirtualTransactionId *holder = GetLockConflicts(tag, mode, NULL);
+		 VirtualTransactionIdIsValid(*holder); holder++)
+		(void) VirtualXactLock(*holder, true);
+}
