@@ -32,6 +32,7 @@ TAKEN_FOR_GRANTED = """
     CREATE TABLE invoice (tenant int, id int, PRIMARY KEY (tenant, id));
     CREATE TABLE letter (body oid);
     INSERT INTO letter VALUES (lo_from_bytea(0, 'Dear'));
+    CREATE TABLE job (id int PRIMARY KEY);
     CREATE TABLE stock (item int PRIMARY KEY);
     CREATE TABLE account (id int PRIMARY KEY, balance int);
     INSERT INTO account VALUES (1, 500), (2, 0);
