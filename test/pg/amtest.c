@@ -14,6 +14,8 @@
 #include "executor/spi.h"
 #include "fmgr.h"
 #include "largeobject/largeobject.h"
+#include "locks/on_conflict.h"
+#include "locks/rows.h"
 #include "sequence/sequence.h"
 #include "session/read.h"
 #include "session/session.h"
@@ -90,6 +92,46 @@ void notifications_collect(const char *channel, const char *payload)
 }
 
 bool lock_sessions_holds(void)
+{
+	return false;
+}
+
+void on_conflict_watch_indexes(Relation rel)
+{
+}
+
+void row_locks_value_found(void)
+{
+}
+
+void row_locks_before_insert(Relation rel, TupleTableSlot *row)
+{
+}
+
+void row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row)
+{
+}
+
+void row_locks_before_delete(Relation rel, ItemPointer tid)
+{
+}
+
+bool row_locks_before_lock(Relation rel, ItemPointer tid, LockTupleMode mode, LockWaitPolicy policy)
+{
+	return true;
+}
+
+void row_locks_after(TM_Result result)
+{
+}
+
+/* Without cluster locks, heap can follow an updated row itself. */
+bool row_locks_find_latest(Relation rel, ItemPointer tid)
+{
+	return false;
+}
+
+bool row_locks_is_own_version(Relation rel, ItemPointer tid)
 {
 	return false;
 }
