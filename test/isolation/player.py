@@ -1,7 +1,8 @@
 """player: plays the permutations of a spec on a cluster and says what came of each step.
 
 What makes the output the same in every run:
-1. A step begins when the one before it has ended, or waits for another session of its node (PostgreSQL says so).
+1. A step begins when the one before it has ended, or waits for another session. PostgreSQL reports the waits
+   within a node, and nodedb.locks those across nodes.
 2. After each step that ended, all nodes catch up with what is committed, those apart that are held. So a session that stands in the way of another node's
    change has been told to give way before the next step begins, and its next answer says so.
 3. Output has no entry numbers (they stand in the detail of an error), times or ports.
@@ -44,8 +45,9 @@ class Player:
 
 	# ---- one permutation ----
 
-	def _permutation(self, items):
-		self._say("starting permutation: %s" % " ".join(map(str, items)))
+	def _permutation(self, permutation):
+		self._say("starting %s" % permutation)
+		self.lockless = permutation.lockless
 		self.waiting = []				# items whose steps have not ended
 		self.held, self.done = set(), set()
 		for sql in self.spec.setups:
@@ -53,7 +55,7 @@ class Player:
 		self._catch_up()
 		for session in self.spec.sessions:
 			self._connect(session)
-		for item in items:
+		for item in permutation.items:
 			if item.name == "hold":
 				self._hold(item.node)
 			elif item.name == "release":
@@ -83,6 +85,8 @@ class Player:
 	def _connect(self, session):
 		if session.name not in self.connections:
 			self.connections[session.name] = self.cluster.connect(session.node)
+		self.connections[session.name].execute(
+			"SET nodedb.debug_skip_locks = %d" % (100 if self.lockless else 0))
 		if session.setup:
 			try:
 				self.connections[session.name].execute(session.setup)
@@ -134,14 +138,26 @@ class Player:
 		session, connection = self._session(item), self._connection(item)
 		pids = "{%s}" % ",".join(str(self.pids[s.name]) for s in self.spec.sessions if s.node == session.node and s is not session)
 		deadline = time.monotonic() + SECONDS
+		select.select([connection], [], [], 0.005)
 		while connection.waiting():
 			if self.monitor[session.node].value("SELECT pg_isolation_test_session_is_blocked($1, $2::int[])", connection.pid, pids) == "t":
+				return True
+			if not self.lockless and self._waits_across_nodes(session):
 				return True
 			if time.monotonic() > deadline:
 				self._say("step %s: neither ends nor waits for a session" % item.name)
 				return True
 			select.select([connection], [], [], 0.005)
 		return False
+
+	def _waits_across_nodes(self, session):
+		"""A blocker must be a session that can hold locks: a release takes time to arrive."""
+		blockers = self.monitor[session.node].execute(
+			"SELECT blocker_node, blocker_pid FROM nodedb.locks WHERE node = $1 AND pid = $2",
+			session.node, self.pids[session.name])
+		return any((str(other.node), str(self.pids[other.name])) in blockers
+				   and self.connections[other.name].in_transaction
+				   for other in self.spec.sessions if other is not session)
 
 	def _end(self, item):
 		self.waiting.remove(item)

@@ -5,12 +5,14 @@
 	step NAME { SQL }
 	permutation STEP ...                           STEP(*): do not wait for its end; STEP(OTHER): it ends after OTHER
 	                                               hold(NODE), release(NODE): its applier stops before what others commit next, and goes on
+	lockless STEP ...                              a permutation whose sessions take no cluster locks
 
-Differences: `on NODE`, hold and release are ours; braces nest; permutations must be named; a blocker with a count ("STEP(OTHER notices 1)") is not known.
+Differences: `on NODE`, lockless, hold and release are ours; braces nest; permutations must be named; a blocker with a count ("STEP(OTHER notices 1)") is not known.
 """
 import re
 
 _TOKEN = re.compile(r"""\s+|\#[^\n]*|(?P<block>\{)|(?P<quoted>"[^"]*")|(?P<word>[A-Za-z_][A-Za-z_0-9]*)|(?P<number>[0-9]+)|(?P<sign>[(),*])""")
+_CLAUSES = ("permutation", "lockless", "session", "setup", "teardown")
 
 
 class SpecError(Exception):
@@ -38,6 +40,15 @@ class Item:
 		return self.name + ("(%s)" % ", ".join(marks) if marks else "")
 
 
+class Permutation:
+	def __init__(self, items, lockless):
+		self.items, self.lockless = items, lockless
+
+	def __str__(self):
+		kind = "lockless permutation" if self.lockless else "permutation"
+		return "%s: %s" % (kind, " ".join(map(str, self.items)))
+
+
 class Spec:
 	def __init__(self, text):
 		self.setups, self.teardowns, self.sessions, self.permutations = [], [], [], []
@@ -46,7 +57,7 @@ class Spec:
 		while self._tokens:
 			self._clause()
 		for permutation in self.permutations:
-			for item in permutation:
+			for item in permutation.items:
 				for name in item.after + ([item.name] if item.node is None else []):
 					if name not in self.steps:
 						raise SpecError("no step %s" % name)
@@ -67,11 +78,11 @@ class Spec:
 			self.teardowns.append(self._next("block"))
 		elif word == "session":
 			self._session()
-		elif word == "permutation":
+		elif word in ("permutation", "lockless"):
 			items = []
-			while self._is("word") and self._tokens[0][1] not in ("permutation", "session", "setup", "teardown"):
+			while self._is("word") and self._tokens[0][1] not in _CLAUSES:
 				items.append(self._item())
-			self.permutations.append(items)
+			self.permutations.append(Permutation(items, word == "lockless"))
 		else:
 			raise SpecError("what is %s?" % word)
 

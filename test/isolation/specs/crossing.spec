@@ -1,5 +1,6 @@
-# Two transactions take two rows in opposite order. On one node that is a deadlock (40P01) for one of them; on two nodes nobody waits: the first to commit wins, the
-# other gets 40001. Three in a circle likewise: those that conflict with nobody who committed go on.
+# Two transactions take two rows in opposite order, without cluster locks (with them, this is a
+# deadlock). Neither waits: the first to commit wins and the other gets 40001. In a cycle of three,
+# those that conflict with no committed transaction continue.
 setup { CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0); }
 teardown { DROP TABLE t; }
 
@@ -23,7 +24,7 @@ step a3 { UPDATE t SET n = n + 100 WHERE id = 3; }
 step b3 { UPDATE t SET n = n + 100 WHERE id = 1; }
 step c3 { COMMIT; }
 
-permutation a1 a2 b1 b2 c1 c2 look
-permutation a1 a2 b1 b2 c2 c1 look
-permutation a1 a2 a3 b1 b2c b3 c1 c2 c3 look
-permutation a1 a2 a3 b1 b2c b3 c2 c1 c3 look
+lockless a1 a2 b1 b2 c1 c2 look
+lockless a1 a2 b1 b2 c2 c1 look
+lockless a1 a2 a3 b1 b2c b3 c1 c2 c3 look
+lockless a1 a2 a3 b1 b2c b3 c2 c1 c3 look

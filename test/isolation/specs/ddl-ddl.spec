@@ -1,5 +1,5 @@
-# Two schema changes at once. One waits for the other (they reserve one global key); the second finds what the first has made.
-# While the first one is open the second tries for nodedb.commit_timeout, then it gives up with 40001; here that is short.
+# Two concurrent schema changes. The second waits for the first, and then finds what the first has
+# created.
 setup { CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); }
 teardown { DROP TABLE IF EXISTS t, u, v; }
 
@@ -11,7 +11,6 @@ step drop1 { DROP TABLE t; }
 step c1 { COMMIT; }
 
 session s2 on 2
-setup { SET nodedb.commit_timeout = 5000; }
 step add2 { ALTER TABLE t ADD COLUMN a text; }
 step addb2 { ALTER TABLE t ADD COLUMN b int; }
 step make2 { CREATE TABLE u (id bigint PRIMARY KEY); }

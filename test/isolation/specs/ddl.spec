@@ -1,6 +1,9 @@
-# A schema change on node 1 while node 2 has an open transaction. The change never loses: it reserves what it will lock, so writers of that table on other
-# nodes that commit meanwhile get 40001, and those that are open when it is applied are told to give way (40001), even if idle. A reader of the table is in its way as
-# well, and is ended after a moment's grace (40001). Transactions on other tables go on. Afterwards every node has the new table.
+# A schema change on node 1 and an open transaction on node 2 wait for each other, as on one server.
+# Transactions on other tables continue. Afterwards every node has the new table.
+#
+# Without cluster locks the schema change always wins, because it reserves its tables. Writers that
+# commit meanwhile get 40001. So do writers that are open when it is applied, even idle ones, and
+# readers after a grace period.
 setup { CREATE TABLE t (id int PRIMARY KEY, n int DEFAULT 0); CREATE TABLE other (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); }
 teardown { DROP TABLE IF EXISTS t; DROP TABLE other; }
 
@@ -31,21 +34,33 @@ step lookother { SELECT * FROM other; }
 
 # a writer that is idle in its transaction
 permutation b2 ins add c2 look
+lockless b2 ins add c2 look
 permutation b2 ins type c2 look
+lockless b2 ins type c2 look
 permutation b2 ins truncate c2 look
+lockless b2 ins truncate c2 look
 permutation b2 ins index c2 look
+lockless b2 ins index c2 look
 permutation b2 ins unique c2 look
+lockless b2 ins unique c2 look
 permutation b2 ins drop c2 look
+lockless b2 ins drop c2 look
 # a writer that comes while the change is open
 permutation b1 add ins a1 ins look
+lockless b1 add ins a1 ins look
 permutation b1 b2 add ins c1 c2 look
+lockless b1 b2 add ins c1 c2 look
 permutation b1 b2 ins truncate c2 c1 look
+lockless b1 b2 ins truncate c2 c1 look
 permutation b1 b2 add elsewhere c2 c1 lookother look
-# readers: one in a transaction has to go, one outside reads again
+# readers
 permutation b2 read truncate read c2 look
+lockless b2 read truncate read c2 look
 permutation b2 read drop c2 look
+lockless b2 read drop c2 look
 permutation b2 read index c2 look
 permutation b1 truncate read c1 read
+lockless b1 truncate read c1 read
 # afterwards
 permutation check bad look
 permutation unique upd ins look

@@ -1,6 +1,9 @@
-# An exclusion constraint. Of two open transactions on two nodes whose rows overlap the second gets 40001: the applier finds its row in the way. No hash says which
-# ranges overlap, so the log judges by the table: when the second has not yet seen the first one's change (its node is held), it gets 40001 even if its rows overlap
-# nothing. One after the other they meet PostgreSQL's own check (23P01). Updates of other columns are not concerned.
+# An exclusion constraint. The second of two transactions whose rows overlap waits for the first,
+# and gets 23P01 if that commits. Updates of other columns do not conflict.
+#
+# Without cluster locks the second gets 40001. The certifier judges by the table, so a transaction
+# that has not seen the first one's change (its node is held) gets 40001 even if its rows overlap
+# nothing.
 setup {
 	CREATE TABLE booking (id int PRIMARY KEY, during int4range NOT NULL, note text, EXCLUDE USING gist (during WITH &&));
 	INSERT INTO booking VALUES (1, '[0,10)'), (2, '[10,20)');
@@ -26,12 +29,13 @@ session s3 on 3
 step look { SELECT * FROM booking ORDER BY id; }
 
 permutation b1 b2 ins1 over2 c1 c2 look
-permutation b1 b2 ins1 over2 c2 c1 look
+lockless b1 b2 ins1 over2 c2 c1 look
 permutation b1 b2 ins1 apart2 c1 c2 look
-permutation b1 b2 ins1 apart2 hold(2) c1 c2 release(2) look
-permutation b1 b2 ins1 over2 hold(2) c1 c2 release(2) look
+lockless b1 b2 ins1 apart2 hold(2) c1 c2 release(2) look
+lockless b1 b2 ins1 over2 hold(2) c1 c2 release(2) look
 permutation ins1 over2 look
 permutation ins1 apart2 look
 permutation b1 free1 use2 c1 use2 look
+lockless b1 free1 use2 c1 use2 look
 permutation free1 use2 look
 permutation b1 b2 note1 note2 c1 c2 look

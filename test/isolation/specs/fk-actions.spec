@@ -1,6 +1,6 @@
-# Cascades that start in two places at once. The referential action locks and changes the children that it finds on its own node, and is part of its transaction;
-# a child that comes or changes meanwhile on another node conflicts with it, by the parent's row or by its own. Whoever is second gets 40001; the
-# work is never half done, and there is no orphan.
+# Cascades that start on two nodes at once. A referential action locks the children that it changes,
+# so the second transaction waits, as on one server. Without cluster locks the second to commit gets
+# 40001. The work is never half done, and there is no orphan.
 setup {
 	CREATE TABLE a (id int PRIMARY KEY);
 	CREATE TABLE b (id int PRIMARY KEY);
@@ -34,25 +34,25 @@ step look { SELECT 'ab' AS t, * FROM ab UNION ALL SELECT 'nulls', *, NULL FROM n
 
 # both reach row 11 of ab and of nulls
 permutation b1 b2 dela delb c1 c2 look
-permutation b1 b2 dela delb c2 c1 look
+lockless b1 b2 dela delb c2 c1 look
 # one after the other
 permutation dela delb look
 permutation delb dela look
 # a child comes meanwhile, of this parent or of another one
 permutation b1 b2 dela new c1 c2 look
-permutation b1 b2 dela new c2 c1 look
+lockless b1 b2 dela new c2 c1 look
 permutation b1 b2 dela other c1 c2 look
 permutation b1 b2 dela other c2 c1 look
 # a child changes, or leaves its parent
 permutation b1 b2 dela upd c1 c2 look
-permutation b1 b2 dela upd c2 c1 look
+lockless b1 b2 dela upd c2 c1 look
 permutation b1 b2 dela away c1 c2 look
-permutation b1 b2 dela away c2 c1 look
+lockless b1 b2 dela away c2 c1 look
 permutation away dela look
 # ON UPDATE CASCADE
 permutation b1 b2 upda new c1 c2 look
-permutation b1 b2 upda new c2 c1 look
-permutation b1 b2 upda delb c2 c1 look
+lockless b1 b2 upda new c2 c1 look
+lockless b1 b2 upda delb c2 c1 look
 permutation upda new look
 # SET DEFAULT needs the default's row: it vanishes before, and SET DEFAULT fails with 23503
 permutation del9 delb2 look

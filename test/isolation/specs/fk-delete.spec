@@ -1,6 +1,6 @@
-# A parent is deleted on one node while a child of it is inserted on another. There is never an orphan: the child's check locks the parent's row (a certification
-# key), the deletion takes it in the strongest mode, so of two open transactions the one whose entry comes second gets 40001. What comes after a COMMIT
-# sees it: then it is the usual 23503 of PostgreSQL, from either side. An uncommitted parent is no parent.
+# A parent is deleted on one node while its child is inserted on another. The child's check locks
+# the parent's row, so the second statement waits and then gets 23503. Without cluster locks the
+# second to commit gets 40001. There is never an orphan. An uncommitted parent is no parent.
 setup {
 	CREATE TABLE parent (id int PRIMARY KEY, code text UNIQUE, n int DEFAULT 0);
 	CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES parent, code text REFERENCES parent (code));
@@ -32,25 +32,28 @@ session s3 on 3
 step look { SELECT c.*, p.id IS NULL AND c.parent IS NOT NULL AS orphan FROM child c LEFT JOIN parent p ON p.id = c.parent ORDER BY c.id; }
 
 permutation b1 b2 delete child c1 c2 look
-permutation b1 b2 child delete c1 c2 look
-permutation b1 b2 delete child c2 c1 look
+lockless b1 b2 child delete c1 c2 look
+lockless b1 b2 delete child c2 c1 look
 permutation b1 b2 child delete c2 c1 look
 permutation b1 delete child c1 look
+lockless b1 delete child c1 look
 permutation b2 child delete c2 look
+lockless b2 child delete c2 look
 permutation delete child look
 permutation child delete look
 # the key moves away
 permutation b1 b2 move child c1 c2 look
-permutation b1 b2 move child c2 c1 look
+lockless b1 b2 move child c2 c1 look
 permutation b1 b2 rename bycode c1 c2 look
-permutation b1 b2 rename bycode c2 c1 look
+lockless b1 b2 rename bycode c2 c1 look
 # the key that another constraint refers to stays, so there is nothing in the way: one changes n, the other one needs the row
 permutation b1 b2 touch child c1 c2 look
 permutation b1 b2 touch child c2 c1 look
 # PostgreSQL takes FOR NO KEY UPDATE only if no unique key changes: renaming locks out children by id as well
 permutation b1 b2 rename child c1 c2 look
+lockless b1 b2 rename child c1 c2 look
 # a child that is turned to the parent by UPDATE
-permutation give b1 b2 delete turn c2 c1 look
+lockless give b1 b2 delete turn c2 c1 look
 permutation give b1 b2 delete turn c1 c2 look
 # a parent that is not committed yet; one that is; one that was not in the snapshot (checks look at the newest state, as PostgreSQL's do)
 permutation b1 create adopt c1 adopt look

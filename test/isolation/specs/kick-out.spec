@@ -1,3 +1,4 @@
+# These sessions take no cluster locks, as if the locks had been lost.
 # What another node has committed does not wait for open transactions here: one that stands in its way is ended with 40001, whatever it is doing: idle, idle behind
 # a savepoint, idle with a cursor, running, waiting for a lock, or catching every exception. Its next command says so, COMMIT too (never ROLLBACK as if all
 # were well), and the session is as good as new after ROLLBACK. One that is not in the way is left alone.
@@ -32,16 +33,16 @@ step a3 { ROLLBACK; }
 session s4 on 3
 step look { SELECT * FROM t ORDER BY id; }
 
-permutation b2 u2 u1 c2 look
-permutation b2 u2 u1 r2 a2 look
-permutation b2 u2 u1 r2 r2 c2 b2 u2 c2 look
-permutation b2 u2b u1 c2 look
-permutation b2 sp2 u2 u1 c2 look
-permutation b2 sp2 u2 u1 back2 c2 look
-permutation b2 u2b sp2 u2 back2 u1 c2 look
-permutation b2 cursor2 fetch2 u1 fetch2 c2 look
+lockless b2 u2 u1 c2 look
+lockless b2 u2 u1 r2 a2 look
+lockless b2 u2 u1 r2 r2 c2 b2 u2 c2 look
+lockless b2 u2b u1 c2 look
+lockless b2 sp2 u2 u1 c2 look
+lockless b2 sp2 u2 u1 back2 c2 look
+lockless b2 u2b sp2 u2 back2 u1 c2 look
+lockless b2 cursor2 fetch2 u1 fetch2 c2 look
 # running
-permutation b2 u2 sleep2(u1) u1 c2 look
-permutation b2 u2 catch2(u1) u1 c2 look
+lockless b2 u2 sleep2(u1) u1 c2 look
+lockless b2 u2 catch2(u1) u1 c2 look
 # s2 stands in the way and waits for s3, which does not
-permutation b2 b3 u2 u3b u2b u1 c2 c3 look
+lockless b2 b3 u2 u3b u2b u1 c2 c3 look

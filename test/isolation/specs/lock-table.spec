@@ -1,6 +1,7 @@
-# LOCK TABLE on two nodes. Like a row lock it excludes sessions of its node at once and those of other nodes at commit: of two transactions that hold modes
-# which exclude each other, and change something, the second to commit gets 40001. Modes that go together do. Who changes nothing has done nothing.
-# Readers of other nodes are not excluded, ACCESS EXCLUSIVE or not: they stand before the lock.
+# LOCK TABLE blocks the sessions of other nodes in the same modes as on one server.
+#
+# Without cluster locks it excludes them at commit: of two transactions that hold conflicting modes
+# and change something, the second to commit gets 40001. Readers are not excluded then.
 setup { CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE log (who int PRIMARY KEY); }
 teardown { DROP TABLE t, log; }
 
@@ -27,14 +28,19 @@ step c2 { COMMIT; }
 session s3 on 3
 step look { SELECT 't' AS tab, id FROM t UNION ALL SELECT 'log', who FROM log ORDER BY 1, 2; }
 
-permutation ex1 ex2 w1 w2 c1 c2 look
-permutation ex1 sh2 w1 w2 c1 c2 look
+lockless ex1 ex2 w1 w2 c1 c2 look
+lockless ex1 sh2 w1 w2 c1 c2 look
 permutation sh1 sh2 w1 w2 c1 c2 look
-permutation ae1 r2 w1 w2 c1 c2 look
+lockless ae1 r2 w1 w2 c1 c2 look
 permutation ae1 ae2 w1 w2 c1 c2 look
+lockless ae1 ae2 w1 w2 c1 c2 look
 # a lock, and changes of the table
 permutation ex1 ins2 w1 c1 c2 look
-permutation sh1 ins2 w1 c2 c1 look
+lockless ex1 ins2 w1 c1 c2 look
+lockless sh1 ins2 w1 c2 c1 look
 permutation sre1 ins2 w1 c1 c2 look
+lockless sre1 ins2 w1 c1 c2 look
 permutation ex1 ins2 c1 c2 look
+lockless ex1 ins2 c1 c2 look
 permutation ex1 ins1 ins2 c1 c2 look
+lockless ex1 ins1 ins2 c1 c2 look

@@ -33,11 +33,12 @@ permutation u1 child2 c1 c2 look
 permutation u1 child2 c2 c1 look
 permutation up1 child2 c1 c2 look
 permutation fu1 u1 child2 c1 c2 look
-permutation fu1 u1 child2 c2 c1 look
-permutation d1 child2 c2 c1 look
+lockless fu1 u1 child2 c2 c1 look
+lockless d1 child2 c2 c1 look
 permutation d1 child2 c1 c2 look
 permutation u1 u2 c1 c2 look
-permutation up1 u2 c2 c1 look
+lockless u1 u2 c1 c2 look
+lockless up1 u2 c2 c1 look
 # the change is rolled back, the lock of before the savepoint is not
-permutation fu1 sp1 d1 back1 w1 child2 c2 c1 look
+lockless fu1 sp1 d1 back1 w1 child2 c2 c1 look
 permutation fu1 sp1 d1 back1 w1 child2 c1 c2 look

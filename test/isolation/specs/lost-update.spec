@@ -1,6 +1,6 @@
-# Two nodes add to one counter. The second to commit never overwrites the first without having seen it: the row lock that he holds stands in the way of the first
-# one's change, so he is told to give way (40001), at every level. What began after the other's COMMIT returned sees it (strong reads), so it adds to it.
-# REPEATABLE READ refuses the update of a row that has changed since the snapshot; READ COMMITTED goes by the newest version.
+# Two nodes add to one counter, and neither overwrites the other's change. The second waits for the
+# first. READ COMMITTED then updates the newest version, and REPEATABLE READ refuses a row that has
+# changed since its snapshot. Without cluster locks the second to commit gets 40001 at every level.
 setup { CREATE TABLE counter (id int PRIMARY KEY, n int NOT NULL); INSERT INTO counter VALUES (1, 0); }
 teardown { DROP TABLE counter; }
 
@@ -24,13 +24,14 @@ session s3 on 3
 step look { SELECT n FROM counter; }
 
 permutation rc1 rc2 u1 u2 c1 c2 look
-permutation rc1 rc2 u1 u2 c2 c1 look
+lockless rc1 rc2 u1 u2 c2 c1 look
 permutation rc1 rc2 r1 r2 u1 c1 u2 c2 look
 permutation rr1 rr2 r1 r2 u1 c1 u2 c2 look
 permutation ser1 ser2 r1 r2 u1 c1 u2 c2 look
-permutation rr1 rr2 r1 r2 u1 u2 c2 c1 look
+lockless rr1 rr2 r1 r2 u1 u2 c2 c1 look
 permutation rr1 u1 c1 rr2 u2 c2 look
 # without a block: the second waits for nobody, it simply comes later
 permutation u1 u2 look
-# the loser runs it again
+# the second runs it once more
 permutation rc1 rc2 u1 u2 c1 c2 rc2 u2 c2 look
+lockless rc1 rc2 u1 u2 c1 c2 rc2 u2 c2 look

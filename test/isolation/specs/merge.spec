@@ -1,5 +1,5 @@
-# MERGE on two nodes: it reads, so it sees what is committed; two that are open meet in the row or in its key, and the second gets 40001. On one node a MERGE
-# that waited looks at the row again.
+# The second of two MERGE statements waits for the first one's row or key and then looks at the row
+# again, as on one server. Without cluster locks the second to commit gets 40001.
 setup { CREATE TABLE stock (id int PRIMARY KEY, n int NOT NULL); INSERT INTO stock VALUES (1, 10); CREATE TABLE delta (id int PRIMARY KEY, d int NOT NULL); INSERT INTO delta VALUES (1, -10), (2, 5); }
 teardown { DROP TABLE stock, delta; }
 
@@ -23,8 +23,9 @@ step look { SELECT * FROM stock ORDER BY id; }
 
 permutation m1 m2 look
 permutation b1 b2 m1 m2 c1 c2 look
-permutation b1 b2 m1 m2 c2 c1 look
+lockless b1 b2 m1 m2 c2 c1 look
 permutation b1 b2 u1 m2 c1 c2 look
+lockless b1 b2 u1 m2 c1 c2 look
 permutation u1 m2 look
 # the source is only read: what becomes of it is nothing to the MERGE at READ COMMITTED
 permutation b1 b2 m1 d2 c2 c1 look

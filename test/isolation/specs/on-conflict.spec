@@ -1,6 +1,7 @@
-# INSERT ... ON CONFLICT on two nodes. It sees everything that was committed before it began (it reads, so it waits), and what another node commits after that
-# conflicts by the unique value: 40001 for the second. Never a duplicate, never 23505 for the arbiter's index, no update is lost. REPEATABLE READ refuses
-# to skip or update a row that its snapshot does not show, as PostgreSQL does.
+# INSERT ... ON CONFLICT waits for an open transaction of another node that has the same unique
+# value. Without cluster locks the second to commit gets 40001. There is never a duplicate, a lost
+# update, or 23505 for the arbiter index. REPEATABLE READ refuses to skip or update a row that its
+# snapshot does not show, as PostgreSQL does.
 setup { CREATE TABLE kv (k text PRIMARY KEY, n int NOT NULL, code int UNIQUE); INSERT INTO kv VALUES ('there', 1, 1); }
 teardown { DROP TABLE kv; }
 
@@ -28,18 +29,23 @@ session s3 on 3
 step look { SELECT * FROM kv ORDER BY k; }
 
 permutation b1 b2 no1 no2 c1 c2 look
+lockless b1 b2 no1 no2 c1 c2 look
 permutation b1 b2 no1 no2 a1 c2 look
+lockless b1 b2 no1 no2 a1 c2 look
 permutation no1 no2 look
 permutation b1 b2 up1 up2 c1 c2 look
-permutation b1 b2 up1 up2 c2 c1 look
+lockless b1 b2 up1 up2 c2 c1 look
 permutation up1 up2 up1 look
 permutation b1 b2 upthere1 upthere2 c1 c2 look
+lockless b1 b2 upthere1 upthere2 c1 c2 look
 permutation b1 b2 del1 upthere2 c1 c2 look
-permutation b1 b2 del1 upthere2 c2 c1 look
+lockless b1 b2 del1 upthere2 c2 c1 look
 permutation del1 upthere2 look
-# DO NOTHING over a row that is there changes nothing, so it conflicts with nothing
+# DO NOTHING waits for the deletion; without locks it changes nothing, so it conflicts with nothing
 permutation b1 b2 del1 nothere2 c1 c2 look
+lockless b1 b2 del1 nothere2 c1 c2 look
 permutation b1 ins1 code2 c1 look
+lockless b1 ins1 code2 c1 look
 permutation ins1 code2 look
 permutation rr2 ins1 no2 c2 look
 permutation rr2 ins1 up2 c2 look

@@ -1,5 +1,6 @@
-# A row that moves to another partition is a deletion here and an insertion there, in one transaction. Who changes it on another node meanwhile conflicts with it
-# by its key in the old partition; the second gets 40001, and the row is never in two partitions, nor in none. On one node PostgreSQL's own answer is 40001 as well.
+# A row moves to another partition while another node changes it. The second statement waits and
+# then gets 40001, as on one server. Without cluster locks the second to commit gets 40001. The row
+# is always in exactly one partition.
 setup {
 	CREATE TABLE m (id int, region int, n int NOT NULL DEFAULT 0, PRIMARY KEY (id, region)) PARTITION BY LIST (region);
 	CREATE TABLE m1 PARTITION OF m FOR VALUES IN (1); CREATE TABLE m2 PARTITION OF m FOR VALUES IN (2); CREATE TABLE m3 PARTITION OF m DEFAULT;
@@ -28,11 +29,13 @@ session s4 on 1
 step u4 { UPDATE m SET n = n + 1 WHERE id = 1; }
 
 permutation b1 b2 move1 u2 c1 c2 look
-permutation b1 b2 move1 u2 c2 c1 look
+lockless b1 b2 move1 u2 c2 c1 look
 permutation b1 b2 move1 move2 c1 c2 look
-permutation b1 b2 move1 move2 c2 c1 look
+lockless b1 b2 move1 move2 c2 c1 look
 permutation b1 b2 move1 same2 c1 c2 look
+lockless b1 b2 move1 same2 c1 c2 look
 permutation b1 b2 move1 other2 c1 c2 look
 permutation move1 u2 look
 permutation b2 u2 detach c2 look
+lockless b2 u2 detach c2 look
 permutation b1 move1 u4 c1 look

@@ -1,6 +1,8 @@
-# SELECT ... FOR on two nodes. A lock is known to the other nodes only by what is committed with it: it excludes sessions of its node at once, those of others at
-# commit. So both get the row, and of two that change something only the first commits. Nothing is refused that PostgreSQL's lock modes allow side by side.
-# Who only locked and changed nothing has done nothing: his commit succeeds unless a change came in between, which has ended him.
+# SELECT ... FOR blocks the sessions of other nodes in the same modes as on one server.
+#
+# Without cluster locks both sessions get the row, and of two that change something only the first
+# commits. A transaction that only locks commits, unless another node's change has ended it. NOWAIT
+# and SKIP LOCKED then see only the locks of their own node.
 setup { CREATE TABLE acc (id int PRIMARY KEY, n int NOT NULL DEFAULT 0); CREATE TABLE log (who int PRIMARY KEY); INSERT INTO acc VALUES (1), (2); }
 teardown { DROP TABLE acc, log; }
 
@@ -38,27 +40,34 @@ step look { SELECT * FROM acc ORDER BY id; }
 step looklog { SELECT * FROM log ORDER BY who; }
 
 # both lock, both change the row
-permutation b1 b2 fu1 fu2 u1 u2 c1 c2 look
+lockless b1 b2 fu1 fu2 u1 u2 c1 c2 look
 # both lock and change something else: the locks conflict, or not
-permutation b1 b2 fu1 fu2 w1 w2 c1 c2 looklog
+lockless b1 b2 fu1 fu2 w1 w2 c1 c2 looklog
 permutation b1 b2 fs1 fs2 w1 w2 c1 c2 looklog
-permutation b1 b2 fu1 fks2 w1 w2 c1 c2 looklog
+lockless b1 b2 fu1 fks2 w1 w2 c1 c2 looklog
 permutation b1 b2 fnku1 fks2 w1 w2 c1 c2 looklog
-permutation b1 b2 fnku1 fs2 w1 w2 c1 c2 looklog
+lockless b1 b2 fnku1 fs2 w1 w2 c1 c2 looklog
 permutation b1 b2 fs1 fks2 w1 w2 c1 c2 looklog
 # a lock alone, and a change on the other node
 permutation b2 fu2 u1 c2 look
+lockless b2 fu2 u1 c2 look
 permutation b2 fs2 u1 c2 look
+lockless b2 fs2 u1 c2 look
 permutation b2 fks2 u1 w2 c2 look looklog
 permutation b2 fks2 d1 w2 c2 look looklog
+lockless b2 fks2 d1 w2 c2 look looklog
 permutation b2 fnku2 u1 c2 look
+lockless b2 fnku2 u1 c2 look
 permutation b1 b2 fu1 fu2 c1 c2
-# NOWAIT and SKIP LOCKED see the locks of their own node only
+lockless b1 b2 fu1 fu2 c1 c2
+# NOWAIT and SKIP LOCKED
 permutation b1 b2 fu1 nowait2 u1 u2 c1 c2 look
+lockless b1 b2 fu1 nowait2 u1 u2 c1 c2 look
 permutation b1 b2 fu1 skip2 u1 u2 c1 c2 look
+lockless b1 b2 fu1 skip2 u1 u2 c1 c2 look
 permutation b2 b3 fu2 nowait3 c2 c3
 permutation b2 b3 skip2 skip3 c2 c3
 # on one node they wait as ever, and the one that waited goes by the newest row
 permutation b2 b3 fu2 fu3 u2 c2 u3 c3 look
 # s3 waits for s2; a change from the other node ends s2, and what s3 gets is that change
-permutation b2 b3 fu2 u1 fu3 c3 c2 look
+lockless b2 b3 fu2 u1 fu3 c3 c2 look

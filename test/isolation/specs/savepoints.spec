@@ -26,9 +26,11 @@ step look { SELECT * FROM t ORDER BY id; }
 
 permutation b2 v2 sp u2 back u1 c2 look
 permutation b2 v2 sp u2 keep u1 c2 look
+lockless b2 v2 sp u2 keep u1 c2 look
 permutation b2 sp ins2 back ins1 v2 c2 look
 permutation b2 sp ins2 keep ins1 c2 look
+lockless b2 sp ins2 keep ins1 c2 look
 # a lock that was rolled back excludes nobody either; one that was taken before the savepoint stays
 permutation b2 sp lock2 back v2 lock3 w3 c2 c3 look
-permutation b2 lock2 sp lock2 back v2 lock3 w3 c2 c3 look
+lockless b2 lock2 sp lock2 back v2 lock3 w3 c2 c3 look
 permutation ins1 b2 v2 sp ins2 back c2 look

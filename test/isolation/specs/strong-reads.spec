@@ -27,5 +27,5 @@ step look { SELECT * FROM u; }
 permutation hold(2) u1 r4 r3 session3 r2(*) release(2) r3
 permutation hold(2) u1 u2(*) release(2) r4
 # the local writer did not see the change that comes before its own in the log: 40001, though nothing was in its way here
-permutation hold(2) u1 u3 release(2) r4
-permutation hold(2) ins1 ins3 release(2) look
+lockless hold(2) u1 u3 release(2) r4
+lockless hold(2) ins1 ins3 release(2) look

@@ -1,5 +1,6 @@
-# Deferrable unique values: within a transaction two rows may hold one value; the check comes at the end. Between nodes the rule is the same as for others: who is
-# second gets 40001. Two swaps that have nothing to do with each other both commit.
+# Deferrable unique values: two rows may hold one value until the check at the end of the
+# transaction, which waits for other nodes as on one server. Without cluster locks the second to
+# commit gets 40001. Two unrelated swaps both commit.
 setup {
 	CREATE TABLE place (id int PRIMARY KEY, pos int NOT NULL, CONSTRAINT pos UNIQUE (pos) DEFERRABLE INITIALLY DEFERRED);
 	INSERT INTO place SELECT g, g FROM generate_series(1, 6) g;
@@ -29,12 +30,16 @@ step look { SELECT * FROM place ORDER BY id; }
 permutation b1 b2 swap12 swap45 c1 c2 look
 permutation b1 b2 swap12 swap45 c2 c1 look
 permutation b1 b2 swap12 swap23 c1 c2 look
-permutation b1 b2 swap12 swap23 c2 c1 look
+lockless b1 b2 swap12 swap23 c2 c1 look
 permutation b1 b2 to9 twoto9 c1 c2 look
+lockless b1 b2 to9 twoto9 c1 c2 look
 permutation b1 b2 to9 twoto9 c2 c1 look
-# a value that the other gives up: still held when the first to come commits, so 23505 at the end of the transaction; free afterwards
+lockless b1 b2 to9 twoto9 c2 c1 look
+# a value that the other gives up: the check waits for it, or gives 23505 without locks
 permutation b1 b2 to9 onto1 c2 c1 look
+lockless b1 b2 to9 onto1 c2 c1 look
 permutation b1 to9 onto1 c1 onto1 look
-permutation b1 b2 to9 onto1 now2 c2 c1 look
+lockless b1 to9 onto1 c1 onto1 look
+lockless b1 b2 to9 onto1 now2 c2 c1 look
 permutation b1 dup1 c1 look
 permutation b1 b2 dup1 swap45 fix1 c2 c1 look

@@ -37,13 +37,13 @@ step c2 { COMMIT; }
 session s3 on 3
 step look { SELECT id FROM same ORDER BY id; }
 
-permutation b1 b2 num1 num2 hold(2) c1 c2 release(2) look
-permutation b1 b2 ci1 ci2 hold(2) c1 c2 release(2) look
-permutation b1 b2 co1 co2 hold(2) c1 c2 release(2) look
-permutation b1 b2 f1 f2 hold(2) c1 c2 release(2) look
-permutation b1 b2 ch1 ch2 hold(2) c1 c2 release(2) look
-permutation b1 b2 ts1 ts2 hold(2) c1 c2 release(2) look
-permutation b1 b2 two1 two2 hold(2) c1 c2 release(2) look
+lockless b1 b2 num1 num2 hold(2) c1 c2 release(2) look
+lockless b1 b2 ci1 ci2 hold(2) c1 c2 release(2) look
+lockless b1 b2 co1 co2 hold(2) c1 c2 release(2) look
+lockless b1 b2 f1 f2 hold(2) c1 c2 release(2) look
+lockless b1 b2 ch1 ch2 hold(2) c1 c2 release(2) look
+lockless b1 b2 ts1 ts2 hold(2) c1 c2 release(2) look
+lockless b1 b2 two1 two2 hold(2) c1 c2 release(2) look
 # one after the other
 permutation num1 num2 look
 permutation ci1 ci2 look

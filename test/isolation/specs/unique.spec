@@ -1,6 +1,6 @@
-# One value, two nodes. A unique value that appears or vanishes is a certification key: of two open transactions that want it the second gets 40001 (on one node
-# the second would have waited); one that begins after the first has committed gets PostgreSQL's own 23505, or finds the value free. A value that an open
-# transaction of another node gives up is still taken.
+# One unique value on two nodes. The second statement waits for the transaction that adds or removes
+# the value, and then gets 23505 or finds the value free. Without cluster locks the second to commit
+# gets 40001, and a value that an open transaction removes is still taken.
 setup {
 	CREATE TABLE item (id int PRIMARY KEY, v text UNIQUE, w int, live boolean DEFAULT true, x int, y int);
 	CREATE UNIQUE INDEX ON item (lower(v));
@@ -40,21 +40,28 @@ step look { SELECT id, v, w, live, x, y FROM item ORDER BY id; }
 
 # the same value under different keys, the same key
 permutation b1 b2 ins1 ins2 c1 c2 look
-permutation b1 b2 ins1 ins2 c2 c1 look
+lockless b1 b2 ins1 ins2 c2 c1 look
 permutation b1 b2 key1 key2 c1 c2 look
+lockless b1 b2 key1 key2 c1 c2 look
 permutation ins1 ins2 look
 permutation b1 ins1 ins2 c1 look
+lockless b1 ins1 ins2 c1 look
 permutation b1 b2 ins1 ins2 a1 c2 look
+lockless b1 b2 ins1 ins2 a1 c2 look
 # two rows move to one value; one row moves to what another gives up
 permutation b1 b2 move1 move2 c1 c2 look
-permutation b1 b2 move1 move2 c2 c1 look
+lockless b1 b2 move1 move2 c2 c1 look
 permutation b1 move1 take2 c1 take2 look
+lockless b1 move1 take2 c1 take2 look
 permutation b1 del1 new2 c1 new2 look
+lockless b1 del1 new2 c1 new2 look
 permutation move1 take2 look
 # by expression, by predicate, with NULLS NOT DISTINCT
 permutation b1 b2 case1 case2 c1 c2 look
+lockless b1 b2 case1 case2 c1 c2 look
 permutation b1 b2 part1 live2 c1 c2 look
-permutation b1 b2 part1 live2 c2 c1 look
+lockless b1 b2 part1 live2 c2 c1 look
 permutation b1 b2 part1 dead2 c1 c2 look
 permutation b1 b2 null1 null2 c1 c2 look
+lockless b1 b2 null1 null2 c1 c2 look
 permutation null1 null2 look
