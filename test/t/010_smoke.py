@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""Three nodes do what the first page of the README promises: any node writes and reads, conflicts are told, a dead node harms nobody."""
+"""Three nodes do what the first page of the README promises: any node writes and reads, writers of one row wait for each other, a dead node harms nobody."""
 from harness import *
+from scenario import Session, wait_until_blocked
 
 setup(nodes=3, conf=["nodedb.schema_wait = 60000"])
 
@@ -52,25 +53,28 @@ def savepoint_that_was_rolled_back_leaves_nothing(c):
 
 
 @test
-def second_of_two_conflicting_updates_fails(c):
+def second_of_two_conflicting_updates_waits(c):
 	c.execute(1, "INSERT INTO smoke VALUES (500, 0, 'base')")
-	with c.connect(1) as one, c.connect(2) as two:
+	with Session(c, 1) as one, Session(c, 2) as two:
 		two.value("SELECT node FROM smoke WHERE id = 500")
 		one.execute("BEGIN; UPDATE smoke SET node = 1 WHERE id = 500")
-		two.execute("BEGIN; UPDATE smoke SET node = 2 WHERE id = 500")
+		two.start("BEGIN; UPDATE smoke SET node = node + 2 WHERE id = 500")
+		wait_until_blocked(c, two, one)
 		one.execute("COMMIT")
-		fails("40001", lambda: two.execute("COMMIT"))
+		equal(two.end(), "ok")
+		two.execute("COMMIT")
 	for i in c:
-		equal(c.value(i, "SELECT node FROM smoke WHERE id = 500"), "1", "node %d" % i)
+		equal(c.value(i, "SELECT node FROM smoke WHERE id = 500"), "3", "node %d" % i)
 
 
 @test
 def same_key_inserted_on_two_nodes_enters_once(c):
-	with c.connect(1) as one, c.connect(3) as three:
-		one.execute("BEGIN; INSERT INTO smoke VALUES (600, 1, 'one')")
+	with Session(c, 1) as one, Session(c, 3) as three:
 		three.execute("BEGIN; INSERT INTO smoke VALUES (600, 3, 'three')")
+		one.start("BEGIN; INSERT INTO smoke VALUES (600, 1, 'one')")
+		wait_until_blocked(c, one, three)
 		three.execute("COMMIT")
-		fails(("40001", "23505"), lambda: one.execute("COMMIT"))
+		equal(one.end(), "23505")
 	for i in c:
 		equal(c.execute(i, "SELECT node FROM smoke WHERE id = 600"), [("3",)])
 

@@ -13,7 +13,7 @@ from typing import Iterator
 from harness import Cluster, equal, fails, main, poll, same_everywhere, setup, test
 from cluster import BIN
 from pq import Connection
-from scenario import Session, release, stopped
+from scenario import SKIP_LOCKS, Session, overtake, release, stopped
 
 setup(nodes=3, conf=["max_prepared_transactions = 1"])
 
@@ -273,6 +273,7 @@ def foreign_server_commits_only_what_the_cluster_does(c: Cluster) -> None:
             # a new session: the wrapper's callbacks are not there yet
             with c.connect(1) as one:
                 one.execute("SET nodedb.read_consistency = local")
+                one.execute(SKIP_LOCKS)
                 os.kill(applier, signal.SIGSTOP)    # it would end the transaction earlier
                 try:
                     c.execute(2, "UPDATE paid SET n = n + 10 WHERE id = 1")
@@ -356,7 +357,7 @@ def large_objects_are_on_all_nodes(c: Cluster) -> None:
 
 @test
 def large_objects_conflict_like_rows(c: Cluster) -> None:
-    """Two nodes change one object: the first that commits wins. Two that make one do not meet."""
+    """Without locks, the first of two changes to commit wins. New objects never conflict."""
     c.execute(1, "SELECT lo_from_bytea(4000010, 'zero')")
     c.wait_caught_up()
     for change in ("lo_put(4000010, 2, 'x')", "lo_unlink(4000010)",
@@ -364,7 +365,7 @@ def large_objects_conflict_like_rows(c: Cluster) -> None:
         with c.connect(1) as one:
             one.execute("BEGIN")
             one.execute("SELECT " + change)
-            c.execute(2, "SELECT lo_put(4000010, 0, 'two')")
+            overtake(c, 2, "SELECT lo_put(4000010, 0, 'two')")
             fails("40001", one.execute, "COMMIT")
         equal(c.value(1, "SELECT lo_get(4000010)"), "\\x" + b"twoo".hex())
     sessions = [c.connect(i) for i in c]

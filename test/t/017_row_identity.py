@@ -14,7 +14,7 @@ from harness import equal, fails, main, poll, same_everywhere, setup, test
 from cluster import BIN
 from scenario import Session, local, make, release, stopped
 
-setup(nodes=3, conf=["nodedb.advisory_locks = local"])
+setup(nodes=3, conf=["nodedb.advisory_locks = local", "nodedb.debug_skip_locks = 100"])
 
 # Tables in which a foreign key references "code", although no usable primary key names the rows.
 PARENTS = {

@@ -5,7 +5,7 @@ import subprocess
 import time
 
 from harness import *
-from scenario import dump, local, same_schema
+from scenario import SKIP_LOCKS, Session, dump, local, overtake, same_schema, wait_until_blocked
 from postgres import MAJOR, has_icu
 import cluster as cluster_module  # found by harness
 
@@ -431,18 +431,24 @@ def d11_values_are_the_same_everywhere(c):
 
 
 @test
-def ddl_beats_a_writer_elsewhere_and_nobody_else(c):
+def ddl_waits_for_a_writer_elsewhere_and_nobody_else(c):
 	c.execute(1, "CREATE TABLE conf (id int PRIMARY KEY, a int)")
 	c.execute(1, "ALTER TABLE conf ADD CONSTRAINT late CHECK (a > 0) NOT VALID")
 	c.execute(1, "CREATE TABLE bystander (id int PRIMARY KEY)")
 	c.wait_caught_up()
-	with c.connect(2) as writer, c.connect(3) as other:
+	with Session(c, 1) as ddl, Session(c, 2) as writer, c.connect(3) as other:
 		writer.execute("BEGIN; INSERT INTO conf VALUES (1, 1)")
 		other.execute("BEGIN; INSERT INTO bystander VALUES (1)")
-		c.execute(1, "ALTER TABLE conf ADD COLUMN b int")
+		ddl.start("ALTER TABLE conf ADD COLUMN b int")
+		wait_until_blocked(c, ddl, writer)
+		writer.execute("COMMIT")
+		equal(ddl.end(), "ok")
+		# If the table lock is lost, the writer fails instead.
+		writer.execute("BEGIN; INSERT INTO conf VALUES (3, 1, 1)")
+		overtake(c, 1, "ALTER TABLE conf ALTER b SET DEFAULT 0")
 		fails("40001", lambda: writer.execute("COMMIT"))
 		other.execute("COMMIT")
-		writer.execute("INSERT INTO conf VALUES (1, 1, 1)")
+		writer.execute("INSERT INTO conf VALUES (3, 1, 1)")
 		# what PostgreSQL runs beside writers
 		writer.execute("BEGIN; INSERT INTO conf VALUES (2, 1, 1)")
 		for command in ("COMMENT ON TABLE conf IS 'x'", "COMMENT ON COLUMN conf.a IS 'x'", "COMMENT ON CONSTRAINT conf_pkey ON conf IS 'x'",
@@ -454,8 +460,19 @@ def ddl_beats_a_writer_elsewhere_and_nobody_else(c):
 
 
 @test
-def open_ddl_refuses_writers_elsewhere_until_it_ends(c):
-	with c.connect(1) as ddl:
+def open_ddl_blocks_writers_elsewhere_until_it_ends(c):
+	with Session(c, 1) as ddl, Session(c, 2) as writer:
+		ddl.execute("BEGIN; ALTER TABLE conf ADD COLUMN held int")
+		writer.start("INSERT INTO conf VALUES (49, 1, 1)")
+		wait_until_blocked(c, writer, ddl)
+		c.execute(2, "INSERT INTO bystander VALUES (49)")
+		ddl.execute("ROLLBACK")
+		equal(writer.end(), "ok")
+
+
+@test
+def open_ddl_without_locks_refuses_writers_elsewhere_until_it_ends(c):
+	with Session(c, 1, SKIP_LOCKS) as ddl:
 		ddl.execute("BEGIN; ALTER TABLE conf ADD COLUMN held int")
 		fails("40001", lambda: c.execute(2, "INSERT INTO conf VALUES (50, 1, 1)"))
 		c.execute(2, "INSERT INTO bystander VALUES (50)")
@@ -505,7 +522,7 @@ def h1_reader_that_writes_elsewhere(c):
 	c.wait_caught_up()
 	with c.connect(2) as reader:
 		reader.execute("BEGIN; INSERT INTO h1_q SELECT a FROM h1_t")
-		c.execute(1, "ALTER TABLE h1_t ADD COLUMN b int")
+		overtake(c, 1, "ALTER TABLE h1_t ADD COLUMN b int")
 		fails("40001", lambda: reader.execute("COMMIT"))
 	c.execute(3, "INSERT INTO h1_q VALUES (1)")
 	same_schema(c)
@@ -517,7 +534,7 @@ def h2_lock_table(c):
 	c.execute(1, "CREATE TABLE h2 (id int PRIMARY KEY, a int)")
 	c.execute(1, "INSERT INTO h2 VALUES (1, 1), (2, 2)")
 	c.wait_caught_up()
-	with c.connect(2) as locker:
+	with Session(c, 2, SKIP_LOCKS) as locker:
 		locker.execute("BEGIN; LOCK TABLE h2 IN EXCLUSIVE MODE; INSERT INTO bystander VALUES (77)")
 		c.execute(1, "UPDATE h2 SET a = 3 WHERE id = 1")
 		fails("40001", lambda: locker.execute("COMMIT"))
@@ -535,7 +552,7 @@ def l4_readers_get_a_grace_period(c):
 		reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
 		equal(reader.value("SELECT count(*) FROM l4"), "10")
 		began = time.monotonic()
-		c.execute(1, "SET nodedb.schema_wait = 0; ALTER TABLE l4 ADD COLUMN b int")		# it would wait for the reader
+		overtake(c, 1, "SET nodedb.schema_wait = 0; ALTER TABLE l4 ADD COLUMN b int")		# it would wait for the reader
 		try:
 			equal(reader.value("SELECT count(*) FROM l4"), "10")
 			reader.execute("COMMIT")

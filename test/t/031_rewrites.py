@@ -289,13 +289,20 @@ def large_table_and_a_node_that_is_away(c):
 
 
 @test
-def writer_elsewhere_loses(c):
+def writer_elsewhere_is_waited_for(c):
 	make(c, "CREATE TABLE fought (id int PRIMARY KEY)", "INSERT INTO fought VALUES (1)")
-	with c.connect(2) as writer:
+	with Session(c, 1) as ddl, Session(c, 2) as writer:
 		writer.execute("BEGIN; INSERT INTO fought VALUES (2)")
-		c.execute(1, "ALTER TABLE fought ADD COLUMN r float DEFAULT random()")
+		ddl.start("ALTER TABLE fought ADD COLUMN r float DEFAULT random()")
+		wait_until_blocked(c, ddl, writer)
+		writer.execute("COMMIT")
+		equal(ddl.end(), "ok")
+		# If the table lock is lost, the writer fails instead.
+		writer.execute("BEGIN; INSERT INTO fought VALUES (3)")
+		overtake(c, 1, "ALTER TABLE fought ADD COLUMN s float DEFAULT random()")
 		fails("40001", writer.execute, "COMMIT")
 	same(c, "fought")
+	equal(c.value(3, "SELECT count(r) FROM fought"), "2")
 
 
 @test

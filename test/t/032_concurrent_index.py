@@ -362,7 +362,13 @@ def duplicates_after_it_was_looked_at(c):
 
 @test
 def enforced_between_nodes_afterwards(c):
-	with c.connect(2) as two, c.connect(3) as three:
+	with Session(c, 2) as two, Session(c, 3) as three:
+		two.execute("BEGIN; INSERT INTO dupr VALUES (3003, 3003)")
+		three.start("INSERT INTO dupr VALUES (3004, 3003)")
+		wait_until_blocked(c, three, two)
+		two.execute("COMMIT")
+		equal(three.end(), "23505")
+		three.execute(SKIP_LOCKS)
 		two.execute("BEGIN; INSERT INTO dupr VALUES (3001, 3000)")
 		three.execute("BEGIN; INSERT INTO dupr VALUES (3002, 3000)")
 		two.execute("COMMIT")

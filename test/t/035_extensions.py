@@ -62,7 +62,13 @@ def create_is_for_all(c):
 
 @test
 def equal_values_conflict_over_nodes(c):
-	with c.connect(1) as one, c.connect(2) as two:
+	with Session(c, 1) as one, Session(c, 2) as two:
+		one.execute("BEGIN; INSERT INTO person VALUES ('Third@example.org')")
+		two.start("INSERT INTO person VALUES ('third@EXAMPLE.org')")
+		wait_until_blocked(c, two, one)
+		one.execute("COMMIT")
+		equal(two.end(), "23505")
+		two.execute(SKIP_LOCKS)
 		for connection, mail in ((one, "Other@example.org"), (two, "other@EXAMPLE.org")):
 			connection.execute("BEGIN")
 			connection.execute("INSERT INTO person VALUES ($1)", mail)
@@ -218,7 +224,7 @@ def drop_is_for_all(c):
 def change_elsewhere_conflicts_with_drop(c):
 	with c.connect(2) as connection:
 		connection.execute("BEGIN; INSERT INTO bag VALUES (3, 'c=>3')")
-		c.execute(1, "DROP EXTENSION hstore CASCADE")
+		overtake(c, 1, "DROP EXTENSION hstore CASCADE")
 		fails("40001", connection.execute, "COMMIT")
 	same_extensions(c)
 	same_everywhere(c, "bag")

@@ -91,7 +91,7 @@ def run_changed(c, level, read, change, settings=()):
 			reader.execute(setting)
 		reader.execute(BEGIN + level)
 		reader.execute(read)
-		c.execute(2, change)
+		overtake(c, 2, change)		# TRUNCATE and changes of locked rows would wait for the reader
 		try:
 			reader.execute("INSERT INTO out (what) VALUES ('decided')")
 			reader.execute("COMMIT")

@@ -77,7 +77,7 @@ def aborted_is_told_on_every_node(c):
 
 @test
 def conflicting_one_is_aborted(c):
-	with c.connect(1) as one, c.connect(2) as two:
+	with c.connect(1) as one, Session(c, 2, SKIP_LOCKS) as two:
 		for connection in (one, two):
 			connection.execute("BEGIN")
 			connection.execute(PAY)

@@ -124,7 +124,7 @@ def gives_way_to_an_earlier_entry(c):
 		session.start(UPDATE)
 		stopped(c, 1, "before-propose", session.pid)
 		poll("node 3 to have replayed it", lambda: replayed(c, 3) == all_of_it(), SECONDS)
-		c.execute(2, "UPDATE large SET pad = 'won' WHERE id = 77")
+		overtake(c, 2, "UPDATE large SET pad = 'won' WHERE id = 77")
 		poll("the change on node 3", lambda: local(c, 3, "SELECT pad FROM large WHERE id = 77") == "won", SECONDS)
 		poll("node 3 to have given it up", lambda: given_up(c, 3) > before, SECONDS)		# it says so behind its rollback
 		equal(given_up(c, 3), before + 1, "large transactions that node 3 gave up")
@@ -160,9 +160,9 @@ def begins_when_what_the_origin_had_seen_is_there(c):
 
 
 def waits_for_a_local_session_until_its_turn(c):
-	"""A session of node 2 holds one of the rows: before the turn nothing tells it to give way, at the turn the guard does, and nothing is replayed twice."""
+	"""A session of node 2 holds one of the rows without a cluster lock: before the turn nothing tells it to give way, at the turn the guard does, and nothing is replayed twice."""
 	before = applied(c, 2), given_up(c, 2)
-	with Session(c, 1, *SETTINGS) as session, Session(c, 2) as holder:
+	with Session(c, 1, *SETTINGS) as session, Session(c, 2, SKIP_LOCKS) as holder:
 		holder.execute("BEGIN")
 		holder.execute("UPDATE large SET pad = 'lost' WHERE id = 6000")
 		session.execute("SET nodedb.bulk_wait = 200")

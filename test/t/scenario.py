@@ -9,6 +9,8 @@ from harness import Error, equal, poll
 from cluster import BIN
 
 SECONDS = 120			# within which another session's commit must pass, whatever was done to a first one
+# The session's transactions behave as if their cluster locks were lost, so the certifier and the guard resolve their conflicts.
+SKIP_LOCKS = "SET nodedb.debug_skip_locks = 100"
 
 
 def make(c, *commands):
@@ -125,6 +127,19 @@ def metric(c, node, name):
 def local(c, node, sql, *params):
 	"""A value as this node's tables hold it, without waiting for anybody."""
 	return c.value(node, sql, *params, consistency="local")
+
+
+def wait_until_blocked(c, waiter, blocker):
+	"""Wait until nodedb.locks shows that the first Session waits for the second."""
+	query = "SELECT 1 FROM nodedb.locks WHERE pid = $1 AND blocker_pid = $2"
+	poll("process %d to wait for process %d" % (waiter.pid, blocker.pid), lambda: local(c, waiter.node, query, waiter.pid, blocker.pid), SECONDS, 0.02)
+
+
+def overtake(c, node, sql):
+	"""Commit a change without waiting for the transactions of other nodes that have locked its rows."""
+	with c.connect(node) as connection:
+		connection.execute(SKIP_LOCKS)
+		connection.execute(sql)
 
 
 def goes_on(c, table, *nodes):
