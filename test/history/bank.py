@@ -53,7 +53,7 @@ class Bank:
 				self.told[number] = ("unknown", source, target, amount)
 
 			def work(connection):
-				# in this order, so that two transfers of one node never wait for each other
+				# in this order, so that two transfers never deadlock
 				for account in sorted((source, target)):
 					connection.execute("UPDATE account SET balance = balance + $2 WHERE id = $1", account, amount if account == target else -amount)
 				connection.execute("INSERT INTO transfer VALUES ($1, $2, $3, $4)", number, source, target, amount)

@@ -97,6 +97,7 @@ def run_clients(clients, seconds, enough=lambda: True):
 
 # What a COMMIT may answer that leaves the outcome open; every other error of it, and every error before it, means that nothing was done.
 OPEN = ("40003", "08006", "57P01", "57P02", "57P05", "XX000")
+SKIP_LOCKS_PERCENT = 20			# of the transactions behave as if their cluster locks were lost
 
 
 class Client:
@@ -113,6 +114,7 @@ class Client:
 		try:
 			if self.connection is None:
 				self.connection = self.cluster.connect(self.node)
+				self.connection.execute("SET nodedb.debug_skip_locks = %d" % SKIP_LOCKS_PERCENT)
 				for setting in self.settings:
 					self.connection.execute(setting)
 			self.connection.execute(begin)

@@ -22,6 +22,7 @@ from pq import Error
 HERE = os.path.dirname(os.path.realpath(__file__))
 SESSIONS = 3					# of each node
 SEVERAL = 4						# data groups, in every second seed
+SKIP_LOCKS_PERCENT = 20			# of the transactions behave as if their cluster locks were lost
 EXTENSIONS = ("btree_gist", "citext", "amcheck")
 LEVELS = ("READ COMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE")
 # 22: e.g. division; 23: constraints; 40: conflicts; 42: a schema change came first; 55P03: NOWAIT; 57: shutdown, no majority yet; 08: connection
@@ -65,8 +66,12 @@ class Session:
 	def _connect(self):
 		try:
 			self.connection = self.workload.cluster.connect(self.node, 5)
+			self.connection.execute("SET nodedb.debug_skip_locks = %d" % SKIP_LOCKS_PERCENT)
 			return True
 		except Error:
+			if self.connection:
+				self.connection.close()
+				self.connection = None
 			return False
 
 	def _note(self, error):
