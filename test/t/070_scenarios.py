@@ -66,7 +66,7 @@ def d3_restarted_node_reaches_the_same_verdicts(c):
 	"""A node that certifies the log again, from its beginning, aborts and commits what the others did: same rows, same number of keys in the window."""
 	keys = [row(c) for _ in range(3)]
 	for n in range(12):
-		with Session(c, n % 2 + 1) as one, Session(c, (n + 1) % 3 + 1) as two:
+		with Session(c, n % 2 + 1, SKIP_LOCKS) as one, Session(c, (n + 1) % 3 + 1, SKIP_LOCKS) as two:
 			one.execute("BEGIN; UPDATE scen SET n = n + 1 WHERE id = %d" % keys[n % 3])
 			two.execute("SET nodedb.stop_at = 'before-propose'; SET nodedb.commit_timeout = 20000")
 			two.start("UPDATE scen SET n = n + 100, note = '%d' WHERE id IN (%d, %d)" % (n, keys[n % 3], keys[(n + 1) % 3]))
@@ -200,7 +200,7 @@ def d10_equal_rows_without_a_key_are_told_apart(c):
 	# the same equal row deleted on two nodes at once: both rows go, or one of the two hears 40001
 	c.execute(1, "INSERT INTO keyless VALUES (7, 'twin'), (7, 'twin')")
 	c.wait_caught_up()
-	with Session(c, 1) as one, Session(c, 2) as two:
+	with Session(c, 1, SKIP_LOCKS) as one, Session(c, 2, SKIP_LOCKS) as two:
 		for session in (one, two):
 			session.execute("BEGIN; DELETE FROM keyless WHERE ctid = (SELECT min(ctid) FROM keyless WHERE note = 'twin')")
 		told = one.start("COMMIT").end(), two.start("COMMIT").end()
@@ -228,7 +228,7 @@ def deferrable_unique_value_is_held_like_any_other(c):
 	make(c, "CREATE TABLE defer_later (id int PRIMARY KEY, v int UNIQUE DEFERRABLE INITIALLY DEFERRED)",
 		 "CREATE TABLE defer_now (id int PRIMARY KEY, v int UNIQUE DEFERRABLE)")
 	for table in ("defer_later", "defer_now"):
-		with Session(c, 1) as one:
+		with Session(c, 1, SKIP_LOCKS) as one:
 			one.execute("BEGIN; INSERT INTO %s VALUES (1, 7)" % table)
 			c.execute(2, "INSERT INTO %s VALUES (2, 7), (3, 8)" % table)
 			c.wait_caught_up()
@@ -271,7 +271,7 @@ def h1_schema_change_against_a_certified_reader(c):
 	"""A transaction read t, holds AccessShare on it, and commits into another table; an ALTER of t comes before it in the log."""
 	make(c, "CREATE TABLE h1_t (id int PRIMARY KEY)", "CREATE TABLE h1_q (id int PRIMARY KEY)", "INSERT INTO h1_t VALUES (1), (2)")
 	for n, (reader, changer) in enumerate(((1, 2), (2, 3), (3, 1))):
-		with Session(c, reader, "SET nodedb.stop_at = 'before-propose'") as one, Session(c, changer) as two:
+		with Session(c, reader, "SET nodedb.stop_at = 'before-propose'") as one, Session(c, changer, SKIP_LOCKS) as two:
 			one.start("INSERT INTO h1_q SELECT id + %d FROM h1_t" % (10 * n))
 			stopped(c, reader, "before-propose", one.pid)
 			equal(two.start("ALTER TABLE h1_t ADD COLUMN c%d int" % n).end(), "ok")
@@ -294,7 +294,8 @@ def l2_reservation_does_not_outlive_its_transaction(c):
 		with Session(c, node, "SET nodedb.stop_at = 'reserved'") as changer:
 			changer.start("ALTER TABLE l2 ADD COLUMN c%d int" % n)
 			stopped(c, node, "reserved", changer.pid)
-			fails("40001", c.execute, others[0], "INSERT INTO l2 VALUES (%d)" % -n)
+			fails("55P03", c.execute, others[0], "SET lock_timeout = 50; INSERT INTO l2 VALUES (%d)" % -n)
+			equal(local(c, node, "SELECT count(*) > 0 FROM nodedb.reservations WHERE state = 'owns'"), "t")
 			if how == "cancel":
 				changer.connection.cancel()
 			elif how == "terminate":
@@ -344,7 +345,7 @@ def l2_reservation_ends_though_its_cancel_was_lost(c):
 def h2_lock_table_is_certified(c):
 	for mode in ("EXCLUSIVE", "SHARE", "SHARE ROW EXCLUSIVE", "ACCESS EXCLUSIVE"):
 		key, other = row(c), new_key()
-		with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as locker:
+		with Session(c, 1, SKIP_LOCKS, "SET nodedb.stop_at = 'before-propose'") as locker:
 			locker.execute("BEGIN; LOCK TABLE scen IN %s MODE; INSERT INTO keyless VALUES (%d, 'h2')" % (mode, key))
 			locker.start("COMMIT")
 			stopped(c, 1, "before-propose", locker.pid)
@@ -366,7 +367,7 @@ def h3_certified_transactions_that_block_each_other(c):
 	stop_applier(c, 1, "apply-read")
 	with Session(c, 1, "SET nodedb.read_consistency = local") as session:
 		session.execute("BEGIN; PREPARE h3_plan AS INSERT INTO h3 VALUES (2); INSERT INTO keyless VALUES (%d, 'h3')" % key)
-		equal(Session(c, 2).start("TRUNCATE h3").end(), "ok")
+		equal(Session(c, 2, SKIP_LOCKS).start("TRUNCATE h3").end(), "ok")
 		stopped(c, 1, "apply-read")
 		stop_applier(c, 1, "")
 		session.start("COMMIT")
@@ -386,7 +387,7 @@ def h3_waiter_ahead_of_the_applier(c):
 	"""LOCK TABLE waits for a writer whose turn comes behind the applier's entry, and the applier waits behind LOCK TABLE: the one that waits has to go."""
 	key, other = row(c), row(c)
 	kicked = metric(c, 1, "nodedb_kicked_total")
-	with Session(c, 1, "SET nodedb.stop_at = 'before-propose'", "SET nodedb.commit_timeout = 60000") as writer, Session(c, 1) as locker:
+	with Session(c, 1, "SET nodedb.stop_at = 'before-propose'", "SET nodedb.commit_timeout = 60000") as writer, Session(c, 1, SKIP_LOCKS) as locker:
 		writer.start("UPDATE scen SET n = 5 WHERE id = %d" % key)
 		stopped(c, 1, "before-propose", writer.pid)
 		locker.start("BEGIN; LOCK TABLE scen IN ACCESS EXCLUSIVE MODE")
@@ -449,7 +450,7 @@ def without_majority(c, node, session, applied, wanted):
 	c.wait_ready()
 
 
-UNRESOLVED = ("SET nodedb.read_consistency = local", "SET nodedb.commit_timeout = 60000", "SET nodedb.stop_at = 'before-propose'")
+UNRESOLVED = (SKIP_LOCKS, "SET nodedb.read_consistency = local", "SET nodedb.commit_timeout = 60000", "SET nodedb.stop_at = 'before-propose'")
 
 
 @test
@@ -484,7 +485,7 @@ def h4_unresolved_transaction_gives_way(c):
 	stop_applier(c, node, "apply-read")
 	with Session(c, node, *UNRESOLVED) as session:
 		session.execute("BEGIN; PREPARE h4_plan AS INSERT INTO h4_locked VALUES (2); INSERT INTO keyless VALUES (%d, 'h4')" % key)
-		equal(Session(c, next(i for i in c if i != node)).start("TRUNCATE h4_locked").end(), "ok")
+		equal(Session(c, next(i for i in c if i != node), SKIP_LOCKS).start("TRUNCATE h4_locked").end(), "ok")
 		stopped(c, node, "apply-read")
 		without_majority(c, node, session, lambda: local(c, node, "SELECT count(*) FROM h4_locked") == "0", "40003")
 	equal(metric(c, node, "nodedb_demoted_total"), demoted + 1)
@@ -504,6 +505,7 @@ def h6_victims_that_do_not_want_to_go(c):
 		key = row(c)
 		kicked = metric(c, 1, "nodedb_kicked_total")
 		with c.connect(1) as victim:
+			victim.execute(SKIP_LOCKS)
 			victim.send(sql.format(key))
 			if name == "nested":
 				victim.result()
@@ -524,7 +526,7 @@ def h6_victims_that_do_not_want_to_go(c):
 def h6_frozen_victim_is_told_of(c):
 	"""A process that reacts to nothing stops its own node, which says so; the others go on, and so does it when the process is gone."""
 	key = row(c)
-	with Session(c, 1) as victim:
+	with Session(c, 1, SKIP_LOCKS) as victim:
 		victim.execute("BEGIN; UPDATE scen SET n = -1 WHERE id = %d" % key)
 		os.kill(victim.pid, signal.SIGSTOP)
 		try:
@@ -596,14 +598,14 @@ def l1_change_that_is_seen_but_not_published_is_covered(c):
 
 @test
 def l4_reader_has_time_to_end_before_a_schema_change(c):
-	"""A long reader elsewhere makes a schema change wait there; it may end in peace; who stays is told 40001, and the change passes."""
+	"""A long reader elsewhere makes a schema change that has lost its locks wait there; it may end in peace; who stays is told 40001, and the change passes."""
 	make(c, "CREATE TABLE l4 (id int PRIMARY KEY)", "INSERT INTO l4 SELECT generate_series(1, 100)")
 	begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM l4"
 	for n, stays in enumerate((False, True)):
 		with Session(c, 2) as reader:
 			reader.execute(begin)
 			began = time.monotonic()
-			c.execute(1, "ALTER TABLE l4 ADD COLUMN c%d int" % n)
+			overtake(c, 1, "ALTER TABLE l4 ADD COLUMN c%d int" % n)
 			poll("the applier waits for the reader", lambda: applier_waits(c, 2), SECONDS, 0.01)
 			if not stays:
 				try:

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """ROLLBACK does not fail, and when it has returned nobody meets its transaction any more."""
 from harness import equal, fails, main, poll, setup, test
-from scenario import SECONDS, Session, local, make, stopped
+from scenario import SECONDS, Session, local, make, overtake, stopped
 
 setup(nodes=3, conf=["nodedb.commit_timeout = '100s'"])
 
@@ -35,7 +35,7 @@ def the_guard_does_not_cancel_a_rollback(c):
             kicked = watch.value(kicks)
             session.start(rollback)
             stopped(c, 1, "before-rollback", session.pid)
-            c.execute(2, "UPDATE t SET n = $1", n)
+            overtake(c, 2, "UPDATE t SET n = %d" % n)
             poll("the guard's signal", lambda: watch.value(kicks) != kicked, SECONDS, 0.01)
             watch.execute("SELECT nodedb.continue_from('before-rollback')")
             equal(session.end(), "ok", rollback)
@@ -50,7 +50,7 @@ def what_follows_a_rollback_in_its_string_is_cancelled(c):
         session.execute("BEGIN")
         session.start("ROLLBACK; BEGIN; UPDATE t SET n = -1; SELECT pg_sleep(1000)")
         poll("its sleep", lambda: waits_for(c, session, "Timeout"), SECONDS)
-        c.execute(2, "UPDATE t SET n = 10")
+        overtake(c, 2, "UPDATE t SET n = 10")
         equal(session.end(), "40001")
         session.execute("ROLLBACK")
 
@@ -60,7 +60,7 @@ def who_is_idle_behind_a_failed_savepoint_keeps_its_connection(c):
     with Session(c, 1) as session:
         session.execute("BEGIN; UPDATE t SET n = -1; SAVEPOINT outside")
         fail_behind_a_savepoint(session)
-        c.execute(2, "UPDATE t SET n = 20")
+        overtake(c, 2, "UPDATE t SET n = 20")
         is_applied(c, 20)
         fails("40001", session.execute, "ROLLBACK TO s")
         session.execute("ROLLBACK")

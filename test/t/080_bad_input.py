@@ -684,16 +684,16 @@ def more_keys_than_bulk_keys(c):
 	make(c, "CREATE TABLE bulk (id int PRIMARY KEY, a int UNIQUE)")
 	c.execute(3, "INSERT INTO bulk SELECT g, -g FROM generate_series(1, 110000) g")
 	same_everywhere(c, "bulk")
-	# two such at once, on different nodes: one after the other, or one of them fails; the rows tell which
+	# two such at once, on different nodes: one waits for the other
 	with Session(c, 1, "SET nodedb.bulk_keys = 100") as one, Session(c, 2, "SET nodedb.bulk_keys = 100") as two:
 		one.start("UPDATE bulk SET a = a - 200000 WHERE id <= 1000")
 		two.start("UPDATE bulk SET a = a - 400000 WHERE id BETWEEN 501 AND 1500")
 		told = one.end(), two.end()
-		equal(set(told) <= {"ok", "40001"} and "ok" in told, True, "answers %s" % (told,))
+		equal(told, ("ok", "ok"))
 	c.wait_caught_up()
 	for i in c:
-		equal(c.value(i, "SELECT count(*) FROM bulk WHERE id <= 500 AND a < -200000"), "500" if told[0] == "ok" else "0")
-		equal(c.value(i, "SELECT count(*) FROM bulk WHERE id > 1000 AND a < -400000"), "500" if told[1] == "ok" else "0")
+		equal(c.value(i, "SELECT count(*) FROM bulk WHERE id <= 500 AND a < -200000"), "500")
+		equal(c.value(i, "SELECT count(*) FROM bulk WHERE id > 1000 AND a < -400000"), "500")
 	same_everywhere(c, "bulk")
 	healthy(c)
 

@@ -9,11 +9,12 @@ SECONDS = 40			# to be missed for 10 s, to elect a leader, on a slow machine
 
 
 def reserve_and_die(c, table):
-	"""Node 3 is killed in a transaction that has reserved the table; nobody but it could end that."""
+	"""Node 3 is killed in a transaction that has locked and reserved the table; nobody but it could end that."""
 	connection = c.connect(3)
 	connection.execute("BEGIN")
 	connection.execute("ALTER TABLE %s ADD COLUMN never int" % table)
-	fails("40001", c.execute, 1, "INSERT INTO %s (id) VALUES (1)" % table)
+	fails("55P03", c.execute, 1, "SET lock_timeout = 50; INSERT INTO %s (id) VALUES (1)" % table)
+	equal(c.value(1, "SELECT count(*) > 0 FROM nodedb.reservations WHERE state = 'owns'"), "t")
 	c.kill(3)
 
 

@@ -4,7 +4,8 @@ from harness import *
 from scenario import *
 
 # A schema change that waits for all nodes would wait for the session that stands before its proposal.
-setup(nodes=3, conf=["nodedb.schema_wait = 0"])
+# With locks these transactions would wait instead of conflicting.
+setup(nodes=3, conf=["nodedb.schema_wait = 0", "nodedb.debug_skip_locks = 100"])
 
 
 @test

@@ -9,6 +9,9 @@ from scenario import *
 
 setup(nodes=3, conf=["nodedb.schema_wait = 0", "nodedb.retry_budget = 0", "nodedb.commit_timeout = 60000", "max_connections = 200"])
 LEVELS = ("read committed", "repeatable read", "serializable")
+# In these two modes concurrent updates of a row fail although no lock is lost.
+REPEATABLE_READ = "SET default_transaction_isolation = 'repeatable read'"
+NO_WAITING = "SET nodedb.row_locks = off"
 
 
 @test
@@ -48,13 +51,13 @@ def retried(c, node=1):
 
 
 def lose(c, session, start, others):
-	"""The session starts something on node 1; each time that it is about to propose node 2 comes first with the next of `others`. Its outcome."""
+	"""The session starts something on node 1; each time that it is about to propose node 2 comes first with the next of `others`, ignoring its locks. Its outcome."""
 	session.outcome = None
 	session.thread = threading.Thread(target=run, args=(session, start), daemon=True)
 	session.thread.start()
 	for other in others:
 		stopped(c, 1, "before-propose", session.pid)
-		c.execute(2, other)
+		overtake(c, 2, other)
 		release(c, 1, "before-propose")
 	poll("the end of its attempts", lambda: not session.busy() or (release(c, 1, "before-propose"), False)[1], SECONDS)
 	return session.end()
@@ -210,7 +213,7 @@ def in_vain(c):
 @test
 def waits_once_for_who_does_not_let_go(c):
 	"""A transaction elsewhere keeps the table reserved: the statement stands in line for nodedb.commit_timeout, not once for each of its attempts."""
-	with Session(c, 1) as one, Session(c, 2, "SET nodedb.commit_timeout = 5000", "SET nodedb.statement_retries = 100") as two:
+	with Session(c, 1, SKIP_LOCKS) as one, Session(c, 2, "SET nodedb.commit_timeout = 5000", "SET nodedb.statement_retries = 100") as two:
 		one.execute("BEGIN; ALTER TABLE item ADD COLUMN kept int")
 		before = metric(c, 2, "nodedb_statement_retries_total")
 		error = fails("40001", two.execute, "INSERT INTO item VALUES (977, 'c977')")
@@ -227,7 +230,7 @@ def cancelled_between_attempts(c):
 	with Session(c, 1, "SET nodedb.stop_at = 'before-propose,before-retry'") as session:
 		session.start("UPDATE item SET n = n + 1 WHERE id = 50")
 		stopped(c, 1, "before-propose", session.pid)
-		c.execute(2, "UPDATE item SET n = 10 WHERE id = 50")
+		overtake(c, 2, "UPDATE item SET n = 10 WHERE id = 50")
 		release(c, 1, "before-propose")
 		stopped(c, 1, "before-retry", session.pid)
 		session.connection.cancel()
@@ -237,7 +240,7 @@ def cancelled_between_attempts(c):
 		session.execute("SET statement_timeout = 7500")
 		session.start("UPDATE item SET n = n + 1 WHERE id = 50")
 		stopped(c, 1, "before-propose", session.pid)
-		c.execute(2, "UPDATE item SET n = 20 WHERE id = 50")
+		overtake(c, 2, "UPDATE item SET n = 20 WHERE id = 50")
 		release(c, 1, "before-propose")
 		equal(session.end(), "57014")
 	equal(c.value(2, "SELECT n FROM item WHERE id = 50"), "20")
@@ -254,7 +257,7 @@ def the_schema_changes_between_attempts(c):
 		with Session(c, 1, "SET nodedb.stop_at = 'before-propose,before-retry'") as session:
 			session.start(sql)
 			stopped(c, 1, "before-propose", session.pid)
-			c.execute(2, "UPDATE shape SET n = 10 WHERE id = %d" % (number + 1))
+			overtake(c, 2, "UPDATE shape SET n = 10 WHERE id = %d" % (number + 1))
 			release(c, 1, "before-propose")
 			stopped(c, 1, "before-retry", session.pid)
 			c.execute(2, change)
@@ -274,7 +277,7 @@ def kicked_out_and_run_again(c):
 			holder.execute("SELECT pg_advisory_lock(62)")
 			session.start("UPDATE item SET n = n + 1 + 0 * length(pg_advisory_xact_lock(id)::text) WHERE id IN (61, 62)")
 			poll("the statement waits", lambda: local(c, 1, "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted") == "1", SECONDS)
-			c.execute(2, "UPDATE item SET n = 10 WHERE id IN (61, 62)")
+			overtake(c, 2, "UPDATE item SET n = 10 WHERE id IN (61, 62)")
 			poll("it is kicked out", lambda: metric(c, 1, "nodedb_kicked_total") > kicked, SECONDS)
 			holder.execute("SELECT pg_advisory_unlock(62)")
 			equal(session.end(), "ok", level)
@@ -297,7 +300,7 @@ def a_budget_for_each_role(c):
 			session.start("UPDATE item SET n = n + 1 WHERE id = %d" % key)
 		for session in sessions:
 			stopped(c, 1, "before-propose", session.pid)
-		c.execute(2, "UPDATE item SET n = n + 10 WHERE id BETWEEN 61 AND 76")
+		overtake(c, 2, "UPDATE item SET n = n + 10 WHERE id BETWEEN 61 AND 76")
 		poll("the end of all", lambda: not any(session.busy() for session in sessions) or (release(c, 1, "before-propose"), False)[1], SECONDS)
 		equal({session.error.hint for session in sessions if session.end() == "40001"}, {"Retry the transaction. The role has used up its nodedb.retry_budget."})
 		for session in sessions:
@@ -324,7 +327,7 @@ def the_circuit_breaker(c):
 			return local(c, 1, "SELECT count(*) FROM nodedb.stop_events WHERE event = 'before-propose'") == str(len(many))
 		while all(session.waiting() for session in sessions):		# two rounds, of which the second one counts; more on a machine that needs a second for one
 			poll("all at their commit", lambda: all_stopped() or not all(session.waiting() for session in sessions), SECONDS, 0.01)
-			c.execute(2, "UPDATE item SET n = n + 10 WHERE id BETWEEN %d AND %d" % (many[0], many[-1]))
+			overtake(c, 2, "UPDATE item SET n = n + 10 WHERE id BETWEEN %d AND %d" % (many[0], many[-1]))
 			release(c, 1, "before-propose")
 		hints = []
 		for session in sessions:
@@ -380,22 +383,29 @@ def load(c, rounds, *before):
 
 @test
 def exact_under_load(c):
-	before = sum(retried(c, i)[1] for i in c)
-	acknowledged, found, errors = load(c, 60, "SET nodedb.statement_retries = 100")
-	equal(errors, [])
-	equal(acknowledged, 9 * 60)
-	equal(found, acknowledged, "sum of what was acknowledged")
-	again = sum(retried(c, i)[1] for i in c) - before
-	equal(again > 20, True, "%d attempts after the first" % again)
+	for mode in (REPEATABLE_READ, NO_WAITING):
+		before = sum(retried(c, i)[1] for i in c)
+		acknowledged, found, errors = load(c, 30, mode, "SET nodedb.statement_retries = 100")
+		equal(errors, [], mode)
+		equal(acknowledged, 9 * 30)
+		equal(found, acknowledged, "sum of what was acknowledged")
+		again = sum(retried(c, i)[1] for i in c) - before
+		equal(again > 20, True, "%s: %d attempts after the first" % (mode, again))
 	same_everywhere(c, "item")
 
 
 @test
 def the_load_conflicts(c):
 	"""The same without retries fails, so the test above shows something."""
-	acknowledged, found, errors = load(c, 60, "SET nodedb.statement_retries = 0")
-	equal({error.sqlstate for error in errors}, {"40001"})
-	equal(found, acknowledged)
+	for mode in (REPEATABLE_READ, NO_WAITING):
+		acknowledged, found, errors = load(c, 30, mode, "SET nodedb.statement_retries = 0")
+		equal({error.sqlstate for error in errors}, {"40001"}, mode)
+		equal(found, acknowledged)
+
+
+@test
+def read_committed_needs_no_retries(c):
+	equal(load(c, 30, "SET nodedb.statement_retries = 0"), (9 * 30, 9 * 30, []))
 
 
 # ---- liveness ----
@@ -437,20 +447,22 @@ def large_statement(c, *settings, beaten=False):
 
 
 @test
-def starves_without_a_reservation(c):
+def starves_without_locks(c):
 	clean(c)
-	equal(large_statement(c, "SET nodedb.reserve_after = 0", "SET nodedb.stop_at = 'before-propose'", beaten=True), ("40001", 8))
+	equal(large_statement(c, SKIP_LOCKS, "SET nodedb.stop_at = 'before-propose'", beaten=True), ("40001", 8))
 
 
 @test
-def gets_through_with_one(c):
+def gets_through_by_locking_first(c):
 	clean(c)
-	for _ in range(3):
-		outcome, attempts = large_statement(c)
-		equal(outcome, "ok")
-		equal(attempts <= 4, True, "%d attempts after the first" % attempts)
-	equal(metric(c, 1, "nodedb_retry_reservations_total") > 0, True)
-	poll("no reservation is left", lambda: local(c, 1, "SELECT reservations FROM nodedb.groups WHERE group_id = 1") == "0", SECONDS)
+	equal(large_statement(c), ("ok", 0), "READ COMMITTED")
+	for mode in (NO_WAITING, REPEATABLE_READ):
+		before = metric(c, 1, "nodedb_retry_reservations_total")
+		outcome, attempts = large_statement(c, mode)
+		equal(outcome, "ok", mode)
+		equal(attempts <= 4, True, "%s: %d attempts after the first" % (mode, attempts))
+		equal(metric(c, 1, "nodedb_retry_reservations_total") > before, True, mode)
+	c.execute(2, "SELECT FROM item FOR UPDATE NOWAIT")		# no lock is left
 	same_everywhere(c, "item")
 
 

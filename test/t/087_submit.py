@@ -86,13 +86,13 @@ def run(session, sql, *args):
 
 
 def lose(c, session, others, sql, *args):
-	"""The call runs on node 1; each time that it is about to propose, node 2 comes first with the next of `others`."""
+	"""The call runs on node 1; each time that it is about to propose, node 2 comes first with the next of `others`, ignoring its locks."""
 	session.outcome = None
 	session.thread = threading.Thread(target=run, args=(session, sql) + args, daemon=True)
 	session.thread.start()
 	for other in others:
 		stopped(c, 1, "before-propose", session.pid)
-		c.execute(2, other)
+		overtake(c, 2, other)
 		release(c, 1, "before-propose")
 	poll("the end of its attempts", lambda: not session.busy() or (release(c, 1, "before-propose"), False)[1], SECONDS)
 	return session.end()
@@ -127,8 +127,8 @@ def tells_why_not(c):
 
 
 @test
-def reserves(c):
-	"""From the second failure on its rows are reserved: whoever comes first then is told to wait for its end."""
+def locks_first(c):
+	"""From the second failure on the call locks its rows before it takes its snapshot."""
 	c.execute(1, "UPDATE account SET balance = 1000 WHERE id = 7")
 	before = metric(c, 1, "nodedb_retry_reservations_total")
 	with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as session:

@@ -46,7 +46,8 @@ def first_come_first_served(c):
 @test
 def is_shown(c):
 	make(c, "CREATE ROLE onlooker", "CREATE ROLE reader", "GRANT SELECT ON t TO reader")
-	with Session(c, 1) as one, Session(c, 2) as two:
+	# With table locks the second command would wait for the table and not for a reservation.
+	with Session(c, 1, SKIP_LOCKS) as one, Session(c, 2, SKIP_LOCKS) as two:
 		one.execute("BEGIN; ALTER TABLE t ADD COLUMN c int")
 		two.start("ALTER TABLE t ADD COLUMN d int")
 		stands(c, [(1, "owns"), (2, "waits")])

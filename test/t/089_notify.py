@@ -6,7 +6,7 @@ import signal
 import threading
 
 from harness import Error, equal, fails, main, poll, setup, test
-from scenario import SECONDS, Session, local, make, stopped
+from scenario import SECONDS, Session, local, make, overtake, stopped
 
 setup(nodes=3, conf=["nodedb.commit_timeout = 5000"])
 
@@ -34,7 +34,7 @@ def every_node_hears_once(c):
     c.execute(2, "SELECT pg_notify('news', 'a function'), pg_notify('news', 'a function')")
     with c.connect(3) as sender:
         sender.execute("BEGIN; UPDATE t SET n = 1; NOTIFY news, 'lost'")
-        c.execute(1, "UPDATE t SET n = 2")
+        overtake(c, 1, "UPDATE t SET n = 2")
         fails("40001", sender.execute, "COMMIT")
         if sender.in_transaction:
             sender.execute("ROLLBACK")

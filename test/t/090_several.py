@@ -133,7 +133,7 @@ def refused_by_one_group(c):
 			session.start("COMMIT")
 			stopped(c, loser, "before-propose", session.pid)
 			stop_applier(c, loser, "apply-read")		# else it would make the loser give way before it asks
-			c.execute(winner, "DELETE FROM spread WHERE id = $1", key)
+			overtake(c, winner, "DELETE FROM spread WHERE id = %d" % key)
 			stopped(c, loser, "apply-read")
 			release(c, loser, "before-propose")
 			equal(session.end(), "40001")

@@ -217,7 +217,7 @@ def conflicts_in_each_group(c):
 					one.execute(sql)
 				one.start("COMMIT")
 				stopped(c, node, "before-propose", one.pid)
-				got = [run(c, other, *others)]
+				got = [run(c, other, SKIP_LOCKS, *others)]
 				release(c, node, "before-propose")
 				got += [one.end(), getattr(one.error, "table", "") if one.outcome != "ok" else None]
 			if got != (["ok", "40001", table] if table else ["ok", "ok", None]):
@@ -235,7 +235,7 @@ def a_single_one_loses_to_several(c):
 			with Session(c, node, "SET nodedb.statement_retries = 0", "SET nodedb.stop_at = 'before-propose'") as one:
 				one.start(sql)
 				stopped(c, node, "before-propose", one.pid)
-				got = [run(c, other, *MULTI)]
+				got = [run(c, other, SKIP_LOCKS, *MULTI)]
 				release(c, node, "before-propose")
 				got.append(one.end())
 			if got != ["ok", "40001"]:
@@ -244,7 +244,7 @@ def a_single_one_loses_to_several(c):
 			one.execute("BEGIN; UPDATE c SET n = 1 WHERE id = 1001; INSERT INTO a VALUES (%d, 0, '', %d)" % (1010 + node, 2000 + node))
 			one.start("COMMIT")
 			stopped(c, node, "before-propose", one.pid)
-			got = [run(c, other, "INSERT INTO a VALUES (%d, 0, '', %d)" % (1020 + node, 2000 + node), "INSERT INTO d VALUES (%d)" % (1020 + node))]
+			got = [run(c, other, SKIP_LOCKS, "INSERT INTO a VALUES (%d, 0, '', %d)" % (1020 + node, 2000 + node), "INSERT INTO d VALUES (%d)" % (1020 + node))]
 			release(c, node, "before-propose")
 			got += [one.end(), one.error.constraint]
 		if got != ["ok", "40001", "a_u_key"]:
@@ -380,7 +380,7 @@ def large_ones(c):
 def a_large_one_that_fails_leaves_nothing(c):
 	with c.connect(1, timeout=60) as one:
 		one.execute("BEGIN; INSERT INTO a SELECT 5000000 + g, g, repeat('x', 1000) FROM generate_series(1, 5000) g; INSERT INTO c VALUES (5000000)")
-		c.execute(2, "INSERT INTO c VALUES (5000000)")
+		overtake(c, 2, "INSERT INTO c VALUES (5000000)")
 		fails("40001", one.execute, "COMMIT")
 	for g in (2, 3):
 		poll("nothing waits in group %d" % g, lambda: c.value(1, "SELECT sum(reservations) FROM nodedb.groups") == "0", SECONDS)
@@ -513,7 +513,7 @@ def keys_of_idempotency(c):
 	equal(paid(c), before + 1)
 
 
-# ---- run again by the server, reservations in several groups ----
+# ---- run again by the server, locks in several groups ----
 
 @test
 def a_statement_is_run_again(c):
@@ -521,7 +521,7 @@ def a_statement_is_run_again(c):
 	with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as one:
 		one.start(PAY)
 		stopped(c, 1, "before-propose", one.pid)
-		equal(run(c, 2, "UPDATE c SET v = 'other' WHERE id = 4000"), "ok")
+		equal(run(c, 2, SKIP_LOCKS, "UPDATE c SET v = 'other' WHERE id = 4000"), "ok")
 		for attempt in range(2):
 			release(c, 1, "before-propose")
 			if attempt == 0:
@@ -531,22 +531,23 @@ def a_statement_is_run_again(c):
 
 
 @test
-def reservations_in_several_groups(c):
-	"""After its first failure the statement owns its rows in groups 2 and 3 before it runs: who wants one of them loses, and nothing stays behind."""
-	before = paid(c)
-	with Session(c, 1, "SET nodedb.stop_at = 'before-propose'", "SET nodedb.reserve_after = 1") as one:
+def a_retry_locks_first_in_several_groups(c):
+	"""After its first failure the statement locks its rows in groups 2 and 3 before it runs. Other writers wait, and no lock is left afterwards."""
+	before, locked_first = paid(c), metric(c, 1, "nodedb_retry_reservations_total")
+	with Session(c, 1, "SET nodedb.stop_at = 'before-propose'", "SET nodedb.reserve_after = 1") as one, Session(c, 2) as two, Session(c, 3) as three:
 		one.start(PAY)
 		stopped(c, 1, "before-propose", one.pid)
-		equal(run(c, 2, "UPDATE a SET v = 'other' WHERE id = 4000"), "ok")
+		overtake(c, 2, "UPDATE a SET v = 'other' WHERE id = 4000")
 		release(c, 1, "before-propose")
+		poll("the retry", lambda: metric(c, 1, "nodedb_retry_reservations_total") > locked_first, SECONDS)
 		stopped(c, 1, "before-propose", one.pid)
-		for table in ("a", "c"):
-			equal(run(c, 3, "UPDATE %s SET v = 'third' WHERE id = 4000" % table), "40001")
+		for table, writer in (("a", two), ("c", three)):
+			writer.start("BEGIN; UPDATE %s SET v = 'third' WHERE id = 4000; COMMIT" % table)
+			wait_until_blocked(c, writer, one)
 		release(c, 1, "before-propose")
-		equal(one.end(), "ok")
+		equal([one.end(), two.end(), three.end()], ["ok"] * 3)
 	equal(paid(c), before + 1)
-	poll("no reservation is left", lambda: c.value(1, "SELECT sum(reservations) FROM nodedb.groups WHERE kind = 'data'") == "0", SECONDS)
-	equal(run(c, 2, "UPDATE a SET v = 'x' WHERE id = 4000", "UPDATE c SET v = 'x' WHERE id = 4000"), "ok")
+	equal(run(c, 2, "SELECT FROM a, c WHERE a.id = 4000 AND c.id = 4000 FOR UPDATE NOWAIT"), "ok")
 
 
 def waits(c, group):
@@ -556,13 +557,13 @@ def waits(c, group):
 
 @test
 def a_schema_change_does_not_wait_in_a_circle(c):
-	"""It owns c and asks for a table of a lower group, which a statement owns that waits for c: the statement gives way, and runs again behind it. In group 1, where the schema
+	"""It has lost its locks, owns c and asks for a table of a lower group, which a statement owns that waits for c: the statement gives way, and runs again behind it. In group 1, where the schema
 	change owns something already and is refused rather than queued, likewise."""
 	patient = "SET nodedb.commit_timeout = '90s'"
 	for table in ("a", "c", "plain"):
 		c.execute(1, "INSERT INTO %s VALUES (4000) ON CONFLICT DO NOTHING" % table)
 	for table in ("a", "plain"):
-		with Session(c, 1, patient) as change, Session(c, 2, patient) as statement:
+		with Session(c, 1, patient, SKIP_LOCKS) as change, Session(c, 2, patient) as statement:
 			change.execute("BEGIN; ALTER TABLE c ADD COLUMN of_%s int" % table)
 			statement.start("WITH x AS (UPDATE %s SET n = n + 1 WHERE id = 4000 RETURNING 1) UPDATE c SET n = n - 1 FROM x WHERE c.id = 4000" % table)
 			poll("the statement to wait for c", lambda: waits(c, 3), SECONDS)
@@ -629,7 +630,7 @@ def schema_changes_with_rows(c):
 
 
 @test
-def a_schema_change_ends_what_began_before_it(c):
+def a_schema_change_without_locks_ends_what_began_before_it(c):
 	"""Whatever group the other transaction is in, and also when it only read the table that changes."""
 	wrong = []
 	for change, statements, wanted in (
@@ -643,7 +644,7 @@ def a_schema_change_ends_what_began_before_it(c):
 				one.execute(sql)
 			one.start("COMMIT")
 			stopped(c, 1, "before-propose", one.pid)
-			c.execute(2, "SET nodedb.schema_wait = 0; " + change)
+			overtake(c, 2, "SET nodedb.schema_wait = 0; " + change)
 			release(c, 1, "before-propose")
 			if one.end() != wanted:
 				wrong.append((change, statements, one.outcome))

@@ -108,7 +108,7 @@ def who_may_place_what(c):
 
 @test
 def who_uses_the_table_is_waited_for(c):
-	"""A transaction that has read or changed a table ends before its group changes: on its own node it is waited for, elsewhere it gives way."""
+	"""A transaction that has read or changed a table ends before its group changes: it is waited for on every node, and gives way only to a change that has lost its locks."""
 	make(c, "CREATE TABLE used (id int PRIMARY KEY)", "INSERT INTO used SELECT generate_series(1, 3)")
 	with Session(c, 1) as reader, Session(c, 1) as mover, Session(c, 2) as elsewhere:
 		reader.execute("BEGIN; SELECT * FROM used")
@@ -117,7 +117,12 @@ def who_uses_the_table_is_waited_for(c):
 		reader.execute("COMMIT")
 		equal(mover.end(), "ok")
 		elsewhere.execute("BEGIN; SELECT * FROM used; INSERT INTO used VALUES (10)")
-		equal(mover.start("SELECT nodedb.place_table('used', 3)").end(), "ok")
+		mover.start("SELECT nodedb.place_table('used', 1)")
+		wait_until_blocked(c, mover, elsewhere)
+		elsewhere.execute("COMMIT")
+		equal(mover.end(), "ok")
+		elsewhere.execute("BEGIN; SELECT * FROM used; INSERT INTO used VALUES (11)")
+		overtake(c, 1, "SELECT nodedb.place_table('used', 3)")
 		fails("40001", elsewhere.execute, "COMMIT")
 	equal(groups(c, "used"), ["3"])
 	same_everywhere(c, "used")
@@ -125,12 +130,13 @@ def who_uses_the_table_is_waited_for(c):
 
 @test
 def a_schema_change_reserves_in_each_group(c):
-	"""While one is open, who writes to its table elsewhere loses, in whatever group the table lives; it never does itself."""
+	"""While one that has lost its locks is open, who writes to its table elsewhere loses, in whatever group the table lives; it never does itself."""
 	for group in (1, 2, 3):
 		make(c, "CREATE TABLE reserved (id int PRIMARY KEY)", "CREATE VIEW through AS SELECT * FROM reserved", "SELECT nodedb.place_table('reserved', %d)" % group)
 		for target, command in (("reserved", "ALTER TABLE reserved ADD COLUMN n%d int" % group), ("through", "ALTER VIEW through ALTER COLUMN id SET DEFAULT 5")):
 			with c.connect(1) as one, c.connect(2) as two:
-				two.execute("SET nodedb.statement_retries = 0")
+				one.execute(SKIP_LOCKS)
+				two.execute(SKIP_LOCKS + "; SET nodedb.statement_retries = 0")
 				one.execute("BEGIN; " + command)
 				fails("40001", two.execute, "INSERT INTO %s VALUES (%d)" % (target, 10 + group))
 				one.execute("COMMIT")

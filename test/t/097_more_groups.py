@@ -172,7 +172,7 @@ def lock_table_loses_to_a_first_table_it_has_not_seen(c):
 	"""Its node does not know the new group, so its keys are not there: who uses both tables there would not hear of the lock."""
 	make(c, "CREATE TABLE locked (id int PRIMARY KEY)")
 	n = add(c, 1, 1)
-	with Session(c, 3, "SET nodedb.read_consistency = local") as late:
+	with Session(c, 3, SKIP_LOCKS, "SET nodedb.read_consistency = local") as late:
 		late.execute("SELECT * FROM locked")
 		stop_applier(c, 3, "apply-read")
 		try:

@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 from harness import equal, fails, main, poll, same_everywhere, setup, test
-from scenario import Session, release, stopped
+from scenario import Session, release, stopped, wait_until_blocked
 import cluster
 import pq
 from postgres import BIN, MAJOR
@@ -250,11 +250,12 @@ def keys_without_overlaps(c):
                     DELETE FROM booked WHERE who = 'c'""")
     everywhere(c, "SELECT room, during, who FROM booked ORDER BY 2",
                [("1", "[1,5)", "a"), ("1", "[9,12)", "B")])
-    with c.connect(1) as one, c.connect(2) as two:
+    with Session(c, 1) as one, Session(c, 2) as two:
         one.execute("BEGIN; INSERT INTO booked VALUES (3, '[1,5)', 'one')")
-        two.execute("BEGIN; INSERT INTO booked VALUES (3, '[4,9)', 'two')")
+        two.start("BEGIN; INSERT INTO booked VALUES (3, '[4,9)', 'two')")
+        wait_until_blocked(c, two, one)
         one.execute("COMMIT")
-        fails(("40001", "23P01"), two.execute, "COMMIT")
+        equal(two.end(), "23P01")
     everywhere(c, "SELECT who FROM booked WHERE room = 3", [("one",)])
     error = fails("0A000", c.execute, 1, """
         CREATE TABLE guest (room int, during int4range,
