@@ -474,7 +474,7 @@ def open_ddl_blocks_writers_elsewhere_until_it_ends(c):
 def open_ddl_without_locks_refuses_writers_elsewhere_until_it_ends(c):
 	with Session(c, 1, SKIP_LOCKS) as ddl:
 		ddl.execute("BEGIN; ALTER TABLE conf ADD COLUMN held int")
-		fails("40001", lambda: c.execute(2, "INSERT INTO conf VALUES (50, 1, 1)"))
+		fails("40001", overtake, c, 2, "INSERT INTO conf VALUES (50, 1, 1)")
 		c.execute(2, "INSERT INTO bystander VALUES (50)")
 		ddl.execute("ROLLBACK")
 	poll("the reservation to end", lambda: c.execute(2, "INSERT INTO conf VALUES (50, 1, 1)") or True, 60)

@@ -233,7 +233,9 @@ def role_that_a_node_lacks(c):
         # what the nodes have told is up to a minute old
         c.execute(1, "INSERT INTO nodedb.node_roles (node_id, role, attributes)"
                      " VALUES (3, 'half', '')")
+        connection.execute("SET nodedb.schema_wait = 0")    # node 3 cannot apply it yet
         connection.execute(create)
+        poll("node 2 has it", lambda: c.value(2, "SELECT to_regproc('half.who')"))
         poll("node 3 says what it waits for",
              lambda: 'role "half" does not exist on this node' in c.log(3))
         equal([c.value(i, "SELECT half.who()") for i in (1, 2)], ["half"] * 2)
