@@ -7,6 +7,7 @@
 #include "lock_first.h"
 
 #include "locks/owner.h"
+#include "locks/tables.h"
 #include "session/session.h"
 
 #include "access/relation.h"
@@ -35,7 +36,15 @@ static void lock_latest_version(Relation rel, const LockedRow *row, Snapshot sna
 	ExecDropSingleTupleTableSlot(slot);
 }
 
-void lock_first_take(const FirstLocks *first)
+static void lock_tables(const FirstLocks *first)
+{
+	for (int i = 0; i < first->count; i++)
+		if (first->rows[i].mode >= LockTupleNoKeyExclusive)
+			(void) table_locks_acquire(first->rows[i].relid, ShareRowExclusiveLock,
+									   TABLE_LOCK_QUEUE);
+}
+
+void lock_first_take(const FirstLocks *first, bool whole_tables)
 {
 	Snapshot snapshot;
 
@@ -43,6 +52,8 @@ void lock_first_take(const FirstLocks *first)
 		return;
 	session_announce();
 	lock_owner_insist();
+	if (whole_tables)
+		lock_tables(first);
 	/* It keeps versions from being pruned during a wait, and is not the transaction's snapshot. */
 	snapshot = RegisterSnapshot(GetCatalogSnapshot(RelationRelationId));
 	PushActiveSnapshot(snapshot);

@@ -17,7 +17,10 @@ typedef struct FirstLocks
 
 /* Before the failed attempt is rolled back: notes the rows that it has locked or tried to lock. */
 extern void lock_first_note(FirstLocks *first);
-/* In the next attempt's transaction, before it has a snapshot. Rows that are gone are skipped. */
-extern void lock_first_take(const FirstLocks *first);
+/*
+ * In the next attempt's transaction, before it has a snapshot. Rows that are gone are skipped. An
+ * attempt ends at the first changed row, so for many hot rows `whole_tables` excludes all writers.
+ */
+extern void lock_first_take(const FirstLocks *first, bool whole_tables);
 
 #endif

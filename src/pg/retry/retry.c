@@ -11,7 +11,8 @@
  *
  * SELECT nodedb.submit(...) (submit.c) is run in the same way, only that it must be alone: what its function does is known only while it runs.
  *
- * After nodedb.reserve_after failures the statement does not rely on luck any more: it locks the rows of its last attempt before it takes its snapshot (lock_first.h).
+ * After nodedb.reserve_after failures the statement does not rely on luck any more: it locks the rows of its last attempt before it takes its snapshot (lock_first.h). If that fails twice,
+ * it locks their tables.
  *
  * Invariants:
  * 1. Nothing is run again but after an error that says that nothing happened: errors behind the proposal are 40003, unless the log's answer was definite.
@@ -306,7 +307,7 @@ attempt(Statement *s, int failures, NdGroupId group, uint64 behind, ErrorData *l
 		if (behind != 0)
 			wait_watermark(group, behind, nodedb_commit_timeout);
 		pg_atomic_fetch_add_u64(&nodedb_shared->retry_reservations, s->first_locks.count > 0);
-		lock_first_take(&s->first_locks);
+		lock_first_take(&s->first_locks, failures > nodedb_reserve_after + 1);
 		plan = plan_again(s);
 		if (plan == NULL)
 			ReThrowError(last);

@@ -1,0 +1,230 @@
+#!/usr/bin/env python3
+"""Row locks, table locks and deadlocks across nodes, in a cluster with two data groups.
+
+test/pg-suite/across-nodes and test/differential compare the details with a plain server. This file
+has what they lack: nodedb.locks, load, several groups, large transactions and the settings.
+"""
+from harness import LONG, equal, fails, main, poll, same_everywhere, setup, test
+from lock_sessions import SECONDS, Load, Sessions
+
+setup(nodes=3, init_options="data_groups => 2", conf=["deadlock_timeout = 100ms"])
+
+EVERYWHERE = (1, 2, 3, 1, 2, 3)
+
+
+def make_counters(c, name, rows=3, group=1):
+    c.execute(1, f"""
+        CREATE TABLE {name} (id int PRIMARY KEY, n int NOT NULL DEFAULT 0);
+        SELECT nodedb.place_table('{name}', {group})""")
+    c.execute(1, f"INSERT INTO {name} SELECT generate_series(1, {rows})")
+
+
+def metric(c, name):
+    return sum(int(c.value(i, "SELECT value FROM nodedb.metrics WHERE name = $1", name)) for i in c)
+
+
+@test
+def view_shows_who_waits_for_whom(c):
+    make_counters(c, "shown", group=2)
+    with Sessions(c) as s:
+        holder = s.on(1, "BEGIN; UPDATE shown SET n = 1 WHERE id = 1; INSERT INTO shown VALUES (9)")
+        row, value, table = s.on(2), s.on(3), s.on(3, "BEGIN")
+        row.wait_for(holder, "UPDATE shown SET n = n + 1 WHERE id = 1 RETURNING n")
+        value.wait_for(holder, "INSERT INTO shown VALUES (9)")
+        equal(row.waits_shown(), [("row", "shown", "ForNoKeyUpdate", "1", holder.pid)])
+        equal(value.waits_shown(), [("value", "shown", "Unique", "1", holder.pid)])
+        table.wait_for(holder, "LOCK shown IN SHARE MODE")
+        equal({wait[:3] for wait in table.waits_shown()}, {("table", "shown", "ShareLock")})
+        holder.run("COMMIT")
+        equal((row.result(), value.outcome(), table.outcome()), ([("2",)], "23505", "ok"))
+        equal(c.execute(2, "SELECT * FROM nodedb.locks"), [])
+
+
+@test
+def waits_end_early(c):
+    make_counters(c, "early")
+    with Sessions(c) as s:
+        holder = s.on(1, "BEGIN; SAVEPOINT a; SELECT FROM early WHERE id = 1 FOR UPDATE")
+        other = s.on(2)
+        fails("55P03", other.run, "SELECT FROM early WHERE id = 1 FOR SHARE NOWAIT")
+        fails("55P03", other.run, "SET LOCAL lock_timeout = 20; DELETE FROM early")
+        fails("55P03", other.run, "SET LOCAL lock_timeout = 20; TRUNCATE early")
+        equal(other.run("SELECT id FROM early ORDER BY id FOR UPDATE SKIP LOCKED"), [("2",), ("3",)])
+        other.wait_for(holder, "UPDATE early SET n = 1")
+        other.connection.cancel()
+        equal(other.outcome(), "57014")
+        other.wait_for(holder, "UPDATE early SET n = 1")
+        holder.run("ROLLBACK TO a")
+        equal(other.outcome(), "ok")
+
+
+@test
+def hot_rows_in_two_groups_need_no_retry(c):
+    make_counters(c, "left_side")
+    make_counters(c, "right_side", group=2)
+    with Load(c, EVERYWHERE, """
+            UPDATE left_side SET n = n + 1 WHERE id = 1;
+            INSERT INTO right_side VALUES (7, 1) ON CONFLICT (id) DO UPDATE SET n = right_side.n + 1
+            """) as load:
+        load.advance(30)
+    equal(c.execute(3, "SELECT l.n, r.n FROM left_side l, right_side r WHERE l.id = 1 AND r.id = 7"),
+          [(str(sum(load.commits)),) * 2])
+
+
+@test
+def each_job_is_taken_once(c):
+    make_counters(c, "jobs", rows=2000)
+    with Load(c, EVERYWHERE, """
+            UPDATE jobs SET n = n + 1 WHERE id = (
+                SELECT id FROM jobs WHERE n = 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)
+            """) as load:
+        load.advance(30)
+    equal(c.execute(1, "SELECT max(n), sum(n) FROM jobs"), [("1", str(min(2000, sum(load.commits))))])
+
+
+@test
+def exclusion_constraint(c):
+    c.execute(1, "CREATE TABLE booking (id serial PRIMARY KEY, during int4range,"
+                 " EXCLUDE USING gist (during WITH &&))")
+    with Sessions(c) as s:
+        first = s.on(1, "BEGIN; INSERT INTO booking (during) VALUES ('[-9,-5)')")
+        second = s.on(2, "INSERT INTO booking (during) VALUES ('[-5,-3)')")
+        second.wait_for(first, "INSERT INTO booking (during) VALUES ('[-7,-6)')")
+        first.run("COMMIT")
+        equal(second.outcome(), "23P01")
+    c.execute(1, "CREATE SEQUENCE slot")
+    with Load(c, EVERYWHERE, """
+            INSERT INTO booking (during) SELECT int4range(n, n + 1)
+            FROM CAST(nextval('slot') AS int) n""") as load:
+        load.advance(10)
+    same_everywhere(c, "booking")
+
+
+@test
+def large_objects_wait(c):
+    c.execute(1, "SELECT lo_create(77)")
+    with Sessions(c) as s:
+        first, second = s.on(1, "BEGIN; SELECT lo_put(77, 0, 'aa')"), s.on(2)
+        second.wait_for(first, "SELECT lo_put(77, 0, 'b')")
+        first.run("COMMIT")
+        equal(second.outcome(), "ok")
+        equal(first.run("SELECT encode(lo_get(77), 'escape')"), [("ba",)])
+
+
+@test
+def schema_changes_abort_nobody(c):
+    make_counters(c, "changing", group=2)
+    kicked = metric(c, "nodedb_kicked_total")
+    with Load(c, (1, 2, 3), "UPDATE changing SET n = n + 1 WHERE id = 1") as writers, \
+            Load(c, (1, 2, 3), "SELECT id FROM changing; SELECT pg_sleep(0.01)") as readers:
+        for i, command in enumerate((
+                "ALTER TABLE changing ADD COLUMN note text",
+                "CREATE INDEX ON changing (n)",
+                "ALTER TABLE changing ALTER n TYPE bigint",
+                "CREATE TABLE child (id int REFERENCES changing)",
+                "CREATE INDEX CONCURRENTLY by_note ON changing (note)",
+                "CREATE UNIQUE INDEX CONCURRENTLY by_both ON changing (id, note)",
+                "DROP INDEX CONCURRENTLY by_note",
+                "BEGIN; LOCK changing; COMMIT",
+                "COMMENT ON TABLE changing IS 'busy'",
+                "DROP TABLE child")):
+            c.execute(1 + i % 3, command)
+            writers.advance()
+            readers.advance(1)
+    equal(c.value(2, "SELECT n FROM changing WHERE id = 1"), str(sum(writers.commits)))
+    equal(metric(c, "nodedb_kicked_total"), kicked)
+
+
+@test
+def concurrent_index_leaves_a_long_reader_alone(c):
+    make_counters(c, "report")
+    with Sessions(c) as s:
+        reader = s.on(2, "BEGIN; SELECT FROM report")
+        ddl = s.on(1, "CREATE INDEX CONCURRENTLY by_n ON report (n)")
+        ddl.wait_for(reader, "DROP INDEX CONCURRENTLY by_n")
+        for node in c:
+            equal(s.on(node).run("SELECT count(*) FROM report"), [("3",)])
+        reader.run("SELECT FROM report; COMMIT")
+        equal(ddl.outcome(), "ok")
+
+
+@test
+def a_deadlock_has_one_victim(c):
+    make_counters(c, "ring_a")
+    make_counters(c, "ring_b", group=2)
+    make_counters(c, "ring_c")
+    locks = {
+        "rows": [f"UPDATE ring_{name} SET n = 1 WHERE id = 1" for name in "abc"],
+        "tables": [f"LOCK ring_{name}" for name in "abc"],
+        "mixed": ["UPDATE ring_a SET n = 1 WHERE id = 1", "LOCK ring_b IN EXCLUSIVE MODE",
+                  "SELECT pg_advisory_xact_lock(5)"],
+        "schema": ["CREATE SCHEMA IF NOT EXISTS ring; CREATE TABLE ring.t ()",
+                   "DELETE FROM ring_b WHERE id = 2", "INSERT INTO ring_c VALUES (8)"],
+    }
+    for kind, statements in locks.items():
+        with Sessions(c) as s:
+            ring = [s.on(i + 1, "BEGIN; " + statements[i]) for i in range(3)]
+            for i in range(2):
+                ring[i].wait_for(ring[i + 1], statements[i + 1] + "; ROLLBACK")
+            ring[2].connection.send(statements[0] + "; ROLLBACK")
+            equal(sorted(session.outcome() for session in ring), ["40P01", "ok", "ok"], kind)
+
+
+@test
+def large_update_waits_and_is_waited_for(c):
+    rows = 10_000_000 if LONG else 60_000
+    make_counters(c, "large", rows=rows)
+    with Sessions(c) as s:
+        holder, bulk = s.on(2, f"BEGIN; UPDATE large SET n = 10 WHERE id = {rows}"), s.on(1, "BEGIN")
+        bulk.run("SET nodedb.bulk_keys = 1000" if not LONG else "SELECT")
+        bulk.connection.send("UPDATE large SET n = n + 1")
+        poll("the update to reach the row", lambda: bulk.is_waiting_for(holder), 20 * SECONDS)
+        holder.run("COMMIT")
+        bulk.connection.result(20 * SECONDS)
+        lock_bytes = int(bulk.run("SELECT total_bytes FROM pg_backend_memory_contexts"
+                                  " WHERE name = 'TopTransactionContext'")[0][0])
+        assert lock_bytes < 64 << 20, lock_bytes
+        holder.wait_for(bulk, f"UPDATE large SET n = n * 2 WHERE id = {rows - 1} RETURNING n")
+        with Load(c, (3,), "INSERT INTO large SELECT min(id) - 1 FROM large") as inserts:
+            inserts.advance()
+            bulk.connection.execute("COMMIT")
+        equal(holder.result(), [("2",)])
+    equal(c.value(3, f"SELECT n FROM large WHERE id = {rows}"), "11")
+
+
+@test
+def large_transaction_under_a_table_lock_is_replayed_ahead(c):
+    c.execute(1, "CREATE TABLE reloaded (id int PRIMARY KEY, filler text)")
+    applied = metric(c, "nodedb_bulk_applied_total")
+    c.execute(1, "BEGIN; LOCK reloaded; INSERT INTO reloaded"
+                 " SELECT g, repeat('x', 1000) FROM generate_series(1, 5000) g; COMMIT")
+    same_everywhere(c, "reloaded")
+    equal(metric(c, "nodedb_bulk_applied_total"), applied + 2)
+
+
+@test
+def without_row_locks_nothing_waits(c):
+    make_counters(c, "eager")
+    for setting in ("row_locks", "forward"):
+        with Sessions(c) as s:
+            holder = s.on(1, "BEGIN; UPDATE eager SET n = n + 1 WHERE id = 1")
+            eager = s.on(2, f"SET nodedb.{setting} = off")
+            eager.run("BEGIN; UPDATE eager SET n = 100 WHERE id = 1")
+            fails("40001", eager.run, "COMMIT")
+            holder.run("COMMIT")
+            eager.run("UPDATE eager SET n = n + 1 WHERE id = 1")
+    equal(c.value(3, "SELECT n FROM eager WHERE id = 1"), "4")
+
+
+@test
+def a_user_without_the_privilege_locks_nothing(c):
+    make_counters(c, "guarded")
+    c.execute(1, "CREATE ROLE stranger")
+    with Sessions(c) as s:
+        s.on(1, "BEGIN; SELECT FROM guarded")
+        for command in ("TRUNCATE guarded", "LOCK guarded", "ALTER TABLE guarded ADD x int",
+                        "DROP TABLE guarded", "CREATE INDEX ON guarded (n)"):
+            fails("42501", s.on(2, "BEGIN; SET ROLE stranger").run, command)
+
+
+main()
