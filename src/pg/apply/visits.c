@@ -478,5 +478,8 @@ long visits_serve(void)
 {
 	long sleep_ms = serve_changes();
 
+	/* A wait for a lock or a worker may have consumed the wake-up for a newer change. */
+	if (pg_atomic_read_u32(&lock_shared->visits_changed) != 0)
+		return 0;
 	return admit_bulk_appliers() ? EAGER_POLL_MS : sleep_ms;
 }
