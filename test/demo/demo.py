@@ -37,8 +37,8 @@ def sleep_until(moment):
 def fail_over(c, options, checks):
 	"""Load on every node, SIGKILL of the leader, its return; returns the finished loads."""
 	began = time.time()
-	loads = [pgbench.Load(c.dsn(i), options.clients, options.seconds, c.dir, i, options.scale) for i in c]
-	say("pgbench runs on all nodes at once: TPC-B, %d clients each, for %d s" % (options.clients, options.seconds))
+	loads = [pgbench.Load(c.dsn(i), options.clients, options.seconds, c.dir, i, options.scale, tries=1) for i in c]
+	say("pgbench runs on all nodes at once: TPC-B, %d clients each, for %d s, without retries" % (options.clients, options.seconds))
 
 	sleep_until(began + options.seconds / 3)
 	victim = c.leader()
@@ -61,8 +61,8 @@ def fail_over(c, options, checks):
 	print()
 	for load in loads:
 		rate = len(load.acknowledged) / (options.seconds if load.node != victim else killed - began)
-		print("          node %d: %6d acknowledged (%.0f/s), %d retries after conflicts, %d given up%s" % (
-			load.node, len(load.acknowledged), rate, load.retries, load.failed,
+		print("          node %d: %6d acknowledged (%.0f/s), %d failed%s" % (
+			load.node, len(load.acknowledged), rate, load.failed,
 			", clients lost with their server: %d" % load.aborted_clients if load.aborted_clients else ""))
 	times = [t for load in survivors for t in load.acknowledged.values()]
 	pause, _ = pgbench.gap(times, killed - 0.5, returned)
@@ -70,6 +70,8 @@ def fail_over(c, options, checks):
 	print("          longest time without any commit on the survivors: %.2f s around the kill (%.2f s before it)" % (pause, usual))
 	after = sum(1 for t in times if killed + pause < t < returned)
 	checks.add(after > 0, "the survivors went on: %d commits between the kill and the return" % after)
+	failed = sum(load.failed for load in loads)
+	checks.add(failed == 0, "no client had to retry: %d serialization failures or deadlocks" % failed)
 	for load in survivors:
 		checks.add(load.aborted_clients == 0 and load.process.returncode == 0, "no client of node %d was thrown out" % load.node)
 		if load.aborted_clients or load.process.returncode:

@@ -38,17 +38,17 @@ def check(c, loads):
 
 
 class Load:
-	"""One running pgbench against one node. Log lines are read when it has ended."""
+	"""One running pgbench against one node. Log lines are read when it has ended. With tries=1 the clients never retry."""
 
-	def __init__(self, dsn, clients, seconds, directory, node, scale, *options):
-		self.node = node
+	def __init__(self, dsn, clients, seconds, directory, node, scale, *options, tries=100):
+		self.node, self.tries = node, tries
 		self.prefix = os.path.join(directory, "pgbench%d" % node)
 		for old in glob.glob(self.prefix + ".*"):
 			os.unlink(old)
 		self.output = open(self.prefix + ".out", "w+")
 		self.process = subprocess.Popen(
 			[os.path.join(cluster.BIN, "pgbench"), "-n", "-c", str(clients), "-T", str(seconds), "-l", "--log-prefix", self.prefix + ".log",
-			 "--max-tries=100", "-D", "n=0", "-D", "node=%d" % node, "-D", "scale=%d" % scale, "-f", TPCB] + list(options) + [dsn],
+			 "--max-tries=%d" % tries, "-D", "n=0", "-D", "node=%d" % node, "-D", "scale=%d" % scale, "-f", TPCB] + list(options) + [dsn],
 			stdin=subprocess.DEVNULL, stdout=self.output, stderr=self.output)
 
 	def end(self):
@@ -69,9 +69,9 @@ class Load:
 			with open(path) as log:
 				for line in log:
 					field = line.split()
-					if len(field) < 7:
+					if len(field) < (7 if self.tries > 1 else 6):
 						continue		# cut short by the end of pgbench
-					client, retries = field[0], int(field[6])
+					client, retries = field[0], int(field[6]) if self.tries > 1 else 0
 					self.last_try[client] = self.last_try.get(client, 0) + 1 + retries
 					self.retries += retries
 					if field[2].isdigit():
