@@ -271,7 +271,7 @@ def h1_schema_change_against_a_certified_reader(c):
 	"""A transaction read t, holds AccessShare on it, and commits into another table; an ALTER of t comes before it in the log."""
 	make(c, "CREATE TABLE h1_t (id int PRIMARY KEY)", "CREATE TABLE h1_q (id int PRIMARY KEY)", "INSERT INTO h1_t VALUES (1), (2)")
 	for n, (reader, changer) in enumerate(((1, 2), (2, 3), (3, 1))):
-		with Session(c, reader, "SET nodedb.stop_at = 'before-propose'") as one, Session(c, changer, SKIP_LOCKS) as two:
+		with Session(c, reader, SKIP_LOCKS, "SET nodedb.stop_at = 'before-propose'") as one, Session(c, changer, SKIP_LOCKS) as two:
 			one.start("INSERT INTO h1_q SELECT id + %d FROM h1_t" % (10 * n))
 			stopped(c, reader, "before-propose", one.pid)
 			equal(two.start("ALTER TABLE h1_t ADD COLUMN c%d int" % n).end(), "ok")
@@ -295,7 +295,7 @@ def l2_reservation_does_not_outlive_its_transaction(c):
 			changer.start("ALTER TABLE l2 ADD COLUMN c%d int" % n)
 			stopped(c, node, "reserved", changer.pid)
 			fails("55P03", c.execute, others[0], "SET lock_timeout = 50; INSERT INTO l2 VALUES (%d)" % -n)
-			equal(local(c, node, "SELECT count(*) > 0 FROM nodedb.reservations WHERE state = 'owns'"), "t")
+			poll("the reservation", lambda: local(c, node, "SELECT 1 FROM nodedb.reservations WHERE state = 'owns'"), SECONDS)
 			if how == "cancel":
 				changer.connection.cancel()
 			elif how == "terminate":
@@ -409,10 +409,11 @@ def h4_proposed_but_unresolved(c):
 	if not NETNS:
 		print("skipped: network namespaces need root")
 		return
-	for timeout, wanted in ((60000, ("40001", "40003")), (1000, ("40001", "40003", "57P03"))):
+	# In the first round the majority waits until the proposer's lock expires.
+	for timeout, wanted, settings in ((60000, ("40001", "40003"), ()), (1000, ("40001", "40003", "57P03"), (SKIP_LOCKS,))):
 		for node in (follower(c), c.leader()):
 			key, others = row(c), [i for i in c if i != node]
-			with Session(c, node) as cut:
+			with Session(c, node, *settings) as cut:
 				cut.execute("BEGIN; UPDATE scen SET n = 1 WHERE id = %d; SET LOCAL nodedb.commit_timeout = %d" % (key, timeout))
 				c.isolate(node)
 				try:

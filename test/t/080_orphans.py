@@ -14,7 +14,7 @@ def reserve_and_die(c, table):
 	connection.execute("BEGIN")
 	connection.execute("ALTER TABLE %s ADD COLUMN never int" % table)
 	fails("55P03", c.execute, 1, "SET lock_timeout = 50; INSERT INTO %s (id) VALUES (1)" % table)
-	equal(c.value(1, "SELECT count(*) > 0 FROM nodedb.reservations WHERE state = 'owns'"), "t")
+	poll("the reservation", lambda: c.value(1, "SELECT 1 FROM nodedb.reservations WHERE state = 'owns'"), SECONDS)
 	c.kill(3)
 
 
