@@ -1061,7 +1061,7 @@ ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = c->only_referenced = c->partners = NIL;
+	c->relations = c->as_named = c->only_referenced = c->partners = NIL;
 	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = false;
 	for (int i = 0; i < lengthof(shapes); i++)
@@ -1071,6 +1071,7 @@ ddl_classify(DdlCommand *c)
 			c->partners = list_difference_oid(list_difference_oid(c->partners, c->relations), c->only_referenced);
 			c->only_referenced = list_concat(list_difference_oid(c->only_referenced, c->relations), c->partners);
 			c->relations = list_concat(c->relations, c->only_referenced);
+			c->as_named = list_copy(c->relations);
 			/* Found in several ways; looking for each at once would take its time with thousands. */
 			list_sort(c->relations, list_oid_cmp);
 			list_deduplicate_oid(c->relations);

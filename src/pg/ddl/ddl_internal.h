@@ -25,6 +25,7 @@ typedef struct DdlCommand
 	DdlScope	scope;
 	bool		retry_fresh;	/* the answer may be due to catalogs that lag behind: reserve, then ask again */
 	List	   *relations;		/* oids of replicated relations that it locks: reserved before it runs */
+	List	   *as_named;		/* the same in the order in which the command locks them; may repeat one */
 	List	   *only_referenced;	/* those among them that it locks only for the sake of a foreign key */
 	List	   *partners;		/* those among these that PostgreSQL locks without checking a privilege */
 	bool		concurrently;	/* DROP INDEX CONCURRENTLY */

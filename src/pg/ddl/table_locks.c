@@ -19,6 +19,7 @@
 #include "locks/owner.h"
 #include "locks/tables.h"
 #include "session/session.h"
+#include "subtransaction.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -33,8 +34,10 @@
 #include "miscadmin.h"
 #include "optimizer/optimizer.h"
 #include "rewrite/rewriteHandler.h"
+#include "storage/proc.h"
 #include "utils/acl.h"
 #include "utils/lsyscache.h"
+#include "utils/timestamp.h"
 
 /* ---- modes ---- */
 
@@ -93,12 +96,6 @@ static TableLockWait wait_of(const DdlCommand *c)
 																				 : TABLE_LOCK_QUEUE;
 }
 
-/* Tables that refer to others come first, as their writers lock them. */
-static List *in_locking_order(const DdlCommand *c)
-{
-	return list_concat(list_difference_oid(c->relations, c->only_referenced), c->only_referenced);
-}
-
 bool ddl_locks_relations(const DdlCommand *c)
 {
 	/* The script of an extension names its own locks while it runs. */
@@ -106,24 +103,76 @@ bool ddl_locks_relations(const DdlCommand *c)
 		   !ddl_is_extension(c->stmt) && lock_owner_policy() != LOCK_POLICY_NONE;
 }
 
-bool ddl_lock_relations(const DdlCommand *c)
+typedef struct Locking
 {
-	bool any = false;
+	const DdlCommand *command;
+	TimestampTz deadline; /* 0: none */
+	bool any;
+} Locking;
+
+static void lock_in_order(void *arg)
+{
+	Locking *locking = arg;
+	const DdlCommand *c = locking->command;
 	ListCell *cell;
 
-	if (!ddl_locks_relations(c))
-		return false;
-	foreach (cell, in_locking_order(c))
+	foreach (cell, c->as_named)
 	{
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
 
 		/* Each node's shard builder reads the table until the command takes its files. */
 		if (IsA(c->stmt, CallStmt))
 			mode = ExclusiveLock;
+		if (locking->deadline != 0)
+			LockTimeout = (int) Max(
+				1, TimestampDifferenceMilliseconds(GetCurrentTimestamp(), locking->deadline));
 		if (mode >= ShareLock)
-			any |= table_locks_acquire(lfirst_oid(cell), mode, wait_of(c));
+			locking->any |= table_locks_acquire(lfirst_oid(cell), mode, wait_of(c));
 	}
-	return any;
+}
+
+static bool is_lock_timeout(void *arg, const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE;
+}
+
+/*
+ * Online sharding locks tables that writers lock in any order. It releases them all before a cycle
+ * would be checked, and tries again, so that neither it nor a writer fails with a deadlock.
+ */
+static void lock_all_or_none(Locking *locking)
+{
+	int timeout_ms = LockTimeout;
+	volatile bool locked = false;
+
+	for (int attempt = 0; !locked; attempt++)
+	{
+		locking->deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(),
+														(DeadlockTimeout / 2) * (1 + attempt / 8));
+		PG_TRY();
+		{
+			locked = subtransaction_try(lock_in_order, is_lock_timeout, locking);
+		}
+		PG_FINALLY();
+		{
+			LockTimeout = timeout_ms;
+		}
+		PG_END_TRY();
+	}
+}
+
+bool ddl_lock_relations(const DdlCommand *c)
+{
+	Locking locking = {.command = c};
+
+	if (!ddl_locks_relations(c))
+		return false;
+	/* A user who has set lock_timeout wants it to fail instead. */
+	if (IsA(c->stmt, CallStmt) && list_length(c->relations) > 1 && LockTimeout == 0)
+		lock_all_or_none(&locking);
+	else
+		lock_in_order(&locking);
+	return locking.any;
 }
 
 void ddl_lock_touched(const DdlCommand *c, Oid classid, Oid relid)
