@@ -13,7 +13,7 @@ from typing import Iterator
 from harness import Cluster, equal, fails, main, poll, same_everywhere, setup, test
 from cluster import BIN
 from pq import Connection
-from scenario import SKIP_LOCKS, Session, overtake, release, stopped
+from scenario import SKIP_LOCKS, Session, overtake, release, stopped, wait_until_blocked
 
 setup(nodes=3, conf=["max_prepared_transactions = 1"])
 
@@ -357,7 +357,7 @@ def large_objects_are_on_all_nodes(c: Cluster) -> None:
 
 @test
 def large_objects_conflict_like_rows(c: Cluster) -> None:
-    """Without locks, the first of two changes to commit wins. New objects never conflict."""
+    """The second change waits, or fails if its lock is lost. New objects never conflict."""
     c.execute(1, "SELECT lo_from_bytea(4000010, 'zero')")
     c.wait_caught_up()
     for change in ("lo_put(4000010, 2, 'x')", "lo_unlink(4000010)",
@@ -368,6 +368,13 @@ def large_objects_conflict_like_rows(c: Cluster) -> None:
             overtake(c, 2, "SELECT lo_put(4000010, 0, 'two')")
             fails("40001", one.execute, "COMMIT")
         equal(c.value(1, "SELECT lo_get(4000010)"), "\\x" + b"twoo".hex())
+    with Session(c, 1) as first, Session(c, 2) as second:
+        first.execute("BEGIN; SELECT lo_put(4000010, 0, 'a')")
+        second.start("SELECT lo_put(4000010, 1, 'b')")
+        wait_until_blocked(c, second, first)
+        first.execute("COMMIT")
+        equal(second.end(), "ok")
+    equal(c.value(3, "SELECT lo_get(4000010)"), "\\x" + b"aboo".hex())
     sessions = [c.connect(i) for i in c]
     for session in sessions:
         session.execute("BEGIN; SELECT lo_creat(0) FROM generate_series(1, 20)")

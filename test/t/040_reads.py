@@ -11,6 +11,7 @@ import time
 
 from harness import *
 from postgres import has_icu
+from scenario import SKIP_LOCKS, overtake
 
 GROUPS = 4
 setup(nodes=3, init_options="data_groups => %d" % GROUPS)
@@ -362,9 +363,20 @@ def duplicate_is_none_where_another_node_has_deleted_the_row(c):
 				resume()
 				s.result()
 			c.execute(READER, "DELETE FROM freed")
-		# in a block nobody runs it again
+		# In a block, the lock on the value makes the statement wait for the deletion.
 		s.execute("INSERT INTO freed VALUES (1)")
 		c.wait_caught_up()
+		s.execute("BEGIN")
+		with lagging(c) as resume:
+			c.execute(WRITER, "DELETE FROM freed")
+			s.send("INSERT INTO freed VALUES (1)")
+			sleeps(c, READER, s)
+			resume()
+			s.result()
+		s.execute("COMMIT")
+		# Without the lock it fails, because the server does not retry a statement in a block.
+		c.wait_caught_up()
+		s.execute(SKIP_LOCKS)
 		s.execute("BEGIN")
 		with lagging(c) as resume:
 			c.execute(WRITER, "DELETE FROM freed")
@@ -417,7 +429,7 @@ def the_row_that_was_just_changed_is_read_without_waiting(c):
 			s.execute("BEGIN")
 			s.execute(before)
 			with lagging(c) as resume:
-				c.execute(WRITER, "UPDATE mine SET v = v + 1 WHERE id = 4294967296")
+				overtake(c, WRITER, "UPDATE mine SET v = v + 1 WHERE id = 4294967296")
 				s.send(read)
 				if waits:
 					sleeps(c, READER, s)
@@ -453,6 +465,8 @@ def own_change_of_an_old_row_is_never_read(c):
 	other = leader % 3 + 1
 	change, own = "UPDATE stale SET v = v + 1 WHERE id = %d", "SELECT v FROM stale WHERE id = %d"
 	with c.connect(leader) as first, c.connect(leader) as second:
+		for session in (first, second):
+			session.execute(SKIP_LOCKS)		# a lock request would wait for the new leader
 		first.execute("BEGIN")
 		first.execute(change % 1)
 		equal(first.value(own % 1), "1")
@@ -564,7 +578,7 @@ def waiting_reader_lets_the_applier_pass(c):
 			for statement in before:
 				session.execute(statement)
 			with lagging(c) as resume:
-				c.execute(WRITER, "TRUNCATE r_parts")
+				overtake(c, WRITER, "SET nodedb.schema_wait = 0; TRUNCATE r_parts")
 				session.send(sql)
 				sleeps(c, READER, session)
 				resume()
@@ -584,7 +598,7 @@ def waiting_reader_sees_the_new_schema(c):
 								("SELECT id FROM r WHERE id = $1", (1,), "id")):
 		column = "c%d" % len(c.execute(READER, "SELECT * FROM r LIMIT 1")[0])
 		with lagging(c) as resume, c.connect(READER) as session:
-			c.execute(WRITER, "ALTER TABLE r ADD COLUMN %s int DEFAULT 7" % column)
+			overtake(c, WRITER, "SET nodedb.schema_wait = 0; ALTER TABLE r ADD COLUMN %s int DEFAULT 7" % column)
 			session.send(sql, *params)
 			sleeps(c, READER, session)
 			resume()
