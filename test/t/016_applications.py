@@ -70,7 +70,10 @@ def refresh_disturbs_no_reader_elsewhere(c: Cluster) -> None:
             two.execute("BEGIN ISOLATION LEVEL " + level)
             before = two.value("SELECT sum(v) FROM report")
             c.execute(1, "UPDATE sale SET v = v + 1 WHERE id < 3")
-            c.execute(1, f"REFRESH MATERIALIZED VIEW {how} report")
+            if how:
+                c.execute(1, "REFRESH MATERIALIZED VIEW CONCURRENTLY report")
+            else:                                   # its lock would wait for the reader
+                overtake(c, 1, "REFRESH MATERIALIZED VIEW report")
             c.wait_caught_up()
             after = c.value(1, "SELECT sum(v) FROM sale")
             equal(two.value("SELECT sum(v) FROM report"),
@@ -80,10 +83,15 @@ def refresh_disturbs_no_reader_elsewhere(c: Cluster) -> None:
     with c.connect(2) as two:
         two.execute("BEGIN")
         two.value("SELECT sum(v) FROM report")
-        c.execute(1, "REFRESH MATERIALIZED VIEW report WITH NO DATA")
+        overtake(c, 1, "REFRESH MATERIALIZED VIEW report WITH NO DATA")
         fails("55000", two.execute, "SELECT sum(v) FROM report")
     c.execute(1, "REFRESH MATERIALIZED VIEW report")
-    equal(c.value(2, "SELECT sum(v) FROM report"), after)
+    with Session(c, 1) as refresh, Session(c, 2) as reader:
+        equal(reader.value("BEGIN; SELECT sum(v) FROM report"), after)
+        refresh.start("REFRESH MATERIALIZED VIEW report")
+        wait_until_blocked(c, refresh, reader)
+        reader.execute("COMMIT")
+        equal(refresh.end(), "ok")
 
 
 @test
@@ -200,7 +208,7 @@ def who_waits_for_a_standby_is_not_cancelled(c: Cluster) -> None:
         with lost_standby(c):
             one.send("BEGIN; SELECT count(*) FROM told; INSERT INTO own VALUES (1); COMMIT")
             poll("the standby is waited for", lambda: c.value(1, WAITS, one.pid, "SyncRep"))
-            c.execute(2, "ALTER TABLE told ADD COLUMN more int")
+            overtake(c, 2, "ALTER TABLE told ADD COLUMN more int")
             poll("word in the log", lambda: "waits for a synchronous standby" in c.log(1))
             equal(c.value(1, WAITS, one.pid, "SyncRep"), "1")
             poll("word in the status", lambda: "synchronous standby" in status())

@@ -192,23 +192,38 @@ def server_that_dies_goes_on_building(c):
 
 @test
 def schema_change_in_the_middle(c):
-	"""The table is dropped while its index is built: the drop has its way, the index's session hears of it."""
+	"""The table is dropped without a cluster lock while its index is built: the drop has its way, the index's session hears of it."""
 	make(c, "CREATE TABLE short (id int PRIMARY KEY, a int)")
 	session = Session(c, 1)
 	def run():
 		session.start("CREATE INDEX CONCURRENTLY short_a ON short (a)")
 		builds(c, 2, "short_a")
 		try:
-			c.execute(3, "DROP TABLE short")
+			overtake(c, 3, "DROP TABLE short")
 		except Error as error:		# as in PostgreSQL: the builder there may wait for this very snapshot
 			equal(error.sqlstate, "40P01")
-			c.execute(3, "DROP TABLE short")
+			overtake(c, 3, "DROP TABLE short")
 	waiting_for(c, 2, run)
 	equal(session.end() in ("55000", "42P01"), True, session.outcome)
 	nowhere(c, "short_a")
 	for i in c:
 		c.execute(i, "INSERT INTO unrelated VALUES ($1)", i)
 	same_everywhere(c, "unrelated")
+
+
+@test
+def schema_change_waits_for_the_builder(c):
+	make(c, "CREATE TABLE brief (id int PRIMARY KEY, a int)")
+	with Session(c, 1) as session, Session(c, 3) as drop:
+		def run():
+			session.start("CREATE INDEX CONCURRENTLY brief_a ON brief (a)")
+			builds(c, 2, "brief_a")
+			drop.start("DROP TABLE brief")
+			poll("the drop to wait", lambda: local(c, 3, "SELECT 1 FROM nodedb.locks WHERE pid = $1", drop.pid), SECONDS)
+		waiting_for(c, 2, run)
+		equal(drop.end(), "ok")
+		equal(session.end() in ("ok", "55000", "42P01"), True, session.outcome)
+	nowhere(c, "brief_a")
 
 
 @test
@@ -255,9 +270,9 @@ def built(c, sql, node=1):
 	return session
 
 
-def in_last_step(c, sql, event, built=lambda: None):
+def in_last_step(c, sql, event, built=lambda: None, settings=()):
 	"""A session of node 1 that stands at this event of the last step; built(): before that step begins."""
-	session = Session(c, 1, "SET nodedb.stop_at = 'index-built, %s'" % event)
+	session = Session(c, 1, "SET nodedb.stop_at = 'index-built, %s'" % event, *settings)
 	session.start(sql)
 	met = None
 	while met != "index-built":
@@ -332,7 +347,7 @@ def duplicates_while_it_is_built(c):
 
 @test
 def duplicates_after_it_was_looked_at(c):
-	"""The early look has passed; what comes before the reservation is seen by the second, what is open then loses."""
+	"""The early look has passed; what comes before the reservation is seen by the second, what is open then loses, if no locks make them wait."""
 	make(c, "CREATE TABLE dupr (id int PRIMARY KEY, a int)", "INSERT INTO dupr SELECT g, g FROM generate_series(1, 100) g")
 	with Session(c, 1, "SET nodedb.stop_at = 'index-looked'") as session:
 		session.start("CREATE UNIQUE INDEX CONCURRENTLY dupr_a ON dupr (a)")
@@ -343,15 +358,15 @@ def duplicates_after_it_was_looked_at(c):
 		equal(session.end(), "23505")
 	nowhere(c, "dupr_a")
 	c.execute(2, "DELETE FROM dupr WHERE id = 1002")
-	with c.connect(2) as two, c.connect(3) as three:
+	with Session(c, 2, SKIP_LOCKS) as two, Session(c, 3, SKIP_LOCKS) as three:
 		# a builder would wait for them
 		def write():
 			two.execute("BEGIN; INSERT INTO dupr VALUES (2001, 2000)")
 			three.execute("BEGIN; INSERT INTO dupr VALUES (2002, 2000)")
-		with in_last_step(c, "CREATE UNIQUE INDEX CONCURRENTLY dupr_a ON dupr (a)", "before-propose", write) as session:
+		with in_last_step(c, "CREATE UNIQUE INDEX CONCURRENTLY dupr_a ON dupr (a)", "before-propose", write, [SKIP_LOCKS]) as session:
 			fails("40001", two.execute, "COMMIT")
-			fails("40001", c.execute, 2, "SET nodedb.statement_retries = 0; INSERT INTO dupr VALUES (2003, 2000)")
-			fails("40001", c.execute, 3, "SET nodedb.statement_retries = 0; INSERT INTO dupr VALUES (2004, 1000)")
+			fails("40001", overtake, c, 2, "SET nodedb.statement_retries = 0; INSERT INTO dupr VALUES (2003, 2000)")
+			fails("40001", overtake, c, 3, "SET nodedb.statement_retries = 0; INSERT INTO dupr VALUES (2004, 1000)")
 			release(c, 1, "before-propose")
 			equal(session.end(), "ok")
 		fails("40001", three.execute, "COMMIT")
