@@ -18,10 +18,9 @@ typedef struct Work
 
 static bool do_work(const Work *work)
 {
-	if (work->decide != NULL)
-		return work->decide(work->arg);
-	work->run(work->arg);
-	return true;
+	if (work->run != NULL)
+		work->run(work->arg);
+	return work->decide == NULL || work->decide(work->arg);
 }
 
 static bool run_in_subtransaction(const Work *work)

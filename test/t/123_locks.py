@@ -49,7 +49,8 @@ def waits_end_early(c):
         fails("55P03", other.run, "SELECT FROM early WHERE id = 1 FOR SHARE NOWAIT")
         fails("55P03", other.run, "SET LOCAL lock_timeout = 20; DELETE FROM early")
         fails("55P03", other.run, "SET LOCAL lock_timeout = 20; TRUNCATE early")
-        equal(other.run("SELECT id FROM early ORDER BY id FOR UPDATE SKIP LOCKED"), [("2",), ("3",)])
+        equal(other.run("SELECT id FROM early ORDER BY id FOR UPDATE SKIP LOCKED"),
+              [("2",), ("3",)])
         other.wait_for(holder, "UPDATE early SET n = 1")
         other.connection.cancel()
         equal(other.outcome(), "57014")
@@ -67,7 +68,8 @@ def hot_rows_in_two_groups_need_no_retry(c):
             INSERT INTO right_side VALUES (7, 1) ON CONFLICT (id) DO UPDATE SET n = right_side.n + 1
             """) as load:
         load.advance(30)
-    equal(c.execute(3, "SELECT l.n, r.n FROM left_side l, right_side r WHERE l.id = 1 AND r.id = 7"),
+    equal(c.execute(3, "SELECT l.n, r.n FROM left_side l, right_side r"
+                       " WHERE l.id = 1 AND r.id = 7"),
           [(str(sum(load.commits)),) * 2])
 
 
@@ -79,7 +81,8 @@ def each_job_is_taken_once(c):
                 SELECT id FROM jobs WHERE n = 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)
             """) as load:
         load.advance(30)
-    equal(c.execute(1, "SELECT max(n), sum(n) FROM jobs"), [("1", str(min(2000, sum(load.commits))))])
+    equal(c.execute(1, "SELECT max(n), sum(n) FROM jobs"),
+          [("1", str(min(2000, sum(load.commits))))])
 
 
 @test
@@ -175,8 +178,8 @@ def large_update_waits_and_is_waited_for(c):
     rows = 10_000_000 if LONG else 60_000
     make_counters(c, "large", rows=rows)
     with Sessions(c) as s:
-        holder, bulk = s.on(2, f"BEGIN; UPDATE large SET n = 10 WHERE id = {rows}"), s.on(1, "BEGIN")
-        bulk.run("SET nodedb.bulk_keys = 1000" if not LONG else "SELECT")
+        holder = s.on(2, f"BEGIN; UPDATE large SET n = 10 WHERE id = {rows}")
+        bulk = s.on(1, "BEGIN" if LONG else "BEGIN; SET nodedb.bulk_keys = 1000")
         bulk.connection.send("UPDATE large SET n = n + 1")
         poll("the update to reach the row", lambda: bulk.is_waiting_for(holder), 20 * SECONDS)
         holder.run("COMMIT")

@@ -145,7 +145,7 @@ static void lock_all_or_none(Locking *locking)
 	int timeout_ms = LockTimeout;
 	volatile bool locked = false;
 
-	for (int attempt = 0; !locked; attempt++)
+	for (volatile int attempt = 0; !locked; attempt++)
 	{
 		locking->deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(),
 														(DeadlockTimeout / 2) * (1 + attempt / 8));

@@ -145,7 +145,7 @@ bool lock_owner_has(const LockSpec *spec)
 {
 	uint16 enough = mode_bit(spec->mode);
 
-	for (uint8 mode = spec->mode; mode <= KEY_ROW_UPDATE; mode++)
+	for (int mode = spec->mode; mode <= KEY_ROW_UPDATE; mode++)
 		enough |= mode_bit(mode);
 	if (locks_is_table_mode(spec->mode))
 		enough |= mode_bit(KEY_REL_ACCESS_EXCLUSIVE);
