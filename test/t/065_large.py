@@ -71,6 +71,7 @@ def several_at_once(c):
 	with Session(c, 1, *SETTINGS) as one, Session(c, 2, *SETTINGS) as two:
 		for session in (one, two):
 			session.execute("SET nodedb.bulk_wait = 1000")	# each may wait for the other's rows
+			session.execute(SKIP_LOCKS)
 			session.start(UPDATE)
 		told = {one.end(120), two.end(120)}
 		equal(told <= {"ok", "40001", "40003"} and "ok" in told, True, "answers %s" % told)
