@@ -185,7 +185,8 @@ class Oracle(_Player):
                 self.trace.moves[-1].outcomes[step.session] = DEADLOCK
                 self.trace.moves[-1].permitted.update(closing_move.permitted)
                 self.trace.counts["deadlocks"] += 1
-            elif (self._may_race(waits)     # or snapshot-later:
+            elif (self._may_race(waits) or self._waits_behind_second_strong_lock(session)
+                  # snapshot-later:
                   or takes_snapshot and self._awaited_lock(session)[0] == "relation"):
                 session.connection.cancel()
                 session.completes()
@@ -205,10 +206,14 @@ class Oracle(_Player):
                 if self._may_wait_for_existing_key(session, waits[session]):
                     skipped = "|no rows" * ("DO NOTHING" in self.running[name])
                     move.permitted[name] = ("existing-key-at-once", "ERROR 23505" + skipped)
+                if self._waits_behind_second_strong_lock(session):
+                    move.permitted[name] = ("second-strong-lock", ".*")
             else:
                 move.outcomes[name] = _outcome(session)
                 if move.outcomes[name] == "ERROR 40001" and len(self.history[name]) == 1:
                     move.permitted[name] = ("statement-retry", ".*")
+                if move.outcomes[name] == "ERROR 55P03" and self._nowait_meets_own_waiter(name):
+                    move.permitted[name] = ("nowait-of-holder", "ok")
                 del self.running[name]
                 if not session.connection.in_transaction:
                     self.history[name] = []
@@ -218,6 +223,25 @@ class Oracle(_Player):
     def _awaited_lock(self, session):
         return query(self.site.monitors[1], "SELECT locktype, relation, transactionid "
                      "FROM pg_locks WHERE pid = $1 AND NOT granted", session.pid)[0]
+
+    def _waits_behind_second_strong_lock(self, waiter):
+        """Return whether it queues behind a request that itself waits for another strong lock."""
+        return bool(query(self.site.monitors[1], """
+            WITH strong AS (SELECT * FROM pg_locks WHERE locktype = 'relation' AND mode NOT IN
+                            ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock'))
+            SELECT 1 FROM pg_locks own JOIN strong first USING (relation)
+                JOIN strong second USING (relation)
+            WHERE own.pid = $1 AND NOT own.granted AND NOT second.granted
+                AND second.pid = ANY (pg_blocking_pids($1))
+                AND first.pid = ANY (pg_blocking_pids(second.pid))""", waiter.pid))
+
+    def _nowait_meets_own_waiter(self, name):
+        """Return whether LOCK NOWAIT may have met a session that waits for an earlier lock."""
+        sql = self.running[name]
+        waited = self.trace.moves[-1].outcomes if self.trace.moves else {}
+        return (sql.startswith("LOCK") and WAITS in waited.values()
+                and any(script.families(sql) & script.families(earlier)
+                        for earlier in self.history[name][:-1]))
 
     def _may_wait_for_existing_key(self, waiter, blockers):
         """Return whether the waiter may be adding a key that a blocker's UPDATE has kept."""
