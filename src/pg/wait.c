@@ -85,14 +85,20 @@ check_applying(void)
  * The applier moves the watermark in its COMMIT callback, which PostgreSQL calls before it sends the transaction's invalidations: whoever looks into
  * the catalogues in between finds a table of the entry missing, or one that it dropped. The rest of a commit takes microseconds.
  */
-static void
-wait_settled(void)
+uint64
+wait_unsettled_ticket(void)
 {
 	uint64		committing = pg_atomic_read_u64(&nodedb_shared->applier_committing);
 
-	if (committing == 0 || pg_atomic_read_u64(&nodedb_shared->turn) <= committing)
-		return;
-	while (pg_atomic_read_u64(&nodedb_shared->applier_committing) == committing)
+	return pg_atomic_read_u64(&nodedb_shared->turn) > committing ? committing : 0;
+}
+
+static void
+wait_settled(void)
+{
+	uint64		committing = wait_unsettled_ticket();
+
+	while (committing != 0 && pg_atomic_read_u64(&nodedb_shared->applier_committing) == committing)
 	{
 		check_applying();
 		CHECK_FOR_INTERRUPTS();

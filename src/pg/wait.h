@@ -26,7 +26,9 @@ extern void wait_name_events(void);	/* postmaster, once shared memory is there *
 extern void wait_turn_passed(uint64 ticket);
 /* Until the effects of entry `index` are visible; ereports after timeout_ms, or when the node stops applying. */
 extern void wait_watermark(NdGroupId group, uint64 index, int timeout_ms);
-/* The same, but returns false after timeout_ms. */
+/* The ticket that the watermarks show although its invalidations may not have been sent yet, or 0. */
+extern uint64 wait_unsettled_ticket(void);
+/* The same as wait_watermark(), but returns false after timeout_ms. */
 extern bool wait_watermark_briefly(NdGroupId group, uint64 index, int timeout_ms);
 
 /*

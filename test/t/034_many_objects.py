@@ -142,7 +142,8 @@ def schema_changes_wait_for_no_idle_client(c):
                 other.execute("SET lock_timeout = '60s'; SET nodedb.commit_timeout = '60s'")
                 other.execute("CREATE TABLE not_kept_%d (id int)" % node)
             error = fails("40001", session.execute, "COMMIT")
-            equal(error.detail, "Others waited for it to change the schema.")
+            equal(error.detail,
+                  "It was idle too long while others waited to change the schema.")
 
 
 main()

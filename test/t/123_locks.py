@@ -104,6 +104,21 @@ def exclusion_constraint(c):
 
 
 @test
+def keys_without_a_hash_function(c):
+    c.execute(1, "CREATE TABLE flags (bits varbit PRIMARY KEY, n int);"
+                 "INSERT INTO flags VALUES ('0', 0), ('1', 0)")
+    with Sessions(c) as s:
+        first = s.on(1, "BEGIN; UPDATE flags SET n = 1 WHERE bits = '0';"
+                        "INSERT INTO flags VALUES ('00')")
+        row = s.on(2, "UPDATE flags SET n = 1 WHERE bits = '1'; INSERT INTO flags VALUES ('11')")
+        value = s.on(3)
+        row.wait_for(first, "UPDATE flags SET n = n + 1 WHERE bits = '0' RETURNING n")
+        value.wait_for(first, "INSERT INTO flags VALUES ('00')")
+        first.run("COMMIT")
+        equal((row.result(), value.outcome()), ([("2",)], "23505"))
+
+
+@test
 def large_objects_wait(c):
     c.execute(1, "SELECT lo_create(77)")
     with Sessions(c) as s:

@@ -328,6 +328,7 @@ replay(void)
 
 	SetCurrentStatementStartTimestamp();
 	StartTransactionCommand();
+	nodedb_wake(&nodedb_shared->applier_latch); /* it may hold the transaction's table locks (lending.c) */
 	pgstat_report_activity(STATE_RUNNING, psprintf("replaying a large transaction of node %u", mine->txn.node));
 	replay_pieces(&all);
 	replay_rest(&all);

@@ -85,7 +85,7 @@ void line_watch(void)
 	proc = pg_holder_of(holder);
 	since = proc == NULL ? 0 : idle_since(proc->pid);
 	if (since == 0 || !TimestampDifferenceExceeds(since, now, nodedb_commit_timeout / 2) ||
-		!kick_out(proc, "Others waited for it to change the schema.", false) ||
+		!kick_out(proc, "It was idle too long while others waited to change the schema.", false) ||
 		told == holder->localTransactionId)
 		return;
 	told = holder->localTransactionId;

@@ -200,6 +200,8 @@ extern bool keys_has_unique_value(const RelationInfo *info, const bool *nulls);
 extern bool keys_unique(Relation rel, KeyIndex *key, Datum *values, bool *nulls, uint64 *hash);
 /* Hash of a value of a unique index, from the values of its key columns, none null. */
 extern uint64 keys_value(KeyIndex *key, Datum *values);
+/* For a row lock where keys_row() has no key: the hash of the bytes of the row's key columns. It is no certification key. */
+extern uint64 keys_key_image(RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls);
 extern uint64 keys_value_or_null(KeyIndex *key, Datum *values, const bool *nulls);
 /* Hashes of the first column's value, of the first two columns', and so on, n of them. The row's values, not the index's: by attribute number. */
 extern void keys_prefixes(ValueIndex *index, Datum *values, bool *nulls, uint64 *hashes);

@@ -146,7 +146,7 @@ bool keys_unique(Relation rel, KeyIndex *key, Datum *row_values, bool *row_nulls
 	return present;
 }
 
-static uint64 image_hash(RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls)
+static uint64 image_hash(RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, bool only_key)
 {
 	uint64		hash = nd_checksum("image", 5, entry->hash);
 	int			level = value_settings_begin(info->settings);
@@ -158,6 +158,8 @@ static uint64 image_hash(RelationEntry *entry, RelationInfo *info, Datum *values
 		Size		len;
 		char		scratch[8];
 
+		if (only_key && !(info->has_identity ? column->in_identity : column->in_unique))
+			continue;
 		if (nulls[column->attnum - 1])
 		{
 			hash = nd_checksum(NULL, 0, hash ^ HASH_OF_NULL);
@@ -170,6 +172,11 @@ static uint64 image_hash(RelationEntry *entry, RelationInfo *info, Datum *values
 	return hash;
 }
 
+uint64 keys_key_image(RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls)
+{
+	return image_hash(entry, info, values, nulls, true);
+}
+
 /* ---- keys of a change ---- */
 
 bool keys_version(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint64 *hash)
@@ -178,7 +185,7 @@ bool keys_version(Relation rel, RelationEntry *entry, RelationInfo *info, Datum 
 		return keys_unique(rel, info->identity, values, nulls, hash);
 	if (info->has_identity)
 		return false;
-	*hash = image_hash(entry, info, values, nulls);
+	*hash = image_hash(entry, info, values, nulls, false);
 	return true;
 }
 

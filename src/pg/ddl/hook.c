@@ -22,6 +22,7 @@
 #include "roles.h"
 #include "table_locks.h"
 
+#include "locks/waiting.h"
 #include "placement.h"
 #include "session/session.h"
 #include "shmem.h"
@@ -431,7 +432,10 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 	if (nodedb_shared != NULL && !apply_active && IsA(pstmt->utilityStmt, TransactionStmt))
 		run_transaction_command(&call);
 	else if (is_active(&call))
+	{
 		run_schema_command(&call);
+		lock_waiting_note_timeout();	/* it may have been SET */
+	}
 	else if (is_forwarded(&call))
 		ddl_forward(pstmt, source);
 	else

@@ -5,7 +5,10 @@
  * dates or timestamps that is compared with && makes the interval. If the constraint has other
  * columns, the lock is coarse: it makes some rows wait that would not conflict.
  *
- * Invariant: two entries that violate the constraint get conflicting locks.
+ * A unique index on a type without a hash function is locked by the bytes of its values.
+ *
+ * Invariant: two entries that violate the constraint get conflicting locks, unless they are equal
+ * values of such a type with different bytes. Then one transaction fails with 40001.
  */
 #include "exclusion.h"
 
@@ -123,6 +126,21 @@ static bool add_to_key(Oid comparison, Oid type, Oid collation, Datum value, Loc
 	return true;
 }
 
+static void add_image_to_key(Oid type, Datum value, LockSpec *spec)
+{
+	ValueType form;
+	const char *data;
+	char scratch[8];
+	Size len;
+	int level;
+
+	value_type_init(&form, type, CurrentMemoryContext);
+	level = value_settings_begin(form.settings);
+	value_view(&form, value, scratch, &data, &len);
+	spec->key = nd_checksum(data, len, spec->key);
+	value_settings_end(level);
+}
+
 static List *add_lock(List *locks, Relation rel, Relation index, const IndexInfo *info,
 					  const IndexEntry *entry, uint64 table)
 {
@@ -146,7 +164,9 @@ static List *add_lock(List *locks, Relation rel, Relation index, const IndexInfo
 		if (comparison == OID_RANGE_OVERLAP_OP && !has_interval &&
 			set_interval(type, entry->values[i], spec))
 			has_interval = true;
-		else if (!OidIsValid(comparison) ||
+		else if (!OidIsValid(comparison) && !entry->nulls[i])
+			add_image_to_key(type, entry->values[i], spec);
+		else if (OidIsValid(comparison) &&
 				 !add_to_key(comparison, type, index->rd_indcollation[i], entry->values[i], spec))
 			spec->flags = LOCKS_COARSE;
 	}

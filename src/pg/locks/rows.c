@@ -29,9 +29,6 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
-/* The key of every row of a table whose identity has no hash function. */
-#define UNHASHED_KEY 1
-
 static struct
 {
 	uint32 row_number; /* 0: none */
@@ -212,10 +209,7 @@ static bool lock_row(RowCall *call, ItemPointer tid, LockTupleMode mode, LockWai
 						 .tid = tid};
 
 	if (!keys_row(call->rel, call->entry, call->info, call->values, call->nulls, &wanted.spec.key))
-	{
-		wanted.spec.key = UNHASHED_KEY;
-		wanted.spec.flags = LOCKS_COARSE;
-	}
+		wanted.spec.key = keys_key_image(call->entry, call->info, call->values, call->nulls);
 	remember_row(call->rel, tid, mode);
 	release_values();
 	lock_waiting_note_row(&wanted.spec);

@@ -20,6 +20,7 @@
 static LockWait current; /* id 0: none */
 static SubTransactionId began_in;
 static bool logged;
+static int published_timeout;
 
 static const char *awaited_object(void)
 {
@@ -45,6 +46,7 @@ static void publish_wait(void)
 	slot->wait.timeout_ms = (uint32) DeadlockTimeout;
 	slot->wait_pid = MyProcPid;
 	SpinLockRelease(&slot->lock);
+	published_timeout = DeadlockTimeout;
 }
 
 void lock_waiting_begin(LockWait wait)
@@ -78,14 +80,19 @@ void lock_waiting_abort_subtransaction(SubTransactionId id)
 		lock_waiting_end();
 }
 
+void lock_waiting_note_timeout(void)
+{
+	if (published_timeout != DeadlockTimeout)
+		publish_wait();
+}
+
 void lock_waiting_note_row(const LockSpec *spec)
 {
 	LockSlot *slot = lock_events_slot();
 
+	lock_waiting_note_timeout();
 	SpinLockAcquire(&slot->lock);
 	slot->last_row = *spec;
-	slot->wait.timeout_ms = (uint32) DeadlockTimeout;
-	slot->wait_pid = MyProcPid;
 	SpinLockRelease(&slot->lock);
 }
 

@@ -29,6 +29,8 @@ extern long lock_waiting_check(void);
 extern bool lock_waiting_take_verdict(LockVerdict verdict);
 /* The milliseconds since lock_waiting_begin(). */
 extern long lock_waiting_elapsed_ms(void);
+/* Tells the guard this session's deadlock_timeout, for waits in PostgreSQL's lock manager. */
+extern void lock_waiting_note_timeout(void);
 /* Names the row for nodedb.locks, in case heap makes this backend wait for it. */
 extern void lock_waiting_note_row(const LockSpec *spec);
 /* Adds a detail to the 40P01 of a victim that was waiting in PostgreSQL's lock manager. */

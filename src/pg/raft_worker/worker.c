@@ -652,15 +652,20 @@ follow_prepared(NdGroupId g)
 static bool
 follow_shown(void)
 {
+	static uint64 settled[ENTRY_GROUPS_MAX + 1];	/* sessions find the tables of entries up to here */
 	bool		awaited = false;
 
 	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
 	{
 		NodedbGroup *group = &nodedb_groups[g];
 		uint64		wanted = pg_atomic_read_u64(&group->shown_wanted);
+		uint64		watermark = nodedb_watermark(g);
 		uint64		all;
 
-		awaited |= node_shown(rw.node, g, nodedb_watermark(g));
+		pg_read_barrier();
+		if (wait_unsettled_ticket() == 0)
+			settled[g] = watermark;
+		awaited |= node_shown(rw.node, g, settled[g]);
 		follow_prepared(g);
 		if (wanted == 0)
 			continue;

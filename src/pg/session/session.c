@@ -261,6 +261,7 @@ executor_start(QueryDesc *query, int eflags)
 		pgstat_track_counts = true; /* tableam/below.c finds by them what C code changes */
 		if (!(eflags & EXEC_FLAG_EXPLAIN_ONLY))
 		{
+			lock_waiting_note_timeout();
 			on_conflict_note_plan(query->plannedstmt);
 			row_locks_prefetch(query);
 			read_before_executor(query);
