@@ -211,16 +211,19 @@ def in_vain(c):
 
 
 @test
-def waits_once_for_who_does_not_let_go(c):
-	"""A transaction elsewhere keeps the table reserved: the statement stands in line for nodedb.commit_timeout, not once for each of its attempts."""
-	with Session(c, 1, SKIP_LOCKS) as one, Session(c, 2, "SET nodedb.commit_timeout = 5000", "SET nodedb.statement_retries = 100") as two:
+def waits_for_a_reservation_without_retries(c):
+	"""A schema change that has lost its locks keeps the table reserved. The statement waits as for any lock, until lock_timeout or the end of the holder."""
+	insert = "INSERT INTO item VALUES (977, 'c977')"
+	with Session(c, 1, SKIP_LOCKS) as one, Session(c, 2, "SET lock_timeout = 500", "SET nodedb.statement_retries = 100") as two:
 		one.execute("BEGIN; ALTER TABLE item ADD COLUMN kept int")
-		before = metric(c, 2, "nodedb_statement_retries_total")
-		error = fails("40001", two.execute, "INSERT INTO item VALUES (977, 'c977')")
-		equal("has waited for 5000 ms" in (error.hint or ""), True, "the hint is %s" % error.hint)
-		equal(metric(c, 2, "nodedb_statement_retries_total") - before < 5, True, "it is tried a few times only")
+		before = retried(c, 2)
+		fails("55P03", two.execute, insert)
+		two.execute("RESET lock_timeout")
+		two.start(insert)
+		wait_until_blocked(c, two, one)
 		one.execute("ROLLBACK")
-	poll("an insert", lambda: c.execute(2, "INSERT INTO item VALUES (977, 'c977')") is not None, SECONDS)
+		equal(two.end(), "ok")
+		equal(retried(c, 2), before)
 	clean(c)
 
 
