@@ -46,6 +46,12 @@ static bool has_other_holder(const PGPROC *waiter, const LOCKTAG *tag)
 	return false;
 }
 
+/* It asks only for locks that its leader holds. */
+static bool is_parallel_worker(const PGPROC *proc)
+{
+	return proc->lockGroupLeader != NULL && proc->lockGroupLeader != proc;
+}
+
 static bool admit_process(PGPROC *proc, const LOCKTAG *tag, LOCKMODE strongest)
 {
 	LWLock *partition = LockHashPartitionLock(LockTagHashCode(tag));
@@ -57,7 +63,7 @@ static bool admit_process(PGPROC *proc, const LOCKTAG *tag, LOCKMODE strongest)
 	lock = *(LOCK *volatile *) &proc->waitLock;
 	admits = lock != NULL && memcmp(&lock->tag, tag, sizeof(LOCKTAG)) == 0 &&
 			 proc->waitStatus == PROC_WAIT_STATUS_WAITING && proc->waitLockMode <= strongest &&
-			 !has_other_holder(proc, tag);
+			 (is_parallel_worker(proc) || !has_other_holder(proc, tag));
 	if (admits)
 	{
 		GrantLock(lock, proc->waitProcLock, proc->waitLockMode);
@@ -78,6 +84,10 @@ bool lending_admit(const LOCKTAG *tag, LOCKMODE strongest)
 
 		if (proc != NULL && proc->waitLock != NULL)
 			any |= admit_process(proc, tag, strongest);
+		for (uint32 k = 0;
+			 proc != NULL && proc->lockGroupLeader == proc && k < ProcGlobal->allProcCount; k++)
+			if (ProcGlobal->allProcs[k].lockGroupLeader == proc)
+				any |= admit_process(&ProcGlobal->allProcs[k], tag, strongest);
 	}
 	return any;
 }

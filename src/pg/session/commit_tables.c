@@ -14,6 +14,9 @@
 #include "capture/writeset.h"
 #include "locks/owner.h"
 
+#include "miscadmin.h"
+#include "storage/proc.h"
+
 static bool refused;
 static uint64 contested_key; /* another transaction can have reserved a row */
 
@@ -32,6 +35,9 @@ static bool has_key(const EntryKey *keys, uint32 count, uint64 hash, bool table_
 
 bool commit_tables_refused(const TxnPart *parts, uint32 n, const Verdict *verdict)
 {
+	/* The workers of background.c do not wait for locks, and try again later. */
+	if (AmBackgroundWorkerProcess() && LockTimeout > 0)
+		return false;
 	if (lock_owner_policy() != LOCK_POLICY_WAIT ||
 		(verdict->kind != VERDICT_ABORT_RESERVED && verdict->kind != VERDICT_ABORT_CONFLICT))
 		return false;
