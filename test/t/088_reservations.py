@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Reservations that wait: schema changes of several nodes stand in one line, first come, first served; nodedb.reservations shows it; who waits leaves by
-lock_timeout, by nodedb.commit_timeout, by a cancel, with its backend and with its node, and those behind go on."""
+lock_timeout, by nodedb.commit_timeout if it takes no locks, by a cancel, with its backend and with its node, and those behind go on."""
 from harness import *
 from scenario import *
 
@@ -74,9 +74,9 @@ def who_waits_may_leave(c):
 		with Session(c, 1) as one, Session(c, 2) as two, Session(c, 3) as three:
 			one.execute("BEGIN; ALTER TABLE t ADD COLUMN x_%s int" % way)
 			if way == "lock_timeout":
-				two.execute("SET lock_timeout = '15s'")
+				two.execute("SET lock_timeout = '15s'; SET nodedb.commit_timeout = '10s'")		# the latter does not end a lock wait
 			if way == "commit_timeout":
-				two.execute("SET nodedb.commit_timeout = '15s'")
+				two.execute(SKIP_LOCKS + "; SET nodedb.commit_timeout = '15s'")
 			two.start("CREATE TABLE never (a int)")
 			stands(c, [(1, "owns"), (2, "waits")])
 			three.start("CREATE TABLE behind_%s (a int)" % way)
