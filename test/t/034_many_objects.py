@@ -5,7 +5,7 @@ Nor of the commands of a role that has no right to others' tables, in transactio
 NODEDB_LONG=1: ten thousand tables.
 """
 from harness import LONG, equal, fails, main, setup, test
-from scenario import SECONDS, Session, local, make
+from scenario import SECONDS, Session, local, make, overtake
 
 MANY = 10000 if LONG else 1000      # more keys than a slot of shared memory has room for
 setup(nodes=3, conf=["max_locks_per_transaction = %d" % (1000 if LONG else 64)])
@@ -127,7 +127,7 @@ def full_lock_table_does_not_stop_the_applier(c):
         session.execute("SET nodedb.advisory_locks = local")
         many = "SELECT pg_advisory_lock(i) FROM generate_series(1, 10000000) i"
         fails("53200", session.execute, many)
-        c.execute(1, "TRUNCATE t; INSERT INTO t VALUES (1)")
+        overtake(c, 1, "TRUNCATE t; INSERT INTO t VALUES (1)")
         c.wait_caught_up()
     equal(c.value(3, "SELECT count(*) FROM t"), "1")
 
