@@ -154,6 +154,27 @@ def schema_changes_abort_nobody(c):
 
 
 @test
+def dropping_waits_for_all_that_it_locks(c):
+    c.execute(1, """
+        CREATE FUNCTION twice(int) RETURNS int IMMUTABLE RETURN 2 * $1;
+        CREATE TABLE whole (id int PRIMARY KEY, n int) PARTITION BY LIST (id);
+        CREATE TABLE kept PARTITION OF whole FOR VALUES IN (1);
+        CREATE TABLE expired PARTITION OF whole FOR VALUES IN (2);
+        CREATE INDEX ON whole (twice(n));
+        CREATE TABLE one (id int CONSTRAINT link REFERENCES whole);
+        CREATE TABLE two (id int REFERENCES whole);
+        CREATE TABLE three (id int REFERENCES whole);
+        INSERT INTO whole VALUES (1, 0)""")
+    for command in ("DROP FUNCTION twice CASCADE", "ALTER TABLE one DROP CONSTRAINT link",
+                    "ALTER TABLE two DROP id", "DROP TABLE three", "DROP TABLE expired"):
+        with Sessions(c) as s:
+            writer, ddl = s.on(2, "BEGIN; UPDATE whole SET n = n + 1 WHERE id = 1"), s.on(3)
+            ddl.wait_for(writer, command)
+            writer.run("UPDATE whole SET n = n + 1 WHERE id = 1; COMMIT")
+            equal(ddl.outcome(), "ok", command)
+
+
+@test
 def concurrent_index_leaves_a_long_reader_alone(c):
     make_counters(c, "report")
     with Sessions(c) as s:

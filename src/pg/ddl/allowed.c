@@ -34,6 +34,7 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/rel.h"
 #include "utils/varlena.h"
 
 /* ---- relations ---- */
@@ -171,7 +172,7 @@ static bool may_drop(const DdlCommand *c, const DropStmt *stmt)
 					return false;
 				break;
 			default:
-				return may_lock_all(c->relations, 0); /* of the tables that they are parts of */
+				return may_lock_all(c->checked, 0); /* of the tables that they are parts of */
 		}
 	}
 	return true;
@@ -188,7 +189,7 @@ static bool may_change(const DdlCommand *c, ObjectType type, Node *object)
 {
 	if (names_type(type, object))
 		return owns_type(makeTypeNameFromNameList((List *) object));
-	return may_lock_all(c->relations, 0);
+	return may_lock_all(c->checked, 0);
 }
 
 /* ---- what belongs to roles ---- */
@@ -254,8 +255,32 @@ static bool may_alter_table(const DdlCommand *c, const AlterTableStmt *stmt)
 	/* Besides, it may name tables for its foreign keys. */
 	return stmt->objtype == OBJECT_TYPE
 			   ? owns(stmt->relation)
-			   : owns(stmt->relation) &&
-					 may_lock_all(list_difference_oid(c->relations, c->partners), ACL_REFERENCES);
+			   : owns(stmt->relation) && may_lock_all(c->checked, ACL_REFERENCES);
+}
+
+bool ddl_owns_object(const ObjectAddress *object)
+{
+	Oid relid = ddl_owning_table(object);
+	Oid owner;
+	Relation catalog;
+	HeapTuple tuple;
+	bool null = true;
+
+	if (OidIsValid(relid))
+		return object_ownercheck(RelationRelationId, relid, GetUserId()) ||
+			   object_ownercheck(NamespaceRelationId, get_rel_namespace(relid), GetUserId());
+	if (superuser() || !is_objectclass_supported(object->classId) ||
+		get_object_attnum_owner(object->classId) == InvalidAttrNumber)
+		return superuser();
+	catalog = table_open(object->classId, AccessShareLock);
+	tuple = get_catalog_object_by_oid(catalog, get_object_attnum_oid(object->classId),
+									  object->objectId);
+	owner = HeapTupleIsValid(tuple)
+				? DatumGetObjectId(heap_getattr(tuple, get_object_attnum_owner(object->classId),
+												RelationGetDescr(catalog), &null))
+				: InvalidOid;
+	table_close(catalog, AccessShareLock);
+	return !null && has_privs_of_role(GetUserId(), owner);
 }
 
 bool ddl_may_reserve(DdlCommand *c)
@@ -268,13 +293,13 @@ bool ddl_may_reserve(DdlCommand *c)
 			return may_alter_table(c, (AlterTableStmt *) stmt);
 		case T_CreateStmt:
 			return owns_all(((CreateStmt *) stmt)->inhRelations) &&
-				   may_lock_all(list_difference_oid(c->relations, c->partners), ACL_REFERENCES);
+				   may_lock_all(c->checked, ACL_REFERENCES);
 		case T_CreateTrigStmt:
-			return may_lock_all(c->relations, ACL_TRIGGER);
+			return may_lock_all(c->checked, ACL_TRIGGER);
 		case T_RefreshMatViewStmt:
-			return may_lock_all(c->relations, ACL_MAINTAIN);
+			return may_lock_all(c->checked, ACL_MAINTAIN);
 		case T_TruncateStmt:
-			return may_lock_all(c->relations, ACL_TRUNCATE);
+			return may_lock_all(c->checked, ACL_TRUNCATE);
 		case T_DropStmt:
 			return may_drop(c, (DropStmt *) stmt);
 		case T_RenameStmt:
@@ -305,6 +330,6 @@ bool ddl_may_reserve(DdlCommand *c)
 		case T_CallStmt:
 			return owns_sharded((CallStmt *) stmt);
 		default:
-			return may_lock_all(c->relations, 0);
+			return may_lock_all(c->checked, 0);
 	}
 }

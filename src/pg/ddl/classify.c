@@ -14,6 +14,7 @@
  */
 #include "allowed.h"
 #include "ddl_internal.h"
+#include "dependents.h"
 #include "roles.h"
 
 #include "access/genam.h"
@@ -98,7 +99,7 @@ add_range(DdlCommand *c, RangeVar *rel)
 	return true;
 }
 
-static void
+static ObjectAddress
 add_object(DdlCommand *c, ObjectType type, Node *object)
 {
 	ObjectAddress address;
@@ -119,13 +120,14 @@ add_object(DdlCommand *c, ObjectType type, Node *object)
 	if (!OidIsValid(address.objectId))
 	{
 		c->retry_fresh = true;
-		return;
+		return address;
 	}
 	relid = ddl_owning_table(&address);
 	if (OidIsValid(relid))
 		add_relation(c, relid);
 	else
 		found(c, ddl_object_scope(&address));
+	return address;
 }
 
 /* Distributed tables of a schema. */
@@ -494,6 +496,8 @@ classify_alter_table(DdlCommand *c)
 		AlterTableCmd *cmd = lfirst_node(AlterTableCmd, lc);
 
 		only_place &= cmd->subtype == AT_SetTableSpace;
+		if (c->scope == DDL_CLUSTER)
+			c->dependents = list_concat(c->dependents, ddl_dependents_of_subcommand(relid, cmd));
 		if (cmd->def == NULL)
 			continue;
 		if (cmd->subtype == AT_AddConstraint || cmd->subtype == AT_AddColumn)
@@ -683,11 +687,14 @@ classify_drop(DdlCommand *c)
 	foreach(lc, stmt->objects)
 	{
 		Node	   *object = lfirst(lc);
+		ObjectAddress address = InvalidObjectAddress;
 
-		if (is_relation_kind(stmt->removeType))
-			(void) add_range(c, makeRangeVarFromNameList((List *) object));
-		else
-			add_object(c, stmt->removeType, object);
+		if (!is_relation_kind(stmt->removeType))
+			address = add_object(c, stmt->removeType, object);
+		else if (add_range(c, makeRangeVarFromNameList((List *) object)))
+			ObjectAddressSet(address, RelationRelationId, RangeVarGetRelid(makeRangeVarFromNameList((List *) object), NoLock, true));
+		if (OidIsValid(address.objectId) && c->found_cluster && ddl_owns_object(&address))
+			c->dependents = list_concat(c->dependents, ddl_dependent_relations(&address, stmt->behavior));
 		if (stmt->removeType == OBJECT_EXTENSION && OidIsValid(get_extension_oid(strVal(object), true)))
 			add_tables_of_extension(c, get_extension_oid(strVal(object), true));
 		if (stmt->removeType == OBJECT_SCHEMA && OidIsValid(get_namespace_oid(strVal(object), true)))
@@ -1056,25 +1063,40 @@ static const struct
 	{T_DropTableSpaceStmt, classify_pass},
 };
 
+/* Found in several ways; looking for each at once would take its time with thousands. */
+static List *
+as_set(List *relids)
+{
+	list_sort(relids, list_oid_cmp);
+	list_deduplicate_oid(relids);
+	return relids;
+}
+
+static void
+merge_relations(DdlCommand *c)
+{
+	List	   *strong = c->scope != DDL_CLUSTER ? list_copy(c->relations)
+		: IsA(c->stmt, DropStmt) ? list_concat_copy(c->dependents, c->relations) : list_concat_copy(c->relations, c->dependents);
+
+	c->checked = as_set(list_concat(c->relations, c->only_referenced));
+	c->only_referenced = list_difference_oid(list_concat(c->only_referenced, c->partners), strong);
+	c->as_named = list_concat(strong, c->only_referenced);
+	c->relations = as_set(list_copy(c->as_named));
+}
+
 void
 ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = c->as_named = c->only_referenced = c->partners = NIL;
+	c->relations = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
 	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = false;
 	for (int i = 0; i < lengthof(shapes); i++)
 		if (shapes[i].tag == nodeTag(c->stmt))
 		{
 			shapes[i].classify(c);
-			c->partners = list_difference_oid(list_difference_oid(c->partners, c->relations), c->only_referenced);
-			c->only_referenced = list_concat(list_difference_oid(c->only_referenced, c->relations), c->partners);
-			c->relations = list_concat(c->relations, c->only_referenced);
-			c->as_named = list_copy(c->relations);
-			/* Found in several ways; looking for each at once would take its time with thousands. */
-			list_sort(c->relations, list_oid_cmp);
-			list_deduplicate_oid(c->relations);
+			merge_relations(c);
 			return;
 		}
 	/* Of a newer PostgreSQL. Run here alone, it would make this node another one than the others. */

@@ -26,8 +26,10 @@ typedef struct DdlCommand
 	bool		retry_fresh;	/* the answer may be due to catalogs that lag behind: reserve, then ask again */
 	List	   *relations;		/* oids of replicated relations that it locks: reserved before it runs */
 	List	   *as_named;		/* the same in the order in which the command locks them; may repeat one */
+	List	   *checked;		/* those among them on which PostgreSQL requires a privilege */
 	List	   *only_referenced;	/* those among them that it locks only for the sake of a foreign key */
-	List	   *partners;		/* those among these that PostgreSQL locks without checking a privilege */
+	List	   *dependents;		/* while it is classified: those that lose something with a dropped object */
+	List	   *partners;		/* likewise: the other tables of a parent's foreign keys */
 	bool		concurrently;	/* DROP INDEX CONCURRENTLY */
 	bool		fills;			/* CREATE MATERIALIZED VIEW ... WITH DATA */
 	bool		found_node;
@@ -61,6 +63,8 @@ extern void ddl_wait_for_holders(Oid relid, LOCKMODE mode);
  * enough: rights to a parent hold for its partitions.
  */
 extern bool ddl_may_reserve(DdlCommand *c);
+/* Whether the user may drop the object, and so lock what depends on it. */
+extern bool ddl_owns_object(const ObjectAddress *object);
 /* An upper bound for its locks. ddl_relation_lock_mode() refines it. */
 extern LOCKMODE ddl_lock_mode(Node *stmt);
 

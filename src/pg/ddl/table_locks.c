@@ -37,7 +37,6 @@
 #include "storage/proc.h"
 #include "utils/acl.h"
 #include "utils/lsyscache.h"
-#include "utils/timestamp.h"
 
 /* ---- modes ---- */
 
@@ -106,7 +105,7 @@ bool ddl_locks_relations(const DdlCommand *c)
 typedef struct Locking
 {
 	const DdlCommand *command;
-	TimestampTz deadline; /* 0: none */
+	List *writers_first; /* tables whose writers are excluded before the stronger locks */
 	bool any;
 } Locking;
 
@@ -116,6 +115,8 @@ static void lock_in_order(void *arg)
 	const DdlCommand *c = locking->command;
 	ListCell *cell;
 
+	foreach (cell, locking->writers_first)
+		(void) table_locks_acquire(lfirst_oid(cell), ShareRowExclusiveLock, TABLE_LOCK_QUEUE);
 	foreach (cell, c->as_named)
 	{
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
@@ -123,42 +124,45 @@ static void lock_in_order(void *arg)
 		/* Each node's shard builder reads the table until the command takes its files. */
 		if (IsA(c->stmt, CallStmt))
 			mode = ExclusiveLock;
-		if (locking->deadline != 0)
-			LockTimeout = (int) Max(
-				1, TimestampDifferenceMilliseconds(GetCurrentTimestamp(), locking->deadline));
 		if (mode >= ShareLock)
 			locking->any |= table_locks_acquire(lfirst_oid(cell), mode, wait_of(c));
 	}
 }
 
-static bool is_lock_timeout(void *arg, const ErrorData *error)
+static bool is_lock_failure(void *arg, const ErrorData *error)
 {
-	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE;
+	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE ||
+		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
 }
 
 /*
- * Online sharding locks tables that writers lock in any order. It releases them all before a cycle
- * would be checked, and tries again, so that neither it nor a writer fails with a deadlock.
+ * Online sharding locks a table and those that foreign keys connect it with, which writers lock in
+ * any order. It first takes a mode that lets foreign key checks pass, referenced tables first, as
+ * cascades do. If a table stays busy it releases them all before a cycle would be checked, and
+ * begins with another one. So neither it nor a writer fails with a deadlock.
  */
 static void lock_all_or_none(Locking *locking)
 {
-	int timeout_ms = LockTimeout;
-	volatile bool locked = false;
+	ListCell *cell;
 
-	for (volatile int attempt = 0; !locked; attempt++)
+	foreach (cell, ddl_sharding_tables((CallStmt *) locking->command->stmt))
+		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
+			locking->writers_first = lcons_oid(lfirst_oid(cell), locking->writers_first);
+	LockTimeout = Max(1, DeadlockTimeout / 4);
+	PG_TRY();
 	{
-		locking->deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(),
-														(DeadlockTimeout / 2) * (1 + attempt / 8));
-		PG_TRY();
+		while (!subtransaction_try(lock_in_order, is_lock_failure, locking))
 		{
-			locked = subtransaction_try(lock_in_order, is_lock_timeout, locking);
+			Oid first = linitial_oid(locking->writers_first);
+
+			locking->writers_first = lappend_oid(list_delete_first(locking->writers_first), first);
 		}
-		PG_FINALLY();
-		{
-			LockTimeout = timeout_ms;
-		}
-		PG_END_TRY();
 	}
+	PG_FINALLY();
+	{
+		LockTimeout = 0;
+	}
+	PG_END_TRY();
 }
 
 bool ddl_lock_relations(const DdlCommand *c)
@@ -168,7 +172,8 @@ bool ddl_lock_relations(const DdlCommand *c)
 	if (!ddl_locks_relations(c))
 		return false;
 	/* A user who has set lock_timeout wants it to fail instead. */
-	if (IsA(c->stmt, CallStmt) && list_length(c->relations) > 1 && LockTimeout == 0)
+	if (IsA(c->stmt, CallStmt) && LockTimeout == 0 &&
+		list_length(ddl_sharding_tables((CallStmt *) c->stmt)) > 1)
 		lock_all_or_none(&locking);
 	else
 		lock_in_order(&locking);

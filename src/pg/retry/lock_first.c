@@ -8,6 +8,7 @@
 
 #include "locks/owner.h"
 #include "locks/tables.h"
+#include "session/read.h"
 #include "session/session.h"
 
 #include "access/relation.h"
@@ -69,4 +70,5 @@ void lock_first_take(const FirstLocks *first, bool whole_tables)
 	row_locks_settle();
 	PopActiveSnapshot();
 	UnregisterSnapshot(snapshot);
+	read_take_first_snapshot();
 }

@@ -425,7 +425,12 @@ settle_transaction(QueryDesc *query)
 	}
 	if (IsolationIsSerializable())
 		newer = read_sample();
-	if (old || newer)
+	if (!FirstSnapshotSet)
+	{
+		(void) GetTransactionSnapshot();
+		sampled_lxid = pg_lxid(MyProc);
+	}
+	else if (old || newer)
 	{
 		if (read_renew_transaction(query))
 			sampled_lxid = pg_lxid(MyProc);
@@ -436,6 +441,13 @@ settle_transaction(QueryDesc *query)
 		fenced_lxid = pg_lxid(MyProc);
 	snapshot_imported = false;
 	read_mark_waited(&all);
+}
+
+void
+read_take_first_snapshot(void)
+{
+	if (IsolationUsesXactSnapshot() && !FirstSnapshotSet)
+		settle_transaction(NULL);
 }
 
 bool

@@ -1,0 +1,124 @@
+/*
+ * dependents.c: follows pg_depend from an object that is going to be dropped (dependents.h).
+ *
+ * PostgreSQL locks each dependent object on this node before any hook sees it. Waiting for the other
+ * nodes with such a lock would block the applier, so the relations are found before the command runs.
+ */
+#include "dependents.h"
+
+#include "scope.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "catalog/dependency.h"
+#include "catalog/partition.h"
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_statistic_ext.h"
+#include "utils/fmgroids.h"
+#include "utils/hsearch.h"
+#include "utils/lsyscache.h"
+
+typedef struct Walk
+{
+	Relation catalog;
+	DropBehavior behavior;
+	HTAB *seen;	 /* ObjectAddress */
+	List *queue; /* the same, in the order in which they were found */
+} Walk;
+
+static void enqueue(Walk *walk, const ObjectAddress *object)
+{
+	bool seen;
+	ObjectAddress *entry = hash_search(walk->seen, object, HASH_ENTER, &seen);
+
+	if (!seen)
+		walk->queue = lappend(walk->queue, entry);
+}
+
+static void enqueue_dependents(Walk *walk, const ObjectAddress *object)
+{
+	ScanKeyData keys[3];
+	SysScanDesc scan;
+	HeapTuple tuple;
+
+	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(object->classId));
+	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(object->objectId));
+	ScanKeyInit(&keys[2], Anum_pg_depend_refobjsubid, BTEqualStrategyNumber, F_INT4EQ,
+				Int32GetDatum(object->objectSubId));
+	scan = systable_beginscan(walk->catalog, DependReferenceIndexId, true, NULL,
+							  object->objectSubId != 0 ? 3 : 2, keys);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		Form_pg_depend form = (Form_pg_depend) GETSTRUCT(tuple);
+
+		if (form->deptype != DEPENDENCY_NORMAL || walk->behavior == DROP_CASCADE)
+			enqueue(walk, &(ObjectAddress){form->classid, form->objid, form->objsubid});
+	}
+	systable_endscan(scan);
+}
+
+static bool is_partition(const ObjectAddress *object)
+{
+	return object->classId == RelationRelationId && object->objectSubId == 0 &&
+		   ddl_owning_table(object) == object->objectId && get_rel_relispartition(object->objectId);
+}
+
+static List *add_replicated(List *relids, Oid relid)
+{
+	char relkind = OidIsValid(relid) ? get_rel_relkind(relid) : '\0';
+
+	if (relkind == '\0' || relkind == RELKIND_TOASTVALUE || relkind == RELKIND_COMPOSITE_TYPE ||
+		(relids != NIL && llast_oid(relids) == relid) || ddl_relation_scope(relid) != DDL_CLUSTER)
+		return relids;
+	return lappend_oid(relids, relid);
+}
+
+List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior)
+{
+	HASHCTL control = {.keysize = sizeof(ObjectAddress),
+					   .entrysize = sizeof(ObjectAddress),
+					   .hcxt = CurrentMemoryContext};
+	Walk walk = {.catalog = table_open(DependRelationId, AccessShareLock), .behavior = behavior};
+	List *relids = NIL;
+
+	walk.seen =
+		hash_create("nodedb dependents", 64, &control, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	enqueue(&walk, object);
+	for (int i = 0; i < list_length(walk.queue); i++)
+	{
+		const ObjectAddress *next = list_nth(walk.queue, i);
+		Oid parent = is_partition(next) ? get_partition_parent(next->objectId, true) : InvalidOid;
+
+		relids = add_replicated(relids, parent);
+		/* Dropping a statistics object blocks neither readers nor writers. */
+		if (next->classId != StatisticExtRelationId)
+			relids = add_replicated(relids, ddl_owning_table(next));
+		if (OidIsValid(parent))
+			relids = add_replicated(relids, get_default_partition_oid(parent));
+		enqueue_dependents(&walk, next);
+	}
+	table_close(walk.catalog, AccessShareLock);
+	hash_destroy(walk.seen);
+	return relids;
+}
+
+List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command)
+{
+	ObjectAddress object = {RelationRelationId, relid, 0};
+
+	if (command->subtype == AT_DropConstraint)
+		ObjectAddressSet(object, ConstraintRelationId,
+						 get_relation_constraint_oid(relid, command->name, true));
+	else if (command->subtype == AT_DropColumn || command->subtype == AT_AlterColumnType)
+		object.objectSubId = get_attnum(relid, command->name);
+	if (!OidIsValid(object.objectId) ||
+		(object.classId == RelationRelationId && object.objectSubId <= 0))
+		return NIL;
+	/* A new type rebuilds the foreign keys that refer to the column. */
+	return ddl_dependent_relations(
+		&object, command->subtype == AT_AlterColumnType ? DROP_CASCADE : command->behavior);
+}

@@ -1,0 +1,20 @@
+/*
+ * dependents.h: the other relations that PostgreSQL locks when a command drops an object.
+ */
+#ifndef NODEDB_DDL_DEPENDENTS_H
+#define NODEDB_DDL_DEPENDENTS_H
+
+#include "nodedb.h"
+
+#include "catalog/objectaddress.h"
+#include "nodes/parsenodes.h"
+
+/*
+ * The replicated relations that lose a part, or are dropped, together with the object. A partition's
+ * parent comes first, as PostgreSQL locks it first. Nothing is locked.
+ */
+extern List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior);
+/* The same for the column or constraint that a subcommand of ALTER TABLE drops or rebuilds. */
+extern List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command);
+
+#endif
