@@ -188,6 +188,31 @@ def concurrent_index_leaves_a_long_reader_alone(c):
 
 
 @test
+def maintenance_aborts_nobody(c):
+    make_counters(c, "tidied")
+    increment = "UPDATE tidied SET n = n + 1 WHERE id = 1 RETURNING n"
+    with Sessions(c) as s:
+        holder, waiter, vacuum = s.on(1, "BEGIN; " + increment), s.on(2), s.on(2)
+        waiter.wait_for(holder, increment)
+        vacuum.wait_for(waiter, "VACUUM FULL tidied")
+        holder.run("COMMIT")
+        equal((waiter.result(), vacuum.outcome()), ([("2",)], "ok"))
+        holder.run("BEGIN; REINDEX TABLE tidied")
+        waiter.wait_for(holder, increment)
+        holder.run("SELECT FROM tidied; COMMIT")
+        equal(waiter.result(), [("3",)])
+
+
+@test
+def a_full_lock_table_does_not_hold_up_other_nodes(c):
+    make_counters(c, "crowded")
+    with Sessions(c) as s:
+        hog, other = s.on(3, "SET nodedb.advisory_locks = local"), s.on(1, "BEGIN")
+        fails("53200", hog.run, "SELECT pg_advisory_lock(i) FROM generate_series(1, 10000000) i")
+        other.run("LOCK crowded; COMMIT")
+
+
+@test
 def a_deadlock_has_one_victim(c):
     make_counters(c, "ring_a")
     make_counters(c, "ring_b", group=2)

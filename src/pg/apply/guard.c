@@ -19,6 +19,7 @@
  */
 #include "bulk.h"
 #include "kick.h"
+#include "lending.h"
 #include "line.h"
 #include "maintenance.h"
 #include "walwriter.h"
@@ -299,6 +300,8 @@ free_applier(int applier)
 		}
 		/* Held while a page is added, by certified backends too when they write their ledger row: it ends before its transaction, by itself. */
 		if (wanted != NULL && wanted->locktag.locktag_type == LOCKTAG_RELATION_EXTEND)
+			continue;
+		if (wanted != NULL && b->pid == applier && lending_pass_queue(proc, &wanted->locktag))
 			continue;
 		for (int j = 0; wanted != NULL && j < b->num_locks; j++)
 		{

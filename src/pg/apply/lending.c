@@ -1,5 +1,8 @@
 /*
- * lending.c: grants a bulk applier a table lock out of turn (lending.h).
+ * lending.c: grants table locks out of turn (lending.h).
+ *
+ * An applier never has to wait behind a request that is only queued, such as that of VACUUM FULL.
+ * The session that the request waits for may itself be waiting for the applier.
  *
  * A large transaction that has locked a table on all nodes is replayed by a bulk applier, while the
  * applier holds the lock. If the applier released it, the sessions in the queue would come first.
@@ -71,6 +74,11 @@ static bool admit_process(PGPROC *proc, const LOCKTAG *tag, LOCKMODE strongest)
 	}
 	LWLockRelease(partition);
 	return admits;
+}
+
+bool lending_pass_queue(PGPROC *applier, const LOCKTAG *tag)
+{
+	return tag->locktag_type == LOCKTAG_RELATION && admit_process(applier, tag, MaxLockMode);
 }
 
 bool lending_admit(const LOCKTAG *tag, LOCKMODE strongest)

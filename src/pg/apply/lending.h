@@ -1,12 +1,15 @@
 /*
- * lending.h: lets bulk appliers pass the table locks that the applier holds for other nodes.
+ * lending.h: grants table locks to the appliers out of turn.
  */
 #ifndef NODEDB_APPLY_LENDING_H
 #define NODEDB_APPLY_LENDING_H
 
 #include "nodedb.h"
 
-#include "storage/lock.h"
+#include "storage/proc.h"
+
+/* For the guard: grants the lock that this applier waits for, if only other waiters are in its way. */
+extern bool lending_pass_queue(PGPROC *applier, const LOCKTAG *tag);
 
 /* Whether some bulk applier is replaying a transaction. */
 extern bool lending_is_wanted(void);

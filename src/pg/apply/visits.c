@@ -63,6 +63,7 @@ static HeldVisit held[LOCK_VISITS];
 static bool any_held;
 static bool locks_lost;
 static bool unfinished = true; /* a new applier looks at what its predecessor has left */
+static int serving = -1;	   /* the visit that an error would be about */
 static TimestampTz changed_at;
 
 /* ---- the queue worker ---- */
@@ -402,6 +403,19 @@ static void forget_lost_locks(uint32 end)
 	locks_lost = false;
 }
 
+/* The owner continues as if this node did not answer. */
+static void give_up_visit(uint32 i)
+{
+	SharedVisit shared;
+
+	held[i].finished = true;
+	stop_queue_worker(&held[i]);
+	held[i].pinned = held[i].locked = false;
+	set_progress(i, VISIT_LOCKED);
+	if (lock_shared_visit(i, &shared) && is_own(&shared))
+		tell_owner(&shared, false, true);
+}
+
 static void serve_all(void)
 {
 	uint32 end = pg_atomic_read_u32(&lock_shared->visit_end);
@@ -415,7 +429,11 @@ static void serve_all(void)
 	unfinished = awaits = end_visits(end, &awaited_index);
 	for (uint32 i = 0; i < end; i++)
 		if (!held[i].finished && lock_shared_visit(i, &shared) && shared.state != VISIT_LEFT)
+		{
+			serving = (int) i;
 			unfinished |= serve_visit(i, &shared, awaits);
+			serving = -1;
+		}
 	CommitTransactionCommand();
 }
 
@@ -463,6 +481,7 @@ static long serve_changes(void)
 	{
 		/* For example, the server's lock table is full. */
 		HOLD_INTERRUPTS();
+		EmitErrorReport();
 		FlushErrorState();
 		AbortCurrentTransaction();
 		RESUME_INTERRUPTS();
@@ -471,6 +490,9 @@ static long serve_changes(void)
 	}
 	PG_END_TRY();
 	MemoryContextSwitchTo(context);
+	if (serving >= 0)
+		give_up_visit((uint32) serving);
+	serving = -1;
 	if (!unfinished)
 		return -1;
 	return TimestampDifferenceExceeds(changed_at, GetCurrentTimestamp(), EAGER_FOR_MS)

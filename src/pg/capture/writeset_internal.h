@@ -93,6 +93,7 @@ typedef struct KeyIndex
 	Oid			indexoid;
 	uint64		seed;
 	bool		nulls_not_distinct;
+	bool		deferrable;
 	bool		evaluated;		/* expressions or a predicate: needs the executor */
 	Bitmapset  *atts;			/* what its columns, expressions and predicate look at, offset by FirstLowInvalidHeapAttributeNumber */
 	IndexInfo  *info;			/* of the transaction `info_serial`, when evaluated; the same holds for row */

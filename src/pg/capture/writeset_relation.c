@@ -252,6 +252,7 @@ static KeyIndex *key_index_create(Relation rel, Relation index, uint64 relation_
 	key->indexoid = RelationGetRelid(index);
 	key->seed = index_seed(relation_hash, identity ? "row" : "unique", identity ? NULL : RelationGetRelationName(index));
 	key->nulls_not_distinct = form->indnullsnotdistinct;
+	key->deferrable = !form->indimmediate;
 	key->evaluated = expressions != NIL || RelationGetIndexPredicate(index) != NIL;
 	key->n_columns = form->indnkeyatts;
 	for (int i = 0; i < key->n_columns; i++)

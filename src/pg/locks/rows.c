@@ -264,7 +264,8 @@ static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableS
 	bool has =
 		next != NULL && keys_unique(call->rel, index, next->tts_values, next->tts_isnull, &new.key);
 
-	if (had && has && old.key == new.key)
+	/* Another transaction can have a duplicate for now, which the applier would wait for. */
+	if (had && has && old.key == new.key && !index->deferrable)
 		return;
 	if (had)
 		lock_value(call->rel, call->entry, &old);
@@ -272,16 +273,16 @@ static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableS
 		lock_value(call->rel, call->entry, &new);
 }
 
-/* `next` is NULL for a deletion. Unless `keys_change`, only expressions can give new values. */
+/* `next` is NULL for a deletion. Unless `keys_change`, plain columns keep their values. */
 static void lock_values(const RowCall *call, TupleTableSlot *next, bool keys_change)
 {
 	const RelationInfo *info = call->info;
 	ListCell *cell;
 
-	if (info->identity != NULL && keys_change)
+	if (info->identity != NULL && (keys_change || info->identity->deferrable))
 		lock_unique_values(call, info->identity, next);
 	for (int i = 0; i < info->n_uniques; i++)
-		if (keys_change || info->uniques[i]->evaluated)
+		if (keys_change || info->uniques[i]->evaluated || info->uniques[i]->deferrable)
 			lock_unique_values(call, info->uniques[i], next);
 	if (!info->exclusive)
 		return;
