@@ -188,6 +188,18 @@ def concurrent_index_leaves_a_long_reader_alone(c):
 
 
 @test
+def concurrent_index_obeys_lock_timeout(c):
+    make_counters(c, "impatient")
+    with Sessions(c) as s:
+        writer = s.on(2, "BEGIN; UPDATE impatient SET n = 1")
+        fails("55P03", s.on(1, "SET lock_timeout = 200").run,
+              "CREATE INDEX CONCURRENTLY ON impatient (n)")
+        writer.run("COMMIT")
+    poll("the index to be dropped",
+         lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds") == "0", SECONDS)
+
+
+@test
 def maintenance_aborts_nobody(c):
     make_counters(c, "tidied")
     increment = "UPDATE tidied SET n = n + 1 WHERE id = 1 RETURNING n"

@@ -7,9 +7,8 @@
 #include "views.h"
 
 #include "capture/writeset.h"
-#include "locks/shared.h"
+#include "locks/shown.h"
 #include "session/session.h"
-#include "wait.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -45,26 +44,6 @@ typedef struct NamedTable
 	uint64 hash;
 	Oid relid;
 } NamedTable;
-
-static void await_collection(void)
-{
-	uint32 number = pg_atomic_add_fetch_u32(&lock_shared->show_asked, 1);
-	TimestampTz began = GetCurrentTimestamp();
-
-	nodedb_wake(&nodedb_shared->raft_latch);
-	ConditionVariablePrepareToSleep(&nodedb_shared->applied_cv);
-	while ((int32) (pg_atomic_read_u32(&lock_shared->show_done) - number) < 0)
-	{
-		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
-			ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
-							errmsg("could not collect the cluster's lock waits within %d ms",
-								   nodedb_commit_timeout),
-							errhint("See nodedb.status().")));
-		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, 100,
-										   wait_events[WAIT_LOCK_LEADER]);
-	}
-	ConditionVariableCancelSleep();
-}
 
 static HTAB *tables_by_hash(void)
 {
@@ -166,15 +145,8 @@ Datum nodedb_show_locks(PG_FUNCTION_ARGS)
 
 	require_loaded();
 	InitMaterializedSRF(fcinfo, 0);
-	if (!lock_shared_enabled())
-		return (Datum) 0;
-	await_collection();
+	shown = lock_shown_waits(&count);
 	now = GetCurrentTimestamp();
-	shown = palloc(sizeof(lock_shared->shown));
-	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	count = lock_shared->shown_count;
-	memcpy(shown, lock_shared->shown, count * sizeof(ShownWait));
-	LWLockRelease(nodedb_shared->status_lock);
 	tables = count > 0 ? tables_by_hash() : NULL;
 	for (uint32 i = 0; i < count; i++)
 		put_row((ReturnSetInfo *) fcinfo->resultinfo, &shown[i], tables, now);

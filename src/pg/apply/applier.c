@@ -729,6 +729,9 @@ nodedb_applier_main(Datum arg)
 		if (pg_atomic_read_u32(&s->guard_asleep) != 0)
 			nodedb_wake(&s->guard_latch);
 
+		/* The switch would ask for it by a rollback, which lets the waiting writers in. */
+		if (ddl_switch_is_prepared() && visits_hold_locks())
+			alone_ticket = first;
 		if (nodedb_tickets[first % TICKETS].bulk != 0)
 			apply_by_bulk(first);
 		else

@@ -456,6 +456,14 @@ static bool admit_bulk_appliers(void)
 	return holds;
 }
 
+bool visits_hold_locks(void)
+{
+	for (uint32 i = 0; any_held && i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (held[i].locked)
+			return true;
+	return false;
+}
+
 void visits_before_schema_change(void)
 {
 	for (uint32 i = 0; any_held && i < pg_atomic_read_u32(&lock_shared->visit_end); i++)

@@ -253,6 +253,7 @@ static void describe_heavyweight_wait(LockWait *wait, const LockInstanceData *lo
 	LockTagType type = (LockTagType) lock->locktag.locktag_type;
 	bool on_row =
 		type == LOCKTAG_TUPLE || type == LOCKTAG_TRANSACTION || type == LOCKTAG_SPECULATIVE_TOKEN;
+	bool builds_index = locks_is_table_mode(last_row->mode);
 
 	wait->kind = LOCK_WAIT_OTHER;
 	wait->mode = lock_shared_key_mode(lock->waitLockMode);
@@ -265,9 +266,9 @@ static void describe_heavyweight_wait(LockWait *wait, const LockInstanceData *lo
 	}
 	else if (type == LOCKTAG_ADVISORY && lock->locktag.locktag_field4 <= 2)
 		wait->kind = LOCK_WAIT_ADVISORY;
-	else if (on_row && last_row->table != 0)
+	else if (last_row->table != 0 && (builds_index ? type == LOCKTAG_VIRTUALTRANSACTION : on_row))
 	{
-		wait->kind = LOCK_WAIT_ROW;
+		wait->kind = builds_index ? LOCK_WAIT_TABLE : LOCK_WAIT_ROW;
 		wait->mode = last_row->mode;
 		wait->table = last_row->table;
 		wait->key = last_row->key;

@@ -47,5 +47,7 @@ extern bool ddl_publish_extensions(void);	/* true: done */
 
 /* Another schema change of these tables is about to run here. For shards/, whose preparations it outdates. */
 extern void (*ddl_before_change) (List *relids);
+/* Whether this node has prepared the shards of a table, whose switch has to be replayed alone. */
+extern bool (*ddl_switch_is_prepared) (void);
 
 #endif

@@ -49,6 +49,7 @@
 #include "utils/snapmgr.h"
 
 void		(*ddl_before_change) (List *relids) = NULL;
+bool		(*ddl_switch_is_prepared) (void) = NULL;
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
 

@@ -27,6 +27,9 @@
 #include "rights.h"
 #include "sequence/sequence.h"
 #include "session/session.h"
+#include "capture/writeset.h"
+#include "locks/shown.h"
+#include "locks/waiting.h"
 #include "wait.h"
 #include "background.h"
 #include "shmem.h"
@@ -66,6 +69,7 @@
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 
+#define LOCK_CHECK_MS 100
 #define POLL_MS 100
 #define TRIES 5					/* of one node, when its builder was ended or met something that can pass */
 
@@ -296,9 +300,36 @@ index_here(const Build *b)
 	return index;
 }
 
+/* How a builder's waits for older transactions show among the cluster's waits. */
+static LockSpec
+builder_wait(const Build *b)
+{
+	return (LockSpec) {.table = writeset_relation_hash(b->schema, b->table), .key = writeset_relation_hash(b->schema, b->name),
+					   .mode = lock_shared_key_mode(ShareUpdateExclusiveLock)};
+}
+
+/* The builders wait in the session's stead, so its lock_timeout applies to them. */
+static void
+check_lock_timeout(const Build *b)
+{
+	LockSpec	spec = builder_wait(b);
+	uint32		count;
+	ShownWait  *shown = lock_shown_waits(&count);
+
+	for (uint32 i = 0; i < count; i++)
+		if (shown[i].wait.table == spec.table && shown[i].wait.key == spec.key && shown[i].wait.age_ms >= (uint32) LockTimeout)
+			ereport(ERROR,
+					(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+					 errmsg("canceling statement due to lock timeout"),
+					 errdetail("The index build on node %u waited for the transaction of process %u.", shown[i].wait.node, shown[i].blocker_pid),
+					 errhint("The unfinished index is dropped when that transaction has ended.")));
+}
+
 static void
 wait_for_all(Build *b)
 {
+	TimestampTz checked = GetCurrentTimestamp();
+
 	do
 	{
 		wait_headway(&b->headway, nodedb_commit_timeout);
@@ -308,6 +339,11 @@ wait_for_all(Build *b)
 		CHECK_FOR_INTERRUPTS();
 		begin();
 		session_internal(look, b);
+		if (LockTimeout > 0 && TimestampDifferenceExceeds(checked, GetCurrentTimestamp(), LOCK_CHECK_MS))
+		{
+			check_lock_timeout(b);
+			checked = GetCurrentTimestamp();
+		}
 		commit();
 	} while (b->open > 0 && b->failed == NULL && !b->gone);
 	if (b->failed != NULL)
@@ -452,7 +488,7 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 		PG_TRY();
 		{
 			in_own_transaction(make_unwanted, &b);
-			if (error->sqlerrcode != ERRCODE_QUERY_CANCELED && error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN)
+			if (error->sqlerrcode != ERRCODE_QUERY_CANCELED && error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN && error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
 				wait_until_dropped(&b);
 		}
 		PG_CATCH();
@@ -650,6 +686,9 @@ remove_own_row(void *arg)
 static void
 try_build(Build *b)
 {
+	LockSpec	spec = builder_wait(b);
+
+	lock_waiting_note_row(&spec);
 	b->failed = NULL;
 	PG_TRY();
 	{

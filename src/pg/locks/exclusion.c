@@ -173,6 +173,19 @@ static List *add_lock(List *locks, Relation rel, Relation index, const IndexInfo
 	return spec->low <= spec->high ? lappend(locks, spec) : locks;
 }
 
+/*
+ * For an entry that an update keeps. An exclusion constraint is checked after the insertion, so
+ * the applier would wait for a conflicting row that is about to fail, and that row for the applier.
+ */
+static List *add_exact_lock(List *locks, Relation rel, Relation index, const IndexInfo *info,
+							const IndexEntry *entry, uint64 table)
+{
+	List *added = add_lock(NIL, rel, index, info, entry, table);
+
+	return added != NIL && ((LockSpec *) linitial(added))->flags == 0 ? list_concat(locks, added)
+																	  : locks;
+}
+
 static bool has_value_locks(const RelationInfo *info, Oid index)
 {
 	for (int i = 0; i < info->n_uniques; i++)
@@ -208,6 +221,8 @@ List *exclusion_locks(Relation rel, const RelationEntry *entry, const RelationIn
 				locks = add_lock(locks, rel, index, index_info, &old, entry->hash);
 				locks = add_lock(locks, rel, index, index_info, &new, entry->hash);
 			}
+			else if (index->rd_index->indisexclusion)
+				locks = add_exact_lock(locks, rel, index, index_info, &old, entry->hash);
 		}
 		index_close(index, AccessShareLock);
 	}

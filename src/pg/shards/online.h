@@ -105,6 +105,7 @@ extern void ddl_shards_prepare(Oid relid, const char *column, int n_shards);
 /* ---- switch.c ---- */
 /* Another schema change of these tables is about to run here: the builder of one of them begins anew behind it. */
 extern void ddl_shards_give_way(List *relids);
+extern bool ddl_shards_are_prepared(void);
 /* Before the table is locked: true: this node's builder has what is needed, and has let go of its lock. column NULL: one table. */
 extern bool ddl_shards_yield(Oid relid, const char *column, int n_shards);
 /* With the table locked: true: the builder's tables have all rows. */

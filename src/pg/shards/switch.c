@@ -101,6 +101,17 @@ is_ready(Oid relid, const char *column, int n_shards, bool usable)
 }
 
 bool
+ddl_shards_are_prepared(void)
+{
+	bool		ready;
+
+	SpinLockAcquire(&shards_shared->lock);
+	ready = shards_shared->pid != 0 && shards_shared->phase == SHARDS_READY;
+	SpinLockRelease(&shards_shared->lock);
+	return ready;
+}
+
+bool
 ddl_shards_yield(Oid relid, const char *column, int n_shards)
 {
 	/* Invariant 2 of online.h. */

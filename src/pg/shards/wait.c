@@ -393,5 +393,6 @@ void
 ddl_shards_init(void)
 {
 	ddl_before_change = ddl_shards_give_way;
+	ddl_switch_is_prepared = ddl_shards_are_prepared;
 	RegisterXactCallback(xact_callback, NULL);
 }

@@ -6,6 +6,7 @@
  */
 #include "tableam.h"
 
+#include "access/xact.h"
 #include "catalog/pg_class.h"
 #include "locks/rows.h"
 #include "role.h"
@@ -22,10 +23,13 @@ static TM_Result report_busy(Relation rel, LockWaitPolicy wait_policy)
 	return TM_WouldBlock;
 }
 
-/* KEY SHARE becomes SHARE for a row that other nodes can only find by all of its values. */
+/*
+ * KEY SHARE becomes SHARE for a row that other nodes can only find by all of its values. In REPEATABLE READ SHARE would fail
+ * on a row that has been updated, so there writeset_row_lock() takes it afterwards.
+ */
 static LockTupleMode needed_mode(Relation rel, ItemPointer tid, TupleTableSlot *slot, LockTupleMode mode)
 {
-	if (mode != LockTupleKeyShare || OidIsValid(rel->rd_pkindex) || !tableam_heap->tuple_fetch_row_version(rel, tid, SnapshotAny, slot))
+	if (mode != LockTupleKeyShare || IsolationUsesXactSnapshot() || OidIsValid(rel->rd_pkindex) || !tableam_heap->tuple_fetch_row_version(rel, tid, SnapshotAny, slot))
 		return mode;
 	return writeset_row_lock_mode(rel, slot, mode);
 }

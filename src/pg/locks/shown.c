@@ -1,0 +1,45 @@
+/*
+ * shown.c: asks the raft worker for the cluster's lock waits (shown.h).
+ *
+ * Invariant: the result has no wait that ended before the call began.
+ */
+#include "shown.h"
+
+#include "wait.h"
+
+#include "utils/timestamp.h"
+
+static void await_collection(void)
+{
+	uint32 number = pg_atomic_add_fetch_u32(&lock_shared->show_asked, 1);
+	TimestampTz began = GetCurrentTimestamp();
+
+	nodedb_wake(&nodedb_shared->raft_latch);
+	ConditionVariablePrepareToSleep(&nodedb_shared->applied_cv);
+	while ((int32) (pg_atomic_read_u32(&lock_shared->show_done) - number) < 0)
+	{
+		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
+			ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
+							errmsg("could not collect the cluster's lock waits within %d ms",
+								   nodedb_commit_timeout),
+							errhint("See nodedb.status().")));
+		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, 100,
+										   wait_events[WAIT_LOCK_LEADER]);
+	}
+	ConditionVariableCancelSleep();
+}
+
+ShownWait *lock_shown_waits(uint32 *count)
+{
+	ShownWait *shown = palloc(sizeof(lock_shared->shown));
+
+	*count = 0;
+	if (!lock_shared_enabled())
+		return shown;
+	await_collection();
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	*count = lock_shared->shown_count;
+	memcpy(shown, lock_shared->shown, *count * sizeof(ShownWait));
+	LWLockRelease(nodedb_shared->status_lock);
+	return shown;
+}

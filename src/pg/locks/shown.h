@@ -1,0 +1,15 @@
+/*
+ * shown.h: the lock waits of the whole cluster, for a backend that wants to look at them.
+ */
+#ifndef NODEDB_LOCKS_SHOWN_H
+#define NODEDB_LOCKS_SHOWN_H
+
+#include "shared.h"
+
+/*
+ * Has the raft worker collect the waits anew, and returns a copy. Raises 57P03 after
+ * nodedb.commit_timeout. There are none while the cluster has no locks.
+ */
+extern ShownWait *lock_shown_waits(uint32 *count);
+
+#endif
