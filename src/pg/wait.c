@@ -112,7 +112,6 @@ wait_reached(NdGroupId group, uint64 index, int timeout_ms)
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), timeout_ms);
 	long		left = timeout_ms;
 
-	nodedb_wake(&nodedb_shared->applier_latch); /* the raft worker lets it lag on a node without requests */
 	ConditionVariablePrepareToSleep(&nodedb_shared->applied_cv);
 	while (nodedb_watermark(group) < index && left > 0)
 	{

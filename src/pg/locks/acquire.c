@@ -141,6 +141,7 @@ static bool apply_or_release(NdGroupId group, uint64 index, uint32 number)
 	if (nodedb_watermark(group) >= index)
 		return true;
 	/* A grant's index can be newer than what the applier has been woken for. */
+	nodedb_wake(&nodedb_shared->applier_latch);
 	if (wait_watermark_briefly(group, index, LAG_MS))
 		return true;
 	lock_owner_release(number, number);

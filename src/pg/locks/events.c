@@ -88,6 +88,17 @@ static bool grant_covers(LockGrant *grant, const LockEvent *event)
 		   !(grant->filtered && locks_filter_has(&grant->filter, event->spec.key));
 }
 
+bool lock_events_has_grant(uint64 table, uint8 mode)
+{
+	LockGrant *grants = lock_shared_grants(table, mode);
+
+	for (int i = 0; i < LOCK_GRANT_WAYS; i++)
+		if (pg_atomic_read_u32(&grants[i].usable) != 0 && grants[i].table == table &&
+			grants[i].mode == mode)
+			return true;
+	return false;
+}
+
 bool lock_events_push_granted(const LockEvent *event, uint64 *index)
 {
 	LockSlot *slot = lock_events_slot();

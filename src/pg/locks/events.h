@@ -17,6 +17,8 @@ extern void lock_events_push(const LockEvent *event);
  * is the entry that the node has to apply before the lock is used.
  */
 extern bool lock_events_push_granted(const LockEvent *event, uint64 *index);
+/* A hint, read without a lock: the node has a grant for this table and mode. */
+extern bool lock_events_has_grant(uint64 table, uint8 mode);
 extern void lock_events_wake_worker(void);
 /* Copies the reply to this request. Returns false if there is none yet. */
 extern bool lock_events_reply(LockOwnerId owner, uint32 number, LockReply *reply);

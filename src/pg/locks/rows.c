@@ -13,6 +13,7 @@
 #include "rows.h"
 
 #include "acquire.h"
+#include "events.h"
 #include "exclusion.h"
 #include "waiting.h"
 
@@ -415,8 +416,10 @@ void row_locks_prefetch(QueryDesc *query)
 	if (!OidIsValid(relid) || lock_owner_policy() != LOCK_POLICY_WAIT || ActivePortal == NULL ||
 		ActivePortal->name[0] != '\0')
 		return;
-	wanted.rel = table_open(relid, NoLock);
 	entry = relation_entry(relid);
+	if (lock_events_has_grant(entry->hash, (uint8) mode))
+		return; /* there is no round trip to save */
+	wanted.rel = table_open(relid, NoLock);
 	wanted.group = entry->group;
 	wanted.spec = (LockSpec){.table = entry->hash, .mode = (uint8) mode};
 	if (needs_locks(wanted.rel) && row_key_hash(query, wanted.rel, &wanted.spec.key))

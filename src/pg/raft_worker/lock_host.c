@@ -4,7 +4,8 @@
  * Invariants:
  * 1. A grant is returned only after every ring has been emptied under its spinlock (shared.h).
  * 2. A grant that one statement asked for stays for a few round trips even if it is recalled, so
- *    that the statement advances in batches while other nodes write the same table.
+ *    that the statement advances in batches while other nodes write the same table. The longer the
+ *    transaction has been locking, the larger its batches get.
  */
 #include "lock_host.h"
 
@@ -44,6 +45,7 @@ static struct
 	uint64 table;
 	uint8 mode;
 	uint64 asked_ms;
+	uint64 began_ms; /* when the owner first asked in this way */
 } batch;
 
 static void wake_backend(uint32 slot)
@@ -131,7 +133,8 @@ static LockGrant *claim_grant(NdGroupId group, uint64 table, uint8 mode)
 		grants[i].mode = mode;
 		if (batch.owner != 0 && batch.table == table && batch.mode == mode)
 		{
-			uint64 hold_ms = HOLD_ROUND_TRIPS * (clock_ms - batch.asked_ms);
+			uint64 hold_ms =
+				Max(HOLD_ROUND_TRIPS * (clock_ms - batch.asked_ms), clock_ms - batch.began_ms);
 
 			state->batch_owner = batch.owner;
 			state->hold_until_ms = clock_ms + Min(Max(hold_ms, HOLD_MS_MIN), HOLD_MS_MAX);
@@ -207,6 +210,8 @@ static void ask_leader(uint32 slot, const LockEvent *event, LockRequest *request
 	request->note_len = (uint32) note.len;
 	if (event->spec.flags & LOCKS_BATCH)
 	{
+		if (batch.owner != event->owner)
+			batch.began_ms = clock_ms;
 		batch.owner = event->owner;
 		batch.table = event->spec.table;
 		batch.mode = event->spec.mode;
