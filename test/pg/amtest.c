@@ -96,6 +96,12 @@ bool lock_sessions_holds(void)
 	return false;
 }
 
+void		visits_before_schema_change(void);
+
+void visits_before_schema_change(void)
+{
+}
+
 void on_conflict_watch_indexes(Relation rel)
 {
 }

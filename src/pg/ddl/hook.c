@@ -24,6 +24,7 @@
 
 #include "locks/waiting.h"
 #include "placement.h"
+#include "session/read.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "stop_event.h"
@@ -386,6 +387,9 @@ run_schema_command(UtilityCall *call)
 	c = palloc0(sizeof(DdlCommand));
 	c->stmt = call->pstmt->utilityStmt;
 	c->source = call->source;
+	/* A table lock can assign a transaction id, after which the snapshot cannot be exchanged. */
+	if (IsolationIsSerializable() && !IsA(c->stmt, VariableSetStmt))
+		read_before_utility(call->pstmt, call->context);
 	ddl_classify_and_reserve(c);
 	if (!nodedb_replicate_ddl)
 	{

@@ -406,17 +406,21 @@ static void
 adopt(Build *b)
 {
 	const char *prefix = "CREATE INDEX ";
+	Oid			table;
 	Oid			index;
 	char	   *definition;
 	int			level;
 
 	begin();
+	/* A DROP TABLE may have been waiting for the builders. */
+	table = RangeVarGetRelid(makeRangeVar(b->schema, b->table, -1), AccessShareLock, true);
 	index = index_here(b);
-	if (!OidIsValid(index))
+	if (!OidIsValid(table) || !OidIsValid(index))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("index \"%s\" was dropped while other nodes built it", b->name)));
 	definition = ddl_index_definition(index);
+	UnlockRelationOid(table, AccessShareLock);
 	if (strncmp(definition, prefix, strlen(prefix)) != 0)
 		elog(ERROR, "nodedb: unexpected definition of an index: %s", definition);
 	session_internal(remove_rows, b);

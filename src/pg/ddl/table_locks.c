@@ -97,6 +97,9 @@ static TableLockWait wait_of(const DdlCommand *c)
 
 bool ddl_locks_relations(const DdlCommand *c)
 {
+	/* PostgreSQL locks only the index. */
+	if (IsA(c->stmt, RenameStmt) && ((RenameStmt *) c->stmt)->renameType == OBJECT_INDEX)
+		return false;
 	/* The script of an extension names its own locks while it runs. */
 	return c->relations != NIL && ddl_lock_mode(c->stmt) >= ShareLock &&
 		   !ddl_is_extension(c->stmt) && lock_owner_policy() != LOCK_POLICY_NONE;

@@ -161,10 +161,11 @@ static bool try_to_finish(TableRequest *request)
 /* The table's other strong lock is visible here too. Waiting for it shows in pg_blocking_pids(). */
 static void wait_behind_holder(const TableRequest *request)
 {
-	if (request->mode < ShareLock)
-		return;
-	lock_locally(request, RowExclusiveLock);
-	UnlockRelationOid(request->relid, RowExclusiveLock);
+	/* This mode must conflict with nothing that the request could be granted beside. */
+	LOCKMODE weak = request->mode > ShareLock ? RowExclusiveLock : RowShareLock;
+
+	lock_locally(request, weak);
+	UnlockRelationOid(request->relid, weak);
 }
 
 static void finish_without_waiting(TableRequest *request, uint64 index)

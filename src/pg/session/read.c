@@ -696,8 +696,8 @@ runs_queries(Node *statement)
 	}
 }
 
-static void
-before_utility(PlannedStmt *plan, ProcessUtilityContext context)
+void
+read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 {
 	Node	   *statement = plan->utilityStmt;
 
@@ -768,7 +768,7 @@ utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityConte
 	Snapshot	outer_snapshot = nested_snapshot;
 	uint32		outer_registered = nested_registered;
 
-	before_utility(plan, context);
+	read_before_utility(plan, context);
 	if (context == PROCESS_UTILITY_TOPLEVEL)
 		utility_portal = ActivePortal;
 	/* Never in a STABLE function, which shares its caller's snapshot: PostgreSQL refuses utility statements there. */

@@ -6,6 +6,7 @@
 
 #include "session.h"
 #include "executor/execdesc.h"
+#include "tcop/utility.h"
 #include "utils/rel.h"
 
 /* _PG_init, before session.c installs its own ExecutorStart hook: what a plan's functions read shows only after standard_ExecutorStart. */
@@ -13,6 +14,8 @@ extern void read_init(void);
 /* Before standard_ExecutorStart of a statement in the replicated database: wait as nodedb.read_consistency says and renew the snapshot. */
 /* Waits, and then takes the transaction's snapshot. One that has locked rows could not exchange it later. */
 extern void read_take_first_snapshot(void);
+/* The utility hook calls it. Whoever has called it earlier for the statement does no harm. */
+extern void read_before_utility(PlannedStmt *plan, ProcessUtilityContext context);
 extern void read_before_executor(QueryDesc *query);
 /* After a commit: sample the watermarks, so that a later read at or below them needs no new snapshot. */
 extern void read_end_of_transaction(void);
