@@ -13,7 +13,7 @@ from typing import Iterator
 from harness import Cluster, equal, fails, main, poll, same_everywhere, setup, test
 from cluster import BIN
 from pq import Connection
-from scenario import Session, release, stopped
+from scenario import SKIP_LOCKS, Session, overtake, release, stopped, wait_until_blocked
 
 setup(nodes=3, conf=["max_prepared_transactions = 1"])
 
@@ -70,7 +70,10 @@ def refresh_disturbs_no_reader_elsewhere(c: Cluster) -> None:
             two.execute("BEGIN ISOLATION LEVEL " + level)
             before = two.value("SELECT sum(v) FROM report")
             c.execute(1, "UPDATE sale SET v = v + 1 WHERE id < 3")
-            c.execute(1, f"REFRESH MATERIALIZED VIEW {how} report")
+            if how:
+                c.execute(1, "REFRESH MATERIALIZED VIEW CONCURRENTLY report")
+            else:                                   # its lock would wait for the reader
+                overtake(c, 1, "REFRESH MATERIALIZED VIEW report")
             c.wait_caught_up()
             after = c.value(1, "SELECT sum(v) FROM sale")
             equal(two.value("SELECT sum(v) FROM report"),
@@ -80,10 +83,15 @@ def refresh_disturbs_no_reader_elsewhere(c: Cluster) -> None:
     with c.connect(2) as two:
         two.execute("BEGIN")
         two.value("SELECT sum(v) FROM report")
-        c.execute(1, "REFRESH MATERIALIZED VIEW report WITH NO DATA")
+        overtake(c, 1, "REFRESH MATERIALIZED VIEW report WITH NO DATA")
         fails("55000", two.execute, "SELECT sum(v) FROM report")
     c.execute(1, "REFRESH MATERIALIZED VIEW report")
-    equal(c.value(2, "SELECT sum(v) FROM report"), after)
+    with Session(c, 1) as refresh, Session(c, 2) as reader:
+        equal(reader.value("BEGIN; SELECT sum(v) FROM report"), after)
+        refresh.start("REFRESH MATERIALIZED VIEW report")
+        wait_until_blocked(c, refresh, reader)
+        reader.execute("COMMIT")
+        equal(refresh.end(), "ok")
 
 
 @test
@@ -200,7 +208,7 @@ def who_waits_for_a_standby_is_not_cancelled(c: Cluster) -> None:
         with lost_standby(c):
             one.send("BEGIN; SELECT count(*) FROM told; INSERT INTO own VALUES (1); COMMIT")
             poll("the standby is waited for", lambda: c.value(1, WAITS, one.pid, "SyncRep"))
-            c.execute(2, "ALTER TABLE told ADD COLUMN more int")
+            overtake(c, 2, "ALTER TABLE told ADD COLUMN more int")
             poll("word in the log", lambda: "waits for a synchronous standby" in c.log(1))
             equal(c.value(1, WAITS, one.pid, "SyncRep"), "1")
             poll("word in the status", lambda: "synchronous standby" in status())
@@ -273,6 +281,7 @@ def foreign_server_commits_only_what_the_cluster_does(c: Cluster) -> None:
             # a new session: the wrapper's callbacks are not there yet
             with c.connect(1) as one:
                 one.execute("SET nodedb.read_consistency = local")
+                one.execute(SKIP_LOCKS)
                 os.kill(applier, signal.SIGSTOP)    # it would end the transaction earlier
                 try:
                     c.execute(2, "UPDATE paid SET n = n + 10 WHERE id = 1")
@@ -356,7 +365,7 @@ def large_objects_are_on_all_nodes(c: Cluster) -> None:
 
 @test
 def large_objects_conflict_like_rows(c: Cluster) -> None:
-    """Two nodes change one object: the first that commits wins. Two that make one do not meet."""
+    """The second change waits, or fails if its lock is lost. New objects never conflict."""
     c.execute(1, "SELECT lo_from_bytea(4000010, 'zero')")
     c.wait_caught_up()
     for change in ("lo_put(4000010, 2, 'x')", "lo_unlink(4000010)",
@@ -364,9 +373,16 @@ def large_objects_conflict_like_rows(c: Cluster) -> None:
         with c.connect(1) as one:
             one.execute("BEGIN")
             one.execute("SELECT " + change)
-            c.execute(2, "SELECT lo_put(4000010, 0, 'two')")
+            overtake(c, 2, "SELECT lo_put(4000010, 0, 'two')")
             fails("40001", one.execute, "COMMIT")
         equal(c.value(1, "SELECT lo_get(4000010)"), "\\x" + b"twoo".hex())
+    with Session(c, 1) as first, Session(c, 2) as second:
+        first.execute("BEGIN; SELECT lo_put(4000010, 0, 'a')")
+        second.start("SELECT lo_put(4000010, 1, 'b')")
+        wait_until_blocked(c, second, first)
+        first.execute("COMMIT")
+        equal(second.end(), "ok")
+    equal(c.value(3, "SELECT lo_get(4000010)"), "\\x" + b"aboo".hex())
     sessions = [c.connect(i) for i in c]
     for session in sessions:
         session.execute("BEGIN; SELECT lo_creat(0) FROM generate_series(1, 20)")

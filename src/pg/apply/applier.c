@@ -27,6 +27,7 @@
 
 #include "shmem.h"
 #include "stop_event.h"
+#include "visits.h"
 #include "wait.h"
 #include "apply.h"
 
@@ -224,6 +225,7 @@ xact_callback(XactEvent event, void *arg)
 	else if (event == XACT_EVENT_ABORT)
 	{
 		notifications_forget();
+		visits_note_abort();
 		forget_batch();
 	}
 }
@@ -617,8 +619,10 @@ apply_by_bulk(uint64 first)
 		bulk_give_turn(b, first);
 	while (pg_atomic_read_u32(&b->state) == BULK_TURN || pg_atomic_read_u32(&b->state) == BULK_DROPPED)
 	{
+		long		visit_ms = visits_serve();
+
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, visit_ms >= 0 ? visit_ms : 1000, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 	if (pg_atomic_read_u64(&nodedb_shared->turn) != first)
@@ -699,6 +703,7 @@ nodedb_applier_main(Datum arg)
 	{
 		uint64		first;
 		uint32		n;
+		long		visit_ms;
 
 		MemoryContextSwitchTo(loop_context);
 		MemoryContextReset(loop_context);
@@ -709,12 +714,13 @@ nodedb_applier_main(Datum arg)
 			ProcessConfigFile(PGC_SIGHUP);
 		}
 		(void) pgstat_report_stat(false);	/* autovacuum lives on it */
+		visit_ms = visits_serve();
 		n = pg_atomic_read_u32(&s->member_state) == MEMBER_QUARANTINED ? 0 : next_batch(&first, retry.single || XLogLogicalInfoActive() ? 1 : nodedb_apply_batch);
 		if (n == 0)
 		{
 			pg_atomic_write_u64(&s->applier_ticket, 0);
 			pgstat_report_activity(STATE_IDLE, NULL);
-			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, IDLE_MS, wait_events[WAIT_APPLIER]);
+			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, visit_ms >= 0 ? visit_ms : IDLE_MS, wait_events[WAIT_APPLIER]);
 			ResetLatch(MyLatch);
 			continue;
 		}
@@ -723,6 +729,9 @@ nodedb_applier_main(Datum arg)
 		if (pg_atomic_read_u32(&s->guard_asleep) != 0)
 			nodedb_wake(&s->guard_latch);
 
+		/* The switch would ask for it by a rollback, which lets the waiting writers in. */
+		if (ddl_switch_is_prepared() && visits_hold_locks())
+			alone_ticket = first;
 		if (nodedb_tickets[first % TICKETS].bulk != 0)
 			apply_by_bulk(first);
 		else

@@ -19,6 +19,7 @@
  */
 #include "bulk.h"
 #include "kick.h"
+#include "lending.h"
 #include "line.h"
 #include "maintenance.h"
 #include "walwriter.h"
@@ -26,6 +27,7 @@
 #include "activity.h"
 #include "shmem.h"
 #include "wait.h"
+#include "wait_graph.h"
 
 #include "access/twophase.h"
 #include "access/xlog.h"
@@ -299,6 +301,8 @@ free_applier(int applier)
 		/* Held while a page is added, by certified backends too when they write their ledger row: it ends before its transaction, by itself. */
 		if (wanted != NULL && wanted->locktag.locktag_type == LOCKTAG_RELATION_EXTEND)
 			continue;
+		if (wanted != NULL && b->pid == applier && lending_pass_queue(proc, &wanted->locktag))
+			continue;
 		for (int j = 0; wanted != NULL && j < b->num_locks; j++)
 		{
 			LockInstanceData *l = &blocked->locks[b->first_lock + j];
@@ -403,6 +407,7 @@ nodedb_guard_main(Datum arg)
 	while (!ShutdownRequestPending)
 	{
 		bool		sleep;
+		long		idle_ms;
 		bool		busy = pg_atomic_read_u64(&nodedb_shared->applier_ticket) != 0;
 
 		if (ConfigReloadPending)
@@ -422,6 +427,7 @@ nodedb_guard_main(Datum arg)
 		follow_durability();
 		walwriter_mind();
 		line_watch();
+		idle_ms = wait_graph_serve(IDLE_MS);
 		sleep = attentive == 0;
 		if (sleep)
 		{
@@ -431,7 +437,7 @@ nodedb_guard_main(Datum arg)
 		}
 		else
 			attentive--;
-		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep ? IDLE_MS : POLL_MS, wait_events[WAIT_GUARD]) & WL_LATCH_SET)
+		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep ? idle_ms : Min(idle_ms, POLL_MS), wait_events[WAIT_GUARD]) & WL_LATCH_SET)
 			attentive = ATTENTIVE_POLLS;
 		ResetLatch(MyLatch);
 		pg_atomic_write_u32(&nodedb_shared->guard_asleep, 0);

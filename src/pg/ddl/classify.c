@@ -14,6 +14,7 @@
  */
 #include "allowed.h"
 #include "ddl_internal.h"
+#include "dependents.h"
 #include "roles.h"
 
 #include "access/genam.h"
@@ -23,6 +24,7 @@
 #include "access/tableam.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
+#include "catalog/heap.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_depend.h"
@@ -97,7 +99,7 @@ add_range(DdlCommand *c, RangeVar *rel)
 	return true;
 }
 
-static void
+static ObjectAddress
 add_object(DdlCommand *c, ObjectType type, Node *object)
 {
 	ObjectAddress address;
@@ -118,13 +120,14 @@ add_object(DdlCommand *c, ObjectType type, Node *object)
 	if (!OidIsValid(address.objectId))
 	{
 		c->retry_fresh = true;
-		return;
+		return address;
 	}
 	relid = ddl_owning_table(&address);
 	if (OidIsValid(relid))
 		add_relation(c, relid);
 	else
 		found(c, ddl_object_scope(&address));
+	return address;
 }
 
 /* Distributed tables of a schema. */
@@ -274,6 +277,31 @@ check_template(RangeVar *template)
 				 errhint("Name the columns, or use CREATE TABLE ... AS TABLE ... WITH NO DATA.")));
 }
 
+/* They stay apart from c->relations until the command is classified. */
+static void
+add_only_referenced(DdlCommand *c, Oid relid)
+{
+	List	   *others = c->relations;
+
+	c->relations = c->only_referenced;
+	add_relation(c, relid);
+	c->only_referenced = c->relations;
+	c->relations = others;
+}
+
+/* A partition that comes or goes gets or loses its parent's foreign keys, which locks their other tables. */
+static void
+add_foreign_key_partners(DdlCommand *c, Oid parent)
+{
+	ListCell   *lc;
+
+	if (!OidIsValid(parent))
+		return;
+	foreach(lc, ddl_sharding_locks(parent))
+		if (ddl_relation_scope(lfirst_oid(lc)) == DDL_CLUSTER)
+			c->partners = list_concat(c->partners, find_all_inheritors(lfirst_oid(lc), NoLock, NULL));
+}
+
 static void
 add_referenced(DdlCommand *c, Node *element)
 {
@@ -293,7 +321,7 @@ add_referenced(DdlCommand *c, Node *element)
 						 errhint("Use a foreign key on whole columns, or tables of one node: CREATE TABLE ... USING heap.")));
 			/* a table may refer to itself before it is there; mixing is found afterwards (touched.c) */
 			if (OidIsValid(relid) && ddl_relation_scope(relid) == DDL_CLUSTER)
-				add_relation(c, relid);
+				add_only_referenced(c, relid);
 		}
 }
 
@@ -316,6 +344,8 @@ classify_create_table(DdlCommand *c)
 	{
 		check_parent(lfirst_node(RangeVar, lc), DDL_CLUSTER);
 		(void) add_range(c, lfirst_node(RangeVar, lc));
+		if (stmt->partbound != NULL)
+			add_foreign_key_partners(c, RangeVarGetRelid(lfirst_node(RangeVar, lc), NoLock, true));
 	}
 	foreach(lc, stmt->tableElts)
 	{
@@ -466,6 +496,8 @@ classify_alter_table(DdlCommand *c)
 		AlterTableCmd *cmd = lfirst_node(AlterTableCmd, lc);
 
 		only_place &= cmd->subtype == AT_SetTableSpace;
+		if (c->scope == DDL_CLUSTER)
+			c->dependents = list_concat(c->dependents, ddl_dependents_of_subcommand(relid, cmd));
 		if (cmd->def == NULL)
 			continue;
 		if (cmd->subtype == AT_AddConstraint || cmd->subtype == AT_AddColumn)
@@ -474,6 +506,7 @@ classify_alter_table(DdlCommand *c)
 		{
 			check_parent(((PartitionCmd *) cmd->def)->name, c->scope);
 			(void) add_range(c, ((PartitionCmd *) cmd->def)->name);
+			add_foreign_key_partners(c, relid);
 		}
 		else if (cmd->subtype == AT_AddInherit || cmd->subtype == AT_DropInherit)
 		{
@@ -553,6 +586,22 @@ classify_statistics(DdlCommand *c)
 }
 
 static void
+add_referencing(DdlCommand *c)
+{
+	List	   *found_before = list_copy(c->relations);
+	List	   *more;
+	ListCell   *lc;
+
+	while ((more = heap_truncate_find_FKs(found_before)) != NIL)
+	{
+		foreach(lc, more)
+			if (ddl_relation_scope(lfirst_oid(lc)) == DDL_CLUSTER)
+				c->relations = lappend_oid(c->relations, lfirst_oid(lc));
+		found_before = list_concat(found_before, more);
+	}
+}
+
+static void
 classify_truncate(DdlCommand *c)
 {
 	ListCell   *lc;
@@ -560,6 +609,8 @@ classify_truncate(DdlCommand *c)
 	foreach(lc, castNode(TruncateStmt, c->stmt)->relations)
 		(void) add_range(c, lfirst_node(RangeVar, lc));
 	by_found(c);
+	if (c->scope == DDL_CLUSTER && castNode(TruncateStmt, c->stmt)->behavior == DROP_CASCADE)
+		add_referencing(c);
 }
 
 /* ---- commands on objects of any kind ---- */
@@ -636,11 +687,14 @@ classify_drop(DdlCommand *c)
 	foreach(lc, stmt->objects)
 	{
 		Node	   *object = lfirst(lc);
+		ObjectAddress address = InvalidObjectAddress;
 
-		if (is_relation_kind(stmt->removeType))
-			(void) add_range(c, makeRangeVarFromNameList((List *) object));
-		else
-			add_object(c, stmt->removeType, object);
+		if (!is_relation_kind(stmt->removeType))
+			address = add_object(c, stmt->removeType, object);
+		else if (add_range(c, makeRangeVarFromNameList((List *) object)))
+			ObjectAddressSet(address, RelationRelationId, RangeVarGetRelid(makeRangeVarFromNameList((List *) object), NoLock, true));
+		if (OidIsValid(address.objectId) && c->found_cluster && ddl_owns_object(&address))
+			c->dependents = list_concat(c->dependents, ddl_dependent_relations(&address, stmt->behavior));
 		if (stmt->removeType == OBJECT_EXTENSION && OidIsValid(get_extension_oid(strVal(object), true)))
 			add_tables_of_extension(c, get_extension_oid(strVal(object), true));
 		if (stmt->removeType == OBJECT_SCHEMA && OidIsValid(get_namespace_oid(strVal(object), true)))
@@ -1009,20 +1063,40 @@ static const struct
 	{T_DropTableSpaceStmt, classify_pass},
 };
 
+/* Found in several ways; looking for each at once would take its time with thousands. */
+static List *
+as_set(List *relids)
+{
+	list_sort(relids, list_oid_cmp);
+	list_deduplicate_oid(relids);
+	return relids;
+}
+
+static void
+merge_relations(DdlCommand *c)
+{
+	List	   *strong = c->scope != DDL_CLUSTER ? list_copy(c->relations)
+		: IsA(c->stmt, DropStmt) ? list_concat_copy(c->dependents, c->relations) : list_concat_copy(c->relations, c->dependents);
+
+	c->checked = as_set(list_concat(c->relations, c->only_referenced));
+	c->only_referenced = list_difference_oid(list_concat(c->only_referenced, c->partners), strong);
+	c->as_named = list_concat(strong, c->only_referenced);
+	c->relations = as_set(list_copy(c->as_named));
+}
+
 void
 ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = NIL;
+	c->relations = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
+	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = false;
 	for (int i = 0; i < lengthof(shapes); i++)
 		if (shapes[i].tag == nodeTag(c->stmt))
 		{
 			shapes[i].classify(c);
-			/* Found in several ways; looking for each at once would take its time with thousands. */
-			list_sort(c->relations, list_oid_cmp);
-			list_deduplicate_oid(c->relations);
+			merge_relations(c);
 			return;
 		}
 	/* Of a newer PostgreSQL. Run here alone, it would make this node another one than the others. */

@@ -3,7 +3,7 @@
  *
  * A replicated command goes through five steps:
  *   classify   whom it concerns, which tables it locks
- *   queue      behind the transactions of this node that it would only refuse (queue.c)
+ *   lock       those tables on all nodes (table_locks.c), and queue behind the other schema changes of this node (queue.c)
  *   reserve    one global key, so that schema changes are one after another in the whole cluster, and the keys of those tables, each in its group: from then on no
  *              other node's transaction on them commits, so the command cannot lose (reserve.c)
  *   record     the command's text and all that it depends on enter the write set, before the rows that it may produce
@@ -20,8 +20,11 @@
 #include "reserve.h"
 #include "forward.h"
 #include "roles.h"
+#include "table_locks.h"
 
+#include "locks/waiting.h"
 #include "placement.h"
+#include "session/read.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "stop_event.h"
@@ -47,6 +50,7 @@
 #include "utils/snapmgr.h"
 
 void		(*ddl_before_change) (List *relids) = NULL;
+bool		(*ddl_switch_is_prepared) (void) = NULL;
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
 
@@ -156,7 +160,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (ddl_places(c->stmt))
 		writeset_key(placement_key(), KEY_REL_ACCESS_EXCLUSIVE);
 	for (int i = 0; i < list_length(c->relations); i++)
-		writeset_relation_lock(list_nth_oid(c->relations, i), ddl_lock_mode(c->stmt));
+		writeset_relation_lock(list_nth_oid(c->relations, i), ddl_relation_lock_mode(c, list_nth_oid(c->relations, i)));
 	if (c->rewritten != NIL)
 	{
 		own_copy(call);
@@ -171,6 +175,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (!IsA(c->stmt, CallStmt))
 		ddl_before_change(c->relations);
 	run(call);
+	ddl_lock_as_taken(c);
 	ddl_touched_finish(c);
 	ddl_roles_note(c->stmt);
 	ddl_placement_of_new(c);
@@ -244,6 +249,14 @@ note_lock(RangeVar *rel, LOCKMODE mode)
 		}
 }
 
+static void
+lock_for_maintenance(RangeVar *rel)
+{
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING)
+		ddl_lock_for_maintenance(rel);
+	note_lock(rel, AccessExclusiveLock);
+}
+
 /* The lock is held. What else excludes writers (REINDEX, CLUSTER, VACUUM) is an affair of the node. */
 static void
 ship_locks(LockStmt *stmt)
@@ -268,6 +281,15 @@ ship_locks(LockStmt *stmt)
 				table_close(rel, NoLock);
 			}
 	}
+}
+
+static void
+run_lock(UtilityCall *call, LockStmt *stmt)
+{
+	ddl_lock_named_tables(stmt, call->context == PROCESS_UTILITY_TOPLEVEL);
+	run(call);
+	ddl_lock_tables_of_views(stmt);
+	ship_locks(stmt);
 }
 
 static void
@@ -311,11 +333,11 @@ note_others(Node *stmt)
 			}
 		case T_ReindexStmt:
 			if (IsTransactionBlock())
-				note_lock(((ReindexStmt *) stmt)->relation, AccessExclusiveLock);
+				lock_for_maintenance(((ReindexStmt *) stmt)->relation);
 			break;
 		case T_ClusterStmt:
 			if (IsTransactionBlock())
-				note_lock(((ClusterStmt *) stmt)->relation, AccessExclusiveLock);
+				lock_for_maintenance(((ClusterStmt *) stmt)->relation);
 			break;
 		case T_VacuumStmt:
 			if (IsTransactionBlock())
@@ -365,6 +387,9 @@ run_schema_command(UtilityCall *call)
 	c = palloc0(sizeof(DdlCommand));
 	c->stmt = call->pstmt->utilityStmt;
 	c->source = call->source;
+	/* A table lock can assign a transaction id, after which the snapshot cannot be exchanged. */
+	if (IsolationIsSerializable() && !IsA(c->stmt, VariableSetStmt))
+		read_before_utility(call->pstmt, call->context);
 	ddl_classify_and_reserve(c);
 	if (!nodedb_replicate_ddl)
 	{
@@ -381,12 +406,10 @@ run_schema_command(UtilityCall *call)
 		outer = ddl_touched_begin(c);
 	PG_TRY();
 	{
-		if (c->scope == DDL_PASS)
-		{
+		if (c->scope == DDL_PASS && IsA(c->stmt, LockStmt))
+			run_lock(call, (LockStmt *) c->stmt);
+		else if (c->scope == DDL_PASS)
 			run(call);
-			if (IsA(c->stmt, LockStmt))
-				ship_locks((LockStmt *) c->stmt);
-		}
 		else if (c->scope == DDL_NODE)
 			run_local(call, c);
 		else
@@ -422,7 +445,10 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 	if (nodedb_shared != NULL && !apply_active && IsA(pstmt->utilityStmt, TransactionStmt))
 		run_transaction_command(&call);
 	else if (is_active(&call))
+	{
 		run_schema_command(&call);
+		lock_waiting_note_timeout();	/* it may have been SET */
+	}
 	else if (is_forwarded(&call))
 		ddl_forward(pstmt, source);
 	else

@@ -8,6 +8,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "table_locks.h"
 
 #include "session/session.h"
 #include "role.h"
@@ -28,7 +29,9 @@
 #include "catalog/pg_depend.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
+#include "miscadmin.h"
 #include "utils/builtins.h"
+#include "utils/acl.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -42,7 +45,7 @@ static void
 lock_key(Oid relid)
 {
 	if (nodedb_relid_is_distributed(relid))
-		writeset_relation_lock(relid, ddl_lock_mode(current->stmt));
+		writeset_relation_lock(relid, ddl_relation_lock_mode(current, relid));
 }
 
 /* The new rows of the catalogs are not visible yet: looked at when the command is done. */
@@ -81,6 +84,9 @@ object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *
 
 		ObjectAddressSet(object, classid, objid);
 		relid = ddl_owning_table(&object);
+		/* TRUNCATE calls this hook before it checks the privilege. */
+		if (OidIsValid(relid) && (access == OAT_DROP || (access == OAT_TRUNCATE && pg_class_aclcheck(relid, GetUserId(), ACL_TRUNCATE) == ACLCHECK_OK)))
+			ddl_lock_touched(current, classid, relid);
 		if (OidIsValid(relid))
 			lock_key(relid);
 	}
@@ -286,7 +292,7 @@ finish_cluster(DdlCommand *c)
 		char	   *name = get_rel_name(lfirst_oid(lc));
 
 		if (name != NULL)
-			writeset_relation_lock_name(get_namespace_name(get_rel_namespace(lfirst_oid(lc))), name, AccessExclusiveLock);
+			writeset_relation_lock_name(get_namespace_name(get_rel_namespace(lfirst_oid(lc))), name, ddl_relation_lock_mode(c, lfirst_oid(lc)));
 	}
 	/* An extension's script names what it makes. And where a node has made the extension by hand before, nothing is made. */
 	if (ddl_is_extension(c->stmt))

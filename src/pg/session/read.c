@@ -425,7 +425,12 @@ settle_transaction(QueryDesc *query)
 	}
 	if (IsolationIsSerializable())
 		newer = read_sample();
-	if (old || newer)
+	if (!FirstSnapshotSet)
+	{
+		(void) GetTransactionSnapshot();
+		sampled_lxid = pg_lxid(MyProc);
+	}
+	else if (old || newer)
 	{
 		if (read_renew_transaction(query))
 			sampled_lxid = pg_lxid(MyProc);
@@ -436,6 +441,13 @@ settle_transaction(QueryDesc *query)
 		fenced_lxid = pg_lxid(MyProc);
 	snapshot_imported = false;
 	read_mark_waited(&all);
+}
+
+void
+read_take_first_snapshot(void)
+{
+	if (IsolationUsesXactSnapshot() && !FirstSnapshotSet)
+		settle_transaction(NULL);
 }
 
 bool
@@ -684,8 +696,8 @@ runs_queries(Node *statement)
 	}
 }
 
-static void
-before_utility(PlannedStmt *plan, ProcessUtilityContext context)
+void
+read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 {
 	Node	   *statement = plan->utilityStmt;
 
@@ -756,7 +768,7 @@ utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityConte
 	Snapshot	outer_snapshot = nested_snapshot;
 	uint32		outer_registered = nested_registered;
 
-	before_utility(plan, context);
+	read_before_utility(plan, context);
 	if (context == PROCESS_UTILITY_TOPLEVEL)
 		utility_portal = ActivePortal;
 	/* Never in a STABLE function, which shares its caller's snapshot: PostgreSQL refuses utility statements there. */

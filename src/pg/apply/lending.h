@@ -1,0 +1,25 @@
+/*
+ * lending.h: grants table locks to the appliers out of turn.
+ */
+#ifndef NODEDB_APPLY_LENDING_H
+#define NODEDB_APPLY_LENDING_H
+
+#include "nodedb.h"
+
+#include "storage/proc.h"
+
+/* For the guard: grants the lock that this applier waits for, if only other waiters are in its way. */
+extern bool lending_pass_queue(PGPROC *applier, const LOCKTAG *tag);
+
+/* Whether some bulk applier is replaying a transaction. */
+extern bool lending_is_wanted(void);
+/*
+ * Grants the lock to each bulk applier that waits for it in this mode or a weaker one, unless a
+ * process other than the caller holds a conflicting mode. The caller holds only session locks on
+ * the table. Returns true if it has granted one.
+ */
+extern bool lending_admit(const LOCKTAG *tag, LOCKMODE strongest);
+/* Waits until no admitted bulk applier holds a lock that conflicts with the mode. */
+extern void lending_await_return(const LOCKTAG *tag, LOCKMODE mode);
+
+#endif
