@@ -220,6 +220,7 @@ static void wait_for_lock(void *arg)
 	const HeldVisit *visit = arg;
 
 	(void) LockAcquire(&visit->tag, visit->mode, true, false);
+	CHECK_FOR_INTERRUPTS(); /* the timeout may have expired as the lock was granted */
 }
 
 static bool is_lock_timeout(void *arg, const ErrorData *error)
@@ -238,8 +239,10 @@ static bool try_to_pass_queue(HeldVisit *visit)
 	if (holder_count > 0)
 		return false;
 	LockTimeout = BLOCKED_MS;
-	got = subtransaction_try(wait_for_lock, is_lock_timeout, visit);
+	(void) subtransaction_try(wait_for_lock, is_lock_timeout, visit);
 	LockTimeout = 0;
+	/* If it was granted in spite of the error, the rollback has not released a session lock. */
+	got = pg_holds_lock(&visit->tag, visit->mode);
 	any_held |= got;
 	return got;
 }
