@@ -4,8 +4,8 @@
 A table of 1000 rows; pgbench on one, two and three nodes at once, four clients each, sends single UPDATEs of one row, then of five rows. Rows are drawn
 by Zipf's law with exponent 0 (all alike) to 1.2 (the first row gets a fifth of all). Three ways:
     off        nodedb.statement_retries = 0
-    retry      5 retries, no reservations
-    reserve    5 retries, reservations after 2 failures: the defaults
+    retry      5 retries, without locking first
+    reserve    5 retries, rows are locked first after 2 failures: the defaults
 Reported: statements that their clients saw fail, in percent, and how often the server ran a statement again, per 100 statements. The figures are rates: they
 depend on how long a commit takes compared with the clients' pace, so on the machine, but much less than a throughput does.
 
