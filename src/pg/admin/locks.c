@@ -1,7 +1,7 @@
 /*
  * locks.c: the view nodedb.locks: which processes wait for which, on all nodes.
  *
- * Each query has the raft worker collect the waits anew, so it shows none that ended before it
+ * Each query has the raft worker collect the waits again, so it shows none that ended before it
  * began. Other nodes name tables by the hash of their name, which is looked up here.
  */
 #include "views.h"

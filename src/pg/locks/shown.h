@@ -7,7 +7,7 @@
 #include "shared.h"
 
 /*
- * Has the raft worker collect the waits anew, and returns a copy. Raises 57P03 after
+ * Has the raft worker collect the waits again, and returns a copy. Raises 57P03 after
  * nodedb.commit_timeout. There are none while the cluster has no locks.
  */
 extern ShownWait *lock_shown_waits(uint32 *count);

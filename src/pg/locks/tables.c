@@ -125,7 +125,7 @@ static bool is_ready(const TableRequest *request)
 		   nodedb_watermark(request->note.group) >= index;
 }
 
-/* PostgreSQL starts lock_timeout anew for each wait in its queue. */
+/* PostgreSQL restarts lock_timeout for each wait in its queue. */
 static void lock_locally(const TableRequest *request, LOCKMODE mode)
 {
 	int timeout_ms = LockTimeout;
@@ -161,7 +161,7 @@ static bool try_to_finish(TableRequest *request)
 /* The table's other strong lock is visible here too. Waiting for it shows in pg_blocking_pids(). */
 static void wait_behind_holder(const TableRequest *request)
 {
-	/* This mode must conflict with nothing that the request could be granted beside. */
+	/* This mode must not conflict with a lock that is compatible with the request. */
 	LOCKMODE weak = request->mode > ShareLock ? RowExclusiveLock : RowShareLock;
 
 	lock_locally(request, weak);

@@ -607,7 +607,7 @@ commit_tell(NdGroupId group, NdBuf *request)
 	(void) tell(group, request, SLOT_ABANDONED);
 }
 
-/* The transaction goes on under another id. */
+/* The transaction continues under another id. */
 static void
 forget_id(void)
 {

@@ -7,7 +7,7 @@
  * one that meets a reservation, reserves its tables and is proposed again.
  *
  * Invariant: this is as safe as a first proposal. The new base covers only entries that this node
- * has applied beside the transaction's own locks, and the applier ends it if they collide.
+ * has applied while the transaction held its locks, and the applier ends it on a conflict.
  */
 #include "commit_internal.h"
 

@@ -29,7 +29,7 @@ extern void session_check_doomed(void);
 extern bool session_is_doomed(void);	/* also while it aborts */
 /* Before the TXN is proposed: raises 40001 if doomed; afterwards the transaction can only be demoted. */
 extern void session_enter_commit(void);
-/* The proposal was refused, and the transaction goes on: it can be asked to die again. */
+/* The proposal was refused, and the transaction continues: the guard can abort it again. */
 extern void session_leave_commit(void);
 /* This transaction wrote something local (heap): its commit must flush WAL. */
 extern void session_note_local_write(void);
