@@ -23,7 +23,9 @@ import pq
 STEP_SECONDS = 30       # for a statement that neither completes nor waits for a lock
 STEADY_SECONDS = 0.1    # a wait whose blocker is not a known session counts after this time
 CONF = ["fsync = off", "autovacuum = off", "max_prepared_transactions = 10"]
-CLUSTER_CONF = ["default_table_access_method = nodedb", "nodedb.commit_timeout = 60000"]
+# The timeouts are long, so that a slow machine adds no error or notice to a step's output.
+CLUSTER_CONF = ["default_table_access_method = nodedb", "nodedb.commit_timeout = 60000",
+                "nodedb.schema_wait = 60000"]
 FATAL_LOG_WORDS = ("was terminated by signal", "TRAP:", "PANIC", "quarantined")
 
 # A port is free until its server listens, so two sites must not start at the same time.

@@ -110,8 +110,12 @@ class Player:
         self.tear_down()
         return trace
 
-    def replay(self, trace):
-        """Follow the trace. Return the lines that describe the differences, if there are any."""
+    def replay(self, trace, never_waiting=()):
+        """Follow the trace. Return the lines that describe the differences, if there are any.
+
+        never_waiting names the steps that are known to wait on the plain server only. They are
+        awaited, because a probe could mistake a short wait for other nodes for the missing one.
+        """
         differences, position = {}, {e.step: i for i, e in enumerate(trace) if e.kind == SEND}
         try:
             self._set_up()
@@ -120,7 +124,7 @@ class Player:
             return [" setup", "+" + (_error_line(error) if isinstance(error, pq.Error)
                                      else str(error))]
         for event in trace:
-            expected, found = self._check(event)
+            expected, found = self._check(event, never_waiting)
             if without_messages(expected) != without_messages(found):
                 differences[event.step] = ([" step " + event.step.name]
                                            + ["-" + line for line in expected]
@@ -134,7 +138,7 @@ class Player:
         return [line for step in sorted(differences, key=position.get)
                 for line in differences[step]]
 
-    def _check(self, event):
+    def _check(self, event, never_waiting):
         """Return what the plain server did and what this site does, as lists of lines."""
         session = self.sessions[event.step.session]
         expected = {WAITS: ["<waiting>"], COMPLETES: event.output}.get(event.kind, [])
@@ -143,7 +147,7 @@ class Player:
                 session.start(event.step.sql)
             elif event.kind == MAY_WAIT:
                 session.waits()
-            elif (session.waits() if event.kind == WAITS
+            elif (session.waits() if event.kind == WAITS and event.step.name not in never_waiting
                   else not session.completes(event.seconds + PATIENCE_SECONDS)):
                 return expected, ["<waiting>"]
             else:

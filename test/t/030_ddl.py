@@ -262,6 +262,7 @@ def objects_of_a_session_stay_there(c):
 		one.execute("DROP FUNCTION of_tmp(tmp); DROP FUNCTION pg_temp.f(); SET search_path = pg_temp; CREATE DOMAIN d2 AS int; DROP DOMAIN d2")
 		c.wait_caught_up()
 		equal(dump(c, 2), before)
+	poll("the removal of the session's objects", lambda: c.value(1, "SELECT to_regtype('array_of_tmp') IS NULL") == "t", 60)
 	same_schema(c)
 
 
