@@ -330,17 +330,13 @@ test-packages:
 	@test/packages/run $(PACKAGES)
 .PHONY: test-packages
 
-# Long runs of tests that have a short form in `make test`.
+# Everything in `make test`, with the long tests and the long forms of the others.
 test-long:
-	@$(MAKE) --no-print-directory -j$(JOBS) all
-	@$(SUDO) $(MAKE) --no-print-directory install >/dev/null
-	@test/deps monitoring
-	@NODEDB_LONG=1 test/lint/lint
-	@for t in 034_many_objects 047_copies 049_copies_faults 049_compare 050_many_kills 065_large 123_locks 130_day 131_prometheus; do NODEDB_LONG=1 test/t/$$t.py || exit 1; done
+	@test/deps long
+	@NODEDB_LONG=1 $(MAKE) --no-print-directory test
 	@test/pg-suite/across-nodes --all
 	@test/differential/run --long --groups 2
 	@NODEDB_RELEASED=0.3 test/t/005_upgrade.py
-	@NODEDB_RELEASED=0.5 test/t/122_forward_upgrade.py
 	@$(MAKE) --no-print-directory test PG=18
 
 workload:

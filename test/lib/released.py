@@ -9,11 +9,11 @@ import glob
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 
 from cluster import BIN, run
 from postgres import DEFAULT, MAJOR
+from skips import skip_program
 
 COMMITS = {"0.1": "e3d79c4", "0.3": "761b338", "0.5": "b54cad2"}
 VERSION = os.environ.get("NODEDB_RELEASED", "0.1")
@@ -68,18 +68,12 @@ def _link(source, target):
             os.symlink(os.path.join(source, name), os.path.join(target, name))
 
 
-def skip(why):
-    print(why)
-    print("0 passed, 0 failed")
-    sys.exit(0)
-
-
 def for_this_test():
     """Its programs, until the test is over. Where it cannot be had, the test is over at once."""
     if MAJOR != DEFAULT:
-        skip("released versions are built for PostgreSQL %d alone" % DEFAULT)
+        skip_program("released versions are built for PostgreSQL %d alone" % DEFAULT)
     if not in_history():
-        skip("version %s is not in the history of this clone: nothing to upgrade from" % VERSION)
+        skip_program("version %s is not in the history of this clone" % VERSION)
     folder = tempfile.mkdtemp(prefix="nodedb-released-")
     os.chmod(folder, 0o755)
     atexit.register(shutil.rmtree, folder, True)

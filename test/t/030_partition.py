@@ -3,8 +3,6 @@
 
 Needs root: each node lives in a network namespace of its own.
 """
-import os
-
 from harness import *
 
 setup(nodes=3, netns=True, conf=["nodedb.commit_timeout = 5000"])
@@ -80,8 +78,4 @@ def all_are_cut_off_from_each_other(c):
 	same_everywhere(c, "cut")
 
 
-if os.geteuid() == 0:
-	main()
-else:
-	print("not root: network namespaces cannot be made")
-	print("0 passed, 0 failed")
+main()

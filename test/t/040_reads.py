@@ -443,7 +443,7 @@ def the_row_that_was_just_changed_is_read_without_waiting(c):
 @test
 def a_key_under_another_collation_names_no_row(c):
 	if not has_icu():
-		return
+		skip("this PostgreSQL was built without ICU")
 	prepare(c, "CREATE COLLATION blind (provider = icu, locale = 'und-u-ks-level2', deterministic = false);"
 			   "CREATE TABLE word (id text PRIMARY KEY, v int); INSERT INTO word VALUES ('a', 0)")
 	with c.connect(READER) as s:

@@ -222,7 +222,7 @@ def leader_freezes_at_every_moment(c):
 # ---- a full disk ----
 
 def add_with_small_disk(c):
-	"""A fourth node whose log lies on a small file system of its own: (node, directory); None when mounting is not allowed."""
+	"""A fourth node whose log lies on a small file system of its own: (node, directory)."""
 	made = []
 	initdb = cluster.Server.initdb
 
@@ -236,12 +236,9 @@ def add_with_small_disk(c):
 		if done.returncode == 0:
 			made.append(directory)
 		else:
-			print("skipped: mounting a small file system is not allowed here: %s" % done.stdout.strip())
+			skip("could not mount a file system: " + done.stdout)
 
-	probe = subprocess.run(["unshare", "-m", "mount", "-t", "tmpfs", "nodedb-test", "/mnt"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-	if os.geteuid() != 0 or probe.returncode != 0:
-		print("skipped: mounting a small file system is not allowed here: %s" % (probe.stdout.strip() or "not root"))
-		return None, None
+	need_mounts()
 	cluster.Server.initdb = initdb_and_mount
 	try:
 		return c.add(), made[0]
@@ -270,8 +267,6 @@ def resize(directory, megabytes):
 def log_disk_is_full(c):
 	"""First on a follower, then on the leader: no wrong answer, the others go on, and with space everything heals by itself."""
 	node, directory = add_with_small_disk(c)
-	if node is None:
-		return
 	others = [i for i in c if i != node]
 	try:
 		for leads in (False, True):

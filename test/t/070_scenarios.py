@@ -407,8 +407,7 @@ def h3_waiter_ahead_of_the_applier(c):
 def h4_proposed_but_unresolved(c):
 	"""The proposer loses its majority while it holds a row that a committed entry needs: no hang when the network heals, and the truth is told."""
 	if not NETNS:
-		print("skipped: network namespaces need root")
-		return
+		skip("network namespaces need root")
 	# In the first round the majority waits until the proposer's lock expires.
 	for timeout, wanted, settings in ((60000, ("40001", "40003"), ()), (1000, ("40001", "40003", "57P03"), (SKIP_LOCKS,))):
 		for node in (follower(c), c.leader()):
@@ -628,10 +627,7 @@ def l4_reader_has_time_to_end_before_a_schema_change(c):
 def l6_full_disk_at_apply_is_tried_again(c):
 	"""What one node lacks (here: space for the table) is no damage: it tries until there is space; the others do not wait."""
 	directory = os.path.join(c.servers[3].dir, "small")
-	probe = subprocess.run(["unshare", "-m", "mount", "-t", "tmpfs", "nodedb-test", "/mnt"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-	if os.geteuid() != 0 or probe.returncode != 0:
-		print("skipped: mounting a small file system is not allowed here: %s" % (probe.stdout.strip() or "not root"))
-		return
+	need_mounts()
 	os.makedirs(directory)
 	owner = os.stat(c.servers[3].data)
 	# in the server's own view of the file systems, which a network namespace separates

@@ -1,25 +1,25 @@
 #!/usr/bin/env python3
 """What PostgreSQL 16 to 18 brought works on distributed tables, or is refused with a hint."""
 import subprocess
-import sys
 
-from harness import equal, fails, main, poll, same_everywhere, setup, test
+from harness import equal, fails, main, poll, same_everywhere, setup, skip, test
 from scenario import Session, release, stopped, wait_until_blocked
 import cluster
 import pq
+import skips
 from postgres import BIN, MAJOR
 
 if MAJOR < 16:
-    print("PostgreSQL %d has none of it" % MAJOR)
-    print("0 passed, 0 failed")
-    sys.exit(0)
+    skip("needs PostgreSQL 16 or later")
 
 setup(nodes=3, conf=["nodedb.schema_wait = 60000"])
 
 
 def since(major):
     """A test of what that version brought."""
-    return test if MAJOR >= major else lambda function: function
+    if MAJOR >= major:
+        return test
+    return lambda function: skips.report(function.__name__, "needs PostgreSQL %d" % major)
 
 
 def everywhere(c, query, wanted):

@@ -3,11 +3,11 @@
 clients of the old nodes go on until a short switch, and nothing is lost or there twice."""
 import os
 import subprocess
-import sys
 import threading
 import time
 
 from harness import PACE, Cluster, Error, equal, fails, main, poll, same_everywhere, setup, test
+from harness import skip
 from postgres import BIN, DEFAULT, MAJOR, PLACES
 import manual
 import pq
@@ -25,9 +25,7 @@ def has_nodedb(programs):
 
 
 if MAJOR == DEFAULT or not has_nodedb(OLD):
-    print("needs nodedb on PostgreSQL %d, and a later one to go to" % DEFAULT)
-    print("0 passed, 0 failed")
-    sys.exit(0)
+    skip("needs nodedb on PostgreSQL %d and on a later version" % DEFAULT)
 
 setup(nodes=2)
 TABLES = ("account", "entry", "spread", "bare", "letter")

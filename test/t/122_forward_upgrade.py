@@ -2,19 +2,20 @@
 """A 0.5 cluster that forwards statements is upgraded node by node under load and loses nothing.
 
 An upgraded node refuses forwarded transactions, which then run on their client's node and can get
-40001. Version 0.5 is built first, so this runs only with NODEDB_RELEASED=0.5 (make test-long).
+40001. Only `make test-long` runs this.
 """
 import os
 import sys
 import threading
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
+os.environ["NODEDB_RELEASED"] = "0.5"
 import released  # noqa: E402
 from harness import Error, equal, fails, main, poll, same_everywhere, setup, test  # noqa: E402
+from harness import long_program  # noqa: E402
 from scenario import local, make  # noqa: E402
 
-if released.VERSION != "0.5":
-    released.skip("NODEDB_RELEASED is not 0.5")
+long_program()
 setup(nodes=3, programs=released.for_this_test(), init_options="data_groups => 2",
       conf=["nodedb.max_branches = 8", "nodedb.forward = on"])
 

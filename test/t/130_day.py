@@ -11,18 +11,15 @@ import itertools
 import os
 import shutil
 import subprocess
-import sys
 import threading
 import time
 
-from harness import LONG, PACE, Error, equal, main, poll, same_everywhere, setup, test
+from harness import PACE, Error, equal, long_program, main, poll, same_everywhere, setup, test
 import certificates
 from cluster import BIN, free_ports
 import pq
 
-if not LONG:
-    print("0 passed, 0 failed")
-    sys.exit()
+long_program()
 
 SECONDS = float(os.environ.get("NODEDB_DAY", "3600"))
 CLIENTS = 4

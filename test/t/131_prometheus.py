@@ -7,17 +7,17 @@ Only with NODEDB_LONG=1 (make test-long), after `test/deps monitoring`."""
 import atexit
 import json
 import os
+import shutil
 import subprocess
-import sys
 import urllib.parse
 import urllib.request
 
-from harness import LONG, equal, main, poll, setup, test
+from harness import equal, long_program, main, poll, setup, skip, test
 from cluster import free_ports
 
-if not LONG:
-    print("0 passed, 0 failed")
-    sys.exit()
+long_program()
+if not all(map(shutil.which, ("prometheus", "prometheus-postgres-exporter"))):
+    skip("Prometheus or its exporter is not installed: run `test/deps monitoring`")
 
 SHIPPED = os.path.join(os.path.dirname(os.path.realpath(__file__)),
                        "..", "..", "contrib", "prometheus")

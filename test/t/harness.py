@@ -12,10 +12,14 @@ node starts it again.
 		...
 	main()
 
+skip(reason) reports a missing prerequisite: inside a test it skips that test, and elsewhere the whole program. Only `make test-long`
+runs a test marked with @long_test, unless the command line names it, and a program that calls long_program().
+
 No sleeps and no timed assertions: poll(), or a session that waits.
 """
 import os
 import signal
+import subprocess
 import sys
 import time
 import traceback
@@ -24,17 +28,23 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
 from cluster import Cluster, poll  # noqa: E402
 from pq import Error  # noqa: E402
-
-# `make test-long` sets it: some tests then do more of the same
-LONG = os.environ.get("NODEDB_LONG", "0") not in ("", "0")
+import skips  # noqa: E402
+from skips import LONG, long_program  # noqa: E402
 
 # Clients in the background rest so long after each transaction, seconds: they show that others go on, and the processors are for the rest.
 PACE = 0.004
 
-__all__ = ["LONG", "PACE", "Cluster", "Error", "poll", "test", "setup", "main", "equal", "fails", "same_everywhere"]
+__all__ = ["LONG", "PACE", "Cluster", "Error", "poll", "test", "setup", "main", "equal", "fails", "same_everywhere",
+		   "long_test", "long_program", "skip", "need_mounts"]
 
 _tests = []
+_long_tests = set()
 _options = {}
+_current = None
+
+
+class _Skipped(BaseException):
+	"""Not an Exception, so that a test's own handlers do not catch it."""
 
 
 def setup(**options):
@@ -45,6 +55,28 @@ def setup(**options):
 def test(function):
 	_tests.append(function)
 	return function
+
+
+def long_test(function):
+	"""A test that is slow and rarely fails. The tests after it must not depend on it."""
+	_long_tests.add(function)
+	return test(function)
+
+
+def skip(reason):
+	"""End the running test, or the program if no test is running, and report it as skipped."""
+	if _current:
+		raise _Skipped(reason)
+	skips.skip_program(reason)
+
+
+def need_mounts():
+	"""Skip unless this process may mount a file system."""
+	if os.geteuid() != 0:
+		skip("mounting a file system needs root")
+	probe = subprocess.run(["unshare", "-m", "mount", "-t", "tmpfs", "nodedb-test", "/mnt"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+	if probe.returncode != 0:
+		skip("could not mount a file system: " + probe.stdout)
 
 
 def equal(got, wanted, what=""):
@@ -71,25 +103,41 @@ def same_everywhere(c, *tables):
 		equal(c.difference(table), "")
 
 
+def _choose(names):
+	unknown = set(names) - {t.__name__ for t in _tests}
+	if unknown:
+		sys.exit("no such test: " + " ".join(sorted(unknown)))
+	if names:
+		return [t for t in _tests if t.__name__ in names]
+	left_out = [t for t in _tests if t in _long_tests and not LONG]
+	for function in left_out:
+		print("long " + function.__name__)
+	return [t for t in _tests if t not in left_out]
+
+
 def main():
-	chosen = [t for t in _tests if t.__name__ in sys.argv[1:]] if len(sys.argv) > 1 else _tests
-	passed = 0
+	chosen = _choose(sys.argv[1:])
+	if _options.get("netns") and os.geteuid() != 0:
+		skip("network namespaces need root")
+	outcomes = []
 	signal.signal(signal.SIGTERM, _terminated)
 	cluster = None
 	try:
 		cluster = Cluster(**_options)
 		cluster.up()
 		for function in chosen:
-			passed += _run(function, cluster)
+			outcomes.append(_run(function, cluster))
 	except (Exception, KeyboardInterrupt):
 		traceback.print_exc(file=sys.stdout)
 	finally:
+		passed = outcomes.count("passed")
+		failed = len(chosen) - passed - outcomes.count("skipped")
 		if cluster:
-			if passed < len(chosen):
+			if failed:
 				_show_logs(cluster)
 			cluster.down()
-		print("%d passed, %d failed" % (passed, len(chosen) - passed), flush=True)
-	sys.exit(0 if passed == len(chosen) else 1)
+		print("%d passed, %d failed" % (passed, failed), flush=True)
+	sys.exit(1 if failed else 0)
 
 
 def _terminated(*_):
@@ -97,19 +145,23 @@ def _terminated(*_):
 
 
 def _run(function, cluster):
-	began = time.monotonic()
+	global _current
+	began, _current = time.monotonic(), function
 	try:
 		for i in cluster:
 			if i not in cluster.running():
 				cluster.start(i)
 		function(cluster)
 		print("ok %s (%.1f s)" % (function.__name__, time.monotonic() - began), flush=True)
-		return True
+		return "passed"
+	except _Skipped as reason:
+		skips.report(function.__name__, str(reason))
+		return "skipped"
 	except Exception:
 		print("not ok %s (%.1f s)" % (function.__name__, time.monotonic() - began))
 		traceback.print_exc(file=sys.stdout)
 		sys.stdout.flush()
-		return False
+		return "failed"
 
 
 def _show_logs(cluster):
