@@ -80,7 +80,7 @@ extern bool nodedb_is_distributed(Relation rel);	/* AM nodedb, permanent */
 extern bool nodedb_relid_is_distributed(Oid relid);
 /* A copy of the relation's row of pg_class, as the caches have it (without the fields of variable length). false: there is none. */
 extern bool nodedb_pg_class(Oid relid, FormData_pg_class *form);
-/* Oid of the schema `nodedb` of the extension; error when missing. */
+/* OID of the extension's schema, or InvalidOid in a database without it: hooks run in every database. */
 extern Oid	nodedb_schema_oid(void);
 
 #endif

@@ -61,7 +61,7 @@ Oid nodedb_schema_oid(void)
 		Oid			oid;
 
 		register_callbacks();
-		oid = get_namespace_oid("nodedb", false);
+		oid = get_namespace_oid("nodedb", true);
 		schema.oid = oid;
 		schema.known = true;
 	}

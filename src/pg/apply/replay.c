@@ -6,6 +6,7 @@
 #include "rights.h"
 #include "apply.h"
 
+#include "executor/executor.h"
 #include "miscadmin.h"
 #include "utils/guc.h"
 
@@ -41,6 +42,11 @@ replay_init(void)
 {
 	pin_settings();
 	apply_active = true;
+	/*
+	 * Other modules checked and audited table access on the origin. Here a refusal would stop the node, and pgaudit would crash: a replayed command is a
+	 * subcommand, so its hook finds no current statement when PostgreSQL validates a foreign key.
+	 */
+	ExecutorCheckPerms_hook = NULL;
 	if (nodedb_directory[0] != '\0')
 		strlcpy(log_dir, nodedb_directory, sizeof(log_dir));
 	else

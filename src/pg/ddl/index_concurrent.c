@@ -20,6 +20,7 @@
  * 2. Nobody waits for the builder: to the applier it is a reader, and is ended like one when it stands in the way of a schema change. It begins again.
  * 3. Behind 3 the index is there and valid on every node: a replica that meets one that is not valid, because its builder is not done, makes it anew (replay.c),
  *    and a builder whose row is gone leaves the index alone.
+ * 4. A builder runs no utility statement. Event triggers and the hooks of other modules see the command once, in the client's session.
  */
 #include "ddl.h"
 #include "ddl_internal.h"
@@ -557,20 +558,6 @@ is_valid_here(const Build *b)
 	return valid;
 }
 
-/* On this node alone. The command may end the transaction and begin others: what it allocates meanwhile must not go with one of them. */
-static void
-run_here(const Build *b, Node *stmt, const char *text)
-{
-	PlannedStmt *pstmt;
-
-	MemoryContextSwitchTo(b->context);
-	pstmt = makeNode(PlannedStmt);
-	pstmt->commandType = CMD_UTILITY;
-	pstmt->utilityStmt = stmt;
-	pstmt->stmt_len = strlen(text);
-	ProcessUtility(pstmt, text, false, PROCESS_UTILITY_TOPLEVEL, NULL, NULL, None_Receiver, NULL);
-}
-
 /*
  * Only when it is not valid, unless it is unwanted. The table's lock keeps the applier from making it meanwhile. CONCURRENTLY: whoever waits for ACCESS EXCLUSIVE
  * stands in the way of the applier, and waits for writers who wait for the applier.
@@ -578,7 +565,7 @@ run_here(const Build *b, Node *stmt, const char *text)
 static void
 drop_here(const Build *b, bool unwanted)
 {
-	char	   *text = psprintf("DROP INDEX CONCURRENTLY %s", quote_qualified_identifier(b->schema, b->name));
+	ObjectAddress index;
 	Oid			schema;
 	Oid			table;
 
@@ -587,8 +574,16 @@ drop_here(const Build *b, bool unwanted)
 	table = OidIsValid(schema) ? get_relname_relid(b->table, schema) : InvalidOid;
 	if (OidIsValid(table))
 		LockRelationOid(table, ShareUpdateExclusiveLock);
-	if (OidIsValid(index_here(b)) && (unwanted || !is_valid_here(b)))
-		run_here(b, linitial_node(RawStmt, pg_parse_query(text))->stmt, text);
+	ObjectAddressSet(index, RelationRelationId, index_here(b));
+	MemoryContextSwitchTo(b->context);	/* the deletion commits and starts transactions */
+	if (OidIsValid(index.objectId) && (unwanted || !is_valid_here(b)))
+	{
+		ObjectAddresses *objects = new_object_addresses();
+
+		/* Not performDeletion(), which takes ACCESS EXCLUSIVE whatever its flags say. */
+		add_exact_object_address(&index, objects);
+		performMultipleDeletions(objects, DROP_RESTRICT, PERFORM_DELETION_CONCURRENTLY);
+	}
 	commit();
 }
 
@@ -622,7 +617,8 @@ build_here(const Build *b)
 	stmt->relation->relname = b->table;
 	SetConfigOption("search_path", b->search_path, PGC_SUSET, PGC_S_SESSION);
 	begin();
-	run_here(b, (Node *) analyze(b, stmt), b->text);	/* commits and begins by itself */
+	stmt = analyze(b, stmt);
+	(void) pg_define_index(RangeVarGetRelid(stmt->relation, NoLock, false), stmt);	/* commits and starts transactions */
 	commit();
 	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 }

@@ -38,8 +38,8 @@ submit_is(const PlannedStmt *plan)
 		list_length(top->plan.targetlist) != 1)
 		return false;
 	call = (const FuncExpr *) linitial_node(TargetEntry, top->plan.targetlist)->expr;
-	return IsA(call, FuncExpr) && call->funcid >= FirstNormalObjectId && get_func_namespace(call->funcid) == nodedb_schema_oid() &&
-		strcmp(get_func_name(call->funcid), "submit") == 0;
+	return IsA(call, FuncExpr) && call->funcid >= FirstNormalObjectId && OidIsValid(nodedb_am_oid()) &&
+		get_func_namespace(call->funcid) == nodedb_schema_oid() && strcmp(get_func_name(call->funcid), "submit") == 0;
 }
 
 void

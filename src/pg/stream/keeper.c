@@ -118,7 +118,7 @@ static Datum column(uint64 row, int i, bool *isnull)
 
 static void read_rows(void *arg)
 {
-	Datum values[] = {(Datum) 0, Int64GetDatum(nodedb_shared->self)};
+	Datum values[] = {CStringGetTextDatum(""), Int64GetDatum(nodedb_shared->self)};
 
 	n_slots = (int) execute(
 		"SELECT coalesce(s.name, n.slot), coalesce(s.plugin, ''), s.confirmed, n.slot, n.begins,"
