@@ -2,6 +2,7 @@
 """The nodes compare their tables: a row that one of them has otherwise is found within a round, and
 nothing else is."""
 import os
+import re
 import signal
 import threading
 import time
@@ -71,6 +72,28 @@ def equal_tables_are_equal(c):
     for thread in threads:
         thread.join()
     equal(differences(c), [])
+
+
+@test
+def checks_of_domains_run_as_the_owner(c):
+    """The input function of an array key runs the check when a bound is read."""
+    c.execute(1, "CREATE ROLE app; CREATE SCHEMA app AUTHORIZATION app")
+    c.execute(1, """
+        SET ROLE app;
+        CREATE FUNCTION app.valid(int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+            IF current_setting('search_path') NOT LIKE '%public%' THEN
+                RAISE LOG 'the check ran as <%>', current_user;
+            END IF;
+            RETURN true; END $$;
+        CREATE DOMAIN app.step AS int CHECK (app.valid(VALUE));
+        CREATE TABLE app.tree (path app.step[] PRIMARY KEY, note text);
+        INSERT INTO app.tree SELECT ARRAY[i], repeat('x', 1000) FROM generate_series(1, 800) i;
+        RESET ROLE""")
+    a_round(c)
+    for i in c:
+        equal(set(re.findall(r"LOG: .*the check ran as <(\w+)>", c.log(i))), {"app"})
+    equal(differences(c), [])
+    c.execute(1, "DROP SCHEMA app CASCADE")
 
 
 @test

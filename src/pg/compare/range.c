@@ -10,6 +10,9 @@
  * OBJECT_BYTES, for a range must not take long.
  *
  * Bounds are text, as output functions give it under the settings that are pinned for what travels.
+ *
+ * Invariant: a range is read as the table's owner, because reading calls functions of the table's
+ * types, of the domains inside them and of its operator classes.
  */
 #include "compare/compare.h"
 
@@ -43,6 +46,8 @@ typedef struct RangeScan
 	TupleTableSlot *slot;
 	ScanKeyData bounds[2];
 	bool objects;
+	Rights caller;
+	int settings;
 } RangeScan;
 
 /* ---- large objects ---- */
@@ -150,6 +155,16 @@ static void set_bound(const RangeScan *s, ScanKey bound, StrategyNumber strategy
 			get_opfamily_proc(s->index->rd_opfamily[i], compared, compared, BTORDER_PROC),
 			OidInputFunctionCall(input, key, param, -1));
 	}
+	/* A row comparison needs at least two members: _bt_first() reads the second without a check. */
+	if (n == 1)
+	{
+		ScanKeyEntryInitialize(
+			bound, 0, 1, strategy, parts->sk_subtype, parts->sk_collation,
+			get_opcode(get_opfamily_member(s->index->rd_opfamily[0], parts->sk_subtype,
+										   parts->sk_subtype, (int16) strategy)),
+			parts->sk_argument);
+		return;
+	}
 	memset(bound, 0, sizeof(*bound));
 	bound->sk_flags = SK_ROW_HEADER;
 	bound->sk_attno = 1;
@@ -165,6 +180,8 @@ static void begin(RangeScan *s, Relation rel, const CompareRange *range)
 	int n = 0;
 
 	memset(s, 0, sizeof(*s));
+	s->caller = rights_of_role(rel->rd_rel->relowner, RIGHTS_OWN_PATH);
+	s->settings = content_settings_begin();
 	s->rel = rel;
 	s->objects = is_of_objects(range);
 	if (!OidIsValid(key))
@@ -211,11 +228,12 @@ static void end(RangeScan *s)
 		index_close(s->index, NoLock);
 	}
 	ExecDropSingleTupleTableSlot(s->slot);
+	content_settings_end(s->settings);
+	rights_back(&s->caller);
 }
 
 void range_read(Relation rel, const CompareRange *range, CompareContent *out)
 {
-	int level = content_settings_begin();
 	ContentRow *row = content_begin(RelationGetDescr(rel));
 	uint64 bytes = 0;
 	RangeScan s;
@@ -229,13 +247,11 @@ void range_read(Relation rel, const CompareRange *range, CompareContent *out)
 	}
 	content_end(row);
 	end(&s);
-	content_settings_end(level);
 }
 
 bool range_end(Relation rel, const CompareRange *range, uint64 bytes_wanted, Datum *up_to,
 			   uint64 *bytes)
 {
-	int level = content_settings_begin();
 	ContentRow *row = content_begin(RelationGetDescr(rel));
 	bool more = false;
 	RangeScan s;
@@ -252,6 +268,5 @@ bool range_end(Relation rel, const CompareRange *range, uint64 bytes_wanted, Dat
 	}
 	content_end(row);
 	end(&s);
-	content_settings_end(level);
 	return more;
 }
