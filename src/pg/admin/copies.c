@@ -65,27 +65,26 @@ bool copy_is_wanted(void)
 void copy_await(void)
 {
 	static bool registered = false;
+	CopyError error;
+	uint64 stops_before;
+	uint64 stops;
 
+	(void) copy_stopped(NULL, &stops_before);
 	if (!registered)
 		before_shmem_exit(forget_caller, (Datum) 0);
 	registered = true;
 	copy_shared->caller_pid = MyProcPid;
 	while (pg_atomic_read_u32(&copy_shared->in_state) != COPY_IN_SEALED)
 	{
-		if (!pg_atomic_read_u32(&copy_shared->wanted))
-		{
-			char why[WIRE_COPY_TEXT_MAX];
+		bool is_wanted = copy_is_wanted();
 
-			SpinLockAcquire(&copy_shared->lock);
-			memcpy(why, copy_shared->in.error, sizeof(why));
-			SpinLockRelease(&copy_shared->lock);
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE), errmsg("%s", why),
-				 errhint(
-					 "Move or drop what is only here, then call nodedb.rebuild(); or let it go: "
-					 "nodedb.rebuild(discard_own => true).")));
-		}
+		/* After a refusal the log may ask for a copy again before we look. */
+		(void) copy_stopped(&error, &stops);
+		if (!is_wanted || stops != stops_before)
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE), errmsg("%s", error.message),
+					 error.detail[0] != '\0' ? errdetail("%s", error.detail) : 0,
+					 errhint("%s", error.hint)));
 		CHECK_FOR_INTERRUPTS();
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
 						 PG_WAIT_EXTENSION);
@@ -104,9 +103,7 @@ Datum nodedb_rebuild(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("this server is not a node of a cluster")));
 	require_others();
-	copy_shared->discard_own = PG_GETARG_BOOL(0);
-	pg_write_barrier();
-	pg_atomic_write_u32(&copy_shared->wanted, 1);
+	copy_request(PG_GETARG_BOOL(0));
 	nodedb_wake(&nodedb_shared->raft_latch);
 	copy_await();
 	PG_RETURN_VOID();

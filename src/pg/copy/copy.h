@@ -14,6 +14,7 @@
 
 #include "core/wire/wire.h"
 #include "core/wire/wire_copy.h"
+#include "nodes/pg_list.h"
 #include "port/atomics.h"
 #include "storage/dsm.h"
 #include "storage/latch.h"
@@ -94,6 +95,25 @@ typedef enum CopyInState
 	COPY_IN_FAILED	  /* receiver, or who finds it dead */
 } CopyInState;
 
+/* D: why an attempt has ended, and so what follows (failures.c). */
+typedef enum CopyFailure
+{
+	COPY_FAILURE_NONE,	  /* no sender was available, or it went away: retried without limit */
+	COPY_FAILURE_ERROR,	  /* retried until the same error has occurred twice */
+	COPY_FAILURE_REFUSED, /* before any transfer: retried for as long as the log needs a copy */
+	COPY_FAILURE_FINAL	  /* not retried */
+} CopyFailure;
+
+#define COPY_DETAIL_BYTES 8192
+
+/* D: an error as the caller of rebuild() receives it. */
+typedef struct CopyError
+{
+	char message[WIRE_COPY_TEXT_MAX];
+	char detail[COPY_DETAIL_BYTES];
+	char hint[WIRE_COPY_TEXT_MAX];
+} CopyError;
+
 typedef struct CopyShared
 {
 	slock_t lock; /* of `in` and `out` */
@@ -116,8 +136,21 @@ typedef struct CopyShared
 
 	pg_atomic_uint32 wanted; /* backends, and the raft worker: this node needs a copy */
 	bool discard_own;		 /* with `wanted`: what only this server has may go */
-	bool refused;			 /* receiver: it must not be made; nobody tries again */
 	int caller_pid;			 /* backend that waits for it and is to hear the end; 0: nobody */
+
+	/* D: by the receiver before it ends; the raft worker resets them before it starts one */
+	CopyFailure failure;
+	CopyError attempt_error;
+	/* D: by the raft worker, under `lock`; rebuild() resets `stopped` */
+	CopyFailure stopped;  /* why the node has stopped trying; NONE: it has not */
+	CopyError stop_error; /* of the last stop */
+	uint64 stops;		  /* since the start */
+	uint64 failures;	  /* attempts that ended with an error, since the start */
+	bool log_needs_copy;  /* the node cannot catch up from the log */
+
+	/* D: by the inspector of another database, for the receiver that waits for its end (own.c) */
+	bool inspected;
+	char inspection[COPY_DETAIL_BYTES];
 } CopyShared;
 
 extern CopyShared *copy_shared;
@@ -148,6 +181,31 @@ extern bool copy_is_wanted(void);
 extern bool copy_others_suffice(uint32 *others, uint32 *voters);
 extern void copy_await(void);
 
+/* failures.c, in the receiver: record the error that ends this attempt. */
+extern void copy_failure_describe(const ErrorData *edata);
+/*
+ * In the raft worker: an attempt has ended for this reason. Returns true if the node stops trying;
+ * `wanted` is reset then.
+ */
+extern bool copy_failure_count(CopyFailure failure, const char *why);
+/* Why the node has stopped trying. `error` may be NULL; so may `stops`, which counts the stops. */
+extern CopyFailure copy_stopped(CopyError *error, uint64 *stops);
+/* In the raft worker: an attempt has passed the checks that refused the last one. */
+extern void copy_forget_refusal(void);
+/* Request a copy, even if the node has stopped trying. */
+extern void copy_request(bool discard_own);
+
+/* archive.c: has this server received a copy since the last base backup of its WAL archive? */
+extern bool copy_backup_is_needed(void);
+/* In the raft worker: archives the copy's timeline history, and repeats the warning. */
+extern void copy_archive_turn(void);
+
+/*
+ * pages.c: is this a file of a relation? If so, *first_block is the number of its first block.
+ * The path is relative to a data directory.
+ */
+extern bool copy_file_has_pages(const char *path, uint32 *first_block);
+
 /* priority.c: this process, its threads and the programs that it starts from now on */
 extern void copy_stand_back(void);
 
@@ -156,6 +214,14 @@ extern void copy_stand_back(void);
 extern void copy_write_out(const char *path, int fd, off_t from, off_t len);
 /* The copy, durably. An error makes it void. */
 extern void copy_sync(const char *directory);
+/* Read until `len` bytes are there or the file ends. Returns the number of bytes. */
+extern size_t copy_read(const char *path, int fd, void *data, size_t len, off_t offset);
+extern void copy_write_text(const char *path, const char *text);
+/* These two succeed if the directory is already absent or present. */
+extern void copy_remove_tree(const char *path);
+extern void copy_make_directory(const char *path);
+/* The names in a directory; NIL if there is no such directory. */
+extern List *copy_list_directory(const char *path, int elevel);
 extern uint64 copy_free_bytes(const char *directory);
 /*
  * While messages of a megabyte come and go: malloc keeps their pages, for getting new ones from the

@@ -88,6 +88,62 @@ void copy_sync(const char *directory)
 	walk(directory, true);
 }
 
+size_t copy_read(const char *path, int fd, void *data, size_t len, off_t offset)
+{
+	size_t done = 0;
+
+	while (done < len)
+	{
+		ssize_t n = pg_pread(fd, (char *) data + done, len - done, offset + (off_t) done);
+
+		if (n == 0)
+			break;
+		if (n < 0 && errno != EINTR)
+			ereport(ERROR,
+					(errcode_for_file_access(), errmsg("could not read file \"%s\": %m", path)));
+		done += (size_t) Max(n, 0);
+	}
+	return done;
+}
+
+void copy_write_text(const char *path, const char *text)
+{
+	FILE *file = AllocateFile(path, "w");
+
+	if (file == NULL || fputs(text, file) < 0 || FreeFile(file) != 0)
+		ereport(ERROR,
+				(errcode_for_file_access(), errmsg("could not write file \"%s\": %m", path)));
+}
+
+void copy_remove_tree(const char *path)
+{
+	if (access(path, F_OK) == 0 && !rmtree(path, true))
+		ereport(ERROR,
+				(errcode_for_file_access(), errmsg("could not remove directory \"%s\"", path)));
+}
+
+void copy_make_directory(const char *path)
+{
+	if (MakePGDirectory(path) != 0 && errno != EEXIST)
+		ereport(ERROR,
+				(errcode_for_file_access(), errmsg("could not create directory \"%s\": %m", path)));
+}
+
+List *copy_list_directory(const char *path, int elevel)
+{
+	DIR *dir = AllocateDir(path);
+	struct dirent *entry;
+	List *names = NIL;
+
+	if (dir == NULL && (errno == ENOENT || errno == ENOTDIR))
+		return NIL;
+	while ((entry = ReadDirExtended(dir, path, elevel)) != NULL)
+		if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0)
+			names = lappend(names, pstrdup(entry->d_name));
+	FreeDir(dir);
+	return names;
+}
+
 uint64 copy_free_bytes(const char *directory)
 {
 	struct statvfs fs;

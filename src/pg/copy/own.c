@@ -1,108 +1,274 @@
 /*
- * own.c: what this server has that no copy of another one brings: databases and heap tables of its
- * own.
+ * own.c: finds what only this server has and a copy would destroy.
  *
- * A copy replaces the whole server, so a server with such things gets none until somebody has
- * moved them, or says that they may go.
+ * A copy replaces the transaction IDs, role OIDs and WAL that the pages of other databases refer
+ * to, so those databases cannot stay. A server with objects of its own therefore receives no copy
+ * until the user has moved them or has allowed discarding them. What a copy keeps is in clean.c
+ * and tablespaces.c.
+ *
+ * Invariants:
+ * 1. A refusal lists everything that was found, or says how much it has omitted.
+ * 2. The check runs before the first file is requested, and again before the copy is sealed.
  */
-#include "copy/receiver.h"
+#include "copy/prepare.h"
 
-#include <dirent.h>
-
-#include "access/genam.h"
-#include "access/heapam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
-#include "access/tableam.h"
-#include "access/transam.h"
 #include "access/xact.h"
-#include "catalog/dependency.h"
-#include "catalog/pg_am.h"
-#include "catalog/pg_class.h"
-#include "catalog/pg_database.h"
+#include "background.h"
+#include "executor/spi.h"
 #include "miscadmin.h"
-#include "storage/fd.h"
+#include "rights.h"
+#include "shmem.h"
+#include "tcop/tcopprot.h"
 #include "utils/builtins.h"
-#include "utils/lsyscache.h"
-#include "utils/rel.h"
+#include "utils/guc.h"
 #include "utils/snapmgr.h"
 
+/* Leaves room for the number of omitted objects. */
+#define LIST_BYTES (COPY_DETAIL_BYTES - 100)
+
+PGDLLEXPORT void nodedb_copy_inspector_main(Datum arg);
+
+#define IS_STANDARD "datname IN ('postgres', 'template1')"
+
+static const char server_objects[] =
+	"SELECT pg_catalog.format('database %I', datname) FROM pg_catalog.pg_database "
+	"WHERE datname NOT IN ('template0', pg_catalog.current_database()) AND NOT (" IS_STANDARD
+	" AND datallowconn) "
+	"UNION ALL SELECT pg_catalog.format('subscription %I', subname) "
+	"FROM pg_catalog.pg_subscription "
+	"UNION ALL SELECT pg_catalog.format('prepared transaction %L', gid) "
+	"FROM pg_catalog.pg_prepared_xacts "
+	"UNION ALL SELECT pg_catalog.format('replication origin %I', roname) "
+	"FROM pg_catalog.pg_replication_origin WHERE NOT pg_catalog.starts_with(roname, 'pg_')";
+
+static const char local_objects[] =
+	"SELECT pg_catalog.pg_describe_object(c.tableoid, c.oid, 0) FROM pg_catalog.pg_class c "
+	"WHERE c.relpersistence <> 't' AND " OWN_TABLE " "
+	"UNION ALL SELECT pg_catalog.pg_describe_object(s.tableoid, s.oid, 0) "
+	"FROM pg_catalog.pg_foreign_server s WHERE " OWN_NOT_IN_EXTENSION(
+		"pg_foreign_server",
+		"s.oid") " UNION ALL SELECT pg_catalog.pg_describe_object(w.tableoid, w.oid, 0) "
+				 "FROM pg_catalog.pg_foreign_data_wrapper w WHERE " OWN_NOT_IN_EXTENSION(
+					 "pg_foreign_data_wrapper", "w.oid");
+
 /*
- * Of a database that every server has, and to which we are not connected: files that initdb did
- * not make.
+ * In a standard database: everything that initdb did not create, without temporary objects and
+ * parts of other objects. The kinds after pg_depend may have no dependency.
  */
-static bool has_objects(Oid database)
-{
-	char path[64];
-	DIR *dir;
-	struct dirent *entry;
-	bool found = false;
+static const char created_objects[] =
+	"SELECT pg_catalog.format('%s in database %I', pg_catalog.pg_describe_object(classid, objid, "
+	"0), pg_catalog.current_database()) FROM ("
+	"SELECT classid, objid FROM pg_catalog.pg_depend "
+	"UNION SELECT tableoid, oid FROM pg_catalog.pg_class "
+	"UNION SELECT tableoid, oid FROM pg_catalog.pg_proc "
+	"UNION SELECT tableoid, oid FROM pg_catalog.pg_extension "
+	"UNION SELECT tableoid, oid FROM pg_catalog.pg_publication "
+	"UNION SELECT tableoid, oid FROM pg_catalog.pg_default_acl "
+	"UNION SELECT tableoid, oid FROM pg_catalog.pg_cast "
+	"UNION SELECT tableoid, oid FROM pg_catalog.pg_foreign_data_wrapper "
+	"UNION SELECT tableoid, oid FROM pg_catalog.pg_namespace "
+	"WHERE NOT pg_catalog.starts_with(nspname, 'pg_') AND nspname <> 'public' "
+	"UNION SELECT 'pg_catalog.pg_largeobject'::pg_catalog.regclass, oid "
+	"FROM pg_catalog.pg_largeobject_metadata) o "
+	"WHERE (objid >= 16384::pg_catalog.oid "
+	"OR classid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass) "
+	"AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = o.classid "
+	"AND d.objid = o.objid AND (d.deptype IN ('a', 'e', 'i') AND d.objsubid = 0 "
+	"AND d.refobjid <> o.objid "
+	"OR d.refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND d.refobjid IN "
+	"(SELECT oid FROM pg_catalog.pg_namespace WHERE pg_catalog.starts_with(nspname, 'pg_temp_'))))";
 
-	snprintf(path, sizeof(path), "base/%u", database);
-	dir = AllocateDir(path);
-	while ((entry = ReadDir(dir, path)) != NULL)
-		found |= strtoul(entry->d_name, NULL, 10) >= FirstNormalObjectId;
-	FreeDir(dir);
+/* ---- queries ---- */
+
+List *own_query(const char *query)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	List *rows = NIL;
+	Rights before;
+
+	/* Among them local reads: a node that needs a copy cannot wait for the cluster. */
+	background_settings();
+	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
+	SetCurrentStatementStartTimestamp();
+	StartTransactionCommand();
+	PushActiveSnapshot(GetTransactionSnapshot());
+	before = rights_of_nodedb(NULL);
+	if (SPI_connect() != SPI_OK_CONNECT || SPI_execute(query, true, 0) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not run query: %s", query);
+	MemoryContextSwitchTo(caller);
+	for (uint64 i = 0; i < SPI_processed; i++)
+	{
+		TupleDesc columns = SPI_tuptable->tupdesc;
+		char **row = palloc(sizeof(char *) * columns->natts);
+
+		for (int column = 0; column < columns->natts; column++)
+			row[column] = SPI_getvalue(SPI_tuptable->vals[i], columns, column + 1);
+		rows = lappend(rows, row);
+	}
+	SPI_finish();
+	rights_back(&before);
+	PopActiveSnapshot();
+	CommitTransactionCommand();
+	MemoryContextSwitchTo(caller);
+	return rows;
+}
+
+/* Older versions of the extension's script lack some tables. */
+static bool has_table(const char *name)
+{
+	return own_query(psprintf("SELECT 1 WHERE pg_catalog.to_regclass('%s') IS NOT NULL", name)) !=
+		   NIL;
+}
+
+/* Append the first column of each row. It is NULL for an object that was dropped meanwhile. */
+static List *add_found(List *found, const char *query)
+{
+	List *rows = own_query(query);
+	ListCell *cell;
+
+	foreach (cell, rows)
+		if (((char **) lfirst(cell))[0] != NULL)
+			found = lappend(found, ((char **) lfirst(cell))[0]);
 	return found;
 }
 
-static char *own_database(void)
+static char *join_found(List *found, int bytes_max)
 {
-	Relation rel = table_open(DatabaseRelationId, AccessShareLock);
-	TableScanDesc scan = table_beginscan_catalog(rel, 0, NULL);
-	HeapTuple row;
-	char *found = NULL;
+	StringInfoData text;
+	ListCell *cell;
 
-	while (found == NULL && HeapTupleIsValid(row = heap_getnext(scan, ForwardScanDirection)))
+	initStringInfo(&text);
+	foreach (cell, found)
 	{
-		Form_pg_database form = (Form_pg_database) GETSTRUCT(row);
-
-		if (form->oid != MyDatabaseId &&
-			(form->oid >= FirstNormalObjectId || has_objects(form->oid)))
-			found = psprintf("database %s", quote_identifier(NameStr(form->datname)));
+		if (text.len + (int) strlen(lfirst(cell)) + 2 > bytes_max)
+		{
+			appendStringInfo(&text, "%s%d more objects", text.len > 0 ? " and " : "",
+							 list_length(found) - foreach_current_index(cell));
+			break;
+		}
+		appendStringInfo(&text, "%s%s", text.len > 0 ? ", " : "", (char *) lfirst(cell));
 	}
-	table_endscan(scan);
-	table_close(rel, AccessShareLock);
-	return found;
+	return text.data;
 }
 
-static char *own_table(void)
+/* ---- standard databases: a process can read the catalogs of only one database ---- */
+
+void nodedb_copy_inspector_main(Datum arg)
 {
-	Relation rel = table_open(RelationRelationId, AccessShareLock);
-	TableScanDesc scan = table_beginscan_catalog(rel, 0, NULL);
-	HeapTuple row;
-	char *found = NULL;
+	char *text;
 
-	while (found == NULL && HeapTupleIsValid(row = heap_getnext(scan, ForwardScanDirection)))
+	pqsignal(SIGTERM, die);
+	BackgroundWorkerUnblockSignals();
+	pg_connect_worker(MyBgworkerEntry->bgw_extra);
+	text = join_found(add_found(NIL, created_objects), LIST_BYTES / 3);
+	/* The reader's database may have another encoding. */
+	for (char *c = text; *c != '\0'; c++)
+		if (IS_HIGHBIT_SET(*c))
+			*c = '?';
+	strlcpy(copy_shared->inspection, text, sizeof(copy_shared->inspection));
+	pg_write_barrier();
+	copy_shared->inspected = true;
+}
+
+static List *inspect_database(List *found, const char *name)
+{
+	BackgroundWorkerHandle *inspector;
+
+	copy_shared->inspected = false;
+	if (!background_start_with("nodedb copy inspector", "nodedb_copy_inspector_main", name,
+							   strlen(name) + 1, &inspector))
 	{
-		Form_pg_class form = (Form_pg_class) GETSTRUCT(row);
-
-		if (form->oid >= FirstNormalObjectId && form->relkind == RELKIND_RELATION &&
-			form->relam == HEAP_TABLE_AM_OID && form->relpersistence != RELPERSISTENCE_TEMP &&
-			getExtensionOfObject(RelationRelationId, form->oid) == InvalidOid)
-			found = psprintf("table %s",
-							 quote_qualified_identifier(get_namespace_name(form->relnamespace),
-														NameStr(form->relname)));
+		copy_shared->failure = COPY_FAILURE_REFUSED;
+		ereport(ERROR,
+				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+				 errmsg("could not inspect database \"%s\": no background worker is free", name),
+				 errhint("Increase max_worker_processes.")));
 	}
-	table_endscan(scan);
-	table_close(rel, AccessShareLock);
-	return found;
+	(void) WaitForBackgroundWorkerShutdown(inspector);
+	if (!copy_shared->inspected)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("could not inspect database \"%s\"", name),
+						errhint("The server log has the error.")));
+	pg_read_barrier();
+	return copy_shared->inspection[0] != '\0' ? lappend(found, pstrdup(copy_shared->inspection))
+											  : found;
+}
+
+/* ---- refusals ---- */
+
+static void refuse(List *found, CopyFailure failure, const char *remedy)
+{
+	if (found == NIL)
+		return;
+	copy_shared->failure = failure;
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("a copy would replace what only this server has: %s", join_found(found, 150)),
+			 errdetail("These objects would be lost: %s.", join_found(found, LIST_BYTES)),
+			 errhint("%s, then call nodedb.rebuild(). To discard them, call "
+					 "nodedb.rebuild(discard_own => true).",
+					 remedy)));
 }
 
 void receiver_refuse_own(void)
 {
-	char *own;
+	List *standard;
+	List *found;
+	ListCell *cell;
 
 	if (copy_shared->discard_own)
 		return;
-	StartTransactionCommand();
-	(void) GetTransactionSnapshot();
-	own = own_database();
-	if (own == NULL)
-		own = own_table();
-	copy_shared->refused = own != NULL;
-	if (own != NULL)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("a copy would replace %s, which only this server has", own)));
-	CommitTransactionCommand();
+	found = add_found(NIL, server_objects);
+	/* The slots of the cluster are recreated after a copy. */
+	found = add_found(
+		found, psprintf("SELECT pg_catalog.format('replication slot %%I', slot_name) FROM "
+						"pg_catalog.pg_replication_slots WHERE NOT temporary %s",
+						has_table("nodedb.slots") ? "AND slot_name NOT IN (SELECT name FROM "
+													"nodedb.slots WHERE slot_type = 'logical')"
+												  : ""));
+	standard = add_found(NIL, "SELECT datname FROM pg_catalog.pg_database WHERE " IS_STANDARD
+							  " AND datallowconn AND datname <> pg_catalog.current_database()");
+	foreach (cell, standard)
+		found = inspect_database(found, lfirst(cell));
+	found = add_found(found, local_objects);
+	found = add_found(
+		found, psprintf("SELECT pg_catalog.format('large object %%s', oid) FROM (SELECT oid FROM "
+						"pg_catalog.pg_largeobject_metadata %s) o",
+						has_table("nodedb.large_objects")
+							? "EXCEPT SELECT object FROM nodedb.large_objects"
+							: ""));
+	refuse(found, COPY_FAILURE_REFUSED, "Move these objects to another server or drop them");
+}
+
+/*
+ * A role that the copy lacks was either dropped by the cluster while this node was behind, or never
+ * known to it. In the first case another node has reported the role in nodedb.node_roles.
+ */
+void own_refuse_roles(List *copied)
+{
+	List *found = NIL;
+	List *roles;
+	ListCell *role;
+
+	if (copy_shared->discard_own)
+		return;
+	roles = own_query(psprintf(
+		"SELECT name, pg_catalog.format('role %%I', rolname) FROM (" OWN_ROLES_QUERY ") r %s",
+		has_table("nodedb.node_roles")
+			? psprintf("WHERE rolname NOT IN (SELECT role FROM nodedb.node_roles "
+					   "WHERE node_id <> %u)",
+					   nodedb_shared->self)
+			: ""));
+	foreach (role, roles)
+	{
+		char **row = lfirst(role);
+		bool is_copied = false;
+		ListCell *cell;
+
+		foreach (cell, copied)
+			is_copied |= strcmp(lfirst(cell), row[0]) == 0;
+		if (!is_copied)
+			found = lappend(found, row[1]);
+	}
+	refuse(found, COPY_FAILURE_FINAL, "Create these roles on another node");
 }

@@ -2,292 +2,122 @@
  * ready.c: makes another server's files those of this server, before they take the place of its
  * own.
  *
- * The copy is started beside this server in single-user mode: without a port, a socket, a worker
- * or a rule of authentication. It recovers as after a crash, so its tables are a prefix of the
- * sender's commits. Then it loses what belongs to the sender alone, is shut down, and gets this
- * server's system identifier and a timeline that neither of the two ever had: no standby or
- * archive takes it for one of them.
+ * The copy is started beside this server in single-user mode. It recovers as after a crash, so its
+ * tables are a prefix of the sender's commits. Then it loses what belongs to the sender alone, and
+ * gets this server's tablespaces, data checksum setting, WAL segment size and system identifier,
+ * with a timeline that neither of the two ever had.
  *
- * Each step may be done again after a crash of this process. Nothing is synced before the end, for
- * a crash of the machine makes the copy void (receiver.c).
+ * Invariants:
+ * 1. Recovery can be repeated after a crash of this process. The later steps cannot, so the file
+ *    KEY is absent while they run, and a crash then makes the copy void (receiver.c).
+ * 2. Nothing is synced before the end, because a crash of the machine makes the copy void too.
  */
-#include "copy/receiver.h"
+#include "copy/prepare.h"
 
-#include <signal.h>
-#include <sys/prctl.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include "access/xlog.h"
 #include "access/xlog_internal.h"
-#include "catalog/pg_control.h"
 #include "common/controldata_utils.h"
-#include "libpq/pqsignal.h"
 #include "miscadmin.h"
-#include "postmaster/postmaster.h"
-#include "storage/fd.h"
-#include "storage/latch.h"
-#include "utils/builtins.h"
-#include "utils/guc.h"
-#include "utils/wait_event.h"
+#include "storage/bufpage.h"
 
-#define SCRIPT COPY_INCOMING "/script"
-#define LOG_FILE COPY_INCOMING "/log"
-#define REMAINS_FILE COPY_INCOMING "/remains"
+#define ROLES_FILE COPY_INCOMING "/roles"
+#define HIDDEN_KEY COPY_KEY ".hidden"
+/* The copy is ready. The file contains tablespaces_signature() as of then. */
+#define READY_FILE COPY_INCOMING "/READY"
+#define WAL_FILES COPY_INCOMING "/" COPY_WAL_FILES
 
-/* ---- programs ---- */
-
-/* In the child. It ends with this process, for nobody else would end it. */
-pg_noreturn static void become(char *const *argv, const char *input);
-static void become(char *const *argv, const char *input)
+static void rename_file(const char *from, const char *to)
 {
-	pid_t parent = getppid();
-
-	(void) prctl(PR_SET_PDEATHSIG, SIGKILL);
-	if (getppid() != parent || freopen(input, "r", stdin) == NULL ||
-		freopen(LOG_FILE, "a", stdout) == NULL || dup2(STDOUT_FILENO, STDERR_FILENO) < 0)
-		_exit(127);
-	(void) sigprocmask(SIG_SETMASK, &UnBlockSig, NULL);
-	execv(argv[0], argv);
-	_exit(127);
-}
-
-/* The last line that begins with, or holds, an error. */
-static char *last_error(void)
-{
-	FILE *file = AllocateFile(LOG_FILE, "r");
-	char line[1024];
-	char *found = pstrdup("it said nothing");
-
-	while (file != NULL && fgets(line, sizeof(line), file) != NULL)
-	{
-		const char *at = NULL;
-		static const char *const words[] = {"ERROR: ", "FATAL: ", "PANIC: ", "error: "};
-
-		for (int i = 0; i < lengthof(words) && at == NULL; i++)
-			at = strstr(line, words[i]);
-		if (at == NULL)
-			continue;
-		line[strcspn(line, "\n")] = '\0';
-		found = pstrdup(at);
-	}
-	if (file != NULL)
-		FreeFile(file);
-	return found;
-}
-
-static void run(char *const *argv, const char *input, const char *what)
-{
-	int status = 0;
-	pid_t pid;
-
-	fflush(NULL);
-	pid = fork();
-	if (pid == 0)
-		become(argv, input);
-	if (pid < 0)
-		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("could not start a process: %m")));
-	while (waitpid(pid, &status, WNOHANG) == 0)
-	{
-		if (ProcDiePending)
-			(void) kill(pid, SIGKILL);
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 20,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-	}
-	CHECK_FOR_INTERRUPTS();
-	if (!WIFEXITED(status) || WEXITSTATUS(status) != 0)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("%s: %s", what, last_error()),
-						errdetail("Its output is in \"%s\".", LOG_FILE)));
-}
-
-static char *program(const char *name)
-{
-	char path[MAXPGPATH];
-
-	strlcpy(path, my_exec_path, sizeof(path));
-	get_parent_directory(path);
-	return psprintf("%s/%s", path, name);
-}
-
-/* ---- the copy as a server ---- */
-
-static char *setting(const char *name)
-{
-	const char *value = GetConfigOption(name, false, false);
-
-	return psprintf("%s=%s", name, value != NULL ? value : "");
-}
-
-/* Each command ends with a semicolon and an empty line. The first error ends the server. */
-static void run_sql(const char *script)
-{
-	static const char *const others[] = {"pg_notify",	"pg_serial",   "pg_snapshots",
-										 "pg_dynshmem", "pg_stat_tmp", "pg_subtrans",
-										 "pg_replslot", "pg_stat",	   "pg_wal/archive_status"};
-	FILE *file;
-	char *argv[] = {program("postgres"),
-					"--single",
-					"-j",
-					"-D",
-					psprintf("%s/%s", DataDir, COPY_INCOMING),
-					"-c",
-					"exit_on_error=on",
-					"-c",
-					"fsync=off",
-					"-c",
-					"archive_mode=off",
-					"-c",
-					"logging_collector=off",
-					"-c",
-					"log_destination=stderr",
-					"-c",
-					"log_min_messages=log",
-					"-c",
-					"lc_messages=C",
-					"-c",
-					"statement_timeout=0",
-					"-c",
-					"lock_timeout=60s",
-					"-c",
-					setting("shared_preload_libraries"),
-					"-c",
-					setting("nodedb.database"),
-					"-c",
-					setting("max_prepared_transactions"),
-					"-c",
-					setting("max_connections"),
-					"-c",
-					setting("max_locks_per_transaction"),
-					"-c",
-					setting("wal_level"),
-					"-c",
-					"shared_buffers=128MB",
-					"-c",
-					"max_wal_size=4GB",
-					nodedb_database,
-					NULL};
-
-	for (int i = 0; i < lengthof(others); i++)
-	{
-		char *path = psprintf("%s/%s", COPY_INCOMING, others[i]);
-
-		if (MakePGDirectory(path) != 0 && errno != EEXIST)
-			ereport(ERROR, (errcode_for_file_access(),
-							errmsg("could not create directory \"%s\": %m", path)));
-	}
-	file = AllocateFile(COPY_INCOMING "/postgresql.conf", "w");
-	if (file == NULL || FreeFile(file) != 0 || (file = AllocateFile(SCRIPT, "w")) == NULL ||
-		fputs(script, file) < 0 || FreeFile(file) != 0)
+	if (rename(from, to) != 0)
 		ereport(ERROR, (errcode_for_file_access(),
-						errmsg("could not write a file in \"%s\": %m", COPY_INCOMING)));
-	run(argv, SCRIPT, "the copy does not start");
+						errmsg("could not rename file \"%s\" to \"%s\": %m", from, to)));
 }
 
-/*
- * Asked first: for the raft worker the last entry of each group that the tables show; for us the
- * commands that remove what is the sender's alone and no transaction can remove: other databases,
- * and transactions that were prepared for a commit in two phases.
- */
-static const char vector_query[] = "SELECT group_id, max(index) FROM nodedb.ledger GROUP BY 1";
-static const char remains_query[] =
-	"SELECT pg_catalog.format('ROLLBACK PREPARED %L;', gid) FROM pg_catalog.pg_prepared_xacts "
-	"WHERE database = pg_catalog.current_database()\n"
-	"UNION ALL SELECT pg_catalog.format('DROP DATABASE %I;', datname) FROM pg_catalog.pg_database "
-	"WHERE NOT datistemplate AND datname NOT IN ('postgres', pg_catalog.current_database())";
-
-/* Lines as they are: nothing is quoted or escaped. */
-static char *tell(const char *query, const char *file)
+/* The raft worker needs the last entry of each group that the tables show. */
+static void recover_copy(void)
 {
-	return psprintf("COPY (%s) TO %s (FORMAT csv, DELIMITER ' ', QUOTE E'\\x01');\n\n", query,
-					quote_literal_cstr(psprintf("%s/%s", DataDir, file)));
-}
-
-/*
- * Heap tables are of one node. Subscriptions go without a word to their publisher, which still
- * serves the sender. Settings of the whole server were made by ALTER SYSTEM and are in no table.
- */
-static const char drop_local[] =
-	"DO $$DECLARE t record; BEGIN\n"
-	"FOR t IN SELECT c.oid::pg_catalog.regclass AS name FROM pg_catalog.pg_class c "
-	"JOIN pg_catalog.pg_am a ON a.oid = c.relam\n"
-	"WHERE a.amname = 'heap' AND c.relkind = 'r' AND c.oid >= 16384\n"
-	"AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = "
-	"'pg_catalog.pg_class'::pg_catalog.regclass AND d.objid = c.oid AND d.deptype IN ('e', 'i'))\n"
-	"LOOP EXECUTE 'DROP TABLE IF EXISTS ' || t.name || ' CASCADE'; END LOOP;\n"
-	"FOR t IN SELECT subname FROM pg_catalog.pg_subscription s JOIN pg_catalog.pg_database d ON "
-	"d.oid = s.subdbid WHERE d.datname = pg_catalog.current_database()\n"
-	"LOOP EXECUTE pg_catalog.format('ALTER SUBSCRIPTION %I DISABLE', t.subname);\n"
-	"EXECUTE pg_catalog.format('ALTER SUBSCRIPTION %I SET (slot_name = NONE)', t.subname);\n"
-	"EXECUTE pg_catalog.format('DROP SUBSCRIPTION %I', t.subname); END LOOP;\n"
-	"END$$;\n\n";
-
-static void recover_and_clean(void)
-{
-	StringInfoData script;
-	FILE *file;
-	char line[1024];
-
-	run_sql(
-		psprintf("%s%s", tell(vector_query, COPY_VECTOR_FILE), tell(remains_query, REMAINS_FILE)));
-	initStringInfo(&script);
-	file = AllocateFile(REMAINS_FILE, "r");
-	if (file == NULL)
-		ereport(ERROR,
-				(errcode_for_file_access(), errmsg("could not read what the copy told: %m")));
-	while (fgets(line, sizeof(line), file) != NULL)
-		appendStringInfo(&script, "%s\n", line);
-	FreeFile(file);
-	appendStringInfoString(&script, drop_local);
-	run_sql(script.data);
-}
-
-/* ---- who it is ---- */
-
-static ControlFileData *control_of(const char *directory)
-{
-	bool good;
-	ControlFileData *control = get_controlfile(directory, &good);
-
-	if (!good)
-		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
-						errmsg("the checksum of pg_control in \"%s\" is wrong", directory)));
-	return control;
+	standalone_sql(
+		nodedb_database,
+		psprintf("%s%s%s",
+				 standalone_export(
+					 "SELECT group_id, pg_catalog.max(index) FROM nodedb.ledger GROUP BY 1",
+					 COPY_VECTOR_FILE),
+				 standalone_export("SELECT name FROM (" OWN_ROLES_QUERY ") r", ROLES_FILE),
+				 clean_survey()));
 }
 
 /* A new, empty WAL names the server and the timeline, so it comes last. */
 static void take_identity(void)
 {
-	ControlFileData *copy = control_of(COPY_INCOMING);
+	ControlFileData *copy = standalone_control();
 	TimeLineID timeline = Max(GetWALInsertionTimeLine(), copy->checkPointCopy.ThisTimeLineID) + 1;
+	/* Above the LSNs of the copy's pages, and above what this server has archived. */
+	XLogRecPtr start = Max(copy->checkPoint + copy->xlog_seg_size, GetXLogInsertRecPtr());
 	XLogSegNo segment;
 	char name[MAXFNAMELEN];
-	char *argv[] = {
-		program("pg_resetwal"), "-l", name, "-D", psprintf("%s/%s", DataDir, COPY_INCOMING), NULL};
+	char *argv[] = {standalone_program("pg_resetwal"),
+					psprintf("--wal-segsize=%d", wal_segment_size >> 20),
+					"-l",
+					name,
+					"-D",
+					psprintf("%s/%s", DataDir, COPY_INCOMING),
+					NULL};
+	List *written;
+	ListCell *cell;
 
 	if (copy->state != DB_SHUTDOWNED)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("the copy was not shut down")));
-	XLByteToSeg(copy->checkPointCopy.redo, segment, copy->xlog_seg_size);
-	XLogFileName(name, timeline, segment + 1, copy->xlog_seg_size);
+	if (DataChecksumsEnabled() && copy->data_checksum_version == 0)
+		pages_set_checksums();
+	copy->data_checksum_version = DataChecksumsEnabled() ? PG_DATA_CHECKSUM_VERSION : 0;
 	copy->system_identifier = GetSystemIdentifier();
 	update_controlfile(COPY_INCOMING, copy, false);
-	run(argv, "/dev/null", "the copy gets no WAL of its own");
+	XLByteToSeg(start, segment, wal_segment_size);
+	XLogFileName(name, timeline, segment + 1, wal_segment_size);
+	standalone_run(argv, "/dev/null", "could not create the WAL of the copy");
+
+	copy_make_directory(WAL_FILES);
+	written = copy_list_directory(COPY_INCOMING "/" XLOGDIR, ERROR);
+	foreach (cell, written)
+		if (IsXLogFileName((char *) lfirst(cell)))
+			rename_file(psprintf("%s/%s/%s", COPY_INCOMING, XLOGDIR, (char *) lfirst(cell)),
+						psprintf("%s/%s", WAL_FILES, (char *) lfirst(cell)));
+	copy_remove_tree(COPY_INCOMING "/" XLOGDIR);
+	archive_write_history(WAL_FILES, timeline);
 }
 
 void receiver_make_ready(void)
 {
-	if (takeover_sealed())
+	char *tablespaces;
+
+	if (takeover_sealed() || access(READY_FILE, F_OK) == 0)
 		return;
 	copy_step(&copy_shared->in, COPY_RECOVERING);
-	/*
-	 * It is this server already when a crash came behind the last start: then its WAL is not, and
-	 * it cannot start.
-	 */
-	if (control_of(COPY_INCOMING)->system_identifier != GetSystemIdentifier())
-		recover_and_clean();
+	recover_copy();
+	own_refuse_roles(standalone_import(ROLES_FILE));
+	rename_file(COPY_KEY, HIDDEN_KEY);
+	tablespaces = tablespaces_signature();
+	clean_copy();
 	take_identity();
+	tablespaces_link();
 	copy_step(&copy_shared->in, COPY_SYNCING);
 	takeover_prepare();
+	copy_write_text(READY_FILE, tablespaces);
+	rename_file(HIDDEN_KEY, COPY_KEY);
+}
+
+void receiver_seal(void)
+{
+	List *lines = standalone_import(READY_FILE);
+
+	if (lines == NIL || strcmp(linitial(lines), tablespaces_signature()) != 0)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("the tablespaces of this server changed during the copy")));
+	/* The old timeline ends here, and only complete segments are archived. */
+	if (XLogArchivingActive())
+		XLogFlush(RequestXLogSwitch(false));
+	takeover_seal();
 }

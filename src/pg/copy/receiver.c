@@ -5,7 +5,7 @@
  * twice.
  *
  * Invariants:
- * 1. Nothing outside COPY_INCOMING is written.
+ * 1. Nothing is written outside of directories that are named COPY_INCOMING.
  * 2. The file KEY in it names the copy and the boot of this machine. What was answered lies in the
  *    kernel's memory at least, so a copy goes on after any crash but the machine's.
  * 3. ALL says that every piece has come: from then on nobody sends any more.
@@ -92,22 +92,6 @@ CopyRest receiver_rest(uint8 key[WIRE_COPY_KEY_BYTES], NdNodeId *peer)
 	return access(ALL_FILE, F_OK) == 0 ? COPY_REST_ALL : COPY_REST_SOME;
 }
 
-static void write_text(const char *path, const char *text)
-{
-	FILE *file = AllocateFile(path, "w");
-
-	if (file == NULL || fputs(text, file) < 0 || FreeFile(file) != 0)
-		ereport(ERROR,
-				(errcode_for_file_access(), errmsg("could not write file \"%s\": %m", path)));
-}
-
-static void remove_tree(const char *path)
-{
-	if (access(path, F_OK) == 0 && !rmtree(path, true))
-		ereport(ERROR,
-				(errcode_for_file_access(), errmsg("could not remove directory \"%s\"", path)));
-}
-
 static void begin(void)
 {
 	char *key = key_text(copy_shared->in_key, copy_shared->in.peer);
@@ -115,17 +99,21 @@ static void begin(void)
 
 	if (strcmp(key_here(), key) == 0)
 		return;
-	remove_tree(COPY_REPLACED);
-	remove_tree(COPY_INCOMING);
+	takeover_remove(COPY_REPLACED);
+	takeover_remove(COPY_INCOMING);
 	if (MakePGDirectory(COPY_INCOMING) != 0)
 		ereport(ERROR, (errcode_for_file_access(),
 						errmsg("could not create directory \"%s\": %m", COPY_INCOMING)));
 	trouble = takeover_trouble();
-	copy_shared->refused = trouble != NULL;
 	if (trouble != NULL)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("this server cannot be given a copy: %s", trouble)));
-	write_text(COPY_KEY, key);
+	{
+		copy_shared->failure = COPY_FAILURE_REFUSED;
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this server cannot be given a copy: %s", trouble),
+				 errhint("Correct the layout of the data directory, then call nodedb.rebuild().")));
+	}
+	copy_write_text(COPY_KEY, key);
 }
 
 /* ---- pieces ---- */
@@ -224,7 +212,7 @@ static bool take(CopySlot *slot)
 	}
 	if (status == ND_OK && m.kind == WIRE_COPY_END)
 	{
-		write_text(ALL_FILE, "");
+		copy_write_text(ALL_FILE, "");
 		judge(slot, WIRE_COPY_OK, NULL);
 		return true;
 	}
@@ -318,6 +306,7 @@ void nodedb_copy_receiver_main(Datum arg)
 	BackgroundWorkerUnblockSignals();
 	copy_stand_back();
 	pg_connect_worker(nodedb_database);
+	MemoryContextSwitchTo(TopMemoryContext); /* the process ends with the copy */
 	before_shmem_exit(at_exit, (Datum) 0);
 	PG_TRY();
 	{
@@ -337,7 +326,7 @@ void nodedb_copy_receiver_main(Datum arg)
 		STOP_EVENT("copy-ready");
 		await_approval();
 		receiver_refuse_own(); /* it may have got something meanwhile */
-		takeover_seal();
+		receiver_seal();
 		STOP_EVENT("copy-sealed");
 		copy_end(&copy_shared->in, COPY_READY);
 		enter(COPY_IN_SEALED);
@@ -349,6 +338,10 @@ void nodedb_copy_receiver_main(Datum arg)
 		MemoryContextSwitchTo(TopMemoryContext);
 		edata = CopyErrorData();
 		copy_trouble(&copy_shared->in, "%s", edata->message);
+		copy_failure_describe(edata);
+		/* The next attempt has another key, so these files would only occupy the disk. */
+		if (takeover_abandoned() == NULL)
+			takeover_remove(COPY_INCOMING);
 		PG_RE_THROW();
 	}
 	PG_END_TRY();
@@ -360,5 +353,5 @@ void nodedb_copy_cleaner_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
 	copy_stand_back();
-	remove_tree(COPY_REPLACED);
+	takeover_remove(COPY_REPLACED);
 }

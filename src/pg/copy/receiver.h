@@ -8,10 +8,12 @@
 #include "copy/takeover.h"
 
 /*
- * All files are here: make them those of this server, and seal them (ready.c). Errors out; may be
+ * All files are here: make them those of this server (ready.c). Errors out; may be
  * called again.
  */
 extern void receiver_make_ready(void);
+/* The copy is ready and approved: from now on the next start takes it over. */
+extern void receiver_seal(void);
 
 /* Errors out when a copy would replace what only this server has (own.c). */
 extern void receiver_refuse_own(void);

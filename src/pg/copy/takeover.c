@@ -15,16 +15,19 @@
  *    start
  *    after a crash goes on where it ended.
  * 3. Each exchange is atomic (RENAME_EXCHANGE): pg_control is there at every moment.
- * 4. "global" goes first and "pg_wal" last. pg_control then names a timeline that this server
- *    never
+ * 4. "global" goes first and the WAL last. pg_control then names a timeline that this server never
  *    had, so a server that is started half-way without this library finds no checkpoint and refuses.
+ * 5. Nothing is renamed across file systems. What belongs in pg_wal or in a tablespace waits in a
+ *    directory COPY_INCOMING there. pg_wal itself stays, so it may be a link or a mount point.
+ * 6. The takeover commits by renaming COPY_INCOMING to COPY_REPLACED. If a step before that fails,
+ *    COMPLETE becomes ABANDONED and all steps are undone. The old tables still fit the replicated
+ *    log then, because only a start with the new tables changes the log.
  */
 #include "nodedb.h"
 
 #include "copy/copy.h"
 #include "copy/takeover.h"
 
-#include <dirent.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <sys/shm.h>
@@ -32,12 +35,18 @@
 #include <unistd.h>
 
 #include "access/xlog.h"
-#include "common/file_utils.h"
+#include "access/xlog_internal.h"
+#include "common/relpath.h"
 #include "miscadmin.h"
+#include "storage/copydir.h"
 #include "storage/fd.h"
 #include "storage/ipc.h"
 
 #define MARK "NEW"
+#define COMPLETE COPY_INCOMING "/" COPY_COMPLETE
+#define ABANDONED COPY_INCOMING "/ABANDONED" /* contains the reason */
+#define WAL_FILES COPY_INCOMING "/" COPY_WAL_FILES
+#define STAGED_WAL XLOGDIR "/" COPY_INCOMING
 
 #ifndef RENAME_EXCHANGE
 #define RENAME_EXCHANGE 2
@@ -49,16 +58,25 @@
  */
 static const char *const directories[] = {
 	"global",	   "base",		"pg_xact",	  "pg_multixact", "pg_subtrans", "pg_commit_ts",
-	"pg_twophase", "pg_tblspc", "pg_logical", "pg_stat",	  "pg_replslot", "pg_wal"};
+	"pg_twophase", "pg_tblspc", "pg_logical", "pg_stat",	  "pg_replslot"};
+
+/* Two directories that are exchanged. */
+typedef struct Exchange
+{
+	char *staged;
+	char *live;
+} Exchange;
 
 static shmem_startup_hook_type prev_shmem_startup = NULL;
 
-static bool there(const char *directory, const char *name, const char *file)
+static bool exists(const char *path)
 {
-	char path[MAXPGPATH];
-
-	snprintf(path, sizeof(path), "%s/%s%s%s", directory, name, file[0] ? "/" : "", file);
 	return access(path, F_OK) == 0;
+}
+
+static char *mark_of(const char *directory)
+{
+	return psprintf("%s/%s", directory, MARK);
 }
 
 static int exchange(const char *a, const char *b)
@@ -66,54 +84,243 @@ static int exchange(const char *a, const char *b)
 	return renameat2(AT_FDCWD, a, AT_FDCWD, b, RENAME_EXCHANGE);
 }
 
-static void sync_both(void)
+/* The locations of the tablespaces in this pg_tblspc. In-place tablespaces move with pg_tblspc. */
+static List *list_locations(const char *links)
 {
-	fsync_fname(".", true);
-	fsync_fname(COPY_INCOMING, true);
+	List *names = copy_list_directory(links, LOG);
+	List *locations = NIL;
+	ListCell *cell;
+
+	foreach (cell, names)
+	{
+		char target[MAXPGPATH];
+		ssize_t len =
+			readlink(psprintf("%s/%s", links, (char *) lfirst(cell)), target, sizeof(target) - 1);
+
+		if (len > 0)
+			locations = lappend(locations, psprintf("%s%.*s", target[0] == '/' ? "" : "pg_tblspc/",
+													(int) len, target));
+	}
+	return locations;
+}
+
+static List *add_exchange(List *exchanges, const char *parent, const char *name)
+{
+	Exchange *e = palloc(sizeof(Exchange));
+
+	e->staged = psprintf("%s/%s/%s", parent, COPY_INCOMING, name);
+	e->live = psprintf("%s/%s", parent, name);
+	return lappend(exchanges, e);
+}
+
+/* The same list before, during and after a takeover. */
+static List *list_exchanges(void)
+{
+	List *locations = list_locations(
+		exists(mark_of(COPY_INCOMING "/pg_tblspc")) ? COPY_INCOMING "/pg_tblspc" : "pg_tblspc");
+	List *exchanges = NIL;
+	ListCell *cell;
+
+	for (int i = 0; i < lengthof(directories); i++)
+		exchanges = add_exchange(exchanges, ".", directories[i]);
+	foreach (cell, locations)
+		exchanges = add_exchange(exchanges, lfirst(cell), TABLESPACE_VERSION_DIRECTORY);
+	/* A copy that release 0.5 or earlier has sealed brings a whole pg_wal. */
+	if (exists(COPY_INCOMING "/" XLOGDIR))
+		exchanges = add_exchange(exchanges, ".", XLOGDIR);
+	return exchanges;
 }
 
 bool takeover_sealed(void)
 {
-	return there(COPY_INCOMING, COPY_COMPLETE, "");
+	return exists(COMPLETE);
 }
 
-/* ---- the postmaster ---- */
+char *takeover_abandoned(void)
+{
+	FILE *file = AllocateFile(ABANDONED, "r");
+	char reason[WIRE_COPY_TEXT_MAX];
+
+	if (file == NULL)
+		return NULL;
+	if (fgets(reason, sizeof(reason), file) == NULL)
+		strlcpy(reason, "see the server log", sizeof(reason));
+	FreeFile(file);
+	return pstrdup(reason);
+}
+
+/* ---- the postmaster: its steps return NULL or what has failed, because an ERROR would end it ---- */
+
+static char *sync_directory(const char *path)
+{
+	return fsync_fname_ext(path, true, false, LOG) == 0
+			   ? NULL
+			   : psprintf("could not fsync directory \"%s\"", path);
+}
+
+static char *exchange_durably(const Exchange *e)
+{
+	char *failure;
+
+	if (exchange(e->staged, e->live) != 0)
+		return psprintf("could not exchange \"%s\" and \"%s\": %m", e->staged, e->live);
+	failure = sync_directory(psprintf("%s/..", e->live));
+	return failure != NULL ? failure : sync_directory(psprintf("%s/..", e->staged));
+}
+
+static char *install_wal(void)
+{
+	List *names = copy_list_directory(WAL_FILES, LOG);
+	ListCell *cell;
+
+	if (names == NIL && !exists(COPY_INCOMING "/" XLOGDIR))
+		return psprintf("could not find the WAL of the copy in \"%s\"", WAL_FILES);
+	foreach (cell, names)
+	{
+		char *staged = psprintf("%s/%s", STAGED_WAL, (char *) lfirst(cell));
+		char *live = psprintf("%s/%s", XLOGDIR, (char *) lfirst(cell));
+
+		if (rename(staged, live) != 0 && (errno != ENOENT || !exists(live)))
+			return psprintf("could not rename \"%s\" to \"%s\": %m", staged, live);
+	}
+	return sync_directory(XLOGDIR);
+}
+
+static char *install_copy(void)
+{
+	List *exchanges = list_exchanges();
+	char *failure = NULL;
+	ListCell *cell;
+
+	foreach (cell, exchanges)
+	{
+		const Exchange *e = lfirst(cell);
+
+		if (exists(mark_of(e->staged)))
+			failure = exchange_durably(e);
+		else if (!exists(e->staged))
+			failure = psprintf("could not find directory \"%s\"", e->staged);
+		if (failure != NULL)
+			return failure;
+	}
+	failure = install_wal();
+	if (failure == NULL && rename(COPY_INCOMING, COPY_REPLACED) != 0)
+		failure = psprintf("could not rename \"%s\" to \"%s\": %m", COPY_INCOMING, COPY_REPLACED);
+	return failure;
+}
+
+static void require_step(const char *failure)
+{
+	if (failure != NULL)
+		ereport(FATAL,
+				(errcode(ERRCODE_IO_ERROR),
+				 errmsg("could not return to the files that this server had before a copy: %s",
+						failure),
+				 errhint("No file is lost. Correct the cause and start the server.")));
+}
+
+static void roll_back(void)
+{
+	List *names = copy_list_directory(WAL_FILES, LOG);
+	List *exchanges = list_exchanges();
+	ListCell *cell;
+
+	(void) unlink(COPY_KEY);
+	foreach (cell, names)
+		(void) unlink(psprintf("%s/%s", XLOGDIR, (char *) lfirst(cell)));
+	for (int i = list_length(exchanges) - 1; i >= 0; i--)
+	{
+		const Exchange *e = list_nth(exchanges, i);
+
+		if (exists(mark_of(e->live)) && !exists(mark_of(e->staged)))
+			require_step(exchange_durably(e));
+	}
+}
+
+static void abandon_copy(const char *reason)
+{
+	FILE *file;
+
+	ereport(WARNING, (errmsg("nodedb could not take over the copy: %s", reason),
+					  errdetail("The server starts with the files that it had before.")));
+	if (rename(COMPLETE, ABANDONED) != 0)
+		require_step(psprintf("could not rename \"%s\": %m", COMPLETE));
+	require_step(sync_directory(COPY_INCOMING));
+	file = AllocateFile(ABANDONED, "w");
+	if (file != NULL)
+	{
+		(void) fputs(reason, file);
+		FreeFile(file);
+	}
+	roll_back();
+}
+
+/*
+ * Segments of the old timeline stay only until they are archived. The others include recycled ones,
+ * whose stale content a checkpoint would otherwise send to the archive.
+ */
+static void remove_old_wal(void)
+{
+	List *added = copy_list_directory(COPY_REPLACED "/" COPY_WAL_FILES, LOG);
+	List *names = copy_list_directory(XLOGDIR, LOG);
+	const char *first = NULL;
+	ListCell *cell;
+
+	foreach (cell, added)
+		if (IsXLogFileName((char *) lfirst(cell)))
+			first = lfirst(cell);
+	if (first == NULL)
+		return;
+	foreach (cell, names)
+	{
+		const char *name = lfirst(cell);
+
+		if (!IsXLogFileName(name) || strcmp(name, first) >= 0 ||
+			exists(psprintf("%s/archive_status/%s.ready", XLOGDIR, name)))
+			continue;
+		(void) unlink(psprintf("%s/%s", XLOGDIR, name));
+		(void) unlink(psprintf("%s/archive_status/%s.done", XLOGDIR, name));
+	}
+	if (exists(XLOGDIR "/summaries"))
+		(void) rmtree(XLOGDIR "/summaries", false);
+}
+
+/* What follows the commit. A failure leaves only garbage, and the next start repeats these steps. */
+static void finish_takeover(void)
+{
+	List *exchanges;
+	List *locations;
+	ListCell *cell;
+
+	if (exists(COPY_INCOMING) || !exists(COPY_REPLACED))
+		return;
+	/* The marks and the old WAL are needed for as long as a crash could undo the commit. */
+	fsync_fname(".", true);
+	exchanges = list_exchanges();
+	foreach (cell, exchanges)
+		(void) unlink(mark_of(((Exchange *) lfirst(cell))->live));
+	(void) unlink(mark_of(XLOGDIR));
+	locations = list_locations("pg_tblspc");
+	foreach (cell, locations)
+		(void) rename(psprintf("%s/%s", (char *) lfirst(cell), COPY_INCOMING),
+					  psprintf("%s/%s", (char *) lfirst(cell), COPY_REPLACED));
+	if (exists(STAGED_WAL))
+		remove_old_wal();
+	(void) rmdir(STAGED_WAL);
+}
 
 static void take_over(void)
 {
-	char path[MAXPGPATH];
+	char *failure;
 
 	ereport(LOG, (errmsg("nodedb takes over the copy in \"%s\"", COPY_INCOMING)));
-	for (int i = 0; i < lengthof(directories); i++)
+	failure = install_copy();
+	if (failure != NULL)
 	{
-		if (!there(COPY_INCOMING, directories[i], MARK))
-			continue;
-		/* invariant 4, whatever order the file system writes in */
-		if (i <= 1 || i == lengthof(directories) - 1)
-			sync_both();
-		snprintf(path, sizeof(path), "%s/%s", COPY_INCOMING, directories[i]);
-		if (exchange(path, directories[i]) != 0)
-			ereport(FATAL,
-					(errcode_for_file_access(),
-					 errmsg("could not exchange \"%s\" and \"%s\": %m", path, directories[i]),
-					 errhint("The server's files and those of its copy are both there. Mend "
-							 "the cause and start the server: it goes on.")));
+		abandon_copy(failure);
+		return;
 	}
-	sync_both();
-	for (int i = 0; i < lengthof(directories); i++)
-	{
-		snprintf(path, sizeof(path), "%s/%s", directories[i], MARK);
-		if (unlink(path) != 0 && errno != ENOENT)
-			ereport(FATAL,
-					(errcode_for_file_access(), errmsg("could not remove file \"%s\": %m", path)));
-	}
-	if (rename(COPY_INCOMING, COPY_REPLACED) != 0)
-		ereport(FATAL,
-				(errcode_for_file_access(),
-				 errmsg("could not rename \"%s\" to \"%s\": %m", COPY_INCOMING, COPY_REPLACED),
-				 errhint("If \"%s\" is there already, remove it and start the server.",
-						 COPY_REPLACED)));
-	fsync_fname(".", true);
+	finish_takeover();
 	ereport(LOG,
 			(errmsg("the copy is in place; what was here before is in \"%s\"", COPY_REPLACED)));
 }
@@ -164,61 +371,122 @@ void takeover_init(void)
 {
 	prev_shmem_startup = shmem_startup_hook;
 	shmem_startup_hook = shmem_startup;
-	if (IsUnderPostmaster || !takeover_sealed() || !is_alone(false))
+	if (IsUnderPostmaster || !is_alone(false))
 		return;
-	take_over();
+	if (takeover_sealed())
+		take_over();
+	else if (exists(ABANDONED))
+		roll_back();
+	else
+	{
+		finish_takeover();
+		return;
+	}
 	LocalProcessControlFile(true);
 }
 
 /* ---- the receiver ---- */
 
-const char *takeover_trouble(void)
+static bool is_mount_point(const char *path)
 {
-	struct stat wal;
+	struct statx st;
+	struct statx parent;
+
+	if (statx(AT_FDCWD, path, 0, STATX_TYPE, &st) != 0 ||
+		statx(AT_FDCWD, ".", 0, STATX_TYPE, &parent) != 0)
+		return false; /* the takeover finds out, and rolls back */
+	return (st.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0 ||
+		   st.stx_dev_major != parent.stx_dev_major || st.stx_dev_minor != parent.stx_dev_minor;
+}
+
+/* With two directories that nobody needs. */
+static const char *try_exchange(const char *parent)
+{
+	char *a = psprintf("%s/nodedb_exchange_a", parent);
+	char *b = psprintf("%s/nodedb_exchange_b", parent);
 	const char *trouble = NULL;
 
-	if (lstat("pg_wal", &wal) == 0 && S_ISLNK(wal.st_mode))
-		return "pg_wal is a symbolic link, and a copy cannot take its place";
-	/* Two directories that nobody needs. */
-	if (MakePGDirectory(COPY_INCOMING "/exchange_a") != 0 && errno != EEXIST)
-		return psprintf("could not create a directory in \"%s\": %m", COPY_INCOMING);
-	if (MakePGDirectory("nodedb_exchange_b") != 0 && errno != EEXIST)
-		trouble = psprintf("could not create a directory in the data directory: %m");
-	else if (exchange(COPY_INCOMING "/exchange_a", "nodedb_exchange_b") != 0)
-		trouble = psprintf("the data directory's file system cannot exchange two directories: %m");
-	(void) rmdir(COPY_INCOMING "/exchange_a");
-	(void) rmdir("nodedb_exchange_b");
+	if ((MakePGDirectory(a) != 0 && errno != EEXIST) ||
+		(MakePGDirectory(b) != 0 && errno != EEXIST))
+		trouble = psprintf("could not create a directory in \"%s\": %m", parent);
+	else if (exchange(a, b) != 0)
+		trouble = psprintf("the file system of \"%s\" cannot exchange two directories: %m", parent);
+	(void) rmdir(a);
+	(void) rmdir(b);
 	return trouble;
 }
 
-static void write_mark(const char *path)
+const char *takeover_trouble(void)
 {
-	int fd = OpenTransientFile(path, O_CREAT | O_WRONLY | PG_BINARY);
+	List *parents = lcons(DataDir, list_locations("pg_tblspc"));
+	const char *trouble = NULL;
+	ListCell *cell;
 
-	if (fd < 0 || CloseTransientFile(fd) != 0)
-		ereport(ERROR,
-				(errcode_for_file_access(), errmsg("could not create file \"%s\": %m", path)));
+	for (int i = 0; i < lengthof(directories); i++)
+	{
+		struct stat st;
+
+		if (lstat(directories[i], &st) == 0 && S_ISLNK(st.st_mode))
+			return psprintf("directory \"%s\" is a symbolic link", directories[i]);
+		if (is_mount_point(directories[i]))
+			return psprintf("directory \"%s\" is a mount point", directories[i]);
+	}
+	foreach (cell, parents)
+		if (trouble == NULL)
+			trouble = try_exchange(lfirst(cell));
+	return trouble;
+}
+
+/* It runs in error handling too, so it only warns about what it cannot remove. */
+void takeover_remove(const char *name)
+{
+	List *parents = list_concat(list_locations("pg_tblspc"), list_make2(XLOGDIR, "."));
+	ListCell *cell;
+
+	/* Half of a copy must not pass for a whole one. */
+	if (unlink(psprintf("%s/%s", name, COPY_COMPLETE)) == 0)
+		(void) sync_directory(name);
+	(void) unlink(psprintf("%s/KEY", name));
+	foreach (cell, parents)
+	{
+		char *path = psprintf("%s/%s", (char *) lfirst(cell), name);
+
+		if (exists(path))
+			(void) rmtree(path, true);
+	}
 }
 
 void takeover_prepare(void)
 {
-	char path[MAXPGPATH];
+	List *names = copy_list_directory(WAL_FILES, ERROR);
+	List *locations = list_locations(COPY_INCOMING "/pg_tblspc");
+	List *exchanges;
+	ListCell *cell;
 
-	for (int i = 0; i < lengthof(directories); i++)
+	copy_make_directory(STAGED_WAL);
+	foreach (cell, names)
+		copy_file(psprintf("%s/%s", WAL_FILES, (char *) lfirst(cell)),
+				  psprintf("%s/%s", STAGED_WAL, (char *) lfirst(cell)));
+	copy_write_text(mark_of(COPY_INCOMING "/pg_tblspc"), "");
+	exchanges = list_exchanges();
+	foreach (cell, exchanges)
 	{
-		snprintf(path, sizeof(path), "%s/%s", COPY_INCOMING, directories[i]);
-		if (MakePGDirectory(path) != 0 && errno != EEXIST)
-			ereport(ERROR, (errcode_for_file_access(),
-							errmsg("could not create directory \"%s\": %m", path)));
-		strlcat(path, "/" MARK, sizeof(path));
-		write_mark(path);
+		const Exchange *e = lfirst(cell);
+
+		copy_make_directory(e->staged);
+		copy_write_text(mark_of(e->staged), "");
 	}
-	copy_sync(COPY_INCOMING);
+	locations = list_concat(locations, list_make2(XLOGDIR, "."));
+	foreach (cell, locations)
+	{
+		copy_sync(psprintf("%s/%s", (char *) lfirst(cell), COPY_INCOMING));
+		fsync_fname(lfirst(cell), true);
+	}
 }
 
 void takeover_seal(void)
 {
-	write_mark(COPY_INCOMING "/" COPY_COMPLETE);
-	fsync_fname(COPY_INCOMING "/" COPY_COMPLETE, false);
+	copy_write_text(COMPLETE, "");
+	fsync_fname(COMPLETE, false);
 	fsync_fname(COPY_INCOMING, true);
 }

@@ -20,13 +20,19 @@
 /* From _PG_init of the preloaded library: finishes what an earlier start has begun. */
 extern void takeover_init(void);
 
-/*
- * By the receiver, in this order: can the file system do it? (NULL: yes; else the reason.) Then,
- * with the copy shut down, mark its directories and make all of it durable; then write COMPLETE.
- */
+/* In the copy: the files that are added to this server's pg_wal. */
+#define COPY_WAL_FILES "wal"
+
+/* Why this server's directories cannot be exchanged; NULL if they can. COPY_INCOMING must exist. */
 extern const char *takeover_trouble(void);
+/* With the copy shut down: mark its directories, stage its WAL, and make all of it durable. */
 extern void takeover_prepare(void);
+/* Write COMPLETE. */
 extern void takeover_seal(void);
 extern bool takeover_sealed(void);
+/* The reason why the postmaster has put the old files back; NULL if it has not. */
+extern char *takeover_abandoned(void);
+/* Remove COPY_INCOMING or COPY_REPLACED, in the data directory, in pg_wal and in tablespaces. */
+extern void takeover_remove(const char *name);
 
 #endif

@@ -21,6 +21,7 @@ void copies_turn(void)
 	copy_line_turn();
 	copy_out_turn();
 	copy_in_turn();
+	copy_archive_turn();
 }
 
 void copy_answer(uint64 request_id, const WireCopyMessage *m, WireCopyVerdict verdict,

@@ -11,7 +11,8 @@
  *   TAKING  -> LEAVING  the copy is ready, shows what the seeds ask for, and all members hold what it
  *                       needs: only then it is sealed. This node's sessions end, and then this
  *                       process, as after an error
- *   any     -> LOOKING  it did not work: after a while, with another node
+ *   any     -> LOOKING  it did not work: after a while, with another node, unless the same error
+ *                       repeats (copy/failures.c)
  *
  * What a crash leaves is in receiver.c and takeover.c; here nothing is durable.
  */
@@ -64,11 +65,18 @@ static TimestampTz leaving_since = 0;
 static bool sessions_end = false;
 static bool looked = false;
 static bool resumed = false;
-static bool goes_on = false; /* the copy was under way in the last life of this server */
+static bool has_stopped = false; /* the last attempt was not to be followed by another */
+static bool goes_on = false;	 /* the copy was under way in the last life of this server */
 
 void copies_wanted(void *ctx, NdGroupId group)
 {
-	if (pg_atomic_exchange_u32(&copy_shared->wanted, 1) == 0)
+	CopyFailure stopped = copy_stopped(NULL, NULL);
+
+	copy_shared->log_needs_copy = true;
+	/* A refusal costs no transfer, so it is checked again until the user has removed its cause. */
+	if (stopped != COPY_FAILURE_NONE && stopped != COPY_FAILURE_REFUSED)
+		return;
+	if (pg_atomic_exchange_u32(&copy_shared->wanted, 1) == 0 && stopped == COPY_FAILURE_NONE)
 		ereport(LOG, (errmsg("nodedb: this node needs a copy of another node's tables: what it "
 							 "lacks of group %u is in "
 							 "no log any more",
@@ -165,20 +173,9 @@ static void answer_slots(void)
 
 /* ---- asking ---- */
 
-static void give_up(const char *fmt, ...) pg_attribute_printf(1, 2);
-static void give_up(const char *fmt, ...)
+static void end_attempt(CopyFailure failure, const char *why)
 {
-	char why[WIRE_COPY_TEXT_MAX];
-	va_list args;
-
-	va_start(args, fmt);
-	vsnprintf(why, sizeof(why), fmt, args);
-	va_end(args);
-	if (why[0] != '\0')
-	{
-		copy_trouble(&copy_shared->in, "%s", why);
-		ereport(LOG, (errmsg("nodedb: no copy yet: %s", why), errdetail("It is tried again.")));
-	}
+	copy_trouble(&copy_shared->in, "%s", why);
 	if (copy_shared->in.ended == 0)
 		copy_end(&copy_shared->in, COPY_FAILED);
 	if (receiver != NULL)
@@ -188,13 +185,27 @@ static void give_up(const char *fmt, ...)
 	n_seeds = 0;
 	phase = LOOKING;
 	copy_keep_memory(false);
-	if (copy_shared->refused)
-	{
-		copy_shared->refused = false;
-		pg_atomic_write_u32(&copy_shared->wanted, 0);
-	}
+	has_stopped = copy_failure_count(failure, why);
+	if (has_stopped)
+		ereport(WARNING, (errmsg("nodedb has stopped trying to get a copy: %s", why),
+						  errhint("Correct the cause, then call nodedb.rebuild().")));
+	else
+		ereport(LOG, (errmsg("nodedb: no copy yet: %s", why), errdetail("It is tried again.")));
 	next_try = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), pause_ms);
 	pause_ms = Min(2 * pause_ms, PAUSE_MAX_MS);
+}
+
+/* For reasons that pass by themselves. */
+static void give_up(const char *fmt, ...) pg_attribute_printf(1, 2);
+static void give_up(const char *fmt, ...)
+{
+	char why[WIRE_COPY_TEXT_MAX];
+	va_list args;
+
+	va_start(args, fmt);
+	vsnprintf(why, sizeof(why), fmt, args);
+	va_end(args);
+	end_attempt(COPY_FAILURE_NONE, why);
 }
 
 static uint32 leads(NdNodeId node)
@@ -251,6 +262,7 @@ static const NodeMember *choose(bool leaving)
 static void begin(NdNodeId from, CopyStep step)
 {
 	last_asked = from;
+	copy_shared->failure = COPY_FAILURE_NONE;
 	copy_begin(&copy_shared->in, from, step);
 	pg_atomic_write_u32(&copy_shared->in_state, COPY_IN_BEGUN);
 	copy_keep_memory(true);
@@ -279,6 +291,13 @@ static void look(void)
 	const NodeMember *from;
 	pid_t pid;
 
+	/* A user has asked again. */
+	if (has_stopped && copy_stopped(NULL, NULL) == COPY_FAILURE_NONE)
+	{
+		has_stopped = false;
+		next_try = 0;
+		pause_ms = PAUSE_MIN_MS;
+	}
 	if (GetCurrentTimestamp() < next_try)
 		return;
 	if (receiver != NULL && GetBackgroundWorkerPid(receiver, &pid) != BGWH_STOPPED)
@@ -326,7 +345,11 @@ static bool receiver_failed(void)
 	if (state != COPY_IN_FAILED &&
 		(state == COPY_IN_SEALED || GetBackgroundWorkerPid(receiver, &pid) != BGWH_STOPPED))
 		return false;
-	give_up("%s", copy_shared->in.error[0] != '\0' ? copy_shared->in.error : "the receiver ended");
+	pg_read_barrier();
+	if (copy_shared->failure != COPY_FAILURE_NONE)
+		end_attempt(copy_shared->failure, copy_shared->attempt_error.message);
+	else
+		give_up("the receiver ended");
 	return true;
 }
 
@@ -357,6 +380,7 @@ static void ask(void)
 
 	if (receiver_failed() || state == COPY_IN_BEGUN)
 		return;
+	copy_forget_refusal();
 	/* Every file was here already. */
 	if (state >= COPY_IN_ALL)
 		phase = TAKING;
@@ -499,14 +523,16 @@ static void follow(void)
 	}
 	if (held == ND_COMPACTED)
 	{
-		give_up("the other nodes' logs were cut while the copy was made ready");
+		end_attempt(COPY_FAILURE_ERROR,
+					"the other nodes' logs were cut while the copy was made ready");
 		return;
 	}
 	if (state == COPY_IN_READY && held == ND_OK)
 	{
 		if (!shows_enough())
 		{
-			give_up("the copy's tables are older than the state of its logs");
+			end_attempt(COPY_FAILURE_ERROR,
+						"the copy's tables are older than the state of its logs");
 			return;
 		}
 		pg_atomic_write_u32(&copy_shared->in_state, COPY_IN_APPROVED);
@@ -590,13 +616,12 @@ static void mend_quarantined(void)
 	uint32 others;
 	uint32 voters;
 
-	if (done || !nodedb_auto_rebuild ||
+	if (done || !nodedb_auto_rebuild || copy_stopped(NULL, NULL) != COPY_FAILURE_NONE ||
 		pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_QUARANTINED ||
 		!copy_others_suffice(&others, &voters))
 		return;
 	done = true;
-	copy_shared->discard_own = false;
-	pg_atomic_write_u32(&copy_shared->wanted, 1);
+	copy_request(false);
 	ereport(LOG, (errmsg("nodedb: this node is quarantined, and gets the tables of another one"),
 				  errhint("nodedb.copies shows how far it is.")));
 }
@@ -608,7 +633,15 @@ static void look_around(void)
 	BackgroundWorkerHandle *cleaner;
 
 	if (!looked && access(COPY_INCOMING, F_OK) == 0)
-		pg_atomic_write_u32(&copy_shared->wanted, 1);
+	{
+		const char *abandoned = takeover_abandoned();
+
+		/* Another attempt would restart the server again. */
+		if (abandoned != NULL)
+			end_attempt(COPY_FAILURE_FINAL, abandoned);
+		else
+			pg_atomic_write_u32(&copy_shared->wanted, 1);
+	}
 	looked = true;
 	if (cleaned || !pg_atomic_read_u32(&nodedb_shared->caught_up))
 		return;

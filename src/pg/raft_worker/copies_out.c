@@ -79,7 +79,7 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "the copy is no longer under way");
 	else if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING ||
 			 !pg_atomic_read_u32(&nodedb_shared->caught_up) ||
-			 pg_atomic_read_u32(&copy_shared->wanted))
+			 pg_atomic_read_u32(&copy_shared->wanted) || copy_shared->log_needs_copy)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "its own tables are not up to date");
 	else if (sender_runs())
 		copy_answer(request_id, m, WIRE_COPY_LATER, "it sends a copy to another node");

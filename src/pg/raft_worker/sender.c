@@ -20,7 +20,10 @@
 
 #include "access/xlog.h"
 #include "access/xlog_internal.h"
+#include "access/xlogreader.h"
+#include "access/xlogutils.h"
 #include "catalog/pg_control.h"
+#include "commands/tablespace.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
 #include "postmaster/bgwriter.h"
@@ -338,6 +341,36 @@ static void send_wal(XLogRecPtr from, XLogRecPtr to, TimeLineID timeline)
 	}
 }
 
+/* Replaying CREATE TABLESPACE would make the receiver write to a path of this machine. */
+static void refuse_new_tablespace(XLogRecPtr from, XLogRecPtr to)
+{
+	XLogReaderState *reader = XLogReaderAllocate(wal_segment_size, NULL,
+												 XL_ROUTINE(.page_read = read_local_xlog_page,
+															.segment_open = wal_segment_open,
+															.segment_close = wal_segment_close),
+												 NULL);
+
+	if (reader == NULL)
+		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory")));
+	XLogFlush(to);
+	XLogBeginRead(reader, from);
+	for (uint32 records = 0; reader->EndRecPtr < to; records++)
+	{
+		char *error = NULL;
+
+		if (records % 10000 == 0)
+			turn();
+		if (XLogReadRecord(reader, &error) == NULL)
+			ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
+							errmsg("could not read WAL: %s", error != NULL ? error : "no record")));
+		if (XLogRecGetRmid(reader) == RM_TBLSPC_ID &&
+			(XLogRecGetInfo(reader) & ~XLR_INFO_MASK) == XLOG_TBLSPC_CREATE)
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+							errmsg("a tablespace was created during the copy")));
+	}
+	XLogReaderFree(reader);
+}
+
 /* It is written in place: not read while somebody does. */
 static void send_control(void)
 {
@@ -370,13 +403,16 @@ static void send_copy(void)
 	register_persistent_abort_backup_handler();
 	pg_begin_backup(backup, from, &timeline, &list, tablespaces);
 	copy_step(&copy_shared->out, COPY_FILES);
-	total = sender_files(true);
-	(void) sender_files(false);
+	total = sender_files(true, from);
+	(void) sender_files(false, from);
 	send_seeds();
 	send_control();
+	/* Ending this backup removes the record of the last real one. */
+	(void) copy_backup_is_needed();
 	pg_end_backup(backup, to, &timeline);
 	copy_step(&copy_shared->out, COPY_WAL);
 	send_wal(from, to, timeline);
+	refuse_new_tablespace(from, to);
 	label = pg_backup_label(backup);
 	sender_bytes("backup_label", label, strlen(label));
 	sender_flush();

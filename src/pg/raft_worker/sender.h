@@ -6,6 +6,8 @@
 
 #include "copy/copy.h"
 
+#include "access/xlogdefs.h"
+
 /*
  * Waits for room in the window, and for nodedb.copy_rate. Errors out when the receiver does not
  * want the copy, or is silent.
@@ -18,7 +20,7 @@ extern void sender_flush(void);
  * sender_files.c: the files of this server, as they are, but for pg_control and the WAL. Only
  * counts their bytes when `count`.
  */
-extern uint64 sender_files(bool count);
+extern uint64 sender_files(bool count, XLogRecPtr start);
 extern bool sender_file(const char *path, const char *as); /* false: there is none */
 extern void sender_bytes(const char *as, const void *data, size_t len);
 

@@ -18,15 +18,21 @@
 #include "access/table.h"
 #include "access/tableam.h"
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "access/xlog_internal.h"
 #include "catalog/pg_database.h"
 #include "common/file_utils.h"
+#include "common/relpath.h"
 #include "miscadmin.h"
+#include "storage/bufpage.h"
+#include "storage/checksum.h"
 #include "storage/fd.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
 #define BLOCK (256 * 1024)
+#define PAGE_READS_MAX 5
+#define PAGE_REREAD_US 50000
 
 /* What is in the others is made anew by a start, or belongs to this server alone. */
 static const char *const directories[] = {"global",		  "base",		  "pg_xact",
@@ -34,6 +40,7 @@ static const char *const directories[] = {"global",		  "base",		  "pg_xact",
 										  "pg_tblspc",	  "pg_logical"};
 
 static List *wanted_databases = NIL; /* OIDs */
+static XLogRecPtr backup_start;
 
 /* The replicated one, and those that every server has. */
 static void read_databases(void)
@@ -91,6 +98,9 @@ static bool is_left_out(const char *directory, const char *name)
 		strncmp(name, "pg_internal.init", 16) == 0 || strcmp(name, "pg_control") == 0 ||
 		looks_like_temp_rel_name(name))
 		return true;
+	/* A tablespace's location may also contain the files of other servers. */
+	if (strncmp(directory, "pg_tblspc/", 10) == 0 && strchr(directory + 10, '/') == NULL)
+		return strcmp(name, TABLESPACE_VERSION_DIRECTORY) != 0;
 	/* An unlogged table's rows are gone after any recovery. */
 	if (digits == 0 || strncmp(name + digits, "_init", 5) == 0)
 		return false;
@@ -115,14 +125,42 @@ void sender_bytes(const char *as, const void *data, size_t len)
 	} while (p.offset < len);
 }
 
+/*
+ * A page that has changed since the backup began is replaced by its image in the WAL. A read may
+ * overlap with a write and return a mixture, so a page that looks wrong is read again.
+ */
+static void verify_page(const char *path, int fd, char *page, off_t offset, BlockNumber first_block)
+{
+	BlockNumber block = first_block + (BlockNumber) (offset / BLCKSZ);
+
+	for (int reads = 1;; reads++)
+	{
+		if (PageIsNew(page) ||
+			(PageGetLSN(page) >= backup_start && PageGetLSN(page) <= GetXLogInsertRecPtr()) ||
+			((PageHeader) page)->pd_checksum == pg_checksum_page(page, block))
+			return;
+		if (reads == PAGE_READS_MAX)
+			ereport(ERROR,
+					(errcode(ERRCODE_DATA_CORRUPTED),
+					 errmsg("checksum verification failed in file \"%s\", block %u", path, block)));
+		pg_usleep(PAGE_REREAD_US);
+		/* The file was truncated, which the WAL repeats. */
+		if (copy_read(path, fd, page, BLCKSZ, offset) < BLCKSZ)
+			return;
+	}
+}
+
 bool sender_file(const char *path, const char *as)
 {
 	static uint8 *block = NULL;
 	WireCopyPiece p = {.kind = WIRE_COPY_DATA};
-	int fd = OpenTransientFile(path, O_RDONLY | PG_BINARY);
+	uint32 first_block = 0;
+	bool has_checksums = DataChecksumsEnabled() && copy_file_has_pages(path, &first_block);
+	int fd;
 
 	if (block == NULL)
 		block = MemoryContextAlloc(TopMemoryContext, BLOCK);
+	fd = OpenTransientFile(path, O_RDONLY | PG_BINARY);
 	if (fd < 0 && errno == ENOENT)
 		return false; /* dropped meanwhile */
 	if (fd < 0)
@@ -131,11 +169,10 @@ bool sender_file(const char *path, const char *as)
 	p.data = block;
 	while (true)
 	{
-		ssize_t n = pg_pread(fd, block, BLOCK, (off_t) p.offset);
+		size_t n = copy_read(path, fd, block, BLOCK, (off_t) p.offset);
 
-		if (n < 0)
-			ereport(ERROR,
-					(errcode_for_file_access(), errmsg("could not read file \"%s\": %m", path)));
+		for (size_t at = 0; has_checksums && at + BLCKSZ <= n; at += BLCKSZ)
+			verify_page(path, fd, (char *) block + at, (off_t) (p.offset + at), first_block);
 		p.len = (uint64) n;
 		if (n > 0 || p.offset == 0)
 			sender_put(&p);
@@ -210,10 +247,11 @@ static uint64 walk(const char *directory, bool count)
 	return bytes;
 }
 
-uint64 sender_files(bool count)
+uint64 sender_files(bool count, XLogRecPtr start)
 {
 	uint64 bytes = 0;
 
+	backup_start = start;
 	if (wanted_databases == NIL)
 		read_databases();
 	for (int i = 0; i < lengthof(directories); i++)
