@@ -92,9 +92,11 @@ read_snapshot_keep(Snapshot s)
 
 	*copy = *s;
 	copy->xip = (TransactionId *) (copy + 1);
-	memcpy(copy->xip, s->xip, s->xcnt * sizeof(TransactionId));
+	if (s->xcnt > 0)			/* a snapshot may have NULL for an empty array */
+		memcpy(copy->xip, s->xip, s->xcnt * sizeof(TransactionId));
 	copy->subxip = copy->xip + s->xcnt;
-	memcpy(copy->subxip, s->subxip, subxcnt * sizeof(TransactionId));
+	if (subxcnt > 0)
+		memcpy(copy->subxip, s->subxip, subxcnt * sizeof(TransactionId));
 	copy->subxcnt = (int32) subxcnt;
 	copy->regd_count = 0;
 	copy->active_count = 0;
