@@ -24,6 +24,10 @@ SUDO       := $(if $(filter 0,$(shell id -u)),,sudo)
 WERROR     ?= -Werror
 CLANG_FUZZ ?= clang-14
 B          := build
+# SANITIZE=1 builds the libraries with the sanitizers, for the server of `make test-assert`.
+# A process continues after a report, so that one fault does not hide the next; the test fails because of the server log.
+SANITIZERS := -O1 -fno-omit-frame-pointer -fsanitize=address,undefined -fsanitize-recover=all
+SO_SAN     := $(if $(SANITIZE),$(SANITIZERS))
 P          := $(B)$(if $(filter-out 15,$(PG_MAJOR)),/$(PG_MAJOR))
 
 EXTENSION  = nodedb
@@ -60,7 +64,7 @@ PB_H       := $(addsuffix .h,$(PB))
 # ---- flags ----
 
 STD        := -std=c11 -D_GNU_SOURCE -pthread -fPIC -g -Wall -Wextra -Wno-format-truncation $(WERROR) -Isrc -I$(B)/gen -MMD -MP
-FLAGS_obj  := -O2
+FLAGS_obj  := $(or $(SO_SAN),-O2)
 FLAGS_san  := -O1 -fno-omit-frame-pointer -fsanitize=address,undefined -fno-sanitize-recover=undefined
 FLAGS_mut  := -O2 -DND_MUTANTS
 FLAGS_exp  := -O2 -DND_MUTANTS -DRAFT_MEMBERS_MAX=4 -DRAFT_CONTEXT_MAX=1
@@ -77,8 +81,8 @@ NET_LIBS   := -lgrpc -lgpr -lssl -lcrypto
 # PostgreSQL's own headers do not pass -Wextra without these three.
 # A server that gcc 14 has built names a warning that gcc 12 does not know.
 PG_FLAGS   := $(CPPFLAGS) $(filter-out -Wmissing-variable-declarations,$(CFLAGS)) -std=gnu11 -fPIC -Wextra -Wno-unused-parameter -Wno-sign-compare -Wno-missing-field-initializers \
-	-Wno-declaration-after-statement -Wno-shadow=compatible-local $(WERROR) -Isrc -Isrc/pg -I$(B)/gen -MMD -MP
-SO_FLAGS   := -shared -Wl,-Bsymbolic -Wl,--exclude-libs,libnodedb.a -Wl,--as-needed -Wl,-z,relro -Wl,-z,now
+	-Wno-declaration-after-statement -Wno-shadow=compatible-local $(WERROR) -Isrc -Isrc/pg -I$(B)/gen -MMD -MP $(if $(SANITIZE),-g $(SO_SAN))
+SO_FLAGS   := $(SO_SAN) -shared -Wl,-Bsymbolic -Wl,--exclude-libs,libnodedb.a -Wl,--as-needed -Wl,-z,relro -Wl,-z,now
 
 # ---- rules ----
 
@@ -128,7 +132,7 @@ $(P)/nodedb_worker.so: $(patsubst %.c,$(P)/pg/%.o,$(WORKER_SRC)) $(call objects,
 	$(say)gcc $(SO_FLAGS) -o $@ $(filter %.o,$^) -Wl,--whole-archive $(B)/obj/libnodedb.a -Wl,--no-whole-archive $(NET_LIBS) $(CORE_LIBS)
 
 $(B)/nodedb_logdump: $(call objects,obj,$(wildcard src/tools/logdump*.c)) $(B)/obj/libnodedb.a
-	$(say)gcc -o $@ $^ $(CORE_LIBS)
+	$(say)gcc $(SO_SAN) -o $@ $^ $(CORE_LIBS)
 
 PROGRAMS_BUILT := $(B)/nodedb_logdump
 SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so)
@@ -144,7 +148,7 @@ help:
 	@echo "                 PG=18: for that version of PostgreSQL, beside 15; for deps, all, install and test"
 	@echo "make demo        three nodes on this machine, pgbench on all, one killed; make demo-stop ends it"
 	@echo "make test        everything: dependencies, build, install, unit, trace, simulator and cluster tests"
-	@echo "                 ONLY='unit trace' runs some parts: lint unit corpus transport trace explore sim mutants pg isolation cluster suites newer"
+	@echo "                 ONLY='unit trace' runs some parts: lint unit corpus transport trace explore sim mutants pg isolation cluster upgrade suites newer"
 	@echo "                 T=store runs the tests with that in their name"
 	@echo "make check       the core alone, without a server"
 	@echo "make installcheck  SQL tests on a running server with nodedb loaded (PGHOST, PGPORT)"
@@ -152,7 +156,8 @@ help:
 	@echo "make test-clients  psycopg, pgjdbc, node-postgres and Django on random nodes, two killed (installs them; CLIENTS='jdbc node' some)"
 	@echo "make test-apps   real applications through HAProxy, compared with one plain server (installs them; APPS='gitea redmine' selects some)"
 	@echo "make test-packages  the Debian package, a clone and a tarball installed on systems of their own (root, debootstrap)"
-	@echo "make test-long   twenty kills in a row under load, 100,000 transactions while a node is away; everything on PostgreSQL 18"
+	@echo "make test-assert the cluster tests on PostgreSQL with assertions, nodedb under the sanitizers (builds that server; T='010 030' selects some)"
+	@echo "make test-long   make test with the slow tests included, a short make test-assert, and everything on PostgreSQL 18 (takes hours)"
 	@echo "make workload    random transactions on three nodes with kills for SECONDS (60); SEED=n for one choice, GROUPS=n data groups"
 	@echo "make history     transfers and lists over eight data groups with faults for SECONDS (60), judged as histories; SEED=n likewise"
 	@echo "make sim         simulated clusters on all cores for SIM_SECONDS (60); SEEDS=a..b these"
@@ -303,6 +308,12 @@ test:
 	@mkdir -p $(B)/test-logs
 	@NAME='$(T)' test/run $(ONLY)
 
+# The cluster tests on PostgreSQL with assertions, with nodedb under the sanitizers. The first run needs the network and builds the server.
+test-assert:
+	@test/deps assert
+	@test/assert/run $(T)
+.PHONY: test-assert
+
 # PostgreSQL's own tests; needs the network once, for their sources.
 test-pg:
 	@$(MAKE) --no-print-directory deps
@@ -334,9 +345,7 @@ test-packages:
 test-long:
 	@test/deps long
 	@NODEDB_LONG=1 $(MAKE) --no-print-directory test
-	@test/pg-suite/across-nodes --all
-	@test/differential/run --long --groups 2
-	@NODEDB_RELEASED=0.3 test/t/005_upgrade.py
+	@$(MAKE) --no-print-directory test-assert T=--short
 	@$(MAKE) --no-print-directory test PG=18
 
 workload:

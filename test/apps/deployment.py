@@ -20,6 +20,7 @@ import socket
 import subprocess
 import tempfile
 
+import checked
 import cluster
 import content
 import pq
@@ -267,7 +268,8 @@ class ClusterDeployment(Deployment):
     label = "cluster"
 
     def _start_servers(self, directory):
-        self._cluster = cluster.Cluster(3, directory, conf=LOGGING)
+        self._cluster = checked.Cluster(3, directory, conf=LOGGING,
+                                        tidy="it is compared with a plain server")
         self._cleanup.callback(self._cluster.down)
         self._cluster.up()
         self.servers = list(self._cluster.servers.values())

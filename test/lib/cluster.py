@@ -9,6 +9,7 @@ Invariants:
 3. Nothing is left behind by down().
 4. Nodes are counted from 1. Their ports lie below the range of outgoing connections, so that a stopped node finds its port free again.
 """
+import concurrent.futures
 import glob
 import json
 import os
@@ -24,6 +25,7 @@ import time
 import initdb
 import kept
 import pq
+import untidy
 from postgres import BIN
 DEFAULT_DIR = os.environ.get("NODEDB_DIR", "/tmp/nodedb-demo")
 DATABASE = "nodedb"
@@ -40,7 +42,7 @@ max_connections = 100
 max_worker_processes = 24
 shared_buffers = 128MB
 max_wal_size = 1GB
-log_line_prefix = '%m [%p] %b '
+log_line_prefix = '%m [%p] %e %b '
 """
 NODEDB_CONF = """
 shared_preload_libraries = 'nodedb'
@@ -165,13 +167,14 @@ class Server:
 		self.log = os.path.join(self.dir, "log")
 		self.programs = BIN							# where the "postgres" lies that its next start runs
 		self.sessions = kept.Kept()
+		self.first_oid = None						# for initdb()
 
 	def initdb(self, conf):
 		os.makedirs(self.dir)
 		if os.geteuid() == 0:
 			shutil.chown(self.dir, "postgres", "postgres")
 		own = os.path.exists(os.path.join(self.programs, "initdb"))
-		initdb.make(self.programs if own else BIN, USER, self.data, **as_postgres())
+		initdb.make(self.programs if own else BIN, USER, self.data, self.first_oid, **as_postgres())
 		self.configure(conf)
 
 	def configure(self, conf):
@@ -184,7 +187,16 @@ class Server:
 		with open(os.path.join(self.data, "pg_hba.conf"), "a") as out:
 			out.write("host all all %s trust\nhost replication all %s trust\n" % (network, network))
 
+	def log_crash(self):
+		"""A postmaster cannot log its own crash, so add the line for it."""
+		process = getattr(self, "process", None)
+		if process and (process.poll() or 0) < 0 and process.returncode != -signal.SIGKILL:
+			self.process = None
+			with open(self.log, "a") as log:
+				log.write("postmaster was terminated by signal %d\n" % -process.returncode)
+
 	def start(self):
+		self.log_crash()
 		self._drop_stale_lock()
 		command = [os.path.join(self.programs, "postgres"), "-D", self.data]
 		options = as_postgres()
@@ -324,11 +336,12 @@ class Cluster:
 	nodes: how many; port: the first of the clients' ports (free ones are taken without); conf: lines of postgresql.conf for every node;
 	programs: the folder with the "postgres" of new nodes (released.py has another one); database: the name of the replicated one; init_options: of init_cluster(), by default those in NODEDB_INIT_OPTIONS ("data_groups => 3" runs a test over groups).
 	Lines of NODEDB_CONF, separated by semicolons, come behind conf ("nodedb.default_data_group = 0" spreads the test's tables over them)
+	untidy: servers as people really have them; see untidy.py
 	"""
 
 	def __init__(self, nodes=3, directory=None, port=None, conf=(), netns=False, init_options=os.environ.get("NODEDB_INIT_OPTIONS", ""), database=DATABASE,
-				 programs=BIN, version=None):
-		self.programs = programs
+				 programs=BIN, version=None, untidy=False):
+		self.programs, self.untidy = programs, untidy
 		self.version = version						# of the extension; None: the newest that the programs have
 		self.dir = os.path.abspath(directory or tempfile.mkdtemp(prefix="nodedb-"))
 		if os.path.exists(os.path.join(self.dir, "cluster.json")):
@@ -355,7 +368,7 @@ class Cluster:
 		except OSError:
 			raise RuntimeError("there is no cluster in %s" % self.dir) from None
 		self.port, self.conf, self.token, self.init_options = state["port"], state["conf"], state["token"], state["init_options"]
-		self.database = state["database"]
+		self.database, self.untidy = state["database"], state.get("untidy", False)
 		self.network = Network(state["network"]) if state["network"] is not None else None
 		self.servers = {node[0]: Server(self.dir, *node, database=self.database) for node in state["nodes"]}
 		self.count = len(self.servers)
@@ -365,7 +378,7 @@ class Cluster:
 		nodes = [[s.number, s.host, s.port, s.listen, s.namespace] for s in self.servers.values()]
 		with open(os.path.join(self.dir, "cluster.json"), "w") as out:
 			json.dump({"port": self.port, "conf": self.conf, "token": self.token, "init_options": self.init_options, "nodes": nodes,
-					   "database": self.database,
+					   "database": self.database, "untidy": self.untidy,
 					   "network": self.network.tag if self.network else None}, out)
 
 	def __enter__(self):
@@ -388,7 +401,10 @@ class Cluster:
 			self._save()
 			for i in range(2, self.count + 1):
 				self.join(i)
-			return self.wait_ready()
+			self.wait_ready()
+			with concurrent.futures.ThreadPoolExecutor() as pool:
+				list(pool.map(self._add_other_database, self))
+			return self
 		except BaseException:
 			self.stop_all()
 			raise
@@ -407,10 +423,14 @@ class Cluster:
 		server = self.servers[i] = Server(self.dir, i, host, port, listen, namespace, self.database)
 		server.programs = self.programs
 		self._save()
-		server.initdb(CONF + NODEDB_CONF + "\n".join(self.conf))
+		if self.untidy:
+			server.first_oid = untidy.first_oid(i)
+		server.initdb(CONF + NODEDB_CONF + "\n".join((untidy.settings(i, self.programs) if self.untidy else []) + self.conf))
 		if self.network:
 			server.allow(self.network.address(0) + "/24")
 		server.start()
+		if self.untidy:
+			untidy.add_tablespace(server)
 		with pq.Connection(server.dsn("postgres")) as connection:
 			connection.execute("CREATE DATABASE %s" % self.database)
 		with self.connect(i) as connection:
@@ -428,7 +448,18 @@ class Cluster:
 		i = self.new_server()
 		self.join(i)
 		self.wait_ready()
+		self._add_other_database(i)
 		return i
+
+	def _add_other_database(self, i):
+		"""Call this after the node has joined, because joining may need a copy of another node."""
+		if self.untidy:
+			untidy.add_database(self.servers[i])
+
+	def drop_other_database(self, *nodes):
+		"""Prepare these nodes to receive a copy: a node refuses a copy that would discard one of its databases."""
+		for i in nodes:
+			untidy.drop_database(self.servers[i])
 
 	def down(self):
 		"""End everything and remove the directory."""
@@ -561,7 +592,13 @@ class Cluster:
 
 	def digest(self, i, table):
 		"""(rows, digest) of a table as this node holds it: equal contents give equal digests, in whatever order the rows lie."""
-		return self.execute(i, "SELECT %s FROM %s t" % (DIGEST, table), consistency="local")[0]
+		def connect():		# the text of a row depends on the time zone
+			return pq.Connection(self.dsn(i) + " options='-c nodedb.read_consistency=local -c timezone=UTC'", 10)
+		sql = "SELECT %s FROM %s t" % (DIGEST, table)
+		if kept.is_question(sql) and not self.servers[i].hangs():
+			return self.servers[i].sessions.ask("digest", connect, sql)[0]
+		with connect() as connection:
+			return connection.execute(sql)[0]
 
 	def difference(self, table):
 		"""What of a table differs between the running nodes, in words; nothing when they agree. Nobody may write to it meanwhile. Only nodedb itself writes to its own

@@ -77,7 +77,7 @@ UNION ALL SELECT 'member', roleid::regrole || ' ' || member::regrole, concat_ws(
 def _connect(c, i):
 	connection = c.connect(i)
 	connection.execute("SET nodedb.read_consistency = local; SET search_path = ''; SET enable_indexscan = off; SET enable_bitmapscan = off;"
-					   " SET enable_indexonlyscan = off; SET extra_float_digits = 3; SET row_security = off")
+					   " SET enable_indexonlyscan = off; SET extra_float_digits = 3; SET row_security = off; SET timezone = UTC")
 	return connection
 
 

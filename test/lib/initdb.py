@@ -31,16 +31,22 @@ def _new_identifier(path):
         file.write(data + _crc32c(data).to_bytes(4, "little"))
 
 
-def make(programs, superuser, data, **options):
-    """What initdb would make; options: how to run a program as the user who owns the server."""
+def make(programs, superuser, data, first_oid=None, **options):
+    """What initdb would make; options: how to run a program as the user who owns the server.
+    first_oid: where the OID counter starts."""
     def run(program, *arguments):
         subprocess.run([program, *arguments], check=True, cwd="/", stdout=subprocess.DEVNULL,
                        **options)
 
     folder = os.environ.get("NODEDB_INITDB")
     initdb = os.path.join(programs, "initdb")
+    reset = [os.path.join(programs, "pg_resetwal"), "-D", data]
+    if first_oid:
+        reset += ["--next-oid", str(first_oid)]
     if not folder:
         run(initdb, "-D", data, "-U", superuser, *OPTIONS)
+        if first_oid:
+            run(*reset)
         return
     first = os.path.join(folder, programs.replace("/", "_"))
     with open(first + ".lock", "w") as lock:
@@ -51,4 +57,4 @@ def make(programs, superuser, data, **options):
                 pass
     run("cp", "-a", first, data)
     _new_identifier(os.path.join(data, "global/pg_control"))
-    run(os.path.join(programs, "pg_resetwal"), "-D", data)      # the log names the identifier, too
+    run(*reset)      # the log names the identifier, too

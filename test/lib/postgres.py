@@ -33,6 +33,11 @@ def has_icu():
     return "--without-icu" not in _said("--configure")
 
 
+def has_assertions():
+    """Return whether this is the server of `make test-assert`."""
+    return "--enable-cassert" in _said("--configure")
+
+
 BIN = _bin()
 PG_CONFIG = os.environ.get("PG_CONFIG", os.path.join(BIN, "pg_config"))
 MAJOR = _major() if os.path.exists(PG_CONFIG) else int(os.environ.get("PG", DEFAULT))

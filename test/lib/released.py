@@ -5,6 +5,7 @@ PostgreSQL finds its libraries and files from where its program lies. So a copy 
 another folder, with links to everything but nodedb's own files, is a server with other extensions.
 """
 import atexit
+import fcntl
 import glob
 import os
 import shutil
@@ -12,12 +13,14 @@ import subprocess
 import tempfile
 
 from cluster import BIN, run
-from postgres import DEFAULT, MAJOR
+from postgres import DEFAULT, MAJOR, has_assertions
 from skips import skip_program
 
 COMMITS = {"0.1": "e3d79c4", "0.3": "761b338", "0.5": "b54cad2"}
 VERSION = os.environ.get("NODEDB_RELEASED", "0.1")
 COMMIT = COMMITS[VERSION]
+# The released versions crash with pgaudit, so their clusters do not load it.
+PRELOAD = "shared_preload_libraries = 'nodedb,pg_stat_statements'"
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", ".."))
 BUILT = os.path.join(ROOT, "build", "released-" + VERSION)
 
@@ -30,6 +33,13 @@ def in_history():
 
 def build():
     """Once: the folder stays until `make clean`."""
+    os.makedirs(os.path.dirname(BUILT), exist_ok=True)
+    with open(BUILT + ".lock", "w") as lock:        # two tests may need it at the same time
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        _build()
+
+
+def _build():
     if os.path.exists(os.path.join(BUILT, "built")):
         return
     shutil.rmtree(BUILT, ignore_errors=True)
@@ -72,6 +82,8 @@ def for_this_test():
     """Its programs, until the test is over. Where it cannot be had, the test is over at once."""
     if MAJOR != DEFAULT:
         skip_program("released versions are built for PostgreSQL %d alone" % DEFAULT)
+    if has_assertions():
+        skip_program("the released versions were never run with assertions and cannot be fixed")
     if not in_history():
         skip_program("version %s is not in the history of this clone" % VERSION)
     folder = tempfile.mkdtemp(prefix="nodedb-released-")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""What users stored in the first released version is there after an upgrade, node by node, while
+"""What users stored in a released version is there after an upgrade, node by node, while
 clients go on. Old and new nodes are one cluster meanwhile: each kind of change passes both ways.
-NODEDB_RELEASED=0.3 begins with that version instead (make test-long).
+NODEDB_RELEASED names the version to start from: test/run uses 0.1 and 0.5, and 0.3 in long runs.
 """
 import os
 import sys
@@ -14,7 +14,12 @@ import released  # noqa: E402
 from harness import Error, equal, fails, main, poll, setup, test  # noqa: E402
 
 setup(nodes=3, programs=released.for_this_test(), init_options="data_groups => 3",
-      conf=["nodedb.schema_wait = 60000"])
+      conf=[released.PRELOAD, "nodedb.schema_wait = 60000"])
+
+# Advisory locks hold across nodes, and these settings can be stored for a role, since version 0.5.
+BEFORE_0_5 = released.VERSION != "0.5"
+SECOND_LOCK = "t" if BEFORE_0_5 else "f"
+SETTINGS_OF_0_5 = ("read_consistency = bounded", "forward_tables = plain")
 
 SCHEMA = """
 CREATE ROLE keeper LOGIN PASSWORD 'secret';
@@ -154,12 +159,15 @@ def nodes_are_replaced_one_by_one_under_load(c):
         if i < 3:                                       # the next one has no new files
             error = fails(("55000", "58P01"), c.execute, i, "ALTER EXTENSION nodedb UPDATE")
             equal("node%d" % (i + 1) in str(error), True, str(error))
-            # an old node could not store it, and would stop
-            for setting in "read_consistency = bounded", "forward_tables = plain":
-                fails("55000", c.execute, i, "ALTER ROLE keeper SET nodedb." + setting)
+            for setting in SETTINGS_OF_0_5:
+                command = "ALTER ROLE keeper SET nodedb." + setting
+                if BEFORE_0_5:                          # an old node would stop at it
+                    fails("55000", c.execute, i, command)
+                else:
+                    c.execute(i, command)
         every_kind(c, i, 10 + i, large=i == 1)          # a new node writes, old ones apply
         every_kind(c, i % 3 + 1, 20 + i, large=i == 1)  # and the other way round
-        equal(second_lock(c, i, i % 3 + 1), "t")
+        equal(second_lock(c, i, i % 3 + 1), SECOND_LOCK)
         compare_tables(c, (1, 3, 2)[i - 1])             # a new node asks, an old one, a new one
         poll("all clients go on", lambda: all(
             len(client.acknowledged) > count for client, count in zip(clients, before)))
@@ -199,10 +207,11 @@ def extension_is_updated_on_all_nodes_by_one_command(c):
     poll("clients write", lambda: all(client.acknowledged for client in clients))
     poll("all run the new library", lambda: c.value(
         1, "SELECT count(*) FROM nodedb.available_extensions WHERE name = 'nodedb.so'") == "3")
-    equal(second_lock(c, 1, 2), "t")
-    c.execute(1, "ALTER ROLE keeper SET nodedb.read_consistency = bounded")
-    c.execute(1, "ALTER ROLE keeper SET nodedb.forward_tables = plain")
-    c.execute(3, "ALTER EXTENSION nodedb UPDATE TO '0.4'")      # who joins later has a newer one
+    equal(second_lock(c, 1, 2), SECOND_LOCK)
+    for setting in SETTINGS_OF_0_5:
+        c.execute(1, "ALTER ROLE keeper SET nodedb." + setting)
+    if BEFORE_0_5:
+        c.execute(3, "ALTER EXTENSION nodedb UPDATE TO '0.4'")  # who joins later has a newer one
     c.execute(2, "ALTER EXTENSION nodedb UPDATE")
     equal(second_lock(c, 1, 2), "f")
     compare_tables(c, 1)

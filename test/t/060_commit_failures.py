@@ -142,6 +142,7 @@ def applier_is_killed_or_ended_at_every_moment(c):
 @test
 def raft_worker_or_guard_is_killed_or_ended(c):
 	"""Whoever ends one of the node's workers, and however: the node is back by itself, and nothing is lost."""
+	c.expect_log(RAFT_WORKER_RESTARTS_SERVER)
 	for worker in ("raft worker", "guard"):
 		for number in (signal.SIGTERM, signal.SIGKILL):
 			node, key = c.leader(), new_key()

@@ -17,7 +17,7 @@ from scenario import local, make  # noqa: E402
 
 long_program()
 setup(nodes=3, programs=released.for_this_test(), init_options="data_groups => 2",
-      conf=["nodedb.max_branches = 8", "nodedb.forward = on"])
+      conf=[released.PRELOAD, "nodedb.max_branches = 8", "nodedb.forward = on"])
 
 ROLLED_BACK = ("40001", "40P01")
 OUTCOME_UNKNOWN = ("08006", "57P01", "57P02", "57P03", "40003")

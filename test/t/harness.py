@@ -15,6 +15,9 @@ node starts it again.
 skip(reason) reports a missing prerequisite: inside a test it skips that test, and elsewhere the whole program. Only `make test-long`
 runs a test marked with @long_test, unless the command line names it, and a program that calls long_program().
 
+The cluster is untidy (test/lib/untidy.py); setup(tidy="the reason") opts out. A test also fails if a server logs a crash, a PANIC or an
+XX000 while it runs, unless it has declared the line with c.expect_log(pattern).
+
 No sleeps and no timed assertions: poll(), or a session that waits.
 """
 import os
@@ -26,7 +29,8 @@ import traceback
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
-from cluster import Cluster, poll  # noqa: E402
+from checked import Cluster  # noqa: E402
+from cluster import poll  # noqa: E402
 from pq import Error  # noqa: E402
 import skips  # noqa: E402
 from skips import LONG, long_program  # noqa: E402
@@ -135,7 +139,11 @@ def main():
 		if cluster:
 			if failed:
 				_show_logs(cluster)
-			cluster.down()
+			try:
+				cluster.down()
+			except AssertionError:		# a fault that was logged after the last test
+				traceback.print_exc(file=sys.stdout)
+				failed += 1
 		print("%d passed, %d failed" % (passed, failed), flush=True)
 	sys.exit(1 if failed else 0)
 
@@ -146,22 +154,28 @@ def _terminated(*_):
 
 def _run(function, cluster):
 	global _current
-	began, _current = time.monotonic(), function
+	began, _current, errors = time.monotonic(), function, []
 	try:
 		for i in cluster:
 			if i not in cluster.running():
 				cluster.start(i)
 		function(cluster)
-		print("ok %s (%.1f s)" % (function.__name__, time.monotonic() - began), flush=True)
-		return "passed"
 	except _Skipped as reason:
 		skips.report(function.__name__, str(reason))
 		return "skipped"
-	except Exception:
-		print("not ok %s (%.1f s)" % (function.__name__, time.monotonic() - began))
-		traceback.print_exc(file=sys.stdout)
-		sys.stdout.flush()
-		return "failed"
+	except Exception as error:
+		errors.append(error)
+	try:
+		cluster.check_logs()
+	except AssertionError as error:
+		errors.append(error)
+	print("%s %s (%.1f s)" % ("not ok" if errors else "ok", function.__name__, time.monotonic() - began))
+	for error in errors:
+		traceback.print_exception(error, file=sys.stdout)
+	sys.stdout.flush()
+	if len(errors) == 2 and isinstance(errors[0], TimeoutError):
+		raise RuntimeError("a server seems to crash in a loop, so the remaining tests count as failed without running")
+	return "failed" if errors else "passed"
 
 
 def _show_logs(cluster):

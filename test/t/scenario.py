@@ -10,6 +10,8 @@ from cluster import BIN
 
 SECONDS = 120			# within which another session's commit must pass, whatever was done to a first one
 # The session's transactions behave as if their cluster locks were lost, so the certifier and the guard resolve their conflicts.
+# What the log says when the raft worker has ended: its successor restarts the server to get fresh shared memory.
+RAFT_WORKER_RESTARTS_SERVER = r"raft worker\" \(PID \d+\) exited with exit code 2"
 SKIP_LOCKS = "SET nodedb.debug_skip_locks = 100"
 
 
