@@ -220,5 +220,4 @@ nodedb_guc_init(void)
 							"Raise it when clients repeat a transaction after a longer time, lower it when there are so many keys that their table grows too large. The "
 							"leader of the data group decides.",
 							&nodedb_idempotency_keep, 1440, 1, 5256000, PGC_SIGHUP, GUC_UNIT_MIN, NULL, NULL, NULL);
-	MarkGUCPrefixReserved("nodedb");
 }

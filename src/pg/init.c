@@ -69,6 +69,7 @@
 
 #include "fmgr.h"
 #include "miscadmin.h"
+#include "utils/guc.h"
 
 PG_MODULE_MAGIC;
 
@@ -141,4 +142,7 @@ _PG_init(void)
 	chores_register();
 	keeper_register();
 	background_register("nodedb raft worker", "nodedb_worker", "nodedb_raft_worker_main", false);
+
+	/* This must come last, because it discards the configured values of settings that are not defined yet. */
+	MarkGUCPrefixReserved("nodedb");
 }
