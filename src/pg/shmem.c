@@ -2,10 +2,8 @@
  * shmem.c: lays out and initialises the shared memory of shmem.h, and the few operations on it that more than one process performs.
  */
 #include "shmem.h"
+#include "membership.h"
 #include "wait.h"
-
-#include <unistd.h>
-
 
 #include "miscadmin.h"
 #include "storage/ipc.h"
@@ -56,24 +54,6 @@ shmem_request(void)
 	}
 }
 
-static bool
-has_identity(const char *directory)
-{
-	return access(psprintf("%s/identity", directory), F_OK) == 0;
-}
-
-/*
- * What a member's backends see until its raft worker says more: they must not take the server for one without a cluster, and give out local
- * sequences' values or run schema changes for themselves. A log on a disk of its own may be away: then the data directory knows.
- */
-static MemberState
-first_state(void)
-{
-	const char *log = nodedb_directory[0] != '\0' ? nodedb_directory : psprintf("%s/nodedb", DataDir);
-
-	return has_identity(log) || has_identity(psprintf("%s/" NODEDB_MEMBER_DIR, DataDir)) ? MEMBER_STARTING : MEMBER_NONE;
-}
-
 static void
 shmem_startup(void)
 {
@@ -107,7 +87,7 @@ shmem_startup(void)
 		s->applier_pgprocno = -1;
 		s->command_lock = &locks[0].lock;
 		s->status_lock = &locks[1].lock;
-		pg_atomic_init_u32(&s->member_state, first_state());
+		pg_atomic_init_u32(&s->member_state, membership_first_state());
 		pg_atomic_init_u64(&s->next_counter, 1);
 		pg_atomic_init_u32(&s->n_groups, 0);
 		for (int i = 0; i < WIRE_FORMATS; i++)

@@ -3,6 +3,7 @@
  */
 #include "wait.h"
 
+#include "membership.h"
 #include "placement.h"
 
 #include "catalog/pg_type_d.h"
@@ -75,10 +76,15 @@ check_applying(void)
 
 	if (state == MEMBER_RUNNING || state == MEMBER_STARTING)
 		return;
+	if (state == MEMBER_NONE && !membership_is_restored())
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this server has no replicated log"),
+				 errhint("See nodedb.status(). Set nodedb.read_consistency to \"local\" to read an older state.")));
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("this node does not apply the replicated log any more"),
-			 errhint("See nodedb.status().")));
+			 errhint("See nodedb.status(). Set nodedb.read_consistency to \"local\" to read an older state.")));
 }
 
 /*

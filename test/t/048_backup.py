@@ -94,6 +94,8 @@ def restore(c, backup, wal, target=None, log="", copy_log=None):
         shell("cp -R %s/raft %s/nodedb" % (c.servers[copy_log].dir, server.data))
     server.configure(CONF + NODEDB_CONF)
     shell("touch" + start)
+    poll("the raft worker, which starts at the end of recovery", lambda: local(
+        new, "SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE '%raft worker'") == "1")
     return new
 
 
@@ -147,7 +149,7 @@ class Writers:
 
 
 def numbers(c, node, table):
-    with c.connect(node, consistency="local") as session:
+    with c.connect(node) as session:
         return {int(n) for n, in session.execute("SELECT * FROM " + table)}
 
 
@@ -294,12 +296,12 @@ def a_time_tears_nothing(c):
     """With the log's directory where the node had it, too, and the disk not there."""
     new = restore(c, made["backup2"], made["wal2"], "recovery_target_time = '%s'" % made["time"],
                   os.path.join(FOLDER, "disk"))
-    poll("the missing log", lambda: "may not be mounted" in status(new))
+    equal("a restored backup" in status(new), True)
     found = contents(new)
     if not made["found"] < found < made["all"]:
         raise AssertionError("%d rows, %d at the point before, %d in all"
                              % (len(found), len(made["found"]), len(made["all"])))
-    new.token = local(new, "SELECT nodedb.adopt_cluster('node1')")
+    new.token = new.value(1, "SELECT nodedb.adopt_cluster('node1')")
     new.wait_ready()
     new.execute(1, "INSERT INTO two VALUES (-1)")
     end(new)
@@ -315,7 +317,8 @@ def a_log_is_never_taken_from_its_node(c):
     same_everywhere(c, "one", "two")
     end(new)
     new = restore(c, made["backup3"], made["wal3"], copy_log=3)
-    poll("the copy", lambda: "is a copy of node 3" in status(new))
+    equal("a restored backup" in status(new), True)
+    equal(contents(new), made["found"])
     new.value(1, "SELECT nodedb.adopt_cluster('node1')")
     new.wait_ready()
     equal(contents(new), made["found"])

@@ -570,11 +570,11 @@ def lost_log(c):
 
 @test
 def lost_log_and_identity(c):
-	"""The whole directory is gone: neither founding nor joining may take up the old tables, nor the old node id with an empty log."""
+	"""The whole directory is gone, and so is nodedb.member: neither founding nor joining may take up the old tables, nor the old node id with an empty log."""
 	def gone():
 		seed = "127.0.0.1:%d" % c.servers[1].listen
 		c.start(3)
-		poll("node 3 knows of no cluster", lambda: "not in a cluster" in status(c, 3), SECONDS)
+		poll("node 3 knows of no cluster", lambda: "takes no part in its cluster: its log is missing" in status(c, 3), SECONDS)
 		fails("55000", c.execute, 3, "INSERT INTO bad VALUES (-1, 'must not be')")
 		for sql in ("SELECT nodedb.init_cluster(name => 'node3')", "SELECT nodedb.join_cluster('%s', '%s', name => 'node3')" % (seed, c.token)):
 			error = fails("55000", c.execute, 3, sql)
@@ -589,7 +589,7 @@ def lost_log_and_identity(c):
 			finally:
 				connection.execute("DROP DATABASE %s WITH (FORCE)" % cluster.DATABASE)
 				connection.execute("ALTER DATABASE aside RENAME TO %s" % cluster.DATABASE)
-	without(c, 3, [directory(c, 3)], gone)
+	without(c, 3, [directory(c, 3), os.path.join(c.servers[3].data, "nodedb.member")], gone)
 
 
 # ---- settings ----

@@ -9,6 +9,7 @@
 #include "bulk.h"
 #include "internal.h"
 #include "ledger.h"
+#include "membership.h"
 #include "trouble.h"
 #include "views.h"
 
@@ -156,14 +157,20 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 	StringInfoData out;
 	MemberState state;
 	bool restored;
+	bool log_lost;
 
 	require_loaded();
 	s = nodedb_shared;
 	initStringInfo(&out);
 	state = (MemberState) pg_atomic_read_u32(&s->member_state);
+	log_lost = membership_log_is_lost();
 	restored = state == MEMBER_NONE && !ledger_is_empty();
 	LWLockAcquire(s->status_lock, LW_SHARED);
-	if (restored)
+	if (log_lost)
+		appendStringInfoString(&out, "this server takes no part in its cluster: its log is missing"
+									 "\n  for clients: Strong reads and writes fail."
+									 "\n  what to do: " MEMBERSHIP_LOST_LOG_HINT);
+	else if (restored)
 		appendStringInfoString(
 			&out, "not in a cluster, with the tables of a node that was: a restored backup"
 				  "\n  for clients: They can read what was restored, and change nothing."

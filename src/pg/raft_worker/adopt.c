@@ -1,11 +1,8 @@
 /*
  * adopt.c: what a restored server has of its old cluster's log, before it founds a new one.
  *
- * A restored server starts in one of these states, and none of them takes part in the old cluster:
- *   no log                          not in a cluster: as a backup without the log's directory leaves it
- *   a copy of a node's log          refused by the identity file, which was written elsewhere
- *   no log where nodedb.directory   refused: a disk that is not mounted looks alike
- *   says, but a member's mark
+ * A restored server takes no part in the old cluster, whichever state it starts in:
+ * it has no log or a copy of a node's log, and it is known to be restored or not (../membership.h).
  * nodedb.adopt_cluster() says what it is. Then the copy, or the mark, goes, and the server starts as
  * one that is in no cluster. Founding is that of commands.c, with other groups.
  *
@@ -51,7 +48,7 @@ static NdStatus remove_copy(void)
 	return status == ND_OK ? remove_file(rw.dir, "identity") : status;
 }
 
-/* The mark that a member leaves where its log is on another disk. ND_NOTFOUND: there is none. */
+/* The mark that a member leaves in its data directory. ND_NOTFOUND: there is none. */
 static NdStatus remove_mark(void)
 {
 	return remove_file(psprintf("%s/" NODEDB_MEMBER_DIR, DataDir), "identity");

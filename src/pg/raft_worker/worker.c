@@ -25,6 +25,7 @@
 #include "activity.h"
 #include "health.h"
 #include "listen.h"
+#include "membership.h"
 #include "wait.h"
 
 #include <fcntl.h>
@@ -407,10 +408,7 @@ repair_hint(NdStatus status)
 
 static uint32 own_incarnation = 0;	/* of this process; 0: not taken yet */
 
-/*
- * A log on a disk of its own may be missing, as when that is not mounted. So the data directory remembers that this server is a node: without it the server would be taken for one
- * that never was.
- */
+/* The data directory records that this server is a member, because the log may be missing at a later start (membership.h). */
 static char *
 member_dir(void)
 {
@@ -424,9 +422,9 @@ raft_worker_remember(void)
 	uint64_t	inode;
 	NdStatus	status;
 
-	if (nodedb_directory[0] == '\0' ||
-		(store_identity_read(rw.vfs, member_dir(), &known, &inode) == ND_OK && known.node == rw.identity.node && known.cluster_id == rw.identity.cluster_id &&
-		 known.host_id == rw.identity.host_id))
+	membership_forget_restore();
+	if (store_identity_read(rw.vfs, member_dir(), &known, &inode) == ND_OK && known.node == rw.identity.node && known.cluster_id == rw.identity.cluster_id &&
+		known.host_id == rw.identity.host_id)
 		return;
 	status = store_identity_write(rw.vfs, member_dir(), &rw.identity);
 	if (status != ND_OK)
@@ -441,13 +439,12 @@ look_for_log(void)
 	StoreIdentity found;
 	uint64_t	inode;
 
-	if (nodedb_directory[0] != '\0' && store_identity_read(rw.vfs, rw.dir, &found, &inode) == ND_NOTFOUND &&
+	if (!membership_is_restored() && store_identity_read(rw.vfs, rw.dir, &found, &inode) == ND_NOTFOUND &&
 		store_identity_read(rw.vfs, member_dir(), &known, &inode) == ND_OK && known.host_id == GetSystemIdentifier())
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_FILE),
 				 errmsg("the log of node %u is not in \"%s\": its disk may not be mounted", known.node, rw.dir),
-				 errhint("If it is lost, remove this node with nodedb.remove_node(%u) on another one, and join as a new node from a new data directory. "
-						 "If this is a restored backup that shall begin a new cluster, call nodedb.adopt_cluster().", known.node)));
+				 errhint(MEMBERSHIP_LOST_LOG_HINT)));
 }
 
 NdStatus
@@ -485,7 +482,7 @@ resume_member(uint64 inode)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this data directory is a copy of node %u's", rw.identity.node),
 				 errdetail("The identity file in \"%s\" is not the one that was written there.", rw.dir),
-				 errhint("A copy must not take part as its own twin. If it is a restored backup that shall begin a new cluster, call nodedb.adopt_cluster(). "
+				 errhint("If it is a backup, create the file \"" NODEDB_RESTORED_FILE "\" in the data directory and restart the server to read it, or call nodedb.adopt_cluster(). "
 						 "To replace the original, remove node %u with nodedb.remove_node() on another node, and join as a new node from a new data directory.",
 						 rw.identity.node)));
 	status = raft_worker_open_store(error, sizeof(error));
@@ -586,7 +583,9 @@ wait_for_another_try(const ErrorData *edata)
 		strlcpy(said, edata->message, sizeof(said));
 		said_at = now;
 	}
-	status_state(MEMBER_STARTING, "waiting to try again: %s", edata->message);
+	/* A restored server stays readable, for example if it cannot create nodedb.directory. */
+	if (!membership_is_restored())
+		status_state(MEMBER_STARTING, "waiting to try again: %s%s%s", edata->message, edata->hint ? ". Hint: " : "", edata->hint ? edata->hint : "");
 	pg_atomic_write_u32(&nodedb_health->waits_to_start, 1);
 	raft_worker_disconnect();
 	if (rw.store)
@@ -845,6 +844,21 @@ lock_log(void)
 			 errhint("Each server needs a log directory of its own (nodedb.directory).")));
 }
 
+/* A restored server takes no part in the cluster whose log came with the backup. It keeps that copy until it is adopted. */
+static void
+wait_as_restored(void)
+{
+	ereport(LOG,
+			(errmsg("this server is a restored backup of node %u, and takes no part in that node's cluster", rw.identity.node),
+			 errhint("Call nodedb.adopt_cluster() to found a new cluster with its rows.")));
+	while (!ShutdownRequestPending && !adopt_wanted())
+	{
+		command_refuse("it is a restored backup, and the log of its old cluster is still there");
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH, -1, PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+	}
+}
+
 /* The directory of the log; a member resumes, another server waits for a command. */
 static void
 start(void)
@@ -861,7 +875,9 @@ start(void)
 	{
 		lock_log();
 		status = store_identity_read(rw.vfs, rw.dir, &rw.identity, &inode);
-		if (status == ND_OK)
+		if (status == ND_OK && membership_is_restored() && store_identity_is_copy(&rw.identity, inode))
+			wait_as_restored();
+		else if (status == ND_OK)
 			resume_member(inode);
 		else if (status == ND_NOTFOUND)
 		{

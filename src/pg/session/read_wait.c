@@ -19,6 +19,7 @@
  */
 #include "read_internal.h"
 
+#include "membership.h"
 #include "placement.h"
 #include "rounds.h"
 #include "shmem.h"
@@ -111,7 +112,10 @@ read_sample(void)
 bool
 read_wanted(void)
 {
-	if (nodedb_read_consistency == READ_LOCAL || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
+	if (nodedb_read_consistency == READ_LOCAL)
+		return false;
+	/* A member without its log asks like any member, and check_applying() raises the error. */
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE && !membership_log_is_lost())
 		return false;
 	read_prepare();
 	return nodedb_read_consistency >= READ_BOUNDED || beyond_seen(read_token);

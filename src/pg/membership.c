@@ -1,0 +1,118 @@
+/*
+ * membership.c: tells a member whose log is missing from a restored backup (membership.h).
+ */
+#include "membership.h"
+
+#include "store/store.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include "access/table.h"
+#include "access/xlog.h"
+#include "miscadmin.h"
+#include "storage/bufmgr.h"
+#include "storage/fd.h"
+#include "utils/lsyscache.h"
+
+/* Set by the postmaster, and inherited by its children. */
+static bool restored = false;
+
+/* A relative path is in the data directory, which is the working directory. */
+static bool file_exists(const char *path)
+{
+	return access(path, F_OK) == 0;
+}
+
+static bool starts_from_backup(void)
+{
+	return file_exists(BACKUP_LABEL_FILE) || file_exists(RECOVERY_SIGNAL_FILE) ||
+		   file_exists(STANDBY_SIGNAL_FILE);
+}
+
+/* A failure does not stop the server. Its next start may then take it for a member, which is safe. */
+static void record_restore(void)
+{
+	int fd = BasicOpenFile(NODEDB_RESTORED_FILE, O_CREAT | O_WRONLY | PG_BINARY);
+
+	if (fd < 0)
+	{
+		ereport(WARNING, (errcode_for_file_access(),
+						  errmsg("could not create file \"%s\": %m", NODEDB_RESTORED_FILE)));
+		return;
+	}
+	close(fd);
+	(void) fsync_fname_ext(NODEDB_RESTORED_FILE, false, false, WARNING);
+	(void) fsync_fname_ext(".", true, false, WARNING);
+}
+
+/* False if the log could be in use by a member, which includes a log that cannot be read. */
+static bool log_is_missing_or_copied(const char *directory)
+{
+	StoreIdentity identity;
+	uint64_t inode = 0;
+	Vfs *vfs;
+	NdStatus status = vfs_posix_create(&vfs);
+
+	if (status != ND_OK)
+		return false;
+	status = store_identity_read(vfs, directory, &identity, &inode);
+	vfs_posix_destroy(vfs);
+	return status == ND_NOTFOUND || (status == ND_OK && store_identity_is_copy(&identity, inode) &&
+									 identity.host_id == GetSystemIdentifier());
+}
+
+MemberState membership_first_state(void)
+{
+	const char *log = nodedb_directory[0] != '\0' ? nodedb_directory : "nodedb";
+	bool from_backup = starts_from_backup();
+
+	if (from_backup)
+		record_restore();
+	restored = (from_backup || file_exists(NODEDB_RESTORED_FILE)) && log_is_missing_or_copied(log);
+	if (restored)
+		return MEMBER_NONE;
+
+	/* In MEMBER_NONE a member's backends would use local sequences and change the schema alone. */
+	if (file_exists(psprintf("%s/identity", log)) || file_exists(NODEDB_MEMBER_DIR "/identity"))
+		return MEMBER_STARTING;
+	return MEMBER_NONE;
+}
+
+bool membership_is_restored(void)
+{
+	return restored;
+}
+
+void membership_forget_restore(void)
+{
+	restored = false;
+	if (file_exists(NODEDB_RESTORED_FILE))
+		(void) durable_unlink(NODEDB_RESTORED_FILE, WARNING);
+}
+
+/* Only members write to the ledger. Its size needs no snapshot, which the caller may not have yet. */
+static bool ledger_was_written(void)
+{
+	Oid relid = get_relname_relid("ledger", nodedb_schema_oid());
+	Relation ledger;
+	bool written;
+
+	if (!OidIsValid(relid))
+		return false;
+	ledger = table_open(relid, AccessShareLock);
+	written = RelationGetNumberOfBlocks(ledger) > 0;
+	table_close(ledger, AccessShareLock);
+	return written;
+}
+
+static bool is_in_no_cluster(void)
+{
+	return pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE;
+}
+
+bool membership_log_is_lost(void)
+{
+	/* The state is read twice, because another session may found a cluster meanwhile. */
+	return !restored && is_in_no_cluster() && ledger_was_written() && is_in_no_cluster();
+}
