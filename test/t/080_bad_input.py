@@ -32,7 +32,8 @@ SEGMENT = (8, 504, 0x9e3779b97f4a7c15)
 class Load:
 	"""Sessions that commit rows of their own on some nodes until the end; not one may fail."""
 
-	def __init__(self, c, *nodes):
+	def __init__(self, c, *nodes, settings="RESET ALL"):
+		self.settings = settings
 		self.cluster, self.ended, self.errors, self.counts = c, threading.Event(), [], {node: 0 for node in nodes}
 		self.threads = [threading.Thread(target=self._run, args=(node,), daemon=True) for node in nodes]
 
@@ -44,6 +45,7 @@ class Load:
 	def _run(self, node):
 		try:
 			with self.cluster.connect(node) as connection:
+				connection.execute(self.settings)
 				while not self.ended.wait(PACE):
 					connection.execute("INSERT INTO load (node, note) VALUES ($1, 'load')", node)
 					self.counts[node] += 1
@@ -670,10 +672,13 @@ def transaction_above_the_limit(c):
 
 @test
 def value_of_40_megabytes(c):
-	with Load(c, *others(c, 2)):
-		c.execute(2, "INSERT INTO bad SELECT -40, string_agg(md5(random()::text), '') FROM generate_series(1, 1310720)")
-		equal(c.value(3, "SELECT length(note) FROM bad WHERE id = -40"), str(40 << 20))
-		c.execute(3, "UPDATE bad SET note = note || 'x' WHERE id = -40")
+	# A node needs about two seconds of CPU time to apply this value, and its strong reads and commits wait for that. With a small
+	# share of a CPU, the wait exceeds the default nodedb.commit_timeout, which then ends it with 57P03 as documented.
+	patient = "SET nodedb.commit_timeout = '%ds'; " % SECONDS
+	with Load(c, *others(c, 2), settings=patient):
+		c.execute(2, patient + "INSERT INTO bad SELECT -40, string_agg(md5(random()::text), '') FROM generate_series(1, 1310720)")
+		equal(c.value(3, patient + "SELECT length(note) FROM bad WHERE id = -40"), str(40 << 20))
+		c.execute(3, patient + "UPDATE bad SET note = note || 'x' WHERE id = -40")
 	same_everywhere(c, "bad")
 	c.execute(1, "DELETE FROM bad WHERE id = -40")
 	healthy(c)
