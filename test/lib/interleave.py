@@ -19,6 +19,7 @@ import time
 
 import cluster
 import pq
+import server_log
 
 STEP_SECONDS = 30       # for a statement that neither completes nor waits for a lock
 STEADY_SECONDS = 0.1    # a wait whose blocker is not a known session counts after this time
@@ -26,7 +27,6 @@ CONF = ["fsync = off", "autovacuum = off", "max_prepared_transactions = 10"]
 # The timeouts are long, so that a slow machine adds no error or notice to a step's output.
 CLUSTER_CONF = ["default_table_access_method = nodedb", "nodedb.commit_timeout = 60000",
                 "nodedb.schema_wait = 60000"]
-FATAL_LOG_WORDS = ("was terminated by signal", "TRAP:", "PANIC", "quarantined")
 
 # A port is free until its server listens, so two sites must not start at the same time.
 _starting = threading.Lock()
@@ -143,10 +143,11 @@ class Site:
             connection.close()
         for number, server in self.servers.items():
             server.kill()
+            self.problems += server_log.Watcher().faults([server.log])[:5]
             if os.path.exists(server.log):
                 with open(server.log, errors="replace") as log:
                     self.problems += ["node %d: %s" % (number, line.strip()) for line in log
-                                      if any(word in line for word in FATAL_LOG_WORDS)][:5]
+                                      if "quarantined" in line][:5]
         self.servers, self.monitors, self.sessions = {}, {}, []
         shutil.rmtree(self.directory, ignore_errors=True)
 
