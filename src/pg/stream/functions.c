@@ -4,6 +4,7 @@
 #include "slots.h"
 
 #include "internal.h"
+#include "plugin.h"
 #include "position.h"
 #include "shmem.h"
 
@@ -137,6 +138,7 @@ Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 						errmsg("nodedb.create_slot() cannot run inside a transaction block"),
 						errhint("Run it alone, with the driver's autocommit.")));
 	check(text_to_cstring(PG_GETARG_TEXT_PP(0)));
+	plugin_check(text_to_cstring(PG_GETARG_TEXT_PP(1)));
 	r.name = PG_GETARG_DATUM(0);
 	r.plugin = PG_GETARG_DATUM(1);
 	if (SPI_connect_ext(SPI_OPT_NONATOMIC) != SPI_OK_CONNECT)
@@ -148,7 +150,8 @@ Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 		ereport(WARNING,
 				(errmsg("node \"%s\" does not have the slot yet", r.missing),
 				 errdetail("It makes it when the transactions have ended that run there."),
-				 errhint("It needs wal_level = logical, and a free slot: max_replication_slots.")));
+				 errhint("It needs wal_level = logical, the output plugin, and a free slot "
+						 "(max_replication_slots). Its server log shows any error.")));
 	session_internal(level, &r);
 	SPI_finish();
 	return made(fcinfo, position_of_log(r.begins, POSITION_END));

@@ -12,6 +12,7 @@
  * 3. A slot that somebody has made on this node alone is left as it is, whatever its name.
  * 4. A consumer may go on at a node as soon as it has what that node lacks: a slot that is idle says so, too.
  * 5. WAL is longer than the log has positions (position.h).
+ * 6. An error delays only the slot that caused it.
  */
 #include "stream.h"
 
@@ -38,6 +39,7 @@
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/pg_lsn.h"
+#include "utils/timestamp.h"
 
 #define ROUND_MS 1000
 #define FAILED_MS 10000
@@ -347,6 +349,59 @@ static bool keep(void *arg)
 	return true;
 }
 
+/* ---- slots that fail ---- */
+
+typedef struct Failure
+{
+	char slot[NAMEDATALEN];
+	uint64 made; /* tells the slot from a later one of the same name */
+	TimestampTz retry_at;
+} Failure;
+
+static List *failures = NIL; /* in TopMemoryContext, because they outlive the round */
+
+static bool failed_recently(const Slot *slot)
+{
+	ListCell *lc;
+
+	foreach (lc, failures)
+	{
+		Failure *failure = lfirst(lc);
+
+		if (failure->retry_at <= GetCurrentTimestamp())
+		{
+			failures = foreach_delete_current(failures, lc);
+			pfree(failure);
+		}
+		else if (strcmp(failure->slot, slot->name) == 0 && failure->made == slot->made)
+			return true;
+	}
+	return false;
+}
+
+static void note_failure(const Slot *slot)
+{
+	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
+	Failure *failure = palloc(sizeof(Failure));
+
+	strlcpy(failure->slot, slot->name, NAMEDATALEN);
+	failure->made = slot->made;
+	failure->retry_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), FAILED_MS);
+	failures = lappend(failures, failure);
+	MemoryContextSwitchTo(old);
+}
+
+/* Invariant 6. */
+static void try_keep(Slot *slot, MemoryContext context)
+{
+	if (failed_recently(slot) || background_try(keep, slot, context))
+		return;
+	/* An abort does not release the slot. This also drops one that was not completely created. */
+	if (MyReplicationSlot != NULL)
+		ReplicationSlotRelease();
+	note_failure(slot);
+}
+
 /* ---- the process ---- */
 
 void nodedb_slots_main(Datum arg)
@@ -378,7 +433,7 @@ void nodedb_slots_main(Datum arg)
 			pgstat_report_activity(STATE_RUNNING, "looking after replication slots");
 			done = background_try(read_slots, context, context);
 			for (int i = 0; done && i < n_slots; i++)
-				done = background_try(keep, &slots[i], context);
+				try_keep(&slots[i], context);
 			(void) pgstat_report_stat(false);
 			pgstat_report_activity(STATE_IDLE, NULL);
 		}
