@@ -20,11 +20,13 @@
  * 2. Nobody waits for the builder: to the applier it is a reader, and is ended like one when it stands in the way of a schema change. It begins again.
  * 3. Behind 3 the index is there and valid on every node: a replica that meets one that is not valid, because its builder is not done, makes it anew (replay.c),
  *    and a builder whose row is gone leaves the index alone.
- * 4. A builder runs no utility statement. Event triggers and the hooks of other modules see the command once, in the client's session.
+ * 4. The session learns of every failure: a builder notes its errors in its row, and the lease worker notes there that a builder keeps exiting or cannot start.
+ * 5. A builder runs no utility statement. Event triggers and the hooks of other modules see the command once, in the client's session.
  */
 #include "ddl.h"
 #include "ddl_internal.h"
 
+#include "restarts.h"
 #include "rights.h"
 #include "sequence/sequence.h"
 #include "session/session.h"
@@ -641,7 +643,7 @@ take_next(void *arg)
 	b->name = NULL;
 	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = CASE state WHEN 'unwanted' THEN state ELSE 'building' END"
 							  " WHERE (schema, name, node_id) IN (SELECT schema, name, node_id FROM nodedb.index_builds"
-							  " WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY schema, name LIMIT 1)"
+							  " WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY state = 'unwanted', schema, name LIMIT 1)"
 							  " RETURNING schema, name, table_name, command, search_path, state, message", 1, types, values, NULL, false, 0) != SPI_OK_UPDATE_RETURNING)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	if (SPI_processed == 0)
@@ -667,7 +669,7 @@ note_end(void *arg)
 	char		nulls[] = {' ', ' ', ' ', b->failed ? ' ' : 'n'};
 
 	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = CASE WHEN $4 IS NULL THEN 'valid' ELSE 'failed' END, message = $4"
-							  " WHERE schema = $1 AND name = $2 AND node_id = $3 AND state = 'building'", 4, types, values, nulls, false, 0) != SPI_OK_UPDATE)
+							  " WHERE schema = $1 AND name = $2 AND node_id = $3 AND (state = 'building' OR state = 'waiting' AND $4 IS NOT NULL)", 4, types, values, nulls, false, 0) != SPI_OK_UPDATE)
 		elog(ERROR, "nodedb: could not note the end of an index's construction");
 }
 
@@ -682,7 +684,7 @@ remove_own_row(void *arg)
 		elog(ERROR, "nodedb: could not change nodedb.index_builds");
 }
 
-/* Once; the reason in b->failed. */
+/* Try once, and put any error into b->failed. The next try, or the row becoming unwanted, drops what a failure leaves. */
 static void
 try_build(Build *b)
 {
@@ -717,7 +719,6 @@ try_build(Build *b)
 		MemoryContextSwitchTo(b->context);
 		SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 		b->failed = pstrdup(error->message);
-		drop_here(b, false);
 	}
 	PG_END_TRY();
 	MemoryContextSwitchTo(b->context);
@@ -761,11 +762,21 @@ nodedb_index_builder_main(Datum arg)
 
 /* ---- starting it: the lease worker ---- */
 
-static bool wanted = false;
+#define BUILDER "nodedb index builder"
+#define DROP_AGAIN_MS 60000
+
+/* The row that the builder takes next. */
+typedef struct Work
+{
+	char	   *job;			/* identifies the row and its purpose; NULL: there is no work */
+	bool		is_drop;
+	Build		build;
+} Work;
 
 static void
 look_for_work(void *arg)
 {
+	Work	   *work = arg;
 	Oid			types[] = {INT4OID, TEXTOID};
 	Datum		values[] = {Int32GetDatum(nodedb_shared->self), CStringGetTextDatum(psprintf("%u.%u.", nodedb_shared->self, nodedb_shared->incarnation))};
 
@@ -777,27 +788,68 @@ look_for_work(void *arg)
 							  2, types, values, NULL, false, 0) != SPI_OK_UPDATE ||
 		SPI_execute_with_args(psprintf("DELETE FROM nodedb.index_builds WHERE %s", nodedb_sql_has_left("node_id")),
 							  0, NULL, NULL, NULL, false, 0) != SPI_OK_DELETE ||
-		SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted')", 1, types, values, NULL, false, 1) != SPI_OK_SELECT)
+		SPI_execute_with_args("SELECT schema, name, state = 'unwanted', ROW(schema, name, session, command, state = 'unwanted') FROM nodedb.index_builds"
+							  " WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY 3, 1, 2", 1, types, values, NULL, false, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
-	wanted = SPI_processed > 0;
+	if (SPI_processed == 0)
+		return;
+	work->build.schema = column(&work->build, 1);
+	work->build.name = column(&work->build, 2);
+	work->is_drop = column(&work->build, 3)[0] == 't';
+	work->job = column(&work->build, 4);
 }
 
-/* In a transaction. True: there is none to be started, or it runs. */
+/* Report a failure for a builder that cannot do so itself. */
+static void
+fail_build(Build *b, char *message)
+{
+	b->failed = message;
+	session_internal(note_end, b);
+}
+
+/* In a transaction. True: there is no work left for a builder. */
 bool
 ddl_start_builder(void)
 {
 	static BackgroundWorkerHandle *running = NULL;
+	static Restarts restarts;
+	static TimestampTz started = 0;
+	static TimestampTz no_worker_since = 0;
+	Work		work = {.build.context = CurrentMemoryContext};
+	TimestampTz now = GetCurrentTimestamp();
+	char	   *exhausted;
 	pid_t		pid;
 
-	session_internal(look_for_work, NULL);
-	if (!wanted)
+	session_internal(look_for_work, &work);
+	if (work.job == NULL)
+	{
+		restarts = (Restarts) {0};
+		no_worker_since = 0;
 		return true;
+	}
 	if (running != NULL && GetBackgroundWorkerPid(running, &pid) != BGWH_STOPPED)
 		return false;			/* it may have looked before this row came: look again */
-	if (!background_start("nodedb index builder", "nodedb_index_builder_main", &running))
+	exhausted = restarts_exhausted(&restarts, work.job, BUILDER);
+	if (exhausted != NULL && !work.is_drop)
+		fail_build(&work.build, exhausted);
+	/* No client waits for a drop, and the index must go, so a drop is only slowed down. */
+	if (exhausted != NULL && (!work.is_drop || !TimestampDifferenceExceeds(started, now, DROP_AGAIN_MS)))
+		return false;
+	if (background_start(BUILDER, "nodedb_index_builder_main", &running))
+	{
+		restarts_count(&restarts, work.job);
+		started = now;
+		no_worker_since = 0;
+	}
+	else if (no_worker_since == 0)
+	{
+		no_worker_since = now;
 		ereport(LOG,
 				(errmsg("nodedb: no background worker is free to build an index"),
 				 errhint("Raise max_worker_processes.")));
+	}
+	else if (!work.is_drop && TimestampDifferenceExceeds(no_worker_since, now, nodedb_commit_timeout))
+		fail_build(&work.build, "no background worker is free (max_worker_processes)");
 	return false;
 }
 

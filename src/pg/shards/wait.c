@@ -19,6 +19,7 @@
 #include "session/session.h"
 #include "wait.h"
 #include "background.h"
+#include "restarts.h"
 #include "shmem.h"
 #include "stop_event.h"
 
@@ -285,8 +286,21 @@ publish(void *arg)
 }
 
 static void
+fail_job(const char *message)
+{
+	SpinLockAcquire(&shards_shared->lock);
+	shards_shared->phase = SHARDS_FAILED;
+	strlcpy(shards_shared->message, message, sizeof(shards_shared->message));
+	SpinLockRelease(&shards_shared->lock);
+}
+
+static Restarts restarts;
+
+static void
 start(const ShardsJob *job, BackgroundWorkerHandle **running)
 {
+	const char *exhausted = job->session[0] == '\0' ? NULL : restarts_exhausted(&restarts, job->session, "nodedb shard builder");
+
 	SpinLockAcquire(&shards_shared->lock);
 	shards_shared->job = *job;
 	shards_shared->unwanted = false;
@@ -295,12 +309,15 @@ start(const ShardsJob *job, BackgroundWorkerHandle **running)
 	shards_shared->rows = shards_shared->rows_estimated = shards_shared->passes = 0;
 	shards_shared->switcher_pid = 0;
 	SpinLockRelease(&shards_shared->lock);
+	if (exhausted != NULL)
+	{
+		fail_job(exhausted);
+		return;
+	}
+	restarts_count(&restarts, job->session);
 	if (!background_start("nodedb shard builder", "nodedb_shard_builder_main", running))
 	{
-		SpinLockAcquire(&shards_shared->lock);
-		shards_shared->phase = SHARDS_FAILED;
-		strlcpy(shards_shared->message, "no background worker is free to prepare shards", sizeof(shards_shared->message));
-		SpinLockRelease(&shards_shared->lock);
+		fail_job("no background worker is free to prepare shards");
 		ereport(LOG,
 				(errmsg("nodedb: no background worker is free to prepare shards"),
 				 errhint("Raise max_worker_processes.")));
