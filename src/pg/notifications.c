@@ -1,8 +1,8 @@
 /*
  * notifications.c: the file and the few words in shared memory that notifications.h tells of.
  *
- * The file is a run of transactions: u32 length, then that many bytes. It begins anew when all of it is
- * sent. PostgreSQL removes it at a start, by its name.
+ * The file is a ring of transactions: a u64 length, then that many bytes. Writing restarts at its
+ * beginning when all of it is sent. PostgreSQL removes it at a start, by its name.
  */
 #include "notifications.h"
 
@@ -28,7 +28,8 @@
 
 #define FOLDER "base/" PG_TEMP_FILES_DIR
 #define SPOOL FOLDER "/" PG_TEMP_FILE_PREFIX "_nodedb_notifications"
-#define SPOOL_MAX ((uint64) 1 << 30)
+#define SPOOL_MAX ((uint64) 8 << 30) /* as much as PostgreSQL's own queue holds by default */
+#define KEEP_BYTES ((Size) 16 << 20) /* a file or buffer above this size is not kept for reuse */
 #define START_MS 10000
 #define SETTLE_MS 200
 
@@ -45,11 +46,24 @@ typedef struct Notifications
 } Notifications;
 
 static Notifications *shared = NULL;
-static int spool = -1;			 /* process life */
-static StringInfoData collected; /* in TopMemoryContext; data NULL: not made yet */
-static int transaction = -1; /* where the last one's length stands in it; -1: a new one begins */
-static uint64 written = 0;	 /* end of what this process has written for its commit; 0: nothing */
-static uint64 read_end = 0;	 /* notifier: of what it has read last */
+static int spool = -1; /* process life */
+
+/*
+ * The notifications of the entries that are being applied. This is not a StringInfo, because they
+ * can exceed 1 GB, and because running out of memory for them must not stop the applier.
+ */
+static struct
+{
+	char *data; /* from malloc() */
+	Size size;
+	Size capacity;
+	bool out_of_memory;	 /* some are missing */
+	bool in_transaction; /* the next one belongs to the same transaction as the last */
+	Size length_offset;	 /* of that transaction's length */
+} collected;
+
+static uint64 written = 0;	/* end of what this process has written for its commit; 0: nothing */
+static uint64 read_end = 0; /* notifier: of what it has read last */
 
 Size notifications_shmem_size(void)
 {
@@ -80,6 +94,24 @@ static bool open_spool(void)
 	return spool >= 0;
 }
 
+/* Read or write `size` bytes at a position of the ring. */
+static bool transfer(bool writing, void *data, Size size, uint64 position)
+{
+	for (Size done = 0; done < size;)
+	{
+		uint64 offset = (position + done) % SPOOL_MAX;
+		Size wanted = Min(size - done, SPOOL_MAX - offset);
+		ssize_t n = writing ? pwrite(spool, (char *) data + done, wanted, (off_t) offset)
+							: pread(spool, (char *) data + done, wanted, (off_t) offset);
+
+		if (n > 0)
+			done += n;
+		else if (n == 0 || errno != EINTR)
+			return false;
+	}
+	return true;
+}
+
 static bool is_listening(int slot)
 {
 	uint32 pid = pg_atomic_read_u32(&shared->listens[slot]);
@@ -100,50 +132,75 @@ static void end_listeners(const char *why)
 
 void notifications_transaction(void)
 {
-	transaction = -1;
+	collected.in_transaction = false;
+}
+
+static void append_collected(const void *data, Size size)
+{
+	if (!collected.out_of_memory && collected.size + size > collected.capacity)
+	{
+		Size capacity = (collected.size + size) * 2;
+		char *grown = realloc(collected.data, capacity);
+
+		collected.out_of_memory = grown == NULL;
+		if (grown == NULL)
+			return;
+		collected.data = grown;
+		collected.capacity = capacity;
+	}
+	if (collected.out_of_memory)
+		return;
+	memcpy(collected.data + collected.size, data, size);
+	collected.size += size;
 }
 
 void notifications_collect(const char *channel, const char *payload)
 {
-	uint32 len;
+	uint64 length = 0;
 
 	if (pg_atomic_read_u32(&shared->active) == 0)
 		return;
-	if (collected.data == NULL)
+	if (!collected.in_transaction)
 	{
-		MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
-
-		initStringInfo(&collected);
-		MemoryContextSwitchTo(old);
+		collected.in_transaction = true;
+		collected.length_offset = collected.size;
+		append_collected(&length, sizeof(length));
 	}
-	if (transaction < 0)
-	{
-		transaction = collected.len;
-		appendStringInfoSpaces(&collected, sizeof(uint32));
-	}
-	appendBinaryStringInfo(&collected, channel, strlen(channel) + 1);
-	appendBinaryStringInfo(&collected, payload, strlen(payload) + 1);
-	len = collected.len - transaction - sizeof(uint32);
-	memcpy(collected.data + transaction, &len, sizeof(len));
+	append_collected(channel, strlen(channel) + 1);
+	append_collected(payload, strlen(payload) + 1);
+	if (collected.out_of_memory)
+		return;
+	length = collected.size - collected.length_offset - sizeof(length);
+	memcpy(collected.data + collected.length_offset, &length, sizeof(length));
 }
 
 void notifications_write(void)
 {
+	uint64 sent;
 	uint64 end;
+	bool shrink;
 
-	if (collected.len == 0)
+	if (collected.out_of_memory)
+	{
+		end_listeners("out of memory for notifications of other nodes");
+		return;
+	}
+	if (collected.size == 0)
 		return;
 	SpinLockAcquire(&shared->lock);
+	shrink = shared->sent == shared->end && shared->end > KEEP_BYTES;
 	if (shared->sent == shared->end)
 		shared->sent = shared->end = 0;
+	sent = shared->sent;
 	end = shared->end;
 	SpinLockRelease(&shared->lock);
-	if (end + collected.len > SPOOL_MAX)
+	if (end - sent + collected.size > SPOOL_MAX)
 		end_listeners("notifications of other nodes have waited for too long");
-	else if (!open_spool() || pwrite(spool, collected.data, collected.len, end) != collected.len)
+	else if (!open_spool() || (shrink && ftruncate(spool, 0) != 0) ||
+			 !transfer(true, collected.data, collected.size, end))
 		end_listeners("notifications of other nodes could not be written to " SPOOL);
 	else
-		written = end + collected.len;
+		written = end + collected.size;
 }
 
 void notifications_publish(void)
@@ -161,8 +218,14 @@ void notifications_publish(void)
 void notifications_forget(void)
 {
 	written = 0;
-	transaction = -1;
-	collected.len = 0;
+	collected.size = 0;
+	collected.in_transaction = collected.out_of_memory = false;
+	if (collected.capacity > KEEP_BYTES)
+	{
+		free(collected.data);
+		collected.data = NULL;
+		collected.capacity = 0;
+	}
 }
 
 /* ---- sessions ---- */
@@ -198,6 +261,11 @@ void notifications_listen(void)
 						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
+}
+
+void notifications_unlisten(void)
+{
+	pg_atomic_write_u32(&shared->listens[nodedb_my_slot() - nodedb_slots], 0);
 }
 
 void notifications_settle(void)
@@ -249,27 +317,32 @@ bool notifications_attach(void)
 	return true;
 }
 
-bool notifications_read(StringInfo out)
+char *notifications_read(Size *size)
 {
 	uint64 at;
 	uint64 end;
-	uint32 len;
+	uint64 length;
+	char *data;
 
 	SpinLockAcquire(&shared->lock);
 	at = shared->sent;
 	end = shared->end;
 	SpinLockRelease(&shared->lock);
 	if (at == end)
-		return false;
-	if (pread(spool, &len, sizeof(len), at) != sizeof(len) || len > end - at - sizeof(len))
+		return NULL;
+	if (!transfer(false, &length, sizeof(length), at) || length > end - at - sizeof(length))
 		ereport(FATAL, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("\"%s\" cannot be read", SPOOL)));
-	resetStringInfo(out);
-	enlargeStringInfo(out, len);
-	if (pread(spool, out->data, len, at + sizeof(len)) != len)
+	data = MemoryContextAllocHuge(CurrentMemoryContext, length);
+	if (!transfer(false, data, length, at + sizeof(length)))
 		ereport(FATAL, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("\"%s\" cannot be read", SPOOL)));
-	out->len = len;
-	read_end = at + sizeof(len) + len;
-	return true;
+	*size = length;
+	read_end = at + sizeof(length) + length;
+	return data;
+}
+
+void notifications_delayed(void)
+{
+	pg_atomic_write_u32(&shared->stuck, 1);
 }
 
 void notifications_sent(void)
@@ -293,7 +366,6 @@ bool notifications_end_slowest(void)
 	int slowest = 0;
 	TimestampTz since = 0;
 
-	pg_atomic_write_u32(&shared->stuck, 1);
 	pgstat_clear_backend_activity_snapshot();
 	for (int i = 1; i <= pgstat_fetch_stat_numbackends(); i++)
 	{

@@ -18,7 +18,8 @@
 
 #include "nodedb.h"
 
-#include "lib/stringinfo.h"
+/* The share of PostgreSQL's queue from which it counts as full: more may be on the way. */
+#define NOTIFICATIONS_QUEUE_FULL 0.99
 
 extern Size notifications_shmem_size(void);
 extern void notifications_shmem_init(void *at, bool found);
@@ -36,15 +37,21 @@ extern void notifications_forget(void);	 /* ABORT callback */
 
 /* This backend listens from now on. Starts the notifier when there is none; ereports when it cannot. */
 extern void notifications_listen(void);
+/* This backend has stopped listening on all channels, so it is never disconnected as a listener. */
+extern void notifications_unlisten(void);
 /* In turn: until what stands before this transaction is sent, but not for long. */
 extern void notifications_settle(void);
 
 /* ---- notifier ---- */
 
 extern bool notifications_attach(void); /* false: there is one already */
-/* The next transaction's: pairs of strings, each with its zero byte. false: there is nothing. */
-extern bool notifications_read(StringInfo out);
-extern void notifications_sent(void); /* those that were read last */
+/*
+ * Return the next transaction's notifications in the current memory context, as pairs of
+ * zero-terminated strings, or NULL if there are none. The size can exceed 1 GB.
+ */
+extern char *notifications_read(Size *size);
+extern void notifications_sent(void);	 /* those that were read last */
+extern void notifications_delayed(void); /* sending them failed: commits stop waiting for them */
 /* Ends the session that has listened in one transaction for the longest; false: none does. */
 extern bool notifications_end_slowest(void);
 

@@ -5,7 +5,7 @@ import os
 import signal
 import threading
 
-from harness import Error, equal, fails, main, poll, setup, test
+from harness import Error, equal, fails, long_test, main, poll, setup, test
 from scenario import SECONDS, Session, local, make, overtake, stopped
 
 setup(nodes=3, conf=["nodedb.commit_timeout = 5000"])
@@ -128,6 +128,70 @@ def without_the_notifier_nobody_listens_in_vain(c):
         listener.execute("LISTEN news")
         c.execute(1, "NOTIFY news, 'again'")
         equal(heard(listener, 1), ["again"])
+
+
+@test
+def sessions_that_stopped_listening_are_not_disconnected(c):
+    with c.connect(2) as unlistened, c.connect(2) as discarded, c.connect(2) as rolled_back:
+        for session, statements in ((unlistened, ["UNLISTEN *"]), (discarded, ["DISCARD ALL"]),
+                                    (rolled_back, ["BEGIN", "UNLISTEN *", "ROLLBACK"])):
+            for statement in ["LISTEN news"] + statements:
+                session.execute(statement)
+        pid = rolled_back.value("SELECT pg_backend_pid()")
+        c.execute(2, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+                     " WHERE backend_type = 'nodedb notifier'")
+        poll("the end of the session that still listens", lambda: local(
+            c, 2, "SELECT count(*) FROM pg_stat_activity WHERE pid = $1", pid) == "0", SECONDS)
+        equal([session.value("SELECT 1") for session in (unlistened, discarded)], ["1", "1"])
+
+
+@test
+def a_notifier_that_waits_for_a_lock_disconnects_nobody(c):
+    """A schema change that notifies holds the lock of PostgreSQL's queue for a while."""
+    with c.connect(2) as listener, c.connect(2) as holder:
+        listener.execute("LISTEN news")
+        listener.execute("BEGIN")
+        # A commit that waits for a standby keeps the lock until it is canceled.
+        c.execute(2, "ALTER SYSTEM SET synchronous_standby_names = 'absent'")
+        c.execute(2, "SELECT pg_reload_conf()")
+        try:
+            poll("the setting", lambda: holder.value("SHOW synchronous_standby_names") == "absent")
+            holder.execute("SET nodedb.notify = local")
+            pid = holder.value("SELECT pg_backend_pid()")
+            commit = "SELECT pg_logical_emit_message(true, '', ''), pg_notify('unheard', '')"
+            holder.send(commit)
+
+            def waits_for_the_standby():
+                if not holder.waiting():  # the checkpointer had not read the setting yet
+                    holder.result()
+                    holder.send(commit)
+                return local(c, 2, "SELECT wait_event FROM pg_stat_activity WHERE pid = $1",
+                             pid) == "SyncRep"
+
+            poll("a commit that holds the lock", waits_for_the_standby, SECONDS)
+            c.execute(1, "NOTIFY news, 'delayed'")
+            poll("the notifier waits for the lock", lambda: local(c, 2, """
+                SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid)
+                WHERE backend_type = 'nodedb notifier'
+                      AND waitstart < clock_timestamp() - interval '200 ms'""") == "1", SECONDS)
+        finally:
+            c.execute(2, "ALTER SYSTEM RESET synchronous_standby_names")
+            c.execute(2, "SELECT pg_reload_conf()")
+        holder.result()
+        listener.execute("COMMIT")
+        equal(heard(listener, 1), ["delayed"])
+
+
+@long_test
+def more_than_a_gigabyte_in_one_transaction(c):
+    with c.connect(2) as listener, c.connect(1) as sender:
+        listener.execute("LISTEN news")
+        sender.execute("SET nodedb.commit_timeout = '10min'")
+        sender.send("SELECT count(pg_notify(CASE n WHEN 140000 THEN 'news' ELSE 'unheard' END,"
+                    " rpad(n::text, 7900))) FROM generate_series(1, 140000) n")
+        sender.result(600)
+        c.wait_caught_up(600)
+        equal([payload.strip() for payload in heard(listener, 1)], ["140000"])
 
 
 if __name__ == "__main__":

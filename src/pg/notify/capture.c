@@ -36,6 +36,8 @@ static int nodedb_notify = NOTIFY_CLUSTER;
 static const struct config_enum_entry notify_options[] = {
 	{"cluster", NOTIFY_CLUSTER, false}, {"local", NOTIFY_LOCAL, false}, {NULL, 0, false}};
 static ProcessUtility_hook_type prev_utility = NULL;
+static bool listening = false;	 /* notifications_listen() was called */
+static bool unlistening = false; /* ... and the commit of this transaction ends all listening */
 
 void notify_guc_init(void)
 {
@@ -78,6 +80,13 @@ Datum nodedb_pg_notify(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
+/* Connection poolers do this before they give a session to the next client. */
+static bool stops_listening(const Node *stmt)
+{
+	return (IsA(stmt, UnlistenStmt) && ((const UnlistenStmt *) stmt)->conditionname == NULL) ||
+		   (IsA(stmt, DiscardStmt) && ((const DiscardStmt *) stmt)->target == DISCARD_ALL);
+}
+
 static void utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
 					ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *env,
 					DestReceiver *dest, QueryCompletion *qc)
@@ -85,9 +94,16 @@ static void utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
 	Node *stmt = pstmt->utilityStmt;
 
 	if (IsA(stmt, ListenStmt) && is_for_all())
+	{
+		listening = true;
+		unlistening = false;
 		notifications_listen();
+	}
 	(prev_utility ? prev_utility : standard_ProcessUtility)(pstmt, source, read_only_tree, context,
 															params, env, dest, qc);
+	/* Under a savepoint the statement could still be rolled back. */
+	if (listening && stops_listening(stmt) && !IsSubTransaction())
+		unlistening = true;
 	if (IsA(stmt, NotifyStmt))
 	{
 		NotifyStmt *notify = (NotifyStmt *) stmt;
@@ -96,8 +112,20 @@ static void utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
 	}
 }
 
+static void xact_callback(XactEvent event, void *arg)
+{
+	if (event == XACT_EVENT_COMMIT && unlistening)
+	{
+		notifications_unlisten();
+		listening = false;
+	}
+	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
+		unlistening = false;
+}
+
 void notify_init(void)
 {
+	RegisterXactCallback(xact_callback, NULL);
 	prev_utility = ProcessUtility_hook;
 	ProcessUtility_hook = utility;
 }

@@ -25,8 +25,6 @@
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
 
-#define QUEUE_FULL 0.99 /* there may be others on their way */
-
 /* PostgreSQL's own is DatabaseRelationId, 0, 0. */
 #define SUBOBJECT 1
 
@@ -53,7 +51,8 @@ static bool has_notifications(void)
 /* Here it is an error without effect; behind the proposal the transaction would be committed. */
 static void check_queue(void)
 {
-	if (DatumGetFloat8(DirectFunctionCall1(pg_notification_queue_usage, (Datum) 0)) > QUEUE_FULL)
+	if (DatumGetFloat8(DirectFunctionCall1(pg_notification_queue_usage, (Datum) 0)) >
+		NOTIFICATIONS_QUEUE_FULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
 				 errmsg("too many notifications in the NOTIFY queue"),
