@@ -85,7 +85,7 @@ extern bool ddl_places(Node *stmt);
 extern void ddl_placement_lock(SecLabelStmt *stmt);
 /* After CREATE TABLE, at the origin: new tables get their group, if it is not the first, by a record of its own. */
 extern void ddl_placement_of_new(DdlCommand *c);
-extern void ddl_labels_init(void);
+extern void ddl_labels_register(const SecLabelStmt *stmt);
 
 /* ---- shard_call.c: CALL nodedb.shard_table(), the command of shards/ ---- */
 extern bool ddl_is_sharding(CallStmt *stmt);

@@ -29,6 +29,8 @@
 #include "shmem.h"
 
 #include "access/xact.h"
+#include "catalog/dependency.h"
+#include "catalog/pg_authid.h"
 #include "libpq/pqformat.h"
 #include "libpq/pqmq.h"
 #include "mb/pg_wchar.h"
@@ -235,9 +237,34 @@ static void send_message(Forwarding *f, StringInfo message)
 	(void) shm_mq_send(f->to, message->len, message->data, false, true);
 }
 
-/* Until the command is done; its notices go to the client, its error is ours. */
-static void await_done(Forwarding *f, bool committing)
+/* The worker can only count the objects of this database that prevent DROP ROLE. Name them. */
+static void describe_dependents(const DropRoleStmt *stmt, ErrorData *error)
 {
+	ListCell *lc;
+
+	foreach (lc, stmt->roles)
+	{
+		Oid role = get_rolespec_oid(lfirst(lc), true);
+		char *detail;
+		char *detail_log;
+
+		if (OidIsValid(role) &&
+			checkSharedDependencies(AuthIdRelationId, role, &detail, &detail_log))
+		{
+			error->detail = detail;
+			error->detail_log = detail_log;
+			return;
+		}
+	}
+}
+
+/*
+ * Wait until the statement, or the commit if stmt is NULL, is done. Its notices go to the client,
+ * and its error is raised here.
+ */
+static void await_done(Forwarding *f, const Node *stmt)
+{
+	bool committing = stmt == NULL;
 	StringInfoData message;
 
 	initStringInfo(&message);
@@ -257,6 +284,9 @@ static void await_done(Forwarding *f, bool committing)
 				/* Why it was cancelled is known here: by the user, or by a timeout. */
 				if (error.sqlerrcode == ERRCODE_QUERY_CANCELED)
 					CHECK_FOR_INTERRUPTS();
+				if (error.sqlerrcode == ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST && !committing &&
+					IsA(stmt, DropRoleStmt))
+					describe_dependents((const DropRoleStmt *) stmt, &error);
 				error.elevel = Min(error.elevel, ERROR);
 				error.cursorpos = 0; /* of the text that was sent */
 				ThrowErrorData(&error);
@@ -321,7 +351,7 @@ void ddl_forward(PlannedStmt *pstmt, const char *source)
 	if (nested)
 		mark(forwarding);
 	send_message(forwarding, &message);
-	await_done(forwarding, false);
+	await_done(forwarding, stmt);
 }
 
 static void commit_forwarded(void)
@@ -332,7 +362,7 @@ static void commit_forwarded(void)
 	pq_sendbyte(&message, MESSAGE_COMMIT);
 	put_levels(&message, forwarding, false);
 	send_message(forwarding, &message);
-	await_done(forwarding, true);
+	await_done(forwarding, NULL);
 	QueryCancelPending = false; /* it came too late */
 }
 
@@ -565,8 +595,8 @@ void nodedb_role_worker_main(Datum arg)
 	pq_redirect_to_shm_mq(segment, to);
 
 	pg_connect_worker(nodedb_database);
-	/* The session's log has the error, and this process nothing to add. */
-	SetConfigOption("log_min_messages", "fatal", PGC_SUSET, PGC_S_OVERRIDE);
+	/* The session logs errors. LOG ranks above ERROR here, so audit records are still written. */
+	SetConfigOption("log_min_messages", "log", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	context =
 		AllocSetContextCreate(TopMemoryContext, "nodedb role commands", ALLOCSET_DEFAULT_SIZES);

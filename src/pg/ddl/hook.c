@@ -442,6 +442,8 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 {
 	UtilityCall call = {pstmt, source, read_only_tree, context, params, env, dest, qc};
 
+	if (IsA(pstmt->utilityStmt, SecLabelStmt))
+		ddl_labels_register((SecLabelStmt *) pstmt->utilityStmt);
 	if (nodedb_shared != NULL && !apply_active && IsA(pstmt->utilityStmt, TransactionStmt))
 		run_transaction_command(&call);
 	else if (is_active(&call))
@@ -472,7 +474,6 @@ ddl_run(const char *text)
 void
 ddl_init(void)
 {
-	ddl_labels_init();
 	ddl_touched_init();
 	ddl_concurrent_init();
 	ddl_forward_init();

@@ -161,9 +161,15 @@ check_label(const ObjectAddress *object, const char *label)
 }
 
 void
-ddl_labels_init(void)
+ddl_labels_register(const SecLabelStmt *stmt)
 {
+	static bool registered = false;
+
+	/* A provider changes what SECURITY LABEL without FOR means, so other databases get it only if they name it. */
+	if (registered || !(session_in_replicated_database() || (stmt->provider != NULL && strcmp(stmt->provider, PLACEMENT_PROVIDER) == 0)))
+		return;
 	register_label_provider(PLACEMENT_PROVIDER, check_label);
+	registered = true;
 }
 
 /* ---- nodedb.place_table() ---- */
