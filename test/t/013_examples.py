@@ -21,8 +21,10 @@ SQL = re.compile(r"(SELECT|SET|CREATE|ALTER|UPDATE|VACUUM)\b")
 NOT_AGAIN = ("make ", "test/cluster up", "test/cluster down", "SELECT nodedb.rebuild(",
              "nodedb_clone ", "nodedb_node drain", "until nodedb_node")
 ANSWERS = ("ERROR:",)
-# test/packages/run, 048_backup.py, 107_log_positions.py, 115_next_major.py
-ELSEWHERE = ("docs/install.md", "docs/backup.md", "docs/change-stream.md", "docs/next-major.md")
+# test/packages/run, 048_backup.py, 107_log_positions.py, 115_next_major.py,
+# 036_other_extensions.py
+ELSEWHERE = ("docs/install.md", "docs/backup.md", "docs/change-stream.md", "docs/next-major.md",
+             "docs/extensions.md")
 
 TAKEN_FOR_GRANTED = """
     CREATE ROLE monitor LOGIN;

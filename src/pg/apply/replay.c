@@ -47,6 +47,9 @@ replay_init(void)
 	 * subcommand, so its hook finds no current statement when PostgreSQL validates a foreign key.
 	 */
 	ExecutorCheckPerms_hook = NULL;
+	/* PostGIS's script refuses to run while pgaudit logs, and the client can turn that off only on the origin. */
+	if (GetConfigOption("pgaudit.log", true, false) != NULL)
+		SetConfigOption("pgaudit.log", "none", PGC_SUSET, PGC_S_OVERRIDE);
 	if (nodedb_directory[0] != '\0')
 		strlcpy(log_dir, nodedb_directory, sizeof(log_dir));
 	else

@@ -28,6 +28,7 @@
 #include "commands/extension.h"
 #include "commands/seclabel.h"
 #include "placement.h"
+#include "role.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -81,6 +82,15 @@ static bool is_default_nodedb(void)
 
 /* ---- each node has its own ---- */
 
+/*
+ * pg_cron cannot work with distributed tables. Its launcher calls nextval() from C, which is
+ * refused, and the launcher of every node would run every job.
+ */
+static bool needs_own_tables(const char *name)
+{
+	return strcmp(name, "pg_cron") == 0;
+}
+
 static bool has_own_tables(const char *name)
 {
 	ObjectAddress extension;
@@ -104,6 +114,13 @@ void ddl_extension_made(Node *stmt)
 		local_tables_of(extension.objectId) == NIL)
 		return;
 	SetSecurityLabel(&extension, PLACEMENT_PROVIDER, LABEL_OWN_TABLES);
+	if (IsA(stmt, CreateExtensionStmt) && needs_own_tables(ddl_extension_name(stmt)) &&
+		!apply_active)
+		ereport(WARNING,
+				(errmsg("each node has its own pg_cron jobs"),
+				 errdetail("A job is listed and runs only on the node where it was scheduled, and "
+						   "does not run while that node is down."),
+				 errhint("See docs/extensions.md for jobs that survive the loss of a node.")));
 	foreach (lc, relations_of(extension.objectId, RELKIND_SEQUENCE))
 	{
 		ObjectAddress sequence;
@@ -117,6 +134,8 @@ void ddl_extension_made(Node *stmt)
 
 const char *ddl_extension_method(Node *stmt)
 {
+	if (IsA(stmt, CreateExtensionStmt) && needs_own_tables(ddl_extension_name(stmt)))
+		return "heap";
 	return IsA(stmt, AlterExtensionStmt) && has_own_tables(ddl_extension_name(stmt)) ? "heap"
 																					 : NULL;
 }
@@ -171,7 +190,7 @@ void ddl_extension_make_room(const char *name)
 
 	ObjectAddressSet(extension, ExtensionRelationId, get_extension_oid(name, true));
 	if (!OidIsValid(extension.objectId) || !is_default_nodedb() || strcmp(name, "nodedb") == 0 ||
-		has_own_tables(name))
+		has_own_tables(name) || needs_own_tables(name))
 		return;
 	tables = local_tables_of(extension.objectId);
 	if (tables == NIL)
