@@ -308,11 +308,11 @@ static void created(Oid object)
 static Oid create(Oid object)
 {
 	if (!largeobject_is_shared())
-		return DatumGetObjectId(DirectFunctionCall1(be_lo_create, ObjectIdGetDatum(object)));
+		return DatumGetObjectId(largeobject_call(be_lo_create, ObjectIdGetDatum(object), 0, 0));
 	PreventCommandIfReadOnly("lo_create()");
 	if (!OidIsValid(object))
 		object = new_object();
-	(void) DirectFunctionCall1(be_lo_create, ObjectIdGetDatum(object));
+	(void) largeobject_call(be_lo_create, ObjectIdGetDatum(object), 0, 0);
 	created(object);
 	return object;
 }
@@ -373,13 +373,13 @@ Datum nodedb_lo_import(PG_FUNCTION_ARGS)
 
 	check_right(PG_NARGS() > 1 ? F_LO_IMPORT_TEXT_OID : F_LO_IMPORT_TEXT);
 	if (!largeobject_is_shared())
-		return PG_NARGS() > 1 ? DirectFunctionCall2(be_lo_import_with_oid, PG_GETARG_DATUM(0),
-													PG_GETARG_DATUM(1))
-							  : DirectFunctionCall1(be_lo_import, PG_GETARG_DATUM(0));
+		return PG_NARGS() > 1 ? largeobject_call(be_lo_import_with_oid, PG_GETARG_DATUM(0),
+												 PG_GETARG_DATUM(1), 0)
+							  : largeobject_call(be_lo_import, PG_GETARG_DATUM(0), 0, 0);
 	PreventCommandIfReadOnly("lo_import()");
 	if (!OidIsValid(object))
 		object = new_object();
-	(void) DirectFunctionCall2(be_lo_import_with_oid, PG_GETARG_DATUM(0), ObjectIdGetDatum(object));
+	(void) largeobject_call(be_lo_import_with_oid, PG_GETARG_DATUM(0), ObjectIdGetDatum(object), 0);
 	created(object);
 	for (;;)
 	{
@@ -409,12 +409,12 @@ Datum nodedb_lo_from_bytea(PG_FUNCTION_ARGS)
 
 	check_right(F_LO_FROM_BYTEA);
 	if (!largeobject_is_shared())
-		return DirectFunctionCall2(be_lo_from_bytea, ObjectIdGetDatum(object),
-								   PointerGetDatum(data));
+		return largeobject_call(be_lo_from_bytea, ObjectIdGetDatum(object), PointerGetDatum(data),
+								0);
 	PreventCommandIfReadOnly("lo_from_bytea()");
 	if (!OidIsValid(object))
 		object = new_object();
-	(void) DirectFunctionCall2(be_lo_from_bytea, ObjectIdGetDatum(object), PointerGetDatum(data));
+	(void) largeobject_call(be_lo_from_bytea, ObjectIdGetDatum(object), PointerGetDatum(data), 0);
 	created(object);
 	capture_data(object, 0, VARDATA_ANY(data), VARSIZE_ANY_EXHDR(data));
 	PG_RETURN_OID(object);
@@ -430,8 +430,8 @@ Datum nodedb_lo_put(PG_FUNCTION_ARGS)
 	check_right(F_LO_PUT);
 	PreventCommandIfReadOnly("lo_put()");
 	shared = is_shared_object(object);
-	(void) DirectFunctionCall3(be_lo_put, ObjectIdGetDatum(object), Int64GetDatum(position),
-							   PointerGetDatum(data));
+	(void) largeobject_call(be_lo_put, ObjectIdGetDatum(object), Int64GetDatum(position),
+							PointerGetDatum(data));
 	if (shared)
 		capture_data(object, position, VARDATA_ANY(data), VARSIZE_ANY_EXHDR(data));
 	PG_RETURN_VOID();
@@ -462,7 +462,7 @@ Datum nodedb_lowrite(PG_FUNCTION_ARGS)
 	if (shared)
 		position = DatumGetInt64(DirectFunctionCall1(be_lo_tell64, Int32GetDatum(fd)));
 	written =
-		DatumGetInt32(DirectFunctionCall2(be_lowrite, Int32GetDatum(fd), PointerGetDatum(data)));
+		DatumGetInt32(largeobject_call(be_lowrite, Int32GetDatum(fd), PointerGetDatum(data), 0));
 	if (shared)
 		capture_data(object, position, VARDATA_ANY(data), written);
 	PG_RETURN_INT32(written);
@@ -476,7 +476,7 @@ static Datum truncate_object(int fd, int64 len)
 
 	PreventCommandIfReadOnly("lo_truncate()");
 	shared = OidIsValid(object) && is_shared_object(object);
-	result = DirectFunctionCall2(be_lo_truncate64, Int32GetDatum(fd), Int64GetDatum(len));
+	result = largeobject_call(be_lo_truncate64, Int32GetDatum(fd), Int64GetDatum(len), 0);
 	if (shared)
 		largeobject_capture(LO_TRUNCATED, object, len, NULL, 0, NULL);
 	return result;
@@ -497,19 +497,21 @@ Datum nodedb_lo_truncate64(PG_FUNCTION_ARGS)
 Datum nodedb_lo_unlink(PG_FUNCTION_ARGS)
 {
 	Oid object = PG_GETARG_OID(0);
-	bool shared;
-	Datum result;
 
 	check_right(F_LO_UNLINK);
 	PreventCommandIfReadOnly("lo_unlink()");
-	shared = is_shared_object(object);
-	result = DirectFunctionCall1(be_lo_unlink, ObjectIdGetDatum(object));
-	if (shared)
-	{
-		delete_row(object);
-		largeobject_capture(LO_DROPPED, object, 0, NULL, 0, NULL);
-	}
-	return result;
+	/* Wait for other writers before PostgreSQL takes a lock that their applier may need. */
+	(void) is_shared_object(object);
+	return DirectFunctionCall1(be_lo_unlink, ObjectIdGetDatum(object));
+}
+
+/* Every drop arrives here: from lo_unlink(), from C code such as lo_manage(), and DROP OWNED. */
+static void capture_drop(Oid object)
+{
+	if (!is_shared_object(object))
+		return;
+	delete_row(object);
+	largeobject_capture(LO_DROPPED, object, 0, NULL, 0, NULL);
 }
 
 /* ---- the fast path ---- */
@@ -552,11 +554,9 @@ Datum nodedb_lo_function(PG_FUNCTION_ARGS)
  * Queries never call PostgreSQL's functions: a client does by the fast path, if it has looked them
  * up before ours were there. What it would write would be on this node alone.
  */
-static void refuse_unseen(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
+static void refuse_unseen(Oid object)
 {
-	if (prev_object_access)
-		prev_object_access(access, class, object, sub, arg);
-	if (access != OAT_FUNCTION_EXECUTE || object < F_LO_CREATE || object > F_LO_TRUNCATE64)
+	if (object < F_LO_CREATE || object > F_LO_TRUNCATE64)
 		return;
 	for (int i = 0; i < lengthof(fast_path); i++)
 		if (fast_path[i].theirs == object && object != F_LO_OPEN && IsNormalProcessingMode() &&
@@ -571,8 +571,18 @@ static void refuse_unseen(ObjectAccessType access, Oid class, Oid object, int su
 							 fast_path[i].name)));
 }
 
+static void object_access(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
+{
+	if (prev_object_access)
+		prev_object_access(access, class, object, sub, arg);
+	if (access == OAT_FUNCTION_EXECUTE)
+		refuse_unseen(object);
+	else if (access == OAT_DROP && class == LargeObjectRelationId)
+		capture_drop(object);
+}
+
 void largeobject_capture_init(void)
 {
 	prev_object_access = object_access_hook;
-	object_access_hook = refuse_unseen;
+	object_access_hook = object_access;
 }

@@ -7,6 +7,7 @@
 #include "compat.h"
 
 #include "executor/tuptable.h"
+#include "fmgr.h"
 #include "utils/rel.h"
 
 /*
@@ -38,6 +39,15 @@ extern bool largeobject_is_shared(void);
 extern bool largeobject_lock(Oid object);
 extern void largeobject_capture(LargeObjectChange change, Oid object, int64 position,
 								const char *data, Size len, const char *note);
+
+/* ---- unseen.c: at the origin ---- */
+
+extern void largeobject_unseen_init(void);
+/*
+ * Call one of PostgreSQL's functions that create or write a large object, on behalf of a caller
+ * that captures the change. Unused arguments are 0. A write by any other route fails with 0A000.
+ */
+extern Datum largeobject_call(PGFunction function, Datum first, Datum second, Datum third);
 
 /* ---- replay.c: on a replica ---- */
 

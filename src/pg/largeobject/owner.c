@@ -194,6 +194,46 @@ static List *objects_of(Node *stmt)
 	return NIL;
 }
 
+/* Whether the current role owns the object, or may grant a privilege on it. */
+static bool may_administer(Oid object)
+{
+	Relation rel = table_open(LargeObjectMetadataRelationId, AccessShareLock);
+	HeapTuple tuple = fetch(rel, object);
+	bool allowed = superuser();
+
+	if (!allowed && HeapTupleIsValid(tuple))
+	{
+		Oid owner = ((Form_pg_largeobject_metadata) GETSTRUCT(tuple))->lomowner;
+		Acl *acl = acl_of(rel, tuple);
+
+		allowed =
+			aclmask(acl != NULL ? acl : acldefault(OBJECT_LARGEOBJECT, owner), GetUserId(), owner,
+					ACL_GRANT_OPTION_FOR(ACL_ALL_RIGHTS_LARGEOBJECT), ACLMASK_ANY) != 0;
+	}
+	table_close(rel, AccessShareLock);
+	return allowed;
+}
+
+/*
+ * Lock the replicated objects that the command can change, and add them to the list. A role that
+ * can change nothing must not block the object's writers with a GRANT that only warns.
+ */
+static List *lock_objects(List *names, List *objects)
+{
+	ListCell *lc;
+
+	if (names != NIL && largeobject_is_shared())
+		foreach (lc, names)
+		{
+			Oid object = oidparse(lfirst(lc));
+
+			if (!list_member_oid(objects, object) && may_administer(object) &&
+				largeobject_lock(object))
+				objects = lappend_oid(objects, object);
+		}
+	return objects;
+}
+
 static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
 							ProcessUtilityContext context, ParamListInfo params,
 							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
@@ -203,15 +243,12 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 						? ((CommentStmt *) pstmt->utilityStmt)->comment
 						: NULL;
 	bool is_comment = names != NIL && IsA(pstmt->utilityStmt, CommentStmt);
-	List *objects = NIL;
+	List *objects = lock_objects(names, NIL);
 	ListCell *lc;
 
-	if (names != NIL && largeobject_is_shared())
-		foreach (lc, names)
-			if (largeobject_lock(oidparse(lfirst(lc))))
-				objects = lappend_oid(objects, oidparse(lfirst(lc)));
 	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
 		pstmt, source, read_only_tree, context, params, env, dest, qc);
+	objects = lock_objects(names, objects); /* the role may have gained the privilege meanwhile */
 	foreach (lc, objects)
 		if (is_comment)
 			largeobject_capture(LO_COMMENTED, lfirst_oid(lc), 0, NULL, 0, comment);
@@ -227,4 +264,5 @@ void largeobject_init(void)
 	prev_process_utility = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;
 	largeobject_capture_init();
+	largeobject_unseen_init();
 }
