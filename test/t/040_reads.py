@@ -11,7 +11,7 @@ import time
 
 from harness import *
 from postgres import has_icu
-from scenario import SKIP_LOCKS, overtake
+from scenario import SKIP_LOCKS, Session, overtake, release, stopped
 
 GROUPS = 4
 setup(nodes=3, init_options="data_groups => %d" % GROUPS)
@@ -408,6 +408,27 @@ def error_of_a_change_is_none_of_an_old_row(c):
 		lone.result()						# run again by the server
 		fails("40001", block.result)
 	equal(c.value(other, "SELECT balance FROM accounts"), "9")
+
+
+@test
+def change_of_a_named_row_sees_what_another_node_has_shown(c):
+	"""The deposit is committed in the log, but its session on the leader's node has not finished."""
+	prepare(c, "CREATE TABLE account (id int PRIMARY KEY, balance int CHECK (balance >= 0))")
+	c.lead(int(c.value(1, "SELECT nodedb.table_group('account')")), 1)
+	variants = [(locks, plan, change) for locks in ("RESET nodedb.debug_skip_locks", SKIP_LOCKS) for plan in ("SET enable_seqscan = off", "SET enable_indexscan = off")
+				for change in ("balance - 10", "9000 / balance")]
+	for key, (locks, plan, change) in enumerate(variants):
+		c.execute(1, "INSERT INTO account VALUES (%d, 0)" % key)
+		with Session(c, 1, locks, "SET nodedb.stop_at = 'granted'") as deposit, Session(c, 1, locks, plan) as withdrawal:
+			deposit.start("UPDATE account SET balance = 100 WHERE id = %d" % key)
+			stopped(c, 1, "granted", deposit.pid)
+			poll("the deposit on node 2", lambda: c.value(2, "SELECT balance FROM account WHERE id = %d" % key) == "100")
+			withdrawal.start("UPDATE account SET balance = %s WHERE id = %d" % (change, key))
+			poll("the withdrawal to wait or end", lambda: not withdrawal.thread.is_alive() or c.value(
+				1, "SELECT 1 FROM pg_stat_activity WHERE pid = %d AND state = 'active' AND wait_event_type IN ('Extension', 'Lock')" % withdrawal.pid))
+			release(c, 1, "granted")
+			equal((deposit.end(), withdrawal.end()), ("ok", "ok"), str((locks, plan, change)))
+		equal(c.value(3, "SELECT balance FROM account WHERE id = %d" % key), "90")
 
 
 @test

@@ -588,6 +588,7 @@ run_change(QueryDesc *query)
 {
 	MemoryContext context = CurrentMemoryContext;
 
+	read_change_hide_changed_rows(query);
 	PG_TRY();
 	{
 		run_plan(query);

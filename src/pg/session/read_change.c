@@ -9,8 +9,9 @@
  * and is the first to hear of every commit: then it is known here what is still to be applied.
  * Only a leader that has a successor and has not heard of it is mistaken.
  *
- * What other sessions of this node are about to commit need not be waited for: they have locked
- * their rows.
+ * What other sessions of this node are about to commit need not be waited for, unless it changes
+ * this very row. PostgreSQL computes the new row and checks its constraints before it waits for the
+ * row's lock, so it could fail on a version that other nodes no longer show.
  *
  * Invariants:
  * 1. The change stands or falls with its transaction: there is no savepoint that could take back
@@ -21,6 +22,7 @@
  * 3. An error may come from what the row was before: it is told when this node is known to have
  *    led all the time. Else it is a conflict.
  * 4. What is nested in it waits for itself.
+ * 5. A row that another transaction has changed, committed or not, counts as not found.
  */
 #include "read_internal.h"
 
@@ -29,7 +31,9 @@
 #include "rounds.h"
 #include "shmem.h"
 
+#include "access/htup_details.h"
 #include "access/xact.h"
+#include "executor/executor.h"
 #include "optimizer/optimizer.h"
 #include "storage/lwlock.h"
 #include "storage/proc.h"
@@ -121,6 +125,35 @@ bool read_change_is_early(QueryDesc *query, bool must_read)
 	early.query = query;
 	early.lxid = pg_lxid(MyProc);
 	return true;
+}
+
+/* Takes the place of a scan's conditions, and evaluates them for rows without a newer version. */
+typedef struct CurrentRowFilter
+{
+	ExprState state;
+	ExprState *conditions;
+} CurrentRowFilter;
+
+static Datum filter_current_row(ExprState *state, ExprContext *context, bool *isnull)
+{
+	uint16 infomask =
+		ExecFetchSlotHeapTuple(context->ecxt_scantuple, false, NULL)->t_data->t_infomask;
+
+	*isnull = false;
+	return BoolGetDatum(((infomask & HEAP_XMAX_INVALID) || HEAP_XMAX_IS_LOCKED_ONLY(infomask)) &&
+						ExecQual(((CurrentRowFilter *) state)->conditions, context));
+}
+
+void read_change_hide_changed_rows(QueryDesc *query)
+{
+	PlanState *scan = outerPlanState(query->planstate);
+	CurrentRowFilter *filter = MemoryContextAllocZero(query->estate->es_query_cxt, sizeof(*filter));
+
+	NodeSetTag(&filter->state, T_ExprState);
+	filter->state.flags = EEO_FLAG_IS_QUAL;
+	filter->state.evalfunc = filter_current_row;
+	filter->conditions = scan->qual;
+	scan->qual = &filter->state;
 }
 
 bool read_change_runs_early(const QueryDesc *query)

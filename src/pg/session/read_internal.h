@@ -86,6 +86,8 @@ extern void read_mark_waited(const ReadGroups *groups);
 extern bool read_change_is_early(QueryDesc *query, bool must_read);
 /* Asked once, when it runs: has it not waited? */
 extern bool read_change_runs_early(const QueryDesc *query);
+/* Before such a statement runs: make its scan skip a row that has a newer version. */
+extern void read_change_hide_changed_rows(QueryDesc *query);
 /* In PG_CATCH(), of such a statement. ereports 40001 when the error may come of an old row, or that nobody can say so; else it is to be thrown again. */
 extern void read_change_failed(void);
 
