@@ -30,6 +30,8 @@
  *     retry/retry.c, largeobject/capture.c, others, ddl/keep.c, ddl/touched.c, sequence/utility.c, session/read.c
  *   planner, needs_fmgr
  *     sequence/rewrite.c       calls of nextval() and its like become the cluster's
+ *   needs_fmgr, fmgr, object_access
+ *     rights_check.c           refuses to run users' code with nodedb's privileges
  *   ClientAuthentication
  *     session/start.c          nobody is let in to tables that are behind
  *     stream/walsender.c       who sends changes says of his positions whose they are
@@ -44,6 +46,7 @@
 #include "apply/maintenance.h"
 #include "background.h"
 #include "bulk.h"
+#include "capture/parallel_reads.h"
 #include "chores.h"
 #include "compare/compare.h"
 #include "copy/copy.h"
@@ -57,6 +60,7 @@
 #include "notifications.h"
 #include "notify/notify.h"
 #include "retry/retry.h"
+#include "rights.h"
 #include "rounds.h"
 #include "sequence/sequence.h"
 #include "session/foreign.h"
@@ -87,6 +91,7 @@ static const ShmemModule modules[] = {
 	{lock_shared_size, lock_shared_init},
 	{notifications_shmem_size, notifications_shmem_init},
 	{copy_shmem_size, copy_shmem_init},
+	{parallel_reads_shmem_size, parallel_reads_shmem_init},
 	{rounds_shmem_size, rounds_shmem_init},
 	{compare_shmem_size, compare_shmem_init},
 	{slots_shmem_size, slots_shmem_init},
@@ -99,6 +104,7 @@ static const ShmemModule modules[] = {
 static void
 install_inner_hooks(void)
 {
+	rights_check_init();
 	walsender_init();
 	session_init();
 	start_init();

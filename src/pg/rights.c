@@ -12,13 +12,21 @@
 #include "utils/lsyscache.h"
 #include "utils/rls.h"
 
+/*
+ * A bit of the security context that PostgreSQL does not use. It is kept there because PostgreSQL
+ * restores the context when a transaction or subtransaction aborts.
+ */
+#define SECURITY_OWN_STATEMENTS 0x10000
+
+static int session_depth = 0; /* of calls of rights_in_session() */
+
 static void set(const char *name, const char *value)
 {
 	(void) set_config_option(name, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
 							 false);
 }
 
-static Rights become(Oid role, const char *search_path)
+static Rights become(Oid role, const char *search_path, int own_statements)
 {
 	Rights before;
 
@@ -26,14 +34,16 @@ static Rights become(Oid role, const char *search_path)
 	before.guc_level = NewGUCNestLevel();
 	if (search_path != NULL)
 		set("search_path", search_path);
-	SetUserIdAndSecContext(role, before.security | SECURITY_RESTRICTED_OPERATION);
+	SetUserIdAndSecContext(role, (before.security & ~SECURITY_OWN_STATEMENTS) | own_statements |
+									 SECURITY_RESTRICTED_OPERATION);
 	return before;
 }
 
 Rights rights_of_nodedb(const char *search_path)
 {
-	Rights before =
-		become(BOOTSTRAP_SUPERUSERID, search_path == NULL ? RIGHTS_OWN_PATH : search_path);
+	Rights before = search_path == NULL
+						? become(BOOTSTRAP_SUPERUSERID, RIGHTS_OWN_PATH, SECURITY_OWN_STATEMENTS)
+						: become(BOOTSTRAP_SUPERUSERID, search_path, 0);
 
 	set("row_security", "off");
 	return before;
@@ -48,7 +58,7 @@ static void see_rows_of_role(void)
 
 Rights rights_of_role(Oid role, const char *search_path)
 {
-	Rights before = become(role, search_path);
+	Rights before = become(role, search_path, 0);
 
 	see_rows_of_role();
 	return before;
@@ -58,6 +68,13 @@ void rights_back(const Rights *before)
 {
 	AtEOXact_GUC(false, before->guc_level);
 	SetUserIdAndSecContext(before->role, before->security);
+}
+
+/* PostgreSQL allows this only outside a restricted operation. */
+static void set_session_role(Oid role, bool is_superuser)
+{
+	SetUserIdAndSecContext(role, 0);
+	SetSessionAuthorization(role, is_superuser);
 }
 
 void rights_in_session(Oid session_role, Oid role, int restriction, void (*run)(void *arg),
@@ -72,21 +89,37 @@ void rights_in_session(Oid session_role, Oid role, int restriction, void (*run)(
 	GetUserIdAndSecContext(&before.role, &before.security);
 	before.guc_level = NewGUCNestLevel();
 	see_rows_of_role();
+	session_depth++;
 	PG_TRY();
 	{
 		/* PostgreSQL asks who has logged in, which is a superuser in an applier. */
-		SetSessionAuthorization(session_role, session_is_superuser);
+		set_session_role(session_role, session_is_superuser);
 		SetUserIdAndSecContext(role, before.security | (role_is_superuser ? 0 : restriction));
 		run(arg);
 	}
 	PG_FINALLY();
 	{
+		session_depth--;
 		/* no look-ups here: there may have been an error */
-		SetSessionAuthorization(session_before, superuser_before);
+		set_session_role(session_before, superuser_before);
 		SetUserIdAndSecContext(before.role, before.security);
 	}
 	PG_END_TRY();
 	AtEOXact_GUC(false, before.guc_level);
+}
+
+bool rights_are_switched(void)
+{
+	return session_depth > 0 || InSecurityRestrictedOperation();
+}
+
+bool rights_are_nodedbs(void)
+{
+	Oid role;
+	int security;
+
+	GetUserIdAndSecContext(&role, &security);
+	return (security & SECURITY_OWN_STATEMENTS) != 0 && role == BOOTSTRAP_SUPERUSERID;
 }
 
 char *rights_search_path(void)

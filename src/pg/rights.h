@@ -50,6 +50,20 @@ extern void rights_back(const Rights *before);
 extern void rights_in_session(Oid session_role, Oid role, int restriction, void (*run)(void *arg),
 							  void *arg);
 
+/*
+ * Name the owner of the object that a worker is about to process, and InvalidOid afterwards. A
+ * support function of a type or an index then runs as that role. This costs nothing unless such a
+ * function is called. Expressions need rights_of_role().
+ */
+extern void rights_work_for(Oid owner);
+
+/* Whether one of the functions above, or PostgreSQL itself, has chosen the current role. */
+extern bool rights_are_switched(void);
+/* Whether nodedb's own statements are running, under rights_of_nodedb(NULL). */
+extern bool rights_are_nodedbs(void);
+/* Install the hooks that enforce these rules (rights_check.c). For _PG_init(). */
+extern void rights_check_init(void);
+
 /* The schemas that are looked through now, by name; "$user" means somebody else elsewhere. */
 extern char *rights_search_path(void);
 

@@ -137,6 +137,28 @@ def whatever_the_plan(c):
 	equal(wrong, [])
 
 
+@test
+def reads_of_functions_in_parallel_workers(c):
+	"""Only workers run the plan, so only they read the tables that its functions name."""
+	make(c, "CREATE TABLE wide (id int, n int) PARTITION BY HASH (id);"
+		 + "".join("CREATE TABLE wide_%d PARTITION OF wide FOR VALUES WITH (MODULUS 70, REMAINDER %d);" % (i, i) for i in range(70)),
+		 """CREATE FUNCTION in_worker(query text, ignored int) RETURNS bigint LANGUAGE plpgsql STABLE PARALLEL SAFE AS $$ DECLARE n bigint; BEGIN
+				IF pg_backend_pid()::text = current_setting('test.leader') THEN RAISE 'ran in the leader'; END IF;
+				EXECUTE query INTO n; RETURN n; END $$""", "VACUUM item", "ALTER TABLE keyless SET (parallel_workers = 2)")
+	parallel = ("SET parallel_setup_cost = 0", "SET parallel_tuple_cost = 0", "SET min_parallel_table_scan_size = 0", "SET parallel_leader_participation = off",
+				"SET max_parallel_workers_per_gather = 2", "SELECT set_config('test.leader', pg_backend_pid()::text, false)")
+	through = "SELECT count(*) FROM keyless WHERE in_worker('%s', v) >= 0"
+	failing = "DO $$ BEGIN EXECUTE $q$" + through + "$q$; EXCEPTION WHEN division_by_zero THEN NULL; END $$"
+	for read, change, wanted in (
+			(through % "SELECT n FROM item WHERE id = 35", "UPDATE item SET n = 1 WHERE id = 35", "40001"),
+			(through % "SELECT count(id) FROM item WHERE id = 207", "INSERT INTO item VALUES (207, 'w', 4)", "40001"),
+			(failing % "SELECT 1 / n FROM item WHERE id = 36", "UPDATE item SET n = 1 WHERE id = 36", "40001"),
+			(through % "SELECT count(*) FROM wide", "INSERT INTO wide_69 SELECT g FROM generate_series(1, 2000) g WHERE satisfies_hash_partition('wide'::regclass, 70, 69, g)", "40001"),
+			(through % "SELECT n FROM item WHERE id = 37", "UPDATE pair SET n = n + 1", "ok")):
+		reset(c)
+		equal(run_changed(c, "SERIALIZABLE", read, change, parallel), wanted, read)
+
+
 # what is read and written, and what another node changes meanwhile: they have nothing to do with each other
 UNRELATED = (
 	("SELECT n FROM item WHERE id = 5; UPDATE item SET n = 2 WHERE id = 5", "UPDATE item SET n = 1 WHERE id = 6"),

@@ -324,7 +324,9 @@ bool apply_insert(ApplyTable *table, const WireValue *tuple)
 		MemoryContextSwitchTo(old);
 	}
 	old = MemoryContextSwitchTo(table->batch_cx);
+	rights_work_for(table->rel->rd_rel->relowner);
 	fill_slot(table, table->batch[table->n_batch++], tuple, NULL);
+	rights_work_for(InvalidOid);
 	MemoryContextSwitchTo(old);
 	for (uint64 i = 0; i < table->n_columns; i++)
 		table->batch_bytes += tuple[i].len;
@@ -356,8 +358,10 @@ void apply_flush(ApplyTable *table)
 {
 	MemoryContext old = MemoryContextSwitchTo(table->batch_cx);
 
+	rights_work_for(table->rel->rd_rel->relowner);
 	if (!largeobject_replay(table->rel, table->batch, table->n_batch))
 		store_batch(table);
+	rights_work_for(InvalidOid);
 	for (int i = 0; i < table->n_batch; i++)
 		ExecClearTuple(table->batch[i]);
 	MemoryContextSwitchTo(old);
@@ -668,6 +672,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	TU_UpdateIndexes update_indexes;
 	TM_Result	result;
 
+	rights_work_for(table->rel->rd_rel->relowner);
 	do
 	{
 		find(table, search, form, false, "update");
@@ -683,6 +688,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	compare_row_applied(table->rel, table->changed);
 	ExecClearTuple(table->changed);
 	ExecClearTuple(table->found);
+	rights_work_for(InvalidOid);
 }
 
 void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, bool moved)
@@ -690,6 +696,7 @@ void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, b
 	TM_FailureData failure;
 	TM_Result	result;
 
+	rights_work_for(table->rel->rd_rel->relowner);
 	do
 	{
 		find(table, search, form, false, "delete");
@@ -697,6 +704,7 @@ void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, b
 											InvalidSnapshot, true, &failure, moved);
 	} while (!changed_here(table, result, "delete"));
 	ExecClearTuple(table->found);
+	rights_work_for(InvalidOid);
 }
 
 /*
@@ -708,6 +716,7 @@ void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, Loc
 	TM_FailureData failure;
 	TM_Result	result;
 
+	rights_work_for(table->rel->rd_rel->relowner);
 	do
 	{
 		find(table, search, form, true, "row lock");
@@ -716,4 +725,5 @@ void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, Loc
 	} while (!changed_here(table, result, "row lock") || (mode == LockTupleKeyShare && !lock_chain_complete(table->rel, table->changed)));
 	ExecClearTuple(table->changed);
 	ExecClearTuple(table->found);
+	rights_work_for(InvalidOid);
 }

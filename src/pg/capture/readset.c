@@ -7,6 +7,7 @@
 #include "readset.h"
 
 #include "own_table.h"
+#include "parallel_reads.h"
 #include "role.h"
 
 #include "access/genam.h"
@@ -37,7 +38,7 @@ static MemoryContext scratch = NULL;	/* of one row */
 
 bool readset_wanted(Relation rel)
 {
-	return IsolationIsSerializable() && !apply_active && !IsParallelWorker() && rel->rd_rel->relkind == RELKIND_RELATION &&
+	return IsolationIsSerializable() && !apply_active && rel->rd_rel->relkind == RELKIND_RELATION &&
 		rel->rd_rel->relpersistence == RELPERSISTENCE_PERMANENT && !is_transient_table(rel);
 }
 
@@ -83,10 +84,23 @@ bool readset_has_table(Oid relid)
 void readset_relation_oid(Oid relid)
 {
 	KeySource	source = {.relid = relid};
-	RelationEntry *entry = relation_entry(relid);
+	RelationEntry *entry;
 
+	if (IsParallelWorker())
+	{
+		if (!readset_has_table(relid))
+			parallel_reads_report(relid);
+		note_table(relid);
+		return;
+	}
+	entry = relation_entry(relid);
 	note_table(relid);
 	add(entry->hash, KEY_REL_SHARE, entry->group, &source);
+}
+
+void readset_leader_has(Oid relid)
+{
+	note_table(relid);
 }
 
 void readset_relation(Relation rel)
@@ -141,16 +155,21 @@ static void row_end(MemoryContext caller)
 
 void readset_row(Relation rel, TupleTableSlot *slot)
 {
-	RelationEntry *entry = relation_entry_full(rel);
-	RelationInfo *info = entry->info;
-	KeySource	source = {.relid = entry->relid, .row = true, .tid = slot->tts_tid};
+	KeySource	source = {.relid = RelationGetRelid(rel), .row = true, .tid = slot->tts_tid};
+	RelationEntry *entry;
 	MemoryContext caller;
 	uint64		hash;
 
+	if (IsParallelWorker())
+	{
+		readset_relation(rel);
+		return;
+	}
+	entry = relation_entry_full(rel);
 	slot_getallattrs(slot);
 	caller = row_begin();
 	/* Without a key that a hash expresses, changes take the relation key. */
-	if (!keys_version(rel, entry, info, slot->tts_values, slot->tts_isnull, &hash))
+	if (!keys_version(rel, entry, entry->info, slot->tts_values, slot->tts_isnull, &hash))
 		hash = entry->hash;
 	row_end(caller);
 	add_key(rel, entry, hash, KEY_ROW_SHARE, &source);
@@ -298,6 +317,7 @@ void readset_reset(void)
 	keys = NULL;				/* both went with their memory context */
 	tables = NIL;
 	escalated = false;
+	parallel_reads_clear();
 	if (scratch != NULL)
 		MemoryContextReset(scratch);
 }

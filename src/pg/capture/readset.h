@@ -16,6 +16,7 @@
  * Invariants:
  * 1. What was read in a subtransaction stays, also when it is rolled back: the transaction may have decided by it.
  * 2. Above nodedb.bulk_keys keys, all become those of whole tables.
+ * 3. What a parallel worker reads counts as a read of the whole table (parallel_reads.h).
  */
 #ifndef NODEDB_READSET_H
 #define NODEDB_READSET_H
@@ -31,6 +32,8 @@ extern bool readset_wanted(Relation rel);
 extern bool readset_has_table(Oid relid);
 extern void readset_relation(Relation rel);
 extern void readset_relation_oid(Oid relid);
+/* In a parallel worker: the leader has noted this table, so the worker need not report it. */
+extern void readset_leader_has(Oid relid);
 extern void readset_row(Relation rel, TupleTableSlot *slot);
 /* All key columns of a unique index, none null. False: no hash expresses it, nothing was noted. */
 extern bool readset_value(Relation rel, Oid indexoid, Datum *values);

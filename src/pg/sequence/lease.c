@@ -16,6 +16,7 @@
 #include "sequence_internal.h"
 
 #include "background.h"
+#include "internal.h"
 
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
@@ -205,8 +206,10 @@ used_without_row(MemoryContext context)
 	background_begin();
 	if (OidIsValid(row_table()))
 	{
-		if (SPI_connect() != SPI_OK_CONNECT ||
-			SPI_execute("SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace"
+		Rights		caller;
+
+		session_internal_begin(&caller);
+		if (SPI_execute("SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace"
 						" WHERE CASE WHEN c.relkind = 'S' AND c.relpersistence = 'p' THEN pg_catalog.pg_sequence_last_value(c.oid) IS NOT NULL ELSE false END"
 						" AND NOT EXISTS (SELECT FROM nodedb.sequences s WHERE s.schema = n.nspname AND s.name = c.relname)"
 						" ORDER BY n.nspname, c.relname", false, 0) != SPI_OK_SELECT)
@@ -220,7 +223,7 @@ used_without_row(MemoryContext context)
 			found = lappend_oid(found, DatumGetObjectId(sequence));
 			MemoryContextSwitchTo(old);
 		}
-		SPI_finish();
+		session_internal_end(&caller);
 	}
 	background_commit();
 	MemoryContextSwitchTo(context);

@@ -103,15 +103,16 @@ idempotency_prune(void)
 	Oid			types[] = {INT4OID};
 	Datum		values[] = {Int32GetDatum(nodedb_idempotency_keep)};
 	bool		all;
+	Rights		caller;
 
 	if (nodedb_groups[1].status.raft.leader != nodedb_shared->self)
 		return true;
-	if (SPI_connect() != SPI_OK_CONNECT ||
-		SPI_execute_with_args("DELETE FROM nodedb.idempotency_keys WHERE (role, key) IN (SELECT role, key FROM nodedb.idempotency_keys"
+	session_internal_begin(&caller);
+	if (SPI_execute_with_args("DELETE FROM nodedb.idempotency_keys WHERE (role, key) IN (SELECT role, key FROM nodedb.idempotency_keys"
 							  " WHERE began_at < pg_catalog.now() - pg_catalog.make_interval(mins => $1) ORDER BY began_at LIMIT " PRUNE_ROWS ")",
 							  1, types, values, NULL, false, 0) != SPI_OK_DELETE)
 		elog(ERROR, "nodedb: could not remove old idempotency keys");
 	all = SPI_processed < atoi(PRUNE_ROWS);
-	SPI_finish();
+	session_internal_end(&caller);
 	return all;
 }

@@ -22,6 +22,8 @@
 
 #include "shmem.h"
 #include "role.h"
+#include "session.h"
+#include "capture/parallel_reads.h"
 #include "capture/readset.h"
 
 #include "access/genam.h"
@@ -34,6 +36,7 @@
 #include "executor/executor.h"
 #include "nodes/nodeFuncs.h"
 #include "nodes/plannodes.h"
+#include "storage/lmgr.h"
 #include "utils/array.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -457,23 +460,61 @@ visit(PlanState *node, void *arg)
 	return planstate_tree_walker(node, visit, arg);
 }
 
+static void
+note_tables_of_plan(const PlannedStmt *plan, void (*note) (Oid relid))
+{
+	ListCell   *lc;
+
+	foreach(lc, plan->rtable)
+	{
+		RangeTblEntry *rte = lfirst_node(RangeTblEntry, lc);
+
+		if (rte->rtekind == RTE_RELATION && rte->relkind == RELKIND_RELATION && nodedb_relid_is_distributed(rte->relid))
+			note(rte->relid);
+	}
+}
+
 void
 serial_executor_started(QueryDesc *query, int eflags)
 {
 	ListCell   *lc;
 
-	if (!IsolationIsSerializable() || apply_active || IsParallelWorker() || (eflags & EXEC_FLAG_EXPLAIN_ONLY) || query->planstate == NULL)
+	if (!IsolationIsSerializable() || apply_active || (eflags & EXEC_FLAG_EXPLAIN_ONLY) || query->planstate == NULL)
 		return;
-	/* What workers read is noted in none of them. */
+	/* The leader notes the tables of a parallel plan. A worker reports those of the queries that its functions run. */
+	if (IsParallelWorker())
+	{
+		note_tables_of_plan(query->plannedstmt, query->dest->mydest == DestTupleQueue ? readset_leader_has : readset_relation_oid);
+		return;
+	}
 	if (query->plannedstmt->parallelModeNeeded)
-		foreach(lc, query->plannedstmt->rtable)
-		{
-			RangeTblEntry *rte = lfirst_node(RangeTblEntry, lc);
-
-			if (rte->rtekind == RTE_RELATION && rte->relkind == RELKIND_RELATION && nodedb_relid_is_distributed(rte->relid))
-				readset_relation_oid(rte->relid);
-		}
+		note_tables_of_plan(query->plannedstmt, readset_relation_oid);
 	(void) visit(query->planstate, NULL);
 	foreach(lc, query->estate->es_subplanstates)
 		(void) visit((PlanState *) lfirst(lc), NULL);
+}
+
+void
+serial_note_worker_reads(void)
+{
+	ListCell   *lc;
+
+	if (!IsolationIsSerializable() || IsInParallelMode())
+		return;
+	foreach(lc, parallel_reads_collect())
+	{
+		Oid			relid = lfirst_oid(lc);
+
+		/* The worker's lock ended with the worker. */
+		session_announce();
+		LockRelationOid(relid, AccessShareLock);
+		if (!nodedb_relid_is_distributed(relid))
+			ereport(ERROR,
+					(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					 errmsg("could not serialize access due to a concurrent schema change"),
+					 errdetail("A table that a parallel worker read has been dropped."),
+					 errhint("Retry the transaction.")));
+		readset_relation_oid(relid);
+	}
+	parallel_reads_clear();
 }

@@ -274,7 +274,7 @@ executor_start(QueryDesc *query, int eflags)
 		prev_executor_start(query, eflags);
 	else
 		standard_ExecutorStart(query, eflags);
-	if (ours)
+	if (ours || IsParallelWorker())
 		serial_executor_started(query, eflags);
 	tableam_scan_cover = outer;
 }
@@ -284,6 +284,7 @@ executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 {
 	pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
 	row_locks_settle();
+	serial_note_worker_reads();
 }
 
 /* ---- kick-out ---- */
@@ -394,6 +395,7 @@ xact_callback(XactEvent event, void *arg)
 	{
 		case XACT_EVENT_PRE_COMMIT:
 			session_check_doomed();
+			serial_note_worker_reads();
 			subscription_pre_commit();
 			commit_pre_commit();
 			break;

@@ -1,0 +1,199 @@
+/*
+ * rights_check.c: never run users' code with nodedb's own privileges (rights.h).
+ *
+ * Background workers connect as the bootstrap superuser, and nodedb's own statements run as that
+ * role too. Much of PostgreSQL can reach users' code: type input runs domain checks, the relation
+ * cache folds constants in index expressions, and an index calls a range type's subtype_diff.
+ * All such code passes through the function manager or the expression compiler, so the rule is
+ * enforced there.
+ *
+ * Invariants:
+ * 1. A worker is recognized by its library, so a new worker is checked without any code of its own.
+ * 2. In a worker that has not switched roles, a function in SQL or a procedural language runs as
+ *    the owner that rights_work_for() has named. If there is none, the call fails.
+ * 3. Such a worker compiles no expression with a function that is not both compiled and immutable.
+ *    This covers built-in functions such as pg_read_file() in a domain check.
+ * 4. nodedb's own statements, in any process, call no interpreted function of an ordinary role.
+ *    Event triggers are the exception, because only a superuser can install them.
+ */
+#include "rights.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/objectaccess.h"
+#include "catalog/pg_amproc.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
+#include "fmgr.h"
+#include "miscadmin.h"
+#include "postmaster/bgworker.h"
+#include "utils/fmgroids.h"
+#include "utils/regproc.h"
+#include "utils/syscache.h"
+
+static needs_fmgr_hook_type previous_needs_fmgr = NULL;
+static fmgr_hook_type previous_fmgr = NULL;
+static object_access_hook_type previous_object_access = NULL;
+
+static Oid current_owner = InvalidOid;
+static PGFunction diverted_function = NULL; /* set only from check_call() to call_as_owner() */
+
+void rights_work_for(Oid owner)
+{
+	current_owner = owner;
+}
+
+static bool is_nodedb_worker(void)
+{
+	return MyBgworkerEntry != NULL &&
+		   (strcmp(MyBgworkerEntry->bgw_library_name, "nodedb") == 0 ||
+			strcmp(MyBgworkerEntry->bgw_library_name, "nodedb_worker") == 0);
+}
+
+static bool is_unswitched_worker(void)
+{
+	return is_nodedb_worker() && !rights_are_switched();
+}
+
+/* Return false if the function does not exist. PostgreSQL reports that itself. */
+static bool read_function(Oid function, FormData_pg_proc *form)
+{
+	HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+
+	if (!HeapTupleIsValid(tuple))
+		return false;
+	memcpy(form, GETSTRUCT(tuple), offsetof(FormData_pg_proc, proargtypes));
+	ReleaseSysCache(tuple);
+	return true;
+}
+
+static bool is_compiled(const FormData_pg_proc *form)
+{
+	return form->prolang == INTERNALlanguageId || form->prolang == ClanguageId;
+}
+
+/* Whether the function must not run with the current role. */
+static bool is_forbidden(Oid function, bool in_expression)
+{
+	FormData_pg_proc form;
+
+	if (is_unswitched_worker())
+		return read_function(function, &form) &&
+			   (!is_compiled(&form) ||
+				(in_expression && form.provolatile != PROVOLATILE_IMMUTABLE));
+	return rights_are_nodedbs() && read_function(function, &form) && !is_compiled(&form) &&
+		   form.prorettype != EVENT_TRIGGEROID && !superuser_arg(form.proowner);
+}
+
+pg_noreturn static void refuse(Oid function)
+{
+	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+					errmsg("cannot call function %s with the privileges of nodedb",
+						   format_procedure_qualified(function)),
+					errdetail("nodedb reached the function without switching to the owner of the "
+							  "object that uses it."),
+					errhint("Please report this as a bug in nodedb.")));
+}
+
+/* Whether a type or an operator family uses the function, so that the type cache may keep it. */
+static bool is_support_function(Oid function)
+{
+	Relation catalog = table_open(DependRelationId, AccessShareLock);
+	ScanKeyData keys[2];
+	SysScanDesc scan;
+	HeapTuple tuple;
+	bool found = false;
+
+	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(ProcedureRelationId));
+	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(function));
+	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, 2, keys);
+	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		Oid class = ((Form_pg_depend) GETSTRUCT(tuple))->classid;
+
+		found = class == TypeRelationId || class == AccessMethodProcedureRelationId;
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return found;
+}
+
+/*
+ * PostgreSQL asks when it looks a function up, and may cache the answer for calls under another
+ * role. A worker therefore hooks a function even while the role is safe. Ordinary SQL functions are
+ * left out, because the planner does not inline a hooked function, and inlining can decide whether
+ * a replayed schema change is valid.
+ */
+static bool needs_check(Oid function)
+{
+	FormData_pg_proc form;
+
+	if ((previous_needs_fmgr != NULL && previous_needs_fmgr(function)) ||
+		is_forbidden(function, false))
+		return true;
+	return is_nodedb_worker() && read_function(function, &form) && !is_compiled(&form) &&
+		   (form.prolang != SQLlanguageId || is_support_function(function));
+}
+
+static Datum call_as_owner(PG_FUNCTION_ARGS)
+{
+	Rights before;
+	Datum result;
+
+	fcinfo->flinfo->fn_addr = diverted_function;
+	/* For a SECURITY DEFINER function, PostgreSQL has chosen the role already. */
+	before = rights_of_role(InLocalUserIdChange() ? GetUserId() : current_owner, NULL);
+	result = FunctionCallInvoke(fcinfo);
+	rights_back(&before);
+	return result;
+}
+
+/*
+ * The hook cannot switch roles itself, because PostgreSQL undoes a function's SET clause and
+ * SECURITY DEFINER before it reports the end of the call. It diverts the call instead.
+ */
+static void check_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+{
+	bool forbidden = event == FHET_START && is_forbidden(function->fn_oid, false);
+
+	if (forbidden && (!is_unswitched_worker() || !OidIsValid(current_owner)))
+		refuse(function->fn_oid);
+	if (previous_fmgr != NULL)
+		previous_fmgr(event, function, private);
+	if (forbidden)
+	{
+		diverted_function = function->fn_addr;
+		function->fn_addr = call_as_owner;
+	}
+}
+
+static void check_expression(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
+{
+	if (access == OAT_FUNCTION_EXECUTE && is_forbidden(object, true))
+		refuse(object);
+	if (previous_object_access != NULL)
+		previous_object_access(access, class, object, sub, arg);
+}
+
+/* An error can skip the caller's rights_work_for(InvalidOid). */
+static void forget_owner(XactEvent event, void *arg)
+{
+	current_owner = InvalidOid;
+}
+
+void rights_check_init(void)
+{
+	previous_needs_fmgr = needs_fmgr_hook;
+	needs_fmgr_hook = needs_check;
+	previous_fmgr = fmgr_hook;
+	fmgr_hook = check_call;
+	previous_object_access = object_access_hook;
+	object_access_hook = check_expression;
+	RegisterXactCallback(forget_owner, NULL);
+}
