@@ -89,6 +89,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has other rows than another node: nodedb.status() names the table"
+      - alert: NodedbCopyStopped
+        expr: nodedb_copy_stopped == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has stopped trying to get a copy; nodedb.status() there says why"
+      - alert: NodedbBackupNeeded
+        expr: nodedb_backup_needed == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has received a copy and needs a new full base backup"
       - alert: NodedbWorkersMissing
         expr: nodedb_workers_missing == 1
         for: 2m

@@ -42,6 +42,9 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_log_held_by_node') AS log_held_by_node,
       max(value) FILTER (WHERE name = 'nodedb_certificate_end_seconds') AS certificate_end_seconds,
       max(value) FILTER (WHERE name = 'nodedb_certificate_authority_end_seconds') AS certificate_authority_end_seconds,
+      max(value) FILTER (WHERE name = 'nodedb_copy_failures_total') AS copy_failures_total,
+      max(value) FILTER (WHERE name = 'nodedb_copy_stopped') AS copy_stopped,
+      max(value) FILTER (WHERE name = 'nodedb_backup_needed') AS backup_needed,
       max(value) FILTER (WHERE name = 'nodedb_removed') AS removed,
       max(value) FILTER (WHERE name = 'nodedb_workers_missing') AS workers_missing
     FROM nodedb.metrics
@@ -148,6 +151,15 @@ nodedb:
     - certificate_authority_end_seconds:
         usage: "GAUGE"
         description: "when the certificate of the authority ends, likewise"
+    - copy_failures_total:
+        usage: "COUNTER"
+        description: "copies to this node that ended with an error"
+    - copy_stopped:
+        usage: "GAUGE"
+        description: "1: this node has stopped trying to get a copy"
+    - backup_needed:
+        usage: "GAUGE"
+        description: "1: this node archives its WAL, and has received a copy since its last base backup"
     - removed:
         usage: "GAUGE"
         description: "1: this node was removed from its cluster"

@@ -6,7 +6,8 @@ import os
 import threading
 import time
 
-from harness import LONG, PACE, Error, equal, fails, main, poll, same_everywhere, setup, test
+from harness import (LONG, PACE, Error, equal, fails, long_test, main, poll, same_everywhere, setup,
+                     test)
 
 setup(nodes=3, conf=["max_wal_size = 256MB", "nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB",
                      "nodedb.mend_wait = 1s"])
@@ -78,8 +79,15 @@ def a_node_joins_behind_a_log_that_was_cut(c):
     c.execute(1, "CREATE TABLE written (id bigserial PRIMARY KEY, node int)")
     c.execute(1, "CREATE TABLE filled (id bigserial PRIMARY KEY, t text)")
     cut_logs(c)
-    with Writer(c, 1), Writer(c, 2):
-        equal(c.add(), 4)
+    equal(c.new_server(), 4)
+    with Writer(c, 1), Writer(c, 2), c.connect(4, consistency="local") as session:
+        # A database of its own keeps the node waiting, until the database is gone.
+        session.execute("CREATE DATABASE mine")
+        equal("database mine" in fails("55000", c.join, 4).detail, True)
+        status = session.value("SELECT nodedb.status()")
+        equal("NEEDS A COPY" in status and "database mine" in status, True, status)
+        session.execute("DROP DATABASE mine")
+        poll("the copy", lambda: "the copy is in place" in c.log(4))
         came_back(c, 4)
     same_everywhere(c, "written", "filled")
     c.execute(4, "INSERT INTO written (node) VALUES (4)")
@@ -91,6 +99,7 @@ def log_size(c, node):
     return sum(os.path.getsize(os.path.join(directory, name)) for name in os.listdir(directory))
 
 
+@long_test
 def a_node_that_was_away_for_too_long_comes_back(c):
     """For some minutes the others keep the log for it, not longer: then it gets other tables."""
     last = "SELECT last_index FROM nodedb.groups WHERE group_id = 1"
@@ -106,10 +115,6 @@ def a_node_that_was_away_for_too_long_comes_back(c):
     c.start(2)
     came_back(c, 2)
     same_everywhere(c, "written", "filled")
-
-
-if LONG:
-    test(a_node_that_was_away_for_too_long_comes_back)
 
 
 @test
@@ -138,7 +143,7 @@ def under_way(c, node):
                              " AND node_id IS NOT NULL AND ended IS NULL") != "0"
 
 
-@test
+@long_test
 def quarantined_nodes_are_mended_by_themselves(c):
     """A function of their own keeps them from applying what the others can. One after the other
     gets a copy, and none as long as the others are no majority."""
@@ -183,7 +188,7 @@ def quarantined_nodes_are_mended_by_themselves(c):
     same_everywhere(c, "unlike", "written")
 
 
-@test
+@long_test
 def a_new_node_takes_the_place_of_a_dead_one(c):
     c.kill(2)
     del c.servers[2]

@@ -7,13 +7,9 @@ import contextlib
 import os
 import subprocess
 
-from harness import LONG, equal, main, poll, same_everywhere, setup, test
+from harness import equal, long_program, main, poll, same_everywhere, setup, test
 
-if not LONG or os.geteuid() != 0:
-    print("only in make test-long; network namespaces and disks need root")
-    print("0 passed, 0 failed")
-    raise SystemExit(0)
-
+long_program()
 setup(nodes=3, netns=True, conf=["nodedb.copy_rate = 8MB", "nodedb.segment_size = 4MB"])
 
 COPY = "SELECT %s FROM nodedb.copies WHERE direction = 'in' AND ended IS NULL"

@@ -46,6 +46,11 @@ extern bool trouble_slot(Trouble *t);
 /* trouble_around.c: rows of nodedb.metrics, (name, value, help). */
 extern void health_metrics(ReturnSetInfo *rsinfo);
 
+/* trouble_copies.c, for the list and the metrics. */
+extern bool trouble_copy_has_stopped(void);
+extern bool trouble_copy_stopped(Trouble *t);
+extern bool trouble_backup_needed(Trouble *t);
+
 /* trouble_traits.c, for the list: it differs from its cluster in what must be equal. */
 extern bool trouble_differs(Trouble *t);
 

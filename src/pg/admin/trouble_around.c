@@ -2,6 +2,7 @@
  * trouble_around.c: states that come from what surrounds the node: its disk, its certificates, its
  * place in the cluster, the other nodes; and the metrics behind them. All of it is in health.h.
  */
+#include "copy/copy.h"
 #include "health.h"
 #include "listen.h"
 #include "slot_wal.h"
@@ -297,6 +298,8 @@ int trouble_all(Trouble *out)
 	n += trouble_drained(&out[n]);
 	n += trouble_no_worker(&out[n]);
 	n += trouble_differs(&out[n]);
+	n += trouble_copy_stopped(&out[n]);
+	n += trouble_backup_needed(&out[n]);
 	n += trouble_slot(&out[n]);
 	n += trouble_certificate_ends(&out[n]);
 	return n;
@@ -333,6 +336,12 @@ void health_metrics(ReturnSetInfo *rsinfo)
 		 "when the certificate of the authority ends, likewise"},
 		{"nodedb_removed", flag(&nodedb_health->removed),
 		 "1: this node was removed from its cluster"},
+		{"nodedb_copy_failures_total", copy_shared->failures,
+		 "copies to this node that ended with an error"},
+		{"nodedb_copy_stopped", trouble_copy_has_stopped(),
+		 "1: this node has stopped trying to get a copy"},
+		{"nodedb_backup_needed", copy_backup_is_needed(),
+		 "1: this node archives its WAL, and has received a copy since its last base backup"},
 		{"nodedb_workers_missing", flag(&nodedb_health->no_worker),
 		 "1: applier or guard wait for a free background worker"},
 	};

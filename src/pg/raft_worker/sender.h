@@ -18,7 +18,7 @@ extern void sender_flush(void);
 
 /*
  * sender_files.c: the files of this server, as they are, but for pg_control and the WAL. Only
- * counts their bytes when `count`.
+ * counts their bytes when `count`. The checksums of pages older than `start` are verified.
  */
 extern uint64 sender_files(bool count, XLogRecPtr start);
 extern bool sender_file(const char *path, const char *as); /* false: there is none */
