@@ -67,7 +67,7 @@ def metric(c, node, name):
 
 
 def contains(text, *parts):
-    equal([part for part in parts if part not in text], [], "missing in %r" % text)
+    equal([part for part in parts if part not in text], [], "missing in %r" % text[-3000:])
 
 
 def prepare_tables(c):
@@ -233,7 +233,7 @@ def flip_byte(path):
         file.write(bytes([byte ^ 1]))
 
 
-@test
+@long_test
 def a_copy_that_fails_twice_stops(c):
     """Both senders have a page with a wrong checksum."""
     files = []

@@ -190,14 +190,15 @@ static void keep_pace(size_t bytes)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
-	if (nodedb_copy_rate == 0)
-		return;
-	while (now < paced)
+	/* turn() may reload the setting. */
+	while (nodedb_copy_rate != 0 && now < paced)
 	{
 		wait_a_moment(Min(TimestampDifferenceMilliseconds(now, paced) + 1, 1000));
 		turn();
 		now = GetCurrentTimestamp();
 	}
+	if (nodedb_copy_rate == 0)
+		return;
 	paced = now + (TimestampTz) (bytes * USECS_PER_SEC / ((uint64) nodedb_copy_rate << 10));
 }
 
