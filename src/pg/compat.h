@@ -65,7 +65,7 @@
 /* COPY FROM: what says which columns a command wants to write, and the defaults it will use */
 #define pg_wanted_rights RangeTblEntry
 #define pg_rights_of(item) ((item)->p_rte)
-#define pg_check_rights(pstate, wanted) ExecCheckRTPerms((pstate)->p_rtable, true)
+#define pg_plan_wants_rights(plan, wanted) ((void) (wanted)) /* they are in its range table */
 #define pg_copy_defaults(cstate, rel) ((cstate)->num_defaults)
 #define pg_copy_default_of(cstate, i) ((cstate)->defmap[i] + 1)
 #define pg_copy_has_default(cstate, i) true
@@ -107,8 +107,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 				true)
 #define pg_wanted_rights RTEPermissionInfo
 #define pg_rights_of(item) ((item)->p_perminfo)
-#define pg_check_rights(pstate, wanted) \
-	ExecCheckPermissions((pstate)->p_rtable, list_make1(wanted), true)
+#define pg_plan_wants_rights(plan, wanted) ((plan)->permInfos = list_make1(wanted))
 #define pg_copy_defaults(cstate, rel) RelationGetNumberOfAttributes(rel)
 #define pg_copy_default_of(cstate, i) ((i) + 1)
 #define pg_copy_has_default(cstate, i) ((cstate)->defexprs[i] != NULL)

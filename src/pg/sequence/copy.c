@@ -26,6 +26,7 @@
 #include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/rls.h"
+#include "utils/snapmgr.h"
 
 /* Does an omitted column draw from a sequence? */
 static bool
@@ -69,6 +70,26 @@ check_source(const CopyStmt *stmt)
 				 errhint("Anyone can COPY to stdout or from stdin. psql's \\copy command also works for anyone.")));
 }
 
+/*
+ * The permission hook of another module may rely on its own record of the current statement, as pgaudit's does. A module that was loaded before nodedb
+ * never sees this COPY in its utility hook, so let the executor make the check: it starts a plan that has the target table and does nothing.
+ */
+static void
+check_rights_in_executor(ParseState *pstate, pg_wanted_rights *wanted)
+{
+	PlannedStmt *plan = makeNode(PlannedStmt);
+	QueryDesc  *query;
+
+	plan->commandType = CMD_SELECT;
+	plan->planTree = (Plan *) makeNode(Result);
+	plan->rtable = pstate->p_rtable;
+	pg_plan_wants_rights(plan, wanted);
+	query = CreateQueryDesc(plan, pstate->p_sourcetext, GetActiveSnapshot(), InvalidSnapshot, None_Receiver, NULL, pstate->p_queryEnv, 0);
+	ExecutorStart(query, EXEC_FLAG_EXPLAIN_ONLY);
+	ExecutorEnd(query);
+	FreeQueryDesc(query);
+}
+
 static void
 check_target(ParseState *pstate, ParseNamespaceItem *item, Relation rel, List *given)
 {
@@ -78,7 +99,7 @@ check_target(ParseState *pstate, ParseNamespaceItem *item, Relation rel, List *g
 	wanted->requiredPerms = ACL_INSERT;
 	foreach(lc, given)
 		wanted->insertedCols = bms_add_member(wanted->insertedCols, lfirst_int(lc) - FirstLowInvalidHeapAttributeNumber);
-	pg_check_rights(pstate, wanted);
+	check_rights_in_executor(pstate, wanted);
 	if (check_enable_rls(RelationGetRelid(rel), InvalidOid, false) == RLS_ENABLED)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
