@@ -85,7 +85,8 @@ groups:
         annotations:
           summary: "the disk of the log of {{ $labels.instance }} returns wrong data: replace the disk, and the node"
       - alert: NodedbTablesDiffer
-        expr: increase(nodedb_compare_differences_total[1h]) > 0
+        expr: nodedb_differing_tables > 0
+        for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has other rows than another node: nodedb.status() names the table"
@@ -101,6 +102,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has received a copy and needs a new full base backup"
+      - alert: NodedbRowsRepaired
+        expr: increase(nodedb_repaired_rows_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged rows: check its disk"
       - alert: NodedbWorkersMissing
         expr: nodedb_workers_missing == 1
         for: 2m

@@ -46,6 +46,9 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_copy_stopped') AS copy_stopped,
       max(value) FILTER (WHERE name = 'nodedb_backup_needed') AS backup_needed,
       max(value) FILTER (WHERE name = 'nodedb_removed') AS removed,
+      max(value) FILTER (WHERE name = 'nodedb_differing_tables') AS differing_tables,
+      max(value) FILTER (WHERE name = 'nodedb_tables_out_of_service') AS tables_out_of_service,
+      max(value) FILTER (WHERE name = 'nodedb_repaired_rows_total') AS repaired_rows_total,
       max(value) FILTER (WHERE name = 'nodedb_workers_missing') AS workers_missing
     FROM nodedb.metrics
   metrics:
@@ -163,6 +166,15 @@ nodedb:
     - removed:
         usage: "GAUGE"
         description: "1: this node was removed from its cluster"
+    - differing_tables:
+        usage: "GAUGE"
+        description: "tables that differ on this node from the other nodes and are not repaired yet"
+    - tables_out_of_service:
+        usage: "GAUGE"
+        description: "damaged tables that this node refuses to read or write"
+    - repaired_rows_total:
+        usage: "COUNTER"
+        description: "rows that repairs have removed or inserted on this node"
     - workers_missing:
         usage: "GAUGE"
         description: "1: applier or guard wait for a free background worker"

@@ -16,6 +16,7 @@
 #include "ddl/ddl.h"
 #include "ddl/roles.h"
 #include "ledger.h"
+#include "repair/repair.h"
 #include "sequence/sequence.h"
 #include "session/idempotency.h"
 #include "shmem.h"
@@ -130,6 +131,7 @@ void nodedb_lease_worker_main(Datum arg)
 			builds = !chore(ddl_start_builder, context);
 			builds |= !chore(ddl_mind_shards, context);
 			builds |= !chore(compare_mind, context);
+			builds |= !chore(repair_start_if_needed, context);
 		}
 		if (pruning)
 		{

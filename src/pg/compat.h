@@ -199,6 +199,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count, once)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \
 	index_beginscan(rel, index, snapshot, n_keys, 0)
+#define pg_check_index_constraints(rel, slot, estate, conflict, indexes) \
+	ExecCheckIndexConstraints(rel, slot, estate, conflict, indexes)
 /* A bitmap scan: older ones are told its pages, 18 finds them itself. */
 #define PG_BITMAP_PARAMETERS \
 	TableScanDesc scan, struct TBMIterateResult *page, TupleTableSlot *slot
@@ -220,6 +222,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \
 	index_beginscan(rel, index, snapshot, NULL, n_keys, 0)
+#define pg_check_index_constraints(rel, slot, estate, conflict, indexes) \
+	ExecCheckIndexConstraints(rel, slot, estate, conflict, &(ItemPointerData){0}, indexes)
 #define PG_BITMAP_PARAMETERS \
 	TableScanDesc scan, TupleTableSlot *slot, bool *recheck, uint64 *lossy_pages, \
 		uint64 *exact_pages

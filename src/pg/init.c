@@ -49,6 +49,7 @@
 #include "capture/parallel_reads.h"
 #include "chores.h"
 #include "compare/compare.h"
+#include "damage.h"
 #include "copy/copy.h"
 #include "copy/takeover.h"
 #include "ddl/ddl.h"
@@ -94,6 +95,7 @@ static const ShmemModule modules[] = {
 	{parallel_reads_shmem_size, parallel_reads_shmem_init},
 	{rounds_shmem_size, rounds_shmem_init},
 	{compare_shmem_size, compare_shmem_init},
+	{damage_shmem_size, damage_shmem_init},
 	{slots_shmem_size, slots_shmem_init},
 	{sequence_shmem_size, sequence_shmem_init, sequence_shmem_entries, SEQUENCE_LOCK},
 	{NULL}

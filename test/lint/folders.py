@@ -19,6 +19,7 @@ MAY_USE = {
     "shards": {"arrays", "ddl", "sequence", "session", "capture"},
     "tableam": {"ddl", "session", "locks", "capture"},
     "apply": {"compare", "ddl", "largeobject", "sequence", "session", "locks", "capture"},
+    "repair": {"apply", "compare"},
     "copy": set(),
     "stream": set(),
     "raft_worker": {"copy", "locks"},

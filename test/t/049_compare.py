@@ -7,31 +7,10 @@ import signal
 import threading
 import time
 
-from harness import LONG, PACE, equal, main, poll, same_everywhere, setup, test
+from harness import PACE, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from damage import a_round, behind_its_back, wait_repaired
 
 setup(nodes=3, init_options="data_groups => 2", conf=["nodedb.compare_rate = 1GB"])
-
-
-def a_round(c, meanwhile=lambda: None):
-    """Compare everything once; how many rounds there were."""
-    before = int(c.value(1, "SELECT coalesce(max(round), 0) FROM nodedb.comparison"))
-    c.execute(1 + before % 3, "SELECT nodedb.compare_tables()")
-    meanwhile()
-    return poll("a round", lambda: c.value(1, """
-        SELECT round FROM nodedb.comparison
-        WHERE schema IS NULL AND round > $1::bigint""", before), 120)
-
-
-def behind_its_back(c, node, table, change):
-    """A change that nodedb does not see, on one node."""
-    with c.connect(node) as session:
-        session.execute("SET nodedb.replicate_ddl = off")
-        session.execute("SET allow_system_table_mods = on")
-        for method in ("heap", "nodedb"):
-            session.execute("UPDATE pg_class SET relam = (SELECT oid FROM pg_am WHERE amname = $1)"
-                            " WHERE oid = $2::regclass", method, table)
-            if method == "heap":
-                session.execute(change)
 
 
 def differences(c):
@@ -96,7 +75,7 @@ def checks_of_domains_run_as_the_owner(c):
     c.execute(1, "DROP SCHEMA app CASCADE")
 
 
-@test
+@long_test
 def reader_that_comes_late_says_nothing(c):
     """The first table of a round grows while the reader starts."""
     c.execute(1, "CREATE SCHEMA aa; CREATE TABLE aa.grows (id int PRIMARY KEY)")
@@ -120,14 +99,20 @@ def reader_that_comes_late_says_nothing(c):
     c.execute(1, "DROP SCHEMA aa CASCADE")
 
 
-@test
-def a_row_that_differs_is_found(c):
-    odd = 3
+def change_rows(c, odd):
     behind_its_back(c, odd, "many", "UPDATE many SET f = 0 WHERE tenant = 3 AND name = 'n10'")
     behind_its_back(c, odd, "keyless", "UPDATE keyless SET i = 0 WHERE i = 10")
     with c.connect(odd) as session:
         session.execute("SET nodedb.replicate_ddl = off")
         session.execute("REFRESH MATERIALIZED VIEW total")
+
+
+@test
+def a_row_that_differs_is_found(c):
+    odd = 3
+    change_rows(c, odd)
+    with c.connect(odd) as session:
+        session.execute("SET nodedb.replicate_ddl = off")
         session.execute("SELECT lo_put(1007, 5000, 'x')")
     a_round(c)
     equal(sorted(differences(c)),
@@ -144,12 +129,14 @@ def a_row_that_differs_is_found(c):
     status = c.value(1, "SELECT nodedb.status()")
     if "public.many" not in status or "on node3" not in status:
         raise AssertionError(status)
+    wait_repaired(c, odd, "keyless", "many", "total")
 
 
 @test
 def what_a_busy_node_has_missed_is_read_again(c):
     """Its reader gets no processor before all ranges have had their turn."""
     c.execute(1, "SELECT nodedb.transfer_leadership(1, 1)")
+    change_rows(c, 3)
     reader = int(c.value(
         3, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb reader'"))
 
@@ -164,11 +151,13 @@ def what_a_busy_node_has_missed_is_read_again(c):
     equal(c.execute(1, "SELECT node_id, table_name FROM nodedb.differences WHERE round = $1"
                        " ORDER BY 2", number),
           [("3", table) for table in ("keyless", "many", "pg_largeobject", "total")])
+    wait_repaired(c, 3, "keyless", "many", "total")
 
 
 @test
 def a_damaged_page_of_the_node_that_asks_is_found(c):
     """The tables behind it are compared all the same."""
+    change_rows(c, 3)
     path = os.path.join(c.servers[3].data, c.value(3, "SELECT pg_relation_filepath('busy')"))
     c.execute(3, "ALTER SYSTEM SET autovacuum = off")
     c.stop(3)
@@ -185,19 +174,31 @@ def a_damaged_page_of_the_node_that_asks_is_found(c):
                        " ('busy', 'total') ORDER BY 2, 1", number),
           [("3", "busy", "t"), ("1", "total", None), ("2", "total", None)])
     equal({node for node, _ in differences(c)}, {"node3"})
+    wait_repaired(c, 3, "keyless", "many", "total")
+    poll("the repairs to fail", lambda: c.execute(1, """
+        SELECT table_name, left(repair_error, 12) FROM nodedb.differing_tables
+        WHERE repaired_at IS NULL ORDER BY 1""") == [("busy", "invalid page"),
+                                                     ("pg_largeobject", "large object")])
+    equal(c.value(3, "SELECT length(lo_get(1001))"), c.value(1, "SELECT length(lo_get(1001))"))
+    fails("XX001", c.execute, 3, "SELECT lo_put(1001, 0, 'x')")
+    status = c.value(3, "SELECT nodedb.status()")
+    if "DAMAGED (2 tables" not in status.splitlines()[0] or "nodedb.rebuild()" not in status:
+        raise AssertionError(status)
 
 
-@test
+@long_test
 def rebuild_mends_it(c):
     c.execute(3, "SELECT nodedb.rebuild()")
     poll("the copy", lambda: not os.path.exists(c.servers[3].data + "/nodedb_incoming"))
     c.wait_ready()
-    same_everywhere(c, "many")
+    same_everywhere(c, "many", "busy")
+    wait_repaired(c, 3, "busy", "pg_largeobject")
     a_round(c)
     a_round(c)
     equal(differences(c), [])
 
 
+@long_test
 def another_node_goes_on_when_the_one_that_asks_dies(c):
     asks = c.leader(1)
     other = 1 + asks % 3
@@ -214,10 +215,6 @@ def another_node_goes_on_when_the_one_that_asks_dies(c):
     c.start(asks)
     c.wait_ready()
     equal(differences(c), [])
-
-
-if LONG:
-    test(another_node_goes_on_when_the_one_that_asks_dies)
 
 
 main()

@@ -7,6 +7,7 @@
 #include "nodedb.h"
 
 #include "bulk.h"
+#include "damaged_tables.h"
 #include "internal.h"
 #include "ledger.h"
 #include "membership.h"
@@ -14,14 +15,11 @@
 #include "views.h"
 
 #include "catalog/pg_authid.h"
-#include "executor/spi.h"
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
-
-#define DIFFERENCES_SHOWN 10
 
 PG_FUNCTION_INFO_V1(nodedb_status);
 
@@ -131,26 +129,6 @@ static void show_groups(StringInfo out)
 	}
 }
 
-/* Members of pg_monitor may know of all tables. */
-static void show_differences(void *arg)
-{
-	if (SPI_execute(
-			"SELECT pg_catalog.format('%I.%I on %s (node %s)', schema, table_name, node_name, "
-			"node_id), node_id FROM nodedb.differing_tables",
-			true, DIFFERENCES_SHOWN) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.differing_tables");
-	for (uint64 i = 0; i < SPI_processed; i++)
-	{
-		HeapTuple row = SPI_tuptable->vals[i];
-
-		appendStringInfo(arg,
-						 "\nDIFFERS from the other nodes: table %s\n  what to do: See "
-						 "nodedb.differences. To mend it, type on node %s: SELECT nodedb.rebuild()",
-						 SPI_getvalue(row, SPI_tuptable->tupdesc, 1),
-						 SPI_getvalue(row, SPI_tuptable->tupdesc, 2));
-	}
-}
-
 Datum nodedb_status(PG_FUNCTION_ARGS)
 {
 	NodedbShared *s;
@@ -191,6 +169,6 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 	LWLockRelease(s->status_lock);
 	if (state != MEMBER_NONE && has_privs_of_role(GetUserId(), ROLE_PG_MONITOR) &&
 		OidIsValid(get_relname_relid("differing_tables", nodedb_schema_oid())))
-		session_internal(show_differences, &out);
+		session_internal(damaged_tables_show, &out);
 	PG_RETURN_TEXT_P(cstring_to_text(out.data));
 }

@@ -3,6 +3,8 @@
  * place in the cluster, the other nodes; and the metrics behind them. All of it is in health.h.
  */
 #include "copy/copy.h"
+#include "damage.h"
+#include "damaged_tables.h"
 #include "health.h"
 #include "listen.h"
 #include "slot_wal.h"
@@ -295,6 +297,7 @@ int trouble_all(Trouble *out)
 	n += trouble_address(&out[n]);
 	n += trouble_no_majority(&out[n]);
 	n += trouble_disk_full(&out[n]);
+	n += trouble_damaged_tables(&out[n]);
 	n += trouble_drained(&out[n]);
 	n += trouble_no_worker(&out[n]);
 	n += trouble_differs(&out[n]);
@@ -342,6 +345,13 @@ void health_metrics(ReturnSetInfo *rsinfo)
 		 "1: this node has stopped trying to get a copy"},
 		{"nodedb_backup_needed", copy_backup_is_needed(),
 		 "1: this node archives its WAL, and has received a copy since its last base backup"},
+		{"nodedb_differing_tables",
+		 Max(flag(&damage_shared->differing_tables), (uint32) damage_table_count()),
+		 "tables that differ on this node from the other nodes and are not repaired yet"},
+		{"nodedb_tables_out_of_service", (uint64) damage_table_count(),
+		 "damaged tables that this node refuses to read or write"},
+		{"nodedb_repaired_rows_total", figure(&damage_shared->repaired_rows),
+		 "rows that repairs have removed or inserted on this node"},
 		{"nodedb_workers_missing", flag(&nodedb_health->no_worker),
 		 "1: applier or guard wait for a free background worker"},
 	};

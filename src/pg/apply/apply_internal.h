@@ -62,6 +62,7 @@ typedef struct ApplyTable
 	char	   *name;
 	uint64		n_columns;		/* as announced */
 	ApplyRechecks *rechecks;	/* of the body */
+	bool		repairing;		/* opened by the repair worker, which applies no entry */
 
 	Relation	rel;			/* NULL: closed; the rest is valid only when open */
 	MemoryContext cx;
@@ -133,6 +134,19 @@ extern void apply_update(ApplyTable *table, const WireValue *search, SearchForm 
 extern void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, bool moved);
 /* Find the row and lock it to the end of the transaction, as its origin did. */
 extern void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, LockTupleMode mode);
+
+/* base: the row that unchanged values are taken from; NULL when there may be none. */
+extern void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *tuple, TupleTableSlot *base);
+extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool update, bool summaries);
+
+/*
+ * apply_repair.c. Both do nothing unless the table is out of service (damage.h).
+ *
+ * apply_supply_row() inserts a placeholder for a row that `search` did not find, and returns true if it did.
+ * apply_remove_conflicts() deletes the rows, other than `replaced`, that would keep `slot` out of a unique or exclusion index.
+ */
+extern bool apply_supply_row(ApplyTable *table, const WireValue *search);
+extern void apply_remove_conflicts(ApplyTable *table, TupleTableSlot *slot, ItemPointer replaced);
 
 /* Note what an index that was changed for the row at tid wants to see again at the end of the entry. */
 extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid, List *indexes);

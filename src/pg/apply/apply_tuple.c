@@ -6,7 +6,7 @@
  * 2. A unique index is checked all the same (the index does it itself): a duplicate here means that the replicas differ. What a deferrable one
  *    puts off is looked at when the entry ends (apply_recheck.c).
  * 3. A row still in doubt, of a local transaction that must lose, is waited for. docs/internals/rules.md, rule 8, makes the wait end.
- * 4. Exactly one row is found, by an index or byte for byte; none is damage.
+ * 4. Exactly one row is found, by an index or byte for byte; none is damage. A table that is known to be damaged is the exception (apply_repair.c).
  */
 #include "apply_internal.h"
 
@@ -265,8 +265,7 @@ static Datum wire_datum(ApplyTable *table, ApplyColumn *column, const WireValue 
 	return value->form == VALUE_RAW ? raw_datum(table, column, value) : text_datum(table, column, value);
 }
 
-/* base: the row that unchanged values are taken from; NULL when there may be none. */
-static void fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *tuple, TupleTableSlot *base)
+void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *tuple, TupleTableSlot *base)
 {
 	int			level = value_settings_begin(table->settings);
 
@@ -295,7 +294,7 @@ static void fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *
 
 /* ---- insertion ---- */
 
-static void insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool update, bool summaries)
+void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool update, bool summaries)
 {
 	List	   *doubtful;
 	Rights		as;
@@ -325,7 +324,7 @@ bool apply_insert(ApplyTable *table, const WireValue *tuple)
 	}
 	old = MemoryContextSwitchTo(table->batch_cx);
 	rights_work_for(table->rel->rd_rel->relowner);
-	fill_slot(table, table->batch[table->n_batch++], tuple, NULL);
+	apply_fill_slot(table, table->batch[table->n_batch++], tuple, NULL);
 	rights_work_for(InvalidOid);
 	MemoryContextSwitchTo(old);
 	for (uint64 i = 0; i < table->n_columns; i++)
@@ -335,8 +334,11 @@ bool apply_insert(ApplyTable *table, const WireValue *tuple)
 
 static void store_batch(ApplyTable *table)
 {
-	CommandId	cid = GetCurrentCommandId(true);
+	CommandId	cid;
 
+	for (int i = 0; i < table->n_batch; i++)
+		apply_remove_conflicts(table, table->batch[i], NULL);
+	cid = GetCurrentCommandId(true);
 	if (XLogLogicalInfoActive() && ddl_refills())
 		for (int i = 0; i < table->n_batch; i++)
 			heap->tuple_insert(table->rel, table->batch[i], cid, TABLE_INSERT_NO_LOGICAL, NULL);
@@ -346,7 +348,7 @@ static void store_batch(ApplyTable *table)
 		heap->multi_insert(table->rel, table->batch, table->n_batch, cid, 0, NULL);
 	for (int i = 0; i < table->n_batch; i++)
 	{
-		insert_index_entries(table, table->batch[i], false, false);
+		apply_insert_index_entries(table, table->batch[i], false, false);
 		sequence_row_applied(table->rel, table->batch[i]);
 		ddl_build_row_applied(table->rel);
 		restore_point_row_applied(table->rel, table->batch[i]);
@@ -634,6 +636,12 @@ static bool find_by_unique(ApplyTable *table, const WireValue *search)
 	return found;
 }
 
+static bool find_row(ApplyTable *table, const WireValue *search, SearchForm form, bool to_lock)
+{
+	return form == SEARCH_IMAGE ? find_by_image(table, search) :
+		form == SEARCH_UNIQUE ? find_by_unique(table, search) : table->identity != NULL && find_by_index(table, search, to_lock);
+}
+
 /*
  * Nothing found is damage only where the caller says so: a scan under a dirty snapshot overlooks a row whose old version dies, by a commit, after
  * its new version went to a place that the scan has passed. At the turnstile no such commit is possible: what changed this row under an earlier
@@ -642,8 +650,7 @@ static bool find_by_unique(ApplyTable *table, const WireValue *search)
  */
 static void find(ApplyTable *table, const WireValue *search, SearchForm form, bool to_lock, const char *op)
 {
-	if (form == SEARCH_IMAGE ? find_by_image(table, search) :
-		form == SEARCH_UNIQUE ? find_by_unique(table, search) : table->identity != NULL && find_by_index(table, search, to_lock))
+	if (find_row(table, search, form, to_lock) || (apply_supply_row(table, search) && find_row(table, search, form, to_lock)))
 		return;
 	apply_damaged(table, psprintf("row of %s not found", op));
 }
@@ -677,12 +684,13 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	{
 		find(table, search, form, false, "update");
 		slot_getallattrs(table->found);
-		fill_slot(table, table->changed, tuple, table->found);
+		apply_fill_slot(table, table->changed, tuple, table->found);
+		apply_remove_conflicts(table, table->changed, &table->found->tts_tid);
 		result = heap->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
 											InvalidSnapshot, InvalidSnapshot, true, &failure, &mode, &update_indexes);
 	} while (!changed_here(table, result, "update"));
 	if (pg_changed_indexes(update_indexes))
-		insert_index_entries(table, table->changed, true, pg_changed_summaries(update_indexes));
+		apply_insert_index_entries(table, table->changed, true, pg_changed_summaries(update_indexes));
 	sequence_row_applied(table->rel, table->changed);
 	ddl_build_row_applied(table->rel);
 	compare_row_applied(table->rel, table->changed);

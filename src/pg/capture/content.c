@@ -5,6 +5,7 @@
 
 #include "writeset_internal.h"
 
+#include "libpq/pqformat.h"
 #include "utils/memutils.h"
 
 struct ContentRow
@@ -60,6 +61,36 @@ uint64 content_digest(ContentRow *row, TupleTableSlot *slot, uint64 *bytes)
 	MemoryContextSwitchTo(old);
 	MemoryContextReset(row->context);
 	return digest;
+}
+
+void content_append(ContentRow *row, TupleTableSlot *slot, StringInfo out)
+{
+	MemoryContext old = MemoryContextSwitchTo(row->context);
+	StringInfoData values;
+
+	initStringInfo(&values);
+	slot_getallattrs(slot);
+	for (int i = 0; i < row->desc->natts; i++)
+	{
+		char scratch[8];
+		const char *data;
+		Size len;
+
+		if (TupleDescAttr(row->desc, i)->attisdropped)
+			continue;
+		if (slot->tts_isnull[i])
+		{
+			pq_sendint32(&values, CONTENT_NULL_LENGTH);
+			continue;
+		}
+		value_view(&row->types[i], slot->tts_values[i], scratch, &data, &len);
+		pq_sendint32(&values, (uint32) len);
+		pq_sendbytes(&values, data, (int) len);
+	}
+	pq_sendint32(out, (uint32) values.len);
+	pq_sendbytes(out, values.data, values.len);
+	MemoryContextSwitchTo(old);
+	MemoryContextReset(row->context);
 }
 
 void content_end(ContentRow *row)

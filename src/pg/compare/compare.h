@@ -67,9 +67,11 @@ typedef struct CompareShared
 	/* The latest turn that ranges are read at, and the latest that the reader has a snapshot of. */
 	pg_atomic_uint64 turn;
 	pg_atomic_uint64 taken;
-	pg_atomic_uint64 missed_turn; /* the latest that it could not use */
-	pg_atomic_uint64 asked_at;	  /* somebody wants a round, as of this time */
-	Latch *reader;				  /* NULL: there is none */
+	pg_atomic_uint64 missed_turn;	/* the latest that it could not use */
+	pg_atomic_uint64 asked_at;		/* somebody wants a round, as of this time */
+	pg_atomic_uint64 difference_at; /* when a difference was last recorded or repaired */
+	pg_atomic_uint32 reader_wanted; /* a vote needs the reader */
+	Latch *reader;					/* NULL: there is none */
 	int reader_pid;
 	int asker_pid;
 	CompareTold told;
@@ -93,12 +95,25 @@ extern void compare_row_applied(Relation rel, TupleTableSlot *slot);
 /* A chore: starts the processes of this folder when there is something to do. */
 extern bool compare_mind(void);
 
-/* ---- inside of this folder ---- */
+/* Make the lease worker look at nodedb.differences. */
+extern void compare_note_difference(void);
+
+/* ---- inside of this folder, and for repair/ ---- */
 
 /* turn.c: the lease worker looks whether a round is due. */
 extern void compare_wake(void *arg);
 /* turn.c: every node's reader gets a snapshot now, in the turn of the transaction with this number. */
 extern void compare_turn(uint64 number, const CompareTold *told);
+/* turn.c: give the reader a moment to take its snapshot for this turn. False: it did not. */
+extern bool compare_wait_for_snapshot(uint64 turn);
+/* turn.c: have the reader started, if it is not running. */
+extern void compare_want_reader(void);
+
+/*
+ * reader.c: open and lock the range's table, and let commits continue. The caller has its snapshot.
+ * Raises 40001 if the turn is over, or if the table is not available.
+ */
+extern Relation reader_claim_turn(uint64 turn, const CompareRange *range);
 
 /* findings.c: does the error say that a page is damaged? All others say nothing about the rows. */
 extern bool findings_is_damage(const ErrorData *edata);
@@ -106,6 +121,9 @@ extern bool findings_is_damage(const ErrorData *edata);
 extern void findings_difference(const CompareFinding *found, uint64 other_rows,
 								MemoryContext context);
 extern void findings_answer(uint64 roll_call, const uint64 *ranges, int n, MemoryContext context);
+/* Run one statement in its own transaction, with a few retries. */
+extern void findings_write(const char *sql, int n, Oid *types, Datum *values, const char *nulls,
+						   MemoryContext context);
 /* Connected to SPI: have all connected nodes answered? */
 extern bool findings_all_answered(uint64 roll_call);
 /* Connected to SPI: have all that answered compared this range? */
@@ -157,5 +175,26 @@ extern void range_read(Relation rel, const CompareRange *range, CompareContent *
  */
 extern bool range_end(Relation rel, const CompareRange *range, uint64 bytes_wanted, Datum *up_to,
 					  uint64 *bytes);
+
+/* The range of all large objects. */
+extern const CompareRange range_of_large_objects;
+extern bool range_is_of_large_objects(const CompareRange *range);
+
+typedef struct RangeRow
+{
+	TupleTableSlot *slot;
+	struct ContentRow *content;
+	uint64 digest;	   /* 0 if the row is unreadable */
+	const char *error; /* why it is unreadable, or NULL */
+} RangeRow;
+
+/*
+ * Call `visit` for each row of the range, as the table's owner. Unlike range_read(), this continues
+ * after a row with an unreadable value. In a table with a primary key it stops when it has read
+ * bytes_max; then it returns true and sets *stopped_at to the last key.
+ */
+extern bool range_visit(Relation rel, const CompareRange *range, uint64 bytes_max,
+						void (*visit)(const RangeRow *row, void *arg), void *arg,
+						Datum *stopped_at);
 
 #endif

@@ -43,6 +43,12 @@ static void write_down(Statement *s, MemoryContext context)
 		background_sleep(WRITE_AGAIN_MS);
 }
 
+void findings_write(const char *sql, int n, Oid *types, Datum *values, const char *nulls,
+					MemoryContext context)
+{
+	write_down(&(Statement){sql, n, types, values, nulls}, context);
+}
+
 /* ---- differences ---- */
 
 bool findings_is_damage(const ErrorData *edata)
@@ -91,6 +97,7 @@ void findings_difference(const CompareFinding *found, uint64 other_rows, MemoryC
 							" $9, $10, $11, $12, pg_catalog.now()) ON CONFLICT DO NOTHING",
 							lengthof(types), types, values, nulls},
 			   context);
+	compare_note_difference();
 }
 
 /* Who is alone with his rows shows only where all nodes have read at the same step. */

@@ -73,6 +73,10 @@ bool compare_mind(void)
 {
 	bool due = false;
 
+	/* A node answers votes whatever its nodedb.compare_rate is. */
+	if (pg_atomic_exchange_u32(&compare_shared->reader_wanted, 0) != 0 &&
+		compare_shared->reader_pid == 0)
+		(void) background_start("nodedb reader", "nodedb_compare_reader_main", NULL);
 	if (nodedb_compare_rate == 0 ||
 		!OidIsValid(get_relname_relid("comparison", nodedb_schema_oid())))
 		return true;

@@ -18,6 +18,7 @@
 
 #include "capture/content.h"
 #include "internal.h"
+#include "subtransaction.h"
 
 #include "access/genam.h"
 #include "access/nbtree.h"
@@ -52,19 +53,23 @@ typedef struct RangeScan
 
 /* ---- large objects ---- */
 
-static bool is_of_objects(const CompareRange *range)
+const CompareRange range_of_large_objects = {"pg_catalog", "pg_largeobject"};
+
+bool range_is_of_large_objects(const CompareRange *range)
 {
-	return strcmp(range->schema, "pg_catalog") == 0 && strcmp(range->table, "pg_largeobject") == 0;
+	return strcmp(range->schema, range_of_large_objects.schema) == 0 &&
+		   strcmp(range->table, range_of_large_objects.table) == 0;
 }
 
 Oid range_table(const CompareRange *range)
 {
-	Oid schema =
-		is_of_objects(range) ? nodedb_schema_oid() : get_namespace_oid(range->schema, true);
+	Oid schema = range_is_of_large_objects(range) ? nodedb_schema_oid()
+												  : get_namespace_oid(range->schema, true);
 
 	if (!OidIsValid(schema))
 		return InvalidOid;
-	return get_relname_relid(is_of_objects(range) ? "large_objects" : range->table, schema);
+	return get_relname_relid(range_is_of_large_objects(range) ? "large_objects" : range->table,
+							 schema);
 }
 
 /* Pages in their order: a page that is not there stands for zeros, on every node. */
@@ -183,7 +188,7 @@ static void begin(RangeScan *s, Relation rel, const CompareRange *range)
 	s->caller = rights_of_role(rel->rd_rel->relowner, RIGHTS_OWN_PATH);
 	s->settings = content_settings_begin();
 	s->rel = rel;
-	s->objects = is_of_objects(range);
+	s->objects = range_is_of_large_objects(range);
 	if (!OidIsValid(key))
 	{
 		s->slot = table_slot_create(rel, NULL);
@@ -269,4 +274,55 @@ bool range_end(Relation rel, const CompareRange *range, uint64 bytes_wanted, Dat
 	content_end(row);
 	end(&s);
 	return more;
+}
+
+/* ---- rows one by one ---- */
+
+typedef struct RowVisit
+{
+	const RangeScan *scan;
+	RangeRow row;
+	uint64 bytes;
+} RowVisit;
+
+static void digest_row(void *arg)
+{
+	RowVisit *v = arg;
+
+	v->row.digest = digest(v->scan, v->row.content, &v->bytes);
+}
+
+/* A damaged value raises all kinds of errors, such as an invalid allocation size or array bound. */
+static bool note_unreadable(void *arg, const ErrorData *error)
+{
+	RowVisit *v = arg;
+
+	if (!findings_is_damage(error) &&
+		ERRCODE_TO_CATEGORY(error->sqlerrcode) != ERRCODE_DATA_EXCEPTION)
+		return false;
+	v->row.error = pstrdup(error->message);
+	return true;
+}
+
+bool range_visit(Relation rel, const CompareRange *range, uint64 bytes_max,
+				 void (*visit)(const RangeRow *row, void *arg), void *arg, Datum *stopped_at)
+{
+	ContentRow *content = content_begin(RelationGetDescr(rel));
+	bool stopped = false;
+	RangeScan s;
+	RowVisit v = {.scan = &s};
+
+	begin(&s, rel, range);
+	while (!stopped && next(&s))
+	{
+		v.row = (RangeRow){.slot = s.slot, .content = content};
+		(void) subtransaction_try(digest_row, note_unreadable, &v);
+		visit(&v.row, arg);
+		stopped = s.by_key != NULL && v.bytes >= bytes_max;
+		if (stopped)
+			*stopped_at = key_text(&s);
+	}
+	content_end(content);
+	end(&s);
+	return stopped;
 }

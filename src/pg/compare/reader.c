@@ -14,6 +14,7 @@
 #include "compare/compare.h"
 
 #include "background.h"
+#include "compare/vote.h"
 #include "shmem.h"
 
 #include "access/relation.h"
@@ -103,13 +104,18 @@ static bool read_row(Kept *k)
 
 /* ---- one range ---- */
 
-static Relation lock_table(const CompareRange *range)
+Relation reader_claim_turn(uint64 turn, const CompareRange *range)
 {
 	Oid relid = range_table(range);
+	Relation rel = NULL;
 
-	if (!OidIsValid(relid) || !ConditionalLockRelationOid(relid, AccessShareLock))
-		return NULL;
-	return try_relation_open(relid, NoLock);
+	if (OidIsValid(relid) && ConditionalLockRelationOid(relid, AccessShareLock))
+		rel = try_relation_open(relid, NoLock);
+	/* The process that waits for the snapshot writes 0 before it lets commits continue. */
+	if (rel == NULL || pg_atomic_read_u64(&compare_shared->turn) != turn)
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("too late")));
+	pg_atomic_write_u64(&compare_shared->taken, turn);
+	return rel;
 }
 
 static void read_range(uint64 turn)
@@ -128,11 +134,7 @@ static void read_range(uint64 turn)
 		background_commit();
 		return;
 	}
-	rel = lock_table(range);
-	/* Who waits for us writes 0 before it goes on. */
-	if (rel == NULL || pg_atomic_read_u64(&s->turn) != turn)
-		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("too late")));
-	pg_atomic_write_u64(&s->taken, turn);
+	rel = reader_claim_turn(turn, range);
 	pgstat_report_activity(
 		STATE_RUNNING, psprintf("comparing %s.%s with other nodes", range->schema, range->table));
 	range_read(rel, range, &k->found.content);
@@ -249,7 +251,13 @@ void nodedb_compare_reader_main(Datum arg)
 		if (turn != 0 && turn != seen)
 		{
 			seen = turn;
-			take_turn(turn);
+			if ((turn & VOTE_TURN) == 0)
+				take_turn(turn);
+			else
+			{
+				vote_answer(turn, loop_context);
+				continue; /* its commit may have taken the wake-up for the next turn */
+			}
 		}
 		/* A commit may take the wake-up for the next turn. */
 		if (look_at_told())

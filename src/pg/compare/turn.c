@@ -8,6 +8,7 @@
  */
 #include "compare/compare.h"
 
+#include "compare/vote.h"
 #include "in_turn.h"
 #include "role.h"
 #include "sequence/sequence.h"
@@ -55,53 +56,78 @@ void compare_shmem_init(void *at, bool found)
 	pg_atomic_init_u64(&compare_shared->turn, 0);
 	pg_atomic_init_u64(&compare_shared->taken, 0);
 	pg_atomic_init_u64(&compare_shared->asked_at, 0);
+	pg_atomic_init_u64(&compare_shared->difference_at, 0);
+	pg_atomic_init_u32(&compare_shared->reader_wanted, 0);
 	pg_atomic_init_u64(&compare_shared->missed_turn, 0);
 	pg_atomic_init_u64(&compare_shared->ranges, 0);
 	pg_atomic_init_u64(&compare_shared->missed, 0);
 	pg_atomic_init_u64(&compare_shared->differences, 0);
 }
 
+static void wake_lease_worker(void)
+{
+	pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
+	sequence_wake_worker();
+}
+
 void compare_wake(void *arg)
 {
 	pg_atomic_write_u64(&compare_shared->asked_at, (uint64) GetCurrentTimestamp());
-	pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
-	sequence_wake_worker();
+	wake_lease_worker();
+}
+
+void compare_note_difference(void)
+{
+	pg_atomic_write_u64(&compare_shared->difference_at, (uint64) GetCurrentTimestamp());
+	wake_lease_worker();
+}
+
+void compare_want_reader(void)
+{
+	if (compare_shared->reader != NULL)
+		return;
+	pg_atomic_write_u32(&compare_shared->reader_wanted, 1);
+	wake_lease_worker();
+}
+
+bool compare_wait_for_snapshot(uint64 turn)
+{
+	CompareShared *s = compare_shared;
+	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), SNAPSHOT_MS);
+
+	if (s->reader == NULL)
+		return false;
+	pg_atomic_write_u64(&s->turn, turn);
+	nodedb_wake(&s->reader);
+	while (pg_atomic_read_u64(&s->taken) != turn && s->reader != NULL &&
+		   GetCurrentTimestamp() < until)
+		pg_usleep(50);
+	/* The reader finds that it came too late. */
+	pg_atomic_write_u64(&s->turn, 0);
+	return pg_atomic_read_u64(&s->taken) == turn;
 }
 
 void compare_turn(uint64 number, const CompareTold *told)
 {
 	CompareShared *s = compare_shared;
-	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), SNAPSHOT_MS);
 
 	SpinLockAcquire(&s->lock);
 	s->told = *told;
 	SpinLockRelease(&s->lock);
-	if (s->reader == NULL)
-	{
-		/* mind.c starts it, for a later turn: this one is over by then */
-		pg_atomic_write_u64(&s->missed_turn, number);
-		pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
-		sequence_wake_worker();
+	if (compare_wait_for_snapshot(number))
 		return;
-	}
-	pg_atomic_write_u64(&s->turn, number);
-	nodedb_wake(&s->reader);
-	while (pg_atomic_read_u64(&s->taken) != number && s->reader != NULL &&
-		   GetCurrentTimestamp() < until)
-		pg_usleep(50);
-	/* The reader finds that it came too late. */
-	pg_atomic_write_u64(&s->turn, 0);
+	pg_atomic_write_u64(&s->missed_turn, number);
+	/* mind.c starts the reader, for a later turn: this one is over by then */
+	if (s->reader == NULL)
+		wake_lease_worker();
 }
 
-void compare_row_applied(Relation rel, TupleTableSlot *slot)
+static void step_row_applied(TupleTableSlot *slot)
 {
 	CompareTold told = {0};
 	bool isnull;
 	uint64 number;
 
-	if (strcmp(RelationGetRelationName(rel), "comparison") != 0 ||
-		RelationGetNamespace(rel) != nodedb_schema_oid())
-		return;
 	number = DatumGetInt64(slot_getattr(slot, COLUMN_NUMBER, &isnull));
 	if (slot_attisnull(slot, COLUMN_SCHEMA))
 		compare_wake(NULL);
@@ -115,4 +141,20 @@ void compare_row_applied(Relation rel, TupleTableSlot *slot)
 	if (step_kind(slot) == STEP_ROLL_CALL)
 		told.roll_call = number;
 	compare_turn(number, &told);
+}
+
+static bool is_own_table(Relation rel, const char *name)
+{
+	return strcmp(RelationGetRelationName(rel), name) == 0 &&
+		   RelationGetNamespace(rel) == nodedb_schema_oid();
+}
+
+void compare_row_applied(Relation rel, TupleTableSlot *slot)
+{
+	if (is_own_table(rel, "comparison"))
+		step_row_applied(slot);
+	else if (is_own_table(rel, "votes"))
+		vote_row_applied(slot);
+	else if (is_own_table(rel, "differences"))
+		compare_note_difference();
 }

@@ -9,6 +9,8 @@
 
 #define FRESH_MS 30000 /* then an older checkpoint will do: the tables stand still */
 
+#include "damage.h"
+
 #include "postmaster/bgworker.h"
 #include "storage/dsm.h"
 #include "utils/memutils.h"
@@ -81,6 +83,8 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 			 !pg_atomic_read_u32(&nodedb_shared->caught_up) ||
 			 pg_atomic_read_u32(&copy_shared->wanted) || copy_shared->log_needs_copy)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "its own tables are not up to date");
+	else if (damage_table_count() > 0)
+		copy_answer(request_id, m, WIRE_COPY_OVER, "it has damaged tables");
 	else if (sender_runs())
 		copy_answer(request_id, m, WIRE_COPY_LATER, "it sends a copy to another node");
 	else if ((stopped = stopped_group()) != NULL)
@@ -142,7 +146,8 @@ void copy_out_turn(void)
 		seeding_since = GetCurrentTimestamp();
 	}
 	nd_buf_init(&seed);
-	status = node_seed(rw.node, seeding, &fresh, &seed);
+	/* Damage that was found during the copy is in its files. */
+	status = damage_table_count() > 0 ? ND_DAMAGED : node_seed(rw.node, seeding, &fresh, &seed);
 	if (status == ND_OK)
 	{
 		give(&seed);

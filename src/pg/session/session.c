@@ -15,6 +15,7 @@
 #include "shmem.h"
 #include "commit.h"
 #include "conflict.h"
+#include "damage.h"
 #include "idempotency.h"
 #include "lock_sessions.h"
 #include "read.h"
@@ -396,6 +397,8 @@ xact_callback(XactEvent event, void *arg)
 		case XACT_EVENT_PRE_COMMIT:
 			session_check_doomed();
 			serial_note_worker_reads();
+			if (writeset_has_ops())
+				damage_check_commit();
 			subscription_pre_commit();
 			commit_pre_commit();
 			break;

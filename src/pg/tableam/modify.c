@@ -12,6 +12,7 @@
 #include "access/parallel.h"
 #include "catalog/pg_class.h"
 #include "commands/extension.h"
+#include "damage.h"
 #include "ddl/ddl.h"
 #include "locks/rows.h"
 #include "session/session.h"
@@ -30,6 +31,7 @@ bool tableam_captures(Relation rel)
 	if (IsParallelWorker())
 		ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_STATE),
 						errmsg("cannot write to distributed table \"%s\" in a parallel worker", RelationGetRelationName(rel))));
+	damage_check_access(rel);
 	session_before_write(rel);
 	if (unlikely(ddl_rewriting != NIL))
 		ddl_rewrite_check(RelationGetRelid(rel));

@@ -12,6 +12,7 @@
 #include "access/htup_details.h"
 #include "access/xact.h"
 #include "capture/readset.h"
+#include "damage.h"
 #include "locks/on_conflict.h"
 #include "locks/rows.h"
 #include "session/read.h"
@@ -19,6 +20,8 @@
 
 TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nkeys, struct ScanKeyData *key, ParallelTableScanDesc parallel, uint32 flags)
 {
+	if (!(flags & SO_TYPE_ANALYZE))
+		damage_check_access(rel);
 	if (unlikely(IsolationIsSerializable()) && !(flags & (SO_TYPE_ANALYZE | SO_TYPE_BITMAPSCAN)) && snapshot != NULL && IsMVCCSnapshot(snapshot) &&
 		tableam_scan_cover.relid != RelationGetRelid(rel) && readset_wanted(rel))
 		readset_relation(rel);
@@ -73,6 +76,7 @@ static void check_duplicate_is_visible(Relation rel, TupleTableSlot *slot, Snaps
 
 struct IndexFetchTableData *tableam_index_fetch_begin(Relation rel)
 {
+	damage_check_access(rel);
 	on_conflict_watch_indexes(rel);
 	return tableam_heap->index_fetch_begin(rel);
 }
@@ -102,8 +106,10 @@ bool tableam_index_fetch_tuple(struct IndexFetchTableData *scan, ItemPointer tid
 
 bool tableam_tuple_fetch_row_version(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot)
 {
-	bool		found = tableam_heap->tuple_fetch_row_version(rel, tid, snapshot, slot);
+	bool		found;
 
+	damage_check_access(rel);
+	found = tableam_heap->tuple_fetch_row_version(rel, tid, snapshot, slot);
 	if (unlikely(IsolationIsSerializable()) && found && readset_wanted(rel))
 		readset_row(rel, slot);
 	return found;

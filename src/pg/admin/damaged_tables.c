@@ -1,0 +1,66 @@
+/*
+ * damaged_tables.c: what nodedb.status() says about tables that differ between nodes.
+ */
+#include "damaged_tables.h"
+
+#include "damage.h"
+
+#include "executor/spi.h"
+
+#define TABLES_SHOWN 10
+
+bool trouble_damaged_tables(Trouble *t)
+{
+	int count = damage_table_count();
+
+	if (count == 0)
+		return false;
+	t->state =
+		psprintf("DAMAGED (%d %s out of service)", count, count == 1 ? "table is" : "tables are");
+	t->clients = "On this node, statements that use a damaged table fail with SQLSTATE XX001. "
+				 "Other tables and other nodes are not affected.";
+	if (pg_atomic_read_u32(&damage_shared->repair_failed) != 0)
+		t->remedy = "The node could not repair itself; nodedb.differing_tables has the reason. "
+					"Remove the cause, or run on this node: SELECT nodedb.rebuild()";
+	else
+		t->remedy = "Wait while the node repairs itself from the other nodes. Then check its disk.";
+	return true;
+}
+
+void damaged_tables_show(void *out)
+{
+	/* The view has the columns about repairs since version 0.6 of the extension. */
+	if (SPI_execute("SELECT pg_catalog.format('%I.%I on %s (node %s)', schema, table_name,"
+					" node_name, node_id), node_id, j ? 'repaired_at', j ->> 'repaired_at',"
+					" j ->> 'repair_error' FROM nodedb.differing_tables d, pg_catalog.to_jsonb(d) j"
+					" ORDER BY j ->> 'repaired_at' NULLS FIRST, 2, 1",
+					true, TABLES_SHOWN) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read nodedb.differing_tables");
+	for (uint64 i = 0; i < SPI_processed; i++)
+	{
+		HeapTuple row = SPI_tuptable->vals[i];
+		char *table = SPI_getvalue(row, SPI_tuptable->tupdesc, 1);
+		char *node = SPI_getvalue(row, SPI_tuptable->tupdesc, 2);
+		bool can_repair = SPI_getvalue(row, SPI_tuptable->tupdesc, 3)[0] == 't';
+		char *repaired_at = SPI_getvalue(row, SPI_tuptable->tupdesc, 4);
+		char *error = SPI_getvalue(row, SPI_tuptable->tupdesc, 5);
+
+		if (repaired_at != NULL)
+		{
+			appendStringInfo(out, "\nrepaired at %s: table %s", repaired_at, table);
+			continue;
+		}
+		appendStringInfo(out, "\nDIFFERS from the other nodes: table %s\n  what to do: ", table);
+		if (can_repair && error == NULL)
+		{
+			appendStringInfo(out, "Wait while node %s repairs it.", node);
+			continue;
+		}
+		if (error != NULL)
+			appendStringInfo(out, "The automatic repair failed: %s. ", error);
+		appendStringInfo(out,
+						 "See nodedb.differences. If node %s is the one with the wrong rows, run "
+						 "there: SELECT nodedb.rebuild()",
+						 node);
+	}
+}

@@ -1,0 +1,15 @@
+/*
+ * damaged_tables.h: what nodedb.status() says about tables that differ between nodes.
+ */
+#ifndef NODEDB_DAMAGED_TABLES_H
+#define NODEDB_DAMAGED_TABLES_H
+
+#include "trouble.h"
+
+/* For trouble_all(): this node has tables that are out of service. */
+extern bool trouble_damaged_tables(Trouble *t);
+
+/* Append the differing tables of all nodes to a StringInfo. Call through session_internal(). */
+extern void damaged_tables_show(void *out);
+
+#endif

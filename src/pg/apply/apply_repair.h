@@ -1,0 +1,29 @@
+/*
+ * apply_repair.h: local changes to a table that is out of service (damage.h).
+ *
+ * They fire no triggers, are not replicated, and give logical decoding no row to send. Each one is
+ * logged with the row's values. The caller has set apply_active, and keeps it set until it commits.
+ */
+#ifndef NODEDB_APPLY_REPAIR_H
+#define NODEDB_APPLY_REPAIR_H
+
+#include "nodedb.h"
+
+#include "lib/stringinfo.h"
+#include "storage/itemptr.h"
+
+struct ApplyTable;
+
+extern struct ApplyTable *apply_repair_begin(Relation rel);
+extern void apply_repair_end(struct ApplyTable *table);
+
+/* Returns false if the row version has been deleted or replaced meanwhile. */
+extern bool apply_repair_delete(struct ApplyTable *table, ItemPointer tid);
+
+/*
+ * Insert a row, given as the values that content_append() wrote after their length. Rows that
+ * conflict with it in a unique or exclusion index are deleted first.
+ */
+extern void apply_repair_insert(struct ApplyTable *table, StringInfo values);
+
+#endif

@@ -1,0 +1,72 @@
+/*
+ * damage.h: the tables of this node that are out of service because a majority of the voters has
+ * other rows. The repair worker adds and removes them (repair/README.md).
+ *
+ * Invariants:
+ * 1. Only replay and nodedb's own workers read or change a listed table.
+ * 2. The list survives a restart. It does not survive a node copy, which replaces the tables.
+ * 3. A table leaves the list only if its mismatch count has not changed since it was verified.
+ */
+#ifndef NODEDB_DAMAGE_H
+#define NODEDB_DAMAGE_H
+
+#include "compat.h"
+
+#include "port/atomics.h"
+#include "storage/spin.h"
+#include "utils/relcache.h"
+
+#define DAMAGE_TABLES_MAX 4096
+
+typedef struct DamageShared
+{
+	/* The list. Written under `lock`; `relids` and the counts are also read without it. */
+	slock_t lock;
+	pg_atomic_uint32 table_count; /* PG_UINT32_MAX until the file has been read */
+	pg_atomic_uint32 slots_used;  /* no slot at or above this one was ever used */
+	Oid relids[DAMAGE_TABLES_MAX];
+	uint64 mismatches[DAMAGE_TABLES_MAX];
+
+	int repair_pid;					   /* see worker_claim() */
+	pg_atomic_uint32 repair_failed;	   /* the repair worker: a listed table could not be repaired */
+	pg_atomic_uint32 differing_tables; /* the lease worker: of nodedb.differing_tables */
+	pg_atomic_uint64 repaired_rows;	   /* the repair worker: rows deleted or inserted */
+} DamageShared;
+
+extern DamageShared *damage_shared;
+
+extern Size damage_shmem_size(void);
+extern void damage_shmem_init(void *at, bool found);
+
+/* The number of listed tables. Needs no database connection and raises no error. */
+extern int damage_table_count(void);
+extern bool damage_is_listed(Oid relid);
+/* The OIDs of the listed tables. */
+extern struct List *damage_tables(void);
+
+/* Raise an error if the table is out of service for this process. */
+extern void damage_refuse_if_listed(Relation rel);
+
+static inline void damage_check_access(Relation rel)
+{
+	if (unlikely(damage_shared != NULL && pg_atomic_read_u32(&damage_shared->table_count) != 0))
+		damage_refuse_if_listed(rel);
+}
+
+/* Raise an error if this transaction used a table before it was taken out of service. */
+extern void damage_check_commit(void);
+
+/* Take a table out of service. Raises an error if the list is full. */
+extern void damage_add(Oid relid);
+
+/*
+ * Record a mismatch: a row was supplied or removed so that a change could be applied. Any part of
+ * the table may differ afterwards. Returns false if the table is not listed.
+ */
+extern bool damage_note_mismatch(Oid relid);
+extern uint64 damage_mismatch_count(Oid relid);
+
+/* Return a table to service, unless its mismatch count differs from the given one. */
+extern bool damage_remove(Oid relid, uint64 mismatch_count);
+
+#endif
