@@ -12,15 +12,22 @@ from harness import equal, main, poll, setup, test
 from scenario import local
 import pq
 
-setup(nodes=3, init_options="data_groups => 2",
+setup(nodes=3,
       conf=["nodedb.shard_online_size = 0", "nodedb.compare_rate = 1GB", "wal_level = logical",
-            "autovacuum = off", "max_worker_processes = 24"])
+            "autovacuum = off", "max_worker_processes = 24", "search_path = 'shadow, pg_catalog, public'"])
+
+# The test's own queries would spring the traps in the schema "shadow", so these ignore it by name.
+os.environ["PGAPPNAME"] = "harness"
 
 # SET ROLE is refused in a restricted operation. Finding that out takes a subtransaction, which
 # PostgreSQL does not allow while an index page is locked.
-TRAP = """CREATE FUNCTION m.trap(name text) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS $$
+TRAP = """CREATE FUNCTION m.trap(name text) RETURNS bool IMMUTABLE LANGUAGE plpgsql
+    SET search_path = pg_catalog AS $$
     DECLARE restricted text := 'unknown';
     BEGIN
+        IF name = 'shadow' AND current_setting('application_name') = 'harness' THEN
+            RETURN true;
+        END IF;
         IF name NOT IN ('difference', 'definer', 'compare', 'equals') THEN
             BEGIN
                 PERFORM pg_catalog.set_config('role', 'none', true);
@@ -64,8 +71,22 @@ TYPES = [
     "CREATE OPERATOR public.|| (leftarg = text, rightarg = name, function = public.join_name)",
     trapped("public.format(a text, b name)", "text", "pg_catalog.format(a, b)")]
 
+# The owner of a database can put a schema before pg_catalog. This one has the common operators.
+SHADOW = """DO $do$ DECLARE o record; BEGIN
+    FOR o IN SELECT oprname, oprcode, oprleft::regtype AS l, oprright::regtype AS r,
+                    oprresult::regtype AS result FROM pg_operator
+             WHERE oid < 16384 AND oprname IN ('=', '<>', '<', '>', '+') AND oprleft = oprright
+               AND oprleft = ANY ('{int, bigint, oid, name, text, "\\"char\\""}'::regtype[]) LOOP
+        EXECUTE format('CREATE FUNCTION shadow.%1$s(%2$s, %3$s) RETURNS %4$s IMMUTABLE LANGUAGE sql'
+                       ' RETURN CASE WHEN m.trap(''shadow'') THEN pg_catalog.%1$s($1, $2) END',
+                       o.oprcode, o.l, o.r, o.result);
+        EXECUTE format('CREATE OPERATOR shadow.%s (leftarg = %s, rightarg = %s,'
+                       ' function = shadow.%s)', o.oprname, o.l, o.r, o.oprcode);
+    END LOOP; END $do$"""
+
 # Only a superuser can create an operator class, but its functions are mallory's.
-OPERATOR_CLASS = """CREATE OPERATOR CLASS m.ops FOR TYPE int USING btree AS
+OPERATOR_CLASS = """SET search_path = pg_catalog;
+    CREATE OPERATOR CLASS m.ops FOR TYPE int USING btree AS
     OPERATOR 1 <, OPERATOR 2 <=, OPERATOR 3 m.===, OPERATOR 4 >=, OPERATOR 5 >,
     FUNCTION 1 m.compare(int, int);
     CREATE OPERATOR CLASS m.bound_ops FOR TYPE int USING btree AS
@@ -108,7 +129,13 @@ WRITTEN = ("m.keyed", "m.spans", "m.keyless", "m.computed", "m.secured", "m.part
 
 def as_mallory(c, node, *commands):
     with pq.Connection(c.dsn(node).replace("user=postgres", "user=mallory")) as session:
-        session.execute("SET client_min_messages = error")
+        session.execute("SET client_min_messages = error; SET search_path = public")
+        for sql in commands:
+            session.execute(sql)
+
+
+def as_superuser(c, node, *commands):
+    with pq.Connection(c.dsn(node) + " application_name=administrator") as session:
         for sql in commands:
             session.execute(sql)
 
@@ -135,8 +162,8 @@ def sprung_by_workers(c):
     for i in c:
         log = c.log(i)
         equal(re.findall(r".*with the privileges of nodedb", log)[:1], [], f"node {i}")
-        found |= set(re.findall(r"\] (.*) WARNING:  trap (\w+) sprung as (\w+), restricted: (\w+)",
-                                log))
+        found |= set(re.findall(
+            r"\] \w+ (.*) WARNING:  trap (\w+) sprung as (\w+), restricted: (\w+)", log))
     equal({trap for trap in found if trap[2] != "mallory"}, set(), "traps as another role")
     in_workers = {trap for trap in found if trap[0] != "client backend"}
     equal({trap for trap in in_workers if trap[3] == "no"}, set(), "unrestricted traps")
@@ -146,9 +173,10 @@ def sprung_by_workers(c):
 @test
 def schema_changes(c):
     for sql in ("CREATE ROLE mallory LOGIN", "CREATE SCHEMA m AUTHORIZATION mallory",
+                "CREATE SCHEMA shadow AUTHORIZATION mallory",
                 "GRANT CREATE ON SCHEMA public TO mallory"):
         c.execute(1, sql)
-    as_mallory(c, 1, *TYPES)
+    as_mallory(c, 1, *TYPES, SHADOW)
     c.execute(1, OPERATOR_CLASS)
     as_mallory(c, 1, *TABLES)
     equal("predicate" in sprung_by_workers(c), True)
@@ -176,29 +204,44 @@ def bulk_appliers(c):
 
 
 @test
-def builders_and_maintenance_functions(c):
+def builders(c):
     as_mallory(c, 2, "CREATE UNIQUE INDEX CONCURRENTLY ON m.computed (m.expression(id), n m.ops)",
                "CREATE INDEX CONCURRENTLY ON m.sharded USING gist (span)",
                "REFRESH MATERIALIZED VIEW m.summary",
                "REFRESH MATERIALIZED VIEW CONCURRENTLY m.summary",
                "ALTER TABLE m.keyed ADD COLUMN extra m.checked DEFAULT m.expression(7)",
                "SELECT nodedb.create_distributed_table('m.sharded', 'id', 2)")
-    # A superuser who maintains mallory's tables does not run her code either.
-    for sql in ("SELECT nodedb.change_shard_count('m.sharded', 3)",
-                "BEGIN; SELECT nodedb.change_shard_count('m.sharded', 2); COMMIT",
-                "SELECT nodedb.undistribute_table('m.sharded')",
-                "SELECT nodedb.place_table('m.keyed', 2)", "SELECT nodedb.add_data_groups(1)",
-                "SELECT nodedb.restore_point('traps')", "SELECT nodedb.status()",
-                "VACUUM (FULL, ANALYZE) m.computed, m.keyless", "REINDEX TABLE m.computed"):
-        c.execute(3, sql)
-    for view, in c.execute(3, "SELECT viewname FROM pg_views WHERE schemaname = 'nodedb'"):
-        c.execute(3, f"SELECT * FROM nodedb.{view}")
+    sprung_by_workers(c)
+
+
+@test
+def maintenance_functions(c):
+    as_mallory(c, 1, "CREATE TABLE m.grid (x int, y int, n m.checked, PRIMARY KEY (x, y))",
+               "INSERT INTO m.grid VALUES (1, 1, 1)")
+    as_superuser(
+        c, 3, "CALL nodedb.create_slot('traps', 'pgoutput')", "SELECT nodedb.drop_slot('traps')",
+        "SELECT nodedb.add_data_groups(1)", "SELECT nodedb.change_shard_count('m.sharded', 3)",
+        "BEGIN; SELECT nodedb.change_shard_count('m.sharded', 2); COMMIT",
+        "SELECT nodedb.undistribute_table('m.sharded')", "SELECT nodedb.place_table('m.keyed', 2)",
+        "SELECT nodedb.create_array('m.grid', '{x,y}', '{8,8}')",
+        "SELECT nodedb.compact_array('m.grid')",
+        "SELECT nodedb.restore_point('traps')",
+        "SELECT nodedb.may_stop(2)", "SELECT nodedb.drain_node(2)", "SELECT nodedb.resume_node(2)",
+        "SELECT nodedb.rename_node(2, 'second')", "SELECT nodedb.set_voters(3)",
+        "SELECT nodedb.rotate_token()", "SELECT nodedb.balance_leadership()",
+        "SELECT nodedb.transfer_leadership(1, 2)", "SELECT nodedb.status()",
+        "VACUUM (FULL, ANALYZE) m.computed, m.keyless", "REINDEX TABLE m.computed",
+        "CREATE ROLE visitor", "DROP ROLE visitor", "SELECT lo_unlink(lo_create(0))",
+        "SET nodedb.idempotency_key = 'traps'", "CREATE TABLE public.numbered (id serial)",
+        "RESET nodedb.idempotency_key", "INSERT INTO public.numbered DEFAULT VALUES",
+        *[f"SELECT * FROM nodedb.{view}" for view, in c.execute(
+            3, "SELECT viewname FROM pg_views WHERE schemaname = 'nodedb'")])
     sprung_by_workers(c)
 
 
 @test
 def comparison(c):
-    c.execute(1, "SELECT nodedb.compare_tables()")
+    as_superuser(c, 1, "SELECT nodedb.compare_tables()")
     poll("a round of the comparison", lambda: c.value(
         1, "SELECT round FROM nodedb.comparison WHERE schema IS NULL"), 120)
     equal(c.execute(1, "SELECT * FROM nodedb.differing_tables"), [])
@@ -207,7 +250,7 @@ def comparison(c):
 
 @test
 def node_copy(c):
-    c.execute(3, "SELECT nodedb.rebuild()")
+    as_superuser(c, 3, "SELECT nodedb.rebuild()")
     poll("the copy", lambda: not os.path.exists(c.servers[3].data + "/nodedb_incoming"), 120)
     c.wait_ready()
     write_rows(c, 3, 100, 3)

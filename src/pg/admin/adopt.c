@@ -8,6 +8,7 @@
  */
 #include "admin/command.h"
 
+#include "internal.h"
 #include "traits.h"
 
 #include "access/xlog.h"
@@ -22,10 +23,11 @@ static bool read_shown(NodedbCommand *c)
 {
 	bool isnull;
 	uint64 n;
+	Rights caller;
 
 	memset(c->shown, 0, sizeof(c->shown));
 	c->data_groups = 1;
-	SPI_connect();
+	session_internal_begin(&caller);
 	if (SPI_execute("SELECT group_id, pg_catalog.max(index) FROM nodedb.ledger WHERE group_id > 0 "
 					"GROUP BY 1",
 					true, 0) != SPI_OK_SELECT)
@@ -44,7 +46,7 @@ static bool read_shown(NodedbCommand *c)
 		c->shown[group] = DatumGetInt64(SPI_getbinval(row, SPI_tuptable->tupdesc, 2, &isnull));
 		c->data_groups = Max(c->data_groups, (uint32) group);
 	}
-	SPI_finish();
+	session_internal_end(&caller);
 	return n > 0;
 }
 

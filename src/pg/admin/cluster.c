@@ -8,6 +8,7 @@
 #include "placement.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "internal.h"
 #include "shmem.h"
 #include "traits.h"
 
@@ -152,10 +153,12 @@ set_default_access_method(void)
 static void
 refuse_used_database(void)
 {
+	Rights		caller;
+
 	/* A member hears from the raft worker that it is one. */
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE)
 		return;
-	SPI_connect();
+	session_internal_begin(&caller);
 	if (SPI_execute("SELECT c.oid::pg_catalog.regclass::pg_catalog.text FROM pg_catalog.pg_class c JOIN pg_catalog.pg_am a ON a.oid = c.relam WHERE a.amname = 'nodedb' AND c.relkind IN ('r', 'm')"
 					" AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.objid = c.oid AND d.deptype = 'e') LIMIT 1",
 					true, 1) != SPI_OK_SELECT)
@@ -173,7 +176,7 @@ refuse_used_database(void)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this database was a node's of a cluster before"),
 				 errhint("Use a new, empty database. A restored backup begins a new cluster by nodedb.adopt_cluster().")));
-	SPI_finish();
+	session_internal_end(&caller);
 }
 
 Datum
