@@ -404,6 +404,8 @@ struct Node
 	uint64_t	flush_seq;
 	Linger		linger;
 	bool		no_space;		/* as peers were told last */
+	uint64_t	hold_bytes_max;	/* what the disk allows for members that lag (retention.h) */
+	uint64_t	reported_keep_bytes;	/* the disk's limit that was logged last; 0: none */
 	bool		drained;		/* this node shall lead nothing (change.c) */
 	uint64_t	balance_until;	/* groups go to those that should lead them, until this tick */
 	OwnHealth	health;

@@ -13,12 +13,14 @@
  *
  * Where there are copies a member that lags, or waits for the log behind a seed, holds only a part that is bounded: hold_bytes beyond keep_bytes, while it is connected or was of late,
  * and while the disk has space. Who needs what is gone already holds nothing. So a log does not outgrow keep_bytes for a member that is away.
+ * Both amounts shrink as the disk fills (retention.h).
  *
  * What is above the newest checkpoint cannot be cut. One is taken each `checkpoint_every` entries (deliver.c), and earlier when nothing else holds files that are longer than
  * keep_bytes by a quarter; but not for less than the checkpoints of all groups take, twice over: their own records would fill what they free.
  */
 #include <string.h>
 
+#include "retention.h"
 #include "whole.h"
 
 #define HOLD_BYTES_LEAST (UINT64_C(1) << 30)
@@ -181,8 +183,8 @@ static uint64_t hold_bytes(const NodeGroup *g)
 	if (store_full(n->store))
 		return 0;
 	if (n->config.hold_bytes > 0)
-		return n->config.hold_bytes;
-	return g->keep_bytes > HOLD_BYTES_LEAST ? g->keep_bytes : HOLD_BYTES_LEAST;
+		return min64(n->config.hold_bytes, n->hold_bytes_max);
+	return min64(g->keep_bytes > HOLD_BYTES_LEAST ? g->keep_bytes : HOLD_BYTES_LEAST, n->hold_bytes_max);
 }
 
 /* The last entry that nobody needs; keep_bytes aside. */
@@ -328,6 +330,7 @@ void node_applied_durable(Node *n, NdGroupId group, uint64_t index, uint64_t kee
 		g->applied_durable = index;
 		g->gossip_due = true;
 	}
+	keep_bytes = node__limit_retention(n, keep_bytes);
 	g->keep_bytes = keep_bytes;
 	if (n->sequencer_group != NULL)
 		n->sequencer_group->keep_bytes = keep_bytes;

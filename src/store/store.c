@@ -169,6 +169,18 @@ void store_status(const Store *s, StoreStatus *out)
 	out->damage = s->damages > 0 ? s->damage : NULL;
 }
 
+uint64_t store_space(const Store *s)
+{
+	uint64_t	bytes = s->vfs->ops->free_bytes(s->vfs, s->dir);
+	uint64_t	spares = STORE_SPARES * s->segment_bytes;
+
+	if (bytes == UINT64_MAX)
+		return bytes;
+	for (uint32_t k = 0; k < s->n_segments; k++)
+		bytes += s->segments[k]->bytes;
+	return bytes > spares ? bytes - spares : 0;
+}
+
 StorePosition store_horizon(const Store *s, uint64_t bytes)
 {
 	for (uint32_t k = s->current + 1; k-- > 0;)

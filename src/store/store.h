@@ -85,6 +85,8 @@ NdStatus	store_reset_group(Store *s, NdGroupId group, uint64_t index, uint64_t t
 							  uint64_t checkpoint_index, const void *checkpoint, size_t checkpoint_len);
 
 /* ---- space ---- */
+/* Measure how many bytes the log could hold, which is its files and the disk's free space, less the spare segments. UINT64_MAX if unknown. */
+uint64_t	store_space(const Store *s);
 /* The last preallocation failed: entries still go where room is left, StoreStatus.disk_full. Or a flush found no space: no entries then. */
 bool		store_full(const Store *s);
 /* Would entries of so many bytes in all be taken, as far as is known? Not known: yes. */

@@ -41,6 +41,8 @@ typedef struct VfsOps
 	bool		(*poll)(Vfs *v, NdStatus *status);
 	/* Wait for a running job, or give it up, and forget its result: afterwards its data may be freed. Only for closing. */
 	void		(*drain)(Vfs *v);
+	/* The number of bytes that allocate() can still add on the disk of dir, or UINT64_MAX if that is unknown. */
+	uint64_t	(*free_bytes)(Vfs *v, const char *dir);
 } VfsOps;
 
 struct VfsWrite

@@ -27,6 +27,7 @@
 #include <sys/eventfd.h>
 #include <sys/ioctl.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/uio.h>
 #include <sys/vfs.h>
 #include <time.h>
@@ -36,6 +37,8 @@
 #define INLINE_US 400			/* a disk that takes less gets its jobs from the caller: two wake-ups and ten system calls are saved */
 #define STALL_US 2000			/* ... unless recent jobs took more than this on average */
 #define SMOOTHING 16
+#define RESERVE_PARTS 20			/* allocate() leaves 1/20 of the disk free */
+#define RESERVE_BYTES_MAX (UINT64_C(1) << 30)	/* ... or this, if it is less */
 
 struct VfsFile
 {
@@ -348,9 +351,34 @@ static NdStatus posix_write(Vfs *v, VfsFile *f, uint64_t offset, const void *dat
  * Space first, so that a full disk is noticed before anything is written; then zeros: a write into blocks that were only reserved would
  * make every later fdatasync wait for the file system's journal.
  */
+/*
+ * The log leaves a reserve on its disk. A node survives a log that cannot grow, but PostgreSQL panics if it cannot write WAL, and the two often share
+ * a disk. Some network file systems report no size.
+ */
+static uint64_t free_beyond_reserve(const struct statvfs *disk)
+{
+	uint64_t	available = (uint64_t) disk->f_bavail * disk->f_frsize;
+	uint64_t	reserve = (uint64_t) disk->f_blocks * disk->f_frsize / RESERVE_PARTS;
+
+	if (disk->f_blocks == 0)
+		return UINT64_MAX;
+	if (reserve > RESERVE_BYTES_MAX)
+		reserve = RESERVE_BYTES_MAX;
+	return available > reserve ? available - reserve : 0;
+}
+
+static uint64_t posix_free_bytes(Vfs *v, const char *dir)
+{
+	struct statvfs disk;
+
+	(void) v;
+	return statvfs(dir, &disk) == 0 ? free_beyond_reserve(&disk) : UINT64_MAX;
+}
+
 static NdStatus posix_allocate(Vfs *v, VfsFile *f, uint64_t bytes)
 {
 	static const char zeros[ZERO_BYTES];
+	struct statvfs disk;
 	uint64_t	at;
 	int			error;
 
@@ -359,6 +387,8 @@ static NdStatus posix_allocate(Vfs *v, VfsFile *f, uint64_t bytes)
 		return ND_IO;
 	if (at >= bytes)
 		return ND_OK;
+	if (fstatvfs(f->fd, &disk) == 0 && bytes - at > free_beyond_reserve(&disk))
+		return ND_FULL;
 	do
 		error = posix_fallocate(f->fd, (off_t) at, (off_t) (bytes - at));
 	while (error == EINTR);
@@ -495,6 +525,7 @@ static const VfsOps posix_ops = {
 	.submit = posix_submit,
 	.poll = posix_poll,
 	.drain = posix_drain,
+	.free_bytes = posix_free_bytes,
 };
 
 /* ---- life ---- */

@@ -610,7 +610,19 @@ static void mem_drain(Vfs *v)
 	job_forget((MemVfs *) v);
 }
 
+static uint64_t mem_free_bytes(Vfs *v, const char *dir)
+{
+	const MemVfs *m = (const MemVfs *) v;
+	uint64_t	used = memvfs_used(m);
+
+	(void) dir;
+	if (m->space == 0)
+		return UINT64_MAX;
+	return m->space > used ? m->space - used : 0;
+}
+
 static const VfsOps mem_ops = {
+	.free_bytes = mem_free_bytes,
 	.list = mem_list,
 	.mkdir = mem_mkdir,
 	.open = mem_open,

@@ -277,14 +277,20 @@ def log_disk_is_full(c):
 			fill(filler)
 			told = {}
 			keys = []
-			# what is prepared of the log takes some more
-			for _ in range(40):
-				key = new_key()
-				keys.append(key)
-				with Session(c, node, "SET nodedb.commit_timeout = 2000") as session:
-					told[key] = session.start("INSERT INTO fail SELECT %d, string_agg(md5(random()::text), '') FROM generate_series(1, 20000)" % key).end()
-				if told[key] != "ok":
-					break
+			# The node would truncate its log and reuse the files, unless the guard stops reporting which entries are durable in the tables.
+			guard = int(c.value(node, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb guard'"))
+			os.kill(guard, signal.SIGSTOP)
+			try:
+				# what is prepared of the log takes some more
+				for _ in range(80):
+					key = new_key()
+					keys.append(key)
+					with Session(c, node, "SET nodedb.commit_timeout = 2000") as session:
+						told[key] = session.start("INSERT INTO fail SELECT %d, string_agg(md5(random()::text), '') FROM generate_series(1, 20000)" % key).end()
+					if told[key] != "ok":
+						break
+			finally:
+				os.kill(guard, signal.SIGCONT)
 			equal(told[keys[-1]] in ("53100", "40003", "57P03"), True, "answer with a full disk: %r" % told)
 			goes_on(c, "fail", *others)
 			os.unlink(filler)

@@ -153,8 +153,14 @@ static void f_drain(Vfs *v)
 	disk.real->ops->drain(disk.real);
 }
 
+static uint64_t f_free_bytes(Vfs *v, const char *dir)
+{
+	(void) v;
+	return disk.real->ops->free_bytes(disk.real, dir);
+}
+
 static const VfsOps ops = {f_list, f_mkdir, f_open, f_close, f_size, f_inode, f_read, f_fetch, f_peek, f_write, f_allocate, f_truncate, f_sync, f_sync_dir,
-f_rename, f_unlink, f_submit, f_poll, f_drain};
+f_rename, f_unlink, f_submit, f_poll, f_drain, f_free_bytes};
 
 /* ---- a life ---- */
 
