@@ -2,8 +2,8 @@
  * damage.c: the list of tables that are out of service, in shared memory and on disk (damage.h).
  *
  * The file holds decimal numbers: its format, the timeline, and the OIDs of the tables. A node copy
- * or a recovery from a backup starts a new timeline, and so invalidates the file. Only the repair
- * worker writes it.
+ * or a recovery from a backup starts a new timeline, and so invalidates the file. A heavyweight
+ * lock serializes the processes that add or remove a table and write the file.
  */
 #include "damage.h"
 
@@ -13,11 +13,13 @@
 #include <unistd.h>
 
 #include "access/xlog.h"
+#include "catalog/pg_namespace.h"
 #include "miscadmin.h"
 #include "nodes/pg_list.h"
 #include "postmaster/bgworker.h"
 #include "storage/fd.h"
-#include "storage/lock.h"
+#include "storage/lmgr.h"
+#include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
@@ -180,13 +182,22 @@ List *damage_tables(void)
 	return relids;
 }
 
-void damage_add(Oid relid)
+/* The schema has no sub-objects, so PostgreSQL never takes this lock itself. */
+static void lock_list(void)
+{
+	LockDatabaseObject(NamespaceRelationId, nodedb_schema_oid(), 1, ExclusiveLock);
+}
+
+static void unlock_list(void)
+{
+	UnlockDatabaseObject(NamespaceRelationId, nodedb_schema_oid(), 1, ExclusiveLock);
+}
+
+static void add_to_list(Oid relid)
 {
 	DamageShared *s = damage_shared;
 	int slot;
 
-	if (damage_is_listed(relid))
-		return;
 	if (damage_table_count() == DAMAGE_TABLES_MAX)
 		ereport(ERROR, (errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
 						errmsg("more than %d tables are damaged", DAMAGE_TABLES_MAX)));
@@ -199,6 +210,47 @@ void damage_add(Oid relid)
 	pg_atomic_fetch_add_u32(&s->table_count, 1);
 	SpinLockRelease(&s->lock);
 	save_list();
+}
+
+void damage_add(Oid relid, const char *name, const char *reason)
+{
+	lock_list();
+	if (!damage_is_listed(relid))
+	{
+		add_to_list(relid);
+		ereport(LOG,
+				(errmsg("nodedb: table %s is damaged on this node and is out of service", name),
+				 errdetail_internal("%s", reason)));
+	}
+	unlock_list();
+}
+
+bool damage_any_listed(List *relids)
+{
+	ListCell *cell;
+
+	foreach (cell, relids)
+		if (damage_is_listed(lfirst_oid(cell)))
+			return true;
+	return false;
+}
+
+void damage_inherit(List *relids)
+{
+	ListCell *cell;
+
+	foreach (cell, relids)
+	{
+		Oid relid = lfirst_oid(cell);
+
+		if (get_rel_relkind(relid) != RELKIND_RELATION)
+			continue;
+		damage_add(relid,
+				   quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
+											  get_rel_name(relid)),
+				   "It has received rows from a damaged table.");
+		(void) damage_note_mismatch(relid);
+	}
 }
 
 bool damage_note_mismatch(Oid relid)
@@ -239,6 +291,7 @@ bool damage_remove(Oid relid, uint64 mismatch_count)
 		return true;
 	/* The repair committed asynchronously, and the log cannot replay it after a crash. */
 	XLogFlush(XactLastCommitEnd);
+	lock_list();
 	SpinLockAcquire(&s->lock);
 	removed = s->mismatches[slot] == mismatch_count;
 	if (removed)
@@ -249,6 +302,7 @@ bool damage_remove(Oid relid, uint64 mismatch_count)
 	SpinLockRelease(&s->lock);
 	if (removed)
 		save_list();
+	unlock_list();
 	return removed;
 }
 

@@ -1,6 +1,6 @@
 /*
  * damage.h: the tables of this node that are out of service because a majority of the voters has
- * other rows. The repair worker adds and removes them (repair/README.md).
+ * other rows. The repair worker or the applier adds them, and the repair worker removes them (repair/README.md).
  *
  * Invariants:
  * 1. Only replay and nodedb's own workers read or change a listed table.
@@ -56,8 +56,15 @@ static inline void damage_check_access(Relation rel)
 /* Raise an error if this transaction used a table before it was taken out of service. */
 extern void damage_check_commit(void);
 
-/* Take a table out of service. Raises an error if the list is full. */
-extern void damage_add(Oid relid);
+/*
+ * Take a table out of service, and log that with its name and a reason. Raises an error if the list
+ * is full. This function and damage_remove() need a transaction.
+ */
+extern void damage_add(Oid relid, const char *name, const char *reason);
+
+/* For a command that moves rows between tables: were the sources listed, and list the targets. */
+extern bool damage_any_listed(struct List *relids);
+extern void damage_inherit(struct List *relids);
 
 /*
  * Record a mismatch: a row was supplied or removed so that a change could be applied. Any part of

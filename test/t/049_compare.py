@@ -188,6 +188,7 @@ def a_damaged_page_of_the_node_that_asks_is_found(c):
 
 @long_test
 def rebuild_mends_it(c):
+    c.drop_other_database(3)
     c.execute(3, "SELECT nodedb.rebuild()")
     poll("the copy", lambda: not os.path.exists(c.servers[3].data + "/nodedb_incoming"))
     c.wait_ready()

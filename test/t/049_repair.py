@@ -232,6 +232,40 @@ def other_nodes_keep_writing_the_damaged_rows(c):
     c.execute(1, "DROP TABLE hot, hot_keyless")
 
 
+@test
+def a_row_that_the_applier_misses_is_repaired_without_a_quarantine(c):
+    """No comparison runs. The index calls a function that must not run as the superuser."""
+    c.execute(1, """
+        CREATE ROLE app; CREATE SCHEMA app AUTHORIZATION app; SET ROLE app;
+        CREATE FUNCTION app.same(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+            ASSERT NOT has_table_privilege('pg_authid', 'SELECT'); RETURN $1; END $$;
+        CREATE TABLE app.gap (id int PRIMARY KEY, n int, long text);
+        CREATE UNIQUE INDEX ON app.gap (app.same(id));
+        INSERT INTO app.gap SELECT i, 0, repeat('x', 500) FROM generate_series(1, 10) i;
+        RESET ROLE""")
+    c.wait_caught_up()
+    behind_its_back(c, ODD, "app.gap", "DELETE FROM app.gap WHERE id IN (1, 2)")
+    c.execute(1, "SET ROLE app; UPDATE app.gap SET n = 1 WHERE id = 1")
+    poll("the repair", lambda: c.value(
+        1, "SELECT repaired_at FROM nodedb.repairs WHERE table_name = 'gap'"))
+    same_everywhere(c, "app.gap")
+    c.execute(1, "DROP SCHEMA app CASCADE")
+
+
+@long_test
+def damage_does_not_escape_into_shards(c):
+    c.execute(1, "CREATE TABLE spread (id int PRIMARY KEY, n int)")
+    c.execute(1, "INSERT INTO spread SELECT i, i FROM generate_series(1, 100) i")
+    c.wait_caught_up()
+    behind_its_back(c, ODD, "spread", "UPDATE spread SET n = 0 WHERE id = 7")
+    with repair_stopped_at(c, "repair-begin"):
+        c.execute(1, "SELECT nodedb.create_distributed_table('spread', 'id', 4)")
+        fails(DATA_CORRUPTED, c.execute, ODD, "SELECT n FROM spread WHERE id = 7")
+    poll("the repair", lambda: metric(c, ODD, "nodedb_differing_tables") == 0)
+    equal(c.value(ODD, "SELECT n FROM spread WHERE id = 7"), "7")
+    c.execute(1, "DROP TABLE spread")
+
+
 @long_test
 def an_unreadable_value_is_repaired(c):
     c.execute(1, "CREATE TABLE packed (id int PRIMARY KEY, body text COMPRESSION pglz)")
@@ -295,7 +329,8 @@ def a_damaged_node_sends_no_copy(c):
             c.lead(group, 1)
         timeline = "SELECT timeline_id FROM pg_control_checkpoint()"
         before = c.value(2, timeline)
-        c.execute(2, "SELECT nodedb.rebuild(discard_own => true)")
+        c.drop_other_database(2)
+        c.execute(2, "SELECT nodedb.rebuild()")
         poll("the copy", lambda: c.value(2, timeline) != before, 180)
         c.wait_ready()
         equal(c.value(2, "SELECT n FROM kept"), "1")

@@ -20,7 +20,7 @@ bool trouble_damaged_tables(Trouble *t)
 	t->clients = "On this node, statements that use a damaged table fail with SQLSTATE XX001. "
 				 "Other tables and other nodes are not affected.";
 	if (pg_atomic_read_u32(&damage_shared->repair_failed) != 0)
-		t->remedy = "The node could not repair itself; nodedb.differing_tables has the reason. "
+		t->remedy = "The node could not repair itself; nodedb.repairs has the reason. "
 					"Remove the cause, or run on this node: SELECT nodedb.rebuild()";
 	else
 		t->remedy = "Wait while the node repairs itself from the other nodes. Then check its disk.";

@@ -17,6 +17,7 @@
  * 7. With wal_level = logical a batch is one ticket: consumers get the transactions that the clients made, and a place between two of them is one on every node (stream/).
  * 8. Between saying that it cannot apply an entry and the outcome the applier does not try it, unless the cluster's log has taken that back.
  */
+#include "apply_repair.h"
 #include "bulk.h"
 #include "ledger.h"
 #include "lock_space.h"
@@ -550,6 +551,7 @@ apply_or_recover(uint64 first, uint32 n, MemoryContext context)
 {
 	PG_TRY();
 	{
+		apply_entry_stands = retry.stands;
 		apply_batch(first, n);
 		if (retry.tries > 0)
 		{

@@ -140,7 +140,7 @@ extern void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireV
 extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool update, bool summaries);
 
 /*
- * apply_repair.c. Both do nothing unless the table is out of service (damage.h).
+ * apply_repair.c. Both do nothing unless the table is out of service (damage.h), or is taken out because of apply_entry_stands.
  *
  * apply_supply_row() inserts a placeholder for a row that `search` did not find, and returns true if it did.
  * apply_remove_conflicts() deletes the rows, other than `replaced`, that would keep `slot` out of a unique or exclusion index.

@@ -15,8 +15,10 @@
 
 #include "apply_internal.h"
 #include "capture/content.h"
+#include "compare/compare.h"
 #include "damage.h"
 #include "subtransaction.h"
+#include "traits.h"
 
 #include "access/heapam.h"
 #include "access/tableam.h"
@@ -30,6 +32,8 @@
 #include "utils/snapmgr.h"
 
 #define LOGGED_VALUE_BYTES 1024
+
+bool apply_entry_stands = false;
 
 /* ---- logging rows ---- */
 
@@ -212,10 +216,24 @@ static void insert_row(ApplyTable *table, const WireValue *tuple, const char *ac
 	CommandCounterIncrement();
 }
 
+/* The other nodes found the row, so this node is the damaged one, and need not be quarantined. */
+static void take_out_of_service(const ApplyTable *table)
+{
+	if (!range_is_comparable(RelationGetRelid(table->rel)) ||
+		!OidIsValid(get_relname_relid("repairs", nodedb_schema_oid())) ||
+		!traits_agree(TRAIT_EXTENSION))
+		return;
+	damage_add(RelationGetRelid(table->rel), quote_qualified_identifier(table->schema, table->name),
+			   "A row is missing that the other nodes have changed.");
+	compare_note_difference();
+}
+
 bool apply_supply_row(ApplyTable *table, const WireValue *search)
 {
 	WireValue *tuple;
 
+	if (apply_entry_stands)
+		take_out_of_service(table);
 	if (!accept_mismatch(table))
 		return false;
 	if (!table->writable)

@@ -12,6 +12,9 @@
 #include "lib/stringinfo.h"
 #include "storage/itemptr.h"
 
+/* Set by the applier: it has failed on this entry before, and most other nodes have applied it. */
+extern bool apply_entry_stands;
+
 struct ApplyTable;
 
 extern struct ApplyTable *apply_repair_begin(Relation rel);

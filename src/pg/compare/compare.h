@@ -165,6 +165,8 @@ extern StepKind step_kind(TupleTableSlot *row);
 /* One transaction. False: it failed. */
 extern bool step_take(CompareStep *s);
 
+/* range.c: whether the relation exists, stores rows, and has the same ones on all nodes. */
+extern bool range_is_comparable(Oid relid);
 /* range.c: the table whose rows the range has; InvalidOid: there is none */
 extern Oid range_table(const CompareRange *range);
 /* Under the active snapshot. The table is open and locked; it errors out. */

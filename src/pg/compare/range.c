@@ -61,15 +61,23 @@ bool range_is_of_large_objects(const CompareRange *range)
 		   strcmp(range->table, range_of_large_objects.table) == 0;
 }
 
+bool range_is_comparable(Oid relid)
+{
+	FormData_pg_class form;
+
+	return nodedb_pg_class(relid, &form) && form.relpersistence == RELPERSISTENCE_PERMANENT &&
+		   (form.relkind == RELKIND_RELATION || form.relkind == RELKIND_MATVIEW) &&
+		   form.relam == nodedb_am_oid();
+}
+
 Oid range_table(const CompareRange *range)
 {
-	Oid schema = range_is_of_large_objects(range) ? nodedb_schema_oid()
-												  : get_namespace_oid(range->schema, true);
+	bool objects = range_is_of_large_objects(range);
+	Oid schema = objects ? nodedb_schema_oid() : get_namespace_oid(range->schema, true);
+	Oid relid = get_relname_relid(objects ? "large_objects" : range->table, schema);
 
-	if (!OidIsValid(schema))
-		return InvalidOid;
-	return get_relname_relid(range_is_of_large_objects(range) ? "large_objects" : range->table,
-							 schema);
+	/* The name may belong to a view, a partitioned table or a local table by now. */
+	return OidIsValid(relid) && range_is_comparable(relid) ? relid : InvalidOid;
 }
 
 /* Pages in their order: a page that is not there stands for zeros, on every node. */

@@ -109,7 +109,8 @@ Relation reader_claim_turn(uint64 turn, const CompareRange *range)
 	Oid relid = range_table(range);
 	Relation rel = NULL;
 
-	if (OidIsValid(relid) && ConditionalLockRelationOid(relid, AccessShareLock))
+	if (OidIsValid(relid) && ConditionalLockRelationOid(relid, AccessShareLock) &&
+		range_table(range) == relid)
 		rel = try_relation_open(relid, NoLock);
 	/* The process that waits for the snapshot writes 0 before it lets commits continue. */
 	if (rel == NULL || pg_atomic_read_u64(&compare_shared->turn) != turn)

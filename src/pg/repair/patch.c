@@ -133,6 +133,15 @@ static void check_primary_key(Relation rel)
 	index_close(index, AccessShareLock);
 }
 
+void repair__check_primary_key(Oid relid)
+{
+	Relation rel = table_open(relid, AccessShareLock);
+
+	if (OidIsValid(pg_primary_key(rel)))
+		check_primary_key(rel);
+	table_close(rel, AccessShareLock);
+}
+
 static void note_if_wrong(const RangeRow *row, void *arg)
 {
 	Patch *patch = arg;

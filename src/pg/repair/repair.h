@@ -21,7 +21,7 @@ typedef struct TableLayout
 /* A table that differs on this node, or may. */
 typedef struct Repair
 {
-	Oid relid;
+	Oid relid;				 /* InvalidOid if no replicated table has the name any more */
 	CompareRange whole;		 /* all of the table */
 	List *ranges;			 /* CompareRange, from nodedb.differences */
 	int64 difference_number; /* the highest one among those ranges, or 0 */
@@ -39,6 +39,8 @@ extern void repair__record(Repair *repair);
 
 /* patch.c. These run inside a transaction, and raise errors. */
 extern TableLayout repair__layout(Oid relid);
+/* Raise an error if the table has a primary key that does not find all its rows. */
+extern void repair__check_primary_key(Oid relid);
 /*
  * Apply the difference between the lists of a vote. `layout` was taken before the vote. The caller
  * has set apply_active.

@@ -15,6 +15,7 @@
 
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
+#include "storage/lmgr.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -50,8 +51,11 @@ static Repair *find_or_add_repair(SuspectList *list, Oid relid, const char *sche
 	ListCell *cell;
 
 	foreach (cell, list->repairs)
-		if (((Repair *) lfirst(cell))->relid == relid)
-			return lfirst(cell);
+	{
+		repair = lfirst(cell);
+		if (strcmp(repair->whole.schema, schema) == 0 && strcmp(repair->whole.table, table) == 0)
+			return repair;
+	}
 	repair = palloc0(sizeof(Repair));
 	repair->relid = relid;
 	repair->context = list->context;
@@ -76,27 +80,29 @@ static void add_range(SuspectList *list, HeapTuple row)
 	bool isnull;
 	int64 number = DatumGetInt64(SPI_getbinval(row, SPI_tuptable->tupdesc, 5, &isnull));
 	Repair *repair;
-	Oid relid;
 
 	strlcpy(range->schema, SPI_getvalue(row, SPI_tuptable->tupdesc, 1), NAMEDATALEN);
 	strlcpy(range->table, SPI_getvalue(row, SPI_tuptable->tupdesc, 2), NAMEDATALEN);
 	range->after = copy_bound(row, 3, &range->has_after);
 	range->up_to = copy_bound(row, 4, &range->has_up_to);
-	relid = range_table(range);
-	if (!OidIsValid(relid))
-		return;
-	repair = find_or_add_repair(list, relid, range->schema, range->table);
+	repair = find_or_add_repair(list, range_table(range), range->schema, range->table);
 	repair->ranges = lappend(repair->ranges, range);
 	repair->difference_number = Max(repair->difference_number, number);
 }
 
 static void add_listed_table(SuspectList *list, Oid relid)
 {
-	char *name = get_rel_name(relid);
-	char *schema = get_namespace_name(get_rel_namespace(relid));
+	char *name;
+	char *schema;
 
-	if (name == NULL || schema == NULL)
-		(void) damage_remove(relid, damage_mismatch_count(relid)); /* it was dropped */
+	/* A transaction that is still creating the table holds a lock on it. */
+	if (!range_is_comparable(relid) && !ConditionalLockRelationOid(relid, AccessShareLock))
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("a damaged table is being created or dropped")));
+	name = get_rel_name(relid);
+	schema = get_namespace_name(get_rel_namespace(relid));
+	if (name == NULL || schema == NULL || !range_is_comparable(relid))
+		(void) damage_remove(relid, damage_mismatch_count(relid));
 	else if (relid == range_table(&range_of_large_objects))
 		(void) find_or_add_repair(list, relid, range_of_large_objects.schema,
 								  range_of_large_objects.table);

@@ -60,18 +60,19 @@ static bool fail(Repair *repair, const char *error)
 
 /* ---- one range ---- */
 
-typedef struct PatchWork
+typedef struct LocalWork
 {
 	Repair *repair;
 	Vote vote;
 	TableLayout layout;
-} PatchWork;
+	uint64 mismatches; /* of the table, before it was verified */
+} LocalWork;
 
 /*
  * Run a transaction that is not replicated. After an error that may pass, returns false. Any other
  * error also fails the repair.
  */
-static bool run_locally(void (*run)(PatchWork *work), PatchWork *work)
+static bool run_locally(void (*run)(LocalWork *work), LocalWork *work)
 {
 	MemoryContext context = CurrentMemoryContext;
 	volatile bool committed = false;
@@ -104,19 +105,30 @@ static bool run_locally(void (*run)(PatchWork *work), PatchWork *work)
 	return committed;
 }
 
-static void read_layout(PatchWork *work)
+static void read_layout(LocalWork *work)
 {
 	work->layout = repair__layout(work->repair->relid);
 }
 
-static void patch_rows(PatchWork *work)
+static void patch_rows(LocalWork *work)
 {
 	repair__patch(work->repair, &work->vote, work->layout);
 }
 
-static void list_table(PatchWork *work)
+static void check_index(LocalWork *work)
 {
-	damage_add(work->repair->relid);
+	repair__check_primary_key(work->repair->relid);
+}
+
+static void list_table(LocalWork *work)
+{
+	damage_add(work->repair->relid, table_name(work->repair),
+			   "A majority of the nodes has different rows in this table.");
+}
+
+static void return_to_service(LocalWork *work)
+{
+	(void) damage_remove(work->repair->relid, work->mismatches);
 }
 
 /* Returns false if the vote decided nothing. Takes the table out of service if it differs. */
@@ -133,18 +145,16 @@ static bool hold_vote(Repair *repair, Vote *vote)
 	}
 	if (vote->result == VOTE_AGREES || damage_is_listed(repair->relid))
 		return true;
-	if (!run_locally(list_table, &(PatchWork){.repair = repair}))
-		return repair->error != NULL ? false : fail(repair, "the repair was interrupted");
-	ereport(LOG, (errmsg("nodedb: table %s is damaged on this node and is out of service",
-						 table_name(repair)),
-				  errdetail("A majority of the nodes has different rows in this table.")));
+	while (!run_locally(list_table, &(LocalWork){.repair = repair}))
+		if (repair->error != NULL)
+			return false;
 	return true;
 }
 
 /* Patch the rows that `probe` found to differ. The next probe shows whether that succeeded. */
 static bool patch_range(Repair *repair, const Vote *probe)
 {
-	PatchWork work = {repair, {.range = probe->range, .source = probe->majority_node}};
+	LocalWork work = {repair, {.range = probe->range, .source = probe->majority_node}};
 
 	if (range_is_of_large_objects(&probe->range))
 		return fail(repair, "large objects cannot be repaired in place");
@@ -215,11 +225,14 @@ static bool settle_range(Repair *repair, const CompareRange *range)
 
 static bool repair_table(Repair *repair)
 {
+	if (!OidIsValid(repair->relid))
+		return true;
 	for (int pass = 0; pass < PASSES_PER_TABLE; pass++)
 	{
 		uint64 mismatches = damage_mismatch_count(repair->relid);
 		List *ranges =
 			mismatches > 0 || repair->ranges == NIL ? list_make1(&repair->whole) : repair->ranges;
+		LocalWork work = {.repair = repair, .mismatches = mismatches};
 		ListCell *cell;
 
 		foreach (cell, ranges)
@@ -227,7 +240,12 @@ static bool repair_table(Repair *repair)
 				return false;
 		if (!damage_is_listed(repair->relid))
 			return true;
-		if (damage_remove(repair->relid, mismatches))
+		/* The applier may have supplied a row of which only the index entry was missing. */
+		if (mismatches > 0 && !run_locally(check_index, &work) && repair->error == NULL)
+			continue;
+		if (repair->error != NULL)
+			return false;
+		if (run_locally(return_to_service, &work) && !damage_is_listed(repair->relid))
 		{
 			ereport(
 				LOG,
@@ -306,7 +324,8 @@ static void examine_suspects(List *repairs)
 	{
 		Repair *repair = lfirst(cell);
 
-		if (repair->ranges != NIL && !damage_is_listed(repair->relid) && is_due(repair))
+		if (OidIsValid(repair->relid) && repair->ranges != NIL &&
+			!damage_is_listed(repair->relid) && is_due(repair))
 			(void) hold_vote(repair, &(Vote){.range = *(CompareRange *) llast(repair->ranges)});
 	}
 }

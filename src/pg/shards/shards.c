@@ -22,6 +22,7 @@
 #include "shards.h"
 #include "online.h"
 
+#include "damage.h"
 #include "placement.h"
 #include "rights.h"
 #include "session/session.h"
@@ -644,6 +645,7 @@ shard(text *table, char *column, ArrayType *groups)
 	Relation	rel;
 	Rights		caller;
 	bool		prepared;
+	bool		damaged;
 	TimestampTz locked;
 
 	if (column != NULL)
@@ -662,7 +664,7 @@ shard(text *table, char *column, ArrayType *groups)
 	rel = table_open(p.relid, NoLock);
 	CheckTableNotInUse(rel, "nodedb.shard_table()");
 	table_close(rel, NoLock);
-	(void) find_all_inheritors(p.relid, AccessExclusiveLock, NULL);
+	damaged = damage_any_listed(find_all_inheritors(p.relid, AccessExclusiveLock, NULL));
 	prepared = prepared && ddl_shards_finish();
 	STOP_EVENT("shards-taken");
 
@@ -673,6 +675,8 @@ shard(text *table, char *column, ArrayType *groups)
 	if (p.column != NULL)
 		distribute(&p, prepared ? ROWS_PREPARED : ROWS_HERE);
 	rights_back(&caller);
+	if (damaged)
+		damage_inherit(find_all_inheritors(p.relid, NoLock, NULL));
 	ereport(LOG,
 			(errmsg("nodedb: table \"%s\" has %s, %ld ms after it was locked", get_rel_name(p.relid),
 					prepared ? "taken the files that were prepared" : "been copied under its lock", TimestampDifferenceMilliseconds(locked, GetCurrentTimestamp())),
