@@ -17,6 +17,8 @@
  *             in-turn            the turnstile is ours: last moment before the commit
  *             before-advance     committed and visible, the turnstile not moved; no interrupt is served here
  *             before-rollback    the client's ROLLBACK has begun; the locks are still held
+ *             roles-in-turn      role commands of another database are in the log, and their session has not committed
+ *             roles-committed    ... and now it has, but its worker has not
  *   builder   shards-copied      of a table that is being distributed: the rows of the first pass are copied
  *             shards-locked      ... and it is locked: last moment before the last pass
  *   applier   apply-read         about to replay a batch

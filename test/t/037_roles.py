@@ -7,6 +7,7 @@ import subprocess
 from harness import equal, fails, main, poll, setup, test
 import cluster as cluster_module
 import pq
+from scenario import release, stopped
 
 setup(nodes=3, conf=["nodedb.schema_wait = 60000", "nodedb.commit_timeout = 5000"])
 
@@ -132,9 +133,6 @@ def it_ends_as_its_transaction_does(c):
         connection.execute("BEGIN; CREATE ROLE t_i")
         fails("42704", connection.execute, "DROP ROLE t_none")
         connection.execute("COMMIT; DROP TABLE local_here")
-        error = fails("42704", connection.execute, "CREATE ROLE t_j;"
-                      " CREATE TABLE local_here (a int); ALTER TABLE local_here OWNER TO t_j")
-        equal("CREATE ROLE by itself" in error.hint, True, error.hint)
         fails("25006", connection.execute, "BEGIN READ ONLY; CREATE ROLE t_i")
     equal(roles(c, "^t_"), [["t_b", "t_e", "t_g", "t_h"]] * 3)
     give(c, 2, "DROP ROLE t_b, t_e, t_g, t_h")
@@ -159,16 +157,46 @@ def rights_are_those_of_the_session(c):
 
 
 @test
-def a_lock_of_its_own_transaction(c):
-    give(c, 1, "CREATE ROLE locked")
+def a_transaction_sees_its_own_commands(c):
     with connect(c, 1) as connection:
-        connection.execute("BEGIN; GRANT CONNECT ON DATABASE postgres TO locked")
-        fails("40P01", connection.execute, "DROP ROLE locked")
-        connection.execute("ROLLBACK; BEGIN; DROP ROLE locked")
-        connection.execute("GRANT CONNECT ON DATABASE postgres TO locked")  # waits for the DROP
-        fails("40P01", connection.execute, "COMMIT")
-        connection.execute("DROP ROLE locked")
-    same_roles(c)
+        connection.execute("BEGIN; CREATE ROLE boss CREATEROLE; CREATE TABLE owned (a int);"
+                           " ALTER TABLE owned OWNER TO boss; SET LOCAL ROLE boss;"
+                           " CREATE ROLE clerk; GRANT SELECT ON owned TO clerk; SAVEPOINT s")
+        fails("2BP01", connection.execute, "DROP ROLE clerk")
+        connection.execute("ROLLBACK TO s; ALTER ROLE clerk RENAME TO typist; COMMIT")
+        equal(roles(c, "^(boss|clerk|typist)"), [["boss", "typist"]] * 3)
+        same_roles(c)
+        equal(c.execute(2, "SELECT * FROM nodedb.role_differences"), [])
+        c.execute(3, "GRANT boss TO typist")
+        connection.execute("BEGIN; DROP TABLE owned; DROP ROLE typist, boss; COMMIT")
+    equal(roles(c, "^(boss|clerk|typist)"), [[]] * 3)
+
+
+@test
+def commands_run_once_if_the_commit_is_interrupted(c):
+    """The entry is in the log. Then the session, its worker or its server ends."""
+    def end_session(pid):
+        c.execute(2, "SELECT pg_terminate_backend($1)", pid, consistency="local")
+
+    def end_worker(_):
+        c.execute(2, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+                  " WHERE backend_type = 'nodedb role commands'", consistency="local")
+
+    def end_server(_):
+        c.kill(2)
+        c.start(2)
+        c.wait_ready()
+
+    for event, end in (("roles-in-turn", end_session), ("roles-in-turn", end_worker),
+                       ("roles-committed", end_worker), ("roles-committed", end_server)):
+        with connect(c, 2) as connection:
+            connection.execute(f"SET nodedb.stop_at = '{event}'")
+            connection.send("CREATE ROLE once; ALTER ROLE once RENAME TO once_renamed")
+            end(stopped(c, 2, event, connection.pid))
+            release(c, 2, event)
+        same_roles(c)
+        equal(roles(c, "^once"), [["once_renamed"]] * 3, f"{event}, {end.__name__}")
+        give(c, 1, "DROP ROLE once_renamed")
 
 
 @test

@@ -236,8 +236,12 @@ typedef struct DdlRecord
 
 /* The command as it stands here and now: role, settings, time. */
 extern void ddl_record_command(const char *text);
+/* Encode such a record without adding it to the write set. It has one more setting, unless that is NULL. */
+extern void ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value);
 extern void ddl_record_names(DdlRecordKind kind, List *schemas, List *names);
 extern void ddl_record_decode(const char *data, Size len, DdlRecord *out);
+/* Raise an error that the applier retries if a role of the record does not exist. */
+extern void ddl_record_need_roles(const DdlRecord *r);
 
 /* ---- settings.c ---- */
 /* ereports when the command stores a setting that some node would not know. */

@@ -1,81 +1,64 @@
 /*
- * forward.c: CREATE ROLE and its like, given in another database of a member's server.
+ * forward.c: CREATE ROLE and similar commands, run in another database of a member's server.
  *
- * Roles belong to the server, so createuser, pgAdmin and pg_dumpall's output change them in database
- * postgres. The log is that of the replicated database. So the session has a background worker with a
- * transaction there, which runs these commands as the session's user, one after another, and commits
- * when the session's transaction is about to.
+ * Roles belong to the server, so tools such as createuser change them from the database postgres.
+ * The log belongs to the replicated database. The session therefore starts a worker with a
+ * transaction there (forward_worker.c). The session runs each command itself, and the worker puts
+ * the command's record into the log.
  *
- * What runs here is left out: the rows of pg_authid are the worker's to change. So the transaction
- * itself sees the new role when it has ended, as everybody does.
- *
- * The worker's subtransactions: each command behind a savepoint gets one, named after the session's
- * (`marks`). A rollback to a savepoint goes back to before the first command behind it; whatever came
- * later is gone with it, for it was behind the savepoint, too.
+ * The worker has one subtransaction for each command that runs under a savepoint, so that it can
+ * follow the session's rollbacks.
  *
  * Invariants:
- * 1. The worker commits before the session does, as the last thing that the session waits for. A crash
- *    in between leaves the roles as the log has them, and the other database without the rest of that
- *    transaction: there is no atomic commit over two databases.
- * 2. No clear password leaves the session.
- * 3. The worker ends with the session's transaction: when the session goes, its queue is detached.
+ * 1. The worker has reserved the schema before the session runs a command.
+ * 2. The session commits after the entry is committed in the log, in the entry's turn, and before
+ *    the worker commits the ledger row.
+ * 3. The session's commit stores a receipt in a shared catalog. If the worker fails or the server
+ *    crashes before the ledger row is durable, the applier gets the entry, and runs its commands
+ *    only if the receipt is missing. So every node runs them exactly once.
+ * 4. If the session fails after the entry is committed, the roles change without the rest of its
+ *    transaction. There is no atomic commit over two databases.
+ * 5. No cleartext password leaves the session.
+ * 6. The worker ends with the session's transaction, because that detaches its queue.
  */
 #include "ddl_internal.h"
 #include "forward.h"
+#include "forward_protocol.h"
 #include "roles.h"
 
-#include "rights.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "stop_event.h"
 
 #include "access/xact.h"
-#include "catalog/dependency.h"
 #include "catalog/pg_authid.h"
+#include "commands/seclabel.h"
 #include "libpq/pqformat.h"
 #include "libpq/pqmq.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "postmaster/bgworker.h"
 #include "storage/dsm.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
+#include "storage/lmgr.h"
+#include "storage/predicate.h"
 #include "storage/proc.h"
 #include "storage/shm_mq.h"
-#include "tcop/tcopprot.h"
-#include "utils/acl.h"
-#include "utils/array.h"
-#include "utils/fmgrprotos.h"
 #include "utils/guc.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
-#include "utils/resowner.h"
-#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
-#define QUEUE_BYTES 16384
-#define POLL_MS 1000	 /* how often it is looked whether the worker waits for us */
 #define SLOT_POLL_MS 100 /* for a free background worker */
 
-#define MESSAGE_RUN 'r'
-#define MESSAGE_COMMIT 'c'
-#define MESSAGE_DONE 'd'
-
-PGDLLEXPORT void nodedb_role_worker_main(Datum arg);
-
-/* What a command on roles is read with: dates, strings; and how long it may take. */
-static const char *const settings[] = {"TimeZone",
-									   "timezone_abbreviations",
-									   "DateStyle",
-									   "IntervalStyle",
-									   "standard_conforming_strings",
-									   "backslash_quote",
-									   "client_min_messages",
-									   "lock_timeout",
-									   "nodedb.commit_timeout",
-									   "nodedb.schema_wait",
-									   PG_ROLE_SETTINGS};
-
-/* ---- the session ---- */
+/*
+ * A record carries the receipt as a setting. Older nodes accept that as a custom variable. The
+ * stored receipt is a label on role 0, which no role has, so no dump contains it.
+ */
+#define RECEIPT_SETTING "nodedb_origin.receipt"
+#define RECEIPT_PROVIDER "nodedb"
+static const ObjectAddress receipt_address = {AuthIdRelationId, InvalidOid, 0};
 
 typedef struct Forwarding
 {
@@ -84,6 +67,9 @@ typedef struct Forwarding
 	dsm_segment *segment;
 	shm_mq_handle *to;
 	shm_mq_handle *from;
+	char *receipt;			 /* identifies this transaction */
+	char *roles_query;		 /* NULL until the schema is reserved */
+	bool in_turn;			 /* the worker waits for the session's commit */
 	SubTransactionId *marks; /* of the worker's subtransactions, outermost first */
 	int n_marks;
 	int cap_marks;
@@ -137,14 +123,16 @@ static void begin_forwarding(void)
 	char *at;
 	shm_mq *queue;
 
-	f->segment = dsm_create(2 * QUEUE_BYTES, 0);
+	f->receipt =
+		psprintf("%u.%d." INT64_FORMAT, nodedb_shared->self, MyProcPid, GetCurrentTimestamp());
+	f->segment = dsm_create(2 * FORWARD_QUEUE_BYTES, 0);
 	dsm_pin_mapping(f->segment); /* the end of a savepoint is not that of the worker */
 	forwarding = f;				 /* from here on the transaction's end detaches it */
 	at = dsm_segment_address(f->segment);
-	queue = shm_mq_create(at, QUEUE_BYTES);
+	queue = shm_mq_create(at, FORWARD_QUEUE_BYTES);
 	shm_mq_set_sender(queue, MyProc);
 	f->to = shm_mq_attach(queue, f->segment, NULL);
-	queue = shm_mq_create(at + QUEUE_BYTES, QUEUE_BYTES);
+	queue = shm_mq_create(at + FORWARD_QUEUE_BYTES, FORWARD_QUEUE_BYTES);
 	shm_mq_set_receiver(queue, MyProc);
 	f->from = shm_mq_attach(queue, f->segment, NULL);
 	start_worker(f);
@@ -155,154 +143,114 @@ static void begin_forwarding(void)
 	MemoryContextSwitchTo(old);
 }
 
-/* The session waits for its worker, or the worker for the session: no deadlock detector sees it. */
-static bool waits_for(pid_t pid, pid_t other)
+static void put_string(StringInfo request, const char *text)
 {
-	ArrayType *blockers =
-		DatumGetArrayTypeP(DirectFunctionCall1(pg_blocking_pids, Int32GetDatum(pid)));
-	int *pids = (int *) ARR_DATA_PTR(blockers);
-
-	for (int i = 0; i < ArrayGetNItems(ARR_NDIM(blockers), ARR_DIMS(blockers)); i++)
-		if (pids[i] == other)
-			return true;
-	return false;
+	appendBinaryStringInfo(request, text, (int) strlen(text) + 1);
 }
 
-pg_noreturn static void raise_circle(void)
+static void put_names(StringInfo request, List *names)
 {
-	ereport(ERROR,
-			(errcode(ERRCODE_T_R_DEADLOCK_DETECTED),
-			 errmsg("a command waits for its own transaction"),
-			 errdetail("A transaction of another database changes roles on every node by a "
-					   "second one in database \"%s\", and one of them waits for a lock that "
-					   "the other holds.",
-					   nodedb_database),
-			 errhint("Give the commands on roles in a transaction of their own.")));
+	ListCell *lc;
+
+	pq_sendint32(request, list_length(names));
+	foreach (lc, names)
+		put_string(request, strVal(lfirst(lc)));
 }
 
 /*
- * The next message of the worker. A cancel or termination of the session is passed on, and its answer
- * awaited: only the worker knows what became of a commit.
+ * Receive the worker's next message, or return false if it has ended. A cancel or termination of the
+ * session is passed on to the worker, because only the worker knows the outcome of a commit.
  */
-static void receive(Forwarding *f, StringInfo message, bool committing)
+static bool receive_reply(Forwarding *f, StringInfo reply)
 {
 	bool cancelled = false;
-	bool circle = false;
 
 	for (;;)
 	{
-		Size len;
+		Size length;
 		void *data;
-		shm_mq_result result = shm_mq_receive(f->from, &len, &data, true);
+		shm_mq_result result = shm_mq_receive(f->from, &length, &data, true);
 
+		if (result == SHM_MQ_DETACHED)
+			return false;
 		if (result == SHM_MQ_SUCCESS)
 		{
-			resetStringInfo(message);
-			appendBinaryStringInfo(message, data, len);
-			break;
+			initStringInfo(reply);
+			appendBinaryStringInfo(reply, data, (int) length);
+			return true;
 		}
-		if (result == SHM_MQ_DETACHED)
-			ereport(
-				ERROR,
-				(errcode(committing ? ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN
-									: ERRCODE_SYSTEM_ERROR),
-				 errmsg("the process that changes roles on every node has ended"),
-				 committing
-					 ? errhint("See the server log, and look whether the change is there.")
-					 : errhint("Nothing has been changed. See the server log, and try again.")));
 		if ((QueryCancelPending || ProcDiePending) && !cancelled)
 		{
 			(void) kill(f->pid, SIGINT);
 			cancelled = true;
 		}
-		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-					  PG_WAIT_EXTENSION) &
-				WL_TIMEOUT &&
-			!circle && waits_for(f->pid, MyProcPid))
-		{
-			(void) kill(f->pid, SIGINT);
-			circle = true;
-		}
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH, 0, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		if (InterruptPending && !QueryCancelPending && !ProcDiePending)
 			CHECK_FOR_INTERRUPTS();
 	}
-	if (circle && message->data[0] == 'E')
-		raise_circle();
 }
 
-static void send_message(Forwarding *f, StringInfo message)
+static void begin_request(StringInfo request, ForwardMessage kind)
 {
-	/* A worker that has ended said why, if it could. */
-	(void) shm_mq_send(f->to, message->len, message->data, false, true);
+	static const char *const settings[] = {FORWARDED_SETTINGS};
+
+	initStringInfo(request);
+	pq_sendbyte(request, kind);
+	for (int i = 0; i < lengthof(settings); i++)
+		put_string(request, GetConfigOption(settings[i], false, false));
 }
 
-/* The worker can only count the objects of this database that prevent DROP ROLE. Name them. */
-static void describe_dependents(const DropRoleStmt *stmt, ErrorData *error)
+pg_noreturn static void raise_worker_ended(bool committing)
 {
-	ListCell *lc;
-
-	foreach (lc, stmt->roles)
-	{
-		Oid role = get_rolespec_oid(lfirst(lc), true);
-		char *detail;
-		char *detail_log;
-
-		if (OidIsValid(role) &&
-			checkSharedDependencies(AuthIdRelationId, role, &detail, &detail_log))
-		{
-			error->detail = detail;
-			error->detail_log = detail_log;
-			return;
-		}
-	}
+	ereport(ERROR,
+			(errcode(committing ? ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN : ERRCODE_SYSTEM_ERROR),
+			 errmsg("the process that changes roles on every node has ended"),
+			 committing ? errhint("See the server log, and look whether the change is there.")
+						: errhint("Nothing has been changed. See the server log, and try again.")));
 }
 
 /*
- * Wait until the statement, or the commit if stmt is NULL, is done. Its notices go to the client,
- * and its error is raised here.
+ * Send a request, and return the reply's kind and text. The worker's notices go to the client. Its
+ * error is raised here, except after the session's commit, which nothing can undo.
  */
-static void await_done(Forwarding *f, const Node *stmt)
+static const char *call_worker(Forwarding *f, StringInfo request)
 {
-	bool committing = stmt == NULL;
-	StringInfoData message;
+	ForwardMessage kind = (ForwardMessage) request->data[0];
+	StringInfoData reply;
 
-	initStringInfo(&message);
-	for (;;)
+	/* If the worker has ended, its last error is still in the other queue. */
+	(void) shm_mq_send(f->to, request->len, request->data, false, true);
+	while (receive_reply(f, &reply))
 	{
+		int type = pq_getmsgbyte(&reply);
 		ErrorData error;
 
-		receive(f, &message, committing);
-		switch (pq_getmsgbyte(&message))
-		{
-			case MESSAGE_DONE:
-				pfree(message.data);
-				return;
-			case 'E':
-			case 'N':
-				pq_parse_errornotice(&message, &error);
-				/* Why it was cancelled is known here: by the user, or by a timeout. */
-				if (error.sqlerrcode == ERRCODE_QUERY_CANCELED)
-					CHECK_FOR_INTERRUPTS();
-				if (error.sqlerrcode == ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST && !committing &&
-					IsA(stmt, DropRoleStmt))
-					describe_dependents((const DropRoleStmt *) stmt, &error);
-				error.elevel = Min(error.elevel, ERROR);
-				error.cursorpos = 0; /* of the text that was sent */
-				ThrowErrorData(&error);
-				break;
-			default:
-				elog(ERROR, "nodedb: unexpected message of the worker for roles");
-		}
+		if (type != 'E' && type != 'N')
+			return reply.data;
+		if (type == 'E' && kind == FORWARD_COMMITTED)
+			return NULL;
+		pq_parse_errornotice(&reply, &error);
+		/* Only the session knows whether the user or a timeout has cancelled it. */
+		if (error.sqlerrcode == ERRCODE_QUERY_CANCELED)
+			CHECK_FOR_INTERRUPTS();
+		error.elevel = Min(error.elevel, ERROR);
+		ThrowErrorData(&error);
 	}
+	if (kind != FORWARD_COMMITTED)
+		raise_worker_ended(kind == FORWARD_COMMIT);
+	return NULL;
 }
 
-/* The worker's subtransactions that are to be left, and whether there is to be one more. */
-static void put_levels(StringInfo message, Forwarding *f, bool one_more)
+static void reserve_schema(Forwarding *f)
 {
-	pq_sendint32(message, f->keep);
-	pq_sendbyte(message, one_more);
-	f->n_marks = f->keep;
+	StringInfoData request;
+
+	begin_request(&request, FORWARD_RESERVE);
+	pq_sendint32(&request, GetSessionUserId());
+	pq_sendint32(&request, GetUserId());
+	f->roles_query = MemoryContextStrdup(TopTransactionContext, call_worker(f, &request) + 1);
+	AcceptInvalidationMessages();
 }
 
 static void mark(Forwarding *f)
@@ -318,80 +266,108 @@ static void mark(Forwarding *f)
 	f->keep = f->n_marks;
 }
 
-void ddl_forward(PlannedStmt *pstmt, const char *source)
+void ddl_forward(PlannedStmt *pstmt, const char *source, void (*run)(void *arg), void *arg)
 {
 	bool nested = GetCurrentTransactionNestLevel() > 1;
-	char *text = ddl_source_text(pstmt, source);
-	Node *stmt = copyObject(pstmt->utilityStmt);
-	char *other = ddl_server_text(stmt);
-	StringInfoData message;
+	Node *stmt = pstmt->utilityStmt;
+	char *text = ddl_server_text(stmt);
+	StringInfoData record;
+	StringInfoData request;
+	RoleNames names;
 
 	PreventCommandIfReadOnly(CreateCommandName(stmt));
 	PreventCommandIfParallelMode(CreateCommandName(stmt));
-	if (other != NULL)
-		text = other;
+	if (text == NULL)
+		text = ddl_source_text(pstmt, source);
 	if (IsA(stmt, CreateRoleStmt) || IsA(stmt, AlterRoleStmt))
 		text = ddl_hash_password(stmt, text);
+	ddl_settings_check(stmt);
 	if (forwarding == NULL)
 		begin_forwarding();
+	if (forwarding->roles_query == NULL)
+		reserve_schema(forwarding);
+	names = ddl_roles_names(stmt);
+	ddl_record_encode(&record, text, RECEIPT_SETTING, forwarding->receipt);
+	run(arg);
+	CommandCounterIncrement();
 
-	initStringInfo(&message);
-	pq_sendbyte(&message, MESSAGE_RUN);
-	put_levels(&message, forwarding, nested);
-	pq_sendint32(&message, GetSessionUserId());
-	pq_sendint32(&message, GetUserId());
-	pq_sendint32(&message, GetDatabaseEncoding());
-	for (int i = 0; i < lengthof(settings); i++)
-	{
-		const char *value = GetConfigOption(settings[i], false, false);
-
-		appendBinaryStringInfo(&message, value, strlen(value) + 1);
-	}
-	appendBinaryStringInfo(&message, text, strlen(text) + 1);
+	begin_request(&request, FORWARD_RECORD);
+	pq_sendint32(&request, forwarding->keep);
+	pq_sendbyte(&request, nested);
+	put_names(&request, names.needed);
+	put_string(&request, names.made != NULL ? names.made : "");
+	put_names(&request, names.lost);
+	put_string(&request, ddl_roles_read(forwarding->roles_query));
+	appendBinaryStringInfo(&request, record.data, record.len);
+	forwarding->n_marks = forwarding->keep;
 	if (nested)
 		mark(forwarding);
-	send_message(forwarding, &message);
-	await_done(forwarding, stmt);
+	(void) call_worker(forwarding, &request);
 }
 
-static void commit_forwarded(void)
+/* The applier takes this lock too, so that it knows the session's outcome when it reads. */
+static void lock_receipt(LOCKMODE mode)
 {
-	StringInfoData message;
+	LockSharedObject(receipt_address.classId, receipt_address.objectId, 0, mode);
+}
 
-	initStringInfo(&message);
-	pq_sendbyte(&message, MESSAGE_COMMIT);
-	put_levels(&message, forwarding, false);
-	send_message(forwarding, &message);
-	await_done(forwarding, NULL);
+bool ddl_forward_has_run(const DdlRecord *record)
+{
+	for (int i = 0; i < record->n_pairs; i++)
+		if (strcmp(record->keys[i], RECEIPT_SETTING) == 0)
+		{
+			const char *stored;
+
+			lock_receipt(ShareLock);
+			stored = GetSecurityLabel(&receipt_address, RECEIPT_PROVIDER);
+			return stored != NULL && strcmp(stored, record->values[i]) == 0;
+		}
+	return false;
+}
+
+static void commit_entry(Forwarding *f)
+{
+	StringInfoData request;
+
+	lock_receipt(ExclusiveLock);
+	SetSecurityLabel(&receipt_address, RECEIPT_PROVIDER, f->receipt);
+	/* PostgreSQL would check this after the entry is committed. */
+	PreCommit_CheckForSerializationFailure();
+	begin_request(&request, FORWARD_COMMIT);
+	pq_sendint32(&request, f->keep);
+	f->in_turn = call_worker(f, &request)[0] == FORWARD_YOUR_TURN;
 	QueryCancelPending = false; /* it came too late */
+	STOP_EVENT("roles-in-turn");
+}
+
+/* The worker answers when the other nodes show the change. */
+static void report_commit(Forwarding *f)
+{
+	StringInfoData request;
+
+	STOP_EVENT("roles-committed");
+	begin_request(&request, FORWARD_COMMITTED);
+	(void) call_worker(f, &request);
 }
 
 static void xact_callback(XactEvent event, void *arg)
 {
 	if (forwarding == NULL)
 		return;
-	switch (event)
+	if (event == XACT_EVENT_PRE_COMMIT && forwarding->roles_query != NULL)
+		commit_entry(forwarding);
+	else if (event == XACT_EVENT_PRE_PREPARE)
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("PREPARE TRANSACTION is not supported for transactions that changed "
+							   "roles on every node"),
+						errhint("Use COMMIT.")));
+	else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 	{
-		case XACT_EVENT_PRE_COMMIT:
-			commit_forwarded();
-			break;
-		case XACT_EVENT_PRE_PREPARE:
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg(
-					 "PREPARE TRANSACTION is not supported for transactions that changed roles on "
-					 "every node"),
-				 errhint("Use COMMIT.")));
-			break;
-		case XACT_EVENT_COMMIT:
-		case XACT_EVENT_ABORT:
-			/* The worker waits for the next message: it rolls back and ends. */
-			dsm_detach(forwarding->segment);
-			forwarding = NULL;
-			break;
-		default:
-			break;
+		if (event == XACT_EVENT_COMMIT && forwarding->in_turn)
+			report_commit(forwarding);
+		/* The worker rolls back what is left of its transaction, and ends. */
+		dsm_detach(forwarding->segment);
+		forwarding = NULL;
 	}
 }
 
@@ -410,211 +386,8 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 		}
 }
 
-/* ---- what comes behind such a command in its transaction ---- */
-
-static ProcessUtility_hook_type prev_process_utility = NULL;
-
-static void explain_missing_role(void *arg)
-{
-	if (geterrcode() == ERRCODE_UNDEFINED_OBJECT)
-		errhint("In this database a role is seen when the transaction that made it has ended. Send "
-				"CREATE ROLE by itself, before the other commands.");
-}
-
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
-{
-	ErrorContextCallback callback = {.callback = explain_missing_role,
-									 .previous = error_context_stack};
-
-	if (forwarding != NULL)
-		error_context_stack = &callback;
-	(prev_process_utility != NULL ? prev_process_utility : standard_ProcessUtility)(
-		pstmt, source, read_only_tree, context, params, env, dest, qc);
-	error_context_stack = callback.previous;
-}
-
 void ddl_forward_init(void)
 {
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 	RegisterXactCallback(xact_callback, NULL);
 	RegisterSubXactCallback(subxact_callback, NULL);
-}
-
-/* ---- the worker ---- */
-
-static void set_levels(StringInfo message)
-{
-	int keep = (int) pq_getmsgint(message, 4);
-	bool one_more = pq_getmsgbyte(message) != 0;
-
-	while (GetCurrentTransactionNestLevel() > keep + 1)
-		RollbackAndReleaseCurrentSubTransaction();
-	if (one_more)
-		BeginInternalSubTransaction(NULL);
-}
-
-static void run_text(void *text)
-{
-	PushActiveSnapshot(GetTransactionSnapshot());
-	ddl_run(text);
-	if (ActiveSnapshotSet())
-		PopActiveSnapshot();
-}
-
-static void take_settings(StringInfo message)
-{
-	for (int i = 0; i < lengthof(settings); i++)
-		SetConfigOption(settings[i], pq_getmsgrawstring(message), PGC_SUSET, PGC_S_SESSION);
-}
-
-static void run_message(StringInfo message)
-{
-	Oid session_role;
-	Oid role;
-	int encoding;
-	char *text;
-
-	if (!IsTransactionState())
-		StartTransactionCommand();
-	set_levels(message);
-	session_role = pq_getmsgint(message, 4);
-	role = pq_getmsgint(message, 4);
-	encoding = (int) pq_getmsgint(message, 4);
-	/* What is said here is for a session of that database. */
-	SetConfigOption("client_encoding", pg_encoding_to_char(encoding), PGC_USERSET, PGC_S_SESSION);
-	take_settings(message);
-	text = pstrdup(pq_getmsgrawstring(message));
-	text = (char *) pg_do_encoding_conversion((unsigned char *) text, (int) strlen(text), encoding,
-											  GetDatabaseEncoding());
-	SetCurrentStatementStartTimestamp();
-	rights_in_session(session_role, role, 0, run_text, text);
-}
-
-static void commit_message(StringInfo message)
-{
-	set_levels(message);
-	while (GetCurrentTransactionNestLevel() > 1)
-		ReleaseCurrentSubTransaction();
-	CommitTransactionCommand();
-}
-
-/* An error ends the command's subtransaction, if it has one; else the session's transaction ends. */
-static void serve(StringInfo message, shm_mq_handle *to)
-{
-	char kind = (char) pq_getmsgbyte(message);
-	const char done = MESSAGE_DONE;
-
-	PG_TRY();
-	{
-		if (kind == MESSAGE_RUN)
-			run_message(message);
-		else
-			commit_message(message);
-		(void) shm_mq_send(to, 1, &done, false, true);
-	}
-	PG_CATCH();
-	{
-		HOLD_INTERRUPTS();
-		EmitErrorReport();
-		if (kind == MESSAGE_RUN && GetCurrentTransactionNestLevel() > 1)
-			RollbackAndReleaseCurrentSubTransaction();
-		else
-			AbortCurrentTransaction();
-		FlushErrorState();
-		RESUME_INTERRUPTS();
-	}
-	PG_END_TRY();
-}
-
-/* False: the session's transaction is over, or has to end because it waits for this one. */
-static bool next_message(shm_mq_handle *from, StringInfo message)
-{
-	for (;;)
-	{
-		Size len;
-		void *data;
-		shm_mq_result result = shm_mq_receive(from, &len, &data, true);
-
-		if (result == SHM_MQ_SUCCESS)
-		{
-			initStringInfo(message);
-			appendBinaryStringInfo(message, data, (int) len);
-			return true;
-		}
-		if (result == SHM_MQ_DETACHED)
-			return false;
-		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-					  PG_WAIT_EXTENSION) &
-				WL_TIMEOUT &&
-			IsTransactionState() && waits_for(MyBgworkerEntry->bgw_notify_pid, MyProcPid))
-		{
-			PG_TRY();
-			{
-				raise_circle();
-			}
-			PG_CATCH();
-			{
-				/* The session reads it when it has got its lock, and goes on. */
-				EmitErrorReport();
-				FlushErrorState();
-			}
-			PG_END_TRY();
-			return false;
-		}
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
-	}
-}
-
-void nodedb_role_worker_main(Datum arg)
-{
-	dsm_segment *segment;
-	char *at;
-	shm_mq *queue;
-	shm_mq_handle *from;
-	shm_mq_handle *to;
-	MemoryContext context;
-	StringInfoData message;
-
-	pqsignal(SIGTERM, die);
-	pqsignal(SIGINT, StatementCancelHandler);
-	BackgroundWorkerUnblockSignals();
-	segment = dsm_attach(DatumGetUInt32(arg));
-	if (segment == NULL)
-		proc_exit(0); /* the session is gone */
-	at = dsm_segment_address(segment);
-	queue = (shm_mq *) at;
-	shm_mq_set_receiver(queue, MyProc);
-	from = shm_mq_attach(queue, segment, NULL);
-	queue = (shm_mq *) (at + QUEUE_BYTES);
-	shm_mq_set_sender(queue, MyProc);
-	to = shm_mq_attach(queue, segment, NULL);
-	pq_redirect_to_shm_mq(segment, to);
-
-	pg_connect_worker(nodedb_database);
-	/* The session logs errors. LOG ranks above ERROR here, so audit records are still written. */
-	SetConfigOption("log_min_messages", "log", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	context =
-		AllocSetContextCreate(TopMemoryContext, "nodedb role commands", ALLOCSET_DEFAULT_SIZES);
-	for (;;)
-	{
-		/* A cancel that comes now is about the command before. */
-		HOLD_CANCEL_INTERRUPTS();
-		pgstat_report_activity(IsTransactionState() ? STATE_IDLEINTRANSACTION : STATE_IDLE, NULL);
-		MemoryContextReset(context);
-		MemoryContextSwitchTo(context);
-		if (!next_message(from, &message))
-			break;
-		QueryCancelPending = false;
-		RESUME_CANCEL_INTERRUPTS();
-		pgstat_report_activity(STATE_RUNNING, "changing roles for a session of another database");
-		serve(&message, to);
-	}
-	if (IsTransactionState())
-		AbortCurrentTransaction();
-	proc_exit(0);
 }

@@ -8,8 +8,14 @@
 
 /* Is this a command on roles or the like, given in another database of a member's server? */
 extern bool ddl_is_forwarded(PlannedStmt *pstmt);
-/* Run it in the replicated database, in a transaction that ends as this one does. */
-extern void ddl_forward(PlannedStmt *pstmt, const char *source);
+/*
+ * Run it here by calling run(arg), and on the other nodes when the transaction commits. A password
+ * in pstmt is replaced by its hash.
+ */
+extern void ddl_forward(PlannedStmt *pstmt, const char *source, void (*run)(void *arg), void *arg);
+/* In the applier: whether a session on this node has already run and committed this command. */
+struct DdlRecord;
+extern bool ddl_forward_has_run(const struct DdlRecord *record);
 extern void ddl_forward_init(void);
 
 #endif

@@ -437,6 +437,12 @@ is_forwarded(const UtilityCall *call)
 }
 
 static void
+run_forwarded(void *call)
+{
+	run(call);
+}
+
+static void
 process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUtilityContext context, ParamListInfo params,
 				QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
 {
@@ -452,7 +458,10 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 		lock_waiting_note_timeout();	/* it may have been SET */
 	}
 	else if (is_forwarded(&call))
-		ddl_forward(pstmt, source);
+	{
+		own_copy(&call);
+		ddl_forward(call.pstmt, source, run_forwarded, &call);
+	}
 	else
 		run(&call);
 }

@@ -50,8 +50,9 @@ role_name(Oid role)
 	return role == BOOTSTRAP_SUPERUSERID ? "" : GetUserNameFromId(role, false);
 }
 
+/* Move the buffer into the current memory context. */
 static void
-append(NdBuf *buf)
+take(NdBuf *buf, StringInfo out)
 {
 	Size		len = buf->len;
 	char	   *copy;
@@ -67,26 +68,32 @@ append(NdBuf *buf)
 	nd_buf_free(buf);
 	if (copy == NULL)
 		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory")));
-	writeset_utility(copy, len);
-	pfree(copy);
+	*out = (StringInfoData) {.data = copy, .len = (int) len};
+}
+
+static void
+append(StringInfo record)
+{
+	writeset_utility(record->data, record->len);
+	pfree(record->data);
 }
 
 void
-ddl_record_command(const char *text)
+ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value)
 {
 	const char *role = role_name(GetUserId());
 	const char *session_role = role_name(GetSessionUserId());
 	const char *values[lengthof(settings)];
-	int			n = 0;
+	int			n = setting != NULL;
 	NdBuf		buf;
 
 	/* nothing below raises before the buffer is freed */
 	for (int i = 0; i < lengthof(settings); i++)
 	{
-		const char *value = GetConfigOption(settings[i], true, false);
+		const char *current = GetConfigOption(settings[i], true, false);
 
-		values[i] = value ? pstrdup(value) : NULL;
-		n += value != NULL;
+		values[i] = current ? pstrdup(current) : NULL;
+		n += current != NULL;
 	}
 	nd_buf_init(&buf);
 	nd_buf_u8(&buf, FORMAT);
@@ -102,8 +109,22 @@ ddl_record_command(const char *text)
 			put_string(&buf, settings[i]);
 			put_string(&buf, values[i]);
 		}
+	if (setting != NULL)
+	{
+		put_string(&buf, setting);
+		put_string(&buf, value);
+	}
 	put_string(&buf, text);
-	append(&buf);
+	take(&buf, out);
+}
+
+void
+ddl_record_command(const char *text)
+{
+	StringInfoData record;
+
+	ddl_record_encode(&record, text, NULL, NULL);
+	append(&record);
 }
 
 void
@@ -112,6 +133,7 @@ ddl_record_names(DdlRecordKind kind, List *schemas, List *names)
 	ListCell   *schema;
 	ListCell   *name;
 	NdBuf		buf;
+	StringInfoData record;
 
 	nd_buf_init(&buf);
 	nd_buf_u8(&buf, kind == DDL_RECORD_NAMES ? FORMAT : kind == DDL_RECORD_NAMED ? FORMAT_3 : FORMAT_2);
@@ -122,7 +144,8 @@ ddl_record_names(DdlRecordKind kind, List *schemas, List *names)
 		put_string(&buf, lfirst(schema));
 		put_string(&buf, lfirst(name));
 	}
-	append(&buf);
+	take(&buf, &record);
+	append(&record);
 }
 
 static char *
@@ -193,9 +216,14 @@ ddl_record_decode(const char *data, Size len, DdlRecord *out)
 		out->text = read_string(&r);
 	if (r.failed || nd_reader_left(&r) != 0)
 		malformed();
-	if (out->kind == DDL_RECORD_COMMAND)
+}
+
+void
+ddl_record_need_roles(const DdlRecord *r)
+{
+	if (r->kind == DDL_RECORD_COMMAND)
 	{
-		need_role(out->role);
-		need_role(out->session_role);
+		need_role(r->role);
+		need_role(r->session_role);
 	}
 }

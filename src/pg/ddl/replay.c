@@ -11,6 +11,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 
+#include "forward.h"
 #include "restriction.h"
 #include "rights.h"
 #include "roles.h"
@@ -324,6 +325,9 @@ ddl_apply(const char *data, Size len)
 	DdlRecord	r;
 
 	ddl_record_decode(data, len, &r);
+	if (r.kind == DDL_RECORD_COMMAND && ddl_forward_has_run(&r))
+		return;
+	ddl_record_need_roles(&r);
 	refused = ddl_in_the_way_begin(&in_the_way, &r, nd_checksum(data, len, 0));
 	PG_TRY();
 	{

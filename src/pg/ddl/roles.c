@@ -423,7 +423,7 @@ void ddl_roles_make_room(Node *stmt)
 typedef struct Look
 {
 	List *needed;
-	char *made;
+	const char *made;
 	MemoryContext context;
 	char *role; /* found: it is missing, or there already (`made`) */
 	char *node;
@@ -473,15 +473,12 @@ static void look(void *arg)
 								  SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2));
 }
 
-void ddl_roles_check(Node *stmt)
+void ddl_roles_check_names(const RoleNames *names)
 {
-	Look l = {.needed = needed(stmt), .made = made(stmt), .context = CurrentMemoryContext};
+	Look l = {.needed = names->needed, .made = names->made, .context = CurrentMemoryContext};
 
 	if ((l.needed == NIL && l.made == NULL) || !nodes_tell())
 		return;
-	/* What does not exist here is PostgreSQL's to say. */
-	if (l.made != NULL && OidIsValid(get_role_oid(l.made, true)))
-		l.made = NULL;
 	session_internal(look, &l);
 	if (l.role == NULL)
 		return;
@@ -498,6 +495,16 @@ void ddl_roles_check(Node *stmt)
 			 errdetail("Nothing has been changed on any node."),
 			 errhint("Create it there with nodedb.replicate_ddl = off; the node tells within a "
 					 "minute. See nodedb.role_differences.")));
+}
+
+void ddl_roles_check(Node *stmt)
+{
+	RoleNames names = {.needed = needed(stmt), .made = made(stmt)};
+
+	/* PostgreSQL reports a role that exists on this node. */
+	if (names.made != NULL && OidIsValid(get_role_oid(names.made, true)))
+		names.made = NULL;
+	ddl_roles_check_names(&names);
 }
 
 /* ---- telling ---- */
@@ -519,41 +526,89 @@ static List *lost(Node *stmt)
 	return names;
 }
 
+RoleNames ddl_roles_names(Node *stmt)
+{
+	return (RoleNames){needed(stmt), made(stmt), lost(stmt)};
+}
+
+/* Run a query that returns one text. The result is in the caller's memory context. */
+static const char *query_text(const char *query, const char *parameter)
+{
+	MemoryContext context = CurrentMemoryContext;
+	Oid type = TEXTOID;
+	Datum value = CStringGetTextDatum(parameter);
+	Rights caller;
+	char *result;
+
+	PushActiveSnapshot(GetLatestSnapshot());
+	session_internal_begin(&caller);
+	if (SPI_execute_with_args(query, 1, &type, &value, NULL, true, 1) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read the roles");
+	result =
+		MemoryContextStrdup(context, SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1));
+	session_internal_end(&caller);
+	PopActiveSnapshot();
+	return result;
+}
+
+/* The view reads only shared catalogs, so its definition works in every database. */
+const char *ddl_roles_query(void)
+{
+	if (!nodes_tell())
+		return "";
+	return psprintf("SELECT array_agg(r)::pg_catalog.text FROM (%s) r",
+					query_text("SELECT replace(rtrim(pg_get_viewdef($1), ';'),"
+							   " 'current_database()', '$1')",
+							   "nodedb.own_roles"));
+}
+
+const char *ddl_roles_read(const char *query)
+{
+	return query[0] == '\0' ? "" : query_text(query, nodedb_database);
+}
+
 /*
  * The other nodes will have done the same. What else has changed here since this node told is what
  * the command did, too.
  */
-static void note(void *stmt)
+void ddl_roles_note_names(const RoleNames *names, const char *all_roles)
 {
-	char *name = made(stmt);
-	Oid types[] = {INT4OID, TEXTOID, TEXTARRAYOID};
+	const char *roles = all_roles == NULL ? "nodedb.own_roles" : "unnest($4::nodedb.own_roles[])";
+	Oid types[] = {INT4OID, TEXTOID, TEXTARRAYOID, TEXTOID};
 	Datum values[] = {Int32GetDatum(nodedb_shared->self),
-					  name ? CStringGetTextDatum(name) : (Datum) 0, name_array(lost(stmt))};
-	char nulls[] = {' ', name ? ' ' : 'n', ' '};
+					  names->made ? CStringGetTextDatum(names->made) : (Datum) 0,
+					  name_array(names->lost),
+					  CStringGetTextDatum(all_roles != NULL ? all_roles : "")};
+	char nulls[] = {' ', names->made ? ' ' : 'n', ' ', ' '};
+	Rights caller;
 
-	if (SPI_execute_with_args("DELETE FROM nodedb.node_roles WHERE role = ANY ($3)", 3, types,
+	session_internal_begin(&caller);
+	if (SPI_execute_with_args("DELETE FROM nodedb.node_roles WHERE role = ANY ($3)", 4, types,
 							  values, nulls, false, 0) != SPI_OK_DELETE ||
 		SPI_execute_with_args(
-			"UPDATE nodedb.node_roles t SET (" COLUMNS ") ="
-			" (m.role, m.attributes, m.password, m.settings, m.member_of)"
-			" FROM nodedb.own_roles m JOIN nodedb.node_roles o ON o.node_id = $1 AND o.role = "
-			"m.role"
-			" WHERE t.role = m.role AND (o.attributes, o.password, o.settings, o.member_of)"
-			" IS DISTINCT FROM (m.attributes, m.password, m.settings, m.member_of)",
-			3, types, values, nulls, false, 0) != SPI_OK_UPDATE ||
+			psprintf(
+				"UPDATE nodedb.node_roles t SET (" COLUMNS ") ="
+				" (m.role, m.attributes, m.password, m.settings, m.member_of)"
+				" FROM %s m JOIN nodedb.node_roles o ON o.node_id = $1 AND o.role = m.role"
+				" WHERE t.role = m.role AND (o.attributes, o.password, o.settings, o.member_of)"
+				" IS DISTINCT FROM (m.attributes, m.password, m.settings, m.member_of)",
+				roles),
+			4, types, values, nulls, false, 0) != SPI_OK_UPDATE ||
 		SPI_execute_with_args(
-			"INSERT INTO nodedb.node_roles (node_id, " COLUMNS ") SELECT n.node_id, m.*"
-			" FROM nodedb.own_roles m CROSS JOIN nodedb.nodes n WHERE m.role = $2"
-			" AND EXISTS (SELECT FROM nodedb.node_roles r WHERE r.node_id = n.node_id)"
-			" ON CONFLICT DO NOTHING",
-			3, types, values, nulls, false, 0) != SPI_OK_INSERT)
+			psprintf("INSERT INTO nodedb.node_roles (node_id, " COLUMNS ") SELECT n.node_id, m.*"
+					 " FROM %s m CROSS JOIN nodedb.nodes n WHERE m.role = $2"
+					 " AND EXISTS (SELECT FROM nodedb.node_roles r WHERE r.node_id = n.node_id)"
+					 " ON CONFLICT DO NOTHING",
+					 roles),
+			4, types, values, nulls, false, 0) != SPI_OK_INSERT)
 		elog(ERROR, "nodedb: could not change nodedb.node_roles");
+	session_internal_end(&caller);
 }
 
 void ddl_roles_note(Node *stmt)
 {
 	if (ddl_is_of_server(stmt) && nodes_tell())
-		session_internal(note, stmt);
+		ddl_roles_note_names(&(RoleNames){.made = made(stmt), .lost = lost(stmt)}, NULL);
 }
 
 static void publish(void *arg)

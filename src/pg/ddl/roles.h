@@ -35,6 +35,25 @@ extern void ddl_roles_make_room(Node *stmt);
 extern void ddl_roles_check(Node *stmt);
 /* After it ran: what the other nodes will have, too. */
 extern void ddl_roles_note(Node *stmt);
+
+/* The same in steps, for a command that runs in another database (forward.c). */
+typedef struct RoleNames
+{
+	List *needed;	  /* String nodes: roles that the command uses */
+	const char *made; /* the name that it gives to a role, or NULL */
+	List *lost;		  /* String nodes: names that it drops or replaces */
+} RoleNames;
+
+/* In the session, before the command runs. */
+extern RoleNames ddl_roles_names(Node *stmt);
+/* In the replicated database: the query for ddl_roles_read(), or "" if nodes publish no roles. */
+extern const char *ddl_roles_query(void);
+/* In the session, after the command has run: nodedb.own_roles as an array's text, or "". */
+extern const char *ddl_roles_read(const char *query);
+/* In the replicated database. all_roles is from ddl_roles_read(), or NULL to read the view. */
+extern void ddl_roles_check_names(const RoleNames *names);
+extern void ddl_roles_note_names(const RoleNames *names, const char *all_roles);
+
 /* Tell the other nodes which roles this one has; a chore of the lease worker. */
 extern bool ddl_publish_roles(void);
 
