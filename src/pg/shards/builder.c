@@ -132,6 +132,7 @@ drop_leftovers(void)
 	SysScanDesc scan;
 	HeapTuple	tuple;
 	List	   *found = NIL;
+	int			shards;
 	int			files;
 	ListCell   *lc;
 
@@ -157,11 +158,12 @@ drop_leftovers(void)
 		ObjectAddressSet(object, RelationRelationId, lfirst_oid(lc));
 		performDeletion(&object, DROP_RESTRICT, PERFORM_DELETION_INTERNAL | PERFORM_DELETION_QUIETLY);
 	}
+	shards = list_length(found);	/* the commit frees the list */
 	files = ddl_shards_files_drop();
 	PopActiveSnapshot();
 	CommitTransactionCommand();
-	if (found != NIL || files > 0)
-		ereport(LOG, (errmsg("nodedb: %d prepared shards that nobody has taken and %d files that a crash has left were dropped", list_length(found), files)));
+	if (shards > 0 || files > 0)
+		ereport(LOG, (errmsg("nodedb: %d prepared shards that nobody has taken and %d files that a crash has left were dropped", shards, files)));
 }
 
 /* ---- the switch ---- */

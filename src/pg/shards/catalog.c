@@ -38,6 +38,7 @@
 #include "catalog/pg_index.h"
 #include "catalog/pg_opclass.h"
 #include "catalog/storage.h"
+#include "pgstat.h"
 #include "catalog/toasting.h"
 #include "commands/cluster.h"
 #include "commands/defrem.h"
@@ -142,6 +143,8 @@ index_to_partitioned(Oid indexoid)
 	HeapTuple	tuple;
 
 	RelationDropStorage(index);
+	/* PostgreSQL forgets the statistics of a partitioned index without unlinking them, so they would point to a freed relcache entry. */
+	pgstat_unlink_relation(index);
 	index_close(index, NoLock);
 
 	catalog = table_open(RelationRelationId, RowExclusiveLock);
@@ -426,7 +429,7 @@ ddl_shards_exchange(Oid relid, Oid prepared)
 	CatalogTupleUpdate(catalog, &other->t_self, other);
 	table_close(catalog, RowExclusiveLock);
 	/* Invariant 3: which of the two files this transaction has made goes with the file. */
-	rel = relation_open(relid, NoLock);
+	rel = relation_open(relid, AccessExclusiveLock);
 	gone = relation_open(prepared, AccessExclusiveLock);
 	gone->rd_createSubid = rel->rd_createSubid;
 	gone->rd_newRelfilelocatorSubid = rel->rd_newRelfilelocatorSubid;
