@@ -9,7 +9,7 @@ import shutil
 
 import pq
 
-DATABASE = "other"
+DATABASE = "unrelated"
 TABLESPACE = "spare"
 # Two of these have offsets that are not whole hours, and the dates differ for most of the day.
 TIME_ZONES = ("America/St_Johns", "Asia/Kathmandu", "Pacific/Auckland", "Europe/Lisbon", "UTC")

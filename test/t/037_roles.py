@@ -12,7 +12,7 @@ from scenario import release, stopped
 setup(nodes=3, conf=["nodedb.schema_wait = 60000", "nodedb.commit_timeout = 5000"])
 
 ROLES = """
-SELECT rolname, rolcanlogin, rolcreatedb, rolpassword, rolvaliduntil,
+SELECT rolname, rolcanlogin, rolcreatedb, rolpassword, rolvaliduntil AT TIME ZONE 'UTC',
        shobj_description(oid, 'pg_authid'),
        (SELECT array_agg(roleid::regrole ORDER BY 1) FROM pg_auth_members WHERE member = a.oid),
        (SELECT array_agg(setconfig::text ORDER BY 1) FROM pg_db_role_setting WHERE setrole = a.oid)

@@ -32,7 +32,8 @@ SPARED = 0.9            # of the time node 1 runs through
 WATCHED = ("raft worker", "applier", "guard", "leases")
 
 setup(nodes=3, conf=["nodedb.log_keep = 64", "nodedb.log_cache = 8", "nodedb.segment_size = 16",
-                     "nodedb.compare_rate = 4MB", *certificates.make(400)])
+                     "nodedb.compare_rate = 4MB", *certificates.make(400)],
+      tidy="any node may fall behind the log, and then needs a copy that discards other databases")
 
 
 class Client(threading.Thread):
