@@ -221,7 +221,7 @@ def a_dump_is_restored_through_another_node(c):
 	c.execute(2, "INSERT INTO app.child (a, b) VALUES (1, 1)")
 	same_everywhere(c, "app.types", "app.child", "app.part")
 
-@test
+@long_test
 def autovacuum_hears_of_replicated_rows(c):
 	make(c, "CREATE TABLE counted (id int PRIMARY KEY, pad text)")
 	c.execute(1, "INSERT INTO counted SELECT g, repeat('x', 1000) FROM generate_series(1, 5000) g")	# a bulk applier's

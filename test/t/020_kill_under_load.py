@@ -61,7 +61,7 @@ def leader_is_killed(c):
 	run(c, disturb)
 
 
-@test
+@long_test
 def each_node_is_killed_in_turn(c):
 	for victim in c:
 		def disturb():
@@ -85,7 +85,7 @@ def leader_is_stopped_in_order(c):
 	run(c, disturb)
 
 
-@test
+@long_test
 def leader_is_frozen_and_thaws(c):
 	def disturb():
 		victim = c.leader()

@@ -61,12 +61,12 @@ def leader_is_cut_off(c):
 	cut_off(c, c.leader(), 10)
 
 
-@test
+@long_test
 def follower_is_cut_off(c):
 	cut_off(c, next(i for i in c if i != c.leader()), 20)
 
 
-@test
+@long_test
 def all_are_cut_off_from_each_other(c):
 	for i in c:
 		c.isolate(i)

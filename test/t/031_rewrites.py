@@ -273,7 +273,7 @@ def in_a_transaction_with_rows(c):
 	same(c, "steps")
 
 
-@test
+@long_test
 def large_table_and_a_node_that_is_away(c):
 	"""In pieces, spilled, certified by table; read again from the log by a node that was down."""
 	make(c, "CREATE TABLE large (id int PRIMARY KEY, pad text)")

@@ -160,7 +160,7 @@ def cancelled_one_leaves_nothing(c):
 	nowhere(c, "t_cancelled")
 
 
-@test
+@long_test
 def session_that_dies_leaves_nothing(c):
 	session = Session(c, 1)
 	def run():
@@ -172,7 +172,7 @@ def session_that_dies_leaves_nothing(c):
 	nowhere(c, "t_dead")
 
 
-@test
+@long_test
 def server_that_dies_goes_on_building(c):
 	"""A node whose server is killed is waited for no longer; it makes the index when it comes back."""
 	session = Session(c, 1)
@@ -226,7 +226,7 @@ def schema_change_waits_for_the_builder(c):
 	nowhere(c, "brief_a")
 
 
-@test
+@long_test
 def node_that_applies_nothing_is_not_waited_for(c):
 	"""Quarantined, and connected: the session is warned of it, and it makes the index when it is mended."""
 	make(c, "CREATE TABLE damaged (id int PRIMARY KEY)")
@@ -391,7 +391,7 @@ def enforced_between_nodes_afterwards(c):
 	unique_everywhere(c, "dupr_a", "dupr", "a")
 
 
-@test
+@long_test
 def writers_of_duplicates_on_every_node(c):
 	"""Values from a small range, from all nodes, while the index is made again and again: it comes to be only where there is no duplicate, and then none ever comes."""
 	make(c, "CREATE TABLE race (id bigserial PRIMARY KEY, a int)")
@@ -439,7 +439,7 @@ def writers_of_duplicates_on_every_node(c):
 	unique_everywhere(c, "race_a", "race", "a")
 
 
-@test
+@long_test
 def origin_dies_before_it_is_in_the_log(c):
 	make(c, "CREATE TABLE dies (id int PRIMARY KEY, a int)", "INSERT INTO dies SELECT g, g FROM generate_series(1, 100) g")
 	for event in ("index-built", "index-looked", "reserved"):
@@ -471,7 +471,7 @@ def origin_dies_when_it_is_in_the_log(c):
 		fails("23505", c.execute, 1, "INSERT INTO dies VALUES (200, 5)")
 
 
-@test
+@long_test
 def a_node_is_away(c):
 	"""It makes the index at that place of the log, behind rows that came before it and in front of those that came after."""
 	make(c, "CREATE TABLE away (id int PRIMARY KEY, a int)", "INSERT INTO away SELECT g, g FROM generate_series(1, 1000) g")
@@ -504,7 +504,7 @@ def another_index_of_that_name_is_not_marked(c):
 		equal(local(c, i, "SELECT indisunique FROM pg_index WHERE indexrelid = 'away_c'::regclass"), "f", "node %d" % i)
 
 
-@test
+@long_test
 def node_that_joins_later_has_it(c):
 	i = c.add()
 	c.wait_caught_up()

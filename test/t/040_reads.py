@@ -784,7 +784,7 @@ def bounded_reads_are_no_older_than_that(c):
 			equal(session.result(), [(new,)])
 
 
-@test
+@long_test
 def bounded_reads_share_few_rounds(c):
 	def rounds():
 		return int(c.value(READER, "SELECT value FROM nodedb.metrics WHERE name = 'nodedb_read_rounds_total'"))
@@ -798,7 +798,7 @@ def bounded_reads_share_few_rounds(c):
 		equal(rounds() - before < 20, True, "rounds of 200 reads: %d" % (rounds() - before))
 
 
-@test
+@long_test
 def without_majority_bounded_reads_go_on_for_their_time(c):
 	others = [i for i in c if i != READER]
 	with c.connect(READER) as session:

@@ -9,7 +9,7 @@ import shutil
 import signal
 import socket
 
-from harness import equal, fails, main, poll, setup, test
+from harness import equal, fails, long_test, main, poll, setup, test
 from scenario import Session, local, metric
 
 WORKERS = 8
@@ -86,7 +86,7 @@ def nobody_takes_it_for_a_server_alone(c):
     c.restart(1)
 
 
-@test
+@long_test
 def a_log_that_is_not_mounted_is_waited_for(c):
     log = os.path.join(c.servers[1].dir, "replicated")
     c.stop(1)

@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import time
 
-from harness import equal, fails, main, poll, setup, test
+from harness import equal, fails, long_test, main, poll, setup, test
 import certificates
 from cluster import BIN, free_ports
 from scenario import Session, local, metric, release, stopped
@@ -77,7 +77,7 @@ def a_node_with_a_new_address_is_found(c):
     fails("22023", c.execute, 1, "ALTER SYSTEM SET nodedb.addresses = '10.0.0.1:6543, 0.0.0.0:1'")
 
 
-@test
+@long_test
 def all_nodes_move_at_once(c):
     for node in c:
         c.stop(node)
@@ -148,7 +148,7 @@ def a_node_is_drained_in_good_order(c):
     equal(poll("it works again", lambda: c.value(2, "SELECT 1")), "1")
 
 
-@test
+@long_test
 def nodes_are_restarted_one_after_the_other(c):
     c.execute(1, "CREATE TABLE IF NOT EXISTS kept (id int)")
     ready, drain = shipped("kubernetes/statefulset.yaml")

@@ -52,7 +52,7 @@ def tables_are_made(c):
 	same_everywhere(c, *pgbench.TABLES)
 
 
-@test
+@long_test
 def kills_in_a_row(c):
 	"""Leader and followers by turns, while all nodes are under load; the survivors' longest pause between two acknowledgements is shown."""
 	pauses = {True: [], False: []}
@@ -92,7 +92,7 @@ def all_are_killed_at_once_under_load(c):
 		forget(c)
 
 
-@test
+@long_test
 def node_that_was_away_catches_up(c):
 	"""A node misses many transactions and gets them all, while the others go on committing."""
 	make(c, "CREATE TABLE away (id bigint PRIMARY KEY, note text)")

@@ -147,7 +147,7 @@ def copy_asks_for_the_same_rights(c):
 	equal(c.value(1, "SELECT count(DISTINCT id) FROM guarded"), "3")
 
 
-@test
+@long_test
 def nodes_are_killed_while_all_draw(c):
 	c.execute(1, "CREATE TABLE killed (id serial, v text)")
 	c.wait_caught_up()
@@ -190,7 +190,7 @@ def d7_sequences_after_a_crash(c):
 	equal(c.value(3, "SELECT count(*) FROM d7"), str(len(seen)))
 
 
-@test
+@long_test
 def d7_while_a_node_starts(c):
 	"""Values are drawn from the first moment at which a server that was killed takes any connections: none is the local sequence's."""
 	c.execute(1, "CREATE SEQUENCE bare")
@@ -561,7 +561,7 @@ def change_of_a_sequence_holds_up_nobody_else(c):
 		equal(waiter.result(), [("1001",)])
 
 
-@test
+@long_test
 def without_a_majority_it_says_so(c):
 	c.execute(1, "CREATE SEQUENCE lonely MAXVALUE 1000000")
 	c.wait_caught_up()
@@ -587,7 +587,7 @@ def positions_can_be_read(c):
 		equal(c.value(i, "SELECT count(*) FROM pg_sequences WHERE sequencename = 'looked_at'"), "1")
 
 
-@test
+@long_test
 def ids_while_nodes_come_and_go(c):
 	"""Generated ids after membership changes: nodes join, are removed, die; every id that was ever drawn is another one. The last test: it leaves another cluster."""
 	c.execute(1, "CREATE TABLE moving (id serial, g bigint GENERATED ALWAYS AS IDENTITY, node int)")

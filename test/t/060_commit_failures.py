@@ -91,7 +91,7 @@ def timed_out(c, event, by, wanted, timeout):
 	return True
 
 
-@test
+@long_test
 def statement_timeout_at_every_moment(c):
 	"""PostgreSQL ends the statement's timer before COMMIT; it runs on in a procedure that commits."""
 	for event in EVENTS:
@@ -102,7 +102,7 @@ def statement_timeout_at_every_moment(c):
 				raise AssertionError("never seen at %s" % event)
 
 
-@test
+@long_test
 def backend_is_killed_at_every_moment(c):
 	"""SIGKILL of one backend makes PostgreSQL restart the whole server; its log and its ledger bring everything back."""
 	for n, event in enumerate(EVENTS):
@@ -169,7 +169,7 @@ def command_line(pid):
 		return ""
 
 
-@test
+@long_test
 def large_transaction_is_handed_over(c):
 	"""Its body is in the log in several pieces before it is proposed: given up they are freed; certified the applier finds them, at the origin too."""
 	rows = "INSERT INTO large SELECT %d + g, (SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 3000) WHERE g > 0) FROM generate_series(1, 40) g"
@@ -193,7 +193,7 @@ def large_transaction_is_handed_over(c):
 	same_everywhere(c, "large", "fail")
 
 
-@test
+@long_test
 def leader_freezes_at_every_moment(c):
 	"""The whole leader stops while it, or another node, commits: the majority goes on, and the truth is told in the end."""
 	for event in ("before-propose", "proposed", "granted"):

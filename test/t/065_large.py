@@ -20,20 +20,22 @@ def tables_are_made(c):
 	judged(c)
 
 
-for one in (others_commit_while_it_is_replayed, rolled_back_where_it_was_replayed, gives_way_to_an_earlier_entry, begins_when_what_the_origin_had_seen_is_there,
-			waits_for_a_local_session_until_its_turn, node_is_killed_when_it_has_replayed_it, ledger_stands_with_its_rows, origin_is_killed_when_others_have_replayed_it):
+for one in (others_commit_while_it_is_replayed, rolled_back_where_it_was_replayed, gives_way_to_an_earlier_entry, node_is_killed_when_it_has_replayed_it):
 	test(one)
+for one in (begins_when_what_the_origin_had_seen_is_there, waits_for_a_local_session_until_its_turn, ledger_stands_with_its_rows,
+			origin_is_killed_when_others_have_replayed_it):
+	long_test(one)
 
 
-@test
+@long_test
 def bulk_applier_is_hit_at_every_moment(c):
 	"""Before it begins, when it is through, and at its turn."""
 	events, signals = ("bulk-read", "bulk-waits", "bulk-commit"), (signal.SIGINT, signal.SIGTERM, signal.SIGKILL)
-	for event, number in itertools.product(events, signals) if LONG else zip(events, signals):
+	for event, number in itertools.product(events, signals):
 		hit(c, event, number)
 
 
-@test
+@long_test
 def applier_ends_while_it_waits_for_the_bulk_applier(c):
 	for number in (signal.SIGTERM, signal.SIGKILL):
 		first = new_rows(c)
@@ -57,7 +59,7 @@ def applier_ends_while_it_waits_for_the_bulk_applier(c):
 		equal(count(c, 3, first), ROWS)
 
 
-@test
+@long_test
 def several_at_once(c):
 	"""More than there are bulk appliers, from different nodes, and two that conflict."""
 	firsts = [new_rows(c) for _ in range(4)]
@@ -115,7 +117,7 @@ def with_schema_changes(c):
 				same_everywhere(c, "large", table)
 
 
-@test
+@long_test
 def schema_change_waits_for_a_reader_until_its_turn(c):
 	"""A session of node 2 reads the table and stays: the bulk applier waits for it, at its turn the reader has its grace period, and goes."""
 	before = applied(c, 2)
@@ -127,7 +129,7 @@ def schema_change_waits_for_a_reader_until_its_turn(c):
 	equal(applied(c, 2), before + 1, "replayed ahead, and at its turn by the bulk applier")
 
 
-@test
+@long_test
 def lone_select_lets_go_of_a_schema_change(c):
 	"""It waits for the transaction with a lock on the table; the bulk applier, late, comes to the schema change at its turn. The SELECT is planned again, and answers."""
 	stop_applier(c, 2, "bulk-read")
@@ -193,7 +195,7 @@ class Peaks(threading.Thread):
 						pass
 
 
-@test
+@long_test
 def memory_does_not_grow_with_the_transaction(c):
 	make(c, "CREATE TABLE bounded (id int PRIMARY KEY, pad text)")
 	peaks = []

@@ -18,9 +18,11 @@ def tables_are_made(c):
 	equal(c.value(1, "SELECT count(DISTINCT group_id) FROM nodedb.shards WHERE table_name::text LIKE 'large%'"), str(GROUPS))
 
 
-for one in (others_commit_while_it_is_replayed, rolled_back_where_it_was_replayed, gives_way_to_an_earlier_entry, begins_when_what_the_origin_had_seen_is_there,
-			waits_for_a_local_session_until_its_turn, node_is_killed_when_it_has_replayed_it, origin_is_killed_when_others_have_replayed_it):
+for one in (others_commit_while_it_is_replayed, rolled_back_where_it_was_replayed):
 	test(one)
+for one in (gives_way_to_an_earlier_entry, begins_when_what_the_origin_had_seen_is_there, waits_for_a_local_session_until_its_turn,
+			node_is_killed_when_it_has_replayed_it, origin_is_killed_when_others_have_replayed_it):
+	long_test(one)
 
 
 @test
@@ -28,7 +30,7 @@ def its_ledger_rows_stand_with_its_rows(c):
 	ledger_stands_with_its_rows(c, GROUPS)
 
 
-@test
+@long_test
 def bulk_applier_is_hit(c):
 	hit(c, "bulk-waits", signal.SIGINT)
 	hit(c, "bulk-read", signal.SIGTERM)

@@ -284,7 +284,7 @@ def h1_schema_change_against_a_certified_reader(c):
 			equal(c.value(i, "SELECT count(*) FROM h1_q"), "0", "node %d" % i)
 
 
-@test
+@long_test
 def l2_reservation_does_not_outlive_its_transaction(c):
 	"""A schema change reserves its tables for the whole cluster. Cancelled, killed with its server, or gone with its node: writes and schema changes go on."""
 	make(c, "CREATE TABLE l2 (id bigint PRIMARY KEY)")
@@ -403,7 +403,7 @@ def h3_waiter_ahead_of_the_applier(c):
 		equal(c.value(i, "SELECT string_agg(n::text, ' ' ORDER BY id) FROM scen WHERE id IN ($1, $2)", key, other), "5 7", "node %d" % i)
 
 
-@test
+@long_test
 def h4_proposed_but_unresolved(c):
 	"""The proposer loses its majority while it holds a row that a committed entry needs: no hang when the network heals, and the truth is told."""
 	if not NETNS:
@@ -522,7 +522,7 @@ def h6_victims_that_do_not_want_to_go(c):
 		all_well(c)
 
 
-@test
+@long_test
 def h6_frozen_victim_is_told_of(c):
 	"""A process that reacts to nothing stops its own node, which says so; the others go on, and so does it when the process is gone."""
 	key = row(c)

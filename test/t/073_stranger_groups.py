@@ -4,7 +4,7 @@
 As in 072_stranger.py a function differs from node to node. Here most nodes have another one than
 the node of the client.
 """
-from harness import equal, fails, main, poll, setup, test
+from harness import equal, fails, long_test, main, poll, setup, test
 from scenario import dump, local, metric
 
 SECONDS = 60
@@ -71,7 +71,7 @@ def a_transaction_over_several_groups_is_struck_whole(c):
     equal(c.value(4, "SELECT count(*) FROM one JOIN three USING (id)"), "1")
 
 
-@test
+@long_test
 def a_schema_change_is_struck_with_its_rows(c):
     """The index is unique on node 2 alone; what the transaction did besides goes with it."""
     differs(c, "g", 2, 3, 4)

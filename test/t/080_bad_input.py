@@ -277,7 +277,7 @@ class Forward(threading.Thread):
 			s.close()
 
 
-@test
+@long_test
 def node_of_another_cluster_points_at_this_one(c):
 	with another(2) as stranger, another(0) as spare:
 		stranger.execute(1, "CREATE TABLE elsewhere (id int PRIMARY KEY)")
@@ -411,7 +411,7 @@ def copied_data_directory(c):
 	healthy(c)
 
 
-@test
+@long_test
 def log_directory_of_another_node(c):
 	conf = os.path.join(c.servers[3].data, "postgresql.conf")
 	text = read(conf)
@@ -466,7 +466,7 @@ def identity_of_a_newer_format(c):
 	refused_until_restored(c, 2, lambda: (path, newer_format(path, IDENTITY)), "identity", "newer version of nodedb")
 
 
-@test
+@long_test
 def damaged_identity(c):
 	path = os.path.join(directory(c, 2), "identity")
 
@@ -482,7 +482,7 @@ def segments(c, node):
 	return [path for path in sorted(glob.glob(os.path.join(directory(c, node), "*.seg"))) if read(path)[512:516] == b"Btch"]
 
 
-@test
+@long_test
 def segment_of_a_newer_format(c):
 	fill_log(c)
 	path = segments(c, 3)[1]
@@ -556,7 +556,7 @@ def without(c, node, paths, test):
 	healthy(c)
 
 
-@test
+@long_test
 def lost_segment(c):
 	without(c, 2, segments(c, 2)[-2:-1], lambda: fails_to_start(c, 2, "segment file is lost", "remove_node"))
 
@@ -596,7 +596,7 @@ def lost_log_and_identity(c):
 
 # ---- settings ----
 
-@test
+@long_test
 def node_port_in_use(c):
 	c.stop(2)
 	with Load(c, 1, 3):
@@ -607,7 +607,7 @@ def node_port_in_use(c):
 	healthy(c)
 
 
-@test
+@long_test
 def fewer_groups_than_the_log_has(c):
 	with another(1, init_options="data_groups => 3") as spare:
 		spare.execute(1, "CREATE TABLE t (id int PRIMARY KEY)")
@@ -622,7 +622,7 @@ def fewer_groups_than_the_log_has(c):
 		spare.execute(1, "INSERT INTO t VALUES (1)")
 
 
-@test
+@long_test
 def synchronous_standby_that_does_not_exist(c):
 	for i in c:
 		c.execute(i, "ALTER SYSTEM SET synchronous_standby_names = 'nobody'")
@@ -670,7 +670,7 @@ def transaction_above_the_limit(c):
 	healthy(c)
 
 
-@test
+@long_test
 def value_of_40_megabytes(c):
 	# A node needs about two seconds of CPU time to apply this value, and its strong reads and commits wait for that. With a small
 	# share of a CPU, the wait exceeds the default nodedb.commit_timeout, which then ends it with 57P03 as documented.
@@ -684,7 +684,7 @@ def value_of_40_megabytes(c):
 	healthy(c)
 
 
-@test
+@long_test
 def more_keys_than_bulk_keys(c):
 	make(c, "CREATE TABLE bulk (id int PRIMARY KEY, a int UNIQUE)")
 	c.execute(3, "INSERT INTO bulk SELECT g, -g FROM generate_series(1, 110000) g")
@@ -725,7 +725,7 @@ def tls(where, ca, name):
 					 for what, file in (("ca", ca + ".crt"), ("cert", name + ".crt"), ("key", name + ".key")))
 
 
-@test
+@long_test
 def certificates(c):
 	where = tempfile.mkdtemp(prefix="nodedb-tls-")
 	try:

@@ -397,7 +397,7 @@ def exact_under_load(c):
 	same_everywhere(c, "item")
 
 
-@test
+@long_test
 def the_load_conflicts(c):
 	"""The same without retries fails, so the test above shows something."""
 	for mode in (REPEATABLE_READ, NO_WAITING):
@@ -449,7 +449,7 @@ def large_statement(c, *settings, beaten=False):
 	return outcome, retried(c)[1] - before[1]
 
 
-@test
+@long_test
 def starves_without_locks(c):
 	clean(c)
 	equal(large_statement(c, SKIP_LOCKS, "SET nodedb.stop_at = 'before-propose'", beaten=True), ("40001", 8))

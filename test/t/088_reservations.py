@@ -67,7 +67,7 @@ def is_shown(c):
 	equal(c.value(3, "SELECT count(*) FROM pg_attribute WHERE attrelid = 't'::regclass AND attname IN ('c', 'd')"), "1")
 
 
-@test
+@long_test
 def who_waits_may_leave(c):
 	"""Those behind do not wait for whoever left."""
 	for way in ("lock_timeout", "commit_timeout", "cancel", "terminate"):
@@ -93,7 +93,7 @@ def who_waits_may_leave(c):
 	equal(c.value(1, "SELECT count(*) FROM pg_class WHERE relname = 'never'"), "0")
 
 
-@test
+@long_test
 def a_node_that_waits_is_gone(c):
 	with Session(c, 1) as one, Session(c, 3) as three:
 		two = Session(c, 2)

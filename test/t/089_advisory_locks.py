@@ -8,7 +8,7 @@ import os
 import signal
 import threading
 
-from harness import Error, equal, fails, main, poll, setup, test
+from harness import Error, equal, fails, long_test, main, poll, setup, test
 from scenario import SECONDS, Session, local, make
 
 setup(nodes=3, netns=True, init_options="data_groups => 2", conf=["nodedb.commit_timeout = 4000"])
@@ -223,7 +223,7 @@ def who_waits_may_leave(c):
         shows(c, ["1 exclusive 3"])
 
 
-@test
+@long_test
 def holder_is_cut_off(c):
     """Others go on; what he does then never appears, and his session ends. Who asks without a
     majority is told so."""

@@ -164,12 +164,12 @@ def cancel_at_every_moment(c):
 	each_event(c, lambda session, event: session.connection.cancel(), EVENTS[3:])
 
 
-@test
+@long_test
 def termination_at_every_moment(c):
 	each_event(c, lambda session, event: local(c, session.node, "SELECT pg_terminate_backend($1)", session.pid), EVENTS[5:])
 
 
-@test
+@long_test
 def backend_is_killed_at_every_moment(c):
 	for n, event in enumerate(EVENTS):
 		node, key = n % 3 + 1, new_key()
@@ -185,7 +185,7 @@ def backend_is_killed_at_every_moment(c):
 	same_everywhere(c, "spread")
 
 
-@test
+@long_test
 def applier_is_killed_or_ended_at_every_moment(c):
 	for event in ("apply-read", "apply-commit"):
 		for number in (signal.SIGTERM, signal.SIGKILL):
@@ -272,7 +272,7 @@ def replayed_after_a_crash(c):
 	same_everywhere(c, "spread")
 
 
-@test
+@long_test
 def large_ones(c):
 	make(c, "CREATE TABLE big (g int, v text) PARTITION BY LIST (g)", *["CREATE TABLE big_%d PARTITION OF big FOR VALUES IN (%d)" % (g, g) for g in (1, 2, 3)])
 	make(c, *["SELECT nodedb.place_table('big_%d', %d)" % (g, g) for g in (2, 3)])
@@ -282,7 +282,7 @@ def large_ones(c):
 	others_go_on(c, *c)
 
 
-@test
+@long_test
 def a_node_that_joins_has_them_too(c):
 	i = c.add()
 	shown = c.execute(i, "SELECT group_id, kind, leader IS NOT NULL FROM nodedb.groups")

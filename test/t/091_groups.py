@@ -322,7 +322,7 @@ def foreign_keys_over_groups(c):
 	everywhere(c, "parent", "child", "follower", "later")
 
 
-@test
+@long_test
 def no_orphans_under_races(c):
 	"""Parents are deleted on one node while children of them come on another, at once and with deferred checks."""
 	outcomes = []
@@ -356,7 +356,7 @@ def no_orphans_under_races(c):
 
 # ---- large ones ----
 
-@test
+@long_test
 def large_ones(c):
 	"""Bodies that go ahead as chunks, spilled ones, more keys than a request holds, and tables without keys."""
 	for number, (setting, rows, width) in enumerate((("nodedb.bulk_keys = 100000", 300, 10000), ("nodedb.writeset_memory = 64", 5000, 1000),
@@ -376,7 +376,7 @@ def large_ones(c):
 	everywhere(c, "a", "c", "keyless")
 
 
-@test
+@long_test
 def a_large_one_that_fails_leaves_nothing(c):
 	with c.connect(1, timeout=60) as one:
 		one.execute("BEGIN; INSERT INTO a SELECT 5000000 + g, g, repeat('x', 1000) FROM generate_series(1, 5000) g; INSERT INTO c VALUES (5000000)")

@@ -410,7 +410,7 @@ def in_transactions(c):
 	same_schema(c)
 
 
-@test
+@long_test
 def writers_and_absent_nodes(c):
 	"""Rows that others commit meanwhile are in the shards; a node that was away does it when it is back."""
 	make(c, "CREATE TABLE busy (id int PRIMARY KEY, node int)")
@@ -470,7 +470,7 @@ def a_dump_has_the_shards(c):
 		equal(other.digest(1, "sales.big"), c.digest(1, "sales.big"))
 
 
-@test
+@long_test
 def what_was_spread_survives_a_crash(c):
 	"""Also with wal_level = minimal, where PostgreSQL writes no WAL for files that the transaction has made."""
 	with Cluster(nodes=1, conf=["wal_level = minimal", "max_wal_senders = 0", "archive_mode = off"], init_options="data_groups => 2") as one:

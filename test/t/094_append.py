@@ -70,7 +70,7 @@ def planted_anomalies_are_told(c):
 	equal(check(ALLOWED, {1: [1, 3], 2: [2]}), [])
 
 
-@test
+@long_test
 def large_histories_are_judged(c):
 	"""A serial history of many transactions is right; one read moved to a moment before makes it wrong."""
 	chance = random.Random(SEED)
@@ -146,7 +146,7 @@ def serializable_under_faults(c):
 	run(c, 20, SERIALIZABLE, SEED)
 
 
-@test
+@long_test
 def repeatable_read_under_faults(c):
 	run(c, 10, SNAPSHOT, SEED + 1)
 

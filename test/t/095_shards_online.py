@@ -227,7 +227,7 @@ def all_nodes_write_meanwhile(c):
 				fails("23503", connection.execute, "INSERT INTO main (id, p) VALUES (-1, 1000)")
 
 
-@test
+@long_test
 def what_is_open_during_the_copy(c):
 	"""Transactions that have changed pages before the copy begins, and end behind it, without touching the pages again: committed, rolled back, in part."""
 	make(c, "CREATE TABLE slow (id int PRIMARY KEY, v text)", "INSERT INTO slow SELECT g, 'v' FROM generate_series(1, 30000) g")
@@ -292,7 +292,7 @@ def cancelled_one_leaves_nothing(c):
 	equal(c.digest(2, "main"), rows)
 
 
-@test
+@long_test
 def builder_that_is_ended_begins_anew(c):
 	before = [ways(c, i, "main") for i in c]
 	with in_the_middle(c, 1, "SELECT nodedb.create_distributed_table('main', 'id', 4)", (1, 2)) as session:
@@ -308,7 +308,7 @@ def builder_that_is_ended_begins_anew(c):
 	same_everywhere(c, "main", "child")
 
 
-@test
+@long_test
 def node_that_dies_copies_when_it_is_back(c):
 	before = ways(c, 3, "main")
 	with in_the_middle(c, 1, "SELECT nodedb.create_distributed_table('main', 'id', 4)", (3,)) as session:
@@ -325,7 +325,7 @@ def node_that_dies_copies_when_it_is_back(c):
 	same_schema(c)
 
 
-@test
+@long_test
 def node_that_applies_nothing_is_not_waited_for(c):
 	"""Quarantined, and connected: the session is warned of it, and it follows when it is mended."""
 	make(c, "CREATE TABLE damaged (id int PRIMARY KEY)", "CREATE TABLE goes (id int PRIMARY KEY)", "INSERT INTO goes SELECT generate_series(1, 1000)")
@@ -346,7 +346,7 @@ def node_that_applies_nothing_is_not_waited_for(c):
 	nothing_is_left(c)
 
 
-@test
+@long_test
 def session_whose_server_dies_leaves_nothing(c):
 	"""Also when its builder has committed what it was about to take."""
 	for event in ("shards-ready", "shards-taken"):
@@ -364,7 +364,7 @@ def session_whose_server_dies_leaves_nothing(c):
 		same_everywhere(c, "main", *["main_%d" % i for i in range(4)])
 
 
-@test
+@long_test
 def switch_that_fails_leaves_nothing(c):
 	"""The session is cancelled when its builder has committed: the prepared tables are dropped, and the next one goes through."""
 	with Session(c, 1, "SET nodedb.stop_at = 'shards-taken'") as session:
@@ -379,7 +379,7 @@ def switch_that_fails_leaves_nothing(c):
 	same_everywhere(c, "main", "child")
 
 
-@test
+@long_test
 def schema_change_in_the_middle(c):
 	"""It has its way, whichever node it comes from; what was prepared begins anew, or the rows are copied under the lock. An index that is made in between is built at the switch."""
 	rows = c.digest(1, "main")[0]
@@ -428,7 +428,7 @@ def schema_change_in_the_middle(c):
 	nothing_is_left(c)
 
 
-@test
+@long_test
 def who_waits_for_the_table_gets_it(c):
 	"""The builder gives way to LOCK TABLE, and to VACUUM FULL, which has no record in the log, and begins anew."""
 	make(c, "CREATE TABLE wanted (id int PRIMARY KEY)", "INSERT INTO wanted SELECT generate_series(1, 1000)")
@@ -445,7 +445,7 @@ def who_waits_for_the_table_gets_it(c):
 	nothing_is_left(c)
 
 
-@test
+@long_test
 def node_that_cannot_is_named(c):
 	"""Here: there is no room for the map. Nothing has changed anywhere."""
 	c.execute(3, "ALTER SYSTEM SET temp_file_limit = '100kB'")

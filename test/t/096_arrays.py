@@ -5,7 +5,7 @@ import random
 import subprocess
 import threading
 
-from harness import PACE, Error, equal, fails, main, same_everywhere, setup, test
+from harness import PACE, Error, equal, fails, long_test, main, same_everywhere, setup, test
 from cluster import BIN
 from scenario import SECONDS, Session, make, same_schema, stop_applier, stopped
 
@@ -225,7 +225,7 @@ def write(c, i, ended, counts):
                     raise
 
 
-@test
+@long_test
 def compaction_beside_writers(c):
     """All nodes write meanwhile, one is killed in the middle: no change is lost or doubled."""
     make(c, "CREATE TABLE busy (x int, y int, v int, PRIMARY KEY (x, y))",
@@ -274,7 +274,7 @@ def a_dump_restores_it(c):
     same_schema(c)
 
 
-@test
+@long_test
 def a_node_that_joins_has_it(c):
     new = c.add()
     c.execute(new, """INSERT INTO scene SELECT x, 5000, 1 FROM generate_series(-60, 59) x""")

@@ -230,7 +230,7 @@ def total(c, i, tables):
 		return connection.value("SELECT " + " + ".join("(SELECT sum(n) FROM %s)" % t for t in tables))
 
 
-@test
+@long_test
 def under_load_with_a_node_killed(c):
 	tables = ["money_1", "money_2"]
 	make(c, *["CREATE TABLE %s (id int PRIMARY KEY, n bigint NOT NULL)" % t for t in tables], "SELECT nodedb.place_table('money_2', 2)",
@@ -264,7 +264,7 @@ def under_load_with_a_node_killed(c):
 		equal(total(c, i, tables), "0", "node %d" % i)
 
 
-@test
+@long_test
 def the_leader_of_group_0_dies(c):
 	first = data_groups(c, 1)
 	leader = poll("a leader of group 0", lambda: c.leader(0), SECONDS)
@@ -310,7 +310,7 @@ def tables_use_them(c):
 	same_everywhere(c, "spread")
 
 
-@test
+@long_test
 def while_a_node_joins(c):
 	number = c.count + 1
 	c.new_server()

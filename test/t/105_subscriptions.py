@@ -5,7 +5,7 @@ import os
 import signal
 import threading
 
-from harness import PACE, Cluster, equal, main, poll, setup, test
+from harness import PACE, Cluster, equal, long_test, main, poll, setup, test
 from postgres import MAJOR
 from scenario import Session, at_event
 
@@ -123,7 +123,7 @@ def a_crash_of_the_subscriber_brings_nothing_twice(c):
         each_once(other, "crashed", writer.done)
 
 
-@test
+@long_test
 def the_applier_finishes_for_a_worker(c):
     """The copy of a table, and a transaction behind it."""
     publish(c, "finished")
@@ -145,7 +145,7 @@ def the_applier_finishes_for_a_worker(c):
         each_once(other, "finished", 12)
 
 
-@test
+@long_test
 def large_transactions_are_sent_before_they_end(c):
     """From 16 on workers of their own replay them."""
     publish(c, "streamed")
@@ -164,7 +164,7 @@ def large_transactions_are_sent_before_they_end(c):
         each_once(other, "streamed", 30001)
 
 
-@test
+@long_test
 def a_whole_cluster_is_published(c):
     """All tables but those that nodedb keeps for itself; and one that is copied a second time."""
     c.execute(1, "DROP TABLE IF EXISTS copied, crashed, finished, streamed;"

@@ -3,7 +3,7 @@
 
 Needs root: each node lives in a network namespace of its own.
 """
-from harness import equal, main, poll, same_everywhere, setup, test
+from harness import equal, long_test, main, poll, same_everywhere, setup, test
 from lock_sessions import SECONDS, Load, Sessions
 
 setup(nodes=3, netns=True, init_options="data_groups => 2")
@@ -64,7 +64,7 @@ def locks_of_a_killed_node_are_freed(c):
         equal((waiter.result(), reader.result()), ([("1",)], [("0",)]))
 
 
-@test
+@long_test
 def a_vanished_holder_loses_its_lock_and_commits_nothing(c):
     for leader in (1, 3):
         increment = make_counter(c, f"vanishing{leader}")
@@ -85,7 +85,7 @@ def a_vanished_holder_loses_its_lock_and_commits_nothing(c):
         equal(c.value(3, f"SELECT n FROM vanishing{leader}"), "1")
 
 
-@test
+@long_test
 def a_restarted_node_honours_a_table_lock(c):
     increment = make_counter(c, "restarted")
     lead_all(c, 1)
