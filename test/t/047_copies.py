@@ -105,6 +105,7 @@ def a_node_that_was_away_for_too_long_comes_back(c):
     last = "SELECT last_index FROM nodedb.groups WHERE group_id = 1"
     first = "SELECT first_index FROM nodedb.groups WHERE group_id = 1"
     seen = int(c.value(2, last))
+    c.drop_other_database(2)
     c.kill(2)
     with c.connect(1) as connection:
         while any(int(c.value(i, first)) <= seen + 1 for i in (1, 3, 4)):
@@ -152,6 +153,7 @@ def quarantined_nodes_are_mended_by_themselves(c):
     c.execute(1, "CREATE UNIQUE INDEX ON unlike (f(id))")
     c.wait_caught_up()
     strange = (3, 4)
+    c.drop_other_database(*strange)
     for i in strange:
         with c.connect(i, consistency="local") as session:
             session.execute("SET nodedb.replicate_ddl = off")
@@ -210,6 +212,7 @@ def stop_at(c, node, event):
 
 @test
 def the_server_is_killed_at_every_step(c):
+    c.drop_other_database(3)
     for event in STEPS:
         stop_at(c, 3, event)
         c.execute(3, "SELECT pg_reload_conf()")

@@ -196,6 +196,7 @@ def the_receiver_keeps_its_layout_and_gets_nothing_of_the_sender(c):
 def a_failed_takeover_is_rolled_back(c):
     """Its very last step fails, so every other step has to be undone."""
     prepare_tables(c)
+    c.drop_other_database(3)
     data = c.servers[3].data
     timeline = "SELECT timeline_id FROM pg_control_checkpoint()"
     before = local(c, 3, timeline)
@@ -218,7 +219,25 @@ def a_failed_takeover_is_rolled_back(c):
 
 
 @long_test
+def rows_in_the_heap_tables_of_an_extension_belong_to_their_node(c):
+    """With the sender's rows of cron.job, for example, the receiver would run its jobs again."""
+    c.execute(1, "CREATE EXTENSION hstore")
+    c.drop_other_database(3)
+    c.wait_caught_up()
+    for i in c:
+        local(c, i, "CREATE TABLE job USING heap AS VALUES (0), (%d)" % i,
+              "ALTER EXTENSION hstore ADD TABLE job",
+              "UPDATE pg_extension SET extconfig = ARRAY['job'::regclass::oid],"
+              " extcondition = ARRAY['WHERE column1 > 0'] WHERE extname = 'hstore'")
+    contains(fails("55000", rebuild, c, 3).detail, "rows of table public.job")
+    local(c, 3, "DELETE FROM job WHERE column1 > 0")
+    rebuild(c, 3)
+    equal(names(c, 3, "TABLE job"), "0")
+
+
+@long_test
 def a_role_of_the_receiver_is_not_lost(c):
+    c.drop_other_database(3)
     local(c, 3, "CREATE ROLE only_here")
     contains(fails("55000", rebuild, c, 3).detail, "role only_here")
     equal(os.path.exists(c.servers[3].data + "/nodedb_incoming"), False)

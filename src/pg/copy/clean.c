@@ -39,6 +39,14 @@ static const char drop_local_objects[] =
 							  "CASCADE', t.fdwname); END LOOP;\n"
 							  "END$$" END_COMMAND;
 
+/* No trigger fires: a user with the TRIGGER privilege may have added one. */
+static const char delete_extension_rows[] =
+	"DO $$DECLARE t record; BEGIN\n"
+	"SET LOCAL session_replication_role = replica;\n"
+	"FOR t IN " OWN_EXTENSION_ROWS "\n"
+	"LOOP EXECUTE pg_catalog.format('DELETE FROM ONLY %s %s', t.name, t.clause); END LOOP;\n"
+	"END$$" END_COMMAND;
+
 /* Not by lo_unlink(), which the planner hook turns into a change of the cluster. */
 static const char drop_local_large_objects[] =
 	"DO $$DECLARE gone pg_catalog.oid[]; BEGIN\n"
@@ -173,6 +181,7 @@ void clean_copy(void)
 	initStringInfo(&script);
 	appendStringInfoString(&script, drop_subscriptions);
 	appendStringInfoString(&script, drop_local_objects);
+	appendStringInfoString(&script, delete_extension_rows);
 	appendStringInfoString(&script, drop_local_large_objects);
 	drop_databases(&script);
 	create_standard_databases(&script, atooid((char *) linitial(replicated)));

@@ -213,6 +213,7 @@ static void refuse(List *found, CopyFailure failure, const char *remedy)
 void receiver_refuse_own(void)
 {
 	List *standard;
+	List *extension_tables;
 	List *found;
 	ListCell *cell;
 
@@ -231,6 +232,15 @@ void receiver_refuse_own(void)
 	foreach (cell, standard)
 		found = inspect_database(found, lfirst(cell));
 	found = add_found(found, local_objects);
+	extension_tables = own_query(OWN_EXTENSION_ROWS);
+	foreach (cell, extension_tables)
+	{
+		char **row = lfirst(cell);
+
+		if (own_query(psprintf("SELECT 1 WHERE EXISTS (SELECT FROM ONLY %s %s)", row[0], row[1])) !=
+			NIL)
+			found = lappend(found, psprintf("rows of table %s", row[0]));
+	}
 	found = add_found(
 		found, psprintf("SELECT pg_catalog.format('large object %%s', oid) FROM (SELECT oid FROM "
 						"pg_catalog.pg_largeobject_metadata %s) o",

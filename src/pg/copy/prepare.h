@@ -47,6 +47,19 @@ extern void own_refuse_roles(List *copied);
 	"(SELECT oid FROM pg_catalog.pg_am WHERE amname = 'heap')) AND " OWN_NOT_IN_EXTENSION(         \
 		"pg_class", "c.oid")
 
+/*
+ * The rows that users have added to the heap tables of extensions, such as pg_cron's jobs: a table's
+ * name and a WHERE clause, as pg_dump uses them. The clause comes from the
+ * extension's script. Tables of ordinary roles are left out, because their code must not run.
+ */
+#define OWN_EXTENSION_ROWS                                                                         \
+	"SELECT c.oid::pg_catalog.regclass::pg_catalog.text AS name, "                                 \
+	"e.extcondition[pg_catalog.array_position(e.extconfig, c.oid)] AS clause "                     \
+	"FROM pg_catalog.pg_extension e JOIN pg_catalog.pg_class c ON c.oid = ANY (e.extconfig) "      \
+	"JOIN pg_catalog.pg_am a ON a.oid = c.relam JOIN pg_catalog.pg_authid o ON o.oid = "           \
+	"c.relowner "                                                                                  \
+	"WHERE a.amname = 'heap' AND c.relkind = 'r' AND o.rolsuper AND e.extname <> 'nodedb'"
+
 /* ---- clean.c ---- */
 
 /* Commands for the first start of the copy, which tell clean_copy() what the sender had. */
