@@ -133,7 +133,8 @@ def set_traps(c):
             app.execute("CREATE OPERATOR %s (LEFTARG = oid, RIGHTARG = int, FUNCTION = trap)"
                         % operator)
         app.execute("CREATE TABLE trapped (id int PRIMARY KEY CHECK (id > trap()))")
-        app.execute("CREATE UNIQUE INDEX trapped_index ON trapped ((id + trap())) WHERE id > trap()")
+        app.execute("CREATE UNIQUE INDEX trapped_index ON trapped ((id + trap()))"
+                    " WHERE id > trap()")
     c.wait_caught_up()
 
 

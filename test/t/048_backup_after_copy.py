@@ -80,7 +80,8 @@ def a_copy_ends_the_old_backups_visibly(c):
     with open(home(c) + "/conf", "w") as file:
         file.write(CONFIGURATION.replace("/srv/node", server.data).replace(
             "repo1-path=/backup/pgbackrest",
-            "repo1-path={0}/repo\nlock-path={0}\nlog-level-file=off\ncompress-type=none".format(home(c))))
+            "repo1-path={0}/repo\nlock-path={0}\nlog-level-file=off\n"
+            "compress-type=none".format(home(c))))
         file.write("pg1-port=%d\npg1-socket-path=%s\n" % (server.port, server.dir))
     c.execute(1, "CREATE TABLE payment (id int PRIMARY KEY)")
     shell(c, BACKUP)

@@ -186,42 +186,24 @@ void standalone_sql(const char *database, const char *script)
 	const ControlFileData *control = standalone_control();
 	int segment_mb = (int) (control->xlog_seg_size >> 20);
 	char *argv[] = {
-		standalone_program("postgres"),
-		"--single",
-		"-j",
-		"-D",
-		psprintf("%s/%s", DataDir, COPY_INCOMING),
-		"--exit_on_error=on",
-		"--fsync=off",
-		"--lc_messages=C",
-		"--log_min_messages=log",
-		"--lock_timeout=60s",
-		"--jit=off",
-		psprintf("--search_path=%s", RIGHTS_OWN_PATH),
-		"--allow_system_table_mods=on",
+		standalone_program("postgres"), "--single", "-j", "-D",
+		psprintf("%s/%s", DataDir, COPY_INCOMING), "--exit_on_error=on", "--fsync=off",
+		"--lc_messages=C", "--log_min_messages=log", "--lock_timeout=60s", "--jit=off",
+		psprintf("--search_path=%s", RIGHTS_OWN_PATH), "--allow_system_table_mods=on",
 		/* The sender's tablespaces arrive as directories. */
-		"--allow_in_place_tablespaces=on",
-		"--nodedb.replicate_ddl=off",
-		inherit_setting("shared_preload_libraries"),
-		inherit_setting("dynamic_library_path"),
+		"--allow_in_place_tablespaces=on", "--nodedb.replicate_ddl=off",
+		inherit_setting("shared_preload_libraries"), inherit_setting("dynamic_library_path"),
 		inherit_setting("nodedb.database"),
 		psprintf("--max_prepared_transactions=%d", control->max_prepared_xacts),
 		psprintf("--max_connections=%d", Max(control->MaxConnections, MaxConnections)),
 		psprintf("--max_locks_per_transaction=%d", Max(control->max_locks_per_xact, 64)),
-		/* Each replication origin needs one, and pg_control does not say how many there are. */
-		"--max_replication_slots=1000",
-#if PG_VERSION_NUM >= 180000
-		"--max_active_replication_origins=1000",
-#endif
-		"--wal_level=minimal",
-		"--max_wal_senders=0",
-		"--shared_buffers=128MB",
+		/* pg_control does not say how many replication origins the sender has. */
+		GetConfigOption("max_active_replication_origins", true, false) != NULL
+			? "--max_active_replication_origins=1000"
+			: "--max_replication_slots=1000",
+		"--wal_level=minimal", "--max_wal_senders=0", "--shared_buffers=128MB",
 		psprintf("--min_wal_size=%dMB", 2 * segment_mb),
-		psprintf("--max_wal_size=%dMB", Max(4096, 4 * segment_mb)),
-		"--",
-		pstrdup(database),
-		NULL
-	};
+		psprintf("--max_wal_size=%dMB", Max(4096, 4 * segment_mb)), "--", pstrdup(database), NULL};
 
 	for (int i = 0; i < lengthof(unsent); i++)
 		copy_make_directory(psprintf("%s/%s", COPY_INCOMING, unsent[i]));
