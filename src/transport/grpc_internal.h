@@ -115,7 +115,7 @@ bool		transport__credentials(Net *net, const TransportConfig *config, char *erro
 void		transport__tls_refresh(Net *net);	/* before a channel is made: Net.channel_credentials as the files are now */
 void		transport__tls_free(Tls *tls);		/* when gRPC has ended; NULL is fine */
 /* Does the certificate of the other side bear the name that all nodes bear? Always true without TLS. */
-bool		transport__certificate_fits(const Net *net, grpc_call *call);
+const char *transport__certificate_problem(const Net *net, grpc_call *call);	/* why the peer's certificate is refused, or NULL */
 
 /* ---- what the completion queue hands back ---- */
 

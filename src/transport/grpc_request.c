@@ -255,6 +255,7 @@ static void serve(Net *net, grpc_call *call, grpc_byte_buffer *payload)
 
 void transport__request_accepted(Net *net, bool ok)
 {
+	const char *problem;
 	Accept	   *a = &net->accept_request;
 	grpc_call  *call = a->call;
 	grpc_byte_buffer *payload = a->payload;
@@ -273,8 +274,8 @@ void transport__request_accepted(Net *net, bool ok)
 	ours = hello_own(net->cluster_id, net->self, net->incarnation);
 	if (!hello_good)
 		snprintf(why, sizeof why, "its greeting is missing or malformed");
-	else if (!transport__certificate_fits(net, call))
-		snprintf(why, sizeof why, "its certificate does not bear the name \"%s\"", TLS_NAME);
+	else if ((problem = transport__certificate_problem(net, call)) != NULL)
+		snprintf(why, sizeof why, "%s", problem);
 	else
 		fits = hello_fits(&ours, &theirs, true, why, sizeof why);
 	if (fits)

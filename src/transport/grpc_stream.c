@@ -384,6 +384,7 @@ static uint32_t alive(const Net *net, const Peer *peer)
 /* The dialled side has answered, or the call is over without an answer: then its end will tell. */
 static void dialled_open(Net *net, Stream *s, bool ok)
 {
+	const char *problem;
 	Hello		ours = hello_own(net->cluster_id, net->self, net->incarnation);
 	Hello		theirs;
 	char		why[TEXT_BYTES_MAX];
@@ -399,8 +400,8 @@ static void dialled_open(Net *net, Stream *s, bool ok)
 		snprintf(why, sizeof why, "node %u answers where node %u was expected", theirs.node, s->peer->id);
 	else if (!hello_incarnation_fits(&theirs, s->peer->incarnation_seen, 0, why, sizeof why))
 		;
-	else if (!transport__certificate_fits(net, s->call))
-		snprintf(why, sizeof why, "its certificate does not bear the name \"%s\"", TLS_NAME);
+	else if ((problem = transport__certificate_problem(net, s->call)) != NULL)
+		snprintf(why, sizeof why, "%s", problem);
 	else
 	{
 		s->incarnation = theirs.incarnation;
@@ -543,13 +544,14 @@ static Peer *find_peer(Net *net, NdNodeId id)
 /* The peer that this call comes from, or NULL and `why`. */
 static Peer *accept_peer(Net *net, grpc_call *call, bool hello_good, const Hello *theirs, char *why, size_t why_len)
 {
+	const char *problem;
 	Hello		ours = hello_own(net->cluster_id, net->self, net->incarnation);
 	Peer	   *peer;
 
 	if (!hello_good)
 		snprintf(why, why_len, "its greeting is missing or malformed");
-	else if (!transport__certificate_fits(net, call))
-		snprintf(why, why_len, "its certificate does not bear the name \"%s\"", TLS_NAME);
+	else if ((problem = transport__certificate_problem(net, call)) != NULL)
+		snprintf(why, why_len, "%s", problem);
 	else if (!hello_fits(&ours, theirs, false, why, why_len))
 		;
 	else if ((peer = find_peer(net, theirs->node)) == NULL || !peer->wanted)

@@ -9,7 +9,10 @@
 #include "grpc_internal.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+
+#include "tls_checks.h"
 
 struct Tls
 {
@@ -52,11 +55,30 @@ static grpc_ssl_certificate_config_reload_status fetch(void *arg, grpc_ssl_serve
 	return status;
 }
 
+static bool is_revoked(Tls *tls, const char *pem, size_t pem_len)
+{
+	bool		revoked;
+
+	pthread_mutex_lock(&tls->lock);
+	revoked = tls_pem_is_revoked(tls->files.pem[TLS_CA], pem, pem_len);
+	pthread_mutex_unlock(&tls->lock);
+	return revoked;
+}
+
+/* gRPC calls this during a client's handshake, so a revoked server never receives a request, which may contain the join token. */
+static int verify_server(const char *name, const char *pem, void *ca_pem)
+{
+	(void) name;
+	return ca_pem == NULL || tls_pem_is_revoked(ca_pem, pem, pem != NULL ? strlen(pem) : 0);
+}
+
 static grpc_channel_credentials *credentials_of(const Tls *tls)
 {
+	/* The credentials own a copy of the CA file, because a handshake can outlive the transport. */
+	grpc_ssl_verify_peer_options verify = {verify_server, strdup(tls->files.pem[TLS_CA]), free};
 	grpc_ssl_pem_key_cert_pair pair = {tls->files.pem[TLS_KEY], tls->files.pem[TLS_CERT]};
 
-	return grpc_ssl_credentials_create_ex(tls->files.pem[TLS_CA], &pair, NULL, NULL);
+	return grpc_ssl_credentials_create_ex(tls->files.pem[TLS_CA], &pair, &verify, NULL);
 }
 
 void transport__tls_refresh(Net *net)
@@ -135,18 +157,24 @@ static bool has_name(const grpc_auth_context *context, const char *property)
 	return false;
 }
 
-bool transport__certificate_fits(const Net *net, grpc_call *call)
+const char *transport__certificate_problem(const Net *net, grpc_call *call)
 {
+	const char *problem = "its certificate does not bear the name \"" TLS_NAME "\"";
 	grpc_auth_context *context;
-	bool		fits;
 
 	if (net->tls == NULL)
-		return true;
+		return NULL;
 	context = grpc_call_auth_context(call);
 	if (context == NULL)
-		return false;
-	fits = grpc_auth_context_peer_is_authenticated(context) &&
-		has_name(context, has_any(context, GRPC_X509_SAN_PROPERTY_NAME) ? GRPC_X509_SAN_PROPERTY_NAME : GRPC_X509_CN_PROPERTY_NAME);
+		return problem;
+	if (grpc_auth_context_peer_is_authenticated(context) &&
+		has_name(context, has_any(context, GRPC_X509_SAN_PROPERTY_NAME) ? GRPC_X509_SAN_PROPERTY_NAME : GRPC_X509_CN_PROPERTY_NAME))
+	{
+		grpc_auth_property_iterator it = grpc_auth_context_find_properties_by_name(context, GRPC_X509_PEM_CERT_PROPERTY_NAME);
+		const grpc_auth_property *pem = grpc_auth_property_iterator_next(&it);
+
+		problem = is_revoked(net->tls, pem != NULL ? pem->value : NULL, pem != NULL ? pem->value_length : 0) ? "its certificate is revoked" : NULL;
+	}
 	grpc_auth_context_release(context);
-	return fits;
+	return problem;
 }

@@ -19,6 +19,7 @@
 
 #define EVENTS 64
 #define ACCEPTS_MAX 16 /* in one poll */
+#define ACCEPT_PAUSE_MS 100
 #define KEEPALIVE_DEFAULT_MS 1000
 #define SEND_QUEUE_DEFAULT_BYTES (64U << 20)
 #define DRAIN_DEFAULT_MS 100
@@ -87,6 +88,28 @@ void tcp__refused(Tcp *tcp, const char *address, const char *text)
 
 /* ---- poll ---- */
 
+static void watch_listeners(Tcp *tcp, uint32_t events)
+{
+	for (int i = 0; i < LISTENERS_MAX; i++)
+		if (tcp->listeners[i].ready != NULL)
+			tcp__want(tcp, &tcp->listeners[i], events);
+}
+
+/*
+ * Without descriptors or memory, accept() leaves the caller in the queue. The listener then stays
+ * readable, and the driver would spin unless it stops watching for a while.
+ */
+static void accept_failed(Tcp *tcp, int error)
+{
+	if (error != EMFILE && error != ENFILE && error != ENOBUFS && error != ENOMEM)
+		return;
+	if (tcp__worth_saying(tcp, tcp->config.listen, strerror(error)))
+		tcp__log(tcp, 2, "could not accept a connection on the node port: %s", strerror(error));
+	watch_listeners(tcp, 0);
+	tcp->accept_again_at = tcp->now + ACCEPT_PAUSE_MS;
+	tcp__wake_at(tcp, tcp->accept_again_at);
+}
+
 static void accept_ready(Tcp *tcp, Watch *listener, uint32_t events)
 {
 	unsigned strangers = 0;
@@ -104,7 +127,10 @@ static void accept_ready(Tcp *tcp, Watch *listener, uint32_t events)
 		Conn *c;
 
 		if (fd < 0)
+		{
+			accept_failed(tcp, errno);
 			return;
+		}
 		if (strangers++ >= STRANGERS_MAX)
 		{
 			close(fd);
@@ -166,6 +192,10 @@ static void run_timers(Tcp *tcp, bool all_read)
 	int64_t at;
 
 	tcp->timer_at = INT64_MAX;
+	if (tcp->now >= tcp->accept_again_at)
+		watch_listeners(tcp, EPOLLIN);
+	else
+		next = tcp->accept_again_at;
 	for (Conn *c = tcp->conns; c != NULL; c = c->next)
 	{
 		at = conn_timers(tcp, c, all_read);

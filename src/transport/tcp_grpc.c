@@ -24,6 +24,7 @@
 #define LINGER_MS 10000
 #define RETRY_MS 1000 /* after gRPC could not be started */
 #define STOP_MS 100	  /* for the last bytes, when gRPC has ended */
+#define CLOSE_MS 1000 /* for a caller to hang up after gRPC has */
 #define PASS_BYTES (16U << 10)
 
 typedef struct Relay Relay;
@@ -45,6 +46,7 @@ struct Relay
 {
 	Relay *next;
 	bool closed;
+	int64_t close_at; /* 0 until gRPC has hung up */
 	End caller;
 	End grpc;
 };
@@ -123,6 +125,16 @@ static void end_ready(Tcp *tcp, Watch *watch, uint32_t events)
 	{
 		relay_close(tcp, relay);
 		return;
+	}
+	if (relay->grpc.told && relay->close_at == 0)
+	{
+		/*
+		 * A silent caller would never close its end. An immediate close could reset the connection
+		 * before the caller has read the last bytes. epoll would report gRPC's hangup meanwhile.
+		 */
+		(void) epoll_ctl(tcp->epoll, EPOLL_CTL_DEL, relay->grpc.watch.fd, NULL);
+		relay->close_at = tcp->now + CLOSE_MS;
+		tcp__wake_at(tcp, relay->close_at);
 	}
 	for (int i = 0; i < 2; i++, end = end->other)
 		tcp__want(tcp, &end->watch,
@@ -351,12 +363,31 @@ static void stop(Behind *b)
 	b->transport = NULL;
 }
 
+/* Close the relays whose time is over. Returns when the next one is due. */
+static int64_t expire_relays(Tcp *tcp)
+{
+	int64_t next = INT64_MAX;
+
+	for (Relay *relay = tcp->behind->relays; relay != NULL; relay = relay->next)
+	{
+		if (relay->close_at == 0)
+			continue;
+		if (relay->close_at <= tcp->now)
+			relay_close(tcp, relay);
+		else if (relay->close_at < next)
+			next = relay->close_at;
+	}
+	return next;
+}
+
 int64_t tcp__grpc_timers(Tcp *tcp)
 {
 	Behind *b = tcp->behind;
+	int64_t next;
 
 	if (b == NULL || b->transport == NULL)
 		return INT64_MAX;
+	next = expire_relays(tcp);
 	if (needed(tcp))
 		b->needed_at = tcp->now;
 	else if (tcp->now - b->needed_at >= LINGER_MS)
@@ -364,7 +395,7 @@ int64_t tcp__grpc_timers(Tcp *tcp)
 		stop(b);
 		return INT64_MAX;
 	}
-	return b->needed_at + LINGER_MS;
+	return next < b->needed_at + LINGER_MS ? next : b->needed_at + LINGER_MS;
 }
 
 /*

@@ -133,6 +133,8 @@ struct Peer
 	Conn *opening;
 	bool by_grpc;	/* connected, by gRPC */
 	int64_t old_at; /* since when it is called by gRPC, for it speaks nothing else; 0: it is not */
+	int64_t probe_ms; /* pause between tries of TCP while gRPC is connected; 0: no more tries */
+	int64_t probe_at;
 	unsigned silent_ends;	   /* connections in a row that ended without a word */
 	uint32_t incarnation;	   /* of the connection */
 	uint32_t incarnation_seen; /* the highest one */
@@ -214,7 +216,8 @@ struct Tcp
 	Watch timer;
 	int64_t timer_at;
 	Watch listeners[LISTENERS_MAX];
-	int64_t now; /* of this poll or call */
+	int64_t accept_again_at; /* the listeners are not watched before this time */
+	int64_t now;			 /* of this poll or call */
 	uint64_t polls;
 	bool swept;			 /* nothing was closed since the last sweep */
 	int64_t tls_free_at; /* strangers' handshakes go on then */

@@ -7,6 +7,10 @@
  *
  * A peer that does not know this protocol is of the first release: it is called by gRPC, until that
  * connection ends. Then this protocol is tried first again, for the peer may have been upgraded.
+ *
+ * With TLS the first release hangs up without a word, and so does a proxy in front of a node that
+ * is down. If silence was the only evidence, this protocol is therefore tried again while gRPC is
+ * connected, at growing intervals, and it replaces gRPC when it succeeds.
  */
 #include "tcp_internal.h"
 
@@ -20,8 +24,10 @@
 #define REDIAL_MAX_MS 1000
 #define DIAL_MIN_MS 1000 /* for one attempt; then twice as much, for slow lines */
 #define DIAL_MAX_MS 8000
-#define LOOKUP_MS 20				/* how often to ask whether a name has been found */
-#define OLD_MS 5000					/* for gRPC to connect, before this protocol is tried again */
+#define LOOKUP_MS 20 /* how often to ask whether a name has been found */
+#define OLD_MS 5000	 /* for gRPC to connect, before this protocol is tried again */
+#define PROBE_MIN_MS 500
+#define PROBE_MAX_MS 600000
 #define UNREACHABLE_QUIET_MS 600000 /* one line per peer that is away for the same reason */
 #define REFUSING_MS 1000
 #define UNKNOWN_MEMBER "is not known as a member"
@@ -117,7 +123,7 @@ static void tell_unreachable(Tcp *tcp, Peer *peer, const char *why)
 {
 	uint64_t hash = nd_checksum(why, strlen(why), 0) | 1;
 
-	if (hash == peer->told && tcp->now - peer->told_at < UNREACHABLE_QUIET_MS)
+	if (peer->by_grpc || (hash == peer->told && tcp->now - peer->told_at < UNREACHABLE_QUIET_MS))
 		return;
 	peer->told = hash;
 	peer->told_at = tcp->now;
@@ -136,6 +142,13 @@ void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent)
 	Peer *peer = c->peer;
 	Transport *grpc;
 
+	if (peer->by_grpc)
+	{
+		if (!silent)
+			peer->probe_ms = 0;
+		tcp__peer_close(tcp, c, "it speaks another protocol");
+		return;
+	}
 	/* Whatever stands between two nodes may close a connection at once while the node is down. */
 	if (silent && ++peer->silent_ends < 2)
 	{
@@ -143,6 +156,7 @@ void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent)
 		return;
 	}
 	peer->silent_ends = 0;
+	peer->probe_ms = silent ? PROBE_MIN_MS : 0;
 	tcp__peer_close(tcp, c, "it speaks another protocol");
 	grpc = tcp__grpc_start(tcp);
 	if (grpc != NULL && grpc->ops->set_peer(grpc, peer->id, peer->address) == ND_OK)
@@ -320,6 +334,8 @@ void tcp__peer_grpc_up(Tcp *tcp, NdNodeId id, uint32_t incarnation)
 		tcp__peer_close(tcp, peer->opening, "replaced by a newer connection");
 	tell_down(tcp, peer);
 	peer->by_grpc = true;
+	peer->probe_at = tcp->now + peer->probe_ms;
+	tcp__wake_at(tcp, peer->probe_at);
 	tell_up(tcp, peer, incarnation);
 }
 
@@ -403,6 +419,21 @@ static void dial(Tcp *tcp, Peer *peer)
 	peer->opening = c;
 }
 
+/* Try TCP for a peer that is connected by gRPC, if that is due. Returns when to look again. */
+static int64_t probe_tcp(Tcp *tcp, Peer *peer)
+{
+	if (peer->probe_ms == 0)
+		return INT64_MAX;
+	if (peer->probe_at > tcp->now)
+		return peer->probe_at;
+	dial(tcp, peer);
+	if (peer->lookup != NULL)
+		return peer->redial_at;
+	peer->probe_ms = 2 * peer->probe_ms < PROBE_MAX_MS ? 2 * peer->probe_ms : PROBE_MAX_MS;
+	peer->probe_at = tcp->now + peer->probe_ms;
+	return peer->opening != NULL ? peer->opening->deadline : peer->probe_at;
+}
+
 int64_t tcp__peers_timers(Tcp *tcp)
 {
 	int64_t next = INT64_MAX;
@@ -411,9 +442,14 @@ int64_t tcp__peers_timers(Tcp *tcp)
 	{
 		int64_t at;
 
-		if (!peer->wanted || !dials(tcp, peer) || peer->active != NULL || peer->opening != NULL ||
-			peer->by_grpc)
+		if (!peer->wanted || !dials(tcp, peer) || peer->active != NULL || peer->opening != NULL)
 			continue;
+		if (peer->by_grpc)
+		{
+			at = probe_tcp(tcp, peer);
+			next = at < next ? at : next;
+			continue;
+		}
 		if (peer->old_at != 0 && tcp->now - peer->old_at >= OLD_MS)
 			leave_grpc(tcp, peer);
 		if (peer->old_at == 0 && peer->redial_at <= tcp->now)

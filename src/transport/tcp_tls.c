@@ -7,14 +7,26 @@
 #include <openssl/ssl.h>
 #include <stdio.h>
 
+#include "tls_checks.h"
+
 static bool refresh(Tcp *tcp, char *error, size_t error_len)
 {
+	char problem[2 * TEXT_BYTES];
 	SSL_CTX *context;
 
 	if (!tls_files_look(tcp->tls, error, error_len))
 		return false;
 	if (tcp->tls->version == tcp->tls_version)
 		return true;
+	if (!tls_check_own_files(tcp->tls, problem, sizeof problem))
+	{
+		if (tcp->config.tls_strict && tcp->tls_context == NULL)
+		{
+			snprintf(error, error_len, "%s", problem);
+			return false;
+		}
+		tcp__log(tcp, 2, "%s", problem);
+	}
 	context = tls_context_new(tcp->tls);
 	ERR_clear_error();
 	tcp->tls_version = tcp->tls->version; /* looked at once, good or not */

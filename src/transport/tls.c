@@ -12,6 +12,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "tls_checks.h"
+
 /* Every certificate in the text is given to take(), which keeps a reference of its own. */
 static bool each_certificate(const char *pem, bool (*take)(SSL_CTX *, X509 *, int), SSL_CTX *to)
 {
@@ -53,6 +55,19 @@ static bool take_key(SSL_CTX *context, const char *pem)
 	return good;
 }
 
+/* OpenSSL's verification, and then the revocation lists that the files have now. */
+static int verify_peer(X509_STORE_CTX *store, void *arg)
+{
+	const TlsFiles *files = arg;
+
+	if (X509_verify_cert(store) <= 0)
+		return 0;
+	if (!tls_is_revoked(files->pem[TLS_CA], X509_STORE_CTX_get0_cert(store)))
+		return 1;
+	X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REVOKED);
+	return 0;
+}
+
 SSL_CTX *tls_context_new(const TlsFiles *files)
 {
 	SSL_CTX *context = SSL_CTX_new(TLS_method());
@@ -62,6 +77,7 @@ SSL_CTX *tls_context_new(const TlsFiles *files)
 		return NULL;
 	param = SSL_CTX_get0_param(context);
 	SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
+	SSL_CTX_set_cert_verify_callback(context, verify_peer, (void *) files);
 	SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
 	SSL_CTX_set_options(context,
 						SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET | SSL_OP_IGNORE_UNEXPECTED_EOF);

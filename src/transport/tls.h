@@ -20,7 +20,8 @@ typedef enum TlsResult
 	TLS_FAILED
 } TlsResult;
 
-/* With what the files held when they were last good; NULL: it cannot be used. */
+/* With what the files held when they were last good; NULL: it cannot be used. The files must
+ * outlive the context. */
 SSL_CTX *tls_context_new(const TlsFiles *files);
 /* A handshake is to begin; NULL: no memory. The socket stays the caller's. */
 SSL *tls_begin(SSL_CTX *context, int fd, bool dialled);

@@ -11,6 +11,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "tls_checks.h"
 #include "transport.h"
 
 #define PEM_BYTES_MAX (1U << 20)
@@ -129,6 +130,13 @@ bool tls_files_look(TlsFiles *files, char *error, size_t error_len)
 				 "could not use the TLS files \"%s\", \"%s\": the key is not that of the "
 				 "certificate, or it needs a password",
 				 files->paths[TLS_CERT], files->paths[TLS_KEY]);
+		forget_pem(pem);
+		return false;
+	}
+	if (!tls_revocation_lists_valid(pem[TLS_CA]))
+	{
+		snprintf(error, error_len, "\"%s\" contains a malformed certificate revocation list",
+				 files->paths[TLS_CA]);
 		forget_pem(pem);
 		return false;
 	}

@@ -41,6 +41,7 @@ typedef struct TransportConfig
 	const char *tls_cert_file;	/* PEM; all three or none. With them both sides must present a certificate of this CA. Read again when they have changed. */
 	const char *tls_key_file;
 	const char *tls_ca_file;
+	bool		tls_strict;		/* TCP: creation fails, instead of warning, if the key is not private or the certificate lacks a usage */
 	uint64_t	send_queue_bytes_max;	/* per peer; above it send says ND_BUSY */
 	uint64_t	receive_queue_bytes_max;	/* not yet polled; above it the stream is not read */
 	uint32_t	keepalive_ms;

@@ -19,8 +19,10 @@ def renew(days):
              "-subj", "/CN=nodedb")
     _openssl("x509", "-req", "-in", "new.csr", "-CA", "ca.crt", "-CAkey", "ca.key",
              "-CAcreateserial", "-days", str(days), "-out", "new.crt")
-    for end in ("key", "crt"):
-        os.chmod(os.path.join(FOLDER, "new." + end), 0o644)
+    for end, mode in (("key", 0o600), ("crt", 0o644)):
+        os.chmod(os.path.join(FOLDER, "new." + end), mode)
+        if os.geteuid() == 0:
+            shutil.chown(os.path.join(FOLDER, "new." + end), "postgres")
         os.replace(os.path.join(FOLDER, "new." + end), os.path.join(FOLDER, "node." + end))
 
 

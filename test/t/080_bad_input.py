@@ -736,7 +736,8 @@ def certificates(c):
 		certificate(where, "theirs", "foreign", "nodedb")
 		os.chmod(where, 0o755)
 		for name in os.listdir(where):
-			os.chmod(os.path.join(where, name), 0o644)
+			os.chmod(os.path.join(where, name), 0o600)
+			shutil.chown(os.path.join(where, name), os.stat(c.servers[1].data).st_uid)
 		with another(3, conf=[tls(where, "ours", "node")]) as secure:
 			make(secure, "CREATE TABLE bad (id bigint PRIMARY KEY, note text)", "CREATE TABLE load (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), node int, note text)")
 			healthy(secure)

@@ -28,7 +28,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mount.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
+#include <sys/un.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -1600,6 +1602,190 @@ static void test_upgraded(void **state)
 	}
 }
 
+/* ---- revoked certificates ---- */
+
+/* Write the CA file "crlca", whose revocation list names the certificate "revoked". */
+static void make_revocation_list(void)
+{
+	char		command[1024];
+
+	make_certificate("revoked", "ca", "nodedb");
+	snprintf(command, sizeof command,
+			 "cd %s && : > index && printf '[ca]\\ndefault_ca=c\\n[c]\\ndatabase=index\\ndefault_md=sha256\\ndefault_crl_days=1\\n' > ca.conf && "
+			 "openssl ca -config ca.conf -keyfile ca.key -cert ca.crt -revoke revoked.crt 2>/dev/null && cp ca.crt crlca.crt && "
+			 "openssl ca -config ca.conf -keyfile ca.key -cert ca.crt -gencrl 2>/dev/null >> crlca.crt && head -n -3 crlca.crt > cutca.crt", tls_dir);
+	assert_int_equal(system(command), 0);
+}
+
+/* Node 1 has the list. It refuses the revoked certificate in both directions, and accepts another one of the same authority. */
+static void test_tls_revoked(void **state)
+{
+	TransportCallbacks callbacks = {.ctx = &nodes[3]};
+	char		error[256] = "";
+
+	(void) state;
+	make_revocation_list();
+	use_certificate(1, "good", "crlca");
+	start_node(1);
+	nodes[1].echo = true;
+	for (unsigned i = 0; i < 3; i += 2)
+	{
+		use_certificate(i, "revoked", "ca");
+		start_node(i);
+		knows(i, 1);
+		knows(1, i);
+		assert_int_equal(ask(i, 1, "hello", PATIENCE_MS), ND_OK);
+		assert_int_equal(ask(1, i, "hello", PATIENCE_MS), ND_OK);
+		WAIT_FOR(nodes[i].answers == 1 && nodes[1].answers == 1 + i / 2);
+		assert_int_equal(nodes[i].requests + nodes[1].requests, 0);
+	}
+	WAIT_FOR(strstr(nodes[1].refusal, "revoked") != NULL);
+	assert_int_equal(nodes[1].ups, 0);
+	stop_node(0);
+	use_certificate(0, "good", "ca");
+	start_node(0);
+	knows(0, 1);
+	WAIT_FOR(is_connected(0, 1) && is_connected(1, 0));
+
+	use_certificate(3, "good", "cutca");
+	assert_int_equal(create[1] (&nodes[3].config, &callbacks, &nodes[3].t, error, sizeof error), ND_INVALID);
+	assert_non_null(strstr(error, "malformed certificate revocation list"));
+}
+
+/* ---- callers that stay silent, and a port that cannot accept ---- */
+
+/* The number of this process's sockets that are connected to this local TCP port, or with port 0 to gRPC's local socket. */
+static unsigned sockets_connected_to(uint16_t port)
+{
+	unsigned	n = 0;
+
+	for (int fd = 0; fd < 1024; fd++)
+	{
+		union
+		{
+			struct sockaddr any;
+			struct sockaddr_in in;
+			struct sockaddr_un un;
+		}			peer = {0};
+		socklen_t	len = sizeof peer;
+
+		if (getpeername(fd, &peer.any, &len) != 0)
+			continue;
+		if (port != 0)
+			n += peer.any.sa_family == AF_INET && ntohs(peer.in.sin_port) == port;
+		else
+			n += peer.any.sa_family == AF_UNIX && strncmp(peer.un.sun_path + 1, "nodedb-", 7) == 0;
+	}
+	return n;
+}
+
+static unsigned accepted_sockets(const int *callers, unsigned n_callers)
+{
+	unsigned	n = 0;
+
+	for (unsigned i = 0; i < n_callers; i++)
+	{
+		struct sockaddr_in own;
+		socklen_t	len = sizeof own;
+
+		assert_int_equal(getsockname(callers[i], (struct sockaddr *) &own, &len), 0);
+		n += sockets_connected_to(ntohs(own.sin_port));
+	}
+	return n;
+}
+
+/* Wherever a caller falls silent, the node closes its socket, although the caller never does. */
+static void test_silent_callers(void **state)
+{
+	static const struct
+	{
+		const char *data;
+		size_t		len;
+	}			starts[] = {{"", 0}, {PREAMBLE, 8}, {"NDBS", 4}, {"PRI ", 4}};
+	int			callers[4];
+
+	(void) state;
+	start_node(1);
+	for (unsigned i = 0; i < 4; i++)
+	{
+		callers[i] = raw_connect(1);
+		raw_send(callers[i], starts[i].data, starts[i].len);
+	}
+	WAIT_FOR(accepted_sockets(callers, 4) == 4);
+	WAIT_FOR(accepted_sockets(callers, 4) == 0);
+	for (unsigned i = 0; i < 4; i++)
+		close(callers[i]);
+}
+
+static void test_no_descriptors(void **state)
+{
+	struct rlimit before;
+	struct rlimit none;
+	struct pollfd ready = {.events = POLLIN};
+	uint8_t		answer[8];
+	unsigned	turns = 0;
+	int			caller;
+
+	(void) state;
+	start_node(1);
+	ready.fd = nodes[1].t->ops->fd(nodes[1].t);
+	caller = raw_connect(1);
+	raw_send(caller, PREAMBLE, 8);
+	assert_int_equal(poll(&ready, 1, PATIENCE_MS), 1);
+	assert_int_equal(getrlimit(RLIMIT_NOFILE, &before), 0);
+	none = (struct rlimit) {1, before.rlim_max};	/* poll() needs room for one, and 0 is in use */
+	assert_int_equal(setrlimit(RLIMIT_NOFILE, &none), 0);
+	while (turns++ < 1000 && poll(&ready, 1, 0) == 1)
+		nodes[1].t->ops->poll(nodes[1].t);
+	assert_int_equal(setrlimit(RLIMIT_NOFILE, &before), 0);
+	assert_in_range(turns, 2, 100);
+	assert_int_equal(raw_answer(caller, answer, 8), 8);
+	close(caller);
+}
+
+/* A node that was removed gets no stream, however often it calls. */
+static void test_removed_node_is_refused(void **state)
+{
+	(void) state;
+	start_pair();
+	assert_int_equal(nodes[1].t->ops->remove_peer(nodes[1].t, 1), ND_OK);
+	WAIT_FOR(nodes[0].downs == 1 && nodes[1].downs == 1 && nodes[1].unknown > 0);
+	assert_int_equal(nodes[1].ups, 1);
+	assert_int_equal(send_number(0, 1, 0, 8), ND_NOTFOUND);
+}
+
+/* A proxy accepts and hangs up while its node is down, until the dialler tries gRPC. The pair must end up on TCP all the same. */
+static void test_proxy_that_hangs_up(void **state)
+{
+	int			proxy = line_listen(ports[1]);
+	int64_t		deadline = now_ms() + PATIENCE_MS;
+	char		start[4] = "";
+
+	(void) state;
+	start_node(0);
+	knows(0, 1);
+	while (memcmp(start, "PRI ", 4) != 0)
+	{
+		struct pollfd waiting = {.fd = proxy, .events = POLLIN};
+		int			caller;
+
+		assert_true(now_ms() < deadline);
+		(void) step(now_ms() + 10);
+		if (poll(&waiting, 1, 0) != 1)
+			continue;
+		caller = accept(proxy, NULL, NULL);
+		while (recv(caller, start, 4, MSG_DONTWAIT) < 0 && errno == EAGAIN)
+			(void) step(now_ms() + 10);
+		close(caller);
+	}
+	close(proxy);
+	start_node(1);
+	knows(1, 0);
+	WAIT_FOR(is_connected(0, 1) && is_connected(1, 0) && sockets_connected_to(0) == 0);
+	assert_int_equal(send_number(0, 1, 0, 8), ND_OK);
+	WAIT_FOR(nodes[1].frames == 1);
+}
+
 int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
@@ -1618,6 +1804,7 @@ int main(void)
 		TEST(test_tls), \
 		TEST(test_tls_outsiders), \
 		TEST(test_tls_renewed), \
+		TEST(test_tls_revoked), \
 		TEST(test_tls_files)
 	const struct CMUnitTest grpc[] = {
 		BOTH,
@@ -1646,6 +1833,10 @@ int main(void)
 		TEST(test_tcp_strangers),
 		TEST(test_tcp_malformed),
 		TEST(test_tcp_one_side_tls),
+		TEST(test_silent_callers),
+		TEST(test_no_descriptors),
+		TEST(test_removed_node_is_refused),
+		TEST(test_proxy_that_hangs_up),
 	};
 	const struct CMUnitTest mixed[] = {
 		TEST(test_large_and_too_large),
@@ -1661,6 +1852,8 @@ int main(void)
 	int			failed = 0;
 
 	signal(SIGPIPE, SIG_IGN);
+	if (getenv("TEST_FILTER") != NULL)
+		cmocka_set_test_filter(getenv("TEST_FILTER"));
 	has_own_names = own_names();
 	create[0] = create[1] = transport_tcp_create;
 	failed += cmocka_run_group_tests_name("TCP", tcp, tls_group_setup, NULL);

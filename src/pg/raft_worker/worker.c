@@ -122,13 +122,14 @@ none_if_empty(const char *s)
 	return s != NULL && s[0] != '\0' ? s : NULL;
 }
 
+/* An existing member only warns about its key and certificate, because a rolling upgrade must not stop it for files that an earlier release accepted. */
 static Transport *
-open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *listen)
+open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *listen, bool is_new_member)
 {
 	TransportConfig config;
 	TransportCallbacks callbacks;
 	Transport  *t = NULL;
-	char		error[256] = "";
+	char		error[512] = "";
 	NdStatus	status;
 
 	memset(&config, 0, sizeof(config));
@@ -139,6 +140,7 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 	config.tls_cert_file = none_if_empty(nodedb_tls_cert_file);
 	config.tls_key_file = none_if_empty(nodedb_tls_key_file);
 	config.tls_ca_file = none_if_empty(nodedb_tls_ca_file);
+	config.tls_strict = is_new_member;
 	config.send_queue_bytes_max = 64 << 20;
 	config.receive_queue_bytes_max = 64 << 20;
 	config.keepalive_ms = 1000;
@@ -171,7 +173,7 @@ raft_worker_connect(NdNodeId self, uint64 cluster_id, uint32 incarnation, const 
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("nodedb.listen = \"%s\" cannot be the address of a node: %s", listen, trouble),
 				 errhint("Set it to the address by which the other nodes reach this server, such as 10.0.0.1:6543, and restart the server.")));
-	return open_port(self, cluster_id, incarnation, listen);
+	return open_port(self, cluster_id, incarnation, listen, true);
 }
 
 void
@@ -518,7 +520,7 @@ resume_member(uint64 inode)
 					 errhint("%s", repair_hint(status))));
 		own_incarnation = rw.identity.incarnation;
 	}
-	rw.transport = open_port(rw.identity.node, rw.identity.cluster_id, rw.identity.incarnation, nodedb_listen);
+	rw.transport = open_port(rw.identity.node, rw.identity.cluster_id, rw.identity.incarnation, nodedb_listen, false);
 	raft_worker_remember();
 	raft_worker_start_node(NULL, 0);
 }

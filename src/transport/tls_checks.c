@@ -1,0 +1,123 @@
+/*
+ * tls_checks.c: checks of keys and certificates beyond those of the TLS handshake (tls_checks.h).
+ */
+#include "tls_checks.h"
+
+#include <openssl/err.h>
+#include <openssl/pem.h>
+#include <openssl/x509v3.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#define CRL_BEGIN "-----BEGIN X509 CRL-----"
+
+static X509 *parse_certificate(const char *pem, size_t len)
+{
+	BIO *bio = BIO_new_mem_buf(pem, (int) len);
+	X509 *certificate = bio != NULL ? PEM_read_bio_X509(bio, NULL, NULL, NULL) : NULL;
+
+	BIO_free(bio);
+	return certificate;
+}
+
+/* ---- this node's files ---- */
+
+static bool check_key_access(const char *path, char *problem, size_t problem_len)
+{
+	struct stat st;
+	mode_t forbidden;
+
+	/* The key was read a moment ago. If it is being replaced, the next load checks the new one. */
+	if (stat(path, &st) != 0)
+		return true;
+	if (st.st_uid != geteuid() && st.st_uid != 0)
+	{
+		snprintf(problem, problem_len,
+				 "private key file \"%s\" must be owned by the database user or root", path);
+		return false;
+	}
+	forbidden = st.st_uid == geteuid() ? S_IRWXG | S_IRWXO : S_IWGRP | S_IXGRP | S_IRWXO;
+	if ((st.st_mode & forbidden) == 0)
+		return true;
+	snprintf(problem, problem_len,
+			 "private key file \"%s\" has group or world access; it must have permissions 0600 or "
+			 "less if the database user owns it, or 0640 or less if root owns it",
+			 path);
+	return false;
+}
+
+static bool check_purpose(const TlsFiles *files, char *problem, size_t problem_len)
+{
+	X509 *certificate = parse_certificate(files->pem[TLS_CERT], strlen(files->pem[TLS_CERT]));
+	const char *missing = NULL;
+
+	if (certificate != NULL && X509_check_purpose(certificate, X509_PURPOSE_SSL_CLIENT, 0) != 1)
+		missing = "client";
+	else if (certificate != NULL &&
+			 X509_check_purpose(certificate, X509_PURPOSE_SSL_SERVER, 0) != 1)
+		missing = "server";
+	X509_free(certificate);
+	ERR_clear_error();
+	if (missing != NULL)
+		snprintf(problem, problem_len,
+				 "certificate \"%s\" is not valid for a TLS %s; a node needs the extended key "
+				 "usages serverAuth and clientAuth",
+				 files->paths[TLS_CERT], missing);
+	return missing == NULL;
+}
+
+bool tls_check_own_files(const TlsFiles *files, char *problem, size_t problem_len)
+{
+	return check_purpose(files, problem, problem_len) &&
+		   check_key_access(files->paths[TLS_KEY], problem, problem_len);
+}
+
+/* ---- revocation ---- */
+
+/* Returns false at the first list that is malformed or names the certificate, which may be NULL. */
+static bool passes_all_lists(const char *ca_pem, X509 *certificate)
+{
+	bool passes = true;
+
+	/* This can run during a handshake, whose errors must stay in the queue. */
+	ERR_set_mark();
+	for (const char *at = strstr(ca_pem, CRL_BEGIN); passes && at != NULL;
+		 at = strstr(at + 1, CRL_BEGIN))
+	{
+		BIO *bio = BIO_new_mem_buf(at, -1);
+		X509_CRL *list = bio != NULL ? PEM_read_bio_X509_CRL(bio, NULL, NULL, NULL) : NULL;
+		X509_REVOKED *entry;
+
+		passes = list != NULL &&
+				 (certificate == NULL || X509_CRL_get0_by_cert(list, &entry, certificate) != 1);
+		X509_CRL_free(list);
+		BIO_free(bio);
+	}
+	ERR_pop_to_mark();
+	return passes;
+}
+
+bool tls_revocation_lists_valid(const char *ca_pem)
+{
+	return passes_all_lists(ca_pem, NULL);
+}
+
+bool tls_is_revoked(const char *ca_pem, X509 *certificate)
+{
+	return certificate == NULL || !passes_all_lists(ca_pem, certificate);
+}
+
+bool tls_pem_is_revoked(const char *ca_pem, const char *pem, size_t pem_len)
+{
+	X509 *certificate;
+	bool revoked;
+
+	/* gRPC asks for every request, and most clusters have no list. */
+	if (strstr(ca_pem, CRL_BEGIN) == NULL)
+		return false;
+	certificate = pem != NULL ? parse_certificate(pem, pem_len) : NULL;
+	revoked = tls_is_revoked(ca_pem, certificate);
+	X509_free(certificate);
+	return revoked;
+}

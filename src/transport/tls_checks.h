@@ -1,0 +1,30 @@
+/*
+ * tls_checks.h: checks of keys and certificates beyond those of the TLS handshake. The TCP and the
+ * gRPC transport share them, so that neither accepts a peer that the other refuses.
+ */
+#ifndef ND_TLS_CHECKS_H
+#define ND_TLS_CHECKS_H
+
+#include <openssl/types.h>
+
+#include "tls_files.h"
+
+/*
+ * Check this node's own files: the key must be as private as PostgreSQL requires of its own, and
+ * the certificate must be valid for both ends of a connection. On failure, problem gets the cause
+ * and the remedy.
+ */
+bool tls_check_own_files(const TlsFiles *files, char *problem, size_t problem_len);
+
+/*
+ * The CA file can contain certificate revocation lists. They are trusted like the certificates in
+ * that file, so their signatures and dates are not checked, and an expired list stops no node.
+ * Returns false if a list is malformed.
+ */
+bool tls_revocation_lists_valid(const char *ca_pem);
+
+/* Does a list in the CA file name this certificate? Also true if the answer cannot be found. */
+bool tls_is_revoked(const char *ca_pem, X509 *certificate);
+bool tls_pem_is_revoked(const char *ca_pem, const char *pem, size_t pem_len);
+
+#endif
