@@ -236,6 +236,25 @@ def a_claimed_pg_cron_job_runs_once_and_survives_a_node(c):
         c.execute(i, "SELECT cron.unschedule('send invoices')")
 
 
+@long_test
+def a_rebuilt_node_keeps_its_pg_cron_jobs(c):
+    create_pg_cron(c)
+    jobs = "SELECT * FROM cron.job"
+    for i in c:
+        c.execute(i, "SELECT cron.schedule($1, '0 0 1 1 *', $2)", "job%d" % i,
+                  "SELECT $$%d$$;\n\nSELECT 'é'" % i)
+    before = c.execute(3, jobs)
+    with c.connect(3, consistency="local") as session:
+        session.execute("SELECT nodedb.rebuild(discard_own => true)")
+    poll("the copy", lambda: not os.path.exists(c.servers[3].data + "/nodedb_incoming"))
+    c.wait_ready()
+    equal(c.execute(3, jobs), before)
+    equal(c.value(3, "SELECT count(*) FROM pg_control_checkpoint() WHERE timeline_id > 1"), "1")
+    c.execute(3, "SELECT cron.schedule('next', '0 0 1 1 *', 'SELECT 1')")
+    for i in c:
+        c.execute(i, "DELETE FROM cron.job")
+
+
 def by_index(c, i, query, index):
     with Connection(c.dsn(i), 60) as session:
         session.execute("SET enable_seqscan = off")

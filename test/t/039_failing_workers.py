@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
 """A background worker that fails reports the error to the waiting client, and one failing job does
 not stop the others."""
-from harness import equal, fails, main, poll, setup, test
+from harness import equal, fails, long_test, main, poll, setup, test
 from scenario import SECONDS, local, make
 
-setup(nodes=3, conf=["wal_level = logical", "nodedb.shard_online_size = 0"],
-      init_options="data_groups => 1")
+setup(nodes=3, conf=["wal_level = logical", "nodedb.shard_online_size = 0"])
 
 
 def make_fatal_function(c, name, node, worker):
@@ -41,7 +40,8 @@ def event_triggers_fire_once_for_a_concurrent_index(c):
 def an_index_builder_that_keeps_exiting_is_reported(c):
     make(c, "CREATE TABLE t (id int PRIMARY KEY, v int)", "INSERT INTO t VALUES (1, 1)")
     make_fatal_function(c, "ends_index_builder", 3, "nodedb index builder")
-    error = fails("55000", c.execute, 1, "CREATE INDEX CONCURRENTLY bad ON t (ends_index_builder(v))")
+    error = fails("55000", c.execute, 1,
+                  "CREATE INDEX CONCURRENTLY bad ON t (ends_index_builder(v))")
     equal(error.detail, 'Node node3: background worker "nodedb index builder" exited 5 times '
                         "before it finished")
     poll("the index is dropped", lambda: index_count(c, "bad") == ["0"] * 3, SECONDS)
@@ -49,7 +49,7 @@ def an_index_builder_that_keeps_exiting_is_reported(c):
     equal(index_count(c, "good"), ["1"] * 3)
 
 
-@test
+@long_test
 def a_shard_builder_that_keeps_exiting_is_reported(c):
     make_fatal_function(c, "ends_shard_builder", 2, "nodedb shard builder")
     make(c, "CREATE TABLE s (id int PRIMARY KEY)", "INSERT INTO s VALUES (1), (2)",

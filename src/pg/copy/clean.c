@@ -183,6 +183,7 @@ void clean_copy(void)
 	appendStringInfoString(&script, drop_local_objects);
 	appendStringInfoString(&script, delete_extension_rows);
 	appendStringInfoString(&script, drop_local_large_objects);
+	cron_script(&script);
 	drop_databases(&script);
 	create_standard_databases(&script, atooid((char *) linitial(replicated)));
 	tablespaces_script(&script, atooid((char *) lsecond(replicated)));

@@ -67,6 +67,11 @@ extern char *clean_survey(void);
 /* Remove what belongs to the sender alone, and recreate what this server keeps. */
 extern void clean_copy(void);
 
+/* ---- cron.c ---- */
+
+/* Append commands that replace the sender's pg_cron jobs with this server's. */
+extern void cron_script(StringInfo script);
+
 /* ---- tablespaces.c ---- */
 
 /*
