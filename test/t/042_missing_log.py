@@ -12,9 +12,10 @@ from cluster import CONF, NODEDB_CONF, Server, as_postgres, free_ports
 from postgres import BIN
 
 SETTINGS = ["nodedb.commit_timeout = 1000", "nodedb.segment_size = 1MB"]
+RAFT_WORKERS = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'nodedb raft worker'"
 BALANCE = "SELECT balance FROM account"
 
-setup(nodes=1, conf=SETTINGS)
+setup(nodes=1, conf=SETTINGS, tidy="a backup on the same machine would share the tablespaces")
 
 
 def run(*command: str) -> str:
@@ -35,6 +36,7 @@ def started_without(c: Cluster, *names: str) -> Iterator[None]:
         os.rename(os.path.join(server.data, name), os.path.join(server.dir, name))
     try:
         c.start(1)
+        poll("the raft worker", lambda: c.value(1, RAFT_WORKERS, consistency="local") == "1")
         yield
     finally:
         c.stop(1)

@@ -27,7 +27,8 @@ def log_mb(c: Cluster) -> float:
 def write_log(c: Cluster, megabytes: int) -> None:
     with c.connect(1) as session:
         for _ in range(megabytes):
-            session.execute("INSERT INTO big SELECT repeat('x', 1000) FROM generate_series(1, 1000)")
+            session.execute("INSERT INTO big SELECT repeat('x', 1000) "
+                            "FROM generate_series(1, 1000)")
 
 
 @test
@@ -52,7 +53,7 @@ def the_log_gives_way_to_other_files(c: Cluster) -> None:
 
 @test
 def a_log_that_cannot_be_truncated_leaves_a_reserve(c: Cluster) -> None:
-    """The log must keep the chunks of an open transaction, and this one is larger than the space."""
+    """The log must keep the chunks of an open transaction, and this one does not fit."""
     with c.connect(1) as session:
         session.execute("SET nodedb.commit_timeout = '60s'")
         session.send("INSERT INTO big SELECT repeat('y', 1000) FROM generate_series(1, 22000)")

@@ -15,9 +15,10 @@ setup(nodes=1, conf=certificates.make(100))
 
 def restrict_usage(usage: str) -> None:
     """Issue the certificate again for the same key."""
-    subprocess.run(["openssl", "x509", "-req", "-in", "new.csr", "-CA", "ca.crt", "-CAkey", "ca.key",
-                    "-extfile", "/dev/stdin", "-out", CERTIFICATE], cwd=certificates.FOLDER,
-                   input="extendedKeyUsage = " + usage, text=True, check=True, capture_output=True)
+    subprocess.run(["openssl", "x509", "-req", "-in", "new.csr", "-CA", "ca.crt",
+                    "-CAkey", "ca.key", "-extfile", "/dev/stdin", "-out", CERTIFICATE],
+                   cwd=certificates.FOLDER, input="extendedKeyUsage = " + usage, text=True,
+                   check=True, capture_output=True)
 
 
 def expect_refusal(c: Cluster, node: int, cause: str) -> None:

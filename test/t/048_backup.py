@@ -22,7 +22,8 @@ TYPED = set()
 ARCHIVING = 2
 
 setup(nodes=3, init_options="data_groups => 2", conf=[
-    "archive_mode = on", "max_wal_size = 256MB", "nodedb.directory = '{dir}/raft'"])
+    "archive_mode = on", "max_wal_size = 256MB", "nodedb.directory = '{dir}/raft'"],
+    tidy="a backup on the same machine would share the tablespaces")
 
 
 # ---- the manual's commands ----
