@@ -524,6 +524,7 @@ def logdump_shows_and_verifies(c):
 
 @test
 def bit_flip_in_a_segment(c):
+	fill_log(c)
 	path = segments(c, 2)[-2]
 
 	def damage():
