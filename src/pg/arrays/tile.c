@@ -21,6 +21,7 @@
 #include "utils/date.h"
 #include "utils/float.h"
 #include "utils/fmgrprotos.h"
+#include "utils/fmgroids.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 
@@ -199,6 +200,8 @@ void tile_hash_function(const TileExtent *e, FmgrInfo *function)
 {
 	memset(function, 0, sizeof(FmgrInfo));
 	function->fn_addr = nodedb_tile_hash;
+	/* PostgreSQL asserts that there is an OID. It is never looked up, because fn_extra is set. */
+	function->fn_oid = F_HASHINT8EXTENDED;
 	function->fn_nargs = 2;
 	function->fn_strict = true;
 	function->fn_mcxt = CurrentMemoryContext;
