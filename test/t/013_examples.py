@@ -1,6 +1,11 @@
 #!/usr/bin/env python3
-"""Every example of the manual runs as it stands there, page by page. The machines, names and tables
-that it takes for granted are this test's."""
+"""Every example in the manual runs as written and prints the output that the manual shows.
+
+SQL runs in `psql -q` on node 1, and anything else in bash. An example may fail only if the output
+that it shows contains "ERROR:". test/lib/manual.py describes the format. To run single pages:
+
+    PAGES="locks sharding" test/t/013_examples.py docs
+"""
 import glob
 import os
 import re
@@ -14,19 +19,20 @@ import manual
 
 setup(nodes=3, init_options="data_groups => 3")
 
-SQL = re.compile(r"(SELECT|SET|CREATE|ALTER|UPDATE|VACUUM)\b")
+SQL = re.compile(r"(SELECT|SET|CREATE|ALTER|UPDATE|VACUUM|INSERT|DELETE|BEGIN|DROP|GRANT|WITH|SHOW"
+                 r"|LISTEN|NOTIFY|CALL|DO|EXPLAIN)\b|\\\w")
 
-# What has run before this test does, and the end of the cluster; 047_copies, 048_clone and
-# 046_operators.
-NOT_AGAIN = ("make ", "test/cluster up", "test/cluster down", "SELECT nodedb.rebuild(",
-             "nodedb_clone ", "nodedb_node drain", "until nodedb_node")
-ANSWERS = ("ERROR:",)
-# test/packages/run, 048_backup.py, 107_log_positions.py, 115_next_major.py,
-# 036_other_extensions.py
+# Lines that are skipped: the harness builds, starts and stops the cluster itself, and 047_copies,
+# 048_clone and 046_operators cover the others.
+SKIPPED_LINES = ("make ", "test/cluster up", "test/cluster down", "SELECT nodedb.rebuild(",
+                 "nodedb_clone ", "nodedb_node drain", "until nodedb_node")
+# Pages that other tests run: test/packages/run, 048_backup.py, 107_log_positions.py,
+# 115_next_major.py and 036_other_extensions.py
 ELSEWHERE = ("docs/install.md", "docs/backup.md", "docs/change-stream.md", "docs/next-major.md",
              "docs/extensions.md")
 
-TAKEN_FOR_GRANTED = """
+# The objects that the examples assume.
+FIXTURES = """
     CREATE ROLE monitor LOGIN;
     CREATE EXTENSION citext;
     CREATE TABLE countries (code text PRIMARY KEY);
@@ -45,75 +51,93 @@ TAKEN_FOR_GRANTED = """
 FOLDER = tempfile.mkdtemp(prefix="nodedb-examples-")
 
 
-def reach(c, i):
+def host_options(c, i):
     return "-h %s -p %d" % (c.servers[i].host, c.servers[i].port)
 
 
-def where(c, text):
-    """The node where the reader is when he types it."""
-    if "join_cluster(" in text or "init_cluster(" in text:
+def node_for(c, text):
+    """Return the node on which the reader types this example."""
+    if SQL.match(text) and ("join_cluster(" in text or "init_cluster(" in text):
         return c.new_server()
     return 1
 
 
-def run(c, i, text):
+def run(c, i, text, may_fail=False):
     server = c.servers[i]
     environment = dict(os.environ, PATH=BIN + ":" + os.environ["PATH"], NODEDB_DIR=c.dir,
                        PGHOST=server.host, PGPORT=str(server.port), PGUSER="postgres",
-                       PGDATABASE="nodedb")
-    command = ["psql", "-XAtq", "-v", "ON_ERROR_STOP=1"] if SQL.match(text) else \
-        ["bash", "-eo", "pipefail"]
+                       PGDATABASE="nodedb", PSQLRC=os.devnull)
+    if SQL.match(text):
+        command = ["psql", "-q", "-v", "ON_ERROR_STOP=%d" % (not may_fail), "-f"]
+    else:
+        command = ["bash", "-eo", "pipefail"]
     with open(os.path.join(FOLDER, "example"), "w", encoding="utf-8") as file:
         file.write(text)
-    done = subprocess.run([*command, *(["-f"] if SQL.match(text) else []), file.name],
-                          stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+    done = subprocess.run([*command, file.name], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                           stderr=subprocess.STDOUT, text=True, env=environment,
                           cwd=manual.ROOT if "test/cluster" in text else FOLDER)
-    if done.returncode != 0:
-        raise AssertionError("%s\nsaid:\n%s" % (text, done.stdout))
+    if done.returncode != 0 and not may_fail:
+        raise AssertionError("%s\nfailed with:\n%s" % (text, done.stdout))
     return done.stdout
 
 
-def read_page(c, page, words):
-    """Type all examples of a page; what they say."""
-    said = ""
-    for block in manual.blocks(page):
-        text = "\n".join(line for line in block if not line.startswith(NOT_AGAIN))
-        if text.strip() and not text.startswith(ANSWERS):
-            node = where(c, text)
-            for word, here in words.items():
-                text = text.replace(word, here)
-            said += run(c, node, text)
-    return said
+def run_page(c, page, replacements):
+    """Run all examples of a page, and return a description of each wrong output."""
+    wrong = []
+    for lines, shown in manual.examples(page):
+        text = "\n".join(line for line in lines if not line.startswith(SKIPPED_LINES))
+        if not text.strip() or text.startswith(("ERROR:", "LOG:")):
+            continue
+        node = node_for(c, text)
+        for placeholder, value in replacements.items():
+            text = text.replace(placeholder, value)
+        printed = run(c, node, text, may_fail="ERROR:" in (shown or ""))
+        if shown is not None and not manual.output_matches(shown, printed):
+            wrong.append("%s:\n%s\nprinted:\n%s\ninstead of:\n%s" % (page, text, printed, shown))
+    return wrong
+
+
+def run_pages(c, pages, replacements):
+    wrong = [problem for page in pages for problem in run_page(c, page, replacements)]
+    if wrong:
+        raise AssertionError("\n".join(wrong))
 
 
 @test
 def readme(c):
-    said = read_page(c, "README.md", {})
-    equal((said.count("hello from node 2"), said.count("still here")), (2, 1))
+    run_pages(c, ["README.md"], {})
 
 
 @test
 def docs(c):
-    c.execute(1, TAKEN_FOR_GRANTED)
+    c.execute(1, FIXTURES)
     plain = c.new_server()
     for database in ("shop", "away"):
         run(c, plain, "createdb " + database)
     run(c, plain, "psql shop -c 'CREATE TABLE bought (id int); INSERT INTO bought VALUES (1)'")
     first = c.servers[1]
-    words = {"10.0.0.1:6543": "%s:%d" % (first.host, first.listen), "<token>": c.token,
-             "host=10.0.0.1": "host=" + first.host, "host=...": "host=" + first.host,
-             "-h old": reach(c, plain), "-h new": reach(c, 1), "-h plain shop":
-             reach(c, plain) + " away", "-h one": reach(c, 1), "-h three": reach(c, 2),
-             "pg_cron": "hstore", "'south'": "'node1'"}
-    for path in sorted(glob.glob(os.path.join(manual.ROOT, "docs", "*.md"))):
-        page = "docs/" + os.path.basename(path)
-        if page not in ELSEWHERE:
-            read_page(c, page, words)
-    there = "SELECT count(*) FROM "
-    equal(c.value(1, there + "bought"), "1", "from the old server into the cluster")
-    equal(run(c, plain, "psql away -Atc '%s account'" % there), "2\n", "out of the cluster")
-    equal(c.value(1, "SELECT balance FROM account WHERE id = 2"), "100", "what submit() did")
+    replacements = {
+        "10.0.0.1:6543": "%s:%d" % (first.host, first.listen),
+        "<token>": c.token,
+        "host=10.0.0.1": "host=" + first.host,
+        "host=...": "host=" + first.host,
+        "-h old": host_options(c, plain),
+        "-h new": host_options(c, 1),
+        "-h plain shop": host_options(c, plain) + " away",
+        "-h one": host_options(c, 1),
+        "-h three": host_options(c, 2),
+        "pg_cron": "hstore",
+        "'south'": "'node1'",
+    }
+    chosen = ["docs/%s.md" % name for name in os.environ.get("PAGES", "").split()]
+    pages = sorted(glob.glob("docs/*.md", root_dir=manual.ROOT))
+    run_pages(c, chosen or [page for page in pages if page not in ELSEWHERE], replacements)
+    if chosen:
+        return
+    count = "SELECT count(*) FROM "
+    equal(c.value(1, count + "bought"), "1", "from the old server into the cluster")
+    equal(run(c, plain, "psql away -Atc '%s account'" % count), "2\n", "out of the cluster")
+    equal(c.value(1, "SELECT balance FROM account WHERE id = 2"), "100", "after submit()")
 
 
 try:
