@@ -457,7 +457,7 @@ def origin_dies_before_it_is_in_the_log(c):
 	same_everywhere(c, "dies")
 
 
-@test
+@long_test
 def origin_dies_when_it_is_in_the_log(c):
 	"""It finds its own entry in the log, as the others do."""
 	for n, event in enumerate(("granted", "in-turn", "before-advance")):
@@ -488,7 +488,7 @@ def a_node_is_away(c):
 	fails("23505", c.execute, 3, "INSERT INTO away VALUES (5000, 5)")
 
 
-@test
+@long_test
 def another_index_of_that_name_is_not_marked(c):
 	"""On node 3 somebody has put another one in its place meanwhile: it is made anew there. And IF NOT EXISTS by itself makes nothing unique."""
 	with built(c, "CREATE UNIQUE INDEX CONCURRENTLY away_b ON away ((a + 1))") as session:

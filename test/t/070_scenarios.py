@@ -319,7 +319,7 @@ def l2_reservation_does_not_outlive_its_transaction(c):
 			equal(c.value(i, "SELECT count(*) FROM pg_attribute WHERE attrelid = 'l2'::regclass AND attname = 'c%d'" % n), "0", "node %d" % i)
 
 
-@test
+@long_test
 def l2_reservation_ends_though_its_cancel_was_lost(c):
 	"""The raft worker hangs while a schema change fails, for longer than its session waits to hand in the CANCEL."""
 	node = follower(c)

@@ -109,7 +109,7 @@ def every_type_of_dimension(c):
                            " ELSE floor(({0} - date '2000-01-01') / 7.0) END",
                  "'-infinity', 'infinity', '1999-12-31', '2000-01-01', '2000-01-07',"
                  " '4713-01-01 BC'"),
-        "timestamptz": ("1 hour", "date_trunc('hour', {0})",
+        "timestamptz": ("1 hour", "date_trunc('hour', {0}, 'UTC')",
                         "'-infinity', 'infinity', '1999-12-31 23:59:59Z', '2000-01-01 00:00Z',"
                         " '2000-01-01 00:59:59.999999Z'"),
         "timestamp": ("00:15", "date_bin('15 minutes', {0}, '2000-01-01')",
