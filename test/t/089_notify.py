@@ -5,7 +5,7 @@ import os
 import signal
 import threading
 
-from harness import Error, equal, fails, long_test, main, poll, setup, test
+from harness import Error, equal, fails, long_test, main, poll, setup, skip, test
 from scenario import SECONDS, Session, local, make, overtake, stopped
 
 setup(nodes=3, conf=["nodedb.commit_timeout = 5000"])
@@ -180,6 +180,28 @@ def a_notifier_that_waits_for_a_lock_disconnects_nobody(c):
         holder.result()
         listener.execute("COMMIT")
         equal(heard(listener, 1), ["delayed"])
+
+
+@long_test
+def a_full_queue_disconnects_only_the_slowest_listener(c):
+    if c.value(2, "SELECT current_setting('max_notify_queue_pages', true)") is None:
+        skip("the queue holds 8 GB before PostgreSQL 17")
+    c.execute(2, "ALTER SYSTEM SET max_notify_queue_pages = 64")
+    c.restart(2)
+    try:
+        c.wait_ready()
+        with c.connect(2) as slow, c.connect(2) as listener:
+            slow.execute("LISTEN news")
+            slow.execute("BEGIN")
+            listener.execute("LISTEN news")
+            for n in range(100):
+                c.execute(1, "SELECT pg_notify('news', rpad($1, 7900))", n)
+            equal([int(payload) for payload in heard(listener, 100)], list(range(100)))
+            fails(("57P01", "08006"), slow.execute, "COMMIT")
+    finally:
+        c.execute(2, "ALTER SYSTEM RESET max_notify_queue_pages")
+        c.restart(2)
+        c.wait_ready()
 
 
 @long_test
