@@ -244,8 +244,9 @@ def a_rebuilt_node_keeps_its_pg_cron_jobs(c):
         c.execute(i, "SELECT cron.schedule($1, '0 0 1 1 *', $2)", "job%d" % i,
                   "SELECT $$%d$$;\n\nSELECT 'é'" % i)
     before = c.execute(3, jobs)
+    c.drop_other_database(3)
     with c.connect(3, consistency="local") as session:
-        session.execute("SELECT nodedb.rebuild(discard_own => true)")
+        session.execute("SELECT nodedb.rebuild()")
     poll("the copy", lambda: not os.path.exists(c.servers[3].data + "/nodedb_incoming"))
     c.wait_ready()
     equal(c.execute(3, jobs), before)

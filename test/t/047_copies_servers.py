@@ -221,7 +221,7 @@ def a_failed_takeover_is_rolled_back(c):
 
 @long_test
 def rows_in_the_heap_tables_of_an_extension_belong_to_their_node(c):
-    """With the sender's rows of cron.job, for example, the receiver would run its jobs again."""
+    """With the sender's rows of a job table, for example, the receiver would run its jobs again."""
     c.execute(1, "CREATE EXTENSION hstore")
     c.drop_other_database(3)
     c.wait_caught_up()

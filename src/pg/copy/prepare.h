@@ -48,9 +48,9 @@ extern void own_refuse_roles(List *copied);
 		"pg_class", "c.oid")
 
 /*
- * The rows that users have added to the heap tables of extensions, such as pg_cron's jobs: a table's
- * name and a WHERE clause, as pg_dump uses them. The clause comes from the
- * extension's script. Tables of ordinary roles are left out, because their code must not run.
+ * The rows that users have added to the heap tables of extensions: a table's name and a WHERE
+ * clause, as pg_dump uses them. The clause comes from the extension's script. Tables of ordinary
+ * roles are left out, because their code must not run. So are pg_cron's, which cron.c handles.
  */
 #define OWN_EXTENSION_ROWS                                                                         \
 	"SELECT c.oid::pg_catalog.regclass::pg_catalog.text AS name, "                                 \
@@ -58,7 +58,8 @@ extern void own_refuse_roles(List *copied);
 	"FROM pg_catalog.pg_extension e JOIN pg_catalog.pg_class c ON c.oid = ANY (e.extconfig) "      \
 	"JOIN pg_catalog.pg_am a ON a.oid = c.relam JOIN pg_catalog.pg_authid o ON o.oid = "           \
 	"c.relowner "                                                                                  \
-	"WHERE a.amname = 'heap' AND c.relkind = 'r' AND o.rolsuper AND e.extname <> 'nodedb'"
+	"WHERE a.amname = 'heap' AND c.relkind = 'r' AND o.rolsuper "                                  \
+	"AND e.extname NOT IN ('nodedb', 'pg_cron')"
 
 /* ---- clean.c ---- */
 
