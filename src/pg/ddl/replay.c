@@ -194,7 +194,9 @@ run_command(void *arg)
 static void
 alter_function(void *arg)
 {
+	PushActiveSnapshot(GetTransactionSnapshot());	/* the row may have values out of line */
 	(void) AlterFunction(make_parsestate(NULL), arg);
+	PopActiveSnapshot();
 	CommandCounterIncrement();
 }
 
