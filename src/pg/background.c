@@ -70,6 +70,13 @@ bool background_start_with(const char *name, const char *function, const void *e
 	return start_worker(&worker, handle);
 }
 
+void background_connect(const char *database)
+{
+	/* This takes precedence over ALTER DATABASE SET, which the database's owner controls. */
+	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_OVERRIDE);
+	pg_connect_worker(database);
+}
+
 void background_settings(void)
 {
 	static const char *const settings[][2] = {
@@ -80,7 +87,6 @@ void background_settings(void)
 		{"default_transaction_isolation", "read committed"},
 		{"default_transaction_read_only", "off"},
 		{"session_replication_role", "origin"},
-		{"search_path", RIGHTS_OWN_PATH},
 		{"row_security", "off"},
 		{"nodedb.read_consistency", "local"},
 	};

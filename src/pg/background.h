@@ -23,6 +23,8 @@ extern bool background_start_with(const char *name, const char *function, const 
  */
 extern void background_register(const char *name, const char *library, const char *function,
 								bool connects);
+/* Connect a worker to a database, or to none if that is NULL, with a safe search_path. */
+extern void background_connect(const char *database);
 /* Once for each process: what sessions may have otherwise. No lock is waited for longer than a moment. */
 extern void background_settings(void);
 extern void background_begin(void);

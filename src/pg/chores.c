@@ -103,7 +103,7 @@ void nodedb_lease_worker_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
 	wait_for_membership();
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	background_settings();
 	sequence_work_begin();
 	context = AllocSetContextCreate(TopMemoryContext, "nodedb leases", ALLOCSET_DEFAULT_SIZES);

@@ -14,9 +14,10 @@ import pq
 
 setup(nodes=3,
       conf=["nodedb.shard_online_size = 0", "nodedb.compare_rate = 1GB", "wal_level = logical",
-            "autovacuum = off", "max_worker_processes = 24", "search_path = 'shadow, pg_catalog, public'"])
+            "autovacuum = off", "max_worker_processes = 24",
+            "search_path = 'shadow, pg_catalog, public'"])
 
-# The test's own queries would spring the traps in the schema "shadow", so these ignore it by name.
+# The traps in the schema "shadow" ignore the test's own queries, which have this name.
 os.environ["PGAPPNAME"] = "harness"
 
 # SET ROLE is refused in a restricted operation. Finding that out takes a subtransaction, which

@@ -25,6 +25,7 @@
 #include "replay.h"
 #include "ddl/ddl.h"
 #include "strikes.h"
+#include "background.h"
 
 #include "shmem.h"
 #include "stop_event.h"
@@ -680,7 +681,7 @@ nodedb_applier_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	if (!worker_claim(&s->applier_pid))
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);

@@ -44,6 +44,7 @@
 
 #include "stop_event.h"
 #include "apply.h"
+#include "background.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -395,7 +396,7 @@ nodedb_bulk_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	before_shmem_exit(at_exit, (Datum) 0);
 	(void) nodedb_my_slot();	/* so that the guard knows that nobody's last request stands there */
 	replay_init();

@@ -106,7 +106,7 @@ void nodedb_queue_worker_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	emit_log_hook = exit_quietly;
 	BackgroundWorkerUnblockSignals();
-	pg_connect_worker(NULL);
+	background_connect(NULL);
 	before_shmem_exit(exit_with_success, (Datum) 0);
 	LockTimeout = 0;
 	set_queue_state(request.position, false, MyProcPid);

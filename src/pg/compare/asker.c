@@ -213,7 +213,7 @@ void nodedb_compare_asker_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	if (!worker_claim(&compare_shared->asker_pid))
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);

@@ -232,7 +232,7 @@ void nodedb_compare_reader_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	if (!worker_claim(&s->reader_pid))
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);

@@ -159,7 +159,7 @@ void nodedb_copy_inspector_main(Datum arg)
 
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	pg_connect_worker(MyBgworkerEntry->bgw_extra);
+	background_connect(MyBgworkerEntry->bgw_extra);
 	text = join_found(add_found(NIL, created_objects), LIST_BYTES / 3);
 	/* The reader's database may have another encoding. */
 	for (char *c = text; *c != '\0'; c++)

@@ -11,6 +11,7 @@
  * 3. ALL says that every piece has come: from then on nobody sends any more.
  */
 #include "copy/receiver.h"
+#include "background.h"
 
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -305,7 +306,7 @@ void nodedb_copy_receiver_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
 	copy_stand_back();
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	MemoryContextSwitchTo(TopMemoryContext); /* the process ends with the copy */
 	before_shmem_exit(at_exit, (Datum) 0);
 	PG_TRY();

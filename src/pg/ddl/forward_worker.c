@@ -9,6 +9,7 @@
 #include "forward_protocol.h"
 #include "reserve.h"
 #include "roles.h"
+#include "background.h"
 
 #include "capture/writeset.h"
 #include "in_turn.h"
@@ -219,7 +220,7 @@ void nodedb_role_worker_main(Datum arg)
 		proc_exit(0); /* the session is gone */
 	attach_queues(segment);
 
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	/* The session logs the errors. */
 	SetConfigOption("log_min_messages", "fatal", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);

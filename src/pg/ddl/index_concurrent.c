@@ -732,8 +732,7 @@ nodedb_index_builder_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	pqsignal(SIGINT, StatementCancelHandler);	/* the guard, when a build is in the applier's way */
 	BackgroundWorkerUnblockSignals();
-	pg_connect_worker(nodedb_database);
-	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
+	background_connect(nodedb_database);
 	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("nodedb.replicate_ddl", "off", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("nodedb.read_consistency", "local", PGC_SUSET, PGC_S_OVERRIDE);

@@ -74,7 +74,7 @@ void nodedb_notifier_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	background_settings();
 	/* A schema change that notifies holds PostgreSQL's queue lock until other nodes show it. */
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);

@@ -11,6 +11,7 @@
  * receiver has been silent for COPY_PATIENCE_MS: a piece may come twice.
  */
 #include "raft_worker/sender.h"
+#include "background.h"
 
 #include "shmem.h"
 #include "transport/transport.h"
@@ -465,7 +466,7 @@ void nodedb_copy_sender_main(Datum arg)
 	BackgroundWorkerUnblockSignals();
 	copy_stand_back();
 	/* No database: to know their names. */
-	pg_connect_worker(NULL);
+	background_connect(NULL);
 	before_shmem_exit(at_exit, (Datum) 0);
 	copy_keep_memory(true);
 	PG_TRY();

@@ -13,6 +13,7 @@
  */
 #include "shards.h"
 #include "online.h"
+#include "background.h"
 
 #include "rights.h"
 #include "sequence/sequence.h"
@@ -350,7 +351,7 @@ nodedb_shard_builder_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	pqsignal(SIGINT, StatementCancelHandler);	/* the guard, and whoever does not want it any more */
 	BackgroundWorkerUnblockSignals();
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	SpinLockAcquire(&shards_shared->lock);
 	first = shards_shared->pid == 0;
 	if (first)

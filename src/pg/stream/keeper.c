@@ -414,7 +414,7 @@ void nodedb_slots_main(Datum arg)
 	while (nodedb_shared == NULL ||
 		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
 		background_sleep(ROUND_MS);
-	pg_connect_worker(nodedb_database);
+	background_connect(nodedb_database);
 	background_settings();
 	/* A slot is ready when all transactions have ended that ran when it was begun. */
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
