@@ -57,7 +57,7 @@ COMMENT ON VIEW differing_tables IS 'Tables that differed on one node in the las
 
 -- ---- the end: this stays after everything that creates tables ----
 
--- Logical decoding skips nodedb's own tables and their TOAST tables (src/pg/own_table.h).
+-- Logical decoding skips nodedb's own tables and their TOAST tables (src/pg/util/own_table.h).
 UPDATE pg_catalog.pg_class c SET relrewrite = oid
 	WHERE relkind IN ('r', 't') AND relrewrite = 0
 		  AND '@extschema@'::regnamespace IN (relnamespace, (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.reltoastrelid = c.oid));

@@ -16,7 +16,7 @@
  * 2. A word keeps nobody away: where it and the configuration differ both addresses are tried in
  *    turn, and a connection that is there stays.
  * 3. The configuration follows only a member that is connected under its id, and takes part: so no
- *    copy, and no disk that went back, as far as others remember (recall.c).
+ *    copy, and no disk that went back, as far as others remember (disk_rollback.c).
  *
  * | what happens | what then |
  * |---|---|

@@ -11,7 +11,7 @@
  * 1. Nothing of the old cluster counts but the tables: group 0 and the sequencer's group are new,
  *    with new ids of nodes, and nobody owns or waits for keys.
  * 2. Whoever joins with empty tables lacks S, a commit, so he gets a copy of this node's (ship.c,
- *    seed.h), never the log alone.
+ *    copy_checkpoint.h), never the log alone.
  * 3. A transaction that was begun in the old cluster has a base below S, or is not in the tables.
  *
  * Nothing is durable before the node's first flush, which has all groups, whole or not at all.

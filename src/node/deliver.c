@@ -16,7 +16,7 @@
  */
 #include <stdio.h>
 
-#include "whole.h"
+#include "donors.h"
 
 #define DELIVER_BATCH 32
 #define DELIVER_BATCH_BYTES (1u << 20)

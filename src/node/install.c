@@ -2,7 +2,7 @@
  * install.c: the receiver's side of snapshots: an arrival, from its offer to the group's new log. The protocol stands in README.md.
  *
  * Two things are replaced, in this order: the log with configuration and checkpoint (store_reset_group(), one flush), the core's view of the log
- * (raft_snapshot_installed()) with certifier and delivery. The tables stay: a group whose tables lack what the snapshot covers needs others (seed.h).
+ * (raft_snapshot_installed()) with certifier and delivery. The tables stay: a group whose tables lack what the snapshot covers needs others (copy_checkpoint.h).
  *
  * Invariants:
  * 1. The stream is taken in order, each byte once: a chunk counts where the checkpoint ends alone, and when its checksum fits.
@@ -285,7 +285,7 @@ static void replace_log(NodeGroup *g)
 		return;
 	a->log_given = true;
 	g->durable = a->offer.index;
-	g->hard_term = 0;			/* until it is: what is told meanwhile must not be remembered (recall.c) */
+	g->hard_term = 0;			/* until it is: what is told meanwhile must not be remembered (disk_rollback.c) */
 	g->gather.index = g->gather.term = g->flight.index = g->flight.term = g->owed.index = g->owed.term = 0;
 	g->gather.reset = true;
 	g->gather.checkpoint = a->offer.checkpoint;

@@ -13,7 +13,7 @@
 
 #include "node_internal.h"
 #include "operate.h"
-#include "whole.h"
+#include "donors.h"
 
 NdStatus node__take_meta(Node *n, const RaftEntry *e)
 {

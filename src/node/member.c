@@ -13,14 +13,14 @@
  * 3. A group's leader removes a node that is not in the goal only when the goal knows that id: a goal that lags must not undo a newer addition.
  * 4. No voter goes before a majority of those that will stay is heard. Else the leader could be the only one that has the change, unable to commit it, and with a
  *    log that is newer than that of every other: no majority of the old voters, though they all live, would ever elect one.
- * 5. No voter that is whole leaves a data group before half of those that stay are (whole.c): they could be lacking different things, and nobody could be copied.
+ * 5. No voter that is whole leaves a data group before half of those that stay are (donors.c): they could be lacking different things, and nobody could be copied.
  *    One that is out of reach cannot be copied either: it goes when one that stays can.
  * 6. An id leaves group 0 only after the meta record says that it was used (join.c): ids are never given twice.
  */
 #include <stdio.h>
 #include <string.h>
 
-#include "whole.h"
+#include "donors.h"
 
 /* ---- founding ---- */
 

@@ -309,7 +309,7 @@ NdStatus node_create(const NodeConfig *config, Store *store, const NodeCallbacks
 	if (status == ND_OK)
 		status = node__read_past(n);
 	if (status == ND_OK)
-		node__recall_begin(n);
+		node__disk_rollback_begin(n);
 	nd_free(ids);
 	if (status != ND_OK)
 	{

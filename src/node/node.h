@@ -107,7 +107,7 @@ typedef struct NodeCallbacks
 	/* Do the tables show the effects of the entry at index? */
 	bool		(*holds)(void *ctx, NdGroupId group, uint64_t index);
 	/*
-	 * The leader of this group has cut entries that this node needs: it must get a copy of another node's tables (seed.h). Comes again every few minutes, and when that leader is connected anew, as
+	 * The leader of this group has cut entries that this node needs: it must get a copy of another node's tables (copy_checkpoint.h). Comes again every few minutes, and when that leader is connected anew, as
 	 * long as it is so. May be NULL.
 	 */
 	void		(*copy_wanted)(void *ctx, NdGroupId group);

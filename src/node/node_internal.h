@@ -16,18 +16,18 @@
  *   orphan.c       what nodes that are gone have left behind in the certifiers
  *   circle.c       reservations in several groups that wait for each other
  *   truncate.c     how far the log may be cut
- *   whole.c        which members lack nothing that was cut (whole.h)
+ *   donors.c        which members lack nothing that was cut (donors.h)
  *   several.c      transactions over several groups: the sequencer's service, the duties of groups
  *   scrub.c        the log is read again, at a pace
  *   ship.c         snapshots to members whose entries were cut
  *   install.c      a snapshot that comes in
- *   seed.c         what fits the log to a copy of another node's tables (seed.h)
+ *   copy_checkpoint.c         what fits the log to a copy of another node's tables (copy_checkpoint.h)
  *   dispute.c      entries that some nodes cannot apply (dispute.h)
  *   balance.c      which node should lead a group
  *   grow.c         data groups that are added
  *   space.c        full disks, disks that lag
  *   formats.c      which formats every member reads
- *   recall.c       what others remember of this node, before it takes part
+ *   disk_rollback.c       what others remember of this node, before it takes part
  *   change.c       planned changes that are asked for on any node
  *   lock_service.c row and table locks (core/locks)
  *   voters.c       which members vote
@@ -85,7 +85,7 @@ typedef struct NodePeer
 	uint32_t	groups_max;		/* it said that it has room for so many data groups; 0: it has not */
 	WireFormats formats;		/* as it said last; until then the first release's */
 	char		traits[WIRE_TRAITS_MAX];	/* likewise; until then empty */
-	bool		recalled;		/* what it remembers of this node was compared (recall.c) */
+	bool		recalled;		/* what it remembers of this node was compared (disk_rollback.c) */
 	uint32_t	incarnation;	/* of its last connection; 0: there was none */
 	PeerHealth	health;
 	uint64_t	up_tick;
@@ -169,7 +169,7 @@ typedef struct GroupPeer
 	uint64_t	stored;			/* WireGossip */
 	uint64_t	shown;
 	uint64_t	prepared;
-	uint64_t	past_term;		/* the highest that it ever told (recall.c) */
+	uint64_t	past_term;		/* the highest that it ever told (disk_rollback.c) */
 	uint64_t	past_stored;
 	uint64_t	first;			/* of its log; 0: it has not said */
 	uint64_t	wants;			/* WireGossip; 0: what is behind `stored` */
@@ -321,8 +321,8 @@ struct NodeGroup
 	ChunkNeed	chunks_old;
 	ChunkNeed	chunks_new;
 	uint64_t	cut;			/* first entry that would be kept by keep_bytes */
-	uint64_t	wants;			/* this node gets other tables, and will need the log from this entry on; 0: no (seed.c) */
-	uint64_t	cuts;			/* it would let its log begin here, and may not yet; 0: it may (whole.c) */
+	uint64_t	wants;			/* this node gets other tables, and will need the log from this entry on; 0: no (copy_checkpoint.c) */
+	uint64_t	cuts;			/* it would let its log begin here, and may not yet; 0: it may (donors.c) */
 	NodeSum		sums[NODE_SUMS];	/* ring */
 	uint32_t	n_sums;			/* ever */
 	bool		gossip_due;
@@ -350,7 +350,7 @@ struct NodeGroup
 	NdNodeId	campaign_against;
 	uint32_t	campaigns_left;
 	bool		told_snapshot;
-	bool		told_ahead;		/* a member has committed what this leader lacks (recall.c) */
+	bool		told_ahead;		/* a member has committed what this leader lacks (disk_rollback.c) */
 
 	/* snapshots */
 	Shipment   *shipments;
@@ -383,7 +383,7 @@ struct Node
 	NdStatus	failed;			/* ND_OK while well */
 	bool		changed;		/* tell callbacks.changed at the end of the round */
 
-	/* recall.c */
+	/* disk_rollback.c */
 	bool		recalling;		/* this node takes no part yet */
 	char		failure[400];	/* why `failed`, where the status does not tell; empty: it does */
 	bool		past_changed;	/* what is remembered of others is not stored */
@@ -592,13 +592,13 @@ uint32_t	node__data_groups(const Node *n);	/* here */
 void		node__take_formats(NodePeer *peer, const WireGossip *gossip, NodeGroup *meta);
 void		node__want_formats(const Node *n, WireMeta *m);	/* at the leader of group 0: what the next record says of formats and traits */
 
-/* recall.c */
+/* disk_rollback.c */
 NdStatus	node__read_past(Node *n);	/* at the start, all groups are there */
 void		node__keep_past(Node *n);
 void		node__remember(NodeGroup *g, GroupPeer *p, const WireGossip *gossip);
-void		node__recall_begin(Node *n);
-void		node__recall_ticks(Node *n);
-void		node__recall_peer_up(Node *n, const NodePeer *p);
+void		node__disk_rollback_begin(Node *n);
+void		node__disk_rollback_ticks(Node *n);
+void		node__disk_rollback_peer_up(Node *n, const NodePeer *p);
 void		node__take_recall(Node *n, NdNodeId from, const WireGossip *gossip);
 
 /* orphan.c */
@@ -645,7 +645,7 @@ void		node__ship_peer_up(NodeGroup *g, NdNodeId peer);
 uint64_t	node__ship_floor(const NodeGroup *g);	/* the log is held from behind this entry on; UINT64_MAX: nothing holds it */
 void		node__take_snapshot_ack(NodeGroup *g, NdNodeId from, const WireSnapshotAck *a);
 void		node__free_shipments(NodeGroup *g);
-bool		node__copies(const Node *n);	/* can every member get a copy of another node's tables (seed.h)? */
+bool		node__copies(const Node *n);	/* can every member get a copy of another node's tables (copy_checkpoint.h)? */
 /* Whoever begins with this checkpoint, and chunks from chunk_floor on (0: none), needs the log from behind *index on, which has *term and this configuration. */
 NdStatus	node__log_begin(const NodeGroup *g, uint64_t chunk_floor, uint64_t checkpoint, uint64_t *index, uint64_t *term, RaftConfiguration *c);
 

@@ -46,7 +46,7 @@ void node_peer_up(Node *n, NdNodeId peer, uint32_t incarnation)
 		p->up_tick = n->tick;
 		p->groups_max = 0;		/* it may have less room than in its life before: it says so soon */
 		p->heard_tick = n->tick;
-		node__recall_peer_up(n, p);
+		node__disk_rollback_peer_up(n, p);
 	}
 	/* It may have started anew and forgotten that it led. */
 	for (uint32_t i = 0; i < n->n_groups; i++)
@@ -317,7 +317,7 @@ void node_tick(Node *n)
 	n->tick++;
 	if (n->failed != ND_OK)
 		return;
-	node__recall_ticks(n);
+	node__disk_rollback_ticks(n);
 	for (uint32_t i = 0; i < n->n_active; i++)
 	{
 		NodeGroup  *g = n->active[i];

@@ -5,9 +5,9 @@
  *   - the tables do not hold durably, or that stands above the durable checkpoint (a restart needs it),
  *   - a TXN still to come names as its chunk, or one that is certified and not yet durable in the tables: a crash applies it again,
  *   - is an EPOCH of a transaction that the sequencer's durable checkpoint has unfinished: its parts stand there,
- *   - some member has not stored as committed, as long as not all members can get a copy of another node's tables (seed.h): there is no other way for it,
+ *   - some member has not stored as committed, as long as not all members can get a copy of another node's tables (copy_checkpoint.h): there is no other way for it,
  *   - stands behind a snapshot that is under way to a member, or behind the seed for which this node waits,
- *   - some voter lacks, and the cluster has not given up: others are to be copied from those who have all (whole.c),
+ *   - some voter lacks, and the cluster has not given up: others are to be copied from those who have all (donors.c),
  *   - is among the newest keep_bytes of the files, of all groups together.
  * Group 0 is never cut, but written anew.
  *
@@ -21,7 +21,7 @@
 #include <string.h>
 
 #include "retention.h"
-#include "whole.h"
+#include "donors.h"
 
 #define HOLD_BYTES_LEAST (UINT64_C(1) << 30)
 

@@ -7,7 +7,7 @@
  */
 #include "damage.h"
 
-#include "role.h"
+#include "util/process_mode.h"
 #include "shmem.h"
 
 #include <unistd.h>

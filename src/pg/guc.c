@@ -4,11 +4,11 @@
  * Invariant: a setting that sizes shared memory or that the raft worker reads once is PGC_POSTMASTER; nothing here changes what replicas decide.
  */
 #include "nodedb.h"
-#include "lease_clock.h"
-#include "listen.h"
+#include "util/lease_clock.h"
+#include "listen_address.h"
 
 #include "stop_event.h"
-#include "strikes.h"
+#include "voided.h"
 #include "transaction_limits.h"
 
 #include <limits.h>
@@ -65,7 +65,7 @@ check_idempotency_key(char **value, void **extra, GucSource source)
 static bool
 check_addresses(char **value, void **extra, GucSource source)
 {
-	char	   *trouble = *value != NULL ? listen_trouble_list(*value) : NULL;
+	char	   *trouble = *value != NULL ? listen_address_problem_list(*value) : NULL;
 
 	if (trouble != NULL)
 		GUC_check_errdetail("%s.", trouble);

@@ -27,14 +27,14 @@
  *     session/session.c        locks, isolation level, who was told to give way (Start); releases unused row locks (Run)
  *     session/read.c           waits for what the statement has to see, and renews its snapshot (Start, Run)
  *   object_access: each looks at what has happened, after the one inside it
- *     retry/retry.c, largeobject/capture.c, others, ddl/keep.c, ddl/touched.c, sequence/utility.c, session/read.c
+ *     retry/retry.c, largeobject/capture.c, others, ddl/protect.c, ddl/touched.c, sequence/utility.c, session/read.c
  *   planner, needs_fmgr
  *     sequence/rewrite.c       calls of nextval() and its like become the cluster's
  *   needs_fmgr, fmgr, object_access
- *     rights_check.c           refuses to run users' code with nodedb's privileges
+ *     util/rights_check.c           refuses to run users' code with nodedb's privileges
  *   ClientAuthentication
  *     session/start.c          nobody is let in to tables that are behind
- *     stream/walsender.c       who sends changes says of his positions whose they are
+ *     decoding/walsender.c       who sends changes says of his positions whose they are
  *   emit_log
  *     session/session.c        an error that the guard has caused says so, a deadlock across nodes too
  *
@@ -44,10 +44,10 @@
 
 #include "advisory/advisory.h"
 #include "apply/maintenance.h"
-#include "background.h"
+#include "shared/background.h"
 #include "bulk.h"
 #include "capture/parallel_reads.h"
-#include "chores.h"
+#include "housekeeping.h"
 #include "compare/compare.h"
 #include "damage.h"
 #include "copy/copy.h"
@@ -56,21 +56,21 @@
 #include "deprecated.h"
 #include "health.h"
 #include "largeobject/largeobject.h"
-#include "lock_sessions.h"
+#include "shared/lock_sessions.h"
 #include "locks/owner.h"
-#include "notifications.h"
+#include "shared/notifications.h"
 #include "notify/notify.h"
 #include "retry/retry.h"
-#include "rights.h"
-#include "rounds.h"
+#include "util/rights.h"
+#include "shared/read_index.h"
 #include "sequence/sequence.h"
 #include "session/foreign.h"
 #include "session/session.h"
 #include "shards/online.h"
 #include "shmem.h"
 #include "stop_event.h"
-#include "stream/stream.h"
-#include "strikes.h"
+#include "decoding/decoding.h"
+#include "voided.h"
 
 #include "fmgr.h"
 #include "miscadmin.h"
@@ -83,7 +83,7 @@ void		_PG_init(void);
 static const ShmemModule modules[] = {
 	{retry_limits_size, retry_limits_init},
 	{bulk_shmem_size, bulk_shmem_init},
-	{strikes_shmem_size, strikes_shmem_init},
+	{voided_shmem_size, voided_shmem_init},
 	{ddl_shards_shmem_size, ddl_shards_shmem_init},
 	{maintenance_shmem_size, maintenance_shmem_init},
 	{stop_event_shmem_size, stop_event_shmem_init},
@@ -93,7 +93,7 @@ static const ShmemModule modules[] = {
 	{notifications_shmem_size, notifications_shmem_init},
 	{copy_shmem_size, copy_shmem_init},
 	{parallel_reads_shmem_size, parallel_reads_shmem_init},
-	{rounds_shmem_size, rounds_shmem_init},
+	{read_index_shmem_size, read_index_shmem_init},
 	{compare_shmem_size, compare_shmem_init},
 	{damage_shmem_size, damage_shmem_init},
 	{slots_shmem_size, slots_shmem_init},
@@ -143,12 +143,12 @@ _PG_init(void)
 	lock_owner_guc_init();
 	notify_guc_init();
 	compare_guc_init();
-	stream_guc_init();
+	decoding_guc_init();
 	nodedb_guc_init();
 	nodedb_shmem_init(modules, install_outer_hooks);
 	install_inner_hooks();
-	chores_register();
-	keeper_register();
+	housekeeping_register();
+	slot_sync_register();
 	background_register("nodedb raft worker", "nodedb_worker", "nodedb_raft_worker_main", false);
 
 	/* This must come last, because it discards the configured values of settings that are not defined yet. */

@@ -2,7 +2,7 @@
  * internal.c: queries of nodedb itself on its own tables, inside of a user's transaction.
  *
  * Invariants:
- * 1. They run as rights.h says: as the superuser that initdb made, and nothing that the user made is called with those rights.
+ * 1. They run as util/rights.h says: as the superuser that initdb made, and nothing that the user made is called with those rights.
  * 2. They read what this node has applied, without waiting, and do not settle the snapshot of the transaction around them: what they decide by is
  *    certified, or this transaction's own.
  * 3. After an error the (sub)transaction's abort puts role and settings back.

@@ -4,7 +4,7 @@
 #ifndef NODEDB_INTERNAL_H
 #define NODEDB_INTERNAL_H
 
-#include "rights.h"
+#include "util/rights.h"
 
 /*
  * Run queries connected to SPI, with a superuser's rights, reading what is applied here. What is

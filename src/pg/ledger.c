@@ -6,7 +6,7 @@
  * the commits a crash leaves, the highest row left is right.
  */
 #include "ledger.h"
-#include "strikes.h"
+#include "voided.h"
 
 #include "shmem.h"
 #include "wal_mark.h"
@@ -55,7 +55,7 @@ void ledger_insert(NdGroupId group, uint64 index)
 void ledger_insert_passed(uint64 ticket, uint32 honoured)
 {
 	const NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
-	int32 base = strikes_name_ticket(ticket) ? 0 : -LEDGER_FOLLOWED;
+	int32 base = voided_name_ticket(ticket) ? 0 : -LEDGER_FOLLOWED;
 
 	for (uint32 i = 0; i < t->n_parts; i++)
 		insert(base - (int32) ticket_part(t, i)->group, ticket_part(t, i)->index);
@@ -67,7 +67,7 @@ static void load_passed(int32 group, uint64 index)
 	NodedbStrikes *s = nodedb_strikes;
 
 	if (group == LEDGER_HONOURED)
-		pg_atomic_write_u32(&s->honoured, Max(strikes_honoured(), (uint32) index));
+		pg_atomic_write_u32(&s->honoured, Max(voided_honoured(), (uint32) index));
 	else if (group > -LEDGER_FOLLOWED && s->n_loaded < DISPUTE_STRIKES_MAX)
 		s->loaded[s->n_loaded++] = (DisputePart){.group = (NdGroupId) -group, .index = index};
 }

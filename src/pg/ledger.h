@@ -9,7 +9,7 @@
 #include "nodedb.h"
 
 /*
- * Entries that this node has passed over (strikes.h) have rows with negative groups, which the first release neither reads nor prunes: -g for one that is struck, -g -
+ * Entries that this node has passed over (voided.h) have rows with negative groups, which the first release neither reads nor prunes: -g for one that is struck, -g -
  * LEDGER_FOLLOWED for one that was built on such a one. LEDGER_HONOURED: how many strikes were honoured, the highest counts.
  */
 #define LEDGER_FOLLOWED 1000

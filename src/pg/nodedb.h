@@ -18,7 +18,7 @@ typedef enum ReadConsistency
 	READ_SESSION,
 	READ_BOUNDED,				/* and what comes behind it: it depends on other nodes */
 	READ_STRONG,				/* and what comes behind it: by asking a majority */
-	READ_LEASED,				/* ... if this node has no lease (rounds.h) */
+	READ_LEASED,				/* ... if this node has no lease (shared/read_index.h) */
 	READ_FENCED
 } ReadConsistency;
 

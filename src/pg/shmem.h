@@ -207,7 +207,7 @@ typedef struct NodedbCommand
 	char		name[ND_NAME_MAX];
 	char		address[ND_ADDRESS_MAX];	/* seed for JOIN */
 	char		token[256];
-	char		traits[WIRE_TRAITS_MAX];	/* INIT, JOIN: this server's (traits.h) */
+	char		traits[WIRE_TRAITS_MAX];	/* INIT, JOIN: this server's (shared/node_properties.h) */
 	/* answer */
 	pg_atomic_uint32 done;
 	NdStatus	status;
@@ -265,7 +265,7 @@ typedef struct NodedbShared
 	char		applying_table[NAMEDATALEN];
 	ConditionVariable applied_cv;	/* the watermark of some group moved */
 
-	slock_t		read_lock;		/* of rounds.c; start_index of the groups; who is applier and who is guard */
+	slock_t		read_lock;		/* of shared/read_index.c; start_index of the groups; who is applier and who is guard */
 	pg_atomic_uint32 caught_up;	/* raft worker: since its start this server has shown every group's start_index (session/start.c) */
 
 	/* applier asks the raft worker where an entry stands */
@@ -303,7 +303,7 @@ typedef struct NodedbShared
 	NodeGroupStatus sequencer;	/* under status_lock, as the next */
 	uint32		n_reservations;	/* raft worker, under status_lock: the first of each group, owners before those who wait */
 	NodedbReservation reservations[SHOWN_RESERVATIONS];
-	char		traits[WIRE_TRAITS_MAX];	/* lease worker: what must be equal on all nodes, as it is here (traits.h); empty: not known yet */
+	char		traits[WIRE_TRAITS_MAX];	/* lease worker: what must be equal on all nodes, as it is here (shared/node_properties.h); empty: not known yet */
 	char		cluster_traits[WIRE_TRAITS_MAX];	/* ... and as the cluster has it; empty: not known */
 	NdNodeId	newest_member;	/* node_newest_member() */
 	uint32		n_members;

@@ -4,7 +4,7 @@
 #include "wal_mark.h"
 
 #include "placement.h"
-#include "position.h"
+#include "util/position.h"
 
 #include "access/xlog.h"
 #include "access/xlog_internal.h"

@@ -19,7 +19,7 @@ extern void wal_mark(NdGroupId group, uint64 index);
 extern bool wal_mark_read(XLogReaderState *reader, NdGroupId *group, uint64 *index);
 
 /*
- * Positions of the log (position.h) need some WAL for each entry. A commit has more than that, but there are
+ * Positions of the log (util/position.h) need some WAL for each entry. A commit has more than that, but there are
  * entries without one: then another segment is begun, which makes up for 262,144 of them.
  */
 extern bool wal_is_long_enough(uint64 index);

@@ -7,7 +7,7 @@
  * delivered once and in order; each core is consistent in itself or frozen with a reason; the store never fails, and opens again after every
  * crash. What does not hold: peers that are authenticated are believed, so lies of theirs may freeze or stop a group, or elect two leaders.
  */
-#include "../../src/node/seed.h"
+#include "../../src/node/copy_checkpoint.h"
 #include "../sim/memvfs.h"
 
 #include "fuzz.h"

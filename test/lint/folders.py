@@ -1,10 +1,17 @@
-"""Who may include whom below src/pg. Its own files are for everybody, and use no folder."""
+"""Check the direction of includes below src/pg.
+
+The three lowest layers are util/, the files in src/pg itself, and shared/. Every other folder may
+use all three, and the folders that MAY_USE lists for it.
+"""
 import glob
 import os
 import re
 
+BASE_LAYERS = ["util", "", "shared"]
 MAY_USE = {
+    "util": set(),
     "": set(),
+    "shared": set(),
     "capture": set(),
     "locks": {"capture"},
     "session": {"locks", "capture"},
@@ -21,12 +28,17 @@ MAY_USE = {
     "apply": {"compare", "ddl", "largeobject", "sequence", "session", "locks", "capture"},
     "repair": {"apply", "compare"},
     "copy": set(),
-    "stream": set(),
+    "decoding": set(),
     "raft_worker": {"copy", "locks"},
     "admin": {"compare", "copy", "ddl", "session", "locks", "capture"},
 }
 # What puts the modules together.
-ABOVE_ALL = {"src/pg/init.c", "src/pg/chores.c"}
+ABOVE_ALL = {"src/pg/init.c", "src/pg/housekeeping.c"}
+BELOW_ALL = {"src/pg/compat.h", "src/pg/nodedb.h"}
+
+
+def layers_below(folder):
+    return set(BASE_LAYERS[:BASE_LAYERS.index(folder)] if folder in BASE_LAYERS else BASE_LAYERS)
 
 
 def has_a_cycle(may_use):
@@ -55,5 +67,6 @@ def folders_of_pg_point_down():
             if ".." in name:
                 yield "%s includes %s: name it from src/pg" % (path, name)
             elif (os.path.exists(found) and path not in ABOVE_ALL
-                  and target not in MAY_USE[folder] | {folder, ""}):
+                  and target not in MAY_USE[folder] | layers_below(folder) | {folder}
+                  and found not in BELOW_ALL):
                 yield "%s includes %s" % (path, name)

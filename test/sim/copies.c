@@ -1,5 +1,5 @@
 /*
- * copies.c: a host gets a copy of another host's tables, as servers do (src/node/seed.h): when its
+ * copies.c: a host gets a copy of another host's tables, as servers do (src/node/copy_checkpoint.h): when its
  * node wants one, or when somebody wants it to be rebuilt.
  *
  * D is the host that gets the copy, A the one that is copied. What A's tables hold comes in one moment,

@@ -1,6 +1,6 @@
 /*
  * past.c: a whole server is put back to an earlier moment: log, identity and tables in order, only
- * older (src/node/recall.c).
+ * older (src/node/disk_rollback.c).
  *
  * In some runs the disk of one host is copied during the chaos. When all has healed and the cluster
  * has settled, that host gets the copy back; in half of them all others have been started anew just

@@ -13,7 +13,7 @@
 #ifndef ND_SIM_H
 #define ND_SIM_H
 
-#include "../../src/node/seed.h"
+#include "../../src/node/copy_checkpoint.h"
 #include "lock_model.h"
 #include "memvfs.h"
 

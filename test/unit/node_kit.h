@@ -14,7 +14,7 @@
 
 #include "../../src/core/base/mutant.h"
 #include "../../src/node/address.h"
-#include "../../src/node/seed.h"
+#include "../../src/node/copy_checkpoint.h"
 #include "../../src/transport/loopback.h"
 #include "../sim/memvfs.h"
 
@@ -101,7 +101,7 @@ void		kit_stop(Kit *k, NdNodeId id, bool crash);
 
 /* Hosts whose nodes can get a copy of each other's tables: of a kit without running nodes, or from their next starts on. */
 void		kit_with_copies(Kit *k);
-/* `to` gets a copy of the tables of `from`, as servers do it (seed.h): KitNode.applied stands for them. Both run, and do again. */
+/* `to` gets a copy of the tables of `from`, as servers do it (copy_checkpoint.h): KitNode.applied stands for them. Both run, and do again. */
 void		kit_copy(Kit *k, NdNodeId from, NdNodeId to);
 NdStatus	kit_seed(Kit *k, NdNodeId from, NdGroupId group, NdBuf *out);	/* node_seed(), until it is done */
 void		kit_plant(Kit *k, NdNodeId at, const NdBuf *seed, uint64_t applied);	/* at a node that is open and not started */

@@ -1,6 +1,6 @@
 /*
  * test_node_seed.c: a member gets a copy of another one's tables, and the log that fits them
- * (src/node/seed.h): seeds, holds, planting, and what may be there when it is done.
+ * (src/node/copy_checkpoint.h): seeds, holds, planting, and what may be there when it is done.
  */
 #include "node_kit.h"
 

@@ -44,7 +44,7 @@ typedef enum WireFormat
 	WIRE_FORMAT_SEQUENCER_ENTRY = 4,
 	WIRE_FORMAT_META = 5,		/* the meta record of group 0 */
 	WIRE_FORMAT_MEMBER = 6,		/* a member's context there */
-	WIRE_FORMAT_COPY = 7,		/* seeds, for nodes whose tables are replaced by a copy of another's (src/node/seed.h); 0: its host cannot do that */
+	WIRE_FORMAT_COPY = 7,		/* seeds, for nodes whose tables are replaced by a copy of another's (src/node/copy_checkpoint.h); 0: its host cannot do that */
 	WIRE_FORMAT_LEASE = 8,		/* promises to leaders (src/core/raft/lease.c); 0: its host has no clock for them, or its version does not know them */
 	WIRE_FORMAT_ROWS = 9,		/* records of rows in an entry's body, which only hosts read; 0: those of version 0.5 */
 	WIRE_FORMAT_LOCKS = 10,		/* messages about row and table locks; 0: its host takes no part in them */
@@ -129,16 +129,16 @@ typedef struct WireGossip
 	WireFormats formats;		/* beside groups_max; otherwise nobody looks at them */
 	const char *traits;			/* likewise; NULL or empty: it has not said. Valid during the call */
 	uint64_t	term;			/* the sender's hard state was durable in it */
-	/* Of group 0, src/node/recall.c. */
+	/* Of group 0, src/node/disk_rollback.c. */
 	bool		recall;			/* what do you remember of me? */
 	bool		recalls;		/* that is: */
 	const uint64_t *recalled;	/* fours: group, term, stored, acked; valid during the call */
 	uint32_t	n_recalled;		/* numbers */
-	/* Of data groups, src/node/seed.h. */
+	/* Of data groups, src/node/copy_checkpoint.h. */
 	uint64_t	first;			/* the sender's log begins with this entry; 0: it does not say */
 	uint64_t	wants;			/* not 0: the sender will need the log from this entry on, whatever `stored` says, and wants to hear that others keep it */
 	uint64_t	held;			/* the answer, to that node alone: its `wants`, which was heard */
-	uint64_t	cuts;			/* not 0: the sender would let its log begin here, and some voter lacks what is before (src/node/whole.c) */
+	uint64_t	cuts;			/* not 0: the sender would let its log begin here, and some voter lacks what is before (src/node/donors.c) */
 } WireGossip;
 
 typedef struct WireSleep

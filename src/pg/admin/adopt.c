@@ -9,7 +9,7 @@
 #include "admin/command.h"
 
 #include "internal.h"
-#include "traits.h"
+#include "shared/node_properties.h"
 
 #include "access/xlog.h"
 #include "executor/spi.h"
@@ -82,6 +82,6 @@ Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 						errmsg("this database never was a node's of a cluster"),
 						errhint("Call nodedb.init_cluster() to found a cluster.")));
 	command_fill_name(c, fcinfo, 0);
-	traits_read(c->traits);
+	node_properties_read(c->traits);
 	PG_RETURN_TEXT_P(cstring_to_text(command_wait(c, COMMAND_ADOPT)));
 }

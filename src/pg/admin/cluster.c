@@ -10,7 +10,7 @@
 #include "session/session.h"
 #include "internal.h"
 #include "shmem.h"
-#include "traits.h"
+#include "shared/node_properties.h"
 
 #include "access/xact.h"
 #include "commands/dbcommands.h"
@@ -195,7 +195,7 @@ nodedb_init_cluster(PG_FUNCTION_ARGS)
 	c = command_begin();
 	command_fill_name(c, fcinfo, 0);
 	c->data_groups = groups;
-	traits_read(c->traits);
+	node_properties_read(c->traits);
 	token = command_wait(c, COMMAND_INIT);
 	if (PG_ARGISNULL(2) || PG_GETARG_BOOL(2))
 		set_default_access_method();
@@ -230,7 +230,7 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 	copy_text(c->token, sizeof(c->token), PG_GETARG_TEXT_PP(1), "the token");
 	/* scripts before 0.3 have no such argument */
 	c->node = PG_NARGS() > 4 && !PG_ARGISNULL(4) ? (NdNodeId) PG_GETARG_INT32(4) : 0;
-	traits_read(c->traits);
+	node_properties_read(c->traits);
 	(void) command_wait(c, COMMAND_JOIN);
 	if (PG_ARGISNULL(3) || PG_GETARG_BOOL(3))
 		set_default_access_method();

@@ -9,7 +9,7 @@
 
 #define TABLES_SHOWN 10
 
-bool trouble_damaged_tables(Trouble *t)
+bool diagnose_damaged_tables(Trouble *t)
 {
 	int count = damage_table_count();
 

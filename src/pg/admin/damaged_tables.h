@@ -4,10 +4,10 @@
 #ifndef NODEDB_DAMAGED_TABLES_H
 #define NODEDB_DAMAGED_TABLES_H
 
-#include "trouble.h"
+#include "diagnose.h"
 
-/* For trouble_all(): this node has tables that are out of service. */
-extern bool trouble_damaged_tables(Trouble *t);
+/* For diagnose_all(): this node has tables that are out of service. */
+extern bool diagnose_damaged_tables(Trouble *t);
 
 /* Append the differing tables of all nodes to a StringInfo. Call through session_internal(). */
 extern void damaged_tables_show(void *out);

@@ -1,14 +1,14 @@
 /*
- * restore_point.c: nodedb.restore_point(name) (restore_point.h has the argument).
+ * restore_point.c: nodedb.restore_point(name) (shared/restore_point.h has the argument).
  *
  * LOCK TABLE is what gives the transaction a part in every data group (capture/parts.h). The table is
  * touched by nothing else, so nobody waits.
  */
-#include "restore_point.h"
+#include "shared/restore_point.h"
 
 #include "internal.h"
 #include "session/session.h"
-#include "traits.h"
+#include "shared/node_properties.h"
 
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -57,7 +57,7 @@ Datum nodedb_restore_point(PG_FUNCTION_ARGS)
 						errmsg("WAL level not sufficient for creating a restore point"),
 						errhint("wal_level must be set to \"replica\" or \"logical\" at server "
 								"start.")));
-	if (!traits_extension_everywhere())
+	if (!node_properties_extension_everywhere())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("not all nodes have the same version of extension nodedb"),

@@ -1,7 +1,7 @@
 /*
  * status.c: nodedb.status(), the state of this node and its cluster for people.
  *
- * The first line is the truth about this node: the worst of its troubles (trouble.h), or that it
+ * The first line is the truth about this node: the worst of its troubles (diagnose.h), or that it
  * runs. Then come what that means and what to type, the nodes, and the groups.
  */
 #include "nodedb.h"
@@ -11,7 +11,7 @@
 #include "internal.h"
 #include "ledger.h"
 #include "membership.h"
-#include "trouble.h"
+#include "diagnose.h"
 #include "views.h"
 
 #include "catalog/pg_authid.h"
@@ -42,7 +42,7 @@ static void show_node(StringInfo out)
 	NodedbShared *s = nodedb_shared;
 	MemberState state = (MemberState) pg_atomic_read_u32(&s->member_state);
 	Trouble troubles[TROUBLES_ALL];
-	int n = trouble_all(troubles);
+	int n = diagnose_all(troubles);
 
 	appendStringInfo(out, "node %u \"%s\" of cluster %016llx: ", s->self, name_of(s->self),
 					 (unsigned long long) s->cluster_id);

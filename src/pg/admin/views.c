@@ -4,10 +4,10 @@
 #include "nodedb.h"
 
 #include "compare/compare.h"
-#include "rounds.h"
+#include "shared/read_index.h"
 #include "wait.h"
 #include "shmem.h"
-#include "trouble.h"
+#include "diagnose.h"
 #include "views.h"
 
 #include "catalog/pg_authid.h"
@@ -221,7 +221,7 @@ nodedb_show_metrics(PG_FUNCTION_ARGS)
 			{"nodedb_apply_retries_total", pg_atomic_read_u64(&s->apply_retries), "batches that the applier rolled back and tried again"},
 			{"nodedb_bulk_applied_total", pg_atomic_read_u64(&s->bulk_applied), "large transactions of other nodes that were replayed ahead of their turn"},
 			{"nodedb_bulk_given_up_total", pg_atomic_read_u64(&s->bulk_given_up), "large transactions that were begun ahead of their turn and did not commit, or gave way"},
-			{"nodedb_read_rounds_total", rounds_count(), "times that this node has asked for read indexes, each for all sessions that waited"},
+			{"nodedb_read_rounds_total", read_index_count(), "times that this node has asked for read indexes, each for all sessions that waited"},
 			{"nodedb_scrub_rounds_total", pg_atomic_read_u64(&s->scrub_rounds), "times that the whole log was read again and verified"},
 			{"nodedb_scrub_bytes_total", pg_atomic_read_u64(&s->scrub_bytes), "bytes of the log that were read again and verified"},
 			{"nodedb_log_damages_total", pg_atomic_read_u64(&s->log_damages), "damaged places found in the log; the server log names file and offset"},

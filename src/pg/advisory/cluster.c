@@ -16,7 +16,7 @@
  */
 #include "advisory_internal.h"
 
-#include "lock_sessions.h"
+#include "shared/lock_sessions.h"
 #include "locks/waiting.h"
 #include "node/locks.h"
 #include "session/commit.h"

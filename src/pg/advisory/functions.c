@@ -4,7 +4,7 @@
  */
 #include "advisory_internal.h"
 
-#include "lock_sessions.h"
+#include "shared/lock_sessions.h"
 #include "shmem.h"
 
 #include "access/parallel.h"

@@ -21,11 +21,11 @@
 #include "bulk.h"
 #include "ledger.h"
 #include "lock_space.h"
-#include "notifications.h"
+#include "shared/notifications.h"
 #include "replay.h"
 #include "ddl/ddl.h"
-#include "strikes.h"
-#include "background.h"
+#include "voided.h"
+#include "shared/background.h"
 
 #include "shmem.h"
 #include "stop_event.h"
@@ -69,7 +69,7 @@ static struct
 static NodedbPart at_part;
 static TxnId at_txn;
 
-/* A ticket that is struck (strikes.h): the next transaction passes over it. 0: none. */
+/* A ticket that is struck (voided.h): the next transaction passes over it. 0: none. */
 static uint64 struck_ticket = 0;
 static bool newly_struck = false;
 static uint64 at_ticket;		/* being replayed */
@@ -160,7 +160,7 @@ apply_part(const NodedbPart *part, ApplyTables *tables)
 	at_txn = reader.header.txn;
 	PG_TRY();
 	{
-		if (strikes_cover(part->group, part->index, reader.header.base, reader.header.honours))
+		if (voided_cover(part->group, part->index, reader.header.base, reader.header.honours))
 		{
 			struck_ticket = at_ticket;
 			newly_struck = true;
@@ -219,7 +219,7 @@ xact_callback(XactEvent event, void *arg)
 
 		batch.n = 0;
 		if (batch.passes)
-			strikes_pass(first, batch.honoured);
+			voided_pass(first, batch.honoured);
 		pg_atomic_fetch_add_u64(&nodedb_shared->commits_applied, n);
 		notifications_publish();
 		nodedb_advance(first, n);
@@ -271,13 +271,13 @@ pass_over(uint64 ticket)
 
 	if (!wait_turn(ticket))
 		return;
-	/* Who holds one does not honour others: the raft worker is about to say so (strikes.h, invariant 3). */
-	if (strikes_held(&held))
+	/* Who holds one does not honour others: the raft worker is about to say so (voided.h, invariant 3). */
+	if (voided_held(&held))
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("this node holds what is struck")));
 	StartTransactionCommand();
 	batch.first = ticket;
 	batch.passes = true;
-	batch.honoured = strikes_count() > 0 ? nodedb_strikes->strikes[strikes_count() - 1].number : 0;
+	batch.honoured = voided_count() > 0 ? nodedb_strikes->strikes[voided_count() - 1].number : 0;
 	ledger_insert_passed(ticket, batch.honoured);
 	ledger_insert_tickets(ticket, 1);
 	commit_batch(ticket, 1);
@@ -557,7 +557,7 @@ apply_or_recover(uint64 first, uint32 n, MemoryContext context)
 		if (retry.tries > 0)
 		{
 			show_standing(NULL, NULL);
-			ddl_in_the_way_forget();
+			ddl_local_conflicts_forget();
 			pg_atomic_write_u32(&nodedb_strikes->waits_for_mending, 0);
 		}
 		retry.tries = 0;
@@ -589,14 +589,14 @@ is_struck(uint64 ticket)
 	const NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
 	bool		struck = false;
 
-	for (uint32 i = 0; strikes_count() > 0 && !struck && i < t->n_parts; i++)
+	for (uint32 i = 0; voided_count() > 0 && !struck && i < t->n_parts; i++)
 	{
 		const NodedbPart *part = ticket_part(t, i);
 		NdBuf		payload;
 		EntryHeader header;
 
 		replay_read(part->position, part->group, part->entry, part->term, &payload, &header);
-		struck = strikes_cover(part->group, part->index, header.base, header.honours);
+		struck = voided_cover(part->group, part->index, header.base, header.honours);
 		nd_buf_free(&payload);
 	}
 	return struck;

@@ -17,7 +17,7 @@
 #include "access/xact.h"
 #include "ddl/ddl.h"
 #include "miscadmin.h"
-#include "notifications.h"
+#include "shared/notifications.h"
 #include "storage/lmgr.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"

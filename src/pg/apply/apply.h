@@ -8,7 +8,7 @@
 #define NODEDB_APPLY_H
 
 #include "nodedb.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "lib/stringinfo.h"
 
 /* Append the next piece of the body to buf; false at the end. Pieces cut records anywhere. */

@@ -9,7 +9,7 @@
 #include "access/genam.h"
 #include "access/skey.h"
 #include "executor/executor.h"
-#include "rights.h"
+#include "util/rights.h"
 #include "apply.h"
 #include "capture/writeset_internal.h"
 

@@ -17,8 +17,8 @@
 #include "capture/content.h"
 #include "compare/compare.h"
 #include "damage.h"
-#include "subtransaction.h"
-#include "traits.h"
+#include "util/subtransaction.h"
+#include "shared/node_properties.h"
 
 #include "access/heapam.h"
 #include "access/tableam.h"
@@ -221,7 +221,7 @@ static void take_out_of_service(const ApplyTable *table)
 {
 	if (!range_is_comparable(RelationGetRelid(table->rel)) ||
 		!OidIsValid(get_relname_relid("repairs", nodedb_schema_oid())) ||
-		!traits_agree(TRAIT_EXTENSION))
+		!node_properties_agree(TRAIT_EXTENSION))
 		return;
 	damage_add(RelationGetRelid(table->rel), quote_qualified_identifier(table->schema, table->name),
 			   "A row is missing that the other nodes have changed.");

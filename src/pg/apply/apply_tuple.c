@@ -13,7 +13,7 @@
 #include "capture/lock_chain.h"
 #include "compare/compare.h"
 #include "largeobject/largeobject.h"
-#include "restore_point.h"
+#include "shared/restore_point.h"
 #include "sequence/sequence.h"
 
 #include "access/heapam.h"

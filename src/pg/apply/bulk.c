@@ -39,12 +39,12 @@
  */
 #include "bulk.h"
 #include "ledger.h"
-#include "notifications.h"
+#include "shared/notifications.h"
 #include "replay.h"
 
 #include "stop_event.h"
 #include "apply.h"
-#include "background.h"
+#include "shared/background.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"

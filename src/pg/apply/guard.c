@@ -20,11 +20,11 @@
 #include "bulk.h"
 #include "kick.h"
 #include "lending.h"
-#include "line.h"
+#include "idle_ddl.h"
 #include "maintenance.h"
 #include "walwriter.h"
 
-#include "activity.h"
+#include "util/activity.h"
 #include "shmem.h"
 #include "wait.h"
 #include "wait_graph.h"
@@ -426,7 +426,7 @@ nodedb_guard_main(Datum arg)
 		}
 		follow_durability();
 		walwriter_mind();
-		line_watch();
+		idle_ddl_watch();
 		idle_ms = wait_graph_serve(IDLE_MS);
 		sleep = attentive == 0;
 		if (sleep)

@@ -3,7 +3,7 @@
  */
 #include "replay.h"
 
-#include "rights.h"
+#include "util/rights.h"
 #include "apply.h"
 
 #include "executor/executor.h"

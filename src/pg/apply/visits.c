@@ -19,13 +19,13 @@
 
 #include "lending.h"
 
-#include "background.h"
+#include "shared/background.h"
 #include "ddl/ddl.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
 #include "scope.h"
 #include "shmem.h"
-#include "subtransaction.h"
+#include "util/subtransaction.h"
 
 #include "access/xact.h"
 #include "catalog/namespace.h"

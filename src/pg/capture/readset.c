@@ -6,9 +6,9 @@
 #include "writeset_internal.h"
 #include "readset.h"
 
-#include "own_table.h"
+#include "util/own_table.h"
 #include "parallel_reads.h"
-#include "role.h"
+#include "util/process_mode.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"

@@ -15,7 +15,7 @@
 
 #include "lock_chain.h"
 #include "placement.h"
-#include "rights.h"
+#include "util/rights.h"
 #include "shmem.h"
 
 #include "access/htup_details.h"

@@ -100,13 +100,13 @@ extern void compare_note_difference(void);
 
 /* ---- inside of this folder, and for repair/ ---- */
 
-/* turn.c: the lease worker looks whether a round is due. */
+/* snapshot.c: the lease worker looks whether a round is due. */
 extern void compare_wake(void *arg);
-/* turn.c: every node's reader gets a snapshot now, in the turn of the transaction with this number. */
+/* snapshot.c: every node's reader gets a snapshot now, in the turn of the transaction with this number. */
 extern void compare_turn(uint64 number, const CompareTold *told);
-/* turn.c: give the reader a moment to take its snapshot for this turn. False: it did not. */
+/* snapshot.c: give the reader a moment to take its snapshot for this turn. False: it did not. */
 extern bool compare_wait_for_snapshot(uint64 turn);
-/* turn.c: have the reader started, if it is not running. */
+/* snapshot.c: have the reader started, if it is not running. */
 extern void compare_want_reader(void);
 
 /*

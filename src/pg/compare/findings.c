@@ -4,7 +4,7 @@
  */
 #include "compare/compare.h"
 
-#include "background.h"
+#include "shared/background.h"
 #include "shmem.h"
 
 #include "catalog/pg_type.h"

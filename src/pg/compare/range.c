@@ -18,7 +18,7 @@
 
 #include "capture/content.h"
 #include "internal.h"
-#include "subtransaction.h"
+#include "util/subtransaction.h"
 
 #include "access/genam.h"
 #include "access/nbtree.h"

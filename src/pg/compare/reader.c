@@ -13,7 +13,7 @@
  */
 #include "compare/compare.h"
 
-#include "background.h"
+#include "shared/background.h"
 #include "compare/vote.h"
 #include "shmem.h"
 

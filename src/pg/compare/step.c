@@ -11,8 +11,8 @@
  */
 #include "compare/compare.h"
 
-#include "background.h"
-#include "in_turn.h"
+#include "shared/background.h"
+#include "util/commit_action.h"
 #include "shmem.h"
 
 #include "access/relation.h"
@@ -26,7 +26,7 @@
 
 #define RANGE_BYTES_MIN (8 * 1024)
 #define RANGE_BYTES_MAX (256 * 1024)
-#define RANGE_SECONDS 10 /* smaller ranges at a low rate, or the node seems to be gone (mind.c) */
+#define RANGE_SECONDS 10 /* smaller ranges at a low rate, or the node seems to be gone (launcher.c) */
 /* A table without a primary key is one range: none is larger, and at a low rate not even that. */
 #define KEYLESS_BYTES_MIN (512 * 1024)
 #define KEYLESS_BYTES_MAX (64 * 1024 * 1024)
@@ -268,7 +268,7 @@ static void step(void *arg)
 		run("DELETE FROM nodedb.differences WHERE round < (SELECT round - 1 FROM "
 			"nodedb.comparison)",
 			0, NULL, NULL, NULL, SPI_OK_DELETE);
-	in_turn_do(read_ranges, s, false);
+	commit_action_set(read_ranges, s, false);
 }
 
 bool step_take(CompareStep *s)

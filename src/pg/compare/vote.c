@@ -3,13 +3,13 @@
  *
  * A vote takes two transactions. The first writes the question into this node's row of
  * nodedb.votes. The second has a part in every data group, and in its turn each node's reader takes
- * a snapshot, as for a step of a round (turn.c). That snapshot shows the question.
+ * a snapshot, as for a step of a round (snapshot.c). That snapshot shows the question.
  */
 #include "compare/vote.h"
 
-#include "background.h"
-#include "in_turn.h"
-#include "role.h"
+#include "shared/background.h"
+#include "util/commit_action.h"
+#include "util/process_mode.h"
 #include "shmem.h"
 
 #include "catalog/pg_type.h"
@@ -101,7 +101,7 @@ static void start_reading(void *arg)
 	run_sql("LOCK TABLE nodedb.votes IN SHARE ROW EXCLUSIVE MODE", 0, NULL, NULL, NULL);
 	run_sql("UPDATE nodedb.votes SET reading = true WHERE asked_by = $1", 1, (Oid[]){INT4OID},
 			(Datum[]){Int32GetDatum((int32) nodedb_shared->self)}, NULL);
-	in_turn_do(take_snapshot, arg, false);
+	commit_action_set(take_snapshot, arg, false);
 }
 
 void vote_row_applied(TupleTableSlot *row)

@@ -7,7 +7,7 @@
  */
 #include "compare/vote.h"
 
-#include "background.h"
+#include "shared/background.h"
 #include "capture/content.h"
 #include "shmem.h"
 

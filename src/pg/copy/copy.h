@@ -28,7 +28,7 @@
 
 /*
  * Among the tables' files, so that they are here when those are, with the group's number behind
- * it: what the log needs to go on from them (node/seed.h).
+ * it: what the log needs to go on from them (node/copy_checkpoint.h).
  */
 #define COPY_SEED_FILE "global/nodedb_seed_"
 

@@ -13,10 +13,10 @@
 #include "copy/prepare.h"
 
 #include "access/xact.h"
-#include "background.h"
+#include "shared/background.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
-#include "rights.h"
+#include "util/rights.h"
 #include "shmem.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"

@@ -11,7 +11,7 @@
  * 3. ALL says that every piece has come: from then on nobody sends any more.
  */
 #include "copy/receiver.h"
-#include "background.h"
+#include "shared/background.h"
 
 #include <fcntl.h>
 #include <sys/stat.h>

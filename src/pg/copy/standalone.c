@@ -20,7 +20,7 @@
 #include "common/controldata_utils.h"
 #include "libpq/pqsignal.h"
 #include "miscadmin.h"
-#include "rights.h"
+#include "util/rights.h"
 #include "storage/fd.h"
 #include "storage/latch.h"
 #include "utils/builtins.h"

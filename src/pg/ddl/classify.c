@@ -12,7 +12,7 @@
  * 4. Every replicated relation on which the command takes a lock that excludes writers is in `relations`, where it can be known beforehand; the others
  *    get their key when they are touched (touched.c).
  */
-#include "allowed.h"
+#include "privileges.h"
 #include "ddl_internal.h"
 #include "dependents.h"
 #include "roles.h"

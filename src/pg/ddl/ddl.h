@@ -13,7 +13,7 @@ extern void ddl_apply(const char *data, Size len);
 /* _PG_init: the utility hook. */
 extern void ddl_init(void);
 
-/* _PG_init, last: what scripts of pg_dump mean here, and what a node keeps (restore.c, keep.c). */
+/* _PG_init, last: what scripts of pg_dump mean here, and what a node keeps (restore.c, protect.c). */
 extern void ddl_restore_init(void);
 
 /* Tables whose rows travel when the running command ends (rewrite.c); whoever changes a row of one meanwhile asks ddl_rewrite_check(), which refuses it. */
@@ -26,8 +26,8 @@ extern void ddl_rewrite_check(Oid relid);
  */
 extern bool ddl_refills(void);
 
-/* The applier has got past an entry: what its commands were refused for is over (in_the_way.c). */
-extern void ddl_in_the_way_forget(void);
+/* The applier has got past an entry: what its commands were refused for is over (local_conflicts.c). */
+extern void ddl_local_conflicts_forget(void);
 
 /* A replicated command runs, at its origin. */
 extern bool ddl_is_running(void);

@@ -191,12 +191,12 @@ extern void ddl_trust_finish(const DdlTrust *t);
 extern void ddl_schemas_drop(DropStmt *stmt);	/* those stay: they are taken out of the statement */
 extern bool ddl_schemas_create(CreateSchemaStmt *stmt); /* false: it was there, and is replicated from now on */
 
-/* ---- keep.c: what a member needs stays ---- */
+/* ---- protect.c: what a member needs stays ---- */
 /* This server is a node of a cluster, and no extension's script runs. */
 extern bool ddl_is_member(void);
 /* ereports if the command would take from the node what nodedb keeps there; in any database. */
 extern void ddl_keep(Node *stmt);
-extern void ddl_keep_init(void);
+extern void ddl_protect_init(void);
 
 /* ---- matview.c: rows of materialized views travel ---- */
 extern void ddl_matview_rows(DdlCommand *c);
@@ -247,12 +247,12 @@ extern void ddl_record_need_roles(const DdlRecord *r);
 /* ereports when the command stores a setting that some node would not know. */
 extern void ddl_settings_check(Node *stmt);
 
-/* ---- in_the_way.c: on a replica, objects of this node alone that a command collides with ---- */
-typedef struct DdlInTheWay
+/* ---- local_conflicts.c: on a replica, objects of this node alone that a command collides with ---- */
+typedef struct DdlLocalConflicts
 {
 	List	   *holdings;		/* opaque */
 	List	   *retyped;		/* columns whose type the command changes */
-} DdlInTheWay;
+} DdlLocalConflicts;
 
 /* A command that PostgreSQL has refused here. */
 typedef struct DdlRefused
@@ -265,17 +265,17 @@ typedef struct DdlRefused
 } DdlRefused;
 
 /* Before a record is run. Not NULL: what has refused this very command before has to give way. */
-extern const DdlRefused *ddl_in_the_way_begin(DdlInTheWay *t, const DdlRecord *r, uint64 checksum);
+extern const DdlRefused *ddl_local_conflicts_begin(DdlLocalConflicts *t, const DdlRecord *r, uint64 checksum);
 /* For the error that is about to be raised: this object is why. */
 extern void ddl_refused_by(const ObjectAddress *object);
 /* In its error, with its locks held: the last process that was told to end; 0: no session is in the way, as far as is known. */
-extern int	ddl_in_the_way_refused(const DdlInTheWay *t, const DdlRecord *r, int code);
+extern int	ddl_local_conflicts_refused(const DdlLocalConflicts *t, const DdlRecord *r, int code);
 
-/* ---- give_way.c: ... and how permanent ones give way ---- */
+/* ---- local_resolve.c: ... and how permanent ones give way ---- */
 /* Before the command: other names for those that it may want. Behind it: their own again, where they are free. */
-extern List *ddl_give_way_names(Node *stmt, const char *text, const DdlRefused *refused);
-extern void ddl_give_way_names_back(List *renamed);
-extern void ddl_give_way_objects(const DdlRefused *refused);
+extern List *ddl_local_rename(Node *stmt, const char *text, const DdlRefused *refused);
+extern void ddl_local_rename_back(List *renamed);
+extern void ddl_local_resolve(const DdlRefused *refused);
 /* A table or column is about to be dropped; ereports if rows of this node alone would go. */
 extern void ddl_keep_rows(Oid relid, int column, int flags);
 /* Around DROP OWNED: tables of this node alone are not the role's. */

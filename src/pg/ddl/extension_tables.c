@@ -28,7 +28,7 @@
 #include "commands/extension.h"
 #include "commands/seclabel.h"
 #include "placement.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"

@@ -18,7 +18,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "reserve.h"
-#include "forward.h"
+#include "role_relay.h"
 #include "roles.h"
 #include "table_locks.h"
 
@@ -28,7 +28,7 @@
 #include "session/session.h"
 #include "shmem.h"
 #include "stop_event.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/writeset.h"
 
 #include "access/parallel.h"
@@ -433,7 +433,7 @@ is_forwarded(const UtilityCall *call)
 	ddl_roles_notice(call->pstmt->utilityStmt);
 	if (!in_replicated_database())
 		ddl_roles_refuse_owned(call->pstmt->utilityStmt);
-	return ddl_is_forwarded(call->pstmt);
+	return ddl_is_relayed(call->pstmt);
 }
 
 static void
@@ -460,7 +460,7 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 	else if (is_forwarded(&call))
 	{
 		own_copy(&call);
-		ddl_forward(call.pstmt, source, run_forwarded, &call);
+		ddl_role_relay(call.pstmt, source, run_forwarded, &call);
 	}
 	else
 		run(&call);
@@ -485,7 +485,7 @@ ddl_init(void)
 {
 	ddl_touched_init();
 	ddl_concurrent_init();
-	ddl_forward_init();
+	ddl_role_relay_init();
 	prev_process_utility = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;
 }

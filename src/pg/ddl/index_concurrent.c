@@ -26,15 +26,15 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 
-#include "restarts.h"
-#include "rights.h"
+#include "util/restarts.h"
+#include "util/rights.h"
 #include "sequence/sequence.h"
 #include "session/session.h"
 #include "capture/writeset.h"
 #include "locks/shown.h"
 #include "locks/waiting.h"
 #include "wait.h"
-#include "background.h"
+#include "shared/background.h"
 #include "shmem.h"
 #include "stop_event.h"
 

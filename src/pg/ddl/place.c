@@ -25,7 +25,7 @@
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/writeset.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"

@@ -3,11 +3,11 @@
  *
  * A publication that names a table or schema of this node alone is of this node alone, as all are that
  * were made before version 0.4 of the extension. Their names give way to those of all nodes
- * (give_way_names.c).
+ * (local_rename.c).
  *
  * Subscribers ask pg_get_publication_tables() which tables there are. Calls of it become calls of
  * nodedb's function of that name (sequence/rewrite.c), which leaves nodedb's own tables out; their changes
- * are not decoded (own_table.h).
+ * are not decoded (util/own_table.h).
  */
 #include "ddl_internal.h"
 

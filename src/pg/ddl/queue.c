@@ -11,7 +11,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
-#include "line.h"
+#include "queue.h"
 
 #include "locks/tables.h"
 
@@ -29,7 +29,7 @@
 #define ORDINARY_FIELD4 4
 
 LOCKTAG
-line_tag(Oid database)
+ddl_queue_tag(Oid database)
 {
 	LOCKTAG		tag;
 
@@ -38,7 +38,7 @@ line_tag(Oid database)
 }
 
 LOCKTAG
-line_tag_of_ordinary(Oid database)
+ddl_queue_tag_of_ordinary(Oid database)
 {
 	LOCKTAG		tag;
 
@@ -137,8 +137,8 @@ wait_for_earlier(Node *stmt, List *relids)
 static bool
 enter_line(DdlCommand *c, List *relids, bool waits)
 {
-	LOCKTAG		line = line_tag(MyDatabaseId);
-	LOCKTAG		ordinary = line_tag_of_ordinary(MyDatabaseId);
+	LOCKTAG		line = ddl_queue_tag(MyDatabaseId);
+	LOCKTAG		ordinary = ddl_queue_tag_of_ordinary(MyDatabaseId);
 	ResourceOwner owner = CurrentResourceOwner;
 	LockAcquireResult result;
 

@@ -6,14 +6,14 @@
  * 2. It runs as a part of a command: event triggers do not fire, whatever their mode; what they did at the origin travels by itself.
  * 3. What is a matter of the node is not taken over: tablespaces, CONCURRENTLY, checks of function bodies.
  * 4. An error that this node's own objects may cause (a name that is taken, a missing extension) is class 55, which the applier tries again, for ever. What
- *    stands in the way gives way (in_the_way.c); what is missing waits for an administrator. The other nodes go on meanwhile.
+ *    stands in the way gives way (local_conflicts.c); what is missing waits for an administrator. The other nodes go on meanwhile.
  */
 #include "ddl.h"
 #include "ddl_internal.h"
 
-#include "forward.h"
+#include "role_relay.h"
 #include "restriction.h"
-#include "rights.h"
+#include "util/rights.h"
 #include "roles.h"
 
 #include "access/htup_details.h"
@@ -168,10 +168,10 @@ run_command(void *arg)
 	PushActiveSnapshot(GetTransactionSnapshot());
 	if (refused != NULL)
 	{
-		ddl_give_way_objects(refused);
+		ddl_local_resolve(refused);
 		if (refused->by_name)
 			ddl_roles_make_room(pstmt->utilityStmt);
-		renamed = ddl_give_way_names(pstmt->utilityStmt, text, refused);
+		renamed = ddl_local_rename(pstmt->utilityStmt, text, refused);
 	}
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
@@ -185,7 +185,7 @@ run_command(void *arg)
 	if (has_rows)
 		ddl_matview_finish(pstmt->utilityStmt);
 	ddl_shelter_ends(sheltered);
-	ddl_give_way_names_back(renamed);
+	ddl_local_rename_back(renamed);
 	if (ActiveSnapshotSet())
 		PopActiveSnapshot();
 	CommandCounterIncrement();
@@ -322,15 +322,15 @@ void
 ddl_apply(const char *data, Size len)
 {
 	MemoryContext caller = CurrentMemoryContext;
-	DdlInTheWay in_the_way;
+	DdlLocalConflicts in_the_way;
 	const DdlRefused *refused;
 	DdlRecord	r;
 
 	ddl_record_decode(data, len, &r);
-	if (r.kind == DDL_RECORD_COMMAND && ddl_forward_has_run(&r))
+	if (r.kind == DDL_RECORD_COMMAND && ddl_role_relay_has_run(&r))
 		return;
 	ddl_record_need_roles(&r);
-	refused = ddl_in_the_way_begin(&in_the_way, &r, nd_checksum(data, len, 0));
+	refused = ddl_local_conflicts_begin(&in_the_way, &r, nd_checksum(data, len, 0));
 	PG_TRY();
 	{
 		if (r.kind == DDL_RECORD_COMMAND)
@@ -353,7 +353,7 @@ ddl_apply(const char *data, Size len)
 		error = CopyErrorData();
 		if (!can_be_mended(code_of(error)))
 			PG_RE_THROW();
-		ended = ddl_in_the_way_refused(&in_the_way, &r, code_of(error));
+		ended = ddl_local_conflicts_refused(&in_the_way, &r, code_of(error));
 		FlushErrorState();
 		if (ended != 0)
 			ereport(ERROR,

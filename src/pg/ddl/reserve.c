@@ -9,7 +9,7 @@
  * 1. Nothing has run yet: failing to get the keys, and trying again, is invisible.
  * 2. Groups are asked in ascending order by everybody, so nobody waits in a circle. What one group
  *    has given stays reserved meanwhile.
- * 3. Who may not run the command reserves nothing (allowed.c), and neither does a command that
+ * 3. Who may not run the command reserves nothing (privileges.c), and neither does a command that
  *    finds nothing to do on catalogs as new as the log.
  * 4. A command does not keep new table locks while it waits for the global key, and it asks for
  *    that key before its tables only if it was busy. Either wait could close a cycle that one
@@ -23,7 +23,7 @@
 #include "session/commit.h"
 #include "session/read.h"
 #include "session/session.h"
-#include "subtransaction.h"
+#include "util/subtransaction.h"
 #include "capture/writeset.h"
 
 #include "miscadmin.h"

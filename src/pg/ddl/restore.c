@@ -11,7 +11,7 @@
  * Only such a session is read in this way. Anybody else who sets the access method gets local
  * tables, as ever, and is told so, for the line may have been copied from a dump.
  *
- * The hook stands around all others of nodedb, so keep.c is asked here, and commands on extensions
+ * The hook stands around all others of nodedb, so protect.c is asked here, and commands on extensions
  * get their access method here (extension_tables.c).
  *
  * Invariants:
@@ -27,7 +27,7 @@
 #include "catalog/namespace.h"
 #include "miscadmin.h"
 #include "session/session.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 
@@ -216,7 +216,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 
 void ddl_restore_init(void)
 {
-	ddl_keep_init();
+	ddl_protect_init();
 	prev_process_utility = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;
 }

@@ -5,7 +5,7 @@
  * checks of domains in literals. In his own session such a function can become whom he can become.
  * In an applier it could become the superuser, who has logged in there; and what it leaves in the
  * session (temporary tables, prepared statements) would meet the functions of others. So replayed
- * commands run restricted, as PostgreSQL's own maintenance does (rights.h).
+ * commands run restricted, as PostgreSQL's own maintenance does (util/rights.h).
  *
  * PostgreSQL then refuses to store a setting of "role", too. Commands that do nothing but store
  * settings evaluate nothing, and run without restriction.

@@ -22,7 +22,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 
-#include "rights.h"
+#include "util/rights.h"
 #include "sequence/sequence.h"
 #include "capture/writeset.h"
 

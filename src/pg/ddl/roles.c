@@ -13,13 +13,13 @@
  *    new in the log is no difference at any moment.
  */
 #include "ddl_internal.h"
-#include "rights.h"
+#include "util/rights.h"
 #include "roles.h"
 
 #include "session/session.h"
 #include "shmem.h"
 #include "capture/writeset.h"
-#include "traits.h"
+#include "shared/node_properties.h"
 
 #include "access/htup_details.h"
 #include "catalog/dependency.h"
@@ -184,7 +184,7 @@ static void look_for_temporary(void *arg)
 	d->in_session = SPI_processed > 0;
 }
 
-/* Temporary objects keep nothing: PostgreSQL refuses the command, and in_the_way.c ends the session. */
+/* Temporary objects keep nothing: PostgreSQL refuses the command, and local_conflicts.c ends the session. */
 static bool is_needed_here(Oid role, char **objects)
 {
 	Dropped d = {.role = role};
@@ -433,7 +433,7 @@ typedef struct Look
 static bool nodes_tell(void)
 {
 	return OidIsValid(get_relname_relid("node_roles", nodedb_schema_oid())) &&
-		   traits_agree(TRAIT_EXTENSION);
+		   node_properties_agree(TRAIT_EXTENSION);
 }
 
 static Datum name_array(List *names)

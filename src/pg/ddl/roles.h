@@ -36,7 +36,7 @@ extern void ddl_roles_check(Node *stmt);
 /* After it ran: what the other nodes will have, too. */
 extern void ddl_roles_note(Node *stmt);
 
-/* The same in steps, for a command that runs in another database (forward.c). */
+/* The same in steps, for a command that runs in another database (role_relay.c). */
 typedef struct RoleNames
 {
 	List *needed;	  /* String nodes: roles that the command uses */

@@ -19,7 +19,7 @@
 #include "locks/owner.h"
 #include "locks/tables.h"
 #include "session/session.h"
-#include "subtransaction.h"
+#include "util/subtransaction.h"
 
 #include "access/table.h"
 #include "access/xact.h"

@@ -11,7 +11,7 @@
 #include "table_locks.h"
 
 #include "session/session.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/writeset_internal.h"
 
 #include "access/genam.h"

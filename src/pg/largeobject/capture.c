@@ -20,9 +20,9 @@
 #include "nodedb.h"
 #include "session/session.h"
 #include "shmem.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/writeset.h"
-#include "traits.h"
+#include "shared/node_properties.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -236,7 +236,7 @@ static bool all_have_tables(void)
 {
 	static bool known = false; /* an update goes forward only */
 
-	return known || (known = traits_extension_everywhere());
+	return known || (known = node_properties_extension_everywhere());
 }
 
 bool largeobject_is_shared(void)

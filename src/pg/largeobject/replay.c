@@ -7,7 +7,7 @@
 #include "largeobject.h"
 
 #include "nodedb.h"
-#include "rights.h"
+#include "util/rights.h"
 
 #include "access/xact.h"
 #include "catalog/pg_authid.h"

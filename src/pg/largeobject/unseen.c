@@ -13,7 +13,7 @@
  */
 #include "largeobject.h"
 
-#include "role.h"
+#include "util/process_mode.h"
 
 #include "access/xact.h"
 #include "catalog/pg_largeobject.h"

@@ -19,7 +19,7 @@
 #include "capture/writeset.h"
 #include "placement.h"
 #include "shmem.h"
-#include "subtransaction.h"
+#include "util/subtransaction.h"
 #include "wait.h"
 
 #include "miscadmin.h"

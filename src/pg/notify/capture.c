@@ -7,8 +7,8 @@
  */
 #include "notify/notify.h"
 
-#include "notifications.h"
-#include "role.h"
+#include "shared/notifications.h"
+#include "util/process_mode.h"
 #include "shmem.h"
 
 #include "capture/writeset.h"

@@ -1,15 +1,15 @@
 /*
  * notifier.c: the process that tells this node's listeners what other nodes' transactions notify
- * (notifications.h). It runs from the node's first LISTEN on.
+ * (shared/notifications.h). It runs from the node's first LISTEN on.
  *
  * Each of theirs is one of its own: PostgreSQL drops equal notifications of one transaction, and two
  * transactions may say the same.
  */
 #include "notify/notify.h"
 
-#include "background.h"
-#include "notifications.h"
-#include "role.h"
+#include "shared/background.h"
+#include "shared/notifications.h"
+#include "util/process_mode.h"
 
 #include "access/xact.h"
 #include "commands/async.h"

@@ -12,9 +12,9 @@
 #include "node/address.h"
 #include "node/adopt.h"
 #include "node/operate.h"
-#include "node/seed.h"
+#include "node/copy_checkpoint.h"
 
-#include "traits.h"
+#include "shared/node_properties.h"
 
 #include "access/xlog.h"
 #include "miscadmin.h"
@@ -290,7 +290,7 @@ refuse_join(const NodedbCommand *c)
 		if (mine.name[0] == '~')
 			continue;
 		if (hint == NULL)
-			hint = traits_remedy(mine.name, cmd.join.traits, true);
+			hint = node_properties_remedy(mine.name, cmd.join.traits, true);
 		snprintf(cmd.detail + len, sizeof(cmd.detail) - len, "%s%s: \"%s\" here, \"%s\" in the cluster.", len > 0 ? " " : "", mine.name, mine.value, cluster.value);
 	}
 	answer(ND_WRONG_CLUSTER, hint != NULL ? ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE : 0, hint, "the node at \"%s\" refused: %s", cmd.address, cmd.join.text);
@@ -365,7 +365,7 @@ command_answer(void *ctx, uint64_t request_id, bool ok, const uint8_t *data, siz
 {
 	if (copies_answer(request_id, ok, data, len))
 		return;
-	if ((rw.node != NULL && node_take_answer(rw.node, request_id, ok, data, len)) || standing_answer(request_id, ok, data, len) || !cmd.active || !cmd.asked || request_id != cmd.request_id)
+	if ((rw.node != NULL && node_take_answer(rw.node, request_id, ok, data, len)) || removal_check_answer(request_id, ok, data, len) || !cmd.active || !cmd.asked || request_id != cmd.request_id)
 		return;
 	cmd.asked = false;
 	cmd.wait_ticks = 200 / TICK_MS;

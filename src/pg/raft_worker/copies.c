@@ -18,7 +18,7 @@
 
 void copies_turn(void)
 {
-	copy_line_turn();
+	copy_queue_turn();
 	copy_out_turn();
 	copy_in_turn();
 	copy_archive_turn();
@@ -55,7 +55,7 @@ bool copies_request(uint64 request_id, const uint8 *data, size_t len)
 					: status != ND_OK	 ? "it cannot read the message"
 										 : "it takes no part in the cluster now");
 	else if (m.kind == WIRE_COPY_TURN)
-		copy_line_asked(request_id, &m);
+		copy_queue_asked(request_id, &m);
 	else if (m.kind == WIRE_COPY_ASK)
 		copy_out_asked(request_id, &m);
 	else

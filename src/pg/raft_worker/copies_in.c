@@ -238,7 +238,7 @@ static uint32 *times_asked(NdNodeId node)
 
 /*
  * Who was asked least often, so that each of them has his turn; of these who leads least. Who is about
- * to leave the cluster may be the last one that has everything: he stays for this (node/whole.c).
+ * to leave the cluster may be the last one that has everything: he stays for this (node/donors.c).
  */
 static const NodeMember *choose(bool leaving)
 {
@@ -309,7 +309,7 @@ static void look(void)
 		if (resume())
 			return;
 	}
-	if (!copy_line_is_mine())
+	if (!copy_queue_is_mine())
 	{
 		if (copy_shared->in.step != COPY_ASKING)
 			copy_begin(&copy_shared->in, 0, COPY_ASKING);
@@ -395,7 +395,7 @@ bool copies_answer(uint64 request_id, bool ok, const uint8 *data, size_t len)
 	WireCopyMessage m;
 	NdReader rest;
 
-	if (copy_line_answer(request_id, ok, data, len))
+	if (copy_queue_answer(request_id, ok, data, len))
 		return true;
 	if (request_id <= COPY_REQUEST_IDS || request_id >= 2 * COPY_REQUEST_IDS)
 		return false;
@@ -452,7 +452,7 @@ static void read_seeds(void)
 }
 
 /*
- * Invariant of seed.h: what the tables show is not below the checkpoint that they are to be
+ * Invariant of copy_checkpoint.h: what the tables show is not below the checkpoint that they are to be
  * continued from.
  */
 static bool shows_enough(void)
@@ -587,7 +587,7 @@ static void leave(void)
 	if (!sessions_end)
 	{
 		/* Another node may be away by now, perhaps for the same reason. */
-		if (!copy_others_suffice(&others, &voters) || !copy_line_is_mine())
+		if (!copy_others_suffice(&others, &voters) || !copy_queue_is_mine())
 			return;
 		if ((sessions(false).caller_waits &&
 			 !TimestampDifferenceExceeds(leaving_since, now, TELL_MS)) ||

@@ -7,7 +7,7 @@
 
 #include "raft_worker/copies.h"
 
-#include "node/seed.h"
+#include "node/copy_checkpoint.h"
 #include "raft_worker/worker.h"
 
 #define COPY_REQUEST_IDS                                                                           \
@@ -20,11 +20,11 @@ extern char *copy_seed_read(const char *directory, NdGroupId group, size_t *len)
 
 extern void copy_out_turn(void);
 extern void copy_out_asked(uint64 request_id, const WireCopyMessage *m);
-/* copies_line.c: is it this node's turn to get a copy? Who has no vote need not wait for one. */
-extern bool copy_line_is_mine(void);
-extern void copy_line_turn(void);
-extern void copy_line_asked(uint64 request_id, const WireCopyMessage *m);
-extern bool copy_line_answer(uint64 request_id, bool ok, const uint8 *data, size_t len);
+/* copies_queue.c: is it this node's turn to get a copy? Who has no vote need not wait for one. */
+extern bool copy_queue_is_mine(void);
+extern void copy_queue_turn(void);
+extern void copy_queue_asked(uint64 request_id, const WireCopyMessage *m);
+extern bool copy_queue_answer(uint64 request_id, bool ok, const uint8 *data, size_t len);
 
 extern void copy_in_turn(void);
 extern void copy_in_message(uint64 request_id, const WireCopyMessage *m, const uint8 *data,

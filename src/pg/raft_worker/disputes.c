@@ -5,12 +5,12 @@
  */
 #include "disputes.h"
 
-#include "strikes.h"
+#include "voided.h"
 
 void disputes_outcome(void *ctx, const Dispute *d)
 {
 	if (d->outcome == DISPUTE_STRUCK)
-		strikes_add(d);
+		voided_add(d);
 	disputes_tick();
 }
 
@@ -70,7 +70,7 @@ void disputes_tick(void)
 		return;
 	}
 	node_set_idle(rw.node, pg_atomic_read_u32(&nodedb_strikes->waits_for_mending) != 0);
-	if (!strikes_held(&part))
+	if (!voided_held(&part))
 		return;
 	d = about(&part);
 	status_state(MEMBER_QUARANTINED,

@@ -9,7 +9,7 @@
 #include "changes.h"
 #include "worker.h"
 
-#include "drain.h"
+#include "util/drain.h"
 #include "health.h"
 #include "node/change.h"
 

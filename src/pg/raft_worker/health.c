@@ -162,7 +162,7 @@ void health_publish(void)
 		return;
 	looked = now;
 	if (!majority)
-		standing_ask();
+		removal_check_ask();
 	tell_members();
 	look_at_disk();
 	look_at_groups();

@@ -10,7 +10,7 @@
 
 #include <signal.h>
 
-#include "lock_sessions.h"
+#include "shared/lock_sessions.h"
 #include "node/locks.h"
 #include "worker.h"
 

@@ -11,7 +11,7 @@
  */
 #include "orphans.h"
 
-#include "lock_sessions.h"
+#include "shared/lock_sessions.h"
 #include "worker.h"
 
 #define SUSPECTS 16

@@ -1,11 +1,11 @@
 /*
- * reads.c: read indexes for the sessions of this node: a round of rounds.h asks
+ * reads.c: read indexes for the sessions of this node: a round of shared/read_index.h asks
  * the leader of each group that somebody reads from.
  */
 #include "worker.h"
 
-#include "lease_clock.h"
-#include "rounds.h"
+#include "util/lease_clock.h"
+#include "shared/read_index.h"
 
 #include "miscadmin.h"
 
@@ -25,7 +25,7 @@ static void group_done(Under *u)
 	if (--u->waiting > 0)
 		return;
 	u->round.last = 0;
-	rounds_end(&round, u->failed);
+	read_index_end(&round, u->failed);
 }
 
 /*
@@ -43,7 +43,7 @@ static void begin(Under *u, uint64 done)
 	u->failed = n == 0 || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED;
 	for (NdGroupId g = 0; g < n && !u->failed; g++)
 	{
-		if (!rounds_wants(g, done))
+		if (!read_index_wants(g, done))
 			continue;
 		u->waiting++;
 		if (node_read(rw.node, g, token, Max(1, nodedb_commit_timeout / TICK_MS)) != ND_OK)
@@ -61,8 +61,8 @@ void requests_reads(void)
 	uint64 done;
 
 	if (rw.node != NULL)
-		node_want_leases(rw.node, rounds_leases_wanted());
-	while (rounds_begin(&round, &done))
+		node_want_leases(rw.node, read_index_leases_wanted());
+	while (read_index_begin(&round, &done))
 		for (int i = 0; i < ROUNDS_MAX; i++)
 			if (under_way[i].round.last == 0)
 			{
@@ -83,7 +83,7 @@ void requests_read_done(void *ctx, NdGroupId group, uint64_t token, NdStatus sta
 		if (status != ND_OK)
 			u->failed = true;
 		else
-			rounds_index(&u->round, group, index);
+			read_index_result(&u->round, group, index);
 		group_done(u);
 		requests_reads(); /* who has come meanwhile need not wake us */
 		return;
@@ -99,12 +99,12 @@ uint64_t reads_clock(void *ctx)
 
 void reads_lease(void *ctx, NdGroupId group, NodeLease lease)
 {
-	rounds_set_lease(group, lease);
+	read_index_set_lease(group, lease);
 }
 
 /* ---- the start ---- */
 
-static RoundsRequest start_request;
+static ReadIndexRequest start_request;
 static uint32 start_groups = 0; /* it asks for those below; 0: none is under way */
 static bool start_known = false;
 
@@ -113,7 +113,7 @@ static void ask_all(uint32 n)
 {
 	Bitmapset *all = bms_add_range(NULL, 0, (int) n - 1);
 
-	rounds_ask(&start_request, n, false, all);
+	read_index_ask(&start_request, n, false, all);
 	bms_free(all);
 	start_groups = n;
 }
@@ -123,11 +123,11 @@ static bool know_start(uint32 n)
 {
 	uint64 *indexes = palloc0(sizeof(uint64) * n);
 	uint32 ends;
-	RoundsState state;
+	ReadIndexState state;
 
 	if (start_groups < n)
 		ask_all(n);
-	state = rounds_look(&start_request, n, indexes, &ends);
+	state = read_index_poll(&start_request, n, indexes, &ends);
 	if (state == ROUNDS_FAILED)
 		start_groups = 0;
 	if (state == ROUNDS_DONE)

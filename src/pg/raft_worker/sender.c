@@ -11,7 +11,7 @@
  * receiver has been silent for COPY_PATIENCE_MS: a piece may come twice.
  */
 #include "raft_worker/sender.h"
-#include "background.h"
+#include "shared/background.h"
 
 #include "shmem.h"
 #include "transport/transport.h"

@@ -20,11 +20,11 @@
 #include "disputes.h"
 
 #include "node/address.h"
-#include "node/seed.h"
+#include "node/copy_checkpoint.h"
 
-#include "activity.h"
+#include "util/activity.h"
 #include "health.h"
-#include "listen.h"
+#include "listen_address.h"
 #include "membership.h"
 #include "wait.h"
 
@@ -166,7 +166,7 @@ Transport *
 raft_worker_connect(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *listen)
 {
 	const NodedbCommand *c = &nodedb_shared->command;
-	char	   *trouble = listen == NULL ? NULL : c->kind == COMMAND_JOIN ? listen_trouble_beside(listen, c->address) : listen_trouble(listen);
+	char	   *trouble = listen == NULL ? NULL : c->kind == COMMAND_JOIN ? listen_address_problem_with(listen, c->address) : listen_address_problem(listen);
 
 	if (trouble != NULL)
 		ereport(ERROR,
@@ -288,7 +288,7 @@ tell_addresses(void)
 	char	   *trouble;
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	trouble = listen_trouble_among(nodedb_listen);
+	trouble = listen_address_problem_among(nodedb_listen);
 	LWLockRelease(nodedb_shared->status_lock);
 	if (trouble == NULL)
 		node_set_address(rw.node, nodedb_listen);
@@ -932,7 +932,7 @@ start_patiently(void)
 static void
 warn_of_settings(void)
 {
-	char	   *trouble = listen_trouble(nodedb_listen);
+	char	   *trouble = listen_address_problem(nodedb_listen);
 
 	if (trouble != NULL)
 		ereport(WARNING,

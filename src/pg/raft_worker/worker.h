@@ -105,9 +105,9 @@ extern void replaces_turn(void);
 /* health.c */
 extern void health_publish(void);	/* with the status; looks about once a second */
 
-/* standing.c */
-extern void standing_ask(void);
-extern bool standing_answer(uint64 request_id, bool ok, const uint8 *data, size_t len);	/* false: not to a question of standing_ask() */
+/* removal_check.c */
+extern void removal_check_ask(void);
+extern bool removal_check_answer(uint64 request_id, bool ok, const uint8 *data, size_t len);	/* false: not to a question of removal_check_ask() */
 
 /* status.c */
 extern void status_publish(void);

@@ -15,7 +15,7 @@
 #include "access/tableam.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
-#include "rights.h"
+#include "util/rights.h"
 #include "storage/lmgr.h"
 #include "utils/guc.h"
 #include "utils/hsearch.h"

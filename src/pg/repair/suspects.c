@@ -7,11 +7,11 @@
  */
 #include "repair/repair.h"
 
-#include "background.h"
+#include "shared/background.h"
 #include "damage.h"
 #include "internal.h"
 #include "shmem.h"
-#include "traits.h"
+#include "shared/node_properties.h"
 
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
@@ -184,6 +184,6 @@ bool repair_start_if_needed(void)
 		(pg_atomic_read_u32(&damage_shared->differing_tables) == 0 && damage_table_count() == 0))
 		return settled;
 	/* A node with an older version of the extension could not apply the rows of a vote. */
-	return traits_agree(TRAIT_EXTENSION) &&
+	return node_properties_agree(TRAIT_EXTENSION) &&
 		   background_start("nodedb repair", "nodedb_repair_main", NULL) && settled;
 }

@@ -10,9 +10,9 @@
  */
 #include "repair/repair.h"
 
-#include "background.h"
+#include "shared/background.h"
 #include "damage.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "shmem.h"
 #include "stop_event.h"
 

@@ -26,7 +26,7 @@
 
 #include "shmem.h"
 #include "stop_event.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "lock_first.h"
 #include "session/conflict.h"
 #include "session/portal.h"

@@ -18,7 +18,7 @@
 
 #include "session/session.h"
 #include "shmem.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/writeset.h"
 
 #include "miscadmin.h"

@@ -13,7 +13,7 @@
 #include "shmem.h"
 #include "scope.h"
 #include "session/session.h"
-#include "role.h"
+#include "util/process_mode.h"
 
 #include "access/htup_details.h"
 #include "catalog/dependency.h"

@@ -1,5 +1,5 @@
 /*
- * lease.c: takes leases, and sets sequences, on behalf of sessions, in transactions of its own. Runs in the process of chores.c.
+ * lease.c: takes leases, and sets sequences, on behalf of sessions, in transactions of its own. Runs in the process of housekeeping.c.
  *
  * nextval() happens inside of user transactions and must outlive their rollback; a lease therefore needs a transaction beside them. One process does it
  * for the node, so that sessions that want the same sequence share one lease.
@@ -15,7 +15,7 @@
  */
 #include "sequence_internal.h"
 
-#include "background.h"
+#include "shared/background.h"
 #include "internal.h"
 
 #include "catalog/namespace.h"
@@ -257,7 +257,7 @@ adopt_all(void *arg)
 	return true;
 }
 
-/* ---- for chores.c ---- */
+/* ---- for housekeeping.c ---- */
 
 static Ask *asks = NULL;
 static bool adopted = false;

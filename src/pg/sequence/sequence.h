@@ -34,7 +34,7 @@ extern void sequence_was_used_alone(Oid sequence);
 /* The lease worker has something to do. */
 extern void sequence_wake_worker(void);
 
-/* For chores.c, whose process takes the leases: once, and again and again. */
+/* For housekeeping.c, whose process takes the leases: once, and again and again. */
 typedef struct SequenceWork
 {
 	bool		done;			/* there was something to do */

@@ -12,7 +12,7 @@
 #include "sequence_internal.h"
 
 #include "shmem.h"
-#include "role.h"
+#include "util/process_mode.h"
 
 #include "access/parallel.h"
 #include "catalog/dependency.h"

@@ -16,12 +16,12 @@
  */
 #include "commit_internal.h"
 
-#include "lock_sessions.h"
+#include "shared/lock_sessions.h"
 #include "stop_event.h"
 #include "bulk.h"
-#include "in_turn.h"
+#include "util/commit_action.h"
 #include "ledger.h"
-#include "strikes.h"
+#include "voided.h"
 #include "conflict.h"
 #include "notify.h"
 #include "read.h"
@@ -826,8 +826,8 @@ propose_one(const TxnPart *part)
 	notify_wait(writeset_has_utility() ? NOTIFY_ALONE : NOTIFY_IN_TURN);
 	session_enter_commit();
 	nd_buf_init(&header);
-	base = commit_base(part->group);	/* before the strikes that are honoured (strikes.h) */
-	if (entry_encode_locked(&header, strikes_honoured(), locked ? &locks : NULL, commit_txn_id(), base, part->keys, part->n_keys, read_base, part->reads, part->n_reads,
+	base = commit_base(part->group);	/* before the strikes that are honoured (voided.h) */
+	if (entry_encode_locked(&header, voided_honoured(), locked ? &locks : NULL, commit_txn_id(), base, part->keys, part->n_keys, read_base, part->reads, part->n_reads,
 							   chunks, n_chunks) != ND_OK)
 		header.failed = true;
 	commit_check(&header);
@@ -995,13 +995,13 @@ commit_pre_commit(void)
 		ResetLatch(MyLatch);
 	}
 	/* Decided while it waited: the applier has its ticket now, and passes over it. */
-	if (strikes_name_ticket(tx.ticket))
+	if (voided_name_ticket(tx.ticket))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("transaction has no effect: most nodes cannot apply it"),
 				 errhint("Compare this node's functions, libraries and own objects with another's.")));
 	notify_in_turn();
-	tx.awaited = in_turn_run();
+	tx.awaited = commit_action_run();
 	STOP_EVENT("in-turn");
 	MemoryContextSwitchTo(old);
 }
@@ -1019,7 +1019,7 @@ end_of_transaction(void)
 		dsm_detach(request_segment);
 		request_segment = NULL;
 	}
-	in_turn_forget();
+	commit_action_forget();
 	commit_tables_forget();
 	if (tx.counter != 0)
 		nodedb_my_slot()->counter = 0;	/* nobody works on this id any more (raft_worker/orphans.c) */

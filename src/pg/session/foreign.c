@@ -23,7 +23,7 @@
 #include "session.h"
 
 #include "shmem.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/parts.h"
 #include "capture/writeset.h"
 

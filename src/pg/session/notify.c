@@ -17,7 +17,7 @@
  */
 #include "notify.h"
 
-#include "notifications.h"
+#include "shared/notifications.h"
 
 #include "catalog/pg_database.h"
 #include "commands/async.h"

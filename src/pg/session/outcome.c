@@ -21,7 +21,7 @@
 #include "shmem.h"
 #include "capture/parts.h"
 #include "ledger.h"
-#include "strikes.h"
+#include "voided.h"
 #include "wait.h"
 
 #include "fmgr.h"
@@ -119,7 +119,7 @@ ask_group(TxnId id, NdGroupId group, uint64 base)
 		return OUTCOME_ABORTED;
 	/* Most nodes could not apply it, or what it was built on. That this was decided is known when this node has passed it. */
 	wait_watermark(group, v.by_index, nodedb_commit_timeout);
-	return strikes_count() > 0 && ledger_has_passed(group, v.by_index) ? OUTCOME_ABORTED : OUTCOME_COMMITTED;
+	return voided_count() > 0 && ledger_has_passed(group, v.by_index) ? OUTCOME_ABORTED : OUTCOME_COMMITTED;
 }
 
 /* transaction_status(id text) returns text */

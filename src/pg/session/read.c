@@ -26,7 +26,7 @@
 
 #include "placement.h"
 #include "shmem.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/readset.h"
 #include "capture/writeset.h"
 

@@ -28,7 +28,7 @@
 
 #include "capture/row.h"
 #include "capture/writeset.h"
-#include "rounds.h"
+#include "shared/read_index.h"
 #include "shmem.h"
 
 #include "access/htup_details.h"
@@ -90,7 +90,7 @@ static bool changes_one_row(const QueryDesc *query, Oid relid, StringInfo key)
 static uint64 shows_all(NdGroupId group)
 {
 	uint64 commit;
-	uint64 term = rounds_leads(group, &commit);
+	uint64 term = read_index_leads(group, &commit);
 	uint64 end;
 
 	if (term == 0 || pg_atomic_read_u64(&nodedb_groups[group].delivered) < commit)
@@ -186,7 +186,7 @@ void read_change_failed(void)
 		return;
 	LWLockReleaseAll(); /* as the rollback begins: others must not wait for us meanwhile */
 	read_confirm(early.group, NULL);
-	if (rounds_leads(early.group, &commit) != early.term)
+	if (read_index_leads(early.group, &commit) != early.term)
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("could not serialize access: another node leads the data by now"),
 						errdetail("The statement failed on a row that may have changed since."),

@@ -5,7 +5,7 @@
 #define NODEDB_READ_INTERNAL_H
 
 #include "read.h"
-#include "rounds.h"
+#include "shared/read_index.h"
 #include "lib/stringinfo.h"
 #include "utils/portal.h"
 
@@ -56,7 +56,7 @@ extern ReadWait read_wait(const ReadGroups *groups, bool lets_go);
 /* Would a read of this group need no round now, for this node has a lease? */
 extern bool read_leased(NdGroupId group);
 /* One read round, and nothing else: that which was asked for; NULL: a new one. */
-extern void read_confirm(NdGroupId group, const RoundsRequest *asked);
+extern void read_confirm(NdGroupId group, const ReadIndexRequest *asked);
 /* Sample the watermarks into read_sampled. True: beyond read_seen, so that a snapshot taken now shows more. */
 extern bool read_sample(void);
 /* Is the applier stopped at a lock while somebody waits for one of ours? */

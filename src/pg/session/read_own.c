@@ -17,7 +17,7 @@
 #include "read_internal.h"
 
 #include "capture/row.h"
-#include "rounds.h"
+#include "shared/read_index.h"
 
 #include "storage/proc.h"
 
@@ -33,7 +33,7 @@ static struct
 	Oid relid;
 	NdGroupId group;
 	uint64 term; /* in which this node has yet to be confirmed as the leader; 0: nothing has */
-	RoundsRequest request; /* number 0: not asked for */
+	ReadIndexRequest request; /* number 0: not asked for */
 	int key_len;
 	char key[KEY_BYTES_MAX];
 } own;
@@ -42,7 +42,7 @@ static bool still_leads(void)
 {
 	uint64 commit;
 
-	return rounds_leads(own.group, &commit) == own.term;
+	return read_index_leads(own.group, &commit) == own.term;
 }
 
 void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key, NdGroupId group,
@@ -71,7 +71,7 @@ void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key
 	if (read_leased(group) && still_leads())
 		own.term = 0;
 	else
-		rounds_ask(&own.request, group + 1, false, bms_make_singleton((int) group));
+		read_index_ask(&own.request, group + 1, false, bms_make_singleton((int) group));
 }
 
 void read_own_ran(const QueryDesc *query)

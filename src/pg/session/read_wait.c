@@ -2,7 +2,7 @@
  * read_wait.c: how far this node's tables must have come before a snapshot counts, and waiting for it.
  *
  * A strong read is one ReadIndex round that began after the read arrived (Ongaro's thesis, 6.4): a round that was confirmed earlier would be a
- * lease in disguise. All sessions that wait at that moment share it (rounds.h). It asks for the data groups that they read from, and for no others.
+ * lease in disguise. All sessions that wait at that moment share it (shared/read_index.h). It asks for the data groups that they read from, and for no others.
  *
  * A bounded read needs no round while this node is known to show what was acknowledged nodedb.max_staleness ago (node/freshness.h). Else it is a strong one, which gives up after
  * nodedb.staleness_wait.
@@ -21,7 +21,7 @@
 
 #include "membership.h"
 #include "placement.h"
-#include "rounds.h"
+#include "shared/read_index.h"
 #include "shmem.h"
 #include "slow_commits.h"
 #include "bulk.h"
@@ -225,18 +225,18 @@ raise_no_majority(void)
 
 /* One read round over these groups of the first n, a new one unless it was asked for; fills target. */
 static void
-confirm(const ReadGroups *groups, uint32 n, const RoundsRequest *asked, TimestampTz end)
+confirm(const ReadGroups *groups, uint32 n, const ReadIndexRequest *asked, TimestampTz end)
 {
-	RoundsRequest request;
-	RoundsState state;
+	ReadIndexRequest request;
+	ReadIndexState state;
 	uint32		ends;
 
 	slow_commits_read(READ_ROUND);
 	if (asked != NULL)
 		request = *asked;
 	else
-		rounds_ask(&request, n, groups->all, groups->some);
-	while ((state = rounds_look(&request, n, target, &ends)) != ROUNDS_DONE)
+		read_index_ask(&request, n, groups->all, groups->some);
+	while ((state = read_index_poll(&request, n, target, &ends)) != ROUNDS_DONE)
 	{
 		long		left = ms_left(end);
 
@@ -245,8 +245,8 @@ confirm(const ReadGroups *groups, uint32 n, const RoundsRequest *asked, Timestam
 		if (left <= 0)
 			raise_no_majority();
 		/* It failed before our own deadline, or the worker that had it is gone: again, but only after a sleep. */
-		if (!rounds_sleep(&request, ends, (int) Min(left, READ_POLL_MS)) && state == ROUNDS_FAILED)
-			rounds_ask(&request, n, groups->all, groups->some);
+		if (!read_index_sleep(&request, ends, (int) Min(left, READ_POLL_MS)) && state == ROUNDS_FAILED)
+			read_index_ask(&request, n, groups->all, groups->some);
 	}
 	slow_commits_read(READ_GOES_ON);
 	for (NdGroupId g = 0; g < n; g++)
@@ -259,7 +259,7 @@ static bool
 leased(const ReadGroups *groups, uint32 n)
 {
 	return nodedb_read_consistency == READ_LEASED && pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
-		rounds_leased(n, groups->all, groups->some, target);
+		read_index_leased(n, groups->all, groups->some, target);
 }
 
 /* Is what this node shows of them young enough for a bounded read? Then it fills target. A node that is quarantined cannot tell. */
@@ -267,14 +267,14 @@ static bool
 fresh(const ReadGroups *groups, uint32 n)
 {
 	return nodedb_read_consistency == READ_BOUNDED && pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
-		rounds_fresh(n, groups->all, groups->some, (uint64) nodedb_max_staleness * 1000, target);
+		read_index_fresh(n, groups->all, groups->some, (uint64) nodedb_max_staleness * 1000, target);
 }
 
 /* Of session tokens, which weaker levels than the strong ones need not cover. */
 static void
 add_token(const ReadGroups *groups, uint32 n)
 {
-	RoundsRequest nobody_waits;
+	ReadIndexRequest nobody_waits;
 	bool		behind = false;
 
 	for (NdGroupId g = 1; g < n; g++)
@@ -285,7 +285,7 @@ add_token(const ReadGroups *groups, uint32 n)
 		}
 	/* So the leader and the applier hear that somebody waits here. */
 	if (behind)
-		rounds_ask(&nobody_waits, n, groups->all, groups->some);
+		read_index_ask(&nobody_waits, n, groups->all, groups->some);
 }
 
 /* False when we are in the way. */
@@ -352,7 +352,7 @@ read_wait(const ReadGroups *groups, bool lets_go)
 
 /* Returns until when the caller may go on waiting. */
 static TimestampTz
-confirm_one(NdGroupId group, const RoundsRequest *asked)
+confirm_one(NdGroupId group, const ReadIndexRequest *asked)
 {
 	const ReadGroups one = {.some = bms_make_singleton((int) group)};
 	TimestampTz end = begin_wait(nodedb_commit_timeout);
@@ -371,7 +371,7 @@ read_leased(NdGroupId group)
 }
 
 void
-read_confirm(NdGroupId group, const RoundsRequest *asked)
+read_confirm(NdGroupId group, const ReadIndexRequest *asked)
 {
 	(void) confirm_one(group, asked);
 }

@@ -21,7 +21,7 @@
 #include "serial.h"
 
 #include "shmem.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "session.h"
 #include "capture/parallel_reads.h"
 #include "capture/readset.h"

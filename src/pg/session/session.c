@@ -17,12 +17,12 @@
 #include "conflict.h"
 #include "damage.h"
 #include "idempotency.h"
-#include "lock_sessions.h"
+#include "shared/lock_sessions.h"
 #include "read.h"
 #include "rollback.h"
 #include "serial.h"
 #include "subscription.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/readset.h"
 #include "capture/writeset.h"
 #include "locks/on_conflict.h"
@@ -259,7 +259,7 @@ executor_start(QueryDesc *query, int eflags)
 	{
 		bool		changes = note_relations(query);	/* EXPLAIN holds its locks, too */
 
-		pgstat_track_counts = true; /* tableam/below.c finds by them what C code changes */
+		pgstat_track_counts = true; /* tableam/direct_heap.c finds by them what C code changes */
 		if (!(eflags & EXEC_FLAG_EXPLAIN_ONLY))
 		{
 			lock_waiting_note_timeout();

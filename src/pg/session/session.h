@@ -6,7 +6,7 @@
 
 #include "nodedb.h"
 #include "internal.h"
-#include "rights.h"
+#include "util/rights.h"
 #include "utils/rel.h"
 
 extern void session_init(void);			/* _PG_init: transaction callbacks and hooks */

@@ -14,7 +14,7 @@
  */
 #include "session.h"
 
-#include "drain.h"
+#include "util/drain.h"
 #include "health.h"
 #include "shmem.h"
 #include "wait.h"

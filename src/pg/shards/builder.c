@@ -13,9 +13,9 @@
  */
 #include "shards.h"
 #include "online.h"
-#include "background.h"
+#include "shared/background.h"
 
-#include "rights.h"
+#include "util/rights.h"
 #include "sequence/sequence.h"
 #include "shmem.h"
 #include "stop_event.h"

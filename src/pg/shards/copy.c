@@ -29,7 +29,7 @@
 #include "shards.h"
 #include "online.h"
 
-#include "rights.h"
+#include "util/rights.h"
 
 #include "access/attmap.h"
 #include "access/genam.h"

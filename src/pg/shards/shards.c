@@ -24,11 +24,11 @@
 
 #include "damage.h"
 #include "placement.h"
-#include "rights.h"
+#include "util/rights.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "stop_event.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/writeset_internal.h"
 
 #include "access/genam.h"

@@ -10,7 +10,7 @@
 #include "online.h"
 
 #include "stop_event.h"
-#include "role.h"
+#include "util/process_mode.h"
 
 #include "access/genam.h"
 #include "access/table.h"

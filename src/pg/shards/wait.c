@@ -18,8 +18,8 @@
 #include "sequence/sequence.h"
 #include "session/session.h"
 #include "wait.h"
-#include "background.h"
-#include "restarts.h"
+#include "shared/background.h"
+#include "util/restarts.h"
 #include "shmem.h"
 #include "stop_event.h"
 

@@ -8,7 +8,7 @@
  *    the middle of the scan (another session's GRANT is enough) puts ours back, so a relcache callback swaps again.
  * 2. TOAST tables are plain heap: what they hold travels inside the rows that own it.
  */
-#include "below.h"
+#include "direct_heap.h"
 #include "tableam.h"
 
 #include "catalog/pg_am_d.h"
@@ -87,7 +87,7 @@ static void index_validate_scan(Relation table_rel, Relation index_rel, IndexInf
 
 static void relation_set_new_filelocator(Relation rel, const RelFileLocator *node, char persistence, TransactionId *freeze_xid, MultiXactId *min_multi)
 {
-	below_new_file(rel);
+	direct_heap_new_file(rel);
 	tableam_heap->relation_set_new_filelocator(rel, node, persistence, freeze_xid, min_multi);
 }
 
@@ -116,7 +116,7 @@ Datum nodedb_tableam_handler(PG_FUNCTION_ARGS)
 		routine.index_validate_scan = index_validate_scan;
 		routine.relation_set_new_filelocator = relation_set_new_filelocator;
 		CacheRegisterRelcacheCallback(swap_again, (Datum) 0);
-		below_init();
+		direct_heap_init();
 		tableam_heap = heap;
 	}
 	PG_RETURN_POINTER(&routine);

@@ -9,7 +9,7 @@
 #include "access/xact.h"
 #include "catalog/pg_class.h"
 #include "locks/rows.h"
-#include "role.h"
+#include "util/process_mode.h"
 #include "capture/writeset.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"

@@ -6,7 +6,7 @@
  * 2. A speculative insertion is written down when it is confirmed.
  * 3. The key of an updated row gets the lock mode that heap found, since that is what the other sessions of this node compete with.
  */
-#include "below.h"
+#include "direct_heap.h"
 #include "tableam.h"
 
 #include "access/parallel.h"
@@ -17,8 +17,8 @@
 #include "locks/rows.h"
 #include "session/session.h"
 #include "storage/bufmgr.h"
-#include "own_table.h"
-#include "role.h"
+#include "util/own_table.h"
+#include "util/process_mode.h"
 #include "capture/writeset.h"
 
 bool tableam_captures(Relation rel)
@@ -65,7 +65,7 @@ void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int
 	if (captures)
 		lock_new_rows(rel, &slot, 1);
 	tableam_heap->tuple_insert(rel, slot, cid, options, bistate);
-	below_note(rel, 1);
+	direct_heap_note(rel, 1);
 	if (captures)
 		writeset_insert(rel, slot);
 }
@@ -76,14 +76,14 @@ void tableam_tuple_insert_speculative(Relation rel, TupleTableSlot *slot, Comman
 	if (tableam_captures(rel))
 		row_locks_before_insert(rel, slot);
 	tableam_heap->tuple_insert_speculative(rel, slot, cid, options, bistate, token);
-	below_note(rel, 1);
+	direct_heap_note(rel, 1);
 }
 
 void tableam_tuple_complete_speculative(Relation rel, TupleTableSlot *slot, uint32 token, bool succeeded)
 {
 	tableam_heap->tuple_complete_speculative(rel, slot, token, succeeded);
 	if (!succeeded)
-		below_note(rel, 1);		/* heap has deleted it */
+		direct_heap_note(rel, 1);		/* heap has deleted it */
 	if (!tableam_captures(rel))
 		return;
 	row_locks_after(succeeded ? TM_Ok : TM_Deleted);
@@ -98,7 +98,7 @@ void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, Com
 	if (captures)
 		lock_new_rows(rel, slots, n_slots);
 	tableam_heap->multi_insert(rel, slots, n_slots, cid, options, bistate);
-	below_note(rel, n_slots);
+	direct_heap_note(rel, n_slots);
 	if (captures)
 		for (int i = 0; i < n_slots; i++)
 			writeset_insert(rel, slots[i]);
@@ -116,7 +116,7 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 	if (captures)
 		row_locks_after(result);
 	if (result == TM_Ok)
-		below_note(rel, 1);
+		direct_heap_note(rel, 1);
 	if (captures && result == TM_Ok)
 	{
 		HeapTupleData old;
@@ -142,7 +142,7 @@ TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *s
 	if (captures)
 		row_locks_after(result);
 	if (result == TM_Ok)
-		below_note(rel, 1);
+		direct_heap_note(rel, 1);
 	if (captures && result == TM_Ok)
 	{
 		HeapTupleData old;

@@ -1,0 +1,107 @@
+/*
+ * report.c: a saying as an entry of group 0, beside the meta record (wire.h):
+ *
+ *   u8 format (1)  u8 type (3)  u8 says  u32 node  u32 incarnation  u64 number
+ *   u32 node  u32 incarnation  u64 counter         the transaction
+ *   u16 parts, then so many times { u32 group, u64 index }, ascending by group
+ *   u8 length, reason
+ *
+ * The first release takes type 3 for a newer meta record and stops its group 0: so nothing of this
+ * is written before all members have told that they read it (src/node/formats.c).
+ */
+#include "dispute.h"
+
+#include <string.h>
+
+#define TYPE 3
+#define PART_BYTES 12
+
+_Static_assert(DISPUTE_REASON_MAX <= 256, "its length is a byte");
+
+NdStatus dispute_encode(const DisputeSaying *s, const DisputePart *parts, NdBuf *out)
+{
+	size_t reason = strnlen(s->reason, DISPUTE_REASON_MAX - 1);
+
+	if (s->n_parts == 0 || s->n_parts > ENTRY_GROUPS_MAX)
+		return ND_INVALID;
+	nd_buf_u8(out, DISPUTE_FORMAT);
+	nd_buf_u8(out, TYPE);
+	nd_buf_u8(out, (uint8_t) s->says);
+	nd_buf_u32(out, s->node);
+	nd_buf_u32(out, s->incarnation);
+	nd_buf_u64(out, s->number);
+	nd_buf_u32(out, s->txn.node);
+	nd_buf_u32(out, s->txn.incarnation);
+	nd_buf_u64(out, s->txn.counter);
+	nd_buf_u16(out, (uint16_t) s->n_parts);
+	for (uint32_t i = 0; i < s->n_parts; i++)
+	{
+		nd_buf_u32(out, parts[i].group);
+		nd_buf_u64(out, parts[i].index);
+	}
+	nd_buf_u8(out, (uint8_t) reason);
+	nd_buf_bytes(out, s->reason, reason);
+	return out->failed ? ND_NOMEM : ND_OK;
+}
+
+bool dispute_is_saying(const void *data, size_t len)
+{
+	return len >= 2 && ((const uint8_t *) data)[1] == TYPE;
+}
+
+DisputePart dispute_part(const DisputeSaying *s, uint32_t i)
+{
+	NdReader r;
+	DisputePart part;
+
+	nd_reader_init(&r, s->parts + (size_t) i * PART_BYTES, PART_BYTES);
+	part.group = nd_read_u32(&r);
+	part.index = nd_read_u64(&r);
+	return part;
+}
+
+static bool parts_are_valid(const DisputeSaying *s)
+{
+	for (uint32_t i = 0; i < s->n_parts; i++)
+	{
+		DisputePart part = dispute_part(s, i);
+
+		if (part.index == 0 || part.group <= (i > 0 ? dispute_part(s, i - 1).group : 0))
+			return false;
+	}
+	return s->n_parts > 0 && s->n_parts <= ENTRY_GROUPS_MAX;
+}
+
+NdStatus dispute_decode(const void *data, size_t len, DisputeSaying *out)
+{
+	NdReader r;
+	uint8_t format;
+	uint8_t type;
+	size_t reason;
+	const uint8_t *text;
+
+	memset(out, 0, sizeof(*out));
+	nd_reader_init(&r, data, len);
+	format = nd_read_u8(&r);
+	type = nd_read_u8(&r);
+	if (!r.failed && format > DISPUTE_FORMAT)
+		return ND_VERSION;
+	out->says = (DisputeSays) nd_read_u8(&r);
+	out->node = nd_read_u32(&r);
+	out->incarnation = nd_read_u32(&r);
+	out->number = nd_read_u64(&r);
+	out->txn.node = nd_read_u32(&r);
+	out->txn.incarnation = nd_read_u32(&r);
+	out->txn.counter = nd_read_u64(&r);
+	out->n_parts = nd_read_u16(&r);
+	out->parts = nd_read_bytes(&r, (size_t) out->n_parts * PART_BYTES);
+	reason = nd_read_u8(&r);
+	text = nd_read_bytes(&r, reason);
+	if (r.failed || nd_reader_left(&r) > 0 || format < 1 || type != TYPE || out->node == 0 ||
+		out->number == 0 || out->txn.node == 0 || out->txn.counter == 0 ||
+		out->says < DISPUTE_CANNOT || out->says > DISPUTE_TRIES || !parts_are_valid(out))
+		return ND_INVALID;
+	if (reason > 0)
+		memcpy(out->reason, text, reason);
+	return ND_OK;
+}

@@ -1,0 +1,320 @@
+/*
+ * copy_checkpoint.c: copy_checkpoint.h. What a seed is, how it is written and planted, and how the members hold their logs
+ * until then.
+ *
+ * A hold is `wants` in the gossip of a group: each member that hears it says how far its own log goes
+ * back, and truncate.c keeps what is wanted. Nothing of it is stored: who restarts hears it again with
+ * the next gossip, and cuts nothing before (GroupPeer.told).
+ */
+#include "copy_checkpoint.h"
+
+#include <string.h>
+
+#include "node_internal.h"
+
+#define MAGIC UINT32_C(0x44534e4e) /* "NNSD" */
+
+/* ---- the bytes ---- */
+
+typedef struct Parts
+{
+	NodeSeed seed;
+	RaftConfiguration configuration;
+	const uint8_t *state; /* the certifier's */
+	size_t state_len;
+} Parts;
+
+static bool put(const Parts *p, NdBuf *out)
+{
+	size_t start = nd_seal_begin(out, MAGIC, NODE_SEED_FORMAT);
+	NdBuf members;
+
+	nd_buf_init(&members);
+	if (raft_configuration_encode(&p->configuration, &members) != ND_OK)
+		members.failed = true;
+	nd_buf_u32(out, p->seed.group);
+	nd_buf_u64(out, p->seed.index);
+	nd_buf_u64(out, p->seed.term);
+	nd_buf_u64(out, p->seed.checkpoint);
+	nd_buf_u64(out, p->configuration.index);
+	nd_buf_u32(out, (uint32_t) members.len);
+	nd_buf_bytes(out, members.data, members.len);
+	nd_buf_bytes(out, p->state, p->state_len);
+	nd_seal_end(out, start);
+	out->failed |= members.failed;
+	nd_buf_free(&members);
+	return !out->failed;
+}
+
+/* What the certifier's state says: the last commit that it covers, and its oldest open chunk. */
+static NdStatus look(Parts *p, uint64_t *chunk_floor)
+{
+	Certifier *certifier;
+	NdStatus status = certifier_restore(p->state, p->state_len, &certifier);
+
+	if (status != ND_OK)
+		return status;
+	p->seed.last_commit = certifier_last_commit(certifier);
+	*chunk_floor = certifier_open_chunk_floor(certifier);
+	if (certifier_last_index(certifier) > p->seed.checkpoint)
+		status = ND_DAMAGED;
+	certifier_destroy(certifier);
+	return status;
+}
+
+static NdStatus take(const void *seed, size_t len, Parts *p)
+{
+	NdReader r;
+	NdStatus status = nd_seal_open(&r, seed, len, MAGIC, NODE_SEED_FORMAT);
+	uint64_t configured;
+	uint64_t chunk_floor;
+	const uint8_t *members;
+	uint32_t members_len;
+
+	if (status != ND_OK)
+		return status;
+	p->seed.group = nd_read_u32(&r);
+	p->seed.index = nd_read_u64(&r);
+	p->seed.term = nd_read_u64(&r);
+	p->seed.checkpoint = nd_read_u64(&r);
+	configured = nd_read_u64(&r);
+	members_len = nd_read_u32(&r);
+	members = nd_read_bytes(&r, members_len);
+	p->state_len = nd_reader_left(&r);
+	p->state = nd_read_bytes(&r, p->state_len);
+	if (r.failed || p->seed.index > p->seed.checkpoint || configured > p->seed.index ||
+		raft_configuration_decode(members, members_len, &p->configuration) != ND_OK)
+		return ND_DAMAGED;
+	p->configuration.index = configured;
+	return look(p, &chunk_floor);
+}
+
+NdStatus node_seed_read(const void *seed, size_t len, NodeSeed *out)
+{
+	Parts *p = nd_zalloc(sizeof(*p));
+	NdStatus status = p != NULL ? take(seed, len, p) : ND_NOMEM;
+
+	if (status == ND_OK)
+		*out = p->seed;
+	nd_free(p);
+	return status;
+}
+
+/* ---- the logs of others ---- */
+
+/* Does everybody who may lead this group have what stands behind the seed? */
+static NdStatus is_held(NodeGroup *g, uint64_t wants)
+{
+	const Node *n = g->node;
+	uint32_t voters = 0;
+	uint32_t heard = 0;
+	NdStatus status = ND_OK;
+
+	for (uint32_t i = 0; i < n->goal.n; i++)
+	{
+		NdNodeId id = n->goal.members[i].node;
+		const GroupPeer *p = node__group_peer(g, id, false);
+
+		if (n->goal.members[i].role != RAFT_VOTER)
+			continue;
+		voters++;
+		heard += id == n->config.self;
+		if (id == n->config.self || !node__connected(n, id))
+			continue;
+		if (p != NULL && p->first > wants)
+			return ND_COMPACTED;
+		if (p == NULL || p->first == 0 || p->held == 0 || p->held > wants)
+			status = ND_BUSY;
+		else
+			heard++;
+	}
+	return heard * 2 > voters ? status : ND_BUSY;
+}
+
+/* ---- A ---- */
+
+/* *fresh is one more than the entry that the checkpoint has to cover. Else one is on its way. */
+static bool is_fresh(NodeGroup *g, uint64_t *fresh)
+{
+	if (*fresh == 0)
+		*fresh = g->delivered + 1;
+	if (g->checkpoint + 1 >= *fresh)
+		return true;
+	node__take_checkpoint(g, g->delivered + g->held);
+	return false;
+}
+
+static NdStatus seed(NodeGroup *g, Parts *p, NdBuf *state)
+{
+	Node *n = g->node;
+	NdStatus status = store_read_checkpoint(n->store, g->id, &p->seed.checkpoint, state);
+	uint64_t chunk_floor = 0;
+
+	if (status == ND_OK && MUTANT(NODE_SEED_AHEAD))
+	{
+		nd_buf_reset(state);
+		p->seed.checkpoint = g->delivered;
+		status = certifier_save(g->certifier, state);
+	}
+	if (status != ND_OK || state->failed)
+		return status != ND_OK ? status : ND_NOMEM;
+	p->seed.group = g->id;
+	p->state = state->data;
+	p->state_len = state->len;
+	/* Chunks that are open as of C, not now: a TXN between C and S may have taken them. */
+	status = look(p, &chunk_floor);
+	if (status == ND_OK)
+		status = node__log_begin(g, chunk_floor, p->seed.checkpoint, &p->seed.index, &p->seed.term,
+								 &p->configuration);
+	/* somebody has cut what this seed would need: this node lags */
+	if (status == ND_OK && is_held(g, p->seed.index + 1) == ND_COMPACTED)
+		status = ND_COMPACTED;
+	return status;
+}
+
+NdStatus node_seed(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out)
+{
+	NodeGroup *g = node__group(n, group);
+	size_t before = out->len;
+	Parts *p;
+	NdBuf state;
+	NdStatus status;
+
+	if (g == NULL || g->certifier == NULL)
+		return ND_NOTFOUND;
+	if (n->failed != ND_OK || g->stopped != NULL)
+		return ND_FROZEN;
+	if (!node__ready(g) || node__installing(g) || !is_fresh(g, fresh))
+		return ND_BUSY;
+	p = nd_zalloc(sizeof(*p));
+	if (p == NULL)
+		return ND_NOMEM;
+	nd_buf_init(&state);
+	status = seed(g, p, &state);
+	if (status == ND_OK && !put(p, out))
+	{
+		out->failed = false;
+		out->len = before;
+		status = ND_NOMEM;
+	}
+	nd_buf_free(&state);
+	nd_free(p);
+	if (node__log_lost(n, status))
+		return ND_FROZEN;
+	return status;
+}
+
+/* ---- D, before the exchange ---- */
+
+static NdStatus hold(NodeGroup *g, uint64_t wants)
+{
+	NdStatus status;
+
+	if (g->wants != wants)
+	{
+		/* who has heard of an earlier one has heard that it was let go, too */
+		for (uint32_t i = 0; g->wants == 0 && i < g->n_peers; i++)
+			g->peers[i].held = 0;
+		g->wants = wants;
+		g->gossip_due = true;
+	}
+	if (wants == 0)
+		return ND_OK;
+	if (store_first_index(g->node->store, g->id) > wants)
+		return ND_COMPACTED;
+	status = g->arrival != NULL ? ND_BUSY : is_held(g, wants);
+	/* question or answer may be lost */
+	g->gossip_due |= status == ND_BUSY;
+	return status;
+}
+
+NdStatus node_hold(Node *n, const NodeSeed *seeds, uint32_t n_seeds)
+{
+	NdStatus status = n->failed;
+	uint32_t found = 0;
+
+	for (uint32_t i = 0; i < n->n_groups; i++)
+	{
+		NodeGroup *g = n->groups[i];
+		uint64_t wants = 0;
+		NdStatus one;
+
+		for (uint32_t k = 0; k < n_seeds && g->certifier != NULL; k++)
+			if (seeds[k].group == g->id)
+				wants = seeds[k].index + 1;
+		found += wants > 0;
+		one = hold(g, wants);
+		/* A has not made this group, and its tables lack it */
+		if (n_seeds > 0 && g->certifier != NULL && wants == 0)
+			one = ND_COMPACTED;
+		if (status == ND_OK || one == ND_COMPACTED)
+			status = one;
+	}
+	/* a group that is not made here yet */
+	return status == ND_OK && found < n_seeds ? ND_BUSY : status;
+}
+
+/* ---- D, behind the exchange ---- */
+
+/* A log that ends in an older term than the entry that it gets has not heard of the newer one. */
+static NdStatus raise_term(Store *s, const NodeSeed *seed, RaftRestore *restore)
+{
+	NdStatus status = store_restore(s, seed->group, restore);
+	RaftHardState hard = {.term = seed->term, .commit = restore->hard.commit};
+
+	if (status != ND_OK || restore->hard.term >= seed->term)
+		return status;
+	return store_hard_state(s, seed->group, &hard);
+}
+
+static NdStatus plant(Store *s, const Parts *p)
+{
+	const NodeSeed *seed = &p->seed;
+	RaftRestore *restore = nd_zalloc(sizeof(*restore));
+	RaftConfiguration *nobody = nd_zalloc(sizeof(*nobody));
+	NdStatus status = restore != NULL && nobody != NULL ? ND_OK : ND_NOMEM;
+
+	if (status == ND_OK && store_first_index(s, seed->group) == 0)
+		status = store_create_group(s, seed->group, nobody);
+	if (status != ND_OK || store_first_index(s, seed->group) > seed->index + 1)
+		; /* it goes on behind the seed already: seeds that were removed came back with a crash */
+	else if (store_last_index(s, seed->group) >= seed->index &&
+			 store_term(s, seed->group, seed->index) == seed->term && !MUTANT(NODE_PLANT_OVER))
+		status = store_checkpoint(s, seed->group, seed->checkpoint, p->state, p->state_len);
+	else
+	{
+		status = raise_term(s, seed, restore);
+		if (status == ND_OK)
+			status = store_reset_group(s, seed->group, seed->index, seed->term, &p->configuration,
+									   seed->checkpoint, p->state, p->state_len);
+	}
+	nd_free(restore);
+	nd_free(nobody);
+	return status;
+}
+
+NdStatus node_plant(Store *s, const void *seed, size_t len, uint64_t applied)
+{
+	Parts *p = nd_zalloc(sizeof(*p));
+	NdStatus status = p != NULL ? take(seed, len, p) : ND_NOMEM;
+
+	if (status == ND_OK && applied < p->seed.last_commit && !MUTANT(NODE_PLANT_UNSEEN))
+		status = ND_INVALID;
+	if (status == ND_OK)
+		status = plant(s, p);
+	nd_free(p);
+	return status;
+}
+
+NdStatus node_planted(Store *s)
+{
+	uint64_t durable;
+	uint64_t wanted;
+	NdStatus status = store_flush_poll(s, &durable);
+
+	if (status == ND_OK && store_dirty(s))
+		status = store_flush_start(s, &wanted);
+	if (status != ND_OK)
+		return status == ND_NOMEM || status == ND_FULL ? ND_BUSY : status;
+	return store_undurable_bytes(s) > 0 ? ND_BUSY : ND_OK;
+}

@@ -1,0 +1,309 @@
+/*
+ * disk_rollback.c: a disk that went back to an earlier moment is found by what others remember of it.
+ *
+ * A virtual machine is put back to a snapshot, a volume is restored, a node is cloned below its file
+ * system: the server starts with all its files in order, only older. It has forgotten votes and
+ * entries that it acknowledged, and nothing on its own disk says so. If it took part, it would elect
+ * a leader that lacks what was committed with its help. So the others remember what each member told
+ * them, and a node asks before it takes part: until it has been answered its groups get no event
+ * (node__ready()): no vote, no acknowledgement, no candidacy, no strong read.
+ *
+ * What is remembered of a member, for each group:
+ *   term    its hard state was durable in this term (gossip)
+ *   stored  its log was durable up to here, and that was committed (gossip)
+ *   acked   what it acknowledged to this node as the leader of `term`; not kept over a restart
+ * Gossip goes to everybody once per election timeout, and what is remembered is written with the next
+ * flush after it, as the checkpoint that group 0 otherwise has none of.
+ *
+ * Invariants:
+ * 1. What is remembered was durable when it was told. A log is cut at its end above its commit only,
+ *    a hard term never falls, and in one term nothing that was acknowledged is cut. So a disk that keeps
+ *    what was synced never contradicts it, after whatever crash.
+ * 2. A node judges itself, and stops for good when its disk contradicts one answer. Nobody's word but
+ *    the disk's own counts against a node that answers.
+ * 3. Nobody is waited for without end: members that are away, and those of the first release, which do
+ *    not answer, have an election timeout. Then the node takes part; who comes later is asked still.
+ *
+ * | what happens | what then |
+ * |---|---|
+ * | one node restarts | the others answer at once: it takes part after a round trip |
+ * | all restart, after a power cut | they ask and answer each other; nobody needs a majority for it |
+ * | some are away | an election timeout later |
+ * | question or answer lost | asked again with the next heartbeat; doubled or late ones say the same |
+ * | crash of who remembers, before that is written | it remembers less, and never more |
+ * | a node joins | it has promised nothing, and asks nobody |
+ * | went back by less than what gossip had told (some election timeouts) | found by the leader of that term alone, if it is there |
+ * | all that remember are away for good | not found here. When one that has what was lost is back, its group stops where the logs differ (core/raft/append.c) |
+ * | all nodes went back to the same moment | they remember that moment: it is a restore of the cluster |
+ */
+#include <stdio.h>
+#include <string.h>
+
+#include "node_internal.h"
+
+#define MAGIC UINT32_C(0x5453504e) /* "NPST" */
+#define VERSION 1
+#define NUMBERS 4			 /* of a group in an answer: group, term, stored, acked */
+#define BYTES_PER_ROUND 4096 /* larger memories are written less often */
+
+/* ---- what others told ---- */
+
+/*
+ * A leader has all that was committed before its term. A member that knows of more, and of no newer
+ * term, shows that a vote for this leader came from a disk that had gone back.
+ */
+static void compare_with_leader(NodeGroup *g, const GroupPeer *p, const WireGossip *gossip)
+{
+	uint64_t last = store_last_index(g->node->store, g->id);
+
+	if (!g->leads || g->told_ahead || gossip->term > g->hard.term || gossip->stored <= last ||
+		!node__ready(g))
+		return;
+	g->told_ahead = true;
+	node__alarm(
+		g,
+		"node %u has committed entries up to %llu, and the log of the leader ends at %llu: the "
+		"disk of a node went back to an earlier moment, and transactions are lost on this one",
+		p->node, (unsigned long long) gossip->stored, (unsigned long long) last);
+}
+
+void node__remember(NodeGroup *g, GroupPeer *p, const WireGossip *gossip)
+{
+	if (gossip->term == 0)
+		return;
+	compare_with_leader(g, p, gossip);
+	if (gossip->term <= p->past_term && gossip->stored <= p->past_stored)
+		return;
+	if (gossip->term > p->past_term)
+		p->past_term = gossip->term;
+	if (gossip->stored > p->past_stored)
+		p->past_stored = gossip->stored;
+	g->node->past_changed = true;
+}
+
+static void put_past(const Node *n, NdBuf *out)
+{
+	size_t start = nd_seal_begin(out, MAGIC, VERSION);
+
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		for (uint32_t k = 0; k < n->groups[i]->n_peers; k++)
+		{
+			const GroupPeer *p = &n->groups[i]->peers[k];
+
+			if (p->past_term == 0 && p->past_stored == 0)
+				continue;
+			nd_buf_u32(out, n->groups[i]->id);
+			nd_buf_u32(out, p->node);
+			nd_buf_u64(out, p->past_term);
+			nd_buf_u64(out, p->past_stored);
+		}
+	nd_seal_end(out, start);
+}
+
+void node__keep_past(Node *n)
+{
+	NdBuf buf;
+
+	if (!n->past_changed || n->tick < n->past_tick || n->failed != ND_OK)
+		return;
+	nd_buf_init(&buf);
+	put_past(n, &buf);
+	/* without memory or space: at the next round */
+	if (!buf.failed &&
+		store_checkpoint(n->store, ND_GROUP_META, n->past_index + 1, buf.data, buf.len) == ND_OK)
+	{
+		n->past_index++;
+		n->past_changed = false;
+		n->past_tick = n->tick + (1 + buf.len / BYTES_PER_ROUND) * n->config.election_ticks;
+	}
+	nd_buf_free(&buf);
+}
+
+NdStatus node__read_past(Node *n)
+{
+	NdBuf buf;
+	NdReader r;
+	NdStatus status;
+
+	nd_buf_init(&buf);
+	status = store_read_checkpoint(n->store, ND_GROUP_META, &n->past_index, &buf);
+	if (status == ND_OK)
+		status = nd_seal_open(&r, buf.data, buf.len, MAGIC, VERSION);
+	while (status == ND_OK && nd_reader_left(&r) > 0 && !MUTANT(NODE_RECALL_FORGOTTEN))
+	{
+		NodeGroup *g = node__group(n, nd_read_u32(&r));
+		NdNodeId node = nd_read_u32(&r);
+		uint64_t term = nd_read_u64(&r);
+		uint64_t stored = nd_read_u64(&r);
+		GroupPeer *p = g != NULL && !r.failed ? node__group_peer(g, node, true) : NULL;
+
+		if (r.failed)
+			status = ND_DAMAGED;
+		else if (p != NULL)
+		{
+			p->past_term = term;
+			p->past_stored = stored;
+		}
+	}
+	nd_buf_free(&buf);
+	/* A later version's memory is no reason not to start: it is a second line. */
+	return status == ND_NOTFOUND || status == ND_VERSION ? ND_OK : status;
+}
+
+/* ---- answering ---- */
+
+/* What `node` acknowledged to this leader in its term. */
+static uint64_t acked(NodeGroup *g, NdNodeId node)
+{
+	RaftStatus *s = &g->node->scratch_status;
+
+	if (!g->leads || g->stopped != NULL)
+		return 0;
+	raft_status(g->raft, s);
+	for (uint32_t i = 0; i < s->n_peers; i++)
+		if (s->peers[i].node == node)
+			return s->peers[i].match;
+	return 0;
+}
+
+static void answer(Node *n, NdNodeId to)
+{
+	uint64_t *numbers = nd_alloc(n->n_groups * NUMBERS * sizeof(*numbers));
+	WireGossip w = {
+		.group = ND_GROUP_META, .no_space = n->no_space, .recalls = true, .recalled = numbers};
+
+	if (numbers == NULL)
+		return;
+	for (uint32_t i = 0; i < n->n_groups; i++)
+	{
+		NodeGroup *g = n->groups[i];
+		const GroupPeer *p = node__group_peer(g, to, false);
+		uint64_t match = acked(g, to);
+		uint64_t *at = &numbers[w.n_recalled];
+
+		if (match == 0 && (p == NULL || (p->past_term == 0 && p->past_stored == 0)))
+			continue;
+		at[0] = g->id;
+		at[1] = p != NULL ? p->past_term : 0;
+		at[2] = p != NULL ? p->past_stored : 0;
+		at[3] = match;
+		/* to acknowledge in a term is to have been in it */
+		if (match > 0 && g->term > at[1])
+			at[1] = g->term;
+		else if (match > 0 && g->term < at[1])
+			at[3] = 0;
+		w.n_recalled += NUMBERS;
+	}
+	node__put_item(n, to, node__item_gossip, &w);
+	nd_free(numbers);
+}
+
+/* ---- asking ---- */
+
+static void ask(Node *n, const NodePeer *p)
+{
+	WireGossip w = {.group = ND_GROUP_META, .no_space = n->no_space, .recall = true};
+
+	node__put_item(n, p->node, node__item_gossip, &w);
+}
+
+/* Has this node ever promised anything? */
+static bool has_past(const Node *n)
+{
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		if (n->groups[i]->hard.term > 0 || store_last_index(n->store, n->groups[i]->id) > 0)
+			return true;
+	return false;
+}
+
+static bool is_awaited(const Node *n, NdNodeId node)
+{
+	const NodePeer *p = node__peer(n, node);
+
+	if (node == n->config.self || (p != NULL && p->recalled))
+		return false;
+	return n->tick < n->config.election_ticks ||
+		   (p != NULL && p->up && n->tick - p->up_tick < n->config.election_ticks);
+}
+
+static void look(Node *n)
+{
+	const RaftConfiguration *c = raft_configuration(n->groups[0]->raft);
+
+	for (uint32_t i = 0; i < c->n; i++)
+		if (is_awaited(n, c->members[i].node))
+			return;
+	for (uint32_t i = 0; i < n->goal.n; i++)
+		if (is_awaited(n, n->goal.members[i].node))
+			return;
+	n->recalling = false;
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		node__wake(n->groups[i]);
+}
+
+void node__disk_rollback_begin(Node *n)
+{
+	n->recalling = has_past(n) && !MUTANT(NODE_RECALL_LATE);
+	if (n->recalling)
+		look(n);
+}
+
+void node__disk_rollback_ticks(Node *n)
+{
+	if (n->tick % n->config.heartbeat_ticks == 0)
+		for (uint32_t i = 0; i < n->n_peers; i++)
+			if (n->peers[i].up && !n->peers[i].recalled &&
+				n->tick - n->peers[i].up_tick < 2 * n->config.election_ticks)
+				ask(n, &n->peers[i]);
+	if (n->recalling)
+		look(n);
+}
+
+void node__disk_rollback_peer_up(Node *n, const NodePeer *p)
+{
+	if (!p->recalled)
+		ask(n, p);
+}
+
+/* Does the disk contradict what a peer remembers? Then the node stops. */
+static bool contradicts(Node *n, NdNodeId from, const uint64_t *numbers)
+{
+	const NodeGroup *g = numbers[0] <= UINT32_MAX ? node__group(n, (NdGroupId) numbers[0]) : NULL;
+	uint64_t last = g != NULL ? store_last_index(n->store, g->id) : 0;
+	uint64_t term = g != NULL ? g->hard.term : 0;
+
+	if (term >= numbers[1] && last >= numbers[2] && (term > numbers[1] || last >= numbers[3]))
+		return false;
+	snprintf(n->failure, sizeof(n->failure),
+			 "the disk of this node went back to an earlier moment, or this is a copy of the node: "
+			 "its log of group "
+			 "%u ends at entry %llu in term %llu, and node %u remembers that it had entry %llu, "
+			 "and term %llu",
+			 (uint32_t) numbers[0], (unsigned long long) last, (unsigned long long) term, from,
+			 (unsigned long long) (numbers[2] > numbers[3] ? numbers[2] : numbers[3]),
+			 (unsigned long long) numbers[1]);
+	node__fail(n, ND_DAMAGED, n->failure);
+	node__leave_peers(n);
+	return true;
+}
+
+void node__take_recall(Node *n, NdNodeId from, const WireGossip *gossip)
+{
+	NodePeer *p = node__peer(n, from);
+
+	if (gossip->recall)
+		answer(n, from);
+	if (!gossip->recalls || p == NULL || p->recalled)
+		return;
+	for (uint32_t i = 0; i + NUMBERS <= gossip->n_recalled; i += NUMBERS)
+		if (contradicts(n, from, &gossip->recalled[i]))
+			return;
+	p->recalled = true;
+	if (n->recalling)
+		look(n);
+}
+
+const char *node_failure(const Node *n)
+{
+	return n->failure[0] != '\0' ? n->failure : NULL;
+}

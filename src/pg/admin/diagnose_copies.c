@@ -1,0 +1,58 @@
+/*
+ * diagnose_copies.c: states of nodedb.status() that come from copies, and their metrics.
+ */
+#include "copy/copy.h"
+#include "diagnose.h"
+
+#include "catalog/pg_authid.h"
+#include "miscadmin.h"
+#include "utils/acl.h"
+
+/* A healthy node whose rebuild() was refused has no problem, and the caller has got the error. */
+bool diagnose_copy_has_stopped(void)
+{
+	CopyFailure stopped = copy_stopped(NULL, NULL);
+
+	return stopped == COPY_FAILURE_REFUSED
+			   ? copy_shared->log_needs_copy ||
+					 pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED
+			   : stopped != COPY_FAILURE_NONE;
+}
+
+bool diagnose_copy_stopped(Trouble *t)
+{
+	CopyError error;
+
+	if (!diagnose_copy_has_stopped())
+		return false;
+	(void) copy_stopped(&error, NULL);
+	if (copy_shared->log_needs_copy)
+	{
+		t->state = "NEEDS A COPY AND CANNOT GET ONE";
+		t->clients = "This node is too far behind to catch up from the log. Writes and strong "
+					 "reads fail here. The other nodes continue.";
+	}
+	else
+	{
+		t->state = "running, but its last copy has failed";
+		t->clients = "The node continues with the tables that it had.";
+	}
+	/* The error names objects and files. */
+	t->remedy = has_privs_of_role(GetUserId(), ROLE_PG_MONITOR)
+					? psprintf("The error was: %s. %s%s%s", error.message, error.detail,
+							   error.detail[0] != '\0' ? " " : "", error.hint)
+					: "A member of pg_monitor sees the error here.";
+	return true;
+}
+
+bool diagnose_backup_needed(Trouble *t)
+{
+	if (!copy_backup_is_needed())
+		return false;
+	t->state = "running, but it needs a new base backup";
+	t->clients = "They notice nothing. The node has received a copy of another node, and its "
+				 "earlier base backups cannot be recovered beyond that point.";
+	t->remedy = "Take a full base backup of this node (docs/backup.md, \"After a node has "
+				"received a copy\").";
+	return true;
+}

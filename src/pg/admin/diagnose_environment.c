@@ -1,0 +1,368 @@
+/*
+ * diagnose_environment.c: states that come from what surrounds the node: its disk, its certificates, its
+ * place in the cluster, the other nodes; and the metrics behind them. All of it is in health.h.
+ */
+#include "copy/copy.h"
+#include "damage.h"
+#include "damaged_tables.h"
+#include "health.h"
+#include "listen_address.h"
+#include "util/slot_wal.h"
+#include "diagnose.h"
+#include "views.h"
+
+#include <time.h>
+
+#include "funcapi.h"
+#include "utils/builtins.h"
+#include "utils/timestamp.h"
+#include "utils/tuplestore.h"
+
+#define DAY 86400
+
+static uint32 flag(pg_atomic_uint32 *f)
+{
+	return pg_atomic_read_u32(f);
+}
+
+static uint64 figure(pg_atomic_uint64 *f)
+{
+	return pg_atomic_read_u64(f);
+}
+
+static bool runs(void)
+{
+	return flag(&nodedb_shared->member_state) == MEMBER_RUNNING;
+}
+
+bool diagnose_removed(Trouble *t)
+{
+	if (!flag(&nodedb_health->removed))
+		return false;
+	t->state = "REMOVED from its cluster";
+	t->clients = "Here they read an old state, and their writes fail. The other nodes are well.";
+	t->remedy =
+		"Stop this server and let clients use the other nodes. To take part again, join as a "
+		"new node from a new data directory.";
+	return true;
+}
+
+bool diagnose_disk_full(Trouble *t)
+{
+	NdNodeId holder = flag(&nodedb_health->log_held_by);
+
+	if (!runs() || !flag(&nodedb_health->log_full))
+		return false;
+	t->state = psprintf(
+		"THE DISK OF THE LOG IS FULL (" UINT64_FORMAT " MB free, the log has " UINT64_FORMAT " MB)",
+		figure(&nodedb_health->disk_free) >> 20, figure(&nodedb_health->log_bytes) >> 20);
+	t->clients = "The cluster goes on as long as a majority of its nodes has space; without one, "
+				 "writes fail "
+				 "with SQLSTATE 53100.";
+	t->remedy = psprintf(
+		"Free space on the disk of nodedb.directory, or make it larger; nothing need be "
+		"restarted.%s",
+		holder == 0 ? ""
+					: psprintf(" The log is kept for node %u, which is behind: start it, or "
+							   "type SELECT nodedb.remove_node(%u).",
+							   holder, holder));
+	return true;
+}
+
+bool diagnose_drained(Trouble *t)
+{
+	const NodedbShared *s = nodedb_shared;
+	const char *until = "";
+	uint32 leads = 0;
+	uint32 clients = 0;
+
+	if (!runs() || !flag(&nodedb_health->drained))
+		return false;
+	for (uint32 i = 0; i < s->n_members; i++)
+		if (s->members[i].node == s->self)
+		{
+			leads = s->member_health[i].seen.said.leads;
+			clients = s->member_health[i].seen.said.clients;
+			if (s->members[i].drained != WIRE_DRAINED)
+				until = " Its next start does so, too.";
+		}
+	t->state = leads + clients > 0
+				   ? psprintf("IS BEING DRAINED (it leads %u groups, and %u sessions "
+							  "have yet to end)",
+							  leads, clients)
+				   : "DRAINED (it leads nothing and has no clients)";
+	t->clients = "New sessions are refused here, but for those with the option -c "
+				 "nodedb.read_consistency=local. The other nodes take them.";
+	t->remedy = psprintf("SELECT nodedb.resume_node(%u), on any node, lets it work again.%s",
+						 s->self, until);
+	return true;
+}
+
+bool diagnose_no_worker(Trouble *t)
+{
+	if (!runs() || !flag(&nodedb_health->no_worker))
+		return false;
+	t->state = "WAITS FOR A FREE BACKGROUND WORKER";
+	t->clients = "Here they see no new changes of other nodes, and their writes may wait.";
+	t->remedy = "It passes when a parallel query or a build ends. If it does not, raise "
+				"max_worker_processes by 4 and restart this server.";
+	return true;
+}
+
+bool diagnose_group(Trouble *t)
+{
+	char text[HEALTH_TEXT_BYTES];
+	int32 group;
+	bool frozen;
+
+	SpinLockAcquire(&nodedb_health->lock);
+	memcpy(text, nodedb_health->group_trouble, sizeof(text));
+	group = nodedb_health->troubled_group;
+	frozen = nodedb_health->group_frozen;
+	SpinLockRelease(&nodedb_health->lock);
+	if (!runs() || text[0] == '\0')
+		return false;
+	t->state = psprintf("GROUP %d %s (%s)", group, frozen ? "IS FROZEN" : "NEEDS A LOOK", text);
+	if (frozen)
+	{
+		t->clients =
+			"Here they read an old state of its tables, and writes to them fail. The other nodes "
+			"go on.";
+		t->remedy = psprintf(
+			"Let clients use the other nodes, type there: SELECT nodedb.remove_node(%u), and "
+			"join as a new node from a new data directory.",
+			nodedb_shared->self);
+	}
+	else
+	{
+		t->clients = "Where nodes differ they may read other rows here than there. Otherwise they "
+					 "notice nothing now.";
+		t->remedy = "The server log says more. If nodes differ, compare their tables, and replace "
+					"the one that is wrong (docs/operations.md, \"Replace a node\").";
+	}
+	return true;
+}
+
+static uint64 first_end(void)
+{
+	uint64 own = figure(&nodedb_health->certificate_end);
+	uint64 authority = figure(&nodedb_health->authority_end);
+
+	return authority != 0 && authority < own ? authority : own;
+}
+
+static char *day_of(uint64 end)
+{
+	time_t seconds = (time_t) end;
+	struct tm tm;
+	char text[32];
+
+	strftime(text, sizeof(text), "%Y-%m-%d", gmtime_r(&seconds, &tm));
+	return pstrdup(text);
+}
+
+/* Connections that are there go on: what is expired shows when one has to be made anew. */
+bool diagnose_certificate_ended(Trouble *t)
+{
+	uint64 end = first_end();
+
+	if (end == 0 || end > (uint64) time(NULL))
+		return false;
+	t->state = psprintf("ITS CERTIFICATE HAS EXPIRED (on %s)", day_of(end));
+	t->clients = "Nothing as long as the nodes stay connected; then this node is alone, and writes "
+				 "and strong "
+				 "reads fail here.";
+	t->remedy =
+		"Write new certificates into the files of nodedb.tls_cert_file, nodedb.tls_key_file and, "
+		"if "
+		"it has ended too, nodedb.tls_ca_file: they are used at once, nothing need be restarted.";
+	return true;
+}
+
+bool diagnose_certificate_ends(Trouble *t)
+{
+	uint64 end = first_end();
+	uint64 now = (uint64) time(NULL);
+
+	if (end <= now || end - now > (uint64) HEALTH_WARN_DAYS * DAY)
+		return false;
+	t->state = psprintf("running, but its certificate ends in " UINT64_FORMAT " days (on %s)",
+						(end - now) / DAY, day_of(end));
+	t->clients = "They notice nothing until then.";
+	t->remedy =
+		"Write new certificates into the files of nodedb.tls_cert_file, nodedb.tls_key_file and, "
+		"if "
+		"it ends too, nodedb.tls_ca_file: they are used at once, nothing need be restarted.";
+	return true;
+}
+
+bool diagnose_address(Trouble *t)
+{
+	const NodedbShared *s = nodedb_shared;
+	char *trouble;
+
+	for (uint32 i = 0; i < s->n_members; i++)
+	{
+		const NodeMember *m = &s->members[i];
+
+		if (m->node != s->self || strcmp(m->address, nodedb_listen) == 0)
+			continue;
+		trouble = listen_address_problem_among(nodedb_listen);
+		t->state = psprintf("ANOTHER ADDRESS THAN THE CLUSTER KNOWS (%s here, %s there)",
+							nodedb_listen, m->address);
+		t->clients = "If the other nodes do not reach this one, writes and strong reads fail here. "
+					 "They go on.";
+		t->remedy =
+			trouble != NULL
+				? psprintf("Set nodedb.listen to the address by which the other nodes reach "
+						   "this server, and restart it: %s.",
+						   trouble)
+				: "The cluster takes over the new address as soon as this node reaches a "
+				  "majority. If all nodes have moved, set nodedb.addresses to their new "
+				  "addresses, on each of them, and reload the configuration.";
+		return true;
+	}
+	return false;
+}
+
+bool diagnose_no_majority(Trouble *t)
+{
+	uint32 connected = 0;
+	uint32 voters = 0;
+
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+		if (nodedb_shared->members[i].role == RAFT_VOTER)
+		{
+			voters++;
+			connected += nodedb_shared->member_connected[i];
+		}
+	if (!runs() || voters == 0 || connected > voters / 2)
+		return false;
+	if (flag(&nodedb_health->had_majority))
+	{
+		t->state = psprintf(
+			"NO MAJORITY (this node is well, but reaches only %u of %u voters, itself included)",
+			connected, voters);
+		t->clients = "Writes and strong reads fail here until more nodes are back.";
+	}
+	else
+	{
+		t->state = psprintf("NO MAJORITY YET since its start (%u of %u voters connected)",
+							connected, voters);
+		t->clients = "New sessions are refused, but for those with the option -c "
+					 "nodedb.read_consistency=local, which see an older state.";
+	}
+	t->remedy = "Start the nodes that are NOT CONNECTED below, or mend the network to them. "
+				"Nothing is wrong "
+				"with this one. If they are lost for good: docs/operations.md, \"A majority is "
+				"lost for good\".";
+	return true;
+}
+
+/* Half of it is left: time to look after the consumer. */
+bool diagnose_slot(Trouble *t)
+{
+	NameData name;
+	uint64 kept = slot_wal_most(&name) >> 20;
+
+	if (nodedb_slot_keep == 0 || kept < (uint64) nodedb_slot_keep / 2)
+		return false;
+	t->state =
+		psprintf("running, but it keeps " UINT64_FORMAT " MB of WAL for replication slot \"%s\"",
+				 kept, NameStr(name));
+	t->clients =
+		psprintf("The slot's consumer is behind, or gone. One of the cluster's slots is given "
+				 "up at %d MB (nodedb.slot_keep), and its consumer has to begin anew. Others "
+				 "keep WAL till max_slot_wal_keep_size, or till the disk is full.",
+				 nodedb_slot_keep);
+	t->remedy =
+		psprintf("Start the consumer, or make it faster. If nobody needs it: SELECT "
+				 "nodedb.drop_slot('%s'), or pg_drop_replication_slot('%s') for a slot of this "
+				 "node alone.",
+				 NameStr(name), NameStr(name));
+	return true;
+}
+
+int diagnose_all(Trouble *out)
+{
+	int n;
+
+	/* Who was removed has failed, too, and that is all that there is to say. */
+	if (diagnose_removed(&out[0]))
+		return 1;
+	n = diagnose_list(out);
+	n += diagnose_group(&out[n]);
+	/* Two causes of the next one. */
+	n += diagnose_certificate_ended(&out[n]);
+	n += diagnose_address(&out[n]);
+	n += diagnose_no_majority(&out[n]);
+	n += diagnose_disk_full(&out[n]);
+	n += diagnose_damaged_tables(&out[n]);
+	n += diagnose_drained(&out[n]);
+	n += diagnose_no_worker(&out[n]);
+	n += diagnose_differs(&out[n]);
+	n += diagnose_copy_stopped(&out[n]);
+	n += diagnose_backup_needed(&out[n]);
+	n += diagnose_slot(&out[n]);
+	n += diagnose_certificate_ends(&out[n]);
+	return n;
+}
+
+/* ---- metrics ---- */
+
+void health_metrics(ReturnSetInfo *rsinfo)
+{
+	NameData slot;
+	const struct
+	{
+		const char *name;
+		uint64 value;
+		const char *help;
+	} metrics[] = {
+		{"nodedb_slot_wal_bytes", slot_wal_most(&slot),
+		 "WAL that is kept for the replication slot whose consumer is furthest behind"},
+		{"nodedb_slot_keep_bytes", (uint64) nodedb_slot_keep << 20,
+		 "so much is kept for one of the cluster's slots at most; 0: no limit"},
+		{"nodedb_log_bytes", figure(&nodedb_health->log_bytes),
+		 "size of the replicated log on this node's disk"},
+		{"nodedb_log_disk_free_bytes", figure(&nodedb_health->disk_free),
+		 "free space on the disk of the log"},
+		{"nodedb_log_disk_bytes", figure(&nodedb_health->disk_bytes),
+		 "size of the disk of the log"},
+		{"nodedb_log_disk_full", flag(&nodedb_health->log_full),
+		 "1: the log takes no entries for want of space"},
+		{"nodedb_log_held_by_node", flag(&nodedb_health->log_held_by),
+		 "the node that the log is kept for, since it is behind; 0: none"},
+		{"nodedb_certificate_end_seconds", figure(&nodedb_health->certificate_end),
+		 "when this node's certificate ends, in seconds since 1970; 0: no TLS"},
+		{"nodedb_certificate_authority_end_seconds", figure(&nodedb_health->authority_end),
+		 "when the certificate of the authority ends, likewise"},
+		{"nodedb_removed", flag(&nodedb_health->removed),
+		 "1: this node was removed from its cluster"},
+		{"nodedb_copy_failures_total", copy_shared->failures,
+		 "copies to this node that ended with an error"},
+		{"nodedb_copy_stopped", diagnose_copy_has_stopped(),
+		 "1: this node has stopped trying to get a copy"},
+		{"nodedb_backup_needed", copy_backup_is_needed(),
+		 "1: this node archives its WAL, and has received a copy since its last base backup"},
+		{"nodedb_differing_tables",
+		 Max(flag(&damage_shared->differing_tables), (uint32) damage_table_count()),
+		 "tables that differ on this node from the other nodes and are not repaired yet"},
+		{"nodedb_tables_out_of_service", (uint64) damage_table_count(),
+		 "damaged tables that this node refuses to read or write"},
+		{"nodedb_repaired_rows_total", figure(&damage_shared->repaired_rows),
+		 "rows that repairs have removed or inserted on this node"},
+		{"nodedb_workers_missing", flag(&nodedb_health->no_worker),
+		 "1: applier or guard wait for a free background worker"},
+	};
+
+	for (int i = 0; i < (int) lengthof(metrics); i++)
+	{
+		Datum values[3] = {CStringGetTextDatum(metrics[i].name),
+						   Int64GetDatum((int64) metrics[i].value),
+						   CStringGetTextDatum(metrics[i].help)};
+		bool nulls[3] = {false};
+
+		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+	}
+}

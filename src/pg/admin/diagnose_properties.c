@@ -1,0 +1,39 @@
+/*
+ * diagnose_properties.c: this node differs from its cluster in what must be equal (shared/node_properties.h): since an
+ * update of the system, a change of its settings, or since it joined a cluster that did not compare.
+ */
+#include "diagnose.h"
+
+#include "shared/node_properties.h"
+
+/* What it does to clients. */
+static char *meaning(const char *name)
+{
+	if (strstr(name, "version of") != NULL)
+		return "The order of text may be another one here: queries by an index may miss rows, and "
+			   "unique "
+			   "keys may be taken twice.";
+	if (strncmp(name, "nodedb.", 7) == 0)
+		return "None now. Nodes that differ in it find a lost leader at different times.";
+	if (name[0] == '~')
+		return "None.";
+	return "Text may be stored, sorted and compared otherwise here: this node may refuse or show "
+		   "what the "
+		   "others do not.";
+}
+
+bool diagnose_differs(Trouble *t)
+{
+	const char *at = nodedb_shared->traits;
+	WireTrait mine;
+	WireTrait cluster;
+
+	if (!wire_trait_differs(&at, nodedb_shared->cluster_traits, &mine, &cluster))
+		return false;
+	t->state = psprintf("%s (%s: \"%s\" here, \"%s\" in the cluster)",
+						mine.name[0] == '~' ? "another version" : "DIFFERS FROM THE CLUSTER",
+						mine.name + (mine.name[0] == '~'), mine.value, cluster.value);
+	t->clients = meaning(mine.name);
+	t->remedy = node_properties_remedy(mine.name, nodedb_shared->cluster_traits, false);
+	return true;
+}

@@ -1,0 +1,120 @@
+/*
+ * launcher.c: starts the two processes of this folder when there is something to do for them. A chore of the
+ * lease worker; they end by themselves.
+ */
+#include "compare/compare.h"
+
+#include "shared/background.h"
+#include "util/commit_action.h"
+#include "internal.h"
+#include "session/session.h"
+#include "shmem.h"
+#include "shared/node_properties.h"
+
+#include "catalog/pg_type.h"
+#include "executor/spi.h"
+#include "fmgr.h"
+#include "utils/lsyscache.h"
+#include "utils/timestamp.h"
+
+PG_FUNCTION_INFO_V1(nodedb_compare_tables);
+
+/* So long it may take until a row that asks for a round is committed and seen. */
+#define ASKED_MS 5000
+#define STILL_MS 30000 /* a range takes less */
+
+/*
+ * Is a round due, or does one stand still since the last look, because its node is gone? The first one
+ * comes an interval after the cluster.
+ */
+static void look(void *arg)
+{
+	static int64 last_number = -1;
+	static TimestampTz since = 0;
+	bool *due = arg;
+	int64 number = -1;
+	bool isnull;
+	Oid types[] = {INT4OID};
+	Datum values[] = {Int32GetDatum(nodedb_compare_interval)};
+
+	if (SPI_execute(
+			"SELECT CASE WHEN schema IS NOT NULL THEN number ELSE -1 END FROM nodedb.comparison "
+			"WHERE schema IS NOT NULL OR due <= pg_catalog.now()",
+			true, 1) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read nodedb.comparison");
+	if (SPI_processed > 0)
+		number =
+			DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull));
+	if (number != last_number)
+	{
+		last_number = number;
+		since = GetCurrentTimestamp();
+	}
+	*due = SPI_processed > 0 &&
+		   (number == -1 || TimestampDifferenceExceeds(since, GetCurrentTimestamp(), STILL_MS));
+	if (SPI_processed == 0 &&
+		SPI_execute_with_args(
+			"INSERT INTO nodedb.comparison (due) SELECT CASE WHEN $1 = 0 THEN 'infinity' ELSE "
+			"pg_catalog.now() + pg_catalog.make_interval(mins => $1) END WHERE NOT EXISTS "
+			"(SELECT FROM nodedb.comparison)",
+			1, types, values, NULL, false, 0) != SPI_OK_INSERT)
+		elog(ERROR, "nodedb: could not change nodedb.comparison");
+}
+
+/* The row that says so may not be seen yet. */
+static bool asked_lately(void)
+{
+	return !TimestampDifferenceExceeds((TimestampTz) pg_atomic_read_u64(&compare_shared->asked_at),
+									   GetCurrentTimestamp(), ASKED_MS);
+}
+
+/* Without a free place: at the next turn, or in a minute. */
+bool compare_mind(void)
+{
+	bool due = false;
+
+	/* A node answers votes whatever its nodedb.compare_rate is. */
+	if (pg_atomic_exchange_u32(&compare_shared->reader_wanted, 0) != 0 &&
+		compare_shared->reader_pid == 0)
+		(void) background_start("nodedb reader", "nodedb_compare_reader_main", NULL);
+	if (nodedb_compare_rate == 0 ||
+		!OidIsValid(get_relname_relid("comparison", nodedb_schema_oid())))
+		return true;
+	/* a cluster that is new, or is being upgraded */
+	if (!node_properties_agree(TRAIT_EXTENSION))
+		return !asked_lately();
+	if (compare_shared->reader_pid == 0 &&
+		pg_atomic_exchange_u64(&compare_shared->missed_turn, 0) != 0)
+		(void) background_start("nodedb reader", "nodedb_compare_reader_main", NULL);
+	if (nodedb_groups[1].status.raft.leader != nodedb_shared->self ||
+		compare_shared->asker_pid != 0)
+		return true;
+	session_internal(look, &due);
+	if (due)
+		(void) background_start("nodedb comparer", "nodedb_compare_asker_main", NULL);
+	return due || !asked_lately();
+}
+
+/* ---- nodedb.compare_tables() ---- */
+
+/* A round that is under way will do. */
+static void ask(void *arg)
+{
+	if (SPI_execute(
+			"INSERT INTO nodedb.comparison (due) VALUES (pg_catalog.now()) ON CONFLICT (only_row) "
+			"DO UPDATE SET due = pg_catalog.now() WHERE comparison.schema IS NULL",
+			false, 0) != SPI_OK_INSERT)
+		elog(ERROR, "nodedb: could not change nodedb.comparison");
+}
+
+/* compare_tables() returns void */
+Datum nodedb_compare_tables(PG_FUNCTION_ARGS)
+{
+	session_check_node();
+	if (nodedb_compare_rate == 0)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("nodedb.compare_rate is 0: tables are not compared")));
+	session_internal(ask, NULL);
+	commit_action_set(compare_wake, NULL, false);
+	PG_RETURN_VOID();
+}

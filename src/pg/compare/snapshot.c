@@ -1,0 +1,160 @@
+/*
+ * snapshot.c: what all processes do about comparisons: settings, shared memory, and the moment at which
+ * every node's reader gets a snapshot.
+ *
+ * A change of the row in nodedb.comparison is a turn. On the node where it comes from, its own session
+ * is there in its turn (util/commit_action.h), on the others the applier, alone. Both wake the reader and wait
+ * until it has its snapshot, for a moment: a node that is too slow misses the range, and commits go on.
+ */
+#include "compare/compare.h"
+
+#include "compare/vote.h"
+#include "util/commit_action.h"
+#include "util/process_mode.h"
+#include "sequence/sequence.h"
+#include "shmem.h"
+
+#include <limits.h>
+
+#include "utils/guc.h"
+#include "utils/timestamp.h"
+
+#define SNAPSHOT_MS 50
+
+CompareShared *compare_shared = NULL;
+int nodedb_compare_rate = 1024;
+int nodedb_compare_interval = 1440;
+
+void compare_guc_init(void)
+{
+	DefineCustomIntVariable(
+		"nodedb.compare_rate",
+		"How fast the nodes read their tables to compare them with each other; 0: not at all.",
+		"Lower it where the disks have no time to spare. All nodes read as fast as the leader of "
+		"data "
+		"group 1.",
+		&nodedb_compare_rate, 1024, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL, NULL);
+	DefineCustomIntVariable("nodedb.compare_interval",
+							"How long after a round of comparing all tables the next one begins; "
+							"0: when it is asked for.",
+							NULL, &nodedb_compare_interval, 1440, 0, INT_MAX / 60000, PGC_SIGHUP,
+							GUC_UNIT_MIN, NULL, NULL, NULL);
+}
+
+Size compare_shmem_size(void)
+{
+	return MAXALIGN(sizeof(CompareShared));
+}
+
+void compare_shmem_init(void *at, bool found)
+{
+	compare_shared = at;
+	if (found)
+		return;
+	memset(compare_shared, 0, sizeof(*compare_shared));
+	SpinLockInit(&compare_shared->lock);
+	pg_atomic_init_u64(&compare_shared->turn, 0);
+	pg_atomic_init_u64(&compare_shared->taken, 0);
+	pg_atomic_init_u64(&compare_shared->asked_at, 0);
+	pg_atomic_init_u64(&compare_shared->difference_at, 0);
+	pg_atomic_init_u32(&compare_shared->reader_wanted, 0);
+	pg_atomic_init_u64(&compare_shared->missed_turn, 0);
+	pg_atomic_init_u64(&compare_shared->ranges, 0);
+	pg_atomic_init_u64(&compare_shared->missed, 0);
+	pg_atomic_init_u64(&compare_shared->differences, 0);
+}
+
+static void wake_lease_worker(void)
+{
+	pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
+	sequence_wake_worker();
+}
+
+void compare_wake(void *arg)
+{
+	pg_atomic_write_u64(&compare_shared->asked_at, (uint64) GetCurrentTimestamp());
+	wake_lease_worker();
+}
+
+void compare_note_difference(void)
+{
+	pg_atomic_write_u64(&compare_shared->difference_at, (uint64) GetCurrentTimestamp());
+	wake_lease_worker();
+}
+
+void compare_want_reader(void)
+{
+	if (compare_shared->reader != NULL)
+		return;
+	pg_atomic_write_u32(&compare_shared->reader_wanted, 1);
+	wake_lease_worker();
+}
+
+bool compare_wait_for_snapshot(uint64 turn)
+{
+	CompareShared *s = compare_shared;
+	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), SNAPSHOT_MS);
+
+	if (s->reader == NULL)
+		return false;
+	pg_atomic_write_u64(&s->turn, turn);
+	nodedb_wake(&s->reader);
+	while (pg_atomic_read_u64(&s->taken) != turn && s->reader != NULL &&
+		   GetCurrentTimestamp() < until)
+		pg_usleep(50);
+	/* The reader finds that it came too late. */
+	pg_atomic_write_u64(&s->turn, 0);
+	return pg_atomic_read_u64(&s->taken) == turn;
+}
+
+void compare_turn(uint64 number, const CompareTold *told)
+{
+	CompareShared *s = compare_shared;
+
+	SpinLockAcquire(&s->lock);
+	s->told = *told;
+	SpinLockRelease(&s->lock);
+	if (compare_wait_for_snapshot(number))
+		return;
+	pg_atomic_write_u64(&s->missed_turn, number);
+	/* launcher.c starts the reader, for a later turn: this one is over by then */
+	if (s->reader == NULL)
+		wake_lease_worker();
+}
+
+static void step_row_applied(TupleTableSlot *slot)
+{
+	CompareTold told = {0};
+	bool isnull;
+	uint64 number;
+
+	number = DatumGetInt64(slot_getattr(slot, COLUMN_NUMBER, &isnull));
+	if (slot_attisnull(slot, COLUMN_SCHEMA))
+		compare_wake(NULL);
+	if (number == 0)
+		return;
+	if (!apply_alone)
+		apply_ask_alone();
+	told.content.number = DatumGetInt64(slot_getattr(slot, COLUMN_TOLD, &isnull));
+	told.content.rows = DatumGetInt64(slot_getattr(slot, COLUMN_TOLD + 1, &isnull));
+	told.content.digest = DatumGetInt64(slot_getattr(slot, COLUMN_TOLD + 2, &isnull));
+	if (step_kind(slot) == STEP_ROLL_CALL)
+		told.roll_call = number;
+	compare_turn(number, &told);
+}
+
+static bool is_own_table(Relation rel, const char *name)
+{
+	return strcmp(RelationGetRelationName(rel), name) == 0 &&
+		   RelationGetNamespace(rel) == nodedb_schema_oid();
+}
+
+void compare_row_applied(Relation rel, TupleTableSlot *slot)
+{
+	if (is_own_table(rel, "comparison"))
+		step_row_applied(slot);
+	else if (is_own_table(rel, "votes"))
+		vote_row_applied(slot);
+	else if (is_own_table(rel, "differences"))
+		compare_note_difference();
+}

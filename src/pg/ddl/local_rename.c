@@ -1,0 +1,295 @@
+/*
+ * local_rename.c: objects of this node alone whose names a replicated command takes.
+ *
+ * They become NAME_local. Which ones the command wants is known by its text alone, so all that it
+ * mentions get another name before it runs, and their own back behind it where that is free.
+ *
+ * Invariants:
+ * 1. Nothing of it happens before PostgreSQL has refused the command twice (local_conflicts.c).
+ * 2. All of it is in the command's transaction.
+ */
+#include "ddl_internal.h"
+#include "util/rights.h"
+
+#include "access/heapam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/tableam.h"
+#include "access/xact.h"
+#include "catalog/catalog.h"
+#include "catalog/dependency.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_collation.h"
+#include "catalog/pg_conversion.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_publication.h"
+#include "catalog/pg_statistic_ext.h"
+#include "catalog/pg_ts_config.h"
+#include "catalog/pg_ts_dict.h"
+#include "catalog/pg_type.h"
+#include "commands/defrem.h"
+#include "commands/tablecmds.h"
+#include "executor/spi.h"
+#include "mb/pg_wchar.h"
+#include "storage/lmgr.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+typedef struct Renamed
+{
+	ObjectAddress object;
+	Oid schema;
+	char *name; /* its own */
+} Renamed;
+
+/* Case and quotes aside: one that is renamed without need gets its name back. */
+static bool mentions(const char *text, const char *name)
+{
+	StringInfoData quoted;
+
+	initStringInfo(&quoted);
+	for (const char *p = name; *p != '\0'; p++)
+	{
+		if (*p == '"')
+			appendStringInfoChar(&quoted, '"');
+		appendStringInfoChar(&quoted, *p);
+	}
+	return strcasestr(text, quoted.data) != NULL;
+}
+
+/* What ALTER calls those that PostgreSQL has no function to rename for. */
+static const struct
+{
+	Oid classid;
+	const char *keyword;
+} others[] = {
+	{ProcedureRelationId, "ROUTINE"},
+	{CollationRelationId, "COLLATION"},
+	{ConversionRelationId, "CONVERSION"},
+	{PublicationRelationId, "PUBLICATION"},
+	{StatisticExtRelationId, "STATISTICS"},
+	{TSConfigRelationId, "TEXT SEARCH CONFIGURATION"},
+	{TSDictionaryRelationId, "TEXT SEARCH DICTIONARY"},
+};
+
+static bool is_free_routine(const Renamed *r, const char *name)
+{
+	HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(r->object.objectId));
+	bool isnull;
+	bool found;
+
+	if (!HeapTupleIsValid(tuple))
+		return true;
+	found =
+		SearchSysCacheExists3(PROCNAMEARGSNSP, CStringGetDatum(name),
+							  SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_proargtypes, &isnull),
+							  ObjectIdGetDatum(r->schema));
+	ReleaseSysCache(tuple);
+	return !found;
+}
+
+static bool is_free(const Renamed *r, const char *name)
+{
+	Datum schema = ObjectIdGetDatum(r->schema);
+
+	switch (r->object.classId)
+	{
+		case RelationRelationId:
+		case TypeRelationId:
+			return !OidIsValid(get_relname_relid(name, r->schema)) &&
+				   !SearchSysCacheExists2(TYPENAMENSP, CStringGetDatum(name), schema);
+		case ProcedureRelationId:
+			return is_free_routine(r, name);
+		case CollationRelationId:
+			return !SearchSysCacheExists3(COLLNAMEENCNSP, CStringGetDatum(name), Int32GetDatum(-1),
+										  schema) &&
+				   !SearchSysCacheExists3(COLLNAMEENCNSP, CStringGetDatum(name),
+										  Int32GetDatum(GetDatabaseEncoding()), schema);
+		case PublicationRelationId:
+			return !SearchSysCacheExists1(PUBLICATIONNAME, CStringGetDatum(name));
+		default:
+			return !SearchSysCacheExists2(get_object_catcache_name(r->object.classId),
+										  CStringGetDatum(name), schema);
+	}
+}
+
+static void rename_other(const ObjectAddress *object, const char *keyword, const char *name)
+{
+	char *command = psprintf("ALTER %s %s RENAME TO %s", keyword, getObjectIdentity(object, false),
+							 quote_identifier(name));
+	Rights before = rights_of_nodedb(NULL);
+
+	if (SPI_connect() != SPI_OK_CONNECT || SPI_execute(command, false, 0) != SPI_OK_UTILITY)
+		elog(ERROR, "nodedb: could not run \"%s\"", command);
+	SPI_finish();
+	rights_back(&before);
+}
+
+static void rename_object(const Renamed *r, const char *name)
+{
+	const ObjectAddress *object = &r->object;
+
+	if (object->classId == TypeRelationId)
+		RenameTypeInternal(object->objectId, name, r->schema);
+	else if (object->classId == RelationRelationId)
+	{
+		char relkind = get_rel_relkind(object->objectId);
+
+		LockRelationOid(object->objectId, AccessExclusiveLock);
+		RenameRelationInternal(object->objectId, name, true,
+							   relkind == RELKIND_INDEX || relkind == RELKIND_PARTITIONED_INDEX);
+	}
+	for (int i = 0; i < lengthof(others); i++)
+		if (others[i].classid == object->classId)
+			rename_other(object, others[i].keyword, name);
+	CommandCounterIncrement();
+}
+
+static void add_candidate(List **found, Oid classid, Oid objid, Oid schema, const char *name,
+						  const DdlRefused *refused, const char *text)
+{
+	Renamed *r;
+	ListCell *lc;
+	bool wanted = text == NULL || mentions(text, name);
+
+	foreach (lc, refused->names)
+		wanted |= strcmp(lfirst(lc), name) == 0;
+	if (!wanted)
+		return;
+	r = palloc(sizeof(Renamed));
+	ObjectAddressSet(r->object, classid, objid);
+	if (ddl_object_scope(&r->object) != DDL_NODE ||
+		OidIsValid(getExtensionOfObject(classid, objid)))
+		return;
+	r->schema = schema;
+	r->name = pstrdup(name);
+	*found = lappend(*found, r);
+}
+
+/* InvalidOid: objects of this kind are in no schema. */
+static Oid schema_of(Relation catalog, HeapTuple tuple)
+{
+	AttrNumber column = get_object_attnum_namespace(RelationGetRelid(catalog));
+	bool isnull;
+
+	return column == InvalidAttrNumber
+			   ? InvalidOid
+			   : DatumGetObjectId(heap_getattr(tuple, column, RelationGetDescr(catalog), &isnull));
+}
+
+static void add_others(List **found, Oid classid, const DdlRefused *refused, const char *text)
+{
+	Relation catalog = table_open(classid, AccessShareLock);
+	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
+	HeapTuple tuple;
+
+	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
+	{
+		TupleDesc columns = RelationGetDescr(catalog);
+		bool isnull;
+		Oid objid =
+			DatumGetObjectId(heap_getattr(tuple, get_object_attnum_oid(classid), columns, &isnull));
+		Oid schema = schema_of(catalog, tuple);
+		Name name =
+			DatumGetName(heap_getattr(tuple, get_object_attnum_name(classid), columns, &isnull));
+
+		if (objid >= FirstNormalObjectId && !isAnyTempNamespace(schema))
+			add_candidate(found, classid, objid, schema, NameStr(*name), refused, text);
+	}
+	table_endscan(scan);
+	table_close(catalog, AccessShareLock);
+}
+
+/* text NULL: all of them. */
+static List *objects_with_names_in(const char *text, const DdlRefused *refused)
+{
+	List *found = NIL;
+	Relation catalog = table_open(RelationRelationId, AccessShareLock);
+	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
+	HeapTuple tuple;
+
+	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
+	{
+		Form_pg_class form = (Form_pg_class) GETSTRUCT(tuple);
+
+		if (form->oid >= FirstNormalObjectId && form->relpersistence != RELPERSISTENCE_TEMP &&
+			form->relkind != RELKIND_TOASTVALUE && !IsToastNamespace(form->relnamespace))
+			add_candidate(&found, RelationRelationId, form->oid, form->relnamespace,
+						  NameStr(form->relname), refused, text);
+	}
+	table_endscan(scan);
+	table_close(catalog, AccessShareLock);
+
+	catalog = table_open(TypeRelationId, AccessShareLock);
+	scan = table_beginscan_catalog(catalog, 0, NULL);
+	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
+	{
+		Form_pg_type form = (Form_pg_type) GETSTRUCT(tuple);
+
+		/* arrays and row types go along */
+		if (form->oid >= FirstNormalObjectId && !OidIsValid(form->typrelid) &&
+			form->typsubscript != F_ARRAY_SUBSCRIPT_HANDLER &&
+			!isAnyTempNamespace(form->typnamespace))
+			add_candidate(&found, TypeRelationId, form->oid, form->typnamespace,
+						  NameStr(form->typname), refused, text);
+	}
+	table_endscan(scan);
+	table_close(catalog, AccessShareLock);
+
+	for (int i = 0; i < lengthof(others); i++)
+		add_others(&found, others[i].classid, refused, text);
+	return found;
+}
+
+static char *local_name(const Renamed *r)
+{
+	char *name = makeObjectName(r->name, NULL, "local");
+
+	for (int i = 2; !is_free(r, name); i++)
+		name = makeObjectName(r->name, NULL, psprintf("local%d", i));
+	return name;
+}
+
+List *ddl_local_rename(Node *stmt, const char *text, const DdlRefused *refused)
+{
+	List *renamed = NIL;
+	ListCell *lc;
+
+	if (!refused->by_name)
+		return NIL;
+	/* their scripts, and partitions, have names that the text does not have */
+	renamed =
+		objects_with_names_in(ddl_is_extension(stmt) || IsA(stmt, CallStmt) ? NULL : text, refused);
+	foreach (lc, renamed)
+	{
+		Renamed *r = lfirst(lc);
+
+		rename_object(r, local_name(r));
+	}
+	return renamed;
+}
+
+void ddl_local_rename_back(List *renamed)
+{
+	ListCell *lc;
+
+	foreach (lc, renamed)
+	{
+		Renamed *r = lfirst(lc);
+		char *description = getObjectDescription(&r->object, true);
+
+		if (description == NULL)
+			continue;
+		if (is_free(r, r->name))
+			rename_object(r, r->name);
+		else
+			ereport(LOG, (errmsg("nodedb: \"%s\" of this node alone is now %s: another node has "
+								 "made something of that name",
+								 r->name, description)));
+	}
+}

@@ -1,0 +1,347 @@
+/*
+ * local_resolve.c: permanent objects of this node alone that stand in the way of a replicated command.
+ *
+ * The node of the command knows nothing of them, so there it is done, and has to be done here. An
+ * administrator would have to find out, and meanwhile the node applied nothing. So they give way:
+ *
+ *   their name is taken              they become NAME_local (local_rename.c)
+ *   a column is of a type that goes  it becomes text, which keeps its values
+ *   a table is OF a type that goes   it keeps its columns, and is no more of that type
+ *   anything else that needs what    it is dropped; the server's log has the definition
+ *   goes or changes: views,
+ *   defaults, triggers, functions
+ *
+ * Nothing of it happens before PostgreSQL has refused the command twice (local_conflicts.c).
+ *
+ * Invariants:
+ * 1. No row of this node alone is dropped by a command of another node, not by CASCADE either:
+ *    ddl_keep_rows() sees each object go, and refuses it. An extension's own tables go with it.
+ * 2. What gives way does so in the command's transaction: both happen, or neither.
+ */
+#include "ddl_internal.h"
+#include "util/rights.h"
+
+#include "access/genam.h"
+#include "access/heapam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/tableam.h"
+#include "access/xact.h"
+#include "catalog/catalog.h"
+#include "catalog/dependency.h"
+#include "catalog/namespace.h"
+#include "catalog/partition.h"
+#include "catalog/pg_authid.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_namespace.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_rewrite.h"
+#include "catalog/pg_trigger.h"
+#include "catalog/pg_type.h"
+#include "commands/defrem.h"
+#include "commands/schemacmds.h"
+#include "commands/tablecmds.h"
+#include "commands/user.h"
+#include "executor/spi.h"
+#include "miscadmin.h"
+#include "storage/lmgr.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
+#include "utils/syscache.h"
+
+/* ---- what depends on what goes ---- */
+
+static bool is_view(const ObjectAddress *object)
+{
+	char relkind = object->classId == RelationRelationId ? get_rel_relkind(object->objectId) : '\0';
+
+	return relkind == RELKIND_VIEW || relkind == RELKIND_MATVIEW;
+}
+
+static char *definition(const ObjectAddress *object)
+{
+	Datum oid = ObjectIdGetDatum(object->objectId);
+
+	if (is_view(object))
+		return TextDatumGetCString(OidFunctionCall1(F_PG_GET_VIEWDEF_OID, oid));
+	if (object->classId == ProcedureRelationId &&
+		get_func_prokind(object->objectId) != PROKIND_AGGREGATE)
+		return TextDatumGetCString(OidFunctionCall1(F_PG_GET_FUNCTIONDEF, oid));
+	if (object->classId == ConstraintRelationId)
+		return TextDatumGetCString(OidFunctionCall1(F_PG_GET_CONSTRAINTDEF_OID, oid));
+	if (object->classId == TriggerRelationId)
+		return TextDatumGetCString(OidFunctionCall1(F_PG_GET_TRIGGERDEF_OID, oid));
+	return NULL;
+}
+
+static void drop(const ObjectAddress *object);
+
+/* One by one, so that the log has them all. */
+static void drop_views_on(const ObjectAddress *view)
+{
+	Relation catalog = table_open(DependRelationId, AccessShareLock);
+	ScanKeyData keys[2];
+	SysScanDesc scan;
+	HeapTuple tuple;
+	List *found = NIL;
+	ListCell *lc;
+
+	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(view->classId));
+	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(view->objectId));
+	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, 2, keys);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		Form_pg_depend form = (Form_pg_depend) GETSTRUCT(tuple);
+		ObjectAddress rule;
+
+		ObjectAddressSet(rule, form->classid, form->objid);
+		if (form->classid == RewriteRelationId && form->deptype == DEPENDENCY_NORMAL)
+			found = list_append_unique_oid(found, ddl_owning_table(&rule));
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	foreach (lc, found)
+	{
+		ObjectAddress other;
+
+		ObjectAddressSet(other, RelationRelationId, lfirst_oid(lc));
+		if (other.objectId != view->objectId && is_view(&other))
+			drop(&other);
+	}
+}
+
+static void drop(const ObjectAddress *object)
+{
+	char *description;
+	char *text;
+
+	if (is_view(object))
+		drop_views_on(object);
+	description = getObjectDescription(object, true);
+	if (description == NULL)
+		return; /* gone with another one */
+	text = definition(object);
+	ereport(LOG, (errmsg("nodedb: %s of this node alone is dropped: another node has dropped or "
+						 "changed what it needs",
+						 description),
+				  text == NULL ? 0 : errdetail("It was: %s", text)));
+	performDeletion(object, DROP_CASCADE, 0);
+	CommandCounterIncrement();
+}
+
+/* The table whose column a partition's is. */
+static Oid topmost(Oid relid)
+{
+	return get_rel_relispartition(relid) ? llast_oid(get_partition_ancestors(relid)) : relid;
+}
+
+/* As its owner, whose expressions of indexes and checks PostgreSQL evaluates again. */
+static void alter_as(Oid owner, const char *command)
+{
+	Rights before = rights_of_role(owner, NULL);
+
+	if (SPI_connect() != SPI_OK_CONNECT || SPI_execute(command, false, 0) != SPI_OK_UTILITY)
+		elog(ERROR, "nodedb: could not run \"%s\"", command);
+	SPI_finish();
+	rights_back(&before);
+}
+
+static void become_text(Oid relid, const char *column)
+{
+	const char *name = quote_identifier(column);
+	char *table = quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
+											 get_rel_name(relid));
+	FormData_pg_class form;
+
+	if (!nodedb_pg_class(relid, &form))
+		return;
+	if (form.relkind == RELKIND_COMPOSITE_TYPE)
+		alter_as(form.relowner,
+				 psprintf("ALTER TYPE %s ALTER ATTRIBUTE %s TYPE pg_catalog.text", table, name));
+	else
+		alter_as(form.relowner,
+				 psprintf("ALTER TABLE %s ALTER %s DROP DEFAULT, ALTER %s TYPE pg_catalog.text%s",
+						  table, name, name,
+						  form.relkind == RELKIND_FOREIGN_TABLE
+							  ? ""
+							  : psprintf(" USING %s::pg_catalog.text", name)));
+	ereport(LOG, (errmsg("nodedb: column %s of table %s of this node alone is now of type text: "
+						 "another node has dropped or changed its type",
+						 name, table)));
+}
+
+static bool is_of_a_type(Oid relid)
+{
+	FormData_pg_class form;
+
+	return nodedb_pg_class(relid, &form) && OidIsValid(form.reloftype);
+}
+
+static void leave_type(Oid relid)
+{
+	char *table = quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
+											 get_rel_name(relid));
+	FormData_pg_class form;
+
+	if (!nodedb_pg_class(relid, &form))
+		return;
+	alter_as(form.relowner, psprintf("ALTER TABLE %s NOT OF", table));
+	ereport(LOG, (errmsg("nodedb: table %s of this node alone is no more of type %s: another node "
+						 "has dropped or changed that",
+						 table, format_type_be(form.reloftype))));
+}
+
+static void give_way(const ObjectAddress *object)
+{
+	ObjectAddress whole = *object;
+	char *column;
+
+	if (object->classId == RewriteRelationId)
+		ObjectAddressSet(whole, RelationRelationId, ddl_owning_table(object));
+	if (is_view(&whole))
+		drop(&whole);
+	else if (object->classId != RelationRelationId)
+		drop(object);
+	else if (object->objectSubId > 0 &&
+			 (column = get_attname(object->objectId, object->objectSubId, true)) != NULL)
+		become_text(topmost(object->objectId), column);
+	else if (is_of_a_type(object->objectId))
+		leave_type(object->objectId);
+}
+
+void ddl_local_resolve(const DdlRefused *refused)
+{
+	ListCell *lc;
+
+	foreach (lc, refused->objects)
+		give_way(lfirst(lc));
+}
+
+/* ---- rows stay ---- */
+
+static bool has_own_rows(Oid relid)
+{
+	return get_rel_relkind(relid) == RELKIND_RELATION &&
+		   get_rel_persistence(relid) != RELPERSISTENCE_TEMP &&
+		   ddl_relation_scope(relid) == DDL_NODE && !IsToastNamespace(get_rel_namespace(relid)) &&
+		   !OidIsValid(getExtensionOfObject(RelationRelationId, relid));
+}
+
+void ddl_keep_rows(Oid relid, int column, int flags)
+{
+	ObjectAddress object;
+
+	if ((flags & PERFORM_DELETION_INTERNAL) || !has_own_rows(relid))
+		return;
+	ObjectAddressSubSet(object, RelationRelationId, relid, column);
+	ddl_refused_by(&object);
+	ereport(ERROR, (errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+					errmsg("a command of another node cannot drop rows of this node alone"),
+					errdetail("They are in %s.", getObjectDescription(&object, false))));
+}
+
+typedef struct Sheltered
+{
+	ObjectAddress object; /* a table, or a schema with such a table */
+	Oid owner;
+} Sheltered;
+
+static void add_sheltered(List **sheltered, const List *owners, Oid classid, Oid objid, Oid owner)
+{
+	Sheltered *s;
+	ListCell *lc;
+
+	foreach (lc, *sheltered)
+		if (((Sheltered *) lfirst(lc))->object.objectId == objid)
+			return;
+	if (!list_member_oid(owners, owner))
+		return;
+	s = palloc(sizeof(Sheltered));
+	ObjectAddressSet(s->object, classid, objid);
+	s->owner = owner;
+	*sheltered = lappend(*sheltered, s);
+}
+
+static Oid owner_of_schema(Oid schema)
+{
+	HeapTuple tuple = SearchSysCache1(NAMESPACEOID, ObjectIdGetDatum(schema));
+	Oid owner = ((Form_pg_namespace) GETSTRUCT(tuple))->nspowner;
+
+	ReleaseSysCache(tuple);
+	return owner;
+}
+
+static void change_owner(const Sheltered *s, Oid owner)
+{
+	if (s->object.classId == NamespaceRelationId)
+		AlterSchemaOwner_oid(s->object.objectId, owner);
+	else
+		ATExecChangeOwner(s->object.objectId, owner, true, AccessExclusiveLock);
+}
+
+/* DROP OWNED: somebody else's meanwhile. */
+List *ddl_shelter_owned(DropOwnedStmt *stmt)
+{
+	List *owners = roleSpecsToIds(stmt->roles);
+	List *sheltered = NIL;
+	Relation catalog = table_open(RelationRelationId, AccessShareLock);
+	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
+	HeapTuple tuple;
+	ListCell *lc;
+	Rights before;
+
+	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
+	{
+		Form_pg_class form = (Form_pg_class) GETSTRUCT(tuple);
+
+		if (form->oid < FirstNormalObjectId || !has_own_rows(form->oid))
+			continue;
+		add_sheltered(&sheltered, owners, RelationRelationId, form->oid, form->relowner);
+		add_sheltered(&sheltered, owners, NamespaceRelationId, form->relnamespace,
+					  owner_of_schema(form->relnamespace));
+	}
+	table_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	before = rights_of_nodedb(NULL);
+	foreach (lc, sheltered)
+		change_owner(lfirst(lc), BOOTSTRAP_SUPERUSERID);
+	rights_back(&before);
+	CommandCounterIncrement();
+	return sheltered;
+}
+
+/* As DROP SCHEMA: the other nodes have it no more. */
+static void leave_own_content(Oid schema)
+{
+	DropStmt *stmt = makeNode(DropStmt);
+
+	stmt->removeType = OBJECT_SCHEMA;
+	stmt->behavior = DROP_CASCADE;
+	stmt->objects = list_make1(makeString(get_namespace_name(schema)));
+	ddl_schemas_drop(stmt);
+}
+
+void ddl_shelter_ends(List *sheltered)
+{
+	ListCell *lc;
+	Rights before;
+
+	if (sheltered == NIL)
+		return;
+	before = rights_of_nodedb(NULL);
+	foreach (lc, sheltered)
+	{
+		Sheltered *s = lfirst(lc);
+
+		change_owner(s, s->owner);
+		if (s->object.classId == NamespaceRelationId)
+			leave_own_content(s->object.objectId);
+	}
+	rights_back(&before);
+}

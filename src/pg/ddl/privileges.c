@@ -1,0 +1,335 @@
+/*
+ * privileges.c: may the role have the relations of its command reserved?
+ *
+ * PostgreSQL looks at the rights to what a command names before it locks it, and then locks all that
+ * hangs on it, whoever owns that. A reservation comes before the command, so the same rights are
+ * looked at here: else a role could keep others from tables that it must not even read.
+ *
+ * Invariants:
+ * 1. True wherever PostgreSQL would let the role go on. An answer that is false by mistake costs
+ *    the command its protection (it may lose a conflict), never anything else.
+ * 2. One thing that the role may not touch is enough for false: then the command is refused.
+ */
+#include "privileges.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "catalog/catalog.h"
+#include "catalog/dependency.h"
+#include "catalog/indexing.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_authid.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_extension.h"
+#include "catalog/pg_inherits.h"
+#include "catalog/pg_namespace.h"
+#include "catalog/pg_shdepend.h"
+#include "catalog/pg_type.h"
+#include "commands/extension.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
+#include "parser/parse_type.h"
+#include "utils/acl.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
+#include "utils/varlena.h"
+
+/* ---- relations ---- */
+
+static List *parents(Oid relid)
+{
+	List *found = NIL;
+	Relation catalog = table_open(InheritsRelationId, AccessShareLock);
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple tuple;
+
+	ScanKeyInit(&key, Anum_pg_inherits_inhrelid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(relid));
+	scan = systable_beginscan(catalog, InheritsRelidSeqnoIndexId, true, NULL, 1, &key);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+		found = lappend_oid(found, ((Form_pg_inherits) GETSTRUCT(tuple))->inhparent);
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return found;
+}
+
+static bool has_right(Oid relid, AclMode right)
+{
+	return right != 0 &&
+		   (pg_class_aclcheck(relid, GetUserId(), right) == ACLCHECK_OK ||
+			(right == ACL_REFERENCES &&
+			 pg_attribute_aclcheck_all(relid, GetUserId(), right, ACLMASK_ANY) == ACLCHECK_OK));
+}
+
+/* It, or a table above it: a right to the parent holds for its children. */
+static bool may_lock(Oid relid, AclMode right)
+{
+	List *above;
+	ListCell *lc;
+
+	if (object_ownercheck(RelationRelationId, relid, GetUserId()) || has_right(relid, right))
+		return true;
+	above = parents(relid);
+	foreach (lc, above)
+		if (may_lock(lfirst_oid(lc), right))
+			return true;
+	return false;
+}
+
+static bool may_lock_all(List *relids, AclMode right)
+{
+	ListCell *lc;
+
+	foreach (lc, relids)
+		if (!may_lock(lfirst_oid(lc), right))
+			return false;
+	return true;
+}
+
+/* What is not there is somebody else's error. */
+static bool owns(RangeVar *name)
+{
+	Oid relid = RangeVarGetRelid(name, NoLock, true);
+
+	return !OidIsValid(relid) || object_ownercheck(RelationRelationId, relid, GetUserId());
+}
+
+static bool owns_all(List *names)
+{
+	ListCell *lc;
+
+	foreach (lc, names)
+		if (!owns(lfirst_node(RangeVar, lc)))
+			return false;
+	return true;
+}
+
+/* ---- what holds relations: schemas, types, extensions ---- */
+
+static bool owns_schema(const char *name)
+{
+	Oid schema = get_namespace_oid(name, true);
+
+	return !OidIsValid(schema) || object_ownercheck(NamespaceRelationId, schema, GetUserId());
+}
+
+static bool owns_type(TypeName *name)
+{
+	Oid type = LookupTypeNameOid(NULL, name, true);
+
+	return !OidIsValid(type) || object_ownercheck(TypeRelationId, type, GetUserId());
+}
+
+static bool owns_extension(const char *name)
+{
+	Oid extension = get_extension_oid(name, true);
+
+	return !OidIsValid(extension) || object_ownercheck(ExtensionRelationId, extension, GetUserId());
+}
+
+/* DROP TABLE is also for the owner of the schema. */
+static bool may_drop_relation(List *name)
+{
+	Oid relid = RangeVarGetRelid(makeRangeVarFromNameList(name), NoLock, true);
+
+	return !OidIsValid(relid) || object_ownercheck(RelationRelationId, relid, GetUserId()) ||
+		   object_ownercheck(NamespaceRelationId, get_rel_namespace(relid), GetUserId());
+}
+
+static bool may_drop(const DdlCommand *c, const DropStmt *stmt)
+{
+	ListCell *lc;
+
+	foreach (lc, stmt->objects)
+	{
+		Node *object = lfirst(lc);
+
+		switch (stmt->removeType)
+		{
+			case OBJECT_SCHEMA:
+				if (!owns_schema(strVal(object)))
+					return false;
+				break;
+			case OBJECT_TYPE:
+			case OBJECT_DOMAIN:
+				if (!owns_type(castNode(TypeName, object)))
+					return false;
+				break;
+			case OBJECT_EXTENSION:
+				if (!owns_extension(strVal(object)))
+					return false;
+				break;
+			case OBJECT_TABLE:
+			case OBJECT_INDEX:
+			case OBJECT_SEQUENCE:
+			case OBJECT_VIEW:
+			case OBJECT_MATVIEW:
+				if (!may_drop_relation((List *) object))
+					return false;
+				break;
+			default:
+				return may_lock_all(c->checked, 0); /* of the tables that they are parts of */
+		}
+	}
+	return true;
+}
+
+/* Of these the grammar gives the bare name of a type. */
+static bool names_type(ObjectType type, Node *object)
+{
+	return (type == OBJECT_TYPE || type == OBJECT_DOMAIN || type == OBJECT_DOMCONSTRAINT) &&
+		   object != NULL && IsA(object, List) && IsA(linitial((List *) object), String);
+}
+
+static bool may_change(const DdlCommand *c, ObjectType type, Node *object)
+{
+	if (names_type(type, object))
+		return owns_type(makeTypeNameFromNameList((List *) object));
+	return may_lock_all(c->checked, 0);
+}
+
+/* ---- what belongs to roles ---- */
+
+static bool has_roles(List *rolespecs)
+{
+	ListCell *lc;
+
+	foreach (lc, rolespecs)
+		if (!has_privs_of_role(GetUserId(), get_rolespec_oid(lfirst_node(RoleSpec, lc), true)))
+			return false;
+	return true;
+}
+
+static List *add_relations_of(List *relids, Oid role)
+{
+	Relation catalog = table_open(SharedDependRelationId, AccessShareLock);
+	ScanKeyData keys[2];
+	SysScanDesc scan;
+	HeapTuple tuple;
+
+	ScanKeyInit(&keys[0], Anum_pg_shdepend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(AuthIdRelationId));
+	ScanKeyInit(&keys[1], Anum_pg_shdepend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(role));
+	scan = systable_beginscan(catalog, SharedDependReferenceIndexId, true, NULL, 2, keys);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		Form_pg_shdepend form = (Form_pg_shdepend) GETSTRUCT(tuple);
+
+		if (form->deptype == SHARED_DEPENDENCY_OWNER && form->dbid == MyDatabaseId &&
+			form->classid == RelationRelationId && ddl_relation_scope(form->objid) == DDL_CLUSTER)
+			relids = lappend_oid(relids, form->objid);
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return relids;
+}
+
+List *ddl_relations_of_roles(List *rolespecs)
+{
+	List *relids = NIL;
+	ListCell *lc;
+
+	foreach (lc, rolespecs)
+		relids = add_relations_of(relids, get_rolespec_oid(lfirst_node(RoleSpec, lc), true));
+	return relids;
+}
+
+/* ---- commands ---- */
+
+/* Of the tables that become or leave shards only the named one must be the role's. */
+static bool owns_sharded(const CallStmt *stmt)
+{
+	const Const *name = linitial(stmt->funcexpr->args);
+
+	return name->constisnull || owns(makeRangeVarFromNameList(
+									textToQualifiedNameList(DatumGetTextPP(name->constvalue))));
+}
+
+static bool may_alter_table(const DdlCommand *c, const AlterTableStmt *stmt)
+{
+	/* Besides, it may name tables for its foreign keys. */
+	return stmt->objtype == OBJECT_TYPE
+			   ? owns(stmt->relation)
+			   : owns(stmt->relation) && may_lock_all(c->checked, ACL_REFERENCES);
+}
+
+bool ddl_owns_object(const ObjectAddress *object)
+{
+	Oid relid = ddl_owning_table(object);
+	Oid owner;
+	Relation catalog;
+	HeapTuple tuple;
+	bool null = true;
+
+	if (OidIsValid(relid))
+		return object_ownercheck(RelationRelationId, relid, GetUserId()) ||
+			   object_ownercheck(NamespaceRelationId, get_rel_namespace(relid), GetUserId());
+	if (superuser() || !is_objectclass_supported(object->classId) ||
+		get_object_attnum_owner(object->classId) == InvalidAttrNumber)
+		return superuser();
+	catalog = table_open(object->classId, AccessShareLock);
+	tuple = get_catalog_object_by_oid(catalog, get_object_attnum_oid(object->classId),
+									  object->objectId);
+	owner = HeapTupleIsValid(tuple)
+				? DatumGetObjectId(heap_getattr(tuple, get_object_attnum_owner(object->classId),
+												RelationGetDescr(catalog), &null))
+				: InvalidOid;
+	table_close(catalog, AccessShareLock);
+	return !null && has_privs_of_role(GetUserId(), owner);
+}
+
+bool ddl_may_reserve(DdlCommand *c)
+{
+	Node *stmt = c->stmt;
+
+	switch (nodeTag(stmt))
+	{
+		case T_AlterTableStmt:
+			return may_alter_table(c, (AlterTableStmt *) stmt);
+		case T_CreateStmt:
+			return owns_all(((CreateStmt *) stmt)->inhRelations) &&
+				   may_lock_all(c->checked, ACL_REFERENCES);
+		case T_CreateTrigStmt:
+			return may_lock_all(c->checked, ACL_TRIGGER);
+		case T_RefreshMatViewStmt:
+			return may_lock_all(c->checked, ACL_MAINTAIN);
+		case T_TruncateStmt:
+			return may_lock_all(c->checked, ACL_TRUNCATE);
+		case T_DropStmt:
+			return may_drop(c, (DropStmt *) stmt);
+		case T_RenameStmt:
+			if (((RenameStmt *) stmt)->renameType == OBJECT_SCHEMA)
+				return owns_schema(((RenameStmt *) stmt)->subname);
+			return may_change(c, ((RenameStmt *) stmt)->renameType, ((RenameStmt *) stmt)->object);
+		case T_AlterObjectSchemaStmt:
+			return may_change(c, ((AlterObjectSchemaStmt *) stmt)->objectType,
+							  ((AlterObjectSchemaStmt *) stmt)->object);
+		case T_AlterOwnerStmt:
+			return may_change(c, ((AlterOwnerStmt *) stmt)->objectType,
+							  ((AlterOwnerStmt *) stmt)->object);
+		case T_AlterDomainStmt:
+			return owns_type(makeTypeNameFromNameList(((AlterDomainStmt *) stmt)->typeName));
+		case T_AlterEnumStmt:
+			return owns_type(makeTypeNameFromNameList(((AlterEnumStmt *) stmt)->typeName));
+		case T_AlterTypeStmt:
+			return owns_type(makeTypeNameFromNameList(((AlterTypeStmt *) stmt)->typeName));
+		case T_CreateExtensionStmt:
+		case T_AlterExtensionStmt:
+		case T_AlterExtensionContentsStmt:
+			return owns_extension(ddl_extension_name(stmt));
+		case T_DropOwnedStmt:
+			return has_roles(((DropOwnedStmt *) stmt)->roles);
+		case T_ReassignOwnedStmt:
+			return has_roles(((ReassignOwnedStmt *) stmt)->roles) &&
+				   has_roles(list_make1(((ReassignOwnedStmt *) stmt)->newrole));
+		case T_CallStmt:
+			return owns_sharded((CallStmt *) stmt);
+		default:
+			return may_lock_all(c->checked, 0);
+	}
+}

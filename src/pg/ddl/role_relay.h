@@ -1,0 +1,21 @@
+/*
+ * role_relay.h: commands on roles that a session of another database gives.
+ */
+#ifndef NODEDB_ROLE_RELAY_H
+#define NODEDB_ROLE_RELAY_H
+
+#include "tcop/utility.h"
+
+/* Is this a command on roles or the like, given in another database of a member's server? */
+extern bool ddl_is_relayed(PlannedStmt *pstmt);
+/*
+ * Run it here by calling run(arg), and on the other nodes when the transaction commits. A password
+ * in pstmt is replaced by its hash.
+ */
+extern void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *arg), void *arg);
+/* In the applier: whether a session on this node has already run and committed this command. */
+struct DdlRecord;
+extern bool ddl_role_relay_has_run(const struct DdlRecord *record);
+extern void ddl_role_relay_init(void);
+
+#endif

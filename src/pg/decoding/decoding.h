@@ -1,0 +1,15 @@
+/*
+ * decoding.h: consumers of logical decoding (README.md).
+ */
+#ifndef NODEDB_DECODING_H
+#define NODEDB_DECODING_H
+
+#include "nodedb.h"
+
+extern void decoding_guc_init(void);
+extern void walsender_init(void); /* the hook */
+extern void slot_sync_register(void);
+extern Size slots_shmem_size(void);
+extern void slots_shmem_init(void *at, bool found);
+
+#endif

@@ -1,0 +1,172 @@
+/*
+ * functions.c: SQL functions for replication slots of the cluster.
+ */
+#include "slots.h"
+
+#include "internal.h"
+#include "plugin.h"
+#include "util/position.h"
+#include "shmem.h"
+
+#include "access/htup_details.h"
+#include "access/xlog.h"
+#include "catalog/pg_type_d.h"
+#include "executor/spi.h"
+#include "fmgr.h"
+#include "funcapi.h"
+#include "miscadmin.h"
+#include "replication/slot.h"
+#include "storage/latch.h"
+#include "utils/builtins.h"
+#include "utils/pg_lsn.h"
+#include "utils/timestamp.h"
+#include "utils/wait_event.h"
+
+#define POLL_MS 100
+
+PG_FUNCTION_INFO_V1(nodedb_create_slot);
+PG_FUNCTION_INFO_V1(nodedb_drop_slot);
+
+typedef struct Request
+{
+	Datum name;
+	Datum plugin;
+	char *missing; /* a node that does not have it yet */
+	uint64 begins;
+} Request;
+
+static void execute(const Request *r, const char *query, int expected)
+{
+	Oid types[] = {TEXTOID, TEXTOID, INT8OID, INT8OID};
+	Datum values[] = {r->name, r->plugin, Int64GetDatum(nodedb_shared->cluster_id),
+					  Int64GetDatum(GetCurrentTimestamp())};
+
+	if (SPI_execute_with_args(query, 4, types, values, NULL, false, 0) != expected)
+		elog(ERROR, "nodedb: could not look after a replication slot");
+}
+
+static void insert(void *arg)
+{
+	execute(arg,
+			"INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
+			" VALUES ($1, $2, 0, $3, $4)",
+			SPI_OK_INSERT);
+}
+
+static void look(void *arg)
+{
+	Request *r = arg;
+	MemoryContext old;
+	char *missing;
+
+	execute(r,
+			"SELECT m.name FROM nodedb.nodes m LEFT JOIN nodedb.slot_nodes n ON n.node = m.node_id"
+			" AND n.slot = $1 WHERE n.begins IS NULL AND (m.connected OR m.is_self) LIMIT 1",
+			SPI_OK_SELECT);
+	r->missing = NULL;
+	if (SPI_processed == 0)
+		return;
+	missing = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1);
+	old = MemoryContextSwitchTo(TopTransactionContext);
+	r->missing = pstrdup(missing);
+	MemoryContextSwitchTo(old);
+}
+
+/* Nobody has read from it: it begins where the last of the nodes does. */
+static void level(void *arg)
+{
+	Request *r = arg;
+	bool isnull;
+
+	execute(r,
+			"UPDATE nodedb.slots SET confirmed = greatest(confirmed, (SELECT max(begins)"
+			" FROM nodedb.slot_nodes WHERE slot = $1)) WHERE name = $1 RETURNING confirmed",
+			SPI_OK_UPDATE_RETURNING);
+	if (SPI_processed > 0)
+		r->begins = (uint64) DatumGetInt64(
+			SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull));
+}
+
+static void await(Request *r)
+{
+	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
+
+	for (;;)
+	{
+		session_internal(look, r);
+		if (r->missing == NULL || GetCurrentTimestamp() >= end)
+			return;
+		SPI_commit();
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
+						 PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+}
+
+static void check(const char *name)
+{
+	CheckSlotPermissions();
+	(void) ReplicationSlotValidateName(name, ERROR);
+	slots_check_groups();
+	if (wal_level < WAL_LEVEL_LOGICAL)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("logical decoding requires wal_level >= logical"),
+						errhint("Set it on every node, and restart one after the other.")));
+}
+
+static Datum made(FunctionCallInfo fcinfo, XLogRecPtr position)
+{
+	TupleDesc row;
+	Datum value = LSNGetDatum(position);
+	bool isnull = false;
+
+	if (get_call_result_type(fcinfo, NULL, &row) != TYPEFUNC_COMPOSITE)
+		elog(ERROR, "nodedb: a procedure returns a row");
+	return HeapTupleGetDatum(heap_form_tuple(BlessTupleDesc(row), &value, &isnull));
+}
+
+Datum nodedb_create_slot(PG_FUNCTION_ARGS)
+{
+	Request r = {0};
+
+	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
+		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
+						errmsg("a replication slot needs a name and a plugin")));
+	if (!IsA(fcinfo->context, CallContext) || castNode(CallContext, fcinfo->context)->atomic)
+		ereport(ERROR, (errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
+						errmsg("nodedb.create_slot() cannot run inside a transaction block"),
+						errhint("Run it alone, with the driver's autocommit.")));
+	check(text_to_cstring(PG_GETARG_TEXT_PP(0)));
+	plugin_check(text_to_cstring(PG_GETARG_TEXT_PP(1)));
+	r.name = PG_GETARG_DATUM(0);
+	r.plugin = PG_GETARG_DATUM(1);
+	if (SPI_connect_ext(SPI_OPT_NONATOMIC) != SPI_OK_CONNECT)
+		elog(ERROR, "nodedb: SPI_connect failed");
+	session_internal(insert, &r);
+	SPI_commit();
+	await(&r);
+	if (r.missing != NULL)
+		ereport(WARNING,
+				(errmsg("node \"%s\" does not have the slot yet", r.missing),
+				 errdetail("It makes it when the transactions have ended that run there."),
+				 errhint("It needs wal_level = logical, the output plugin, and a free slot "
+						 "(max_replication_slots). Its server log shows any error.")));
+	session_internal(level, &r);
+	SPI_finish();
+	return made(fcinfo, position_of_log(r.begins, POSITION_END));
+}
+
+Datum nodedb_drop_slot(PG_FUNCTION_ARGS)
+{
+	char *name = text_to_cstring(PG_GETARG_TEXT_PP(0));
+	StreamSlot slot;
+
+	CheckSlotPermissions();
+	slots_find(name, &slot);
+	if (!slot.known)
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("replication slot \"%s\" of the cluster does not exist", name)));
+	slots_drop(name, false);
+	PG_RETURN_VOID();
+}

@@ -1,0 +1,284 @@
+/*
+ * slots.c: the rows and the shared memory that slots.h tells of.
+ */
+#include "slots.h"
+
+#include "internal.h"
+#include "ledger.h"
+#include "placement.h"
+#include "shmem.h"
+#include "decoding.h"
+#include "wal_mark.h"
+
+#include "access/xact.h"
+#include "catalog/pg_type_d.h"
+#include "executor/spi.h"
+#include "miscadmin.h"
+#include "replication/slot.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/resowner.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+
+/* ---- shared memory ---- */
+
+typedef struct Confirmed
+{
+	NameData slot;
+	uint64 entry;
+	uint64 sent;
+} Confirmed;
+
+static struct
+{
+	slock_t lock;
+	Confirmed slots[FLEXIBLE_ARRAY_MEMBER]; /* in the order of PostgreSQL's */
+} *shared = NULL;
+
+Size slots_shmem_size(void)
+{
+	return add_size(sizeof(*shared), mul_size(max_replication_slots, sizeof(Confirmed)));
+}
+
+void slots_shmem_init(void *at, bool found)
+{
+	shared = at;
+	if (found)
+		return;
+	memset(shared, 0, slots_shmem_size());
+	SpinLockInit(&shared->lock);
+}
+
+void slots_confirm(uint64 entry, uint64 sent)
+{
+	Confirmed *c = &shared->slots[ReplicationSlotIndex(MyReplicationSlot)];
+
+	SpinLockAcquire(&shared->lock);
+	c->slot = MyReplicationSlot->data.name;
+	c->entry = entry;
+	c->sent = sent;
+	SpinLockRelease(&shared->lock);
+}
+
+bool slots_confirmed(const char *name, uint64 *entry, uint64 *sent)
+{
+	bool found = false;
+
+	SpinLockAcquire(&shared->lock);
+	for (int i = 0; i < max_replication_slots && !found; i++)
+	{
+		found = strcmp(NameStr(shared->slots[i].slot), name) == 0;
+		*entry = shared->slots[i].entry;
+		*sent = shared->slots[i].sent;
+	}
+	SpinLockRelease(&shared->lock);
+	return found;
+}
+
+void slots_check_groups(void)
+{
+	if (placement_groups() > 1)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("positions of the log need a cluster with one data group"),
+				 errdetail("Changes of several data groups have no order that is the same on "
+						   "all nodes."),
+				 errhint("Set nodedb.stream_positions to \"node\" for the consumer's role: it "
+						 "stays with one node then.")));
+}
+
+/* ---- transactions of a walsender ---- */
+
+/*
+ * Outside of transactions PostgreSQL lets rows go that a walsender could see: its slot keeps those of the
+ * catalogs.
+ */
+static void keep_rows(bool keep)
+{
+	LWLockAcquire(ProcArrayLock, LW_EXCLUSIVE);
+	if (keep)
+		MyProc->statusFlags &= ~PROC_IN_LOGICAL_DECODING;
+	else
+		MyProc->statusFlags |= PROC_IN_LOGICAL_DECODING;
+	ProcGlobal->statusFlags[MyProc->pgxactoff] = MyProc->statusFlags;
+	LWLockRelease(ProcArrayLock);
+}
+
+bool slots_exist(void)
+{
+	return OidIsValid(nodedb_am_oid()) &&
+		   OidIsValid(get_relname_relid("slot_nodes", nodedb_schema_oid()));
+}
+
+static void run(void (*what)(void *arg), void *arg, bool must)
+{
+	MemoryContext context = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+	bool decodes = (MyProc->statusFlags & PROC_IN_LOGICAL_DECODING) != 0;
+	bool begins = !IsTransactionState();
+
+	if (decodes)
+		keep_rows(true);
+	if (begins)
+		StartTransactionCommand();
+	PushActiveSnapshot(GetTransactionSnapshot());
+	if (slots_exist())
+		session_internal(what, arg);
+	else if (must)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("positions of the log need version 0.5 of the extension"),
+						errhint("Run ALTER EXTENSION nodedb UPDATE.")));
+	PopActiveSnapshot();
+	if (begins)
+		CommitTransactionCommand();
+	if (decodes)
+		keep_rows(false);
+	MemoryContextSwitchTo(context);
+	CurrentResourceOwner = owner;
+}
+
+static void execute(const char *query, int n, Oid *types, Datum *values, int expected)
+{
+	if (SPI_execute_with_args(query, n, types, values, NULL, false, 0) != expected)
+		elog(ERROR, "nodedb: could not look after a replication slot");
+}
+
+/* ---- rows ---- */
+
+typedef struct Row
+{
+	const char *name;
+	const char *plugin;
+	uint64 done;
+	bool is_gone;
+	bool remains;
+	StreamSlot *slot;
+} Row;
+
+static uint64 number(int column, bool *isnull)
+{
+	return (uint64) DatumGetInt64(
+		SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, column, isnull));
+}
+
+static void find(void *arg)
+{
+	const Row *row = arg;
+	Oid types[] = {TEXTOID, INT8OID, INT8OID};
+	Datum values[] = {CStringGetTextDatum(row->name), Int64GetDatum(nodedb_shared->self),
+					  Int64GetDatum(nodedb_shared->cluster_id)};
+	bool isnull;
+
+	execute("SELECT s.confirmed, n.begins FROM nodedb.slots s"
+			" LEFT JOIN nodedb.slot_nodes n ON n.slot = s.name AND n.node = $2 AND n.made = s.made"
+			" WHERE s.name = $1 AND s.cluster = $3",
+			3, types, values, SPI_OK_SELECT);
+	if (SPI_processed == 0)
+		return;
+	row->slot->known = true;
+	row->slot->confirmed = number(1, &isnull);
+	row->slot->begins = number(2, &isnull);
+	row->slot->is_here = !isnull;
+}
+
+void slots_find(const char *name, StreamSlot *slot)
+{
+	Row row = {.name = name, .slot = slot};
+
+	memset(slot, 0, sizeof(*slot));
+	run(find, &row, false);
+}
+
+static void adopt(void *arg)
+{
+	const Row *row = arg;
+	Oid types[] = {TEXTOID, TEXTOID, INT8OID, INT8OID, INT8OID, INT8OID};
+	Datum values[] = {CStringGetTextDatum(row->name),
+					  CStringGetTextDatum(row->plugin),
+					  Int64GetDatum(row->done),
+					  Int64GetDatum(nodedb_shared->self),
+					  Int64GetDatum(nodedb_shared->cluster_id),
+					  Int64GetDatum(GetCurrentTimestamp())};
+
+	execute("INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
+			" VALUES ($1, $2, $3, $5, $6)",
+			6, types, values, SPI_OK_INSERT);
+	execute("INSERT INTO nodedb.slot_nodes (slot, node, made, begins) VALUES ($1, $4, $6, $3)", 6,
+			types, values, SPI_OK_INSERT);
+}
+
+void slots_adopt(const char *name, const char *plugin, uint64 done)
+{
+	Row row = {.name = name, .plugin = plugin, .done = done};
+
+	if (!wal_is_long_enough(nodedb_watermark(PLACEMENT_DEFAULT)))
+		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
+						errmsg("this node has less WAL than the log has positions"),
+						errhint("It is about to mend that. Try again in a minute.")));
+	run(adopt, &row, true);
+}
+
+static void drop(void *arg)
+{
+	const Row *row = arg;
+	Oid types[] = {TEXTOID, INT8OID};
+	Datum values[] = {CStringGetTextDatum(row->name), Int64GetDatum(nodedb_shared->self)};
+
+	execute("DELETE FROM nodedb.slots WHERE name = $1", 2, types, values, SPI_OK_DELETE);
+	/* Else the keeper would take the next slot of this name for it. */
+	if (row->is_gone)
+		execute("DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2", 2, types, values,
+				SPI_OK_DELETE);
+}
+
+void slots_drop(const char *name, bool is_gone)
+{
+	Row row = {.name = name, .is_gone = is_gone};
+
+	run(drop, &row, false);
+}
+
+/* One that is being made counts. It may wait for the caller's client, so nobody waits for ever. */
+static void find_remaining(void *arg)
+{
+	Row *row = arg;
+	Oid types[] = {TEXTOID};
+	Datum values[] = {CStringGetTextDatum(row->name)};
+
+	execute("SELECT FROM nodedb.slot_nodes JOIN nodedb.nodes ON node_id = node AND connected"
+			" WHERE slot = $1",
+			1, types, values, SPI_OK_SELECT);
+	row->remains = SPI_processed > 0;
+}
+
+bool slots_remain(const char *name)
+{
+	Row row = {.name = name};
+
+	run(find_remaining, &row, false);
+	return row.remains;
+}
+
+static void find_entry(void *arg)
+{
+	Oid types[] = {INT4OID};
+	Datum values[] = {Int32GetDatum(PLACEMENT_DEFAULT)};
+	bool isnull;
+
+	if (SPI_execute_with_args("SELECT max(index) FROM nodedb.ledger WHERE group_id = $1", 1, types,
+							  values, NULL, true, 0) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read the ledger");
+	*(uint64 *) arg = number(1, &isnull);
+}
+
+uint64 slots_entry_of_snapshot(void)
+{
+	uint64 entry = 0;
+
+	run(find_entry, &entry, true);
+	return entry;
+}

@@ -1,0 +1,502 @@
+/*
+ * walsender.c: what a process that sends changes to a consumer says of positions (util/position.h).
+ *
+ * PostgreSQL has no hook for replication commands. But each message leaves through PqCommMethods, which
+ * a library may exchange: so positions are changed on their way out, and the first message of a stream
+ * is the moment to look at the position that the consumer has asked for. Nothing is sent by then.
+ *
+ * Positions come back with the consumer's replies. PostgreSQL takes them as they are for the slot: they
+ * are never above the LSN that they stand for, so the slot keeps too much rather than too little.
+ * Whoever waits for a synchronous consumer, and a server that shuts down, wait for the LSN itself: it
+ * takes the position's place in shared memory, and the slot is told of it when positions are of the log.
+ *
+ * Invariant: a consumer that sends a position which means another place here, or one whose changes are not
+ * here, gets an error, never a gap.
+ */
+#include "decoding.h"
+
+#include "entries.h"
+#include "placement.h"
+#include "util/position.h"
+#include "shmem.h"
+#include "util/slot_wal.h"
+#include "slots.h"
+
+/* libpq-be.h wants headers of GSSAPI that need not be installed. */
+#undef ENABLE_GSS
+#include "access/xact.h"
+#include "libpq/auth.h"
+#include "libpq/libpq.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "port/pg_bswap.h"
+#include "replication/logical.h"
+#include "replication/slot.h"
+#include "replication/syncrep.h"
+#include "replication/walsender.h"
+#include "replication/walsender_private.h"
+#include "tcop/tcopprot.h"
+#include "utils/guc.h"
+#include "utils/snapmgr.h"
+
+#define DROP_POLL_US 100000
+#define DROP_POLLS 50 /* a node that is slow, or has another wal_level now, is not waited for */
+#define HEADER 25	  /* of a message with data: 'w', two positions, a time */
+
+typedef enum Positions
+{
+	POSITIONS_NODE,
+	POSITIONS_LOG
+} Positions;
+
+static const struct config_enum_entry positions_options[] = {
+	{"node", POSITIONS_NODE, false}, {"log", POSITIONS_LOG, false}, {NULL, 0, false}};
+
+static int stream_positions = POSITIONS_NODE;
+
+static ClientAuthentication_hook_type prev_client_authentication = NULL;
+static const PQcommMethods *theirs;
+static PQcommMethods ours;
+static bool streams = false;
+static Positions positions;	  /* of the stream */
+static uint64 applied_before; /* this process began */
+static struct
+{
+	uint64 written;
+	uint64 flushed;
+	uint64 applied;
+} told; /* entries, by the consumer */
+
+/* ---- positions on their way out ---- */
+
+/* Where pgoutput's messages have positions; 0: nowhere. */
+static const struct
+{
+	char type;
+	int commit; /* where the record begins that ends the transaction */
+	int ends[2];
+} messages[] = {
+	{'B', 1, {0}},	   /* begin */
+	{'C', 2, {10}},	   /* commit */
+	{'c', 6, {14}},	   /* ... of a transaction that was sent before its end */
+	{'b', 0, {9}},	   /* prepared transactions, from their beginning on */
+	{'P', 0, {10}},	   /**/
+	{'p', 0, {10}},	   /**/
+	{'K', 0, {10}},	   /**/
+	{'r', 0, {2, 10}}, /**/
+	{'A', 0, {9}},	   /* rollback, for workers that apply in parallel */
+};
+
+static XLogRecPtr get_position(const char *at)
+{
+	uint64 bytes;
+
+	memcpy(&bytes, at, sizeof(bytes));
+	return pg_ntoh64(bytes);
+}
+
+static void put_position(char *at, const char *end, XLogRecPtr position)
+{
+	uint64 bytes = pg_hton64(position);
+
+	if (at + sizeof(bytes) <= end)
+		memcpy(at, &bytes, sizeof(bytes));
+}
+
+static void say(char *at, const char *end)
+{
+	XLogRecPtr lsn;
+
+	if (at + sizeof(lsn) > end)
+		return;
+	lsn = get_position(at);
+	put_position(at, end,
+				 positions == POSITIONS_LOG ? entries_position(lsn)
+											: position_of_node(lsn, nodedb_shared->self));
+}
+
+static void say_in_message(char *message, const char *end)
+{
+	for (int i = 0; i < lengthof(messages); i++)
+	{
+		if (message >= end || message[0] != messages[i].type)
+			continue;
+		for (int j = 0; j < 2; j++)
+			if (messages[i].ends[j] != 0)
+				say(message + messages[i].ends[j], end);
+		if (messages[i].commit != 0 && positions == POSITIONS_LOG)
+			put_position(message + messages[i].commit, end, entries_commit());
+	}
+}
+
+static void say_positions(char *data, size_t len)
+{
+	const char *end = data + len;
+
+	if (data[0] == 'k' && positions == POSITIONS_LOG)
+		put_position(data + 1, end, entries_progress());
+	else if (data[0] == 'k')
+		say(data + 1, end);
+	if (data[0] != 'w')
+		return;
+	say(data + 1, end);
+	memcpy(data + 9, data + 1, sizeof(XLogRecPtr));
+	if (strcmp(NameStr(MyReplicationSlot->data.plugin), "pgoutput") == 0)
+		say_in_message(data + HEADER, end);
+}
+
+/* ---- a stream begins ---- */
+
+static XLogRecPtr asked_for(void)
+{
+	uint32 high;
+	uint32 low;
+
+	/* START_REPLICATION SLOT name LOGICAL high/low */
+	if (debug_query_string == NULL ||
+		sscanf(debug_query_string, " %*s %*s %*s %*s %X/%X", &high, &low) != 2)
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("nodedb could not read the position in START_REPLICATION"),
+						errhint("Write START_REPLICATION SLOT name LOGICAL 0/0, with one space "
+								"between the words.")));
+	return (uint64) high << 32 | low;
+}
+
+static const char *my_slot(void)
+{
+	return NameStr(MyReplicationSlot->data.name);
+}
+
+/* It lives as long as a session, or as the first copy of a table, and always on this node. */
+static bool is_passing(void)
+{
+	uint32 subscription;
+	uint32 table;
+	uint64 server;
+
+	return MyReplicationSlot->data.persistency == RS_TEMPORARY ||
+		   sscanf(my_slot(), "pg_%u_sync_%u_" UINT64_FORMAT, &subscription, &table, &server) == 3;
+}
+
+static void refuse_positions(const char *what, const char *wanted)
+{
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+		 errmsg("slot \"%s\" has %s", my_slot(), what),
+		 errhint("Set nodedb.stream_positions to \"%s\" for the consumer's role, as it was when "
+				 "the consumer began; or let it begin anew with another slot.",
+				 wanted)));
+}
+
+/* How far the consumer of a slot of the cluster is. */
+static uint64 begin_anywhere(XLogRecPtr position)
+{
+	StreamSlot slot;
+	uint64 done = position_entry(position);
+
+	slots_find(my_slot(), &slot);
+	if (!slot.known)
+	{
+		if (position != InvalidXLogRecPtr && !position_is_beginning(position))
+			refuse_positions("no positions of the log: it is of this node alone", "node");
+		slots_adopt(my_slot(), NameStr(MyReplicationSlot->data.plugin), done);
+		return done;
+	}
+	if (!slot.is_here)
+		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
+						errmsg("slot \"%s\" is not ready on this node", my_slot()),
+						errhint("Try again in a moment, or connect to another node.")));
+	done = Max(done, slot.confirmed);
+	if (done < slot.begins)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this node does not have all changes behind position %X/%X of slot \"%s\"",
+						LSN_FORMAT_ARGS(position_of_log(done, POSITION_END)), my_slot()),
+				 errdetail("It has those behind %X/%X.",
+						   LSN_FORMAT_ARGS(position_of_log(slot.begins, POSITION_END))),
+				 errhint("Connect to another node. If none has them, begin anew with a copy of the "
+						 "tables.")));
+	return done;
+}
+
+static void begin_in_log(XLogRecPtr position)
+{
+	uint64 done;
+
+	slots_check_groups();
+	if (position != InvalidXLogRecPtr && !position_says_log(position))
+		refuse_positions("a consumer with a position of one node", "node");
+	done = is_passing() ? position_entry(position) : begin_anywhere(position);
+	entries_begin(done);
+	slots_confirm(done, 0);
+	memset(&told, 0, sizeof(told));
+}
+
+static void begin_on_node(XLogRecPtr position)
+{
+	StreamSlot slot = {0};
+
+	if (position_says_node(position) && !position_is_of_node(position, nodedb_shared->self))
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("position %X/%X is of another node", LSN_FORMAT_ARGS(position)),
+			 errdetail("WAL positions are of one node. On this one changes would be skipped."),
+			 errhint("Connect to the node that the consumer of slot \"%s\" was connected to. If "
+					 "it is gone, begin anew with a copy of the tables.",
+					 my_slot())));
+	if (!is_passing())
+		slots_find(my_slot(), &slot);
+	if (position_says_log(position) || (!is_passing() && slot.known))
+		refuse_positions("positions of the log", "log");
+	entries_end();
+}
+
+static void begin(void)
+{
+	positions = stream_positions;
+	if (positions == POSITIONS_LOG)
+		begin_in_log(asked_for());
+	else
+		begin_on_node(asked_for());
+	streams = true;
+}
+
+/* ---- a slot is made, or dropped ---- */
+
+static bool is_command(const char *command)
+{
+	return debug_query_string != NULL &&
+		   pg_strncasecmp(debug_query_string, command, strlen(command)) == 0;
+}
+
+/*
+ * The snapshot of the first copy of a table has all up to an entry, and the copy's consumer goes on exactly
+ * there. Without a snapshot nobody compares the position, and the slot itself knows where it begins.
+ */
+static XLogRecPtr position_of_new_slot(void)
+{
+	if (IsTransactionBlock() && FirstSnapshotSet && IsolationUsesXactSnapshot())
+		return position_of_log(slots_entry_of_snapshot(), POSITION_END);
+	return position_of_log(applied_before + 1, POSITION_BEGINNING);
+}
+
+/* It is there already, for PostgreSQL has no hook before: it goes again. */
+static void check_new_slot(void)
+{
+	char *name = pstrdup(my_slot());
+	StreamSlot slot = {0};
+
+	if (!is_passing() && !IsTransactionState())
+		slots_find(name, &slot);
+	if (!slot.known && placement_groups() <= 1)
+		return;
+	ReplicationSlotRelease();
+	ReplicationSlotDrop(name, true);
+	slots_check_groups();
+	ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
+					errmsg("the cluster has a replication slot \"%s\" already", name),
+					errhint("SELECT nodedb.drop_slot('%s') drops it on all nodes.", name)));
+}
+
+/* The answer is a row: name, position, snapshot, plugin. */
+static int put_new_slot(const char *data, size_t len)
+{
+	StringInfoData row;
+	StringInfoData changed;
+	char position[32];
+	int n;
+	int result;
+
+	check_new_slot();
+	initStringInfo(&row);
+	appendBinaryStringInfo(&row, data, len);
+	pq_beginmessage(&changed, 'D');
+	n = pq_getmsgint(&row, 2);
+	pq_sendint16(&changed, n);
+	for (int i = 0; i < n; i++)
+	{
+		int size = (int) pq_getmsgint(&row, 4);
+		const char *value = size < 0 ? NULL : pq_getmsgbytes(&row, size);
+
+		if (i == 1)
+		{
+			size = snprintf(position, sizeof(position), "%X/%X",
+							LSN_FORMAT_ARGS(position_of_new_slot()));
+			value = position;
+		}
+		pq_sendint32(&changed, size);
+		if (value != NULL)
+			pq_sendbytes(&changed, value, size);
+	}
+	result = theirs->putmessage('D', changed.data, changed.len);
+	pfree(changed.data);
+	pfree(row.data);
+	return result;
+}
+
+/*
+ * It is gone here. On the other nodes it would keep WAL for ever; and who makes it again at one of them shall
+ * not find the old one.
+ */
+static void look_at_dropped_slot(void)
+{
+	char name[NAMEDATALEN];
+	StreamSlot slot;
+
+	/* DROP_REPLICATION_SLOT name, maybe in quotes */
+	if (sscanf(debug_query_string, "%*s%*[ \"]%63[a-z0-9_]", name) != 1)
+		return;
+	slots_find(name, &slot);
+	if (!slot.known)
+		return;
+	slots_drop(name, true);
+	for (int i = 0; i < DROP_POLLS && !IsTransactionState() && slots_remain(name); i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		pg_usleep(DROP_POLL_US);
+	}
+}
+
+static int put_message(char type, const char *data, size_t len)
+{
+	if (MyReplicationSlot == NULL || !SlotIsLogical(MyReplicationSlot))
+		streams = false;
+	else if (type == 'W')
+		begin();
+	else if (type == 'd' && streams && len > 0)
+		say_positions(unconstify(char *, data), len); /* the walsender's own buffer */
+	else if (type == 'D' && !streams && stream_positions == POSITIONS_LOG &&
+			 is_command("CREATE_REPLICATION_SLOT"))
+		return put_new_slot(data, len);
+	if (type == 'C' && is_command("DROP_REPLICATION_SLOT"))
+		look_at_dropped_slot();
+	return theirs->putmessage(type, data, len);
+}
+
+/* ---- replies ---- */
+
+static XLogRecPtr lsn_of(XLogRecPtr position)
+{
+	if (!position_says_node(position))
+		return position;
+	if (position_of_node(MyWalSnd->sentPtr, nodedb_shared->self) == position)
+		return MyWalSnd->sentPtr;
+	return position_lsn(position);
+}
+
+static void hear_of_node(void)
+{
+	bool said;
+
+	SpinLockAcquire(&MyWalSnd->mutex);
+	said = position_says_node(MyWalSnd->write) || position_says_node(MyWalSnd->flush) ||
+		   position_says_node(MyWalSnd->apply);
+	MyWalSnd->write = lsn_of(MyWalSnd->write);
+	MyWalSnd->flush = lsn_of(MyWalSnd->flush);
+	MyWalSnd->apply = lsn_of(MyWalSnd->apply);
+	SpinLockRelease(&MyWalSnd->mutex);
+	if (said)
+		SyncRepReleaseWaiters();
+}
+
+/* What the consumer has by what it said last. It gets further without a reply, too. */
+static XLogRecPtr hear(XLogRecPtr said, uint64 *entry)
+{
+	XLogRecPtr lsn;
+
+	if (said == InvalidXLogRecPtr)
+		return said;
+	if (position_says_log(said))
+		*entry = position_entry(said);
+	*entry = entries_had(*entry);
+	lsn = entries_lsn(*entry);
+	/* Older than what is known: it has what it had when the stream began. */
+	if (lsn == InvalidXLogRecPtr)
+		lsn = MyReplicationSlot->data.confirmed_flush;
+	return position_says_log(said) ? lsn : Max(lsn, said);
+}
+
+/* Only this process changes these fields. */
+static void hear_of_log(void)
+{
+	XLogRecPtr write = hear(MyWalSnd->write, &told.written);
+	XLogRecPtr flush = hear(MyWalSnd->flush, &told.flushed);
+	XLogRecPtr apply = hear(MyWalSnd->apply, &told.applied);
+
+	if (write == MyWalSnd->write && flush == MyWalSnd->flush && apply == MyWalSnd->apply)
+		return;
+	SpinLockAcquire(&MyWalSnd->mutex);
+	MyWalSnd->write = write;
+	MyWalSnd->flush = flush;
+	MyWalSnd->apply = apply;
+	SpinLockRelease(&MyWalSnd->mutex);
+	SyncRepReleaseWaiters();
+	if (flush > MyReplicationSlot->data.confirmed_flush)
+		LogicalConfirmReceivedLocation(flush);
+	slots_confirm(told.flushed, entries_sent());
+}
+
+/* The walsender asks for these two whenever it has looked for replies. */
+static void look_at_replies(void)
+{
+	if (!streams || MyWalSnd == NULL || MyReplicationSlot == NULL)
+		return;
+	if (positions == POSITIONS_LOG)
+		hear_of_log();
+	else
+		hear_of_node();
+}
+
+static int flush_if_writable(void)
+{
+	look_at_replies();
+	return theirs->flush_if_writable();
+}
+
+static bool is_send_pending(void)
+{
+	look_at_replies();
+	return theirs->is_send_pending();
+}
+
+/* ---- the hook ---- */
+
+static void client_authentication(Port *port, int status)
+{
+	if (prev_client_authentication)
+		prev_client_authentication(port, status);
+	if (status != STATUS_OK || !am_db_walsender || nodedb_shared == NULL ||
+		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE ||
+		strcmp(port->database_name, nodedb_database) != 0)
+		return;
+	applied_before = nodedb_watermark(PLACEMENT_DEFAULT);
+	theirs = PqCommMethods;
+	ours = *theirs;
+	ours.putmessage = put_message;
+	ours.flush_if_writable = flush_if_writable;
+	ours.is_send_pending = is_send_pending;
+	PqCommMethods = &ours;
+}
+
+void decoding_guc_init(void)
+{
+	DefineCustomIntVariable(
+		"nodedb.slot_keep",
+		"How much WAL a node keeps for a replication slot of the cluster; 0: no limit.",
+		"With more than that to read, a consumer has to begin anew.", &nodedb_slot_keep, 65536, 0,
+		MAX_KILOBYTES, PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
+	DefineCustomEnumVariable(
+		"nodedb.stream_positions",
+		"What positions of logical replication are: places in a node's WAL, or in the cluster's "
+		"log.",
+		"Positions of the log are the same on all nodes, so a consumer may go on at any of them.",
+		&stream_positions, POSITIONS_NODE, positions_options, PGC_USERSET, 0, NULL, NULL, NULL);
+}
+
+void walsender_init(void)
+{
+	prev_client_authentication = ClientAuthentication_hook;
+	ClientAuthentication_hook = client_authentication;
+}

@@ -1,0 +1,68 @@
+/*
+ * removal_check.c: a node that reaches no majority asks the members that it knows whether it
+ * is still one of them.
+ *
+ * Nobody would tell it otherwise: the others forget a member when it is removed, and one that was off
+ * at that time comes back to nodes that do not talk to it.
+ */
+#include "worker.h"
+
+#include "health.h"
+#include "node/operate.h"
+
+#include "utils/timestamp.h"
+
+#define WAIT_MIN_S 3 /* between two questions, one member at a time; then longer and longer */
+#define WAIT_MAX_S 60
+#define ANSWER_MS 2000
+#define STANDING_IDS (UINT64_C(1) << 63) /* of requests; those of commands.c are below */
+
+static uint64 last_id = STANDING_IDS;
+static uint32 next_member = 0;
+
+/* About once a second, while there is no majority. */
+void removal_check_ask(void)
+{
+	const NodedbShared *s = nodedb_shared;
+	static TimestampTz called = 0;
+	static TimestampTz next = 0;
+	static int wait_s = WAIT_MIN_S;
+	TimestampTz now = GetCurrentTimestamp();
+	NdBuf question;
+
+	/* There was a majority meanwhile: begin anew. */
+	if (TimestampDifferenceExceeds(called, now, WAIT_MIN_S * 1000))
+	{
+		wait_s = WAIT_MIN_S;
+		next = TimestampTzPlusMilliseconds(now, wait_s * 1000);
+	}
+	called = now;
+	if (rw.transport == NULL || s->n_members == 0 || now < next ||
+		pg_atomic_read_u32(&nodedb_health->removed))
+		return;
+	next = TimestampTzPlusMilliseconds(now, wait_s * 1000);
+	wait_s = Min(2 * wait_s, WAIT_MAX_S);
+	next_member = (next_member + 1) % s->n_members;
+	if (s->members[next_member].node == s->self)
+		next_member = (next_member + 1) % s->n_members;
+	nd_buf_init(&question);
+	if (node_encode_standing(s->self, &question) == ND_OK)
+		(void) rw.transport->ops->request(rw.transport, s->members[next_member].address, ++last_id,
+										  question.data, question.len, ANSWER_MS);
+	nd_buf_free(&question);
+}
+
+bool removal_check_answer(uint64 request_id, bool ok, const uint8 *data, size_t len)
+{
+	if (request_id < STANDING_IDS)
+		return false;
+	if (!ok || !node_removed_says(data, len) || pg_atomic_read_u32(&nodedb_health->removed))
+		return true;
+	pg_atomic_write_u32(&nodedb_health->removed, 1);
+	status_state(MEMBER_FAILED, "it was removed from its cluster");
+	ereport(LOG,
+			(errmsg("nodedb: node %u was removed from its cluster", nodedb_shared->self),
+			 errhint("Stop this server. To take part again, join as a new node from a new data "
+					 "directory.")));
+	return true;
+}

@@ -1,0 +1,165 @@
+/*
+ * background.c: transactions of a process without a client (background.h).
+ */
+#include "background.h"
+
+#include "internal.h"
+#include "util/rights.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "postmaster/interrupt.h"
+#include "storage/latch.h"
+#include "utils/guc.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/wait_event.h"
+
+#define LOCK_TIMEOUT_MS "10"
+
+static BackgroundWorker describe(const char *name, const char *library, const char *function,
+								 bool connects)
+{
+	BackgroundWorker worker = {.bgw_flags = BGWORKER_SHMEM_ACCESS,
+							   .bgw_start_time = BgWorkerStart_RecoveryFinished,
+							   .bgw_restart_time = BGW_NEVER_RESTART};
+
+	if (connects)
+		worker.bgw_flags |= BGWORKER_BACKEND_DATABASE_CONNECTION;
+	strlcpy(worker.bgw_name, name, BGW_MAXLEN);
+	strlcpy(worker.bgw_type, name, BGW_MAXLEN);
+	strlcpy(worker.bgw_library_name, library, BGW_MAXLEN);
+	strlcpy(worker.bgw_function_name, function, BGW_MAXLEN);
+	return worker;
+}
+
+void background_register(const char *name, const char *library, const char *function, bool connects)
+{
+	BackgroundWorker worker = describe(name, library, function, connects);
+
+	worker.bgw_restart_time = 1;
+	RegisterBackgroundWorker(&worker);
+}
+
+static bool start_worker(BackgroundWorker *worker, BackgroundWorkerHandle **handle)
+{
+	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
+	bool started;
+
+	if (handle != NULL)
+		*handle = NULL;
+	started = RegisterDynamicBackgroundWorker(worker, handle);
+	MemoryContextSwitchTo(old);
+	return started;
+}
+
+bool background_start(const char *name, const char *function, BackgroundWorkerHandle **handle)
+{
+	BackgroundWorker worker = describe(name, "nodedb", function, true);
+
+	return start_worker(&worker, handle);
+}
+
+bool background_start_with(const char *name, const char *function, const void *extra, Size size,
+						   BackgroundWorkerHandle **handle)
+{
+	BackgroundWorker worker = describe(name, "nodedb", function, true);
+
+	memcpy(worker.bgw_extra, extra, size);
+	worker.bgw_notify_pid = MyProcPid;
+	return start_worker(&worker, handle);
+}
+
+void background_connect(const char *database)
+{
+	/* This takes precedence over ALTER DATABASE SET, which the database's owner controls. */
+	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_OVERRIDE);
+	pg_connect_worker(database);
+}
+
+void background_settings(void)
+{
+	static const char *const settings[][2] = {
+		{"synchronous_commit", "off"},
+		{"statement_timeout", "0"},
+		{"lock_timeout", LOCK_TIMEOUT_MS},
+		{"idle_in_transaction_session_timeout", "0"},
+		{"default_transaction_isolation", "read committed"},
+		{"default_transaction_read_only", "off"},
+		{"session_replication_role", "origin"},
+		{"row_security", "off"},
+		{"nodedb.read_consistency", "local"},
+	};
+
+	for (int i = 0; i < lengthof(settings); i++)
+		SetConfigOption(settings[i][0], settings[i][1], PGC_SUSET, PGC_S_OVERRIDE);
+}
+
+void background_begin(void)
+{
+	SetCurrentStatementStartTimestamp();
+	StartTransactionCommand();
+	PushActiveSnapshot(GetTransactionSnapshot());
+}
+
+void background_commit(void)
+{
+	PopActiveSnapshot();
+	CommitTransactionCommand();
+}
+
+bool background_try(bool (*what)(void *arg), void *arg, MemoryContext context)
+{
+	volatile bool done = false;
+
+	PG_TRY();
+	{
+		done = what(arg);
+	}
+	PG_CATCH();
+	{
+		MemoryContextSwitchTo(context);
+		if (ERRCODE_TO_CATEGORY(geterrcode()) !=
+			ERRCODE_TO_CATEGORY(ERRCODE_T_R_SERIALIZATION_FAILURE))
+			EmitErrorReport();
+		FlushErrorState();
+		AbortCurrentTransaction();
+	}
+	PG_END_TRY();
+	MemoryContextSwitchTo(context);
+	return done;
+}
+
+typedef struct Queries
+{
+	void (*run)(void *arg);
+	void *arg;
+} Queries;
+
+static bool in_transaction(void *arg)
+{
+	const Queries *queries = arg;
+
+	background_begin();
+	session_internal(queries->run, queries->arg);
+	background_commit();
+	return true;
+}
+
+bool background_try_queries(void (*run)(void *arg), void *arg, MemoryContext context)
+{
+	return background_try(in_transaction, &(Queries){run, arg}, context);
+}
+
+void background_sleep(long ms)
+{
+	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
+					 PG_WAIT_EXTENSION);
+	ResetLatch(MyLatch);
+	CHECK_FOR_INTERRUPTS();
+	if (ConfigReloadPending)
+	{
+		ConfigReloadPending = false;
+		ProcessConfigFile(PGC_SIGHUP);
+	}
+}

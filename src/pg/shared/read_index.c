@@ -1,0 +1,351 @@
+/*
+ * read_index.c: what read_index.h says, in shared memory.
+ *
+ * Invariants, all under NodedbShared.read_lock:
+ * 1. `started` was requested before its round began: whoever is above it waits
+ *    for a later one.
+ * 2. `ends` moves before those whose round has ended are woken. It is the futex:
+ *    who looked before does not fall asleep on the old value.
+ * 3. A lease is read as a whole, and the clock after it: a commit of an earlier lease
+ *    and the end of a later one would show a state from before the leader between them.
+ * 4. What a round says of the age of this node's data counts from before its question was sent.
+ * 5. Rounds may end in another order than they began. A later one answers the
+ *    requests of those before it, which then have nobody left to wake.
+ */
+#include "read_index.h"
+
+#include "util/lease_clock.h"
+#include "node/freshness.h"
+#include "shmem.h"
+#include "wait.h"
+
+#include <errno.h>
+#include <limits.h>
+#include <linux/futex.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "miscadmin.h"
+#include "pgstat.h"
+#include "storage/ipc.h"
+#include "storage/pmsignal.h"
+#include "utils/wait_event.h"
+
+typedef struct Rounds
+{
+	uint64 requested; /* number of the newest request */
+	uint64 started;	  /* requests up to here have their round */
+	uint64 done;	  /* ... are answered */
+	uint64 failed;	  /* ... have failed, if they are not answered */
+	uint64 began_us;  /* the newest round */
+	uint32 newest;	  /* its number */
+	uint64 count;
+	uint32 under_way; /* rounds that have not ended */
+	uint32 ends;	  /* how many have */
+	uint64 leased_us; /* when somebody asked for a lease, to a tenth of a second */
+	struct
+	{
+		uint64 wanted; /* the newest request that asks for this group */
+		uint64 index;
+		NodeLease lease;
+		Freshness freshness;
+	} groups[FLEXIBLE_ARRAY_MEMBER];
+} Rounds;
+
+static Rounds *rounds = NULL;
+
+extern int nodedb_max_groups;
+
+Size read_index_shmem_size(void)
+{
+	return offsetof(Rounds, groups) + mul_size(nodedb_max_groups, sizeof(rounds->groups[0]));
+}
+
+void read_index_shmem_init(void *at, bool found)
+{
+	rounds = at;
+	if (!found)
+		memset(rounds, 0, read_index_shmem_size());
+}
+
+static void lock(void)
+{
+	SpinLockAcquire(&nodedb_shared->read_lock);
+}
+
+static void unlock(void)
+{
+	SpinLockRelease(&nodedb_shared->read_lock);
+}
+
+static bool is_among(NdGroupId group, bool all, const Bitmapset *some)
+{
+	return all ? group != ND_GROUP_META : bms_is_member((int) group, some);
+}
+
+static uint64 now_us(void)
+{
+	struct timespec ts;
+
+	clock_gettime(CLOCK_MONOTONIC, &ts);
+	return (uint64) ts.tv_sec * 1000000 + (uint64) ts.tv_nsec / 1000;
+}
+
+/* Is it time for the next round? */
+static bool due(uint64 now)
+{
+	return rounds->requested > rounds->started &&
+		   (rounds->under_way == 0 ||
+			(rounds->under_way < ROUNDS_MAX && now >= rounds->began_us + ROUNDS_APART_US));
+}
+
+/* ---- sessions ---- */
+
+void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *some)
+{
+	uint64 now = now_us();
+	bool first;
+	bool call;
+
+	if (nodedb_shared->raft_latch == NULL)
+		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
+						errmsg("nodedb's raft worker is not running")));
+	r->worker = nodedb_shared->raft_pid;
+	lock();
+	r->number = ++rounds->requested;
+	r->round = rounds->newest + 1;
+	for (NdGroupId g = 0; g < n; g++)
+		if (is_among(g, all, some))
+			rounds->groups[g].wanted = r->number;
+	first = r->number == rounds->started + 1;
+	call = first && due(now);
+	r->call_us = first && !call ? rounds->began_us + ROUNDS_APART_US : 0;
+	unlock();
+	if (call)
+		nodedb_wake(&nodedb_shared->raft_latch);
+}
+
+ReadIndexState read_index_poll(const ReadIndexRequest *r, uint32 n, uint64 *indexes, uint32 *ends)
+{
+	ReadIndexState state = ROUNDS_UNDER_WAY;
+
+	lock();
+	*ends = rounds->ends;
+	if (rounds->done >= r->number)
+	{
+		for (NdGroupId g = 0; g < n; g++)
+			indexes[g] = rounds->groups[g].index;
+		state = ROUNDS_DONE;
+	}
+	else if (rounds->failed >= r->number || r->worker != nodedb_shared->raft_pid)
+		state = ROUNDS_FAILED;
+	unlock();
+	return state;
+}
+
+static uint32 bit_of(uint32 round)
+{
+	return UINT32_C(1) << (round % 32);
+}
+
+bool read_index_sleep(ReadIndexRequest *r, uint32 ends, int ms)
+{
+	uint64 until = now_us() + (uint64) ms * 1000;
+	bool calls = r->call_us != 0 && r->call_us < until;
+	struct timespec ts;
+	long result;
+	bool begun;
+
+	if (calls)
+		until = r->call_us;
+	ts.tv_sec = (time_t) (until / 1000000);
+	ts.tv_nsec = (long) (until % 1000000) * 1000;
+	pgstat_report_wait_start(wait_events[WAIT_READ_ROUND]);
+	/* A signal ends it. One that came just before is seen after the poll time. */
+	result =
+		syscall(SYS_futex, &rounds->ends, FUTEX_WAIT_BITSET, ends, &ts, NULL, bit_of(r->round));
+	pgstat_report_wait_end();
+	if (result == 0 || errno != ETIMEDOUT)
+		return true;
+	if (!PostmasterIsAlive())
+		proc_exit(1);
+	r->call_us = 0;
+	lock();
+	begun = rounds->started >= r->number;
+	unlock();
+	if (!begun)
+		nodedb_wake(&nodedb_shared->raft_latch);
+	return calls;
+}
+
+bool read_index_leased(uint32 n, bool all, const Bitmapset *some, uint64 *indexes)
+{
+	uint64 until = UINT64_MAX;
+	uint64 now;
+
+	lock();
+	for (NdGroupId g = 0; g < n; g++)
+	{
+		bool reads = is_among(g, all, some);
+
+		indexes[g] = reads ? rounds->groups[g].lease.commit : 0;
+		if (reads)
+			until = Min(until, rounds->groups[g].lease.until_us);
+	}
+	unlock();
+	now = lease_clock_us();
+	/* Written seldom: all sessions read it. */
+	if (now - *(volatile uint64 *) &rounds->leased_us > 100000)
+		*(volatile uint64 *) &rounds->leased_us = now;
+	return now < until;
+}
+
+/* Have all of these groups been asked for since the last round that ended? */
+static bool is_asked_for(uint32 n, bool all, const Bitmapset *some)
+{
+	for (NdGroupId g = 0; g < n; g++)
+		if (is_among(g, all, some) && rounds->groups[g].wanted <= Max(rounds->done, rounds->failed))
+			return false;
+	return true;
+}
+
+bool read_index_fresh(uint32 n, bool all, const Bitmapset *some, uint64 max_age_us, uint64 *indexes)
+{
+	uint64 now = lease_clock_us();
+	uint64 since = now;
+	uint64 newest = now;
+	bool asked;
+
+	lock();
+	for (NdGroupId g = 0; g < n; g++)
+	{
+		const Freshness *f = &rounds->groups[g].freshness;
+		FreshMark mark;
+
+		indexes[g] = 0;
+		if (!is_among(g, all, some))
+			continue;
+		mark = freshness_of(f, nodedb_watermark(g));
+		indexes[g] = mark.index;
+		since = Min(since, mark.since_us);
+		newest = Min(newest, f->newest.since_us);
+	}
+	asked = is_asked_for(n, all, some);
+	unlock();
+	if (since == 0 || now - since > max_age_us)
+		return false;
+	if (now - newest > max_age_us / 2 && !asked)
+	{
+		ReadIndexRequest nobody_waits;
+
+		read_index_ask(&nobody_waits, n, all, some);
+	}
+	return true;
+}
+
+uint64 read_index_leads(NdGroupId group, uint64 *commit)
+{
+	uint64 leads;
+
+	lock();
+	leads = rounds->groups[group].lease.leads;
+	*commit = rounds->groups[group].lease.commit;
+	unlock();
+	return leads;
+}
+
+uint64 read_index_count(void)
+{
+	uint64 n;
+
+	lock();
+	n = rounds->count;
+	unlock();
+	return n;
+}
+
+/* ---- raft worker ---- */
+
+bool read_index_leases_wanted(void)
+{
+	uint64 last = *(volatile uint64 *) &rounds->leased_us;
+
+	return last != 0 && lease_clock_us() < last + 1000000 && lease_clock_trouble() == NULL;
+}
+
+void read_index_set_lease(NdGroupId group, NodeLease lease)
+{
+	lock();
+	rounds->groups[group].lease = lease;
+	unlock();
+}
+
+bool read_index_begin(Round *r, uint64 *done)
+{
+	uint64 now = now_us();
+	bool begins;
+
+	lock();
+	begins = due(now);
+	if (begins)
+	{
+		r->last = rounds->requested;
+		r->number = ++rounds->newest;
+		r->since_us = lease_clock_us();
+		rounds->count++;
+		rounds->started = rounds->requested;
+		rounds->began_us = now;
+		rounds->under_way++;
+	}
+	*done = rounds->done;
+	unlock();
+	return begins;
+}
+
+bool read_index_wants(NdGroupId group, uint64 done)
+{
+	bool wants;
+
+	lock();
+	wants = rounds->groups[group].wanted > done;
+	unlock();
+	return wants;
+}
+
+void read_index_result(const Round *r, NdGroupId group, uint64 index)
+{
+	lock();
+	rounds->groups[group].index = Max(rounds->groups[group].index, index);
+	freshness_round(&rounds->groups[group].freshness, index, r->since_us, nodedb_watermark(group));
+	unlock();
+}
+
+/* Those who sleep for rounds up to this one and were not woken yet. */
+static uint32 sleepers(uint32 number)
+{
+	static uint32 woken = 0;
+	uint32 bits = 0;
+
+	while ((int32) (number - woken) > 0)
+		bits |= bit_of(++woken);
+	return bits;
+}
+
+void read_index_end(const Round *r, bool failed)
+{
+	uint32 bits;
+
+	lock();
+	if (failed)
+		rounds->failed = Max(rounds->failed, r->last);
+	else
+		rounds->done = Max(rounds->done, r->last);
+	rounds->under_way--;
+	rounds->ends++;
+	unlock();
+	/* Those whose round has failed ask again when they have slept for a while. */
+	bits = failed ? 0 : sleepers(r->number);
+	if (bits != 0)
+		(void) syscall(SYS_futex, &rounds->ends, FUTEX_WAKE_BITSET, INT_MAX, NULL, NULL, bits);
+}

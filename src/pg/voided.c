@@ -1,0 +1,103 @@
+/*
+ * voided.c: what the processes of a node share about transactions that most nodes cannot apply
+ * (voided.h).
+ */
+#include "voided.h"
+
+NodedbStrikes *nodedb_strikes = NULL;
+int nodedb_mend_wait = 60000;
+
+Size voided_shmem_size(void)
+{
+	return MAXALIGN(sizeof(NodedbStrikes));
+}
+
+void voided_shmem_init(void *at, bool found)
+{
+	nodedb_strikes = at;
+	if (found)
+		return;
+	memset(nodedb_strikes, 0, sizeof(*nodedb_strikes));
+	pg_atomic_init_u32(&nodedb_strikes->n, 0);
+	pg_atomic_init_u32(&nodedb_strikes->honoured, 0);
+	pg_atomic_init_u32(&nodedb_strikes->question, STRIKES_NOTHING);
+	pg_atomic_init_u32(&nodedb_strikes->waits_for_mending, 0);
+}
+
+static bool was_passed(const DisputePart *part)
+{
+	for (uint32 i = 0; i < nodedb_strikes->n_loaded; i++)
+		if (nodedb_strikes->loaded[i].group == part->group &&
+			nodedb_strikes->loaded[i].index == part->index)
+			return true;
+	return false;
+}
+
+void voided_add(const Dispute *d)
+{
+	uint32 n = voided_count();
+
+	for (uint32 i = 0; i < d->n_parts && n < DISPUTE_STRIKES_MAX; i++, n++)
+	{
+		nodedb_strikes->strikes[n] =
+			(Strike){.group = d->parts[i].group, .number = d->strike, .index = d->parts[i].index};
+		nodedb_strikes->passed[n] = was_passed(&d->parts[i]);
+	}
+	pg_write_barrier();
+	pg_atomic_write_u32(&nodedb_strikes->n, n);
+}
+
+bool voided_cover(NdGroupId group, uint64 index, uint64 base, uint32 honours)
+{
+	uint32 n = voided_count();
+
+	pg_read_barrier();
+	return n > 0 && strike_covers(nodedb_strikes->strikes, n, group, index, base, honours);
+}
+
+bool voided_name_ticket(uint64 ticket)
+{
+	const NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
+
+	/* UINT32_MAX: only the entry itself, not what was built on it. */
+	for (uint32 i = 0; voided_count() > 0 && i < t->n_parts; i++)
+		if (voided_cover(ticket_part(t, i)->group, ticket_part(t, i)->index, 0, PG_UINT32_MAX))
+			return true;
+	return false;
+}
+
+bool voided_held(DisputePart *part)
+{
+	uint32 n = voided_count();
+
+	pg_read_barrier();
+	for (uint32 i = 0; i < n; i++)
+	{
+		const Strike *s = &nodedb_strikes->strikes[i];
+
+		if (nodedb_strikes->passed[i] || nodedb_watermark(s->group) < s->index)
+			continue;
+		/* The applier says that it has passed before it moves the watermark. */
+		pg_read_barrier();
+		if (((volatile bool *) nodedb_strikes->passed)[i])
+			continue;
+		*part = (DisputePart){.group = s->group, .index = s->index};
+		return true;
+	}
+	return false;
+}
+
+void voided_pass(uint64 ticket, uint32 honoured)
+{
+	const NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
+	uint32 n = voided_count();
+
+	for (uint32 i = 0; i < n; i++)
+		for (uint32 p = 0; p < t->n_parts; p++)
+			if (nodedb_strikes->strikes[i].group == ticket_part(t, p)->group &&
+				nodedb_strikes->strikes[i].index == ticket_part(t, p)->index)
+				nodedb_strikes->passed[i] = true;
+	if (honoured > voided_honoured())
+		pg_atomic_write_u32(&nodedb_strikes->honoured, honoured);
+	pg_write_barrier();
+}
