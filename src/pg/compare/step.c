@@ -26,7 +26,8 @@
 
 #define RANGE_BYTES_MIN (8 * 1024)
 #define RANGE_BYTES_MAX (256 * 1024)
-#define RANGE_SECONDS 10 /* smaller ranges at a low rate, or the node seems to be gone (launcher.c) */
+#define RANGE_SECONDS                                                                              \
+	10 /* smaller ranges at a low rate, or the node seems to be gone (launcher.c) */
 /* A table without a primary key is one range: none is larger, and at a low rate not even that. */
 #define KEYLESS_BYTES_MIN (512 * 1024)
 #define KEYLESS_BYTES_MAX (64 * 1024 * 1024)

@@ -144,7 +144,8 @@ static void add_needed(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAd
 }
 
 /* Objects in the schema, and what hangs on these: rules, defaults, constraints, row types. */
-static void add_dependents(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAddress *on, int depth)
+static void add_dependents(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAddress *on,
+						   int depth)
 {
 	Relation catalog = table_open(DependRelationId, AccessShareLock);
 	SysScanDesc scan = begin_scan(catalog, DependReferenceIndexId, Anum_pg_depend_refclassid,
@@ -342,7 +343,8 @@ static List *retyped_columns(const char *text)
 	return columns;
 }
 
-const DdlRefused *ddl_local_conflicts_begin(DdlLocalConflicts *t, const DdlRecord *r, uint64 checksum)
+const DdlRefused *ddl_local_conflicts_begin(DdlLocalConflicts *t, const DdlRecord *r,
+											uint64 checksum)
 {
 	const DdlRefused *refused;
 

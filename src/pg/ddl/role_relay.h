@@ -12,7 +12,8 @@ extern bool ddl_is_relayed(PlannedStmt *pstmt);
  * Run it here by calling run(arg), and on the other nodes when the transaction commits. A password
  * in pstmt is replaced by its hash.
  */
-extern void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *arg), void *arg);
+extern void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *arg),
+						   void *arg);
 /* In the applier: whether a session on this node has already run and committed this command. */
 struct DdlRecord;
 extern bool ddl_role_relay_has_run(const struct DdlRecord *record);

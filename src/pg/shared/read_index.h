@@ -52,7 +52,8 @@ typedef enum ReadIndexState
 
 /* Done: `indexes` has what is known of all n groups, new where it was asked for.
  * *ends is for read_index_sleep(). */
-extern ReadIndexState read_index_poll(const ReadIndexRequest *r, uint32 n, uint64 *indexes, uint32 *ends);
+extern ReadIndexState read_index_poll(const ReadIndexRequest *r, uint32 n, uint64 *indexes,
+									  uint32 *ends);
 
 /* Until the round has ended or a signal comes; false: nothing did for so long. */
 extern bool read_index_sleep(ReadIndexRequest *r, uint32 ends, int ms);
@@ -72,7 +73,7 @@ extern bool read_index_leased(uint32 n, bool all, const Bitmapset *some, uint64 
  * readers, hardly any of them is told no.
  */
 extern bool read_index_fresh(uint32 n, bool all, const Bitmapset *some, uint64 max_age_us,
-						 uint64 *indexes);
+							 uint64 *indexes);
 
 /*
  * The term in which this node leads the group, as far as it knows; 0: it does not. *commit covers
