@@ -141,8 +141,8 @@ static void tell_twin(Node *n, const MemberWord *w)
 		return;
 	n->addresses.twin_told = true;
 	node__log(n, 2,
-			  "the server at %s says that it is node %u, and so is this one; is one of them a copy "
-			  "of the other?",
+			  "the server at %s and this server both claim to be node %u; check whether one is a "
+			  "copy of the other",
 			  w->address, w->node);
 }
 
@@ -168,7 +168,7 @@ static void take_word(Node *n, const MemberWord *w, bool own)
 	if (node__connected(n, w->node))
 		return;
 	if (strcmp(w->address, m.address) != 0)
-		node__log(n, 1, "node %u is said to be at %s now, before at %s", w->node, w->address,
+		node__log(n, 1, "node %u has a new address %s (previously %s)", w->node, w->address,
 				  m.address);
 	begin_turn(n, true, TURN_MIN_MS);
 }

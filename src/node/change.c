@@ -108,7 +108,7 @@ static NdStatus judge_member(const Node *n, NodeChange *c)
 			wire_member_from_raft(&n->goal.members[i], &other) == ND_OK &&
 			strcmp(other.name, c->name) == 0)
 		{
-			snprintf(c->why, sizeof(c->why), "node %u has this name", other.node);
+			snprintf(c->why, sizeof(c->why), "node %u already has this name", other.node);
 			return ND_INVALID;
 		}
 	return strcmp(m.name, c->name) == 0 ? ND_OK : ND_BUSY;
@@ -126,7 +126,7 @@ static NdStatus judge_leader(const Node *n, NodeChange *c)
 		return ND_OK;
 	if (m->role == RAFT_VOTER)
 		return ND_BUSY;
-	snprintf(c->why, sizeof(c->why), "node %u has no vote in it", c->node);
+	snprintf(c->why, sizeof(c->why), "node %u is not a voter in that group", c->node);
 	return ND_INVALID;
 }
 

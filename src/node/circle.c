@@ -86,7 +86,7 @@ static void end(Node *n, TxnId txn, TxnId for_txn)
 	for (uint32_t i = 0; i < n->n_groups; i++)
 		if ((find(n, n->groups[i]->id, txn, true, &r) || find(n, n->groups[i]->id, txn, false, &r)) &&
 			node__propose_cancel(n->groups[i], txn, r.index, 4 * n->config.election_ticks) == ND_OK)
-			node__log(n, 1, "group %u: transaction %u.%u.%llu is cancelled: it waits for %u.%u.%llu, and that one for it", n->groups[i]->id, txn.node,
+			node__log(n, 1, "group %u: canceling transaction %u.%u.%llu because its reservations deadlock with those of transaction %u.%u.%llu", n->groups[i]->id, txn.node,
 					  txn.incarnation, (unsigned long long) txn.counter, for_txn.node, for_txn.incarnation, (unsigned long long) for_txn.counter);
 }
 

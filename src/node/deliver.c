@@ -64,7 +64,7 @@ NdStatus node__restore_state(NodeGroup *g, char *error, size_t error_len)
 		status = ND_DAMAGED;
 	if (status != ND_OK)
 	{
-		snprintf(error, error_len, "group %u cannot go on from its checkpoint at %llu (tables at %llu, log from %llu): %s", g->id,
+		snprintf(error, error_len, "could not recover group %u from its checkpoint at index %llu (the tables are at index %llu, and the log starts at %llu): %s", g->id,
 				 (unsigned long long) g->checkpoint, (unsigned long long) g->applied_start, (unsigned long long) g->cut, nd_status_text(status));
 		return status;
 	}
@@ -105,9 +105,9 @@ static void compare_sums(NodeGroup *g)
 		for (uint32_t j = 0; j < g->n_peers; j++)
 			against += g->peers[j].sum.index == g->peers[i].sum.index && g->peers[j].sum.sum == g->peers[i].sum.sum;
 		if (against * 2 > members)
-			node__stop_group(g, "its verdicts differ from those of most members at index %llu", (unsigned long long) g->peers[i].sum.index);
+			node__stop_group(g, "its certification results differ from those of the majority at index %llu", (unsigned long long) g->peers[i].sum.index);
 		else if (!g->diverged)
-			node__alarm(g, "verdicts here and on node %u differ at index %llu", g->peers[i].node, (unsigned long long) g->peers[i].sum.index);
+			node__alarm(g, "certification results on this node and on node %u differ at index %llu", g->peers[i].node, (unsigned long long) g->peers[i].sum.index);
 		g->diverged = true;
 	}
 }
@@ -155,7 +155,7 @@ void node__store_checkpoint(NodeGroup *g)
 		return;
 	status = store_checkpoint(g->node->store, g->id, g->candidate_index, g->candidate.data, g->candidate.len);
 	if (status == ND_IO || status == ND_DAMAGED)
-		node__fail(g->node, status, "a checkpoint could not be written");
+		node__fail(g->node, status, "could not write a checkpoint to the replicated log");
 	if (status != ND_OK)
 		return;
 	g->gather.checkpoint = g->candidate_index;
@@ -373,7 +373,7 @@ bool node__deliver(NodeGroup *g)
 	else if (node__log_lost(n, status))
 		return false;
 	else if (status != ND_OK && status != ND_BUSY)
-		node__stop_group(g, "entry %llu cannot be delivered: %s%s", (unsigned long long) g->delivered + 1, nd_status_text(status),
-						 status == ND_VERSION ? ": install the version of nodedb that the other nodes have" : "");
+		node__stop_group(g, "could not process log entry %llu: %s%s", (unsigned long long) g->delivered + 1, nd_status_text(status),
+						 status == ND_VERSION ? "; install the version of nodedb that the other nodes have" : "");
 	return count > 0;
 }

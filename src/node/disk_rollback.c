@@ -62,8 +62,8 @@ static void compare_with_leader(NodeGroup *g, const GroupPeer *p, const WireGoss
 	g->told_ahead = true;
 	node__alarm(
 		g,
-		"node %u has committed entries up to %llu, and the log of the leader ends at %llu: the "
-		"disk of a node went back to an earlier moment, and transactions are lost on this one",
+		"node %u has committed entries up to %llu, but the leader's log ends at %llu: a node's "
+		"disk was rolled back to an earlier state, and this node has lost transactions",
 		p->node, (unsigned long long) gossip->stored, (unsigned long long) last);
 }
 
@@ -275,10 +275,9 @@ static bool contradicts(Node *n, NdNodeId from, const uint64_t *numbers)
 	if (term >= numbers[1] && last >= numbers[2] && (term > numbers[1] || last >= numbers[3]))
 		return false;
 	snprintf(n->failure, sizeof(n->failure),
-			 "the disk of this node went back to an earlier moment, or this is a copy of the node: "
-			 "its log of group "
-			 "%u ends at entry %llu in term %llu, and node %u remembers that it had entry %llu, "
-			 "and term %llu",
+			 "this node's disk was rolled back to an earlier state, or this is a copy of the node: "
+			 "its log of group %u ends at entry %llu in term %llu, but node %u has seen it at "
+			 "entry %llu and term %llu",
 			 (uint32_t) numbers[0], (unsigned long long) last, (unsigned long long) term, from,
 			 (unsigned long long) (numbers[2] > numbers[3] ? numbers[2] : numbers[3]),
 			 (unsigned long long) numbers[1]);

@@ -112,8 +112,9 @@ static void tell_host(Node *n)
 		nd->told++;
 		node__log(n, 2, "transaction %u.%u.%llu %s: %s", d->txn.node, d->txn.incarnation,
 				  (unsigned long long) d->txn.counter,
-				  d->outcome == DISPUTE_STRUCK ? "is struck, for most nodes cannot apply it"
-											   : "stands, for enough nodes have applied it",
+				  d->outcome == DISPUTE_STRUCK
+					  ? "is voided because most nodes cannot apply it"
+					  : "stays committed because enough nodes have applied it",
 				  d->reason);
 		if (n->callbacks.disputed != NULL)
 			n->callbacks.disputed(n->callbacks.ctx, d);
@@ -488,7 +489,8 @@ static void say_of_others(Node *n)
 				 !is_out_of_reach(n, d))
 			say(n, DISPUTE_TRIES, d->txn, d->parts, d->n_parts, "");
 		else if (may_presume(n, d))
-			say(n, DISPUTE_CANNOT, d->txn, d->parts, d->n_parts, "it does not get there");
+			say(n, DISPUTE_CANNOT, d->txn, d->parts, d->n_parts,
+				"the node is blocked at an earlier entry");
 	}
 }
 

@@ -109,7 +109,7 @@ static NdStatus make(Node *n, NdGroupId id, const RaftConfiguration *c)
 	node__activate(g);
 	status = node__announce(g);
 	if (status != ND_OK)
-		node__log(n, 2, "group %u: earlier lives of this node are not fenced: %s", id, nd_status_text(status));
+		node__log(n, 2, "group %u: could not cancel the transactions of this node's earlier incarnations: %s", id, nd_status_text(status));
 	if (c->n > 0)
 		node__plan_campaign(g, 0);
 	n->changed = true;
@@ -126,7 +126,7 @@ NdStatus node__make_groups(Node *n, uint64_t index)
 		return ND_OK;
 	if (n->meta.n_data_groups > n->config.groups_max)
 	{
-		node__alarm(n->groups[0], "the cluster has %u data groups, and there is room for %u on this node: it cannot follow until it has more",
+		node__alarm(n->groups[0], "the cluster has %u data groups, but this node has room for only %u; increase nodedb.max_groups and restart this node",
 					n->meta.n_data_groups, n->config.groups_max);
 		return ND_OK;
 	}
@@ -138,7 +138,7 @@ NdStatus node__make_groups(Node *n, uint64_t index)
 		status = make(n, id, c);
 	nd_free(c);
 	if (status == ND_OK)
-		node__log(n, 1, "there are %u data groups from now on", n->meta.n_data_groups);
+		node__log(n, 1, "the cluster now has %u data groups", n->meta.n_data_groups);
 	/* Group 0 waits, and tries again at the next tick; only what is lost for good ends it. */
 	return status == ND_FULL || status == ND_BUSY ? ND_NOMEM : status;
 }

@@ -75,7 +75,7 @@ static void drop(NodeGroup *g)
 
 static void refuse(NodeGroup *g, const char *why)
 {
-	node__log(g->node, 2, "group %u: the snapshot of node %u is given up: %s", g->id, g->arrival->from, why);
+	node__log(g->node, 2, "group %u: could not install the snapshot from node %u: %s", g->id, g->arrival->from, why);
 	tell(g, WIRE_SNAPSHOT_REFUSED);
 	drop(g);
 }
@@ -164,7 +164,7 @@ void node__take_snapshot_offer(NodeGroup *g, NdNodeId from, const WireSnapshotOf
 	node__wake(g);
 	if (begin(g, from, o))
 	{
-		node__log(n, 1, "group %u: a snapshot comes in from node %u: as of entry %llu, log behind %llu", g->id, from,
+		node__log(n, 1, "group %u: receiving a snapshot from node %u (checkpoint at entry %llu, log resumes after entry %llu)", g->id, from,
 				  (unsigned long long) o->checkpoint, (unsigned long long) o->index);
 		tell(g, WIRE_SNAPSHOT_AGAIN);
 	}
@@ -181,7 +181,7 @@ void node__take_snapshot_chunk(NodeGroup *g, NdNodeId from, const WireSnapshotCh
 		return;
 	if (c->checksum != wire_snapshot_checksum(c) && !MUTANT(NODE_SNAPSHOT_CHECKSUM))
 	{
-		node__log(g->node, 2, "group %u: a chunk of the snapshot of node %u is damaged: asked for again", g->id, from);
+		node__log(g->node, 2, "group %u: received a damaged snapshot chunk from node %u; requesting it again", g->id, from);
 		ask_again(g);
 		return;
 	}
@@ -237,7 +237,7 @@ static bool close_log(NodeGroup *g)
 
 	if (a->checkpoint.len < a->offer.checkpoint_bytes)
 	{
-		refuse(g, "it is shorter than was said");
+		refuse(g, "it is shorter than its announced size");
 		return false;
 	}
 	status = read_checkpoint(g);
@@ -311,7 +311,7 @@ static void finish(NodeGroup *g)
 	if (status != ND_OK)
 	{
 		/* Invariant 2: the log was closed, and it lacked the entry. */
-		node__stop_group(g, "a snapshot is in the store that the core does not take: %s", nd_status_text(status));
+		node__stop_group(g, "could not activate a stored snapshot: %s", nd_status_text(status));
 		return;
 	}
 	if (a->certifier != NULL)
@@ -344,7 +344,7 @@ static void finish(NodeGroup *g)
 	node__free_arrival(g);
 	node__tell_owners(g);
 	n->changed = true;
-	node__log(n, 1, "group %u: the snapshot is installed: tables at entry %llu, log behind %llu", g->id, (unsigned long long) g->applied_start,
+	node__log(n, 1, "group %u: installed a snapshot (tables at entry %llu, log resumes after entry %llu)", g->id, (unsigned long long) g->applied_start,
 			  (unsigned long long) g->commit);
 	/* An entry that waited for room is skipped with the others. */
 	if (held)

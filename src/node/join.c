@@ -25,7 +25,7 @@ NdStatus node__take_meta(Node *n, const RaftEntry *e)
 		return status;
 	if (status != ND_OK)
 	{
-		node__log(n, 2, "the entry at %llu of group 0 cannot be read: %s", (unsigned long long) e->index, nd_status_text(status));
+		node__log(n, 2, "could not decode entry %llu of group 0: %s", (unsigned long long) e->index, nd_status_text(status));
 		return ND_OK;
 	}
 	if (meta.replication_factor != n->meta.replication_factor)
@@ -216,15 +216,14 @@ static NdStatus make_way(Node *n, const WireMember *w, WireJoinAnswer *a)
 	if (!w->leaving && node__connected(n, w->node))
 	{
 		a->kind = WIRE_JOIN_REFUSED;
-		snprintf(a->text, sizeof(a->text), "node %u, which this server is to replace, runs, and has its name or address; "
-				 "give another one, or stop that node", w->node);
+		snprintf(a->text, sizeof(a->text), "node %u, which this server is to replace, is still running with the same name or address; use a different one, or stop that node", w->node);
 		return ND_OK;
 	}
 	if (!w->leaving)
 		status = node_remove_member(n, w->node);
 	if (status != ND_INVALID)
 		return ND_BUSY;
-	refuse(a, "the node that this server is to replace is the last one that has a vote");
+	refuse(a, "the node that this server is to replace is the last voter");
 	return ND_OK;
 }
 
@@ -253,16 +252,14 @@ static NdStatus compare_members(Node *n, const WireJoinRequest *r, WireJoinAnswe
 		else if (name && address && host && !w.leaving)
 		{
 			a->kind = WIRE_JOIN_REFUSED;
-			snprintf(a->text, sizeof(a->text), "this server is node %u of the cluster already, and has lost its log; remove it with nodedb.remove_node(%u), then join "
-					 "again", w.node, w.node);
+			snprintf(a->text, sizeof(a->text), "this server is already node %u of the cluster but has lost its log; remove it with nodedb.remove_node(%u), then join again", w.node, w.node);
 		}
 		else if (w.leaving)
-			refuse(a, "a node of this name, address or system identifier is being removed; join when it is gone");
+			refuse(a, "a node with the same name, address or system identifier is being removed; join again when the removal has finished");
 		else if (name || address)
 		{
 			a->kind = WIRE_JOIN_REFUSED;
-			snprintf(a->text, sizeof(a->text), "node %u of the cluster has this %s; if this server replaces it, join with replaces => %u, or remove "
-					 "it first, on any other node: SELECT nodedb.remove_node(%u)", w.node, name ? "name" : "address", w.node, w.node);
+			snprintf(a->text, sizeof(a->text), "node %u of the cluster has this %s; to replace that node, join with replaces => %u, or first run SELECT nodedb.remove_node(%u) on any other node", w.node, name ? "name" : "address", w.node, w.node);
 		}
 		else
 			refuse(a, "another node has this system identifier; a copied data directory cannot join");
@@ -293,7 +290,7 @@ static bool refuse_stranger(const Node *n, const WireJoinRequest *r, WireJoinAns
 		if (its.name[0] == '~')
 			continue;
 		a->kind = WIRE_JOIN_REFUSED;
-		snprintf(a->text, sizeof(a->text), "the joining server's %s is \"%.60s\", the cluster's is \"%.60s\"", its.name, its.value, ours.value);
+		snprintf(a->text, sizeof(a->text), "the joining server's %s is \"%.60s\", but the cluster's is \"%.60s\"", its.name, its.value, ours.value);
 		memcpy(a->traits, cluster, sizeof(a->traits));
 		return true;
 	}
@@ -368,7 +365,7 @@ static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 		return status;
 	if (!has_rows_to_give(n))
 	{
-		refuse(a, "the cluster's log no longer goes back to its beginning (nodedb.log_keep), and not all of its nodes can hand over their tables; install the newest version of nodedb on all of them first");
+		refuse(a, "the cluster's log has been truncated (nodedb.log_keep), and some of its nodes are too old to send a node copy; first install the newest version of nodedb on all nodes");
 		return ND_OK;
 	}
 	m.node = (n->meta.highest_node > n->highest_seen ? n->meta.highest_node : n->highest_seen) + 1;
@@ -377,7 +374,7 @@ static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 	status = node_add_member(n, &m);
 	if (status == ND_TOOBIG)
 	{
-		refuse(a, "the cluster has as many nodes as it can have");
+		refuse(a, "the cluster already has the maximum number of nodes");
 		return ND_OK;
 	}
 	/* Proposed, or somebody else's change is under way (then the newest configuration may hold this very id: also later). */

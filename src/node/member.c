@@ -84,7 +84,7 @@ void node__take_goal(Node *n, const RaftEntry *e)
 
 	if (status != ND_OK)
 	{
-		node__log(n, 2, "the configuration at %llu of group 0 cannot be read: %s", (unsigned long long) e->index, nd_status_text(status));
+		node__log(n, 2, "could not decode the configuration in entry %llu of group 0: %s", (unsigned long long) e->index, nd_status_text(status));
 		return;
 	}
 	raft_configuration_target(&n->scratch_configuration, &n->goal);

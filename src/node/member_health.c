@@ -146,17 +146,18 @@ static const char *unfit(const Node *n, const RaftMember *m)
 		return "is leaving";
 	if (node == n->config.self)
 		return n->drained							? "is drained"
-			   : n->health.told && !n->health.ready ? "has not caught up since its start"
+			   : n->health.told && !n->health.ready ? "has not caught up since it started"
 													: NULL;
 	if (p == NULL || !node__connected(n, node))
 		return "is not connected";
 	if (node__is_drained(n, m))
 		return "is drained";
 	if (!p->health.known)
-		return n->tick - p->up_tick < SETTLED * n->config.election_ticks ? "has just come back"
-																		 : NULL;
+		return n->tick - p->up_tick < SETTLED * n->config.election_ticks
+				   ? "has only just reconnected"
+				   : NULL;
 	if (!p->health.said.ready)
-		return "has not caught up since its start";
+		return "has not caught up since it started";
 	if (p->health.said.reached + NODE_CAUGHT_UP < n->health.reached_before)
 		return "has not caught up";
 	return NULL;
@@ -190,10 +191,10 @@ static bool goes_on(const Node *n, const RaftConfiguration *c, NdNodeId member,
 		}
 	}
 	if (trouble != NULL)
-		snprintf(why, NODE_WHY_BYTES, "%u of %u voters would stay: node %u %s", stay, voters, who,
-				 trouble);
+		snprintf(why, NODE_WHY_BYTES, "%u of %u voters would remain available: node %u %s", stay,
+				 voters, who, trouble);
 	else
-		snprintf(why, NODE_WHY_BYTES, "%u of %u voters stay", stay, voters);
+		snprintf(why, NODE_WHY_BYTES, "%u of %u voters would remain available", stay, voters);
 	return 2 * stay > voters;
 }
 
@@ -223,6 +224,6 @@ bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 			return false;
 	}
 	if (!votes)
-		snprintf(why, NODE_WHY_BYTES, "it has no vote");
+		snprintf(why, NODE_WHY_BYTES, "the node is not a voter");
 	return true;
 }

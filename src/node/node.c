@@ -123,7 +123,7 @@ void node__fail(Node *n, NdStatus status, const char *what)
 	store_status(n->store, &s);
 	if (status == ND_DAMAGED && s.damage != NULL)
 		what = s.damage;
-	node__log(n, 3, "%s: %s; every group of this node stops", what, nd_status_text(status));
+	node__log(n, 3, "%s: %s; stopping all groups on this node", what, nd_status_text(status));
 	for (uint32_t i = 0; i < n->n_groups; i++)
 	{
 		node__fail_proposals(n->groups[i], status);
@@ -190,7 +190,7 @@ static NdStatus start_group(Node *n, NodeGroup *g, RaftRestore *restore, char *e
 	status = store_restore(n->store, id, restore);
 	if (status != ND_OK)
 	{
-		snprintf(error, error_len, "group %u cannot be read from the log store: %s", id, nd_status_text(status));
+		snprintf(error, error_len, "could not read group %u from the replicated log: %s", id, nd_status_text(status));
 		return status;
 	}
 	config.seed = nd_checksum(mix, sizeof(mix), n->config.incarnation);
@@ -215,7 +215,7 @@ static NdStatus start_group(Node *n, NodeGroup *g, RaftRestore *restore, char *e
 	status = raft_create(&config, restore, &(RaftLog) {g, read_log}, &g->raft);
 	if (status != ND_OK)
 	{
-		snprintf(error, error_len, "group %u cannot start from what its log holds: %s", id, nd_status_text(status));
+		snprintf(error, error_len, "could not start group %u from its stored log: %s", id, nd_status_text(status));
 		return status;
 	}
 	g->dirty = true;
@@ -289,7 +289,7 @@ NdStatus node_create(const NodeConfig *config, Store *store, const NodeCallbacks
 		store_groups(store, ids, n_groups);
 		if (n_groups == 0 || ids[0] != ND_GROUP_META)
 		{
-			snprintf(error, error_len, "the log store holds no metadata group: this node was never founded and never joined");
+			snprintf(error, error_len, "the replicated log has no metadata group: this node has never created or joined a cluster");
 			status = ND_NOTFOUND;
 		}
 	}

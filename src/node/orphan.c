@@ -60,7 +60,7 @@ void node__cancel_orphans(NodeGroup *g)
 			after = owners[i].index;
 			if (is_gone(n, owners[i].txn.node) &&
 				node__propose_cancel(g, owners[i].txn, owners[i].index, n->config.orphan_ticks) == ND_OK)
-				node__log(n, 1, "group %u: node %u is out of reach: its transaction %u.%llu, which holds up others since entry %llu, is cancelled", g->id,
+				node__log(n, 1, "group %u: node %u is unreachable; canceling its transaction %u.%llu, which has been open since entry %llu", g->id,
 						  owners[i].txn.node, owners[i].txn.incarnation, (unsigned long long) owners[i].txn.counter, (unsigned long long) after);
 		}
 	}

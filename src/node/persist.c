@@ -68,7 +68,7 @@ bool node__flush_poll(Node *n)
 	status = store_flush_poll(n->store, &durable);
 	if (status != ND_OK)
 	{
-		node__fail(n, status, "the log could not be written");
+		node__fail(n, status, "could not write to the replicated log");
 		return false;
 	}
 	if (durable < n->flush_seq)
@@ -104,7 +104,7 @@ bool node__flush_start(Node *n)
 		return false;
 	if (status != ND_OK)
 	{
-		node__fail(n, status, "the log could not be written");
+		node__fail(n, status, "could not write to the replicated log");
 		return false;
 	}
 	n->flushing = true;
@@ -212,7 +212,7 @@ static void take_state(NodeGroup *g)
 static void refuse_snapshot(NodeGroup *g, NdNodeId peer)
 {
 	if (!g->told_snapshot)
-		node__alarm(g, "node %u needs entries of the log that were truncated here; it must be removed and join anew with a copy of the tables", peer);
+		node__alarm(g, "node %u needs log entries that this node has truncated; remove that node and join it again", peer);
 	g->told_snapshot = true;
 	if (node__ready(g))
 		node__event(g, raft_snapshot_sent(g->raft, peer, 0));
@@ -284,7 +284,7 @@ bool node__gather(NodeGroup *g)
 	if (status == ND_NOMEM || status == ND_BUSY || status == ND_FULL)
 	{
 		if (!g->told_stall)
-			node__log(n, 2, "group %u waits: its log could not be written: %s", g->id, nd_status_text(status));
+			node__log(n, 2, "group %u: could not write to the replicated log, will retry: %s", g->id, nd_status_text(status));
 		g->told_stall = true;
 		return false;
 	}
@@ -295,7 +295,7 @@ bool node__gather(NodeGroup *g)
 	}
 	if (status != ND_OK)
 	{
-		node__fail(n, status, "the log could not be written");
+		node__fail(n, status, "could not write to the replicated log");
 		return false;
 	}
 	g->told_stall = false;

@@ -527,7 +527,7 @@ void node__take_answer(NodeGroup *g, NdNodeId from, const WireAnswer *a)
 	}
 	if (a->kind == WIRE_REFUSED)
 	{
-		node__log(n, 2, "node %u refused a proposal for group %u as malformed or too big", from, g->id);
+		node__log(n, 2, "node %u refused a proposal for group %u as malformed or too large", from, g->id);
 		detach(p);
 		fail_chain(p, ND_TOOBIG);
 		return;

@@ -14,7 +14,7 @@ bool node__log_lost(Node *n, NdStatus status)
 	if (status != ND_DAMAGED && status != ND_IO)
 		return false;
 	store_status(n->store, &s);
-	node__fail(n, status, s.damage != NULL ? s.damage : "the log cannot be read");
+	node__fail(n, status, s.damage != NULL ? s.damage : "could not read the replicated log");
 	return true;
 }
 
@@ -25,7 +25,7 @@ static void tell(Node *n)
 
 	store_status(n->store, &s);
 	if (s.damages > n->damages)
-		node__log(n, 2, "the log is damaged where nothing needed stands: %s", s.damage);
+		node__log(n, 2, "the replicated log is damaged in a part that is no longer needed; check the disk: %s", s.damage);
 	n->damages = s.damages;
 }
 

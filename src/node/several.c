@@ -198,7 +198,7 @@ static void abort_silent(Node *n)
 		if (propose(n->sequencer_group, &buf) != ND_OK)
 			break;
 		n->silent_said = t->position;
-		node__log(n, 1, "transaction %u.%u.%llu over several groups is aborted: a group does not vote", t->txn.node, t->txn.incarnation, (unsigned long long) t->txn.counter);
+		node__log(n, 1, "aborting multi-group transaction %u.%u.%llu because one of its data groups did not respond in time", t->txn.node, t->txn.incarnation, (unsigned long long) t->txn.counter);
 	}
 	n->silent_tick = n->tick;
 	n->silent_position = sequencer_position(n->sequencer);

@@ -62,7 +62,7 @@ static void fail(NodeGroup *g, Shipment *s, const char *why, uint32_t pause)
 {
 	Node	   *n = g->node;
 
-	node__log(n, 2, "group %u: node %u needs entries that were cut, and does not get a snapshot: %s", g->id, s->to, why);
+	node__log(n, 2, "group %u: node %u needs truncated log entries, but could not be sent a snapshot: %s", g->id, s->to, why);
 	let_go(s);
 	s->state = SHIP_FAILED;
 	s->until_tick = n->tick + pause * n->config.election_ticks;
@@ -147,7 +147,7 @@ static void take_turn(NodeGroup *g, Shipment *s)
 		s->state = SHIP_SENDING;
 		s->offer_due = true;
 		s->heard_tick = n->tick;
-		node__log(n, 1, "group %u: node %u is offered a snapshot as of entry %llu, log behind %llu", g->id, s->to, (unsigned long long) s->offer.checkpoint,
+		node__log(n, 1, "group %u: offering node %u a snapshot (checkpoint at entry %llu, log resumes after entry %llu)", g->id, s->to, (unsigned long long) s->offer.checkpoint,
 				  (unsigned long long) s->offer.index);
 	}
 	else
@@ -266,7 +266,7 @@ void node__ship_ticks(NodeGroup *g)
 			continue;
 		}
 		if (s->state == SHIP_SENDING && n->tick - s->heard_tick >= PATIENCE * n->config.election_ticks)
-			fail(g, s, "it does not answer", PAUSE);
+			fail(g, s, "the node does not respond", PAUSE);
 		else if (s->state == SHIP_SENDING && n->tick - s->heard_tick >= n->config.election_ticks &&
 				 n->tick - s->asked_tick >= n->config.election_ticks)
 			s->offer_due = true;
@@ -331,9 +331,9 @@ void node__take_snapshot_ack(NodeGroup *g, NdNodeId from, const WireSnapshotAck 
 			break;
 		case WIRE_SNAPSHOT_REFUSED:
 			if (g->certifier != NULL)
-				fail(g, s, "its tables lack them too, and must be replaced by a copy of another node's", PATIENCE);
+				fail(g, s, "its tables are too old, so it needs a copy of another node", PATIENCE);
 			else
-				fail(g, s, "it refused", PAUSE);
+				fail(g, s, "the node refused the snapshot", PAUSE);
 			break;
 	}
 }

@@ -54,7 +54,7 @@ static void hand_over(Node *n, const char *why)
 		NdNodeId	heir = g->leads && node__ready(g) ? node__heir(g) : 0;
 
 		if (heir != 0 && node_transfer(n, g->id, heir) == ND_OK)
-			node__log(n, 1, "%s: group %u is handed to node %u", why, g->id, heir);
+			node__log(n, 1, "%s: transferring leadership of group %u to node %u", why, g->id, heir);
 	}
 }
 
@@ -72,7 +72,7 @@ void node__space_ticks(Node *n)
 		store_find_space(n->store);
 		full = store_full(n->store);
 	}
-	why = full ? "the disk of the log is full" : idle ? "this node applies nothing" : n->drained ? "this node is drained" : "this node may lead again";
+	why = full ? "the log disk is full" : idle ? "this node is not applying changes" : n->drained ? "this node is drained" : "this node may lead again";
 	must_not_lead = full || idle || n->drained;
 	news = must_not_lead != n->no_space;
 	n->no_space = must_not_lead;

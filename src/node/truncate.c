@@ -283,7 +283,7 @@ void node__truncate(NodeGroup *g)
 	}
 	status = store_truncate_prefix(n->store, g->id, g->cut);
 	if (status == ND_IO || status == ND_DAMAGED)
-		node__fail(n, status, "the log could not be truncated");
+		node__fail(n, status, "could not truncate the replicated log");
 }
 
 /*
@@ -316,7 +316,7 @@ static void renew_meta(NodeGroup *g, uint64_t keep_bytes)
 		nd_blob_unref(entries[i].payload);
 	nd_free(entries);
 	if (status == ND_IO || status == ND_DAMAGED)
-		node__fail(g->node, status, "the log of group 0 could not be written anew");
+		node__fail(g->node, status, "could not rewrite the log of group 0");
 }
 
 void node_applied_durable(Node *n, NdGroupId group, uint64_t index, uint64_t keep_bytes)

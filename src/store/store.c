@@ -23,7 +23,7 @@ NdStatus store_open(Vfs *vfs, const StoreConfig *config, Store **out, char *erro
 	if (strlen(config->dir) + 40 > STORE_PATH_MAX || config->segment_bytes < SEGMENT_BYTES_MIN || config->segment_bytes > SEGMENT_BYTES_MAX ||
 		config->record_bytes_max > RECORD_BYTES_MAX)
 	{
-		snprintf(error, error_len, "the log's directory name is too long, or segment or record size is out of range");
+		snprintf(error, error_len, "the log directory's name is too long, or the segment or record size is out of range");
 		return ND_INVALID;
 	}
 	s = nd_zalloc(sizeof(Store));
@@ -55,7 +55,7 @@ NdStatus store_open(Vfs *vfs, const StoreConfig *config, Store **out, char *erro
 			st = s->failed;
 		}
 		if (st != ND_OK)
-			snprintf(error, error_len, "could not begin to write in %s: %s", s->dir, nd_status_text(st));
+			snprintf(error, error_len, "could not open the log in %s for writing: %s", s->dir, nd_status_text(st));
 	}
 	if (st != ND_OK)
 	{

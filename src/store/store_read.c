@@ -75,13 +75,13 @@ NdStatus store__read_record(Store *s, const StoreSlot *at, StoreRecord *r, NdBlo
 		if (st == ND_OK)
 			st = s->vfs->ops->read(s->vfs, f, offset, s->scratch.data, at->len, &got);
 		if (st == ND_DAMAGED)
-			return store__damaged(s, at->segment, 0, st, "the file is gone");
+			return store__damaged(s, at->segment, 0, st, "the file is missing");
 		if (st == ND_NOMEM)
 			return st;
 		if (st != ND_OK)
-			return store__damaged(s, at->segment, offset, ND_IO, "could not be read");
+			return store__damaged(s, at->segment, offset, ND_IO, "read error");
 		if (got < at->len)
-			return store__damaged(s, at->segment, offset, ND_DAMAGED, "the file ends");
+			return store__damaged(s, at->segment, offset, ND_DAMAGED, "unexpected end of file");
 		bytes = s->scratch.data;
 	}
 	if (MUTANT(STORE_READ_UNVERIFIED) ? !store__record_peek(bytes, at->len, r) : !store__record_verify(bytes, at->len, segment->number, offset, r))
@@ -114,7 +114,7 @@ static NdStatus read_entry(Store *s, const StoreGroup *g, uint64_t index, RaftEn
 	if (st == ND_OK && (r.kind != STORE_ENTRY || r.group != g->id || r.index != index || r.term != out->term))
 	{
 		nd_blob_unref(out->payload);
-		st = store__damaged(s, slot->segment, (uint64_t) slot->offset8 * 8, ND_DAMAGED, "another record than was written");
+		st = store__damaged(s, slot->segment, (uint64_t) slot->offset8 * 8, ND_DAMAGED, "unexpected record");
 	}
 	return st;
 }
@@ -168,7 +168,7 @@ NdStatus store_read_checkpoint(Store *s, NdGroupId group, uint64_t *index, NdBuf
 	if (st != ND_OK)
 		return st;
 	if (r.kind != STORE_CHECKPOINT || r.group != group || r.index != g->checkpoint_index)
-		st = store__damaged(s, g->checkpoint.segment, (uint64_t) g->checkpoint.offset8 * 8, ND_DAMAGED, "another record than was written");
+		st = store__damaged(s, g->checkpoint.segment, (uint64_t) g->checkpoint.offset8 * 8, ND_DAMAGED, "unexpected record");
 	else
 	{
 		nd_buf_reset(out);

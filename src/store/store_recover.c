@@ -87,7 +87,7 @@ static NdStatus read_at(Scan *c, StoreSegment *segment, uint64_t offset, void *o
 		st = c->s->vfs->ops->read(c->s->vfs, f, offset, out, len, &got);
 	if (st != ND_OK)
 		return cannot_read(c, segment, offset, st);
-	return got == len ? ND_OK : damaged(c, segment, offset, "the file ends");
+	return got == len ? ND_OK : damaged(c, segment, offset, "unexpected end of file");
 }
 
 /* ---- records ---- */
@@ -253,14 +253,14 @@ static NdStatus apply_part(Scan *c, const Staged *part)
 		NdStatus	st;
 
 		if (!store__record_peek(part->body + at, part->len - at, &r))
-			return damaged(c, part->segment, offset, "a record that cannot be");
+			return damaged(c, part->segment, offset, "invalid record");
 		slot.segment = (uint32_t) part->segment->number;
 		slot.offset8 = (uint32_t) (offset / 8);
 		slot.len = STORE_RECORD_HEADER + r.payload_len;
 		slot.kind = r.aux;
 		st = apply_record(c->s, &r, part->body + at + STORE_RECORD_HEADER, slot);
 		if (st == ND_DAMAGED)
-			return damaged(c, part->segment, offset, "a record that cannot be");
+			return damaged(c, part->segment, offset, "invalid record");
 		if (st != ND_OK)
 			return say(c, st, "could not recover the log: %s", nd_status_text(st));
 		at += store__record_bytes(r.payload_len);
@@ -525,7 +525,7 @@ static NdStatus take_file(Scan *c, uint64_t number)
 		return st;
 	st = store__segment_header_decode(bytes, &h);
 	if (st == ND_VERSION)
-		return say(c, ND_VERSION, "%s has format %u, this program knows up to %u", path, h.format, STORE_FORMAT);
+		return say(c, ND_VERSION, "%s has format %u, but this version of nodedb supports only formats up to %u", path, h.format, STORE_FORMAT);
 	if (st != ND_OK || h.number != number)
 		return damaged(c, segment, 0, "damaged segment header");
 	if ((h.cluster_id != s->cluster_id || h.node != s->node) && !MUTANT(STORE_ANY_NODE))
@@ -578,7 +578,7 @@ static NdStatus judge(Scan *c)
 						   (unsigned long long) index, g->id);
 		for (uint32_t j = 1; j < g->n_runs; j++)
 			if (g->runs[j].term <= g->runs[j - 1].term)
-				return say(c, ND_DAMAGED, "%s: terms of group %u go back at entry %llu", s->dir, g->id,
+				return say(c, ND_DAMAGED, "%s: the term of group %u decreases at entry %llu", s->dir, g->id,
 						   (unsigned long long) g->runs[j].first_index);
 		if (g->has_checkpoint && g->checkpoint.segment == 0)
 			return say(c, ND_DAMAGED, "%s: the checkpoint of group %u at %llu is missing: a segment file is lost", s->dir, g->id,
@@ -677,7 +677,7 @@ NdStatus store__recover(Store *s, char *error, size_t error_len)
 		s->current = 0;
 		s->end = STORE_SEGMENT_HEADER;
 		if (st != ND_OK)
-			say(&c, st, "could not make the first segment in %s: %s", s->dir, nd_status_text(st));
+			say(&c, st, "could not create the first log segment in %s: %s", s->dir, nd_status_text(st));
 	}
 	staged_clear(&c);
 	nd_free(c.staged);

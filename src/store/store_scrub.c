@@ -326,7 +326,7 @@ NdStatus store_scrub(Store *s, uint64_t bytes)
 	if (st == ND_NOMEM)
 		return st;
 	if (st != ND_OK)
-		return refused(s, segment, len, st == ND_DAMAGED ? st : ND_IO, "the file cannot be opened");
+		return refused(s, segment, len, st == ND_DAMAGED ? st : ND_IO, "could not open the file");
 	st = read_next(s, segment, f, len, &got);
 	if (st == ND_BUSY || st == ND_NOMEM)
 		return st;
@@ -338,9 +338,9 @@ NdStatus store_scrub(Store *s, uint64_t bytes)
 		return ND_OK;
 	}
 	if (st != ND_OK)
-		return refused(s, segment, len, ND_IO, "could not be read");
+		return refused(s, segment, len, ND_IO, "read error");
 	if (got < len)
-		return refused(s, segment, len, ND_DAMAGED, "the file ends");
+		return refused(s, segment, len, ND_DAMAGED, "unexpected end of file");
 	c->fetched -= c->fetched < len ? c->fetched : len;
 	return verify(s, segment, c->buffer, len);
 }

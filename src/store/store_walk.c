@@ -174,7 +174,7 @@ static NdStatus begin_segment(StoreWalk *w, StoreWalkItem *item)
 	{
 		end_segment(w);
 		return tell(item, STORE_WALK_DAMAGE, number, 0, "%s", status == ND_VERSION ? "the segment was written by a newer version" :
-					status != ND_OK ? "the segment's header is damaged" : "the segment's header names another segment: a misplaced file");
+					status != ND_OK ? "the segment's header is damaged" : "the segment's header has a different segment number; the file is misplaced");
 	}
 	item->kind = STORE_WALK_SEGMENT;
 	item->segment = number;
@@ -247,7 +247,7 @@ static NdStatus next_record(StoreWalk *w, StoreWalkItem *item)
 		!store__record_verify(w->body + w->body_at, STORE_RECORD_HEADER + (uint64_t) item->record.payload_len, segment, offset, &item->record))
 	{
 		w->body_at = w->body_len;
-		return tell(item, STORE_WALK_DAMAGE, segment, offset, "a record that cannot be, below good checksums of its batch");
+		return tell(item, STORE_WALK_DAMAGE, segment, offset, "invalid record in a batch with valid checksums");
 	}
 	item->kind = STORE_WALK_RECORD;
 	item->segment = segment;
@@ -273,7 +273,7 @@ static bool follows(StoreWalk *w, const StoreBatchHeader *h, StoreWalkItem *item
 		return true;
 	w->any = false;				/* said: the chain begins anew */
 	tell(item, STORE_WALK_DAMAGE, w->doubt ? w->doubt_segment : segment, w->doubt ? w->doubt_offset : w->offset,
-		 "damaged: what lies between flush %llu and flush %llu cannot be read", (unsigned long long) w->seq, (unsigned long long) h->flush_seq);
+		 "damaged: the data between flush %llu and flush %llu cannot be read", (unsigned long long) w->seq, (unsigned long long) h->flush_seq);
 	w->doubt = false;
 	return false;
 }
@@ -345,7 +345,7 @@ NdStatus store_walk_next(StoreWalk *w, StoreWalkItem *item)
 		if (w->at == w->n && w->doubt && w->torn)
 		{
 			w->doubt = false;
-			return tell(item, STORE_WALK_TAIL, w->doubt_segment, w->doubt_offset, "the flush behind flush %llu was never finished: it counts for nothing",
+			return tell(item, STORE_WALK_TAIL, w->doubt_segment, w->doubt_offset, "the flush after flush %llu was never finished and is ignored",
 						(unsigned long long) w->seq);
 		}
 		if (w->at == w->n)

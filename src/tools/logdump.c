@@ -1,7 +1,8 @@
 /*
  * logdump.c: nodedb_logdump reads the replicated log of a node, running or not, and changes nothing.
  *
- * Exit status: 0 all could be read, 1 something is damaged, 2 nothing could be read or the arguments are wrong.
+ * Exit status: 0 if the log is intact, 1 if it is damaged, 2 if it could not be read or the\n"
+"arguments are invalid.
  *
  * Invariants:
  * 1. Damage is told with file and offset, once, and what can be read behind it is shown.
@@ -18,25 +19,27 @@
 #define GROUP_META 0			/* node/node.h: ND_GROUP_META */
 
 static const char usage[] =
-"nodedb_logdump reads the replicated log of a nodedb node and changes nothing.\n"
+"nodedb_logdump verifies and prints the replicated log of a nodedb node. It never changes the log.\n"
 "\n"
 "Usage: nodedb_logdump [OPTION]... DIRECTORY\n"
 "\n"
-"DIRECTORY is nodedb.directory of a node (by default \"nodedb\" in its data directory), or a copy of it. The node may be running.\n"
-"Without options it verifies every checksum and shows a summary.\n"
+"DIRECTORY is a node's nodedb.directory (by default \"nodedb\" in its data directory), or a\n"
+"copy of it. The node may be running.\n"
+"Without options, the program verifies every checksum and shows a summary.\n"
 "\n"
-"  -e, --entries        one line per entry\n"
-"  -r, --rows           with the rows and commands of each transaction (-e is implied)\n"
-"  -k, --keys           with the certification keys (-e is implied)\n"
-"  -a, --all            also records that are no entries: hard states, marks, checkpoints\n"
-"  -g, --group=N        only this group\n"
-"  -i, --index=A[-B]    only these entries\n"
+"  -e, --entries        show one line per entry\n"
+"  -r, --rows           show the rows and commands of each transaction (implies -e)\n"
+"  -k, --keys           show the certification keys (implies -e)\n"
+"  -a, --all            also show hard states, truncations and checkpoints\n"
+"  -g, --group=N        show only this group\n"
+"  -i, --index=A[-B]    show only these entries\n"
 "  -t, --transaction=NODE.INCARNATION.COUNTER\n"
-"                       only this transaction, with keys and rows, chunks put together\n"
-"  -s, --segments       one line per segment\n"
-"  -h, --help           this text\n"
+"                       show only this transaction, with its keys, rows and chunks\n"
+"  -s, --segments       show one line per segment\n"
+"  -h, --help           show this help\n"
 "\n"
-"Exit status: 0 all could be read, 1 something is damaged, 2 nothing could be read or the arguments are wrong.\n";
+"Exit status: 0 if the log is intact, 1 if it is damaged, 2 if it could not be read or the\n"
+"arguments are invalid.\n";
 
 static struct
 {
@@ -95,11 +98,11 @@ static const char *record_name(StoreRecordKind kind)
 		case STORE_HARD:
 			return "hard state";
 		case STORE_PREFIX:
-			return "prefix cut";
+			return "prefix truncation";
 		case STORE_GROUP:
 			return "new group";
 		case STORE_SUFFIX:
-			return "suffix cut";
+			return "suffix truncation";
 		case STORE_CHECKPOINT:
 			return "checkpoint";
 		case STORE_RESET:
@@ -109,9 +112,9 @@ static const char *record_name(StoreRecordKind kind)
 		case STORE_OPEN:
 			return "opened";
 		case STORE_STATE:
-			return "state of the group";
+			return "group state";
 	}
-	return "of a kind that this version does not know";
+	return "record of unknown type";
 }
 
 /* ---- configurations ---- */
@@ -129,7 +132,7 @@ static void print_configuration(const uint8_t *data, size_t len)
 	for (uint32_t i = 0; i < c.n; i++)
 		printf(" %u %s%s", c.members[i].node,
 			   c.members[i].role == RAFT_VOTER ? "voter" : c.members[i].role == RAFT_LEARNER ? "learner" : "leaving",
-			   c.members[i].in_old ? " (voter before)" : "");
+			   c.members[i].in_old ? " (voter in the old configuration)" : "");
 }
 
 /* ---- entries ---- */
@@ -173,7 +176,7 @@ static void print_rows(const EntryHeader *h)
 	}
 	if (!want.has_txn)
 	{
-		printf("    (in %u chunks: --transaction=%u.%u.%llu puts them together)\n", h->n_chunks, h->txn.node, h->txn.incarnation,
+		printf("    (in %u chunks; use --transaction=%u.%u.%llu to reassemble them)\n", h->n_chunks, h->txn.node, h->txn.incarnation,
 			   (unsigned long long) h->txn.counter);
 		return;
 	}
@@ -190,7 +193,7 @@ static void print_rows(const EntryHeader *h)
 			p++;
 		if (p == pieces.n)
 		{
-			printf("    (chunk %llu is not in what could be read)\n", (unsigned long long) chunks[i]);
+			printf("    (chunk %llu was not found)\n", (unsigned long long) chunks[i]);
 			free(chunks);
 			nd_buf_free(&body);
 			return;
@@ -337,7 +340,7 @@ static int dump(Vfs *vfs, const char *dir)
 
 	if (status != ND_OK)
 	{
-		fprintf(stderr, "nodedb_logdump: %s: %s\n", dir, status == ND_NOTFOUND ? "no such directory, or no segment (*.seg) in it" : nd_status_text(status));
+		fprintf(stderr, "nodedb_logdump: %s: %s\n", dir, status == ND_NOTFOUND ? "the directory does not exist or contains no log segments (*.seg)" : nd_status_text(status));
 		return 2;
 	}
 	while ((status = store_walk_next(w, &item)) == ND_OK && item.kind != STORE_WALK_END)
@@ -380,7 +383,7 @@ static int dump(Vfs *vfs, const char *dir)
 	if (!want.has_txn)
 		printf("%llu segments, %llu flushes, %llu records, ", (unsigned long long) segments, (unsigned long long) flushes, (unsigned long long) records);
 	if (damages > 0)
-		printf("%llu places are damaged\n", (unsigned long long) damages);
+		printf("damaged areas: %llu\n", (unsigned long long) damages);
 	else if (!want.has_txn)
 		printf("all checksums are good\n");
 	return damages > 0 ? 1 : 0;
@@ -400,7 +403,7 @@ static uint64_t number(const char **text)
 	uint64_t	n = strtoull(*text, &end, 10);
 
 	if (end == *text)
-		wrong("a number is missing");
+		wrong("option requires a number");
 	*text = end;
 	return n;
 }
@@ -441,10 +444,10 @@ static void take_option(int option, const char *value)
 			want.has_txn = want.entries = want.rows = want.keys = true;
 			want.txn.node = (NdNodeId) number(&value);
 			if (*value++ != '.')
-				wrong("a transaction is NODE.INCARNATION.COUNTER");
+				wrong("a transaction ID must have the form NODE.INCARNATION.COUNTER");
 			want.txn.incarnation = (uint32_t) number(&value);
 			if (*value++ != '.')
-				wrong("a transaction is NODE.INCARNATION.COUNTER");
+				wrong("a transaction ID must have the form NODE.INCARNATION.COUNTER");
 			want.txn.counter = number(&value);
 			if (*value == '.')		/* as nodedb.transaction_id() gives it, with a base behind */
 			{
@@ -459,7 +462,7 @@ static void take_option(int option, const char *value)
 			wrong("unknown option");
 	}
 	if (value != NULL && *value != '\0')
-		wrong("there is something behind the number");
+		wrong("unexpected characters after the number");
 }
 
 int main(int argc, char **argv)
@@ -477,7 +480,7 @@ int main(int argc, char **argv)
 	while ((option = getopt_long(argc, argv, "erkag:i:t:sh", options, NULL)) != -1)
 		take_option(option, optarg);
 	if (optind != argc - 1)
-		wrong("name one directory");
+		wrong("exactly one directory must be specified");
 	nd_buf_init(&pieces.bytes);
 	if (vfs_posix_create(&vfs) != ND_OK)
 		wrong("out of memory");

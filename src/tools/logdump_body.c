@@ -201,8 +201,8 @@ static void print_utility(NdReader *r)
 	kind = nd_read_u8(r);
 	if (kind != 1)
 	{
-		printf(kind == 3 ? "    tables that the next command finds empty: their rows follow\n" :
-			   kind == 4 ? "    the index of the next command becomes unique\n" : "    names of what the command made\n");
+		printf(kind == 3 ? "    tables that are emptied for the next command; their rows follow\n" :
+			   kind == 4 ? "    the index of the next command becomes unique\n" : "    names of the objects that the command created\n");
 		nd_read_bytes(r, nd_reader_left(r));
 		return;
 	}
@@ -271,7 +271,7 @@ void logdump_body(const uint8_t *data, size_t len)
 
 		if (record == NULL)
 		{
-			printf("    (the body ends within a record)\n");
+			printf("    (the body ends in the middle of a record)\n");
 			return;
 		}
 		nd_reader_init(&r, record, n);

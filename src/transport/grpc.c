@@ -438,7 +438,7 @@ static void explain_listen(const char *where, bool tls, char *error, size_t erro
 			name++;
 		}
 		rc = getaddrinfo(name, port, &hints, &found);
-		why = rc != 0 ? gai_strerror(rc) : tls ? "are the TLS files usable?" : "unknown reason";
+		why = rc != 0 ? gai_strerror(rc) : tls ? "check the TLS files" : "unknown reason";
 	}
 	for (struct addrinfo *a = found; a != NULL; a = a->ai_next)
 	{

@@ -235,7 +235,7 @@ static void serve(Net *net, grpc_call *call, grpc_byte_buffer *payload)
 	{
 		nd_free(item);
 		nd_free(gone);
-		transport__refuse_call(net, call, GRPC_STATUS_RESOURCE_EXHAUSTED, "the request is too long, of an unknown form, or there is no memory");
+		transport__refuse_call(net, call, GRPC_STATUS_RESOURCE_EXHAUSTED, "the request is too long or has an unknown format, or memory ran out");
 		return;
 	}
 	memset(r, 0, sizeof *r);
@@ -273,7 +273,7 @@ void transport__request_accepted(Net *net, bool ok)
 	transport__request_accept_next(net);
 	ours = hello_own(net->cluster_id, net->self, net->incarnation);
 	if (!hello_good)
-		snprintf(why, sizeof why, "its greeting is missing or malformed");
+		snprintf(why, sizeof why, "the peer's handshake message is missing or malformed");
 	else if ((problem = transport__certificate_problem(net, call)) != NULL)
 		snprintf(why, sizeof why, "%s", problem);
 	else
@@ -346,7 +346,7 @@ void transport__request_timers(Net *net, int64_t now, int64_t *next)
 		if (r->deadline <= now)
 		{
 			/* Its close comes next, as if who asked had gone; a second cancel does no harm. */
-			grpc_call_cancel_with_status(r->call, GRPC_STATUS_DEADLINE_EXCEEDED, "no answer in time", NULL);
+			grpc_call_cancel_with_status(r->call, GRPC_STATUS_DEADLINE_EXCEEDED, "timed out waiting for a response", NULL);
 			r->deadline = now + REQUEST_AGE_MAX_MS;
 		}
 		if (r->deadline < *next)

@@ -186,7 +186,7 @@ static const char *stream_received(Net *net, Stream *s)
 	Item	   *item;
 
 	if (s->in->type != GRPC_BB_RAW || s->in->data.raw.compression != GRPC_COMPRESS_NONE || len > MESSAGE_BYTES_MAX)
-		return "it sent a message of an unknown form";
+		return "the peer sent a message in an unknown format";
 	if (len == 0)
 	{
 		s->greeted++;
@@ -198,7 +198,7 @@ static const char *stream_received(Net *net, Stream *s)
 	if (!grpc_byte_buffer_reader_init(&reader, s->in))
 	{
 		nd_free(item);
-		return "it sent a message of an unknown form";
+		return "the peer sent a message in an unknown format";
 	}
 	while (at < len && grpc_byte_buffer_reader_next(&reader, &slice))
 	{
@@ -213,7 +213,7 @@ static const char *stream_received(Net *net, Stream *s)
 	if (at != len || !message_fits(item->data, len))
 	{
 		nd_free(item);
-		return "it sent a malformed message";
+		return "the peer sent a malformed message";
 	}
 	item->peer = s->peer;
 	atomic_fetch_add(&s->peer->in_bytes, sizeof *item + len);
@@ -397,7 +397,7 @@ static void dialled_open(Net *net, Stream *s, bool ok)
 	if (!hello_fits(&ours, &theirs, false, why, sizeof why))
 		;
 	else if (theirs.node != s->peer->id)
-		snprintf(why, sizeof why, "node %u answers where node %u was expected", theirs.node, s->peer->id);
+		snprintf(why, sizeof why, "reached node %u instead of node %u", theirs.node, s->peer->id);
 	else if (!hello_incarnation_fits(&theirs, s->peer->incarnation_seen, 0, why, sizeof why))
 		;
 	else if ((problem = transport__certificate_problem(net, s->call)) != NULL)
@@ -549,7 +549,7 @@ static Peer *accept_peer(Net *net, grpc_call *call, bool hello_good, const Hello
 	Peer	   *peer;
 
 	if (!hello_good)
-		snprintf(why, why_len, "its greeting is missing or malformed");
+		snprintf(why, why_len, "the peer's handshake message is missing or malformed");
 	else if ((problem = transport__certificate_problem(net, call)) != NULL)
 		snprintf(why, why_len, "%s", problem);
 	else if (!hello_fits(&ours, theirs, false, why, why_len))
@@ -557,7 +557,7 @@ static Peer *accept_peer(Net *net, grpc_call *call, bool hello_good, const Hello
 	else if ((peer = find_peer(net, theirs->node)) == NULL || !peer->wanted)
 		snprintf(why, why_len, "node %u " UNKNOWN_MEMBER " at node %u", theirs->node, ours.node);
 	else if (theirs->node > ours.node)
-		snprintf(why, why_len, "node %u waits to be called by node %u, which has the lower id", theirs->node, ours.node);
+		snprintf(why, why_len, "node %u must wait for a connection from node %u, which has the lower ID", theirs->node, ours.node);
 	else if (hello_incarnation_fits(theirs, peer->incarnation_seen, alive(net, peer), why, why_len))
 		return peer;
 	return NULL;
@@ -590,7 +590,7 @@ void transport__stream_accepted(Net *net, bool ok)
 		if (!unknown)
 			transport__refused(net, address, why);
 		else if (transport__worth_saying(net, address, why))
-			transport__log(net, 1, "%s: %s (it joins, or this node starts; or it was removed)", address, why);
+			transport__log(net, 1, "%s: %s (expected while that node joins or this node starts; otherwise that node was removed)", address, why);
 		transport__refuse_call(net, call, unknown ? GRPC_STATUS_UNAVAILABLE : GRPC_STATUS_FAILED_PRECONDITION, why);
 		return;
 	}
@@ -638,9 +638,9 @@ void transport__peer_set(Net *net, Peer *peer, const char *address)
 	if (net->self > peer->id)
 		return;					/* the peer calls; where it is said to live does not matter */
 	if (peer->active != NULL)
-		stream_close(net, peer->active, "its address has changed");
+		stream_close(net, peer->active, "the node's address has changed");
 	if (peer->opening != NULL)
-		stream_close(net, peer->opening, "its address has changed");
+		stream_close(net, peer->opening, "the node's address has changed");
 	peer->redial_at = 0;
 	peer->redial_ms = 0;
 	peer->dial_ms = 0;
@@ -652,9 +652,9 @@ void transport__peer_remove(Net *net, Peer *peer)
 		return;
 	peer->wanted = false;
 	if (peer->active != NULL)
-		stream_close(net, peer->active, "it was removed");
+		stream_close(net, peer->active, "the node was removed");
 	if (peer->opening != NULL)
-		stream_close(net, peer->opening, "it was removed");
+		stream_close(net, peer->opening, "the node was removed");
 	if (peer->channel != NULL)
 		grpc_channel_destroy(peer->channel);
 	peer->channel = NULL;
@@ -724,7 +724,7 @@ static int64_t watch(Net *net, Stream *s, int64_t now)
 		if (at <= now)
 		{
 			s->peer->silent_at = now;
-			stream_close(net, s, "it is silent");
+			stream_close(net, s, "the peer stopped responding");
 			return INT64_MAX;
 		}
 	}
@@ -760,8 +760,8 @@ void transport__stream_timers(Net *net, int64_t now, int64_t *next)
 		if (peer->opening != NULL && peer->opening->deadline <= now)
 		{
 			if (peer->opening->dialled)
-				tell_unreachable(net, peer, "no answer in time");
-			stream_close(net, peer->opening, "no handshake in time");
+				tell_unreachable(net, peer, "timed out waiting for a response");
+			stream_close(net, peer->opening, "timed out waiting for the handshake");
 		}
 		if (dials && peer->active == NULL && peer->opening == NULL && peer->redial_at <= now)
 			dial(net, peer);

@@ -30,9 +30,9 @@ static void look(Tls *tls)
 	char		error[2 * TEXT_BYTES_MAX] = "";
 
 	if (!tls_files_look(&tls->files, error, sizeof error))
-		transport__log(tls->net, 2, "%s; those read before stay in use", error);
+		transport__log(tls->net, 2, "%s; the previously loaded TLS files stay in use", error);
 	else if (tls->files.version != version)
-		transport__log(tls->net, 1, "the TLS files have changed: new connections use what is in them now");
+		transport__log(tls->net, 1, "the TLS files have changed and were reloaded for new connections");
 }
 
 /* gRPC asks before each handshake of a server, in a thread of its own. */
@@ -159,7 +159,7 @@ static bool has_name(const grpc_auth_context *context, const char *property)
 
 const char *transport__certificate_problem(const Net *net, grpc_call *call)
 {
-	const char *problem = "its certificate does not bear the name \"" TLS_NAME "\"";
+	const char *problem = "the peer's certificate is not issued for the name \"" TLS_NAME "\"";
 	grpc_auth_context *context;
 
 	if (net->tls == NULL)
@@ -173,7 +173,7 @@ const char *transport__certificate_problem(const Net *net, grpc_call *call)
 		grpc_auth_property_iterator it = grpc_auth_context_find_properties_by_name(context, GRPC_X509_PEM_CERT_PROPERTY_NAME);
 		const grpc_auth_property *pem = grpc_auth_property_iterator_next(&it);
 
-		problem = is_revoked(net->tls, pem != NULL ? pem->value : NULL, pem != NULL ? pem->value_length : 0) ? "its certificate is revoked" : NULL;
+		problem = is_revoked(net->tls, pem != NULL ? pem->value : NULL, pem != NULL ? pem->value_length : 0) ? "the peer's certificate is revoked" : NULL;
 	}
 	grpc_auth_context_release(context);
 	return problem;

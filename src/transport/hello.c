@@ -92,17 +92,20 @@ bool hello_fits(const Hello *ours, const Hello *theirs, bool request, char *why,
 	if (ours->little_endian != theirs->little_endian)
 		snprintf(why, why_len, "the byte orders of the two machines differ");
 	else if (theirs->wire_max < ours->wire_min || theirs->wire_min > ours->wire_max)
-		snprintf(why, why_len, "no common wire version: %u to %u there, %u to %u here",
+		snprintf(why, why_len,
+				 "no common wire version: one server supports %u to %u, and the other %u to %u",
 				 theirs->wire_min, theirs->wire_max, ours->wire_min, ours->wire_max);
 	else if (other)
-		snprintf(why, why_len, "another cluster: id %016" PRIx64 " there, %016" PRIx64 " here",
+		snprintf(why, why_len,
+				 "one server belongs to another cluster (cluster IDs %016" PRIx64 " and %016" PRIx64
+				 ")",
 				 theirs->cluster_id, ours->cluster_id);
 	else if (!request && (theirs->node == 0 || ours->node == 0))
-		snprintf(why, why_len, "a node without an id can only ask to join");
+		snprintf(why, why_len, "a server without a node ID can only send a join request");
 	else if (!request && theirs->node == ours->node)
 		snprintf(why, why_len,
-				 "it says it is node %u, and so is this node; is one of them a copy of the data "
-				 "directory?",
+				 "both servers claim to be node %u; check whether one runs on a copy of the data "
+				 "directory",
 				 ours->node);
 	else
 		return true;
@@ -114,13 +117,13 @@ bool hello_incarnation_fits(const Hello *theirs, uint32_t seen, uint32_t alive, 
 {
 	if (theirs->incarnation < seen)
 		snprintf(why, why_len,
-				 "an older incarnation of node %u: %u after %u; is this a copy of the data "
-				 "directory?",
+				 "an older incarnation of node %u connected (%u after %u); check whether it runs "
+				 "on a copy of the data directory",
 				 theirs->node, theirs->incarnation, seen);
 	else if (alive != 0 && alive < theirs->incarnation)
 		snprintf(why, why_len,
-				 "node %u is connected already, and alive, in incarnation %u before %u; is this a "
-				 "copy of it?",
+				 "node %u is still connected in incarnation %u; check whether incarnation %u is a "
+				 "copy of that node",
 				 theirs->node, alive, theirs->incarnation);
 	else
 		return true;

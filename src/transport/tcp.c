@@ -171,14 +171,14 @@ static int64_t conn_timers(Tcp *tcp, Conn *c, bool all_read)
 			return c->watch.wanted == 0 && tcp->tls_free_at < c->deadline ? tcp->tls_free_at
 																		  : c->deadline;
 		if (c->dialled)
-			tcp__peer_failed(tcp, c, "no answer in time");
+			tcp__peer_failed(tcp, c, "timed out waiting for a response");
 		else
-			tcp__peer_close(tcp, c, "no handshake in time");
+			tcp__peer_close(tcp, c, "timed out waiting for the handshake");
 		return INT64_MAX;
 	}
 	if (all_read && tcp->now - c->heard_at >= 2 * keepalive)
 	{
-		tcp__peer_close(tcp, c, "it is silent");
+		tcp__peer_close(tcp, c, "the peer stopped responding");
 		return INT64_MAX;
 	}
 	if (tcp->now - c->sent_at >= keepalive / 2 && tcp__conn_unsent(c) == 0)
@@ -449,7 +449,8 @@ static NdStatus start(Tcp *tcp, char *error, size_t error_len)
 		!tcp__watch(tcp, &tcp->timer, timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK | TFD_CLOEXEC),
 					EPOLLIN))
 	{
-		snprintf(error, error_len, "could not create an epoll or a timer: %s", strerror(errno));
+		snprintf(error, error_len, "could not create an epoll instance or a timer: %s",
+				 strerror(errno));
 		return ND_IO;
 	}
 	status = tcp__tls_open(tcp, &tcp->config, error, error_len);

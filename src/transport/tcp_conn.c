@@ -203,8 +203,10 @@ static void preamble_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 		send_preamble(tcp, c);
 	if (with_tls != (tcp->tls != NULL))
 	{
-		const char *why = with_tls ? "it uses TLS, and this node does not; see nodedb.tls_cert_file"
-								   : "it does not use TLS, and this node does";
+		const char *why = with_tls ? "the peer uses TLS, but this node does not; set "
+									 "nodedb.tls_cert_file on all nodes or on none"
+								   : "the peer does not use TLS, but this node does; set "
+									 "nodedb.tls_cert_file on all nodes or on none";
 
 		tcp__refused(tcp, c->address, why);
 		tcp__peer_close(tcp, c, why);
@@ -218,7 +220,7 @@ static void preamble_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 	/* Neither side begins the handshake before it has seen the other's preamble. */
 	if (len > PREAMBLE_BYTES || !tcp__tls_begin(tcp, c))
 	{
-		tcp__peer_close(tcp, c, "its preamble is malformed, or out of memory");
+		tcp__peer_close(tcp, c, "the peer's preamble is malformed, or memory ran out");
 		return;
 	}
 	c->state = CONN_TLS;
@@ -240,8 +242,8 @@ static void foreign_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 	if (tcp__grpc_pass(tcp, fd, c->address, data, len))
 		c->watch.fd = -1;
 	else
-		tcp__refused(tcp, c->address, "its greeting is missing or malformed");
-	tcp__peer_close(tcp, c, "it speaks another protocol");
+		tcp__refused(tcp, c->address, "the peer's handshake message is missing or malformed");
+	tcp__peer_close(tcp, c, "the peer uses a different protocol");
 }
 
 /* ---- receiving ---- */
@@ -257,8 +259,8 @@ static void foreign_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 static void malformed(Tcp *tcp, Conn *c)
 {
 	if (c->state == CONN_GREETING && !c->dialled)
-		tcp__refused(tcp, c->address, "its greeting is missing or malformed");
-	tcp__peer_close(tcp, c, "it sent a malformed message");
+		tcp__refused(tcp, c->address, "the peer's handshake message is missing or malformed");
+	tcp__peer_close(tcp, c, "the peer sent a malformed message");
 }
 
 /*

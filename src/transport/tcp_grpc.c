@@ -308,7 +308,7 @@ static Transport *start(Tcp *tcp, Behind *b)
 	config.listen = tcp->config.listen != NULL ? b->listen : NULL;
 	if (transport_grpc_create(&config, &callbacks, &b->transport, error, sizeof error) != ND_OK)
 	{
-		tcp__log(tcp, 2, "could not start gRPC, by which nodes ask to join: %s", error);
+		tcp__log(tcp, 2, "could not start the gRPC server for join requests: %s", error);
 		b->transport = NULL;
 		return NULL;
 	}

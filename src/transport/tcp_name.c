@@ -72,7 +72,7 @@ Lookup *tcp__lookup_begin(const char *address)
 	sigfillset(&all);
 	pthread_sigmask(SIG_SETMASK, &all, &old);
 	if (getaddrinfo_a(GAI_NOWAIT, l->list, 1, NULL) != 0)
-		l->why = "could not start looking up its name";
+		l->why = "could not start the host name lookup";
 	pthread_sigmask(SIG_SETMASK, &old, NULL);
 	return l;
 }

@@ -146,7 +146,7 @@ void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent)
 	{
 		if (!silent)
 			peer->probe_ms = 0;
-		tcp__peer_close(tcp, c, "it speaks another protocol");
+		tcp__peer_close(tcp, c, "the peer uses a different protocol");
 		return;
 	}
 	/* Whatever stands between two nodes may close a connection at once while the node is down. */
@@ -157,7 +157,7 @@ void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent)
 	}
 	peer->silent_ends = 0;
 	peer->probe_ms = silent ? PROBE_MIN_MS : 0;
-	tcp__peer_close(tcp, c, "it speaks another protocol");
+	tcp__peer_close(tcp, c, "the peer uses a different protocol");
 	grpc = tcp__grpc_start(tcp);
 	if (grpc != NULL && grpc->ops->set_peer(grpc, peer->id, peer->address) == ND_OK)
 		peer->old_at = tcp->now;
@@ -170,8 +170,10 @@ static void refuse(Tcp *tcp, Conn *c, char kind, const char *why)
 	if (kind == 'R')
 		tcp__refused(tcp, c->address, why);
 	else if (tcp__worth_saying(tcp, c->address, why))
-		tcp__log(tcp, 1, "%s: %s (it joins, or this node starts; or it was removed)", c->address,
-				 why);
+		tcp__log(tcp, 1,
+				 "%s: %s (expected while that node joins or this node starts; otherwise that node "
+				 "was removed)",
+				 c->address, why);
 	c->state = CONN_REFUSING;
 	c->deadline = tcp->now + REFUSING_MS;
 	tcp__wake_at(tcp, c->deadline);
@@ -205,7 +207,8 @@ static void called_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
 				 tcp->hello.node);
 	}
 	else if (dials(tcp, peer))
-		snprintf(why, sizeof why, "node %u waits to be called by node %u, which has the lower id",
+		snprintf(why, sizeof why,
+				 "node %u must wait for a connection from node %u, which has the lower ID",
 				 theirs->node, tcp->hello.node);
 	else if (hello_incarnation_fits(theirs, peer->incarnation_seen, alive(tcp, peer), why,
 									sizeof why))
@@ -230,8 +233,7 @@ static void dialled_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
 	if (!hello_fits(&tcp->hello, theirs, false, why, sizeof why))
 		;
 	else if (theirs->node != c->peer->id)
-		snprintf(why, sizeof why, "node %u answers where node %u was expected", theirs->node,
-				 c->peer->id);
+		snprintf(why, sizeof why, "reached node %u instead of node %u", theirs->node, c->peer->id);
 	else if (hello_incarnation_fits(theirs, c->peer->incarnation_seen, 0, why, sizeof why))
 	{
 		c->incarnation = theirs->incarnation;
@@ -273,9 +275,9 @@ void tcp__peer_greeted(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t len)
 	else if (c->dialled && len > 0 && (greeting[0] == 'R' || greeting[0] == 'L'))
 		refused_by_them(tcp, c, greeting, len);
 	else if (c->dialled)
-		tcp__peer_failed(tcp, c, "its greeting is missing or malformed");
+		tcp__peer_failed(tcp, c, "the peer's handshake message is missing or malformed");
 	else
-		refuse(tcp, c, 'R', "its greeting is missing or malformed");
+		refuse(tcp, c, 'R', "the peer's handshake message is missing or malformed");
 }
 
 /* gRPC is not needed for a peer that is connected here. One that calls may come back by it. */
@@ -500,7 +502,7 @@ NdStatus tcp__peer_set(Tcp *tcp, NdNodeId id, const char *address)
 		return ND_OK;
 	snprintf(peer->address, sizeof peer->address, "%s", address);
 	if (dials(tcp, peer))
-		hang_up(tcp, peer, "its address has changed");
+		hang_up(tcp, peer, "the node's address has changed");
 	else if (grpc != NULL)
 		(void) grpc->ops->set_peer(grpc, id, address);
 	peer->wanted = true;
@@ -514,7 +516,7 @@ NdStatus tcp__peer_remove(Tcp *tcp, NdNodeId id)
 	if (peer == NULL || !peer->wanted)
 		return ND_NOTFOUND;
 	peer->wanted = false;
-	hang_up(tcp, peer, "it was removed");
+	hang_up(tcp, peer, "the node was removed");
 	leave_grpc(tcp, peer);
 	return ND_OK;
 }

@@ -37,7 +37,7 @@ static bool refresh(Tcp *tcp, char *error, size_t error_len)
 		return false;
 	}
 	if (tcp->tls_context != NULL)
-		tcp__log(tcp, 1, "the TLS files have changed: new connections use what is in them now");
+		tcp__log(tcp, 1, "the TLS files have changed and were reloaded for new connections");
 	SSL_CTX_free(tcp->tls_context);
 	tcp->tls_context = context;
 	return true;
@@ -73,7 +73,7 @@ bool tcp__tls_begin(Tcp *tcp, Conn *c)
 	char error[2 * TEXT_BYTES] = "";
 
 	if (!refresh(tcp, error, sizeof error))
-		tcp__log(tcp, 2, "%s; those read before stay in use", error);
+		tcp__log(tcp, 2, "%s; the previously loaded TLS files stay in use", error);
 	c->ssl = tls_begin(tcp->tls_context, c->watch.fd, c->dialled);
 	return c->ssl != NULL;
 }

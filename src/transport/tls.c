@@ -178,7 +178,7 @@ TlsResult tls_go_on(SSL *ssl, char *why, size_t why_len)
 	}
 	verdict = SSL_get_verify_result(ssl);
 	if (verdict != X509_V_OK)
-		snprintf(why, why_len, "its certificate is not accepted: %s",
+		snprintf(why, why_len, "the peer's certificate is not accepted: %s",
 				 X509_verify_cert_error_string(verdict));
 	else
 	{

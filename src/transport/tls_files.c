@@ -127,7 +127,7 @@ bool tls_files_look(TlsFiles *files, char *error, size_t error_len)
 	if (!belong_together(pem[TLS_CERT], pem[TLS_KEY]))
 	{
 		snprintf(error, error_len,
-				 "could not use the TLS files \"%s\", \"%s\": the key is not that of the "
+				 "could not use the TLS files \"%s\", \"%s\": the key does not match the "
 				 "certificate, or it needs a password",
 				 files->paths[TLS_CERT], files->paths[TLS_KEY]);
 		forget_pem(pem);

@@ -47,7 +47,7 @@ def a_disk_that_went_back_is_found(c: Cluster) -> None:
     os.rename(earlier, data)
     os.replace(identity, os.path.join(data, "nodedb", "identity"))
     c.start(3)
-    poll("the word of node 3", lambda: "went back to an earlier moment" in status(c, 3))
+    poll("the word of node 3", lambda: "rolled back to an earlier state" in status(c, 3))
     fails(("55000", "57P03"), c.execute, 3, "INSERT INTO pay VALUES (99)")
     c.execute(2, "INSERT INTO pay VALUES (10)")
     equal(c.value(1, "SELECT count(*) FROM pay"), "11")

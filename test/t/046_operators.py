@@ -118,7 +118,7 @@ def may_stop(c, at, node):
 @test
 def a_node_is_drained_in_good_order(c):
     c.execute(1, "CREATE TABLE IF NOT EXISTS kept (id int)")
-    poll("all may stop", lambda: all(may_stop(c, 1, i) == "true: 2 of 3 voters stay" for i in c))
+    poll("all may stop", lambda: all(may_stop(c, 1, i) == "true: 2 of 3 voters would remain available" for i in c))
     equal(script(c, 2, "ready"), (0, ""))
     with Session(c, 2) as idle, Session(c, 2) as busy, Session(c, 1) as administrator:
         busy.execute("BEGIN")
@@ -140,7 +140,7 @@ def a_node_is_drained_in_good_order(c):
     equal(script(c, 2, "ready")[0], 1)
     equal(c.value(1, "SELECT count(*) FROM kept WHERE id = 7"), "1")
     # of three nodes no second one
-    equal(may_stop(c, 2, 3), "false: 1 of 3 voters would stay: node 2 is drained")
+    equal(may_stop(c, 2, 3), "false: 1 of 3 voters would remain available: node 2 is drained")
     with Session(c, 1, "SET nodedb.commit_timeout = 1000") as impatient:
         error = fails("55000", impatient.execute, "SELECT nodedb.drain_node(3)")
     equal("node 2 is drained" in str(error), True, str(error))
@@ -173,7 +173,7 @@ def names_voters_and_the_token_change(c):
     c.execute(2, "SELECT nodedb.rename_node(3, 'south')")
     equal(local(c, 2, "SELECT name FROM nodedb.nodes WHERE node_id = 3"), "south")
     error = fails("22023", c.execute, 1, "SELECT nodedb.rename_node(1, 'south')")
-    equal("node 3 has this name" in str(error), True, str(error))
+    equal("node 3 already has this name" in str(error), True, str(error))
     c.execute(1, "SELECT nodedb.rename_node(3, 'node3')")
     for wrong in (0, 4, 65):
         fails("22023", c.execute, 1, "SELECT nodedb.set_voters(%d)" % wrong)
@@ -186,7 +186,7 @@ def names_voters_and_the_token_change(c):
     equal(c.value(1, roles), "voter voter voter learner")
     c.execute(new, "INSERT INTO kept VALUES (9)")
     equal(c.value(new, "SELECT count(*) FROM kept WHERE id = 9"), "1")
-    poll("it may stop", lambda: may_stop(c, 1, 4) == "true: it has no vote")
+    poll("it may stop", lambda: may_stop(c, 1, 4) == "true: the node is not a voter")
     c.execute(1, "SELECT nodedb.set_voters(NULL)")
     equal(c.value(1, roles), "voter voter voter voter")
     c.execute(1, "SELECT nodedb.decommission_node(4)")

@@ -234,7 +234,7 @@ def garbage_on_the_node_port(c):
 			s.close()
 	for i in c:
 		equal("lost the connection" in c.log(i)[before[i]:], False, "node %d lost a peer" % i)
-		named(c, i, before[i], call(b"/nodedb.Transport/Stream"), "refused", "greeting is missing or malformed")
+		named(c, i, before[i], call(b"/nodedb.Transport/Stream"), "refused", "handshake message is missing or malformed")
 		named(c, i, before[i], call(b"/nodedb.Transport/Request", (b"nodedb-hello", b"1 0000000000000001 9 1 1 1 l")), "refused", "another cluster")
 	healthy(c)
 
@@ -514,7 +514,7 @@ def logdump_shows_and_verifies(c):
 		before = contents(where)
 		status, text = logdump("-e", where)
 		equal(status, 1)
-		says(text, "DAMAGE", first, "at offset 512", "1 places are damaged", "TXN")
+		says(text, "DAMAGE", first, "at offset 512", "damaged areas: 1", "TXN")
 		equal(contents(where), before)
 		equal(logdump(where + "/none")[0], 2)
 	for arguments in ((), ("--what",), ("-i", "x", directory(c, 2)), ("-t", "1.2", directory(c, 2))):

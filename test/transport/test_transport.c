@@ -705,9 +705,9 @@ static void test_greetings_refused(void **state)
 		{"1 0000000000000000 1 1 1 1 l", "another cluster"},
 		{"1 1234abcd5678ef00 1 1 2 9 l", "no common wire version"},
 		{"1 1234abcd5678ef00 1 1 1 1 b", "byte orders"},
-		{"1 1234abcd5678ef00 2 1 1 1 l", "so is this node"},
-		{"1 1234abcd5678ef00 0 1 1 1 l", "without an id"},
-		{"1 1234abcd5678ef00 3 1 1 1 l", "has the lower id"},
+		{"1 1234abcd5678ef00 2 1 1 1 l", "both servers claim to be node"},
+		{"1 1234abcd5678ef00 0 1 1 1 l", "without a node ID"},
+		{"1 1234abcd5678ef00 3 1 1 1 l", "has the lower ID"},
 	};
 
 	(void) state;
@@ -766,7 +766,7 @@ static void test_wrong_node_answers(void **state)
 	knows(2, 0);
 	assert_int_equal(nodes[0].t->ops->set_peer(nodes[0].t, 2, nodes[2].address), ND_OK);
 	WAIT_FOR(nodes[0].refusals == 1);
-	assert_non_null(strstr(nodes[0].refusal, "node 3 answers where node 2 was expected"));
+	assert_non_null(strstr(nodes[0].refusal, "reached node 3 instead of node 2"));
 	assert_int_equal(nodes[0].ups, 0);
 	assert_int_equal(nodes[2].ups, 0);
 }
@@ -786,7 +786,7 @@ static void test_lower_incarnation(void **state)
 		start_node(dead);
 		knows(dead, alive);
 		WAIT_FOR(nodes[alive].refusals == 1);
-		assert_non_null(strstr(nodes[alive].refusal, "is this a copy of the data directory?"));
+		assert_non_null(strstr(nodes[alive].refusal, "a copy of the data directory"));
 		assert_int_equal(nodes[alive].ups, 1);
 		/* The right one comes back. */
 		stop_node(dead);
@@ -828,7 +828,7 @@ static void test_copy_of_a_live_node(void **state)
 	stranger_call(&s, 1, "1 1234abcd5678ef00 1 2 1 1 l");
 	stranger_end(&s, false);
 	assert_int_equal(s.status, GRPC_STATUS_FAILED_PRECONDITION);
-	assert_non_null(strstr(s.text, "is this a copy of it?"));
+	assert_non_null(strstr(s.text, "is a copy of that node"));
 	assert_true(is_connected(1, 0) && is_connected(0, 1));
 	assert_int_equal(nodes[1].ups, 1);
 	stop_node(0);
@@ -1472,8 +1472,8 @@ static void test_tcp_strangers(void **state)
 		{"H1 1234abcd5678ef01 1 1 1 1 l", "another cluster"},
 		{"H1 1234abcd5678ef00 1 1 2 9 l", "no common wire version"},
 		{"H1 1234abcd5678ef00 1 1 1 1 b", "byte orders"},
-		{"H1 1234abcd5678ef00 2 1 1 1 l", "so is this node"},
-		{"H1 1234abcd5678ef00 3 1 1 1 l", "has the lower id"},
+		{"H1 1234abcd5678ef00 2 1 1 1 l", "both servers claim to be node"},
+		{"H1 1234abcd5678ef00 3 1 1 1 l", "has the lower ID"},
 		{"H1 1234abcd5678ef00 9 1 1 1 l", "is not known as a member"},
 	};
 	uint8_t		answer[1000];

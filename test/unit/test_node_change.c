@@ -104,7 +104,7 @@ static void test_drained_node_leads_nothing(void **state)
 	assert_true(node_drained(k->nodes[leader].node));
 	assert_int_equal(leads(k, leader), 0);
 	talk(k);
-	assert_may_stop(k, caller, leader, true, "2 of 3 voters stay");
+	assert_may_stop(k, caller, leader, true, "2 of 3 voters would remain available");
 	assert_may_stop(k, leader, caller, false, "is drained");
 
 	/* Of three nodes a second one stays, whoever asks. */
@@ -201,7 +201,7 @@ static void test_number_of_voters(void **state)
 	assert_voters(k, 1, 3);
 	assert_int_equal(kit_role(k, 1, 1, 5), RAFT_LEARNER);
 	talk(k);
-	assert_may_stop(k, 1, 5, true, "no vote");
+	assert_may_stop(k, 1, 5, true, "not a voter");
 
 	/* Learners get everything. */
 	assert_int_equal(kit_propose(k, 5, 1, 1, 0, 7, 100), ND_OK);
@@ -269,7 +269,7 @@ static void test_name_and_token(void **state)
 	}
 	name.node = 1;
 	assert_int_equal(change(k, 3, &name), ND_INVALID);
-	assert_string_equal(name.why, "node 2 has this name");
+	assert_string_equal(name.why, "node 2 already has this name");
 
 	/* A leader that comes back does not bring back what it wished for then. */
 	for (NdNodeId to = 1; to <= 3; to++)

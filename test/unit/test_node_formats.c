@@ -245,7 +245,7 @@ static void strangers_are_refused(void **state)
 	a = ask(k, &formats, "encoding\tSQL_ASCII\nlibrary\t1\n");
 	assert_int_equal(a->kind, WIRE_JOIN_REFUSED);
 	assert_string_equal(
-		a->text, "the joining server's encoding is \"SQL_ASCII\", the cluster's is \"UTF8\"");
+		a->text, "the joining server's encoding is \"SQL_ASCII\", but the cluster's is \"UTF8\"");
 	assert_string_equal(a->traits, "encoding\tUTF8\nlibrary\t1\n~minor\t15.1\n");
 	a = ask(k, &formats, "library\t1\n~minor\t15.2\nencoding\tUTF8\nmore\t3\n");
 	assert_int_equal(a->kind, WIRE_JOIN_ACCEPTED);

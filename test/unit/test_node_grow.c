@@ -204,7 +204,7 @@ static void without_room_it_is_behind(void **state)
 	kit_tick(k, 3 * KIT_ELECTION);
 	assert_int_equal(node_data_groups(k->nodes[3].node), 2);
 	assert_non_null(kit_status(k, 3, ND_GROUP_META)->alarm);
-	assert_non_null(strstr(k->nodes[3].alarm, "room for 3"));
+	assert_non_null(strstr(k->nodes[3].alarm, "room for only 3"));
 	assert_int_equal(node_add_groups(k->nodes[3].node, &(NodeGrowth) {.n_data_groups = 4}), ND_TOOBIG);
 	assert_int_equal(kit_propose_several(k, 1, 1, 0, 5, NO, 1, 4), ND_OK);
 	kit_tick(k, 6 * KIT_ELECTION);
@@ -532,7 +532,7 @@ static void a_newer_record_stops_group_0(void **state)
 	for (NdNodeId id = 1; id <= 3; id++)
 	{
 		assert_non_null(kit_status(k, id, ND_GROUP_META)->frozen);
-		assert_non_null(strstr(kit_status(k, id, ND_GROUP_META)->frozen, "newer version: install the version"));
+		assert_non_null(strstr(kit_status(k, id, ND_GROUP_META)->frozen, "newer version of nodedb; install the version"));
 		assert_int_equal(kit_status(k, id, ND_GROUP_META)->delivered, last - 1);
 		assert_int_not_equal(node_add_groups(k->nodes[id].node, &(NodeGrowth) {.n_data_groups = 3}), ND_OK);
 		assert_int_not_equal(node_set_token(k->nodes[id].node, "secret", 6), ND_OK);

@@ -385,7 +385,7 @@ static void test_join_replaces(void **state)
 	replaces = kit_leader(k, 0) == 3 ? 2 : 3;
 	a = ask(k, kit_leader(k, 0), "secret", kit_member(replaces).name, "host4:1", 1004);
 	assert_int_equal(a->kind, WIRE_JOIN_REFUSED);
-	assert_non_null(strstr(a->text, "runs"));
+	assert_non_null(strstr(a->text, "is still running"));
 	kit_stop(k, replaces, true);
 	kit_tick(k, 2 * KIT_ELECTION);
 	at = kit_leader(k, 0);

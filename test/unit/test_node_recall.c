@@ -63,7 +63,7 @@ static bool failed(Kit *k, NdNodeId id)
 static void assert_refused(Kit *k, NdNodeId id)
 {
 	assert_true(failed(k, id));
-	assert_non_null(strstr(node_failure(k->nodes[id].node), "went back to an earlier moment"));
+	assert_non_null(strstr(node_failure(k->nodes[id].node), "rolled back to an earlier state"));
 }
 
 static void the_others_live_on(void **state)

@@ -663,7 +663,7 @@ static void without_copies(void **state)
 	assert_int_equal(status, ND_OK);
 	assert_int_equal(wire_decode_join_answer(answer.data, answer.len, a), ND_OK);
 	assert_int_equal(a->kind, WIRE_JOIN_REFUSED);
-	assert_non_null(strstr(a->text, "no longer goes back to its beginning"));
+	assert_non_null(strstr(a->text, "log has been truncated"));
 	assert_int_equal(node_members(k->nodes[1].node, NULL, 0), 1);
 	nd_buf_free(&request);
 	nd_buf_free(&answer);

@@ -285,7 +285,7 @@ static void test_refused_read(void **state)
 	assert_null(status_of(&k).damage);
 	memvfs_fail(k.m, MEMVFS_READ, 3, 1000, ND_IO);
 	assert_int_equal(scrub(&k, 2, 4096), ND_IO);
-	assert_non_null(strstr(status_of(&k).damage, "could not be read at offset"));
+	assert_non_null(strstr(status_of(&k).damage, "read error at offset"));
 	assert_int_equal(kit_append(&k, 1, 41, 1, 1, 10), ND_IO);
 	kit_free(&k);
 }

@@ -34,9 +34,9 @@ const char *nd_status_text(NdStatus status)
 		case ND_COMPACTED:
 			return "entry already truncated";
 		case ND_FROZEN:
-			return "group frozen by a broken invariant";
+			return "group stopped by an internal error";
 		case ND_VERSION:
-			return "unknown newer version";
+			return "written by a newer version of nodedb";
 		case ND_WRONG_CLUSTER:
 			return "wrong cluster or node identity";
 	}

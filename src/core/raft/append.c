@@ -134,14 +134,14 @@ NdStatus raft__handle_append(Raft *r, const RaftMessage *m)
 	{
 		if (prev + 1 >= r->log.first && raft__term(&r->log, prev) != prev_term && !MUTANT(RAFT_NO_LOG_MATCHING))
 		{
-			raft__freeze(r, "the leader has another entry where one is committed here");
+			raft__freeze(r, "the leader's log conflicts with an entry that is committed on this node");
 			return ND_FROZEN;
 		}
 		r->matched = raft__max(r->matched, r->commit);
 		for (; n > 0 && prev < r->commit; n--, entries++, prev++)
 			if (entries->index >= r->log.first && raft__term(&r->log, entries->index) != entries->term)
 			{
-				raft__freeze(r, "the leader has another entry where one is committed here");
+				raft__freeze(r, "the leader's log conflicts with an entry that is committed on this node");
 				return ND_FROZEN;
 			}
 		if (prev < r->commit)
@@ -155,7 +155,7 @@ NdStatus raft__handle_append(Raft *r, const RaftMessage *m)
 	{
 		if (prev <= r->matched)
 		{
-			raft__freeze(r, "the leader changed an entry that was matched in its term");
+			raft__freeze(r, "the leader changed an entry that it had already replicated in this term");
 			return ND_FROZEN;
 		}
 		reject(r, prev, prev_term);
@@ -167,7 +167,7 @@ NdStatus raft__handle_append(Raft *r, const RaftMessage *m)
 	{
 		if (entries[known].index <= r->matched)
 		{
-			raft__freeze(r, "the leader changed an entry that was matched in its term");
+			raft__freeze(r, "the leader changed an entry that it had already replicated in this term");
 			return ND_FROZEN;
 		}
 		status = prepare(r, entries + known, n - known, raft__term(&r->log, entries[known].index - 1));
@@ -190,7 +190,7 @@ void raft__handle_heartbeat(Raft *r, const RaftMessage *m)
 
 	if (m->commit > r->log.last)
 	{
-		raft__freeze(r, "entries that this replica acknowledged are missing here");
+		raft__freeze(r, "this node's log is missing entries that it has acknowledged");
 		return;
 	}
 	raft__advance_commit(r, m->commit);

@@ -149,7 +149,7 @@ static bool gather(Raft *r, uint64_t lo, RaftEntry **out, uint32_t *n_out, uint6
 			bytes += payload_bytes(&entries[i]);
 			if (entries[i].index != lo + i || entries[i].term != raft__term(&r->log, lo + i))
 			{
-				raft__freeze(r, "the log returned another entry than was appended");
+				raft__freeze(r, "the log returned a different entry from the one that was appended");
 				free_entries(entries, n);
 				return false;
 			}

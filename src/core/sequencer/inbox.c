@@ -281,11 +281,11 @@ const char *seq_refusal_text(SeqRefusal refusal)
 		case SEQ_REFUSED_BYTES:
 			return "the transaction is too large";
 		case SEQ_REFUSED_FULL:
-			return "too many transactions wait for the sequencer";
+			return "too many transactions are waiting for the sequencer";
 		case SEQ_REFUSED_ROLE:
-			return "too many transactions of this role wait for the sequencer";
+			return "too many transactions of this role are waiting for the sequencer";
 		case SEQ_REFUSED_BEHIND:
-			return "too many transactions of a group are not finished";
+			return "a data group has too many unfinished transactions";
 		case SEQ_REFUSED_NOMEM:
 			return "out of memory";
 	}
