@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import tempfile
 
-from harness import equal, main, setup, test
+from harness import Cluster, equal, main, setup, test
 from postgres import BIN
 import manual
 
@@ -109,6 +109,13 @@ def readme(c):
 
 
 @test
+def tutorial(_):
+    """The tutorial kills and replaces nodes, so it gets its own cluster with default options."""
+    with Cluster(nodes=3, init_options="") as cluster:
+        run_pages(cluster, ["docs/tutorial.md"], {})
+
+
+@test
 def docs(c):
     c.execute(1, FIXTURES)
     plain = c.new_server()
@@ -130,7 +137,7 @@ def docs(c):
         "'south'": "'node1'",
     }
     chosen = ["docs/%s.md" % name for name in os.environ.get("PAGES", "").split()]
-    pages = sorted(glob.glob("docs/*.md", root_dir=manual.ROOT))
+    pages = sorted(set(glob.glob("docs/*.md", root_dir=manual.ROOT)) - {"docs/tutorial.md"})
     run_pages(c, chosen or [page for page in pages if page not in ELSEWHERE], replacements)
     if chosen:
         return
