@@ -6,7 +6,6 @@ Invariants:
    (server_log.py). It removes the cluster in any case.
 """
 import glob
-import os
 
 import cluster
 import server_log
@@ -22,8 +21,7 @@ class Cluster(cluster.Cluster):
     def __init__(self, *arguments, tidy=None, **options):
         if tidy is not None and not (isinstance(tidy, str) and tidy):
             raise ValueError("tidy takes the reason why the test needs tidy servers")
-        super().__init__(*arguments, untidy=not tidy and bool(os.environ.get("NODEDB_UNTIDY")),
-                         **options)
+        super().__init__(*arguments, untidy=not tidy, **options)
         self._watcher = server_log.Watcher()
         if self.untidy and not untidy.has_pgaudit(self.programs) and not _reported:
             _reported.add("pgaudit")

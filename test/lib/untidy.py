@@ -49,7 +49,8 @@ def add_database(server):
     with pq.Connection(server.dsn("postgres")) as connection:
         connection.execute("CREATE DATABASE " + DATABASE)
     with pq.Connection(server.dsn(DATABASE)) as connection:
-        connection.execute("CREATE TABLE note (id serial PRIMARY KEY, body text) TABLESPACE %s;"
+        connection.execute("SET search_path = public;"
+                           "CREATE TABLE note (id serial PRIMARY KEY, body text) TABLESPACE %s;"
                            "INSERT INTO note (body) SELECT 'note ' || g || ' of node %d' "
                            "FROM generate_series(1, 100) g" % (TABLESPACE, server.number))
 
