@@ -251,6 +251,7 @@ def comparison(c):
 
 @test
 def node_copy(c):
+    c.drop_other_database(3)
     as_superuser(c, 3, "SELECT nodedb.rebuild()")
     poll("the copy", lambda: not os.path.exists(c.servers[3].data + "/nodedb_incoming"), 120)
     c.wait_ready()

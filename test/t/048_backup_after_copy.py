@@ -14,7 +14,8 @@ long_program()
 if not shutil.which("pgbackrest"):
     skip("pgbackrest is not installed")
 
-setup(nodes=3, conf=["archive_mode = on", "archive_command = 'true'", "nodedb.segment_size = 4MB"])
+setup(nodes=3, conf=["archive_mode = on", "archive_command = 'true'", "nodedb.segment_size = 4MB"],
+      tidy="a backup on the same machine would share the tablespaces")
 
 with open(os.path.join(manual.ROOT, "docs/backup.md"), encoding="utf-8") as page:
     CONFIGURATION, BACKUP, RESTORE = re.findall(r"```\w+\n(.*?)```", page.read(), re.S)
