@@ -3,6 +3,7 @@
 different checksum settings and WAL segment sizes. Nothing of the sender's own arrives; the receiver
 keeps what is its own or refuses; a failure leaves a server that starts."""
 import glob
+import glob
 import os
 import shutil
 import subprocess
@@ -82,6 +83,8 @@ def clutter(c, node):
     """One of everything that belongs to a single server."""
     local(c, node, "CREATE DATABASE reports", "CREATE DATABASE " + ODD_NAME,
           "CREATE TABLE notes USING heap AS SELECT 1 AS n", SUBSCRIBE % "here",
+          "CREATE UNLOGGED TABLE cache (id serial)", "CREATE VIEW recent AS TABLE notes",
+          "SET nodedb.replicate_ddl = off; CREATE FUNCTION mine() RETURNS int RETURN 1",
           "CREATE FOREIGN DATA WRAPPER wrapper", "CREATE SERVER far FOREIGN DATA WRAPPER wrapper",
           "SELECT pg_create_physical_replication_slot('standby', true)",
           "SELECT pg_replication_origin_create('origin')")
@@ -96,7 +99,8 @@ def has_no_clutter(c, node):
     equal(names(c, node, "SELECT datname FROM pg_database"), "nodedb postgres template0 template1")
     for catalog in ("pg_subscription", "pg_prepared_xacts", "pg_replication_slots",
                     "pg_replication_origin", "pg_foreign_server", "pg_foreign_data_wrapper",
-                    "pg_class WHERE relname = 'notes'"):
+                    "pg_class WHERE relname IN ('notes', 'cache', 'recent')",
+                    "pg_proc WHERE proname = 'mine'"):
         equal(local(c, node, "SELECT count(*) FROM " + catalog), "0", catalog)
     equal(local(c, node, "SELECT count(*) FROM pg_depend WHERE objid >= 16384",
                 database="postgres"), "0")
@@ -109,6 +113,7 @@ def a_refusal_lists_everything(c):
     clutter(c, 3)
     error = fails("55000", rebuild, c, 3)
     contains(error.detail, "database reports", ODD_NAME, "table public.notes", "subscription here",
+             "table public.cache", "view public.recent", "function public.mine()",
              "subscription there", "server far", "foreign-data wrapper wrapper",
              "replication slot standby", "replication origin origin",
              "table public.dba_notes in database postgres",
@@ -191,6 +196,14 @@ def the_receiver_keeps_its_layout_and_gets_nothing_of_the_sender(c):
     program("pg_basebackup", "-d", c.servers[3].dsn(), "-Ft", "-c", "fast", "-N", "-D", backup)
     shutil.rmtree(backup)
     equal(metric(c, 3, "nodedb_backup_needed"), 0)
+    # An earlier release left no history, and the node adds it when it starts.
+    c.stop(3)
+    for path in glob.glob(data + "/pg_wal/*.history"):
+        os.unlink(path)
+    c.start(3)
+    c.wait_ready()
+    program("pg_basebackup", "-d", c.servers[3].dsn(), "-Ft", "-c", "fast", "-N", "-D", backup)
+    shutil.rmtree(backup)
 
 
 @test

@@ -20,6 +20,7 @@
 #include "storage/fd.h"
 
 #define MARK_FORMAT "%s/%08X.nodedb_copy"
+#define HISTORY_LINE "%u\t0/%X\treplaced by a nodedb copy of another server\n"
 #define CHECK_INTERVAL_MS 10000
 #define WARNING_INTERVAL_MS (3600 * 1000)
 
@@ -30,8 +31,7 @@ void archive_write_history(const char *directory, TimeLineID timeline)
 	initStringInfo(&history);
 	for (TimeLineID parent = 1; parent < timeline; parent++)
 	{
-		appendStringInfo(&history, "%u\t0/%X\treplaced by a nodedb copy of another server\n",
-						 parent, parent);
+		appendStringInfo(&history, HISTORY_LINE, parent, parent);
 		/* Recovery stops looking for the latest timeline at the first one without a history. */
 		if (parent >= GetWALInsertionTimeLine())
 			copy_write_text(psprintf("%s/%08X.history", directory, parent + 1), history.data);
@@ -104,6 +104,23 @@ static void archive_history(void)
 	list_free_deep(names);
 }
 
+/* Releases up to 0.5 gave a copy a timeline without a history, on which pg_basebackup fails. */
+static void add_missing_history(void)
+{
+	TimeLineID timeline = GetWALInsertionTimeLine();
+	char path[MAXPGPATH];
+	FILE *file;
+
+	TLHistoryFilePath(path, timeline);
+	if (timeline == 1 || access(path, F_OK) == 0 || errno != ENOENT)
+		return;
+	file = AllocateFile(path, "w");
+	if (file != NULL)
+		(void) fprintf(file, HISTORY_LINE, timeline - 1, timeline - 1);
+	if (file == NULL || FreeFile(file) != 0)
+		ereport(LOG, (errcode_for_file_access(), errmsg("could not write file \"%s\": %m", path)));
+}
+
 void copy_archive_turn(void)
 {
 	static bool is_needed = true;
@@ -116,6 +133,8 @@ void copy_archive_turn(void)
 	now = GetCurrentTimestamp();
 	if (!TimestampDifferenceExceeds(checked_at, now, CHECK_INTERVAL_MS))
 		return;
+	if (checked_at == 0)
+		add_missing_history();
 	checked_at = now;
 	is_needed = copy_backup_is_needed();
 	if (!is_needed || !TimestampDifferenceExceeds(warned_at, now, WARNING_INTERVAL_MS))

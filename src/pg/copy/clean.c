@@ -39,6 +39,13 @@ static const char drop_local_objects[] =
 							  "CASCADE', t.fdwname); END LOOP;\n"
 							  "END$$" END_COMMAND;
 
+/* An object that an earlier drop has taken with it is no longer found. */
+static const char drop_labelled_objects[] =
+	"DO $$DECLARE t record; BEGIN LOOP\n" OWN_LABELLED_OBJECTS " LIMIT 1 INTO t;\n"
+	"EXIT WHEN NOT FOUND;\n"
+	"EXECUTE pg_catalog.format('DROP %s %s CASCADE', t.type, t.identity); COMMIT;\n"
+	"END LOOP; END$$" END_COMMAND;
+
 /* No trigger fires: a user with the TRIGGER privilege may have added one. */
 static const char delete_extension_rows[] =
 	"DO $$DECLARE t record; BEGIN\n"
@@ -181,6 +188,7 @@ void clean_copy(void)
 	initStringInfo(&script);
 	appendStringInfoString(&script, drop_subscriptions);
 	appendStringInfoString(&script, drop_local_objects);
+	appendStringInfoString(&script, drop_labelled_objects);
 	appendStringInfoString(&script, delete_extension_rows);
 	appendStringInfoString(&script, drop_local_large_objects);
 	cron_script(&script);

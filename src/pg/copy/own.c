@@ -51,6 +51,9 @@ static const char local_objects[] =
 				 "FROM pg_catalog.pg_foreign_data_wrapper w WHERE " OWN_NOT_IN_EXTENSION(
 					 "pg_foreign_data_wrapper", "w.oid");
 
+static const char labelled_objects[] =
+	"SELECT pg_catalog.concat_ws(' ', type, identity) FROM (" OWN_LABELLED_OBJECTS ") o";
+
 /*
  * In a standard database: everything that initdb did not create, without temporary objects and
  * parts of other objects. The kinds after pg_depend may have no dependency.
@@ -231,7 +234,7 @@ void receiver_refuse_own(void)
 							  " AND datallowconn AND datname <> pg_catalog.current_database()");
 	foreach (cell, standard)
 		found = inspect_database(found, lfirst(cell));
-	found = add_found(found, local_objects);
+	found = add_found(add_found(found, local_objects), labelled_objects);
 	extension_tables = own_query(OWN_EXTENSION_ROWS);
 	foreach (cell, extension_tables)
 	{

@@ -43,9 +43,21 @@ extern void own_refuse_roles(List *copied);
 	"NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog." catalog        \
 	"'::pg_catalog.regclass AND d.objid = " oid " AND d.deptype IN ('e', 'i'))"
 #define OWN_TABLE                                                                                  \
-	"c.oid >= 16384::pg_catalog.oid AND (c.relkind = 'f' OR c.relkind = 'r' AND c.relam = "        \
-	"(SELECT oid FROM pg_catalog.pg_am WHERE amname = 'heap')) AND " OWN_NOT_IN_EXTENSION(         \
-		"pg_class", "c.oid")
+	"c.oid >= 16384::pg_catalog.oid AND (c.relkind = 'f' OR c.relkind = 'r' AND "                  \
+	"(c.relpersistence "                                                                           \
+	"<> 'p' OR c.relam NOT IN (SELECT oid FROM pg_catalog.pg_am WHERE amname = 'nodedb'))) "       \
+	"AND " OWN_NOT_IN_EXTENSION("pg_class", "c.oid")
+
+/* Other objects that are marked as this node's (scope.c), as a query of their type and name. */
+#define OWN_LABELLED_OBJECTS                                                                       \
+	"SELECT o.type, o.identity FROM pg_catalog.pg_seclabel l, "                                    \
+	"pg_catalog.pg_identify_object(l.classoid, l.objoid, 0) o "                                    \
+	"WHERE l.provider = 'nodedb' AND l.label = 'local' AND o.type IN ('view', 'materialized "      \
+	"view', "                                                                                      \
+	"'sequence', 'function', 'procedure', 'aggregate', 'type', 'schema', 'publication') "          \
+	"AND NOT pg_catalog.starts_with(coalesce(o.schema, ''), 'pg_temp') "                           \
+	"AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = l.classoid "             \
+	"AND d.objid = l.objoid AND d.deptype IN ('e', 'i'))"
 
 /*
  * The rows that users have added to the heap tables of extensions: a table's name and a WHERE
