@@ -212,6 +212,18 @@ def what_is_of_this_node_says_so(c):
 
 
 @test
+def replicated_privileges_never_change_on_one_node(c):
+    give(c, 1, "CREATE ROLE tuner", "GRANT SET ON PARAMETER log_statement TO tuner")
+    mixed = "GRANT CREATE ON DATABASE postgres, nodedb TO tuner"
+    fails("0A000", give, c, 1, mixed)
+    fails("0A000", c.execute, 1, mixed)
+    fails("55000", give, c, 2, "DROP OWNED BY tuner")
+    c.execute(2, "DROP OWNED BY tuner")
+    give(c, 2, "DROP OWNED BY tuner", "DROP ROLE tuner")
+    equal(roles(c, "^tuner"), [[]] * 3)
+
+
+@test
 def what_others_depend_on(c):
     """Objects of one node, and the replicated database, that a command would leave behind."""
     give(c, 1, "CREATE ROLE owner", "CREATE ROLE member", "GRANT member TO owner",

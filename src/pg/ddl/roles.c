@@ -21,11 +21,15 @@
 #include "capture/writeset.h"
 #include "shared/node_properties.h"
 
+#include "access/genam.h"
 #include "access/htup_details.h"
+#include "access/table.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_database.h"
+#include "catalog/pg_parameter_acl.h"
+#include "catalog/pg_shdepend.h"
 #include "catalog/pg_type_d.h"
 #include "commands/dbcommands.h"
 #include "commands/defrem.h"
@@ -36,6 +40,7 @@
 #include "utils/acl.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -91,8 +96,25 @@ bool ddl_is_of_server(Node *stmt)
 	}
 }
 
+/* The part about the replicated database would take effect on this node only. */
+static void refuse_mixed_databases(const GrantStmt *grant)
+{
+	ListCell *lc;
+
+	if (nodedb_replicate_ddl && list_length(grant->objects) > 1)
+		foreach (lc, grant->objects)
+			if (names_replicated_database(grant->objtype, lfirst(lc)))
+				ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+								errmsg("cannot change privileges on the replicated database \"%s\" "
+									   "and on other databases in one command",
+									   nodedb_database),
+								errhint("Use a separate command for the replicated database.")));
+}
+
 void ddl_roles_notice(Node *stmt)
 {
+	if (IsA(stmt, GrantStmt))
+		refuse_mixed_databases((GrantStmt *) stmt);
 	if (IsA(stmt, AlterRoleSetStmt) && !ddl_is_of_server(stmt))
 		ereport(NOTICE, (errmsg("settings for database \"%s\" are changed on this node only",
 								((AlterRoleSetStmt *) stmt)->database),
@@ -113,6 +135,25 @@ static bool depends_on_role(HeapTuple row, Oid role)
 	return ((Form_pg_database) GETSTRUCT(row))->datdba == role;
 }
 
+/* Whether the role appears in the privileges on a setting. */
+static bool has_parameter_privileges(Oid role)
+{
+	Relation catalog = table_open(SharedDependRelationId, AccessShareLock);
+	ScanKeyData keys[2];
+	SysScanDesc scan;
+	bool found;
+
+	ScanKeyInit(&keys[0], Anum_pg_shdepend_classid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(ParameterAclRelationId));
+	ScanKeyInit(&keys[1], Anum_pg_shdepend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(role));
+	scan = systable_beginscan(catalog, InvalidOid, false, NULL, 2, keys);
+	found = HeapTupleIsValid(systable_getnext(scan));
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return found;
+}
+
 void ddl_roles_refuse_owned(Node *stmt)
 {
 	List *roles = IsA(stmt, ReassignOwnedStmt) ? ((ReassignOwnedStmt *) stmt)->roles
@@ -123,6 +164,14 @@ void ddl_roles_refuse_owned(Node *stmt)
 
 	if (roles == NIL || !nodedb_replicate_ddl)
 		return;
+	foreach (lc, roles)
+		if (IsA(stmt, DropOwnedStmt) &&
+			has_parameter_privileges(get_rolespec_oid(lfirst(lc), false)))
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+							errmsg("role \"%s\" has privileges on configuration parameters",
+								   get_rolespec_name(lfirst(lc))),
+							errdetail("This command would revoke them on this node only."),
+							errhint("Run it in database \"%s\" first.", nodedb_database)));
 	row = SearchSysCache1(DATABASEOID, ObjectIdGetDatum(get_database_oid(nodedb_database, false)));
 	if (!HeapTupleIsValid(row))
 		return;

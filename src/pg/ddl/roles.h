@@ -14,7 +14,10 @@ extern bool ddl_is_of_server(Node *stmt);
 /* What travels instead of the command's own text; NULL: nothing else. */
 extern char *ddl_server_text(Node *stmt);
 
-/* Tell the client of settings of a role that are of this node alone, though the role is of all. */
+/*
+ * Before a command that stays on this node: send a notice if it changes a role's settings, and
+ * refuse it if it also changes privileges on the replicated database.
+ */
 extern void ddl_roles_notice(Node *stmt);
 
 /*
