@@ -128,7 +128,7 @@ def a_kick_out(c):
 			c.execute(2, "INSERT INTO out (what) VALUES ('y'); UPDATE item SET n = 2 WHERE id = %d" % key)
 			poll("the row", lambda: local(c, 1, "SELECT n FROM item WHERE id = $1", key) == "2", SECONDS)
 			error = fails("40001", victim.result if running else lambda: victim.execute("COMMIT"))
-			equal(error.detail, 'It changed table "item", where a lock of this transaction was in its way.')
+			equal(error.detail, 'The replicated transaction changed table "item" and was blocked by a lock that this transaction held.')
 			equal((error.schema, error.table), ("public", "item"))
 
 

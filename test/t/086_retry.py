@@ -205,7 +205,7 @@ def in_vain(c):
 	clean(c)
 	with Session(c, 1, *settings("read committed", "SET nodedb.statement_retries = 2", "SET nodedb.reserve_after = 0")) as session:
 		equal(lose(c, session, simple("UPDATE item SET n = n + 1 WHERE id = 40"), ["UPDATE item SET n = n + 10 WHERE id = 40"] * 3), "40001")
-		equal(session.error.hint, "Retry the transaction. The server did so 2 times (nodedb.statement_retries).")
+		equal(session.error.hint, "Retry the transaction. The server already retried it 2 times (nodedb.statement_retries).")
 		equal(session.error.table, "item")
 	equal(c.value(2, "SELECT n FROM item WHERE id = 40"), "30")
 
@@ -339,7 +339,7 @@ def the_circuit_breaker(c):
 				session.result()
 			except Error as error:
 				hints.append(error.hint)
-		equal(set(hints), {"Retry the transaction. Running statements again does not help at present, so the server does not."})
+		equal(set(hints), {"Retry the transaction. The server has paused automatic retries because too many of them failed."})
 		with Session(c, 1, *settings()) as session:
 			poll("it closes again", lambda: lose(c, session, simple("UPDATE item SET n = n + 1 WHERE id = 101"), ["UPDATE item SET n = n + 10 WHERE id = 101"]) == "ok", SECONDS)
 	finally:

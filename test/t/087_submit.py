@@ -123,7 +123,7 @@ def tells_why_not(c):
 		equal("pg_advisory_lock" in str(session.error), True, str(session.error))
 	with Session(c, 1, "SET nodedb.stop_at = 'before-propose'", "SET nodedb.reserve_after = 0") as session:
 		equal(lose(c, session, ["UPDATE account SET balance = %d WHERE id = 1" % n for n in range(6)], "SELECT nodedb.submit('nothing')"), "40001")
-		equal("did so 5 times" in str(session.error), True, str(session.error))
+		equal("already retried it 5 times" in str(session.error), True, str(session.error))
 
 
 @test

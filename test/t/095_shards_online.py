@@ -35,7 +35,7 @@ def lost_files(c, i):
 def ways(c, i, table):
 	"""How often node i has exchanged files, and how often copied rows under the lock, for this table: its log says so."""
 	log = c.log(i)
-	return log.count('table "%s" has taken the files that were prepared' % table), log.count('table "%s" has been copied under its lock' % table)
+	return log.count('table "%s" switched to the prepared files' % table), log.count('table "%s" was copied under its lock' % table)
 
 
 @test

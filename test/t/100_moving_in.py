@@ -160,7 +160,7 @@ def access_method_that_a_session_sets(c):
         one.execute("CREATE TABLE meant (a int) USING heap")
         equal(one.notices, [])
         one.execute("SET default_table_access_method = heap; CREATE TABLE by_hand (a int)")
-        equal("on this node alone" in one.notices[-1], True, "warning")
+        equal("on this node only" in one.notices[-1], True, "warning")
         one.execute("CREATE TEMP TABLE t (a int); CREATE TABLE meant_too (a int) USING heap")
         equal(len(one.notices), 1, "warnings")
     said = psql(c.dsn(1), "SELECT set_config('search_path', '', false);"
@@ -168,7 +168,7 @@ def access_method_that_a_session_sets(c):
                           " SET default_table_access_method = heap;"
                           " CREATE TABLE public.everywhere (a int);"
                           " CREATE UNLOGGED TABLE public.passing (a int)")
-    equal('unlogged table "passing" is on this node alone' in said, True, said)
+    equal('unlogged table "passing" exists on this node only' in said, True, said)
     c.wait_caught_up()
     equal(c.value(2, "SELECT string_agg(relname, ' ') FROM pg_class WHERE relname IN"
                      " ('meant', 'by_hand', 'meant_too', 'everywhere', 'passing')"), "everywhere")
@@ -252,7 +252,7 @@ def extension_made_by_hand_is_made_anew(c):
                 c.execute(1, "SET nodedb.schema_wait = 0; CREATE EXTENSION " + own)
                 if used:        # nobody's rows are dropped
                     poll("word in node 2's log",
-                         lambda: "holds rows of this node alone" in c.log(2), 60)
+                         lambda: "contains node-local rows" in c.log(2), 60)
                     two.execute("DROP EXTENSION " + own)
             c.wait_caught_up()
             c.execute(2, "INSERT INTO own_conf VALUES ('later')")

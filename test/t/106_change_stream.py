@@ -32,7 +32,7 @@ def publications_are_the_same_on_all_nodes(c):
     c.execute(1, "CREATE PUBLICATION dropped FOR ALL TABLES")
     c.execute(2, "DROP PUBLICATION dropped")
     error = fails("0A000", c.execute, 1, "ALTER PUBLICATION taken ADD TABLE own")
-    equal("of this node alone" in error.hint, True, error.hint)
+    equal("on this node only" in error.hint, True, error.hint)
     c.wait_caught_up()
     for i in c:
         equal(c.execute(i, """SELECT pubname, pubupdate, (SELECT string_agg(rowfilter, '')

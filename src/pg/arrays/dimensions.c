@@ -126,7 +126,7 @@ static Oid default_class(TupleDesc desc, AttrNumber column)
 
 	if (!OidIsValid(opclass))
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("the type of column \"%s\" has no hash",
+						errmsg("the type of column \"%s\" has no hash function",
 							   NameStr(TupleDescAttr(desc, column - 1)->attname))));
 	return opclass;
 }

@@ -56,14 +56,15 @@ bool tile_has_type(Oid type)
 
 pg_noreturn static void refuse(Oid type, const char *text)
 {
-	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					errmsg("a tile cannot extend over \"%s\" of a dimension of type %s", text,
-						   format_type_be(type)),
-					is_moment(type)
-						? errhint("Give an interval without months, such as '1 hour' or '7 days'.")
-						: (is_real(type) ? errhint("Give a number above zero.")
-										 : errhint("Give a whole number above zero%s.",
-												   type == DATEOID ? ", of days" : ""))));
+	ereport(ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("invalid tile extent \"%s\" for a dimension of type %s", text,
+					format_type_be(type)),
+			 is_moment(type)
+				 ? errhint("Specify an interval without months, such as '1 hour' or '7 days'.")
+				 : (is_real(type) ? errhint("Specify a number greater than zero.")
+								  : errhint("Specify a positive whole number%s.",
+											type == DATEOID ? " of days" : ""))));
 }
 
 TileExtent tile_extent_read(Oid type, const char *text)
@@ -187,9 +188,9 @@ Datum nodedb_tile_hash(PG_FUNCTION_ARGS)
 	{
 		e = MemoryContextAlloc(fcinfo->flinfo->fn_mcxt, sizeof(TileExtent));
 		if (!tile_extent_of_function(fcinfo->flinfo->fn_oid, e) || !tile_has_type(e->type))
-			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("function %u does not say how large a tile is",
-								   fcinfo->flinfo->fn_oid)));
+			ereport(ERROR,
+					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+					 errmsg("function %u does not specify a tile extent", fcinfo->flinfo->fn_oid)));
 		fcinfo->flinfo->fn_extra = e;
 	}
 	return DirectFunctionCall2(hashint8extended, Int64GetDatum(tile_number(e, PG_GETARG_DATUM(0))),
@@ -214,7 +215,7 @@ static void check_step(bool valid)
 {
 	if (!valid)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("the step of a grid must be a number above zero")));
+						errmsg("the step of a grid must be a number greater than zero")));
 }
 
 Datum nodedb_regrid_int(PG_FUNCTION_ARGS)

@@ -239,7 +239,7 @@ static void check_size(uint64 len)
 	if (len > (uint64) nodedb_max_transaction_size * 1024 * 1024)
 		ereport(ERROR, (errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED), errmsg("transaction changes too much data to be replicated"),
 						errdetail("The limit is %d MB of changed rows.", nodedb_max_transaction_size),
-						errhint("Split the change into several transactions, or raise nodedb.max_transaction_size.")));
+						errhint("Split the change into several transactions, or increase nodedb.max_transaction_size.")));
 }
 
 /* TopMemoryContext: the buffer is kept over transactions. */
@@ -335,7 +335,7 @@ static void record_end(void)
 	check_size(writeset_body_len());
 	if (len > MaxAllocSize - 1024)
 		ereport(ERROR, (errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED), errmsg("changed row is too large to be replicated"),
-						errdetail("It takes %zu bytes; the limit is %zu.", len, (Size) MaxAllocSize - 1024)));
+						errdetail("The row needs %zu bytes, but the limit is %zu.", len, (Size) MaxAllocSize - 1024)));
 	for (int i = 0; i < 4; i++)
 		ws.buf[ws.record + i] = (char) (len >> (8 * i));
 	if (ws.len > (Size) nodedb_writeset_memory * 1024)

@@ -273,8 +273,8 @@ check_template(RangeVar *template)
 	if (OidIsValid(relid) && !IsCatalogRelationOid(relid) && ddl_relation_scope(relid) == DDL_NODE)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("a replicated table cannot be made LIKE a table of this node: \"%s\"", template->relname),
-				 errhint("Name the columns, or use CREATE TABLE ... AS TABLE ... WITH NO DATA.")));
+				 errmsg("cannot create a replicated table LIKE node-local table \"%s\"", template->relname),
+				 errhint("List the columns, or use CREATE TABLE ... AS TABLE ... WITH NO DATA.")));
 }
 
 /* They stay apart from c->relations until the command is classified. */
@@ -318,7 +318,7 @@ add_referenced(DdlCommand *c, Node *element)
 				ereport(ERROR,
 						(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						 errmsg("foreign keys with PERIOD are not supported for replicated tables"),
-						 errhint("Use a foreign key on whole columns, or tables of one node: CREATE TABLE ... USING heap.")));
+						 errhint("Use a foreign key without PERIOD, or create node-local tables with CREATE TABLE ... USING heap.")));
 			/* a table may refer to itself before it is there; mixing is found afterwards (touched.c) */
 			if (OidIsValid(relid) && ddl_relation_scope(relid) == DDL_CLUSTER)
 				add_only_referenced(c, relid);
@@ -1102,6 +1102,6 @@ ddl_classify(DdlCommand *c)
 	/* Of a newer PostgreSQL. Run here alone, it would make this node another one than the others. */
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("nodedb does not know whom %s concerns", GetCommandTagName(CreateCommandTag(c->stmt))),
-			 errhint("Install a release of nodedb that names this version of PostgreSQL in docs/install.md.")));
+			 errmsg("cannot determine whether %s must be replicated", GetCommandTagName(CreateCommandTag(c->stmt))),
+			 errhint("Install a release of nodedb that supports this version of PostgreSQL.")));
 }

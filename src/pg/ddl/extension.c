@@ -251,20 +251,20 @@ check_node(Wanted *w, const NodeMember *member, bool connected)
 	if (w->silent)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("node \"%s\" has not told yet which extensions are installed there", member->name),
-				 errhint("Try again when it runs; it tells within a minute.")));
+				 errmsg("node \"%s\" has not reported its available extensions yet", member->name),
+				 errhint("Make sure that the node is running, and try again. A running node reports its extensions within a minute.")));
 	if (w->old_library)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("node \"%s\" does not run the library of nodedb %s yet", member->name, w->found),
+				 errmsg("node \"%s\" has not loaded the library of nodedb %s yet", member->name, w->found),
 				 errdetail("Nothing has been changed on any node."),
-				 errhint("Restart that server; the node tells within a minute.")));
+				 errhint("Restart that server, and try again. The node reports its new version within a minute.")));
 	if (w->lacking != NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_FILE),
 				 errmsg("extension \"%s\" version \"%s\" is not available on node \"%s\"", w->lacking, w->lacking_version, member->name),
 				 errdetail("Nothing has been changed on any node."),
-				 errhint("Install the same package there; the node tells within a minute.")));
+				 errhint("Install the same package on that node, and try again. The node reports new extensions within a minute.")));
 }
 
 void
@@ -308,7 +308,7 @@ publish(void *arg)
 		SPI_execute_with_args("INSERT INTO nodedb.available_extensions SELECT $1, m.name, m.version, m.is_default FROM" MINE
 							  "WHERE NOT EXISTS (SELECT FROM nodedb.available_extensions a WHERE a.node_id = $1 AND a.name = m.name AND a.version = m.version)",
 							  1, types, values, NULL, false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not tell which extensions are installed");
+		elog(ERROR, "nodedb: could not update nodedb.available_extensions");
 #undef MINE
 }
 

@@ -198,17 +198,15 @@ void ddl_extension_make_room(const char *name)
 	script = made_by(extension.objectId);
 	foreach (lc, tables)
 		if (was_used(lfirst_oid(lc), script))
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("extension \"%s\" was made by hand on this node, and its table \"%s\" "
-						"holds rows of this node alone",
-						name, get_rel_name(lfirst_oid(lc))),
-				 errhint(
-					 "Save them, and drop the extension here with nodedb.replicate_ddl = off.")));
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+							errmsg("extension \"%s\" was created on this node only, and its table "
+								   "\"%s\" contains node-local rows",
+								   name, get_rel_name(lfirst_oid(lc))),
+							errhint("Save the rows, then drop the extension on this node with "
+									"nodedb.replicate_ddl = off.")));
 	performDeletion(&extension, DROP_RESTRICT, 0);
 	CommandCounterIncrement();
-	ereport(LOG, (errmsg("nodedb: extension \"%s\", made by hand, is made anew: its tables are "
-						 "distributed on the other nodes",
+	ereport(LOG, (errmsg("nodedb: re-creating node-local extension \"%s\" because its tables are "
+						 "replicated on the other nodes",
 						 name)));
 }

@@ -210,7 +210,7 @@ run_local(UtilityCall *call, DdlCommand *c)
 	if (by_hand)
 		ereport(NOTICE,
 				(errmsg("%s takes effect on this node only", GetCommandTagName(CreateCommandTag(c->stmt))),
-				 errhint("Do the same on every node, before replicated objects use it.")));
+				 errhint("Run the same command on every node before replicated objects depend on it.")));
 	if (c->relations != NIL && pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING)
 	{
 		session_before_utility();
@@ -309,8 +309,8 @@ refuse_explained_ctas(ExplainStmt *stmt)
 	if (ctas->objtype == OBJECT_MATVIEW || ddl_create_scope(ctas->into->rel, ctas->into->accessMethod) == DDL_CLUSTER)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("EXPLAIN ANALYZE of a command that makes a replicated table is not supported"),
-				 errhint("Explain the query alone.")));
+				 errmsg("EXPLAIN ANALYZE is not supported for a command that creates a replicated table"),
+				 errhint("Run EXPLAIN ANALYZE on the query alone.")));
 }
 
 static void

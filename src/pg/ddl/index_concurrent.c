@@ -324,8 +324,8 @@ check_lock_timeout(const Build *b)
 			ereport(ERROR,
 					(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
 					 errmsg("canceling statement due to lock timeout"),
-					 errdetail("The index build on node %u waited for the transaction of process %u.", shown[i].wait.node, shown[i].blocker_pid),
-					 errhint("The unfinished index is dropped when that transaction has ended.")));
+					 errdetail("The index build on node %u was waiting for the transaction of process %u.", shown[i].wait.node, shown[i].blocker_pid),
+					 errhint("The unfinished index will be dropped when that transaction ends.")));
 }
 
 static void
@@ -336,7 +336,7 @@ wait_for_all(Build *b)
 	do
 	{
 		wait_headway(&b->headway, nodedb_commit_timeout);
-		wait_headway_warn(&b->headway, "It makes the index when it goes on.");
+		wait_headway_warn(&b->headway, "The node will build the index when it resumes.");
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
@@ -354,11 +354,11 @@ wait_for_all(Build *b)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("index \"%s\" could not be built on every node", b->name),
 				 errdetail("Node %s", b->failed),
-				 errhint("It is dropped on all nodes. See that node's log, and try again.")));
+				 errhint("The index will be dropped on all nodes. Check that node's server log, and try again.")));
 	if (b->gone)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("the construction of index \"%s\" was ended by somebody else", b->name)));
+				 errmsg("the build of index \"%s\" was canceled by another process", b->name)));
 }
 
 static void
@@ -421,7 +421,7 @@ adopt(Build *b)
 	if (!OidIsValid(table) || !OidIsValid(index))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("index \"%s\" was dropped while other nodes built it", b->name)));
+				 errmsg("index \"%s\" was dropped while other nodes were building it", b->name)));
 	definition = ddl_index_definition(index);
 	UnlockRelationOid(table, AccessShareLock);
 	if (strncmp(definition, prefix, strlen(prefix)) != 0)
@@ -670,7 +670,7 @@ note_end(void *arg)
 
 	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = CASE WHEN $4 IS NULL THEN 'valid' ELSE 'failed' END, message = $4"
 							  " WHERE schema = $1 AND name = $2 AND node_id = $3 AND (state = 'building' OR state = 'waiting' AND $4 IS NOT NULL)", 4, types, values, nulls, false, 0) != SPI_OK_UPDATE)
-		elog(ERROR, "nodedb: could not note the end of an index's construction");
+		elog(ERROR, "nodedb: could not record the end of an index build");
 }
 
 static void
@@ -845,7 +845,7 @@ ddl_start_builder(void)
 		no_worker_since = now;
 		ereport(LOG,
 				(errmsg("nodedb: no background worker is free to build an index"),
-				 errhint("Raise max_worker_processes.")));
+				 errhint("Increase max_worker_processes.")));
 	}
 	else if (!work.is_drop && TimestampDifferenceExceeds(no_worker_since, now, nodedb_commit_timeout))
 		fail_build(&work.build, "no background worker is free (max_worker_processes)");

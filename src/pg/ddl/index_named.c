@@ -141,8 +141,8 @@ ddl_named_apply(const DdlRecord *r)
 		if ((relkind != RELKIND_INDEX && relkind != RELKIND_PARTITIONED_INDEX) || strcmp(ddl_index_definition(index), r->values[i + 1]) != 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_DUPLICATE_OBJECT),
-					 errmsg("index \"%s.%s\" is another one here", r->keys[i], r->values[i]),
-					 errdetail("On the other nodes it is: %s", r->values[i + 1])));
+					 errmsg("index \"%s.%s\" is missing or has a different definition on this node", r->keys[i], r->values[i]),
+					 errdetail("The definition on the other nodes is: %s", r->values[i + 1])));
 		mark(index);
 	}
 	PopActiveSnapshot();

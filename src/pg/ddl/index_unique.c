@@ -274,7 +274,7 @@ ddl_unique_begin(void)
 	if (!facts.valid || strcmp(facts.definition, expected) != 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("the index was dropped or changed while nodes built it")));
+				 errmsg("index was dropped or changed while the nodes were building it")));
 	ddl_unique_look(index);
 	schema = get_namespace_name(get_rel_namespace(index));
 	ddl_record_names(DDL_RECORD_UNIQUE, list_make3(schema, schema, ""), list_make3(get_rel_name(index), get_rel_name(table), facts.definition));

@@ -439,10 +439,9 @@ int ddl_local_conflicts_refused(const DdlLocalConflicts *t, const DdlRecord *r, 
 			continue;
 		ended = h->pid;
 		if (kill(ended, SIGTERM) == 0)
-			ereport(LOG,
-					(errmsg("nodedb: ending process %d: another node has changed what a temporary "
-							"object of its session depends on",
-							ended)));
+			ereport(LOG, (errmsg("nodedb: terminating process %d because another node changed an "
+								 "object that its temporary objects depend on",
+								 ended)));
 	}
 	return ended;
 }

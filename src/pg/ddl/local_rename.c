@@ -288,8 +288,8 @@ void ddl_local_rename_back(List *renamed)
 		if (is_free(r, r->name))
 			rename_object(r, r->name);
 		else
-			ereport(LOG, (errmsg("nodedb: \"%s\" of this node alone is now %s: another node has "
-								 "made something of that name",
+			ereport(LOG, (errmsg("nodedb: renamed node-local object \"%s\" to %s because another "
+								 "node created an object with that name",
 								 r->name, description)));
 	}
 }

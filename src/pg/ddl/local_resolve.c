@@ -127,10 +127,10 @@ static void drop(const ObjectAddress *object)
 	if (description == NULL)
 		return; /* gone with another one */
 	text = definition(object);
-	ereport(LOG, (errmsg("nodedb: %s of this node alone is dropped: another node has dropped or "
-						 "changed what it needs",
+	ereport(LOG, (errmsg("nodedb: dropping node-local %s because another node dropped or changed "
+						 "an object that it depends on",
 						 description),
-				  text == NULL ? 0 : errdetail("It was: %s", text)));
+				  text == NULL ? 0 : errdetail("Its definition was: %s", text)));
 	performDeletion(object, DROP_CASCADE, 0);
 	CommandCounterIncrement();
 }
@@ -171,8 +171,8 @@ static void become_text(Oid relid, const char *column)
 						  form.relkind == RELKIND_FOREIGN_TABLE
 							  ? ""
 							  : psprintf(" USING %s::pg_catalog.text", name)));
-	ereport(LOG, (errmsg("nodedb: column %s of table %s of this node alone is now of type text: "
-						 "another node has dropped or changed its type",
+	ereport(LOG, (errmsg("nodedb: changed column %s of node-local table %s to type text because "
+						 "another node dropped or changed its type",
 						 name, table)));
 }
 
@@ -192,8 +192,8 @@ static void leave_type(Oid relid)
 	if (!nodedb_pg_class(relid, &form))
 		return;
 	alter_as(form.relowner, psprintf("ALTER TABLE %s NOT OF", table));
-	ereport(LOG, (errmsg("nodedb: table %s of this node alone is no more of type %s: another node "
-						 "has dropped or changed that",
+	ereport(LOG, (errmsg("nodedb: dissociated node-local table %s from type %s because another "
+						 "node dropped or changed the type",
 						 table, format_type_be(form.reloftype))));
 }
 
@@ -242,8 +242,8 @@ void ddl_keep_rows(Oid relid, int column, int flags)
 	ObjectAddressSubSet(object, RelationRelationId, relid, column);
 	ddl_refused_by(&object);
 	ereport(ERROR, (errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-					errmsg("a command of another node cannot drop rows of this node alone"),
-					errdetail("They are in %s.", getObjectDescription(&object, false))));
+					errmsg("a command from another node cannot drop node-local rows"),
+					errdetail("The rows are in %s.", getObjectDescription(&object, false))));
 }
 
 typedef struct Sheltered

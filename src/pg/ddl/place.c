@@ -75,25 +75,25 @@ placement_check(const ObjectAddress *object, const char *label)
 		if (group != 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-					 errmsg("only a distributed table has a data group"),
-					 errhint("Of a partitioned table nodedb.place_table() places all partitions.")));
+					 errmsg("only a replicated table can be placed in a data group"),
+					 errhint("To place all partitions of a partitioned table, use nodedb.place_table().")));
 		return;
 	}
 	if (label != NULL && group == 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("security label \"%s\" is not valid for a distributed table", label),
-				 errhint("'group 2' gives it a data group, NULL the default one; see nodedb.place_table().")));
+				 errmsg("security label \"%s\" is not valid for a replicated table", label),
+				 errhint("Use a label such as 'group 2' to choose a data group, or NULL for the default group. See also nodedb.place_table().")));
 	if (get_rel_namespace(object->objectId) == nodedb_schema_oid())
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("nodedb's own tables stay in group %d", PLACEMENT_DEFAULT)));
+				 errmsg("nodedb's own tables must stay in group %d", PLACEMENT_DEFAULT)));
 	if (group > placement_groups() && !apply_active)
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_OBJECT),
 				 errmsg("there is no data group %u in this cluster", group),
-				 errdetail("It has groups 1 to %u.", placement_groups()),
-				 errhint("See nodedb.groups. To restore a dump into a cluster of fewer groups, leave the labels out (pg_restore --no-security-labels).")));
+				 errdetail("The cluster has data groups 1 to %u.", placement_groups()),
+				 errhint("See nodedb.groups. To restore a dump into a cluster with fewer data groups, use pg_restore --no-security-labels.")));
 	CacheInvalidateRelcacheByRelid(object->objectId);
 }
 
@@ -117,7 +117,7 @@ group_of_new(Oid relid)
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_OBJECT),
 				 errmsg("there is no data group %d in this cluster", nodedb_default_data_group),
-				 errhint("nodedb.default_data_group names the group of new tables.")));
+				 errhint("Set nodedb.default_data_group to an existing data group.")));
 	return (NdGroupId) nodedb_default_data_group;
 }
 
@@ -157,7 +157,7 @@ check_label(const ObjectAddress *object, const char *label)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("security label \"%s\" is not valid for provider \"%s\"", label, PLACEMENT_PROVIDER),
-				 errhint("'local' marks an object of this node alone; NULL makes it a replicated one, which must then exist on every node.")));
+				 errhint("Use 'local' to mark the object as node-local, or NULL to mark it as replicated. A replicated object must exist on every node.")));
 }
 
 void
@@ -186,11 +186,11 @@ nodedb_place_table(PG_FUNCTION_ARGS)
 	if (group < 1)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("data groups are counted from 1")));
+				 errmsg("data group number must be at least 1")));
 	if (ddl_relation_scope(relid) != DDL_CLUSTER || (relkind != RELKIND_RELATION && relkind != RELKIND_PARTITIONED_TABLE))
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("\"%s\" is not a distributed table", OidIsValid(relid) && get_rel_name(relid) ? get_rel_name(relid) : "-")));
+				 errmsg("\"%s\" is not a replicated table", OidIsValid(relid) && get_rel_name(relid) ? get_rel_name(relid) : "-")));
 	if (relkind == RELKIND_RELATION)
 		ddl_run(command(relid, group));
 	else

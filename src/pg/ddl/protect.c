@@ -41,13 +41,13 @@ bool ddl_is_member(void)
 
 pg_noreturn static void refuse(const char *what)
 {
-	ereport(ERROR,
-			(errcode(ERRCODE_OBJECT_IN_USE),
-			 errmsg("cannot change or drop %s: this server is a node of a cluster", what),
-			 errdetail("nodedb keeps there what the node has applied, and what all nodes share."),
-			 errhint("To end the node, remove it with nodedb.remove_node() on another node, stop "
-					 "this server, and "
-					 "remove its nodedb.directory.")));
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_OBJECT_IN_USE),
+		 errmsg("cannot change or drop %s because this server is a node of a cluster", what),
+		 errdetail("nodedb needs it to store the node's progress and the cluster's shared state."),
+		 errhint("To take this server out of the cluster, call nodedb.remove_node() on another "
+				 "node, stop this server, and delete its nodedb.directory.")));
 }
 
 /* ---- drops ---- */
@@ -134,11 +134,12 @@ static void keep_tile_function(ObjectType type, Node *object)
 		return;
 	name = list_make2(makeString("nodedb"), makeString(get_func_name(function)));
 	if (OidIsValid(get_opclass_oid(HASH_AM_OID, name, true)))
-		ereport(ERROR, (errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-						errmsg("cannot drop function %s because other objects depend on it",
-							   NameListToString(name)),
-						errdetail("Arrays are partitioned by the operator class of this name."),
-						errhint("Drop the operator family of this name first.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+				 errmsg("cannot drop function %s because other objects depend on it",
+						NameListToString(name)),
+				 errdetail("Arrays are partitioned by the operator class with the same name."),
+				 errhint("Drop the operator family with the same name first.")));
 }
 
 static void keep_database(const char *name)
@@ -179,7 +180,7 @@ void ddl_keep(Node *stmt)
 				((DropStmt *) stmt)->removeType == OBJECT_EXTENSION)
 				foreach (lc, ((DropStmt *) stmt)->objects)
 					if (strcmp(strVal(lfirst(lc)), "nodedb") == 0)
-						refuse("extension nodedb, or its schema");
+						refuse("extension nodedb or its schema");
 			if (((DropStmt *) stmt)->removeType == OBJECT_FUNCTION ||
 				((DropStmt *) stmt)->removeType == OBJECT_ROUTINE)
 				foreach (lc, ((DropStmt *) stmt)->objects)

@@ -92,10 +92,10 @@ void ddl_classify_publication(DdlCommand *c, DdlScope publication)
 	else
 		c->scope = publication;
 	if (c->scope == DDL_CLUSTER && objects == DDL_NODE)
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("a publication of all nodes cannot have tables of this node alone"),
-				 errhint("Make another publication for them: it will be of this node alone.")));
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("a replicated publication cannot contain node-local tables"),
+						errhint("Create a separate publication for the node-local tables. It will "
+								"exist on this node only.")));
 }
 
 PG_FUNCTION_INFO_V1(nodedb_publication_tables);

@@ -173,7 +173,7 @@ need_role(const char *name)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("role \"%s\" does not exist on this node", name),
-				 errhint("Type here: SET nodedb.replicate_ddl = off; CREATE ROLE %s;", quote_identifier(name))));
+				 errhint("Create the role on this node: SET nodedb.replicate_ddl = off; CREATE ROLE %s;", quote_identifier(name))));
 }
 
 void
@@ -190,7 +190,7 @@ ddl_record_decode(const char *data, Size len, DdlRecord *out)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("replicated command comes from a newer version of nodedb"),
-				 errhint("Update nodedb on this node.")));
+				 errhint("Upgrade nodedb on this node.")));
 	out->kind = nd_read_u8(&r);
 	if (format < FORMAT || out->kind < DDL_RECORD_COMMAND || out->kind > DDL_RECORD_NAMED)
 		malformed();

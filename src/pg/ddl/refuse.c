@@ -19,10 +19,9 @@ ddl_refuse_mixed(const char *what)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 what == NULL ? errmsg("cannot mix objects of this node with replicated objects in one command") :
-			 errmsg("cannot connect distributed and local tables: \"%s\" is of the other kind", what),
-			 errhint("Tables are distributed by the access method nodedb (see default_table_access_method) and local by any other. "
-					 "Use separate commands, or tables of one kind.")));
+			 what == NULL ? errmsg("cannot mix node-local and replicated objects in one command") :
+			 errmsg("cannot link replicated and node-local tables: \"%s\" is of the other kind", what),
+			 errhint("A table is replicated if its access method is nodedb (see default_table_access_method), and node-local otherwise. Use separate commands, or tables of the same kind.")));
 }
 
 pg_noreturn static void
@@ -30,7 +29,7 @@ refuse(const char *what, const char *hint)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("%s is not supported on distributed tables", what),
+			 errmsg("%s is not supported on replicated tables", what),
 			 errhint("%s", hint)));
 }
 
@@ -55,16 +54,16 @@ ddl_refuse_alter_table(DdlCommand *c, AlterTableStmt *stmt, Oid relid)
 		{
 			case AT_SetAccessMethod:
 				if (ours || (cmd->name != NULL && strcmp(cmd->name, "nodedb") == 0))
-					refuse("SET ACCESS METHOD", "Make a new table with CREATE TABLE ... AS and rename it.");
+					refuse("SET ACCESS METHOD", "Create a new table with CREATE TABLE ... AS and rename it.");
 				break;
 			case AT_SetLogged:
 			case AT_SetUnLogged:
 				if (ours)
-					refuse("SET LOGGED or UNLOGGED", "Make a new table with CREATE TABLE ... AS and rename it.");
+					refuse("SET LOGGED or UNLOGGED", "Create a new table with CREATE TABLE ... AS and rename it.");
 				break;
 			case AT_SetTableSpace:
 				if (c->scope == DDL_CLUSTER && list_length(stmt->cmds) > 1)
-					refuse("SET TABLESPACE together with other changes", "Use it alone: it then moves the table on this node only.");
+					refuse("SET TABLESPACE together with other changes", "Run SET TABLESPACE as a separate command. It moves the table on this node only.");
 				break;
 			case AT_DetachPartition:
 				if (c->scope == DDL_CLUSTER && ((PartitionCmd *) cmd->def)->concurrent)
@@ -146,7 +145,7 @@ ddl_refuse_alone(DdlCommand *c)
 	if (unsafe)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("this command would make distributed tables differ between nodes"),
+				 errmsg("this command would make replicated tables differ between nodes"),
 				 errdetail("nodedb.replicate_ddl is off."),
 				 errhint("Set nodedb.replicate_ddl = on.")));
 }

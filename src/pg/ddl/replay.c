@@ -218,7 +218,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	set("check_function_bodies", "off");
 	command.parsed = pg_parse_query(r->text);	/* the grammar listens to some of the settings */
 	if (list_length(command.parsed) != 1)
-		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("replicated command is not one statement")));
+		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("replicated command is not a single statement")));
 	stmt = linitial_node(RawStmt, command.parsed)->stmt;
 	settings = ddl_take_settings(stmt);
 	PG_TRY();
@@ -272,8 +272,8 @@ check_names(const DdlRecord *r)
 		if (!OidIsValid(schema) || !was_made_now(get_relname_relid(r->values[i], schema)))
 			ereport(ERROR,
 					(errcode(ERRCODE_DUPLICATE_OBJECT),
-					 errmsg("replicated command did not make \"%s.%s\" here", r->keys[i], r->values[i]),
-					 errdetail("PostgreSQL chose another name, since an object of this node has this one.")));
+					 errmsg("replicated command did not create \"%s.%s\" on this node", r->keys[i], r->values[i]),
+					 errdetail("PostgreSQL chose a different name because a node-local object already has this name.")));
 	}
 }
 
@@ -314,8 +314,8 @@ static const char *
 remedy(int code)
 {
 	if (code == ERRCODE_UNDEFINED_FILE)
-		return "Install on this server the package that has the library, as on the other nodes.";
-	return "Rename, drop or create on this node what the error names, behind SET nodedb.replicate_ddl = off.";
+		return "Install the package that provides the library on this server, as on the other nodes.";
+	return "On this node, run SET nodedb.replicate_ddl = off, then rename, drop or create the object that the error names.";
 }
 
 void
@@ -358,13 +358,13 @@ ddl_apply(const char *data, Size len)
 		if (ended != 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("a replicated schema change waits for process %d and its temporary objects to end", ended)));
+					 errmsg("a replicated schema change is waiting for process %d to exit and drop its temporary objects", ended)));
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 		/* in one line, for the applier logs no more than that */
-				 errmsg("a replicated schema change does not fit this node's own objects: %s%s%s%s", error->message,
+				 errmsg("a replicated schema change conflicts with this node's local objects: %s%s%s%s", error->message,
 						error->detail ? ": " : "", error->detail ? error->detail : "", shown_text(&r)),
-				 errhint("%s Nothing need be restarted.", remedy(error->sqlerrcode))));
+				 errhint("%s No restart is needed.", remedy(error->sqlerrcode))));
 	}
 	PG_END_TRY();
 }

@@ -174,11 +174,12 @@ static void reserve_in(NdGroupId group, EntryKey *keys, uint32 n, TimestampTz be
 			ereport(
 				ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-				 errmsg("could not reserve the tables of a schema change within %d ms",
+				 errmsg("could not reserve the tables for a schema change within %d ms",
 						nodedb_commit_timeout),
-				 errdetail(
-					 "Another node is changing the schema, or keeps writing to these tables."),
-				 errhint("Retry the transaction; nodedb.commit_timeout says how long to try.")));
+				 errdetail("Another node is changing the schema or is continuously writing to "
+						   "these tables."),
+				 errhint(
+					 "Retry the transaction. To wait longer, increase nodedb.commit_timeout.")));
 		/* Two sessions that met once should not meet again. */
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
 						 wait_ms + MyProcPid % wait_ms, PG_WAIT_EXTENSION);

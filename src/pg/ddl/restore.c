@@ -89,18 +89,17 @@ static const char *method_of(Node *stmt)
 static void warn_of_local(RangeVar *name, const char *access_method)
 {
 	if (name->relpersistence == RELPERSISTENCE_UNLOGGED && is_restoring())
-		ereport(WARNING,
-				(errmsg("unlogged table \"%s\" is on this node alone", name->relname),
-				 errhint("To have it on every node, make it an ordinary table in the dump.")));
+		ereport(WARNING, (errmsg("unlogged table \"%s\" exists on this node only", name->relname),
+						  errhint("To replicate it, change it to a logged table in the dump.")));
 	if (access_method != NULL || name->relpersistence != RELPERSISTENCE_PERMANENT ||
 		is_restoring() || strcmp(default_table_access_method, "heap") != 0 ||
 		!is_default_here("nodedb") || ddl_create_scope(name, "nodedb") != DDL_CLUSTER)
 		return;
-	ereport(WARNING,
-			(errmsg("table \"%s\" is on this node alone", name->relname),
-			 errdetail("default_table_access_method is \"heap\" in this session, and \"nodedb\" in "
-					   "the database."),
-			 errhint("RESET default_table_access_method; or say USING heap, if that is meant.")));
+	ereport(WARNING, (errmsg("table \"%s\" exists on this node only", name->relname),
+					  errdetail("default_table_access_method is \"heap\" in this session, but "
+								"\"nodedb\" for the database."),
+					  errhint("To create replicated tables, run RESET default_table_access_method. "
+							  "If the table should be node-local, specify USING heap.")));
 }
 
 static void warn_of_local_tables(Node *stmt)
@@ -162,8 +161,8 @@ static PlannedStmt *meant_here(PlannedStmt *pstmt)
 		if (concerns_nodedb_alone(stmt))
 		{
 			names_nodedb = true;
-			ereport(NOTICE,
-					(errmsg("extension nodedb and its schema stay: this server is a node")));
+			ereport(NOTICE, (errmsg("keeping extension nodedb and its schema because this server "
+									"is a node of a cluster")));
 			return NULL;
 		}
 		if (IsA(stmt, VariableSetStmt))

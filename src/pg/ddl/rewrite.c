@@ -189,9 +189,9 @@ refuse_if_local(Oid classid, Oid objid)
 		return;
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("a replicated command cannot use an object of this node alone"),
+			 errmsg("a replicated command cannot use a node-local object"),
 			 errdetail("An expression uses %s.", getObjectDescription(&object, false)),
-			 errhint("Make it on every node, with nodedb.replicate_ddl = on; or change the values with UPDATE.")));
+			 errhint("Create the object on every node with nodedb.replicate_ddl = on, or change the values with UPDATE.")));
 }
 
 static bool
@@ -427,9 +427,9 @@ refuse_referenced(List *tables, const char *column)
 			if (strcmp(get_attname(form->confrelid, referenced[i], false), column) == 0)
 				ereport(ERROR,
 						(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						 errmsg("cannot change the type of a column that foreign keys refer to in a command whose values differ from node to node"),
-						 errdetail("Column \"%s\" is referred to by foreign key \"%s\" of table \"%s\".", column, NameStr(form->conname), get_rel_name(form->conrelid)),
-						 errhint("Change the type by an expression that is not volatile, in a command of its own; or drop the foreign key before and add it again.")));
+						 errmsg("cannot change the type of a column referenced by a foreign key in a command whose values differ from node to node"),
+						 errdetail("Column \"%s\" is referenced by foreign key \"%s\" of table \"%s\".", column, NameStr(form->conname), get_rel_name(form->conrelid)),
+						 errhint("Change the type in a separate command with an expression that is not volatile, or drop the foreign key first and add it again afterward.")));
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
@@ -535,9 +535,9 @@ draw_from_the_cluster(DdlCommand *c)
 		if (sequence_draws_locally(value_of(rel, cmd, c->source)))
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					 errmsg("cannot draw from a sequence for the rows of distributed table \"%s\" by a default that is not the column's own",
+					 errmsg("cannot fill the rows of replicated table \"%s\" from a sequence through a default that is not the column's own",
 							RelationGetRelationName(rel)),
-					 errhint("Write nextval() into the default of the column; or add the column without default, fill it with UPDATE, then set the default.")));
+					 errhint("Call nextval() directly in the column's default. Alternatively, add the column without a default, fill it with UPDATE, and then set the default.")));
 	}
 	relation_close(rel, NoLock);
 }
@@ -576,8 +576,8 @@ ddl_rewrite_check(Oid relid)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot change table \"%s\" from within the command that rewrites it", get_rel_name(relid)),
-				 errdetail("The command gives its rows values that differ from node to node, so they travel as a whole."),
-				 errhint("Change them behind the command.")));
+				 errdetail("The command computes values that would differ from node to node, so all rows of the table are replicated with it."),
+				 errhint("Change the rows after the command.")));
 }
 
 /* ---- behind it ---- */
@@ -699,7 +699,7 @@ ddl_rewrite_empty(const DdlRecord *r)
 		if (!nodedb_relid_is_distributed(relid))
 			ereport(ERROR,
 					(errcode(ERRCODE_UNDEFINED_TABLE),
-					 errmsg("distributed table \"%s.%s\" does not exist", r->keys[i], r->values[i])));
+					 errmsg("replicated table \"%s.%s\" does not exist", r->keys[i], r->values[i])));
 		ddl_empty_table(relid);
 	}
 	PopActiveSnapshot();

@@ -107,7 +107,7 @@ static void start_worker(Forwarding *f)
 				ERROR,
 				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
 				 errmsg("no background worker is free to change roles on every node"),
-				 errhint("Try again, raise max_worker_processes, or connect to database \"%s\".",
+				 errhint("Try again, increase max_worker_processes, or connect to database \"%s\".",
 						 nodedb_database)));
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, SLOT_POLL_MS,
 						 PG_WAIT_EXTENSION);
@@ -205,8 +205,8 @@ pg_noreturn static void raise_worker_ended(bool committing)
 {
 	ereport(ERROR,
 			(errcode(committing ? ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN : ERRCODE_SYSTEM_ERROR),
-			 errmsg("the process that changes roles on every node has ended"),
-			 committing ? errhint("See the server log, and look whether the change is there.")
+			 errmsg("the background worker that replicates role commands has exited"),
+			 committing ? errhint("See the server log, and check whether the change took effect.")
 						: errhint("Nothing has been changed. See the server log, and try again.")));
 }
 

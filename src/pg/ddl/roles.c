@@ -177,11 +177,12 @@ void ddl_roles_refuse_owned(Node *stmt)
 		return;
 	foreach (lc, roles)
 		if (depends_on_role(row, get_rolespec_oid(lfirst(lc), false)))
-			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-							errmsg("role \"%s\" has rights to the replicated database \"%s\"",
-								   get_rolespec_name(lfirst(lc)), nodedb_database),
-							errdetail("This command would change them on this node only."),
-							errhint("Give it in that database first.")));
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("role \"%s\" owns or has privileges on replicated database \"%s\"",
+							get_rolespec_name(lfirst(lc)), nodedb_database),
+					 errdetail("This command would change them on this node only."),
+					 errhint("Run the command in that database first.")));
 	ReleaseSysCache(row);
 }
 
@@ -203,12 +204,12 @@ static void disarm(void *name)
 			" JOIN pg_catalog.pg_authid m ON m.oid = a.member"
 			" WHERE $1 IN (g.rolname, m.rolname)",
 			1, types, values, NULL, true, 0) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not look for the rights of a role");
+		elog(ERROR, "nodedb: could not look up the privileges of a role");
 	commands = SPI_tuptable;
 	for (uint64 i = 0; i < commands->numvals; i++)
 		if (SPI_execute(SPI_getvalue(commands->vals[i], commands->tupdesc, 1), false, 0) !=
 			SPI_OK_UTILITY)
-			elog(ERROR, "nodedb: could not take the rights of a role");
+			elog(ERROR, "nodedb: could not revoke the privileges of a role");
 }
 
 typedef struct Dropped
@@ -263,12 +264,13 @@ void ddl_roles_keep(DropRoleStmt *stmt)
 		PushActiveSnapshot(GetTransactionSnapshot());
 		session_internal(disarm, spec->rolename);
 		PopActiveSnapshot();
-		ereport(LOG,
-				(errmsg("nodedb: role \"%s\" was dropped in the cluster, and stays here without "
-						"rights: objects of this node depend on it",
-						spec->rolename),
-				 errdetail_internal("%s", objects),
-				 errhint("Drop them, then the role with nodedb.replicate_ddl = off.")));
+		ereport(
+			LOG,
+			(errmsg("nodedb: role \"%s\" was dropped in the cluster, but remains on this node "
+					"without privileges because node-local objects depend on it",
+					spec->rolename),
+			 errdetail_internal("%s", objects),
+			 errhint("Drop those objects, then drop the role with nodedb.replicate_ddl = off.")));
 		stmt->roles = foreach_delete_current(stmt->roles, lc);
 	}
 }
@@ -461,10 +463,10 @@ void ddl_roles_make_room(Node *stmt)
 	RenameRole(name, other);
 	rights_back(&before);
 	CommandCounterIncrement();
-	ereport(LOG, (errmsg("nodedb: role \"%s\" of this node alone is now \"%s\": another node has "
-						 "made a role of that name",
+	ereport(LOG, (errmsg("nodedb: renamed node-local role \"%s\" to \"%s\" because another node "
+						 "created a role with that name",
 						 name, other),
-				  errhint("A password that was stored as MD5 has to be set anew.")));
+				  errhint("If the role had an MD5 password, set the password again.")));
 }
 
 /* ---- what the nodes have told ---- */
@@ -532,18 +534,17 @@ void ddl_roles_check_names(const RoleNames *names)
 	if (l.role == NULL)
 		return;
 	if (l.made != NULL && strcmp(l.role, l.made) == 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_DUPLICATE_OBJECT),
-				 errmsg("role \"%s\" already exists on node \"%s\"", l.role, l.node),
-				 errdetail("Nothing has been changed on any node."),
-				 errhint("See nodedb.role_differences. With nodedb.replicate_ddl = off a command "
-						 "on roles is for one node.")));
+		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
+						errmsg("role \"%s\" already exists on node \"%s\"", l.role, l.node),
+						errdetail("Nothing has been changed on any node."),
+						errhint("See nodedb.role_differences. To run a role command on one node "
+								"only, set nodedb.replicate_ddl = off.")));
 	ereport(ERROR,
 			(errcode(ERRCODE_UNDEFINED_OBJECT),
 			 errmsg("role \"%s\" does not exist on node \"%s\"", l.role, l.node),
 			 errdetail("Nothing has been changed on any node."),
-			 errhint("Create it there with nodedb.replicate_ddl = off; the node tells within a "
-					 "minute. See nodedb.role_differences.")));
+			 errhint("Create the role on that node with nodedb.replicate_ddl = off. The node "
+					 "reports new roles within a minute. See nodedb.role_differences.")));
 }
 
 void ddl_roles_check(Node *stmt)
@@ -672,13 +673,13 @@ static void publish(void *arg)
 					 " (t.role, t.attributes, t.password, t.settings, t.member_of))",
 					 nodedb_sql_has_left("t.node_id")),
 			1, types, values, NULL, false, 0) != SPI_OK_DELETE)
-		elog(ERROR, "nodedb: could not tell which roles there are");
+		elog(ERROR, "nodedb: could not update nodedb.node_roles");
 	changed = SPI_processed;
 	if (SPI_execute_with_args("INSERT INTO nodedb.node_roles (node_id, " COLUMNS
 							  ") SELECT $1, m.* FROM nodedb.own_roles m WHERE NOT EXISTS (SELECT "
 							  "FROM nodedb.node_roles t WHERE t.node_id = $1 AND t.role = m.role)",
 							  1, types, values, NULL, false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not tell which roles there are");
+		elog(ERROR, "nodedb: could not update nodedb.node_roles");
 	/* As a writer of what schema changes lock: one that has come meanwhile may have changed roles. */
 	if (changed + SPI_processed > 0)
 		writeset_key(ddl_global_key(), KEY_REL_ROW_EXCLUSIVE);

@@ -101,8 +101,11 @@ void ddl_schemas_drop(DropStmt *stmt)
 			continue;
 		(void) drop_content(objects_in(schema.objectId, true));
 		ddl_mark_local(&schema);
-		ereport(LOG, (errmsg("nodedb: schema \"%s\" stays on this node: it holds local objects",
-							 strVal(lfirst(lc)))));
+		ereport(
+			LOG,
+			(errmsg(
+				"nodedb: keeping schema \"%s\" on this node because it contains node-local objects",
+				strVal(lfirst(lc)))));
 		stmt->objects = foreach_delete_current(stmt->objects, lc);
 	}
 }

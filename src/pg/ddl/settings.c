@@ -70,10 +70,10 @@ static void check(VariableSetStmt *set)
 			all_read(since[i].kind, since[i].format))
 			continue;
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("not all nodes of the cluster know %s%s%s", since[i].name,
+						errmsg("not all nodes of the cluster support %s%s%s", since[i].name,
 							   since[i].value != NULL ? " = " : "",
 							   since[i].value != NULL ? since[i].value : ""),
-						errhint("Update nodedb on all nodes first.")));
+						errhint("Upgrade nodedb on all nodes first.")));
 	}
 }
 

@@ -55,7 +55,7 @@ List *ddl_sharding_tables(CallStmt *stmt)
 	foreach (lc, stmt->funcexpr->args)
 		if (!IsA(lfirst(lc), Const))
 			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-							errmsg("nodedb.shard_table() takes constants"),
+							errmsg("arguments of nodedb.shard_table() must be constants"),
 							errhint("Use nodedb.create_distributed_table().")));
 	relid = name->constisnull ? InvalidOid
 							  : RangeVarGetRelid(makeRangeVarFromNameList(textToQualifiedNameList(

@@ -39,8 +39,8 @@ ddl_source_text(PlannedStmt *pstmt, const char *source)
 	if (list_length(parsed) != 1 || nodeTag(linitial_node(RawStmt, parsed)->stmt) != nodeTag(pstmt->utilityStmt))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot replicate this command: its text is not known"),
-				 errhint("Run it as a statement of its own.")));
+				 errmsg("cannot replicate this command because its source text is not available"),
+				 errhint("Run it as a separate statement.")));
 	return text;
 }
 

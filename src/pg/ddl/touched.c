@@ -120,9 +120,9 @@ refuse_dependency(const ObjectAddress *object, const ObjectAddress *on)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("replicated object cannot depend on an object of this node alone"),
+			 errmsg("replicated object cannot depend on a node-local object"),
 			 errdetail("%s depends on %s.", getObjectDescription(object, false), getObjectDescription(on, false)),
-			 errhint("Use distributed tables (USING nodedb); or make it an object of this node too: SET nodedb.replicate_ddl = off.")));
+			 errhint("Use replicated tables (USING nodedb), or make the dependent object node-local too with SET nodedb.replicate_ddl = off.")));
 }
 
 /* Local tables of the extension whose script ran: every node has them. */
@@ -176,8 +176,8 @@ check_partition_key(Oid relid)
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					 errmsg("a replicated table cannot be partitioned by the hash of a value of type %s", format_type_be(key->parttypid[i])),
-					 errdetail("Its hash differs from node to node."),
-					 errhint("Partition by LIST, or by the hash of another type, for instance text.")));
+					 errdetail("The hash values of this type differ from node to node."),
+					 errhint("Partition by LIST, or by the hash of another type, such as text.")));
 	table_close(rel, NoLock);
 }
 

@@ -77,14 +77,15 @@ void lock_acquire_forget(void)
 void lock_acquire_check_leader(TimestampTz since)
 {
 	if (TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_commit_timeout))
-		ereport(ERROR,
-				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-				 errmsg("could not reach a majority of the cluster's nodes within %d ms",
-						nodedb_commit_timeout),
-				 errdetail("No leader has answered a request for a lock. The statement had no "
-						   "effect."),
-				 errhint("See nodedb.nodes and nodedb.groups. The node recovers by itself when a "
-						 "majority is back; nodedb.commit_timeout says how long to wait.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+			 errmsg("could not reach a majority of the cluster's nodes within %d ms",
+					nodedb_commit_timeout),
+			 errdetail("No leader answered the lock request. The statement had no effect."),
+			 errhint(
+				 "See nodedb.nodes and nodedb.groups. The node recovers automatically when a "
+				 "majority is reachable again. To wait longer, increase nodedb.commit_timeout.")));
 }
 
 /* Returns how long the backend may sleep. */
@@ -364,7 +365,7 @@ static void try_deferred(NdGroupId group, const LockSpec *spec, Oid relid)
 	pg_atomic_fetch_add_u64(&nodedb_shared->aborts_conflict, 1);
 	ereport(ERROR,
 			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-			 errmsg("could not serialize access due to a lock of another transaction"),
+			 errmsg("could not serialize access due to a lock held by another transaction"),
 			 errdetail("Another transaction has locked a row or a unique value of table "
 					   "\"%s\" that this transaction changed or locked.",
 					   get_rel_name(relid)),

@@ -131,17 +131,18 @@ long lock_waiting_check(void)
 		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
 						errmsg("canceling statement due to lock timeout"),
 						current.kind == LOCK_WAIT_RESERVATION
-							? errdetail("It waited for a reservation of other transactions; see "
-										"nodedb.reservations.")
-							: errdetail("It waited for %s; see nodedb.locks.", awaited_object())));
+							? errdetail("The statement was waiting for another transaction's "
+										"reservation. See nodedb.reservations.")
+							: errdetail("The statement was waiting for %s. See nodedb.locks.",
+										awaited_object())));
 	if (LockTimeout > 0)
 		sleep_ms = Min(sleep_ms, LockTimeout - elapsed_ms);
 	if (log_lock_waits && !logged && elapsed_ms >= DeadlockTimeout)
 	{
 		logged = true;
-		ereport(LOG, (errmsg("process %d still waiting for %s of the cluster after %ld ms",
+		ereport(LOG, (errmsg("process %d still waiting for %s in the cluster after %ld ms",
 							 MyProcPid, awaited_object(), elapsed_ms),
-					  errhint("The view nodedb.locks shows which process it waits for.")));
+					  errhint("The view nodedb.locks shows the blocking process.")));
 	}
 	return log_lock_waits && !logged ? Min(sleep_ms, DeadlockTimeout - elapsed_ms) : sleep_ms;
 }

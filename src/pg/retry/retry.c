@@ -83,7 +83,7 @@ retry_hint(void)
 {
 	if (MyProc != NULL && hint_lxid == pg_lxid(MyProc) && hint_lxid != InvalidLocalTransactionId)
 		return hint;
-	return "Retry the transaction. The server by itself retries only an INSERT, UPDATE, DELETE or MERGE that is alone in its transaction.";
+	return "Retry the transaction. The server automatically retries only an INSERT, UPDATE, DELETE or MERGE that is alone in its transaction.";
 }
 
 static void
@@ -146,9 +146,9 @@ eligible(QueryDesc *query, int eflags, bool fresh)
 	if (IsInTransactionBlock(true) || !fresh || !portal_is_last(p))
 		return false;			/* retry_hint() tells by itself */
 	if (nodedb_statement_retries == 0)
-		set_hint("nodedb.statement_retries is 0 here, so the server does not do it by itself.");
+		set_hint("The server did not retry it because nodedb.statement_retries is 0.");
 	else if (!outermost())
-		set_hint("The server does not do it by itself, for another module was loaded behind nodedb's hooks.");
+		set_hint("The server did not retry it because another module installed its hooks after nodedb.");
 	else
 		return true;
 	return false;
@@ -253,9 +253,9 @@ may_run_again(Statement *s, int failures, ErrorData *e)
 	if (!is_conflict(e))
 		return false;
 	if (failures > retries_of(s))
-		why = psprintf("The server did so %d times (nodedb.statement_retries).", retries_of(s));
+		why = psprintf("The server already retried it %d times (nodedb.statement_retries).", retries_of(s));
 	else if ((effect = retry_watch_verdict()) != NULL)
-		why = psprintf("The server does not do it by itself, for the statement used %s, whose effects a rollback may not undo.", effect);
+		why = psprintf("The server did not retry it because the statement used %s, whose effects a rollback might not undo.", effect);
 	else
 		why = retry_limits_take(GetUserId(), GetCurrentTimestamp());
 	if (why == NULL)

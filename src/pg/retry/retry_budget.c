@@ -84,7 +84,7 @@ retry_limits_take(Oid role, TimestampTz now)
 		taken = take_token(role, now);
 	SpinLockRelease(&limits->lock);
 	if (open)
-		return "Running statements again does not help at present, so the server does not.";
+		return "The server has paused automatic retries because too many of them failed.";
 	return taken ? NULL : "The role has used up its nodedb.retry_budget.";
 }
 

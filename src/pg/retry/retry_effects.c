@@ -172,7 +172,7 @@ called(Oid function)
 {
 	char	   *name = get_func_name(function);
 
-	return name != NULL ? psprintf("function %s()", name) : "a function that is dropped";
+	return name != NULL ? psprintf("function %s()", name) : "a dropped function";
 }
 
 static const char *
@@ -182,7 +182,7 @@ triggers_verdict(Oid relid)
 	const char *verdict = NULL;
 
 	if (!RelationIsValid(rel))
-		return "a table that is dropped";
+		return "a dropped table";
 	/* Its server may have committed already when the log refuses. */
 	if (rel->rd_rel->relkind == RELKIND_FOREIGN_TABLE)
 		verdict = "a foreign table";
@@ -206,7 +206,7 @@ retry_watch_verdict(void)
 	if (utility != NULL)
 		return utility;
 	if (functions.overflow || relations.overflow)
-		return "too much to be looked through";
+		return "too many functions or tables to check";
 	for (int i = 0; i < functions.n; i++)
 		if (!function_is_safe(functions.oids[i], false))
 			return called(functions.oids[i]);

@@ -54,9 +54,8 @@ submit_refuse(void)
 	ereport(ERROR,
 			(errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
 			 errmsg("nodedb.submit() must be alone in its transaction"),
-			 errdetail("It commits, and begins again after a conflict, which would change what was done before it."),
-			 errhint("Run SELECT nodedb.submit(...), and nothing around it, outside of transaction blocks, functions, cursors and pipelines. "
-					 "Drivers that begin a transaction by themselves need autocommit.")));
+			 errdetail("The function commits and restarts the transaction after a conflict, which would affect earlier work in the transaction."),
+			 errhint("Run SELECT nodedb.submit(...) as a statement of its own, outside transaction blocks, functions, cursors and pipelines. If your driver starts transactions implicitly, enable autocommit.")));
 }
 
 /* "SELECT name($1, 'literal')": literals without a type stay what they are, so that the function's own types count. */

@@ -54,14 +54,13 @@ static void check_relation(Oid relid)
 	/* A schema change draws from the sequences that it makes. */
 	if (reader == pg_lxid(MyProc) || writeset_has_utility() || info->mine)
 		return;
-	ereport(
-		ERROR,
-		(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-		 errmsg("C code has drawn a value from replicated sequence \"%s\"", info->name),
-		 errdetail(
-			 "It calls PostgreSQL's nextval() itself, which gives the same values on every node."),
-		 errhint("Use DEFAULT nextval(...), or a trigger in PL/pgSQL. For an extension that works "
-				 "like this, see \"Extensions that write in C\" in docs/migrating.md.")));
+	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					errmsg("C code bypassed nodedb to get a value from replicated sequence \"%s\"",
+						   info->name),
+					errdetail("The code calls PostgreSQL's nextval() directly, which would return "
+							  "the same values on every node."),
+					errhint("Use DEFAULT nextval(...) or a PL/pgSQL trigger. If an extension makes "
+							"the call, see \"Extensions that write in C\" in docs/migrating.md.")));
 }
 
 /* Locks that found no room there, or that somebody else has moved for a strong lock. */

@@ -68,7 +68,7 @@ check_writable(const char *what)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this node has stopped applying the replicated log"),
-				 errhint("See nodedb.status(); use another node meanwhile.")));
+				 errhint("Check nodedb.status(), and use another node in the meantime.")));
 }
 
 static bool

@@ -239,7 +239,7 @@ adopt(Oid sequence)
 	LockRelationOid(sequence, AccessShareLock);
 	info = info_get(sequence);
 	if (info != NULL && info->replicated && row_adopt(info))
-		ereport(LOG, (errmsg("nodedb: sequence \"%s.%s\" goes on where it stands on this node", info->schema, info->name)));
+		ereport(LOG, (errmsg("nodedb: sequence \"%s.%s\" continues from its current value on this node", info->schema, info->name)));
 	background_commit();
 }
 

@@ -279,8 +279,8 @@ pose(Oid sequence, AskKind kind, int64 value, bool called, bool *posed, bool *al
 		LWLockRelease(shared->lock);
 		ereport(ERROR,
 				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-				 errmsg("too many sequences wait for values"),
-				 errhint("Raise nodedb.max_leased_sequences.")));
+				 errmsg("too many sequences are waiting for values"),
+				 errhint("Increase nodedb.max_leased_sequences.")));
 	}
 	*posed = entry->asked == entry->answered;
 	if (*posed && kind == ASK_LEASE && entry->lease.left > 0)
@@ -355,8 +355,8 @@ table_ask(Oid sequence, AskKind kind, int64 value, bool called)
 				ConditionVariableCancelSleep();
 				ereport(ERROR,
 						(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-						 errmsg("no values of the sequence could be leased within %d ms", nodedb_commit_timeout + GRACE_MS),
-						 errhint("Is nodedb's lease worker running? See the server's log and nodedb.status().")));
+						 errmsg("could not allocate a range of sequence values within %d ms", nodedb_commit_timeout + GRACE_MS),
+						 errhint("Check the server log and nodedb.status() to see whether nodedb's lease worker is running.")));
 			}
 		}
 		ConditionVariableCancelSleep();

@@ -182,8 +182,8 @@ refuse_cycle(const SequenceInfo *info)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("a replicated sequence cannot cycle"),
-				 errdetail("Nodes draw from shares of their own; after the end was reached, they would draw the same values at the same time."),
-				 errhint("Leave out CYCLE, or take the value modulo the length of the cycle.")));
+				 errdetail("Each node allocates values from its own range. After a wraparound, several nodes could return the same values at the same time."),
+				 errhint("Omit CYCLE, or use the value modulo the length of the cycle.")));
 }
 
 static SequenceInfo *

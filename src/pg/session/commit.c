@@ -188,7 +188,7 @@ leave_log(NdGroupId group)
 static int
 hint_outcome(void)
 {
-	return errhint("The transaction may have been committed: SELECT nodedb.transaction_status('%s') tells. Ask before you run it again.",
+	return errhint("The transaction may have been committed. Check with SELECT nodedb.transaction_status('%s') before you retry it.",
 				   commit_transaction_id());
 }
 
@@ -353,7 +353,7 @@ await_answer(void)
 		if (slot->demoted_request == tx.request)
 			ereport(ERROR,
 					(errcode(ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN),
-					 errmsg("transaction gave way to replicated changes while waiting for its verdict"),
+					 errmsg("transaction was interrupted by replicated changes while waiting for the outcome of its commit"),
 					 hint_outcome()));
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
@@ -376,13 +376,12 @@ commit_raise_failed(NdStatus reason)
 		ereport(ERROR,
 				(errcode(ERRCODE_DISK_FULL),
 				 errmsg("could not write to the replicated log: no space left on device"),
-				 errhint("Free space below the directory of the log (nodedb.directory). The transaction had no effect.")));
+				 errhint("The transaction had no effect. Free up space on the log disk (nodedb.directory).")));
 	ereport(ERROR,
 			(errcode(nodedb_sqlstate(reason)),
 			 errmsg("could not reach a majority of the cluster's nodes within %d ms", nodedb_commit_timeout),
 			 errdetail("The transaction had no effect (%s).", nd_status_text(reason)),
-			 errhint("See nodedb.nodes and nodedb.groups. The node recovers by itself when a majority is back; "
-					 "nodedb.commit_timeout says how long to wait.")));
+			 errhint("See nodedb.nodes and nodedb.groups. The node recovers automatically when a majority is reachable again. To wait longer, increase nodedb.commit_timeout.")));
 }
 
 /* Answer of a request that is no TXN: true when it is in the log with verdict "commit". */
@@ -685,9 +684,9 @@ raise_no_room(NdStatus reason)
 				 errhint("Split it into smaller transactions.")));
 	ereport(ERROR,
 			(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-			 errmsg("the sequencer has no room for another transaction over several data groups"),
-			 errdetail("Too many are under way, of this role or with a part in the same group. The transaction had no effect."),
-			 errhint("Try again in a moment. If it stays, a data group may be without a majority: see nodedb.groups.")));
+			 errmsg("too many transactions over several data groups are in progress"),
+			 errdetail("The sequencer has reached its limit for this role or for one of the data groups. The transaction had no effect."),
+			 errhint("Retry the transaction. If the error persists, check nodedb.groups for a data group without a majority.")));
 }
 
 /* ---- fences ---- */
@@ -720,10 +719,10 @@ commit_fence_state(void)
 	if (state == SLOT_REFUSED)
 		ereport(ERROR,
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-				 errmsg("could not read at one place of the order of all data groups"),
+				 errmsg("could not get a consistent snapshot of all data groups"),
 				 slot->verdict.kind == VERDICT_ABORT_ELSEWHERE ? errdetail("Data group %u did not agree in time.", slot->verdict_group)
 				 : errdetail("This node is too far behind in data group %u.", slot->verdict_group),
-				 errhint("Try again, or see nodedb.groups. With nodedb.read_consistency = strong a read needs no place in that order.")));
+				 errhint("Retry the transaction, or check nodedb.groups. Reads with nodedb.read_consistency = strong do not need such a snapshot.")));
 	if (state == SLOT_GRANTED && pg_atomic_read_u64(&nodedb_shared->turn) == slot->ticket)
 		return FENCE_TURN;
 	return slot->demoted_request == tx.request ? FENCE_DEMOTED : FENCE_OPEN;
@@ -793,7 +792,7 @@ commit_read_base(NdGroupId group)
 	if (!read_serial_base(group, &base))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot commit changes of a SERIALIZABLE transaction that read distributed tables under an imported snapshot"),
+				 errmsg("cannot commit changes of a SERIALIZABLE transaction that read replicated tables under an imported snapshot"),
 				 errhint("Use REPEATABLE READ with SET TRANSACTION SNAPSHOT, or READ ONLY.")));
 	return base;
 }
@@ -839,8 +838,8 @@ raise_unknown(void)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN),
-			 errmsg("could not learn within %d ms whether the transaction was committed", nodedb_commit_timeout),
-			 errdetail("The transaction was proposed, but the majority that has to agree was lost."),
+			 errmsg("could not determine within %d ms whether the transaction was committed", nodedb_commit_timeout),
+			 errdetail("The transaction was proposed, but contact with a majority of the nodes was lost before they confirmed it."),
 			 hint_outcome()));
 }
 
@@ -948,8 +947,8 @@ commit_pre_commit(void)
 	if (tx.told_groups > 0 && parts[n - 1].group > tx.told_groups)
 		ereport(ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-				 errmsg("could not serialize access: data groups were added after the transaction's id was told"),
-				 errdetail("The id names %u of them, and the transaction has a part in data group %u.", tx.told_groups, parts[n - 1].group),
+				 errmsg("could not serialize access because data groups were added after the transaction ID was returned"),
+				 errdetail("The ID covers %u data groups, but the transaction uses data group %u.", tx.told_groups, parts[n - 1].group),
 				 errhint("Retry the transaction.")));
 	lock_acquire_deferred();
 	state = propose(&parts, &n);
@@ -986,8 +985,8 @@ commit_pre_commit(void)
 		if (slot->demoted_request == tx.request)
 			ereport(ERROR,
 					(errcode(ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN),
-					 errmsg("transaction gave way to replicated changes before its turn"),
-					 errdetail("It is certified and will be applied by the applier."),
+					 errmsg("transaction was interrupted by replicated changes while waiting to commit on this node"),
+					 errdetail("The cluster has accepted the transaction, and this node will apply it from the replicated log."),
 					 hint_outcome()));
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
@@ -998,8 +997,8 @@ commit_pre_commit(void)
 	if (voided_name_ticket(tx.ticket))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("transaction has no effect: most nodes cannot apply it"),
-				 errhint("Compare this node's functions, libraries and own objects with another's.")));
+				 errmsg("transaction has no effect because most nodes cannot apply it"),
+				 errhint("Compare this node's functions, libraries and node-local objects with those of the other nodes.")));
 	notify_in_turn();
 	tx.awaited = commit_action_run();
 	STOP_EVENT("in-turn");
@@ -1046,9 +1045,9 @@ commit_done(void)
 		/* Group 1's part shows when all others do: nodes apply them in one local transaction. */
 		if ((tx.schema_change || tx.awaited) && nodedb_schema_wait > 0 && !wait_shown(1, tx.index, nodedb_schema_wait))
 			ereport(NOTICE,
-					(errmsg("the %s is committed, but not all nodes show it yet", tx.awaited ? "transaction" : "schema change"),
-					 errdetail("They apply it as soon as they can. See nodedb.nodes."),
-					 errhint("nodedb.schema_wait says how long to wait for them.")));
+					(errmsg("the %s is committed, but is not yet visible on all nodes", tx.awaited ? "transaction" : "schema change"),
+					 errdetail("The remaining nodes will apply it as soon as they can. See nodedb.nodes."),
+					 errhint("To wait longer for them, increase nodedb.schema_wait.")));
 	}
 	if (commit_locks != NULL)
 		commit_locks->committed();

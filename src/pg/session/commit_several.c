@@ -122,7 +122,7 @@ static void
 check_parts(TxnPart **parts, uint32 *n)
 {
 	if (*n > ENTRY_GROUPS_MAX)
-		raise_too_large(psprintf("It has parts in %u data groups; the limit is %u.", *n, ENTRY_GROUPS_MAX));
+		raise_too_large(psprintf("The transaction uses %u data groups, but the limit is %u.", *n, ENTRY_GROUPS_MAX));
 	if (key_bytes(*parts, *n) > REQUEST_KEYS_MAX)
 	{
 		writeset_escalate();
@@ -130,7 +130,7 @@ check_parts(TxnPart **parts, uint32 *n)
 		*parts = parts_make(n);
 	}
 	if (key_bytes(*parts, *n) > REQUEST_KEYS_MAX)
-		raise_too_large("It locks too many tables.");
+		raise_too_large("The transaction locks too many tables.");
 }
 
 /* Whose share of the sequencer's inbox it takes: the same number on every node. */

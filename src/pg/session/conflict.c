@@ -32,10 +32,10 @@
 #include "utils/snapmgr.h"
 
 #define KICKED_MESSAGE "could not serialize access due to a conflicting transaction replicated from another node"
-#define KICKED_DETAIL "It changed table \"%s\", where a lock of this transaction was in its way."
+#define KICKED_DETAIL "The replicated transaction changed table \"%s\" and was blocked by a lock that this transaction held."
 #define UNLOCKED_MESSAGE "this session has lost its advisory locks"
-#define UNLOCKED_DETAIL "Its node was out of reach of the others, who have gone on without it. Nothing was committed since."
-#define UNLOCKED_HINT "Connect again, take the lock again, and run the transaction again."
+#define UNLOCKED_DETAIL "This node lost contact with the other nodes, and they released its locks. The session has committed nothing since then."
+#define UNLOCKED_HINT "Reconnect, acquire the locks again, and retry the transaction."
 #define VERSIONS_MAX 8			/* of one row, changed again and again by this transaction */
 
 /* What a key of this transaction stands for, in words: they fit behind "changed or locked ... first". */
@@ -237,16 +237,16 @@ static void
 detail_reserved(const Verdict *v, NdGroupId group, const Subject *subject)
 {
 	errdetail("Entry " UINT64_FORMAT " of group %u, from node \"%s\", has reserved %s until its transaction ends.", v->by_index, group,
-			  v->by_txn.node != 0 ? node_name(v->by_txn.node) : "?", subject->text != NULL ? subject->text : "what this transaction changed or locked");
+			  v->by_txn.node != 0 ? node_name(v->by_txn.node) : "?", subject->text != NULL ? subject->text : "an object that this transaction changed or locked");
 }
 
 static void
 detail_elsewhere(NdGroupId group)
 {
 	if (group == 0)
-		errdetail("One of its groups voted against it, or did not vote in time.");
+		errdetail("One of its data groups rejected the transaction or did not vote in time.");
 	else
-		errdetail("Group %u voted against it, or did not vote in time.", group);
+		errdetail("Group %u rejected the transaction or did not vote in time.", group);
 }
 
 void
@@ -278,7 +278,7 @@ conflict_raise_refused(const Verdict *v, NdGroupId group)
 		case VERDICT_ABORT_RESERVED:
 			ereport(ERROR,
 					(errcode(code),
-					 errmsg("could not serialize access due to a reservation of another transaction"),
+					 errmsg("could not serialize access due to a reservation held by another transaction"),
 					 detail_reserved(&verdict, group, &subject),
 					 err_subject(&subject),
 					 errhint("%s", conflict_hint())));
@@ -287,7 +287,7 @@ conflict_raise_refused(const Verdict *v, NdGroupId group)
 			ereport(ERROR,
 					(errcode(code),
 					 errmsg("could not serialize access because this node lags too far behind"),
-					 errdetail("The transaction was based on a state that is older than what is remembered for conflict detection."),
+					 errdetail("The transaction read a state that is older than the history kept for conflict detection."),
 					 errhint("%s", conflict_hint())));
 			break;
 		case VERDICT_ABORT_ELSEWHERE:
@@ -295,20 +295,20 @@ conflict_raise_refused(const Verdict *v, NdGroupId group)
 					(errcode(code),
 					 errmsg("could not serialize access because not all data groups agreed to the transaction"),
 					 detail_elsewhere(group),
-					 errhint("%s If it happens again, a data group may be without a leader: see nodedb.groups.", conflict_hint())));
+					 errhint("%s If the error persists, check nodedb.groups for a data group without a leader.", conflict_hint())));
 			break;
 		case VERDICT_ABORT_CANCELLED:
 			ereport(ERROR,
 					(errcode(code),
-					 errmsg("could not serialize access because the transaction was ended by another node"),
-					 errdetail("Its reservation and a schema change's waited for each other, or its outcome was asked for before it had one."),
+					 errmsg("could not serialize access because the transaction was aborted by another node"),
+					 errdetail("Its reservation deadlocked with that of a schema change, or its status was requested before its outcome was decided."),
 					 errhint("%s", conflict_hint())));
 			break;
 		case VERDICT_ABORT_FENCED:
 			ereport(ERROR,
 					(errcode(code),
-					 errmsg("could not commit because a newer start of this node has taken over"),
-					 errhint("Is there a copy of this server's data directory running? Retry the transaction there.")));
+					 errmsg("could not commit because a newer instance of this node has taken over"),
+					 errhint("Check whether another server is running on a copy of this data directory, and retry the transaction there.")));
 			break;
 		case VERDICT_ABORT_UNLOCKED:
 			/* It would go on as if it had the lock. */
@@ -321,7 +321,7 @@ conflict_raise_refused(const Verdict *v, NdGroupId group)
 		default:
 			ereport(ERROR,
 					(errcode(code),
-					 errmsg("could not commit: the log refused the transaction (verdict %d)", (int) verdict.kind),
+					 errmsg("could not commit because the replicated log rejected the transaction (reason code %d)", (int) verdict.kind),
 					 errhint("%s", conflict_hint())));
 	}
 	pg_unreachable();

@@ -68,16 +68,14 @@ static void reserve_part(TxnPart *part)
 	while (part->n_keys > 0 && !session_reserve(part->group, part->keys, part->n_keys, true))
 	{
 		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-				 errmsg("could not reserve within %d ms what the transaction has changed",
-						nodedb_commit_timeout),
-				 errdetail("It has written to a foreign table, too, which is committed only when "
-						   "no other "
-						   "node can make this transaction fail."),
-				 errhint(
-					 "Retry the transaction: it had no effect, on the foreign server neither.")));
+			ereport(ERROR,
+					(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					 errmsg("could not reserve the transaction's changes within %d ms",
+							nodedb_commit_timeout),
+					 errdetail("The transaction also wrote to a foreign table, which can be "
+							   "committed only after conflicts with other nodes are ruled out."),
+					 errhint("Retry the transaction. It had no effect on the cluster or on the "
+							 "foreign server.")));
 		pg_usleep((long) (PAUSE_MS * 1000 * (0.5 + pg_prng_double(&pg_global_prng_state))));
 		CHECK_FOR_INTERRUPTS();
 	}
@@ -95,15 +93,12 @@ static void reserve_all(void)
 	for (uint32 i = 0; i < n; i++)
 	{
 		if (parts[i].n_reads > 0)
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("a SERIALIZABLE transaction cannot write to distributed tables and to "
-						"foreign tables"),
-				 errdetail(
-					 "The foreign server would have to commit before it is known whether what the "
-					 "transaction read has changed."),
-				 errhint("Use REPEATABLE READ, or two transactions.")));
+			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+							errmsg("a SERIALIZABLE transaction cannot write to both replicated "
+								   "tables and foreign tables"),
+							errdetail("The foreign server would have to commit before the "
+									  "transaction's reads are checked for conflicts."),
+							errhint("Use REPEATABLE READ, or two transactions.")));
 		n_keys += parts[i].n_keys;
 	}
 	for (uint32 i = 0; i < n; i++)

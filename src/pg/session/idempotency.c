@@ -40,8 +40,8 @@ raise_committed(void)
 	ereport(ERROR,
 			(errcode(ERRCODE_NODEDB_ALREADY_COMMITTED),
 			 errmsg("a transaction with idempotency key \"%s\" is already committed", nodedb_idempotency_key),
-			 errdetail("It is transaction %s, begun at %s.", id, when),
-			 errhint("Its effects are there: do not run it again.")));
+			 errdetail("The key belongs to transaction %s, which began at %s.", id, when),
+			 errhint("Do not retry the transaction, because it has already taken effect.")));
 }
 
 static void
@@ -64,7 +64,7 @@ insert_key(void *arg)
 	if (SPI_processed == 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-				 errmsg("could not claim idempotency key \"%s\": a concurrent transaction has it", nodedb_idempotency_key),
+				 errmsg("could not claim idempotency key \"%s\" because a concurrent transaction holds it", nodedb_idempotency_key),
 				 errhint("Retry the transaction.")));
 	/* Our own, claimed before a subtransaction that was rolled back meanwhile. */
 	if (strcmp(SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1), id) != 0)

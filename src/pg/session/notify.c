@@ -53,10 +53,10 @@ static void check_queue(void)
 {
 	if (DatumGetFloat8(DirectFunctionCall1(pg_notification_queue_usage, (Datum) 0)) >
 		NOTIFICATIONS_QUEUE_FULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-				 errmsg("too many notifications in the NOTIFY queue"),
-				 errhint("A session that listens stays in a transaction: see pg_stat_activity.")));
+		ereport(ERROR, (errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+						errmsg("too many notifications in the NOTIFY queue"),
+						errhint("Check pg_stat_activity for a listening session that has a "
+								"long-running transaction.")));
 }
 
 static bool sends = false; /* the transaction that is about to commit in its turn */

@@ -88,7 +88,7 @@ raise_later(const char *why)
 	ereport(ERROR,
 			(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 			 errmsg("%s within %d ms", why, nodedb_commit_timeout),
-			 errhint("Ask again later: nothing is decided by that.")));
+			 errhint("Try again later. This error does not mean that the transaction committed or aborted.")));
 }
 
 static Outcome
@@ -101,11 +101,11 @@ ask_group(TxnId id, NdGroupId group, uint64 base)
 	for (;;)
 	{
 		if (!commit_ask_outcome(id, group, base, &v))
-			raise_later("could not ask a majority of the cluster's nodes");
+			raise_later("could not reach a majority of the cluster's nodes");
 		if (v.by_index == 0 || v.first != VERDICT_PREPARED)
 			break;
 		if (GetCurrentTimestamp() >= end)
-			raise_later("the transaction's data groups did not come to a decision");
+			raise_later("the transaction's data groups did not reach a decision");
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, wait_ms, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
@@ -144,7 +144,7 @@ nodedb_transaction_status(PG_FUNCTION_ARGS)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("invalid transaction id: \"%s\"", given),
-				 errhint("Use what nodedb.transaction_id() or the hint of an error gave.")));
+				 errhint("Use an ID returned by nodedb.transaction_id() or shown in the hint of an error.")));
 	id = (TxnId) {.node = (NdNodeId) numbers[0], .incarnation = (uint32) numbers[1], .counter = numbers[2]};
 	if (runs_here(id))
 		PG_RETURN_TEXT_P(cstring_to_text("in progress"));

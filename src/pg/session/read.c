@@ -324,9 +324,9 @@ raise_old_snapshot(void)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-			 errmsg("could not serialize access: the snapshot is older than nodedb.read_consistency allows"),
-			 errdetail("Something was read under it before this statement, so it cannot be taken anew."),
-			 errhint("Retry the transaction, and read a distributed table in its first statement.")));
+			 errmsg("could not serialize access because the snapshot is older than nodedb.read_consistency allows"),
+			 errdetail("The snapshot cannot be replaced because it was already used before this statement."),
+			 errhint("Retry the transaction, and read a replicated table in its first statement.")));
 }
 
 static bool

@@ -187,8 +187,9 @@ void read_change_failed(void)
 	LWLockReleaseAll(); /* as the rollback begins: others must not wait for us meanwhile */
 	read_confirm(early.group, NULL);
 	if (read_index_leads(early.group, &commit) != early.term)
-		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-						errmsg("could not serialize access: another node leads the data by now"),
-						errdetail("The statement failed on a row that may have changed since."),
-						errhint("Retry the transaction.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not serialize access because the data group's leader has changed"),
+				 errdetail("The statement failed on a row that may be out of date."),
+				 errhint("Retry the transaction.")));
 }

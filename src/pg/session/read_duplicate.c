@@ -80,6 +80,7 @@ void read_duplicate_confirm(NdGroupId group)
 		ereport(ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 				 errmsg("could not serialize access due to a concurrent delete on another node"),
-				 errdetail("This node still had the row that another one had deleted or changed."),
+				 errdetail(
+					 "This node still had a row that another node had already deleted or changed."),
 				 errhint("Retry the transaction.")));
 }

@@ -73,7 +73,7 @@ read_fence(bool lets_go)
 			ereport(ERROR,
 					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 					 errmsg("this node has not caught up with the cluster within %d ms", nodedb_commit_timeout),
-					 errhint("Wait, or use another node: nodedb.groups shows how far this one is.")));
+					 errhint("Wait, or use another node. The view nodedb.groups shows this node's progress.")));
 		CHECK_FOR_INTERRUPTS();
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, READ_POLL_MS, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);

@@ -73,7 +73,7 @@ raise_malformed(const char *token)
 	ereport(ERROR,
 			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 			 errmsg("invalid session token: \"%s\"", token),
-			 errhint("Use what nodedb.session_token() returned.")));
+			 errhint("Use a token returned by nodedb.session_token().")));
 }
 
 static uint64
@@ -106,7 +106,7 @@ nodedb_use_session_token(PG_FUNCTION_ARGS)
 	n = nodedb_shared->max_groups;	/* it may name groups that this node will hear of */
 	indexes = palloc0(sizeof(uint64) * n);
 	if (number(&at, '/', token) != nodedb_shared->cluster_id)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("the session token is of another cluster")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("the session token belongs to another cluster")));
 	while (*at != '\0')
 	{
 		uint64		group = number(&at, ':', token);

@@ -191,7 +191,7 @@ read_raise_in_the_way(void)
 	ereport(ERROR,
 			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 			 errmsg("could not serialize access due to a concurrent change replicated from another node"),
-			 errdetail("The statement waited for changes of another node, which wait for a lock of this transaction."),
+			 errdetail("The statement was waiting for changes from another node, which are blocked by a lock that this transaction holds."),
 			 errhint("Retry the transaction.")));
 }
 
@@ -218,7 +218,7 @@ raise_no_majority(void)
 			(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 			 errmsg("could not confirm within %d ms that this node's data is up to date", timeout_ms),
 			 nodedb_read_consistency == READ_BOUNDED
-			 ? errdetail("It may be older than nodedb.max_staleness (%d ms), and no majority of the cluster's nodes has answered.", nodedb_max_staleness)
+			 ? errdetail("The data may be older than nodedb.max_staleness (%d ms), and no majority of the cluster's nodes has answered.", nodedb_max_staleness)
 			 : errdetail("No majority of the cluster's nodes has answered."),
 			 errhint("Wait, use another node, or set nodedb.read_consistency to \"local\" to read an older state.")));
 }
@@ -307,7 +307,7 @@ wait_applied(NdGroupId group, TimestampTz end)
 			ereport(ERROR,
 					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 					 errmsg("this node has not caught up with the cluster within %d ms", timeout_ms),
-					 errdetail("Group %u is applied up to entry " UINT64_FORMAT ", entry " UINT64_FORMAT " is wanted.",
+					 errdetail("Group %u is applied up to entry " UINT64_FORMAT ", but entry " UINT64_FORMAT " is required.",
 							   group, nodedb_watermark(group), target[group]),
 					 errhint("Wait, use another node, or set nodedb.read_consistency to \"local\" to read an older state.")));
 		}

@@ -78,7 +78,7 @@ session_check_node(void)
 	if (nodedb_shared == NULL || !session_in_replicated_database() || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this is not the replicated database of a cluster's node")));
+				 errmsg("this is not the replicated database of a cluster")));
 }
 
 bool
@@ -159,8 +159,8 @@ check_member(void)
 	if (!session_in_replicated_database())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("distributed tables exist only in the replicated database \"%s\"", nodedb_database),
-				 errhint("Connect to that database, or use the access method heap.")));
+				 errmsg("replicated tables can be used only in the replicated database \"%s\"", nodedb_database),
+				 errhint("Connect to that database, or use access method heap.")));
 	state = (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
 	if (state == MEMBER_RUNNING)
 		return;
@@ -168,7 +168,7 @@ check_member(void)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this server is not a node of a cluster yet"),
-				 errhint("Call nodedb.init_cluster() on the first node, nodedb.join_cluster() on the others. A restored backup begins a new cluster by nodedb.adopt_cluster().")));
+				 errhint("Call nodedb.init_cluster() on the first node and nodedb.join_cluster() on the others. To create a new cluster from a restored backup, call nodedb.adopt_cluster().")));
 	if (state == MEMBER_STARTING)
 		ereport(ERROR,
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
@@ -177,7 +177,7 @@ check_member(void)
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("this node has stopped applying the replicated log"),
-			 errhint("See nodedb.status(); use another node meanwhile.")));
+			 errhint("Check nodedb.status(), and use another node in the meantime.")));
 }
 
 void
@@ -406,13 +406,13 @@ xact_callback(XactEvent event, void *arg)
 			if (touched || writeset_has_ops())
 				ereport(ERROR,
 						(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						 errmsg("PREPARE TRANSACTION is not supported for transactions that used distributed tables"),
-						 errhint("Use COMMIT: a commit is atomic over all nodes.")));
+						 errmsg("PREPARE TRANSACTION is not supported for transactions that used replicated tables"),
+						 errhint("Use COMMIT, which is atomic across all nodes.")));
 			if (commit_locks != NULL && commit_locks->of_transaction())
 				ereport(ERROR,
 						(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						 errmsg("PREPARE TRANSACTION is not supported for transactions that hold advisory locks of the cluster"),
-						 errhint("Use COMMIT, or locks of this node alone: SET nodedb.advisory_locks = local.")));
+						 errmsg("PREPARE TRANSACTION is not supported for transactions that hold cluster-wide advisory locks"),
+						 errhint("Use COMMIT, or use node-local locks with SET nodedb.advisory_locks = local.")));
 			break;
 		case XACT_EVENT_COMMIT:
 			commit_done();

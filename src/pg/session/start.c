@@ -105,7 +105,7 @@ progress(void)
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_STARTING)
 	{
 		LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-		text = psprintf("It is %s.", nodedb_shared->state_text[0] ? nodedb_shared->state_text : "waiting for its raft worker");
+		text = psprintf("The node's state is: %s.", nodedb_shared->state_text[0] ? nodedb_shared->state_text : "waiting for its raft worker");
 		LWLockRelease(nodedb_shared->status_lock);
 		return text;
 	}
@@ -118,7 +118,7 @@ progress(void)
 		wanted = nodedb_groups[g].start_index;
 		SpinLockRelease(&nodedb_shared->read_lock);
 		if (applied < wanted)
-			return psprintf("Group %u is applied up to entry " UINT64_FORMAT ", entry " UINT64_FORMAT " is wanted.", g, applied, wanted);
+			return psprintf("Group %u is applied up to entry " UINT64_FORMAT ", but entry " UINT64_FORMAT " is required.", g, applied, wanted);
 	}
 	return "No majority of the cluster's nodes has answered.";
 }
@@ -157,8 +157,8 @@ refuse_if_drained(void)
 	if (pg_atomic_read_u32(&nodedb_health->drained))
 		ereport(FATAL,
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-				 errmsg("this node is drained: an administrator lets its clients go to other nodes"),
-				 errhint("Use another node, or connect with the option -c nodedb.read_consistency=local. SELECT nodedb.resume_node(%u), on any node, lets this one work again.",
+				 errmsg("this node is drained and does not accept new clients"),
+				 errhint("Use another node, or connect with the option -c nodedb.read_consistency=local. To return this node to service, run SELECT nodedb.resume_node(%u) on any node.",
 						 nodedb_shared->self)));
 }
 

@@ -111,12 +111,13 @@ static void note(void *arg)
 			" DO UPDATE SET lsn = excluded.lsn WHERE p.lsn < excluded.lsn",
 			4, types, values, SPI_OK_INSERT);
 	if (SPI_processed == 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-				 errmsg("the publisher's transaction that ends at %X/%X is committed already",
-						LSN_FORMAT_ARGS(*place)),
-				 errdetail("An earlier worker of the subscription has brought it."),
-				 errhint("Nothing has to be done: the next worker begins behind it.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+			 errmsg("the publisher's transaction that ends at %X/%X is already committed",
+					LSN_FORMAT_ARGS(*place)),
+			 errdetail("An earlier worker of the subscription applied it."),
+			 errhint("No action is needed. The next worker will start after this transaction.")));
 }
 
 /* There is no statement around it that would have one. */

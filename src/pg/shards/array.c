@@ -50,7 +50,7 @@ static AttrNumber column_typed(Oid relid, const char *name)
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_COLUMN),
 				 errmsg("column \"%s\" of table \"%s\" does not exist", name, get_rel_name(relid)),
-				 errhint("The dimensions of an array are columns of its table.")));
+				 errhint("The dimensions of an array must be columns of its table.")));
 	return column;
 }
 
@@ -63,13 +63,14 @@ static Dimension dimension_typed(Oid relid, const char *name, const char *extent
 	if (d.tiled)
 		d.extent = tile_extent_typed(type, extent);
 	else if (strcmp(extent, "1") != 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("a tile cannot extend over \"%s\" of a dimension of type %s", extent,
-						format_type_be(type)),
-				 errdetail("Tiles span numbers, dates and points of time."),
-				 errhint("Give 1 for column \"%s\": each of its values has tiles of its own.",
-						 get_attname(relid, d.column, false))));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("invalid tile extent \"%s\" for a dimension of type %s", extent,
+					format_type_be(type)),
+			 errdetail("A tile can span a range only of numbers, dates or timestamps."),
+			 errhint("Specify 1 for column \"%s\", so that each of its values has its own tiles.",
+					 get_attname(relid, d.column, false))));
 	return d;
 }
 
@@ -85,12 +86,13 @@ static char *key_typed(Oid relid, char **names, int n, char **extents)
 		for (int j = 0; j < i; j++)
 			if (d.at[j].column == d.at[i].column)
 				ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-								errmsg("dimension \"%s\" is named twice", names[i])));
+								errmsg("dimension \"%s\" is specified more than once", names[i])));
 	}
 	if (!dimensions_have_tiles(&d))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("an array needs a dimension of numbers, dates or points of time"),
-						errhint("Use nodedb.create_distributed_table() for other tables.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("an array needs at least one dimension of numbers, dates or timestamps"),
+				 errhint("Use nodedb.create_distributed_table() for other tables.")));
 	rel = table_open(relid, AccessShareLock);
 	key = dimensions_text(&d, RelationGetDescr(rel));
 	table_close(rel, NoLock);
@@ -113,7 +115,7 @@ static void ask_create(void *arg)
 		ddl_shards_check_count(PG_GETARG_INT32(3));
 	if (n < 1 || n > DIMENSIONS_MAX)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("an array has between 1 and %d dimensions", DIMENSIONS_MAX)));
+						errmsg("an array must have between 1 and %d dimensions", DIMENSIONS_MAX)));
 	if (n != n_extents)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("a tile needs one extent for each dimension"),
@@ -123,7 +125,7 @@ static void ask_create(void *arg)
 	ddl_shards_check(p);
 	if (!dimensions_have_tiles(&p->key))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("a column is named like the array's key: %s", p->column)));
+						errmsg("a column has the same name as the array's key: %s", p->column)));
 }
 
 Datum nodedb_create_array(PG_FUNCTION_ARGS)
@@ -149,10 +151,12 @@ static void ask_compact(void *arg)
 		p->groups[i] = placement_group(shards[i]);
 	ddl_shards_check(p);
 	if (!dimensions_have_tiles(&p->key))
-		ereport(ERROR,
-				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("table \"%s\" is not an array", get_rel_name(p->relid)),
-				 errhint("nodedb.create_array() makes it one, and puts its rows in order.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_WRONG_OBJECT_TYPE),
+			 errmsg("table \"%s\" is not an array", get_rel_name(p->relid)),
+			 errhint(
+				 "Use nodedb.create_array() to convert the table to an array and sort its rows.")));
 }
 
 Datum nodedb_compact_array(PG_FUNCTION_ARGS)

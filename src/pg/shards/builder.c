@@ -164,7 +164,7 @@ drop_leftovers(void)
 	PopActiveSnapshot();
 	CommitTransactionCommand();
 	if (shards > 0 || files > 0)
-		ereport(LOG, (errmsg("nodedb: %d prepared shards that nobody has taken and %d files that a crash has left were dropped", shards, files)));
+		ereport(LOG, (errmsg("nodedb: dropped %d unused prepared shards and %d files left by a crash", shards, files)));
 }
 
 /* ---- the switch ---- */
@@ -223,7 +223,7 @@ hand_over(ShardsCopy *c)
 		if (!switcher_is_there(&xid))
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("the schema change that was to take the prepared shards has failed")));
+					 errmsg("the schema change that was to use the prepared shards failed")));
 		sleep_ms(TransactionIdIsValid(xid) ? 0 : POLL_MS);
 	} while (!TransactionIdIsValid(xid));
 	ddl_shards_copy_check(c);
@@ -246,7 +246,7 @@ check_wanted(void)
 {
 	CHECK_FOR_INTERRUPTS();
 	if (is_unwanted())
-		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("the shards are not wanted any more")));
+		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("the prepared shards are no longer needed")));
 }
 
 static void

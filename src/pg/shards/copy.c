@@ -230,7 +230,7 @@ open_source(ShardsCopy *c, Source *s, Oid relid)
 	if (s->rel->rd_rel->relkind != RELKIND_RELATION || !nodedb_is_distributed(s->rel))
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("\"%s\" is not a distributed table", RelationGetRelationName(s->rel))));
+				 errmsg("\"%s\" is not a replicated table", RelationGetRelationName(s->rel))));
 	s->file = s->rel->rd_locator;
 	s->columns = pg_attrmap_by_name(RelationGetDescr(s->rel), c->desc);
 	s->cap = Max(RelationGetNumberOfBlocks(s->rel), 64);
@@ -265,8 +265,8 @@ ddl_shards_copy_begin(const ShardsJob *job)
 	if (OldSnapshotThresholdActive())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("no table can be copied beside its writers with old_snapshot_threshold"),
-				 errhint("In a transaction block it is copied under its lock.")));
+				 errmsg("cannot shard a table online while old_snapshot_threshold is enabled"),
+				 errhint("Run the command in a transaction block, which locks the table during the copy.")));
 	c->row_cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb row of a shard", ALLOCSET_DEFAULT_SIZES);
 	c->strategy = GetAccessStrategy(BAS_BULKREAD);
 	table = table_openrv(makeRangeVar(pstrdup(job->schema), pstrdup(job->table), -1), AccessShareLock);
@@ -762,7 +762,7 @@ ddl_shards_copy_give_way(ShardsCopy *c)
 	MemoryContextSwitchTo(caller);
 	MemoryContextReset(c->row_cx);
 	if (blocks)
-		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("somebody waits for a lock on a table that is being distributed")));
+		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("another process is waiting for a lock on the table that is being sharded")));
 }
 
 void
@@ -783,7 +783,7 @@ ddl_shards_copy_check(ShardsCopy *c)
 		if (!RelFileLocatorEquals(c->sources[i].rel->rd_locator, c->sources[i].file))
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("table \"%s\" has got another file while it was copied", RelationGetRelationName(c->sources[i].rel))));
+					 errmsg("table \"%s\" was rewritten or truncated while it was being copied", RelationGetRelationName(c->sources[i].rel))));
 }
 
 /* The transaction is about to be committed: it holds all locks that are left. */

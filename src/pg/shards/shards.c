@@ -129,8 +129,8 @@ ddl_shards_required(Oid relid, int *n, char **key)
 	if (shards == NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("table \"%s\" is not distributed over shards", get_rel_name(relid)),
-				 errdetail("Shards are partitions by the hash of columns, of one modulus, that are distributed tables."),
+				 errmsg("table \"%s\" is not sharded", get_rel_name(relid)),
+				 errdetail("A sharded table is partitioned by hash, and its partitions are replicated tables with the same modulus."),
 				 errhint("See nodedb.shards and nodedb.create_distributed_table().")));
 	return shards;
 }
@@ -142,7 +142,7 @@ refuse(Oid relid, const char *detail, const char *hint)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("table \"%s\" cannot be distributed over shards", get_rel_name(relid)),
+			 errmsg("cannot shard table \"%s\"", get_rel_name(relid)),
 			 errdetail_internal("%s", detail),
 			 hint == NULL ? 0 : errhint("%s", hint)));
 }
@@ -159,14 +159,14 @@ check_relation(const Sharding *p)
 	if ((form.relkind != RELKIND_RELATION && form.relkind != RELKIND_PARTITIONED_TABLE) || ddl_relation_scope(p->relid) != DDL_CLUSTER)
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("\"%s\" is not a table of the access method nodedb", NameStr(form.relname)),
-				 errhint("Make a new one with CREATE TABLE ... USING nodedb AS TABLE ...")));
+				 errmsg("\"%s\" is not a table that uses access method nodedb", NameStr(form.relname)),
+				 errhint("Create a new table with CREATE TABLE ... USING nodedb AS TABLE ...")));
 	if (form.relnamespace == nodedb_schema_oid() || OidIsValid(getExtensionOfObject(RelationRelationId, p->relid)))
-		refuse(p->relid, "It belongs to an extension.", NULL);
+		refuse(p->relid, "The table belongs to an extension.", NULL);
 	if (form.relispartition)
-		refuse(p->relid, "It is a partition itself.", "Distribute the table that it is a partition of, or detach it.");
+		refuse(p->relid, "The table is a partition.", "Shard its parent table, or detach the partition.");
 	if (form.relkind == RELKIND_RELATION && (has_superclass(p->relid) || has_subclass(p->relid)))
-		refuse(p->relid, "Tables inherit from it, or it inherits from one.", "Partitions take the place of inheritance.");
+		refuse(p->relid, "The table has inheritance parents or children.", "Remove the inheritance first, because shards are partitions.");
 }
 
 static void
@@ -177,14 +177,14 @@ check_column(const Sharding *p, const Dimension *d)
 
 	ReleaseSysCache(tuple);
 	if (att.attgenerated != '\0')
-		refuse(p->relid, psprintf("Column \"%s\" is a generated one.", NameStr(att.attname)), NULL);
+		refuse(p->relid, psprintf("Column \"%s\" is a generated column.", NameStr(att.attname)), NULL);
 	if (d->tiled)
 		return;
 	if (!OidIsValid(GetDefaultOpClass(att.atttypid, HASH_AM_OID)))
-		refuse(p->relid, psprintf("Type %s of column \"%s\" has no hash.", format_type_be(att.atttypid), NameStr(att.attname)), NULL);
+		refuse(p->relid, psprintf("Type %s of column \"%s\" has no hash function.", format_type_be(att.atttypid), NameStr(att.attname)), NULL);
 	if (value_holds_oids(getBaseType(att.atttypid)))
-		refuse(p->relid, psprintf("The hash of a value of type %s, of column \"%s\", differs from node to node.", format_type_be(att.atttypid), NameStr(att.attname)),
-			   "Use a column of another type, for instance text.");
+		refuse(p->relid, psprintf("The hash of type %s, used by column \"%s\", differs from node to node.", format_type_be(att.atttypid), NameStr(att.attname)),
+			   "Use a column of another type, such as text.");
 	if (OidIsValid(att.attcollation) && !get_collation_isdeterministic(att.attcollation))
 		refuse(p->relid, psprintf("The collation of column \"%s\" is not deterministic.", NameStr(att.attname)), NULL);
 }
@@ -229,11 +229,11 @@ check_indexes(const Sharding *p)
 			refuse(p->relid, psprintf("Constraint \"%s\" is an exclusion constraint.", name), NULL);
 		for (int i = 0; index->indisunique && i < p->key.n; i++)
 			if (!index_has_column(index, p->key.at[i].column))
-				refuse(p->relid, psprintf("Unique index \"%s\" does not contain column \"%s\": it could not be unique over all shards.", name,
+				refuse(p->relid, psprintf("Unique index \"%s\" does not contain column \"%s\", so it could not enforce uniqueness across shards.", name,
 										  get_attname(p->relid, p->key.at[i].column, false)),
-					   "Distribute by columns that are in every primary key and unique index, or make them a part of these.");
+					   "Shard by columns that are part of the primary key and of every unique index, or add the columns to those indexes.");
 		if (!index->indisvalid)
-			refuse(p->relid, psprintf("Index \"%s\" is not valid.", name), "Drop it, or build it anew.");
+			refuse(p->relid, psprintf("Index \"%s\" is not valid.", name), "Drop or rebuild the index.");
 		ReleaseSysCache(tuple);
 	}
 	table_close(rel, NoLock);
@@ -254,9 +254,9 @@ check_constraints(const Sharding *p)
 		Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(tuple);
 
 		if (form->contype == CONSTRAINT_CHECK && form->connoinherit)
-			refuse(p->relid, psprintf("Constraint \"%s\" is one with NO INHERIT.", NameStr(form->conname)), "Drop it and add it again without NO INHERIT.");
+			refuse(p->relid, psprintf("Constraint \"%s\" is marked NO INHERIT.", NameStr(form->conname)), "Drop it and add it again without NO INHERIT.");
 		if (form->contype == CONSTRAINT_FOREIGN && !form->convalidated)
-			refuse(p->relid, psprintf("Foreign key \"%s\" is not valid.", NameStr(form->conname)), "Run ALTER TABLE ... VALIDATE CONSTRAINT before.");
+			refuse(p->relid, psprintf("Foreign key \"%s\" is not valid.", NameStr(form->conname)), "Run ALTER TABLE ... VALIDATE CONSTRAINT first.");
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
@@ -659,7 +659,7 @@ shard(text *table, char *column, ArrayType *groups)
 	if (!apply_active && !ddl_is_running())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("shards exist only in the replicated database of a cluster's node, and are changed on all nodes")));
+				 errmsg("shards can be changed only in the replicated database of a cluster, and only on all nodes at once")));
 	ddl_shards_check(&p);
 	rel = table_open(p.relid, NoLock);
 	CheckTableNotInUse(rel, "nodedb.shard_table()");
@@ -678,8 +678,8 @@ shard(text *table, char *column, ArrayType *groups)
 	if (damaged)
 		damage_inherit(find_all_inheritors(p.relid, NoLock, NULL));
 	ereport(LOG,
-			(errmsg("nodedb: table \"%s\" has %s, %ld ms after it was locked", get_rel_name(p.relid),
-					prepared ? "taken the files that were prepared" : "been copied under its lock", TimestampDifferenceMilliseconds(locked, GetCurrentTimestamp())),
+			(errmsg("nodedb: table \"%s\" %s, %ld ms after it was locked", get_rel_name(p.relid),
+					prepared ? "switched to the prepared files" : "was copied under its lock", TimestampDifferenceMilliseconds(locked, GetCurrentTimestamp())),
 			 errhidestmt(true)));
 }
 
@@ -726,12 +726,11 @@ issue(const Sharding *p)
 	if (p->column != NULL && !one_column)
 		ereport(NOTICE,
 				(errmsg("table \"%s\" is distributed over %d shards", get_rel_name(p->relid), p->n_shards),
-				 errhint("Run ANALYZE on it, on every node: autovacuum looks at shards only.")));
+				 errhint("Run ANALYZE on the table on every node, because autovacuum analyzes only the shards.")));
 	else if (p->column != NULL)
 		ereport(NOTICE,
 				(errmsg("table \"%s\" is distributed over %d shards by column \"%s\"", get_rel_name(p->relid), p->n_shards, p->column),
-				 errhint("Run ANALYZE on it, on every node: autovacuum looks at shards only. For joins of colocated tables by this column set enable_partitionwise_join, "
-						 "for GROUP BY of it enable_partitionwise_aggregate.")));
+				 errhint("Run ANALYZE on the table on every node, because autovacuum analyzes only the shards. Set enable_partitionwise_join to join colocated tables on this column, and enable_partitionwise_aggregate to group by it.")));
 }
 
 /* One after another, from the first group on: tables of as many shards, by columns of one type, have equal values in one group. */
@@ -762,12 +761,12 @@ copy_groups(Sharding *p, Oid other, bool given, int n_shards)
 	if (attnum == InvalidAttrNumber)
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("table \"%s\" is distributed by more than the value of one column", get_rel_name(other)),
-				 errhint("Arrays with the same dimensions, tiles and number of shards are colocated: use nodedb.create_array().")));
+				 errmsg("table \"%s\" is not sharded by the value of a single column", get_rel_name(other)),
+				 errhint("Use nodedb.create_array(). Arrays with the same dimensions, tiles and number of shards are colocated.")));
 	if (given && n_shards != p->n_shards)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("table \"%s\" has %d shards, and so has a table that is colocated with it", get_rel_name(other), p->n_shards)));
+				 errmsg("table \"%s\" has %d shards, and a colocated table must have the same number", get_rel_name(other), p->n_shards)));
 	get_atttypetypmodcoll(other, attnum, &type, &typmod, &collation);
 	if (own > 0)
 	{
@@ -777,7 +776,7 @@ copy_groups(Sharding *p, Oid other, bool given, int n_shards)
 		if (getBaseType(own_type) != getBaseType(type) || own_collation != collation)
 			ereport(ERROR,
 					(errcode(ERRCODE_DATATYPE_MISMATCH),
-					 errmsg("table \"%s\" is distributed by a column of type %s, so no column of type %s can be colocated with it", get_rel_name(other),
+					 errmsg("table \"%s\" is sharded by a column of type %s and cannot be colocated with a column of type %s", get_rel_name(other),
 							format_type_be(type), format_type_be(own_type))));
 	}
 	p->groups = palloc(p->n_shards * sizeof(NdGroupId));
@@ -805,8 +804,8 @@ ask_create(void *arg)
 	if (get_rel_relkind(p->relid) == RELKIND_PARTITIONED_TABLE)
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("table \"%s\" is partitioned already", get_rel_name(p->relid)),
-				 errhint("nodedb.place_table() gives its partitions a group, nodedb.change_shard_count() a distributed table another number of shards.")));
+				 errmsg("table \"%s\" is already partitioned", get_rel_name(p->relid)),
+				 errhint("Use nodedb.place_table() to place its partitions in a data group, or nodedb.change_shard_count() to change the number of shards of a sharded table.")));
 	if (!PG_ARGISNULL(2))
 		ddl_shards_check_count(PG_GETARG_INT32(2));
 	if (PG_ARGISNULL(3))

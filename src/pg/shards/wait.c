@@ -150,7 +150,7 @@ sleep_and_look(Wait *w)
 	if (!wanting && !ask(w))
 		return;
 	wait_headway(&w->headway, nodedb_commit_timeout);
-	wait_headway_warn(&w->headway, "It copies the rows when it goes on.");
+	wait_headway_warn(&w->headway, "The node will copy the rows when it resumes.");
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_internal(look, w);
 	PopActiveSnapshot();
@@ -181,14 +181,14 @@ ddl_shards_prepare(Oid relid, const char *column, int n_shards)
 		if (announced && w->rows == 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("the preparation of table \"%s\" was ended by somebody else", w->job.table)));
+					 errmsg("the preparation of table \"%s\" was canceled by another process", w->job.table)));
 		announced = w->rows > 0;
 		if (w->failed != NULL)
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 					 errmsg("table \"%s\" could not be prepared on every node", w->job.table),
 					 errdetail("Node %s", w->failed),
-					 errhint("Nothing has changed. See that node's log, and try again.")));
+					 errhint("Nothing has been changed. Check that node's server log, and try again.")));
 	} while (!announced || w->open > 0);
 	STOP_EVENT("shards-ready");
 }
@@ -320,7 +320,7 @@ start(const ShardsJob *job, BackgroundWorkerHandle **running)
 		fail_job("no background worker is free to prepare shards");
 		ereport(LOG,
 				(errmsg("nodedb: no background worker is free to prepare shards"),
-				 errhint("Raise max_worker_processes.")));
+				 errhint("Increase max_worker_processes.")));
 	}
 }
 

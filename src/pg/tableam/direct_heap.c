@@ -146,10 +146,10 @@ pg_noreturn static void refuse(Relation rel, const char *why)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("C code has changed distributed table \"%s\" past its access method",
+			 errmsg("C code bypassed the table access method to change replicated table \"%s\"",
 					RelationGetRelationName(rel)),
 			 errdetail("%s", why),
-			 errhint("Give each node such tables for itself: see \"Extensions that write in C\" in "
+			 errhint("Make such tables node-local. See \"Extensions that write in C\" in "
 					 "docs/migrating.md.")));
 }
 
@@ -204,9 +204,9 @@ static void capture_table(Oid relid, bool also_above)
 	if (tableam_captures(rel))
 	{
 		if (also_above)
-			refuse(rel, "SQL has changed it in the same transaction.");
+			refuse(rel, "An SQL statement changed the table in the same transaction.");
 		if (RelationGetNumberOfBlocks(rel) > PAGES_MAX)
-			refuse(rel, "It is too large to be searched for the changes.");
+			refuse(rel, "The table is too large to be scanned for the changes.");
 		capture_rows(rel, false);
 		capture_rows(rel, true);
 	}

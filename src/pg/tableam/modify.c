@@ -30,7 +30,7 @@ bool tableam_captures(Relation rel)
 	/* The write set is memory of the leader. PostgreSQL plans no such writes; a function wrongly marked parallel safe could. */
 	if (IsParallelWorker())
 		ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_STATE),
-						errmsg("cannot write to distributed table \"%s\" in a parallel worker", RelationGetRelationName(rel))));
+						errmsg("cannot write to replicated table \"%s\" in a parallel worker", RelationGetRelationName(rel))));
 	damage_check_access(rel);
 	session_before_write(rel);
 	if (unlikely(ddl_rewriting != NIL))
