@@ -143,7 +143,10 @@ class Site:
             connection.close()
         for number, server in self.servers.items():
             server.kill()
-            self.problems += server_log.Watcher().faults([server.log])[:5]
+            watcher = server_log.Watcher()
+            # Some specs provoke XX000, and each step's SQLSTATE is compared with the plain server.
+            watcher.expect(" XX000 client backend ERROR: ")
+            self.problems += watcher.faults([server.log])[:5]
             if os.path.exists(server.log):
                 with open(server.log, errors="replace") as log:
                     self.problems += ["node %d: %s" % (number, line.strip()) for line in log
