@@ -36,7 +36,7 @@ GRANT SELECT ON repairs TO pg_monitor;
 -- If a majority reports the same digest, the node that they were compared with is the odd one.
 CREATE VIEW differing_ranges AS
 	SELECT CASE WHEN 2 * count(*) OVER (PARTITION BY number, digest) >
-					 (SELECT count(*) FROM nodes WHERE role = 'voter')
+					 (SELECT greatest(count(*), 2) FROM nodes WHERE role = 'voter')
 				THEN other_node ELSE node_id END AS node_id,
 		   number, schema, table_name, after, up_to, found_at
 	FROM differences;

@@ -79,6 +79,9 @@ def expect_waiting_member(c: Cluster) -> None:
     equal("the log of node 1 is not in" in str(error), True, str(error))
     with c.connect(1, consistency="local") as session:
         equal(session.value(BALANCE), "100")
+        error = fails("55000", session.execute, "SELECT nodedb.adopt_cluster()")
+        equal("nodedb.restored" in error.hint, True, error.hint)
+        fails(("57P03", "55000"), session.execute, "SELECT lo_create(0)")
         session.execute("SET nodedb.staleness_wait = 100; SET nodedb.commit_timeout = 100")
         for level in ("strong", "bounded", "fenced"):
             session.execute("SET nodedb.read_consistency = " + level)

@@ -9,6 +9,7 @@
 #include "admin/command.h"
 
 #include "internal.h"
+#include "membership.h"
 #include "shared/node_properties.h"
 
 #include "access/xlog.h"
@@ -81,6 +82,14 @@ Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("this database never was a node's of a cluster"),
 						errhint("Call nodedb.init_cluster() to found a cluster.")));
+	/* A member whose log disk is not mounted looks the same, but its cluster is still running. */
+	if (!membership_is_restored())
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot create a new cluster from a server that is not a restored backup"),
+				 errdetail("This server may be a member of a running cluster."),
+				 errhint("If that cluster is lost, create the file \"" NODEDB_RESTORED_FILE
+						 "\" in the data directory and restart the server.")));
 	command_fill_name(c, fcinfo, 0);
 	node_properties_read(c->traits);
 	PG_RETURN_TEXT_P(cstring_to_text(command_wait(c, COMMAND_ADOPT)));

@@ -240,7 +240,8 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 	 */
 	while (!has_joined())
 	{
-		if (copy_is_wanted())
+		/* A refusal can end the copy between two polls. copy_await() reports it. */
+		if (copy_is_wanted() || copy_stopped(NULL, NULL) != COPY_FAILURE_NONE)
 		{
 			copy_await();
 			break;

@@ -251,6 +251,9 @@ bool largeobject_is_shared(void)
 		session_note_local_write();
 		return false;
 	}
+	/* A member that is not running cannot tell what the other nodes have. This raises its error. */
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
+		session_before_utility();
 	if (told == pg_lxid(MyProc))
 		return false;
 	if (all_have_tables())
