@@ -1,15 +1,17 @@
 /*
- * arrays.h: what a tile of an array is: which cells share one (tile.c), which partition key keeps
- * them in one shard (dimensions.c), and in which order their rows are written (order.c, pairs.c).
+ * arrays.h: the tiles of an array. This module determines a cell's tile (tile.c), builds the
+ * partition key that keeps each tile in one shard (dimensions.c), and sorts rows by tile (order.c,
+ * pairs.c).
  *
- * An array is a table whose partition key is made of its dimensions. The key travels, and is shown,
- * as text: the name of a column, whose values are hashed each for itself; or pairs of a column and
- * the extent of a tile along it, {{x,64},{y,64}}.
+ * An array is a table whose partition key consists of its dimensions. The key is replicated and
+ * displayed as text. That text is either a column name, whose values are hashed individually, or
+ * pairs of a column and the tile extent along it, such as {{x,64},{y,64}}.
  *
  * Invariants:
- * 1. Values that are equal have the same tile, so equality of the key is that of the type: primary
- *    keys, ON CONFLICT and pruning work as with any key.
- * 2. A tile follows from the value, the type and the extent alone, on every node and for ever.
+ * 1. Equal values are in the same tile, so the key's equality is the type's equality. Primary keys,
+ *    ON CONFLICT and partition pruning therefore work as with any other key.
+ * 2. The tile depends only on the value, the type and the extent, on every node and in every
+ *    release.
  */
 #ifndef NODEDB_ARRAYS_H
 #define NODEDB_ARRAYS_H
@@ -22,31 +24,34 @@
 #include "utils/partcache.h"
 
 #define DIMENSIONS_MAX 8
-/* A key's text: names have twice as many bytes where they are quoted. */
+/* The maximum length of a key's text. Quoting can double the length of a name. */
 #define DIMENSIONS_TEXT_MAX (DIMENSIONS_MAX * (2 * NAMEDATALEN + 40) + 8)
 
 /* ---- tile.c ---- */
 
-/* How many values a tile has along one dimension. */
+/* The size of a tile along one dimension. */
 typedef struct TileExtent
 {
-	Oid type;	/* of the dimension, without domains */
+	Oid type;	/* the dimension's base type */
 	int64 step; /* numbers, days, or microseconds */
 	double real_step;
 } TileExtent;
 
-/* As people type it: a number, for points of time an interval. ereports what is wrong with it. */
+/*
+ * Parse an extent given by a user: a number, or an interval for a time. Raises an error if the text
+ * is invalid.
+ */
 extern TileExtent tile_extent_typed(Oid type, const char *text);
-/* As nodedb writes it. */
+/* Parse or print an extent in the format that nodedb stores. */
 extern TileExtent tile_extent_read(Oid type, const char *text);
 extern char *tile_extent_text(const TileExtent *e);
 /* Can values of this type have tiles? */
 extern bool tile_has_type(Oid type);
-/* Of a dimension's value, counted from zero. */
+/* Return the number of the tile that contains the value. Tile 0 starts at zero. */
 extern int64 tile_number(const TileExtent *e, Datum value);
-/* Is it the support function of an operator class for tiles, and for which? */
+/* If the function is the hash function of a tile operator class, set *e and return true. */
 extern bool tile_extent_of_function(Oid function, TileExtent *e);
-/* That function, also where no operator class has been made yet. */
+/* Set up that hash function, even if its operator class does not exist yet. */
 extern void tile_hash_function(const TileExtent *e, FmgrInfo *function);
 
 /* ---- dimensions.c ---- */
@@ -54,7 +59,7 @@ extern void tile_hash_function(const TileExtent *e, FmgrInfo *function);
 typedef struct Dimension
 {
 	AttrNumber column;
-	bool tiled; /* false: each value for itself */
+	bool tiled; /* false if each value is hashed individually */
 	TileExtent extent;
 } Dimension;
 
@@ -64,27 +69,27 @@ typedef struct Dimensions
 	Dimension at[DIMENSIONS_MAX];
 } Dimensions;
 
-/* From a key's text, by the names of desc. NULL, or the name of a column that is not there. */
+/* Parse a key's text. Returns NULL, or the name of a column that desc does not have. */
 extern const char *dimensions_read(const char *key, TupleDesc desc, Dimensions *d);
 extern char *dimensions_text(const Dimensions *d, TupleDesc desc);
-/* The key's text of a table that is partitioned by hash; NULL: by something else than columns. */
+/* Return the key's text, or NULL unless the table is hash-partitioned by plain columns. */
 extern char *dimensions_of_partitions(PartitionKey key, TupleDesc desc);
 extern bool dimensions_have_tiles(const Dimensions *d);
-/* By which PostgreSQL spreads the rows (compute_partition_hash_value()). */
+/* Get the functions and collations that compute_partition_hash_value() needs. */
 extern void dimensions_hash(const Dimensions *d, TupleDesc desc, FmgrInfo *hash, Oid *collations);
-/* Commands that make the operator classes which are missing. For superusers. */
+/* Return the commands that create the missing operator classes. They require a superuser. */
 extern List *dimensions_commands(const Dimensions *d);
 extern void dimensions_classes(const Dimensions *d, TupleDesc desc, Oid *classes);
 
 /* ---- order.c ---- */
 
-/* Rows that are given in any order, and taken tile by tile; ordered by their values within one. */
+/* Sorts rows by tile, and within a tile by the values of the dimensions. */
 typedef struct TileOrder TileOrder;
 
 extern TileOrder *tile_order_begin(const Dimensions *d, TupleDesc rows);
-/* place: any number that is to come back with the row. */
+/* `place` is an arbitrary number that tile_order_next() returns with the row. */
 extern void tile_order_put(TileOrder *o, int64 place, const Datum *values, const bool *nulls);
-/* False: that was all. What is returned stays until the next call. */
+/* Returns false after the last row. The results are valid until the next call. */
 extern bool tile_order_next(TileOrder *o, int64 *place, Datum **values, bool **nulls);
 extern void tile_order_end(TileOrder *o);
 

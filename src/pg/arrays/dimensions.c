@@ -1,14 +1,15 @@
 /*
- * dimensions.c: a partition key as text, as columns with extents, as functions that hash them and as
- * PostgreSQL's operator classes.
+ * dimensions.c: converts a partition key between its text, its columns and extents, its hash
+ * functions and its operator classes.
  *
- * The operator class of a type and extent is made by the first array that needs it, inside the schema
- * change that makes the shards, so every node has it from that place of the log on. It is an object of
- * its own in schema nodedb, not a part of the extension: so pg_dump writes it. It stays when its last
- * table is dropped.
+ * The first array that needs a given type and extent creates the operator class. It does so in the
+ * schema change that creates the shards, so every node has the class from that log position on. The
+ * class is in schema nodedb but is not a member of the extension, so that pg_dump dumps it. It
+ * remains after its last table is dropped.
  *
- * The classes have a hash with seed alone, which partitions need. Without the other one PostgreSQL
- * never takes them for hash joins or GROUP BY, where all cells of a tile would fall into one bucket.
+ * The classes have only the extended (seeded) hash function, which partitioning needs. Without the
+ * standard hash function, PostgreSQL never uses them for hash joins or GROUP BY, where all cells of
+ * a tile would fall into one bucket.
  */
 #include "arrays.h"
 

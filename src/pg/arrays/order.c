@@ -1,10 +1,9 @@
 /*
- * order.c: rows in the order of their tiles, by PostgreSQL's sort, in maintenance_work_mem and
- * temporary files.
+ * order.c: sorts rows by tile, using maintenance_work_mem and temporary files.
  *
- * First by the numbers of the tile, the first dimension first; within a tile by the values
- * themselves. A tile's rows are so on neighbouring pages, whatever the order of the tiles: a slice
- * reads the pages of the tiles that it touches.
+ * The sort keys are the tile numbers, starting with the first dimension, and then the values
+ * themselves. The rows of a tile therefore end up on adjacent pages, and a slice reads only the
+ * pages of the tiles that it overlaps.
  */
 #include "arrays.h"
 
@@ -20,11 +19,11 @@ struct TileOrder
 	Dimensions d;
 	Tuplesortstate *sort;
 	bool sorted;
-	TupleTableSlot *in;	 /* place, the tile's number in each dimension, the row */
+	TupleTableSlot *in;	 /* the caller's number, the tile numbers, the row */
 	TupleTableSlot *out; /* the same */
 };
 
-/* What stands before the row. */
+/* The number of columns that precede the row. */
 #define BEFORE(o) (1 + (o)->d.n)
 
 typedef struct Keys
@@ -42,14 +41,14 @@ static void add_key(Keys *k, TupleDesc desc, int column)
 	Oid less = lookup_type_cache(at->atttypid, TYPECACHE_LT_OPR)->lt_opr;
 
 	if (!OidIsValid(less))
-		return; /* it has equality alone: no order is better than another */
+		return; /* the type has no sort order */
 	k->columns[k->n] = (AttrNumber) column;
 	k->operators[k->n] = less;
 	k->collations[k->n] = at->attcollation;
 	k->nulls_first[k->n++] = false;
 }
 
-static TupleDesc with_numbers(const TileOrder *o, TupleDesc rows)
+static TupleDesc make_sort_desc(const TileOrder *o, TupleDesc rows)
 {
 	TupleDesc desc = CreateTemplateTupleDesc(BEFORE(o) + rows->natts);
 
@@ -67,7 +66,7 @@ TileOrder *tile_order_begin(const Dimensions *d, TupleDesc rows)
 	TupleDesc desc;
 
 	o->d = *d;
-	desc = with_numbers(o, rows);
+	desc = make_sort_desc(o, rows);
 	for (int i = 0; i < d->n; i++)
 		add_key(&k, desc, d->at[i].tiled ? 2 + i : BEFORE(o) + d->at[i].column);
 	for (int i = 0; i < d->n; i++)

@@ -1,6 +1,6 @@
 /*
- * pairs.c: pairs of numbers, given in any order and taken by the first of them: where each row of a
- * table has gone when its order has changed. In work_mem and temporary files.
+ * pairs.c: sorts pairs of numbers by their first number, using work_mem and temporary files. A pair
+ * maps a row's old location to its new one after a table was reordered.
  */
 #include "arrays.h"
 

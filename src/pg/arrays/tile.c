@@ -1,12 +1,15 @@
 /*
- * tile.c: which tile a value lies in, and the hash of that: what a partition key is made of
- * (nodedb.create_array()), and what users group by (nodedb.regrid()).
+ * tile.c: computes the tile that contains a value. nodedb.create_array() partitions by the hash of
+ * the tile, and nodedb.regrid() lets users group by it.
  *
- * An operator class has no parameters, so there is one for each type and extent. The support
- * functions of all are one C function. It reads the extent from the name of its first parameter:
- *   CREATE FUNCTION nodedb.tile_int4_64("64" int4, seed int8) ... AS '$libdir/nodedb', 'nodedb_tile_hash'
- * for PostgreSQL lets nobody change that name, while a function's own name can change, and pg_dump
- * writes it. Should the extent be another one some day, rows would lie where nobody looks for them.
+ * An operator class has no parameters, so there is one class for each type and extent. All of them
+ * share one C function, which reads the extent from the name of its first parameter:
+ *
+ *   CREATE FUNCTION nodedb.tile_int4_64("64" int4, seed int8) ...
+ *     AS '$libdir/nodedb', 'nodedb_tile_hash'
+ *
+ * That name is used because pg_dump preserves it and, unlike the function's name, it cannot be
+ * changed. If the extent ever changed, queries would look for rows in the wrong shards.
  */
 #include "arrays.h"
 
@@ -28,7 +31,7 @@
 #include <math.h>
 
 #define TILE_FUNCTION "nodedb_tile_hash"
-/* Where a double stops fitting into an int64. */
+/* The smallest double that does not fit in an int64. */
 #define INT64_END 9223372036854775808.0
 
 PG_FUNCTION_INFO_V1(nodedb_tile_hash);
@@ -43,24 +46,24 @@ static bool is_real(Oid type)
 	return type == FLOAT4OID || type == FLOAT8OID;
 }
 
-static bool is_moment(Oid type)
+static bool is_timestamp(Oid type)
 {
 	return type == TIMESTAMPOID || type == TIMESTAMPTZOID;
 }
 
 bool tile_has_type(Oid type)
 {
-	return is_real(type) || is_moment(type) || type == INT2OID || type == INT4OID ||
+	return is_real(type) || is_timestamp(type) || type == INT2OID || type == INT4OID ||
 		   type == INT8OID || type == DATEOID;
 }
 
-pg_noreturn static void refuse(Oid type, const char *text)
+pg_noreturn static void raise_invalid_extent(Oid type, const char *text)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 			 errmsg("invalid tile extent \"%s\" for a dimension of type %s", text,
 					format_type_be(type)),
-			 is_moment(type)
+			 is_timestamp(type)
 				 ? errhint("Specify an interval without months, such as '1 hour' or '7 days'.")
 				 : (is_real(type) ? errhint("Specify a number greater than zero.")
 								  : errhint("Specify a positive whole number%s.",
@@ -81,7 +84,7 @@ TileExtent tile_extent_read(Oid type, const char *text)
 		end++;
 	if (!tile_has_type(type) || end == text || *end != '\0' || errno != 0 ||
 		!(is_real(type) ? e.real_step > 0 && !isinf(e.real_step) : e.step > 0))
-		refuse(type, text);
+		raise_invalid_extent(type, text);
 	return e;
 }
 
@@ -91,14 +94,14 @@ TileExtent tile_extent_typed(Oid type, const char *text)
 	bool days = type == DATEOID && strspn(text, "0123456789 ") != strlen(text);
 	Interval *span;
 
-	if (!is_moment(type) && !days)
+	if (!is_timestamp(type) && !days)
 		return tile_extent_read(type, text);
 	span = DatumGetIntervalP(DirectFunctionCall3(interval_in, CStringGetDatum(text),
 												 ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
 	if (span->month != 0 || pg_mul_s64_overflow(span->day, USECS_PER_DAY, &e.step) ||
 		pg_add_s64_overflow(e.step, span->time, &e.step) || e.step <= 0 ||
 		(days && e.step % USECS_PER_DAY != 0))
-		refuse(type, text);
+		raise_invalid_extent(type, text);
 	if (days)
 		e.step /= USECS_PER_DAY;
 	return e;
@@ -116,13 +119,13 @@ char *tile_extent_text(const TileExtent *e)
 
 /* ---- tiles ---- */
 
-/* Towards minus infinity: the tile before number 0 is as large as all others. */
+/* Round toward minus infinity, so that tile -1 is as large as all other tiles. */
 static int64 floor_div(int64 value, int64 step)
 {
 	return value / step - (value % step < 0 ? 1 : 0);
 }
 
-/* The last tiles take all that is beyond them; NaN, which PostgreSQL puts behind all numbers, too. */
+/* The outermost tiles take all out-of-range values. NaN sorts last, as in PostgreSQL. */
 static int64 real_tile(double value, double step)
 {
 	double number = floor(value / step);
@@ -209,7 +212,7 @@ void tile_hash_function(const TileExtent *e, FmgrInfo *function)
 	function->fn_extra = memcpy(palloc(sizeof(TileExtent)), e, sizeof(TileExtent));
 }
 
-/* ---- what users group by ---- */
+/* ---- nodedb.regrid() ---- */
 
 static void check_step(bool valid)
 {

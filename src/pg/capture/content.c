@@ -1,5 +1,5 @@
 /*
- * content.c: digests of rows (content.h): each value as it travels.
+ * content.c: row digests (see content.h), computed from the replicated form of each value.
  */
 #include "capture/content.h"
 
@@ -11,7 +11,7 @@
 struct ContentRow
 {
 	TupleDesc desc;
-	MemoryContext context; /* what one row takes */
+	MemoryContext context; /* reset after each row */
 	ValueType types[FLEXIBLE_ARRAY_MEMBER];
 };
 
@@ -54,7 +54,7 @@ uint64 content_digest(ContentRow *row, TupleTableSlot *slot, uint64 *bytes)
 			continue;
 		if (!slot->tts_isnull[i])
 			value_view(&row->types[i], slot->tts_values[i], scratch, &data, &len);
-		/* a null is no empty text */
+		/* NULL must differ from an empty string. */
 		digest = nd_checksum(data, len, digest + slot->tts_isnull[i]);
 		*bytes += len;
 	}

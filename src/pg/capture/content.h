@@ -1,6 +1,6 @@
 /*
- * content.h: a number for the values of a row that is the same on all nodes that have the same row,
- * whatever their oids, their pages and the way in which they store long values.
+ * content.h: a digest of a row's values. It is the same on all nodes that have the row, regardless
+ * of OIDs, page layout and TOAST storage.
  */
 #ifndef NODEDB_CONTENT_H
 #define NODEDB_CONTENT_H
@@ -12,12 +12,12 @@
 
 typedef struct ContentRow ContentRow;
 
-/* Around everything: what output functions listen to. */
+/* Fix the settings that output functions depend on. Call these around all other calls. */
 extern int content_settings_begin(void);
 extern void content_settings_end(int level);
 
 extern ContentRow *content_begin(TupleDesc desc);
-/* *bytes grows by the length of the values. */
+/* Return the row's digest, and add the length of its values to *bytes. */
 extern uint64 content_digest(ContentRow *row, TupleTableSlot *slot, uint64 *bytes);
 
 /*

@@ -21,8 +21,8 @@ extern void parallel_reads_shmem_init(void *at, bool found);
 /* In a worker: report a table to the leader. */
 extern void parallel_reads_report(Oid relid);
 /*
- * In the leader: return the OIDs of the reported tables, or of all distributed tables if there
- * were too many. They are not locked, so some may have been dropped since.
+ * In the leader: return the OIDs of the reported tables, or of all replicated tables if there were
+ * too many. They are not locked, so some may have been dropped since.
  */
 extern List *parallel_reads_collect(void);
 /* In the leader: forget the reports. */

@@ -1,8 +1,9 @@
 /*
- * row.c: finds the row that a statement names (row.h).
+ * row.c: finds the single row that a statement selects by its key (see row.h).
  *
- * A statement names a row when the conditions on its table give a value for each column of the index
- * by which rows are found on other nodes, too. What else they say can only leave it out.
+ * The statement's conditions must give a value for every column of the table's identity index,
+ * which is the index that appliers use to find rows. Additional conditions can only exclude that
+ * row.
  */
 #include "capture/row.h"
 
@@ -28,8 +29,8 @@ Oid row_wanted_table(const PlannedStmt *plan)
 			   : InvalidOid;
 }
 
-/* The scan of the statement's table, if nothing else is scanned. Its conditions in *first and *second. */
-static bool conditions(const Plan *plan, List **first, List **second)
+/* If the plan scans only the statement's table, return its conditions in *first and *second. */
+static bool find_scan_conditions(const Plan *plan, List **first, List **second)
 {
 	while (IsA(plan, ModifyTable) || IsA(plan, LockRows) || IsA(plan, Result) || IsA(plan, Limit))
 	{
@@ -49,7 +50,7 @@ static bool conditions(const Plan *plan, List **first, List **second)
 	return ((const Scan *) plan)->scanrelid == 1;
 }
 
-static Node *bare(Node *node)
+static Node *strip_relabel(Node *node)
 {
 	while (IsA(node, RelabelType))
 		node = (Node *) ((RelabelType *) node)->arg;
@@ -58,7 +59,7 @@ static Node *bare(Node *node)
 
 static bool value_of(Node *node, ParamListInfo params, Datum *value)
 {
-	node = bare(node);
+	node = strip_relabel(node);
 	if (IsA(node, Const))
 	{
 		*value = ((Const *) node)->constvalue;
@@ -75,16 +76,17 @@ static bool value_of(Node *node, ParamListInfo params, Datum *value)
 	return false;
 }
 
-/* Are the same values equal under both? */
-static bool means_the_same(Oid collation, Oid other)
+/* Do the two collations consider the same values equal? */
+static bool have_same_equality(Oid collation, Oid other)
 {
 	return collation == other ||
 		   (OidIsValid(collation) && OidIsValid(other) &&
 			get_collation_isdeterministic(collation) && get_collation_isdeterministic(other));
 }
 
-/* "column = value", in the index's sense? */
-static bool gives(const List *quals, const KeyColumn *column, ParamListInfo params, Datum *value)
+/* Find a condition "column = value" that uses the index's equality, and return the value. */
+static bool find_equality_value(const List *quals, const KeyColumn *column, ParamListInfo params,
+								Datum *value)
 {
 	ListCell *lc;
 
@@ -95,13 +97,13 @@ static bool gives(const List *quals, const KeyColumn *column, ParamListInfo para
 		Oid right;
 
 		if (!IsA(op, OpExpr) || list_length(op->args) != 2 ||
-			!means_the_same(op->inputcollid, column->collation) ||
+			!have_same_equality(op->inputcollid, column->collation) ||
 			get_op_opfamily_strategy(op->opno, column->family) != BTEqualStrategyNumber)
 			continue;
 		op_input_types(op->opno, &left, &right);
 		for (int i = 0; i < 2 && left == right; i++)
 		{
-			const Var *var = (const Var *) bare(list_nth(op->args, i));
+			const Var *var = (const Var *) strip_relabel(list_nth(op->args, i));
 
 			if (IsA(var, Var) && var->varattno == column->attnum &&
 				value_of(list_nth(op->args, 1 - i), params, value))
@@ -111,18 +113,19 @@ static bool gives(const List *quals, const KeyColumn *column, ParamListInfo para
 	return false;
 }
 
-/* What the conditions on this table of the statement give for its key. False: not every column. */
+/* Extract the key's values from the conditions. Returns false if a column has no value. */
 static bool key_values(const QueryDesc *query, const KeyIndex *key, Datum *values)
 {
 	List *first;
 	List *second;
 
-	if (key == NULL || key->evaluated || !conditions(query->plannedstmt->planTree, &first, &second))
+	if (key == NULL || key->evaluated ||
+		!find_scan_conditions(query->plannedstmt->planTree, &first, &second))
 		return false;
 	for (int i = 0; i < key->n_columns; i++)
 	{
-		if (!gives(first, &key->columns[i], query->params, &values[i]) &&
-			!gives(second, &key->columns[i], query->params, &values[i]))
+		if (!find_equality_value(first, &key->columns[i], query->params, &values[i]) &&
+			!find_equality_value(second, &key->columns[i], query->params, &values[i]))
 			return false;
 	}
 	return true;

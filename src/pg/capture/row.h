@@ -1,5 +1,5 @@
 /*
- * row.h: the row that a statement names by its key.
+ * row.h: identifies the single row that a statement selects by its key.
  */
 #ifndef NODEDB_CAPTURE_ROW_H
 #define NODEDB_CAPTURE_ROW_H
@@ -9,11 +9,15 @@
 #include "executor/execdesc.h"
 #include "lib/stringinfo.h"
 
-/* Whose rows does it update or delete? InvalidOid: none's, or several tables'. */
+/*
+ * The replicated table that the statement updates or deletes from, if there is exactly one.
+ * Otherwise InvalidOid.
+ */
 extern Oid row_wanted_table(const PlannedStmt *plan);
 /*
- * Of a statement whose only table is this distributed one: the key that its conditions name, as bytes.
- * Equal bytes are the same row, which hashes do not say. False: none, or several.
+ * For a statement that uses only this replicated table: serialize the key that its conditions
+ * select into *image. Unlike equal hashes, equal images prove that the row is the same. Returns
+ * false unless the conditions select a single key.
  */
 extern bool row_key(const QueryDesc *query, Oid relid, StringInfo image);
 

@@ -1,16 +1,16 @@
 /*
- * extension_tables.c: the tables of an extension are distributed on all nodes, or on none.
+ * extension_tables.c: an extension's tables are replicated on all nodes or on none.
  *
- * The access method of the session that runs CREATE EXTENSION travels, so on every node the script
- * makes tables of the same kind. With heap each node has rows of its own, and so it has sequences:
- * that suits extensions whose C code writes past any access method. A label on the extension
- * remembers it for ALTER EXTENSION.
+ * CREATE EXTENSION is replicated with the session's default access method, so the script creates
+ * the same kind of table on every node. With heap, each node has its own rows and sequences, which
+ * suits extensions whose C code bypasses the access method. A security label on the extension
+ * records that choice for ALTER EXTENSION.
  *
- * One that was made by hand (nodedb.replicate_ddl = off) has local tables. When the cluster makes
- * it, it is made anew here.
+ * An extension that was created with nodedb.replicate_ddl = off has node-local tables. When the
+ * cluster later creates the same extension, this node drops and re-creates it.
  *
- * Invariant: rows that somebody has put into local tables are never dropped: the command fails, on a
- * replica until an administrator has taken care of them.
+ * Invariant: rows that users added to node-local tables are never dropped. The command fails
+ * instead. On a replica it keeps failing until an administrator drops the extension.
  */
 #include "ddl_internal.h"
 
@@ -36,7 +36,7 @@
 
 #define LABEL_OWN_TABLES "tables of each node"
 
-/* Oids of its relations of this kind. */
+/* Return the OIDs of the extension's permanent relations of this kind. */
 static List *relations_of(Oid extension, char relkind)
 {
 	List *found = NIL;
@@ -80,10 +80,10 @@ static bool is_default_nodedb(void)
 	return strcmp(default_table_access_method, "nodedb") == 0;
 }
 
-/* ---- each node has its own ---- */
+/* ---- extensions with node-local tables ---- */
 
 /*
- * pg_cron cannot work with distributed tables. Its launcher calls nextval() from C, which is
+ * pg_cron cannot work with replicated tables. Its launcher calls nextval() from C, which is
  * refused, and the launcher of every node would run every job.
  */
 static bool needs_own_tables(const char *name)
@@ -140,10 +140,10 @@ const char *ddl_extension_method(Node *stmt)
 																					 : NULL;
 }
 
-/* ---- made by hand ---- */
+/* ---- extensions created on one node ---- */
 
-/* The transaction that made the extension. */
-static TransactionId made_by(Oid extension)
+/* Return the transaction that created the extension. */
+static TransactionId creating_xid(Oid extension)
 {
 	Relation catalog = table_open(ExtensionRelationId, AccessShareLock);
 	ScanKeyData key;
@@ -161,7 +161,7 @@ static TransactionId made_by(Oid extension)
 	return xid;
 }
 
-/* Has somebody changed what the script has put there? */
+/* Does the table have a row version that the extension's script did not write? */
 static bool was_used(Oid relid, TransactionId script)
 {
 	Relation rel = table_open(relid, AccessExclusiveLock);
@@ -195,7 +195,7 @@ void ddl_extension_make_room(const char *name)
 	tables = local_tables_of(extension.objectId);
 	if (tables == NIL)
 		return;
-	script = made_by(extension.objectId);
+	script = creating_xid(extension.objectId);
 	foreach (lc, tables)
 		if (was_used(lfirst_oid(lc), script))
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -1,21 +1,21 @@
 /*
- * local_conflicts.c: which objects of this node alone stand in the way of a replicated command.
+ * local_conflicts.c: finds the node-local objects that block a replicated command.
  *
- * On one server PostgreSQL refuses to change a column that somebody's view reads. The node of the
- * command knows nothing of what other nodes have for themselves, so there it is done, and has to be
- * done here:
+ * PostgreSQL refuses, for example, to change a column that a view reads. The origin does not know
+ * the local objects of other nodes, so the command succeeds there, and every replica must then
+ * apply it too. A replica removes the obstacle:
  *
- *   temporary objects   their session is ended. To drop the object alone would be worse: its name
- *                       could mean another table from then on
- *   permanent ones      give way (local_resolve.c, local_rename.c)
+ * - For a temporary object, it terminates the session. Dropping only the object would be worse,
+ *   because the session's later statements could resolve the name to another table.
+ * - A permanent object is renamed, converted or dropped (local_rename.c, local_resolve.c).
  *
- * What is in the way is found out by locks: a command that was refused still holds those on what it
- * looked at. So nothing here knows what a command does to its objects.
+ * The obstacles are identified by locks: a failed command still holds the locks on the objects that
+ * it examined. This file therefore does not need to know what each command does.
  *
  * Invariants:
- * 1. Without an error this costs nothing; an error that comes before the command's turn says
- *    nothing, so objects are looked at from the second repetition on.
- * 2. Behind the error no catalog is read: what may be in the way is listed before.
+ * 1. A command that succeeds pays nothing. A failure before the command's turn in commit order is
+ *    inconclusive, so local objects are examined only after two failures.
+ * 2. No catalog is read after the error. The candidates are listed before the command runs.
  */
 #include "ddl.h"
 #include "ddl_internal.h"
@@ -48,27 +48,28 @@
 
 #include <signal.h>
 
-/* Something that an object of this node alone consists of, or depends on. */
-typedef struct Holding
+/* A lock that would indicate a conflict with a node-local object. */
+typedef struct ConflictLock
 {
-	int pid;			  /* whose temporary objects need it; 0: a permanent one does */
-	ObjectAddress needer; /* ... this one */
+	int pid;				 /* the session with the temporary object, or 0 */
+	ObjectAddress dependent; /* the permanent object, if pid is 0 */
 	LOCKTAG tag;
-	LOCKMODE least; /* of the command's lock on it */
-} Holding;
+	LOCKMODE mode_min; /* the weakest mode that indicates a conflict */
+} ConflictLock;
 
-/* DdlRefused *: commands of the transaction at hand. A list, for several of them may collide. */
+/* The failed commands (DdlRefused *) of the transaction that is being applied. */
 static List *refusals = NIL;
 static MemoryContext refused_context = NULL;
-static uint64 at_command;		 /* the latest one that was begun */
-static ObjectAddress refused_by; /* seen in its error; classId 0: nothing */
+static uint64 current_command;	 /* checksum of the latest command */
+static ObjectAddress refused_by; /* the obstacle; classId is 0 if unknown */
 
-static Holding *add_lock(DdlLocalConflicts *t, int pid, const ObjectAddress *object, LOCKMODE least)
+static ConflictLock *add_lock(DdlLocalConflicts *t, int pid, const ObjectAddress *object,
+							  LOCKMODE mode_min)
 {
-	Holding *h = palloc0(sizeof(Holding));
+	ConflictLock *h = palloc0(sizeof(ConflictLock));
 
 	h->pid = pid;
-	h->least = least;
+	h->mode_min = mode_min;
 	if (object->classId == RelationRelationId)
 		SET_LOCKTAG_RELATION(h->tag, MyDatabaseId, object->objectId);
 	else
@@ -78,7 +79,7 @@ static Holding *add_lock(DdlLocalConflicts *t, int pid, const ObjectAddress *obj
 	return h;
 }
 
-/* Rows of pg_depend or pg_shdepend by their first two columns behind the database, if any. */
+/* Scan pg_depend or pg_shdepend for one object, identified by class and OID. */
 static SysScanDesc begin_scan(Relation catalog, Oid index, AttrNumber class_column, Oid classid,
 							  AttrNumber object_column, Oid objid)
 {
@@ -94,15 +95,15 @@ static SysScanDesc begin_scan(Relation catalog, Oid index, AttrNumber class_colu
 	return systable_beginscan(catalog, index, true, NULL, n, keys);
 }
 
-/* The session's own objects are not in its own way. */
-static bool is_anothers(const ObjectAddress *object, Oid schema)
+/* Is the object outside the session's temporary schema? */
+static bool is_outside_schema(const ObjectAddress *object, Oid schema)
 {
 	if (object->classId == NamespaceRelationId)
 		return false;
 	return object->classId != RelationRelationId || get_rel_namespace(object->objectId) != schema;
 }
 
-static void add_needed(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAddress *object)
+static void add_dependencies(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAddress *object)
 {
 	Relation catalog = table_open(DependRelationId, AccessShareLock);
 	SysScanDesc scan = begin_scan(catalog, DependDependerIndexId, Anum_pg_depend_classid,
@@ -115,10 +116,10 @@ static void add_needed(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAd
 		ObjectAddress on;
 
 		ObjectAddressSet(on, form->refclassid, form->refobjid);
-		if (!is_anothers(&on, schema))
+		if (!is_outside_schema(&on, schema))
 			continue;
 		add_lock(t, pid, &on, ShareUpdateExclusiveLock);
-		/* a composite type is locked as the relation that it has */
+		/* A composite type is locked through its relation. */
 		if (on.classId == TypeRelationId && OidIsValid(get_typ_typrelid(on.objectId)))
 		{
 			ObjectAddressSet(on, RelationRelationId, get_typ_typrelid(on.objectId));
@@ -143,7 +144,7 @@ static void add_needed(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAd
 	table_close(catalog, AccessShareLock);
 }
 
-/* Objects in the schema, and what hangs on these: rules, defaults, constraints, row types. */
+/* Add the objects in the schema and their rules, defaults, constraints and row types. */
 static void add_dependents(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAddress *on,
 						   int depth)
 {
@@ -159,7 +160,7 @@ static void add_dependents(DdlLocalConflicts *t, int pid, Oid schema, const Obje
 
 		ObjectAddressSet(object, form->classid, form->objid);
 		add_lock(t, pid, &object, AccessShareLock);
-		add_needed(t, pid, schema, &object);
+		add_dependencies(t, pid, schema, &object);
 		if (depth > 0)
 			add_dependents(t, pid, schema, &object, depth - 1);
 	}
@@ -167,11 +168,13 @@ static void add_dependents(DdlLocalConflicts *t, int pid, Oid schema, const Obje
 	table_close(catalog, AccessShareLock);
 }
 
-/* Of a backend that is gone without a word: PostgreSQL removes them when the next one needs the
- * schema. */
-static void remove_left_behind(const ObjectAddress *schema)
+/*
+ * Drop the temporary objects of a crashed backend. PostgreSQL would do so only when another backend
+ * reuses the schema.
+ */
+static void drop_orphaned_objects(const ObjectAddress *schema)
 {
-	PushActiveSnapshot(GetTransactionSnapshot()); /* for values out of line */
+	PushActiveSnapshot(GetTransactionSnapshot()); /* needed to read TOAST values */
 	performDeletion(schema, DROP_CASCADE,
 					PERFORM_DELETION_INTERNAL | PERFORM_DELETION_QUIETLY |
 						PERFORM_DELETION_SKIP_ORIGINAL | PERFORM_DELETION_SKIP_EXTENSIONS);
@@ -201,7 +204,7 @@ static void list_temporary(DdlLocalConflicts *t)
 
 		ObjectAddressSet(address, NamespaceRelationId, schema);
 		if (owner == NULL || owner->databaseId != MyDatabaseId || owner->tempNamespaceId != schema)
-			remove_left_behind(&address);
+			drop_orphaned_objects(&address);
 		else
 			add_dependents(t, owner->pid, schema, &address, 2);
 	}
@@ -209,8 +212,8 @@ static void list_temporary(DdlLocalConflicts *t)
 
 /* ---- permanent objects ---- */
 
-/* Of another column than those whose type the command changes? */
-static bool is_beside(const DdlLocalConflicts *t, const ObjectAddress *on)
+/* Is this a column other than those whose type the command changes? */
+static bool is_unaffected_column(const DdlLocalConflicts *t, const ObjectAddress *on)
 {
 	char *column;
 	ListCell *lc;
@@ -226,12 +229,12 @@ static bool is_beside(const DdlLocalConflicts *t, const ObjectAddress *on)
 
 static void add_needed_by(DdlLocalConflicts *t, Form_pg_depend form, const ObjectAddress *on)
 {
-	Holding *h = add_lock(t, 0, on, ShareUpdateExclusiveLock);
+	ConflictLock *h = add_lock(t, 0, on, ShareUpdateExclusiveLock);
 
-	ObjectAddressSubSet(h->needer, form->classid, form->objid, form->objsubid);
+	ObjectAddressSubSet(h->dependent, form->classid, form->objid, form->objsubid);
 }
 
-/* What it needs of what all nodes have. */
+/* Add the replicated objects that this node-local object depends on. */
 static void add_permanent(DdlLocalConflicts *t, const ObjectAddress *object)
 {
 	Relation catalog = table_open(DependRelationId, AccessShareLock);
@@ -247,7 +250,7 @@ static void add_permanent(DdlLocalConflicts *t, const ObjectAddress *object)
 
 		ObjectAddressSubSet(on, form->refclassid, form->refobjid, form->refobjsubid);
 		if (on.classId == NamespaceRelationId || on.classId == ExtensionRelationId ||
-			ddl_object_scope(&on) != DDL_CLUSTER || is_beside(t, &on))
+			ddl_object_scope(&on) != DDL_CLUSTER || is_unaffected_column(t, &on))
 			continue;
 		add_needed_by(t, form, &on);
 		relid = on.classId == TypeRelationId ? get_typ_typrelid(on.objectId) : InvalidOid;
@@ -260,7 +263,7 @@ static void add_permanent(DdlLocalConflicts *t, const ObjectAddress *object)
 	table_close(catalog, AccessShareLock);
 }
 
-/* Rules, defaults, constraints and triggers of a table, indexes, its row type. */
+/* Add a table's rules, defaults, constraints, triggers, indexes and row type. */
 static void add_parts(DdlLocalConflicts *t, const ObjectAddress *whole)
 {
 	Relation catalog = table_open(DependRelationId, AccessShareLock);
@@ -296,7 +299,7 @@ static void list_permanent(DdlLocalConflicts *t)
 			bool isnull;
 			ObjectAddress object;
 
-			/* the oid is the first column of each */
+			/* The OID is the first column of each of these catalogs. */
 			ObjectAddressSet(
 				object, catalogs[i],
 				DatumGetObjectId(heap_getattr(tuple, 1, RelationGetDescr(catalog), &isnull)));
@@ -313,12 +316,12 @@ static void list_permanent(DdlLocalConflicts *t)
 
 /* ---- a command ---- */
 
-static DdlRefused *refused_before(void)
+static DdlRefused *find_earlier_failure(void)
 {
 	ListCell *lc;
 
 	foreach (lc, refusals)
-		if (((DdlRefused *) lfirst(lc))->command == at_command)
+		if (((DdlRefused *) lfirst(lc))->command == current_command)
 			return lfirst(lc);
 	return NULL;
 }
@@ -352,8 +355,8 @@ const DdlRefused *ddl_local_conflicts_begin(DdlLocalConflicts *t, const DdlRecor
 	t->retyped = NIL;
 	refused_by.classId = InvalidOid;
 	if (r->kind != DDL_RECORD_NAMES)
-		at_command = checksum;
-	refused = refused_before();
+		current_command = checksum;
+	refused = find_earlier_failure();
 	if (refused == NULL || refused->times < 2)
 		return NULL;
 	if (r->kind == DDL_RECORD_COMMAND)
@@ -368,15 +371,15 @@ void ddl_refused_by(const ObjectAddress *object)
 	refused_by = *object;
 }
 
-static bool is_in_the_way(const Holding *h)
+static bool command_holds_lock(const ConflictLock *h)
 {
-	for (LOCKMODE mode = h->least; mode <= MaxLockMode; mode++)
+	for (LOCKMODE mode = h->mode_min; mode <= MaxLockMode; mode++)
 		if (pg_holds_lock(&h->tag, mode))
 			return true;
 	return false;
 }
 
-static void note_object(DdlRefused *refused, const ObjectAddress *object)
+static void remember_obstacle(DdlRefused *refused, const ObjectAddress *object)
 {
 	ListCell *lc;
 	ObjectAddress *copy;
@@ -389,16 +392,16 @@ static void note_object(DdlRefused *refused, const ObjectAddress *object)
 	refused->objects = lappend(refused->objects, copy);
 }
 
-/* Its name was taken, or PostgreSQL chose another one. */
-static bool is_about_a_name(int code)
+/* Does the error mean that a name was taken, or that PostgreSQL chose a different one? */
+static bool is_name_conflict(int code)
 {
 	return code == ERRCODE_DUPLICATE_TABLE || code == ERRCODE_DUPLICATE_OBJECT ||
 		   code == ERRCODE_DUPLICATE_FUNCTION;
 }
 
-static void note_refusal(const DdlLocalConflicts *t, const DdlRecord *r, int code)
+static void remember_failure(const DdlLocalConflicts *t, const DdlRecord *r, int code)
 {
-	DdlRefused *refused = refused_before();
+	DdlRefused *refused = find_earlier_failure();
 	MemoryContext old;
 	ListCell *lc;
 
@@ -409,19 +412,19 @@ static void note_refusal(const DdlLocalConflicts *t, const DdlRecord *r, int cod
 	if (refused == NULL)
 	{
 		refused = palloc0(sizeof(DdlRefused));
-		refused->command = at_command;
+		refused->command = current_command;
 		refusals = lappend(refusals, refused);
 	}
 	refused->times++;
-	refused->by_name |= is_about_a_name(code);
+	refused->by_name |= is_name_conflict(code);
 	for (int i = 0; r->kind == DDL_RECORD_NAMES && i < r->n_pairs; i++)
 		refused->names = lappend(refused->names, pstrdup(r->values[i]));
 	if (OidIsValid(refused_by.classId))
-		note_object(refused, &refused_by);
-	else if (!is_about_a_name(code))
+		remember_obstacle(refused, &refused_by);
+	else if (!is_name_conflict(code))
 		foreach (lc, t->holdings)
-			if (((Holding *) lfirst(lc))->pid == 0 && is_in_the_way(lfirst(lc)))
-				note_object(refused, &((Holding *) lfirst(lc))->needer);
+			if (((ConflictLock *) lfirst(lc))->pid == 0 && command_holds_lock(lfirst(lc)))
+				remember_obstacle(refused, &((ConflictLock *) lfirst(lc))->dependent);
 	MemoryContextSwitchTo(old);
 }
 
@@ -430,12 +433,12 @@ int ddl_local_conflicts_refused(const DdlLocalConflicts *t, const DdlRecord *r, 
 	int ended = 0;
 	ListCell *lc;
 
-	note_refusal(t, r, code);
+	remember_failure(t, r, code);
 	foreach (lc, t->holdings)
 	{
-		Holding *h = lfirst(lc);
+		ConflictLock *h = lfirst(lc);
 
-		if (h->pid == 0 || h->pid == ended || !is_in_the_way(h))
+		if (h->pid == 0 || h->pid == ended || !command_holds_lock(h))
 			continue;
 		ended = h->pid;
 		if (kill(ended, SIGTERM) == 0)

@@ -1,12 +1,13 @@
 /*
- * local_rename.c: objects of this node alone whose names a replicated command takes.
+ * local_rename.c: renames node-local objects whose names a replicated command needs.
  *
- * They become NAME_local. Which ones the command wants is known by its text alone, so all that it
- * mentions get another name before it runs, and their own back behind it where that is free.
+ * Such an object becomes NAME_local. Only the command's text shows which names it needs. So every
+ * local object that the text mentions is renamed before the command runs, and gets its name back
+ * afterward if the name is still free.
  *
  * Invariants:
- * 1. Nothing of it happens before PostgreSQL has refused the command twice (local_conflicts.c).
- * 2. All of it is in the command's transaction.
+ * 1. Nothing is renamed until the command has failed twice (local_conflicts.c).
+ * 2. All renaming happens in the command's transaction.
  */
 #include "ddl_internal.h"
 #include "util/rights.h"
@@ -44,10 +45,10 @@ typedef struct Renamed
 {
 	ObjectAddress object;
 	Oid schema;
-	char *name; /* its own */
+	char *name; /* the original name */
 } Renamed;
 
-/* Case and quotes aside: one that is renamed without need gets its name back. */
+/* Ignores case and quoting. A false match is harmless, because the name is restored. */
 static bool mentions(const char *text, const char *name)
 {
 	StringInfoData quoted;
@@ -62,7 +63,7 @@ static bool mentions(const char *text, const char *name)
 	return strcasestr(text, quoted.data) != NULL;
 }
 
-/* What ALTER calls those that PostgreSQL has no function to rename for. */
+/* ALTER keywords for the object classes that have no C function for renaming. */
 static const struct
 {
 	Oid classid;
@@ -171,7 +172,7 @@ static void add_candidate(List **found, Oid classid, Oid objid, Oid schema, cons
 	*found = lappend(*found, r);
 }
 
-/* InvalidOid: objects of this kind are in no schema. */
+/* Returns InvalidOid if objects of this class do not belong to a schema. */
 static Oid schema_of(Relation catalog, HeapTuple tuple)
 {
 	AttrNumber column = get_object_attnum_namespace(RelationGetRelid(catalog));
@@ -205,7 +206,7 @@ static void add_others(List **found, Oid classid, const DdlRefused *refused, con
 	table_close(catalog, AccessShareLock);
 }
 
-/* text NULL: all of them. */
+/* Find the node-local objects that the text mentions, or all of them if text is NULL. */
 static List *objects_with_names_in(const char *text, const DdlRefused *refused)
 {
 	List *found = NIL;
@@ -231,7 +232,7 @@ static List *objects_with_names_in(const char *text, const DdlRefused *refused)
 	{
 		Form_pg_type form = (Form_pg_type) GETSTRUCT(tuple);
 
-		/* arrays and row types go along */
+		/* Array types and row types are renamed with their base object. */
 		if (form->oid >= FirstNormalObjectId && !OidIsValid(form->typrelid) &&
 			form->typsubscript != F_ARRAY_SUBSCRIPT_HANDLER &&
 			!isAnyTempNamespace(form->typnamespace))
@@ -262,7 +263,7 @@ List *ddl_local_rename(Node *stmt, const char *text, const DdlRefused *refused)
 
 	if (!refused->by_name)
 		return NIL;
-	/* their scripts, and partitions, have names that the text does not have */
+	/* Extension scripts and sharding create names that are not in the command's text. */
 	renamed =
 		objects_with_names_in(ddl_is_extension(stmt) || IsA(stmt, CallStmt) ? NULL : text, refused);
 	foreach (lc, renamed)

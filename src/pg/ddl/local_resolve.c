@@ -1,22 +1,22 @@
 /*
- * local_resolve.c: permanent objects of this node alone that stand in the way of a replicated command.
+ * local_resolve.c: changes or drops permanent node-local objects that block a replicated command.
  *
- * The node of the command knows nothing of them, so there it is done, and has to be done here. An
- * administrator would have to find out, and meanwhile the node applied nothing. So they give way:
+ * The origin does not know these objects, so the command succeeds there and must be applied here
+ * too. Waiting for an administrator would stop this node from applying the log, so the conflict is
+ * resolved automatically:
  *
- *   their name is taken              they become NAME_local (local_rename.c)
- *   a column is of a type that goes  it becomes text, which keeps its values
- *   a table is OF a type that goes   it keeps its columns, and is no more of that type
- *   anything else that needs what    it is dropped; the server's log has the definition
- *   goes or changes: views,
- *   defaults, triggers, functions
+ * - An object whose name the command needs becomes NAME_local (local_rename.c).
+ * - A column whose type is dropped or changed becomes text, which preserves its values.
+ * - A typed table (CREATE TABLE ... OF) keeps its columns and is dissociated from the type.
+ * - Any other dependent object, such as a view, default, trigger or function, is dropped. The
+ *   server log records its definition.
  *
- * Nothing of it happens before PostgreSQL has refused the command twice (local_conflicts.c).
+ * None of this happens until the command has failed twice (local_conflicts.c).
  *
  * Invariants:
- * 1. No row of this node alone is dropped by a command of another node, not by CASCADE either:
- *    ddl_keep_rows() sees each object go, and refuses it. An extension's own tables go with it.
- * 2. What gives way does so in the command's transaction: both happen, or neither.
+ * 1. A command from another node never drops node-local rows, even with CASCADE. ddl_keep_rows()
+ *    sees each drop and refuses it. An extension's own tables are dropped with the extension.
+ * 2. These changes are made in the command's transaction, so both commit or neither does.
  */
 #include "ddl_internal.h"
 #include "util/rights.h"
@@ -53,7 +53,7 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
-/* ---- what depends on what goes ---- */
+/* ---- dependent objects ---- */
 
 static bool is_view(const ObjectAddress *object)
 {
@@ -62,7 +62,7 @@ static bool is_view(const ObjectAddress *object)
 	return relkind == RELKIND_VIEW || relkind == RELKIND_MATVIEW;
 }
 
-static char *definition(const ObjectAddress *object)
+static char *object_definition(const ObjectAddress *object)
 {
 	Datum oid = ObjectIdGetDatum(object->objectId);
 
@@ -78,9 +78,9 @@ static char *definition(const ObjectAddress *object)
 	return NULL;
 }
 
-static void drop(const ObjectAddress *object);
+static void drop_object(const ObjectAddress *object);
 
-/* One by one, so that the log has them all. */
+/* Drop the views one at a time, so that the server log records each definition. */
 static void drop_views_on(const ObjectAddress *view)
 {
 	Relation catalog = table_open(DependRelationId, AccessShareLock);
@@ -112,11 +112,11 @@ static void drop_views_on(const ObjectAddress *view)
 
 		ObjectAddressSet(other, RelationRelationId, lfirst_oid(lc));
 		if (other.objectId != view->objectId && is_view(&other))
-			drop(&other);
+			drop_object(&other);
 	}
 }
 
-static void drop(const ObjectAddress *object)
+static void drop_object(const ObjectAddress *object)
 {
 	char *description;
 	char *text;
@@ -125,8 +125,8 @@ static void drop(const ObjectAddress *object)
 		drop_views_on(object);
 	description = getObjectDescription(object, true);
 	if (description == NULL)
-		return; /* gone with another one */
-	text = definition(object);
+		return; /* already dropped with another object */
+	text = object_definition(object);
 	ereport(LOG, (errmsg("nodedb: dropping node-local %s because another node dropped or changed "
 						 "an object that it depends on",
 						 description),
@@ -135,13 +135,13 @@ static void drop(const ObjectAddress *object)
 	CommandCounterIncrement();
 }
 
-/* The table whose column a partition's is. */
-static Oid topmost(Oid relid)
+/* Return the root of the partition tree, where columns must be altered. */
+static Oid partition_root(Oid relid)
 {
 	return get_rel_relispartition(relid) ? llast_oid(get_partition_ancestors(relid)) : relid;
 }
 
-/* As its owner, whose expressions of indexes and checks PostgreSQL evaluates again. */
+/* Run as the owner, because PostgreSQL reevaluates the owner's index and check expressions. */
 static void alter_as(Oid owner, const char *command)
 {
 	Rights before = rights_of_role(owner, NULL);
@@ -152,7 +152,7 @@ static void alter_as(Oid owner, const char *command)
 	rights_back(&before);
 }
 
-static void become_text(Oid relid, const char *column)
+static void convert_column_to_text(Oid relid, const char *column)
 {
 	const char *name = quote_identifier(column);
 	char *table = quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
@@ -183,7 +183,7 @@ static bool is_of_a_type(Oid relid)
 	return nodedb_pg_class(relid, &form) && OidIsValid(form.reloftype);
 }
 
-static void leave_type(Oid relid)
+static void dissociate_from_type(Oid relid)
 {
 	char *table = quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
 											 get_rel_name(relid));
@@ -197,7 +197,7 @@ static void leave_type(Oid relid)
 						 table, format_type_be(form.reloftype))));
 }
 
-static void give_way(const ObjectAddress *object)
+static void resolve_conflict(const ObjectAddress *object)
 {
 	ObjectAddress whole = *object;
 	char *column;
@@ -205,14 +205,14 @@ static void give_way(const ObjectAddress *object)
 	if (object->classId == RewriteRelationId)
 		ObjectAddressSet(whole, RelationRelationId, ddl_owning_table(object));
 	if (is_view(&whole))
-		drop(&whole);
+		drop_object(&whole);
 	else if (object->classId != RelationRelationId)
-		drop(object);
+		drop_object(object);
 	else if (object->objectSubId > 0 &&
 			 (column = get_attname(object->objectId, object->objectSubId, true)) != NULL)
-		become_text(topmost(object->objectId), column);
+		convert_column_to_text(partition_root(object->objectId), column);
 	else if (is_of_a_type(object->objectId))
-		leave_type(object->objectId);
+		dissociate_from_type(object->objectId);
 }
 
 void ddl_local_resolve(const DdlRefused *refused)
@@ -220,10 +220,10 @@ void ddl_local_resolve(const DdlRefused *refused)
 	ListCell *lc;
 
 	foreach (lc, refused->objects)
-		give_way(lfirst(lc));
+		resolve_conflict(lfirst(lc));
 }
 
-/* ---- rows stay ---- */
+/* ---- protecting node-local rows ---- */
 
 static bool has_own_rows(Oid relid)
 {
@@ -285,7 +285,7 @@ static void change_owner(const Sheltered *s, Oid owner)
 		ATExecChangeOwner(s->object.objectId, owner, true, AccessExclusiveLock);
 }
 
-/* DROP OWNED: somebody else's meanwhile. */
+/* Hide node-local tables from DROP OWNED by giving them to another owner while it runs. */
 List *ddl_shelter_owned(DropOwnedStmt *stmt)
 {
 	List *owners = roleSpecsToIds(stmt->roles);
@@ -316,8 +316,8 @@ List *ddl_shelter_owned(DropOwnedStmt *stmt)
 	return sheltered;
 }
 
-/* As DROP SCHEMA: the other nodes have it no more. */
-static void leave_own_content(Oid schema)
+/* Treat the schema as in DROP SCHEMA, because the other nodes have dropped it. */
+static void drop_replicated_content(Oid schema)
 {
 	DropStmt *stmt = makeNode(DropStmt);
 
@@ -341,7 +341,7 @@ void ddl_shelter_ends(List *sheltered)
 
 		change_owner(s, s->owner);
 		if (s->object.classId == NamespaceRelationId)
-			leave_own_content(s->object.objectId);
+			drop_replicated_content(s->object.objectId);
 	}
 	rights_back(&before);
 }

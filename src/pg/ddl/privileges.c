@@ -1,14 +1,14 @@
 /*
- * privileges.c: may the role have the relations of its command reserved?
+ * privileges.c: decides whether the current role may reserve the relations of its command.
  *
- * PostgreSQL looks at the rights to what a command names before it locks it, and then locks all that
- * hangs on it, whoever owns that. A reservation comes before the command, so the same rights are
- * looked at here: else a role could keep others from tables that it must not even read.
+ * PostgreSQL checks the privileges on the objects that a command names before it locks them, and
+ * then locks their dependents regardless of owner. A reservation precedes the command, so the same
+ * privileges are checked here. Otherwise a role could block tables that it may not even read.
  *
  * Invariants:
- * 1. True wherever PostgreSQL would let the role go on. An answer that is false by mistake costs
- *    the command its protection (it may lose a conflict), never anything else.
- * 2. One thing that the role may not touch is enough for false: then the command is refused.
+ * 1. The result should be true whenever PostgreSQL would allow the command. A false negative only
+ *    means that the command runs without a reservation and can fail with a conflict.
+ * 2. One missing privilege makes the result false, because PostgreSQL will refuse the command.
  */
 #include "privileges.h"
 
@@ -57,40 +57,41 @@ static List *parents(Oid relid)
 	return found;
 }
 
-static bool has_right(Oid relid, AclMode right)
+static bool has_privilege(Oid relid, AclMode privilege)
 {
-	return right != 0 &&
-		   (pg_class_aclcheck(relid, GetUserId(), right) == ACLCHECK_OK ||
-			(right == ACL_REFERENCES &&
-			 pg_attribute_aclcheck_all(relid, GetUserId(), right, ACLMASK_ANY) == ACLCHECK_OK));
+	return privilege != 0 &&
+		   (pg_class_aclcheck(relid, GetUserId(), privilege) == ACLCHECK_OK ||
+			(privilege == ACL_REFERENCES &&
+			 pg_attribute_aclcheck_all(relid, GetUserId(), privilege, ACLMASK_ANY) == ACLCHECK_OK));
 }
 
-/* It, or a table above it: a right to the parent holds for its children. */
-static bool may_lock(Oid relid, AclMode right)
+/* A privilege on a parent table also covers its children. */
+static bool may_lock(Oid relid, AclMode privilege)
 {
 	List *above;
 	ListCell *lc;
 
-	if (object_ownercheck(RelationRelationId, relid, GetUserId()) || has_right(relid, right))
+	if (object_ownercheck(RelationRelationId, relid, GetUserId()) ||
+		has_privilege(relid, privilege))
 		return true;
 	above = parents(relid);
 	foreach (lc, above)
-		if (may_lock(lfirst_oid(lc), right))
+		if (may_lock(lfirst_oid(lc), privilege))
 			return true;
 	return false;
 }
 
-static bool may_lock_all(List *relids, AclMode right)
+static bool may_lock_all(List *relids, AclMode privilege)
 {
 	ListCell *lc;
 
 	foreach (lc, relids)
-		if (!may_lock(lfirst_oid(lc), right))
+		if (!may_lock(lfirst_oid(lc), privilege))
 			return false;
 	return true;
 }
 
-/* What is not there is somebody else's error. */
+/* A missing relation passes, because PostgreSQL reports that error. */
 static bool owns(RangeVar *name)
 {
 	Oid relid = RangeVarGetRelid(name, NoLock, true);
@@ -108,7 +109,7 @@ static bool owns_all(List *names)
 	return true;
 }
 
-/* ---- what holds relations: schemas, types, extensions ---- */
+/* ---- schemas, types and extensions ---- */
 
 static bool owns_schema(const char *name)
 {
@@ -131,7 +132,7 @@ static bool owns_extension(const char *name)
 	return !OidIsValid(extension) || object_ownercheck(ExtensionRelationId, extension, GetUserId());
 }
 
-/* DROP TABLE is also for the owner of the schema. */
+/* The schema's owner may also drop a table. */
 static bool may_drop_relation(List *name)
 {
 	Oid relid = RangeVarGetRelid(makeRangeVarFromNameList(name), NoLock, true);
@@ -172,13 +173,13 @@ static bool may_drop(const DdlCommand *c, const DropStmt *stmt)
 					return false;
 				break;
 			default:
-				return may_lock_all(c->checked, 0); /* of the tables that they are parts of */
+				return may_lock_all(c->checked, 0); /* the tables that the objects belong to */
 		}
 	}
 	return true;
 }
 
-/* Of these the grammar gives the bare name of a type. */
+/* For these object types, the grammar gives a name list instead of a TypeName. */
 static bool names_type(ObjectType type, Node *object)
 {
 	return (type == OBJECT_TYPE || type == OBJECT_DOMAIN || type == OBJECT_DOMCONSTRAINT) &&
@@ -192,7 +193,7 @@ static bool may_change(const DdlCommand *c, ObjectType type, Node *object)
 	return may_lock_all(c->checked, 0);
 }
 
-/* ---- what belongs to roles ---- */
+/* ---- objects owned by roles ---- */
 
 static bool has_roles(List *rolespecs)
 {
@@ -241,7 +242,7 @@ List *ddl_relations_of_roles(List *rolespecs)
 
 /* ---- commands ---- */
 
-/* Of the tables that become or leave shards only the named one must be the role's. */
+/* Sharding locks several tables, but the role must own only the named one. */
 static bool owns_sharded(const CallStmt *stmt)
 {
 	const Const *name = linitial(stmt->funcexpr->args);
@@ -252,7 +253,7 @@ static bool owns_sharded(const CallStmt *stmt)
 
 static bool may_alter_table(const DdlCommand *c, const AlterTableStmt *stmt)
 {
-	/* Besides, it may name tables for its foreign keys. */
+	/* The command may also name other tables in foreign keys. */
 	return stmt->objtype == OBJECT_TYPE
 			   ? owns(stmt->relation)
 			   : owns(stmt->relation) && may_lock_all(c->checked, ACL_REFERENCES);

@@ -1,5 +1,5 @@
 /*
- * privileges.h: relations that a command locks for the sake of their owner.
+ * privileges.h: finds the relations that DROP OWNED and REASSIGN OWNED lock.
  */
 #ifndef NODEDB_PRIVILEGES_H
 #define NODEDB_PRIVILEGES_H

@@ -1,17 +1,17 @@
 /*
- * protect.c: what a member of a cluster needs is not taken from it by an ordinary command.
+ * protect.c: refuses commands that would drop or damage the objects that a cluster member needs.
  *
- * The extension, its schema and tables, and the replicated database are this server's part of the
- * cluster: without the ledger a node applies everything again, or nothing. A script that begins with
- * DROP does not mean that, and neither does an administrator who removes the objects of a role.
+ * These are the extension, its schema and tables, and the replicated database. Without the ledger,
+ * for example, a node would apply the whole log again or nothing at all. A script that starts with
+ * DROP, or an administrator who removes a role's objects, does not intend that.
  *
  * Invariants:
- * 1. Whatever way leads to a drop (CASCADE, DROP OWNED), it is seen when the object goes.
- * 2. A server that is no member keeps nothing: there the extension can be dropped.
- * 3. Who may own, read, comment, analyze or store these objects elsewhere is no matter of this file.
+ * 1. Every drop is caught in the object access hook, including those by CASCADE and DROP OWNED.
+ * 2. Nothing is protected on a server that is not a member, so the extension can be dropped there.
+ * 3. Changes to ownership, privileges, comments, statistics and tablespaces are not restricted.
  *
- * And the functions by which arrays are partitioned (arrays/dimensions.c) stay as long as their operator
- * classes: PostgreSQL would drop them, and the tables could not be used any more.
+ * The hash functions of arrays (arrays/dimensions.c) are also protected while their operator
+ * classes exist. PostgreSQL would allow dropping them, which would make the tables unusable.
  */
 #include "ddl_internal.h"
 
@@ -39,7 +39,7 @@ bool ddl_is_member(void)
 		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE && !creating_extension;
 }
 
-pg_noreturn static void refuse(const char *what)
+pg_noreturn static void raise_protected(const char *what)
 {
 	ereport(
 		ERROR,
@@ -65,25 +65,25 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 	if (access != OAT_DROP || !ddl_is_member() || !session_in_replicated_database())
 		return;
 	if (classid == ExtensionRelationId && objid == get_extension_oid("nodedb", true))
-		refuse("extension nodedb");
+		raise_protected("extension nodedb");
 	if (classid == NamespaceRelationId && objid == get_namespace_oid("nodedb", true))
-		refuse("schema nodedb");
+		raise_protected("schema nodedb");
 	if (classid == RelationRelationId && is_own_table(objid))
-		refuse(
+		raise_protected(
 			psprintf("%s nodedb.%s", subid == 0 ? "relation" : "a column of", get_rel_name(objid)));
 }
 
 /* ---- commands ---- */
 
-static void keep_relation(RangeVar *name)
+static void protect_relation(RangeVar *name)
 {
 	Oid relid = name == NULL ? InvalidOid : RangeVarGetRelid(name, NoLock, true);
 
 	if (OidIsValid(relid) && is_own_table(relid))
-		refuse(psprintf("relation nodedb.%s", name->relname));
+		raise_protected(psprintf("relation nodedb.%s", name->relname));
 }
 
-/* What changes how a table is stored, or whose it is, harms nobody. */
+/* Changing a table's storage or owner is harmless. */
 static bool changes_contents(AlterTableStmt *stmt)
 {
 	ListCell *lc;
@@ -105,28 +105,28 @@ static bool changes_contents(AlterTableStmt *stmt)
 	return false;
 }
 
-static void keep_named(ObjectType type, RangeVar *relation, Node *object)
+static void protect_named_object(ObjectType type, RangeVar *relation, Node *object)
 {
 	List *name = NIL;
 
-	keep_relation(relation);
+	protect_relation(relation);
 	if (object == NULL)
 		return;
 	if (type == OBJECT_EXTENSION && strcmp(strVal(object), "nodedb") == 0)
-		refuse("extension nodedb");
+		raise_protected("extension nodedb");
 	if (IsA(object, ObjectWithArgs))
 		name = ((ObjectWithArgs *) object)->objname;
 	if (list_length(name) == 2 && strcmp(strVal(linitial(name)), "nodedb") == 0)
-		refuse(psprintf("function nodedb.%s", strVal(llast(name))));
+		raise_protected(psprintf("function nodedb.%s", strVal(llast(name))));
 }
 
-static void keep_tile_function(ObjectType type, Node *object)
+static void protect_tile_function(ObjectType type, Node *object)
 {
 	ObjectWithArgs *named = castNode(ObjectWithArgs, object);
 	Oid function;
 	List *name;
 
-	/* PostgreSQL looks others up itself, and tells what it finds. */
+	/* Leave other names to PostgreSQL, which reports its own lookup errors. */
 	if (strncmp(strVal(llast(named->objname)), "tile_", 5) != 0)
 		return;
 	function = LookupFuncWithArgs(type, named, true);
@@ -142,83 +142,83 @@ static void keep_tile_function(ObjectType type, Node *object)
 				 errhint("Drop the operator family with the same name first.")));
 }
 
-static void keep_database(const char *name)
+static void protect_database(const char *name)
 {
 	if (name != NULL && strcmp(name, nodedb_database) == 0)
-		refuse(psprintf("database \"%s\"", name));
+		raise_protected(psprintf("database \"%s\"", name));
 }
 
-/* In any database of the server. */
-static void keep_databases(Node *stmt)
+/* These commands are checked in every database of the server. */
+static void check_database_command(Node *stmt)
 {
 	ListCell *lc;
 
 	if (IsA(stmt, DropdbStmt))
-		keep_database(((DropdbStmt *) stmt)->dbname);
+		protect_database(((DropdbStmt *) stmt)->dbname);
 	else if (IsA(stmt, RenameStmt) && ((RenameStmt *) stmt)->renameType == OBJECT_DATABASE)
-		keep_database(((RenameStmt *) stmt)->subname);
+		protect_database(((RenameStmt *) stmt)->subname);
 	else if (IsA(stmt, AlterDatabaseStmt))
 		foreach (lc, ((AlterDatabaseStmt *) stmt)->options)
-			/* nodedb's own workers could not connect either */
+			/* This would also lock out nodedb's own workers. */
 			if (strcmp(lfirst_node(DefElem, lc)->defname, "allow_connections") == 0 &&
 				!defGetBoolean(lfirst_node(DefElem, lc)))
-				keep_database(((AlterDatabaseStmt *) stmt)->dbname);
+				protect_database(((AlterDatabaseStmt *) stmt)->dbname);
 }
 
 void ddl_keep(Node *stmt)
 {
 	ListCell *lc;
 
-	keep_databases(stmt);
+	check_database_command(stmt);
 	if (!session_in_replicated_database())
 		return;
 	switch (nodeTag(stmt))
 	{
 		case T_DropStmt:
-			/* PostgreSQL would say that other objects depend on it, and name CASCADE as the way */
+			/* PostgreSQL's own error would suggest CASCADE. */
 			if (((DropStmt *) stmt)->removeType == OBJECT_SCHEMA ||
 				((DropStmt *) stmt)->removeType == OBJECT_EXTENSION)
 				foreach (lc, ((DropStmt *) stmt)->objects)
 					if (strcmp(strVal(lfirst(lc)), "nodedb") == 0)
-						refuse("extension nodedb or its schema");
+						raise_protected("extension nodedb or its schema");
 			if (((DropStmt *) stmt)->removeType == OBJECT_FUNCTION ||
 				((DropStmt *) stmt)->removeType == OBJECT_ROUTINE)
 				foreach (lc, ((DropStmt *) stmt)->objects)
-					keep_tile_function(((DropStmt *) stmt)->removeType, lfirst(lc));
+					protect_tile_function(((DropStmt *) stmt)->removeType, lfirst(lc));
 			break;
 		case T_TruncateStmt:
 			foreach (lc, ((TruncateStmt *) stmt)->relations)
-				keep_relation(lfirst_node(RangeVar, lc));
+				protect_relation(lfirst_node(RangeVar, lc));
 			break;
 		case T_AlterTableStmt:
 			if (changes_contents((AlterTableStmt *) stmt))
-				keep_relation(((AlterTableStmt *) stmt)->relation);
+				protect_relation(((AlterTableStmt *) stmt)->relation);
 			break;
 		case T_IndexStmt:
 			if (((IndexStmt *) stmt)->unique || ((IndexStmt *) stmt)->excludeOpNames != NIL)
-				keep_relation(((IndexStmt *) stmt)->relation);
+				protect_relation(((IndexStmt *) stmt)->relation);
 			break;
 		case T_CreateTrigStmt:
-			keep_relation(((CreateTrigStmt *) stmt)->relation);
+			protect_relation(((CreateTrigStmt *) stmt)->relation);
 			break;
 		case T_RuleStmt:
-			keep_relation(((RuleStmt *) stmt)->relation);
+			protect_relation(((RuleStmt *) stmt)->relation);
 			break;
 		case T_AlterExtensionContentsStmt:
 			if (strcmp(((AlterExtensionContentsStmt *) stmt)->extname, "nodedb") == 0)
-				refuse("extension nodedb");
+				raise_protected("extension nodedb");
 			break;
 		case T_RenameStmt:
 			if (((RenameStmt *) stmt)->renameType == OBJECT_SCHEMA &&
 				strcmp(((RenameStmt *) stmt)->subname, "nodedb") == 0)
-				refuse("schema nodedb");
-			keep_named(((RenameStmt *) stmt)->renameType, ((RenameStmt *) stmt)->relation,
-					   ((RenameStmt *) stmt)->object);
+				raise_protected("schema nodedb");
+			protect_named_object(((RenameStmt *) stmt)->renameType, ((RenameStmt *) stmt)->relation,
+								 ((RenameStmt *) stmt)->object);
 			break;
 		case T_AlterObjectSchemaStmt:
-			keep_named(((AlterObjectSchemaStmt *) stmt)->objectType,
-					   ((AlterObjectSchemaStmt *) stmt)->relation,
-					   ((AlterObjectSchemaStmt *) stmt)->object);
+			protect_named_object(((AlterObjectSchemaStmt *) stmt)->objectType,
+								 ((AlterObjectSchemaStmt *) stmt)->relation,
+								 ((AlterObjectSchemaStmt *) stmt)->object);
 			break;
 		default:
 			break;

@@ -1,13 +1,13 @@
 /*
- * publication.c: publications are the same on all nodes, and publish no table of nodedb's own.
+ * publication.c: replicates publications, and keeps nodedb's own tables out of them.
  *
- * A publication that names a table or schema of this node alone is of this node alone, as all are that
- * were made before version 0.4 of the extension. Their names give way to those of all nodes
- * (local_rename.c).
+ * A publication that names a node-local table or schema is node-local, and so is one that was
+ * created before version 0.4 of the extension. It is renamed if a replicated publication needs its
+ * name (local_rename.c).
  *
- * Subscribers ask pg_get_publication_tables() which tables there are. Calls of it become calls of
- * nodedb's function of that name (sequence/rewrite.c), which leaves nodedb's own tables out; their changes
- * are not decoded (util/own_table.h).
+ * Subscribers list the tables with pg_get_publication_tables(). The planner hook
+ * (sequence/rewrite.c) redirects those calls to nodedb's function of the same name, which omits
+ * nodedb's own tables. Changes to these tables are not decoded either (util/own_table.h).
  */
 #include "ddl_internal.h"
 
@@ -21,10 +21,10 @@
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
-/* Once the extension has this function, every node runs a library that knows what gives way. */
-static bool all_nodes_have_them(void)
+/* Once the extension has this function, every node's library can replicate publications. */
+static bool publications_are_replicated(void)
 {
-	Oid *names; /* text, or an array of it: it depends on the major */
+	Oid *names; /* text or text[], depending on the PostgreSQL version */
 	int n;
 
 	(void) get_func_signature(F_PG_GET_PUBLICATION_TABLES, &names, &n);
@@ -61,7 +61,7 @@ static DdlScope scope_of(const PublicationObjSpec *object)
 	}
 }
 
-/* Of this node alone if one of them is; PASS: one is not here (yet). */
+/* DDL_NODE if any object is node-local; otherwise DDL_PASS if any is missing on this node. */
 static DdlScope scope_of_all(List *objects)
 {
 	DdlScope all = DDL_CLUSTER;
@@ -85,10 +85,10 @@ void ddl_classify_publication(DdlCommand *c, DdlScope publication)
 	DdlScope objects = scope_of_all(creates ? ((CreatePublicationStmt *) c->stmt)->pubobjects
 											: ((AlterPublicationStmt *) c->stmt)->pubobjects);
 
-	/* PostgreSQL will say what is missing; or the catalogs lag behind. */
+	/* A missing object may only mean that this node's catalogs lag. */
 	c->retry_fresh |= objects == DDL_PASS;
 	if (creates)
-		c->scope = all_nodes_have_them() && objects != DDL_NODE ? DDL_CLUSTER : DDL_NODE;
+		c->scope = publications_are_replicated() && objects != DDL_NODE ? DDL_CLUSTER : DDL_NODE;
 	else
 		c->scope = publication;
 	if (c->scope == DDL_CLUSTER && objects == DDL_NODE)
@@ -109,7 +109,7 @@ static bool is_own(Datum row)
 	return get_rel_namespace(relid) == nodedb_schema_oid();
 }
 
-/* One row at a time, as PostgreSQL's function gives them. */
+/* Returns one row per call, like PostgreSQL's function. */
 Datum nodedb_publication_tables(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;

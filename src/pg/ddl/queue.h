@@ -1,6 +1,6 @@
 /*
- * queue.h: the line in which schema changes stand, as locks of this server (queue.c). The guard looks
- * at it: who keeps others waiting, and does nothing?
+ * queue.h: the lock tags of this node's schema change queue (queue.c). The guard uses them to find
+ * an idle transaction that blocks other schema changes.
  */
 #ifndef NODEDB_DDL_QUEUE_H
 #define NODEDB_DDL_QUEUE_H
@@ -9,8 +9,8 @@
 
 #include "storage/lock.h"
 
-/* Held, exclusively, by the open transaction of this node that has changed the schema. */
+/* Held exclusively by this node's open transaction that has changed the schema. */
 extern LOCKTAG ddl_queue_tag(Oid database);
-/* Held besides, shared, when its role is no superuser. */
+/* Also held, in share mode, if that transaction's role is not a superuser. */
 extern LOCKTAG ddl_queue_tag_of_ordinary(Oid database);
 #endif

@@ -1,19 +1,19 @@
 /*
- * reserve.c: before a schema change runs, the transaction gets its keys from the log.
+ * reserve.c: reserves a schema change's keys in the log before the command runs.
  *
- * One global key, which puts the schema changes of the whole cluster in line, and the keys of the
- * relations that the command locks. When they are granted, what was committed before is applied
- * here, so the command is classified anew, and may need more.
+ * The keys are one global key, which serializes the schema changes of the whole cluster, and those
+ * of the relations that the command locks. Once they are granted, this node has applied all earlier
+ * commits. The command is then classified again, and may need more keys.
  *
  * Invariants:
- * 1. Nothing has run yet: failing to get the keys, and trying again, is invisible.
- * 2. Groups are asked in ascending order by everybody, so nobody waits in a circle. What one group
- *    has given stays reserved meanwhile.
- * 3. Who may not run the command reserves nothing (privileges.c), and neither does a command that
- *    finds nothing to do on catalogs as new as the log.
+ * 1. The command has not run yet, so a failed reservation can be retried without visible effect.
+ * 2. Every transaction reserves in ascending group order, which prevents wait cycles. It keeps the
+ *    reservations of earlier groups while it waits.
+ * 3. Nothing is reserved for a role that may not run the command (privileges.c), or for a command
+ *    that has nothing to do on up-to-date catalogs.
  * 4. A command does not keep new table locks while it waits for the global key, and it asks for
- *    that key before its tables only if it was busy. Either wait could close a cycle that one
- *    server does not have.
+ *    that key before its tables only if the key was busy. Either wait could cause a deadlock that a
+ *    single server would not have.
  */
 #include "reserve.h"
 #include "ddl.h"
@@ -46,7 +46,7 @@ typedef struct GroupKey
 	EntryKey key;
 } GroupKey;
 
-/* ---- what the transaction has ---- */
+/* ---- keys that the transaction has reserved ---- */
 
 typedef struct Reserved
 {
@@ -58,8 +58,8 @@ typedef struct Reserved
 	uint8 mode;
 } Reserved;
 
-static HTAB *reserved = NULL;  /* in the TopTransactionContext of its time */
-static uint64 reserved_by = 0; /* commit_reserving() of its time */
+static HTAB *reserved = NULL;  /* in TopTransactionContext */
+static uint64 reserved_by = 0; /* commit_reserving() when `reserved` was created */
 
 static bool is_reserved(NdGroupId group, uint64 hash, uint8 mode)
 {
@@ -98,8 +98,8 @@ static void remember_reserved(NdGroupId group, const EntryKey *keys, uint32 n)
 /* ---- what the command needs ---- */
 
 /*
- * The key of a table is looked for in the log of its own group alone. That of a relation without
- * rows, a view for instance, goes along in whatever group its user writes to.
+ * A table's key is certified only in the table's own group. The key of a relation without rows,
+ * such as a view, can appear in any group that a transaction writes to.
  */
 typedef struct RelationKey
 {
@@ -130,7 +130,7 @@ static RelationKey *relation_keys(const DdlCommand *c, uint32 *n)
 	return keys;
 }
 
-/* Keys that the command needs and the transaction has not got, by groups; the relations among them. */
+/* Return the keys that are not reserved yet, ordered by group, and their relations in *relids. */
 static GroupKey *missing_keys(const DdlCommand *c, uint32 *n, List **relids)
 {
 	uint32 groups = placement_groups();
@@ -162,9 +162,9 @@ static GroupKey *missing_keys(const DdlCommand *c, uint32 *n, List **relids)
 	return keys;
 }
 
-/* ---- asking for it ---- */
+/* ---- requesting the keys ---- */
 
-static void reserve_in(NdGroupId group, EntryKey *keys, uint32 n, TimestampTz began)
+static void reserve_in_group(NdGroupId group, EntryKey *keys, uint32 n, TimestampTz began)
 {
 	long wait_ms = BACKOFF_FIRST_MS;
 
@@ -180,7 +180,7 @@ static void reserve_in(NdGroupId group, EntryKey *keys, uint32 n, TimestampTz be
 						   "these tables."),
 				 errhint(
 					 "Retry the transaction. To wait longer, increase nodedb.commit_timeout.")));
-		/* Two sessions that met once should not meet again. */
+		/* Back off with jitter, so that two conflicting sessions do not retry in lockstep. */
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
 						 wait_ms + MyProcPid % wait_ms, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
@@ -192,10 +192,10 @@ static void reserve_in(NdGroupId group, EntryKey *keys, uint32 n, TimestampTz be
 }
 
 /*
- * One RESERVE a group: the first in the default one, which has the global key. Returns false if
- * that one is busy and `waits` is not set.
+ * Propose one RESERVE entry per group, starting with the default group, which has the global key.
+ * Returns false if that group's keys are busy and `waits` is not set.
  */
-static bool reserve(const GroupKey *keys, uint32 n, bool waits)
+static bool reserve_keys(const GroupKey *keys, uint32 n, bool waits)
 {
 	TimestampTz began = GetCurrentTimestamp();
 	EntryKey *part = MemoryContextAllocHuge(CurrentMemoryContext, n * sizeof(EntryKey));
@@ -208,7 +208,7 @@ static bool reserve(const GroupKey *keys, uint32 n, bool waits)
 		while (i < n && keys[i].group == group)
 			part[m++] = keys[i++].key;
 		if (waits || group != PLACEMENT_DEFAULT)
-			reserve_in(group, part, m, began);
+			reserve_in_group(group, part, m, began);
 		else if (session_reserve(group, part, m, false))
 			remember_reserved(group, part, m);
 		else
@@ -224,7 +224,7 @@ void ddl_reserve_schema(void)
 
 	session_before_utility();
 	if (!is_reserved(key.group, key.key.hash, key.key.mode))
-		(void) reserve(&key, 1, true);
+		(void) reserve_keys(&key, 1, true);
 }
 
 static bool has_global_key(void)
@@ -242,11 +242,11 @@ static bool lock_and_try_to_reserve(void *arg)
 
 	(void) ddl_lock_relations(c);
 	keys = missing_keys(c, &n, &relids);
-	return ddl_try_queue(c, relids) && reserve(keys, n, false);
+	return ddl_try_queue(c, relids) && reserve_keys(keys, n, false);
 }
 
-/* False: there is nothing more to be had. */
-static bool get_more(DdlCommand *c)
+/* Take the next locks or keys. Returns true if the command must be classified again. */
+static bool acquire_missing(DdlCommand *c)
 {
 	uint32 n;
 	GroupKey *keys;
@@ -273,7 +273,7 @@ static bool get_more(DdlCommand *c)
 	if (n > 0)
 	{
 		ddl_queue(c, relids);
-		(void) reserve(keys, n, true);
+		(void) reserve_keys(keys, n, true);
 	}
 	pfree(keys);
 	return n > 0 || !c->fresh;
@@ -285,7 +285,7 @@ void ddl_classify_and_reserve(DdlCommand *c)
 	while (nodedb_replicate_ddl && (c->scope == DDL_CLUSTER || c->retry_fresh))
 	{
 		session_before_utility();
-		if (!get_more(c))
+		if (!acquire_missing(c))
 			break;
 		AcceptInvalidationMessages();
 		c->fresh = true;

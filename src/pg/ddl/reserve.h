@@ -1,12 +1,12 @@
 /*
- * reserve.h: a schema change and its reservation.
+ * reserve.h: reserves the keys of a schema change.
  */
 #ifndef NODEDB_RESERVE_H
 #define NODEDB_RESERVE_H
 
 #include "ddl_internal.h"
 
-/* Classify on catalogs that are as new as the log, with all reserved that the answer names. */
+/* Classify the command on up-to-date catalogs, and reserve all relations that it locks. */
 extern void ddl_classify_and_reserve(DdlCommand *c);
 
 #endif

@@ -1,22 +1,25 @@
 /*
- * restore.c: scripts of pg_dump and pg_restore, in the replicated database.
+ * restore.c: adapts the scripts of pg_dump and pg_restore to the replicated database.
  *
- * They were written for another database, and say more than they mean:
- *   SET default_table_access_method = heap   what the old server had; here it means the default of
- *                                            this database, so that the tables are on every node
- *   ... and CREATE TABLE ... PARTITION BY behind it, in a dump of a cluster: whose default was in
- *                                            force there says nothing, for such a table has none
- *   DROP EXTENSION nodedb, DROP SCHEMA nodedb, CREATE SCHEMA nodedb   of a dump of a cluster, with
- *                                            --clean: they are here, and stay
- * Only such a session is read in this way. Anybody else who sets the access method gets local
- * tables, as ever, and is told so, for the line may have been copied from a dump.
+ * A dump was written for another database, so some commands must not be taken literally:
  *
- * The hook stands around all others of nodedb, so protect.c is asked here, and commands on extensions
- * get their access method here (extension_tables.c).
+ * - SET default_table_access_method = heap describes the old server. It is replaced by this
+ *   database's default, so that the restored tables are replicated.
+ * - For CREATE TABLE ... PARTITION BY, the setting is merely left over from the previous table. The
+ *   database's default is used instead.
+ * - DROP EXTENSION nodedb, DROP SCHEMA nodedb and CREATE SCHEMA nodedb, which appear in a cluster's
+ *   dump with --clean, are skipped.
+ *
+ * This applies only to sessions that restore a dump. Any other session that sets the access method
+ * to heap gets node-local tables, with a warning in case the line was copied from a dump.
+ *
+ * This is nodedb's outermost utility hook, so it also calls protect.c and sets the access method
+ * for extension commands (extension_tables.c).
  *
  * Invariants:
- * 1. CREATE TABLE ... USING heap makes a local table, in a dump, too.
- * 2. A dump of a cluster means what it says: its local tables stay local. It names nodedb before them.
+ * 1. CREATE TABLE ... USING heap creates a node-local table, even in a dump.
+ * 2. The node-local tables in a cluster's dump stay node-local. Such a dump is recognized because
+ *    it mentions nodedb before its tables.
  */
 #include "ddl.h"
 #include "ddl_internal.h"
@@ -33,10 +36,10 @@
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
 
-/* The script that this session runs is of a cluster's database. */
-static bool names_nodedb = false;
+/* This session is restoring a dump of a cluster. */
+static bool is_cluster_dump = false;
 
-/* With these settings every such script begins, and keeps them. */
+/* Every dump script starts with these settings and keeps them. */
 static bool is_restoring(void)
 {
 	return namespace_search_path != NULL && namespace_search_path[0] == '\0' &&
@@ -52,23 +55,23 @@ static bool is_default_here(const char *access_method)
 
 /* ---- the access method ---- */
 
-static VariableSetStmt *meant_setting(VariableSetStmt *stmt)
+static VariableSetStmt *adapt_setting(VariableSetStmt *stmt)
 {
 	const char *value;
-	VariableSetStmt *meant;
+	VariableSetStmt *adapted;
 
 	if (stmt->kind != VAR_SET_VALUE ||
 		pg_strcasecmp(stmt->name, "default_table_access_method") != 0)
 		return stmt;
 	value = ExtractSetVariableArgs(stmt);
 	if (strcmp(value, "nodedb") == 0)
-		names_nodedb = true;
-	if (names_nodedb || strcmp(value, "heap") != 0 || !is_default_here("nodedb"))
+		is_cluster_dump = true;
+	if (is_cluster_dump || strcmp(value, "heap") != 0 || !is_default_here("nodedb"))
 		return stmt;
-	meant = copyObject(stmt);
-	meant->kind = VAR_SET_DEFAULT;
-	meant->args = NIL;
-	return meant;
+	adapted = copyObject(stmt);
+	adapted->kind = VAR_SET_DEFAULT;
+	adapted->args = NIL;
+	return adapted;
 }
 
 /* pg_dump leaves the setting as it was for the table before. */
@@ -79,13 +82,13 @@ static bool is_partitioned_in_dump(Node *stmt)
 		   is_default_here("nodedb");
 }
 
-/* The default under which the command has to run; NULL: that of the session. */
+/* The default access method for the command, or NULL to use the session's. */
 static const char *method_of(Node *stmt)
 {
 	return is_partitioned_in_dump(stmt) ? "nodedb" : ddl_extension_method(stmt);
 }
 
-/* A table that would surprise somebody by being missing on the other nodes. */
+/* Warn about a new table that the user probably expects to be replicated. */
 static void warn_of_local(RangeVar *name, const char *access_method)
 {
 	if (name->relpersistence == RELPERSISTENCE_UNLOGGED && is_restoring())
@@ -129,7 +132,7 @@ static bool drops_only_nodedb(DropStmt *stmt)
 	return true;
 }
 
-/* Is there nothing to do, for the cluster has it already, or needs it? */
+/* Does the command only drop or create nodedb's own extension or schema? */
 static bool concerns_nodedb_alone(Node *stmt)
 {
 	if (IsA(stmt, DropStmt))
@@ -138,42 +141,42 @@ static bool concerns_nodedb_alone(Node *stmt)
 		   strcmp(((CreateSchemaStmt *) stmt)->schemaname, "nodedb") == 0;
 }
 
-/* ---- the hook, around all others of nodedb ---- */
+/* ---- the outermost utility hook ---- */
 
-static bool is_concerned(PlannedStmt *pstmt, ProcessUtilityContext context)
+static bool needs_inspection(PlannedStmt *pstmt, ProcessUtilityContext context)
 {
 	return !IsA(pstmt->utilityStmt, TransactionStmt) && context != PROCESS_UTILITY_SUBCOMMAND &&
 		   !apply_active && !IsParallelWorker() && IsNormalProcessingMode() &&
 		   !IsAbortedTransactionBlockState() && ddl_is_member();
 }
 
-/* The command as it is meant here; NULL: none. */
-static PlannedStmt *meant_here(PlannedStmt *pstmt)
+/* Return the command to run instead of pstmt, or NULL to skip it. */
+static PlannedStmt *adapt_command(PlannedStmt *pstmt)
 {
 	Node *stmt = pstmt->utilityStmt;
-	Node *meant = stmt;
+	Node *adapted = stmt;
 
 	if (is_restoring())
 	{
 		if (IsA(stmt, CreateExtensionStmt) &&
 			strcmp(((CreateExtensionStmt *) stmt)->extname, "nodedb") == 0)
-			names_nodedb = true;
+			is_cluster_dump = true;
 		if (concerns_nodedb_alone(stmt))
 		{
-			names_nodedb = true;
+			is_cluster_dump = true;
 			ereport(NOTICE, (errmsg("keeping extension nodedb and its schema because this server "
 									"is a node of a cluster")));
 			return NULL;
 		}
 		if (IsA(stmt, VariableSetStmt))
-			meant = (Node *) meant_setting((VariableSetStmt *) stmt);
+			adapted = (Node *) adapt_setting((VariableSetStmt *) stmt);
 	}
-	if (meant != stmt)
+	if (adapted != stmt)
 	{
 		PlannedStmt *changed = makeNode(PlannedStmt);
 
 		*changed = *pstmt;
-		changed->utilityStmt = meant;
+		changed->utilityStmt = adapted;
 		return changed;
 	}
 	return pstmt;
@@ -183,14 +186,14 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 							ProcessUtilityContext context, ParamListInfo params,
 							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
 {
-	bool concerned = is_concerned(pstmt, context);
+	bool concerned = needs_inspection(pstmt, context);
 	const char *method;
 	int level = 0;
 
 	if (concerned)
 	{
 		if (session_in_replicated_database())
-			pstmt = meant_here(pstmt);
+			pstmt = adapt_command(pstmt);
 		if (pstmt == NULL)
 			return;
 		ddl_keep(pstmt->utilityStmt);

@@ -1,14 +1,14 @@
 /*
- * restriction.c: what functions may do that a replayed command calls.
+ * restriction.c: restricts the functions that a replayed command calls.
  *
- * A command evaluates what its user has written: defaults of new columns, bounds of partitions,
- * checks of domains in literals. In his own session such a function can become whom he can become.
- * In an applier it could become the superuser, who has logged in there; and what it leaves in the
- * session (temporary tables, prepared statements) would meet the functions of others. So replayed
- * commands run restricted, as PostgreSQL's own maintenance does (util/rights.h).
+ * A command can evaluate user code: defaults of new columns, partition bounds, and domain checks in
+ * literals. In the user's own session, that code can switch only to the user's roles. In an applier
+ * it could switch to the superuser that the applier connected as, and it could leave temporary
+ * tables or prepared statements for other users' functions to run into. So replayed commands run as
+ * security-restricted operations, like PostgreSQL's maintenance commands (util/rights.h).
  *
- * PostgreSQL then refuses to store a setting of "role", too. Commands that do nothing but store
- * settings evaluate nothing, and run without restriction.
+ * In that mode, PostgreSQL also refuses to store a value for the setting "role". Commands that only
+ * store settings evaluate no user code, so they run unrestricted.
  */
 #include "restriction.h"
 
@@ -22,7 +22,7 @@ static bool sets_role(const DefElem *option)
 		   (strcmp(set->name, "role") == 0 || strcmp(set->name, "session_authorization") == 0);
 }
 
-/* As the grammar names a function in ALTER FUNCTION: by the arguments that a call gives. */
+/* Identify the function as ALTER FUNCTION does, by its input arguments. */
 static ObjectWithArgs *name_of(const CreateFunctionStmt *stmt)
 {
 	ObjectWithArgs *name = makeNode(ObjectWithArgs);
@@ -57,7 +57,7 @@ AlterFunctionStmt *ddl_take_settings(Node *stmt)
 	alter = makeNode(AlterFunctionStmt);
 	alter->objtype = create->is_procedure ? OBJECT_PROCEDURE : OBJECT_FUNCTION;
 	alter->func = name_of(create);
-	/* all of them, for they are stored in this order */
+	/* Move all SET clauses, because their order is stored. */
 	foreach (lc, create->options)
 		if (strcmp(lfirst_node(DefElem, lc)->defname, "set") == 0)
 			alter->actions = lappend(alter->actions, lfirst(lc));
@@ -77,7 +77,7 @@ int ddl_restriction(const Node *stmt)
 			return 0;
 		case T_CreateExtensionStmt:
 		case T_AlterExtensionStmt:
-			/* Scripts are no user's, and may need temporary tables. */
+			/* Extension scripts are not user code, and may need temporary tables. */
 			return SECURITY_LOCAL_USERID_CHANGE;
 		default:
 			return SECURITY_RESTRICTED_OPERATION;

@@ -1,5 +1,5 @@
 /*
- * restriction.h: what functions may do that a replayed command calls.
+ * restriction.h: restricts the functions that a replayed command calls.
  */
 #ifndef NODEDB_RESTRICTION_H
 #define NODEDB_RESTRICTION_H
@@ -8,12 +8,12 @@
 
 #include "nodes/parsenodes.h"
 
-/* For rights_in_session(). */
+/* Return the security context flags to pass to rights_in_session(). */
 extern int ddl_restriction(const Node *stmt);
 /*
- * PostgreSQL stores no setting of "role" under a restriction. So the settings of a CREATE FUNCTION
- * that has one are taken out of it, and returned as a command to run behind it, with none. NULL:
- * there is nothing to take out.
+ * PostgreSQL refuses to store the setting "role" in a restricted operation. If stmt is a CREATE
+ * FUNCTION that sets it, remove all SET clauses and return them as an ALTER FUNCTION to run
+ * afterward, unrestricted. Otherwise return NULL.
  */
 extern AlterFunctionStmt *ddl_take_settings(Node *stmt);
 

@@ -60,7 +60,7 @@
 #define RECEIPT_PROVIDER "nodedb"
 static const ObjectAddress receipt_address = {AuthIdRelationId, InvalidOid, 0};
 
-typedef struct Forwarding
+typedef struct RoleRelay
 {
 	BackgroundWorkerHandle *worker;
 	pid_t pid;
@@ -73,10 +73,10 @@ typedef struct Forwarding
 	SubTransactionId *marks; /* of the worker's subtransactions, outermost first */
 	int n_marks;
 	int cap_marks;
-	int keep; /* so many of them are left after rollbacks that the worker has not heard of */
-} Forwarding;
+	int keep; /* the marks that survive rollbacks not yet sent to the worker */
+} RoleRelay;
 
-static Forwarding *forwarding = NULL; /* TopTransactionContext; NULL: this transaction has none */
+static RoleRelay *relay = NULL; /* in TopTransactionContext; NULL if there is no worker */
 
 bool ddl_is_relayed(PlannedStmt *pstmt)
 {
@@ -84,8 +84,8 @@ bool ddl_is_relayed(PlannedStmt *pstmt)
 		   !session_in_replicated_database();
 }
 
-/* No worker is free: others end soon, most of them. */
-static void start_worker(Forwarding *f)
+/* If no worker slot is free, wait for one, because most workers exit soon. */
+static void start_worker(RoleRelay *f)
 {
 	TimestampTz began = GetCurrentTimestamp();
 	BackgroundWorker worker;
@@ -116,23 +116,23 @@ static void start_worker(Forwarding *f)
 	}
 }
 
-static void begin_forwarding(void)
+static void begin_relay(void)
 {
 	MemoryContext old = MemoryContextSwitchTo(TopTransactionContext);
-	Forwarding *f = palloc0(sizeof(Forwarding));
+	RoleRelay *f = palloc0(sizeof(RoleRelay));
 	char *at;
 	shm_mq *queue;
 
 	f->receipt =
 		psprintf("%u.%d." INT64_FORMAT, nodedb_shared->self, MyProcPid, GetCurrentTimestamp());
-	f->segment = dsm_create(2 * FORWARD_QUEUE_BYTES, 0);
-	dsm_pin_mapping(f->segment); /* the end of a savepoint is not that of the worker */
-	forwarding = f;				 /* from here on the transaction's end detaches it */
+	f->segment = dsm_create(2 * RELAY_QUEUE_BYTES, 0);
+	dsm_pin_mapping(f->segment); /* the mapping must outlive a savepoint */
+	relay = f;					 /* from here on the transaction's end detaches it */
 	at = dsm_segment_address(f->segment);
-	queue = shm_mq_create(at, FORWARD_QUEUE_BYTES);
+	queue = shm_mq_create(at, RELAY_QUEUE_BYTES);
 	shm_mq_set_sender(queue, MyProc);
 	f->to = shm_mq_attach(queue, f->segment, NULL);
-	queue = shm_mq_create(at + FORWARD_QUEUE_BYTES, FORWARD_QUEUE_BYTES);
+	queue = shm_mq_create(at + RELAY_QUEUE_BYTES, RELAY_QUEUE_BYTES);
 	shm_mq_set_receiver(queue, MyProc);
 	f->from = shm_mq_attach(queue, f->segment, NULL);
 	start_worker(f);
@@ -161,7 +161,7 @@ static void put_names(StringInfo request, List *names)
  * Receive the worker's next message, or return false if it has ended. A cancel or termination of the
  * session is passed on to the worker, because only the worker knows the outcome of a commit.
  */
-static bool receive_reply(Forwarding *f, StringInfo reply)
+static bool receive_reply(RoleRelay *f, StringInfo reply)
 {
 	bool cancelled = false;
 
@@ -191,9 +191,9 @@ static bool receive_reply(Forwarding *f, StringInfo reply)
 	}
 }
 
-static void begin_request(StringInfo request, ForwardMessage kind)
+static void begin_request(StringInfo request, RelayMessage kind)
 {
-	static const char *const settings[] = {FORWARDED_SETTINGS};
+	static const char *const settings[] = {RELAY_SETTINGS};
 
 	initStringInfo(request);
 	pq_sendbyte(request, kind);
@@ -214,9 +214,9 @@ pg_noreturn static void raise_worker_ended(bool committing)
  * Send a request, and return the reply's kind and text. The worker's notices go to the client. Its
  * error is raised here, except after the session's commit, which nothing can undo.
  */
-static const char *call_worker(Forwarding *f, StringInfo request)
+static const char *call_worker(RoleRelay *f, StringInfo request)
 {
-	ForwardMessage kind = (ForwardMessage) request->data[0];
+	RelayMessage kind = (RelayMessage) request->data[0];
 	StringInfoData reply;
 
 	/* If the worker has ended, its last error is still in the other queue. */
@@ -228,7 +228,7 @@ static const char *call_worker(Forwarding *f, StringInfo request)
 
 		if (type != 'E' && type != 'N')
 			return reply.data;
-		if (type == 'E' && kind == FORWARD_COMMITTED)
+		if (type == 'E' && kind == RELAY_COMMITTED)
 			return NULL;
 		pq_parse_errornotice(&reply, &error);
 		/* Only the session knows whether the user or a timeout has cancelled it. */
@@ -237,23 +237,23 @@ static const char *call_worker(Forwarding *f, StringInfo request)
 		error.elevel = Min(error.elevel, ERROR);
 		ThrowErrorData(&error);
 	}
-	if (kind != FORWARD_COMMITTED)
-		raise_worker_ended(kind == FORWARD_COMMIT);
+	if (kind != RELAY_COMMITTED)
+		raise_worker_ended(kind == RELAY_COMMIT);
 	return NULL;
 }
 
-static void reserve_schema(Forwarding *f)
+static void reserve_schema(RoleRelay *f)
 {
 	StringInfoData request;
 
-	begin_request(&request, FORWARD_RESERVE);
+	begin_request(&request, RELAY_RESERVE);
 	pq_sendint32(&request, GetSessionUserId());
 	pq_sendint32(&request, GetUserId());
 	f->roles_query = MemoryContextStrdup(TopTransactionContext, call_worker(f, &request) + 1);
 	AcceptInvalidationMessages();
 }
 
-static void mark(Forwarding *f)
+static void push_savepoint_mark(RoleRelay *f)
 {
 	if (f->n_marks == f->cap_marks)
 	{
@@ -282,27 +282,27 @@ void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *ar
 	if (IsA(stmt, CreateRoleStmt) || IsA(stmt, AlterRoleStmt))
 		text = ddl_hash_password(stmt, text);
 	ddl_settings_check(stmt);
-	if (forwarding == NULL)
-		begin_forwarding();
-	if (forwarding->roles_query == NULL)
-		reserve_schema(forwarding);
+	if (relay == NULL)
+		begin_relay();
+	if (relay->roles_query == NULL)
+		reserve_schema(relay);
 	names = ddl_roles_names(stmt);
-	ddl_record_encode(&record, text, RECEIPT_SETTING, forwarding->receipt);
+	ddl_record_encode(&record, text, RECEIPT_SETTING, relay->receipt);
 	run(arg);
 	CommandCounterIncrement();
 
-	begin_request(&request, FORWARD_RECORD);
-	pq_sendint32(&request, forwarding->keep);
+	begin_request(&request, RELAY_RECORD);
+	pq_sendint32(&request, relay->keep);
 	pq_sendbyte(&request, nested);
 	put_names(&request, names.needed);
 	put_string(&request, names.made != NULL ? names.made : "");
 	put_names(&request, names.lost);
-	put_string(&request, ddl_roles_read(forwarding->roles_query));
+	put_string(&request, ddl_roles_read(relay->roles_query));
 	appendBinaryStringInfo(&request, record.data, record.len);
-	forwarding->n_marks = forwarding->keep;
+	relay->n_marks = relay->keep;
 	if (nested)
-		mark(forwarding);
-	(void) call_worker(forwarding, &request);
+		push_savepoint_mark(relay);
+	(void) call_worker(relay, &request);
 }
 
 /* The applier takes this lock too, so that it knows the session's outcome when it reads. */
@@ -325,7 +325,7 @@ bool ddl_role_relay_has_run(const DdlRecord *record)
 	return false;
 }
 
-static void commit_entry(Forwarding *f)
+static void commit_entry(RoleRelay *f)
 {
 	StringInfoData request;
 
@@ -333,29 +333,29 @@ static void commit_entry(Forwarding *f)
 	SetSecurityLabel(&receipt_address, RECEIPT_PROVIDER, f->receipt);
 	/* PostgreSQL would check this after the entry is committed. */
 	PreCommit_CheckForSerializationFailure();
-	begin_request(&request, FORWARD_COMMIT);
+	begin_request(&request, RELAY_COMMIT);
 	pq_sendint32(&request, f->keep);
-	f->in_turn = call_worker(f, &request)[0] == FORWARD_YOUR_TURN;
+	f->in_turn = call_worker(f, &request)[0] == RELAY_YOUR_TURN;
 	QueryCancelPending = false; /* it came too late */
 	STOP_EVENT("roles-in-turn");
 }
 
-/* The worker answers when the other nodes show the change. */
-static void report_commit(Forwarding *f)
+/* The worker replies once the change is visible on the other nodes. */
+static void report_commit(RoleRelay *f)
 {
 	StringInfoData request;
 
 	STOP_EVENT("roles-committed");
-	begin_request(&request, FORWARD_COMMITTED);
+	begin_request(&request, RELAY_COMMITTED);
 	(void) call_worker(f, &request);
 }
 
 static void xact_callback(XactEvent event, void *arg)
 {
-	if (forwarding == NULL)
+	if (relay == NULL)
 		return;
-	if (event == XACT_EVENT_PRE_COMMIT && forwarding->roles_query != NULL)
-		commit_entry(forwarding);
+	if (event == XACT_EVENT_PRE_COMMIT && relay->roles_query != NULL)
+		commit_entry(relay);
 	else if (event == XACT_EVENT_PRE_PREPARE)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("PREPARE TRANSACTION is not supported for transactions that changed "
@@ -363,26 +363,26 @@ static void xact_callback(XactEvent event, void *arg)
 						errhint("Use COMMIT.")));
 	else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 	{
-		if (event == XACT_EVENT_COMMIT && forwarding->in_turn)
-			report_commit(forwarding);
+		if (event == XACT_EVENT_COMMIT && relay->in_turn)
+			report_commit(relay);
 		/* The worker rolls back what is left of its transaction, and ends. */
-		dsm_detach(forwarding->segment);
-		forwarding = NULL;
+		dsm_detach(relay->segment);
+		relay = NULL;
 	}
 }
 
 static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
 							 void *arg)
 {
-	if (forwarding == NULL)
+	if (relay == NULL)
 		return;
-	for (int i = 0; i < forwarding->keep; i++)
-		if (forwarding->marks[i] == mine)
+	for (int i = 0; i < relay->keep; i++)
+		if (relay->marks[i] == mine)
 		{
 			if (event == SUBXACT_EVENT_COMMIT_SUB)
-				forwarding->marks[i] = parent;
+				relay->marks[i] = parent;
 			else if (event == SUBXACT_EVENT_ABORT_SUB)
-				forwarding->keep = i;
+				relay->keep = i;
 		}
 }
 

@@ -1,12 +1,12 @@
 /*
- * role_relay.h: commands on roles that a session of another database gives.
+ * role_relay.h: replicates role commands that a session runs in another database.
  */
 #ifndef NODEDB_ROLE_RELAY_H
 #define NODEDB_ROLE_RELAY_H
 
 #include "tcop/utility.h"
 
-/* Is this a command on roles or the like, given in another database of a member's server? */
+/* Is this a server-wide command, such as CREATE ROLE, run in another database of a member? */
 extern bool ddl_is_relayed(PlannedStmt *pstmt);
 /*
  * Run it here by calling run(arg), and on the other nodes when the transaction commits. A password

@@ -1,7 +1,7 @@
 /*
  * role_relay_protocol.h: the messages between a session in another database and its role worker.
  *
- * Each request starts with its kind and with the values of FORWARDED_SETTINGS. The worker answers
+ * Each request starts with its kind and with the values of RELAY_SETTINGS. The worker answers
  * with notices and errors in the client protocol's format, and with one of the replies below.
  * Strings are not converted, because shared catalogs store them in the session's encoding too.
  */
@@ -10,22 +10,22 @@
 
 #include "compat.h"
 
-#define FORWARD_QUEUE_BYTES 16384
+#define RELAY_QUEUE_BYTES 16384
 
-#define FORWARDED_SETTINGS                                                                         \
+#define RELAY_SETTINGS                                                                             \
 	"client_min_messages", "lock_timeout", "nodedb.commit_timeout", "nodedb.schema_wait"
 
-typedef enum ForwardMessage
+typedef enum RelayMessage
 {
 	/* Requests. "Levels" is the number of the worker's subtransactions that survive. */
-	FORWARD_RESERVE = 'b',	 /* session role, role; the reply has ddl_roles_query() */
-	FORWARD_RECORD = 'r',	 /* levels, nested, needed, made and lost roles, all roles, record */
-	FORWARD_COMMIT = 'c',	 /* levels */
-	FORWARD_COMMITTED = 'k', /* only after FORWARD_YOUR_TURN */
+	RELAY_RESERVE = 'b',   /* session role, role; the reply has ddl_roles_query() */
+	RELAY_RECORD = 'r',	   /* levels, nested, needed, made and lost roles, all roles, record */
+	RELAY_COMMIT = 'c',	   /* levels */
+	RELAY_COMMITTED = 'k', /* only after RELAY_YOUR_TURN */
 
 	/* Replies. */
-	FORWARD_DONE = 'd',
-	FORWARD_YOUR_TURN = 't' /* the entry is committed, and the session must commit now */
-} ForwardMessage;
+	RELAY_DONE = 'd',
+	RELAY_YOUR_TURN = 't' /* the entry is committed, and the session must commit now */
+} RelayMessage;
 
 #endif

@@ -67,7 +67,7 @@ static bool receive_request(StringInfo request, TimestampTz deadline)
 	}
 }
 
-static void send_reply(ForwardMessage kind, const char *text)
+static void send_reply(RelayMessage kind, const char *text)
 {
 	char *reply = psprintf("%c%s", kind, text);
 
@@ -143,7 +143,7 @@ static void let_session_commit(void *arg)
 {
 	StringInfoData request;
 
-	send_reply(FORWARD_YOUR_TURN, "");
+	send_reply(RELAY_YOUR_TURN, "");
 	if (!receive_request(&request,
 						 TimestampTzPlusMilliseconds(GetCurrentTimestamp(), TURN_TIMEOUT_MS)))
 		ereport(ERROR, (errcode(ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN),
@@ -162,8 +162,8 @@ static void handle_commit(StringInfo request)
 /* An error aborts the command's subtransaction if it has one, and otherwise the transaction. */
 static void handle_request(StringInfo request)
 {
-	static const char *const settings[] = {FORWARDED_SETTINGS};
-	ForwardMessage kind = (ForwardMessage) pq_getmsgbyte(request);
+	static const char *const settings[] = {RELAY_SETTINGS};
+	RelayMessage kind = (RelayMessage) pq_getmsgbyte(request);
 
 	PG_TRY();
 	{
@@ -172,19 +172,19 @@ static void handle_request(StringInfo request)
 		for (int i = 0; i < lengthof(settings); i++)
 			SetConfigOption(settings[i], pq_getmsgrawstring(request), PGC_SUSET, PGC_S_SESSION);
 		SetCurrentStatementStartTimestamp();
-		if (kind == FORWARD_RESERVE)
+		if (kind == RELAY_RESERVE)
 			result = handle_reserve(request);
-		else if (kind == FORWARD_RECORD)
+		else if (kind == RELAY_RECORD)
 			handle_record(request);
 		else
 			handle_commit(request);
-		send_reply(FORWARD_DONE, result);
+		send_reply(RELAY_DONE, result);
 	}
 	PG_CATCH();
 	{
 		HOLD_INTERRUPTS();
 		EmitErrorReport();
-		if (kind == FORWARD_RECORD && GetCurrentTransactionNestLevel() > 1)
+		if (kind == RELAY_RECORD && GetCurrentTransactionNestLevel() > 1)
 			RollbackAndReleaseCurrentSubTransaction();
 		else
 			AbortCurrentTransaction();
@@ -197,7 +197,7 @@ static void handle_request(StringInfo request)
 static void attach_queues(dsm_segment *segment)
 {
 	shm_mq *from = dsm_segment_address(segment);
-	shm_mq *to = (shm_mq *) ((char *) from + FORWARD_QUEUE_BYTES);
+	shm_mq *to = (shm_mq *) ((char *) from + RELAY_QUEUE_BYTES);
 
 	shm_mq_set_receiver(from, MyProc);
 	requests = shm_mq_attach(from, segment, NULL);

@@ -1,16 +1,17 @@
 /*
- * roles.c: roles are alike on all nodes: which commands change them, and who finds a node that differs.
+ * roles.c: keeps roles the same on all nodes, and detects nodes that differ.
  *
- * A role can be missing on a node: it was made before the server joined, with nodedb.replicate_ddl off,
- * or by a version that did not replicate commands of other databases. So each node keeps rows of
- * nodedb.node_roles about its own (a chore of the lease worker), view nodedb.role_differences compares
- * them, and a command that some node could not run as its role is refused before anything happens.
+ * A role can be missing on a node if it was created before the server joined, with
+ * nodedb.replicate_ddl off, or by a version that did not replicate the commands of other databases.
+ * So each node's lease worker publishes the node's roles in nodedb.node_roles, and the view
+ * nodedb.role_differences compares them. A command that needs a role that some node lacks is
+ * refused before it runs.
  *
  * Invariants:
- * 1. A role never turns into another one. What slips through the look at nodedb.node_roles, which is up
- *    to a minute old, waits on the node that lacks the role (replay.c).
- * 2. A replicated command on roles changes the rows of all nodes in its own transaction: a role that is
- *    new in the log is no difference at any moment.
+ * 1. A replica never substitutes another role. nodedb.node_roles can be a minute old, so a command
+ *    can pass the check by mistake. The node that lacks the role then waits (replay.c).
+ * 2. A replicated role command updates the rows of all nodes in its own transaction, so a new role
+ *    never appears as a difference.
  */
 #include "ddl_internal.h"
 #include "util/rights.h"
@@ -47,7 +48,7 @@
 #include "utils/syscache.h"
 #include "utils/varlena.h"
 
-/* ---- which commands ---- */
+/* ---- server-wide commands ---- */
 
 static bool is_replicated_database(const char *name)
 {
@@ -121,7 +122,7 @@ void ddl_roles_notice(Node *stmt)
 						 errdetail("That database is not replicated.")));
 }
 
-/* Is the replicated database its, or does it have a right to it? */
+/* Does the role own the database, or have a privilege on it? */
 static bool depends_on_role(HeapTuple row, Oid role)
 {
 	bool null;
@@ -188,8 +189,8 @@ void ddl_roles_refuse_owned(Node *stmt)
 
 /* ---- DROP ROLE on a replica ---- */
 
-/* Commands that leave nothing of a role but its name. */
-static void disarm(void *name)
+/* Remove a role's attributes, password and memberships. */
+static void strip_privileges(void *name)
 {
 	Oid types[] = {TEXTOID};
 	Datum values[] = {CStringGetTextDatum(name)};
@@ -218,7 +219,7 @@ typedef struct Dropped
 	bool in_session; /* temporary objects depend on it */
 } Dropped;
 
-static void look_for_temporary(void *arg)
+static void find_temporary_dependents(void *arg)
 {
 	Dropped *d = arg;
 	Oid types[] = {OIDOID};
@@ -234,7 +235,10 @@ static void look_for_temporary(void *arg)
 	d->in_session = SPI_processed > 0;
 }
 
-/* Temporary objects keep nothing: PostgreSQL refuses the command, and local_conflicts.c ends the session. */
+/*
+ * Do permanent objects on this node depend on the role? If temporary ones do, return false:
+ * PostgreSQL then refuses the command, and local_conflicts.c terminates the session.
+ */
 static bool is_needed_here(Oid role, char **objects)
 {
 	Dropped d = {.role = role};
@@ -243,7 +247,7 @@ static bool is_needed_here(Oid role, char **objects)
 	if (!checkSharedDependencies(AuthIdRelationId, role, objects, &more))
 		return false;
 	PushActiveSnapshot(GetTransactionSnapshot());
-	session_internal(look_for_temporary, &d);
+	session_internal(find_temporary_dependents, &d);
 	PopActiveSnapshot();
 	return !d.in_session;
 }
@@ -262,7 +266,7 @@ void ddl_roles_keep(DropRoleStmt *stmt)
 		if (!OidIsValid(role) || !is_needed_here(role, &objects))
 			continue;
 		PushActiveSnapshot(GetTransactionSnapshot());
-		session_internal(disarm, spec->rolename);
+		session_internal(strip_privileges, spec->rolename);
 		PopActiveSnapshot();
 		ereport(
 			LOG,
@@ -275,7 +279,7 @@ void ddl_roles_keep(DropRoleStmt *stmt)
 	}
 }
 
-/* ---- SET ... FROM CURRENT: the session's value is known here alone ---- */
+/* ---- SET ... FROM CURRENT, whose value only the origin knows ---- */
 
 static void append_value(StringInfo out, const char *name)
 {
@@ -330,7 +334,7 @@ char *ddl_server_text(Node *stmt)
 
 static void add_name(List **names, const char *name)
 {
-	/* What does not exist here either is PostgreSQL's to say. */
+	/* PostgreSQL reports a role that does not exist on this node. */
 	if (name != NULL && OidIsValid(get_role_oid(name, true)))
 		*names = list_append_unique(*names, makeString(pstrdup(name)));
 }
@@ -343,7 +347,7 @@ static void add_oid(List **names, Oid role)
 
 static void add_spec(List **names, RoleSpec *spec)
 {
-	/* CURRENT_USER and its like are looked at anyhow. */
+	/* CURRENT_USER and SESSION_USER are always checked. */
 	if (spec != NULL && spec->roletype == ROLESPEC_CSTRING &&
 		get_role_oid(spec->rolename, true) != BOOTSTRAP_SUPERUSERID)
 		add_name(names, spec->rolename);
@@ -358,7 +362,7 @@ static void add_specs(List **names, List *specs)
 			add_spec(names, lfirst(lc));
 }
 
-/* Roles that the command names, but for those that it makes or drops. */
+/* The roles that the command uses, except those that it creates or drops. */
 static List *needed(Node *stmt)
 {
 	List *names = NIL;
@@ -427,7 +431,7 @@ static List *needed(Node *stmt)
 	return names;
 }
 
-/* The name of a role that the command makes; NULL: none. */
+/* The name that the command gives to a role, or NULL. */
 static char *made(Node *stmt)
 {
 	if (IsA(stmt, CreateRoleStmt))
@@ -437,9 +441,9 @@ static char *made(Node *stmt)
 	return NULL;
 }
 
-/* ---- CREATE ROLE on a replica, where this node has made one of that name for itself ---- */
+/* ---- CREATE ROLE on a replica that has a node-local role of that name ---- */
 
-static char *local_role(const char *name)
+static char *unused_local_name(const char *name)
 {
 	char *free = makeObjectName(name, NULL, "local");
 
@@ -448,7 +452,7 @@ static char *local_role(const char *name)
 	return free;
 }
 
-/* It keeps what it owns; only the name goes. PostgreSQL refuses that for the superuser of initdb. */
+/* The role keeps its objects. The bootstrap superuser is never renamed. */
 void ddl_roles_make_room(Node *stmt)
 {
 	char *name = made(stmt);
@@ -458,7 +462,7 @@ void ddl_roles_make_room(Node *stmt)
 
 	if (!OidIsValid(role) || role == BOOTSTRAP_SUPERUSERID)
 		return;
-	other = local_role(name);
+	other = unused_local_name(name);
 	before = rights_of_nodedb(NULL);
 	RenameRole(name, other);
 	rights_back(&before);
@@ -469,19 +473,19 @@ void ddl_roles_make_room(Node *stmt)
 				  errhint("If the role had an MD5 password, set the password again.")));
 }
 
-/* ---- what the nodes have told ---- */
+/* ---- checking nodedb.node_roles ---- */
 
-typedef struct Look
+typedef struct RoleCheck
 {
 	List *needed;
 	const char *made;
 	MemoryContext context;
-	char *role; /* found: it is missing, or there already (`made`) */
+	char *role; /* result: a missing role, or `made` if it already exists */
 	char *node;
-} Look;
+} RoleCheck;
 
-/* False until all nodes have the table: with the script of version 0.1. */
-static bool nodes_tell(void)
+/* False until all nodes have nodedb.node_roles, which version 0.1 lacks. */
+static bool nodes_publish_roles(void)
 {
 	return OidIsValid(get_relname_relid("node_roles", nodedb_schema_oid())) &&
 		   node_properties_agree(TRAIT_EXTENSION);
@@ -498,10 +502,10 @@ static Datum name_array(List *names)
 	return PointerGetDatum(construct_array(values, n, TEXTOID, -1, false, TYPALIGN_INT));
 }
 
-/* A node that has told nothing has joined just now: it gets what is in the log. */
-static void look(void *arg)
+/* A node without rows has just joined and gets its roles from the log, so it is skipped. */
+static void find_role_mismatch(void *arg)
 {
-	Look *l = arg;
+	RoleCheck *l = arg;
 	Oid types[] = {TEXTARRAYOID, TEXTOID};
 	Datum values[] = {name_array(l->needed), l->made ? CStringGetTextDatum(l->made) : (Datum) 0};
 	char nulls[] = {' ', l->made ? ' ' : 'n'};
@@ -526,11 +530,11 @@ static void look(void *arg)
 
 void ddl_roles_check_names(const RoleNames *names)
 {
-	Look l = {.needed = names->needed, .made = names->made, .context = CurrentMemoryContext};
+	RoleCheck l = {.needed = names->needed, .made = names->made, .context = CurrentMemoryContext};
 
-	if ((l.needed == NIL && l.made == NULL) || !nodes_tell())
+	if ((l.needed == NIL && l.made == NULL) || !nodes_publish_roles())
 		return;
-	session_internal(look, &l);
+	session_internal(find_role_mismatch, &l);
 	if (l.role == NULL)
 		return;
 	if (l.made != NULL && strcmp(l.role, l.made) == 0)
@@ -557,11 +561,11 @@ void ddl_roles_check(Node *stmt)
 	ddl_roles_check_names(&names);
 }
 
-/* ---- telling ---- */
+/* ---- updating nodedb.node_roles ---- */
 
 #define COLUMNS "role, attributes, password, settings, member_of"
 
-/* Names that roles have lost by the command. */
+/* The role names that the command drops or replaces. */
 static List *lost(Node *stmt)
 {
 	List *names = NIL;
@@ -604,7 +608,7 @@ static const char *query_text(const char *query, const char *parameter)
 /* The view reads only shared catalogs, so its definition works in every database. */
 const char *ddl_roles_query(void)
 {
-	if (!nodes_tell())
+	if (!nodes_publish_roles())
 		return "";
 	return psprintf("SELECT array_agg(r)::pg_catalog.text FROM (%s) r",
 					query_text("SELECT replace(rtrim(pg_get_viewdef($1), ';'),"
@@ -618,8 +622,8 @@ const char *ddl_roles_read(const char *query)
 }
 
 /*
- * The other nodes will have done the same. What else has changed here since this node told is what
- * the command did, too.
+ * Update the rows of all nodes, because they will all run the command. Any difference between this
+ * node's roles and its published rows is attributed to the command.
  */
 void ddl_roles_note_names(const RoleNames *names, const char *all_roles)
 {
@@ -657,11 +661,11 @@ void ddl_roles_note_names(const RoleNames *names, const char *all_roles)
 
 void ddl_roles_note(Node *stmt)
 {
-	if (ddl_is_of_server(stmt) && nodes_tell())
+	if (ddl_is_of_server(stmt) && nodes_publish_roles())
 		ddl_roles_note_names(&(RoleNames){.made = made(stmt), .lost = lost(stmt)}, NULL);
 }
 
-static void publish(void *arg)
+static void publish_own_roles(void *arg)
 {
 	Oid types[] = {INT4OID};
 	Datum values[] = {Int32GetDatum(nodedb_shared->self)};
@@ -680,14 +684,14 @@ static void publish(void *arg)
 							  "FROM nodedb.node_roles t WHERE t.node_id = $1 AND t.role = m.role)",
 							  1, types, values, NULL, false, 0) != SPI_OK_INSERT)
 		elog(ERROR, "nodedb: could not update nodedb.node_roles");
-	/* As a writer of what schema changes lock: one that has come meanwhile may have changed roles. */
+	/* Conflict with any concurrent schema change, because it may have changed roles. */
 	if (changed + SPI_processed > 0)
 		writeset_key(ddl_global_key(), KEY_REL_ROW_EXCLUSIVE);
 }
 
 bool ddl_publish_roles(void)
 {
-	if (nodes_tell())
-		session_internal(publish, NULL);
+	if (nodes_publish_roles())
+		session_internal(publish_own_roles, NULL);
 	return true;
 }

@@ -1,5 +1,5 @@
 /*
- * roles.h: roles and their settings, which belong to the server and must be alike on all nodes.
+ * roles.h: roles and their settings, which are server-wide and must match on all nodes.
  */
 #ifndef NODEDB_ROLES_H
 #define NODEDB_ROLES_H
@@ -7,11 +7,11 @@
 #include "nodes/parsenodes.h"
 
 /*
- * Does this command change what all databases of a server share and all nodes have alike? Roles, their
- * memberships and settings, rights to settings, and the replicated database itself.
+ * Does the command change server-wide state that is replicated? That covers roles, their
+ * memberships and settings, privileges on settings, and the replicated database itself.
  */
 extern bool ddl_is_of_server(Node *stmt);
-/* What travels instead of the command's own text; NULL: nothing else. */
+/* The text to replicate instead of the command's own text, or NULL. */
 extern char *ddl_server_text(Node *stmt);
 
 /*
@@ -21,22 +21,22 @@ extern char *ddl_server_text(Node *stmt);
 extern void ddl_roles_notice(Node *stmt);
 
 /*
- * In another database: REASSIGN OWNED and DROP OWNED change what all databases share, too. ereports
- * when that is something of the replicated database, which they would change on this node only.
+ * In another database: raise an error if REASSIGN OWNED or DROP OWNED would change replicated
+ * server-wide state, because it would do so on this node only.
  */
 extern void ddl_roles_refuse_owned(Node *stmt);
 /*
- * On a replica, before DROP ROLE: a role that objects of this node depend on stays for them, without
- * any right of its own, and is taken out of the command.
+ * On a replica, before DROP ROLE: if node-local objects depend on a role, remove the role from the
+ * command, and strip its attributes and memberships instead.
  */
 extern void ddl_roles_keep(DropRoleStmt *stmt);
 
-/* Likewise before one that makes a role whose name one of this node alone has: that gets another. */
+/* On a replica, before a role is created or renamed: rename a node-local role of that name. */
 extern void ddl_roles_make_room(Node *stmt);
 
-/* At the origin, before a replicated command runs: has every node the roles that it needs? */
+/* At the origin, before a command runs: raise an error if a node's roles would make it fail. */
 extern void ddl_roles_check(Node *stmt);
-/* After it ran: what the other nodes will have, too. */
+/* After the command has run: record its effect in nodedb.node_roles for all nodes. */
 extern void ddl_roles_note(Node *stmt);
 
 /* The same in steps, for a command that runs in another database (role_relay.c). */
@@ -57,7 +57,7 @@ extern const char *ddl_roles_read(const char *query);
 extern void ddl_roles_check_names(const RoleNames *names);
 extern void ddl_roles_note_names(const RoleNames *names, const char *all_roles);
 
-/* Tell the other nodes which roles this one has; a chore of the lease worker. */
+/* Publish this node's roles in nodedb.node_roles. The lease worker calls this periodically. */
 extern bool ddl_publish_roles(void);
 
 #endif

@@ -1,12 +1,12 @@
 /*
- * schemas.c: a schema that another node drops, and in which this node has local objects.
+ * schemas.c: keeps a schema that another node drops if it contains node-local objects.
  *
- * On the command's node it was empty, or CASCADE emptied it. Here it stays for what this node alone
- * has in it, and is of this node alone from then on: else one local table would keep the node from
- * applying anything more, or its rows would go by a command that knew nothing of them. When another node
- * makes a schema of that name, as a restore does, the two become one again.
+ * On the origin, the schema was empty or CASCADE emptied it. On this node it remains and becomes
+ * node-local. Otherwise one local table would either stop the node from applying the log, or lose
+ * its rows to a command that did not know about them. If another node later creates a schema of
+ * that name, as a restore does, this schema becomes replicated again.
  *
- * Invariant: after CREATE SCHEMA owner and privileges are those that the other nodes have.
+ * Invariant: after CREATE SCHEMA, the owner and privileges match those on the other nodes.
  */
 #include "ddl_internal.h"
 
@@ -28,8 +28,9 @@
 #include "utils/syscache.h"
 
 /*
- * Objects in it, as ObjectAddress; an extension stands for what it has there. `attached`: instead, what
- * PostgreSQL drops with any schema: default privileges, its place in publications.
+ * Return the schema's objects as ObjectAddress pointers. An extension represents its members. With
+ * `attached`, return instead what PostgreSQL drops automatically with the schema: default
+ * privileges and publication memberships.
  */
 static List *objects_in(Oid schema, bool attached)
 {
@@ -63,7 +64,7 @@ static List *objects_in(Oid schema, bool attached)
 	return found;
 }
 
-/* CASCADE is for what the command's node knows. */
+/* Drop the replicated objects. If none is node-local, do nothing and return false. */
 static bool drop_content(List *objects)
 {
 	ObjectAddresses *shared = new_object_addresses();
@@ -110,7 +111,7 @@ void ddl_schemas_drop(DropStmt *stmt)
 	}
 }
 
-/* As new: what was granted before is not granted on the other nodes. */
+/* Reset the privileges, because the new schema on the other nodes has no earlier grants. */
 static void clear_privileges(Oid schema)
 {
 	Relation catalog = table_open(NamespaceRelationId, RowExclusiveLock);

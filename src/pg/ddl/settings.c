@@ -1,8 +1,9 @@
 /*
- * settings.c: a setting that is stored for a role, the database or a function is stored on all nodes.
+ * settings.c: refuses to store a setting for a role, database or function until all nodes know it.
  *
- * A node of an older version cannot store one that it does not know: it would stop there, or, were most
- * nodes old, the others. So such a command is refused until all nodes know the setting.
+ * Such settings are stored on all nodes. A node that runs an older version cannot store an unknown
+ * setting, so it would stop applying the log. If most nodes were old, the others would stop
+ * instead.
  */
 #include "ddl_internal.h"
 
@@ -15,10 +16,10 @@
 #include "utils/guc.h"
 #include "utils/wait_event.h"
 
-#define LOOK_MS 50
-#define LOOKS 40
+#define POLL_MS 50
+#define POLLS_MAX 40
 
-/* Each was new in a version that reads this format, and in no older one. */
+/* For each setting, the format that was introduced by the same version. */
 static const struct
 {
 	const char *name;
@@ -43,14 +44,14 @@ static const char *value_of(VariableSetStmt *set)
 	return set->kind == VAR_SET_CURRENT ? GetConfigOption(set->name, true, false) : NULL;
 }
 
-/* A node that has just started learns within a moment what the others read. */
-static bool all_read(WireFormat kind, uint32 format)
+/* Wait briefly, because a node that has just started does not know the others' formats yet. */
+static bool all_nodes_read_format(WireFormat kind, uint32 format)
 {
 	for (int i = 0; pg_atomic_read_u32(&nodedb_shared->formats[kind]) < format; i++)
 	{
-		if (i == LOOKS)
+		if (i == POLLS_MAX)
 			return false;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, LOOK_MS,
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
 						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
@@ -58,7 +59,7 @@ static bool all_read(WireFormat kind, uint32 format)
 	return true;
 }
 
-static void check(VariableSetStmt *set)
+static void check_setting(VariableSetStmt *set)
 {
 	const char *value = set->name != NULL ? value_of(set) : NULL;
 
@@ -67,7 +68,7 @@ static void check(VariableSetStmt *set)
 		if (pg_strcasecmp(set->name, since[i].name) != 0 ||
 			(since[i].value != NULL &&
 			 (value == NULL || pg_strcasecmp(value, since[i].value) != 0)) ||
-			all_read(since[i].kind, since[i].format))
+			all_nodes_read_format(since[i].kind, since[i].format))
 			continue;
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("not all nodes of the cluster support %s%s%s", since[i].name,
@@ -83,15 +84,15 @@ static void check_options(List *options)
 
 	foreach (lc, options)
 		if (strcmp(lfirst_node(DefElem, lc)->defname, "set") == 0)
-			check(castNode(VariableSetStmt, lfirst_node(DefElem, lc)->arg));
+			check_setting(castNode(VariableSetStmt, lfirst_node(DefElem, lc)->arg));
 }
 
 void ddl_settings_check(Node *stmt)
 {
 	if (IsA(stmt, AlterRoleSetStmt))
-		check(((AlterRoleSetStmt *) stmt)->setstmt);
+		check_setting(((AlterRoleSetStmt *) stmt)->setstmt);
 	else if (IsA(stmt, AlterDatabaseSetStmt))
-		check(((AlterDatabaseSetStmt *) stmt)->setstmt);
+		check_setting(((AlterDatabaseSetStmt *) stmt)->setstmt);
 	else if (IsA(stmt, CreateFunctionStmt))
 		check_options(((CreateFunctionStmt *) stmt)->options);
 	else if (IsA(stmt, AlterFunctionStmt))

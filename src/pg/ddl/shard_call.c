@@ -1,6 +1,6 @@
 /*
- * shard_call.c: CALL nodedb.shard_table(), or shard_array(), by which shards/ distributes a table, as
- * a schema change: what it is known by, and which tables it locks.
+ * shard_call.c: recognizes CALL nodedb.shard_table() and nodedb.shard_array() as schema changes,
+ * and lists the tables that they lock. The functions in shards/ issue these calls.
  */
 #include "ddl_internal.h"
 

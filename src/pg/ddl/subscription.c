@@ -1,12 +1,12 @@
 /*
- * subscription.c: CREATE and ALTER SUBSCRIPTION on a node, which stay commands of that node.
+ * subscription.c: cleans up after CREATE and ALTER SUBSCRIPTION, which are node-local commands.
  *
- * A publication FOR ALL TABLES of a cluster of version 0.3 has nodedb's own tables as well. Its ledger
- * would say here what is applied there: a subscription does not take them. PostgreSQL ignores changes of
- * tables that have no row in pg_subscription_rel.
+ * A FOR ALL TABLES publication in a cluster of version 0.3 includes nodedb's own tables.
+ * Subscribing to them would write the publisher's ledger into this node's, so they are removed from
+ * pg_subscription_rel. PostgreSQL ignores changes to tables that have no row there.
  *
- * What session/subscription.c has noted counts for the publisher and the copy that it was noted of:
- * a table that is copied anew, or another publisher, begins without.
+ * The progress that session/subscription.c records is valid only for one publisher and one initial
+ * copy. It is deleted when the publisher changes or a table is copied again.
  */
 #include "ddl_internal.h"
 
@@ -26,15 +26,16 @@ typedef struct Change
 	bool other_publisher;
 } Change;
 
-static void execute(const char *query, int n, Oid *types, Datum *values)
+static void execute_delete(const char *query, int n, Oid *types, Datum *values)
 {
 	if (SPI_execute_with_args(query, n, types, values, NULL, false, 0) != SPI_OK_DELETE)
 		elog(ERROR, "nodedb: could not look after a subscription");
 }
 
-#define THIS_ONE "(SELECT oid FROM pg_catalog.pg_subscription WHERE subname = $1 AND subdbid = $2)"
+#define SUBSCRIPTION_OID                                                                           \
+	"(SELECT oid FROM pg_catalog.pg_subscription WHERE subname = $1 AND subdbid = $2)"
 
-static void look_after(void *arg)
+static void clean_up_subscription(void *arg)
 {
 	const Change *change = arg;
 	Oid types[] = {TEXTOID, OIDOID, OIDOID, BOOLOID, INT8OID};
@@ -42,20 +43,21 @@ static void look_after(void *arg)
 					  ObjectIdGetDatum(nodedb_schema_oid()), BoolGetDatum(change->other_publisher),
 					  Int64GetDatum(nodedb_shared->self)};
 
-	execute("DELETE FROM pg_catalog.pg_subscription_rel r USING pg_catalog.pg_class c"
-			" WHERE srsubid = " THIS_ONE " AND c.oid = srrelid AND relnamespace = $3",
-			5, types, values);
+	execute_delete("DELETE FROM pg_catalog.pg_subscription_rel r USING pg_catalog.pg_class c"
+				   " WHERE srsubid = " SUBSCRIPTION_OID
+				   " AND c.oid = srrelid AND relnamespace = $3",
+				   5, types, values);
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING ||
 		!OidIsValid(get_relname_relid("subscription_progress", nodedb_schema_oid())))
 		return;
-	execute("DELETE FROM nodedb.subscription_progress WHERE node = $5 AND subscription = " THIS_ONE
-			" AND (relation = 0 AND $4 OR relation IN (SELECT srrelid"
-			" FROM pg_catalog.pg_subscription_rel WHERE srsubid = subscription"
-			" AND xmin = pg_catalog.pg_current_xact_id()::pg_catalog.xid))",
-			5, types, values);
+	execute_delete("DELETE FROM nodedb.subscription_progress WHERE node = $5 AND subscription "
+				   "= " SUBSCRIPTION_OID " AND (relation = 0 AND $4 OR relation IN (SELECT srrelid"
+				   " FROM pg_catalog.pg_subscription_rel WHERE srsubid = subscription"
+				   " AND xmin = pg_catalog.pg_current_xact_id()::pg_catalog.xid))",
+				   5, types, values);
 }
 
-/* Not the first step of DROP SUBSCRIPTION where the publisher is gone: that needs no majority. */
+/* slot_name = NONE is excluded. It prepares DROP SUBSCRIPTION, and must work without a quorum. */
 static bool names_slot(List *options)
 {
 	ListCell *lc;
@@ -87,5 +89,5 @@ void ddl_subscription_changed(Node *stmt)
 	else
 		return;
 	CommandCounterIncrement();
-	session_internal(look_after, &change);
+	session_internal(clean_up_subscription, &change);
 }

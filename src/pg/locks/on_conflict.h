@@ -10,7 +10,7 @@
 
 /* Before each statement is started. */
 extern void on_conflict_note_plan(const PlannedStmt *plan);
-/* When an index scan of a distributed table begins. */
+/* Call this when an index scan of a replicated table begins. */
 extern void on_conflict_watch_indexes(Relation rel);
 
 #endif

@@ -1,8 +1,8 @@
 /*
  * lock_first.c: locks the rows of a statement's last attempt again (lock_first.h).
  *
- * Rows are remembered by their place. If one has been pruned meanwhile it is skipped, and if its
- * place has been reused another row of the same table is locked in vain. Neither changes a result.
+ * Rows are remembered by TID. A row that has been pruned is skipped, and if its TID has been
+ * reused, another row of the same table is locked needlessly. Neither changes a result.
  */
 #include "lock_first.h"
 

@@ -1,18 +1,18 @@
 /*
- * direct.c: values that C code has drawn from the local sequence, past draw.c.
+ * direct.c: refuses transactions in which C code bypassed draw.c to get a sequence value.
  *
- * contrib/spi's autoinc(), pg_cron and others call PostgreSQL's own nextval() as a C function, where
- * no expression can be changed. It knows nothing of leases, so two nodes get one value. Such a
- * transaction does not commit, whatever it did with the value: pg_cron uses it in the next one.
- * Nor could the local sequence stand in a lease of this node: nextval() stops at the sequence's own
- * bounds only, and the first value behind the lease would be another node's.
+ * contrib/spi's autoinc(), pg_cron and others call PostgreSQL's nextval() as a C function, so there
+ * is no expression to rewrite. That function ignores leases, and two nodes would get the same
+ * value. The transaction is refused even if it did not store the value, because pg_cron uses it in
+ * the next transaction. Positioning the local sequence inside this node's lease would not help:
+ * nextval() stops only at the sequence's bounds, so it would run into another node's lease.
  *
- * It is known by its lock: nextval() keeps ROW EXCLUSIVE on the sequence until the transaction ends,
- * draw.c keeps none. pg_sequence_last_value() keeps the same, for view pg_sequences: a transaction that
- * calls it is let through.
+ * The call is detected by its lock. nextval() holds ROW EXCLUSIVE on the sequence until the
+ * transaction ends, and draw.c holds no lock. pg_sequence_last_value(), which the view pg_sequences
+ * uses, holds the same lock, so a transaction that calls it is exempt.
  *
- * Who has drawn from a sequence of this node alone is known likewise: that has to be durable when the
- * transaction commits, for no log would repeat it.
+ * The same check detects the use of a node-local sequence. Such a transaction must be durable
+ * locally at commit, because the replicated log cannot redo it.
  */
 #include "sequence_internal.h"
 
@@ -28,10 +28,10 @@
 #include "storage/proc.h"
 #include "utils/lsyscache.h"
 
-/* As in lock.c, which keeps them to itself: a backend's weak locks on tables stand in its own PGPROC. */
+/* The fast-path bit in PGPROC. PostgreSQL's lock.c does not export this definition. */
 #define FAST_PATH_ROW_EXCLUSIVE (UINT64CONST(1) << (RowExclusiveLock - 1))
 
-static LocalTransactionId reader = InvalidLocalTransactionId; /* it has called that function */
+static LocalTransactionId reader = InvalidLocalTransactionId; /* called pg_sequence_last_value() */
 
 void direct_positions_are_read(void)
 {
@@ -51,7 +51,7 @@ static void check_relation(Oid relid)
 			session_note_local_write();
 		return;
 	}
-	/* A schema change draws from the sequences that it makes. */
+	/* A schema change may use the sequences that it creates. */
 	if (reader == pg_lxid(MyProc) || writeset_has_utility() || info->mine)
 		return;
 	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
@@ -63,7 +63,7 @@ static void check_relation(Oid relid)
 							"the call, see \"Extensions that write in C\" in docs/migrating.md.")));
 }
 
-/* Locks that found no room there, or that somebody else has moved for a strong lock. */
+/* Check the locks that did not fit in the fast path, or that a strong locker moved out of it. */
 static void check_lock_table(void)
 {
 	Oid relids[64];
@@ -90,7 +90,7 @@ static void check_lock_table(void)
 		check_relation(relids[i]);
 }
 
-/* nodedb's own workers keep the local sequences in step. */
+/* nodedb's own workers advance the local sequences, and are exempt. */
 static bool is_own_worker(void)
 {
 	return MyBgworkerEntry != NULL && strncmp(MyBgworkerEntry->bgw_library_name, "nodedb", 6) == 0;
@@ -104,7 +104,7 @@ static void check_locks(void)
 	check_lock_table();
 }
 
-/* Registered behind that of session.c, so it runs before it: nothing is proposed yet. */
+/* Registered after session.c's callback, so it runs first, before anything is proposed. */
 static void xact_callback(XactEvent event, void *arg)
 {
 	if (event != XACT_EVENT_PRE_COMMIT || nodedb_shared == NULL || apply_active)

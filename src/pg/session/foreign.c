@@ -1,22 +1,22 @@
 /*
- * foreign.c: the other server hears COMMIT when this transaction cannot lose any more.
+ * foreign.c: lets a foreign server commit only after this transaction can no longer conflict.
  *
- * postgres_fdw and its like send COMMIT to their servers in PRE_COMMIT callbacks, which run
- * before ours: PostgreSQL calls the newest first, and a wrapper registers itself when it is
- * first used. A conflict that shows in our callback would come too late: the client runs the
- * transaction again, and the other server has its part twice.
+ * postgres_fdw and similar wrappers send COMMIT in a PRE_COMMIT callback. It runs before nodedb's,
+ * because PostgreSQL calls the newest callback first and a wrapper registers on first use. A
+ * conflict found in nodedb's callback would come too late: the client would retry, and the foreign
+ * server would get its changes twice.
  *
- * So a transaction that has written to a foreign table and to distributed ones reserves, in a
- * callback that it registers behind the wrapper's, all that it changed. When that is granted,
- * everything before it in the log is applied here. What conflicts with this transaction would
- * have needed its locks, so it would have been told to give way; and what comes later loses to
- * the reservation. Then the wrapper sends its COMMIT, with no ticket held that others wait
- * behind.
+ * So a transaction that writes to both foreign and replicated tables registers another callback,
+ * which runs before the wrapper's and reserves all changed keys. Once the reservation is granted,
+ * this node has applied all earlier entries. An earlier conflicting entry would have needed this
+ * transaction's locks and aborted it, and a later one fails on the reservation. The wrapper then
+ * sends COMMIT while this transaction holds no ticket, so it delays no other commit.
  *
- * What is left is what PostgreSQL has, too: the other server has committed, and this one fails
- * before it does. Here that takes the loss of the majority, or of the node, in between.
+ * As in PostgreSQL, the foreign server can still commit and the local transaction then fail. Here
+ * that requires losing the quorum or this node between the two commits.
  *
- * SERIALIZABLE: what was read has no lock, so a reservation proves nothing of it. Refused.
+ * A SERIALIZABLE transaction is refused, because its reads hold no locks and so the reservation
+ * does not protect them.
  */
 #include "foreign.h"
 
@@ -39,7 +39,7 @@
 #include "utils/lsyscache.h"
 #include "utils/timestamp.h"
 
-/* Above it the tables are reserved instead of their rows. */
+/* With more keys than this, whole tables are reserved instead of rows. */
 #define KEYS_MAX 10000
 #define PAUSE_MS 20
 
@@ -48,9 +48,9 @@ static ProcessUtility_hook_type prev_process_utility = NULL;
 static LocalTransactionId wrote_lxid =
 	InvalidLocalTransactionId; /* the transaction that has written to a foreign table */
 
-/* ---- before the others' callbacks ---- */
+/* ---- the pre-commit reservation ---- */
 
-static void only_tables(TxnPart *part)
+static void keep_table_keys(TxnPart *part)
 {
 	uint32 n = 0;
 
@@ -104,7 +104,7 @@ static void reserve_all(void)
 	for (uint32 i = 0; i < n; i++)
 	{
 		if (n_keys > KEYS_MAX)
-			only_tables(&parts[i]);
+			keep_table_keys(&parts[i]);
 		reserve_part(&parts[i]);
 	}
 	MemoryContextSwitchTo(old);
@@ -122,12 +122,12 @@ static void xact_callback(XactEvent event, void *arg)
 	}
 }
 
-/* ---- who writes to a foreign table ---- */
+/* ---- detecting writes to foreign tables ---- */
 
-static void note_write(void)
+static void record_foreign_write(void)
 {
 	wrote_lxid = pg_lxid(MyProc);
-	/* In front of whoever has registered meanwhile. */
+	/* Register again, to run before any callback that was registered in the meantime. */
 	UnregisterXactCallback(xact_callback, NULL);
 	RegisterXactCallback(xact_callback, NULL);
 }
@@ -153,7 +153,7 @@ static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count
 		/* Partitions that rows were routed to are not in the plan. */
 		if (any_is_foreign(estate->es_opened_result_relations) ||
 			any_is_foreign(estate->es_tuple_routing_result_relations))
-			note_write();
+			record_foreign_write();
 	}
 }
 
@@ -170,7 +170,7 @@ static bool has_foreign_table(RangeVar *name)
 	return false;
 }
 
-/* COPY FROM and TRUNCATE have no executor. */
+/* COPY FROM and TRUNCATE do not pass through the executor hook. */
 static bool writes_to_foreign_table(Node *stmt)
 {
 	ListCell *lc;
@@ -195,7 +195,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
 		pstmt, source, read_only_tree, context, params, env, dest, qc);
 	if (writes)
-		note_write();
+		record_foreign_write();
 }
 
 void foreign_init(void)

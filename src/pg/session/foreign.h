@@ -1,13 +1,12 @@
 /*
- * foreign.h: transactions that write to distributed tables and, by a foreign data wrapper, to
- * another server.
+ * foreign.h: transactions that write to both replicated tables and foreign tables.
  */
 #ifndef NODEDB_FOREIGN_H
 #define NODEDB_FOREIGN_H
 
 #include "compat.h"
 
-/* When all libraries are loaded (shmem_startup). */
+/* Call this after all libraries are loaded, from shmem_startup. */
 extern void foreign_init(void);
 
 #endif

@@ -1,19 +1,20 @@
 /*
- * notify.c: notifications, and commits that wait for the cluster.
+ * notify.c: keeps PostgreSQL's NOTIFY lock from stalling the node's commits.
  *
- * Behind all callbacks of pre-commit PostgreSQL takes a lock of the whole server for notifications,
- * and keeps it until the commit is over. So a transaction comes to it with its turn. Whoever has to
- * wait there holds up all commits of the node, and the applier. That may be short:
+ * After the pre-commit callbacks, PostgreSQL takes a server-wide lock for notifications and holds
+ * it until the commit ends. A replicated transaction reaches that lock during its turn in commit
+ * order, so a wait there stalls all commits on the node, including the applier's. How long the lock
+ * is held depends on the holder:
  *
- *   commits in their turn    keep it for a moment: they wait for no standby, nor for a disk unless
- *                            they wrote local tables, and the next one comes when they are visible
- *   transactions that are    keep it until they are durable, on a synchronous standby, too
- *   not in the log
- *   schema changes           keep it until other nodes show them, which may need this node's applier
+ * - A replicated commit holds it briefly. It waits for no standby, and flushes only if it wrote to
+ *   node-local tables.
+ * - A node-local transaction holds it until it is durable, including on a synchronous standby.
+ * - A schema change holds it until the other nodes have applied the change, which may depend on
+ *   this node's applier.
  *
- * Invariant: nobody comes to PostgreSQL's lock in his turn while one of the others has it. A lock of
- * our own sees to it, which is taken before anything is proposed: shared by the first kind, so that
- * they wait for their verdicts together.
+ * Invariant: no transaction reaches PostgreSQL's lock in its turn while a slow holder has it. A
+ * separate lock, taken before anything is proposed, ensures this. Replicated commits take it in
+ * share mode, so they can wait for certification concurrently.
  */
 #include "notify.h"
 
@@ -25,10 +26,10 @@
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
 
-/* PostgreSQL's own is DatabaseRelationId, 0, 0. */
+/* PostgreSQL's own lock is (DatabaseRelationId, 0, 0). */
 #define SUBOBJECT 1
 
-/* LISTEN and UNLISTEN count, too. PostgreSQL tells it to PREPARE TRANSACTION alone, by an error. */
+/* Includes LISTEN and UNLISTEN. PostgreSQL reveals this only through an error at PREPARE. */
 static bool has_notifications(void)
 {
 	MemoryContext context = CurrentMemoryContext;
@@ -48,7 +49,7 @@ static bool has_notifications(void)
 	return found;
 }
 
-/* Here it is an error without effect; behind the proposal the transaction would be committed. */
+/* Check now, because after the proposal an error could no longer undo the commit. */
 static void check_queue(void)
 {
 	if (DatumGetFloat8(DirectFunctionCall1(pg_notification_queue_usage, (Datum) 0)) >
@@ -59,7 +60,7 @@ static void check_queue(void)
 								"long-running transaction.")));
 }
 
-static bool sends = false; /* the transaction that is about to commit in its turn */
+static bool sends = false; /* the committing transaction has notifications */
 
 void notify_in_turn(void)
 {
@@ -77,7 +78,7 @@ void notify_wait(NotifyWay way)
 	sends = way == NOTIFY_IN_TURN;
 	LockSharedObject(DatabaseRelationId, InvalidOid, SUBOBJECT,
 					 way == NOTIFY_IN_TURN ? ShareLock : AccessExclusiveLock);
-	/* Free by now: so nothing is left of it that could fail. */
+	/* PostgreSQL's lock is free now. Take it early, so that it cannot fail later. */
 	if (way == NOTIFY_ALONE)
 		LockSharedObject(DatabaseRelationId, InvalidOid, 0, AccessExclusiveLock);
 }

@@ -1,5 +1,5 @@
 /*
- * notify.h: who may commit beside others that send notifications.
+ * notify.h: orders the commits of transactions that send notifications.
  */
 #ifndef NODEDB_NOTIFY_H
 #define NODEDB_NOTIFY_H
@@ -8,13 +8,13 @@
 
 typedef enum NotifyWay
 {
-	NOTIFY_IN_TURN, /* it commits in its turn, at once */
-	NOTIFY_ALONE	/* its commit may take long behind our callback */
+	NOTIFY_IN_TURN, /* it commits promptly in its turn */
+	NOTIFY_ALONE	/* its commit may take long after pre-commit */
 } NotifyWay;
 
-/* At pre-commit, before anything is proposed. Nothing for transactions without notifications. */
+/* Call at pre-commit, before proposing. Does nothing without pending notifications. */
 extern void notify_wait(NotifyWay way);
-/* In turn: listeners of this node have been told what stands before this transaction. */
+/* Call in the commit's turn, so that local listeners get earlier notifications first. */
 extern void notify_in_turn(void);
 
 #endif

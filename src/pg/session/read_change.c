@@ -1,27 +1,26 @@
 /*
- * read_change.c: changes of one row that need no read index.
+ * read_change.c: lets a single-row UPDATE or DELETE skip the ReadIndex round.
  *
- * UPDATE and DELETE read, and wait as other strong reads do. But who names one row by its key, and
- * finds it, is told only that it is there; and the log checks that: if another transaction has
- * changed the row, and this node does not show it, COMMIT fails with 40001. So the statement could
- * run at once on every node. Its client would rather wait than fail, though, when he has changed
- * the row himself on another node just before. So it does where this node leads the row's group,
- * and is the first to hear of every commit: then it is known here what is still to be applied.
- * Only a leader that has a successor and has not heard of it is mistaken.
+ * UPDATE and DELETE normally wait like other strong reads. But a statement that selects one row by
+ * its key and finds it reveals only that the row exists, and certification checks that: if this
+ * node has missed a change to the row, COMMIT fails with 40001. Skipping the wait would therefore
+ * be safe on every node. However, a client that has just changed the row on another node would
+ * rather wait than fail. So the wait is skipped only on the leader of the row's group, which learns
+ * of every commit first and knows what remains to be applied. Only a deposed leader can be wrong.
  *
- * What other sessions of this node are about to commit need not be waited for, unless it changes
- * this very row. PostgreSQL computes the new row and checks its constraints before it waits for the
+ * The statement need not wait for other local sessions that are about to commit, unless they change
+ * the same row. PostgreSQL computes the new row and checks its constraints before it waits for the
  * row's lock, so it could fail on a version that other nodes no longer show.
  *
  * Invariants:
- * 1. The change stands or falls with its transaction: there is no savepoint that could take back
- *    the change, and leave the answer unchecked.
- * 2. No row found says nothing: it may have come with what this node does not show. Then the
- *    statement waits after all, and runs again. Till then it has changed nothing, fired nothing,
- *    and its conditions have called nothing volatile.
- * 3. An error may come from what the row was before: it is told when this node is known to have
- *    led all the time. Else it is a conflict.
- * 4. What is nested in it waits for itself.
+ * 1. The change commits or aborts with its transaction. No savepoint can undo the change and leave
+ *    the reported result uncertified.
+ * 2. Finding no row proves nothing, because this node may lag. The statement then waits and runs
+ *    again. Up to that point it has changed nothing, fired no trigger and called no volatile
+ *    function in its conditions.
+ * 3. An error may be caused by a stale row. It is reported only if this node is confirmed to have
+ *    been the leader throughout. Otherwise it becomes a serialization failure.
+ * 4. Nested queries do their own waiting.
  * 5. A row that another transaction has changed, committed or not, counts as not found.
  */
 #include "read_internal.h"
@@ -42,7 +41,7 @@
 #include "utils/rel.h"
 #include "utils/relcache.h"
 
-/* It has not waited. */
+/* The statement that skipped its wait. */
 static struct
 {
 	QueryDesc *query;
@@ -61,7 +60,7 @@ static bool fires_triggers(Oid relid)
 	return fires;
 }
 
-/* Of a client's message, not of a function. */
+/* Is this a simple UPDATE or DELETE that the client sent directly? */
 static bool is_plain_change(const QueryDesc *query)
 {
 	const PlannedStmt *plan = query->plannedstmt;
@@ -84,10 +83,10 @@ static bool changes_one_row(const QueryDesc *query, Oid relid, StringInfo key)
 }
 
 /*
- * The term in which this node leads the group, if all that is committed there is applied here, or
- * about to be committed by sessions of this node; else 0.
+ * Return the current term if this node leads the group, and every committed entry is either applied
+ * or about to be committed by a local session. Otherwise return 0.
  */
-static uint64 shows_all(NdGroupId group)
+static uint64 caught_up_leader_term(NdGroupId group)
 {
 	uint64 commit;
 	uint64 term = read_index_leads(group, &commit);
@@ -115,7 +114,7 @@ bool read_change_is_early(QueryDesc *query, bool must_read)
 	if (!OidIsValid(relid))
 		return false;
 	early.group = writeset_group(relid);
-	early.term = shows_all(early.group);
+	early.term = caught_up_leader_term(early.group);
 	if ((early.term == 0 && !IsTransactionBlock()) || !changes_one_row(query, relid, &key))
 		return false;
 	if (IsTransactionBlock())
@@ -160,11 +159,11 @@ bool read_change_runs_early(const QueryDesc *query)
 {
 	bool runs = early.query == query && early.lxid == pg_lxid(MyProc);
 
-	early.query = NULL; /* another one may get its address */
+	early.query = NULL; /* another query may reuse the address */
 	return runs;
 }
 
-static bool speaks_of_rows(int sqlerrcode)
+static bool may_depend_on_row(int sqlerrcode)
 {
 	switch (ERRCODE_TO_CATEGORY(sqlerrcode))
 	{
@@ -182,9 +181,9 @@ void read_change_failed(void)
 {
 	uint64 commit;
 
-	if (!speaks_of_rows(geterrcode()))
+	if (!may_depend_on_row(geterrcode()))
 		return;
-	LWLockReleaseAll(); /* as the rollback begins: others must not wait for us meanwhile */
+	LWLockReleaseAll(); /* as abort would, so that the wait blocks no other process */
 	read_confirm(early.group, NULL);
 	if (read_index_leads(early.group, &commit) != early.term)
 		ereport(ERROR,

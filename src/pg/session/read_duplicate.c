@@ -1,11 +1,12 @@
 /*
- * read_duplicate.c: is a duplicate one?
+ * read_duplicate.c: confirms a duplicate key before it is reported.
  *
- * A plain INSERT and COPY FROM wait for nothing. Where this node lags they may find a row with their
- * key that another node has deleted, which their client may know. So before he is told of a duplicate
- * this node catches up, and looks whether the row is still there.
+ * A plain INSERT or COPY FROM does not wait for a read index. On a lagging node it can collide with
+ * a row that another node has deleted, and the client may know of that deletion. So before the
+ * error is reported, this node catches up and checks that the row still exists.
  *
- * Invariant: an error of a duplicate names a row that was there when its statement was sent, or later.
+ * Invariant: a duplicate key error refers to a row that existed when the statement was sent, or
+ * later.
  */
 #include "read_internal.h"
 
@@ -23,7 +24,7 @@
 static struct
 {
 	Oid relid;
-	ItemPointerData root; /* of its versions that have the same key */
+	ItemPointerData root; /* the root of its HOT chain */
 } found;
 
 void read_duplicate_forget(void)
@@ -48,35 +49,35 @@ bool read_duplicate_failed(NdGroupId *group)
 	return true;
 }
 
-static bool is_there(void)
+static bool found_row_exists(void)
 {
 	Relation rel = RelationIdGetRelation(found.relid);
 	ItemPointerData at = found.root;
 	bool again = false;
 	IndexFetchTableData *fetch;
 	TupleTableSlot *slot;
-	bool there;
+	bool exists;
 
 	if (!RelationIsValid(rel))
 		return true;
 	slot = table_slot_create(rel, NULL);
 	fetch = table_index_fetch_begin(rel);
-	there = table_index_fetch_tuple(fetch, &at, SnapshotSelf, slot, &again, NULL);
+	exists = table_index_fetch_tuple(fetch, &at, SnapshotSelf, slot, &again, NULL);
 	table_index_fetch_end(fetch);
 	ExecDropSingleTupleTableSlot(slot);
 	RelationClose(rel);
-	return there;
+	return exists;
 }
 
 void read_duplicate_confirm(NdGroupId group)
 {
-	bool there;
+	bool exists;
 
-	LWLockReleaseAll(); /* as the rollback begins: others must not wait for us meanwhile */
+	LWLockReleaseAll(); /* as abort would, so that the wait blocks no other process */
 	read_know(group);
-	there = is_there();
-	read_duplicate_forget(); /* who called the statement need not look again */
-	if (!there)
+	exists = found_row_exists();
+	read_duplicate_forget(); /* an outer statement need not check again */
+	if (!exists)
 		ereport(ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 				 errmsg("could not serialize access due to a concurrent delete on another node"),

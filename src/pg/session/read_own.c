@@ -1,18 +1,19 @@
 /*
- * read_own.c: a transaction reads the row that it has just changed.
+ * read_own.c: lets a transaction read the row that it has just changed without waiting.
  *
- * It holds the row's lock, and every snapshot shows it its own version: no read index can change the
- * answer. Should another node commit a change of that row meanwhile, this transaction never commits.
- * So such a SELECT need not wait, if what the change has found was new enough.
+ * The transaction holds the row's lock and sees its own version in every snapshot, so a read index
+ * cannot change the result. If another node commits a change to the row in the meantime, this
+ * transaction cannot commit. The SELECT therefore need not wait, provided that the version that the
+ * transaction changed was current.
  *
- * That is so where the change has waited. Where it has not (read_change.c), this node took itself for
- * the leader: a round has to confirm that it still was, but nothing has to be applied. A session that
- * has read its last row of that table asks for that round when the change begins, and mostly finds it
- * over.
+ * That holds if the change waited for a read index. If it did not (read_change.c), this node
+ * assumed that it was the leader. A ReadIndex round must confirm that, but nothing needs to be
+ * applied. If the session also read back its previous change to this table, it starts the round
+ * when the change begins, so the round has usually finished before the SELECT.
  *
  * Invariants:
- * 1. No value of the row is told before a round has ended that began after the change was sent.
- * 2. The change has found the row, and cannot be taken back without its transaction.
+ * 1. No value of the row is returned until a round that began after the change was sent has ended.
+ * 2. The change found the row, and cannot be undone without aborting the transaction.
  */
 #include "read_internal.h"
 
@@ -21,19 +22,19 @@
 
 #include "storage/proc.h"
 
-#define KEY_BYTES_MAX 256 /* rows with longer keys are read as all others */
+#define KEY_BYTES_MAX 256 /* rows with longer keys get no shortcut */
 
-/* The last change of one row that was named by its key. */
+/* The latest change to a single row that was selected by its key. */
 static struct
 {
 	LocalTransactionId lxid;
 	const QueryDesc *query; /* until it has run */
 	bool found;
-	bool read; /* by its transaction */
+	bool read; /* the transaction has read the row back */
 	Oid relid;
 	NdGroupId group;
-	uint64 term; /* in which this node has yet to be confirmed as the leader; 0: nothing has */
-	ReadIndexRequest request; /* number 0: not asked for */
+	uint64 term;			  /* the leadership term still to be confirmed, or 0 */
+	ReadIndexRequest request; /* its number is 0 if not requested */
 	int key_len;
 	char key[KEY_BYTES_MAX];
 } own;
@@ -48,7 +49,7 @@ static bool still_leads(void)
 void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key, NdGroupId group,
 					uint64 term)
 {
-	static Oid read_last = InvalidOid; /* the table whose changed rows this session reads */
+	static Oid read_last = InvalidOid; /* the table whose changes were last read back */
 
 	if (own.read)
 		read_last = own.relid;
@@ -78,7 +79,7 @@ void read_own_ran(const QueryDesc *query)
 {
 	if (own.query != query)
 		return;
-	own.query = NULL; /* another one may get its address */
+	own.query = NULL; /* another query may reuse the address */
 	own.found = own.lxid == pg_lxid(MyProc) && query->estate->es_processed == 1;
 }
 

@@ -1,11 +1,11 @@
 /*
- * rollback.c: a handler of SIGINT in front of PostgreSQL's; see rollback.h.
+ * rollback.c: a SIGINT handler that runs before PostgreSQL's. See rollback.h.
  *
  * Invariants:
- * 1. Only a session whose last announced transaction was doomed ever drops a signal.
- * 2. It drops one only where the client's statement has not begun, or ends at once. Whoever kicks
- *    does so again until the lock is free.
- * 3. The handler reads memory and calls nothing that is unsafe in one.
+ * 1. A signal is dropped only if the session's last announced transaction was doomed.
+ * 2. A signal is dropped only if the client's statement has not started or will end at once. The
+ *    sender repeats the signal until the lock is free.
+ * 3. The handler only reads memory and calls async-signal-safe functions.
  */
 #include "rollback.h"
 
@@ -23,7 +23,7 @@
 static struct sigaction postgres_action;
 static const NodedbSlot *slot = NULL;
 
-/* Behind white space, comments and semicolons. */
+/* Skip white space, comments and semicolons. */
 static const char *skip_blanks(const char *p)
 {
 	for (int depth = 0; *p != '\0';)
@@ -76,7 +76,7 @@ static bool may_be_rollback(void)
 
 	if (debug_query_string != NULL)
 		return is_only_rollback(debug_query_string);
-	/* A message has come and is not looked at yet, or the last one was Parse or Bind. */
+	/* A message has arrived but is not parsed yet, or the last one was Parse or Bind. */
 	if (status == NULL || MyProc == NULL || MyProc->waitLock != NULL)
 		return false;
 	if (status->st_state == STATE_RUNNING)
@@ -101,7 +101,7 @@ void rollback_shield(void)
 	if (sigaction(SIGINT, NULL, &postgres_action) != 0 ||
 		(postgres_action.sa_flags & SA_SIGINFO) != 0 || postgres_action.sa_handler == SIG_IGN ||
 		postgres_action.sa_handler == SIG_DFL)
-		return; /* another library has taken the signal for itself */
+		return; /* another library has taken over the signal */
 	action = postgres_action;
 	action.sa_handler = on_cancel;
 	(void) sigaction(SIGINT, &action, NULL);

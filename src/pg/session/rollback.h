@@ -1,13 +1,14 @@
 /*
- * rollback.h: the signal of a kick-out does not cancel a ROLLBACK.
+ * rollback.h: keeps the signal that aborts a conflicting transaction from canceling a ROLLBACK.
  *
- * A client whose ROLLBACK fails stays in a failed block, and no pool expects that. PostgreSQL
- * serves a cancel before any hook sees the statement, so the signal's handler has to decide.
+ * A client whose ROLLBACK fails stays in a failed transaction block, which connection pools do not
+ * expect. PostgreSQL processes a cancel before any hook sees the statement, so the decision has to
+ * be made in the signal handler.
  */
 #ifndef NODEDB_ROLLBACK_H
 #define NODEDB_ROLLBACK_H
 
-/* Before a client's transaction can be kicked out. Only the first call does anything. */
+/* Install the handler before a transaction can be aborted that way. Later calls do nothing. */
 extern void rollback_shield(void);
 
 #endif

@@ -1,22 +1,22 @@
 /*
- * subscription.c: a transaction that a publisher sends takes effect once, whatever happens to the
- * node of the subscription.
+ * subscription.c: applies each transaction from a logical replication publisher exactly once.
  *
- * PostgreSQL keeps how far a subscription is, its replication origin, in the WAL record of the
- * local commit. Here the log makes a transaction last: after a crash of the node, or when the
- * applier finishes for a worker that has ended, the rows are there and the origin has not moved,
- * and the publisher would send them again. So each transaction also writes its place into a row of
- * nodedb.subscription_progress, and a worker that begins first moves its origin to that place.
+ * PostgreSQL stores a subscription's progress (its replication origin) in the local commit record.
+ * In nodedb, the replicated log makes a transaction durable. After a crash, or when the applier
+ * finishes the commit of a worker that has exited, the rows exist but the origin has not advanced,
+ * so the publisher would send them again. Each transaction therefore also writes its LSN to
+ * nodedb.subscription_progress, and a new worker first advances its origin to that LSN.
  *
- * The same holds for the first copy of a table, whose state in pg_subscription_rel changes with the
- * commit that brings its rows.
+ * The same applies to a table's initial copy, whose state in pg_subscription_rel changes in the
+ * commit that inserts its rows.
  *
  * Invariants:
- * 1. Rows of a publisher and their place are committed together.
- * 2. Two attempts at one transaction change the same row: the log lets one pass, or the second
- *    finds the place taken. It fails, and its successor begins behind it.
- * 3. What a worker wrote on this node alone before is durable when a later place is proposed: it is
- *    not sent again.
+ * 1. A publisher's rows and their LSN are committed together.
+ * 2. Two attempts at one transaction update the same progress row. Either certification rejects
+ *    one, or the second finds the LSN already recorded. That worker fails, and its successor starts
+ *    after the transaction.
+ * 3. A worker's earlier node-local writes are durable before a later LSN is proposed, because the
+ *    publisher will not send them again.
  */
 #include "subscription.h"
 
@@ -37,10 +37,10 @@
 #include "utils/pg_lsn.h"
 #include "utils/snapmgr.h"
 
-static bool has_begun = false; /* this worker's origin is where the cluster's rows are */
-static bool is_flushed = true; /* nothing of this node alone since */
+static bool progress_restored = false; /* the origin has been advanced to the recorded LSN */
+static bool is_flushed = true;		   /* no node-local commit since the last flush */
 
-/* The row of this worker: relation 0 is the worker of the whole subscription. */
+/* The key of this worker's row. Relation 0 denotes the subscription's apply worker. */
 #define ROW_TYPES INT8OID, OIDOID, OIDOID
 #define ROW_VALUES                                                                                 \
 	Int64GetDatum(nodedb_shared->self), ObjectIdGetDatum(MyLogicalRepWorker->subid),               \
@@ -52,9 +52,9 @@ static void execute(const char *query, int n, Oid *types, Datum *values, int exp
 		elog(ERROR, "nodedb: could not follow the progress of a subscription");
 }
 
-/* ---- a worker begins ---- */
+/* ---- worker startup ---- */
 
-static void move_origin(XLogRecPtr place)
+static void move_origin(XLogRecPtr lsn)
 {
 	char name[NAMEDATALEN];
 	RepOriginId origin;
@@ -68,12 +68,12 @@ static void move_origin(XLogRecPtr place)
 	if (origin == InvalidRepOriginId)
 		origin = replorigin_create(name);
 	LockRelationOid(ReplicationOriginRelationId, RowExclusiveLock);
-	if (replorigin_get_progress(origin, false) < place)
-		replorigin_advance(origin, place, InvalidXLogRecPtr, false, true);
+	if (replorigin_get_progress(origin, false) < lsn)
+		replorigin_advance(origin, lsn, InvalidXLogRecPtr, false, true);
 	UnlockRelationOid(ReplicationOriginRelationId, RowExclusiveLock);
 }
 
-static void begin(void *arg)
+static void restore_progress(void *arg)
 {
 	Oid types[] = {ROW_TYPES};
 	Datum values[] = {ROW_VALUES};
@@ -90,7 +90,7 @@ static void begin(void *arg)
 	session_note_local_write();
 	move_origin(
 		DatumGetLSN(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull)));
-	/* The copy is there: go on behind it. */
+	/* The initial copy is committed, so mark it as finished. */
 	if (OidIsValid(MyLogicalRepWorker->relid))
 		execute("UPDATE pg_catalog.pg_subscription_rel SET srsubstate = 'f', srsublsn = NULL"
 				" WHERE srsubid = $2 AND srrelid = $3"
@@ -98,13 +98,13 @@ static void begin(void *arg)
 				3, types, values, SPI_OK_UPDATE);
 }
 
-/* ---- a transaction ends ---- */
+/* ---- commit ---- */
 
-static void note(void *arg)
+static void record_progress(void *arg)
 {
-	XLogRecPtr *place = arg;
+	XLogRecPtr *lsn = arg;
 	Oid types[] = {ROW_TYPES, PG_LSNOID};
-	Datum values[] = {ROW_VALUES, LSNGetDatum(*place)};
+	Datum values[] = {ROW_VALUES, LSNGetDatum(*lsn)};
 
 	execute("INSERT INTO nodedb.subscription_progress AS p VALUES ($1, $2, $3, $4)"
 			" ON CONFLICT (node, subscription, relation)"
@@ -115,12 +115,12 @@ static void note(void *arg)
 			ERROR,
 			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 			 errmsg("the publisher's transaction that ends at %X/%X is already committed",
-					LSN_FORMAT_ARGS(*place)),
+					LSN_FORMAT_ARGS(*lsn)),
 			 errdetail("An earlier worker of the subscription applied it."),
 			 errhint("No action is needed. The next worker will start after this transaction.")));
 }
 
-/* There is no statement around it that would have one. */
+/* There is no enclosing statement that would provide a snapshot. */
 static void run_with_snapshot(void (*run)(void *arg), void *arg)
 {
 	PushActiveSnapshot(GetTransactionSnapshot());
@@ -128,8 +128,8 @@ static void run_with_snapshot(void (*run)(void *arg), void *arg)
 	PopActiveSnapshot();
 }
 
-/* Older scripts of the extension have no such table. */
-static bool follows(void)
+/* Older versions of the extension do not have the progress table. */
+static bool tracks_progress(void)
 {
 	return nodedb_shared != NULL && session_in_replicated_database() &&
 		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE &&
@@ -139,13 +139,13 @@ static bool follows(void)
 
 void subscription_pre_commit(void)
 {
-	XLogRecPtr place = replorigin_session_origin_lsn;
+	XLogRecPtr lsn = replorigin_session_origin_lsn;
 
-	if (likely(MyLogicalRepWorker == NULL) || !follows())
+	if (likely(MyLogicalRepWorker == NULL) || !tracks_progress())
 		return;
-	if (!has_begun)
-		run_with_snapshot(begin, NULL);
-	has_begun = true;
+	if (!progress_restored)
+		run_with_snapshot(restore_progress, NULL);
+	progress_restored = true;
 	if (!writeset_has_ops())
 	{
 		is_flushed = false;
@@ -156,8 +156,8 @@ void subscription_pre_commit(void)
 	if (!is_flushed)
 		XLogFlush(XactLastCommitEnd);
 	is_flushed = true;
-	/* The copy of a table has the place where its slot begins. */
-	if (place == InvalidXLogRecPtr)
-		place = replorigin_session_get_progress(false);
-	run_with_snapshot(note, &place);
+	/* For an initial copy, use the start position of its slot. */
+	if (lsn == InvalidXLogRecPtr)
+		lsn = replorigin_session_get_progress(false);
+	run_with_snapshot(record_progress, &lsn);
 }

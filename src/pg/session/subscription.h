@@ -1,12 +1,12 @@
 /*
- * subscription.h: workers of PostgreSQL's subscriptions: what a publisher sends takes effect once.
+ * subscription.h: makes subscription workers apply each published transaction exactly once.
  */
 #ifndef NODEDB_SUBSCRIPTION_H
 #define NODEDB_SUBSCRIPTION_H
 
 #include "nodedb.h"
 
-/* Before the write set of a transaction is closed; in every process, cheap in all but these. */
+/* Call before the write set is closed. Returns at once except in a subscription worker. */
 extern void subscription_pre_commit(void);
 
 #endif

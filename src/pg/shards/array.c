@@ -1,11 +1,12 @@
 /*
- * array.c: nodedb.create_array() and compact_array(): a table becomes shards that keep each tile
- * whole (arrays/arrays.h), its rows in tile order; and its rows come into that order again.
+ * array.c: nodedb.create_array() and nodedb.compact_array().
  *
- * Both are the command that spreads a table over shards (shards.c), with another key or with the same
- * one. So compact_array() does what a change of the number of shards does: each node writes the rows
- * anew beside its writers, and the exchange of files is one place of the log. What ends it on the way
- * leaves the table as it was; to do it again is right at any time, and changes no row.
+ * create_array() shards a table so that each tile stays in one shard (arrays/arrays.h), and sorts
+ * the rows by tile. compact_array() restores that order.
+ *
+ * Both run the sharding command of shards.c, with a new key or with the existing one. Each node
+ * rewrites the rows concurrently with writes, and all nodes switch files at the same log position.
+ * An interrupted call leaves the table unchanged, and can be repeated at any time.
  */
 #include "shards.h"
 
@@ -19,7 +20,7 @@
 PG_FUNCTION_INFO_V1(nodedb_create_array);
 PG_FUNCTION_INFO_V1(nodedb_compact_array);
 
-/* ---- what the caller has typed ---- */
+/* ---- parsing the arguments ---- */
 
 static char **texts_of(ArrayType *array, const char *what, int *n)
 {
@@ -39,8 +40,8 @@ static char **texts_of(ArrayType *array, const char *what, int *n)
 	return texts;
 }
 
-/* As it is spelt; else as SQL reads it without quotes. */
-static AttrNumber column_typed(Oid relid, const char *name)
+/* Look up the name as written, and then as an unquoted SQL identifier. */
+static AttrNumber lookup_column(Oid relid, const char *name)
 {
 	AttrNumber column = get_attnum(relid, name);
 
@@ -54,9 +55,9 @@ static AttrNumber column_typed(Oid relid, const char *name)
 	return column;
 }
 
-static Dimension dimension_typed(Oid relid, const char *name, const char *extent)
+static Dimension parse_dimension(Oid relid, const char *name, const char *extent)
 {
-	Dimension d = {.column = column_typed(relid, name)};
+	Dimension d = {.column = lookup_column(relid, name)};
 	Oid type = getBaseType(get_atttype(relid, d.column));
 
 	d.tiled = tile_has_type(type);
@@ -74,7 +75,7 @@ static Dimension dimension_typed(Oid relid, const char *name, const char *extent
 	return d;
 }
 
-static char *key_typed(Oid relid, char **names, int n, char **extents)
+static char *parse_key(Oid relid, char **names, int n, char **extents)
 {
 	Relation rel;
 	Dimensions d = {.n = n};
@@ -82,7 +83,7 @@ static char *key_typed(Oid relid, char **names, int n, char **extents)
 
 	for (int i = 0; i < n; i++)
 	{
-		d.at[i] = dimension_typed(relid, names[i], extents[i]);
+		d.at[i] = parse_dimension(relid, names[i], extents[i]);
 		for (int j = 0; j < i; j++)
 			if (d.at[j].column == d.at[i].column)
 				ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -101,7 +102,7 @@ static char *key_typed(Oid relid, char **names, int n, char **extents)
 
 /* ---- the commands ---- */
 
-static void ask_create(void *arg)
+static void plan_create_array(void *arg)
 {
 	Sharding *p = &((ShardsAsked *) arg)->p;
 	FunctionCallInfo fcinfo = ((ShardsAsked *) arg)->fcinfo;
@@ -120,7 +121,7 @@ static void ask_create(void *arg)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("a tile needs one extent for each dimension"),
 						errdetail("There are %d dimensions and %d extents.", n, n_extents)));
-	p->column = key_typed(p->relid, names, n, extents);
+	p->column = parse_key(p->relid, names, n, extents);
 	ddl_shards_choose_groups(p, PG_ARGISNULL(3) ? 0 : PG_GETARG_INT32(3));
 	ddl_shards_check(p);
 	if (!dimensions_have_tiles(&p->key))
@@ -133,11 +134,11 @@ Datum nodedb_create_array(PG_FUNCTION_ARGS)
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1) || PG_ARGISNULL(2))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 						errmsg("table, dimensions and tile must not be null")));
-	ddl_shards_ask(fcinfo, ask_create);
+	ddl_shards_ask(fcinfo, plan_create_array);
 	PG_RETURN_VOID();
 }
 
-static void ask_compact(void *arg)
+static void plan_compact_array(void *arg)
 {
 	Sharding *p = &((ShardsAsked *) arg)->p;
 	FunctionCallInfo fcinfo = ((ShardsAsked *) arg)->fcinfo;
@@ -161,6 +162,6 @@ static void ask_compact(void *arg)
 
 Datum nodedb_compact_array(PG_FUNCTION_ARGS)
 {
-	ddl_shards_ask(fcinfo, ask_compact);
+	ddl_shards_ask(fcinfo, plan_compact_array);
 	PG_RETURN_VOID();
 }

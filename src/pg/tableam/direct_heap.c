@@ -1,25 +1,27 @@
 /*
- * direct_heap.c: what C code changes in distributed tables past the access method.
+ * direct_heap.c: captures changes that C code makes to replicated tables without using the table
+ * access method.
  *
- * Extensions in C use PostgreSQL's functions for catalogs on tables of their own (pg_cron deletes its
- * jobs with simple_heap_delete()), and a subscription's worker truncates without a command. No
- * callback and no hook sees that; the nodes would have different rows for good.
+ * Some extensions use catalog functions on their own tables; pg_cron, for example, deletes jobs
+ * with simple_heap_delete(). A subscription worker truncates tables without a command. No callback
+ * or hook sees these changes, so the nodes would diverge permanently.
  *
- * Rows: PostgreSQL's statistics count what heap does in a transaction, whoever asks for it. Where
- * they have counted more than came through the access method, the table is read before the commit:
- * the versions that this transaction has made or ended are what it has changed.
+ * Row changes are detected through PostgreSQL's statistics, which count every heap operation of a
+ * transaction. If they counted more than the access method did, the table is scanned before the
+ * commit for the versions that this transaction created or deleted.
  *
- * Files: a table that gets a new file outside of a command of ours was truncated: all its rows are
- * deleted, on the other nodes one by one.
+ * A table that gets a new file outside a command that nodedb handles was truncated. That is
+ * replicated as a deletion of each row.
  *
  * Invariants:
- * 1. What came through the access method is counted like the statistics, subtransactions too: the
- *    counts of an aborted one are dropped, those of others are added to the transaction around it.
- * 2. Where both ways have changed one table the changes cannot be told apart: refused.
- * 3. They count in every session of the replicated database, whatever track_counts says (session.c).
+ * 1. The access method's changes are counted in the same way as the statistics. An aborted
+ *    subtransaction's counts are dropped, and a committed one's are added to its parent.
+ * 2. A transaction that changes one table in both ways is refused, because the changes cannot be
+ *    distinguished.
+ * 3. Statistics are collected in every session of the replicated database, regardless of
+ *    track_counts (session.c).
  *
- * By the same counts it is known that a table of this node alone was changed, on whatever way: its
- * part of the transaction has to be durable here.
+ * The same counts reveal changes to node-local tables, which must be durable locally at commit.
  */
 #include "direct_heap.h"
 #include "tableam.h"
@@ -47,13 +49,13 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
-/* A larger table is not read for this. 64 MB. */
+/* Larger tables are not scanned. This is 64 MB. */
 #define PAGES_MAX 8192
 
 typedef struct CountKey
 {
 	Oid relid;
-	int level; /* of subtransactions */
+	int level; /* subtransaction nesting level */
 } CountKey;
 
 typedef struct Count
@@ -63,9 +65,9 @@ typedef struct Count
 } Count;
 
 static HTAB *counts = NULL;
-static Count *last = NULL; /* rows come in runs */
+static Count *last = NULL; /* cached, because changes often hit the same table */
 
-/* ---- what came through the access method ---- */
+/* ---- changes made through the access method ---- */
 
 static Count *find_count(Oid relid, int level, HASHACTION action)
 {
@@ -103,7 +105,7 @@ static void forget_counts(void)
 		(void) hash_search(counts, &count->key, HASH_REMOVE, NULL);
 }
 
-/* Entries that are added meanwhile are of the level above: it does not matter whether they are seen. */
+/* Entries added during the scan belong to the parent level, so the scan may skip them. */
 static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
 							 void *arg)
 {
@@ -128,7 +130,7 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 	}
 }
 
-/* ---- rows that did not ---- */
+/* ---- row changes that bypassed it ---- */
 
 static bool is_made_here(HeapTupleHeader tuple)
 {
@@ -142,7 +144,7 @@ static bool is_ended_here(HeapTupleHeader tuple)
 		   TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetUpdateXid(tuple));
 }
 
-pg_noreturn static void refuse(Relation rel, const char *why)
+pg_noreturn static void raise_bypassed(Relation rel, const char *why)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
@@ -153,7 +155,7 @@ pg_noreturn static void refuse(Relation rel, const char *why)
 					 "docs/migrating.md.")));
 }
 
-/* Deleted ones first: a new one may have the value of a unique index that an old one had. */
+/* Capture deletions first, because a new row may reuse a deleted row's unique value. */
 static void capture_rows(Relation rel, bool made)
 {
 	TupleTableSlot *slot = table_slot_create(rel, NULL);
@@ -174,7 +176,7 @@ static void capture_rows(Relation rel, bool made)
 	ExecDropSingleTupleTableSlot(slot);
 }
 
-/* Made, truncated or rewritten by a command of this transaction: that is the command's affair. */
+/* Did this transaction create, truncate or rewrite the table? That command replicates its rows. */
 static bool is_new(Oid relid)
 {
 	HeapTuple tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(relid));
@@ -185,7 +187,7 @@ static bool is_new(Oid relid)
 	return new;
 }
 
-static void capture_table(Oid relid, bool also_above)
+static void capture_table(Oid relid, bool also_through_am)
 {
 	FormData_pg_class form;
 	Relation rel;
@@ -203,23 +205,23 @@ static void capture_table(Oid relid, bool also_above)
 	rel = table_open(relid, RowExclusiveLock);
 	if (tableam_captures(rel))
 	{
-		if (also_above)
-			refuse(rel, "An SQL statement changed the table in the same transaction.");
+		if (also_through_am)
+			raise_bypassed(rel, "An SQL statement changed the table in the same transaction.");
 		if (RelationGetNumberOfBlocks(rel) > PAGES_MAX)
-			refuse(rel, "The table is too large to be scanned for the changes.");
+			raise_bypassed(rel, "The table is too large to be scanned for the changes.");
 		capture_rows(rel, false);
 		capture_rows(rel, true);
 	}
 	table_close(rel, NoLock);
 }
 
-static int64 counted(const PgStat_TableXactStatus *t)
+static int64 heap_change_count(const PgStat_TableXactStatus *t)
 {
 	return t->tuples_inserted + t->tuples_updated + t->tuples_deleted + t->inserted_pre_truncdrop +
 		   t->updated_pre_truncdrop + t->deleted_pre_truncdrop;
 }
 
-static void capture_below(void)
+static void capture_direct_changes(void)
 {
 	List *relids = NIL;
 	ListCell *lc;
@@ -227,12 +229,12 @@ static void capture_below(void)
 	for (PgStat_TableXactStatus *t = pgstat_get_xact_stack_level(1)->first; t != NULL; t = t->next)
 	{
 		Oid relid = pg_stat_relid(t->parent);
-		Count *above;
+		Count *through_am;
 
 		if (relid < FirstNormalObjectId || pg_stat_shared(t->parent))
 			continue;
-		above = find_count(relid, 1, HASH_FIND);
-		if (counted(t) > (above == NULL ? 0 : above->rows))
+		through_am = find_count(relid, 1, HASH_FIND);
+		if (heap_change_count(t) > (through_am == NULL ? 0 : through_am->rows))
 			relids = lappend_oid(relids, relid);
 	}
 	foreach (lc, relids)
@@ -240,7 +242,7 @@ static void capture_below(void)
 	list_free(relids);
 }
 
-/* Registered behind that of session.c, so it runs before it: the write set is not read yet. */
+/* Registered after session.c's callback, so it runs first, before the write set is read. */
 static void xact_callback(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
@@ -249,13 +251,13 @@ static void xact_callback(XactEvent event, void *arg)
 		!TransactionIdIsValid(GetTopTransactionIdIfAny()) || !session_in_replicated_database() ||
 		pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
 		return;
-	capture_below();
+	capture_direct_changes();
 }
 
 /* ---- files ---- */
 
-/* Is it there already, and is nobody of ours at work on it? */
-static bool is_truncated_below(Relation rel)
+/* Is an existing replicated table getting a new file outside a command that nodedb handles? */
+static bool is_truncated_directly(Relation rel)
 {
 	return nodedb_shared != NULL && !apply_active && !creating_extension &&
 		   rel->rd_rel->relkind == RELKIND_RELATION &&
@@ -271,9 +273,9 @@ void direct_heap_new_file(Relation rel)
 	TableScanDesc scan;
 	Snapshot snapshot;
 
-	if (!is_truncated_below(rel) || !tableam_captures(rel))
+	if (!is_truncated_directly(rel) || !tableam_captures(rel))
 		return;
-	/* Whoever has changed it elsewhere since then, and is not seen here, loses or makes us lose. */
+	/* This key conflicts with concurrent changes on other nodes that the scan cannot see. */
 	writeset_relation_lock(RelationGetRelid(rel), AccessExclusiveLock);
 	slot = table_slot_create(rel, NULL);
 	snapshot = RegisterSnapshot(GetLatestSnapshot());

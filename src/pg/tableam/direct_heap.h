@@ -1,5 +1,5 @@
 /*
- * direct_heap.h: changes of distributed tables that no callback of the access method has seen.
+ * direct_heap.h: captures changes to replicated tables that bypass the table access method.
  */
 #ifndef NODEDB_DIRECT_HEAP_H
 #define NODEDB_DIRECT_HEAP_H
@@ -7,9 +7,9 @@
 #include "nodedb.h"
 #include "utils/rel.h"
 
-/* When the access method is used first in this process. */
+/* Call this when the process first uses the access method. */
 extern void direct_heap_init(void);
-/* Heap has changed so many rows for the access method. */
+/* Count rows that heap changed on behalf of the access method. */
 extern void direct_heap_note(Relation rel, int64 rows);
 /* The table is about to get a new, empty file. */
 extern void direct_heap_new_file(Relation rel);
