@@ -8,61 +8,61 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has stopped applying the log; nodedb.status() there says why"
+          summary: "{{ $labels.instance }} has stopped applying the log; see nodedb.status() on that node"
       - alert: NodedbNodeWaitsToStart
         expr: nodedb_member_state == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} waits to start: a port, a name, a disk; nodedb.status() there says for what"
+          summary: "{{ $labels.instance }} is waiting to start, for example for a port, a host name or a disk; see nodedb.status() on that node"
       - alert: NodedbNoLeader
         expr: nodedb_group_has_leader == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} knows no leader of group {{ $labels.group_id }}: writes fail there"
+          summary: "{{ $labels.instance }} has no leader for group {{ $labels.group_id }}, so writes fail on that node"
       - alert: NodedbGroupNeedsALook
         expr: nodedb_group_ok == 0 and on (instance) nodedb_member_state == 2
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "group {{ $labels.group_id }} has stopped on {{ $labels.instance }}, or needs a look"
+          summary: "group {{ $labels.group_id }} is frozen on {{ $labels.instance }}, or has raised an alarm"
       - alert: NodedbMemberAway
         expr: nodedb_member_connected == 0 and nodedb_member_drained == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not reach {{ $labels.name }}"
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.name }}"
       - alert: NodedbMemberFlaps
         expr: nodedb_member_flapping == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "the connection of {{ $labels.instance }} with {{ $labels.name }} breaks again and again"
+          summary: "the connection between {{ $labels.instance }} and {{ $labels.name }} keeps breaking"
       - alert: NodedbNoNodeMayStop
         expr: max by (instance) (nodedb_member_may_stop * nodedb_member_connected) == 0 and on (instance) count by (instance) (nodedb_member_may_stop) > 2
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "the next failure stops writes, says {{ $labels.instance }}"
+          summary: "{{ $labels.instance }} reports that one more failure would stop writes"
       - alert: NodedbLagGrows
         expr: nodedb_group_lag > 10000 and deriv(nodedb_group_lag[5m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} applies more slowly than others write"
+          summary: "{{ $labels.instance }} applies changes more slowly than the other nodes write them"
       - alert: NodedbClocksDiffer
         expr: abs(nodedb_member_clock_difference_seconds) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the clocks of {{ $labels.instance }} and {{ $labels.name }} differ: now() is another one on each"
+          summary: "the clocks of {{ $labels.instance }} and {{ $labels.name }} differ, so now() differs between them"
       - alert: NodedbLogDiskFills
         expr: nodedb_log_disk_free_bytes < 0.1 * nodedb_log_disk_bytes
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the disk of the log of {{ $labels.instance }} fills"
+          summary: "the log disk of {{ $labels.instance }} is filling up"
       - alert: NodedbSlotKeepsWal
         expr: nodedb_slot_wal_bytes > 0.5 * nodedb_slot_keep_bytes and nodedb_slot_keep_bytes > 0
         for: 5m
@@ -73,29 +73,29 @@ groups:
         expr: nodedb_certificate_end_seconds > 0 and nodedb_certificate_end_seconds - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "the certificate of {{ $labels.instance }} ends within 30 days"
+          summary: "the certificate of {{ $labels.instance }} expires within 30 days"
       - alert: NodedbAuthorityEnds
         expr: nodedb_certificate_authority_end_seconds > 0 and nodedb_certificate_authority_end_seconds - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "the certificate authority of {{ $labels.instance }} ends within 30 days"
+          summary: "the certificate authority of {{ $labels.instance }} expires within 30 days"
       - alert: NodedbLogDamaged
         expr: increase(nodedb_log_damages_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "the disk of the log of {{ $labels.instance }} returns wrong data: replace the disk, and the node"
+          summary: "the log disk of {{ $labels.instance }} returns corrupted data: replace the disk and the node"
       - alert: NodedbTablesDiffer
         expr: nodedb_differing_tables > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has other rows than another node: nodedb.status() names the table"
+          summary: "{{ $labels.instance }} has rows that differ from another node; nodedb.status() names the table"
       - alert: NodedbCopyStopped
         expr: nodedb_copy_stopped == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has stopped trying to get a copy; nodedb.status() there says why"
+          summary: "{{ $labels.instance }} has stopped trying to get a copy; see nodedb.status() on that node"
       - alert: NodedbBackupNeeded
         expr: nodedb_backup_needed == 1
         for: 1m
@@ -112,4 +112,4 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} lacks background workers: raise max_worker_processes"
+          summary: "{{ $labels.instance }} lacks background workers: increase max_worker_processes"

@@ -1,9 +1,9 @@
 # Queries for the Prometheus postgres exporter (--extend.query-path). Connect it to every node, with the
-# option that lets monitoring in to a node that is drained or has no majority:
+# option that lets monitoring connect to a node that is drained or has no majority:
 #   DATA_SOURCE_NAME="host=10.0.0.1 dbname=nodedb user=monitor options='-c nodedb.read_consistency=local'"
 #
 # nodedb_...: the rows of nodedb.metrics under their names. nodedb_group_..., nodedb_member_...: views
-# nodedb.groups and nodedb.health, as the node that is asked sees them.
+# nodedb.groups and nodedb.health, as the queried node sees them.
 
 nodedb:
   query: |
@@ -54,118 +54,118 @@ nodedb:
   metrics:
     - read_rounds_total:
         usage: "COUNTER"
-        description: "times that this node has asked for read indexes, each for all sessions that waited"
+        description: "ReadIndex rounds that this node has started, each shared by all waiting sessions"
     - member_state:
         usage: "GAUGE"
         description: "0 no cluster, 1 starting, 2 running, 3 quarantined, 4 failed"
     - commits_local_total:
         usage: "COUNTER"
-        description: "transactions of this node's clients that went through the log and committed"
+        description: "transactions of this node's clients that committed through the replicated log"
     - entries_applied_total:
         usage: "COUNTER"
-        description: "entries that the applier brought into local tables"
+        description: "log entries that the applier has applied to this node's tables"
     - conflicts_total:
         usage: "COUNTER"
-        description: "transactions of this node's clients that the log refused (40001)"
+        description: "transactions of this node's clients that failed certification (40001)"
     - statement_retries_total:
         usage: "COUNTER"
-        description: "times that the server ran a statement of this node's clients again after a conflict"
+        description: "automatic statement retries after a conflict"
     - statements_retried_total:
         usage: "COUNTER"
-        description: "statements that committed after that"
+        description: "statements that committed after an automatic retry"
     - retry_reservations_total:
         usage: "COUNTER"
         description: "reservations that such statements made"
     - handed_over_total:
         usage: "COUNTER"
-        description: "certified transactions whose backend failed and that the applier applied"
+        description: "certified transactions that the applier applied because their backend failed"
     - kicked_total:
         usage: "COUNTER"
-        description: "local transactions told to give way to the applier (40001)"
+        description: "local transactions aborted in favor of a replicated transaction (40001)"
     - lost_early_total:
         usage: "COUNTER"
-        description: "proposed local transactions that were told of a lost conflict before the log came to them (40001)"
+        description: "proposed local transactions that failed early because they were certain to lose a conflict (40001)"
     - demoted_total:
         usage: "COUNTER"
-        description: "proposed local transactions that gave way to the applier (40003)"
+        description: "proposed local transactions that were rolled back locally in favor of a replicated transaction (40003)"
     - apply_retries_total:
         usage: "COUNTER"
-        description: "batches that the applier rolled back and tried again"
+        description: "batches that the applier rolled back and retried"
     - bulk_applied_total:
         usage: "COUNTER"
-        description: "large transactions of other nodes that were replayed ahead of their turn"
+        description: "large transactions from other nodes that were applied speculatively"
     - bulk_given_up_total:
         usage: "COUNTER"
-        description: "large transactions that were begun ahead of their turn and did not commit, or gave way"
+        description: "speculatively applied large transactions that did not commit or were rolled back to release their locks"
     - scrub_rounds_total:
         usage: "COUNTER"
-        description: "times that the whole log was read again and verified"
+        description: "completed verification passes over the whole log"
     - scrub_bytes_total:
         usage: "COUNTER"
-        description: "bytes of the log that were read again and verified"
+        description: "bytes of the log that were reread and verified"
     - log_damages_total:
         usage: "COUNTER"
-        description: "damaged places found in the log; the server log names file and offset"
+        description: "damaged locations found in the log; the server log has the file and offset"
     - compared_ranges_total:
         usage: "COUNTER"
-        description: "ranges of tables that were read to compare them with other nodes"
+        description: "table ranges that were read for comparison with other nodes"
     - compare_missed_total:
         usage: "COUNTER"
-        description: "ranges that this node had no time to read at the right moment, or gave up for a schema change"
+        description: "table ranges that were skipped because this node could not read them in time or the schema changed"
     - compare_differences_total:
         usage: "COUNTER"
-        description: "ranges that this node has otherwise than the one that it was compared with"
+        description: "table ranges that differed between this node and the node that it was compared with"
     - sequencer_ordered:
         usage: "GAUGE"
-        description: "transactions over several groups that the cluster has ordered, as far as this node knows"
+        description: "multi-group transactions that the cluster has ordered, as far as this node knows"
     - sequencer_decided:
         usage: "GAUGE"
-        description: "transactions over several groups that the cluster has decided, as far as this node knows"
+        description: "multi-group transactions that the cluster has decided, as far as this node knows"
     - sequencer_unfinished:
         usage: "GAUGE"
-        description: "transactions over several groups whose outcome is not in the logs of all their groups"
+        description: "multi-group transactions whose outcome is not yet in the logs of all their groups"
     - tickets_open:
         usage: "GAUGE"
-        description: "committed entries not yet applied here"
+        description: "committed entries not yet applied on this node"
     - slot_wal_bytes:
         usage: "GAUGE"
-        description: "WAL that is kept for the replication slot whose consumer is furthest behind"
+        description: "WAL retained for the replication slot whose consumer lags the most"
     - slot_keep_bytes:
         usage: "GAUGE"
-        description: "so much is kept for one of the cluster's slots at most; 0: no limit"
+        description: "maximum WAL retained for a cluster-wide slot; 0 means no limit"
     - log_bytes:
         usage: "GAUGE"
         description: "size of the replicated log on this node's disk"
     - log_disk_free_bytes:
         usage: "GAUGE"
-        description: "free space on the disk of the log"
+        description: "free space on the log disk"
     - log_disk_bytes:
         usage: "GAUGE"
-        description: "size of the disk of the log"
+        description: "size of the log disk"
     - log_disk_full:
         usage: "GAUGE"
-        description: "1: the log takes no entries for want of space"
+        description: "1 if the log refuses new entries because its disk is full"
     - log_held_by_node:
         usage: "GAUGE"
-        description: "the node that the log is kept for, since it is behind; 0: none"
+        description: "ID of the lagging node for which the log is retained; 0 if there is none"
     - certificate_end_seconds:
         usage: "GAUGE"
-        description: "when this node's certificate ends, in seconds since 1970; 0: no TLS"
+        description: "expiry time of this node's certificate, in seconds since 1970; 0 without TLS"
     - certificate_authority_end_seconds:
         usage: "GAUGE"
-        description: "when the certificate of the authority ends, likewise"
+        description: "expiry time of the CA certificate, in seconds since 1970; 0 without TLS"
     - copy_failures_total:
         usage: "COUNTER"
         description: "copies to this node that ended with an error"
     - copy_stopped:
         usage: "GAUGE"
-        description: "1: this node has stopped trying to get a copy"
+        description: "1 if this node has stopped trying to get a copy"
     - backup_needed:
         usage: "GAUGE"
-        description: "1: this node archives its WAL, and has received a copy since its last base backup"
+        description: "1 if this node archives its WAL and has received a copy since its last base backup"
     - removed:
         usage: "GAUGE"
-        description: "1: this node was removed from its cluster"
+        description: "1 if this node was removed from its cluster"
     - differing_tables:
         usage: "GAUGE"
         description: "tables that differ on this node from the other nodes and are not repaired yet"
@@ -177,7 +177,7 @@ nodedb:
         description: "rows that repairs have removed or inserted on this node"
     - workers_missing:
         usage: "GAUGE"
-        description: "1: applier or guard wait for a free background worker"
+        description: "1 if the applier or the guard is waiting for a free background worker"
 
 nodedb_group:
   query: |
@@ -193,22 +193,22 @@ nodedb_group:
         description: "metadata, data or sequencer"
     - has_leader:
         usage: "GAUGE"
-        description: "1: this node knows who leads the group"
+        description: "1 if this node knows the group's leader"
     - leads:
         usage: "GAUGE"
-        description: "1: this node leads it"
+        description: "1 if this node is the group's leader"
     - ok:
         usage: "GAUGE"
-        description: "0: the group has stopped here, or needs a look: see nodedb.status()"
+        description: "0 if the group is frozen on this node or has raised an alarm; see nodedb.status()"
     - term:
         usage: "COUNTER"
-        description: "grows with each election"
+        description: "Raft term, which increases with each election"
     - commit_index:
         usage: "COUNTER"
-        description: "entries that a majority has"
+        description: "entries that a majority has stored"
     - lag:
         usage: "GAUGE"
-        description: "of these, entries that the tables here lack"
+        description: "committed entries not yet applied on this node"
 
 nodedb_member:
   query: |
@@ -220,37 +220,37 @@ nodedb_member:
   metrics:
     - name:
         usage: "LABEL"
-        description: "of the member that the asked node sees so"
+        description: "name of the member, as seen by the queried node"
     - connected:
         usage: "GAUGE"
-        description: "1: the node that is asked reaches it"
+        description: "1 if the queried node is connected to the member"
     - flapping:
         usage: "GAUGE"
-        description: "1: the connection was lost three times within five minutes"
+        description: "1 if the connection was lost three times within five minutes"
     - drained:
         usage: "GAUGE"
-        description: "1: an administrator lets its clients go to other nodes"
+        description: "1 if an administrator has drained the member"
     - may_stop:
         usage: "GAUGE"
-        description: "1: the cluster goes on without it as before"
+        description: "1 if the cluster stays available without the member"
     - leads:
         usage: "GAUGE"
-        description: "groups that it leads"
+        description: "groups that the member leads"
     - clients:
         usage: "GAUGE"
-        description: "its sessions; on a drained node those that have yet to end"
+        description: "sessions on the member; on a drained node, the sessions that must still end"
     - lag:
         usage: "GAUGE"
-        description: "committed changes that its tables lack"
+        description: "committed changes that the member has not yet applied"
     - latency_seconds:
         usage: "GAUGE"
-        description: "of a message there and back"
+        description: "round-trip time to the member"
     - clock_difference_seconds:
         usage: "GAUGE"
-        description: "its clock minus that of the node that is asked"
+        description: "the member's clock minus the queried node's clock"
     - disk_latency_seconds:
         usage: "GAUGE"
-        description: "of a flush of its log"
+        description: "time that the member takes to flush its log"
     - connections_lost_total:
         usage: "COUNTER"
-        description: "since the start of the node that is asked"
+        description: "connections to the member lost since the queried node started"

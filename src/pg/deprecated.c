@@ -51,7 +51,7 @@ static bool check_table_names(char **value, void **extra, GucSource source)
 		if (!SplitIdentifierString(pnstrdup(item, length), '.', &parts) || parts == NIL ||
 			list_length(parts) > 2)
 		{
-			GUC_check_errdetail("\"%.*s\" is not the name of a table.", (int) length, item);
+			GUC_check_errdetail("\"%.*s\" is not a valid table name.", (int) length, item);
 			return false;
 		}
 		if (item[length] == '\0')

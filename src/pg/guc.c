@@ -58,7 +58,7 @@ check_idempotency_key(char **value, void **extra, GucSource source)
 {
 	if (strlen(*value) <= IDEMPOTENCY_KEY_BYTES)
 		return true;
-	GUC_check_errdetail("An idempotency key has at most %d bytes.", IDEMPOTENCY_KEY_BYTES);
+	GUC_check_errdetail("An idempotency key can be at most %d bytes long.", IDEMPOTENCY_KEY_BYTES);
 	return false;
 }
 
@@ -80,7 +80,7 @@ check_read_consistency(int *value, void **extra, GucSource source)
 	if (trouble == NULL)
 		return true;
 	GUC_check_errmsg("leased reads are not possible on this server");
-	GUC_check_errdetail("%s Such reads would miss what was committed meanwhile, and nobody would notice.", trouble);
+	GUC_check_errdetail("%s Leased reads could then miss committed changes without any error.", trouble);
 	GUC_check_errhint("Use \"strong\". If this server's machine is never paused, migrated or restored from a snapshot while it runs, "
 					  "set nodedb.lease_clock to \"trusted\".");
 	return false;

@@ -74,7 +74,8 @@ static bool each_minute(MemoryContext context)
 	bool done;
 
 	pgstat_report_activity(STATE_RUNNING,
-						   "removing old idempotency keys, telling of extensions and roles");
+						   "removing expired idempotency keys and publishing this node's "
+						   "extensions and roles");
 	done = chore(idempotency_prune, context);
 	done &= chore(ddl_publish_extensions, context);
 	done &= chore(node_properties_publish, context);
@@ -116,7 +117,7 @@ void nodedb_lease_worker_main(Datum arg)
 		MemoryContextSwitchTo(context);
 		MemoryContextReset(context);
 		CHECK_FOR_INTERRUPTS();
-		pgstat_report_activity(STATE_RUNNING, "leasing values of sequences");
+		pgstat_report_activity(STATE_RUNNING, "allocating sequence ranges");
 		sequences = sequence_work(context);
 		builds |= ddl_builds_changed();
 		if (chores_due <= GetCurrentTimestamp())

@@ -54,20 +54,20 @@ char *listen_address_problem(const char *address)
 	char *port;
 
 	if (address[strcspn(address, " ,;\t")] != '\0')
-		return pstrdup("one address is wanted, without spaces");
+		return pstrdup("expected a single address without spaces");
 	if (!split(address, &host, &port))
-		return pstrdup("host:port is wanted, an IPv6 address in brackets");
+		return pstrdup("expected host:port, with an IPv6 address in brackets");
 	if (host[0] == '\0')
-		return pstrdup("it names no host");
+		return pstrdup("the host is missing");
 	if (is_wildcard(host))
 		return psprintf(
-			"\"%s\" stands for all addresses of this machine, and the other nodes need one "
-			"that they can connect to",
+			"\"%s\" is a wildcard address, but the other nodes need a specific address to "
+			"connect to",
 			host);
 	if (port[0] == '\0' || strspn(port, "0123456789") != strlen(port))
-		return psprintf("\"%s\" is no port", port);
+		return psprintf("\"%s\" is not a valid port number", port);
 	if (strlen(port) > 5 || atoi(port) > PORT_MAX || atoi(port) == 0)
-		return psprintf("there is no port %s, they end at %d", port, PORT_MAX);
+		return psprintf("port %s is out of range (the maximum is %d)", port, PORT_MAX);
 	return NULL;
 }
 
@@ -103,7 +103,9 @@ char *listen_address_problem_with(const char *address, const char *seed)
 	if (text != NULL || !split(address, &host, &port) || !is_loopback(host) ||
 		!split(seed, &seed_host, &port) || is_loopback(seed_host) || is_here(seed_host))
 		return text;
-	return psprintf("\"%s\" reaches this machine only, and \"%s\" is another one", host, seed_host);
+	return psprintf("\"%s\" is reachable only from this machine, but \"%s\" is a different "
+					"machine",
+					host, seed_host);
 }
 
 char *listen_address_problem_among(const char *address)
@@ -121,8 +123,9 @@ char *listen_address_problem_among(const char *address)
 
 		if (m->node != nodedb_shared->self && split(m->address, &other, &port) &&
 			!is_loopback(other))
-			return psprintf("\"%s\" reaches this machine only, and \"%s\" is another one", host,
-							other);
+			return psprintf("\"%s\" is reachable only from this machine, but \"%s\" is a "
+							"different machine",
+							host, other);
 	}
 	return NULL;
 }
@@ -140,9 +143,9 @@ char *listen_address_problem_list(const char *addresses)
 		if (trouble != NULL)
 			return psprintf("\"%s\" cannot be the address of a node: %s", one, trouble);
 		if (strlen(one) >= ND_ADDRESS_MAX)
-			return psprintf("an address has less than %d characters", ND_ADDRESS_MAX);
+			return psprintf("an address must be shorter than %d characters", ND_ADDRESS_MAX);
 		if (++n > NODE_PLACES_MAX)
-			return psprintf("there is room for %d addresses", NODE_PLACES_MAX);
+			return psprintf("at most %d addresses are allowed", NODE_PLACES_MAX);
 		addresses += strlen(one);
 	}
 	return NULL;

@@ -50,12 +50,13 @@ static const char *const events[COMMIT_STEPS] = {
 };
 
 static const char *const waits[READ_STEPS] = {
-	[COMMIT_IN_LOG] = "a majority of the nodes writes the transaction to the log, and it is judged",
-	[COMMIT_LEDGER] = "the ledger's row is written",
+	[COMMIT_IN_LOG] = "a majority of the nodes writes the transaction to the log, and it is "
+					  "certified",
+	[COMMIT_LEDGER] = "the ledger row is written",
 	[COMMIT_TURN] = "earlier transactions are applied on this node first",
 	[COMMIT_TABLES] = "PostgreSQL commits",
-	[READ_ROUND] = "a majority of the nodes says what is committed, for a read",
-	[READ_APPLIED] = "what was committed before a read is applied on this node",
+	[READ_ROUND] = "a majority of the nodes confirms the commit position for a read",
+	[READ_APPLIED] = "changes that were committed before a read are applied on this node",
 };
 
 Size slow_commits_size(void)
@@ -122,14 +123,13 @@ static void tell(const SlowCommit *c, int64 total)
 {
 	ereport(LOG,
 			(errmsg("nodedb: a commit took %.1f ms", (double) total / 1000),
-			 errdetail("%.1f ms until a majority of the nodes had written it and it was judged, "
-					   "%.1f ms until earlier transactions were applied on this node, %.1f ms "
-					   "in PostgreSQL.",
+			 errdetail("The commit spent %.1f ms on replication to a majority and certification, "
+					   "%.1f ms waiting for earlier transactions to be applied on this node, and "
+					   "%.1f ms in PostgreSQL.",
 					   (double) c->us[COMMIT_IN_LOG] / 1000,
 					   (double) (c->us[COMMIT_LEDGER] + c->us[COMMIT_TURN]) / 1000,
 					   (double) c->us[COMMIT_TABLES] / 1000),
-			 errhint("nodedb.health shows how far the nodes are from each other, and how long "
-					 "their disks take.")));
+			 errhint("See nodedb.health for the network and disk latency of each node.")));
 }
 
 static void at_end(XactEvent event, void *arg)

@@ -55,7 +55,8 @@ static void check_client(Guarded *l, int stored)
 	if (l->by_client && *l->value > stored && !may_lift(l))
 		ereport(FATAL, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied to set parameter \"%s\"", l->name),
-						errdetail("The connection asks for more than this role has been given.")));
+						errdetail("The connection requested a value above the limit for this "
+								  "role.")));
 	l->by_client = false;
 }
 
@@ -81,10 +82,11 @@ static bool check(Guarded *l, const int *value, void **extra, GucSource source)
 	*extra = NULL;
 	GUC_check_errcode(ERRCODE_INSUFFICIENT_PRIVILEGE);
 	GUC_check_errmsg("permission denied to set parameter \"%s\"", l->name);
-	GUC_check_errdetail("It protects the other users of the cluster: everybody may lower it, and "
-						"raise it again up to %d%s.",
+	GUC_check_errdetail("This limit protects other users of the cluster. Any user can lower it, "
+						"or raise it up to %d%s.",
 						l->given, l->unit);
-	GUC_check_errhint("An administrator can raise it for a role, or GRANT SET ON PARAMETER.");
+	GUC_check_errhint("An administrator can raise the limit for a role, or use GRANT SET ON "
+					  "PARAMETER.");
 	return false;
 }
 

@@ -83,7 +83,7 @@ check_applying(void)
 				 errhint("See nodedb.status(). Set nodedb.read_consistency to \"local\" to read an older state.")));
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("this node does not apply the replicated log any more"),
+			 errmsg("this node has stopped applying the replicated log"),
 			 errhint("See nodedb.status(). Set nodedb.read_consistency to \"local\" to read an older state.")));
 }
 
@@ -148,7 +148,7 @@ wait_watermark(NdGroupId group, uint64 index, int timeout_ms)
 		ereport(ERROR,
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 				 errmsg("this node has not caught up with the cluster within %d ms", timeout_ms),
-				 errdetail("Group %u is applied up to entry " UINT64_FORMAT ", entry " UINT64_FORMAT " is wanted.",
+				 errdetail("Group %u is applied up to entry " UINT64_FORMAT ", but entry " UINT64_FORMAT " is required.",
 						   group, nodedb_watermark(group), index),
 				 errhint("Wait, use another node, or set nodedb.read_consistency to \"local\" to read an older state.")));
 }
@@ -260,9 +260,9 @@ wait_headway_warn(WaitHeadway *w, const char *later)
 	for (uint32 i = 0; still > w->told && i < w->n; i++)
 		if (w->members[i].still)
 			ereport(WARNING,
-					(errmsg("node \"%s\" applies nothing: it is not waited for", w->members[i].name),
+					(errmsg("not waiting for node \"%s\" because it is not applying changes", w->members[i].name),
 					 errdetail_internal("%s", later),
-					 errhint("See nodedb.status() and the log there.")));
+					 errhint("See nodedb.status() and the server log on that node.")));
 	w->told = still;
 }
 

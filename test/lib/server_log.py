@@ -16,7 +16,9 @@ _FAULT = re.compile(
     r"| XX000 ([^:]* )?(ERROR|FATAL):  "
     r"|WARNING:  (problem in alloc set|detected write past chunk end)")
 # After it has received a copy, the raft worker restarts the server on purpose by exiting with 2.
-_COPY_RECEIVED = re.compile(r"\[(\d+)\] .*nodedb: the server begins anew with the tables of node")
+# Earlier releases use the second wording.
+_COPY_RECEIVED = re.compile(
+    r"\[(\d+)\] .*nodedb: (?:restarting the server|the server begins \w+) with the tables of node")
 _RESTARTED = re.compile(r"\(PID (\d+)\) exited with exit code 2$")
 _KILLED = re.compile(r"\(PID (\d+)\) was terminated by signal 9:")
 _VARIABLE = re.compile(r"^.*?\[\d+\]|==\d+==|PID:? \d+|(?<!pc )0x[0-9a-f]+")

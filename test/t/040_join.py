@@ -46,7 +46,7 @@ def another_encoding_is_refused_with_the_command_that_mends_it(c):
 	for what in ('encoding is "SQL_ASCII", the cluster\'s is "UTF8"', 'collation: "C" here, "C.UTF-8" in the cluster'):
 		if what not in error:
 			raise AssertionError("no word of %s in: %s" % (what, error))
-	in_postgres(c, 2, *re.search("anew: (.*); (.*); then", error).groups())
+	in_postgres(c, 2, *re.search("Recreate the database: (.*); (.*); then", error).groups())
 	c.execute(2, "CREATE EXTENSION nodedb")
 
 

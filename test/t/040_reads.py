@@ -779,7 +779,7 @@ def bounded_reads_are_no_older_than_that(c):
 			session.send(SELECT)
 			sleeps(c, READER, session)
 			poll("the wait behind the round", lambda: c.value(READER, "SELECT step FROM nodedb.waits WHERE pid = $1", session.pid, consistency="local")
-				 == "what was committed before a read is applied on this node")
+				 == "changes that were committed before a read are applied on this node")
 			resume()
 			equal(session.result(), [(new,)])
 

@@ -162,7 +162,7 @@ def rights_that_were_lost_on_the_way(c):
         # a function that needs his path as well: only a grant helps
         run(keeper, function("keeper.l(n int)", "int", "inner(n)"))
         run(plain, "SET search_path = keeper", "INSERT INTO keeper.l VALUES (2)")
-        poll("node 2 says what it waits for", lambda: "has lost a right since" in c.log(2))
+        poll("node 2 says what it waits for", lambda: "has since lost a privilege" in c.log(2))
         c.execute(2, alone + "GRANT EXECUTE ON FUNCTION keeper.inner TO PUBLIC")
         same_everywhere(c, "keeper.l")
 

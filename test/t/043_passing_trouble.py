@@ -109,9 +109,9 @@ def what_is_no_address_is_refused_with_the_cause(c):
     new = c.new_server()
     server = c.servers[new]
     commands = ("init_cluster()", "join_cluster('127.0.0.1:1', '%s')" % c.token)
-    for listen, cause in (("0.0.0.0:1", "stands for all addresses of this machine"),
-                          ("127.0.0.1:72804", "there is no port 72804"),
-                          ("db1", "host:port is wanted")):
+    for listen, cause in (("0.0.0.0:1", "is a wildcard address"),
+                          ("127.0.0.1:72804", "port 72804 is out of range"),
+                          ("db1", "expected host:port")):
         server.configure("nodedb.listen = '%s'" % listen)
         c.restart(new)
         poll("the message at the start", lambda: cause in c.log(new))

@@ -221,7 +221,7 @@ def a_slow_commit_is_explained(c):
         equal(local(c, 1, "SELECT turn_ms > log_ms + local_ms AND duration_ms > turn_ms"
                     " AND role::text = 'postgres' FROM nodedb.slow_commits WHERE pid = $1",
                     slow.pid), "t")
-    equal("ms until earlier transactions were applied on this node" in c.log(1), True)
+    equal("ms waiting for earlier transactions to be applied on this node" in c.log(1), True)
     equal(local(c, 1, "SELECT count(*) FROM nodedb.waits"), "0")
 
 
@@ -261,7 +261,7 @@ def alone_is_not_ill(c):
     others = [i for i in c if i not in (1, 3)]
     for node in others:
         c.stop(node)
-    says(c, 1, "NO MAJORITY (this node is well")
+    says(c, 1, "NO MAJORITY (this node is healthy")
     c.restart(1)
     says(c, 1, "NO MAJORITY YET since its start")
     error = fails("08006", c.connect, 1, 60)

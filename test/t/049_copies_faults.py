@@ -52,7 +52,7 @@ def the_network_is_lost_for_a_while(c):
     came_back(c, 3)
     session.close()
     equal(c.log(sender).count("has sent a copy of this server"), 1, "it went on")
-    equal("no copy yet" in c.log(3), False, "it went on")
+    equal("could not get a copy yet" in c.log(3), False, "it went on")
 
 
 @test
@@ -122,7 +122,7 @@ def a_disk_is_full(c):
         ballast = leave(c, i, 200)
         for _ in range(8):
             c.execute(i, "SELECT pg_logical_emit_message(false, 'x', repeat('x', 10000000))")
-        poll("the sender to give up", lambda: "were kept for the copy" in c.log(i))
+        poll("the sender to give up", lambda: "were retained for the copy" in c.log(i))
         c.execute(i, "INSERT INTO written VALUES (3)")
         came_back(c, 3)
         session.close()

@@ -64,7 +64,7 @@ def a_node_joins_while_transactions_go_over_all_groups(c):
         with poll("node %d" % i, lambda: c.connect(i)) as connection:
             equal(connection.value(TORN), "0", "torn transactions")
         c.wait_ready()
-    equal(c.log(i).count("goes on with copied tables in %d data groups" % GROUPS), 1, "a copy")
+    equal(c.log(i).count("resuming from copied tables in %d data groups" % GROUPS), 1, "a copy")
     same_everywhere(c, *TABLES)
     equal(c.value(i, TORN), "0", "torn transactions")
 

@@ -375,7 +375,7 @@ def h3_certified_transactions_that_block_each_other(c):
 		release(c, 1, "apply-read")
 		equal(session.end(), "40003")
 	equal(metric(c, 1, "nodedb_demoted_total"), demoted + 1)
-	equal("held a lock that is no certification key" in c.log(1), True)
+	equal("held a lock that is not a certification key" in c.log(1), True)
 	all_well(c)
 	for i in c:
 		equal(c.value(i, "SELECT count(*) FROM h3"), "0", "node %d" % i)
@@ -532,7 +532,7 @@ def h6_frozen_victim_is_told_of(c):
 		try:
 			c.execute(2, "UPDATE scen SET n = 2 WHERE id = $1", key)
 			goes_on(c, "scen", 2, 3)
-			poll("the alarm", lambda: "process %d reacts to nothing" % victim.pid in c.log(1), SECONDS)
+			poll("the alarm", lambda: "process %d is not responding" % victim.pid in c.log(1), SECONDS)
 			goes_on(c, "scen", 2, 3)
 		finally:
 			os.kill(victim.pid, signal.SIGCONT)

@@ -348,8 +348,8 @@ def unblocked(join, token):
 @test
 def commands_that_must_not_be(c):
 	for i in (1, 3):
-		says(str(fails("22023", c.execute, i, "SELECT nodedb.init_cluster(name => 'node1')")), "already is node")
-		says(str(fails("22023", c.execute, i, "SELECT nodedb.join_cluster('127.0.0.1:%d', '%s')" % (c.servers[2].listen, c.token))), "already is node")
+		says(str(fails("22023", c.execute, i, "SELECT nodedb.init_cluster(name => 'node1')")), "is already node")
+		says(str(fails("22023", c.execute, i, "SELECT nodedb.join_cluster('127.0.0.1:%d', '%s')" % (c.servers[2].listen, c.token))), "is already node")
 	equal(c.token.split(".")[2] in "".join(c.log(i) for i in c), False, "the token's secret stands in a log")
 	fails(("42704", "57P03"), c.execute, 1, "SELECT nodedb.remove_node(99)")
 	fails(("42704", "57P03"), c.execute, 1, "SELECT nodedb.remove_node(-1)")
@@ -567,7 +567,7 @@ def lost_log(c):
 	"""All segments are gone, the identity is there: a node without memory must not vote."""
 	def gone():
 		equal(list(contents(directory(c, 3))), ["identity"])
-		fails_to_start(c, 3, "log of node 3", "gone", "remove_node")
+		fails_to_start(c, 3, "log of node 3", "is missing", "remove_node")
 	without(c, 3, glob.glob(os.path.join(directory(c, 3), "*.seg")), gone)
 
 
@@ -577,7 +577,7 @@ def lost_log_and_identity(c):
 	def gone():
 		seed = "127.0.0.1:%d" % c.servers[1].listen
 		c.start(3)
-		poll("node 3 knows of no cluster", lambda: "takes no part in its cluster: its log is missing" in status(c, 3), SECONDS)
+		poll("node 3 knows of no cluster", lambda: "is not participating in its cluster: its log is missing" in status(c, 3), SECONDS)
 		fails("55000", c.execute, 3, "INSERT INTO bad VALUES (-1, 'must not be')")
 		for sql in ("SELECT nodedb.init_cluster(name => 'node3')", "SELECT nodedb.join_cluster('%s', '%s', name => 'node3')" % (seed, c.token)):
 			error = fails("55000", c.execute, 3, sql)

@@ -57,9 +57,9 @@ def refused(c, sqlstate, node, call, detail, hint):
 @test
 def refusals_change_nothing(c):
 	make(c, "CREATE ROLE nobody_special")
-	refused(c, "22023", 1, "0", "never taken away", "nodedb.groups")
-	refused(c, "22023", 2, "-3", "never taken away", "nodedb.groups")
-	refused(c, "53400", 3, "1000", "There are 2", "fewer")
+	refused(c, "22023", 1, "0", "cannot be removed", "nodedb.groups")
+	refused(c, "22023", 2, "-3", "cannot be removed", "nodedb.groups")
+	refused(c, "53400", 3, "1000", "The cluster has 2", "fewer")
 	refused(c, "53400", 1, "22", "room for 23", "nodedb.max_groups to 25")
 	fails("42501", c.execute, 1, "SET ROLE nobody_special; SELECT nodedb.add_data_groups(1)")
 	equal(c.value(1, "SELECT nodedb.add_data_groups(NULL)"), None)
@@ -74,7 +74,7 @@ def refusals_change_nothing(c):
 	c.stop(3)
 	c.restart(1)
 	poll("node 1 to be ready", lambda: c.value(1, "SELECT 1") == "1", SECONDS)
-	refused(c, "55000", 1, "1", "Node 3 has not said", "remove_node(3)")
+	refused(c, "55000", 1, "1", "Node 3 has not reported", "remove_node(3)")
 	c.servers[3].configure("nodedb.max_groups = 24")
 	c.start(3)
 	c.wait_ready()

@@ -115,7 +115,7 @@ def a_position_of_another_node_is_refused(c):
         with Connection(c.dsn(2) + " replication=database") as other:
             error = fails("55000", other.execute, "START_REPLICATION SLOT b LOGICAL %s"
                           " (proto_version '1', publication_names 'b')" % position)
-            equal("of another node" in str(error), True, str(error))
+            equal("belongs to another node" in str(error), True, str(error))
         subscriber.execute("DROP SUBSCRIPTION b")
     c.execute(2, "SELECT pg_drop_replication_slot('b')")
 

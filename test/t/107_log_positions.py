@@ -259,7 +259,7 @@ def a_node_that_joins_serves_who_has_what_came_before(c):
             new, "SELECT begins > confirmed FROM nodedb.slots JOIN nodedb.slot_nodes ON slot = name"
             " JOIN nodedb.nodes ON node = node_id WHERE is_self AND slots.name = 'b'") == "t")
         error = fails("55000", asks, c, new, "b", "0/0")
-        equal("does not have all changes" in str(error), True, str(error))
+        equal("cannot stream changes after" in str(error), True, str(error))
         subscriber.execute("ALTER SUBSCRIPTION b ENABLE")
         poll("the second row", lambda: ids(subscriber, "b") == "1 2")
         wait_for_slots(c, "b")

@@ -45,7 +45,7 @@ def replayed(c, node):
 
 
 def all_of_it():
-	return "%d of %d MB that have come are replayed" % (MB, MB)
+	return "%d of %d MB received so far are applied" % (MB, MB)
 
 
 def idle(c, *nodes):
@@ -147,9 +147,9 @@ def begins_when_what_the_origin_had_seen_is_there(c):
 		stopped(c, 2, "apply-read")
 		session.start(UPDATE)
 		poll("node 3 to have replayed it", lambda: replayed(c, 3) == all_of_it(), SECONDS)
-		poll("all of it to come to node 2", lambda: replayed(c, 2) == "0 of %d MB that have come are replayed" % MB, SECONDS)
+		poll("all of it to come to node 2", lambda: replayed(c, 2) == "0 of %d MB received so far are applied" % MB, SECONDS)
 		goes_on(c, "small", 1, 3)
-		equal(replayed(c, 2), "0 of %d MB that have come are replayed" % MB)
+		equal(replayed(c, 2), "0 of %d MB received so far are applied" % MB)
 		equal(session.busy(), True)
 		stop_applier(c, 2, "")
 		release(c, 2, "apply-read")

@@ -41,9 +41,10 @@ static bool read_shown(NodedbCommand *c)
 
 		if (group > ENTRY_GROUPS_MAX || group >= (int32) nodedb_shared->max_groups)
 			ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-							errmsg("these tables have %d data groups, but nodedb.max_groups is %u",
+							errmsg("the restored tables use %d data groups, but "
+								   "nodedb.max_groups is %u",
 								   group, nodedb_shared->max_groups),
-							errhint("Raise nodedb.max_groups and restart the server.")));
+							errhint("Increase nodedb.max_groups and restart the server.")));
 		c->shown[group] = DatumGetInt64(SPI_getbinval(row, SPI_tuptable->tupdesc, 2, &isnull));
 		c->data_groups = Max(c->data_groups, (uint32) group);
 	}
@@ -60,10 +61,10 @@ static void refuse_member(void)
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("this server is node %u of a cluster", nodedb_shared->self),
-			 errdetail("Its part there would be lost."),
-			 errhint("If that cluster is lost for good, stop this server, remove the directory of "
-					 "its log (nodedb.directory, by default \"nodedb\" in the data directory), "
-					 "start it, and call nodedb.adopt_cluster() again.")));
+			 errdetail("Adopting its tables would end its membership in that cluster."),
+			 errhint("If that cluster is permanently lost, stop this server, remove its log "
+					 "directory (nodedb.directory, by default \"nodedb\" in the data directory), "
+					 "start the server, and call nodedb.adopt_cluster() again.")));
 }
 
 /* adopt_cluster(name text) returns text: the token that other nodes join with. */
@@ -74,14 +75,14 @@ Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 	if (RecoveryInProgress())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("recovery is in progress"),
-						errhint("Where it has paused at its target, SELECT pg_wal_replay_resume() "
-								"ends it.")));
+						errhint("If recovery has paused at its target, call "
+								"pg_wal_replay_resume() to finish it.")));
 	c = command_begin();
 	refuse_member();
 	if (!read_shown(c))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("this database never was a node's of a cluster"),
-						errhint("Call nodedb.init_cluster() to found a cluster.")));
+						errmsg("this database has never been part of a nodedb cluster"),
+						errhint("Use nodedb.init_cluster() to create a new cluster.")));
 	/* A member whose log disk is not mounted looks the same, but its cluster is still running. */
 	if (!membership_is_restored())
 		ereport(ERROR,

@@ -42,9 +42,9 @@ static void require_running(void)
 						errmsg("this server is not a node of a cluster")));
 	if (state == MEMBER_STARTING || state == MEMBER_FAILED)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("this node does not take part in its cluster now"),
-						errhint("Call the function on another node. nodedb.status() says what is "
-								"wrong here.")));
+						errmsg("this node is not currently participating in its cluster"),
+						errhint("Call the function on another node. See nodedb.status() for the "
+								"problem on this node.")));
 }
 
 static char *run(NodeChangeKind kind, NdNodeId node, uint32 number, const char *name)
@@ -137,8 +137,8 @@ static void drain(NdNodeId node, bool until_start)
 			return;
 		if (state == TAKEN_BACK)
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-							errmsg("node %u works again: it was started anew, or somebody has "
-								   "called nodedb.resume_node()",
+							errmsg("node %u is no longer being drained: it was restarted, or "
+								   "nodedb.resume_node() was called",
 								   node)));
 		rest();
 	}
@@ -172,8 +172,8 @@ static void require_another(NdNodeId node)
 {
 	if (node == nodedb_shared->self)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("a node cannot follow its own removal to the end"),
-						errhint("Call the function on a node that stays.")));
+						errmsg("a node cannot wait for its own removal to complete"),
+						errhint("Call the function on a node that remains in the cluster.")));
 }
 
 static bool is_leaving(NdNodeId node)
@@ -213,7 +213,7 @@ Datum nodedb_rename_node(PG_FUNCTION_ARGS)
 
 	if (name[0] == '\0' || strlen(name) >= ND_NAME_MAX)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("a node's name has 1 to %d bytes", ND_NAME_MAX - 1)));
+						errmsg("a node name must be 1 to %d bytes long", ND_NAME_MAX - 1)));
 	(void) run(NODE_CHANGE_NAME, (NdNodeId) PG_GETARG_INT32(0), 0, name);
 	PG_RETURN_VOID();
 }
@@ -249,8 +249,9 @@ Datum nodedb_set_voters(PG_FUNCTION_ARGS)
 	if (!PG_ARGISNULL(0) && (wanted < 3 || wanted > RAFT_MEMBERS_MAX || wanted % 2 == 0))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("the number of voters must be 3, 5, 7 or another odd number"),
-						errdetail("One more than that survives no more failures."),
-						errhint("NULL lets all nodes vote.")));
+						errdetail("An even number of voters tolerates no more failures than the "
+								  "odd number below it."),
+						errhint("Pass NULL to make all nodes voters.")));
 	(void) run(NODE_CHANGE_VOTERS, 0, (uint32) wanted, "");
 	while (!voters_settled((uint32) wanted))
 		rest();

@@ -47,12 +47,12 @@ command_begin(void)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("nodedb's raft worker is not running"),
-				 errhint("Add nodedb to shared_preload_libraries, restart the server, and look into its log.")));
+				 errhint("Add nodedb to shared_preload_libraries, restart the server, and check the server log.")));
 	if (database == NULL || strcmp(database, nodedb_database) != 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("the replicated database is \"%s\"", nodedb_database),
-				 errhint("Call the function there, or change nodedb.database and restart the server.")));
+				 errhint("Call the function in that database, or change nodedb.database and restart the server.")));
 	if (!LWLockConditionalAcquire(nodedb_shared->command_lock, LW_EXCLUSIVE))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_IN_USE),
@@ -62,8 +62,8 @@ command_begin(void)
 	if (c->kind != COMMAND_NONE || c->change != 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_IN_USE),
-				 errmsg("an earlier command, whose session is gone, is still under way"),
-				 errhint("Try again in half a minute.")));
+				 errmsg("a cluster command from a disconnected session is still in progress"),
+				 errhint("Try again in 30 seconds.")));
 	pg_atomic_write_u32(&c->done, 0);
 	c->pid = MyProcPid;
 	c->pgprocno = pg_procno(MyProc);
@@ -118,13 +118,13 @@ void
 command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg)
 {
 	if (!PG_ARGISNULL(arg))
-		copy_text(c->name, sizeof(c->name), PG_GETARG_TEXT_PP(arg), "the node's name");
+		copy_text(c->name, sizeof(c->name), PG_GETARG_TEXT_PP(arg), "the node name");
 	else if (cluster_name != NULL && cluster_name[0] != '\0')
 		strlcpy(c->name, cluster_name, sizeof(c->name));
 	else
 		strlcpy(c->name, nodedb_listen, sizeof(c->name));
 	if (c->name[0] == '\0')
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("the node's name is empty")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("the node name must not be empty")));
 }
 
 static void
@@ -162,20 +162,21 @@ refuse_used_database(void)
 	if (SPI_execute("SELECT c.oid::pg_catalog.regclass::pg_catalog.text FROM pg_catalog.pg_class c JOIN pg_catalog.pg_am a ON a.oid = c.relam WHERE a.amname = 'nodedb' AND c.relkind IN ('r', 'm')"
 					" AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.objid = c.oid AND d.deptype = 'e') LIMIT 1",
 					true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "could not look for distributed tables");
+		elog(ERROR, "could not look for replicated tables");
 	if (SPI_processed > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this database already holds the distributed table %s", SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1)),
-				 errhint("A node begins with a new, empty database; one that joins gets all distributed tables from the cluster. "
-						 "A restored backup begins a new cluster by nodedb.adopt_cluster().")));
+				 errmsg("this database already contains the replicated table %s", SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1)),
+				 errhint("A new node needs a new, empty database; a joining node receives all "
+						 "replicated tables from the cluster. To create a cluster from a "
+						 "restored backup, use nodedb.adopt_cluster().")));
 	if (SPI_execute("SELECT FROM nodedb.ledger LIMIT 1", true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "could not read nodedb.ledger");
 	if (SPI_processed > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this database was a node's of a cluster before"),
-				 errhint("Use a new, empty database. A restored backup begins a new cluster by nodedb.adopt_cluster().")));
+				 errmsg("this database has already been part of a nodedb cluster"),
+				 errhint("Use a new, empty database. To create a cluster from a restored backup, use nodedb.adopt_cluster().")));
 	session_internal_end(&caller);
 }
 
@@ -219,7 +220,7 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 	NodedbCommand *c;
 
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
-		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("seed and token must be given")));
+		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("seed and token must not be null")));
 	/* The statement holds the token. Should it fail or be ended, the server's log shows this instead. */
 	if (debug_query_string != NULL)
 		debug_query_string = "SELECT nodedb.join_cluster(...)";
@@ -279,13 +280,13 @@ nodedb_add_data_groups(PG_FUNCTION_ARGS)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("the number of data groups to add must be at least 1"),
-				 errdetail("A data group is never taken away: its log is part of the tables' history."),
-				 errhint("nodedb.groups shows those that there are.")));
+				 errdetail("A data group cannot be removed, because its log is part of the tables' history."),
+				 errhint("See nodedb.groups for the existing groups.")));
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING && !nodedb_shared->has_sequencer)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this cluster cannot have several data groups"),
-				 errdetail("It was founded by a version without a sequencer group, which orders transactions over several data groups."),
+				 errdetail("The cluster was created by a version without a sequencer group, which orders transactions that span several data groups."),
 				 errhint("Move the data to a new cluster.")));
 	ddl_reserve_schema();
 	/* What the call before this one has added, on whatever node, counts. */
@@ -295,8 +296,8 @@ nodedb_add_data_groups(PG_FUNCTION_ARGS)
 		ereport(ERROR,
 				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
 				 errmsg("a cluster cannot have more than %d data groups", ENTRY_GROUPS_MAX),
-				 errdetail("There are %u.", have),
-				 errhint("Add fewer.")));
+				 errdetail("The cluster has %u data groups.", have),
+				 errhint("Add fewer data groups.")));
 	c = command_begin();
 	c->data_groups = have + n;
 	c->timeout_ms = nodedb_commit_timeout;

@@ -49,11 +49,12 @@ static void require_others(void)
 	uint32 voters;
 
 	if (!copy_others_suffice(&others, &voters))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("the other nodes are no majority without this one"),
-				 errdetail("%u of %u voters are connected, this one aside.", others, voters),
-				 errhint("See nodedb.nodes. Start the nodes that are away, then try again.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("the other nodes cannot form a majority without this node"),
+			 errdetail("%u of %u voters are connected, not counting this node.", others, voters),
+			 errhint("See nodedb.nodes. Start the nodes that are down, then try again.")));
 }
 
 bool copy_is_wanted(void)

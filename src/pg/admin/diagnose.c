@@ -30,10 +30,10 @@ static bool quarantined(Trouble *t)
 	if (member_state() != MEMBER_QUARANTINED)
 		return false;
 	t->state = psprintf("QUARANTINED (%s)", member_state_reason());
-	t->clients = "Here they read an old state, and their writes fail. The other nodes go on.";
-	t->remedy =
-		"Let clients use the other nodes. Type here SELECT nodedb.rebuild(): this node gets "
-		"a copy of another one's tables.";
+	t->clients = "Reads on this node return stale data, and writes fail. The other nodes "
+				 "continue.";
+	t->remedy = "Direct clients to the other nodes. To replace this node's tables with a copy from "
+				"another node, run on this node: SELECT nodedb.rebuild()";
 	return true;
 }
 
@@ -43,16 +43,16 @@ static bool cannot_apply(Trouble *t)
 		return false;
 	t->state = psprintf("APPLIES NOTHING (%s)", nodedb_strikes->stands_at);
 	t->clients =
-		"Here strong reads and writes wait, or fail. The other nodes go on, unless they say the "
-		"same.";
+		"Strong reads and writes on this node wait or fail. The other nodes continue, unless "
+		"they report the same state.";
 	t->remedy =
-		psprintf("%s A node that most others contradict is quarantined; if most cannot apply the "
-				 "entry, the cluster goes on without it. Where that stays undecided, members that "
-				 "are away are missing: start them, or remove them with nodedb.remove_node().",
+		psprintf("%s If most nodes can apply the entry, this node is quarantined; if most "
+				 "cannot, the cluster continues without the entry. If no decision is reached, "
+				 "start the nodes that are down, or remove them with nodedb.remove_node().",
 				 nodedb_strikes->remedy[0] != '\0'
 					 ? nodedb_strikes->remedy
-					 : "Compare this node's functions, libraries and own objects with another's, "
-					   "and mend what the error names.");
+					 : "Compare this node's functions, libraries and node-local objects with "
+					   "those of another node, and fix the cause of the error.");
 	return true;
 }
 
@@ -80,19 +80,20 @@ static bool held_up(Trouble *t)
 		if (pid == 0)
 		{
 			who = "a prepared transaction";
-			t->remedy = "End it with COMMIT PREPARED or ROLLBACK PREPARED, in its own database: "
-						"SELECT gid, database, prepared FROM pg_catalog.pg_prepared_xacts.";
+			t->remedy = "Run COMMIT PREPARED or ROLLBACK PREPARED in the transaction's database. "
+						"To find it, run: SELECT gid, database, prepared FROM "
+						"pg_catalog.pg_prepared_xacts.";
 		}
 		else if (holder != NULL && holder->syncRepState == SYNC_REP_WAITING)
 		{
 			who = psprintf("process %d, which waits for a synchronous standby,", pid);
-			t->remedy = "Bring the standby back, or take it out of synchronous_standby_names.";
+			t->remedy = "Restart the standby, or remove it from synchronous_standby_names.";
 		}
 	}
 	if (who == NULL)
 		return false;
 	t->state = psprintf("APPLIES NOTHING (%s holds a lock that it needs)", who);
-	t->clients = "Here strong reads and writes wait, or fail. The other nodes go on.";
+	t->clients = "Strong reads and writes on this node wait or fail. The other nodes continue.";
 	return true;
 }
 
@@ -101,11 +102,13 @@ static bool failed(Trouble *t)
 	if (member_state() != MEMBER_FAILED)
 		return false;
 	t->state = psprintf("FAILED (%s)", member_state_reason());
-	t->clients = "Here they read an old state, and their writes fail. The other nodes go on.";
+	t->clients = "Reads on this node return stale data, and writes fail. The other nodes "
+				 "continue.";
 	t->remedy = psprintf(
-		"Mend what is named, and restart this server. Where entries are lost, by damage or "
-		"because the disk went back to an earlier moment, type on another node: SELECT "
-		"nodedb.remove_node(%u), and join as a new node from a new data directory.",
+		"Fix the reported problem and restart this server. If log entries were lost, because of "
+		"damage or because the disk was reverted to an earlier state, run SELECT "
+		"nodedb.remove_node(%u) on another node, and join as a new node from a new data "
+		"directory.",
 		nodedb_shared->self);
 	return true;
 }

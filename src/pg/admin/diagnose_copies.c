@@ -35,13 +35,13 @@ bool diagnose_copy_stopped(Trouble *t)
 	else
 	{
 		t->state = "running, but its last copy has failed";
-		t->clients = "The node continues with the tables that it had.";
+		t->clients = "The node continues with its previous tables.";
 	}
 	/* The error names objects and files. */
 	t->remedy = has_privs_of_role(GetUserId(), ROLE_PG_MONITOR)
 					? psprintf("The error was: %s. %s%s%s", error.message, error.detail,
 							   error.detail[0] != '\0' ? " " : "", error.hint)
-					: "A member of pg_monitor sees the error here.";
+					: "Members of pg_monitor can see the error here.";
 	return true;
 }
 
@@ -50,8 +50,8 @@ bool diagnose_backup_needed(Trouble *t)
 	if (!copy_backup_is_needed())
 		return false;
 	t->state = "running, but it needs a new base backup";
-	t->clients = "They notice nothing. The node has received a copy of another node, and its "
-				 "earlier base backups cannot be recovered beyond that point.";
+	t->clients = "Clients are not affected. The node has received a copy of another node, and "
+				 "its earlier base backups cannot be recovered beyond that point.";
 	t->remedy = "Take a full base backup of this node (docs/backup.md, \"After a node has "
 				"received a copy\").";
 	return true;

@@ -40,10 +40,11 @@ bool diagnose_removed(Trouble *t)
 	if (!flag(&nodedb_health->removed))
 		return false;
 	t->state = "REMOVED from its cluster";
-	t->clients = "Here they read an old state, and their writes fail. The other nodes are well.";
+	t->clients = "Reads on this node return stale data, and writes fail. The other nodes are not "
+				 "affected.";
 	t->remedy =
-		"Stop this server and let clients use the other nodes. To take part again, join as a "
-		"new node from a new data directory.";
+		"Stop this server and direct clients to the other nodes. To rejoin the cluster, join as "
+		"a new node from a new data directory.";
 	return true;
 }
 
@@ -56,15 +57,14 @@ bool diagnose_disk_full(Trouble *t)
 	t->state = psprintf(
 		"THE DISK OF THE LOG IS FULL (" UINT64_FORMAT " MB free, the log has " UINT64_FORMAT " MB)",
 		figure(&nodedb_health->disk_free) >> 20, figure(&nodedb_health->log_bytes) >> 20);
-	t->clients = "The cluster goes on as long as a majority of its nodes has space; without one, "
-				 "writes fail "
-				 "with SQLSTATE 53100.";
+	t->clients = "The cluster stays available while a majority of its nodes has disk space. "
+				 "Otherwise, writes fail with SQLSTATE 53100.";
 	t->remedy = psprintf(
-		"Free space on the disk of nodedb.directory, or make it larger; nothing need be "
-		"restarted.%s",
+		"Free space on the disk that holds nodedb.directory, or enlarge the disk. No restart is "
+		"needed.%s",
 		holder == 0 ? ""
-					: psprintf(" The log is kept for node %u, which is behind: start it, or "
-							   "type SELECT nodedb.remove_node(%u).",
+					: psprintf(" The log is retained for node %u, which is lagging. Start that "
+							   "node, or run SELECT nodedb.remove_node(%u).",
 							   holder, holder));
 	return true;
 }
@@ -84,15 +84,15 @@ bool diagnose_drained(Trouble *t)
 			leads = s->member_health[i].seen.said.leads;
 			clients = s->member_health[i].seen.said.clients;
 			if (s->members[i].drained != WIRE_DRAINED)
-				until = " Its next start does so, too.";
+				until = " The node also resumes at its next start.";
 		}
 	t->state = leads + clients > 0
-				   ? psprintf("IS BEING DRAINED (it leads %u groups, and %u sessions "
-							  "have yet to end)",
+				   ? psprintf("IS BEING DRAINED (it leads %u groups, and %u sessions are still "
+							  "open)",
 							  leads, clients)
 				   : "DRAINED (it leads nothing and has no clients)";
-	t->clients = "New sessions are refused here, but for those with the option -c "
-				 "nodedb.read_consistency=local. The other nodes take them.";
+	t->clients = "This node refuses new sessions, except those with the option -c "
+				 "nodedb.read_consistency=local. The other nodes accept them.";
 	t->remedy = psprintf("SELECT nodedb.resume_node(%u), on any node, lets it work again.%s",
 						 s->self, until);
 	return true;
@@ -103,9 +103,10 @@ bool diagnose_no_worker(Trouble *t)
 	if (!runs() || !flag(&nodedb_health->no_worker))
 		return false;
 	t->state = "WAITS FOR A FREE BACKGROUND WORKER";
-	t->clients = "Here they see no new changes of other nodes, and their writes may wait.";
-	t->remedy = "It passes when a parallel query or a build ends. If it does not, raise "
-				"max_worker_processes by 4 and restart this server.";
+	t->clients = "Sessions on this node do not see new changes from other nodes, and their "
+				 "writes may wait.";
+	t->remedy = "This usually clears when a parallel query or an index build finishes. If it "
+				"does not, increase max_worker_processes by 4 and restart this server.";
 	return true;
 }
 
@@ -126,19 +127,20 @@ bool diagnose_group(Trouble *t)
 	if (frozen)
 	{
 		t->clients =
-			"Here they read an old state of its tables, and writes to them fail. The other nodes "
-			"go on.";
+			"On this node, reads of the group's tables return stale data, and writes to them "
+			"fail. The other nodes continue.";
 		t->remedy = psprintf(
-			"Let clients use the other nodes, type there: SELECT nodedb.remove_node(%u), and "
-			"join as a new node from a new data directory.",
+			"Direct clients to the other nodes, run SELECT nodedb.remove_node(%u) on one of "
+			"them, and join as a new node from a new data directory.",
 			nodedb_shared->self);
 	}
 	else
 	{
-		t->clients = "Where nodes differ they may read other rows here than there. Otherwise they "
-					 "notice nothing now.";
-		t->remedy = "The server log says more. If nodes differ, compare their tables, and replace "
-					"the one that is wrong (docs/operations.md, \"Replace a node\").";
+		t->clients = "If the nodes have diverged, clients may read different rows on different "
+					 "nodes. Otherwise, they are not affected yet.";
+		t->remedy = "See the server log for details. If the nodes have diverged, compare their "
+					"tables and replace the node that is wrong (docs/operations.md, \"Replace a "
+					"node\").";
 	}
 	return true;
 }
@@ -169,13 +171,12 @@ bool diagnose_certificate_ended(Trouble *t)
 	if (end == 0 || end > (uint64) time(NULL))
 		return false;
 	t->state = psprintf("ITS CERTIFICATE HAS EXPIRED (on %s)", day_of(end));
-	t->clients = "Nothing as long as the nodes stay connected; then this node is alone, and writes "
-				 "and strong "
-				 "reads fail here.";
+	t->clients = "Clients are not affected while the existing connections between nodes last. "
+				 "After that, this node is isolated, and writes and strong reads on it fail.";
 	t->remedy =
-		"Write new certificates into the files of nodedb.tls_cert_file, nodedb.tls_key_file and, "
-		"if "
-		"it has ended too, nodedb.tls_ca_file: they are used at once, nothing need be restarted.";
+		"Write new certificates to the files named by nodedb.tls_cert_file, nodedb.tls_key_file "
+		"and, if the CA certificate has also expired, nodedb.tls_ca_file. They take effect "
+		"immediately, without a restart.";
 	return true;
 }
 
@@ -188,11 +189,11 @@ bool diagnose_certificate_ends(Trouble *t)
 		return false;
 	t->state = psprintf("running, but its certificate ends in " UINT64_FORMAT " days (on %s)",
 						(end - now) / DAY, day_of(end));
-	t->clients = "They notice nothing until then.";
+	t->clients = "Clients are not affected until then.";
 	t->remedy =
-		"Write new certificates into the files of nodedb.tls_cert_file, nodedb.tls_key_file and, "
-		"if "
-		"it ends too, nodedb.tls_ca_file: they are used at once, nothing need be restarted.";
+		"Write new certificates to the files named by nodedb.tls_cert_file, nodedb.tls_key_file "
+		"and, if the CA certificate also expires, nodedb.tls_ca_file. They take effect "
+		"immediately, without a restart.";
 	return true;
 }
 
@@ -210,16 +211,16 @@ bool diagnose_address(Trouble *t)
 		trouble = listen_address_problem_among(nodedb_listen);
 		t->state = psprintf("ANOTHER ADDRESS THAN THE CLUSTER KNOWS (%s here, %s there)",
 							nodedb_listen, m->address);
-		t->clients = "If the other nodes do not reach this one, writes and strong reads fail here. "
-					 "They go on.";
+		t->clients = "If the other nodes cannot reach this node, writes and strong reads on it "
+					 "fail. The other nodes continue.";
 		t->remedy =
 			trouble != NULL
-				? psprintf("Set nodedb.listen to the address by which the other nodes reach "
-						   "this server, and restart it: %s.",
+				? psprintf("Set nodedb.listen to the address at which the other nodes reach this "
+						   "server, and restart it: %s.",
 						   trouble)
-				: "The cluster takes over the new address as soon as this node reaches a "
-				  "majority. If all nodes have moved, set nodedb.addresses to their new "
-				  "addresses, on each of them, and reload the configuration.";
+				: "The cluster adopts the new address as soon as this node reaches a majority. "
+				  "If all nodes have moved, set nodedb.addresses to the new addresses on each "
+				  "node, and reload the configuration.";
 		return true;
 	}
 	return false;
@@ -241,21 +242,21 @@ bool diagnose_no_majority(Trouble *t)
 	if (flag(&nodedb_health->had_majority))
 	{
 		t->state = psprintf(
-			"NO MAJORITY (this node is well, but reaches only %u of %u voters, itself included)",
+			"NO MAJORITY (this node is healthy, but reaches only %u of %u voters, including "
+			"itself)",
 			connected, voters);
-		t->clients = "Writes and strong reads fail here until more nodes are back.";
+		t->clients = "Writes and strong reads on this node fail until more nodes are reachable.";
 	}
 	else
 	{
 		t->state = psprintf("NO MAJORITY YET since its start (%u of %u voters connected)",
 							connected, voters);
-		t->clients = "New sessions are refused, but for those with the option -c "
-					 "nodedb.read_consistency=local, which see an older state.";
+		t->clients = "New sessions are refused, except those with the option -c "
+					 "nodedb.read_consistency=local, which may read stale data.";
 	}
-	t->remedy = "Start the nodes that are NOT CONNECTED below, or mend the network to them. "
-				"Nothing is wrong "
-				"with this one. If they are lost for good: docs/operations.md, \"A majority is "
-				"lost for good\".";
+	t->remedy = "Start the nodes that are NOT CONNECTED below, or repair the network to them. "
+				"Nothing is wrong with this node. If they are permanently lost, see "
+				"docs/operations.md, \"A majority is lost for good\".";
 	return true;
 }
 
@@ -271,15 +272,14 @@ bool diagnose_slot(Trouble *t)
 		psprintf("running, but it keeps " UINT64_FORMAT " MB of WAL for replication slot \"%s\"",
 				 kept, NameStr(name));
 	t->clients =
-		psprintf("The slot's consumer is behind, or gone. One of the cluster's slots is given "
-				 "up at %d MB (nodedb.slot_keep), and its consumer has to begin anew. Others "
-				 "keep WAL till max_slot_wal_keep_size, or till the disk is full.",
+		psprintf("The slot's consumer is lagging or gone. A cluster-wide slot is dropped at %d "
+				 "MB (nodedb.slot_keep), and its consumer must then be resynchronized. Other "
+				 "slots retain WAL up to max_slot_wal_keep_size, or until the disk is full.",
 				 nodedb_slot_keep);
-	t->remedy =
-		psprintf("Start the consumer, or make it faster. If nobody needs it: SELECT "
-				 "nodedb.drop_slot('%s'), or pg_drop_replication_slot('%s') for a slot of this "
-				 "node alone.",
-				 NameStr(name), NameStr(name));
+	t->remedy = psprintf("Start the consumer, or speed it up. If the slot is no longer needed, run "
+						 "SELECT nodedb.drop_slot('%s'), or pg_drop_replication_slot('%s') for a "
+						 "node-local slot.",
+						 NameStr(name), NameStr(name));
 	return true;
 }
 
@@ -320,31 +320,30 @@ void health_metrics(ReturnSetInfo *rsinfo)
 		const char *help;
 	} metrics[] = {
 		{"nodedb_slot_wal_bytes", slot_wal_most(&slot),
-		 "WAL that is kept for the replication slot whose consumer is furthest behind"},
+		 "WAL retained for the replication slot whose consumer lags the most"},
 		{"nodedb_slot_keep_bytes", (uint64) nodedb_slot_keep << 20,
-		 "so much is kept for one of the cluster's slots at most; 0: no limit"},
+		 "maximum WAL retained for a cluster-wide slot; 0 means no limit"},
 		{"nodedb_log_bytes", figure(&nodedb_health->log_bytes),
 		 "size of the replicated log on this node's disk"},
 		{"nodedb_log_disk_free_bytes", figure(&nodedb_health->disk_free),
-		 "free space on the disk of the log"},
-		{"nodedb_log_disk_bytes", figure(&nodedb_health->disk_bytes),
-		 "size of the disk of the log"},
+		 "free space on the log disk"},
+		{"nodedb_log_disk_bytes", figure(&nodedb_health->disk_bytes), "size of the log disk"},
 		{"nodedb_log_disk_full", flag(&nodedb_health->log_full),
-		 "1: the log takes no entries for want of space"},
+		 "1 if the log refuses new entries because its disk is full"},
 		{"nodedb_log_held_by_node", flag(&nodedb_health->log_held_by),
-		 "the node that the log is kept for, since it is behind; 0: none"},
+		 "ID of the lagging node for which the log is retained; 0 if there is none"},
 		{"nodedb_certificate_end_seconds", figure(&nodedb_health->certificate_end),
-		 "when this node's certificate ends, in seconds since 1970; 0: no TLS"},
+		 "expiry time of this node's certificate, in seconds since 1970; 0 without TLS"},
 		{"nodedb_certificate_authority_end_seconds", figure(&nodedb_health->authority_end),
-		 "when the certificate of the authority ends, likewise"},
+		 "expiry time of the CA certificate, in seconds since 1970; 0 without TLS"},
 		{"nodedb_removed", flag(&nodedb_health->removed),
-		 "1: this node was removed from its cluster"},
+		 "1 if this node was removed from its cluster"},
 		{"nodedb_copy_failures_total", copy_shared->failures,
 		 "copies to this node that ended with an error"},
 		{"nodedb_copy_stopped", diagnose_copy_has_stopped(),
-		 "1: this node has stopped trying to get a copy"},
+		 "1 if this node has stopped trying to get a copy"},
 		{"nodedb_backup_needed", copy_backup_is_needed(),
-		 "1: this node archives its WAL, and has received a copy since its last base backup"},
+		 "1 if this node archives its WAL and has received a copy since its last base backup"},
 		{"nodedb_differing_tables",
 		 Max(flag(&damage_shared->differing_tables), (uint32) damage_table_count()),
 		 "tables that differ on this node from the other nodes and are not repaired yet"},
@@ -353,7 +352,7 @@ void health_metrics(ReturnSetInfo *rsinfo)
 		{"nodedb_repaired_rows_total", figure(&damage_shared->repaired_rows),
 		 "rows that repairs have removed or inserted on this node"},
 		{"nodedb_workers_missing", flag(&nodedb_health->no_worker),
-		 "1: applier or guard wait for a free background worker"},
+		 "1 if the applier or the guard is waiting for a free background worker"},
 	};
 
 	for (int i = 0; i < (int) lengthof(metrics); i++)

@@ -10,16 +10,15 @@
 static char *meaning(const char *name)
 {
 	if (strstr(name, "version of") != NULL)
-		return "The order of text may be another one here: queries by an index may miss rows, and "
-			   "unique "
-			   "keys may be taken twice.";
+		return "Text may sort differently on this node, so index scans may miss rows and unique "
+			   "indexes may accept duplicates.";
 	if (strncmp(name, "nodedb.", 7) == 0)
-		return "None now. Nodes that differ in it find a lost leader at different times.";
+		return "Clients are not affected now. Nodes with different values detect a failed leader "
+			   "at different times.";
 	if (name[0] == '~')
 		return "None.";
-	return "Text may be stored, sorted and compared otherwise here: this node may refuse or show "
-		   "what the "
-		   "others do not.";
+	return "Text may be stored, sorted and compared differently on this node, so it may reject "
+		   "or return rows that the other nodes do not.";
 }
 
 bool diagnose_differs(Trouble *t)

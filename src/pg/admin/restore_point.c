@@ -34,7 +34,7 @@ static void insert_row(void *arg)
 	if (SPI_processed > 0)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("restore point \"%s\" already exists", name),
-						errdetail("Recovery would end at the older one."),
+						errdetail("Recovery would stop at the older restore point."),
 						errhint("Choose another name.")));
 	if (SPI_execute_with_args("INSERT INTO nodedb.restore_points VALUES ($1, pg_catalog.now())", 1,
 							  types, values, NULL, false, 0) != SPI_OK_INSERT)
@@ -50,8 +50,9 @@ Datum nodedb_restore_point(PG_FUNCTION_ARGS)
 	/* What the block has changed would be behind the point that it sets. */
 	PreventInTransactionBlock(true, "nodedb.restore_point()");
 	if (name[0] == '\0' || strlen(name) >= MAXFNAMELEN)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("the name of a restore point has 1 to %d bytes", MAXFNAMELEN - 1)));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("a restore point name must be 1 to %d bytes long", MAXFNAMELEN - 1)));
 	if (!XLogIsNeeded())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("WAL level not sufficient for creating a restore point"),
@@ -61,7 +62,7 @@ Datum nodedb_restore_point(PG_FUNCTION_ARGS)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("not all nodes have the same version of extension nodedb"),
-				 errhint("Finish the upgrade, then try again: nodedb.status() on each node.")));
+				 errhint("Finish the upgrade, then try again. See nodedb.status() on each node.")));
 	session_internal(insert_row, name);
 	restore_point_set(name);
 	PG_RETURN_VOID();

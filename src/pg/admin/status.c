@@ -53,12 +53,12 @@ static void show_node(StringInfo out)
 	if (n == 0 && state != MEMBER_RUNNING)
 		appendStringInfo(out, " (%s)", member_state_reason());
 	else if (state == MEMBER_RUNNING && !pg_atomic_read_u32(&s->caught_up))
-		appendStringInfoString(out, " (has not caught up since its start: no new sessions but with "
+		appendStringInfoString(out, " (has not caught up since its start: new sessions need "
 									"nodedb.read_consistency = local or session)");
 	for (int i = 0; i < n; i++)
 	{
 		if (i > 0)
-			appendStringInfo(out, "\nbesides: %s", troubles[i].state);
+			appendStringInfo(out, "\nalso: %s", troubles[i].state);
 		show_trouble(out, &troubles[i]);
 	}
 }
@@ -122,8 +122,8 @@ static void show_groups(StringInfo out)
 
 		if (bulk == BULK_OPEN || bulk == BULK_TURN)
 			appendStringInfo(out,
-							 "\nlarge transaction of node %u \"%s\": %u of %u MB that have come "
-							 "are replayed",
+							 "\nlarge transaction of node %u \"%s\": %u of %u MB received so far "
+							 "are applied",
 							 b->txn.node, name_of(b->txn.node), pg_atomic_read_u32(&b->n_done),
 							 pg_atomic_read_u32(&b->n_pieces));
 	}
@@ -145,20 +145,22 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 	restored = state == MEMBER_NONE && !ledger_is_empty();
 	LWLockAcquire(s->status_lock, LW_SHARED);
 	if (log_lost)
-		appendStringInfoString(&out, "this server takes no part in its cluster: its log is missing"
-									 "\n  for clients: Strong reads and writes fail."
-									 "\n  what to do: " MEMBERSHIP_LOST_LOG_HINT);
+		appendStringInfoString(&out, "this server is not participating in its cluster: its log "
+									 "is missing\n  "
+									 "for clients: Strong reads and writes fail.\n  "
+									 "what to do: " MEMBERSHIP_LOST_LOG_HINT);
 	else if (restored)
 		appendStringInfoString(
-			&out, "not in a cluster, with the tables of a node that was: a restored backup"
-				  "\n  for clients: They can read what was restored, and change nothing."
-				  "\n  what to do: To found a new cluster with these rows, type: "
-				  "SELECT nodedb.adopt_cluster(). The old cluster is not touched.");
+			&out, "not in a cluster, with the tables of a former node: a restored backup\n  "
+				  "for clients: Clients can read the restored data, but cannot insert, update or "
+				  "delete rows. DROP and TRUNCATE still work.\n  "
+				  "what to do: To create a new cluster with this data, run SELECT "
+				  "nodedb.adopt_cluster(). The old cluster is not affected.");
 	else if (state == MEMBER_NONE)
-		appendStringInfoString(&out, "not in a cluster: call nodedb.init_cluster() to found one, "
-									 "or nodedb.join_cluster() to join one");
+		appendStringInfoString(&out, "not in a cluster: call nodedb.init_cluster() to create "
+									 "one, or nodedb.join_cluster() to join one");
 	else if (s->self == 0)
-		appendStringInfo(&out, "this server takes no part in its cluster: %s (%s)",
+		appendStringInfo(&out, "this server is not participating in its cluster: %s (%s)",
 						 member_state_text(state), member_state_reason());
 	else
 	{

@@ -63,7 +63,7 @@ member_state_text(MemberState state)
 const char *
 member_state_reason(void)
 {
-	return sees_reasons ? nodedb_shared->state_text : "members of pg_monitor see the reason";
+	return sees_reasons ? nodedb_shared->state_text : "members of pg_monitor can see the reason";
 }
 
 static NdGroupId
@@ -208,30 +208,41 @@ nodedb_show_metrics(PG_FUNCTION_ARGS)
 			const char *help;
 		}			metrics[] = {
 			{"nodedb_member_state", pg_atomic_read_u32(&s->member_state), "0 no cluster, 1 starting, 2 running, 3 quarantined, 4 failed"},
-			{"nodedb_commits_local_total", pg_atomic_read_u64(&s->commits_local), "transactions of this node's clients that went through the log and committed"},
-			{"nodedb_entries_applied_total", pg_atomic_read_u64(&s->commits_applied), "entries that the applier brought into local tables"},
-			{"nodedb_conflicts_total", pg_atomic_read_u64(&s->aborts_conflict), "transactions of this node's clients that the log refused (40001)"},
-			{"nodedb_statement_retries_total", pg_atomic_read_u64(&s->retries), "times that the server ran a statement of this node's clients again after a conflict"},
-			{"nodedb_statements_retried_total", pg_atomic_read_u64(&s->retried), "statements that committed after that"},
+			{"nodedb_commits_local_total", pg_atomic_read_u64(&s->commits_local), "transactions of this node's clients that committed through the "
+																				  "replicated log"},
+			{"nodedb_entries_applied_total", pg_atomic_read_u64(&s->commits_applied), "log entries that the applier has applied to this node's tables"},
+			{"nodedb_conflicts_total", pg_atomic_read_u64(&s->aborts_conflict), "transactions of this node's clients that failed certification (40001)"},
+			{"nodedb_statement_retries_total", pg_atomic_read_u64(&s->retries), "automatic statement retries after a conflict"},
+			{"nodedb_statements_retried_total", pg_atomic_read_u64(&s->retried), "statements that committed after an automatic retry"},
 			{"nodedb_retry_reservations_total", pg_atomic_read_u64(&s->retry_reservations), "retries that locked their rows first"},
-			{"nodedb_handed_over_total", pg_atomic_read_u64(&s->handed_over), "certified transactions whose backend failed and that the applier applied"},
-			{"nodedb_kicked_total", pg_atomic_read_u64(&s->kicked), "local transactions told to give way to the applier (40001)"},
-			{"nodedb_lost_early_total", pg_atomic_read_u64(&s->lost_early), "proposed local transactions that were told of a lost conflict before the log came to them (40001)"},
-			{"nodedb_demoted_total", pg_atomic_read_u64(&s->demoted), "proposed local transactions that gave way to the applier (40003)"},
-			{"nodedb_apply_retries_total", pg_atomic_read_u64(&s->apply_retries), "batches that the applier rolled back and tried again"},
-			{"nodedb_bulk_applied_total", pg_atomic_read_u64(&s->bulk_applied), "large transactions of other nodes that were replayed ahead of their turn"},
-			{"nodedb_bulk_given_up_total", pg_atomic_read_u64(&s->bulk_given_up), "large transactions that were begun ahead of their turn and did not commit, or gave way"},
-			{"nodedb_read_rounds_total", read_index_count(), "times that this node has asked for read indexes, each for all sessions that waited"},
-			{"nodedb_scrub_rounds_total", pg_atomic_read_u64(&s->scrub_rounds), "times that the whole log was read again and verified"},
-			{"nodedb_scrub_bytes_total", pg_atomic_read_u64(&s->scrub_bytes), "bytes of the log that were read again and verified"},
-			{"nodedb_log_damages_total", pg_atomic_read_u64(&s->log_damages), "damaged places found in the log; the server log names file and offset"},
-			{"nodedb_compared_ranges_total", pg_atomic_read_u64(&compare_shared->ranges), "ranges of tables that were read to compare them with other nodes"},
-			{"nodedb_compare_missed_total", pg_atomic_read_u64(&compare_shared->missed), "ranges that this node had no time to read at the right moment, or gave up for a schema change"},
-			{"nodedb_compare_differences_total", pg_atomic_read_u64(&compare_shared->differences), "ranges that this node has otherwise than the one that it was compared with"},
-			{"nodedb_sequencer_ordered", pg_atomic_read_u64(&s->sequencer_ordered), "transactions over several groups that the cluster has ordered, as far as this node knows"},
-			{"nodedb_sequencer_decided", pg_atomic_read_u64(&s->sequencer_decided), "transactions over several groups that the cluster has decided, as far as this node knows"},
-			{"nodedb_sequencer_unfinished", pg_atomic_read_u64(&s->sequencer_unfinished), "transactions over several groups whose outcome is not in the logs of all their groups"},
-			{"nodedb_tickets_open", pg_atomic_read_u64(&s->tickets_end) - pg_atomic_read_u64(&s->turn), "committed entries not yet applied here"},
+			{"nodedb_handed_over_total", pg_atomic_read_u64(&s->handed_over), "certified transactions that the applier applied because their backend "
+																			  "failed"},
+			{"nodedb_kicked_total", pg_atomic_read_u64(&s->kicked), "local transactions aborted in favor of a replicated transaction (40001)"},
+			{"nodedb_lost_early_total", pg_atomic_read_u64(&s->lost_early), "proposed local transactions that failed early because they were certain "
+																			"to lose a conflict (40001)"},
+			{"nodedb_demoted_total", pg_atomic_read_u64(&s->demoted), "proposed local transactions that were rolled back locally in favor of a "
+																	  "replicated transaction (40003)"},
+			{"nodedb_apply_retries_total", pg_atomic_read_u64(&s->apply_retries), "batches that the applier rolled back and retried"},
+			{"nodedb_bulk_applied_total", pg_atomic_read_u64(&s->bulk_applied), "large transactions from other nodes that were applied speculatively"},
+			{"nodedb_bulk_given_up_total", pg_atomic_read_u64(&s->bulk_given_up), "speculatively applied large transactions that did not commit or "
+																				  "were rolled back to release their locks"},
+			{"nodedb_read_rounds_total", read_index_count(), "ReadIndex rounds that this node has started, each shared by all waiting sessions"},
+			{"nodedb_scrub_rounds_total", pg_atomic_read_u64(&s->scrub_rounds), "completed verification passes over the whole log"},
+			{"nodedb_scrub_bytes_total", pg_atomic_read_u64(&s->scrub_bytes), "bytes of the log that were reread and verified"},
+			{"nodedb_log_damages_total", pg_atomic_read_u64(&s->log_damages), "damaged locations found in the log; the server log has the file and "
+																			  "offset"},
+			{"nodedb_compared_ranges_total", pg_atomic_read_u64(&compare_shared->ranges), "table ranges that were read for comparison with other nodes"},
+			{"nodedb_compare_missed_total", pg_atomic_read_u64(&compare_shared->missed), "table ranges that were skipped because this node could not "
+																						 "read them in time or the schema changed"},
+			{"nodedb_compare_differences_total", pg_atomic_read_u64(&compare_shared->differences), "table ranges that differed between this node and the node "
+																								   "that it was compared with"},
+			{"nodedb_sequencer_ordered", pg_atomic_read_u64(&s->sequencer_ordered), "multi-group transactions that the cluster has ordered, as far as "
+																					"this node knows"},
+			{"nodedb_sequencer_decided", pg_atomic_read_u64(&s->sequencer_decided), "multi-group transactions that the cluster has decided, as far as "
+																					"this node knows"},
+			{"nodedb_sequencer_unfinished", pg_atomic_read_u64(&s->sequencer_unfinished), "multi-group transactions whose outcome is not yet in the "
+																						  "logs of all their groups"},
+			{"nodedb_tickets_open", pg_atomic_read_u64(&s->tickets_end) - pg_atomic_read_u64(&s->turn), "committed entries not yet applied on this node"},
 		};
 
 		for (int i = 0; i < lengthof(metrics); i++)

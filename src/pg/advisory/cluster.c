@@ -143,7 +143,7 @@ static long time_left(TimestampTz began, long pause)
 	if (left <= 0)
 		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
 						errmsg("canceling statement due to lock timeout"),
-						errdetail("Another session of the cluster has the advisory lock; see "
+						errdetail("Another session in the cluster holds the advisory lock; see "
 								  "nodedb.advisory_locks.")));
 	return Min(left, pause);
 }
@@ -339,22 +339,22 @@ bool cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 
 static void raise_deadlock(const Verdict *v)
 {
-	ereport(ERROR,
-			(errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
-			 errdetail(
-				 "A session of node %u has the advisory lock, and waits for one that this session "
-				 "has.",
-				 v->by_txn.node),
-			 errhint("See nodedb.advisory_locks.")));
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
+		 errdetail("A session on node %u holds the advisory lock and waits for a lock that this "
+				   "session holds.",
+				   v->by_txn.node),
+		 errhint("See nodedb.advisory_locks.")));
 }
 
 static void raise_full(void)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_OUT_OF_MEMORY), errmsg("too many advisory locks"),
-			 errdetail("The nodes of a cluster have room for 65536 together."),
-			 errhint("Locks of one node alone have no part in it: SET nodedb.advisory_locks = "
-					 "local.")));
+			 errdetail("A cluster can hold at most 65536 advisory locks in total."),
+			 errhint("Node-local advisory locks do not count toward this limit. To use them, set "
+					 "nodedb.advisory_locks to \"local\".")));
 }
 
 /* What became of the request. false: refused. *again: the session had ended before it had anything. */

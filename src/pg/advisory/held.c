@@ -218,8 +218,8 @@ bool held_unlock(EntryKey lock)
 	h->of_session--;
 	if (give_back_free(true))
 		return true;
-	ereport(WARNING, (errmsg("the advisory lock was lost before it was given back"),
-					  errdetail("This node was out of reach of the others.")));
+	ereport(WARNING, (errmsg("the advisory lock was lost before it was released"),
+					  errdetail("This node was disconnected from the other nodes.")));
 	return false;
 }
 

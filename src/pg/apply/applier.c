@@ -107,7 +107,7 @@ find_entry(NdGroupId group, uint64 index, StorePosition *position, uint64 *term)
 	if (s->find_status != ND_OK)
 		ereport(ERROR,
 				(errcode(replay_sqlstate(s->find_status)),
-				 errmsg("entry " UINT64_FORMAT " of group %u, a piece of a large transaction, is not in the log: %s",
+				 errmsg("could not find entry " UINT64_FORMAT " of group %u, a chunk of a large transaction, in the log: %s",
 						index, group, nd_status_text(s->find_status))));
 	*position = s->find_position;
 	*term = s->find_term;
@@ -132,7 +132,7 @@ fetch_body(void *ctx, StringInfo buf)
 			nd_buf_free(&payload);
 			ereport(ERROR,
 					(errcode(ERRCODE_DATA_CORRUPTED),
-					 errmsg("entry " UINT64_FORMAT " of group %u is no piece of the transaction that names it", r->chunks[r->next_chunk], r->group)));
+					 errmsg("entry " UINT64_FORMAT " of group %u is not a chunk of the transaction that refers to it", r->chunks[r->next_chunk], r->group)));
 		}
 		appendBinaryStringInfo(buf, (const char *) header.body, header.body_len);
 		nd_buf_free(&payload);
@@ -164,7 +164,7 @@ apply_part(const NodedbPart *part, ApplyTables *tables)
 		{
 			struck_ticket = at_ticket;
 			newly_struck = true;
-			ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("the transaction is struck")));
+			ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("the transaction has been voided")));
 		}
 		reader.group = part->group;
 		reader.chunks = palloc(sizeof(uint64) * Max(1, reader.header.n_chunks));
@@ -273,7 +273,7 @@ pass_over(uint64 ticket)
 		return;
 	/* Who holds one does not honour others: the raft worker is about to say so (voided.h, invariant 3). */
 	if (voided_held(&held))
-		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("this node holds what is struck")));
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("this node has applied a voided transaction")));
 	StartTransactionCommand();
 	batch.first = ticket;
 	batch.passes = true;
@@ -282,7 +282,7 @@ pass_over(uint64 ticket)
 	ledger_insert_tickets(ticket, 1);
 	commit_batch(ticket, 1);
 	ereport(LOG,
-			(errmsg("nodedb: entry " UINT64_FORMAT " of group %u has no effect: most nodes cannot apply it, or what it was built on", at_part.index,
+			(errmsg("nodedb: entry " UINT64_FORMAT " of group %u has no effect: most nodes cannot apply it or an entry that it depends on", at_part.index,
 					at_part.group)));
 }
 
@@ -384,8 +384,9 @@ quarantine(const ErrorData *edata)
 	ereport(LOG,
 			(errmsg("nodedb: entry " UINT64_FORMAT " of group %u could not be applied: this node is quarantined", at_part.entry, at_part.group),
 			 errdetail("%s%s%s", edata->message, edata->detail ? " " : "", edata->detail ? edata->detail : ""),
-			 errhint("Nothing is applied here any more; the other nodes go on. Compare this node's objects with another's, "
-					 "mend the cause and restart the server, or remove the node and let it join anew.")));
+			 errhint("This node has stopped applying changes; the other nodes continue. Compare "
+					 "this node's objects with those of another node, fix the cause and restart "
+					 "the server. Alternatively, remove the node and join it again as a new node.")));
 }
 
 static void
@@ -419,7 +420,8 @@ show_standing(const ErrorData *edata, const char *what)
 	if (edata == NULL)
 		nodedb_strikes->stands_at[0] = '\0';
 	else
-		snprintf(nodedb_strikes->stands_at, sizeof(nodedb_strikes->stands_at), "entry " UINT64_FORMAT " of group %u, a transaction of node %u, cannot be applied here: %s (%s)",
+		snprintf(nodedb_strikes->stands_at, sizeof(nodedb_strikes->stands_at), "entry " UINT64_FORMAT " of group %u, a transaction of node %u, cannot be "
+																			   "applied on this node: %s (%s)",
 				 at_part.index, at_part.group, at_txn.node, edata->message, what);
 	LWLockRelease(nodedb_shared->status_lock);
 }
@@ -476,10 +478,10 @@ compare(uint64 ticket, const ErrorData *edata)
 	{
 		bool		again = TimestampDifferenceExceeds(begun, GetCurrentTimestamp(), retry.again_ms);
 
-		show_standing(edata, "the other nodes are asked whether they can");
+		show_standing(edata, "checking whether the other nodes can apply it");
 		if (!told)
 			ereport(LOG,
-					(errmsg("nodedb: entry " UINT64_FORMAT " of group %u cannot be applied, the other nodes are asked: %s", at_part.index, at_part.group,
+					(errmsg("nodedb: could not apply entry " UINT64_FORMAT " of group %u, checking with the other nodes: %s", at_part.index, at_part.group,
 							edata->message)));
 		told = true;
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100, PG_WAIT_EXTENSION);
@@ -522,13 +524,13 @@ recover(const ErrorData *edata, uint64 first, uint32 n)
 		lock_space_make();
 	failure = classify(edata);
 	if (failure == FAILURE_MENDABLE && retry.tries >= UNCLEAR_TRIES)
-		show_standing(edata, "it is tried again and again");
+		show_standing(edata, "this node keeps retrying");
 	if (failure == FAILURE_UNCLEAR ? retry.tries >= UNCLEAR_TRIES :
 		failure == FAILURE_MENDABLE && TimestampDifferenceExceeds(retry.since, GetCurrentTimestamp(), nodedb_mend_wait))
 		answer = at_txn.counter == 0 ? NODE_DISPUTED_STANDS : compare(first, edata);
 	if (failure == FAILURE_MENDABLE && answer == NODE_DISPUTED_STANDS)
 	{
-		show_standing(edata, "others can: it is tried again until an administrator has mended it");
+		show_standing(edata, "other nodes can apply it; this node retries until an administrator fixes the cause");
 		pg_atomic_write_u32(&nodedb_strikes->waits_for_mending, 1);
 	}
 	if (answer == NODE_DISPUTED_STRUCK)
@@ -542,7 +544,7 @@ recover(const ErrorData *edata, uint64 first, uint32 n)
 	}
 	else
 		ereport(retry.tries < 3 ? DEBUG1 : LOG,
-				(errmsg("nodedb: applying entry " UINT64_FORMAT " of group %u failed, will try again: %s", at_part.entry, at_part.group,
+				(errmsg("nodedb: applying entry " UINT64_FORMAT " of group %u failed, will retry: %s", at_part.entry, at_part.group,
 						edata->message)));
 	backoff(retry.tries);
 }
@@ -613,7 +615,7 @@ apply_by_bulk(uint64 first)
 	NodedbBulk *b = &nodedb_bulks[t->bulk - 1];
 	uint32		failed = BULK_FAILED;
 
-	pgstat_report_activity(STATE_RUNNING, psprintf("ticket " UINT64_FORMAT " is a bulk applier's", first));
+	pgstat_report_activity(STATE_RUNNING, psprintf("waiting for a bulk applier to apply ticket " UINT64_FORMAT, first));
 	if (!wait_turn(first))
 		return;
 	if (is_struck(first))

@@ -56,7 +56,7 @@ pg_noreturn static void malformed(const char *what)
 
 pg_noreturn static void not_ahead(const char *what)
 {
-	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("%s cannot be replayed ahead", what)));
+	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("%s cannot be applied speculatively", what)));
 }
 
 static char *read_string(NdReader *r)
@@ -127,7 +127,7 @@ static void read_relation(ApplyBody *a, NdReader *r)
 	MemoryContext old;
 
 	if (relno != a->n_tables)
-		malformed("table number");
+		malformed("invalid table number");
 	schema = read_string(r);
 	name = read_string(r);
 	n_columns = nd_read_varint(r);
@@ -139,7 +139,7 @@ static void read_relation(ApplyBody *a, NdReader *r)
 	table->rechecks = &a->rechecks;
 	/* Leases of sequences and builds of indexes listen to rows before they are committed. */
 	if (apply_ahead && strcmp(table->schema, "nodedb") == 0 && strcmp(table->name, "idempotency_keys") != 0 && strncmp(table->name, "large_object", 12) != 0)
-		not_ahead("a change of nodedb's own tables");
+		not_ahead("a change to nodedb's internal tables");
 	old = MemoryContextSwitchTo(a->cx);
 	if (a->n_tables == a->cap_tables)
 	{
@@ -168,7 +168,7 @@ static WireValue *read_tuple(ApplyTable *table, NdReader *r)
 	WireValue  *tuple = palloc(Max(table->n_columns, 1) * sizeof(WireValue));
 
 	if (nd_read_varint(r) != table->n_columns)
-		malformed("number of columns");
+		malformed("invalid number of columns");
 	for (uint64 i = 0; i < table->n_columns; i++)
 	{
 		WireValue  *value = &tuple[i];
@@ -177,7 +177,7 @@ static WireValue *read_tuple(ApplyTable *table, NdReader *r)
 		value->data = NULL;
 		value->len = 0;
 		if (value->form > VALUE_TEXT)
-			malformed("form of a value");
+			malformed("invalid value format");
 		if (value->form == VALUE_RAW || value->form == VALUE_TEXT)
 		{
 			value->len = nd_read_varint(r);
@@ -209,7 +209,7 @@ static void read_update(ApplyBody *a, NdReader *r)
 	WireValue  *tuple;
 
 	if (old > 2)
-		malformed("form of an update");
+		malformed("invalid update format");
 	search = old == 0 ? NULL : read_tuple(table, r);
 	tuple = read_tuple(table, r);
 	flush(a);
@@ -225,7 +225,7 @@ static void read_delete(ApplyBody *a, NdReader *r, bool moved)
 	WireValue  *search = read_tuple(table, r);
 
 	if (old != 1 && old != 2)
-		malformed("form of a deletion");
+		malformed("invalid deletion format");
 	flush(a);
 	show(a, table);
 	apply_delete(table, search, (SearchForm) old, moved);
@@ -239,7 +239,7 @@ static void read_path(ApplyBody *a, NdReader *r)
 	MemoryContext old;
 
 	if (bytes == NULL || nd_reader_left(r) != 0)
-		malformed("search path");
+		malformed("invalid search path");
 	flush(a);
 	old = MemoryContextSwitchTo(a->cx);
 	apply_writer_read(&a->writer, (const char *) bytes, len);
@@ -255,7 +255,7 @@ static void read_lock(ApplyBody *a, NdReader *r)
 	WireValue  *search = read_tuple(table, r);
 
 	if (mode > LockTupleExclusive || old < SEARCH_IDENTITY || old > SEARCH_UNIQUE)
-		malformed("form of a row lock");
+		malformed("invalid row lock format");
 	if (a->inserting != NULL && RelationGetRelid(a->inserting->rel) == RelationGetRelid(table->rel))
 		flush(a);
 	apply_lock(table, search, (SearchForm) old, (LockTupleMode) mode);
@@ -268,7 +268,7 @@ static void read_table_lock(ApplyBody *a, NdReader *r)
 	uint8		mode = nd_read_u8(r);
 
 	if (mode > AccessExclusiveLock || mode <= RowExclusiveLock)
-		malformed("mode of a table lock");
+		malformed("invalid table lock mode");
 	LockRelationOid(RelationGetRelid(table->rel), Min(mode, ExclusiveLock));
 }
 
@@ -294,7 +294,7 @@ static void run_utility(ApplyBody *a, NdReader *r)
 
 	/* All of its transaction's body is in one part, whose base says nothing of tables in other groups. */
 	if (apply_ahead && parts_groups() > 1)
-		not_ahead("a schema change over several data groups");
+		not_ahead("a schema change that spans several data groups");
 	flush(a);
 	show(a, NULL);
 	close_tables(a->open, false);
@@ -348,7 +348,7 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 			malformed("unknown record");
 	}
 	if (r.failed || nd_reader_left(&r) != 0)
-		malformed("length of a record");
+		malformed("invalid record length");
 	a->rows += op != 'L' && op != 'T' && op != 'N';
 }
 
@@ -367,7 +367,7 @@ static void apply_records(ApplyBody *a)
 		nd_reader_init(&r, buf->data + buf->cursor, sizeof(uint32));
 		len = nd_read_u32(&r);
 		if (len == 0 || len > MaxAllocSize)
-			malformed("length of a record");
+			malformed("invalid record length");
 		if ((uint32) (buf->len - buf->cursor) - sizeof(uint32) < len)
 			break;
 		buf->cursor += sizeof(uint32);
@@ -470,7 +470,7 @@ uint64 apply_end(ApplyBody *a)
 	uint64		rows;
 
 	if (a->buf.len > 0)
-		malformed("cut short");
+		malformed("unexpected end of data");
 	go_on(a, NULL, NULL);
 	apply_writer_done();
 	rows = a->rows;

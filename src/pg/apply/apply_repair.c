@@ -224,7 +224,7 @@ static void take_out_of_service(const ApplyTable *table)
 		!node_properties_agree(TRAIT_EXTENSION))
 		return;
 	damage_add(RelationGetRelid(table->rel), quote_qualified_identifier(table->schema, table->name),
-			   "A row is missing that the other nodes have changed.");
+			   "A row that the other nodes have changed is missing on this node.");
 	compare_note_difference();
 }
 

@@ -97,7 +97,7 @@ void apply_writer_failed(void)
 	error = CopyErrorData();
 	FlushErrorState();
 	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-					errmsg("an index can be evaluated neither as who wrote the row, who has lost "
-						   "a right since, nor as the table's owner: %s",
+					errmsg("could not evaluate an index as the role that wrote the row, which "
+						   "has since lost a privilege, or as the table's owner: %s",
 						   error->message)));
 }

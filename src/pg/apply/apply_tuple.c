@@ -127,7 +127,7 @@ static void open_columns(ApplyTable *table)
 		n++;
 	}
 	if (n != table->n_columns)
-		apply_damaged(table, psprintf("it has " UINT64_FORMAT " columns, " UINT64_FORMAT " are expected", n, table->n_columns));
+		apply_damaged(table, psprintf("it has " UINT64_FORMAT " columns, but " UINT64_FORMAT " were expected", n, table->n_columns));
 }
 
 /* PostgreSQL looks into functions of expressions when it reads them, and inlines what it finds there. */
@@ -170,7 +170,7 @@ void apply_table_open(ApplyTable *table, bool writable)
 	if (rel == NULL)
 		apply_damaged(table, "it does not exist");
 	if (rel->rd_rel->relkind != RELKIND_RELATION && rel->rd_rel->relkind != RELKIND_MATVIEW)
-		apply_damaged(table, "it is no ordinary table");
+		apply_damaged(table, "it is not an ordinary table");
 	table->cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply table", ALLOCSET_SMALL_SIZES);
 	MemoryContextSetParent(table->cx, GetMemoryChunkContext(table));
 	old = MemoryContextSwitchTo(table->cx);
@@ -232,7 +232,7 @@ static Datum raw_datum(ApplyTable *table, ApplyColumn *column, const WireValue *
 	char	   *copy;
 
 	if (type->len > 0 && value->len != type->len)
-		apply_damaged(table, psprintf("a value of column %d has a wrong length", column->column.attnum));
+		apply_damaged(table, psprintf("a value of column %d has the wrong length", column->column.attnum));
 	if (type->byval)
 	{
 		union
@@ -261,7 +261,7 @@ static Datum raw_datum(ApplyTable *table, ApplyColumn *column, const WireValue *
 static Datum wire_datum(ApplyTable *table, ApplyColumn *column, const WireValue *value)
 {
 	if (value->form != column->column.type.form)
-		apply_damaged(table, psprintf("column %d has another type", column->column.attnum));
+		apply_damaged(table, psprintf("column %d has a different type", column->column.attnum));
 	return value->form == VALUE_RAW ? raw_datum(table, column, value) : text_datum(table, column, value);
 }
 
@@ -459,7 +459,7 @@ static bool image_matches(ApplyTable *table, const WireValue *search, bool parti
 		if (table->found->tts_isnull[at])
 			continue;
 		if (search[i].form != column->type.form)
-			apply_damaged(table, psprintf("column %d has another type", column->attnum));
+			apply_damaged(table, psprintf("column %d has a different type", column->attnum));
 		value_view(&column->type, table->found->tts_values[at], scratch, &data, &len);
 		if (len != search[i].len || memcmp(data, search[i].data, len) != 0)
 			return false;
@@ -652,7 +652,7 @@ static void find(ApplyTable *table, const WireValue *search, SearchForm form, bo
 {
 	if (find_row(table, search, form, to_lock) || (apply_supply_row(table, search) && find_row(table, search, form, to_lock)))
 		return;
-	apply_damaged(table, psprintf("row of %s not found", op));
+	apply_damaged(table, psprintf("could not find the row for %s", op));
 }
 
 /* ---- update, delete, lock ---- */

@@ -117,9 +117,9 @@ look(void)
 
 	pg_read_barrier();
 	if (state == BULK_DROPPED)
-		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("the transaction does not commit")));
+		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("the transaction did not commit")));
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
-		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("this node does not apply the replicated log any more")));
+		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("this node has stopped applying the replicated log")));
 	return state;
 }
 
@@ -214,7 +214,7 @@ fetch_entry(void *ctx, StringInfo buf)
 		appendBinaryStringInfo(buf, (const char *) header.body, header.body_len);
 	nd_buf_free(&payload);
 	if (!right)
-		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("the transaction names other pieces")));
+		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("the transaction refers to different chunks than those that were applied")));
 	return true;
 }
 
@@ -275,7 +275,7 @@ replay_rest(Parts *all)
 		(void) apply_end(part->body);
 	}
 	if (all->n != t->n_parts)
-		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("the transaction has no part in a group that has pieces of it")));
+		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("the transaction has no entry in a group that contains some of its chunks")));
 }
 
 /* ---- one transaction ---- */
@@ -367,7 +367,7 @@ replay_or_give_up(MemoryContext context)
 		RESUME_INTERRUPTS();
 		MemoryContextSwitchTo(context);
 		ereport(edata->sqlerrcode == ERRCODE_QUERY_CANCELED ? DEBUG1 : LOG,
-				(errmsg("nodedb: a large transaction of node %u is not replayed ahead: %s", mine->txn.node, edata->message)));
+				(errmsg("nodedb: could not apply a large transaction of node %u speculatively: %s", mine->txn.node, edata->message)));
 	}
 	PG_END_TRY();
 	pgstat_report_activity(STATE_IDLE, NULL);

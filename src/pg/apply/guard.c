@@ -77,9 +77,9 @@ alarm_about(int pid, LocalTransactionId lxid, long unheard_ms)
 		return;
 	told_ms = unheard_ms;
 	ereport(LOG,
-			(errmsg("nodedb: process %d reacts to nothing and keeps this node from applying the log", pid),
-			 errdetail("It holds a lock that committed changes of another node need, and was told to end %ld ms ago.", unheard_ms),
-			 errhint("The other nodes go on. End the process; SIGKILL restarts this server, which loses nothing.")));
+			(errmsg("nodedb: process %d is not responding and keeps this node from applying the log", pid),
+			 errdetail("The process holds a lock that committed changes from another node need. It was asked to terminate %ld ms ago.", unheard_ms),
+			 errhint("The other nodes continue. Terminate the process. SIGKILL restarts this server, but loses no committed data.")));
 }
 
 /* Of somebody whom nothing can be told: is it time to say so, first after ALARM_MS? */
@@ -106,8 +106,9 @@ alarm_about_standby(int pid, LocalTransactionId lxid)
 	if (is_alarm_due(pid, lxid))
 		ereport(LOG,
 				(errmsg("nodedb: process %d waits for a synchronous standby and keeps this node from applying the log", pid),
-				 errdetail("It holds a lock that committed changes of another node need. It is not cancelled, for its client would take that for a commit on the standby."),
-				 errhint("The other nodes go on. Bring the standby back, or change synchronous_standby_names.")));
+				 errdetail("The process holds a lock that committed changes from another node need. It is not canceled, because its client would "
+						   "assume that the standby has the commit."),
+				 errhint("The other nodes continue. Restart the standby, or change synchronous_standby_names.")));
 }
 
 static void
@@ -119,8 +120,9 @@ alarm_about_prepared(const LockInstanceData *l)
 	if (is_alarm_due(0, vxid.localTransactionId))
 		ereport(LOG,
 				(errmsg("nodedb: prepared transaction %u keeps this node from applying the log", TwoPhaseGetXidByVirtualXID(vxid, &more)),
-				 errdetail("It holds a lock that committed changes of another node need."),
-				 errhint("The other nodes go on. View pg_prepared_xacts has its name and its database: there, COMMIT PREPARED or ROLLBACK PREPARED ends it.")));
+				 errdetail("The transaction holds a lock that committed changes from another node need."),
+				 errhint("The other nodes continue. Find the transaction's name and database in pg_prepared_xacts, and run COMMIT PREPARED or ROLLBACK "
+						 "PREPARED in that database.")));
 }
 
 /* For the error that the doomed transaction ends with: what the applier waits to change, which its lock is on. */
@@ -193,8 +195,8 @@ kick(int pid, int backend, bool holds_write_lock)
 				ereport(LOG,
 						(errmsg("nodedb: process %d, certified with ticket " UINT64_FORMAT ", blocks ticket " UINT64_FORMAT " and is demoted",
 								pid, slot->ticket, pg_atomic_read_u64(&nodedb_shared->turn)),
-						 errdetail("Certified transactions should never block each other; this one held a lock that is no certification key."),
-						 errhint("Please report this.")));
+						 errdetail("Certified transactions should never block each other, but this one held a lock that is not a certification key."),
+						 errhint("Please report this as a bug in nodedb.")));
 			SetLatch(&proc->procLatch);
 		}
 		return;
@@ -398,7 +400,7 @@ nodedb_guard_main(Datum arg)
 	before_shmem_exit(at_exit, (Datum) 0);
 	nodedb_shared->guard_latch = MyLatch;
 	activity_begin();
-	pgstat_report_activity(STATE_RUNNING, "keeping the applier free, and following what is durable");
+	pgstat_report_activity(STATE_RUNNING, "watching for sessions that block the applier, and tracking WAL flushes");
 	/* Process life. */
 	durable.watermarks = MemoryContextAllocZero(TopMemoryContext, sizeof(uint64) * nodedb_shared->max_groups);
 	context = AllocSetContextCreate(TopMemoryContext, "nodedb guard", ALLOCSET_DEFAULT_SIZES);

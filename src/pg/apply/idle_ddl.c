@@ -89,7 +89,7 @@ void idle_ddl_watch(void)
 		told == holder->localTransactionId)
 		return;
 	told = holder->localTransactionId;
-	ereport(LOG, (errmsg("nodedb: the transaction of process %d is rolled back: it has changed the "
-						 "schema, its client is idle, and others wait to change it",
+	ereport(LOG, (errmsg("nodedb: rolling back the transaction of process %d: it changed the "
+						 "schema and is idle while other sessions wait to change the schema",
 						 proc->pid)));
 }

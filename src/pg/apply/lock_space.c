@@ -84,14 +84,16 @@ static bool end_holder(const Holder *holder)
 	{
 		told_pid = holder->pid;
 		told_at = now;
-		ereport(LOG, (errmsg("nodedb: process %d fills the lock table and is ended, for replicated "
-							 "changes have to be applied",
+		ereport(LOG, (errmsg("nodedb: terminating process %d because it fills the lock table and "
+							 "replicated changes must be applied",
 							 holder->pid),
-					  errdetail("It holds %u locks; there is room for about %u.", holder->locks,
-								capacity()),
-					  errhint("Raise max_locks_per_transaction if such sessions shall go on.")));
+					  errdetail("The process holds %u locks, and the lock table has room for "
+								"about %u.",
+								holder->locks, capacity()),
+					  errhint("Increase max_locks_per_transaction if sessions need this many "
+							  "locks.")));
 	}
-	(void) kick_out(proc, "It held most locks of this server.",
+	(void) kick_out(proc, "It held the largest number of locks on this server.",
 					TimestampDifferenceExceeds(told_at, now, TERMINATE_MS));
 	return true;
 }
@@ -109,10 +111,11 @@ void lock_space_make(void)
 	told_at = GetCurrentTimestamp();
 	ereport(LOG,
 			(errmsg("nodedb: replicated changes need more locks than this server has room for"),
-			 errdetail("There is room for about %u, %u are taken by others. This node applies "
-					   "nothing until it can; the other nodes go on.",
+			 errdetail("The lock table has room for about %u locks, and other processes hold %u. "
+					   "This node cannot apply changes until there is room; the other nodes "
+					   "continue.",
 					   capacity(), all),
-			 errhint("Set max_locks_per_transaction as high as on the other nodes, at least "
-					 "twice as high as it is (%d), and restart this server.",
+			 errhint("Set max_locks_per_transaction as high as on the other nodes, and to at "
+					 "least twice its current value (%d). Then restart this server.",
 					 max_locks_per_xact)));
 }

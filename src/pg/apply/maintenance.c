@@ -81,18 +81,16 @@ pg_noreturn static void raise_stopped(Node *stmt)
 {
 	const char *what = GetCommandTagName(CreateCommandTag(stmt));
 
-	ereport(
-		ERROR,
-		(errcode(ERRCODE_QUERY_CANCELED),
-		 errmsg("%s was canceled: it held up changes of other nodes for more than "
-				"nodedb.maintenance_wait",
-				what),
-		 errdetail("Other nodes write to a table that it had locked. Until it ends, this node "
-				   "applies nothing."),
-		 errhint("Set nodedb.maintenance_wait higher in this session (-1: no limit) when clients "
-				 "of this "
-				 "node can wait for so long, or run it when nobody writes to the table. REINDEX "
-				 "CONCURRENTLY keeps nobody waiting.")));
+	ereport(ERROR,
+			(errcode(ERRCODE_QUERY_CANCELED),
+			 errmsg("%s was canceled because it blocked changes from other nodes for longer than "
+					"nodedb.maintenance_wait",
+					what),
+			 errdetail("Other nodes wrote to a table that the command had locked. This node cannot "
+					   "apply any changes while it waits for that lock."),
+			 errhint("Run the command when the table is not being written to, or increase "
+					 "nodedb.maintenance_wait in this session (-1 means no limit) if this node's "
+					 "clients can wait that long. REINDEX CONCURRENTLY does not block changes.")));
 }
 
 static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,

@@ -191,10 +191,10 @@ static void end_stretch(Asker *a)
 		read_again(a);
 	}
 	if (a->n_open > 0)
-		ereport(LOG, (errmsg("nodedb: %d ranges, the first of table %s.%s, are not compared with "
-							 "all nodes in this round",
+		ereport(LOG, (errmsg("nodedb: could not compare %d ranges with all nodes in this round, "
+							 "starting with one of table %s.%s",
 							 a->n_open, a->open[0].range.schema, a->open[0].range.table),
-					  errdetail("A node was too busy each time, or the table has changed.")));
+					  errdetail("A node was too busy at each attempt, or the table has changed.")));
 	a->n_open = 0;
 }
 

@@ -89,8 +89,8 @@ void findings_difference(const CompareFinding *found, uint64 other_rows, MemoryC
 	else
 		ereport(LOG, (errmsg("nodedb: table %s.%s differs from that of node %d", range->schema,
 							 range->table, found->asked_by),
-					  errdetail("In a range there are " UINT64_FORMAT
-								" rows here and " UINT64_FORMAT " there.",
+					  errdetail("One key range has " UINT64_FORMAT
+								" rows on this node and " UINT64_FORMAT " on the other node.",
 								found->content.rows, other_rows),
 					  errhint("See nodedb.differences.")));
 	write_down(&(Statement){"INSERT INTO nodedb.differences VALUES ($1, $2, $3, $4, $5, $6, $7, $8,"

@@ -113,7 +113,7 @@ Datum nodedb_compare_tables(PG_FUNCTION_ARGS)
 	session_check_node();
 	if (nodedb_compare_rate == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("nodedb.compare_rate is 0: tables are not compared")));
+						errmsg("cannot compare tables because nodedb.compare_rate is 0")));
 	session_internal(ask, NULL);
 	commit_action_set(compare_wake, NULL, false);
 	PG_RETURN_VOID();

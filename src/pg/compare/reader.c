@@ -114,7 +114,9 @@ Relation reader_claim_turn(uint64 turn, const CompareRange *range)
 		rel = try_relation_open(relid, NoLock);
 	/* The process that waits for the snapshot writes 0 before it lets commits continue. */
 	if (rel == NULL || pg_atomic_read_u64(&compare_shared->turn) != turn)
-		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("too late")));
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("could not take the snapshot for the comparison in "
+							   "time")));
 	pg_atomic_write_u64(&compare_shared->taken, turn);
 	return rel;
 }

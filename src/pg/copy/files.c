@@ -26,8 +26,8 @@ static void lose_copy(const char *path)
 
 	(void) unlink(COPY_KEY);
 	errno = error;
-	ereport(ERROR, (errcode_for_file_access(),
-					errmsg("could not write file \"%s\" to the disk: %m", path)));
+	ereport(ERROR,
+			(errcode_for_file_access(), errmsg("could not flush file \"%s\" to disk: %m", path)));
 }
 
 /* Each piece is waited for: whoever commits meanwhile has to wait for one at most. */
@@ -150,7 +150,7 @@ uint64 copy_free_bytes(const char *directory)
 
 	if (statvfs(directory, &fs) != 0)
 		ereport(ERROR, (errcode_for_file_access(),
-						errmsg("could not look for free space in \"%s\": %m", directory)));
+						errmsg("could not determine the free space in \"%s\": %m", directory)));
 	return (uint64) fs.f_bavail * fs.f_frsize;
 }
 

@@ -182,16 +182,17 @@ static List *inspect_database(List *found, const char *name)
 							   strlen(name) + 1, &inspector))
 	{
 		copy_shared->failure = COPY_FAILURE_REFUSED;
-		ereport(ERROR,
-				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-				 errmsg("could not inspect database \"%s\": no background worker is free", name),
-				 errhint("Increase max_worker_processes.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+			 errmsg("could not inspect database \"%s\": no background worker is available", name),
+			 errhint("Increase max_worker_processes.")));
 	}
 	(void) WaitForBackgroundWorkerShutdown(inspector);
 	if (!copy_shared->inspected)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("could not inspect database \"%s\"", name),
-						errhint("The server log has the error.")));
+						errhint("See the server log for the error.")));
 	pg_read_barrier();
 	return copy_shared->inspection[0] != '\0' ? lappend(found, pstrdup(copy_shared->inspection))
 											  : found;
@@ -204,13 +205,13 @@ static void refuse(List *found, CopyFailure failure, const char *remedy)
 	if (found == NIL)
 		return;
 	copy_shared->failure = failure;
-	ereport(ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("a copy would replace what only this server has: %s", join_found(found, 150)),
-			 errdetail("These objects would be lost: %s.", join_found(found, LIST_BYTES)),
-			 errhint("%s, then call nodedb.rebuild(). To discard them, call "
-					 "nodedb.rebuild(discard_own => true).",
-					 remedy)));
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("a copy would replace objects that only this server has: %s",
+						   join_found(found, 150)),
+					errdetail("These objects would be lost: %s.", join_found(found, LIST_BYTES)),
+					errhint("%s, then call nodedb.rebuild(). To discard them, call "
+							"nodedb.rebuild(discard_own => true).",
+							remedy)));
 }
 
 void receiver_refuse_own(void)

@@ -68,8 +68,9 @@ static void take_identity(void)
 	ListCell *cell;
 
 	if (copy->state != DB_SHUTDOWNED)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("the copy was not shut down")));
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("the server that prepared the node copy did not shut down cleanly")));
 	if (DataChecksumsEnabled() && copy->data_checksum_version == 0)
 		pages_set_checksums();
 	copy->data_checksum_version = DataChecksumsEnabled() ? PG_DATA_CHECKSUM_VERSION : 0;

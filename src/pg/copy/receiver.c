@@ -111,7 +111,7 @@ static void begin(void)
 		copy_shared->failure = COPY_FAILURE_REFUSED;
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this server cannot be given a copy: %s", trouble),
+				 errmsg("this server cannot receive a copy: %s", trouble),
 				 errhint("Correct the layout of the data directory, then call nodedb.rebuild().")));
 	}
 	copy_write_text(COPY_KEY, key);
@@ -179,7 +179,8 @@ static char *lack_of_space(uint64 total)
 		return NULL;
 	there = copy_free_bytes(COPY_INCOMING) + copy_shared->in.bytes;
 	if (there < total + total / 20)
-		return psprintf("the copy needs %lld MB, and the data directory's disk has %lld MB",
+		return psprintf("the copy needs %lld MB, but the data directory's disk has %lld MB "
+						"available",
 						(long long) (total >> 20) + 1, (long long) (there >> 20));
 	expected = total;
 	return NULL;
@@ -224,7 +225,7 @@ static bool take(CopySlot *slot)
 	if (trouble != NULL)
 		judge(slot, WIRE_COPY_LATER, trouble);
 	else if (status != ND_NOTFOUND)
-		judge(slot, WIRE_COPY_OVER, "a message of the copy cannot be read");
+		judge(slot, WIRE_COPY_OVER, "could not decode a message of the copy");
 	else
 	{
 		copy_step(&copy_shared->in, COPY_FILES);
@@ -314,7 +315,7 @@ void nodedb_copy_receiver_main(Datum arg)
 		receiver_refuse_own();
 		segment = dsm_attach(copy_shared->in_slots);
 		if (segment == NULL)
-			elog(ERROR, "nodedb: the raft worker has given up this copy");
+			elog(ERROR, "nodedb: the raft worker has canceled this copy");
 		begin();
 		copy_shared->receiver_pgprocno = pg_procno(MyProc);
 		if (access(ALL_FILE, F_OK) != 0)

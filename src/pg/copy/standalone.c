@@ -53,7 +53,7 @@ static char *last_error(void)
 {
 	FILE *file = AllocateFile(LOG_FILE, "r");
 	char line[1024];
-	char *found = pstrdup("it said nothing");
+	char *found = pstrdup("the process produced no output");
 
 	while (file != NULL && fgets(line, sizeof(line), file) != NULL)
 	{
@@ -131,7 +131,7 @@ ControlFileData *standalone_control(void)
 
 	if (!good)
 		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
-						errmsg("the checksum of pg_control in \"%s\" is wrong", COPY_INCOMING)));
+						errmsg("incorrect checksum in the control file in \"%s\"", COPY_INCOMING)));
 	return control;
 }
 

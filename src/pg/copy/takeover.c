@@ -214,9 +214,10 @@ static void require_step(const char *failure)
 	if (failure != NULL)
 		ereport(FATAL,
 				(errcode(ERRCODE_IO_ERROR),
-				 errmsg("could not return to the files that this server had before a copy: %s",
+				 errmsg("could not restore the files that this server had before the node copy: "
+						"%s",
 						failure),
-				 errhint("No file is lost. Correct the cause and start the server.")));
+				 errhint("No file has been lost. Correct the cause and start the server.")));
 }
 
 static void roll_back(void)
@@ -241,8 +242,8 @@ static void abandon_copy(const char *reason)
 {
 	FILE *file;
 
-	ereport(WARNING, (errmsg("nodedb could not take over the copy: %s", reason),
-					  errdetail("The server starts with the files that it had before.")));
+	ereport(WARNING, (errmsg("nodedb could not install the copy: %s", reason),
+					  errdetail("The server starts with its previous files.")));
 	if (rename(COMPLETE, ABANDONED) != 0)
 		require_step(psprintf("could not rename \"%s\": %m", COMPLETE));
 	require_step(sync_directory(COPY_INCOMING));
@@ -313,7 +314,7 @@ static void take_over(void)
 {
 	char *failure;
 
-	ereport(LOG, (errmsg("nodedb takes over the copy in \"%s\"", COPY_INCOMING)));
+	ereport(LOG, (errmsg("nodedb is installing the copy in \"%s\"", COPY_INCOMING)));
 	failure = install_copy();
 	if (failure != NULL)
 	{
@@ -321,8 +322,7 @@ static void take_over(void)
 		return;
 	}
 	finish_takeover();
-	ereport(LOG,
-			(errmsg("the copy is in place; what was here before is in \"%s\"", COPY_REPLACED)));
+	ereport(LOG, (errmsg("the copy is in place; the previous files are in \"%s\"", COPY_REPLACED)));
 }
 
 /*

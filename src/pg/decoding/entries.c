@@ -152,8 +152,8 @@ static void look_for_mark(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 	{
 		if (group != PLACEMENT_DEFAULT)
 			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-							errmsg("data group %u has changes, and positions of the log are those "
-								   "of data group %u alone",
+							errmsg("cannot stream with log positions: data group %u has changes, "
+								   "but log positions cover only data group %u",
 								   group, PLACEMENT_DEFAULT)));
 		((MarkedTransaction *) hash_search(marked, &xid, HASH_ENTER, NULL))->entry = entry;
 	}
@@ -172,8 +172,9 @@ static void send_entry(uint64 entry, LogicalDecodingContext *ctx, XLogRecordBuff
 {
 	if (position_of_log(entry, POSITION_END) > buf->endptr)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("this node has less WAL than the log has positions"),
-						errhint("Commits mend it. Connect to another node, or try again later.")));
+						errmsg("the WAL position of this node is lower than the log position"),
+						errhint("Later commits advance the WAL position. Connect to another "
+								"node, or try again later.")));
 	stream.current = entry;
 	stream.end = buf->endptr;
 	stream.messages = 0;

@@ -42,7 +42,7 @@ static void execute(const Request *r, const char *query, int expected)
 					  Int64GetDatum(GetCurrentTimestamp())};
 
 	if (SPI_execute_with_args(query, 4, types, values, NULL, false, 0) != expected)
-		elog(ERROR, "nodedb: could not look after a replication slot");
+		elog(ERROR, "nodedb: could not manage a replication slot");
 }
 
 static void insert(void *arg)
@@ -112,7 +112,8 @@ static void check(const char *name)
 	if (wal_level < WAL_LEVEL_LOGICAL)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("logical decoding requires wal_level >= logical"),
-						errhint("Set it on every node, and restart one after the other.")));
+						errhint("Set wal_level to \"logical\" on every node, and restart the "
+								"nodes one at a time.")));
 }
 
 static Datum made(FunctionCallInfo fcinfo, XLogRecPtr position)
@@ -122,7 +123,7 @@ static Datum made(FunctionCallInfo fcinfo, XLogRecPtr position)
 	bool isnull = false;
 
 	if (get_call_result_type(fcinfo, NULL, &row) != TYPEFUNC_COMPOSITE)
-		elog(ERROR, "nodedb: a procedure returns a row");
+		elog(ERROR, "nodedb: a procedure unexpectedly returned a row");
 	return HeapTupleGetDatum(heap_form_tuple(BlessTupleDesc(row), &value, &isnull));
 }
 
@@ -132,11 +133,12 @@ Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-						errmsg("a replication slot needs a name and a plugin")));
+						errmsg("replication slot name and plugin must not be null")));
 	if (!IsA(fcinfo->context, CallContext) || castNode(CallContext, fcinfo->context)->atomic)
 		ereport(ERROR, (errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
 						errmsg("nodedb.create_slot() cannot run inside a transaction block"),
-						errhint("Run it alone, with the driver's autocommit.")));
+						errhint("Call it as a separate statement, with autocommit enabled in the "
+								"driver.")));
 	check(text_to_cstring(PG_GETARG_TEXT_PP(0)));
 	plugin_check(text_to_cstring(PG_GETARG_TEXT_PP(1)));
 	r.name = PG_GETARG_DATUM(0);
@@ -149,9 +151,10 @@ Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 	if (r.missing != NULL)
 		ereport(WARNING,
 				(errmsg("node \"%s\" does not have the slot yet", r.missing),
-				 errdetail("It makes it when the transactions have ended that run there."),
-				 errhint("It needs wal_level = logical, the output plugin, and a free slot "
-						 "(max_replication_slots). Its server log shows any error.")));
+				 errdetail("The node creates the slot when the transactions that are running on "
+						   "it have finished."),
+				 errhint("The node needs wal_level = logical, the output plugin, and a free slot "
+						 "(max_replication_slots). See its server log for errors.")));
 	session_internal(level, &r);
 	SPI_finish();
 	return made(fcinfo, position_of_log(r.begins, POSITION_END));
@@ -166,7 +169,7 @@ Datum nodedb_drop_slot(PG_FUNCTION_ARGS)
 	slots_find(name, &slot);
 	if (!slot.known)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("replication slot \"%s\" of the cluster does not exist", name)));
+						errmsg("cluster-wide replication slot \"%s\" does not exist", name)));
 	slots_drop(name, false);
 	PG_RETURN_VOID();
 }

@@ -109,7 +109,7 @@ static uint64 execute(const char *query, int n, Datum *values, int expected)
 	static Oid types[] = {TEXTOID, INT8OID, INT8OID, TEXTOID};
 
 	if (SPI_execute_with_args(query, n, types, values, NULL, false, 0) != expected)
-		elog(ERROR, "nodedb: could not look after replication slots");
+		elog(ERROR, "nodedb: could not manage replication slots");
 	return SPI_processed;
 }
 
@@ -244,13 +244,12 @@ static void give_up(const Slot *slot)
 						  "UPDATE nodedb.slot_nodes SET begins = NULL, lost = $2"
 						  " WHERE slot = $1 AND node = $3",
 						  slot->confirmed, SPI_OK_UPDATE);
-	ereport(LOG,
-			(errmsg("nodedb: replication slot \"%s\" is given up on this node: it kept too much "
-					"WAL",
-					slot->name),
-			 errdetail("nodedb.slot_keep is %d MB.", nodedb_slot_keep),
-			 errhint("Its consumer may go on at a node that still has the slot. If none has, it "
-					 "has to begin anew, with a copy of the tables.")));
+	ereport(LOG, (errmsg("nodedb: dropped replication slot \"%s\" on this node because it retained "
+						 "too much WAL",
+						 slot->name),
+				  errdetail("nodedb.slot_keep is %d MB.", nodedb_slot_keep),
+				  errhint("The consumer can continue on a node that still has the slot. If no node "
+						  "has it, resynchronize the consumer from a copy of the tables.")));
 }
 
 /* Its consumer lives and goes on elsewhere, or no node has it any more. */
@@ -430,7 +429,7 @@ void nodedb_slots_main(Datum arg)
 			if (!wal_reaches(ENTRIES_AHEAD))
 				wal_lengthen();
 			look_for_place();
-			pgstat_report_activity(STATE_RUNNING, "looking after replication slots");
+			pgstat_report_activity(STATE_RUNNING, "synchronizing replication slots");
 			done = background_try(read_slots, context, context);
 			for (int i = 0; done && i < n_slots; i++)
 				try_keep(&slots[i], context);

@@ -84,11 +84,11 @@ void slots_check_groups(void)
 	if (placement_groups() > 1)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("positions of the log need a cluster with one data group"),
-				 errdetail("Changes of several data groups have no order that is the same on "
-						   "all nodes."),
-				 errhint("Set nodedb.stream_positions to \"node\" for the consumer's role: it "
-						 "stays with one node then.")));
+				 errmsg("log positions require a cluster with one data group"),
+				 errdetail("Changes in different data groups are not ordered the same way on all "
+						   "nodes."),
+				 errhint("Set nodedb.stream_positions to \"node\" for the consumer's role. The "
+						 "consumer must then stay on one node.")));
 }
 
 /* ---- transactions of a walsender ---- */
@@ -130,7 +130,7 @@ static void run(void (*what)(void *arg), void *arg, bool must)
 		session_internal(what, arg);
 	else if (must)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("positions of the log need version 0.5 of the extension"),
+						errmsg("log positions require version 0.5 of the extension"),
 						errhint("Run ALTER EXTENSION nodedb UPDATE.")));
 	PopActiveSnapshot();
 	if (begins)
@@ -144,7 +144,7 @@ static void run(void (*what)(void *arg), void *arg, bool must)
 static void execute(const char *query, int n, Oid *types, Datum *values, int expected)
 {
 	if (SPI_execute_with_args(query, n, types, values, NULL, false, 0) != expected)
-		elog(ERROR, "nodedb: could not look after a replication slot");
+		elog(ERROR, "nodedb: could not manage a replication slot");
 }
 
 /* ---- rows ---- */
@@ -217,8 +217,9 @@ void slots_adopt(const char *name, const char *plugin, uint64 done)
 
 	if (!wal_is_long_enough(nodedb_watermark(PLACEMENT_DEFAULT)))
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
-						errmsg("this node has less WAL than the log has positions"),
-						errhint("It is about to mend that. Try again in a minute.")));
+						errmsg("the WAL position of this node is lower than the log position"),
+						errhint("The node advances its WAL position automatically. Try again in "
+								"a minute.")));
 	run(adopt, &row, true);
 }
 

@@ -183,9 +183,9 @@ static void refuse_positions(const char *what, const char *wanted)
 	ereport(
 		ERROR,
 		(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-		 errmsg("slot \"%s\" has %s", my_slot(), what),
+		 errmsg("replication slot \"%s\" %s", my_slot(), what),
 		 errhint("Set nodedb.stream_positions to \"%s\" for the consumer's role, as it was when "
-				 "the consumer began; or let it begin anew with another slot.",
+				 "the consumer started, or resynchronize the consumer with a new slot.",
 				 wanted)));
 }
 
@@ -199,7 +199,7 @@ static uint64 begin_anywhere(XLogRecPtr position)
 	if (!slot.known)
 	{
 		if (position != InvalidXLogRecPtr && !position_is_beginning(position))
-			refuse_positions("no positions of the log: it is of this node alone", "node");
+			refuse_positions("is node-local and cannot use log positions", "node");
 		slots_adopt(my_slot(), NameStr(MyReplicationSlot->data.plugin), done);
 		return done;
 	}
@@ -211,12 +211,13 @@ static uint64 begin_anywhere(XLogRecPtr position)
 	if (done < slot.begins)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this node does not have all changes behind position %X/%X of slot \"%s\"",
+				 errmsg("cannot stream changes after %X/%X from replication slot \"%s\" on this "
+						"node",
 						LSN_FORMAT_ARGS(position_of_log(done, POSITION_END)), my_slot()),
-				 errdetail("It has those behind %X/%X.",
+				 errdetail("This node has only the changes after %X/%X.",
 						   LSN_FORMAT_ARGS(position_of_log(slot.begins, POSITION_END))),
-				 errhint("Connect to another node. If none has them, begin anew with a copy of the "
-						 "tables.")));
+				 errhint("Connect to another node. If no node has the changes, resynchronize the "
+						 "consumer.")));
 	return done;
 }
 
@@ -226,7 +227,7 @@ static void begin_in_log(XLogRecPtr position)
 
 	slots_check_groups();
 	if (position != InvalidXLogRecPtr && !position_says_log(position))
-		refuse_positions("a consumer with a position of one node", "node");
+		refuse_positions("has a consumer that uses the WAL positions of one node", "node");
 	done = is_passing() ? position_entry(position) : begin_anywhere(position);
 	entries_begin(done);
 	slots_confirm(done, 0);
@@ -241,15 +242,16 @@ static void begin_on_node(XLogRecPtr position)
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("position %X/%X is of another node", LSN_FORMAT_ARGS(position)),
-			 errdetail("WAL positions are of one node. On this one changes would be skipped."),
-			 errhint("Connect to the node that the consumer of slot \"%s\" was connected to. If "
-					 "it is gone, begin anew with a copy of the tables.",
+			 errmsg("position %X/%X belongs to another node", LSN_FORMAT_ARGS(position)),
+			 errdetail("WAL positions are specific to one node. Starting from this position on "
+					   "this node would skip changes."),
+			 errhint("Connect to the node that the consumer of slot \"%s\" used before. If that "
+					 "node is gone, resynchronize the consumer.",
 					 my_slot())));
 	if (!is_passing())
 		slots_find(my_slot(), &slot);
 	if (position_says_log(position) || (!is_passing() && slot.known))
-		refuse_positions("positions of the log", "log");
+		refuse_positions("uses log positions", "log");
 	entries_end();
 }
 
@@ -296,7 +298,7 @@ static void check_new_slot(void)
 	ReplicationSlotDrop(name, true);
 	slots_check_groups();
 	ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
-					errmsg("the cluster has a replication slot \"%s\" already", name),
+					errmsg("cluster-wide replication slot \"%s\" already exists", name),
 					errhint("SELECT nodedb.drop_slot('%s') drops it on all nodes.", name)));
 }
 

@@ -260,9 +260,10 @@ bool largeobject_is_shared(void)
 		return true;
 	told = pg_lxid(MyProc);
 	session_note_local_write();
-	ereport(WARNING,
-			(errmsg("large objects stay on this node until all nodes are updated"),
-			 errhint("Update all servers, then run ALTER EXTENSION nodedb UPDATE on one.")));
+	ereport(
+		WARNING,
+		(errmsg("large objects are not replicated until all nodes are upgraded"),
+		 errhint("Upgrade all servers, then run ALTER EXTENSION nodedb UPDATE on one of them.")));
 	return false;
 }
 
@@ -277,11 +278,12 @@ static bool is_shared_object(Oid object)
 		return true;
 	session_note_local_write();
 	if (told != pg_lxid(MyProc) && LargeObjectExists(object))
-		ereport(WARNING,
-				(errmsg("large object %u is an object of this node alone", object),
-				 errdetail("It was made before the cluster replicated large objects, or with "
-						   "nodedb.replicate_ddl = off. Other nodes do not see what is changed."),
-				 errhint("A copy is replicated: lo_from_bytea(0, lo_get(%u)).", object)));
+		ereport(
+			WARNING,
+			(errmsg("large object %u exists only on this node", object),
+			 errdetail("It was created before the cluster replicated large objects, or with "
+					   "nodedb.replicate_ddl = off. Other nodes do not see changes to it."),
+			 errhint("To create a replicated copy, call lo_from_bytea(0, lo_get(%u)).", object)));
 	told = pg_lxid(MyProc);
 	return false;
 }
@@ -567,10 +569,11 @@ static void refuse_unseen(Oid object)
 			largeobject_is_shared())
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					 errmsg("this call of %s() would change a large object on this node alone",
+					 errmsg("this call of %s() would change a large object only on this node",
 							fast_path[i].name),
-					 errhint("Connect again: the client has looked the function up before "
-							 "large objects were replicated. Or use SQL: SELECT %s(...).",
+					 errhint("Reconnect, because the client looked up the function before large "
+							 "objects were replicated. Alternatively, call it in SQL: SELECT "
+							 "%s(...).",
 							 fast_path[i].name)));
 }
 

@@ -31,10 +31,10 @@ static void create(Oid object, const char *owner)
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("a replicated large object has the number %u of one that this node alone has",
+			 errmsg("replicated large object %u has the same OID as a node-local large object",
 					object),
-			 errhint("On this node: SET nodedb.replicate_ddl = off; copy it if it is needed, and "
-					 "lo_unlink(%u). The applier keeps trying.",
+			 errhint("On this node, set nodedb.replicate_ddl to \"off\", copy the node-local "
+					 "object if you need it, and call lo_unlink(%u). The applier keeps retrying.",
 					 object)));
 	before = rights_of_role(OidIsValid(role) ? role : BOOTSTRAP_SUPERUSERID, NULL);
 	(void) DirectFunctionCall1(be_lo_create, ObjectIdGetDatum(object));
@@ -79,8 +79,8 @@ static void replay(const Datum *values, const bool *nulls)
 			CreateComments(object, LargeObjectRelationId, 0, note);
 			return;
 	}
-	ereport(ERROR,
-			(errcode(ERRCODE_DATA_CORRUPTED), errmsg("unknown change of large object %u", object)));
+	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
+					errmsg("unrecognized change to large object %u", object)));
 }
 
 bool largeobject_replay(Relation rel, TupleTableSlot **slots, int n)

@@ -75,7 +75,7 @@ bool adopt_wanted(void)
 	else
 		return false;
 	if (status != ND_OK)
-		elog(WARNING, "nodedb: could not remove what is left of the old cluster's log: %s",
+		elog(WARNING, "nodedb: could not remove the rest of the old cluster's log: %s",
 			 nd_status_text(status));
 	return status == ND_OK;
 }

@@ -87,24 +87,25 @@ static void time_is_over(const NodedbCommand *c)
 {
 	if (run.change.kind == NODE_CHANGE_LEADER)
 		answer(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-			   "A node that is away, slow or far behind cannot lead: see nodedb.health, and "
-			   "try again.",
+			   "A node that is down, slow or lagging cannot become the leader. See "
+			   "nodedb.health, and try again.",
 			   "node %u did not take over the leadership of group %d", run.change.node,
 			   (int) run.change.number);
 	else if (run.change.kind == NODE_CHANGE_BALANCE)
 		answer(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
 			   "See nodedb.health, and try again.",
-			   "not every group has the leader that it prefers after %d s", c->timeout_ms / 1000);
+			   "not every group has its preferred leader after %d s", c->timeout_ms / 1000);
 	else if (run.change.why[0] != '\0')
 		answer(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-			   "Wait until the other node works again, or let it: nodedb.resume_node().",
+			   "Wait until the other node is back in service, or resume it with "
+			   "nodedb.resume_node().",
 			   "node %u cannot be drained now: %s", run.change.node, run.change.why);
 	else
 		answer(ND_NOLEADER, 0,
-			   "Try again when the cluster has a majority: see nodedb.status(). While some "
-			   "nodes run an older version, hand the leadership of group 0 to one that does "
-			   "not.",
-			   "no majority of the cluster has agreed within %d s", c->timeout_ms / 1000);
+			   "Try again when the cluster has a majority; see nodedb.status(). If some nodes "
+			   "run an older version, transfer the leadership of group 0 to an upgraded node.",
+			   "could not get agreement from a majority of the cluster within %d s",
+			   c->timeout_ms / 1000);
 }
 
 void changes_turn(void)
@@ -137,11 +138,11 @@ void changes_turn(void)
 		refuse_unknown();
 	else if (status == ND_VERSION)
 		answer(status, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-			   "Install version 0.4 or a newer one on all nodes first.",
-			   "a node of the cluster runs a version that does not know this");
+			   "Install version 0.4 or later on all nodes first.",
+			   "a node of the cluster runs a version that does not support this operation");
 	else if (run.change.why[0] != '\0')
-		answer(status, 0, "See nodedb.nodes.", "refused: %s", run.change.why);
+		answer(status, 0, "See nodedb.nodes.", "the request was refused: %s", run.change.why);
 	else
-		answer(status, 0, NULL, "refused: %s", nd_status_text(status));
+		answer(status, 0, NULL, "the request was refused: %s", nd_status_text(status));
 	explicit_bzero(run.secret, sizeof(run.secret));
 }

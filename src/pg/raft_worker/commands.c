@@ -130,7 +130,7 @@ open_new_store(void)
 		ereport(ERROR,
 				(errcode(nodedb_sqlstate(status)),
 				 errmsg("could not create the replicated log: %s", error[0] ? error : nd_status_text(status)),
-				 errhint("The log's directory is \"%s\" (nodedb.directory): it must be empty or new, and writable.", rw.dir)));
+				 errhint("The log directory \"%s\" (nodedb.directory) must be writable, and either empty or new.", rw.dir)));
 }
 
 static void
@@ -169,7 +169,7 @@ run_init(NodedbCommand *c)
 
 		if (rw.node != NULL)
 		{
-			finish(ND_INVALID, "this server already is node %u of a cluster", nodedb_shared->self);
+			finish(ND_INVALID, "this server is already node %u of a cluster", nodedb_shared->self);
 			return;
 		}
 		memset(&cmd, 0, sizeof(cmd));
@@ -190,7 +190,7 @@ run_init(NodedbCommand *c)
 		if (status == ND_OK)
 			status = node_bootstrap_sequencer(rw.store, &self);
 		if (status != ND_OK)
-			ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not found the cluster: %s", nd_status_text(status))));
+			ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not create the cluster: %s", nd_status_text(status))));
 		raft_worker_start_node(NULL, 0);
 		node_set_traits(rw.node, c->traits);
 	}
@@ -253,7 +253,7 @@ become_member(void)
 		ereport(ERROR,
 				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
 				 errmsg("the cluster has %u groups, but nodedb.max_groups is %u", cmd.join.n_data_groups + 1, nodedb_shared->max_groups),
-				 errhint("Raise nodedb.max_groups, restart the server and join again.")));
+				 errhint("Increase nodedb.max_groups, restart the server, and join again.")));
 	raft_worker_disconnect();
 	rw.transport = raft_worker_connect(cmd.join.node, cmd.cluster_id, 1, nodedb_listen);
 	memset(&rw.identity, 0, sizeof(rw.identity));
@@ -303,13 +303,13 @@ run_join(NodedbCommand *c)
 	{
 		if (rw.node != NULL)
 		{
-			finish(ND_INVALID, "this server already is node %u of a cluster", nodedb_shared->self);
+			finish(ND_INVALID, "this server is already node %u of a cluster", nodedb_shared->self);
 			return;
 		}
 		memset(&cmd, 0, sizeof(cmd));
 		if (!parse_token(c->token))
 		{
-			finish(ND_INVALID, "this is no join token; nodedb.init_cluster() returned it");
+			finish(ND_INVALID, "invalid join token: use the token that nodedb.init_cluster() returned");
 			return;
 		}
 		cmd.active = true;
@@ -344,8 +344,10 @@ run_join(NodedbCommand *c)
 	if (cmd.ticks_left <= 0)
 	{
 		raft_worker_disconnect();
-		answer(ND_NOLEADER, 0, "Check that it is the address of the node port (nodedb.listen) of a running node whose cluster has a majority, and that the "
-			   "nodedb.tls_... settings fit. This server's log says more.",
+		answer(ND_NOLEADER, 0, "Check that the address is the node port (nodedb.listen) of a "
+							   "running node whose cluster has a majority, and that the "
+							   "nodedb.tls_* settings match the cluster's. See this server's log "
+							   "for details.",
 			   "could not get an answer from a cluster at \"%s\" within %d s", cmd.address, JOIN_TRIES_MS / 1000);
 	}
 }
@@ -479,12 +481,13 @@ run_remove(NodedbCommand *c)
 	else if (status == ND_NOTFOUND)
 		answer(status, 0, "See nodedb.nodes.", "there is no node %u in the cluster", c->node);
 	else if (status == ND_INVALID)
-		answer(status, 0, "To give the cluster up, stop its servers.", "node %u is the last one that has a vote", c->node);
+		answer(status, 0, "To shut down the cluster permanently, stop its servers.", "cannot remove node %u because it is the last voter", c->node);
 	else if (status != ND_BUSY)
-		finish(status, "refused: %s", nd_status_text(status));
+		finish(status, "the request was refused: %s", nd_status_text(status));
 	else if (cmd.ticks_left <= 0)
-		answer(ND_NOLEADER, 0, "Try again when the cluster has a majority: see nodedb.status(). While some nodes run the first release, call it on the leader of group 0 (nodedb.groups).",
-			   "no majority of the cluster has agreed within %d s to remove node %u", REMOVE_TRIES_MS / 1000, c->node);
+		answer(ND_NOLEADER, 0, "Try again when the cluster has a majority; see nodedb.status(). If some nodes run the first release, call the function "
+							   "on the leader of group 0 (see nodedb.groups).",
+			   "could not get agreement from a majority of the cluster within %d s to remove node %u", REMOVE_TRIES_MS / 1000, c->node);
 }
 
 /* ---- more data groups ---- */
@@ -497,9 +500,9 @@ refuse_growth(NdStatus status)
 	switch (status)
 	{
 		case ND_TOOBIG:
-			snprintf(cmd.detail, sizeof(cmd.detail), "Node %u has room for %u of them.", g->node, g->room);
+			snprintf(cmd.detail, sizeof(cmd.detail), "Node %u has room for %u data groups.", g->node, g->room);
 			answer(status, ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
-				   psprintf("Set nodedb.max_groups to %u or more on every node, restart the servers one after another, and try again.", g->n_data_groups + 1),
+				   psprintf("Set nodedb.max_groups to %u or more on every node, restart the servers one at a time, and try again.", g->n_data_groups + 1),
 				   "there is no room for %u data groups", g->n_data_groups);
 			break;
 		default:
@@ -515,20 +518,21 @@ growth_timed_out(const NodedbCommand *c)
 
 	if (g->sent)
 	{
-		snprintf(cmd.detail, sizeof(cmd.detail), "There shall be %u of them. The request was sent, and may still be carried out.", g->n_data_groups);
+		snprintf(cmd.detail, sizeof(cmd.detail), "The request for a total of %u data groups was sent, and may still take effect.", g->n_data_groups);
 		answer(ND_NOLEADER, ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN, "See nodedb.groups before you try again.",
-			   "could not confirm within %d ms that the data groups are added", c->timeout_ms);
+			   "could not confirm within %d ms that the data groups were added", c->timeout_ms);
 	}
 	else if (g->node != 0)
 	{
-		snprintf(cmd.detail, sizeof(cmd.detail), "Node %u has not said how many it has room for: it is away, or runs a version that cannot add any. Nothing was changed.", g->node);
+		snprintf(cmd.detail, sizeof(cmd.detail), "Node %u has not reported its limit, because it is unreachable or runs a version that cannot add data "
+												 "groups. Nothing was changed.", g->node);
 		answer(ND_NOLEADER, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, psprintf("Start node %u, or remove it with nodedb.remove_node(%u), and try again.", g->node, g->node),
-			   "data groups can be added when all nodes have room for them");
+			   "could not confirm that all nodes have room for more data groups");
 	}
 	else
 	{
-		strlcpy(cmd.detail, "No majority of the cluster's nodes has answered. Nothing was changed.", sizeof(cmd.detail));
-		answer(ND_NOLEADER, 0, "Try again when the cluster has a majority: see nodedb.nodes.", "could not add data groups within %d ms", c->timeout_ms);
+		strlcpy(cmd.detail, "A majority of the nodes did not respond. Nothing was changed.", sizeof(cmd.detail));
+		answer(ND_NOLEADER, 0, "Try again when the cluster has a majority; see nodedb.nodes.", "could not add data groups within %d ms", c->timeout_ms);
 	}
 }
 
@@ -619,6 +623,6 @@ void
 command_refuse(const char *why)
 {
 	if (nodedb_shared->command.kind != COMMAND_NONE)
-		answer(ND_INVALID, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "See nodedb.status(); restart the server when the cause is mended.",
+		answer(ND_INVALID, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "See nodedb.status(). Fix the cause and restart the server.",
 			   "this node could not start: %s", why);
 }

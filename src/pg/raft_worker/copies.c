@@ -51,9 +51,9 @@ bool copies_request(uint64 request_id, const uint8 *data, size_t len)
 	status = wire_copy_get(data, len, &m, &pieces);
 	if (status != ND_OK || rw.node == NULL)
 		copy_answer(request_id, &m, WIRE_COPY_OVER,
-					status == ND_VERSION ? "its version of nodedb makes copies in another way"
-					: status != ND_OK	 ? "it cannot read the message"
-										 : "it takes no part in the cluster now");
+					status == ND_VERSION ? "its version of nodedb uses a different copy protocol"
+					: status != ND_OK	 ? "it could not decode the message"
+										 : "it is not currently participating in the cluster");
 	else if (m.kind == WIRE_COPY_TURN)
 		copy_queue_asked(request_id, &m);
 	else if (m.kind == WIRE_COPY_ASK)
@@ -113,10 +113,10 @@ static void plant(Store *store, NdGroupId group, const char *seed, size_t len)
 	if (status != ND_OK)
 		ereport(ERROR,
 				(errcode(nodedb_sqlstate(status)),
-				 errmsg("the log of group %u cannot go on from the copied tables: %s", group,
+				 errmsg("could not resume the log of group %u from the copied tables: %s", group,
 						nd_status_text(status)),
-				 errhint("Remove this node with nodedb.remove_node() on another one, and join as a "
-						 "new node from a new data directory.")));
+				 errhint("Remove this node by calling nodedb.remove_node() on another node, and "
+						 "join as a new node from a new data directory.")));
 }
 
 void copies_plant(Store *store)
@@ -152,6 +152,6 @@ void copies_plant(Store *store)
 			ereport(ERROR,
 					(errcode_for_file_access(), errmsg("could not remove file \"%s\": %m", path)));
 	}
-	ereport(LOG,
-			(errmsg("nodedb goes on with copied tables in %d data groups", list_length(groups))));
+	ereport(LOG, (errmsg("nodedb is resuming from copied tables in %d data groups",
+						 list_length(groups))));
 }

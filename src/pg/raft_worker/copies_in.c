@@ -77,9 +77,8 @@ void copies_wanted(void *ctx, NdGroupId group)
 	if (stopped != COPY_FAILURE_NONE && stopped != COPY_FAILURE_REFUSED)
 		return;
 	if (pg_atomic_exchange_u32(&copy_shared->wanted, 1) == 0 && stopped == COPY_FAILURE_NONE)
-		ereport(LOG, (errmsg("nodedb: this node needs a copy of another node's tables: what it "
-							 "lacks of group %u is in "
-							 "no log any more",
+		ereport(LOG, (errmsg("nodedb: this node needs a copy of another node's tables: the "
+							 "entries of group %u that it lacks are no longer in any log",
 							 group)));
 }
 
@@ -128,7 +127,7 @@ void copy_in_message(uint64 request_id, const WireCopyMessage *m, const uint8 *d
 	if (!ours || phase == LOOKING || len > sizeof(slots()->data))
 	{
 		copy_answer(request_id, m, WIRE_COPY_OVER,
-					"it has not asked for this copy, or has given it up");
+					"it did not request this copy, or has canceled it");
 		return;
 	}
 	/* The last answer was lost. */
@@ -190,7 +189,8 @@ static void end_attempt(CopyFailure failure, const char *why)
 		ereport(WARNING, (errmsg("nodedb has stopped trying to get a copy: %s", why),
 						  errhint("Correct the cause, then call nodedb.rebuild().")));
 	else
-		ereport(LOG, (errmsg("nodedb: no copy yet: %s", why), errdetail("It is tried again.")));
+		ereport(LOG, (errmsg("nodedb: could not get a copy yet: %s", why),
+					  errdetail("The node will retry.")));
 	next_try = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), pause_ms);
 	pause_ms = Min(2 * pause_ms, PAUSE_MAX_MS);
 }
@@ -270,7 +270,7 @@ static void begin(NdNodeId from, CopyStep step)
 		raft_worker_start_helper("copy receiver", "nodedb_copy_receiver_main", true, 0, &receiver))
 		phase = BEGUN;
 	else
-		give_up("no background worker is free (max_worker_processes)");
+		give_up("no background worker is available (max_worker_processes)");
 }
 
 /* What the last life of this server has left: true, it goes on. */
@@ -349,7 +349,7 @@ static bool receiver_failed(void)
 	if (copy_shared->failure != COPY_FAILURE_NONE)
 		end_attempt(copy_shared->failure, copy_shared->attempt_error.message);
 	else
-		give_up("the receiver ended");
+		give_up("the copy receiver exited");
 	return true;
 }
 
@@ -387,7 +387,7 @@ static void ask(void)
 	else if (put_question())
 		phase = ASKED;
 	else
-		give_up("node %u cannot be asked", last_asked);
+		give_up("could not send a request to node %u", last_asked);
 }
 
 bool copies_answer(uint64 request_id, bool ok, const uint8 *data, size_t len)
@@ -407,7 +407,7 @@ bool copies_answer(uint64 request_id, bool ok, const uint8 *data, size_t len)
 			return true;
 		if (m.verdict == WIRE_COPY_OVER &&
 			pg_atomic_read_u32(&copy_shared->in_state) == COPY_IN_FILES)
-			give_up("node %u no longer sends: %s", last_asked, m.text);
+			give_up("node %u has stopped sending: %s", last_asked, m.text);
 		else if (m.verdict == WIRE_COPY_OK)
 			came_at = GetCurrentTimestamp(); /* its checkpoint may take long */
 		return true;
@@ -415,9 +415,9 @@ bool copies_answer(uint64 request_id, bool ok, const uint8 *data, size_t len)
 	if (!ok)
 		give_up("node %u does not answer", last_asked);
 	else if (wire_copy_get(data, len, &m, &rest) != ND_OK)
-		give_up("node %u has a version of nodedb that makes no copies", last_asked);
+		give_up("node %u runs a version of nodedb that does not support copies", last_asked);
 	else if (m.verdict != WIRE_COPY_OK)
-		give_up("node %u sends none: %s", last_asked, m.text);
+		give_up("node %u refused to send a copy: %s", last_asked, m.text);
 	else
 	{
 		phase = TAKING;
@@ -446,7 +446,7 @@ static void read_seeds(void)
 			continue;
 		if (node_seed_read(data, len, &seeds[n_seeds++]) != ND_OK)
 			ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
-							errmsg("the state of group %u's log cannot be read", g)));
+							errmsg("could not read the log state of group %u", g)));
 		pfree(data);
 	}
 }
@@ -524,7 +524,7 @@ static void follow(void)
 	if (held == ND_COMPACTED)
 	{
 		end_attempt(COPY_FAILURE_ERROR,
-					"the other nodes' logs were cut while the copy was made ready");
+					"the other nodes truncated their logs while the copy was being prepared");
 		return;
 	}
 	if (state == COPY_IN_READY && held == ND_OK)
@@ -600,9 +600,11 @@ static void leave(void)
 	/* New ones may have come since the last time. */
 	if (sessions(true).n > 0 && !TimestampDifferenceExceeds(leaving_since, now, SESSIONS_MS))
 		return;
-	ereport(LOG, (errmsg("nodedb: the server begins anew with the tables of node %u",
+	ereport(LOG, (errmsg("nodedb: restarting the server with the tables of node %u",
 						 copy_shared->in.peer),
-				  restart_after_crash ? 0 : errhint("restart_after_crash is off: start it.")));
+				  restart_after_crash ? 0
+									  : errhint("Start the server manually, because "
+												"restart_after_crash is off.")));
 	/*
 	 * The postmaster ends all others and starts again; takeover.c exchanges the files in between.
 	 */
@@ -622,8 +624,9 @@ static void mend_quarantined(void)
 		return;
 	done = true;
 	copy_request(false);
-	ereport(LOG, (errmsg("nodedb: this node is quarantined, and gets the tables of another one"),
-				  errhint("nodedb.copies shows how far it is.")));
+	ereport(LOG, (errmsg("nodedb: this node is quarantined and will receive a copy of another "
+						 "node's tables"),
+				  errhint("See nodedb.copies for the progress.")));
 }
 
 /* What the last life of this server has left. */

@@ -74,11 +74,11 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 	bool same = memcmp(m->key, copy_shared->out_key, sizeof(m->key)) == 0;
 
 	if (to == NULL || to->node == nodedb_shared->self)
-		copy_answer(request_id, m, WIRE_COPY_OVER, "it knows no such node");
+		copy_answer(request_id, m, WIRE_COPY_OVER, "it does not know the requesting node");
 	else if (sender_runs() && same)
 		copy_answer(request_id, m, WIRE_COPY_OK, "");
 	else if (m->total > 0)
-		copy_answer(request_id, m, WIRE_COPY_OVER, "the copy is no longer under way");
+		copy_answer(request_id, m, WIRE_COPY_OVER, "the copy is no longer in progress");
 	else if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING ||
 			 !pg_atomic_read_u32(&nodedb_shared->caught_up) ||
 			 pg_atomic_read_u32(&copy_shared->wanted) || copy_shared->log_needs_copy)
@@ -86,7 +86,7 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 	else if (damage_table_count() > 0)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "it has damaged tables");
 	else if (sender_runs())
-		copy_answer(request_id, m, WIRE_COPY_LATER, "it sends a copy to another node");
+		copy_answer(request_id, m, WIRE_COPY_LATER, "it is sending a copy to another node");
 	else if ((stopped = stopped_group()) != NULL)
 		copy_answer(request_id, m, WIRE_COPY_OVER, stopped);
 	else
@@ -99,9 +99,10 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 			copy_answer(request_id, m, WIRE_COPY_OK, "");
 		else
 		{
-			copy_trouble(&copy_shared->out, "no background worker is free (max_worker_processes)");
+			copy_trouble(&copy_shared->out, "no background worker is available "
+											"(max_worker_processes)");
 			copy_end(&copy_shared->out, COPY_FAILED);
-			copy_answer(request_id, m, WIRE_COPY_LATER, "no background worker is free there");
+			copy_answer(request_id, m, WIRE_COPY_LATER, "it has no background worker available");
 		}
 	}
 }

@@ -76,7 +76,8 @@ void copy_queue_asked(uint64 request_id, const WireCopyMessage *m)
 	other = leads_members() ? judge(m->node, m->total > 0) : m->node;
 
 	if (other == m->node)
-		strlcpy(why, "the leader of group 0 is new: it may be another node's turn", sizeof(why));
+		strlcpy(why, "the leader of group 0 is new, and another node may be ahead in the queue",
+				sizeof(why));
 	else if (other != 0)
 		snprintf(why, sizeof(why), "node %u gets a copy first", other);
 	copy_answer(request_id, m, other == 0 ? WIRE_COPY_OK : WIRE_COPY_LATER, why);

@@ -78,16 +78,16 @@ void disputes_tick(void)
 				 " of group %u, a transaction of node %u that most other nodes cannot apply: %s",
 				 part.index, part.group, d != NULL ? d->txn.node : 0, d != NULL ? d->reason : "");
 	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
-	ereport(
-		LOG,
-		(errmsg("nodedb: this node is quarantined: its tables hold entry " UINT64_FORMAT
-				" of group %u, which most other nodes cannot apply",
-				part.index, part.group),
-		 errdetail("%s", d != NULL ? d->reason : ""),
-		 errhint("The other nodes go on without that transaction, and without what was built on "
-				 "it here. Compare this node's functions, libraries and own objects with "
-				 "another's; then remove it and let it join anew. "
-				 "nodedb_logdump --transaction=%u.%u." UINT64_FORMAT " --rows shows what was lost.",
-				 d != NULL ? d->txn.node : 0, d != NULL ? d->txn.incarnation : 0,
-				 d != NULL ? d->txn.counter : 0)));
+	ereport(LOG,
+			(errmsg("nodedb: this node is quarantined: its tables hold entry " UINT64_FORMAT
+					" of group %u, which most other nodes cannot apply",
+					part.index, part.group),
+			 errdetail("%s", d != NULL ? d->reason : ""),
+			 errhint("The other nodes continue without that transaction and without this node's "
+					 "transactions that depend on it. Compare this node's functions, libraries and "
+					 "node-local objects with those of another node, then remove the node and join "
+					 "it again as a new node. To see what was lost, run nodedb_logdump "
+					 "--transaction=%u.%u." UINT64_FORMAT " --rows.",
+					 d != NULL ? d->txn.node : 0, d != NULL ? d->txn.incarnation : 0,
+					 d != NULL ? d->txn.counter : 0)));
 }

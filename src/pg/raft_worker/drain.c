@@ -81,17 +81,17 @@ uint32 drain_turn(void)
 		left = before = UINT32_MAX;
 		pg_atomic_write_u32(&nodedb_health->drained, drained);
 		if (drained)
-			ereport(LOG, (errmsg("nodedb: this node is drained: it leads nothing, and its clients "
-								 "go to other nodes"),
+			ereport(LOG, (errmsg("nodedb: this node is drained: it hands over its leadership, "
+								 "and its clients move to other nodes"),
 						  errhint("SELECT nodedb.resume_node(%u) lets it work again.",
 								  nodedb_shared->self)));
 		else
-			ereport(LOG, (errmsg("nodedb: this node is not drained any more")));
+			ereport(LOG, (errmsg("nodedb: this node is no longer drained")));
 	}
 	if (!drained)
 		return count_clients();
 	left = end_sessions(since);
 	if (left == 0 && before > 0)
-		ereport(LOG, (errmsg("nodedb: the clients of this drained node have gone")));
+		ereport(LOG, (errmsg("nodedb: all clients of this drained node have disconnected")));
 	return left;
 }

@@ -26,9 +26,10 @@ void locks_ended(TxnId id)
 		pg_atomic_write_u32(&lock_sessions->sessions[i].lost, 1);
 		ereport(
 			LOG,
-			(errmsg("nodedb: process %d has lost its advisory locks, and is ended",
+			(errmsg("nodedb: terminating process %d because it has lost its advisory locks",
 					nodedb_slots[i].pid),
-			 errdetail("This node was out of reach of the others, who have gone on without it.")));
+			 errdetail("This node was disconnected from the other nodes, which continued without "
+					   "it.")));
 		kill(nodedb_slots[i].pid, SIGTERM);
 	}
 }

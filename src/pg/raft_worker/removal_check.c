@@ -60,9 +60,8 @@ bool removal_check_answer(uint64 request_id, bool ok, const uint8 *data, size_t 
 		return true;
 	pg_atomic_write_u32(&nodedb_health->removed, 1);
 	status_state(MEMBER_FAILED, "it was removed from its cluster");
-	ereport(LOG,
-			(errmsg("nodedb: node %u was removed from its cluster", nodedb_shared->self),
-			 errhint("Stop this server. To take part again, join as a new node from a new data "
-					 "directory.")));
+	ereport(LOG, (errmsg("nodedb: node %u was removed from its cluster", nodedb_shared->self),
+				  errhint("Stop this server. To rejoin the cluster, join as a new node from a new "
+						  "data directory.")));
 	return true;
 }

@@ -68,7 +68,7 @@ void replaces_turn(void)
 	status = node_want_removal(rw.node, wanted, &again_tick);
 	if (status != ND_OK && status != ND_NOTFOUND)
 		return;
-	ereport(LOG, (errmsg("nodedb: this node has taken the place of node %u", wanted)));
+	ereport(LOG, (errmsg("nodedb: this node has replaced node %u", wanted)));
 	wanted = 0;
 	(void) unlink(path);
 }

@@ -86,7 +86,7 @@ static void on_answer(void *ctx, uint64_t id, bool ok, const uint8_t *data, size
 	}
 	if (wire_copy_get(data, len, &answer, &rest) != ND_OK || answer.kind != WIRE_COPY_ANSWER)
 	{
-		strlcpy(over, "its version takes none", sizeof(over));
+		strlcpy(over, "its version of nodedb does not support this copy protocol", sizeof(over));
 		return;
 	}
 	if (answer.verdict == WIRE_COPY_OVER)
@@ -146,8 +146,8 @@ static void leave_room(TimestampTz now)
 	/* it removes what nobody needs */
 	RequestCheckpoint(CHECKPOINT_IMMEDIATE | CHECKPOINT_FORCE);
 	ereport(ERROR, (errcode(ERRCODE_DISK_FULL),
-					errmsg("the disk of its WAL has %lld MB left, and %lld MB there were kept for "
-						   "the copy",
+					errmsg("the sender's WAL disk has only %lld MB left, and %lld MB of WAL were "
+						   "retained for the copy",
 						   (long long) (room >> 20), (long long) (kept >> 20))));
 }
 
@@ -165,7 +165,7 @@ static void turn(void)
 	transport->ops->poll(transport);
 	if (over[0] != '\0')
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
-						errmsg("node %u takes no copy: %s", copy_shared->out.peer, over)));
+						errmsg("node %u refused the copy: %s", copy_shared->out.peer, over)));
 	now = GetCurrentTimestamp();
 	leave_room(now);
 	for (int i = 0; i < COPY_WINDOW; i++)
@@ -174,7 +174,7 @@ static void turn(void)
 			ask(&window[i]);
 	if (TimestampDifferenceExceeds(heard, now, COPY_PATIENCE_MS))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("node %u was silent for %d s", copy_shared->out.peer,
+						errmsg("node %u has not responded for %d s", copy_shared->out.peer,
 							   COPY_PATIENCE_MS / 1000)));
 }
 
@@ -305,7 +305,7 @@ static void send_seeds(void)
 		segment = copy_shared->seed == DSM_HANDLE_INVALID ? NULL : dsm_attach(copy_shared->seed);
 		if (segment == NULL)
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-							errmsg("group %u does not work on this node", g)));
+							errmsg("group %u is not operational on this node", g)));
 		snprintf(name, sizeof(name), "%s%u", COPY_SEED_FILE, g);
 		sender_bytes(name, dsm_segment_address(segment), copy_shared->seed_len);
 		dsm_detach(segment);
@@ -338,8 +338,8 @@ static void send_wal(XLogRecPtr from, XLogRecPtr to, TimeLineID timeline)
 		snprintf(path, sizeof(path), "pg_wal/%s", name);
 		if (!sender_file(path, path))
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-							errmsg("its WAL is no longer kept for the copy"),
-							errhint("Set max_slot_wal_keep_size higher.")));
+							errmsg("the sender no longer retains the WAL that the copy needs"),
+							errhint("Increase max_slot_wal_keep_size.")));
 	}
 }
 

@@ -127,17 +127,19 @@ status_publish(void)
 		{
 			status_state(MEMBER_FAILED, "%s", node_failure(rw.node));
 			ereport(LOG,
-					(errmsg("nodedb: this node takes no part any more: %s", node_failure(rw.node)),
-					 errhint("If this is a copy, stop it: the original goes on. Otherwise remove this node with nodedb.remove_node(%u) on another one, and join as a new "
-							 "node from a new data directory.", s->self)));
+					(errmsg("nodedb: this node has stopped participating in its cluster: %s", node_failure(rw.node)),
+					 errhint("If this server is a copy, stop it; the original continues. "
+							 "Otherwise, remove this node by calling nodedb.remove_node(%u) on "
+							 "another node, and join as a new node from a new data directory.", s->self)));
 			return;
 		}
 		status_state(MEMBER_FAILED, "the replicated log failed: %s", what);
 		ereport(LOG,
-				(errmsg("nodedb: the replicated log failed: %s; this node takes no part any more", what),
+				(errmsg("nodedb: the replicated log failed: %s; this node has stopped participating in its cluster", what),
 				 failure == ND_DAMAGED ?
-				 errhint("Remove this node with nodedb.remove_node() on another one, mend its disk, and join as a new node from a new data directory. "
-						 "The other nodes go on without it.") :
-				 errhint("Mend the disk and restart the server. The other nodes go on without it.")));
+				 errhint("Remove this node by calling nodedb.remove_node() on another node, "
+						 "repair its disk, and join as a new node from a new data directory. The "
+						 "other nodes continue without it.") :
+				 errhint("Repair the disk and restart the server. The other nodes continue without this node.")));
 	}
 }

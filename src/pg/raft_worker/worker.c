@@ -157,7 +157,7 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 		ereport(ERROR,
 				(errcode(nodedb_sqlstate(status)),
 				 errmsg("could not open the node port: %s", error[0] ? error : nd_status_text(status)),
-				 errhint("See nodedb.listen and the nodedb.tls_... settings.")));
+				 errhint("Check nodedb.listen and the nodedb.tls_* settings.")));
 	rw.transport_number++;
 	return t;
 }
@@ -172,7 +172,7 @@ raft_worker_connect(NdNodeId self, uint64 cluster_id, uint32 incarnation, const 
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("nodedb.listen = \"%s\" cannot be the address of a node: %s", listen, trouble),
-				 errhint("Set it to the address by which the other nodes reach this server, such as 10.0.0.1:6543, and restart the server.")));
+				 errhint("Set it to the address at which the other nodes reach this server, such as 10.0.0.1:6543, and restart the server.")));
 	return open_port(self, cluster_id, incarnation, listen, true);
 }
 
@@ -260,8 +260,8 @@ mind_helpers(void)
 	if (missing && !pg_atomic_read_u32(&nodedb_health->no_worker))
 		ereport(LOG,
 				(errmsg("nodedb's %s waits for a free background worker", applier ? "guard" : "applier"),
-				 errdetail("All of max_worker_processes are taken. It is tried again each second."),
-				 errhint("If it happens again, raise max_worker_processes by 4 and restart the server.")));
+				 errdetail("All max_worker_processes slots are in use. nodedb retries every second."),
+				 errhint("If this happens again, increase max_worker_processes by 4 and restart the server.")));
 	else if (!missing && pg_atomic_read_u32(&nodedb_health->no_worker))
 		ereport(LOG, (errmsg("nodedb has its background workers again")));
 	pg_atomic_write_u32(&nodedb_health->no_worker, missing);
@@ -316,7 +316,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 		ereport(ERROR,
 				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
 				 errmsg("the log holds %u groups, but nodedb.max_groups is %u", groups_in_store(), nodedb_shared->max_groups),
-				 errhint("Raise nodedb.max_groups and restart the server.")));
+				 errhint("Increase nodedb.max_groups and restart the server.")));
 	status_state(MEMBER_STARTING, "reading the ledger");
 	nodedb_shared->self = rw.identity.node;
 	nodedb_shared->incarnation = rw.identity.incarnation;
@@ -394,17 +394,19 @@ repair_hint(NdStatus status)
 	switch (status)
 	{
 		case ND_VERSION:
-			return "A newer version of nodedb wrote this. Nothing was changed: install that version again.";
+			return "A newer version of nodedb wrote this data. Nothing was changed. Install that version again.";
 		case ND_WRONG_CLUSTER:
 			return "Nothing was changed. Each server needs a log directory of its own (nodedb.directory).";
 		case ND_DAMAGED:
-			return "Nothing was changed, and the other nodes go on. Restore the file if you can; otherwise remove this node with nodedb.remove_node() "
-				"on another one, and join as a new node from a new data directory.";
+			return "Nothing was changed, and the other nodes continue. Restore the file if you "
+				   "can. Otherwise, remove this node by calling nodedb.remove_node() on another "
+				   "node, and join as a new node from a new data directory.";
 		case ND_FULL:
-			return "Free space on the log's disk. The other nodes go on.";
+			return "Free space on the log disk. The other nodes continue.";
 		default:
-			return "The other nodes go on without this one. If the log cannot be mended, remove this node with nodedb.remove_node() on another one, and "
-				"join as a new node from a new data directory.";
+			return "The other nodes continue without this node. If the log cannot be repaired, "
+				   "remove this node by calling nodedb.remove_node() on another node, and join "
+				   "as a new node from a new data directory.";
 	}
 }
 
@@ -430,7 +432,7 @@ raft_worker_remember(void)
 		return;
 	status = store_identity_write(rw.vfs, member_dir(), &rw.identity);
 	if (status != ND_OK)
-		elog(WARNING, "nodedb: could not write \"%s\": %s; it is tried again at the next start", member_dir(), nd_status_text(status));
+		elog(WARNING, "nodedb: could not write \"%s\": %s; will retry at the next start", member_dir(), nd_status_text(status));
 }
 
 /* A copy of the data directory with a system identifier of its own is another server. */
@@ -482,8 +484,8 @@ resume_member(uint64 inode)
 	if (store_identity_is_copy(&rw.identity, inode))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this data directory is a copy of node %u's", rw.identity.node),
-				 errdetail("The identity file in \"%s\" is not the one that was written there.", rw.dir),
+				 errmsg("this data directory is a copy of node %u's data directory", rw.identity.node),
+				 errdetail("The identity file in \"%s\" is not the original file.", rw.dir),
 				 errhint("If it is a backup, create the file \"" NODEDB_RESTORED_FILE "\" in the data directory and restart the server to read it, or call nodedb.adopt_cluster(). "
 						 "To replace the original, remove node %u with nodedb.remove_node() on another node, and join as a new node from a new data directory.",
 						 rw.identity.node)));
@@ -501,7 +503,7 @@ resume_member(uint64 inode)
 		if (rw.identity.incarnation > 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_DATA_CORRUPTED),
-					 errmsg("the replicated log of node %u in \"%s\" is gone", rw.identity.node, rw.dir),
+					 errmsg("the replicated log of node %u in \"%s\" is missing", rw.identity.node, rw.dir),
 					 errhint("%s", repair_hint(ND_DAMAGED))));
 		/* Founding or joining was cut off before the groups were durable: nothing was promised to anybody. */
 		(void) command_unlink_identity();
@@ -580,7 +582,7 @@ wait_for_another_try(const ErrorData *edata)
 		ereport(LOG,
 				(errmsg("nodedb waits to start: %s", edata->message),
 				 edata->detail ? errdetail("%s", edata->detail) : 0,
-				 errhint("It is tried again every %d s: once the cause is gone nobody need do anything.%s%s", RETRY_MS / 1000,
+				 errhint("nodedb retries every %d s, and starts automatically once the cause is fixed.%s%s", RETRY_MS / 1000,
 						 edata->hint ? " " : "", edata->hint ? edata->hint : "")));
 		strlcpy(said, edata->message, sizeof(said));
 		said_at = now;
@@ -851,11 +853,11 @@ static void
 wait_as_restored(void)
 {
 	ereport(LOG,
-			(errmsg("this server is a restored backup of node %u, and takes no part in that node's cluster", rw.identity.node),
-			 errhint("Call nodedb.adopt_cluster() to found a new cluster with its rows.")));
+			(errmsg("this server is a restored backup of node %u, and does not participate in that node's cluster", rw.identity.node),
+			 errhint("Use nodedb.adopt_cluster() to create a new cluster with its data.")));
 	while (!ShutdownRequestPending && !adopt_wanted())
 	{
-		command_refuse("it is a restored backup, and the log of its old cluster is still there");
+		command_refuse("it is a restored backup that still has the log of its old cluster");
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH, -1, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
@@ -937,12 +939,12 @@ warn_of_settings(void)
 	if (trouble != NULL)
 		ereport(WARNING,
 				(errmsg("nodedb.listen = \"%s\" cannot be the address of a node: %s", nodedb_listen, trouble),
-				 errhint("Set it to the address by which the other nodes reach this server, such as 10.0.0.1:6543, and restart the server.")));
+				 errhint("Set it to the address at which the other nodes reach this server, such as 10.0.0.1:6543, and restart the server.")));
 	if (!restart_after_crash)
 		ereport(WARNING,
-				(errmsg("restart_after_crash is off: after a crash of one process this node stays away until somebody starts it"),
-				 errdetail("nodedb heals itself by such restarts, too."),
-				 errhint("Turn it on, unless a cluster manager starts the server again.")));
+				(errmsg("restart_after_crash is off: if a process crashes, this node stays down until it is started manually"),
+				 errdetail("nodedb also relies on such restarts to recover automatically."),
+				 errhint("Turn restart_after_crash on, unless a cluster manager restarts the server.")));
 }
 
 void

@@ -254,7 +254,7 @@ static bool repair_table(Repair *repair)
 			return true;
 		}
 	}
-	return fail(repair, "replicated changes keep meeting damaged rows");
+	return fail(repair, "replicated changes keep encountering damaged rows");
 }
 
 static Failure *find_failure(Oid relid)

@@ -80,7 +80,7 @@ static void add(char *out, const char *name, const char *value)
 		if (*c == '\t' || *c == '\n')
 			*c = ' ';
 	if (!wire_trait_add(out, &t))
-		elog(ERROR, "nodedb: what must be equal on all nodes takes too much room");
+		elog(ERROR, "nodedb: the node properties do not fit into their buffer");
 }
 
 static char *column(HeapTuple row, AttrNumber number)
@@ -262,38 +262,34 @@ char *node_properties_remedy(const char *name, const char *cluster, bool joining
 		case MEND_DATABASE:
 			if (joining)
 				return psprintf(
-					"Make the database anew: DROP DATABASE %s; %s; then CREATE EXTENSION nodedb in "
-					"it, and join again.",
+					"Recreate the database: DROP DATABASE %s; %s; then CREATE EXTENSION nodedb "
+					"in it, and join again.",
 					quote_identifier(nodedb_database), database_command(cluster));
-			return psprintf("Let clients use the other nodes. Type there: SELECT "
-							"nodedb.remove_node(%u), and join "
-							"as a new node with a database made by: %s.",
+			return psprintf("Direct clients to the other nodes. Run SELECT "
+							"nodedb.remove_node(%u) on one of them, and join as a new node with "
+							"a database created by: %s.",
 							nodedb_shared->self, database_command(cluster));
 		case MEND_SETTING:
 			return psprintf("Set %s = %s in postgresql.conf and restart this server%s", name,
 							quote_literal_cstr(value),
-							joining
-								? "; then join again."
-								: ", or change it on the other nodes too, one after the other.");
+							joining ? "; then join again."
+									: ", or change it on the other nodes too, one at a time.");
 		case MEND_EXTENSION:
 			if (joining)
 				return psprintf(
-					"Type DROP EXTENSION nodedb; CREATE EXTENSION nodedb VERSION %s; and "
-					"join again. Or update the cluster before: ALTER EXTENSION nodedb "
-					"UPDATE on one of its nodes.",
+					"Run DROP EXTENSION nodedb; CREATE EXTENSION nodedb VERSION %s; and join "
+					"again. Alternatively, update the cluster first by running ALTER EXTENSION "
+					"nodedb UPDATE on one of its nodes.",
 					quote_literal_cstr(value));
-			return "ALTER EXTENSION nodedb UPDATE, on any node, updates all. It takes a minute "
-				   "until "
-				   "this message goes.";
+			return "Run ALTER EXTENSION nodedb UPDATE on any node to update all nodes. This "
+				   "message can take a minute to clear.";
 		case MEND_SERVER:
 			break;
 	}
 	if (joining)
-		return psprintf("Install the release of the operating system and of PostgreSQL that the "
-						"other nodes run "
-						"(%s %s), and join again.",
+		return psprintf("Install the operating system and PostgreSQL releases that the other "
+						"nodes run (%s %s), and join again.",
 						name, value);
-	return "Update the other nodes too, one after the other; the message goes with the last one. "
-		   "Where the order "
-		   "of text has changed, REINDEX DATABASE mends the indexes of a node.";
+	return "Update the other nodes too, one at a time; this message clears after the last one. "
+		   "If the sort order of text has changed, run REINDEX DATABASE on each updated node.";
 }

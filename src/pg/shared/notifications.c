@@ -122,7 +122,7 @@ static bool is_listening(int slot)
 /* Invariant 2. */
 static void end_listeners(const char *why)
 {
-	ereport(LOG, (errmsg("nodedb: sessions that listen are ended: %s", why)));
+	ereport(LOG, (errmsg("nodedb: terminating listening sessions: %s", why)));
 	for (int i = 0; i < MaxBackends; i++)
 		if (is_listening(i))
 			kill(nodedb_slots[i].pid, SIGTERM);
@@ -182,7 +182,7 @@ void notifications_write(void)
 
 	if (collected.out_of_memory)
 	{
-		end_listeners("out of memory for notifications of other nodes");
+		end_listeners("out of memory for notifications from other nodes");
 		return;
 	}
 	if (collected.size == 0)
@@ -195,10 +195,10 @@ void notifications_write(void)
 	end = shared->end;
 	SpinLockRelease(&shared->lock);
 	if (end - sent + collected.size > SPOOL_MAX)
-		end_listeners("notifications of other nodes have waited for too long");
+		end_listeners("notifications from other nodes were not delivered in time");
 	else if (!open_spool() || (shrink && ftruncate(spool, 0) != 0) ||
 			 !transfer(true, collected.data, collected.size, end))
-		end_listeners("notifications of other nodes could not be written to " SPOOL);
+		end_listeners("notifications from other nodes could not be written to " SPOOL);
 	else
 		written = end + collected.size;
 }
@@ -248,14 +248,17 @@ void notifications_listen(void)
 		if (GetCurrentTimestamp() > end && !started)
 			ereport(ERROR,
 					(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-					 errmsg("no background worker is free to bring notifications of other nodes"),
-					 errhint("Raise max_worker_processes and restart the server. With "
-							 "nodedb.notify = local a session hears those of this node.")));
+					 errmsg("no background worker is available to deliver notifications from "
+							"other nodes"),
+					 errhint("Increase max_worker_processes and restart the server. With "
+							 "nodedb.notify = local, a session receives only this node's "
+							 "notifications.")));
 		if (GetCurrentTimestamp() > end)
 			ereport(ERROR,
 					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-					 errmsg("the process that brings notifications of other nodes did not start"),
-					 errhint("Try again in a moment, and see the server's log.")));
+					 errmsg("the process that delivers notifications from other nodes did not "
+							"start"),
+					 errhint("Try again in a moment, and see the server log.")));
 		CHECK_FOR_INTERRUPTS();
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 5,
 						 PG_WAIT_EXTENSION);
@@ -297,7 +300,7 @@ static void leave(int code, Datum arg)
 	pg_memory_barrier();
 	shared->latch = NULL;
 	worker_leave(&shared->notifier_pid);
-	end_listeners("the notifier ends");
+	end_listeners("the notifier is exiting");
 }
 
 bool notifications_attach(void)
@@ -306,7 +309,8 @@ bool notifications_attach(void)
 		return false;
 	before_shmem_exit(leave, (Datum) 0);
 	if (!open_spool())
-		ereport(FATAL, (errcode_for_file_access(), errmsg("could not open \"%s\": %m", SPOOL)));
+		ereport(FATAL,
+				(errcode_for_file_access(), errmsg("could not open file \"%s\": %m", SPOOL)));
 	/* what was written for those who listened to an earlier one */
 	SpinLockAcquire(&shared->lock);
 	shared->sent = shared->end;
@@ -331,10 +335,12 @@ char *notifications_read(Size *size)
 	if (at == end)
 		return NULL;
 	if (!transfer(false, &length, sizeof(length), at) || length > end - at - sizeof(length))
-		ereport(FATAL, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("\"%s\" cannot be read", SPOOL)));
+		ereport(FATAL,
+				(errcode(ERRCODE_DATA_CORRUPTED), errmsg("could not read file \"%s\"", SPOOL)));
 	data = MemoryContextAllocHuge(CurrentMemoryContext, length);
 	if (!transfer(false, data, length, at + sizeof(length)))
-		ereport(FATAL, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("\"%s\" cannot be read", SPOOL)));
+		ereport(FATAL,
+				(errcode(ERRCODE_DATA_CORRUPTED), errmsg("could not read file \"%s\"", SPOOL)));
 	*size = length;
 	read_end = at + sizeof(length) + length;
 	return data;
@@ -380,8 +386,8 @@ bool notifications_end_slowest(void)
 	}
 	if (slowest == 0)
 		return false;
-	ereport(LOG, (errmsg("nodedb: the queue of notifications is full: process %d is ended, which "
-						 "listens and stays in a transaction",
+	ereport(LOG, (errmsg("nodedb: the notification queue is full: terminating process %d, which "
+						 "is listening and has an open transaction",
 						 slowest)));
 	kill(slowest, SIGTERM);
 	return true;

@@ -62,11 +62,10 @@ static const char *look(void)
 		fclose(file);
 	if (found == 0)
 		return NULL;
-	return found > 0 ? "This server runs in a virtual machine, whose clock may stand still while "
-					   "other nodes go on."
-					 : "It is not known whether this server runs in a virtual machine, whose clock "
-					   "may stand still "
-					   "while other nodes go on.";
+	return found > 0 ? "This server runs in a virtual machine, whose clock may stop while other "
+					   "nodes keep running."
+					 : "This server might run in a virtual machine, whose clock may stop while "
+					   "other nodes keep running.";
 }
 
 const char *lease_clock_trouble(void)

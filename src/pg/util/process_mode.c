@@ -13,5 +13,5 @@ void apply_ask_alone(void)
 {
 	apply_asked_alone = true;
 	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-					errmsg("this entry has to be replayed alone")));
+					errmsg("this entry must be applied in a transaction of its own")));
 }
