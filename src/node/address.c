@@ -1,34 +1,38 @@
 /*
- * address.c: a member that has moved is found again (address.h).
+ * address.c: finds members whose address has changed (address.h).
  *
- * Group 0's configuration has the address of every member, and of two members the one with the lower
- * id connects to the other (transport). A server that starts with another address is looked for where
- * it was; when a whole cluster has moved, nobody finds anybody. So each member gives its word, "I am
- * node 3, in my 7th life, at this address", in two ways:
+ * Group 0's configuration holds every member's address, and in each pair the node with the lower ID
+ * connects to the other. After a server moves, its peers still try the old address. If the whole
+ * cluster moves, no node can reach any other. Each member therefore announces its ID, incarnation
+ * and address (a MemberWord) in two ways:
  *
- *   to the leader of group 0, as its peer: the leader puts the address into the configuration
- *   to those that should connect to it and do not, as a question of a stranger (transport.h), at
- *   every address where they may be. The answer, like the question, has all words that its sender
- *   has heard, its own first
+ * - It sends the announcement to the leader of group 0, which updates the configuration.
+ * - It sends a one-shot request (transport.h) to every possible address of the members that should
+ *   connect to it but have not. The request and the response contain all announcements that their
+ *   sender knows, starting with its own.
  *
  * Invariants:
- * 1. A word says where to look, and nothing else. Who is there is judged by the handshake.
- * 2. A word keeps nobody away: where it and the configuration differ both addresses are tried in
- *    turn, and a connection that is there stays.
- * 3. The configuration follows only a member that is connected under its id, and takes part: so no
- *    copy, and no disk that went back, as far as others remember (disk_rollback.c).
+ * 1. An announcement only suggests an address. The handshake verifies which node is there.
+ * 2. An announcement never locks a node out. If it differs from the configuration, the two
+ *    addresses are tried alternately, and an existing connection stays.
+ * 3. The configuration changes only for a member that is connected under its ID and participates.
+ *    This excludes copies and rolled-back disks, as far as disk_rollback.c detects them.
  *
- * | what happens | what then |
- * |---|---|
- * | word, answer or wish lost, late, doubled | said again as long as somebody is away, or the configuration says otherwise |
- * | crash before the address is committed | the next start gives the same word |
- * | crash of the leader behind its proposal | the next leader has it, or is told |
- * | somebody was away when the address was committed | the members tell him (WireMembers); if the one that moved is the only other one, its word does |
- * | the old address belongs to another server now | its handshake is refused: another id, another cluster, or none |
- * | two members exchange their addresses | the configuration may name one address twice for a moment |
- * | two servers say that they are one member | who is connected stays. Else both are tried, and the one that the others remember otherwise stops |
- * | all have moved | each asks the addresses that its administrator gives; one that is right is enough |
- * | the leader of group 0 is of the first release | it hears no word. Those that do are connected; the configuration follows under the next leader |
+ * Failures:
+ * - Messages may be lost, delayed or duplicated. They are repeated while a member is absent or the
+ *   configuration differs.
+ * - If the node crashes before its address is committed, it announces the address again at startup.
+ *   If the leader crashes, the next leader has the entry or receives the announcement.
+ * - A member that was absent during the change learns the address from the others (WireMembers), or
+ *   from the announcement if there are only two members.
+ * - If another server now has the old address, the handshake fails on the node or cluster ID.
+ * - If two members swap addresses, the configuration may briefly list one address twice.
+ * - If two servers claim to be one member, the connected one stays. If neither is connected, both
+ *   are tried, and the one that contradicts what its peers remember stops.
+ * - If all nodes have moved, each queries the addresses that the administrator configured. One
+ *   correct address is enough.
+ * - A leader of group 0 that runs version 0.1 ignores announcements. The newer nodes still connect,
+ *   and the next leader updates the configuration.
  */
 #include "address.h"
 
@@ -38,13 +42,16 @@
 
 #define QUESTION "words of members 1\n"
 #define WISH_FORMAT 1
-#define WISH_ADDRESS 0x41 /* "A"; beside operate.c's */
+#define WISH_ADDRESS 0x41 /* "A"; distinct from the types in operate.c */
 #define REQUEST_IDS (UINT64_C(1) << 62)
 #define ANSWER_MS 2000
 #define PAUSE_MIN_MS 1000
 #define PAUSE_MAX_MS 32000
-#define TURN_MIN_MS                                                                                \
-	2000 /* longer than the transport's first attempt, the last one than its longest */
+/*
+ * How long one address is tried. The limits exceed the transport's shortest and longest connection
+ * attempts.
+ */
+#define TURN_MIN_MS 2000
 #define TURN_MAX_MS 16000
 
 static uint64_t after(const Node *n, uint32_t ms)
@@ -52,7 +59,7 @@ static uint64_t after(const Node *n, uint32_t ms)
 	return n->tick + 1 + ms / (n->config.tick_ms > 0 ? n->config.tick_ms : 1);
 }
 
-/* As group 0 has it. */
+/* Look up a member in group 0's configuration. */
 static bool find_member(const Node *n, NdNodeId node, WireMember *out)
 {
 	const RaftMember *m = raft_configuration_find(&n->goal, node);
@@ -78,7 +85,7 @@ static void begin_turn(Node *n, bool by_word, uint32_t ms)
 	node__refresh_peers(n);
 }
 
-/* ---- what is on the wire ---- */
+/* ---- message format ---- */
 
 static void put_word(NdBuf *buf, const MemberWord *w)
 {
@@ -106,7 +113,7 @@ static bool read_word(NdReader *r, MemberWord *w)
 	return true;
 }
 
-/* False: this node has no word to give. */
+/* Build this node's announcement. Returns false if it has no address or is not a member. */
 static bool own_word(const Node *n, MemberWord *w)
 {
 	WireMember self;
@@ -132,7 +139,7 @@ static bool put_words(const Node *n, NdBuf *buf)
 	return !buf->failed;
 }
 
-/* ---- words that come ---- */
+/* ---- received announcements ---- */
 
 static void tell_twin(Node *n, const MemberWord *w)
 {
@@ -146,7 +153,10 @@ static void tell_twin(Node *n, const MemberWord *w)
 			  w->address, w->node);
 }
 
-/* The last word of a member itself counts; of what others heard of it the one of its latest life. */
+/*
+ * Record an announcement. One from the member itself (`own`) always replaces the known one. A
+ * relayed one does so only if its incarnation is newer.
+ */
 static void take_word(Node *n, const MemberWord *w, bool own)
 {
 	NodeAddresses *a = &n->addresses;
@@ -205,7 +215,7 @@ bool node_take_answer(Node *n, uint64_t request_id, bool ok, const uint8_t *data
 	return true;
 }
 
-/* ---- looking for those that are away ---- */
+/* ---- searching for absent members ---- */
 
 const char *node__address_to_try(const Node *n, const WireMember *m, const NodePeer *p)
 {
@@ -226,8 +236,8 @@ static void ask_at(Node *n, const char *address, const NdBuf *question)
 }
 
 /*
- * Those with lower ids have to connect to this node, and may not know where it is. The places are for
- * those that nobody here knows the address of.
+ * Query the absent members with lower IDs, which must connect to this node but may not know its
+ * address. Also query the configured addresses, to find members whose address is unknown.
  */
 static void ask(Node *n, bool all_here)
 {
@@ -251,7 +261,7 @@ static void look_around(Node *n)
 	NodeAddresses *a = &n->addresses;
 	uint32_t connected = 0;
 	uint32_t away = 0;
-	bool lost = false; /* a word and the configuration differ about somebody who is away */
+	bool lost = false; /* an absent member announced a different address */
 
 	for (uint32_t i = 0; i < n->n_peers; i++)
 	{
@@ -279,7 +289,7 @@ static void look_around(Node *n)
 	a->ask_tick = after(n, a->pause_ms);
 }
 
-/* ---- the configuration follows ---- */
+/* ---- updating the configuration ---- */
 
 static void tell_leader(Node *n)
 {
@@ -336,7 +346,7 @@ void node__address_ticks(Node *n)
 	tell_leader(n);
 }
 
-/* ---- what the host says ---- */
+/* ---- settings from the host ---- */
 
 void node_set_address(Node *n, const char *address)
 {

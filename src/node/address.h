@@ -1,5 +1,5 @@
 /*
- * address.h: where members are that have moved (address.c).
+ * address.h: finds members whose address has changed (address.c).
  */
 #ifndef ND_ADDRESS_H
 #define ND_ADDRESS_H
@@ -8,22 +8,27 @@
 
 #define NODE_PLACES_MAX 16 /* of node_set_places() */
 
-/* The address that the others shall connect to, as NodeConfig.incarnation has it. */
+/* Set the address at which the other nodes should reach this incarnation. */
 void node_set_address(Node *n, const char *address);
 /*
- * Addresses, "host:port, host:port ...", at which members may be, besides those that the cluster
- * knows. They are asked as long as a member is away. False: one of them is too long, or there are too
- * many; those before it count.
+ * Set additional addresses ("host:port, host:port ...") to query while a member is absent. Returns
+ * false if an address is too long or there are too many; the earlier ones are still used.
  */
 bool node_set_places(Node *n, const char *places);
-/* An answer that the transport has brought. False: the question was not this node's, but its host's. */
+/*
+ * Handle a response from the transport. Returns false if the request came from the host and not
+ * from this module.
+ */
 bool node_take_answer(Node *n, uint64_t request_id, bool ok, const uint8_t *data, size_t len);
-/* True, and the answer, when a stranger's request is such a question: else node_handle_join() judges it. */
+/*
+ * If the request is an address query, fill in the answer and return true. Otherwise the caller
+ * passes the request to node_handle_join().
+ */
 bool node_answer_words(Node *n, const uint8_t *request, size_t len, NdBuf *answer);
 
-/* ---- for the driver's files ---- */
+/* ---- internal to the driver ---- */
 
-/* What a member said of itself. */
+/* A member's announcement of its address. */
 typedef struct MemberWord
 {
 	NdNodeId node;
@@ -34,32 +39,32 @@ typedef struct MemberWord
 
 typedef struct NodeAddresses
 {
-	char own[ND_ADDRESS_MAX]; /* empty: the host has not said it */
+	char own[ND_ADDRESS_MAX]; /* empty until the host sets it */
 	uint32_t n_words;
 	MemberWord words[RAFT_MEMBERS_MAX];
 	uint32_t n_places;
 	char places[NODE_PLACES_MAX][ND_ADDRESS_MAX];
-	bool by_word; /* whose turn it is where a word and group 0 differ */
+	bool by_word; /* try announced addresses now, not those in group 0 */
 	uint32_t turn_ms;
-	uint64_t turn_tick; /* the next turn */
-	uint32_t connected; /* members, at the last look */
+	uint64_t turn_tick; /* when by_word flips next */
+	uint32_t connected; /* members connected at the last check */
 	uint32_t pause_ms;	/* between questions */
-	uint64_t ask_tick;	/* the next ones */
+	uint64_t ask_tick;	/* when to send the next queries */
 	uint64_t last_request;
-	uint64_t tell_tick; /* the leader of group 0 is told, not before */
+	uint64_t tell_tick; /* earliest next message to the leader of group 0 */
 	bool twin_told;
 } NodeAddresses;
 
 struct NodePeer;
 
-/* Where the transport shall look for a member that group 0 has as *m. */
+/* Return the address that the transport should try for member *m. */
 const char *node__address_to_try(const Node *n, const WireMember *m, const struct NodePeer *p);
 void node__address_ticks(Node *n);
-/* member.c, at the leader of group 0: it has another address. */
+/* In member.c: on the leader of group 0, propose a member's new address. */
 NdStatus node__move_member(Node *n, NdNodeId node, const char *address);
-/* outbox.c: this node has failed. */
+/* In outbox.c: disconnect from all peers because this node has failed. */
 void node__leave_peers(Node *n);
-/* A member tells the leader of group 0 its address. False: it is another proposal. */
+/* Handle a member's announcement to the leader of group 0. Returns false for any other proposal. */
 bool node__take_move(Node *n, NdNodeId from, const WireProposal *p);
 
 #endif

@@ -1,20 +1,19 @@
 /*
- * adopt.c: a new cluster that begins with another one's tables: those of a restored backup, or of
- * a server whose cluster is lost.
+ * adopt.c: creates a new cluster from the tables of another one, such as a restored backup or a
+ * server whose cluster is lost.
  *
- * Such tables are a prefix of what a node of the old cluster committed, and their ledger says up to
- * which entry of each data group: S. The new cluster has logs of its own. That of a data group begins
- * behind S, as if all before had been cut, so the ledger goes on ascending and nothing in the tables
- * has to be changed.
+ * The tables hold a prefix of the old cluster's commits. For each data group, the ledger records
+ * the last applied index, S. The new log of that group starts after S, as if the earlier entries
+ * had been truncated. The ledger therefore keeps ascending, and the tables need no change.
  *
  * Invariants:
- * 1. Nothing of the old cluster counts but the tables: group 0 and the sequencer's group are new,
- *    with new ids of nodes, and nobody owns or waits for keys.
- * 2. Whoever joins with empty tables lacks S, a commit, so he gets a copy of this node's (ship.c,
- *    copy_checkpoint.h), never the log alone.
- * 3. A transaction that was begun in the old cluster has a base below S, or is not in the tables.
+ * 1. Only the tables survive from the old cluster. Group 0, the sequencer group and the node IDs
+ *    are new, and there are no reservations or waiters.
+ * 2. A node that joins with empty tables lacks the commit at S, so it always gets a node copy
+ *    (ship.c, copy_checkpoint.h) and never the log alone.
+ * 3. A transaction that started in the old cluster has a base below S, or is not in the tables.
  *
- * Nothing is durable before the node's first flush, which has all groups, whole or not at all.
+ * Nothing is durable before the node's first flush, which writes all groups atomically.
  */
 #include "adopt.h"
 #include "node_internal.h"

@@ -1,5 +1,5 @@
 /*
- * adopt.h: a new cluster begins with the tables of another one (adopt.c has the argument).
+ * adopt.h: creates a new cluster from the tables of another one (adopt.c).
  */
 #ifndef ND_NODE_ADOPT_H
 #define ND_NODE_ADOPT_H
@@ -7,9 +7,9 @@
 #include "node.h"
 
 /*
- * Instead of node_bootstrap(), for the first node. shown, by group up to n_data_groups: the last entry
- * of the old cluster's log that the tables show; 0: none. limits: of the certifiers. ND_INVALID: an
- * index that no log can have.
+ * Use this instead of node_bootstrap() on the first node. `shown` is indexed by group, up to
+ * n_data_groups, and gives the last index of the old log that the tables contain, or 0. `limits`
+ * are the certifier limits. Returns ND_INVALID for an impossible index.
  */
 NdStatus node_bootstrap_adopted(Store *store, const NodeMember *self, uint32_t n_data_groups,
 								const uint64_t *shown, CertifierLimits limits);

@@ -1,27 +1,27 @@
 /*
- * change.c: planned changes (change.h): a member is drained, works again, is renamed; the number of
- * voters; the token; who leads.
+ * change.c: administrative changes (change.h): draining, resuming and renaming a member, and
+ * setting the number of voters, the join token or a group's leader.
  *
- * What has to survive stands in group 0: marks and name in the member's context, number of voters and
- * token in the meta record. Its leader writes it. Others send it a wish, as for a removal (operate.c),
- * and say it again until the committed state shows it. Who leads stands nowhere: such a wish goes to
- * everybody.
+ * Durable changes are stored in group 0: the drain mark and the name in the member's context, and
+ * the number of voters and the token in the meta record. Only the leader of group 0 writes them.
+ * Other nodes send it a request (a "wish", as in operate.c) and repeat it until the committed state
+ * shows the change. Leadership is not stored, so those requests go to all nodes.
  *
  * Invariants:
- * 1. A wish is absolute ("node 3 is drained", never "one more"): doubled and late ones change nothing,
- *    but for two administrators who want different things: the last one counts.
- * 2. A second member is drained only while a majority works without both: two administrators, or two
- *    scripts, never stop two of three. The leader of group 0 judges it by the newest configuration of
- *    its log, where one change stands behind the other.
- * 3. Nothing is written that some member does not read: marks need format 2 of a member's context, a
- *    number of voters format 4 of the meta record (formats.c).
+ * 1. A request is idempotent ("node 3 is drained"), so duplicates and late copies change nothing.
+ *    If two administrators request different things, the last request wins.
+ * 2. A second member is drained only if a quorum remains without both, so two administrators cannot
+ *    stop two of three nodes. The leader of group 0 checks this against the newest configuration in
+ *    its log, which serializes the changes.
+ * 3. A change is written only if all members can read it. Marks need format 2 of the member
+ *    context, and the number of voters needs format 4 of the meta record (formats.c).
  *
- * | what happens | what then |
- * |---|---|
- * | the wish is lost, or the leader | it is said again each election timeout |
- * | crash of who wishes | what was sent may be done: the next call says so at once |
- * | a member that was drained until its next start is started | it takes the mark back itself, each election timeout until it is gone; nobody who knows its new life heeds it |
- * | the drained member is the only one that can lead | it does |
+ * Failures:
+ * - If the request is lost or the leader fails, the request is repeated after an election timeout.
+ * - If the requester crashes, the change may still happen. The next call then succeeds at once.
+ * - A member that was drained until its next start removes the mark itself after it restarts. Nodes
+ *   that know its new incarnation already ignore the mark.
+ * - A drained member still leads if no other member can.
  */
 #include "change.h"
 
@@ -31,8 +31,8 @@
 #include "node_internal.h"
 
 #define WISH_FORMAT 1
-#define WISH_CHANGE 0x43   /* "C"; beside operate.c's and address.c's */
-#define BALANCE_TIMEOUTS 6 /* so many election timeouts long groups move at one wish */
+#define WISH_CHANGE 0x43   /* "C"; distinct from the types in operate.c and address.c */
+#define BALANCE_TIMEOUTS 6 /* election timeouts for which one request moves leaders */
 
 static bool find(const RaftConfiguration *c, NdNodeId node, WireMember *out)
 {
@@ -41,9 +41,9 @@ static bool find(const RaftConfiguration *c, NdNodeId node, WireMember *out)
 	return m != NULL && wire_member_from_raft(m, out) == ND_OK;
 }
 
-/* ---- drained ---- */
+/* ---- draining ---- */
 
-/* Of its present life, or the last one that this node knows; 0: none. */
+/* Return the newest known incarnation of a node, or 0. */
 static uint32_t life_of(const Node *n, NdNodeId node)
 {
 	const NodePeer *p = node__peer(n, node);
@@ -64,7 +64,7 @@ bool node_drained(const Node *n)
 	return n->drained;
 }
 
-/* Is another one drained, and would the rest be no majority without this one? */
+/* Is another member drained, and would the cluster lose its quorum without this one? */
 static bool stands_in_the_way(const Node *n, NodeChange *c)
 {
 	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
@@ -80,7 +80,7 @@ static bool stands_in_the_way(const Node *n, NodeChange *c)
 	return false;
 }
 
-/* ---- is it so? ---- */
+/* ---- checking whether a change has taken effect ---- */
 
 static NdStatus judge_member(const Node *n, NodeChange *c)
 {
@@ -157,7 +157,7 @@ static NdStatus judge(const Node *n, NodeChange *c)
 	return ND_INVALID;
 }
 
-/* ---- doing it ---- */
+/* ---- making a change ---- */
 
 static void write_member(Node *n, NodeChange *c)
 {
@@ -186,7 +186,7 @@ static void write_voters(Node *n, uint32_t voters)
 	(void) node__propose_meta(n, &m);
 }
 
-/* Balancing by itself does not undo what was wished. */
+/* Prevent automatic balancing from undoing a requested leader. */
 static void remember_place(Node *n, const NodeChange *c)
 {
 	for (uint32_t i = 0; i < n->n_groups; i++)
@@ -196,7 +196,9 @@ static void remember_place(Node *n, const NodeChange *c)
 			n->groups[i]->placed_at = c->node;
 }
 
-/* A wish of this node, or of another one. What cannot be done now is wished again. */
+/*
+ * Handle a request from this node or another. If it cannot be done now, the requester repeats it.
+ */
 static void take(Node *n, NodeChange *c)
 {
 	NodeGroup *meta = n->groups[0];
@@ -229,7 +231,7 @@ static void take(Node *n, NodeChange *c)
 		write_member(n, c);
 }
 
-/* ---- wishes ---- */
+/* ---- requests between nodes ---- */
 
 bool node__take_change(Node *n, const WireProposal *p)
 {
@@ -254,7 +256,7 @@ bool node__take_change(Node *n, const WireProposal *p)
 	return true;
 }
 
-/* Is it about leaders, which concerns every node? */
+/* Requests about leaders go to every node. */
 static bool leads(const NodeChange *c)
 {
 	return c->kind == NODE_CHANGE_LEADER || c->kind == NODE_CHANGE_BALANCE;
@@ -291,7 +293,7 @@ NdStatus node_change(Node *n, NodeChange *c)
 	if (n->failed != ND_OK)
 		return n->failed;
 	status = judge(n, c);
-	/* Who leads already hears once that it shall stay so. */
+	/* Send the request once even if the node already leads, so that all nodes pin the leader. */
 	if (status == ND_OK && leads(c) && c->again_tick == 0)
 		status = ND_BUSY;
 	if (status != ND_BUSY || n->tick < c->again_tick)
@@ -299,13 +301,13 @@ NdStatus node_change(Node *n, NodeChange *c)
 	c->again_tick = n->tick + n->config.election_ticks;
 	c->why[0] = '\0';
 	take(n, c);
-	send_wish(n, c); /* to a leader that is this node itself: nothing is sent */
+	send_wish(n, c); /* sends nothing if this node is the leader */
 	if (c->kind == NODE_CHANGE_DRAIN && c->why[0] == '\0')
 		(void) stands_in_the_way(n, c);
 	return ND_BUSY;
 }
 
-/* This node was drained in another life. */
+/* Remove a drain mark that applied to an earlier incarnation of this node. */
 void node__change_ticks(Node *n)
 {
 	NodeChange c = {.kind = NODE_CHANGE_RESUME, .node = n->config.self};

@@ -1,5 +1,5 @@
 /*
- * change.h: planned changes of a cluster that works, asked for on any node (change.c).
+ * change.h: administrative changes to a running cluster, which any node can request (change.c).
  */
 #ifndef ND_CHANGE_H
 #define ND_CHANGE_H
@@ -7,17 +7,17 @@
 #include "member_health.h"
 #include "node.h"
 
-/* The numbers are on the wire. */
+/* These values are part of the wire format. */
 typedef enum NodeChangeKind
 {
-	NODE_CHANGE_DRAIN =
-		1, /* `node` shall lead nothing, and have no clients; number 1: until it is started anew */
-	NODE_CHANGE_RESUME = 2,	 /* ... and works again */
-	NODE_CHANGE_NAME = 3,	 /* `node` is called `name` */
-	NODE_CHANGE_VOTERS = 4,	 /* `number` members vote; 0: all */
-	NODE_CHANGE_TOKEN = 5,	 /* who joins needs the secret with this hash */
-	NODE_CHANGE_LEADER = 6,	 /* `node` leads group `number` */
-	NODE_CHANGE_BALANCE = 7, /* each group is led by the node that it prefers (balance.c) */
+	/* Move leaders and clients away from `node`; if `number` is 1, only until it restarts. */
+	NODE_CHANGE_DRAIN = 1,
+	NODE_CHANGE_RESUME = 2,	 /* undo a drain */
+	NODE_CHANGE_NAME = 3,	 /* rename `node` to `name` */
+	NODE_CHANGE_VOTERS = 4,	 /* use `number` voters; 0 means all members */
+	NODE_CHANGE_TOKEN = 5,	 /* set the hash of the join token */
+	NODE_CHANGE_LEADER = 6,	 /* make `node` the leader of group `number` */
+	NODE_CHANGE_BALANCE = 7, /* give each group its preferred leader (balance.c) */
 } NodeChangeKind;
 
 typedef struct NodeChange
@@ -27,22 +27,23 @@ typedef struct NodeChange
 	uint32_t number;
 	char name[ND_NAME_MAX];
 	uint8_t token_hash[WIRE_TOKEN_HASH_BYTES];
-	/* the driver's; zero at first */
+	/* Used by the driver. The caller initializes it to zero. */
 	uint64_t again_tick;
-	char why
-		[NODE_WHY_BYTES]; /* ND_BUSY, ND_INVALID: what stands in the way; empty: nothing that is known */
+	/* the reason for ND_BUSY or ND_INVALID, or empty if it is unknown */
+	char why[NODE_WHY_BYTES];
 } NodeChange;
 
 /*
- * Call it again, a tick later or so, until it says something else than ND_BUSY. ND_OK: it is so, as
- * far as this node knows. Whoever stops calling may find it done all the same.
+ * Request a change. Repeat the call about once per tick while it returns ND_BUSY. ND_OK means that
+ * the change has taken effect, as far as this node knows. The change may also take effect after the
+ * caller gives up.
  *
- * Nothing has changed: ND_NOTFOUND, no such member or group; ND_INVALID, `why` says it; ND_VERSION, a
- * member runs a version that does not know this.
+ * After these errors nothing has changed: ND_NOTFOUND (no such member or group), ND_INVALID (see
+ * `why`) and ND_VERSION (a member is too old for this change).
  */
 NdStatus node_change(Node *n, NodeChange *c);
 
-/* This node is drained: its host lets go of its clients. */
+/* Is this node drained? If so, the host should disconnect its clients. */
 bool node_drained(const Node *n);
 
 #endif

@@ -1,10 +1,11 @@
 /*
- * copy_checkpoint.c: copy_checkpoint.h. What a seed is, how it is written and planted, and how the members hold their logs
- * until then.
+ * copy_checkpoint.c: builds and installs copy checkpoints (seeds), and makes the members retain
+ * their logs in the meantime (copy_checkpoint.h).
  *
- * A hold is `wants` in the gossip of a group: each member that hears it says how far its own log goes
- * back, and truncate.c keeps what is wanted. Nothing of it is stored: who restarts hears it again with
- * the next gossip, and cuts nothing before (GroupPeer.told).
+ * A request to retain the log (a "hold") is the `wants` field in a group's gossip. Each member
+ * responds with the first index of its own log, and truncate.c keeps the requested entries. Holds
+ * are not stored. A restarted member receives them again with the next gossip, and truncates
+ * nothing before that (GroupPeer.told).
  */
 #include "copy_checkpoint.h"
 
@@ -14,7 +15,7 @@
 
 #define MAGIC UINT32_C(0x44534e4e) /* "NNSD" */
 
-/* ---- the bytes ---- */
+/* ---- encoding ---- */
 
 typedef struct Parts
 {
@@ -46,7 +47,7 @@ static bool put(const Parts *p, NdBuf *out)
 	return !out->failed;
 }
 
-/* What the certifier's state says: the last commit that it covers, and its oldest open chunk. */
+/* Read the last commit and the oldest open chunk from the certifier state. */
 static NdStatus look(Parts *p, uint64_t *chunk_floor)
 {
 	Certifier *certifier;
@@ -100,9 +101,9 @@ NdStatus node_seed_read(const void *seed, size_t len, NodeSeed *out)
 	return status;
 }
 
-/* ---- the logs of others ---- */
+/* ---- the logs of other members ---- */
 
-/* Does everybody who may lead this group have what stands behind the seed? */
+/* Does every possible leader of this group retain the entries after the seed? */
 static NdStatus is_held(NodeGroup *g, uint64_t wants)
 {
 	const Node *n = g->node;
@@ -131,9 +132,9 @@ static NdStatus is_held(NodeGroup *g, uint64_t wants)
 	return heard * 2 > voters ? status : ND_BUSY;
 }
 
-/* ---- A ---- */
+/* ---- on the donor (A) ---- */
 
-/* *fresh is one more than the entry that the checkpoint has to cover. Else one is on its way. */
+/* Does the stored checkpoint cover entry *fresh - 1? If not, start a new checkpoint. */
 static bool is_fresh(NodeGroup *g, uint64_t *fresh)
 {
 	if (*fresh == 0)
@@ -161,12 +162,12 @@ static NdStatus seed(NodeGroup *g, Parts *p, NdBuf *state)
 	p->seed.group = g->id;
 	p->state = state->data;
 	p->state_len = state->len;
-	/* Chunks that are open as of C, not now: a TXN between C and S may have taken them. */
+	/* Use the chunks that were open at C, because a TXN between C and S may refer to them. */
 	status = look(p, &chunk_floor);
 	if (status == ND_OK)
 		status = node__log_begin(g, chunk_floor, p->seed.checkpoint, &p->seed.index, &p->seed.term,
 								 &p->configuration);
-	/* somebody has cut what this seed would need: this node lags */
+	/* If another member has truncated entries that this seed needs, this node lags. */
 	if (status == ND_OK && is_held(g, p->seed.index + 1) == ND_COMPACTED)
 		status = ND_COMPACTED;
 	return status;
@@ -204,7 +205,7 @@ NdStatus node_seed(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out)
 	return status;
 }
 
-/* ---- D, before the exchange ---- */
+/* ---- on the receiver (D), before the swap ---- */
 
 static NdStatus hold(NodeGroup *g, uint64_t wants)
 {
@@ -212,7 +213,7 @@ static NdStatus hold(NodeGroup *g, uint64_t wants)
 
 	if (g->wants != wants)
 	{
-		/* who has heard of an earlier one has heard that it was let go, too */
+		/* Confirmations of an earlier hold are invalid, because that hold was released. */
 		for (uint32_t i = 0; g->wants == 0 && i < g->n_peers; i++)
 			g->peers[i].held = 0;
 		g->wants = wants;
@@ -223,7 +224,7 @@ static NdStatus hold(NodeGroup *g, uint64_t wants)
 	if (store_first_index(g->node->store, g->id) > wants)
 		return ND_COMPACTED;
 	status = g->arrival != NULL ? ND_BUSY : is_held(g, wants);
-	/* question or answer may be lost */
+	/* The request or the response may be lost. */
 	g->gossip_due |= status == ND_BUSY;
 	return status;
 }
@@ -244,19 +245,19 @@ NdStatus node_hold(Node *n, const NodeSeed *seeds, uint32_t n_seeds)
 				wants = seeds[k].index + 1;
 		found += wants > 0;
 		one = hold(g, wants);
-		/* A has not made this group, and its tables lack it */
+		/* A has not created this group, so its tables lack the group's entries. */
 		if (n_seeds > 0 && g->certifier != NULL && wants == 0)
 			one = ND_COMPACTED;
 		if (status == ND_OK || one == ND_COMPACTED)
 			status = one;
 	}
-	/* a group that is not made here yet */
+	/* A seed may belong to a group that this node has not created yet. */
 	return status == ND_OK && found < n_seeds ? ND_BUSY : status;
 }
 
-/* ---- D, behind the exchange ---- */
+/* ---- on the receiver (D), after the swap ---- */
 
-/* A log that ends in an older term than the entry that it gets has not heard of the newer one. */
+/* The stored term must not be below the term of the entry at which the log restarts. */
 static NdStatus raise_term(Store *s, const NodeSeed *seed, RaftRestore *restore)
 {
 	NdStatus status = store_restore(s, seed->group, restore);
@@ -277,7 +278,7 @@ static NdStatus plant(Store *s, const Parts *p)
 	if (status == ND_OK && store_first_index(s, seed->group) == 0)
 		status = store_create_group(s, seed->group, nobody);
 	if (status != ND_OK || store_first_index(s, seed->group) > seed->index + 1)
-		; /* it goes on behind the seed already: seeds that were removed came back with a crash */
+		; /* The log already starts after the seed: a crash brought removed seeds back. */
 	else if (store_last_index(s, seed->group) >= seed->index &&
 			 store_term(s, seed->group, seed->index) == seed->term && !MUTANT(NODE_PLANT_OVER))
 		status = store_checkpoint(s, seed->group, seed->checkpoint, p->state, p->state_len);

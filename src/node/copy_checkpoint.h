@@ -1,48 +1,46 @@
 /*
- * copy_checkpoint.h: a member gets a copy of another member's whole server; what the log must know of it goes
- * by seeds.
+ * copy_checkpoint.h: aligns the Raft log with a node copy.
  *
- * A is the node that is copied, D the one that gets the copy: a member, or one that has joined and
- * lacks what was cut. PostgreSQL's side copies, recovers and exchanges the tables of all groups at
- * once; here is what makes them fit the log. A seed is of one data group:
+ * A is the donor. D receives the copy, because it needs entries that have been truncated. The host
+ * copies, recovers and swaps the tables of all groups at once. For each data group, a copy
+ * checkpoint (a "seed" in the code) lets D's log continue from those tables. Three indexes matter:
  *
- *   index L        the log that D needs begins behind it: it is committed, and below every chunk and
- *                  marker that may still be named
- *   checkpoint C   >= L: the certifier's state then. Entries behind it are certified again
- *   S              >= C: what the tables of the copy show. Entries up to there are not applied again
+ *   L  (index)       D needs the log after L. L is committed, and is below every chunk and marker
+ *                    that a later entry may refer to.
+ *   C  (checkpoint)  The index of the certifier state. Later entries are certified again.
+ *   S                The last entry in the copied tables. Entries up to S are not applied again.
  *
- * Group 0 and the sequencer's group have no tables: D has its own log of them, whole or by ship.c.
+ * Group 0 and the sequencer group have no tables. D gets their logs as usual, or through ship.c.
  *
- * What the host does, in this order:
+ * The host performs these steps:
  *
- *   1. D   NodeCallbacks.copy_wanted() is called, or somebody wants D to be rebuilt. D goes on as it
- *          is.
- *   2. A   Would its node_seed() do? Ask once, with *fresh = 1, and throw it away. Begin a backup, send
- *          the files. Nothing is held: it may take hours.
- *   3. A   When the files are there, and before the backup ends: node_seed() of every data group, to
- *          D. Then end the backup: the WAL up to its end has all that A's tables held durably
- *          before, so S >= C.
- *   4. D   node_hold() with all seeds, at every tick or so, up to 6: all members keep their logs from
- *          L on. ND_COMPACTED: these seeds are void. New ones will do, if A sends its WAL up to a
- *          moment behind them as well; otherwise it takes another copy.
- *   5. D   Recover the copy beside the running server. Does its ledger show NodeSeed.last_commit or
- *          more, in each group? If not, the copy is no good.
- *   6. D   Hand leadership over (node_set_idle()). Exchange the tables, for good, only after
- *          node_hold() has said ND_OK for these very seeds in this life of the node.
- *   7. D   At every start that finds seeds: store_open(), node_plant() for each of them,
- *          node_planted() until it says ND_OK, remove the seeds, node_create(). Nothing else of the
- *          node layer may run between the exchange and that.
+ * 1. D: NodeCallbacks.copy_wanted() is called, or a rebuild is requested. D keeps running.
+ * 2. A: Call node_seed() with *fresh = 1 to check that A is a usable donor, and discard the result.
+ *    Start a backup and send the files. This may take hours, so no log is retained yet.
+ * 3. A: After the files, but before the backup ends, send D the result of node_seed() for every
+ *    data group. Then end the backup. Its WAL contains everything that was durable before, so S >=
+ *    C.
+ * 4. D: Call node_hold() with all seeds about once per tick until step 6, so that all members
+ *    retain their logs from L. ND_COMPACTED means that the seeds are unusable. New seeds are enough
+ *    if A also sends its WAL up to a later point; otherwise D needs a new copy.
+ * 5. D: Recover the copy while the old server keeps running. The copy is usable only if its ledger
+ *    has reached NodeSeed.last_commit in every group.
+ * 6. D: Transfer leadership (node_set_idle()). Swap the tables only after node_hold() has returned
+ *    ND_OK for these seeds in this incarnation.
+ * 7. D: At every start that finds seeds, call store_open(), node_plant() for each seed, and
+ *    node_planted() until it returns ND_OK. Then remove the seeds and call node_create(). No other
+ *    driver code may run between the swap and this step.
  *
  * Invariants:
- * 1. L <= C <= S. C <= S, for a seed has a checkpoint that is durable, and one is stored when the
- *    tables durably hold what it covers (deliver.c). node_plant() looks once more.
- * 2. A log that has the entry at L, or begins above it, stays as it is, with term and vote. So D
- *    forgets nothing that it has acknowledged: a log is replaced only when it ends below L, or has
- *    another entry there, and all that is committed of it is then at or below L.
- * 3. A log that stays gets the checkpoint of the seed, which may be older than its own. So from the
- *    first node_hold() on D cuts nothing above L.
- * 4. Planting may be cut off and done again: a log that is planted has the entry at L.
- * 5. A hold is a matter of time, not of safety: when it is lost, the next leader says that D needs a
+ * 1. L <= C <= S. A seed uses a durable checkpoint, and a checkpoint is stored only when the tables
+ *    durably contain what it covers (deliver.c). node_plant() checks this again.
+ * 2. A log that contains the entry at L, or starts above it, is kept with its term and vote. A log
+ *    is replaced only if it ends below L or has a different entry there, and then all its committed
+ *    entries are at or below L. So D never loses an entry that a commit depends on.
+ * 3. A log that is kept gets the seed's checkpoint, which may be older than its own. D therefore
+ *    truncates nothing above L after the first node_hold().
+ * 4. node_plant() can be interrupted and repeated, because afterward the log has the entry at L.
+ * 5. Safety does not depend on the hold. If it is lost, the next leader reports that D needs a
  *    copy.
  */
 #ifndef ND_COPY_CHECKPOINT_H
@@ -51,8 +49,8 @@
 #include "node.h"
 
 /*
- * Hosts that do all of the above say so: NodeConfig.formats.newest[WIRE_FORMAT_COPY]. When all
- * members do, logs are cut above members that lag (truncate.c); until then none is.
+ * A host that implements these steps sets NodeConfig.formats.newest[WIRE_FORMAT_COPY]. Logs are
+ * truncated above lagging members only once all members have set it (truncate.c).
  */
 #define NODE_SEED_FORMAT 1
 
@@ -60,53 +58,60 @@ typedef struct NodeSeed
 {
 	NdGroupId group;
 	uint64_t index;		 /* L */
-	uint64_t term;		 /* of the entry there */
+	uint64_t term;		 /* of the entry at L */
 	uint64_t checkpoint; /* C */
-	/* Tables that show this entry, or a later one, hold all that C covers: between the two stand
-	 * only entries without effect on tables. */
+	/*
+	 * Tables that contain this entry contain everything that C covers, because the entries between
+	 * the two do not change tables.
+	 */
 	uint64_t last_commit;
 } NodeSeed;
 
 /*
- * A: append the seed of a data group to `out`: some MB, about 24 bytes for each key that the
- * certifier remembers. Write it away before the next one, and let the node work between two.
+ * On A: append a data group's seed to `out`. A seed takes about 24 bytes for each key in the
+ * certifier's window, often several MB. Write each seed out and let the node run before requesting
+ * the next.
  *
- * *fresh: 0 at first. Then the node takes a new checkpoint, so that little has to be certified
- * again. ND_BUSY: it is not durable yet; call again at the next tick, with the same *fresh. It
- * waits for the tables: should they stand still, set *fresh to 1, and the last checkpoint will do.
- * ND_NOTFOUND: no data group of this node. ND_FROZEN: it stopped here, ND_COMPACTED: this node lags
- * itself: copy another one. ND_NOMEM.
+ * Set *fresh to 0 at first. The node then takes a new checkpoint, so that few entries have to be
+ * certified again. ND_BUSY means that the checkpoint is not durable yet; call again at the next
+ * tick with the same *fresh. If the tables make no progress, set *fresh to 1 to use the last
+ * checkpoint.
+ *
+ * Returns ND_NOTFOUND if this node has no such data group, ND_FROZEN if the group has stopped,
+ * ND_COMPACTED if this node lags and another donor is needed, or ND_NOMEM.
  */
 NdStatus node_seed(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out);
 
-/* What a seed is. ND_DAMAGED, ND_VERSION (it is a newer version's), ND_NOMEM. */
+/* Decode a seed's description. Returns ND_DAMAGED, ND_VERSION or ND_NOMEM on failure. */
 NdStatus node_seed_read(const void *seed, size_t len, NodeSeed *out);
 
 /*
- * D: let all members keep what stands behind the seeds. They replace those of the last call; none:
- * let go. It ends with the node's life as well: call it again after a start, before the first
- * node_work(), if the copy is still being made ready. Others hold as long as this node is connected,
- * and some minutes longer, unless their log grows too large.
+ * On D: ask all members to retain the entries after these seeds. The seeds replace those of the
+ * previous call, and an empty list releases the hold. A restart also releases it, so if the copy is
+ * still being prepared, call this again before the first node_work(). Members keep the hold while
+ * this node is connected and for a few minutes afterward, unless their logs grow too large.
  *
- * ND_OK: every voter that is connected has said that its log reaches down to the seeds, and this
- * node's own log can stay or be replaced. ND_BUSY: not all have said so yet, or too few are
- * connected. ND_COMPACTED: somebody's log begins above a seed, this node's own perhaps, or a group has
- * none: take new seeds, or another A.
+ * Returns ND_OK if every connected voter has confirmed the hold and this node's log can be kept or
+ * replaced. Returns ND_BUSY if confirmations are missing or too few voters are connected. Returns
+ * ND_COMPACTED if some node's log starts above a seed or a group has no seed; the host then needs
+ * new seeds or another donor.
  */
 NdStatus node_hold(Node *n, const NodeSeed *seeds, uint32_t n_seeds);
 
 /*
- * D: the store takes the seed; a group that it lacks is made. applied: as given to node_create(),
- * of the tables as they are now.
+ * On D: install a seed in the store, creating the group if necessary. `applied` is the applied
+ * index of the current tables, as for node_create().
  *
- * ND_INVALID: the tables do not hold what the seed covers, so they are not those that it belongs
- * to; nothing was changed. ND_DAMAGED, ND_VERSION. ND_NOMEM, ND_BUSY, ND_FULL: call it again.
+ * Returns ND_INVALID, without changing anything, if the tables lack entries that the seed covers.
+ * Returns ND_DAMAGED or ND_VERSION for an unreadable seed. Retry after ND_NOMEM, ND_BUSY or
+ * ND_FULL.
  */
 NdStatus node_plant(Store *s, const void *seed, size_t len, uint64_t applied);
 
 /*
- * ND_OK: all that was planted is durable, and the seeds may go. ND_BUSY: call it again when the vfs
- * has news, or a millisecond later. Call it after each node_plant() to bound memory.
+ * Returns ND_OK once all installed seeds are durable and their files may be removed. After ND_BUSY,
+ * call again when the VFS signals a completion, or after a millisecond. Call this after each
+ * node_plant() to limit memory use.
  */
 NdStatus node_planted(Store *s);
 

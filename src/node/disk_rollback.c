@@ -1,40 +1,42 @@
 /*
- * disk_rollback.c: a disk that went back to an earlier moment is found by what others remember of it.
+ * disk_rollback.c: detects that this node's disk was rolled back, by asking its peers.
  *
- * A virtual machine is put back to a snapshot, a volume is restored, a node is cloned below its file
- * system: the server starts with all its files in order, only older. It has forgotten votes and
- * entries that it acknowledged, and nothing on its own disk says so. If it took part, it would elect
- * a leader that lacks what was committed with its help. So the others remember what each member told
- * them, and a node asks before it takes part: until it has been answered its groups get no event
- * (node__ready()): no vote, no acknowledgement, no candidacy, no strong read.
+ * After a virtual machine or a volume is restored from a snapshot or cloned, the server's files are
+ * consistent but old. The node has forgotten votes and acknowledged entries, and nothing on its
+ * disk shows that. If it participated, it could help elect a leader that lacks committed entries.
+ * So each node remembers what its peers have reported, and a starting node asks them first. Until
+ * it has the answers, its groups get no events (node__ready()), so it does not vote, acknowledge,
+ * campaign or serve strong reads.
  *
- * What is remembered of a member, for each group:
- *   term    its hard state was durable in this term (gossip)
- *   stored  its log was durable up to here, and that was committed (gossip)
- *   acked   what it acknowledged to this node as the leader of `term`; not kept over a restart
- * Gossip goes to everybody once per election timeout, and what is remembered is written with the next
- * flush after it, as the checkpoint that group 0 otherwise has none of.
+ * For each member and group, a node remembers:
+ *   term    the member's durable term (from gossip)
+ *   stored  the index up to which its log was durable and committed (from gossip)
+ *   acked   what it acknowledged to this node as the leader of `term`; lost at a restart
+ *
+ * Gossip goes to all members once per election timeout. The remembered values are written with the
+ * next flush, as the otherwise unused checkpoint of group 0.
  *
  * Invariants:
- * 1. What is remembered was durable when it was told. A log is cut at its end above its commit only,
- *    a hard term never falls, and in one term nothing that was acknowledged is cut. So a disk that keeps
- *    what was synced never contradicts it, after whatever crash.
- * 2. A node judges itself, and stops for good when its disk contradicts one answer. Nobody's word but
- *    the disk's own counts against a node that answers.
- * 3. Nobody is waited for without end: members that are away, and those of the first release, which do
- *    not answer, have an election timeout. Then the node takes part; who comes later is asked still.
+ * 1. Every remembered value was durable when it was reported. A log is truncated at its end only
+ *    above the commit index, a durable term never decreases, and no acknowledged entry is removed
+ *    within a term. So a disk that keeps synced data never contradicts those values after a crash.
+ * 2. A node checks itself, and stops permanently if its disk contradicts any answer. No node stops
+ *    another.
+ * 3. The wait is bounded. Absent members and version 0.1 nodes, which do not answer, get one
+ *    election timeout. The node then participates, but still asks members that connect later.
  *
- * | what happens | what then |
- * |---|---|
- * | one node restarts | the others answer at once: it takes part after a round trip |
- * | all restart, after a power cut | they ask and answer each other; nobody needs a majority for it |
- * | some are away | an election timeout later |
- * | question or answer lost | asked again with the next heartbeat; doubled or late ones say the same |
- * | crash of who remembers, before that is written | it remembers less, and never more |
- * | a node joins | it has promised nothing, and asks nobody |
- * | went back by less than what gossip had told (some election timeouts) | found by the leader of that term alone, if it is there |
- * | all that remember are away for good | not found here. When one that has what was lost is back, its group stops where the logs differ (core/raft/append.c) |
- * | all nodes went back to the same moment | they remember that moment: it is a restore of the cluster |
+ * Cases:
+ * - A single restarted node participates after one round trip, or after an election timeout if
+ *   members are absent.
+ * - If all nodes restart, they answer each other. This needs no quorum.
+ * - A lost request or answer is repeated with the next heartbeat. Duplicates are harmless.
+ * - A node that crashes before it writes the values remembers less, never more.
+ * - A joining node has promised nothing, so it does not wait for answers.
+ * - A rollback that is more recent than the last gossip (a few election timeouts) is detected only
+ *   by the leader of that term, if it is still running.
+ * - If all nodes that remember are gone, this file detects nothing. When a node with the lost
+ *   entries returns, its group stops where the logs differ (core/raft/append.c).
+ * - If all nodes were rolled back to the same moment, they agree. That is a restore of the cluster.
  */
 #include <stdio.h>
 #include <string.h>
@@ -43,14 +45,14 @@
 
 #define MAGIC UINT32_C(0x5453504e) /* "NPST" */
 #define VERSION 1
-#define NUMBERS 4			 /* of a group in an answer: group, term, stored, acked */
-#define BYTES_PER_ROUND 4096 /* larger memories are written less often */
+#define NUMBERS 4			 /* per group in an answer: group, term, stored, acked */
+#define BYTES_PER_ROUND 4096 /* a larger record is written less often */
 
-/* ---- what others told ---- */
+/* ---- remembering what peers report ---- */
 
 /*
- * A leader has all that was committed before its term. A member that knows of more, and of no newer
- * term, shows that a vote for this leader came from a disk that had gone back.
+ * A leader has every entry that was committed before its term. If a member knows a later commit but
+ * no newer term, this leader was elected with a vote from a rolled-back disk.
  */
 static void compare_with_leader(NodeGroup *g, const GroupPeer *p, const WireGossip *gossip)
 {
@@ -108,7 +110,7 @@ void node__keep_past(Node *n)
 		return;
 	nd_buf_init(&buf);
 	put_past(n, &buf);
-	/* without memory or space: at the next round */
+	/* If memory or space is short, the next round tries again. */
 	if (!buf.failed &&
 		store_checkpoint(n->store, ND_GROUP_META, n->past_index + 1, buf.data, buf.len) == ND_OK)
 	{
@@ -146,13 +148,16 @@ NdStatus node__read_past(Node *n)
 		}
 	}
 	nd_buf_free(&buf);
-	/* A later version's memory is no reason not to start: it is a second line. */
+	/*
+	 * This check is only a second line of defense, so a record in a newer format does not prevent
+	 * startup.
+	 */
 	return status == ND_NOTFOUND || status == ND_VERSION ? ND_OK : status;
 }
 
 /* ---- answering ---- */
 
-/* What `node` acknowledged to this leader in its term. */
+/* Return the index that `node` has acknowledged to this leader in the current term. */
 static uint64_t acked(NodeGroup *g, NdNodeId node)
 {
 	RaftStatus *s = &g->node->scratch_status;
@@ -187,7 +192,7 @@ static void answer(Node *n, NdNodeId to)
 		at[1] = p != NULL ? p->past_term : 0;
 		at[2] = p != NULL ? p->past_stored : 0;
 		at[3] = match;
-		/* to acknowledge in a term is to have been in it */
+		/* An acknowledgment in a term proves that the peer reached that term. */
 		if (match > 0 && g->term > at[1])
 			at[1] = g->term;
 		else if (match > 0 && g->term < at[1])
@@ -265,7 +270,7 @@ void node__disk_rollback_peer_up(Node *n, const NodePeer *p)
 		ask(n, p);
 }
 
-/* Does the disk contradict what a peer remembers? Then the node stops. */
+/* Stop this node and return true if its disk contradicts what a peer remembers. */
 static bool contradicts(Node *n, NdNodeId from, const uint64_t *numbers)
 {
 	const NodeGroup *g = numbers[0] <= UINT32_MAX ? node__group(n, (NdGroupId) numbers[0]) : NULL;

@@ -1,59 +1,61 @@
 /*
- * dispute.c: an entry that this node, or another one, cannot apply: who is told, who decides, and
- * how nobody applies what was struck. What the nodes say and what follows from it is
- * core/dispute/dispute.h; here is when they say it, and when an entry may be delivered.
+ * dispute.c: reports entries that cannot be applied, and keeps voided entries from being applied.
+ * core/dispute/dispute.h defines the reports and the outcomes. This file decides when to send a
+ * report and when an entry may be delivered.
  *
- * A host whose applier stands at an entry says so again and again (node_cannot_apply()). After a
- * while that goes into group 0's log, through its leader. Every other node then says whether its
- * tables hold the entry, as soon as it gets there. The outcome is a function of that log; the host
- * hears of each by NodeCallbacks.disputed: in the order in which they fell, and at every start of
- * all that ever were. Its applier passes over what is struck.
+ * While its applier is blocked at an entry, the host calls node_cannot_apply() repeatedly. After a
+ * while, the driver sends a CANNOT report to group 0's log. Every other node reports whether it has
+ * applied the entry once it gets that far. NodeCallbacks.disputed passes the outcomes to the host
+ * in log order, and repeats all of them at every start. The applier skips voided entries.
  *
  * Invariants:
- * 1. Nobody says CANNOT before it has tried for ASK_TIMEOUTS election timeouts. So an entry is
- *    struck that long after it was committed, at the earliest.
- * 2. An entry that may be older than that is delivered only when this node knows what was struck
- *    meanwhile: a node that was away, restarts or joins passes over it like all others, even when
- *    the cause is mended by then and it could apply it. Such a node is behind the commit that
- *    leaders name; it then asks for a read index of group 0, and what it knew to be committed when
- *    it asked is delivered when group 0 is delivered up to there (node__cleared()).
- * 3. What this node has said CANNOT of, in an earlier life or without standing at it, is not
- *    delivered before it has taken that back, in the log, or the outcome is known: nobody asks a
- *    host that has forgotten.
- * 4. Groups do not wait for each other, so nodes may stand at different entries, and none would get
- *    to where the others are. Who has stood for PRESUME_TIMEOUTS says CANNOT of what others cannot
- *    apply as well, if nobody but its origin holds it. Before its applier goes on it takes that back,
- *    in the log, and then finds out. Likewise a node that gets no further in this life, because its
- *    host has ended applying or it waits for other tables: it says what most others do, so that it
- *    is missing in no majority.
- * 5. Only 2 depends on clocks, and nothing that is certain depends on 2. A host that finds that
- *    its tables hold a struck entry is a stranger, whatever the reason, and has to say so itself.
- * 6. Without a majority nothing is decided. What this node knew to be committed is delivered then
- *    all the same, after a while: its readers get what they had before a restart.
+ * 1. A node reports CANNOT only after trying for ASK_TIMEOUTS election timeouts. An entry is
+ *    therefore voided no sooner than that after it committed.
+ * 2. An entry that may be older than that is delivered only once this node knows what has been
+ *    voided. A node that returns, restarts or joins must skip the entry even if the cause has been
+ *    fixed. Such a node lags behind the leader's commit index. It requests a read index for group
+ *    0, and delivers the entries that were committed at that time once group 0 has reached the read
+ *    index (node__cleared()).
+ * 3. If this node reported CANNOT in an earlier incarnation, or without having reached the entry,
+ *    the entry is held back until the withdrawal or the outcome is in the log. The host does not
+ *    remember such a report.
+ * 4. Groups do not wait for each other, so nodes can be blocked at different entries and never
+ *    reach each other's. After PRESUME_TIMEOUTS, a blocked node also reports CANNOT for other open
+ *    disputes in which only the origin has applied the entry. It withdraws that report in the log
+ *    before its applier continues. A node that cannot advance in this incarnation, because it has
+ *    stopped applying or waits for a node copy, reports CANNOT if most others have. Thus it never
+ *    prevents a majority.
+ * 5. Only invariant 2 depends on clocks, and safety does not depend on it. A host that finds a
+ *    voided entry in its tables has diverged, and must quarantine itself.
+ * 6. Nothing is decided without a quorum. After a timeout, the node then delivers the entries that
+ *    it knows to be committed, so that its readers see what they saw before a restart.
  *
- * | what happens | what then |
- * |---|---|
- * | a saying is lost, or the leader it was sent to | it is said again each election timeout, until the log has it |
- * | it comes twice, or late | its number is not above the last one's: no effect |
- * | crash before CANNOT is in the log | nothing was said; the applier tries anew |
- * | crash behind it | invariant 3 |
- * | crash between the outcome and the applier's next step | group 0 is read anew: the outcome comes before the entry does |
- * | crash of a node that said HOLDS, and loses the entry with its last commits | it is applied again; if that fails, CANNOT counts from then on, or the entry stands |
- * | a member is away, and there is no majority either way | who cannot apply the entry waits for it; removing the member lets those that are left decide |
- * | members that do not read such sayings | nobody is asked: as in the first release who fails is alone (NODE_DISPUTED_STANDS) |
+ * Failures:
+ * - If a report is lost or the leader fails, the report is repeated after an election timeout.
+ * - A duplicate or late report has an old number and is ignored.
+ * - After a crash before CANNOT is logged, the applier tries again. After a later crash, invariant
+ *   3 applies.
+ * - After a crash that follows the outcome, group 0 is replayed, and the outcome arrives before the
+ *   entry.
+ * - A node that reported HOLDS can lose the entry in a crash, and then applies it again. If that
+ *   fails, its CANNOT replaces the report, unless the entry already stands.
+ * - If there is no majority either way because a member is absent, the blocked nodes wait. Removing
+ *   that member lets the others decide.
+ * - If some member cannot read reports, there is no vote. As in version 0.1, the entry stands
+ *   (NODE_DISPUTED_STANDS).
  */
 #include "node_internal.h"
 
 #include <stdio.h>
 #include <string.h>
 
-#define ASK_TIMEOUTS 4 /* election timeouts of trying before the others are asked */
-#define CURRENT_TIMEOUTS                                                                           \
-	2 /* who was not behind so long ago is not behind: less than ASK_TIMEOUTS */
+#define ASK_TIMEOUTS 4 /* election timeouts of retrying before CANNOT is reported */
+/* A group that was caught up this recently counts as current. Must be below ASK_TIMEOUTS. */
+#define CURRENT_TIMEOUTS 2
 #define PRESUME_TIMEOUTS 16
 #define ROUND_TIMEOUTS 8
 
-/* ---- life ---- */
+/* ---- creation ---- */
 
 NdStatus node__disputes_create(Node *n)
 {
@@ -80,7 +82,7 @@ static bool claims(const Node *n, const Dispute *d)
 	return d->outcome == DISPUTE_OPEN && o != NULL && o->says == DISPUTE_CANNOT;
 }
 
-/* Has this life of the node said CANNOT of an entry that its applier has not got to? */
+/* Has this incarnation reported CANNOT for an entry that its applier has not reached? */
 static bool is_presumed(const Node *n, const Dispute *d)
 {
 	return claims(n, d) &&
@@ -122,8 +124,8 @@ static void tell_host(Node *n)
 }
 
 /*
- * Founder and joiners begin with different ones, of one member and of none: neither counts. What
- * all begin with has several.
+ * Use the initial configuration only if it has several members, which means that all nodes started
+ * with it. Otherwise it differs: one member on the first node, and none on those that joined.
  */
 static void take_first_members(Node *n)
 {
@@ -151,7 +153,7 @@ NdStatus node__disputes_entry(Node *n, const RaftEntry *e)
 	if (status == ND_VERSION)
 		return status;
 	take_first_members(n);
-	/* Malformed bytes were committed: every node sees the same and gives them no effect. */
+	/* Every node sees the same malformed entry, so all can ignore it. */
 	if (status == ND_OK)
 		status = disputes_take(n->disputes.state, &s);
 	if (status == ND_NOMEM)
@@ -160,9 +162,9 @@ NdStatus node__disputes_entry(Node *n, const RaftEntry *e)
 	return ND_OK;
 }
 
-/* ---- saying something ---- */
+/* ---- sending reports ---- */
 
-/* May it be written? */
+/* Can all members read reports? */
 static bool all_read(const Node *n)
 {
 	return node_format(n, WIRE_FORMAT_ENTRY) >= ENTRY_FORMAT_HONOURS;
@@ -180,7 +182,7 @@ static bool is_news(const Node *n, const DisputeSaying *s)
 			(s->incarnation == o->incarnation && s->number > o->number));
 }
 
-/* At the leader of group 0: into its log. What does not get there is said again. */
+/* On the leader of group 0, append a report. The sender repeats it if this fails. */
 static void lead(Node *n, NdNodeId from, const void *data, size_t len)
 {
 	NodeGroup *g = n->groups[0];
@@ -241,7 +243,7 @@ static void say(Node *n, DisputeSays says, TxnId txn, const DisputePart *parts, 
 	nd_buf_free(&buf);
 }
 
-/* ---- what does group 0 know? ---- */
+/* ---- catching up with group 0 ---- */
 
 static void clear_asked(Node *n)
 {
@@ -266,7 +268,7 @@ void node__disputes_informed(Node *n, NdStatus status, uint64_t index)
 	n->disputes.index = index;
 }
 
-/* Group 0 may have been delivered up to the answer. */
+/* Complete the round if group 0 has been delivered up to the read index. */
 static void finish_round(Node *n)
 {
 	if (n->disputes.round != DISPUTE_ROUND_ANSWERED || n->groups[0]->delivered < n->disputes.index)
@@ -293,9 +295,9 @@ static void ask(Node *n)
 		clear_asked(n);
 }
 
-/* ---- what this host says of its applier ---- */
+/* ---- the host's reports about its applier ---- */
 
-/* Does the log have what we say now? */
+/* Is this node's current report in the log? */
 static bool is_said(const Node *n)
 {
 	const DisputeOwn *own = &n->disputes.own;
@@ -356,14 +358,14 @@ NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uin
 
 	if (outcome_of(n, txn, &answer))
 		return answer;
-	/* After a start group 0 is read anew: what it says of members and formats is old till then. */
+	/* After a start, the members and formats are out of date until group 0 has been replayed. */
 	if (!n->disputes.informed)
 	{
 		if (n->disputes.round == DISPUTE_ROUND_NONE)
 			ask(n);
 		return NODE_DISPUTED_TRY;
 	}
-	/* A founder that was always alone: its log has no configuration to decide by. */
+	/* A first node that has always been alone has no configuration in its log to vote with. */
 	if ((n->goal.n < 2 && n->goal.index == 0) || !all_read(n) ||
 		(disputes_find(n->disputes.state, txn) == NULL &&
 		 !disputes_have_room(n->disputes.state, n_parts)))
@@ -405,7 +407,7 @@ void node__disputes_lacks(NodeGroup *g)
 	g->watch.lacks_tables = true;
 }
 
-/* ---- what this node says of others' disputes, and of its own earlier lives' ---- */
+/* ---- disputes of other nodes and of earlier incarnations ---- */
 
 static bool stands(const Node *n, uint32_t timeouts)
 {
@@ -416,7 +418,7 @@ static bool stands(const Node *n, uint32_t timeouts)
 		   n->tick - own->since_tick >= timeouts * n->config.election_ticks;
 }
 
-/* The host said so, or its applier stands at an entry, and it may take long until that is decided. */
+/* True if the host has set it, or if the applier has long been blocked at a disputed entry. */
 bool node__is_idle(const Node *n)
 {
 	return n->disputes.idle || stands(n, PRESUME_TIMEOUTS);
@@ -430,7 +432,7 @@ static bool is_held_by_others(const Dispute *d)
 	return false;
 }
 
-/* Does this node surely not get to it as things are? */
+/* Is this node certain not to reach the entry in its current state? */
 static bool is_out_of_reach(const Node *n, const Dispute *d)
 {
 	bool out = n->disputes.ended;
@@ -442,7 +444,7 @@ static bool is_out_of_reach(const Node *n, const Dispute *d)
 	return out;
 }
 
-/* ... whatever those say that have said nothing yet. */
+/* Has a majority of the other voters reported CANNOT? */
 static bool most_others_cannot(const Node *n, const Dispute *d)
 {
 	uint32_t others = 0;
@@ -494,7 +496,7 @@ static void say_of_others(Node *n)
 	}
 }
 
-/* ---- who is not behind ---- */
+/* ---- tracking whether a group is current ---- */
 
 void node__disputes_told(NodeGroup *g, const RaftMessage *m)
 {
@@ -505,7 +507,7 @@ void node__disputes_told(NodeGroup *g, const RaftMessage *m)
 	g->watch.told_term = m->term;
 }
 
-/* A leader that has just been elected commits all that its log holds. */
+/* Note whether the group has caught up. A new leader will commit its whole log. */
 static void look_at(NodeGroup *g)
 {
 	Node *n = g->node;
@@ -533,7 +535,7 @@ void node__disputes_ticks(Node *n)
 		say_of_others(n);
 }
 
-/* It slept: its leader had nothing more to say, and would have been missed if it had gone. */
+/* A sleeping group stays current as long as its leader is still connected. */
 void node__disputes_woken(NodeGroup *g)
 {
 	const NodePeer *p = node__peer(g->node, g->leader);

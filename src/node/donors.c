@@ -1,29 +1,27 @@
 /*
- * donors.c: which members lack nothing that was cut.
+ * donors.c: limits log truncation so that some member can always supply a node copy.
  *
- * A copy of another node's server brings the tables of all data groups at once (copy_checkpoint.h). So it is
- * not enough that each group's entries are on some node: one node must have everything. A member is
- * whole when in no data group anybody's log begins, or may begin, above what it needs next: it has
- * the rest, or gets it from the logs.
+ * A copy contains the tables of all data groups (copy_checkpoint.h), so one member must be able to
+ * catch up in all of them. A member is an eligible donor ("whole") if no node has truncated, or is
+ * allowed to truncate, a log entry that the member still needs.
  *
- * Invariant: at least half of a data group's voters that stay are whole. So every majority has one
- * that the others can be copied from, whichever nodes are lost.
+ * Invariant: at least half of a data group's voters, not counting those that are leaving, are
+ * eligible donors. Every majority therefore contains one. Two rules maintain this:
  *
- * Who keeps it:
- * 1. What some voter lacks is cut only when the cluster has given it up: group 0's record says so
- *    (WireMeta.given_up). Its leader writes there, one group after the other, what half of the
- *    voters have, those first that are whole. A majority has what is committed, so this holds up a
- *    cut only while different members lag in different groups.
- * 2. member.c lets a whole voter go, or lose its vote, when at least half of those that stay are
- *    whole: the others get their copies first. Who is out of reach gives no copies: he goes when one
- *    that stays can.
+ * 1. Entries that some voter lacks are truncated only after group 0's meta record has released them
+ *    (WireMeta.given_up). The leader of group 0 releases, for one group at a time, the entries that
+ *    half of the voters have, counting eligible donors first. A majority has every committed entry,
+ *    so this delays truncation only while different members lag in different groups.
+ * 2. member.c removes or demotes an eligible donor only if at least half of the remaining voters
+ *    are eligible, so the others get their copies first. An unreachable voter cannot supply copies,
+ *    so it can be removed as soon as one remaining voter can.
  *
- * Why a record: nodes that do not hear each other, though a third one hears both, would cut the logs
- * of two groups, each above the other. It may be heard late, for what is given up stays so, and who
- * is counted as whole has all of that. What members tell of themselves may be old, too: they have no
- * less than that.
+ * The record is needed because two nodes that cannot reach each other, but can both reach a third,
+ * could each truncate a different group's log above the other node. A node may learn of the record
+ * late, because a release is permanent and every eligible donor has the released entries. The
+ * members' progress reports may also be old, because a member has at least what it reported.
  *
- * As long as some members do not know such records each node judges by what it has heard.
+ * Until all members support the record, each node decides from the reports that it has received.
  */
 #include "donors.h"
 
@@ -44,7 +42,7 @@ static uint64_t max64(uint64_t a, uint64_t b)
 	return a > b ? a : b;
 }
 
-/* The first entry of the shortest log that is known, or that there may be. */
+/* Return the highest index at which any member's log starts or is allowed to start. */
 static uint64_t first(const NodeGroup *g)
 {
 	uint64_t found = max64(store_first_index(g->node->store, g->id), g->node->meta.given_up[g->id]);
@@ -68,7 +66,7 @@ bool node__whole(const Node *n, NdNodeId id)
 	return true;
 }
 
-/* The n-th largest; they are few. */
+/* Return the n-th largest of a few values, reordering the array. */
 static uint64_t nth(uint64_t *values, uint32_t count, uint32_t n)
 {
 	for (uint32_t i = 0; i < n; i++)
@@ -83,7 +81,7 @@ static uint64_t nth(uint64_t *values, uint32_t count, uint32_t n)
 	return values[n - 1];
 }
 
-/* The last entry that half of the voters that stay have, those first that are whole. */
+/* Return the last index that half of the remaining voters have, counting eligible donors first. */
 static uint64_t half_has(const NodeGroup *g)
 {
 	const RaftConfiguration *c = raft_configuration(g->raft);
@@ -120,7 +118,7 @@ void node__hear_cuts(const NodeGroup *g)
 {
 	NodeGroup *meta = g->node->groups[0];
 
-	/* its leader has a record to write */
+	/* The leader of group 0 may have a record to write. */
 	if (meta->leads)
 		node__wake(meta);
 }
@@ -147,7 +145,7 @@ uint64_t node__agreed_cut(NodeGroup *g, uint64_t wanted)
 		agreed = half_has(g) + 1;
 	else
 		agreed = max64(all_have(g) + 1, g->node->meta.given_up[g->id]);
-	/* the leader of group 0 is told */
+	/* Ask the leader of group 0 to release more, through gossip. */
 	g->cuts = wanted > agreed ? wanted : 0;
 	if (g->cuts > 0)
 	{
@@ -157,7 +155,7 @@ uint64_t node__agreed_cut(NodeGroup *g, uint64_t wanted)
 	return wanted > agreed ? agreed : wanted;
 }
 
-/* The farthest that any member would cut this log. */
+/* Return the highest index at which any member wants to truncate this log. */
 static uint64_t wanted_cut(const NodeGroup *g)
 {
 	uint64_t wanted = g->cuts;
@@ -169,8 +167,8 @@ static uint64_t wanted_cut(const NodeGroup *g)
 }
 
 /*
- * All that half of the voters have, though less was asked for: so there is one record for as much
- * log as is kept, not one for each entry.
+ * Release everything that half of the voters have, even if less was requested. This avoids writing
+ * a record for every entry.
  */
 void node__give_up(const Node *n, WireMeta *m)
 {
@@ -188,7 +186,7 @@ void node__give_up(const Node *n, WireMeta *m)
 		had = half_has(g) + 1;
 		if (had <= *given_up || (had < wanted && had - *given_up < n->config.checkpoint_every))
 			continue;
-		/* who is whole then is known when this stands in the log */
+		/* Release only one group, because this record changes which members are eligible. */
 		*given_up = had;
 		return;
 	}

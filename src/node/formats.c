@@ -1,23 +1,24 @@
 /*
- * formats.c: which formats every member reads, and what must be equal on all nodes (traits).
+ * formats.c: tracks the formats that all members can read, and the node properties (traits) that
+ * must match.
  *
- * Nodes are updated one after the other, under load. So a version that knows a new format of
- * something that others read (entries, checkpoints in snapshots, records of group 0) writes it only
- * when all members read it. Each tells the others with group 0's gossip; the first release tells
- * nothing, and skips what it is told. When the leader of group 0 has heard of a higher format from
- * all members, it says so in the meta record (join.c), and from there on it holds for good.
+ * During a rolling upgrade, a node writes a new format (of entries, snapshot checkpoints or group
+ * 0's records) only once all members can read it. Members announce their formats in group 0's
+ * gossip. Version 0.1 announces nothing and ignores the field. When all members have announced a
+ * higher format, the leader of group 0 records it permanently in the meta record (join.c).
  *
- * The same record has the cluster's traits, from its format 3 on: those that all members have; where
- * they differ, what the record says already, or what most have when it says nothing yet. So an update
- * that goes over all nodes (of a library, of a setting) arrives in the record by itself.
+ * From format 3, the meta record also holds the cluster's traits. A trait gets the value that all
+ * members share. If they differ, the recorded value stays; if there is none yet, the most common
+ * value is used. An update of a library or a setting therefore reaches the record automatically
+ * once all nodes have it.
  *
  * Invariants:
- * 1. Who has told nothing to this life of the leader counts as the first release. Who is away counts
- *    with what it told last.
- * 2. The leader counts all members of the newest configuration in its log, and lets nobody in who
- *    reads less than the newest record says; while one is under way it lets nobody in (join.c). So no
- *    member, however late it came, has to read what it cannot.
- * 3. A format in the record never goes back.
+ * 1. A member that has announced nothing to this incarnation of the leader counts as version 0.1.
+ *    An absent member counts with its last announcement.
+ * 2. The leader considers all members of the newest configuration in its log. It admits no node
+ *    that reads less than the newest record requires, and no node at all while a record is
+ *    uncommitted (join.c). So no member ever has to read a format that it does not support.
+ * 3. A recorded format never decreases.
  */
 #include <string.h>
 
@@ -69,7 +70,7 @@ static const char *traits_of(const Node *n, NdNodeId node)
 	return node == n->config.self ? n->traits : p != NULL ? p->traits : "";
 }
 
-/* How many members of c have this value; *told: how many have one. */
+/* Count the members of c that have this value. *told gets the number that have any value. */
 static uint32_t count(const Node *n, const RaftConfiguration *c, const WireTrait *t, uint32_t *told)
 {
 	uint32_t same = 0;
@@ -87,7 +88,7 @@ static uint32_t count(const Node *n, const RaftConfiguration *c, const WireTrait
 	return same;
 }
 
-/* What the record shall say of a trait that this node has as *t. */
+/* Replace *t, this node's value, with the value that the meta record should have. */
 static void agree(const Node *n, const RaftConfiguration *c, WireTrait *t)
 {
 	WireTrait other;
@@ -115,7 +116,7 @@ static void want_traits(const Node *n, const RaftConfiguration *c, WireMeta *m)
 	const char *at = n->traits;
 	WireTrait t;
 
-	/* all have to have spoken: else a node that has just started would decide alone */
+	/* Wait for all members, or a node that has just started would decide alone. */
 	for (uint32_t i = 0; i < c->n; i++)
 		if (traits_of(n, c->members[i].node)[0] == '\0')
 			return;
@@ -136,7 +137,7 @@ void node__take_formats(NodePeer *peer, const WireGossip *gossip, NodeGroup *met
 		return;
 	peer->formats = gossip->formats;
 	memcpy(peer->traits, traits, strlen(traits) + 1);
-	/* its leader has a record to write */
+	/* group 0's leader may have a record to write */
 	node__wake(meta);
 }
 
@@ -159,7 +160,7 @@ void node__want_formats(const Node *n, WireMeta *m)
 		if (least > m->formats.newest[k])
 			m->formats.newest[k] = least;
 	}
-	/* The record that has them is one of format 3. */
+	/* Traits need format 3 of the meta record. */
 	if (m->formats.newest[WIRE_FORMAT_META] >= 3)
 		want_traits(n, c, m);
 	else

@@ -23,7 +23,7 @@ void freshness_round(Freshness *f, uint64_t index, uint64_t since_us, uint64_t s
 {
 	FreshMark mark = {index, since_us};
 
-	/* Rounds may end in another order than they began. */
+	/* Rounds can complete out of order. */
 	if (since_us <= f->newest.since_us)
 		return;
 	f->shown = freshness_of(f, shown);

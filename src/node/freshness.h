@@ -1,15 +1,15 @@
 /*
- * freshness.h: how old is what a replica shows? For reads that may be so old and no older.
+ * freshness.h: measures a replica's staleness, for bounded-staleness reads.
  *
- * A read round (read.c) finds an index of the log that covers whatever was acknowledged anywhere before
- * the round began. Once the replica shows that index, what it shows is no older than the round. Both
- * moments are told by this node's clock: no other one counts.
+ * A ReadIndex round (read.c) returns an index that covers every commit acknowledged before the
+ * round began. Once the replica has applied that index, its data is no older than the start of the
+ * round. Only this node's clock is used.
  *
- * Three rounds are remembered. Rounds may follow each other faster than their indexes are shown: the
- * newest alone would never be.
+ * Three rounds are remembered. Rounds can complete faster than their indexes are applied, so the
+ * newest round alone might never be usable.
  *
- * Invariant: what freshness_of() returns was true when it was noted, and stays true: whatever was
- * acknowledged before since_us is at or below index.
+ * Invariant: for every mark that freshness_of() returns, all commits acknowledged before since_us
+ * are at or below index.
  */
 #ifndef ND_FRESHNESS_H
 #define ND_FRESHNESS_H
@@ -22,18 +22,18 @@ typedef struct FreshMark
 	uint64_t since_us; /* 0: nothing is known */
 } FreshMark;
 
-/* Zero at the beginning. */
+/* Initialize to zero. */
 typedef struct Freshness
 {
 	FreshMark newest;
-	FreshMark awaited; /* until it is shown */
+	FreshMark awaited; /* kept until its index is applied */
 	FreshMark shown;
 } Freshness;
 
-/* A round that began at since_us has found this index. shown: up to where the replica shows the log. */
+/* Record that a round which began at since_us returned `index`. `shown` is the applied index. */
 void freshness_round(Freshness *f, uint64_t index, uint64_t since_us, uint64_t shown);
 
-/* The youngest mark that a replica fulfils that shows so much. */
+/* Return the newest mark whose index is at or below the applied index `shown`. */
 FreshMark freshness_of(const Freshness *f, uint64_t shown);
 
 #endif

@@ -1,5 +1,5 @@
 /*
- * locks.c: who has advisory locks, for hosts that show it (locks.h).
+ * locks.c: lists the advisory locks for the host's views (locks.h).
  */
 #include "locks.h"
 

@@ -1,12 +1,13 @@
 /*
- * locks.h: the cluster's advisory locks, as of what this node has been told (core/certifier/advisory.c).
+ * locks.h: the cluster's advisory locks, as of the entries that this node has delivered
+ * (core/certifier/advisory.c).
  */
 #ifndef ND_NODE_LOCKS_H
 #define ND_NODE_LOCKS_H
 
 #include "node.h"
 
-/* They are in the log of this group. */
+/* The group whose log holds the advisory locks. */
 #define NODE_LOCK_GROUP 1
 
 /* certifier_advisory() of that group. */

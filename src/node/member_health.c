@@ -1,14 +1,15 @@
 /*
- * member_health.c: how the members are (member_health.h).
+ * member_health.c: exchanges health reports between members (member_health.h).
  *
- * Each node tells each other one about once a second how it is. In the same item it returns when it
- * heard of that one last, so two clocks give the time of a round trip, and how they differ, without a
- * message of their own (as in NTP, RFC 5905, section 8).
+ * Each node sends every other node a health report about once per second. The report echoes the
+ * time of the last report from that peer, which yields the round-trip time and the clock offset
+ * without extra messages (as in NTP, RFC 5905, section 8).
  *
  * Invariants:
- * 1. Nothing here decides what is committed, or who leads: a node that lies or is late makes a view
- *    wrong, no more.
- * 2. Who has said nothing yet counts by its connection alone: older versions say nothing.
+ * 1. Health reports never decide commits or leadership. A wrong or late report only makes a view
+ *    wrong.
+ * 2. A member that has sent no report is judged by its connection alone, because older versions
+ *    send none.
  */
 #include "member_health.h"
 
@@ -17,11 +18,11 @@
 
 #include "node_internal.h"
 
-#define FLAPS_MS 300000		  /* three losses within so long */
-#define ROUND_MAX_US 60000000 /* longer ones are clocks that were set */
-#define SETTLED 4 /* election timeouts behind a connection: it would have said how it is */
+#define FLAPS_MS 300000		  /* three lost connections in this time are flapping */
+#define ROUND_MAX_US 60000000 /* a longer round trip means that a clock was set */
+#define SETTLED 4			  /* election timeouts to wait for a new connection's first report */
 
-/* ---- what is said ---- */
+/* ---- sending ---- */
 
 static uint64_t reached(const Node *n)
 {
@@ -71,9 +72,9 @@ void node_tell_health(Node *n, const WireHealth *own)
 	}
 }
 
-/* ---- what is heard ---- */
+/* ---- receiving ---- */
 
-/* An eighth of what is new, so that one late process does not show. */
+/* A new sample has a weight of 1/8, which hides a single scheduling delay. */
 static void measure(PeerHealth *p, const WireHealth *h, uint64_t now)
 {
 	uint64_t round = now - h->echoed - h->held;
@@ -133,9 +134,9 @@ bool node_member_health(const Node *n, NdNodeId member, MemberHealth *out)
 	return true;
 }
 
-/* ---- may it stop? ---- */
+/* ---- whether a member may stop ---- */
 
-/* Why others cannot rely on this member now; NULL: they can. */
+/* Return why the cluster cannot rely on this member now, or NULL if it can. */
 static const char *unfit(const Node *n, const RaftMember *m)
 {
 	NdNodeId node = m->node;
@@ -163,7 +164,10 @@ static const char *unfit(const Node *n, const RaftMember *m)
 	return NULL;
 }
 
-/* Of one group, in which it has a vote. troubles: unfit() of each member of group 0. */
+/*
+ * Check one group in which the member votes. `troubles` has unavailable_reason() for each member of
+ * group 0.
+ */
 static bool goes_on(const Node *n, const RaftConfiguration *c, NdNodeId member,
 					const char *const *troubles, char *why)
 {

@@ -1,11 +1,11 @@
 /*
- * operate.c: operate.h.
+ * operate.c: member removal from any node, and queries for administrators (operate.h).
  *
  * Invariants:
- * 1. A member is told that it was removed only by group 0's committed configuration: ids ascend and
- *    are never reused, so one that was given and is not there is gone for good.
- * 2. A wish is no entry: the leader of group 0 takes it as if it were called there, and whoever wishes
- *    says it again until the committed configuration shows it.
+ * 1. A node is reported as removed only on the basis of group 0's committed configuration. IDs
+ *    ascend and are never reused, so an assigned ID that is missing there is gone permanently.
+ * 2. A removal request (a "wish") is not a log entry. The leader of group 0 handles it like a local
+ *    call, and the requester repeats it until the committed configuration shows the change.
  */
 #include "operate.h"
 
@@ -16,7 +16,7 @@
 
 /* ---- removing from any node ---- */
 
-/* Behind the records of wire_member.c, which decode no other type. */
+/* Request types follow the record types of wire_member.c, whose decoders reject them. */
 #define WISH_FORMAT 1
 #define WISH_REMOVAL 0x52
 
@@ -101,7 +101,7 @@ void node_set_clock(Node *n, uint64_t (*clock_us)(void *ctx))
 	n->callbacks.clock_us = clock_us;
 }
 
-/* ---- who keeps the log long ---- */
+/* ---- which member delays truncation ---- */
 
 NdNodeId node_log_held_by(Node *n)
 {
@@ -130,7 +130,7 @@ NdNodeId node_log_held_by(Node *n)
 	return holder;
 }
 
-/* ---- am I still a member? ---- */
+/* ---- membership check ---- */
 
 #define QUESTION "standing of node "
 #define ANSWER_REMOVED "removed"

@@ -1,15 +1,15 @@
 /*
- * voters.c: which members vote. Commits wait for a majority of the voters, so a cluster of many nodes
- * is faster and no less safe when 3, 5 or 7 of them vote and the others learn.
+ * voters.c: chooses which members vote. Commits wait for a majority of the voters, so a large
+ * cluster is faster if only 3, 5 or 7 members vote and the rest are learners.
  *
- * The meta record says how many there shall be. The leader of group 0 marks the others in its
- * configuration as those that learn; every group follows, as it does when members come and go
- * (member.c). Nobody remembers a choice: it follows from who votes now, and who is there.
+ * The meta record holds the desired number of voters. The leader of group 0 marks the other members
+ * as learners in its configuration, and every group follows (member.c). The choice is not stored;
+ * it is derived from the current voters and from which members are connected.
  *
  * Invariants:
- * 1. Who votes keeps its vote while it is there: members that come, or come back, move nobody.
- * 2. A voter that is away for AWAY_MS gives its vote to a learner that is there, if there is one.
- * 3. No vote is taken away in a group that could not decide without it (member.c, invariant 4).
+ * 1. A connected voter keeps its vote. Members that join or return displace no voter.
+ * 2. A voter that is absent for AWAY_MS loses its vote to a connected learner, if there is one.
+ * 3. A group never demotes a voter that it needs for its quorum (member.c, invariant 4).
  */
 #include "node_internal.h"
 
@@ -22,7 +22,7 @@ bool node__learns(const RaftMember *m)
 	return wire_member_from_raft(m, &w) == ND_OK && w.learns;
 }
 
-/* The lower, the sooner it shall vote. */
+/* Members with a lower rank become voters first. */
 static int place(const Node *n, const RaftMember *m, const WireMember *w)
 {
 	const NodePeer *p = node__peer(n, m->node);

@@ -1,5 +1,5 @@
 /*
- * hello.c: the greeting's text, and the judgement of it (hello.h).
+ * hello.c: encodes, parses and checks the handshake message (hello.h).
  */
 #include "hello.h"
 
@@ -27,7 +27,7 @@ void hello_write(const Hello *hello, char text[HELLO_TEXT_BYTES])
 			 hello->little_endian ? 'l' : 'b');
 }
 
-/* One unsigned number in this base, at most max, and the space behind it. */
+/* Read an unsigned number of at most `max` in the given base, and the space after it. */
 static bool read_number(NdReader *r, unsigned base, uint64_t max, uint64_t *out)
 {
 	uint64_t value = 0;
@@ -88,7 +88,7 @@ bool hello_fits(const Hello *ours, const Hello *theirs, bool request, char *why,
 
 	if (request && (theirs->cluster_id == 0 || ours->cluster_id == 0))
 		other = false;
-	/* Keys are hashed and entries written in the machine's order in places. */
+	/* Key hashes and parts of the entries depend on the machine's byte order. */
 	if (ours->little_endian != theirs->little_endian)
 		snprintf(why, why_len, "the byte orders of the two machines differ");
 	else if (theirs->wire_max < ours->wire_min || theirs->wire_min > ours->wire_max)

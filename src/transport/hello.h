@@ -1,9 +1,10 @@
 /*
- * hello.h: who is at the other end. Each side says so before the first frame, and judges for itself.
+ * hello.h: the handshake message (the "greeting"), which identifies a node. Each side sends one
+ * before its first frame, and checks the other side's.
  *
- * The text "1 <cluster, 16 hex digits> <node> <incarnation> <wire min> <wire max> <l|b>" is what
- * both carriers send: gRPC as metadata, TCP as the first message. Its first number is the version
- * of the text itself.
+ * The message is the text "1 <cluster, 16 hex digits> <node> <incarnation> <wire min> <wire max>
+ * <l|b>". gRPC sends it as metadata, and TCP as the first message. The leading 1 is the version of
+ * this text format.
  */
 #ifndef ND_HELLO_H
 #define ND_HELLO_H
@@ -14,7 +15,7 @@
 
 typedef struct Hello
 {
-	uint64_t cluster_id; /* 0: not known yet, in requests only */
+	uint64_t cluster_id; /* 0 if not known yet; only in requests */
 	NdNodeId node;
 	uint32_t incarnation;
 	uint32_t wire_min;
@@ -22,26 +23,25 @@ typedef struct Hello
 	bool little_endian;
 } Hello;
 
-/* What this node says of itself. */
+/* Return this node's greeting. */
 Hello hello_own(uint64_t cluster_id, NdNodeId self, uint32_t incarnation);
 void hello_write(const Hello *hello, char text[HELLO_TEXT_BYTES]);
-/* Reads strictly: anything but what hello_write() gives is false, never half understood. */
+/* Parse a greeting. Returns false for anything that hello_write() could not have produced. */
 bool hello_read(const void *text, size_t len, Hello *hello);
 
 /*
- * Is this a node to talk with? If not, why says what does not fit, in a sentence for people.
- *
- * request  a question of a node that may not be a member
+ * Is the peer compatible? If not, `why` gets a message for the log. `request` is true for a
+ * one-shot request, whose sender need not be a member.
  */
 bool hello_fits(const Hello *ours, const Hello *theirs, bool request, char *why, size_t why_len);
 
 /*
- * May this life of a member take part? A lower incarnation than one seen before is a copy of an old
- * state. A higher one waits while the former life is connected and alive: after a crash that is over
- * soon, and a copy of a node that runs is kept out for as long as it runs.
+ * May this incarnation of a member connect? An incarnation below one that was seen before is a copy
+ * of an old state. A higher one is refused while the previous incarnation is still connected and
+ * responsive. After a crash that wait is short, and a copy of a running node stays locked out.
  *
- * seen   the highest incarnation of this node so far
- * alive  that of the connection on which the node was heard a moment ago; 0: there is none
+ * `seen` is the node's highest incarnation so far. `alive` is the incarnation of a connection that
+ * recently received data from the node, or 0.
  */
 bool hello_incarnation_fits(const Hello *theirs, uint32_t seen, uint32_t alive, char *why,
 							size_t why_len);

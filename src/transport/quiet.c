@@ -1,5 +1,5 @@
 /*
- * quiet.c: what the log was told lately (quiet.h).
+ * quiet.c: suppresses repeated log messages (quiet.h).
  */
 #include "quiet.h"
 

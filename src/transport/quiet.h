@@ -1,5 +1,5 @@
 /*
- * quiet.h: one line per address and reason in a while, however often the same happens.
+ * quiet.h: limits log messages to one per address and reason in each interval.
  */
 #ifndef ND_QUIET_H
 #define ND_QUIET_H
@@ -18,7 +18,7 @@ typedef struct Quiet
 	} said[QUIET_KEPT];
 } Quiet;
 
-/* Has nothing been said about this in the last QUIET_MS? Remembers that now something is. */
+/* Return true, and record the message, unless it was already logged within the last QUIET_MS. */
 bool quiet_worth_saying(Quiet *quiet, const char *address, const char *text, int64_t now_ms);
 
 #endif

@@ -1,6 +1,6 @@
 /*
- * tcp.c: transport.h between members without a thread: what the driver calls, the one loop over all
- * descriptors, timers, the end. tcp_internal.h says what the other files do, and the wire format.
+ * tcp.c: implements transport.h over TCP on the driver's thread: the driver's calls, the event
+ * loop, timers and shutdown. tcp_internal.h describes the other files and the wire format.
  */
 #include "tcp_internal.h"
 
@@ -24,7 +24,7 @@
 #define SEND_QUEUE_DEFAULT_BYTES (64U << 20)
 #define DRAIN_DEFAULT_MS 100
 
-/* ---- small services for the other files ---- */
+/* ---- helpers for the other files ---- */
 
 int64_t tcp__now_us(void)
 {
@@ -136,7 +136,7 @@ static void accept_ready(Tcp *tcp, Watch *listener, uint32_t events)
 			close(fd);
 			continue;
 		}
-		/* Without the port, which is a new one with every attempt. */
+		/* Omit the port, which changes with every attempt. */
 		(void) getnameinfo((struct sockaddr *) &from, len, address, sizeof address, NULL, 0,
 						   NI_NUMERICHOST);
 		c = tcp__conn_new(tcp, fd, NULL, address);
@@ -153,10 +153,10 @@ static void timer_ready(Tcp *tcp, Watch *timer, uint32_t events)
 
 	(void) events;
 	if (read(timer->fd, &count, sizeof count) == sizeof count)
-		tcp->timer_at = 0; /* poll() looks at everything, and sets it anew */
+		tcp->timer_at = 0; /* poll() checks all timers and rearms this one */
 }
 
-/* Signs of life, and time limits. When to look again. */
+/* Send keepalives and enforce timeouts. Returns when to check again. */
 static int64_t conn_timers(Tcp *tcp, Conn *c, bool all_read)
 {
 	int64_t keepalive = tcp->config.keepalive_ms;
@@ -209,7 +209,7 @@ static void run_timers(Tcp *tcp, bool all_read)
 		tcp__wake_at(tcp, next);
 }
 
-/* Tell of what has ended, and free it. */
+/* Report the closed connections to the driver, and free them. */
 static void sweep(Tcp *tcp)
 {
 	tcp->swept = true;
@@ -297,7 +297,7 @@ static NdStatus tcp_send(Transport *t, NdNodeId id, const uint8_t *data, size_t 
 		return grpc != NULL ? grpc->ops->send(grpc, id, data, len) : ND_NOTFOUND;
 	}
 	if (peer->active == NULL)
-		return ND_NOTFOUND; /* it has broken, and poll() has not said so yet */
+		return ND_NOTFOUND; /* broken, but poll() has not reported it yet */
 	unsent = tcp__conn_unsent(peer->active);
 	if (unsent > 0 && unsent + len > tcp->config.send_queue_bytes_max)
 		return ND_BUSY;
@@ -357,8 +357,9 @@ static void release(Tcp *tcp)
 }
 
 /*
- * Wait until the other machine has all that was sent. What it sends meanwhile is read and forgotten:
- * unread bytes would make a reset of the end, and the peer could lose the last frames.
+ * Wait until the peer has received everything that was sent. Incoming data is read and discarded,
+ * because closing a socket with unread data resets the connection, and the peer could lose the last
+ * frames.
  */
 static void drain(Tcp *tcp, Conn *c, int64_t until)
 {
@@ -407,7 +408,7 @@ static const TransportOps tcp_ops = {
 	.destroy = tcp_destroy,
 };
 
-/* A copy of the text; NULL stays NULL. False: no memory. */
+/* Replace *text with a copy, unless it is NULL. Returns false if memory runs out. */
 static bool copy_text(const char **text)
 {
 	size_t bytes = *text != NULL ? strlen(*text) + 1 : 0;

@@ -1,11 +1,10 @@
 /*
- * tcp_conn.c: one connection: its states (tcp_internal.h), its bytes, its messages.
+ * tcp_conn.c: one connection: its state machine (tcp_internal.h), buffers and message framing.
  *
  * Invariants:
- * 1. What the socket does not take waits in `out`, in order. As long as something waits there,
- *    nothing overtakes it.
- * 2. The buffer for what comes grows with what has come, never with what is announced.
- * 3. A length is checked before anything is stored for it.
+ * 1. Bytes that the socket does not accept wait in `out`, and later messages queue after them.
+ * 2. The receive buffer grows with the bytes that have arrived, never with an announced length.
+ * 3. A message's length is validated before any of the message is stored.
  */
 #include "tcp_internal.h"
 
@@ -21,7 +20,7 @@
 #include <unistd.h>
 
 #define PREAMBLE_VERSION 1
-#define KEPT_BYTES_MAX (1U << 20) /* a larger buffer is given back when it is empty */
+#define KEPT_BYTES_MAX (1U << 20) /* a larger buffer is freed when it is empty */
 #define LENGTH_BYTES 4
 
 static const char magic[4] = {'N', 'D', 'B', 'T'};
@@ -57,7 +56,7 @@ void tcp__conn_flush(Tcp *tcp, Conn *c)
 			continue;
 		if (n < 0)
 		{
-			/* Full; or broken, which the next read finds. */
+			/* The socket is full, or it is broken and the next read will detect that. */
 			tcp__want(tcp, &c->watch, EPOLLIN | (errno == EAGAIN ? EPOLLOUT : 0));
 			return;
 		}
@@ -73,7 +72,7 @@ void tcp__conn_flush(Tcp *tcp, Conn *c)
 		shutdown(c->watch.fd, SHUT_WR);
 }
 
-/* How many of these bytes the socket takes at once. */
+/* Write without blocking, and return the number of bytes written. */
 static size_t write_now(Tcp *tcp, Conn *c, struct iovec *parts, size_t n_parts)
 {
 	struct msghdr m = {.msg_iov = parts, .msg_iovlen = n_parts};
@@ -176,7 +175,7 @@ static void shake_hands(Tcp *tcp, Conn *c)
 
 	if (!c->dialled && tcp->now < tcp->tls_free_at)
 	{
-		tcp__want(tcp, &c->watch, 0); /* until the timers go on with it */
+		tcp__want(tcp, &c->watch, 0); /* until a timer resumes the handshake */
 		tcp__wake_at(tcp, tcp->tls_free_at);
 		return;
 	}
@@ -194,7 +193,7 @@ static void shake_hands(Tcp *tcp, Conn *c)
 		begin_greeting(tcp, c);
 }
 
-/* All of the other side's preamble is there. */
+/* Handle the peer's complete preamble. */
 static void preamble_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 {
 	bool with_tls = data[5] != 0;
@@ -228,7 +227,7 @@ static void preamble_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 		shake_hands(tcp, c);
 }
 
-/* Not this protocol: gRPC's, or nothing of ours. */
+/* Handle a connection that uses gRPC or an unknown protocol. */
 static void foreign_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 {
 	int fd = c->watch.fd;
@@ -250,8 +249,8 @@ static void foreign_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 
 /*
  * A backend of version 0.5 opens a connection with this preamble to forward a transaction. If the
- * connection is closed without an answer, the backend runs the transaction on its own node. It is
- * not a stranger, so it is neither logged nor passed on to gRPC.
+ * connection is closed without an answer, the backend runs the transaction on its own node. Such a
+ * connection is expected, so it is neither logged nor passed on to gRPC.
  */
 #define FORWARDING_MAGIC "NDBS"
 #define FORWARDING_PREAMBLE_BYTES 8
@@ -264,11 +263,8 @@ static void malformed(Tcp *tcp, Conn *c)
 }
 
 /*
- * Take what stands first in data, of which len bytes have come.
- *
- * want  how many bytes it has in all, as far as that is known
- *
- * Returns the bytes taken; 0: more have to come.
+ * Consume the first item in data[0..len). *want gets the item's full size, as far as it is known.
+ * Returns the number of bytes consumed, or 0 if the item is incomplete.
  */
 static size_t take_one(Tcp *tcp, Conn *c, const uint8_t *data, size_t len, size_t *want)
 {
@@ -335,7 +331,7 @@ static bool resize(Tcp *tcp, Conn *c, size_t bytes)
 	return true;
 }
 
-/* Hand out what has come. False: the connection is closed, or in its handshake. */
+/* Consume all complete items. Returns false if the connection is closed or in its TLS handshake. */
 static bool take_all(Tcp *tcp, Conn *c)
 {
 	size_t at = 0;

@@ -1,12 +1,12 @@
 /*
- * tcp_grpc.c: the gRPC transport behind the TCP transport, for those that speak nothing else.
+ * tcp_grpc.c: runs the gRPC transport on the TCP transport's port.
  *
- * These are nodes of the first release, and requests (joining), which every release asks by gRPC.
- * The node port belongs to the TCP transport. A connection that begins as gRPC's do is passed on,
- * byte by byte, to a local socket on which gRPC listens; so TLS is between gRPC and the caller.
+ * gRPC serves version 0.1 nodes and one-shot requests such as joins, which use gRPC in every
+ * version. The TCP transport owns the node port. It relays a connection that starts like gRPC,
+ * unchanged, to a local socket on which gRPC listens, so TLS runs between gRPC and the caller.
  *
- * gRPC has some ten threads. It is started when somebody needs it and ended LINGER_MS after the
- * last one did.
+ * gRPC uses about ten threads. It is therefore started on demand, and stopped LINGER_MS after its
+ * last use.
  */
 #include "tcp_internal.h"
 
@@ -23,22 +23,22 @@
 
 #define LINGER_MS 10000
 #define RETRY_MS 1000 /* after gRPC could not be started */
-#define STOP_MS 100	  /* for the last bytes, when gRPC has ended */
+#define STOP_MS 100	  /* for the last bytes after gRPC has stopped */
 #define CLOSE_MS 1000 /* for a caller to hang up after gRPC has */
 #define PASS_BYTES (16U << 10)
 
 typedef struct Relay Relay;
 
-/* One end of a connection that is passed on, and what it has sent. */
+/* One end of a relayed connection, and the bytes that it has sent. */
 typedef struct End
 {
 	Watch watch;
 	Relay *relay;
 	struct End *other;
-	bool finished; /* it sends no more */
-	bool told;	   /* ... which the other end knows */
+	bool finished; /* this end has shut down its sending side */
+	bool told;	   /* the other end has been notified of that */
 	size_t at;
-	size_t len; /* waits for the other end, from at on */
+	size_t len; /* the bytes from `at` onward wait for the other end */
 	uint8_t data[PASS_BYTES];
 } End;
 
@@ -54,16 +54,16 @@ struct Relay
 struct Behind
 {
 	Watch watch;
-	Transport *transport; /* NULL: it does not run */
+	Transport *transport; /* NULL while gRPC is stopped */
 	Relay *relays;
-	unsigned asked; /* requests without an answer */
+	unsigned asked; /* requests that await a response */
 	int64_t needed_at;
 	int64_t failed_at;
 	char listen[80];
 	char last_caller[ADDRESS_BYTES];
 };
 
-/* ---- passing on ---- */
+/* ---- relaying ---- */
 
 static void relay_close(Tcp *tcp, Relay *relay)
 {
@@ -76,7 +76,7 @@ static void relay_close(Tcp *tcp, Relay *relay)
 	tcp__wake_at(tcp, tcp->now);
 }
 
-/* What `from` has sent goes to the other end, as far as that takes it. False: it is broken. */
+/* Write as many of the bytes from `from` as the other end accepts. Returns false on an error. */
 static bool pass(End *from)
 {
 	while (from->len > 0)
@@ -112,7 +112,10 @@ static void end_ready(Tcp *tcp, Watch *watch, uint32_t events)
 	{
 		ssize_t n = -1;
 
-		/* Nothing can be read before what came is gone; then a broken end would be told for ever. */
+		/*
+		 * No read is possible until the buffer is empty, so epoll would report a broken end
+		 * forever.
+		 */
 		errno = EPIPE;
 		if (end->len == 0)
 			n = recv(end->watch.fd, end->data, sizeof end->data, MSG_DONTWAIT);
@@ -142,7 +145,7 @@ static void end_ready(Tcp *tcp, Watch *watch, uint32_t events)
 					  (end->other->len > 0 ? EPOLLOUT : 0));
 }
 
-/* A connection to the socket on which gRPC listens; -1: there is none. */
+/* Connect to the socket on which gRPC listens. Returns -1 on failure. */
 static int connect_to_grpc(const Behind *b)
 {
 	const char *name = strchr(b->listen, ':') + 1;
@@ -219,7 +222,7 @@ void tcp__grpc_sweep(Tcp *tcp)
 	}
 }
 
-/* ---- what gRPC tells ---- */
+/* ---- callbacks from gRPC ---- */
 
 static void on_frame(void *ctx, NdNodeId from, const uint8_t *data, size_t len)
 {
@@ -244,7 +247,7 @@ static void on_refused(void *ctx, const char *address, const char *text)
 {
 	Tcp *tcp = ctx;
 
-	/* Who was passed on seems to call from this machine. */
+	/* A relayed caller appears to be local. */
 	if (strncmp(address, "unix", 4) == 0)
 		address = tcp->behind->last_caller;
 	if (tcp->callbacks.refused != NULL)
@@ -283,7 +286,7 @@ static void grpc_ready(Tcp *tcp, Watch *watch, uint32_t events)
 		b->transport->ops->poll(b->transport);
 }
 
-/* ---- its life ---- */
+/* ---- starting and stopping ---- */
 
 Transport *tcp__grpc_running(const Tcp *tcp)
 {
@@ -399,8 +402,8 @@ int64_t tcp__grpc_timers(Tcp *tcp)
 }
 
 /*
- * While gRPC ends, the driver waits for it, and what gRPC still sends has to be passed on: a frame
- * that was taken arrives. So a thread does it, alone with the relays, until gRPC has closed them.
+ * The driver blocks while gRPC shuts down, but frames that gRPC has accepted must still be relayed.
+ * This thread does that, with exclusive access to the relays, until gRPC has closed them.
  */
 static void *pass_the_rest(void *arg)
 {

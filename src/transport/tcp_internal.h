@@ -1,32 +1,30 @@
 /*
- * tcp_internal.h: what the files of the TCP transport share. Nobody else includes it.
+ * tcp_internal.h: declarations that are private to the TCP transport.
  *
- * All of it runs on the driver's thread: send() writes to the socket at once, poll() does the rest.
- * Members talk by a connection of their own here. gRPC serves what comes from nodes of the first
- * release, which speak nothing else, and requests of nodes that are no members; it is started when
- * there is one, and ended when there is none (tcp_grpc.c).
+ * The transport runs on the driver's thread. send() writes to the socket at once, and poll() does
+ * the rest. gRPC runs only while a version 0.1 node or a one-shot request needs it.
  *
- *   tcp.c       transport.h: create, the calls of the driver, poll, timers, destroy
- *   tcp_peer.c  who is connected: dial, greet, judge, replace
- *   tcp_conn.c  one connection: its states, its bytes, its frames
- *   tcp_tls.c   which certificates
- *   tcp_name.c  addresses: names are looked up without waiting, ports are listened on
- *   tcp_grpc.c  the gRPC transport behind this one, and the connections passed on to it
+ *   tcp.c       transport.h: creation, the driver's calls, the event loop and timers
+ *   tcp_peer.c  connecting to members, checking their greetings and replacing connections
+ *   tcp_conn.c  one connection: its states, buffers and framing
+ *   tcp_tls.c   loading the certificates
+ *   tcp_name.c  asynchronous name lookup and listening sockets
+ *   tcp_grpc.c  the gRPC transport, and the connections that are relayed to it
  *
- * On the wire, from both sides in this order:
- *   preamble   8 bytes in clear: "NDBT", version, 1 with TLS or 0, 0, 0
- *   TLS        if both want it; if one does, the other refuses
- *   greeting   a message: 'H' and the text of hello.h; or 'R' and why the connection is refused
- *   messages   each behind its length (4 bytes, little-endian): a frame of the driver
- * The length SIGN_OF_LIFE is no message. Its first one is the dialler's word that it accepts the
- * greeting of the other side; only then is the connection up there.
+ * Each side sends the following, in this order:
+ *   preamble   8 unencrypted bytes: "NDBT", version, 1 with TLS or 0, 0, 0
+ *   TLS        if both sides use it; if only one does, the connection is refused
+ *   greeting   a message: 'H' and the text from hello.h, or 'R' and the reason for a refusal
+ *   messages   the driver's frames, each preceded by its length (4 bytes, little-endian)
+ *
+ * The length SIGN_OF_LIFE is a keepalive without a message. The dialer's first keepalive confirms
+ * that it accepts the other side's greeting. The other side reports the connection as up only then.
  *
  * Invariants:
- * 1. A Watch is freed at the end of poll() only: callbacks, and calls of the driver in them, may
- *    close any.
- * 2. peer_up and peer_down alternate for each peer, and come out of poll() alone.
- * 3. What a stranger sends takes no memory beyond IN_BYTES, and little time of the driver's:
- *    STRANGERS_MAX, TLS_SHARE.
+ * 1. A Watch is freed only at the end of poll(), because a callback may close any connection.
+ * 2. peer_up and peer_down alternate for each peer, and are called only from poll().
+ * 3. An unidentified caller can use at most IN_BYTES of memory and a limited share of the driver's
+ *    time (STRANGERS_MAX, TLS_SHARE).
  */
 #ifndef ND_TCP_INTERNAL_H
 #define ND_TCP_INTERNAL_H
@@ -39,16 +37,16 @@
 #include "transport.h"
 
 #define ADDRESS_BYTES 256 /* host:port with the terminating zero */
-#define TEXT_BYTES 320	  /* one line for people, with the terminating zero */
+#define TEXT_BYTES 320	  /* a log message with its terminating zero */
 #define PREAMBLE_BYTES 8
 #define GREETING_BYTES_MAX (1 + TEXT_BYTES)
 #define SIGN_OF_LIFE UINT32_MAX
 #define IN_BYTES (64U << 10)
-#define READS_MAX 16	  /* of one connection in one poll: the others want their turn */
-#define BURST_MAX 16	  /* sends of one poll that write at once; further ones are joined */
-#define STRANGERS_MAX 256 /* connections that have not greeted, and those passed on */
+#define READS_MAX 16	  /* per connection and poll, for fairness */
+#define BURST_MAX 16	  /* immediate writes per poll; later sends are combined */
+#define STRANGERS_MAX 256 /* unidentified and relayed connections */
 #define HANDSHAKE_MS 5000
-#define TLS_SHARE 10 /* a handshake with a stranger may take 1/10 of the time */
+#define TLS_SHARE 10 /* incoming TLS handshakes may take 1/10 of the time */
 #define LISTENERS_MAX 8
 
 typedef struct Tcp Tcp;
@@ -56,7 +54,7 @@ typedef struct Peer Peer;
 typedef struct Conn Conn;
 typedef struct Lookup Lookup;
 
-/* What epoll watches; the first field of whatever owns the descriptor. */
+/* A descriptor that epoll watches. This is the first field of the structure that owns it. */
 typedef struct Watch
 {
 	void (*ready)(Tcp *tcp, struct Watch *watch, uint32_t events);
@@ -67,14 +65,16 @@ typedef struct Watch
 /* ---- connections (tcp_conn.c) ---- */
 
 /*
- * CONNECTING  dialled -> PREAMBLE
- * PREAMBLE    theirs is awaited -> TLS, GREETING; passed on to gRPC
- * TLS         the handshake goes on -> GREETING
- * GREETING    theirs is awaited -> ACCEPTED (called), UP (dialled), REFUSING
- * ACCEPTED    greeted; the dialler has not said that it accepts -> UP
- * UP          frames flow -> CLOSED
- * REFUSING    the reason is on its way -> CLOSED
- * CLOSED      from any state; freed at the end of poll()
+ * The states of a connection, and their successors:
+ *
+ *   CONNECTING  dialing                                  -> PREAMBLE
+ *   PREAMBLE    waiting for the peer's preamble          -> TLS, GREETING, or relayed to gRPC
+ *   TLS         in the TLS handshake                     -> GREETING
+ *   GREETING    waiting for the peer's greeting          -> ACCEPTED (incoming), UP, REFUSING
+ *   ACCEPTED    waiting for the dialer's confirmation    -> UP
+ *   UP          exchanging frames                        -> CLOSED
+ *   REFUSING    sending the reason for a refusal         -> CLOSED
+ *   CLOSED      reachable from any state; freed at the end of poll()
  */
 typedef enum ConnState
 {
@@ -94,29 +94,32 @@ struct Conn
 	Conn *next;
 	ConnState state;
 	bool dialled;
-	Peer *peer; /* a called one has none until it has greeted */
-	SSL *ssl;	/* NULL: in clear */
+	Peer *peer; /* NULL for an incoming connection until its greeting */
+	SSL *ssl;	/* NULL without TLS */
 	uint32_t incarnation;
 	int64_t deadline; /* before UP */
 	int64_t heard_at;
 	int64_t sent_at;
-	uint64_t poll; /* the poll of the last send, and how many there were since */
+	uint64_t poll; /* the poll of the last send, and the sends during it */
 	unsigned burst;
 	uint8_t *in;
 	size_t in_len;
 	size_t in_cap;
-	NdBuf out; /* not written yet, from out_at on */
+	NdBuf out; /* the bytes from out_at onward are not written yet */
 	size_t out_at;
 	char address[ADDRESS_BYTES];
 };
 
-/* Takes fd. NULL: no memory, fd is closed. */
+/* Takes ownership of fd. If memory runs out, closes fd and returns NULL. */
 Conn *tcp__conn_new(Tcp *tcp, int fd, Peer *dialled, const char *address);
-/* A message; len up to TRANSPORT_FRAME_BYTES_MAX. False: no memory, the connection is closed. */
+/*
+ * Send a message of up to TRANSPORT_FRAME_BYTES_MAX bytes. If memory runs out, closes the
+ * connection and returns false.
+ */
 bool tcp__conn_send(Tcp *tcp, Conn *c, const void *data, size_t len);
 void tcp__conn_sign(Tcp *tcp, Conn *c);
 void tcp__conn_greet(Tcp *tcp, Conn *c, char kind, const char *text);
-/* Writes what waits, as far as the socket takes it. */
+/* Write as much of the pending output as the socket accepts. */
 void tcp__conn_flush(Tcp *tcp, Conn *c);
 size_t tcp__conn_unsent(const Conn *c);
 void tcp__conn_free(Conn *c);
@@ -131,20 +134,20 @@ struct Peer
 	bool up_told; /* between peer_up and peer_down */
 	Conn *active; /* UP */
 	Conn *opening;
-	bool by_grpc;	/* connected, by gRPC */
-	int64_t old_at; /* since when it is called by gRPC, for it speaks nothing else; 0: it is not */
+	bool by_grpc;	  /* connected through gRPC */
+	int64_t old_at;	  /* when the fallback to gRPC began, or 0 */
 	int64_t probe_ms; /* pause between tries of TCP while gRPC is connected; 0: no more tries */
 	int64_t probe_at;
-	unsigned silent_ends;	   /* connections in a row that ended without a word */
+	unsigned silent_ends;	   /* consecutive connections closed without any data */
 	uint32_t incarnation;	   /* of the connection */
 	uint32_t incarnation_seen; /* the highest one */
-	Lookup *lookup;			   /* its name is being looked up */
-	struct addrinfo *found;	   /* its addresses, those not tried yet from `left` on */
+	Lookup *lookup;			   /* a name lookup in progress */
+	struct addrinfo *found;	   /* its addresses; those from `left` onward are untried */
 	struct addrinfo *left;
 	int64_t redial_at;
 	int64_t redial_ms;
 	int64_t dial_ms; /* for one attempt */
-	uint64_t told;	 /* hash of why it could not be reached; 0: nothing since it was connected */
+	uint64_t told;	 /* hash of the last logged connection error, or 0 */
 	int64_t told_at;
 	char address[ADDRESS_BYTES];
 };
@@ -152,21 +155,21 @@ struct Peer
 Peer *tcp__peer_find(const Tcp *tcp, NdNodeId id);
 NdStatus tcp__peer_set(Tcp *tcp, NdNodeId id, const char *address);
 NdStatus tcp__peer_remove(Tcp *tcp, NdNodeId id);
-/* The greeting of the other side has come. */
+/* Handle the other side's greeting. */
 void tcp__peer_greeted(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t len);
-/* The dialler has said that it accepts ours. */
+/* The dialer has confirmed that it accepts this node's greeting. */
 void tcp__peer_up(Tcp *tcp, Conn *c);
-/* Close a connection. It is freed later, and peer_down is told at the end of poll(). */
+/* Close a connection. It is freed, and peer_down is called, at the end of poll(). */
 void tcp__peer_close(Tcp *tcp, Conn *c, const char *why);
-/* The other side does not speak this protocol: it has sent something else, or nothing. */
+/* The other side sent a different protocol, or closed the connection without sending anything. */
 void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent);
-/* It cannot be reached now; tried again by itself. */
+/* A connection attempt failed. It is retried automatically. */
 void tcp__peer_failed(Tcp *tcp, Conn *c, const char *why);
 void tcp__peers_tell_down(Tcp *tcp);
-/* Dial who is due; when to look again. */
+/* Dial the peers that are due. Returns when to check again. */
 int64_t tcp__peers_timers(Tcp *tcp);
 void tcp__peers_free(Tcp *tcp);
-/* The same news from gRPC. */
+/* The corresponding events from gRPC. */
 void tcp__peer_grpc_up(Tcp *tcp, NdNodeId id, uint32_t incarnation);
 void tcp__peer_grpc_down(Tcp *tcp, NdNodeId id);
 
@@ -174,43 +177,53 @@ void tcp__peer_grpc_down(Tcp *tcp, NdNodeId id);
 
 NdStatus tcp__tls_open(Tcp *tcp, const TransportConfig *config, char *error, size_t error_len);
 void tcp__tls_close(Tcp *tcp);
-/* Begin a handshake with what the files hold now. */
+/* Begin a TLS handshake with the current contents of the TLS files. */
 bool tcp__tls_begin(Tcp *tcp, Conn *c);
 
 /* ---- addresses (tcp_name.c) ---- */
 
-/* Looks an address up: numbers at once, names in a thread of the C library. NULL: no memory. */
+/*
+ * Start resolving an address. A numeric address resolves at once, and a name in a thread of the C
+ * library. Returns NULL if memory runs out.
+ */
 Lookup *tcp__lookup_begin(const char *address);
-/* Is it over? Then the lookup is gone; found is NULL and why set when there is no address. */
+/*
+ * If the lookup has finished, free it and return true. On failure, *found is NULL and *why is set.
+ */
 bool tcp__lookup_over(Lookup *lookup, struct addrinfo **found, const char **why);
-/* Nobody wants the result any more. */
+/* Abandon a lookup. */
 void tcp__lookup_forget(Lookup *lookup);
-/* Sockets that listen at this address; how many, 0 with an error. */
+/* Listen on an address. Returns the number of sockets, or 0 with a message in `error`. */
 unsigned tcp__listen(const char *address, int fds[LISTENERS_MAX], char *error, size_t error_len);
 
-/* ---- gRPC behind (tcp_grpc.c) ---- */
+/* ---- gRPC (tcp_grpc.c) ---- */
 
 typedef struct Behind Behind;
-/* A connection that began with these bytes is gRPC's; takes fd. False: it is not, fd is as before. */
+/*
+ * If these first bytes are gRPC's, take ownership of fd and relay the connection. Otherwise return
+ * false and leave fd alone.
+ */
 bool tcp__grpc_pass(Tcp *tcp, int fd, const char *address, const uint8_t *data, size_t len);
-/* The gRPC transport, started now if it was not; NULL: it cannot be, and the log says why. */
+/*
+ * Return the gRPC transport, starting it if necessary. On failure, logs the cause and returns NULL.
+ */
 Transport *tcp__grpc_start(Tcp *tcp);
-/* The same if it runs. */
+/* Return the gRPC transport if it is running, or NULL. */
 Transport *tcp__grpc_running(const Tcp *tcp);
-/* One more request is under way there. */
+/* Count one more outstanding gRPC request. */
 void tcp__grpc_asked(Tcp *tcp);
-/* End it if nobody needs it; when to look again. */
+/* Stop gRPC if it is no longer needed. Returns when to check again. */
 int64_t tcp__grpc_timers(Tcp *tcp);
 void tcp__grpc_sweep(Tcp *tcp);
 void tcp__grpc_stop(Tcp *tcp);
 
-/* ---- the whole (tcp.c) ---- */
+/* ---- the transport (tcp.c) ---- */
 
 struct Tcp
 {
 	Transport base;
 	TransportCallbacks callbacks;
-	TransportConfig config; /* its texts are ours */
+	TransportConfig config; /* owns copies of the strings */
 	Hello hello;
 	int epoll;
 	Watch timer;
@@ -220,7 +233,7 @@ struct Tcp
 	int64_t now;			 /* of this poll or call */
 	uint64_t polls;
 	bool swept;			 /* nothing was closed since the last sweep */
-	int64_t tls_free_at; /* strangers' handshakes go on then */
+	int64_t tls_free_at; /* when incoming TLS handshakes may resume */
 	Conn *conns;
 	Peer *peers;
 	TlsFiles *tls;		  /* NULL: without */
@@ -231,13 +244,13 @@ struct Tcp
 };
 
 int64_t tcp__now_us(void);
-/* Watch for these events; 0: for none, but keep the descriptor. */
+/* Watch for these events. With 0, the descriptor stays registered. */
 bool tcp__watch(Tcp *tcp, Watch *watch, int fd, uint32_t events);
 void tcp__want(Tcp *tcp, Watch *watch, uint32_t events);
-/* Be in poll() at this time, or before. */
+/* Ensure that poll() runs no later than this time. */
 void tcp__wake_at(Tcp *tcp, int64_t at);
 void tcp__log(Tcp *tcp, int level, const char *format, ...) __attribute__((format(printf, 3, 4)));
-/* One line per address and reason in a while. */
+/* Rate-limit log messages by address and reason (quiet.h). */
 bool tcp__worth_saying(Tcp *tcp, const char *address, const char *text);
 void tcp__refused(Tcp *tcp, const char *address, const char *text);
 

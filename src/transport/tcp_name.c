@@ -1,8 +1,8 @@
 /*
- * tcp_name.c: addresses of the TCP transport, "host:port" or "[v6]:port".
+ * tcp_name.c: resolves and listens on addresses of the form "host:port" or "[v6]:port".
  *
- * A name server that is away takes seconds to say nothing. So names are looked up in a thread of
- * the C library (getaddrinfo_a), and the driver asks now and then whether it is done.
+ * An unreachable name server can take seconds to time out. Names are therefore resolved in a thread
+ * of the C library (getaddrinfo_a), and the driver polls for the result.
  */
 #include "tcp_internal.h"
 
@@ -19,13 +19,13 @@ struct Lookup
 	struct gaicb request;
 	struct gaicb *list[1];
 	struct addrinfo hints;
-	struct addrinfo *found; /* of a number */
-	const char *why;		/* the address has no such form */
+	struct addrinfo *found; /* the result for a numeric address */
+	const char *why;		/* set if the address is malformed */
 	bool forgotten;
 	char text[ADDRESS_BYTES];
 };
 
-/* Cuts the text in two. False: this is no address. */
+/* Split the text in place. Returns false if it is not a valid address. */
 static bool split(char *text, char **host, char **port)
 {
 	*host = text;
@@ -68,7 +68,7 @@ Lookup *tcp__lookup_begin(const char *address)
 	l->request.ar_service = port;
 	l->request.ar_request = &l->hints;
 	l->list[0] = &l->request;
-	/* PostgreSQL's latches come by signals: none may land in that thread. */
+	/* PostgreSQL's latches use signals, so the lookup thread must not receive any. */
 	sigfillset(&all);
 	pthread_sigmask(SIG_SETMASK, &all, &old);
 	if (getaddrinfo_a(GAI_NOWAIT, l->list, 1, NULL) != 0)
@@ -106,7 +106,7 @@ void tcp__lookup_forget(Lookup *l)
 		return;
 	if (l->list[0] != NULL)
 		(void) gai_cancel(&l->request);
-	/* A thread that is at it still writes here: some hundred bytes stay behind then. */
+	/* A running lookup thread still writes to this structure, so it is leaked in that case. */
 	if (tcp__lookup_over(l, &found, &why) && found != NULL)
 		freeaddrinfo(found);
 }
@@ -141,7 +141,7 @@ static int listen_on(int family, const struct sockaddr *address, socklen_t len, 
 	return -1;
 }
 
-/* Every address of this machine, IPv4 and IPv6, as gRPC listens at either of the two wildcards. */
+/* Listen on all IPv4 and IPv6 addresses, as gRPC does for either wildcard address. */
 static int listen_everywhere(const struct addrinfo *a, const char **why)
 {
 	struct sockaddr_in6 any = {.sin6_family = AF_INET6, .sin6_addr = IN6ADDR_ANY_INIT};

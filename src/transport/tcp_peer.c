@@ -1,16 +1,17 @@
 /*
- * tcp_peer.c: the members, and who of them is connected: dial, greet, judge, replace.
+ * tcp_peer.c: connects to members, checks their greetings and replaces stale connections.
  *
- * One connection per pair; the lower id dials. Both sides judge the greeting, each for itself. The
- * newest connection of a peer wins: the older one is one whose end has not been noticed yet. But a
- * higher incarnation waits for the end of the former life (hello_incarnation_fits()).
+ * Each pair of nodes has one connection, which the node with the lower ID opens. Each side checks
+ * the other's greeting. A peer's newest connection replaces an older one, whose failure has not
+ * been noticed yet. However, a higher incarnation must wait until the previous one has disconnected
+ * (hello_incarnation_fits()).
  *
- * A peer that does not know this protocol is of the first release: it is called by gRPC, until that
- * connection ends. Then this protocol is tried first again, for the peer may have been upgraded.
+ * A peer that does not know this protocol runs version 0.1, and is reached through gRPC until that
+ * connection ends. TCP is then tried first again, because the peer may have been upgraded.
  *
- * With TLS the first release hangs up without a word, and so does a proxy in front of a node that
- * is down. If silence was the only evidence, this protocol is therefore tried again while gRPC is
- * connected, at growing intervals, and it replaces gRPC when it succeeds.
+ * With TLS, version 0.1 closes the connection without sending anything, and so does a proxy in
+ * front of a node that is down. If that was the only evidence, TCP is retried at growing intervals
+ * while gRPC is connected, and replaces gRPC when it succeeds.
  */
 #include "tcp_internal.h"
 
@@ -22,13 +23,13 @@
 
 #define REDIAL_MIN_MS 50
 #define REDIAL_MAX_MS 1000
-#define DIAL_MIN_MS 1000 /* for one attempt; then twice as much, for slow lines */
+#define DIAL_MIN_MS 1000 /* for one attempt; doubles to allow for slow networks */
 #define DIAL_MAX_MS 8000
-#define LOOKUP_MS 20 /* how often to ask whether a name has been found */
+#define LOOKUP_MS 20 /* how often to poll a name lookup */
 #define OLD_MS 5000	 /* for gRPC to connect, before this protocol is tried again */
 #define PROBE_MIN_MS 500
 #define PROBE_MAX_MS 600000
-#define UNREACHABLE_QUIET_MS 600000 /* one line per peer that is away for the same reason */
+#define UNREACHABLE_QUIET_MS 600000 /* between identical log messages about a peer */
 #define REFUSING_MS 1000
 #define UNKNOWN_MEMBER "is not known as a member"
 
@@ -77,9 +78,9 @@ void tcp__peers_tell_down(Tcp *tcp)
 			tell_down(tcp, peer);
 }
 
-/* ---- ends ---- */
+/* ---- disconnects ---- */
 
-/* When to dial again: at once if the name has more addresses. */
+/* Schedule the next attempt, at once if the name has more addresses. */
 static void redial_later(Tcp *tcp, Peer *peer)
 {
 	if (peer->left != NULL)
@@ -107,7 +108,7 @@ void tcp__peer_close(Tcp *tcp, Conn *c, const char *why)
 		close(c->watch.fd);
 	c->watch.fd = -1;
 	tcp->swept = false;
-	tcp__wake_at(tcp, tcp->now); /* poll() tells of it, and frees it */
+	tcp__wake_at(tcp, tcp->now); /* poll() reports and frees it */
 	if (peer == NULL)
 		return;
 	if (peer->active == c)
@@ -118,7 +119,7 @@ void tcp__peer_close(Tcp *tcp, Conn *c, const char *why)
 		redial_later(tcp, peer);
 }
 
-/* It may be away for weeks. */
+/* Log a connection failure, but rarely, because the peer may be down for weeks. */
 static void tell_unreachable(Tcp *tcp, Peer *peer, const char *why)
 {
 	uint64_t hash = nd_checksum(why, strlen(why), 0) | 1;
@@ -149,7 +150,10 @@ void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent)
 		tcp__peer_close(tcp, c, "the peer uses a different protocol");
 		return;
 	}
-	/* Whatever stands between two nodes may close a connection at once while the node is down. */
+	/*
+	 * A proxy may close connections at once while the node is down, so one such close is not
+	 * enough.
+	 */
 	if (silent && ++peer->silent_ends < 2)
 	{
 		tcp__peer_failed(tcp, c, "closed by the other side");
@@ -182,7 +186,7 @@ static void refuse(Tcp *tcp, Conn *c, char kind, const char *why)
 		shutdown(c->watch.fd, SHUT_WR);
 }
 
-/* The incarnation in which a peer is connected and was heard lately; 0: it is not. */
+/* Return the peer's incarnation if it is connected and has recently sent data, or 0. */
 static uint32_t alive(const Tcp *tcp, const Peer *peer)
 {
 	bool heard = peer->by_grpc || (peer->active != NULL && tcp->now - peer->active->heard_at <
@@ -202,7 +206,7 @@ static void called_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
 		;
 	else if (peer == NULL || !peer->wanted)
 	{
-		kind = 'L'; /* every joining begins so */
+		kind = 'L'; /* expected at the start of every join */
 		snprintf(why, sizeof why, "node %u " UNKNOWN_MEMBER " at node %u", theirs->node,
 				 tcp->hello.node);
 	}
@@ -245,7 +249,7 @@ static void dialled_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
 	tcp__peer_close(tcp, c, why);
 }
 
-/* 'R' or 'L' and a text of the other side's, made fit for our log. */
+/* Handle a refusal: 'R' or 'L' followed by the peer's text, which is sanitized for the log. */
 static void refused_by_them(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t len)
 {
 	char why[2 * TEXT_BYTES];
@@ -280,7 +284,9 @@ void tcp__peer_greeted(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t len)
 		refuse(tcp, c, 'R', "the peer's handshake message is missing or malformed");
 }
 
-/* gRPC is not needed for a peer that is connected here. One that calls may come back by it. */
+/*
+ * Stop using gRPC for a peer that is connected by TCP. A peer that dials may still return by gRPC.
+ */
 static void leave_grpc(Tcp *tcp, Peer *peer)
 {
 	Transport *grpc = tcp__grpc_running(tcp);
@@ -356,7 +362,7 @@ void tcp__peer_grpc_down(Tcp *tcp, NdNodeId id)
 	}
 }
 
-/* ---- dialling ---- */
+/* ---- dialing ---- */
 
 static void forget_addresses(Peer *peer)
 {
@@ -367,7 +373,7 @@ static void forget_addresses(Peer *peer)
 	peer->found = peer->left = NULL;
 }
 
-/* The next address of the peer's name that can be tried; NULL with a reason if there is none. */
+/* Connect to the peer's next usable address. Returns NULL and sets *why if there is none. */
 static Conn *connect_to_next(Tcp *tcp, Peer *peer, const char **why)
 {
 	while (peer->left != NULL)
@@ -395,7 +401,7 @@ static void dial(Tcp *tcp, Peer *peer)
 
 	if (peer->left == NULL && peer->lookup == NULL)
 	{
-		forget_addresses(peer); /* a name may have moved */
+		forget_addresses(peer); /* the name may resolve differently now */
 		peer->lookup = tcp__lookup_begin(peer->address);
 	}
 	if (peer->lookup != NULL)
@@ -476,7 +482,7 @@ static void hang_up(Tcp *tcp, Peer *peer, const char *why)
 	if (peer->by_grpc || peer->old_at != 0)
 		leave_grpc(tcp, peer);
 	peer->by_grpc = false;
-	tcp->swept = false; /* poll() tells of it */
+	tcp->swept = false; /* poll() reports it */
 	forget_addresses(peer);
 	peer->redial_at = peer->redial_ms = peer->dial_ms = 0;
 	tcp__wake_at(tcp, tcp->now);

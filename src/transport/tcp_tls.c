@@ -1,5 +1,6 @@
 /*
- * tcp_tls.c: the TLS files of the TCP transport. New connections use what is in them then.
+ * tcp_tls.c: loads the TLS files for the TCP transport. Each new connection uses their current
+ * contents.
  */
 #include "tcp_internal.h"
 
@@ -29,7 +30,7 @@ static bool refresh(Tcp *tcp, char *error, size_t error_len)
 	}
 	context = tls_context_new(tcp->tls);
 	ERR_clear_error();
-	tcp->tls_version = tcp->tls->version; /* looked at once, good or not */
+	tcp->tls_version = tcp->tls->version; /* try each version only once */
 	if (context == NULL)
 	{
 		snprintf(error, error_len, "could not use the TLS files \"%s\", \"%s\", \"%s\"",

@@ -1,5 +1,5 @@
 /*
- * tls.c: OpenSSL on a socket that does not block (tls.h).
+ * tls.c: OpenSSL on a nonblocking socket (tls.h).
  */
 #include "tls.h"
 
@@ -28,7 +28,7 @@ static bool each_certificate(const char *pem, bool (*take)(SSL_CTX *, X509 *, in
 		X509_free(x);
 	}
 	BIO_free(bio);
-	ERR_clear_error(); /* the end of the text is one */
+	ERR_clear_error(); /* reaching the end of the text queues an error */
 	return good && n > 0;
 }
 
@@ -110,7 +110,7 @@ SSL *tls_begin(SSL_CTX *context, int fd, bool dialled)
 	return ssl;
 }
 
-/* -1 with errno, as a call on the socket itself would tell it. */
+/* Return -1 and set errno as the plain socket call would. */
 static ssize_t failure(SSL *ssl, int result)
 {
 	switch (SSL_get_error(ssl, result))

@@ -1,7 +1,7 @@
 /*
- * tls.h: OpenSSL on a socket that does not block, between two nodes.
+ * tls.h: OpenSSL on a nonblocking socket between two nodes.
  *
- * Both sides present a certificate of the same authority that bears TLS_NAME: as a DNS name, or as
+ * Both sides present a certificate from the same CA. It must contain TLS_NAME as a DNS name, or as
  * the common name if it has no DNS names.
  */
 #ifndef ND_TLS_H
@@ -15,15 +15,17 @@
 typedef enum TlsResult
 {
 	TLS_DONE,
-	TLS_READS, /* goes on when the socket can be read */
+	TLS_READS, /* continue when the socket is readable */
 	TLS_WRITES,
 	TLS_FAILED
 } TlsResult;
 
-/* With what the files held when they were last good; NULL: it cannot be used. The files must
- * outlive the context. */
+/*
+ * Create a context from the last valid contents of the files. Returns NULL on failure. The files
+ * must outlive the context.
+ */
 SSL_CTX *tls_context_new(const TlsFiles *files);
-/* A handshake is to begin; NULL: no memory. The socket stays the caller's. */
+/* Prepare a handshake. Returns NULL if memory runs out. The caller still owns the socket. */
 SSL *tls_begin(SSL_CTX *context, int fd, bool dialled);
 TlsResult tls_go_on(SSL *ssl, char *why, size_t why_len);
 /* As recv(2) and send(2): -1 with EAGAIN, or another errno. */

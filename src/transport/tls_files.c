@@ -61,7 +61,7 @@ static int no_password(char *buffer, int size, int writing, void *ctx)
 	return -1;
 }
 
-/* Does the key belong to the first certificate? Otherwise only the next handshake would tell. */
+/* Check the key against the first certificate now, instead of failing at the next handshake. */
 static bool belong_together(const char *cert, const char *key)
 {
 	BIO *cert_bio = BIO_new_mem_buf(cert, -1);
@@ -202,7 +202,7 @@ int64_t transport_certificates_end(const char *path)
 		X509_free(x);
 	}
 	BIO_free(bio);
-	ERR_clear_error(); /* the end of the file is one */
+	ERR_clear_error(); /* reaching the end of the file queues an error */
 	nd_free(pem);
 	return first;
 }

@@ -1,8 +1,9 @@
 /*
- * tls_files.h: the three files of mutual TLS: certificate, key, certificate authority.
+ * tls_files.h: the three files for mutual TLS: the certificate, the key and the CA certificate.
  *
- * A certificate is renewed by writing the files. Whoever begins a handshake looks at them first.
- * What cannot be used, perhaps because it is half written, changes nothing. Keys never reach a log.
+ * To renew a certificate, the administrator overwrites the files. The transport checks them before
+ * each handshake, and ignores contents that it cannot use, such as a partly written file. Keys are
+ * never logged.
  */
 #ifndef ND_TLS_FILES_H
 #define ND_TLS_FILES_H
@@ -11,7 +12,7 @@
 
 #include "../core/base/base.h"
 
-/* Every node's certificate bears this name, so addresses may change without a new certificate. */
+/* Every node's certificate contains this name, so an address change needs no new certificate. */
 #define TLS_NAME "nodedb"
 
 enum
@@ -22,7 +23,7 @@ enum
 	TLS_FILES
 };
 
-/* Changes whenever a file does, whether it is written anew or replaced. */
+/* Changes whenever a file is modified or replaced. */
 typedef struct TlsStamp
 {
 	ino_t inode;
@@ -34,15 +35,21 @@ typedef struct TlsStamp
 typedef struct TlsFiles
 {
 	char *paths[TLS_FILES];
-	char *pem[TLS_FILES]; /* what was in them when they were last good */
+	char *pem[TLS_FILES]; /* their last valid contents */
 	TlsStamp stamps[TLS_FILES];
-	uint64_t version; /* counts what was good; 0: nothing yet */
+	uint64_t version; /* number of successful loads */
 } TlsFiles;
 
-/* ND_INVALID: error gets a sentence. All memory is given back by tls_files_close(), then too. */
+/*
+ * Load the files. Returns ND_INVALID with a message in `error` on failure. The caller must call
+ * tls_files_close() in either case.
+ */
 NdStatus tls_files_open(TlsFiles *files, const char *const paths[TLS_FILES], char *error,
 						size_t error_len);
-/* Reads changed files. False: they cannot be used, error says why, once; pem is as before. */
+/*
+ * Reload the files if they have changed. If they are unusable, keeps the old contents and returns
+ * false with a message in `error`, once for each change.
+ */
 bool tls_files_look(TlsFiles *files, char *error, size_t error_len);
 void tls_files_close(TlsFiles *files);
 

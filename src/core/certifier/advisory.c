@@ -1,24 +1,24 @@
 /*
- * advisory.c: advisory locks of the whole cluster: who has them, who waits, who would wait for ever.
+ * advisory.c: cluster-wide advisory locks: holders, waiters and deadlock detection.
  *
- * They belong to sessions of clients (LockSession), whose requests come as RESERVEs (entry.h). A lock
- * that others have is waited for in log order. Whoever would close a circle of sessions that wait for
- * each other is refused: all of them are known here, so every replica sees the same circle.
+ * Locks belong to client sessions (LockSession), whose requests arrive as RESERVE entries
+ * (entry.h). Waiters are served in log order. A request that would close a wait cycle is refused.
+ * All waits are in the log, so every replica finds the same cycle.
  *
- * Rules are PostgreSQL's: a session is not in its own way; who comes later does not pass those that
- * wait and exclude him, unless they wait for him anyway.
+ * The rules are PostgreSQL's. A session never conflicts with itself, and a request does not
+ * overtake a conflicting waiter unless that waiter is already waiting for the requester.
  *
  * Invariants:
- * 1. Two sessions never have a lock in modes that exclude each other.
- * 2. A TXN or MARKER made under locks commits only while its session has given none of them back and
- *    has not ended. So of two sessions that had a lock one after the other, nothing of the first
- *    commits behind something of the second.
- * 3. An open MARKER keeps the locks of its session until its OUTCOME, whatever ends the session: other
- *    groups may commit it. A session that ended meanwhile is `over` until then.
- * 4. A session waits for one lock at a time, and has a record from its first request to its end. A
- *    request counts when its number is above the last one, so late copies have no effect; behind the
- *    end the tombstone of the CANCEL refuses them (certifier.c).
- * 5. Locks ascend by what they lock and then by their requests: the line is the order of the log.
+ * 1. Two sessions never hold a lock in conflicting modes.
+ * 2. A TXN or MARKER that ran under locks commits only if its session has not ended and has
+ *    released none of them. So if two sessions hold a lock in succession, no transaction of the
+ *    first commits after a transaction of the second.
+ * 3. An open MARKER keeps its session's locks until its OUTCOME, because other groups may commit
+ *    it. If the session ends in the meantime, it is marked `over` until then.
+ * 4. A session waits for one lock at a time, and has a record from its first request until it ends.
+ *    A request counts only if its number is above the previous one, so late duplicates have no
+ *    effect. After the session ends, the tombstone of its CANCEL refuses them (certifier.c).
+ * 5. Lock records are sorted by lock and then by request, so each queue is in log order.
  */
 #include "../base/mutant.h"
 #include "certifier_int.h"
@@ -62,7 +62,7 @@ LockSession *certifier__advisory_find(const Advisory *a, TxnId txn)
 																			  : NULL;
 }
 
-/* The first record of this lock, or where it would stand. */
+/* Return the position of the lock's first record, or where it would be inserted. */
 static uint64_t first_of(const Advisory *a, EntryKey lock)
 {
 	uint64_t low = 0;
@@ -85,7 +85,10 @@ static bool is_of(const Advisory *a, uint64_t at, EntryKey lock)
 	return at < a->n_locks && lock_compare(a->locks[at].lock, lock) == 0;
 }
 
-/* Has the session this lock in a mode that excludes `mode`? `from`: the lock's first record. */
+/*
+ * Does the session hold the lock in a mode that conflicts with `mode`? `from` is the lock's first
+ * record.
+ */
 static bool keeps_off(const Advisory *a, uint64_t from, TxnId txn, uint8_t mode)
 {
 	EntryKey lock = a->locks[from].lock;
@@ -98,8 +101,8 @@ static bool keeps_off(const Advisory *a, uint64_t from, TxnId txn, uint8_t mode)
 }
 
 /*
- * The next one, from *at on, that the session has to wait for when it wants the lock since `place`;
- * NULL: no more. Older lives of its node do not count: they end where it speaks.
+ * Return the next record, starting at *at, that blocks a request made at log index `place`, or
+ * NULL. Older incarnations of the requester's node do not count, because the request fences them.
  */
 static const AdvisoryLock *next_blocker(const Advisory *a, EntryKey want, TxnId txn, uint64_t place,
 										uint64_t *at)
@@ -122,7 +125,7 @@ static const AdvisoryLock *next_blocker(const Advisory *a, EntryKey want, TxnId 
 	return NULL;
 }
 
-/* Would the session wait for itself? Walks along those that wait, each once. */
+/* Would the session wait for itself? Visits each waiting session at most once. */
 static bool closes_circle(const Advisory *a, EntryKey want, TxnId txn, uint64_t place)
 {
 	const TxnId self = txn;
@@ -157,7 +160,7 @@ static bool closes_circle(const Advisory *a, EntryKey want, TxnId txn, uint64_t 
 			look = look->next;
 		if (look == NULL)
 			return false;
-		/* whom does it wait for? */
+		/* Continue with the blockers of that session. */
 		want = look->wants;
 		txn = look->txn;
 		place = look->since;
@@ -207,7 +210,7 @@ bool certifier__advisory_holds(const Advisory *a, const EntryHeader *h)
 {
 	const LockSession *s = certifier__advisory_find(a, h->session);
 
-	/* the entry itself ends those of earlier lives of its node */
+	/* this entry fences its node's older incarnations */
 	return s != NULL && !s->over && s->freed <= h->number &&
 		   !(h->session.node == h->txn.node && h->session.incarnation < h->txn.incarnation);
 }
@@ -228,7 +231,7 @@ NdStatus certifier__advisory_reserve(Certifier *c)
 
 /* ---- changes ---- */
 
-/* Whose turn has come? */
+/* Grant the locks that no longer have a blocker. */
 static void grant(Certifier *c)
 {
 	Advisory *a = &c->advisory;
@@ -247,7 +250,7 @@ static void grant(Certifier *c)
 	}
 }
 
-/* Those that are marked go, and others come in their place. */
+/* Remove the records that are marked as gone, and let waiters take their place. */
 static void sweep(Certifier *c)
 {
 	Advisory *a = &c->advisory;
@@ -316,8 +319,8 @@ void certifier__advisory_request(Certifier *c, uint64_t index, const EntryHeader
 	bool waits = verdict == VERDICT_QUEUED;
 
 	/*
-	 * Refused or not: a copy that comes later must not get what this one did not. Where there is no
-	 * room for that, the session ends (VERDICT_ABORT_FULL).
+	 * Record the request even if it is refused, so that a later duplicate cannot succeed. If there
+	 * is no room for the record, the session ends (VERDICT_ABORT_FULL).
 	 */
 	if (s == NULL && a->n_sessions >= CERTIFIER_ADVISORY_MAX)
 		return;
@@ -341,7 +344,7 @@ void certifier__advisory_request(Certifier *c, uint64_t index, const EntryHeader
 	s->since = index;
 	s->wants = entry_lock(h, 0);
 	a->n_waiting++;
-	grant(c); /* what was in its way may have ended by this entry */
+	grant(c); /* this entry may have ended its blockers */
 }
 
 void certifier__advisory_committed(Certifier *c, const EntryHeader *h)
@@ -352,7 +355,7 @@ void certifier__advisory_committed(Certifier *c, const EntryHeader *h)
 	sweep(c);
 }
 
-/* Its record goes when nobody needs it any more. */
+/* End a session. Its record is removed once no open marker needs it. */
 static void end_session(Certifier *c, LockSession *s)
 {
 	Advisory *a = &c->advisory;
@@ -431,7 +434,7 @@ void certifier__advisory_free(Advisory *a)
 	nd_free(a->locks);
 }
 
-/* ---- a state that is read back ---- */
+/* ---- validating a restored state ---- */
 
 bool certifier__advisory_put_session(Advisory *a, LockSession s)
 {
@@ -471,7 +474,7 @@ bool certifier__advisory_valid(const Advisory *a)
 		uint64_t at = 0;
 		const AdvisoryLock *by = next_blocker(a, l->lock, l->txn, 0, &at);
 
-		/* place 0: those that have it alone */
+		/* With place 0, only conflicting holders count, not waiters. */
 		if (!l->waits && by != NULL)
 			return false;
 		at = 0;

@@ -1,8 +1,9 @@
 /*
- * dispute.c: the state behind what nodes say of entries that they cannot apply (dispute.h).
+ * dispute.c: the state that results from the nodes' reports about entries that they cannot apply
+ * (dispute.h).
  *
- * Takes memory before it changes anything. Nothing is ever forgotten: what was struck is struck for
- * a node, too, that joins in a year and applies the log from its beginning.
+ * Memory is allocated before any state changes. Nothing is ever forgotten, because a node that
+ * joins much later and replays the log from the start must skip the same voided entries.
  */
 #include "dispute.h"
 
@@ -15,7 +16,7 @@ struct Disputes
 	uint32_t n;
 	Dispute *all[DISPUTES_MAX];
 	uint32_t n_outcomes;
-	uint32_t outcomes[DISPUTES_MAX]; /* places in `all` */
+	uint32_t outcomes[DISPUTES_MAX]; /* indexes into `all` */
 	uint32_t n_strikes;
 	uint32_t n_struck_parts;
 	uint32_t n_voters;
@@ -85,7 +86,7 @@ void disputes_members(Disputes *d, const RaftConfiguration *c)
 		judge(d, i);
 }
 
-/* ---- sayings ---- */
+/* ---- reports ---- */
 
 static uint32_t place(const Disputes *d, TxnId txn)
 {
@@ -135,7 +136,10 @@ static bool is_voter(const Disputes *d, NdNodeId node)
 	return false;
 }
 
-/* Members come and go: who has no vote any more makes room. NULL: the node has none either. */
+/*
+ * Find or add the node's opinion, reusing the slot of a former voter if necessary. Returns NULL if
+ * there is no slot for it.
+ */
 static DisputeOpinion *opinion_of(const Disputes *d, Dispute *dispute, NdNodeId node)
 {
 	DisputeOpinion *place = NULL;
@@ -169,7 +173,7 @@ NdStatus disputes_take(Disputes *d, const DisputeSaying *s)
 
 	if (at == d->n)
 	{
-		/* TRIES, too: a copy of the CANNOT that it takes back may come behind it. */
+		/* TRIES also opens a dispute, because a duplicate of the withdrawn CANNOT may follow it. */
 		if (s->says == DISPUTE_HOLDS || !disputes_have_room(d, s->n_parts))
 			return ND_OK;
 		if (begin(d, s) != ND_OK)
@@ -187,7 +191,7 @@ NdStatus disputes_take(Disputes *d, const DisputeSaying *s)
 	return ND_OK;
 }
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
 uint32_t disputes_count(const Disputes *d)
 {

@@ -1,34 +1,32 @@
 /*
- * dispute.h: entries that some nodes cannot apply: what each node says of them, and what follows
- * for all.
+ * dispute.h: decides what happens to an entry that some nodes cannot apply.
  *
- * A transaction is certified by the log alone, and still a node may be unable to apply it: a
- * function that is missing or gives another value there, an object that only this node has. The
- * nodes compare. Each says in group 0's log whether its tables hold the transaction or whether it
- * cannot apply it. Disputes are the state behind that log, and the same on all nodes.
+ * Certification uses only the log, so a node can still fail to apply a committed transaction. For
+ * example, a function may be missing or return a different value there, or a node-local object may
+ * conflict. Each node then appends a report (DisputeSaying) to group 0's log, which states that it
+ * has applied the transaction or cannot apply it. Disputes is the state machine for those reports,
+ * and is the same on all nodes. The voters of group 0 decide:
  *
- * | what the voters of group 0 say       | outcome                                                |
- * |--------------------------------------|--------------------------------------------------------|
- * | more than half cannot apply it       | STRUCK: no node applies it. Whoever has is the stranger |
- * | half of them, or more, hold it       | STANDS: those that cannot apply it are the strangers    |
- * | neither yet                          | OPEN: who cannot apply it waits                         |
- *
- * So with an even number a tie keeps what a client was told to be committed.
+ * - If more than half cannot apply the entry, it is voided (STRUCK; the decision is a "strike").
+ *   The nodes that have applied it have diverged.
+ * - If half or more have applied it, it STANDS. The nodes that cannot apply it have diverged. A tie
+ *   therefore keeps a commit that was acknowledged to the client.
+ * - Until then the dispute is OPEN, and the nodes that cannot apply the entry wait.
  *
  * Invariants:
- * 1. The state depends on what group 0's log holds, in order, and on nothing else: no clock, no
- *    first configuration, which founder and joiners have different ones of.
- * 2. An outcome is final. Both cannot come about: a node says one thing at a time.
- * 3. Who says CANNOT does not apply the transaction before the outcome, or before its own TRIES
- *    stands in the log. So of a transaction that is struck a majority surely has no effect, and a
- *    node that has applied it is one of a minority.
- * 4. Of one node what was said last counts, however late, doubled or disordered copies come: each
- *    saying has a number, ascending within a life of the node.
- * 5. What was struck is certified all the same: its keys stay changed at its index. Who has not
- *    seen the outcome has a base below it, and must go on to conflict.
- * 6. What was built on a struck entry is struck with it (strike_covers()): a transaction says how
- *    many strikes its node had honoured, so a base at or above a struck entry from a node that had
- *    not honoured the strike means that this node had applied it.
+ * 1. The state depends only on the ordered entries of group 0. It uses no clock, and ignores the
+ *    initial configuration, which differs between the first node and those that joined.
+ * 2. An outcome is final. The two outcomes exclude each other, because only one report of each node
+ *    counts at a time.
+ * 3. A node that reports CANNOT does not apply the transaction until the outcome or its own TRIES
+ *    is in the log. So a voided transaction has no effect on a majority of the nodes.
+ * 4. A node's latest report counts, even if reports are delayed, duplicated or reordered. Reports
+ *    are numbered in ascending order within an incarnation.
+ * 5. A voided entry stays certified, and its keys still count as changed at its index. A node that
+ *    has not seen the outcome has a base below the entry, and must continue to conflict with it.
+ * 6. Transactions that depend on a voided entry are also voided (strike_covers()). Each transaction
+ *    records how many strikes its node had honored. If the node had not honored the strike and the
+ *    base is at or above the voided entry, then the node had applied that entry.
  */
 #ifndef ND_DISPUTE_H
 #define ND_DISPUTE_H
@@ -36,16 +34,16 @@
 #include "../raft/raft.h"
 #include "../wire/entry.h"
 
-#define DISPUTE_FORMAT 1		 /* of a saying in group 0's log */
+#define DISPUTE_FORMAT 1		 /* of a report in group 0's log */
 #define DISPUTE_REASON_MAX 256	 /* bytes with the terminating zero */
-#define DISPUTES_MAX 1024		 /* ever: what comes later is not taken, and no node is asked */
-#define DISPUTE_STRIKES_MAX 4096 /* parts of struck entries; likewise */
+#define DISPUTES_MAX 1024		 /* in the cluster's lifetime; later ones get no vote */
+#define DISPUTE_STRIKES_MAX 4096 /* parts of voided entries, likewise */
 
 typedef enum DisputeSays
 {
 	DISPUTE_CANNOT = 1, /* apply it */
-	DISPUTE_HOLDS = 2,	/* its effects are in the tables */
-	DISPUTE_TRIES = 3	/* takes its CANNOT back: somebody may have mended the cause */
+	DISPUTE_HOLDS = 2,	/* the node has applied it */
+	DISPUTE_TRIES = 3	/* withdraws CANNOT, because the cause may have been fixed */
 } DisputeSays;
 
 typedef enum DisputeOutcome
@@ -55,7 +53,10 @@ typedef enum DisputeOutcome
 	DISPUTE_STANDS
 } DisputeOutcome;
 
-/* Where a transaction takes effect: its TXN, or the OUTCOME of each of its groups, ascending. */
+/*
+ * The entry at which a transaction takes effect in one group: its TXN or its OUTCOME. Arrays of
+ * parts are sorted by group.
+ */
 typedef struct DisputePart
 {
 	NdGroupId group;
@@ -74,17 +75,20 @@ typedef struct DisputeSaying
 	char reason[DISPUTE_REASON_MAX];
 } DisputeSaying;
 
-/* `parts` of s are not looked at, but the array. ND_INVALID: no parts, or too many. */
+/*
+ * Encode a report with the given parts; s->parts is ignored. Returns ND_INVALID if there are no
+ * parts or too many.
+ */
 NdStatus dispute_encode(const DisputeSaying *s, const DisputePart *parts, NdBuf *out);
-/* Is it a saying at all? Whatever else stands in group 0 is a meta record (wire.h). */
+/* Is this entry of group 0 a report? All others are meta records (wire.h). */
 bool dispute_is_saying(const void *data, size_t len);
-/* ND_INVALID, ND_VERSION. Points into data. */
+/* Returns ND_INVALID or ND_VERSION on failure. The result points into data. */
 NdStatus dispute_decode(const void *data, size_t len, DisputeSaying *out);
 DisputePart dispute_part(const DisputeSaying *s, uint32_t i);
 
 /* ---- the state ---- */
 
-/* What a node said last. */
+/* A node's latest report. */
 typedef struct DisputeOpinion
 {
 	NdNodeId node;
@@ -97,33 +101,33 @@ typedef struct Dispute
 {
 	TxnId txn;
 	DisputeOutcome outcome;
-	uint32_t strike; /* STRUCK: its number, from 1, in the order of such outcomes */
+	uint32_t strike; /* STRUCK: the strike's sequence number, from 1 */
 	uint32_t n_parts;
 	DisputePart *parts;
 	uint32_t n_opinions;
 	DisputeOpinion opinions[RAFT_MEMBERS_MAX];
-	char reason[DISPUTE_REASON_MAX]; /* of the first that could not */
+	char reason[DISPUTE_REASON_MAX]; /* from the first CANNOT report */
 } Dispute;
 
 typedef struct Disputes Disputes;
 
 NdStatus disputes_create(Disputes **out);
 void disputes_destroy(Disputes *d);
-/* A configuration of group 0, as its log has it. Disputes may end by it: who is gone has no say. */
+/* Apply a configuration of group 0. This can decide disputes, because only current voters count. */
 void disputes_members(Disputes *d, const RaftConfiguration *c);
-/* An entry of group 0. ND_NOMEM: nothing changed, call again. */
+/* Apply a report. After ND_NOMEM nothing has changed, and the caller must retry. */
 NdStatus disputes_take(Disputes *d, const DisputeSaying *s);
 
 uint32_t disputes_count(const Disputes *d);
-const Dispute *disputes_at(const Disputes *d, uint32_t i);	/* in the order of their beginning */
-const Dispute *disputes_find(const Disputes *d, TxnId txn); /* NULL: none about it */
-const DisputeOpinion *dispute_opinion(const Dispute *d, NdNodeId node); /* NULL: it said nothing */
-/* The i-th outcome that fell, from 0; NULL: not yet. */
+const Dispute *disputes_at(const Disputes *d, uint32_t i);				/* oldest first */
+const Dispute *disputes_find(const Disputes *d, TxnId txn);				/* or NULL */
+const DisputeOpinion *dispute_opinion(const Dispute *d, NdNodeId node); /* or NULL */
+/* Return the i-th dispute that was decided, counting from 0, or NULL if there is none yet. */
 const Dispute *disputes_decided(const Disputes *d, uint32_t i);
-/* Is there room for another one, with so many parts? */
+/* Is there room for another dispute with n_parts parts? */
 bool disputes_have_room(const Disputes *d, uint32_t n_parts);
 
-/* ---- what is struck ---- */
+/* ---- voided entries ---- */
 
 typedef struct Strike
 {
@@ -133,9 +137,9 @@ typedef struct Strike
 } Strike;
 
 /*
- * Is the part of a transaction that takes effect at (group, index) struck? base: the part's own.
- * honoured: how many strikes the node that built it had honoured (flags of its TXN or MARKER).
- * A transaction is struck when one of its parts is.
+ * Is the part that takes effect at (group, index) voided? `base` is the part's base. `honoured` is
+ * the number of strikes that its origin had honored, from the flags of its TXN or MARKER. A
+ * transaction is voided if any of its parts is.
  */
 bool strike_covers(const Strike *strikes, uint32_t n, NdGroupId group, uint64_t index,
 				   uint64_t base, uint32_t honoured);

@@ -1,13 +1,14 @@
 /*
- * report.c: a saying as an entry of group 0, beside the meta record (wire.h):
+ * report.c: encodes a node's report as an entry of group 0, whose other entries are meta records
+ * (wire.h).
  *
  *   u8 format (1)  u8 type (3)  u8 says  u32 node  u32 incarnation  u64 number
  *   u32 node  u32 incarnation  u64 counter         the transaction
- *   u16 parts, then so many times { u32 group, u64 index }, ascending by group
+ *   u16 parts, then for each { u32 group, u64 index }, sorted by group
  *   u8 length, reason
  *
- * The first release takes type 3 for a newer meta record and stops its group 0: so nothing of this
- * is written before all members have told that they read it (src/node/formats.c).
+ * Version 0.1 mistakes type 3 for a newer meta record and stops its group 0. Reports are therefore
+ * written only after all members have announced that they can read them (src/node/formats.c).
  */
 #include "dispute.h"
 

@@ -1,27 +1,25 @@
 /*
- * lease.c: until when does nobody else commit anything? Voters' promises, and
- * what a new leader owes to those that were made to its predecessor.
+ * lease.c: leader leases.
  *
- * While the driver wants a lease, heartbeats ask for a promise of lease_us. A
- * voter that gives it remembers until when it holds, by its own clock, and says
- * with each vote how much of it is left. A new leader commits nothing before the
- * longest of these is over; it replicates meanwhile. So elections need no other
- * rules, and a leader that a quorum has promised to knows that until a moment of
- * its own clock all that is acknowledged anywhere was committed by itself.
+ * While the driver wants a lease, heartbeats request a promise of lease_us. A voter remembers when
+ * its promise expires on its own clock, and reports the remaining time with each vote. A new leader
+ * replicates at once, but commits nothing until the longest reported promise has expired. Elections
+ * therefore need no other rules. A leader with promises from a quorum knows that no other leader
+ * can commit before the lease expires.
  *
- * Why that holds: whoever wins an election has a vote of somebody who promised,
- * for two quorums meet. That vote came behind the promise: behind a vote in a
- * newer term, a voter does not hear the old leader.
+ * This holds because two quorums intersect, so every election winner has a vote from a voter that
+ * promised. That vote came after the promise, because a voter ignores the old leader once it has
+ * voted in a newer term.
  *
  * Invariants:
- * 1. A lease counts from before its question was sent, a promise from when it came.
- * 2. A lease ends a tenth earlier than the promises: clocks may differ in rate by
- *    that much. They must not stand still while others go on, which nobody here
- *    can see: the driver wants a lease only where that is known.
- * 3. A replica that starts has forgotten what it promised: it counts as a whole
- *    promise made then.
- * 4. A lease ends with a change of the configuration, before anybody hears of it:
- *    two changes later a quorum need not have anybody who promised.
+ * 1. A lease starts before the request is sent, and a promise starts when the request arrives.
+ * 2. A lease expires 10% earlier than the promises, so clock rates may differ by that much. A clock
+ *    must not stop while others run. This module cannot detect that, so the driver requests leases
+ *    only where the clock is known to be suitable.
+ * 3. A restarted replica has forgotten its promises, so it assumes that it made a full one at
+ *    startup.
+ * 4. A configuration change ends the lease before any peer receives the change. Two changes later,
+ *    a quorum might not contain any voter that promised.
  */
 #include "raft_internal.h"
 
@@ -48,11 +46,11 @@ void raft__lease_end(Raft *r)
 		r->questions[i] = (RaftLeaseQuestion){0, 0};
 }
 
-/* ---- a voter ---- */
+/* ---- voter ---- */
 
 uint32_t raft__lease_promise(Raft *r, uint32_t asked_us)
 {
-	/* One that is longer than what a start counts would not survive it. */
+	/* A longer promise than the one assumed at startup would not survive a restart. */
 	if (asked_us == 0 || asked_us > r->cfg.lease_us)
 		return 0;
 	promise(r, now(r));
@@ -68,7 +66,7 @@ uint32_t raft__lease_left(const Raft *r)
 	return (uint32_t) (r->promised_until - at);
 }
 
-/* ---- a candidate, and what it is held back by as a leader ---- */
+/* ---- candidate, and the new leader's wait for old promises ---- */
 
 void raft__lease_heard(Raft *r, uint32_t left_us)
 {
@@ -79,7 +77,10 @@ void raft__lease_heard(Raft *r, uint32_t left_us)
 void raft__lease_elected(Raft *r)
 {
 	raft__lease_end(r);
-	/* A lone voter follows nobody: whoever led before it ended its lease when it proposed that. */
+	/*
+	 * A sole voter need not wait, because its predecessor's lease ended with the configuration
+	 * change.
+	 */
 	if (r->n_voters > 1)
 		raft__lease_heard(r, raft__lease_left(r));
 }
@@ -94,9 +95,9 @@ bool raft__lease_holds_back(Raft *r)
 	return false;
 }
 
-/* ---- a leader ---- */
+/* ---- leader ---- */
 
-/* Of the round that begins now, to all. */
+/* Return the length of the promise to request in the heartbeat round that starts now. */
 uint32_t raft__lease_ask(Raft *r)
 {
 	uint64_t at;

@@ -1,28 +1,30 @@
 /*
- * spare.c: with RaftConfig.spares, peers that a commit does not need get their entries in batches.
+ * spare.c: batches the appends to followers that a commit does not need (RaftConfig.spares).
  *
- * A commit waits for the fastest quorum. The others would wake, flush and answer for each entry all
- * the same. So once a tick an entry goes to all peers at once, and those who have not acknowledged
- * it when it is committed are spares until the next tick. Entries for them wait for
- * raft_feed_spares().
+ * A commit waits only for the fastest quorum, but the other followers would still wake up, flush
+ * and respond for each entry. So once per tick the leader sends an entry to all followers (a
+ * "race"). Those that have not acknowledged it when it commits are spares until the next tick.
+ * Entries for spares wait for raft_feed_spares().
  *
- * While only the leader's own sessions wait, its own flush is never spare. They get no verdict
- * before it. A commit without it would only make their strong reads wait for that flush, too.
+ * While only the leader's own sessions are waiting, a commit also waits for the leader's flush.
+ * Those sessions get no verdict before that flush anyway, and an earlier commit would make their
+ * strong reads wait for it too.
  *
  * Invariants:
- * 1. Nothing changes but when an APPEND leaves or an answer counts: to Raft it is a slow network.
- * 2. Those who are no spares were a quorum at the last race. If one of them stalls, a commit waits
- *    for raft_feed_spares() once; then the spare has been faster, and there is a new race.
- * 3. A peer whose sessions wait for commits, or read, is no spare: they would wait for its flush.
- * 4. There are none while entries come one after the other: little would share a batch, and its
- *    flush would be in the way of the next commit (a tenth slower with one client).
- * 5. A commit waits for the leader's disk until the next tick at most.
+ * 1. Only the timing of APPENDs and acknowledgments changes. To Raft, this is a slow network.
+ * 2. The replicas that are not spares formed a quorum in the last race. If one of them stalls, one
+ *    commit waits for raft_feed_spares(). The spare has then overtaken it, which starts a new race.
+ * 3. A follower whose sessions commit or read is not a spare, because they would wait for its
+ *    flush.
+ * 4. There are no spares unless commits overlap. Batches would be small, and their flushes would
+ *    delay the next commit (by 10% with one client).
+ * 5. A commit waits for the leader's disk at most until the next tick.
  */
 #include "raft_internal.h"
 
-#define ENTRIES_MAX 64 /* that wait for one peer: who catches up is not slowed down */
-#define CROWD_TICKS 2  /* after entries have overlapped more are expected to */
-#define WANTS_TICKS 5  /* after its last question a peer is expected to have another */
+#define ENTRIES_MAX 64 /* held back per peer, so that catching up is not slowed down */
+#define CROWD_TICKS 2  /* how long commits are expected to keep overlapping */
+#define WANTS_TICKS 5  /* how long after a request a peer is expected to send more */
 
 static void begin_race(Raft *r)
 {

@@ -20,7 +20,7 @@ static void put_text(NdBuf *out, const char *text)
 	nd_buf_bytes(out, text, len);
 }
 
-/* False: too long, or there is a zero in it. */
+/* Returns false if the text is too long or contains a zero byte. */
 static bool get_text(NdReader *r, char *out, size_t cap)
 {
 	uint64_t len = nd_read_varint(r);
@@ -84,7 +84,7 @@ void wire_copy_put_piece(NdBuf *out, const WireCopyPiece *p)
 		nd_buf_bytes(out, p->data, (size_t) p->len);
 }
 
-/* Names, each below the one before; none is "." or "..". */
+/* Is this a relative path without "." or ".." components? */
 static bool stays_below(const char *path)
 {
 	while (true)

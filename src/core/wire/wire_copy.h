@@ -1,13 +1,13 @@
 /*
- * wire_copy.h: messages that carry a copy of one server's files to another node (src/pg/copy).
+ * wire_copy.h: the messages of a node copy (src/pg/copy).
  *
- * They travel as requests of the transport, one answer each. ASK goes from who needs a copy to who
- * has one; PIECES and END come back from there, with the same key. Each of them may come twice,
- * and in any order but that END is sent when all PIECES are answered: a piece says where it
- * belongs.
+ * Each message is a transport request with one response. The receiver of the copy sends ASK to the
+ * donor. The donor sends PIECES and END with the same key. Any message may be duplicated or
+ * reordered, because each piece states where it belongs. END is sent only after all PIECES have
+ * been acknowledged.
  *
- * A message of another kind, such as a request to join, is known by its first bytes. A version
- * without copies takes these for a malformed request to join.
+ * The first bytes distinguish these messages from other requests. A version without node copies
+ * treats them as malformed join requests.
  */
 #ifndef ND_WIRE_COPY_H
 #define ND_WIRE_COPY_H
@@ -25,21 +25,25 @@ typedef enum WireCopyKind
 	WIRE_COPY_PIECES,
 	WIRE_COPY_END,
 	WIRE_COPY_ANSWER,
-	WIRE_COPY_TURN /* to the leader of group 0: may this node get a copy now? total > 0: it has its turn; OVER: it ends */
+	/*
+	 * Asks the leader of group 0 for this node's turn to restart on a copy. total > 0 means that
+	 * the node already has the turn, and the verdict OVER gives the turn up.
+	 */
+	WIRE_COPY_TURN
 } WireCopyKind;
 
 typedef enum WireCopyVerdict
 {
 	WIRE_COPY_OK,
-	WIRE_COPY_LATER, /* the same message again, after a while: `text` says why */
-	WIRE_COPY_OVER	 /* this copy is not wanted, or cannot be had here */
+	WIRE_COPY_LATER, /* resend the message later; `text` gives the reason */
+	WIRE_COPY_OVER	 /* the copy is not wanted, or this node cannot supply it */
 } WireCopyVerdict;
 
 typedef struct WireCopyMessage
 {
 	WireCopyKind kind;
-	uint8_t key[WIRE_COPY_KEY_BYTES]; /* made up by who asks: nobody else can send to him */
-	NdNodeId node;					  /* who sends this */
+	uint8_t key[WIRE_COPY_KEY_BYTES]; /* chosen by the receiver, to keep other senders out */
+	NdNodeId node;					  /* the sender of this message */
 	uint64_t total;					  /* PIECES: bytes of the whole copy, as far as known */
 	WireCopyVerdict verdict;		  /* ANSWER */
 	char text[WIRE_COPY_TEXT_MAX];	  /* ANSWER */
@@ -49,25 +53,31 @@ typedef enum WireCopyPieceKind
 {
 	WIRE_COPY_DIRECTORY = 1,
 	WIRE_COPY_DATA,
-	WIRE_COPY_HOLE /* the file has this length; nobody needs what is in it */
+	WIRE_COPY_HOLE /* sets the file's length; its contents are not needed */
 } WireCopyPieceKind;
 
 typedef struct WireCopyPiece
 {
 	WireCopyPieceKind kind;
-	char path[WIRE_COPY_PATH_MAX]; /* below the copy's directory */
+	char path[WIRE_COPY_PATH_MAX]; /* relative to the copy's directory */
 	uint64_t offset;
 	uint64_t len;
 	const uint8_t *data; /* in the message; DATA only */
 } WireCopyPiece;
 
 bool wire_copy_is_one(const uint8_t *data, size_t len);
-/* Begins a message; PIECES are added behind it. */
+/* Start a message. For PIECES, the caller then appends the pieces. */
 void wire_copy_put(NdBuf *out, const WireCopyMessage *m);
 void wire_copy_put_piece(NdBuf *out, const WireCopyPiece *p);
-/* ND_INVALID; ND_VERSION. The reader stands at the first piece then. */
+/*
+ * Decode a message and position `pieces` at its first piece. Returns ND_INVALID or ND_VERSION on
+ * failure.
+ */
 NdStatus wire_copy_get(const uint8_t *data, size_t len, WireCopyMessage *m, NdReader *pieces);
-/* ND_NOTFOUND: there is no other one. A path that would leave the directory is ND_INVALID. */
+/*
+ * Read the next piece. Returns ND_NOTFOUND at the end, and ND_INVALID for a path that would leave
+ * the directory.
+ */
 NdStatus wire_copy_get_piece(NdReader *pieces, WireCopyPiece *p);
 
 #endif

@@ -1,14 +1,18 @@
 /*
- * wire_traits.c: what must be equal on all nodes, as text: lines "name TAB value".
+ * wire_traits.c: the node properties (traits) that must match across the cluster, as lines of "name
+ * TAB value".
  *
- * Only hosts know what the names mean (an encoding, the version of a library). A name that begins
- * with '~' is told to people and refuses nobody.
+ * Only the host knows what a name means, such as an encoding or a library version. If a name starts
+ * with '~', a mismatch is reported but does not prevent a join.
  */
 #include <string.h>
 
 #include "wire.h"
 
-/* One line at `at`, cut into its parts. Behind it; NULL: there is none. */
+/*
+ * Split the line at `at` into name and value. Returns the start of the next line, or NULL if there
+ * is no line at `at`.
+ */
 static const char *take_line(const char *at, const char **value, const char **end)
 {
 	*end = strchr(at, '\n');
