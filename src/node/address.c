@@ -54,7 +54,7 @@
 #define TURN_MIN_MS 2000
 #define TURN_MAX_MS 16000
 
-static uint64_t after(const Node *n, uint32_t ms)
+static uint64_t tick_after_ms(const Node *n, uint32_t ms)
 {
 	return n->tick + 1 + ms / (n->config.tick_ms > 0 ? n->config.tick_ms : 1);
 }
@@ -75,13 +75,13 @@ static MemberWord *find_word(const Node *n, NdNodeId node)
 	return NULL;
 }
 
-static void begin_turn(Node *n, bool by_word, uint32_t ms)
+static void switch_address_source(Node *n, bool by_word, uint32_t ms)
 {
 	NodeAddresses *a = &n->addresses;
 
 	a->by_word = by_word;
 	a->turn_ms = ms < TURN_MIN_MS ? TURN_MIN_MS : ms < TURN_MAX_MS ? ms : TURN_MAX_MS;
-	a->turn_tick = after(n, a->turn_ms);
+	a->turn_tick = tick_after_ms(n, a->turn_ms);
 	node__refresh_peers(n);
 }
 
@@ -141,7 +141,7 @@ static bool put_words(const Node *n, NdBuf *buf)
 
 /* ---- received announcements ---- */
 
-static void tell_twin(Node *n, const MemberWord *w)
+static void report_duplicate_node(Node *n, const MemberWord *w)
 {
 	if (n->addresses.twin_told ||
 		(w->incarnation == n->config.incarnation && strcmp(w->address, n->addresses.own) == 0))
@@ -164,7 +164,7 @@ static void take_word(Node *n, const MemberWord *w, bool own)
 	WireMember m;
 
 	if (w->node == n->config.self && own)
-		tell_twin(n, w);
+		report_duplicate_node(n, w);
 	if (w->node == n->config.self || !find_member(n, w->node, &m) || m.host_id != w->host_id)
 		return;
 	if (known == NULL && a->n_words == RAFT_MEMBERS_MAX)
@@ -180,7 +180,7 @@ static void take_word(Node *n, const MemberWord *w, bool own)
 	if (strcmp(w->address, m.address) != 0)
 		node__log(n, 1, "node %u has a new address %s (previously %s)", w->node, w->address,
 				  m.address);
-	begin_turn(n, true, TURN_MIN_MS);
+	switch_address_source(n, true, TURN_MIN_MS);
 }
 
 static bool take_words(Node *n, const uint8_t *data, size_t len)
@@ -228,7 +228,7 @@ const char *node__address_to_try(const Node *n, const WireMember *m, const NodeP
 	return n->addresses.by_word ? w->address : m->address;
 }
 
-static void ask_at(Node *n, const char *address, const NdBuf *question)
+static void query_address(Node *n, const char *address, const NdBuf *question)
 {
 	(void) n->transport->ops->request(n->transport, address,
 									  REQUEST_IDS | ++n->addresses.last_request, question->data,
@@ -239,7 +239,7 @@ static void ask_at(Node *n, const char *address, const NdBuf *question)
  * Query the absent members with lower IDs, which must connect to this node but may not know its
  * address. Also query the configured addresses, to find members whose address is unknown.
  */
-static void ask(Node *n, bool all_here)
+static void query_absent_members(Node *n, bool all_here)
 {
 	NodeAddresses *a = &n->addresses;
 	NdBuf question;
@@ -249,14 +249,14 @@ static void ask(Node *n, bool all_here)
 	{
 		for (uint32_t i = 0; i < n->n_peers; i++)
 			if (n->peers[i].wanted && !n->peers[i].up && n->peers[i].node < n->config.self)
-				ask_at(n, n->peers[i].address, &question);
+				query_address(n, n->peers[i].address, &question);
 		for (uint32_t i = 0; !all_here && i < a->n_places; i++)
-			ask_at(n, a->places[i], &question);
+			query_address(n, a->places[i], &question);
 	}
 	nd_buf_free(&question);
 }
 
-static void look_around(Node *n)
+static void search_absent_members(Node *n)
 {
 	NodeAddresses *a = &n->addresses;
 	uint32_t connected = 0;
@@ -275,23 +275,23 @@ static void look_around(Node *n)
 				strcmp(w->address, m.address) != 0;
 	}
 	if (lost && n->tick >= a->turn_tick)
-		begin_turn(n, !a->by_word, a->by_word ? a->turn_ms : 2 * a->turn_ms);
+		switch_address_source(n, !a->by_word, a->by_word ? a->turn_ms : 2 * a->turn_ms);
 	if (connected != a->connected || a->pause_ms == 0)
 	{
 		a->connected = connected;
 		a->pause_ms = PAUSE_MIN_MS;
-		a->ask_tick = after(n, a->pause_ms);
+		a->ask_tick = tick_after_ms(n, a->pause_ms);
 	}
 	if (away == 0 || n->tick < a->ask_tick)
 		return;
-	ask(n, away == 0);
+	query_absent_members(n, away == 0);
 	a->pause_ms = 2 * a->pause_ms < PAUSE_MAX_MS ? 2 * a->pause_ms : PAUSE_MAX_MS;
-	a->ask_tick = after(n, a->pause_ms);
+	a->ask_tick = tick_after_ms(n, a->pause_ms);
 }
 
 /* ---- updating the configuration ---- */
 
-static void tell_leader(Node *n)
+static void send_address_to_leader(Node *n)
 {
 	NodeGroup *g = n->groups[0];
 	WireMember self;
@@ -342,8 +342,8 @@ void node__address_ticks(Node *n)
 	if (n->addresses.own[0] == '\0' || n->transport == NULL ||
 		n->tick % n->config.heartbeat_ticks != 0)
 		return;
-	look_around(n);
-	tell_leader(n);
+	search_absent_members(n);
+	send_address_to_leader(n);
 }
 
 /* ---- settings from the host ---- */

@@ -18,7 +18,7 @@
 #include "adopt.h"
 #include "node_internal.h"
 
-static NdStatus begin_behind(Store *store, const NodeMember *self, NdGroupId group, uint64_t shown,
+static NdStatus start_log_after(Store *store, const NodeMember *self, NdGroupId group, uint64_t shown,
 							 CertifierLimits limits)
 {
 	RaftConfiguration *c = nd_zalloc(sizeof(*c));
@@ -52,6 +52,6 @@ NdStatus node_bootstrap_adopted(Store *store, const NodeMember *self, uint32_t n
 
 	for (NdGroupId g = 1; status == ND_OK && g <= n_data_groups; g++)
 		if (shown[g] > 0)
-			status = begin_behind(store, self, g, shown[g], limits);
+			status = start_log_after(store, self, g, shown[g], limits);
 	return status;
 }

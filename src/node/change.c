@@ -34,7 +34,7 @@
 #define WISH_CHANGE 0x43   /* "C"; distinct from the types in operate.c and address.c */
 #define BALANCE_TIMEOUTS 6 /* election timeouts for which one request moves leaders */
 
-static bool find(const RaftConfiguration *c, NdNodeId node, WireMember *out)
+static bool find_member(const RaftConfiguration *c, NdNodeId node, WireMember *out)
 {
 	const RaftMember *m = raft_configuration_find(c, node);
 
@@ -44,7 +44,7 @@ static bool find(const RaftConfiguration *c, NdNodeId node, WireMember *out)
 /* ---- draining ---- */
 
 /* Return the newest known incarnation of a node, or 0. */
-static uint32_t life_of(const Node *n, NdNodeId node)
+static uint32_t incarnation_of(const Node *n, NdNodeId node)
 {
 	const NodePeer *p = node__peer(n, node);
 
@@ -56,7 +56,7 @@ bool node__is_drained(const Node *n, const RaftMember *m)
 	WireMember w;
 
 	return wire_member_from_raft(m, &w) == ND_OK && w.drained > 0 &&
-		   w.drained >= life_of(n, m->node);
+		   w.drained >= incarnation_of(n, m->node);
 }
 
 bool node_drained(const Node *n)
@@ -65,7 +65,7 @@ bool node_drained(const Node *n)
 }
 
 /* Is another member drained, and would the cluster lose its quorum without this one? */
-static bool stands_in_the_way(const Node *n, NodeChange *c)
+static bool drain_would_lose_quorum(const Node *n, NodeChange *c)
 {
 	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
 	char why[NODE_WHY_BYTES];
@@ -82,12 +82,12 @@ static bool stands_in_the_way(const Node *n, NodeChange *c)
 
 /* ---- checking whether a change has taken effect ---- */
 
-static NdStatus judge_member(const Node *n, NodeChange *c)
+static NdStatus member_change_status(const Node *n, NodeChange *c)
 {
 	WireMember m;
 	WireMember other;
 
-	if (!find(&n->goal, c->node, &m))
+	if (!find_member(&n->goal, c->node, &m))
 		return ND_NOTFOUND;
 	if (m.leaving)
 	{
@@ -114,7 +114,7 @@ static NdStatus judge_member(const Node *n, NodeChange *c)
 	return strcmp(m.name, c->name) == 0 ? ND_OK : ND_BUSY;
 }
 
-static NdStatus judge_leader(const Node *n, NodeChange *c)
+static NdStatus leader_change_status(const Node *n, NodeChange *c)
 {
 	const NodeGroup *g = node__group(n, c->number);
 	const RaftMember *m =
@@ -130,14 +130,14 @@ static NdStatus judge_leader(const Node *n, NodeChange *c)
 	return ND_INVALID;
 }
 
-static NdStatus judge(const Node *n, NodeChange *c)
+static NdStatus change_status(const Node *n, NodeChange *c)
 {
 	switch (c->kind)
 	{
 		case NODE_CHANGE_DRAIN:
 		case NODE_CHANGE_RESUME:
 		case NODE_CHANGE_NAME:
-			return judge_member(n, c);
+			return member_change_status(n, c);
 		case NODE_CHANGE_VOTERS:
 			if (n->has_meta && n->meta.voters == c->number)
 				return ND_OK;
@@ -150,7 +150,7 @@ static NdStatus judge(const Node *n, NodeChange *c)
 					   ? ND_OK
 					   : ND_BUSY;
 		case NODE_CHANGE_LEADER:
-			return judge_leader(n, c);
+			return leader_change_status(n, c);
 		case NODE_CHANGE_BALANCE:
 			return node__is_balanced(n) ? ND_OK : ND_BUSY;
 	}
@@ -163,16 +163,16 @@ static void write_member(Node *n, NodeChange *c)
 {
 	WireMember m;
 
-	if (!find(raft_configuration(n->groups[0]->raft), c->node, &m))
+	if (!find_member(raft_configuration(n->groups[0]->raft), c->node, &m))
 		return;
 	if (c->kind == NODE_CHANGE_NAME)
 		memcpy(m.name, c->name, sizeof(m.name));
 	else if (c->kind == NODE_CHANGE_RESUME)
 		m.drained = 0;
-	else if (stands_in_the_way(n, c))
+	else if (drain_would_lose_quorum(n, c))
 		return;
 	else
-		m.drained = c->number > 0 && life_of(n, c->node) > 0 ? life_of(n, c->node) : WIRE_DRAINED;
+		m.drained = c->number > 0 && incarnation_of(n, c->node) > 0 ? incarnation_of(n, c->node) : WIRE_DRAINED;
 	(void) node__put_member(n, &m);
 }
 
@@ -187,7 +187,7 @@ static void write_voters(Node *n, uint32_t voters)
 }
 
 /* Prevent automatic balancing from undoing a requested leader. */
-static void remember_place(Node *n, const NodeChange *c)
+static void pin_leader(Node *n, const NodeChange *c)
 {
 	for (uint32_t i = 0; i < n->n_groups; i++)
 		if (c->kind == NODE_CHANGE_BALANCE)
@@ -199,15 +199,15 @@ static void remember_place(Node *n, const NodeChange *c)
 /*
  * Handle a request from this node or another. If it cannot be done now, the requester repeats it.
  */
-static void take(Node *n, NodeChange *c)
+static void attempt_change(Node *n, NodeChange *c)
 {
 	NodeGroup *meta = n->groups[0];
 	NodeGroup *g;
 
-	remember_place(n, c);
+	pin_leader(n, c);
 	if (c->kind == NODE_CHANGE_BALANCE)
 		n->balance_until = n->tick + BALANCE_TIMEOUTS * n->config.election_ticks;
-	if (judge(n, c) != ND_BUSY)
+	if (change_status(n, c) != ND_BUSY)
 		return;
 	if (c->kind == NODE_CHANGE_LEADER)
 	{
@@ -252,17 +252,17 @@ bool node__take_change(Node *n, const WireProposal *p)
 		return true;
 	memcpy(c.name, name, sizeof(c.name));
 	memcpy(c.token_hash, hash, sizeof(c.token_hash));
-	take(n, &c);
+	attempt_change(n, &c);
 	return true;
 }
 
 /* Requests about leaders go to every node. */
-static bool leads(const NodeChange *c)
+static bool concerns_leaders(const NodeChange *c)
 {
 	return c->kind == NODE_CHANGE_LEADER || c->kind == NODE_CHANGE_BALANCE;
 }
 
-static void send_wish(Node *n, const NodeChange *c)
+static void send_change_request(Node *n, const NodeChange *c)
 {
 	NdBuf buf;
 
@@ -278,7 +278,7 @@ static void send_wish(Node *n, const NodeChange *c)
 	{
 		WireProposal item = {.group = ND_GROUP_META, .entry = buf.data, .len = buf.len};
 
-		if (leads(c))
+		if (concerns_leaders(c))
 			node__broadcast(n, node__item_proposal, &item);
 		else
 			node__put_item(n, n->groups[0]->leader, node__item_proposal, &item);
@@ -292,18 +292,18 @@ NdStatus node_change(Node *n, NodeChange *c)
 
 	if (n->failed != ND_OK)
 		return n->failed;
-	status = judge(n, c);
+	status = change_status(n, c);
 	/* Send the request once even if the node already leads, so that all nodes pin the leader. */
-	if (status == ND_OK && leads(c) && c->again_tick == 0)
+	if (status == ND_OK && concerns_leaders(c) && c->again_tick == 0)
 		status = ND_BUSY;
 	if (status != ND_BUSY || n->tick < c->again_tick)
 		return status;
 	c->again_tick = n->tick + n->config.election_ticks;
 	c->why[0] = '\0';
-	take(n, c);
-	send_wish(n, c); /* sends nothing if this node is the leader */
+	attempt_change(n, c);
+	send_change_request(n, c); /* sends nothing if this node is the leader */
 	if (c->kind == NODE_CHANGE_DRAIN && c->why[0] == '\0')
-		(void) stands_in_the_way(n, c);
+		(void) drain_would_lose_quorum(n, c);
 	return ND_BUSY;
 }
 
@@ -314,6 +314,6 @@ void node__change_ticks(Node *n)
 	WireMember self;
 
 	if (n->tick % n->config.election_ticks == 0 && !n->drained &&
-		find(&n->goal, n->config.self, &self) && self.drained > 0 && !self.leaving)
+		find_member(&n->goal, n->config.self, &self) && self.drained > 0 && !self.leaving)
 		(void) node_change(n, &c);
 }

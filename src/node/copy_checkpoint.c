@@ -25,7 +25,7 @@ typedef struct Parts
 	size_t state_len;
 } Parts;
 
-static bool put(const Parts *p, NdBuf *out)
+static bool encode_seed(const Parts *p, NdBuf *out)
 {
 	size_t start = nd_seal_begin(out, MAGIC, NODE_SEED_FORMAT);
 	NdBuf members;
@@ -48,7 +48,7 @@ static bool put(const Parts *p, NdBuf *out)
 }
 
 /* Read the last commit and the oldest open chunk from the certifier state. */
-static NdStatus look(Parts *p, uint64_t *chunk_floor)
+static NdStatus inspect_certifier_state(Parts *p, uint64_t *chunk_floor)
 {
 	Certifier *certifier;
 	NdStatus status = certifier_restore(p->state, p->state_len, &certifier);
@@ -63,7 +63,7 @@ static NdStatus look(Parts *p, uint64_t *chunk_floor)
 	return status;
 }
 
-static NdStatus take(const void *seed, size_t len, Parts *p)
+static NdStatus decode_seed(const void *seed, size_t len, Parts *p)
 {
 	NdReader r;
 	NdStatus status = nd_seal_open(&r, seed, len, MAGIC, NODE_SEED_FORMAT);
@@ -87,13 +87,13 @@ static NdStatus take(const void *seed, size_t len, Parts *p)
 		raft_configuration_decode(members, members_len, &p->configuration) != ND_OK)
 		return ND_DAMAGED;
 	p->configuration.index = configured;
-	return look(p, &chunk_floor);
+	return inspect_certifier_state(p, &chunk_floor);
 }
 
 NdStatus node_seed_read(const void *seed, size_t len, NodeSeed *out)
 {
 	Parts *p = nd_zalloc(sizeof(*p));
-	NdStatus status = p != NULL ? take(seed, len, p) : ND_NOMEM;
+	NdStatus status = p != NULL ? decode_seed(seed, len, p) : ND_NOMEM;
 
 	if (status == ND_OK)
 		*out = p->seed;
@@ -104,7 +104,7 @@ NdStatus node_seed_read(const void *seed, size_t len, NodeSeed *out)
 /* ---- the logs of other members ---- */
 
 /* Does every possible leader of this group retain the entries after the seed? */
-static NdStatus is_held(NodeGroup *g, uint64_t wants)
+static NdStatus retention_status(NodeGroup *g, uint64_t wants)
 {
 	const Node *n = g->node;
 	uint32_t voters = 0;
@@ -135,7 +135,7 @@ static NdStatus is_held(NodeGroup *g, uint64_t wants)
 /* ---- on the donor (A) ---- */
 
 /* Does the stored checkpoint cover entry *fresh - 1? If not, start a new checkpoint. */
-static bool is_fresh(NodeGroup *g, uint64_t *fresh)
+static bool checkpoint_is_fresh(NodeGroup *g, uint64_t *fresh)
 {
 	if (*fresh == 0)
 		*fresh = g->delivered + 1;
@@ -145,7 +145,7 @@ static bool is_fresh(NodeGroup *g, uint64_t *fresh)
 	return false;
 }
 
-static NdStatus seed(NodeGroup *g, Parts *p, NdBuf *state)
+static NdStatus build_seed(NodeGroup *g, Parts *p, NdBuf *state)
 {
 	Node *n = g->node;
 	NdStatus status = store_read_checkpoint(n->store, g->id, &p->seed.checkpoint, state);
@@ -163,12 +163,12 @@ static NdStatus seed(NodeGroup *g, Parts *p, NdBuf *state)
 	p->state = state->data;
 	p->state_len = state->len;
 	/* Use the chunks that were open at C, because a TXN between C and S may refer to them. */
-	status = look(p, &chunk_floor);
+	status = inspect_certifier_state(p, &chunk_floor);
 	if (status == ND_OK)
 		status = node__log_begin(g, chunk_floor, p->seed.checkpoint, &p->seed.index, &p->seed.term,
 								 &p->configuration);
 	/* If another member has truncated entries that this seed needs, this node lags. */
-	if (status == ND_OK && is_held(g, p->seed.index + 1) == ND_COMPACTED)
+	if (status == ND_OK && retention_status(g, p->seed.index + 1) == ND_COMPACTED)
 		status = ND_COMPACTED;
 	return status;
 }
@@ -185,14 +185,14 @@ NdStatus node_seed(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out)
 		return ND_NOTFOUND;
 	if (n->failed != ND_OK || g->stopped != NULL)
 		return ND_FROZEN;
-	if (!node__ready(g) || node__installing(g) || !is_fresh(g, fresh))
+	if (!node__ready(g) || node__installing(g) || !checkpoint_is_fresh(g, fresh))
 		return ND_BUSY;
 	p = nd_zalloc(sizeof(*p));
 	if (p == NULL)
 		return ND_NOMEM;
 	nd_buf_init(&state);
-	status = seed(g, p, &state);
-	if (status == ND_OK && !put(p, out))
+	status = build_seed(g, p, &state);
+	if (status == ND_OK && !encode_seed(p, out))
 	{
 		out->failed = false;
 		out->len = before;
@@ -207,7 +207,7 @@ NdStatus node_seed(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out)
 
 /* ---- on the receiver (D), before the swap ---- */
 
-static NdStatus hold(NodeGroup *g, uint64_t wants)
+static NdStatus request_retention(NodeGroup *g, uint64_t wants)
 {
 	NdStatus status;
 
@@ -223,7 +223,7 @@ static NdStatus hold(NodeGroup *g, uint64_t wants)
 		return ND_OK;
 	if (store_first_index(g->node->store, g->id) > wants)
 		return ND_COMPACTED;
-	status = g->arrival != NULL ? ND_BUSY : is_held(g, wants);
+	status = g->arrival != NULL ? ND_BUSY : retention_status(g, wants);
 	/* The request or the response may be lost. */
 	g->gossip_due |= status == ND_BUSY;
 	return status;
@@ -244,7 +244,7 @@ NdStatus node_hold(Node *n, const NodeSeed *seeds, uint32_t n_seeds)
 			if (seeds[k].group == g->id)
 				wants = seeds[k].index + 1;
 		found += wants > 0;
-		one = hold(g, wants);
+		one = request_retention(g, wants);
 		/* A has not created this group, so its tables lack the group's entries. */
 		if (n_seeds > 0 && g->certifier != NULL && wants == 0)
 			one = ND_COMPACTED;
@@ -268,7 +268,7 @@ static NdStatus raise_term(Store *s, const NodeSeed *seed, RaftRestore *restore)
 	return store_hard_state(s, seed->group, &hard);
 }
 
-static NdStatus plant(Store *s, const Parts *p)
+static NdStatus install_seed(Store *s, const Parts *p)
 {
 	const NodeSeed *seed = &p->seed;
 	RaftRestore *restore = nd_zalloc(sizeof(*restore));
@@ -297,12 +297,12 @@ static NdStatus plant(Store *s, const Parts *p)
 NdStatus node_plant(Store *s, const void *seed, size_t len, uint64_t applied)
 {
 	Parts *p = nd_zalloc(sizeof(*p));
-	NdStatus status = p != NULL ? take(seed, len, p) : ND_NOMEM;
+	NdStatus status = p != NULL ? decode_seed(seed, len, p) : ND_NOMEM;
 
 	if (status == ND_OK && applied < p->seed.last_commit && !MUTANT(NODE_PLANT_UNSEEN))
 		status = ND_INVALID;
 	if (status == ND_OK)
-		status = plant(s, p);
+		status = install_seed(s, p);
 	nd_free(p);
 	return status;
 }

@@ -158,7 +158,7 @@ NdStatus node__read_past(Node *n)
 /* ---- answering ---- */
 
 /* Return the index that `node` has acknowledged to this leader in the current term. */
-static uint64_t acked(NodeGroup *g, NdNodeId node)
+static uint64_t acked_index(NodeGroup *g, NdNodeId node)
 {
 	RaftStatus *s = &g->node->scratch_status;
 
@@ -171,7 +171,7 @@ static uint64_t acked(NodeGroup *g, NdNodeId node)
 	return 0;
 }
 
-static void answer(Node *n, NdNodeId to)
+static void send_remembered_state(Node *n, NdNodeId to)
 {
 	uint64_t *numbers = nd_alloc(n->n_groups * NUMBERS * sizeof(*numbers));
 	WireGossip w = {
@@ -183,7 +183,7 @@ static void answer(Node *n, NdNodeId to)
 	{
 		NodeGroup *g = n->groups[i];
 		const GroupPeer *p = node__group_peer(g, to, false);
-		uint64_t match = acked(g, to);
+		uint64_t match = acked_index(g, to);
 		uint64_t *at = &numbers[w.n_recalled];
 
 		if (match == 0 && (p == NULL || (p->past_term == 0 && p->past_stored == 0)))
@@ -205,7 +205,7 @@ static void answer(Node *n, NdNodeId to)
 
 /* ---- asking ---- */
 
-static void ask(Node *n, const NodePeer *p)
+static void request_remembered_state(Node *n, const NodePeer *p)
 {
 	WireGossip w = {.group = ND_GROUP_META, .no_space = n->no_space, .recall = true};
 
@@ -231,7 +231,7 @@ static bool is_awaited(const Node *n, NdNodeId node)
 		   (p != NULL && p->up && n->tick - p->up_tick < n->config.election_ticks);
 }
 
-static void look(Node *n)
+static void resume_if_all_answered(Node *n)
 {
 	const RaftConfiguration *c = raft_configuration(n->groups[0]->raft);
 
@@ -250,7 +250,7 @@ void node__disk_rollback_begin(Node *n)
 {
 	n->recalling = has_past(n) && !MUTANT(NODE_RECALL_LATE);
 	if (n->recalling)
-		look(n);
+		resume_if_all_answered(n);
 }
 
 void node__disk_rollback_ticks(Node *n)
@@ -259,19 +259,19 @@ void node__disk_rollback_ticks(Node *n)
 		for (uint32_t i = 0; i < n->n_peers; i++)
 			if (n->peers[i].up && !n->peers[i].recalled &&
 				n->tick - n->peers[i].up_tick < 2 * n->config.election_ticks)
-				ask(n, &n->peers[i]);
+				request_remembered_state(n, &n->peers[i]);
 	if (n->recalling)
-		look(n);
+		resume_if_all_answered(n);
 }
 
 void node__disk_rollback_peer_up(Node *n, const NodePeer *p)
 {
 	if (!p->recalled)
-		ask(n, p);
+		request_remembered_state(n, p);
 }
 
 /* Stop this node and return true if its disk contradicts what a peer remembers. */
-static bool contradicts(Node *n, NdNodeId from, const uint64_t *numbers)
+static bool stop_if_rolled_back(Node *n, NdNodeId from, const uint64_t *numbers)
 {
 	const NodeGroup *g = numbers[0] <= UINT32_MAX ? node__group(n, (NdGroupId) numbers[0]) : NULL;
 	uint64_t last = g != NULL ? store_last_index(n->store, g->id) : 0;
@@ -296,15 +296,15 @@ void node__take_recall(Node *n, NdNodeId from, const WireGossip *gossip)
 	NodePeer *p = node__peer(n, from);
 
 	if (gossip->recall)
-		answer(n, from);
+		send_remembered_state(n, from);
 	if (!gossip->recalls || p == NULL || p->recalled)
 		return;
 	for (uint32_t i = 0; i + NUMBERS <= gossip->n_recalled; i += NUMBERS)
-		if (contradicts(n, from, &gossip->recalled[i]))
+		if (stop_if_rolled_back(n, from, &gossip->recalled[i]))
 			return;
 	p->recalled = true;
 	if (n->recalling)
-		look(n);
+		resume_if_all_answered(n);
 }
 
 const char *node_failure(const Node *n)

@@ -75,7 +75,7 @@ const Disputes *node_disputes(const Node *n)
 
 /* ---- group 0's log ---- */
 
-static bool claims(const Node *n, const Dispute *d)
+static bool has_open_cannot(const Node *n, const Dispute *d)
 {
 	const DisputeOpinion *o = dispute_opinion(d, n->config.self);
 
@@ -85,14 +85,14 @@ static bool claims(const Node *n, const Dispute *d)
 /* Has this incarnation reported CANNOT for an entry that its applier has not reached? */
 static bool is_presumed(const Node *n, const Dispute *d)
 {
-	return claims(n, d) &&
+	return has_open_cannot(n, d) &&
 		   dispute_opinion(d, n->config.self)->incarnation == n->config.incarnation &&
 		   txnid_compare(d->txn, n->disputes.own.txn) != 0;
 }
 
 static bool is_old_claim(const Node *n, const Dispute *d)
 {
-	return claims(n, d) && dispute_opinion(d, n->config.self)->incarnation < n->config.incarnation;
+	return has_open_cannot(n, d) && dispute_opinion(d, n->config.self)->incarnation < n->config.incarnation;
 }
 
 /* Invariant 3. */
@@ -101,7 +101,7 @@ static bool holds_back(const Node *n, const Dispute *d)
 	return (is_old_claim(n, d) || is_presumed(n, d)) && !MUTANT(NODE_DISPUTE_FORGOTTEN);
 }
 
-static void tell_host(Node *n)
+static void notify_host(Node *n)
 {
 	NodeDisputes *nd = &n->disputes;
 	const Dispute *d;
@@ -142,7 +142,7 @@ void node__disputes_members(Node *n)
 {
 	take_first_members(n);
 	disputes_members(n->disputes.state, &n->goal);
-	tell_host(n);
+	notify_host(n);
 }
 
 NdStatus node__disputes_entry(Node *n, const RaftEntry *e)
@@ -158,14 +158,14 @@ NdStatus node__disputes_entry(Node *n, const RaftEntry *e)
 		status = disputes_take(n->disputes.state, &s);
 	if (status == ND_NOMEM)
 		return status;
-	tell_host(n);
+	notify_host(n);
 	return ND_OK;
 }
 
 /* ---- sending reports ---- */
 
 /* Can all members read reports? */
-static bool all_read(const Node *n)
+static bool all_read_reports(const Node *n)
 {
 	return node_format(n, WIRE_FORMAT_ENTRY) >= ENTRY_FORMAT_HONOURS;
 }
@@ -183,7 +183,7 @@ static bool is_news(const Node *n, const DisputeSaying *s)
 }
 
 /* On the leader of group 0, append a report. The sender repeats it if this fails. */
-static void lead(Node *n, NdNodeId from, const void *data, size_t len)
+static void propose_report(Node *n, NdNodeId from, const void *data, size_t len)
 {
 	NodeGroup *g = n->groups[0];
 	DisputeSaying s;
@@ -192,7 +192,7 @@ static void lead(Node *n, NdNodeId from, const void *data, size_t len)
 	uint64_t term;
 	NdStatus status;
 
-	if (!node__ready(g) || !all_read(n) || !node__room(n, len + NODE_ENTRY_OVERHEAD) ||
+	if (!node__ready(g) || !all_read_reports(n) || !node__room(n, len + NODE_ENTRY_OVERHEAD) ||
 		dispute_decode(data, len, &s) != ND_OK || s.node != from || !is_news(n, &s))
 		return;
 	blob = nd_blob_new(data, (uint32_t) len);
@@ -209,11 +209,11 @@ bool node__take_saying(Node *n, NdNodeId from, const WireProposal *p)
 	if (!dispute_is_saying(p->entry, p->len))
 		return false;
 	if (n->groups[0]->leads && n->groups[0]->stopped == NULL)
-		lead(n, from, p->entry, p->len);
+		propose_report(n, from, p->entry, p->len);
 	return true;
 }
 
-static void say(Node *n, DisputeSays says, TxnId txn, const DisputePart *parts, uint32_t n_parts,
+static void send_report(Node *n, DisputeSays says, TxnId txn, const DisputePart *parts, uint32_t n_parts,
 				const char *reason)
 {
 	NodeGroup *g = n->groups[0];
@@ -225,7 +225,7 @@ static void say(Node *n, DisputeSays says, TxnId txn, const DisputePart *parts, 
 					   .n_parts = n_parts};
 	NdBuf buf;
 
-	if (g->stopped != NULL || !all_read(n))
+	if (g->stopped != NULL || !all_read_reports(n))
 		return;
 	snprintf(s.reason, sizeof(s.reason), "%s", reason);
 	nd_buf_init(&buf);
@@ -234,7 +234,7 @@ static void say(Node *n, DisputeSays says, TxnId txn, const DisputePart *parts, 
 		WireProposal item = {.group = ND_GROUP_META, .entry = buf.data, .len = buf.len};
 
 		if (g->leads)
-			lead(n, n->config.self, buf.data, buf.len);
+			propose_report(n, n->config.self, buf.data, buf.len);
 		else if (g->leader != 0 && node__connected(n, g->leader))
 			node__put_item(n, g->leader, node__item_proposal, &item);
 		else
@@ -277,7 +277,7 @@ static void finish_round(Node *n)
 	clear_asked(n);
 }
 
-static void ask(Node *n)
+static void request_read_index(Node *n)
 {
 	NdStatus status;
 
@@ -298,7 +298,7 @@ static void ask(Node *n)
 /* ---- the host's reports about its applier ---- */
 
 /* Is this node's current report in the log? */
-static bool is_said(const Node *n)
+static bool own_report_is_logged(const Node *n)
 {
 	const DisputeOwn *own = &n->disputes.own;
 	const Dispute *d = disputes_find(n->disputes.state, own->txn);
@@ -307,7 +307,7 @@ static bool is_said(const Node *n)
 	return o != NULL && o->incarnation == n->config.incarnation && o->number >= own->number;
 }
 
-static void say_own(Node *n, DisputeSays says)
+static void send_own_report(Node *n, DisputeSays says)
 {
 	DisputeOwn *own = &n->disputes.own;
 
@@ -317,10 +317,10 @@ static void say_own(Node *n, DisputeSays says)
 		own->number = n->disputes.number + 1;
 		own->said_tick = 0;
 	}
-	if (is_said(n) || (own->said_tick != 0 && n->tick - own->said_tick < n->config.election_ticks))
+	if (own_report_is_logged(n) || (own->said_tick != 0 && n->tick - own->said_tick < n->config.election_ticks))
 		return;
 	own->said_tick = n->tick;
-	say(n, says, own->txn, own->parts, own->n_parts, own->reason);
+	send_report(n, says, own->txn, own->parts, own->n_parts, own->reason);
 }
 
 static bool outcome_of(const Node *n, TxnId txn, NodeDisputed *answer)
@@ -362,11 +362,11 @@ NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uin
 	if (!n->disputes.informed)
 	{
 		if (n->disputes.round == DISPUTE_ROUND_NONE)
-			ask(n);
+			request_read_index(n);
 		return NODE_DISPUTED_TRY;
 	}
 	/* A first node that has always been alone has no configuration in its log to vote with. */
-	if ((n->goal.n < 2 && n->goal.index == 0) || !all_read(n) ||
+	if ((n->goal.n < 2 && n->goal.index == 0) || !all_read_reports(n) ||
 		(disputes_find(n->disputes.state, txn) == NULL &&
 		 !disputes_have_room(n->disputes.state, n_parts)))
 		return NODE_DISPUTED_STANDS;
@@ -375,7 +375,7 @@ NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uin
 	if (n->tick - own->since_tick < ASK_TIMEOUTS * n->config.election_ticks)
 		return NODE_DISPUTED_TRY;
 	snprintf(own->reason, sizeof(own->reason), "%s", reason);
-	say_own(n, DISPUTE_CANNOT);
+	send_own_report(n, DISPUTE_CANNOT);
 	return NODE_DISPUTED_WAIT;
 }
 
@@ -388,8 +388,8 @@ NodeDisputed node_try_again(Node *n, TxnId txn)
 		return answer;
 	if (txnid_compare(own->txn, txn) != 0 || own->says == 0)
 		return NODE_DISPUTED_TRY;
-	say_own(n, DISPUTE_TRIES);
-	return is_said(n) ? NODE_DISPUTED_TRY : NODE_DISPUTED_WAIT;
+	send_own_report(n, DISPUTE_TRIES);
+	return own_report_is_logged(n) ? NODE_DISPUTED_TRY : NODE_DISPUTED_WAIT;
 }
 
 void node_set_idle(Node *n, bool idle)
@@ -409,7 +409,7 @@ void node__disputes_lacks(NodeGroup *g)
 
 /* ---- disputes of other nodes and of earlier incarnations ---- */
 
-static bool stands(const Node *n, uint32_t timeouts)
+static bool is_blocked_for(const Node *n, uint32_t timeouts)
 {
 	const DisputeOwn *own = &n->disputes.own;
 	const Dispute *d = disputes_find(n->disputes.state, own->txn);
@@ -421,7 +421,7 @@ static bool stands(const Node *n, uint32_t timeouts)
 /* True if the host has set it, or if the applier has long been blocked at a disputed entry. */
 bool node__is_idle(const Node *n)
 {
-	return n->disputes.idle || stands(n, PRESUME_TIMEOUTS);
+	return n->disputes.idle || is_blocked_for(n, PRESUME_TIMEOUTS);
 }
 
 static bool is_held_by_others(const Dispute *d)
@@ -466,14 +466,14 @@ static bool most_others_cannot(const Node *n, const Dispute *d)
 /* Invariant 4. */
 static bool may_presume(const Node *n, const Dispute *d)
 {
-	if (claims(n, d) || txnid_compare(d->txn, n->disputes.own.txn) == 0 ||
+	if (has_open_cannot(n, d) || txnid_compare(d->txn, n->disputes.own.txn) == 0 ||
 		MUTANT(NODE_DISPUTE_ELSEWHERE))
 		return false;
-	return (stands(n, PRESUME_TIMEOUTS) && !is_held_by_others(d)) ||
+	return (is_blocked_for(n, PRESUME_TIMEOUTS) && !is_held_by_others(d)) ||
 		   (is_out_of_reach(n, d) && most_others_cannot(n, d));
 }
 
-static void say_of_others(Node *n)
+static void report_on_open_disputes(Node *n)
 {
 	const NodeDisputes *nd = &n->disputes;
 
@@ -486,12 +486,12 @@ static void say_of_others(Node *n)
 			continue;
 		if (n->callbacks.holds != NULL &&
 			n->callbacks.holds(n->callbacks.ctx, d->parts[0].group, d->parts[0].index))
-			say(n, DISPUTE_HOLDS, d->txn, d->parts, d->n_parts, "");
-		else if ((is_old_claim(n, d) || (is_presumed(n, d) && !stands(n, 0))) &&
+			send_report(n, DISPUTE_HOLDS, d->txn, d->parts, d->n_parts, "");
+		else if ((is_old_claim(n, d) || (is_presumed(n, d) && !is_blocked_for(n, 0))) &&
 				 !is_out_of_reach(n, d))
-			say(n, DISPUTE_TRIES, d->txn, d->parts, d->n_parts, "");
+			send_report(n, DISPUTE_TRIES, d->txn, d->parts, d->n_parts, "");
 		else if (may_presume(n, d))
-			say(n, DISPUTE_CANNOT, d->txn, d->parts, d->n_parts,
+			send_report(n, DISPUTE_CANNOT, d->txn, d->parts, d->n_parts,
 				"the node is blocked at an earlier entry");
 	}
 }
@@ -508,7 +508,7 @@ void node__disputes_told(NodeGroup *g, const RaftMessage *m)
 }
 
 /* Note whether the group has caught up. A new leader will commit its whole log. */
-static void look_at(NodeGroup *g)
+static void update_watch(NodeGroup *g)
 {
 	Node *n = g->node;
 	DisputeWatch *w = &g->watch;
@@ -530,9 +530,9 @@ void node__disputes_ticks(Node *n)
 	finish_round(n);
 	for (uint32_t i = 0; i < n->n_active; i++)
 		if (n->active[i]->certifier != NULL)
-			look_at(n->active[i]);
+			update_watch(n->active[i]);
 	if (n->tick % n->config.election_ticks == 0)
-		say_of_others(n);
+		report_on_open_disputes(n);
 }
 
 /* A sleeping group stays current as long as its leader is still connected. */
@@ -578,7 +578,7 @@ uint64_t node__cleared(NodeGroup *g, uint64_t limit)
 		n->tick - w->current_tick <= CURRENT_TIMEOUTS * n->config.election_ticks)
 		w->cleared = limit;
 	if (limit > w->cleared && n->disputes.round == DISPUTE_ROUND_NONE)
-		ask(n);
+		request_read_index(n);
 	if (limit > w->cleared)
 		limit = w->cleared > g->applied_start ? w->cleared : g->applied_start;
 	return below_claims(g, limit);

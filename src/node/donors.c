@@ -27,7 +27,7 @@
 
 #define GIVE_UP_FORMAT 5 /* of WIRE_FORMAT_META */
 
-static uint64_t stored(const NodeGroup *g, NdNodeId id)
+static uint64_t stored_index(const NodeGroup *g, NdNodeId id)
 {
 	const GroupPeer *p;
 
@@ -43,7 +43,7 @@ static uint64_t max64(uint64_t a, uint64_t b)
 }
 
 /* Return the highest index at which any member's log starts or is allowed to start. */
-static uint64_t first(const NodeGroup *g)
+static uint64_t highest_first_index(const NodeGroup *g)
 {
 	uint64_t found = max64(store_first_index(g->node->store, g->id), g->node->meta.given_up[g->id]);
 
@@ -60,14 +60,14 @@ bool node__whole(const Node *n, NdNodeId id)
 	{
 		const NodeGroup *g = n->groups[i];
 
-		if (g->certifier != NULL && stored(g, id) + 1 < first(g))
+		if (g->certifier != NULL && stored_index(g, id) + 1 < highest_first_index(g))
 			return false;
 	}
 	return true;
 }
 
 /* Return the n-th largest of a few values, reordering the array. */
-static uint64_t nth(uint64_t *values, uint32_t count, uint32_t n)
+static uint64_t nth_largest(uint64_t *values, uint32_t count, uint32_t n)
 {
 	for (uint32_t i = 0; i < n; i++)
 		for (uint32_t k = i + 1; k < count; k++)
@@ -82,7 +82,7 @@ static uint64_t nth(uint64_t *values, uint32_t count, uint32_t n)
 }
 
 /* Return the last index that half of the remaining voters have, counting eligible donors first. */
-static uint64_t half_has(const NodeGroup *g)
+static uint64_t index_on_half_of_voters(const NodeGroup *g)
 {
 	const RaftConfiguration *c = raft_configuration(g->raft);
 	uint64_t whole[RAFT_MEMBERS_MAX];
@@ -100,17 +100,17 @@ static uint64_t half_has(const NodeGroup *g)
 		if (c->members[i].role != RAFT_VOTER || !node__stays(g, &c->members[i]))
 			continue;
 		if (node__whole(g->node, id) || MUTANT(NODE_GIVE_UP_ALL))
-			whole[n_whole++] = stored(g, id);
+			whole[n_whole++] = stored_index(g, id);
 		else
-			others[n_others++] = stored(g, id);
+			others[n_others++] = stored_index(g, id);
 	}
 	half = (n_whole + n_others + 1) / 2;
 	if (half == 0)
 		return 0;
 	if (n_whole >= half)
-		return nth(whole, n_whole, half);
-	rest = nth(others, n_others, half - n_whole);
-	all = n_whole > 0 ? nth(whole, n_whole, n_whole) : rest;
+		return nth_largest(whole, n_whole, half);
+	rest = nth_largest(others, n_others, half - n_whole);
+	all = n_whole > 0 ? nth_largest(whole, n_whole, n_whole) : rest;
 	return all < rest ? all : rest;
 }
 
@@ -124,14 +124,14 @@ void node__hear_cuts(const NodeGroup *g)
 }
 
 /* The last entry that all voters have. */
-static uint64_t all_have(const NodeGroup *g)
+static uint64_t index_on_all_voters(const NodeGroup *g)
 {
 	const RaftConfiguration *c = raft_configuration(g->raft);
 	uint64_t least = UINT64_MAX;
 
 	for (uint32_t i = 0; i < c->n; i++)
-		if (c->members[i].role == RAFT_VOTER && stored(g, c->members[i].node) < least)
-			least = stored(g, c->members[i].node);
+		if (c->members[i].role == RAFT_VOTER && stored_index(g, c->members[i].node) < least)
+			least = stored_index(g, c->members[i].node);
 	return least == UINT64_MAX ? 0 : least;
 }
 
@@ -142,9 +142,9 @@ uint64_t node__agreed_cut(NodeGroup *g, uint64_t wanted)
 	if (MUTANT(NODE_CUT_ALONE))
 		return wanted;
 	if (node_format(g->node, WIRE_FORMAT_META) < GIVE_UP_FORMAT)
-		agreed = half_has(g) + 1;
+		agreed = index_on_half_of_voters(g) + 1;
 	else
-		agreed = max64(all_have(g) + 1, g->node->meta.given_up[g->id]);
+		agreed = max64(index_on_all_voters(g) + 1, g->node->meta.given_up[g->id]);
 	/* Ask the leader of group 0 to release more, through gossip. */
 	g->cuts = wanted > agreed ? wanted : 0;
 	if (g->cuts > 0)
@@ -181,9 +181,9 @@ void node__give_up(const Node *n, WireMeta *m)
 		uint64_t wanted = g->certifier != NULL ? wanted_cut(g) : 0;
 		uint64_t had;
 
-		if (wanted <= *given_up || wanted <= all_have(g) + 1)
+		if (wanted <= *given_up || wanted <= index_on_all_voters(g) + 1)
 			continue;
-		had = half_has(g) + 1;
+		had = index_on_half_of_voters(g) + 1;
 		if (had <= *given_up || (had < wanted && had - *given_up < n->config.checkpoint_every))
 			continue;
 		/* Release only one group, because this record changes which members are eligible. */

@@ -71,7 +71,7 @@ static const char *traits_of(const Node *n, NdNodeId node)
 }
 
 /* Count the members of c that have this value. *told gets the number that have any value. */
-static uint32_t count(const Node *n, const RaftConfiguration *c, const WireTrait *t, uint32_t *told)
+static uint32_t count_trait_value(const Node *n, const RaftConfiguration *c, const WireTrait *t, uint32_t *told)
 {
 	uint32_t same = 0;
 
@@ -89,11 +89,11 @@ static uint32_t count(const Node *n, const RaftConfiguration *c, const WireTrait
 }
 
 /* Replace *t, this node's value, with the value that the meta record should have. */
-static void agree(const Node *n, const RaftConfiguration *c, WireTrait *t)
+static void choose_trait_value(const Node *n, const RaftConfiguration *c, WireTrait *t)
 {
 	WireTrait other;
 	uint32_t told;
-	uint32_t most = count(n, c, t, &told);
+	uint32_t most = count_trait_value(n, c, t, &told);
 
 	if (most == c->n || wire_trait_find(n->meta.traits, t->name, &other))
 	{
@@ -103,9 +103,9 @@ static void agree(const Node *n, const RaftConfiguration *c, WireTrait *t)
 	}
 	for (uint32_t i = 0; i < c->n; i++)
 		if (wire_trait_find(traits_of(n, c->members[i].node), t->name, &other) &&
-			count(n, c, &other, &told) > most)
+			count_trait_value(n, c, &other, &told) > most)
 		{
-			most = count(n, c, &other, &told);
+			most = count_trait_value(n, c, &other, &told);
 			*t = other;
 		}
 }
@@ -122,7 +122,7 @@ static void want_traits(const Node *n, const RaftConfiguration *c, WireMeta *m)
 			return;
 	while (wire_trait_next(&at, &t))
 	{
-		agree(n, c, &t);
+		choose_trait_value(n, c, &t);
 		(void) wire_trait_add(traits, &t);
 	}
 	memcpy(m->traits, traits, sizeof(traits));

@@ -24,7 +24,7 @@
 
 /* ---- sending ---- */
 
-static uint64_t reached(const Node *n)
+static uint64_t sum_stored_indexes(const Node *n)
 {
 	uint64_t sum = 0;
 
@@ -57,7 +57,7 @@ void node_tell_health(Node *n, const WireHealth *own)
 	n->health.told = true;
 	n->health.ready = own->ready;
 	n->health.reached_before = n->health.reached;
-	n->health.reached = h.reached = reached(n);
+	n->health.reached = h.reached = sum_stored_indexes(n);
 	h.drained = n->drained;
 	h.leads = node_leads(n);
 	for (uint32_t i = 0; i < n->n_peers; i++)
@@ -75,7 +75,7 @@ void node_tell_health(Node *n, const WireHealth *own)
 /* ---- receiving ---- */
 
 /* A new sample has a weight of 1/8, which hides a single scheduling delay. */
-static void measure(PeerHealth *p, const WireHealth *h, uint64_t now)
+static void measure_round_trip(PeerHealth *p, const WireHealth *h, uint64_t now)
 {
 	uint64_t round = now - h->echoed - h->held;
 	int64_t clock;
@@ -101,7 +101,7 @@ void node__take_health(Node *n, NdNodeId from, const WireHealth *h)
 	if (p == NULL)
 		return;
 	if (now > 0)
-		measure(&p->health, h, now);
+		measure_round_trip(&p->health, h, now);
 	p->health.said = *h;
 	p->health.heard_us = now;
 	p->health.known = true;
@@ -112,7 +112,7 @@ void node__peer_lost(const Node *n, NodePeer *p)
 	p->health.lost_ticks[p->health.lost++ % HEALTH_LOSSES] = n->tick;
 }
 
-static bool flaps(const Node *n, const PeerHealth *p)
+static bool is_flapping(const Node *n, const PeerHealth *p)
 {
 	return p->lost >= HEALTH_LOSSES &&
 		   (n->tick - p->lost_ticks[p->lost % HEALTH_LOSSES]) * n->config.tick_ms < FLAPS_MS;
@@ -130,14 +130,14 @@ bool node_member_health(const Node *n, NdNodeId member, MemberHealth *out)
 						  .latency_us = p->health.latency_us,
 						  .clock_us = p->health.clock_us,
 						  .lost = p->health.lost,
-						  .flaps = flaps(n, &p->health)};
+						  .flaps = is_flapping(n, &p->health)};
 	return true;
 }
 
 /* ---- whether a member may stop ---- */
 
 /* Return why the cluster cannot rely on this member now, or NULL if it can. */
-static const char *unfit(const Node *n, const RaftMember *m)
+static const char *unavailable_reason(const Node *n, const RaftMember *m)
 {
 	NdNodeId node = m->node;
 	const NodePeer *p = node__peer(n, node);
@@ -168,7 +168,7 @@ static const char *unfit(const Node *n, const RaftMember *m)
  * Check one group in which the member votes. `troubles` has unavailable_reason() for each member of
  * group 0.
  */
-static bool goes_on(const Node *n, const RaftConfiguration *c, NdNodeId member,
+static bool keeps_quorum_without(const Node *n, const RaftConfiguration *c, NdNodeId member,
 					const char *const *troubles, char *why)
 {
 	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
@@ -209,7 +209,7 @@ bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 	bool votes = false;
 
 	for (uint32_t i = 0; i < members->n; i++)
-		troubles[i] = unfit(n, &members->members[i]);
+		troubles[i] = unavailable_reason(n, &members->members[i]);
 	for (uint32_t i = 0; i < n->n_groups; i++)
 	{
 		const RaftConfiguration *c = raft_configuration(n->groups[i]->raft);
@@ -224,7 +224,7 @@ bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 		if (m == NULL || m->role != RAFT_VOTER)
 			continue;
 		votes = true;
-		if (!goes_on(n, c, member, troubles, why))
+		if (!keeps_quorum_without(n, c, member, troubles, why))
 			return false;
 	}
 	if (!votes)

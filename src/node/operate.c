@@ -27,7 +27,7 @@ static bool leaves(const RaftMember *m)
 	return wire_member_from_raft(m, &w) == ND_OK && w.leaving;
 }
 
-static void send_wish(Node *n, NdNodeId member)
+static void send_removal_request(Node *n, NdNodeId member)
 {
 	NdBuf buf;
 
@@ -90,7 +90,7 @@ NdStatus node_want_removal(Node *n, NdNodeId member, uint64_t *again_tick)
 	}
 	if (g->leader != 0 && node__connected(n, g->leader) && n->tick >= *again_tick)
 	{
-		send_wish(n, member);
+		send_removal_request(n, member);
 		*again_tick = n->tick + n->config.election_ticks;
 	}
 	return ND_BUSY;

@@ -23,7 +23,7 @@ bool node__learns(const RaftMember *m)
 }
 
 /* Members with a lower rank become voters first. */
-static int place(const Node *n, const RaftMember *m, const WireMember *w)
+static int voter_rank(const Node *n, const RaftMember *m, const WireMember *w)
 {
 	const NodePeer *p = node__peer(n, m->node);
 	bool here = m->node == n->config.self || node__connected(n, m->node);
@@ -47,7 +47,7 @@ bool node__choose_voters(Node *n)
 
 	for (uint32_t i = 0; i < c->n; i++)
 		places[i] =
-			wire_member_from_raft(&c->members[i], &w) == ND_OK ? place(n, &c->members[i], &w) : 0;
+			wire_member_from_raft(&c->members[i], &w) == ND_OK ? voter_rank(n, &c->members[i], &w) : 0;
 	for (uint32_t i = 0; i < c->n; i++)
 	{
 		uint32_t before = 0;

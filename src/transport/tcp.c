@@ -210,7 +210,7 @@ static void run_timers(Tcp *tcp, bool all_read)
 }
 
 /* Report the closed connections to the driver, and free them. */
-static void sweep(Tcp *tcp)
+static void free_closed_connections(Tcp *tcp)
 {
 	tcp->swept = true;
 	tcp__peers_tell_down(tcp);
@@ -248,7 +248,7 @@ static void tcp_poll(Transport *t)
 	if (tcp->timer_at == 0)
 		run_timers(tcp, n < EVENTS);
 	while (!tcp->swept)
-		sweep(tcp);
+		free_closed_connections(tcp);
 }
 
 /* ---- what the driver calls ---- */
@@ -361,7 +361,7 @@ static void release(Tcp *tcp)
  * because closing a socket with unread data resets the connection, and the peer could lose the last
  * frames.
  */
-static void drain(Tcp *tcp, Conn *c, int64_t until)
+static void drain_connection(Tcp *tcp, Conn *c, int64_t until)
 {
 	int in_flight = 1;
 
@@ -392,7 +392,7 @@ static void tcp_destroy(Transport *t)
 	tcp->now = tcp__now_us() / 1000;
 	until = tcp->now + tcp->config.drain_ms;
 	for (Conn *c = tcp->conns; c != NULL; c = c->next)
-		drain(tcp, c, until);
+		drain_connection(tcp, c, until);
 	release(tcp);
 }
 

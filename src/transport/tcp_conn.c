@@ -194,7 +194,7 @@ static void shake_hands(Tcp *tcp, Conn *c)
 }
 
 /* Handle the peer's complete preamble. */
-static void preamble_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
+static void handle_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 {
 	bool with_tls = data[5] != 0;
 
@@ -228,7 +228,7 @@ static void preamble_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 }
 
 /* Handle a connection that uses gRPC or an unknown protocol. */
-static void foreign_came(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
+static void handle_other_protocol(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 {
 	int fd = c->watch.fd;
 
@@ -266,7 +266,7 @@ static void malformed(Tcp *tcp, Conn *c)
  * Consume the first item in data[0..len). *want gets the item's full size, as far as it is known.
  * Returns the number of bytes consumed, or 0 if the item is incomplete.
  */
-static size_t take_one(Tcp *tcp, Conn *c, const uint8_t *data, size_t len, size_t *want)
+static size_t consume_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len, size_t *want)
 {
 	uint32_t size;
 	uint32_t largest = c->state == CONN_GREETING ? GREETING_BYTES_MAX : TRANSPORT_FRAME_BYTES_MAX;
@@ -285,11 +285,11 @@ static size_t take_one(Tcp *tcp, Conn *c, const uint8_t *data, size_t len, size_
 			tcp__peer_close(tcp, c, "statement forwarding is no longer supported");
 		}
 		else if (memcmp(data, magic, sizeof magic) != 0)
-			foreign_came(tcp, c, data, len);
+			handle_other_protocol(tcp, c, data, len);
 		else if (len < PREAMBLE_BYTES)
 			return 0;
 		else
-			preamble_came(tcp, c, data, len);
+			handle_preamble(tcp, c, data, len);
 		return PREAMBLE_BYTES;
 	}
 	*want = LENGTH_BYTES;
@@ -332,14 +332,14 @@ static bool resize(Tcp *tcp, Conn *c, size_t bytes)
 }
 
 /* Consume all complete items. Returns false if the connection is closed or in its TLS handshake. */
-static bool take_all(Tcp *tcp, Conn *c)
+static bool consume_messages(Tcp *tcp, Conn *c)
 {
 	size_t at = 0;
 	size_t want = 0;
 
 	while (at < c->in_len && c->state != CONN_CLOSED)
 	{
-		size_t took = take_one(tcp, c, c->in + at, c->in_len - at, &want);
+		size_t took = consume_message(tcp, c, c->in + at, c->in_len - at, &want);
 
 		if (took == 0)
 			break;
@@ -357,7 +357,7 @@ static bool take_all(Tcp *tcp, Conn *c)
 	return c->state != CONN_TLS;
 }
 
-static void ended(Tcp *tcp, Conn *c, const char *why)
+static void handle_disconnect(Tcp *tcp, Conn *c, const char *why)
 {
 	if (c->dialled && c->state == CONN_PREAMBLE && c->in_len == 0)
 		tcp__peer_foreign(tcp, c, true);
@@ -380,12 +380,12 @@ static void receive(Tcp *tcp, Conn *c)
 			return;
 		if (n <= 0)
 		{
-			ended(tcp, c, n == 0 ? "closed by the other side" : strerror(errno));
+			handle_disconnect(tcp, c, n == 0 ? "closed by the other side" : strerror(errno));
 			return;
 		}
 		c->heard_at = tcp->now;
 		c->in_len += (size_t) n;
-		if (!take_all(tcp, c) || (c->ssl == NULL && (size_t) n < room))
+		if (!consume_messages(tcp, c) || (c->ssl == NULL && (size_t) n < room))
 			return;
 	}
 }

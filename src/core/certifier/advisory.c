@@ -63,7 +63,7 @@ LockSession *certifier__advisory_find(const Advisory *a, TxnId txn)
 }
 
 /* Return the position of the lock's first record, or where it would be inserted. */
-static uint64_t first_of(const Advisory *a, EntryKey lock)
+static uint64_t first_record_of(const Advisory *a, EntryKey lock)
 {
 	uint64_t low = 0;
 	uint64_t high = a->n_locks;
@@ -80,7 +80,7 @@ static uint64_t first_of(const Advisory *a, EntryKey lock)
 	return low;
 }
 
-static bool is_of(const Advisory *a, uint64_t at, EntryKey lock)
+static bool is_record_of(const Advisory *a, uint64_t at, EntryKey lock)
 {
 	return at < a->n_locks && lock_compare(a->locks[at].lock, lock) == 0;
 }
@@ -89,11 +89,11 @@ static bool is_of(const Advisory *a, uint64_t at, EntryKey lock)
  * Does the session hold the lock in a mode that conflicts with `mode`? `from` is the lock's first
  * record.
  */
-static bool keeps_off(const Advisory *a, uint64_t from, TxnId txn, uint8_t mode)
+static bool holds_conflicting_mode(const Advisory *a, uint64_t from, TxnId txn, uint8_t mode)
 {
 	EntryKey lock = a->locks[from].lock;
 
-	for (uint64_t i = from; is_of(a, i, lock); i++)
+	for (uint64_t i = from; is_record_of(a, i, lock); i++)
 		if (!a->locks[i].waits && excludes(a->locks[i].lock.mode, mode) &&
 			txnid_compare(a->locks[i].txn, txn) == 0)
 			return true;
@@ -107,9 +107,9 @@ static bool keeps_off(const Advisory *a, uint64_t from, TxnId txn, uint8_t mode)
 static const AdvisoryLock *next_blocker(const Advisory *a, EntryKey want, TxnId txn, uint64_t place,
 										uint64_t *at)
 {
-	uint64_t from = first_of(a, want);
+	uint64_t from = first_record_of(a, want);
 
-	for (*at = *at > from ? *at : from; is_of(a, *at, want); ++*at)
+	for (*at = *at > from ? *at : from; is_record_of(a, *at, want); ++*at)
 	{
 		const AdvisoryLock *l = &a->locks[*at];
 
@@ -117,7 +117,7 @@ static const AdvisoryLock *next_blocker(const Advisory *a, EntryKey want, TxnId 
 			(l->txn.node == txn.node && l->txn.incarnation < txn.incarnation &&
 			 certifier__advisory_find(a, l->txn)->markers == 0))
 			continue;
-		if (l->waits && (l->index > place || keeps_off(a, from, txn, l->lock.mode)))
+		if (l->waits && (l->index > place || holds_conflicting_mode(a, from, txn, l->lock.mode)))
 			continue;
 		++*at;
 		return l;
@@ -126,7 +126,7 @@ static const AdvisoryLock *next_blocker(const Advisory *a, EntryKey want, TxnId 
 }
 
 /* Would the session wait for itself? Visits each waiting session at most once. */
-static bool closes_circle(const Advisory *a, EntryKey want, TxnId txn, uint64_t place)
+static bool would_deadlock(const Advisory *a, EntryKey want, TxnId txn, uint64_t place)
 {
 	const TxnId self = txn;
 	uint64_t at = 0;
@@ -171,9 +171,9 @@ static bool closes_circle(const Advisory *a, EntryKey want, TxnId txn, uint64_t 
 	}
 }
 
-static bool has(const Advisory *a, EntryKey lock, TxnId txn)
+static bool holds_lock(const Advisory *a, EntryKey lock, TxnId txn)
 {
-	for (uint64_t i = first_of(a, lock); is_of(a, i, lock); i++)
+	for (uint64_t i = first_record_of(a, lock); is_record_of(a, i, lock); i++)
 		if (!a->locks[i].waits && a->locks[i].lock.mode == lock.mode &&
 			txnid_compare(a->locks[i].txn, txn) == 0)
 			return true;
@@ -188,7 +188,7 @@ void certifier__advisory_judge(const Advisory *a, uint64_t index, const EntryHea
 	const AdvisoryLock *l;
 
 	*v = (Verdict){.kind = VERDICT_COMMIT};
-	if (what == ENTRY_LOCK_FREE || has(a, want, h->txn))
+	if (what == ENTRY_LOCK_FREE || holds_lock(a, want, h->txn))
 		return;
 	if (a->n_locks >= CERTIFIER_ADVISORY_MAX || a->n_sessions >= CERTIFIER_ADVISORY_MAX)
 	{
@@ -202,7 +202,7 @@ void certifier__advisory_judge(const Advisory *a, uint64_t index, const EntryHea
 				   .key = want.hash,
 				   .by_index = l->index,
 				   .by_txn = l->txn};
-	if (what == ENTRY_LOCK_WAIT && closes_circle(a, want, h->txn, index))
+	if (what == ENTRY_LOCK_WAIT && would_deadlock(a, want, h->txn, index))
 		v->kind = VERDICT_ABORT_DEADLOCK;
 }
 
@@ -232,7 +232,7 @@ NdStatus certifier__advisory_reserve(Certifier *c)
 /* ---- changes ---- */
 
 /* Grant the locks that no longer have a blocker. */
-static void grant(Certifier *c)
+static void grant_waiters(Certifier *c)
 {
 	Advisory *a = &c->advisory;
 
@@ -251,7 +251,7 @@ static void grant(Certifier *c)
 }
 
 /* Remove the records that are marked as gone, and let waiters take their place. */
-static void sweep(Certifier *c)
+static void remove_marked_locks(Certifier *c)
 {
 	Advisory *a = &c->advisory;
 	uint64_t kept = 0;
@@ -267,16 +267,16 @@ static void sweep(Certifier *c)
 		}
 	}
 	a->n_locks = kept;
-	grant(c);
+	grant_waiters(c);
 }
 
-static void mark(Advisory *a, const EntryHeader *h, TxnId session)
+static void mark_released_locks(Advisory *a, const EntryHeader *h, TxnId session)
 {
 	for (uint32_t k = 0; k < h->n_locks; k++)
 	{
 		EntryKey lock = entry_lock(h, k);
 
-		for (uint64_t i = first_of(a, lock); is_of(a, i, lock); i++)
+		for (uint64_t i = first_record_of(a, lock); is_record_of(a, i, lock); i++)
 			a->locks[i].gone |= !a->locks[i].waits && a->locks[i].lock.mode == lock.mode &&
 								txnid_compare(a->locks[i].txn, session) == 0;
 	}
@@ -284,16 +284,16 @@ static void mark(Advisory *a, const EntryHeader *h, TxnId session)
 
 static void stop_waiting(Advisory *a, LockSession *s)
 {
-	for (uint64_t i = s->since != 0 ? first_of(a, s->wants) : a->n_locks; is_of(a, i, s->wants);
+	for (uint64_t i = s->since != 0 ? first_record_of(a, s->wants) : a->n_locks; is_record_of(a, i, s->wants);
 		 i++)
 		a->locks[i].gone |= a->locks[i].waits && txnid_compare(a->locks[i].txn, s->txn) == 0;
 }
 
 static void insert_lock(Advisory *a, AdvisoryLock l)
 {
-	uint64_t at = first_of(a, l.lock);
+	uint64_t at = first_record_of(a, l.lock);
 
-	while (is_of(a, at, l.lock))
+	while (is_record_of(a, at, l.lock))
 		at++;
 	memmove(&a->locks[at + 1], &a->locks[at], (a->n_locks - at) * sizeof(AdvisoryLock));
 	a->locks[at] = l;
@@ -331,11 +331,11 @@ void certifier__advisory_request(Certifier *c, uint64_t index, const EntryHeader
 	if (what == ENTRY_LOCK_FREE)
 	{
 		s->freed = h->number;
-		mark(a, h, h->txn);
+		mark_released_locks(a, h, h->txn);
 	}
-	sweep(c);
+	remove_marked_locks(c);
 	if ((verdict != VERDICT_COMMIT && !waits) || what == ENTRY_LOCK_FREE ||
-		has(a, entry_lock(h, 0), h->txn))
+		holds_lock(a, entry_lock(h, 0), h->txn))
 		return;
 	insert_lock(
 		a, (AdvisoryLock){.lock = entry_lock(h, 0), .txn = h->txn, .index = index, .waits = waits});
@@ -344,15 +344,15 @@ void certifier__advisory_request(Certifier *c, uint64_t index, const EntryHeader
 	s->since = index;
 	s->wants = entry_lock(h, 0);
 	a->n_waiting++;
-	grant(c); /* this entry may have ended its blockers */
+	grant_waiters(c); /* this entry may have ended its blockers */
 }
 
 void certifier__advisory_committed(Certifier *c, const EntryHeader *h)
 {
 	if (h->n_locks == 0)
 		return;
-	mark(&c->advisory, h, h->session);
-	sweep(c);
+	mark_released_locks(&c->advisory, h, h->session);
+	remove_marked_locks(c);
 }
 
 /* End a session. Its record is removed once no open marker needs it. */
@@ -365,7 +365,7 @@ static void end_session(Certifier *c, LockSession *s)
 	for (uint64_t i = 0; i < a->n_locks; i++)
 		a->locks[i].gone |= !keeps && txnid_compare(a->locks[i].txn, s->txn) == 0;
 	s->over = true;
-	sweep(c);
+	remove_marked_locks(c);
 	if (keeps)
 		return;
 	a->n_sessions--;
@@ -401,7 +401,7 @@ void certifier__advisory_open(Certifier *c, const EntryHeader *h)
 	LockSession *s = certifier__advisory_find(a, h->session);
 
 	s->markers++;
-	mark(a, h, h->session);
+	mark_released_locks(a, h, h->session);
 	for (uint64_t i = 0; h->n_locks > 0 && i < a->n_locks; i++)
 		if (a->locks[i].gone)
 		{
@@ -425,7 +425,7 @@ void certifier__advisory_outcome(Certifier *c, TxnId session, uint64_t position,
 	if (s->over)
 		end_session(c, s);
 	else if (commit)
-		sweep(c);
+		remove_marked_locks(c);
 }
 
 void certifier__advisory_free(Advisory *a)

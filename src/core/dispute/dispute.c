@@ -43,7 +43,7 @@ void disputes_destroy(Disputes *d)
 
 /* ---- outcomes ---- */
 
-static uint32_t count(const Disputes *d, const Dispute *dispute, DisputeSays says)
+static uint32_t count_reports(const Disputes *d, const Dispute *dispute, DisputeSays says)
 {
 	uint32_t n = 0;
 
@@ -56,11 +56,11 @@ static uint32_t count(const Disputes *d, const Dispute *dispute, DisputeSays say
 	return n;
 }
 
-static void judge(Disputes *d, uint32_t at)
+static void decide_outcome(Disputes *d, uint32_t at)
 {
 	Dispute *dispute = d->all[at];
-	uint32_t cannot = count(d, dispute, DISPUTE_CANNOT);
-	uint32_t holds = count(d, dispute, DISPUTE_HOLDS);
+	uint32_t cannot = count_reports(d, dispute, DISPUTE_CANNOT);
+	uint32_t holds = count_reports(d, dispute, DISPUTE_HOLDS);
 
 	if (dispute->outcome != DISPUTE_OPEN || d->n_voters == 0)
 		return;
@@ -83,12 +83,12 @@ void disputes_members(Disputes *d, const RaftConfiguration *c)
 		if (c->members[i].role == RAFT_VOTER)
 			d->voters[d->n_voters++] = c->members[i].node;
 	for (uint32_t i = 0; i < d->n; i++)
-		judge(d, i);
+		decide_outcome(d, i);
 }
 
 /* ---- reports ---- */
 
-static uint32_t place(const Disputes *d, TxnId txn)
+static uint32_t find_dispute_index(const Disputes *d, TxnId txn)
 {
 	uint32_t i = 0;
 
@@ -106,7 +106,7 @@ bool disputes_have_room(const Disputes *d, uint32_t n_parts)
 	return d->n < DISPUTES_MAX && d->n_struck_parts + open + n_parts <= DISPUTE_STRIKES_MAX;
 }
 
-static NdStatus begin(Disputes *d, const DisputeSaying *s)
+static NdStatus open_dispute(Disputes *d, const DisputeSaying *s)
 {
 	Dispute *dispute;
 
@@ -168,7 +168,7 @@ static bool is_newer(const DisputeSaying *s, const DisputeOpinion *o)
 
 NdStatus disputes_take(Disputes *d, const DisputeSaying *s)
 {
-	uint32_t at = place(d, s->txn);
+	uint32_t at = find_dispute_index(d, s->txn);
 	DisputeOpinion *o;
 
 	if (at == d->n)
@@ -176,7 +176,7 @@ NdStatus disputes_take(Disputes *d, const DisputeSaying *s)
 		/* TRIES also opens a dispute, because a duplicate of the withdrawn CANNOT may follow it. */
 		if (s->says == DISPUTE_HOLDS || !disputes_have_room(d, s->n_parts))
 			return ND_OK;
-		if (begin(d, s) != ND_OK)
+		if (open_dispute(d, s) != ND_OK)
 			return ND_NOMEM;
 	}
 	if (d->all[at]->outcome != DISPUTE_OPEN)
@@ -187,7 +187,7 @@ NdStatus disputes_take(Disputes *d, const DisputeSaying *s)
 	o->incarnation = s->incarnation;
 	o->number = s->number;
 	o->says = s->says;
-	judge(d, at);
+	decide_outcome(d, at);
 	return ND_OK;
 }
 
@@ -205,7 +205,7 @@ const Dispute *disputes_at(const Disputes *d, uint32_t i)
 
 const Dispute *disputes_find(const Disputes *d, TxnId txn)
 {
-	uint32_t at = place(d, txn);
+	uint32_t at = find_dispute_index(d, txn);
 
 	return at < d->n ? d->all[at] : NULL;
 }

@@ -23,12 +23,12 @@
  */
 #include "raft_internal.h"
 
-static uint64_t now(const Raft *r)
+static uint64_t clock_now_us(const Raft *r)
 {
 	return r->cfg.clock_us(r->cfg.clock_ctx);
 }
 
-static void promise(Raft *r, uint64_t from)
+static void extend_promise(Raft *r, uint64_t from)
 {
 	r->promised_until = raft__max(r->promised_until, from + r->cfg.lease_us);
 }
@@ -36,7 +36,7 @@ static void promise(Raft *r, uint64_t from)
 void raft__lease_create(Raft *r, bool has_past)
 {
 	if (r->cfg.lease_us > 0 && has_past && !MUTANT(RAFT_LEASE_FORGOTTEN))
-		promise(r, now(r));
+		extend_promise(r, clock_now_us(r));
 }
 
 void raft__lease_end(Raft *r)
@@ -53,13 +53,13 @@ uint32_t raft__lease_promise(Raft *r, uint32_t asked_us)
 	/* A longer promise than the one assumed at startup would not survive a restart. */
 	if (asked_us == 0 || asked_us > r->cfg.lease_us)
 		return 0;
-	promise(r, now(r));
+	extend_promise(r, clock_now_us(r));
 	return asked_us;
 }
 
 uint32_t raft__lease_left(const Raft *r)
 {
-	uint64_t at = r->promised_until > 0 ? now(r) : 0;
+	uint64_t at = r->promised_until > 0 ? clock_now_us(r) : 0;
 
 	if (r->promised_until <= at || MUTANT(RAFT_LEASE_UNTOLD))
 		return 0;
@@ -71,7 +71,7 @@ uint32_t raft__lease_left(const Raft *r)
 void raft__lease_heard(Raft *r, uint32_t left_us)
 {
 	if (left_us > 0 && r->cfg.lease_us > 0)
-		r->held_until = raft__max(r->held_until, now(r) + left_us);
+		r->held_until = raft__max(r->held_until, clock_now_us(r) + left_us);
 }
 
 void raft__lease_elected(Raft *r)
@@ -89,7 +89,7 @@ bool raft__lease_holds_back(Raft *r)
 {
 	if (r->held_until == 0)
 		return false;
-	if (now(r) < r->held_until)
+	if (clock_now_us(r) < r->held_until)
 		return true;
 	r->held_until = 0;
 	return false;
@@ -104,10 +104,10 @@ uint32_t raft__lease_ask(Raft *r)
 
 	if (!r->lease_wanted || r->cfg.lease_us == 0)
 		return 0;
-	at = now(r);
+	at = clock_now_us(r);
 	r->questions[r->round % RAFT_LEASE_QUESTIONS] = (RaftLeaseQuestion){r->round, at};
 	if (!MUTANT(RAFT_LEASE_NOT_OWN))
-		promise(r, at);
+		extend_promise(r, at);
 	return r->cfg.lease_us;
 }
 
@@ -127,7 +127,7 @@ void raft__lease_answered(Raft *r, RaftPeer *p, const RaftMessage *m)
 	for (int i = 0; i < RAFT_LEASE_QUESTIONS; i++)
 	{
 		const RaftLeaseQuestion *q = &r->questions[i];
-		uint64_t from = MUTANT(RAFT_LEASE_FROM_ANSWER) ? now(r) : q->asked_at;
+		uint64_t from = MUTANT(RAFT_LEASE_FROM_ANSWER) ? clock_now_us(r) : q->asked_at;
 
 		if (q->round > 0 && q->round <= round)
 			r->lease_until =

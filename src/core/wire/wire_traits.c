@@ -13,7 +13,7 @@
  * Split the line at `at` into name and value. Returns the start of the next line, or NULL if there
  * is no line at `at`.
  */
-static const char *take_line(const char *at, const char **value, const char **end)
+static const char *split_line(const char *at, const char **value, const char **end)
 {
 	*end = strchr(at, '\n');
 	*value = *end != NULL ? memchr(at, '\t', (size_t) (*end - at)) : NULL;
@@ -27,7 +27,7 @@ bool wire_traits_valid(const char *traits)
 
 	while (*traits != '\0')
 	{
-		const char *next = take_line(traits, &value, &end);
+		const char *next = split_line(traits, &value, &end);
 
 		if (next == NULL || value == traits || value - traits >= WIRE_TRAIT_MAX ||
 			end - value > WIRE_TRAIT_MAX)
@@ -37,7 +37,7 @@ bool wire_traits_valid(const char *traits)
 	return true;
 }
 
-static void copy(char out[WIRE_TRAIT_MAX], const char *from, const char *to)
+static void copy_field(char out[WIRE_TRAIT_MAX], const char *from, const char *to)
 {
 	size_t len = (size_t) (to - from);
 
@@ -51,12 +51,12 @@ bool wire_trait_next(const char **at, WireTrait *out)
 {
 	const char *value;
 	const char *end;
-	const char *next = take_line(*at, &value, &end);
+	const char *next = split_line(*at, &value, &end);
 
 	if (next == NULL)
 		return false;
-	copy(out->name, *at, value);
-	copy(out->value, value + 1, end);
+	copy_field(out->name, *at, value);
+	copy_field(out->value, value + 1, end);
 	*at = next;
 	return true;
 }
