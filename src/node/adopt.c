@@ -18,8 +18,8 @@
 #include "adopt.h"
 #include "node_internal.h"
 
-static NdStatus start_log_after(Store *store, const NodeMember *self, NdGroupId group, uint64_t shown,
-							 CertifierLimits limits)
+static NdStatus start_log_after(Store *store, const NodeMember *self, NdGroupId group,
+								uint64_t shown, CertifierLimits limits)
 {
 	RaftConfiguration *c = nd_zalloc(sizeof(*c));
 	RaftHardState hard = {.term = 1, .commit = shown};

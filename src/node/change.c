@@ -172,7 +172,8 @@ static void write_member(Node *n, NodeChange *c)
 	else if (drain_would_lose_quorum(n, c))
 		return;
 	else
-		m.drained = c->number > 0 && incarnation_of(n, c->node) > 0 ? incarnation_of(n, c->node) : WIRE_DRAINED;
+		m.drained = c->number > 0 && incarnation_of(n, c->node) > 0 ? incarnation_of(n, c->node)
+																	: WIRE_DRAINED;
 	(void) node__put_member(n, &m);
 }
 

@@ -92,7 +92,8 @@ static bool is_presumed(const Node *n, const Dispute *d)
 
 static bool is_old_claim(const Node *n, const Dispute *d)
 {
-	return has_open_cannot(n, d) && dispute_opinion(d, n->config.self)->incarnation < n->config.incarnation;
+	return has_open_cannot(n, d) &&
+		   dispute_opinion(d, n->config.self)->incarnation < n->config.incarnation;
 }
 
 /* Invariant 3. */
@@ -213,8 +214,8 @@ bool node__take_saying(Node *n, NdNodeId from, const WireProposal *p)
 	return true;
 }
 
-static void send_report(Node *n, DisputeSays says, TxnId txn, const DisputePart *parts, uint32_t n_parts,
-				const char *reason)
+static void send_report(Node *n, DisputeSays says, TxnId txn, const DisputePart *parts,
+						uint32_t n_parts, const char *reason)
 {
 	NodeGroup *g = n->groups[0];
 	DisputeSaying s = {.node = n->config.self,
@@ -317,7 +318,8 @@ static void send_own_report(Node *n, DisputeSays says)
 		own->number = n->disputes.number + 1;
 		own->said_tick = 0;
 	}
-	if (own_report_is_logged(n) || (own->said_tick != 0 && n->tick - own->said_tick < n->config.election_ticks))
+	if (own_report_is_logged(n) ||
+		(own->said_tick != 0 && n->tick - own->said_tick < n->config.election_ticks))
 		return;
 	own->said_tick = n->tick;
 	send_report(n, says, own->txn, own->parts, own->n_parts, own->reason);
@@ -492,7 +494,7 @@ static void report_on_open_disputes(Node *n)
 			send_report(n, DISPUTE_TRIES, d->txn, d->parts, d->n_parts, "");
 		else if (may_presume(n, d))
 			send_report(n, DISPUTE_CANNOT, d->txn, d->parts, d->n_parts,
-				"the node is blocked at an earlier entry");
+						"the node is blocked at an earlier entry");
 	}
 }
 

@@ -71,7 +71,8 @@ static const char *traits_of(const Node *n, NdNodeId node)
 }
 
 /* Count the members of c that have this value. *told gets the number that have any value. */
-static uint32_t count_trait_value(const Node *n, const RaftConfiguration *c, const WireTrait *t, uint32_t *told)
+static uint32_t count_trait_value(const Node *n, const RaftConfiguration *c, const WireTrait *t,
+								  uint32_t *told)
 {
 	uint32_t same = 0;
 

@@ -169,7 +169,7 @@ static const char *unavailable_reason(const Node *n, const RaftMember *m)
  * group 0.
  */
 static bool keeps_quorum_without(const Node *n, const RaftConfiguration *c, NdNodeId member,
-					const char *const *troubles, char *why)
+								 const char *const *troubles, char *why)
 {
 	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
 	const char *trouble = NULL;

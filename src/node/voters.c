@@ -46,8 +46,9 @@ bool node__choose_voters(Node *n)
 	WireMember w;
 
 	for (uint32_t i = 0; i < c->n; i++)
-		places[i] =
-			wire_member_from_raft(&c->members[i], &w) == ND_OK ? voter_rank(n, &c->members[i], &w) : 0;
+		places[i] = wire_member_from_raft(&c->members[i], &w) == ND_OK
+						? voter_rank(n, &c->members[i], &w)
+						: 0;
 	for (uint32_t i = 0; i < c->n; i++)
 	{
 		uint32_t before = 0;

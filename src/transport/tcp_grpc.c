@@ -77,7 +77,7 @@ static void relay_close(Tcp *tcp, Relay *relay)
 }
 
 /* Write as many of the bytes from `from` as the other end accepts. Returns false on an error. */
-static bool pass(End *from)
+static bool relay_bytes(End *from)
 {
 	while (from->len > 0)
 	{
@@ -107,7 +107,7 @@ static void end_ready(Tcp *tcp, Watch *watch, uint32_t events)
 	bool good = !relay->closed;
 
 	if (good && (events & EPOLLOUT))
-		good = pass(end->other);
+		good = relay_bytes(end->other);
 	if (good && (events & (EPOLLIN | EPOLLHUP | EPOLLERR)))
 	{
 		ssize_t n = -1;
@@ -122,7 +122,7 @@ static void end_ready(Tcp *tcp, Watch *watch, uint32_t events)
 		good = n >= 0 || errno == EAGAIN || errno == EINTR;
 		end->finished = n == 0;
 		end->len = n > 0 ? (size_t) n : end->len;
-		good = good && pass(end);
+		good = good && relay_bytes(end);
 	}
 	if (!good || (relay->caller.told && relay->grpc.told))
 	{
@@ -161,7 +161,7 @@ static int connect_to_grpc(const Behind *b)
 	return -1;
 }
 
-static unsigned relays(const Behind *b)
+static unsigned count_relays(const Behind *b)
 {
 	unsigned n = 0;
 
@@ -177,7 +177,7 @@ bool tcp__grpc_pass(Tcp *tcp, int fd, const char *address, const uint8_t *data, 
 	Relay *relay;
 
 	if ((!http2 && !tls) || len > PASS_BYTES || tcp__grpc_start(tcp) == NULL ||
-		relays(tcp->behind) >= STRANGERS_MAX)
+		count_relays(tcp->behind) >= STRANGERS_MAX)
 		return false;
 	relay = nd_zalloc(sizeof *relay);
 	if (relay == NULL)
@@ -349,7 +349,7 @@ void tcp__grpc_asked(Tcp *tcp)
 	tcp->behind->asked++;
 }
 
-static bool needed(const Tcp *tcp)
+static bool grpc_is_needed(const Tcp *tcp)
 {
 	if (tcp->behind->asked > 0 || tcp->behind->relays != NULL)
 		return true;
@@ -391,7 +391,7 @@ int64_t tcp__grpc_timers(Tcp *tcp)
 	if (b == NULL || b->transport == NULL)
 		return INT64_MAX;
 	next = expire_relays(tcp);
-	if (needed(tcp))
+	if (grpc_is_needed(tcp))
 		b->needed_at = tcp->now;
 	else if (tcp->now - b->needed_at >= LINGER_MS)
 	{
@@ -405,7 +405,7 @@ int64_t tcp__grpc_timers(Tcp *tcp)
  * The driver blocks while gRPC shuts down, but frames that gRPC has accepted must still be relayed.
  * This thread does that, with exclusive access to the relays, until gRPC has closed them.
  */
-static void *pass_the_rest(void *arg)
+static void *relay_until_closed(void *arg)
 {
 	Tcp *tcp = arg;
 	int64_t until = tcp__now_us() + ((int64_t) tcp->config.drain_ms + STOP_MS) * 1000;
@@ -438,7 +438,7 @@ void tcp__grpc_stop(Tcp *tcp)
 		return;
 	sigfillset(&all);
 	pthread_sigmask(SIG_SETMASK, &all, &old);
-	passing = b->relays != NULL && pthread_create(&thread, NULL, pass_the_rest, tcp) == 0;
+	passing = b->relays != NULL && pthread_create(&thread, NULL, relay_until_closed, tcp) == 0;
 	pthread_sigmask(SIG_SETMASK, &old, NULL);
 	stop(b);
 	if (passing)

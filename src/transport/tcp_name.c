@@ -26,7 +26,7 @@ struct Lookup
 };
 
 /* Split the text in place. Returns false if it is not a valid address. */
-static bool split(char *text, char **host, char **port)
+static bool split_host_port(char *text, char **host, char **port)
 {
 	*host = text;
 	*port = strrchr(text, ':');
@@ -55,7 +55,7 @@ Lookup *tcp__lookup_begin(const char *address)
 	l->hints.ai_family = AF_UNSPEC;
 	l->hints.ai_socktype = SOCK_STREAM;
 	l->hints.ai_flags = AI_NUMERICHOST;
-	if (!split(l->text, &host, &port))
+	if (!split_host_port(l->text, &host, &port))
 	{
 		l->why = "host:port expected";
 		return l;
@@ -165,7 +165,7 @@ unsigned tcp__listen(const char *address, int fds[LISTENERS_MAX], char *error, s
 	unsigned n = 0;
 
 	snprintf(text, sizeof text, "%s", address);
-	if (split(text, &host, &port))
+	if (split_host_port(text, &host, &port))
 	{
 		int rc = getaddrinfo(host, port, &hints, &found);
 

@@ -49,7 +49,7 @@ static bool dials(const Tcp *tcp, const Peer *peer)
 
 /* ---- up and down ---- */
 
-static void tell_down(Tcp *tcp, Peer *peer)
+static void report_peer_down(Tcp *tcp, Peer *peer)
 {
 	if (!peer->up_told)
 		return;
@@ -58,7 +58,7 @@ static void tell_down(Tcp *tcp, Peer *peer)
 		tcp->callbacks.peer_down(tcp->callbacks.ctx, peer->id);
 }
 
-static void tell_up(Tcp *tcp, Peer *peer, uint32_t incarnation)
+static void report_peer_up(Tcp *tcp, Peer *peer, uint32_t incarnation)
 {
 	peer->incarnation = incarnation;
 	if (incarnation > peer->incarnation_seen)
@@ -75,7 +75,7 @@ void tcp__peers_tell_down(Tcp *tcp)
 {
 	for (Peer *peer = tcp->peers; peer != NULL; peer = peer->next)
 		if (peer->active == NULL && !peer->by_grpc)
-			tell_down(tcp, peer);
+			report_peer_down(tcp, peer);
 }
 
 /* ---- disconnects ---- */
@@ -120,7 +120,7 @@ void tcp__peer_close(Tcp *tcp, Conn *c, const char *why)
 }
 
 /* Log a connection failure, but rarely, because the peer may be down for weeks. */
-static void tell_unreachable(Tcp *tcp, Peer *peer, const char *why)
+static void log_unreachable(Tcp *tcp, Peer *peer, const char *why)
 {
 	uint64_t hash = nd_checksum(why, strlen(why), 0) | 1;
 
@@ -134,7 +134,7 @@ static void tell_unreachable(Tcp *tcp, Peer *peer, const char *why)
 void tcp__peer_failed(Tcp *tcp, Conn *c, const char *why)
 {
 	if (c->peer->left == NULL)
-		tell_unreachable(tcp, c->peer, why);
+		log_unreachable(tcp, c->peer, why);
 	tcp__peer_close(tcp, c, why);
 }
 
@@ -187,7 +187,7 @@ static void refuse(Tcp *tcp, Conn *c, char kind, const char *why)
 }
 
 /* Return the peer's incarnation if it is connected and has recently sent data, or 0. */
-static uint32_t alive(const Tcp *tcp, const Peer *peer)
+static uint32_t live_incarnation(const Tcp *tcp, const Peer *peer)
 {
 	bool heard = peer->by_grpc || (peer->active != NULL && tcp->now - peer->active->heard_at <
 															   (int64_t) tcp->config.keepalive_ms);
@@ -195,7 +195,7 @@ static uint32_t alive(const Tcp *tcp, const Peer *peer)
 	return heard ? peer->incarnation : 0;
 }
 
-static void called_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
+static void handle_incoming_greeting(Tcp *tcp, Conn *c, const Hello *theirs)
 {
 	Peer *peer = tcp__peer_find(tcp, theirs->node);
 	char why[TEXT_BYTES];
@@ -214,8 +214,8 @@ static void called_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
 		snprintf(why, sizeof why,
 				 "node %u must wait for a connection from node %u, which has the lower ID",
 				 theirs->node, tcp->hello.node);
-	else if (hello_incarnation_fits(theirs, peer->incarnation_seen, alive(tcp, peer), why,
-									sizeof why))
+	else if (hello_incarnation_fits(theirs, peer->incarnation_seen, live_incarnation(tcp, peer),
+									why, sizeof why))
 	{
 		if (peer->opening != NULL)
 			tcp__peer_close(tcp, peer->opening, "replaced by a newer connection");
@@ -230,7 +230,7 @@ static void called_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
 	refuse(tcp, c, kind, why);
 }
 
-static void dialled_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
+static void handle_outgoing_greeting(Tcp *tcp, Conn *c, const Hello *theirs)
 {
 	char why[TEXT_BYTES];
 
@@ -261,7 +261,7 @@ static void refused_by_them(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t l
 	if (greeting[0] == 'R')
 		tcp__refused(tcp, c->peer->address, why);
 	else
-		tell_unreachable(tcp, c->peer, why);
+		log_unreachable(tcp, c->peer, why);
 	tcp__peer_close(tcp, c, why);
 }
 
@@ -272,9 +272,9 @@ void tcp__peer_greeted(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t len)
 	if (len > 0 && greeting[0] == 'H' && hello_read(greeting + 1, len - 1, &theirs))
 	{
 		if (c->dialled)
-			dialled_greeted(tcp, c, &theirs);
+			handle_outgoing_greeting(tcp, c, &theirs);
 		else
-			called_greeted(tcp, c, &theirs);
+			handle_incoming_greeting(tcp, c, &theirs);
 	}
 	else if (c->dialled && len > 0 && (greeting[0] == 'R' || greeting[0] == 'L'))
 		refused_by_them(tcp, c, greeting, len);
@@ -310,14 +310,14 @@ void tcp__peer_up(Tcp *tcp, Conn *c)
 		peer->by_grpc = false;
 		leave_grpc(tcp, peer);
 	}
-	tell_down(tcp, peer);
+	report_peer_down(tcp, peer);
 	c->state = CONN_UP;
 	c->deadline = 0;
 	if (peer->opening == c)
 		peer->opening = NULL;
 	peer->active = c;
 	tcp__wake_at(tcp, tcp->now + tcp->config.keepalive_ms / 2);
-	tell_up(tcp, peer, c->incarnation);
+	report_peer_up(tcp, peer, c->incarnation);
 }
 
 /* ---- by gRPC ---- */
@@ -330,7 +330,8 @@ void tcp__peer_grpc_up(Tcp *tcp, NdNodeId id, uint32_t incarnation)
 
 	if (peer == NULL || !peer->wanted)
 		return;
-	if (!hello_incarnation_fits(&theirs, peer->incarnation_seen, alive(tcp, peer), why, sizeof why))
+	if (!hello_incarnation_fits(&theirs, peer->incarnation_seen, live_incarnation(tcp, peer), why,
+								sizeof why))
 	{
 		tcp__refused(tcp, peer->address, why);
 		leave_grpc(tcp, peer);
@@ -340,11 +341,11 @@ void tcp__peer_grpc_up(Tcp *tcp, NdNodeId id, uint32_t incarnation)
 		tcp__peer_close(tcp, peer->active, "replaced by a newer connection");
 	if (peer->opening != NULL)
 		tcp__peer_close(tcp, peer->opening, "replaced by a newer connection");
-	tell_down(tcp, peer);
+	report_peer_down(tcp, peer);
 	peer->by_grpc = true;
 	peer->probe_at = tcp->now + peer->probe_ms;
 	tcp__wake_at(tcp, peer->probe_at);
-	tell_up(tcp, peer, incarnation);
+	report_peer_up(tcp, peer, incarnation);
 }
 
 void tcp__peer_grpc_down(Tcp *tcp, NdNodeId id)
@@ -354,7 +355,7 @@ void tcp__peer_grpc_down(Tcp *tcp, NdNodeId id)
 	if (peer == NULL || !peer->by_grpc)
 		return;
 	peer->by_grpc = false;
-	tell_down(tcp, peer);
+	report_peer_down(tcp, peer);
 	if (dials(tcp, peer))
 	{
 		leave_grpc(tcp, peer);
@@ -417,7 +418,7 @@ static void dial(Tcp *tcp, Peer *peer)
 	c = connect_to_next(tcp, peer, &why);
 	if (c == NULL)
 	{
-		tell_unreachable(tcp, peer, why);
+		log_unreachable(tcp, peer, why);
 		redial_later(tcp, peer);
 		return;
 	}

@@ -10,7 +10,7 @@
 
 #include "tls_checks.h"
 
-static bool refresh(Tcp *tcp, char *error, size_t error_len)
+static bool reload_tls_files(Tcp *tcp, char *error, size_t error_len)
 {
 	char problem[2 * TEXT_BYTES];
 	SSL_CTX *context;
@@ -56,7 +56,7 @@ NdStatus tcp__tls_open(Tcp *tcp, const TransportConfig *config, char *error, siz
 	if (tcp->tls == NULL)
 		return ND_NOMEM;
 	status = tls_files_open(tcp->tls, paths, error, error_len);
-	if (status == ND_OK && !refresh(tcp, error, error_len))
+	if (status == ND_OK && !reload_tls_files(tcp, error, error_len))
 		status = ND_INVALID;
 	return status;
 }
@@ -73,7 +73,7 @@ bool tcp__tls_begin(Tcp *tcp, Conn *c)
 {
 	char error[2 * TEXT_BYTES] = "";
 
-	if (!refresh(tcp, error, sizeof error))
+	if (!reload_tls_files(tcp, error, sizeof error))
 		tcp__log(tcp, 2, "%s; the previously loaded TLS files stay in use", error);
 	c->ssl = tls_begin(tcp->tls_context, c->watch.fd, c->dialled);
 	return c->ssl != NULL;

@@ -111,7 +111,7 @@ SSL *tls_begin(SSL_CTX *context, int fd, bool dialled)
 }
 
 /* Return -1 and set errno as the plain socket call would. */
-static ssize_t failure(SSL *ssl, int result)
+static ssize_t set_errno_from_ssl(SSL *ssl, int result)
 {
 	switch (SSL_get_error(ssl, result))
 	{
@@ -138,7 +138,7 @@ ssize_t tls_receive(SSL *ssl, void *data, size_t len)
 	ERR_clear_error();
 	errno = 0;
 	n = SSL_read(ssl, data, len < INT_MAX ? (int) len : INT_MAX);
-	return n > 0 ? n : failure(ssl, n);
+	return n > 0 ? n : set_errno_from_ssl(ssl, n);
 }
 
 ssize_t tls_send(SSL *ssl, const void *data, size_t len)
@@ -148,7 +148,7 @@ ssize_t tls_send(SSL *ssl, const void *data, size_t len)
 	ERR_clear_error();
 	errno = 0;
 	n = SSL_write(ssl, data, len < INT_MAX ? (int) len : INT_MAX);
-	n = n > 0 ? n : failure(ssl, (int) n);
+	n = n > 0 ? n : set_errno_from_ssl(ssl, (int) n);
 	if (n == 0)
 	{
 		errno = EPIPE;

@@ -62,7 +62,7 @@ static int no_password(char *buffer, int size, int writing, void *ctx)
 }
 
 /* Check the key against the first certificate now, instead of failing at the next handshake. */
-static bool belong_together(const char *cert, const char *key)
+static bool key_matches_certificate(const char *cert, const char *key)
 {
 	BIO *cert_bio = BIO_new_mem_buf(cert, -1);
 	BIO *key_bio = BIO_new_mem_buf(key, -1);
@@ -124,7 +124,7 @@ bool tls_files_look(TlsFiles *files, char *error, size_t error_len)
 			return false;
 		}
 	}
-	if (!belong_together(pem[TLS_CERT], pem[TLS_KEY]))
+	if (!key_matches_certificate(pem[TLS_CERT], pem[TLS_KEY]))
 	{
 		snprintf(error, error_len,
 				 "could not use the TLS files \"%s\", \"%s\": the key does not match the "

@@ -284,8 +284,8 @@ static void mark_released_locks(Advisory *a, const EntryHeader *h, TxnId session
 
 static void stop_waiting(Advisory *a, LockSession *s)
 {
-	for (uint64_t i = s->since != 0 ? first_record_of(a, s->wants) : a->n_locks; is_record_of(a, i, s->wants);
-		 i++)
+	for (uint64_t i = s->since != 0 ? first_record_of(a, s->wants) : a->n_locks;
+		 is_record_of(a, i, s->wants); i++)
 		a->locks[i].gone |= a->locks[i].waits && txnid_compare(a->locks[i].txn, s->txn) == 0;
 }
 
