@@ -47,7 +47,7 @@
 	X(NODE_SNAPSHOT_DELIVERS, "entries are delivered while the log is replaced by a snapshot's") \
 	X(NODE_SEED_AHEAD, "a seed's checkpoint covers what the tables do not durably hold") \
 	X(NODE_HOLD_NONE, "members cut the log that a copy of tables needs") \
-	X(NODE_PLANT_UNSEEN, "a seed is planted beside tables that are not those that it belongs to") \
+	X(NODE_PLANT_UNSEEN, "a seed is planted next to tables that are not those that it belongs to") \
 	X(NODE_PLANT_OVER, "a seed replaces a log that has its entry, and more that was acknowledged") \
 	X(NODE_CHECKPOINT_ABOVE_TABLES, "a certifier checkpoint is stored before the tables durably hold what it covers") \
 	X(NODE_ANSWER_TWICE, "a proposal that was certified still waits for its deadline") \
@@ -73,12 +73,12 @@
 	X(NODE_SILENT_FOREVER, "a group that does not vote is waited for") \
 	X(NODE_RECALL_LATE, "a node takes part before others have said what they remember of it") \
 	X(NODE_RECALL_FORGOTTEN, "what others told is forgotten at a restart") \
-	X(NODE_DISPUTE_UNINFORMED, "a node that was away applies what was struck meanwhile, if it can") \
+	X(NODE_DISPUTE_UNINFORMED, "a node that was away applies what was voided meanwhile, if it can") \
 	X(NODE_DISPUTE_FORGOTTEN, "a node that restarts applies what it has said that it cannot") \
 	X(NODE_DISPUTE_ELSEWHERE, "nodes that stand at different entries wait for each other") \
-	X(DISPUTE_ONE_STRIKES, "an entry is struck when one node cannot apply it") \
+	X(DISPUTE_ONE_STRIKES, "an entry is voided when one node cannot apply it") \
 	X(DISPUTE_ANY_ORDER, "what a node said earlier counts when it comes later") \
-	X(DISPUTE_SUCCESSORS_STAY, "what was built on a struck entry is applied") \
+	X(DISPUTE_SUCCESSORS_STAY, "what was built on a voided entry is applied") \
 	X(RAFT_ACK_UNMATCHED, "a follower acknowledges what it stores, matched with this leader or not") \
 	X(RAFT_ACK_BEFORE_DURABLE, "a follower acknowledges entries that are not durable yet") \
 	X(RAFT_COUNT_OLD_TERMS, "a leader commits entries of old terms by counting") \
@@ -109,13 +109,13 @@
 	X(RAFT_LEASE_OLD_MEMBERS, "a lease outlives a change of the configuration") \
 	X(NODE_LEASE_LATE, "others hear of a commit before those who read by the lease") \
 	X(RAFT_LEASE_NOT_OWN, "a leader that asks for promises gives none itself") \
-	X(HOST_CLOCK_STANDS, "a clock stands still while others go on, and leases are given all the same") \
+	X(HOST_CLOCK_STANDS, "a clock stands still while others run, and leases are given all the same") \
 	X(RAFT_NO_PRIORITY, "a replica of high priority waits as long for its election as any other") \
 	X(RAFT_CAMPAIGN_INSTALLING, "a replica stands for election while a snapshot comes in") \
 	X(RAFT_CAMPAIGN_UNDURABLE, "a candidate names entries that are not durable on its disk") \
 	X(RAFT_TRANSFER_SECOND_VOTE, "a voter votes a second time in a term for the target of a transfer") \
 	X(RAFT_PREVOTE_DISTURBS, "a replica that hears its leader says yes to a pre-vote") \
-	X(RAFT_NO_CHECK_QUORUM, "a leader that no quorum hears goes on leading") \
+	X(RAFT_NO_CHECK_QUORUM, "a leader that no quorum hears continues to lead") \
 	X(RAFT_OLD_TERM_REPLY, "an acknowledgement of an older term counts in this one") \
 	X(RAFT_SNAPSHOT_KEEPS_CONFIG, "a snapshot leaves the configuration as it was") \
 	X(RAFT_INFLIGHT_UNBOUNDED, "a leader sends on whatever is in flight") \
@@ -147,10 +147,10 @@
 	X(CERTIFIER_CANCEL_FREES_MARKER, "a cancel frees what an open marker owns, and its id is a tombstone") \
 	X(CERTIFIER_SAVE_NO_MARKERS, "a checkpoint leaves open markers out") \
 	X(CERTIFIER_SAVE_NO_QUEUE, "a checkpoint leaves out who waits for keys") \
-	X(CERTIFIER_QUEUE_OVERTAKES, "who comes later gets keys that somebody waits for") \
+	X(CERTIFIER_QUEUE_OVERTAKES, "who comes later gets keys that another transaction waits for") \
 	X(CERTIFIER_QUEUE_EARLY, "who waits for keys gets them while others own them") \
 	X(CERTIFIER_QUEUE_LOST, "a fence leaves those of earlier lives in the line") \
-	X(CERTIFIER_QUEUE_MARKER_PASSES, "a marker gets keys that somebody waits for") \
+	X(CERTIFIER_QUEUE_MARKER_PASSES, "a marker gets keys that another transaction waits for") \
 	X(CERTIFIER_QUEUE_HOLDS_OWNER, "an owner that asks for more is held up by those who came after it") \
 	X(CERTIFIER_QUEUE_GAIN_UNSEEN, "who waits does not wait for what an earlier owner got meanwhile") \
 	X(CERTIFIER_QUEUE_STAYS, "who asks again keeps its old place in the line, too") \
@@ -169,7 +169,7 @@
 	X(STORE_CUT_DAMAGE, "recovery cuts at a bad checksum, whatever stands behind it") \
 	X(STORE_ACK_BEFORE_SYNC, "a flush is called durable before its fdatasync has finished") \
 	X(STORE_FORGET_SUFFIX, "a truncated suffix comes back at recovery") \
-	X(STORE_DROP_HARD_STATE, "hard states are not written anew at the beginning of a segment") \
+	X(STORE_DROP_HARD_STATE, "hard states are not written again at the beginning of a segment") \
 	X(STORE_STALE_RECORDS, "old bytes of a recycled segment are taken for new ones") \
 	X(STORE_RETRY_SYNC, "a failed fsync is tried again") \
 	X(STORE_RECYCLE_LIVE, "a segment goes though live entries stand in it") \
@@ -184,7 +184,7 @@
 	X(STORE_READ_UNVERIFIED, "a record is served without a look at its checksum") \
 	X(STORE_SCRUB_NO_SUM, "the scrub looks at headers only") \
 	X(STORE_SCRUB_STOPS, "the scrub takes what it cannot read for the end of a segment") \
-	X(STORE_SCRUB_SHRUGS, "the scrub tells of damage where live entries stand, and goes on")
+	X(STORE_SCRUB_SHRUGS, "the scrub tells of damage where live entries stand, and continues")
 
 enum
 {

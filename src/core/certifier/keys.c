@@ -15,7 +15,7 @@
 
 #include <string.h>
 
-_Static_assert(KEY_REL_ACCESS_EXCLUSIVE < (1 << CERTIFIER_MODE_BITS), "modes fit beside the index");
+_Static_assert(KEY_REL_ACCESS_EXCLUSIVE < (1 << CERTIFIER_MODE_BITS), "modes fit next to the index");
 _Static_assert(sizeof(KeySlot) == 16, "slots are packed");
 
 /* The finalizer of splitmix64: keys are hashes already, but their low bits are the opclass's own. */
