@@ -7,11 +7,11 @@
  * has applied the transaction or cannot apply it. Disputes is the state machine for those reports,
  * and is the same on all nodes. The voters of group 0 decide:
  *
- * - If more than half cannot apply the entry, it is voided (STRUCK; the decision is a "strike").
- *   The nodes that have applied it have diverged.
- * - If half or more have applied it, it STANDS. The nodes that cannot apply it have diverged. A tie
+ * - If more than half cannot apply the entry, it is voided (DISPUTE_STRUCK; the decision is a
+ *   "strike"). The nodes that have applied it have diverged.
+ * - If half or more have applied it, it stands. The nodes that cannot apply it have diverged. A tie
  *   therefore keeps a commit that was acknowledged to the client.
- * - Until then the dispute is OPEN, and the nodes that cannot apply the entry wait.
+ * - Until then the dispute is open, and the nodes that cannot apply the entry wait.
  *
  * Invariants:
  * 1. The state depends only on the ordered entries of group 0. It uses no clock, and ignores the
@@ -101,7 +101,7 @@ typedef struct Dispute
 {
 	TxnId txn;
 	DisputeOutcome outcome;
-	uint32_t strike; /* STRUCK: the strike's sequence number, from 1 */
+	uint32_t strike; /* if voided: the strike's number, from 1 */
 	uint32_t n_parts;
 	DisputePart *parts;
 	uint32_t n_opinions;

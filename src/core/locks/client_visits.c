@@ -80,7 +80,7 @@ bool locks__visits_receive(LockClient *client, const LockRecord *record)
 	ClientVisit *visit = find_visit(client, id);
 	bool active = record->result != 0;
 
-	/* A new leader may have put a request that was incomplete behind another one. */
+	/* A new leader may have queued an incomplete request after another one. */
 	if (visit != NULL && (record->op == OP_LEAVE || (visit->active && !active)))
 	{
 		end_visit(client, visit, record->value);
