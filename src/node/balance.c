@@ -99,7 +99,7 @@ static void balance_now(Node *n)
 		NdNodeId	to = g->leads && node__ready(g) ? preferred(g) : 0;
 
 		if (to != 0 && to != n->config.self && node_transfer(n, g->id, to) == ND_OK)
-			node__log(n, 1, "rebalancing leaders: transferring leadership of group %u to node %u", g->id, to);
+			node__log(n, 1, "rebalancing leaders: transferring leadership of group %d to node %u", (int) g->id, to);
 	}
 }
 
@@ -129,7 +129,7 @@ void node__balance(Node *n)
 		if (to == 0 || node_transfer(n, g->id, to) != ND_OK)
 			continue;
 		n->balanced = at;
-		node__log(n, 1, "this node leads %u of %u groups: transferring leadership of group %u to node %u", leads, n->n_groups, g->id, to);
+		node__log(n, 1, "this node leads %u of %u groups: transferring leadership of group %d to node %u", leads, n->n_groups, (int) g->id, to);
 		return;
 	}
 }

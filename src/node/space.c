@@ -54,7 +54,7 @@ static void hand_over(Node *n, const char *why)
 		NdNodeId	heir = g->leads && node__ready(g) ? node__heir(g) : 0;
 
 		if (heir != 0 && node_transfer(n, g->id, heir) == ND_OK)
-			node__log(n, 1, "%s: transferring leadership of group %u to node %u", why, g->id, heir);
+			node__log(n, 1, "%s: transferring leadership of group %d to node %u", why, (int) g->id, heir);
 	}
 }
 

@@ -15,6 +15,7 @@
 #include "views.h"
 
 #include "catalog/pg_authid.h"
+#include "access/xlog.h"
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
@@ -149,6 +150,12 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 									 "is missing\n  "
 									 "for clients: Strong reads and writes fail.\n  "
 									 "what to do: " MEMBERSHIP_LOST_LOG_HINT);
+	else if (restored && RecoveryInProgress())
+		appendStringInfoString(
+			&out, "not in a cluster, with the tables of a former node: a restored backup or a "
+				  "standby, in recovery\n  for clients: Clients can read the data.\n  "
+				  "what to do: Nothing, if this is a standby. To create a new cluster with this "
+				  "data, end recovery and run SELECT nodedb.adopt_cluster().");
 	else if (restored)
 		appendStringInfoString(
 			&out, "not in a cluster, with the tables of a former node: a restored backup\n  "
