@@ -1,18 +1,18 @@
 #!/usr/bin/env python3
-"""What one commit and one strong read cost, process by process. `make bench-account` runs it.
+"""Measure the cost of one commit and one strong read in each process (`make bench-account`).
 
-pgbench works on three nodes of this machine, then on streaming replication; meanwhile the kernel's
-own counters of all their processes are read twice, and what lies between is divided by the
-transactions that pgbench logged in the same moments. First times, then, in a window of their own,
-system calls: to count them (perf stat) makes each a little slower.
+pgbench runs on three local nodes, and then on streaming replication. The program reads the kernel's
+counters of all server processes twice, and divides the difference by the transactions that pgbench
+logged in between. System calls are counted in a separate period, because perf stat slows them down.
 
 Columns, all per transaction:
-    cpu       microseconds on a processor (/proc/PID/task/*/schedstat)
-    waits     microseconds ready to run, while others had the processors
-    wakes     voluntary context switches (status): it slept, and was woken
-    send ...  system calls by kind; "epoll" is every way to wait for a descriptor, "signal" a latch
-              of another process, "sync" each way to make a file durable
-Both followers are added up, like all processes of a kind on one node.
+    cpu       microseconds of CPU time (/proc/PID/task/*/schedstat)
+    waits     microseconds spent runnable but waiting for a CPU
+    wakes     voluntary context switches
+    send ...  system calls by kind: "epoll" is any wait for a descriptor, "signal" sets another
+              process's latch, and "sync" is any call that makes a file durable
+
+The figures are summed over both followers, and over all processes of one kind on a node.
 """
 import argparse
 import collections

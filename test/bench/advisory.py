@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""What advisory locks cost: taken and given back, of the cluster and of one node, beside commits;
-and how long others wait for the lock of a client, and of a server, that is killed.
+"""Measure the throughput of cluster-wide and node-local advisory locks, compared with commits, and
+how long a waiter blocks after the holder's client or server is killed.
 
-    test/bench/advisory.py [SECONDS]        # of each row, default 4
+    test/bench/advisory.py [SECONDS]        # duration of each measurement, default 4
 """
 import os
 import re

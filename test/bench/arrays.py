@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
-"""Arrays beside a plain table with a btree index over the same cells, which arrive in any order:
-cells loaded a second by COPY; pages that a slice reads and its time, before and after compaction.
+"""Compare an array with a plain table that has a B-tree index on the same cells.
 
-    test/bench/arrays.py [SIDE]             # of a square of cells, default 1024
+The cells arrive in random order. The program reports the COPY rate, and the pages and time that a
+slice needs before and after compaction.
+
+    test/bench/arrays.py [SIDE]             # side length of the square of cells, default 1024
 """
 import json
 import os
@@ -88,7 +90,7 @@ def write(c, node, side, ended, longest):
 
 
 def compact(c, side):
-    """Beside a writer on each node."""
+    """Compact the array while a client writes on each node."""
     ended, longest = threading.Event(), []
     writers = [threading.Thread(target=write, args=(c, i, side, ended, longest)) for i in (1, 2, 3)]
     for writer in writers:

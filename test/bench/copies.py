@@ -1,16 +1,15 @@
 #!/usr/bin/env python3
-"""How long a node takes to get a copy of another one's server.
+"""Measure how long a node copy takes, compared with pg_basebackup.
 
-A cluster of one node is filled, and its log cut, so that every node that joins needs a copy. Then
-nodes join it, one after the other, each beside a pg_basebackup of node 1 just before; with three
-nodes the last one is rebuilt, too. A copy takes from the call until a client reads there strongly.
-Meanwhile a client changes one small row after another on node 1.
+The program fills a one-node cluster and truncates its log, so that every joining node needs a copy.
+Nodes then join one at a time, each after a pg_basebackup of node 1. With three nodes, the last one
+is also rebuilt. A copy is timed from the call until the node serves a strong read. Meanwhile a
+client updates small rows on node 1.
 
---directory D keeps the cluster there, stopped, and goes on with it the next time: --rounds 0 only
-fills it. The disk needs room for as many copies as there are nodes, and one more.
+--directory D keeps the stopped cluster in D and reuses it in the next run. --rounds 0 only fills
+it. The disk needs room for one copy per node, plus one.
 
---apart D puts the servers of the nodes that join there: on another disk, as nodes have, or in
-memory.
+--apart D puts the joining servers in D, for example on another disk or in memory.
 """
 import argparse
 import os
@@ -77,7 +76,7 @@ class Steps(threading.Thread):
                         if step:
                             self.seen.setdefault(step, time.monotonic())
                         time.sleep(0.05)
-            except pq.Error:  # the server begins anew
+            except pq.Error:  # the server restarts
                 time.sleep(0.05)
 
     def spans(self, end):
@@ -133,7 +132,7 @@ def copy(c, node, sql, *parameters):
     try:
         session.execute(sql, *parameters)
     except pq.Error as error:
-        if error.sqlstate not in ("57P01", "08006"):  # the server begins anew
+        if error.sqlstate not in ("57P01", "08006"):  # the server restarts
             raise
     replaced = c.servers[node].data + "/nodedb_incoming"
     cluster.poll("the exchange", lambda: not os.path.exists(replaced), 600, 0.01)

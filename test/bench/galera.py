@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""nodedb beside MariaDB with Galera, three nodes each, in turns. `make bench` ends with it.
+"""Compare three nodedb nodes with three MariaDB Galera nodes (`make bench-galera`).
 
-sysbench sends both the statements of pgbench -N and -S (pgbench.lua), in READ COMMITTED, to one
-node and to all three. Both read strongly (wsrep_sync_wait = 1), and then locally. A commit of
-Galera is on the disk of its own node (innodb_flush_log_at_trx_commit = 1), one of nodedb on those
-of a majority.
+sysbench sends the statements of pgbench -N and -S (pgbench.lua) in READ COMMITTED, first to one
+node and then to all three. Both systems use strong reads (wsrep_sync_wait = 1) and then local
+reads. A Galera commit is durable on its own node (innodb_flush_log_at_trx_commit = 1), whereas a
+nodedb commit is durable on a majority.
 """
 import argparse
 import os

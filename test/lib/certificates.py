@@ -1,4 +1,4 @@
-"""certificates: one authority, and one certificate that all nodes of a test use."""
+"""certificates: create a certificate authority and one certificate that all test nodes share."""
 import atexit
 import os
 import shutil

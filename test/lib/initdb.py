@@ -1,7 +1,8 @@
-"""New data directories. initdb takes a second of processor time, and a whole run of the tests wants
-some two hundred: with NODEDB_INITDB in the environment, a folder, it runs once, others are copies.
+"""Create data directories.
 
-A copy gets a system identifier of its own, for nodes are told apart by it.
+initdb takes a second of CPU time, and a full test run needs about 200 data directories. If
+NODEDB_INITDB names a directory, initdb runs once and the other data directories are copies. Each
+copy gets its own system identifier, because nodedb uses it to distinguish servers.
 """
 import fcntl
 import os

@@ -1,9 +1,10 @@
-"""kept: sessions that tests' questions use again: a new one takes as long as many questions.
+"""kept: reuse sessions for simple read-only queries, because connecting costs much more than these
+queries do. The code calls such a query a question.
 
 Invariants:
-1. One thread uses a session: each has its own, and they end with it.
-2. A session of which the server has ended its side, or that hangs with its server, is not used.
-3. What may depend on the session, or on its being new, is no question.
+1. Each thread has its own sessions, which end with the thread.
+2. A session is not reused if the server has closed it or is paused.
+3. A query whose result may depend on the session's state is not a question.
 """
 import re
 import select

@@ -1,6 +1,7 @@
-"""postgres: which PostgreSQL the tests run on, and where it lies.
+"""postgres: find the PostgreSQL installation that the tests use.
 
-PG=18 chooses the major, as `make PG=18` does; PG_CONFIG or NODEDB_PG_BIN names an installation.
+PG=18 selects the major version, as in `make PG=18`. PG_CONFIG or NODEDB_PG_BIN names an
+installation.
 """
 import os
 import re

@@ -1,8 +1,8 @@
-"""released: a released version, built from this repository's history, with a PostgreSQL of
-its own to run in: tests start a node with it, and go on with the new library.
+"""released: build an earlier release from the git history, for the upgrade tests.
 
-PostgreSQL finds its libraries and files from where its program lies. So a copy of the program in
-another folder, with links to everything but nodedb's own files, is a server with other extensions.
+The release gets its own PostgreSQL installation. PostgreSQL finds its libraries and extension files
+relative to its executable. The installation is therefore a copy of the executable in another
+directory, with links to everything except nodedb's files.
 """
 import atexit
 import fcntl

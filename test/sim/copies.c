@@ -59,7 +59,7 @@ void copies_forget(Host *h)
 	h->copy.step = COPY_NONE;
 }
 
-/* A copy of a strange host's tables would be a second stranger. */
+/* A copy of the diverged host's tables would create a second diverged host. */
 static bool is_strange(const Host *a)
 {
 	return a->id == a->sim->o.strange && a->sim->strange_began;
@@ -158,7 +158,7 @@ static uint64_t first_of(const Host *h, NdGroupId group)
 	return store_first_index(h->store, group);
 }
 
-/* Who has said that he holds? And has he kept his word since? */
+/* Record which hosts retain their log for this copy, or check that they still do. */
 static void look_at_holders(Host *h, bool begun)
 {
 	Sim *s = h->sim;
@@ -367,8 +367,8 @@ static NdStatus plant(Host *h, uint32_t i)
 }
 
 /*
- * Seeds are planted at every start that finds some. Beside tables that were not exchanged they are
- * refused, but where those hold as much.
+ * Every start installs the copy checkpoints that it finds. If the tables were not swapped, a
+ * checkpoint is refused unless the old tables cover it.
  */
 bool copies_plant(Host *h)
 {
@@ -394,7 +394,7 @@ bool copies_plant(Host *h)
 		return false;
 	}
 	drop_seeds(c);
-	/* A copy that was not ready is begun anew when the node asks for it again. */
+	/* An incomplete copy starts over when the node requests it again. */
 	c->step = COPY_NONE;
 	c->number++;
 	return true;

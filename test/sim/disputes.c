@@ -1,17 +1,18 @@
 /*
- * disputes.c: hosts that cannot apply some entries, and what the nodes make of it
+ * disputes.c: hosts that cannot apply some entries, and how the cluster decides about those entries
  * (src/node/dispute.c).
  *
- * In some runs one host is strange. Either only it can apply some of its own transactions, or it
- * alone cannot apply some of the others'. When a transaction has been struck anywhere for a while,
- * the cause is mended: whoever gets the entry later could apply it, and must not.
+ * In some runs one host has diverged ("strange"). Either only that host can apply some of its own
+ * transactions, or only that host cannot apply some of the others'. Some time after a transaction
+ * has been voided (a "strike"), the simulator removes the cause. A host that receives the entry
+ * later could then apply it, but must not.
  *
- * Checked here:
- * 1. Nobody but the strange host is quarantined, unless it was one of two voters: then what it has
- *    committed stands.
- * 2. All hosts hear the same outcomes in the same order.
- * 3. What was struck, and what was built on it, is in no table but the strange host's: the rows that
- *    the log leaves are computed anew at the end, by rules written down here once more.
+ * Checks:
+ * 1. Only the diverged host is quarantined. If it was one of only two voters, its commits stand and
+ *    the other voter may be quarantined instead.
+ * 2. All hosts receive the same outcomes in the same order.
+ * 3. Voided entries, and entries that depend on them, appear only in the diverged host's tables. An
+ *    independent implementation of the rules computes the expected rows at the end.
  */
 #include "sim.h"
 
@@ -74,7 +75,7 @@ static bool can_apply(const Host *h, const Ticket *t)
 		   (e->txn.node == s->o.strange) == s->o.strange_alone;
 }
 
-/* ---- what is struck: the rule once more, from the whole log ---- */
+/* ---- voided entries: an independent implementation of the rule ---- */
 
 static bool part_is_struck(const Sim *s, const TicketPart *p, const LedgerEntry *e, uint32_t known)
 {
@@ -145,7 +146,7 @@ static void quarantine(Host *h, const char *why)
 	clients_quarantined(h);
 }
 
-/* Do the tables hold what is struck? It was passed over, or applied: the host remembers which. */
+/* Quarantine a host that has applied a voided entry instead of skipping it. */
 static void look(Host *h)
 {
 	for (uint32_t i = 0; i < h->strikes && !h->quarantined; i++)
@@ -277,8 +278,9 @@ void disputes_durable(Host *h)
 }
 
 /*
- * The strange host goes on until it hears of a strike. What it has built on struck rows is struck only
- * where the log shows it, in the group of those rows (src/core/dispute/README.md).
+ * The diverged host keeps committing until it learns of a void decision. Its transactions that
+ * depend on voided rows are voided only where the log shows the dependency, which is in the group
+ * of those rows (src/core/dispute/README.md).
  */
 bool disputes_excuse_rows(const Sim *s, NdGroupId group, uint64_t index)
 {

@@ -1,13 +1,13 @@
 /*
- * lockers.c: sessions that want one advisory lock, and write while they have it; and the checker that
- * no two of them write in turns.
+ * lockers.c: sessions that write while they hold one advisory lock, and the checker that their
+ * writes never interleave.
  *
- * A locker asks at a random host, waits in the line, proposes a few transactions under the lock and
- * ends its session. It may lose the lock at any moment without knowing it: its host is cut off, and
- * the leader ends the session. What it proposes then must not commit.
+ * A session requests the lock at a random host, waits in the queue, proposes a few transactions and
+ * ends. It can lose the lock without noticing, if its host is partitioned and the leader ends the
+ * session. Its later proposals must not commit.
  *
- * The checker knows the line by the log alone: who asked, who was ended by a CANCEL or by the next
- * life of his node.
+ * The checker reconstructs the queue from the log alone: the requests, and the sessions that were
+ * ended by a CANCEL or by a restart of their node.
  */
 #include "sim.h"
 

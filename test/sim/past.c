@@ -15,7 +15,7 @@
 
 #define TOLD_TIMEOUTS                                                                              \
 	6 /* election timeouts: by then all have told each other, and written it down */
-#define FOUND_TIMEOUTS 2 /* ... to find out: whoever has waited for one takes part */
+#define FOUND_TIMEOUTS 2 /* election timeouts to detect it; a node waits for only one */
 #define KEEP_CHANCE 50	 /* per mille, each time that the phase is looked at */
 
 void past_choose(SimOptions *o, uint64_t seed)
@@ -114,7 +114,7 @@ static void put_back(Sim *s)
 	sim_post(s, 20 * SIM_MS, EV_START, h->id, 0, 0);
 }
 
-/* False: it goes on. */
+/* Advance the rollback scenario. Returns true when it has finished. */
 bool past_over(Sim *s)
 {
 	Past *p = &s->past;

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""What users stored in a released version is there after an upgrade, node by node, while
-clients go on. Old and new nodes are one cluster meanwhile: each kind of change passes both ways.
-NODEDB_RELEASED names the version to start from: test/run uses 0.1 and 0.5, and 0.3 in long runs.
+"""A rolling upgrade under load preserves the data of an earlier release.
+
+While old and new nodes are mixed, every kind of change replicates in both directions.
+NODEDB_RELEASED names the initial version. test/run uses 0.1 and 0.5, and also 0.3 in long runs.
 """
 import os
 import sys

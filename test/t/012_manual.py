@@ -1,7 +1,6 @@
 #!/usr/bin/env python3
-"""The manual names what the server has: every setting with its default and how it is changed,
-every function and view, every SQLSTATE that the source raises; and nothing else. So do the files
-for Prometheus with its metrics."""
+"""The manual lists exactly the settings (with defaults and contexts), functions, views and
+SQLSTATEs that exist. The Prometheus files match the metrics in the same way."""
 import glob
 import os
 import re

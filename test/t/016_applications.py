@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""What applications and their administrators do besides plain statements, and what they expect of
-it from PostgreSQL: maintenance beside writers, foreign tables, large objects."""
+"""Features that applications and administrators use in addition to plain statements work as in
+PostgreSQL: maintenance concurrently with writes, foreign tables and large objects."""
 import contextlib
 import itertools
 import os
@@ -96,7 +96,10 @@ def refresh_disturbs_no_reader_elsewhere(c: Cluster) -> None:
 
 @test
 def what_one_node_alone_has_is_durable(c: Cluster) -> None:
-    """Beside distributed rows, which the log keeps: no other process flushes WAL meanwhile."""
+    """Node-local changes are durable in a transaction that also writes replicated rows.
+
+    The WAL writer is paused, so only the committing backend can flush the WAL.
+    """
     c.execute(1, "CREATE TABLE kept (id int)")
     c.execute(1, """SET default_table_access_method = heap; SET nodedb.replicate_ddl = off;
         CREATE TABLE diary (a int) PARTITION BY LIST (a); CREATE SEQUENCE here_no;

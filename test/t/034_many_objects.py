@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Commands on a thousand tables at once end as PostgreSQL's do, and nobody else hears of them.
+"""Commands on a thousand tables behave as in PostgreSQL and do not disturb other sessions.
 
-Nor of the commands of a role that has no right to others' tables, in transactions that stay open.
-NODEDB_LONG=1: ten thousand tables.
+A role also cannot block other sessions with commands on tables that it has no privileges on, even
+if its transaction stays open. NODEDB_LONG=1 uses ten thousand tables.
 """
 from harness import LONG, equal, fails, main, setup, test
 from scenario import SECONDS, Session, local, make, overtake

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Roles, memberships, passwords and settings are alike on all nodes, from whatever database they
-are changed; and nobody sees what is about others' objects."""
+"""Roles, memberships, passwords and role settings are replicated from any database, and nodedb
+shows a role no information about other roles' objects."""
 import os
 import subprocess
 

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Whatever the cluster evaluates for a user runs with his rights, on every node.
+"""Code that nodedb evaluates for a user runs with that user's privileges on every node.
 
-Functions note in a heap table of each node who runs them, and try to become a superuser before.
+The test functions try to become a superuser, and then record the current role in a node-local heap
+table.
 """
 from harness import Error, equal, fails, main, poll, same_everywhere, setup, test
 import pq
@@ -25,7 +26,7 @@ def function(name, result, value, kind="IMMUTABLE"):
 
 
 def login(c, node, role, options=""):
-    """A session of its own: one of the superuser may become him again."""
+    """Log in as the role, because a superuser's session could regain its privileges."""
     return pq.Connection(c.dsn(node).replace("user=postgres", "user=" + role) + options)
 
 
@@ -119,7 +120,7 @@ def replayed_commands_run_as_their_role(c):
 
 @test
 def indexes_are_evaluated_as_who_writes(c):
-    """A function that he can put into the path of the owner's gets no more rights than he has."""
+    """A function that a writer puts in the search path runs with only that writer's privileges."""
     prepare(c)
     with login(c, 1, "keeper") as keeper, login(c, 2, "plain") as plain:
         run(keeper, function("keeper.helper(n int)", "int", "n"),
@@ -159,7 +160,7 @@ def rights_that_were_lost_on_the_way(c):
         c.execute(2, alone + "REVOKE EXECUTE ON FUNCTION keeper.inner FROM PUBLIC")
         run(plain, "INSERT INTO keeper.l VALUES (1)")
         same_everywhere(c, "keeper.l")
-        # a function that needs his path as well: only a grant helps
+        # This function also needs the writer's search path, so only a grant helps.
         run(keeper, function("keeper.l(n int)", "int", "inner(n)"))
         run(plain, "SET search_path = keeper", "INSERT INTO keeper.l VALUES (2)")
         poll("node 2 says what it waits for", lambda: "has since lost a privilege" in c.log(2))
@@ -195,7 +196,7 @@ def shards_and_indexes_are_built_as_the_owner(c):
             "CREATE TABLE s (id int PRIMARY KEY, n int)",
             "INSERT INTO s SELECT g, g FROM generate_series(1, 20) g",
             "CREATE INDEX ON s ((n + w.fixed('constant')))",
-            # names of his own schema, which search_path calls "$user"
+            # names in the role's own schema, which search_path calls "$user"
             "CREATE INDEX CONCURRENTLY beside ON s (own(n))",
             "CREATE UNIQUE INDEX CONCURRENTLY one ON s (id, own(n)) WHERE own(1) > 0")
         equal(plain.value("SELECT count(*) FROM pg_index WHERE indrelid = 's'::regclass"

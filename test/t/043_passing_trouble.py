@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Trouble that passes needs nobody: no free worker, a port that is taken at the start.
+"""A node recovers by itself from transient startup failures: no free worker, or a port in use.
 
-The server does not restart over it, its log says what it waits for, and it goes on by itself. What
-cannot pass, an address that no node can have, is named when somebody founds or joins.
+The server does not restart. It logs what it is waiting for and then continues. A permanent failure,
+such as an unusable address, is reported when the server creates or joins a cluster.
 """
 import os
 import shutil

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Disks of the replicated log: small ones, and one that is put back to an earlier moment."""
+"""Log disks that are small, or that are rolled back to an earlier state."""
 import os
 import shutil
 import subprocess

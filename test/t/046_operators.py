@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
-"""What an administrator reads and does: certificates that end, a node that is drained, restarted,
-removed, replaced, renumbered or alone. The first line of nodedb.status() is the truth, in each of
-these states."""
+"""Routine administration: expiring certificates, and nodes that are drained, restarted, removed,
+replaced, given new addresses or left without a quorum.
+
+In each of these states, the first line of nodedb.status() must be accurate.
+"""
 import os
 import re
 import shutil

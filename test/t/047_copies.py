@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""A node gets a copy of another node's server: it joins behind a cut log, or its tables are
-replaced; the others go on writing. Whatever ends in the middle leaves the old or
-the new content whole, and the copy goes on."""
+"""Node copies: a node joins after log truncation, or is rebuilt, while the others keep writing.
+
+An interruption at any step leaves either the old or the new data intact, and the copy continues.
+"""
 import os
 import threading
 import time
@@ -45,7 +46,7 @@ class Writer:
 
 
 def came_back(c, node):
-    """The node has begun anew with its copy, and is one of the others again."""
+    """Wait until the node has restarted with its copy and has rejoined the cluster."""
     server = c.servers[node]
     poll("the copy's turn", lambda: not os.path.exists(server.data + "/nodedb_incoming"))
     c.wait_ready()
@@ -182,7 +183,7 @@ def quarantined_nodes_are_mended_by_themselves(c):
                 equal(all(under_way(c, i) for i in strange), False, "both at once")
                 if rows_of(c, i) == "3":
                     mended.add(i)
-            except Error:                                   # it begins anew
+            except Error:                                   # it restarts
                 pass
         time.sleep(0.1)
     for i in strange:

@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
-"""Copies between servers as people have them: other databases, tablespaces, WAL on another volume,
-different checksum settings and WAL segment sizes. Nothing of the sender's own arrives; the receiver
-keeps what is its own or refuses; a failure leaves a server that starts."""
+"""Node copies between servers with other databases, tablespaces, WAL on another volume, and
+different checksum settings and WAL segment sizes.
+
+None of the sender's local objects is copied. The receiver keeps its own local objects or refuses
+the copy. After a failure, the server still starts.
+"""
 import glob
 import glob
 import os

@@ -1,6 +1,9 @@
 #!/usr/bin/env python3
-"""Backups of single nodes under load, restored to a named point and to a time, found new clusters
-with the same rows; the old cluster goes on. The commands are those of docs/backup.md."""
+"""Point-in-time recovery with the commands of docs/backup.md.
+
+Backups are taken from single nodes under load, and restored to a named restore point and to a time.
+They become new clusters with the same rows, while the old cluster keeps running.
+"""
 import os
 import re
 import shutil
@@ -310,7 +313,7 @@ def a_time_tears_nothing(c):
 
 @test
 def a_log_is_never_taken_from_its_node(c):
-    """The backup is restored beside a node, with the node's own log directory; then with a copy."""
+    """Restore a backup next to a node, first with the node's log directory, then with a copy."""
     log = os.path.join(c.servers[3].dir, "raft")
     new = restore(c, made["backup3"], made["wal3"], log=log)
     poll("the log's owner", lambda: "in use by another server" in status(new))

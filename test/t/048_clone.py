@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""nodedb_clone makes a node from the command line: behind a log that was cut, with what the cluster
-has and a new server has not; a wrong token leaves nothing."""
+"""nodedb_clone creates a node from the command line, also after log truncation and if the new
+server lacks something that the cluster has. A wrong token leaves nothing behind."""
 import os
 import subprocess
 

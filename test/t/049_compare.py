@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The nodes compare their tables: a row that one of them has otherwise is found within a round, and
-nothing else is."""
+"""The table comparison finds a row that differs on one node within a round, with no false alarms.
+"""
 import os
 import re
 import signal

@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""What happens around a node that gets a copy of another one's server: the network is lost for a
-while, the sender dies, the disk is full. The old tables serve until the new ones are whole.
+"""Faults during a node copy: a network outage, a sender that dies, and a full disk.
 
-Each of these waits for tens of seconds: NODEDB_LONG=1 (make test-long)."""
+The old tables stay in service until the new ones are complete. Each test waits for tens of seconds,
+so only `make test-long` runs them.
+"""
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
-"""A node gets a copy of another one's server in a cluster of several data groups, while clients
-commit over all of them: it has each transaction as a whole, from the first moment that it can be
-read, and then leads groups itself."""
+"""A node copy in a cluster with several data groups, while clients commit across all of them.
+
+From its first read, the new node shows every transaction completely or not at all. It then becomes
+the leader of some groups.
+"""
 import threading
 
 from harness import PACE, equal, main, poll, same_everywhere, setup, test

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""ROLLBACK does not fail, and when it has returned nobody meets its transaction any more."""
+"""ROLLBACK never fails, and its transaction blocks no other session once it has returned."""
 from harness import equal, fails, main, poll, setup, test
 from scenario import SECONDS, Session, local, make, overtake, stopped
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""One node that differs from the others never ends them: what most cannot apply has no effect.
+"""One diverged node never stops the others. An entry that a majority cannot apply is voided.
 
-The strange node passes every comparison: it has the same libraries and settings, and one function
-of its own that an index calls.
+The diverged node has the same libraries and settings as the others, so no comparison detects it. It
+differs only in one function that an index calls.
 """
 import re
 
@@ -67,7 +67,7 @@ def what_most_nodes_cannot_apply_has_no_effect(c):
 
 @test
 def who_comes_later_passes_over_it_too(c):
-    """The cause is mended by then: who applies the log from its beginning could apply it."""
+    """A node that joins later skips the voided entry, although it could now apply it."""
     for node in (2, 3):
         here(c, node, SAME % "f", "REINDEX TABLE most")
     c.restart(1)

@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
-"""Struck transactions over several data groups, and struck schema changes: no part of them stays.
+"""No part of a voided multi-group transaction or a voided schema change remains.
 
-As in 072_stranger.py a function differs from node to node. Here most nodes have another one than
-the node of the client.
+As in 072_stranger.py, a function differs between nodes. Here the client's node is in the minority.
 """
 from harness import equal, fails, long_test, main, poll, setup, test
 from scenario import dump, local, metric

@@ -1,8 +1,10 @@
 #!/usr/bin/env python3
-"""Advisory locks over all nodes: migrations of every tool run once, whoever holds a lock and dies
-or is cut off loses it and commits nothing, circles of nodes are told.
+"""Advisory locks across nodes.
 
-Needs root: each node lives in a network namespace of its own.
+Concurrent migrations run only once. A holder that dies or is partitioned loses its lock and commits
+nothing more. Deadlocks across nodes are reported.
+
+Needs root, because each node runs in its own network namespace.
 """
 import os
 import signal
@@ -225,8 +227,8 @@ def who_waits_may_leave(c):
 
 @long_test
 def holder_is_cut_off(c):
-    """Others go on; what he does then never appears, and his session ends. Who asks without a
-    majority is told so."""
+    """The next waiter gets the lock, and the partitioned holder's transaction never commits.
+    A lock request without a quorum fails."""
     c.lead(1, 2)
     with c.connect(1) as holder, c.connect(1) as other, Session(c, 2) as next_one:
         holder.execute("SELECT pg_advisory_lock(1)")

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""NOTIFY reaches listeners on all nodes: once, in the order of commits, with what it tells of to be
-seen, and also when the sender's node dies right behind its commit."""
+"""NOTIFY reaches listeners on all nodes exactly once, in commit order, and after the transaction's
+changes are visible. This also holds if the sender's node dies right after the commit."""
 import os
 import signal
 import threading

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Arrays over many dimensions: no tile lies in two shards, rows lie in tile order, on every node
-alike and in one that joins; every type of dimension; input as people type it; dumps."""
+"""Multidimensional arrays: no tile spans two shards, and rows are stored in tile order on every
+node, including one that joins. Also covers every dimension type, user input and dumps."""
 import random
 import subprocess
 import threading

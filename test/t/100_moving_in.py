@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Moving in from plain PostgreSQL, and out again: dumps, extensions written for one server, logical
-replication. What a member needs is not taken from it, by a script's DROP or by anybody."""
+"""Migration from and to plain PostgreSQL: dumps, extensions that were written for one server, and
+logical replication. No script or user can drop an object that a member needs."""
 import contextlib
 import glob
 import os
@@ -264,7 +264,7 @@ def extension_made_by_hand_is_made_anew(c):
 
 @test
 def extension_with_tables_of_each_node(c):
-    """For all nodes, by the access method of the session; ALTER EXTENSION goes on so."""
+    """An extension's tables use the session's access method on all nodes, also in its updates."""
     first = "CREATE SEQUENCE own_no; CREATE TABLE own_conf (k text, n int DEFAULT" \
         " nextval('own_no')); CREATE VIEW own_view AS SELECT * FROM own_conf"
     more = "CREATE TABLE own_more (k own_conf)"
@@ -404,7 +404,7 @@ def c_code_that_draws_from_a_sequence(c):
 
 @test
 def subscription_to_an_old_server(c):
-    """Its worker truncates without a command; the rows go on every node."""
+    """The subscription's worker truncates without a SQL command, which must affect all nodes."""
     old = other(c, 1, "old")
     psql(old, "CREATE TABLE moved (id int PRIMARY KEY); INSERT INTO moved VALUES (1), (2), (3);"
               "CREATE PUBLICATION p FOR TABLE moved")

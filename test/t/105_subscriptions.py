@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Logical replication out of a cluster and into one: each row comes once, whatever happens."""
+"""Logical replication into and out of a cluster delivers each row exactly once, despite failures.
+"""
 import contextlib
 import os
 import signal

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Who follows the changes of a cluster by logical decoding sees the same on every node."""
+"""Logical decoding produces the same changes on every node."""
 from harness import equal, fails, main, poll, setup, test
 from pq import Connection
 
@@ -8,7 +8,7 @@ setup(nodes=3, conf=["wal_level = logical", "wal_writer_delay = 10ms",
 
 
 def plain(c, i):
-    """A database beside the replicated one: for subscribers that know nothing of nodedb."""
+    """A database that is not replicated, for subscribers that do not use nodedb."""
     if c.value(i, "SELECT count(*) FROM pg_database WHERE datname = 'plain'") == "0":
         c.execute(i, "CREATE DATABASE plain")
     return Connection(c.servers[i].dsn("plain"), 60)

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""A consumer with positions of the log goes on at any node: each change comes once, in order."""
+"""A consumer that uses log positions can fail over to any node, and receives each change exactly
+once and in order."""
 import os
 import signal
 import subprocess
@@ -18,7 +19,7 @@ setup(nodes=3, conf=[CONF, "wal_writer_delay = 10ms", "wal_sender_timeout = 0",
 
 
 def plain(c, i):
-    """A database beside the replicated one: for subscribers that know nothing of nodedb."""
+    """A database that is not replicated, for subscribers that do not use nodedb."""
     if c.value(i, "SELECT count(*) FROM pg_database WHERE datname = 'plain'") == "0":
         c.execute(i, "CREATE DATABASE plain")
     return Connection(c.servers[i].dsn("plain"), 60)
@@ -144,7 +145,7 @@ def rows_of(lines):
 
 
 class Receiver:
-    """pg_recvlogical, which keeps no position: it goes on where the slot is."""
+    """pg_recvlogical, which stores no position and therefore resumes at the slot's position."""
 
     def __init__(self, c, node, path, slot="changes"):
         self.path = path

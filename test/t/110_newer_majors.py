@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What PostgreSQL 16 to 18 brought works on distributed tables, or is refused with a hint."""
+"""Features of PostgreSQL 16 to 18 work on replicated tables, or are refused with a hint."""
 import subprocess
 
 from harness import equal, fails, main, poll, same_everywhere, setup, skip, test

@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
-"""The way from a cluster of PostgreSQL 15 to one of a later major, typed from docs/next-major.md:
-clients of the old nodes go on until a short switch, and nothing is lost or there twice."""
+"""A major upgrade from PostgreSQL 15, with the commands of docs/next-major.md.
+
+Clients use the old cluster until a short switchover, and no row is lost or duplicated.
+"""
 import os
 import subprocess
 import threading

@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
-"""A day in the life of a cluster, in an hour: an application writes through whatever node lets it
-in, while an administrator does one thing after the other. Every acknowledged write is there
-afterwards, the replicas are equal, no client failed for longer than a fail-over. Node 1 is not
-restarted until the last minutes: memory and files of each of its processes are flat.
+"""Soak test: clients write for an hour while an administrator performs one operation after another.
 
-Only with NODEDB_LONG=1 (make test-long). NODEDB_DAY: seconds, by default 3600; in much less the
-certifier's window does not fill, and the raft worker still grows."""
+Every acknowledged write must survive, the replicas must be equal, and no client may be unable to
+write for longer than a failover. Node 1 is not restarted until the last minutes, and the memory and
+open files of its processes must stay constant.
+
+Only `make test-long` runs this. NODEDB_DAY sets the duration in seconds (default 3600). In a much
+shorter run the certifier's window does not fill, so the raft worker is still growing at the end.
+"""
 import collections
 import itertools
 import os
@@ -37,7 +39,7 @@ setup(nodes=3, conf=["nodedb.log_keep = 64", "nodedb.log_cache = 8", "nodedb.seg
 
 
 class Client(threading.Thread):
-    """Writes rows of its own, one at a time, and goes on to another node when one sends it away."""
+    """Writes its own rows one at a time, and switches to another node when it is disconnected."""
 
     def __init__(self, c, number):
         super().__init__(daemon=True)

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""What contrib/prometheus has, in the programs that it is for: a postgres exporter beside each
-node, and Prometheus with the rules. Every panel of the dashboard gets data; a healthy cluster sets
-off no alert, and one that has lost nodes the right ones.
+"""The files in contrib/prometheus work with a real postgres_exporter and Prometheus.
 
-Only with NODEDB_LONG=1 (make test-long), after `test/deps monitoring`."""
+Every dashboard panel gets data. A healthy cluster raises no alert, and a cluster that has lost
+nodes raises the right ones. Only `make test-long` runs this. It needs `test/deps monitoring`.
+"""
 import atexit
 import json
 import os

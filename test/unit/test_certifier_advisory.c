@@ -1,7 +1,8 @@
 /*
- * test_certifier_advisory.c: advisory locks (src/core/certifier/advisory.c): each rule with the
- * smallest history that shows it, then random histories with late and doubled entries, in which two
- * sessions never commit under one lock in turns.
+ * test_certifier_advisory.c: advisory locks (src/core/certifier/advisory.c).
+ *
+ * Each rule is tested with a minimal history. Random histories with late and duplicate entries then
+ * check that the commits of two sessions under one lock never interleave.
  */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -190,7 +191,7 @@ static void first_come_first_served(void **state)
 	assert_int_equal(take(&w, ID(1, 1), 7, ALONE), VERDICT_COMMIT);
 	for (uint32_t node = 2; node <= 5; node++)
 		assert_int_equal(take(&w, ID(node, 1), 7, ALONE), VERDICT_QUEUED);
-	/* who gives up is passed over: by a later request, or his end */
+	/* A waiter leaves the queue if it withdraws its request or its session ends. */
 	assert_int_equal(give_back(&w, ID(2, 1), 7, ALONE), VERDICT_COMMIT);
 	assert_int_equal(cancel(&w, ID(3, 1)), VERDICT_NONE);
 	assert_int_equal(cancel(&w, ID(1, 1)), VERDICT_NONE);
@@ -200,7 +201,7 @@ static void first_come_first_served(void **state)
 	certifier_destroy(w.c);
 }
 
-/* Who shares a lock and wants it alone goes before those who wait for him. Two of them are a circle. */
+/* A shared holder that upgrades passes the sessions that wait for it. Two upgrades deadlock. */
 static void shared_becomes_exclusive(void **state)
 {
 	World w;
@@ -229,12 +230,12 @@ static void circles_are_refused(void **state)
 	begin(&w);
 	for (uint32_t node = 1; node <= 4; node++)
 		(void) take(&w, ID(node, 1), node, ALONE);
-	(void) take(&w, ID(5, 1), 1, ALONE); /* waits, and nobody for him */
+	(void) take(&w, ID(5, 1), 1, ALONE); /* waits, but blocks no other session */
 	for (uint32_t node = 1; node <= 3; node++)
 		assert_int_equal(take(&w, ID(node, 1), node + 1, ALONE), VERDICT_QUEUED);
 	assert_int_equal(take(&w, ID(4, 1), 1, ALONE), VERDICT_ABORT_DEADLOCK);
 	assert_int_equal(ask(&w, ID(4, 1), ENTRY_LOCK_TRY, 1, ALONE), VERDICT_ABORT_RESERVED);
-	/* who was refused keeps what he has, and may go on */
+	/* The refused session keeps its locks and can continue. */
 	assert_int_equal(commit(&w, ID(4, 1)), VERDICT_COMMIT);
 	assert_int_equal(cancel(&w, ID(4, 1)), VERDICT_NONE);
 	assert_turn(&w, ID(3, 1));
@@ -397,7 +398,7 @@ static void holdings(TxnId session, uint64_t *under)
 		under[k] = txnid_compare(holder[k], session) == 0 ? turns[k] : 0;
 }
 
-/* Nobody shares what he has alone; and somebody who waits for nobody is at the end of every line. */
+/* An exclusive lock has no other holder, and the waits contain no cycle. */
 static void check(const Certifier *c)
 {
 	CertifierAdvisory a;
@@ -469,7 +470,7 @@ static void history(uint64_t seed)
 	World w;
 	NdRandom r;
 	Sent sent[KEPT];
-	uint64_t lives[NODES * 2] = {0}; /* a session that has ended goes on under another id */
+	uint64_t lives[NODES * 2] = {0}; /* an ended session is replaced by one with a new id */
 	uint32_t n = 0;
 
 	begin(&w);

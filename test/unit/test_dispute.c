@@ -1,7 +1,8 @@
 /*
- * test_dispute.c: what follows from what nodes say of an entry that they cannot apply: majorities,
- * ties, members that go, sayings that come late or twice; the bytes of a saying; what a strike
- * covers.
+ * test_dispute.c: the decision about an entry that some nodes report they cannot apply.
+ *
+ * The tests cover majorities, ties, members that leave, late and duplicate reports, the encoding of
+ * a report, and which entries a void decision covers.
  */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -135,7 +136,7 @@ static void voters_alone_count(void **state)
 	assert_int_equal(outcome(d), DISPUTE_STRUCK);
 	disputes_destroy(d);
 
-	/* no configuration in the log yet: whoever comes later could not tell what this one saw */
+	/* Without a configuration in the log, a later node could not reproduce a decision. */
 	assert_int_equal(disputes_create(&d), ND_OK);
 	say(d, 1, DISPUTE_CANNOT);
 	assert_int_equal(outcome(d), DISPUTE_OPEN);
@@ -286,7 +287,7 @@ static void what_a_strike_covers(void **state)
 
 	(void) state;
 	assert_true(strike_covers(strikes, 2, 1, 50, 40, 0));
-	assert_true(strike_covers(strikes, 2, 1, 50, 40, 9));  /* itself, whoever built it */
+	assert_true(strike_covers(strikes, 2, 1, 50, 40, 9));  /* the entry itself, from any origin */
 	assert_false(strike_covers(strikes, 2, 1, 51, 49, 0)); /* its node had not applied it */
 	assert_true(strike_covers(strikes, 2, 1, 51, 50, 0));  /* it had */
 	assert_false(strike_covers(strikes, 2, 1, 60, 55, 1)); /* it has passed over it */

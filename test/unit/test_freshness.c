@@ -1,6 +1,6 @@
 /*
- * test_freshness.c: a bound on the age of reads is kept, and a replica that lags a little is known to
- * be young, however fast the rounds follow each other.
+ * test_freshness.c: bounded-staleness reads keep their bound, and a replica that lags only a little
+ * counts as fresh however often read rounds occur.
  */
 #include "../../src/node/freshness.h"
 

@@ -1,6 +1,6 @@
 /*
- * test_node_address.c: a member that starts with another address is found again, and so are all of
- * them; a copy is not.
+ * test_node_address.c: members are found again after one or all of them change their address. A
+ * clone of a member is not accepted in its place.
  */
 #include "node_kit.h"
 
@@ -223,7 +223,7 @@ static bool lossy(Kit *k, KitNode *to, NdNodeId from, const uint8_t *data, size_
 	return ++passed % 4 != 0;
 }
 
-/* Frames are lost, and whoever leads group 0 crashes as soon as it has been told. */
+/* Frames are lost, and the leader of group 0 crashes as soon as it learns the new address. */
 static void crashes_between(void **state)
 {
 	(void) state;

@@ -1,5 +1,5 @@
 /*
- * test_node_adopt.c: a new cluster begins with another one's tables (src/node/adopt.c).
+ * test_node_adopt.c: a new cluster starts from the tables of another cluster (src/node/adopt.c).
  */
 #include "../../src/node/adopt.h"
 #include "node_kit.h"

@@ -1,6 +1,6 @@
 /*
- * test_node_change.c: planned changes from any node: drain and resume, who may stop, number of voters,
- * names, the token, leaders; and how members see each other.
+ * test_node_change.c: maintenance operations from any node: drain, resume, may_stop, the number of
+ * voters, names, the join token and leadership. Also covers the health that members report.
  */
 #include "node_kit.h"
 
@@ -52,7 +52,7 @@ static uint32_t leads(Kit *k, NdNodeId at)
 	return n;
 }
 
-/* The hosts say how they are, and the cluster goes on for a while. */
+/* Let the hosts report their health, and run the cluster for a while. */
 static void talk(Kit *k)
 {
 	WireHealth well = {.ready = true};
@@ -107,12 +107,12 @@ static void test_drained_node_leads_nothing(void **state)
 	assert_may_stop(k, caller, leader, true, "2 of 3 voters would remain available");
 	assert_may_stop(k, leader, caller, false, "is drained");
 
-	/* Of three nodes a second one stays, whoever asks. */
+	/* A second node of three cannot be drained, whichever node requests it. */
 	assert_int_equal(drain(k, other, caller, false), ND_BUSY);
 	assert_int_equal(drain(k, caller, other, true), ND_BUSY);
 	assert_false(node_drained(k->nodes[caller].node));
 
-	/* A start changes nothing: it was drained until somebody takes it back. */
+	/* The node stays drained after a restart, until it is resumed. */
 	kit_stop(k, leader, false);
 	kit_start(k, leader);
 	kit_tick(k, 10 * KIT_ELECTION);
@@ -288,7 +288,7 @@ static void test_leaders_are_spread(void **state)
 	for (NdGroupId g = 0; g <= 2; g++)
 		assert_int_equal(
 			change(k, 3, &(NodeChange){.kind = NODE_CHANGE_LEADER, .node = 1, .number = g}), ND_OK);
-	/* It is more than its share, but somebody wants it so. */
+	/* Node 1 leads more than its share, but keeps the groups because they were assigned to it. */
 	kit_tick(k, 20 * KIT_ELECTION);
 	assert_int_equal(leads(k, 1), 3);
 	assert_int_equal(change(k, 2, &(NodeChange){.kind = NODE_CHANGE_BALANCE}), ND_OK);

@@ -1,7 +1,8 @@
 /*
- * test_node_dispute.c: entries that some nodes cannot apply, as their hosts tell the driver: who
- * is asked, what is decided, and that who was away, restarts or joins knows it before it gets the
- * entry.
+ * test_node_dispute.c: how the driver handles entries that some hosts cannot apply.
+ *
+ * The tests check which nodes are asked and what is decided. A node that was down, restarts or
+ * joins must learn the decision before it receives the entry.
  */
 #include "node_kit.h"
 
@@ -106,7 +107,7 @@ static void most_cannot(void **state)
 		assert_int_equal(txnid_compare(k->nodes[id].outcome_txn, txn_of(1)), 0);
 	}
 
-	/* a node that starts anew knows it before it gets the entry again, whatever its tables lost */
+	/* A restarted node knows the decision before it receives the entry again. */
 	kit_stop(k, 2, true);
 	kit_start(k, 2);
 	kit_tick(k, LONG);

@@ -1,6 +1,6 @@
 /*
- * test_node_formats.c: a new format is written when every member reads it, and not before; what must be equal is compared: updates of one node after the other, nodes that are
- * away, joins.
+ * test_node_formats.c: a new format is written only when every member can read it, and node
+ * properties that must match are compared. Covers rolling upgrades, nodes that are down, and joins.
  */
 #include "node_kit.h"
 
@@ -173,7 +173,7 @@ static void a_value_that_all_have_is_the_clusters(void **state)
 	kit_free(k);
 }
 
-/* The first record is made while one node is strange: what most have counts, whoever leads. */
+/* If one node differs, the first record has the majority's properties, whichever node leads. */
 static void the_first_record_has_what_most_have(void **state)
 {
 	(void) state;

@@ -1,6 +1,6 @@
 /*
- * test_node_operate.c: what administrators want from any node: a member is removed, hears of it when
- * it asks, and it is known for whom the log is kept.
+ * test_node_operate.c: any node can remove a member, and the member learns of its removal when it
+ * asks. A node also reports for which member it retains the log.
  */
 #include "node_kit.h"
 

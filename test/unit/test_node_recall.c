@@ -1,6 +1,6 @@
 /*
- * test_node_recall.c: a disk that went back to an earlier moment is found before its node takes part,
- * and a disk that keeps what was synced never is.
+ * test_node_recall.c: a disk that was rolled back is detected before its node takes part in Raft. A
+ * disk that keeps all synced data is never reported.
  */
 #include "node_kit.h"
 
@@ -196,7 +196,7 @@ static void try_earlier(Kit *k, NdNodeId id, MemVfs *earlier)
 {
 	MemVfs *right;
 
-	/* what it has stored since is told to somebody */
+	/* Another node learns what this node has stored since then. */
 	commit(k, id, 1);
 	kit_tick(k, 3 * KIT_ELECTION);
 	kit_stop(k, id, true);
@@ -222,7 +222,7 @@ static void crash_all(Kit *k, NdRandom *random)
 		kit_start(k, late);
 }
 
-/* Lives of three nodes at random: whoever kept its disk takes part, whoever did not is found. */
+/* Random restarts: a node with an intact disk takes part, and a rolled-back disk is detected. */
 static void lives_at_random(void **state)
 {
 	(void) state;

@@ -517,7 +517,7 @@ static void a_new_node_takes_the_place_of_another(void **state)
 	kit_free(k);
 }
 
-/* Node 1 shall be the only voter, and lacks what was cut: the others keep their votes until it has its copy. */
+/* Node 1 is to be the only voter but needs a copy. The others remain voters until it has one. */
 static void who_has_everything_votes_until_others_do(void **state)
 {
 	NodeChange one = {.kind = NODE_CHANGE_VOTERS, .number = 1};

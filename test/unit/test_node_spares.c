@@ -1,5 +1,6 @@
 /*
- * test_node_spares.c: a leader dies while its spare lacks entries (src/core/raft/spare.c).
+ * test_node_spares.c: a leader dies while a follower that receives batched appends (a "spare")
+ * lacks entries (src/core/raft/spare.c).
  */
 #include "node_kit.h"
 

@@ -1,6 +1,6 @@
 /*
- * test_node_truncate.c: the log is as long as keep_bytes says, from the first kilobytes on; what a
- * member lacks is kept whatever it says, or within bounds where it can get a copy of other tables.
+ * test_node_truncate.c: the log stays within keep_bytes, even for small values. Entries that a
+ * member lacks are retained regardless, or up to a limit if the member can get a node copy.
  */
 #include "node_kit.h"
 
@@ -113,7 +113,7 @@ static void old_files_are_not_kept_by_groups_that_rest(void **state)
 		for (NdGroupId g = 0; g <= 3; g++)
 			assert_in_range(log_bytes(k, id, g), 0, 2 * KEEP);
 	}
-	/* What was written anew is read by the next start. */
+	/* The next start reads the rewritten records. */
 	for (NdNodeId id = 1; id <= 3; id++)
 	{
 		for (NdGroupId g = 1; g <= 3; g++)

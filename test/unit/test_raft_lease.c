@@ -1,6 +1,6 @@
 /*
- * test_raft_lease.c: leases of the Raft core: who gives and who gets one, what a new
- * leader owes to its predecessor's.
+ * test_raft_lease.c: leader leases in the Raft core: which nodes grant and receive them, and how a
+ * new leader respects its predecessor's lease.
  */
 #include "raft_one.h"
 

@@ -1,6 +1,6 @@
 /*
- * test_wire_copy.c: messages of a copy come back as they went, whatever is cut off or changed is
- * refused, and no path leads out of the copy's directory.
+ * test_wire_copy.c: node copy messages survive encoding and decoding. Truncated or altered messages
+ * are refused, and so are paths outside the copy's directory.
  */
 #include <setjmp.h>
 #include <stdarg.h>
