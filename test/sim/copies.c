@@ -1,17 +1,17 @@
 /*
- * copies.c: a host gets a copy of another host's tables, as servers do (src/node/copy_checkpoint.h): when its
- * node wants one, or when somebody wants it to be rebuilt.
+ * copies.c: node copies between simulated hosts, when a node needs one or the operator rebuilds it.
  *
- * D is the host that gets the copy, A the one that is copied. What A's tables hold comes in one moment,
- * behind the seeds: a prefix, in ticket order, of what they show, and no less than they hold durably.
- * Any of the hosts may crash, leave or stand still between two steps, and D while it plants.
+ * D is the host that receives the copy, and A is the sender. A's tables are read in one step, after
+ * its copy checkpoints ("seeds") were taken. The copy is a prefix of A's commits in ticket order,
+ * and includes at least the durable ones. Any host may crash, leave or pause between two steps, and
+ * D may crash while it installs ("plants") the checkpoints.
  *
- * Checked here:
- * 1. The tables hold what the seeds cover, and are those that all entries up to their indexes left.
- * 2. Who has said that its log reaches down to a seed keeps it until D has exchanged its tables, as
- *    long as nothing bounds the hold.
- * 3. Whichever minority of the voters is lost, one of the others has everything, or gets it from their
- *    logs: the rest can be copied from it.
+ * Checks:
+ * 1. The copied tables cover the checkpoints, and match the log up to their indexes.
+ * 2. A host that has promised to retain its log from a checkpoint does so until D has swapped its
+ *    tables, unless the retention is limited.
+ * 3. After the loss of any minority of the voters, some remaining voter has all entries or can get
+ *    them from the remaining logs, so it can supply a copy.
  */
 #include "sim.h"
 

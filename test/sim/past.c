@@ -1,13 +1,12 @@
 /*
- * past.c: a whole server is put back to an earlier moment: log, identity and tables in order, only
- * older (src/node/disk_rollback.c).
+ * past.c: a server is rolled back to an earlier, consistent state of its log, identity and tables.
  *
- * In some runs the disk of one host is copied during the chaos. When all has healed and the cluster
- * has settled, that host gets the copy back; in half of them all others have been started anew just
- * before, so that only what they had written is remembered.
+ * In some runs one host's disk is copied while faults are active. After the cluster has settled,
+ * the host gets that copy back. In half of these runs all other hosts restart just before, so they
+ * know only what they have stored.
  *
- * Checked here: such a host sends no message of Raft, and finds out what has happened to it. That the
- * others go on as if its disk was lost is for the other checkers.
+ * This file checks that the host sends no Raft message and detects the rollback. The other checkers
+ * verify that the cluster continues as if the disk had been lost.
  */
 #include "sim.h"
 

@@ -1,6 +1,6 @@
 /*
- * test_node_seed.c: a member gets a copy of another one's tables, and the log that fits them
- * (src/node/copy_checkpoint.h): seeds, holds, planting, and what may be there when it is done.
+ * test_node_seed.c: the driver's part of a node copy: taking copy checkpoints ("seeds"), retaining
+ * the log for the receiver, installing ("planting") the checkpoints, and the resulting state.
  */
 #include "node_kit.h"
 
