@@ -120,7 +120,8 @@ def may_stop(c, at, node):
 @test
 def a_node_is_drained_in_good_order(c):
     c.execute(1, "CREATE TABLE IF NOT EXISTS kept (id int)")
-    poll("all may stop", lambda: all(may_stop(c, 1, i) == "true: 2 of 3 voters would remain available" for i in c))
+    allowed = "true: 2 of 3 voters would remain available"
+    poll("all may stop", lambda: all(may_stop(c, 1, i) == allowed for i in c))
     equal(script(c, 2, "ready"), (0, ""))
     with Session(c, 2) as idle, Session(c, 2) as busy, Session(c, 1) as administrator:
         busy.execute("BEGIN")

@@ -6,7 +6,6 @@ None of the sender's local objects is copied. The receiver keeps its own local o
 the copy. After a failure, the server still starts.
 """
 import glob
-import glob
 import os
 import shutil
 import subprocess
