@@ -1,5 +1,5 @@
 /*
- * advisory_internal.h: what the files of advisory/ share.
+ * advisory_internal.h: declarations shared by the files of advisory/.
  */
 #ifndef NODEDB_ADVISORY_INTERNAL_H
 #define NODEDB_ADVISORY_INTERNAL_H
@@ -10,32 +10,36 @@
 
 /* ---- cluster.c: this session's requests to the log ---- */
 
-/* Are new locks those of the cluster, here and now? ereports where the node cannot tell. */
+/* Whether new locks are cluster-wide. Raises an error if the node cannot decide that yet. */
 extern bool cluster_is_meant(void);
 /*
- * Take one. false: somebody else has it, and it was not to be waited for. ereports otherwise, and then
- * the session does not have it. others: it has other locks of the cluster. *token: index of the entry
- * that gave it.
+ * Acquire a lock. `others` says that the session holds other cluster-wide locks. On success, *token
+ * is the index of the log entry that granted the lock.
+ *
+ * Returns false if another session holds the lock and `wait` is false. Any other failure raises an
+ * error, after which the session does not hold the lock.
  */
 extern bool cluster_take(EntryKey lock, bool wait, bool others, uint64 *token);
 /*
- * Give some back. others: it keeps some. wait: return when the other nodes can have them; without it
- * nothing raises an error. false: they were lost before.
+ * Release locks. `others` says that the session keeps some locks. With `wait`, this returns once
+ * other nodes can acquire the locks. Without it, this never raises an error.
+ *
+ * Returns false if the session had already lost the locks.
  */
 extern bool cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait);
-/* All were given back by the entry of a transaction. */
+/* Record that a transaction's log entry has released all of the session's locks. */
 extern void cluster_has_none(void);
-/* Under which session and request the transaction is made. false: the session has no lock. */
+/* Get the lock session and its last request number. Returns false if it holds no lock. */
 extern bool cluster_session(TxnId *session, uint64 *number);
 
-/* ---- held.c: what this session has, as PostgreSQL counts it ---- */
+/* ---- held.c: the locks that this session holds, counted as in PostgreSQL ---- */
 
 extern LOCKTAG held_tag(EntryKey lock);
 extern LOCKMODE held_mode(EntryKey lock);
 extern bool held_lock(EntryKey lock, bool of_session, bool wait);
 extern bool held_unlock(EntryKey lock);
 extern void held_unlock_all(void);
-/* 0: this session does not have it from the cluster. */
+/* The lock's fencing token, or 0 if this session does not hold it as a cluster-wide lock. */
 extern uint64 held_token(EntryKey lock);
 
 #endif

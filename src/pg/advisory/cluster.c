@@ -1,18 +1,19 @@
 /*
- * cluster.c: a session's requests for advisory locks, to the log (core/certifier/advisory.c).
+ * cluster.c: sends a session's advisory lock requests to the log (core/certifier/advisory.c).
  *
- * Waiting has two sides. The line is in the log, and its answer comes into this backend's slot. But
- * whom this session waits for may be a session of this node that waits for a row lock of ours, and
- * such circles only PostgreSQL's deadlock detector sees. So while it stands in the line, it waits for
- * that session's own lock on this node as well, in a mode that excludes no other one that waits.
+ * The wait queue is part of the replicated state, and the answer arrives in this backend's slot.
+ * However, the holder may be a session on this node that waits for one of our row locks, and only
+ * PostgreSQL's deadlock detector sees such a cycle. So a queued session also waits for the holder's
+ * local lock, in a mode that does not conflict with other waiters.
  *
  * Invariants:
- * 1. Nobody stands in the log's line with PostgreSQL's lock of the same key in his hand: of two
- *    sessions of one node each would wait for the other.
- * 2. What a request may have got is given back when its answer does not arrive: by a later request, or
- *    by the session's end when it has nothing else. Both are proposed until they are in the log.
- * 3. A session that has given something back without waiting waits for that before it asks again:
- *    else it could find its own lock in its way.
+ * 1. A session never waits in the replicated queue while it holds PostgreSQL's lock on the same
+ *    key. Otherwise two sessions on one node could wait for each other.
+ * 2. If the answer to a request does not arrive, the lock is released in case it was granted: by a
+ *    later request, or by ending the lock session if it holds nothing else. Both are proposed until
+ *    they are in the log.
+ * 3. A session confirms its asynchronous releases before it requests another lock. Otherwise it
+ *    could be blocked by its own lock.
  */
 #include "advisory_internal.h"
 
@@ -32,19 +33,19 @@
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
-/* How long it waits for the log alone before it looks again whom it waits for on this node. */
-#define LOOK_MS 1000
+/* How often a queued session checks again for holders on this node. */
+#define RECHECK_MS 1000
 
 typedef struct Session
 {
-	TxnId id; /* node 0: none */
+	TxnId id; /* id.node is 0 if there is no lock session */
 	uint64 base;
 	uint64 number; /* of its last request */
 } Session;
 
 static Session mine;
-static Session ended; /* without waiting, and not confirmed yet */
-/* Given back without waiting, while others were kept: in TopMemoryContext. */
+static Session ended; /* ended asynchronously, and not confirmed yet */
+/* Unconfirmed asynchronous releases. In TopMemoryContext, because they outlive the transaction. */
 static EntryKey *owed = NULL;
 static uint32 n_owed = 0;
 
@@ -63,7 +64,7 @@ bool cluster_is_meant(void)
 						errmsg("this node is starting: its replicated log is not ready yet"),
 						errhint("Try again in a moment.")));
 	check_applying();
-	/* members that are older know nothing of them */
+	/* Members that run an older release do not support cluster-wide advisory locks. */
 	return pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_ENTRY]) >= ENTRY_FORMAT_LOCKS;
 }
 
@@ -82,20 +83,22 @@ bool cluster_session(TxnId *session, uint64 *number)
 
 /* ---- the end of a session ---- */
 
-static void leave(int code, Datum arg)
+static void release_at_exit(int code, Datum arg)
 {
-	/* What PostgreSQL does next: a commit that is under way keeps its request until it is given up. */
+	/*
+	 * PostgreSQL would do this later, but a commit in progress keeps its request until the abort.
+	 */
 	AbortOutOfAnyTransaction();
 	if (mine.id.node != 0)
 		(void) cluster_give_back(NULL, 0, false, false);
 }
 
-static void begin(void)
+static void begin_session(void)
 {
 	static bool registered = false;
 
 	if (!registered)
-		before_shmem_exit(leave, (Datum) 0);
+		before_shmem_exit(release_at_exit, (Datum) 0);
 	registered = true;
 	mine = (Session){.id = commit_new_id(), .base = nodedb_watermark(NODE_LOCK_GROUP)};
 	lock_sessions_set(mine.id.counter, false);
@@ -103,7 +106,7 @@ static void begin(void)
 
 /* ---- requests ---- */
 
-static void put(NdBuf *request, EntryKey *locks, uint32 n, EntryLockWhat what)
+static void encode_request(NdBuf *request, EntryKey *locks, uint32 n, EntryLockWhat what)
 {
 	EntryLocks l = {.session = mine.id, .number = ++mine.number, .locks = locks, .n = n};
 
@@ -112,7 +115,7 @@ static void put(NdBuf *request, EntryKey *locks, uint32 n, EntryLockWhat what)
 		request->failed = true;
 }
 
-static void put_end(NdBuf *request, const Session *s, uint16 flags)
+static void encode_session_end(NdBuf *request, const Session *s, uint16 flags)
 {
 	nd_buf_init(request);
 	if (entry_encode_header(request, ENTRY_CANCEL, flags, s->id, s->base, NULL, 0, NULL, 0) !=
@@ -148,8 +151,8 @@ static long time_left(TimestampTz began, long pause)
 	return Min(left, pause);
 }
 
-/* Until no session of this node has it in a way that excludes ours (the head of this file). */
-static void wait_beside(EntryKey lock)
+/* Wait until no session on this node holds the lock in a conflicting mode (see the file header). */
+static void wait_for_local_holders(EntryKey lock)
 {
 	LOCKTAG tag = held_tag(lock);
 	LOCKMODE mode = (lock.mode & LOCK_EXCLUSIVE) != 0 ? RowExclusiveLock : RowShareLock;
@@ -158,17 +161,17 @@ static void wait_beside(EntryKey lock)
 	(void) LockRelease(&tag, mode, false);
 }
 
-static SlotState await(EntryKey *lock)
+static SlotState await_answer(EntryKey *lock)
 {
 	NodedbSlot *slot = nodedb_my_slot();
 	TimestampTz began = GetCurrentTimestamp();
-	TimestampTz look = began;
+	TimestampTz recheck_at = began;
 
 	for (;;)
 	{
 		SlotState state = state_of(slot);
-		bool in_line = lock != NULL && session_reserve_waited();
-		long sleep_ms = LOOK_MS;
+		bool queued = lock != NULL && session_reserve_waited();
+		long sleep_ms = RECHECK_MS;
 
 		if (is_answer(state))
 		{
@@ -178,28 +181,28 @@ static SlotState await(EntryKey *lock)
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
 		session_check_doomed();
-		if (in_line)
+		if (queued)
 		{
 			lock_waiting_begin((LockWait){
 				.kind = LOCK_WAIT_ADVISORY,
 				.alias = mine.id.counter,
 				.mode = (lock->mode & LOCK_EXCLUSIVE) != 0 ? KEY_REL_EXCLUSIVE : KEY_REL_SHARE});
-			sleep_ms = time_left(began, LOOK_MS);
+			sleep_ms = time_left(began, RECHECK_MS);
 			(void) lock_waiting_check();
 		}
-		if (in_line && GetCurrentTimestamp() >= look)
+		if (queued && GetCurrentTimestamp() >= recheck_at)
 		{
-			wait_beside(*lock);
-			look = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), LOOK_MS);
+			wait_for_local_holders(*lock);
+			recheck_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), RECHECK_MS);
 			continue;
 		}
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep_ms,
-						 in_line ? PG_WAIT_LOCK | LOCKTAG_ADVISORY : PG_WAIT_EXTENSION);
+						 queued ? PG_WAIT_LOCK | LOCKTAG_ADVISORY : PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 }
 
-/* ---- giving back ---- */
+/* ---- releasing locks ---- */
 
 static void remember_owed(const EntryKey *locks, uint32 n)
 {
@@ -208,7 +211,7 @@ static void remember_owed(const EntryKey *locks, uint32 n)
 			? MemoryContextAllocExtended(TopMemoryContext, n * sizeof(EntryKey), MCXT_ALLOC_NO_OOM)
 			: repalloc_extended(owed, (n_owed + n) * sizeof(EntryKey), MCXT_ALLOC_NO_OOM);
 
-	/* without memory: the request that is under way does it alone */
+	/* Out of memory: the release is still proposed, but not confirmed later. */
 	if (all == NULL)
 		return;
 	owed = all;
@@ -224,15 +227,15 @@ static void forget_owed(void)
 	n_owed = 0;
 }
 
-/* Nobody waits. */
-static void tell(EntryKey *locks, uint32 n, bool others)
+/* Propose a release without waiting for it. */
+static void release_async(EntryKey *locks, uint32 n, bool others)
 {
 	NdBuf request;
 
 	if (others)
 	{
 		remember_owed(locks, n);
-		put(&request, locks, n, ENTRY_LOCK_FREE);
+		encode_request(&request, locks, n, ENTRY_LOCK_FREE);
 	}
 	else
 	{
@@ -240,13 +243,13 @@ static void tell(EntryKey *locks, uint32 n, bool others)
 		ended = mine;
 		mine = (Session){0};
 		lock_sessions_set(0, false);
-		put_end(&request, &ended, 0);
+		encode_session_end(&request, &ended, 0);
 	}
 	commit_tell(NODE_LOCK_GROUP, &request);
 }
 
-/* true: the log has it; *lost: and the session had ended before. */
-static bool said(EntryKind kind, NdBuf *request, bool *lost)
+/* Returns true if the request is in the log. Sets *lost if the lock session had already ended. */
+static bool propose_and_wait(EntryKind kind, NdBuf *request, bool *lost)
 {
 	SlotState state;
 
@@ -256,7 +259,7 @@ static bool said(EntryKind kind, NdBuf *request, bool *lost)
 		return false;
 	}
 	commit_ask(kind, NODE_LOCK_GROUP, request);
-	state = await(NULL);
+	state = await_answer(NULL);
 	*lost =
 		state == SLOT_REFUSED || (kind == ENTRY_CANCEL && nodedb_my_slot()->verdict.by_index != 0);
 	return state != SLOT_FAILED;
@@ -266,12 +269,12 @@ static bool end_session(const Session *s, bool *lost)
 {
 	NdBuf request;
 
-	put_end(&request, s, 1); /* told apart by its flags from one that nobody waits for */
-	return said(ENTRY_CANCEL, &request, lost);
+	encode_session_end(&request, s, 1); /* the flag distinguishes it from an asynchronous CANCEL */
+	return propose_and_wait(ENTRY_CANCEL, &request, lost);
 }
 
-/* What was given back without waiting: is it in the log by now? */
-static void confirm(void)
+/* Wait until all asynchronous releases are in the log (invariant 3). */
+static void confirm_async_releases(void)
 {
 	NdBuf request;
 	bool lost;
@@ -281,8 +284,8 @@ static void confirm(void)
 	ended.id.node = 0;
 	if (n_owed == 0)
 		return;
-	put(&request, owed, n_owed, ENTRY_LOCK_FREE);
-	if (!said(ENTRY_RESERVE, &request, &lost))
+	encode_request(&request, owed, n_owed, ENTRY_LOCK_FREE);
+	if (!propose_and_wait(ENTRY_RESERVE, &request, &lost))
 		commit_raise_failed(ND_NOQUORUM);
 	forget_owed();
 }
@@ -293,7 +296,7 @@ bool cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 
 	if (!wait)
 	{
-		tell(locks, n, others);
+		release_async(locks, n, others);
 		return true;
 	}
 	PG_TRY();
@@ -304,21 +307,22 @@ bool cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 
 		if (others)
 		{
-			put(&request, locks, n, ENTRY_LOCK_FREE);
-			done = said(ENTRY_RESERVE, &request, &was_lost);
+			encode_request(&request, locks, n, ENTRY_LOCK_FREE);
+			done = propose_and_wait(ENTRY_RESERVE, &request, &was_lost);
 		}
 		else
 		{
 			/*
-			 * It holds nothing before the log says so, else it would be ended as one that has lost.
-			 * It keeps its number until then, else this node would end the session as an orphan first.
+			 * Mark the session as holding nothing first, or its own CANCEL would terminate it as if
+			 * it had lost its locks. Keep its number until the CANCEL is in the log, or this node
+			 * would cancel it as an orphan.
 			 */
 			lock_sessions_set(mine.id.counter, false);
 			done = end_session(&mine, &was_lost);
 		}
 		lost = was_lost;
 		if (!done)
-			tell(locks, n, others); /* when there is a majority again */
+			release_async(locks, n, others); /* completes when there is a quorum again */
 		else if (!others)
 		{
 			forget_owed();
@@ -328,14 +332,14 @@ bool cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 	}
 	PG_CATCH();
 	{
-		tell(locks, n, others);
+		release_async(locks, n, others);
 		PG_RE_THROW();
 	}
 	PG_END_TRY();
 	return !lost;
 }
 
-/* ---- taking ---- */
+/* ---- acquiring locks ---- */
 
 static void raise_deadlock(const Verdict *v)
 {
@@ -357,7 +361,10 @@ static void raise_full(void)
 					 "nodedb.advisory_locks to \"local\".")));
 }
 
-/* What became of the request. false: refused. *again: the session had ended before it had anything. */
+/*
+ * Interpret the answer to a request. Returns false if the lock was refused. Sets *again if the lock
+ * session had ended while it held nothing, so that the caller can retry with a new one.
+ */
 static bool is_granted(SlotState state, bool others, bool *again)
 {
 	Verdict v = nodedb_my_slot()->verdict;
@@ -383,15 +390,15 @@ static bool is_granted(SlotState state, bool others, bool *again)
 	conflict_raise_refused(&v, NODE_LOCK_GROUP);
 }
 
-static bool take(EntryKey *lock, bool wait, bool others, bool *again)
+static bool request_lock(EntryKey *lock, bool wait, bool others, bool *again)
 {
 	NdBuf request;
 
-	put(&request, lock, 1, wait ? ENTRY_LOCK_WAIT : ENTRY_LOCK_TRY);
+	encode_request(&request, lock, 1, wait ? ENTRY_LOCK_WAIT : ENTRY_LOCK_TRY);
 	if (request.failed)
 		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory")));
 	commit_ask(ENTRY_RESERVE, NODE_LOCK_GROUP, &request);
-	return is_granted(await(wait ? lock : NULL), others, again);
+	return is_granted(await_answer(wait ? lock : NULL), others, again);
 }
 
 bool cluster_take(EntryKey lock, bool wait, bool others, uint64 *token)
@@ -399,27 +406,27 @@ bool cluster_take(EntryKey lock, bool wait, bool others, uint64 *token)
 	volatile bool granted = false;
 	volatile bool once_more = true;
 
-	confirm();
+	confirm_async_releases();
 	while (once_more)
 	{
 		if (mine.id.node == 0)
-			begin();
+			begin_session();
 		PG_TRY();
 		{
 			bool again;
 
-			granted = take(&lock, wait, others, &again);
+			granted = request_lock(&lock, wait, others, &again);
 			once_more = again;
 			if (granted)
 			{
 				*token = nodedb_my_slot()->index;
-				/* what was committed under the lock is visible to the statements to come */
+				/* Later statements must see what earlier holders committed. */
 				wait_watermark(NODE_LOCK_GROUP, *token, nodedb_commit_timeout);
 			}
 		}
 		PG_CATCH();
 		{
-			tell(&lock, 1, others);
+			release_async(&lock, 1, others);
 			PG_RE_THROW();
 		}
 		PG_END_TRY();

@@ -1,6 +1,7 @@
 /*
- * functions.c: what PostgreSQL's functions of advisory locks become (sequence/rewrite.c), with their
- * names, arguments and answers; the number that a lock was given at; and the view of all locks.
+ * functions.c: replacements for PostgreSQL's advisory lock functions, with the same names,
+ * arguments and results. sequence/rewrite.c redirects calls to them. This file also implements
+ * nodedb.lock_token() and the view nodedb.advisory_locks.
  */
 #include "advisory_internal.h"
 
@@ -35,8 +36,8 @@ void advisory_guc_init(void)
 		NULL);
 }
 
-/* Who may not call PostgreSQL's function may not call what it becomes. */
-static void check_right(Oid theirs)
+/* A replacement requires the EXECUTE privilege on PostgreSQL's original function. */
+static void check_privilege(Oid theirs)
 {
 	AclResult result = object_aclcheck(ProcedureRelationId, theirs, GetUserId(), ACL_EXECUTE);
 
@@ -44,7 +45,7 @@ static void check_right(Oid theirs)
 		aclcheck_error(result, OBJECT_FUNCTION, get_func_name(theirs));
 }
 
-/* One bigint, or two ints. */
+/* The key is either one bigint or two integers. */
 static EntryKey lock_of(FunctionCallInfo fcinfo, LockMode mode)
 {
 	/* Only a function that is wrongly marked PARALLEL SAFE comes here. */
@@ -63,7 +64,7 @@ static EntryKey lock_of(FunctionCallInfo fcinfo, LockMode mode)
 	PG_FUNCTION_INFO_V1(name);                                                                     \
 	Datum name(PG_FUNCTION_ARGS)                                                                   \
 	{                                                                                              \
-		check_right(PG_NARGS() == 1 ? (of_one) : (of_two));                                        \
+		check_privilege(PG_NARGS() == 1 ? (of_one) : (of_two));                                    \
 		(void) held_lock(lock_of(fcinfo, mode), of_session, true);                                 \
 		PG_RETURN_VOID();                                                                          \
 	}
@@ -72,7 +73,7 @@ static EntryKey lock_of(FunctionCallInfo fcinfo, LockMode mode)
 	PG_FUNCTION_INFO_V1(name);                                                                     \
 	Datum name(PG_FUNCTION_ARGS)                                                                   \
 	{                                                                                              \
-		check_right(PG_NARGS() == 1 ? (of_one) : (of_two));                                        \
+		check_privilege(PG_NARGS() == 1 ? (of_one) : (of_two));                                    \
 		PG_RETURN_BOOL(held_lock(lock_of(fcinfo, mode), of_session, false));                       \
 	}
 
@@ -80,7 +81,7 @@ static EntryKey lock_of(FunctionCallInfo fcinfo, LockMode mode)
 	PG_FUNCTION_INFO_V1(name);                                                                     \
 	Datum name(PG_FUNCTION_ARGS)                                                                   \
 	{                                                                                              \
-		check_right(PG_NARGS() == 1 ? (of_one) : (of_two));                                        \
+		check_privilege(PG_NARGS() == 1 ? (of_one) : (of_two));                                    \
 		PG_RETURN_BOOL(held_unlock(lock_of(fcinfo, mode)));                                        \
 	}
 
@@ -108,12 +109,12 @@ UNLOCKS(nodedb_advisory_unlock_shared, F_PG_ADVISORY_UNLOCK_SHARED_INT8,
 PG_FUNCTION_INFO_V1(nodedb_advisory_unlock_all);
 Datum nodedb_advisory_unlock_all(PG_FUNCTION_ARGS)
 {
-	check_right(F_PG_ADVISORY_UNLOCK_ALL);
+	check_privilege(F_PG_ADVISORY_UNLOCK_ALL);
 	held_unlock_all();
 	PG_RETURN_VOID();
 }
 
-/* Grows from holder to holder: who is told of a higher one refuses the lower. */
+/* The fencing token increases with each holder, so an external system can reject a stale one. */
 PG_FUNCTION_INFO_V1(nodedb_lock_token);
 Datum nodedb_lock_token(PG_FUNCTION_ARGS)
 {

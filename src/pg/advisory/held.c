@@ -1,15 +1,17 @@
 /*
- * held.c: the advisory locks of this session that are the cluster's, counted as PostgreSQL does.
+ * held.c: tracks the cluster-wide advisory locks of this session, counted as in PostgreSQL.
  *
- * Each of them is two locks: one in the log (cluster.c), which excludes the other nodes, and
- * PostgreSQL's own on this node, as ever. The latter is taken second and given back first, so who gets
- * the first finds the second free, or is about to. It keeps out sessions that lock on this node alone,
- * and is what pg_locks shows.
+ * Each lock has two parts: a lock in the log (cluster.c), which excludes other nodes, and
+ * PostgreSQL's lock on this node. A waiting session acquires the local lock second and releases it
+ * first, so the next holder finds it free or nearly so. The local lock excludes sessions that use
+ * node-local locks, and it is what pg_locks shows.
  *
- * A lock of a transaction ends with its entry in the log, at the same place as its changes appear.
- * Without an entry it is given back before the commit, and behind an abort nobody waits for that.
+ * A transaction-level lock is released by the transaction's log entry, so the release and the
+ * changes take effect together. A transaction without an entry releases it before the commit. After
+ * an abort it is released asynchronously.
  *
- * Invariant: what is here is what the log has given this session, and has not been told to take back.
+ * Invariant: the hash table contains the locks that the log has granted to this session and whose
+ * release has not been requested.
  */
 #include "advisory_internal.h"
 
@@ -30,8 +32,8 @@ typedef struct HeldKey
 typedef struct Held
 {
 	HeldKey key;
-	int64 of_session; /* how often, beside the transaction's */
-	int level;		  /* of the outermost (sub)transaction that has it; 0: none */
+	int64 of_session; /* number of session-level acquisitions */
+	int level;		  /* outermost transaction level that holds it, or 0 */
 	uint64 token;
 } Held;
 
@@ -52,7 +54,7 @@ LOCKMODE held_mode(EntryKey lock)
 	return (lock.mode & LOCK_EXCLUSIVE) != 0 ? ExclusiveLock : ShareLock;
 }
 
-static Held *find(EntryKey lock, HASHACTION action)
+static Held *lookup_held(EntryKey lock, HASHACTION action)
 {
 	HeldKey key = {lock.hash, lock.mode};
 	Held *h;
@@ -77,7 +79,7 @@ static Held *find(EntryKey lock, HASHACTION action)
 	return h;
 }
 
-static int64 count(void)
+static int64 held_count(void)
 {
 	return all != NULL ? hash_get_num_entries(all) : 0;
 }
@@ -89,30 +91,30 @@ static EntryKey lock_of(const Held *h)
 
 uint64 held_token(EntryKey lock)
 {
-	const Held *h = find(lock, HASH_FIND);
+	const Held *h = lookup_held(lock, HASH_FIND);
 
 	return h != NULL ? h->token : 0;
 }
 
-/* ---- taking one ---- */
+/* ---- acquiring ---- */
 
-static bool take_new(EntryKey lock, bool of_session, bool wait)
+static bool acquire_new_lock(EntryKey lock, bool of_session, bool wait)
 {
 	LOCKTAG tag = held_tag(lock);
 	LOCKMODE mode = held_mode(lock);
 	volatile uint64 token = 0;
 
-	/* Who does not wait learns for nothing that a session of this node has it. */
+	/* A try-lock checks the local lock first, because that costs no log entry. */
 	if (!wait && LockAcquire(&tag, mode, of_session, true) == LOCKACQUIRE_NOT_AVAIL)
 		return false;
 	PG_TRY();
 	{
-		bool others = count() > 0;
+		bool others = held_count() > 0;
 		uint64 index;
 
-		/* its place in memory, before the log is asked */
-		(void) find(lock, HASH_ENTER);
-		(void) find(lock, HASH_REMOVE);
+		/* Allocate the hash entry now, so that recording the granted lock cannot fail. */
+		(void) lookup_held(lock, HASH_ENTER);
+		(void) lookup_held(lock, HASH_REMOVE);
 		if (cluster_take(lock, wait, others, &index))
 			token = index;
 	}
@@ -124,7 +126,7 @@ static bool take_new(EntryKey lock, bool of_session, bool wait)
 	}
 	PG_END_TRY();
 	if (token != 0)
-		find(lock, HASH_ENTER)->token = token;
+		lookup_held(lock, HASH_ENTER)->token = token;
 	else if (!wait)
 		(void) LockRelease(&tag, mode, of_session);
 	return token != 0;
@@ -134,14 +136,14 @@ bool held_lock(EntryKey lock, bool of_session, bool wait)
 {
 	LOCKTAG tag = held_tag(lock);
 	LOCKMODE mode = held_mode(lock);
-	Held *h = find(lock, HASH_FIND);
+	Held *h = lookup_held(lock, HASH_FIND);
 	bool is_new = h == NULL;
 
 	if (is_new && !cluster_is_meant())
 		return LockAcquire(&tag, mode, of_session, !wait) != LOCKACQUIRE_NOT_AVAIL;
-	if (is_new && !take_new(lock, of_session, wait))
+	if (is_new && !acquire_new_lock(lock, of_session, wait))
 		return false;
-	/* Of a new one that was waited for, and of one that it has already, PostgreSQL's own comes now. */
+	/* Acquire PostgreSQL's lock, unless acquire_new_lock() has already done so. */
 	if (!is_new || wait)
 	{
 		PG_TRY();
@@ -152,14 +154,14 @@ bool held_lock(EntryKey lock, bool of_session, bool wait)
 		{
 			if (is_new)
 			{
-				(void) find(lock, HASH_REMOVE);
-				(void) cluster_give_back(&lock, 1, count() > 0, false);
+				(void) lookup_held(lock, HASH_REMOVE);
+				(void) cluster_give_back(&lock, 1, held_count() > 0, false);
 			}
 			PG_RE_THROW();
 		}
 		PG_END_TRY();
 	}
-	h = find(lock, HASH_FIND);
+	h = lookup_held(lock, HASH_FIND);
 	if (of_session)
 		h->of_session++;
 	else if (h->level == 0)
@@ -167,17 +169,17 @@ bool held_lock(EntryKey lock, bool of_session, bool wait)
 	return true;
 }
 
-/* ---- giving back ---- */
+/* ---- releasing ---- */
 
-/* Those that nobody holds any more: palloc'd, or NULL when there are none. They are forgotten. */
-static EntryKey *take_free(uint32 *n)
+/* Remove the entries that are no longer held. Returns their keys (palloc'd), or NULL. */
+static EntryKey *remove_unheld(uint32 *n)
 {
 	HASH_SEQ_STATUS scan;
 	EntryKey *locks = NULL;
 	Held *h;
 
 	*n = 0;
-	if (count() == 0)
+	if (held_count() == 0)
 		return NULL;
 	hash_seq_init(&scan, all);
 	while ((h = hash_seq_search(&scan)) != NULL)
@@ -185,22 +187,22 @@ static EntryKey *take_free(uint32 *n)
 		if (h->of_session > 0 || h->level > 0)
 			continue;
 		if (locks == NULL)
-			locks = palloc(count() * sizeof(EntryKey));
+			locks = palloc(held_count() * sizeof(EntryKey));
 		locks[(*n)++] = lock_of(h);
 		(void) hash_search(all, &h->key, HASH_REMOVE, NULL);
 	}
 	return locks;
 }
 
-static bool give_back_free(bool wait)
+static bool release_unheld(bool wait)
 {
 	uint32 n;
-	EntryKey *locks = take_free(&n);
+	EntryKey *locks = remove_unheld(&n);
 	bool had_them = true;
 
 	if (locks == NULL)
 		return true;
-	had_them = cluster_give_back(locks, n, count() > 0, wait);
+	had_them = cluster_give_back(locks, n, held_count() > 0, wait);
 	pfree(locks);
 	return had_them;
 }
@@ -208,49 +210,49 @@ static bool give_back_free(bool wait)
 bool held_unlock(EntryKey lock)
 {
 	LOCKTAG tag = held_tag(lock);
-	Held *h = find(lock, HASH_FIND);
+	Held *h = lookup_held(lock, HASH_FIND);
 
-	/* warns, and says false, when the session does not have it */
+	/* LockRelease() warns and returns false if the session does not hold the lock. */
 	if (!LockRelease(&tag, held_mode(lock), true))
 		return false;
 	if (h == NULL || h->of_session == 0)
 		return true;
 	h->of_session--;
-	if (give_back_free(true))
+	if (release_unheld(true))
 		return true;
 	ereport(WARNING, (errmsg("the advisory lock was lost before it was released"),
 					  errdetail("This node was disconnected from the other nodes.")));
 	return false;
 }
 
-static void forget_sessions(void)
+static void release_session_locks(void)
 {
 	HASH_SEQ_STATUS scan;
 	Held *h;
 
-	if (count() == 0)
+	if (held_count() == 0)
 		return;
 	hash_seq_init(&scan, all);
 	while ((h = hash_seq_search(&scan)) != NULL)
 		h->of_session = 0;
-	(void) give_back_free(true);
+	(void) release_unheld(true);
 }
 
 void held_unlock_all(void)
 {
 	LockReleaseSession(USER_LOCKMETHOD);
-	forget_sessions();
+	release_session_locks();
 }
 
 /* ---- ends of (sub)transactions ---- */
 
-/* From this level on. keep: they are the outer transaction's now. */
+/* End the locks of this nesting level and deeper ones. With `keep`, the parent inherits them. */
 static void end_level(int level, bool keep)
 {
 	HASH_SEQ_STATUS scan;
 	Held *h;
 
-	if (count() == 0)
+	if (held_count() == 0)
 		return;
 	hash_seq_init(&scan, all);
 	while ((h = hash_seq_search(&scan)) != NULL)
@@ -258,7 +260,7 @@ static void end_level(int level, bool keep)
 			h->level = keep ? level - 1 : 0;
 }
 
-static bool under(EntryLocks *locks)
+static bool get_commit_locks(EntryLocks *locks)
 {
 	HASH_SEQ_STATUS scan;
 	Held *h;
@@ -266,8 +268,8 @@ static bool under(EntryLocks *locks)
 	if (!cluster_session(&locks->session, &locks->number))
 		return false;
 	locks->n = 0;
-	locks->locks = palloc((count() + 1) * sizeof(EntryKey));
-	if (count() == 0)
+	locks->locks = palloc((held_count() + 1) * sizeof(EntryKey));
+	if (held_count() == 0)
 		return true;
 	hash_seq_init(&scan, all);
 	while ((h = hash_seq_search(&scan)) != NULL)
@@ -276,41 +278,41 @@ static bool under(EntryLocks *locks)
 	return true;
 }
 
-/* Locks of the transaction, though PostgreSQL's own are kept until it is over. */
-static void alone(void)
+/* Release a transaction's locks when it proposes no entry. The local locks remain until it ends. */
+static void release_before_commit(void)
 {
 	end_level(1, false);
-	(void) give_back_free(true);
+	(void) release_unheld(true);
 }
 
-/* The entry has given them back. */
-static void committed(void)
+/* The transaction's log entry has already released its locks. */
+static void forget_after_commit(void)
 {
 	uint32 n;
 	EntryKey *locks;
 
 	end_level(1, false);
-	locks = take_free(&n);
+	locks = remove_unheld(&n);
 	if (locks == NULL)
 		return;
 	pfree(locks);
-	if (count() == 0)
+	if (held_count() == 0)
 		cluster_has_none();
 }
 
-static void aborted(void)
+static void release_after_abort(void)
 {
 	end_level(1, false);
-	(void) give_back_free(false);
+	(void) release_unheld(false);
 }
 
-static bool of_transaction(void)
+static bool has_transaction_locks(void)
 {
 	HASH_SEQ_STATUS scan;
 	Held *h;
 	bool any = false;
 
-	if (count() == 0)
+	if (held_count() == 0)
 		return false;
 	hash_seq_init(&scan, all);
 	while ((h = hash_seq_search(&scan)) != NULL)
@@ -328,15 +330,15 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 	else if (event == SUBXACT_EVENT_ABORT_SUB)
 	{
 		end_level(level, false);
-		(void) give_back_free(false);
+		(void) release_unheld(false);
 	}
 }
 
 /* ---- DISCARD ALL ---- */
 
-static void utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-					ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *env,
-					DestReceiver *dest, QueryCompletion *qc)
+static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
+							ProcessUtilityContext context, ParamListInfo params,
+							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
 {
 	bool discards = IsA(pstmt->utilityStmt, DiscardStmt) &&
 					((DiscardStmt *) pstmt->utilityStmt)->target == DISCARD_ALL;
@@ -344,19 +346,19 @@ static void utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
 	(prev_utility ? prev_utility : standard_ProcessUtility)(pstmt, source, read_only_tree, context,
 															params, env, dest, qc);
 	if (discards)
-		forget_sessions();
+		release_session_locks();
 }
 
 void advisory_init(void)
 {
-	static const CommitLocks locks = {.under = under,
-									  .alone = alone,
-									  .committed = committed,
-									  .aborted = aborted,
-									  .of_transaction = of_transaction};
+	static const CommitLocks locks = {.under = get_commit_locks,
+									  .alone = release_before_commit,
+									  .committed = forget_after_commit,
+									  .aborted = release_after_abort,
+									  .of_transaction = has_transaction_locks};
 
 	commit_locks = &locks;
 	RegisterSubXactCallback(subxact_callback, NULL);
 	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = utility;
+	ProcessUtility_hook = process_utility;
 }

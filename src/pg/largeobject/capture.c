@@ -1,18 +1,18 @@
 /*
- * capture.c: PostgreSQL's functions that change large objects, as nodedb has them: they do the
- * same here, and write down what they did.
+ * capture.c: replacements for PostgreSQL's functions that change large objects. Each one calls the
+ * original function and adds the change to the write set.
  *
- * Calls in queries become calls of these (sequence/rewrite.c). Clients that use the fast path
- * (libpq's lo_ functions, pgjdbc) look functions up by name in pg_proc; they are told the oids
- * of these (lo_function).
+ * sequence/rewrite.c redirects calls in queries. Clients that use the fast-path protocol (libpq's
+ * lo_ functions, pgjdbc) look up functions by name in pg_proc, and that query returns the OIDs of
+ * the replacements (lo_function).
  *
  * Invariants:
- * 1. Whoever changes an object has locked its row in nodedb.large_objects: in this node's lock
- *    table, so that an applier and other sessions wait or make it give way, and by
- *    a certification key.
- * 2. A change is written down when PostgreSQL has done it. An error aborts the
- *    (sub)transaction, which cuts both.
- * 3. Rights are those of PostgreSQL's function: to call it, and to the object.
+ * 1. A transaction locks an object's row in nodedb.large_objects before it changes the object. The
+ *    lock makes other sessions wait, lets the applier abort the holder, and adds a certification
+ *    key.
+ * 2. A change is captured after PostgreSQL has made it. An error aborts the (sub)transaction, which
+ *    undoes both.
+ * 3. A replacement requires the same privileges as the original, on the function and the object.
  */
 #include "largeobject.h"
 
@@ -48,7 +48,7 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
-/* Of one record: the applier holds it in memory. */
+/* The data size limit for one record, which the applier holds in memory. */
 #define PIECE_BYTES (512 * 1024)
 
 PG_FUNCTION_INFO_V1(nodedb_lo_create);
@@ -119,8 +119,8 @@ static Oid index_of(Relation rel)
 }
 
 /*
- * As things are now, whatever the transaction's snapshot shows: PostgreSQL's functions look at
- * large objects in the same way when they write.
+ * Uses the latest snapshot instead of the transaction's, as PostgreSQL's functions do when they
+ * write to a large object.
  */
 static bool find_row(Relation rel, Oid object, ItemPointer tid)
 {
@@ -199,7 +199,7 @@ static void insert_row(Oid object)
 	ExecDropSingleTupleTableSlot(slot);
 	FreeExecutorState(estate);
 	table_close(rel, NoLock);
-	CommandCounterIncrement(); /* the same statement may go on with it: lo_put(lo_create(0), ...) */
+	CommandCounterIncrement(); /* the statement may use the row: lo_put(lo_create(0), ...) */
 }
 
 static void delete_row(Oid object)
@@ -217,13 +217,10 @@ static void delete_row(Oid object)
 	CommandCounterIncrement();
 }
 
-/* ---- for whom ---- */
+/* ---- privileges and scope ---- */
 
-/*
- * Who may call PostgreSQL's function may call ours, and nobody else: lo_import() reads files of
- * the server.
- */
-static void check_right(Oid function)
+/* Require EXECUTE on the original function. For example, lo_import() reads server files. */
+static void check_privilege(Oid function)
 {
 	AclResult result = object_aclcheck(ProcedureRelationId, function, GetUserId(), ACL_EXECUTE);
 
@@ -231,17 +228,17 @@ static void check_right(Oid function)
 		aclcheck_error(result, OBJECT_FUNCTION, get_func_name(function));
 }
 
-/* Could every node replay what is written down? */
+/* Whether every node has the tables that it needs to replay captured changes. */
 static bool all_have_tables(void)
 {
-	static bool known = false; /* an update goes forward only */
+	static bool known = false; /* the extension is never downgraded */
 
 	return known || (known = node_properties_extension_everywhere());
 }
 
 bool largeobject_is_shared(void)
 {
-	static LocalTransactionId told = InvalidLocalTransactionId;
+	static LocalTransactionId warned = InvalidLocalTransactionId;
 
 	if (nodedb_shared == NULL || apply_active || !nodedb_replicate_ddl ||
 		!session_in_replicated_database() ||
@@ -251,14 +248,14 @@ bool largeobject_is_shared(void)
 		session_note_local_write();
 		return false;
 	}
-	/* A member that is not running cannot tell what the other nodes have. This raises its error. */
+	/* A member that is not running does not know the others' versions. This raises an error. */
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
 		session_before_utility();
-	if (told == pg_lxid(MyProc))
+	if (warned == pg_lxid(MyProc))
 		return false;
 	if (all_have_tables())
 		return true;
-	told = pg_lxid(MyProc);
+	warned = pg_lxid(MyProc);
 	session_note_local_write();
 	ereport(
 		WARNING,
@@ -267,31 +264,31 @@ bool largeobject_is_shared(void)
 	return false;
 }
 
-/* Does a change of this object? If so it is locked. */
+/* Whether changes to this object are replicated. If so, this also locks the object. */
 static bool is_shared_object(Oid object)
 {
-	static LocalTransactionId told = InvalidLocalTransactionId;
+	static LocalTransactionId warned = InvalidLocalTransactionId;
 
 	if (!largeobject_is_shared())
 		return false;
 	if (largeobject_lock(object))
 		return true;
 	session_note_local_write();
-	if (told != pg_lxid(MyProc) && LargeObjectExists(object))
+	if (warned != pg_lxid(MyProc) && LargeObjectExists(object))
 		ereport(
 			WARNING,
 			(errmsg("large object %u exists only on this node", object),
 			 errdetail("It was created before the cluster replicated large objects, or with "
 					   "nodedb.replicate_ddl = off. Other nodes do not see changes to it."),
 			 errhint("To create a replicated copy, call lo_from_bytea(0, lo_get(%u)).", object)));
-	told = pg_lxid(MyProc);
+	warned = pg_lxid(MyProc);
 	return false;
 }
 
 /*
- * Nodes that choose at the same time must not choose alike, so PostgreSQL's counter, which is
- * nearly the same on all, does not serve. Each session counts on from a place of its own. Below
- * 2^31, for clients that take an oid for a signed number.
+ * Choose an OID. PostgreSQL's counter is nearly equal on all nodes, so concurrent transactions
+ * would collide. Each session instead counts up from a random start. OIDs stay below 2^31, because
+ * some clients treat them as signed.
  */
 static Oid new_object(void)
 {
@@ -304,13 +301,13 @@ static Oid new_object(void)
 	return next++;
 }
 
-static void created(Oid object)
+static void capture_creation(Oid object)
 {
 	insert_row(object);
 	largeobject_capture(LO_CREATED, object, 0, NULL, 0, GetUserNameFromId(GetUserId(), false));
 }
 
-static Oid create(Oid object)
+static Oid create_object(Oid object)
 {
 	if (!largeobject_is_shared())
 		return DatumGetObjectId(largeobject_call(be_lo_create, ObjectIdGetDatum(object), 0, 0));
@@ -318,18 +315,18 @@ static Oid create(Oid object)
 	if (!OidIsValid(object))
 		object = new_object();
 	(void) largeobject_call(be_lo_create, ObjectIdGetDatum(object), 0, 0);
-	created(object);
+	capture_creation(object);
 	return object;
 }
 
 /* ---- descriptors ---- */
 
-/* Of this transaction: which object lo_open() gave a descriptor for. */
+/* The object of each descriptor that lo_open() has returned in this transaction. */
 static struct
 {
 	LocalTransactionId lxid;
 	int n;
-	Oid *objects; /* process life */
+	Oid *objects; /* lives as long as the process */
 } opened;
 
 static void note_opened(int fd, Oid object)
@@ -350,7 +347,7 @@ static void note_opened(int fd, Oid object)
 	opened.objects[fd] = object;
 }
 
-/* InvalidOid: PostgreSQL will say that there is no such descriptor. */
+/* Returns InvalidOid for an unknown descriptor, for which PostgreSQL then raises an error. */
 static Oid object_of(int fd)
 {
 	return fd >= 0 && fd < opened.n && opened.lxid == pg_lxid(MyProc) ? opened.objects[fd]
@@ -361,14 +358,14 @@ static Oid object_of(int fd)
 
 Datum nodedb_lo_create(PG_FUNCTION_ARGS)
 {
-	check_right(F_LO_CREATE);
-	PG_RETURN_OID(create(PG_GETARG_OID(0)));
+	check_privilege(F_LO_CREATE);
+	PG_RETURN_OID(create_object(PG_GETARG_OID(0)));
 }
 
 Datum nodedb_lo_creat(PG_FUNCTION_ARGS)
 {
-	check_right(F_LO_CREAT);
-	PG_RETURN_OID(create(InvalidOid));
+	check_privilege(F_LO_CREAT);
+	PG_RETURN_OID(create_object(InvalidOid));
 }
 
 Datum nodedb_lo_import(PG_FUNCTION_ARGS)
@@ -376,7 +373,7 @@ Datum nodedb_lo_import(PG_FUNCTION_ARGS)
 	Oid object = PG_NARGS() > 1 ? PG_GETARG_OID(1) : InvalidOid;
 	int64 position = 0;
 
-	check_right(PG_NARGS() > 1 ? F_LO_IMPORT_TEXT_OID : F_LO_IMPORT_TEXT);
+	check_privilege(PG_NARGS() > 1 ? F_LO_IMPORT_TEXT_OID : F_LO_IMPORT_TEXT);
 	if (!largeobject_is_shared())
 		return PG_NARGS() > 1 ? largeobject_call(be_lo_import_with_oid, PG_GETARG_DATUM(0),
 												 PG_GETARG_DATUM(1), 0)
@@ -385,7 +382,7 @@ Datum nodedb_lo_import(PG_FUNCTION_ARGS)
 	if (!OidIsValid(object))
 		object = new_object();
 	(void) largeobject_call(be_lo_import_with_oid, PG_GETARG_DATUM(0), ObjectIdGetDatum(object), 0);
-	created(object);
+	capture_creation(object);
 	for (;;)
 	{
 		bytea *piece;
@@ -412,7 +409,7 @@ Datum nodedb_lo_from_bytea(PG_FUNCTION_ARGS)
 	Oid object = PG_GETARG_OID(0);
 	bytea *data = PG_GETARG_BYTEA_PP(1);
 
-	check_right(F_LO_FROM_BYTEA);
+	check_privilege(F_LO_FROM_BYTEA);
 	if (!largeobject_is_shared())
 		return largeobject_call(be_lo_from_bytea, ObjectIdGetDatum(object), PointerGetDatum(data),
 								0);
@@ -420,7 +417,7 @@ Datum nodedb_lo_from_bytea(PG_FUNCTION_ARGS)
 	if (!OidIsValid(object))
 		object = new_object();
 	(void) largeobject_call(be_lo_from_bytea, ObjectIdGetDatum(object), PointerGetDatum(data), 0);
-	created(object);
+	capture_creation(object);
 	capture_data(object, 0, VARDATA_ANY(data), VARSIZE_ANY_EXHDR(data));
 	PG_RETURN_OID(object);
 }
@@ -432,7 +429,7 @@ Datum nodedb_lo_put(PG_FUNCTION_ARGS)
 	bytea *data = PG_GETARG_BYTEA_PP(2);
 	bool shared;
 
-	check_right(F_LO_PUT);
+	check_privilege(F_LO_PUT);
 	PreventCommandIfReadOnly("lo_put()");
 	shared = is_shared_object(object);
 	(void) largeobject_call(be_lo_put, ObjectIdGetDatum(object), Int64GetDatum(position),
@@ -446,7 +443,7 @@ Datum nodedb_lo_open(PG_FUNCTION_ARGS)
 {
 	int fd;
 
-	check_right(F_LO_OPEN);
+	check_privilege(F_LO_OPEN);
 	fd = DatumGetInt32(DirectFunctionCall2(be_lo_open, PG_GETARG_DATUM(0), PG_GETARG_DATUM(1)));
 	note_opened(fd, PG_GETARG_OID(0));
 	PG_RETURN_INT32(fd);
@@ -461,7 +458,7 @@ Datum nodedb_lowrite(PG_FUNCTION_ARGS)
 	int64 position = 0;
 	int written;
 
-	check_right(F_LOWRITE);
+	check_privilege(F_LOWRITE);
 	PreventCommandIfReadOnly("lowrite()");
 	shared = OidIsValid(object) && is_shared_object(object);
 	if (shared)
@@ -489,13 +486,13 @@ static Datum truncate_object(int fd, int64 len)
 
 Datum nodedb_lo_truncate(PG_FUNCTION_ARGS)
 {
-	check_right(F_LO_TRUNCATE);
+	check_privilege(F_LO_TRUNCATE);
 	return truncate_object(PG_GETARG_INT32(0), PG_GETARG_INT32(1));
 }
 
 Datum nodedb_lo_truncate64(PG_FUNCTION_ARGS)
 {
-	check_right(F_LO_TRUNCATE64);
+	check_privilege(F_LO_TRUNCATE64);
 	return truncate_object(PG_GETARG_INT32(0), PG_GETARG_INT64(1));
 }
 
@@ -503,7 +500,7 @@ Datum nodedb_lo_unlink(PG_FUNCTION_ARGS)
 {
 	Oid object = PG_GETARG_OID(0);
 
-	check_right(F_LO_UNLINK);
+	check_privilege(F_LO_UNLINK);
 	PreventCommandIfReadOnly("lo_unlink()");
 	/* Wait for other writers before PostgreSQL takes a lock that their applier may need. */
 	(void) is_shared_object(object);
@@ -537,7 +534,7 @@ static const struct
 	{"lo_unlink", F_LO_UNLINK, 1, {OIDOID}},
 };
 
-/* The function that a client is to call that has looked this one up. */
+/* Map the OID of a function that a client has looked up to the OID of its replacement. */
 Datum nodedb_lo_function(PG_FUNCTION_ARGS)
 {
 	Oid function = PG_GETARG_OID(0);
@@ -556,8 +553,8 @@ Datum nodedb_lo_function(PG_FUNCTION_ARGS)
 }
 
 /*
- * Queries never call PostgreSQL's functions: a client does by the fast path, if it has looked them
- * up before ours were there. What it would write would be on this node alone.
+ * Queries never call the original functions, but a fast-path client does if it looked them up
+ * before the replacements existed. Refuse the call, because it would write only on this node.
  */
 static void refuse_unseen(Oid object)
 {

@@ -1,5 +1,5 @@
 /*
- * largeobject.h: large objects that every node has. README.md says how.
+ * largeobject.h: replicated large objects (README.md).
  */
 #ifndef NODEDB_LARGEOBJECT_H
 #define NODEDB_LARGEOBJECT_H
@@ -11,8 +11,8 @@
 #include "utils/rel.h"
 
 /*
- * A row of nodedb.large_object_changes: something happens to an object. The table is always
- * empty; the rows are in the log alone.
+ * The kind of change in a row of nodedb.large_object_changes. These rows exist only in the log, so
+ * the table is always empty.
  */
 typedef enum LargeObjectChange
 {
@@ -20,21 +20,20 @@ typedef enum LargeObjectChange
 	LO_WRITTEN = 'w',	/* position, data */
 	LO_TRUNCATED = 't', /* position: its length */
 	LO_DROPPED = 'd',
-	LO_RIGHTS =
-		'r', /* data: owner and privileges (owner.c); position: 0 if these are PostgreSQL's default */
-	LO_COMMENTED = 'm' /* note: the comment; null: none */
+	LO_RIGHTS = 'r',   /* data: owner and ACL (owner.c); position: 0 for the default ACL */
+	LO_COMMENTED = 'm' /* note: the comment, or NULL to remove it */
 } LargeObjectChange;
 
 /* ---- capture.c, owner.c: at the origin ---- */
 
-/* When all libraries are loaded (shmem_startup). */
+/* Call after all libraries are loaded (shmem_startup). */
 extern void largeobject_init(void);
 extern void largeobject_capture_init(void);
-/* Does what this session does to large objects now go to every node? */
+/* Whether this session's changes to large objects are currently replicated. */
 extern bool largeobject_is_shared(void);
 /*
- * Lock the object's row in nodedb.large_objects: whoever changes it on another node conflicts.
- * false: it has none, for it is an object of this node alone.
+ * Lock the object's row in nodedb.large_objects, which excludes writers on all nodes. Returns false
+ * if there is no row, which means that the object is node-local.
  */
 extern bool largeobject_lock(Oid object);
 extern void largeobject_capture(LargeObjectChange change, Oid object, int64 position,
@@ -51,7 +50,7 @@ extern Datum largeobject_call(PGFunction function, Datum first, Datum second, Da
 
 /* ---- replay.c: on a replica ---- */
 
-/* Rows to be inserted. false: they are of another table, the caller's business. */
+/* Replay the changes in these rows. Returns false, and does nothing, if `rel` is another table. */
 extern bool largeobject_replay(Relation rel, TupleTableSlot **slots, int n);
 extern void largeobject_set_rights(Oid object, char *data, Size len, bool has_acl);
 

@@ -1,9 +1,9 @@
 /*
- * owner.c: who owns a large object, who may use it, and its comment.
+ * owner.c: replicates the owner, privileges and comment of a large object.
  *
- * ALTER LARGE OBJECT, GRANT and COMMENT run here as PostgreSQL does; then what came of them is
- * written down: roles by name, as each node has them. There are too many large objects in a
- * dump to make a schema change of each such command.
+ * ALTER LARGE OBJECT, GRANT and COMMENT run as in PostgreSQL, and then their result is captured.
+ * Roles are identified by name. These commands are not replicated as schema changes, because a dump
+ * can contain too many of them.
  */
 #include "largeobject.h"
 
@@ -29,7 +29,7 @@
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
 
-static HeapTuple fetch(Relation rel, Oid object)
+static HeapTuple fetch_metadata(Relation rel, Oid object)
 {
 	ScanKeyData key;
 	SysScanDesc scan;
@@ -55,11 +55,10 @@ static Acl *acl_of(Relation rel, HeapTuple tuple)
 }
 
 /*
- * ---- as bytes: strings, each with a zero byte behind it, which no name has ----
- *
- * The owner; then, unless the privileges are PostgreSQL's default, for each of them grantee,
- * grantor and bits. A role is 's' for the superuser that initdb made, whatever its name, 'p'
- * for PUBLIC, or 'r' and its name.
+ * The encoding is a sequence of zero-terminated strings. The owner comes first. Unless the object
+ * has the default privileges, a grantee, a grantor and the privilege bits follow for each ACL item.
+ * A role is 's' for the bootstrap superuser, whatever its name, 'p' for PUBLIC, or 'r' followed by
+ * its name.
  */
 
 static void put_string(StringInfo buf, char kind, const char *text)
@@ -81,7 +80,7 @@ static void put_role(StringInfo buf, Oid role)
 static void capture_rights(Oid object)
 {
 	Relation rel = table_open(LargeObjectMetadataRelationId, AccessShareLock);
-	HeapTuple tuple = fetch(rel, object);
+	HeapTuple tuple = fetch_metadata(rel, object);
 	StringInfoData buf;
 	Acl *acl;
 
@@ -101,7 +100,8 @@ static void capture_rights(Oid object)
 }
 
 /*
- * A role that this node has not got owns nothing and may do nothing; the superuser owns instead.
+ * Returns false if the role does not exist on this node. The callers then skip its privileges, or
+ * make the bootstrap superuser the owner.
  */
 static bool read_role(char **at, Oid *role)
 {
@@ -144,7 +144,7 @@ static Acl *read_acl(char *at, const char *end)
 void largeobject_set_rights(Oid object, char *data, Size len, bool has_acl)
 {
 	Relation rel = table_open(LargeObjectMetadataRelationId, RowExclusiveLock);
-	HeapTuple tuple = fetch(rel, object);
+	HeapTuple tuple = fetch_metadata(rel, object);
 	Datum values[Natts_pg_largeobject_metadata] = {0};
 	bool nulls[Natts_pg_largeobject_metadata] = {false};
 	bool replaces[Natts_pg_largeobject_metadata] = {false};
@@ -198,7 +198,7 @@ static List *objects_of(Node *stmt)
 static bool may_administer(Oid object)
 {
 	Relation rel = table_open(LargeObjectMetadataRelationId, AccessShareLock);
-	HeapTuple tuple = fetch(rel, object);
+	HeapTuple tuple = fetch_metadata(rel, object);
 	bool allowed = superuser();
 
 	if (!allowed && HeapTupleIsValid(tuple))

@@ -1,8 +1,8 @@
 /*
- * replay.c: changes of large objects, done by PostgreSQL's own functions on a replica.
+ * replay.c: applies large object changes on a replica, by calling PostgreSQL's functions.
  *
- * They come as rows of nodedb.large_object_changes, which are not stored. The applier is a
- * superuser, so what the origin was allowed to do is not asked again.
+ * The changes arrive as rows of nodedb.large_object_changes, which are not stored. The applier is a
+ * superuser, so the privileges that the origin has checked are not checked again.
  */
 #include "largeobject.h"
 
@@ -18,11 +18,8 @@
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
 
-/*
- * A copy of PostgreSQL's own, or an older one of this node, would be lost; nobody but its owner
- * can say whether it may be.
- */
-static void create(Oid object, const char *owner)
+/* Never overwrite a node-local object with the same OID, because its owner may still need it. */
+static void create_object(Oid object, const char *owner)
 {
 	Oid role = get_role_oid(owner, true);
 	Rights before;
@@ -49,7 +46,7 @@ static void truncate_object(Oid object, int64 len)
 	(void) DirectFunctionCall1(be_lo_close, fd);
 }
 
-static void replay(const Datum *values, const bool *nulls)
+static void replay_change(const Datum *values, const bool *nulls)
 {
 	Oid object = DatumGetObjectId(values[0]);
 	int64 position = DatumGetInt64(values[2]);
@@ -59,7 +56,7 @@ static void replay(const Datum *values, const bool *nulls)
 	switch ((LargeObjectChange) DatumGetChar(values[1]))
 	{
 		case LO_CREATED:
-			create(object, note);
+			create_object(object, note);
 			return;
 		case LO_WRITTEN:
 			(void) DirectFunctionCall3(be_lo_put, values[0], values[2], PointerGetDatum(data));
@@ -91,7 +88,7 @@ bool largeobject_replay(Relation rel, TupleTableSlot **slots, int n)
 	for (int i = 0; i < n; i++)
 	{
 		slot_getallattrs(slots[i]);
-		replay(slots[i]->tts_values, slots[i]->tts_isnull);
+		replay_change(slots[i]->tts_values, slots[i]->tts_isnull);
 		CommandCounterIncrement();
 	}
 	return true;

@@ -1,9 +1,9 @@
 /*
- * capture.c: NOTIFY and pg_notify() of a session go to PostgreSQL, which tells the listeners of this
- * node at the commit, and into the transaction's entry, for those of the other nodes. LISTEN makes
- * sure that this node has a notifier.
+ * capture.c: captures NOTIFY and pg_notify(), and starts the notifier on LISTEN.
  *
- * PostgreSQL's functions come first: what they refuse is in no entry.
+ * Each notification goes to PostgreSQL, which delivers it to this node's listeners at commit, and
+ * into the transaction's log entry for the other nodes. PostgreSQL's function runs first, so a
+ * notification that it rejects never enters the log.
  */
 #include "notify/notify.h"
 
@@ -37,7 +37,7 @@ static const struct config_enum_entry notify_options[] = {
 	{"cluster", NOTIFY_CLUSTER, false}, {"local", NOTIFY_LOCAL, false}, {NULL, 0, false}};
 static ProcessUtility_hook_type prev_utility = NULL;
 static bool listening = false;	 /* notifications_listen() was called */
-static bool unlistening = false; /* ... and the commit of this transaction ends all listening */
+static bool unlistening = false; /* this transaction's commit ends all listening */
 
 void notify_guc_init(void)
 {
@@ -49,8 +49,8 @@ void notify_guc_init(void)
 		&nodedb_notify, NOTIFY_CLUSTER, notify_options, PGC_USERSET, 0, NULL, NULL, NULL);
 }
 
-/* Members that are older cannot read it. */
-static bool is_for_all(void)
+/* Notifications stay node-local while a member's release is too old to read them. */
+static bool is_cluster_wide(void)
 {
 	return nodedb_notify == NOTIFY_CLUSTER && nodedb_shared != NULL && !apply_active &&
 		   session_in_replicated_database() &&
@@ -58,9 +58,9 @@ static bool is_for_all(void)
 		   pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_ENTRY]) >= ENTRY_FORMAT_LOCKS;
 }
 
-static void capture(const char *channel, const char *payload)
+static void capture_notification(const char *channel, const char *payload)
 {
-	if (!is_for_all())
+	if (!is_cluster_wide())
 		return;
 	session_before_utility();
 	writeset_notification(channel, payload);
@@ -76,7 +76,7 @@ Datum nodedb_pg_notify(PG_FUNCTION_ARGS)
 	if (result != ACLCHECK_OK)
 		aclcheck_error(result, OBJECT_FUNCTION, "pg_notify");
 	Async_Notify(channel, payload);
-	capture(channel, payload);
+	capture_notification(channel, payload);
 	PG_RETURN_VOID();
 }
 
@@ -87,13 +87,13 @@ static bool stops_listening(const Node *stmt)
 		   (IsA(stmt, DiscardStmt) && ((const DiscardStmt *) stmt)->target == DISCARD_ALL);
 }
 
-static void utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-					ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *env,
-					DestReceiver *dest, QueryCompletion *qc)
+static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
+							ProcessUtilityContext context, ParamListInfo params,
+							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
 {
 	Node *stmt = pstmt->utilityStmt;
 
-	if (IsA(stmt, ListenStmt) && is_for_all())
+	if (IsA(stmt, ListenStmt) && is_cluster_wide())
 	{
 		listening = true;
 		unlistening = false;
@@ -108,7 +108,7 @@ static void utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
 	{
 		NotifyStmt *notify = (NotifyStmt *) stmt;
 
-		capture(notify->conditionname, notify->payload != NULL ? notify->payload : "");
+		capture_notification(notify->conditionname, notify->payload != NULL ? notify->payload : "");
 	}
 }
 
@@ -127,5 +127,5 @@ void notify_init(void)
 {
 	RegisterXactCallback(xact_callback, NULL);
 	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = utility;
+	ProcessUtility_hook = process_utility;
 }

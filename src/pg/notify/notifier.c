@@ -1,9 +1,9 @@
 /*
- * notifier.c: the process that tells this node's listeners what other nodes' transactions notify
- * (shared/notifications.h). It runs from the node's first LISTEN on.
+ * notifier.c: the process that delivers other nodes' notifications to this node's listeners
+ * (shared/notifications.h). It starts at the node's first LISTEN.
  *
- * Each of theirs is one of its own: PostgreSQL drops equal notifications of one transaction, and two
- * transactions may say the same.
+ * It uses one local transaction for each remote transaction. PostgreSQL drops duplicate
+ * notifications within a transaction, and two remote transactions may send the same one.
  */
 #include "notify/notify.h"
 
@@ -76,9 +76,9 @@ void nodedb_notifier_main(Datum arg)
 	BackgroundWorkerUnblockSignals();
 	background_connect(nodedb_database);
 	background_settings();
-	/* A schema change that notifies holds PostgreSQL's queue lock until other nodes show it. */
+	/* A schema change that notifies holds PostgreSQL's queue lock until other nodes apply it. */
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	/* Its transactions are none of a session's: nothing of them goes into the log. */
+	/* The notifier's transactions must not be replicated. */
 	apply_active = true;
 	context = AllocSetContextCreate(TopMemoryContext, "nodedb notifier", ALLOCSET_DEFAULT_SIZES);
 	MemoryContextSwitchTo(context);
