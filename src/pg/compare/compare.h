@@ -1,5 +1,6 @@
 /*
- * compare.h: the nodes compare the content of their tables, in the background (README.md).
+ * compare.h: background comparison of table contents between nodes. README.md defines the terms
+ * round, step, turn, coordinator and roll call.
  */
 #ifndef NODEDB_COMPARE_H
 #define NODEDB_COMPARE_H
@@ -12,7 +13,7 @@
 #include "storage/spin.h"
 #include "utils/rel.h"
 
-/* So many ranges follow each other before the nodes say which of them they have compared. */
+/* The number of ranges between two roll calls. */
 #define STRETCH_RANGES 1024
 
 /* Columns of nodedb.comparison. */
@@ -22,10 +23,13 @@
 #define COLUMN_TABLE 5
 #define COLUMN_AFTER 6
 #define COLUMN_UP_TO 7
-#define COLUMN_TOLD 8 /* of which range; then come its rows and their digest */
+#define COLUMN_TOLD 8 /* range number; the next two columns hold its row count and digest */
 #define COLUMN_ASKED_BY 11
 
-/* Rows of a table by its primary key: behind `after`, up to `up_to`. Both are text[], NULL: no limit. */
+/*
+ * The rows of a table whose primary key is above `after` and at most `up_to`. Both bounds are
+ * text[] values, and an absent bound means no limit.
+ */
 typedef struct CompareRange
 {
 	char schema[NAMEDATALEN];
@@ -36,10 +40,10 @@ typedef struct CompareRange
 	bool has_up_to;
 } CompareRange;
 
-/* What a node has there: equal for equal rows, on every node. */
+/* A summary of a range. Equal rows give the same summary on every node. */
 typedef struct CompareContent
 {
-	uint64 number; /* of the range, in the order of all */
+	uint64 number; /* of the step that named the range */
 	uint64 rows;
 	uint64 digest;
 } CompareContent;
@@ -51,58 +55,60 @@ typedef struct CompareFinding
 	CompareContent content;
 	int64 round;
 	int32 asked_by;
-	char *damage; /* NULL: it was read */
+	char *damage; /* the read error, or NULL */
 } CompareFinding;
 
-/* What a step brings beside its range. */
+/* What a step carries in addition to its range. */
 typedef struct CompareTold
 {
-	CompareContent content; /* what the node that asks has read */
-	uint64 roll_call;		/* 0, or the step's number: say what you have compared */
+	CompareContent content; /* the coordinator's result for an earlier range */
+	uint64 roll_call;		/* the step's number if it is a roll call, or 0 */
 } CompareTold;
 
 typedef struct CompareShared
 {
-	slock_t lock; /* what is told, and read */
-	/* The latest turn that ranges are read at, and the latest that the reader has a snapshot of. */
+	slock_t lock; /* protects `told` and `read` */
+	/* The turn that is waiting for a snapshot, and the last turn that got one. */
 	pg_atomic_uint64 turn;
 	pg_atomic_uint64 taken;
-	pg_atomic_uint64 missed_turn;	/* the latest that it could not use */
-	pg_atomic_uint64 asked_at;		/* somebody wants a round, as of this time */
+	pg_atomic_uint64 missed_turn;	/* the last turn that the reader missed */
+	pg_atomic_uint64 asked_at;		/* when a round was last requested */
 	pg_atomic_uint64 difference_at; /* when a difference was last recorded or repaired */
 	pg_atomic_uint32 reader_wanted; /* a vote needs the reader */
-	Latch *reader;					/* NULL: there is none */
+	Latch *reader;					/* NULL if no reader is running */
 	int reader_pid;
-	int asker_pid;
+	int coordinator_pid;
 	CompareTold told;
-	CompareContent read; /* what this node has read last */
+	CompareContent read; /* the last range that this node has read */
 	pg_atomic_uint64 ranges;
 	pg_atomic_uint64 missed;
 	pg_atomic_uint64 differences;
 } CompareShared;
 
 extern CompareShared *compare_shared;
-extern int nodedb_compare_rate; /* kB a second; 0: never */
-extern int
-	nodedb_compare_interval; /* minutes from the end of a round to the next one; 0: only when asked for */
+extern int nodedb_compare_rate;		/* kB per second; 0 disables comparison */
+extern int nodedb_compare_interval; /* minutes between rounds; 0 means only on request */
 
 extern void compare_guc_init(void);
 extern Size compare_shmem_size(void);
 extern void compare_shmem_init(void *at, bool found);
 
-/* The applier inserts or changes a row of `rel`. Cheap for other tables. */
+/* The applier calls this when it inserts or updates a row. It is cheap for unrelated tables. */
 extern void compare_row_applied(Relation rel, TupleTableSlot *slot);
-/* A chore: starts the processes of this folder when there is something to do. */
+/*
+ * A periodic task of the lease worker: start the reader and the coordinator when they are needed.
+ * Returns false if it should be called again soon.
+ */
 extern bool compare_mind(void);
 
-/* Make the lease worker look at nodedb.differences. */
+/* Make the lease worker check nodedb.differences. */
 extern void compare_note_difference(void);
 
-/* ---- inside of this folder, and for repair/ ---- */
+/* ---- for this folder and repair/ ---- */
 
-/* snapshot.c: the lease worker looks whether a round is due. */
+/* snapshot.c: make the lease worker check whether a round is due. */
 extern void compare_wake(void *arg);
-/* snapshot.c: every node's reader gets a snapshot now, in the turn of the transaction with this number. */
+/* snapshot.c: let this node's reader take a snapshot, in the turn of the step with this number. */
 extern void compare_turn(uint64 number, const CompareTold *told);
 /* snapshot.c: give the reader a moment to take its snapshot for this turn. False: it did not. */
 extern bool compare_wait_for_snapshot(uint64 turn);
@@ -115,65 +121,67 @@ extern void compare_want_reader(void);
  */
 extern Relation reader_claim_turn(uint64 turn, const CompareRange *range);
 
-/* findings.c: does the error say that a page is damaged? All others say nothing about the rows. */
+/* findings.c: whether the error indicates damaged data. Other errors imply nothing about rows. */
 extern bool findings_is_damage(const ErrorData *edata);
-/* Both commit a transaction, and return to the context. */
+/* Both functions commit a transaction and then switch back to `context`. */
 extern void findings_difference(const CompareFinding *found, uint64 other_rows,
 								MemoryContext context);
 extern void findings_answer(uint64 roll_call, const uint64 *ranges, int n, MemoryContext context);
 /* Run one statement in its own transaction, with a few retries. */
 extern void findings_write(const char *sql, int n, Oid *types, Datum *values, const char *nulls,
 						   MemoryContext context);
-/* Connected to SPI: have all connected nodes answered? */
+/* Whether all connected nodes have answered the roll call. Requires an SPI connection. */
 extern bool findings_all_answered(uint64 roll_call);
-/* Connected to SPI: have all that answered compared this range? */
+/* Whether all nodes that answered have compared this range. Requires an SPI connection. */
 extern bool findings_all_compared(uint64 roll_call, uint64 number);
-/* Connected to SPI: what was found there in this round before step `number` counts no more. */
+/* Delete this round's differences for the range from before step `number`. Requires SPI. */
 extern void findings_supersede(const CompareRange *range, uint64 number);
 
 /* step.c */
 typedef enum StepKind
 {
-	STEP_NEXT,	   /* the range behind the one that the row has is read */
-	STEP_AGAIN,	   /* the given one is read */
-	STEP_REST,	   /* nothing is read; the given range says how far the round is */
-	STEP_ROLL_CALL /* likewise, and the nodes answer */
+	STEP_NEXT,	   /* read the range that follows the current one */
+	STEP_AGAIN,	   /* read the given range again */
+	STEP_REST,	   /* read nothing; the given range records the round's progress */
+	STEP_ROLL_CALL /* like STEP_REST, and the nodes report what they have compared */
 } StepKind;
 
 typedef struct CompareStep
 {
 	/* in */
 	StepKind kind;
-	bool stays_in_round; /* at the round's end no step is taken */
+	bool stays_in_round; /* take no step if the round has no range left */
 	CompareContent told;
-	MemoryContext context; /* of what comes out */
+	MemoryContext context; /* for the results */
 	/* in and out */
-	uint64 number; /* of the last step; 0: this process has taken none */
+	uint64 number; /* of the last step, or 0 if this process has taken none */
 	CompareRange range;
 	uint64 bytes;
 	/* out */
 	int64 round;
 	bool has_roll_calls; /* the extension has version 0.5 or more */
-	bool begins;		 /* a round */
-	bool over;			 /* no range any more */
-	bool displaced;		 /* another node has taken a step: this one took none */
-	char *damage;		 /* it failed, for the range cannot be read here */
+	bool begins;		 /* the step starts a round */
+	bool over;			 /* no range is left */
+	bool displaced;		 /* another node is coordinating, so no step was taken */
+	char *damage;		 /* the error, if this node could not read the range */
 } CompareStep;
 
-/* Of a row of nodedb.comparison that has a range; STEP_NEXT for one that is read. */
+/*
+ * The kind of step in a row of nodedb.comparison that has a range. STEP_AGAIN reads as STEP_NEXT.
+ */
 extern StepKind step_kind(TupleTableSlot *row);
-/* One transaction. False: it failed. */
+/* Take a step in its own transaction. Returns false if the transaction failed. */
 extern bool step_take(CompareStep *s);
 
 /* range.c: whether the relation exists, stores rows, and has the same ones on all nodes. */
 extern bool range_is_comparable(Oid relid);
-/* range.c: the table whose rows the range has; InvalidOid: there is none */
+/* range.c: the range's table, or InvalidOid if it does not exist or is not comparable. */
 extern Oid range_table(const CompareRange *range);
-/* Under the active snapshot. The table is open and locked; it errors out. */
+/* Summarize the range under the active snapshot. The table must be locked. Can raise errors. */
 extern void range_read(Relation rel, const CompareRange *range, CompareContent *out);
 /*
- * The last key of a range that begins behind `after` and has about so many bytes; false: it goes to
- * the end. *bytes: what it has.
+ * Find the last key of a range that starts after range->after and has about bytes_wanted bytes.
+ * Returns false if the range extends to the end of the table. Sets *bytes to its size.
  */
 extern bool range_end(Relation rel, const CompareRange *range, uint64 bytes_wanted, Datum *up_to,
 					  uint64 *bytes);

@@ -1,12 +1,12 @@
 /*
- * coordinator.c: the process that leads through a round, "nodedb comparer", on one node.
+ * coordinator.c: the process "nodedb comparer", which drives a round of comparison from one node.
  *
- * It takes one step after the other (step.c), as fast as nodedb.compare_rate allows. Behind a stretch
- * of ranges it calls the roll, and has those read again that a node has missed. It ends with the
- * round, or when another node takes a step.
+ * It takes steps (step.c) as fast as nodedb.compare_rate allows. After each stretch of ranges it
+ * holds a roll call and repeats the ranges that any node has missed. It exits when the round ends
+ * or when another node takes a step.
  *
- * Invariant: a round ends only when each range was compared by all nodes that answer, or was missed
- * PASSES_IN_VAIN times in a row while no other one was made up for.
+ * Invariant: a round ends only when every range was compared by all nodes that answer, or was
+ * missed in IDLE_PASSES_MAX consecutive passes that settled no other range.
  */
 #include "compare/compare.h"
 
@@ -21,15 +21,15 @@
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
-#define READERS_START_MS 2000 /* so long the other nodes have */
-#define READ_MS 10000		  /* ... this one's, for a range */
-#define ANSWER_MS 10000		  /* ... and all, at a roll call */
+#define READERS_START_MS 2000 /* time for the readers on other nodes to start */
+#define READ_MS 10000		  /* time for this node's reader to read a range */
+#define ANSWER_MS 10000		  /* time for all nodes to answer a roll call */
 #define ANSWER_POLL_MS 20
 #define AGAIN_MS 1000
-#define PASSES_IN_VAIN 5
-#define LAST_STEPS 2 /* behind the last range: it is read, and compared */
+#define IDLE_PASSES_MAX 5
+#define LAST_STEPS 2 /* after the last range: one to read it and one to compare it */
 
-PGDLLEXPORT void nodedb_compare_asker_main(Datum arg);
+PGDLLEXPORT void nodedb_compare_coordinator_main(Datum arg);
 
 /* A range that not all nodes are known to have compared. */
 typedef struct OpenRange
@@ -41,22 +41,22 @@ typedef struct OpenRange
 	bool settled;
 } OpenRange;
 
-typedef struct Asker
+typedef struct Coordinator
 {
 	MemoryContext context; /* of the stretch */
 	uint64 number;		   /* of the last step */
-	bool rested;		   /* that named nothing to read */
-	CompareContent told;   /* with the next one */
-	CompareRange reached;  /* the round goes on behind it */
+	bool rested;		   /* the last step named nothing to read */
+	CompareContent told;   /* sent with the next step */
+	CompareRange reached;  /* the round continues after this range */
 	OpenRange open[STRETCH_RANGES];
 	int n_open;
-	bool all_answered; /* at the last look */
-} Asker;
+	bool all_answered; /* as of the last check */
+} Coordinator;
 
 /* ---- steps ---- */
 
-/* What this node's reader has found in range `number`; its number is 0 when it missed it. */
-static CompareContent found(uint64 number)
+/* Wait for this node's result for range `number`. Its number is 0 if the reader missed it. */
+static CompareContent await_local_result(uint64 number)
 {
 	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), READ_MS);
 	CompareContent read;
@@ -74,14 +74,17 @@ static CompareContent found(uint64 number)
 	return (CompareContent){0};
 }
 
-/* It comes to its end, or to a range that cannot be read; else this process ends. */
-static void take(Asker *a, CompareStep *s)
+/*
+ * Retry the step until it succeeds or finds a damaged range. Exits the process if comparison is
+ * disabled, the node is not running, or another node has taken over.
+ */
+static void take_step(Coordinator *c, CompareStep *s)
 {
 	CompareStep wanted = *s;
 
-	wanted.number = a->number;
-	wanted.told = a->told;
-	wanted.context = a->context;
+	wanted.number = c->number;
+	wanted.told = c->told;
+	wanted.context = c->context;
 	for (;;)
 	{
 		if (nodedb_compare_rate == 0 ||
@@ -98,145 +101,145 @@ static void take(Asker *a, CompareStep *s)
 		proc_exit(0);
 	if (s->over && s->stays_in_round)
 		return;
-	a->number = s->number;
-	a->told = s->begins || a->rested ? (CompareContent){0} : found(s->number - 1);
-	a->rested = s->over || s->kind == STEP_REST || s->kind == STEP_ROLL_CALL;
+	c->number = s->number;
+	c->told = s->begins || c->rested ? (CompareContent){0} : await_local_result(s->number - 1);
+	c->rested = s->over || s->kind == STEP_REST || s->kind == STEP_ROLL_CALL;
 	if (s->begins)
 		background_sleep(READERS_START_MS);
 	background_sleep((long) (s->bytes * 1000 / ((uint64) Max(nodedb_compare_rate, 1) * 1024)));
 }
 
-/* This node is the odd one, and where the next range would begin nobody knows: on to the next table. */
-static void pass_damaged(Asker *a, const CompareStep *s)
+/* This node cannot read the range, so it cannot find the next one. Skip to the next table. */
+static void skip_damaged_table(Coordinator *c, const CompareStep *s)
 {
-	a->reached = s->range;
-	a->reached.has_up_to = false;
-	findings_difference(&(CompareFinding){.range = a->reached,
+	c->reached = s->range;
+	c->reached.has_up_to = false;
+	findings_difference(&(CompareFinding){.range = c->reached,
 										  .content.number = s->number,
 										  .round = s->round,
 										  .asked_by = (int32) nodedb_shared->self,
 										  .damage = s->damage},
-						0, a->context);
-	take(a, &(CompareStep){.kind = STEP_REST, .range = a->reached});
+						0, c->context);
+	take_step(c, &(CompareStep){.kind = STEP_REST, .range = c->reached});
 }
 
 /* ---- roll calls ---- */
 
-static void look_for_answers(void *arg)
+static void query_answers(void *arg)
 {
-	Asker *a = arg;
+	Coordinator *c = arg;
 
-	a->all_answered = findings_all_answered(a->number);
+	c->all_answered = findings_all_answered(c->number);
 }
 
-static bool have_all_answered(Asker *a)
+static bool have_all_answered(Coordinator *c)
 {
-	return background_try_queries(look_for_answers, a, a->context) && a->all_answered;
+	return background_try_queries(query_answers, c, c->context) && c->all_answered;
 }
 
-static void judge_answers(void *arg)
+static void mark_settled_ranges(void *arg)
 {
-	Asker *a = arg;
+	Coordinator *c = arg;
 
-	for (OpenRange *o = a->open; o < a->open + a->n_open; o++)
+	for (OpenRange *o = c->open; o < c->open + c->n_open; o++)
 	{
-		o->settled = findings_all_compared(a->number, o->number);
+		o->settled = findings_all_compared(c->number, o->number);
 		if (o->settled && o->again)
 			findings_supersede(&o->range, o->number);
 	}
 }
 
-/* Only what a node has missed stays open. */
-static void call_roll(Asker *a)
+/* Hold a roll call. Afterward, only the ranges that some node has missed remain open. */
+static void call_roll(Coordinator *c)
 {
 	TimestampTz until;
 	int n = 0;
 
-	take(a, &(CompareStep){.kind = STEP_REST, .range = a->reached});
-	take(a, &(CompareStep){.kind = STEP_ROLL_CALL, .range = a->reached});
+	take_step(c, &(CompareStep){.kind = STEP_REST, .range = c->reached});
+	take_step(c, &(CompareStep){.kind = STEP_ROLL_CALL, .range = c->reached});
 	until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), ANSWER_MS);
-	while (!have_all_answered(a) && GetCurrentTimestamp() < until)
+	while (!have_all_answered(c) && GetCurrentTimestamp() < until)
 		background_sleep(ANSWER_POLL_MS);
-	if (!background_try_queries(judge_answers, a, a->context))
+	if (!background_try_queries(mark_settled_ranges, c, c->context))
 		return;
-	for (int i = 0; i < a->n_open; i++)
-		if (!a->open[i].settled)
-			a->open[n++] = a->open[i];
-	a->n_open = n;
+	for (int i = 0; i < c->n_open; i++)
+		if (!c->open[i].settled)
+			c->open[n++] = c->open[i];
+	c->n_open = n;
 }
 
-static void read_again(Asker *a)
+static void read_again(Coordinator *c)
 {
-	for (OpenRange *o = a->open; o < a->open + a->n_open; o++)
+	for (OpenRange *o = c->open; o < c->open + c->n_open; o++)
 	{
-		take(a, &(CompareStep){.kind = STEP_AGAIN, .range = o->range, .bytes = o->bytes});
-		o->number = a->number;
+		take_step(c, &(CompareStep){.kind = STEP_AGAIN, .range = o->range, .bytes = o->bytes});
+		o->number = c->number;
 		o->again = true;
 	}
 }
 
-static void end_stretch(Asker *a)
+static void end_stretch(Coordinator *c)
 {
-	int in_vain = 0;
+	int idle_passes = 0;
 
 	for (;;)
 	{
-		int before = a->n_open;
+		int before = c->n_open;
 
-		call_roll(a);
-		in_vain = a->n_open == before ? in_vain + 1 : 0;
-		if (a->n_open == 0 || in_vain == PASSES_IN_VAIN)
+		call_roll(c);
+		idle_passes = c->n_open == before ? idle_passes + 1 : 0;
+		if (c->n_open == 0 || idle_passes == IDLE_PASSES_MAX)
 			break;
-		background_sleep((long) in_vain * AGAIN_MS);
-		read_again(a);
+		background_sleep((long) idle_passes * AGAIN_MS);
+		read_again(c);
 	}
-	if (a->n_open > 0)
+	if (c->n_open > 0)
 		ereport(LOG, (errmsg("nodedb: could not compare %d ranges with all nodes in this round, "
 							 "starting with one of table %s.%s",
-							 a->n_open, a->open[0].range.schema, a->open[0].range.table),
+							 c->n_open, c->open[0].range.schema, c->open[0].range.table),
 					  errdetail("A node was too busy at each attempt, or the table has changed.")));
-	a->n_open = 0;
+	c->n_open = 0;
 }
 
-/* ---- life ---- */
+/* ---- the process ---- */
 
 static void at_exit(int code, Datum arg)
 {
-	worker_leave(&compare_shared->asker_pid);
+	worker_leave(&compare_shared->coordinator_pid);
 }
 
-void nodedb_compare_asker_main(Datum arg)
+void nodedb_compare_coordinator_main(Datum arg)
 {
-	Asker *a = MemoryContextAllocZero(TopMemoryContext, sizeof(Asker));
+	Coordinator *c = MemoryContextAllocZero(TopMemoryContext, sizeof(Coordinator));
 	int last = 0;
 
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
 	background_connect(nodedb_database);
-	if (!worker_claim(&compare_shared->asker_pid))
+	if (!worker_claim(&compare_shared->coordinator_pid))
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);
 	background_settings();
-	a->context = AllocSetContextCreate(TopMemoryContext, "nodedb comparer", ALLOCSET_DEFAULT_SIZES);
+	c->context = AllocSetContextCreate(TopMemoryContext, "nodedb comparer", ALLOCSET_DEFAULT_SIZES);
 	pgstat_report_activity(STATE_RUNNING, "comparing the tables of all nodes");
 	while (last < LAST_STEPS)
 	{
-		CompareStep s = {.kind = STEP_NEXT, .stays_in_round = a->n_open > 0};
+		CompareStep s = {.kind = STEP_NEXT, .stays_in_round = c->n_open > 0};
 
-		if (a->n_open == 0)
-			MemoryContextReset(a->context);
-		take(a, &s);
+		if (c->n_open == 0)
+			MemoryContextReset(c->context);
+		take_step(c, &s);
 		if (s.damage != NULL)
-			pass_damaged(a, &s);
+			skip_damaged_table(c, &s);
 		else if (!s.over && s.has_roll_calls)
 		{
-			a->reached = s.range;
-			a->open[a->n_open++] = (OpenRange){s.range, s.number, s.bytes};
+			c->reached = s.range;
+			c->open[c->n_open++] = (OpenRange){s.range, s.number, s.bytes};
 		}
 		last = s.over && !s.stays_in_round ? last + 1 : 0;
-		if (a->n_open == STRETCH_RANGES || (s.over && s.stays_in_round))
-			end_stretch(a);
+		if (c->n_open == STRETCH_RANGES || (s.over && s.stays_in_round))
+			end_stretch(c);
 	}
 	proc_exit(0);
 }

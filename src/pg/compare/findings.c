@@ -1,6 +1,6 @@
 /*
- * findings.c: what the nodes write of what they have found: ranges that differ (nodedb.differences),
- * and at a roll call the ranges that they have compared (nodedb.compared).
+ * findings.c: records the ranges that differ (nodedb.differences) and, at a roll call, the ranges
+ * that a node has compared (nodedb.compared).
  */
 #include "compare/compare.h"
 
@@ -24,29 +24,31 @@ typedef struct Statement
 	const char *nulls;
 } Statement;
 
-/* The number of its rows. */
-static uint64 run(const Statement *s)
+/* Returns the number of rows processed. */
+static uint64 run_statement(const Statement *s)
 {
 	if (SPI_execute_with_args(s->sql, s->n, s->types, s->values, s->nulls, false, 0) < 0)
 		elog(ERROR, "nodedb: could not run \"%s\"", s->sql);
 	return SPI_processed;
 }
 
-static void change(void *statement)
+static void run_statement_callback(void *statement)
 {
-	(void) run(statement);
+	(void) run_statement(statement);
 }
 
-static void write_down(Statement *s, MemoryContext context)
+static void write_with_retries(Statement *s, MemoryContext context)
 {
-	for (int tries = 0; tries < WRITE_TRIES && !background_try_queries(change, s, context); tries++)
+	for (int tries = 0;
+		 tries < WRITE_TRIES && !background_try_queries(run_statement_callback, s, context);
+		 tries++)
 		background_sleep(WRITE_AGAIN_MS);
 }
 
 void findings_write(const char *sql, int n, Oid *types, Datum *values, const char *nulls,
 					MemoryContext context)
 {
-	write_down(&(Statement){sql, n, types, values, nulls}, context);
+	write_with_retries(&(Statement){sql, n, types, values, nulls}, context);
 }
 
 /* ---- differences ---- */
@@ -93,24 +95,26 @@ void findings_difference(const CompareFinding *found, uint64 other_rows, MemoryC
 								" rows on this node and " UINT64_FORMAT " on the other node.",
 								found->content.rows, other_rows),
 					  errhint("See nodedb.differences.")));
-	write_down(&(Statement){"INSERT INTO nodedb.differences VALUES ($1, $2, $3, $4, $5, $6, $7, $8,"
-							" $9, $10, $11, $12, pg_catalog.now()) ON CONFLICT DO NOTHING",
-							lengthof(types), types, values, nulls},
-			   context);
+	write_with_retries(
+		&(Statement){"INSERT INTO nodedb.differences VALUES ($1, $2, $3, $4, $5, $6, $7, $8,"
+					 " $9, $10, $11, $12, pg_catalog.now()) ON CONFLICT DO NOTHING",
+					 lengthof(types), types, values, nulls},
+		context);
 	compare_note_difference();
 }
 
-/* Who is alone with his rows shows only where all nodes have read at the same step. */
+/* The deviating node can be identified only from results that all nodes read at the same step. */
 void findings_supersede(const CompareRange *range, uint64 number)
 {
 	Oid types[] = {TEXTOID, TEXTOID, TEXTARRAYOID, INT8OID};
 	Datum values[] = {CStringGetTextDatum(range->schema), CStringGetTextDatum(range->table),
 					  range->after, Int64GetDatum(number)};
 
-	(void) run(&(Statement){"DELETE FROM nodedb.differences WHERE schema = $1 AND table_name = $2"
-							" AND after IS NOT DISTINCT FROM $3 AND number < $4"
-							" AND round = (SELECT round FROM nodedb.comparison)",
-							lengthof(types), types, values, range->has_after ? NULL : "  n "});
+	(void) run_statement(
+		&(Statement){"DELETE FROM nodedb.differences WHERE schema = $1 AND table_name = $2"
+					 " AND after IS NOT DISTINCT FROM $3 AND number < $4"
+					 " AND round = (SELECT round FROM nodedb.comparison)",
+					 lengthof(types), types, values, range->has_after ? NULL : "  n "});
 }
 
 /* ---- roll calls ---- */
@@ -125,22 +129,24 @@ void findings_answer(uint64 roll_call, const uint64 *ranges, int n, MemoryContex
 		numbers[i] = Int64GetDatum(ranges[i]);
 	values[2] = PointerGetDatum(
 		construct_array(numbers, n, INT8OID, sizeof(int64), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
-	write_down(&(Statement){"INSERT INTO nodedb.compared VALUES ($1, $2, $3) ON CONFLICT (node_id)"
-							" DO UPDATE SET roll_call = $2, ranges = $3",
-							lengthof(types), types, values, NULL},
-			   context);
+	write_with_retries(
+		&(Statement){"INSERT INTO nodedb.compared VALUES ($1, $2, $3) ON CONFLICT (node_id)"
+					 " DO UPDATE SET roll_call = $2, ranges = $3",
+					 lengthof(types), types, values, NULL},
+		context);
 }
 
 bool findings_all_answered(uint64 roll_call)
 {
-	return run(&(Statement){"SELECT FROM nodedb.nodes n WHERE connected AND NOT EXISTS (SELECT FROM"
+	return run_statement(
+			   &(Statement){"SELECT FROM nodedb.nodes n WHERE connected AND NOT EXISTS (SELECT FROM"
 							" nodedb.compared WHERE node_id = n.node_id AND roll_call = $1)",
 							1, (Oid[]){INT8OID}, (Datum[]){Int64GetDatum(roll_call)}, NULL}) == 0;
 }
 
 bool findings_all_compared(uint64 roll_call, uint64 number)
 {
-	return run(&(Statement){
+	return run_statement(&(Statement){
 			   "SELECT FROM nodedb.compared WHERE roll_call = $1 AND $2 <> ALL (ranges)", 2,
 			   (Oid[]){INT8OID, INT8OID},
 			   (Datum[]){Int64GetDatum(roll_call), Int64GetDatum(number)}, NULL}) == 0;

@@ -1,6 +1,6 @@
 /*
- * launcher.c: starts the two processes of this folder when there is something to do for them. A chore of the
- * lease worker; they end by themselves.
+ * launcher.c: starts the reader and the coordinator when there is work for them. This code runs in
+ * the lease worker. Both processes exit by themselves.
  */
 #include "compare/compare.h"
 
@@ -19,15 +19,15 @@
 
 PG_FUNCTION_INFO_V1(nodedb_compare_tables);
 
-/* So long it may take until a row that asks for a round is committed and seen. */
+/* How long it can take for the row that requests a round to commit and become visible. */
 #define ASKED_MS 5000
-#define STILL_MS 30000 /* a range takes less */
+#define STALLED_MS 30000 /* longer than any range takes */
 
 /*
- * Is a round due, or does one stand still since the last look, because its node is gone? The first one
- * comes an interval after the cluster.
+ * Check whether a round is due, or has stalled because its coordinator is gone. The first round is
+ * due one interval after the cluster was created.
  */
-static void look(void *arg)
+static void check_round_due(void *arg)
 {
 	static int64 last_number = -1;
 	static TimestampTz since = 0;
@@ -51,7 +51,7 @@ static void look(void *arg)
 		since = GetCurrentTimestamp();
 	}
 	*due = SPI_processed > 0 &&
-		   (number == -1 || TimestampDifferenceExceeds(since, GetCurrentTimestamp(), STILL_MS));
+		   (number == -1 || TimestampDifferenceExceeds(since, GetCurrentTimestamp(), STALLED_MS));
 	if (SPI_processed == 0 &&
 		SPI_execute_with_args(
 			"INSERT INTO nodedb.comparison (due) SELECT CASE WHEN $1 = 0 THEN 'infinity' ELSE "
@@ -61,14 +61,14 @@ static void look(void *arg)
 		elog(ERROR, "nodedb: could not change nodedb.comparison");
 }
 
-/* The row that says so may not be seen yet. */
-static bool asked_lately(void)
+/* Whether a round was requested so recently that its row may not be visible yet. */
+static bool requested_recently(void)
 {
 	return !TimestampDifferenceExceeds((TimestampTz) pg_atomic_read_u64(&compare_shared->asked_at),
 									   GetCurrentTimestamp(), ASKED_MS);
 }
 
-/* Without a free place: at the next turn, or in a minute. */
+/* If no background worker is available, this retries at the next turn or after a minute. */
 bool compare_mind(void)
 {
 	bool due = false;
@@ -80,25 +80,25 @@ bool compare_mind(void)
 	if (nodedb_compare_rate == 0 ||
 		!OidIsValid(get_relname_relid("comparison", nodedb_schema_oid())))
 		return true;
-	/* a cluster that is new, or is being upgraded */
+	/* Wait while the cluster is new or is being upgraded. */
 	if (!node_properties_agree(TRAIT_EXTENSION))
-		return !asked_lately();
+		return !requested_recently();
 	if (compare_shared->reader_pid == 0 &&
 		pg_atomic_exchange_u64(&compare_shared->missed_turn, 0) != 0)
 		(void) background_start("nodedb reader", "nodedb_compare_reader_main", NULL);
 	if (nodedb_groups[1].status.raft.leader != nodedb_shared->self ||
-		compare_shared->asker_pid != 0)
+		compare_shared->coordinator_pid != 0)
 		return true;
-	session_internal(look, &due);
+	session_internal(check_round_due, &due);
 	if (due)
-		(void) background_start("nodedb comparer", "nodedb_compare_asker_main", NULL);
-	return due || !asked_lately();
+		(void) background_start("nodedb comparer", "nodedb_compare_coordinator_main", NULL);
+	return due || !requested_recently();
 }
 
 /* ---- nodedb.compare_tables() ---- */
 
-/* A round that is under way will do. */
-static void ask(void *arg)
+/* A round that is already running satisfies the request. */
+static void request_round(void *arg)
 {
 	if (SPI_execute(
 			"INSERT INTO nodedb.comparison (due) VALUES (pg_catalog.now()) ON CONFLICT (only_row) "
@@ -114,7 +114,7 @@ Datum nodedb_compare_tables(PG_FUNCTION_ARGS)
 	if (nodedb_compare_rate == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot compare tables because nodedb.compare_rate is 0")));
-	session_internal(ask, NULL);
+	session_internal(request_round, NULL);
 	commit_action_set(compare_wake, NULL, false);
 	PG_RETURN_VOID();
 }

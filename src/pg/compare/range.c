@@ -1,15 +1,15 @@
 /*
- * range.c: the rows of a range, and where a range ends.
+ * range.c: reads the rows of a range, and finds where a range ends.
  *
- * Rows are read in the order of the primary key, and counted as a sum of hashes of their values as
- * these travel to other nodes (capture/content.h), for a row lies elsewhere on each node. A table
- * without a primary key is one range, if the node that asks finds it small enough; else it is left out.
+ * Rows are read in primary key order. Their physical location differs between nodes, so the digest
+ * is a sum of hashes of their values in replication format (capture/content.h). A table without a
+ * primary key is a single range, or is skipped if the coordinator finds it too large.
  *
- * Large objects lie in a catalog, those of this node alone among them. Their range is one of
- * nodedb.large_objects, which names those of all nodes, with the content of each: the first
- * OBJECT_BYTES, for a range must not take long.
+ * Large objects are stored in a catalog that also contains node-local ones. They are therefore read
+ * through nodedb.large_objects, which lists the replicated ones. Only the first OBJECT_BYTES of
+ * each object are hashed, so that a range does not take too long.
  *
- * Bounds are text, as output functions give it under the settings that are pinned for what travels.
+ * Bounds are text, produced by output functions under the fixed settings that replication uses.
  *
  * Invariant: a range is read as the table's owner, because reading calls functions of the table's
  * types, of the domains inside them and of its operator classes.
@@ -80,7 +80,7 @@ Oid range_table(const CompareRange *range)
 	return OidIsValid(relid) && range_is_comparable(relid) ? relid : InvalidOid;
 }
 
-/* Pages in their order: a page that is not there stands for zeros, on every node. */
+/* Hash the pages in order. An absent page represents zeros, and is absent on every node. */
 static uint64 object_digest(Oid object, uint64 *bytes)
 {
 	Relation rel = table_open(LargeObjectRelationId, AccessShareLock);
@@ -137,7 +137,7 @@ static Datum key_text(const RangeScan *s)
 	return PointerGetDatum(construct_array(texts, n, TEXTOID, -1, false, TYPALIGN_INT));
 }
 
-/* (k1, k2...) > or <= `wanted`, as the executor has it for a comparison of rows. */
+/* Build the scan key (k1, k2, ...) > `wanted` or <= `wanted`, as the executor would. */
 static void set_bound(const RangeScan *s, ScanKey bound, StrategyNumber strategy, Datum wanted)
 {
 	int n_keys = IndexRelationGetNumberOfKeyAttributes(s->index);
@@ -187,7 +187,7 @@ static void set_bound(const RangeScan *s, ScanKey bound, StrategyNumber strategy
 
 /* ---- rows ---- */
 
-static void begin(RangeScan *s, Relation rel, const CompareRange *range)
+static void begin_scan(RangeScan *s, Relation rel, const CompareRange *range)
 {
 	Oid key = pg_primary_key(rel);
 	int n = 0;
@@ -213,7 +213,7 @@ static void begin(RangeScan *s, Relation rel, const CompareRange *range)
 	index_rescan(s->by_key, s->bounds, n, NULL, 0);
 }
 
-static bool next(RangeScan *s)
+static bool next_row(RangeScan *s)
 {
 	CHECK_FOR_INTERRUPTS();
 	return s->all != NULL ? table_scan_getnextslot(s->all, ForwardScanDirection, s->slot)
@@ -252,8 +252,8 @@ void range_read(Relation rel, const CompareRange *range, CompareContent *out)
 	RangeScan s;
 
 	out->rows = out->digest = 0;
-	begin(&s, rel, range);
-	while (next(&s))
+	begin_scan(&s, rel, range);
+	while (next_row(&s))
 	{
 		out->digest += digest(&s, row, &bytes);
 		out->rows++;
@@ -270,8 +270,8 @@ bool range_end(Relation rel, const CompareRange *range, uint64 bytes_wanted, Dat
 	RangeScan s;
 
 	*bytes = 0;
-	begin(&s, rel, range);
-	while (!more && next(&s))
+	begin_scan(&s, rel, range);
+	while (!more && next_row(&s))
 	{
 		(void) digest(&s, row, bytes);
 		if (s.by_key == NULL || *bytes < bytes_wanted)
@@ -320,8 +320,8 @@ bool range_visit(Relation rel, const CompareRange *range, uint64 bytes_max,
 	RangeScan s;
 	RowVisit v = {.scan = &s};
 
-	begin(&s, rel, range);
-	while (!stopped && next(&s))
+	begin_scan(&s, rel, range);
+	while (!stopped && next_row(&s))
 	{
 		v.row = (RangeRow){.slot = s.slot, .content = content};
 		(void) subtransaction_try(digest_row, note_unreadable, &v);

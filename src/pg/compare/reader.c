@@ -1,15 +1,16 @@
 /*
- * reader.c: the process that reads ranges on each node, "nodedb reader".
+ * reader.c: the process "nodedb reader", which reads ranges on each node.
  *
- * At turn n it takes a snapshot, and with it the row of nodedb.comparison as it was before: that has the
- * range to read, of turn n - 1. What it finds there it keeps for two turns: then the node that asks has
- * told what it has found itself.
+ * At turn n the reader takes a snapshot. That snapshot shows the row of nodedb.comparison from step
+ * n - 1, which names the range to read. The reader keeps its result until a later step brings the
+ * coordinator's result for the same range (step.c).
  *
  * Invariants:
- * 1. Its snapshot shows what stands in the log before the turn, and the table is locked before commits go
- *    on: no schema change comes between. What it could not get in time is missed, not guessed.
- * 2. It gives way to whoever wants to change the table: then the range is missed, too.
- * 3. At a roll call it names only ranges whose differences are committed by then.
+ * 1. The snapshot shows exactly the log entries before the turn, and the table is locked before
+ *    commits continue, so no schema change can intervene. If the reader cannot get both in time, it
+ *    misses the range.
+ * 2. The reader is aborted in favor of a schema change on the table, and then misses the range.
+ * 3. At a roll call it reports only ranges whose differences are already committed.
  */
 #include "compare/compare.h"
 
@@ -53,7 +54,7 @@ typedef struct Kept
 static Kept kept[KEPT];
 static MemoryContext loop_context;
 static uint64 seen; /* the last turn */
-/* Numbers of ranges, since the last roll call. A ring: before version 0.5 none comes. */
+/* Range numbers since the last roll call. A ring, because there are no roll calls before 0.5. */
 static uint64 compared[STRETCH_RANGES];
 static uint64 n_compared;
 
@@ -68,7 +69,7 @@ static Datum keep_array(TupleTableSlot *slot, int column, bool *has)
 	return isnull ? (Datum) 0 : PointerGetDatum(DatumGetArrayTypePCopy(value));
 }
 
-/* False: it names no range to read. */
+/* Read the row of nodedb.comparison. Returns false if it names no range to read. */
 static bool read_row(Kept *k)
 {
 	Relation rel =
@@ -149,7 +150,7 @@ static void read_range(uint64 turn)
 	pg_atomic_fetch_add_u64(&s->ranges, 1);
 }
 
-/* ---- what the node that asks has told ---- */
+/* ---- the coordinator's results ---- */
 
 static void compare_with(const CompareContent *told)
 {
@@ -166,8 +167,8 @@ static void compare_with(const CompareContent *told)
 	}
 }
 
-/* False: nothing was told. */
-static bool look_at_told(void)
+/* Compare the coordinator's result and answer a roll call. Returns false if neither is pending. */
+static bool handle_step_report(void)
 {
 	CompareTold told;
 
@@ -186,9 +187,9 @@ static bool look_at_told(void)
 	return told.content.number != 0 || told.roll_call != 0;
 }
 
-/* ---- life ---- */
+/* ---- the process ---- */
 
-static void failed(Kept *k, const ErrorData *edata)
+static void record_read_failure(Kept *k, const ErrorData *edata)
 {
 	if (findings_is_damage(edata))
 		k->found.damage = MemoryContextStrdup(k->context, edata->message);
@@ -213,7 +214,7 @@ static void take_turn(uint64 turn)
 		edata = CopyErrorData();
 		FlushErrorState();
 		AbortCurrentTransaction();
-		failed(&kept[turn % KEPT], edata);
+		record_read_failure(&kept[turn % KEPT], edata);
 		pg_atomic_write_u64(&compare_shared->missed_turn, turn);
 	}
 	PG_END_TRY();
@@ -259,11 +260,11 @@ void nodedb_compare_reader_main(Datum arg)
 			else
 			{
 				vote_answer(turn, loop_context);
-				continue; /* its commit may have taken the wake-up for the next turn */
+				continue; /* its commit may have consumed the next turn's wake-up */
 			}
 		}
-		/* A commit may take the wake-up for the next turn. */
-		if (look_at_told())
+		/* A commit may consume the wake-up for the next turn, so check again. */
+		if (handle_step_report())
 			continue;
 		pgstat_report_activity(STATE_IDLE, NULL);
 		woken = (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, IDLE_MS,

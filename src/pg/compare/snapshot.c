@@ -1,10 +1,11 @@
 /*
- * snapshot.c: what all processes do about comparisons: settings, shared memory, and the moment at which
- * every node's reader gets a snapshot.
+ * snapshot.c: gives every node's reader a snapshot at the same log position. This file also holds
+ * the settings and shared memory for comparisons.
  *
- * A change of the row in nodedb.comparison is a turn. On the node where it comes from, its own session
- * is there in its turn (util/commit_action.h), on the others the applier, alone. Both wake the reader and wait
- * until it has its snapshot, for a moment: a node that is too slow misses the range, and commits go on.
+ * Each update of the row in nodedb.comparison is a turn. On the coordinator's node, the coordinator
+ * handles the turn when it commits (util/commit_action.h). On other nodes the applier does, in a
+ * batch of one entry. Both wake the reader and wait up to SNAPSHOT_MS for its snapshot. If the
+ * reader is too slow, it misses the range and commits continue.
  */
 #include "compare/compare.h"
 
@@ -102,7 +103,7 @@ bool compare_wait_for_snapshot(uint64 turn)
 	while (pg_atomic_read_u64(&s->taken) != turn && s->reader != NULL &&
 		   GetCurrentTimestamp() < until)
 		pg_usleep(50);
-	/* The reader finds that it came too late. */
+	/* A reader that arrives after this sees that the turn is over. */
 	pg_atomic_write_u64(&s->turn, 0);
 	return pg_atomic_read_u64(&s->taken) == turn;
 }
@@ -117,7 +118,7 @@ void compare_turn(uint64 number, const CompareTold *told)
 	if (compare_wait_for_snapshot(number))
 		return;
 	pg_atomic_write_u64(&s->missed_turn, number);
-	/* launcher.c starts the reader, for a later turn: this one is over by then */
+	/* launcher.c starts the reader, which will be in time only for a later turn. */
 	if (s->reader == NULL)
 		wake_lease_worker();
 }

@@ -1,13 +1,11 @@
 /*
- * step.c: one step of a round: a transaction that changes the one row of nodedb.comparison.
+ * step.c: one step of a round, which is a transaction that updates the row of nodedb.comparison.
  *
- * It writes a range, as a rule the one behind that of the row, and what this node's reader has found
- * in an earlier one. So another node can go on where this one stopped.
+ * The step writes a range, normally the one after the current range, and the coordinator's result
+ * for an earlier range. The row therefore lets another node resume an interrupted round.
  *
- * | number | row | what the readers do in its turn |
- * |---|---|---|
- * | n | range n | read range n - 1 |
- * | n + 1 | range n + 1, and what range n - 1 was here | read range n; compare range n - 1 |
+ * Step n names range n, and in its turn the readers read range n - 1. Step n + 1 also carries the
+ * coordinator's result for range n - 1, which the readers compare with their own.
  */
 #include "compare/compare.h"
 
@@ -26,21 +24,22 @@
 
 #define RANGE_BYTES_MIN (8 * 1024)
 #define RANGE_BYTES_MAX (256 * 1024)
-#define RANGE_SECONDS                                                                              \
-	10 /* smaller ranges at a low rate, or the node seems to be gone (launcher.c) */
-/* A table without a primary key is one range: none is larger, and at a low rate not even that. */
+/* Ranges shrink at a low rate, because a longer pause looks like a stalled round (launcher.c). */
+#define RANGE_SECONDS 10
+/* A table without a primary key is one range. Its size limit depends on the rate, within these. */
 #define KEYLESS_BYTES_MIN (512 * 1024)
 #define KEYLESS_BYTES_MAX (64 * 1024 * 1024)
-/* Nodes that read this format of WIRE_FORMAT_META know the range of large objects. */
+/* The first version of WIRE_FORMAT_META whose nodes can compare large objects. */
 #define OBJECTS_SINCE_META 5
 
-static void run(const char *sql, int n, Oid *types, Datum *values, const char *nulls, int wanted)
+static void run_sql(const char *sql, int n, Oid *types, Datum *values, const char *nulls,
+					int wanted)
 {
 	if (SPI_execute_with_args(sql, n, types, values, nulls, false, 0) != wanted)
 		elog(ERROR, "nodedb: could not change nodedb.comparison");
 }
 
-static bool column(int i, Datum *value)
+static bool get_column(int i, Datum *value)
 {
 	bool isnull;
 
@@ -53,11 +52,11 @@ static void name_column(int i, char *to)
 	Datum value;
 
 	to[0] = '\0';
-	if (column(i, &value))
+	if (get_column(i, &value))
 		strlcpy(to, TextDatumGetCString(value), NAMEDATALEN);
 }
 
-/* The table behind this one, by name; false: that was the last. */
+/* Move the range to the next table in name order. Returns false if there is none. */
 static bool next_table(CompareRange *range)
 {
 	Oid types[] = {TEXTOID, TEXTOID, BOOLOID};
@@ -66,7 +65,8 @@ static bool next_table(CompareRange *range)
 	Datum values[] = {CStringGetTextDatum(range->schema), CStringGetTextDatum(range->table),
 					  BoolGetDatum(objects)};
 
-	run("SELECT n.nspname::pg_catalog.text, c.relname::pg_catalog.text FROM pg_catalog.pg_class c"
+	run_sql(
+		"SELECT n.nspname::pg_catalog.text, c.relname::pg_catalog.text FROM pg_catalog.pg_class c"
 		" JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace"
 		" JOIN pg_catalog.pg_am a ON a.oid = c.relam"
 		" WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND (a.amname = 'nodedb'"
@@ -90,9 +90,7 @@ static uint64 range_bytes(void)
 	return Min(Max(bytes, RANGE_BYTES_MIN), RANGE_BYTES_MAX);
 }
 
-/*
- * Readers take what they are told: the same table has another size on each node.
- */
+/* Only the coordinator decides this, because a table's size differs between nodes. */
 static bool is_too_large(Relation rel)
 {
 	uint64 most = (uint64) nodedb_compare_rate * 1024 * RANGE_SECONDS;
@@ -102,7 +100,7 @@ static bool is_too_large(Relation rel)
 			   Min(Max(most, KEYLESS_BYTES_MIN), KEYLESS_BYTES_MAX);
 }
 
-/* False: the table is left out. */
+/* Set the range's upper bound. Returns false if the table is too large and must be skipped. */
 static bool find_end(CompareRange *range, uint64 *bytes)
 {
 	bool taken;
@@ -132,25 +130,25 @@ static void read_ranges(void *arg)
 	compare_turn(s->number, &(CompareTold){s->told, s->kind == STEP_ROLL_CALL ? s->number : 0});
 }
 
-/* Locks the row, and takes what it has. */
+/* Lock the row of nodedb.comparison and read it into the step. */
 static void read_row(CompareStep *s)
 {
 	Datum value;
 
-	run("SELECT number, round, asked_by, schema, table_name, up_to, due <= pg_catalog.now()"
-		" FROM nodedb.comparison FOR UPDATE",
-		0, NULL, NULL, NULL, SPI_OK_SELECT);
+	run_sql("SELECT number, round, asked_by, schema, table_name, up_to, due <= pg_catalog.now()"
+			" FROM nodedb.comparison FOR UPDATE",
+			0, NULL, NULL, NULL, SPI_OK_SELECT);
 	if (SPI_processed == 0)
 		elog(ERROR, "nodedb: nodedb.comparison is empty");
-	(void) column(3, &value);
+	(void) get_column(3, &value);
 	s->displaced = s->number != 0 && DatumGetInt32(value) != (int32) nodedb_shared->self;
-	(void) column(1, &value);
+	(void) get_column(1, &value);
 	s->number = DatumGetInt64(value) + 1;
-	(void) column(2, &value);
+	(void) get_column(2, &value);
 	s->round = DatumGetInt64(value);
-	if (!column(4, &value))
+	if (!get_column(4, &value))
 	{
-		s->begins = column(7, &value) && DatumGetBool(value);
+		s->begins = get_column(7, &value) && DatumGetBool(value);
 		s->over = !s->begins;
 		s->round += s->begins;
 	}
@@ -158,7 +156,7 @@ static void read_row(CompareStep *s)
 		return;
 	name_column(4, s->range.schema);
 	name_column(5, s->range.table);
-	s->range.has_after = column(6, &s->range.after);
+	s->range.has_after = get_column(6, &s->range.after);
 }
 
 /* Bounds outlive the transaction. */
@@ -171,7 +169,7 @@ static void keep_bound(Datum *bound, bool has, MemoryContext context)
 	MemoryContextSwitchTo(old);
 }
 
-/* The range behind the one that the row has. */
+/* Choose the range that follows the one in the row. */
 static void choose_range(CompareStep *s)
 {
 	CompareRange *range = &s->range;
@@ -198,7 +196,7 @@ static void choose_range(CompareStep *s)
 	keep_bound(&range->up_to, range->has_up_to && !s->over, s->context);
 }
 
-/* Where nothing is read, `after` is what no key can be: {} for a rest, {NULL} for a roll call. */
+/* A step that reads nothing has an impossible key in `after`: {} to rest, {NULL} to call roll. */
 static Datum no_key(StepKind kind)
 {
 	if (kind == STEP_REST)
@@ -232,7 +230,8 @@ static void write_row(const CompareStep *s)
 	nulls[1] = nulls[2] = s->over ? 'n' : ' ';
 	nulls[3] = (range->has_after || !reads) && !s->over ? ' ' : 'n';
 	nulls[4] = range->has_up_to && !s->over ? ' ' : 'n';
-	run("UPDATE nodedb.comparison SET number = $1, schema = $2, table_name = $3, after = $4,"
+	run_sql(
+		"UPDATE nodedb.comparison SET number = $1, schema = $2, table_name = $3, after = $4,"
 		" up_to = $5, told = $6, told_rows = $7, told_digest = $8, asked_by = $9, round = $10,"
 		" due = CASE WHEN $2 IS NOT NULL OR schema IS NULL THEN due WHEN $11 = 0 THEN 'infinity'"
 		" ELSE pg_catalog.now() + pg_catalog.make_interval(mins => $11) END",
@@ -245,13 +244,13 @@ static void write_row(const CompareStep *s)
 		nulls, SPI_OK_UPDATE);
 }
 
-static void step(void *arg)
+static void run_step(void *arg)
 {
 	CompareStep *s = arg;
 
-	/* A part in every data group, so that all nodes have the same of each before it. */
-	run("LOCK TABLE nodedb.comparison IN SHARE ROW EXCLUSIVE MODE", 0, NULL, NULL, NULL,
-		SPI_OK_UTILITY);
+	/* The lock gives the step a part in every data group, so it is ordered in all of them. */
+	run_sql("LOCK TABLE nodedb.comparison IN SHARE ROW EXCLUSIVE MODE", 0, NULL, NULL, NULL,
+			SPI_OK_UTILITY);
 	s->has_roll_calls = OidIsValid(get_relname_relid("compared", nodedb_schema_oid()));
 	read_row(s);
 	if (s->displaced)
@@ -264,15 +263,15 @@ static void step(void *arg)
 		return;
 	}
 	write_row(s);
-	/* What was found in the round before last, and not again. */
+	/* Delete the differences that are older than the previous round. */
 	if (s->begins)
-		run("DELETE FROM nodedb.differences WHERE round < (SELECT round - 1 FROM "
-			"nodedb.comparison)",
-			0, NULL, NULL, NULL, SPI_OK_DELETE);
+		run_sql("DELETE FROM nodedb.differences WHERE round < (SELECT round - 1 FROM "
+				"nodedb.comparison)",
+				0, NULL, NULL, NULL, SPI_OK_DELETE);
 	commit_action_set(read_ranges, s, false);
 }
 
 bool step_take(CompareStep *s)
 {
-	return background_try_queries(step, s, s->context);
+	return background_try_queries(run_step, s, s->context);
 }

@@ -1,5 +1,5 @@
 /*
- * decoding.h: consumers of logical decoding (README.md).
+ * decoding.h: support for logical decoding consumers (README.md).
  */
 #ifndef NODEDB_DECODING_H
 #define NODEDB_DECODING_H
@@ -7,7 +7,7 @@
 #include "nodedb.h"
 
 extern void decoding_guc_init(void);
-extern void walsender_init(void); /* the hook */
+extern void walsender_init(void); /* installs the hook */
 extern void slot_sync_register(void);
 extern Size slots_shmem_size(void);
 extern void slots_shmem_init(void *at, bool found);

@@ -1,17 +1,17 @@
 /*
- * entries.c: follows the decoding of a stream through the marks that commits have in WAL (wal_mark.h).
+ * entries.c: maps decoded transactions to log entries, using their marks in the WAL (wal_mark.h).
  *
- * PostgreSQL has a table of functions that decode each kind of record. This process puts its own in
- * front of three of them. So it knows the entry of a transaction before anything of it is sent, and
- * can have PostgreSQL pass by a transaction as if the consumer had filtered its origin.
+ * PostgreSQL has a table with a decode function for each kind of WAL record. The walsender wraps
+ * three of them. It therefore knows a transaction's entry before any of it is sent, and can skip
+ * the transaction as if the consumer had filtered its origin.
  *
  * Invariants:
- * 1. Entries of the default data group are committed in their order, on every node. So one number says
- *    what a consumer has.
- * 2. `last` is never ahead of what was sent: everything up to it lies in front of the place in WAL that
- *    the walsender has reached, or the consumer had it before.
- * 3. A transaction without a mark is of this node alone. It is not in the stream: on no other node would
- *    it be.
+ * 1. Every node commits the entries of the default data group in log order, so one entry index
+ *    describes what a consumer has received.
+ * 2. `last` is never ahead of what was sent. Every entry up to it either precedes the walsender's
+ *    WAL position or was received by the consumer before this stream.
+ * 3. A transaction without a mark is node-local. It is not streamed, because no other node could
+ *    stream it.
  */
 #include "entries.h"
 
@@ -47,21 +47,21 @@ static HTAB *marked; /* transactions with a mark that have not ended */
 static struct
 {
 	bool active;
-	uint64 done;	/* the consumer had it before */
+	uint64 done;	/* last entry received before this stream */
 	uint64 last;	/* invariant 2 */
-	uint64 sent;	/* ... and was of interest */
-	uint64 current; /* being sent; 0: none */
-	XLogRecPtr end; /* of its commit */
+	uint64 sent;	/* last entry that had changes to send */
+	uint64 current; /* entry being sent, or 0 */
+	XLogRecPtr end; /* end of its commit record */
 	XLogRecPtr change;
 	int changes;
 	int messages;
-	Place ahead;   /* applied here before the WAL came to this place, which is not reached yet */
-	Places places; /* that were sent */
+	LsnMapPoint ahead; /* an applied entry, and an LSN after it that is not yet sent */
+	LsnMap lsn_map;	   /* entries that were sent */
 } stream;
 
 XLogRecPtr entries_lsn(uint64 entry)
 {
-	return entry >= stream.last ? MyWalSnd->sentPtr : lsn_map_find(&stream.places, entry);
+	return entry >= stream.last ? MyWalSnd->sentPtr : lsn_map_find(&stream.lsn_map, entry);
 }
 
 uint64 entries_sent(void)
@@ -69,7 +69,7 @@ uint64 entries_sent(void)
 	return stream.sent;
 }
 
-/* ---- what the consumer is told ---- */
+/* ---- positions that are sent to the consumer ---- */
 
 XLogRecPtr entries_position(XLogRecPtr lsn)
 {
@@ -95,7 +95,7 @@ XLogRecPtr entries_commit(void)
 	return position_of_log(stream.current, POSITION_COMMIT);
 }
 
-/* Entries without a commit move it, too: else a consumer would seem to lag. */
+/* Entries without a commit advance the position too, or the consumer would appear to lag. */
 XLogRecPtr entries_progress(void)
 {
 	XLogRecPtr reached = MyWalSnd->sentPtr;
@@ -111,7 +111,7 @@ XLogRecPtr entries_progress(void)
 		if (stream.ahead.entry > stream.last)
 		{
 			stream.last = stream.ahead.entry;
-			lsn_map_note(&stream.places, stream.last, reached);
+			lsn_map_note(&stream.lsn_map, stream.last, reached);
 		}
 		stream.ahead.lsn = InvalidXLogRecPtr;
 	}
@@ -128,21 +128,22 @@ uint64 entries_had(uint64 entry)
 
 /* ---- decoding ---- */
 
-static bool is_not_for_anybody(LogicalDecodingContext *ctx, RepOriginId origin)
+static bool filter_every_origin(LogicalDecodingContext *ctx, RepOriginId origin)
 {
 	return true;
 }
 
-static void pass_by(Decode decode, LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
+static void decode_without_sending(Decode decode, LogicalDecodingContext *ctx,
+								   XLogRecordBuffer *buf)
 {
 	LogicalDecodeFilterByOriginCB filter = ctx->callbacks.filter_by_origin_cb;
 
-	ctx->callbacks.filter_by_origin_cb = is_not_for_anybody;
+	ctx->callbacks.filter_by_origin_cb = filter_every_origin;
 	decode(ctx, buf);
 	ctx->callbacks.filter_by_origin_cb = filter;
 }
 
-static void look_for_mark(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
+static void decode_xlog_record(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 {
 	TransactionId xid = XLogRecGetXid(buf->record);
 	NdGroupId group;
@@ -160,7 +161,7 @@ static void look_for_mark(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 	decode_xlog(ctx, buf);
 }
 
-/* 0: no entry brought the transaction. */
+/* Remove and return the transaction's entry index, or 0 if it has no mark. */
 static uint64 take_mark(TransactionId xid)
 {
 	MarkedTransaction *found = hash_search(marked, &xid, HASH_REMOVE, NULL);
@@ -181,12 +182,12 @@ static void send_entry(uint64 entry, LogicalDecodingContext *ctx, XLogRecordBuff
 	stream.changes = 0;
 	decode_xact(ctx, buf);
 	stream.current = 0;
-	/* Some plugins tell of the beginning and the end of a transaction without anything in it. */
+	/* Some plugins send BEGIN and COMMIT even for an empty transaction. */
 	if (stream.messages > 2)
 		stream.sent = entry;
 }
 
-static void look_at_end(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
+static void decode_xact_record(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 {
 	uint64 entry;
 
@@ -197,15 +198,15 @@ static void look_at_end(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 			if (entry > stream.done)
 				send_entry(entry, ctx, buf);
 			else
-				pass_by(decode_xact, ctx, buf);
+				decode_without_sending(decode_xact, ctx, buf);
 			if (entry > stream.last)
 				stream.last = entry;
 			if (entry != 0)
-				lsn_map_note(&stream.places, entry, buf->endptr);
+				lsn_map_note(&stream.lsn_map, entry, buf->endptr);
 			break;
 		case XLOG_XACT_PREPARE:
 		case XLOG_XACT_COMMIT_PREPARED:
-			pass_by(decode_xact, ctx, buf);
+			decode_without_sending(decode_xact, ctx, buf);
 			break;
 		case XLOG_XACT_ABORT:
 			(void) take_mark(XLogRecGetXid(buf->record));
@@ -216,18 +217,18 @@ static void look_at_end(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 	}
 }
 
-/* pg_logical_emit_message() has effect on its own node alone. */
-static void look_at_message(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
+/* Messages from pg_logical_emit_message() are node-local, so they are not streamed. */
+static void decode_message_record(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 {
 	if (stream.active)
-		pass_by(decode_message, ctx, buf);
+		decode_without_sending(decode_message, ctx, buf);
 	else
 		decode_message(ctx, buf);
 }
 
 /* ---- a stream ---- */
 
-static void stand_in_front(void)
+static void install_decode_wrappers(void)
 {
 	HASHCTL ctl = {.keysize = sizeof(TransactionId),
 				   .entrysize = sizeof(MarkedTransaction),
@@ -238,15 +239,15 @@ static void stand_in_front(void)
 	decode_xlog = RmgrTable[RM_XLOG_ID].rm_decode;
 	decode_xact = RmgrTable[RM_XACT_ID].rm_decode;
 	decode_message = RmgrTable[RM_LOGICALMSG_ID].rm_decode;
-	RmgrTable[RM_XLOG_ID].rm_decode = look_for_mark;
-	RmgrTable[RM_XACT_ID].rm_decode = look_at_end;
-	RmgrTable[RM_LOGICALMSG_ID].rm_decode = look_at_message;
+	RmgrTable[RM_XLOG_ID].rm_decode = decode_xlog_record;
+	RmgrTable[RM_XACT_ID].rm_decode = decode_xact_record;
+	RmgrTable[RM_LOGICALMSG_ID].rm_decode = decode_message_record;
 }
 
 void entries_begin(uint64 done)
 {
 	if (marked == NULL)
-		stand_in_front();
+		install_decode_wrappers();
 	memset(&stream, 0, sizeof(stream));
 	stream.done = stream.last = done;
 	stream.active = true;

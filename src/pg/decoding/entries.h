@@ -1,32 +1,33 @@
 /*
- * entries.h: which entries of the log a walsender decodes, and which positions of the log (util/position.h)
- * its consumer is told for them.
- *
- * For one stream at a time, in the walsender that sends it.
+ * entries.h: tracks which log entries a walsender decodes, and translates LSNs into log positions
+ * (util/position.h). A walsender has one stream at a time.
  */
-#ifndef NODEDB_STREAM_ENTRIES_H
-#define NODEDB_STREAM_ENTRIES_H
+#ifndef NODEDB_DECODING_ENTRIES_H
+#define NODEDB_DECODING_ENTRIES_H
 
 #include "nodedb.h"
 
 #include "access/xlogdefs.h"
 
-/* The consumer has all up to this entry. What it has is passed by, and so is what no entry brought. */
+/* Start a stream after entry `done`. Earlier and node-local transactions are skipped. */
 extern void entries_begin(uint64 done);
 extern void entries_end(void);
 
-/* What PostgreSQL calls so, in a message of data. */
+/* The log position that replaces this LSN in a data message. */
 extern XLogRecPtr entries_position(XLogRecPtr lsn);
-/* ... where a transaction's commit begins, which is being sent. */
+/* The log position of the start of the commit that is being sent. */
 extern XLogRecPtr entries_commit(void);
-/* How far everything is sent, in a message without data. */
+/* The log position up to which everything has been sent, for a keepalive message. */
 extern XLogRecPtr entries_progress(void);
 
-/* Up to which entry somebody has everything who has all up to this one: none of interest may follow. */
+/*
+ * The last entry that a consumer can be counted as having once it has received `entry`. The result
+ * is higher than `entry` if the entries that follow contained nothing to send.
+ */
 extern uint64 entries_had(uint64 entry);
-/* Somebody who has all up to this entry has what PostgreSQL has sent up to this LSN; 0: not known. */
+/* The LSN up to which a consumer with this entry has everything, or 0 if that is not known. */
 extern XLogRecPtr entries_lsn(uint64 entry);
-/* The last entry of which the consumer got changes. */
+/* The last entry from which changes were sent to the consumer. */
 extern uint64 entries_sent(void);
 
 #endif

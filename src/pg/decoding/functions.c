@@ -1,5 +1,5 @@
 /*
- * functions.c: SQL functions for replication slots of the cluster.
+ * functions.c: SQL functions for cluster-wide replication slots.
  */
 #include "slots.h"
 
@@ -31,11 +31,11 @@ typedef struct Request
 {
 	Datum name;
 	Datum plugin;
-	char *missing; /* a node that does not have it yet */
+	char *missing; /* a node that does not have the slot yet */
 	uint64 begins;
 } Request;
 
-static void execute(const Request *r, const char *query, int expected)
+static void execute_query(const Request *r, const char *query, int expected)
 {
 	Oid types[] = {TEXTOID, TEXTOID, INT8OID, INT8OID};
 	Datum values[] = {r->name, r->plugin, Int64GetDatum(nodedb_shared->cluster_id),
@@ -45,24 +45,25 @@ static void execute(const Request *r, const char *query, int expected)
 		elog(ERROR, "nodedb: could not manage a replication slot");
 }
 
-static void insert(void *arg)
+static void insert_slot_row(void *arg)
 {
-	execute(arg,
-			"INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
-			" VALUES ($1, $2, 0, $3, $4)",
-			SPI_OK_INSERT);
+	execute_query(arg,
+				  "INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
+				  " VALUES ($1, $2, 0, $3, $4)",
+				  SPI_OK_INSERT);
 }
 
-static void look(void *arg)
+static void find_missing_node(void *arg)
 {
 	Request *r = arg;
 	MemoryContext old;
 	char *missing;
 
-	execute(r,
-			"SELECT m.name FROM nodedb.nodes m LEFT JOIN nodedb.slot_nodes n ON n.node = m.node_id"
-			" AND n.slot = $1 WHERE n.begins IS NULL AND (m.connected OR m.is_self) LIMIT 1",
-			SPI_OK_SELECT);
+	execute_query(
+		r,
+		"SELECT m.name FROM nodedb.nodes m LEFT JOIN nodedb.slot_nodes n ON n.node = m.node_id"
+		" AND n.slot = $1 WHERE n.begins IS NULL AND (m.connected OR m.is_self) LIMIT 1",
+		SPI_OK_SELECT);
 	r->missing = NULL;
 	if (SPI_processed == 0)
 		return;
@@ -72,28 +73,31 @@ static void look(void *arg)
 	MemoryContextSwitchTo(old);
 }
 
-/* Nobody has read from it: it begins where the last of the nodes does. */
-static void level(void *arg)
+/*
+ * Advance a new slot to the latest start position of any node, so that every node can serve it.
+ * This skips nothing, because no consumer has read from the slot yet.
+ */
+static void advance_to_common_start(void *arg)
 {
 	Request *r = arg;
 	bool isnull;
 
-	execute(r,
-			"UPDATE nodedb.slots SET confirmed = greatest(confirmed, (SELECT max(begins)"
-			" FROM nodedb.slot_nodes WHERE slot = $1)) WHERE name = $1 RETURNING confirmed",
-			SPI_OK_UPDATE_RETURNING);
+	execute_query(r,
+				  "UPDATE nodedb.slots SET confirmed = greatest(confirmed, (SELECT max(begins)"
+				  " FROM nodedb.slot_nodes WHERE slot = $1)) WHERE name = $1 RETURNING confirmed",
+				  SPI_OK_UPDATE_RETURNING);
 	if (SPI_processed > 0)
 		r->begins = (uint64) DatumGetInt64(
 			SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull));
 }
 
-static void await(Request *r)
+static void wait_for_all_nodes(Request *r)
 {
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
 
 	for (;;)
 	{
-		session_internal(look, r);
+		session_internal(find_missing_node, r);
 		if (r->missing == NULL || GetCurrentTimestamp() >= end)
 			return;
 		SPI_commit();
@@ -104,7 +108,7 @@ static void await(Request *r)
 	}
 }
 
-static void check(const char *name)
+static void check_slot_request(const char *name)
 {
 	CheckSlotPermissions();
 	(void) ReplicationSlotValidateName(name, ERROR);
@@ -116,7 +120,7 @@ static void check(const char *name)
 								"nodes one at a time.")));
 }
 
-static Datum made(FunctionCallInfo fcinfo, XLogRecPtr position)
+static Datum make_result_row(FunctionCallInfo fcinfo, XLogRecPtr position)
 {
 	TupleDesc row;
 	Datum value = LSNGetDatum(position);
@@ -139,15 +143,15 @@ Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 						errmsg("nodedb.create_slot() cannot run inside a transaction block"),
 						errhint("Call it as a separate statement, with autocommit enabled in the "
 								"driver.")));
-	check(text_to_cstring(PG_GETARG_TEXT_PP(0)));
+	check_slot_request(text_to_cstring(PG_GETARG_TEXT_PP(0)));
 	plugin_check(text_to_cstring(PG_GETARG_TEXT_PP(1)));
 	r.name = PG_GETARG_DATUM(0);
 	r.plugin = PG_GETARG_DATUM(1);
 	if (SPI_connect_ext(SPI_OPT_NONATOMIC) != SPI_OK_CONNECT)
 		elog(ERROR, "nodedb: SPI_connect failed");
-	session_internal(insert, &r);
+	session_internal(insert_slot_row, &r);
 	SPI_commit();
-	await(&r);
+	wait_for_all_nodes(&r);
 	if (r.missing != NULL)
 		ereport(WARNING,
 				(errmsg("node \"%s\" does not have the slot yet", r.missing),
@@ -155,15 +159,15 @@ Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 						   "it have finished."),
 				 errhint("The node needs wal_level = logical, the output plugin, and a free slot "
 						 "(max_replication_slots). See its server log for errors.")));
-	session_internal(level, &r);
+	session_internal(advance_to_common_start, &r);
 	SPI_finish();
-	return made(fcinfo, position_of_log(r.begins, POSITION_END));
+	return make_result_row(fcinfo, position_of_log(r.begins, POSITION_END));
 }
 
 Datum nodedb_drop_slot(PG_FUNCTION_ARGS)
 {
 	char *name = text_to_cstring(PG_GETARG_TEXT_PP(0));
-	StreamSlot slot;
+	ClusterSlot slot;
 
 	CheckSlotPermissions();
 	slots_find(name, &slot);

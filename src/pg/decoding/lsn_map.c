@@ -1,32 +1,32 @@
 /*
- * lsn_map.c: what lsn_map.h says.
+ * lsn_map.c: maps log entries to LSNs in this node's WAL (lsn_map.h).
  */
 #include "lsn_map.h"
 
-void lsn_map_note(Places *p, uint64 entry, XLogRecPtr lsn)
+void lsn_map_note(LsnMap *p, uint64 entry, XLogRecPtr lsn)
 {
-	if (p->n == PLACES_MAX)
+	if (p->n == LSN_MAP_POINTS_MAX)
 	{
 		p->n /= 2;
 		for (int i = 0; i < p->n; i++)
 			p->at[i] = p->at[2 * i];
 	}
-	p->at[p->n++] = (Place){entry, lsn};
+	p->at[p->n++] = (LsnMapPoint){entry, lsn};
 }
 
-XLogRecPtr lsn_map_find(const Places *p, uint64 entry)
+XLogRecPtr lsn_map_find(const LsnMap *p, uint64 entry)
 {
 	int first = 0;
-	int behind = p->n;
+	int end = p->n;
 
-	while (first < behind)
+	while (first < end)
 	{
-		int middle = (first + behind) / 2;
+		int middle = (first + end) / 2;
 
 		if (p->at[middle].entry <= entry)
 			first = middle + 1;
 		else
-			behind = middle;
+			end = middle;
 	}
 	return first == 0 ? InvalidXLogRecPtr : p->at[first - 1].lsn;
 }

@@ -1,5 +1,6 @@
 /*
- * lsn_map.h: places in a node's WAL: who has all entries of the log up to one has all in front of it.
+ * lsn_map.h: maps log entries to LSNs in this node's WAL. A consumer that has all entries up to
+ * `entry` needs nothing before the corresponding `lsn`.
  */
 #ifndef NODEDB_LSN_MAP_H
 #define NODEDB_LSN_MAP_H
@@ -8,23 +9,23 @@
 
 #include "access/xlogdefs.h"
 
-#define PLACES_MAX 1024
+#define LSN_MAP_POINTS_MAX 1024
 
-typedef struct Place
+typedef struct LsnMapPoint
 {
 	uint64 entry;
 	XLogRecPtr lsn;
-} Place;
+} LsnMapPoint;
 
-/* In their order; the older, the fewer. Zero at the beginning. */
-typedef struct Places
+/* Points in log order. A full map drops every second point. Initialize it with zeros. */
+typedef struct LsnMap
 {
 	int n;
-	Place at[PLACES_MAX];
-} Places;
+	LsnMapPoint at[LSN_MAP_POINTS_MAX];
+} LsnMap;
 
-extern void lsn_map_note(Places *p, uint64 entry, XLogRecPtr lsn);
-/* The last place of an entry up to this one; 0: not known. */
-extern XLogRecPtr lsn_map_find(const Places *p, uint64 entry);
+extern void lsn_map_note(LsnMap *p, uint64 entry, XLogRecPtr lsn);
+/* The LSN of the last point at or before this entry, or 0 if there is none. */
+extern XLogRecPtr lsn_map_find(const LsnMap *p, uint64 entry);
 
 #endif

@@ -1,17 +1,20 @@
 /*
- * slot_sync.c: the background worker "nodedb slots". This node's replication slots are made, moved and dropped
- * as the cluster's rows say (slots.h).
+ * slot_sync.c: the background worker "nodedb slots". It creates, advances and drops this node's
+ * replication slots to match the rows of the cluster-wide slots (slots.h).
  *
- * What a consumer has confirmed on one node frees WAL on all: the keeper there writes it into the slot's row,
- * and the others move their slots to a place in their WAL in front of which nothing later was committed.
+ * A confirmation on one node frees WAL on all nodes. The worker on that node writes the confirmed
+ * entry into the slot's row, and the other workers advance their slots to an LSN before which no
+ * later entry was committed.
  *
  * Invariants:
- * 1. `begins` is written when the slot is there, and taken back before another one takes its place. So a node
- *    that has lost its slots, for it got a copy of another one, promises nothing that it does not have.
- * 2. WAL is kept up to a bound (nodedb.slot_keep). Who has more to read loses the slot, and is told.
- * 3. A slot that somebody has made on this node alone is left as it is, whatever its name.
- * 4. A consumer may go on at a node as soon as it has what that node lacks: a slot that is idle says so, too.
- * 5. WAL is longer than the log has positions (util/position.h).
+ * 1. `begins` is set after the local slot exists, and cleared before that slot is replaced. A node
+ *    that has lost its slots to a node copy therefore promises no changes that it lacks.
+ * 2. A slot retains at most nodedb.slot_keep of WAL. Beyond that the node drops the slot, and the
+ *    consumer gets an error.
+ * 3. A slot that a user has created on this node alone is never touched, whatever its name.
+ * 4. A consumer can use a node once it has confirmed everything that the node lacks, so the
+ *    position of an idle slot is published too.
+ * 5. This node's WAL position stays above every log position (util/position.h).
  * 6. An error delays only the slot that caused it.
  */
 #include "decoding.h"
@@ -45,29 +48,29 @@
 #define FAILED_MS 10000
 #define ROUNDS_PATIENT 60
 #define SETTLE_MS 10
-#define ENTRIES_AHEAD 200000 /* without a commit until the next round */
-#define ENTRIES_UNTOLD 1000	 /* that were not for the consumer */
+#define ENTRIES_AHEAD 200000	 /* headroom for entries without a commit */
+#define ENTRIES_UNPUBLISHED 1000 /* entries with nothing for the consumer */
 
 PGDLLEXPORT void nodedb_slots_main(Datum arg);
 
-/* ---- places in this node's WAL ---- */
+/* ---- mapping entries to LSNs ---- */
 
-static Places places;
-static XLogRecPtr next_place = InvalidXLogRecPtr;
-static uint64 next_tickets; /* that were given when the WAL ended there */
+static LsnMap lsn_map;
+static XLogRecPtr next_lsn = InvalidXLogRecPtr;
+static uint64 next_tickets; /* tickets issued when the WAL ended at next_lsn */
 
-static void look_for_place(void)
+static void update_lsn_map(void)
 {
-	if (next_place != InvalidXLogRecPtr && pg_atomic_read_u64(&nodedb_shared->turn) < next_tickets)
+	if (next_lsn != InvalidXLogRecPtr && pg_atomic_read_u64(&nodedb_shared->turn) < next_tickets)
 		return;
-	if (next_place != InvalidXLogRecPtr)
-		lsn_map_note(&places, nodedb_watermark(PLACEMENT_DEFAULT), next_place);
-	next_place = GetXLogInsertRecPtr();
+	if (next_lsn != InvalidXLogRecPtr)
+		lsn_map_note(&lsn_map, nodedb_watermark(PLACEMENT_DEFAULT), next_lsn);
+	next_lsn = GetXLogInsertRecPtr();
 	pg_memory_barrier();
 	next_tickets = pg_atomic_read_u64(&nodedb_shared->tickets_end);
 }
 
-/* What is in the WAL by now has no higher entry. */
+/* Return an entry index such that no commit in the WAL so far has a higher one. */
 static uint64 last_entry(void)
 {
 	uint64 tickets = pg_atomic_read_u64(&nodedb_shared->tickets_end);
@@ -89,22 +92,22 @@ typedef struct Slot
 	char name[NAMEDATALEN];
 	char plugin[NAMEDATALEN];
 	bool is_wanted;
-	bool is_foreign; /* of the cluster that had these tables before */
-	bool is_ours;	 /* this node's slot of the name */
-	bool is_former;	 /* ... but of one that was dropped */
+	bool is_foreign; /* left from the previous cluster (adopt_cluster()) */
+	bool is_ours;	 /* this node has a row in nodedb.slot_nodes */
+	bool is_former;	 /* that row belongs to a slot that was dropped */
 	bool is_made;
-	bool is_lost; /* given up, when its consumer had this entry */
+	bool is_lost; /* this node gave the slot up at entry `lost` */
 	uint64 lost;
 	uint64 made;
 	uint64 confirmed;
-	uint64 begins; /* on the node that got it last */
+	uint64 begins; /* the latest start entry of any node */
 } Slot;
 
 static uint32 rounds = 0;
 static Slot *slots; /* in the context of the round */
 static int n_slots;
 
-static uint64 execute(const char *query, int n, Datum *values, int expected)
+static uint64 execute_query(const char *query, int n, Datum *values, int expected)
 {
 	static Oid types[] = {TEXTOID, INT8OID, INT8OID, TEXTOID};
 
@@ -113,7 +116,7 @@ static uint64 execute(const char *query, int n, Datum *values, int expected)
 	return SPI_processed;
 }
 
-static Datum column(uint64 row, int i, bool *isnull)
+static Datum get_column(uint64 row, int i, bool *isnull)
 {
 	return SPI_getbinval(SPI_tuptable->vals[row], SPI_tuptable->tupdesc, i, isnull);
 }
@@ -122,7 +125,7 @@ static void read_rows(void *arg)
 {
 	Datum values[] = {CStringGetTextDatum(""), Int64GetDatum(nodedb_shared->self)};
 
-	n_slots = (int) execute(
+	n_slots = (int) execute_query(
 		"SELECT coalesce(s.name, n.slot), coalesce(s.plugin, ''), s.confirmed, n.slot, n.begins,"
 		" s.cluster, (SELECT max(begins) FROM nodedb.slot_nodes WHERE slot = s.name),"
 		" s.made, n.made IS DISTINCT FROM s.made, n.lost"
@@ -135,20 +138,21 @@ static void read_rows(void *arg)
 		Slot *slot = &slots[i];
 		bool isnull;
 
-		text_to_cstring_buffer(DatumGetTextPP(column(i, 1, &isnull)), slot->name, NAMEDATALEN);
-		text_to_cstring_buffer(DatumGetTextPP(column(i, 2, &isnull)), slot->plugin, NAMEDATALEN);
-		slot->confirmed = (uint64) DatumGetInt64(column(i, 3, &isnull));
+		text_to_cstring_buffer(DatumGetTextPP(get_column(i, 1, &isnull)), slot->name, NAMEDATALEN);
+		text_to_cstring_buffer(DatumGetTextPP(get_column(i, 2, &isnull)), slot->plugin,
+							   NAMEDATALEN);
+		slot->confirmed = (uint64) DatumGetInt64(get_column(i, 3, &isnull));
 		slot->is_wanted = !isnull;
-		(void) column(i, 4, &isnull);
+		(void) get_column(i, 4, &isnull);
 		slot->is_ours = !isnull;
-		(void) column(i, 5, &isnull);
+		(void) get_column(i, 5, &isnull);
 		slot->is_made = !isnull;
-		slot->is_foreign = slot->is_wanted && (uint64) DatumGetInt64(column(i, 6, &isnull)) !=
+		slot->is_foreign = slot->is_wanted && (uint64) DatumGetInt64(get_column(i, 6, &isnull)) !=
 												  nodedb_shared->cluster_id;
-		slot->begins = (uint64) DatumGetInt64(column(i, 7, &isnull));
-		slot->made = (uint64) DatumGetInt64(column(i, 8, &isnull));
-		slot->is_former = slot->is_ours && DatumGetBool(column(i, 9, &isnull));
-		slot->lost = (uint64) DatumGetInt64(column(i, 10, &isnull));
+		slot->begins = (uint64) DatumGetInt64(get_column(i, 7, &isnull));
+		slot->made = (uint64) DatumGetInt64(get_column(i, 8, &isnull));
+		slot->is_former = slot->is_ours && DatumGetBool(get_column(i, 9, &isnull));
+		slot->lost = (uint64) DatumGetInt64(get_column(i, 10, &isnull));
 		slot->is_lost = !isnull;
 	}
 }
@@ -178,10 +182,13 @@ static void run_step(void *arg)
 	Datum values[] = {CStringGetTextDatum(step->slot->name), Int64GetDatum((int64) step->number),
 					  Int64GetDatum(nodedb_shared->self), CStringGetTextDatum(step->slot->plugin)};
 
-	step->rows = execute(step->query, 4, values, step->expected);
+	step->rows = execute_query(step->query, 4, values, step->expected);
 }
 
-/* $1: the slot, $2: the number, $3: this node, $4: the slot's plugin. How many rows. */
+/*
+ * Run a query in its own transaction and return its row count. $1 is the slot name, $2 is `number`,
+ * $3 is this node and $4 is the slot's plugin.
+ */
 static uint64 in_transaction(const Slot *slot, const char *query, uint64 number, int expected)
 {
 	Step step = {slot, query, number, expected, 0};
@@ -192,8 +199,8 @@ static uint64 in_transaction(const Slot *slot, const char *query, uint64 number,
 	return step.rows;
 }
 
-/* False: somebody reads from it, and was told to end. */
-static bool drop(const Slot *slot)
+/* Returns false if the slot is in use. Its walsender is then terminated, so a retry can succeed. */
+static bool drop_local_slot(const Slot *slot)
 {
 	ReplicationSlot *here = SearchNamedReplicationSlot(slot->name, true);
 	int reader;
@@ -210,9 +217,9 @@ static bool drop(const Slot *slot)
 	return reader == 0;
 }
 
-static void make(const Slot *slot)
+static void create_local_slot(const Slot *slot)
 {
-	if (!wal_reaches(0) || !drop(slot))
+	if (!wal_reaches(0) || !drop_local_slot(slot))
 		return;
 	(void) in_transaction(slot,
 						  "SELECT pg_catalog.pg_create_logical_replication_slot("
@@ -221,7 +228,7 @@ static void make(const Slot *slot)
 	if (in_transaction(slot,
 					   "UPDATE nodedb.slot_nodes SET begins = $2 WHERE slot = $1 AND node = $3",
 					   last_entry(), SPI_OK_UPDATE) == 0)
-		(void) drop(slot); /* it was dropped meanwhile */
+		(void) drop_local_slot(slot); /* it was dropped meanwhile */
 	else
 		ereport(LOG, (errmsg("nodedb: replication slot \"%s\" is ready on this node", slot->name)));
 }
@@ -236,9 +243,9 @@ static bool keeps_too_much(ReplicationSlot *here)
 	return nodedb_slot_keep > 0 && slot_wal(here) >> 20 >= (uint64) nodedb_slot_keep;
 }
 
-static void give_up(const Slot *slot)
+static void give_up_slot(const Slot *slot)
 {
-	if (!drop(slot))
+	if (!drop_local_slot(slot))
 		return;
 	(void) in_transaction(slot,
 						  "UPDATE nodedb.slot_nodes SET begins = NULL, lost = $2"
@@ -252,8 +259,11 @@ static void give_up(const Slot *slot)
 						  "has it, resynchronize the consumer from a copy of the tables.")));
 }
 
-/* Its consumer lives and goes on elsewhere, or no node has it any more. */
-static void mind_lost(const Slot *slot, const ReplicationSlot *here)
+/*
+ * Recreate a lost slot if its consumer has advanced on another node. Drop the cluster-wide slot if
+ * every node has lost it.
+ */
+static void handle_lost_slot(const Slot *slot, const ReplicationSlot *here)
 {
 	if (here == NULL && slot->confirmed > slot->lost)
 		(void) in_transaction(
@@ -266,45 +276,50 @@ static void mind_lost(const Slot *slot, const ReplicationSlot *here)
 							  0, SPI_OK_DELETE);
 }
 
-/* ---- one that reads ---- */
+/* ---- following the consumer ---- */
 
 /*
- * Somebody who is connected here moves it by himself, and who connects while it is moved is turned away. So
- * not before that frees a file of WAL; and now and then, for the old rows of the catalogs.
+ * A consumer that is connected to this node advances the slot itself, and one that connects during
+ * an advance is refused. So advance only when that frees a WAL segment, and occasionally to let
+ * vacuum remove old catalog rows.
  */
-static void move(const Slot *slot, ReplicationSlot *here)
+static void advance_local_slot(const Slot *slot, ReplicationSlot *here)
 {
-	XLogRecPtr place = Min(lsn_map_find(&places, slot->confirmed), GetFlushRecPtr(NULL));
+	XLogRecPtr target = Min(lsn_map_find(&lsn_map, slot->confirmed), GetFlushRecPtr(NULL));
 	uint64 worth = rounds % ROUNDS_PATIENT == 0 ? 1 : (uint64) wal_segment_size;
 	bool is_behind;
 
 	SpinLockAcquire(&here->mutex);
 	is_behind = here->active_pid == 0 && here->data.restart_lsn != InvalidXLogRecPtr &&
-				here->data.confirmed_flush + worth <= place;
+				here->data.confirmed_flush + worth <= target;
 	SpinLockRelease(&here->mutex);
 	if (is_behind)
 		(void) in_transaction(slot,
 							  "SELECT pg_catalog.pg_replication_slot_advance($1::pg_catalog.name,"
 							  " '0/0'::pg_catalog.pg_lsn + $2::pg_catalog.numeric)",
-							  place, SPI_OK_SELECT);
+							  target, SPI_OK_SELECT);
 }
 
-/* A row that changes is an entry, too: such ones alone are no reason to change it again. Invariant 4. */
-static void tell(const Slot *slot)
+/*
+ * Write the consumer's confirmed entry into the slot's row (invariant 4). Each such update is
+ * itself a log entry, so the threshold keeps these updates from causing further ones.
+ */
+static void publish_confirmed(const Slot *slot)
 {
-	uint64 untold = rounds % ROUNDS_PATIENT == 0 ? 2 * (uint64) n_slots + 2 : ENTRIES_UNTOLD;
+	uint64 unpublished_max =
+		rounds % ROUNDS_PATIENT == 0 ? 2 * (uint64) n_slots + 2 : ENTRIES_UNPUBLISHED;
 	uint64 entry;
 	uint64 sent;
 
 	if (slots_confirmed(slot->name, &entry, &sent) && entry > slot->confirmed &&
 		(sent > slot->confirmed || slot->begins > slot->confirmed ||
-		 entry - slot->confirmed > untold))
+		 entry - slot->confirmed > unpublished_max))
 		(void) in_transaction(
 			slot, "UPDATE nodedb.slots SET confirmed = $2 WHERE name = $1 AND confirmed < $2",
 			entry, SPI_OK_UPDATE);
 }
 
-static bool keep(void *arg)
+static bool sync_slot(void *arg)
 {
 	const Slot *slot = arg;
 	ReplicationSlot *here = SearchNamedReplicationSlot(slot->name, true);
@@ -312,7 +327,7 @@ static bool keep(void *arg)
 	if (slot->is_foreign)
 		(void) in_transaction(slot, "DELETE FROM nodedb.slots WHERE name = $1 AND cluster <> $2",
 							  nodedb_shared->cluster_id, SPI_OK_DELETE);
-	else if (slot->is_former && (slot->is_lost || drop(slot)))
+	else if (slot->is_former && (slot->is_lost || drop_local_slot(slot)))
 		(void) in_transaction(slot, "DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $3",
 							  0, SPI_OK_DELETE);
 	else if (!slot->is_ours && here == NULL)
@@ -320,30 +335,30 @@ static bool keep(void *arg)
 		(void) in_transaction(
 			slot, "INSERT INTO nodedb.slot_nodes (slot, node, made) VALUES ($1, $3, $2)",
 			slot->made, SPI_OK_INSERT);
-		/* Who has dropped it before that row came does not wait for this node. */
+		/* A drop that committed before that row does not wait for this node, so check for one. */
 		if (in_transaction(
 				slot,
 				"DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $3 AND NOT EXISTS"
 				" (SELECT FROM nodedb.slots WHERE name = $1 AND made = $2)",
 				slot->made, SPI_OK_DELETE) == 0)
-			make(slot);
+			create_local_slot(slot);
 	}
 	if (!slot->is_ours || slot->is_foreign || slot->is_former)
 		return true;
 	if (slot->is_lost)
-		mind_lost(slot, here);
+		handle_lost_slot(slot, here);
 	else if (!slot->is_made)
-		make(slot);
+		create_local_slot(slot);
 	else if (here == NULL)
 		(void) in_transaction(
 			slot, "UPDATE nodedb.slot_nodes SET begins = NULL WHERE slot = $1 AND node = $3", 0,
 			SPI_OK_UPDATE);
 	else
 	{
-		tell(slot);
-		move(slot, here);
+		publish_confirmed(slot);
+		advance_local_slot(slot, here);
 		if (keeps_too_much(here))
-			give_up(slot);
+			give_up_slot(slot);
 	}
 	return true;
 }
@@ -353,7 +368,7 @@ static bool keep(void *arg)
 typedef struct Failure
 {
 	char slot[NAMEDATALEN];
-	uint64 made; /* tells the slot from a later one of the same name */
+	uint64 made; /* distinguishes slots with the same name */
 	TimestampTz retry_at;
 } Failure;
 
@@ -391,9 +406,9 @@ static void note_failure(const Slot *slot)
 }
 
 /* Invariant 6. */
-static void try_keep(Slot *slot, MemoryContext context)
+static void try_sync_slot(Slot *slot, MemoryContext context)
 {
-	if (failed_recently(slot) || background_try(keep, slot, context))
+	if (failed_recently(slot) || background_try(sync_slot, slot, context))
 		return;
 	/* An abort does not release the slot. This also drops one that was not completely created. */
 	if (MyReplicationSlot != NULL)
@@ -415,7 +430,7 @@ void nodedb_slots_main(Datum arg)
 		background_sleep(ROUND_MS);
 	background_connect(nodedb_database);
 	background_settings();
-	/* A slot is ready when all transactions have ended that ran when it was begun. */
+	/* Creating a slot waits for all running transactions to end. */
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	context = AllocSetContextCreate(TopMemoryContext, "nodedb slots", ALLOCSET_DEFAULT_SIZES);
 	for (;; rounds++)
@@ -428,11 +443,11 @@ void nodedb_slots_main(Datum arg)
 		{
 			if (!wal_reaches(ENTRIES_AHEAD))
 				wal_lengthen();
-			look_for_place();
+			update_lsn_map();
 			pgstat_report_activity(STATE_RUNNING, "synchronizing replication slots");
 			done = background_try(read_slots, context, context);
 			for (int i = 0; done && i < n_slots; i++)
-				try_keep(&slots[i], context);
+				try_sync_slot(&slots[i], context);
 			(void) pgstat_report_stat(false);
 			pgstat_report_activity(STATE_IDLE, NULL);
 		}

@@ -1,5 +1,5 @@
 /*
- * slots.c: the rows and the shared memory that slots.h tells of.
+ * slots.c: the rows and shared memory of cluster-wide replication slots (slots.h).
  */
 #include "slots.h"
 
@@ -36,7 +36,7 @@ typedef struct Confirmed
 static struct
 {
 	slock_t lock;
-	Confirmed slots[FLEXIBLE_ARRAY_MEMBER]; /* in the order of PostgreSQL's */
+	Confirmed slots[FLEXIBLE_ARRAY_MEMBER]; /* indexed like PostgreSQL's slots */
 } *shared = NULL;
 
 Size slots_shmem_size(void)
@@ -94,10 +94,10 @@ void slots_check_groups(void)
 /* ---- transactions of a walsender ---- */
 
 /*
- * Outside of transactions PostgreSQL lets rows go that a walsender could see: its slot keeps those of the
- * catalogs.
+ * Vacuum ignores the snapshot of a decoding walsender, whose slot protects only catalog rows. So
+ * clear the flag while the walsender reads ordinary tables.
  */
-static void keep_rows(bool keep)
+static void hold_back_vacuum(bool keep)
 {
 	LWLockAcquire(ProcArrayLock, LW_EXCLUSIVE);
 	if (keep)
@@ -114,7 +114,7 @@ bool slots_exist(void)
 		   OidIsValid(get_relname_relid("slot_nodes", nodedb_schema_oid()));
 }
 
-static void run(void (*what)(void *arg), void *arg, bool must)
+static void run_in_transaction(void (*what)(void *arg), void *arg, bool must)
 {
 	MemoryContext context = CurrentMemoryContext;
 	ResourceOwner owner = CurrentResourceOwner;
@@ -122,7 +122,7 @@ static void run(void (*what)(void *arg), void *arg, bool must)
 	bool begins = !IsTransactionState();
 
 	if (decodes)
-		keep_rows(true);
+		hold_back_vacuum(true);
 	if (begins)
 		StartTransactionCommand();
 	PushActiveSnapshot(GetTransactionSnapshot());
@@ -136,12 +136,12 @@ static void run(void (*what)(void *arg), void *arg, bool must)
 	if (begins)
 		CommitTransactionCommand();
 	if (decodes)
-		keep_rows(false);
+		hold_back_vacuum(false);
 	MemoryContextSwitchTo(context);
 	CurrentResourceOwner = owner;
 }
 
-static void execute(const char *query, int n, Oid *types, Datum *values, int expected)
+static void execute_query(const char *query, int n, Oid *types, Datum *values, int expected)
 {
 	if (SPI_execute_with_args(query, n, types, values, NULL, false, 0) != expected)
 		elog(ERROR, "nodedb: could not manage a replication slot");
@@ -156,16 +156,16 @@ typedef struct Row
 	uint64 done;
 	bool is_gone;
 	bool remains;
-	StreamSlot *slot;
+	ClusterSlot *slot;
 } Row;
 
-static uint64 number(int column, bool *isnull)
+static uint64 get_uint64_column(int column, bool *isnull)
 {
 	return (uint64) DatumGetInt64(
 		SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, column, isnull));
 }
 
-static void find(void *arg)
+static void select_slot(void *arg)
 {
 	const Row *row = arg;
 	Oid types[] = {TEXTOID, INT8OID, INT8OID};
@@ -173,27 +173,28 @@ static void find(void *arg)
 					  Int64GetDatum(nodedb_shared->cluster_id)};
 	bool isnull;
 
-	execute("SELECT s.confirmed, n.begins FROM nodedb.slots s"
-			" LEFT JOIN nodedb.slot_nodes n ON n.slot = s.name AND n.node = $2 AND n.made = s.made"
-			" WHERE s.name = $1 AND s.cluster = $3",
-			3, types, values, SPI_OK_SELECT);
+	execute_query(
+		"SELECT s.confirmed, n.begins FROM nodedb.slots s"
+		" LEFT JOIN nodedb.slot_nodes n ON n.slot = s.name AND n.node = $2 AND n.made = s.made"
+		" WHERE s.name = $1 AND s.cluster = $3",
+		3, types, values, SPI_OK_SELECT);
 	if (SPI_processed == 0)
 		return;
 	row->slot->known = true;
-	row->slot->confirmed = number(1, &isnull);
-	row->slot->begins = number(2, &isnull);
+	row->slot->confirmed = get_uint64_column(1, &isnull);
+	row->slot->begins = get_uint64_column(2, &isnull);
 	row->slot->is_here = !isnull;
 }
 
-void slots_find(const char *name, StreamSlot *slot)
+void slots_find(const char *name, ClusterSlot *slot)
 {
 	Row row = {.name = name, .slot = slot};
 
 	memset(slot, 0, sizeof(*slot));
-	run(find, &row, false);
+	run_in_transaction(select_slot, &row, false);
 }
 
-static void adopt(void *arg)
+static void insert_slot_rows(void *arg)
 {
 	const Row *row = arg;
 	Oid types[] = {TEXTOID, TEXTOID, INT8OID, INT8OID, INT8OID, INT8OID};
@@ -204,11 +205,12 @@ static void adopt(void *arg)
 					  Int64GetDatum(nodedb_shared->cluster_id),
 					  Int64GetDatum(GetCurrentTimestamp())};
 
-	execute("INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
-			" VALUES ($1, $2, $3, $5, $6)",
-			6, types, values, SPI_OK_INSERT);
-	execute("INSERT INTO nodedb.slot_nodes (slot, node, made, begins) VALUES ($1, $4, $6, $3)", 6,
-			types, values, SPI_OK_INSERT);
+	execute_query("INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
+				  " VALUES ($1, $2, $3, $5, $6)",
+				  6, types, values, SPI_OK_INSERT);
+	execute_query(
+		"INSERT INTO nodedb.slot_nodes (slot, node, made, begins) VALUES ($1, $4, $6, $3)", 6,
+		types, values, SPI_OK_INSERT);
 }
 
 void slots_adopt(const char *name, const char *plugin, uint64 done)
@@ -220,39 +222,42 @@ void slots_adopt(const char *name, const char *plugin, uint64 done)
 						errmsg("the WAL position of this node is lower than the log position"),
 						errhint("The node advances its WAL position automatically. Try again in "
 								"a minute.")));
-	run(adopt, &row, true);
+	run_in_transaction(insert_slot_rows, &row, true);
 }
 
-static void drop(void *arg)
+static void delete_slot_rows(void *arg)
 {
 	const Row *row = arg;
 	Oid types[] = {TEXTOID, INT8OID};
 	Datum values[] = {CStringGetTextDatum(row->name), Int64GetDatum(nodedb_shared->self)};
 
-	execute("DELETE FROM nodedb.slots WHERE name = $1", 2, types, values, SPI_OK_DELETE);
-	/* Else the keeper would take the next slot of this name for it. */
+	execute_query("DELETE FROM nodedb.slots WHERE name = $1", 2, types, values, SPI_OK_DELETE);
+	/* Otherwise the slot sync worker would mistake the next slot with this name for this one. */
 	if (row->is_gone)
-		execute("DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2", 2, types, values,
-				SPI_OK_DELETE);
+		execute_query("DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2", 2, types,
+					  values, SPI_OK_DELETE);
 }
 
 void slots_drop(const char *name, bool is_gone)
 {
 	Row row = {.name = name, .is_gone = is_gone};
 
-	run(drop, &row, false);
+	run_in_transaction(delete_slot_rows, &row, false);
 }
 
-/* One that is being made counts. It may wait for the caller's client, so nobody waits for ever. */
+/*
+ * A slot that is still being created counts. Its creation may be waiting for the caller's client,
+ * so the caller must limit how long it waits.
+ */
 static void find_remaining(void *arg)
 {
 	Row *row = arg;
 	Oid types[] = {TEXTOID};
 	Datum values[] = {CStringGetTextDatum(row->name)};
 
-	execute("SELECT FROM nodedb.slot_nodes JOIN nodedb.nodes ON node_id = node AND connected"
-			" WHERE slot = $1",
-			1, types, values, SPI_OK_SELECT);
+	execute_query("SELECT FROM nodedb.slot_nodes JOIN nodedb.nodes ON node_id = node AND connected"
+				  " WHERE slot = $1",
+				  1, types, values, SPI_OK_SELECT);
 	row->remains = SPI_processed > 0;
 }
 
@@ -260,7 +265,7 @@ bool slots_remain(const char *name)
 {
 	Row row = {.name = name};
 
-	run(find_remaining, &row, false);
+	run_in_transaction(find_remaining, &row, false);
 	return row.remains;
 }
 
@@ -273,13 +278,13 @@ static void find_entry(void *arg)
 	if (SPI_execute_with_args("SELECT max(index) FROM nodedb.ledger WHERE group_id = $1", 1, types,
 							  values, NULL, true, 0) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read the ledger");
-	*(uint64 *) arg = number(1, &isnull);
+	*(uint64 *) arg = get_uint64_column(1, &isnull);
 }
 
 uint64 slots_entry_of_snapshot(void)
 {
 	uint64 entry = 0;
 
-	run(find_entry, &entry, true);
+	run_in_transaction(find_entry, &entry, true);
 	return entry;
 }

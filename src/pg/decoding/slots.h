@@ -1,43 +1,51 @@
 /*
- * slots.h: replication slots of the cluster: each node has one of the name, and a consumer may go on at any.
+ * slots.h: cluster-wide replication slots. Every node has a local slot with the same name, so a
+ * consumer can continue on any node.
  *
- * nodedb.slots has a row for each, and nodedb.slot_nodes one for each node that has it: `begins` is the
- * entry behind which that node's WAL has all changes. A new cluster that begins with the tables of another
- * one (adopt_cluster()) has other entries of the same numbers: its slots are none of the old ones. `made` tells
- * slots of one name apart that were made one after the other.
+ * nodedb.slots has a row for each slot, and nodedb.slot_nodes has a row for each node that has the
+ * slot. The node's WAL contains all changes after the entry `begins`. `made` distinguishes
+ * successive slots with the same name.
+ *
+ * A cluster created by adopt_cluster() reuses entry indexes for different entries, so it does not
+ * inherit the old cluster's slots.
  */
-#ifndef NODEDB_STREAM_SLOTS_H
-#define NODEDB_STREAM_SLOTS_H
+#ifndef NODEDB_DECODING_SLOTS_H
+#define NODEDB_DECODING_SLOTS_H
 
 #include "nodedb.h"
 
-typedef struct StreamSlot
+typedef struct ClusterSlot
 {
-	bool known;		  /* it is one of the cluster */
-	bool is_here;	  /* ... and ready on this node */
-	uint64 confirmed; /* by its consumer, wherever that was */
+	bool known;		  /* the slot is cluster-wide */
+	bool is_here;	  /* it is ready on this node */
+	uint64 confirmed; /* last entry that the consumer confirmed, on any node */
 	uint64 begins;
-} StreamSlot;
+} ClusterSlot;
 
-/* Raises an error where entries have no order of their own. */
+/* Raise an error if there are several data groups, because their entries have no common order. */
 extern void slots_check_groups(void);
-/* In a transaction: older scripts of the extension do not have the tables. */
+/* Whether the slot tables exist, which older extension versions lack. Call in a transaction. */
 extern bool slots_exist(void);
 
-/* In a walsender, which may be in a transaction or not. */
-extern void slots_find(const char *name, StreamSlot *slot);
-/* The slot of this node, which its consumer is about to use for the first time, becomes one of the cluster. */
+/* Look up a slot. This works inside or outside a transaction, also in a walsender. */
+extern void slots_find(const char *name, ClusterSlot *slot);
+/* Make a local slot cluster-wide, when its consumer is about to use it for the first time. */
 extern void slots_adopt(const char *name, const char *plugin, uint64 done);
-/* All nodes drop it; is_gone: here it is dropped already. */
+/* Drop the slot on all nodes. is_gone says that this node has already dropped it. */
 extern void slots_drop(const char *name, bool is_gone);
-/* Does a node that is connected still have a slot of this name? */
+/* Whether any connected node still has a slot with this name. */
 extern bool slots_remain(const char *name);
-/* The highest entry whose effects the transaction's snapshot has. */
+/* The highest entry that is visible in the transaction's snapshot. */
 extern uint64 slots_entry_of_snapshot(void);
 
-/* The consumer of this process's slot has everything up to an entry; the last one of interest that it was sent. */
+/*
+ * Record that the consumer of this process's slot has confirmed everything up to `entry`. `sent` is
+ * the last entry from which it was sent changes.
+ */
 extern void slots_confirm(uint64 entry, uint64 sent);
-/* What it has, of a slot of this node. False: nobody has said anything since the start. */
+/*
+ * Get what slots_confirm() recorded. Returns false if it was not called since the server started.
+ */
 extern bool slots_confirmed(const char *name, uint64 *entry, uint64 *sent);
 
 #endif

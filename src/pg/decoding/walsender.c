@@ -1,17 +1,19 @@
 /*
- * walsender.c: what a process that sends changes to a consumer says of positions (util/position.h).
+ * walsender.c: translates the positions that a walsender exchanges with its consumer
+ * (util/position.h).
  *
- * PostgreSQL has no hook for replication commands. But each message leaves through PqCommMethods, which
- * a library may exchange: so positions are changed on their way out, and the first message of a stream
- * is the moment to look at the position that the consumer has asked for. Nothing is sent by then.
+ * PostgreSQL has no hook for replication commands, but every message is sent through PqCommMethods,
+ * which a library can replace. This file rewrites the positions in outgoing messages. It checks the
+ * requested start position at a stream's first message, before any change is sent.
  *
- * Positions come back with the consumer's replies. PostgreSQL takes them as they are for the slot: they
- * are never above the LSN that they stand for, so the slot keeps too much rather than too little.
- * Whoever waits for a synchronous consumer, and a server that shuts down, wait for the LSN itself: it
- * takes the position's place in shared memory, and the slot is told of it when positions are of the log.
+ * Positions return in the consumer's replies, and PostgreSQL applies them to the slot unchanged.
+ * That is safe because a position is never above the LSN that it represents, so the slot can only
+ * retain too much. Synchronous replication and server shutdown wait for the exact LSN, however. So
+ * the LSN replaces the position in shared memory, and with log positions it is also confirmed to
+ * the slot.
  *
- * Invariant: a consumer that sends a position which means another place here, or one whose changes are not
- * here, gets an error, never a gap.
+ * Invariant: if the requested position belongs to another node, or this node lacks its changes, the
+ * consumer gets an error and never a gap.
  */
 #include "decoding.h"
 
@@ -22,7 +24,7 @@
 #include "util/slot_wal.h"
 #include "slots.h"
 
-/* libpq-be.h wants headers of GSSAPI that need not be installed. */
+/* libpq-be.h would include GSSAPI headers, which may not be installed. */
 #undef ENABLE_GSS
 #include "access/xact.h"
 #include "libpq/auth.h"
@@ -40,8 +42,8 @@
 #include "utils/snapmgr.h"
 
 #define DROP_POLL_US 100000
-#define DROP_POLLS 50 /* a node that is slow, or has another wal_level now, is not waited for */
-#define HEADER 25	  /* of a message with data: 'w', two positions, a time */
+#define DROP_POLLS 50 /* limits the wait for a slow node, or one with another wal_level */
+#define HEADER 25	  /* of a data message: 'w', two positions and a timestamp */
 
 typedef enum Positions
 {
@@ -59,32 +61,32 @@ static const PQcommMethods *theirs;
 static PQcommMethods ours;
 static bool streams = false;
 static Positions positions;	  /* of the stream */
-static uint64 applied_before; /* this process began */
+static uint64 applied_before; /* watermark when this process started */
 static struct
 {
 	uint64 written;
 	uint64 flushed;
 	uint64 applied;
-} told; /* entries, by the consumer */
+} reported; /* the entries that the consumer has reported */
 
-/* ---- positions on their way out ---- */
+/* ---- outgoing positions ---- */
 
-/* Where pgoutput's messages have positions; 0: nowhere. */
+/* The byte offsets of the positions in pgoutput's messages. 0 means none. */
 static const struct
 {
 	char type;
-	int commit; /* where the record begins that ends the transaction */
+	int commit; /* position of the start of the commit record */
 	int ends[2];
 } messages[] = {
 	{'B', 1, {0}},	   /* begin */
 	{'C', 2, {10}},	   /* commit */
-	{'c', 6, {14}},	   /* ... of a transaction that was sent before its end */
-	{'b', 0, {9}},	   /* prepared transactions, from their beginning on */
+	{'c', 6, {14}},	   /* commit of a streamed transaction */
+	{'b', 0, {9}},	   /* prepared transactions */
 	{'P', 0, {10}},	   /**/
 	{'p', 0, {10}},	   /**/
 	{'K', 0, {10}},	   /**/
 	{'r', 0, {2, 10}}, /**/
-	{'A', 0, {9}},	   /* rollback, for workers that apply in parallel */
+	{'A', 0, {9}},	   /* abort, for parallel apply workers */
 };
 
 static XLogRecPtr get_position(const char *at)
@@ -103,7 +105,7 @@ static void put_position(char *at, const char *end, XLogRecPtr position)
 		memcpy(at, &bytes, sizeof(bytes));
 }
 
-static void say(char *at, const char *end)
+static void rewrite_position(char *at, const char *end)
 {
 	XLogRecPtr lsn;
 
@@ -115,7 +117,7 @@ static void say(char *at, const char *end)
 											: position_of_node(lsn, nodedb_shared->self));
 }
 
-static void say_in_message(char *message, const char *end)
+static void rewrite_pgoutput_message(char *message, const char *end)
 {
 	for (int i = 0; i < lengthof(messages); i++)
 	{
@@ -123,31 +125,31 @@ static void say_in_message(char *message, const char *end)
 			continue;
 		for (int j = 0; j < 2; j++)
 			if (messages[i].ends[j] != 0)
-				say(message + messages[i].ends[j], end);
+				rewrite_position(message + messages[i].ends[j], end);
 		if (messages[i].commit != 0 && positions == POSITIONS_LOG)
 			put_position(message + messages[i].commit, end, entries_commit());
 	}
 }
 
-static void say_positions(char *data, size_t len)
+static void rewrite_positions(char *data, size_t len)
 {
 	const char *end = data + len;
 
 	if (data[0] == 'k' && positions == POSITIONS_LOG)
 		put_position(data + 1, end, entries_progress());
 	else if (data[0] == 'k')
-		say(data + 1, end);
+		rewrite_position(data + 1, end);
 	if (data[0] != 'w')
 		return;
-	say(data + 1, end);
+	rewrite_position(data + 1, end);
 	memcpy(data + 9, data + 1, sizeof(XLogRecPtr));
 	if (strcmp(NameStr(MyReplicationSlot->data.plugin), "pgoutput") == 0)
-		say_in_message(data + HEADER, end);
+		rewrite_pgoutput_message(data + HEADER, end);
 }
 
-/* ---- a stream begins ---- */
+/* ---- starting a stream ---- */
 
-static XLogRecPtr asked_for(void)
+static XLogRecPtr requested_position(void)
 {
 	uint32 high;
 	uint32 low;
@@ -167,8 +169,8 @@ static const char *my_slot(void)
 	return NameStr(MyReplicationSlot->data.name);
 }
 
-/* It lives as long as a session, or as the first copy of a table, and always on this node. */
-static bool is_passing(void)
+/* Temporary slots and table synchronization slots are short-lived, so they stay node-local. */
+static bool is_transient_slot(void)
 {
 	uint32 subscription;
 	uint32 table;
@@ -189,10 +191,10 @@ static void refuse_positions(const char *what, const char *wanted)
 				 wanted)));
 }
 
-/* How far the consumer of a slot of the cluster is. */
-static uint64 begin_anywhere(XLogRecPtr position)
+/* Check that this node can serve a cluster-wide slot, and return the consumer's last entry. */
+static uint64 begin_cluster_slot(XLogRecPtr position)
 {
-	StreamSlot slot;
+	ClusterSlot slot;
 	uint64 done = position_entry(position);
 
 	slots_find(my_slot(), &slot);
@@ -228,15 +230,15 @@ static void begin_in_log(XLogRecPtr position)
 	slots_check_groups();
 	if (position != InvalidXLogRecPtr && !position_says_log(position))
 		refuse_positions("has a consumer that uses the WAL positions of one node", "node");
-	done = is_passing() ? position_entry(position) : begin_anywhere(position);
+	done = is_transient_slot() ? position_entry(position) : begin_cluster_slot(position);
 	entries_begin(done);
 	slots_confirm(done, 0);
-	memset(&told, 0, sizeof(told));
+	memset(&reported, 0, sizeof(reported));
 }
 
 static void begin_on_node(XLogRecPtr position)
 {
-	StreamSlot slot = {0};
+	ClusterSlot slot = {0};
 
 	if (position_says_node(position) && !position_is_of_node(position, nodedb_shared->self))
 		ereport(
@@ -248,24 +250,24 @@ static void begin_on_node(XLogRecPtr position)
 			 errhint("Connect to the node that the consumer of slot \"%s\" used before. If that "
 					 "node is gone, resynchronize the consumer.",
 					 my_slot())));
-	if (!is_passing())
+	if (!is_transient_slot())
 		slots_find(my_slot(), &slot);
-	if (position_says_log(position) || (!is_passing() && slot.known))
+	if (position_says_log(position) || (!is_transient_slot() && slot.known))
 		refuse_positions("uses log positions", "log");
 	entries_end();
 }
 
-static void begin(void)
+static void begin_stream(void)
 {
 	positions = stream_positions;
 	if (positions == POSITIONS_LOG)
-		begin_in_log(asked_for());
+		begin_in_log(requested_position());
 	else
-		begin_on_node(asked_for());
+		begin_on_node(requested_position());
 	streams = true;
 }
 
-/* ---- a slot is made, or dropped ---- */
+/* ---- creating and dropping slots ---- */
 
 static bool is_command(const char *command)
 {
@@ -274,8 +276,9 @@ static bool is_command(const char *command)
 }
 
 /*
- * The snapshot of the first copy of a table has all up to an entry, and the copy's consumer goes on exactly
- * there. Without a snapshot nobody compares the position, and the slot itself knows where it begins.
+ * The snapshot of an initial table copy contains everything up to some entry, and the consumer must
+ * continue exactly there. Without a snapshot the position is not compared with anything, and the
+ * slot itself determines where the stream starts.
  */
 static XLogRecPtr position_of_new_slot(void)
 {
@@ -284,13 +287,16 @@ static XLogRecPtr position_of_new_slot(void)
 	return position_of_log(applied_before + 1, POSITION_BEGINNING);
 }
 
-/* It is there already, for PostgreSQL has no hook before: it goes again. */
+/*
+ * PostgreSQL has no hook before CREATE_REPLICATION_SLOT, so the slot already exists. Drop it and
+ * raise an error if a cluster-wide slot has the same name, or if there are several data groups.
+ */
 static void check_new_slot(void)
 {
 	char *name = pstrdup(my_slot());
-	StreamSlot slot = {0};
+	ClusterSlot slot = {0};
 
-	if (!is_passing() && !IsTransactionState())
+	if (!is_transient_slot() && !IsTransactionState())
 		slots_find(name, &slot);
 	if (!slot.known && placement_groups() <= 1)
 		return;
@@ -302,7 +308,7 @@ static void check_new_slot(void)
 					errhint("SELECT nodedb.drop_slot('%s') drops it on all nodes.", name)));
 }
 
-/* The answer is a row: name, position, snapshot, plugin. */
+/* Rewrite the result row of CREATE_REPLICATION_SLOT: name, position, snapshot and plugin. */
 static int put_new_slot(const char *data, size_t len)
 {
 	StringInfoData row;
@@ -339,13 +345,13 @@ static int put_new_slot(const char *data, size_t len)
 }
 
 /*
- * It is gone here. On the other nodes it would keep WAL for ever; and who makes it again at one of them shall
- * not find the old one.
+ * The slot is already dropped on this node. On other nodes it would keep retaining WAL. Wait for
+ * them, so that a client that recreates the slot on another node does not find the old one.
  */
-static void look_at_dropped_slot(void)
+static void drop_slot_on_other_nodes(void)
 {
 	char name[NAMEDATALEN];
-	StreamSlot slot;
+	ClusterSlot slot;
 
 	/* DROP_REPLICATION_SLOT name, maybe in quotes */
 	if (sscanf(debug_query_string, "%*s%*[ \"]%63[a-z0-9_]", name) != 1)
@@ -366,14 +372,14 @@ static int put_message(char type, const char *data, size_t len)
 	if (MyReplicationSlot == NULL || !SlotIsLogical(MyReplicationSlot))
 		streams = false;
 	else if (type == 'W')
-		begin();
+		begin_stream();
 	else if (type == 'd' && streams && len > 0)
-		say_positions(unconstify(char *, data), len); /* the walsender's own buffer */
+		rewrite_positions(unconstify(char *, data), len); /* the walsender's own buffer */
 	else if (type == 'D' && !streams && stream_positions == POSITIONS_LOG &&
 			 is_command("CREATE_REPLICATION_SLOT"))
 		return put_new_slot(data, len);
 	if (type == 'C' && is_command("DROP_REPLICATION_SLOT"))
-		look_at_dropped_slot();
+		drop_slot_on_other_nodes();
 	return theirs->putmessage(type, data, len);
 }
 
@@ -388,44 +394,47 @@ static XLogRecPtr lsn_of(XLogRecPtr position)
 	return position_lsn(position);
 }
 
-static void hear_of_node(void)
+static void translate_node_reply(void)
 {
-	bool said;
+	bool replied;
 
 	SpinLockAcquire(&MyWalSnd->mutex);
-	said = position_says_node(MyWalSnd->write) || position_says_node(MyWalSnd->flush) ||
-		   position_says_node(MyWalSnd->apply);
+	replied = position_says_node(MyWalSnd->write) || position_says_node(MyWalSnd->flush) ||
+			  position_says_node(MyWalSnd->apply);
 	MyWalSnd->write = lsn_of(MyWalSnd->write);
 	MyWalSnd->flush = lsn_of(MyWalSnd->flush);
 	MyWalSnd->apply = lsn_of(MyWalSnd->apply);
 	SpinLockRelease(&MyWalSnd->mutex);
-	if (said)
+	if (replied)
 		SyncRepReleaseWaiters();
 }
 
-/* What the consumer has by what it said last. It gets further without a reply, too. */
-static XLogRecPtr hear(XLogRecPtr said, uint64 *entry)
+/*
+ * Translate a reported position into an LSN. The result can advance without a new reply, when later
+ * entries contain nothing to send.
+ */
+static XLogRecPtr translate_log_position(XLogRecPtr replied, uint64 *entry)
 {
 	XLogRecPtr lsn;
 
-	if (said == InvalidXLogRecPtr)
-		return said;
-	if (position_says_log(said))
-		*entry = position_entry(said);
+	if (replied == InvalidXLogRecPtr)
+		return replied;
+	if (position_says_log(replied))
+		*entry = position_entry(replied);
 	*entry = entries_had(*entry);
 	lsn = entries_lsn(*entry);
-	/* Older than what is known: it has what it had when the stream began. */
+	/* The entry is older than the map, so the slot stays where it is. */
 	if (lsn == InvalidXLogRecPtr)
 		lsn = MyReplicationSlot->data.confirmed_flush;
-	return position_says_log(said) ? lsn : Max(lsn, said);
+	return position_says_log(replied) ? lsn : Max(lsn, replied);
 }
 
 /* Only this process changes these fields. */
-static void hear_of_log(void)
+static void translate_log_reply(void)
 {
-	XLogRecPtr write = hear(MyWalSnd->write, &told.written);
-	XLogRecPtr flush = hear(MyWalSnd->flush, &told.flushed);
-	XLogRecPtr apply = hear(MyWalSnd->apply, &told.applied);
+	XLogRecPtr write = translate_log_position(MyWalSnd->write, &reported.written);
+	XLogRecPtr flush = translate_log_position(MyWalSnd->flush, &reported.flushed);
+	XLogRecPtr apply = translate_log_position(MyWalSnd->apply, &reported.applied);
 
 	if (write == MyWalSnd->write && flush == MyWalSnd->flush && apply == MyWalSnd->apply)
 		return;
@@ -437,29 +446,29 @@ static void hear_of_log(void)
 	SyncRepReleaseWaiters();
 	if (flush > MyReplicationSlot->data.confirmed_flush)
 		LogicalConfirmReceivedLocation(flush);
-	slots_confirm(told.flushed, entries_sent());
+	slots_confirm(reported.flushed, entries_sent());
 }
 
-/* The walsender asks for these two whenever it has looked for replies. */
-static void look_at_replies(void)
+/* The walsender calls the next two methods whenever it has checked for replies. */
+static void translate_replies(void)
 {
 	if (!streams || MyWalSnd == NULL || MyReplicationSlot == NULL)
 		return;
 	if (positions == POSITIONS_LOG)
-		hear_of_log();
+		translate_log_reply();
 	else
-		hear_of_node();
+		translate_node_reply();
 }
 
 static int flush_if_writable(void)
 {
-	look_at_replies();
+	translate_replies();
 	return theirs->flush_if_writable();
 }
 
 static bool is_send_pending(void)
 {
-	look_at_replies();
+	translate_replies();
 	return theirs->is_send_pending();
 }
 
