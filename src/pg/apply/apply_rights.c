@@ -1,21 +1,24 @@
 /*
- * apply_rights.c: as whom an applier evaluates expressions and predicates of indexes.
+ * apply_rights.c: chooses the role under which an applier evaluates index expressions and
+ * predicates.
  *
- * PostgreSQL evaluates them as whoever writes the row, under his search path; they may call
- * functions that look others up by unqualified names. So the write set tells both, and a replica
- * does the same, restricted: the value is that of the origin, and a function that the writer put
- * into his path gets no right that he has not. Exceptions, all with fewer rights than at the origin
- * or the same:
- *   a superuser wrote        the table's owner: he has written the expression
- *   the role is not here     as after DROP ROLE in PostgreSQL: with the rights of PUBLIC
- *   it has lost a right      (42501) since it wrote: the next attempt evaluates as the table's
- *                            owner, under a path in which the writer has no say. When that cannot
- *                            do it either, the applier waits until somebody grants the right.
- *   no word of a writer      the origin has no such index: the table's owner, likewise
+ * PostgreSQL evaluates them as the role that writes the row, with that session's search path, and
+ * they may call functions that use unqualified names. The write set therefore contains the role and
+ * the path, and the applier uses both in a security-restricted context. The result is the same as
+ * on the origin, and a function in the writer's path gains no privilege that the writer lacks.
  *
- * A node of version 0.1 tells the path alone. Its rows are evaluated as the table's owner under that
- * path, as version 0.1 does: a writer there can make the owner call his functions. So the rule holds
- * when all nodes have been updated.
+ * The exceptions never use more privileges than the origin did:
+ * - If a superuser wrote the row, the table's owner is used, because it defined the expression.
+ * - If the role does not exist on this node, only the privileges of PUBLIC apply.
+ * - If the role has since lost a privilege (42501), the next attempt uses the table's owner and a
+ *   search path that the writer does not control. If that fails too, the applier retries until the
+ *   privilege is granted.
+ * - If the write set names no writer, because the origin has no such index, the table's owner and
+ *   that same path are used.
+ *
+ * A node on version 0.1 sends only the path. Its rows are evaluated as the table's owner with that
+ * path, so a writer on that node can make the owner call the writer's functions. The guarantee
+ * above holds only once all nodes are upgraded.
  */
 #include "apply_internal.h"
 
@@ -26,8 +29,8 @@
 
 const ApplyWriter *apply_writer = NULL;
 
-static bool evaluating = false; /* now */
-static bool denied = false;		/* the last attempt failed by the writer's rights */
+static bool evaluating = false; /* an expression is being evaluated */
+static bool denied = false;		/* the writer lacked a privilege in the last attempt */
 
 void apply_writer_read(ApplyWriter *writer, const char *bytes, Size len)
 {
@@ -40,7 +43,7 @@ void apply_writer_read(ApplyWriter *writer, const char *bytes, Size len)
 	role = pnstrdup(bytes + strlen(writer->path) + 1, len - strlen(writer->path) - 1);
 	writer->role = get_role_oid(role, true);
 	if (!OidIsValid(writer->role))
-		writer->role = ROLE_PG_STAT_SCAN_TABLES; /* has no rights but to functions of extensions */
+		writer->role = ROLE_PG_STAT_SCAN_TABLES; /* has privileges only on extension functions */
 	else if (superuser_arg(writer->role))
 		writer->role = InvalidOid;
 }
@@ -93,7 +96,7 @@ void apply_writer_failed(void)
 	denied = !again && geterrcode() == ERRCODE_INSUFFICIENT_PRIVILEGE;
 	if (!again || geterrcode() == ERRCODE_INSUFFICIENT_PRIVILEGE)
 		return;
-	/* A function that needs the writer's path: what is in the way is still the right. */
+	/* The function may need the writer's path, but the cause is still the missing privilege. */
 	error = CopyErrorData();
 	FlushErrorState();
 	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),

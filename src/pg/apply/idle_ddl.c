@@ -1,15 +1,15 @@
 /*
- * idle_ddl.c: a transaction has changed the schema, its client does nothing, and others wait.
+ * idle_ddl.c: rolls back an idle transaction that blocks the schema changes of other sessions.
  *
- * In plain PostgreSQL they would go on, unless they need its very objects. In a cluster all schema
- * changes stand in one line: one forgotten "BEGIN; ALTER ROLE me ...", by a role without a right
- * to anything of others, would keep everybody from changing anything, on all nodes. So a client
- * has half of nodedb.commit_timeout to go on while somebody waits; then his transaction is rolled
- * back, and who waits gets his turn before he gives up. Superusers are asked to know what they do.
+ * In PostgreSQL, a schema change blocks only sessions that need the same objects. In a cluster, all
+ * schema changes wait in one queue, so an unprivileged role with a forgotten "BEGIN; ALTER ROLE me
+ * ..." could block them on every node. While another session waits, a client may therefore stay
+ * idle for only half of nodedb.commit_timeout. Its transaction is then rolled back, so that the
+ * waiter proceeds before it times out. Superusers are exempt.
  *
  * Invariants:
- * 1. A transaction that works is left alone, however long it takes: it may be loading a table.
- * 2. While nobody waits one may stay open for ever.
+ * 1. A transaction that is running a statement is never rolled back. It may be loading a table.
+ * 2. A transaction may stay idle indefinitely while no other session waits.
  */
 #include "idle_ddl.h"
 #include "kick.h"
@@ -25,9 +25,12 @@
 #include "utils/backend_status.h"
 #include "utils/timestamp.h"
 
-#define LOOK_EVERY_MS 100
+#define CHECK_INTERVAL_MS 100
 
-/* A RESERVE of another node, or of this one, with the global key. Of many keys only some are known. */
+/*
+ * Whether a RESERVE with the global key is waiting, from any node. Shared memory shows only some
+ * keys of a large reservation, so such a reservation is assumed to include it.
+ */
 static bool waits_in_log(void)
 {
 	bool waits = false;
@@ -47,7 +50,7 @@ static bool waits_in_log(void)
 	return waits;
 }
 
-/* Since when its client has sent nothing; 0: it is working, or nobody knows (track_activities). */
+/* When the session became idle in its transaction. 0 if it is not, or track_activities is off. */
 static TimestampTz idle_since(int pid)
 {
 	pgstat_clear_backend_activity_snapshot();
@@ -64,8 +67,8 @@ static TimestampTz idle_since(int pid)
 
 void idle_ddl_watch(void)
 {
-	static TimestampTz looked = 0;
-	static LocalTransactionId told = InvalidLocalTransactionId;
+	static TimestampTz checked_at = 0;
+	static LocalTransactionId logged = InvalidLocalTransactionId;
 	int applier = nodedb_shared->applier_pgprocno;
 	TimestampTz now = GetCurrentTimestamp();
 	TimestampTz since;
@@ -73,22 +76,22 @@ void idle_ddl_watch(void)
 	PGPROC *proc;
 	LOCKTAG tag;
 
-	if (applier < 0 || !TimestampDifferenceExceeds(looked, now, LOOK_EVERY_MS))
+	if (applier < 0 || !TimestampDifferenceExceeds(checked_at, now, CHECK_INTERVAL_MS))
 		return;
-	looked = now;
+	checked_at = now;
 	tag = ddl_queue_tag_of_ordinary(ProcGlobal->allProcs[applier].databaseId);
 	holder = GetLockConflicts(&tag, ExclusiveLock, NULL);
 	tag = ddl_queue_tag(ProcGlobal->allProcs[applier].databaseId);
-	/* PostgreSQL's count of waiters has the holder among them. */
+	/* LockWaiterCount() includes the holder. */
 	if (!VirtualTransactionIdIsValid(*holder) || (LockWaiterCount(&tag) <= 1 && !waits_in_log()))
 		return;
 	proc = pg_holder_of(holder);
 	since = proc == NULL ? 0 : idle_since(proc->pid);
 	if (since == 0 || !TimestampDifferenceExceeds(since, now, nodedb_commit_timeout / 2) ||
 		!kick_out(proc, "It was idle too long while others waited to change the schema.", false) ||
-		told == holder->localTransactionId)
+		logged == holder->localTransactionId)
 		return;
-	told = holder->localTransactionId;
+	logged = holder->localTransactionId;
 	ereport(LOG, (errmsg("nodedb: rolling back the transaction of process %d: it changed the "
 						 "schema and is idle while other sessions wait to change the schema",
 						 proc->pid)));

@@ -1,10 +1,10 @@
 /*
- * idle_ddl.h: a client who does nothing keeps nobody from changing the schema.
+ * idle_ddl.h: keeps an idle transaction from blocking the schema changes of other sessions.
  */
 #ifndef NODEDB_IDLE_DDL_H
 #define NODEDB_IDLE_DDL_H
 
-/* In the guard, again and again. */
+/* The guard calls this on each iteration. */
 extern void idle_ddl_watch(void);
 
 #endif

@@ -1,8 +1,9 @@
 /*
- * kick.c: ending a session's transaction, whatever it does at the moment; see kick.h.
+ * kick.c: aborts another session's transaction, whether it is active or idle (kick.h).
  *
- * A running statement is cancelled. An idle client's session ignores that: an invalidation message
- * makes it look whether it is doomed, and roll back (session/session.c).
+ * A running statement is canceled. An idle session ignores a cancel, so it also gets an
+ * invalidation message. That makes it check whether its transaction is doomed, and roll back
+ * (session/session.c).
  */
 #include "kick.h"
 
@@ -28,7 +29,7 @@ bool kick_out(PGPROC *proc, const char *detail, bool terminate)
 	bool ours = slot->pid == proc->pid;
 	bool committing;
 
-	/* Under the lock: session_enter_commit() relies on no signal coming later. */
+	/* Signal under the lock, because session_enter_commit() relies on no signal coming later. */
 	SpinLockAcquire(&slot->kick_lock);
 	committing = ours && slot->committing;
 	if (!committing)

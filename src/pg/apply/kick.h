@@ -1,5 +1,5 @@
 /*
- * kick.h: ending a session's transaction for the good of others.
+ * kick.h: aborts a session's transaction because it blocks other processes.
  */
 #ifndef NODEDB_KICK_H
 #define NODEDB_KICK_H
@@ -9,11 +9,12 @@
 #include "storage/proc.h"
 
 /*
- * Its transaction ends with 40001 and this detail (below NAMEDATALEN), or with terminate the whole
- * session. To be called again until it is gone. False: it is committing, and left alone.
+ * Abort the process's transaction with 40001 and this detail, which must be shorter than
+ * NAMEDATALEN. With `terminate`, terminate the session instead. Repeat the call until the
+ * transaction is gone. Returns false, and does nothing, if the transaction is committing.
  */
 extern bool kick_out(PGPROC *proc, const char *detail, bool terminate);
-/* For who has doomed a transaction itself: SIGINT does nothing to an idle client's session. */
+/* Wake an idle session, which ignores SIGINT, after marking its transaction as doomed. */
 extern void kick_wake_idle(const PGPROC *proc);
 
 #endif

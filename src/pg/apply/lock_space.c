@@ -1,18 +1,17 @@
 /*
- * lock_space.c: the lock table of this server is full, and the applier cannot go on.
+ * lock_space.c: makes room when a full lock table blocks the applier.
  *
- * In plain PostgreSQL a session that takes all locks harms others while it has them. Here the
- * applier is one of the others, and with it every reader of this node who wants to see what is
- * committed elsewhere. So whoever has most of the table to himself is ended, as the guard ends who
- * holds a lock in the applier's way: his transaction first, then his connection, for locks of the
- * session survive the transaction.
+ * In PostgreSQL, a session that fills the lock table makes other sessions fail. In a cluster it
+ * also stops the applier, and with it all strong reads on this node. So a session that holds most
+ * of the table is aborted, as if it held a lock that the applier needs. If that does not help, the
+ * session is terminated, because session-level locks survive an abort.
  *
- * It may also be that one entry needs more locks than this server has room for, where its origin
- * had more. Nothing but a setting helps then, and the log says which.
+ * An entry can also need more locks than this server has room for, if its origin has a larger lock
+ * table. Only a configuration change helps then, and the server log names the setting.
  *
  * Invariants:
- * 1. Nobody is signalled who is committing: his locks are about to go (README.md, invariant 3).
- * 2. Locks of the applier's own are gone before the table is looked at.
+ * 1. A committing transaction is never signaled. It is about to release its locks.
+ * 2. The applier has released its own locks before the table is examined.
  */
 #include "lock_space.h"
 
@@ -27,7 +26,7 @@
 #include "utils/timestamp.h"
 
 #define TERMINATE_MS 2000
-#define TELL_EVERY_MS 30000
+#define LOG_INTERVAL_MS 30000
 
 typedef struct Holder
 {
@@ -35,14 +34,14 @@ typedef struct Holder
 	uint32 locks;
 } Holder;
 
-/* As PostgreSQL counts it; a little more may fit, by what other tables leave. */
-static uint32 capacity(void)
+/* PostgreSQL's nominal size. A few more locks may fit into spare shared memory. */
+static uint32 lock_table_capacity(void)
 {
 	return (uint32) max_locks_per_xact * (uint32) (MaxBackends + max_prepared_xacts);
 }
 
-/* Who has most of the locks in the table; pid 0: nobody has any. */
-static Holder greatest(uint32 *all)
+/* Find the process with the most locks (pid 0 if there is none). Sets *all to the total. */
+static Holder find_largest_holder(uint32 *all)
 {
 	LockData *data = GetLockStatusData();
 	HASHCTL ctl = {
@@ -70,51 +69,51 @@ static Holder greatest(uint32 *all)
 	return most;
 }
 
-/* False: it is nobody who could be ended. */
+/* Returns false if the holder is not a client session that can be aborted. */
 static bool end_holder(const Holder *holder)
 {
-	static int told_pid = 0;
-	static TimestampTz told_at = 0;
+	static int logged_pid = 0;
+	static TimestampTz logged_at = 0;
 	PGPROC *proc = holder->pid != 0 ? BackendPidGetProc(holder->pid) : NULL;
 	TimestampTz now = GetCurrentTimestamp();
 
 	if (proc == NULL || pg_is_worker(proc) || pg_backend(proc) < 0)
 		return false;
-	if (told_pid != holder->pid)
+	if (logged_pid != holder->pid)
 	{
-		told_pid = holder->pid;
-		told_at = now;
+		logged_pid = holder->pid;
+		logged_at = now;
 		ereport(LOG, (errmsg("nodedb: terminating process %d because it fills the lock table and "
 							 "replicated changes must be applied",
 							 holder->pid),
 					  errdetail("The process holds %u locks, and the lock table has room for "
 								"about %u.",
-								holder->locks, capacity()),
+								holder->locks, lock_table_capacity()),
 					  errhint("Increase max_locks_per_transaction if sessions need this many "
 							  "locks.")));
 	}
 	(void) kick_out(proc, "It held the largest number of locks on this server.",
-					TimestampDifferenceExceeds(told_at, now, TERMINATE_MS));
+					TimestampDifferenceExceeds(logged_at, now, TERMINATE_MS));
 	return true;
 }
 
 void lock_space_make(void)
 {
-	static TimestampTz told_at = 0;
+	static TimestampTz logged_at = 0;
 	uint32 all;
-	Holder most = greatest(&all);
+	Holder most = find_largest_holder(&all);
 
-	if (most.locks > all / 2 && most.locks > capacity() / 2 && end_holder(&most))
+	if (most.locks > all / 2 && most.locks > lock_table_capacity() / 2 && end_holder(&most))
 		return;
-	if (!TimestampDifferenceExceeds(told_at, GetCurrentTimestamp(), TELL_EVERY_MS))
+	if (!TimestampDifferenceExceeds(logged_at, GetCurrentTimestamp(), LOG_INTERVAL_MS))
 		return;
-	told_at = GetCurrentTimestamp();
+	logged_at = GetCurrentTimestamp();
 	ereport(LOG,
 			(errmsg("nodedb: replicated changes need more locks than this server has room for"),
 			 errdetail("The lock table has room for about %u locks, and other processes hold %u. "
 					   "This node cannot apply changes until there is room; the other nodes "
 					   "continue.",
-					   capacity(), all),
+					   lock_table_capacity(), all),
 			 errhint("Set max_locks_per_transaction as high as on the other nodes, and to at "
 					 "least twice its current value (%d). Then restart this server.",
 					 max_locks_per_xact)));

@@ -1,5 +1,5 @@
 /*
- * lock_space.h: the applier has found the lock table full.
+ * lock_space.h: makes room when a full lock table blocks the applier.
  */
 #ifndef NODEDB_LOCK_SPACE_H
 #define NODEDB_LOCK_SPACE_H
@@ -7,8 +7,9 @@
 #include "nodedb.h"
 
 /*
- * After its transaction has failed with "out of shared memory", each time: ends the session that
- * fills the table, if one does; else tells once in a while what to set. Outside of a transaction.
+ * The applier calls this outside a transaction, after each "out of shared memory" error. It aborts
+ * the session that fills the lock table. If there is none, it periodically logs which setting to
+ * increase.
  */
 extern void lock_space_make(void);
 

@@ -1,21 +1,18 @@
 /*
- * maintenance.c: commands that hold locks which the applier needs, for as long as they work,
- * and how long it waits for them.
+ * maintenance.c: limits how long maintenance commands can block the applier.
  *
- * In PostgreSQL writers wait for VACUUM FULL, CLUSTER and REINDEX, and the command ends. A
- * writer on another node does not wait: its changes come through the log, and the applier waits
- * instead, and with it everything that this node commits and strong reads of what is behind. So
- * the command has nodedb.maintenance_wait of the applier's time for each table, and is then
- * cancelled, with an error that says so. Its default is below that of nodedb.commit_timeout:
- * until then nobody gets an error.
+ * In PostgreSQL, writers wait for VACUUM FULL, CLUSTER and REINDEX. Writers on other nodes do not
+ * wait. The applier waits instead, and so do this node's commits and strong reads. A command may
+ * therefore block the applier for nodedb.maintenance_wait on each table. It is then canceled with
+ * an error that explains why. The default is below that of nodedb.commit_timeout, so that waiting
+ * clients do not time out first.
  *
- * Autovacuum gives way by itself: PostgreSQL cancels it for whoever has waited for
- * deadlock_timeout, and its truncation looks for waiters. The guard leaves that to it; what is
- * still there after nodedb.maintenance_wait, against wraparound for instance, is cancelled,
- * never terminated, and begins again.
+ * PostgreSQL itself cancels autovacuum for a process that has waited for deadlock_timeout, and
+ * autovacuum's truncation checks for waiters. If a worker still blocks the applier after
+ * nodedb.maintenance_wait, as it does to prevent wraparound, the guard cancels it but never
+ * terminates it. Autovacuum retries later.
  *
- * The guard knows who does maintenance from an array in shared memory, written by the backend
- * around the command.
+ * A backend announces a maintenance command to the guard in an array in shared memory.
  */
 #include "maintenance.h"
 
@@ -30,8 +27,8 @@
 
 typedef struct Maintenance
 {
-	pg_atomic_uint32 wait;	  /* backend: milliseconds + 1; 0: it does no maintenance */
-	pg_atomic_uint32 stopped; /* guard: it was cancelled for the applier's sake */
+	pg_atomic_uint32 wait;	  /* set by the backend: milliseconds + 1, or 0 outside maintenance */
+	pg_atomic_uint32 stopped; /* set by the guard when it cancels the command */
 } Maintenance;
 
 static Maintenance *all = NULL;

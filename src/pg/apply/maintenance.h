@@ -1,6 +1,5 @@
 /*
- * maintenance.h: VACUUM, ANALYZE, CLUSTER and REINDEX hold locks that the applier needs, for as
- * long as they work. How long it waits for them.
+ * maintenance.h: limits how long VACUUM, ANALYZE, CLUSTER and REINDEX can block the applier.
  */
 #ifndef NODEDB_MAINTENANCE_H
 #define NODEDB_MAINTENANCE_H
@@ -9,21 +8,15 @@
 
 #include "storage/proc.h"
 
-/*
- * When all libraries are loaded (shmem_startup): the utility hook that says which backend runs
- * such a command.
- */
+/* Install the utility hook. Call after all libraries are loaded (shmem_startup). */
 extern void maintenance_init(void);
 extern Size maintenance_shmem_size(void);
 extern void maintenance_shmem_init(void *at, bool found);
 
-/*
- * Guard: how many milliseconds this process may hold up the applier; negative: it does no
- * maintenance.
- */
+/* How many milliseconds the process may block the applier. Negative if it does no maintenance. */
 #define MAINTENANCE_FOR_EVER PG_INT32_MAX
 extern int maintenance_wait_for(const PGPROC *proc, int backend);
-/* Guard, before it cancels the command: so that its error says why. */
+/* The guard calls this before it cancels the command, so that the error can give the reason. */
 extern void maintenance_is_stopped(int backend);
 
 #endif

@@ -1,5 +1,7 @@
 /*
- * visits.c: locks tables on this node for transactions of the whole cluster (visits.h).
+ * visits.c: locks tables on this node for transactions of the whole cluster (visits.h). A "visit"
+ * is this node's part of one cluster-wide table lock request, and its "owner" is the transaction
+ * that made the request.
  *
  * The applier holds the strong lock itself, because it has to replay the owner's transaction. But
  * it must not wait for that lock, because the sessions in its way may be waiting for the applier.
@@ -46,7 +48,7 @@
 
 PGDLLEXPORT void nodedb_queue_worker_main(Datum arg);
 
-/* What this process has for the shared visit with the same position. */
+/* The applier's local state for the shared visit with the same array index. */
 typedef struct HeldVisit
 {
 	bool looked_up;
@@ -166,8 +168,8 @@ static PGPROC *owner_process(const SharedVisit *shared)
 	return proc != NULL && pg_backend(proc) >= 0 ? proc : NULL;
 }
 
-/* If the backend is in the queue when its pin goes too early, it leaves it and starts again. */
-static void tell_owner(const SharedVisit *shared, bool pinned, bool too_early)
+/* Report the pin's state. If the pin is released too early, a queued owner restarts its wait. */
+static void notify_owner(const SharedVisit *shared, bool pinned, bool too_early)
 {
 	PGPROC *proc = owner_process(shared);
 	LockSlot *slot;
@@ -266,7 +268,7 @@ static void set_progress(uint32 i, LockVisitProgress progress)
 	nodedb_wake(&nodedb_shared->raft_latch);
 }
 
-/* An object of this node alone that has the same name is not locked. */
+/* A node-local object with the same name is not locked. */
 static void look_up_table(uint32 i, const SharedVisit *shared)
 {
 	Oid schema = get_namespace_oid(shared->note.schema, true);
@@ -320,10 +322,10 @@ static void serve_own_node(uint32 i, const SharedVisit *shared)
 	{
 		release_pin(visit);
 		visit->finished = true;
-		tell_owner(shared, true, false);
+		notify_owner(shared, true, false);
 	}
 	else if (!nowait && !visit->pinned && OidIsValid(visit->tag.locktag_field2) && try_pin(visit))
-		tell_owner(shared, true, false);
+		notify_owner(shared, true, false);
 }
 
 static void end_visit(uint32 i, const SharedVisit *shared)
@@ -332,7 +334,7 @@ static void end_visit(uint32 i, const SharedVisit *shared)
 
 	stop_queue_worker(visit);
 	if (is_own(shared))
-		tell_owner(shared, false, visit->pinned);
+		notify_owner(shared, false, visit->pinned);
 	release_pin(visit);
 	if (visit->locked)
 		(void) LockRelease(&visit->tag, visit->mode, true);
@@ -360,7 +362,7 @@ static bool end_visits(uint32 end, uint64 *awaited_index)
 	return *awaited_index != 0;
 }
 
-/* Returns true if the visit needs another look. */
+/* Returns true if the visit must be served again. */
 static bool serve_visit(uint32 i, const SharedVisit *shared, bool earlier_commit_awaited)
 {
 	HeldVisit *visit = &held[i];
@@ -400,7 +402,7 @@ static void forget_lost_locks(uint32 end)
 			continue;
 		stop_queue_worker(&held[i]);
 		if (lock_shared_visit(i, &shared) && is_own(&shared))
-			tell_owner(&shared, false, true);
+			notify_owner(&shared, false, true);
 		held[i].pinned = held[i].locked = held[i].finished = false;
 	}
 	locks_lost = false;
@@ -416,7 +418,7 @@ static void give_up_visit(uint32 i)
 	held[i].pinned = held[i].locked = false;
 	set_progress(i, VISIT_LOCKED);
 	if (lock_shared_visit(i, &shared) && is_own(&shared))
-		tell_owner(&shared, false, true);
+		notify_owner(&shared, false, true);
 }
 
 static void serve_all(void)

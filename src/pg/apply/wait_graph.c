@@ -19,8 +19,8 @@
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
-#define TABLE_CHECK_FROM_MS                                                                        \
-	20 /* a holder of the table passes such a request at once on one server */
+/* Check early, because on one server a holder of the table would pass the request at once. */
+#define TABLE_CHECK_FROM_MS 20
 #define CHECK_AGAIN_MS 1000
 
 /* When each process's current wait is to be checked next. */
@@ -46,7 +46,7 @@ static bool is_applier(int pid)
 	return pid == nodedb_shared->applier_pid;
 }
 
-/* Fills in all but the age, and for a heavyweight lock what it is on. False: it does not wait. */
+/* Read a process's wait, except its age and a heavyweight lock's target. False if it has none. */
 static bool read_wait(PGPROC *proc, LockWait *wait, LockSpec *last_row)
 {
 	int number = pg_backend(proc);
@@ -88,7 +88,7 @@ static long next_due_ms(const LockWait *wait, long age)
 	return age < wait->timeout_ms ? Min(next, wait->timeout_ms) : next;
 }
 
-static long ask_for_checks(long longest_ms)
+static long request_deadlock_checks(long longest_ms)
 {
 	TimestampTz now = GetCurrentTimestamp();
 	bool due = false;
@@ -350,5 +350,5 @@ long wait_graph_serve(long longest_ms)
 		pg_atomic_write_u32(&lock_shared->collect_done, asked);
 		nodedb_wake(&nodedb_shared->raft_latch);
 	}
-	return lock_shared_enabled() ? ask_for_checks(longest_ms) : longest_ms;
+	return lock_shared_enabled() ? request_deadlock_checks(longest_ms) : longest_ms;
 }

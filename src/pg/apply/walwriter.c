@@ -1,18 +1,17 @@
 /*
- * walwriter.c: PostgreSQL's WAL writer is woken when it has something to flush, not by each commit.
+ * walwriter.c: wakes PostgreSQL's WAL writer only when it has something to flush.
  *
- * Commits that carry a ticket do not wait for WAL. Before version 17 each such commit wakes the WAL
- * writer as long as a page waits for its flush; but it flushes only once per wal_writer_delay, or
- * when wal_writer_flush_after has gathered, and goes back to sleep. That was a signal and two
- * switches for each commit, here and at each applier. So the guard keeps the writer's latch, lets
- * commits find one that is always set, which costs them a look, and wakes the writer by the rule of
- * version 17.
+ * Commits that carry a ticket do not wait for the WAL flush. Before PostgreSQL 17, every such
+ * commit wakes the WAL writer while a page is waiting to be flushed. The writer flushes only once
+ * per wal_writer_delay or wal_writer_flush_after, so most wake-ups waste a signal and two context
+ * switches. The guard therefore replaces the writer's published latch with one that is always set,
+ * and wakes the writer itself by the rule of PostgreSQL 17.
  *
  * Invariants:
- * 1. What is committed is flushed within three times wal_writer_delay, as PostgreSQL promises: the
- *    writer looks once per delay, and one that has gone to sleep for longer is woken by the guard.
- * 2. Without a guard all is as PostgreSQL has it. One that is killed takes the server down with it,
- *    and shared memory is made anew.
+ * 1. A commit is flushed within three times wal_writer_delay, as PostgreSQL promises. The writer
+ *    checks once per delay, and the guard wakes it if it is hibernating.
+ * 2. Without a guard, PostgreSQL's behavior is unchanged. If the guard is killed, the server
+ *    restarts and reinitializes shared memory.
  */
 #include "nodedb.h"
 
@@ -27,10 +26,10 @@
 #include "utils/timestamp.h"
 
 static Latch *writer = NULL;
-/* It stays for ever, whatever guard comes: a commit may have just read where it is. */
+/* This latch outlives the guard, because a committing backend may have just read its address. */
 static Latch *always_set = NULL;
 
-/* Of the shared memory that PostgreSQL has to spare. */
+/* Allocates from PostgreSQL's spare shared memory. */
 static void make_always_set(void)
 {
 	bool found;
@@ -45,10 +44,10 @@ static void make_always_set(void)
 
 void walwriter_leave(void)
 {
-	Latch **shown = pg_walwriter_latch();
+	Latch **published = pg_walwriter_latch();
 
-	if (writer != NULL && *shown == always_set)
-		*shown = writer;
+	if (writer != NULL && *published == always_set)
+		*published = writer;
 	writer = NULL;
 }
 
@@ -58,12 +57,12 @@ void walwriter_mind(void)
 	static XLogRecPtr woken_for = 0;
 	XLogRecPtr end = GetXLogInsertRecPtr();
 	XLogRecPtr flushed = GetFlushRecPtr(NULL);
-	Latch **shown = pg_walwriter_latch();
+	Latch **published = pg_walwriter_latch();
 	TimestampTz now;
 
-	if (shown == NULL)
+	if (published == NULL)
 		return;
-	/* Each commit shall be flushed at once. */
+	/* With this setting, every commit must be flushed at once. */
 	if (WalWriterFlushAfter == 0)
 	{
 		walwriter_leave();
@@ -71,11 +70,11 @@ void walwriter_mind(void)
 	}
 	if (always_set == NULL)
 		make_always_set();
-	/* It shows its latch when it starts, and there may be a new one. */
-	if (*shown != always_set)
+	/* A WAL writer publishes its latch when it starts, and it may have been restarted. */
+	if (*published != always_set)
 	{
-		writer = *shown;
-		*shown = always_set;
+		writer = *published;
+		*published = always_set;
 	}
 	if (writer == NULL || end == woken_for || end <= flushed)
 		return;

@@ -1,12 +1,12 @@
 /*
- * walwriter.h: when PostgreSQL's WAL writer is woken.
+ * walwriter.h: wakes PostgreSQL's WAL writer only when it has something to flush.
  */
 #ifndef NODEDB_WALWRITER_H
 #define NODEDB_WALWRITER_H
 
-/* Guard: at each of its turns, of which no two are further apart than half of wal_writer_delay. */
+/* The guard calls this on each iteration, at least twice per wal_writer_delay. */
 extern void walwriter_mind(void);
-/* ... and when it ends. */
+/* Restore the WAL writer's latch. The guard calls this when it exits. */
 extern void walwriter_leave(void);
 
 #endif

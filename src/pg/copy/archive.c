@@ -1,5 +1,5 @@
 /*
- * archive.c: keeps a copy from cutting this server's WAL archive unnoticed.
+ * archive.c: makes sure that a copy does not silently break this server's WAL archive.
  *
  * The WAL after a copy does not continue any earlier base backup of this server, because the files
  * come from another server.
@@ -40,7 +40,7 @@ void archive_write_history(const char *directory, TimeLineID timeline)
 		copy_write_text(psprintf(MARK_FORMAT, directory, timeline), "");
 }
 
-/* A copy that this server sends is a base backup too, but nobody can restore it. */
+/* A copy that this server sends is a base backup too, but it cannot be restored. */
 static bool describes_real_backup(const char *name)
 {
 	char path[MAXPGPATH];

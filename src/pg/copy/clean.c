@@ -54,7 +54,7 @@ static const char delete_extension_rows[] =
 	"LOOP EXECUTE pg_catalog.format('DELETE FROM ONLY %s %s', t.name, t.clause); END LOOP;\n"
 	"END$$" END_COMMAND;
 
-/* Not by lo_unlink(), which the planner hook turns into a change of the cluster. */
+/* Avoids lo_unlink(), which the planner hook would turn into a replicated change. */
 static const char drop_local_large_objects[] =
 	"DO $$DECLARE gone pg_catalog.oid[]; BEGIN\n"
 	"IF pg_catalog.to_regclass('nodedb.large_objects') IS NULL THEN RETURN; END IF;\n"
@@ -68,7 +68,7 @@ static const char drop_local_large_objects[] =
 	"AND classid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass;\n"
 	"END$$" END_COMMAND;
 
-/* Not by DROP SUBSCRIPTION, which works only in the subscription's database. */
+/* Avoids DROP SUBSCRIPTION, which works only in the subscription's database. */
 static const char drop_subscriptions[] =
 	"DELETE FROM pg_catalog.pg_subscription_rel;\n"
 	"DELETE FROM pg_catalog.pg_subscription;\n"
@@ -103,7 +103,7 @@ static void drop_databases(StringInfo script)
 						 atooid((char *) lfirst(cell)));
 }
 
-/* They are empty on this server, or their content may go (own.c). */
+/* These databases are empty on this server, or their content may be discarded (own.c). */
 static void create_standard_databases(StringInfo script, Oid replicated)
 {
 	/* The column with the provider's locale has different names in different major versions. */
@@ -132,7 +132,9 @@ static void create_standard_databases(StringInfo script, Oid replicated)
 	}
 }
 
-/* Of the standard databases and the tablespaces. A role that the cluster has dropped is skipped. */
+/*
+ * For the standard databases and the tablespaces. A role that the cluster has dropped is skipped.
+ */
 static void restore_privileges_and_settings(StringInfo script)
 {
 	List *rows = own_query(

@@ -1,10 +1,11 @@
 /*
- * copy.h: what the processes share that make a copy of one node's server for another node.
+ * copy.h: state shared by the processes that copy one node's server to another node.
  *
- * On the sending node: the raft worker is asked, and starts the sender (sender.c), which has a
- * connection of its own. On the receiving node: the raft worker takes the sender's messages from
- * the node port and hands them to the receiver (receiver.c) through a few slots; the receiver
- * writes the files, makes them ready and seals them.
+ * On the sending node (A), the raft worker receives the request and starts the sender
+ * (raft_worker/sender.c), which opens its own connection. On the receiving node (D), the raft
+ * worker reads the sender's messages from the node port and passes them to the receiver
+ * (receiver.c) through message slots. The receiver writes the files, prepares the copy and seals
+ * it.
  */
 #ifndef NODEDB_COPY_H
 #define NODEDB_COPY_H
@@ -21,47 +22,48 @@
 #include "storage/spin.h"
 #include "utils/timestamp.h"
 
-#define COPY_MESSAGE_BYTES (1000 * 1000) /* a request of the transport has at most 1 MB */
-#define COPY_WINDOW 12					 /* messages under way */
-#define COPY_SLOTS (2 * COPY_WINDOW)	 /* some may come twice */
-#define COPY_PATIENCE_MS 600000 /* without an answer, or without a message: the copy is given up */
+#define COPY_MESSAGE_BYTES (1000 * 1000) /* a transport request is at most 1 MB */
+#define COPY_WINDOW 12					 /* messages in flight */
+#define COPY_SLOTS (2 * COPY_WINDOW)	 /* a message can arrive twice */
+#define COPY_PATIENCE_MS 600000 /* the copy fails after this long without a message or answer */
 
 /*
- * Among the tables' files, so that they are here when those are, with the group's number behind
- * it: what the log needs to go on from them (node/copy_checkpoint.h).
+ * The prefix of a seed file, which is followed by the group's number. A seed is the copy checkpoint
+ * from which the group's log continues (node/copy_checkpoint.h). It is sent among the data files,
+ * so that it arrives with them.
  */
 #define COPY_SEED_FILE "global/nodedb_seed_"
 
 typedef enum CopyStep
 {
 	COPY_NONE,
-	COPY_ASKING,	 /* D: looks for a node that sends */
+	COPY_ASKING,	 /* D: is looking for a sender */
 	COPY_CHECKPOINT, /* A: begins a backup */
 	COPY_FILES,
-	COPY_WAL,		 /* what has been written since the backup began */
-	COPY_RECOVERING, /* D: the copy is started by itself, and made this node's */
+	COPY_WAL,		 /* the WAL written since the backup began */
+	COPY_RECOVERING, /* D: recovers the copy and adapts it to this node */
 	COPY_SYNCING,
-	COPY_READY, /* D: the server begins anew with it */
+	COPY_READY, /* D: the server restarts with the copy */
 	COPY_FAILED
 } CopyStep;
 
-/* One direction. Written by its process and, between two of them, by the raft worker. */
+/* Progress in one direction. The sender or receiver writes it, or the raft worker if none runs. */
 typedef struct CopyProgress
 {
-	NdNodeId peer; /* 0: there was none since the start */
+	NdNodeId peer; /* 0 if there has been no copy since the server started */
 	CopyStep step;
 	uint64 bytes;
 	uint64 total; /* 0: not known yet */
 	TimestampTz began;
-	TimestampTz ended; /* 0: under way */
+	TimestampTz ended; /* 0 while in progress */
 	char error[WIRE_COPY_TEXT_MAX];
 } CopyProgress;
 
 typedef enum CopySlotState
 {
-	COPY_SLOT_FREE,	 /* raft worker's */
-	COPY_SLOT_TAKEN, /* receiver's */
-	COPY_SLOT_DONE	 /* raft worker's: to be answered */
+	COPY_SLOT_FREE,	 /* owned by the raft worker */
+	COPY_SLOT_TAKEN, /* owned by the receiver */
+	COPY_SLOT_DONE	 /* owned by the raft worker, which must send the answer */
 } CopySlotState;
 
 typedef struct CopySlot
@@ -74,28 +76,28 @@ typedef struct CopySlot
 	uint8 data[1 << 20];
 } CopySlot;
 
-/* A: a seed on its way from the raft worker to the sender, one at a time. */
+/* A: the handover of one seed at a time from the raft worker to the sender. */
 typedef enum CopySeedState
 {
 	COPY_SEED_NONE,
-	COPY_SEED_WANTED, /* sender: of seed_group */
-	COPY_SEED_GIVEN	  /* raft worker: it is in the segment */
+	COPY_SEED_WANTED, /* set by the sender, for seed_group */
+	COPY_SEED_GIVEN	  /* set by the raft worker: the seed is in the segment */
 } CopySeedState;
 
-/* D: how far the two are that make the copy this server's. */
+/* D: the state of an incoming copy. Each comment names the process that sets the state. */
 typedef enum CopyInState
 {
 	COPY_IN_NONE,
 	COPY_IN_BEGUN,	  /* raft worker: it has started the receiver */
-	COPY_IN_FILES,	  /* receiver: files may come */
-	COPY_IN_ALL,	  /* receiver: every file is here; all members are to keep their logs */
-	COPY_IN_READY,	  /* receiver: made ready and durable */
-	COPY_IN_APPROVED, /* raft worker: it fits the logs */
-	COPY_IN_SEALED,	  /* receiver: no way back; the server is to begin anew */
-	COPY_IN_FAILED	  /* receiver, or who finds it dead */
+	COPY_IN_FILES,	  /* receiver: ready for files */
+	COPY_IN_ALL,	  /* receiver: has every file; all members must keep their logs */
+	COPY_IN_READY,	  /* receiver: the copy is prepared and durable */
+	COPY_IN_APPROVED, /* raft worker: the copy fits the logs */
+	COPY_IN_SEALED,	  /* receiver: the server must restart with the copy */
+	COPY_IN_FAILED	  /* receiver, or the process that finds it dead */
 } CopyInState;
 
-/* D: why an attempt has ended, and so what follows (failures.c). */
+/* D: why an attempt has ended, which decides whether it is retried (failures.c). */
 typedef enum CopyFailure
 {
 	COPY_FAILURE_NONE,	  /* no sender was available, or it went away: retried without limit */
@@ -116,7 +118,7 @@ typedef struct CopyError
 
 typedef struct CopyShared
 {
-	slock_t lock; /* of `in` and `out` */
+	slock_t lock; /* protects `in` and `out` */
 	CopyProgress in;
 	CopyProgress out;
 
@@ -132,11 +134,11 @@ typedef struct CopyShared
 	uint8 in_key[WIRE_COPY_KEY_BYTES];
 	dsm_handle in_slots;
 	pg_atomic_uint32 in_state; /* CopyInState */
-	int receiver_pgprocno;	   /* receiver; -1: none runs */
+	int receiver_pgprocno;	   /* set by the receiver; -1 if none runs */
 
-	pg_atomic_uint32 wanted; /* backends, and the raft worker: this node needs a copy */
-	bool discard_own;		 /* with `wanted`: what only this server has may go */
-	int caller_pid;			 /* backend that waits for it and is to hear the end; 0: nobody */
+	pg_atomic_uint32 wanted; /* set by backends and the raft worker: a copy is needed */
+	bool discard_own;		 /* with `wanted`: node-local objects may be discarded */
+	int caller_pid;			 /* the backend that waits for the copy, or 0 */
 
 	/* D: by the receiver before it ends; the raft worker resets them before it starts one */
 	CopyFailure failure;
@@ -148,7 +150,7 @@ typedef struct CopyShared
 	uint64 failures;	  /* attempts that ended with an error, since the start */
 	bool log_needs_copy;  /* the node cannot catch up from the log */
 
-	/* D: by the inspector of another database, for the receiver that waits for its end (own.c) */
+	/* D: by the inspector of another database, while the receiver waits for it to exit (own.c) */
 	bool inspected;
 	char inspection[COPY_DETAIL_BYTES];
 } CopyShared;
@@ -162,7 +164,7 @@ extern void copy_guc_init(void);
 extern Size copy_shmem_size(void);
 extern void copy_shmem_init(void *at, bool found);
 
-/* progress.c: `peer` 0 leaves it as it is */
+/* progress.c: update the progress that nodedb.copies shows. */
 extern void copy_begin(CopyProgress *p, NdNodeId peer, CopyStep step);
 extern void copy_step(CopyProgress *p, CopyStep step);
 extern void copy_moved(CopyProgress *p, uint64 bytes, uint64 total);
@@ -170,14 +172,11 @@ extern void copy_trouble(CopyProgress *p, const char *fmt, ...) pg_attribute_pri
 extern void copy_end(CopyProgress *p, CopyStep step);
 
 /*
- * admin/copies.c: does this node need a copy? Then wait until it is there; errors out when it must
- * not be made
+ * admin/copies.c: whether this node needs a copy. copy_await() waits for the copy, and raises an
+ * error if it cannot be made.
  */
 extern bool copy_is_wanted(void);
-/*
- * Are the others a majority without this node? It takes no part for some seconds when the copy takes
- * over.
- */
+/* Whether the others form a quorum without this node, which is down during the takeover. */
 extern bool copy_others_suffice(uint32 *others, uint32 *voters);
 extern void copy_await(void);
 
@@ -206,13 +205,13 @@ extern void copy_archive_turn(void);
  */
 extern bool copy_file_has_pages(const char *path, uint32 *first_block);
 
-/* priority.c: this process, its threads and the programs that it starts from now on */
+/* priority.c: lower the priority of this process, and of threads and programs that it starts. */
 extern void copy_stand_back(void);
 
-/* files.c: so much of a file is under way to the disk at a time */
+/* files.c: the number of bytes that are written back to disk at a time. */
 #define COPY_WRITE_BYTES (1 << 20)
 extern void copy_write_out(const char *path, int fd, off_t from, off_t len);
-/* The copy, durably. An error makes it void. */
+/* Make a directory tree durable. An error invalidates the copy. */
 extern void copy_sync(const char *directory);
 /* Read until `len` bytes are there or the file ends. Returns the number of bytes. */
 extern size_t copy_read(const char *path, int fd, void *data, size_t len, off_t offset);
@@ -224,8 +223,8 @@ extern void copy_make_directory(const char *path);
 extern List *copy_list_directory(const char *path, int elevel);
 extern uint64 copy_free_bytes(const char *directory);
 /*
- * While messages of a megabyte come and go: malloc keeps their pages, for getting new ones from the
- * kernel each time costs as much processor time as sending them.
+ * Make malloc keep freed memory while large messages are processed. Getting new pages from the
+ * kernel for each message costs as much CPU time as sending it.
  */
 extern void copy_keep_memory(bool keep);
 

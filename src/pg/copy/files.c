@@ -1,6 +1,5 @@
 /*
- * files.c: all files below a directory, and the room beside them; memory for messages that are full
- * of them.
+ * files.c: file, directory and memory helpers for node copies.
  */
 #include "copy/copy.h"
 #include "copy/takeover.h"
@@ -16,11 +15,11 @@
 #include "storage/fd.h"
 
 /*
- * The kernel forgets what it could not write, and says so once: nothing of this copy can be relied
- * on.
+ * The kernel discards data that it could not write and reports that only once, so after a failed
+ * flush no part of the copy can be trusted.
  */
-pg_noreturn static void lose_copy(const char *path);
-static void lose_copy(const char *path)
+pg_noreturn static void invalidate_copy(const char *path);
+static void invalidate_copy(const char *path)
 {
 	int error = errno;
 
@@ -30,30 +29,30 @@ static void lose_copy(const char *path)
 			(errcode_for_file_access(), errmsg("could not flush file \"%s\" to disk: %m", path)));
 }
 
-/* Each piece is waited for: whoever commits meanwhile has to wait for one at most. */
+/* Wait for each chunk, so that a concurrent commit is delayed by at most one chunk. */
 void copy_write_out(const char *path, int fd, off_t from, off_t len)
 {
 	for (off_t end = from + len; from < end; from += COPY_WRITE_BYTES)
 		if (sync_file_range(fd, from, Min(COPY_WRITE_BYTES, end - from),
 							SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE |
 								SYNC_FILE_RANGE_WAIT_AFTER) != 0 &&
-			errno != ENOSYS && errno != EINVAL) /* some file systems cannot */
-			lose_copy(path);
+			errno != ENOSYS && errno != EINVAL) /* not supported by all file systems */
+			invalidate_copy(path);
 }
 
-/* What is still in memory goes to the disk. */
+/* Write a file's dirty pages to disk. */
 static void write_out(const char *path, off_t len)
 {
 	int fd = OpenTransientFile(path, O_RDONLY | PG_BINARY);
 
 	if (fd < 0)
-		return; /* the sync says why */
+		return; /* the later fsync reports the error */
 	copy_write_out(path, fd, 0, len);
 	CloseTransientFile(fd);
 }
 
-/* Everything is written before the first file is synced: then nobody waits long for a sync. */
-static void walk(const char *directory, bool wait)
+/* Write back all files, or with `wait`, fsync them. Writing first keeps each fsync short. */
+static void flush_tree(const char *directory, bool wait)
 {
 	DIR *dir = AllocateDir(directory);
 	struct dirent *entry;
@@ -71,21 +70,21 @@ static void walk(const char *directory, bool wait)
 			ereport(ERROR,
 					(errcode_for_file_access(), errmsg("could not stat file \"%s\": %m", path)));
 		if (S_ISDIR(st.st_mode))
-			walk(path, wait);
+			flush_tree(path, wait);
 		else if (S_ISREG(st.st_mode) && wait && fsync_fname_ext(path, false, false, LOG) != 0)
-			lose_copy(path);
+			invalidate_copy(path);
 		else if (S_ISREG(st.st_mode) && !wait)
 			write_out(path, st.st_size);
 	}
 	FreeDir(dir);
 	if (wait && fsync_fname_ext(directory, true, false, LOG) != 0)
-		lose_copy(directory);
+		invalidate_copy(directory);
 }
 
 void copy_sync(const char *directory)
 {
-	walk(directory, false);
-	walk(directory, true);
+	flush_tree(directory, false);
+	flush_tree(directory, true);
 }
 
 size_t copy_read(const char *path, int fd, void *data, size_t len, off_t offset)

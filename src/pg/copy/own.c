@@ -89,7 +89,7 @@ List *own_query(const char *query)
 	List *rows = NIL;
 	Rights before;
 
-	/* Among them local reads: a node that needs a copy cannot wait for the cluster. */
+	/* These settings include local reads, because a node that needs a copy cannot catch up. */
 	background_settings();
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	SetCurrentStatementStartTimestamp();
@@ -200,7 +200,7 @@ static List *inspect_database(List *found, const char *name)
 
 /* ---- refusals ---- */
 
-static void refuse(List *found, CopyFailure failure, const char *remedy)
+static void refuse_copy(List *found, CopyFailure failure, const char *remedy)
 {
 	if (found == NIL)
 		return;
@@ -224,7 +224,7 @@ void receiver_refuse_own(void)
 	if (copy_shared->discard_own)
 		return;
 	found = add_found(NIL, server_objects);
-	/* The slots of the cluster are recreated after a copy. */
+	/* Cluster-wide slots do not count, because they are recreated after a copy. */
 	found = add_found(
 		found, psprintf("SELECT pg_catalog.format('replication slot %%I', slot_name) FROM "
 						"pg_catalog.pg_replication_slots WHERE NOT temporary %s",
@@ -251,7 +251,7 @@ void receiver_refuse_own(void)
 						has_table("nodedb.large_objects")
 							? "EXCEPT SELECT object FROM nodedb.large_objects"
 							: ""));
-	refuse(found, COPY_FAILURE_REFUSED, "Move these objects to another server or drop them");
+	refuse_copy(found, COPY_FAILURE_REFUSED, "Move these objects to another server or drop them");
 }
 
 /*
@@ -284,5 +284,5 @@ void own_refuse_roles(List *copied)
 		if (!is_copied)
 			found = lappend(found, row[1]);
 	}
-	refuse(found, COPY_FAILURE_FINAL, "Create these roles on another node");
+	refuse_copy(found, COPY_FAILURE_FINAL, "Create these roles on another node");
 }

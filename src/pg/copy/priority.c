@@ -1,8 +1,8 @@
 /*
- * priority.c: who makes a copy stands back for the clients of this server.
+ * priority.c: lowers the priority of a copy's processes in favor of this server's clients.
  *
- * Its processes get what time of the processors others leave, and a share of it at least, so that the
- * copy ends. The kernel takes the priority at the disk from the same number.
+ * The processes get idle CPU time and a small guaranteed share, so the copy still finishes. The
+ * kernel derives their I/O priority from the same nice value.
  */
 #include "copy/copy.h"
 
@@ -10,7 +10,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#define NICE 10 /* a tenth of what a client's process gets */
+#define NICE 10 /* about a tenth of a backend's CPU share */
 
 void copy_stand_back(void)
 {
@@ -21,12 +21,12 @@ void copy_stand_back(void)
 	if (setpriority(PRIO_PROCESS, 0, NICE) != 0)
 		elog(LOG, "nodedb: could not lower the priority of the copy: %m");
 	/*
-	 * Each process of a server is a session of its own. Where the kernel shares processors among
-	 * sessions first, the number above counts for nothing outside of one.
+	 * Each PostgreSQL process is its own session. With autogroup scheduling, the kernel divides CPU
+	 * time among sessions first, so the session's nice value must be set too.
 	 */
 	fd = open("/proc/self/autogroup", O_WRONLY);
 	if (fd < 0)
-		return; /* it does not */
+		return; /* no autogroup scheduling */
 	if (write(fd, text, len) != len)
 		elog(DEBUG1, "nodedb: could not lower the priority of the copy's session: %m");
 	close(fd);

@@ -1,5 +1,5 @@
 /*
- * progress.c: how far copies are, in shared memory, for nodedb.copies; and the settings.
+ * progress.c: the settings for node copies, and the progress that nodedb.copies shows.
  */
 #include "copy/copy.h"
 
@@ -48,7 +48,7 @@ void copy_begin(CopyProgress *p, NdNodeId peer, CopyStep step)
 	TimestampTz now = GetCurrentTimestamp();
 
 	SpinLockAcquire(&copy_shared->lock);
-	/* The error of the last attempt stays, until there is another one. */
+	/* The previous attempt's error stays visible until another error replaces it. */
 	p->peer = peer;
 	p->step = step;
 	p->bytes = p->total = 0;

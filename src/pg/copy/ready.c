@@ -1,16 +1,15 @@
 /*
- * ready.c: makes another server's files those of this server, before they take the place of its
- * own.
+ * ready.c: prepares another server's files to replace the files of this server.
  *
- * The copy is started beside this server in single-user mode. It recovers as after a crash, so its
- * tables are a prefix of the sender's commits. Then it loses what belongs to the sender alone, and
- * gets this server's tablespaces, data checksum setting, WAL segment size and system identifier,
- * with a timeline that neither of the two ever had.
+ * The copy is started in single-user mode while this server keeps running. It performs crash
+ * recovery, so its tables contain a prefix of the sender's commits. The sender's node-local objects
+ * are then removed. Finally the copy gets this server's tablespaces, data checksum setting, WAL
+ * segment size and system identifier, and a timeline that neither server has used.
  *
  * Invariants:
- * 1. Recovery can be repeated after a crash of this process. The later steps cannot, so the file
- *    KEY is absent while they run, and a crash then makes the copy void (receiver.c).
- * 2. Nothing is synced before the end, because a crash of the machine makes the copy void too.
+ * 1. Recovery can be repeated after a crash of this process, but the later steps cannot. The file
+ *    KEY is absent while they run, so a crash then invalidates the copy (receiver.c).
+ * 2. Nothing is synced before the end, because a machine crash invalidates the copy anyway.
  */
 #include "copy/prepare.h"
 
@@ -48,7 +47,7 @@ static void recover_copy(void)
 				 clean_survey()));
 }
 
-/* A new, empty WAL names the server and the timeline, so it comes last. */
+/* The new, empty WAL contains the system identifier and the timeline, so it is created last. */
 static void take_identity(void)
 {
 	ControlFileData *copy = standalone_control();

@@ -1,14 +1,14 @@
 /*
- * receiver.c: the process that takes another server's files and writes them beside this one's.
+ * receiver.c: the process that receives another server's files into a staging directory.
  *
- * They come by the raft worker, from the node port. A piece says where it belongs, so it may come
- * twice.
+ * The raft worker passes on the messages from the node port. Each piece of a file carries its path
+ * and offset, so receiving it twice is harmless.
  *
  * Invariants:
- * 1. Nothing is written outside of directories that are named COPY_INCOMING.
- * 2. The file KEY in it names the copy and the boot of this machine. What was answered lies in the
- *    kernel's memory at least, so a copy goes on after any crash but the machine's.
- * 3. ALL says that every piece has come: from then on nobody sends any more.
+ * 1. Nothing is written outside directories that are named COPY_INCOMING.
+ * 2. The file KEY identifies the copy and the current boot of this machine. Acknowledged data is at
+ *    least in the kernel's cache, so a copy can resume after any crash except a machine crash.
+ * 3. The file ALL means that every piece has arrived and the sender is no longer needed.
  */
 #include "copy/receiver.h"
 #include "shared/background.h"
@@ -39,7 +39,7 @@ PGDLLEXPORT void nodedb_copy_cleaner_main(Datum arg);
 
 static uint64 expected = 0;
 
-/* ---- what is here already ---- */
+/* ---- files from an earlier attempt ---- */
 
 static char *key_text(const uint8 key[WIRE_COPY_KEY_BYTES], NdNodeId peer)
 {
@@ -58,8 +58,8 @@ static char *key_text(const uint8 key[WIRE_COPY_KEY_BYTES], NdNodeId peer)
 	return psprintf("%s %u %s", hex, peer, boot);
 }
 
-/* The line that key_text() has written; empty: none. */
-static char *key_here(void)
+/* The line from key_text() that is stored in KEY, or an empty string. */
+static char *read_key_file(void)
 {
 	char line[256] = "";
 	FILE *file = AllocateFile(COPY_KEY, "r");
@@ -75,7 +75,7 @@ static char *key_here(void)
 
 CopyRest receiver_rest(uint8 key[WIRE_COPY_KEY_BYTES], NdNodeId *peer)
 {
-	char *here = key_here();
+	char *here = read_key_file();
 	unsigned byte;
 
 	if (access(COPY_INCOMING, F_OK) != 0)
@@ -93,25 +93,25 @@ CopyRest receiver_rest(uint8 key[WIRE_COPY_KEY_BYTES], NdNodeId *peer)
 	return access(ALL_FILE, F_OK) == 0 ? COPY_REST_ALL : COPY_REST_SOME;
 }
 
-static void begin(void)
+static void prepare_directory(void)
 {
 	char *key = key_text(copy_shared->in_key, copy_shared->in.peer);
-	const char *trouble;
+	const char *problem;
 
-	if (strcmp(key_here(), key) == 0)
+	if (strcmp(read_key_file(), key) == 0)
 		return;
 	takeover_remove(COPY_REPLACED);
 	takeover_remove(COPY_INCOMING);
 	if (MakePGDirectory(COPY_INCOMING) != 0)
 		ereport(ERROR, (errcode_for_file_access(),
 						errmsg("could not create directory \"%s\": %m", COPY_INCOMING)));
-	trouble = takeover_trouble();
-	if (trouble != NULL)
+	problem = takeover_trouble();
+	if (problem != NULL)
 	{
 		copy_shared->failure = COPY_FAILURE_REFUSED;
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this server cannot receive a copy: %s", trouble),
+				 errmsg("this server cannot receive a copy: %s", problem),
 				 errhint("Correct the layout of the data directory, then call nodedb.rebuild().")));
 	}
 	copy_write_text(COPY_KEY, key);
@@ -119,12 +119,12 @@ static void begin(void)
 
 /* ---- pieces ---- */
 
-/* NULL, or what went wrong; errno is lost by then. */
+/* Returns NULL or an error message. */
 static char *make_directory(const char *path)
 {
 	char *copy = pstrdup(path);
 
-	/* It ends what it is given at each slash. */
+	/* pg_mkdir_p() modifies its argument. */
 	return pg_mkdir_p(copy, pg_dir_create_mode) == 0 || errno == EEXIST
 			   ? NULL
 			   : psprintf("could not create directory \"%s\": %m", path);
@@ -133,7 +133,7 @@ static char *make_directory(const char *path)
 static char *write_piece(const WireCopyPiece *p)
 {
 	char path[MAXPGPATH];
-	char *trouble = NULL;
+	char *problem = NULL;
 	int fd;
 
 	snprintf(path, sizeof(path), "%s/%s", COPY_INCOMING, p->path);
@@ -145,9 +145,9 @@ static char *write_piece(const WireCopyPiece *p)
 		char *parent = pstrdup(path);
 
 		get_parent_directory(parent);
-		trouble = make_directory(parent);
-		if (trouble != NULL)
-			return trouble;
+		problem = make_directory(parent);
+		if (problem != NULL)
+			return problem;
 		fd = OpenTransientFile(path, O_CREAT | O_WRONLY | PG_BINARY);
 	}
 	if (fd < 0)
@@ -159,19 +159,19 @@ static char *write_piece(const WireCopyPiece *p)
 	{
 		if (errno == 0)
 			errno = ENOSPC;
-		trouble = psprintf("could not write file \"%s\": %m", path);
+		problem = psprintf("could not write file \"%s\": %m", path);
 	}
-	/* So that the sync at the end finds little. */
+	/* Write back as data arrives, so that the final sync has little to do. */
 	else if (p->kind == WIRE_COPY_DATA && p->len > 0 &&
 			 (p->offset + p->len) % COPY_WRITE_BYTES == 0)
 		copy_write_out(path, fd, (off_t) (p->offset + p->len - COPY_WRITE_BYTES), COPY_WRITE_BYTES);
-	if (CloseTransientFile(fd) != 0 && trouble == NULL)
-		trouble = psprintf("could not write file \"%s\": %m", path);
-	return trouble;
+	if (CloseTransientFile(fd) != 0 && problem == NULL)
+		problem = psprintf("could not write file \"%s\": %m", path);
+	return problem;
 }
 
-/* Before the first piece: this server goes on beside its copy. */
-static char *lack_of_space(uint64 total)
+/* The copy must fit next to this server's files. Returns NULL or an error message. */
+static char *check_free_space(uint64 total)
 {
 	uint64 there;
 
@@ -186,7 +186,7 @@ static char *lack_of_space(uint64 total)
 	return NULL;
 }
 
-static void judge(CopySlot *slot, WireCopyVerdict verdict, const char *text)
+static void answer_message(CopySlot *slot, WireCopyVerdict verdict, const char *text)
 {
 	slot->verdict = verdict;
 	strlcpy(slot->text, text != NULL ? text : "", sizeof(slot->text));
@@ -197,51 +197,51 @@ static void judge(CopySlot *slot, WireCopyVerdict verdict, const char *text)
 	nodedb_wake(&nodedb_shared->raft_latch);
 }
 
-/* True: it was the last one. */
-static bool take(CopySlot *slot)
+/* Returns true if this was the last message of the copy. */
+static bool process_message(CopySlot *slot)
 {
 	WireCopyMessage m;
 	WireCopyPiece p;
 	NdReader pieces;
-	char *trouble;
+	char *problem;
 	NdStatus status = wire_copy_get(slot->data, slot->len, &m, &pieces);
 
 	if (status == ND_OK && m.kind == WIRE_COPY_END && m.verdict != WIRE_COPY_OK)
 	{
-		judge(slot, WIRE_COPY_OK, NULL);
+		answer_message(slot, WIRE_COPY_OK, NULL);
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("node %u could not send the copy: %s", m.node, m.text)));
 	}
 	if (status == ND_OK && m.kind == WIRE_COPY_END)
 	{
 		copy_write_text(ALL_FILE, "");
-		judge(slot, WIRE_COPY_OK, NULL);
+		answer_message(slot, WIRE_COPY_OK, NULL);
 		return true;
 	}
-	trouble = lack_of_space(m.total);
-	while (status == ND_OK && trouble == NULL &&
+	problem = check_free_space(m.total);
+	while (status == ND_OK && problem == NULL &&
 		   (status = wire_copy_get_piece(&pieces, &p)) == ND_OK)
-		trouble = write_piece(&p);
-	if (trouble != NULL)
-		judge(slot, WIRE_COPY_LATER, trouble);
+		problem = write_piece(&p);
+	if (problem != NULL)
+		answer_message(slot, WIRE_COPY_LATER, problem);
 	else if (status != ND_NOTFOUND)
-		judge(slot, WIRE_COPY_OVER, "could not decode a message of the copy");
+		answer_message(slot, WIRE_COPY_OVER, "could not decode a message of the copy");
 	else
 	{
 		copy_step(&copy_shared->in, COPY_FILES);
 		copy_moved(&copy_shared->in, slot->len, m.total);
-		judge(slot, WIRE_COPY_OK, NULL);
+		answer_message(slot, WIRE_COPY_OK, NULL);
 		STOP_EVENT("copy-files");
 	}
 	return false;
 }
 
-static void take_all(CopySlot *slots)
+static void receive_all_files(CopySlot *slots)
 {
 	MemoryContext context =
 		AllocSetContextCreate(CurrentMemoryContext, "nodedb copy", ALLOCSET_DEFAULT_SIZES);
 	MemoryContext old = MemoryContextSwitchTo(context);
-	TimestampTz heard = GetCurrentTimestamp();
+	TimestampTz received_at = GetCurrentTimestamp();
 	bool all = access(ALL_FILE, F_OK) == 0;
 
 	while (!all)
@@ -252,13 +252,13 @@ static void take_all(CopySlot *slots)
 			if (pg_atomic_read_u32(&slots[i].state) != COPY_SLOT_TAKEN)
 				continue;
 			pg_read_barrier();
-			all = take(&slots[i]);
-			heard = GetCurrentTimestamp();
+			all = process_message(&slots[i]);
+			received_at = GetCurrentTimestamp();
 			MemoryContextReset(context);
 		}
 		if (all)
 			break;
-		if (TimestampDifferenceExceeds(heard, GetCurrentTimestamp(), COPY_PATIENCE_MS))
+		if (TimestampDifferenceExceeds(received_at, GetCurrentTimestamp(), COPY_PATIENCE_MS))
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 							errmsg("node %u has sent nothing for %d s", copy_shared->in.peer,
 								   COPY_PATIENCE_MS / 1000)));
@@ -272,7 +272,7 @@ static void take_all(CopySlot *slots)
 
 /* ---- the process ---- */
 
-static void enter(CopyInState state)
+static void enter_state(CopyInState state)
 {
 	pg_write_barrier();
 	pg_atomic_write_u32(&copy_shared->in_state, state);
@@ -296,7 +296,7 @@ static void at_exit(int code, Datum arg)
 	if (pg_atomic_read_u32(&copy_shared->in_state) != COPY_IN_SEALED)
 	{
 		copy_end(&copy_shared->in, COPY_FAILED);
-		enter(COPY_IN_FAILED);
+		enter_state(COPY_IN_FAILED);
 	}
 }
 
@@ -316,22 +316,22 @@ void nodedb_copy_receiver_main(Datum arg)
 		segment = dsm_attach(copy_shared->in_slots);
 		if (segment == NULL)
 			elog(ERROR, "nodedb: the raft worker has canceled this copy");
-		begin();
+		prepare_directory();
 		copy_shared->receiver_pgprocno = pg_procno(MyProc);
 		if (access(ALL_FILE, F_OK) != 0)
-			enter(COPY_IN_FILES);
-		take_all(dsm_segment_address(segment));
-		enter(COPY_IN_ALL);
+			enter_state(COPY_IN_FILES);
+		receive_all_files(dsm_segment_address(segment));
+		enter_state(COPY_IN_ALL);
 		STOP_EVENT("copy-all");
 		receiver_make_ready();
-		enter(COPY_IN_READY);
+		enter_state(COPY_IN_READY);
 		STOP_EVENT("copy-ready");
 		await_approval();
-		receiver_refuse_own(); /* it may have got something meanwhile */
+		receiver_refuse_own(); /* objects may have been created meanwhile */
 		receiver_seal();
 		STOP_EVENT("copy-sealed");
 		copy_end(&copy_shared->in, COPY_READY);
-		enter(COPY_IN_SEALED);
+		enter_state(COPY_IN_SEALED);
 	}
 	PG_CATCH();
 	{
@@ -349,7 +349,7 @@ void nodedb_copy_receiver_main(Datum arg)
 	PG_END_TRY();
 }
 
-/* What a copy has replaced: kept until this node has caught up with the others. */
+/* Remove the files that a copy has replaced. This runs once the node has caught up. */
 void nodedb_copy_cleaner_main(Datum arg)
 {
 	pqsignal(SIGTERM, die);

@@ -1,5 +1,5 @@
 /*
- * receiver.h: what the receiver's two halves share: taking the files, and making them ready.
+ * receiver.h: declarations shared by the receiver's two phases, transfer and preparation.
  */
 #ifndef NODEDB_RECEIVER_H
 #define NODEDB_RECEIVER_H
@@ -7,24 +7,21 @@
 #include "copy/copy.h"
 #include "copy/takeover.h"
 
-/*
- * All files are here: make them those of this server (ready.c). Errors out; may be
- * called again.
- */
+/* Prepare the received files for this server (ready.c). Raises errors, and can be called again. */
 extern void receiver_make_ready(void);
-/* The copy is ready and approved: from now on the next start takes it over. */
+/* Seal a prepared and approved copy. From then on, the next server start installs it. */
 extern void receiver_seal(void);
 
-/* Errors out when a copy would replace what only this server has (own.c). */
+/* Raise an error if a copy would destroy objects that only this server has (own.c). */
 extern void receiver_refuse_own(void);
 
-/* What an earlier life of this server has left of a copy. */
+/* What remains of a copy that was started before the last restart. */
 typedef enum CopyRest
 {
 	COPY_REST_NONE,
-	COPY_REST_VOID, /* the machine was started anew since */
+	COPY_REST_VOID, /* unusable, for example because the machine has rebooted */
 	COPY_REST_SOME,
-	COPY_REST_ALL /* every file: nobody need send any more */
+	COPY_REST_ALL /* all files have arrived */
 } CopyRest;
 
 extern CopyRest receiver_rest(uint8 key[WIRE_COPY_KEY_BYTES], NdNodeId *peer);

@@ -33,9 +33,9 @@
 
 /* ---- programs ---- */
 
-/* In the child. It ends with this process, for nobody else would end it. */
-pg_noreturn static void become(char *const *argv, const char *input);
-static void become(char *const *argv, const char *input)
+/* Runs in the child, which must die with its parent because no other process would stop it. */
+pg_noreturn static void exec_child(char *const *argv, const char *input);
+static void exec_child(char *const *argv, const char *input)
 {
 	pid_t parent = getppid();
 
@@ -48,7 +48,7 @@ static void become(char *const *argv, const char *input)
 	_exit(127);
 }
 
-/* The last line that begins with, or holds, an error. */
+/* The last error message in the program's output. */
 static char *last_error(void)
 {
 	FILE *file = AllocateFile(LOG_FILE, "r");
@@ -95,7 +95,7 @@ void standalone_run(char *const *argv, const char *input, const char *what)
 	fflush(NULL);
 	pid = fork();
 	if (pid == 0)
-		become(argv, input);
+		exec_child(argv, input);
 	if (pid < 0)
 		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("could not start a process: %m")));
 	while (waitpid(pid, &status, WNOHANG) == 0)

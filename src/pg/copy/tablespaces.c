@@ -114,7 +114,7 @@ static void move_relations(StringInfo script, List *tablespaces)
 		name_in_copy(MyDatabaseTableSpace), values_list(placed), values_list(tablespaces));
 }
 
-/* Not by DROP TABLESPACE, which fails on the files of transactions that never committed. */
+/* Avoids DROP TABLESPACE, which fails on the files of transactions that never committed. */
 static const char drop_sender_tablespaces[] =
 	"DO $$BEGIN\n"
 	"IF EXISTS (SELECT FROM pg_catalog.pg_class WHERE reltablespace IN " OF_SENDER ")\n"

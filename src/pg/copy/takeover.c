@@ -1,24 +1,21 @@
 /*
- * takeover.c: the files of a copy take the place of this server's, without a supervisor or an
- * operator.
+ * takeover.c: replaces this server's files with those of a copy, without an external supervisor.
  *
- * COPY_INCOMING holds another server's files, ready to be started as this one. When it has the
- * file COMPLETE, the postmaster exchanges the directories in it for its own:
- *  - at a start, when it loads this library: it has read nothing but its configuration and
- *    pg_control;
- *  - after a crash of one of its processes, and at its end: when it lets go of its shared memory.
+ * COPY_INCOMING holds another server's files, prepared to start as this server. Once it contains
+ * the file COMPLETE, the postmaster exchanges its own directories with those of the copy, either
+ * - at startup, when it loads this library and has read only its configuration and pg_control, or
+ * - when it releases its shared memory, at shutdown or after one of its processes has crashed.
  *
  * Invariants:
- * 1. Only who holds the lock file of the data directory exchanges, and only when nobody else is
- *    attached to the shared memory.
- * 2. A directory of the copy is known by the file NEW in it. So each step can be repeated, and a
- *    start
- *    after a crash goes on where it ended.
- * 3. Each exchange is atomic (RENAME_EXCHANGE): pg_control is there at every moment.
- * 4. "global" goes first and the WAL last. pg_control then names a timeline that this server never
- *    had, so a server that is started half-way without this library finds no checkpoint and refuses.
- * 5. Nothing is renamed across file systems. What belongs in pg_wal or in a tablespace waits in a
- *    directory COPY_INCOMING there. pg_wal itself stays, so it may be a link or a mount point.
+ * 1. Only the process that holds the data directory's lock file exchanges directories, and only if
+ *    no other process is attached to the shared memory.
+ * 2. Each directory of the copy contains a file named NEW. Every step can therefore be repeated,
+ *    and a start after a crash resumes the takeover.
+ * 3. Each exchange is atomic (RENAME_EXCHANGE), so pg_control always exists.
+ * 4. "global" is exchanged first and the WAL last. In between, pg_control names a timeline that
+ *    this server never had, so a start without this library finds no checkpoint and fails.
+ * 5. Nothing is renamed across file systems. Files for pg_wal or a tablespace are staged in a
+ *    COPY_INCOMING directory there. pg_wal itself stays, so it may be a link or a mount point.
  * 6. The takeover commits by renaming COPY_INCOMING to COPY_REPLACED. If a step before that fails,
  *    COMPLETE becomes ABANDONED and all steps are undone. The old tables still fit the replicated
  *    log then, because only a start with the new tables changes the log.
@@ -52,10 +49,7 @@
 #define RENAME_EXCHANGE 2
 #endif
 
-/*
- * All that belongs to the tables. What else there is in a data directory is configuration, or made
- * anew at a start.
- */
+/* The directories that hold data. The rest is configuration or is recreated at startup. */
 static const char *const directories[] = {
 	"global",	   "base",		"pg_xact",	  "pg_multixact", "pg_subtrans", "pg_commit_ts",
 	"pg_twophase", "pg_tblspc", "pg_logical", "pg_stat",	  "pg_replslot"};
@@ -149,7 +143,7 @@ char *takeover_abandoned(void)
 	return pstrdup(reason);
 }
 
-/* ---- the postmaster: its steps return NULL or what has failed, because an ERROR would end it ---- */
+/* ---- the postmaster: steps return NULL or an error message, because an ERROR would end it ---- */
 
 static char *sync_directory(const char *path)
 {
@@ -326,8 +320,8 @@ static void take_over(void)
 }
 
 /*
- * postmaster.pid: process in line 1 (negative: single-user mode); key and id of the shared memory
- * in line 7.
+ * Check invariant 1. Line 1 of postmaster.pid has the PID, which is negative in single-user mode.
+ * Line 7 has the key and ID of the shared memory.
  */
 static bool is_alone(bool has_memory)
 {
@@ -358,7 +352,7 @@ static void at_shmem_exit(int code, Datum arg)
 		take_over();
 }
 
-/* Once for each shared memory: its end forgets who wanted to hear of it. */
+/* Register the callback for each new shared memory, because releasing it clears the callbacks. */
 static void shmem_startup(void)
 {
 	if (prev_shmem_startup)
@@ -399,7 +393,7 @@ static bool is_mount_point(const char *path)
 		   st.stx_dev_major != parent.stx_dev_major || st.stx_dev_minor != parent.stx_dev_minor;
 }
 
-/* With two directories that nobody needs. */
+/* Test the exchange with two scratch directories. Returns NULL or an error message. */
 static const char *try_exchange(const char *parent)
 {
 	char *a = psprintf("%s/nodedb_exchange_a", parent);
@@ -443,7 +437,7 @@ void takeover_remove(const char *name)
 	List *parents = list_concat(list_locations("pg_tblspc"), list_make2(XLOGDIR, "."));
 	ListCell *cell;
 
-	/* Half of a copy must not pass for a whole one. */
+	/* A partly removed copy must not look complete. */
 	if (unlink(psprintf("%s/%s", name, COPY_COMPLETE)) == 0)
 		(void) sync_directory(name);
 	(void) unlink(psprintf("%s/KEY", name));

@@ -1,23 +1,20 @@
 /*
- * takeover.h: the files of a copy take the place of this server's, when the server begins anew.
+ * takeover.h: replaces this server's files with those of a copy when the server restarts.
  */
 #ifndef NODEDB_TAKEOVER_H
 #define NODEDB_TAKEOVER_H
 
-/* Below the data directory: the copy while it is made, and what it has replaced. */
+/* In the data directory: the incoming copy, and the files that a copy has replaced. */
 #define COPY_INCOMING "nodedb_incoming"
 #define COPY_REPLACED "nodedb_replaced"
-/* In the copy: which one it is (receiver.c). Without this file it is void. */
+/* Identifies the copy (receiver.c). Without this file the copy is invalid. */
 #define COPY_KEY COPY_INCOMING "/KEY"
-/* In the copy: it is whole, ready and durable. From then on every start takes it over first. */
+/* Marks the copy as complete, prepared and durable. Every start then installs it first. */
 #define COPY_COMPLETE "COMPLETE"
-/*
- * By the receiver, for the raft worker: lines of a group and the last entry that the copy's tables
- * show.
- */
+/* Written for the raft worker. Each line has a group and its last entry in the copy's tables. */
 #define COPY_VECTOR_FILE COPY_INCOMING "/vector"
 
-/* From _PG_init of the preloaded library: finishes what an earlier start has begun. */
+/* Called from _PG_init(). Completes or undoes a pending takeover. */
 extern void takeover_init(void);
 
 /* In the copy: the files that are added to this server's pg_wal. */
