@@ -50,8 +50,7 @@ static const char *const events[COMMIT_STEPS] = {
 };
 
 static const char *const waits[READ_STEPS] = {
-	[COMMIT_IN_LOG] = "a majority of the nodes writes the transaction to the log, and it is "
-					  "certified",
+	[COMMIT_IN_LOG] = "a majority of the nodes logs and certifies the transaction",
 	[COMMIT_LEDGER] = "the ledger row is written",
 	[COMMIT_TURN] = "earlier transactions are applied on this node first",
 	[COMMIT_TABLES] = "PostgreSQL commits",

@@ -136,7 +136,7 @@ def docs(c):
         "pg_cron": "hstore",
         "'south'": "'node1'",
     }
-    chosen = ["docs/%s.md" % name for name in os.environ.get("PAGES", "").split()]
+    chosen = [f"docs/{name}.md" for name in os.environ.get("PAGES", "").split()]
     pages = sorted(set(glob.glob("docs/*.md", root_dir=manual.ROOT)) - {"docs/tutorial.md"})
     run_pages(c, chosen or [page for page in pages if page not in ELSEWHERE], replacements)
     if chosen:

@@ -126,7 +126,8 @@ def nodes_are_upgraded_under_load(c):
         equal(is_forwarded(c, new, other), False)
         wait_for_commits(clients)
         write_rows_without_keys(c, new, other)
-        equal("message is missing or malformed" in c.log(new), False, "a refusal is logged as an intrusion")
+        equal("message is missing or malformed" in c.log(new), False,
+              "a refusal is logged as an intrusion")
     for client in clients:
         client.stop = True
     for client in clients:
