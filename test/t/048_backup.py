@@ -86,18 +86,19 @@ def restore(c, backup, wal, target=None, log="", copy_log=None):
     os.makedirs(server.dir)
     if os.geteuid() == 0:
         shutil.chown(server.dir, "postgres", "postgres")
-    text = example("recovery_target_name", {
+    places = {
         "/backup/monday": backup, "/backup/wal": wal, "/srv/restored": server.data,
         "10.1.0.1:6543": "127.0.0.1:%d" % listen,
-        "nodedb.directory = ''": "nodedb.directory = '%s'" % log})
+        "nodedb.directory = ''": "nodedb.directory = '%s'" % log}
+    settings = example("recovery_target_name", places)
     if target:
-        text = re.sub("recovery_target_name = .*", target, text)
-    copy, start = text.split("touch")
-    shell(copy)
+        settings = re.sub("recovery_target_name = .*", target, settings)
+    shell(example("cp -R", places))
+    shell(settings)
     if copy_log:
         shell("cp -R %s/raft %s/nodedb" % (c.servers[copy_log].dir, server.data))
     server.configure(CONF + NODEDB_CONF)
-    shell("touch" + start)
+    shell(example("recovery.signal", places))
     poll("the raft worker, which starts at the end of recovery", lambda: local(
         new, "SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE '%raft worker'") == "1")
     return new

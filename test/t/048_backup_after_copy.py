@@ -18,7 +18,8 @@ setup(nodes=3, conf=["archive_mode = on", "archive_command = 'true'", "nodedb.se
       tidy="a backup on the same machine would share the tablespaces")
 
 with open(os.path.join(manual.ROOT, "docs/backup.md"), encoding="utf-8") as page:
-    CONFIGURATION, BACKUP, RESTORE = re.findall(r"```\w+\n(.*?)```", page.read(), re.S)
+    FENCED = re.findall(r"```\w+\n(.*?)```", page.read(), re.S)
+CONFIGURATION, BACKUP, RESTORE = (block for block in FENCED if "pgbackrest" in block)
 
 
 def home(c):
