@@ -30,8 +30,9 @@ static bool quarantined(Trouble *t)
 	if (member_state() != MEMBER_QUARANTINED)
 		return false;
 	t->state = psprintf("QUARANTINED (%s)", member_state_reason());
-	t->clients = "Reads on this node return stale data, and writes fail. The other nodes "
-				 "continue.";
+	t->clients =
+		"Writes and strong reads fail on this node. Local reads return stale data. The other nodes "
+		"continue.";
 	t->remedy = "Direct clients to the other nodes. To replace this node's tables with a copy from "
 				"another node, run on this node: SELECT nodedb.rebuild()";
 	return true;
@@ -102,8 +103,9 @@ static bool failed(Trouble *t)
 	if (member_state() != MEMBER_FAILED)
 		return false;
 	t->state = psprintf("FAILED (%s)", member_state_reason());
-	t->clients = "Reads on this node return stale data, and writes fail. The other nodes "
-				 "continue.";
+	t->clients =
+		"Writes and strong reads fail on this node. Local reads return stale data. The other nodes "
+		"continue.";
 	t->remedy = psprintf(
 		"Fix the reported problem and restart this server. If log entries were lost, because of "
 		"damage or because the disk was reverted to an earlier state, run SELECT "

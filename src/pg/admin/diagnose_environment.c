@@ -40,7 +40,8 @@ bool diagnose_removed(Trouble *t)
 	if (!flag(&nodedb_health->removed))
 		return false;
 	t->state = "REMOVED from its cluster";
-	t->clients = "Reads on this node return stale data, and writes fail. The other nodes are not "
+	t->clients = "Writes and strong reads fail on this node. Local reads return stale data. The "
+				 "other nodes are not "
 				 "affected.";
 	t->remedy =
 		"Stop this server and direct clients to the other nodes. To rejoin the cluster, join as "
@@ -126,9 +127,8 @@ bool diagnose_group(Trouble *t)
 	t->state = psprintf("GROUP %d %s (%s)", group, frozen ? "IS FROZEN" : "NEEDS A LOOK", text);
 	if (frozen)
 	{
-		t->clients =
-			"On this node, reads of the group's tables return stale data, and writes to them "
-			"fail. The other nodes continue.";
+		t->clients = "On this node, writes and strong reads of the group's tables fail. Local "
+					 "reads return stale data. The other nodes continue.";
 		t->remedy = psprintf(
 			"Direct clients to the other nodes, run SELECT nodedb.remove_node(%u) on one of "
 			"them, and join as a new node from a new data directory.",
