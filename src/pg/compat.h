@@ -1,11 +1,12 @@
 /*
- * compat.h: one source for PostgreSQL 15 to 18. Included in the place of postgres.h.
+ * compat.h: lets one source tree build for PostgreSQL 15 to 18. Include it instead of postgres.h.
  *
- * The code uses the newest names; what an older version calls otherwise, or lacks, is defined here,
- * one block per major: a major is dropped by deleting its block. Calls and fields that changed
- * their shape have a macro pg_...() of ours, or PG_... where it stands for something else.
+ * The code uses the newest names. This file defines what an older version lacks or names
+ * differently, in one block per major version, so support for a version is dropped by deleting its
+ * block. Calls and fields whose signature changed are wrapped in a pg_...() macro, or in a PG_...
+ * macro where the macro is not an expression.
  *
- * Invariant: nobody else asks for the version (test/lint/lint looks).
+ * Invariant: no other file tests the PostgreSQL version (test/lint/lint checks this).
  */
 #ifndef NODEDB_COMPAT_H
 #define NODEDB_COMPAT_H
@@ -14,7 +15,7 @@
 
 /* clang-format off */
 
-/* ---- 15: what came with 16 ---- */
+/* ---- 15: features added in 16 ---- */
 #if PG_VERSION_NUM < 160000
 #include "storage/relfilenode.h"
 #include "utils/relfilenodemap.h"
@@ -62,14 +63,14 @@
 #define pg_next_lock(queue, lock) \
 	((PROCLOCK *) SHMQueueNext(queue, (lock) != NULL ? &(lock)->procLink : (queue), \
 							   offsetof(PROCLOCK, procLink)))
-/* COPY FROM: what says which columns a command wants to write, and the defaults it will use */
+/* COPY FROM: the privileges that the command requires, and the defaults that it will use. */
 #define pg_wanted_rights RangeTblEntry
 #define pg_rights_of(item) ((item)->p_rte)
 #define pg_plan_wants_rights(plan, wanted) ((void) (wanted)) /* they are in its range table */
 #define pg_copy_defaults(cstate, rel) ((cstate)->num_defaults)
 #define pg_copy_default_of(cstate, i) ((cstate)->defmap[i] + 1)
 #define pg_copy_has_default(cstate, i) true
-/* A base backup under way, its two positions and its label. */
+/* A running base backup, with its start and stop positions and its label. */
 #define PG_BACKUP StringInfo
 #define pg_backup_new() makeStringInfo()
 #define pg_begin_backup(backup, from, timeline, list, map) \
@@ -121,20 +122,20 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_backup_label(backup) build_backup_content(backup, false)
 #endif
 
-/* ---- 15 and 16: what came with 17 ---- */
+/* ---- 15 and 16: features added in 17 ---- */
 #if PG_VERSION_NUM < 170000
 #define INVALID_PROC_NUMBER InvalidBackendId
 #define GetTempNamespaceProcNumber GetTempNamespaceBackendId
 #define Anum_pg_database_datlocale Anum_pg_database_daticulocale
 #define COLLPROVIDER_BUILTIN 'b'
-#define ACL_MAINTAIN 0 /* no such right */
+#define ACL_MAINTAIN 0 /* no such privilege */
 #define pg_wait_event(name) ((void) (name), PG_WAIT_EXTENSION) /* one for all extensions */
-/* The number of a process that sends invalidations and gets none. */
+/* Assign a process number to a process that sends invalidations but receives none. */
 #define pg_number_process() SharedInvalBackendInit(true)
 #define AmBackgroundWorkerProcess() IsBackgroundWorker
 #define pg_lxid(proc) ((proc)->lxid)
-#define pg_procno(proc) ((proc)->pgprocno)		/* its place in ProcGlobal->allProcs */
-#define pg_backend(proc) ((proc)->backendId - 1) /* 0 to MaxBackends - 1; less: it is none */
+#define pg_procno(proc) ((proc)->pgprocno)		/* index in ProcGlobal->allProcs */
+#define pg_backend(proc) ((proc)->backendId - 1) /* 0 to MaxBackends - 1, or negative */
 #define pg_signal_id(proc) ((proc)->backendId)
 #define pg_holder_of(vxid) BackendIdGetProc((vxid)->backendId)
 #define pg_lock_vxid(held) ((VirtualTransactionId){(held)->backend, (held)->lxid})
@@ -152,10 +153,10 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_connect_worker(database) BackgroundWorkerInitializeConnection(database, NULL, 0)
 #define pg_proposes() ((void) 0)
 #define pg_create_temporary_slot(name) ReplicationSlotCreate(name, false, RS_TEMPORARY, false)
-/* Where commits that do not wait look for the latch of a WAL writer that they wake too often. */
+/* Where asynchronous commits find the WAL writer's latch, which these versions set too often. */
 #define pg_walwriter_latch() (&ProcGlobal->walwriterLatch)
 #else
-#define pg_walwriter_latch() ((Latch **) NULL) /* they wake it when there is something to do */
+#define pg_walwriter_latch() ((Latch **) NULL) /* woken only when there is work */
 #define pg_wait_event(name) WaitEventExtensionNew(name)
 #define pg_number_process() ((void) 0) /* every process has one */
 #define pg_create_temporary_slot(name) \
@@ -180,11 +181,14 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_connect_worker(database) \
 	(SetConfigOption("transaction_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE), \
 	 BackgroundWorkerInitializeConnection(database, NULL, 0))
-/* And a session whose transaction the others may have by now: nodedb.commit_timeout takes over. */
+/*
+ * Nor may transaction_timeout end a session once other nodes may have its transaction. From then
+ * on, nodedb.commit_timeout applies instead.
+ */
 #define pg_proposes() (disable_timeout(TRANSACTION_TIMEOUT, false), TransactionTimeoutPending = false)
 #endif
 
-/* ---- 15 to 17: what came with 18 ---- */
+/* ---- 15 to 17: features added in 18 ---- */
 #if PG_VERSION_NUM < 180000
 #define pg_noreturn pg_attribute_noreturn()
 #define pg_show_process() pgstat_bestart()
@@ -201,7 +205,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 	index_beginscan(rel, index, snapshot, n_keys, 0)
 #define pg_check_index_constraints(rel, slot, estate, conflict, indexes) \
 	ExecCheckIndexConstraints(rel, slot, estate, conflict, indexes)
-/* A bitmap scan: older ones are told its pages, 18 finds them itself. */
+/* Before 18, a bitmap scan is given its pages. In 18 it finds them itself. */
 #define PG_BITMAP_PARAMETERS \
 	TableScanDesc scan, struct TBMIterateResult *page, TupleTableSlot *slot
 #define PG_BITMAP_ARGUMENTS scan, page, slot

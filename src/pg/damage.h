@@ -1,6 +1,7 @@
 /*
- * damage.h: the tables of this node that are out of service because a majority of the voters has
- * other rows. The repair worker or the applier adds them, and the repair worker removes them (repair/README.md).
+ * damage.h: the tables that are out of service on this node because a majority of the voters has
+ * different rows. The repair worker or the applier adds a table to the list, and the repair worker
+ * removes it (repair/README.md).
  *
  * Invariants:
  * 1. Only replay and nodedb's own workers read or change a listed table.
@@ -62,7 +63,10 @@ extern void damage_check_commit(void);
  */
 extern void damage_add(Oid relid, const char *name, const char *reason);
 
-/* For a command that moves rows between tables: were the sources listed, and list the targets. */
+/*
+ * For a command that moves rows between tables: test whether any source table is listed, and add
+ * the target tables to the list.
+ */
 extern bool damage_any_listed(struct List *relids);
 extern void damage_inherit(struct List *relids);
 

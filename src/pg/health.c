@@ -1,5 +1,5 @@
 /*
- * health.c: makes the shared memory of health.h, and says whether this node has joined.
+ * health.c: sets up the shared memory of health.h, and reports whether a node has joined or left.
  */
 #include "health.h"
 #include "shmem.h"
@@ -14,10 +14,10 @@ Size health_shmem_size(void)
 void health_shmem_init(void *at, bool found)
 {
 	nodedb_health = at;
-	slow_commits_place((char *) at + MAXALIGN(sizeof(NodedbHealth)), found);
+	slow_commits_shmem_init((char *) at + MAXALIGN(sizeof(NodedbHealth)), found);
 	if (!found)
 	{
-		/* Zero is how all of it begins. */
+		/* Every field starts at zero. */
 		memset(nodedb_health, 0, sizeof(NodedbHealth));
 		SpinLockInit(&nodedb_health->lock);
 		SpinLockInit(&nodedb_health->slow_commits.lock);
@@ -35,7 +35,10 @@ bool nodedb_has_joined(void)
 	return false;
 }
 
-/* The view is read later than the number, so it has all members up to that one. */
+/*
+ * Build an SQL condition that is true if node `id` has left the cluster. The query reads
+ * nodedb.nodes after newest_member was read here, so the view has every member up to that ID.
+ */
 char *nodedb_sql_has_left(const char *id)
 {
 	NdNodeId newest;

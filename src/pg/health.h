@@ -1,10 +1,9 @@
 /*
- * health.h: figures and flags about this node's surroundings (disk, workers,
- * certificates, its place in the cluster), for nodedb.status() and
- * nodedb.metrics.
+ * health.h: figures and flags about this node's disk, workers, certificates and membership, for
+ * nodedb.status() and nodedb.metrics.
  *
- * Written by the raft worker, read by anybody: nothing of it takes part in how a
- * transaction commits.
+ * The raft worker writes them, and any process can read them. They do not affect how a transaction
+ * commits.
  */
 #ifndef NODEDB_HEALTH_H
 #define NODEDB_HEALTH_H
@@ -15,35 +14,34 @@
 #include "storage/spin.h"
 
 #define HEALTH_TEXT_BYTES 200
-#define HEALTH_WARN_DAYS 30 /* before a certificate ends */
+#define HEALTH_WARN_DAYS 30 /* warn this long before a certificate expires */
 
 typedef struct NodedbHealth
 {
-	pg_atomic_uint32 no_worker;		 /* applier or guard wait for a free background worker */
-	pg_atomic_uint32 waits_to_start; /* the start failed for a reason that may pass */
-	pg_atomic_uint32 log_full;		 /* the log takes no entries for want of space */
+	pg_atomic_uint32 no_worker;		 /* the applier or the guard needs a worker slot */
+	pg_atomic_uint32 waits_to_start; /* startup failed for a transient reason */
+	pg_atomic_uint32 log_full;		 /* the log disk is full */
 	pg_atomic_uint64 log_bytes;		 /* all files of the log */
-	pg_atomic_uint64 disk_free;		 /* bytes, on the log's disk, for this server's user */
+	pg_atomic_uint64 disk_free;		 /* bytes available on the log disk */
 	pg_atomic_uint64 disk_bytes;
-	pg_atomic_uint32 log_held_by;	  /* the member for which the log is kept; 0: nobody */
+	pg_atomic_uint32 log_held_by;	  /* the member for which the log is retained, or 0 */
 	pg_atomic_uint64 certificate_end; /* seconds since 1970; 0: no TLS */
 	pg_atomic_uint64 authority_end;
-	pg_atomic_uint32 had_majority; /* since the start */
-	pg_atomic_uint32 removed;	   /* this node was removed from its cluster: a member says so */
-	pg_atomic_uint32 drained;	   /* its clients shall go to other nodes */
-	pg_atomic_uint32 drain_caller; /* backend: the process that wants it stays */
+	pg_atomic_uint32 had_majority; /* at some time since the server started */
+	pg_atomic_uint32 removed;	   /* a member reported that this node was removed */
+	pg_atomic_uint32 drained;	   /* clients must move to other nodes */
+	pg_atomic_uint32 drain_caller; /* PID of the caller of drain_node(), which is spared */
 
 	SlowCommits slow_commits;
 
-	slock_t lock; /* the rest */
-	/* Why a group does not work as it should, the worst one; empty: all do. */
-	char group_trouble[HEALTH_TEXT_BYTES];
-	int32 troubled_group;
-	bool group_frozen; /* it takes no part any more; else it works, and somebody
-                        must look */
+	slock_t lock; /* protects the fields below */
+	/* The most serious problem of any group, or empty if all groups work. */
+	char group_problem[HEALTH_TEXT_BYTES];
+	int32 problem_group;
+	bool group_frozen; /* the group has stopped; otherwise it has only raised an alarm */
 } NodedbHealth;
 
-extern NodedbHealth *nodedb_health; /* NULL: nodedb is not loaded at server start */
+extern NodedbHealth *nodedb_health; /* NULL unless nodedb was preloaded */
 
 extern Size health_shmem_size(void);
 extern void health_shmem_init(void *at, bool found);

@@ -1,13 +1,15 @@
 /*
- * housekeeping.c: the background worker "nodedb leases", the node's one process for transactions of its
- * own: what each of them does stands with its subject.
+ * housekeeping.c: the background worker "nodedb leases", which runs the node's own maintenance
+ * transactions. Each task is implemented in the module that it belongs to.
  *
- *   at once            leases of sequences, and sequences that are set (sequence/lease.c)
- *   when rows changed  this node's builders of indexes and shards are started
- *   about once a minute  old idempotency keys go, the other nodes are told which extensions, roles and
- *                      traits there are here, the ledger is pruned
+ * - On demand, it allocates sequence ranges and handles setval() (sequence/lease.c).
+ * - When the tables that request them change, it starts this node's workers for index builds,
+ *   sharding, comparison and repair.
+ * - About once a minute, it removes expired idempotency keys, publishes this node's extensions,
+ *   roles and node properties, and prunes the ledger.
  *
- * Invariant: nothing here waits for a lock longer than a moment: sessions wait for leases.
+ * Invariant: no task waits for a lock for more than a moment, because sessions may be waiting for
+ * sequence ranges.
  */
 #include "housekeeping.h"
 
@@ -37,11 +39,11 @@
 #define IDLE_MS 60000
 #define RETRY_FIRST_MS 2
 #define RETRY_LAST_MS 100
-#define CHORE_RETRY_MS 1000
+#define TASK_RETRY_MS 1000
 
-typedef bool (*Chore)(void); /* in a transaction; false: not all is done, again soon */
+typedef bool (*Task)(void); /* runs in a transaction; false: call it again soon */
 
-static bool pruning = false; /* the ledger: begun, and not at its end */
+static bool pruning = false; /* pruning of the ledger is in progress */
 
 PGDLLEXPORT void nodedb_lease_worker_main(Datum arg);
 
@@ -50,41 +52,41 @@ static bool in_transaction(void *arg)
 	bool done;
 
 	background_begin();
-	done = (*(Chore *) arg)();
+	done = (*(Task *) arg)();
 	background_commit();
 	return done;
 }
 
-/* False: not all is done, or an error, which is logged. */
-static bool chore(Chore what, MemoryContext context)
+/* Returns false if work remains, or after an error, which is logged. */
+static bool run_task(Task what, MemoryContext context)
 {
 	return background_try(in_transaction, &what, context);
 }
 
 static bool prune_ledger(void)
 {
-	pruning = false; /* after an error it is begun anew with the other chores */
+	pruning = false; /* after an error, pruning restarts with the periodic tasks */
 	pruning = !ledger_prune();
 	return true;
 }
 
-/* False: not all is done. */
-static bool each_minute(MemoryContext context)
+/* Returns false if work remains. */
+static bool run_periodic_tasks(MemoryContext context)
 {
 	bool done;
 
 	pgstat_report_activity(STATE_RUNNING,
 						   "removing expired idempotency keys and publishing this node's "
 						   "extensions and roles");
-	done = chore(idempotency_prune, context);
-	done &= chore(ddl_publish_extensions, context);
-	done &= chore(node_properties_publish, context);
-	done &= chore(ddl_publish_roles, context);
+	done = run_task(idempotency_prune, context);
+	done &= run_task(ddl_publish_extensions, context);
+	done &= run_task(node_properties_publish, context);
+	done &= run_task(ddl_publish_roles, context);
 	pruning = true;
 	return done;
 }
 
-/* A node that takes no part, or no more, has nothing to do, and errors would fill the log. */
+/* A node that is not running has nothing to do, and its errors would fill the server log. */
 static void wait_for_membership(void)
 {
 	while (nodedb_shared == NULL ||
@@ -95,9 +97,9 @@ static void wait_for_membership(void)
 void nodedb_lease_worker_main(Datum arg)
 {
 	MemoryContext context;
-	bool kept = true;
-	bool builds = true; /* what was begun before this start goes on */
-	TimestampTz chores_due = 0;
+	bool tasks_done = true;
+	bool builds = true; /* resume builds that began before this start */
+	TimestampTz tasks_due = 0;
 	long retry_ms = RETRY_FIRST_MS;
 
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
@@ -120,23 +122,23 @@ void nodedb_lease_worker_main(Datum arg)
 		pgstat_report_activity(STATE_RUNNING, "allocating sequence ranges");
 		sequences = sequence_work(context);
 		builds |= ddl_builds_changed();
-		if (chores_due <= GetCurrentTimestamp())
+		if (tasks_due <= GetCurrentTimestamp())
 		{
-			kept = each_minute(context);
+			tasks_done = run_periodic_tasks(context);
 			builds = true; /* their sessions may be gone */
-			chores_due =
-				TimestampTzPlusMilliseconds(GetCurrentTimestamp(), kept ? IDLE_MS : CHORE_RETRY_MS);
+			tasks_due = TimestampTzPlusMilliseconds(GetCurrentTimestamp(),
+													tasks_done ? IDLE_MS : TASK_RETRY_MS);
 		}
 		if (builds)
 		{
-			builds = !chore(ddl_start_builder, context);
-			builds |= !chore(ddl_mind_shards, context);
-			builds |= !chore(compare_mind, context);
-			builds |= !chore(repair_start_if_needed, context);
+			builds = !run_task(ddl_start_builder, context);
+			builds |= !run_task(ddl_mind_shards, context);
+			builds |= !run_task(compare_mind, context);
+			builds |= !run_task(repair_start_if_needed, context);
 		}
 		if (pruning)
 		{
-			(void) chore(prune_ledger, context);
+			(void) run_task(prune_ledger, context);
 			sequences.done |= pruning;
 		}
 		(void) pgstat_report_stat(false);
@@ -144,16 +146,15 @@ void nodedb_lease_worker_main(Datum arg)
 
 		retry_ms = sequences.open > 0 ? Min(RETRY_LAST_MS, retry_ms * 2) : RETRY_FIRST_MS;
 		/*
-		 * A commit waits on the same latch and may have taken the wake-up for a question that was
-		 * asked meanwhile: sleep only after a round that had nothing to do.
+		 * A commit waits on the same latch and may have consumed the wakeup for a new request. So
+		 * sleep only after an iteration that had nothing to do.
 		 */
 		if (sequences.done)
 			continue;
 		if (sequences.open > 0)
-			background_sleep(retry_ms +
-							 MyProcPid % retry_ms); /* nodes that met once should not meet again */
+			background_sleep(retry_ms + MyProcPid % retry_ms); /* jitter */
 		else
-			background_sleep(sequences.late || !kept || builds ? CHORE_RETRY_MS : IDLE_MS);
+			background_sleep(sequences.late || !tasks_done || builds ? TASK_RETRY_MS : IDLE_MS);
 	}
 }
 

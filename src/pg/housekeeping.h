@@ -1,5 +1,5 @@
 /*
- * housekeeping.h: the process that keeps a node's house.
+ * housekeeping.h: the background worker that runs the node's own maintenance transactions.
  */
 #ifndef NODEDB_HOUSEKEEPING_H
 #define NODEDB_HOUSEKEEPING_H

@@ -1,5 +1,5 @@
 /*
- * internal.h: queries of nodedb's own, inside of a user's transaction.
+ * internal.h: runs nodedb's own queries inside a user's transaction.
  */
 #ifndef NODEDB_INTERNAL_H
 #define NODEDB_INTERNAL_H
@@ -7,8 +7,8 @@
 #include "util/rights.h"
 
 /*
- * Run queries connected to SPI, with a superuser's rights, reading what is applied here. What is
- * kept beyond the end is allocated elsewhere.
+ * Run queries through SPI with superuser privileges. They read what this node has applied so far.
+ * Allocate any result that must outlive the call outside SPI's memory context.
  */
 extern void session_internal_begin(Rights *caller);
 extern void session_internal_end(const Rights *caller);

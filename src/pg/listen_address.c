@@ -1,5 +1,6 @@
 /*
- * listen_address.c: reads nodedb.listen as the other nodes will (listen_address.h).
+ * listen_address.c: parses and validates nodedb.listen as the other nodes will use it
+ * (listen_address.h).
  */
 #include "listen_address.h"
 
@@ -11,8 +12,8 @@
 
 #define PORT_MAX 65535
 
-/* host:port or [host]:port; false: it is neither. Both point into a copy. */
-static bool split(const char *address, char **host, char **port)
+/* Split host:port or [host]:port into pointers to a copy. Returns false for any other form. */
+static bool split_address(const char *address, char **host, char **port)
 {
 	char *copy = pstrdup(address);
 	char *colon = strrchr(copy, ':');
@@ -55,7 +56,7 @@ char *listen_address_problem(const char *address)
 
 	if (address[strcspn(address, " ,;\t")] != '\0')
 		return pstrdup("expected a single address without spaces");
-	if (!split(address, &host, &port))
+	if (!split_address(address, &host, &port))
 		return pstrdup("expected host:port, with an IPv6 address in brackets");
 	if (host[0] == '\0')
 		return pstrdup("the host is missing");
@@ -71,8 +72,11 @@ char *listen_address_problem(const char *address)
 	return NULL;
 }
 
-/* Has this machine the address? Only then can a socket be bound to it. What cannot be looked up is no reason to say no. */
-static bool is_here(const char *host)
+/*
+ * Test whether the address belongs to this machine by binding a socket to it. A name that cannot be
+ * resolved counts as local, so that it is not a reason to refuse.
+ */
+static bool is_local_address(const char *host)
 {
 	struct addrinfo hints = {.ai_family = AF_UNSPEC, .ai_socktype = SOCK_DGRAM};
 	struct addrinfo *found = NULL;
@@ -100,8 +104,9 @@ char *listen_address_problem_with(const char *address, const char *seed)
 	char *port;
 	char *seed_host;
 
-	if (text != NULL || !split(address, &host, &port) || !is_loopback(host) ||
-		!split(seed, &seed_host, &port) || is_loopback(seed_host) || is_here(seed_host))
+	if (text != NULL || !split_address(address, &host, &port) || !is_loopback(host) ||
+		!split_address(seed, &seed_host, &port) || is_loopback(seed_host) ||
+		is_local_address(seed_host))
 		return text;
 	return psprintf("\"%s\" is reachable only from this machine, but \"%s\" is a different "
 					"machine",
@@ -114,14 +119,14 @@ char *listen_address_problem_among(const char *address)
 	char *host;
 	char *port;
 
-	if (text != NULL || !split(address, &host, &port) || !is_loopback(host))
+	if (text != NULL || !split_address(address, &host, &port) || !is_loopback(host))
 		return text;
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 	{
 		const NodeMember *m = &nodedb_shared->members[i];
 		char *other;
 
-		if (m->node != nodedb_shared->self && split(m->address, &other, &port) &&
+		if (m->node != nodedb_shared->self && split_address(m->address, &other, &port) &&
 			!is_loopback(other))
 			return psprintf("\"%s\" is reachable only from this machine, but \"%s\" is a "
 							"different machine",
@@ -138,10 +143,10 @@ char *listen_address_problem_list(const char *addresses)
 	while (*(addresses += strspn(addresses, separators)) != '\0')
 	{
 		char *one = pnstrdup(addresses, strcspn(addresses, separators));
-		char *trouble = listen_address_problem(one);
+		char *problem = listen_address_problem(one);
 
-		if (trouble != NULL)
-			return psprintf("\"%s\" cannot be the address of a node: %s", one, trouble);
+		if (problem != NULL)
+			return psprintf("\"%s\" cannot be the address of a node: %s", one, problem);
 		if (strlen(one) >= ND_ADDRESS_MAX)
 			return psprintf("an address must be shorter than %d characters", ND_ADDRESS_MAX);
 		if (++n > NODE_PLACES_MAX)

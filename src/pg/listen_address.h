@@ -1,8 +1,8 @@
 /*
- * listen_address.h: can nodedb.listen be the address of a node?
+ * listen_address.h: checks whether nodedb.listen is usable as a node address.
  *
- * The setting is two things at once: where this server listens, and what the others are told to
- * connect to. So what every server may listen on need not be an address.
+ * The setting is both the address on which this server listens and the address to which the other
+ * nodes connect. A wildcard address, for example, is valid for the first purpose only.
  */
 #ifndef NODEDB_LISTEN_ADDRESS_H
 #define NODEDB_LISTEN_ADDRESS_H
@@ -11,13 +11,16 @@
 
 #include "shmem.h"
 
-/* NULL, or why no other node could connect to it: the end of a sentence. */
+/* Return why other nodes could not connect to the address, as a lowercase clause, or NULL. */
 extern char *listen_address_problem(const char *address);
-/* The same for one that joins through `seed`. It may look names up: not for a node that runs. */
+/*
+ * The same check for a server that joins through `seed`. It may block on name resolution, so a
+ * running node must not call it.
+ */
 extern char *listen_address_problem_with(const char *address, const char *seed);
-/* The same for a member, by the others' addresses in shared memory; under its status_lock. */
+/* The same check for a member, against the other members' addresses. Hold status_lock. */
 extern char *listen_address_problem_among(const char *address);
-/* NULL, or why these cannot be the addresses of members (nodedb.addresses). */
+/* Return why a value of nodedb.addresses is invalid, or NULL. */
 extern char *listen_address_problem_list(const char *addresses);
 
 #endif

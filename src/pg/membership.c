@@ -1,5 +1,5 @@
 /*
- * membership.c: tells a member whose log is missing from a restored backup (membership.h).
+ * membership.c: distinguishes a member whose log is missing from a restored backup (membership.h).
  */
 #include "membership.h"
 
@@ -30,7 +30,7 @@ static bool starts_from_backup(void)
 		   file_exists(STANDBY_SIGNAL_FILE);
 }
 
-/* A failure does not stop the server. Its next start may then take it for a member, which is safe. */
+/* A failure does not stop the server. Its next start may treat it as a member, which is safe. */
 static void record_restore(void)
 {
 	int fd = BasicOpenFile(NODEDB_RESTORED_FILE, O_CREAT | O_WRONLY | PG_BINARY);
@@ -91,7 +91,7 @@ void membership_forget_restore(void)
 		(void) durable_unlink(NODEDB_RESTORED_FILE, WARNING);
 }
 
-/* Only members write to the ledger. Its size needs no snapshot, which the caller may not have yet. */
+/* Only members write to the ledger. Its size needs no snapshot, which the caller may lack. */
 static bool ledger_was_written(void)
 {
 	Oid relid = get_relname_relid("ledger", nodedb_schema_oid());
@@ -113,6 +113,6 @@ static bool is_in_no_cluster(void)
 
 bool membership_log_is_lost(void)
 {
-	/* The state is read twice, because another session may found a cluster meanwhile. */
+	/* The state is read twice, because another session may create a cluster meanwhile. */
 	return !restored && is_in_no_cluster() && ledger_was_written() && is_in_no_cluster();
 }

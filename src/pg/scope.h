@@ -1,5 +1,5 @@
 /*
- * scope.h: whom an object concerns: this node alone, or all.
+ * scope.h: whether an object or a command is node-local or replicated.
  */
 #ifndef NODEDB_SCOPE_H
 #define NODEDB_SCOPE_H
@@ -8,19 +8,22 @@
 
 #include "catalog/objectaddress.h"
 
-/* Whom a command, or an object, concerns. */
+/* The nodes that a command or an object affects. */
 typedef enum DdlScope
 {
 	DDL_PASS = 0, /* no schema change, or nothing there to change */
-	DDL_NODE,	  /* this node alone */
-	DDL_CLUSTER	  /* every node: the command travels */
+	DDL_NODE,	  /* node-local */
+	DDL_CLUSTER	  /* the command is replicated to every node */
 } DdlScope;
 
 extern DdlScope ddl_relation_scope(Oid relid);
 extern DdlScope ddl_object_scope(const ObjectAddress *object);
-/* The table that an object is a part of (an index, a trigger, a constraint ...); a table is its own; InvalidOid when it stands alone. */
+/*
+ * Return the table that an index, trigger, constraint or similar object belongs to. A table belongs
+ * to itself. Returns InvalidOid for an independent object.
+ */
 extern Oid ddl_owning_table(const ObjectAddress *object);
-/* Mark objects that this node made for itself. */
+/* Mark an object as node-local, or remove that mark. */
 extern void ddl_mark_local(const ObjectAddress *object);
 extern void ddl_unmark_local(const ObjectAddress *object);
 

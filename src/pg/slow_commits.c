@@ -1,12 +1,12 @@
 /*
- * slow_commits.c: slow commits are explained (slow_commits.h): in the server log and in
- * nodedb.slow_commits when they took nodedb.log_min_commit_duration, in nodedb.waits while they last,
- * beside reads that wait.
+ * slow_commits.c: times the steps of each commit (slow_commits.h).
  *
- * PostgreSQL 15 has one wait event for all extensions, "Extension": nodedb.waits says what is behind it.
+ * A commit that takes at least nodedb.log_min_commit_duration is reported in the server log and in
+ * nodedb.slow_commits. nodedb.waits shows the commits and reads that are waiting now, because
+ * PostgreSQL 15 has only one wait event, "Extension", for all extensions.
  *
- * Cost: the clock is read five times for each commit, and nothing is shared but the backend's own
- * place. The end is looked at behind the turnstile's move: nobody waits for what is logged.
+ * A commit reads the clock five times and writes only to its backend's own entry. The report is
+ * made after the turnstile has advanced, so no other commit waits for it.
  */
 #include "slow_commits.h"
 
@@ -27,20 +27,23 @@
 PG_FUNCTION_INFO_V1(nodedb_show_slow_commits);
 PG_FUNCTION_INFO_V1(nodedb_show_waits);
 
-/* Of one backend; written by it alone. A reader may see a step with the time of the one before. */
-typedef struct Place
+/*
+ * A backend's current step. Only that backend writes it, without a lock, so a reader may see a step
+ * with the start time of the previous one.
+ */
+typedef struct BackendStep
 {
 	int pid;
 	int step;
 	TimestampTz since;
-} Place;
+} BackendStep;
 
 int nodedb_log_min_commit_duration = 1000;
 
-static Place *places = NULL;
+static BackendStep *backend_steps = NULL;
 static TimestampTz began[COMMIT_STEPS + 1];
 static CommitStep step = COMMIT_NOT_BEGUN;
-static bool reads = false; /* its place says so */
+static bool reads = false; /* this backend's entry shows a read */
 
 static const char *const events[COMMIT_STEPS] = {
 	[COMMIT_IN_LOG] = "before-propose",
@@ -60,34 +63,34 @@ static const char *const waits[READ_STEPS] = {
 
 Size slow_commits_size(void)
 {
-	return mul_size(MaxBackends, sizeof(Place));
+	return mul_size(MaxBackends, sizeof(BackendStep));
 }
 
-void slow_commits_place(void *at, bool found)
+void slow_commits_shmem_init(void *at, bool found)
 {
-	places = at;
+	backend_steps = at;
 	if (!found)
-		memset(places, 0, slow_commits_size());
+		memset(backend_steps, 0, slow_commits_size());
 }
 
-static void put(int what, TimestampTz since)
+static void publish_step(int what, TimestampTz since)
 {
 	int i = pg_backend(MyProc);
 
-	if (places != NULL && i >= 0 && i < MaxBackends)
-		places[i] = (Place){.pid = MyProcPid, .step = what, .since = since};
+	if (backend_steps != NULL && i >= 0 && i < MaxBackends)
+		backend_steps[i] = (BackendStep){.pid = MyProcPid, .step = what, .since = since};
 }
 
-static void show(CommitStep now)
+static void enter_step(CommitStep now)
 {
 	step = now;
-	put((int) now, began[now]);
+	publish_step((int) now, began[now]);
 }
 
 void slow_commits_read(ReadStep now)
 {
 	reads = now != READ_GOES_ON;
-	put((int) now, reads ? GetCurrentTimestamp() : 0);
+	publish_step((int) now, reads ? GetCurrentTimestamp() : 0);
 }
 
 void slow_commits_step(const char *event)
@@ -96,20 +99,20 @@ void slow_commits_step(const char *event)
 	{
 		if (strcmp(events[i], event) != 0)
 			continue;
-		/* An entry without a transaction of its own, such as a reservation's, has no such steps. */
+		/* A log entry without a transaction, such as a reservation, does not have these steps. */
 		if (i != COMMIT_IN_LOG && step == COMMIT_NOT_BEGUN)
 			return;
 		began[i] = GetCurrentTimestamp();
 		for (int k = step + 1; k < i; k++)
 			began[k] = began[i];
-		show((CommitStep) i);
+		enter_step((CommitStep) i);
 		return;
 	}
 }
 
-/* ---- the end ---- */
+/* ---- end of transaction ---- */
 
-static void keep(const SlowCommit *c)
+static void record_slow_commit(const SlowCommit *c)
 {
 	SlowCommits *s = &nodedb_health->slow_commits;
 
@@ -118,7 +121,7 @@ static void keep(const SlowCommit *c)
 	SpinLockRelease(&s->lock);
 }
 
-static void tell(const SlowCommit *c, int64 total)
+static void log_slow_commit(const SlowCommit *c, int64 total)
 {
 	ereport(LOG,
 			(errmsg("nodedb: a commit took %.1f ms", (double) total / 1000),
@@ -131,7 +134,7 @@ static void tell(const SlowCommit *c, int64 total)
 			 errhint("See nodedb.health for the network and disk latency of each node.")));
 }
 
-static void at_end(XactEvent event, void *arg)
+static void on_transaction_end(XactEvent event, void *arg)
 {
 	SlowCommit c = {0};
 	int64 total = 0;
@@ -148,14 +151,14 @@ static void at_end(XactEvent event, void *arg)
 		for (int i = COMMIT_IN_LOG; i < COMMIT_STEPS; i++)
 			total += c.us[i] = began[i + 1] - began[i];
 	}
-	show(COMMIT_NOT_BEGUN);
+	enter_step(COMMIT_NOT_BEGUN);
 	if (nodedb_health == NULL || total == 0 ||
 		total < (int64) nodedb_log_min_commit_duration * 1000)
 		return;
 	c.pid = MyProcPid;
 	c.role = GetSessionUserId();
-	keep(&c);
-	tell(&c, total);
+	record_slow_commit(&c);
+	log_slow_commit(&c, total);
 }
 
 void slow_commits_init(void)
@@ -166,7 +169,7 @@ void slow_commits_init(void)
 							"Lower it to see what your commits wait for.",
 							&nodedb_log_min_commit_duration, 1000, -1, INT_MAX, PGC_SUSET,
 							GUC_UNIT_MS, NULL, NULL, NULL);
-	RegisterXactCallback(at_end, NULL);
+	RegisterXactCallback(on_transaction_end, NULL);
 }
 
 /* ---- views ---- */
@@ -210,15 +213,15 @@ Datum nodedb_show_slow_commits(PG_FUNCTION_ARGS)
 	return (Datum) 0;
 }
 
-/* show_waits(): commits that have begun and not ended, and reads that wait */
+/* show_waits(): commits in progress, and reads that are waiting */
 Datum nodedb_show_waits(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 
 	InitMaterializedSRF(fcinfo, 0);
-	for (int i = 0; places != NULL && i < MaxBackends; i++)
+	for (int i = 0; backend_steps != NULL && i < MaxBackends; i++)
 	{
-		Place p = places[i];
+		BackendStep p = backend_steps[i];
 		Datum values[3];
 		bool nulls[3] = {false};
 

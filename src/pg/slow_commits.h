@@ -1,6 +1,5 @@
 /*
- * slow_commits.h: which step of a commit took how long, and where commits are that have not ended
- * (slow_commits.c).
+ * slow_commits.h: how long each step of a commit took, and which step running commits are in.
  */
 #ifndef NODEDB_SLOW_COMMITS_H
 #define NODEDB_SLOW_COMMITS_H
@@ -12,13 +11,13 @@
 
 #define SLOW_COMMITS_KEPT 128
 
-/* In order. Each lasts until the next one begins. */
+/* The steps of a commit, in order. Each lasts until the next one begins. */
 typedef enum CommitStep
 {
 	COMMIT_NOT_BEGUN = 0,
-	COMMIT_IN_LOG, /* a majority of the nodes writes the entry, and it is judged */
-	COMMIT_LEDGER, /* the row of nodedb.ledger */
-	COMMIT_TURN,   /* earlier changes are applied here first */
+	COMMIT_IN_LOG, /* replication to a majority, and certification */
+	COMMIT_LEDGER, /* inserting the row of nodedb.ledger */
+	COMMIT_TURN,   /* waiting for earlier changes to be applied on this node */
 	COMMIT_TABLES, /* PostgreSQL's own commit */
 	COMMIT_STEPS
 } CommitStep;
@@ -27,8 +26,8 @@ typedef enum CommitStep
 typedef enum ReadStep
 {
 	READ_GOES_ON = 0,
-	READ_ROUND = COMMIT_STEPS, /* a majority says how far the log is */
-	READ_APPLIED,			   /* this node's tables come to there */
+	READ_ROUND = COMMIT_STEPS, /* the ReadIndex round */
+	READ_APPLIED,			   /* this node applies the log up to the read index */
 	READ_STEPS
 } ReadStep;
 
@@ -43,7 +42,7 @@ typedef struct SlowCommit
 typedef struct SlowCommits
 {
 	slock_t lock;
-	uint64 n; /* ever; the last ones are there */
+	uint64 n; /* total count; `kept` is a ring of the most recent ones */
 	SlowCommit kept[SLOW_COMMITS_KEPT];
 } SlowCommits;
 
@@ -51,10 +50,10 @@ extern int nodedb_log_min_commit_duration;
 
 extern void slow_commits_init(void); /* _PG_init */
 extern Size slow_commits_size(void);
-extern void slow_commits_place(void *at, bool found);
-/* A place of stop_event.h was reached. */
+extern void slow_commits_shmem_init(void *at, bool found);
+/* Record that the commit has reached the named stop event (stop_event.h). */
 extern void slow_commits_step(const char *event);
-/* Shown in nodedb.waits; an error ends it. */
+/* Show a waiting read in nodedb.waits. The end of the transaction clears it. */
 extern void slow_commits_read(ReadStep now);
 
 #endif

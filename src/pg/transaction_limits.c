@@ -1,14 +1,15 @@
 /*
- * transaction_limits.c: nodedb.max_transaction_size and nodedb.bulk_keys: what one transaction may cost the log
- * and the memory of all nodes.
+ * transaction_limits.c: nodedb.max_transaction_size and nodedb.bulk_keys, which limit how much log
+ * space and memory one transaction can use on all nodes.
  *
- * Everybody may lower them, in a session, a connection string or ALTER ROLE. Above what an
- * administrator has given (configuration file, ALTER DATABASE, ALTER ROLE, SET) only superusers get,
- * and who has GRANT SET ON PARAMETER. PostgreSQL has no such kind of setting: it is PGC_USERSET with
- * a check of the value, but PGC_SUSET while a stored setting is taken back, for that lifts it.
+ * Any user can lower them in a session, in a connection string or with ALTER ROLE. Exceeding the
+ * value that an administrator has set (in the configuration file, or with ALTER DATABASE, ALTER
+ * ROLE or SET) requires superuser or the SET privilege on the parameter. PostgreSQL has no such
+ * kind of setting. These settings are therefore PGC_USERSET with a check hook, but PGC_SUSET while
+ * a stored setting is being reset, because a reset can raise the value.
  *
- * Invariant: `given` belongs to the value that is in force, and comes and goes with it, also by
- * RESET and at the end of transactions and functions.
+ * Invariant: `given` always belongs to the value in effect. It is restored with that value by RESET
+ * and at the end of transactions and functions.
  */
 #include "transaction_limits.h"
 
@@ -25,34 +26,34 @@
 int nodedb_max_transaction_size = 4096;
 int nodedb_bulk_keys = 100000;
 
-typedef struct Guarded
+typedef struct GuardedLimit
 {
 	const char *name;
 	int *value;
 	const char *unit;
-	int given;		/* by an administrator */
-	bool by_client; /* the value comes with the connection, and stored ones have not been seen */
+	int given;		/* the limit that an administrator has set */
+	bool by_client; /* the connection set the value, and stored settings are not yet checked */
 	struct config_generic *setting;
-} Guarded;
+} GuardedLimit;
 
-static Guarded transaction_size = {"nodedb.max_transaction_size", &nodedb_max_transaction_size,
-								   " MB"};
-static Guarded bulk_keys = {"nodedb.bulk_keys", &nodedb_bulk_keys, ""};
+static GuardedLimit transaction_size = {"nodedb.max_transaction_size", &nodedb_max_transaction_size,
+										" MB"};
+static GuardedLimit bulk_keys = {"nodedb.bulk_keys", &nodedb_bulk_keys, ""};
 
 static ProcessUtility_hook_type prev_utility = NULL;
 
-static bool may_lift(const Guarded *l)
+static bool may_raise(const GuardedLimit *l)
 {
 	return pg_parameter_aclcheck(l->name, GetUserId(), ACL_SET) == ACLCHECK_OK;
 }
 
 /*
- * PostgreSQL reads what is stored for role and database, the most special first, behind what the
- * client asks for, which is stronger.
+ * PostgreSQL reads the stored settings of the role and database, the most specific first, only
+ * after the client's options, which override them. So the client's value is checked here.
  */
-static void check_client(Guarded *l, int stored)
+static void check_client(GuardedLimit *l, int stored)
 {
-	if (l->by_client && *l->value > stored && !may_lift(l))
+	if (l->by_client && *l->value > stored && !may_raise(l))
 		ereport(FATAL, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied to set parameter \"%s\"", l->name),
 						errdetail("The connection requested a value above the limit for this "
@@ -60,7 +61,7 @@ static void check_client(Guarded *l, int stored)
 	l->by_client = false;
 }
 
-static bool check(Guarded *l, const int *value, void **extra, GucSource source)
+static bool check_limit(GuardedLimit *l, const int *value, void **extra, GucSource source)
 {
 	int *given = guc_malloc(LOG, sizeof(int));
 
@@ -72,7 +73,7 @@ static bool check(Guarded *l, const int *value, void **extra, GucSource source)
 		return true;
 	if (source >= PGC_S_GLOBAL && source <= PGC_S_DATABASE_USER)
 		check_client(l, *value);
-	if ((source != PGC_S_CLIENT && source < PGC_S_INTERACTIVE) || may_lift(l))
+	if ((source != PGC_S_CLIENT && source < PGC_S_INTERACTIVE) || may_raise(l))
 		return true;
 	*given = l->given;
 	l->by_client |= source == PGC_S_CLIENT;
@@ -92,7 +93,7 @@ static bool check(Guarded *l, const int *value, void **extra, GucSource source)
 
 static bool check_transaction_size(int *value, void **extra, GucSource source)
 {
-	return check(&transaction_size, value, extra, source);
+	return check_limit(&transaction_size, value, extra, source);
 }
 
 static void assign_transaction_size(int value, void *extra)
@@ -102,7 +103,7 @@ static void assign_transaction_size(int value, void *extra)
 
 static bool check_bulk_keys(int *value, void **extra, GucSource source)
 {
-	return check(&bulk_keys, value, extra, source);
+	return check_limit(&bulk_keys, value, extra, source);
 }
 
 static void assign_bulk_keys(int value, void *extra)
@@ -112,7 +113,7 @@ static void assign_bulk_keys(int value, void *extra)
 
 /* ---- stored settings ---- */
 
-static bool takes_back(Node *stmt)
+static bool resets_stored_setting(Node *stmt)
 {
 	VariableSetStmt *set = NULL;
 
@@ -136,7 +137,7 @@ static void process_utility(PlannedStmt *plan, const char *text, bool read_only,
 {
 	ProcessUtility_hook_type next = prev_utility ? prev_utility : standard_ProcessUtility;
 
-	if (!takes_back(plan->utilityStmt))
+	if (!resets_stored_setting(plan->utilityStmt))
 	{
 		next(plan, text, read_only, context, params, environment, dest, completion);
 		return;
@@ -153,7 +154,7 @@ static void process_utility(PlannedStmt *plan, const char *text, bool read_only,
 	PG_END_TRY();
 }
 
-static void find_setting(Guarded *l)
+static void find_setting(GuardedLimit *l)
 {
 	int n;
 	struct config_generic **all = pg_all_settings(&n);

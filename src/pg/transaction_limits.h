@@ -1,5 +1,5 @@
 /*
- * transaction_limits.h: settings by which an administrator protects the cluster from transactions of others.
+ * transaction_limits.h: settings that protect the cluster from oversized transactions.
  */
 #ifndef NODEDB_TRANSACTION_LIMITS_H
 #define NODEDB_TRANSACTION_LIMITS_H

@@ -1,6 +1,5 @@
 /*
- * voided.c: what the processes of a node share about transactions that most nodes cannot apply
- * (voided.h).
+ * voided.c: shared memory about voided transactions, which most nodes cannot apply (voided.h).
  */
 #include "voided.h"
 
@@ -24,7 +23,7 @@ void voided_shmem_init(void *at, bool found)
 	pg_atomic_init_u32(&nodedb_strikes->waits_for_mending, 0);
 }
 
-static bool was_passed(const DisputePart *part)
+static bool was_skipped(const DisputePart *part)
 {
 	for (uint32 i = 0; i < nodedb_strikes->n_loaded; i++)
 		if (nodedb_strikes->loaded[i].group == part->group &&
@@ -41,7 +40,7 @@ void voided_add(const Dispute *d)
 	{
 		nodedb_strikes->strikes[n] =
 			(Strike){.group = d->parts[i].group, .number = d->strike, .index = d->parts[i].index};
-		nodedb_strikes->passed[n] = was_passed(&d->parts[i]);
+		nodedb_strikes->passed[n] = was_skipped(&d->parts[i]);
 	}
 	pg_write_barrier();
 	pg_atomic_write_u32(&nodedb_strikes->n, n);
@@ -59,7 +58,7 @@ bool voided_name_ticket(uint64 ticket)
 {
 	const NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
 
-	/* UINT32_MAX: only the entry itself, not what was built on it. */
+	/* UINT32_MAX matches only the entry itself, not the entries that depend on it. */
 	for (uint32 i = 0; voided_count() > 0 && i < t->n_parts; i++)
 		if (voided_cover(ticket_part(t, i)->group, ticket_part(t, i)->index, 0, PG_UINT32_MAX))
 			return true;
@@ -77,7 +76,7 @@ bool voided_held(DisputePart *part)
 
 		if (nodedb_strikes->passed[i] || nodedb_watermark(s->group) < s->index)
 			continue;
-		/* The applier says that it has passed before it moves the watermark. */
+		/* The applier sets `passed` before it advances the watermark, so check it again. */
 		pg_read_barrier();
 		if (((volatile bool *) nodedb_strikes->passed)[i])
 			continue;

@@ -1,17 +1,20 @@
 /*
- * voided.h: committed transactions that most nodes cannot apply (core/dispute), as the processes
- * of this node know them: the raft worker learns of them, the applier passes over them, and backends
- * say in what they propose how many this node has honoured.
+ * voided.h: this node's shared state about voided transactions.
+ *
+ * A committed transaction is voided when most nodes cannot apply it (core/dispute). The code calls
+ * such a decision a strike. The raft worker learns of the decisions, the applier skips the voided
+ * entries, and each proposal states how many decisions its node has honored.
  *
  * Invariants:
- * 1. The raft worker tells of a strike before it delivers anything that the strike covers, but for
- *    what was delivered when it fell. So the applier looks at each entry before it applies it.
- * 2. What the applier passes over leaves rows in the ledger, in the transaction that moves it on:
- *    who holds an entry that is struck is told from who has passed over it after any crash.
- * 3. `honoured` grows when the applier passes over something, before the watermark does, and only
- *    if these tables hold nothing that is struck. So a transaction whose base covers a struck entry
- *    says that it honours the strike, or comes from a stranger.
- * 4. A node whose tables hold a struck entry is quarantined, and so it is after a restart.
+ * 1. The raft worker publishes a decision before it delivers any entry that the decision covers,
+ *    except for entries that were already delivered. So the applier checks each entry just before
+ *    it applies it.
+ * 2. A skipped entry is recorded in the ledger, in the transaction that advances the ledger. After
+ *    any crash, a node can therefore determine whether it applied or skipped a voided entry.
+ * 3. `honoured` increases when the applier skips an entry, before the watermark advances, and only
+ *    if this node's tables contain no voided entry. So a transaction whose base covers a voided
+ *    entry either states that it honors the decision, or comes from a diverged node.
+ * 4. A node whose tables contain a voided entry is quarantined, even after a restart.
  */
 #ifndef NODEDB_VOIDED_H
 #define NODEDB_VOIDED_H
@@ -20,7 +23,7 @@
 
 #include "core/dispute/dispute.h"
 
-/* What the applier asks the raft worker about the entry that it stands at. */
+/* The applier's request to the raft worker about the entry that it cannot apply. */
 typedef enum StrikesQuestion
 {
 	STRIKES_NOTHING = 0,
@@ -34,7 +37,7 @@ typedef struct NodedbStrikes
 	pg_atomic_uint32 n;		   /* raft worker: entries of `strikes` that are complete */
 	pg_atomic_uint32 honoured; /* applier */
 	Strike strikes[DISPUTE_STRIKES_MAX];
-	bool passed[DISPUTE_STRIKES_MAX]; /* raft worker until `n` shows it, then the applier */
+	bool passed[DISPUTE_STRIKES_MAX]; /* skipped; the applier owns it once `n` covers it */
 	uint32 n_loaded;				  /* applier, before the node starts: from the ledger */
 	DisputePart loaded[DISPUTE_STRIKES_MAX];
 
@@ -43,20 +46,20 @@ typedef struct NodedbStrikes
 	TxnId txn;
 	char reason[DISPUTE_REASON_MAX];
 	NodeDisputed answer;
-	bool waits; /* applier: the answer was WAIT, and is still; it outlives the process */
+	bool waits; /* applier: the answer is still WAIT; survives an applier restart */
 
-	pg_atomic_uint32 waits_for_mending; /* applier: 1 when the other nodes can apply that */
+	pg_atomic_uint32 waits_for_mending; /* applier: 1 if the other nodes can apply the entry */
 	char stands_at[512]; /* applier, under status_lock: what it cannot apply; empty: nothing */
 	char remedy[256];	 /* likewise: what to do about it; empty: nothing special */
 } NodedbStrikes;
 
 extern NodedbStrikes *nodedb_strikes;
-extern int nodedb_mend_wait; /* ms: so long an administrator has, before the others are asked */
+extern int nodedb_mend_wait; /* ms that an administrator has before the other nodes are asked */
 
 extern Size voided_shmem_size(void);
 extern void voided_shmem_init(void *at, bool found);
 
-/* Raft worker. */
+/* Publish a decision to void a transaction. Only the raft worker calls this. */
 extern void voided_add(const Dispute *d);
 
 static inline uint32 voided_count(void)
@@ -69,13 +72,16 @@ static inline uint32 voided_honoured(void)
 	return pg_atomic_read_u32(&nodedb_strikes->honoured);
 }
 
-/* Is this part of a transaction struck? Of its TXN or MARKER: base and how many it honours. */
+/*
+ * Whether this part of a transaction is voided. `base` and `honours` come from its TXN or MARKER
+ * entry.
+ */
 extern bool voided_cover(NdGroupId group, uint64 index, uint64 base, uint32 honours);
-/* Is the transaction of an open ticket itself struck? */
+/* Whether the transaction of an open ticket is itself voided. */
 extern bool voided_name_ticket(uint64 ticket);
-/* A struck entry that these tables hold. */
+/* Find a voided entry that this node has applied. Returns false if there is none. */
 extern bool voided_held(DisputePart *part);
-/* Applier, before the turnstile moves: it has passed over this ticket. */
+/* Record that the applier has skipped this ticket. Call it before the turnstile advances. */
 extern void voided_pass(uint64 ticket, uint32 honoured);
 
 #endif

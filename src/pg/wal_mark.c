@@ -1,5 +1,5 @@
 /*
- * wal_mark.c: which entry of the log a commit in this node's WAL is (wal_mark.h).
+ * wal_mark.c: records in the WAL which log entry each commit belongs to (wal_mark.h).
  */
 #include "wal_mark.h"
 
@@ -20,7 +20,7 @@ typedef struct Mark
 	uint64 group;
 } Mark;
 
-/* No position is above the LSN that it stands for. */
+/* A position must never exceed the LSN that it stands for (util/position.h). */
 static XLogRecPtr wal_needed(uint64 index)
 {
 	return position_of_log(index + 1, POSITION_BEGINNING);
@@ -35,7 +35,7 @@ void wal_lengthen(void)
 {
 	uint32 nothing = 0;
 
-	/* At its beginning a segment does not end. */
+	/* A WAL switch does nothing at the start of a segment, so write a record first. */
 	XLogBeginInsert();
 	XLogRegisterData((char *) &nothing, sizeof(nothing));
 	(void) XLogInsert(RM_XLOG_ID, XLOG_NOOP);

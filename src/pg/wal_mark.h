@@ -1,10 +1,10 @@
 /*
- * wal_mark.h: which entry of the log a commit in this node's WAL is.
+ * wal_mark.h: records in the WAL which log entry each commit belongs to.
  *
- * With wal_level = logical each transaction that brings an entry writes a mark into the WAL before its
- * commit. It is a record that PostgreSQL knows as one without effect (XLOG_NOOP): recovery and logical
- * decoding pass by it, whatever library is loaded. So a node can tell what it has in its WAL of the one
- * order that all nodes share (stream/).
+ * With wal_level = logical, each transaction that commits a log entry first writes a mark to the
+ * WAL. The mark is an XLOG_NOOP record, so recovery and logical decoding ignore it whether or not
+ * nodedb is loaded. It lets a node map its own WAL to the log order that all nodes share
+ * (decoding/).
  */
 #ifndef NODEDB_WAL_MARK_H
 #define NODEDB_WAL_MARK_H
@@ -13,14 +13,17 @@
 
 #include "access/xlogreader.h"
 
-/* In the transaction that commits the entry. Nothing with a lower wal_level. */
+/* Write the mark in the transaction that commits the entry. Does nothing at a lower wal_level. */
 extern void wal_mark(NdGroupId group, uint64 index);
-/* The reader's record is a mark: of which entry? The transaction is the record's. */
+/*
+ * If the reader's record is a mark, return true and its entry. The record has the transaction ID.
+ */
 extern bool wal_mark_read(XLogReaderState *reader, NdGroupId *group, uint64 *index);
 
 /*
- * Positions of the log (util/position.h) need some WAL for each entry. A commit has more than that, but there are
- * entries without one: then another segment is begun, which makes up for 262,144 of them.
+ * Log positions (util/position.h) need a minimum amount of WAL for each entry. A commit writes more
+ * than that, but some entries have no commit. wal_lengthen() then switches to a new WAL segment,
+ * which makes up for 262,144 entries.
  */
 extern bool wal_is_long_enough(uint64 index);
 extern void wal_lengthen(void);

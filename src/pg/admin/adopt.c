@@ -1,10 +1,10 @@
 /*
- * adopt.c: nodedb.adopt_cluster(): a server with the tables of a cluster, and without that cluster,
- * becomes the first node of a new one.
+ * adopt.c: nodedb.adopt_cluster(), which makes a server that has a former cluster's tables the
+ * first node of a new cluster.
  *
- * The tables are a restored backup's, or those of a server whose cluster is lost. They stay as they
- * are: the ledger in them says how far each data group's log is applied, and the new logs begin behind
- * that (src/node/adopt.c). What is on disk at each moment stands in raft_worker/adopt.c.
+ * The tables come from a restored backup, or from a server whose cluster is lost. They are not
+ * changed. Their ledger records how far each data group's log was applied, and the new logs begin
+ * after that point (src/node/adopt.c). raft_worker/adopt.c describes what a crash leaves on disk.
  */
 #include "admin/command.h"
 
@@ -19,8 +19,8 @@
 
 PG_FUNCTION_INFO_V1(nodedb_adopt_cluster);
 
-/* The highest entry of each group that these tables show; false: they never were a node's. */
-static bool read_shown(NodedbCommand *c)
+/* Read the last applied entry of each group from the ledger. Returns false if it is empty. */
+static bool read_applied_indexes(NodedbCommand *c)
 {
 	bool isnull;
 	uint64 n;
@@ -79,7 +79,7 @@ Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 								"pg_wal_replay_resume() to finish it.")));
 	c = command_begin();
 	refuse_member();
-	if (!read_shown(c))
+	if (!read_applied_indexes(c))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("this database has never been part of a nodedb cluster"),
 						errhint("Use nodedb.init_cluster() to create a new cluster.")));

@@ -1,9 +1,10 @@
 /*
- * change.c: SQL functions for planned changes of a cluster that works, from any node: a node is
- * drained, works again, goes, or is renamed; the number of voters; the join token; who leads.
+ * change.c: SQL functions for routine maintenance, which can be called on any node. They drain,
+ * resume, decommission or rename a node, set the number of voters, rotate the join token, and
+ * transfer leadership.
  *
- * Each may be called again: what is done already is not done twice, and a call that was cancelled goes
- * on. nodedb.health shows how far it is.
+ * Each function is safe to call again: completed work is not repeated, and a canceled call resumes.
+ * nodedb.health shows the progress.
  */
 #include "admin/command.h"
 
@@ -27,15 +28,15 @@ PG_FUNCTION_INFO_V1(nodedb_rotate_token);
 PG_FUNCTION_INFO_V1(nodedb_transfer_leadership);
 PG_FUNCTION_INFO_V1(nodedb_balance_leadership);
 
-#define LOOK_MS 100
+#define POLL_MS 100
 
-/* Else nobody would answer. */
+/* The raft worker answers a request only while the node is running. */
 static void require_running(void)
 {
 	MemberState state;
 
 	if (nodedb_shared == NULL)
-		return; /* command_begin() says it */
+		return; /* command_begin() raises the error */
 	state = (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
 	if (state == MEMBER_NONE)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -47,7 +48,7 @@ static void require_running(void)
 								"problem on this node.")));
 }
 
-static char *run(NodeChangeKind kind, NdNodeId node, uint32 number, const char *name)
+static char *request_change(NodeChangeKind kind, NdNodeId node, uint32 number, const char *name)
 {
 	bool leads = kind == NODE_CHANGE_LEADER || kind == NODE_CHANGE_BALANCE;
 	NodedbCommand *c;
@@ -74,29 +75,29 @@ static NdNodeId node_argument(FunctionCallInfo fcinfo, int arg)
 	return nodedb_shared->self;
 }
 
-static void rest(void)
+static void sleep_until_next_poll(void)
 {
 	CHECK_FOR_INTERRUPTS();
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, LOOK_MS,
+	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
 					 PG_WAIT_EXTENSION);
 	ResetLatch(MyLatch);
 }
 
 /* ---- drain ---- */
 
-typedef enum Draining
+typedef enum DrainState
 {
 	DRAINING,
 	DRAINED,
-	NOT_THERE,	/* not connected: nothing is known of it */
-	TAKEN_BACK, /* by somebody else */
-	GONE
-} Draining;
+	DISCONNECTED, /* its state is unknown */
+	RESUMED,	  /* by another session or a restart */
+	REMOVED
+} DrainState;
 
-static Draining look(NdNodeId node)
+static DrainState drain_state(NdNodeId node)
 {
 	const NodedbShared *s = nodedb_shared;
-	Draining state = GONE;
+	DrainState state = REMOVED;
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	for (uint32 i = 0; i < s->n_members; i++)
@@ -106,9 +107,9 @@ static Draining look(NdNodeId node)
 		if (s->members[i].node != node)
 			continue;
 		if (s->members[i].drained == 0)
-			state = TAKEN_BACK;
+			state = RESUMED;
 		else if (!s->member_connected[i])
-			state = NOT_THERE;
+			state = DISCONNECTED;
 		else
 			state = said->drained && said->leads + said->clients == 0 ? DRAINED : DRAINING;
 	}
@@ -118,33 +119,36 @@ static Draining look(NdNodeId node)
 
 static void drain(NdNodeId node, bool until_start)
 {
-	TimestampTz away_since = 0;
-	Draining state;
+	TimestampTz disconnected_since = 0;
+	DrainState state;
 
 	if (node == nodedb_shared->self)
 		pg_atomic_write_u32(&nodedb_health->drain_caller, (uint32) MyProcPid);
-	(void) run(NODE_CHANGE_DRAIN, node, until_start, "");
-	while ((state = look(node)) != DRAINED && state != GONE)
+	(void) request_change(NODE_CHANGE_DRAIN, node, until_start, "");
+	while ((state = drain_state(node)) != DRAINED && state != REMOVED)
 	{
 		TimestampTz now = GetCurrentTimestamp();
 
-		if (state != NOT_THERE)
-			away_since = 0;
-		else if (away_since == 0)
-			away_since = now;
-		/* It does not run, or it has no clients who could write. */
-		else if (TimestampDifferenceExceeds(away_since, now, 4 * nodedb_election_timeout))
+		if (state != DISCONNECTED)
+			disconnected_since = 0;
+		else if (disconnected_since == 0)
+			disconnected_since = now;
+		/* The node is down, or it is isolated and its clients cannot write. */
+		else if (TimestampDifferenceExceeds(disconnected_since, now, 4 * nodedb_election_timeout))
 			return;
-		if (state == TAKEN_BACK)
+		if (state == RESUMED)
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 							errmsg("node %u is no longer being drained: it was restarted, or "
 								   "nodedb.resume_node() was called",
 								   node)));
-		rest();
+		sleep_until_next_poll();
 	}
 }
 
-/* drain_node(node_id int, until_start boolean): returns when it leads nothing and has no clients. */
+/*
+ * drain_node(node_id int, until_start boolean): returns when the node leads no group and has no
+ * clients.
+ */
 Datum nodedb_drain_node(PG_FUNCTION_ARGS)
 {
 	drain(node_argument(fcinfo, 0), !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
@@ -153,7 +157,7 @@ Datum nodedb_drain_node(PG_FUNCTION_ARGS)
 
 Datum nodedb_resume_node(PG_FUNCTION_ARGS)
 {
-	(void) run(NODE_CHANGE_RESUME, node_argument(fcinfo, 0), 0, "");
+	(void) request_change(NODE_CHANGE_RESUME, node_argument(fcinfo, 0), 0, "");
 	PG_RETURN_VOID();
 }
 
@@ -168,7 +172,7 @@ static bool is_member(NdNodeId node)
 	return found;
 }
 
-static void require_another(NdNodeId node)
+static void require_other_node(NdNodeId node)
 {
 	if (node == nodedb_shared->self)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -187,21 +191,21 @@ static bool is_leaving(NdNodeId node)
 	return leaving;
 }
 
-/* decommission_node(node_id int): its clients go, then it leaves every group. */
+/* decommission_node(node_id int): drains the node, then removes it from every group. */
 Datum nodedb_decommission_node(PG_FUNCTION_ARGS)
 {
 	NdNodeId node = (NdNodeId) PG_GETARG_INT32(0);
 	NodedbCommand *c;
 
 	if (nodedb_shared != NULL)
-		require_another(node);
+		require_other_node(node);
 	if (nodedb_shared != NULL && is_member(node) && !is_leaving(node))
 		drain(node, false);
 	c = command_begin();
 	c->node = node;
 	(void) command_wait(c, COMMAND_REMOVE);
 	while (is_member(node))
-		rest();
+		sleep_until_next_poll();
 	PG_RETURN_VOID();
 }
 
@@ -214,16 +218,16 @@ Datum nodedb_rename_node(PG_FUNCTION_ARGS)
 	if (name[0] == '\0' || strlen(name) >= ND_NAME_MAX)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("a node name must be 1 to %d bytes long", ND_NAME_MAX - 1)));
-	(void) run(NODE_CHANGE_NAME, (NdNodeId) PG_GETARG_INT32(0), 0, name);
+	(void) request_change(NODE_CHANGE_NAME, (NdNodeId) PG_GETARG_INT32(0), 0, name);
 	PG_RETURN_VOID();
 }
 
-/* Has everybody who shall vote a vote, and nobody else? Who is away follows later. */
+/* Whether exactly the intended members are voters. Disconnected members are not waited for. */
 static bool voters_settled(uint32 wanted)
 {
 	const NodedbShared *s = nodedb_shared;
 	uint32 members = 0;
-	uint32 shall = 0;
+	uint32 intended = 0;
 	bool settled = true;
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
@@ -234,14 +238,14 @@ static bool voters_settled(uint32 wanted)
 		if (m->leaving)
 			continue;
 		members++;
-		shall += !m->learns;
+		intended += !m->learns;
 		settled &= (m->role == RAFT_VOTER) == !m->learns || !s->member_connected[i];
 	}
 	LWLockRelease(nodedb_shared->status_lock);
-	return settled && shall == (wanted == 0 ? members : Min(wanted, members));
+	return settled && intended == (wanted == 0 ? members : Min(wanted, members));
 }
 
-/* set_voters(n int): null: all vote. */
+/* set_voters(n int): NULL makes all nodes voters. */
 Datum nodedb_set_voters(PG_FUNCTION_ARGS)
 {
 	int wanted = PG_ARGISNULL(0) ? 0 : PG_GETARG_INT32(0);
@@ -252,32 +256,33 @@ Datum nodedb_set_voters(PG_FUNCTION_ARGS)
 						errdetail("An even number of voters tolerates no more failures than the "
 								  "odd number below it."),
 						errhint("Pass NULL to make all nodes voters.")));
-	(void) run(NODE_CHANGE_VOTERS, 0, (uint32) wanted, "");
+	(void) request_change(NODE_CHANGE_VOTERS, 0, (uint32) wanted, "");
 	while (!voters_settled((uint32) wanted))
-		rest();
+		sleep_until_next_poll();
 	PG_RETURN_VOID();
 }
 
 Datum nodedb_rotate_token(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_TEXT_P(cstring_to_text(run(NODE_CHANGE_TOKEN, 0, 0, "")));
+	PG_RETURN_TEXT_P(cstring_to_text(request_change(NODE_CHANGE_TOKEN, 0, 0, "")));
 }
 
 /* ---- leaders ---- */
 
 /*
- * transfer_leadership(group_id int, node_id int): returns when this node hears that the other one
- * leads the group. A leader that is not succeeded within an election timeout goes on leading (thesis,
- * 3.10); it is asked again.
+ * transfer_leadership(group_id int, node_id int): returns when this node learns that the target
+ * leads the group. A leader aborts a transfer that takes longer than an election timeout (Raft
+ * dissertation, section 3.10), and the request is then repeated.
  */
 Datum nodedb_transfer_leadership(PG_FUNCTION_ARGS)
 {
-	(void) run(NODE_CHANGE_LEADER, (NdNodeId) PG_GETARG_INT32(1), (uint32) PG_GETARG_INT32(0), "");
+	(void) request_change(NODE_CHANGE_LEADER, (NdNodeId) PG_GETARG_INT32(1),
+						  (uint32) PG_GETARG_INT32(0), "");
 	PG_RETURN_VOID();
 }
 
 Datum nodedb_balance_leadership(PG_FUNCTION_ARGS)
 {
-	(void) run(NODE_CHANGE_BALANCE, 0, 0, "");
+	(void) request_change(NODE_CHANGE_BALANCE, 0, 0, "");
 	PG_RETURN_VOID();
 }

@@ -1,6 +1,6 @@
 /*
- * command.h: SQL functions that change the cluster leave a command for the raft worker in shared
- * memory and wait for its answer (cluster.c).
+ * command.h: how an SQL function passes a cluster command to the raft worker through shared memory
+ * and waits for the result (cluster.c).
  */
 #ifndef NODEDB_COMMAND_H
 #define NODEDB_COMMAND_H
@@ -9,11 +9,14 @@
 
 #include "fmgr.h"
 
-/* One command at a time: refuses when there is another, and in other databases. Fill it in. */
+/*
+ * Claim the single command slot and return it for the caller to fill in. Raises an error if another
+ * command is in progress, or outside the replicated database.
+ */
 extern NodedbCommand *command_begin(void);
-/* The node's name: argument `arg`, or what the settings say. */
+/* Set the node name from argument `arg`, or from the settings if that is NULL. */
 extern void command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg);
-/* Hand it over, and wait: the result, palloc'd, or an error. */
+/* Submit the command and wait. Returns its result in a palloc'd string, or raises its error. */
 extern char *command_wait(NodedbCommand *c, CommandKind kind);
 
 #endif

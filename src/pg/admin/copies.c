@@ -1,5 +1,5 @@
 /*
- * copies.c: nodedb.rebuild(), and what nodedb.copies shows.
+ * copies.c: nodedb.rebuild() and the view nodedb.copies.
  */
 #include "copy/copy.h"
 
@@ -43,7 +43,7 @@ bool copy_others_suffice(uint32 *others, uint32 *voters)
 	return *others > *voters / 2;
 }
 
-static void require_others(void)
+static void require_majority_of_others(void)
 {
 	uint32 others;
 	uint32 voters;
@@ -62,7 +62,7 @@ bool copy_is_wanted(void)
 	return pg_atomic_read_u32(&copy_shared->wanted) != 0;
 }
 
-/* Until the copy is there. Who gives up waiting leaves a node that goes on by itself. */
+/* Wait until the copy is sealed. If the caller stops waiting, the copy continues without it. */
 void copy_await(void)
 {
 	static bool registered = false;
@@ -79,7 +79,7 @@ void copy_await(void)
 	{
 		bool is_wanted = copy_is_wanted();
 
-		/* After a refusal the log may ask for a copy again before we look. */
+		/* After a refusal the log may request a copy again before this check, so count stops. */
 		(void) copy_stopped(&error, &stops);
 		if (!is_wanted || stops != stops_before)
 			ereport(ERROR,
@@ -94,7 +94,7 @@ void copy_await(void)
 }
 
 /*
- * rebuild(discard_own boolean DEFAULT false): returns when the server is about to begin anew with
+ * rebuild(discard_own boolean DEFAULT false): returns when the server is about to restart with
  * another node's tables.
  */
 Datum nodedb_rebuild(PG_FUNCTION_ARGS)
@@ -103,7 +103,7 @@ Datum nodedb_rebuild(PG_FUNCTION_ARGS)
 	if (nodedb_shared->self == 0 || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("this server is not a node of a cluster")));
-	require_others();
+	require_majority_of_others();
 	copy_request(PG_GETARG_BOOL(0));
 	nodedb_wake(&nodedb_shared->raft_latch);
 	copy_await();
@@ -138,7 +138,8 @@ static const char *step_text(CopyStep step)
 	return "?";
 }
 
-static void show(ReturnSetInfo *rsinfo, const CopyProgress *shared, const char *direction)
+static void put_progress_row(ReturnSetInfo *rsinfo, const CopyProgress *shared,
+							 const char *direction)
 {
 	CopyProgress p;
 	Datum values[10];
@@ -184,7 +185,7 @@ Datum nodedb_show_copies(PG_FUNCTION_ARGS)
 
 	require_loaded();
 	InitMaterializedSRF(fcinfo, 0);
-	show(rsinfo, &copy_shared->in, "in");
-	show(rsinfo, &copy_shared->out, "out");
+	put_progress_row(rsinfo, &copy_shared->in, "in");
+	put_progress_row(rsinfo, &copy_shared->out, "out");
 	return (Datum) 0;
 }

@@ -1,5 +1,5 @@
 /*
- * damaged_tables.c: what nodedb.status() says about tables that differ between nodes.
+ * damaged_tables.c: the part of nodedb.status() about tables that differ between nodes.
  */
 #include "damaged_tables.h"
 
@@ -9,7 +9,7 @@
 
 #define TABLES_SHOWN 10
 
-bool diagnose_damaged_tables(Trouble *t)
+bool diagnose_damaged_tables(Diagnosis *t)
 {
 	int count = damage_table_count();
 

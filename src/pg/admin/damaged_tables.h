@@ -1,5 +1,5 @@
 /*
- * damaged_tables.h: what nodedb.status() says about tables that differ between nodes.
+ * damaged_tables.h: the part of nodedb.status() about tables that differ between nodes.
  */
 #ifndef NODEDB_DAMAGED_TABLES_H
 #define NODEDB_DAMAGED_TABLES_H
@@ -7,7 +7,7 @@
 #include "diagnose.h"
 
 /* For diagnose_all(): this node has tables that are out of service. */
-extern bool diagnose_damaged_tables(Trouble *t);
+extern bool diagnose_damaged_tables(Diagnosis *t);
 
 /* Append the differing tables of all nodes to a StringInfo. Call through session_internal(). */
 extern void damaged_tables_show(void *out);

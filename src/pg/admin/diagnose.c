@@ -1,8 +1,8 @@
 /*
- * diagnose.c: the states that diagnose.h speaks of, one function each, and their order.
+ * diagnose.c: diagnoses why a node has stopped applying the log (diagnose.h).
  *
- * Invariant: a function reads shared memory only, and says what is known, not what is likely: people
- * who read this at night do what it says.
+ * Invariant: a check reads only shared memory, and reports what is known rather than what is
+ * likely, because an administrator will follow its advice during an incident.
  */
 #include "diagnose.h"
 
@@ -17,15 +17,15 @@
 #include "utils/fmgrprotos.h"
 #include "utils/timestamp.h"
 
-/* True: it holds, and all of *t is set. */
-typedef bool (*TroubleTest)(Trouble *t);
+/* Returns true, with all fields of *t set, if the problem is present. */
+typedef bool (*DiagnosisCheck)(Diagnosis *t);
 
 static MemberState member_state(void)
 {
 	return (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
 }
 
-static bool quarantined(Trouble *t)
+static bool diagnose_quarantined(Diagnosis *t)
 {
 	if (member_state() != MEMBER_QUARANTINED)
 		return false;
@@ -38,7 +38,7 @@ static bool quarantined(Trouble *t)
 	return true;
 }
 
-static bool cannot_apply(Trouble *t)
+static bool diagnose_cannot_apply(Diagnosis *t)
 {
 	if (member_state() != MEMBER_RUNNING || nodedb_strikes->stands_at[0] == '\0')
 		return false;
@@ -57,48 +57,48 @@ static bool cannot_apply(Trouble *t)
 	return true;
 }
 
-/* For so long the applier may wait for a lock before anybody reads of it. */
-#define HELD_UP_MS 5000
+/* How long the applier must wait for a lock before the wait is reported. */
+#define BLOCKED_MS 5000
 
-/* Whom neither the guard nor the applier can tell anything: it waits for the applier's lock. */
-static bool held_up(Trouble *t)
+/* The applier waits for a lock whose holder neither it nor the guard can abort. */
+static bool diagnose_blocked_applier(Diagnosis *t)
 {
 	PGPROC *applier = BackendPidGetProc(nodedb_shared->applier_pid);
 	ArrayType *pids;
-	char *who = NULL;
+	char *blocker = NULL;
 
 	if (nodedb_shared->applier_pid == 0 || applier == NULL || applier->waitLock == NULL ||
 		!TimestampDifferenceExceeds((TimestampTz) pg_atomic_read_u64(&applier->waitStart),
-									GetCurrentTimestamp(), HELD_UP_MS))
+									GetCurrentTimestamp(), BLOCKED_MS))
 		return false;
 	pids = DatumGetArrayTypeP(
 		DirectFunctionCall1(pg_blocking_pids, Int32GetDatum(nodedb_shared->applier_pid)));
-	for (int i = 0; who == NULL && i < ArrayGetNItems(ARR_NDIM(pids), ARR_DIMS(pids)); i++)
+	for (int i = 0; blocker == NULL && i < ArrayGetNItems(ARR_NDIM(pids), ARR_DIMS(pids)); i++)
 	{
 		int pid = ((int32 *) ARR_DATA_PTR(pids))[i];
 		PGPROC *holder = pid == 0 ? NULL : BackendPidGetProc(pid);
 
 		if (pid == 0)
 		{
-			who = "a prepared transaction";
+			blocker = "a prepared transaction";
 			t->remedy = "Run COMMIT PREPARED or ROLLBACK PREPARED in the transaction's database. "
 						"To find it, run: SELECT gid, database, prepared FROM "
 						"pg_catalog.pg_prepared_xacts.";
 		}
 		else if (holder != NULL && holder->syncRepState == SYNC_REP_WAITING)
 		{
-			who = psprintf("process %d, which waits for a synchronous standby,", pid);
+			blocker = psprintf("process %d, which waits for a synchronous standby,", pid);
 			t->remedy = "Restart the standby, or remove it from synchronous_standby_names.";
 		}
 	}
-	if (who == NULL)
+	if (blocker == NULL)
 		return false;
-	t->state = psprintf("APPLIES NOTHING (%s holds a lock that it needs)", who);
+	t->state = psprintf("APPLIES NOTHING (%s holds a lock that it needs)", blocker);
 	t->clients = "Strong reads and writes on this node wait or fail. The other nodes continue.";
 	return true;
 }
 
-static bool failed(Trouble *t)
+static bool diagnose_failed(Diagnosis *t)
 {
 	if (member_state() != MEMBER_FAILED)
 		return false;
@@ -115,14 +115,15 @@ static bool failed(Trouble *t)
 	return true;
 }
 
-/* The worst first. */
-static const TroubleTest tests[] = {quarantined, failed, cannot_apply, held_up};
+/* The most serious problem comes first. */
+static const DiagnosisCheck checks[] = {diagnose_quarantined, diagnose_failed,
+										diagnose_cannot_apply, diagnose_blocked_applier};
 
-int diagnose_list(Trouble *out)
+int diagnose_stopped(Diagnosis *out)
 {
 	int n = 0;
 
-	for (int i = 0; i < (int) lengthof(tests) && n < TROUBLES_MAX; i++)
-		n += tests[i](&out[n]);
+	for (int i = 0; i < (int) lengthof(checks) && n < STOP_DIAGNOSES_MAX; i++)
+		n += checks[i](&out[n]);
 	return n;
 }

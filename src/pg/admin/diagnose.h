@@ -1,9 +1,10 @@
 /*
- * diagnose.h: what is wrong with this node or its cluster, in words for people.
+ * diagnose.h: describes problems of this node or its cluster for administrators.
  *
- * Each state is one function in diagnose.c that looks whether it holds, and then says what it is,
- * what clients notice and what to type. nodedb.status() shows all that hold, the worst first: its
- * first line has the state of the worst. Who adds a state to the product adds a function there.
+ * Each problem has one function that checks whether it is present, and then describes it, its
+ * effect on clients, and the remedy. nodedb.status() shows all current problems, with the most
+ * serious one on its first line. To add a problem state, write such a function and call it from
+ * diagnose_all().
  */
 #ifndef NODEDB_DIAGNOSE_H
 #define NODEDB_DIAGNOSE_H
@@ -12,46 +13,46 @@
 
 #include "nodes/execnodes.h"
 
-#define TROUBLES_MAX 16
-#define TROUBLES_ALL (2 * TROUBLES_MAX)
+#define STOP_DIAGNOSES_MAX 16
+#define DIAGNOSES_MAX (2 * STOP_DIAGNOSES_MAX)
 
-typedef struct Trouble
+typedef struct Diagnosis
 {
-	char *state;   /* behind "node 1 "one" of cluster ...: "; CAPITALS where clients are hurt */
-	char *clients; /* whole sentences: what they notice here and on other nodes */
-	char *remedy;  /* whole sentences: what to type, or that it passes by itself */
-} Trouble;
+	char *state;   /* follows "node 1 ... of cluster ...: "; uppercase if clients suffer */
+	char *clients; /* complete sentences: the effect on clients of this and other nodes */
+	char *remedy;  /* complete sentences: what to do, or that it resolves itself */
+} Diagnosis;
 
 /*
- * All that hold now, the worst first, in room for TROUBLES_ALL; how many. Under status_lock; texts are
- * palloc'ed.
+ * Store all current problems in `out`, the most serious first, and return their number. `out` needs
+ * room for DIAGNOSES_MAX. The caller holds status_lock. Texts are palloc'd or constant.
  */
-extern int diagnose_all(Trouble *out);
+extern int diagnose_all(Diagnosis *out);
 
-/* diagnose.c, for that: why a node has stopped applying its log; at most TROUBLES_MAX. */
-extern int diagnose_list(Trouble *out);
+/* diagnose.c: why the node has stopped applying the log. Stores at most STOP_DIAGNOSES_MAX. */
+extern int diagnose_stopped(Diagnosis *out);
 
-/* diagnose_environment.c, for the list: each is a state that its name says. */
-extern bool diagnose_removed(Trouble *t);
-extern bool diagnose_group(Trouble *t);
-extern bool diagnose_certificate_ended(Trouble *t);
-extern bool diagnose_certificate_ends(Trouble *t);
-extern bool diagnose_address(Trouble *t);
-extern bool diagnose_no_majority(Trouble *t);
-extern bool diagnose_disk_full(Trouble *t);
-extern bool diagnose_no_worker(Trouble *t);
-extern bool diagnose_drained(Trouble *t);
-extern bool diagnose_slot(Trouble *t);
+/* diagnose_environment.c: each function checks for the problem that it is named after. */
+extern bool diagnose_removed(Diagnosis *t);
+extern bool diagnose_group(Diagnosis *t);
+extern bool diagnose_certificate_expired(Diagnosis *t);
+extern bool diagnose_certificate_expiring(Diagnosis *t);
+extern bool diagnose_address(Diagnosis *t);
+extern bool diagnose_no_majority(Diagnosis *t);
+extern bool diagnose_disk_full(Diagnosis *t);
+extern bool diagnose_no_worker(Diagnosis *t);
+extern bool diagnose_drained(Diagnosis *t);
+extern bool diagnose_slot(Diagnosis *t);
 
 /* diagnose_environment.c: rows of nodedb.metrics, (name, value, help). */
 extern void health_metrics(ReturnSetInfo *rsinfo);
 
-/* diagnose_copies.c, for the list and the metrics. */
+/* diagnose_copies.c: problems with node copies. */
 extern bool diagnose_copy_has_stopped(void);
-extern bool diagnose_copy_stopped(Trouble *t);
-extern bool diagnose_backup_needed(Trouble *t);
+extern bool diagnose_copy_stopped(Diagnosis *t);
+extern bool diagnose_backup_needed(Diagnosis *t);
 
-/* diagnose_properties.c, for the list: it differs from its cluster in what must be equal. */
-extern bool diagnose_differs(Trouble *t);
+/* diagnose_properties.c: a node property differs from the cluster's. */
+extern bool diagnose_differs(Diagnosis *t);
 
 #endif

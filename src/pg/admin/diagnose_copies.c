@@ -1,5 +1,5 @@
 /*
- * diagnose_copies.c: states of nodedb.status() that come from copies, and their metrics.
+ * diagnose_copies.c: diagnoses problems with node copies, for nodedb.status() and nodedb.metrics.
  */
 #include "copy/copy.h"
 #include "diagnose.h"
@@ -19,7 +19,7 @@ bool diagnose_copy_has_stopped(void)
 			   : stopped != COPY_FAILURE_NONE;
 }
 
-bool diagnose_copy_stopped(Trouble *t)
+bool diagnose_copy_stopped(Diagnosis *t)
 {
 	CopyError error;
 
@@ -37,7 +37,7 @@ bool diagnose_copy_stopped(Trouble *t)
 		t->state = "running, but its last copy has failed";
 		t->clients = "The node continues with its previous tables.";
 	}
-	/* The error names objects and files. */
+	/* The error may name objects and files, so only pg_monitor sees it. */
 	t->remedy = has_privs_of_role(GetUserId(), ROLE_PG_MONITOR)
 					? psprintf("The error was: %s. %s%s%s", error.message, error.detail,
 							   error.detail[0] != '\0' ? " " : "", error.hint)
@@ -45,7 +45,7 @@ bool diagnose_copy_stopped(Trouble *t)
 	return true;
 }
 
-bool diagnose_backup_needed(Trouble *t)
+bool diagnose_backup_needed(Diagnosis *t)
 {
 	if (!copy_backup_is_needed())
 		return false;

@@ -1,6 +1,6 @@
 /*
- * diagnose_environment.c: states that come from what surrounds the node: its disk, its certificates, its
- * place in the cluster, the other nodes; and the metrics behind them. All of it is in health.h.
+ * diagnose_environment.c: diagnoses problems with the node's disk, certificates, membership and
+ * connections, and provides the related metrics (health.h). diagnose_all() ranks all problems.
  */
 #include "copy/copy.h"
 #include "damage.h"
@@ -20,24 +20,24 @@
 
 #define DAY 86400
 
-static uint32 flag(pg_atomic_uint32 *f)
+static uint32 read_u32(pg_atomic_uint32 *f)
 {
 	return pg_atomic_read_u32(f);
 }
 
-static uint64 figure(pg_atomic_uint64 *f)
+static uint64 read_u64(pg_atomic_uint64 *f)
 {
 	return pg_atomic_read_u64(f);
 }
 
-static bool runs(void)
+static bool is_running(void)
 {
-	return flag(&nodedb_shared->member_state) == MEMBER_RUNNING;
+	return read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
 }
 
-bool diagnose_removed(Trouble *t)
+bool diagnose_removed(Diagnosis *t)
 {
-	if (!flag(&nodedb_health->removed))
+	if (!read_u32(&nodedb_health->removed))
 		return false;
 	t->state = "REMOVED from its cluster";
 	t->clients = "Writes and strong reads fail on this node. Local reads return stale data. The "
@@ -49,15 +49,15 @@ bool diagnose_removed(Trouble *t)
 	return true;
 }
 
-bool diagnose_disk_full(Trouble *t)
+bool diagnose_disk_full(Diagnosis *t)
 {
-	NdNodeId holder = flag(&nodedb_health->log_held_by);
+	NdNodeId holder = read_u32(&nodedb_health->log_held_by);
 
-	if (!runs() || !flag(&nodedb_health->log_full))
+	if (!is_running() || !read_u32(&nodedb_health->log_full))
 		return false;
 	t->state = psprintf(
 		"THE DISK OF THE LOG IS FULL (" UINT64_FORMAT " MB free, the log has " UINT64_FORMAT " MB)",
-		figure(&nodedb_health->disk_free) >> 20, figure(&nodedb_health->log_bytes) >> 20);
+		read_u64(&nodedb_health->disk_free) >> 20, read_u64(&nodedb_health->log_bytes) >> 20);
 	t->clients = "The cluster stays available while a majority of its nodes has disk space. "
 				 "Otherwise, writes fail with SQLSTATE 53100.";
 	t->remedy = psprintf(
@@ -70,14 +70,14 @@ bool diagnose_disk_full(Trouble *t)
 	return true;
 }
 
-bool diagnose_drained(Trouble *t)
+bool diagnose_drained(Diagnosis *t)
 {
 	const NodedbShared *s = nodedb_shared;
 	const char *until = "";
 	uint32 leads = 0;
 	uint32 clients = 0;
 
-	if (!runs() || !flag(&nodedb_health->drained))
+	if (!is_running() || !read_u32(&nodedb_health->drained))
 		return false;
 	for (uint32 i = 0; i < s->n_members; i++)
 		if (s->members[i].node == s->self)
@@ -99,9 +99,9 @@ bool diagnose_drained(Trouble *t)
 	return true;
 }
 
-bool diagnose_no_worker(Trouble *t)
+bool diagnose_no_worker(Diagnosis *t)
 {
-	if (!runs() || !flag(&nodedb_health->no_worker))
+	if (!is_running() || !read_u32(&nodedb_health->no_worker))
 		return false;
 	t->state = "WAITS FOR A FREE BACKGROUND WORKER";
 	t->clients = "Sessions on this node do not see new changes from other nodes, and their "
@@ -111,18 +111,18 @@ bool diagnose_no_worker(Trouble *t)
 	return true;
 }
 
-bool diagnose_group(Trouble *t)
+bool diagnose_group(Diagnosis *t)
 {
 	char text[HEALTH_TEXT_BYTES];
 	int32 group;
 	bool frozen;
 
 	SpinLockAcquire(&nodedb_health->lock);
-	memcpy(text, nodedb_health->group_trouble, sizeof(text));
-	group = nodedb_health->troubled_group;
+	memcpy(text, nodedb_health->group_problem, sizeof(text));
+	group = nodedb_health->problem_group;
 	frozen = nodedb_health->group_frozen;
 	SpinLockRelease(&nodedb_health->lock);
-	if (!runs() || text[0] == '\0')
+	if (!is_running() || text[0] == '\0')
 		return false;
 	t->state = psprintf("GROUP %d %s (%s)", group, frozen ? "IS FROZEN" : "NEEDS A LOOK", text);
 	if (frozen)
@@ -145,15 +145,15 @@ bool diagnose_group(Trouble *t)
 	return true;
 }
 
-static uint64 first_end(void)
+static uint64 earliest_expiry(void)
 {
-	uint64 own = figure(&nodedb_health->certificate_end);
-	uint64 authority = figure(&nodedb_health->authority_end);
+	uint64 own = read_u64(&nodedb_health->certificate_end);
+	uint64 authority = read_u64(&nodedb_health->authority_end);
 
 	return authority != 0 && authority < own ? authority : own;
 }
 
-static char *day_of(uint64 end)
+static char *format_date(uint64 end)
 {
 	time_t seconds = (time_t) end;
 	struct tm tm;
@@ -163,14 +163,14 @@ static char *day_of(uint64 end)
 	return pstrdup(text);
 }
 
-/* Connections that are there go on: what is expired shows when one has to be made anew. */
-bool diagnose_certificate_ended(Trouble *t)
+/* Existing connections keep working. An expired certificate fails only when a node reconnects. */
+bool diagnose_certificate_expired(Diagnosis *t)
 {
-	uint64 end = first_end();
+	uint64 end = earliest_expiry();
 
 	if (end == 0 || end > (uint64) time(NULL))
 		return false;
-	t->state = psprintf("ITS CERTIFICATE HAS EXPIRED (on %s)", day_of(end));
+	t->state = psprintf("ITS CERTIFICATE HAS EXPIRED (on %s)", format_date(end));
 	t->clients = "Clients are not affected while the existing connections between nodes last. "
 				 "After that, this node is isolated, and writes and strong reads on it fail.";
 	t->remedy =
@@ -180,15 +180,15 @@ bool diagnose_certificate_ended(Trouble *t)
 	return true;
 }
 
-bool diagnose_certificate_ends(Trouble *t)
+bool diagnose_certificate_expiring(Diagnosis *t)
 {
-	uint64 end = first_end();
+	uint64 end = earliest_expiry();
 	uint64 now = (uint64) time(NULL);
 
 	if (end <= now || end - now > (uint64) HEALTH_WARN_DAYS * DAY)
 		return false;
 	t->state = psprintf("running, but its certificate ends in " UINT64_FORMAT " days (on %s)",
-						(end - now) / DAY, day_of(end));
+						(end - now) / DAY, format_date(end));
 	t->clients = "Clients are not affected until then.";
 	t->remedy =
 		"Write new certificates to the files named by nodedb.tls_cert_file, nodedb.tls_key_file "
@@ -197,10 +197,10 @@ bool diagnose_certificate_ends(Trouble *t)
 	return true;
 }
 
-bool diagnose_address(Trouble *t)
+bool diagnose_address(Diagnosis *t)
 {
 	const NodedbShared *s = nodedb_shared;
-	char *trouble;
+	char *problem;
 
 	for (uint32 i = 0; i < s->n_members; i++)
 	{
@@ -208,16 +208,16 @@ bool diagnose_address(Trouble *t)
 
 		if (m->node != s->self || strcmp(m->address, nodedb_listen) == 0)
 			continue;
-		trouble = listen_address_problem_among(nodedb_listen);
+		problem = listen_address_problem_among(nodedb_listen);
 		t->state = psprintf("ANOTHER ADDRESS THAN THE CLUSTER KNOWS (%s here, %s there)",
 							nodedb_listen, m->address);
 		t->clients = "If the other nodes cannot reach this node, writes and strong reads on it "
 					 "fail. The other nodes continue.";
 		t->remedy =
-			trouble != NULL
+			problem != NULL
 				? psprintf("Set nodedb.listen to the address at which the other nodes reach this "
 						   "server, and restart it: %s.",
-						   trouble)
+						   problem)
 				: "The cluster adopts the new address as soon as this node reaches a majority. "
 				  "If all nodes have moved, set nodedb.addresses to the new addresses on each "
 				  "node, and reload the configuration.";
@@ -226,7 +226,7 @@ bool diagnose_address(Trouble *t)
 	return false;
 }
 
-bool diagnose_no_majority(Trouble *t)
+bool diagnose_no_majority(Diagnosis *t)
 {
 	uint32 connected = 0;
 	uint32 voters = 0;
@@ -237,9 +237,9 @@ bool diagnose_no_majority(Trouble *t)
 			voters++;
 			connected += nodedb_shared->member_connected[i];
 		}
-	if (!runs() || voters == 0 || connected > voters / 2)
+	if (!is_running() || voters == 0 || connected > voters / 2)
 		return false;
-	if (flag(&nodedb_health->had_majority))
+	if (read_u32(&nodedb_health->had_majority))
 	{
 		t->state = psprintf(
 			"NO MAJORITY (this node is healthy, but reaches only %u of %u voters, including "
@@ -260,8 +260,8 @@ bool diagnose_no_majority(Trouble *t)
 	return true;
 }
 
-/* Half of it is left: time to look after the consumer. */
-bool diagnose_slot(Trouble *t)
+/* Warn once a slot retains half of nodedb.slot_keep. */
+bool diagnose_slot(Diagnosis *t)
 {
 	NameData name;
 	uint64 kept = slot_wal_most(&name) >> 20;
@@ -283,17 +283,17 @@ bool diagnose_slot(Trouble *t)
 	return true;
 }
 
-int diagnose_all(Trouble *out)
+int diagnose_all(Diagnosis *out)
 {
 	int n;
 
-	/* Who was removed has failed, too, and that is all that there is to say. */
+	/* A removed node has also failed, but no other problem matters then. */
 	if (diagnose_removed(&out[0]))
 		return 1;
-	n = diagnose_list(out);
+	n = diagnose_stopped(out);
 	n += diagnose_group(&out[n]);
-	/* Two causes of the next one. */
-	n += diagnose_certificate_ended(&out[n]);
+	/* These two can cause a missing majority, so they are listed before it. */
+	n += diagnose_certificate_expired(&out[n]);
 	n += diagnose_address(&out[n]);
 	n += diagnose_no_majority(&out[n]);
 	n += diagnose_disk_full(&out[n]);
@@ -304,7 +304,7 @@ int diagnose_all(Trouble *out)
 	n += diagnose_copy_stopped(&out[n]);
 	n += diagnose_backup_needed(&out[n]);
 	n += diagnose_slot(&out[n]);
-	n += diagnose_certificate_ends(&out[n]);
+	n += diagnose_certificate_expiring(&out[n]);
 	return n;
 }
 
@@ -323,20 +323,20 @@ void health_metrics(ReturnSetInfo *rsinfo)
 		 "WAL retained for the replication slot whose consumer lags the most"},
 		{"nodedb_slot_keep_bytes", (uint64) nodedb_slot_keep << 20,
 		 "maximum WAL retained for a cluster-wide slot; 0 means no limit"},
-		{"nodedb_log_bytes", figure(&nodedb_health->log_bytes),
+		{"nodedb_log_bytes", read_u64(&nodedb_health->log_bytes),
 		 "size of the replicated log on this node's disk"},
-		{"nodedb_log_disk_free_bytes", figure(&nodedb_health->disk_free),
+		{"nodedb_log_disk_free_bytes", read_u64(&nodedb_health->disk_free),
 		 "free space on the log disk"},
-		{"nodedb_log_disk_bytes", figure(&nodedb_health->disk_bytes), "size of the log disk"},
-		{"nodedb_log_disk_full", flag(&nodedb_health->log_full),
+		{"nodedb_log_disk_bytes", read_u64(&nodedb_health->disk_bytes), "size of the log disk"},
+		{"nodedb_log_disk_full", read_u32(&nodedb_health->log_full),
 		 "1 if the log refuses new entries because its disk is full"},
-		{"nodedb_log_held_by_node", flag(&nodedb_health->log_held_by),
+		{"nodedb_log_held_by_node", read_u32(&nodedb_health->log_held_by),
 		 "ID of the lagging node for which the log is retained; 0 if there is none"},
-		{"nodedb_certificate_end_seconds", figure(&nodedb_health->certificate_end),
+		{"nodedb_certificate_end_seconds", read_u64(&nodedb_health->certificate_end),
 		 "expiry time of this node's certificate, in seconds since 1970; 0 without TLS"},
-		{"nodedb_certificate_authority_end_seconds", figure(&nodedb_health->authority_end),
+		{"nodedb_certificate_authority_end_seconds", read_u64(&nodedb_health->authority_end),
 		 "expiry time of the CA certificate, in seconds since 1970; 0 without TLS"},
-		{"nodedb_removed", flag(&nodedb_health->removed),
+		{"nodedb_removed", read_u32(&nodedb_health->removed),
 		 "1 if this node was removed from its cluster"},
 		{"nodedb_copy_failures_total", copy_shared->failures,
 		 "copies to this node that ended with an error"},
@@ -345,13 +345,13 @@ void health_metrics(ReturnSetInfo *rsinfo)
 		{"nodedb_backup_needed", copy_backup_is_needed(),
 		 "1 if this node archives its WAL and has received a copy since its last base backup"},
 		{"nodedb_differing_tables",
-		 Max(flag(&damage_shared->differing_tables), (uint32) damage_table_count()),
+		 Max(read_u32(&damage_shared->differing_tables), (uint32) damage_table_count()),
 		 "tables that differ on this node from the other nodes and are not repaired yet"},
 		{"nodedb_tables_out_of_service", (uint64) damage_table_count(),
 		 "damaged tables that this node refuses to read or write"},
-		{"nodedb_repaired_rows_total", figure(&damage_shared->repaired_rows),
+		{"nodedb_repaired_rows_total", read_u64(&damage_shared->repaired_rows),
 		 "rows that repairs have removed or inserted on this node"},
-		{"nodedb_workers_missing", flag(&nodedb_health->no_worker),
+		{"nodedb_workers_missing", read_u32(&nodedb_health->no_worker),
 		 "1 if the applier or the guard is waiting for a free background worker"},
 	};
 

@@ -1,13 +1,14 @@
 /*
- * diagnose_properties.c: this node differs from its cluster in what must be equal (shared/node_properties.h): since an
- * update of the system, a change of its settings, or since it joined a cluster that did not compare.
+ * diagnose_properties.c: diagnoses a node property that differs from the cluster's
+ * (shared/node_properties.h). That can happen after a system update or a configuration change, or
+ * if the node joined under a release that did not compare properties.
  */
 #include "diagnose.h"
 
 #include "shared/node_properties.h"
 
-/* What it does to clients. */
-static char *meaning(const char *name)
+/* The effect on clients of a difference in the named property. */
+static char *effect_on_clients(const char *name)
 {
 	if (strstr(name, "version of") != NULL)
 		return "Text may sort differently on this node, so index scans may miss rows and unique "
@@ -21,7 +22,7 @@ static char *meaning(const char *name)
 		   "or return rows that the other nodes do not.";
 }
 
-bool diagnose_differs(Trouble *t)
+bool diagnose_differs(Diagnosis *t)
 {
 	const char *at = nodedb_shared->traits;
 	WireTrait mine;
@@ -32,7 +33,7 @@ bool diagnose_differs(Trouble *t)
 	t->state = psprintf("%s (%s: \"%s\" here, \"%s\" in the cluster)",
 						mine.name[0] == '~' ? "another version" : "DIFFERS FROM THE CLUSTER",
 						mine.name + (mine.name[0] == '~'), mine.value, cluster.value);
-	t->clients = meaning(mine.name);
+	t->clients = effect_on_clients(mine.name);
 	t->remedy = node_properties_remedy(mine.name, nodedb_shared->cluster_traits, false);
 	return true;
 }

@@ -1,5 +1,5 @@
 /*
- * members.c: how the members are, as this node sees them, and whether one may stop.
+ * members.c: nodedb.health and nodedb.may_stop(): the members' state as this node sees it.
  */
 #include "nodedb.h"
 
@@ -15,32 +15,32 @@
 PG_FUNCTION_INFO_V1(nodedb_show_health);
 PG_FUNCTION_INFO_V1(nodedb_may_stop);
 
-typedef struct Seen
+typedef struct MemberSnapshot
 {
 	NodeMember member;
 	NodedbMemberHealth health;
 	bool connected;
 	bool self;
-} Seen;
+} MemberSnapshot;
 
-/* A copy, so that no palloc() is under the lock. */
-static Seen *copy_members(uint32 *n)
+/* Copy the members, so that no palloc() runs under the lock. */
+static MemberSnapshot *copy_members(uint32 *n)
 {
 	const NodedbShared *s = nodedb_shared;
-	Seen *seen = palloc(sizeof(Seen) * RAFT_MEMBERS_MAX);
+	MemberSnapshot *seen = palloc(sizeof(MemberSnapshot) * RAFT_MEMBERS_MAX);
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	*n = s->n_members;
 	for (uint32 i = 0; i < *n; i++)
-		seen[i] = (Seen){.member = s->members[i],
-						 .health = s->member_health[i],
-						 .connected = s->member_connected[i],
-						 .self = s->members[i].node == s->self};
+		seen[i] = (MemberSnapshot){.member = s->members[i],
+								   .health = s->member_health[i],
+								   .connected = s->member_connected[i],
+								   .self = s->members[i].node == s->self};
 	LWLockRelease(nodedb_shared->status_lock);
 	return seen;
 }
 
-static const char *state_of(const Seen *s)
+static const char *state_of(const MemberSnapshot *s)
 {
 	const MemberHealth *h = &s->health.seen;
 
@@ -66,14 +66,14 @@ Datum nodedb_show_health(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	uint32 n;
-	Seen *seen;
+	MemberSnapshot *seen;
 
 	require_loaded();
 	InitMaterializedSRF(fcinfo, 0);
 	seen = copy_members(&n);
 	for (uint32 i = 0; i < n; i++)
 	{
-		const Seen *s = &seen[i];
+		const MemberSnapshot *s = &seen[i];
 		const MemberHealth *h = &s->health.seen;
 		Datum values[12] = {
 			Int32GetDatum((int32) s->member.node),
@@ -91,7 +91,7 @@ Datum nodedb_show_health(PG_FUNCTION_ARGS)
 		};
 		bool nulls[12] = {false};
 
-		/* What a member that is away, or of an older version, does not say. */
+		/* A disconnected member, or one of an older version, does not report these columns. */
 		for (int k = 5; k <= 10; k++)
 			nulls[k] = !s->connected || !h->known;
 		nulls[8] |= h->latency_us == 0;
@@ -108,7 +108,7 @@ Datum nodedb_may_stop(PG_FUNCTION_ARGS)
 	Datum values[2];
 	bool nulls[2] = {false};
 	uint32 n;
-	Seen *seen;
+	MemberSnapshot *seen;
 
 	require_loaded();
 	if (get_call_result_type(fcinfo, NULL, &desc) != TYPEFUNC_COMPOSITE)

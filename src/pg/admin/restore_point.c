@@ -1,8 +1,9 @@
 /*
- * restore_point.c: nodedb.restore_point(name) (shared/restore_point.h has the argument).
+ * restore_point.c: nodedb.restore_point(name). shared/restore_point.h explains why it is
+ * consistent.
  *
- * LOCK TABLE is what gives the transaction a part in every data group (capture/parts.h). The table is
- * touched by nothing else, so nobody waits.
+ * LOCK TABLE gives the transaction a part in every data group (capture/parts.h). Nothing else uses
+ * the table, so the lock blocks no other work.
  */
 #include "shared/restore_point.h"
 
@@ -47,7 +48,7 @@ Datum nodedb_restore_point(PG_FUNCTION_ARGS)
 	char *name = text_to_cstring(PG_GETARG_TEXT_PP(0));
 
 	session_check_node();
-	/* What the block has changed would be behind the point that it sets. */
+	/* The changes of a transaction block would commit after the restore point that it sets. */
 	PreventInTransactionBlock(true, "nodedb.restore_point()");
 	if (name[0] == '\0' || strlen(name) >= MAXFNAMELEN)
 		ereport(ERROR,

@@ -1,8 +1,8 @@
 /*
- * status.c: nodedb.status(), the state of this node and its cluster for people.
+ * status.c: nodedb.status(), a human-readable report on this node and its cluster.
  *
- * The first line is the truth about this node: the worst of its troubles (diagnose.h), or that it
- * runs. Then come what that means and what to type, the nodes, and the groups.
+ * The first line gives this node's most serious problem (diagnose.h), or reports that it is
+ * running. The effects and remedies follow, then the nodes, and then the groups.
  */
 #include "nodedb.h"
 
@@ -24,8 +24,8 @@
 
 PG_FUNCTION_INFO_V1(nodedb_status);
 
-/* Of these functions, all but the last run under status_lock. */
-static const char *name_of(NdNodeId node)
+/* All functions in this file except nodedb_status() run under status_lock. */
+static const char *node_name(NdNodeId node)
 {
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 		if (nodedb_shared->members[i].node == node)
@@ -33,7 +33,7 @@ static const char *name_of(NdNodeId node)
 	return "?";
 }
 
-static void show_trouble(StringInfo out, const Trouble *t)
+static void show_diagnosis(StringInfo out, const Diagnosis *t)
 {
 	appendStringInfo(out, "\n  for clients: %s\n  what to do: %s", t->clients, t->remedy);
 }
@@ -42,13 +42,13 @@ static void show_node(StringInfo out)
 {
 	NodedbShared *s = nodedb_shared;
 	MemberState state = (MemberState) pg_atomic_read_u32(&s->member_state);
-	Trouble troubles[TROUBLES_ALL];
-	int n = diagnose_all(troubles);
+	Diagnosis diagnoses[DIAGNOSES_MAX];
+	int n = diagnose_all(diagnoses);
 
-	appendStringInfo(out, "node %u \"%s\" of cluster %016llx: ", s->self, name_of(s->self),
+	appendStringInfo(out, "node %u \"%s\" of cluster %016llx: ", s->self, node_name(s->self),
 					 (unsigned long long) s->cluster_id);
 	if (n > 0)
-		appendStringInfoString(out, troubles[0].state);
+		appendStringInfoString(out, diagnoses[0].state);
 	else
 		appendStringInfoString(out, member_state_text(state));
 	if (n == 0 && state != MEMBER_RUNNING)
@@ -59,8 +59,8 @@ static void show_node(StringInfo out)
 	for (int i = 0; i < n; i++)
 	{
 		if (i > 0)
-			appendStringInfo(out, "\nalso: %s", troubles[i].state);
-		show_trouble(out, &troubles[i]);
+			appendStringInfo(out, "\nalso: %s", diagnoses[i].state);
+		show_diagnosis(out, &diagnoses[i]);
 	}
 }
 
@@ -95,7 +95,7 @@ static void show_group(StringInfo out, const char *what, const NodeGroupStatus *
 	if (gs->raft.leader == 0)
 		appendStringInfoString(out, "NO LEADER");
 	else
-		appendStringInfo(out, "leader %u \"%s\"", gs->raft.leader, name_of(gs->raft.leader));
+		appendStringInfo(out, "leader %u \"%s\"", gs->raft.leader, node_name(gs->raft.leader));
 	appendStringInfo(
 		out, ", term " UINT64_FORMAT ", committed " UINT64_FORMAT ", applied here " UINT64_FORMAT,
 		gs->raft.term, gs->raft.commit, applied);
@@ -125,7 +125,7 @@ static void show_groups(StringInfo out)
 			appendStringInfo(out,
 							 "\nlarge transaction of node %u \"%s\": %u of %u MB received so far "
 							 "are applied",
-							 b->txn.node, name_of(b->txn.node), pg_atomic_read_u32(&b->n_done),
+							 b->txn.node, node_name(b->txn.node), pg_atomic_read_u32(&b->n_done),
 							 pg_atomic_read_u32(&b->n_pieces));
 	}
 }

@@ -1,14 +1,17 @@
 /*
- * views.h: what the functions that show the cluster share.
+ * views.h: helpers shared by the functions that report on the cluster.
  */
 #ifndef NODEDB_VIEWS_H
 #define NODEDB_VIEWS_H
 
 #include "shmem.h"
 
-extern void require_loaded(void); /* error: nodedb is not in shared_preload_libraries */
+extern void require_loaded(void); /* raises an error unless nodedb was preloaded */
 extern const char *member_state_text(MemberState state);
-/* Why it is in that state, under status_lock. The reason may hold others' data: for pg_monitor. */
+/*
+ * The reason for the member state. It may contain other users' data, so only members of pg_monitor
+ * get the real text. The caller holds status_lock.
+ */
 extern const char *member_state_reason(void);
 
 #endif

@@ -1,27 +1,31 @@
 /*
- * adopt.c: what a restored server has of its old cluster's log, before it founds a new one.
+ * adopt.c: removes what a restored server still has of its old cluster's log, before the server
+ * creates a new cluster.
  *
- * A restored server takes no part in the old cluster, whichever state it starts in:
- * it has no log or a copy of a node's log, and it is known to be restored or not (../membership.h).
- * nodedb.adopt_cluster() says what it is. Then the copy, or the mark, goes, and the server starts as
- * one that is in no cluster. Founding is that of commands.c, with other groups.
+ * A restored server never participates in the old cluster, whether it has no log or a copy of a
+ * node's log, and whether or not it is known to be restored (../membership.h). A call of
+ * nodedb.adopt_cluster() confirms that it is restored. The copied log and the member mark are then
+ * removed, and the server starts outside any cluster. commands.c creates the new cluster as usual,
+ * but with groups that continue after the restored tables.
  *
- * Invariant: only a copy is removed. A log whose identity file is where it was written may be a living
- * node's, and so may one of another server.
+ * Invariant: only a copied log is removed. A log whose identity file is the original may belong to
+ * a live node, and so may the log of another server.
  *
- * | a crash | what follows |
- * |---|---|
- * | while a copy is removed | the identity file, which goes last, is still a copy's: call it again |
- * | before the new groups are durable | in no cluster, tables as before: call it again |
- * | behind that | the first node of the new cluster. Nobody heard the token: remove the log's directory while the server is down, and call it again |
+ * Recovery from a crash:
+ * - While the copy is being removed: the identity file is removed last, so the log is still
+ *   recognized as a copy. Call the function again.
+ * - Before the new groups are durable: the server is in no cluster, and its tables are unchanged.
+ *   Call the function again.
+ * - After that: the server is the first node of the new cluster, but the caller did not receive the
+ *   token. Stop the server, remove the log directory, and call the function again.
  */
 #include "worker.h"
 
 #include "access/xlog.h"
 #include "miscadmin.h"
 
-/* Names are gathered first: removing entries while a directory is read may skip some. */
-static void gather(void *arg, const char *name)
+/* Collect the names first, because removing entries while reading a directory may skip some. */
+static void collect_file_name(void *arg, const char *name)
 {
 	List **names = arg;
 
@@ -34,11 +38,11 @@ static NdStatus remove_file(const char *dir, const char *name)
 	return rw.vfs->ops->unlink(rw.vfs, psprintf("%s/%s", dir, name));
 }
 
-static NdStatus remove_copy(void)
+static NdStatus remove_copied_log(void)
 {
 	List *names = NIL;
 	ListCell *cell;
-	NdStatus status = rw.vfs->ops->list(rw.vfs, rw.dir, gather, &names);
+	NdStatus status = rw.vfs->ops->list(rw.vfs, rw.dir, collect_file_name, &names);
 
 	foreach (cell, names)
 		if (status == ND_OK && strstr(lfirst(cell), ".seg") != NULL)
@@ -49,7 +53,7 @@ static NdStatus remove_copy(void)
 }
 
 /* The mark that a member leaves in its data directory. ND_NOTFOUND: there is none. */
-static NdStatus remove_mark(void)
+static NdStatus remove_member_mark(void)
 {
 	return remove_file(psprintf("%s/" NODEDB_MEMBER_DIR, DataDir), "identity");
 }
@@ -64,12 +68,12 @@ bool adopt_wanted(void)
 		return false;
 	status = store_identity_read(rw.vfs, rw.dir, &identity, &inode);
 	if (status == ND_NOTFOUND)
-		status = remove_mark();
+		status = remove_member_mark();
 	else if (status == ND_OK && store_identity_is_copy(&identity, inode) &&
 			 identity.host_id == GetSystemIdentifier())
 	{
-		status = remove_copy();
-		if (status == ND_OK && (status = remove_mark()) == ND_NOTFOUND)
+		status = remove_copied_log();
+		if (status == ND_OK && (status = remove_member_mark()) == ND_NOTFOUND)
 			status = ND_OK;
 	}
 	else

@@ -1,24 +1,24 @@
 /*
- * applier.c: when the raft worker wakes the applier.
+ * applier.c: decides when the raft worker wakes the applier.
  *
- * A batch costs the applier a wake-up, a transaction and the opening of its tables, however few
- * rows it has. So on a node where no session commits or waits to read, batches are APPLY_LAG_MS
- * apart. After a pause the first ticket is applied at once.
+ * Each batch costs the applier a wakeup, a transaction and opening its tables, however few rows it
+ * has. So on a node where no session is committing or waiting to read, batches are APPLY_LAG_MS
+ * apart. After an idle period, the first ticket is applied immediately.
  *
- * Invariant: no ticket waits longer than that for its wake-up, and none at all behind a session's
- * request.
+ * Invariant: no ticket waits longer than APPLY_LAG_MS for its wakeup, and no ticket waits at all
+ * after a session has made a request.
  */
 #include "worker.h"
 
-#define AWAITED_MS 100 /* behind a request of a session: its answer, and its next one, may come */
+#define AWAITED_MS 100 /* time after a session's request in which the applier is woken at once */
 
 static bool has_work = false;
 static bool asked = false;
-static bool awaited = false; /* as of the last turn */
+static bool awaited = false; /* as of the last loop iteration */
 static uint64 awaited_until = 0;
-static uint64 woken_at = 0; /* while nobody waited */
+static uint64 woken_at = 0; /* the last wakeup for which no session was waiting */
 
-static void wake(void)
+static void wake_applier(void)
 {
 	has_work = false;
 	nodedb_wake(&nodedb_shared->applier_latch);
@@ -28,14 +28,14 @@ void applier_has_work(void)
 {
 	has_work = true;
 	if (asked || awaited)
-		wake();
+		wake_applier();
 }
 
 void applier_is_awaited(void)
 {
 	asked = true;
 	if (has_work)
-		wake();
+		wake_applier();
 }
 
 uint64 applier_turn(uint64 now_ms)
@@ -49,6 +49,6 @@ uint64 applier_turn(uint64 now_ms)
 	if (now_ms < woken_at + APPLY_LAG_MS)
 		return woken_at + APPLY_LAG_MS;
 	woken_at = now_ms;
-	wake();
+	wake_applier();
 	return 0;
 }

@@ -1,7 +1,10 @@
 /*
- * changes.c: planned changes (node/change.h), which a backend leaves in shared memory beside
- * COMMAND_NONE (admin/change.c): the commands of commands.c and these exclude each other. Each is asked
- * for until it is so, or its time is over; with the status, a few times a second.
+ * changes.c: carries out maintenance changes (node/change.h) that a backend has requested through
+ * shared memory (admin/change.c).
+ *
+ * A request uses the command slot with COMMAND_NONE, so these changes and the commands of
+ * commands.c exclude each other. The change is requested again a few times a second, whenever the
+ * status is published, until it has taken effect or times out.
  */
 #include "changes.h"
 #include "worker.h"
@@ -10,7 +13,7 @@
 
 #include "utils/timestamp.h"
 
-/* As init_cluster() returns it: the cluster's id, and a secret of which the cluster knows the hash. */
+/* The format of a join token: the cluster ID, and a secret whose hash the cluster stores. */
 #define TOKEN_FORMAT "ndb1.%016llx.%s"
 #define TOKEN_SECRET_BYTES 33
 
@@ -22,11 +25,14 @@ static struct
 	char secret[TOKEN_SECRET_BYTES]; /* TOKEN */
 } run;
 
-static void answer(NdStatus status, int sqlerrcode, const char *hint, const char *fmt, ...)
+static void finish_change(NdStatus status, int sqlerrcode, const char *hint, const char *fmt, ...)
 	pg_attribute_printf(4, 5);
 
-/* The change is over. sqlerrcode 0: that of the status; the text is the result when that is ND_OK. */
-static void answer(NdStatus status, int sqlerrcode, const char *hint, const char *fmt, ...)
+/*
+ * Complete the change and wake the caller. If sqlerrcode is 0, it is derived from the status. The
+ * text is the result if the status is ND_OK, and otherwise the error message.
+ */
+static void finish_change(NdStatus status, int sqlerrcode, const char *hint, const char *fmt, ...)
 {
 	NodedbCommand *c = &nodedb_shared->command;
 	va_list args;
@@ -56,7 +62,7 @@ static bool make_secret(void)
 	return true;
 }
 
-static bool begin(const NodedbCommand *c)
+static bool begin_change(const NodedbCommand *c)
 {
 	memset(&run, 0, sizeof(run));
 	run.active = true;
@@ -76,36 +82,38 @@ static bool begin(const NodedbCommand *c)
 static void refuse_unknown(void)
 {
 	if (run.change.kind == NODE_CHANGE_LEADER)
-		answer(ND_NOTFOUND, 0, "See nodedb.groups and nodedb.nodes.",
-			   "there is no group %d with node %u", (int) run.change.number, run.change.node);
+		finish_change(ND_NOTFOUND, 0, "See nodedb.groups and nodedb.nodes.",
+					  "there is no group %d with node %u", (int) run.change.number,
+					  run.change.node);
 	else
-		answer(ND_NOTFOUND, 0, "See nodedb.nodes.", "there is no node %u in the cluster",
-			   run.change.node);
+		finish_change(ND_NOTFOUND, 0, "See nodedb.nodes.", "there is no node %u in the cluster",
+					  run.change.node);
 }
 
-static void time_is_over(const NodedbCommand *c)
+static void report_timeout(const NodedbCommand *c)
 {
 	if (run.change.kind == NODE_CHANGE_LEADER)
-		answer(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-			   "A node that is down, slow or lagging cannot become the leader. See "
-			   "nodedb.health, and try again.",
-			   "node %u did not take over the leadership of group %d", run.change.node,
-			   (int) run.change.number);
+		finish_change(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+					  "A node that is down, slow or lagging cannot become the leader. See "
+					  "nodedb.health, and try again.",
+					  "node %u did not take over the leadership of group %d", run.change.node,
+					  (int) run.change.number);
 	else if (run.change.kind == NODE_CHANGE_BALANCE)
-		answer(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-			   "See nodedb.health, and try again.",
-			   "not every group has its preferred leader after %d s", c->timeout_ms / 1000);
+		finish_change(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+					  "See nodedb.health, and try again.",
+					  "not every group has its preferred leader after %d s", c->timeout_ms / 1000);
 	else if (run.change.why[0] != '\0')
-		answer(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-			   "Wait until the other node is back in service, or resume it with "
-			   "nodedb.resume_node().",
-			   "node %u cannot be drained now: %s", run.change.node, run.change.why);
+		finish_change(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+					  "Wait until the other node is back in service, or resume it with "
+					  "nodedb.resume_node().",
+					  "node %u cannot be drained now: %s", run.change.node, run.change.why);
 	else
-		answer(ND_NOLEADER, 0,
-			   "Try again when the cluster has a majority; see nodedb.status(). If some nodes "
-			   "run an older version, transfer the leadership of group 0 to an upgraded node.",
-			   "could not get agreement from a majority of the cluster within %d s",
-			   c->timeout_ms / 1000);
+		finish_change(
+			ND_NOLEADER, 0,
+			"Try again when the cluster has a majority; see nodedb.status(). If some nodes "
+			"run an older version, transfer the leadership of group 0 to an upgraded node.",
+			"could not get agreement from a majority of the cluster within %d s",
+			c->timeout_ms / 1000);
 }
 
 void changes_turn(void)
@@ -116,33 +124,34 @@ void changes_turn(void)
 	if (c->change == 0)
 		return;
 	pg_read_barrier();
-	if (!run.active && !begin(c))
+	if (!run.active && !begin_change(c))
 	{
 		run.active = false;
-		answer(ND_IO, ERRCODE_INTERNAL_ERROR, NULL, "could not generate random bytes");
+		finish_change(ND_IO, ERRCODE_INTERNAL_ERROR, NULL, "could not generate random bytes");
 		return;
 	}
 	status = node_change(rw.node, &run.change);
-	/* Whose caller has gone ends: what was sent may be done all the same. */
+	/* Stop if the caller has exited. A request that was already sent may still take effect. */
 	if (status == ND_BUSY && c->pid != 0 && GetCurrentTimestamp() < run.until)
 		return;
 	run.active = false;
 	if (status == ND_OK && run.change.kind == NODE_CHANGE_TOKEN)
-		answer(ND_OK, 0, NULL, TOKEN_FORMAT, (unsigned long long) nodedb_shared->cluster_id,
-			   run.secret);
+		finish_change(ND_OK, 0, NULL, TOKEN_FORMAT, (unsigned long long) nodedb_shared->cluster_id,
+					  run.secret);
 	else if (status == ND_OK)
-		answer(ND_OK, 0, NULL, "done");
+		finish_change(ND_OK, 0, NULL, "done");
 	else if (status == ND_BUSY)
-		time_is_over(c);
+		report_timeout(c);
 	else if (status == ND_NOTFOUND)
 		refuse_unknown();
 	else if (status == ND_VERSION)
-		answer(status, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-			   "Install version 0.4 or later on all nodes first.",
-			   "a node of the cluster runs a version that does not support this operation");
+		finish_change(status, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+					  "Install version 0.4 or later on all nodes first.",
+					  "a node of the cluster runs a version that does not support this operation");
 	else if (run.change.why[0] != '\0')
-		answer(status, 0, "See nodedb.nodes.", "the request was refused: %s", run.change.why);
+		finish_change(status, 0, "See nodedb.nodes.", "the request was refused: %s",
+					  run.change.why);
 	else
-		answer(status, 0, NULL, "the request was refused: %s", nd_status_text(status));
+		finish_change(status, 0, NULL, "the request was refused: %s", nd_status_text(status));
 	explicit_bzero(run.secret, sizeof(run.secret));
 }

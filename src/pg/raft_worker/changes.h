@@ -1,19 +1,19 @@
 /*
- * changes.h: planned changes of the cluster (changes.c), clients of a drained node (drain.c), and what
- * the other nodes are told of this one (health.c).
+ * changes.h: maintenance changes (changes.c), draining of clients (drain.c), and member health
+ * (health.c).
  */
 #ifndef NODEDB_CHANGES_H
 #define NODEDB_CHANGES_H
 
 #include "shmem.h"
 
-/* Is one asked for? It is moved on. */
+/* Advance the requested change, if there is one. */
 extern void changes_turn(void);
 
-/* How many clients there are; while this node is drained, they are let go. */
+/* Return the number of clients. While this node is drained, also terminate their sessions. */
 extern uint32 drain_turn(void);
 
-/* Under status_lock: how the members are, for the views. */
+/* Publish the members' health for the views. The caller holds status_lock. */
 extern void health_members(void);
 
 #endif

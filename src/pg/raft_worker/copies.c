@@ -1,6 +1,6 @@
 /*
- * copies.c: messages of copies that come in at the node port, and the log after a copy has taken
- * over.
+ * copies.c: dispatches node copy messages from the node port, and resets the log to the copy
+ * checkpoints (called seeds in the code) after a copy has been installed.
  */
 #include "raft_worker/copies_internal.h"
 
@@ -63,7 +63,7 @@ bool copies_request(uint64 request_id, const uint8 *data, size_t len)
 	return true;
 }
 
-/* ---- seeds in files ---- */
+/* ---- copy checkpoints in files ---- */
 
 char *copy_seed_read(const char *directory, NdGroupId group, size_t *len)
 {
@@ -87,7 +87,7 @@ char *copy_seed_read(const char *directory, NdGroupId group, size_t *len)
 	return data;
 }
 
-/* For the disk, or for memory. */
+/* Wait for the disk, or for memory to become available. */
 static void wait_a_moment(void)
 {
 	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1,
@@ -98,7 +98,7 @@ static void wait_a_moment(void)
 		proc_exit(1);
 }
 
-static void plant(Store *store, NdGroupId group, const char *seed, size_t len)
+static void install_checkpoint(Store *store, NdGroupId group, const char *seed, size_t len)
 {
 	NdStatus status;
 
@@ -139,10 +139,10 @@ void copies_plant(Store *store)
 		size_t len = 0;
 		char *seed = copy_seed_read("", (NdGroupId) lfirst_int(cell), &len);
 
-		plant(store, (NdGroupId) lfirst_int(cell), seed, len);
+		install_checkpoint(store, (NdGroupId) lfirst_int(cell), seed, len);
 		pfree(seed);
 	}
-	/* All of them are durable in the log: only then they go. */
+	/* Remove the files only now that all checkpoints are durable in the log. */
 	foreach (cell, groups)
 	{
 		char path[MAXPGPATH];

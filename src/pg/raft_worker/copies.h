@@ -1,7 +1,7 @@
 /*
- * copies.h: copies as the raft worker sees them: it begins them, carries messages from the node
- * port to the receiver, and sees to it that the log and the new tables fit. All of it runs in its
- * process.
+ * copies.h: the raft worker's part in node copies. It starts them, forwards messages from the node
+ * port to the receiver, and ensures that the log matches the new tables. All of these functions run
+ * in the raft worker.
  */
 #ifndef NODEDB_COPIES_H
 #define NODEDB_COPIES_H
@@ -10,16 +10,16 @@
 #include "node/node.h"
 #include "store/store.h"
 
-/* At every turn of the loop, with a node. */
+/* Call this in every loop iteration once the node exists. */
 extern void copies_turn(void);
-/* False: it is no message of a copy; no answer to one. */
+/* Handle a request or an answer. Each function returns false if it does not belong to a copy. */
 extern bool copies_request(uint64 request_id, const uint8 *data, size_t len);
 extern bool copies_answer(uint64 request_id, bool ok, const uint8 *data, size_t len);
 /* NodeCallbacks.copy_wanted */
 extern void copies_wanted(void *ctx, NdGroupId group);
 /*
- * At a start, when the tables' ledger is read and the node does not run: the log gets what belongs
- * to new tables.
+ * If a copy was just installed, reset the log to match the new tables. Call this at startup, after
+ * the ledger has been read and before the node runs.
  */
 extern void copies_plant(Store *store);
 

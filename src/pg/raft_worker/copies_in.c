@@ -1,20 +1,19 @@
 /*
- * copies_in.c: this node gets a copy of another one's tables: who is asked, what is held
- * meanwhile, and when the server begins anew with them.
+ * copies_in.c: the state machine of a node that receives a copy of another node's tables. It
+ * chooses the donor, has the logs retained, and restarts the server with the copy.
  *
- *   LOOKING -> BEGUN    a voter that is connected is chosen, who leads least first; the receiver
- *                       is started
- *   BEGUN   -> ASKED    this server can take a copy
- *   ASKED   -> TAKING   the other node sends. Its messages go to the receiver by slots, and are
- *                       answered when that has written them. The seeds come last: from then on all
- *                       members keep their logs
- *   TAKING  -> LEAVING  the copy is ready, shows what the seeds ask for, and all members hold what it
- *                       needs: only then it is sealed. This node's sessions end, and then this
- *                       process, as after an error
- *   any     -> LOOKING  it did not work: after a while, with another node, unless the same error
- *                       repeats (copy/failures.c)
+ *   CHOOSING -> BEGUN       A connected voter is chosen as the donor, and the receiver is started.
+ *   BEGUN -> ASKED          This server can accept a copy, and has requested it.
+ *   ASKED -> RECEIVING      The donor is sending. Its messages reach the receiver through slots,
+ *                           and are answered once the receiver has written them. The copy
+ *                           checkpoints come last, and from then on all members retain their logs.
+ *   RECEIVING -> RESTARTING The copy is ready and covers its checkpoints, and all members retain
+ *                           the entries that it needs. Only then is it sealed. The sessions are
+ *                           terminated, and this process exits as if it had crashed.
+ *   any -> CHOOSING         The attempt failed. After a delay the node tries another donor, unless
+ *                           the same error repeats (copy/failures.c).
  *
- * What a crash leaves is in receiver.c and takeover.c; here nothing is durable.
+ * No state in this file is durable. copy/receiver.c and copy/takeover.c describe crash recovery.
  */
 #include "raft_worker/copies_internal.h"
 
@@ -32,41 +31,41 @@
 #include "utils/backend_status.h"
 #include "utils/memutils.h"
 
-#define PAUSE_MIN_MS 2000 /* between two attempts; then longer and longer */
+#define PAUSE_MIN_MS 2000 /* between two attempts; doubles after each failure */
 #define PAUSE_MAX_MS 60000
 #define ASK_MS 5000
-#define SILENCE_MS 15000 /* without a message: is the sender still there? */
-#define TELL_MS 5000	 /* the session that waits for the copy hears its end */
-#define LEADERS_MS 5000	 /* other nodes take over what this one leads */
+#define SILENCE_MS 15000 /* without a message, before checking on the sender */
+#define CALLER_MS 5000	 /* for the waiting session to get its result */
+#define LEADERS_MS 5000	 /* for other nodes to take over leadership */
 #define SESSIONS_MS 10000
-#define LOOK_MS 50
+#define POLL_MS 50
 
 typedef enum Phase
 {
-	LOOKING,
+	CHOOSING,
 	BEGUN,
 	ASKED,
-	TAKING,
-	LEAVING
+	RECEIVING,
+	RESTARTING
 } Phase;
 
-static Phase phase = LOOKING;
+static Phase phase = CHOOSING;
 static TimestampTz next_try = 0;
 static int pause_ms = PAUSE_MIN_MS;
 static NdNodeId last_asked = 0;
-static uint64 question = COPY_REQUEST_IDS;
+static uint64 last_request_id = COPY_REQUEST_IDS;
 static dsm_segment *segment = NULL;
 static BackgroundWorkerHandle *receiver = NULL;
 static NodeSeed *seeds = NULL;
 static uint32 n_seeds = 0;
-static TimestampTz heard_at = 0;
-static TimestampTz came_at = 0; /* the last message of the copy */
-static TimestampTz leaving_since = 0;
+static TimestampTz contact_at = 0;
+static TimestampTz received_at = 0; /* the last message of the copy */
+static TimestampTz restarting_since = 0;
 static bool sessions_end = false;
-static bool looked = false;
+static bool leftovers_checked = false;
 static bool resumed = false;
-static bool has_stopped = false; /* the last attempt was not to be followed by another */
-static bool goes_on = false;	 /* the copy was under way in the last life of this server */
+static bool has_stopped = false; /* retries stopped after the last attempt */
+static bool continuing = false;	 /* requests refer to a copy in progress, not a new one */
 
 void copies_wanted(void *ctx, NdGroupId group)
 {
@@ -117,26 +116,26 @@ void copy_in_message(uint64 request_id, const WireCopyMessage *m, const uint8 *d
 {
 	bool ours = memcmp(m->key, copy_shared->in_key, sizeof(m->key)) == 0;
 
-	heard_at = came_at = GetCurrentTimestamp();
-	/* This server has just started: it may go on with a copy. */
-	if (!looked || (!resumed && pg_atomic_read_u32(&copy_shared->wanted)))
+	contact_at = received_at = GetCurrentTimestamp();
+	/* This server has just started, and may still resume an earlier copy. */
+	if (!leftovers_checked || (!resumed && pg_atomic_read_u32(&copy_shared->wanted)))
 	{
 		copy_answer(request_id, m, WIRE_COPY_LATER, "");
 		return;
 	}
-	if (!ours || phase == LOOKING || len > sizeof(slots()->data))
+	if (!ours || phase == CHOOSING || len > sizeof(slots()->data))
 	{
 		copy_answer(request_id, m, WIRE_COPY_OVER,
 					"it did not request this copy, or has canceled it");
 		return;
 	}
 	/* The last answer was lost. */
-	if (phase == LEAVING || pg_atomic_read_u32(&copy_shared->in_state) >= COPY_IN_ALL)
+	if (phase == RESTARTING || pg_atomic_read_u32(&copy_shared->in_state) >= COPY_IN_ALL)
 	{
 		copy_answer(request_id, m, WIRE_COPY_OK, "");
 		return;
 	}
-	for (int i = 0; (phase == TAKING || phase == ASKED) && i < COPY_SLOTS; i++)
+	for (int i = 0; (phase == RECEIVING || phase == ASKED) && i < COPY_SLOTS; i++)
 	{
 		CopySlot *slot = &slots()[i];
 
@@ -170,7 +169,7 @@ static void answer_slots(void)
 	}
 }
 
-/* ---- asking ---- */
+/* ---- requesting a copy ---- */
 
 static void end_attempt(CopyFailure failure, const char *why)
 {
@@ -182,7 +181,7 @@ static void end_attempt(CopyFailure failure, const char *why)
 	if (n_seeds > 0)
 		(void) node_hold(rw.node, NULL, 0);
 	n_seeds = 0;
-	phase = LOOKING;
+	phase = CHOOSING;
 	copy_keep_memory(false);
 	has_stopped = copy_failure_count(failure, why);
 	if (has_stopped)
@@ -195,9 +194,9 @@ static void end_attempt(CopyFailure failure, const char *why)
 	pause_ms = Min(2 * pause_ms, PAUSE_MAX_MS);
 }
 
-/* For reasons that pass by themselves. */
-static void give_up(const char *fmt, ...) pg_attribute_printf(1, 2);
-static void give_up(const char *fmt, ...)
+/* End the attempt because of a transient failure. */
+static void fail_attempt(const char *fmt, ...) pg_attribute_printf(1, 2);
+static void fail_attempt(const char *fmt, ...)
 {
 	char why[WIRE_COPY_TEXT_MAX];
 	va_list args;
@@ -208,7 +207,7 @@ static void give_up(const char *fmt, ...)
 	end_attempt(COPY_FAILURE_NONE, why);
 }
 
-static uint32 leads(NdNodeId node)
+static uint32 groups_led_by(NdNodeId node)
 {
 	uint32 n = 0;
 
@@ -217,7 +216,7 @@ static uint32 leads(NdNodeId node)
 	return n;
 }
 
-/* How often a node was asked; room is made by who was asked longest ago. */
+/* Return the counter of requests to a node. The oldest counter is reused for a new node. */
 static uint32 *times_asked(NdNodeId node)
 {
 	static struct
@@ -237,10 +236,12 @@ static uint32 *times_asked(NdNodeId node)
 }
 
 /*
- * Who was asked least often, so that each of them has his turn; of these who leads least. Who is about
- * to leave the cluster may be the last one that has everything: he stays for this (node/donors.c).
+ * Choose the connected voter that was asked least often, so that every voter is tried. Among those,
+ * prefer the one that leads the fewest groups. `leaving` selects the members that are leaving the
+ * cluster: one of them may be the last eligible donor, and then it stays until the copy is done
+ * (node/donors.c).
  */
-static const NodeMember *choose(bool leaving)
+static const NodeMember *choose_donor(bool leaving)
 {
 	const NodeMember *best = NULL;
 
@@ -253,13 +254,13 @@ static const NodeMember *choose(bool leaving)
 			continue;
 		if (best == NULL || *times_asked(m->node) < *times_asked(best->node) ||
 			(*times_asked(m->node) == *times_asked(best->node) &&
-			 leads(m->node) < leads(best->node)))
+			 groups_led_by(m->node) < groups_led_by(best->node)))
 			best = m;
 	}
 	return best;
 }
 
-static void begin(NdNodeId from, CopyStep step)
+static void begin_attempt(NdNodeId from, CopyStep step)
 {
 	last_asked = from;
 	copy_shared->failure = COPY_FAILURE_NONE;
@@ -270,28 +271,30 @@ static void begin(NdNodeId from, CopyStep step)
 		raft_worker_start_helper("copy receiver", "nodedb_copy_receiver_main", true, 0, &receiver))
 		phase = BEGUN;
 	else
-		give_up("no background worker is available (max_worker_processes)");
+		fail_attempt("no background worker is available (max_worker_processes)");
 }
 
-/* What the last life of this server has left: true, it goes on. */
-static bool resume(void)
+/*
+ * Resume a copy that was in progress before the server restarted. Returns false if there is none.
+ */
+static bool resume_attempt(void)
 {
 	NdNodeId peer;
 	CopyRest rest = receiver_rest(copy_shared->in_key, &peer);
 
-	goes_on = rest == COPY_REST_SOME;
+	continuing = rest == COPY_REST_SOME;
 	if (rest != COPY_REST_SOME && rest != COPY_REST_ALL)
 		return false;
-	begin(peer, COPY_ASKING);
+	begin_attempt(peer, COPY_ASKING);
 	return true;
 }
 
-static void look(void)
+static void try_next_donor(void)
 {
 	const NodeMember *from;
 	pid_t pid;
 
-	/* A user has asked again. */
+	/* A user has requested a copy again. */
 	if (has_stopped && copy_stopped(NULL, NULL) == COPY_FAILURE_NONE)
 	{
 		has_stopped = false;
@@ -306,7 +309,7 @@ static void look(void)
 	if (!resumed)
 	{
 		resumed = true;
-		if (resume())
+		if (resume_attempt())
 			return;
 	}
 	if (!copy_queue_is_mine())
@@ -315,11 +318,11 @@ static void look(void)
 			copy_begin(&copy_shared->in, 0, COPY_ASKING);
 		return;
 	}
-	goes_on = false;
-	from = choose(false);
+	continuing = false;
+	from = choose_donor(false);
 	if (from == NULL || *times_asked(from->node) > 0)
 	{
-		const NodeMember *leaves = choose(true);
+		const NodeMember *leaves = choose_donor(true);
 
 		if (leaves != NULL &&
 			(from == NULL || *times_asked(leaves->node) < *times_asked(from->node)))
@@ -328,13 +331,13 @@ static void look(void)
 	if (from == NULL)
 	{
 		pause_ms = PAUSE_MIN_MS;
-		give_up("no other voter of the cluster is connected");
+		fail_attempt("no other voter of the cluster is connected");
 		return;
 	}
 	++*times_asked(from->node);
 	if (!pg_strong_random(copy_shared->in_key, sizeof(copy_shared->in_key)))
 		elog(ERROR, "nodedb: could not generate random bytes");
-	begin(from->node, COPY_ASKING);
+	begin_attempt(from->node, COPY_ASKING);
 }
 
 static bool receiver_failed(void)
@@ -349,14 +352,14 @@ static bool receiver_failed(void)
 	if (copy_shared->failure != COPY_FAILURE_NONE)
 		end_attempt(copy_shared->failure, copy_shared->attempt_error.message);
 	else
-		give_up("the copy receiver exited");
+		fail_attempt("the copy receiver exited");
 	return true;
 }
 
-/* For a copy; goes_on: for the one that is under way, and no other. */
-static bool put_question(void)
+/* Request a copy. If `continuing` is set, request only the copy that is already in progress. */
+static bool send_request(void)
 {
-	WireCopyMessage m = {.kind = WIRE_COPY_ASK, .node = nodedb_shared->self, .total = goes_on};
+	WireCopyMessage m = {.kind = WIRE_COPY_ASK, .node = nodedb_shared->self, .total = continuing};
 	const NodeMember *from = NULL;
 	bool put = false;
 	NdBuf bytes;
@@ -368,26 +371,26 @@ static bool put_question(void)
 	nd_buf_init(&bytes);
 	wire_copy_put(&bytes, &m);
 	if (from != NULL && !bytes.failed)
-		put = rw.transport->ops->request(rw.transport, from->address, ++question, bytes.data,
+		put = rw.transport->ops->request(rw.transport, from->address, ++last_request_id, bytes.data,
 										 bytes.len, ASK_MS) == ND_OK;
 	nd_buf_free(&bytes);
 	return put;
 }
 
-static void ask(void)
+static void request_when_ready(void)
 {
 	CopyInState state = (CopyInState) pg_atomic_read_u32(&copy_shared->in_state);
 
 	if (receiver_failed() || state == COPY_IN_BEGUN)
 		return;
 	copy_forget_refusal();
-	/* Every file was here already. */
+	/* All files had already been received. */
 	if (state >= COPY_IN_ALL)
-		phase = TAKING;
-	else if (put_question())
+		phase = RECEIVING;
+	else if (send_request())
 		phase = ASKED;
 	else
-		give_up("could not send a request to node %u", last_asked);
+		fail_attempt("could not send a request to node %u", last_asked);
 }
 
 bool copies_answer(uint64 request_id, bool ok, const uint8 *data, size_t len)
@@ -399,34 +402,34 @@ bool copies_answer(uint64 request_id, bool ok, const uint8 *data, size_t len)
 		return true;
 	if (request_id <= COPY_REQUEST_IDS || request_id >= 2 * COPY_REQUEST_IDS)
 		return false;
-	if (request_id != question || (phase != ASKED && phase != TAKING))
+	if (request_id != last_request_id || (phase != ASKED && phase != RECEIVING))
 		return true;
-	if (phase == TAKING)
+	if (phase == RECEIVING)
 	{
 		if (!ok || wire_copy_get(data, len, &m, &rest) != ND_OK)
 			return true;
 		if (m.verdict == WIRE_COPY_OVER &&
 			pg_atomic_read_u32(&copy_shared->in_state) == COPY_IN_FILES)
-			give_up("node %u has stopped sending: %s", last_asked, m.text);
+			fail_attempt("node %u has stopped sending: %s", last_asked, m.text);
 		else if (m.verdict == WIRE_COPY_OK)
-			came_at = GetCurrentTimestamp(); /* its checkpoint may take long */
+			received_at = GetCurrentTimestamp(); /* its checkpoint may take long */
 		return true;
 	}
 	if (!ok)
-		give_up("node %u does not answer", last_asked);
+		fail_attempt("node %u does not answer", last_asked);
 	else if (wire_copy_get(data, len, &m, &rest) != ND_OK)
-		give_up("node %u runs a version of nodedb that does not support copies", last_asked);
+		fail_attempt("node %u runs a version of nodedb that does not support copies", last_asked);
 	else if (m.verdict != WIRE_COPY_OK)
-		give_up("node %u refused to send a copy: %s", last_asked, m.text);
+		fail_attempt("node %u refused to send a copy: %s", last_asked, m.text);
 	else
 	{
-		phase = TAKING;
-		heard_at = came_at = GetCurrentTimestamp();
+		phase = RECEIVING;
+		contact_at = received_at = GetCurrentTimestamp();
 	}
 	return true;
 }
 
-/* ---- does it fit the logs? ---- */
+/* ---- matching the copy with the logs ---- */
 
 static void read_seeds(void)
 {
@@ -441,7 +444,7 @@ static void read_seeds(void)
 		size_t len;
 		char *data = copy_seed_read(COPY_INCOMING, g, &len);
 
-		/* The group is younger than the copy: its log is whole. */
+		/* The group was created after the copy, so its log is complete. */
 		if (data == NULL)
 			continue;
 		if (node_seed_read(data, len, &seeds[n_seeds++]) != ND_OK)
@@ -452,10 +455,10 @@ static void read_seeds(void)
 }
 
 /*
- * Invariant of copy_checkpoint.h: what the tables show is not below the checkpoint that they are to be
- * continued from.
+ * Check the invariant of copy_checkpoint.h: the copied tables contain everything up to the
+ * checkpoint from which the log will continue.
  */
-static bool shows_enough(void)
+static bool covers_checkpoints(void)
 {
 	FILE *file = AllocateFile(COPY_VECTOR_FILE, "r");
 	uint32 found = 0;
@@ -473,18 +476,18 @@ static bool shows_enough(void)
 }
 
 /*
- * Nobody knows whether it comes back. It is waited for as long as the copy has taken so far: to begin
- * anew with another node costs no more.
+ * A silent sender may or may not return. Wait for it as long as the copy has taken so far, because
+ * starting over with another donor would cost no more than that.
  */
 static bool sender_is_lost(TimestampTz now)
 {
-	int64 taken_ms = TimestampDifferenceMilliseconds(copy_shared->in.began, came_at);
+	int64 taken_ms = TimestampDifferenceMilliseconds(copy_shared->in.began, received_at);
 
-	return TimestampDifferenceExceeds(came_at, now,
+	return TimestampDifferenceExceeds(received_at, now,
 									  (int) Min(Max(taken_ms, 2 * SILENCE_MS), COPY_PATIENCE_MS));
 }
 
-static void follow(void)
+static void track_transfer(void)
 {
 	static TimestampTz held_at = 0;
 	static NdStatus held = ND_BUSY;
@@ -496,16 +499,16 @@ static void follow(void)
 		return;
 	if (state < COPY_IN_ALL)
 	{
-		/* Is the sender still there? Its network may only be slow. */
-		if (TimestampDifferenceExceeds(heard_at, now, SILENCE_MS))
+		/* Check whether the sender is still there. Its network may just be slow. */
+		if (TimestampDifferenceExceeds(contact_at, now, SILENCE_MS))
 		{
-			heard_at = now;
-			goes_on = true;
+			contact_at = now;
+			continuing = true;
 			if (sender_is_lost(now))
-				give_up("node %u has sent nothing for %d s", last_asked,
-						(int) (TimestampDifferenceMilliseconds(came_at, now) / 1000));
+				fail_attempt("node %u has sent nothing for %d s", last_asked,
+							 (int) (TimestampDifferenceMilliseconds(received_at, now) / 1000));
 			else
-				(void) put_question();
+				(void) send_request();
 		}
 		return;
 	}
@@ -529,7 +532,7 @@ static void follow(void)
 	}
 	if (state == COPY_IN_READY && held == ND_OK)
 	{
-		if (!shows_enough())
+		if (!covers_checkpoints())
 		{
 			end_attempt(COPY_FAILURE_ERROR,
 						"the copy's tables are older than the state of its logs");
@@ -540,22 +543,22 @@ static void follow(void)
 	}
 	if (state == COPY_IN_SEALED)
 	{
-		phase = LEAVING;
-		leaving_since = now;
+		phase = RESTARTING;
+		restarting_since = now;
 		sessions_end = false;
 		node_set_idle(rw.node, true);
 	}
 }
 
-/* ---- beginning anew ---- */
+/* ---- restarting with the copy ---- */
 
 typedef struct Sessions
 {
-	int n;			   /* of clients */
-	bool caller_waits; /* the one that called join_cluster() or rebuild() has no answer yet */
+	int n;			   /* client sessions */
+	bool caller_waits; /* the caller of join_cluster() or rebuild() is still waiting */
 } Sessions;
 
-static Sessions sessions(bool end)
+static Sessions scan_sessions(bool end)
 {
 	Sessions s = {0};
 
@@ -574,31 +577,32 @@ static Sessions sessions(bool end)
 	return s;
 }
 
-static void leave(void)
+static void restart_when_safe(void)
 {
-	static TimestampTz looked_at = 0;
+	static TimestampTz polled_at = 0;
 	TimestampTz now = GetCurrentTimestamp();
 	uint32 others;
 	uint32 voters;
 
-	if (!TimestampDifferenceExceeds(looked_at, now, LOOK_MS))
+	if (!TimestampDifferenceExceeds(polled_at, now, POLL_MS))
 		return;
-	looked_at = now;
+	polled_at = now;
 	if (!sessions_end)
 	{
-		/* Another node may be away by now, perhaps for the same reason. */
+		/* Another node may be down by now, perhaps because it is installing a copy too. */
 		if (!copy_others_suffice(&others, &voters) || !copy_queue_is_mine())
 			return;
-		if ((sessions(false).caller_waits &&
-			 !TimestampDifferenceExceeds(leaving_since, now, TELL_MS)) ||
-			(leads(nodedb_shared->self) > 0 &&
-			 !TimestampDifferenceExceeds(leaving_since, now, LEADERS_MS)))
+		if ((scan_sessions(false).caller_waits &&
+			 !TimestampDifferenceExceeds(restarting_since, now, CALLER_MS)) ||
+			(groups_led_by(nodedb_shared->self) > 0 &&
+			 !TimestampDifferenceExceeds(restarting_since, now, LEADERS_MS)))
 			return;
 		sessions_end = true;
-		leaving_since = now;
+		restarting_since = now;
 	}
-	/* New ones may have come since the last time. */
-	if (sessions(true).n > 0 && !TimestampDifferenceExceeds(leaving_since, now, SESSIONS_MS))
+	/* New sessions may have started since the last check. */
+	if (scan_sessions(true).n > 0 &&
+		!TimestampDifferenceExceeds(restarting_since, now, SESSIONS_MS))
 		return;
 	ereport(LOG, (errmsg("nodedb: restarting the server with the tables of node %u",
 						 copy_shared->in.peer),
@@ -606,13 +610,14 @@ static void leave(void)
 									  : errhint("Start the server manually, because "
 												"restart_after_crash is off.")));
 	/*
-	 * The postmaster ends all others and starts again; takeover.c exchanges the files in between.
+	 * The postmaster now terminates all other processes and restarts. copy/takeover.c swaps the
+	 * files in between.
 	 */
 	proc_exit(2);
 }
 
-/* nodedb.auto_rebuild: once in this life, for a refusal stays one. */
-static void mend_quarantined(void)
+/* Implement nodedb.auto_rebuild. Try once per process, because a refusal would only repeat. */
+static void rebuild_if_quarantined(void)
 {
 	static bool done = false;
 	uint32 others;
@@ -629,13 +634,13 @@ static void mend_quarantined(void)
 				  errhint("See nodedb.copies for the progress.")));
 }
 
-/* What the last life of this server has left. */
-static void look_around(void)
+/* Deal with the files of a copy from before the last restart. */
+static void check_leftovers(void)
 {
 	static bool cleaned = false;
 	BackgroundWorkerHandle *cleaner;
 
-	if (!looked && access(COPY_INCOMING, F_OK) == 0)
+	if (!leftovers_checked && access(COPY_INCOMING, F_OK) == 0)
 	{
 		const char *abandoned = takeover_abandoned();
 
@@ -645,7 +650,7 @@ static void look_around(void)
 		else
 			pg_atomic_write_u32(&copy_shared->wanted, 1);
 	}
-	looked = true;
+	leftovers_checked = true;
 	if (cleaned || !pg_atomic_read_u32(&nodedb_shared->caught_up))
 		return;
 	cleaned = true;
@@ -656,25 +661,25 @@ static void look_around(void)
 
 void copy_in_turn(void)
 {
-	look_around();
-	mend_quarantined();
+	check_leftovers();
+	rebuild_if_quarantined();
 	if (!pg_atomic_read_u32(&copy_shared->wanted))
 		return;
 	switch (phase)
 	{
-		case LOOKING:
-			look();
+		case CHOOSING:
+			try_next_donor();
 			break;
 		case BEGUN:
-			ask();
+			request_when_ready();
 			break;
 		case ASKED:
 			break;
-		case TAKING:
-			follow();
+		case RECEIVING:
+			track_transfer();
 			break;
-		case LEAVING:
-			leave();
+		case RESTARTING:
+			restart_when_safe();
 			break;
 	}
 }

@@ -1,6 +1,6 @@
 /*
- * copies_internal.h: what copies.c and its two sides share: copies_out.c, this server is copied;
- * copies_in.c, it gets a copy.
+ * copies_internal.h: declarations shared by copies.c, the sending side (copies_out.c), the
+ * receiving side (copies_in.c) and the queue (copies_queue.c).
  */
 #ifndef NODEDB_COPIES_INTERNAL_H
 #define NODEDB_COPIES_INTERNAL_H
@@ -11,16 +11,19 @@
 #include "raft_worker/worker.h"
 
 #define COPY_REQUEST_IDS                                                                           \
-	(UINT64_C(1) << 61) /* of our questions; others use lower and higher ones */
+	(UINT64_C(1) << 61) /* first ID of copy requests; other requests use other ranges */
 
 extern void copy_answer(uint64 request_id, const WireCopyMessage *m, WireCopyVerdict verdict,
 						const char *text);
-/* In TopMemoryContext or the current one; NULL: there is none. directory "": that of the data */
+/*
+ * Read a group's copy checkpoint into the current memory context, or return NULL if there is none.
+ * An empty `directory` means the data directory.
+ */
 extern char *copy_seed_read(const char *directory, NdGroupId group, size_t *len);
 
 extern void copy_out_turn(void);
 extern void copy_out_asked(uint64 request_id, const WireCopyMessage *m);
-/* copies_queue.c: is it this node's turn to get a copy? Who has no vote need not wait for one. */
+/* copies_queue.c: whether this node may receive a copy now. A non-voter does not have to queue. */
 extern bool copy_queue_is_mine(void);
 extern void copy_queue_turn(void);
 extern void copy_queue_asked(uint64 request_id, const WireCopyMessage *m);

@@ -1,13 +1,13 @@
 /*
- * copies_out.c: another node asks for a copy of this server: who may have one, and the seeds of
- * the logs, which only the raft worker can write.
+ * copies_out.c: handles another node's request for a copy of this server. It decides whether to
+ * send one, and provides the copy checkpoints, which only the raft worker can produce.
  *
- * The copy goes to the address that the cluster knows of the node that asks, not to where the
- * question came from: who makes up a question gets nothing.
+ * The copy goes to the requesting node's registered address, not to the source of the request, so a
+ * forged request obtains no data.
  */
 #include "raft_worker/copies_internal.h"
 
-#define FRESH_MS 30000 /* then an older checkpoint will do: the tables stand still */
+#define FRESH_MS 30000 /* then accept an older checkpoint, as the tables are idle */
 
 #include "damage.h"
 
@@ -28,7 +28,7 @@ static bool sender_runs(void)
 	return sender != NULL && GetBackgroundWorkerPid(sender, &pid) != BGWH_STOPPED;
 }
 
-static const WireMember *member(NdNodeId node)
+static const WireMember *find_member(NdNodeId node)
 {
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 		if (nodedb_shared->members[i].node == node && !nodedb_shared->members[i].leaving)
@@ -55,8 +55,11 @@ static bool start_sender(void)
 	return registered;
 }
 
-/* Why this node cannot be copied, though it runs; NULL: it can. Said before hours are spent on files. */
-static const char *stopped_group(void)
+/*
+ * Return why a frozen group prevents a copy, or NULL. This is checked first, so that hours are not
+ * spent sending files in vain.
+ */
+static const char *frozen_group_reason(void)
 {
 	const char *why = NULL;
 
@@ -69,7 +72,7 @@ static const char *stopped_group(void)
 
 void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 {
-	const WireMember *to = member(m->node);
+	const WireMember *to = find_member(m->node);
 	const char *stopped;
 	bool same = memcmp(m->key, copy_shared->out_key, sizeof(m->key)) == 0;
 
@@ -87,7 +90,7 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "it has damaged tables");
 	else if (sender_runs())
 		copy_answer(request_id, m, WIRE_COPY_LATER, "it is sending a copy to another node");
-	else if ((stopped = stopped_group()) != NULL)
+	else if ((stopped = frozen_group_reason()) != NULL)
 		copy_answer(request_id, m, WIRE_COPY_OVER, stopped);
 	else
 	{
@@ -107,9 +110,9 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 	}
 }
 
-/* ---- seeds ---- */
+/* ---- copy checkpoints ---- */
 
-static void give(const NdBuf *seed)
+static void pass_checkpoint_to_sender(const NdBuf *seed)
 {
 	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
 
@@ -151,7 +154,7 @@ void copy_out_turn(void)
 	status = damage_table_count() > 0 ? ND_DAMAGED : node_seed(rw.node, seeding, &fresh, &seed);
 	if (status == ND_OK)
 	{
-		give(&seed);
+		pass_checkpoint_to_sender(&seed);
 		seeding = 0;
 	}
 	else if (status != ND_BUSY && status != ND_NOMEM)

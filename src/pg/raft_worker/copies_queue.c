@@ -1,12 +1,13 @@
 /*
- * copies_queue.c: voters get copies one after the other, for each of them is away for some seconds
- * when its copy takes over.
+ * copies_queue.c: makes voters receive copies one at a time, because each is down for a few seconds
+ * while it installs its copy.
  *
- * The leader of group 0 says whose turn it is. A turn ends TURN_MS after it was asked for last: the
- * member asks again and again, until it has caught up behind the exchange. A new leader knows of no
- * turn: it gives none for as long, but to a member that says it has it.
+ * The leader of group 0 grants a permit to one voter. The permit expires PERMIT_MS after it was
+ * last requested, so the holder keeps renewing it until it has caught up after the restart. A new
+ * leader does not know the holder. For PERMIT_MS it therefore grants the permit only to a member
+ * that claims to hold it already.
  *
- * Invariant: a server begins anew with a copy only in its turn, as its own clock has it.
+ * Invariant: a voter restarts with a copy only while it holds the permit, by its own clock.
  */
 #include "raft_worker/copies_internal.h"
 
@@ -14,52 +15,55 @@
 
 #include "copy/receiver.h"
 
-#define TURN_MS 30000
-#define ASK_AGAIN_MS 2000
+#define PERMIT_MS 30000
+#define RENEW_MS 2000
 #define ANSWER_MS 2000
-#define LINE_IDS (COPY_REQUEST_IDS + COPY_REQUEST_IDS / 2) /* of our questions, in copies_in.c's */
+#define QUEUE_REQUEST_IDS (COPY_REQUEST_IDS + COPY_REQUEST_IDS / 2) /* first queue request ID */
 
 /* ---- the leader of group 0 ---- */
 
-static NdNodeId whose = 0;
-static TimestampTz until = 0; /* whose turn it is, or nobody's */
+static NdNodeId holder = 0;
+static TimestampTz expires_at = 0; /* when the permit expires */
 
-static bool leads_members(void)
+static bool leads_metadata_group(void)
 {
 	return nodedb_groups[0].status.raft.leader == nodedb_shared->self;
 }
 
-/* Called at every turn of the loop. */
+/* Called in every loop iteration. */
 static void watch_leadership(void)
 {
 	static bool led = false;
-	bool leads = leads_members();
+	bool leads = leads_metadata_group();
 
-	/* Nobody has given turns before the founder. */
+	/* No permit can have been granted before the first term. */
 	if (leads && !led && nodedb_groups[0].status.raft.term > 1)
 	{
-		whose = 0;
-		until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), TURN_MS);
+		holder = 0;
+		expires_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), PERMIT_MS);
 	}
 	led = leads;
 }
 
-/* 0: it is the node's turn. Else the one that has it; the node itself: nobody knows yet. */
-static NdNodeId judge(NdNodeId node, bool has_it)
+/*
+ * Try to grant the permit to `node`, and return 0 on success. Otherwise return the holder, or
+ * `node` itself if the holder is not known yet.
+ */
+static NdNodeId grant_permit(NdNodeId node, bool claims_permit)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
-	if (whose != node && now < until && !(whose == 0 && has_it))
-		return whose != 0 ? whose : node;
-	whose = node;
-	until = TimestampTzPlusMilliseconds(now, TURN_MS);
+	if (holder != node && now < expires_at && !(holder == 0 && claims_permit))
+		return holder != 0 ? holder : node;
+	holder = node;
+	expires_at = TimestampTzPlusMilliseconds(now, PERMIT_MS);
 	return 0;
 }
 
-static void end_turn(NdNodeId node)
+static void release_permit(NdNodeId node)
 {
-	if (whose == node)
-		until = 0;
+	if (holder == node)
+		expires_at = 0;
 }
 
 void copy_queue_asked(uint64 request_id, const WireCopyMessage *m)
@@ -69,11 +73,11 @@ void copy_queue_asked(uint64 request_id, const WireCopyMessage *m)
 
 	if (m->verdict == WIRE_COPY_OVER)
 	{
-		end_turn(m->node);
+		release_permit(m->node);
 		copy_answer(request_id, m, WIRE_COPY_LATER, "");
 		return;
 	}
-	other = leads_members() ? judge(m->node, m->total > 0) : m->node;
+	other = leads_metadata_group() ? grant_permit(m->node, m->total > 0) : m->node;
 
 	if (other == m->node)
 		strlcpy(why, "the leader of group 0 is new, and another node may be ahead in the queue",
@@ -85,29 +89,29 @@ void copy_queue_asked(uint64 request_id, const WireCopyMessage *m)
 
 /* ---- the node that wants a copy ---- */
 
-static uint64 question = LINE_IDS;
+static uint64 last_request_id = QUEUE_REQUEST_IDS;
 static TimestampTz asked_at = 0;
-static TimestampTz mine_until = 0;
+static TimestampTz permit_until = 0;
 
-/* For a turn, or for more of it; over: it has ended. */
-static void ask(TimestampTz now, bool over)
+/* Request or renew the permit, or release it if `over` is set. */
+static void request_permit(TimestampTz now, bool over)
 {
 	NdNodeId leader = nodedb_groups[0].status.raft.leader;
 	WireCopyMessage m = {.kind = WIRE_COPY_TURN,
 						 .node = nodedb_shared->self,
-						 .total = now < mine_until,
+						 .total = now < permit_until,
 						 .verdict = over ? WIRE_COPY_OVER : WIRE_COPY_OK};
 	NdBuf bytes;
 
 	asked_at = now;
 	if (over)
-		mine_until = 0;
+		permit_until = 0;
 	if (leader == nodedb_shared->self)
 	{
 		if (over)
-			end_turn(leader);
-		else if (judge(leader, now < mine_until) == 0)
-			mine_until = TimestampTzPlusMilliseconds(now, TURN_MS);
+			release_permit(leader);
+		else if (grant_permit(leader, now < permit_until) == 0)
+			permit_until = TimestampTzPlusMilliseconds(now, PERMIT_MS);
 		return;
 	}
 	nd_buf_init(&bytes);
@@ -115,7 +119,7 @@ static void ask(TimestampTz now, bool over)
 	for (uint32 i = 0; i < nodedb_shared->n_members && !bytes.failed; i++)
 		if (nodedb_shared->members[i].node == leader)
 			(void) rw.transport->ops->request(rw.transport, nodedb_shared->members[i].address,
-											  ++question, bytes.data, bytes.len, ANSWER_MS);
+											  ++last_request_id, bytes.data, bytes.len, ANSWER_MS);
 	nd_buf_free(&bytes);
 }
 
@@ -124,19 +128,19 @@ bool copy_queue_answer(uint64 request_id, bool ok, const uint8 *data, size_t len
 	WireCopyMessage m;
 	NdReader rest;
 
-	if (request_id <= LINE_IDS || request_id >= 2 * COPY_REQUEST_IDS)
+	if (request_id <= QUEUE_REQUEST_IDS || request_id >= 2 * COPY_REQUEST_IDS)
 		return false;
-	if (!ok || request_id != question)
+	if (!ok || request_id != last_request_id)
 		return true;
-	/* A leader of an older version knows of no turns. */
+	/* A leader of an older version has no queue. */
 	if (wire_copy_get(data, len, &m, &rest) != ND_OK || m.verdict == WIRE_COPY_OK)
-		mine_until = TimestampTzPlusMilliseconds(asked_at, TURN_MS);
-	else if (m.text[0] != '\0' && GetCurrentTimestamp() >= mine_until)
+		permit_until = TimestampTzPlusMilliseconds(asked_at, PERMIT_MS);
+	else if (m.text[0] != '\0' && GetCurrentTimestamp() >= permit_until)
 		copy_trouble(&copy_shared->in, "%s", m.text);
 	return true;
 }
 
-static bool votes(void)
+static bool is_voter(void)
 {
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 		if (nodedb_shared->members[i].node == nodedb_shared->self)
@@ -146,31 +150,31 @@ static bool votes(void)
 
 bool copy_queue_is_mine(void)
 {
-	return !votes() || GetCurrentTimestamp() < mine_until;
+	return !is_voter() || GetCurrentTimestamp() < permit_until;
 }
 
 void copy_queue_turn(void)
 {
-	/* It was this node's turn when the server began anew, and is until it has caught up. */
-	static int had_it = -1;
+	/* After a restart with a copy, this node keeps the permit until it has caught up. */
+	static int held_before_restart = -1;
 	TimestampTz now = GetCurrentTimestamp();
 
 	watch_leadership();
-	if (had_it < 0)
-		had_it = access(COPY_REPLACED, F_OK) == 0;
-	if (!TimestampDifferenceExceeds(asked_at, now, ASK_AGAIN_MS) || !votes() ||
+	if (held_before_restart < 0)
+		held_before_restart = access(COPY_REPLACED, F_OK) == 0;
+	if (!TimestampDifferenceExceeds(asked_at, now, RENEW_MS) || !is_voter() ||
 		nodedb_groups[0].status.raft.leader == 0)
 		return;
 	if (pg_atomic_read_u32(&copy_shared->wanted))
-		ask(now, false);
-	else if (had_it && !pg_atomic_read_u32(&nodedb_shared->caught_up))
+		request_permit(now, false);
+	else if (held_before_restart && !pg_atomic_read_u32(&nodedb_shared->caught_up))
 	{
-		mine_until = Max(mine_until, now + 1);
-		ask(now, false);
+		permit_until = Max(permit_until, now + 1);
+		request_permit(now, false);
 	}
-	else if (had_it || now < mine_until)
+	else if (held_before_restart || now < permit_until)
 	{
-		had_it = 0;
-		ask(now, true);
+		held_before_restart = 0;
+		request_permit(now, true);
 	}
 }

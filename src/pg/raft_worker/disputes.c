@@ -1,7 +1,7 @@
 /*
- * disputes.c: between the applier, which stands at an entry that it cannot apply, and
- * the driver, which compares with the other nodes (node/dispute.c); and the end of a node whose
- * tables hold what most others cannot apply.
+ * disputes.c: connects the applier, when it cannot apply an entry, to the node driver, which checks
+ * with the other nodes (node/dispute.c). It also quarantines this node if its tables contain an
+ * entry that most other nodes cannot apply.
  */
 #include "disputes.h"
 
@@ -45,7 +45,7 @@ void disputes_serve(void)
 	nodedb_wake(&nodedb_shared->applier_latch);
 }
 
-static const Dispute *about(const DisputePart *part)
+static const Dispute *find_dispute(const DisputePart *part)
 {
 	const Disputes *all = node_disputes(rw.node);
 	const Dispute *d;
@@ -72,7 +72,7 @@ void disputes_tick(void)
 	node_set_idle(rw.node, pg_atomic_read_u32(&nodedb_strikes->waits_for_mending) != 0);
 	if (!voided_held(&part))
 		return;
-	d = about(&part);
+	d = find_dispute(&part);
 	status_state(MEMBER_QUARANTINED,
 				 "its tables hold entry " UINT64_FORMAT
 				 " of group %u, a transaction of node %u that most other nodes cannot apply: %s",

@@ -1,5 +1,5 @@
 /*
- * disputes.h: what the raft worker does about entries that nodes cannot apply.
+ * disputes.h: how the raft worker handles entries that nodes cannot apply.
  */
 #ifndef NODEDB_RAFT_WORKER_DISPUTES_H
 #define NODEDB_RAFT_WORKER_DISPUTES_H
@@ -10,7 +10,7 @@
 extern void disputes_outcome(void *ctx, const Dispute *d);
 extern bool disputes_holds(void *ctx, NdGroupId group, uint64_t index);
 
-extern void disputes_serve(void); /* the applier may have a question */
-extern void disputes_tick(void);  /* do these tables hold what is struck? */
+extern void disputes_serve(void); /* answer the applier's request, if any */
+extern void disputes_tick(void);  /* quarantine the node if it applied a voided entry */
 
 #endif

@@ -1,10 +1,10 @@
 /*
- * drain.c: this node is drained: its clients go to other nodes, in good order.
+ * drain.c: moves the clients of a drained node to other nodes.
  *
- * New sessions are refused (session/start.c), so that a client with several hosts goes on to the
- * next. Those that are there end when they are between two transactions, as at a server's stop
- * (57P01), and after nodedb.drain_timeout whatever they do. Who has asked for an older state while
- * the node is drained stays: monitoring, and administrators.
+ * New sessions are refused (session/start.c), so a client with several hosts tries the next one.
+ * Existing sessions are terminated between two transactions with SQLSTATE 57P01, as at a server
+ * shutdown, and unconditionally after nodedb.drain_timeout. Sessions that connect during the drain
+ * and accept stale reads, such as monitoring and administrators, are not terminated.
  */
 #include "changes.h"
 #include "worker.h"
@@ -20,7 +20,7 @@
 #include "utils/backend_status.h"
 #include "utils/timestamp.h"
 
-/* As the applier has it; it runs as long as the node does. */
+/* Take the database from the applier, which runs as long as the node does. */
 static Oid replicated_database(void)
 {
 	int applier = nodedb_shared->applier_pgprocno;
@@ -28,7 +28,7 @@ static Oid replicated_database(void)
 	return applier < 0 ? InvalidOid : ProcGlobal->allProcs[applier].databaseId;
 }
 
-/* Without a lock: a figure, for people. */
+/* The count is only informational, so it is taken without a lock. */
 static uint32 count_clients(void)
 {
 	Oid database = replicated_database();
@@ -44,7 +44,7 @@ static uint32 count_clients(void)
 	return n;
 }
 
-/* How many of those that were there at `since` still are. */
+/* Terminate sessions that started before `since`, and return how many of them still exist. */
 static uint32 end_sessions(TimestampTz since)
 {
 	Oid database = replicated_database();

@@ -1,6 +1,7 @@
 /*
- * health.c: looks at what surrounds the node, about once a second, tells it in health.h, and tells the
- * other members how this one is (node/member_health.h).
+ * health.c: checks the node's disk, certificates and groups about once a second, publishes the
+ * results in ../health.h, and reports this node's health to the other members
+ * (node/member_health.h).
  */
 #include "changes.h"
 #include "worker.h"
@@ -15,10 +16,10 @@
 #include "miscadmin.h"
 #include "utils/timestamp.h"
 
-#define LOOK_MS 1000
-#define LOOK_AT_FILES_MS 5000 /* certificates */
+#define CHECK_MS 1000
+#define CHECK_FILES_MS 5000 /* certificates */
 
-static void look_at_disk(void)
+static void check_disk(void)
 {
 	StoreStatus log;
 	struct statvfs disk;
@@ -32,7 +33,7 @@ static void look_at_disk(void)
 	pg_atomic_write_u64(&nodedb_health->disk_bytes, (uint64) disk.f_blocks * disk.f_frsize);
 }
 
-static void look_at_certificates(void)
+static void check_certificates(void)
 {
 	int64 end = nodedb_tls_cert_file[0] ? transport_certificates_end(nodedb_tls_cert_file) : 0;
 	int64 authority = nodedb_tls_ca_file[0] ? transport_certificates_end(nodedb_tls_ca_file) : 0;
@@ -41,8 +42,8 @@ static void look_at_certificates(void)
 	pg_atomic_write_u64(&nodedb_health->authority_end, authority > 0 ? authority : 0);
 }
 
-/* Groups that are frozen before groups with an alarm; of these the lowest. */
-static void look_at_groups(void)
+/* Report the first frozen group, or otherwise the first group with an alarm. */
+static void check_groups(void)
 {
 	NodeGroupStatus *gs = palloc(sizeof(NodeGroupStatus));
 	char text[HEALTH_TEXT_BYTES] = "";
@@ -51,26 +52,26 @@ static void look_at_groups(void)
 
 	for (uint32 i = 0; i < node_group_count(rw.node) && !frozen; i++)
 	{
-		const char *trouble;
+		const char *problem;
 
 		if (node_group_status(rw.node, i, gs) != ND_OK)
 			continue;
-		trouble = gs->frozen != NULL ? gs->frozen : gs->alarm;
-		if (trouble == NULL || (text[0] != '\0' && gs->frozen == NULL))
+		problem = gs->frozen != NULL ? gs->frozen : gs->alarm;
+		if (problem == NULL || (text[0] != '\0' && gs->frozen == NULL))
 			continue;
-		strlcpy(text, trouble, sizeof(text));
+		strlcpy(text, problem, sizeof(text));
 		group = (int32) gs->group;
 		frozen = gs->frozen != NULL;
 	}
 	SpinLockAcquire(&nodedb_health->lock);
-	memcpy(nodedb_health->group_trouble, text, sizeof(text));
-	nodedb_health->troubled_group = group;
+	memcpy(nodedb_health->group_problem, text, sizeof(text));
+	nodedb_health->problem_group = group;
 	nodedb_health->group_frozen = frozen;
 	SpinLockRelease(&nodedb_health->lock);
 	pfree(gs);
 }
 
-static bool look_for_majority(void)
+static bool check_majority(void)
 {
 	const NodedbShared *s = nodedb_shared;
 	uint32 voters = 0;
@@ -88,7 +89,7 @@ static bool look_for_majority(void)
 
 /* ---- members ---- */
 
-static WireHealth own; /* as the others were told last */
+static WireHealth own; /* as last reported to the other members */
 
 static uint64_t clock_us(void *ctx)
 {
@@ -98,7 +99,7 @@ static uint64_t clock_us(void *ctx)
 	return (uint64) ts.tv_sec * 1000000 + ts.tv_nsec / 1000;
 }
 
-static uint64 lag(void)
+static uint64 apply_lag(void)
 {
 	uint64 sum = 0;
 
@@ -112,16 +113,16 @@ static uint64 lag(void)
 	return sum;
 }
 
-static void tell_members(void)
+static void report_to_members(void)
 {
 	node_set_clock(rw.node, clock_us);
 	own.sent = clock_us(NULL);
-	own.lag = lag();
+	own.lag = apply_lag();
 	own.disk_us = (uint32) vfs_posix_job_us(rw.vfs);
 	own.ready = pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 &&
 				pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
 	node_tell_health(rw.node, &own);
-	/* It leaves with the next turn, and the time until then would count as the network's. */
+	/* The next loop iteration sends the report. Any delay would be measured as network latency. */
 	SetLatch(MyLatch);
 }
 
@@ -147,28 +148,28 @@ void health_members(void)
 
 void health_publish(void)
 {
-	static TimestampTz looked = 0;
-	static TimestampTz looked_at_files = 0;
+	static TimestampTz checked_at = 0;
+	static TimestampTz files_checked_at = 0;
 	TimestampTz now = GetCurrentTimestamp();
-	bool majority = look_for_majority();
+	bool majority = check_majority();
 	uint32 clients = drain_turn();
-	bool gone = own.clients > 0 && clients == 0; /* somebody may wait for that */
+	bool gone = own.clients > 0 && clients == 0; /* drain_node() may be waiting for this */
 
 	own.clients = clients;
 	changes_turn();
 	if (gone)
-		tell_members();
-	if (looked != 0 && !TimestampDifferenceExceeds(looked, now, LOOK_MS))
+		report_to_members();
+	if (checked_at != 0 && !TimestampDifferenceExceeds(checked_at, now, CHECK_MS))
 		return;
-	looked = now;
+	checked_at = now;
 	if (!majority)
 		removal_check_ask();
-	tell_members();
-	look_at_disk();
-	look_at_groups();
+	report_to_members();
+	check_disk();
+	check_groups();
 	pg_atomic_write_u32(&nodedb_health->log_held_by, node_log_held_by(rw.node));
-	if (looked_at_files != 0 && !TimestampDifferenceExceeds(looked_at_files, now, LOOK_AT_FILES_MS))
+	if (files_checked_at != 0 && !TimestampDifferenceExceeds(files_checked_at, now, CHECK_FILES_MS))
 		return;
-	looked_at_files = now;
-	look_at_certificates();
+	files_checked_at = now;
+	check_certificates();
 }

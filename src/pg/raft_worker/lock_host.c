@@ -36,7 +36,7 @@ static GrantState grant_states[LOCK_GRANTS];
 static uint32 revoked_count;
 static uint32 held_count; /* grants with a batch_owner */
 static uint64 due_ms;
-static uint64 clock_ms; /* as of the last turn */
+static uint64 clock_ms; /* as of the last loop iteration */
 
 /* The last request with LOCKS_BATCH. */
 static struct
@@ -199,7 +199,7 @@ static void end_batches_of(LockOwnerId owner)
 
 /* ---- events ---- */
 
-static void ask_leader(uint32 slot, const LockEvent *event, LockRequest *request)
+static void request_from_leader(uint32 slot, const LockEvent *event, LockRequest *request)
 {
 	NdBuf note;
 
@@ -233,7 +233,7 @@ static void take_event(uint32 slot, const LockEvent *event)
 	switch (event->kind)
 	{
 		case LOCK_EVENT_ASK:
-			ask_leader(slot, event, &request);
+			request_from_leader(slot, event, &request);
 			break;
 		case LOCK_EVENT_NOTE:
 			(void) locks_note(lock_service, &request);
@@ -289,7 +289,7 @@ void lock_host_take_events(void)
 	}
 }
 
-/* ---- turns ---- */
+/* ---- work in each loop iteration ---- */
 
 static bool return_grants(void)
 {

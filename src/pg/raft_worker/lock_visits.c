@@ -17,7 +17,7 @@ static uint64 deadline_ms[LOCK_VISITS];
 static bool unreported[LOCK_VISITS];
 static uint32 unreported_count;
 static uint64 clock_ms;
-static uint64 looked_ms;
+static uint64 checked_ms;
 static List *skipped = NIL; /* LockVisitId to report at once; in TopMemoryContext */
 
 static void wake_applier(void)
@@ -28,7 +28,7 @@ static void wake_applier(void)
 	nodedb_wake(&nodedb_shared->applier_latch);
 }
 
-/* Only this process writes ids, and it makes a place used, so it can read both without the lock. */
+/* Only this process writes IDs and claims slots, so it can read both without the lock. */
 static int find_visit(LockVisitId id)
 {
 	for (int i = (int) pg_atomic_read_u32(&lock_shared->visit_end) - 1; i >= 0; i--)
@@ -42,7 +42,7 @@ static int find_visit(LockVisitId id)
 	return -1;
 }
 
-static int find_free_place(void)
+static int find_free_slot(void)
 {
 	uint32 end = pg_atomic_read_u32(&lock_shared->visit_end);
 
@@ -80,8 +80,8 @@ static void skip_visit(LockVisitId id)
 	MemoryContextSwitchTo(caller);
 }
 
-/* Being visited tells the owner's backend that a leader has its request. */
-static void tell_owner(LockVisitId id)
+/* A visit proves that a leader has the request, so report it to the owner's backend as queued. */
+static void notify_owner(LockVisitId id)
 {
 	for (uint32 slot = 0; slot < nodedb_shared->n_slots; slot++)
 	{
@@ -100,9 +100,9 @@ void lock_visits_begin(void *ctx, const LockVisit *visit)
 	int i = find_visit(visit->id);
 
 	if (own)
-		tell_owner(visit->id);
+		notify_owner(visit->id);
 	if (i < 0 && lock_shared_decode_note(visit->note, visit->note_len, &shared.note) &&
-		(i = find_free_place()) >= 0)
+		(i = find_free_slot()) >= 0)
 	{
 		SpinLockAcquire(&lock_shared->visit_lock);
 		lock_shared->visits[i] = shared;
@@ -163,9 +163,9 @@ bool lock_visits_turn(uint64 now_ms)
 	list_free_deep(skipped);
 	skipped = NIL;
 	if (unreported_count == 0 || (pg_atomic_exchange_u32(&lock_shared->progress_changed, 0) == 0 &&
-								  now_ms < looked_ms + TICK_MS))
+								  now_ms < checked_ms + TICK_MS))
 		return reported;
-	looked_ms = now_ms;
+	checked_ms = now_ms;
 	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
 		if (unreported[i])
 			reported |= report_visit(i);

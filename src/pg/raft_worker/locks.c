@@ -1,10 +1,10 @@
 /*
- * locks.c: ends the processes whose advisory locks the cluster has given to others, and shows all
- * locks to the view.
+ * locks.c: terminates processes whose advisory locks the cluster has released, and publishes all
+ * advisory locks for the view.
  *
- * The others do so when this node was out of reach (src/node/orphan.c). Nothing that such a session
- * proposes can commit any more (core/certifier/advisory.c); but it would keep its locks on this node,
- * and go on with what it does outside the database.
+ * The other nodes release a node's locks when it has been unreachable (src/node/orphan.c). Nothing
+ * that such a session proposes can commit (core/certifier/advisory.c). Without termination,
+ * however, it would keep its locks on this node and continue its work outside the database.
  */
 #include "locks.h"
 

@@ -1,12 +1,15 @@
 /*
- * locks.h: advisory locks of the cluster, as the raft worker sees them.
+ * locks.h: the raft worker's part in cluster-wide advisory locks.
  */
 #ifndef NODEDB_RAFT_WORKER_LOCKS_H
 #define NODEDB_RAFT_WORKER_LOCKS_H
 
 #include "shmem.h"
 
-/* The log has ended this id. If it is a session of this server that does not know, its process is ended. */
+/*
+ * The log has ended this ID. If it is a lock session of this server that still holds locks,
+ * terminate its process.
+ */
 extern void locks_ended(TxnId id);
 /* For nodedb.advisory_locks, under status_lock. */
 extern void locks_publish(void);

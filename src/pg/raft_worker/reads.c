@@ -1,6 +1,6 @@
 /*
- * reads.c: read indexes for the sessions of this node: a round of shared/read_index.h asks
- * the leader of each group that somebody reads from.
+ * reads.c: runs ReadIndex rounds for this node's sessions (shared/read_index.h). A round queries
+ * the leader of each group that a session wants to read from.
  */
 #include "worker.h"
 
@@ -9,16 +9,16 @@
 
 #include "miscadmin.h"
 
-typedef struct Under
+typedef struct ActiveRound
 {
-	Round round;	/* last 0: free */
+	Round round;	/* round.last is 0 if this slot is free */
 	uint32 waiting; /* groups still to answer */
 	bool failed;
-} Under;
+} ActiveRound;
 
-static Under under_way[ROUNDS_MAX];
+static ActiveRound active_rounds[ROUNDS_MAX];
 
-static void group_done(Under *u)
+static void group_done(ActiveRound *u)
 {
 	Round round = u->round;
 
@@ -29,17 +29,17 @@ static void group_done(Under *u)
 }
 
 /*
- * It asks for every group that somebody whose request is not answered yet reads
- * from: its end answers the requests of earlier rounds, too.
+ * Query every group that any unanswered request reads from, because the end of this round also
+ * answers the requests of earlier rounds.
  */
-static void begin(Under *u, uint64 done)
+static void begin_round(ActiveRound *u, uint64 done)
 {
 	uint32 n = raft_worker_groups();
 	uint64 token = u->round.last;
 
 	applier_is_awaited();
 	u->waiting = 1; /* so that an answer inside node_read() does not end the round early */
-	/* A node that is quarantined may be up to date, with rows that no other node has. */
+	/* A quarantined node may be up to date and still have rows that no other node has. */
 	u->failed = n == 0 || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED;
 	for (NdGroupId g = 0; g < n && !u->failed; g++)
 	{
@@ -64,10 +64,10 @@ void requests_reads(void)
 		node_want_leases(rw.node, read_index_leases_wanted());
 	while (read_index_begin(&round, &done))
 		for (int i = 0; i < ROUNDS_MAX; i++)
-			if (under_way[i].round.last == 0)
+			if (active_rounds[i].round.last == 0)
 			{
-				under_way[i].round = round;
-				begin(&under_way[i], done);
+				active_rounds[i].round = round;
+				begin_round(&active_rounds[i], done);
 				break;
 			}
 }
@@ -76,7 +76,7 @@ void requests_read_done(void *ctx, NdGroupId group, uint64_t token, NdStatus sta
 {
 	for (int i = 0; i < ROUNDS_MAX; i++)
 	{
-		Under *u = &under_way[i];
+		ActiveRound *u = &active_rounds[i];
 
 		if (u->round.last != token)
 			continue;
@@ -85,7 +85,7 @@ void requests_read_done(void *ctx, NdGroupId group, uint64_t token, NdStatus sta
 		else
 			read_index_result(&u->round, group, index);
 		group_done(u);
-		requests_reads(); /* who has come meanwhile need not wake us */
+		requests_reads(); /* start the next round without waiting for a wakeup */
 		return;
 	}
 }
@@ -102,14 +102,14 @@ void reads_lease(void *ctx, NdGroupId group, NodeLease lease)
 	read_index_set_lease(group, lease);
 }
 
-/* ---- the start ---- */
+/* ---- catching up after a start ---- */
 
 static ReadIndexRequest start_request;
-static uint32 start_groups = 0; /* it asks for those below; 0: none is under way */
+static uint32 start_groups = 0; /* number of groups requested; 0: no request */
 static bool start_known = false;
 
-/* Group 0, too, which sessions do not ask for together with others. */
-static void ask_all(uint32 n)
+/* Include group 0, which a session's request for all groups leaves out. */
+static void request_all_groups(uint32 n)
 {
 	Bitmapset *all = bms_add_range(NULL, 0, (int) n - 1);
 
@@ -118,15 +118,15 @@ static void ask_all(uint32 n)
 	start_groups = n;
 }
 
-/* Have we heard the read indexes that were asked for after this start? */
-static bool know_start(uint32 n)
+/* Whether the read indexes that were requested after this start have arrived. */
+static bool fetch_start_indexes(uint32 n)
 {
 	uint64 *indexes = palloc0(sizeof(uint64) * n);
 	uint32 ends;
 	ReadIndexState state;
 
 	if (start_groups < n)
-		ask_all(n);
+		request_all_groups(n);
 	state = read_index_poll(&start_request, n, indexes, &ends);
 	if (state == ROUNDS_FAILED)
 		start_groups = 0;
@@ -142,10 +142,11 @@ static bool know_start(uint32 n)
 }
 
 /*
- * What was acknowledged before this server's start, schema changes above all, is at
- * or below a read index asked for after it; in group 0, too, which says what data
- * groups there are: those that it makes meanwhile are asked for then. A joiner knows
- * its data groups only from the metadata group: without one nothing is known.
+ * Set caught_up once this node has applied everything that was acknowledged before the server
+ * started, schema changes in particular. A read index requested after the start covers all of that.
+ * Group 0 is included because it defines the data groups, and groups that it creates meanwhile are
+ * then queried too. A joining node learns its data groups only from group 0, so it is not caught up
+ * until it has at least one.
  */
 void requests_catch_up(void)
 {
@@ -154,7 +155,7 @@ void requests_catch_up(void)
 	if (pg_atomic_read_u32(&nodedb_shared->caught_up) || n < 2)
 		return;
 	if (!start_known || n > start_groups)
-		start_known = know_start(n);
+		start_known = fetch_start_indexes(n);
 	if (!start_known)
 		return;
 	for (NdGroupId g = 0; g < n; g++)

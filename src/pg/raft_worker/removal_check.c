@@ -1,9 +1,9 @@
 /*
- * removal_check.c: a node that reaches no majority asks the members that it knows whether it
- * is still one of them.
+ * removal_check.c: a node that cannot reach a majority asks the members that it knows whether it
+ * has been removed.
  *
- * Nobody would tell it otherwise: the others forget a member when it is removed, and one that was off
- * at that time comes back to nodes that do not talk to it.
+ * It would not find out otherwise. The other nodes forget a removed member, so a node that was down
+ * at the time restarts among nodes that ignore it.
  */
 #include "worker.h"
 
@@ -12,15 +12,15 @@
 
 #include "utils/timestamp.h"
 
-#define WAIT_MIN_S 3 /* between two questions, one member at a time; then longer and longer */
+#define WAIT_MIN_S 3 /* between requests, each to one member; doubles every time */
 #define WAIT_MAX_S 60
 #define ANSWER_MS 2000
-#define STANDING_IDS (UINT64_C(1) << 63) /* of requests; those of commands.c are below */
+#define REMOVAL_REQUEST_IDS (UINT64_C(1) << 63) /* request IDs; commands.c uses lower ones */
 
-static uint64 last_id = STANDING_IDS;
+static uint64 last_id = REMOVAL_REQUEST_IDS;
 static uint32 next_member = 0;
 
-/* About once a second, while there is no majority. */
+/* Called about once a second while there is no majority. */
 void removal_check_ask(void)
 {
 	const NodedbShared *s = nodedb_shared;
@@ -30,7 +30,7 @@ void removal_check_ask(void)
 	TimestampTz now = GetCurrentTimestamp();
 	NdBuf question;
 
-	/* There was a majority meanwhile: begin anew. */
+	/* There was a majority since the last call, so reset the backoff. */
 	if (TimestampDifferenceExceeds(called, now, WAIT_MIN_S * 1000))
 	{
 		wait_s = WAIT_MIN_S;
@@ -54,7 +54,7 @@ void removal_check_ask(void)
 
 bool removal_check_answer(uint64 request_id, bool ok, const uint8 *data, size_t len)
 {
-	if (request_id < STANDING_IDS)
+	if (request_id < REMOVAL_REQUEST_IDS)
 		return false;
 	if (!ok || !node_removed_says(data, len) || pg_atomic_read_u32(&nodedb_health->removed))
 		return true;

@@ -1,8 +1,10 @@
 /*
- * replaces.c: join_cluster(..., replaces => N): node N goes when this one votes.
+ * replaces.c: implements join_cluster(..., replaces => N), which removes node N once this node has
+ * joined.
  *
- * The wish stands in a file beside the log, for a copy of another node's tables begins this server
- * anew in between. It is written before this node is a member, and removed when N has left.
+ * The request is stored in a file in the log directory, because installing a node copy restarts the
+ * server in between. The file is written before this node becomes a member, and removed when node N
+ * has left.
  */
 #include "worker.h"
 
@@ -12,7 +14,7 @@
 #include "storage/fd.h"
 #include "utils/timestamp.h"
 
-#define LOOK_MS 1000
+#define POLL_MS 1000
 
 static char path[MAXPGPATH + 16];
 static NdNodeId wanted = 0;
@@ -27,7 +29,7 @@ void replaces_write(NdNodeId node)
 	wanted = node;
 	if (node == 0)
 	{
-		/* of an attempt that was cut off */
+		/* Remove the file of an interrupted attempt. */
 		if (unlink(path) != 0 && errno != ENOENT)
 			ereport(ERROR,
 					(errcode_for_file_access(), errmsg("could not remove file \"%s\": %m", path)));
@@ -55,14 +57,14 @@ void replaces_read(void)
 
 void replaces_turn(void)
 {
-	static TimestampTz looked_at = 0;
+	static TimestampTz polled_at = 0;
 	static uint64_t again_tick = 0;
 	TimestampTz now = GetCurrentTimestamp();
 	NdStatus status;
 
-	if (wanted == 0 || !TimestampDifferenceExceeds(looked_at, now, LOOK_MS))
+	if (wanted == 0 || !TimestampDifferenceExceeds(polled_at, now, POLL_MS))
 		return;
-	looked_at = now;
+	polled_at = now;
 	if (!nodedb_has_joined())
 		return;
 	status = node_want_removal(rw.node, wanted, &again_tick);

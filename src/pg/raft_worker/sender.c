@@ -1,14 +1,14 @@
 /*
- * sender.c: the process that sends a copy of this server to another node, while this one goes on
- * working.
+ * sender.c: the process that sends a copy of this server to another node while this server stays in
+ * service.
  *
- * It is a base backup: files as they are, then the WAL from the backup's beginning to its end. A
- * replication slot keeps that WAL, and goes with this process; so does the backup. PostgreSQL stops
- * when the disk of its WAL is full: the copy is given up before.
+ * The copy is a base backup: the files as they are, then the WAL from the start to the end of the
+ * backup. A temporary replication slot retains that WAL. The slot and the backup both end with this
+ * process. PostgreSQL stops when its WAL disk is full, so the copy is aborted before that.
  *
- * It connects to the node port of the receiver by itself, so that neither its raft worker nor the
- * other connection of the two nodes carries a file. What is not answered is sent again, until the
- * receiver has been silent for COPY_PATIENCE_MS: a piece may come twice.
+ * The sender opens its own connection to the receiver's node port, so that files pass through
+ * neither its raft worker nor the nodes' Raft connection. It resends unanswered messages until the
+ * receiver has been silent for COPY_PATIENCE_MS, so a chunk may arrive twice.
  */
 #include "raft_worker/sender.h"
 #include "shared/background.h"
@@ -40,10 +40,10 @@
 #include "utils/wait_event.h"
 
 #define ANSWER_MS 20000
-#define AGAIN_MS 500
+#define RESEND_MS 500
 #define SLOT_NAME "nodedb_copy"
-#define ROOM_SEGMENTS 16 /* of WAL: so much room the copy leaves on the disk ... */
-#define KEPT_SEGMENTS 4	 /* ... if it keeps that much */
+#define ROOM_SEGMENTS 16 /* abort if fewer WAL segments fit on the disk ... */
+#define KEPT_SEGMENTS 4	 /* ... and the copy retains at least this many */
 
 PGDLLEXPORT void nodedb_copy_sender_main(Datum arg);
 
@@ -51,8 +51,8 @@ typedef struct Message
 {
 	NdBuf bytes;
 	uint64 id;		   /* 0: free */
-	bool asked;		   /* an answer will come */
-	TimestampTz again; /* when it is not */
+	bool asked;		   /* sent, and awaiting the answer */
+	TimestampTz again; /* when to resend it otherwise */
 } Message;
 
 static Transport *transport = NULL;
@@ -60,9 +60,9 @@ static Message window[COPY_WINDOW];
 static Message *filling = NULL;
 static uint64 last_id = 0;
 static uint64 total = 0;
-static TimestampTz heard;
-static TimestampTz paced;				   /* when the rate allows the next message */
-static char over[WIRE_COPY_TEXT_MAX + 64]; /* why the receiver takes no more; empty: it does */
+static TimestampTz answered_at;
+static TimestampTz next_send_at;			  /* when the rate allows the next message */
+static char refusal[WIRE_COPY_TEXT_MAX + 64]; /* the receiver's reason to refuse, or empty */
 
 /* ---- messages ---- */
 
@@ -78,7 +78,7 @@ static void on_answer(void *ctx, uint64_t id, bool ok, const uint8_t *data, size
 	if (m == NULL)
 		return;
 	m->asked = false;
-	m->again = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), AGAIN_MS);
+	m->again = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), RESEND_MS);
 	if (!ok)
 	{
 		copy_trouble(&copy_shared->out, "node %u does not answer", copy_shared->out.peer);
@@ -86,15 +86,16 @@ static void on_answer(void *ctx, uint64_t id, bool ok, const uint8_t *data, size
 	}
 	if (wire_copy_get(data, len, &answer, &rest) != ND_OK || answer.kind != WIRE_COPY_ANSWER)
 	{
-		strlcpy(over, "its version of nodedb does not support this copy protocol", sizeof(over));
+		strlcpy(refusal, "its version of nodedb does not support this copy protocol",
+				sizeof(refusal));
 		return;
 	}
 	if (answer.verdict == WIRE_COPY_OVER)
 	{
-		strlcpy(over, answer.text, sizeof(over));
+		strlcpy(refusal, answer.text, sizeof(refusal));
 		return;
 	}
-	heard = GetCurrentTimestamp();
+	answered_at = GetCurrentTimestamp();
 	if (answer.verdict == WIRE_COPY_LATER)
 	{
 		copy_trouble(&copy_shared->out, "%s", answer.text);
@@ -114,7 +115,7 @@ static void on_log(void *ctx, int level, const char *text)
 	elog(level >= 2 ? WARNING : DEBUG1, "nodedb copy sender: %s", text);
 }
 
-static void ask(Message *m)
+static void send_message(Message *m)
 {
 	NdStatus status = transport->ops->request(transport, copy_shared->out_address, m->id,
 											  m->bytes.data, m->bytes.len, ANSWER_MS);
@@ -123,19 +124,19 @@ static void ask(Message *m)
 		elog(ERROR, "nodedb: could not send a message of %zu bytes: %s", m->bytes.len,
 			 nd_status_text(status));
 	m->asked = status == ND_OK;
-	m->again = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), AGAIN_MS);
+	m->again = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), RESEND_MS);
 }
 
 /* The WAL that is kept for the copy must not fill the disk. */
-static void leave_room(TimestampTz now)
+static void check_wal_disk(TimestampTz now)
 {
-	static TimestampTz looked = 0;
+	static TimestampTz checked_at = 0;
 	uint64 kept;
 	uint64 room;
 
-	if (MyReplicationSlot == NULL || !TimestampDifferenceExceeds(looked, now, 500))
+	if (MyReplicationSlot == NULL || !TimestampDifferenceExceeds(checked_at, now, 500))
 		return;
-	looked = now;
+	checked_at = now;
 	kept = GetXLogWriteRecPtr() - MyReplicationSlot->data.restart_lsn;
 	room = copy_free_bytes("pg_wal");
 	if (kept < (uint64) KEPT_SEGMENTS * wal_segment_size ||
@@ -143,7 +144,7 @@ static void leave_room(TimestampTz now)
 		return;
 	ReplicationSlotRelease();
 	ReplicationSlotDrop(SLOT_NAME, true);
-	/* it removes what nobody needs */
+	/* The checkpoint removes the WAL that is no longer needed. */
 	RequestCheckpoint(CHECKPOINT_IMMEDIATE | CHECKPOINT_FORCE);
 	ereport(ERROR, (errcode(ERRCODE_DISK_FULL),
 					errmsg("the sender's WAL disk has only %lld MB left, and %lld MB of WAL were "
@@ -151,8 +152,8 @@ static void leave_room(TimestampTz now)
 						   (long long) (room >> 20), (long long) (kept >> 20))));
 }
 
-/* Answers, and what has to be sent again; then waits for a moment at most. */
-static void turn(void)
+/* Process interrupts and answers, and resend the messages that are due. */
+static void process_events(void)
 {
 	TimestampTz now;
 
@@ -163,16 +164,16 @@ static void turn(void)
 		ProcessConfigFile(PGC_SIGHUP);
 	}
 	transport->ops->poll(transport);
-	if (over[0] != '\0')
+	if (refusal[0] != '\0')
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
-						errmsg("node %u refused the copy: %s", copy_shared->out.peer, over)));
+						errmsg("node %u refused the copy: %s", copy_shared->out.peer, refusal)));
 	now = GetCurrentTimestamp();
-	leave_room(now);
+	check_wal_disk(now);
 	for (int i = 0; i < COPY_WINDOW; i++)
 		if (window[i].id != 0 && &window[i] != filling && !window[i].asked &&
 			now >= window[i].again)
-			ask(&window[i]);
-	if (TimestampDifferenceExceeds(heard, now, COPY_PATIENCE_MS))
+			send_message(&window[i]);
+	if (TimestampDifferenceExceeds(answered_at, now, COPY_PATIENCE_MS))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("node %u has not responded for %d s", copy_shared->out.peer,
 							   COPY_PATIENCE_MS / 1000)));
@@ -186,21 +187,21 @@ static void wait_a_moment(long ms)
 	ResetLatch(MyLatch);
 }
 
-/* One message more at the pace of nodedb.copy_rate. */
-static void keep_pace(size_t bytes)
+/* Wait until nodedb.copy_rate allows another message. */
+static void throttle(size_t bytes)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
-	/* turn() may reload the setting. */
-	while (nodedb_copy_rate != 0 && now < paced)
+	/* process_events() may reload the setting. */
+	while (nodedb_copy_rate != 0 && now < next_send_at)
 	{
-		wait_a_moment(Min(TimestampDifferenceMilliseconds(now, paced) + 1, 1000));
-		turn();
+		wait_a_moment(Min(TimestampDifferenceMilliseconds(now, next_send_at) + 1, 1000));
+		process_events();
 		now = GetCurrentTimestamp();
 	}
 	if (nodedb_copy_rate == 0)
 		return;
-	paced = now + (TimestampTz) (bytes * USECS_PER_SEC / ((uint64) nodedb_copy_rate << 10));
+	next_send_at = now + (TimestampTz) (bytes * USECS_PER_SEC / ((uint64) nodedb_copy_rate << 10));
 }
 
 static void begin_message(WireCopyKind kind)
@@ -209,7 +210,7 @@ static void begin_message(WireCopyKind kind)
 
 	while (filling == NULL)
 	{
-		turn();
+		process_events();
 		for (int i = 0; i < COPY_WINDOW && filling == NULL; i++)
 			if (window[i].id == 0)
 				filling = &window[i];
@@ -231,9 +232,9 @@ static void end_message(void)
 		return;
 	if (m->bytes.failed)
 		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory")));
-	keep_pace(m->bytes.len);
+	throttle(m->bytes.len);
 	filling = NULL;
-	ask(m);
+	send_message(m);
 }
 
 void sender_put(const WireCopyPiece *piece)
@@ -253,7 +254,7 @@ void sender_flush(void)
 	for (int i = 0; i < COPY_WINDOW; i++)
 		while (window[i].id != 0)
 		{
-			turn();
+			process_events();
 			if (window[i].id != 0)
 				wait_a_moment(100);
 		}
@@ -279,12 +280,13 @@ static void connect_to_receiver(void)
 						errmsg("could not prepare a connection: %s", error)));
 	for (int i = 0; i < COPY_WINDOW; i++)
 		nd_buf_init(&window[i].bytes);
-	heard = paced = GetCurrentTimestamp();
+	answered_at = next_send_at = GetCurrentTimestamp();
 }
 
 /*
- * What the log of each group needs behind these files. The WAL up to the backup's end, which comes
- * later, has all that the tables held durably when the raft worker wrote it.
+ * Send each group's copy checkpoint, from which the receiver's log continues. The backup ends
+ * later, so its WAL contains everything that was durable in the tables when the raft worker wrote
+ * the checkpoint.
  */
 static void send_seeds(void)
 {
@@ -298,7 +300,7 @@ static void send_seeds(void)
 		pg_atomic_write_u32(&copy_shared->seed_state, COPY_SEED_WANTED);
 		while (pg_atomic_read_u32(&copy_shared->seed_state) != COPY_SEED_GIVEN)
 		{
-			turn();
+			process_events();
 			wait_a_moment(20);
 		}
 		pg_read_barrier();
@@ -321,7 +323,7 @@ static void keep_wal(void)
 	ReplicationSlotSave();
 }
 
-/* All of the WAL files from one position to another; behind the second nothing is read. */
+/* Send the complete WAL segments from `from` to `to`. Recovery reads nothing after `to`. */
 static void send_wal(XLogRecPtr from, XLogRecPtr to, TimeLineID timeline)
 {
 	XLogSegNo segment;
@@ -361,7 +363,7 @@ static void refuse_new_tablespace(XLogRecPtr from, XLogRecPtr to)
 		char *error = NULL;
 
 		if (records % 10000 == 0)
-			turn();
+			process_events();
 		if (XLogReadRecord(reader, &error) == NULL)
 			ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
 							errmsg("could not read WAL: %s", error != NULL ? error : "no record")));
@@ -373,7 +375,7 @@ static void refuse_new_tablespace(XLogRecPtr from, XLogRecPtr to)
 	XLogReaderFree(reader);
 }
 
-/* It is written in place: not read while somebody does. */
+/* pg_control is overwritten in place, so read it under its lock. */
 static void send_control(void)
 {
 	char data[PG_CONTROL_FILE_SIZE];
@@ -422,15 +424,15 @@ static void send_copy(void)
 	sender_flush();
 }
 
-/* The receiver need not wait until it is tired of it. */
-static void tell_failure(const char *why)
+/* Report the failure, so that the receiver does not have to wait for its timeout. */
+static void report_failure(const char *why)
 {
 	WireCopyMessage m = {
 		.kind = WIRE_COPY_END, .node = nodedb_shared->self, .verdict = WIRE_COPY_OVER};
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), 3000);
 	NdBuf bytes;
 
-	if (transport == NULL || over[0] != '\0')
+	if (transport == NULL || refusal[0] != '\0')
 		return;
 	memcpy(m.key, copy_shared->out_key, sizeof(m.key));
 	strlcpy(m.text, why, sizeof(m.text));
@@ -442,7 +444,7 @@ static void tell_failure(const char *why)
 	(void) transport->ops->request(transport, copy_shared->out_address, last_id, bytes.data,
 								   bytes.len, 3000);
 	nd_buf_free(&bytes);
-	while (window[0].id != 0 && over[0] == '\0' && GetCurrentTimestamp() < end)
+	while (window[0].id != 0 && refusal[0] == '\0' && GetCurrentTimestamp() < end)
 	{
 		wait_a_moment(100);
 		transport->ops->poll(transport);
@@ -465,7 +467,7 @@ void nodedb_copy_sender_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
 	copy_stand_back();
-	/* No database: to know their names. */
+	/* Connect to no database. The sender only needs to read pg_database. */
 	background_connect(NULL);
 	before_shmem_exit(at_exit, (Datum) 0);
 	copy_keep_memory(true);
@@ -484,7 +486,7 @@ void nodedb_copy_sender_main(Datum arg)
 		MemoryContextSwitchTo(TopMemoryContext);
 		edata = CopyErrorData();
 		copy_trouble(&copy_shared->out, "%s", edata->message);
-		tell_failure(edata->message);
+		report_failure(edata->message);
 		PG_RE_THROW();
 	}
 	PG_END_TRY();

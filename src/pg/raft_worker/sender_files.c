@@ -1,10 +1,10 @@
 /*
- * sender_files.c: which files of this server go into a copy, and how.
+ * sender_files.c: selects and sends the files of a node copy.
  *
- * A copy has the tables and what belongs to them: no configuration, logs, sockets, nor the
- * replicated log. Of databases that are not replicated only the files' lengths are sent, for
- * recovery wants to find them; the receiver drops them. Files change while they are read: WAL
- * mends that.
+ * A copy contains the tables and the data that belongs to them. It excludes configuration files,
+ * server logs, sockets and the replicated log. For databases that are not replicated, only the file
+ * lengths are sent, because recovery expects the files to exist; the receiver then drops those
+ * databases. Files may change while they are read, and WAL replay makes them consistent.
  */
 #include "raft_worker/sender.h"
 
@@ -34,7 +34,7 @@
 #define PAGE_READS_MAX 5
 #define PAGE_REREAD_US 50000
 
-/* What is in the others is made anew by a start, or belongs to this server alone. */
+/* The contents of other directories are recreated at startup, or are specific to this server. */
 static const char *const directories[] = {"global",		  "base",		  "pg_xact",
 										  "pg_multixact", "pg_commit_ts", "pg_twophase",
 										  "pg_tblspc",	  "pg_logical"};
@@ -42,7 +42,7 @@ static const char *const directories[] = {"global",		  "base",		  "pg_xact",
 static List *wanted_databases = NIL; /* OIDs */
 static XLogRecPtr backup_start;
 
-/* The replicated one, and those that every server has. */
+/* Find the databases to copy: the replicated database, "postgres" and the templates. */
 static void read_databases(void)
 {
 	Relation rel;
@@ -71,8 +71,11 @@ static void read_databases(void)
 	CommitTransactionCommand();
 }
 
-/* base/5/1259, pg_tblspc/16400/PG_15_202209061/5/16401: of a database that nobody wants? */
-static bool is_foreign(const char *path)
+/*
+ * Whether a path, such as base/5/1259 or pg_tblspc/16400/PG_15_202209061/5/16401, belongs to a
+ * database that is not copied.
+ */
+static bool is_in_skipped_database(const char *path)
 {
 	const char *at;
 	Oid database;
@@ -115,7 +118,7 @@ void sender_bytes(const char *as, const void *data, size_t len)
 	WireCopyPiece p = {.kind = WIRE_COPY_DATA};
 
 	strlcpy(p.path, as, sizeof(p.path));
-	/* Once for an empty file, too. */
+	/* An empty file needs one chunk too. */
 	do
 	{
 		p.len = Min(len - p.offset, BLOCK);
@@ -192,9 +195,9 @@ static void send_length(const char *path, uint64 len)
 	sender_put(&p);
 }
 
-/* ---- all ---- */
+/* ---- all files ---- */
 
-static uint64 walk(const char *directory, bool count)
+static uint64 walk_directory(const char *directory, bool count)
 {
 	DIR *dir = AllocateDir(directory);
 	struct dirent *entry;
@@ -228,10 +231,10 @@ static uint64 walk(const char *directory, bool count)
 					(errcode_for_file_access(), errmsg("could not stat file \"%s\": %m", path)));
 		}
 		if (S_ISDIR(st.st_mode))
-			bytes += walk(path, count);
+			bytes += walk_directory(path, count);
 		else if (!S_ISREG(st.st_mode))
 			continue;
-		else if (is_foreign(path) && st.st_size >= BLCKSZ)
+		else if (is_in_skipped_database(path) && st.st_size >= BLCKSZ)
 		{
 			if (!count)
 				send_length(path, (uint64) st.st_size);
@@ -255,7 +258,7 @@ uint64 sender_files(bool count, XLogRecPtr start)
 	if (wanted_databases == NIL)
 		read_databases();
 	for (int i = 0; i < lengthof(directories); i++)
-		bytes += walk(directories[i], count);
+		bytes += walk_directory(directories[i], count);
 	if (!count)
 		(void) sender_file("PG_VERSION", "PG_VERSION");
 	return bytes;

@@ -1,5 +1,5 @@
 /*
- * background.c: transactions of a process without a client (background.h).
+ * background.c: starts background workers and runs their transactions (background.h).
  */
 #include "background.h"
 
@@ -17,8 +17,8 @@
 
 #define LOCK_TIMEOUT_MS "10"
 
-static BackgroundWorker describe(const char *name, const char *library, const char *function,
-								 bool connects)
+static BackgroundWorker describe_worker(const char *name, const char *library, const char *function,
+										bool connects)
 {
 	BackgroundWorker worker = {.bgw_flags = BGWORKER_SHMEM_ACCESS,
 							   .bgw_start_time = BgWorkerStart_RecoveryFinished,
@@ -35,7 +35,7 @@ static BackgroundWorker describe(const char *name, const char *library, const ch
 
 void background_register(const char *name, const char *library, const char *function, bool connects)
 {
-	BackgroundWorker worker = describe(name, library, function, connects);
+	BackgroundWorker worker = describe_worker(name, library, function, connects);
 
 	worker.bgw_restart_time = 1;
 	RegisterBackgroundWorker(&worker);
@@ -55,7 +55,7 @@ static bool start_worker(BackgroundWorker *worker, BackgroundWorkerHandle **hand
 
 bool background_start(const char *name, const char *function, BackgroundWorkerHandle **handle)
 {
-	BackgroundWorker worker = describe(name, "nodedb", function, true);
+	BackgroundWorker worker = describe_worker(name, "nodedb", function, true);
 
 	return start_worker(&worker, handle);
 }
@@ -63,7 +63,7 @@ bool background_start(const char *name, const char *function, BackgroundWorkerHa
 bool background_start_with(const char *name, const char *function, const void *extra, Size size,
 						   BackgroundWorkerHandle **handle)
 {
-	BackgroundWorker worker = describe(name, "nodedb", function, true);
+	BackgroundWorker worker = describe_worker(name, "nodedb", function, true);
 
 	memcpy(worker.bgw_extra, extra, size);
 	worker.bgw_notify_pid = MyProcPid;

@@ -1,5 +1,5 @@
 /*
- * background.h: transactions of nodedb's own, in a process without a client.
+ * background.h: starts nodedb's background workers and runs their transactions.
  */
 #ifndef NODEDB_BACKGROUND_H
 #define NODEDB_BACKGROUND_H
@@ -9,8 +9,9 @@
 #include "postmaster/bgworker.h"
 
 /*
- * Start a process of this library with a database connection, once. False: no place is free, and
- * *handle is NULL. The handle lives as long as this process; nobody may want it.
+ * Start a worker from this library, with a database connection and without automatic restart.
+ * Returns false, with *handle set to NULL, if no worker slot is free. The handle lives as long as
+ * this process. Pass NULL if you do not need it.
  */
 extern bool background_start(const char *name, const char *function,
 							 BackgroundWorkerHandle **handle);
@@ -18,23 +19,27 @@ extern bool background_start(const char *name, const char *function,
 extern bool background_start_with(const char *name, const char *function, const void *extra,
 								  Size size, BackgroundWorkerHandle **handle);
 /*
- * A process that runs from the server's start on, and again a second after its end. For _PG_init().
- * connects: to a database.
+ * Register a worker that starts with the server, and restarts one second after it exits. Call this
+ * from _PG_init(). `connects` is true if the worker connects to a database.
  */
 extern void background_register(const char *name, const char *library, const char *function,
 								bool connects);
 /* Connect a worker to a database, or to none if that is NULL, with a safe search_path. */
 extern void background_connect(const char *database);
-/* Once for each process: what sessions may have otherwise. No lock is waited for longer than a moment. */
+/*
+ * Override the settings that a role or database could have changed, and set a short lock_timeout.
+ * Call this once per process.
+ */
 extern void background_settings(void);
 extern void background_begin(void);
 extern void background_commit(void);
-/* Until the latch is set, or so long; interrupts and a new configuration are served. */
+/* Sleep until the latch is set or the time is up, then process interrupts and reloads. */
 extern void background_sleep(long ms);
 
 /*
- * Run something that begins and commits transactions, and return to context. False after an error,
- * which is logged unless it is a lost conflict: try again later.
+ * Call a function that runs its own transactions, then switch to `context`. Returns the function's
+ * result, or false after an error, so that the caller retries later. The error is logged unless it
+ * is a transaction rollback such as a serialization failure.
  */
 extern bool background_try(bool (*what)(void *arg), void *arg, MemoryContext context);
 /* The same for one transaction, in which `run` is called as by session_internal(). */

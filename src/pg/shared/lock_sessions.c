@@ -1,5 +1,6 @@
 /*
- * lock_sessions.c: see lock_sessions.h.
+ * lock_sessions.c: shared memory about backends that hold cluster-wide advisory locks
+ * (lock_sessions.h).
  */
 #include "lock_sessions.h"
 

@@ -1,9 +1,11 @@
 /*
- * node_properties.c: what must be equal on all nodes, read from this server, and what to do where it is not.
+ * node_properties.c: reads the properties that must match on all nodes, and describes how to fix a
+ * mismatch.
  *
- * Rows travel as the bytes of their origin, and every node builds its own indexes from them: another
- * encoding, collation or library makes other text, another order, other keys, and in the end other
- * tables. Settings are here when nodes that differ in them disturb each other.
+ * Rows are replicated as the bytes that their origin stored, and every node builds its own indexes
+ * from them. A different encoding, collation or library version would change the text, its sort
+ * order and its keys, and the tables would diverge. A setting is listed if nodes with different
+ * values would disturb each other.
  */
 #include "node_properties.h"
 
@@ -37,40 +39,40 @@
 #define ARCHITECTURE "another"
 #endif
 
-/* Where a difference can be mended. */
-typedef enum Mend
+/* How a mismatch is fixed. */
+typedef enum Remedy
 {
-	MEND_SERVER,   /* by installing something else */
-	MEND_DATABASE, /* by making the database anew */
-	MEND_SETTING,  /* in postgresql.conf */
-	MEND_EXTENSION /* by another script of nodedb */
-} Mend;
+	REMEDY_SERVER,	 /* by installing different software */
+	REMEDY_DATABASE, /* by recreating the database */
+	REMEDY_SETTING,	 /* in postgresql.conf */
+	REMEDY_EXTENSION /* by changing the extension version */
+} Remedy;
 
-typedef struct Kind
+typedef struct Property
 {
 	const char *name; /* as in wire.h */
-	Mend mend;
-} Kind;
+	Remedy remedy;
+} Property;
 
-static const Kind kinds[] = {
-	{"PostgreSQL version", MEND_SERVER},
-	{"architecture", MEND_SERVER},
-	{"encoding", MEND_DATABASE},
-	{"collation", MEND_DATABASE},
-	{"character type", MEND_DATABASE},
-	{"locale provider", MEND_DATABASE},
-	{"ICU locale", MEND_DATABASE},
-	{"ICU rules", MEND_DATABASE},
-	{"builtin locale", MEND_DATABASE},
-	{"version of the C library's collations", MEND_SERVER},
-	{"version of ICU's collations", MEND_SERVER},
-	{"nodedb.database", MEND_SETTING},
-	{"nodedb.election_timeout", MEND_SETTING},
-	{TRAIT_EXTENSION, MEND_EXTENSION},
-	{"~PostgreSQL minor version", MEND_SERVER},
+static const Property properties[] = {
+	{"PostgreSQL version", REMEDY_SERVER},
+	{"architecture", REMEDY_SERVER},
+	{"encoding", REMEDY_DATABASE},
+	{"collation", REMEDY_DATABASE},
+	{"character type", REMEDY_DATABASE},
+	{"locale provider", REMEDY_DATABASE},
+	{"ICU locale", REMEDY_DATABASE},
+	{"ICU rules", REMEDY_DATABASE},
+	{"builtin locale", REMEDY_DATABASE},
+	{"version of the C library's collations", REMEDY_SERVER},
+	{"version of ICU's collations", REMEDY_SERVER},
+	{"nodedb.database", REMEDY_SETTING},
+	{"nodedb.election_timeout", REMEDY_SETTING},
+	{TRAIT_EXTENSION, REMEDY_EXTENSION},
+	{"~PostgreSQL minor version", REMEDY_SERVER},
 };
 
-static void add(char *out, const char *name, const char *value)
+static void add_property(char *out, const char *name, const char *value)
 {
 	WireTrait t;
 
@@ -83,7 +85,7 @@ static void add(char *out, const char *name, const char *value)
 		elog(ERROR, "nodedb: the node properties do not fit into their buffer");
 }
 
-static char *column(HeapTuple row, AttrNumber number)
+static char *database_column(HeapTuple row, AttrNumber number)
 {
 	bool null;
 	Datum value = SysCacheGetAttr(DATABASEOID, row, number, &null);
@@ -122,14 +124,17 @@ static char *extension_version(void)
 	return version;
 }
 
-/* Of the library, whatever collation uses it: columns have collations of their own. */
-static const char *collations_of(char provider)
+/*
+ * Return the version of a provider's collation library. It matters even if the database uses
+ * another provider, because columns can have their own collations.
+ */
+static const char *collation_library_version(char provider)
 {
 #ifndef USE_ICU
 	if (provider == COLLPROVIDER_ICU)
 		return "none";
 #endif
-	/* Any name but C and POSIX, which no version changes. */
+	/* Any locale will do except C and POSIX, which have no version. */
 	return get_collation_actual_version(provider, provider == COLLPROVIDER_ICU ? "und" : "en_US");
 }
 
@@ -145,28 +150,29 @@ void node_properties_read(char out[WIRE_TRAITS_MAX])
 	form = (Form_pg_database) GETSTRUCT(row);
 	out[0] = '\0';
 	snprintf(number, sizeof(number), "%d", PG_VERSION_NUM / 10000);
-	add(out, "PostgreSQL version", number);
-	add(out, "architecture", ARCHITECTURE);
-	add(out, "encoding", pg_encoding_to_char(form->encoding));
-	add(out, "collation", column(row, Anum_pg_database_datcollate));
-	add(out, "character type", column(row, Anum_pg_database_datctype));
-	add(out, "locale provider", provider_name(form->datlocprovider));
+	add_property(out, "PostgreSQL version", number);
+	add_property(out, "architecture", ARCHITECTURE);
+	add_property(out, "encoding", pg_encoding_to_char(form->encoding));
+	add_property(out, "collation", database_column(row, Anum_pg_database_datcollate));
+	add_property(out, "character type", database_column(row, Anum_pg_database_datctype));
+	add_property(out, "locale provider", provider_name(form->datlocprovider));
 	if (form->datlocprovider == COLLPROVIDER_BUILTIN)
-		add(out, "builtin locale", column(row, Anum_pg_database_datlocale));
+		add_property(out, "builtin locale", database_column(row, Anum_pg_database_datlocale));
 	else
-		add(out, "ICU locale", column(row, Anum_pg_database_datlocale));
+		add_property(out, "ICU locale", database_column(row, Anum_pg_database_datlocale));
 	if (Anum_pg_database_daticurules != 0)
-		add(out, "ICU rules", column(row, Anum_pg_database_daticurules));
-	add(out, "version of the C library's collations", collations_of(COLLPROVIDER_LIBC));
-	add(out, "version of ICU's collations", collations_of(COLLPROVIDER_ICU));
-	add(out, "nodedb.database", nodedb_database);
-	add(out, "nodedb.election_timeout",
-		GetConfigOptionByName("nodedb.election_timeout", NULL, false));
-	add(out, TRAIT_EXTENSION, extension_version());
-	/* "15.6 (Debian 15.6-1)": the same source in another package is no difference */
+		add_property(out, "ICU rules", database_column(row, Anum_pg_database_daticurules));
+	add_property(out, "version of the C library's collations",
+				 collation_library_version(COLLPROVIDER_LIBC));
+	add_property(out, "version of ICU's collations", collation_library_version(COLLPROVIDER_ICU));
+	add_property(out, "nodedb.database", nodedb_database);
+	add_property(out, "nodedb.election_timeout",
+				 GetConfigOptionByName("nodedb.election_timeout", NULL, false));
+	add_property(out, TRAIT_EXTENSION, extension_version());
+	/* Drop the package suffix of "15.6 (Debian 15.6-1)", which is not a relevant difference. */
 	minor = pstrdup(GetConfigOptionByName("server_version", NULL, false));
 	minor[strcspn(minor, " ")] = '\0';
-	add(out, "~PostgreSQL minor version", minor);
+	add_property(out, "~PostgreSQL minor version", minor);
 	ReleaseSysCache(row);
 }
 
@@ -212,37 +218,37 @@ bool node_properties_extension_everywhere(void)
 	return true;
 }
 
-/* ---- what to do ---- */
+/* ---- remedies ---- */
 
-static Mend mend_of(const char *name)
+static Remedy remedy_for(const char *name)
 {
-	for (int i = 0; i < (int) lengthof(kinds); i++)
-		if (strcmp(kinds[i].name, name) == 0)
-			return kinds[i].mend;
-	return MEND_SERVER;
+	for (int i = 0; i < (int) lengthof(properties); i++)
+		if (strcmp(properties[i].name, name) == 0)
+			return properties[i].remedy;
+	return REMEDY_SERVER;
 }
 
-static const char *value_of(const char *traits, const char *name)
+static const char *property_value(const char *traits, const char *name)
 {
 	WireTrait t;
 
 	return wire_trait_find(traits, name, &t) ? pstrdup(t.value) : "";
 }
 
-/* CREATE DATABASE with all that the cluster's database has. */
+/* Build a CREATE DATABASE command with the properties of the cluster's database. */
 static char *database_command(const char *cluster)
 {
 	StringInfoData sql;
-	const char *icu = value_of(cluster, "ICU locale");
-	const char *rules = value_of(cluster, "ICU rules");
-	const char *builtin = value_of(cluster, "builtin locale");
+	const char *icu = property_value(cluster, "ICU locale");
+	const char *rules = property_value(cluster, "ICU rules");
+	const char *builtin = property_value(cluster, "builtin locale");
 
 	initStringInfo(&sql);
 	appendStringInfo(
 		&sql, "CREATE DATABASE %s TEMPLATE template0 ENCODING %s LC_COLLATE %s LC_CTYPE %s",
-		quote_identifier(nodedb_database), quote_literal_cstr(value_of(cluster, "encoding")),
-		quote_literal_cstr(value_of(cluster, "collation")),
-		quote_literal_cstr(value_of(cluster, "character type")));
+		quote_identifier(nodedb_database), quote_literal_cstr(property_value(cluster, "encoding")),
+		quote_literal_cstr(property_value(cluster, "collation")),
+		quote_literal_cstr(property_value(cluster, "character type")));
 	if (icu[0] != '\0')
 		appendStringInfo(&sql, " LOCALE_PROVIDER icu ICU_LOCALE %s", quote_literal_cstr(icu));
 	if (rules[0] != '\0')
@@ -255,11 +261,11 @@ static char *database_command(const char *cluster)
 
 char *node_properties_remedy(const char *name, const char *cluster, bool joining)
 {
-	const char *value = value_of(cluster, name);
+	const char *value = property_value(cluster, name);
 
-	switch (mend_of(name))
+	switch (remedy_for(name))
 	{
-		case MEND_DATABASE:
+		case REMEDY_DATABASE:
 			if (joining)
 				return psprintf(
 					"Recreate the database: DROP DATABASE %s; %s; then CREATE EXTENSION nodedb "
@@ -269,12 +275,12 @@ char *node_properties_remedy(const char *name, const char *cluster, bool joining
 							"nodedb.remove_node(%u) on one of them, and join as a new node with "
 							"a database created by: %s.",
 							nodedb_shared->self, database_command(cluster));
-		case MEND_SETTING:
+		case REMEDY_SETTING:
 			return psprintf("Set %s = %s in postgresql.conf and restart this server%s", name,
 							quote_literal_cstr(value),
 							joining ? "; then join again."
 									: ", or change it on the other nodes too, one at a time.");
-		case MEND_EXTENSION:
+		case REMEDY_EXTENSION:
 			if (joining)
 				return psprintf(
 					"Run DROP EXTENSION nodedb; CREATE EXTENSION nodedb VERSION %s; and join "
@@ -283,7 +289,7 @@ char *node_properties_remedy(const char *name, const char *cluster, bool joining
 					quote_literal_cstr(value));
 			return "Run ALTER EXTENSION nodedb UPDATE on any node to update all nodes. This "
 				   "message can take a minute to clear.";
-		case MEND_SERVER:
+		case REMEDY_SERVER:
 			break;
 	}
 	if (joining)

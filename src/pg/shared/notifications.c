@@ -1,8 +1,9 @@
 /*
- * notifications.c: the file and the few words in shared memory that notifications.h tells of.
+ * notifications.c: the spool file and shared memory of notifications.h.
  *
- * The file is a ring of transactions: a u64 length, then that many bytes. Writing restarts at its
- * beginning when all of it is sent. PostgreSQL removes it at a start, by its name.
+ * The file is a ring of transactions, each a uint64 length followed by that many bytes. Writing
+ * restarts at the beginning of the file once everything has been sent. The file has a temporary
+ * file's name, so PostgreSQL removes it at startup.
  */
 #include "notifications.h"
 
@@ -35,14 +36,14 @@
 
 typedef struct Notifications
 {
-	slock_t lock; /* the next two */
-	uint64 end;	  /* who has the turn */
-	uint64 sent;  /* notifier */
+	slock_t lock; /* protects the next two fields */
+	uint64 end;	  /* advanced by the process that holds the turnstile */
+	uint64 sent;  /* advanced by the notifier */
 	int notifier_pid;
 	Latch *latch;
-	pg_atomic_uint32 active; /* the notifier works; without it nobody listens */
+	pg_atomic_uint32 active; /* the notifier is running; no session listens without it */
 	pg_atomic_uint32 stuck;	 /* ... and waits for PostgreSQL's queue */
-	pg_atomic_uint32 listens[FLEXIBLE_ARRAY_MEMBER]; /* by slot: the pid of a backend that does */
+	pg_atomic_uint32 listens[FLEXIBLE_ARRAY_MEMBER]; /* by slot: the listener's PID, or 0 */
 } Notifications;
 
 static Notifications *shared = NULL;
@@ -95,7 +96,7 @@ static bool open_spool(void)
 }
 
 /* Read or write `size` bytes at a position of the ring. */
-static bool transfer(bool writing, void *data, Size size, uint64 position)
+static bool spool_io(bool writing, void *data, Size size, uint64 position)
 {
 	for (Size done = 0; done < size;)
 	{
@@ -197,7 +198,7 @@ void notifications_write(void)
 	if (end - sent + collected.size > SPOOL_MAX)
 		end_listeners("notifications from other nodes were not delivered in time");
 	else if (!open_spool() || (shrink && ftruncate(spool, 0) != 0) ||
-			 !transfer(true, collected.data, collected.size, end))
+			 !spool_io(true, collected.data, collected.size, end))
 		end_listeners("notifications from other nodes could not be written to " SPOOL);
 	else
 		written = end + collected.size;
@@ -236,14 +237,14 @@ void notifications_listen(void)
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), START_MS);
 	bool started = false;
 
-	/* before it looks for the notifier: one that ends meanwhile ends this session, too */
+	/* Register first, so that a notifier that exits meanwhile terminates this session too. */
 	pg_atomic_write_u32(&shared->listens[slot], MyProcPid);
 	pg_memory_barrier();
 	if (pg_atomic_read_u32(&shared->active) != 0)
 		return;
 	while (pg_atomic_read_u32(&shared->active) == 0)
 	{
-		/* parallel queries may have all places for a moment */
+		/* Keep trying, because parallel queries may briefly use all worker slots. */
 		started = started || background_start("nodedb notifier", "nodedb_notifier_main", NULL);
 		if (GetCurrentTimestamp() > end && !started)
 			ereport(ERROR,
@@ -288,13 +289,13 @@ void notifications_settle(void)
 			end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), SETTLE_MS);
 		else if (GetCurrentTimestamp() > end)
 			return;
-		pg_usleep(50); /* everybody's commits wait: no longer than the notifier needs */
+		pg_usleep(50); /* all commits on this node are waiting, so poll often */
 	}
 }
 
 /* ---- notifier ---- */
 
-static void leave(int code, Datum arg)
+static void on_notifier_exit(int code, Datum arg)
 {
 	pg_atomic_write_u32(&shared->active, 0);
 	pg_memory_barrier();
@@ -307,11 +308,11 @@ bool notifications_attach(void)
 {
 	if (!worker_claim(&shared->notifier_pid))
 		return false;
-	before_shmem_exit(leave, (Datum) 0);
+	before_shmem_exit(on_notifier_exit, (Datum) 0);
 	if (!open_spool())
 		ereport(FATAL,
 				(errcode_for_file_access(), errmsg("could not open file \"%s\": %m", SPOOL)));
-	/* what was written for those who listened to an earlier one */
+	/* Discard what was written for the listeners of an earlier notifier. */
 	SpinLockAcquire(&shared->lock);
 	shared->sent = shared->end;
 	SpinLockRelease(&shared->lock);
@@ -334,11 +335,11 @@ char *notifications_read(Size *size)
 	SpinLockRelease(&shared->lock);
 	if (at == end)
 		return NULL;
-	if (!transfer(false, &length, sizeof(length), at) || length > end - at - sizeof(length))
+	if (!spool_io(false, &length, sizeof(length), at) || length > end - at - sizeof(length))
 		ereport(FATAL,
 				(errcode(ERRCODE_DATA_CORRUPTED), errmsg("could not read file \"%s\"", SPOOL)));
 	data = MemoryContextAllocHuge(CurrentMemoryContext, length);
-	if (!transfer(false, data, length, at + sizeof(length)))
+	if (!spool_io(false, data, length, at + sizeof(length)))
 		ereport(FATAL,
 				(errcode(ERRCODE_DATA_CORRUPTED), errmsg("could not read file \"%s\"", SPOOL)));
 	*size = length;
@@ -359,7 +360,7 @@ void notifications_sent(void)
 	pg_atomic_write_u32(&shared->stuck, 0);
 }
 
-static bool listens(int pid)
+static bool pid_is_listening(int pid)
 {
 	for (int i = 0; i < MaxBackends; i++)
 		if (nodedb_slots[i].pid == pid && is_listening(i))
@@ -377,7 +378,7 @@ bool notifications_end_slowest(void)
 	{
 		const PgBackendStatus *b = pg_backend_status(i);
 
-		if (b != NULL && b->st_xact_start_timestamp != 0 && listens(b->st_procpid) &&
+		if (b != NULL && b->st_xact_start_timestamp != 0 && pid_is_listening(b->st_procpid) &&
 			(slowest == 0 || b->st_xact_start_timestamp < since))
 		{
 			slowest = b->st_procpid;

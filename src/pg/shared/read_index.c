@@ -1,16 +1,16 @@
 /*
- * read_index.c: what read_index.h says, in shared memory.
+ * read_index.c: implements read_index.h in shared memory.
  *
  * Invariants, all under NodedbShared.read_lock:
- * 1. `started` was requested before its round began: whoever is above it waits
- *    for a later one.
- * 2. `ends` moves before those whose round has ended are woken. It is the futex:
- *    who looked before does not fall asleep on the old value.
- * 3. A lease is read as a whole, and the clock after it: a commit of an earlier lease
- *    and the end of a later one would show a state from before the leader between them.
- * 4. What a round says of the age of this node's data counts from before its question was sent.
- * 5. Rounds may end in another order than they began. A later one answers the
- *    requests of those before it, which then have nobody left to wake.
+ * 1. Requests up to `started` were made before their round began. A later request waits for a later
+ *    round.
+ * 2. `ends` is the futex word, and is incremented before the sessions of a finished round are
+ *    woken. A session that read the old value therefore does not go to sleep on it.
+ * 3. A lease is read as a whole, and the clock is read after it. Combining the commit index of an
+ *    earlier lease with the expiry of a later one could miss the commits of a leader in between.
+ * 4. The freshness that a round establishes counts from before its request was sent.
+ * 5. Rounds may finish in a different order than they began. A later round answers the requests of
+ *    earlier ones, which then have no sessions left to wake.
  */
 #include "read_index.h"
 
@@ -42,8 +42,8 @@ typedef struct Rounds
 	uint32 newest;	  /* its number */
 	uint64 count;
 	uint32 under_way; /* rounds that have not ended */
-	uint32 ends;	  /* how many have */
-	uint64 leased_us; /* when somebody asked for a lease, to a tenth of a second */
+	uint32 ends;	  /* number of rounds that have ended */
+	uint64 leased_us; /* when a session last wanted a lease, to 0.1 s */
 	struct
 	{
 		uint64 wanted; /* the newest request that asks for this group */
@@ -79,7 +79,7 @@ static void unlock(void)
 	SpinLockRelease(&nodedb_shared->read_lock);
 }
 
-static bool is_among(NdGroupId group, bool all, const Bitmapset *some)
+static bool is_selected(NdGroupId group, bool all, const Bitmapset *some)
 {
 	return all ? group != ND_GROUP_META : bms_is_member((int) group, some);
 }
@@ -93,7 +93,7 @@ static uint64 now_us(void)
 }
 
 /* Is it time for the next round? */
-static bool due(uint64 now)
+static bool round_is_due(uint64 now)
 {
 	return rounds->requested > rounds->started &&
 		   (rounds->under_way == 0 ||
@@ -116,10 +116,10 @@ void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *so
 	r->number = ++rounds->requested;
 	r->round = rounds->newest + 1;
 	for (NdGroupId g = 0; g < n; g++)
-		if (is_among(g, all, some))
+		if (is_selected(g, all, some))
 			rounds->groups[g].wanted = r->number;
 	first = r->number == rounds->started + 1;
-	call = first && due(now);
+	call = first && round_is_due(now);
 	r->call_us = first && !call ? rounds->began_us + ROUNDS_APART_US : 0;
 	unlock();
 	if (call)
@@ -162,7 +162,7 @@ bool read_index_sleep(ReadIndexRequest *r, uint32 ends, int ms)
 	ts.tv_sec = (time_t) (until / 1000000);
 	ts.tv_nsec = (long) (until % 1000000) * 1000;
 	pgstat_report_wait_start(wait_events[WAIT_READ_ROUND]);
-	/* A signal ends it. One that came just before is seen after the poll time. */
+	/* A signal ends the wait. One that arrived just before it is noticed after the timeout. */
 	result =
 		syscall(SYS_futex, &rounds->ends, FUTEX_WAIT_BITSET, ends, &ts, NULL, bit_of(r->round));
 	pgstat_report_wait_end();
@@ -187,7 +187,7 @@ bool read_index_leased(uint32 n, bool all, const Bitmapset *some, uint64 *indexe
 	lock();
 	for (NdGroupId g = 0; g < n; g++)
 	{
-		bool reads = is_among(g, all, some);
+		bool reads = is_selected(g, all, some);
 
 		indexes[g] = reads ? rounds->groups[g].lease.commit : 0;
 		if (reads)
@@ -195,7 +195,7 @@ bool read_index_leased(uint32 n, bool all, const Bitmapset *some, uint64 *indexe
 	}
 	unlock();
 	now = lease_clock_us();
-	/* Written seldom: all sessions read it. */
+	/* Write this rarely, because all sessions read it. */
 	if (now - *(volatile uint64 *) &rounds->leased_us > 100000)
 		*(volatile uint64 *) &rounds->leased_us = now;
 	return now < until;
@@ -205,7 +205,8 @@ bool read_index_leased(uint32 n, bool all, const Bitmapset *some, uint64 *indexe
 static bool is_asked_for(uint32 n, bool all, const Bitmapset *some)
 {
 	for (NdGroupId g = 0; g < n; g++)
-		if (is_among(g, all, some) && rounds->groups[g].wanted <= Max(rounds->done, rounds->failed))
+		if (is_selected(g, all, some) &&
+			rounds->groups[g].wanted <= Max(rounds->done, rounds->failed))
 			return false;
 	return true;
 }
@@ -224,7 +225,7 @@ bool read_index_fresh(uint32 n, bool all, const Bitmapset *some, uint64 max_age_
 		FreshMark mark;
 
 		indexes[g] = 0;
-		if (!is_among(g, all, some))
+		if (!is_selected(g, all, some))
 			continue;
 		mark = freshness_of(f, nodedb_watermark(g));
 		indexes[g] = mark.index;
@@ -237,9 +238,9 @@ bool read_index_fresh(uint32 n, bool all, const Bitmapset *some, uint64 max_age_
 		return false;
 	if (now - newest > max_age_us / 2 && !asked)
 	{
-		ReadIndexRequest nobody_waits;
+		ReadIndexRequest refresh;
 
-		read_index_ask(&nobody_waits, n, all, some);
+		read_index_ask(&refresh, n, all, some);
 	}
 	return true;
 }
@@ -287,7 +288,7 @@ bool read_index_begin(Round *r, uint64 *done)
 	bool begins;
 
 	lock();
-	begins = due(now);
+	begins = round_is_due(now);
 	if (begins)
 	{
 		r->last = rounds->requested;
@@ -321,8 +322,8 @@ void read_index_result(const Round *r, NdGroupId group, uint64 index)
 	unlock();
 }
 
-/* Those who sleep for rounds up to this one and were not woken yet. */
-static uint32 sleepers(uint32 number)
+/* Return the futex bits of the rounds up to this one whose sessions have not been woken yet. */
+static uint32 bits_to_wake(uint32 number)
 {
 	static uint32 woken = 0;
 	uint32 bits = 0;
@@ -344,8 +345,8 @@ void read_index_end(const Round *r, bool failed)
 	rounds->under_way--;
 	rounds->ends++;
 	unlock();
-	/* Those whose round has failed ask again when they have slept for a while. */
-	bits = failed ? 0 : sleepers(r->number);
+	/* Sessions whose round has failed are not woken. They retry after their timeout. */
+	bits = failed ? 0 : bits_to_wake(r->number);
 	if (bits != 0)
 		(void) syscall(SYS_futex, &rounds->ends, FUTEX_WAKE_BITSET, INT_MAX, NULL, NULL, bits);
 }

@@ -1,5 +1,5 @@
 /*
- * restore_point.c: writes PostgreSQL's restore points when it is their turn (restore_point.h).
+ * restore_point.c: writes PostgreSQL restore points in commit order (restore_point.h).
  */
 #include "restore_point.h"
 
@@ -12,7 +12,7 @@
 
 #define COLUMN_NAME 1
 
-/* A node whose wal_level is minimal archives nothing: nobody will look for the point there. */
+/* A node with wal_level = minimal archives nothing, so it needs no restore point. */
 static void write_point(void *name)
 {
 	if (XLogIsNeeded())
@@ -32,7 +32,10 @@ void restore_point_row_applied(Relation rel, TupleTableSlot *slot)
 	if (strcmp(RelationGetRelationName(rel), "restore_points") != 0 ||
 		RelationGetNamespace(rel) != nodedb_schema_oid())
 		return;
-	/* Others' commits of the same batch would come behind it, or it would come before its turn. */
+	/*
+	 * In a batch, earlier transactions would commit after the restore point. In speculative apply,
+	 * the restore point would be written too early.
+	 */
 	if (!apply_alone)
 		apply_ask_alone();
 	name = slot_getattr(slot, COLUMN_NAME, &isnull);

@@ -1,8 +1,9 @@
 /*
- * activity.c: puts this process into pg_stat_activity (activity.h).
+ * activity.c: adds this process to pg_stat_activity (activity.h).
  *
- * PostgreSQL does that when a process connects to a database. Then it would have to read invalidation
- * messages, and could have to wait for locks: nothing for the raft worker and the guard.
+ * PostgreSQL normally does that when a process connects to a database. The raft worker and the
+ * guard do not connect, because they would then have to process invalidations and might wait for
+ * locks.
  */
 #include "activity.h"
 
@@ -12,7 +13,7 @@
 
 void activity_begin(void)
 {
-	InitializeSessionUserIdStandalone(); /* shown as the one that it works for */
+	InitializeSessionUserIdStandalone(); /* shown as the bootstrap superuser */
 	pg_number_process();
 	pgstat_beinit();
 	pg_show_process();

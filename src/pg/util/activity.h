@@ -1,12 +1,12 @@
 /*
- * activity.h: a process without a database connection stands in pg_stat_activity, too.
+ * activity.h: shows a process that has no database connection in pg_stat_activity.
  */
 #ifndef NODEDB_ACTIVITY_H
 #define NODEDB_ACTIVITY_H
 
 #include "compat.h"
 
-/* Once for each process, at its beginning: from then on pgstat_report_activity() shows what it does. */
+/* Call this once at process start. pgstat_report_activity() works from then on. */
 extern void activity_begin(void);
 
 #endif

@@ -1,5 +1,6 @@
 /*
- * commit_action.c: the one thing that the running transaction does in its turn (commit_action.h).
+ * commit_action.c: the single action that the current transaction runs at the turnstile
+ * (commit_action.h).
  */
 #include "commit_action.h"
 

@@ -1,9 +1,9 @@
 /*
- * commit_action.h: what a transaction of this session does when it is its turn: behind all commits of this
- * node that stand before it in the log, and before its own and all later ones.
+ * commit_action.h: an action that a transaction runs when it reaches the turnstile. That is after
+ * this node has committed everything that precedes it in the log, and before its own commit.
  *
- * Everybody's commits on this node wait for it: it takes a moment. It may not fail, for the transaction
- * is certified.
+ * The action must be quick, because all commits on this node wait for it. It must not fail, because
+ * the transaction is already certified.
  */
 #ifndef NODEDB_COMMIT_ACTION_H
 #define NODEDB_COMMIT_ACTION_H
@@ -11,12 +11,12 @@
 #include "compat.h"
 
 /*
- * arg must live until the transaction's end. awaited: COMMIT returns when the connected nodes have had
- * the same turn, or after nodedb.schema_wait.
+ * Set the action. `arg` must live until the transaction ends. If `awaited` is set, COMMIT returns
+ * only when the connected nodes have applied the transaction, or after nodedb.schema_wait.
  */
 extern void commit_action_set(void (*what)(void *arg), void *arg, bool awaited);
 
-/* commit.c. The answer: awaited. */
+/* Run the action, if any, and return its `awaited` flag. Called from session/commit.c. */
 extern bool commit_action_run(void);
 extern void commit_action_forget(void); /* at the transaction's end */
 

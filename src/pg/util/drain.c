@@ -1,5 +1,5 @@
 /*
- * drain.c: settings of drain.h.
+ * drain.c: defines nodedb.drain_timeout.
  */
 #include "drain.h"
 

@@ -1,5 +1,5 @@
 /*
- * drain.h: settings of nodes that are drained (raft_worker/drain.c).
+ * drain.h: the setting for draining a node (raft_worker/drain.c).
  */
 #ifndef NODEDB_DRAIN_H
 #define NODEDB_DRAIN_H

@@ -1,8 +1,8 @@
 /*
- * lease_clock.c: reads the clock, and asks Linux what kind of machine this is.
+ * lease_clock.c: reads the lease clock, and detects whether the server runs in a virtual machine.
  *
- * x86 processors have a flag that hypervisors set. Elsewhere there is nothing that all
- * hypervisors tell, so there the operator has to know.
+ * On x86, hypervisors set a CPU flag. Other architectures have no indicator that all hypervisors
+ * provide, so there the administrator must set nodedb.lease_clock.
  */
 #include "lease_clock.h"
 
@@ -29,12 +29,12 @@ uint64 lease_clock_us(void)
 {
 	struct timespec ts;
 
-	/* Adjusted by NTP by a few hundredths at most: leases allow a tenth. */
+	/* NTP changes this clock's rate by a few percent at most, and leases tolerate 10%. */
 	clock_gettime(CLOCK_BOOTTIME, &ts);
 	return (uint64) ts.tv_sec * 1000000 + (uint64) ts.tv_nsec / 1000;
 }
 
-/* Is this a line of flags, and is `hypervisor` among them? */
+/* Return 1 if the line lists CPU flags with "hypervisor", 0 if without, and -1 for other lines. */
 static int has_hypervisor(const char *line)
 {
 	const char *at = line;
@@ -50,7 +50,7 @@ static int has_hypervisor(const char *line)
 	return 0;
 }
 
-static const char *look(void)
+static const char *detect_virtual_machine(void)
 {
 	FILE *file = fopen("/proc/cpuinfo", "r");
 	char line[8192];
@@ -70,15 +70,15 @@ static const char *look(void)
 
 const char *lease_clock_trouble(void)
 {
-	static bool looked = false;
-	static const char *trouble = NULL;
+	static bool detected = false;
+	static const char *problem = NULL;
 
 	if (lease_clock == LEASE_CLOCK_TRUSTED)
 		return NULL;
-	if (!looked)
-		trouble = look();
-	looked = true;
-	return trouble;
+	if (!detected)
+		problem = detect_virtual_machine();
+	detected = true;
+	return problem;
 }
 
 void lease_clock_guc_init(void)

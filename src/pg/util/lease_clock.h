@@ -1,11 +1,10 @@
 /*
- * lease_clock.h: the clock by which leases end (src/core/raft/lease.c), and whether
- * this machine has one that is fit for them.
+ * lease_clock.h: the clock for leader leases (src/core/raft/lease.c), and whether it is reliable on
+ * this machine.
  *
- * It is never set, and counts the time for which a machine was suspended. What
- * leases cannot bear is a clock that stands still while the other nodes go on: a
- * virtual machine that is paused, migrated or put back to a saved state may have
- * one, and nobody inside can see that.
+ * The clock is never set, and it keeps counting while the machine is suspended. Leases are unsafe
+ * if a clock stops while other nodes keep running. That can happen, undetectably, in a virtual
+ * machine that is paused, migrated or restored from a snapshot.
  */
 #ifndef NODEDB_LEASE_CLOCK_H
 #define NODEDB_LEASE_CLOCK_H
@@ -14,8 +13,10 @@
 
 extern uint64 lease_clock_us(void);
 
-/* NULL: it is fit, or nodedb.lease_clock says so. Else why it may not be, as a
- * sentence; it stays as it is. */
+/*
+ * Return NULL if the clock is reliable or nodedb.lease_clock declares it trusted. Otherwise return
+ * a constant sentence that explains why it may not be.
+ */
 extern const char *lease_clock_trouble(void);
 
 extern void lease_clock_guc_init(void);

@@ -1,10 +1,10 @@
 /*
- * own_table.h: tables that nodedb keeps for itself are no part of what a node publishes.
+ * own_table.h: hides nodedb's internal tables from logical decoding.
  *
- * Logical decoding passes by tables whose pg_class.relrewrite is set: PostgreSQL sets it for the
- * transient tables of a rewrite. The extension's script sets it for nodedb's own tables, to their
- * own oid, which no transient table has. So no output plugin ever sees them, whatever a publication
- * names. One that wants them can ask for it (receive_rewrites).
+ * Logical decoding skips tables whose pg_class.relrewrite is set, which PostgreSQL does for the
+ * transient tables of a rewrite. The extension script sets it for each internal table to the
+ * table's own OID, a value that no transient table has. Output plugins therefore never see these
+ * tables, whatever a publication lists, unless they set receive_rewrites.
  */
 #ifndef NODEDB_OWN_TABLE_H
 #define NODEDB_OWN_TABLE_H
@@ -13,7 +13,7 @@
 
 #include "utils/rel.h"
 
-/* The new files of a table that is being rewritten, not one of nodedb's own. */
+/* Whether this is the transient table of a rewrite, as opposed to an internal table of nodedb. */
 static inline bool is_transient_table(Relation rel)
 {
 	return OidIsValid(rel->rd_rel->relrewrite) && rel->rd_rel->relrewrite != RelationGetRelid(rel);

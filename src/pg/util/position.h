@@ -1,24 +1,25 @@
 /*
- * position.h: positions that consumers are told, and send back when they connect.
+ * position.h: the positions that logical decoding consumers receive, and send back when they
+ * reconnect.
  *
- * A consumer keeps an LSN, and PostgreSQL begins behind the later one of it and what the slot has. On
- * another node the same LSN is another place: everything up to there would be skipped, without an
- * error. So what a consumer is told says what it is.
+ * A consumer stores an LSN, and PostgreSQL resumes after that LSN or the slot's, whichever is
+ * later. On another node the same LSN means a different point in the changes, so changes could be
+ * skipped without an error. A position therefore encodes its own kind:
  *
- *   remainder of 8   the position is
- *   0                of a node, nobody says of which: as PostgreSQL gives it
- *   1 to 6           of the node with this remainder of 32
- *   7                of the log, the same on all nodes
+ *   position % 8   meaning
+ *   0              a plain LSN from PostgreSQL, of an unknown node
+ *   1 to 6         a node position; position % 32 identifies the node
+ *   7              a log position, which is the same on all nodes
  *
- * Of a node: ends of WAL records are multiples of 8, and a commit's record has 40 bytes or more. So each
- * number in the 32 below the end of a commit says the same as the end itself: this commit and none behind
- * it. One of them has the node's remainder.
+ * Node positions: WAL records end at multiples of 8, and a commit record has at least 40 bytes.
+ * Each of the 32 numbers below the end of a commit therefore means the same as the end itself: this
+ * commit, and no later one. One of those numbers has the node's remainder.
  *
- * Of the log: an entry of the default data group has eight positions, of which the last one stands for all
- * that is committed up to it, and the others for what comes before.
+ * Log positions: each entry of the default data group has eight positions. The last one stands for
+ * everything that is committed up to and including the entry, and the others for earlier points.
  *
- * Invariant: a position is never above the LSN that it stands for on any node (wal_mark.c). So PostgreSQL,
- * which compares them, keeps or sends too much rather than too little.
+ * Invariant: a position never exceeds the LSN that it stands for on any node (wal_mark.c). When
+ * PostgreSQL compares the two, it therefore retains or sends too much rather than too little.
  */
 #ifndef NODEDB_POSITION_H
 #define NODEDB_POSITION_H
@@ -27,10 +28,10 @@
 
 #include "access/xlogdefs.h"
 
-/* ---- of a node ---- */
+/* ---- node positions ---- */
 
 #define POSITION_STEP 32
-#define POSITION_NODES 24 /* that have remainders of their own */
+#define POSITION_NODES 24 /* number of distinct remainders for nodes */
 
 static inline uint32 position_remainder(uint64 node)
 {
@@ -39,7 +40,7 @@ static inline uint32 position_remainder(uint64 node)
 	return place / 6 * 8 + place % 6 + 1;
 }
 
-/* The last one of the node that is not above this LSN. It never falls when the LSN rises. */
+/* The node's highest position that does not exceed this LSN. It is monotonic in the LSN. */
 static inline XLogRecPtr position_of_node(XLogRecPtr lsn, uint64 node)
 {
 	return lsn < POSITION_STEP ? lsn : lsn - (lsn - position_remainder(node)) % POSITION_STEP;
@@ -55,20 +56,23 @@ static inline bool position_is_of_node(XLogRecPtr position, uint64 node)
 	return position % POSITION_STEP == position_remainder(node);
 }
 
-/* An LSN that this position was made of, or behind it, but before the end of the next commit. */
+/* An LSN at or after the one that this position was made from, but before the next commit ends. */
 static inline XLogRecPtr position_lsn(XLogRecPtr position)
 {
 	return (position + POSITION_STEP - 1) / 8 * 8;
 }
 
-/* ---- of the log ---- */
+/* ---- log positions ---- */
 
-#define POSITION_ENTRY 64 /* of one entry to that of the next */
+#define POSITION_ENTRY 64 /* distance between the positions of consecutive entries */
 
-/* Changes have the places in between, in turn: consumers that stop inside of a transaction tell them apart. */
+/*
+ * The positions within an entry. Changes use the middle ones in rotation, so that a consumer that
+ * stops inside a transaction can distinguish them.
+ */
 typedef enum PositionPlace
 {
-	POSITION_BEGINNING, /* where a slot begins that has the entry, and may have earlier ones */
+	POSITION_BEGINNING, /* start of a slot that has this entry, and perhaps earlier ones */
 	POSITION_FIRST_CHANGE,
 	POSITION_LAST_CHANGE = 5,
 	POSITION_COMMIT,
@@ -90,7 +94,7 @@ static inline bool position_is_beginning(XLogRecPtr position)
 	return position_says_log(position) && position % POSITION_ENTRY / 8 == POSITION_BEGINNING;
 }
 
-/* All entries up to this one are done; 0: none. */
+/* The last entry that the position covers completely, or 0. */
 static inline uint64 position_entry(XLogRecPtr position)
 {
 	uint64 next = (position + 1) / POSITION_ENTRY;

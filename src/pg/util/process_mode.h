@@ -1,29 +1,30 @@
 /*
- * process_mode.h: what this process does with the log at the moment: a session's work, or the replay of others'.
+ * process_mode.h: whether this process is running a session's work or applying other nodes' log
+ * entries.
  *
- * Set by the applier and the bulk appliers (apply/); asked by whatever must not happen while entries
- * are replayed.
+ * The applier and the bulk appliers set these flags (apply/). Code that must not run while entries
+ * are being applied checks them.
  */
 #ifndef NODEDB_PROCESS_MODE_H
 #define NODEDB_PROCESS_MODE_H
 
 #include "compat.h"
 
-extern bool apply_active; /* this process replays: the access method captures nothing */
+extern bool apply_active; /* applying entries, so the access method captures nothing */
 /*
- * Before its turn, by a bulk applier: rows of nodedb's own tables are refused, and schema changes
- * where there are several data groups.
+ * A bulk applier is applying a transaction speculatively. Changes to nodedb's internal tables are
+ * refused, and so are schema changes if there are several data groups.
  */
 extern bool apply_ahead;
-/* The applier: this is the only ticket of the transaction, and it is its turn. */
+/* The applier's transaction contains only this ticket, and the ticket is at the turnstile. */
 extern bool apply_alone;
 
 /*
- * For what must not be begun again once it has gone far: raises an error; the applier begins again,
- * with apply_alone.
+ * Raise an error that makes the applier retry the entry with apply_alone set. Call this before work
+ * that must not be repeated or batched.
  */
 pg_noreturn extern void apply_ask_alone(void);
 extern bool apply_can_ask_alone; /* the applier, not a bulk applier */
-extern bool apply_asked_alone;	 /* the applier puts it back */
+extern bool apply_asked_alone;	 /* the applier resets it */
 
 #endif

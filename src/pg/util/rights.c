@@ -1,5 +1,5 @@
 /*
- * rights.c: the only place where nodedb becomes somebody else (rights.h).
+ * rights.c: the only file in which nodedb switches to another role (rights.h).
  */
 #include "rights.h"
 
@@ -20,20 +20,20 @@
 
 static int session_depth = 0; /* of calls of rights_in_session() */
 
-static void set(const char *name, const char *value)
+static void set_option(const char *name, const char *value)
 {
 	(void) set_config_option(name, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
 							 false);
 }
 
-static Rights become(Oid role, const char *search_path, int own_statements)
+static Rights switch_role(Oid role, const char *search_path, int own_statements)
 {
 	Rights before;
 
 	GetUserIdAndSecContext(&before.role, &before.security);
 	before.guc_level = NewGUCNestLevel();
 	if (search_path != NULL)
-		set("search_path", search_path);
+		set_option("search_path", search_path);
 	SetUserIdAndSecContext(role, (before.security & ~SECURITY_OWN_STATEMENTS) | own_statements |
 									 SECURITY_RESTRICTED_OPERATION);
 	return before;
@@ -41,26 +41,26 @@ static Rights become(Oid role, const char *search_path, int own_statements)
 
 Rights rights_of_nodedb(const char *search_path)
 {
-	Rights before = search_path == NULL
-						? become(BOOTSTRAP_SUPERUSERID, RIGHTS_OWN_PATH, SECURITY_OWN_STATEMENTS)
-						: become(BOOTSTRAP_SUPERUSERID, search_path, 0);
+	Rights before = search_path == NULL ? switch_role(BOOTSTRAP_SUPERUSERID, RIGHTS_OWN_PATH,
+													  SECURITY_OWN_STATEMENTS)
+										: switch_role(BOOTSTRAP_SUPERUSERID, search_path, 0);
 
-	set("row_security", "off");
+	set_option("row_security", "off");
 	return before;
 }
 
-/* Off, as an applier has it, is an error for who may see only some rows of a table. */
-static void see_rows_of_role(void)
+/* The applier has row_security off, which is an error for a role that policies restrict. */
+static void enable_row_security(void)
 {
 	if (!row_security)
-		set("row_security", "on");
+		set_option("row_security", "on");
 }
 
 Rights rights_of_role(Oid role, const char *search_path)
 {
-	Rights before = become(role, search_path, 0);
+	Rights before = switch_role(role, search_path, 0);
 
-	see_rows_of_role();
+	enable_row_security();
 	return before;
 }
 
@@ -88,11 +88,11 @@ void rights_in_session(Oid session_role, Oid role, int restriction, void (*run)(
 
 	GetUserIdAndSecContext(&before.role, &before.security);
 	before.guc_level = NewGUCNestLevel();
-	see_rows_of_role();
+	enable_row_security();
 	session_depth++;
 	PG_TRY();
 	{
-		/* PostgreSQL asks who has logged in, which is a superuser in an applier. */
+		/* PostgreSQL checks the session user, which in an applier is a superuser. */
 		set_session_role(session_role, session_is_superuser);
 		SetUserIdAndSecContext(role, before.security | (role_is_superuser ? 0 : restriction));
 		run(arg);
@@ -100,7 +100,7 @@ void rights_in_session(Oid session_role, Oid role, int restriction, void (*run)(
 	PG_FINALLY();
 	{
 		session_depth--;
-		/* no look-ups here: there may have been an error */
+		/* No catalog lookups are allowed here, because an error may have occurred. */
 		set_session_role(session_before, superuser_before);
 		SetUserIdAndSecContext(before.role, before.security);
 	}

@@ -1,29 +1,29 @@
 /*
- * rights.h: as whom nodedb runs SQL and evaluates expressions. Nothing else in src/pg changes the
- * user; test/lint sees to it.
+ * rights.h: selects the role with which nodedb runs SQL and evaluates expressions. No other code in
+ * src/pg changes the user, and test/lint checks that.
  *
- * What a user has written (defaults, expressions of indexes, commands) runs as a user, never with
- * more rights than PostgreSQL would have run it with, and restricted as there: it cannot become
- * somebody else, nor leave anything behind in the session. What nodedb has written runs as the
- * superuser that initdb made, and calls nothing of a user's. There
- *   - relations, types and functions are named by their schema;
- *   - pg_temp stands last in search_path. Where a path does not name it, it comes first, and
- *     anybody's temporary view or domain would take the place of a catalog or a type;
- *   - operators, and what SQL calls by itself, are those of pg_catalog: the path has no other
- *     schema, and in pg_temp they are never looked for.
+ * Code that a user wrote (defaults, index expressions, commands) runs as a user, and never with
+ * more privileges than PostgreSQL would give it. It runs as a security-restricted operation, so it
+ * can neither switch roles nor leave state in the session. nodedb's own SQL runs as the bootstrap
+ * superuser and calls no user code. To guarantee that:
+ * - Relations, types and functions are schema-qualified.
+ * - pg_temp comes last in search_path. If it were not listed it would come first, and any user's
+ *   temporary view or domain could shadow a catalog or a type.
+ * - Operators and implicitly called functions come from pg_catalog, because the path has no other
+ *   schema and PostgreSQL never looks for them in pg_temp.
  *
- * A state lasts until rights_back(), which undoes all settings that were made meanwhile, too. After
- * an error the end of the (sub)transaction does the same: whoever catches one ends it.
+ * A switch lasts until rights_back(), which also undoes all settings changed meanwhile. After an
+ * error, aborting the (sub)transaction does the same, so code that catches an error must abort it.
  */
 #ifndef NODEDB_RIGHTS_H
 #define NODEDB_RIGHTS_H
 
 #include "compat.h"
 
-/* What nodedb's own statements look names up in. */
+/* The search_path of nodedb's own statements. */
 #define RIGHTS_OWN_PATH "pg_catalog, pg_temp"
 
-/* What was before. */
+/* The state that rights_back() restores. */
 typedef struct Rights
 {
 	Oid role;
@@ -32,20 +32,20 @@ typedef struct Rights
 } Rights;
 
 /*
- * For statements of nodedb's own. search_path NULL: RIGHTS_OWN_PATH. Another one, from
- * rights_search_path(), is for commands that name everything by its schema and make PostgreSQL
- * evaluate what a user has written: PostgreSQL does that as the table's owner, but under the path
- * that it finds.
+ * Switch to the bootstrap superuser for nodedb's own statements. A NULL search_path means
+ * RIGHTS_OWN_PATH. Pass a path from rights_search_path() for fully qualified commands that make
+ * PostgreSQL evaluate user code: it does so as the table's owner, but with the current path.
  */
 extern Rights rights_of_nodedb(const char *search_path);
-/* For what a user has written. search_path NULL: the present one. */
+/* Switch to a role in order to run user code. A NULL search_path keeps the current one. */
 extern Rights rights_of_role(Oid role, const char *search_path);
 extern void rights_back(const Rights *before);
 
 /*
- * A command of another session. What it calls cannot become another role, unless the command's own
- * one is a superuser. restriction: one of miscadmin.h; 0 for a command that evaluates nothing. Ends
- * the state after errors, too, for the session's role belongs to no transaction.
+ * Run a command from another session with that session's roles. Code that the command calls cannot
+ * switch roles, unless `role` is a superuser. `restriction` is a security flag from miscadmin.h, or
+ * 0 for a command that evaluates nothing. The roles are restored after an error too, because
+ * aborting a transaction does not restore the session user.
  */
 extern void rights_in_session(Oid session_role, Oid role, int restriction, void (*run)(void *arg),
 							  void *arg);
@@ -64,7 +64,7 @@ extern bool rights_are_nodedbs(void);
 /* Install the hooks that enforce these rules (rights_check.c). For _PG_init(). */
 extern void rights_check_init(void);
 
-/* The schemas that are looked through now, by name; "$user" means somebody else elsewhere. */
+/* Return the effective search_path with names resolved, because "$user" depends on the role. */
 extern char *rights_search_path(void);
 
 #endif

@@ -1,5 +1,5 @@
 /*
- * slot_wal.h: how much WAL this node keeps for the consumers of its replication slots.
+ * slot_wal.h: how much WAL this node retains for its replication slots.
  */
 #ifndef NODEDB_SLOT_WAL_H
 #define NODEDB_SLOT_WAL_H
@@ -8,12 +8,15 @@
 
 #include "replication/slot.h"
 
-/* MB; 0: no limit. A slot of the cluster that keeps more is given up (decoding/slot_sync.c). */
+/*
+ * In MB, or 0 for no limit. A cluster-wide slot that retains more WAL is dropped on this node
+ * (decoding/slot_sync.c).
+ */
 extern int nodedb_slot_keep;
 
-/* Bytes; 0: nothing, or no slot any more. */
+/* Return the bytes of WAL that the slot retains, or 0 if it has no restart position. */
 extern uint64 slot_wal(ReplicationSlot *slot);
-/* Of the slot that keeps most, of any kind; its name. */
+/* Return the most bytes of WAL that any slot retains, and that slot's name. */
 extern uint64 slot_wal_most(NameData *name);
 
 #endif
