@@ -30,7 +30,7 @@ typedef struct DamageShared
 
 	int repair_pid;					   /* see worker_claim() */
 	pg_atomic_uint32 repair_failed;	   /* the repair worker: a listed table could not be repaired */
-	pg_atomic_uint32 differing_tables; /* the lease worker: of nodedb.differing_tables */
+	pg_atomic_uint32 differing_tables; /* housekeeping.c: of nodedb.differing_tables */
 	pg_atomic_uint64 repaired_rows;	   /* the repair worker: rows deleted or inserted */
 } DamageShared;
 

@@ -131,7 +131,7 @@ void ledger_insert_tickets(uint64 first, uint32 n)
 
 void ledger_load(void)
 {
-	/* A new cluster, which begins with these tables, counts its strikes anew. */
+	/* A cluster that adopts these tables restarts its count of void decisions. */
 	bool adopting = nodedb_shared->command.kind == COMMAND_ADOPT;
 	Relation rel = open_ledger(RowExclusiveLock);
 	TableScanDesc scan;
@@ -164,8 +164,9 @@ void ledger_load(void)
 }
 
 /*
- * Rows that were deleted after the oldest snapshot began stay in their pages, and a dump of an hour makes millions of them. So it goes by slices, beside whatever waits for the
- * caller, and nobody's commit waits for it.
+ * Rows that were deleted after the oldest snapshot began stay in their pages, and a one-hour dump
+ * can leave millions of them. Pruning therefore works in slices, between the caller's other tasks,
+ * and no commit waits for it.
  */
 #define PRUNE_PAGES 256
 #define PRUNE_ROWS 10000

@@ -9,8 +9,10 @@
 #include "nodedb.h"
 
 /*
- * Entries that this node has passed over (voided.h) have rows with negative groups, which the first release neither reads nor prunes: -g for one that is struck, -g -
- * LEDGER_FOLLOWED for one that was built on such a one. LEDGER_HONOURED: how many strikes were honoured, the highest counts.
+ * Entries that this node has skipped (voided.h) have rows with negative groups, which the first
+ * release neither reads nor prunes. The group is -g for a voided entry, and -g - LEDGER_FOLLOWED
+ * for an entry that depends on a voided one. The highest LEDGER_HONOURED row gives the number of
+ * void decisions that this node has honored.
  */
 #define LEDGER_FOLLOWED 1000
 #define LEDGER_HONOURED (-1000000)
