@@ -94,8 +94,9 @@ bool diagnose_drained(Diagnosis *t)
 				   : "DRAINED (it leads nothing and has no clients)";
 	t->clients = "This node refuses new sessions, except those with the option -c "
 				 "nodedb.read_consistency=local. The other nodes accept them.";
-	t->remedy = psprintf("SELECT nodedb.resume_node(%u), on any node, lets it work again.%s",
-						 s->self, until);
+	t->remedy =
+		psprintf("To return the node to service, run SELECT nodedb.resume_node(%u) on any node.%s",
+				 s->self, until);
 	return true;
 }
 

@@ -81,10 +81,11 @@ uint32 drain_turn(void)
 		left = before = UINT32_MAX;
 		pg_atomic_write_u32(&nodedb_health->drained, drained);
 		if (drained)
-			ereport(LOG, (errmsg("nodedb: this node is drained: it hands over its leadership, "
-								 "and its clients move to other nodes"),
-						  errhint("SELECT nodedb.resume_node(%u) lets it work again.",
-								  nodedb_shared->self)));
+			ereport(LOG,
+					(errmsg("nodedb: this node is drained: it hands over its leadership, "
+							"and its clients move to other nodes"),
+					 errhint("To return the node to service, run SELECT nodedb.resume_node(%u).",
+							 nodedb_shared->self)));
 		else
 			ereport(LOG, (errmsg("nodedb: this node is no longer drained")));
 	}
