@@ -1,4 +1,4 @@
--- Arrays: made, sliced, regridded, written and put in order; input as people type it.
+-- Arrays: creating, slicing, regridding, writing and compacting.
 SET search_path = installcheck;
 SET client_min_messages = warning;
 CREATE TABLE scene (x int, "Y" int, red int, PRIMARY KEY (x, "Y")) USING nodedb;
@@ -13,7 +13,7 @@ INSERT INTO scene VALUES (1, 1, 0), (100, 1, 0)
 ON CONFLICT (x, "Y") DO UPDATE SET red = excluded.red - 1 RETURNING *;
 SELECT nodedb.compact_array('scene');
 SELECT count(*), sum(red) FROM scene;
--- What is wrong, and what to do.
+-- Errors.
 SELECT nodedb.create_array('scene', '{x,z}', '{8,8}');
 SELECT nodedb.create_array('scene', '{x,Y}', '{8}');
 SELECT nodedb.create_array('scene', '{x,Y}', '{8,0}');

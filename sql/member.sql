@@ -1,4 +1,4 @@
--- A server that is no member of a cluster yet founds one. Its other nodes may join later.
+-- Create a cluster of one node, unless this server already is one.
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS nodedb;
 SELECT NOT EXISTS (SELECT FROM nodedb.nodes) AS new \gset
@@ -6,18 +6,8 @@ SELECT NOT EXISTS (SELECT FROM nodedb.nodes) AS new \gset
 SELECT nodedb.init_cluster(name => 'installcheck') AS token \gset
 \endif
 SELECT role FROM nodedb.nodes WHERE is_self;
- role  
--------
- voter
-(1 row)
-
 SELECT count(*) > 1 AS has_groups, count(*) FILTER (WHERE leader IS NULL) AS without_leader
 FROM nodedb.groups;
- has_groups | without_leader 
-------------+----------------
- t          |              0
-(1 row)
-
--- What an earlier run may have left.
+-- Remove what an earlier run left.
 DROP SCHEMA IF EXISTS installcheck CASCADE;
 CREATE SCHEMA installcheck;

@@ -1,69 +1,28 @@
--- Which tables are distributed, and that they behave like heap tables.
+-- Replicated tables behave like heap tables.
 SET search_path = installcheck;
 SET default_table_access_method = nodedb;
 CREATE TABLE plain (id int PRIMARY KEY, note text UNIQUE, n int DEFAULT 7 CHECK (n < 100));
 CREATE TABLE here (id int) USING heap;
 CREATE TEMP TABLE mine (id int);
 SELECT nodedb.table_group('plain') IS NOT NULL AS plain, nodedb.table_group('here') AS here;
- plain | here 
--------+------
- t     |     
-(1 row)
-
 INSERT INTO plain VALUES (1, 'one'), (2, 'two') RETURNING *;
- id | note | n 
-----+------+---
-  1 | one  | 7
-  2 | two  | 7
-(2 rows)
-
 INSERT INTO plain VALUES (2, 'again');
-ERROR:  duplicate key value violates unique constraint "plain_pkey"
-DETAIL:  Key (id)=(2) already exists.
 INSERT INTO plain VALUES (2, 'again') ON CONFLICT (id) DO UPDATE SET note = excluded.note
 RETURNING *;
- id | note  | n 
-----+-------+---
-  2 | again | 7
-(1 row)
-
 INSERT INTO plain VALUES (3, 'three', 100);
-ERROR:  new row for relation "plain" violates check constraint "plain_n_check"
-DETAIL:  Failing row contains (3, three, 100).
 UPDATE plain SET n = n + 1 WHERE id = 1 RETURNING n;
- n 
----
- 8
-(1 row)
-
 WITH gone AS (DELETE FROM plain WHERE id = 2 RETURNING *) SELECT note FROM gone;
- note  
--------
- again
-(1 row)
-
 MERGE INTO plain p USING (VALUES (1, 'uno'), (4, 'four')) v (id, note) ON p.id = v.id
 WHEN MATCHED THEN UPDATE SET note = v.note WHEN NOT MATCHED THEN INSERT VALUES (v.id, v.note);
 COPY plain FROM stdin;
-COPY (SELECT * FROM plain ORDER BY id) TO stdout;
-1	uno	8
-4	four	7
 5	five	5
+\.
+COPY (SELECT * FROM plain ORDER BY id) TO stdout;
 CREATE TABLE child (id int PRIMARY KEY, plain int REFERENCES plain ON DELETE CASCADE);
 INSERT INTO child VALUES (1, 1), (2, 9);
-ERROR:  insert or update on table "child" violates foreign key constraint "child_plain_fkey"
-DETAIL:  Key (plain)=(9) is not present in table "plain".
 INSERT INTO child VALUES (1, 1), (2, 4);
 DELETE FROM plain WHERE id = 1;
 SELECT * FROM child;
- id | plain 
-----+-------
-  2 |     4
-(1 row)
-
--- Tables of both kinds do not mix.
+-- A replicated table cannot reference a node-local one.
 ALTER TABLE here ADD PRIMARY KEY (id);
 CREATE TABLE mixed (id int REFERENCES here) USING nodedb;
-ERROR:  replicated object cannot depend on a node-local object
-DETAIL:  constraint mixed_id_fkey on table mixed depends on index here_pkey.
-HINT:  Use replicated tables (USING nodedb), or make the dependent object node-local too with SET nodedb.replicate_ddl = off.
