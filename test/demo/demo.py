@@ -55,7 +55,7 @@ def fail_over(c, options, checks):
 	for load in loads:
 		load.wait()
 	c.wait_caught_up()
-	say("all nodes stand at the same index")
+	say("all nodes have applied the same log index")
 
 	survivors = [load for load in loads if load.node != victim]
 	print()
@@ -69,11 +69,11 @@ def fail_over(c, options, checks):
 	usual, _ = pgbench.gap(times, began + 1, killed - 0.5)
 	print("          longest time without any commit on the survivors: %.2f s around the kill (%.2f s before it)" % (pause, usual))
 	after = sum(1 for t in times if killed + pause < t < returned)
-	checks.add(after > 0, "the survivors went on: %d commits between the kill and the return" % after)
+	checks.add(after > 0, "the other nodes stayed available: %d commits between the kill and the return" % after)
 	failed = sum(load.failed for load in loads)
 	checks.add(failed == 0, "no client had to retry: %d serialization failures or deadlocks" % failed)
 	for load in survivors:
-		checks.add(load.aborted_clients == 0 and load.process.returncode == 0, "no client of node %d was thrown out" % load.node)
+		checks.add(load.aborted_clients == 0 and load.process.returncode == 0, "no client of node %d was disconnected" % load.node)
 		if load.aborted_clients or load.process.returncode:
 			print(load.text)
 	return loads
@@ -112,17 +112,17 @@ def run(options):
 	if checks.failed:
 		print("%d checks FAILED; logs: %s/node*/log" % (checks.failed, c.dir))
 	else:
-		print("Everything held. The cluster goes on running; try")
+		print("All checks passed. The cluster is still running. Connect with:")
 		for i in c:
 			print("    psql '%s'" % c.dsn(i))
-		print("and end it by: make demo-stop")
+		print("To remove it, run: make demo-stop")
 	return 1 if checks.failed else 0
 
 
 def stop(_):
 	if os.path.exists(os.path.join(cluster.DEFAULT_DIR, "cluster.json")):
 		cluster.Cluster.load(cluster.DEFAULT_DIR).down()
-		print("the demo's cluster is gone")
+		print("removed the demo cluster")
 	else:
 		print("there is no demo cluster in %s" % cluster.DEFAULT_DIR)
 	return 0

@@ -10,6 +10,8 @@
 
 #include "access/xact.h"
 #include "catalog/pg_type.h"
+#include "compare/compare.h"
+#include "damage.h"
 #include "ddl/ddl.h"
 #include "executor/spi.h"
 #include "fmgr.h"
@@ -19,6 +21,7 @@
 #include "sequence/sequence.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "shared/node_properties.h"
 #include "shmem.h"
 #include "storage/fd.h"
 #include "apply/apply.h"
@@ -57,6 +60,41 @@ void nodedb_show_applying(const char *schema, const char *table)
 void session_before_write(Relation rel)
 {
 	before_write_calls++;
+}
+
+/* A single server has no other nodes to compare with, so no table is ever out of service. */
+DamageShared *damage_shared = NULL;
+
+bool damage_is_listed(Oid relid)
+{
+	return false;
+}
+
+bool damage_note_mismatch(Oid relid)
+{
+	return false;
+}
+
+void damage_refuse_if_listed(Relation rel)
+{
+}
+
+void damage_add(Oid relid, const char *name, const char *reason)
+{
+}
+
+bool range_is_comparable(Oid relid)
+{
+	return false;
+}
+
+void compare_note_difference(void)
+{
+}
+
+bool node_properties_agree(const char *name)
+{
+	return false;
 }
 
 void session_note_local_write(void)
