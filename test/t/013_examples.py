@@ -17,7 +17,10 @@ from harness import Cluster, equal, main, setup, test
 from postgres import BIN
 import manual
 
-setup(nodes=3, init_options="data_groups => 3")
+# On a slow machine, the default schema_wait would add a notice to an example's output.
+CONF = ["nodedb.schema_wait = 60000"]
+
+setup(nodes=3, init_options="data_groups => 3", conf=CONF)
 
 SQL = re.compile(r"(SELECT|SET|CREATE|ALTER|UPDATE|VACUUM|INSERT|DELETE|BEGIN|DROP|GRANT|WITH|SHOW"
                  r"|LISTEN|NOTIFY|CALL|DO|EXPLAIN)\b|\\\w")
@@ -111,7 +114,7 @@ def readme(c):
 @test
 def tutorial(_):
     """The tutorial kills and replaces nodes, so it gets its own cluster with default options."""
-    with Cluster(nodes=3, init_options="") as cluster:
+    with Cluster(nodes=3, init_options="", conf=CONF) as cluster:
         run_pages(cluster, ["docs/tutorial.md"], {})
 
 

@@ -43,7 +43,7 @@ def another_encoding_is_refused_with_the_command_that_mends_it(c):
 	in_postgres(c, 2, "DROP DATABASE nodedb", "CREATE DATABASE nodedb TEMPLATE template0 ENCODING 'SQL_ASCII' LC_COLLATE 'C' LC_CTYPE 'C'")
 	c.execute(2, "CREATE EXTENSION nodedb")
 	error = str(fails("55000", c.join, 2))
-	for what in ('encoding is "SQL_ASCII", the cluster\'s is "UTF8"', 'collation: "C" here, "C.UTF-8" in the cluster'):
+	for what in ('encoding is "SQL_ASCII", but the cluster\'s is "UTF8"', 'collation: "C" here, "C.UTF-8" in the cluster'):
 		if what not in error:
 			raise AssertionError("no word of %s in: %s" % (what, error))
 	in_postgres(c, 2, *re.search("Recreate the database: (.*); (.*); then", error).groups())

@@ -273,7 +273,8 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 	char	   *to;
 
 	if (nodedb_shared->raft_latch == NULL)
-		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("nodedb's raft worker is not running")));
+		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("nodedb's raft worker is not running"),
+						errhint("The server is starting or shutting down. Connect to another node.")));
 	wait_buffer_free(slot);
 	if (len <= SLOT_INLINE_BYTES)
 	{

@@ -17,6 +17,7 @@
 #include "conflict.h"
 #include "damage.h"
 #include "idempotency.h"
+#include "membership.h"
 #include "shared/lock_sessions.h"
 #include "read.h"
 #include "rollback.h"
@@ -164,11 +165,16 @@ check_member(void)
 	state = (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
 	if (state == MEMBER_RUNNING)
 		return;
+	if (state == MEMBER_NONE && membership_is_restored())
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this server is a restored backup and is not a node of a cluster yet"),
+				 errhint("To create a new cluster with this data, call nodedb.adopt_cluster().")));
 	if (state == MEMBER_NONE)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this server is not a node of a cluster yet"),
-				 errhint("Call nodedb.init_cluster() on the first node and nodedb.join_cluster() on the others. To create a new cluster from a restored backup, call nodedb.adopt_cluster().")));
+				 errhint("Call nodedb.init_cluster() on the first node and nodedb.join_cluster() on the others.")));
 	if (state == MEMBER_STARTING)
 		ereport(ERROR,
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
