@@ -62,9 +62,11 @@ static bool check_table_names(char **value, void **extra, GucSource source)
 
 void deprecated_guc_init(void)
 {
-	DefineCustomEnumVariable(
-		"nodedb.forward", "Deprecated. If off, the session does not wait for other nodes.", NULL,
-		&forward, FORWARD_AUTO, forward_options, PGC_USERSET, 0, NULL, NULL, NULL);
+	DefineCustomEnumVariable("nodedb.forward",
+							 "Deprecated. \"off\" has the same effect as nodedb.row_locks = off, "
+							 "and other values have no effect.",
+							 NULL, &forward, FORWARD_AUTO, forward_options, PGC_USERSET, 0, NULL,
+							 NULL, NULL);
 	DefineCustomStringVariable("nodedb.forward_tables", "Deprecated. Has no effect.", NULL,
 							   &forward_tables, "", PGC_USERSET, GUC_LIST_INPUT, check_table_names,
 							   NULL, NULL);

@@ -100,124 +100,212 @@ void
 nodedb_guc_init(void)
 {
 	DefineCustomStringVariable("nodedb.listen",
-							   "Address of the node port, host:port, that the other nodes connect to.",
-							   "It is the address that the other nodes are told. Choose one that they can reach.",
-							   &nodedb_listen, "127.0.0.1:6543", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+							"Sets the address (host:port) of this node's port for connections "
+							"from other nodes.",
+							"The node announces this address to the cluster, so set it to one "
+							"that the other nodes can reach.",
+							&nodedb_listen, "127.0.0.1:6543", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.addresses",
-							   "Addresses where other nodes may be, besides those that the cluster knows: host:port, with commas between them.",
-							   "Set it on all nodes when all of them have moved. One node that is reached is enough.",
-							   &nodedb_addresses, "", PGC_SIGHUP, 0, check_addresses, NULL, NULL);
+							"Lists additional addresses (host:port, separated by commas) at which "
+							"to look for other nodes.",
+							"Set it on all nodes when all of them have moved. One reachable node "
+							"is enough.",
+							&nodedb_addresses, "", PGC_SIGHUP, 0, check_addresses, NULL, NULL);
 	DefineCustomStringVariable("nodedb.database",
-							   "The database that is replicated.",
-							   "One database per cluster, with the same name on every node.",
-							   &nodedb_database, "nodedb", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+							"Sets the name of the replicated database.",
+							"A cluster replicates one database. Use the same name on every node.",
+							&nodedb_database, "nodedb", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.directory",
-							   "Directory of the replicated log; empty means \"nodedb\" below the data directory.",
-							   "Change it to put the log on a disk of its own.",
-							   &nodedb_directory, "", PGC_POSTMASTER, 0, NULL, NULL, NULL);
-	DefineCustomStringVariable("nodedb.tls_cert_file", "This node's certificate (PEM) for the node port.",
-							   "With certificate, key and CA set on every node, nodes accept only peers with a certificate of that CA.",
-							   &nodedb_tls_cert_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
-	DefineCustomStringVariable("nodedb.tls_key_file", "This node's private key (PEM) for the node port.", NULL,
-							   &nodedb_tls_key_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
-	DefineCustomStringVariable("nodedb.tls_ca_file", "The certificate authority (PEM) that signs the nodes' certificates.", NULL,
-							   &nodedb_tls_ca_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
+							"Sets the directory of the replicated log.",
+							"If it is empty, the log is in \"nodedb\" in the data directory. Set "
+							"it to put the log on its own disk.",
+							&nodedb_directory, "", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomStringVariable("nodedb.tls_cert_file",
+							"Sets the file with this node's TLS certificate (PEM) for the node "
+							"port.",
+							"Set the certificate, key and CA files on every node unless you trust "
+							"the network. Nodes then accept only peers with a certificate from "
+							"that CA.",
+							&nodedb_tls_cert_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
+	DefineCustomStringVariable("nodedb.tls_key_file",
+							"Sets the file with this node's private key (PEM) for the node port.",
+							NULL,
+							&nodedb_tls_key_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
+	DefineCustomStringVariable("nodedb.tls_ca_file",
+							"Sets the file with the certificate authority (PEM) that signs the "
+							"nodes' certificates.",
+							NULL,
+							&nodedb_tls_ca_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.commit_timeout",
-							"How long a commit or a strong read waits for a majority of nodes, and a statement for what others have reserved.",
-							"Raise it to ride out longer elections or partitions, lower it to hear of a lost majority sooner.",
+							"Sets how long a commit, a strong read or a lock request waits for a "
+							"majority of the nodes.",
+							"Raise it to wait through longer elections or partitions, or lower it "
+							"to detect a lost majority sooner. Use lock_timeout to limit the wait "
+							"for a lock's holder.",
 							&nodedb_commit_timeout, 10000, 100, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.schema_wait",
-							"How long the commit of a schema change waits until all connected nodes show it.",
-							"Raise it when nodes are slow and clients use new objects on other nodes at once, set 0 for scripts with many small schema changes.",
+							"Sets how long the commit of a schema change waits for all connected "
+							"nodes to apply it.",
+							"Raise it if nodes are slow and clients use new objects on other "
+							"nodes immediately. Set it to 0 for scripts with many small schema "
+							"changes.",
 							&nodedb_schema_wait, 2000, 0, 600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	lease_clock_guc_init();		/* asked by the next */
 	DefineCustomEnumVariable("nodedb.read_consistency",
-							 "What a read of distributed tables is guaranteed to see.",
-							 "strong: everything acknowledged anywhere before the read began. leased: the same as long as clocks go on, without asking other nodes where this one leads. fenced: that, and transactions of several data groups in one order on all nodes. bounded: everything acknowledged nodedb.max_staleness before the read began. session: everything this session has seen or written. "
-							 "local: a consistent but possibly older state, without waiting.",
-							 &nodedb_read_consistency, READ_STRONG, read_consistency_options, PGC_USERSET, 0, check_read_consistency, NULL, NULL);
+							"Sets what a read of replicated tables is guaranteed to see.",
+							"With \"strong\", a read sees every commit that was acknowledged "
+							"before it began. \"leased\" gives the same guarantee using leader "
+							"leases, which depend on clocks. \"fenced\" also orders the "
+							"transactions of different data groups identically on all nodes. "
+							"\"bounded\" may lag by nodedb.max_staleness. \"session\" sees what "
+							"the session has read or written. \"local\" never waits and may be "
+							"stale.",
+							&nodedb_read_consistency, READ_STRONG, read_consistency_options, PGC_USERSET, 0, check_read_consistency, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_staleness",
-							"How old what a read shows may be, with nodedb.read_consistency = bounded.",
-							"Raise it where reads shall go on while this node is cut off from the others, lower it where they shall notice sooner.",
+							"Sets how stale a read may be when nodedb.read_consistency is "
+							"\"bounded\".",
+							"Raise it to keep reading for longer on a partitioned node, or lower "
+							"it for fresher data.",
 							&nodedb_max_staleness, 5000, 1, 86400000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.staleness_wait",
-							"How long such a read waits for newer data when this node's may be older; then it fails.",
-							"Lower it where clients shall go on to another node soon.",
+							"Sets how long a bounded read waits for fresh enough data before it "
+							"fails.",
+							"Lower it so that clients fail over to another node sooner.",
 							&nodedb_staleness_wait, 10000, 10, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.election_timeout",
-							"Time without word from a group's leader after which the others elect a new one (chosen between once and twice this).",
-							"Raise it where nodes or networks stall for longer than this, lower it for faster fail-over. The same on every node.",
+							"Sets how long followers wait for a silent leader before they start "
+							"an election.",
+							"Each wait is chosen at random between once and twice this value. "
+							"Raise it if nodes or networks stall for longer, or lower it for "
+							"faster failover. Use the same value on every node.",
 							&nodedb_election_timeout, 600, 100, 60000, PGC_POSTMASTER, GUC_UNIT_MS, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.segment_size", "Size of one file of the replicated log.",
-							"Larger files mean fewer of them; a file is reused when nothing in it is needed.",
+	DefineCustomIntVariable("nodedb.segment_size",
+							"Sets the size of each file of the replicated log.",
+							"Raise it to have fewer files.",
 							&nodedb_segment_size, 64, 1, 1024, PGC_POSTMASTER, GUC_UNIT_MB, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.log_keep", "How much of the replicated log to keep for nodes that come back or join, of all data groups together.",
-							"Raise it when nodes stay away for long under load. Who needs what is gone gets a copy of another node's tables.",
+	DefineCustomIntVariable("nodedb.log_keep",
+							"Sets the maximum amount of log, over all data groups, that is "
+							"retained for nodes that return or join.",
+							"A node retains less when its log disk runs low. Raise it if nodes "
+							"stay down for a long time under load, because a node that needs "
+							"truncated entries must receive a node copy.",
 							&nodedb_log_keep, 65536, 16, 1024 * 1024 * 1024, PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.log_cache", "Memory for recent log entries, so that other nodes are served without reading files.",
-							"Raise it when followers often lag by more than this.",
+	DefineCustomIntVariable("nodedb.log_cache",
+							"Sets the memory for recent log entries, which are sent to other "
+							"nodes without reading files.",
+							"Raise it if followers often lag by more than this amount.",
 							&nodedb_log_cache, 64, 1, 65536, PGC_POSTMASTER, GUC_UNIT_MB, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.scrub_rate", "How much of the replicated log is read again per second to find damage on its disk; 0 turns it off.",
-							"Lower it where the disk is busy, raise it where the log is so large that a round takes too long (nodedb_scrub_rounds_total in "
-							"nodedb.metrics). A node whose log is damaged stops; the others go on.",
+	DefineCustomIntVariable("nodedb.scrub_rate",
+							"Sets how much of the replicated log is verified per second to detect "
+							"disk corruption.",
+							"0 disables verification. Lower it if the log disk is busy, or raise "
+							"it if a pass over a large log takes too long.",
 							&nodedb_scrub_rate, 4096, 0, 1024 * 1024, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.writeset_memory", "Memory of a session for the changes of its transaction before they go to a temporary file.",
-							"Raise it for large loads on servers with much memory.",
+	DefineCustomIntVariable("nodedb.writeset_memory",
+							"Sets the memory that a transaction uses for its changes before it "
+							"writes them to a temporary file.",
+							"Raise it for bulk loads on servers with plenty of memory.",
 							&nodedb_writeset_memory, 16384, 64, MAX_KILOBYTES, PGC_USERSET, GUC_UNIT_KB, NULL, NULL, NULL);
 	transaction_limits_init();
-	DefineCustomIntVariable("nodedb.statement_retries", "How often the server runs a single statement again that lost a conflict (40001); 0 turns it off.",
-							"Only statements that are alone in their transaction and call nothing with effects that a rollback leaves. Set 0 where the client retries by itself.",
+	DefineCustomIntVariable("nodedb.statement_retries",
+							"Sets how many times the server retries a single statement after a "
+							"conflict.",
+							"Only a statement that is alone in its transaction and can be rolled "
+							"back completely is retried. Raise it if statements still fail under "
+							"contention, or set it to 0 if clients must see every conflict.",
 							&nodedb_statement_retries, 5, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.reserve_after", "After how many lost conflicts a statement locks its rows before it runs again; 0 turns it off.",
-							"Lower it where hot rows make statements fail often, raise it where others of the same rows shall not be held up.",
+	DefineCustomIntVariable("nodedb.reserve_after",
+							"Sets the number of failed attempts after which a retried statement "
+							"locks its rows before it takes a snapshot.",
+							"0 disables this. Lower it if statements on contended rows keep "
+							"failing, or raise it to block other writers less.",
 							&nodedb_reserve_after, 2, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.retry_budget", "How many statements per second the server runs again for one role on this node; 0: any number.",
-							"Lower it to protect a busy cluster from clients that fight for the same rows.",
+	DefineCustomIntVariable("nodedb.retry_budget",
+							"Sets the maximum number of automatic statement retries per second "
+							"for each role on this node.",
+							"0 means no limit. Lower it if clients that contend for the same rows "
+							"overload the cluster.",
 							&nodedb_retry_budget, 1000, 0, 1000000, PGC_SIGHUP, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.bulk_appliers", "How many large transactions of other nodes this node replays at a time ahead of their turn; 0: none.",
-							"Each takes a background worker (max_worker_processes) once it is needed. Raise it where several bulk loads run at once: a large "
-							"transaction that finds none free holds all commits on this node up while it is applied.",
+	DefineCustomIntVariable("nodedb.bulk_appliers",
+							"Sets how many large transactions from other nodes this node applies "
+							"speculatively at the same time.",
+							"Each one uses a background worker when needed. Raise it if more bulk "
+							"loads run concurrently, because a large transaction without a worker "
+							"delays all commits on this node while it is applied.",
 							&nodedb_bulk_appliers, 4, 0, BULK_APPLIERS_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.bulk_wait", "How long the commit of a large transaction waits for a node that makes no headway in replaying it; 0: not at all.",
-							"It goes on waiting for nodes that do. Lower it when large transactions shall commit sooner, though others then wait while they are applied.",
+	DefineCustomIntVariable("nodedb.bulk_wait",
+							"Sets how long the commit of a large transaction waits for a node "
+							"that makes no progress in applying it.",
+							"0 disables the wait. Lower it to commit large transactions sooner at "
+							"the cost of delaying other commits, or raise it if nodes stall for "
+							"longer.",
 							&nodedb_bulk_wait, 5000, 0, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.maintenance_wait",
-							"How long VACUUM, ANALYZE, CLUSTER and REINDEX may hold up changes of other nodes; -1: no limit.",
-							"Raise it in a session that maintains a large table, when clients of this node can wait for so long.",
+							"Sets how long VACUUM, ANALYZE, CLUSTER and REINDEX may block changes "
+							"from other nodes.",
+							"-1 means no limit. Raise it in a session that maintains a large "
+							"table, if this node's clients can wait that long.",
 							&nodedb_maintenance_wait, 8000, -1, INT_MAX - 1, PGC_SUSET, GUC_UNIT_MS, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.mend_wait", "Time that an administrator has to mend what keeps this node from applying an entry.",
-							"Then the other nodes are asked: if most of them cannot apply it either, the cluster goes on without it.",
+	DefineCustomIntVariable("nodedb.mend_wait",
+							"Sets how long an administrator has to fix a problem that keeps this "
+							"node from applying a log entry.",
+							"After this time the node asks the other nodes. If a majority cannot "
+							"apply the entry either, the cluster voids it. Raise it if you need "
+							"longer to install a missing library or remove a conflicting object.",
 							&nodedb_mend_wait, 60000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.max_groups", "Most Raft groups on this node, the metadata group included.",
-							"Sizes shared memory; raise it before adding more data groups.",
+	DefineCustomIntVariable("nodedb.max_groups",
+							"Sets the maximum number of Raft groups on this node, including the "
+							"metadata group.",
+							"It sizes shared memory. Raise it on every node before you add more "
+							"data groups. A cluster can have at most 256 data groups.",
 							&nodedb_max_groups, 64, 2, 4096, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.apply_batch", "Most entries of other nodes that are applied in one local transaction.",
-							"Higher means less work per entry while catching up, lower means shorter local row locks.",
+	DefineCustomIntVariable("nodedb.apply_batch",
+							"Sets the maximum number of log entries from other nodes that are "
+							"applied in one local transaction.",
+							"Raise it to catch up faster, or lower it to hold row locks for less "
+							"time. With wal_level = logical, entries are applied one at a time.",
 							&nodedb_apply_batch, 64, 1, 1024, PGC_SIGHUP, 0, NULL, NULL, NULL);
-	DefineCustomBoolVariable("nodedb.replicate_ddl", "Run utility commands (CREATE, ALTER, DROP, GRANT ...) on every node.",
-							 "Turn it off in a session for a deliberate exception: an object of this node only, an extension made on every node by hand.",
-							 &nodedb_replicate_ddl, true, PGC_SUSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.default_data_group", "The data group of tables that CREATE TABLE makes; 0: any, by the hash of the table's name.",
-							"Set 0 to spread many tables over the groups; nodedb.place_table() moves one, nodedb.create_distributed_table() spreads the rows of a large one.",
+	DefineCustomBoolVariable("nodedb.replicate_ddl",
+							"Replicates utility commands, such as CREATE, ALTER, DROP and GRANT, "
+							"to every node.",
+							"Turn it off in a session to create or change a node-local object.",
+							&nodedb_replicate_ddl, true, PGC_SUSET, 0, NULL, NULL, NULL);
+	DefineCustomIntVariable("nodedb.default_data_group",
+							"Sets the data group of new tables.",
+							"Set it to 0 to spread new tables over all data groups by the hash of "
+							"their names.",
 							&nodedb_default_data_group, 1, 0, 4095, PGC_USERSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.shard_online_size", "From which size on a table is distributed over shards beside its writers: each node copies the rows before the schema change.",
-							"A smaller one is copied while it is locked, which is over sooner. Lower it where even a short lock matters.",
+	DefineCustomIntVariable("nodedb.shard_online_size",
+							"Sets the table size from which sharding runs concurrently with "
+							"writes.",
+							"A smaller table is locked while it is copied, which is faster. Lower "
+							"it if even a short lock is a problem.",
 							&nodedb_shard_online_size, 8192, 0, MAX_KILOBYTES, PGC_USERSET, GUC_UNIT_KB, NULL, NULL, NULL);
 	stop_event_guc_init();
-	DefineCustomIntVariable("nodedb.sequence_block", "How many values of a sequence a node leases at first.",
-							"A sequence that uses them up within a second gets twice as many the next time. What a node has leased and not used is lost "
-							"when it restarts. Raise it for steadier bulk loads, lower it for smaller gaps.",
+	DefineCustomIntVariable("nodedb.sequence_block",
+							"Sets how many values of a sequence a node allocates initially.",
+							"The range doubles if it is used up within a second, and a restart "
+							"discards its unused values. Raise it for bulk loads, or lower it for "
+							"smaller gaps.",
 							&nodedb_sequence_block, 100, 1, 1000000000, PGC_SIGHUP, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.max_leased_sequences", "For how many sequences a node keeps leased values.",
-							"Sizes shared memory. The values of the sequence that was leased longest ago are given up for a new one.",
+	DefineCustomIntVariable("nodedb.max_leased_sequences",
+							"Sets the maximum number of sequences for which a node keeps an "
+							"allocated range.",
+							"It sizes shared memory. At the limit, the oldest range is discarded. "
+							"Raise it if a node uses more sequences.",
 							&nodedb_max_leased_sequences, 1000, 16, 1000000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.idempotency_key",
-							   "Names what this transaction does, so that it is done only once; empty for none.",
-							   "Set it with SET LOCAL, to the same value in every attempt, when a client may have to repeat a transaction whose outcome it did not "
-							   "learn: once one attempt is committed, the others fail with SQLSTATE ND001 and change nothing.",
-							   &nodedb_idempotency_key, "", PGC_USERSET, GUC_NOT_IN_SAMPLE, check_idempotency_key, NULL, NULL);
-	DefineCustomIntVariable("nodedb.idempotency_keep", "How long the idempotency keys of committed transactions are remembered.",
-							"Raise it when clients repeat a transaction after a longer time, lower it when there are so many keys that their table grows too large. The "
-							"leader of the data group decides.",
+							"Sets a key that lets a transaction commit at most once.",
+							"Set it with SET LOCAL, to the same value in every attempt, if a "
+							"client may retry a transaction whose outcome is unknown. After one "
+							"attempt commits, the others fail with SQLSTATE ND001 and change "
+							"nothing.",
+							&nodedb_idempotency_key, "", PGC_USERSET, GUC_NOT_IN_SAMPLE, check_idempotency_key, NULL, NULL);
+	DefineCustomIntVariable("nodedb.idempotency_keep",
+							"Sets how long the idempotency keys of committed transactions are "
+							"retained.",
+							"Raise it if clients retry after a longer time, or lower it if the "
+							"table of keys grows too large. The value on the data group's leader "
+							"applies.",
 							&nodedb_idempotency_keep, 1440, 1, 5256000, PGC_SIGHUP, GUC_UNIT_MIN, NULL, NULL, NULL);
 }

@@ -164,9 +164,9 @@ static void on_transaction_end(XactEvent event, void *arg)
 void slow_commits_init(void)
 {
 	DefineCustomIntVariable("nodedb.log_min_commit_duration",
-							"Commits that take so long are explained in the server log and in "
-							"nodedb.slow_commits; -1: none.",
-							"Lower it to see what your commits wait for.",
+							"Sets the minimum duration of commits that are reported in the server "
+							"log and in nodedb.slow_commits.",
+							"-1 disables the reports. Lower it to see what commits wait for.",
 							&nodedb_log_min_commit_duration, 1000, -1, INT_MAX, PGC_SUSET,
 							GUC_UNIT_MS, NULL, NULL, NULL);
 	RegisterXactCallback(on_transaction_end, NULL);

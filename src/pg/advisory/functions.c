@@ -27,13 +27,13 @@ static const struct config_enum_entry advisory_options[] = {
 
 void advisory_guc_init(void)
 {
-	DefineCustomEnumVariable(
-		"nodedb.advisory_locks",
-		"Whom advisory locks exclude: sessions of the whole cluster, or of this node.",
-		"Set local in programs that take very many of them, and on one node alone: a lock of the "
-		"cluster costs as much as a commit.",
-		&nodedb_advisory_locks, ADVISORY_CLUSTER, advisory_options, PGC_USERSET, 0, NULL, NULL,
-		NULL);
+	DefineCustomEnumVariable("nodedb.advisory_locks",
+							 "Sets whether advisory locks apply to the whole cluster or only to "
+							 "this node.",
+							 "A cluster-wide lock costs as much as a commit. Use \"local\" if a "
+							 "program takes very many locks and runs on only one node.",
+							 &nodedb_advisory_locks, ADVISORY_CLUSTER, advisory_options,
+							 PGC_USERSET, 0, NULL, NULL, NULL);
 }
 
 /* A replacement requires the EXECUTE privilege on PostgreSQL's original function. */

@@ -28,17 +28,19 @@ int nodedb_compare_interval = 1440;
 
 void compare_guc_init(void)
 {
-	DefineCustomIntVariable(
-		"nodedb.compare_rate",
-		"How fast the nodes read their tables to compare them with each other; 0: not at all.",
-		"Lower it where the disks have no time to spare. All nodes read as fast as the leader of "
-		"data "
-		"group 1.",
-		&nodedb_compare_rate, 1024, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL, NULL);
+	DefineCustomIntVariable("nodedb.compare_rate",
+							"Sets how much table data each node reads per second to compare it "
+							"with the other nodes.",
+							"0 disables comparison. Lower it if the disks are busy. The value on "
+							"the leader of data group 1 applies.",
+							&nodedb_compare_rate, 1024, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL,
+							NULL, NULL);
 	DefineCustomIntVariable("nodedb.compare_interval",
-							"How long after a round of comparing all tables the next one begins; "
-							"0: when it is asked for.",
-							NULL, &nodedb_compare_interval, 1440, 0, INT_MAX / 60000, PGC_SIGHUP,
+							"Sets the time between the end of one comparison of all tables and "
+							"the start of the next.",
+							"With 0, only nodedb.compare_tables() starts a comparison. Lower it "
+							"to detect damage sooner.",
+							&nodedb_compare_interval, 1440, 0, INT_MAX / 60000, PGC_SIGHUP,
 							GUC_UNIT_MIN, NULL, NULL, NULL);
 }
 

@@ -15,14 +15,18 @@ bool nodedb_auto_rebuild = false;
 
 void copy_guc_init(void)
 {
-	DefineCustomIntVariable(
-		"nodedb.copy_rate", "How fast this node's server is copied to another node; 0: no limit.",
-		"Set it where a copy disturbs clients: by the disk that it reads, or the network.",
-		&nodedb_copy_rate, 0, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL, NULL);
-	DefineCustomBoolVariable(
-		"nodedb.auto_rebuild", "A quarantined node gets a copy of another one by itself.",
-		"Leave it off where somebody shall look at the node first: its tables are replaced.",
-		&nodedb_auto_rebuild, false, PGC_SIGHUP, 0, NULL, NULL, NULL);
+	DefineCustomIntVariable("nodedb.copy_rate",
+							"Sets the maximum amount of data per second that this node sends for "
+							"a node copy.",
+							"0 means no limit. Set it if a copy slows down clients.",
+							&nodedb_copy_rate, 0, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL,
+							NULL);
+	DefineCustomBoolVariable("nodedb.auto_rebuild",
+							 "Rebuilds a quarantined node automatically from a copy of another "
+							 "node.",
+							 "Leave it off if you want to examine a diverged node before its "
+							 "tables are replaced.",
+							 &nodedb_auto_rebuild, false, PGC_SIGHUP, 0, NULL, NULL, NULL);
 }
 
 Size copy_shmem_size(void)

@@ -493,17 +493,21 @@ static void client_authentication(Port *port, int status)
 
 void decoding_guc_init(void)
 {
-	DefineCustomIntVariable(
-		"nodedb.slot_keep",
-		"How much WAL a node keeps for a replication slot of the cluster; 0: no limit.",
-		"With more than that to read, a consumer has to begin anew.", &nodedb_slot_keep, 65536, 0,
-		MAX_KILOBYTES, PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
-	DefineCustomEnumVariable(
-		"nodedb.stream_positions",
-		"What positions of logical replication are: places in a node's WAL, or in the cluster's "
-		"log.",
-		"Positions of the log are the same on all nodes, so a consumer may go on at any of them.",
-		&stream_positions, POSITIONS_NODE, positions_options, PGC_USERSET, 0, NULL, NULL, NULL);
+	DefineCustomIntVariable("nodedb.slot_keep",
+							"Sets the maximum amount of WAL that a node retains for a "
+							"cluster-wide replication slot.",
+							"0 means no limit. A consumer that lags by more must resynchronize. "
+							"Raise it if consumers stay offline for long, or lower it for small "
+							"disks.",
+							&nodedb_slot_keep, 65536, 0, MAX_KILOBYTES, PGC_SIGHUP, GUC_UNIT_MB,
+							NULL, NULL, NULL);
+	DefineCustomEnumVariable("nodedb.stream_positions",
+							 "Selects the positions that logical replication consumers receive.",
+							 "With \"node\", they are LSNs in one node's WAL. With \"log\", they "
+							 "are the same on all nodes, so a consumer can fail over. Use \"log\" "
+							 "for new consumers if the cluster has one data group.",
+							 &stream_positions, POSITIONS_NODE, positions_options, PGC_USERSET, 0,
+							 NULL, NULL, NULL);
 }
 
 void walsender_init(void)

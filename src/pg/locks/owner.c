@@ -72,16 +72,19 @@ static struct
 
 void lock_owner_guc_init(void)
 {
-	DefineCustomBoolVariable(
-		"nodedb.row_locks", "Whether statements wait for rows that other nodes have locked.",
-		"When it is off, a conflict with another node is reported as a serialization failure, at "
-		"COMMIT at the latest.",
-		&row_locks_setting, true, PGC_USERSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable(
-		"nodedb.debug_skip_locks",
-		"For developers: the percentage of transactions that take no locks of the cluster.",
-		"They behave as if their row and table locks were lost.", &skip_percent, 0, 0, 100,
-		PGC_SUSET, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
+	DefineCustomBoolVariable("nodedb.row_locks",
+							 "Makes statements wait for rows that are locked on other nodes.",
+							 "If it is off, a conflict with another node causes a serialization "
+							 "failure, at COMMIT at the latest. Turn it off if the application "
+							 "prefers retrying to waiting.",
+							 &row_locks_setting, true, PGC_USERSET, 0, NULL, NULL, NULL);
+	DefineCustomIntVariable("nodedb.debug_skip_locks",
+							"Sets the percentage of transactions that take no cluster-wide locks "
+							"(for developers).",
+							"These transactions behave as if their row and table locks were lost. "
+							"Never set it in production.",
+							&skip_percent, 0, 0, 100, PGC_SUSET, GUC_NOT_IN_SAMPLE, NULL, NULL,
+							NULL);
 }
 
 LockPolicy lock_owner_policy(void)

@@ -41,12 +41,14 @@ static bool unlistening = false; /* this transaction's commit ends all listening
 
 void notify_guc_init(void)
 {
-	DefineCustomEnumVariable(
-		"nodedb.notify",
-		"Whom NOTIFY tells, and LISTEN hears: sessions of the whole cluster, or of this node.",
-		"Set local in programs that notify very often, and listeners of this node alone: a "
-		"transaction that does nothing but NOTIFY costs as much as a commit.",
-		&nodedb_notify, NOTIFY_CLUSTER, notify_options, PGC_USERSET, 0, NULL, NULL, NULL);
+	DefineCustomEnumVariable("nodedb.notify",
+							 "Sets whether LISTEN and NOTIFY work across the cluster or only on "
+							 "this node.",
+							 "A cluster-wide notification costs as much as a commit. Use \"local\" "
+							 "if a program notifies very often and its listeners are on the same "
+							 "node.",
+							 &nodedb_notify, NOTIFY_CLUSTER, notify_options, PGC_USERSET, 0, NULL,
+							 NULL, NULL);
 }
 
 /* Notifications stay node-local while a member's release is too old to read them. */

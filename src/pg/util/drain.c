@@ -11,10 +11,11 @@ int nodedb_drain_timeout = 60000;
 
 void drain_guc_init(void)
 {
-	DefineCustomIntVariable(
-		"nodedb.drain_timeout",
-		"How long sessions of a drained node may end what they have begun; -1: as long as it "
-		"takes.",
-		"Raise it for clients with long transactions, lower it where the node has to stop soon.",
-		&nodedb_drain_timeout, 60000, -1, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
+	DefineCustomIntVariable("nodedb.drain_timeout",
+							"Sets how long sessions on a drained node have to finish their "
+							"transactions.",
+							"-1 means no limit. Raise it for long transactions, or lower it if "
+							"the node must stop sooner.",
+							&nodedb_drain_timeout, 60000, -1, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS,
+							NULL, NULL, NULL);
 }

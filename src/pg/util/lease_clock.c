@@ -83,12 +83,12 @@ const char *lease_clock_trouble(void)
 
 void lease_clock_guc_init(void)
 {
-	DefineCustomEnumVariable(
-		"nodedb.lease_clock",
-		"Whether leased reads are possible on a machine that is a virtual one, or may be.",
-		"checked: not there. trusted: everywhere. Set it to trusted only where this machine is "
-		"never paused, "
-		"migrated or restored from a snapshot while it runs: reads could miss what was committed "
-		"meanwhile.",
-		&lease_clock, LEASE_CLOCK_CHECKED, lease_clock_options, PGC_SIGHUP, 0, NULL, NULL, NULL);
+	DefineCustomEnumVariable("nodedb.lease_clock",
+							 "Sets whether leased reads are allowed on a server that may be a "
+							 "virtual machine.",
+							 "\"checked\" refuses them on such a server. Use \"trusted\" only if "
+							 "the machine is never paused, migrated or restored from a snapshot "
+							 "while it runs, because reads could then miss committed changes.",
+							 &lease_clock, LEASE_CLOCK_CHECKED, lease_clock_options, PGC_SIGHUP, 0,
+							 NULL, NULL, NULL);
 }
