@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""The manual lists exactly the settings (with defaults and contexts), functions, views and
-SQLSTATEs that exist. The Prometheus files match the metrics in the same way."""
+"""The reference pages match the catalog, docs/errors.md explains every SQLSTATE that the source
+raises, and the files for Prometheus use only metrics that exist."""
+import difflib
 import glob
 import os
 import re
@@ -8,10 +9,9 @@ import subprocess
 
 from harness import equal, main, setup, test
 from postgres import PG_CONFIG
+import reference
 
 ROOT = os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..")
-TAKES_EFFECT = {"postmaster": "restart", "sighup": "reload", "user": "session",
-                "superuser": "superuser"}
 
 setup(nodes=1)
 
@@ -21,63 +21,32 @@ def read(*path):
         return file.read()
 
 
-def cells(page):
-    """The cells of each row of the page's tables."""
-    rows = re.findall(r"^\|(.*)\|$", read("docs", page), re.M)
-    return [[cell.strip() for cell in row.split("|")] for row in rows]
+@test
+def every_setting_has_an_entry(c):
+    there = c.execute(1, "SELECT name FROM pg_settings WHERE name LIKE 'nodedb.%'")
+    equal(sorted("nodedb." + name for name in reference.listed_names("settings.md")),
+          sorted(row[0] for row in there))
 
 
 @test
-def every_setting_has_a_row(c):
-    documented = {row[0].strip("`"): row[1:3] for row in cells("settings.md")
-                  if row[0].startswith("`")}
-    there = c.execute(1, """SELECT name, concat_ws(' ', boot_val, unit), context
-                            FROM pg_settings WHERE name LIKE 'nodedb.%'""")
-    equal(documented, {name: [value, TAKES_EFFECT[context]] for name, value, context in there})
+def the_generated_references_are_current(c):
+    for page in reference.PAGES:
+        current = reference.generate(page, lambda sql: c.execute(1, sql))
+        changes = difflib.unified_diff(reference.read(page).split("\n"), current.split("\n"), n=0)
+        equal(list(changes), [], "docs/%s is out of date: run test/reference" % page)
 
 
 @test
-def every_function_and_view_is_named(c):
-    there = {row[0] for row in c.execute(1, """
-        SELECT proname FROM pg_proc
-        WHERE pronamespace = 'nodedb'::regnamespace AND proname NOT LIKE 'show\\_%'
-        UNION ALL SELECT relname FROM pg_class
-        WHERE relnamespace = 'nodedb'::regnamespace AND relkind IN ('r', 'v')""")}
-    named = set(re.findall(r"`(\w+)(?:\(.*?\))?`", read("docs", "sql.md")))
-    equal(named - {"nodedb", "seed"}, there)
-
-
-@test
-def every_right_has_a_row(c):
-    """Who may call, read or set it, as the catalog has it."""
-    documented = {name: row[1] for row in cells("security.md") + cells("large-objects.md")
-                  for name in re.findall(r"`([\w.]+)`", row[0])}
-    there = dict(c.execute(1, """
-        SELECT DISTINCT proname, CASE
-            WHEN EXISTS (SELECT FROM aclexplode(coalesce(proacl, acldefault('f', proowner)))
-                         WHERE grantee = 0) THEN 'everyone'
-            ELSE coalesce((SELECT string_agg(grantee::regrole::text, ', ')
-                           FROM aclexplode(proacl) WHERE grantee <> proowner), 'superusers') END
-        FROM pg_proc WHERE pronamespace = 'nodedb'::regnamespace
-        UNION ALL SELECT relname, CASE
-            WHEN EXISTS (SELECT FROM aclexplode(relacl) WHERE grantee = 0)
-            THEN 'everyone' || CASE WHEN relrowsecurity THEN ', own rows' ELSE '' END
-            ELSE coalesce((SELECT string_agg(grantee::regrole::text, ', ')
-                           FROM aclexplode(relacl) WHERE grantee <> relowner), 'superusers') END
-        FROM pg_class WHERE relnamespace = 'nodedb'::regnamespace AND relkind IN ('r', 'v')
-        UNION ALL SELECT name, CASE context WHEN 'user' THEN 'everyone'
-            WHEN 'superuser' THEN 'superusers' ELSE 'configuration' END
-        FROM pg_settings WHERE name LIKE 'nodedb.%'"""))
-    equal(documented, there)
+def no_role_may_change_the_tables_of_nodedb(c):
     more = c.execute(1, """
         SELECT relname, privilege_type FROM pg_class, aclexplode(relacl)
         WHERE relnamespace = 'nodedb'::regnamespace AND grantee <> relowner
               AND privilege_type <> 'SELECT'""")
-    equal(more, [], "rights to change tables")
+    equal(more, [], "privileges to change tables")
 
 
 def exporter_queries():
-    """Name, query, and the columns that are said of it, of contrib/prometheus/queries.yaml."""
+    """Return the name, query and declared columns of each entry in queries.yaml."""
     parts = re.findall(r"^(\w+):\n  query: \|\n((?: {4}.*\n)+)  metrics:\n((?: {4}.*\n)+)",
                        read("contrib", "prometheus", "queries.yaml"), re.M)
     return [(name, sql, set(re.findall(r"^    - (\w+):$", columns, re.M)))
@@ -110,6 +79,17 @@ def every_sqlstate_is_explained(c):
     raised = {codes[name] for name in re.findall(r"errcode\((ERRCODE_\w+)\)", source)}
     explained = set(re.findall(r"\b[0-9A-Z]{5}\b", read("docs", "errors.md")))
     equal(raised - explained, set(), "raised and not explained")
+
+
+@test
+def quoted_messages_are_in_the_source(c):
+    source = "".join(read(path) for path in glob.glob(ROOT + "/src/pg/**/*.c", recursive=True))
+    source = re.sub(r'"\s+"', "", source).replace('\\"', '"')
+    source += "cannot run inside a transaction block"  # PostgreSQL's PreventInTransactionBlock()
+    cells = re.findall(r"^\| \w{5} \| (`.*?) \|", read("docs", "errors.md"), re.M)
+    parts = [part.strip() for message in re.findall(r"`(.*?)`", " ".join(cells))
+             for part in message.split("...")]
+    equal([part for part in parts if part not in source], [])
 
 
 main()
