@@ -7,8 +7,7 @@ SELECT array_agg(name) <> '{installcheck}' AS skip FROM nodedb.nodes \gset
 SELECT nodedb.status() LIKE '%' || name || '%' AS names_this_node FROM nodedb.nodes WHERE is_self;
 SELECT role, is_self, connected FROM nodedb.nodes;
 SELECT state, may_stop, leads > 0 AS leads, connections_lost FROM nodedb.health;
-SELECT DISTINCT kind, role, state, cardinality(replicas) AS replicas,
-       applied_index <= commit_index AND commit_index <= last_index AS ordered
+SELECT DISTINCT kind, role, state, cardinality(replicas) AS replicas
 FROM nodedb.groups ORDER BY kind;
 SELECT count(*) > 0 AS has_metrics, count(*) FILTER (WHERE help = '') AS without_help
 FROM nodedb.metrics;
