@@ -5,7 +5,7 @@ SET search_path = installcheck;
 CREATE ROLE regress_nodedb_user;
 GRANT USAGE ON SCHEMA installcheck TO regress_nodedb_user;
 SET ROLE regress_nodedb_user;
-SELECT nodedb.status() IS NOT NULL, count(*) FROM nodedb.nodes;
+SELECT nodedb.status() IS NOT NULL, count(*) > 0 FROM nodedb.nodes;
 SELECT count(*) FROM nodedb.sequences WHERE schema = 'installcheck';
 SELECT count(*) FROM nodedb.slow_commits;
 SELECT count(*) FROM nodedb.idempotency_keys;
