@@ -38,7 +38,7 @@ def the_log_is_truncated_before_the_disk_fills(c: Cluster) -> None:
     for _ in range(4):
         write_log(c, DISK_MB // 3)
         poll("half of the disk to be free", lambda: free_mb() > DISK_MB / 2)
-    equal("the log disk is full: transferring" in c.log(1), False)
+    equal("the log disk is full" in c.log(1), False)
     equal("because of the free space on its disk" in c.log(1), True)
 
 
@@ -57,7 +57,7 @@ def a_log_that_cannot_be_truncated_leaves_a_reserve(c: Cluster) -> None:
     with c.connect(1) as session:
         session.execute("SET nodedb.commit_timeout = '60s'")
         session.send("INSERT INTO big SELECT repeat('y', 1000) FROM generate_series(1, 22000)")
-        poll("a full log", lambda: "the log disk is full: transferring" in c.log(1))
+        poll("a full log", lambda: "the log disk is full" in c.log(1))
         equal(free_mb() >= DISK_MB * 0.04, True, "%.1f MB are free" % free_mb())
         os.unlink(DISK + "/other")
         session.result()

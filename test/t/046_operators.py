@@ -230,7 +230,7 @@ def a_slow_commit_is_explained(c):
 
 @test
 def processes_say_what_they_do(c):
-    for process, does in (("raft worker", "%leading%"), ("guard", "%applier free%")):
+    for process, does in (("raft worker", "%leading%"), ("guard", "%block the applier%")):
         poll("the " + process, lambda: local(
             c, 1, "SELECT 1 FROM pg_stat_activity WHERE backend_type = $1 AND query LIKE $2",
             "nodedb " + process, does))

@@ -205,7 +205,7 @@ def repeated_transaction_changes_nothing(c):
 			connection.execute("BEGIN")
 			connection.execute("SET LOCAL nodedb.idempotency_key = '%s'" % key)
 			error = fails("ND001", connection.execute, PAY)
-			equal(status(c, 1, error.detail.split()[3].rstrip(",")), "committed", error.detail)
+			equal(status(c, 1, error.detail.split()[5].rstrip(",")), "committed", error.detail)
 
 
 @test
