@@ -72,9 +72,12 @@ bool background_start_with(const char *name, const char *function, const void *e
 
 void background_connect(const char *database)
 {
-	/* This takes precedence over ALTER DATABASE SET, which the database's owner controls. */
-	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_OVERRIDE);
 	pg_connect_worker(database);
+	/*
+	 * The database's owner controls its search_path. That stays the reset value, because replayed
+	 * extension scripts, such as PostGIS's, read it.
+	 */
+	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 }
 
 void background_settings(void)
