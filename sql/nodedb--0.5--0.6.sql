@@ -52,118 +52,140 @@ CREATE OR REPLACE VIEW differing_tables AS
 -- ---- comments, from which test/reference generates docs/sql.md ----
 
 COMMENT ON FUNCTION init_cluster IS
-	'Creates a cluster with this server as its first node, and returns the join token. Keep the '
-	'token secret. The node name defaults to cluster_name, or else to the listen address. If '
+	'Creates a cluster with this server as its first node, and returns the join token, which '
+	'other servers need to join. Keep the token secret. The node name defaults to the '
+	'cluster_name setting, or to nodedb.listen if cluster_name is empty. If '
 	'default_table_access_method is true, a plain CREATE TABLE in this database creates a '
 	'replicated table.';
 COMMENT ON FUNCTION join_cluster IS
-	'Joins the cluster of the node whose node port is at seed (host:port), and returns the ID of '
-	'the new node. It returns when the node has joined, or has received a node copy and is about '
-	'to restart on it. replaces is the ID of a dead node, which is removed once the new node can '
-	'vote.';
+	'Adds this server to a cluster, and returns its node ID. In seed, pass the nodedb.listen '
+	'address (host:port) of any existing node. The function returns when this server has joined. '
+	'If the server needs a full copy of another node, the function returns when the copy has '
+	'arrived, and the server then restarts. To replace a dead node, pass its ID in replaces. The '
+	'cluster removes the dead node once the new node can vote.';
 COMMENT ON FUNCTION adopt_cluster IS
-	'Makes this server, restored from a backup of a node, the first node of a new cluster with '
-	'the same rows. Returns the join token.';
+	'Creates a new cluster from a restored backup of a node, and returns the new join token. Call '
+	'it on the restored server, which keeps its rows and becomes the first node.';
 COMMENT ON FUNCTION rotate_token IS
 	'Creates and returns a new join token. The previous token stops working.';
 COMMENT ON FUNCTION decommission_node IS
-	'Drains a running node, removes it from the cluster, and returns when it is gone. This is '
-	'the normal way to remove a node. Call it on another node.';
+	'Drains a running node, removes it from the cluster, and returns when the removal is '
+	'complete. This is the normal way to remove a node. Call the function on a node other than '
+	'the one that you are removing.';
 COMMENT ON FUNCTION remove_node IS
-	'Removes a node from every group without draining it. Use it for a dead node. You can call '
-	'it on any node. Node IDs are never reused.';
+	'Removes a node from the cluster without draining it. Use this function for a dead node. You '
+	'can call it on any node. Node IDs are never reused.';
 COMMENT ON FUNCTION drain_node IS
 	'Moves clients and leadership away from a node, by default this one, and returns when the '
-	'node can be stopped. If until_start is true, the node resumes at its next start.';
-COMMENT ON FUNCTION resume_node IS 'Returns a drained node, by default this one, to service.';
+	'node can be stopped. The node stays drained until you call resume_node(). If until_start is '
+	'true, it also returns to service automatically at its next start.';
+COMMENT ON FUNCTION resume_node IS
+	'Puts a drained node back into service. The default is this node.';
 COMMENT ON FUNCTION may_stop IS
-	'Reports whether the cluster would stay available without a node, by default this one, and '
-	'why.';
+	'Reports whether the cluster would stay available if the given node stopped, and gives the '
+	'reason. The default is this node.';
 COMMENT ON FUNCTION rename_node IS 'Changes the name of a node.';
 COMMENT ON FUNCTION set_voters IS
-	'Sets the number of voters, which must be odd and at least 3. The other nodes become '
-	'learners. NULL makes all nodes voters.';
+	'Sets the number of voting nodes, which must be odd and at least 3. The remaining nodes '
+	'become learners, which serve clients but do not count toward the quorum. NULL makes all '
+	'nodes voters.';
 COMMENT ON FUNCTION transfer_leadership IS
-	'Transfers the leadership of a group to a voter, and waits until that node leads. You can '
-	'call it on any node.';
+	'Transfers the leadership of a Raft group to the given node, which must be a voter, and waits '
+	'until that node is the leader. You can call the function on any node.';
 COMMENT ON FUNCTION balance_leadership IS
 	'Spreads the leaders of all groups evenly over the nodes.';
 COMMENT ON FUNCTION status IS
-	'Describes the state of this node and its cluster, and what to do about any problem. Only '
-	'members of pg_monitor see why a node has stopped.';
+	'Describes the state of this node and its cluster, and what to do about any problem. If a '
+	'node has stopped, only members of pg_monitor see the reason.';
 COMMENT ON FUNCTION rebuild IS
-	'Replaces the data of this node with a copy of another node, and returns when the server is '
-	'about to restart on the copy. It fails if the copy would discard databases or other objects '
-	'that exist only on this node, unless discard_own is true.';
+	'Replaces the data of this node with a copy of another node. The function returns when the '
+	'copy has arrived, and the server then restarts with the copied data. If databases or other '
+	'objects exist only on this node, the function fails, because they would be lost. Set '
+	'discard_own to true to discard them.';
 COMMENT ON FUNCTION compare_tables IS
-	'Starts a comparison of the tables of all nodes, regardless of nodedb.compare_interval. '
-	'nodedb.differing_tables shows the findings.';
+	'Starts a check that all nodes have the same rows, without waiting for '
+	'nodedb.compare_interval. The view nodedb.differing_tables shows the findings.';
 COMMENT ON FUNCTION restore_point IS
-	'Creates a restore point in all data groups. Point-in-time recovery to it '
-	'(recovery_target_name) gives the same rows from a backup of any node.';
+	'Creates a named restore point in all data groups. Pass the name as recovery_target_name for '
+	'point-in-time recovery. The recovered rows are the same whichever node the backup came from.';
 COMMENT ON FUNCTION add_data_groups IS
-	'Adds n data groups and returns the new total. A rollback does not undo it. Existing tables '
-	'stay where they are until you call place_table() or change_shard_count().';
+	'Adds n data groups and returns the new total. The groups remain even if the calling '
+	'transaction rolls back. Existing tables stay in their data groups until you call '
+	'place_table() or change_shard_count().';
 COMMENT ON FUNCTION place_table IS
-	'Assigns a replicated table, or all partitions of one, to a data group. No rows move. You '
-	'must own the table.';
+	'Assigns a replicated table to a data group. For a partitioned table, it assigns all '
+	'partitions. No rows move, because every node stores every table. You must own the table.';
 COMMENT ON FUNCTION table_group IS
 	'Returns the data group of a table, or NULL if the table is not replicated.';
 COMMENT ON FUNCTION create_distributed_table IS
 	'Shards a table by the hash of a column and spreads the shards over the data groups. The '
-	'default is four shards for each group. With colocate_with, the shards are placed like those '
-	'of that table. You must own the table.';
+	'default is four shards for each group. If colocate_with names another sharded table, '
+	'matching shards of the two tables are placed in the same data group. You must own the table '
+	'that you are sharding.';
 COMMENT ON FUNCTION change_shard_count IS
-	'Changes the number of shards of a sharded table, and spreads them over all data groups. You '
-	'must own the table.';
+	'Changes the number of shards of a sharded table, and spreads the new shards over all data '
+	'groups. You must own the table.';
 COMMENT ON FUNCTION undistribute_table IS
 	'Merges the shards of a table into one replicated table. You must own the table.';
 COMMENT ON FUNCTION create_array IS
-	'Shards a table as an array, so that the rows of each tile are stored together. dimensions '
-	'names the columns, and tile gives the extent of a tile in each of them. You must own the '
+	'Shards a table as a multidimensional array. The array is divided into rectangular blocks '
+	'called tiles, and the rows of each tile are stored together. In dimensions, list the '
+	'coordinate columns. In tile, give the size of a tile along each dimension. You must own the '
 	'table.';
 COMMENT ON FUNCTION compact_array IS
-	'Rewrites the rows of an array in tile order. You must own the table.';
+	'Rewrites a table that create_array() has sharded, so that its rows are sorted by tile. You '
+	'must own the table.';
 COMMENT ON FUNCTION regrid(integer, integer) IS
-	'Rounds value down to a multiple of step, for grouping by a coarser grid.';
+	'Rounds value down to a multiple of step. Use it in GROUP BY to aggregate an array over a '
+	'coarser grid.';
 COMMENT ON FUNCTION regrid(bigint, bigint) IS
-	'Rounds value down to a multiple of step, for grouping by a coarser grid.';
+	'Rounds value down to a multiple of step. Use it in GROUP BY to aggregate an array over a '
+	'coarser grid.';
 COMMENT ON FUNCTION regrid(float8, float8) IS
-	'Rounds value down to a multiple of step, for grouping by a coarser grid.';
+	'Rounds value down to a multiple of step. Use it in GROUP BY to aggregate an array over a '
+	'coarser grid.';
 COMMENT ON FUNCTION submit(text) IS
-	'Calls a function with your privileges in its own transaction, and returns the result. After '
-	'a conflict it retries up to five times, or nodedb.statement_retries times if that is more. '
-	'The call must be alone in its transaction.';
+	'Runs the named function in a transaction of its own, with your privileges, and returns the '
+	'result. After a conflict, submit() retries the function up to five times, or up to '
+	'nodedb.statement_retries times if that setting is higher. The call to submit() must be alone '
+	'in its transaction.';
 COMMENT ON FUNCTION submit(text, VARIADIC "any") IS
-	'Calls a function with your privileges in its own transaction, and returns the result. After '
-	'a conflict it retries up to five times, or nodedb.statement_retries times if that is more. '
-	'The call must be alone in its transaction.';
+	'Runs the named function in a transaction of its own, with your privileges, and returns the '
+	'result. After a conflict, submit() retries the function up to five times, or up to '
+	'nodedb.statement_retries times if that setting is higher. The call to submit() must be alone '
+	'in its transaction.';
 COMMENT ON FUNCTION transaction_id IS
-	'Returns the cluster-wide ID of the current transaction, for transaction_status(). Keep it '
-	'private, because any session that knows it can abort the transaction.';
+	'Returns the cluster-wide ID of the current transaction, which you can later pass to '
+	'transaction_status(). Keep the ID private, because any session that knows it can abort the '
+	'transaction.';
 COMMENT ON FUNCTION transaction_status IS
-	'Returns the outcome of a transaction on any node: committed, aborted, in progress, or NULL '
-	'if it is too old. A call on another node aborts a transaction that has not committed yet. A '
+	'Returns the outcome of the transaction with the given ID, whichever node ran it. The result '
+	'is "committed", "aborted" or "in progress", or NULL if the transaction is too old. If the '
+	'transaction runs on another node and has not committed yet, this call aborts it. A '
 	'transaction that changed no replicated data is reported as aborted.';
 COMMENT ON FUNCTION session_token IS
-	'Returns a token for everything that this session has read and written. Call it after the '
-	'commit that it must cover, and pass it to use_session_token() on any node.';
+	'Returns a token that represents everything that this session has read and written so far. '
+	'Call it after COMMIT, so that the token includes that transaction. To see the same data in a '
+	'session on any node, pass the token to use_session_token() in that session.';
 COMMENT ON FUNCTION use_session_token IS
-	'Makes the later statements of this session see at least what the token covers, if '
-	'nodedb.read_consistency is session.';
+	'Takes a token from session_token(), and makes the later statements of this session see at '
+	'least what the token''s session had read and written. This applies when '
+	'nodedb.read_consistency is "session".';
 COMMENT ON FUNCTION applied_index IS
 	'Returns the log index up to which all entries of a group are visible on this node.';
 COMMENT ON FUNCTION wait_applied IS
-	'Waits until this node has applied the log of a group up to an index. It fails after '
-	'timeout_ms milliseconds.';
+	'Waits until this node has applied the log of a group up to the given index. The function '
+	'fails if that takes longer than timeout_ms milliseconds.';
 COMMENT ON FUNCTION lock_token(bigint) IS
-	'Returns the fencing token of an exclusive advisory lock that this session holds. It is '
-	'higher than the token of every earlier holder. The result is NULL if the session holds no '
-	'such cluster-wide lock.';
+	'Returns the fencing token of an exclusive advisory lock that this session holds. The '
+	'arguments are the key of the lock. The token is a number that is higher than the token of '
+	'every earlier holder. The result is NULL if the session does not hold that lock exclusively '
+	'and cluster-wide.';
 COMMENT ON FUNCTION lock_token(integer, integer) IS
-	'Returns the fencing token of an exclusive advisory lock that this session holds. It is '
-	'higher than the token of every earlier holder. The result is NULL if the session holds no '
-	'such cluster-wide lock.';
+	'Returns the fencing token of an exclusive advisory lock that this session holds. The '
+	'arguments are the key of the lock. The token is a number that is higher than the token of '
+	'every earlier holder. The result is NULL if the session does not hold that lock exclusively '
+	'and cluster-wide.';
 COMMENT ON PROCEDURE create_slot IS
 	'Creates a logical replication slot on all nodes, and returns its start position. You must '
 	'be a superuser or have the REPLICATION attribute.';
@@ -174,47 +196,61 @@ COMMENT ON FUNCTION drop_slot IS
 COMMENT ON VIEW nodes IS 'The members of the cluster, as this node knows them.';
 COMMENT ON COLUMN nodes.node_id IS 'The ID of the node';
 COMMENT ON COLUMN nodes.name IS 'The name of the node';
-COMMENT ON COLUMN nodes.address IS 'The address of its node port';
-COMMENT ON COLUMN nodes.role IS 'voter, learner or leaving';
-COMMENT ON COLUMN nodes.is_self IS 'True for this node';
-COMMENT ON COLUMN nodes.connected IS 'True if this node can reach it';
+COMMENT ON COLUMN nodes.address IS
+	'The address on which the node accepts connections from other nodes';
+COMMENT ON COLUMN nodes.role IS 'voter, learner (does not vote) or leaving (is being removed)';
+COMMENT ON COLUMN nodes.is_self IS 'True for the node that you are connected to';
+COMMENT ON COLUMN nodes.connected IS 'True if this node can reach the listed node';
 
 COMMENT ON VIEW health IS 'The health of each member, as last reported to this node.';
 COMMENT ON COLUMN health.node_id IS 'The ID of the node';
 COMMENT ON COLUMN health.name IS 'The name of the node';
 COMMENT ON COLUMN health.state IS
-	'working, joining, starting, draining, drained, leaving, away or flapping';
+	'working, joining, starting, draining, drained, leaving, away (unreachable) or flapping '
+	'(disconnects repeatedly)';
 COMMENT ON COLUMN health.may_stop IS 'True if the cluster would stay available without the node';
-COMMENT ON COLUMN health.reason IS 'The explanation of may_stop';
+COMMENT ON COLUMN health.reason IS 'Why may_stop is true or false';
 COMMENT ON COLUMN health.leads IS 'The number of groups that the node leads';
 COMMENT ON COLUMN health.clients IS 'The number of client sessions';
-COMMENT ON COLUMN health.lag IS 'Committed log entries that the node has not applied';
-COMMENT ON COLUMN health.latency_ms IS 'The round-trip time from this node';
-COMMENT ON COLUMN health.clock_difference_ms IS 'Its clock minus the clock of this node';
-COMMENT ON COLUMN health.disk_latency_ms IS 'The time that it takes to flush its log';
+COMMENT ON COLUMN health.lag IS
+	'The number of committed log entries that the listed node has not applied';
+COMMENT ON COLUMN health.latency_ms IS 'The round-trip time from this node to the listed node';
+COMMENT ON COLUMN health.clock_difference_ms IS
+	'How far the clock of the listed node is ahead of the clock of this node';
+COMMENT ON COLUMN health.disk_latency_ms IS
+	'The time that the listed node takes to flush its log to disk';
 COMMENT ON COLUMN health.connections_lost IS
-	'Connections to it that were lost since this node started';
+	'How often this node has lost its connection to the listed node since this node started';
 
 COMMENT ON VIEW groups IS 'The Raft groups, as this node sees them.';
 COMMENT ON COLUMN groups.group_id IS
-	'0 for the metadata group, -1 for the sequencer, otherwise a data group';
+	'The number of the data group, or 0 for the metadata group, or -1 for the sequencer, which '
+	'orders transactions that span data groups';
 COMMENT ON COLUMN groups.leader IS 'The ID of the leader, or NULL if none is known';
 COMMENT ON COLUMN groups.term IS 'The current Raft term';
-COMMENT ON COLUMN groups.role IS 'leader, follower, candidate or precandidate';
+COMMENT ON COLUMN groups.role IS
+	'The Raft role of this node: leader, follower, candidate or precandidate';
 COMMENT ON COLUMN groups.first_index IS 'The first retained log entry';
 COMMENT ON COLUMN groups.last_index IS 'The last log entry';
 COMMENT ON COLUMN groups.commit_index IS 'The last entry that is known to be committed';
 COMMENT ON COLUMN groups.applied_index IS
 	'The entry up to which all changes are visible on this node';
 COMMENT ON COLUMN groups.durable_index IS 'The entry up to which the applied changes are on disk';
-COMMENT ON COLUMN groups.lag IS 'Committed entries that this node has not applied';
-COMMENT ON COLUMN groups.keys IS 'The number of keys that the certifier tracks';
-COMMENT ON COLUMN groups.reservations IS 'The number of reservations';
-COMMENT ON COLUMN groups.certifier_checksum IS 'A checksum of the state of the certifier';
+COMMENT ON COLUMN groups.lag IS 'The number of committed entries that this node has not applied';
+COMMENT ON COLUMN groups.keys IS
+	'The number of keys that this node tracks to detect conflicts between transactions';
+COMMENT ON COLUMN groups.reservations IS
+	'The number of reservations in the group (see nodedb.reservations)';
+COMMENT ON COLUMN groups.certifier_checksum IS
+	'A checksum of the conflict detection state, and the log index at which it was computed. '
+	'Nodes should have the same checksum at the same index.';
 COMMENT ON COLUMN groups.state IS
-	'ok, frozen, alarm, or the state of this node if it is not running';
+	'ok, frozen (the group has stopped on this node) or alarm (the group has a problem that the '
+	'server log explains). While this node is not running normally, the column shows the state of '
+	'the node instead of ok.';
 COMMENT ON COLUMN groups.kind IS 'metadata, data or sequencer';
-COMMENT ON COLUMN groups.replicas IS 'The nodes that have a replica or are receiving one';
+COMMENT ON COLUMN groups.replicas IS
+	'The IDs of the nodes that have a replica of the group or are receiving one';
 
 COMMENT ON VIEW metrics IS 'The counters and gauges of this node.';
 COMMENT ON COLUMN metrics.name IS 'The name of the metric';
@@ -227,19 +263,23 @@ COMMENT ON COLUMN slow_commits.ended IS 'When the commit finished';
 COMMENT ON COLUMN slow_commits.pid IS 'The backend';
 COMMENT ON COLUMN slow_commits.role IS 'The role of the session';
 COMMENT ON COLUMN slow_commits.duration_ms IS 'The total duration';
-COMMENT ON COLUMN slow_commits.log_ms IS 'Time spent on replication and certification';
+COMMENT ON COLUMN slow_commits.log_ms IS
+	'Time spent replicating the transaction and checking it for conflicts';
 COMMENT ON COLUMN slow_commits.turn_ms IS
 	'Time spent waiting for earlier transactions to be applied';
 COMMENT ON COLUMN slow_commits.local_ms IS 'Time spent on the local commit';
 
-COMMENT ON VIEW waits IS 'What running commits and reads on this node are waiting for.';
+COMMENT ON VIEW waits IS
+	'The commits and reads that are currently waiting on this node, and what each one is waiting '
+	'for.';
 COMMENT ON COLUMN waits.pid IS 'The waiting backend';
-COMMENT ON COLUMN waits.step IS 'What it is waiting for';
+COMMENT ON COLUMN waits.step IS 'What the backend is waiting for';
 COMMENT ON COLUMN waits.since IS 'When the wait began';
 
 COMMENT ON VIEW copies IS
 	'The node copies that this server has sent or received since it started.';
-COMMENT ON COLUMN copies.direction IS 'in if this node receives the copy, out if it sends it';
+COMMENT ON COLUMN copies.direction IS
+	'"in" if this node receives the copy, or "out" if this node sends it';
 COMMENT ON COLUMN copies.node_id IS 'The other node';
 COMMENT ON COLUMN copies.step IS 'The current phase';
 COMMENT ON COLUMN copies.bytes IS 'The amount transferred';
@@ -251,13 +291,14 @@ COMMENT ON COLUMN copies.ended IS 'When the copy ended';
 COMMENT ON COLUMN copies.error IS 'The last error';
 
 COMMENT ON VIEW locks IS
-	'The lock waits of the whole cluster, with one row for each waiting process and each process '
-	'that blocks it.';
+	'The lock waits of the whole cluster. Each row pairs a waiting process with one process that '
+	'blocks it.';
 COMMENT ON COLUMN locks.node IS 'The node of the waiting process';
 COMMENT ON COLUMN locks.pid IS 'The waiting process';
 COMMENT ON COLUMN locks.locktype IS 'row, value, table, advisory, reservation or other';
 COMMENT ON COLUMN locks.relation IS 'The table, if the lock belongs to one';
-COMMENT ON COLUMN locks.key IS 'A hash of the key or value, visible only to pg_read_all_stats';
+COMMENT ON COLUMN locks.key IS
+	'A hash of the locked row key or unique value. Only members of pg_read_all_stats can see it.';
 COMMENT ON COLUMN locks.mode IS 'The requested lock mode';
 COMMENT ON COLUMN locks.wait_start IS 'When the wait began';
 COMMENT ON COLUMN locks.blocker_node IS 'The node of the blocking process';
@@ -270,28 +311,34 @@ COMMENT ON COLUMN advisory_locks.mode IS 'exclusive or shared';
 COMMENT ON COLUMN advisory_locks.granted IS 'True for a holder, false for a waiter';
 COMMENT ON COLUMN advisory_locks.node_id IS 'The node of the session';
 COMMENT ON COLUMN advisory_locks.pid IS 'The backend, if the session is on this node';
-COMMENT ON COLUMN advisory_locks.entry IS 'The log index of the request';
+COMMENT ON COLUMN advisory_locks.entry IS 'The index of the log entry that requested the lock';
 
 COMMENT ON VIEW reservations IS
-	'The transactions that have reserved keys in the log of a data group, and those that wait '
-	'for these keys.';
+	'The transactions that hold or wait for a reservation. A reservation is a claim on tables or '
+	'rows that is recorded in the log of a data group and keeps conflicting transactions from '
+	'committing.';
 COMMENT ON COLUMN reservations.group_id IS 'The data group';
 COMMENT ON COLUMN reservations.node_id IS 'The node of the transaction';
 COMMENT ON COLUMN reservations.state IS
-	'owns, waits, or prepared (part of a multi-group transaction)';
-COMMENT ON COLUMN reservations.asked_at IS 'The log index of the request';
-COMMENT ON COLUMN reservations.owned_since IS 'The log index at which it was granted';
-COMMENT ON COLUMN reservations.entries IS 'The number of log entries since then';
-COMMENT ON COLUMN reservations.keys IS 'The number of keys';
+	'owns (holds the reservation), waits, or prepared (holds it as part of a transaction that '
+	'spans data groups)';
+COMMENT ON COLUMN reservations.asked_at IS 'The log index at which the reservation was requested';
+COMMENT ON COLUMN reservations.owned_since IS
+	'The log index at which the reservation was granted, or NULL while the transaction waits';
+COMMENT ON COLUMN reservations.entries IS
+	'The number of log entries since owned_since, or since asked_at while the transaction waits';
+COMMENT ON COLUMN reservations.keys IS
+	'The number of keys in the reservation, such as tables and rows';
 COMMENT ON COLUMN reservations.relations IS
-	'The tables among the keys that you have privileges on (all for pg_monitor)';
+	'The reserved tables. You see only those that you have privileges on, unless you are a member '
+	'of pg_monitor.';
 COMMENT ON COLUMN reservations.schema_change IS 'True for a schema change';
 COMMENT ON COLUMN reservations.pid IS 'The backend, if the session is on this node';
 
 COMMENT ON VIEW shards IS
 	'Each replicated table, or each of its shards, with its data group and size.';
 COMMENT ON COLUMN shards.table_name IS 'The table';
-COMMENT ON COLUMN shards.shard IS 'The shard number, or NULL if this is not a hash partition';
+COMMENT ON COLUMN shards.shard IS 'The shard number, or NULL if shard_name is not a hash partition';
 COMMENT ON COLUMN shards.shard_name IS 'The relation that holds the rows';
 COMMENT ON COLUMN shards.group_id IS 'The data group';
 COMMENT ON COLUMN shards.leader IS 'The leader of that group';
@@ -299,8 +346,8 @@ COMMENT ON COLUMN shards.rows IS 'The estimated number of rows';
 COMMENT ON COLUMN shards.bytes IS 'The size on this node';
 
 COMMENT ON TABLE shard_builds IS
-	'The progress of each node in sharding a table or merging its shards. You see the tables '
-	'that you have privileges on, and pg_monitor sees all.';
+	'The progress of each node in sharding a table or merging its shards. You see only the tables '
+	'that you have privileges on, unless you are a member of pg_monitor.';
 COMMENT ON COLUMN shard_builds.node_id IS 'The node';
 COMMENT ON COLUMN shard_builds.schema IS 'The schema of the table';
 COMMENT ON COLUMN shard_builds.table_name IS 'The table';
@@ -309,15 +356,18 @@ COMMENT ON COLUMN shard_builds.column_name IS
 COMMENT ON COLUMN shard_builds.shards IS 'The new number of shards';
 COMMENT ON COLUMN shard_builds.session IS 'The session that runs the command';
 COMMENT ON COLUMN shard_builds.state IS
-	'waiting, sorting, copying, indexing, following, ready or failed';
+	'waiting, sorting, copying, indexing, following (catching up with concurrent writes), ready '
+	'or failed';
 COMMENT ON COLUMN shard_builds.rows_copied IS 'The rows copied so far';
 COMMENT ON COLUMN shard_builds.rows_estimated IS 'The estimated total';
-COMMENT ON COLUMN shard_builds.passes IS 'The number of passes so far';
+COMMENT ON COLUMN shard_builds.passes IS
+	'The number of passes that the node has made to copy the rows and catch up with concurrent '
+	'writes';
 COMMENT ON COLUMN shard_builds.message IS 'The error, if the node failed';
 
 COMMENT ON TABLE index_builds IS
-	'The progress of CREATE INDEX CONCURRENTLY on each node. You see the tables that you have '
-	'privileges on, and pg_monitor sees all.';
+	'The progress of CREATE INDEX CONCURRENTLY on each node. You see only the tables that you '
+	'have privileges on, unless you are a member of pg_monitor.';
 COMMENT ON COLUMN index_builds.schema IS 'The schema of the index';
 COMMENT ON COLUMN index_builds.name IS 'The index';
 COMMENT ON COLUMN index_builds.node_id IS 'The node';
@@ -325,7 +375,9 @@ COMMENT ON COLUMN index_builds.table_name IS 'The table';
 COMMENT ON COLUMN index_builds.command IS 'The command that builds the index';
 COMMENT ON COLUMN index_builds.search_path IS 'The search path of the command';
 COMMENT ON COLUMN index_builds.session IS 'The session that runs the command';
-COMMENT ON COLUMN index_builds.state IS 'waiting, building, valid, failed or unwanted';
+COMMENT ON COLUMN index_builds.state IS
+	'waiting, building, valid, failed or unwanted (the command was abandoned, so the node will '
+	'drop the index)';
 COMMENT ON COLUMN index_builds.message IS 'The error, if the build failed';
 
 COMMENT ON TABLE sequences IS
@@ -336,7 +388,8 @@ COMMENT ON COLUMN sequences.name IS 'The sequence';
 COMMENT ON COLUMN sequences.last_value IS 'The last value that was allocated to any node';
 COMMENT ON COLUMN sequences.is_called IS 'False if last_value itself is still available';
 COMMENT ON COLUMN sequences.generation IS
-	'A number that changes when allocated ranges become invalid';
+	'A number that increases when a command such as setval() invalidates the ranges of values '
+	'that nodes have allocated';
 
 COMMENT ON TABLE available_extensions IS 'The extensions that each node could create.';
 COMMENT ON COLUMN available_extensions.node_id IS 'The node';
@@ -345,19 +398,24 @@ COMMENT ON COLUMN available_extensions.version IS 'An available version';
 COMMENT ON COLUMN available_extensions.is_default IS 'True for the default version';
 
 COMMENT ON VIEW role_differences IS
-	'The roles that differ between nodes, as each node has them. The data can be a minute old.';
+	'The roles whose definitions differ between nodes, with one row for each role and node. The '
+	'data can be up to a minute old.';
 COMMENT ON COLUMN role_differences.role IS
-	'The role, or an empty string for the replicated database itself';
+	'The name of the role. An empty string means that the row describes the replicated database '
+	'instead of a role.';
 COMMENT ON COLUMN role_differences.node_id IS 'The ID of the node';
 COMMENT ON COLUMN role_differences.node_name IS 'The name of the node';
 COMMENT ON COLUMN role_differences.exists IS 'True if the node has the role';
 COMMENT ON COLUMN role_differences.attributes IS 'The attributes of the role';
-COMMENT ON COLUMN role_differences.settings IS 'Its stored settings';
-COMMENT ON COLUMN role_differences.member_of IS 'Its memberships';
-COMMENT ON COLUMN role_differences.password_number IS 'Equal on nodes that have the same password';
+COMMENT ON COLUMN role_differences.settings IS 'The settings that are stored for the role';
+COMMENT ON COLUMN role_differences.member_of IS 'The roles that this role is a member of';
+COMMENT ON COLUMN role_differences.password_number IS
+	'A number that stands for the password of the role. Nodes with the same password show the '
+	'same number.';
 
 COMMENT ON VIEW differing_tables IS
-	'The tables that differed on a node in the last two comparisons.';
+	'The tables in which the last two comparisons found that one node has different rows than '
+	'other nodes.';
 COMMENT ON COLUMN differing_tables.node_id IS 'The ID of the node that differs';
 COMMENT ON COLUMN differing_tables.node_name IS 'The name of that node';
 COMMENT ON COLUMN differing_tables.schema IS 'The schema of the table';
@@ -376,13 +434,14 @@ COMMENT ON COLUMN differences.round IS 'The number of the comparison';
 COMMENT ON COLUMN differences.schema IS 'The schema of the table';
 COMMENT ON COLUMN differences.table_name IS 'The table';
 COMMENT ON COLUMN differences.after IS
-	'The exclusive lower bound, or NULL for the start of the table';
+	'The primary key after which the range starts, or NULL for the start of the table';
 COMMENT ON COLUMN differences.up_to IS
-	'The inclusive upper bound, or NULL for the end of the table';
-COMMENT ON COLUMN differences.other_node IS 'The node that it was compared with';
-COMMENT ON COLUMN differences.rows IS 'The number of rows on node_id';
-COMMENT ON COLUMN differences.other_rows IS 'The number of rows on other_node';
-COMMENT ON COLUMN differences.digest IS 'A hash that is equal on nodes with the same rows';
+	'The primary key at which the range ends (inclusive), or NULL for the end of the table';
+COMMENT ON COLUMN differences.other_node IS 'The node that node_id was compared with';
+COMMENT ON COLUMN differences.rows IS 'The number of rows that node_id has in the range';
+COMMENT ON COLUMN differences.other_rows IS 'The number of rows that other_node has in the range';
+COMMENT ON COLUMN differences.digest IS
+	'A hash of the rows in the range. Nodes with the same rows have the same hash.';
 COMMENT ON COLUMN differences.error IS 'The error, if the range could not be read';
 COMMENT ON COLUMN differences.found_at IS 'When the difference was found';
 
@@ -390,7 +449,8 @@ COMMENT ON TABLE repairs IS 'The outcome of the last repair of each table on eac
 COMMENT ON COLUMN repairs.node_id IS 'The node';
 COMMENT ON COLUMN repairs.schema IS 'The schema of the table';
 COMMENT ON COLUMN repairs.table_name IS 'The table';
-COMMENT ON COLUMN repairs.number IS 'Differences up to this number are repaired';
+COMMENT ON COLUMN repairs.number IS
+	'The repair covers the ranges in nodedb.differences whose serial number is at most this value';
 COMMENT ON COLUMN repairs.repaired_at IS 'When the table was repaired';
 COMMENT ON COLUMN repairs.error IS 'Why the repair failed';
 

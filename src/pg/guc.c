@@ -100,16 +100,17 @@ void
 nodedb_guc_init(void)
 {
 	DefineCustomStringVariable("nodedb.listen",
-							"Sets the address (host:port) of this node's port for connections "
-							"from other nodes.",
-							"The node announces this address to the cluster, so set it to one "
+							"Sets the node port, which is the address (host:port) on which this "
+							"node accepts connections from other nodes.",
+							"This node announces the address to the cluster, so choose an address "
 							"that the other nodes can reach.",
 							&nodedb_listen, "127.0.0.1:6543", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.addresses",
 							"Lists additional addresses (host:port, separated by commas) at which "
 							"to look for other nodes.",
-							"Set it on all nodes when all of them have moved. One reachable node "
-							"is enough.",
+							"Use it when the addresses of all nodes have changed, so that the "
+							"nodes can no longer find each other. Set it on every node. The list "
+							"needs the new address of only one reachable node.",
 							&nodedb_addresses, "", PGC_SIGHUP, 0, check_addresses, NULL, NULL);
 	DefineCustomStringVariable("nodedb.database",
 							"Sets the name of the replicated database.",
@@ -117,49 +118,50 @@ nodedb_guc_init(void)
 							&nodedb_database, "nodedb", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.directory",
 							"Sets the directory of the replicated log.",
-							"If it is empty, the log is in \"nodedb\" in the data directory. Set "
-							"it to put the log on its own disk.",
+							"If this setting is empty, the log is in the subdirectory \"nodedb\" "
+							"of the data directory. Set a path to put the log on its own disk.",
 							&nodedb_directory, "", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.tls_cert_file",
 							"Sets the file with this node's TLS certificate (PEM) for the node "
 							"port.",
-							"Set the certificate, key and CA files on every node unless you trust "
-							"the network. Nodes then accept only peers with a certificate from "
-							"that CA.",
+							"Unless you trust the network, set this file, nodedb.tls_key_file and "
+							"nodedb.tls_ca_file on every node. Nodes then accept only peers whose "
+							"certificate is signed by the authority in nodedb.tls_ca_file.",
 							&nodedb_tls_cert_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.tls_key_file",
 							"Sets the file with this node's private key (PEM) for the node port.",
 							NULL,
 							&nodedb_tls_key_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.tls_ca_file",
-							"Sets the file with the certificate authority (PEM) that signs the "
-							"nodes' certificates.",
+							"Sets the file with the certificate (PEM) of the authority that signs "
+							"the nodes' certificates.",
 							NULL,
 							&nodedb_tls_ca_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.commit_timeout",
 							"Sets how long a commit, a strong read or a lock request waits for a "
 							"majority of the nodes.",
 							"Raise it to wait through longer elections or partitions, or lower it "
-							"to detect a lost majority sooner. Use lock_timeout to limit the wait "
-							"for a lock's holder.",
+							"to detect a lost majority sooner. To limit the wait for a lock that "
+							"another transaction holds, use lock_timeout instead.",
 							&nodedb_commit_timeout, 10000, 100, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.schema_wait",
 							"Sets how long the commit of a schema change waits for all connected "
 							"nodes to apply it.",
-							"Raise it if nodes are slow and clients use new objects on other "
-							"nodes immediately. Set it to 0 for scripts with many small schema "
-							"changes.",
+							"Raise it if nodes are slow to apply schema changes and clients use a "
+							"new object on another node immediately after creating it. Set it to "
+							"0 to speed up scripts with many small schema changes.",
 							&nodedb_schema_wait, 2000, 0, 600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	lease_clock_guc_init();		/* asked by the next */
 	DefineCustomEnumVariable("nodedb.read_consistency",
 							"Sets what a read of replicated tables is guaranteed to see.",
 							"With \"strong\", a read sees every commit that was acknowledged "
-							"before it began. \"leased\" gives the same guarantee using leader "
-							"leases, which depend on clocks. \"fenced\" also orders the "
-							"transactions of different data groups identically on all nodes. "
-							"\"bounded\" may lag by nodedb.max_staleness. \"session\" sees what "
-							"the session has read or written. \"local\" never waits and may be "
-							"stale.",
+							"before the read began. \"leased\" gives the same guarantee using "
+							"leader leases, which depend on clocks. \"fenced\" is like "
+							"\"strong\", and also makes readers on all nodes see the commits of "
+							"different data groups in the same order. With \"bounded\", the data "
+							"may be as old as nodedb.max_staleness. With \"session\", a read sees "
+							"at least what the session has already read or written. With "
+							"\"local\", a read never waits and may return stale data.",
 							&nodedb_read_consistency, READ_STRONG, read_consistency_options, PGC_USERSET, 0, check_read_consistency, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_staleness",
 							"Sets how stale a read may be when nodedb.read_consistency is "
@@ -168,32 +170,36 @@ nodedb_guc_init(void)
 							"it for fresher data.",
 							&nodedb_max_staleness, 5000, 1, 86400000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.staleness_wait",
-							"Sets how long a bounded read waits for fresh enough data before it "
-							"fails.",
-							"Lower it so that clients fail over to another node sooner.",
+							"Sets how long a read waits for this node to catch up when "
+							"nodedb.read_consistency is \"bounded\".",
+							"If the data is still older than nodedb.max_staleness after this "
+							"time, the read fails. Lower it so that clients fail over to another "
+							"node sooner.",
 							&nodedb_staleness_wait, 10000, 10, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.election_timeout",
 							"Sets how long followers wait for a silent leader before they start "
 							"an election.",
-							"Each wait is chosen at random between once and twice this value. "
-							"Raise it if nodes or networks stall for longer, or lower it for "
-							"faster failover. Use the same value on every node.",
+							"The actual wait is a random time between this value and twice this "
+							"value. Raise it if brief stalls of a node or the network cause "
+							"needless elections, or lower it for faster failover. Use the same "
+							"value on every node.",
 							&nodedb_election_timeout, 600, 100, 60000, PGC_POSTMASTER, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.segment_size",
 							"Sets the size of each file of the replicated log.",
 							"Raise it to have fewer files.",
 							&nodedb_segment_size, 64, 1, 1024, PGC_POSTMASTER, GUC_UNIT_MB, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.log_keep",
-							"Sets the maximum amount of log, over all data groups, that is "
-							"retained for nodes that return or join.",
-							"A node retains less when its log disk runs low. Raise it if nodes "
-							"stay down for a long time under load, because a node that needs "
-							"truncated entries must receive a node copy.",
+							"Sets how much of the replicated log this node retains so that other "
+							"nodes can catch up after downtime or after joining.",
+							"The limit applies to all data groups together, and the node retains "
+							"less when its log disk runs low on space. Raise it if nodes stay "
+							"down for a long time under load. A node that needs entries that are "
+							"no longer retained must receive a full copy of another node.",
 							&nodedb_log_keep, 65536, 16, 1024 * 1024 * 1024, PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.log_cache",
-							"Sets the memory for recent log entries, which are sent to other "
-							"nodes without reading files.",
-							"Raise it if followers often lag by more than this amount.",
+							"Sets the size of the in-memory cache of recent log entries.",
+							"This node can send cached entries to other nodes without reading the "
+							"log files. Raise it if followers often lag by more than this amount.",
 							&nodedb_log_cache, 64, 1, 65536, PGC_POSTMASTER, GUC_UNIT_MB, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.scrub_rate",
 							"Sets how much of the replicated log is verified per second to detect "
@@ -202,9 +208,10 @@ nodedb_guc_init(void)
 							"it if a pass over a large log takes too long.",
 							&nodedb_scrub_rate, 4096, 0, 1024 * 1024, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.writeset_memory",
-							"Sets the memory that a transaction uses for its changes before it "
-							"writes them to a temporary file.",
-							"Raise it for bulk loads on servers with plenty of memory.",
+							"Sets how much memory a transaction uses to collect its changes for "
+							"replication.",
+							"Changes beyond this amount go to a temporary file. Raise it for bulk "
+							"loads on servers with plenty of memory.",
 							&nodedb_writeset_memory, 16384, 64, MAX_KILOBYTES, PGC_USERSET, GUC_UNIT_KB, NULL, NULL, NULL);
 	transaction_limits_init();
 	DefineCustomIntVariable("nodedb.statement_retries",
@@ -215,9 +222,11 @@ nodedb_guc_init(void)
 							"contention, or set it to 0 if clients must see every conflict.",
 							&nodedb_statement_retries, 5, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.reserve_after",
-							"Sets the number of failed attempts after which a retried statement "
-							"locks its rows before it takes a snapshot.",
-							"0 disables this. Lower it if statements on contended rows keep "
+							"Sets the number of failed attempts after which an automatically "
+							"retried statement locks its rows in advance.",
+							"The statement then acquires the locks before it takes its snapshot, "
+							"so other writers cannot change those rows first. 0 disables locking "
+							"in advance. Lower the value if statements on contended rows keep "
 							"failing, or raise it to block other writers less.",
 							&nodedb_reserve_after, 2, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.retry_budget",
@@ -227,37 +236,45 @@ nodedb_guc_init(void)
 							"overload the cluster.",
 							&nodedb_retry_budget, 1000, 0, 1000000, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.bulk_appliers",
-							"Sets how many large transactions from other nodes this node applies "
-							"speculatively at the same time.",
-							"Each one uses a background worker when needed. Raise it if more bulk "
-							"loads run concurrently, because a large transaction without a worker "
-							"delays all commits on this node while it is applied.",
+							"Sets how many large transactions from other nodes this node can "
+							"apply in the background at the same time.",
+							"A transaction is large if its changes exceed about 2 MB. A "
+							"background worker starts to apply such a transaction before it "
+							"commits. If no worker is free, the transaction delays all commits on "
+							"this node while it is applied. Raise the value if you run more "
+							"concurrent bulk loads than this.",
 							&nodedb_bulk_appliers, 4, 0, BULK_APPLIERS_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.bulk_wait",
 							"Sets how long the commit of a large transaction waits for a node "
-							"that makes no progress in applying it.",
-							"0 disables the wait. Lower it to commit large transactions sooner at "
-							"the cost of delaying other commits, or raise it if nodes stall for "
-							"longer.",
+							"that has stalled while applying the transaction.",
+							"A transaction with more than about 2 MB of changes waits for the "
+							"nodes to apply them in the background before it commits. 0 disables "
+							"this wait. Lower the value to commit large transactions sooner at "
+							"the cost of delaying other commits, or raise it to tolerate longer "
+							"stalls.",
 							&nodedb_bulk_wait, 5000, 0, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.maintenance_wait",
 							"Sets how long VACUUM, ANALYZE, CLUSTER and REINDEX may block changes "
 							"from other nodes.",
-							"-1 means no limit. Raise it in a session that maintains a large "
-							"table, if this node's clients can wait that long.",
+							"After this time, nodedb cancels the command. -1 means no limit. "
+							"Raise it in a session that runs such a command on a large table. "
+							"This node's clients may then have to wait as long as the blocked "
+							"changes do.",
 							&nodedb_maintenance_wait, 8000, -1, INT_MAX - 1, PGC_SUSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.mend_wait",
 							"Sets how long an administrator has to fix a problem that keeps this "
 							"node from applying a log entry.",
-							"After this time the node asks the other nodes. If a majority cannot "
-							"apply the entry either, the cluster voids it. Raise it if you need "
+							"After this time, the nodes compare their results. If a majority can "
+							"apply the entry, this node is quarantined. If a majority cannot, the "
+							"cluster voids (discards) the transaction. Raise it if you need "
 							"longer to install a missing library or remove a conflicting object.",
 							&nodedb_mend_wait, 60000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_groups",
 							"Sets the maximum number of Raft groups on this node, including the "
 							"metadata group.",
-							"It sizes shared memory. Raise it on every node before you add more "
-							"data groups. A cluster can have at most 256 data groups.",
+							"A higher value uses more shared memory. Raise it on every node "
+							"before you add data groups beyond this limit. Regardless of this "
+							"setting, a cluster can have at most 256 data groups.",
 							&nodedb_max_groups, 64, 2, 4096, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.apply_batch",
 							"Sets the maximum number of log entries from other nodes that are "
@@ -276,36 +293,41 @@ nodedb_guc_init(void)
 							"their names.",
 							&nodedb_default_data_group, 1, 0, 4095, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.shard_online_size",
-							"Sets the table size from which sharding runs concurrently with "
-							"writes.",
-							"A smaller table is locked while it is copied, which is faster. Lower "
-							"it if even a short lock is a problem.",
+							"Sets the minimum size of a table that is sharded online, which means "
+							"that writes continue during the operation.",
+							"A smaller table is locked while its rows are copied to the shards, "
+							"because that method is faster. Lower the value if even a short lock "
+							"is a problem.",
 							&nodedb_shard_online_size, 8192, 0, MAX_KILOBYTES, PGC_USERSET, GUC_UNIT_KB, NULL, NULL, NULL);
 	stop_event_guc_init();
 	DefineCustomIntVariable("nodedb.sequence_block",
-							"Sets how many values of a sequence a node allocates initially.",
-							"The range doubles if it is used up within a second, and a restart "
-							"discards its unused values. Raise it for bulk loads, or lower it for "
-							"smaller gaps.",
+							"Sets the initial size of the range of values that a node allocates "
+							"from a sequence for its own use.",
+							"If the node uses up a range within a second, its next range is twice "
+							"as large. A restart discards the unused values of a range, which "
+							"leaves a gap in the sequence. Raise the value for bulk loads, or "
+							"lower it for smaller gaps.",
 							&nodedb_sequence_block, 100, 1, 1000000000, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_leased_sequences",
-							"Sets the maximum number of sequences for which a node keeps an "
-							"allocated range.",
-							"It sizes shared memory. At the limit, the oldest range is discarded. "
-							"Raise it if a node uses more sequences.",
+							"Sets the maximum number of sequences for which a node keeps a range "
+							"of allocated values.",
+							"A higher value uses more shared memory. At the limit, the node "
+							"discards its oldest range, which leaves a gap in that sequence. "
+							"Raise it if a node uses more sequences than this.",
 							&nodedb_max_leased_sequences, 1000, 16, 1000000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.idempotency_key",
-							"Sets a key that lets a transaction commit at most once.",
-							"Set it with SET LOCAL, to the same value in every attempt, if a "
-							"client may retry a transaction whose outcome is unknown. After one "
-							"attempt commits, the others fail with SQLSTATE ND001 and change "
+							"Sets a key that identifies a transaction across retries, so that the "
+							"transaction commits at most once.",
+							"Use it if a client may retry a transaction whose outcome is unknown. "
+							"In every attempt, set the same key with SET LOCAL. After one attempt "
+							"commits, any other attempt fails with SQLSTATE ND001 and changes "
 							"nothing.",
 							&nodedb_idempotency_key, "", PGC_USERSET, GUC_NOT_IN_SAMPLE, check_idempotency_key, NULL, NULL);
 	DefineCustomIntVariable("nodedb.idempotency_keep",
 							"Sets how long the idempotency keys of committed transactions are "
 							"retained.",
-							"Raise it if clients retry after a longer time, or lower it if the "
-							"table of keys grows too large. The value on the data group's leader "
-							"applies.",
+							"Raise it if clients may retry a transaction later than this, or "
+							"lower it if the table of keys grows too large. Each data group uses "
+							"the value that is set on its leader.",
 							&nodedb_idempotency_keep, 1440, 1, 5256000, PGC_SIGHUP, GUC_UNIT_MIN, NULL, NULL, NULL);
 }

@@ -164,9 +164,10 @@ static void on_transaction_end(XactEvent event, void *arg)
 void slow_commits_init(void)
 {
 	DefineCustomIntVariable("nodedb.log_min_commit_duration",
-							"Sets the minimum duration of commits that are reported in the server "
-							"log and in nodedb.slow_commits.",
-							"-1 disables the reports. Lower it to see what commits wait for.",
+							"Sets how long a commit must take to be reported in the server log "
+							"and in nodedb.slow_commits.",
+							"-1 disables the reports. Each report shows where the commit spent "
+							"its time, so lower the value to investigate commit latency.",
 							&nodedb_log_min_commit_duration, 1000, -1, INT_MAX, PGC_SUSET,
 							GUC_UNIT_MS, NULL, NULL, NULL);
 	RegisterXactCallback(on_transaction_end, NULL);

@@ -67,8 +67,8 @@ stop_event_guc_init(void)
 {
 	slow_commits_init();		/* they are timed at the same places. Before the session's callback, so that it runs behind that */
 	DefineCustomStringVariable("nodedb.stop_at",
-							"Lists the events, separated by commas, at which this process pauses "
-							"(for developers).",
+							"Lists the stop events (named points in the code), separated by "
+							"commas, at which this process pauses (for developers).",
 							"Never set it in production, because a paused process can block all "
 							"commits on its node. See nodedb.stop_events and "
 							"nodedb.continue_from().",

@@ -168,17 +168,17 @@ void transaction_limits_init(void)
 {
 	DefineCustomIntVariable(transaction_size.name,
 							"Sets the maximum size of one transaction's changes.",
-							"A larger transaction fails. Lower it to protect the log and the "
-							"other nodes from bulk loads. Only an administrator can exceed the "
-							"value set for the server, database or role.",
+							"A larger transaction fails. Lower the limit to protect the log and "
+							"the other nodes from bulk loads. Only an administrator can raise it "
+							"above the value that is configured for the server, database or role.",
 							transaction_size.value, 4096, 1, 1024 * 1024, PGC_USERSET, GUC_UNIT_MB,
 							check_transaction_size, assign_transaction_size, NULL);
 	DefineCustomIntVariable(bulk_keys.name,
-							"Sets the number of keys above which a transaction is locked and "
-							"certified by table instead of by row.",
+							"Sets the number of row keys above which a transaction is locked and "
+							"checked for conflicts by table instead of by row.",
 							"Raise it so that large transactions block fewer writers, or lower it "
-							"to save memory on all nodes. Only an administrator can exceed the "
-							"value set for the server, database or role.",
+							"to save memory on all nodes. Only an administrator can raise it "
+							"above the value that is configured for the server, database or role.",
 							bulk_keys.value, 100000, 100, 10000000, PGC_USERSET, 0, check_bulk_keys,
 							assign_bulk_keys, NULL);
 	find_setting(&transaction_size);

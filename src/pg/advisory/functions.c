@@ -30,8 +30,9 @@ void advisory_guc_init(void)
 	DefineCustomEnumVariable("nodedb.advisory_locks",
 							 "Sets whether advisory locks apply to the whole cluster or only to "
 							 "this node.",
-							 "A cluster-wide lock costs as much as a commit. Use \"local\" if a "
-							 "program takes very many locks and runs on only one node.",
+							 "Acquiring a cluster-wide lock takes as long as a commit. Use "
+							 "\"local\" if a program acquires very many locks and runs on only "
+							 "one node.",
 							 &nodedb_advisory_locks, ADVISORY_CLUSTER, advisory_options,
 							 PGC_USERSET, 0, NULL, NULL, NULL);
 }

@@ -16,16 +16,18 @@ bool nodedb_auto_rebuild = false;
 void copy_guc_init(void)
 {
 	DefineCustomIntVariable("nodedb.copy_rate",
-							"Sets the maximum amount of data per second that this node sends for "
-							"a node copy.",
-							"0 means no limit. Set it if a copy slows down clients.",
+							"Sets the maximum amount of data per second that this node sends when "
+							"another node copies it.",
+							"0 means no limit. Set a limit if sending a node copy slows down this "
+							"node's clients.",
 							&nodedb_copy_rate, 0, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL,
 							NULL);
 	DefineCustomBoolVariable("nodedb.auto_rebuild",
-							 "Rebuilds a quarantined node automatically from a copy of another "
-							 "node.",
-							 "Leave it off if you want to examine a diverged node before its "
-							 "tables are replaced.",
+							 "Replaces this node's data automatically with a copy of another node "
+							 "if this node is quarantined.",
+							 "A node is quarantined when its data has diverged from the "
+							 "majority's. Leave the setting off if you want to examine such a "
+							 "node before its tables are replaced.",
 							 &nodedb_auto_rebuild, false, PGC_SIGHUP, 0, NULL, NULL, NULL);
 }
 

@@ -496,16 +496,20 @@ void decoding_guc_init(void)
 	DefineCustomIntVariable("nodedb.slot_keep",
 							"Sets the maximum amount of WAL that a node retains for a "
 							"cluster-wide replication slot.",
-							"0 means no limit. A consumer that lags by more must resynchronize. "
-							"Raise it if consumers stay offline for long, or lower it for small "
-							"disks.",
+							"0 means no limit. If the slot's logical replication consumer lags by "
+							"more, the node drops the slot. The consumer must then continue on a "
+							"node that still has the slot, or resynchronize. Raise the limit if "
+							"consumers stay offline for a long time, or lower it for small disks.",
 							&nodedb_slot_keep, 65536, 0, MAX_KILOBYTES, PGC_SIGHUP, GUC_UNIT_MB,
 							NULL, NULL, NULL);
 	DefineCustomEnumVariable("nodedb.stream_positions",
-							 "Selects the positions that logical replication consumers receive.",
-							 "With \"node\", they are LSNs in one node's WAL. With \"log\", they "
-							 "are the same on all nodes, so a consumer can fail over. Use \"log\" "
-							 "for new consumers if the cluster has one data group.",
+							 "Selects the kind of position (LSN) that logical replication "
+							 "consumers use to track their progress.",
+							 "With \"node\", a position refers to one node's WAL and is valid "
+							 "only on that node. With \"log\", a position refers to the "
+							 "replicated log and is valid on all nodes, so a consumer can fail "
+							 "over. Use \"log\" for new consumers if the cluster has one data "
+							 "group.",
 							 &stream_positions, POSITIONS_NODE, positions_options, PGC_USERSET, 0,
 							 NULL, NULL, NULL);
 }

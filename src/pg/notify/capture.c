@@ -44,9 +44,9 @@ void notify_guc_init(void)
 	DefineCustomEnumVariable("nodedb.notify",
 							 "Sets whether LISTEN and NOTIFY work across the cluster or only on "
 							 "this node.",
-							 "A cluster-wide notification costs as much as a commit. Use \"local\" "
-							 "if a program notifies very often and its listeners are on the same "
-							 "node.",
+							 "Sending a cluster-wide notification takes as long as a commit. Use "
+							 "\"local\" if a program notifies very often and its listeners are on "
+							 "the same node.",
 							 &nodedb_notify, NOTIFY_CLUSTER, notify_options, PGC_USERSET, 0, NULL,
 							 NULL, NULL);
 }

@@ -84,11 +84,12 @@ const char *lease_clock_trouble(void)
 void lease_clock_guc_init(void)
 {
 	DefineCustomEnumVariable("nodedb.lease_clock",
-							 "Sets whether leased reads are allowed on a server that may be a "
-							 "virtual machine.",
-							 "\"checked\" refuses them on such a server. Use \"trusted\" only if "
-							 "the machine is never paused, migrated or restored from a snapshot "
-							 "while it runs, because reads could then miss committed changes.",
+							 "Sets whether nodedb.read_consistency = \"leased\" is allowed on a "
+							 "server that may be a virtual machine.",
+							 "\"checked\" refuses leased reads on such a server, and \"trusted\" "
+							 "allows them. Use \"trusted\" only if the running machine is never "
+							 "paused, migrated or restored from a snapshot. After such an event, "
+							 "a leased read could miss committed changes.",
 							 &lease_clock, LEASE_CLOCK_CHECKED, lease_clock_options, PGC_SIGHUP, 0,
 							 NULL, NULL, NULL);
 }
