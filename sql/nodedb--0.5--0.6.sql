@@ -53,19 +53,22 @@ CREATE OR REPLACE VIEW differing_tables AS
 
 COMMENT ON FUNCTION init_cluster IS
 	'Creates a cluster with this server as its first node, and returns the join token, which '
-	'other servers need to join. Keep the token secret. The node name defaults to the '
-	'cluster_name setting, or to nodedb.listen if cluster_name is empty. If '
-	'default_table_access_method is true, a plain CREATE TABLE in this database creates a '
-	'replicated table.';
+	'other servers need to join. Keep the token secret. The name argument is the name of this '
+	'node. It defaults to the cluster_name setting, or to nodedb.listen if cluster_name is empty. '
+	'If default_table_access_method is true, a plain CREATE TABLE in this database creates a '
+	'replicated table. In data_groups, pass the initial number of data groups.';
 COMMENT ON FUNCTION join_cluster IS
 	'Adds this server to a cluster, and returns its node ID. In seed, pass the nodedb.listen '
-	'address (host:port) of any existing node. The function returns when this server has joined. '
-	'If the server needs a full copy of another node, the function returns when the copy has '
-	'arrived, and the server then restarts. To replace a dead node, pass its ID in replaces. The '
-	'cluster removes the dead node once the new node can vote.';
+	'address (host:port) of any existing node. In token, pass the join token. The name and '
+	'default_table_access_method arguments work as in init_cluster(). The function normally '
+	'returns when this server has joined. If the cluster has already truncated its log, this '
+	'server instead receives a copy of another node, which replaces all data on this server. The '
+	'function then returns when the copy has arrived, and the server restarts. To replace a dead '
+	'node, pass its ID in replaces. The cluster removes the dead node once the new node can vote.';
 COMMENT ON FUNCTION adopt_cluster IS
 	'Creates a new cluster from a restored backup of a node, and returns the new join token. Call '
-	'it on the restored server, which keeps its rows and becomes the first node.';
+	'it on the restored server, which keeps its rows and becomes the first node. The name '
+	'argument is the name of this node.';
 COMMENT ON FUNCTION rotate_token IS
 	'Creates and returns a new join token. The previous token stops working.';
 COMMENT ON FUNCTION decommission_node IS
@@ -78,7 +81,7 @@ COMMENT ON FUNCTION remove_node IS
 COMMENT ON FUNCTION drain_node IS
 	'Moves clients and leadership away from a node, by default this one, and returns when the '
 	'node can be stopped. The node stays drained until you call resume_node(). If until_start is '
-	'true, it also returns to service automatically at its next start.';
+	'true, restarting the node also ends the drain.';
 COMMENT ON FUNCTION resume_node IS
 	'Puts a drained node back into service. The default is this node.';
 COMMENT ON FUNCTION may_stop IS
@@ -93,21 +96,23 @@ COMMENT ON FUNCTION transfer_leadership IS
 	'Transfers the leadership of a Raft group to the given node, which must be a voter, and waits '
 	'until that node is the leader. You can call the function on any node.';
 COMMENT ON FUNCTION balance_leadership IS
-	'Spreads the leaders of all groups evenly over the nodes.';
+	'Spreads the leaders of all Raft groups evenly over the nodes.';
 COMMENT ON FUNCTION status IS
-	'Describes the state of this node and its cluster, and what to do about any problem. If a '
-	'node has stopped, only members of pg_monitor see the reason.';
+	'Describes the state of this node and its cluster, and what to do about any problem. Only '
+	'members of pg_monitor see certain details, such as the error that stopped replication on '
+	'this node.';
 COMMENT ON FUNCTION rebuild IS
 	'Replaces the data of this node with a copy of another node. The function returns when the '
-	'copy has arrived, and the server then restarts with the copied data. If databases or other '
-	'objects exist only on this node, the function fails, because they would be lost. Set '
-	'discard_own to true to discard them.';
+	'copy has arrived, and the server then restarts with the copied data. The function fails if '
+	'this node has data that no copy would restore, such as another database or a subscription. '
+	'Set discard_own to true to rebuild the node anyway and lose that data.';
 COMMENT ON FUNCTION compare_tables IS
 	'Starts a check that all nodes have the same rows, without waiting for '
 	'nodedb.compare_interval. The view nodedb.differing_tables shows the findings.';
 COMMENT ON FUNCTION restore_point IS
-	'Creates a named restore point in all data groups. Pass the name as recovery_target_name for '
-	'point-in-time recovery. The recovered rows are the same whichever node the backup came from.';
+	'Creates a named restore point in the WAL of every node. Pass the name as '
+	'recovery_target_name for point-in-time recovery. Recovery to this point produces the same '
+	'replicated rows, whichever node''s backup you restore.';
 COMMENT ON FUNCTION add_data_groups IS
 	'Adds n data groups and returns the new total. The groups remain even if the calling '
 	'transaction rolls back. Existing tables stay in their data groups until you call '
@@ -118,77 +123,78 @@ COMMENT ON FUNCTION place_table IS
 COMMENT ON FUNCTION table_group IS
 	'Returns the data group of a table, or NULL if the table is not replicated.';
 COMMENT ON FUNCTION create_distributed_table IS
-	'Shards a table by the hash of a column and spreads the shards over the data groups. The '
-	'default is four shards for each group. If colocate_with names another sharded table, '
-	'matching shards of the two tables are placed in the same data group. You must own the table '
-	'that you are sharding.';
+	'Shards a table by the hash of a column and spreads the shards over the data groups. If '
+	'shards is NULL, the table gets four shards for each data group. If colocate_with names '
+	'another sharded table, shards with the same number in the two tables are placed in the same '
+	'data group. You must own the table that you are sharding.';
 COMMENT ON FUNCTION change_shard_count IS
 	'Changes the number of shards of a sharded table, and spreads the new shards over all data '
 	'groups. You must own the table.';
 COMMENT ON FUNCTION undistribute_table IS
 	'Merges the shards of a table into one replicated table. You must own the table.';
 COMMENT ON FUNCTION create_array IS
-	'Shards a table as a multidimensional array. The array is divided into rectangular blocks '
-	'called tiles, and the rows of each tile are stored together. In dimensions, list the '
-	'coordinate columns. In tile, give the size of a tile along each dimension. You must own the '
-	'table.';
+	'Shards a table in which each row is one cell of a multidimensional grid, such as a pixel of '
+	'an image. The grid is divided into rectangular blocks called tiles, and the rows of each '
+	'tile are stored together in one shard. In dimensions, list the coordinate columns. In tile, '
+	'give the size of a tile along each dimension. You must own the table.';
 COMMENT ON FUNCTION compact_array IS
 	'Rewrites a table that create_array() has sharded, so that its rows are sorted by tile. You '
 	'must own the table.';
 COMMENT ON FUNCTION regrid(integer, integer) IS
-	'Rounds value down to a multiple of step. Use it in GROUP BY to aggregate an array over a '
-	'coarser grid.';
+	'Rounds value down to a multiple of step. Use it in GROUP BY to combine neighboring cells of '
+	'an array table. For example, GROUP BY nodedb.regrid(x, 10) puts x = 0 to 9 into one group.';
 COMMENT ON FUNCTION regrid(bigint, bigint) IS
-	'Rounds value down to a multiple of step. Use it in GROUP BY to aggregate an array over a '
-	'coarser grid.';
+	'Rounds value down to a multiple of step. Use it in GROUP BY to combine neighboring cells of '
+	'an array table. For example, GROUP BY nodedb.regrid(x, 10) puts x = 0 to 9 into one group.';
 COMMENT ON FUNCTION regrid(float8, float8) IS
-	'Rounds value down to a multiple of step. Use it in GROUP BY to aggregate an array over a '
-	'coarser grid.';
+	'Rounds value down to a multiple of step. Use it in GROUP BY to combine neighboring cells of '
+	'an array table. For example, GROUP BY nodedb.regrid(x, 10) puts x = 0 to 9 into one group.';
 COMMENT ON FUNCTION submit(text) IS
-	'Runs the named function in a transaction of its own, with your privileges, and returns the '
-	'result. After a conflict, submit() retries the function up to five times, or up to '
-	'nodedb.statement_retries times if that setting is higher. The call to submit() must be alone '
-	'in its transaction.';
+	'Calls the named function with the given arguments and your privileges, and returns its '
+	'result. After a serialization failure or a deadlock, submit() retries the function up to '
+	'five times, or up to nodedb.statement_retries times if that setting is higher. The call to '
+	'submit() must be the only statement in its transaction.';
 COMMENT ON FUNCTION submit(text, VARIADIC "any") IS
-	'Runs the named function in a transaction of its own, with your privileges, and returns the '
-	'result. After a conflict, submit() retries the function up to five times, or up to '
-	'nodedb.statement_retries times if that setting is higher. The call to submit() must be alone '
-	'in its transaction.';
+	'Calls the named function with the given arguments and your privileges, and returns its '
+	'result. After a serialization failure or a deadlock, submit() retries the function up to '
+	'five times, or up to nodedb.statement_retries times if that setting is higher. The call to '
+	'submit() must be the only statement in its transaction.';
 COMMENT ON FUNCTION transaction_id IS
 	'Returns the cluster-wide ID of the current transaction, which you can later pass to '
 	'transaction_status(). Keep the ID private, because any session that knows it can abort the '
-	'transaction.';
+	'transaction by calling transaction_status() on another node.';
 COMMENT ON FUNCTION transaction_status IS
 	'Returns the outcome of the transaction with the given ID, whichever node ran it. The result '
-	'is "committed", "aborted" or "in progress", or NULL if the transaction is too old. If the '
-	'transaction runs on another node and has not committed yet, this call aborts it. A '
-	'transaction that changed no replicated data is reported as aborted.';
+	'is "committed", "aborted" or "in progress", or NULL if the cluster no longer remembers the '
+	'outcome. Only the node that runs the transaction reports "in progress". On any other node, '
+	'this call aborts an unfinished transaction, so that the answer is final. A transaction that '
+	'changed no replicated data is reported as aborted even if its COMMIT succeeded.';
 COMMENT ON FUNCTION session_token IS
 	'Returns a token that represents everything that this session has read and written so far. '
-	'Call it after COMMIT, so that the token includes that transaction. To see the same data in a '
-	'session on any node, pass the token to use_session_token() in that session.';
+	'Call it after COMMIT, so that the token includes the committed changes. Another session, on '
+	'any node, can pass the token to use_session_token() to see data that is at least as recent.';
 COMMENT ON FUNCTION use_session_token IS
 	'Takes a token from session_token(), and makes the later statements of this session see at '
-	'least what the token''s session had read and written. This applies when '
-	'nodedb.read_consistency is "session".';
+	'least what the token''s session had read and written. Use the function when '
+	'nodedb.read_consistency is "session" or "bounded".';
 COMMENT ON FUNCTION applied_index IS
-	'Returns the log index up to which all entries of a group are visible on this node.';
+	'Returns the log index up to which this node has applied the log of a Raft group.';
 COMMENT ON FUNCTION wait_applied IS
 	'Waits until this node has applied the log of a group up to the given index. The function '
 	'fails if that takes longer than timeout_ms milliseconds.';
 COMMENT ON FUNCTION lock_token(bigint) IS
 	'Returns the fencing token of an exclusive advisory lock that this session holds. The '
-	'arguments are the key of the lock. The token is a number that is higher than the token of '
-	'every earlier holder. The result is NULL if the session does not hold that lock exclusively '
-	'and cluster-wide.';
+	'arguments are the key of the lock. Each new holder of the lock gets a higher token, so an '
+	'external service can reject requests from a former holder. The result is NULL if the session '
+	'does not hold the lock, or holds it only in shared mode or only on this node.';
 COMMENT ON FUNCTION lock_token(integer, integer) IS
 	'Returns the fencing token of an exclusive advisory lock that this session holds. The '
-	'arguments are the key of the lock. The token is a number that is higher than the token of '
-	'every earlier holder. The result is NULL if the session does not hold that lock exclusively '
-	'and cluster-wide.';
+	'arguments are the key of the lock. Each new holder of the lock gets a higher token, so an '
+	'external service can reject requests from a former holder. The result is NULL if the session '
+	'does not hold the lock, or holds it only in shared mode or only on this node.';
 COMMENT ON PROCEDURE create_slot IS
-	'Creates a logical replication slot on all nodes, and returns its start position. You must '
-	'be a superuser or have the REPLICATION attribute.';
+	'Creates a logical replication slot on all nodes, and sets the position argument to the LSN '
+	'at which the slot starts. You must be a superuser or have the REPLICATION attribute.';
 COMMENT ON FUNCTION drop_slot IS
 	'Drops a cluster-wide replication slot on all nodes. You must be a superuser or have the '
 	'REPLICATION attribute.';
@@ -208,10 +214,11 @@ COMMENT ON COLUMN health.name IS 'The name of the node';
 COMMENT ON COLUMN health.state IS
 	'working, joining, starting, draining, drained, leaving, away (unreachable) or flapping '
 	'(disconnects repeatedly)';
-COMMENT ON COLUMN health.may_stop IS 'True if the cluster would stay available without the node';
+COMMENT ON COLUMN health.may_stop IS
+	'True if the cluster would stay available if the listed node stopped';
 COMMENT ON COLUMN health.reason IS 'Why may_stop is true or false';
-COMMENT ON COLUMN health.leads IS 'The number of groups that the node leads';
-COMMENT ON COLUMN health.clients IS 'The number of client sessions';
+COMMENT ON COLUMN health.leads IS 'The number of Raft groups that the listed node leads';
+COMMENT ON COLUMN health.clients IS 'The number of client sessions on the listed node';
 COMMENT ON COLUMN health.lag IS
 	'The number of committed log entries that the listed node has not applied';
 COMMENT ON COLUMN health.latency_ms IS 'The round-trip time from this node to the listed node';
@@ -224,30 +231,36 @@ COMMENT ON COLUMN health.connections_lost IS
 
 COMMENT ON VIEW groups IS 'The Raft groups, as this node sees them.';
 COMMENT ON COLUMN groups.group_id IS
-	'The number of the data group, or 0 for the metadata group, or -1 for the sequencer, which '
-	'orders transactions that span data groups';
-COMMENT ON COLUMN groups.leader IS 'The ID of the leader, or NULL if none is known';
+	'The ID of the group. Data groups are numbered from 1. Group 0 (the metadata group) records '
+	'the members of the cluster. Group -1 (the sequencer) orders transactions that span data '
+	'groups.';
+COMMENT ON COLUMN groups.leader IS
+	'The node ID of the leader, or NULL if this node knows of no leader';
 COMMENT ON COLUMN groups.term IS 'The current Raft term';
 COMMENT ON COLUMN groups.role IS
 	'The Raft role of this node: leader, follower, candidate or precandidate';
-COMMENT ON COLUMN groups.first_index IS 'The first retained log entry';
-COMMENT ON COLUMN groups.last_index IS 'The last log entry';
-COMMENT ON COLUMN groups.commit_index IS 'The last entry that is known to be committed';
+COMMENT ON COLUMN groups.first_index IS 'The index of the oldest log entry that this node retains';
+COMMENT ON COLUMN groups.last_index IS 'The index of the newest log entry on this node';
+COMMENT ON COLUMN groups.commit_index IS
+	'The index of the last entry that this node knows to be committed';
 COMMENT ON COLUMN groups.applied_index IS
-	'The entry up to which all changes are visible on this node';
-COMMENT ON COLUMN groups.durable_index IS 'The entry up to which the applied changes are on disk';
+	'The log index up to which all changes are visible on this node';
+COMMENT ON COLUMN groups.durable_index IS
+	'The log index up to which the changes that this node has applied to its tables would survive '
+	'a crash';
 COMMENT ON COLUMN groups.lag IS 'The number of committed entries that this node has not applied';
 COMMENT ON COLUMN groups.keys IS
-	'The number of keys that this node tracks to detect conflicts between transactions';
+	'The number of keys (hashes that identify rows, unique values or tables) that this node '
+	'tracks to detect conflicts between transactions';
 COMMENT ON COLUMN groups.reservations IS
 	'The number of reservations in the group (see nodedb.reservations)';
 COMMENT ON COLUMN groups.certifier_checksum IS
-	'A checksum of the conflict detection state, and the log index at which it was computed. '
-	'Nodes should have the same checksum at the same index.';
+	'A checksum of the data that this node keeps to detect conflicts, and the log index at which '
+	'the checksum was computed. Nodes should have the same checksum at the same index.';
 COMMENT ON COLUMN groups.state IS
-	'ok, frozen (the group has stopped on this node) or alarm (the group has a problem that the '
-	'server log explains). While this node is not running normally, the column shows the state of '
-	'the node instead of ok.';
+	'ok, frozen (this node has stopped processing the group) or alarm (the group has a problem '
+	'that the server log explains). If the node as a whole is not running normally, its state '
+	'appears in place of ok, and nodedb.status() gives the details.';
 COMMENT ON COLUMN groups.kind IS 'metadata, data or sequencer';
 COMMENT ON COLUMN groups.replicas IS
 	'The IDs of the nodes that have a replica of the group or are receiving one';
@@ -260,14 +273,15 @@ COMMENT ON COLUMN metrics.help IS 'A description of the metric';
 COMMENT ON VIEW slow_commits IS
 	'The most recent commits on this node that took at least nodedb.log_min_commit_duration.';
 COMMENT ON COLUMN slow_commits.ended IS 'When the commit finished';
-COMMENT ON COLUMN slow_commits.pid IS 'The backend';
+COMMENT ON COLUMN slow_commits.pid IS 'The process ID of the backend that committed';
 COMMENT ON COLUMN slow_commits.role IS 'The role of the session';
-COMMENT ON COLUMN slow_commits.duration_ms IS 'The total duration';
+COMMENT ON COLUMN slow_commits.duration_ms IS 'The total duration of the commit';
 COMMENT ON COLUMN slow_commits.log_ms IS
 	'Time spent replicating the transaction and checking it for conflicts';
 COMMENT ON COLUMN slow_commits.turn_ms IS
 	'Time spent waiting for earlier transactions to be applied';
-COMMENT ON COLUMN slow_commits.local_ms IS 'Time spent on the local commit';
+COMMENT ON COLUMN slow_commits.local_ms IS
+	'Time spent committing the transaction in PostgreSQL on this node';
 
 COMMENT ON VIEW waits IS
 	'The commits and reads that are currently waiting on this node, and what each one is waiting '
@@ -281,9 +295,9 @@ COMMENT ON VIEW copies IS
 COMMENT ON COLUMN copies.direction IS
 	'"in" if this node receives the copy, or "out" if this node sends it';
 COMMENT ON COLUMN copies.node_id IS 'The other node';
-COMMENT ON COLUMN copies.step IS 'The current phase';
-COMMENT ON COLUMN copies.bytes IS 'The amount transferred';
-COMMENT ON COLUMN copies.total_bytes IS 'The expected total';
+COMMENT ON COLUMN copies.step IS 'The current phase of the copy';
+COMMENT ON COLUMN copies.bytes IS 'The number of bytes transferred so far';
+COMMENT ON COLUMN copies.total_bytes IS 'The expected size of the whole copy';
 COMMENT ON COLUMN copies.bytes_per_second IS 'The transfer rate';
 COMMENT ON COLUMN copies.time_left IS 'The estimated remaining time';
 COMMENT ON COLUMN copies.began IS 'When the copy started';
@@ -295,10 +309,13 @@ COMMENT ON VIEW locks IS
 	'blocks it.';
 COMMENT ON COLUMN locks.node IS 'The node of the waiting process';
 COMMENT ON COLUMN locks.pid IS 'The waiting process';
-COMMENT ON COLUMN locks.locktype IS 'row, value, table, advisory, reservation or other';
+COMMENT ON COLUMN locks.locktype IS
+	'What the process waits for: row, value (a value in a unique index), table, advisory, '
+	'reservation (see nodedb.reservations) or other';
 COMMENT ON COLUMN locks.relation IS 'The table, if the lock belongs to one';
 COMMENT ON COLUMN locks.key IS
-	'A hash of the locked row key or unique value. Only members of pg_read_all_stats can see it.';
+	'A hash that identifies the locked row or unique value. Only members of pg_read_all_stats can '
+	'see it.';
 COMMENT ON COLUMN locks.mode IS 'The requested lock mode';
 COMMENT ON COLUMN locks.wait_start IS 'When the wait began';
 COMMENT ON COLUMN locks.blocker_node IS 'The node of the blocking process';
@@ -306,12 +323,17 @@ COMMENT ON COLUMN locks.blocker_pid IS 'The blocking process';
 
 COMMENT ON VIEW advisory_locks IS
 	'The holders of cluster-wide advisory locks, and the waiters in queue order.';
-COMMENT ON COLUMN advisory_locks.lock IS 'The key, or the two keys separated by a comma';
+COMMENT ON COLUMN advisory_locks.lock IS
+	'The key that was passed to the lock function. A key that consists of two integers is shown '
+	'with a comma between them.';
 COMMENT ON COLUMN advisory_locks.mode IS 'exclusive or shared';
 COMMENT ON COLUMN advisory_locks.granted IS 'True for a holder, false for a waiter';
-COMMENT ON COLUMN advisory_locks.node_id IS 'The node of the session';
-COMMENT ON COLUMN advisory_locks.pid IS 'The backend, if the session is on this node';
-COMMENT ON COLUMN advisory_locks.entry IS 'The index of the log entry that requested the lock';
+COMMENT ON COLUMN advisory_locks.node_id IS
+	'The node of the session that holds or waits for the lock';
+COMMENT ON COLUMN advisory_locks.pid IS
+	'The process ID of that session, or NULL if the session is on another node';
+COMMENT ON COLUMN advisory_locks.entry IS
+	'The index of the log entry that records the request for the lock';
 
 COMMENT ON VIEW reservations IS
 	'The transactions that hold or wait for a reservation. A reservation is a claim on tables or '
@@ -320,30 +342,34 @@ COMMENT ON VIEW reservations IS
 COMMENT ON COLUMN reservations.group_id IS 'The data group';
 COMMENT ON COLUMN reservations.node_id IS 'The node of the transaction';
 COMMENT ON COLUMN reservations.state IS
-	'owns (holds the reservation), waits, or prepared (holds it as part of a transaction that '
-	'spans data groups)';
+	'owns (the transaction holds the reservation), waits (it is waiting for the reservation) or '
+	'prepared (it holds the reservation while it commits in several data groups)';
 COMMENT ON COLUMN reservations.asked_at IS 'The log index at which the reservation was requested';
 COMMENT ON COLUMN reservations.owned_since IS
 	'The log index at which the reservation was granted, or NULL while the transaction waits';
 COMMENT ON COLUMN reservations.entries IS
-	'The number of log entries since owned_since, or since asked_at while the transaction waits';
+	'The age of the reservation, counted in log entries since owned_since, or since asked_at '
+	'while the transaction waits';
 COMMENT ON COLUMN reservations.keys IS
-	'The number of keys in the reservation, such as tables and rows';
+	'The number of items, such as tables and rows, that the reservation covers';
 COMMENT ON COLUMN reservations.relations IS
 	'The reserved tables. You see only those that you have privileges on, unless you are a member '
 	'of pg_monitor.';
-COMMENT ON COLUMN reservations.schema_change IS 'True for a schema change';
-COMMENT ON COLUMN reservations.pid IS 'The backend, if the session is on this node';
+COMMENT ON COLUMN reservations.schema_change IS 'True if the reservation is for a schema change';
+COMMENT ON COLUMN reservations.pid IS
+	'The process ID of the backend that runs the transaction, or NULL if the transaction runs on '
+	'another node';
 
 COMMENT ON VIEW shards IS
-	'Each replicated table, or each of its shards, with its data group and size.';
+	'The data group and size of replicated tables. A sharded table has one row for each shard.';
 COMMENT ON COLUMN shards.table_name IS 'The table';
-COMMENT ON COLUMN shards.shard IS 'The shard number, or NULL if shard_name is not a hash partition';
-COMMENT ON COLUMN shards.shard_name IS 'The relation that holds the rows';
-COMMENT ON COLUMN shards.group_id IS 'The data group';
-COMMENT ON COLUMN shards.leader IS 'The leader of that group';
-COMMENT ON COLUMN shards.rows IS 'The estimated number of rows';
-COMMENT ON COLUMN shards.bytes IS 'The size on this node';
+COMMENT ON COLUMN shards.shard IS 'The shard number, or NULL if the table is not sharded';
+COMMENT ON COLUMN shards.shard_name IS
+	'The shard or partition that this row describes, or the table itself if it has no partitions';
+COMMENT ON COLUMN shards.group_id IS 'The data group of shard_name';
+COMMENT ON COLUMN shards.leader IS 'The node ID of the leader of that group';
+COMMENT ON COLUMN shards.rows IS 'The estimated number of rows in shard_name';
+COMMENT ON COLUMN shards.bytes IS 'The size of shard_name on this node, including indexes';
 
 COMMENT ON TABLE shard_builds IS
 	'The progress of each node in sharding a table or merging its shards. You see only the tables '
@@ -352,46 +378,53 @@ COMMENT ON COLUMN shard_builds.node_id IS 'The node';
 COMMENT ON COLUMN shard_builds.schema IS 'The schema of the table';
 COMMENT ON COLUMN shard_builds.table_name IS 'The table';
 COMMENT ON COLUMN shard_builds.column_name IS
-	'The distribution column, or NULL when shards are merged';
+	'The column by which the table is being sharded, or NULL if its shards are being merged';
 COMMENT ON COLUMN shard_builds.shards IS 'The new number of shards';
-COMMENT ON COLUMN shard_builds.session IS 'The session that runs the command';
+COMMENT ON COLUMN shard_builds.session IS
+	'An internal ID of the session that started the operation';
 COMMENT ON COLUMN shard_builds.state IS
 	'waiting, sorting, copying, indexing, following (catching up with concurrent writes), ready '
 	'or failed';
 COMMENT ON COLUMN shard_builds.rows_copied IS 'The rows copied so far';
-COMMENT ON COLUMN shard_builds.rows_estimated IS 'The estimated total';
+COMMENT ON COLUMN shard_builds.rows_estimated IS 'The estimated number of rows to copy';
 COMMENT ON COLUMN shard_builds.passes IS
 	'The number of passes that the node has made to copy the rows and catch up with concurrent '
 	'writes';
-COMMENT ON COLUMN shard_builds.message IS 'The error, if the node failed';
+COMMENT ON COLUMN shard_builds.message IS 'The error message, if state is failed';
 
 COMMENT ON TABLE index_builds IS
 	'The progress of CREATE INDEX CONCURRENTLY on each node. You see only the tables that you '
 	'have privileges on, unless you are a member of pg_monitor.';
 COMMENT ON COLUMN index_builds.schema IS 'The schema of the index';
 COMMENT ON COLUMN index_builds.name IS 'The index';
-COMMENT ON COLUMN index_builds.node_id IS 'The node';
+COMMENT ON COLUMN index_builds.node_id IS 'The node whose progress this row shows';
 COMMENT ON COLUMN index_builds.table_name IS 'The table';
 COMMENT ON COLUMN index_builds.command IS 'The command that builds the index';
 COMMENT ON COLUMN index_builds.search_path IS 'The search path of the command';
-COMMENT ON COLUMN index_builds.session IS 'The session that runs the command';
+COMMENT ON COLUMN index_builds.session IS
+	'The session that ran CREATE INDEX CONCURRENTLY, as three numbers: its node ID, a number that '
+	'increases when that node restarts, and its process ID';
 COMMENT ON COLUMN index_builds.state IS
 	'waiting, building, valid, failed or unwanted (the command was abandoned, so the node will '
 	'drop the index)';
 COMMENT ON COLUMN index_builds.message IS 'The error, if the build failed';
 
 COMMENT ON TABLE sequences IS
-	'The cluster-wide state of each replicated sequence. You see the sequences that you may use '
-	'or read.';
+	'The cluster-wide state of each replicated sequence. You see only the sequences that you have '
+	'privileges to use or read.';
 COMMENT ON COLUMN sequences.schema IS 'The schema of the sequence';
 COMMENT ON COLUMN sequences.name IS 'The sequence';
-COMMENT ON COLUMN sequences.last_value IS 'The last value that was allocated to any node';
-COMMENT ON COLUMN sequences.is_called IS 'False if last_value itself is still available';
+COMMENT ON COLUMN sequences.last_value IS
+	'The last value of the newest range that a node has allocated. Nodes allocate values in '
+	'ranges, so nextval() may not have returned this value yet.';
+COMMENT ON COLUMN sequences.is_called IS
+	'True if last_value has been allocated, or false if it is the next value to be allocated';
 COMMENT ON COLUMN sequences.generation IS
 	'A number that increases when a command such as setval() invalidates the ranges of values '
 	'that nodes have allocated';
 
-COMMENT ON TABLE available_extensions IS 'The extensions that each node could create.';
+COMMENT ON TABLE available_extensions IS
+	'The extension versions whose files are installed on each node.';
 COMMENT ON COLUMN available_extensions.node_id IS 'The node';
 COMMENT ON COLUMN available_extensions.name IS 'The extension';
 COMMENT ON COLUMN available_extensions.version IS 'An available version';
@@ -401,36 +434,47 @@ COMMENT ON VIEW role_differences IS
 	'The roles whose definitions differ between nodes, with one row for each role and node. The '
 	'data can be up to a minute old.';
 COMMENT ON COLUMN role_differences.role IS
-	'The name of the role. An empty string means that the row describes the replicated database '
-	'instead of a role.';
+	'The name of the role. If it is an empty string, the row instead shows the owner, privileges '
+	'and settings of the replicated database, because they differ between nodes.';
 COMMENT ON COLUMN role_differences.node_id IS 'The ID of the node';
 COMMENT ON COLUMN role_differences.node_name IS 'The name of the node';
 COMMENT ON COLUMN role_differences.exists IS 'True if the node has the role';
-COMMENT ON COLUMN role_differences.attributes IS 'The attributes of the role';
-COMMENT ON COLUMN role_differences.settings IS 'The settings that are stored for the role';
+COMMENT ON COLUMN role_differences.attributes IS
+	'The attributes of the role on that node, such as LOGIN';
+COMMENT ON COLUMN role_differences.settings IS
+	'The settings that ALTER ROLE ... SET has stored for the role on that node';
 COMMENT ON COLUMN role_differences.member_of IS 'The roles that this role is a member of';
 COMMENT ON COLUMN role_differences.password_number IS
-	'A number that stands for the password of the role. Nodes with the same password show the '
-	'same number.';
+	'A number that lets you compare passwords without seeing them. For one role, nodes that store '
+	'the same password hash show the same number.';
 
 COMMENT ON VIEW differing_tables IS
-	'The tables in which the last two comparisons found that one node has different rows than '
-	'other nodes.';
-COMMENT ON COLUMN differing_tables.node_id IS 'The ID of the node that differs';
+	'The tables whose rows on one node differ from those on other nodes. nodedb periodically '
+	'compares all replicated tables between the nodes, and this view shows the findings of the '
+	'last two comparisons.';
+COMMENT ON COLUMN differing_tables.node_id IS
+	'The ID of the node whose rows differ from those of the other nodes';
 COMMENT ON COLUMN differing_tables.node_name IS 'The name of that node';
 COMMENT ON COLUMN differing_tables.schema IS 'The schema of the table';
 COMMENT ON COLUMN differing_tables.table_name IS 'The table';
-COMMENT ON COLUMN differing_tables.ranges IS 'The number of key ranges that differ';
+COMMENT ON COLUMN differing_tables.ranges IS
+	'The number of primary key ranges in which the rows differ (see nodedb.differences)';
 COMMENT ON COLUMN differing_tables.found_at IS 'When the first difference was found';
 COMMENT ON COLUMN differing_tables.repaired_at IS
 	'When the table was repaired, or NULL while it still differs';
 COMMENT ON COLUMN differing_tables.repair_error IS 'Why the last repair failed';
 
 COMMENT ON TABLE differences IS
-	'The primary key ranges that differed between two nodes in the last two comparisons.';
-COMMENT ON COLUMN differences.node_id IS 'The node that reported the difference';
-COMMENT ON COLUMN differences.number IS 'The serial number of the range';
-COMMENT ON COLUMN differences.round IS 'The number of the comparison';
+	'The details behind nodedb.differing_tables. A comparison reads each table in primary key '
+	'ranges. Each row of this table describes a range that differed between node_id and '
+	'other_node in one of the last two comparisons.';
+COMMENT ON COLUMN differences.node_id IS
+	'The node that reported the difference. The damaged rows can be on either node_id or '
+	'other_node.';
+COMMENT ON COLUMN differences.number IS
+	'A serial number that increases with each range that is compared';
+COMMENT ON COLUMN differences.round IS
+	'The serial number of the comparison that found the difference';
 COMMENT ON COLUMN differences.schema IS 'The schema of the table';
 COMMENT ON COLUMN differences.table_name IS 'The table';
 COMMENT ON COLUMN differences.after IS
@@ -441,23 +485,25 @@ COMMENT ON COLUMN differences.other_node IS 'The node that node_id was compared 
 COMMENT ON COLUMN differences.rows IS 'The number of rows that node_id has in the range';
 COMMENT ON COLUMN differences.other_rows IS 'The number of rows that other_node has in the range';
 COMMENT ON COLUMN differences.digest IS
-	'A hash of the rows in the range. Nodes with the same rows have the same hash.';
-COMMENT ON COLUMN differences.error IS 'The error, if the range could not be read';
+	'A hash of the rows that node_id has in the range. Nodes that report the same hash for a '
+	'range have the same rows in that range.';
+COMMENT ON COLUMN differences.error IS 'The error, if node_id could not read the range';
 COMMENT ON COLUMN differences.found_at IS 'When the difference was found';
 
 COMMENT ON TABLE repairs IS 'The outcome of the last repair of each table on each node.';
-COMMENT ON COLUMN repairs.node_id IS 'The node';
+COMMENT ON COLUMN repairs.node_id IS 'The node on which the table was damaged';
 COMMENT ON COLUMN repairs.schema IS 'The schema of the table';
 COMMENT ON COLUMN repairs.table_name IS 'The table';
 COMMENT ON COLUMN repairs.number IS
-	'The repair covers the ranges in nodedb.differences whose serial number is at most this value';
+	'The highest value of nodedb.differences.number that the repair covers. Differences with a '
+	'higher number still need a repair.';
 COMMENT ON COLUMN repairs.repaired_at IS 'When the table was repaired';
-COMMENT ON COLUMN repairs.error IS 'Why the repair failed';
+COMMENT ON COLUMN repairs.error IS 'Why the repair failed, or NULL if it did not fail';
 
 COMMENT ON TABLE comparison IS
-	'The progress of the table comparison, in one row. The columns without a description are '
-	'internal.';
-COMMENT ON COLUMN comparison.round IS 'The number of the comparison';
+	'The progress of the background comparison of tables between nodes, in one row. The columns '
+	'without a description are internal.';
+COMMENT ON COLUMN comparison.round IS 'The serial number of the current or most recent comparison';
 COMMENT ON COLUMN comparison.schema IS 'The schema of the table that is being read';
 COMMENT ON COLUMN comparison.table_name IS 'The table that is being read';
 COMMENT ON COLUMN comparison.due IS 'When the next comparison starts';

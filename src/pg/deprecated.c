@@ -63,8 +63,8 @@ static bool check_table_names(char **value, void **extra, GucSource source)
 void deprecated_guc_init(void)
 {
 	DefineCustomEnumVariable("nodedb.forward",
-							 "Deprecated. \"off\" has the same effect as nodedb.row_locks = off, "
-							 "and other values have no effect.",
+							 "Deprecated. The value \"off\" has the same effect as "
+							 "nodedb.row_locks = off, and other values have no effect.",
 							 NULL, &forward, FORWARD_AUTO, forward_options, PGC_USERSET, 0, NULL,
 							 NULL, NULL);
 	DefineCustomStringVariable("nodedb.forward_tables", "Deprecated. Has no effect.", NULL,

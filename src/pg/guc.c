@@ -100,17 +100,19 @@ void
 nodedb_guc_init(void)
 {
 	DefineCustomStringVariable("nodedb.listen",
-							"Sets the node port, which is the address (host:port) on which this "
-							"node accepts connections from other nodes.",
+							"Sets the address (host:port) on which this node accepts connections "
+							"from other nodes.",
 							"This node announces the address to the cluster, so choose an address "
-							"that the other nodes can reach.",
+							"that the other nodes can reach. The port in this address is called "
+							"the node port.",
 							&nodedb_listen, "127.0.0.1:6543", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.addresses",
 							"Lists additional addresses (host:port, separated by commas) at which "
 							"to look for other nodes.",
 							"Use it when the addresses of all nodes have changed, so that the "
 							"nodes can no longer find each other. Set it on every node. The list "
-							"needs the new address of only one reachable node.",
+							"does not have to be complete, because a node that reaches one other "
+							"node learns the remaining addresses.",
 							&nodedb_addresses, "", PGC_SIGHUP, 0, check_addresses, NULL, NULL);
 	DefineCustomStringVariable("nodedb.database",
 							"Sets the name of the replicated database.",
@@ -140,41 +142,47 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.commit_timeout",
 							"Sets how long a commit, a strong read or a lock request waits for a "
 							"majority of the nodes.",
-							"Raise it to wait through longer elections or partitions, or lower it "
-							"to detect a lost majority sooner. To limit the wait for a lock that "
-							"another transaction holds, use lock_timeout instead.",
+							"After this time, the client gets an error, although a commit that "
+							"timed out can still take effect. Raise the value to wait through "
+							"longer elections or partitions, or lower it to detect a lost "
+							"majority sooner. To limit the wait for a lock that another "
+							"transaction holds, use lock_timeout instead.",
 							&nodedb_commit_timeout, 10000, 100, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.schema_wait",
 							"Sets how long the commit of a schema change waits for all connected "
 							"nodes to apply it.",
 							"Raise it if nodes are slow to apply schema changes and clients use a "
 							"new object on another node immediately after creating it. Set it to "
-							"0 to speed up scripts with many small schema changes.",
+							"0 to speed up scripts with many small schema changes. The setting "
+							"also limits how long a command that locks a table on all nodes waits "
+							"for an unresponsive node, but that limit is never less than one "
+							"second.",
 							&nodedb_schema_wait, 2000, 0, 600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	lease_clock_guc_init();		/* asked by the next */
 	DefineCustomEnumVariable("nodedb.read_consistency",
 							"Sets what a read of replicated tables is guaranteed to see.",
 							"With \"strong\", a read sees every commit that was acknowledged "
-							"before the read began. \"leased\" gives the same guarantee using "
-							"leader leases, which depend on clocks. \"fenced\" is like "
-							"\"strong\", and also makes readers on all nodes see the commits of "
-							"different data groups in the same order. With \"bounded\", the data "
-							"may be as old as nodedb.max_staleness. With \"session\", a read sees "
-							"at least what the session has already read or written. With "
-							"\"local\", a read never waits and may return stale data.",
+							"before the read began. \"leased\" gives the same guarantee and saves "
+							"a network round trip on the leader, but relies on the leader's clock "
+							"never stopping. \"fenced\" is like \"strong\", and also makes "
+							"readers on all nodes see the commits of different data groups in the "
+							"same order. With \"bounded\", the data may be as old as "
+							"nodedb.max_staleness. With \"session\", a read sees at least what "
+							"the session has already read or written. With \"local\", a read "
+							"never waits and may return stale data.",
 							&nodedb_read_consistency, READ_STRONG, read_consistency_options, PGC_USERSET, 0, check_read_consistency, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_staleness",
 							"Sets how stale a read may be when nodedb.read_consistency is "
 							"\"bounded\".",
-							"Raise it to keep reading for longer on a partitioned node, or lower "
-							"it for fresher data.",
+							"Raise it so that a node that is cut off from the majority can serve "
+							"reads for longer, or lower it for fresher data.",
 							&nodedb_max_staleness, 5000, 1, 86400000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.staleness_wait",
 							"Sets how long a read waits for this node to catch up when "
 							"nodedb.read_consistency is \"bounded\".",
 							"If the data is still older than nodedb.max_staleness after this "
-							"time, the read fails. Lower it so that clients fail over to another "
-							"node sooner.",
+							"time, the read fails. Lower the value so that clients get the error "
+							"sooner and can try another node.",
 							&nodedb_staleness_wait, 10000, 10, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.election_timeout",
 							"Sets how long followers wait for a silent leader before they start "
@@ -191,10 +199,12 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.log_keep",
 							"Sets how much of the replicated log this node retains so that other "
 							"nodes can catch up after downtime or after joining.",
-							"The limit applies to all data groups together, and the node retains "
-							"less when its log disk runs low on space. Raise it if nodes stay "
-							"down for a long time under load. A node that needs entries that are "
-							"no longer retained must receive a full copy of another node.",
+							"The amount is the total for all data groups. While a connected or "
+							"recently connected node lags, the log can grow further by the same "
+							"amount (or by 1 GB, if that is more). This node retains less when "
+							"its log disk runs low on space. Raise the value if nodes stay down "
+							"for a long time under load, because a node that needs truncated "
+							"entries must receive a full copy of another node.",
 							&nodedb_log_keep, 65536, 16, 1024 * 1024 * 1024, PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.log_cache",
 							"Sets the size of the in-memory cache of recent log entries.",
@@ -204,8 +214,8 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.scrub_rate",
 							"Sets how much of the replicated log is verified per second to detect "
 							"disk corruption.",
-							"0 disables verification. Lower it if the log disk is busy, or raise "
-							"it if a pass over a large log takes too long.",
+							"0 disables verification. Lower the rate if the log disk is busy, or "
+							"raise it if verifying the whole log takes too long.",
 							&nodedb_scrub_rate, 4096, 0, 1024 * 1024, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.writeset_memory",
 							"Sets how much memory a transaction uses to collect its changes for "
@@ -215,86 +225,97 @@ nodedb_guc_init(void)
 							&nodedb_writeset_memory, 16384, 64, MAX_KILOBYTES, PGC_USERSET, GUC_UNIT_KB, NULL, NULL, NULL);
 	transaction_limits_init();
 	DefineCustomIntVariable("nodedb.statement_retries",
-							"Sets how many times the server retries a single statement after a "
-							"conflict.",
-							"Only a statement that is alone in its transaction and can be rolled "
-							"back completely is retried. Raise it if statements still fail under "
+							"Sets how many times the server retries a statement after a "
+							"serialization failure or a deadlock.",
+							"A statement is retried only if it is the only statement in its "
+							"transaction and has no effects that survive a rollback, such as a "
+							"call to setval(). Raise the value if statements still fail under "
 							"contention, or set it to 0 if clients must see every conflict.",
 							&nodedb_statement_retries, 5, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.reserve_after",
 							"Sets the number of failed attempts after which an automatically "
-							"retried statement locks its rows in advance.",
-							"The statement then acquires the locks before it takes its snapshot, "
-							"so other writers cannot change those rows first. 0 disables locking "
-							"in advance. Lower the value if statements on contended rows keep "
+							"retried statement locks rows in advance.",
+							"Before the next attempt takes its snapshot, it locks up to 32 of the "
+							"rows that the previous attempt tried to change, so that other "
+							"writers cannot change those rows first. 0 disables locking in "
+							"advance. Lower the value if statements on contended rows keep "
 							"failing, or raise it to block other writers less.",
 							&nodedb_reserve_after, 2, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.retry_budget",
 							"Sets the maximum number of automatic statement retries per second "
 							"for each role on this node.",
-							"0 means no limit. Lower it if clients that contend for the same rows "
-							"overload the cluster.",
+							"0 means no limit. Beyond the limit, the client gets the error "
+							"without a retry. Lower the value if clients that contend for the "
+							"same rows overload the cluster.",
 							&nodedb_retry_budget, 1000, 0, 1000000, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.bulk_appliers",
 							"Sets how many large transactions from other nodes this node can "
 							"apply in the background at the same time.",
-							"A transaction is large if its changes exceed about 2 MB. A "
-							"background worker starts to apply such a transaction before it "
-							"commits. If no worker is free, the transaction delays all commits on "
-							"this node while it is applied. Raise the value if you run more "
-							"concurrent bulk loads than this.",
+							"A transaction is large if its changes exceed about 2 MB. Each such "
+							"transaction gets a background worker, which starts to apply the "
+							"changes before the transaction commits. If no worker is free, this "
+							"node applies the changes after the commit, and all later commits on "
+							"this node wait until it has finished. Set the value to at least the "
+							"number of bulk loads that you run concurrently.",
 							&nodedb_bulk_appliers, 4, 0, BULK_APPLIERS_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.bulk_wait",
 							"Sets how long the commit of a large transaction waits for a node "
 							"that has stalled while applying the transaction.",
-							"A transaction with more than about 2 MB of changes waits for the "
-							"nodes to apply them in the background before it commits. 0 disables "
-							"this wait. Lower the value to commit large transactions sooner at "
-							"the cost of delaying other commits, or raise it to tolerate longer "
-							"stalls.",
+							"If a transaction has more than about 2 MB of changes, its COMMIT "
+							"first waits for the other nodes to apply the changes in the "
+							"background. If a node makes no progress for this long, the "
+							"transaction commits anyway, and later commits on that node wait "
+							"until the node has applied the changes. With 0, COMMIT does not wait "
+							"for background work on any node. Lower the value so that large "
+							"transactions commit sooner, or raise it so that they delay other "
+							"commits less often.",
 							&nodedb_bulk_wait, 5000, 0, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.maintenance_wait",
-							"Sets how long VACUUM, ANALYZE, CLUSTER and REINDEX may block changes "
-							"from other nodes.",
+							"Sets how long VACUUM, ANALYZE, CLUSTER and REINDEX may keep this "
+							"node from applying changes from other nodes.",
 							"After this time, nodedb cancels the command. -1 means no limit. "
-							"Raise it in a session that runs such a command on a large table. "
-							"This node's clients may then have to wait as long as the blocked "
-							"changes do.",
+							"Raise the value in a session that runs such a command on a large "
+							"table. Move clients to other nodes first, because their commits and "
+							"strong reads on this node wait while a change is blocked.",
 							&nodedb_maintenance_wait, 8000, -1, INT_MAX - 1, PGC_SUSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.mend_wait",
 							"Sets how long an administrator has to fix a problem that keeps this "
 							"node from applying a log entry.",
-							"After this time, the nodes compare their results. If a majority can "
-							"apply the entry, this node is quarantined. If a majority cannot, the "
-							"cluster voids (discards) the transaction. Raise it if you need "
-							"longer to install a missing library or remove a conflicting object.",
+							"After this time, the nodes tell each other whether they could apply "
+							"the entry. If a majority could, this node is quarantined and must be "
+							"rebuilt. If a majority could not, the cluster voids (discards) the "
+							"entry's transaction, even though the client saw it commit. Raise the "
+							"value if you need more time for a fix, such as installing a missing "
+							"library.",
 							&nodedb_mend_wait, 60000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_groups",
-							"Sets the maximum number of Raft groups on this node, including the "
-							"metadata group.",
+							"Sets the maximum number of Raft groups on this node, including group "
+							"0, which records the cluster's members.",
 							"A higher value uses more shared memory. Raise it on every node "
-							"before you add data groups beyond this limit. Regardless of this "
-							"setting, a cluster can have at most 256 data groups.",
+							"before you add data groups beyond this limit. Although the setting "
+							"accepts higher values, a cluster can have at most 256 data groups.",
 							&nodedb_max_groups, 64, 2, 4096, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.apply_batch",
-							"Sets the maximum number of log entries from other nodes that are "
-							"applied in one local transaction.",
-							"Raise it to catch up faster, or lower it to hold row locks for less "
-							"time. With wal_level = logical, entries are applied one at a time.",
+							"Sets how many transactions from other nodes this node may combine "
+							"into one local transaction when it applies them.",
+							"Raise it so that this node catches up faster, or lower it so that "
+							"the changed rows stay locked for less time. With wal_level = "
+							"logical, transactions are never combined.",
 							&nodedb_apply_batch, 64, 1, 1024, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomBoolVariable("nodedb.replicate_ddl",
 							"Replicates utility commands, such as CREATE, ALTER, DROP and GRANT, "
 							"to every node.",
-							"Turn it off in a session to create or change a node-local object.",
+							"Turn it off in a session to create or change an object that exists "
+							"only on this node.",
 							&nodedb_replicate_ddl, true, PGC_SUSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.default_data_group",
 							"Sets the data group of new tables.",
-							"Set it to 0 to spread new tables over all data groups by the hash of "
-							"their names.",
+							"With 0, nodedb chooses a data group for each new table from the hash "
+							"of the table's name.",
 							&nodedb_default_data_group, 1, 0, 4095, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.shard_online_size",
-							"Sets the minimum size of a table that is sharded online, which means "
-							"that writes continue during the operation.",
+							"Sets how large a table must be for nodedb to allow writes while the "
+							"table is being sharded.",
 							"A smaller table is locked while its rows are copied to the shards, "
 							"because that method is faster. Lower the value if even a short lock "
 							"is a problem.",
@@ -303,10 +324,11 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.sequence_block",
 							"Sets the initial size of the range of values that a node allocates "
 							"from a sequence for its own use.",
-							"If the node uses up a range within a second, its next range is twice "
-							"as large. A restart discards the unused values of a range, which "
-							"leaves a gap in the sequence. Raise the value for bulk loads, or "
-							"lower it for smaller gaps.",
+							"The node serves nextval() from this range without contacting other "
+							"nodes. If the node uses up a range within a second, its next range "
+							"is twice as large. A restart discards the unused values of a range, "
+							"which leaves a gap in the sequence. Raise the value for bulk loads, "
+							"or lower it for smaller gaps.",
 							&nodedb_sequence_block, 100, 1, 1000000000, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_leased_sequences",
 							"Sets the maximum number of sequences for which a node keeps a range "
@@ -326,8 +348,9 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.idempotency_keep",
 							"Sets how long the idempotency keys of committed transactions are "
 							"retained.",
-							"Raise it if clients may retry a transaction later than this, or "
-							"lower it if the table of keys grows too large. Each data group uses "
-							"the value that is set on its leader.",
+							"A retry that arrives after its key has expired can commit a second "
+							"time. Raise the value if clients may retry that late, or lower it if "
+							"the table nodedb.idempotency_keys grows too large. Each data group "
+							"uses the value that is set on its leader.",
 							&nodedb_idempotency_keep, 1440, 1, 5256000, PGC_SIGHUP, GUC_UNIT_MIN, NULL, NULL, NULL);
 }

@@ -174,11 +174,15 @@ void transaction_limits_init(void)
 							transaction_size.value, 4096, 1, 1024 * 1024, PGC_USERSET, GUC_UNIT_MB,
 							check_transaction_size, assign_transaction_size, NULL);
 	DefineCustomIntVariable(bulk_keys.name,
-							"Sets the number of row keys above which a transaction is locked and "
-							"checked for conflicts by table instead of by row.",
-							"Raise it so that large transactions block fewer writers, or lower it "
-							"to save memory on all nodes. Only an administrator can raise it "
-							"above the value that is configured for the server, database or role.",
+							"Sets how many rows and unique values nodedb tracks individually for "
+							"one transaction.",
+							"Beyond this number, the transaction locks all rows of the tables "
+							"that it writes, and nodedb checks it for conflicts on whole tables. "
+							"Writers on other nodes then wait even for rows that the transaction "
+							"has not touched. Raise the value so that large transactions block "
+							"fewer writers, or lower it to save memory on all nodes. Only an "
+							"administrator can raise it above the value that is configured for "
+							"the server, database or role.",
 							bulk_keys.value, 100000, 100, 10000000, PGC_USERSET, 0, check_bulk_keys,
 							assign_bulk_keys, NULL);
 	find_setting(&transaction_size);

@@ -31,8 +31,9 @@ void compare_guc_init(void)
 	DefineCustomIntVariable("nodedb.compare_rate",
 							"Sets how much table data each node reads per second to check that "
 							"all nodes have the same rows.",
-							"0 disables the comparison. Lower it if the disks are busy. The whole "
-							"cluster uses the value that is set on the leader of data group 1.",
+							"0 disables this check. Lower the rate if the disks are busy. The "
+							"whole cluster uses the value that is set on the leader of data group "
+							"1.",
 							&nodedb_compare_rate, 1024, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL,
 							NULL, NULL);
 	DefineCustomIntVariable("nodedb.compare_interval",
@@ -40,7 +41,7 @@ void compare_guc_init(void)
 							"nodes have the same rows.",
 							"The pause runs from the end of one comparison to the start of the "
 							"next. With 0, only nodedb.compare_tables() starts a comparison. "
-							"Lower it to detect damaged tables sooner.",
+							"Shorten the pause to detect damaged tables sooner.",
 							&nodedb_compare_interval, 1440, 0, INT_MAX / 60000, PGC_SIGHUP,
 							GUC_UNIT_MIN, NULL, NULL, NULL);
 }

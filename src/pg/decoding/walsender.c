@@ -494,12 +494,13 @@ static void client_authentication(Port *port, int status)
 void decoding_guc_init(void)
 {
 	DefineCustomIntVariable("nodedb.slot_keep",
-							"Sets the maximum amount of WAL that a node retains for a "
-							"cluster-wide replication slot.",
-							"0 means no limit. If the slot's logical replication consumer lags by "
-							"more, the node drops the slot. The consumer must then continue on a "
-							"node that still has the slot, or resynchronize. Raise the limit if "
-							"consumers stay offline for a long time, or lower it for small disks.",
+							"Sets the maximum amount of WAL that a node retains for a logical "
+							"replication slot that exists on all nodes.",
+							"0 means no limit. If the slot's consumer, such as a subscriber, lags "
+							"by more than this amount, the node drops its own copy of the slot. "
+							"The consumer must then continue on a node that still has the slot, "
+							"or resynchronize. Raise the limit if consumers stay offline for a "
+							"long time, or lower it for small disks.",
 							&nodedb_slot_keep, 65536, 0, MAX_KILOBYTES, PGC_SIGHUP, GUC_UNIT_MB,
 							NULL, NULL, NULL);
 	DefineCustomEnumVariable("nodedb.stream_positions",
@@ -508,8 +509,9 @@ void decoding_guc_init(void)
 							 "With \"node\", a position refers to one node's WAL and is valid "
 							 "only on that node. With \"log\", a position refers to the "
 							 "replicated log and is valid on all nodes, so a consumer can fail "
-							 "over. Use \"log\" for new consumers if the cluster has one data "
-							 "group.",
+							 "over. \"log\" works only in a cluster with one data group. An "
+							 "existing consumer cannot switch to the other kind of position "
+							 "without resynchronizing.",
 							 &stream_positions, POSITIONS_NODE, positions_options, PGC_USERSET, 0,
 							 NULL, NULL, NULL);
 }

@@ -85,11 +85,11 @@ void lease_clock_guc_init(void)
 {
 	DefineCustomEnumVariable("nodedb.lease_clock",
 							 "Sets whether nodedb.read_consistency = \"leased\" is allowed on a "
-							 "server that may be a virtual machine.",
+							 "server that nodedb cannot identify as a physical machine.",
 							 "\"checked\" refuses leased reads on such a server, and \"trusted\" "
-							 "allows them. Use \"trusted\" only if the running machine is never "
-							 "paused, migrated or restored from a snapshot. After such an event, "
-							 "a leased read could miss committed changes.",
+							 "allows them. Use \"trusted\" only if the virtual machine is never "
+							 "paused, live-migrated or resumed from a snapshot. After such an "
+							 "event, a leased read could miss committed changes.",
 							 &lease_clock, LEASE_CLOCK_CHECKED, lease_clock_options, PGC_SIGHUP, 0,
 							 NULL, NULL, NULL);
 }
