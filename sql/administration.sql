@@ -28,6 +28,7 @@ SELECT nodedb.transfer_leadership(0, 999);
 SELECT nodedb.transfer_leadership(999, :self);
 -- The only node can be neither stopped, removed nor rebuilt.
 SELECT * FROM nodedb.may_stop();
+SELECT nodedb.drain_node();
 SELECT nodedb.drain_node(999);
 SELECT nodedb.resume_node();
 SELECT nodedb.decommission_node(999);

@@ -80,7 +80,8 @@ COMMENT ON FUNCTION remove_node IS
 	'can call it on any node. Node IDs are never reused.';
 COMMENT ON FUNCTION drain_node IS
 	'Moves clients and leadership away from a node, by default this one, and returns when the '
-	'node can be stopped. The node stays drained until you call resume_node(). If until_start is '
+	'node has neither. Check may_stop() before you stop the node. '
+	'The node stays drained until you call resume_node(). If until_start is '
 	'true, restarting the node also ends the drain.';
 COMMENT ON FUNCTION resume_node IS
 	'Puts a drained node back into service. The default is this node.';

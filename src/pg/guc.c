@@ -282,8 +282,8 @@ nodedb_guc_init(void)
 							"Sets how long an administrator has to fix a problem that keeps this "
 							"node from applying a log entry.",
 							"After this time, the nodes tell each other whether they could apply "
-							"the entry. If a majority could, this node is quarantined and must be "
-							"rebuilt. If a majority could not, the cluster voids (discards) the "
+							"the entry. If a majority could, this node keeps retrying until the "
+							"problem is fixed. If a majority could not, the cluster voids (discards) the "
 							"entry's transaction, even though the client saw it commit. Raise the "
 							"value if you need more time for a fix, such as installing a missing "
 							"library.",

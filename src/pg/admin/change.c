@@ -122,6 +122,11 @@ static void drain(NdNodeId node, bool until_start)
 	TimestampTz disconnected_since = 0;
 	DrainState state;
 
+	if (node == nodedb_shared->self && nodedb_shared->n_members == 1)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot drain the only node of a cluster"),
+						errdetail("No other node can take over its leadership and its clients."),
+						errhint("Stop the server without draining it.")));
 	if (node == nodedb_shared->self)
 		pg_atomic_write_u32(&nodedb_health->drain_caller, (uint32) MyProcPid);
 	(void) request_change(NODE_CHANGE_DRAIN, node, until_start, "");
