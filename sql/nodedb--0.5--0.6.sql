@@ -60,11 +60,11 @@ COMMENT ON FUNCTION init_cluster IS
 COMMENT ON FUNCTION join_cluster IS
 	'Adds this server to a cluster, and returns its node ID. In seed, pass the nodedb.listen '
 	'address (host:port) of any existing node. In token, pass the join token. The name and '
-	'default_table_access_method arguments work as in init_cluster(). The function normally '
-	'returns when this server has joined. If the cluster has already truncated its log, this '
-	'server instead receives a copy of another node, which replaces all data on this server. The '
-	'function then returns when the copy has arrived, and the server restarts. To replace a dead '
-	'node, pass its ID in replaces. The cluster removes the dead node once the new node can vote.';
+	'default_table_access_method arguments work as in init_cluster(). To replace a dead node, '
+	'pass its ID in the replaces argument. The cluster removes the dead node once the new node '
+	'can vote. The function normally returns when this server has joined. However, if the cluster '
+	'has already truncated its log, a copy of another node replaces all data on this server. In '
+	'that case, the function returns when the copy has arrived, and the server restarts.';
 COMMENT ON FUNCTION adopt_cluster IS
 	'Creates a new cluster from a restored backup of a node, and returns the new join token. Call '
 	'it on the restored server, which keeps its rows and becomes the first node. The name '
@@ -105,8 +105,8 @@ COMMENT ON FUNCTION status IS
 COMMENT ON FUNCTION rebuild IS
 	'Replaces the data of this node with a copy of another node. The function returns when the '
 	'copy has arrived, and the server then restarts with the copied data. The function fails if '
-	'this node has data that no copy would restore, such as another database or a subscription. '
-	'Set discard_own to true to rebuild the node anyway and lose that data.';
+	'the rebuild would destroy data that exists only on this node, such as another database or a '
+	'subscription. Set discard_own to true to rebuild the node anyway and lose that data.';
 COMMENT ON FUNCTION compare_tables IS
 	'Starts a check that all nodes have the same rows, without waiting for '
 	'nodedb.compare_interval. The view nodedb.differing_tables shows the findings.';
@@ -175,8 +175,8 @@ COMMENT ON FUNCTION session_token IS
 	'Call it after COMMIT, so that the token includes the committed changes. Another session, on '
 	'any node, can pass the token to use_session_token() to see data that is at least as recent.';
 COMMENT ON FUNCTION use_session_token IS
-	'Takes a token from session_token(), and makes the later statements of this session see at '
-	'least what the token''s session had read and written. Use the function when '
+	'Takes a token that another session got from session_token(). Later statements in this '
+	'session then see at least what the other session had read and written. Use the function when '
 	'nodedb.read_consistency is "session" or "bounded".';
 COMMENT ON FUNCTION applied_index IS
 	'Returns the log index up to which this node has applied the log of a Raft group.';
@@ -194,8 +194,8 @@ COMMENT ON FUNCTION lock_token(integer, integer) IS
 	'external service can reject requests from a former holder. The result is NULL if the session '
 	'does not hold the lock, or holds it only in shared mode or only on this node.';
 COMMENT ON PROCEDURE create_slot IS
-	'Creates a logical replication slot on all nodes, and sets the position argument to the LSN '
-	'at which the slot starts. You must be a superuser or have the REPLICATION attribute.';
+	'Creates a logical replication slot on all nodes. The "position" argument returns the LSN at '
+	'which the slot starts. You must be a superuser or have the REPLICATION attribute.';
 COMMENT ON FUNCTION drop_slot IS
 	'Drops a cluster-wide replication slot on all nodes. You must be a superuser or have the '
 	'REPLICATION attribute.';
@@ -259,9 +259,9 @@ COMMENT ON COLUMN groups.certifier_checksum IS
 	'A checksum of the data that this node keeps to detect conflicts, and the log index at which '
 	'the checksum was computed. Nodes should have the same checksum at the same index.';
 COMMENT ON COLUMN groups.state IS
-	'ok, frozen (this node has stopped processing the group) or alarm (the group has a problem '
-	'that the server log explains). If the node as a whole is not running normally, its state '
-	'appears in place of ok, and nodedb.status() gives the details.';
+	'ok, frozen (this node has stopped processing the group) or alarm (the group has a problem, '
+	'which the server log explains). If the whole node is not running normally, the column shows '
+	'the state of the node instead of ok. Call nodedb.status() for details.';
 COMMENT ON COLUMN groups.kind IS 'metadata, data or sequencer';
 COMMENT ON COLUMN groups.replicas IS
 	'The IDs of the nodes that have a replica of the group or are receiving one';
@@ -349,8 +349,8 @@ COMMENT ON COLUMN reservations.asked_at IS 'The log index at which the reservati
 COMMENT ON COLUMN reservations.owned_since IS
 	'The log index at which the reservation was granted, or NULL while the transaction waits';
 COMMENT ON COLUMN reservations.entries IS
-	'The age of the reservation, counted in log entries since owned_since, or since asked_at '
-	'while the transaction waits';
+	'The age of the reservation in log entries. It counts from owned_since, or from asked_at if '
+	'the transaction is still waiting.';
 COMMENT ON COLUMN reservations.keys IS
 	'The number of items, such as tables and rows, that the reservation covers';
 COMMENT ON COLUMN reservations.relations IS
@@ -435,8 +435,8 @@ COMMENT ON VIEW role_differences IS
 	'The roles whose definitions differ between nodes, with one row for each role and node. The '
 	'data can be up to a minute old.';
 COMMENT ON COLUMN role_differences.role IS
-	'The name of the role. If it is an empty string, the row instead shows the owner, privileges '
-	'and settings of the replicated database, because they differ between nodes.';
+	'The name of the role. An empty string means that the replicated database itself has a '
+	'different owner, privileges or settings on some nodes. The row then describes the database.';
 COMMENT ON COLUMN role_differences.node_id IS 'The ID of the node';
 COMMENT ON COLUMN role_differences.node_name IS 'The name of the node';
 COMMENT ON COLUMN role_differences.exists IS 'True if the node has the role';

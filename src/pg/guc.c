@@ -151,12 +151,11 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.schema_wait",
 							"Sets how long the commit of a schema change waits for all connected "
 							"nodes to apply it.",
-							"Raise it if nodes are slow to apply schema changes and clients use a "
-							"new object on another node immediately after creating it. Set it to "
-							"0 to speed up scripts with many small schema changes. The setting "
-							"also limits how long a command that locks a table on all nodes waits "
-							"for an unresponsive node, but that limit is never less than one "
-							"second.",
+							"Raise the value if clients must be able to use a new object "
+							"immediately, even on a slow node. Set it to 0 to speed up scripts "
+							"with many small schema changes. This value is also how long a "
+							"cluster-wide table lock request waits for an unresponsive node. For "
+							"that purpose, values below one second count as one second.",
 							&nodedb_schema_wait, 2000, 0, 600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	lease_clock_guc_init();		/* asked by the next */
 	DefineCustomEnumVariable("nodedb.read_consistency",
@@ -199,12 +198,12 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.log_keep",
 							"Sets how much of the replicated log this node retains so that other "
 							"nodes can catch up after downtime or after joining.",
-							"The amount is the total for all data groups. While a connected or "
-							"recently connected node lags, the log can grow further by the same "
-							"amount (or by 1 GB, if that is more). This node retains less when "
-							"its log disk runs low on space. Raise the value if nodes stay down "
-							"for a long time under load, because a node that needs truncated "
-							"entries must receive a full copy of another node.",
+							"The amount is the total for all data groups. If a connected or "
+							"recently connected node lags, the log can grow to twice this size, "
+							"or to this size plus 1 GB if that is more. This node retains less "
+							"when its log disk runs low on space. A node that needs entries that "
+							"are no longer retained must receive a full copy of another node, so "
+							"raise the value if nodes stay down for a long time under load.",
 							&nodedb_log_keep, 65536, 16, 1024 * 1024 * 1024, PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.log_cache",
 							"Sets the size of the in-memory cache of recent log entries.",
@@ -233,13 +232,13 @@ nodedb_guc_init(void)
 							"contention, or set it to 0 if clients must see every conflict.",
 							&nodedb_statement_retries, 5, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.reserve_after",
-							"Sets the number of failed attempts after which an automatically "
-							"retried statement locks rows in advance.",
-							"Before the next attempt takes its snapshot, it locks up to 32 of the "
-							"rows that the previous attempt tried to change, so that other "
-							"writers cannot change those rows first. 0 disables locking in "
-							"advance. Lower the value if statements on contended rows keep "
-							"failing, or raise it to block other writers less.",
+							"Sets how many times a statement must fail before its automatic "
+							"retries lock rows in advance.",
+							"Each such retry first locks up to 32 of the rows that the previous "
+							"attempt tried to change, and only then takes its snapshot. This "
+							"keeps other writers from changing those rows first. 0 disables "
+							"locking in advance. Lower the value if statements on contended rows "
+							"keep failing, or raise it to block other writers less.",
 							&nodedb_reserve_after, 2, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.retry_budget",
 							"Sets the maximum number of automatic statement retries per second "
@@ -259,24 +258,23 @@ nodedb_guc_init(void)
 							"number of bulk loads that you run concurrently.",
 							&nodedb_bulk_appliers, 4, 0, BULK_APPLIERS_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.bulk_wait",
-							"Sets how long the commit of a large transaction waits for a node "
-							"that has stalled while applying the transaction.",
+							"Sets how long the commit of a large transaction waits for a stalled "
+							"node.",
 							"If a transaction has more than about 2 MB of changes, its COMMIT "
-							"first waits for the other nodes to apply the changes in the "
-							"background. If a node makes no progress for this long, the "
-							"transaction commits anyway, and later commits on that node wait "
-							"until the node has applied the changes. With 0, COMMIT does not wait "
-							"for background work on any node. Lower the value so that large "
-							"transactions commit sooner, or raise it so that they delay other "
-							"commits less often.",
+							"first waits for the other nodes to apply them in the background. If "
+							"a node makes no progress for this long, the transaction commits "
+							"anyway. Later commits on that node must then wait until it has "
+							"applied the changes. With 0, COMMIT does not wait for the background "
+							"work at all. Lower the value so that large transactions commit "
+							"sooner, or raise it so that they delay other commits less often.",
 							&nodedb_bulk_wait, 5000, 0, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.maintenance_wait",
-							"Sets how long VACUUM, ANALYZE, CLUSTER and REINDEX may keep this "
-							"node from applying changes from other nodes.",
+							"Sets how long VACUUM, ANALYZE, CLUSTER and REINDEX may block changes "
+							"that arrive from other nodes.",
 							"After this time, nodedb cancels the command. -1 means no limit. "
 							"Raise the value in a session that runs such a command on a large "
-							"table. Move clients to other nodes first, because their commits and "
-							"strong reads on this node wait while a change is blocked.",
+							"table. While a change is blocked, commits and strong reads on this "
+							"node wait, so move clients to other nodes first.",
 							&nodedb_maintenance_wait, 8000, -1, INT_MAX - 1, PGC_SUSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.mend_wait",
 							"Sets how long an administrator has to fix a problem that keeps this "
@@ -314,8 +312,8 @@ nodedb_guc_init(void)
 							"of the table's name.",
 							&nodedb_default_data_group, 1, 0, 4095, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.shard_online_size",
-							"Sets how large a table must be for nodedb to allow writes while the "
-							"table is being sharded.",
+							"Sets the minimum size at which a table stays writable while it is "
+							"being sharded.",
 							"A smaller table is locked while its rows are copied to the shards, "
 							"because that method is faster. Lower the value if even a short lock "
 							"is a problem.",
