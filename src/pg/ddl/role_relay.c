@@ -48,6 +48,7 @@
 #include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #define SLOT_POLL_MS 100 /* for a free background worker */
@@ -330,7 +331,9 @@ static void commit_entry(RoleRelay *f)
 	StringInfoData request;
 
 	lock_receipt(ExclusiveLock);
+	PushActiveSnapshot(GetTransactionSnapshot());
 	SetSecurityLabel(&receipt_address, RECEIPT_PROVIDER, f->receipt);
+	PopActiveSnapshot();
 	/* PostgreSQL would check this after the entry is committed. */
 	PreCommit_CheckForSerializationFailure();
 	begin_request(&request, RELAY_COMMIT);
