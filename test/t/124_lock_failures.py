@@ -64,6 +64,20 @@ def locks_of_a_killed_node_are_freed(c):
         equal((waiter.result(), reader.result()), ([("1",)], [("0",)]))
 
 
+@test
+def an_applier_that_exits_leaves_no_table_lock(c):
+    make_counter(c, "outlived")
+    applier = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb applier'"
+    with c.connect(1) as holder:
+        holder.execute("BEGIN; LOCK outlived")
+        c.execute(2, f"SELECT pg_terminate_backend(({applier}), 60000)", consistency="local")
+        poll("a new applier", lambda: c.value(2, applier, consistency="local"))
+        holder.execute("COMMIT")
+    poll("the lock's release", lambda: c.value(
+        2, "SELECT count(*) FROM pg_locks WHERE relation = 'outlived'::regclass") == "0", 30)
+    equal(c.value(2, "SET lock_timeout = '30s'; SELECT n FROM outlived"), "0")
+
+
 @long_test
 def a_vanished_holder_loses_its_lock_and_commits_nothing(c):
     for leader in (1, 3):

@@ -649,6 +649,13 @@ at_exit(int code, Datum arg)
 	forget_batch();
 }
 
+/* PostgreSQL releases session locks at exit only if a transaction is open. visits.c holds some. */
+static void
+release_table_locks(int code, Datum arg)
+{
+	LockReleaseAll(DEFAULT_LOCKMETHOD, true);
+}
+
 /* First ticket of ours at or behind the turnstile; how many consecutive ones, of at most max entries but for the first; 0 = none. */
 static uint32
 next_batch(uint64 *first, uint32 max)
@@ -687,6 +694,7 @@ nodedb_applier_main(Datum arg)
 	if (!worker_claim(&s->applier_pid))
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);
+	on_shmem_exit(release_table_locks, (Datum) 0);
 	replay_init();
 	apply_can_ask_alone = true;
 	RegisterXactCallback(xact_callback, NULL);
