@@ -43,6 +43,7 @@ int			nodedb_bulk_wait = 5000;
 int			nodedb_maintenance_wait = 8000;
 int			nodedb_apply_batch = 64;
 bool		nodedb_replicate_ddl = true;
+int			nodedb_scope = SCOPE_DATABASE;
 int			nodedb_default_data_group = 1;
 int			nodedb_shard_online_size = 8192;
 int			nodedb_sequence_block = 100;
@@ -85,6 +86,12 @@ check_read_consistency(int *value, void **extra, GucSource source)
 					  "set nodedb.lease_clock to \"trusted\".");
 	return false;
 }
+
+static const struct config_enum_entry scope_options[] = {
+	{"database", SCOPE_DATABASE, false},
+	{"server", SCOPE_SERVER, false},
+	{NULL, 0, false}
+};
 
 static const struct config_enum_entry read_consistency_options[] = {
 	{"local", READ_LOCAL, false},
@@ -306,6 +313,13 @@ nodedb_guc_init(void)
 							"Turn it off in a session to create or change an object that exists "
 							"only on this node.",
 							&nodedb_replicate_ddl, true, PGC_SUSET, 0, NULL, NULL, NULL);
+	DefineCustomEnumVariable("nodedb.scope",
+							 "Sets whether the cluster replicates one database or the whole server.",
+							 "With \"server\", new databases and unlogged tables are replicated, "
+							 "sequences ascend across nodes, and pg_cancel_backend() and "
+							 "pg_terminate_backend() reach sessions on other nodes. "
+							 "init_cluster() stores this setting for all roles.",
+							 &nodedb_scope, SCOPE_DATABASE, scope_options, PGC_SUSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.default_data_group",
 							"Sets the data group of new tables.",
 							"With 0, nodedb chooses a data group for each new table from the hash "

@@ -22,6 +22,13 @@ typedef enum ReadConsistency
 	READ_FENCED
 } ReadConsistency;
 
+/* How much of the server the cluster covers. Only the origin of a command looks at it. */
+typedef enum ClusterScope
+{
+	SCOPE_DATABASE = 0,
+	SCOPE_SERVER
+} ClusterScope;
+
 /* In the data directory, when nodedb.directory is another disk: this server is a node, whatever that disk says. */
 #define NODEDB_MEMBER_DIR "nodedb.member"
 
@@ -49,6 +56,7 @@ extern int	nodedb_reserve_after;	/* failures of a statement; 0: never */
 extern int	nodedb_retry_budget;	/* per role and second; 0: no limit */
 extern int	nodedb_bulk_keys;			/* keys of one transaction before they become relation keys */
 extern bool nodedb_replicate_ddl;
+extern int	nodedb_scope;				/* ClusterScope */
 extern int	nodedb_shard_online_size;	/* kB; smaller tables are spread under their lock */
 extern int	nodedb_default_data_group;	/* of new tables; 0: one by the hash of its name */
 extern int	nodedb_sequence_block;		/* values of the smallest lease */
