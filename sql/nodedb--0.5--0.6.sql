@@ -62,9 +62,10 @@ COMMENT ON FUNCTION join_cluster IS
 	'address (host:port) of any existing node. In token, pass the join token. The name and '
 	'default_table_access_method arguments work as in init_cluster(). To replace a dead node, '
 	'pass its ID in the replaces argument. The cluster removes the dead node once the new node '
-	'can vote. The function normally returns when this server has joined. However, if the cluster '
-	'has already truncated its log, a copy of another node replaces all data on this server. In '
-	'that case, the function returns when the copy has arrived, and the server restarts.';
+	'can vote. The function normally returns when this server has joined. If the cluster has '
+	'already truncated its log, this server cannot catch up from the log and receives a copy of '
+	'another node instead. The function then returns when the copy has arrived. The server '
+	'restarts, and the copy replaces all of its data.';
 COMMENT ON FUNCTION adopt_cluster IS
 	'Creates a new cluster from a restored backup of a node, and returns the new join token. Call '
 	'it on the restored server, which keeps its rows and becomes the first node. The name '
@@ -79,10 +80,10 @@ COMMENT ON FUNCTION remove_node IS
 	'Removes a node from the cluster without draining it. Use this function for a dead node. You '
 	'can call it on any node. Node IDs are never reused.';
 COMMENT ON FUNCTION drain_node IS
-	'Moves clients and leadership away from a node, by default this one, and returns when the '
-	'node has neither. Check may_stop() before you stop the node. '
-	'The node stays drained until you call resume_node(). If until_start is '
-	'true, restarting the node also ends the drain.';
+	'Moves clients and leadership away from a node. The default is this node. The function '
+	'returns when the node has no clients and leads no Raft group. Check may_stop() before you '
+	'stop the node. The node stays drained until you call resume_node(). If until_start is true, '
+	'restarting the node also ends the drain.';
 COMMENT ON FUNCTION resume_node IS
 	'Puts a drained node back into service. The default is this node.';
 COMMENT ON FUNCTION may_stop IS
@@ -112,8 +113,8 @@ COMMENT ON FUNCTION compare_tables IS
 	'nodedb.compare_interval. The view nodedb.differing_tables shows the findings.';
 COMMENT ON FUNCTION restore_point IS
 	'Creates a named restore point in the WAL of every node. Pass the name as '
-	'recovery_target_name for point-in-time recovery. Recovery to this point produces the same '
-	'replicated rows, whichever node''s backup you restore.';
+	'recovery_target_name for point-in-time recovery. You can restore the backup of any node to '
+	'this point and get the same replicated rows.';
 COMMENT ON FUNCTION add_data_groups IS
 	'Adds n data groups and returns the new total. The groups remain even if the calling '
 	'transaction rolls back. Existing tables stay in their data groups until you call '
@@ -125,9 +126,10 @@ COMMENT ON FUNCTION table_group IS
 	'Returns the data group of a table, or NULL if the table is not replicated.';
 COMMENT ON FUNCTION create_distributed_table IS
 	'Shards a table by the hash of a column and spreads the shards over the data groups. If '
-	'shards is NULL, the table gets four shards for each data group. If colocate_with names '
-	'another sharded table, shards with the same number in the two tables are placed in the same '
-	'data group. You must own the table that you are sharding.';
+	'shards is NULL, the table gets four shards for each data group. To keep related tables '
+	'together, pass another sharded table in colocate_with. Each shard then goes to the same '
+	'data group as the corresponding shard of that table. You must own the table that you are '
+	'sharding.';
 COMMENT ON FUNCTION change_shard_count IS
 	'Changes the number of shards of a sharded table, and spreads the new shards over all data '
 	'groups. You must own the table.';
@@ -153,12 +155,12 @@ COMMENT ON FUNCTION regrid(float8, float8) IS
 COMMENT ON FUNCTION submit(text) IS
 	'Calls the named function with the given arguments and your privileges, and returns its '
 	'result. After a serialization failure or a deadlock, submit() retries the function up to '
-	'five times, or up to nodedb.statement_retries times if that setting is higher. The call to '
+	'five times. To allow more retries, set nodedb.statement_retries higher than 5. The call to '
 	'submit() must be the only statement in its transaction.';
 COMMENT ON FUNCTION submit(text, VARIADIC "any") IS
 	'Calls the named function with the given arguments and your privileges, and returns its '
 	'result. After a serialization failure or a deadlock, submit() retries the function up to '
-	'five times, or up to nodedb.statement_retries times if that setting is higher. The call to '
+	'five times. To allow more retries, set nodedb.statement_retries higher than 5. The call to '
 	'submit() must be the only statement in its transaction.';
 COMMENT ON FUNCTION transaction_id IS
 	'Returns the cluster-wide ID of the current transaction, which you can later pass to '
@@ -167,8 +169,9 @@ COMMENT ON FUNCTION transaction_id IS
 COMMENT ON FUNCTION transaction_status IS
 	'Returns the outcome of the transaction with the given ID, whichever node ran it. The result '
 	'is "committed", "aborted" or "in progress", or NULL if the cluster no longer remembers the '
-	'outcome. Only the node that runs the transaction reports "in progress". On any other node, '
-	'this call aborts an unfinished transaction, so that the answer is final. A transaction that '
+	'outcome. If the transaction is still running, the result depends on where you call the '
+	'function. On the node that runs the transaction, the result is "in progress". On any other '
+	'node, the call aborts the transaction, so that the answer is final. A transaction that '
 	'changed no replicated data is reported as aborted even if its COMMIT succeeded.';
 COMMENT ON FUNCTION session_token IS
 	'Returns a token that represents everything that this session has read and written so far. '
@@ -184,18 +187,21 @@ COMMENT ON FUNCTION wait_applied IS
 	'Waits until this node has applied the log of a group up to the given index. The function '
 	'fails if that takes longer than timeout_ms milliseconds.';
 COMMENT ON FUNCTION lock_token(bigint) IS
-	'Returns the fencing token of an exclusive advisory lock that this session holds. The '
-	'arguments are the key of the lock. Each new holder of the lock gets a higher token, so an '
-	'external service can reject requests from a former holder. The result is NULL if the session '
-	'does not hold the lock, or holds it only in shared mode or only on this node.';
+	'Returns the fencing token of an exclusive advisory lock that this session holds. Pass the '
+	'same key that you passed to the lock function. Each new holder of the lock gets a higher '
+	'token, so an external service can reject requests from a former holder. The result is NULL '
+	'if the session does not hold the lock. It is also NULL for a shared lock, and for a lock '
+	'that is local to this node.';
 COMMENT ON FUNCTION lock_token(integer, integer) IS
-	'Returns the fencing token of an exclusive advisory lock that this session holds. The '
-	'arguments are the key of the lock. Each new holder of the lock gets a higher token, so an '
-	'external service can reject requests from a former holder. The result is NULL if the session '
-	'does not hold the lock, or holds it only in shared mode or only on this node.';
+	'Returns the fencing token of an exclusive advisory lock that this session holds. Pass the '
+	'same key that you passed to the lock function. Each new holder of the lock gets a higher '
+	'token, so an external service can reject requests from a former holder. The result is NULL '
+	'if the session does not hold the lock. It is also NULL for a shared lock, and for a lock '
+	'that is local to this node.';
 COMMENT ON PROCEDURE create_slot IS
-	'Creates a logical replication slot on all nodes. The "position" argument returns the LSN at '
-	'which the slot starts. You must be a superuser or have the REPLICATION attribute.';
+	'Creates a logical replication slot on all nodes. The procedure returns the starting LSN of '
+	'the slot in its "position" parameter. You must be a superuser or have the REPLICATION '
+	'attribute.';
 COMMENT ON FUNCTION drop_slot IS
 	'Drops a cluster-wide replication slot on all nodes. You must be a superuser or have the '
 	'REPLICATION attribute.';
@@ -247,8 +253,8 @@ COMMENT ON COLUMN groups.commit_index IS
 COMMENT ON COLUMN groups.applied_index IS
 	'The log index up to which all changes are visible on this node';
 COMMENT ON COLUMN groups.durable_index IS
-	'The log index up to which the changes that this node has applied to its tables would survive '
-	'a crash';
+	'The log index up to which the tables on this node are durable. Changes up to this index '
+	'survive a crash.';
 COMMENT ON COLUMN groups.lag IS 'The number of committed entries that this node has not applied';
 COMMENT ON COLUMN groups.keys IS
 	'The number of keys (hashes that identify rows, unique values or tables) that this node '
@@ -256,8 +262,8 @@ COMMENT ON COLUMN groups.keys IS
 COMMENT ON COLUMN groups.reservations IS
 	'The number of reservations in the group (see nodedb.reservations)';
 COMMENT ON COLUMN groups.certifier_checksum IS
-	'A checksum of the data that this node keeps to detect conflicts, and the log index at which '
-	'the checksum was computed. Nodes should have the same checksum at the same index.';
+	'A checksum of the conflict detection state on this node. The value includes the log index '
+	'at which it was computed. Nodes should have the same checksum at the same index.';
 COMMENT ON COLUMN groups.state IS
 	'ok, frozen (this node has stopped processing the group) or alarm (the group has a problem, '
 	'which the server log explains). If the whole node is not running normally, the column shows '
@@ -337,9 +343,9 @@ COMMENT ON COLUMN advisory_locks.entry IS
 	'The index of the log entry that records the request for the lock';
 
 COMMENT ON VIEW reservations IS
-	'The transactions that hold or wait for a reservation. A reservation is a claim on tables or '
-	'rows that is recorded in the log of a data group and keeps conflicting transactions from '
-	'committing.';
+	'The transactions that hold or wait for a reservation. A reservation is a lock on tables or '
+	'rows that keeps conflicting transactions from committing. It is recorded in the log of a '
+	'data group.';
 COMMENT ON COLUMN reservations.group_id IS 'The data group';
 COMMENT ON COLUMN reservations.node_id IS 'The node of the transaction';
 COMMENT ON COLUMN reservations.state IS
@@ -403,8 +409,8 @@ COMMENT ON COLUMN index_builds.table_name IS 'The table';
 COMMENT ON COLUMN index_builds.command IS 'The command that builds the index';
 COMMENT ON COLUMN index_builds.search_path IS 'The search path of the command';
 COMMENT ON COLUMN index_builds.session IS
-	'The session that ran CREATE INDEX CONCURRENTLY, as three numbers: its node ID, a number that '
-	'increases when that node restarts, and its process ID';
+	'The session that ran CREATE INDEX CONCURRENTLY. The three numbers are the node ID, the '
+	'incarnation of that node (which increases at each restart) and the process ID.';
 COMMENT ON COLUMN index_builds.state IS
 	'waiting, building, valid, failed or unwanted (the command was abandoned, so the node will '
 	'drop the index)';
@@ -416,8 +422,8 @@ COMMENT ON TABLE sequences IS
 COMMENT ON COLUMN sequences.schema IS 'The schema of the sequence';
 COMMENT ON COLUMN sequences.name IS 'The sequence';
 COMMENT ON COLUMN sequences.last_value IS
-	'The last value of the newest range that a node has allocated. Nodes allocate values in '
-	'ranges, so nextval() may not have returned this value yet.';
+	'The last value allocated to any node. Nodes allocate ranges of values in advance, so '
+	'nextval() may not have returned this value yet.';
 COMMENT ON COLUMN sequences.is_called IS
 	'True if last_value has been allocated, or false if it is the next value to be allocated';
 COMMENT ON COLUMN sequences.generation IS
@@ -435,8 +441,8 @@ COMMENT ON VIEW role_differences IS
 	'The roles whose definitions differ between nodes, with one row for each role and node. The '
 	'data can be up to a minute old.';
 COMMENT ON COLUMN role_differences.role IS
-	'The name of the role. An empty string means that the replicated database itself has a '
-	'different owner, privileges or settings on some nodes. The row then describes the database.';
+	'The name of the role, or an empty string if the row describes the replicated database. The '
+	'database is listed if its owner, privileges or settings differ between nodes.';
 COMMENT ON COLUMN role_differences.node_id IS 'The ID of the node';
 COMMENT ON COLUMN role_differences.node_name IS 'The name of the node';
 COMMENT ON COLUMN role_differences.exists IS 'True if the node has the role';
@@ -467,8 +473,8 @@ COMMENT ON COLUMN differing_tables.repair_error IS 'Why the last repair failed';
 
 COMMENT ON TABLE differences IS
 	'The details behind nodedb.differing_tables. A comparison reads each table in primary key '
-	'ranges. Each row of this table describes a range that differed between node_id and '
-	'other_node in one of the last two comparisons.';
+	'ranges. Each row describes one range that differed between node_id and other_node. The '
+	'rows cover the last two comparisons.';
 COMMENT ON COLUMN differences.node_id IS
 	'The node that reported the difference. The damaged rows can be on either node_id or '
 	'other_node.';

@@ -160,22 +160,22 @@ nodedb_guc_init(void)
 							"nodes to apply it.",
 							"Raise the value if clients must be able to use a new object "
 							"immediately, even on a slow node. Set it to 0 to speed up scripts "
-							"with many small schema changes. This value is also how long a "
-							"cluster-wide table lock request waits for an unresponsive node. For "
-							"that purpose, values below one second count as one second.",
+							"with many small schema changes. The setting also applies to table "
+							"locks. A request for a cluster-wide table lock waits this long for "
+							"an unresponsive node, but always at least one second.",
 							&nodedb_schema_wait, 2000, 0, 600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	lease_clock_guc_init();		/* asked by the next */
 	DefineCustomEnumVariable("nodedb.read_consistency",
 							"Sets what a read of replicated tables is guaranteed to see.",
 							"With \"strong\", a read sees every commit that was acknowledged "
-							"before the read began. \"leased\" gives the same guarantee and saves "
-							"a network round trip on the leader, but relies on the leader's clock "
-							"never stopping. \"fenced\" is like \"strong\", and also makes "
-							"readers on all nodes see the commits of different data groups in the "
-							"same order. With \"bounded\", the data may be as old as "
-							"nodedb.max_staleness. With \"session\", a read sees at least what "
-							"the session has already read or written. With \"local\", a read "
-							"never waits and may return stale data.",
+							"before the read began. With \"leased\", the guarantee is the same, "
+							"and reads on the leader save a network round trip. This level is "
+							"safe only if the leader's clock never stops. With \"fenced\", reads "
+							"are strong, and all readers also see the commits of different data "
+							"groups in the same order. With \"bounded\", the data may be as old "
+							"as nodedb.max_staleness. With \"session\", a read sees at least "
+							"what the session has already read or written. With \"local\", a "
+							"read never waits and may return stale data.",
 							&nodedb_read_consistency, READ_STRONG, read_consistency_options, PGC_USERSET, 0, check_read_consistency, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_staleness",
 							"Sets how stale a read may be when nodedb.read_consistency is "
@@ -205,12 +205,13 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.log_keep",
 							"Sets how much of the replicated log this node retains so that other "
 							"nodes can catch up after downtime or after joining.",
-							"The amount is the total for all data groups. If a connected or "
-							"recently connected node lags, the log can grow to twice this size, "
-							"or to this size plus 1 GB if that is more. This node retains less "
-							"when its log disk runs low on space. A node that needs entries that "
-							"are no longer retained must receive a full copy of another node, so "
-							"raise the value if nodes stay down for a long time under load.",
+							"A node that falls further behind needs a full copy of another node. "
+							"Raise the value if nodes stay down for a long time under load. The "
+							"value is the total for all data groups, and is not a hard limit. If "
+							"a connected or recently connected node lags, this node retains "
+							"extra log for it. The extra amount is at most this value or 1 GB, "
+							"whichever is larger. If the log disk runs low on space, this node "
+							"retains less.",
 							&nodedb_log_keep, 65536, 16, 1024 * 1024 * 1024, PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.log_cache",
 							"Sets the size of the in-memory cache of recent log entries.",
@@ -233,19 +234,21 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.statement_retries",
 							"Sets how many times the server retries a statement after a "
 							"serialization failure or a deadlock.",
-							"A statement is retried only if it is the only statement in its "
-							"transaction and has no effects that survive a rollback, such as a "
-							"call to setval(). Raise the value if statements still fail under "
-							"contention, or set it to 0 if clients must see every conflict.",
+							"The server retries a statement only if it is alone in its "
+							"transaction. A statement is not retried if it did something that a "
+							"rollback cannot undo, such as calling setval(). Raise the value if "
+							"statements still fail under contention, or set it to 0 if clients "
+							"must see every conflict.",
 							&nodedb_statement_retries, 5, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.reserve_after",
 							"Sets how many times a statement must fail before its automatic "
 							"retries lock rows in advance.",
-							"Each such retry first locks up to 32 of the rows that the previous "
-							"attempt tried to change, and only then takes its snapshot. This "
-							"keeps other writers from changing those rows first. 0 disables "
-							"locking in advance. Lower the value if statements on contended rows "
-							"keep failing, or raise it to block other writers less.",
+							"Locking in advance helps a retry succeed, because other writers "
+							"cannot change the locked rows. Before the retry takes its snapshot, "
+							"it locks up to 32 of the rows that the previous attempt tried to "
+							"change. 0 disables locking in advance. Lower the value if "
+							"statements on contended rows keep failing, or raise it to block "
+							"other writers less.",
 							&nodedb_reserve_after, 2, 0, 100, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.retry_budget",
 							"Sets the maximum number of automatic statement retries per second "
@@ -257,48 +260,52 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.bulk_appliers",
 							"Sets how many large transactions from other nodes this node can "
 							"apply in the background at the same time.",
-							"A transaction is large if its changes exceed about 2 MB. Each such "
+							"A transaction is large if its changes exceed about 2 MB. Each large "
 							"transaction gets a background worker, which starts to apply the "
 							"changes before the transaction commits. If no worker is free, this "
-							"node applies the changes after the commit, and all later commits on "
-							"this node wait until it has finished. Set the value to at least the "
-							"number of bulk loads that you run concurrently.",
+							"node applies the changes only after the commit. All later commits "
+							"on this node must then wait until those changes are applied. Set "
+							"the value to at least the number of bulk loads that you run "
+							"concurrently.",
 							&nodedb_bulk_appliers, 4, 0, BULK_APPLIERS_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.bulk_wait",
 							"Sets how long the commit of a large transaction waits for a stalled "
 							"node.",
-							"If a transaction has more than about 2 MB of changes, its COMMIT "
-							"first waits for the other nodes to apply them in the background. If "
-							"a node makes no progress for this long, the transaction commits "
-							"anyway. Later commits on that node must then wait until it has "
-							"applied the changes. With 0, COMMIT does not wait for the background "
-							"work at all. Lower the value so that large transactions commit "
-							"sooner, or raise it so that they delay other commits less often.",
+							"A transaction is large if its changes exceed about 2 MB. The other "
+							"nodes apply these changes in the background, and COMMIT waits for "
+							"them to finish. If a node makes no progress for this long, the "
+							"transaction commits anyway. Later commits on the stalled node must "
+							"then wait until that node has applied the changes. With 0, COMMIT "
+							"does not wait for the background work at all. Lower the value so "
+							"that large transactions commit sooner, or raise it so that they "
+							"delay other commits less often.",
 							&nodedb_bulk_wait, 5000, 0, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.maintenance_wait",
 							"Sets how long VACUUM, ANALYZE, CLUSTER and REINDEX may block changes "
 							"that arrive from other nodes.",
 							"After this time, nodedb cancels the command. -1 means no limit. "
 							"Raise the value in a session that runs such a command on a large "
-							"table. While a change is blocked, commits and strong reads on this "
-							"node wait, so move clients to other nodes first.",
+							"table. First move clients to other nodes, because commits "
+							"and strong reads on this node wait while the command blocks a "
+							"change.",
 							&nodedb_maintenance_wait, 8000, -1, INT_MAX - 1, PGC_SUSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.mend_wait",
 							"Sets how long an administrator has to fix a problem that keeps this "
 							"node from applying a log entry.",
 							"After this time, the nodes tell each other whether they could apply "
-							"the entry. If a majority could, this node keeps retrying until the "
-							"problem is fixed. If a majority could not, the cluster voids (discards) the "
-							"entry's transaction, even though the client saw it commit. Raise the "
-							"value if you need more time for a fix, such as installing a missing "
-							"library.",
+							"the entry. If most nodes applied the entry, this node keeps "
+							"retrying until the problem is fixed. If most nodes failed to apply "
+							"it, the cluster voids (discards) the entry's transaction, even "
+							"though the client saw it commit. Raise the value if you need more "
+							"time for a fix, such as installing a missing library.",
 							&nodedb_mend_wait, 60000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_groups",
 							"Sets the maximum number of Raft groups on this node, including group "
 							"0, which records the cluster's members.",
-							"A higher value uses more shared memory. Raise it on every node "
-							"before you add data groups beyond this limit. Although the setting "
-							"accepts higher values, a cluster can have at most 256 data groups.",
+							"A higher value uses more shared memory. If you need more data "
+							"groups than the value allows, first raise it on every node. A "
+							"cluster can have at most 256 data groups, however high you set the "
+							"value.",
 							&nodedb_max_groups, 64, 2, 4096, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.apply_batch",
 							"Sets how many transactions from other nodes this node may combine "
@@ -352,10 +359,14 @@ nodedb_guc_init(void)
 	DefineCustomStringVariable("nodedb.idempotency_key",
 							"Sets a key that identifies a transaction across retries, so that the "
 							"transaction commits at most once.",
-							"Use it if a client may retry a transaction whose outcome is unknown. "
-							"In every attempt, set the same key with SET LOCAL. After one attempt "
-							"commits, any other attempt fails with SQLSTATE ND001 and changes "
-							"nothing.",
+							"Use it if a client may retry a transaction whose outcome is "
+							"unknown. In every attempt, set the same key with SET LOCAL before "
+							"the first write. After one attempt commits, any other attempt fails "
+							"with SQLSTATE ND001 and changes nothing. Keys are separate for each "
+							"login role, so all attempts must use the same role. A key is "
+							"recorded only if the transaction changes replicated data, and it "
+							"expires after nodedb.idempotency_keep. A key can be at most 1000 "
+							"bytes long.",
 							&nodedb_idempotency_key, "", PGC_USERSET, GUC_NOT_IN_SAMPLE, check_idempotency_key, NULL, NULL);
 	DefineCustomIntVariable("nodedb.idempotency_keep",
 							"Sets how long the idempotency keys of committed transactions are "

@@ -176,13 +176,13 @@ void transaction_limits_init(void)
 	DefineCustomIntVariable(bulk_keys.name,
 							"Sets how many rows and unique values nodedb tracks individually for "
 							"one transaction.",
-							"Beyond this number, the transaction locks all rows of the tables "
-							"that it writes, and nodedb checks it for conflicts on whole tables. "
-							"Writers on other nodes then wait even for rows that the transaction "
-							"has not touched. Raise the value so that large transactions block "
-							"fewer writers, or lower it to save memory on all nodes. Only an "
-							"administrator can raise it above the value that is configured for "
-							"the server, database or role.",
+							"A transaction that exceeds this number locks every row of the "
+							"tables that it writes. Its conflicts are also detected per table "
+							"instead of per row. Writers on other nodes then wait even for rows "
+							"that the transaction has not touched. Raise the value so that large "
+							"transactions block fewer writers, or lower it to save memory on all "
+							"nodes. Only an administrator can raise it above the value that is "
+							"configured for the server, database or role.",
 							bulk_keys.value, 100000, 100, 10000000, PGC_USERSET, 0, check_bulk_keys,
 							assign_bulk_keys, NULL);
 	find_setting(&transaction_size);

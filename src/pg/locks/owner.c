@@ -74,10 +74,10 @@ void lock_owner_guc_init(void)
 {
 	DefineCustomBoolVariable("nodedb.row_locks",
 							 "Makes statements wait for rows that are locked on other nodes.",
-							 "If it is off, statements do not wait, and a conflict with a "
-							 "transaction on another node causes a serialization failure during a "
-							 "statement or at COMMIT. Turn it off if the application prefers "
-							 "retrying to waiting.",
+							 "If this setting is off, a conflict with a transaction on another "
+							 "node causes a serialization failure instead of a wait. The failure "
+							 "can occur during a statement or at COMMIT. Turn the setting off if "
+							 "the application prefers retrying to waiting.",
 							 &row_locks_setting, true, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.debug_skip_locks",
 							"Sets the percentage of transactions that take no cluster-wide locks "

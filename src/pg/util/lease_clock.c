@@ -86,10 +86,12 @@ void lease_clock_guc_init(void)
 	DefineCustomEnumVariable("nodedb.lease_clock",
 							 "Sets whether nodedb.read_consistency = \"leased\" is allowed on a "
 							 "server that nodedb cannot identify as a physical machine.",
-							 "\"checked\" refuses leased reads on such a server, and \"trusted\" "
-							 "allows them. Use \"trusted\" only if the virtual machine is never "
-							 "paused, live-migrated or resumed from a snapshot. After such an "
-							 "event, a leased read could miss committed changes.",
+							 "A leased read can miss committed changes after a virtual machine "
+							 "is paused, live-migrated or resumed from a snapshot. With "
+							 "\"checked\", nodedb therefore refuses leased reads on any server "
+							 "that might be a virtual machine. With \"trusted\", nodedb allows "
+							 "them. Use \"trusted\" only if none of these events can happen to "
+							 "the server.",
 							 &lease_clock, LEASE_CLOCK_CHECKED, lease_clock_options, PGC_SIGHUP, 0,
 							 NULL, NULL, NULL);
 }
