@@ -337,11 +337,12 @@ class Cluster:
 	programs: the folder with the "postgres" of new nodes (released.py has another one); database: the name of the replicated one; init_options: of init_cluster(), by default those in NODEDB_INIT_OPTIONS ("data_groups => 3" runs a test over groups).
 	Lines of NODEDB_CONF, separated by semicolons, come behind conf ("nodedb.default_data_group = 0" spreads the test's tables over them)
 	untidy: servers as people really have them; see untidy.py
+	scope: of init_cluster(), "database" or "server"
 	"""
 
 	def __init__(self, nodes=3, directory=None, port=None, conf=(), netns=False, init_options=os.environ.get("NODEDB_INIT_OPTIONS", ""), database=DATABASE,
-				 programs=BIN, version=None, untidy=False):
-		self.programs, self.untidy = programs, untidy
+				 programs=BIN, version=None, untidy=False, scope="database"):
+		self.programs, self.untidy, self.scope = programs, untidy, scope
 		self.version = version						# of the extension; None: the newest that the programs have
 		self.dir = os.path.abspath(directory or tempfile.mkdtemp(prefix="nodedb-"))
 		if os.path.exists(os.path.join(self.dir, "cluster.json")):
@@ -368,7 +369,7 @@ class Cluster:
 		except OSError:
 			raise RuntimeError("there is no cluster in %s" % self.dir) from None
 		self.port, self.conf, self.token, self.init_options = state["port"], state["conf"], state["token"], state["init_options"]
-		self.database, self.untidy = state["database"], state.get("untidy", False)
+		self.database, self.untidy, self.scope = state["database"], state.get("untidy", False), state.get("scope", "database")
 		self.network = Network(state["network"]) if state["network"] is not None else None
 		self.servers = {node[0]: Server(self.dir, *node, database=self.database) for node in state["nodes"]}
 		self.count = len(self.servers)
@@ -378,7 +379,7 @@ class Cluster:
 		nodes = [[s.number, s.host, s.port, s.listen, s.namespace] for s in self.servers.values()]
 		with open(os.path.join(self.dir, "cluster.json"), "w") as out:
 			json.dump({"port": self.port, "conf": self.conf, "token": self.token, "init_options": self.init_options, "nodes": nodes,
-					   "database": self.database, "untidy": self.untidy,
+					   "database": self.database, "untidy": self.untidy, "scope": self.scope,
 					   "network": self.network.tag if self.network else None}, out)
 
 	def __enter__(self):
@@ -396,18 +397,27 @@ class Cluster:
 		try:
 			for _ in range(self.count):
 				self.new_server()
-			self.token = self.value(1, "SELECT nodedb.init_cluster(name => 'node1'%s)"
-									% (", " + self.init_options if self.init_options else ""))
-			self._save()
+			self.init_cluster()
 			for i in range(2, self.count + 1):
 				self.join(i)
 			self.wait_ready()
+			if self.scope == "server":
+				self.execute(1, "ALTER ROLE ALL SET nodedb.scope = server")
+				self.wait_caught_up()
+				for server in self.servers.values():
+					server.sessions.forget()
 			with concurrent.futures.ThreadPoolExecutor() as pool:
 				list(pool.map(self._add_other_database, self))
 			return self
 		except BaseException:
 			self.stop_all()
 			raise
+
+	def init_cluster(self):
+		"""Make server 1 the first node."""
+		options = ["name => 'node1'"] + [self.init_options] * bool(self.init_options)
+		self.token = self.value(1, "SELECT nodedb.init_cluster(%s)" % ", ".join(options))
+		self._save()
 
 	def new_server(self):
 		"""One more server with the extension, not joined yet; its number."""
@@ -482,21 +492,22 @@ class Cluster:
 
 	# ---- one node ----
 
-	def dsn(self, i):
-		return self.servers[i].dsn()
+	def dsn(self, i, database=None):
+		return self.servers[i].dsn(database)
 
-	def connect(self, i, timeout=10, consistency=None):
+	def connect(self, i, timeout=10, consistency=None, database=None):
 		"""consistency: nodedb.read_consistency as a startup option; with "local" a node that has not caught up since its start lets us in, too."""
-		return pq.Connection(self.dsn(i) + (" options='-c nodedb.read_consistency=%s'" % consistency if consistency else ""), timeout)
+		return pq.Connection(self.dsn(i, database) + (" options='-c nodedb.read_consistency=%s'" % consistency if consistency else ""), timeout)
 
-	def execute(self, i, sql, *params, consistency=None):
-		if kept.is_question(sql) and not self.servers[i].hangs():
+	def execute(self, i, sql, *params, consistency=None, database=None):
+		"""database: by default the home database. No session remains in another one, so it can be dropped."""
+		if not database and kept.is_question(sql) and not self.servers[i].hangs():
 			return self.servers[i].sessions.ask(consistency, lambda: self.connect(i, consistency=consistency), sql, *params)
-		with self.connect(i, consistency=consistency) as connection:
+		with self.connect(i, consistency=consistency, database=database) as connection:
 			return connection.execute(sql, *params)
 
-	def value(self, i, sql, *params, consistency=None):
-		rows = self.execute(i, sql, *params, consistency=consistency)
+	def value(self, i, sql, *params, consistency=None, database=None):
+		rows = self.execute(i, sql, *params, consistency=consistency, database=database)
 		return rows[0][0] if rows else None
 
 	def kill(self, i):
@@ -590,22 +601,22 @@ class Cluster:
 			poll("node %d at %r" % (i, goal), lambda: all(index >= goal[group] for group, index in applied(i).items()), seconds)
 		return goal
 
-	def digest(self, i, table):
+	def digest(self, i, table, database=None):
 		"""(rows, digest) of a table as this node holds it: equal contents give equal digests, in whatever order the rows lie."""
 		def connect():		# the text of a row depends on the time zone
-			return pq.Connection(self.dsn(i) + " options='-c nodedb.read_consistency=local -c timezone=UTC'", 10)
+			return pq.Connection(self.dsn(i, database) + " options='-c nodedb.read_consistency=local -c timezone=UTC'", 10)
 		sql = "SELECT %s FROM %s t" % (DIGEST, table)
-		if kept.is_question(sql) and not self.servers[i].hangs():
+		if not database and kept.is_question(sql) and not self.servers[i].hangs():
 			return self.servers[i].sessions.ask("digest", connect, sql)[0]
 		with connect() as connection:
 			return connection.execute(sql)[0]
 
-	def difference(self, table):
+	def difference(self, table, database=None):
 		"""What of a table differs between the running nodes, in words; nothing when they agree. Nobody may write to it meanwhile. Only nodedb itself writes to its own
 		tables whenever it likes: those are read until they agree."""
 		deadline = time.monotonic() + (READY_SECONDS if table.startswith("nodedb.") else 0)
 		while True:
-			digests = {i: self.digest(i, table) for i in self.running()}
+			digests = {i: self.digest(i, table, database) for i in self.running()}
 			if len(set(digests.values())) == 1:
 				return ""
 			if time.monotonic() > deadline:

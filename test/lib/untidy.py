@@ -46,7 +46,10 @@ def add_tablespace(server):
 
 
 def add_database(server):
+    """The database is node-local, whatever the scope of the cluster is."""
     with pq.Connection(server.dsn("postgres")) as connection:
+        connection.execute("SELECT set_config(name, 'database', false) FROM pg_settings "
+                           "WHERE name = 'nodedb.scope'")
         connection.execute("CREATE DATABASE " + DATABASE)
     with pq.Connection(server.dsn(DATABASE)) as connection:
         connection.execute("SET search_path = public;"

@@ -18,6 +18,8 @@ runs a test marked with @long_test, unless the command line names it, and a prog
 The cluster is untidy (test/lib/untidy.py); setup(tidy="the reason") opts out. A test also fails if a server logs a crash, a PANIC or an
 XX000 while it runs, unless it has declared the line with c.expect_log(pattern).
 
+setup(scope="server") creates the cluster with init_cluster(scope => 'server'). The second database of an untidy server stays node-local.
+
 No sleeps and no timed assertions: poll(), or a session that waits.
 """
 import os
@@ -100,11 +102,11 @@ def fails(sqlstate, call, *arguments):
 	raise AssertionError("no error, wanted SQLSTATE %s" % " or ".join(wanted))
 
 
-def same_everywhere(c, *tables):
+def same_everywhere(c, *tables, database=None):
 	"""All running nodes hold the same rows in these tables, once they are caught up; nothing may write meanwhile."""
 	c.wait_caught_up()
 	for table in tables:
-		equal(c.difference(table), "")
+		equal(c.difference(table, database), "")
 
 
 def _choose(names):
