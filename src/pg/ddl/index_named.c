@@ -17,6 +17,7 @@
  * 1. A marked index is valid or will be, and all nodes have it by the same definition: a replica that has another one under its name waits for its administrator.
  * 2. A mark is set under a lock that excludes writers, and sessions hear of it by an invalidation of the table.
  */
+#include "access_method.h"
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "capture/readset.h"
@@ -122,6 +123,19 @@ ddl_name_values(DdlCommand *c)
 	}
 	if (indexes != NIL)
 		ddl_record_names(DDL_RECORD_NAMED, schemas, names);
+}
+
+void
+ddl_name_indexes(Oid relid)
+{
+	Relation	rel = table_open(relid, NoLock);
+	List	   *indexes = RelationGetIndexList(rel);
+	ListCell   *lc;
+
+	table_close(rel, NoLock);
+	foreach(lc, indexes)
+		if (get_index_isvalid(lfirst_oid(lc)) && can_be_named(lfirst_oid(lc)))
+			mark(lfirst_oid(lc));
 }
 
 /* ---- on a replica ---- */
