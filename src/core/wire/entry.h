@@ -49,6 +49,7 @@
 #define ENTRY_FORMAT 5			/* newest; entries without what it brought are still written as 1 to 4 */
 #define ENTRY_FORMAT_HONOURS 4	/* who reads it knows strikes */
 #define ENTRY_FORMAT_LOCKS 5	/* who reads it knows advisory locks */
+#define ENTRY_FORMAT_DATABASE 6	/* a prefix that names a database */
 #define ENTRY_GROUPS_MAX 256	/* of one transaction */
 #define ENTRY_KEY_BYTES 9		/* u64 hash, u8 mode */
 #define ENTRY_AGE_MAX (UINT64_C(1) << 40)

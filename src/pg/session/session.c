@@ -16,6 +16,7 @@
 #include "commit.h"
 #include "conflict.h"
 #include "damage.h"
+#include "databases.h"
 #include "idempotency.h"
 #include "membership.h"
 #include "shared/lock_sessions.h"
@@ -36,7 +37,6 @@
 #include "access/transam.h"
 #include "access/xlog.h"
 #include "catalog/pg_class.h"
-#include "commands/dbcommands.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -54,23 +54,13 @@ static ExecutorRun_hook_type prev_executor_run = NULL;
 
 static bool rolled_back_idle = false;	/* this block was rolled back under an idle client */
 static bool touched = false;			/* this transaction has announced itself in its slot */
-static int	database_is_ours = -1;		/* -1 unknown */
 
 /* ---- checks ---- */
 
 bool
 session_in_replicated_database(void)
 {
-	if (database_is_ours < 0)
-	{
-		char	   *name;
-
-		if (!IsTransactionState())
-			return false;
-		name = get_database_name(MyDatabaseId);
-		database_is_ours = name != NULL && strcmp(name, nodedb_database) == 0;
-	}
-	return database_is_ours;
+	return databases_current_is_replicated();
 }
 
 void

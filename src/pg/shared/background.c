@@ -63,9 +63,17 @@ bool background_start(const char *name, const char *function, BackgroundWorkerHa
 bool background_start_with(const char *name, const char *function, const void *extra, Size size,
 						   BackgroundWorkerHandle **handle)
 {
+	return background_start_for((Datum) 0, name, function, extra, size, handle);
+}
+
+bool background_start_for(Datum arg, const char *name, const char *function, const void *extra,
+						  Size size, BackgroundWorkerHandle **handle)
+{
 	BackgroundWorker worker = describe_worker(name, "nodedb", function, true);
 
-	memcpy(worker.bgw_extra, extra, size);
+	if (size > 0)
+		memcpy(worker.bgw_extra, extra, size);
+	worker.bgw_main_arg = arg;
 	worker.bgw_notify_pid = MyProcPid;
 	return start_worker(&worker, handle);
 }

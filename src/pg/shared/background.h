@@ -18,6 +18,9 @@ extern bool background_start(const char *name, const char *function,
 /* The same, with at most BGW_EXTRALEN bytes for its bgw_extra. The caller can wait for its end. */
 extern bool background_start_with(const char *name, const char *function, const void *extra,
 								  Size size, BackgroundWorkerHandle **handle);
+/* The same, with an argument for its main function. */
+extern bool background_start_for(Datum arg, const char *name, const char *function,
+								 const void *extra, Size size, BackgroundWorkerHandle **handle);
 /*
  * Register a worker that starts with the server, and restarts one second after it exits. Call this
  * from _PG_init(). `connects` is true if the worker connects to a database.
