@@ -23,6 +23,7 @@ import server_log
 
 STEP_SECONDS = 30       # for a statement that neither completes nor waits for a lock
 STEADY_SECONDS = 0.1    # a wait whose blocker is not a known session counts after this time
+QUEUE_SECONDS = 10      # for a table lock request to reach all nodes
 CONF = ["fsync = off", "autovacuum = off", "max_prepared_transactions = 10"]
 # The timeouts are long, so that a slow machine adds no error or notice to a step's output.
 CLUSTER_CONF = ["default_table_access_method = nodedb", "nodedb.commit_timeout = 60000",
@@ -52,13 +53,14 @@ class Session:
         self.connection = pq.Connection(site.dsn(node) + " " + options, STEP_SECONDS)
         self.pid = self.connection.pid
         self.results = []
-        self._running = False
+        self._running = self._queued = False
 
     def start(self, sql):
         self.results = []
         self.connection.notices.clear()
         self.connection.send(sql)
         self._running = True
+        self._queued = False
 
     def running(self):
         if self._running and self.connection.collect(self.results):
@@ -104,9 +106,20 @@ class Session:
                 unblocked_at = time.monotonic()
                 self._check_deadline(began)
             elif blockers or time.monotonic() - unblocked_at > STEADY_SECONDS:
+                self._await_queues()
                 return self.running()
             pause([self], began)
         return False
+
+    def _await_queues(self):
+        """A table lock request reaches the nodes one by one. Later statements can pass it on a node
+        where it has not arrived, so the next step waits until it is on all of them."""
+        began = time.monotonic()
+        while not self._queued and self.running():
+            self._queued = (self.site.is_queued_everywhere(self)
+                            or time.monotonic() - began > QUEUE_SECONDS)
+            if not self._queued:
+                pause([self], began)
 
     def _check_deadline(self, began):
         if time.monotonic() - began > STEP_SECONDS:
@@ -224,6 +237,9 @@ class PlainSite(Site):
             session.pid)}
         return {other for other in self.sessions if other.pid in pids} if pids else None
 
+    def is_queued_everywhere(self, session):
+        return True
+
     def settle(self, sessions):
         """Wait until each session has completed or waits. Return {waiter: its blockers}.
 
@@ -286,6 +302,20 @@ class ClusterSite(Site):
                           node_id, session.pid)
         return {other for other in self.sessions
                 if (self.node_ids[other.node], str(other.pid)) in found}
+
+    def is_queued_everywhere(self, session):
+        """Return False if the session waits for a strong table lock that some node has not seen."""
+        if not self.has_locks_view:
+            return True
+        tables = query(self.monitors[session.node], """
+            SELECT DISTINCT relation FROM nodedb.locks WHERE node = $1 AND pid = $2
+                AND locktype = 'table' AND relation IS NOT NULL AND mode IN
+                ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')""",
+                       self.node_ids[session.node], session.pid)
+        return all(query(monitor, """
+            SELECT 1 FROM pg_locks WHERE relation = to_regclass($1) AND mode NOT IN
+                ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')""", table)
+                   for table, in tables for monitor in self.monitors.values())
 
 
 def add_site_options(parser):
