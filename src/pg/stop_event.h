@@ -19,6 +19,7 @@
  *             before-rollback    the client's ROLLBACK has begun; the locks are still held
  *             roles-in-turn      role commands of another database are in the log, and their session has not committed
  *             roles-committed    ... and now it has, but its worker has not
+ *   leases    roles-read         this node's roles differ from its published ones, and the new rows are not committed
  *   builder   shards-copied      of a table that is being distributed: the rows of the first pass are copied
  *             shards-locked      ... and it is locked: last moment before the last pass
  *   applier   apply-read         about to replay a batch

@@ -7,7 +7,7 @@ import subprocess
 from harness import equal, fails, main, poll, setup, test
 import cluster as cluster_module
 import pq
-from scenario import release, stopped
+from scenario import release, stop_applier, stopped
 
 setup(nodes=3, conf=["nodedb.schema_wait = 60000", "nodedb.commit_timeout = 5000"])
 
@@ -255,6 +255,25 @@ def told(c, what, condition):
                          " WHERE backend_type = 'nodedb leases'")
         return False
     poll(what, tell_and_look, interval=5)
+
+
+@test
+def role_dropped_while_a_node_publishes_it(c):
+    c.execute(1, "CREATE ROLE fleeting")
+    told(c, "all nodes have published", lambda: c.value(
+        1, "SELECT count(*) FROM nodedb.node_roles WHERE role = 'fleeting'") == "3")
+    stop_applier(c, 2, "roles-read")
+    c.execute(1, "DELETE FROM nodedb.node_roles WHERE role = 'fleeting' AND node_id = 2")
+    c.wait_caught_up()
+    c.execute(2, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+                 " WHERE backend_type = 'nodedb leases'")
+    worker = stopped(c, 2, "roles-read")
+    c.execute(1, "DROP ROLE fleeting")
+    stop_applier(c, 2, "")
+    release(c, 2, "roles-read")
+    poll("the worker is idle", lambda: c.value(
+        2, "SELECT state FROM pg_stat_activity WHERE pid = $1", str(worker)) == "idle")
+    c.execute(1, "CREATE ROLE fleeting; DROP ROLE fleeting")
 
 
 @test

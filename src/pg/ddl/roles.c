@@ -19,6 +19,7 @@
 
 #include "session/session.h"
 #include "shmem.h"
+#include "stop_event.h"
 #include "capture/writeset.h"
 #include "shared/node_properties.h"
 
@@ -27,8 +28,10 @@
 #include "access/table.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_auth_members.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_database.h"
+#include "catalog/pg_db_role_setting.h"
 #include "catalog/pg_parameter_acl.h"
 #include "catalog/pg_shdepend.h"
 #include "catalog/pg_type_d.h"
@@ -38,6 +41,7 @@
 #include "executor/spi.h"
 #include "lib/stringinfo.h"
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 #include "utils/acl.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
@@ -686,12 +690,33 @@ static void publish_own_roles(void *arg)
 		elog(ERROR, "nodedb: could not update nodedb.node_roles");
 	/* Conflict with any concurrent schema change, because it may have changed roles. */
 	if (changed + SPI_processed > 0)
+	{
 		writeset_key(ddl_global_key(), KEY_REL_ROW_EXCLUSIVE);
+		STOP_EVENT("roles-read");
+	}
+}
+
+/*
+ * Certification covers only role commands that this node has not applied at the commit. These locks
+ * keep the applier from applying one between the read and the commit.
+ */
+static bool lock_role_catalogs(void)
+{
+	static const Oid catalogs[] = {AuthIdRelationId, AuthMemRelationId, DbRoleSettingRelationId,
+								   DatabaseRelationId};
+
+	for (int i = 0; i < lengthof(catalogs); i++)
+		if (!ConditionalLockRelationOid(catalogs[i], ShareLock))
+			return false;
+	return true;
 }
 
 bool ddl_publish_roles(void)
 {
-	if (nodes_publish_roles())
-		session_internal(publish_own_roles, NULL);
+	if (!nodes_publish_roles())
+		return true;
+	if (!lock_role_catalogs())
+		return false;
+	session_internal(publish_own_roles, NULL);
 	return true;
 }
