@@ -33,8 +33,6 @@ pin_settings(void)
 
 	for (int i = 0; i < lengthof(settings); i++)
 		SetConfigOption(settings[i][0], settings[i][1], PGC_SUSET, PGC_S_OVERRIDE);
-	/* As if the session had set it: the script of an extension may build on what the database has (pg_settings.reset_val), as PostGIS's do. */
-	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 }
 
 void

@@ -93,5 +93,11 @@ List *parallel_reads_collect(void)
 void parallel_reads_clear(void)
 {
 	for (int i = 0; has_led_workers() && i <= TABLES_MAX; i++)
-		pg_atomic_write_u32(&all_reports[pg_procno(MyProc)].tables[i], InvalidOid);
+	{
+		pg_atomic_uint32 *place = &all_reports[pg_procno(MyProc)].tables[i];
+
+		if (!OidIsValid(pg_atomic_read_u32(place)))
+			break;
+		pg_atomic_write_u32(place, InvalidOid);
+	}
 }

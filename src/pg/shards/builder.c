@@ -364,7 +364,6 @@ nodedb_shard_builder_main(Datum arg)
 	if (!first)
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);
-	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("idle_in_transaction_session_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
