@@ -3,20 +3,23 @@
  * server's standard databases in it.
  *
  * Invariants:
- * 1. Of the sender's databases only the replicated one and template0 remain.
+ * 1. Of the sender's databases only the replicated ones and template0 remain.
  * 2. No other server is contacted: a subscription's publisher still serves the sender.
  * 3. The sender's other databases have no content in the copy, so nothing connects to them. They
  *    are named by OID, because their names may be in any encoding.
  */
 #include "copy/prepare.h"
 
+#include "databases.h"
+
 #include "access/transam.h"
+#include "miscadmin.h"
+#include "storage/fd.h"
 
 #define DATABASES_FILE COPY_INCOMING "/databases"
-#define REPLICATED_FILE COPY_INCOMING "/replicated"
+#define OWN_PART_FILE COPY_INCOMING "/own_part"
 
-#define OTHER_DATABASE "datname NOT IN ('template0', pg_catalog.current_database())"
-#define STANDARD_DATABASE "datname IN ('postgres', 'template1') AND " OTHER_DATABASE
+#define OTHER_DATABASE "datname <> 'template0' AND NOT " OWN_REPLICATED("oid")
 
 /* Each drop is committed, because one transaction could not lock any number of tables. */
 static const char drop_local_objects[] =
@@ -65,7 +68,8 @@ static const char drop_local_large_objects[] =
 	"DELETE FROM pg_catalog.pg_description WHERE objoid = ANY (gone)\n"
 	"AND classoid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass;\n"
 	"DELETE FROM pg_catalog.pg_shdepend WHERE objid = ANY (gone)\n"
-	"AND classid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass;\n"
+	"AND classid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass AND dbid =\n"
+	"(SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database());\n"
 	"END$$" END_COMMAND;
 
 /* Avoids DROP SUBSCRIPTION, which works only in the subscription's database. */
@@ -84,9 +88,7 @@ char *clean_survey(void)
 		"%s%s",
 		standalone_export("SELECT oid FROM pg_catalog.pg_database WHERE " OTHER_DATABASE,
 						  DATABASES_FILE),
-		standalone_export("SELECT pg_catalog.unnest(ARRAY[oid, dattablespace]) FROM "
-						  "pg_catalog.pg_database WHERE datname = pg_catalog.current_database()",
-						  REPLICATED_FILE));
+		replicated_survey());
 }
 
 static void drop_databases(StringInfo script)
@@ -103,11 +105,47 @@ static void drop_databases(StringInfo script)
 						 atooid((char *) lfirst(cell)));
 }
 
+/*
+ * A condition for the standard databases that this server keeps. A replicated database of the copy
+ * replaces the one with its name.
+ */
+static char *kept_standard_databases(List *replicated)
+{
+	static const char *const names[] = {"postgres", "template1"};
+	StringInfoData condition;
+
+	initStringInfo(&condition);
+	appendStringInfoString(&condition, OTHER_DATABASE " AND datname IN (NULL");
+	for (int i = 0; i < lengthof(names); i++)
+	{
+		bool is_replaced = false;
+		ListCell *cell;
+
+		foreach (cell, replicated)
+			is_replaced |= strcmp(((CopiedDatabase *) lfirst(cell))->name, names[i]) == 0;
+		if (!is_replaced)
+			appendStringInfo(&condition, ", '%s'", names[i]);
+	}
+	appendStringInfoChar(&condition, ')');
+	return condition.data;
+}
+
+static bool has_oid(List *replicated, Oid oid)
+{
+	ListCell *cell;
+
+	foreach (cell, replicated)
+		if (((CopiedDatabase *) lfirst(cell))->oid == oid)
+			return true;
+	return false;
+}
+
 /* These databases are empty on this server, or their content may be discarded (own.c). */
-static void create_standard_databases(StringInfo script, Oid replicated)
+static void create_standard_databases(StringInfo script, List *replicated)
 {
 	/* The column with the provider's locale has different names in different major versions. */
-	List *rows = own_query(
+	List *rows = own_query(psprintf(
+		"%s WHERE %s",
 		"SELECT oid, pg_catalog.format('%I TEMPLATE template0 STRATEGY file_copy ENCODING %s "
 		"LC_COLLATE %L LC_CTYPE %L IS_TEMPLATE %s ALLOW_CONNECTIONS %s CONNECTION LIMIT %s %s', "
 		"datname, encoding, datcollate, datctype, datistemplate::pg_catalog.text, "
@@ -117,7 +155,8 @@ static void create_standard_databases(StringInfo script, Oid replicated)
 		"END, "
 		"COALESCE(pg_catalog.to_jsonb(d) ->> 'datlocale', "
 		"pg_catalog.to_jsonb(d) ->> 'daticulocale'))) "
-		"FROM pg_catalog.pg_database d WHERE " STANDARD_DATABASE);
+		"FROM pg_catalog.pg_database d",
+		kept_standard_databases(replicated)));
 	ListCell *cell;
 
 	foreach (cell, rows)
@@ -126,7 +165,7 @@ static void create_standard_databases(StringInfo script, Oid replicated)
 		Oid oid = atooid(row[0]);
 
 		appendStringInfo(script, "CREATE DATABASE %s", row[1]);
-		if (oid < FirstNormalObjectId && oid != replicated)
+		if (oid < FirstNormalObjectId && !has_oid(replicated, oid))
 			appendStringInfo(script, " OID %u", oid);
 		appendStringInfoString(script, END_COMMAND);
 	}
@@ -135,13 +174,15 @@ static void create_standard_databases(StringInfo script, Oid replicated)
 /*
  * For the standard databases and the tablespaces. A role that the cluster has dropped is skipped.
  */
-static void restore_privileges_and_settings(StringInfo script)
+static void restore_privileges_and_settings(StringInfo script, List *replicated)
 {
-	List *rows = own_query(
-		"WITH kept (kind, name, owner, acl, comment) AS ("
+	List *rows = own_query(psprintf(
+		"WITH standard AS (SELECT * FROM pg_catalog.pg_database WHERE %s), %s",
+		kept_standard_databases(replicated),
+		"kept (kind, name, owner, acl, comment) AS ("
 		"SELECT 'DATABASE', datname, datdba, datacl, "
 		"pg_catalog.shobj_description(oid, 'pg_database') "
-		"FROM pg_catalog.pg_database WHERE " STANDARD_DATABASE " UNION ALL "
+		"FROM standard UNION ALL "
 		"SELECT 'TABLESPACE', spcname, spcowner, spcacl, "
 		"pg_catalog.shobj_description(oid, 'pg_tablespace') "
 		"FROM pg_catalog.pg_tablespace WHERE oid >= 16384::pg_catalog.oid) "
@@ -160,8 +201,7 @@ static void restore_privileges_and_settings(StringInfo script)
 		"UNION ALL SELECT pg_catalog.format('INSERT INTO pg_catalog.pg_db_role_setting SELECT oid, "
 		"%L::pg_catalog.regrole, %L FROM pg_catalog.pg_database WHERE datname = %L', "
 		"setrole::pg_catalog.regrole, setconfig, datname), 4 FROM pg_catalog.pg_db_role_setting "
-		"JOIN pg_catalog.pg_database d ON d.oid = setdatabase WHERE " STANDARD_DATABASE
-		" ORDER BY 2");
+		"JOIN standard d ON d.oid = setdatabase ORDER BY 2"));
 	ListCell *cell;
 
 	foreach (cell, rows)
@@ -177,10 +217,71 @@ static void empty_directory(const char *path)
 	copy_make_directory(path);
 }
 
+/* ---- one replicated database ---- */
+
+/* The commands that depend on what this server has in its version of the database. */
+static void append_own_part(StringInfo script, const CopiedDatabase *database)
+{
+	cron_script(script, OidIsValid(database->own_oid));
+	tablespaces_move_relations(script, database, OidIsValid(database->own_oid));
+}
+
+/* Runs in a worker that is connected to that database. */
+static void write_own_part(void *database)
+{
+	StringInfoData script;
+
+	initStringInfo(&script);
+	append_own_part(&script, database);
+	copy_write_text(OWN_PART_FILE, script.data);
+}
+
+static void fetch_own_part(StringInfo script, CopiedDatabase *database)
+{
+	char block[BLCKSZ];
+	size_t len;
+	FILE *file;
+
+	databases_run(database->own_oid, write_own_part, database, sizeof(*database));
+	file = AllocateFile(OWN_PART_FILE, "r");
+	while (file != NULL && (len = fread(block, 1, sizeof(block), file)) > 0)
+		appendBinaryStringInfo(script, block, (int) len);
+	if (file == NULL || ferror(file))
+		ereport(ERROR, (errcode_for_file_access(),
+						errmsg("could not read file \"%s\": %m", OWN_PART_FILE)));
+	FreeFile(file);
+}
+
+/* Append the commands for a database. May run the script so far, and reset it. */
+static void clean_database(StringInfo script, CopiedDatabase *database)
+{
+	appendStringInfoString(script, replicated_export_ledger(database));
+	appendStringInfoString(script, drop_subscriptions);
+	appendStringInfoString(script, drop_local_objects);
+	appendStringInfoString(script, drop_labelled_objects);
+	appendStringInfoString(script, delete_extension_rows);
+	appendStringInfoString(script, drop_local_large_objects);
+	tablespaces_move_database(script, database);
+	if (OidIsValid(database->own_oid) && database->own_oid != MyDatabaseId)
+		fetch_own_part(script, database);
+	else
+		append_own_part(script, database);
+}
+
+static void run_script(StringInfo script, const CopiedDatabase *database)
+{
+	standalone_sql(database->name, script->data);
+	resetStringInfo(script);
+}
+
+/* ---- the whole copy ---- */
+
 void clean_copy(void)
 {
-	List *replicated = standalone_import(REPLICATED_FILE);
+	List *replicated = replicated_databases();
+	CopiedDatabase *home = linitial(replicated);
 	StringInfoData script;
+	ListCell *cell;
 
 	/*
 	 * After a shutdown every prepared transaction has a file here. Without it the transaction
@@ -188,17 +289,23 @@ void clean_copy(void)
 	 */
 	empty_directory(COPY_INCOMING "/pg_twophase");
 	initStringInfo(&script);
+	/* A subscription prevents dropping its database. */
 	appendStringInfoString(&script, drop_subscriptions);
-	appendStringInfoString(&script, drop_local_objects);
-	appendStringInfoString(&script, drop_labelled_objects);
-	appendStringInfoString(&script, delete_extension_rows);
-	appendStringInfoString(&script, drop_local_large_objects);
-	cron_script(&script);
 	drop_databases(&script);
-	create_standard_databases(&script, atooid((char *) linitial(replicated)));
-	tablespaces_script(&script, atooid((char *) lsecond(replicated)));
-	restore_privileges_and_settings(&script);
-	standalone_sql(nodedb_database, script.data);
+	create_standard_databases(&script, replicated);
+	tablespaces_create(&script);
+	if (list_length(replicated) > 1)
+		run_script(&script, home);
+	for_each_from(cell, replicated, 1)
+	{
+		clean_database(&script, lfirst(cell));
+		run_script(&script, lfirst(cell));
+	}
+	clean_database(&script, home);
+	tablespaces_finish(&script);
+	restore_privileges_and_settings(&script, replicated);
+	run_script(&script, home);
+	replicated_write_vector(replicated);
 	/* The state of the sender's replication origins and logical slots. */
 	empty_directory(COPY_INCOMING "/pg_logical");
 	copy_make_directory(COPY_INCOMING "/pg_logical/mappings");

@@ -16,11 +16,11 @@
 
 static const char jobs_as_json[] = "SELECT pg_catalog.json_agg(j) FROM cron.job j";
 
-void cron_script(StringInfo script)
+void cron_script(StringInfo script, bool is_here)
 {
 	char *jobs = NULL;
 
-	if (own_query(CRON_TABLES) != NIL)
+	if (is_here && own_query(CRON_TABLES) != NIL)
 		jobs = ((char **) linitial(own_query(jobs_as_json)))[0];
 	/* The replica role skips pg_cron's trigger, whose library cannot load in single-user mode. */
 	appendStringInfo(

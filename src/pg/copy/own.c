@@ -13,7 +13,9 @@
 #include "copy/prepare.h"
 
 #include "access/xact.h"
+#include "databases.h"
 #include "shared/background.h"
+#include "commands/dbcommands.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "util/rights.h"
@@ -30,16 +32,26 @@ PGDLLEXPORT void nodedb_copy_inspector_main(Datum arg);
 
 #define IS_STANDARD "datname IN ('postgres', 'template1')"
 
+/* The remains of a CREATE DATABASE or DROP DATABASE, which this server would remove itself. */
+#define IS_LEFTOVER                                                                                \
+	"(NOT datallowconn AND datname IN (pg_catalog.concat('nodedb_new_', oid), "                    \
+	"pg_catalog.concat('nodedb_dropped_', oid)))"
+
 static const char server_objects[] =
 	"SELECT pg_catalog.format('database %I', datname) FROM pg_catalog.pg_database "
-	"WHERE datname NOT IN ('template0', pg_catalog.current_database()) AND NOT (" IS_STANDARD
-	" AND datallowconn) "
-	"UNION ALL SELECT pg_catalog.format('subscription %I', subname) "
-	"FROM pg_catalog.pg_subscription "
-	"UNION ALL SELECT pg_catalog.format('prepared transaction %L', gid) "
-	"FROM pg_catalog.pg_prepared_xacts "
-	"UNION ALL SELECT pg_catalog.format('replication origin %I', roname) "
-	"FROM pg_catalog.pg_replication_origin WHERE NOT pg_catalog.starts_with(roname, 'pg_')";
+	"WHERE datname <> 'template0' AND NOT " OWN_REPLICATED(
+		"oid") " AND NOT " IS_LEFTOVER " AND NOT (" IS_STANDARD " AND datallowconn) "
+			   "UNION ALL SELECT pg_catalog.format('replication slot %I', slot_name) "
+			   "FROM pg_catalog.pg_replication_slots WHERE NOT temporary AND NOT EXISTS "
+			   "(SELECT FROM pg_catalog.pg_database d WHERE d.oid = datoid AND " OWN_REPLICATED(
+				   "d.oid") ") "
+							"UNION ALL SELECT pg_catalog.format('subscription %I', subname) "
+							"FROM pg_catalog.pg_subscription "
+							"UNION ALL SELECT pg_catalog.format('prepared transaction %L', gid) "
+							"FROM pg_catalog.pg_prepared_xacts "
+							"UNION ALL SELECT pg_catalog.format('replication origin %I', roname) "
+							"FROM pg_catalog.pg_replication_origin WHERE NOT "
+							"pg_catalog.starts_with(roname, 'pg_')";
 
 static const char local_objects[] =
 	"SELECT pg_catalog.pg_describe_object(c.tableoid, c.oid, 0) FROM pg_catalog.pg_class c "
@@ -59,8 +71,7 @@ static const char labelled_objects[] =
  * parts of other objects. The kinds after pg_depend may have no dependency.
  */
 static const char created_objects[] =
-	"SELECT pg_catalog.format('%s in database %I', pg_catalog.pg_describe_object(classid, objid, "
-	"0), pg_catalog.current_database()) FROM ("
+	"SELECT pg_catalog.pg_describe_object(classid, objid, 0) FROM ("
 	"SELECT classid, objid FROM pg_catalog.pg_depend "
 	"UNION SELECT tableoid, oid FROM pg_catalog.pg_class "
 	"UNION SELECT tableoid, oid FROM pg_catalog.pg_proc "
@@ -87,14 +98,14 @@ List *own_query(const char *query)
 {
 	MemoryContext caller = CurrentMemoryContext;
 	List *rows = NIL;
+	bool begins = !IsTransactionState();
 	Rights before;
 
 	/* These settings include local reads, because a node that needs a copy cannot catch up. */
 	background_settings();
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	SetCurrentStatementStartTimestamp();
-	StartTransactionCommand();
-	PushActiveSnapshot(GetTransactionSnapshot());
+	if (begins)
+		background_begin();
 	before = rights_of_nodedb(NULL);
 	if (SPI_connect() != SPI_OK_CONNECT || SPI_execute(query, true, 0) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not run query: %s", query);
@@ -110,8 +121,8 @@ List *own_query(const char *query)
 	}
 	SPI_finish();
 	rights_back(&before);
-	PopActiveSnapshot();
-	CommitTransactionCommand();
+	if (begins)
+		background_commit();
 	MemoryContextSwitchTo(caller);
 	return rows;
 }
@@ -154,32 +165,73 @@ static char *join_found(List *found, int bytes_max)
 	return text.data;
 }
 
-/* ---- standard databases: a process can read the catalogs of only one database ---- */
+/* Append the node-local objects of the current database, which is replicated. */
+static List *add_local_objects(List *found)
+{
+	List *extension_tables = own_query(OWN_EXTENSION_ROWS);
+	ListCell *cell;
+
+	/* Cluster-wide slots do not count, because they are recreated after a copy. */
+	found = add_found(
+		found,
+		psprintf("SELECT pg_catalog.format('replication slot %%I', slot_name) FROM "
+				 "pg_catalog.pg_replication_slots WHERE NOT temporary AND datoid = '%u' %s",
+				 MyDatabaseId,
+				 has_table("nodedb.slots") ? "AND slot_name NOT IN (SELECT name FROM nodedb.slots)"
+										   : ""));
+	found = add_found(add_found(found, local_objects), labelled_objects);
+	foreach (cell, extension_tables)
+	{
+		char **row = lfirst(cell);
+
+		if (own_query(psprintf("SELECT 1 WHERE EXISTS (SELECT FROM ONLY %s %s)", row[0], row[1])) !=
+			NIL)
+			found = lappend(found, psprintf("rows of table %s", row[0]));
+	}
+	return add_found(
+		found, psprintf("SELECT pg_catalog.format('large object %%s', oid) FROM (SELECT oid FROM "
+						"pg_catalog.pg_largeobject_metadata %s) o",
+						has_table("nodedb.large_objects")
+							? "EXCEPT SELECT object FROM nodedb.large_objects"
+							: ""));
+}
+
+/* ---- other databases: a process can read the catalogs of only one database ---- */
 
 void nodedb_copy_inspector_main(Datum arg)
 {
+	List *found;
+	ListCell *cell;
 	char *text;
 
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	background_connect(MyBgworkerEntry->bgw_extra);
-	text = join_found(add_found(NIL, created_objects), LIST_BYTES / 3);
+	databases_connect(DatumGetObjectId(arg));
+	background_settings();
+	background_begin();
+	found = databases_current_is_replicated() ? add_local_objects(NIL)
+											  : add_found(NIL, created_objects);
+	foreach (cell, found)
+		lfirst(cell) = psprintf("%s in database %s", (char *) lfirst(cell),
+								quote_identifier(get_database_name(MyDatabaseId)));
+	text = join_found(found, LIST_BYTES / 3);
 	/* The reader's database may have another encoding. */
 	for (char *c = text; *c != '\0'; c++)
 		if (IS_HIGHBIT_SET(*c))
 			*c = '?';
 	strlcpy(copy_shared->inspection, text, sizeof(copy_shared->inspection));
+	background_commit();
 	pg_write_barrier();
 	copy_shared->inspected = true;
 }
 
-static List *inspect_database(List *found, const char *name)
+static List *inspect_database(List *found, Oid database, const char *name)
 {
 	BackgroundWorkerHandle *inspector;
 
 	copy_shared->inspected = false;
-	if (!background_start_with("nodedb copy inspector", "nodedb_copy_inspector_main", name,
-							   strlen(name) + 1, &inspector))
+	if (!databases_start_worker(database, "nodedb copy inspector", "nodedb_copy_inspector_main",
+								NULL, 0, &inspector))
 	{
 		copy_shared->failure = COPY_FAILURE_REFUSED;
 		ereport(
@@ -216,41 +268,23 @@ static void refuse_copy(List *found, CopyFailure failure, const char *remedy)
 
 void receiver_refuse_own(void)
 {
-	List *standard;
-	List *extension_tables;
+	List *others;
 	List *found;
 	ListCell *cell;
 
 	if (copy_shared->discard_own)
 		return;
 	found = add_found(NIL, server_objects);
-	/* Cluster-wide slots do not count, because they are recreated after a copy. */
-	found = add_found(
-		found, psprintf("SELECT pg_catalog.format('replication slot %%I', slot_name) FROM "
-						"pg_catalog.pg_replication_slots WHERE NOT temporary %s",
-						has_table("nodedb.slots") ? "AND slot_name NOT IN (SELECT name FROM "
-													"nodedb.slots WHERE slot_type = 'logical')"
-												  : ""));
-	standard = add_found(NIL, "SELECT datname FROM pg_catalog.pg_database WHERE " IS_STANDARD
-							  " AND datallowconn AND datname <> pg_catalog.current_database()");
-	foreach (cell, standard)
-		found = inspect_database(found, lfirst(cell));
-	found = add_found(add_found(found, local_objects), labelled_objects);
-	extension_tables = own_query(OWN_EXTENSION_ROWS);
-	foreach (cell, extension_tables)
+	others = own_query(
+		"SELECT oid, datname FROM pg_catalog.pg_database WHERE (" IS_STANDARD
+		" AND datallowconn OR " OWN_MARKED("oid") ") AND datname <> pg_catalog.current_database()");
+	foreach (cell, others)
 	{
 		char **row = lfirst(cell);
 
-		if (own_query(psprintf("SELECT 1 WHERE EXISTS (SELECT FROM ONLY %s %s)", row[0], row[1])) !=
-			NIL)
-			found = lappend(found, psprintf("rows of table %s", row[0]));
+		found = inspect_database(found, atooid(row[0]), row[1]);
 	}
-	found = add_found(
-		found, psprintf("SELECT pg_catalog.format('large object %%s', oid) FROM (SELECT oid FROM "
-						"pg_catalog.pg_largeobject_metadata %s) o",
-						has_table("nodedb.large_objects")
-							? "EXCEPT SELECT object FROM nodedb.large_objects"
-							: ""));
+	found = add_local_objects(found);
 	refuse_copy(found, COPY_FAILURE_REFUSED, "Move these objects to another server or drop them");
 }
 

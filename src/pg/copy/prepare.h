@@ -27,9 +27,36 @@ extern char *standalone_export(const char *query, const char *file);
 extern List *standalone_import(const char *file);
 extern ControlFileData *standalone_control(void);
 
+/* A quoted identifier that is safe in a script, outside dollar quotes. */
+extern char *standalone_identifier(const char *name);
+
+/* ---- replicated.c ---- */
+
+/* A replicated database of the copy. */
+typedef struct CopiedDatabase
+{
+	Oid oid;
+	Oid tablespace; /* its default tablespace on the sender */
+	char name[NAMEDATALEN];
+	Oid own_oid;		/* of this server's version of it; InvalidOid if there is none */
+	Oid own_tablespace; /* the tablespace of this server that becomes its default */
+} CopiedDatabase;
+
+/* A command for the first start of the copy, which replicated_databases() depends on. */
+extern char *replicated_survey(void);
+/* A list of CopiedDatabase, with the home database first. */
+extern List *replicated_databases(void);
+/* A command that must run in each of these databases before replicated_write_vector(). */
+extern char *replicated_export_ledger(const CopiedDatabase *database);
+/* Write COPY_VECTOR_FILE. */
+extern void replicated_write_vector(List *databases);
+
 /* ---- own.c ---- */
 
-/* Run a query on this server, in a transaction of its own. Each row is an array of strings. */
+/*
+ * Run a query on this server, in the current transaction or else in one of its own. Each row is an
+ * array of strings.
+ */
 extern List *own_query(const char *query);
 /* A query for the hexadecimal names of a server's roles. */
 #define OWN_ROLES_QUERY                                                                            \
@@ -37,6 +64,12 @@ extern List *own_query(const char *query);
 	"rolname FROM pg_catalog.pg_authid"
 /* Refuse the copy if it lacks a role that only this server has. copied: names, as above. */
 extern void own_refuse_roles(List *copied);
+
+/* Conditions on a database's OID (databases.h). The second is for use in the home database. */
+#define OWN_MARKED(oid)                                                                            \
+	oid " IN (SELECT objoid FROM pg_catalog.pg_shseclabel WHERE provider = 'nodedb' "              \
+		"AND classoid = 'pg_catalog.pg_db_role_setting'::pg_catalog.regclass)"
+#define OWN_REPLICATED(oid) "(datname = pg_catalog.current_database() OR " OWN_MARKED(oid) ")"
 
 /* Conditions on pg_class c and on any catalog's row, for objects that belong to one node. */
 #define OWN_NOT_IN_EXTENSION(catalog, oid)                                                         \
@@ -82,16 +115,23 @@ extern void clean_copy(void);
 
 /* ---- cron.c ---- */
 
-/* Append commands that replace the sender's pg_cron jobs with this server's. */
-extern void cron_script(StringInfo script);
+/*
+ * Append commands that replace the sender's pg_cron jobs in one database. If `is_here`, this
+ * process is connected to this server's version of that database, whose jobs are kept.
+ */
+extern void cron_script(StringInfo script, bool is_here);
 
 /* ---- tablespaces.c ---- */
 
-/*
- * Append commands that create this server's tablespaces in the copy, move the relations and remove
- * the sender's tablespaces. May run the script so far, and reset it.
- */
-extern void tablespaces_script(StringInfo script, Oid database_tablespace);
+/* Append commands that create this server's tablespaces in the copy, under temporary names. */
+extern void tablespaces_create(StringInfo script);
+/* Move a database to its new default tablespace. May run its script so far, and reset it. */
+extern void tablespaces_move_database(StringInfo script, const CopiedDatabase *database);
+/* Append commands that move its relations. `is_here` is as for cron_script(). */
+extern void tablespaces_move_relations(StringInfo script, const CopiedDatabase *database,
+									   bool is_here);
+/* Append commands that remove the sender's tablespaces, and give this server's their names. */
+extern void tablespaces_finish(StringInfo script);
 /* After that script: remove the sender's directories, and link to the final locations. */
 extern void tablespaces_link(void);
 /* Changes whenever a tablespace of this server is created, dropped or renamed. */

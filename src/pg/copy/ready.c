@@ -34,16 +34,11 @@ static void rename_file(const char *from, const char *to)
 						errmsg("could not rename file \"%s\" to \"%s\": %m", from, to)));
 }
 
-/* The raft worker needs the last entry of each group that the tables show. */
 static void recover_copy(void)
 {
 	standalone_sql(
 		nodedb_database,
-		psprintf("%s%s%s",
-				 standalone_export(
-					 "SELECT group_id, pg_catalog.max(index) FROM nodedb.ledger GROUP BY 1",
-					 COPY_VECTOR_FILE),
-				 standalone_export("SELECT name FROM (" OWN_ROLES_QUERY ") r", ROLES_FILE),
+		psprintf("%s%s", standalone_export("SELECT name FROM (" OWN_ROLES_QUERY ") r", ROLES_FILE),
 				 clean_survey()));
 }
 

@@ -7,7 +7,8 @@
  * Invariants:
  * 1. A script runs no code of a user. Its search_path contains only pg_catalog, and in single-user
  *    mode PostgreSQL fires no event triggers and ignores the settings of databases and roles.
- * 2. Text that a user has chosen enters a script only through standalone_literal().
+ * 2. Text that a user has chosen enters a script only through standalone_literal() or
+ *    standalone_identifier().
  * 3. The copy's settings are sufficient for whatever the sender had, independently of this server.
  */
 #include "copy/prepare.h"
@@ -149,6 +150,21 @@ char *standalone_literal(const char *text)
 			appendStringInfoChar(&literal, (char) *c);
 	appendStringInfoChar(&literal, '\'');
 	return literal.data;
+}
+
+char *standalone_identifier(const char *name)
+{
+	StringInfoData identifier;
+
+	initStringInfo(&identifier);
+	appendStringInfoString(&identifier, "U&\"");
+	for (const unsigned char *c = (const unsigned char *) name; *c != '\0'; c++)
+		if (*c < ' ' || *c == '"' || *c == '\\')
+			appendStringInfo(&identifier, "\\%04x", *c);
+		else
+			appendStringInfoChar(&identifier, (char) *c);
+	appendStringInfoChar(&identifier, '"');
+	return identifier.data;
 }
 
 char *standalone_export(const char *query, const char *file)

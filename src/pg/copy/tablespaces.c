@@ -7,6 +7,7 @@
  *  - the tablespace that it has on this server, if that is not the database's default;
  *  - this server's tablespace with the same name as the one that it had on the sender;
  *  - the default tablespace that the database has on this server.
+ * A database that this server lacks gets the tablespace with the sender's name, or pg_default.
  *
  * Invariants:
  * 1. No relation remains in a tablespace of the sender when that is removed.
@@ -55,9 +56,12 @@ static char *make_staging_directory(Oid tablespace)
 }
 
 /* ALTER DATABASE needs a session in another database, and no relation in its target. */
-static void move_database(StringInfo script, Oid from)
+void tablespaces_move_database(StringInfo script, const CopiedDatabase *database)
 {
-	if (MyDatabaseTableSpace == DEFAULTTABLESPACE_OID)
+	if (database->tablespace == DEFAULTTABLESPACE_OID &&
+		database->own_tablespace == DEFAULTTABLESPACE_OID)
+		return;
+	if (database->own_tablespace == DEFAULTTABLESPACE_OID)
 		appendStringInfo(
 			script,
 			"DO $$DECLARE t record; BEGIN\n"
@@ -66,12 +70,12 @@ static void move_database(StringInfo script, Oid from)
 			"AND c.reltablespace = '%u' AND c.relnamespace <> 'pg_toast'::pg_catalog.regnamespace\n"
 			"LOOP EXECUTE pg_catalog.format('ALTER TABLE %%s SET TABLESPACE %%I', t.name, "
 			"t.spcname); COMMIT; END LOOP; END$$" END_COMMAND,
-			from, DEFAULTTABLESPACE_OID);
-	standalone_sql(nodedb_database, script->data);
+			database->tablespace, DEFAULTTABLESPACE_OID);
+	standalone_sql(database->name, script->data);
 	resetStringInfo(script);
-	standalone_sql("template0",
-				   psprintf("ALTER DATABASE %s SET TABLESPACE %s" END_COMMAND,
-							quote_identifier(nodedb_database), name_in_copy(MyDatabaseTableSpace)));
+	standalone_sql("template0", psprintf("ALTER DATABASE %s SET TABLESPACE %s" END_COMMAND,
+										 standalone_identifier(database->name),
+										 name_in_copy(database->own_tablespace)));
 }
 
 /* Rows of an OID of a tablespace and a name, as a VALUES list that is never empty. */
@@ -92,11 +96,18 @@ static char *values_list(List *rows)
 	return values.data;
 }
 
-static void move_relations(StringInfo script, List *tablespaces)
+static List *own_tablespaces(void)
 {
-	List *placed = own_query("SELECT reltablespace, oid::pg_catalog.regclass FROM "
-							 "pg_catalog.pg_class WHERE reltablespace <> 0 AND " CREATED);
+	return own_query("SELECT oid, spcname FROM pg_catalog.pg_tablespace WHERE " CREATED);
+}
 
+void tablespaces_move_relations(StringInfo script, const CopiedDatabase *database, bool is_here)
+{
+	List *placed = NIL;
+
+	if (is_here)
+		placed = own_query("SELECT reltablespace, oid::pg_catalog.regclass FROM "
+						   "pg_catalog.pg_class WHERE reltablespace <> 0 AND " CREATED);
 	appendStringInfo(
 		script,
 		"DO $$DECLARE t record; BEGIN\n"
@@ -111,7 +122,8 @@ static void move_relations(StringInfo script, List *tablespaces)
 		"AND (s.oid IS NOT NULL OR placed.space IS NOT NULL)\n"
 		"LOOP EXECUTE pg_catalog.format('ALTER TABLE %%s SET TABLESPACE %%I', t.name, t.space);\n"
 		"COMMIT; END LOOP; END$$" END_COMMAND,
-		name_in_copy(MyDatabaseTableSpace), values_list(placed), values_list(tablespaces));
+		name_in_copy(database->own_tablespace), values_list(placed),
+		values_list(own_tablespaces()));
 }
 
 /* Avoids DROP TABLESPACE, which fails on the files of transactions that never committed. */
@@ -129,9 +141,9 @@ static const char drop_sender_tablespaces[] =
 	"DELETE FROM pg_catalog.pg_tablespace WHERE oid IN " OF_SENDER ";\n"
 	"END$$" END_COMMAND;
 
-void tablespaces_script(StringInfo script, Oid database_tablespace)
+void tablespaces_create(StringInfo script)
 {
-	List *own = own_query("SELECT oid, spcname FROM pg_catalog.pg_tablespace WHERE " CREATED);
+	List *own = own_tablespaces();
 	ListCell *cell;
 
 	sender_directories = copy_list_directory(LINKS, ERROR);
@@ -146,10 +158,13 @@ void tablespaces_script(StringInfo script, Oid database_tablespace)
 		appendStringInfo(script, "CREATE TABLESPACE %s LOCATION %s" END_COMMAND, name_in_copy(oid),
 						 standalone_literal(make_staging_directory(oid)));
 	}
-	if (database_tablespace != DEFAULTTABLESPACE_OID ||
-		MyDatabaseTableSpace != DEFAULTTABLESPACE_OID)
-		move_database(script, database_tablespace);
-	move_relations(script, own);
+}
+
+void tablespaces_finish(StringInfo script)
+{
+	List *own = own_tablespaces();
+	ListCell *cell;
+
 	appendStringInfoString(script, drop_sender_tablespaces);
 	foreach (cell, own)
 	{

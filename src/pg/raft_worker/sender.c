@@ -24,6 +24,8 @@
 #include "access/xlogreader.h"
 #include "access/xlogutils.h"
 #include "catalog/pg_control.h"
+#include "catalog/pg_database.h"
+#include "commands/dbcommands_xlog.h"
 #include "commands/tablespace.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
@@ -345,9 +347,14 @@ static void send_wal(XLogRecPtr from, XLogRecPtr to, TimeLineID timeline)
 	}
 }
 
-/* Replaying CREATE TABLESPACE would make the receiver write to a path of this machine. */
-static void refuse_new_tablespace(XLogRecPtr from, XLogRecPtr to)
+/*
+ * Replaying CREATE TABLESPACE would make the receiver write to a path of this machine. Replaying
+ * CREATE DATABASE with STRATEGY file_copy would copy the template as it was sent, which may include
+ * later changes.
+ */
+static void check_wal(XLogRecPtr from, XLogRecPtr to)
 {
+	List *file_copies = NIL;
 	XLogReaderState *reader = XLogReaderAllocate(wal_segment_size, NULL,
 												 XL_ROUTINE(.page_read = read_local_xlog_page,
 															.segment_open = wal_segment_open,
@@ -371,8 +378,17 @@ static void refuse_new_tablespace(XLogRecPtr from, XLogRecPtr to)
 			(XLogRecGetInfo(reader) & ~XLR_INFO_MASK) == XLOG_TBLSPC_CREATE)
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 							errmsg("a tablespace was created during the copy")));
+		if (XLogRecGetRmid(reader) == RM_DBASE_ID &&
+			(XLogRecGetInfo(reader) & ~XLR_INFO_MASK) == XLOG_DBASE_CREATE_FILE_COPY)
+		{
+			const xl_dbase_create_file_copy_rec *record = (void *) XLogRecGetData(reader);
+
+			if (record->src_db_id != record->db_id && record->src_db_id != Template0DbOid)
+				file_copies = lappend_oid(file_copies, record->db_id);
+		}
 	}
 	XLogReaderFree(reader);
+	sender_check_databases(file_copies);
 }
 
 /* pg_control is overwritten in place, so read it under its lock. */
@@ -416,7 +432,7 @@ static void send_copy(void)
 	pg_end_backup(backup, to, &timeline);
 	copy_step(&copy_shared->out, COPY_WAL);
 	send_wal(from, to, timeline);
-	refuse_new_tablespace(from, to);
+	check_wal(from, to);
 	label = pg_backup_label(backup);
 	sender_bytes("backup_label", label, strlen(label));
 	sender_flush();

@@ -24,4 +24,10 @@ extern uint64 sender_files(bool count, XLogRecPtr start);
 extern bool sender_file(const char *path, const char *as); /* false: no such file */
 extern void sender_bytes(const char *as, const void *data, size_t len);
 
+/*
+ * After the backup has ended: raise an error if a replicated database was not sent, or is one of
+ * `file_copies`, a list of OIDs.
+ */
+extern void sender_check_databases(List *file_copies);
+
 #endif

@@ -8,6 +8,8 @@
  */
 #include "raft_worker/sender.h"
 
+#include "databases.h"
+
 #include <dirent.h>
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -39,10 +41,23 @@ static const char *const directories[] = {"global",		  "base",		  "pg_xact",
 										  "pg_multixact", "pg_commit_ts", "pg_twophase",
 										  "pg_tblspc",	  "pg_logical"};
 
-static List *wanted_databases = NIL; /* OIDs */
+/* OIDs. A database that is created during the copy is not in this list, so it is sent. */
+static List *skipped_databases = NIL;
 static XLogRecPtr backup_start;
 
-/* Find the databases to copy: the replicated database, "postgres" and the templates. */
+/*
+ * Receivers of release 0.5 keep "postgres" and the templates. A database whose name begins with
+ * "nodedb_new_" may be about to become replicated.
+ */
+static bool is_wanted(Form_pg_database form)
+{
+	const char *name = NameStr(form->datname);
+
+	return databases_is_replicated(form->oid) || form->datistemplate ||
+		   strcmp(name, "postgres") == 0 ||
+		   strncmp(name, "nodedb_new_", strlen("nodedb_new_")) == 0;
+}
+
 static void read_databases(void)
 {
 	Relation rel;
@@ -56,18 +71,31 @@ static void read_databases(void)
 	while (HeapTupleIsValid(row = heap_getnext(scan, ForwardScanDirection)))
 	{
 		Form_pg_database form = (Form_pg_database) GETSTRUCT(row);
-		const char *name = NameStr(form->datname);
 		MemoryContext old;
 
-		if (strcmp(name, nodedb_database) != 0 && strcmp(name, "postgres") != 0 &&
-			!form->datistemplate)
+		if (is_wanted(form))
 			continue;
 		old = MemoryContextSwitchTo(TopMemoryContext);
-		wanted_databases = lappend_oid(wanted_databases, form->oid);
+		skipped_databases = lappend_oid(skipped_databases, form->oid);
 		MemoryContextSwitchTo(old);
 	}
 	table_endscan(scan);
 	table_close(rel, AccessShareLock);
+	CommitTransactionCommand();
+}
+
+void sender_check_databases(List *file_copies)
+{
+	List *incomplete = list_concat_copy(skipped_databases, file_copies);
+	ListCell *cell;
+
+	StartTransactionCommand();
+	(void) GetTransactionSnapshot();
+	foreach (cell, incomplete)
+		if (databases_is_replicated(lfirst_oid(cell)))
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+							errmsg("database %u was added to the cluster during the copy",
+								   lfirst_oid(cell))));
 	CommitTransactionCommand();
 }
 
@@ -88,7 +116,7 @@ static bool is_in_skipped_database(const char *path)
 	else
 		return false;
 	database = (Oid) strtoul(at, NULL, 10);
-	return database != InvalidOid && !list_member_oid(wanted_databases, database);
+	return list_member_oid(skipped_databases, database);
 }
 
 static bool is_left_out(const char *directory, const char *name)
@@ -255,7 +283,7 @@ uint64 sender_files(bool count, XLogRecPtr start)
 	uint64 bytes = 0;
 
 	backup_start = start;
-	if (wanted_databases == NIL)
+	if (count)
 		read_databases();
 	for (int i = 0; i < lengthof(directories); i++)
 		bytes += walk_directory(directories[i], count);
