@@ -38,6 +38,7 @@
 
 #include "../core/base/mutant.h"
 #include "../core/locks/locks.h"
+#include "messages.h"
 #include "../core/multiraft/multiraft.h"
 #include "../core/sequencer/participant.h"
 #include "address.h"
@@ -436,6 +437,11 @@ struct Node
 	uint64_t	silent_said;	/* abort entries up to this position stand in the log of this term */
 
 	Locks	   *locks;			/* NULL: the host takes no part in row and table locks */
+	struct
+	{
+		NodeMessageHandler handler;
+		void	   *ctx;
+	}			services[WIRE_SERVICES];
 	NodeAddresses addresses;
 	NodeDisputes disputes;
 
@@ -662,6 +668,9 @@ void		node__free_arrival(NodeGroup *g);
 /* lock_service.c */
 void		node__locks_follow_leader(NodeGroup *g);
 void		node__locks_delivered(NodeGroup *g, const NodeDelivery *d);
+
+/* messages.c */
+void		node__take_message(Node *n, NdNodeId from, const WireMessage *m);
 
 /* linger.c */
 void		node__expect(NodeGroup *g, const RaftEntry *e);	/* it was stored */

@@ -126,13 +126,20 @@ static void take_locks(void *ctx, const WireLocks *l)
 		locks_receive(r->node->locks, r->from, l->data, l->len);
 }
 
+static void take_message(void *ctx, const WireMessage *m)
+{
+	Receiving  *r = ctx;
+
+	node__take_message(r->node, r->from, m);
+}
+
 void node_frame(Node *n, NdNodeId from, const uint8_t *data, size_t len)
 {
 	NodePeer   *p = node__peer(n, from);
 	Receiving	r = {n, from};
 	WireSink	sink = {
 		take_raft, take_proposal, take_answer, take_gossip, take_sleep, &r, take_members, take_snapshot_offer, take_snapshot_chunk, take_snapshot_ack,
-		take_health, take_locks,
+		take_health, take_locks, take_message,
 	};
 	NdStatus	status;
 

@@ -104,7 +104,7 @@ static void see_ack(void *ctx, const WireSnapshotAck *i)
 	MUST(i->group < GROUPS);
 }
 
-static const WireSink seeing = {see_raft, see_proposal, see_answer, see_gossip, see_sleep, NULL, see_members, see_offer, see_chunk, see_ack, NULL, NULL};
+static const WireSink seeing = {see_raft, see_proposal, see_answer, see_gossip, see_sleep, NULL, see_members, see_offer, see_chunk, see_ack, NULL, NULL, NULL};
 
 static NdStatus t_set_peer(Transport *t, NdNodeId peer, const char *address)
 {

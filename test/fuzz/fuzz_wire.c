@@ -82,9 +82,15 @@ static void take_locks(void *ctx, const WireLocks *l)
 	wire_put_locks(&((Again *) ctx)->buf, l);
 }
 
+static void take_message(void *ctx, const WireMessage *m)
+{
+	((Again *) ctx)->items++;
+	wire_put_message(&((Again *) ctx)->buf, m);
+}
+
 static NdStatus decode(const uint8_t *data, size_t size, Again *a)
 {
-	WireSink	sink = {take_raft, take_proposal, take_answer, take_gossip, take_sleep, a, take_members, take_offer, take_chunk, take_ack, take_health, take_locks};
+	WireSink	sink = {take_raft, take_proposal, take_answer, take_gossip, take_sleep, a, take_members, take_offer, take_chunk, take_ack, take_health, take_locks, take_message};
 
 	nd_buf_init(&a->buf);
 	a->items = 0;

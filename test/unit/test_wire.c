@@ -104,7 +104,7 @@ static void see_ack(void *ctx, const WireSnapshotAck *a)
 
 static NdStatus decode(const uint8_t *data, size_t len, Seen *s)
 {
-	WireSink	sink = {see_raft, see_proposal, see_answer, see_gossip, see_sleep, s, see_members, see_offer, see_chunk, see_ack, NULL, NULL};
+	WireSink	sink = {see_raft, see_proposal, see_answer, see_gossip, see_sleep, s, see_members, see_offer, see_chunk, see_ack, NULL, NULL, NULL};
 
 	memset(s, 0, sizeof(*s));
 	return wire_decode(data, len, 2, 1, &sink);
@@ -869,6 +869,31 @@ static void test_token_hash(void **state)
 	}
 }
 
+static void see_message(void *ctx, const WireMessage *m)
+{
+	note(ctx, "service %u %.*s\n", m->service, (int) m->len, (const char *) m->data);
+}
+
+/* Messages between hosts keep their order, and an unknown service does not spoil the frame. */
+static void test_messages(void **state)
+{
+	static const uint8_t golden[] = {0x72, 7, 0x08, 1, 0x12, 3, 'o', 'n', 'e'};
+	Seen		s = {0};
+	WireSink	sink = {.ctx = &s, .message = see_message};
+	NdBuf		buf;
+
+	(void) state;
+	nd_buf_init(&buf);
+	wire_put_message(&buf, &(WireMessage) {1, (const uint8_t *) "one", 3});
+	assert_int_equal(buf.len, sizeof(golden));
+	assert_memory_equal(buf.data, golden, sizeof(golden));
+	wire_put_message(&buf, &(WireMessage) {99, (const uint8_t *) "two", 3});
+	assert_int_equal(wire_decode(buf.data, buf.len, 2, 1, &sink), ND_OK);
+	assert_string_equal(s.text, "service 1 one\nservice 99 two\n");
+	assert_int_equal(wire_decode(buf.data, buf.len, 2, 1, &(WireSink) {0}), ND_OK);
+	nd_buf_free(&buf);
+}
+
 static void see_locks(void *ctx, const WireLocks *l)
 {
 	note(ctx, "locks %.*s\n", (int) l->len, (const char *) l->data);
@@ -906,6 +931,7 @@ int main(void)
 		cmocka_unit_test(test_formats_of_other_versions),
 		cmocka_unit_test(test_leases),
 		cmocka_unit_test(test_locks),
+		cmocka_unit_test(test_messages),
 		cmocka_unit_test(test_members),
 		cmocka_unit_test(test_snapshot_chunk),
 		cmocka_unit_test(test_bad_snapshots),

@@ -224,6 +224,22 @@ typedef struct WireLocks
 	size_t		len;
 } WireLocks;
 
+/* The users of WireMessage. The numbers are on the wire. */
+typedef enum WireService
+{
+	WIRE_SERVICE_BACKENDS = 0,	/* wire_backends.h */
+	WIRE_SERVICE_SEQUENCES = 1,
+	WIRE_SERVICES
+} WireService;
+
+/* A message between hosts (src/node/messages.h). Older nodes skip it. */
+typedef struct WireMessage
+{
+	uint32_t	service;		/* WireService, or a number that only a newer node knows */
+	const uint8_t *data;
+	size_t		len;
+} WireMessage;
+
 /* Of the data and where it belongs. */
 uint64_t	wire_snapshot_checksum(const WireSnapshotChunk *c);
 
@@ -239,6 +255,7 @@ void		wire_put_snapshot_chunk(NdBuf *buf, const WireSnapshotChunk *c);
 void		wire_put_snapshot_ack(NdBuf *buf, const WireSnapshotAck *a);
 void		wire_put_health(NdBuf *buf, const WireHealth *h);
 void		wire_put_locks(NdBuf *buf, const WireLocks *l);
+void		wire_put_message(NdBuf *buf, const WireMessage *m);
 
 typedef struct WireSink
 {
@@ -254,6 +271,7 @@ typedef struct WireSink
 	void		(*snapshot_ack)(void *ctx, const WireSnapshotAck *a);
 	void		(*health)(void *ctx, const WireHealth *h);
 	void		(*locks)(void *ctx, const WireLocks *l);	/* bytes valid during the call */
+	void		(*message)(void *ctx, const WireMessage *m);	/* bytes valid during the call */
 } WireSink;
 
 /* ND_INVALID, ND_VERSION (a configuration of a newer version): nothing was handed out. ND_NOMEM: perhaps a part, as if the rest were lost. */

@@ -160,6 +160,20 @@ void wire_put_locks(NdBuf *buf, const WireLocks *l)
 	wire__pack(buf, &frame.base);
 }
 
+void wire_put_message(NdBuf *buf, const WireMessage *m)
+{
+	Nodedb__Frame frame = NODEDB__FRAME__INIT;
+	Nodedb__Message msg = NODEDB__MESSAGE__INIT;
+	Nodedb__Message *msgs = &msg;
+
+	msg.service = m->service;
+	msg.data.data = (uint8_t *) m->data;
+	msg.data.len = m->len;
+	frame.n_messages = 1;
+	frame.messages = &msgs;
+	wire__pack(buf, &frame.base);
+}
+
 void wire_put_answer(NdBuf *buf, const WireAnswer *a)
 {
 	Nodedb__Frame frame = NODEDB__FRAME__INIT;
@@ -415,6 +429,12 @@ static void hand_small(const Nodedb__Frame *f, const WireSink *sink)
 	}
 	for (size_t i = 0; i < f->n_locks && sink->locks != NULL; i++)
 		sink->locks(sink->ctx, &(WireLocks) {f->locks[i].data, f->locks[i].len});
+	for (size_t i = 0; i < f->n_messages && sink->message != NULL; i++)
+	{
+		const Nodedb__Message *m = f->messages[i];
+
+		sink->message(sink->ctx, &(WireMessage) {m->service, m->data.data, m->data.len});
+	}
 	for (size_t i = 0; i < f->n_health && sink->health != NULL; i++)
 	{
 		const Nodedb__Health *h = f->health[i];
