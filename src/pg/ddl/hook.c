@@ -22,6 +22,7 @@
 #include "roles.h"
 #include "table_locks.h"
 
+#include "databases.h"
 #include "locks/waiting.h"
 #include "placement.h"
 #include "session/read.h"
@@ -36,7 +37,6 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
-#include "commands/dbcommands.h"
 #include "commands/defrem.h"
 #include "commands/extension.h"
 #include "miscadmin.h"
@@ -84,25 +84,11 @@ ddl_global_key(void)
 /* ---- when ---- */
 
 static bool
-in_replicated_database(void)
-{
-	static int	ours = -1;		/* a session never changes its database; renaming a database in use is refused by PostgreSQL */
-
-	if (ours < 0)
-	{
-		char	   *name = get_database_name(MyDatabaseId);
-
-		ours = name != NULL && strcmp(name, nodedb_database) == 0;
-	}
-	return ours;
-}
-
-static bool
 is_active(const UtilityCall *call)
 {
 	return nodedb_shared != NULL && !apply_active && call->context != PROCESS_UTILITY_SUBCOMMAND && !IsParallelWorker() &&
 		IsNormalProcessingMode() && !IsAbortedTransactionBlockState() && pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE &&
-		!creating_extension && in_replicated_database() && OidIsValid(nodedb_am_oid());
+		!creating_extension && databases_current_is_replicated() && OidIsValid(nodedb_am_oid());
 }
 
 /* ---- replicated ---- */
@@ -431,7 +417,7 @@ is_forwarded(const UtilityCall *call)
 		IsAbortedTransactionBlockState() || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		return false;
 	ddl_roles_notice(call->pstmt->utilityStmt);
-	if (!in_replicated_database())
+	if (!databases_current_is_replicated())
 		ddl_roles_refuse_owned(call->pstmt->utilityStmt);
 	return ddl_is_relayed(call->pstmt);
 }
