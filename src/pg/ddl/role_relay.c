@@ -1,10 +1,13 @@
 /*
- * role_relay.c: CREATE ROLE and similar commands, run in another database of a member's server.
+ * role_relay.c: CREATE ROLE and similar commands, run in a node-local database of a member.
  *
  * Roles belong to the server, so tools such as createuser change them from the database postgres.
- * The log belongs to the replicated database. The session therefore starts a worker with a
- * transaction there (role_relay_worker.c). The session runs each command itself, and the worker puts
+ * A node-local database cannot write to the log. The session therefore starts a worker with a
+ * transaction in the home database (role_relay_worker.c). The session runs each command itself, and the worker puts
  * the command's record into the log.
+ *
+ * CREATE DATABASE and DROP DATABASE use the same worker from every database. The session only checks
+ * those commands, and the worker runs them (database_apply.c), so they need no receipt.
  *
  * The worker has one subtransaction for each command that runs under a savepoint, so that it can
  * follow the session's rollbacks.
@@ -21,6 +24,8 @@
  * 5. No cleartext password leaves the session.
  * 6. The worker ends with the session's transaction, because that detaches its queue.
  */
+#include "database_apply.h"
+#include "database_hook.h"
 #include "ddl_internal.h"
 #include "role_relay.h"
 #include "role_relay_protocol.h"
@@ -239,7 +244,7 @@ static const char *call_worker(RoleRelay *f, StringInfo request)
 		ThrowErrorData(&error);
 	}
 	if (kind != RELAY_COMMITTED)
-		raise_worker_ended(kind == RELAY_COMMIT);
+		raise_worker_ended(kind == RELAY_COMMIT || kind == RELAY_EXECUTE);
 	return NULL;
 }
 
@@ -252,6 +257,34 @@ static void reserve_schema(RoleRelay *f)
 	pq_sendint32(&request, GetUserId());
 	f->roles_query = MemoryContextStrdup(TopTransactionContext, call_worker(f, &request) + 1);
 	AcceptInvalidationMessages();
+}
+
+void ddl_role_relay_reserve(void)
+{
+	if (relay == NULL)
+		begin_relay();
+	if (relay->roles_query == NULL)
+		reserve_schema(relay);
+}
+
+/* The worker rolls back what is left of its transaction, and ends. */
+void ddl_role_relay_release(void)
+{
+	dsm_detach(relay->segment);
+	relay = NULL;
+}
+
+void ddl_role_relay_execute(const char *text)
+{
+	StringInfoData record;
+	StringInfoData request;
+
+	ddl_record_encode(&record, text, DATABASE_RECORD_SETTING, "on");
+	begin_request(&request, RELAY_EXECUTE);
+	appendBinaryStringInfo(&request, record.data, record.len);
+	(void) call_worker(relay, &request);
+	QueryCancelPending = false; /* it came too late */
+	ddl_role_relay_release();
 }
 
 static void push_savepoint_mark(RoleRelay *f)
@@ -283,10 +316,13 @@ void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *ar
 	if (IsA(stmt, CreateRoleStmt) || IsA(stmt, AlterRoleStmt))
 		text = ddl_hash_password(stmt, text);
 	ddl_settings_check(stmt);
-	if (relay == NULL)
-		begin_relay();
-	if (relay->roles_query == NULL)
-		reserve_schema(relay);
+	ddl_role_relay_reserve();
+	/* The command may name a database that has been replaced by a node-local one meanwhile. */
+	if (!ddl_is_of_server(stmt))
+	{
+		run(arg);
+		return;
+	}
 	names = ddl_roles_names(stmt);
 	ddl_record_encode(&record, text, RECEIPT_SETTING, relay->receipt);
 	run(arg);
@@ -314,6 +350,11 @@ static void lock_receipt(LOCKMODE mode)
 
 bool ddl_role_relay_has_run(const DdlRecord *record)
 {
+	if (database_is_command_record(record))
+	{
+		database_apply(record, false);
+		return true;
+	}
 	for (int i = 0; i < record->n_pairs; i++)
 		if (strcmp(record->keys[i], RECEIPT_SETTING) == 0)
 		{
@@ -368,9 +409,7 @@ static void xact_callback(XactEvent event, void *arg)
 	{
 		if (event == XACT_EVENT_COMMIT && relay->in_turn)
 			report_commit(relay);
-		/* The worker rolls back what is left of its transaction, and ends. */
-		dsm_detach(relay->segment);
-		relay = NULL;
+		ddl_role_relay_release();
 	}
 }
 
@@ -391,6 +430,7 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 
 void ddl_role_relay_init(void)
 {
+	database_hook_init();
 	RegisterXactCallback(xact_callback, NULL);
 	RegisterSubXactCallback(subxact_callback, NULL);
 }

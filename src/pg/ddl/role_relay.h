@@ -14,6 +14,15 @@ extern bool ddl_is_relayed(PlannedStmt *pstmt);
  */
 extern void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *arg),
 						   void *arg);
+
+/*
+ * For CREATE DATABASE and DROP DATABASE, in any database: reserve the schema, and then either
+ * commit the command on all nodes or release the reservation.
+ */
+extern void ddl_role_relay_reserve(void);
+extern void ddl_role_relay_execute(const char *text);
+extern void ddl_role_relay_release(void);
+
 /* In the applier: whether a session on this node has already run and committed this command. */
 struct DdlRecord;
 extern bool ddl_role_relay_has_run(const struct DdlRecord *record);

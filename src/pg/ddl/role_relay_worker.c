@@ -2,9 +2,10 @@
  * role_relay_worker.c: the worker that puts role commands of another database into the log.
  *
  * It has one transaction in the replicated database, which reserves the schema, collects the
- * session's command records and maintains nodedb.node_roles. It runs none of the commands.
- * role_relay.c has the invariants.
+ * session's command records and maintains nodedb.node_roles. It runs none of the commands,
+ * except for CREATE DATABASE and DROP DATABASE. role_relay.c has the invariants.
  */
+#include "database_apply.h"
 #include "ddl_internal.h"
 #include "role_relay_protocol.h"
 #include "reserve.h"
@@ -159,6 +160,32 @@ static void handle_commit(StringInfo request)
 	CommitTransactionCommand();
 }
 
+/* After an error here, the applier repeats the command. */
+static void apply_database_command(void *record)
+{
+	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_SESSION);
+	database_apply(record, true);
+}
+
+static void handle_execute(StringInfo request)
+{
+	const char *data = request->data + request->cursor;
+	Size size = request->len - request->cursor;
+	DdlRecord record;
+
+	PushActiveSnapshot(GetTransactionSnapshot());
+	session_before_utility();
+	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
+	writeset_utility(data, size);
+	PopActiveSnapshot();
+	ddl_record_decode(data, size, &record);
+	commit_action_set(apply_database_command, &record, true);
+	/* The next connection may reach another node, and a copy takes longer than other commands. */
+	if (nodedb_schema_wait > 0)
+		nodedb_schema_wait = Max(nodedb_schema_wait, nodedb_commit_timeout);
+	CommitTransactionCommand();
+}
+
 /* An error aborts the command's subtransaction if it has one, and otherwise the transaction. */
 static void handle_request(StringInfo request)
 {
@@ -176,6 +203,8 @@ static void handle_request(StringInfo request)
 			result = handle_reserve(request);
 		else if (kind == RELAY_RECORD)
 			handle_record(request);
+		else if (kind == RELAY_EXECUTE)
+			handle_execute(request);
 		else
 			handle_commit(request);
 		send_reply(RELAY_DONE, result);
@@ -241,7 +270,7 @@ void nodedb_role_worker_main(Datum arg)
 			break;
 		QueryCancelPending = false;
 		RESUME_CANCEL_INTERRUPTS();
-		pgstat_report_activity(STATE_RUNNING, "changing roles for a session of another database");
+		pgstat_report_activity(STATE_RUNNING, "changing roles or databases for a session");
 		handle_request(&request);
 	}
 	if (IsTransactionState())

@@ -13,10 +13,12 @@
  * 2. A replicated role command updates the rows of all nodes in its own transaction, so a new role
  *    never appears as a difference.
  */
+#include "database_hook.h"
 #include "ddl_internal.h"
 #include "util/rights.h"
 #include "roles.h"
 
+#include "databases.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "stop_event.h"
@@ -54,15 +56,49 @@
 
 /* ---- server-wide commands ---- */
 
+/*
+ * A database that is missing here may have just been created on another node. The command then
+ * reserves the schema, and either finds the database or fails.
+ */
 static bool is_replicated_database(const char *name)
 {
-	return name != NULL && strcmp(name, nodedb_database) == 0;
+	Oid database = get_database_oid(name, true);
+
+	return OidIsValid(database) ? databases_is_replicated(database) : nodedb_scope == SCOPE_SERVER;
+}
+
+/* With scope database, each node has its own options for the home database. */
+static bool alters_replicated_database(const AlterDatabaseStmt *stmt)
+{
+	return is_replicated_database(stmt->dbname) && !database_moves_files(stmt) &&
+		   (nodedb_scope == SCOPE_SERVER || strcmp(stmt->dbname, nodedb_database) != 0);
 }
 
 static bool names_replicated_database(ObjectType type, Node *object)
 {
 	return type == OBJECT_DATABASE && object != NULL && IsA(object, String) &&
 		   is_replicated_database(strVal(object));
+}
+
+/* The first replicated database among the command's objects, or NULL. */
+static const char *granted_replicated_database(const GrantStmt *grant)
+{
+	ListCell *lc;
+
+	foreach (lc, grant->objects)
+		if (names_replicated_database(grant->objtype, lfirst(lc)))
+			return strVal(lfirst(lc));
+	return NULL;
+}
+
+static bool grants_only_on_replicated_databases(const GrantStmt *grant)
+{
+	ListCell *lc;
+
+	foreach (lc, grant->objects)
+		if (!names_replicated_database(grant->objtype, lfirst(lc)))
+			return false;
+	return grant->objects != NIL;
 }
 
 bool ddl_is_of_server(Node *stmt)
@@ -79,8 +115,12 @@ bool ddl_is_of_server(Node *stmt)
 				   is_replicated_database(((AlterRoleSetStmt *) stmt)->database);
 		case T_AlterDatabaseSetStmt:
 			return is_replicated_database(((AlterDatabaseSetStmt *) stmt)->dbname);
+		case T_AlterDatabaseStmt:
+			return alters_replicated_database((AlterDatabaseStmt *) stmt);
 		case T_RenameStmt:
-			return ((RenameStmt *) stmt)->renameType == OBJECT_ROLE;
+			return ((RenameStmt *) stmt)->renameType == OBJECT_ROLE ||
+				   (((RenameStmt *) stmt)->renameType == OBJECT_DATABASE &&
+					is_replicated_database(((RenameStmt *) stmt)->subname));
 		case T_CommentStmt:
 			return ((CommentStmt *) stmt)->objtype == OBJECT_ROLE ||
 				   names_replicated_database(((CommentStmt *) stmt)->objtype,
@@ -89,13 +129,8 @@ bool ddl_is_of_server(Node *stmt)
 			return names_replicated_database(((AlterOwnerStmt *) stmt)->objectType,
 											 ((AlterOwnerStmt *) stmt)->object);
 		case T_GrantStmt:
-		{
-			GrantStmt *grant = (GrantStmt *) stmt;
-
-			return grant->objtype == OBJECT_PARAMETER_ACL ||
-				   (list_length(grant->objects) == 1 &&
-					names_replicated_database(grant->objtype, linitial(grant->objects)));
-		}
+			return ((GrantStmt *) stmt)->objtype == OBJECT_PARAMETER_ACL ||
+				   grants_only_on_replicated_databases((GrantStmt *) stmt);
 		default:
 			return false;
 	}
@@ -104,16 +139,15 @@ bool ddl_is_of_server(Node *stmt)
 /* The part about the replicated database would take effect on this node only. */
 static void refuse_mixed_databases(const GrantStmt *grant)
 {
-	ListCell *lc;
+	const char *name = granted_replicated_database(grant);
 
-	if (nodedb_replicate_ddl && list_length(grant->objects) > 1)
-		foreach (lc, grant->objects)
-			if (names_replicated_database(grant->objtype, lfirst(lc)))
-				ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-								errmsg("cannot change privileges on the replicated database \"%s\" "
-									   "and on other databases in one command",
-									   nodedb_database),
-								errhint("Use a separate command for the replicated database.")));
+	if (nodedb_replicate_ddl && name != NULL && !grants_only_on_replicated_databases(grant) &&
+		OidIsValid(get_database_oid(name, true)))
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("cannot change privileges on the replicated database \"%s\" "
+							   "and on other databases in one command",
+							   name),
+						errhint("Use a separate command for the replicated database.")));
 }
 
 void ddl_roles_notice(Node *stmt)
@@ -159,12 +193,26 @@ static bool has_parameter_privileges(Oid role)
 	return found;
 }
 
+static void refuse_owners_of(Oid database, List *roles)
+{
+	HeapTuple row = SearchSysCacheCopy1(DATABASEOID, ObjectIdGetDatum(database));
+	ListCell *lc;
+
+	foreach (lc, roles)
+		if (HeapTupleIsValid(row) && depends_on_role(row, get_rolespec_oid(lfirst(lc), false)))
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("role \"%s\" owns or has privileges on replicated database \"%s\"",
+							get_rolespec_name(lfirst(lc)), get_database_name(database)),
+					 errdetail("This command would change them on this node only."),
+					 errhint("Run the command in that database first.")));
+}
+
 void ddl_roles_refuse_owned(Node *stmt)
 {
 	List *roles = IsA(stmt, ReassignOwnedStmt) ? ((ReassignOwnedStmt *) stmt)->roles
 				  : IsA(stmt, DropOwnedStmt)   ? ((DropOwnedStmt *) stmt)->roles
 											   : NIL;
-	HeapTuple row;
 	ListCell *lc;
 
 	if (roles == NIL || !nodedb_replicate_ddl)
@@ -177,18 +225,8 @@ void ddl_roles_refuse_owned(Node *stmt)
 								   get_rolespec_name(lfirst(lc))),
 							errdetail("This command would revoke them on this node only."),
 							errhint("Run it in database \"%s\" first.", nodedb_database)));
-	row = SearchSysCache1(DATABASEOID, ObjectIdGetDatum(get_database_oid(nodedb_database, false)));
-	if (!HeapTupleIsValid(row))
-		return;
-	foreach (lc, roles)
-		if (depends_on_role(row, get_rolespec_oid(lfirst(lc), false)))
-			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("role \"%s\" owns or has privileges on replicated database \"%s\"",
-							get_rolespec_name(lfirst(lc)), nodedb_database),
-					 errdetail("This command would change them on this node only."),
-					 errhint("Run the command in that database first.")));
-	ReleaseSysCache(row);
+	foreach (lc, databases_list())
+		refuse_owners_of(lfirst_oid(lc), roles);
 }
 
 /* ---- DROP ROLE on a replica ---- */
@@ -488,10 +526,14 @@ typedef struct RoleCheck
 	char *node;
 } RoleCheck;
 
-/* False until all nodes have nodedb.node_roles, which version 0.1 lacks. */
+/*
+ * False until all nodes have nodedb.node_roles, which version 0.1 lacks. Only the home database's
+ * table is used.
+ */
 static bool nodes_publish_roles(void)
 {
-	return OidIsValid(get_relname_relid("node_roles", nodedb_schema_oid())) &&
+	return databases_current_is_home() &&
+		   OidIsValid(get_relname_relid("node_roles", nodedb_schema_oid())) &&
 		   node_properties_agree(TRAIT_EXTENSION);
 }
 
@@ -536,7 +578,8 @@ void ddl_roles_check_names(const RoleNames *names)
 {
 	RoleCheck l = {.needed = names->needed, .made = names->made, .context = CurrentMemoryContext};
 
-	if ((l.needed == NIL && l.made == NULL) || !nodes_publish_roles())
+	if ((l.needed == NIL && l.made == NULL) || !nodes_publish_roles() ||
+		list_length(databases_list()) > 1)
 		return;
 	session_internal(find_role_mismatch, &l);
 	if (l.role == NULL)

@@ -1,0 +1,21 @@
+/*
+ * database_apply.h: carries out a committed CREATE DATABASE or DROP DATABASE on this node.
+ */
+#ifndef NODEDB_DATABASE_APPLY_H
+#define NODEDB_DATABASE_APPLY_H
+
+#include "ddl_internal.h"
+
+/* A command record with this setting is a CREATE DATABASE or DROP DATABASE of the cluster. */
+#define DATABASE_RECORD_SETTING "nodedb_origin.database_command"
+
+extern bool database_is_command_record(const DdlRecord *record);
+/*
+ * Run such a record in the home database, in the transaction that writes its ledger row, after all
+ * earlier entries have committed. After an error the call can be repeated.
+ */
+extern void database_apply(const DdlRecord *record, bool at_origin);
+/* The option of CREATE DATABASE with this name, or NULL if it is absent or DEFAULT. */
+extern DefElem *database_option(const CreatedbStmt *stmt, const char *name);
+
+#endif

@@ -1,0 +1,25 @@
+/*
+ * database_sessions.h: finds and ends the sessions that use a database.
+ */
+#ifndef NODEDB_DATABASE_SESSIONS_H
+#define NODEDB_DATABASE_SESSIONS_H
+
+#include "compat.h"
+
+/*
+ * Raise 55006 if another session on any connected node uses the database. Like PostgreSQL, this
+ * gives the sessions five seconds to end. nodedb's own workers do not count.
+ */
+extern void database_check_unused(Oid database, bool as_template);
+/*
+ * For DROP DATABASE WITH (FORCE): raise an error unless the current role may terminate all those
+ * sessions.
+ */
+extern void database_check_may_force(Oid database);
+/*
+ * Terminate every other process of this node that is connected to the database, and wait a few
+ * seconds for their end. The caller has locked the database, so that no new ones arrive.
+ */
+extern void database_end_processes(Oid database);
+
+#endif

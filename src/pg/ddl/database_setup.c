@@ -1,0 +1,96 @@
+/*
+ * database_setup.c: gives a database what it needs before it is marked as replicated
+ * (database_setup.h).
+ */
+#include "database_setup.h"
+
+#include "internal.h"
+#include "nodedb.h"
+
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/objectaddress.h"
+#include "catalog/pg_db_role_setting.h"
+#include "catalog/pg_extension.h"
+#include "commands/extension.h"
+#include "executor/spi.h"
+#include "nodes/makefuncs.h"
+#include "parser/parser.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/rel.h"
+
+char *database_extension_version(void)
+{
+	Oid extension = get_extension_oid("nodedb", true);
+	Relation catalog;
+	HeapTuple row;
+	bool null;
+	char *version;
+
+	if (!OidIsValid(extension))
+		return NULL;
+	catalog = table_open(ExtensionRelationId, AccessShareLock);
+	row = get_catalog_object_by_oid(catalog, Anum_pg_extension_oid, extension);
+	version = TextDatumGetCString(
+		heap_getattr(row, Anum_pg_extension_extversion, RelationGetDescr(catalog), &null));
+	table_close(catalog, AccessShareLock);
+	return version;
+}
+
+void database_install_extension(const char *version)
+{
+	CreateExtensionStmt *stmt = makeNode(CreateExtensionStmt);
+	int level;
+
+	if (OidIsValid(get_extension_oid("nodedb", true)))
+		return;
+	stmt->extname = "nodedb";
+	if (version != NULL)
+		stmt->options =
+			list_make1(makeDefElem("new_version", (Node *) makeString(pstrdup(version)), -1));
+	level = NewGUCNestLevel();
+	(void) set_config_option("default_table_access_method", "heap", PGC_USERSET, PGC_S_SESSION,
+							 GUC_ACTION_SAVE, true, 0, false);
+	(void) set_config_option("default_tablespace", "", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE,
+							 true, 0, false);
+	(void) CreateExtension(make_parsestate(NULL), stmt);
+	AtEOXact_GUC(true, level);
+	CommandCounterIncrement();
+}
+
+static void delete_template_rows(void *arg)
+{
+	static const char *const tables[] = {"ledger",
+										 "slots",
+										 "slot_nodes",
+										 "idempotency_keys",
+										 "index_builds",
+										 "shard_builds",
+										 "subscription_progress",
+										 "comparison",
+										 "compared",
+										 "differences",
+										 "repairs",
+										 "votes",
+										 "vote_answers"};
+
+	for (int i = 0; i < lengthof(tables); i++)
+		if (SPI_execute(psprintf("DELETE FROM nodedb.%s", tables[i]), false, 0) != SPI_OK_DELETE)
+			elog(ERROR, "nodedb: could not empty nodedb.%s", tables[i]);
+}
+
+void database_forget_template(void)
+{
+	session_internal(delete_template_rows, NULL);
+}
+
+void database_set_defaults(Oid database)
+{
+	RawStmt *raw = linitial_node(
+		RawStmt, raw_parser("SET default_table_access_method = nodedb", RAW_PARSE_DEFAULT));
+
+	AlterSetting(database, InvalidOid, castNode(VariableSetStmt, raw->stmt));
+	CommandCounterIncrement();
+}
