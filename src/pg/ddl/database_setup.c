@@ -42,7 +42,7 @@ char *database_extension_version(void)
 void database_install_extension(const char *version)
 {
 	CreateExtensionStmt *stmt = makeNode(CreateExtensionStmt);
-	int level;
+	Rights before;
 
 	if (OidIsValid(get_extension_oid("nodedb", true)))
 		return;
@@ -50,13 +50,13 @@ void database_install_extension(const char *version)
 	if (version != NULL)
 		stmt->options =
 			list_make1(makeDefElem("new_version", (Node *) makeString(pstrdup(version)), -1));
-	level = NewGUCNestLevel();
+	before = rights_of_nodedb(NULL);
 	(void) set_config_option("default_table_access_method", "heap", PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_SAVE, true, 0, false);
 	(void) set_config_option("default_tablespace", "", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE,
 							 true, 0, false);
 	(void) CreateExtension(make_parsestate(NULL), stmt);
-	AtEOXact_GUC(true, level);
+	rights_back(&before);
 	CommandCounterIncrement();
 }
 
