@@ -9,6 +9,18 @@ CREATE FUNCTION show_locks(OUT node int, OUT pid int, OUT locktype text, OUT rel
 CREATE VIEW locks AS SELECT * FROM show_locks() ORDER BY wait_start, blocker_node, blocker_pid;
 GRANT SELECT ON locks TO PUBLIC;
 
+-- ---- replicated and node-local databases (src/pg/admin/database_list.c) ----
+
+CREATE FUNCTION show_databases(OUT name name, OUT replicated boolean, OUT active boolean)
+	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_databases' LANGUAGE C VOLATILE;
+CREATE VIEW databases AS SELECT * FROM show_databases() ORDER BY name;
+GRANT SELECT ON databases TO PUBLIC;
+COMMENT ON VIEW databases IS 'The databases of this node, and whether they are replicated.';
+COMMENT ON COLUMN databases.name IS 'The name of the database';
+COMMENT ON COLUMN databases.replicated IS 'True if every node has the database, false if it is node-local';
+COMMENT ON COLUMN databases.active IS
+	'Whether nodedb has a background worker in the database on this node. An idle database has none.';
+
 -- ---- repair of damaged tables (src/pg/repair) ----
 
 CREATE TABLE votes (asked_by int PRIMARY KEY, number bigint NOT NULL, schema text COLLATE "C" NOT NULL,

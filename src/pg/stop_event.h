@@ -19,6 +19,11 @@
  *             before-rollback    the client's ROLLBACK has begun; the locks are still held
  *             roles-in-turn      role commands of another database are in the log, and their session has not committed
  *             roles-committed    ... and now it has, but its worker has not
+ *   any       database-begin     CREATE DATABASE is committed in the log, and this node has done nothing yet
+ *             database-copying   ... the template's files are copied, and the hidden database is not committed
+ *             database-copied    ... the hidden database is committed
+ *             database-named     ... it is prepared, named and marked, which is not committed
+ *             database-hidden    DROP DATABASE has hidden the database, which is not committed
  *   leases    roles-read         this node's roles differ from its published ones, and the new rows are not committed
  *   builder   shards-copied      of a table that is being distributed: the rows of the first pass are copied
  *             shards-locked      ... and it is locked: last moment before the last pass

@@ -210,6 +210,7 @@ static void create_database(const CreatedbStmt *stmt, const char *text, bool at_
 	strlcpy(creation->version, database_extension_version(), sizeof(creation->version));
 	memcpy(creation->text, text, strlen(text) + 1);
 
+	STOP_EVENT("database-begin");
 	database_cleanup_exclude(database);
 	clear_oid(database);
 	databases_run(DATABASE_ID_HOME, copy_template, creation, size);

@@ -16,6 +16,7 @@
 #include "postmaster/bgworker.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
+#include "storage/procarray.h"
 #include "utils/acl.h"
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
@@ -45,12 +46,27 @@ static int connected_pid(const PGPROC *proc, Oid database)
 {
 	int pid = proc->pid;
 
-	return pid != MyProcPid && proc->databaseId == database ? pid : 0;
+	if (pid == MyProcPid || proc->databaseId != database)
+		return 0;
+	/* The entry of a process that has exited keeps its PID and database. */
+	return BackendPidGetProc(pid) == proc ? pid : 0;
 }
 
 static bool is_own_worker(const char *type)
 {
 	return type != NULL && strncmp(type, "nodedb ", strlen("nodedb ")) == 0;
+}
+
+bool database_has_workers(Oid database)
+{
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		int pid = connected_pid(&ProcGlobal->allProcs[i], database);
+
+		if (pid != 0 && is_own_worker(GetBackgroundWorkerTypeByPid(pid)))
+			return true;
+	}
+	return false;
 }
 
 static List *add_session(List *sessions, const char *node, Oid role)

@@ -21,5 +21,7 @@ extern void database_check_may_force(Oid database);
  * seconds for their end. The caller has locked the database, so that no new ones arrive.
  */
 extern void database_end_processes(Oid database);
+/* Whether one of nodedb's workers on this node is connected to the database. */
+extern bool database_has_workers(Oid database);
 
 #endif

@@ -1,0 +1,45 @@
+/*
+ * database_list.c: the view nodedb.databases, which shows which of this node's databases are
+ * replicated.
+ */
+#include "views.h"
+
+#include "databases.h"
+#include "ddl/database_cleanup.h"
+#include "ddl/database_sessions.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "funcapi.h"
+
+PG_FUNCTION_INFO_V1(nodedb_show_databases);
+
+Datum nodedb_show_databases(PG_FUNCTION_ARGS)
+{
+	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
+	Relation catalog;
+	SysScanDesc scan;
+	HeapTuple row;
+	bool member;
+
+	require_loaded();
+	InitMaterializedSRF(fcinfo, 0);
+	member = pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE;
+	catalog = table_open(DatabaseRelationId, AccessShareLock);
+	scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		Form_pg_database form = (Form_pg_database) GETSTRUCT(row);
+		bool replicated = member && databases_is_replicated(form->oid);
+		Datum values[] = {NameGetDatum(&form->datname), BoolGetDatum(replicated),
+						  BoolGetDatum(replicated && database_has_workers(form->oid))};
+		bool nulls[lengthof(values)] = {false};
+
+		if (!database_is_leftover(form))
+			tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return (Datum) 0;
+}
