@@ -14,12 +14,16 @@
 
 void copy_stand_back(void)
 {
+	List *threads = lcons("0", copy_list_directory("/proc/self/task", DEBUG1));
+	ListCell *cell;
 	char text[8];
 	int len = snprintf(text, sizeof(text), "%d", NICE);
 	int fd;
 
-	if (setpriority(PRIO_PROCESS, 0, NICE) != 0)
-		elog(LOG, "nodedb: could not lower the priority of the copy: %m");
+	/* On Linux each thread has its own nice value. 0 stands for the calling thread. */
+	foreach (cell, threads)
+		if (setpriority(PRIO_PROCESS, (id_t) atooid(lfirst(cell)), NICE) != 0 && errno != ESRCH)
+			elog(LOG, "nodedb: could not lower the priority of the copy: %m");
 	/*
 	 * Each PostgreSQL process is its own session. With autogroup scheduling, the kernel divides CPU
 	 * time among sessions first, so the session's nice value must be set too.

@@ -306,7 +306,8 @@ void nodedb_copy_receiver_main(Datum arg)
 
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	copy_stand_back();
+	if (nodedb_has_joined()) /* otherwise it has no clients yet */
+		copy_stand_back();
 	background_connect(nodedb_database);
 	MemoryContextSwitchTo(TopMemoryContext); /* the process ends with the copy */
 	before_shmem_exit(at_exit, (Datum) 0);

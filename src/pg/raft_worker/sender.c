@@ -43,6 +43,7 @@
 
 #define ANSWER_MS 20000
 #define RESEND_MS 500
+#define SMALL_COPY_BYTES (256 << 20) /* too short to disturb clients */
 #define SLOT_NAME "nodedb_copy"
 #define ROOM_SEGMENTS 16 /* abort if fewer WAL segments fit on the disk ... */
 #define KEPT_SEGMENTS 4	 /* ... and the copy retains at least this many */
@@ -424,6 +425,8 @@ static void send_copy(void)
 	pg_begin_backup(backup, from, &timeline, &list, tablespaces);
 	copy_step(&copy_shared->out, COPY_FILES);
 	total = sender_files(true, from);
+	if (total > SMALL_COPY_BYTES)
+		copy_stand_back();
 	(void) sender_files(false, from);
 	send_seeds();
 	send_control();
@@ -482,7 +485,6 @@ void nodedb_copy_sender_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	copy_stand_back();
 	/* Connect to no database. The sender only needs to read pg_database. */
 	background_connect(NULL);
 	before_shmem_exit(at_exit, (Datum) 0);
