@@ -21,6 +21,59 @@ COMMENT ON COLUMN databases.replicated IS 'True if every node has the database, 
 COMMENT ON COLUMN databases.active IS
 	'Whether nodedb has a background worker in the database on this node. An idle database has none.';
 
+-- ---- sessions of all nodes (src/pg/backends) ----
+
+CREATE FUNCTION show_sessions(OUT node_id int, OUT datname name, OUT pid int, OUT leader_pid int,
+							  OUT usename name, OUT application_name text, OUT client_addr inet,
+							  OUT client_port int, OUT backend_start timestamptz,
+							  OUT xact_start timestamptz, OUT query_start timestamptz,
+							  OUT state_change timestamptz, OUT wait_event_type text,
+							  OUT wait_event text, OUT state text, OUT query text,
+							  OUT backend_type text) RETURNS SETOF record
+	AS 'MODULE_PATHNAME', 'nodedb_show_sessions' LANGUAGE C VOLATILE PARALLEL RESTRICTED;
+COMMENT ON FUNCTION show_sessions() IS 'The rows of nodedb.sessions (internal).';
+CREATE VIEW sessions AS SELECT * FROM show_sessions();
+GRANT SELECT ON sessions TO PUBLIC;
+COMMENT ON VIEW sessions IS
+	'The server processes of all nodes, with the columns and privilege rules of pg_stat_activity. '
+	'A node that does not answer is left out with a warning.';
+COMMENT ON COLUMN sessions.node_id IS 'The node on which the process runs';
+COMMENT ON COLUMN sessions.datname IS 'The database that the process is connected to';
+COMMENT ON COLUMN sessions.pid IS 'The process ID, which is unique only within its node';
+COMMENT ON COLUMN sessions.leader_pid IS 'For a parallel worker, the process ID of its leader';
+COMMENT ON COLUMN sessions.usename IS 'The role that logged in';
+COMMENT ON COLUMN sessions.application_name IS 'The name that the application has set';
+COMMENT ON COLUMN sessions.client_addr IS 'The IP address of the client or its load balancer';
+COMMENT ON COLUMN sessions.client_port IS 'The TCP port of the client, or -1 for a Unix socket';
+COMMENT ON COLUMN sessions.backend_start IS 'When the process started, by its node''s clock';
+COMMENT ON COLUMN sessions.xact_start IS 'When the current transaction started';
+COMMENT ON COLUMN sessions.query_start IS 'When the current or most recent query started';
+COMMENT ON COLUMN sessions.state_change IS 'When the state last changed';
+COMMENT ON COLUMN sessions.wait_event_type IS 'The type of event that the process waits for';
+COMMENT ON COLUMN sessions.wait_event IS 'The event that the process waits for';
+COMMENT ON COLUMN sessions.state IS 'The state, such as active, idle or idle in transaction';
+COMMENT ON COLUMN sessions.query IS 'The current or most recent query';
+COMMENT ON COLUMN sessions.backend_type IS 'The type of process, such as client backend';
+
+CREATE FUNCTION cancel_backend(node_id int, pid int) RETURNS boolean
+	AS 'MODULE_PATHNAME', 'nodedb_cancel_backend' LANGUAGE C STRICT VOLATILE PARALLEL RESTRICTED;
+COMMENT ON FUNCTION cancel_backend(int, int) IS
+	'Cancels the current query of a session on the given node, like pg_cancel_backend() and with '
+	'the same privilege rules. Returns false with a warning if there is no such session.';
+CREATE FUNCTION terminate_backend(node_id int, pid int, timeout bigint DEFAULT 0) RETURNS boolean
+	AS 'MODULE_PATHNAME', 'nodedb_terminate_backend' LANGUAGE C STRICT VOLATILE PARALLEL RESTRICTED;
+COMMENT ON FUNCTION terminate_backend(int, int, bigint) IS
+	'Terminates a session on the given node, like pg_terminate_backend() and with the same '
+	'privilege rules. If timeout is not 0, waits up to that many milliseconds for the session to '
+	'end. Returns false with a warning if there is no such session or it does not end in time.';
+
+-- The planner substitutes these for PostgreSQL's functions (src/pg/sequence/rewrite.c).
+CREATE FUNCTION pg_cancel_backend(int) RETURNS boolean
+	AS 'MODULE_PATHNAME', 'nodedb_pg_cancel_backend' LANGUAGE C STRICT VOLATILE PARALLEL RESTRICTED;
+CREATE FUNCTION pg_terminate_backend(pid int, timeout bigint DEFAULT 0) RETURNS boolean
+	AS 'MODULE_PATHNAME', 'nodedb_pg_terminate_backend'
+	LANGUAGE C STRICT VOLATILE PARALLEL RESTRICTED;
+
 -- ---- repair of damaged tables (src/pg/repair) ----
 
 CREATE TABLE votes (asked_by int PRIMARY KEY, number bigint NOT NULL, schema text COLLATE "C" NOT NULL,

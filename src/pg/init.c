@@ -29,6 +29,7 @@
  *   object_access: each looks at what has happened, after the one inside it
  *     retry/retry.c, largeobject/capture.c, others, ddl/protect.c, ddl/touched.c, sequence/utility.c, session/read.c
  *   planner, needs_fmgr
+ *     backends/xids.c          reports statements that rely on transaction IDs across nodes (planner)
  *     sequence/rewrite.c       calls of nextval() and its like become the cluster's
  *   needs_fmgr, fmgr, object_access
  *     util/rights_check.c           refuses to run users' code with nodedb's privileges
@@ -44,6 +45,8 @@
 
 #include "advisory/advisory.h"
 #include "apply/maintenance.h"
+#include "backends/mailbox.h"
+#include "backends/xids.h"
 #include "shared/background.h"
 #include "bulk.h"
 #include "capture/parallel_reads.h"
@@ -89,6 +92,7 @@ static const ShmemModule modules[] = {
 	{stop_event_shmem_size, stop_event_shmem_init},
 	{health_shmem_size, health_shmem_init},
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
+	{mailbox_shmem_size, mailbox_shmem_init, NULL, MAILBOX_LOCK},
 	{lock_shared_size, lock_shared_init},
 	{notifications_shmem_size, notifications_shmem_init},
 	{copy_shmem_size, copy_shmem_init},
@@ -111,6 +115,7 @@ install_inner_hooks(void)
 	session_init();
 	start_init();
 	sequence_init();
+	xids_init();
 	advisory_init();
 	notify_init();
 	ddl_shards_init();

@@ -3,6 +3,7 @@
  */
 #include <sys/stat.h>
 
+#include "../../src/core/wire/wire_backends.h"
 #include "../../src/core/certifier/certifier.h"
 #include "../../src/core/sequencer/sequencer.h"
 #include "../../src/core/wire/wire.h"
@@ -282,6 +283,20 @@ static void bodies(NdBuf *buf)
 	put("fuzz_hello", "hello", "1 00000000000000010 2 3 1 1 l", 29);
 }
 
+static void backends(NdBuf *buf)
+{
+	WireBackend backend = {.pid = 7, .database = "shop", .role = "alice", .state = "idle", .query = ""};
+
+	wire_backends_put(buf, &(WireBackendsMessage) {.kind = WIRE_BACKENDS_LIST, .id = 1, .database = "shop"});
+	put_buf("fuzz_backends", "list", buf);
+	wire_backends_put(buf, &(WireBackendsMessage) {.kind = WIRE_BACKENDS_CANCEL, .id = 2, .pid = 7, .backend_start = 9});
+	put_buf("fuzz_backends", "cancel", buf);
+	wire_backends_put(buf, &(WireBackendsMessage) {.kind = WIRE_BACKENDS_PAGE, .id = 1});
+	for (; backend.pid < 9; backend.pid++)
+		wire_backends_put_backend(buf, &backend);
+	put_buf("fuzz_backends", "page", buf);
+}
+
 /* For the targets that read choices: whatever comes is a history. */
 static void histories(NdBuf *buf)
 {
@@ -318,6 +333,7 @@ int main(int argc, char **argv)
 	checkpoints(&buf);
 	files(&buf);
 	bodies(&buf);
+	backends(&buf);
 	sequencer(&buf);
 	histories(&buf);
 	nd_buf_free(&buf);

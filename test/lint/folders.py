@@ -21,7 +21,8 @@ MAY_USE = {
     "advisory": {"session", "locks"},
     "notify": {"session", "capture"},
     "compare": {"sequence", "session", "capture"},
-    "ddl": {"sequence", "session", "locks", "capture"},
+    "backends": set(),
+    "ddl": {"backends", "sequence", "session", "locks", "capture"},
     "arrays": set(),
     "shards": {"arrays", "ddl", "sequence", "session", "capture"},
     "tableam": {"ddl", "session", "locks", "capture"},
@@ -29,7 +30,7 @@ MAY_USE = {
     "repair": {"apply", "compare"},
     "copy": set(),
     "decoding": set(),
-    "raft_worker": {"copy", "locks"},
+    "raft_worker": {"backends", "copy", "locks"},
     "admin": {"compare", "copy", "ddl", "session", "locks", "capture"},
 }
 # What puts the modules together.

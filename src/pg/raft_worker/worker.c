@@ -15,6 +15,7 @@
  */
 #include "worker.h"
 #include "lock_host.h"
+#include "backend_messages.h"
 #include "chunks.h"
 #include "copies.h"
 #include "disputes.h"
@@ -367,6 +368,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	if (status != ND_OK)
 		ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not start the node: %s", error[0] ? error : nd_status_text(status))));
 	lock_host_start();
+	backend_messages_start();
 	/* The ledger ends with the last transaction. What the checkpoint holds behind it changed no table, and is not delivered again. */
 	for (uint32 i = 1; i < raft_worker_groups(); i++)
 	{
@@ -776,6 +778,7 @@ loop(void)
 			continue;
 		copies_turn();
 		replaces_turn();
+		backend_messages_turn();
 		rw.ring_full = false;
 		if (tell_commit != 0 && now >= tell_commit)
 			node_tell_commit(rw.node);

@@ -45,6 +45,7 @@ typedef enum Kind
 	KIND_ADVISORY,				/* since 0.4, as the next */
 	KIND_NOTIFY,
 	KIND_PUBLICATION,
+	KIND_SIGNAL,				/* since 0.6 */
 	KINDS
 } Kind;
 
@@ -95,6 +96,8 @@ static struct
 	{F_PG_ADVISORY_UNLOCK_SHARED_INT8, "pg_advisory_unlock_shared", 1, {INT8OID}, KIND_ADVISORY, InvalidOid},
 	{F_PG_ADVISORY_UNLOCK_SHARED_INT4_INT4, "pg_advisory_unlock_shared", 2, {INT4OID, INT4OID}, KIND_ADVISORY, InvalidOid},
 	{F_PG_NOTIFY, "pg_notify", 2, {TEXTOID, TEXTOID}, KIND_NOTIFY, InvalidOid},
+	{F_PG_CANCEL_BACKEND, "pg_cancel_backend", 1, {INT4OID}, KIND_SIGNAL, InvalidOid},
+	{F_PG_TERMINATE_BACKEND, "pg_terminate_backend", 2, {INT4OID, INT8OID}, KIND_SIGNAL, InvalidOid},
 	{F_PG_ADVISORY_UNLOCK_ALL, "pg_advisory_unlock_all", 0, {InvalidOid}, KIND_ADVISORY, InvalidOid},
 	{F_PG_GET_PUBLICATION_TABLES, "pg_get_publication_tables", 1, {InvalidOid}, KIND_PUBLICATION, InvalidOid},	/* text, or an array of it: as theirs */
 };
@@ -364,7 +367,7 @@ static bool
 text_mentions(const char *text)
 {
 	static const char *const words[] = {"nextval", "setval", "currval", "lastval", "lo_create", "lo_creat", "lo_import", "lo_from_bytea", "lo_put", "lo_open", "lowrite",
-	"lo_truncate", "lo_unlink", "pg_advisory_", "pg_try_advisory_", "pg_notify"};
+	"lo_truncate", "lo_unlink", "pg_advisory_", "pg_try_advisory_", "pg_notify", "pg_cancel_backend", "pg_terminate_backend"};
 	char	   *lower = pstrdup(text);
 	bool		found = false;
 
