@@ -4,6 +4,7 @@ privilege rules. A statement that relies on xmin or on transaction IDs across no
 import contextlib
 import os
 import re
+import signal
 import socket
 import struct
 import subprocess
@@ -24,6 +25,7 @@ setup(nodes=3, conf=["nodedb.commit_timeout = 60000", "track_activity_query_size
 COLUMNS = """datname, pid, leader_pid, usename, application_name, client_addr, client_port,
     backend_start, xact_start, query_start, state_change, wait_event_type, wait_event, state, query,
     backend_type"""
+NODES = "SELECT array_agg(DISTINCT node_id) FROM nodedb.sessions"
 SCHEMA = """
     CREATE ROLE alice LOGIN; CREATE ROLE bob LOGIN; CREATE ROLE team LOGIN IN ROLE alice;
     CREATE ROLE watcher LOGIN IN ROLE pg_read_all_stats;
@@ -241,30 +243,91 @@ def other_uses_of_transaction_ids_work(c):
 @test
 def a_node_that_does_not_answer_is_reported(c):
     with connect(c, 1) as caller, connect(c, 2) as target:
-        nodes = "SELECT array_agg(DISTINCT node_id) FROM nodedb.sessions"
-        caller.execute("SET nodedb.read_consistency = local")
         c.kill(3)
-        equal(caller.value(nodes), "{1,2}")
+        equal(caller.value(NODES), "{1,2}")
         assert said(caller, "could not get the sessions of node 3")
         fails("57P03", caller.execute, "SELECT nodedb.cancel_backend(3, 1)")
         equal(caller.value("SELECT pg_terminate_backend($1, 60000)", target.pid), "t")
         assert said(caller, "could not get the sessions of node 3")
         c.start(3)
-        poll("node 3 answers again", lambda: caller.value(nodes) == "{1,2,3}")
+        poll("node 3 answers again", lambda: caller.value(NODES) == "{1,2,3}")
 
 
 @long_test
-def requests_end_when_a_node_freezes(c):
-    with connect(c, 1) as caller:
-        nodes = "SELECT array_agg(DISTINCT node_id) FROM nodedb.sessions"
+def requests_end_when_the_other_nodes_freeze(c):
+    with connect(c, 1) as caller, connect(c, 1) as target:
         c.wait_ready()
+        c.pause(2)
         c.pause(3)
         try:
-            equal(caller.value(nodes), "{1,2}")
+            equal(caller.value(NODES), "{1}")
             assert said(caller, "could not get the sessions of node 3")
+            equal(caller.value("SELECT nodedb.terminate_backend(1, $1)", target.pid), "t")
         finally:
+            c.resume(2)
             c.resume(3)
-        poll("node 3 answers again", lambda: caller.value(nodes) == "{1,2,3}")
+        poll("all nodes answer again", lambda: caller.value(NODES) == "{1,2,3}")
+
+
+@long_test
+def a_node_without_a_free_worker_slot_says_so(c):
+    with connect(c, 1) as caller, contextlib.ExitStack() as stack:
+        c.wait_ready()
+
+        def slots_are_full():
+            session = stack.enter_context(connect(c, 2))
+            session.execute("""SELECT set_config(name, 'on', false) FROM pg_settings
+                               WHERE name IN ('force_parallel_mode', 'debug_parallel_query');
+                               SET max_parallel_workers = 1024""")
+            session.send("SELECT pg_sleep(600)")
+            stack.callback(session.cancel)
+            return caller.value(NODES) == "{1,3}" and said(caller, "max_worker_processes")
+
+        # Each round must outlast the idle sessions worker, or it would keep its slot.
+        poll("node 2 has no free slot", slots_are_full, seconds=300, interval=1.5)
+        stack.close()
+        poll("node 2 answers again", lambda: caller.value(NODES) == "{1,2,3}")
+
+
+@contextlib.contextmanager
+def in_pid_namespace(c, node):
+    """Run the node with process IDs that start at 1, as in a container."""
+    server = c.servers[node]
+    c.stop(node)
+    with open(server.log, "ab") as log:
+        process = subprocess.Popen(
+            ["unshare", "--pid", "--fork", "setpriv", "--reuid=postgres", "--regid=postgres",
+             "--clear-groups", os.path.join(BIN, "postgres"), "-D", server.data],
+            cwd="/", stdout=log, stderr=log)
+    try:
+        poll("the node admits clients", lambda: connect(c, node)).close()
+        yield
+    finally:
+        with open("/proc/%d/task/%d/children" % (process.pid, process.pid)) as file:
+            os.kill(int(file.read()), signal.SIGINT)
+        process.wait()
+        c.start(node)
+
+
+@long_test
+def equal_process_ids_need_the_node_id(c):
+    if os.geteuid() != 0 or subprocess.call(["unshare", "--pid", "--fork", "true"]) != 0:
+        skip("PID namespaces need root")
+    with connect(c, 1) as caller, in_pid_namespace(c, 2), in_pid_namespace(c, 3):
+        sessions = {node: connect(c, node) for node in (2, 3)}
+        while sessions[2].pid != sessions[3].pid:
+            behind = min(sessions, key=lambda node: sessions[node].pid)
+            sessions[behind].close()
+            sessions[behind] = connect(c, behind)
+        pid = sessions[2].pid
+        poll("all nodes answer", lambda: caller.value(NODES) == "{1,2,3}")
+        if caller.value("SELECT count(*) FROM pg_stat_activity WHERE pid = $1", pid) != "0":
+            skip("node 1 has a process with the same ID")
+        fails("55000", caller.execute, "SELECT pg_terminate_backend($1)", pid)
+        equal(caller.value("SELECT nodedb.terminate_backend(3, $1, 60000)", pid), "t")
+        equal(sessions[2].value("SELECT 1"), "1")
+        fails(("57P01", "08006"), sessions[3].execute, "SELECT 1")
+    c.wait_ready()
 
 
 @contextlib.contextmanager
