@@ -213,13 +213,13 @@ def comparisons_across_nodes_are_refused_or_get_a_warning(c):
             assert fails("0A000", session.execute, statement).hint, statement
         fails("0A000", session.execute, "UPDATE car SET km = 1 WHERE xmin = $1", 7)
     with connect(c, 2, scope="database") as session:
+        version = session.value("SELECT xmin FROM car")
+        equal(session.value("UPDATE car SET km = 5 WHERE xmin = $1 RETURNING km", version), "5")
         for statement in COMPARISONS:
             session.execute(statement)
         equal([notice.splitlines()[0] for notice in session.notices],
               ["WARNING:  comparing %s does not work across nodes" % what
                for what in ("xmin of a replicated table", "a stored transaction ID")])
-        version = session.value("SELECT xmin FROM car")
-        equal(session.value("UPDATE car SET km = 5 WHERE xmin = $1 RETURNING km", version), "5")
 
 
 @test

@@ -7,7 +7,8 @@
  * - A *comparison* whose sides may come from different nodes. It is refused if nodedb.scope is
  *   "server" and the cluster has several nodes. Otherwise it gets a warning.
  * - An *export*, which returns xmin or stores this node's ID. That is harmless in itself, but the
- *   application may compare the value where nodedb cannot see it, so it gets a notice.
+ *   application may compare the value where nodedb cannot see it, so it gets a notice. Returning
+ *   xmin gets none in scope "database", where inspecting a row must print what it always has.
  *
  * Invariants:
  * 1. Values that one statement reads from this node can be compared freely with each other.
@@ -221,7 +222,8 @@ static PlannedStmt *plan_query(Query *query, const char *source, int options, Pa
 		!rights_are_nodedbs())
 	{
 		(void) check_node((Node *) query, &(XidPlace){0});
-		check_returned_values(query);
+		if (nodedb_scope == SCOPE_SERVER)
+			check_returned_values(query);
 	}
 	return (previous_planner != NULL ? previous_planner : standard_planner)(query, source, options,
 																			params);
