@@ -114,14 +114,43 @@ CREATE OR REPLACE VIEW differing_tables AS
 		 LEFT JOIN nodes n ON n.node_id = d.node_id
 	GROUP BY 1, 2, 3, 4, r.number, r.repaired_at, r.error ORDER BY 1, 3, 4;
 
--- ---- comments, from which test/reference generates docs/sql.md ----
+-- ---- adopting a server and leaving a cluster (src/pg/adoption) ----
 
+DROP FUNCTION init_cluster(text, int, boolean);
+CREATE FUNCTION init_cluster(name text DEFAULT NULL, data_groups int DEFAULT 1,
+							 default_table_access_method boolean DEFAULT true,
+							 scope text DEFAULT 'database', local_databases text[] DEFAULT NULL)
+	RETURNS text AS 'MODULE_PATHNAME', 'nodedb_init_cluster' LANGUAGE C VOLATILE;
 COMMENT ON FUNCTION init_cluster IS
 	'Creates a cluster with this server as its first node, and returns the join token, which '
 	'other servers need to join. Keep the token secret. The name argument is the name of this '
 	'node. It defaults to the cluster_name setting, or to nodedb.listen if cluster_name is empty. '
 	'If default_table_access_method is true, a plain CREATE TABLE in this database creates a '
-	'replicated table. In data_groups, pass the initial number of data groups.';
+	'replicated table. In data_groups, pass the initial number of data groups. '
+	'With scope ''server'', the function adopts the server as it is, while clients keep working. '
+	'All its databases are then replicated, except those named in local_databases. If the call is '
+	'interrupted, call it again. With scope ''database'', only what is created later in the '
+	'database that nodedb.database names is replicated.';
+
+CREATE FUNCTION adoption_report(local_databases text[] DEFAULT NULL, OUT database text,
+								OUT object text, OUT outcome text, OUT detail text)
+	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_adoption_report' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION adoption_report IS
+	'Lists the objects in all databases that init_cluster() with scope ''server'' would not simply '
+	'replicate. The outcome is refused, rewritten, local, limited or reconnect, and the detail '
+	'says what to do. The function changes nothing.';
+
+CREATE FUNCTION leave_cluster() RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_leave_cluster' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION leave_cluster IS
+	'Turns this server into a plain PostgreSQL server with all its data, and deletes its '
+	'replicated log. The server must be the last member of its cluster, a removed node or a '
+	'restored backup. Afterwards you can drop the extension and remove the library. If the call '
+	'is interrupted, call it again.';
+REVOKE ALL ON FUNCTION init_cluster, adoption_report, leave_cluster FROM PUBLIC;
+
+-- ---- comments, from which test/reference generates docs/sql.md ----
+
 COMMENT ON FUNCTION join_cluster IS
 	'Adds this server to a cluster, and returns its node ID. In seed, pass the nodedb.listen '
 	'address (host:port) of any existing node. In token, pass the join token. The name and '

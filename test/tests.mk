@@ -6,7 +6,7 @@
 TEST_GOALS := check test test-pg test-clients test-apps test-packages test-assert test-long \
 	test-build workload history sim mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-galera bench-account bench-arrays bench-copies bench-locks bench-contention \
-	bench-hot bench-large bench-several bench-core format lint
+	bench-adoption bench-hot bench-large bench-several bench-core format lint
 .PHONY: help-tests $(TEST_GOALS)
 # Build for the PostgreSQL that the tests run on, whichever pg_config is on the PATH.
 $(TEST_GOALS): export PG := $(TEST_PG)
@@ -39,6 +39,7 @@ help-tests: help-build
 	@echo "make bench-account     CPU time, wake-ups and system calls of a commit and of a strong read"
 	@echo "make bench-arrays      slices and loads of an array, compared with a plain table"
 	@echo "make bench-copies      node copies, compared with pg_basebackup"
+	@echo "make bench-adoption    how long clients wait while a server is adopted"
 	@echo "make bench-locks       advisory lock throughput"
 	@echo "make bench-contention  serialization failures and row lock waits under contention"
 	@echo "make bench-large       pauses and memory use caused by large transactions"
@@ -249,6 +250,9 @@ bench-account:
 
 bench-arrays:
 	@test/bench/arrays.py $(BENCH_ARGS)
+
+bench-adoption:
+	@test/bench/adoption.py $(BENCH_ARGS)
 
 bench-copies:
 	@test/bench/copies.py $(BENCH_ARGS)

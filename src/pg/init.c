@@ -8,6 +8,7 @@
  * Who runs when, outermost first. What stands above "others" is installed when all libraries of shared_preload_libraries are loaded, so that their hooks are inside.
  *
  *   ProcessUtility
+ *     adoption/sessions.c      applies the stored settings that have changed since the session began (also post_parse_analyze)
  *     retry/retry.c            sees everything that an attempt does, to know whether it may run again
  *     largeobject/owner.c      writes down what became of a large object's owner, rights and comment
  *     session/foreign.c        notes COPY and TRUNCATE of foreign tables
@@ -43,6 +44,8 @@
  */
 #include "nodedb.h"
 
+#include "adoption/adoption.h"
+#include "adoption_state.h"
 #include "advisory/advisory.h"
 #include "apply/maintenance.h"
 #include "backends/mailbox.h"
@@ -90,6 +93,7 @@ static const ShmemModule modules[] = {
 	{ddl_shards_shmem_size, ddl_shards_shmem_init},
 	{maintenance_shmem_size, maintenance_shmem_init},
 	{stop_event_shmem_size, stop_event_shmem_init},
+	{adoption_shmem_size, adoption_shmem_init},
 	{health_shmem_size, health_shmem_init},
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
 	{mailbox_shmem_size, mailbox_shmem_init, NULL, MAILBOX_LOCK},
@@ -130,6 +134,7 @@ install_outer_hooks(void)
 	foreign_init();
 	largeobject_init();
 	retry_init();
+	adoption_init();
 }
 
 void

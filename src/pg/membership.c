@@ -3,6 +3,7 @@
  */
 #include "membership.h"
 
+#include "adoption_state.h"
 #include "store/store.h"
 
 #include <fcntl.h>
@@ -100,7 +101,9 @@ static bool ledger_was_written(void)
 
 	if (!OidIsValid(relid))
 		return false;
-	ledger = table_open(relid, AccessShareLock);
+	ledger = try_table_open(relid, AccessShareLock);
+	if (ledger == NULL) /* DROP EXTENSION has just committed */
+		return false;
 	written = RelationGetNumberOfBlocks(ledger) > 0;
 	table_close(ledger, AccessShareLock);
 	return written;
@@ -114,5 +117,6 @@ static bool is_in_no_cluster(void)
 bool membership_log_is_lost(void)
 {
 	/* The state is read twice, because another session may create a cluster meanwhile. */
-	return !restored && is_in_no_cluster() && ledger_was_written() && is_in_no_cluster();
+	return !restored && adoption_phase() == ADOPTION_NONE && !adoption_has_left() &&
+		   is_in_no_cluster() && ledger_was_written() && is_in_no_cluster();
 }

@@ -3,6 +3,7 @@
  */
 #include "wait.h"
 
+#include "adoption_state.h"
 #include "membership.h"
 #include "placement.h"
 
@@ -74,7 +75,9 @@ check_applying(void)
 {
 	MemberState state = (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
 
-	if (state == MEMBER_RUNNING || state == MEMBER_STARTING)
+	/* leave_cluster() keeps the node running for the transactions that began before it changed the state. */
+	if (state == MEMBER_RUNNING || state == MEMBER_STARTING ||
+		(state == MEMBER_NONE && adoption_has_left() && adoption_phase() == ADOPTION_LEAVING))
 		return;
 	if (state == MEMBER_NONE && !membership_is_restored())
 		ereport(ERROR,

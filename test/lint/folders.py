@@ -31,7 +31,8 @@ MAY_USE = {
     "copy": set(),
     "decoding": set(),
     "raft_worker": {"backends", "copy", "locks"},
-    "admin": {"compare", "copy", "ddl", "session", "locks", "capture"},
+    "adoption": {"ddl", "capture"},
+    "admin": {"adoption", "compare", "copy", "ddl", "session", "locks", "capture"},
 }
 # What puts the modules together.
 ABOVE_ALL = {"src/pg/init.c", "src/pg/housekeeping.c"}

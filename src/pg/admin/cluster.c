@@ -3,17 +3,20 @@
  */
 #include "admin/command.h"
 
+#include "adoption/adoption.h"
+#include "adoption_state.h"
 #include "copy/copy.h"
+#include "databases.h"
 #include "ddl/ddl.h"
 #include "placement.h"
 #include "session/read.h"
 #include "session/session.h"
 #include "internal.h"
+#include "membership.h"
 #include "shmem.h"
 #include "shared/node_properties.h"
 
 #include "access/xact.h"
-#include "commands/dbcommands.h"
 #include "executor/spi.h"
 #include "fmgr.h"
 #include "miscadmin.h"
@@ -25,6 +28,8 @@ PG_FUNCTION_INFO_V1(nodedb_init_cluster);
 PG_FUNCTION_INFO_V1(nodedb_join_cluster);
 PG_FUNCTION_INFO_V1(nodedb_remove_node);
 PG_FUNCTION_INFO_V1(nodedb_add_data_groups);
+
+extern PGDLLEXPORT Datum nodedb_rotate_token(PG_FUNCTION_ARGS);	/* change.c */
 
 static void
 copy_text(char *to, Size size, text *from, const char *what)
@@ -41,14 +46,15 @@ NodedbCommand *
 command_begin(void)
 {
 	NodedbCommand *c;
-	char	   *database = get_database_name(MyDatabaseId);
 
 	if (nodedb_shared == NULL || nodedb_shared->raft_latch == NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("nodedb's raft worker is not running"),
 				 errhint("Add nodedb to shared_preload_libraries, restart the server, and check the server log.")));
-	if (database == NULL || strcmp(database, nodedb_database) != 0)
+	/* The home database's properties become the cluster's, or are compared with them. */
+	if (!databases_current_is_replicated() ||
+		(!databases_current_is_home() && (membership_is_restored() || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("the replicated database is \"%s\"", nodedb_database),
@@ -155,6 +161,7 @@ refuse_used_database(void)
 {
 	Rights		caller;
 
+	adoption_refuse_unfinished();
 	/* A member hears from the raft worker that it is one. */
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE)
 		return;
@@ -180,19 +187,67 @@ refuse_used_database(void)
 	session_internal_end(&caller);
 }
 
+static void
+create_adopted_cluster(FunctionCallInfo fcinfo, int data_groups)
+{
+	NodedbCommand *c = command_begin();
+
+	command_fill_name(c, fcinfo, 0);
+	c->data_groups = data_groups;
+	memset(c->shown, 0, sizeof(c->shown));
+	for (int group = 1; group <= data_groups; group++)
+		c->shown[group] = ADOPTION_SKIPPED_INDEX;
+	node_properties_read(c->traits);
+	(void) command_wait(c, COMMAND_ADOPT);
+}
+
+/* Scripts before 0.6 have neither scope nor local_databases. */
+static bool
+wants_server_scope(FunctionCallInfo fcinfo)
+{
+	char	   *scope = PG_NARGS() > 3 && !PG_ARGISNULL(3) ? text_to_cstring(PG_GETARG_TEXT_PP(3)) : "database";
+	bool		is_server = strcmp(scope, "server") == 0;
+
+	if (!is_server && strcmp(scope, "database") != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("invalid scope \"%s\"", scope),
+				 errhint("Use 'server' or 'database'.")));
+	if (!is_server && PG_NARGS() > 4 && !PG_ARGISNULL(4))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("local_databases requires scope 'server'"),
+				 errdetail("With scope 'database', all other databases are local.")));
+	if (is_server && !PG_ARGISNULL(2) && !PG_GETARG_BOOL(2))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("default_table_access_method cannot be false with scope 'server'"),
+				 errhint("To create a node-local table, use CREATE TABLE ... USING heap.")));
+	return is_server;
+}
+
 Datum
 nodedb_init_cluster(PG_FUNCTION_ARGS)
 {
 	NodedbCommand *c;
 	int			groups = PG_ARGISNULL(1) ? 1 : PG_GETARG_INT32(1);
+	bool		adopts = wants_server_scope(fcinfo);
 	char	   *token;
 
-	refuse_used_database();
+	/* The replicated tables of an unfinished adoption are its own. */
+	if (!adopts || adoption_phase() == ADOPTION_NONE)
+		refuse_used_database();
 	if (groups < 1 || groups >= nodedb_shared->max_groups || groups > ENTRY_GROUPS_MAX)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("data_groups must be between 1 and %u", Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX)),
 				 errhint("nodedb.max_groups sets the upper limit, up to %d.", ENTRY_GROUPS_MAX)));
+	if (adopts)
+	{
+		adoption_run(fcinfo, groups, create_adopted_cluster);
+		/* An earlier call may have created the cluster, and only the hash of its token is stored. */
+		return nodedb_rotate_token(fcinfo);
+	}
 	c = command_begin();
 	command_fill_name(c, fcinfo, 0);
 	c->data_groups = groups;
@@ -245,6 +300,10 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 		if (copy_is_wanted() || copy_stopped(NULL, NULL) != COPY_FAILURE_NONE)
 		{
 			copy_await();
+			ereport(NOTICE,
+					(errmsg("this server has received a copy of the cluster's data, and restarts with it now"),
+					 errdetail("The restart ends all sessions. Roles and passwords are then those of the cluster."),
+					 errhint("Reconnect in a few seconds. The node is ready when nodedb.nodes shows it as a voter.")));
 			break;
 		}
 		CHECK_FOR_INTERRUPTS();

@@ -4,6 +4,7 @@
  * The first line gives this node's most serious problem (diagnose.h), or reports that it is
  * running. The effects and remedies follow, then the nodes, and then the groups.
  */
+#include "adoption_state.h"
 #include "nodedb.h"
 
 #include "bulk.h"
@@ -145,7 +146,9 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 	log_lost = membership_log_is_lost();
 	restored = state == MEMBER_NONE && !ledger_is_empty();
 	LWLockAcquire(s->status_lock, LW_SHARED);
-	if (log_lost)
+	if (adoption_status() != NULL && (state == MEMBER_NONE || state == MEMBER_RUNNING))
+		appendStringInfoString(&out, adoption_status());
+	else if (log_lost)
 		appendStringInfoString(&out, "this server is not participating in its cluster: its log "
 									 "is missing\n  "
 									 "for clients: Strong reads and writes fail.\n  "

@@ -47,7 +47,7 @@ pg_noreturn static void raise_protected(const char *what)
 		 errmsg("cannot change or drop %s because this server is a node of a cluster", what),
 		 errdetail("nodedb needs it to store the node's progress and the cluster's shared state."),
 		 errhint("To take this server out of the cluster, call nodedb.remove_node() on another "
-				 "node, stop this server, and delete its nodedb.directory.")));
+				 "node, and then nodedb.leave_cluster() on this server.")));
 }
 
 /* ---- drops ---- */

@@ -19,7 +19,7 @@
  * - After that: the server is the first node of the new cluster, but the caller did not receive the
  *   token. Stop the server, remove the log directory, and call the function again.
  */
-#include "worker.h"
+#include "adopt_server.h"
 
 #include "access/xlog.h"
 #include "miscadmin.h"
@@ -38,7 +38,7 @@ static NdStatus remove_file(const char *dir, const char *name)
 	return rw.vfs->ops->unlink(rw.vfs, psprintf("%s/%s", dir, name));
 }
 
-static NdStatus remove_copied_log(void)
+static NdStatus remove_segments(void)
 {
 	List *names = NIL;
 	ListCell *cell;
@@ -47,8 +47,13 @@ static NdStatus remove_copied_log(void)
 	foreach (cell, names)
 		if (status == ND_OK && strstr(lfirst(cell), ".seg") != NULL)
 			status = remove_file(rw.dir, lfirst(cell));
-	if (status == ND_OK)
-		status = rw.vfs->ops->sync_dir(rw.vfs, rw.dir);
+	return status == ND_OK ? rw.vfs->ops->sync_dir(rw.vfs, rw.dir) : status;
+}
+
+static NdStatus remove_copied_log(void)
+{
+	NdStatus status = remove_segments();
+
 	return status == ND_OK ? remove_file(rw.dir, "identity") : status;
 }
 
@@ -58,12 +63,45 @@ static NdStatus remove_member_mark(void)
 	return remove_file(psprintf("%s/" NODEDB_MEMBER_DIR, DataDir), "identity");
 }
 
+static NdStatus ignore_missing(NdStatus status)
+{
+	return status == ND_NOTFOUND ? ND_OK : status;
+}
+
+/*
+ * Removing the identity file ends the membership. A start that found the member mark without it, or
+ * found it without the segments, would report a lost log.
+ */
+NdStatus adopt_remove_log(bool is_own)
+{
+	StoreIdentity identity;
+	uint64_t inode = 0;
+	NdStatus status = store_identity_read(rw.vfs, rw.dir, &identity, &inode);
+
+	if (status == ND_OK && !is_own &&
+		!(store_identity_is_copy(&identity, inode) && identity.host_id == GetSystemIdentifier()))
+		return ND_WRONG_CLUSTER;
+	status = ignore_missing(status);
+	if (status == ND_OK)
+		status = ignore_missing(remove_member_mark());
+	if (status == ND_OK)
+		status = ignore_missing(
+			rw.vfs->ops->sync_dir(rw.vfs, psprintf("%s/" NODEDB_MEMBER_DIR, DataDir)));
+	if (status == ND_OK)
+		status = ignore_missing(remove_file(rw.dir, "identity"));
+	if (status == ND_OK)
+		status = ignore_missing(rw.vfs->ops->sync_dir(rw.vfs, rw.dir));
+	return status == ND_OK ? ignore_missing(remove_segments()) : status;
+}
+
 bool adopt_wanted(void)
 {
 	StoreIdentity identity;
 	uint64_t inode = 0;
 	NdStatus status;
 
+	if (rw.node == NULL && adopt_serve_leaving())
+		return true;
 	if (nodedb_shared->command.kind != COMMAND_ADOPT || rw.store != NULL || rw.vfs == NULL)
 		return false;
 	status = store_identity_read(rw.vfs, rw.dir, &identity, &inode);

@@ -7,6 +7,7 @@
  * same node id (wire.h), so a crash at any point is mended by calling again.
  */
 #include "worker.h"
+#include "adopt_server.h"
 #include "copies.h"
 
 #include "node/address.h"
@@ -406,7 +407,7 @@ answer_visitor(uint64 request_id, const uint8 *data, size_t len)
 	NdStatus	status;
 
 	nd_buf_init(&answer);
-	status = node_answer_words(rw.node, data, len, &answer) ? ND_OK : node_handle_join(rw.node, data, len, &answer);
+	status = node_answer_words(rw.node, data, len, &answer) || adopt_refuse_join(data, len, &answer) ? ND_OK : node_handle_join(rw.node, data, len, &answer);
 	if (status == ND_OK && !answer.failed)
 		(void) rw.transport->ops->answer(rw.transport, request_id, answer.data, answer.len);
 	else if (status != ND_BUSY)
@@ -571,6 +572,7 @@ command_run(void)
 {
 	NodedbCommand *c = &nodedb_shared->command;
 
+	(void) adopt_serve_leaving();
 	if (c->kind == COMMAND_NONE)
 		return;
 	pg_read_barrier();

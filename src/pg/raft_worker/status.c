@@ -1,6 +1,7 @@
 /*
  * status.c: copies what the views show into shared memory.
  */
+#include "adopt_server.h"
 #include "changes.h"
 #include "worker.h"
 
@@ -15,6 +16,8 @@ status_state(MemberState state, const char *fmt,...)
 {
 	va_list		args;
 
+	if (state == MEMBER_STARTING && adopt_is_founding())
+		return;
 	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
 	va_start(args, fmt);
 	vsnprintf(nodedb_shared->state_text, sizeof(nodedb_shared->state_text), fmt, args);

@@ -13,6 +13,7 @@
  */
 #include "sequence_internal.h"
 
+#include "adoption_state.h"
 #include "session/session.h"
 
 #include "access/htup_details.h"
@@ -172,7 +173,7 @@ look_up(void)
 static bool
 is_available(void)
 {
-	if (!session_in_replicated_database())
+	if (!session_in_replicated_database() || adoption_has_left())
 		return false;
 	if (!known)
 		look_up();

@@ -16,6 +16,7 @@
  */
 #include "commit_internal.h"
 
+#include "adoption_state.h"
 #include "shared/lock_sessions.h"
 #include "stop_event.h"
 #include "bulk.h"
@@ -925,7 +926,7 @@ commit_pre_commit(void)
 	SlotState	state;
 	MemoryContext old;
 
-	if (!writeset_has_ops() && !read_needs_certifying())
+	if ((!writeset_has_ops() && !read_needs_certifying()) || (tx.told_groups == 0 && !writeset_has_utility() && adoption_commits_locally()))
 	{
 		commit_without_entry();
 		return;

@@ -1,0 +1,129 @@
+/*
+ * adopt_server.c: refuses joins while a server is being adopted or is leaving, and stops the node
+ * for nodedb.leave_cluster() (adopt_server.h).
+ *
+ * Invariant: the node and its applier have stopped before the log is removed.
+ */
+#include "adopt_server.h"
+
+#include "adoption_state.h"
+#include "health.h"
+
+#include <signal.h>
+
+#include "miscadmin.h"
+#include "pgstat.h"
+#include "postmaster/interrupt.h"
+#include "storage/ipc.h"
+
+#define POLL_MS 10
+#define IDLE_MS 60000
+
+bool adopt_is_founding(void)
+{
+	return nodedb_shared->command.kind == COMMAND_ADOPT && adoption_phase() == ADOPTION_ADOPTING;
+}
+
+bool adopt_refuse_join(const uint8 *request, size_t len, NdBuf *answer)
+{
+	WireJoinRequest join;
+	WireJoinAnswer *refusal;
+
+	if (adoption_phase() == ADOPTION_NONE || wire_decode_join_request(request, len, &join) != ND_OK)
+		return false;
+	explicit_bzero(&join, sizeof(join));
+	refusal = palloc0(sizeof(*refusal));
+	refusal->kind = WIRE_JOIN_REFUSED;
+	strlcpy(refusal->text,
+			adoption_phase() == ADOPTION_ADOPTING
+				? "the adoption of the first node has not finished; join when "
+				  "nodedb.init_cluster(scope => 'server') has returned there"
+				: "that node is leaving its cluster",
+			sizeof(refusal->text));
+	if (wire_encode_join_answer(refusal, answer) != ND_OK)
+		answer->failed = true;
+	pfree(refusal);
+	return true;
+}
+
+/* ---- leaving ---- */
+
+static void sleep_ms(long ms)
+{
+	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
+					 PG_WAIT_EXTENSION);
+	ResetLatch(MyLatch);
+	CHECK_FOR_INTERRUPTS();
+	if (ShutdownRequestPending)
+		proc_exit(1);
+}
+
+static void stop_helper(const volatile int *pid_in_shared_memory)
+{
+	int pid;
+
+	while ((pid = *pid_in_shared_memory) != 0)
+	{
+		(void) kill(pid, SIGTERM);
+		sleep_ms(POLL_MS);
+	}
+}
+
+static void stop_node(void)
+{
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE)
+		status_state(MEMBER_FAILED, "it is leaving its cluster");
+	stop_helper(&nodedb_shared->applier_pid);
+	stop_helper(&nodedb_shared->guard_pid);
+	node_destroy(rw.node);
+	rw.node = NULL;
+	raft_worker_disconnect();
+	store_close(rw.store);
+	rw.store = NULL;
+	pgstat_report_activity(STATE_IDLE, "this server has left its cluster");
+}
+
+static bool forget_cluster(bool is_own)
+{
+	NdStatus status = rw.vfs != NULL ? adopt_remove_log(is_own) : ND_NOMEM;
+
+	if (status == ND_OK)
+	{
+		LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
+		nodedb_shared->n_members = 0;
+		nodedb_shared->self = 0;
+		LWLockRelease(nodedb_shared->status_lock);
+		pg_atomic_write_u32(&nodedb_shared->n_groups, 0);
+		pg_atomic_write_u32(&nodedb_health->removed, 0);
+		pg_atomic_write_u32(&nodedb_health->drained, 0);
+		status_state(MEMBER_NONE, "not in a cluster");
+	}
+	adoption_answer(status);
+	return status == ND_OK;
+}
+
+static bool serve_request(bool is_own)
+{
+	AdoptionRequest request = adoption_request();
+
+	if (request == ADOPTION_REQUEST_FORGET)
+		return forget_cluster(is_own);
+	if (request == ADOPTION_REQUEST_STOP)
+		adoption_answer(ND_OK);
+	return false;
+}
+
+bool adopt_serve_leaving(void)
+{
+	if (likely(adoption_request() == ADOPTION_REQUEST_NONE))
+		return false;
+	if (rw.node == NULL)
+		return serve_request(false);
+	stop_node();
+	for (;;)
+	{
+		(void) serve_request(true);
+		command_refuse("it has left a cluster since the server started");
+		sleep_ms(IDLE_MS);
+	}
+}
