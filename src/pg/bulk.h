@@ -45,6 +45,7 @@ struct NodedbBulk
 
 	/* raft worker, before OPEN */
 	TxnId		txn;
+	Oid			database;		/* database ID */
 
 	/* raft worker: pieces of each group in the order of its log; below n_pieces are written before it moves, and then stay */
 	pg_atomic_uint32 n_pieces;
@@ -57,6 +58,7 @@ struct NodedbBulk
 	pg_atomic_uint32 n_done;	/* pieces replayed */
 	int			pid;			/* 0: none */
 	Latch	   *latch;
+	bool		retired;		/* it has exited between two transactions, so the raft worker may start a successor */
 };
 
 extern Size bulk_shmem_size(void);

@@ -38,7 +38,7 @@ static ObjectAddress mark_address(Oid database)
 	return (ObjectAddress){.classId = DbRoleSettingRelationId, .objectId = database};
 }
 
-static bool is_marked(Oid database)
+bool databases_is_marked(Oid database)
 {
 	ObjectAddress address = mark_address(database);
 
@@ -53,7 +53,7 @@ Oid databases_home_oid(void)
 bool databases_is_replicated(Oid database)
 {
 	return SearchSysCacheExists1(DATABASEOID, ObjectIdGetDatum(database)) &&
-		   (database == databases_home_oid() || is_marked(database));
+		   (database == databases_home_oid() || databases_is_marked(database));
 }
 
 List *databases_list(void)
@@ -68,7 +68,7 @@ List *databases_list(void)
 	{
 		Oid database = ((Form_pg_database) GETSTRUCT(row))->oid;
 
-		if (database != home && is_marked(database))
+		if (database != home && databases_is_marked(database))
 			databases = lappend_oid(databases, database);
 	}
 	systable_endscan(scan);
@@ -80,6 +80,32 @@ List *databases_list(void)
 Oid databases_id(Oid database)
 {
 	return database == databases_home_oid() ? DATABASE_ID_HOME : database;
+}
+
+DatabaseAtLogin databases_look_up_at_login(const char *name)
+{
+	DatabaseAtLogin result = {0};
+	Relation catalog = table_open(DatabaseRelationId, AccessShareLock);
+	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	List *all = NIL;
+	HeapTuple row;
+
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		Form_pg_database form = (Form_pg_database) GETSTRUCT(row);
+
+		all = lappend_oid(all, form->oid);
+		if (strncmp(NameStr(form->datname), name, NAMEDATALEN - 1) != 0)
+			continue;
+		result.exists = true;
+		result.marked = databases_is_marked(form->oid);
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	for (int i = 0; !result.exists && !result.others_marked && i < list_length(all); i++)
+		result.others_marked = databases_is_marked(list_nth_oid(all, i));
+	list_free(all);
+	return result;
 }
 
 static void set_mark(Oid database, const char *label)
@@ -138,7 +164,7 @@ bool databases_current_is_replicated(void)
 		current.replicated_known = true;
 		PG_TRY();
 		{
-			current.replicated = is_marked(MyDatabaseId);
+			current.replicated = databases_is_marked(MyDatabaseId);
 		}
 		PG_CATCH();
 		{
@@ -152,7 +178,11 @@ bool databases_current_is_replicated(void)
 
 Oid databases_current_id(void)
 {
-	return databases_current_is_home() ? DATABASE_ID_HOME : MyDatabaseId;
+	bool home = databases_current_is_home();
+
+	if (!current.home_known && nodedb_shared != NULL)
+		home = MyDatabaseId == nodedb_shared->home_database;
+	return home ? DATABASE_ID_HOME : MyDatabaseId;
 }
 
 bool databases_are_supported(void)

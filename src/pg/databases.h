@@ -43,10 +43,22 @@
 /* Returns InvalidOid if the home database does not exist. */
 extern Oid databases_home_oid(void);
 extern bool databases_is_replicated(Oid database);
+/* Reads only the mark, without any cache. */
+extern bool databases_is_marked(Oid database);
 /* The OIDs of all replicated databases: the home database, then the others in ascending order. */
 extern List *databases_list(void);
 /* The database ID that entries use for this database. */
 extern Oid databases_id(Oid database);
+
+typedef struct DatabaseAtLogin
+{
+	bool exists;
+	bool marked;
+	bool others_marked; /* set only if it does not exist */
+} DatabaseAtLogin;
+
+/* For the authentication hook, which cannot use indexes or caches yet. */
+extern DatabaseAtLogin databases_look_up_at_login(const char *name);
 
 /*
  * Mark or unmark a database on this node, as part of the current transaction. Open sessions notice

@@ -8,6 +8,9 @@
  * - About once a minute, it removes expired idempotency keys, publishes this node's extensions,
  *   roles and node properties, and prunes the ledger.
  *
+ * The home database's worker always runs. Another database's worker starts on demand, and runs the
+ * periodic tasks only after that database has had commits (raft_worker/launcher.c).
+ *
  * Invariant: no task waits for a lock for more than a moment, because sessions may be waiting for
  * sequence ranges.
  */
@@ -15,6 +18,9 @@
 
 #include "shared/background.h"
 #include "compare/compare.h"
+#include "database_workers.h"
+#include "databases.h"
+#include "ddl/database_cleanup.h"
 #include "ddl/ddl.h"
 #include "ddl/roles.h"
 #include "ledger.h"
@@ -71,7 +77,7 @@ static bool prune_ledger(void)
 }
 
 /* Returns false if work remains. */
-static bool run_periodic_tasks(MemoryContext context)
+static bool run_periodic_tasks(bool home, MemoryContext context)
 {
 	bool done;
 
@@ -79,10 +85,13 @@ static bool run_periodic_tasks(MemoryContext context)
 						   "removing expired idempotency keys and publishing this node's "
 						   "extensions and roles");
 	done = run_task(idempotency_prune, context);
+	pruning = true;
+	if (!home)
+		return done;
 	done &= run_task(ddl_publish_extensions, context);
 	done &= run_task(node_properties_publish, context);
 	done &= run_task(ddl_publish_roles, context);
-	pruning = true;
+	done &= run_task(database_cleanup_start, context);
 	return done;
 }
 
@@ -96,24 +105,30 @@ static void wait_for_membership(void)
 
 void nodedb_lease_worker_main(Datum arg)
 {
+	Oid database = DatumGetObjectId(arg);
+	bool home = database == DATABASE_ID_HOME;
 	MemoryContext context;
 	bool tasks_done = true;
 	bool builds = true; /* resume builds that began before this start */
-	TimestampTz tasks_due = 0;
+	TimestampTz tasks_due = home ? 0 : DT_NOEND;
 	long retry_ms = RETRY_FIRST_MS;
 
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
 	wait_for_membership();
-	background_connect(nodedb_database);
+	databases_connect(database);
 	background_settings();
+	database_worker_attach(DATABASE_WORKER_LEASES, database);
 	sequence_work_begin();
 	context = AllocSetContextCreate(TopMemoryContext, "nodedb leases", ALLOCSET_DEFAULT_SIZES);
 
 	for (;;)
 	{
 		SequenceWork sequences;
+		uint32 requests = database_worker_take_requests();
+		bool unfinished;
+		long sleep_ms;
 
 		wait_for_membership();
 		MemoryContextSwitchTo(context);
@@ -121,13 +136,15 @@ void nodedb_lease_worker_main(Datum arg)
 		CHECK_FOR_INTERRUPTS();
 		pgstat_report_activity(STATE_RUNNING, "allocating sequence ranges");
 		sequences = sequence_work(context);
-		builds |= ddl_builds_changed();
-		if (tasks_due <= GetCurrentTimestamp())
+		builds |= (requests & DATABASE_WORK_BUILDS) != 0 || (home && ddl_builds_changed());
+		if ((requests & DATABASE_WORK_PERIODIC) != 0 || tasks_due <= GetCurrentTimestamp())
 		{
-			tasks_done = run_periodic_tasks(context);
+			tasks_done = run_periodic_tasks(home, context);
 			builds = true; /* their sessions may be gone */
 			tasks_due = TimestampTzPlusMilliseconds(GetCurrentTimestamp(),
 													tasks_done ? IDLE_MS : TASK_RETRY_MS);
+			if (tasks_done && !home)
+				tasks_due = DT_NOEND;
 		}
 		if (builds)
 		{
@@ -144,6 +161,8 @@ void nodedb_lease_worker_main(Datum arg)
 		(void) pgstat_report_stat(false);
 		pgstat_report_activity(STATE_IDLE, NULL);
 
+		unfinished = sequences.open > 0 || sequences.late || !tasks_done || builds || pruning;
+		sleep_ms = database_worker_pause(!unfinished, false);
 		retry_ms = sequences.open > 0 ? Min(RETRY_LAST_MS, retry_ms * 2) : RETRY_FIRST_MS;
 		/*
 		 * A commit waits on the same latch and may have consumed the wakeup for a new request. So
@@ -154,7 +173,7 @@ void nodedb_lease_worker_main(Datum arg)
 		if (sequences.open > 0)
 			background_sleep(retry_ms + MyProcPid % retry_ms); /* jitter */
 		else
-			background_sleep(sequences.late || !tasks_done || builds ? TASK_RETRY_MS : IDLE_MS);
+			background_sleep(unfinished ? TASK_RETRY_MS : Min(sleep_ms, IDLE_MS));
 	}
 }
 

@@ -2,6 +2,7 @@
  * shmem.c: lays out and initialises the shared memory of shmem.h, and the few operations on it that more than one process performs.
  */
 #include "shmem.h"
+#include "database_workers.h"
 #include "membership.h"
 #include "wait.h"
 
@@ -33,6 +34,7 @@ shared_size(void)
 	size = add_size(size, mul_size(TICKETS, MAXALIGN(sizeof(NodedbTicket))));
 	size = add_size(size, mul_size(PARTS, MAXALIGN(sizeof(NodedbPart))));
 	size = add_size(size, mul_size(nodedb_max_groups, MAXALIGN(sizeof(NodedbGroup))));
+	size = add_size(size, MAXALIGN(database_workers_shmem_size()));
 	for (const ShmemModule *m = modules; m->size != NULL; m++)
 		size = add_size(size, MAXALIGN(m->size()));
 	return size;
@@ -97,6 +99,7 @@ shmem_startup(void)
 		pg_atomic_init_u64(&s->turn, 1);
 		pg_atomic_init_u64(&s->tickets_end, 1);
 		pg_atomic_init_u64(&s->applier_ticket, 0);
+		pg_atomic_init_u32(&s->replaying_applier, 0);
 		pg_atomic_init_u32(&s->guard_asleep, 0);
 		pg_atomic_init_u64(&s->applier_committing, 0);
 		pg_atomic_init_u32(&s->builds_changed, 0);
@@ -146,6 +149,8 @@ shmem_startup(void)
 			pg_atomic_init_u64(&nodedb_groups[i].prepared_by_all, 0);
 		}
 	}
+	database_workers_shmem_init(p, found);
+	p += MAXALIGN(database_workers_shmem_size());
 	for (const ShmemModule *m = modules; m->size != NULL; m++)
 	{
 		m->init(p, found);
@@ -161,6 +166,7 @@ shmem_startup(void)
 void
 nodedb_shmem_init(const ShmemModule *all_modules, void (*all_loaded) (void))
 {
+	database_workers_raise_default();
 	modules = all_modules;
 	when_loaded = all_loaded;
 	prev_shmem_request = shmem_request_hook;
@@ -276,7 +282,7 @@ wake_turn(uint64 turn)
 		SetLatch(&ProcGlobal->allProcs[procno].procLatch);
 	}
 	else
-		nodedb_wake(&nodedb_shared->applier_latch);
+		database_workers_wake_next_applier();
 }
 
 void

@@ -75,6 +75,8 @@ typedef struct NodedbSlot
 	int			pid;
 	int			pgprocno;
 
+	int			client_pid;		/* at login, if the session is in a replicated database other than the home database */
+
 	/* written by the backend, before SUBMITTED */
 	NdGroupId	group;
 	EntryKind	kind;			/* MARKER: `group` is ND_GROUP_SEQUENCER, the bytes are an encoded REQUEST (seq_entry.h) of this transaction id */
@@ -136,6 +138,8 @@ typedef struct NodedbTicket
 	uint32		slot;			/* LOCAL: slot number */
 	uint32		n_parts;		/* 1 or more, in ascending order of groups: ticket_part() */
 	uint64		first_part;		/* part p is in nodedb_parts[p % PARTS] */
+	Oid			database;		/* ID of the database whose applier handles it. Raft worker; the replaying applier may pass it on to another */
+	bool		for_home;		/* replaying applier: it has no effect in its own database, so the home applier records it */
 	uint32		bulk;			/* number + 1 of the bulk applier that works on it (bulk.h); 0: none. Raft worker; the applier takes it away */
 } NodedbTicket;
 
@@ -243,11 +247,14 @@ typedef struct NodedbShared
 	int			raft_pid;
 	bool		raft_started;	/* tickets have been handed out since shared memory was made: their issuer must not be another process */
 	Latch	   *raft_latch;		/* set once per worker start */
-	int			applier_pgprocno;	/* applier; -1 = none */
+	int			applier_pgprocno;	/* the home database's applier, like applier_pid and applier_latch; -1 = none */
 	int			applier_pid;	/* 0 = none; claimed under read_lock: there is never more than one */
 	int			guard_pid;		/* likewise */
 	Latch	   *applier_latch;
 	Latch	   *guard_latch;
+	Oid			home_database;	/* its applier: the OID; InvalidOid until that has started */
+	volatile bool several_databases;	/* some ticket or table lock has named another database; set before it is published */
+	pg_atomic_uint32 replaying_applier; /* PGPROC number + 1 of the one applier that may replay, and use applier_ticket and find_state; 0 = none */
 	pg_atomic_uint32 guard_asleep;	/* guard: it looks only when the applier wakes it */
 	bool		ledger_ready;	/* applier: watermarks are loaded from the ledger */
 
@@ -366,6 +373,24 @@ nodedb_wake(Latch **at)
 
 	if (latch != NULL)
 		SetLatch(latch);
+}
+
+/* The applier that is replaying a batch, or NULL. */
+static inline PGPROC *
+nodedb_replaying_applier(void)
+{
+	uint32		number = pg_atomic_read_u32(&nodedb_shared->replaying_applier);
+
+	return number == 0 ? NULL : &ProcGlobal->allProcs[number - 1];
+}
+
+static inline void
+nodedb_wake_replaying_applier(void)
+{
+	PGPROC	   *applier = nodedb_replaying_applier();
+
+	if (applier != NULL)
+		SetLatch(&applier->procLatch);
 }
 
 /* Of a ticket that is open, and as long as it is: i below n_parts. */

@@ -9,7 +9,7 @@
  * overtake a conflicting waiter unless that waiter is already waiting for the requester.
  *
  * Invariants:
- * 1. Two sessions never hold a lock in conflicting modes.
+ * 1. Two sessions of one database never hold a lock in conflicting modes.
  * 2. A TXN or MARKER that ran under locks commits only if its session has not ended and has
  *    released none of them. So if two sessions hold a lock in succession, no transaction of the
  *    first commits after a transaction of the second.
@@ -104,8 +104,8 @@ static bool holds_conflicting_mode(const Advisory *a, uint64_t from, TxnId txn, 
  * Return the next record, starting at *at, that blocks a request made at log index `place`, or
  * NULL. Older incarnations of the requester's node do not count, because the request fences them.
  */
-static const AdvisoryLock *next_blocker(const Advisory *a, EntryKey want, TxnId txn, uint64_t place,
-										uint64_t *at)
+static const AdvisoryLock *next_blocker(const Advisory *a, uint32_t database, EntryKey want,
+										TxnId txn, uint64_t place, uint64_t *at)
 {
 	uint64_t from = first_record_of(a, want);
 
@@ -113,7 +113,8 @@ static const AdvisoryLock *next_blocker(const Advisory *a, EntryKey want, TxnId 
 	{
 		const AdvisoryLock *l = &a->locks[*at];
 
-		if (!excludes(l->lock.mode, want.mode) || txnid_compare(l->txn, txn) == 0 ||
+		if (l->database != database || !excludes(l->lock.mode, want.mode) ||
+			txnid_compare(l->txn, txn) == 0 ||
 			(l->txn.node == txn.node && l->txn.incarnation < txn.incarnation &&
 			 certifier__advisory_find(a, l->txn)->markers == 0))
 			continue;
@@ -126,7 +127,8 @@ static const AdvisoryLock *next_blocker(const Advisory *a, EntryKey want, TxnId 
 }
 
 /* Would the session wait for itself? Visits each waiting session at most once. */
-static bool would_deadlock(const Advisory *a, EntryKey want, TxnId txn, uint64_t place)
+static bool would_deadlock(const Advisory *a, uint32_t database, EntryKey want, TxnId txn,
+						   uint64_t place)
 {
 	const TxnId self = txn;
 	uint64_t at = 0;
@@ -141,7 +143,7 @@ static bool would_deadlock(const Advisory *a, EntryKey want, TxnId txn, uint64_t
 	}
 	for (;;)
 	{
-		while ((l = next_blocker(a, want, txn, place, &at)) != NULL)
+		while ((l = next_blocker(a, database, want, txn, place, &at)) != NULL)
 		{
 			LockSession *s = certifier__advisory_find(a, l->txn);
 
@@ -195,14 +197,14 @@ void certifier__advisory_judge(const Advisory *a, uint64_t index, const EntryHea
 		v->kind = VERDICT_ABORT_FULL;
 		return;
 	}
-	l = next_blocker(a, want, h->txn, index, &at);
+	l = next_blocker(a, h->database, want, h->txn, index, &at);
 	if (l == NULL)
 		return;
 	*v = (Verdict){.kind = what == ENTRY_LOCK_TRY ? VERDICT_ABORT_RESERVED : VERDICT_QUEUED,
 				   .key = want.hash,
 				   .by_index = l->index,
 				   .by_txn = l->txn};
-	if (what == ENTRY_LOCK_WAIT && would_deadlock(a, want, h->txn, index))
+	if (what == ENTRY_LOCK_WAIT && would_deadlock(a, h->database, want, h->txn, index))
 		v->kind = VERDICT_ABORT_DEADLOCK;
 }
 
@@ -241,7 +243,7 @@ static void grant_waiters(Certifier *c)
 		AdvisoryLock *l = &a->locks[i];
 		uint64_t at = 0;
 
-		if (!l->waits || next_blocker(a, l->lock, l->txn, l->index, &at) != NULL)
+		if (!l->waits || next_blocker(a, l->database, l->lock, l->txn, l->index, &at) != NULL)
 			continue;
 		l->waits = false;
 		a->n_waiting--;
@@ -337,8 +339,11 @@ void certifier__advisory_request(Certifier *c, uint64_t index, const EntryHeader
 	if ((verdict != VERDICT_COMMIT && !waits) || what == ENTRY_LOCK_FREE ||
 		holds_lock(a, entry_lock(h, 0), h->txn))
 		return;
-	insert_lock(
-		a, (AdvisoryLock){.lock = entry_lock(h, 0), .txn = h->txn, .index = index, .waits = waits});
+	insert_lock(a, (AdvisoryLock){.lock = entry_lock(h, 0),
+								  .database = h->database,
+								  .txn = h->txn,
+								  .index = index,
+								  .waits = waits});
 	if (!waits)
 		return;
 	s->since = index;
@@ -472,13 +477,13 @@ bool certifier__advisory_valid(const Advisory *a)
 	{
 		const AdvisoryLock *l = &a->locks[i];
 		uint64_t at = 0;
-		const AdvisoryLock *by = next_blocker(a, l->lock, l->txn, 0, &at);
+		const AdvisoryLock *by = next_blocker(a, l->database, l->lock, l->txn, 0, &at);
 
 		/* With place 0, only conflicting holders count, not waiters. */
 		if (!l->waits && by != NULL)
 			return false;
 		at = 0;
-		if (l->waits && next_blocker(a, l->lock, l->txn, l->index, &at) == NULL)
+		if (l->waits && next_blocker(a, l->database, l->lock, l->txn, l->index, &at) == NULL)
 			return false;
 	}
 	return true;

@@ -780,7 +780,7 @@ bool certifier_advisory(const Certifier *c, uint64_t i, CertifierAdvisory *out)
 
 	if (i >= c->advisory.n_locks)
 		return false;
-	*out = (CertifierAdvisory) {.lock = l->lock, .session = l->txn, .index = l->index, .waits = l->waits};
+	*out = (CertifierAdvisory) {.lock = l->lock, .database = l->database, .session = l->txn, .index = l->index, .waits = l->waits};
 	return true;
 }
 

@@ -127,6 +127,7 @@ bool		certifier_waits_for(const Certifier *c, uint64_t index, const EntryKey *ke
 typedef struct CertifierAdvisory
 {
 	EntryKey	lock;			/* LockMode */
+	uint32_t	database;
 	TxnId		session;
 	uint64_t	index;			/* of the request */
 	bool		waits;
@@ -138,7 +139,7 @@ uint64_t	certifier_last_index(const Certifier *c);
 uint64_t	certifier_last_commit(const Certifier *c);
 uint64_t	certifier_checksum(const Certifier *c);
 
-#define CERTIFIER_FORMAT 5		/* newest of its checkpoints; before the first advisory lock they are still written as 4 */
+#define CERTIFIER_FORMAT 6		/* newest of its checkpoints; they are written as 5 while all advisory locks are the home database's, and as 4 before the first one */
 /* Checkpoint: versioned bytes with a checksum. restore: ND_DAMAGED, ND_VERSION, ND_NOMEM. */
 NdStatus	certifier_save(const Certifier *c, NdBuf *out);
 NdStatus	certifier_restore(const void *data, size_t len, Certifier **out);

@@ -228,6 +228,7 @@ typedef struct LockSession
 typedef struct AdvisoryLock
 {
 	EntryKey	lock;			/* LockMode */
+	uint32_t	database;		/* it conflicts only with locks of the same database */
 	TxnId		txn;
 	uint64_t	index;			/* of the request: its place in the line */
 	uint64_t	ends;			/* with the commit of the MARKER at this position; 0: not so */

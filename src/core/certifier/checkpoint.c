@@ -16,6 +16,7 @@
  *   from version 5 on, which is written when an entry has named advisory locks:
  *   varint n, sessions:     id  varint index  varint number  varint freed  u8 over   ascending by id
  *   varint n, locks:        u64 key  u8 mode  id  varint index  varint ends  u8 waits   ascending by key, pair, index
+ *                           in version 6, each is followed by u32 database, and at least one of those is not 0
  *   for each open marker:   id of its session; all 0: none
  *   u64 checksum of all before
  *
@@ -32,6 +33,7 @@
 #define MAGIC UINT32_C(0x5443444e)	/* "NDCT" */
 #define VERSION_WITHOUT_QUEUE 3
 #define VERSION_WITHOUT_LOCKS 4
+#define VERSION_WITHOUT_DATABASES 5
 #define VERSION CERTIFIER_FORMAT
 #define ID_BYTES 16
 
@@ -74,9 +76,18 @@ static bool read_count(NdReader *r, size_t bytes_each, uint64_t *n)
 	return !r->failed && *n <= nd_reader_left(r) / bytes_each;
 }
 
+static uint16_t version_of(const Certifier *c)
+{
+	for (uint64_t i = 0; i < c->advisory.n_locks; i++)
+		if (c->advisory.locks[i].database != 0)
+			return VERSION;
+	return c->advisory.used ? VERSION_WITHOUT_DATABASES : VERSION_WITHOUT_LOCKS;
+}
+
 static void put_advisory(const Certifier *c, NdBuf *out)
 {
 	const Advisory *a = &c->advisory;
+	bool		with_databases = version_of(c) > VERSION_WITHOUT_DATABASES;
 
 	nd_buf_varint(out, a->n_sessions);
 	for (uint64_t i = 0; i < a->n_sessions; i++)
@@ -95,6 +106,8 @@ static void put_advisory(const Certifier *c, NdBuf *out)
 		nd_buf_varint(out, a->locks[i].index);
 		nd_buf_varint(out, a->locks[i].ends);
 		nd_buf_u8(out, a->locks[i].waits);
+		if (with_databases)
+			nd_buf_u32(out, a->locks[i].database);
 	}
 	for (uint64_t i = 0; i < c->n_markers; i++)
 		put_id(out, c->markers[i].session);
@@ -104,7 +117,7 @@ NdStatus certifier_save(const Certifier *c, NdBuf *out)
 {
 	const Window *w = &c->window;
 	const Reservations *r = &c->reservations;
-	size_t		start = nd_seal_begin(out, MAGIC, c->advisory.used ? VERSION : VERSION_WITHOUT_LOCKS);
+	size_t		start = nd_seal_begin(out, MAGIC, version_of(c));
 	uint64_t	key_number = w->keys_first;
 	uint64_t	previous = w->start;
 	uint64_t	n_markers = MUTANT(CERTIFIER_SAVE_FORGETS) || MUTANT(CERTIFIER_SAVE_NO_MARKERS) ? 0 : c->n_markers;
@@ -471,7 +484,7 @@ static NdStatus read_session(NdReader *r, Certifier *c)
 	return certifier__advisory_put_session(&c->advisory, s) ? ND_OK : ND_DAMAGED;
 }
 
-static NdStatus read_lock(NdReader *r, Certifier *c)
+static NdStatus read_lock(NdReader *r, Certifier *c, uint16_t version)
 {
 	AdvisoryLock l = {.waits = false};
 	const OpenMarker *m;
@@ -484,6 +497,7 @@ static NdStatus read_lock(NdReader *r, Certifier *c)
 	l.ends = nd_read_varint(r);
 	waits = nd_read_u8(r);
 	l.waits = waits != 0;
+	l.database = version > VERSION_WITHOUT_DATABASES ? nd_read_u32(r) : 0;
 	m = l.ends != 0 ? certifier__marker_find(c, l.ends) : NULL;
 	if (r->failed || waits > 1 || l.lock.mode > (LOCK_PAIR | LOCK_EXCLUSIVE) || l.index > c->last_index || (l.ends != 0 && m == NULL))
 		return ND_DAMAGED;
@@ -493,7 +507,7 @@ static NdStatus read_lock(NdReader *r, Certifier *c)
 	return certifier__advisory_put_lock(&c->advisory, l) ? ND_OK : ND_DAMAGED;
 }
 
-static NdStatus read_advisory(NdReader *r, Certifier *c)
+static NdStatus read_advisory(NdReader *r, Certifier *c, uint16_t version)
 {
 	Advisory   *a = &c->advisory;
 	uint64_t	n;
@@ -509,7 +523,7 @@ static NdStatus read_advisory(NdReader *r, Certifier *c)
 	if (!read_count(r, ID_BYTES + ENTRY_KEY_BYTES + 3, &n) || n > CERTIFIER_ADVISORY_MAX)
 		return ND_DAMAGED;
 	for (uint64_t i = 0; i < n && status == ND_OK; i++)
-		status = read_lock(r, c);
+		status = read_lock(r, c, version);
 	for (uint64_t i = 0; i < c->n_markers && status == ND_OK; i++)
 	{
 		TxnId		session = read_id(r);
@@ -567,7 +581,9 @@ static NdStatus read_state(NdReader *r, Certifier *c, uint16_t version)
 	if (status == ND_OK && version != VERSION_WITHOUT_QUEUE)
 		status = read_queue(r, c);
 	if (status == ND_OK && version > VERSION_WITHOUT_LOCKS)
-		status = read_advisory(r, c);
+		status = read_advisory(r, c, version);
+	if (status == ND_OK && version > VERSION_WITHOUT_DATABASES && version_of(c) != version)
+		status = ND_DAMAGED;
 	if (status == ND_OK && !last_commit_valid(c))
 		status = ND_DAMAGED;
 	if (status == ND_OK && (r->failed || nd_reader_left(r) != 0))

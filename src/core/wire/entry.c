@@ -15,7 +15,7 @@
 #define ENTRY_FORMAT_READS 2
 #define ENTRY_FORMAT_SEVERAL 3
 
-_Static_assert(ENTRY_FORMAT == ENTRY_FORMAT_LOCKS, "the newest one");
+_Static_assert(ENTRY_FORMAT == ENTRY_FORMAT_DATABASE, "the newest one");
 _Static_assert(KEY_REL_ACCESS_EXCLUSIVE == 16 + 8, "relation modes are lock.h's LOCKMODE + 16");
 
 static bool key_mode_valid(uint8_t mode)
@@ -140,6 +140,14 @@ static NdStatus encode(NdBuf *out, EntryKind kind, uint16_t flags, uint32_t hono
 	return out->failed ? ND_NOMEM : ND_OK;
 }
 
+void entry_encode_database(NdBuf *out, uint32_t database)
+{
+	if (database == 0)
+		return;
+	nd_buf_u8(out, ENTRY_FORMAT_DATABASE);
+	nd_buf_u32(out, database);
+}
+
 NdStatus entry_encode_header(NdBuf *out, EntryKind kind, uint16_t flags, TxnId txn, uint64_t base,
 							 EntryKey *keys, uint32_t n_keys, const uint64_t *chunks, uint32_t n_chunks)
 {
@@ -206,6 +214,7 @@ NdStatus entry_encode_marker(NdBuf *out, const EntryHeader *part, uint64_t posit
 
 	if (part->kind != ENTRY_TXN || previous >= position)
 		return ND_INVALID;
+	entry_encode_database(out, part->database);
 	put_head(out, part->session.node != 0 ? ENTRY_FORMAT_LOCKS : part->honours > 0 ? ENTRY_FORMAT_HONOURS : ENTRY_FORMAT_SEVERAL, ENTRY_MARKER,
 			 part->flags, part->txn, part->base);
 	if (part->honours > 0 || part->session.node != 0)
@@ -312,6 +321,14 @@ static NdStatus take_head(NdReader *r, uint8_t *format, EntryHeader *out)
 	uint8_t		kind;
 
 	*format = nd_read_u8(r);
+	out->database = 0;
+	if (*format == ENTRY_FORMAT_DATABASE)
+	{
+		out->database = nd_read_u32(r);
+		*format = nd_read_u8(r);
+		if (out->database == 0 || *format >= ENTRY_FORMAT_DATABASE)
+			return ND_INVALID;
+	}
 	if (r->failed || *format == 0)
 		return ND_INVALID;
 	if (*format > ENTRY_FORMAT)
@@ -325,6 +342,8 @@ static NdStatus take_head(NdReader *r, uint8_t *format, EntryHeader *out)
 	if (r->failed || kind < ENTRY_TXN || kind > ENTRY_OUTCOME || !format_fits(*format, kind) || out->txn.node == 0 || out->txn.counter == 0)
 		return ND_INVALID;
 	out->kind = (EntryKind) kind;
+	if (out->database != 0 && (kind == ENTRY_CANCEL || kind == ENTRY_OUTCOME || (kind == ENTRY_RESERVE && *format != ENTRY_FORMAT_LOCKS)))
+		return ND_INVALID;
 	return ND_OK;
 }
 

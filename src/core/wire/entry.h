@@ -11,6 +11,9 @@
  *   varint n_chunks, then n_chunks times varint index (ascending, as differences)
  *   rest: body, opaque here (src/pg/capture/writeset.h)
  *
+ * Format 6 is a prefix: u8 6, u32 database ID (not 0), then an entry of an older format. TXN, CHUNK and MARKER entries and requests for advisory locks have it, unless they
+ * belong to the home database. Advisory locks of different databases do not conflict.
+ *
  * Kinds:
  *   TXN      certify; on commit apply the chunks' bodies, in order, then this body.
  *   CHUNK    a piece of a large transaction's body; no verdict, applied only through its TXN. The counter is the TXN's.
@@ -46,7 +49,7 @@
 
 #include "../base/base.h"
 
-#define ENTRY_FORMAT 5			/* newest; entries without what it brought are still written as 1 to 4 */
+#define ENTRY_FORMAT 6			/* newest; entries without what it brought are still written as 1 to 5 */
 #define ENTRY_FORMAT_HONOURS 4	/* who reads it knows strikes */
 #define ENTRY_FORMAT_LOCKS 5	/* who reads it knows advisory locks */
 #define ENTRY_FORMAT_DATABASE 6	/* a prefix that names a database */
@@ -126,6 +129,7 @@ typedef struct EntryHeader
 	uint16_t	flags;
 	TxnId		txn;
 	uint64_t	base;
+	uint32_t	database;		/* 0: the home database */
 	uint32_t	honours;		/* TXN and MARKER */
 	TxnId		session;		/* node 0: no advisory locks, and none of the next three */
 	uint64_t	number;
@@ -147,6 +151,8 @@ typedef struct EntryHeader
 	const uint8_t *groups;		/* encoded: entry_groups() */
 } EntryHeader;
 
+/* Write the prefix that names a database, before one of the following functions. Database 0 has none. */
+void		entry_encode_database(NdBuf *out, uint32_t database);
 /* Write a header; the caller appends the body behind it. keys are sorted and made unique in place. ND_NOMEM. */
 NdStatus	entry_encode_header(NdBuf *out, EntryKind kind, uint16_t flags, TxnId txn, uint64_t base,
 								EntryKey *keys, uint32_t n_keys, const uint64_t *chunks, uint32_t n_chunks);
@@ -168,7 +174,7 @@ NdStatus	entry_encode_lock_request(NdBuf *out, const EntryLocks *request, EntryL
 NdStatus	entry_encode_marker(NdBuf *out, const EntryHeader *part, uint64_t position, uint64_t previous, const NdGroupId *groups, uint32_t n_groups);
 NdStatus	entry_encode_outcome(NdBuf *out, TxnId txn, bool commit, uint64_t position, uint64_t decision, uint64_t previous,
 								 const NdGroupId *groups, uint32_t n_groups);
-/* Kind, flags, id and base alone, without a look at what follows: however many keys there are. ND_INVALID, ND_VERSION. */
+/* Database, kind, flags, id and base alone, without a look at what follows: however many keys there are. ND_INVALID, ND_VERSION. */
 NdStatus	entry_peek(const void *data, size_t len, EntryHeader *out);
 /* Of a valid entry: is it a TXN with reads? */
 bool		entry_has_reads(const void *data, size_t len);

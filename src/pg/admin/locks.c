@@ -7,6 +7,7 @@
 #include "views.h"
 
 #include "capture/writeset.h"
+#include "databases.h"
 #include "locks/shown.h"
 #include "session/session.h"
 
@@ -108,8 +109,10 @@ static Oid relation_of(const LockWait *wait, HTAB *tables)
 
 	if (table != NULL)
 		return table->relid;
-	return wait->kind == LOCK_WAIT_TABLE && wait->node == nodedb_shared->self ? (Oid) wait->key
-																			  : InvalidOid;
+	if (wait->kind != LOCK_WAIT_TABLE || wait->node != nodedb_shared->self ||
+		wait->key >> 32 != databases_current_id())
+		return InvalidOid;
+	return (Oid) wait->key;
 }
 
 static void put_row(ReturnSetInfo *result, const ShownWait *shown, HTAB *tables, TimestampTz now)

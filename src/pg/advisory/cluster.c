@@ -64,6 +64,7 @@ bool cluster_is_meant(void)
 						errmsg("this node is starting: its replicated log is not ready yet"),
 						errhint("Try again in a moment.")));
 	check_applying();
+	commit_check_database();
 	/* Members that run an older release do not support cluster-wide advisory locks. */
 	return pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_ENTRY]) >= ENTRY_FORMAT_LOCKS;
 }
@@ -111,6 +112,7 @@ static void encode_request(NdBuf *request, EntryKey *locks, uint32 n, EntryLockW
 	EntryLocks l = {.session = mine.id, .number = ++mine.number, .locks = locks, .n = n};
 
 	nd_buf_init(request);
+	commit_name_database(request);
 	if (entry_encode_lock_request(request, &l, what, nodedb_watermark(NODE_LOCK_GROUP)) != ND_OK)
 		request->failed = true;
 }

@@ -6,6 +6,7 @@
 #include "advisory_internal.h"
 
 #include "shared/lock_sessions.h"
+#include "databases.h"
 #include "shmem.h"
 
 #include "access/parallel.h"
@@ -161,6 +162,8 @@ Datum nodedb_show_advisory_locks(PG_FUNCTION_ARGS)
 		Datum values[6];
 		bool nulls[6] = {false};
 
+		if (l->database != databases_current_id())
+			continue;
 		values[0] = CStringGetTextDatum(
 			pair ? psprintf("%d, %d", (int32) (l->lock.hash >> 32), (int32) l->lock.hash)
 				 : psprintf(INT64_FORMAT, (int64) l->lock.hash));

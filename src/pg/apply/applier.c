@@ -1,24 +1,35 @@
 /*
- * applier.c: the background worker that carries committed entries of other nodes, and entries whose backend is gone, into local tables.
+ * applier.c: the background worker that replays one database's committed entries into its tables:
+ * those of other nodes, and local ones whose backend is gone.
  *
- * It takes the first ticket at or behind the turnstile that it owns, and consecutive ones with it, replays them in one local transaction, waits for its
- * turn and commits. It may begin before its turn: earlier tickets then belong to local backends that are about to commit; whatever it needs
- * of theirs it finds by waiting for their row locks.
+ * It takes the appliers' first open ticket and consecutive ones, replays them in one transaction,
+ * waits for its turn and commits. It may begin before its turn. Earlier tickets then belong to
+ * backends that are about to commit, and it waits for their row locks where it needs their changes.
  *
  * Invariants:
- * 1. A batch is consecutive tickets; it commits only when the turnstile stands at its first.
- * 2. An error while an earlier ticket is open says nothing (its effects may be missing): roll back, begin again at the turnstile. The same when an
- *    earlier ticket is handed over meanwhile.
- * 3. An error at the turnstile, in a batch of one: what passes is tried again, for ever, with back-off. Anything else is compared with the other nodes (node/dispute.c): what most of them
- *    cannot apply is passed over, here as there; what they can makes this node a stranger, which is quarantined, or waits for its administrator where he can mend it. Nothing else is skipped.
- * 4. Nothing is replayed twice: the ledger rows stand in the same transaction. All parts of a ticket do, too.
- * 5. A ticket that has asked for it is replayed alone, and from its turn on.
- * 6. Nothing behind a ticket that a bulk applier works on is begun before it is over: it may lack locks that what comes behind takes.
- * 7. With wal_level = logical a batch is one ticket: consumers get the transactions that the clients made, and a place between two of them is one on every node (stream/).
- * 8. Between saying that it cannot apply an entry and the outcome the applier does not try it, unless the cluster's log has taken that back.
+ * 1. A batch is consecutive tickets. It commits only when the turnstile is at the first of them.
+ * 2. An error while an earlier ticket is open means nothing, because that ticket's effects may be
+ *    missing. The applier rolls back and restarts, as it does if an earlier ticket is handed over.
+ * 3. Only an error at the turnstile, in a batch of one, counts. Transient errors are retried
+ *    indefinitely. For others the nodes vote (node/dispute.c). If most cannot apply the entry, all
+ *    skip it. Otherwise this node is quarantined, or waits if an administrator can fix the cause.
+ * 4. Nothing is replayed twice, because the ledger rows are in the same transaction, like all parts
+ *    of a ticket.
+ * 5. A ticket that has asked for it is replayed alone, and only from its turn on.
+ * 6. Nothing after a bulk applier's ticket begins before that ticket is finished, because the bulk
+ *    applier may still need locks that later tickets take.
+ * 7. With wal_level = logical a batch is one ticket, so that consumers get the clients'
+ *    transactions, with the same boundaries on every node.
+ * 8. After reporting that it cannot apply an entry, the applier does not retry it until the vote
+ *    has ended or the report has been withdrawn.
+ * 9. Only the applier that holds `replaying_applier` replays, and a batch stays within one
+ *    database. All appliers together therefore behave like one process. A ticket without effect
+ *    is passed to the home database's applier, which writes its ledger rows.
  */
 #include "apply_repair.h"
 #include "bulk.h"
+#include "database_workers.h"
+#include "databases.h"
 #include "ledger.h"
 #include "lock_space.h"
 #include "shared/notifications.h"
@@ -51,7 +62,8 @@
 
 #define IDLE_MS 5000
 #define UNCLEAR_TRIES 5
-#define TRY_AGAIN_MS 15000		/* an entry of which nothing is decided, for members are away: somebody may have mended the cause */
+#define TRY_AGAIN_MS                                                                               \
+	15000 /* an entry of which nothing is decided, for members are away: somebody may have mended the cause */
 #define TRY_AGAIN_MS_MAX 600000
 
 PGDLLEXPORT void nodedb_applier_main(Datum arg);
@@ -59,10 +71,10 @@ PGDLLEXPORT void nodedb_applier_main(Datum arg);
 /* The batch that the current local transaction carries; 0 tickets = none. */
 static struct
 {
-	uint64		first;
-	uint32		n;
-	bool		passes;			/* over its one ticket, which is struck */
-	uint32		honoured;		/* ... as of it */
+	uint64 first;
+	uint32 n;
+	bool passes;	 /* over its one ticket, which is struck */
+	uint32 honoured; /* ... as of it */
 } batch;
 
 /* The part that was being replayed last, for what is said about an error, and whose it is; counter 0: not known. */
@@ -72,22 +84,93 @@ static TxnId at_txn;
 /* A ticket that is struck (voided.h): the next transaction passes over it. 0: none. */
 static uint64 struck_ticket = 0;
 static bool newly_struck = false;
-static uint64 at_ticket;		/* being replayed */
+static uint64 at_ticket; /* being replayed */
+
+static Oid my_database;			  /* database ID */
+static bool is_replaying = false; /* this process holds `replaying_applier` */
+static bool passed_on = false;	  /* the last error only gave at_ticket to another applier */
+
+/* ---- several appliers (invariant 9) ---- */
+
+static bool begin_replaying(void)
+{
+	uint32 none = 0;
+
+	is_replaying = pg_atomic_compare_exchange_u32(&nodedb_shared->replaying_applier, &none,
+												  pg_procno(MyProc) + 1);
+	return is_replaying;
+}
+
+static void end_replaying(void)
+{
+	uint64 ticket;
+	Oid database;
+
+	if (!is_replaying)
+		return;
+	is_replaying = false;
+	pg_atomic_write_u64(&nodedb_shared->applier_ticket, 0);
+	(void) pg_atomic_exchange_u32(&nodedb_shared->replaying_applier, 0);
+	/* Another applier may have been woken while it could not begin. */
+	if (nodedb_shared->several_databases && database_workers_next_ticket(&ticket, &database) &&
+		database != my_database)
+		database_workers_wake_applier(database);
+}
+
+static void pass_to_home(uint64 ticket)
+{
+	nodedb_tickets[ticket % TICKETS].for_home = true;
+	nodedb_tickets[ticket % TICKETS].database = DATABASE_ID_HOME;
+}
+
+/* Roll the batch back, because at_ticket now belongs to another applier. */
+static void abandon_batch(void)
+{
+	passed_on = true;
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("the transaction belongs to another database")));
+}
+
+/* The commit that has moved the turnstile may not have sent its invalidations yet. */
+static bool is_replicated_now(Oid database)
+{
+	InvalidateCatalogSnapshot();
+	return databases_is_marked(database);
+}
+
+/* For the home applier: take the ticket at the turnstile if its database's applier cannot start because the database is gone. */
+static void adopt_orphaned_ticket(void)
+{
+	uint64 ticket;
+	Oid database;
+
+	if (!database_workers_next_ticket(&ticket, &database) || database == DATABASE_ID_HOME ||
+		!database_workers_applier_failed(database) || !begin_replaying())
+		return;
+	if (database_workers_next_ticket(&ticket, &database) && database != DATABASE_ID_HOME &&
+		ticket == pg_atomic_read_u64(&nodedb_shared->turn))
+	{
+		StartTransactionCommand();
+		if (!is_replicated_now(database))
+			pass_to_home(ticket);
+		CommitTransactionCommand();
+	}
+	end_replaying();
+}
 
 /* ---- reading entries ---- */
 
 typedef struct BodyReader
 {
-	NdGroupId	group;
+	NdGroupId group;
 	EntryHeader header;
-	uint64	   *chunks;
-	uint32		next_chunk;
-	bool		own_done;
+	uint64 *chunks;
+	uint32 next_chunk;
+	bool own_done;
 } BodyReader;
 
 /* Ask the raft worker where an entry stands. */
-static void
-find_entry(NdGroupId group, uint64 index, StorePosition *position, uint64 *term)
+static void find_entry(NdGroupId group, uint64 index, StorePosition *position, uint64 *term)
 {
 	NodedbShared *s = nodedb_shared;
 
@@ -99,30 +182,30 @@ find_entry(NdGroupId group, uint64 index, StorePosition *position, uint64 *term)
 	while (pg_atomic_read_u32(&s->find_state) != 2)
 	{
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
+						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 	pg_read_barrier();
 	pg_atomic_write_u32(&s->find_state, 0);
 	if (s->find_status != ND_OK)
-		ereport(ERROR,
-				(errcode(replay_sqlstate(s->find_status)),
-				 errmsg("could not find entry " UINT64_FORMAT " of group %u, a chunk of a large transaction, in the log: %s",
-						index, group, nd_status_text(s->find_status))));
+		ereport(ERROR, (errcode(replay_sqlstate(s->find_status)),
+						errmsg("could not find entry " UINT64_FORMAT
+							   " of group %u, a chunk of a large transaction, in the log: %s",
+							   index, group, nd_status_text(s->find_status))));
 	*position = s->find_position;
 	*term = s->find_term;
 }
 
-static bool
-fetch_body(void *ctx, StringInfo buf)
+static bool fetch_body(void *ctx, StringInfo buf)
 {
 	BodyReader *r = ctx;
 
 	if (r->next_chunk < r->header.n_chunks)
 	{
 		StorePosition position;
-		uint64		term;
-		NdBuf		payload;
+		uint64 term;
+		NdBuf payload;
 		EntryHeader header;
 
 		find_entry(r->group, r->chunks[r->next_chunk], &position, &term);
@@ -132,7 +215,9 @@ fetch_body(void *ctx, StringInfo buf)
 			nd_buf_free(&payload);
 			ereport(ERROR,
 					(errcode(ERRCODE_DATA_CORRUPTED),
-					 errmsg("entry " UINT64_FORMAT " of group %u is not a chunk of the transaction that refers to it", r->chunks[r->next_chunk], r->group)));
+					 errmsg("entry " UINT64_FORMAT
+							" of group %u is not a chunk of the transaction that refers to it",
+							r->chunks[r->next_chunk], r->group)));
 		}
 		appendBinaryStringInfo(buf, (const char *) header.body, header.body_len);
 		nd_buf_free(&payload);
@@ -146,12 +231,22 @@ fetch_body(void *ctx, StringInfo buf)
 	return true;
 }
 
-static void
-apply_part(const NodedbPart *part, ApplyTables *tables)
+static void apply_body(const NodedbPart *part, BodyReader *reader, ApplyTables *tables)
 {
-	BodyReader	reader;
-	ApplyBody  *body;
-	NdBuf		payload;
+	ApplyBody *body;
+
+	reader->group = part->group;
+	reader->chunks = palloc(sizeof(uint64) * Max(1, reader->header.n_chunks));
+	entry_chunks(&reader->header, reader->chunks);
+	body = apply_begin(tables);
+	apply_feed(body, fetch_body, reader);
+	(void) apply_end(body);
+}
+
+static void apply_part(const NodedbPart *part, ApplyTables *tables)
+{
+	BodyReader reader;
+	NdBuf payload;
 
 	at_part = *part;
 	at_txn.counter = 0;
@@ -162,16 +257,28 @@ apply_part(const NodedbPart *part, ApplyTables *tables)
 	{
 		if (voided_cover(part->group, part->index, reader.header.base, reader.header.honours))
 		{
+			if (my_database != DATABASE_ID_HOME)
+			{
+				pass_to_home(at_ticket);
+				abandon_batch();
+			}
 			struck_ticket = at_ticket;
 			newly_struck = true;
-			ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("the transaction has been voided")));
+			ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+							errmsg("the transaction has been voided")));
 		}
-		reader.group = part->group;
-		reader.chunks = palloc(sizeof(uint64) * Max(1, reader.header.n_chunks));
-		entry_chunks(&reader.header, reader.chunks);
-		body = apply_begin(tables);
-		apply_feed(body, fetch_body, &reader);
-		(void) apply_end(body);
+		if (reader.header.database == my_database)
+			apply_body(part, &reader, tables);
+		else if (!nodedb_tickets[at_ticket % TICKETS].for_home)
+		{
+			nodedb_shared->several_databases = true;
+			nodedb_tickets[at_ticket % TICKETS].database = reader.header.database;
+			abandon_batch();
+		}
+		else
+			ereport(LOG, (errmsg("nodedb: entry " UINT64_FORMAT
+								 " of group %u has no effect, because database %u has been dropped",
+								 part->index, part->group, reader.header.database)));
 	}
 	PG_FINALLY();
 	{
@@ -183,25 +290,24 @@ apply_part(const NodedbPart *part, ApplyTables *tables)
 /* ---- one batch ---- */
 
 /* Wait until the turnstile stands at our first ticket; false: an earlier one has become ours. */
-static bool
-wait_turn(uint64 first)
+static bool wait_turn(uint64 first)
 {
 	for (;;)
 	{
-		uint64		turn = pg_atomic_read_u64(&nodedb_shared->turn);
+		uint64 turn = pg_atomic_read_u64(&nodedb_shared->turn);
 
 		if (turn == first)
 			return true;
 		if (pg_atomic_read_u32(&nodedb_tickets[turn % TICKETS].owner) == TICKET_APPLIER)
 			return false;
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000,
+						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 }
 
-static void
-forget_batch(void)
+static void forget_batch(void)
 {
 	/* Only when it is ours: a bulk applier may be committing. */
 	if (batch.n > 0)
@@ -209,13 +315,12 @@ forget_batch(void)
 	batch.n = 0;
 }
 
-static void
-xact_callback(XactEvent event, void *arg)
+static void xact_callback(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_COMMIT && batch.n > 0)
 	{
-		uint64		first = batch.first;
-		uint32		n = batch.n;
+		uint64 first = batch.first;
+		uint32 n = batch.n;
 
 		batch.n = 0;
 		if (batch.passes)
@@ -235,8 +340,7 @@ xact_callback(XactEvent event, void *arg)
 /* What asked to be replayed alone (apply_ask_alone()); 0: nothing. */
 static uint64 alone_ticket = 0;
 
-static uint32
-until_one(uint64 one, uint64 first, uint32 n)
+static uint32 until_one(uint64 one, uint64 first, uint32 n)
 {
 	if (one < first || one >= first + n)
 		return n;
@@ -244,14 +348,12 @@ until_one(uint64 one, uint64 first, uint32 n)
 }
 
 /* How many of these n tickets can be replayed in one transaction. */
-static uint32
-until_alone(uint64 first, uint32 n)
+static uint32 until_alone(uint64 first, uint32 n)
 {
 	return until_one(struck_ticket, first, until_one(alone_ticket, first, n));
 }
 
-static void
-commit_batch(uint64 first, uint32 n)
+static void commit_batch(uint64 first, uint32 n)
 {
 	STOP_EVENT("apply-commit");
 	notifications_write();
@@ -264,8 +366,7 @@ commit_batch(uint64 first, uint32 n)
 }
 
 /* No effect but the rows that say so. */
-static void
-pass_over(uint64 ticket)
+static void pass_over(uint64 ticket)
 {
 	DisputePart held;
 
@@ -273,7 +374,8 @@ pass_over(uint64 ticket)
 		return;
 	/* Who holds one does not honour others: the raft worker is about to say so (voided.h, invariant 3). */
 	if (voided_held(&held))
-		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("this node has applied a voided transaction")));
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("this node has applied a voided transaction")));
 	StartTransactionCommand();
 	batch.first = ticket;
 	batch.passes = true;
@@ -281,13 +383,15 @@ pass_over(uint64 ticket)
 	ledger_insert_passed(ticket, batch.honoured);
 	ledger_insert_tickets(ticket, 1);
 	commit_batch(ticket, 1);
-	ereport(LOG,
-			(errmsg("nodedb: entry " UINT64_FORMAT " of group %u has no effect: most nodes cannot apply it or an entry that it depends on", at_part.index,
-					at_part.group)));
+	ereport(
+		LOG,
+		(errmsg(
+			"nodedb: entry " UINT64_FORMAT
+			" of group %u has no effect: most nodes cannot apply it or an entry that it depends on",
+			at_part.index, at_part.group)));
 }
 
-static void
-apply_batch(uint64 first, uint32 n)
+static void apply_batch(uint64 first, uint32 n)
 {
 	ApplyTables *tables;
 
@@ -302,7 +406,9 @@ apply_batch(uint64 first, uint32 n)
 		return;
 	SetCurrentStatementStartTimestamp();
 	StartTransactionCommand();
-	pgstat_report_activity(STATE_RUNNING, psprintf("applying tickets " UINT64_FORMAT " to " UINT64_FORMAT, first, first + n - 1));
+	pgstat_report_activity(
+		STATE_RUNNING,
+		psprintf("applying tickets " UINT64_FORMAT " to " UINT64_FORMAT, first, first + n - 1));
 	batch.first = first;
 	STOP_EVENT("apply-read");
 	tables = apply_tables_begin();
@@ -326,75 +432,81 @@ apply_batch(uint64 first, uint32 n)
 		AbortCurrentTransaction();
 		return;
 	}
+	if (my_database != DATABASE_ID_HOME && !is_replicated_now(my_database))
+		proc_exit(0); /* the home applier takes its tickets */
 	commit_batch(first, n);
 }
 
 typedef enum Failure
 {
-	FAILURE_PASSES,				/* without anybody's help, or with an operator's: space, memory, locks. Says nothing about the entry */
-	FAILURE_MENDABLE,			/* an administrator of this node can mend it */
+	FAILURE_PASSES, /* without anybody's help, or with an operator's: space, memory, locks. Says nothing about the entry */
+	FAILURE_MENDABLE, /* an administrator of this node can mend it */
 	FAILURE_UNCLEAR
 } Failure;
 
-static bool
-ids_have_run_out(const ErrorData *edata)
+static bool ids_have_run_out(const ErrorData *edata)
 {
-	return edata->funcname != NULL && (strcmp(edata->funcname, "GetNewTransactionId") == 0 || strcmp(edata->funcname, "GetNewMultiXactId") == 0);
+	return edata->funcname != NULL && (strcmp(edata->funcname, "GetNewTransactionId") == 0 ||
+									   strcmp(edata->funcname, "GetNewMultiXactId") == 0);
 }
 
-static Failure
-classify(const ErrorData *edata)
+static Failure classify(const ErrorData *edata)
 {
 	switch (edata->sqlerrcode)
 	{
-		case ERRCODE_INSUFFICIENT_PRIVILEGE:	/* of a table's owner, to a function of an index: until somebody grants it here */
-		case ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE:	/* a schema change does not fit this node's own objects (ddl/replay.c) */
-		case ERRCODE_UNDEFINED_FILE:	/* the library of a function */
+		case ERRCODE_INSUFFICIENT_PRIVILEGE: /* of a table's owner, to a function of an index: until somebody grants it here */
+		case ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE: /* a schema change does not fit this node's own objects (ddl/replay.c) */
+		case ERRCODE_UNDEFINED_FILE: /* the library of a function */
 			return FAILURE_MENDABLE;
 	}
 	switch (ERRCODE_TO_CATEGORY(edata->sqlerrcode))
 	{
-		case ERRCODE_INSUFFICIENT_RESOURCES:	/* 53: disk full, out of memory, lock table full */
+		case ERRCODE_INSUFFICIENT_RESOURCES: /* 53: disk full, out of memory, lock table full */
 		case ERRCODE_T_R_SERIALIZATION_FAILURE & 0xFFF: /* 40 */
-		case ERRCODE_OPERATOR_INTERVENTION:	/* 57: cancelled, shutting down */
-		case ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE & 0xFFF:	/* 55: lock not available, object in use */
-		case ERRCODE_SYSTEM_ERROR:	/* 58 */
+		case ERRCODE_OPERATOR_INTERVENTION:				/* 57: cancelled, shutting down */
+		case ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE &
+			0xFFF:				   /* 55: lock not available, object in use */
+		case ERRCODE_SYSTEM_ERROR: /* 58 */
 			return FAILURE_PASSES;
-		case ERRCODE_PROGRAM_LIMIT_EXCEEDED:	/* 54: until somebody vacuums; or a row is too long for an index of this node */
+		case ERRCODE_PROGRAM_LIMIT_EXCEEDED: /* 54: until somebody vacuums; or a row is too long for an index of this node */
 			return ids_have_run_out(edata) ? FAILURE_PASSES : FAILURE_MENDABLE;
 	}
 	return FAILURE_UNCLEAR;
 }
 
-static bool
-lock_table_is_full(const ErrorData *edata)
+static bool lock_table_is_full(const ErrorData *edata)
 {
-	return edata->sqlerrcode == ERRCODE_OUT_OF_MEMORY && edata->funcname != NULL && strcmp(edata->funcname, "LockAcquireExtended") == 0;
+	return edata->sqlerrcode == ERRCODE_OUT_OF_MEMORY && edata->funcname != NULL &&
+		   strcmp(edata->funcname, "LockAcquireExtended") == 0;
 }
 
-static void
-quarantine(const ErrorData *edata)
+static void quarantine(const ErrorData *edata)
 {
 	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
-	snprintf(nodedb_shared->state_text, sizeof(nodedb_shared->state_text), "entry " UINT64_FORMAT " of group %u could not be applied: %s",
-			 at_part.entry, at_part.group, edata->message);
+	snprintf(nodedb_shared->state_text, sizeof(nodedb_shared->state_text),
+			 "entry " UINT64_FORMAT " of group %u could not be applied: %s", at_part.entry,
+			 at_part.group, edata->message);
 	LWLockRelease(nodedb_shared->status_lock);
 	pg_atomic_write_u32(&nodedb_shared->member_state, MEMBER_QUARANTINED);
 	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
-	ereport(LOG,
-			(errmsg("nodedb: entry " UINT64_FORMAT " of group %u could not be applied: this node is quarantined", at_part.entry, at_part.group),
-			 errdetail("%s%s%s", edata->message, edata->detail ? " " : "", edata->detail ? edata->detail : ""),
-			 errhint("This node has stopped applying changes; the other nodes continue. Compare "
-					 "this node's objects with those of another node, fix the cause and restart "
-					 "the server. Alternatively, remove the node and join it again as a new node.")));
+	ereport(
+		LOG,
+		(errmsg("nodedb: entry " UINT64_FORMAT
+				" of group %u could not be applied: this node is quarantined",
+				at_part.entry, at_part.group),
+		 errdetail("%s%s%s", edata->message, edata->detail ? " " : "",
+				   edata->detail ? edata->detail : ""),
+		 errhint("This node has stopped applying changes; the other nodes continue. Compare "
+				 "this node's objects with those of another node, fix the cause and restart "
+				 "the server. Alternatively, remove the node and join it again as a new node.")));
 }
 
-static void
-backoff(int tries)
+static void backoff(int tries)
 {
-	long		ms = Min(1000, 5L << Min(tries, 8));
+	long ms = Min(1000, 5L << Min(tries, 8));
 
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms, PG_WAIT_EXTENSION);
+	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
+					 PG_WAIT_EXTENSION);
 	ResetLatch(MyLatch);
 	CHECK_FOR_INTERRUPTS();
 }
@@ -402,33 +514,37 @@ backoff(int tries)
 /* What the last failure left: how often the same ticket failed, since when, and whether to go on one by one. */
 static struct
 {
-	int			tries;
+	int tries;
 	TimestampTz since;
-	bool		single;
-	bool		stands;			/* most other nodes have applied it */
-	long		again_ms;		/* of an entry that is not decided: when to try it again; 0: it was not compared yet */
+	bool single;
+	bool stands; /* most other nodes have applied it */
+	long
+		again_ms; /* of an entry that is not decided: when to try it again; 0: it was not compared yet */
 } retry;
 
 /* ---- what do other nodes make of it? ---- */
 
-static void
-show_standing(const ErrorData *edata, const char *what)
+static void show_standing(const ErrorData *edata, const char *what)
 {
 	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
-	strlcpy(nodedb_strikes->remedy, edata != NULL && edata->hint != NULL && edata->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE ? edata->hint : "",
+	strlcpy(nodedb_strikes->remedy,
+			edata != NULL && edata->hint != NULL &&
+					edata->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE
+				? edata->hint
+				: "",
 			sizeof(nodedb_strikes->remedy));
 	if (edata == NULL)
 		nodedb_strikes->stands_at[0] = '\0';
 	else
-		snprintf(nodedb_strikes->stands_at, sizeof(nodedb_strikes->stands_at), "entry " UINT64_FORMAT " of group %u, a transaction of node %u, cannot be "
-																			   "applied on this node: %s (%s)",
+		snprintf(nodedb_strikes->stands_at, sizeof(nodedb_strikes->stands_at),
+				 "entry " UINT64_FORMAT " of group %u, a transaction of node %u, cannot be "
+				 "applied on this node: %s (%s)",
 				 at_part.index, at_part.group, at_txn.node, edata->message, what);
 	LWLockRelease(nodedb_shared->status_lock);
 }
 
 /* About ticket, txn and reason in shared memory. */
-static NodeDisputed
-ask(StrikesQuestion question)
+static NodeDisputed ask(StrikesQuestion question)
 {
 	NodedbStrikes *s = nodedb_strikes;
 
@@ -438,7 +554,8 @@ ask(StrikesQuestion question)
 	while (pg_atomic_read_u32(&s->question) != STRIKES_ANSWERED)
 	{
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
+						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 	pg_read_barrier();
@@ -448,43 +565,45 @@ ask(StrikesQuestion question)
 }
 
 /* An applier before this one has said that it cannot apply the first ticket: that counts till it is taken back. */
-static void
-take_back(void)
+static void take_back(void)
 {
 	while (nodedb_strikes->waits && ask(STRIKES_TRY_AGAIN) == NODE_DISPUTED_WAIT)
 	{
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
+						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
 	}
 }
 
 /* Until the answer is no WAIT; after a while, ever longer, the question is whether to try again. */
-static NodeDisputed
-compare(uint64 ticket, const ErrorData *edata)
+static NodeDisputed compare(uint64 ticket, const ErrorData *edata)
 {
 	NodedbStrikes *s = nodedb_strikes;
 	TimestampTz begun = GetCurrentTimestamp();
 	NodeDisputed answer;
-	bool		told = false;
+	bool told = false;
 
 	s->ticket = ticket;
 	s->txn = at_txn;
-	snprintf(s->reason, sizeof(s->reason), "%s (SQLSTATE %s)", edata->message, unpack_sql_state(edata->sqlerrcode));
+	snprintf(s->reason, sizeof(s->reason), "%s (SQLSTATE %s)", edata->message,
+			 unpack_sql_state(edata->sqlerrcode));
 	answer = ask(STRIKES_CANNOT);
 	if (answer == NODE_DISPUTED_WAIT)
-		retry.again_ms = retry.again_ms == 0 ? TRY_AGAIN_MS : Min(retry.again_ms * 2, TRY_AGAIN_MS_MAX);
+		retry.again_ms =
+			retry.again_ms == 0 ? TRY_AGAIN_MS : Min(retry.again_ms * 2, TRY_AGAIN_MS_MAX);
 	while (answer == NODE_DISPUTED_WAIT)
 	{
-		bool		again = TimestampDifferenceExceeds(begun, GetCurrentTimestamp(), retry.again_ms);
+		bool again = TimestampDifferenceExceeds(begun, GetCurrentTimestamp(), retry.again_ms);
 
 		show_standing(edata, "checking whether the other nodes can apply it");
 		if (!told)
-			ereport(LOG,
-					(errmsg("nodedb: could not apply entry " UINT64_FORMAT " of group %u, checking with the other nodes: %s", at_part.index, at_part.group,
-							edata->message)));
+			ereport(LOG, (errmsg("nodedb: could not apply entry " UINT64_FORMAT
+								 " of group %u, checking with the other nodes: %s",
+								 at_part.index, at_part.group, edata->message)));
 		told = true;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
+						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
 		answer = ask(again ? STRIKES_TRY_AGAIN : STRIKES_CANNOT);
@@ -492,10 +611,20 @@ compare(uint64 ticket, const ErrorData *edata)
 	return answer;
 }
 
-static void
-recover(const ErrorData *edata, uint64 first, uint32 n)
+static void forget_failures(void)
 {
-	Failure		failure;
+	if (retry.tries > 0)
+	{
+		show_standing(NULL, NULL);
+		ddl_local_conflicts_forget();
+		pg_atomic_write_u32(&nodedb_strikes->waits_for_mending, 0);
+	}
+	memset(&retry, 0, sizeof(retry));
+}
+
+static void recover(const ErrorData *edata, uint64 first, uint32 n)
+{
+	Failure failure;
 	NodeDisputed answer = NODE_DISPUTED_TRY;
 
 	if (apply_asked_alone)
@@ -504,15 +633,17 @@ recover(const ErrorData *edata, uint64 first, uint32 n)
 		alone_ticket = at_ticket;
 		return;
 	}
-	if (newly_struck)
+	if (newly_struck || passed_on)
 	{
-		newly_struck = false;
+		if (passed_on && at_ticket == first)
+			forget_failures();
+		newly_struck = passed_on = false;
 		return;
 	}
 	pg_atomic_fetch_add_u64(&nodedb_shared->apply_retries, 1);
 	if (pg_atomic_read_u64(&nodedb_shared->turn) != first)
 	{
-		backoff(0);				/* invariant 2 */
+		backoff(0); /* invariant 2 */
 		return;
 	}
 	retry.single = true;
@@ -525,12 +656,16 @@ recover(const ErrorData *edata, uint64 first, uint32 n)
 	failure = classify(edata);
 	if (failure == FAILURE_MENDABLE && retry.tries >= UNCLEAR_TRIES)
 		show_standing(edata, "this node keeps retrying");
-	if (failure == FAILURE_UNCLEAR ? retry.tries >= UNCLEAR_TRIES :
-		failure == FAILURE_MENDABLE && TimestampDifferenceExceeds(retry.since, GetCurrentTimestamp(), nodedb_mend_wait))
+	if (failure == FAILURE_UNCLEAR
+			? retry.tries >= UNCLEAR_TRIES
+			: failure == FAILURE_MENDABLE &&
+				  TimestampDifferenceExceeds(retry.since, GetCurrentTimestamp(), nodedb_mend_wait))
 		answer = at_txn.counter == 0 ? NODE_DISPUTED_STANDS : compare(first, edata);
 	if (failure == FAILURE_MENDABLE && answer == NODE_DISPUTED_STANDS)
 	{
-		show_standing(edata, "other nodes can apply it; this node retries until an administrator fixes the cause");
+		show_standing(
+			edata,
+			"other nodes can apply it; this node retries until an administrator fixes the cause");
 		pg_atomic_write_u32(&nodedb_strikes->waits_for_mending, 1);
 	}
 	if (answer == NODE_DISPUTED_STRUCK)
@@ -543,33 +678,24 @@ recover(const ErrorData *edata, uint64 first, uint32 n)
 		retry.stands = true;
 	}
 	else
-		ereport(retry.tries < 3 ? DEBUG1 : LOG,
-				(errmsg("nodedb: applying entry " UINT64_FORMAT " of group %u failed, will retry: %s", at_part.entry, at_part.group,
-						edata->message)));
+		ereport(
+			retry.tries < 3 ? DEBUG1 : LOG,
+			(errmsg("nodedb: applying entry " UINT64_FORMAT " of group %u failed, will retry: %s",
+					at_part.entry, at_part.group, edata->message)));
 	backoff(retry.tries);
 }
 
-static void
-apply_or_recover(uint64 first, uint32 n, MemoryContext context)
+static void apply_or_recover(uint64 first, uint32 n, MemoryContext context)
 {
 	PG_TRY();
 	{
 		apply_entry_stands = retry.stands;
 		apply_batch(first, n);
-		if (retry.tries > 0)
-		{
-			show_standing(NULL, NULL);
-			ddl_local_conflicts_forget();
-			pg_atomic_write_u32(&nodedb_strikes->waits_for_mending, 0);
-		}
-		retry.tries = 0;
-		retry.again_ms = 0;
-		retry.stands = false;
-		retry.single = false;
+		forget_failures();
 	}
 	PG_CATCH();
 	{
-		ErrorData  *edata;
+		ErrorData *edata;
 
 		MemoryContextSwitchTo(context);
 		edata = CopyErrorData();
@@ -585,16 +711,15 @@ apply_or_recover(uint64 first, uint32 n, MemoryContext context)
 
 /* ---- a ticket that a bulk applier works on (bulk.c) ---- */
 
-static bool
-is_struck(uint64 ticket)
+static bool is_struck(uint64 ticket)
 {
 	const NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
-	bool		struck = false;
+	bool struck = false;
 
 	for (uint32 i = 0; voided_count() > 0 && !struck && i < t->n_parts; i++)
 	{
 		const NodedbPart *part = ticket_part(t, i);
-		NdBuf		payload;
+		NdBuf payload;
 		EntryHeader header;
 
 		replay_read(part->position, part->group, part->entry, part->term, &payload, &header);
@@ -608,26 +733,29 @@ is_struck(uint64 ticket)
  * At the turnstile, the bulk applier gets the turn: it finishes and commits, or says that it has given up, and then the ticket is as any other. No
  * transaction is open here meanwhile: nothing of what it may need to wait for is ours.
  */
-static void
-apply_by_bulk(uint64 first)
+static void apply_by_bulk(uint64 first)
 {
 	NodedbTicket *t = &nodedb_tickets[first % TICKETS];
 	NodedbBulk *b = &nodedb_bulks[t->bulk - 1];
-	uint32		failed = BULK_FAILED;
+	uint32 failed = BULK_FAILED;
 
-	pgstat_report_activity(STATE_RUNNING, psprintf("waiting for a bulk applier to apply ticket " UINT64_FORMAT, first));
+	pgstat_report_activity(
+		STATE_RUNNING,
+		psprintf("waiting for a bulk applier to apply ticket " UINT64_FORMAT, first));
 	if (!wait_turn(first))
 		return;
-	if (is_struck(first))
+	if (is_struck(first) || t->for_home)
 		bulk_drop(b);
 	else
 		bulk_give_turn(b, first);
-	while (pg_atomic_read_u32(&b->state) == BULK_TURN || pg_atomic_read_u32(&b->state) == BULK_DROPPED)
+	while (pg_atomic_read_u32(&b->state) == BULK_TURN ||
+		   pg_atomic_read_u32(&b->state) == BULK_DROPPED)
 	{
-		long		visit_ms = visits_serve();
+		long visit_ms = visits_serve();
 
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, visit_ms >= 0 ? visit_ms : 1000, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
+						 visit_ms >= 0 ? visit_ms : 1000, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 	if (pg_atomic_read_u64(&nodedb_shared->turn) != first)
@@ -639,40 +767,42 @@ apply_by_bulk(uint64 first)
 
 /* ---- life ---- */
 
-static void
-at_exit(int code, Datum arg)
+static void at_exit(int code, Datum arg)
 {
-	nodedb_shared->applier_latch = NULL;
-	nodedb_shared->applier_pgprocno = -1;
-	worker_leave(&nodedb_shared->applier_pid);
-	pg_atomic_write_u64(&nodedb_shared->applier_ticket, 0);
+	if (my_database == DATABASE_ID_HOME)
+	{
+		nodedb_shared->applier_latch = NULL;
+		nodedb_shared->applier_pgprocno = -1;
+		worker_leave(&nodedb_shared->applier_pid);
+	}
 	forget_batch();
+	end_replaying();
 }
 
 /* PostgreSQL releases session locks at exit only if a transaction is open. visits.c holds some. */
-static void
-release_table_locks(int code, Datum arg)
+static void release_table_locks(int code, Datum arg)
 {
 	LockReleaseAll(DEFAULT_LOCKMETHOD, true);
 }
 
-/* First ticket of ours at or behind the turnstile; how many consecutive ones, of at most max entries but for the first; 0 = none. */
-static uint32
-next_batch(uint64 *first, uint32 max)
+/* The appliers' first open ticket; how many consecutive ones are this database's, of at most max entries but for the first; 0 = none. */
+static uint32 next_batch(uint64 *first, uint32 max)
 {
-	uint32		entries = 0;
-	uint64		end = pg_atomic_read_u64(&nodedb_shared->tickets_end);
-	uint64		t = pg_atomic_read_u64(&nodedb_shared->turn);
-	uint32		n = 0;
+	uint32 entries = 0;
+	uint64 end = pg_atomic_read_u64(&nodedb_shared->tickets_end);
+	uint64 t = pg_atomic_read_u64(&nodedb_shared->turn);
+	uint32 n = 0;
 
 	pg_read_barrier();
 	while (t < end && pg_atomic_read_u32(&nodedb_tickets[t % TICKETS].owner) != TICKET_APPLIER)
 		t++;
 	*first = t;
-	while (n < max && t + n < end && pg_atomic_read_u32(&nodedb_tickets[(t + n) % TICKETS].owner) == TICKET_APPLIER)
+	while (n < max && t + n < end &&
+		   pg_atomic_read_u32(&nodedb_tickets[(t + n) % TICKETS].owner) == TICKET_APPLIER &&
+		   nodedb_tickets[(t + n) % TICKETS].database == my_database)
 	{
 		if (nodedb_tickets[(t + n) % TICKETS].bulk != 0)
-			return Max(n, 1);	/* alone */
+			return Max(n, 1); /* alone */
 		entries += nodedb_tickets[(t + n) % TICKETS].n_parts;
 		if (n > 0 && entries > max)
 			break;
@@ -681,8 +811,58 @@ next_batch(uint64 *first, uint32 max)
 	return n;
 }
 
-void
-nodedb_applier_main(Datum arg)
+/* Like next_batch(). If there is a batch, this process is the replaying applier until end_replaying(). */
+static uint32 claim_batch(uint64 *first)
+{
+	uint32 max = retry.single || XLogLogicalInfoActive() ? 1 : nodedb_apply_batch;
+	uint32 n;
+
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
+		return 0;
+	if (my_database == DATABASE_ID_HOME && nodedb_shared->several_databases)
+		adopt_orphaned_ticket();
+	if (next_batch(first, 1) == 0 || !begin_replaying())
+		return 0;
+	n = next_batch(first, max);
+	if (n == 0)
+		end_replaying();
+	return n;
+}
+
+static void load_other_ledger(void *arg)
+{
+	apply_active = true;
+	ledger_load();
+}
+
+static void load_ledgers(void)
+{
+	List *databases;
+
+	StartTransactionCommand();
+	databases = databases_list();
+	for (int i = 1; i < list_length(databases); i++)
+		databases_run(list_nth_oid(databases, i), load_other_ledger, NULL, 0);
+	ledger_load();
+	CommitTransactionCommand();
+}
+
+static void start_home_applier(void)
+{
+	NodedbShared *s = nodedb_shared;
+
+	s->home_database = MyDatabaseId;
+	if (!s->ledger_ready)
+	{
+		load_ledgers();
+		s->ledger_ready = true;
+		nodedb_wake(&s->raft_latch);
+	}
+	s->applier_pgprocno = pg_procno(MyProc);
+	s->applier_latch = MyLatch;
+}
+
+void nodedb_applier_main(Datum arg)
 {
 	NodedbShared *s = nodedb_shared;
 	MemoryContext loop_context;
@@ -690,8 +870,11 @@ nodedb_applier_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	background_connect(nodedb_database);
-	if (!worker_claim(&s->applier_pid))
+	my_database = DatumGetObjectId(arg);
+	databases_connect(my_database);
+	if (my_database != DATABASE_ID_HOME)
+		database_worker_attach(DATABASE_WORKER_APPLIER, my_database);
+	else if (!worker_claim(&s->applier_pid))
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);
 	on_shmem_exit(release_table_locks, (Datum) 0);
@@ -699,24 +882,16 @@ nodedb_applier_main(Datum arg)
 	apply_can_ask_alone = true;
 	RegisterXactCallback(xact_callback, NULL);
 
-	if (!s->ledger_ready)
-	{
-		StartTransactionCommand();
-		ledger_load();
-		CommitTransactionCommand();
-		s->ledger_ready = true;
-		nodedb_wake(&s->raft_latch);
-	}
-	s->applier_pgprocno = pg_procno(MyProc);
-	s->applier_latch = MyLatch;
-	take_back();
-	loop_context = AllocSetContextCreate(TopMemoryContext, "nodedb applier", ALLOCSET_DEFAULT_SIZES);
+	if (my_database == DATABASE_ID_HOME)
+		start_home_applier();
+	loop_context =
+		AllocSetContextCreate(TopMemoryContext, "nodedb applier", ALLOCSET_DEFAULT_SIZES);
 
 	for (;;)
 	{
-		uint64		first;
-		uint32		n;
-		long		visit_ms;
+		uint64 first;
+		uint32 n;
+		long visit_ms;
 
 		MemoryContextSwitchTo(loop_context);
 		MemoryContextReset(loop_context);
@@ -726,19 +901,24 @@ nodedb_applier_main(Datum arg)
 			ConfigReloadPending = false;
 			ProcessConfigFile(PGC_SIGHUP);
 		}
-		(void) pgstat_report_stat(false);	/* autovacuum lives on it */
+		(void) pgstat_report_stat(false); /* autovacuum lives on it */
+		(void) database_worker_take_requests();
 		visit_ms = visits_serve();
-		n = pg_atomic_read_u32(&s->member_state) == MEMBER_QUARANTINED ? 0 : next_batch(&first, retry.single || XLogLogicalInfoActive() ? 1 : nodedb_apply_batch);
+		n = claim_batch(&first);
 		if (n == 0)
 		{
-			pg_atomic_write_u64(&s->applier_ticket, 0);
+			long idle_ms = database_worker_pause(true, visits_are_open());
+
 			pgstat_report_activity(STATE_IDLE, NULL);
-			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, visit_ms >= 0 ? visit_ms : IDLE_MS, wait_events[WAIT_APPLIER]);
+			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
+							 visit_ms >= 0 ? visit_ms : Min(idle_ms, IDLE_MS),
+							 wait_events[WAIT_APPLIER]);
 			ResetLatch(MyLatch);
 			continue;
 		}
+		take_back();
 		pg_atomic_write_u64(&s->applier_ticket, first);
-		pg_memory_barrier();	/* the guard says that it sleeps before it looks at the ticket for the last time */
+		pg_memory_barrier(); /* the guard says that it sleeps before it looks at the ticket for the last time */
 		if (pg_atomic_read_u32(&s->guard_asleep) != 0)
 			nodedb_wake(&s->guard_latch);
 
@@ -749,5 +929,8 @@ nodedb_applier_main(Datum arg)
 			apply_by_bulk(first);
 		else
 			apply_or_recover(first, until_alone(first, n), loop_context);
+		end_replaying();
+		if (retry.tries == 0)
+			(void) database_worker_pause(false, visits_are_open());
 	}
 }

@@ -38,6 +38,8 @@
  * transaction is replayed in its turn. The log is damaged at a piece: it gives up, and the applier finds the same and says so.
  */
 #include "bulk.h"
+#include "database_workers.h"
+#include "databases.h"
 #include "ledger.h"
 #include "shared/notifications.h"
 #include "replay.h"
@@ -61,6 +63,7 @@
 PGDLLEXPORT void nodedb_bulk_main(Datum arg);
 
 static NodedbBulk *mine = NULL;
+static Oid	my_database;		/* database ID */
 
 /* Of the local transaction that is to commit, or has. */
 static struct
@@ -317,7 +320,7 @@ leave(void)
 		pg_atomic_fetch_add_u64(&nodedb_shared->bulk_given_up, state != BULK_FREE && state != BULK_FAILED);
 	}
 	now.committed = false;
-	nodedb_wake(&nodedb_shared->applier_latch);
+	database_workers_wake_next_applier();
 	nodedb_wake(&nodedb_shared->raft_latch);
 }
 
@@ -329,7 +332,7 @@ replay(void)
 
 	SetCurrentStatementStartTimestamp();
 	StartTransactionCommand();
-	nodedb_wake(&nodedb_shared->applier_latch); /* it may hold the transaction's table locks (lending.c) */
+	database_workers_wake_applier(my_database); /* it may hold the transaction's table locks (lending.c) */
 	pgstat_report_activity(STATE_RUNNING, psprintf("replaying a large transaction of node %u", mine->txn.node));
 	replay_pieces(&all);
 	replay_rest(&all);
@@ -382,9 +385,17 @@ at_exit(int code, Datum arg)
 {
 	/* Invariant 1: PostgreSQL would roll back only behind us. */
 	AbortOutOfAnyTransaction();
-	leave();
+	if (!mine->retired)
+		leave();
 	mine->latch = NULL;
 	mine->pid = 0;
+}
+
+static void
+retire(void)
+{
+	mine->retired = true;
+	proc_exit(0);
 }
 
 void
@@ -396,7 +407,8 @@ nodedb_bulk_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	background_connect(nodedb_database);
+	my_database = mine->database;
+	databases_connect(my_database);
 	before_shmem_exit(at_exit, (Datum) 0);
 	(void) nodedb_my_slot();	/* so that the guard knows that nobody's last request stands there */
 	replay_init();
@@ -420,13 +432,18 @@ nodedb_bulk_main(Datum arg)
 		}
 		state = (BulkState) pg_atomic_read_u32(&mine->state);
 		pg_read_barrier();
-		if (state == BULK_OPEN || state == BULK_TURN)
+		if (mine->database != my_database)
+			retire();
+		else if (state == BULK_OPEN || state == BULK_TURN)
 			replay_or_give_up(context);
 		else if (state == BULK_DROPPED)
 			leave();
 		else
 		{
-			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH, -1, PG_WAIT_EXTENSION);
+			int			timeout = my_database != DATABASE_ID_HOME ? WL_TIMEOUT : 0;
+
+			if (WaitLatch(MyLatch, WL_LATCH_SET | timeout | WL_EXIT_ON_PM_DEATH, DATABASE_WORKER_IDLE_MS, PG_WAIT_EXTENSION) & WL_TIMEOUT)
+				retire();
 			ResetLatch(MyLatch);
 		}
 	}

@@ -22,6 +22,7 @@
 #include "lending.h"
 
 #include "shared/background.h"
+#include "databases.h"
 #include "ddl/ddl.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
@@ -67,6 +68,14 @@ static bool locks_lost;
 static bool unfinished = true; /* a new applier looks at what its predecessor has left */
 static int serving = -1;	   /* the visit that an error would be about */
 static TimestampTz changed_at;
+static uint32 changes_seen;
+static bool any_visit; /* as of the last pass */
+
+/* Copies a visit. Returns false if the place is free, or belongs to another database's applier. */
+static bool read_visit(uint32 i, SharedVisit *shared)
+{
+	return lock_shared_visit(i, shared) && shared->note.database == databases_current_id();
+}
 
 /* ---- the queue worker ---- */
 
@@ -352,7 +361,7 @@ static bool end_visits(uint32 end, uint64 *awaited_index)
 	*awaited_index = 0;
 	for (uint32 i = 0; i < end; i++)
 	{
-		if (!lock_shared_visit(i, &shared) || shared.state != VISIT_LEFT)
+		if (!read_visit(i, &shared) || shared.state != VISIT_LEFT)
 			continue;
 		if (!held[i].locked || nodedb_watermark(LOCKS_TABLE_GROUP) >= shared.index)
 			end_visit(i, &shared);
@@ -401,7 +410,7 @@ static void forget_lost_locks(uint32 end)
 		if (!held[i].pinned && !held[i].locked)
 			continue;
 		stop_queue_worker(&held[i]);
-		if (lock_shared_visit(i, &shared) && is_own(&shared))
+		if (read_visit(i, &shared) && is_own(&shared))
 			notify_owner(&shared, false, true);
 		held[i].pinned = held[i].locked = held[i].finished = false;
 	}
@@ -417,7 +426,7 @@ static void give_up_visit(uint32 i)
 	stop_queue_worker(&held[i]);
 	held[i].pinned = held[i].locked = false;
 	set_progress(i, VISIT_LOCKED);
-	if (lock_shared_visit(i, &shared) && is_own(&shared))
+	if (read_visit(i, &shared) && is_own(&shared))
 		notify_owner(&shared, false, true);
 }
 
@@ -433,12 +442,15 @@ static void serve_all(void)
 	StartTransactionCommand();
 	unfinished = awaits = end_visits(end, &awaited_index);
 	for (uint32 i = 0; i < end; i++)
-		if (!held[i].finished && lock_shared_visit(i, &shared) && shared.state != VISIT_LEFT)
+		if (!held[i].finished && read_visit(i, &shared) && shared.state != VISIT_LEFT)
 		{
 			serving = (int) i;
 			unfinished |= serve_visit(i, &shared, awaits);
 			serving = -1;
 		}
+	any_visit = false;
+	for (uint32 i = 0; i < end && !any_visit; i++)
+		any_visit = read_visit(i, &shared);
 	CommitTransactionCommand();
 }
 
@@ -461,6 +473,11 @@ static bool admit_bulk_appliers(void)
 	return holds;
 }
 
+bool visits_are_open(void)
+{
+	return any_visit;
+}
+
 bool visits_hold_locks(void)
 {
 	for (uint32 i = 0; any_held && i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
@@ -479,9 +496,11 @@ void visits_before_schema_change(void)
 static long serve_changes(void)
 {
 	MemoryContext context = CurrentMemoryContext;
-	bool changed = pg_atomic_read_u32(&lock_shared->visits_changed) != 0 &&
-				   pg_atomic_exchange_u32(&lock_shared->visits_changed, 0) != 0;
+	uint32 changes = pg_atomic_read_u32(&lock_shared->visits_changed);
+	bool changed = changes != changes_seen;
 
+	changes_seen = changes;
+	pg_read_barrier();
 	if (!changed && !unfinished && !locks_lost)
 		return -1;
 	if (changed)
@@ -518,7 +537,7 @@ long visits_serve(void)
 	long sleep_ms = serve_changes();
 
 	/* A wait for a lock or a worker may have consumed the wake-up for a newer change. */
-	if (pg_atomic_read_u32(&lock_shared->visits_changed) != 0)
+	if (pg_atomic_read_u32(&lock_shared->visits_changed) != changes_seen)
 		return 0;
 	return admit_bulk_appliers() ? EAGER_POLL_MS : sleep_ms;
 }

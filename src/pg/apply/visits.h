@@ -14,6 +14,8 @@
 extern long visits_serve(void);
 /* Before the applier replays a utility command. */
 extern void visits_before_schema_change(void);
+/* Whether some table lock of this database has not ended yet. */
+extern bool visits_are_open(void);
 /* Whether a rollback of the applier's transaction would release a table lock. */
 extern bool visits_hold_locks(void);
 /* Call it when the applier's transaction aborts, because that releases its session locks too. */

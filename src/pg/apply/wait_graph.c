@@ -12,6 +12,7 @@
 
 #include "locks/shared.h"
 #include "locks/waiting.h"
+#include "database_workers.h"
 #include "shmem.h"
 
 #include "miscadmin.h"
@@ -43,7 +44,7 @@ typedef struct Collection
 
 static bool is_applier(int pid)
 {
-	return pid == nodedb_shared->applier_pid;
+	return database_workers_is_applier(pid);
 }
 
 /* Read a process's wait, except its age and a heavyweight lock's target. False if it has none. */
@@ -139,13 +140,13 @@ static bool holds_conflicting(const LockInstanceData *lock, LOCKMODE wanted)
 	return false;
 }
 
-static bool is_on_table(const LockInstanceData *lock, Oid relid)
+static bool is_on_table(const LockInstanceData *lock, const SharedVisit *visit)
 {
-	int applier = nodedb_shared->applier_pgprocno;
+	Oid database =
+		OidIsValid(visit->note.database) ? visit->note.database : nodedb_shared->home_database;
 
-	return lock->locktag.locktag_type == LOCKTAG_RELATION && applier >= 0 &&
-		   lock->locktag.locktag_field1 == ProcGlobal->allProcs[applier].databaseId &&
-		   lock->locktag.locktag_field2 == relid;
+	return lock->locktag.locktag_type == LOCKTAG_RELATION &&
+		   lock->locktag.locktag_field1 == database && lock->locktag.locktag_field2 == visit->relid;
 }
 
 static bool is_queue_worker(const Collection *c, int pid)
@@ -165,7 +166,7 @@ static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *w
 	{
 		const SharedVisit *visit = &c->visits[i];
 
-		if (!is_on_table(waiter, visit->relid))
+		if (!is_on_table(waiter, visit))
 			continue;
 		table = visit->spec.table;
 		if (visit->state != VISIT_INACTIVE && visit->state != VISIT_LEFT &&
@@ -236,7 +237,7 @@ static void add_edges_of_visit(const Collection *c, const SharedVisit *visit)
 	{
 		const LockInstanceData *holder = &c->data->locks[i];
 
-		if (is_on_table(holder, visit->relid) && holder->pid != 0 && !is_applier(holder->pid) &&
+		if (is_on_table(holder, visit) && holder->pid != 0 && !is_applier(holder->pid) &&
 			!is_queue_worker(c, holder->pid) &&
 			holds_conflicting(holder, lock_shared_table_mode(visit->spec.mode)))
 			add_edge((LockEdge){.waiter_node = visit->id.node,
@@ -246,7 +247,7 @@ static void add_edges_of_visit(const Collection *c, const SharedVisit *visit)
 	}
 }
 
-/* For a relation that no visit names, the key is its OID on this node. */
+/* For a relation that no visit names, the key is its database ID and its OID on this node. */
 static void describe_heavyweight_wait(LockWait *wait, const LockInstanceData *lock, uint64 table,
 									  const LockSpec *last_row)
 {
@@ -261,8 +262,11 @@ static void describe_heavyweight_wait(LockWait *wait, const LockInstanceData *lo
 	{
 		wait->kind = LOCK_WAIT_TABLE;
 		wait->table = table;
-		wait->key =
-			is_on_table(lock, lock->locktag.locktag_field2) ? lock->locktag.locktag_field2 : 0;
+		wait->key = lock->locktag.locktag_field2;
+		if (lock->locktag.locktag_field1 != nodedb_shared->home_database)
+			wait->key |= (uint64) lock->locktag.locktag_field1 << 32;
+		if (!OidIsValid(lock->locktag.locktag_field1))
+			wait->key = 0;
 	}
 	else if (type == LOCKTAG_ADVISORY && lock->locktag.locktag_field4 <= 2)
 		wait->kind = LOCK_WAIT_ADVISORY;

@@ -14,6 +14,7 @@
 #include "writeset_internal.h"
 
 #include "lock_chain.h"
+#include "databases.h"
 #include "placement.h"
 #include "util/rights.h"
 #include "shmem.h"
@@ -543,7 +544,7 @@ bool writeset_key_source(uint64 hash, KeySource *source)
 
 uint64 writeset_relation_hash(const char *schema, const char *name)
 {
-	uint64		hash = nd_checksum(schema, strlen(schema), 0);
+	uint64		hash = nd_checksum(schema, strlen(schema), databases_current_id());
 
 	/* Schema and name apart: "a.b"."c" and "a"."b.c" are two tables. */
 	return nd_checksum(name, strlen(name), nd_checksum(".", 1, hash));

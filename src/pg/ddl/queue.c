@@ -14,6 +14,7 @@
 #include "queue.h"
 
 #include "locks/tables.h"
+#include "shmem.h"
 
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
@@ -134,11 +135,12 @@ wait_for_earlier(Node *stmt, List *relids)
 			ddl_wait_for_holders(lfirst_oid(lc), waits_for(stmt));
 }
 
+/* All databases use the home database's queue, because they share the global key. */
 static bool
 enter_line(DdlCommand *c, List *relids, bool waits)
 {
-	LOCKTAG		line = ddl_queue_tag(MyDatabaseId);
-	LOCKTAG		ordinary = ddl_queue_tag_of_ordinary(MyDatabaseId);
+	LOCKTAG		line = ddl_queue_tag(nodedb_shared->home_database);
+	LOCKTAG		ordinary = ddl_queue_tag_of_ordinary(nodedb_shared->home_database);
 	ResourceOwner owner = CurrentResourceOwner;
 	LockAcquireResult result;
 

@@ -11,6 +11,7 @@
 
 #include "events.h"
 #include "holders.h"
+#include "database_workers.h"
 #include "shmem.h"
 #include "wait.h"
 #include "waiting.h"
@@ -142,7 +143,7 @@ static bool apply_or_release(NdGroupId group, uint64 index, uint32 number)
 	if (nodedb_watermark(group) >= index)
 		return true;
 	/* A grant's index can be newer than what the applier has been woken for. */
-	nodedb_wake(&nodedb_shared->applier_latch);
+	database_workers_wake_next_applier();
 	if (wait_watermark_briefly(group, index, LAG_MS))
 		return true;
 	lock_owner_release(number, number);

@@ -10,7 +10,7 @@
 #include "miscadmin.h"
 #include "storage/shmem.h"
 
-StaticAssertDecl(16 + 2 * NAMEDATALEN <= LOCKS_NOTE_BYTES_MAX, "a note has room for two names");
+StaticAssertDecl(20 + 2 * NAMEDATALEN <= LOCKS_NOTE_BYTES_MAX, "a note has room for two names");
 
 LockShared *lock_shared = NULL;
 LockSlot *lock_slots = NULL;
@@ -77,6 +77,8 @@ void lock_shared_encode_note(const TableLockNote *note, NdBuf *out)
 	nd_buf_u32(out, note->patience_ms);
 	put_name(out, note->schema);
 	put_name(out, note->name);
+	if (OidIsValid(note->database))
+		nd_buf_u32(out, note->database);
 }
 
 static void read_name(NdReader *in, char *name)
@@ -100,5 +102,7 @@ bool lock_shared_decode_note(const uint8 *data, size_t len, TableLockNote *note)
 	note->patience_ms = nd_read_u32(&in);
 	read_name(&in, note->schema);
 	read_name(&in, note->name);
+	if (nd_reader_left(&in) > 0)
+		note->database = nd_read_u32(&in);
 	return !in.failed && note->group < nodedb_shared->max_groups;
 }

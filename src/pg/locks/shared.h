@@ -57,6 +57,7 @@ typedef struct TableLockNote
 	char name[NAMEDATALEN];
 	uint64 schema_index; /* of LOCKS_TABLE_GROUP: once it is applied, the name means this table */
 	NdGroupId group;	 /* of the table's rows */
+	Oid database;		 /* database ID; it travels last, and only if it is not 0 */
 	uint32 patience_ms;	 /* how long a node's applier may take to begin */
 } TableLockNote;
 
@@ -180,8 +181,8 @@ typedef struct LockShared
 
 	slock_t visit_lock;
 	pg_atomic_uint32 visit_end;		   /* raft worker: visits from here on have never been used */
-	pg_atomic_uint32 visits_changed;   /* raft worker sets it, the applier clears it */
-	pg_atomic_uint32 progress_changed; /* the other way round */
+	pg_atomic_uint32 visits_changed;   /* raft worker: counts its changes */
+	pg_atomic_uint32 progress_changed; /* an applier sets it, the raft worker clears it */
 	SharedVisit visits[LOCK_VISITS];
 
 	pg_atomic_uint32 check_wanted;	/* guard sets it, the raft worker clears it */

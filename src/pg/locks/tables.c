@@ -17,6 +17,7 @@
 #include "waiting.h"
 
 #include "capture/writeset.h"
+#include "databases.h"
 #include "placement.h"
 #include "shmem.h"
 #include "util/subtransaction.h"
@@ -89,6 +90,7 @@ static bool describe_request(TableRequest *request)
 	strlcpy(request->note.schema, schema_name, NAMEDATALEN);
 	strlcpy(request->note.name, name, NAMEDATALEN);
 	request->note.schema_index = nodedb_watermark(LOCKS_TABLE_GROUP);
+	request->note.database = databases_current_id();
 	request->note.group = placement_group(request->relid);
 	request->note.patience_ms = (uint32) Max(nodedb_schema_wait, 1000);
 	return !lock_owner_has(&request->spec);

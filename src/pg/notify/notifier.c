@@ -1,12 +1,14 @@
 /*
  * notifier.c: the process that delivers other nodes' notifications to this node's listeners
- * (shared/notifications.h). It starts at the node's first LISTEN.
+ * (shared/notifications.h). Each database has its own.
  *
  * It uses one local transaction for each remote transaction. PostgreSQL drops duplicate
  * notifications within a transaction, and two remote transactions may send the same one.
  */
 #include "notify/notify.h"
 
+#include "database_workers.h"
+#include "databases.h"
 #include "shared/background.h"
 #include "shared/notifications.h"
 #include "util/process_mode.h"
@@ -22,7 +24,6 @@
 #include "utils/guc.h"
 #include "utils/memutils.h"
 
-#define IDLE_MS 60000
 #define RETRY_MS 1000
 
 PGDLLEXPORT void nodedb_notifier_main(Datum arg);
@@ -69,21 +70,28 @@ static bool queue_is_full(void)
 
 void nodedb_notifier_main(Datum arg)
 {
+	Oid database = DatumGetObjectId(arg);
 	MemoryContext context;
 
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	background_connect(nodedb_database);
+	databases_connect(database);
 	background_settings();
 	/* A schema change that notifies holds PostgreSQL's queue lock until other nodes apply it. */
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	/* The notifier's transactions must not be replicated. */
 	apply_active = true;
+	if (database != DATABASE_ID_HOME)
+		database_worker_attach(DATABASE_WORKER_NOTIFIER, database);
 	context = AllocSetContextCreate(TopMemoryContext, "nodedb notifier", ALLOCSET_DEFAULT_SIZES);
 	MemoryContextSwitchTo(context);
+	(void) database_worker_take_requests();
 	if (!notifications_attach())
+	{
+		(void) database_worker_pause(true, false);
 		proc_exit(0);
+	}
 	for (;;)
 	{
 		Size size;
@@ -92,17 +100,19 @@ void nodedb_notifier_main(Datum arg)
 
 		CHECK_FOR_INTERRUPTS();
 		MemoryContextReset(context);
+		(void) database_worker_take_requests();
 		all = notifications_read(&size);
 		if (all == NULL)
 		{
 			pgstat_report_activity(STATE_IDLE, NULL);
-			background_sleep(IDLE_MS);
+			background_sleep(database_worker_pause(true, false));
 			continue;
 		}
 		error = send_notifications(all, size, context);
 		if (error == 0)
 		{
 			notifications_sent();
+			(void) database_worker_pause(false, false);
 			continue;
 		}
 		notifications_delayed();

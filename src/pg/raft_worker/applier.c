@@ -10,6 +10,8 @@
  */
 #include "worker.h"
 
+#include "database_workers.h"
+
 #define AWAITED_MS 100 /* time after a session's request in which the applier is woken at once */
 
 static bool has_work = false;
@@ -21,7 +23,7 @@ static uint64 woken_at = 0; /* the last wakeup for which no session was waiting 
 static void wake_applier(void)
 {
 	has_work = false;
-	nodedb_wake(&nodedb_shared->applier_latch);
+	database_workers_wake_next_applier();
 }
 
 void applier_has_work(void)

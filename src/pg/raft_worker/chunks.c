@@ -13,6 +13,8 @@
 #include "worker.h"
 #include "chunks.h"
 
+#include "database_workers.h"
+
 #include <signal.h>
 
 #include "postmaster/bgworker.h"
@@ -25,6 +27,7 @@ typedef struct Gathered
 	bool		used;
 	bool		ignored;		/* replayed in its turn, whatever comes */
 	TxnId		txn;
+	Oid			database;
 	uint32	   *n_of;			/* pieces by group, max_groups of them; stays for the next one in this place */
 	uint32		n;				/* pieces */
 	NodedbBulk *bulk;			/* NULL: none yet */
@@ -58,7 +61,7 @@ begin(const NodeDelivery *d)
 		if (g->n_of == NULL)
 			g->n_of = MemoryContextAlloc(TopMemoryContext, nodedb_shared->max_groups * sizeof(uint32));
 		memset(g->n_of, 0, nodedb_shared->max_groups * sizeof(uint32));
-		*g = (Gathered) {.used = true, .txn = d->header.txn, .n_of = g->n_of};
+		*g = (Gathered) {.used = true, .txn = d->header.txn, .database = d->header.database, .n_of = g->n_of};
 		n_gathered++;
 		return g;
 	}
@@ -80,6 +83,16 @@ has_process(int i)
 	return handles[i] != NULL && GetBackgroundWorkerPid(handles[i], &pid) != BGWH_STOPPED;
 }
 
+static bool
+start_process(int i)
+{
+	if (handles[i] != NULL)
+		pfree(handles[i]);
+	handles[i] = NULL;
+	nodedb_bulks[i].retired = false;
+	return raft_worker_start_helper("bulk applier", "nodedb_bulk_main", true, i, &handles[i]);
+}
+
 /* Find a bulk applier for it; without one it is replayed in its turn. */
 static void
 open_bulk(Gathered *g)
@@ -91,7 +104,11 @@ open_bulk(Gathered *g)
 
 		if (pg_atomic_read_u32(&b->state) != BULK_FREE)
 			continue;
-		if (!has_process(i) && !raft_worker_start_helper("bulk applier", "nodedb_bulk_main", true, i, &handles[i]))
+		/* A process that is connected to another database retires, and bulk_mind() starts its successor. */
+		b->database = g->database;
+		if (OidIsValid(g->database))
+			nodedb_shared->several_databases = true;
+		if (!has_process(i) && !start_process(i))
 			return;
 		b->txn = g->txn;
 		b->ticket = 0;
@@ -224,10 +241,12 @@ bulk_mind(void)
 
 		if (state == BULK_FREE || state == BULK_FAILED || has_process(i))
 			continue;
+		if (b->retired && state != BULK_DROPPED && start_process(i))
+			continue;
 		/* It never came to life, or left just when it got work: nobody else changes this state but the applier, from OPEN to TURN. */
 		while (state != BULK_FREE && state != BULK_FAILED &&
 			   !pg_atomic_compare_exchange_u32(&b->state, &state, state == BULK_DROPPED ? BULK_FREE : BULK_FAILED))
 			;
-		nodedb_wake(&nodedb_shared->applier_latch);
+		database_workers_wake_next_applier();
 	}
 }

@@ -42,7 +42,7 @@ void disputes_serve(void)
 	}
 	pg_write_barrier();
 	pg_atomic_write_u32(&s->question, STRIKES_ANSWERED);
-	nodedb_wake(&nodedb_shared->applier_latch);
+	nodedb_wake_replaying_applier();
 }
 
 static const Dispute *find_dispute(const DisputePart *part)

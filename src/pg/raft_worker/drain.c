@@ -28,6 +28,15 @@ static Oid replicated_database(void)
 	return applier < 0 ? InvalidOid : ProcGlobal->allProcs[applier].databaseId;
 }
 
+/* Whether the client with this PID is connected to another replicated database. */
+static bool in_marked_database(int pid)
+{
+	for (uint32 i = 0; i < nodedb_shared->n_slots; i++)
+		if (nodedb_slots[i].client_pid == pid)
+			return true;
+	return false;
+}
+
 /* The count is only informational, so it is taken without a lock. */
 static uint32 count_clients(void)
 {
@@ -38,7 +47,8 @@ static uint32 count_clients(void)
 	{
 		const PGPROC *p = &ProcGlobal->allProcs[i];
 
-		n += p->procLatch.owner_pid != 0 && p->databaseId == database && !pg_is_worker(p) &&
+		n += p->procLatch.owner_pid != 0 && !pg_is_worker(p) && OidIsValid(p->databaseId) &&
+			 (p->databaseId == database || in_marked_database(p->pid)) &&
 			 (p->statusFlags & PROC_IS_AUTOVACUUM) == 0;
 	}
 	return n;
@@ -58,7 +68,8 @@ static uint32 end_sessions(TimestampTz since)
 	{
 		const PgBackendStatus *b = pg_backend_status(i);
 
-		if (b->st_backendType != B_BACKEND || b->st_databaseid != database ||
+		if (b->st_backendType != B_BACKEND ||
+			(b->st_databaseid != database && !in_marked_database(b->st_procpid)) ||
 			b->st_proc_start_timestamp > since || b->st_procpid == caller)
 			continue;
 		n++;

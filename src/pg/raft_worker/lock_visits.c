@@ -7,6 +7,7 @@
  */
 #include "lock_host.h"
 
+#include "database_workers.h"
 #include "worker.h"
 
 #include "nodes/pg_list.h"
@@ -20,12 +21,14 @@ static uint64 clock_ms;
 static uint64 checked_ms;
 static List *skipped = NIL; /* LockVisitId to report at once; in TopMemoryContext */
 
-static void wake_applier(void)
+static void wake_applier(Oid database)
 {
 	pg_write_barrier();
-	pg_atomic_write_u32(&lock_shared->visits_changed, 1);
+	if (OidIsValid(database))
+		nodedb_shared->several_databases = true;
+	pg_atomic_fetch_add_u32(&lock_shared->visits_changed, 1);
 	applier_is_awaited();
-	nodedb_wake(&nodedb_shared->applier_latch);
+	database_workers_wake_applier(database);
 }
 
 /* Only this process writes IDs and claims slots, so it can read both without the lock. */
@@ -61,7 +64,7 @@ static void set_state(int i, LockVisitState state, uint64 index)
 	lock_shared->visits[i].state = state;
 	lock_shared->visits[i].index = index;
 	SpinLockRelease(&lock_shared->visit_lock);
-	wake_applier();
+	wake_applier(lock_shared->visits[i].note.database);
 }
 
 static void set_unreported(int i, bool value)

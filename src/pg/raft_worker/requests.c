@@ -15,6 +15,7 @@
 #include "lock_host.h"
 #include "disputes.h"
 #include "chunks.h"
+#include "launcher.h"
 #include "locks.h"
 #include "orphans.h"
 
@@ -322,6 +323,34 @@ part_of(const NodeDelivery *d, uint32 i)
 		.position = d->parts[i].position};
 }
 
+/*
+ * An OUTCOME does not name its database, so the databases of recent MARKERs are remembered. If one is missing here, the home applier reads the MARKER and passes the ticket on.
+ */
+static struct
+{
+	TxnId		txn;
+	Oid			database;
+}			recent_markers[4096];
+
+static void
+remember_database(const EntryHeader *marker)
+{
+	uint64		i = marker->txn.counter % lengthof(recent_markers);
+
+	recent_markers[i].txn = marker->txn;
+	recent_markers[i].database = marker->database;
+}
+
+static Oid
+database_of(const NodeDelivery *d)
+{
+	uint64		i = d->header.txn.counter % lengthof(recent_markers);
+
+	if (d->header.kind == ENTRY_OUTCOME && txnid_compare(recent_markers[i].txn, d->header.txn) == 0)
+		return recent_markers[i].database;
+	return d->header.database;
+}
+
 /* A TXN that commits, or the OUTCOMEs of all parts of a transaction over several groups. */
 static NdStatus
 deliver_commit(const NodeDelivery *d)
@@ -352,6 +381,10 @@ deliver_commit(const NodeDelivery *d)
 		nodedb_parts[(parts_end + i) % PARTS] = part_of(d, i);
 	parts_end += n_parts;
 	t->slot = p ? p->slot : 0;
+	t->database = database_of(d);
+	t->for_home = false;
+	if (OidIsValid(t->database))
+		launcher_note_ticket(t->database);
 	t->bulk = bulk_of(d);
 	pg_atomic_write_u32(&t->owner, p ? TICKET_LOCAL : TICKET_APPLIER);
 
@@ -602,6 +635,8 @@ requests_deliver(void *ctx, const NodeDelivery *d)
 	/* Before anybody can see a ticket with a part in it, or the watermark of the record that made it. */
 	if (d->group == ND_GROUP_META || d->group >= pg_atomic_read_u32(&nodedb_shared->n_groups))
 		raft_worker_count_groups();
+	if (d->has_header && d->header.kind == ENTRY_MARKER && OidIsValid(d->header.database))
+		remember_database(&d->header);
 	if (d->has_header && !d->replayed)
 	{
 		EntryKind	kind = d->header.kind;
@@ -679,5 +714,5 @@ requests_finds(void)
 		node_entry_position(rw.node, s->find_group, s->find_index, &s->find_position, &s->find_term);
 	pg_write_barrier();
 	pg_atomic_write_u32(&s->find_state, 2);
-	nodedb_wake(&s->applier_latch);
+	nodedb_wake_replaying_applier();
 }

@@ -17,6 +17,7 @@
 #include "lock_host.h"
 #include "backend_messages.h"
 #include "chunks.h"
+#include "launcher.h"
 #include "copies.h"
 #include "disputes.h"
 
@@ -254,7 +255,7 @@ start_needed(const char *name, const char *function, bool connects, BackgroundWo
 static void
 mind_helpers(void)
 {
-	bool		applier = start_needed("applier", "nodedb_applier_main", true, &applier_handle);
+	bool		applier = start_needed("applier", "nodedb_applier_main", true, &applier_handle) && !launcher_is_starved();
 	bool		guard = start_needed("guard", "nodedb_guard_main", false, &guard_handle);
 	bool		missing = !applier || !guard;
 
@@ -724,6 +725,7 @@ loop(void)
 	uint64		tell_commit = 0;
 	uint64		feed_spares = 0;
 	uint64		wake_applier = 0;
+	uint64		launch = 0;
 	uint64		linger_end = 0;
 	bool		awaited = false;
 	bool		more = false;	/* the node was not through with what there was */
@@ -741,7 +743,7 @@ loop(void)
 			timeout = Min(timeout, 1);
 		timeout = until(tell_commit, now, until(feed_spares, now, timeout));
 		timeout = until(linger_end, now, until(wake_applier, now, timeout));
-		timeout = until(lock_host_due_ms(), now, timeout);
+		timeout = until(lock_host_due_ms(), now, until(launch, now, timeout));
 		if (set_transport != rw.transport_number)
 		{
 			FreeWaitEventSet(set);
@@ -810,6 +812,7 @@ loop(void)
 		else if (feed_spares == 0)
 			feed_spares = now + SPARE_LAG_MS;
 		wake_applier = applier_turn(now);
+		launch = launcher_turn(now);
 		if (now >= next_durable)
 		{
 			next_durable = now + 1000;

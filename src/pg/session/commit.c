@@ -21,6 +21,8 @@
 #include "stop_event.h"
 #include "bulk.h"
 #include "util/commit_action.h"
+#include "database_workers.h"
+#include "databases.h"
 #include "ledger.h"
 #include "voided.h"
 #include "conflict.h"
@@ -234,6 +236,22 @@ commit_check(NdBuf *buf)
 		nd_buf_free(buf);
 		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory")));
 	}
+}
+
+void
+commit_name_database(NdBuf *entry)
+{
+	entry_encode_database(entry, databases_current_id());
+}
+
+void
+commit_check_database(void)
+{
+	if (databases_current_id() != DATABASE_ID_HOME && !databases_are_supported())
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot replicate this database until all nodes run nodedb 0.6 or later"),
+				 errhint("Upgrade the remaining nodes, or use database \"%s\".", nodedb_database)));
 }
 
 /* Wait until the raft worker no longer reads the request buffer: an abandoned predecessor may still be queued. */
@@ -539,7 +557,7 @@ abandon(void)
 
 		pg_atomic_compare_exchange_u32(&nodedb_tickets[ticket % TICKETS].owner, &local, TICKET_APPLIER);
 		pg_atomic_fetch_add_u64(&nodedb_shared->handed_over, !tx.fence);
-		nodedb_wake(&nodedb_shared->applier_latch);
+		database_workers_wake_next_applier();
 		/* Else the guard would take the next transaction here for one that is about to commit. */
 		pg_atomic_write_u64(&slot->word, slot_word(tx.request, SLOT_IDLE));
 	}
@@ -748,6 +766,7 @@ commit_chunk(NdGroupId group, uint32 number, uint64 base, const char *head, Size
 	NdBuf		buf;
 
 	nd_buf_init(&buf);
+	commit_name_database(&buf);
 	if (entry_encode_header(&buf, ENTRY_CHUNK, (uint16) (number & 0xffff), commit_txn_id(), base, NULL, 0, NULL, 0) != ND_OK)
 		buf.failed = true;
 	nd_buf_bytes(&buf, head, head_len);
@@ -827,6 +846,7 @@ propose_one(const TxnPart *part)
 	notify_wait(writeset_has_utility() ? NOTIFY_ALONE : NOTIFY_IN_TURN);
 	session_enter_commit();
 	nd_buf_init(&header);
+	commit_name_database(&header);
 	base = commit_base(part->group);	/* before the strikes that are honoured (voided.h) */
 	if (entry_encode_locked(&header, voided_honoured(), locked ? &locks : NULL, commit_txn_id(), base, part->keys, part->n_keys, read_base, part->reads, part->n_reads,
 							   chunks, n_chunks) != ND_OK)
@@ -933,6 +953,7 @@ commit_pre_commit(void)
 	}
 	/* A replica that has stopped must not propose what it computed from a state that may be damaged. */
 	check_applying();
+	commit_check_database();
 	session_check_doomed();
 	/* What PostgreSQL would check after this callback and could still fail is checked before anything is proposed. */
 	PreCommit_CheckForSerializationFailure();

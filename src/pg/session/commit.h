@@ -59,4 +59,9 @@ extern void commit_ask(EntryKind kind, NdGroupId group, NdBuf *request);	/* the 
 extern void commit_tell(NdGroupId group, NdBuf *request);	/* nobody waits, nothing raises an error: it is proposed until it is in the log. Likewise */
 extern void commit_raise_failed(NdStatus reason);	/* without effect, as nodedb.commit_timeout was over, for instance */
 
+/* Raise an error if some member cannot read this database's entries. */
+extern void commit_check_database(void);
+/* Begin an entry with the prefix that names this database. */
+extern void commit_name_database(NdBuf *entry);
+
 #endif

@@ -157,6 +157,7 @@ encode_request(const TxnPart *parts, const Outgoing *out, uint32 n, NdBuf *reque
 		uint64		base;
 
 		nd_buf_init(entry);
+		commit_name_database(entry);
 		/* Strikes behind the base (voided.h, invariant 3). */
 		base = commit_base(part->group);
 		/* advisory locks are in the log of the default group, where this transaction has a part then (capture/parts.c) */

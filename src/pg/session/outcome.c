@@ -20,6 +20,7 @@
 
 #include "shmem.h"
 #include "capture/parts.h"
+#include "databases.h"
 #include "ledger.h"
 #include "voided.h"
 #include "wait.h"
@@ -91,6 +92,34 @@ raise_later(const char *why)
 			 errhint("Try again later. This error does not mean that the transaction committed or aborted.")));
 }
 
+typedef struct SkippedQuestion
+{
+	NdGroupId	group;
+	uint64		index;
+	bool		skipped;
+} SkippedQuestion;
+
+static void
+answer_skipped(void *arg)
+{
+	SkippedQuestion *question = arg;
+
+	question->skipped = ledger_has_passed(question->group, question->index);
+}
+
+/* The home database's ledger has the voided entries of all databases. */
+static bool
+was_skipped(NdGroupId group, uint64 index)
+{
+	SkippedQuestion question = {.group = group, .index = index};
+
+	if (databases_current_is_home())
+		answer_skipped(&question);
+	else
+		databases_run(databases_home_oid(), answer_skipped, &question, sizeof(question));
+	return question.skipped;
+}
+
 static Outcome
 ask_group(TxnId id, NdGroupId group, uint64 base)
 {
@@ -119,7 +148,7 @@ ask_group(TxnId id, NdGroupId group, uint64 base)
 		return OUTCOME_ABORTED;
 	/* Most nodes could not apply it, or what it was built on. That this was decided is known when this node has passed it. */
 	wait_watermark(group, v.by_index, nodedb_commit_timeout);
-	return voided_count() > 0 && ledger_has_passed(group, v.by_index) ? OUTCOME_ABORTED : OUTCOME_COMMITTED;
+	return voided_count() > 0 && was_skipped(group, v.by_index) ? OUTCOME_ABORTED : OUTCOME_COMMITTED;
 }
 
 /* transaction_status(id text) returns text */

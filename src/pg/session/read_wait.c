@@ -142,9 +142,7 @@ stands_at_a_lock(PGPROC *proc)
 static bool
 turn_stands_at_a_lock(void)
 {
-	int			applier = nodedb_shared->applier_pgprocno;
-
-	if (applier >= 0 && stands_at_a_lock(&ProcGlobal->allProcs[applier]))
+	if (stands_at_a_lock(nodedb_replaying_applier()))
 		return true;
 	for (int i = 0; i < nodedb_bulk_appliers; i++)
 		if (pg_atomic_read_u32(&nodedb_bulks[i].state) == BULK_TURN && stands_at_a_lock(BackendPidGetProc(nodedb_bulks[i].pid)))

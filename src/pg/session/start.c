@@ -15,6 +15,7 @@
 #include "session.h"
 
 #include "util/drain.h"
+#include "databases.h"
 #include "health.h"
 #include "shmem.h"
 #include "wait.h"
@@ -26,6 +27,7 @@
 #include "miscadmin.h"
 #include "postmaster/postmaster.h"
 #include "utils/guc.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
@@ -162,17 +164,42 @@ refuse_if_drained(void)
 						 nodedb_shared->self)));
 }
 
+static bool
+is_replicated(Port *port)
+{
+	DatabaseAtLogin database;
+
+	if (strcmp(port->database_name, nodedb_database) == 0)
+		return true;
+	if (port->database_name[0] == '\0' || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
+		return false;
+	database = databases_look_up_at_login(port->database_name);
+	/* It may have been created while this node was down. */
+	if (!database.exists && (database.others_marked || nodedb_scope == SCOPE_SERVER) && starting() && wants_newest(port))
+	{
+		await_start();
+		InvalidateCatalogSnapshot();
+		database = databases_look_up_at_login(port->database_name);
+	}
+	if (database.marked && pg_backend(MyProc) >= 0)
+		nodedb_slots[pg_backend(MyProc)].client_pid = MyProcPid;
+	return database.marked;
+}
+
 static void
 client_authentication(Port *port, int status)
 {
 	if (prev_client_authentication)
 		prev_client_authentication(port, status);
-	if (status != STATUS_OK || nodedb_shared == NULL || strcmp(port->database_name, nodedb_database) != 0 ||
+	if (status != STATUS_OK || nodedb_shared == NULL || !is_replicated(port) ||
 		(!starting() && !pg_atomic_read_u32(&nodedb_health->drained)) || !wants_newest(port))
 		return;
 	refuse_if_drained();
 	if (starting())
+	{
 		await_start();
+		InvalidateCatalogSnapshot();
+	}
 	refuse_if_drained();
 }
 

@@ -3,6 +3,7 @@
  */
 #include "background.h"
 
+#include "database_workers.h"
 #include "internal.h"
 #include "util/rights.h"
 
@@ -50,6 +51,8 @@ static bool start_worker(BackgroundWorker *worker, BackgroundWorkerHandle **hand
 		*handle = NULL;
 	started = RegisterDynamicBackgroundWorker(worker, handle);
 	MemoryContextSwitchTo(old);
+	if (!started)
+		database_workers_free_slots();
 	return started;
 }
 
@@ -85,6 +88,14 @@ void background_connect(const char *database)
 	 * The database's owner controls its search_path. That stays the reset value, because replayed
 	 * extension scripts, such as PostGIS's, read it.
 	 */
+	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
+}
+
+void background_connect_by_oid(Oid database)
+{
+	if (GetConfigOption("transaction_timeout", true, false) != NULL)
+		SetConfigOption("transaction_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
+	BackgroundWorkerInitializeConnectionByOid(database, InvalidOid, BGWORKER_BYPASS_ALLOWCONN);
 	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 }
 

@@ -29,6 +29,8 @@ extern void background_register(const char *name, const char *library, const cha
 								bool connects);
 /* Connect a worker to a database, or to none if that is NULL, with a safe search_path. */
 extern void background_connect(const char *database);
+/* The same by OID, even if the database does not allow connections. */
+extern void background_connect_by_oid(Oid database);
 /*
  * Override the settings that a role or database could have changed, and set a short lock_timeout.
  * Call this once per process.

@@ -5,7 +5,6 @@
 #include "databases.h"
 
 #include "background.h"
-#include "util/rights.h"
 
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -13,6 +12,7 @@
 #include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
+#include "storage/procarray.h"
 #include "tcop/tcopprot.h"
 #include "utils/backend_status.h"
 #include "utils/guc.h"
@@ -48,14 +48,9 @@ bool databases_start_worker(Oid database, const char *name, const char *function
 void databases_connect(Oid database)
 {
 	if (database == DATABASE_ID_HOME)
-	{
 		background_connect(nodedb_database);
-		return;
-	}
-	if (GetConfigOption("transaction_timeout", true, false) != NULL)
-		SetConfigOption("transaction_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	BackgroundWorkerInitializeConnectionByOid(database, InvalidOid, BGWORKER_BYPASS_ALLOWCONN);
-	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
+	else
+		background_connect_by_oid(database);
 }
 
 static void pause_briefly(void)
@@ -116,7 +111,7 @@ static void terminate_worker(int code, Datum arg)
 static void raise_call_error(const DatabaseCall *call, Oid database)
 {
 	if (call->sqlerrcode == 0)
-		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_RESOURCES),
+		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
 						errmsg("the worker for database %u exited without a result", database),
 						errhint("See the server log.")));
 	ereport(ERROR, (errcode(call->sqlerrcode), errmsg_internal("%s", call->message),
@@ -175,7 +170,8 @@ static bool signal_workers(Oid database)
 		int pid = proc->pid;
 		const char *type;
 
-		if (pid == 0 || pid == MyProcPid || proc->databaseId != database)
+		if (pid == 0 || pid == MyProcPid || proc->databaseId != database ||
+			BackendPidGetProc(pid) != proc)
 			continue;
 		type = GetBackgroundWorkerTypeByPid(pid);
 		if (type == NULL || strncmp(type, "nodedb ", strlen("nodedb ")) != 0)

@@ -8,6 +8,8 @@
 #include "notifications.h"
 
 #include "background.h"
+#include "database_workers.h"
+#include "databases.h"
 #include "shmem.h"
 
 #include "access/xact.h"
@@ -34,20 +36,38 @@
 #define START_MS 10000
 #define SETTLE_MS 200
 
-typedef struct Notifications
+/* One database's file. The first belongs to the home database, and the others are reused. */
+typedef struct Spool
 {
-	slock_t lock; /* protects the next two fields */
-	uint64 end;	  /* advanced by the process that holds the turnstile */
-	uint64 sent;  /* advanced by the notifier */
+	Oid database;	   /* database ID; InvalidOid after the first spool means that it is unused */
+	uint64 end;		   /* advanced by the process that holds the turnstile */
+	uint64 sent;	   /* advanced by the notifier */
+	uint32 generation; /* counts its reuses */
 	int notifier_pid;
 	Latch *latch;
-	pg_atomic_uint32 active; /* the notifier is running; no session listens without it */
-	pg_atomic_uint32 stuck;	 /* ... and waits for PostgreSQL's queue */
-	pg_atomic_uint32 listens[FLEXIBLE_ARRAY_MEMBER]; /* by slot: the listener's PID, or 0 */
+	pg_atomic_uint32 active; /* sessions may be listening; at home, the notifier is running */
+	pg_atomic_uint32 stuck;	 /* the notifier waits for PostgreSQL's queue */
+} Spool;
+
+typedef struct Listener
+{
+	pg_atomic_uint32 pid; /* 0: this slot's backend is not listening */
+	const Spool *spool;
+} Listener;
+
+typedef struct Notifications
+{
+	slock_t lock;	  /* protects the spools' first five fields, and listeners' `spool` */
+	uint32 spool_end; /* spools from here on have never been used */
+	Spool spools[FLEXIBLE_ARRAY_MEMBER]; /* MaxBackends + 1, followed by a Listener for each slot */
 } Notifications;
 
-static Notifications *shared = NULL;
-static int spool = -1; /* process life */
+static Notifications *all = NULL;
+static Listener *listeners = NULL;
+static Spool *shared = NULL; /* this database's, as of the last find_spool() */
+static uint32 generation;	 /* of `shared` at that time */
+static bool sending = false; /* notifier: it has read notifications that are not marked as sent */
+static int spool = -1;		 /* process life */
 
 /*
  * The notifications of the entries that are being applied. This is not a StringInfo, because they
@@ -68,30 +88,96 @@ static uint64 read_end = 0; /* notifier: of what it has read last */
 
 Size notifications_shmem_size(void)
 {
-	return add_size(offsetof(Notifications, listens),
-					mul_size(MaxBackends, sizeof(pg_atomic_uint32)));
+	return offsetof(Notifications, spools) + (MaxBackends + 1) * (sizeof(Spool) + sizeof(Listener));
 }
 
 void notifications_shmem_init(void *at, bool found)
 {
-	shared = at;
+	all = at;
+	listeners = (Listener *) &all->spools[MaxBackends + 1];
 	if (found)
 		return;
-	memset(shared, 0, offsetof(Notifications, listens));
-	SpinLockInit(&shared->lock);
-	pg_atomic_init_u32(&shared->active, 0);
-	pg_atomic_init_u32(&shared->stuck, 0);
+	memset(all, 0, notifications_shmem_size());
+	SpinLockInit(&all->lock);
+	all->spool_end = 1;
+	for (int i = 0; i <= MaxBackends; i++)
+	{
+		pg_atomic_init_u32(&all->spools[i].active, 0);
+		pg_atomic_init_u32(&all->spools[i].stuck, 0);
+		pg_atomic_init_u32(&listeners[i].pid, 0);
+	}
+}
+
+/* ---- the spools of databases ---- */
+
+static bool is_home_spool(void)
+{
+	return shared == all->spools;
+}
+
+static bool has_listeners_locked(const Spool *candidate)
+{
 	for (int i = 0; i < MaxBackends; i++)
-		pg_atomic_init_u32(&shared->listens[i], 0);
+		if (listeners[i].spool == candidate && pg_atomic_read_u32(&listeners[i].pid) != 0)
+			return true;
+	return false;
+}
+
+static bool find_spool_locked(Oid database)
+{
+	for (uint32 i = 0; i < all->spool_end; i++)
+		if (all->spools[i].database == database)
+		{
+			shared = &all->spools[i];
+			generation = shared->generation;
+			return true;
+		}
+	return false;
+}
+
+/* Set `shared`. Returns false if this database has no spool. */
+static bool find_spool(void)
+{
+	Oid database = databases_current_id();
+	bool found;
+
+	SpinLockAcquire(&all->lock);
+	found = find_spool_locked(database);
+	SpinLockRelease(&all->lock);
+	return found;
+}
+
+/* A spool that is in use has a process other than this one, so some spool is free. */
+static void claim_spool_locked(Oid database)
+{
+	uint32 i = 1;
+
+	while (i < (uint32) MaxBackends &&
+		   (all->spools[i].notifier_pid != 0 || pg_atomic_read_u32(&all->spools[i].active) != 0))
+		i++;
+	all->spool_end = Max(all->spool_end, i + 1);
+	shared = &all->spools[i];
+	shared->database = database;
+	shared->sent = shared->end = 0;
+	generation = ++shared->generation;
 }
 
 static bool open_spool(void)
 {
-	if (spool >= 0)
+	static const Spool *opened = NULL;
+	char path[MAXPGPATH] = SPOOL;
+
+	if (spool >= 0 && opened == shared)
 		return true;
+	if (spool >= 0)
+		close(spool);
+	spool = -1;
 	if (mkdir(FOLDER, pg_dir_create_mode) < 0 && errno != EEXIST)
 		return false;
-	spool = open(SPOOL, O_RDWR | O_CREAT | O_CLOEXEC, pg_file_create_mode);
+	if (!is_home_spool())
+		snprintf(path, sizeof(path), SPOOL "_%d", (int) (shared - all->spools));
+	spool = open(path, O_RDWR | O_CREAT | O_CLOEXEC, pg_file_create_mode);
+	opened = shared;
 	return spool >= 0;
 }
 
@@ -115,9 +201,10 @@ static bool spool_io(bool writing, void *data, Size size, uint64 position)
 
 static bool is_listening(int slot)
 {
-	uint32 pid = pg_atomic_read_u32(&shared->listens[slot]);
+	uint32 pid = pg_atomic_read_u32(&listeners[slot].pid);
 
-	return pid != 0 && nodedb_slots[slot].pid == (int) pid && BackendPidGetProc((int) pid) != NULL;
+	return pid != 0 && listeners[slot].spool == shared && nodedb_slots[slot].pid == (int) pid &&
+		   BackendPidGetProc((int) pid) != NULL;
 }
 
 /* Invariant 2. */
@@ -159,7 +246,8 @@ void notifications_collect(const char *channel, const char *payload)
 {
 	uint64 length = 0;
 
-	if (pg_atomic_read_u32(&shared->active) == 0)
+	if (collected.size == 0 && !collected.out_of_memory &&
+		(!find_spool() || pg_atomic_read_u32(&shared->active) == 0))
 		return;
 	if (!collected.in_transaction)
 	{
@@ -181,20 +269,21 @@ void notifications_write(void)
 	uint64 end;
 	bool shrink;
 
+	/* A long batch may have outlasted the spool. */
+	if ((collected.size == 0 && !collected.out_of_memory) || !find_spool())
+		return;
 	if (collected.out_of_memory)
 	{
 		end_listeners("out of memory for notifications from other nodes");
 		return;
 	}
-	if (collected.size == 0)
-		return;
-	SpinLockAcquire(&shared->lock);
+	SpinLockAcquire(&all->lock);
 	shrink = shared->sent == shared->end && shared->end > KEEP_BYTES;
 	if (shared->sent == shared->end)
 		shared->sent = shared->end = 0;
 	sent = shared->sent;
 	end = shared->end;
-	SpinLockRelease(&shared->lock);
+	SpinLockRelease(&all->lock);
 	if (end - sent + collected.size > SPOOL_MAX)
 		end_listeners("notifications from other nodes were not delivered in time");
 	else if (!open_spool() || (shrink && ftruncate(spool, 0) != 0) ||
@@ -208,10 +297,14 @@ void notifications_publish(void)
 {
 	if (written != 0)
 	{
-		SpinLockAcquire(&shared->lock);
-		shared->end = written;
-		SpinLockRelease(&shared->lock);
-		nodedb_wake(&shared->latch);
+		SpinLockAcquire(&all->lock);
+		if (shared->generation == generation)
+			shared->end = written;
+		SpinLockRelease(&all->lock);
+		if (is_home_spool())
+			nodedb_wake(&shared->latch);
+		else
+			database_workers_wake(DATABASE_WORKER_NOTIFIER, MyDatabaseId, DATABASE_WORK_ANY);
 	}
 	notifications_forget();
 }
@@ -231,14 +324,37 @@ void notifications_forget(void)
 
 /* ---- sessions ---- */
 
+static void unlisten_at_exit(int code, Datum arg)
+{
+	notifications_unlisten();
+}
+
+static void register_listener(void)
+{
+	static bool registered = false;
+	Listener *listener = &listeners[nodedb_my_slot() - nodedb_slots];
+	Oid database = databases_current_id();
+
+	if (!registered)
+		before_shmem_exit(unlisten_at_exit, (Datum) 0);
+	registered = true;
+	SpinLockAcquire(&all->lock);
+	if (!find_spool_locked(database))
+		claim_spool_locked(database);
+	listener->spool = shared;
+	pg_atomic_write_u32(&listener->pid, MyProcPid);
+	if (!is_home_spool())
+		pg_atomic_write_u32(&shared->active, 1);
+	SpinLockRelease(&all->lock);
+}
+
 void notifications_listen(void)
 {
-	uint32 slot = nodedb_my_slot() - nodedb_slots;
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), START_MS);
 	bool started = false;
 
 	/* Register first, so that a notifier that exits meanwhile terminates this session too. */
-	pg_atomic_write_u32(&shared->listens[slot], MyProcPid);
+	register_listener();
 	pg_memory_barrier();
 	if (pg_atomic_read_u32(&shared->active) != 0)
 		return;
@@ -269,20 +385,28 @@ void notifications_listen(void)
 
 void notifications_unlisten(void)
 {
-	pg_atomic_write_u32(&shared->listens[nodedb_my_slot() - nodedb_slots], 0);
+	Listener *listener = &listeners[nodedb_my_slot() - nodedb_slots];
+
+	SpinLockAcquire(&all->lock);
+	if (pg_atomic_exchange_u32(&listener->pid, 0) != 0 && !is_home_spool() &&
+		!has_listeners_locked(shared))
+		pg_atomic_write_u32(&shared->active, 0);
+	SpinLockRelease(&all->lock);
 }
 
 void notifications_settle(void)
 {
 	TimestampTz end = 0;
 
+	if (!find_spool())
+		return;
 	while (pg_atomic_read_u32(&shared->active) != 0 && pg_atomic_read_u32(&shared->stuck) == 0)
 	{
 		bool settled;
 
-		SpinLockAcquire(&shared->lock);
+		SpinLockAcquire(&all->lock);
 		settled = shared->sent == shared->end;
-		SpinLockRelease(&shared->lock);
+		SpinLockRelease(&all->lock);
 		if (settled)
 			return;
 		if (end == 0)
@@ -297,27 +421,44 @@ void notifications_settle(void)
 
 static void on_notifier_exit(int code, Datum arg)
 {
-	pg_atomic_write_u32(&shared->active, 0);
+	if (is_home_spool())
+		pg_atomic_write_u32(&shared->active, 0);
 	pg_memory_barrier();
 	shared->latch = NULL;
-	worker_leave(&shared->notifier_pid);
-	end_listeners("the notifier is exiting");
+	/* A successor could not know whether the last notifications were sent. */
+	if (is_home_spool() || sending)
+		end_listeners("the notifier is exiting");
+	SpinLockAcquire(&all->lock);
+	if (sending)
+		shared->sent = shared->end;
+	shared->notifier_pid = 0;
+	SpinLockRelease(&all->lock);
 }
 
 bool notifications_attach(void)
 {
-	if (!worker_claim(&shared->notifier_pid))
+	Oid database = databases_current_id();
+	bool claimed;
+
+	SpinLockAcquire(&all->lock);
+	claimed = find_spool_locked(database) && shared->notifier_pid == 0;
+	if (claimed)
+		shared->notifier_pid = MyProcPid;
+	SpinLockRelease(&all->lock);
+	if (!claimed)
 		return false;
 	before_shmem_exit(on_notifier_exit, (Datum) 0);
 	if (!open_spool())
 		ereport(FATAL,
 				(errcode_for_file_access(), errmsg("could not open file \"%s\": %m", SPOOL)));
-	/* Discard what was written for the listeners of an earlier notifier. */
-	SpinLockAcquire(&shared->lock);
-	shared->sent = shared->end;
-	SpinLockRelease(&shared->lock);
-	shared->latch = MyLatch;
 	pg_atomic_write_u32(&shared->stuck, 0);
+	if (!is_home_spool())
+		return true;
+	/* Discard what was written for the listeners of an earlier notifier. */
+	SpinLockAcquire(&all->lock);
+	shared->sent = shared->end;
+	SpinLockRelease(&all->lock);
+	shared->latch = MyLatch;
 	pg_atomic_write_u32(&shared->active, 1);
 	return true;
 }
@@ -329,12 +470,13 @@ char *notifications_read(Size *size)
 	uint64 length;
 	char *data;
 
-	SpinLockAcquire(&shared->lock);
+	SpinLockAcquire(&all->lock);
 	at = shared->sent;
 	end = shared->end;
-	SpinLockRelease(&shared->lock);
+	SpinLockRelease(&all->lock);
 	if (at == end)
 		return NULL;
+	sending = true;
 	if (!spool_io(false, &length, sizeof(length), at) || length > end - at - sizeof(length))
 		ereport(FATAL,
 				(errcode(ERRCODE_DATA_CORRUPTED), errmsg("could not read file \"%s\"", SPOOL)));
@@ -354,16 +496,18 @@ void notifications_delayed(void)
 
 void notifications_sent(void)
 {
-	SpinLockAcquire(&shared->lock);
+	SpinLockAcquire(&all->lock);
 	shared->sent = read_end;
-	SpinLockRelease(&shared->lock);
+	sending = false;
+	SpinLockRelease(&all->lock);
 	pg_atomic_write_u32(&shared->stuck, 0);
 }
 
+/* In any database, because they share PostgreSQL's queue. */
 static bool pid_is_listening(int pid)
 {
 	for (int i = 0; i < MaxBackends; i++)
-		if (nodedb_slots[i].pid == pid && is_listening(i))
+		if (pg_atomic_read_u32(&listeners[i].pid) == (uint32) pid)
 			return true;
 	return false;
 }

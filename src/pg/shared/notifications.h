@@ -6,6 +6,10 @@
  * transaction, and the applier's commit would then fail. So the applier writes them to a file while
  * it holds the turnstile, and a separate process, the notifier, sends the committed ones.
  *
+ * Each database with listeners has its own file and notifier, because PostgreSQL delivers a
+ * notification only within the sender's database. The home database's notifier runs from the first
+ * LISTEN on. Other notifiers run only while there is something to send (database_workers.h).
+ *
  * Invariants:
  * 1. Only the process that holds the turnstile writes, and its data becomes visible (`end`) when it
  *    commits. The file is therefore in this node's commit order.
@@ -44,7 +48,8 @@ extern void notifications_settle(void);
 
 /* ---- notifier ---- */
 
-extern bool notifications_attach(void); /* false: a notifier is already running */
+/* Returns false if a notifier is already running, or if none is needed. */
+extern bool notifications_attach(void);
 /*
  * Return the next transaction's notifications in the current memory context, as pairs of
  * zero-terminated strings, or NULL if there are none. The size can exceed 1 GB.
