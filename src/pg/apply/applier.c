@@ -62,8 +62,7 @@
 
 #define IDLE_MS 5000
 #define UNCLEAR_TRIES 5
-#define TRY_AGAIN_MS                                                                               \
-	15000 /* an entry of which nothing is decided, for members are away: somebody may have mended the cause */
+#define TRY_AGAIN_MS 15000 /* retry an undecided entry, in case the cause has been fixed */
 #define TRY_AGAIN_MS_MAX 600000
 
 PGDLLEXPORT void nodedb_applier_main(Datum arg);
@@ -73,7 +72,7 @@ static struct
 {
 	uint64 first;
 	uint32 n;
-	bool passes;	 /* over its one ticket, which is struck */
+	bool passes;	 /* it skips its one ticket, which is voided */
 	uint32 honoured; /* ... as of it */
 } batch;
 
@@ -81,7 +80,7 @@ static struct
 static NodedbPart at_part;
 static TxnId at_txn;
 
-/* A ticket that is struck (voided.h): the next transaction passes over it. 0: none. */
+/* A voided ticket (voided.h), which the next transaction skips. 0: none. */
 static uint64 struck_ticket = 0;
 static bool newly_struck = false;
 static uint64 at_ticket; /* being replayed */
@@ -440,7 +439,7 @@ static void apply_batch(uint64 first, uint32 n)
 typedef enum Failure
 {
 	FAILURE_PASSES, /* without anybody's help, or with an operator's: space, memory, locks. Says nothing about the entry */
-	FAILURE_MENDABLE, /* an administrator of this node can mend it */
+	FAILURE_MENDABLE, /* an administrator of this node can fix it */
 	FAILURE_UNCLEAR
 } Failure;
 
@@ -454,7 +453,7 @@ static Failure classify(const ErrorData *edata)
 {
 	switch (edata->sqlerrcode)
 	{
-		case ERRCODE_INSUFFICIENT_PRIVILEGE: /* of a table's owner, to a function of an index: until somebody grants it here */
+		case ERRCODE_INSUFFICIENT_PRIVILEGE: /* a table's owner lacks EXECUTE on an index function */
 		case ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE: /* a schema change does not fit this node's own objects (ddl/replay.c) */
 		case ERRCODE_UNDEFINED_FILE: /* the library of a function */
 			return FAILURE_MENDABLE;
@@ -468,7 +467,7 @@ static Failure classify(const ErrorData *edata)
 			0xFFF:				   /* 55: lock not available, object in use */
 		case ERRCODE_SYSTEM_ERROR: /* 58 */
 			return FAILURE_PASSES;
-		case ERRCODE_PROGRAM_LIMIT_EXCEEDED: /* 54: until somebody vacuums; or a row is too long for an index of this node */
+		case ERRCODE_PROGRAM_LIMIT_EXCEEDED: /* 54: VACUUM is needed, or a row is too long for an index */
 			return ids_have_run_out(edata) ? FAILURE_PASSES : FAILURE_MENDABLE;
 	}
 	return FAILURE_UNCLEAR;
@@ -511,7 +510,7 @@ static void backoff(int tries)
 	CHECK_FOR_INTERRUPTS();
 }
 
-/* What the last failure left: how often the same ticket failed, since when, and whether to go on one by one. */
+/* How often the current ticket has failed, since when, and whether batches are limited to one. */
 static struct
 {
 	int tries;
@@ -672,7 +671,7 @@ static void recover(const ErrorData *edata, uint64 first, uint32 n)
 		return;
 	if (failure == FAILURE_UNCLEAR && answer == NODE_DISPUTED_STANDS)
 	{
-		/* Once more, for the cause may be mended by now. */
+		/* Try once more, because the cause may have been fixed. */
 		if (retry.stands)
 			quarantine(edata);
 		retry.stands = true;
