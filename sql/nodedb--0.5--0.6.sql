@@ -510,6 +510,18 @@ COMMENT ON COLUMN index_builds.state IS
 	'drop the index)';
 COMMENT ON COLUMN index_builds.message IS 'The error, if the build failed';
 
+CREATE FUNCTION pg_sequence_last_value(sequence regclass) RETURNS bigint
+	AS 'MODULE_PATHNAME', 'nodedb_sequence_last_value' LANGUAGE C STRICT VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION pg_sequence_last_value(regclass) IS
+	'Returns the last value of a sequence on any node. nodedb calls it in place of the '
+	'PostgreSQL function of the same name.';
+CREATE FUNCTION pg_get_sequence_data(sequence regclass, OUT last_value bigint,
+									 OUT is_called boolean)
+	AS 'MODULE_PATHNAME', 'nodedb_get_sequence_data' LANGUAGE C STRICT VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION pg_get_sequence_data(regclass) IS
+	'Returns the position of a sequence in the cluster. nodedb calls it in place of the '
+	'PostgreSQL 18 function of the same name.';
+
 COMMENT ON TABLE sequences IS
 	'The cluster-wide state of each replicated sequence. You see only the sequences that you have '
 	'privileges to use or read.';

@@ -10,6 +10,7 @@ ALTER TABLE item ADD COLUMN price numeric DEFAULT 1.5, ALTER COLUMN name SET NOT
 CREATE INDEX CONCURRENTLY ON item (name);
 SELECT price, count(*) FROM item WHERE name LIKE 'item 9%' GROUP BY price;
 CREATE SEQUENCE round CYCLE MAXVALUE 3;
+SELECT nextval('round') FROM generate_series(1, 4);
 CREATE TABLE bill (tenant int, id int, PRIMARY KEY (tenant, id));
 INSERT INTO bill SELECT g % 5, g FROM generate_series(1, 100) g;
 SELECT nodedb.create_distributed_table('bill', 'tenant', 4);

@@ -198,6 +198,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_fast_path_slots() FP_LOCK_SLOTS_PER_BACKEND
 #define pg_fast_path_locks(proc, i) ((proc)->fpLockBits >> (3 * (i)))
 #define pg_has_period(foreign_key) false
+#define PG_SEQUENCE_DATA_OID InvalidOid
+#define pg_sequence_data(fcinfo) ((Datum) 0)
 #define pg_is_period_index(index) false
 #define PG_ONCE , bool once /* a parameter of ExecutorRun() */
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count, once)
@@ -220,6 +222,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_fast_path_slots() FastPathLockSlotsPerBackend()
 #define pg_fast_path_locks(proc, i) \
 	((proc)->fpLockBits[(i) / FP_LOCK_SLOTS_PER_GROUP] >> (3 * ((i) % FP_LOCK_SLOTS_PER_GROUP)))
+#define PG_SEQUENCE_DATA_OID F_PG_GET_SEQUENCE_DATA
+#define pg_sequence_data(fcinfo) pg_get_sequence_data(fcinfo)
 #define pg_has_period(foreign_key) ((foreign_key)->fk_with_period)
 #define pg_is_period_index(index) (get_rel_relam(index) != BTREE_AM_OID)
 #define PG_ONCE

@@ -25,6 +25,7 @@
  *     retry/retry.c            runs the whole statement again, so all others see each attempt (Start, Run, Finish, End)
  *     session/foreign.c        notes writes to foreign tables (Run)
  *     others
+ *     sequence/ordered.c       gives back unused sequence values when the outermost statement ends (Run, Finish)
  *     session/session.c        locks, isolation level, who was told to give way (Start); releases unused row locks (Run)
  *     session/read.c           waits for what the statement has to see, and renews its snapshot (Start, Run)
  *   object_access: each looks at what has happened, after the one inside it

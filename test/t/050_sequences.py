@@ -364,11 +364,10 @@ def short_sequence_serves_all_nodes(c):
 
 
 @test
-def cycle_is_refused(c):
-	fails("0A000", c.execute, 1, "CREATE SEQUENCE cycling CYCLE")
-	fails("0A000", c.execute, 2, "ALTER SEQUENCE q CYCLE")
-	c.execute(3, "CREATE TABLE cyc (id int GENERATED ALWAYS AS IDENTITY (CYCLE))")
-	fails("0A000", c.execute, 3, "INSERT INTO cyc DEFAULT VALUES")
+def identity_columns_and_temporary_sequences_cycle(c):
+	c.execute(3, "CREATE TABLE cyc (id int GENERATED ALWAYS AS IDENTITY (MAXVALUE 2 CYCLE))")
+	c.wait_caught_up()
+	equal([c.value(i, "INSERT INTO cyc DEFAULT VALUES RETURNING id") for i in c], ["1", "2", "1"])
 	with c.connect(1) as s:
 		s.execute("CREATE TEMP SEQUENCE cycling MAXVALUE 2 CYCLE")
 		equal([s.value("SELECT nextval('cycling')") for _ in range(3)], ["1", "2", "1"])

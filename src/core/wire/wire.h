@@ -48,6 +48,7 @@ typedef enum WireFormat
 	WIRE_FORMAT_LEASE = 8,		/* promises to leaders (src/core/raft/lease.c); 0: its host has no clock for them, or its version does not know them */
 	WIRE_FORMAT_ROWS = 9,		/* records of rows in an entry's body, which only hosts read; 0: those of version 0.5 */
 	WIRE_FORMAT_LOCKS = 10,		/* messages about row and table locks; 0: its host takes no part in them */
+	WIRE_FORMAT_SEQUENCES = 11,	/* messages about ordered sequences, which only hosts read; 0: its host cannot hand out their values */
 	WIRE_FORMATS
 } WireFormat;
 

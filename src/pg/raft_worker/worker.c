@@ -16,6 +16,7 @@
 #include "worker.h"
 #include "lock_host.h"
 #include "backend_messages.h"
+#include "sequences.h"
 #include "chunks.h"
 #include "launcher.h"
 #include "copies.h"
@@ -304,6 +305,7 @@ raft_worker_add_formats(WireFormats *formats)
 	formats->newest[WIRE_FORMAT_LEASE] = 1;
 	formats->newest[WIRE_FORMAT_ROWS] = 1;
 	formats->newest[WIRE_FORMAT_LOCKS] = LOCKS_FORMAT;
+	formats->newest[WIRE_FORMAT_SEQUENCES] = HOLDER_FORMAT;
 }
 
 void
@@ -370,6 +372,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 		ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not start the node: %s", error[0] ? error : nd_status_text(status))));
 	lock_host_start();
 	backend_messages_start();
+	sequences_start();
 	/* The ledger ends with the last transaction. What the checkpoint holds behind it changed no table, and is not delivered again. */
 	for (uint32 i = 1; i < raft_worker_groups(); i++)
 	{
@@ -791,6 +794,7 @@ loop(void)
 		}
 		node_set_linger(rw.node, vfs_posix_job_us(rw.vfs) >= LINGER_FROM_US && (linger_end == 0 || now < linger_end));
 		awaited = follow_shown();
+		awaited |= sequences_turn(now);
 		if (awaited)
 			applier_is_awaited();
 		more = true;

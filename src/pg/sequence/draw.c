@@ -2,7 +2,7 @@
  * draw.c: nextval(), currval(), lastval() and setval() of replicated sequences; of all others PostgreSQL's own are called.
  *
  * Rights, errors and what currval() and lastval() remember are PostgreSQL's; only where the value comes from differs: from what this transaction has
- * leased for itself, else from the node's lease, else from a new lease that the worker gets.
+ * leased for itself, else from the holder (ordered.c), else from the node's lease, else from a new lease that the worker gets.
  *
  * Invariant: no local sequence is touched here, so its WAL decides nothing: after a crash the leases are gone, and the next value comes from a
  * new one, whose predecessor was in the log before its first value was used (failure scenario D7).
@@ -71,57 +71,58 @@ check_writable(const char *what)
 				 errhint("Check nodedb.status(), and use another node in the meantime.")));
 }
 
-static bool
-draw_own(Oid sequence, int64 *value)
+/* For a transaction that has created or changed the sequence. */
+static int64
+draw_own(SequenceInfo *info)
 {
-	Lease	   *lease = staged_lease(sequence);
+	Lease	   *lease = staged_lease(info->oid);
+	bool		ordered = ordered_applies(info);
+	int64		value = 0;
 
+	if (lease == NULL && ordered)
+		ordered_reclaim(info->oid, info->schema, info->name);
 	if (lease == NULL || lease->left == 0)
-		return false;
-	*value = lease->next;
-	if (--lease->left > 0)
-		lease->next += lease->increment;
-	return true;
+	{
+		Staged	   *staged = row_lease(info, nodedb_sequence_block);
+
+		staged->gives_back = ordered;
+		lease = &staged->lease;
+	}
+	(void) lease_draw(lease, &value);
+	return value;
 }
 
-static int64
-draw(Oid sequence)
+/* false: look at the sequence again, and retry. */
+static bool
+draw(SequenceInfo *info, int64 *value)
 {
-	uint64		block = nodedb_sequence_block;
-
-	for (;;)
+	if (info->mine)
 	{
-		SequenceInfo *info = info_get(sequence);
-		int64		value;
-
-		if (info == NULL)
-			ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE), errmsg("sequence with OID %u does not exist", sequence)));
-		if (info->mine)
-		{
-			Lease		lease;
-
-			if (draw_own(sequence, &value))
-				return value;
-			row_lease(info, block, &lease);
-			block = Min(block * 2, PG_INT32_MAX);
-		}
-		else if (table_draw(sequence, &value))
-			return value;
-		else
-			table_ask(sequence, ASK_LEASE, 0, false);
-		CHECK_FOR_INTERRUPTS();
+		*value = draw_own(info);
+		return true;
 	}
+	if (ordered_applies(info))
+		return ordered_draw(info, value);
+	if (table_draw(info->oid, value))
+		return true;
+	table_ask(info->oid, ASK_LEASE, 0, false);
+	return false;
 }
 
 /*
- * A change of the sequence by an open transaction of this node is waited for, as PostgreSQL does. The lock is not kept: a change by another node must not
- * have to kick out everybody who has drawn a value.
+ * Like replicated(), but first waits for an open transaction of this node that changes the sequence, as PostgreSQL does. That change may make it local or
+ * replicated. The lock on a replicated sequence is not kept: a change by another node must not have to kick out everybody who has drawn a value.
  */
-static void
-wait_for_change(Oid sequence)
+static SequenceInfo *
+replicated_after_changes(Oid sequence)
 {
+	SequenceInfo *info;
+
 	LockRelationOid(sequence, RowExclusiveLock);
-	UnlockRelationOid(sequence, RowExclusiveLock);
+	info = replicated(sequence);
+	if (info != NULL)
+		UnlockRelationOid(sequence, RowExclusiveLock);
+	return info;
 }
 
 Datum
@@ -129,23 +130,29 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 {
 	Oid			sequence = PG_GETARG_OID(0);
 	bool		identity = rewrite_is_identity(fcinfo->flinfo->fn_expr);
-	SequenceInfo *info = replicated(sequence);
+	SequenceInfo *info;
+	int64		value;
 
-	if (info == NULL)
+	while ((info = replicated_after_changes(sequence)) != NULL)
 	{
-		int64		value = nextval_internal(sequence, !identity);
-
-		last_drawn = InvalidOid;
-		PG_RETURN_INT64(value);
+		if (!identity)
+			check_right(info, ACL_USAGE | ACL_UPDATE);
+		check_writable("nextval()");
+		if (draw(info, &value))
+		{
+			info->last = value;
+			info->drawn = true;
+			last_drawn = sequence;
+			PG_RETURN_INT64(value);
+		}
+		CHECK_FOR_INTERRUPTS();
 	}
-	if (!identity)
-		check_right(info, ACL_USAGE | ACL_UPDATE);
-	check_writable("nextval()");
-	wait_for_change(sequence);
-	info->last = draw(sequence);
-	info->drawn = true;
-	last_drawn = sequence;
-	PG_RETURN_INT64(info->last);
+	value = nextval_internal(sequence, !identity);
+	last_drawn = InvalidOid;
+	/* currval() must not return an older value if the sequence becomes replicated again. */
+	if ((info = info_get(sequence)) != NULL)
+		info->drawn = false;
+	PG_RETURN_INT64(value);
 }
 
 Datum
@@ -177,7 +184,7 @@ nodedb_lastval(PG_FUNCTION_ARGS)
 static Datum
 set_value(Oid sequence, int64 value, bool called)
 {
-	SequenceInfo *info = replicated(sequence);
+	SequenceInfo *info = replicated_after_changes(sequence);
 
 	if (info == NULL)
 		return DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(sequence), Int64GetDatum(value), BoolGetDatum(called));
@@ -191,7 +198,14 @@ set_value(Oid sequence, int64 value, bool called)
 	if (info->mine)
 		row_place(info, value, called);
 	else
+	{
 		table_ask(sequence, ASK_SET, value, called);
+		if (replicated_after_changes(sequence) == NULL)
+			return DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(sequence), Int64GetDatum(value), BoolGetDatum(called));
+		if (ordered_applies(info))
+			ordered_after_set(info);
+	}
+	info->lookups++;			/* ends the running statement's batch */
 	if (called)
 	{
 		info->last = value;

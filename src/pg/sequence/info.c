@@ -114,6 +114,7 @@ look_up(SequenceInfo *info)
 	info->increment = form->seqincrement;
 	info->min = form->seqmin;
 	info->max = form->seqmax;
+	info->cache = form->seqcache;
 	info->cycle = form->seqcycle;
 	ReleaseSysCache(tuple);
 
@@ -129,6 +130,8 @@ look_up(SequenceInfo *info)
 		info->owner_table = InvalidOid;
 	if (info->replicated)
 		info->replicated = ddl_relation_scope(info->oid) == DDL_CLUSTER;
+	info->index = nodedb_shared != NULL ? nodedb_watermark(HOLDER_GROUP) : 0;
+	info->lookups++;
 	any_mine |= info->mine;
 	return true;
 }
@@ -150,13 +153,7 @@ info_get(Oid sequence)
 	}
 	info = hash_search(infos, &sequence, HASH_ENTER, &found);
 	if (!found)
-	{
-		info->valid = false;
-		info->drawn = false;
-		info->last = 0;
-		info->owner_table = InvalidOid;
-		info->mine = false;
-	}
+		*info = (SequenceInfo) {.oid = sequence};
 	if (info->valid)
 		return info;
 	/* The look-ups read catalogs and may process the very invalidation that they answer: look again until none came. */

@@ -1,17 +1,18 @@
 /*
- * lease.c: takes leases, and sets sequences, on behalf of sessions, in transactions of its own. Runs in the process of housekeeping.c.
+ * lease.c: takes leases and sets sequences for sessions, in the lease worker (housekeeping.c).
  *
- * nextval() happens inside of user transactions and must outlive their rollback; a lease therefore needs a transaction beside them. One process does it
- * for the node, so that sessions that want the same sequence share one lease.
+ * nextval() must survive the rollback of the user's transaction, so a lease needs a transaction of
+ * its own. Each database has one worker on a node, so sessions that want the same sequence share one
+ * lease.
  *
- * It also keeps the local sequences in step: each one's last_value says what the cluster has leased, which is what pg_dump dumps and what an
- * administrator looks at; no value is drawn from it.
+ * The worker also moves each local sequence to the end of the newest lease. No value is drawn from
+ * the local sequence, but queries and pg_dump read it unless position.c has a more exact value.
  *
  * Invariants:
- * 1. It waits for no lock of a sequence or its row, not even for an uncommitted row of the same key, longer than a moment: sessions that want
- *    other sequences would wait with it. It tries again.
- * 2. What can pass (a conflict, a lock, a kick-out) is tried again until nodedb.commit_timeout is over, counted from the question; taking a
- *    lease twice, or setting a sequence twice, does no harm.
+ * 1. The worker waits only briefly for a lock on a sequence or its row, and then retries. Otherwise
+ *    it would delay sessions that want other sequences.
+ * 2. After a transient error, a request is retried until it is nodedb.commit_timeout old. Taking a
+ *    lease twice, or setting a sequence twice, is harmless.
  */
 #include "sequence_internal.h"
 
@@ -32,33 +33,62 @@
 
 /* ---- questions ---- */
 
-static void
-do_ask(const Ask *ask)
+static Oid sequence_named(const char *schema, const char *name);
+
+static void lease_for_holder(const Ask *ask)
+{
+	const SequenceName *name = &ask->name;
+	Oid sequence = sequence_named(name->schema, name->name);
+	SequenceInfo *info = NULL;
+
+	if (OidIsValid(sequence))
+	{
+		LockRelationOid(sequence, AccessShareLock);
+		info = info_get(sequence);
+	}
+	if (info == NULL || !info->replicated || strcmp(info->schema, name->schema) != 0 ||
+		strcmp(info->name, name->name) != 0)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_UNDEFINED_TABLE),
+			 errmsg("replicated sequence \"%s.%s\" does not exist on the leader of data group %d",
+					name->schema, name->name, HOLDER_GROUP)));
+	row_lease(info, ask->block)->term = ask->term;
+}
+
+static void do_ask(const Ask *ask)
 {
 	SequenceInfo *info;
-	Lease		lease;
 
+	if (ask->kind == ASK_HOLD)
+	{
+		lease_for_holder(ask);
+		return;
+	}
 	/* The lock, and the invalidations that come with it, make the name the one that the row stands under. */
 	LockRelationOid(ask->sequence, AccessShareLock);
 	info = info_get(ask->sequence);
 	if (info == NULL)
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE), errmsg("sequence with OID %u does not exist", ask->sequence)));
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE),
+						errmsg("sequence with OID %u does not exist", ask->sequence)));
+	if (!info->replicated)
+		return; /* the session will notice, and use the local sequence */
 	if (ask->kind == ASK_SET)
 		row_place(info, ask->value, ask->called);
 	else
-		row_lease(info, ask->block, &lease);
+		(void) row_lease(info, ask->block);
 }
 
-static bool
-can_pass(int sqlerrcode)
+static bool can_pass(int sqlerrcode)
 {
-	return ERRCODE_TO_CATEGORY(sqlerrcode) == ERRCODE_TO_CATEGORY(ERRCODE_T_R_SERIALIZATION_FAILURE) ||
-		sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE || sqlerrcode == ERRCODE_QUERY_CANCELED || sqlerrcode == ERRCODE_UNIQUE_VIOLATION;
+	return ERRCODE_TO_CATEGORY(sqlerrcode) ==
+			   ERRCODE_TO_CATEGORY(ERRCODE_T_R_SERIALIZATION_FAILURE) ||
+		   sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE || sqlerrcode == ERRCODE_QUERY_CANCELED ||
+		   sqlerrcode == ERRCODE_UNIQUE_VIOLATION;
 }
 
 /* false: still open, try again. */
-static bool
-answer(const Ask *ask, MemoryContext context)
+static bool answer(const Ask *ask, MemoryContext context)
 {
 	volatile bool done = true;
 
@@ -67,21 +97,27 @@ answer(const Ask *ask, MemoryContext context)
 		background_begin();
 		do_ask(ask);
 		background_commit();
-		table_answer(ask->sequence, ask->number, 0, NULL, NULL);
+		if (ask->kind != ASK_HOLD)
+			table_answer(ask->sequence, ask->number, 0, NULL, NULL);
 	}
 	PG_CATCH();
 	{
-		ErrorData  *error;
+		ErrorData *error;
 
 		MemoryContextSwitchTo(context);
 		error = CopyErrorData();
 		FlushErrorState();
 		AbortCurrentTransaction();
 		MemoryContextSwitchTo(context);
-		if (can_pass(error->sqlerrcode) && !TimestampDifferenceExceeds(ask->asked_at, GetCurrentTimestamp(), nodedb_commit_timeout))
+		if (can_pass(error->sqlerrcode) &&
+			!TimestampDifferenceExceeds(ask->asked_at, GetCurrentTimestamp(),
+										nodedb_commit_timeout))
 			done = false;
+		else if (ask->kind == ASK_HOLD)
+			holder_fail(ask, can_pass(error->sqlerrcode) ? NULL : error);
 		else
-			table_answer(ask->sequence, ask->number, error->sqlerrcode, error->message, error->hint);
+			table_answer(ask->sequence, ask->number, error->sqlerrcode, error->message,
+						 error->hint);
 	}
 	PG_END_TRY();
 	return done;
@@ -91,55 +127,62 @@ answer(const Ask *ask, MemoryContext context)
 
 typedef struct Followed
 {
-	Oid			sequence;		/* hash key */
-	int64		last;
-	bool		called;
+	Oid sequence; /* hash key */
+	int64 last;
+	bool called;
+	int64 generation;
 } Followed;
 
 /* A row of nodedb.sequences that its local sequence does not say yet. */
 typedef struct Behind
 {
-	Oid			sequence;
-	int64		last;
-	bool		called;
+	Oid sequence;
+	int64 last;
+	bool called;
+	int64 generation;
 } Behind;
 
 static HTAB *followed = NULL;
 
-static Oid
-sequence_named(const char *schema, const char *name)
+static Oid sequence_named(const char *schema, const char *name)
 {
-	Oid			namespace = get_namespace_oid(schema, true);
-	Oid			sequence = OidIsValid(namespace) ? get_relname_relid(name, namespace) : InvalidOid;
+	Oid namespace = get_namespace_oid(schema, true);
+	Oid sequence = OidIsValid(namespace) ? get_relname_relid(name, namespace) : InvalidOid;
 
-	return OidIsValid(sequence) && get_rel_relkind(sequence) == RELKIND_SEQUENCE ? sequence : InvalidOid;
+	return OidIsValid(sequence) && get_rel_relkind(sequence) == RELKIND_SEQUENCE ? sequence
+																				 : InvalidOid;
 }
 
-static List *
-find_behind(MemoryContext context)
+static List *find_behind(MemoryContext context)
 {
-	List	   *found = NIL;
+	List *found = NIL;
 
 	background_begin();
 	if (OidIsValid(row_table()))
 	{
 		if (SPI_connect() != SPI_OK_CONNECT ||
-			SPI_execute("SELECT schema, name, last_value, is_called FROM nodedb.sequences", false, 0) != SPI_OK_SELECT)
+			SPI_execute(
+				"SELECT schema, name, last_value, is_called, generation FROM nodedb.sequences",
+				false, 0) != SPI_OK_SELECT)
 			elog(ERROR, "nodedb: could not read nodedb.sequences");
 		for (uint64 i = 0; i < SPI_processed; i++)
 		{
-			HeapTuple	row = SPI_tuptable->vals[i];
-			TupleDesc	desc = SPI_tuptable->tupdesc;
-			bool		isnull;
-			Behind		b = {.sequence = sequence_named(SPI_getvalue(row, desc, 1), SPI_getvalue(row, desc, 2)),
-				.last = DatumGetInt64(SPI_getbinval(row, desc, 3, &isnull)),
-			.called = DatumGetBool(SPI_getbinval(row, desc, 4, &isnull))};
-			Followed   *f = OidIsValid(b.sequence) ? hash_search(followed, &b.sequence, HASH_FIND, NULL) : NULL;
+			HeapTuple row = SPI_tuptable->vals[i];
+			TupleDesc desc = SPI_tuptable->tupdesc;
+			bool isnull;
+			Behind b = {.sequence =
+							sequence_named(SPI_getvalue(row, desc, 1), SPI_getvalue(row, desc, 2)),
+						.last = DatumGetInt64(SPI_getbinval(row, desc, 3, &isnull)),
+						.called = DatumGetBool(SPI_getbinval(row, desc, 4, &isnull)),
+						.generation = DatumGetInt64(SPI_getbinval(row, desc, 5, &isnull))};
+			Followed *f =
+				OidIsValid(b.sequence) ? hash_search(followed, &b.sequence, HASH_FIND, NULL) : NULL;
 
-			if (OidIsValid(b.sequence) && (f == NULL || f->last != b.last || f->called != b.called))
+			if (OidIsValid(b.sequence) && (f == NULL || f->last != b.last ||
+										   f->called != b.called || f->generation != b.generation))
 			{
 				MemoryContext old = MemoryContextSwitchTo(context);
-				Behind	   *copy = palloc(sizeof(Behind));
+				Behind *copy = palloc(sizeof(Behind));
 
 				*copy = b;
 				found = lappend(found, copy);
@@ -156,38 +199,38 @@ find_behind(MemoryContext context)
  * The row may have moved on, or the name may belong to another sequence, since it was read: then another round is due already. false: its lock is
  * not to be had at once.
  */
-static bool
-follow(void *arg)
+static bool follow(void *arg)
 {
-	Behind	   *b = arg;
+	Behind *b = arg;
 	SequenceInfo *info;
-	Followed   *f;
-	bool		found;
-	bool		locked;
+	Followed *f;
+	bool found;
+	bool locked;
 
 	(void) hash_search(followed, &b->sequence, HASH_REMOVE, NULL);
 	background_begin();
 	locked = ConditionalLockRelationOid(b->sequence, RowExclusiveLock);
 	info = locked ? info_get(b->sequence) : NULL;
 	if (info != NULL && info->replicated && b->last >= info->min && b->last <= info->max)
-		DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(b->sequence), Int64GetDatum(b->last), BoolGetDatum(b->called));
+		DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(b->sequence), Int64GetDatum(b->last),
+							BoolGetDatum(b->called));
 	background_commit();
 	if (!locked)
 		return false;
 	f = hash_search(followed, &b->sequence, HASH_ENTER, &found);
 	f->last = b->last;
 	f->called = b->called;
+	f->generation = b->generation;
 	return true;
 }
 
-static bool
-follow_all(void *arg)
+static bool follow_all(void *arg)
 {
 	MemoryContext context = arg;
-	bool		complete = true;
-	ListCell   *lc;
+	bool complete = true;
+	ListCell *lc;
 
-	foreach(lc, find_behind(context))
+	foreach (lc, find_behind(context))
 		complete &= background_try(follow, lfirst(lc), context);
 	return complete;
 }
@@ -195,29 +238,33 @@ follow_all(void *arg)
 /* ---- sequences that were used before there was a cluster ---- */
 
 /*
- * Such a sequence stands at different places on different nodes, so whoever is first to lease it would decide where it goes on. The
- * node that has used it knows.
+ * Such a sequence has different values on different nodes, so the first node to lease it would
+ * decide where it continues. The node that has used it has the right value.
  */
-static List *
-used_without_row(MemoryContext context)
+static List *used_without_row(MemoryContext context)
 {
-	List	   *found = NIL;
+	List *found = NIL;
 
 	background_begin();
 	if (OidIsValid(row_table()))
 	{
-		Rights		caller;
+		Rights caller;
 
 		session_internal_begin(&caller);
-		if (SPI_execute("SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace"
-						" WHERE CASE WHEN c.relkind = 'S' AND c.relpersistence = 'p' THEN pg_catalog.pg_sequence_last_value(c.oid) IS NOT NULL ELSE false END"
-						" AND NOT EXISTS (SELECT FROM nodedb.sequences s WHERE s.schema = n.nspname AND s.name = c.relname)"
-						" ORDER BY n.nspname, c.relname", false, 0) != SPI_OK_SELECT)
+		if (SPI_execute("SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON "
+						"n.oid = c.relnamespace"
+						" WHERE CASE WHEN c.relkind = 'S' AND c.relpersistence = 'p' THEN "
+						"pg_catalog.pg_sequence_last_value(c.oid) IS NOT NULL ELSE false END"
+						" AND NOT EXISTS (SELECT FROM nodedb.sequences s WHERE s.schema = "
+						"n.nspname AND s.name = c.relname)"
+						" ORDER BY n.nspname, c.relname",
+						false, 0) != SPI_OK_SELECT)
 			elog(ERROR, "nodedb: could not look for sequences");
 		for (uint64 i = 0; i < SPI_processed; i++)
 		{
-			bool		isnull;
-			Datum		sequence = SPI_getbinval(SPI_tuptable->vals[i], SPI_tuptable->tupdesc, 1, &isnull);
+			bool isnull;
+			Datum sequence =
+				SPI_getbinval(SPI_tuptable->vals[i], SPI_tuptable->tupdesc, 1, &isnull);
 			MemoryContext old = MemoryContextSwitchTo(context);
 
 			found = lappend_oid(found, DatumGetObjectId(sequence));
@@ -230,8 +277,7 @@ used_without_row(MemoryContext context)
 	return found;
 }
 
-static void
-adopt(Oid sequence)
+static void adopt(Oid sequence)
 {
 	SequenceInfo *info;
 
@@ -239,17 +285,18 @@ adopt(Oid sequence)
 	LockRelationOid(sequence, AccessShareLock);
 	info = info_get(sequence);
 	if (info != NULL && info->replicated && row_adopt(info))
-		ereport(LOG, (errmsg("nodedb: sequence \"%s.%s\" continues from its current value on this node", info->schema, info->name)));
+		ereport(LOG,
+				(errmsg("nodedb: sequence \"%s.%s\" continues from its current value on this node",
+						info->schema, info->name)));
 	background_commit();
 }
 
-static bool
-adopt_all(void *arg)
+static bool adopt_all(void *arg)
 {
 	MemoryContext context = arg;
-	ListCell   *lc;
+	ListCell *lc;
 
-	foreach(lc, used_without_row(context))
+	foreach (lc, used_without_row(context))
 	{
 		adopt(lfirst_oid(lc));
 		MemoryContextSwitchTo(context);
@@ -263,26 +310,25 @@ static Ask *asks = NULL;
 static bool adopted = false;
 static bool behind = false;
 
-void
-sequence_work_begin(void)
+void sequence_work_begin(void)
 {
-	HASHCTL		ctl = {.keysize = sizeof(Oid), .entrysize = sizeof(Followed)};
+	HASHCTL ctl = {.keysize = sizeof(Oid), .entrysize = sizeof(Followed)};
 
 	table_attach_worker();
-	asks = MemoryContextAlloc(TopMemoryContext, ASKS_MAX * sizeof(Ask));
+	asks = MemoryContextAlloc(TopMemoryContext, sizeof(Ask) * 2 * ASKS_MAX);
 	followed = hash_create("nodedb local sequences", 64, &ctl, HASH_ELEM | HASH_BLOBS);
 }
 
-SequenceWork
-sequence_work(MemoryContext context)
+SequenceWork sequence_work(MemoryContext context)
 {
 	SequenceWork work = {0};
-	int			n;
+	int n;
 
 	/* Before any lease: a lease would make the row. */
 	if (!adopted)
 		adopted = background_try(adopt_all, context, context);
 	n = adopted ? table_asks(asks, ASKS_MAX) : 0;
+	n += adopted ? holder_asks(asks + n, ASKS_MAX) : 0;
 	for (int i = 0; i < n; i++)
 		work.open += !answer(&asks[i], context);
 	work.done = n > work.open;

@@ -47,6 +47,7 @@ typedef enum Kind
 	KIND_NOTIFY,
 	KIND_PUBLICATION,
 	KIND_SIGNAL,				/* since 0.6 */
+	KIND_POSITION,				/* since 0.6 */
 	KINDS
 } Kind;
 
@@ -64,6 +65,8 @@ static struct
 	{F_LASTVAL, "lastval", 0, {InvalidOid}, KIND_SEQUENCE, InvalidOid},
 	{F_SETVAL_REGCLASS_INT8, "setval", 2, {REGCLASSOID, INT8OID}, KIND_SEQUENCE, InvalidOid},
 	{F_SETVAL_REGCLASS_INT8_BOOL, "setval", 3, {REGCLASSOID, INT8OID, BOOLOID}, KIND_SEQUENCE, InvalidOid},
+	{F_PG_SEQUENCE_LAST_VALUE, "pg_sequence_last_value", 1, {REGCLASSOID}, KIND_POSITION, InvalidOid},
+	{PG_SEQUENCE_DATA_OID, "pg_get_sequence_data", 1, {REGCLASSOID}, KIND_POSITION, InvalidOid},
 	{F_LO_CREATE, "lo_create", 1, {OIDOID}, KIND_LARGE_OBJECT, InvalidOid},
 	{F_LO_CREAT, "lo_creat", 1, {INT4OID}, KIND_LARGE_OBJECT, InvalidOid},
 	{F_LO_IMPORT_TEXT, "lo_import", 1, {TEXTOID}, KIND_LARGE_OBJECT, InvalidOid},
@@ -368,7 +371,7 @@ static bool
 text_mentions(const char *text)
 {
 	static const char *const words[] = {"nextval", "setval", "currval", "lastval", "lo_create", "lo_creat", "lo_import", "lo_from_bytea", "lo_put", "lo_open", "lowrite",
-	"lo_truncate", "lo_unlink", "pg_advisory_", "pg_try_advisory_", "pg_notify", "pg_cancel_backend", "pg_terminate_backend"};
+	"lo_truncate", "lo_unlink", "pg_advisory_", "pg_try_advisory_", "pg_notify", "pg_cancel_backend", "pg_terminate_backend", "pg_sequence"};
 	char	   *lower = pstrdup(text);
 	bool		found = false;
 

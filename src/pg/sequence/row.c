@@ -20,7 +20,9 @@
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
 #include "utils/builtins.h"
+#include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 
 #define SHARE_OF_ROOM 100		/* a lease is at most that part of what is left */
 
@@ -93,16 +95,24 @@ read_local(const SequenceInfo *info, int64 *value, bool *called)
 }
 
 static void
-write_row(const SequenceInfo *info, const Row *row)
+write_row(const char *schema, const char *name, const Row *row)
 {
-	Datum		values[] = {CStringGetTextDatum(info->schema), CStringGetTextDatum(info->name), Int64GetDatum(row->last),
+	Datum		values[] = {CStringGetTextDatum(schema), CStringGetTextDatum(name), Int64GetDatum(row->last),
 	BoolGetDatum(row->called), Int64GetDatum(row->generation)};
 
 	(void) run(row->exists ?
 			   "UPDATE nodedb.sequences SET last_value = $3, is_called = $4, generation = $5 WHERE schema = $1 AND name = $2" :
 			   "INSERT INTO nodedb.sequences (schema, name, last_value, is_called, generation) VALUES ($1, $2, $3, $4, $5)",
 			   5, row_types, values);
-	writeset_relation_lock_name(info->schema, info->name, AccessShareLock);
+	writeset_relation_lock_name(schema, name, AccessShareLock);
+}
+
+static Staged *
+stage(const SequenceInfo *info, const Lease *lease)
+{
+	SequenceName name = holder_name(info->schema, info->name);
+
+	return staged_add(info->oid, &name, lease);
 }
 
 /* ---- what is done ---- */
@@ -119,40 +129,123 @@ raise_exhausted(const SequenceInfo *info)
 			 errmsg("nextval: reached minimum value of sequence \"%s\" (%lld)", info->name, (long long) info->min)));
 }
 
-void
-row_lease(const SequenceInfo *info, uint64 wanted, Lease *lease)
+/* How many values there are from `first` to the sequence's limit. */
+static int128
+values_left(const SequenceInfo *info, int128 first)
+{
+	if (info->increment > 0)
+		return first > info->max ? 0 : (info->max - first) / info->increment + 1;
+	return first < info->min ? 0 : (first - info->min) / -(int128) info->increment + 1;
+}
+
+Staged *
+row_lease(const SequenceInfo *info, uint64 wanted)
 {
 	Rights		caller;
 	Row			row;
+	Lease		lease;
 	int128		first;
 	int128		room;
 
-	if (info->cycle)
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("sequence \"%s\" cannot be used on several nodes because it cycles", info->name),
-				 errhint("Use ALTER SEQUENCE ... NO CYCLE.")));
+	row_check_cycle(info);
 	session_internal_begin(&caller);
 	read_row(info->schema, info->name, &row);
 	if (!row.exists)
 		read_local(info, &row.last, &row.called);
 	first = (int128) row.last + (row.called ? info->increment : 0);
-	if (info->increment > 0)
-		room = first > info->max ? 0 : (info->max - first) / info->increment + 1;
-	else
-		room = first < info->min ? 0 : (first - info->min) / -(int128) info->increment + 1;
-	if (room <= 0)
-		raise_exhausted(info);
-	lease->next = (int64) first;
-	/* What a node has leased the others cannot have: of a short sequence it takes no more than it needs. */
-	lease->left = (uint64) Min((int128) wanted, Max(room / SHARE_OF_ROOM, 1));
-	lease->increment = info->increment;
-	lease->generation = row.generation;
-	row.last = (int64) (first + (int128) (lease->left - 1) * info->increment);
+	if (values_left(info, first) == 0)
+	{
+		if (!info->cycle)
+			raise_exhausted(info);
+		first = info->increment > 0 ? info->min : info->max;
+		row.generation++;		/* so that leases of different rounds cannot be confused */
+	}
+	room = values_left(info, first);
+	lease.next = (int64) first;
+	/* A lease can be lost, and other nodes cannot use it, so it takes only a part of a sequence that can run out. */
+	lease.left = (uint64) Min((int128) wanted, info->cycle ? room : Max(room / SHARE_OF_ROOM, 1));
+	lease.increment = info->increment;
+	lease.generation = row.generation;
+	row.last = lease_last(&lease);
 	row.called = true;
-	write_row(info, &row);
+	write_row(info->schema, info->name, &row);
 	session_internal_end(&caller);
-	staged_add(info->oid, lease);
+	return stage(info, &lease);
+}
+
+void
+row_check_cycle(const SequenceInfo *info)
+{
+	if (info->cycle && !ordered_is_available())
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("replicated sequence \"%s\" cannot cycle until all nodes are upgraded", info->name),
+				 errhint("Finish the upgrade of all nodes, or use NO CYCLE.")));
+}
+
+bool
+row_lock(const char *schema, const char *name)
+{
+	Rights		caller;
+	Row			row;
+
+	session_internal_begin(&caller);
+	read_row(schema, name, &row);
+	session_internal_end(&caller);
+	return row.exists;
+}
+
+void
+row_shorten(const char *schema, const char *name, const Lease *unused, SequencePosition position)
+{
+	Rights		caller;
+	Row			row;
+
+	if (unused->left == 0)
+		return;
+	session_internal_begin(&caller);
+	read_row(schema, name, &row);
+	if (row.exists && row.called && row.generation == unused->generation && row.last == lease_last(unused))
+	{
+		row.last = position.last;
+		row.called = position.called;
+		write_row(schema, name, &row);
+	}
+	session_internal_end(&caller);
+}
+
+bool
+row_position(const char *schema, const char *name, SequencePosition *position, int64 *generation)
+{
+	Rights		caller;
+	Datum		values[] = {CStringGetTextDatum(schema), CStringGetTextDatum(name)};
+	SPIPlanPtr	plan;
+	bool		exists;
+
+	session_internal_begin(&caller);
+	plan = SPI_prepare("SELECT last_value, is_called, generation FROM nodedb.sequences WHERE schema = $1 AND name = $2", 2, row_types);
+	/* A sequence is not transactional, so the transaction's snapshot is too old. */
+	if (plan == NULL || SPI_execute_snapshot(plan, values, NULL, GetLatestSnapshot(), InvalidSnapshot, false, false, 0) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read nodedb.sequences");
+	exists = SPI_processed > 0;
+	if (exists)
+	{
+		fetch(1, &position->last, NULL);
+		fetch(2, NULL, &position->called);
+		if (generation != NULL)
+			fetch(3, generation, NULL);
+	}
+	session_internal_end(&caller);
+	return exists;
+}
+
+void
+row_set_local(Oid sequence, SequencePosition position)
+{
+	Rights		caller = rights_of_nodedb(NULL);
+
+	DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(sequence), Int64GetDatum(position.last), BoolGetDatum(position.called));
+	rights_back(&caller);
 }
 
 void
@@ -166,9 +259,9 @@ row_place(const SequenceInfo *info, int64 value, bool called)
 	row.last = value;
 	row.called = called;
 	row.generation++;
-	write_row(info, &row);
+	write_row(info->schema, info->name, &row);
 	session_internal_end(&caller);
-	staged_add(info->oid, NULL);
+	(void) stage(info, NULL);
 }
 
 void
@@ -192,10 +285,10 @@ row_new_generation(const SequenceInfo *info)
 	if (row.exists)
 	{
 		row.generation++;
-		write_row(info, &row);
+		write_row(info->schema, info->name, &row);
 	}
 	session_internal_end(&caller);
-	staged_add(info->oid, NULL);
+	(void) stage(info, NULL);
 }
 
 bool
@@ -212,7 +305,7 @@ row_adopt(const SequenceInfo *info)
 		read_local(info, &row.last, &row.called);
 		if (row.called || row.last != info->start)
 		{
-			write_row(info, &row);
+			write_row(info->schema, info->name, &row);
 			adopted = true;
 		}
 	}

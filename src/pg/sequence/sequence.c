@@ -28,6 +28,7 @@ sequence_row_applied(Relation rel, TupleTableSlot *slot)
 	Datum		schema;
 	Datum		name;
 	Datum		generation;
+	SequenceName row;
 
 	if (strcmp(RelationGetRelationName(rel), "sequences") != 0 || RelationGetNamespace(rel) != nodedb_schema_oid())
 		return;
@@ -40,13 +41,62 @@ sequence_row_applied(Relation rel, TupleTableSlot *slot)
 	sequence = OidIsValid(namespace) ? get_relname_relid(TextDatumGetCString(name), namespace) : InvalidOid;
 	if (OidIsValid(sequence))
 		table_drop_other_generation(sequence, DatumGetInt64(generation));
+	row = holder_name(TextDatumGetCString(schema), TextDatumGetCString(name));
+	holder_forget(&row);
 	staged_rows_changed();
+}
+
+void
+sequence_make_local(Oid sequence)
+{
+	SequenceInfo *info = info_get(sequence);
+	SequenceName name;
+	SequencePosition position;
+	HolderReply held;
+	int64		generation;
+
+	if (info == NULL || !info->replicated || !OidIsValid(row_table()))
+		return;
+	name = holder_name(info->schema, info->name);
+	holder_reclaim_here(&name, &held);
+	table_drop(sequence);
+	if (!row_position(name.schema, name.name, &position, &generation))
+		return;
+	/* If the newest lease is this node's, its unused values need not become a gap. */
+	if (held.values.left > 0 && held.values.generation == generation && position.called && lease_last(&held.values) == position.last)
+		position = held.position;
+	row_set_local(sequence, position);
+}
+
+Size
+sequence_shmem_size(void)
+{
+	return MAXALIGN(table_shmem_size()) + MAXALIGN(holder_shmem_size()) + relay_shmem_size();
+}
+
+Size
+sequence_shmem_entries(void)
+{
+	return table_shmem_entries() + holder_shmem_entries();
+}
+
+void
+sequence_shmem_init(void *at, bool found)
+{
+	char	   *holder = (char *) at + MAXALIGN(table_shmem_size());
+
+	table_shmem_init(at, found);
+	holder_shmem_init(holder, found);
+	relay_shmem_init(holder + MAXALIGN(holder_shmem_size()), found);
 }
 
 void
 sequence_init(void)
 {
 	staged_init();
+	names_init();
+	ordered_init();
+	position_init();
 	rewrite_init();
 	utility_init();
 	direct_init();

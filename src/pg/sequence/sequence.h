@@ -31,7 +31,12 @@ extern bool sequence_raw_calls(Node *expr);
 extern bool sequence_draws_locally(Node *expr);
 /* This transaction made the sequence, and PostgreSQL drew from it without us: the cluster's goes on from there. */
 extern void sequence_was_used_alone(Oid sequence);
-/* The lease worker has something to do. */
+/*
+ * Before a replicated sequence becomes local on this node, move the local sequence past every value that any node has used. The caller holds a
+ * lock that conflicts with nextval(). This changes no replicated table, and works on a node that has left its cluster.
+ */
+extern void sequence_make_local(Oid sequence);
+/* The lease worker of the current database has something to do. */
 extern void sequence_wake_worker(void);
 
 /* For housekeeping.c, whose process takes the leases: once, and again and again. */

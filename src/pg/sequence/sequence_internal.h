@@ -4,6 +4,7 @@
 #ifndef NODEDB_SEQUENCE_INTERNAL_H
 #define NODEDB_SEQUENCE_INTERNAL_H
 
+#include "shared/sequence_holder.h"
 #include "sequence.h"
 
 #include "access/xact.h"
@@ -12,14 +13,58 @@
 #include "utils/queryenvironment.h"
 #include "utils/timestamp.h"
 
-/* Consecutive values: next, next + increment, ... `left` of them. */
-typedef struct Lease
+/* Take the next value; false: the lease is empty. */
+static inline bool
+lease_draw(Lease *lease, int64 *value)
 {
-	int64		next;
-	uint64		left;
-	int64		increment;
-	int64		generation;		/* of the row that it was taken from */
-} Lease;
+	if (lease->left == 0)
+		return false;
+	*value = lease->next;
+	/* The value after the last one could overflow. */
+	if (--lease->left > 0)
+		lease->next += lease->increment;
+	return true;
+}
+
+/* The last value of a lease that is not empty. */
+static inline int64
+lease_last(const Lease *lease)
+{
+	return (int64) (lease->next + (int128) (lease->left - 1) * lease->increment);
+}
+
+/* Does the new lease begin where the old one ends? */
+static inline bool
+lease_continues(const Lease *old, const Lease *new)
+{
+	return old->left > 0 && old->generation == new->generation && old->increment == new->increment &&
+		old->next + (int128) old->left * old->increment == new->next;
+}
+
+/* The values that the running statement has received from the holder (ordered.c). */
+typedef struct Batch
+{
+	SequenceName sequence;
+	Lease		values;
+	HolderReceipt receipt;
+	TimestampTz received_at;
+	uint64		lookups;		/* SequenceInfo.lookups at that time */
+	uint64		used;			/* values that the statement has drawn */
+	bool		listed;			/* in the list of sequences that the statement has drawn from */
+	struct SequenceInfo *next;	/* in that list */
+} Batch;
+
+/* A lease, or the end of all leases, that takes effect when its transaction commits (staged.c). */
+typedef struct Staged
+{
+	struct Staged *outer;
+	Oid			sequence;
+	SequenceName name;
+	int			level;
+	Lease		lease;
+	uint64		term;			/* not 0: the lease is for the holder of this term */
+	bool		gives_back;		/* the unused values return to the row before the commit */
+} Staged;
 
 /* ---- info.c: what the catalogs say of a sequence, cached per session ---- */
 typedef struct SequenceInfo
@@ -35,7 +80,11 @@ typedef struct SequenceInfo
 	int64		increment;
 	int64		min;
 	int64		max;
+	int64		cache;
 	bool		cycle;
+	uint64		index;			/* watermark of HOLDER_GROUP that covers these facts */
+	uint64		lookups;		/* how often they were read from the catalogs */
+	Batch		batch;
 
 	/* what currval() answers: survives invalidations */
 	bool		drawn;
@@ -53,21 +102,35 @@ extern bool sequences_active(void);
 typedef enum AskKind
 {
 	ASK_LEASE = 0,
-	ASK_SET
+	ASK_SET,
+	ASK_HOLD					/* a lease for the holder */
 } AskKind;
 
 /* What the worker is asked for. */
 typedef struct Ask
 {
-	Oid			sequence;
+	Oid			sequence;		/* not for ASK_HOLD */
+	SequenceName name;			/* ASK_HOLD */
+	uint64		term;			/* ASK_HOLD */
 	uint64		number;
 	AskKind		kind;
 	int64		value;			/* ASK_SET */
 	bool		called;
-	uint64		block;			/* ASK_LEASE: values wanted */
+	uint64		block;			/* ASK_LEASE, ASK_HOLD: values wanted */
 	TimestampTz asked_at;
 } Ask;
 
+extern Size table_shmem_size(void);
+extern Size table_shmem_entries(void);
+extern void table_shmem_init(void *at, bool found);
+/* The size of a sequence's next lease, given the size and the time of its previous one. */
+extern uint64 table_next_block(uint64 previous, TimestampTz leased_at);
+extern uint64 table_block_max(void);
+/* Has every session given up on a request of this age? Its database may have been dropped. */
+extern bool table_ask_is_stale(TimestampTz asked_at);
+/* `database` is a database ID (databases.h). */
+extern void table_wake_worker(Oid database);
+extern void table_drop_database(Oid database_oid);
 extern bool table_draw(Oid sequence, int64 *value);
 /* Ask the worker and wait; ereports what went wrong. After ASK_LEASE draw again: others may have been faster. */
 extern void table_ask(Oid sequence, AskKind kind, int64 value, bool called);
@@ -75,17 +138,79 @@ extern void table_ask(Oid sequence, AskKind kind, int64 value, bool called);
 extern void table_publish(Oid sequence, const Lease *lease);
 extern void table_drop(Oid sequence);
 extern void table_drop_other_generation(Oid sequence, int64 generation);
-extern void table_rows_changed(void);	/* local sequences should be brought up to date */
+extern void table_rows_changed(Oid database);	/* local sequences should be brought up to date */
 /* Worker. */
 extern void table_attach_worker(void);
 extern int	table_asks(Ask *asks, int max);	/* unanswered ones */
 extern void table_answer(Oid sequence, uint64 number, int sqlstate, const char *message, const char *hint);
 extern bool table_take_rows_changed(void);
 
+/* ---- holder.c: the holder's leases, in shared memory ---- */
+extern Size holder_shmem_size(void);
+extern Size holder_shmem_entries(void);
+extern void holder_shmem_init(void *at, bool found);
+/* The name of a sequence in the current database. */
+extern SequenceName holder_name(const char *schema, const char *name);
+/* These three are for COMMIT callbacks and appliers, and raise no error. */
+extern void holder_publish(const SequenceName *sequence, uint64 term, const Lease *lease);
+extern void holder_forget(const SequenceName *sequence);
+extern void holder_forget_all(Oid database, const char *schema);	/* schema NULL: all schemas */
+/* HOLDER_RECLAIM from this node's memory, even if the node is no longer the holder. */
+extern void holder_reclaim_here(const SequenceName *sequence, HolderReply *reply);
+/* Worker. A published lease answers its request. `error` is NULL if the request has timed out. */
+extern int	holder_asks(Ask *asks, int max);
+extern void holder_fail(const Ask *ask, const ErrorData *error);
+
+/* ---- relay.c: a backend's request to the holder ---- */
+extern Size relay_shmem_size(void);
+extern void relay_shmem_init(void *at, bool found);
+/* Returns false after nodedb.commit_timeout. */
+extern bool relay_call(const HolderRequest *request, HolderReply *reply);
+/* Send a request once, without waiting. This raises no error. */
+extern void relay_send(const HolderRequest *request);
+
+/* ---- ordered.c: sequences whose values come from the holder ---- */
+extern void ordered_init(void);
+/* Can all nodes act as the holder? */
+extern bool ordered_is_available(void);
+extern bool ordered_applies(const SequenceInfo *info);
+/* Returns false if the sequence has changed meanwhile. The caller then looks it up again. */
+extern bool ordered_draw(SequenceInfo *info, int64 *value);
+/* Wait until the holder has applied a setval() that this node has committed. */
+extern void ordered_after_set(SequenceInfo *info);
+/* Move the row back to the last value that was used, before this transaction continues from it. */
+extern void ordered_reclaim(Oid oid, const char *schema, const char *name);
+/* Returns false if the sequence has no row, so that the local sequence has the position. */
+extern bool ordered_position(const SequenceInfo *info, SequencePosition *position);
+/* Around a statement: enter, leave (also after an error), and then done if it has succeeded. */
+extern void ordered_enter_statement(void);
+extern void ordered_leave_statement(void);
+extern void ordered_statement_done(void);
+
+/* ---- names.c: names that stop meaning a sequence ---- */
+extern void names_init(void);
+/* A sequence, or a schema if `name` is empty, is being altered or dropped under this name. */
+extern void names_note(Oid object, const char *schema, const char *name);
+/* Could the holder know another sequence by this name, because of this transaction's commands? */
+extern bool names_reused(Oid oid, const SequenceName *sequence);
+
+/* ---- position.c ---- */
+extern void position_init(void);
+
 /* ---- row.c: a sequence's row in nodedb.sequences, changed in the current transaction ---- */
 extern Oid	row_table(void);	/* InvalidOid: the extension is older, or not here */
 /* Lease up to `wanted` values. */
-extern void row_lease(const SequenceInfo *info, uint64 wanted, Lease *lease);
+extern Staged *row_lease(const SequenceInfo *info, uint64 wanted);
+/* Raises an error for a CYCLE sequence during a rolling upgrade. */
+extern void row_check_cycle(const SequenceInfo *info);
+/* Returns false if there is no row. */
+extern bool row_lock(const char *schema, const char *name);
+/* If `unused` is the end of the newest lease, move the row back to `position`, which precedes it. */
+extern void row_shorten(const char *schema, const char *name, const Lease *unused, SequencePosition position);
+/* The newest version of the row, without a lock; false: there is none. `generation` may be NULL. */
+extern bool row_position(const char *schema, const char *name, SequencePosition *position, int64 *generation);
+/* Like setval() on the local sequence, this is not undone by a rollback. */
+extern void row_set_local(Oid sequence, SequencePosition position);
 /* setval() and RESTART: the next value is `value`, or the one behind it when called. */
 extern void row_place(const SequenceInfo *info, int64 value, bool called);
 /* Where the local sequence stands, as the current transaction sees it. */
@@ -102,7 +227,8 @@ extern bool row_adopt(const SequenceInfo *info);
 extern void staged_init(void);
 /* Of the newest lease that this (sub)transaction has taken of a sequence; NULL when none. */
 extern Lease *staged_lease(Oid sequence);
-extern void staged_add(Oid sequence, const Lease *lease);	/* NULL: nothing is left, leases in the table end */
+/* lease NULL: nothing is left, and this node's leases end. */
+extern Staged *staged_add(Oid sequence, const SequenceName *name, const Lease *lease);
 /* Local sequences should follow when this transaction has committed. */
 extern void staged_rows_changed(void);
 

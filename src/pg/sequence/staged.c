@@ -12,15 +12,10 @@
  */
 #include "sequence_internal.h"
 
-#include "utils/memutils.h"
+#include "databases.h"
 
-typedef struct Staged
-{
-	struct Staged *outer;
-	Oid			sequence;
-	int			level;
-	Lease		lease;
-} Staged;
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
 
 static Staged *newest = NULL;	/* TopTransactionContext */
 static bool rows_changed = false;	/* rows of nodedb.sequences, by the applier */
@@ -34,17 +29,41 @@ staged_lease(Oid sequence)
 	return NULL;
 }
 
-void
-staged_add(Oid sequence, const Lease *lease)
+Staged *
+staged_add(Oid sequence, const SequenceName *name, const Lease *lease)
 {
 	Staged	   *s = MemoryContextAllocZero(TopTransactionContext, sizeof(Staged));
 
 	s->sequence = sequence;
+	s->name = *name;
 	s->level = GetCurrentTransactionNestLevel();
 	if (lease != NULL)
 		s->lease = *lease;
 	s->outer = newest;
 	newest = s;
+	return s;
+}
+
+static bool
+is_shadowed(const Staged *s)
+{
+	return staged_lease(s->sequence) != &s->lease;
+}
+
+/* The holder continues an ordered sequence after the last value that this transaction has used. */
+static void
+give_back(void)
+{
+	for (Staged *s = newest; s != NULL; s = s->outer)
+	{
+		SequenceInfo *info = s->gives_back && s->lease.left > 0 && !is_shadowed(s) ? info_get(s->sequence) : NULL;
+
+		if (info == NULL || !info->replicated)
+			continue;
+		PushActiveSnapshot(GetTransactionSnapshot());
+		ordered_reclaim(info->oid, info->schema, info->name);
+		PopActiveSnapshot();
+	}
 }
 
 static void
@@ -52,12 +71,14 @@ publish(void)
 {
 	for (Staged *s = newest; s != NULL; s = s->outer)
 	{
-		bool		shadowed = false;
-
-		for (Staged *t = newest; t != s && !shadowed; t = t->outer)
-			shadowed = t->sequence == s->sequence;
-		if (shadowed)
+		if (is_shadowed(s))
 			continue;
+		if (s->term != 0)
+		{
+			holder_publish(&s->name, s->term, &s->lease);
+			continue;
+		}
+		holder_forget(&s->name);
 		if (s->lease.left > 0)
 			table_publish(s->sequence, &s->lease);
 		else
@@ -65,7 +86,7 @@ publish(void)
 	}
 	/* Visible from now on. Told any earlier, the worker might look before it is. */
 	if (newest != NULL || rows_changed)
-		table_rows_changed();
+		table_rows_changed(databases_current_id());
 }
 
 void
@@ -77,6 +98,8 @@ staged_rows_changed(void)
 static void
 xact_callback(XactEvent event, void *arg)
 {
+	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
+		give_back();
 	if (event == XACT_EVENT_COMMIT)
 		publish();
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)

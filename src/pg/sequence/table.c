@@ -7,7 +7,7 @@
  * Who writes what: draws hold `lock` shared and the entry's spinlock; everything else holds `lock` exclusively.
  *
  * Asking: `asked` and `answered` count questions of an entry. A session that finds both equal asks (asked + 1); others wait for the same
- * answer. A lease that is published answers, whoever took it; else the worker does. An entry with an open question is never evicted.
+ * answer. A lease that is published answers, whoever took it; else the worker does. An entry is not evicted while a session may wait for it.
  *
  * Invariants:
  * 1. Every value of a lease was taken from the cluster by a committed transaction before it came here (row.c): whatever is lost here
@@ -17,6 +17,7 @@
  */
 #include "sequence_internal.h"
 
+#include "databases.h"
 #include "shmem.h"
 
 #include "miscadmin.h"
@@ -33,6 +34,7 @@
 #define BLOCK_MAX 1000000000
 #define FAST_MS 1000
 #define MESSAGE_BYTES 256
+#define CHANGE_COUNTERS 256
 
 typedef struct EntryId
 {
@@ -64,7 +66,7 @@ typedef struct Shared
 {
 	LWLock	   *lock;
 	uint64		clock;
-	bool		rows_changed;
+	uint32		rows_changed[CHANGE_COUNTERS];	/* by database ID; a collision only causes needless work */
 	Latch	   *worker_latch;
 	ConditionVariable answered_cv;
 } Shared;
@@ -73,19 +75,19 @@ static Shared *shared = NULL;
 static HTAB *entries = NULL;
 
 Size
-sequence_shmem_size(void)
+table_shmem_size(void)
 {
 	return sizeof(Shared);
 }
 
 Size
-sequence_shmem_entries(void)
+table_shmem_entries(void)
 {
 	return hash_estimate_size(nodedb_max_leased_sequences, sizeof(Entry));
 }
 
 void
-sequence_shmem_init(void *at, bool found)
+table_shmem_init(void *at, bool found)
 {
 	HASHCTL		ctl = {.keysize = sizeof(EntryId), .entrysize = sizeof(Entry)};
 
@@ -107,6 +109,12 @@ find(Oid sequence)
 	return hash_search(entries, &id, HASH_FIND, NULL);
 }
 
+bool
+table_ask_is_stale(TimestampTz asked_at)
+{
+	return TimestampDifferenceExceeds(asked_at, GetCurrentTimestamp(), 2 * nodedb_commit_timeout + GRACE_MS);
+}
+
 /* Make room for one entry; lock held. */
 static bool
 evict(void)
@@ -117,7 +125,8 @@ evict(void)
 
 	hash_seq_init(&scan, entries);
 	while ((entry = hash_seq_search(&scan)) != NULL)
-		if (entry->asked == entry->answered && (oldest == NULL || entry->clock < oldest->clock))
+		if ((entry->asked == entry->answered || (entry->kind == ASK_LEASE && table_ask_is_stale(entry->asked_at))) &&
+			(oldest == NULL || entry->clock < oldest->clock))
 			oldest = entry;
 	if (oldest == NULL)
 		return false;
@@ -167,14 +176,7 @@ table_draw(Oid sequence, int64 *value)
 	if (entry != NULL)
 	{
 		SpinLockAcquire(&entry->lock);
-		if (entry->lease.left > 0)
-		{
-			*value = entry->lease.next;
-			/* behind the last value there may be no other number */
-			if (--entry->lease.left > 0)
-				entry->lease.next += entry->lease.increment;
-			drawn = true;
-		}
+		drawn = lease_draw(&entry->lease, value);
 		SpinLockRelease(&entry->lock);
 	}
 	LWLockRelease(shared->lock);
@@ -182,14 +184,6 @@ table_draw(Oid sequence, int64 *value)
 }
 
 /* ---- changes ---- */
-
-/* Does the new lease begin where the old one ends? Then both are there. */
-static bool
-continues(const Lease *old, const Lease *new)
-{
-	return old->left > 0 && old->generation == new->generation && old->increment == new->increment &&
-		old->next + (int128) old->left * old->increment == new->next;
-}
 
 void
 table_publish(Oid sequence, const Lease *lease)
@@ -201,7 +195,7 @@ table_publish(Oid sequence, const Lease *lease)
 	entry = enter(sequence);
 	if (entry != NULL)
 	{
-		if (continues(&entry->lease, lease))
+		if (lease_continues(&entry->lease, lease))
 			entry->lease.left += lease->left;
 		else
 			entry->lease = *lease;
@@ -244,7 +238,21 @@ table_drop_other_generation(Oid sequence, int64 generation)
 }
 
 void
-sequence_wake_worker(void)
+table_drop_database(Oid database_oid)
+{
+	HASH_SEQ_STATUS scan;
+	Entry	   *entry;
+
+	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
+	hash_seq_init(&scan, entries);
+	while ((entry = hash_seq_search(&scan)) != NULL)
+		if (entry->id.database == database_oid)
+			hash_search(entries, &entry->id, HASH_REMOVE, NULL);
+	LWLockRelease(shared->lock);
+}
+
+void
+table_wake_worker(Oid database)
 {
 	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
 	wake_worker();
@@ -252,12 +260,18 @@ sequence_wake_worker(void)
 }
 
 void
-table_rows_changed(void)
+sequence_wake_worker(void)
+{
+	table_wake_worker(databases_current_id());
+}
+
+void
+table_rows_changed(Oid database)
 {
 	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
-	shared->rows_changed = true;
-	wake_worker();
+	shared->rows_changed[database % CHANGE_COUNTERS]++;
 	LWLockRelease(shared->lock);
+	table_wake_worker(database);
 }
 
 /* ---- asking ---- */
@@ -379,22 +393,26 @@ table_attach_worker(void)
 	before_shmem_exit(detach_worker, (Datum) 0);
 	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
 	shared->worker_latch = MyLatch;
-	shared->rows_changed = true;
 	LWLockRelease(shared->lock);
 }
 
+uint64
+table_block_max(void)
+{
+	return Min((uint64) nodedb_sequence_block * BLOCK_GROWTH, BLOCK_MAX);
+}
+
 /* A sequence that has used up its lease within a second gets twice as much, one that did not, half. */
-static uint64
-next_block(const Entry *entry)
+uint64
+table_next_block(uint64 previous, TimestampTz leased_at)
 {
 	uint64		base = nodedb_sequence_block;
-	uint64		most = Min(base * BLOCK_GROWTH, BLOCK_MAX);
 
-	if (entry->block == 0)
+	if (previous == 0)
 		return base;
-	if (!TimestampDifferenceExceeds(entry->leased_at, GetCurrentTimestamp(), FAST_MS))
-		return Max(base, Min(most, entry->block * 2));
-	return Max(base, Min(most, entry->block / 2));
+	if (!TimestampDifferenceExceeds(leased_at, GetCurrentTimestamp(), FAST_MS))
+		return Max(base, Min(table_block_max(), previous * 2));
+	return Max(base, Min(table_block_max(), previous / 2));
 }
 
 int
@@ -413,7 +431,7 @@ table_asks(Ask *asks, int max)
 		asks[n++] = (Ask)
 		{
 			.sequence = entry->id.sequence, .number = entry->asked, .kind = entry->kind, .value = entry->value, .called = entry->called,
-			.block = next_block(entry), .asked_at = entry->asked_at
+			.block = table_next_block(entry->block, entry->leased_at), .asked_at = entry->asked_at
 		};
 		if (n == max)
 		{
@@ -446,11 +464,13 @@ table_answer(Oid sequence, uint64 number, int sqlstate, const char *message, con
 bool
 table_take_rows_changed(void)
 {
+	static int64 seen = -1;		/* a new worker does not know what it has missed */
+	uint32		counter = databases_current_id() % CHANGE_COUNTERS;
 	bool		changed;
 
-	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
-	changed = shared->rows_changed;
-	shared->rows_changed = false;
+	LWLockAcquire(shared->lock, LW_SHARED);
+	changed = seen != shared->rows_changed[counter];
+	seen = shared->rows_changed[counter];
 	LWLockRelease(shared->lock);
 	return changed;
 }

@@ -19,8 +19,11 @@
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_database.h"
 #include "catalog/pg_namespace.h"
+#include "commands/tablecmds.h"
 #include "miscadmin.h"
+#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "tcop/cmdtag.h"
 #include "tcop/utility.h"
@@ -80,8 +83,23 @@ note_sequence(NoteKind kind, Oid oid)
 	SequenceInfo *info = info_get(oid);
 
 	/* The catalog's change is not visible yet: these are the names so far. */
-	if (info != NULL && info->replicated)
+	if (info == NULL || get_rel_persistence(oid) != RELPERSISTENCE_PERMANENT)
+		return;
+	names_note(oid, info->schema, info->name);
+	if (noting && info->replicated)
 		note(kind, oid, info->schema, info->name);
+}
+
+static void
+note_schema(Oid oid)
+{
+	char	   *name = get_namespace_name(oid);
+
+	if (name == NULL)
+		return;
+	names_note(oid, name, "");
+	if (noting)
+		note(NOTE_SCHEMA_ALTERED, oid, name, "");
 }
 
 static void
@@ -95,18 +113,20 @@ object_access(ObjectAccessType access, Oid class, Oid object, int sub, void *arg
 		direct_positions_are_read();
 	if (access == OAT_DROP && class == RelationRelationId && get_rel_relkind(object) == RELKIND_SEQUENCE)
 	{
-		if (noting)
-			note_sequence(NOTE_DROPPED, object);
+		note_sequence(NOTE_DROPPED, object);
 		/* Also on replicas: another sequence may get this oid one day. */
 		table_drop(object);
 	}
-	else if (!noting)
-		return;
+	else if (access == OAT_DROP && class == DatabaseRelationId)
+	{
+		table_drop_database(object);
+		holder_forget_all(object, NULL);
+	}
 	else if (access == OAT_POST_ALTER && class == RelationRelationId && get_rel_relkind(object) == RELKIND_SEQUENCE)
 		note_sequence(NOTE_ALTERED, object);
 	else if (access == OAT_POST_ALTER && class == NamespaceRelationId)
-		note(NOTE_SCHEMA_ALTERED, object, get_namespace_name(object), "");
-	else if (access == OAT_TRUNCATE && restarting)
+		note_schema(object);
+	else if (access == OAT_TRUNCATE && noting && restarting)
 		note(NOTE_TRUNCATED, object, "", "");
 }
 
@@ -150,8 +170,11 @@ finish_note(const Note *n)
 			break;
 		case NOTE_ALTERED:
 			info = info_get(n->oid);
-			if (info != NULL && (strcmp(info->schema, n->schema) != 0 || strcmp(info->name, n->name) != 0))
-				row_rename(n->schema, n->name, info->schema, info->name);
+			if (info == NULL || (strcmp(info->schema, n->schema) == 0 && strcmp(info->name, n->name) == 0))
+				break;
+			if (ordered_applies(info))
+				ordered_reclaim(n->oid, n->schema, n->name);
+			row_rename(n->schema, n->name, info->schema, info->name);
 			break;
 		case NOTE_SCHEMA_ALTERED:
 			schema = get_namespace_name(n->oid);
@@ -175,17 +198,6 @@ has_option(List *options, const char *name, bool other_than)
 	return false;
 }
 
-static void
-refuse_cycle(const SequenceInfo *info)
-{
-	if (info->cycle)
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("a replicated sequence cannot cycle"),
-				 errdetail("Each node allocates values from its own range. After a wraparound, several nodes could return the same values at the same time."),
-				 errhint("Omit CYCLE, or use the value modulo the length of the cycle.")));
-}
-
 static SequenceInfo *
 replicated(RangeVar *name)
 {
@@ -202,7 +214,35 @@ finish_create(CreateSeqStmt *stmt)
 
 	/* Whose the sequence of a column is, is not known yet: nextval() would refuse. */
 	if (info != NULL && !stmt->for_identity)
-		refuse_cycle(info);
+		row_check_cycle(info);
+}
+
+static bool
+changes_bounds(const AlterSeqStmt *stmt)
+{
+	return !has_option(stmt->options, "restart", false) &&
+		(has_option(stmt->options, "minvalue", false) || has_option(stmt->options, "maxvalue", false) || has_option(stmt->options, "as", false));
+}
+
+/* An ordered sequence continues from its last value, and PostgreSQL checks new bounds against that value. */
+static void
+prepare_alter(AlterSeqStmt *stmt)
+{
+	Oid			sequence;
+	SequenceInfo *info;
+	SequencePosition position;
+
+	if (!noting || !has_option(stmt->options, "owned_by", true) || has_option(stmt->options, "restart", false))
+		return;
+	info = replicated(stmt->sequence);
+	if (info == NULL || !ordered_applies(info))
+		return;
+	sequence = RangeVarGetRelidExtended(stmt->sequence, ShareRowExclusiveLock, RVR_MISSING_OK, RangeVarCallbackOwnsRelation, NULL);
+	if (sequence != info->oid || info_get(sequence) == NULL)
+		return;
+	ordered_reclaim(sequence, info->schema, info->name);
+	if (changes_bounds(stmt) && row_position(info->schema, info->name, &position, NULL))
+		row_set_local(sequence, position);
 }
 
 static void
@@ -213,7 +253,7 @@ finish_alter(AlterSeqStmt *stmt)
 	if (info == NULL)
 		return;
 	if (has_option(stmt->options, "cycle", false))
-		refuse_cycle(info);
+		row_check_cycle(info);
 	if (!noting)
 		return;
 	if (has_option(stmt->options, "restart", false))
@@ -366,8 +406,11 @@ run_noted(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUt
 	notes = NIL;
 	noting = nodedb_replicate_ddl && pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING && OidIsValid(row_table());
 	restarting = IsA(pstmt->utilityStmt, TruncateStmt) && ((TruncateStmt *) pstmt->utilityStmt)->restart_seqs;
+	ordered_enter_statement();
 	PG_TRY();
 	{
+		if (IsA(pstmt->utilityStmt, AlterSeqStmt))
+			prepare_alter((AlterSeqStmt *) pstmt->utilityStmt);
 		run(pstmt, source, read_only_tree, context, params, env, dest, qc);
 		/* CALL and DO may have ended the transaction; commands that concern sequences do not. */
 		if (IsTransactionState())
@@ -378,8 +421,36 @@ run_noted(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUt
 		notes = outer_notes;
 		noting = outer_noting;
 		restarting = outer_restarting;
+		ordered_leave_statement();
 	}
 	PG_END_TRY();
+	ordered_statement_done();
+}
+
+/*
+ * The origin has checked the new bounds. This node's local sequence may stand elsewhere, because it follows the row with a delay, so RESTART makes
+ * PostgreSQL skip that check. The local sequence then returns to its position, as far as the bounds allow.
+ */
+static void
+replay_new_bounds(PlannedStmt *pstmt, const char *source, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *env,
+				  DestReceiver *dest, QueryCompletion *qc)
+{
+	PlannedStmt *copy = copyObject(pstmt);
+	AlterSeqStmt *stmt = (AlterSeqStmt *) copy->utilityStmt;
+	SequenceInfo *info = replicated(stmt->sequence);
+	SequencePosition position;
+
+	if (info != NULL)
+	{
+		row_local_position(info, &position.last, &position.called);
+		stmt->options = lappend(stmt->options, makeDefElem("restart", NULL, -1));
+	}
+	(prev_utility ? prev_utility : standard_ProcessUtility) (copy, source, false, context, params, env, dest, qc);
+	CommandCounterIncrement();
+	if (info == NULL || info_get(info->oid) == NULL)
+		return;
+	position.last = Max(info->min, Min(info->max, position.last));
+	row_set_local(info->oid, position);
 }
 
 static void
@@ -388,6 +459,8 @@ utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUtil
 {
 	if (is_concerned(pstmt->utilityStmt))
 		run_noted(with_our_calls(pstmt), source, read_only_tree, context, params, env, dest, qc);
+	else if (apply_active && IsA(pstmt->utilityStmt, AlterSeqStmt) && changes_bounds((AlterSeqStmt *) pstmt->utilityStmt))
+		replay_new_bounds(pstmt, source, context, params, env, dest, qc);
 	else
 		(prev_utility ? prev_utility : standard_ProcessUtility) (pstmt, source, read_only_tree, context, params, env, dest, qc);
 }

@@ -1,0 +1,240 @@
+#!/usr/bin/env python3
+"""With nodedb.scope = server, a CACHE 1 sequence behaves across nodes as it does on one server.
+
+CYCLE works in either scope. 050_sequences.py tests the per-node ranges of the default scope.
+"""
+import re
+import subprocess
+import threading
+
+from harness import Error, equal, fails, long_test, main, poll, setup, test
+from postgres import BIN
+
+# A failover leaves a gap, so a busy machine must not cause one.
+setup(nodes=3, conf=["nodedb.max_leased_sequences = 16", "nodedb.election_timeout = 5000"])
+
+
+def use_server_scope(c):
+    c.execute(1, "ALTER ROLE ALL SET nodedb.scope = server")
+    c.wait_caught_up()
+
+
+def draw(c, sequence, times):
+    """Draw values one after the other, each on the next node."""
+    return [int(c.value(1 + n % 3, "SELECT nextval($1)", sequence)) for n in range(times)]
+
+
+def check_position(c, sequence, last, called):
+    for i in c:
+        with c.connect(i) as s:
+            equal(s.execute("SELECT last_value, is_called FROM " + sequence),
+                  [(str(last), "t" if called else "f")], "node %d" % i)
+            equal(s.value("SELECT last_value FROM pg_sequences WHERE sequencename = $1", sequence),
+                  str(last) if called else None, "pg_sequences on node %d" % i)
+
+
+@test
+def cycle_works_in_the_default_scope(c):
+    c.execute(1, "CREATE SEQUENCE up MINVALUE 2 MAXVALUE 5 START 4 CYCLE CACHE 3;"
+              "CREATE SEQUENCE down INCREMENT -4 MINVALUE -9 MAXVALUE 0 CYCLE")
+    c.wait_caught_up()
+    equal(draw(c, "up", 7), [4, 5, 2, 3, 4, 5, 2])
+    equal(draw(c, "down", 4), [0, -4, -8, 0])
+    for i in c:
+        rows = c.execute(i, "SELECT nextval('up') FROM generate_series(1, 20)")
+        equal([int(v) for v, in rows], [3, 4, 5, 2] * 5)
+    c.execute(2, "ALTER SEQUENCE up NO CYCLE")
+    c.wait_caught_up()
+    equal([c.value(2, "SELECT nextval('up')") for _ in range(3)], ["3", "4", "5"])
+    fails("2200H", c.value, 2, "SELECT nextval('up')")
+
+
+@test
+def inserts_through_all_nodes_leave_no_gaps(c):
+    use_server_scope(c)
+    c.execute(1, "CREATE TABLE note (id serial, g int GENERATED ALWAYS AS IDENTITY, v int);"
+              "INSERT INTO note (v) VALUES (0), (0)")
+    c.wait_caught_up()
+    statements = [
+        "INSERT INTO note (v) VALUES (0)",
+        "INSERT INTO note (v) VALUES (0), (0), (0)",
+        "INSERT INTO note (v) SELECT generate_series(1, 333)",
+        "COPY note (v) FROM PROGRAM 'seq 1 70'",
+        "DO $$ BEGIN FOR n IN 1..21 LOOP INSERT INTO note (v) VALUES (0); END LOOP; END $$"]
+    for statement in statements:
+        for i in c:
+            c.execute(i, statement)
+    equal(c.execute(1, "SELECT count(DISTINCT id), max(id), bool_and(id = g) FROM note"),
+          [("1286", "1286", "t")])
+    with c.connect(2) as one, c.connect(3) as other:
+        one.execute("BEGIN")
+        one.execute("INSERT INTO note (v) SELECT generate_series(1, 20)")
+        equal(other.value("INSERT INTO note (v) VALUES (0) RETURNING id"), "1307")
+        equal(one.execute("SELECT currval('note_id_seq'), lastval()"), [("1306", "1306")])
+        one.execute("ROLLBACK")
+        equal(one.value("INSERT INTO note (v) VALUES (0) RETURNING id"), "1308")
+
+
+@test
+def concurrent_sessions_share_the_values(c):
+    use_server_scope(c)
+    c.execute(1, "CREATE SEQUENCE single; CREATE SEQUENCE bulk")
+    c.wait_caught_up()
+    singles, bulks = {i: [] for i in c}, {i: [] for i in c}
+
+    def work(i):
+        with c.connect(i) as s:
+            for n in range(50):
+                singles[i].append(int(s.value("SELECT nextval('single')")))
+                rows = s.execute("SELECT nextval('bulk') FROM generate_series(1, $1::int)", n + 1)
+                bulks[i] += [int(v) for v, in rows]
+
+    threads = [threading.Thread(target=work, args=(i,)) for i in c]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    equal(sorted(sum(singles.values(), [])), list(range(1, 151)))
+    equal(len(set(sum(bulks.values(), []))), 3 * 1275)
+    for i in c:
+        equal(bulks[i], sorted(bulks[i]))
+
+
+@test
+def positions_are_exact(c):
+    use_server_scope(c)
+    c.execute(1, "CREATE SEQUENCE shown START 5; CREATE ROLE stranger")
+    c.wait_caught_up()
+    check_position(c, "shown", 5, False)
+    equal(draw(c, "shown", 4), [5, 6, 7, 8])
+    check_position(c, "shown", 8, True)
+    dump = subprocess.run([BIN + "/pg_dump", "--data-only", "-t", "shown", c.dsn(2)], check=True,
+                          stdout=subprocess.PIPE, text=True).stdout
+    equal(re.findall(r"setval\('public.shown', (.*)\)", dump), ["8, true"])
+    with c.connect(3) as s:
+        equal(s.value("SELECT tableoid::regclass FROM shown WHERE last_value = 8"), "shown")
+    for i in c:
+        c.execute(i, "SELECT setval('shown', $1)", 1000 - 100 * i)
+        equal(draw(c, "shown", 3), [1000 - 100 * i + n for n in (1, 2, 3)])
+    c.execute(2, "SELECT setval('shown', 50, false)")
+    check_position(c, "shown", 50, False)
+    fails("42501", c.execute, 2, "SET ROLE stranger; SELECT last_value FROM shown")
+    fails("42501", c.execute, 2, "SET ROLE stranger; ALTER SEQUENCE shown INCREMENT 2")
+    equal(draw(c, "shown", 2), [50, 51])
+
+
+@test
+def schema_changes_continue_from_the_last_value(c):
+    use_server_scope(c)
+    c.execute(1, "CREATE SCHEMA a; CREATE SEQUENCE a.s; CREATE SEQUENCE a.t START 500")
+
+    def change(i, command, sequence, values):
+        c.execute(i, command)
+        c.wait_caught_up()
+        equal(draw(c, sequence, len(values)), values, command)
+
+    change(1, "SELECT nextval('a.t')", "a.s", [1, 2])
+    change(2, "ALTER SEQUENCE a.s INCREMENT 10", "a.s", [12, 22])
+    change(3, "GRANT USAGE ON a.s TO PUBLIC; SELECT nextval('a.s')", "a.s", [42, 52])
+    fails("22023", c.execute, 2, "ALTER SEQUENCE a.s MAXVALUE 51")
+    change(1, "ALTER SEQUENCE a.s RESTART WITH 3 INCREMENT 1", "a.s", [3, 4])
+    change(2, "ALTER SEQUENCE a.s MAXVALUE 6", "a.s", [5, 6])
+    for i in c:
+        fails("2200H", c.value, i, "SELECT nextval('a.s')")
+    change(3, "ALTER SEQUENCE a.s NO MAXVALUE", "a.s", [7])
+    change(2, "ALTER TABLE a.s RENAME TO u; ALTER TABLE a.t RENAME TO s", "a.s", [501, 502])
+    equal(draw(c, "a.u", 2), [8, 9])
+    change(3, "DROP SEQUENCE a.s; CREATE SEQUENCE a.s", "a.s", [1, 2])
+    change(2, "ALTER SCHEMA a RENAME TO b; CREATE SCHEMA a; CREATE SEQUENCE a.s", "a.s", [1, 2])
+    assert min(draw(c, "b.s", 2)) > 2
+    change(1, "CREATE TABLE emptied (id serial)", "emptied_id_seq", [1, 2, 3])
+    change(2, "TRUNCATE emptied RESTART IDENTITY; INSERT INTO emptied DEFAULT VALUES",
+           "emptied_id_seq", [2, 3])
+
+
+@test
+def cached_sequences_keep_their_ranges(c):
+    use_server_scope(c)
+    c.execute(1, "CREATE SEQUENCE cached CACHE 2")
+    c.wait_caught_up()
+    equal(draw(c, "cached", 4), [1, 101, 201, 2])
+
+
+@test
+def scopes_can_be_mixed(c):
+    use_server_scope(c)
+    c.execute(1, "CREATE SEQUENCE mixed")
+    c.wait_caught_up()
+    equal(draw(c, "mixed", 2), [1, 2])
+    equal(c.value(2, "SET nodedb.scope = database; SELECT nextval('mixed')"), "101")
+    c.wait_caught_up()
+    equal(draw(c, "mixed", 2), [201, 202])
+
+
+@test
+def more_sequences_than_fit_in_memory(c):
+    use_server_scope(c)
+    c.execute(1, "".join("CREATE SEQUENCE many%d;" % n for n in range(20)))
+    c.wait_caught_up()
+    query = "SELECT nextval('many' || n) FROM generate_series(0, 19) n"
+    for (first,), (second,) in zip(c.execute(2, query), c.execute(3, query)):
+        assert int(first) == 1 and int(second) > 1, (first, second)
+
+
+@test
+def values_ascend_when_the_leader_changes(c):
+    use_server_scope(c)
+    c.execute(1, "CREATE SEQUENCE moved")
+    c.wait_caught_up()
+    first = c.leader()
+    values = draw(c, "moved", 3)
+    for node in first % 3 + 1, first:
+        c.lead(1, node)
+        values += draw(c, "moved", 3)
+    equal(values, sorted(set(values)))
+
+
+@long_test
+def values_ascend_when_the_leader_fails(c):
+    """Each value exceeds all that were returned before its statement began."""
+    use_server_scope(c)
+    c.execute(1, "CREATE TABLE failed (id bigserial)")
+    c.wait_caught_up()
+    insert = "INSERT INTO failed SELECT FROM generate_series(1, 11) RETURNING id"
+    values, wrong, stop = [0], [], threading.Event()
+
+    def work(i):
+        while not stop.wait(0.02):
+            floor = max(values)
+            try:
+                rows = c.execute(i, insert)
+            except (Error, TimeoutError):
+                continue
+            wrong.extend((i, floor, v) for v, in rows if int(v) <= floor)
+            values.extend(int(v) for v, in rows)
+
+    def wait_for_progress():
+        before = len(values)
+        poll("progress", lambda: len(values) > before + 200, 120)
+
+    threads = [threading.Thread(target=work, args=(i,), daemon=True) for i in c]
+    for thread in threads:
+        thread.start()
+    try:
+        for fail, recover in (c.kill, c.start), (c.pause, c.resume):
+            wait_for_progress()
+            leader = c.leader()
+            fail(leader)
+            wait_for_progress()
+            recover(leader)
+            c.wait_ready()
+        wait_for_progress()
+    finally:
+        stop.set()
+    for thread in threads:
+        thread.join()
+    equal(wrong[:5], [])
+    equal(c.execute(1, "SELECT id FROM failed GROUP BY 1 HAVING count(*) > 1 LIMIT 5"), [])
+
+
+main()
