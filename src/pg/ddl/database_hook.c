@@ -16,6 +16,7 @@
 #include "database_sessions.h"
 #include "database_setup.h"
 #include "role_relay.h"
+#include "roles.h"
 
 #include "databases.h"
 #include "util/process_mode.h"
@@ -71,6 +72,13 @@ static FormData_pg_database check_owner(Oid database)
 	return form;
 }
 
+static bool may_create_databases(void)
+{
+	HeapTuple row = SearchSysCacheCopy1(AUTHOID, ObjectIdGetDatum(GetUserId()));
+
+	return superuser() || (HeapTupleIsValid(row) && ((Form_pg_authid) GETSTRUCT(row))->rolcreatedb);
+}
+
 static void refuse_on_one_node(const char *name)
 {
 	if (!nodedb_replicate_ddl)
@@ -107,6 +115,9 @@ static bool handle_create(CreatedbStmt *stmt, const char *source, ProcessUtility
 		return false;
 	pstate->p_sourcetext = source;
 	check_context((Node *) stmt, context);
+	/* A session in the template may hold the schema reservation, so do not wait for that first. */
+	if (replicated && OidIsValid(template) && may_create_databases())
+		database_check_unused(template, true);
 	if (replicated)
 		database_create_replicated(pstate, copyObject(stmt));
 	else
@@ -127,7 +138,24 @@ static bool is_forced(const DropdbStmt *stmt)
 	return false;
 }
 
-static void check_drop(Oid database, bool forced)
+static void clear_sessions(Oid database, const DropdbStmt *stmt)
+{
+	if (is_forced(stmt))
+		database_terminate_sessions(database);
+	else
+		database_check_unused(database, false);
+}
+
+/* Whether check_drop() would pass on the catalogs as they are now. */
+static bool may_drop(Oid database)
+{
+	FormData_pg_database form;
+
+	return database_read_row(database, &form) && has_privs_of_role(GetUserId(), form.datdba) &&
+		   !form.datistemplate && database != MyDatabaseId && CountDBSubscriptions(database) == 0;
+}
+
+static void check_drop(Oid database)
 {
 	FormData_pg_database form = check_owner(database);
 	int subscriptions = CountDBSubscriptions(database);
@@ -144,10 +172,6 @@ static void check_drop(Oid database, bool forced)
 						errmsg("database \"%s\" is being used by logical replication subscription",
 							   NameStr(form.datname)),
 						errhint("Drop its subscriptions first.")));
-	if (forced)
-		database_check_may_force(database);
-	else
-		database_check_unused(database, false);
 }
 
 static bool handle_drop(DropdbStmt *stmt, ProcessUtilityContext context)
@@ -155,12 +179,15 @@ static bool handle_drop(DropdbStmt *stmt, ProcessUtilityContext context)
 	/* A database that is missing here may have just been created on another node. */
 	bool may_lag = nodedb_scope == SCOPE_SERVER && nodedb_replicate_ddl &&
 				   !OidIsValid(get_database_oid(stmt->dbname, true));
-	Oid database;
+	Oid database = find_marked(stmt->dbname);
 
-	if (!may_lag && !OidIsValid(find_marked(stmt->dbname)))
+	if (!may_lag && !OidIsValid(database))
 		return false;
 	check_context((Node *) stmt, context);
 	refuse_on_one_node(stmt->dbname);
+	/* One of the database's sessions may hold the schema reservation. */
+	if (may_drop(database))
+		clear_sessions(database, stmt);
 	ddl_role_relay_reserve();
 	database = find_marked(stmt->dbname);
 	if (!OidIsValid(database))
@@ -168,16 +195,10 @@ static bool handle_drop(DropdbStmt *stmt, ProcessUtilityContext context)
 		ddl_role_relay_release();
 		return false;
 	}
-	check_drop(database, is_forced(stmt));
+	check_drop(database);
+	clear_sessions(database, stmt);
 	ddl_role_relay_execute(psprintf("DROP DATABASE %s", quote_identifier(stmt->dbname)));
 	return true;
-}
-
-static bool may_create_databases(void)
-{
-	HeapTuple row = SearchSysCacheCopy1(AUTHOID, ObjectIdGetDatum(GetUserId()));
-
-	return superuser() || (HeapTupleIsValid(row) && ((Form_pg_authid) GETSTRUCT(row))->rolcreatedb);
 }
 
 static void check_rename(const RenameStmt *stmt, Oid database)
@@ -290,6 +311,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 		pstmt, source, read_only_tree, context, params, env, dest, qc);
 	if (concerned)
 		finish_command(stmt);
+	ddl_roles_republish(stmt);
 }
 
 void database_hook_init(void)

@@ -6,9 +6,10 @@
  */
 #include "database_sessions.h"
 
+#include "backends/backends.h"
 #include "internal.h"
+#include "shmem.h"
 
-#include "catalog/pg_authid.h"
 #include "catalog/pg_type_d.h"
 #include "commands/dbcommands.h"
 #include "executor/spi.h"
@@ -17,7 +18,6 @@
 #include "storage/latch.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
-#include "utils/acl.h"
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
@@ -26,12 +26,6 @@
 #define EXIT_WAIT_MS 5000
 #define CHECK_POLL_MS 50
 #define EXIT_POLL_MS 5
-
-typedef struct DatabaseSession
-{
-	const char *node; /* NULL: this node */
-	Oid role;		  /* InvalidOid if this node has no such role */
-} DatabaseSession;
 
 static void sleep_briefly(long ms)
 {
@@ -69,26 +63,21 @@ bool database_has_workers(Oid database)
 	return false;
 }
 
-static List *add_session(List *sessions, const char *node, Oid role)
-{
-	DatabaseSession *session = palloc(sizeof(DatabaseSession));
-
-	*session = (DatabaseSession){node, role};
-	return lappend(sessions, session);
-}
-
+/* The other sessions of all nodes that answer, as a list of WireBackend. */
 static List *find_sessions(Oid database)
 {
-	List *sessions = NIL;
+	const char *name = get_database_name(database);
+	List *sessions = name == NULL ? NIL : backends_list((BackendFilter){.database = name}, DEBUG1);
+	ListCell *cell;
 
-	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	foreach (cell, sessions)
 	{
-		const PGPROC *proc = &ProcGlobal->allProcs[i];
-		int pid = connected_pid(proc, database);
+		const WireBackend *session = lfirst(cell);
+		const char *type = session->backend_type != NULL ? session->backend_type : "";
 
-		if (pid != 0 && (proc->statusFlags & PROC_IS_AUTOVACUUM) == 0 &&
-			!is_own_worker(GetBackgroundWorkerTypeByPid(pid)))
-			sessions = add_session(sessions, NULL, proc->roleId);
+		if ((session->node == nodedb_shared->self && session->pid == MyProcPid) ||
+			is_own_worker(type) || strcmp(type, GetBackendTypeDesc(B_AUTOVAC_WORKER)) == 0)
+			sessions = foreach_delete_current(sessions, cell);
 	}
 	return sessions;
 }
@@ -125,7 +114,7 @@ void database_check_unused(Oid database, bool as_template)
 {
 	TimestampTz began = GetCurrentTimestamp();
 	const char *name = get_database_name(database);
-	const DatabaseSession *example;
+	const WireBackend *example;
 	List *sessions;
 	int n;
 
@@ -137,36 +126,23 @@ void database_check_unused(Oid database, bool as_template)
 		return;
 	n = list_length(sessions);
 	example = llast(sessions);
-	ereport(ERROR,
-			(report_in_use(name, as_template),
-			 errdetail_plural("There is %d other session using the database.",
-							  "There are %d other sessions using the database.", n, n),
-			 example->node != NULL
-				 ? errhint("A session is on node \"%s\". See nodedb.sessions.", example->node)
-				 : 0));
+	ereport(ERROR, (report_in_use(name, as_template),
+					errdetail_plural("There is %d other session using the database.",
+									 "There are %d other sessions using the database.", n, n),
+					errhint("See nodedb.sessions for process %d on node %u.", example->pid,
+							example->node)));
 }
 
-void database_check_may_force(Oid database)
+void database_terminate_sessions(Oid database)
 {
+	List *sessions = find_sessions(database);
 	ListCell *cell;
 
 	check_prepared_transactions(database, false);
-	if (superuser())
-		return;
-	foreach (cell, find_sessions(database))
-	{
-		Oid role = ((DatabaseSession *) lfirst(cell))->role;
-
-		if (superuser_arg(role) || (!has_privs_of_role(GetUserId(), role) &&
-									!has_privs_of_role(GetUserId(), ROLE_PG_SIGNAL_BACKEND)))
-			ereport(ERROR,
-					(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-					 errmsg("permission denied to terminate process"),
-					 superuser_arg(role)
-						 ? errdetail("Only a superuser may terminate the session of a superuser.")
-						 : errdetail("Only roles with privileges of the session's role or of "
-									 "pg_signal_backend may terminate a session.")));
-	}
+	foreach (cell, sessions)
+		backends_check_privilege(lfirst(cell), true);
+	foreach (cell, sessions)
+		(void) backends_signal(lfirst(cell), true, DEBUG1);
 }
 
 /* Returns false if no process is left. */

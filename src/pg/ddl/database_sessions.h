@@ -12,10 +12,10 @@
  */
 extern void database_check_unused(Oid database, bool as_template);
 /*
- * For DROP DATABASE WITH (FORCE): raise an error unless the current role may terminate all those
- * sessions.
+ * For DROP DATABASE WITH (FORCE): terminate all those sessions, or none if the current role lacks
+ * the privilege for one of them.
  */
-extern void database_check_may_force(Oid database);
+extern void database_terminate_sessions(Oid database);
 /*
  * Terminate every other process of this node that is connected to the database, and wait a few
  * seconds for their end. The caller has locked the database, so that no new ones arrive.

@@ -19,6 +19,7 @@
 #include "parser/parser.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
+#include "utils/lsyscache.h"
 #include "utils/rel.h"
 
 char *database_extension_version(void)
@@ -60,6 +61,7 @@ void database_install_extension(const char *version)
 	CommandCounterIncrement();
 }
 
+/* An older version of the extension lacks some of the tables. */
 static void delete_template_rows(void *arg)
 {
 	static const char *const tables[] = {"ledger",
@@ -77,7 +79,8 @@ static void delete_template_rows(void *arg)
 										 "vote_answers"};
 
 	for (int i = 0; i < lengthof(tables); i++)
-		if (SPI_execute(psprintf("DELETE FROM nodedb.%s", tables[i]), false, 0) != SPI_OK_DELETE)
+		if (OidIsValid(get_relname_relid(tables[i], nodedb_schema_oid())) &&
+			SPI_execute(psprintf("DELETE FROM nodedb.%s", tables[i]), false, 0) != SPI_OK_DELETE)
 			elog(ERROR, "nodedb: could not empty nodedb.%s", tables[i]);
 }
 

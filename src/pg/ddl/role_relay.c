@@ -27,6 +27,7 @@
 #include "database_apply.h"
 #include "database_hook.h"
 #include "ddl_internal.h"
+#include "role_local.h"
 #include "role_relay.h"
 #include "role_relay_protocol.h"
 #include "roles.h"
@@ -431,6 +432,7 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 void ddl_role_relay_init(void)
 {
 	database_hook_init();
+	role_local_init();
 	RegisterXactCallback(xact_callback, NULL);
 	RegisterSubXactCallback(subxact_callback, NULL);
 }

@@ -10,14 +10,17 @@
  * Invariants:
  * 1. A replica never substitutes another role. nodedb.node_roles can be a minute old, so a command
  *    can pass the check by mistake. The node that lacks the role then waits (replay.c).
- * 2. A replicated role command updates the rows of all nodes in its own transaction, so a new role
- *    never appears as a difference.
+ * 2. A role command of the home database updates the rows of all nodes in its own transaction, so a
+ *    new role never appears as a difference. After one of another database, each node publishes its
+ *    roles at once.
  */
 #include "database_hook.h"
 #include "ddl_internal.h"
 #include "util/rights.h"
+#include "role_local.h"
 #include "roles.h"
 
+#include "database_workers.h"
 #include "databases.h"
 #include "session/session.h"
 #include "shmem.h"
@@ -309,6 +312,7 @@ void ddl_roles_keep(DropRoleStmt *stmt)
 			continue;
 		PushActiveSnapshot(GetTransactionSnapshot());
 		session_internal(strip_privileges, spec->rolename);
+		role_local_mark(role);
 		PopActiveSnapshot();
 		ereport(
 			LOG,
@@ -507,6 +511,7 @@ void ddl_roles_make_room(Node *stmt)
 	other = unused_local_name(name);
 	before = rights_of_nodedb(NULL);
 	RenameRole(name, other);
+	role_local_mark(role);
 	rights_back(&before);
 	CommandCounterIncrement();
 	ereport(LOG, (errmsg("nodedb: renamed node-local role \"%s\" to \"%s\" because another node "
@@ -574,12 +579,11 @@ static void find_role_mismatch(void *arg)
 								  SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2));
 }
 
-void ddl_roles_check_names(const RoleNames *names)
+static void check_published(const RoleNames *names)
 {
 	RoleCheck l = {.needed = names->needed, .made = names->made, .context = CurrentMemoryContext};
 
-	if ((l.needed == NIL && l.made == NULL) || !nodes_publish_roles() ||
-		list_length(databases_list()) > 1)
+	if ((l.needed == NIL && l.made == NULL) || !nodes_publish_roles())
 		return;
 	session_internal(find_role_mismatch, &l);
 	if (l.role == NULL)
@@ -596,6 +600,30 @@ void ddl_roles_check_names(const RoleNames *names)
 			 errdetail("Nothing has been changed on any node."),
 			 errhint("Create the role on that node with nodedb.replicate_ddl = off. The node "
 					 "reports new roles within a minute. See nodedb.role_differences.")));
+}
+
+static void check_published_role(void *name)
+{
+	check_published(&(RoleNames){.needed = list_make1(makeString(name))});
+}
+
+/* role_local.c explains why several databases need a different check. */
+void ddl_roles_check_names(const RoleNames *names)
+{
+	ListCell *lc;
+
+	if (list_length(databases_list()) == 1)
+	{
+		check_published(names);
+		return;
+	}
+	foreach (lc, names->needed)
+	{
+		char *name = strVal(lfirst(lc));
+
+		if (role_local_is_marked(get_role_oid(name, true)))
+			databases_run(DATABASE_ID_HOME, check_published_role, name, strlen(name) + 1);
+	}
 }
 
 void ddl_roles_check(Node *stmt)
@@ -762,4 +790,12 @@ bool ddl_publish_roles(void)
 		return false;
 	session_internal(publish_own_roles, NULL);
 	return true;
+}
+
+/* The task cannot lock the catalogs until this transaction ends, and is then retried. */
+void ddl_roles_republish(Node *stmt)
+{
+	if (ddl_is_of_server(stmt) && ddl_is_member() && !databases_current_is_home() &&
+		databases_current_is_replicated())
+		database_workers_wake(DATABASE_WORKER_LEASES, DATABASE_ID_HOME, DATABASE_WORK_PERIODIC);
 }

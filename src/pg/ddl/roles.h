@@ -59,5 +59,7 @@ extern void ddl_roles_note_names(const RoleNames *names, const char *all_roles);
 
 /* Publish this node's roles in nodedb.node_roles. The lease worker calls this periodically. */
 extern bool ddl_publish_roles(void);
+/* On every node, after any command: publish them soon if it changed roles in another database. */
+extern void ddl_roles_republish(Node *stmt);
 
 #endif
