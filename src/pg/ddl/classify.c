@@ -16,6 +16,7 @@
 #include "ddl_internal.h"
 #include "dependents.h"
 #include "roles.h"
+#include "unlogged.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -241,6 +242,8 @@ ddl_create_scope(RangeVar *rel, const char *access_method)
 {
 	if (access_method == NULL)
 		access_method = default_table_access_method;
+	if (rel->relpersistence == RELPERSISTENCE_UNLOGGED && unlogged_is_replicated())
+		rel = makeRangeVar(rel->schemaname, rel->relname, -1);
 	return is_temporary(rel) || strcmp(access_method, "nodedb") != 0 ? DDL_NODE : DDL_CLUSTER;
 }
 
@@ -635,13 +638,6 @@ is_node_kind(ObjectType type)
 	}
 }
 
-/* The replicated database itself, whose owner and privileges count when a replica runs a command as its role. */
-static bool
-is_this_database(ObjectType type, Node *object)
-{
-	return type == OBJECT_DATABASE && object != NULL && strcmp(strVal(object), nodedb_database) == 0;
-}
-
 static bool
 is_relation_kind(ObjectType type)
 {
@@ -715,7 +711,7 @@ classify_target(DdlCommand *c, ObjectType type, RangeVar *rel, Node *object)
 {
 	if (is_node_kind(type))
 	{
-		c->scope = is_this_database(type, object) ? DDL_CLUSTER : DDL_NODE;
+		c->scope = ddl_is_of_server(c->stmt) ? DDL_CLUSTER : DDL_NODE;
 		return;
 	}
 	/* no catalogue of objects that could be marked: */
@@ -838,8 +834,7 @@ classify_grant(DdlCommand *c)
 	GrantStmt  *stmt = castNode(GrantStmt, c->stmt);
 	ListCell   *lc;
 
-	c->scope = is_node_kind(stmt->objtype) && !(list_length(stmt->objects) == 1 && is_this_database(stmt->objtype, linitial(stmt->objects))) ?
-		DDL_NODE : DDL_CLUSTER;
+	c->scope = is_node_kind(stmt->objtype) && !ddl_is_of_server(c->stmt) ? DDL_NODE : DDL_CLUSTER;
 	if (c->scope == DDL_NODE || stmt->targtype != ACL_TARGET_OBJECT || stmt->objtype == OBJECT_DATABASE || stmt->objtype == OBJECT_PARAMETER_ACL)
 		return;
 	foreach(lc, stmt->objects)
@@ -908,6 +903,12 @@ classify_settings(DdlCommand *c)
 {
 	c->scope = ddl_is_of_server(c->stmt) ? DDL_CLUSTER : DDL_NODE;
 	c->text = ddl_server_text(c->stmt);
+}
+
+static void
+classify_alter_database(DdlCommand *c)
+{
+	c->scope = ddl_is_of_server(c->stmt) ? DDL_CLUSTER : DDL_PASS;
 }
 
 static void
@@ -1056,7 +1057,7 @@ static const struct
 	{T_CheckPointStmt, classify_pass},
 	{T_AlterSystemStmt, classify_pass},
 	{T_CreatedbStmt, classify_pass},
-	{T_AlterDatabaseStmt, classify_pass},
+	{T_AlterDatabaseStmt, classify_alter_database},
 	{T_AlterDatabaseRefreshCollStmt, classify_pass},
 	{T_DropdbStmt, classify_pass},
 	{T_CreateTableSpaceStmt, classify_pass},

@@ -2,12 +2,15 @@
  * refuse.c: commands that are refused: what one node alone must not do to a distributed table, and what is not replicated.
  */
 #include "ddl.h"
+#include "convert.h"
 #include "ddl_internal.h"
+#include "unlogged.h"
 #include "capture/readset.h"
 
 #include "shmem.h"
 
 #include "access/htup_details.h"
+#include "access/tableam.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_index.h"
@@ -35,6 +38,33 @@ refuse(const char *what, const char *hint)
 
 /* ---- ALTER TABLE ---- */
 
+/* A command that gets here without convert.c must leave the relation as node-local or as replicated as it is. */
+static void
+check_access_method(const FormData_pg_class *form, const AlterTableCmd *cmd)
+{
+	bool		before = form->relam == nodedb_am_oid();
+	bool		after = strcmp(cmd->name != NULL ? cmd->name : default_table_access_method, "nodedb") == 0;
+
+	if (convert_is_running(form->oid) || (!before && !after))
+		return;
+	if (form->relkind != RELKIND_RELATION)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot change the access method of relation \"%s\"", NameStr(form->relname)),
+				 errdetail("Only ordinary tables can be switched to or from the access method nodedb."),
+				 errhint("Create the relation again with the access method that you want.")));
+	if (form->relpersistence == RELPERSISTENCE_UNLOGGED && after)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot replicate unlogged table \"%s\"", NameStr(form->relname)),
+				 errhint("Set nodedb.scope to \"server\", which replicates unlogged tables and sequences.")));
+	if (form->relpersistence == RELPERSISTENCE_PERMANENT && before != after)
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("table \"%s\" was changed concurrently", NameStr(form->relname)),
+				 errhint("Retry the transaction.")));
+}
+
 void
 ddl_refuse_alter_table(DdlCommand *c, AlterTableStmt *stmt, Oid relid)
 {
@@ -53,13 +83,13 @@ ddl_refuse_alter_table(DdlCommand *c, AlterTableStmt *stmt, Oid relid)
 		switch (cmd->subtype)
 		{
 			case AT_SetAccessMethod:
-				if (ours || (cmd->name != NULL && strcmp(cmd->name, "nodedb") == 0))
-					refuse("SET ACCESS METHOD", "Create a new table with CREATE TABLE ... AS and rename it.");
+				check_access_method(&form, cmd);
 				break;
 			case AT_SetLogged:
 			case AT_SetUnLogged:
-				if (ours)
-					refuse("SET LOGGED or UNLOGGED", "Create a new table with CREATE TABLE ... AS and rename it.");
+				/* With scope "server", unlogged.c and convert.c have dealt with the commands that would change the relation's scope. */
+				if (ours && (!unlogged_is_replicated() || (cmd->subtype == AT_SetUnLogged && c->scope == DDL_CLUSTER)))
+					refuse("SET LOGGED or UNLOGGED", "Set nodedb.scope to \"server\", which replicates unlogged tables and sequences.");
 				break;
 			case AT_SetTableSpace:
 				if (c->scope == DDL_CLUSTER && list_length(stmt->cmds) > 1)

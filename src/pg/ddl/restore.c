@@ -13,22 +13,25 @@
  * This applies only to sessions that restore a dump. Any other session that sets the access method
  * to heap gets node-local tables, with a warning in case the line was copied from a dump.
  *
- * This is nodedb's outermost utility hook, so it also calls protect.c and sets the access method
- * for extension commands (extension_tables.c).
+ * This is nodedb's outermost utility hook, so it also calls protect.c, unlogged.c and convert.c,
+ * and sets the access method for extension commands (extension_tables.c).
  *
  * Invariants:
  * 1. CREATE TABLE ... USING heap creates a node-local table, even in a dump.
  * 2. The node-local tables in a cluster's dump stay node-local. Such a dump is recognized because
  *    it mentions nodedb before its tables.
  */
+#include "convert.h"
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "unlogged.h"
 
 #include "access/parallel.h"
 #include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
+#include "session/read.h"
 #include "session/session.h"
 #include "util/process_mode.h"
 #include "utils/guc.h"
@@ -91,9 +94,6 @@ static const char *method_of(Node *stmt)
 /* Warn about a new table that the user probably expects to be replicated. */
 static void warn_of_local(RangeVar *name, const char *access_method)
 {
-	if (name->relpersistence == RELPERSISTENCE_UNLOGGED && is_restoring())
-		ereport(WARNING, (errmsg("unlogged table \"%s\" exists on this node only", name->relname),
-						  errhint("To replicate it, change it to a logged table in the dump.")));
 	if (access_method != NULL || name->relpersistence != RELPERSISTENCE_PERMANENT ||
 		is_restoring() || strcmp(default_table_access_method, "heap") != 0 ||
 		!is_default_here("nodedb") || ddl_create_scope(name, "nodedb") != DDL_CLUSTER)
@@ -187,6 +187,8 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
 {
 	bool concerned = needs_inspection(pstmt, context);
+	/* Other commands may end the transaction and free their parse tree. */
+	bool alters_table = (concerned || apply_active) && IsA(pstmt->utilityStmt, AlterTableStmt);
 	const char *method;
 	int level = 0;
 
@@ -201,6 +203,15 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 			IsA(pstmt->utilityStmt, CreateExtensionStmt) &&
 			((CreateExtensionStmt *) pstmt->utilityStmt)->if_not_exists)
 			ddl_extension_make_room(((CreateExtensionStmt *) pstmt->utilityStmt)->extname);
+		if (session_in_replicated_database() && OidIsValid(nodedb_am_oid()))
+		{
+			/* A conversion takes locks, after which the snapshot cannot be exchanged. */
+			if (alters_table && IsolationUsesXactSnapshot())
+				read_before_utility(pstmt, context);
+			if (convert_run(pstmt->utilityStmt))
+				return;
+			unlogged_adapt(&pstmt, &source, is_restoring());
+		}
 		if (session_in_replicated_database() && (method = method_of(pstmt->utilityStmt)) != NULL)
 		{
 			level = NewGUCNestLevel();
@@ -212,6 +223,8 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 		pstmt, source, read_only_tree, context, params, env, dest, qc);
 	if (level > 0)
 		AtEOXact_GUC(true, level);
+	if (alters_table)
+		convert_after_command(pstmt->utilityStmt);
 	if (concerned && IsTransactionState() && session_in_replicated_database())
 		warn_of_local_tables(pstmt->utilityStmt);
 }
