@@ -19,9 +19,10 @@ def use_server_scope(c):
     c.wait_caught_up()
 
 
-def draw(c, sequence, times):
+def draw(c, sequence, times, database=None):
     """Draw values one after the other, each on the next node."""
-    return [int(c.value(1 + n % 3, "SELECT nextval($1)", sequence)) for n in range(times)]
+    return [int(c.value(1 + n % 3, "SELECT nextval($1)", sequence, database=database))
+            for n in range(times)]
 
 
 def check_position(c, sequence, last, called):
@@ -179,6 +180,23 @@ def more_sequences_than_fit_in_memory(c):
     query = "SELECT nextval('many' || n) FROM generate_series(0, 19) n"
     for (first,), (second,) in zip(c.execute(2, query), c.execute(3, query)):
         assert int(first) == 1 and int(second) > 1, (first, second)
+
+
+@test
+def each_database_has_its_own_sequences(c):
+    use_server_scope(c)
+    c.execute(1, "CREATE SEQUENCE twin; CREATE SEQUENCE cached_twin CACHE 2")
+    c.wait_caught_up()
+    equal(draw(c, "twin", 2), [1, 2])
+    for _ in range(2):
+        c.execute(2, "CREATE DATABASE second TEMPLATE template0")
+        c.execute(3, "CREATE SEQUENCE twin; CREATE SEQUENCE cached_twin CACHE 2", database="second")
+        c.wait_caught_up()
+        equal(draw(c, "twin", 4, "second"), [1, 2, 3, 4])
+        equal(draw(c, "cached_twin", 4, "second"), [1, 101, 201, 2])
+        equal(c.value(2, "SELECT last_value FROM twin", database="second"), "4")
+        c.execute(1, "DROP DATABASE second WITH (FORCE)")
+    equal(draw(c, "twin", 2), [3, 4])
 
 
 @test

@@ -24,7 +24,6 @@
 #include "executor/spi.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
-#include "utils/fmgrprotos.h"
 #include "utils/hsearch.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -195,6 +194,15 @@ static List *find_behind(MemoryContext context)
 	return found;
 }
 
+/* A worker that has just started must not write WAL for every sequence of its database. */
+static bool local_differs(const SequenceInfo *info, const Behind *b)
+{
+	SequencePosition local;
+
+	row_local_position(info, &local.last, &local.called);
+	return local.last != b->last || local.called != b->called;
+}
+
 /*
  * The row may have moved on, or the name may belong to another sequence, since it was read: then another round is due already. false: its lock is
  * not to be had at once.
@@ -205,15 +213,16 @@ static bool follow(void *arg)
 	SequenceInfo *info;
 	Followed *f;
 	bool found;
+	bool followed_before;
 	bool locked;
 
-	(void) hash_search(followed, &b->sequence, HASH_REMOVE, NULL);
+	(void) hash_search(followed, &b->sequence, HASH_REMOVE, &followed_before);
 	background_begin();
 	locked = ConditionalLockRelationOid(b->sequence, RowExclusiveLock);
 	info = locked ? info_get(b->sequence) : NULL;
-	if (info != NULL && info->replicated && b->last >= info->min && b->last <= info->max)
-		DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(b->sequence), Int64GetDatum(b->last),
-							BoolGetDatum(b->called));
+	if (info != NULL && info->replicated && b->last >= info->min && b->last <= info->max &&
+		(followed_before || local_differs(info, b)))
+		row_set_local(b->sequence, (SequencePosition){b->last, b->called});
 	background_commit();
 	if (!locked)
 		return false;
@@ -314,7 +323,6 @@ void sequence_work_begin(void)
 {
 	HASHCTL ctl = {.keysize = sizeof(Oid), .entrysize = sizeof(Followed)};
 
-	table_attach_worker();
 	asks = MemoryContextAlloc(TopMemoryContext, sizeof(Ask) * 2 * ASKS_MAX);
 	followed = hash_create("nodedb local sequences", 64, &ctl, HASH_ELEM | HASH_BLOBS);
 }

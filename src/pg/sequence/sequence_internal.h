@@ -140,7 +140,6 @@ extern void table_drop(Oid sequence);
 extern void table_drop_other_generation(Oid sequence, int64 generation);
 extern void table_rows_changed(Oid database);	/* local sequences should be brought up to date */
 /* Worker. */
-extern void table_attach_worker(void);
 extern int	table_asks(Ask *asks, int max);	/* unanswered ones */
 extern void table_answer(Oid sequence, uint64 number, int sqlstate, const char *message, const char *hint);
 extern bool table_take_rows_changed(void);

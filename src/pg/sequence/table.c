@@ -17,12 +17,12 @@
  */
 #include "sequence_internal.h"
 
+#include "database_workers.h"
 #include "databases.h"
 #include "shmem.h"
 
 #include "miscadmin.h"
 #include "storage/condition_variable.h"
-#include "storage/ipc.h"
 #include "storage/lwlock.h"
 #include "storage/shmem.h"
 #include "storage/spin.h"
@@ -67,7 +67,6 @@ typedef struct Shared
 	LWLock	   *lock;
 	uint64		clock;
 	uint32		rows_changed[CHANGE_COUNTERS];	/* by database ID; a collision only causes needless work */
-	Latch	   *worker_latch;
 	ConditionVariable answered_cv;
 } Shared;
 
@@ -154,13 +153,6 @@ enter(Oid sequence)
 	}
 	entry->clock = ++shared->clock;
 	return entry;
-}
-
-static void
-wake_worker(void)
-{
-	if (shared->worker_latch != NULL)
-		SetLatch(shared->worker_latch);
 }
 
 /* ---- drawing ---- */
@@ -254,15 +246,13 @@ table_drop_database(Oid database_oid)
 void
 table_wake_worker(Oid database)
 {
-	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
-	wake_worker();
-	LWLockRelease(shared->lock);
+	database_workers_wake(DATABASE_WORKER_LEASES, database, DATABASE_WORK_ANY);
 }
 
 void
 sequence_wake_worker(void)
 {
-	table_wake_worker(databases_current_id());
+	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 }
 
 void
@@ -310,7 +300,6 @@ pose(Oid sequence, AskKind kind, int64 value, bool called, bool *posed, bool *al
 			entry->value = value;
 			entry->called = called;
 			entry->asked_at = GetCurrentTimestamp();
-			wake_worker();
 		}
 		number = entry->asked;
 		*alike = *posed || (kind == ASK_LEASE && entry->kind == ASK_LEASE);
@@ -360,10 +349,13 @@ table_ask(Oid sequence, AskKind kind, int64 value, bool called)
 
 		if (number == 0)
 			return;
+		table_wake_worker(databases_current_id());
 		ConditionVariablePrepareToSleep(&shared->answered_cv);
 		while (!is_answered(sequence, number, alike))
 		{
-			(void) ConditionVariableTimedSleep(&shared->answered_cv, 1000, PG_WAIT_EXTENSION);
+			/* The worker may have been terminated. */
+			if (ConditionVariableTimedSleep(&shared->answered_cv, 1000, PG_WAIT_EXTENSION))
+				table_wake_worker(databases_current_id());
 			if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout + GRACE_MS))
 			{
 				ConditionVariableCancelSleep();
@@ -378,23 +370,6 @@ table_ask(Oid sequence, AskKind kind, int64 value, bool called)
 }
 
 /* ---- worker ---- */
-
-static void
-detach_worker(int code, Datum arg)
-{
-	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
-	shared->worker_latch = NULL;
-	LWLockRelease(shared->lock);
-}
-
-void
-table_attach_worker(void)
-{
-	before_shmem_exit(detach_worker, (Datum) 0);
-	LWLockAcquire(shared->lock, LW_EXCLUSIVE);
-	shared->worker_latch = MyLatch;
-	LWLockRelease(shared->lock);
-}
 
 uint64
 table_block_max(void)
