@@ -271,14 +271,12 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.bulk_wait",
 							"Sets how long the commit of a large transaction waits for a stalled "
 							"node.",
-							"A transaction is large if its changes exceed about 2 MB. The other "
-							"nodes apply these changes in the background, and COMMIT waits for "
-							"them to finish. If a node makes no progress for this long, the "
-							"transaction commits anyway. Later commits on the stalled node must "
-							"then wait until that node has applied the changes. With 0, COMMIT "
-							"does not wait for the background work at all. Lower the value so "
-							"that large transactions commit sooner, or raise it so that they "
-							"delay other commits less often.",
+							"The other nodes start to apply a large transaction (more than about "
+							"2 MB of changes) before it commits, and COMMIT waits until they "
+							"finish. If a node makes no progress for this long, COMMIT continues "
+							"without it. The clients of that node then cannot commit until it has"
+							" applied the transaction. With 0, COMMIT never waits for other nodes"
+							" to apply the changes.",
 							&nodedb_bulk_wait, 5000, 0, 3600000, PGC_USERSET, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.maintenance_wait",
 							"Sets how long VACUUM, ANALYZE, CLUSTER and REINDEX may block changes "
@@ -300,12 +298,12 @@ nodedb_guc_init(void)
 							"time for a fix, such as installing a missing library.",
 							&nodedb_mend_wait, 60000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_groups",
-							"Sets the maximum number of Raft groups on this node, including group "
-							"0, which records the cluster's members.",
-							"A higher value uses more shared memory. If you need more data "
-							"groups than the value allows, first raise it on every node. A "
-							"cluster can have at most 256 data groups, however high you set the "
-							"value.",
+							"Limits the number of data groups.",
+							"The value must be greater than the number of data groups, so the "
+							"default allows 63. Before you add more, raise the value on every "
+							"node and restart the nodes. A higher value uses more shared memory. "
+							"A cluster can have at most 256 data groups, however high you set the"
+							" value.",
 							&nodedb_max_groups, 64, 2, 4096, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.apply_batch",
 							"Sets how many transactions from other nodes this node may combine "

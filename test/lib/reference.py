@@ -46,7 +46,9 @@ def _setting(query, name):
         FROM pg_settings WHERE name = 'nodedb.%s'""" % name)
     if kind == "integer":
         default = _amount(default, unit)
-        allowed = ", %s to %s" % (_amount(low, unit), _amount(high, unit))
+        allowed = ", from %s to %s" % (_amount(low, unit), _amount(high, unit))
+        if unit:
+            kind = "%s (in %s if you give no unit)" % ("size" if "B" in unit else "duration", unit)
     else:
         default = "`%s`" % default if default else "empty"
         allowed = " (`%s`)" % values if values else ""
