@@ -360,8 +360,8 @@ COMMENT ON COLUMN groups.certifier_checksum IS
 	'at which it was computed. Nodes should have the same checksum at the same index.';
 COMMENT ON COLUMN groups.state IS
 	'The state of the group on this node: ok, frozen (the node has stopped processing the group) '
-	'or alarm (the group has a problem; see the server log). A node that is starting, quarantined, '
-	'removed or failed shows that word instead of ok. nodedb.status() explains any value but ok.';
+	'or alarm (the group has a problem; see the server log). A node that is not serving shows '
+	'starting, QUARANTINED or FAILED instead of ok. nodedb.status() explains any value but ok.';
 COMMENT ON COLUMN groups.kind IS 'metadata, data or sequencer';
 COMMENT ON COLUMN groups.replicas IS
 	'The IDs of the nodes that have a replica of the group or are receiving one';
