@@ -114,6 +114,35 @@ CREATE OR REPLACE VIEW differing_tables AS
 		 LEFT JOIN nodes n ON n.node_id = d.node_id
 	GROUP BY 1, 2, 3, 4, r.number, r.repaired_at, r.error ORDER BY 1, 3, 4;
 
+-- ---- types whose OIDs differ between nodes (src/pg/ddl/type_oids_report.c) ----
+
+CREATE TABLE node_type_oids (node_id int, schema name, type_name name, type_oid oid NOT NULL,
+							 array_oid oid NOT NULL,
+							 PRIMARY KEY (node_id, schema, type_name)) USING nodedb;
+COMMENT ON TABLE node_type_oids IS
+	'The OIDs that each node has for the types whose OIDs the cluster did not assign (internal).';
+REVOKE ALL ON node_type_oids FROM PUBLIC;
+
+CREATE VIEW type_oid_differences AS
+	SELECT t.schema, t.type_name, t.node_id, n.name AS node_name, t.type_oid, t.array_oid
+	FROM node_type_oids t JOIN nodes n ON n.node_id = t.node_id
+	WHERE (t.schema, t.type_name) IN
+		  (SELECT o.schema, o.type_name FROM node_type_oids o JOIN nodes m ON m.node_id = o.node_id
+		   GROUP BY 1, 2
+		   HAVING min(o.type_oid) <> max(o.type_oid) OR min(o.array_oid) <> max(o.array_oid))
+	ORDER BY 1, 2, 3;
+COMMENT ON VIEW type_oid_differences IS
+	'The replicated types of this database whose OIDs differ between nodes, with one row for each '
+	'node. A change can take two minutes to appear.';
+COMMENT ON COLUMN type_oid_differences.schema IS 'The schema of the type';
+COMMENT ON COLUMN type_oid_differences.type_name IS 'The type. A row type has the name of its table.';
+COMMENT ON COLUMN type_oid_differences.node_id IS 'The node';
+COMMENT ON COLUMN type_oid_differences.node_name IS 'The name of the node';
+COMMENT ON COLUMN type_oid_differences.type_oid IS 'The OID of the type on that node';
+COMMENT ON COLUMN type_oid_differences.array_oid IS 'The OID of its array type on that node';
+REVOKE ALL ON type_oid_differences FROM PUBLIC;
+GRANT SELECT ON type_oid_differences TO pg_monitor;
+
 -- ---- adopting a server and leaving a cluster (src/pg/adoption) ----
 
 DROP FUNCTION init_cluster(text, int, boolean);

@@ -15,6 +15,9 @@
 
 /* clang-format off */
 
+/* ddl/type_oids.c depends on what binary upgrade mode changes in the server. */
+#define PG_BINARY_UPGRADE_IS_REVIEWED (PG_VERSION_NUM < 190000)
+
 /* ---- 15: features added in 16 ---- */
 #if PG_VERSION_NUM < 160000
 #include "storage/relfilenode.h"
@@ -29,6 +32,8 @@
 #define spcOid spcNode
 #define dbOid dbNode
 #define relNumber relNode
+#define binary_upgrade_next_heap_pg_class_relfilenumber \
+	binary_upgrade_next_heap_pg_class_relfilenode
 #define GetNewRelFileNumber GetNewRelFileNode
 #define RelidByRelfilenumber RelidByRelfilenode
 #define RelationSetNewRelfilenumber RelationSetNewRelfilenode

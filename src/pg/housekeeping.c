@@ -23,6 +23,7 @@
 #include "ddl/database_cleanup.h"
 #include "ddl/ddl.h"
 #include "ddl/roles.h"
+#include "ddl/type_oids_report.h"
 #include "ledger.h"
 #include "repair/repair.h"
 #include "sequence/sequence.h"
@@ -89,6 +90,7 @@ static bool run_periodic_tasks(bool home, MemoryContext context)
 	if (!home)
 		return done;
 	done &= run_task(ddl_publish_extensions, context);
+	done &= run_task(type_oids_publish, context);
 	done &= run_task(node_properties_publish, context);
 	done &= run_task(ddl_publish_roles, context);
 	done &= run_task(database_cleanup_start, context);

@@ -21,6 +21,7 @@
  *     advisory/held.c          DISCARD ALL gives back the cluster's advisory locks, too
  *     session/read.c           waits for what the command has to see
  *     transaction_limits.c     who sets a limit has an administrator's right to lower it
+ *     ddl/type_oids.c          gives new types the OIDs that the command's record names
  *   ExecutorStart, ExecutorRun, ExecutorFinish, ExecutorEnd
  *     retry/retry.c            runs the whole statement again, so all others see each attempt (Start, Run, Finish, End)
  *     session/foreign.c        notes writes to foreign tables (Run)
@@ -29,7 +30,7 @@
  *     session/session.c        locks, isolation level, who was told to give way (Start); releases unused row locks (Run)
  *     session/read.c           waits for what the statement has to see, and renews its snapshot (Start, Run)
  *   object_access: each looks at what has happened, after the one inside it
- *     retry/retry.c, largeobject/capture.c, others, ddl/protect.c, ddl/touched.c, sequence/utility.c, session/read.c
+ *     retry/retry.c, largeobject/capture.c, others, ddl/protect.c, ddl/touched.c, sequence/utility.c, session/read.c, ddl/type_oids.c
  *   planner, needs_fmgr
  *     backends/xids.c          reports statements that rely on transaction IDs across nodes (planner)
  *     sequence/rewrite.c       calls of nextval() and its like become the cluster's
@@ -60,6 +61,7 @@
 #include "copy/copy.h"
 #include "copy/takeover.h"
 #include "ddl/ddl.h"
+#include "ddl/type_oids.h"
 #include "deprecated.h"
 #include "health.h"
 #include "largeobject/largeobject.h"
@@ -105,6 +107,7 @@ static const ShmemModule modules[] = {
 	{read_index_shmem_size, read_index_shmem_init},
 	{compare_shmem_size, compare_shmem_init},
 	{damage_shmem_size, damage_shmem_init},
+	{type_oids_shmem_size, type_oids_shmem_init},
 	{slots_shmem_size, slots_shmem_init},
 	{sequence_shmem_size, sequence_shmem_init, sequence_shmem_entries, SEQUENCE_LOCK},
 	{NULL}
@@ -115,6 +118,7 @@ static const ShmemModule modules[] = {
 static void
 install_inner_hooks(void)
 {
+	type_oids_init();
 	rights_check_init();
 	walsender_init();
 	session_init();

@@ -61,9 +61,10 @@ typedef struct WireFormats
 /* Where src/core has no header for it. */
 #define WIRE_META_FORMAT 5		/* a record without what a format brought is still written as the one before */
 #define WIRE_MEMBER_FORMAT 2	/* likewise */
-#define WIRE_SCHEMA_FORMAT 5	/* src/pg/ddl/record.c */
+#define WIRE_SCHEMA_FORMAT 6	/* src/pg/ddl/record.c */
 #define WIRE_SCHEMA_FORMAT_BOUNDED 4	/* who reads it knows bounded reads (src/pg/ddl/settings.c) */
 #define WIRE_SCHEMA_FORMAT_LISTED 5	/* ... nodedb.forward_tables */
+#define WIRE_SCHEMA_FORMAT_TYPE_OIDS 6	/* a command names the OIDs of its types (src/pg/ddl/type_oids.c) */
 
 /* Of the first release, which does not tell: [WIRE_FORMAT_...] in the order above. */
 #define WIRE_FORMATS_FIRST ((WireFormats) {{3, 3, 4, 1, 1, 2, 1, 0, 0, 0, 0}})

@@ -9,6 +9,7 @@
 
 #include "bulk.h"
 #include "damaged_tables.h"
+#include "ddl/type_oids_report.h"
 #include "internal.h"
 #include "ledger.h"
 #include "membership.h"
@@ -182,5 +183,7 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 	if (state != MEMBER_NONE && has_privs_of_role(GetUserId(), ROLE_PG_MONITOR) &&
 		OidIsValid(get_relname_relid("differing_tables", nodedb_schema_oid())))
 		session_internal(damaged_tables_show, &out);
+	if (state != MEMBER_NONE && has_privs_of_role(GetUserId(), ROLE_PG_MONITOR))
+		type_oids_show_differences(&out);
 	PG_RETURN_TEXT_P(cstring_to_text(out.data));
 }

@@ -232,10 +232,13 @@ typedef struct DdlRecord
 	char	  **keys;
 	char	  **values;
 	char	   *text;
+	Oid			type_oids;		/* COMMAND: the first OID of the block for its types, or InvalidOid */
 } DdlRecord;
 
 /* The command as it stands here and now: role, settings, time. */
 extern void ddl_record_command(const char *text);
+/* The same with the result of type_oids_choose_block(). */
+extern void ddl_record_command_with_oids(const char *text, Oid type_oids);
 /* Encode such a record without adding it to the write set. It has one more setting, unless that is NULL. */
 extern void ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value);
 extern void ddl_record_names(DdlRecordKind kind, List *schemas, List *names);

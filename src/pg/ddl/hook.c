@@ -21,6 +21,7 @@
 #include "role_relay.h"
 #include "roles.h"
 #include "table_locks.h"
+#include "type_oids.h"
 
 #include "databases.h"
 #include "locks/waiting.h"
@@ -73,6 +74,12 @@ run(const UtilityCall *call)
 		(call->pstmt, call->source, call->read_only_tree, call->context, call->params, call->env, call->dest, call->qc);
 }
 
+static void
+run_callback(void *call)
+{
+	run(call);
+}
+
 uint64
 ddl_global_key(void)
 {
@@ -115,6 +122,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 {
 	char	   *text = c->text;
 	bool		own_snapshot = !IsolationUsesXactSnapshot() && ActiveSnapshotSet();
+	Oid			type_oids;
 
 	if (text == NULL)
 		text = ddl_source_text(call->pstmt, call->source);
@@ -157,10 +165,11 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		ddl_unique_begin();
 	c->adopted = ddl_adopting;
 	ddl_adopting = InvalidOid;	/* the command of an event trigger is another one */
-	ddl_record_command(text);
+	type_oids = type_oids_choose_block(c->stmt);
+	ddl_record_command_with_oids(text, type_oids);
 	if (!IsA(c->stmt, CallStmt))
 		ddl_before_change(c->relations);
-	run(call);
+	type_oids_run(type_oids, run_callback, call);
 	ddl_lock_as_taken(c);
 	ddl_touched_finish(c);
 	ddl_roles_note(c->stmt);
@@ -358,8 +367,9 @@ run_transaction_command(UtilityCall *call)
 }
 
 static void
-run_schema_command(UtilityCall *call)
+run_schema_command(void *arg)
 {
+	UtilityCall *call = arg;
 	DdlCommand *c;
 	DdlCommand *outer;
 	List	   *outer_rewriting = ddl_rewriting;
@@ -423,12 +433,6 @@ is_forwarded(const UtilityCall *call)
 }
 
 static void
-run_forwarded(void *call)
-{
-	run(call);
-}
-
-static void
 process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUtilityContext context, ParamListInfo params,
 				QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
 {
@@ -440,13 +444,14 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 		run_transaction_command(&call);
 	else if (is_active(&call))
 	{
-		run_schema_command(&call);
+		/* A command of an event trigger or a function must not use the type OIDs of the command around it. */
+		type_oids_run(InvalidOid, run_schema_command, &call);
 		lock_waiting_note_timeout();	/* it may have been SET */
 	}
 	else if (is_forwarded(&call))
 	{
 		own_copy(&call);
-		ddl_role_relay(call.pstmt, source, run_forwarded, &call);
+		ddl_role_relay(call.pstmt, source, run_callback, &call);
 	}
 	else
 		run(&call);

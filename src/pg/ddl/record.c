@@ -2,7 +2,8 @@
  * record.c: the bytes of an 'X' record: a command with all that its meaning depends on, or the names that came out of it.
  *
  *   u8 format  u8 kind
- *   COMMAND: string role, string session_role, u64 transaction timestamp, u64 statement timestamp (as in PostgreSQL), varint n, n times { setting, value }, string text
+ *   COMMAND: string role, string session_role, u64 transaction timestamp, u64 statement timestamp (as in PostgreSQL), varint n, n times { setting, value }, string text;
+ *            from format 6 also u32 first OID of the block for its types (type_oids.c)
  *   NAMES, EMPTIED, UNIQUE, NAMED:   varint n, n times { schema, name }
  * Strings are varint length + bytes.
  *
@@ -25,8 +26,8 @@
 
 #define FORMAT 1
 #define FORMAT_2 2				/* EMPTIED, UNIQUE */
-#define FORMAT_3 3				/* the newest that is written: NAMED */
-StaticAssertDecl(WIRE_SCHEMA_FORMAT == 5, "members tell each other which they read");
+#define FORMAT_3 3				/* NAMED */
+StaticAssertDecl(WIRE_SCHEMA_FORMAT == 6, "members tell each other which they read");
 #define PAIRS_MAX 100000
 
 /* Settings that a command's meaning depends on. Those of extensions are left out where the extension is not loaded. */
@@ -78,8 +79,8 @@ append(StringInfo record)
 	pfree(record->data);
 }
 
-void
-ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value)
+static void
+encode_command(StringInfo out, const char *text, const char *setting, const char *value, Oid type_oids)
 {
 	const char *role = role_name(GetUserId());
 	const char *session_role = role_name(GetSessionUserId());
@@ -96,7 +97,7 @@ ddl_record_encode(StringInfo out, const char *text, const char *setting, const c
 		n += current != NULL;
 	}
 	nd_buf_init(&buf);
-	nd_buf_u8(&buf, FORMAT);
+	nd_buf_u8(&buf, OidIsValid(type_oids) ? WIRE_SCHEMA_FORMAT_TYPE_OIDS : FORMAT);
 	nd_buf_u8(&buf, DDL_RECORD_COMMAND);
 	put_string(&buf, role);
 	put_string(&buf, session_role);
@@ -115,16 +116,30 @@ ddl_record_encode(StringInfo out, const char *text, const char *setting, const c
 		put_string(&buf, value);
 	}
 	put_string(&buf, text);
+	if (OidIsValid(type_oids))
+		nd_buf_u32(&buf, type_oids);
 	take(&buf, out);
+}
+
+void
+ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value)
+{
+	encode_command(out, text, setting, value, InvalidOid);
+}
+
+void
+ddl_record_command_with_oids(const char *text, Oid type_oids)
+{
+	StringInfoData record;
+
+	encode_command(&record, text, NULL, NULL, type_oids);
+	append(&record);
 }
 
 void
 ddl_record_command(const char *text)
 {
-	StringInfoData record;
-
-	ddl_record_encode(&record, text, NULL, NULL);
-	append(&record);
+	ddl_record_command_with_oids(text, InvalidOid);
 }
 
 void
@@ -214,6 +229,8 @@ ddl_record_decode(const char *data, Size len, DdlRecord *out)
 	}
 	if (out->kind == DDL_RECORD_COMMAND)
 		out->text = read_string(&r);
+	if (out->kind == DDL_RECORD_COMMAND && format >= WIRE_SCHEMA_FORMAT_TYPE_OIDS)
+		out->type_oids = nd_read_u32(&r);
 	if (r.failed || nd_reader_left(&r) != 0)
 		malformed();
 }

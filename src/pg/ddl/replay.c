@@ -15,6 +15,7 @@
 #include "restriction.h"
 #include "util/rights.h"
 #include "roles.h"
+#include "type_oids.h"
 
 #include "access/htup_details.h"
 #include "access/parallel.h"
@@ -136,7 +137,17 @@ typedef struct Command
 	const char *text;
 	List	   *parsed;			/* one statement */
 	const DdlRefused *refused;	/* before, here; NULL: it was not */
+	Oid			type_oids;
+	PlannedStmt *planned;
 } Command;
+
+static void
+run_planned(void *arg)
+{
+	const Command *command = arg;
+
+	ProcessUtility(command->planned, command->text, false, PROCESS_UTILITY_SUBCOMMAND, NULL, NULL, None_Receiver, NULL);
+}
 
 static void
 run_command(void *arg)
@@ -176,8 +187,9 @@ run_command(void *arg)
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
 	has_rows = ddl_matview_begin(pstmt->utilityStmt);
+	((Command *) arg)->planned = pstmt;
 	if (ddl_trust_begin(pstmt->utilityStmt, &trust))
-		ProcessUtility(pstmt, text, false, PROCESS_UTILITY_SUBCOMMAND, NULL, NULL, None_Receiver, NULL);
+		type_oids_run(((Command *) arg)->type_oids, run_planned, arg);
 	CommandCounterIncrement();
 	if (ddl_is_extension(pstmt->utilityStmt))
 		ddl_extension_made(pstmt->utilityStmt);
@@ -208,7 +220,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	int			level = NewGUCNestLevel();
 	TimestampTz xact_time = GetCurrentTransactionStartTimestamp();
 	TimestampTz statement_time = GetCurrentStatementStartTimestamp();
-	Command		command = {.text = r->text, .refused = refused};
+	Command		command = {.text = r->text, .refused = refused, .type_oids = r->type_oids};
 	AlterFunctionStmt *settings;
 	Node	   *stmt;
 

@@ -19,6 +19,7 @@
  * As with PostgreSQL's own rewriting forms of ALTER TABLE, a transaction whose snapshot is older finds the table empty.
  */
 #include "ddl/ddl.h"
+#include "ddl/type_oids.h"
 #include "shards.h"
 #include "online.h"
 
@@ -434,18 +435,35 @@ hand_identity_down(Oid relid, Oid shard)
 	run_part(psprintf("ALTER TABLE %s REPLICA IDENTITY USING INDEX %s", qualified(shard), quote_identifier(get_rel_name(index))));
 }
 
+typedef struct NewPartition
+{
+	CreateStmt *stmt;
+	const char *text;
+	Oid			owner;
+	Oid			relid;
+} NewPartition;
+
+static void
+define_partition(void *arg)
+{
+	NewPartition *partition = arg;
+
+	partition->relid = DefineRelation(partition->stmt, RELKIND_RELATION, partition->owner, NULL, partition->text).objectId;
+}
+
 /* As ProcessUtility() does it; but the table is its owner's from the beginning, for whom PostgreSQL looks into the expressions of its new indexes. */
 static Oid
 make_partition(const char *text, Oid owner)
 {
 	static char *namespaces[] = HEAP_RELOPT_NAMESPACES;
 	CreateStmt *stmt = linitial_node(CreateStmt, transformCreateStmt(castNode(CreateStmt, linitial_node(RawStmt, pg_parse_query(text))->stmt), text));
-	Oid			relid = DefineRelation(stmt, RELKIND_RELATION, owner, NULL, text).objectId;
+	NewPartition partition = {.stmt = stmt, .text = text, .owner = owner};
 
+	type_oids_run_statement((Node *) stmt, define_partition, &partition);
 	CommandCounterIncrement();
-	NewRelationCreateToastTable(relid, transformRelOptions((Datum) 0, stmt->options, "toast", (void *) namespaces, true, false));
+	NewRelationCreateToastTable(partition.relid, transformRelOptions((Datum) 0, stmt->options, "toast", (void *) namespaces, true, false));
 	CommandCounterIncrement();
-	return relid;
+	return partition.relid;
 }
 
 static Oid *
