@@ -388,9 +388,10 @@ COMMENT ON COLUMN groups.certifier_checksum IS
 	'A checksum of the conflict detection state on this node. The value includes the log index '
 	'at which it was computed. Nodes should have the same checksum at the same index.';
 COMMENT ON COLUMN groups.state IS
-	'The state of the group on this node: ok, frozen (the node has stopped processing the group) '
-	'or alarm (the group has a problem; see the server log). A node that is not serving shows '
-	'starting, QUARANTINED or FAILED instead of ok. nodedb.status() explains any value but ok.';
+	'The state of the group on this node: "ok", "frozen" (this node has stopped processing the '
+	'group) or "alarm" (the group has a problem; see the server log). If the node itself is '
+	'starting, is quarantined or has failed, the column shows "starting", "QUARANTINED" or "FAILED" '
+	'instead of "ok". If the value is not "ok", call nodedb.status() for an explanation.';
 COMMENT ON COLUMN groups.kind IS 'metadata, data or sequencer';
 COMMENT ON COLUMN groups.replicas IS
 	'The IDs of the nodes that have a replica of the group or are receiving one';
