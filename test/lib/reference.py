@@ -65,7 +65,7 @@ def _function(query, name):
         %s AND proname = '%s' ORDER BY oid""" % (_CALLERS, _FUNCTIONS, name))
     signatures = []
     for arguments, result, _, _ in overloads:
-        call = "nodedb.%s(%s)" % (name, re.sub(r"::\w+", "", arguments))
+        call = "nodedb.%s(%s)" % (name, re.sub(r"::\w+(\[\])?", "", arguments))
         signatures.append(_wrap("%s RETURNS %s" % (call, result) if result else "CALL " + call,
                                 "  "))
     (text,) = {"%s Executable by: %s." % (row[2], row[3]) for row in overloads}
