@@ -53,6 +53,7 @@ typedef struct DatabaseWorkers
 	uint32 end;						/* entries from here on are free */
 	pg_atomic_uint32 launch_wanted; /* an entry without a process has a new request */
 	pg_atomic_uint32 slot_wanted;	/* some other worker found no free slot */
+	volatile bool starved; /* launcher: the next applier has no slot, so start no optional worker */
 	DatabaseWorker entries[FLEXIBLE_ARRAY_MEMBER];
 } DatabaseWorkers;
 

@@ -272,6 +272,8 @@ static void print_entry(const StoreWalkItem *item)
 		   (unsigned long long) h.base, h.n_keys, h.body_len);
 	if (h.n_chunks > 0)
 		printf(" and %u chunks", h.n_chunks);
+	if (h.database != 0)
+		printf(", database %u", h.database);
 	printf("\n");
 	if (want.keys)
 		print_keys(&h);

@@ -42,6 +42,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		free(chunks);
 		return 0;
 	}
+	entry_encode_database(&buf, h.database);
 	if (h.honours > 0 || h.session.node != 0)
 	{
 		EntryKey   *locks = calloc((size_t) h.n_locks + 1, sizeof(EntryKey));

@@ -4,10 +4,13 @@
 The nodes have PostgreSQL's default number of worker slots, so the databases compete for them.
 """
 import os
+import random
+import signal
 import threading
+import uuid
 
-from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
-from scenario import SECONDS, SKIP_LOCKS, local, metric
+from harness import PACE, Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from scenario import SECONDS, SKIP_LOCKS, local, metric, release, stopped
 
 setup(nodes=3, init_options="data_groups => 2",
       conf=["max_worker_processes = 9", "nodedb.commit_timeout = 60000",
@@ -202,6 +205,76 @@ def kills_under_interleaved_load(c):
     equal(run(c, 3, "red", "SELECT count(*) FROM item WHERE id >= 2000"), "80")
 
 
+def transfer_until(c, node, database, stop, acknowledged):
+    """Move money between random accounts, and record each transfer that was acknowledged."""
+    while not stop.is_set():
+        try:
+            with connect(c, node, database) as session:
+                while not stop.is_set():
+                    name, (low, high) = uuid.uuid4(), sorted(random.sample(range(5), 2))
+                    session.execute("UPDATE account SET balance = balance - 1 WHERE id = %d;"
+                                    "UPDATE account SET balance = balance + 1 WHERE id = %d;"
+                                    "INSERT INTO transfer VALUES ('%s', %d, %d)"
+                                    % (low, high, name, low, high))
+                    acknowledged.append(str(name))
+                    stop.wait(PACE)
+        except Error:
+            stop.wait(0.1)
+
+
+@long_test
+def banks_survive_kills(c):
+    acknowledged = {database: [] for database in (None, "red", "green")}
+    for database in acknowledged:
+        run(c, 1, database, "CREATE TABLE account (id int PRIMARY KEY, balance int);"
+            "INSERT INTO account SELECT g, 0 FROM generate_series(0, 4) g;"
+            "CREATE TABLE transfer (name text PRIMARY KEY, payer int, payee int)")
+    run(c, 1, "green", "SELECT nodedb.place_table('transfer', 2)")
+    stop = threading.Event()
+    clients = [threading.Thread(target=transfer_until, args=(c, node, database, stop, names))
+               for database, names in acknowledged.items() for node in (1, 2, 3)]
+    for client in clients:
+        client.start()
+    try:
+        for node in (1, 2, 3, None):
+            goals = [(names, len(names) + 50) for names in acknowledged.values()]
+            poll("transfers", lambda: all(len(names) >= goal for names, goal in goals), SECONDS)
+            if node is not None:
+                c.kill(node)
+                c.start(node)
+                c.wait_ready(SECONDS)
+    finally:
+        stop.set()
+        for client in clients:
+            client.join()
+    for database, names in acknowledged.items():
+        same_everywhere(c, "account", "transfer", database=database)
+        stored = {row[0] for row in c.execute(2, "SELECT name FROM transfer", database=database)}
+        equal(set(names) - stored, set(), "lost transfers")
+        equal(run(c, 3, database, "SELECT count(*) FROM account WHERE balance <> "
+                  "(SELECT sum((payee = id)::int - (payer = id)::int) FROM transfer)"), "0")
+
+
+@long_test
+def status_names_a_database_that_cannot_be_used(c):
+    oid = c.value(3, "SELECT oid FROM pg_database WHERE datname = 'blue'")
+    version = os.path.join(c.servers[3].data, "base", oid, "PG_VERSION")
+
+    def status_says(text):
+        poll(text, lambda: text in local(c, 3, "SELECT nodedb.status()"), SECONDS)
+
+    os.rename(version, version + ".away")
+    local(c, 3, "SELECT count(pg_terminate_backend(pid, 10000)) FROM pg_stat_activity "
+          "WHERE datname = 'blue'")
+    run(c, 1, "blue", "INSERT INTO item VALUES (-2)")
+    status_says('could not connect to database "blue"')
+    c.restart(3)
+    status_says('could not read the ledger of database "blue"')
+    os.rename(version + ".away", version)
+    c.wait_ready(SECONDS)
+    check_all(c)
+
+
 @long_test
 def large_transactions_in_several_databases(c):
     before = metric(c, 2, "nodedb_bulk_applied_total")
@@ -214,18 +287,41 @@ def large_transactions_in_several_databases(c):
 
 
 @long_test
-def entry_of_a_dropped_database_has_no_effect(c):
+def recovery_needs_no_ledger_of_a_dropped_database(c):
     create_database(c, "doomed")
     run(c, 1, "doomed", "CREATE TABLE t (id int); SELECT nodedb.place_table('t', 2)")
-    with connect(c, 2, "doomed") as late:
-        late.execute("SET nodedb.stop_at = 'proposed'")
-        c.kill(3)
-        late.execute("RESET nodedb.stop_at; INSERT INTO t VALUES (1)")
+    run(c, 2, "doomed", "INSERT INTO t VALUES (1)")
     run(c, 1, None, "DROP DATABASE doomed (FORCE)")
-    c.restart(2)
-    c.start(3)
+    c.kill(2)
+    c.start(2)
     c.wait_ready(SECONDS)
     insert_interleaved(c, 2, 3000, 2)
+    check_all(c)
+
+
+@long_test
+def entry_after_the_drop_has_no_effect(c):
+    """Node 2's applier is stopped, so its session commits after the others have dropped it."""
+    create_database(c, "late")
+    run(c, 1, "late", "CREATE TABLE t (id int)")
+    with connect(c, 2, "late") as late:
+        late.execute("BEGIN; INSERT INTO t VALUES (1); SET LOCAL nodedb.stop_at = 'before-propose'")
+        late.send("COMMIT")
+        stopped(c, 2, "before-propose")
+        applier = int(local(c, 2, "SELECT pid FROM pg_stat_activity WHERE "
+                            "backend_type = 'nodedb applier' AND datname = current_database()"))
+        os.kill(late.pid, signal.SIGSTOP)    # FORCE would end it before it proposes
+        os.kill(applier, signal.SIGSTOP)
+        try:
+            run(c, 1, None, "SET nodedb.schema_wait = 0", "DROP DATABASE late (FORCE)")
+            release(c, 2, "before-propose")
+        finally:
+            os.kill(late.pid, signal.SIGCONT)
+        try:
+            poll("the entry", lambda: "has been dropped" in c.log(1), SECONDS)
+        finally:
+            os.kill(applier, signal.SIGCONT)
+    insert_interleaved(c, 2, 3100, 2)
     check_all(c)
 
 

@@ -779,7 +779,7 @@ static void checkpoint_damaged(void **state)
 				certifier_destroy(restored);
 			}
 			else
-				assert_int_equal(status, (at == 4 && bit != 0) || at == 5 ? ND_VERSION : ND_DAMAGED);	/* version 5 is one, too */
+				assert_int_equal(status, (at == 4 && bit > 1) || at == 5 ? ND_VERSION : ND_DAMAGED);	/* 5 and 6 are versions, too */
 			buf.data[at] ^= (uint8_t) (1 << bit);
 			seal(&buf);
 		}

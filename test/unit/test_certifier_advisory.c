@@ -559,6 +559,52 @@ static void without_memory(void **state)
 	certifier_destroy(full.c);
 }
 
+static VerdictKind take_in(World *w, uint32_t database, TxnId session, uint64_t key)
+{
+	EntryKey lock = {key, ALONE};
+	EntryLocks request = {session, ++w->number, &lock, 1};
+	NdBuf buf;
+
+	nd_buf_init(&buf);
+	entry_encode_database(&buf, database);
+	assert_int_equal(entry_encode_lock_request(&buf, &request, ENTRY_LOCK_WAIT, w->index), ND_OK);
+	return give(w, &buf);
+}
+
+/* Continue with a certifier that is restored from a checkpoint, and return that one's version. */
+static int restore_from_checkpoint(World *w)
+{
+	NdBuf buf;
+	int version;
+
+	nd_buf_init(&buf);
+	assert_int_equal(certifier_save(w->c, &buf), ND_OK);
+	certifier_destroy(w->c);
+	assert_int_equal(certifier_restore(buf.data, buf.len, &w->c), ND_OK);
+	version = buf.data[4];
+	nd_buf_free(&buf);
+	return version;
+}
+
+static void databases_have_their_own_locks(void **state)
+{
+	World w;
+
+	(void) state;
+	begin(&w);
+	assert_int_equal(take_in(&w, 0, ID(1, 1), 7), VERDICT_COMMIT);
+	assert_int_equal(restore_from_checkpoint(&w), 5);
+	assert_int_equal(take_in(&w, 500, ID(2, 1), 7), VERDICT_COMMIT);
+	assert_int_equal(take_in(&w, 500, ID(3, 1), 7), VERDICT_QUEUED);
+	assert_int_equal(restore_from_checkpoint(&w), 6);
+	assert_int_equal(take_in(&w, 600, ID(3, 2), 7), VERDICT_COMMIT);
+	assert_int_equal(give_back(&w, ID(1, 1), 7, ALONE), VERDICT_COMMIT);
+	assert_true(certifier_lock_waits(w.c, ID(3, 1)));
+	assert_int_equal(give_back(&w, ID(2, 1), 7, ALONE), VERDICT_COMMIT);
+	assert_false(certifier_lock_waits(w.c, ID(3, 1)));
+	certifier_destroy(w.c);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -571,6 +617,7 @@ int main(void)
 		cmocka_unit_test(ends_with_its_node),
 		cmocka_unit_test(ends_with_its_transaction),
 		cmocka_unit_test(open_markers_keep_locks),
+		cmocka_unit_test(databases_have_their_own_locks),
 		cmocka_unit_test(random_histories),
 		cmocka_unit_test(without_memory),
 	};

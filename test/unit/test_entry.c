@@ -287,6 +287,49 @@ static NdStatus decode_with(size_t at, uint8_t byte)
 	return entry_decode(copy, sizeof(copy), &h);
 }
 
+static NdStatus decode_after_prefix(NdBuf *buf, uint32_t database, EntryHeader *h)
+{
+	nd_buf_u8(buf, ENTRY_FORMAT_DATABASE);
+	nd_buf_u32(buf, database);
+	nd_buf_bytes(buf, golden, sizeof(golden));
+	return entry_decode(buf->data, buf->len, h);
+}
+
+/* Format 6: a prefix names the database, and a MARKER inherits it. */
+static void names_its_database(void **state)
+{
+	NdGroupId	groups[] = {1, 2};
+	NdBuf		buf;
+	NdBuf		marker;
+	EntryHeader h;
+
+	(void) state;
+	nd_buf_init(&buf);
+	nd_buf_init(&marker);
+	entry_encode_database(&buf, 0);
+	assert_int_equal(buf.len, 0);
+	assert_int_equal(decode_after_prefix(&buf, 70000, &h), ND_OK);
+	assert_int_equal(h.database, 70000);
+	assert_int_equal(entry_encode_marker(&marker, &h, 2, 1, groups, 2), ND_OK);
+	assert_int_equal(entry_peek(marker.data, marker.len, &h), ND_OK);
+	assert_int_equal(h.database, 70000);
+	assert_int_equal(entry_decode(golden, sizeof(golden), &h), ND_OK);
+	assert_int_equal(h.database, 0);
+
+	/* There is one encoding: no prefix for database 0, none before a CANCEL, and never two. */
+	nd_buf_reset(&buf);
+	assert_int_equal(decode_after_prefix(&buf, 0, &h), ND_INVALID);
+	nd_buf_reset(&buf);
+	entry_encode_database(&buf, 5);
+	assert_int_equal(decode_after_prefix(&buf, 5, &h), ND_INVALID);
+	nd_buf_reset(&buf);
+	entry_encode_database(&buf, 5);
+	assert_int_equal(entry_encode_header(&buf, ENTRY_CANCEL, 0, (TxnId) {1, 1, 1}, 0, NULL, 0, NULL, 0), ND_OK);
+	assert_int_equal(entry_decode(buf.data, buf.len, &h), ND_INVALID);
+	nd_buf_free(&buf);
+	nd_buf_free(&marker);
+}
+
 static void malformed(void **state)
 {
 	(void) state;
@@ -295,7 +338,8 @@ static void malformed(void **state)
 	assert_int_equal(decode_with(0, 3), ND_INVALID);	/* of MARKER and OUTCOME only */
 	assert_int_equal(decode_with(0, 4), ND_INVALID);	/* its keys are no strikes and what follows */
 	assert_int_equal(decode_with(0, 5), ND_INVALID);	/* nor advisory locks */
-	assert_int_equal(decode_with(0, 6), ND_VERSION);
+	assert_int_equal(decode_with(0, 6), ND_INVALID);	/* no entry follows the prefix */
+	assert_int_equal(decode_with(0, 7), ND_VERSION);
 	assert_int_equal(decode_with(1, 0), ND_INVALID);
 	assert_int_equal(decode_with(1, ENTRY_MARKER), ND_INVALID);	/* not in format 1 */
 	assert_int_equal(decode_with(1, ENTRY_OUTCOME), ND_INVALID);
@@ -580,6 +624,7 @@ int main(void)
 		cmocka_unit_test(every_cut_of_the_header_is_invalid),
 		cmocka_unit_test(marker_and_outcome),
 		cmocka_unit_test(malformed),
+		cmocka_unit_test(names_its_database),
 		cmocka_unit_test(advisory_locks),
 		cmocka_unit_test(chunk_index_overflows),
 		cmocka_unit_test(encode_refuses),

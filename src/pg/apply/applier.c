@@ -46,6 +46,7 @@
 
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "postmaster/bgworker.h"
@@ -61,6 +62,7 @@
 #include "utils/wait_event.h"
 
 #define IDLE_MS 5000
+#define UNREACHABLE_MS 2000
 #define UNCLEAR_TRIES 5
 #define TRY_AGAIN_MS 15000 /* retry an undecided entry, in case the cause has been fixed */
 #define TRY_AGAIN_MS_MAX 600000
@@ -137,12 +139,51 @@ static bool is_replicated_now(Oid database)
 	return databases_is_marked(database);
 }
 
+/* The ticket at the turnstile whose database exists, but whose applier could not connect. */
+static struct
+{
+	uint64 ticket; /* 0: none */
+	TimestampTz since;
+	bool shown;
+} unreachable;
+
+/* A single failure is normal, because a template's workers are terminated. */
+static void note_unreachable(uint64 ticket, Oid database)
+{
+	char *name = get_database_name(database);
+
+	if (unreachable.ticket != ticket)
+		unreachable.since = GetCurrentTimestamp();
+	unreachable.ticket = ticket;
+	if (name == NULL ||
+		!TimestampDifferenceExceeds(unreachable.since, GetCurrentTimestamp(), UNREACHABLE_MS))
+		return;
+	unreachable.shown = true;
+	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
+	snprintf(nodedb_strikes->stands_at, sizeof(nodedb_strikes->stands_at),
+			 "the applier could not connect to database \"%s\"", name);
+	strlcpy(nodedb_strikes->remedy, "Fix the error in the server log, or rebuild this node.",
+			sizeof(nodedb_strikes->remedy));
+	LWLockRelease(nodedb_shared->status_lock);
+}
+
+static void forget_unreachable(void)
+{
+	if (!unreachable.shown || pg_atomic_read_u64(&nodedb_shared->turn) <= unreachable.ticket)
+		return;
+	unreachable.shown = false;
+	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
+	nodedb_strikes->stands_at[0] = nodedb_strikes->remedy[0] = '\0';
+	LWLockRelease(nodedb_shared->status_lock);
+}
+
 /* For the home applier: take the ticket at the turnstile if its database's applier cannot start because the database is gone. */
 static void adopt_orphaned_ticket(void)
 {
 	uint64 ticket;
 	Oid database;
 
+	forget_unreachable();
 	if (!database_workers_next_ticket(&ticket, &database) || database == DATABASE_ID_HOME ||
 		!database_workers_applier_failed(database) || !begin_replaying())
 		return;
@@ -152,6 +193,8 @@ static void adopt_orphaned_ticket(void)
 		StartTransactionCommand();
 		if (!is_replicated_now(database))
 			pass_to_home(ticket);
+		else
+			note_unreachable(ticket, database);
 		CommitTransactionCommand();
 	}
 	end_replaying();
@@ -834,6 +877,32 @@ static void load_other_ledger(void *arg)
 	ledger_load();
 }
 
+/* Without a ledger the node cannot start. The applier exits and retries, and status() says why. */
+static void load_ledger_of(Oid database)
+{
+	char *name = get_database_name(database);
+	MemoryContext context = CurrentMemoryContext;
+
+	PG_TRY();
+	{
+		databases_run(database, load_other_ledger, NULL, 0);
+	}
+	PG_CATCH();
+	{
+		ErrorData *error;
+
+		MemoryContextSwitchTo(context);
+		error = CopyErrorData();
+		LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
+		snprintf(nodedb_shared->state_text, sizeof(nodedb_shared->state_text),
+				 "could not read the ledger of database \"%s\": %s", name != NULL ? name : "?",
+				 error->message);
+		LWLockRelease(nodedb_shared->status_lock);
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
+}
+
 static void load_ledgers(void)
 {
 	List *databases;
@@ -841,7 +910,7 @@ static void load_ledgers(void)
 	StartTransactionCommand();
 	databases = databases_list();
 	for (int i = 1; i < list_length(databases); i++)
-		databases_run(list_nth_oid(databases, i), load_other_ledger, NULL, 0);
+		load_ledger_of(list_nth_oid(databases, i));
 	ledger_load();
 	CommitTransactionCommand();
 }

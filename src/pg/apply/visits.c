@@ -22,6 +22,7 @@
 #include "lending.h"
 
 #include "shared/background.h"
+#include "database_workers.h"
 #include "databases.h"
 #include "ddl/ddl.h"
 #include "locks/shared.h"
@@ -146,7 +147,7 @@ static void start_queue_worker(uint32 i)
 {
 	QueueRequest request = {held[i].tag, held[i].mode, i};
 
-	if (queue_worker_runs(&held[i]))
+	if (queue_worker_runs(&held[i]) || database_workers->starved)
 		return;
 	set_queue_state(i, true, 0);
 	if (!background_start_with("nodedb queue worker", "nodedb_queue_worker_main", &request,

@@ -90,7 +90,7 @@ start_process(int i)
 		pfree(handles[i]);
 	handles[i] = NULL;
 	nodedb_bulks[i].retired = false;
-	return raft_worker_start_helper("bulk applier", "nodedb_bulk_main", true, i, &handles[i]);
+	return !database_workers->starved && raft_worker_start_helper("bulk applier", "nodedb_bulk_main", true, i, &handles[i]);
 }
 
 /* Find a bulk applier for it; without one it is replayed in its turn. */

@@ -7,7 +7,7 @@
  * Invariants:
  * 1. No other worker starts while the urgent one waits for a slot, and it is never asked to exit.
  * 2. The urgent worker gets a slot if any database worker has one. A worker that does not exit in
- *    time is terminated, because it may be waiting for that very ticket.
+ *    time is terminated, because it may be waiting for that very ticket. So are nodedb's optional workers.
  * 3. A worker that holds table locks for other nodes gives way only to the urgent worker.
  */
 #include "launcher.h"
@@ -19,8 +19,11 @@
 #include "worker.h"
 
 #include "miscadmin.h"
+#include "storage/procarray.h"
 #include "utils/hsearch.h"
 #include "utils/memutils.h"
+
+#include <signal.h>
 
 #define RESERVED_SLOTS 8 /* for permanent workers, bulk appliers, builders and copies */
 #define WORKERS_MIN 2
@@ -215,6 +218,45 @@ static int64 eviction_cost(const DatabaseWorker *worker)
 	return PG_INT64_MAX - (worker->kind == DATABASE_WORKER_APPLIER ? 3 : 2);
 }
 
+/* Bulk appliers and queue workers are optional, and an applier finishes a worker's commit. */
+static bool is_dispensable(const PGPROC *proc)
+{
+	const char *type = GetBackgroundWorkerTypeByPid(proc->pid);
+	NodedbSlot *slot;
+
+	if (type == NULL || strncmp(type, "nodedb ", strlen("nodedb ")) != 0 || pg_backend(proc) < 0)
+		return false;
+	if (strcmp(type, "nodedb bulk applier") == 0 || strcmp(type, "nodedb queue worker") == 0)
+		return true;
+	/* A permanent worker would keep its slot. */
+	if (strcmp(type, "nodedb leases") == 0 || strcmp(type, "nodedb slots") == 0)
+		return false;
+	slot = &nodedb_slots[pg_backend(proc)];
+	return slot->pid == proc->pid && (slot->kind == ENTRY_TXN || slot->kind == ENTRY_MARKER) &&
+		   slot_state(pg_atomic_read_u64(&slot->word)) == SLOT_GRANTED;
+}
+
+/* The last resort, because nodedb's other workers may be waiting for the urgent one. */
+static void terminate_other_worker(void)
+{
+	static uint64 terminated_at = 0;
+
+	if (clock_ms < Max(starved_since, terminated_at) + TERMINATE_MS)
+		return;
+	terminated_at = clock_ms;
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		const PGPROC *proc = &ProcGlobal->allProcs[i];
+		int pid = proc->pid;
+
+		if (pid != 0 && BackendPidGetProc(pid) == proc && is_dispensable(proc))
+		{
+			(void) kill(pid, SIGTERM);
+			return;
+		}
+	}
+}
+
 static void make_room(int urgent, bool for_urgent)
 {
 	int64 lowest = PG_INT64_MAX;
@@ -241,6 +283,8 @@ static void make_room(int urgent, bool for_urgent)
 	}
 	if (!leaving && victim >= 0)
 		ask_to_yield((uint32) victim);
+	else if (!leaving && for_urgent)
+		terminate_other_worker();
 }
 
 static void dismiss_idle_workers(int urgent)
@@ -343,6 +387,7 @@ uint64 launcher_turn(uint64 now_ms)
 		waiting_since = 0;
 	else if (waiting_since == 0 || wanted)
 		waiting_since = now_ms;
+	database_workers->starved = starved_since != 0;
 	choose_spare();
 	free_unused_entries();
 	bulk_mind();
