@@ -94,6 +94,14 @@ CREATE TABLE repairs (node_id int, schema text COLLATE "C", table_name text COLL
 REVOKE ALL ON repairs FROM PUBLIC;
 GRANT SELECT ON repairs TO pg_monitor;
 
+CREATE TABLE comparison_queue (datid oid PRIMARY KEY, queued_at timestamptz NOT NULL) USING nodedb;
+COMMENT ON TABLE comparison_queue IS 'The other replicated databases that the current comparison '
+	'has yet to check. Only the home database has rows.';
+COMMENT ON COLUMN comparison_queue.datid IS 'The OID of the database.';
+COMMENT ON COLUMN comparison_queue.queued_at IS 'When the comparison began.';
+REVOKE ALL ON comparison_queue FROM PUBLIC;
+GRANT SELECT ON comparison_queue TO pg_monitor;
+
 -- If a majority reports the same digest, the node that they were compared with is the odd one.
 CREATE VIEW differing_ranges AS
 	SELECT CASE WHEN 2 * count(*) OVER (PARTITION BY number, digest) >

@@ -1,12 +1,15 @@
 /*
  * damage.c: the list of tables that are out of service, in shared memory and on disk (damage.h).
  *
- * The file holds decimal numbers: its format, the timeline, and the OIDs of the tables. A node copy
+ * The file holds decimal numbers: its format, the timeline, and the keys of the tables. In format
+ * 1 all tables are in the home database, where a key is an OID. A node copy
  * or a recovery from a backup starts a new timeline, and so invalidates the file. A heavyweight
  * lock serializes the processes that add or remove a table and write the file.
  */
 #include "damage.h"
 
+#include "databases.h"
+#include "util/database_state.h"
 #include "util/process_mode.h"
 #include "shmem.h"
 
@@ -25,48 +28,93 @@
 
 #define LIST_FILE "nodedb_damaged_tables"
 #define LIST_FILE_NEW LIST_FILE ".tmp"
-#define LIST_FORMAT 1
+#define LIST_FORMAT_HOME 1
+#define LIST_FORMAT_DATABASES 2
 #define NOT_LOADED PG_UINT32_MAX
 
 DamageShared *damage_shared = NULL;
 
+static void init_repair_state(void *arg)
+{
+	RepairState *state = arg;
+
+	pg_atomic_init_u32(&state->repair_failed, 0);
+	pg_atomic_init_u32(&state->differing_tables, 0);
+}
+
+static DatabaseStates repair_states = {sizeof(RepairState), init_repair_state};
+
 Size damage_shmem_size(void)
 {
-	return MAXALIGN(sizeof(DamageShared));
+	return MAXALIGN(sizeof(DamageShared)) + database_states_size(&repair_states);
 }
 
 void damage_shmem_init(void *at, bool found)
 {
 	damage_shared = at;
+	database_states_init(&repair_states, (char *) at + MAXALIGN(sizeof(DamageShared)), found);
 	if (found)
 		return;
 	memset(damage_shared, 0, sizeof(*damage_shared));
 	SpinLockInit(&damage_shared->lock);
 	pg_atomic_init_u32(&damage_shared->table_count, NOT_LOADED);
 	pg_atomic_init_u32(&damage_shared->slots_used, 0);
-	pg_atomic_init_u32(&damage_shared->repair_failed, 0);
-	pg_atomic_init_u32(&damage_shared->differing_tables, 0);
 	pg_atomic_init_u64(&damage_shared->repaired_rows, 0);
+}
+
+RepairState *damage_repair_state(void)
+{
+	return database_state(&repair_states);
+}
+
+bool damage_repair_has_failed(void)
+{
+	return database_states_sum(&repair_states, offsetof(RepairState, repair_failed)) > 0;
+}
+
+uint32 damage_differing_table_count(void)
+{
+	return database_states_sum(&repair_states, offsetof(RepairState, differing_tables));
+}
+
+static uint64 make_key(Oid database_id, Oid relid)
+{
+	return (uint64) database_id << 32 | relid;
+}
+
+static uint64 table_key(Oid relid)
+{
+	return make_key(databases_current_id(), relid);
+}
+
+static Oid key_database(uint64 key)
+{
+	return (Oid) (key >> 32);
+}
+
+static int slots_used(void)
+{
+	return damage_table_count() > 0 ? (int) pg_atomic_read_u32(&damage_shared->slots_used) : 0;
 }
 
 /* ---- the file ---- */
 
-static bool read_number(FILE *file, uint32 *number)
+static bool read_number(FILE *file, uint64 *number)
 {
-	char line[16];
+	char line[32];
 
 	if (fgets(line, sizeof(line), file) == NULL)
 		return false;
-	*number = (uint32) strtoul(line, NULL, 10);
+	*number = strtou64(line, NULL, 10);
 	return true;
 }
 
 /* Returns the number of tables. Without the file, nodedb.differences still names them. */
-static uint32 read_file(Oid *relids)
+static uint32 read_file(uint64 *keys)
 {
 	FILE *file = AllocateFile(LIST_FILE, "r");
-	uint32 format;
-	uint32 timeline;
+	uint64 format;
+	uint64 timeline;
 	uint32 count = 0;
 
 	if (file == NULL)
@@ -76,10 +124,11 @@ static uint32 read_file(Oid *relids)
 						  errmsg("could not open file \"%s\": %m", LIST_FILE)));
 		return 0;
 	}
-	if (read_number(file, &format) && format == LIST_FORMAT && read_number(file, &timeline) &&
-		timeline == GetWALInsertionTimeLine())
-		while (count < DAMAGE_TABLES_MAX && read_number(file, &relids[count]))
-			count += OidIsValid(relids[count]);
+	if (read_number(file, &format) &&
+		(format == LIST_FORMAT_HOME || format == LIST_FORMAT_DATABASES) &&
+		read_number(file, &timeline) && timeline == GetWALInsertionTimeLine())
+		while (count < DAMAGE_TABLES_MAX && read_number(file, &keys[count]))
+			count += keys[count] != 0;
 	FreeFile(file);
 	return count;
 }
@@ -88,15 +137,15 @@ static uint32 read_file(Oid *relids)
 static void load_list(void)
 {
 	DamageShared *s = damage_shared;
-	Oid relids[DAMAGE_TABLES_MAX];
-	uint32 count = read_file(relids);
+	uint64 keys[DAMAGE_TABLES_MAX];
+	uint32 count = read_file(keys);
 
 	SpinLockAcquire(&s->lock);
 	if (pg_atomic_read_u32(&s->table_count) == NOT_LOADED)
 	{
 		for (uint32 i = 0; i < count; i++)
 		{
-			s->relids[i] = relids[i];
+			s->keys[i] = keys[i];
 			s->mismatches[i] = 1; /* the count was not stored, so assume the worst */
 		}
 		pg_atomic_write_u32(&s->slots_used, count);
@@ -109,20 +158,24 @@ static void load_list(void)
 /* A failure is only logged: a full disk must not keep a damaged table in service. */
 static void save_list(void)
 {
-	List *relids = damage_tables();
-	ListCell *cell;
+	const uint64 *keys = damage_shared->keys;
+	int format = LIST_FORMAT_HOME;
 	FILE *file;
 	bool written;
 
-	if (relids == NIL)
+	if (damage_table_count() == 0)
 	{
 		(void) durable_unlink(LIST_FILE, LOG);
 		return;
 	}
+	for (int i = 0; i < slots_used(); i++)
+		if (key_database(keys[i]) != DATABASE_ID_HOME)
+			format = LIST_FORMAT_DATABASES;
 	file = AllocateFile(LIST_FILE_NEW, "w");
-	written = file != NULL && fprintf(file, "%d\n%u\n", LIST_FORMAT, GetWALInsertionTimeLine()) > 0;
-	foreach (cell, relids)
-		written = written && fprintf(file, "%u\n", lfirst_oid(cell)) > 0;
+	written = file != NULL && fprintf(file, "%d\n%u\n", format, GetWALInsertionTimeLine()) > 0;
+	for (int i = 0; i < slots_used(); i++)
+		if (keys[i] != 0)
+			written = written && fprintf(file, UINT64_FORMAT "\n", keys[i]) > 0;
 	if (file != NULL && FreeFile(file) != 0)
 		written = false;
 	if (written)
@@ -130,7 +183,6 @@ static void save_list(void)
 	else
 		ereport(LOG, (errcode_for_file_access(),
 					  errmsg("could not write file \"%s\": %m", LIST_FILE_NEW)));
-	list_free(relids);
 }
 
 /* ---- the list ---- */
@@ -150,50 +202,62 @@ int damage_table_count(void)
 	return (int) count;
 }
 
-/* Returns -1 if there is no such slot. InvalidOid finds a free one. */
-static int find_slot(Oid relid)
+/* Returns -1 if there is no such slot. The key 0 finds a free one. */
+static int find_slot(uint64 key)
 {
 	int used = (int) pg_atomic_read_u32(&damage_shared->slots_used);
 
 	for (int i = 0; i < used; i++)
-		if (damage_shared->relids[i] == relid)
+		if (damage_shared->keys[i] == key)
 			return i;
 	return -1;
 }
 
 bool damage_is_listed(Oid relid)
 {
-	return damage_shared != NULL && damage_table_count() > 0 && find_slot(relid) >= 0;
+	return damage_shared != NULL && damage_table_count() > 0 && find_slot(table_key(relid)) >= 0;
 }
 
 List *damage_tables(void)
 {
 	List *relids = NIL;
 
-	if (damage_table_count() == 0)
-		return NIL;
-	for (uint32 i = 0; i < pg_atomic_read_u32(&damage_shared->slots_used); i++)
+	for (int i = 0; i < slots_used(); i++)
 	{
-		Oid relid = damage_shared->relids[i];
+		uint64 key = damage_shared->keys[i];
 
-		if (OidIsValid(relid))
-			relids = lappend_oid(relids, relid);
+		if (key != 0 && key_database(key) == databases_current_id())
+			relids = lappend_oid(relids, (Oid) key);
 	}
 	return relids;
 }
 
-/* The schema has no sub-objects, so PostgreSQL never takes this lock itself. */
+List *damage_databases(void)
+{
+	List *ids = NIL;
+
+	for (int i = 0; i < slots_used(); i++)
+	{
+		uint64 key = damage_shared->keys[i];
+
+		if (key != 0)
+			ids = list_append_unique_oid(ids, key_database(key));
+	}
+	return ids;
+}
+
+/* A schema is not a shared object, so PostgreSQL never takes this lock itself. */
 static void lock_list(void)
 {
-	LockDatabaseObject(NamespaceRelationId, nodedb_schema_oid(), 1, ExclusiveLock);
+	LockSharedObject(NamespaceRelationId, InvalidOid, 1, ExclusiveLock);
 }
 
 static void unlock_list(void)
 {
-	UnlockDatabaseObject(NamespaceRelationId, nodedb_schema_oid(), 1, ExclusiveLock);
+	UnlockSharedObject(NamespaceRelationId, InvalidOid, 1, ExclusiveLock);
 }
 
-static void add_to_list(Oid relid)
+static void add_to_list(uint64 key, uint64 mismatch_count)
 {
 	DamageShared *s = damage_shared;
 	int slot;
@@ -201,12 +265,12 @@ static void add_to_list(Oid relid)
 	if (damage_table_count() == DAMAGE_TABLES_MAX)
 		ereport(ERROR, (errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
 						errmsg("more than %d tables are damaged", DAMAGE_TABLES_MAX)));
-	slot = find_slot(InvalidOid);
+	slot = find_slot(0);
 	SpinLockAcquire(&s->lock);
 	if (slot < 0)
 		slot = (int) pg_atomic_fetch_add_u32(&s->slots_used, 1);
-	s->mismatches[slot] = 0;
-	s->relids[slot] = relid;
+	s->mismatches[slot] = mismatch_count;
+	s->keys[slot] = key;
 	pg_atomic_fetch_add_u32(&s->table_count, 1);
 	SpinLockRelease(&s->lock);
 	save_list();
@@ -217,12 +281,56 @@ void damage_add(Oid relid, const char *name, const char *reason)
 	lock_list();
 	if (!damage_is_listed(relid))
 	{
-		add_to_list(relid);
+		add_to_list(table_key(relid), 0);
 		ereport(LOG,
 				(errmsg("nodedb: table %s is damaged on this node and is out of service", name),
 				 errdetail_internal("%s", reason)));
 	}
 	unlock_list();
+}
+
+void damage_copy_database(Oid template_id, Oid new_id)
+{
+	List *databases = damage_databases();
+
+	if (!list_member_oid(databases, template_id))
+		return;
+	/* The lock stays until the new database is visible, so its tables are not forgotten. */
+	lock_list();
+	for (int i = 0; i < slots_used(); i++)
+	{
+		uint64 key = damage_shared->keys[i];
+
+		if (key != 0 && key_database(key) == template_id &&
+			find_slot(make_key(new_id, (Oid) key)) < 0)
+			add_to_list(make_key(new_id, (Oid) key), 1);
+	}
+}
+
+static bool is_of_dropped_database(uint64 key)
+{
+	return key_database(key) != DATABASE_ID_HOME && !databases_is_replicated(key_database(key));
+}
+
+void damage_forget_dropped_databases(void)
+{
+	DamageShared *s = damage_shared;
+
+	for (int i = 0; i < slots_used(); i++)
+	{
+		if (!is_of_dropped_database(s->keys[i]))
+			continue;
+		lock_list();
+		if (is_of_dropped_database(s->keys[i]))
+		{
+			SpinLockAcquire(&s->lock);
+			s->keys[i] = 0;
+			pg_atomic_fetch_sub_u32(&s->table_count, 1);
+			SpinLockRelease(&s->lock);
+			save_list();
+		}
+		unlock_list();
+	}
 }
 
 bool damage_any_listed(List *relids)
@@ -256,13 +364,13 @@ void damage_inherit(List *relids)
 bool damage_note_mismatch(Oid relid)
 {
 	DamageShared *s = damage_shared;
-	int slot = find_slot(relid);
+	int slot = find_slot(table_key(relid));
 	bool listed;
 
 	if (slot < 0)
 		return false;
 	SpinLockAcquire(&s->lock);
-	listed = s->relids[slot] == relid;
+	listed = s->keys[slot] == table_key(relid);
 	s->mismatches[slot] += listed;
 	SpinLockRelease(&s->lock);
 	return listed;
@@ -270,7 +378,7 @@ bool damage_note_mismatch(Oid relid)
 
 uint64 damage_mismatch_count(Oid relid)
 {
-	int slot = damage_table_count() > 0 ? find_slot(relid) : -1;
+	int slot = damage_table_count() > 0 ? find_slot(table_key(relid)) : -1;
 	uint64 count;
 
 	if (slot < 0)
@@ -284,7 +392,7 @@ uint64 damage_mismatch_count(Oid relid)
 bool damage_remove(Oid relid, uint64 mismatch_count)
 {
 	DamageShared *s = damage_shared;
-	int slot = find_slot(relid);
+	int slot = find_slot(table_key(relid));
 	bool removed;
 
 	if (slot < 0)
@@ -296,7 +404,7 @@ bool damage_remove(Oid relid, uint64 mismatch_count)
 	removed = s->mismatches[slot] == mismatch_count;
 	if (removed)
 	{
-		s->relids[slot] = InvalidOid;
+		s->keys[slot] = 0;
 		pg_atomic_fetch_sub_u32(&s->table_count, 1);
 	}
 	SpinLockRelease(&s->lock);

@@ -21,26 +21,44 @@
 
 typedef struct DamageShared
 {
-	/* The list. Written under `lock`; `relids` and the counts are also read without it. */
+	/* The list. Written under `lock`; `keys` and the counts are also read without it. */
 	slock_t lock;
-	pg_atomic_uint32 table_count; /* PG_UINT32_MAX until the file has been read */
-	pg_atomic_uint32 slots_used;  /* no slot at or above this one was ever used */
-	Oid relids[DAMAGE_TABLES_MAX];
+	pg_atomic_uint32 table_count;	/* PG_UINT32_MAX until the file has been read */
+	pg_atomic_uint32 slots_used;	/* no slot at or above this one was ever used */
+	uint64 keys[DAMAGE_TABLES_MAX]; /* the database ID, then the table's OID; 0 if free */
 	uint64 mismatches[DAMAGE_TABLES_MAX];
 
+	pg_atomic_uint64 repaired_rows; /* the repair workers: rows deleted or inserted */
+} DamageShared;
+
+/* Each database has its own, and so its own repair worker. */
+typedef struct RepairState
+{
 	int repair_pid;					   /* see worker_claim() */
 	pg_atomic_uint32 repair_failed;	   /* the repair worker: a listed table could not be repaired */
 	pg_atomic_uint32 differing_tables; /* housekeeping.c: of nodedb.differing_tables */
-	pg_atomic_uint64 repaired_rows;	   /* the repair worker: rows deleted or inserted */
-} DamageShared;
+} RepairState;
 
 extern DamageShared *damage_shared;
 
 extern Size damage_shmem_size(void);
 extern void damage_shmem_init(void *at, bool found);
 
-/* The number of listed tables. Needs no database connection and raises no error. */
+/* The state of the current database, and sums over all databases. */
+extern RepairState *damage_repair_state(void);
+extern bool damage_repair_has_failed(void);
+extern uint32 damage_differing_table_count(void);
+
+/* The number of listed tables in all databases. Needs no database connection and raises no error. */
 extern int damage_table_count(void);
+/* The IDs of the databases that have listed tables (databases.h). */
+extern struct List *damage_databases(void);
+/* Remove the tables of databases that are no longer replicated. Needs a transaction. */
+extern void damage_forget_dropped_databases(void);
+/* For CREATE DATABASE, in its transaction: a new database has its template's damaged tables. */
+extern void damage_copy_database(Oid template_id, Oid new_id);
+
+/* The following functions refer to the current database. */
 extern bool damage_is_listed(Oid relid);
 /* The OIDs of the listed tables. */
 extern struct List *damage_tables(void);

@@ -17,7 +17,7 @@
 #include "housekeeping.h"
 
 #include "shared/background.h"
-#include "compare/compare.h"
+#include "chores.h"
 #include "database_workers.h"
 #include "databases.h"
 #include "ddl/database_cleanup.h"
@@ -25,7 +25,6 @@
 #include "ddl/roles.h"
 #include "ddl/type_oids_report.h"
 #include "ledger.h"
-#include "repair/repair.h"
 #include "sequence/sequence.h"
 #include "session/idempotency.h"
 #include "shmem.h"
@@ -138,7 +137,7 @@ void nodedb_lease_worker_main(Datum arg)
 		CHECK_FOR_INTERRUPTS();
 		pgstat_report_activity(STATE_RUNNING, "allocating sequence ranges");
 		sequences = sequence_work(context);
-		builds |= (requests & DATABASE_WORK_BUILDS) != 0 || (home && ddl_builds_changed());
+		builds |= (requests & DATABASE_WORK_BUILDS) != 0;
 		if ((requests & DATABASE_WORK_PERIODIC) != 0 || tasks_due <= GetCurrentTimestamp())
 		{
 			tasks_done = run_periodic_tasks(home, context);
@@ -149,12 +148,7 @@ void nodedb_lease_worker_main(Datum arg)
 				tasks_due = DT_NOEND;
 		}
 		if (builds)
-		{
-			builds = !run_task(ddl_start_builder, context);
-			builds |= !run_task(ddl_mind_shards, context);
-			builds |= !run_task(compare_mind, context);
-			builds |= !run_task(repair_start_if_needed, context);
-		}
+			builds = !chores_run(context);
 		if (pruning)
 		{
 			(void) run_task(prune_ledger, context);

@@ -3,11 +3,12 @@
  * first node of a new cluster.
  *
  * The tables come from a restored backup, or from a server whose cluster is lost. They are not
- * changed. Their ledger records how far each data group's log was applied, and the new logs begin
+ * changed. Their ledgers record how far each data group's log was applied, and the new logs begin
  * after that point (src/node/adopt.c). raft_worker/adopt.c describes what a crash leaves on disk.
  */
 #include "admin/command.h"
 
+#include "databases.h"
 #include "internal.h"
 #include "membership.h"
 #include "shared/node_properties.h"
@@ -15,19 +16,28 @@
 #include "access/xlog.h"
 #include "executor/spi.h"
 #include "fmgr.h"
+#include "miscadmin.h"
 #include "utils/builtins.h"
 
 PG_FUNCTION_INFO_V1(nodedb_adopt_cluster);
 
-/* Read the last applied entry of each group from the ledger. Returns false if it is empty. */
-static bool read_applied_indexes(NodedbCommand *c)
+/* The last applied entry of each group, over the ledgers that have been read. */
+typedef struct Applied
 {
+	uint32 data_groups; /* 0 if the ledgers are empty */
+	uint64 indexes[ENTRY_GROUPS_MAX + 1];
+} Applied;
+
+static void read_ledger(void *arg)
+{
+	Applied *applied = arg;
 	bool isnull;
 	uint64 n;
 	Rights caller;
 
-	memset(c->shown, 0, sizeof(c->shown));
-	c->data_groups = 1;
+	/* A database that was just created may not have the extension yet. */
+	if (!OidIsValid(nodedb_am_oid()))
+		return;
 	session_internal_begin(&caller);
 	if (SPI_execute("SELECT group_id, pg_catalog.max(index) FROM nodedb.ledger WHERE group_id > 0 "
 					"GROUP BY 1",
@@ -38,6 +48,7 @@ static bool read_applied_indexes(NodedbCommand *c)
 	{
 		HeapTuple row = SPI_tuptable->vals[i];
 		int32 group = DatumGetInt32(SPI_getbinval(row, SPI_tuptable->tupdesc, 1, &isnull));
+		uint64 index = DatumGetInt64(SPI_getbinval(row, SPI_tuptable->tupdesc, 2, &isnull));
 
 		if (group > ENTRY_GROUPS_MAX || group >= (int32) nodedb_shared->max_groups)
 			ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
@@ -45,11 +56,22 @@ static bool read_applied_indexes(NodedbCommand *c)
 								   "nodedb.max_groups is %u",
 								   group, nodedb_shared->max_groups),
 							errhint("Increase nodedb.max_groups and restart the server.")));
-		c->shown[group] = DatumGetInt64(SPI_getbinval(row, SPI_tuptable->tupdesc, 2, &isnull));
-		c->data_groups = Max(c->data_groups, (uint32) group);
+		applied->indexes[group] = Max(applied->indexes[group], index);
+		applied->data_groups = Max(applied->data_groups, (uint32) group);
 	}
 	session_internal_end(&caller);
-	return n > 0;
+}
+
+static void read_ledgers(Applied *applied)
+{
+	List *databases = databases_list();
+	ListCell *cell;
+
+	foreach (cell, databases)
+		if (lfirst_oid(cell) == MyDatabaseId)
+			read_ledger(applied);
+		else
+			databases_run(lfirst_oid(cell), read_ledger, applied, sizeof(*applied));
 }
 
 static void refuse_member(void)
@@ -70,6 +92,7 @@ static void refuse_member(void)
 /* adopt_cluster(name text) returns text: the token that other nodes join with. */
 Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 {
+	Applied applied = {0};
 	NodedbCommand *c;
 
 	if (RecoveryInProgress())
@@ -77,9 +100,12 @@ Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 						errmsg("recovery is in progress"),
 						errhint("If recovery has paused at its target, call "
 								"pg_wal_replay_resume() to finish it.")));
+	refuse_member();
+	/* This waits for other processes, so it must precede the lock that command_begin() takes. */
+	read_ledgers(&applied);
 	c = command_begin();
 	refuse_member();
-	if (!read_applied_indexes(c))
+	if (applied.data_groups == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("this database has never been part of a nodedb cluster"),
 						errhint("Use nodedb.init_cluster() to create a new cluster.")));
@@ -91,6 +117,8 @@ Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 				 errdetail("This server may be a member of a running cluster."),
 				 errhint("If that cluster is lost, create the file \"" NODEDB_RESTORED_FILE
 						 "\" in the data directory and restart the server.")));
+	memcpy(c->shown, applied.indexes, sizeof(applied.indexes));
+	c->data_groups = applied.data_groups;
 	command_fill_name(c, fcinfo, 0);
 	node_properties_read(c->traits);
 	PG_RETURN_TEXT_P(cstring_to_text(command_wait(c, COMMAND_ADOPT)));

@@ -4,8 +4,11 @@
 #include "damaged_tables.h"
 
 #include "damage.h"
+#include "databases.h"
 
+#include "commands/dbcommands.h"
 #include "executor/spi.h"
+#include "utils/builtins.h"
 
 #define TABLES_SHOWN 10
 
@@ -19,7 +22,7 @@ bool diagnose_damaged_tables(Diagnosis *t)
 		psprintf("DAMAGED (%d %s out of service)", count, count == 1 ? "table is" : "tables are");
 	t->clients = "On this node, statements that use a damaged table fail with SQLSTATE XX001. "
 				 "Other tables and other nodes are not affected.";
-	if (pg_atomic_read_u32(&damage_shared->repair_failed) != 0)
+	if (damage_repair_has_failed())
 		t->remedy = "The node could not repair itself; nodedb.repairs has the reason. "
 					"Remove the cause, or run on this node: SELECT nodedb.rebuild()";
 	else
@@ -27,8 +30,27 @@ bool diagnose_damaged_tables(Diagnosis *t)
 	return true;
 }
 
+static void show_other_databases(StringInfo out)
+{
+	List *ids = damage_databases();
+	ListCell *cell;
+
+	foreach (cell, ids)
+	{
+		Oid id = lfirst_oid(cell);
+		char *name = id == DATABASE_ID_HOME ? nodedb_database : get_database_name(id);
+
+		if (id != databases_current_id() && name != NULL)
+			appendStringInfo(out,
+							 "\nDAMAGED on this node: tables in database %s\n  what to do: Call "
+							 "nodedb.status() in that database.",
+							 quote_identifier(name));
+	}
+}
+
 void damaged_tables_show(void *out)
 {
+	show_other_databases(out);
 	/* The view has the columns about repairs since version 0.6 of the extension. */
 	if (SPI_execute("SELECT pg_catalog.format('%I.%I on %s (node %s)', schema, table_name,"
 					" node_name, node_id), node_id, j ? 'repaired_at', j ->> 'repaired_at',"

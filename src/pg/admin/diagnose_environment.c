@@ -346,7 +346,7 @@ void health_metrics(ReturnSetInfo *rsinfo)
 		{"nodedb_backup_needed", copy_backup_is_needed(),
 		 "1 if this node archives its WAL and has received a copy since its last base backup"},
 		{"nodedb_differing_tables",
-		 Max(read_u32(&damage_shared->differing_tables), (uint32) damage_table_count()),
+		 Max(damage_differing_table_count(), (uint32) damage_table_count()),
 		 "tables that differ on this node from the other nodes and are not repaired yet"},
 		{"nodedb_tables_out_of_service", (uint64) damage_table_count(),
 		 "damaged tables that this node refuses to read or write"},

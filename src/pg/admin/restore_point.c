@@ -7,6 +7,7 @@
  */
 #include "shared/restore_point.h"
 
+#include "databases.h"
 #include "internal.h"
 #include "session/session.h"
 #include "shared/node_properties.h"
@@ -42,6 +43,12 @@ static void insert_row(void *arg)
 		elog(ERROR, "nodedb: could not change nodedb.restore_points");
 }
 
+static void create_point(void *name)
+{
+	session_internal(insert_row, name);
+	restore_point_set(name);
+}
+
 /* restore_point(name text) returns void */
 Datum nodedb_restore_point(PG_FUNCTION_ARGS)
 {
@@ -64,7 +71,10 @@ Datum nodedb_restore_point(PG_FUNCTION_ARGS)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("not all nodes have the same version of extension nodedb"),
 				 errhint("Finish the upgrade, then try again. See nodedb.status() on each node.")));
-	session_internal(insert_row, name);
-	restore_point_set(name);
+	/* A restore point covers the server, so the home database keeps all names. */
+	if (databases_current_is_home())
+		create_point(name);
+	else
+		databases_run(databases_home_oid(), create_point, name, strlen(name) + 1);
 	PG_RETURN_VOID();
 }

@@ -16,6 +16,9 @@
 /* The number of ranges between two roll calls. */
 #define STRETCH_RANGES 1024
 
+/* A condition on nodedb.comparison: a round is running or due. */
+#define COMPARE_IS_PENDING "schema IS NOT NULL OR due <= pg_catalog.now()"
+
 /* Columns of nodedb.comparison. */
 #define COLUMN_NUMBER 2
 #define COLUMN_ROUND 3
@@ -65,7 +68,8 @@ typedef struct CompareTold
 	uint64 roll_call;		/* the step's number if it is a roll call, or 0 */
 } CompareTold;
 
-typedef struct CompareShared
+/* Each database has its own, and so its own reader and coordinator. */
+typedef struct CompareState
 {
 	slock_t lock; /* protects `told` and `read` */
 	/* The turn that is waiting for a snapshot, and the last turn that got one. */
@@ -78,8 +82,14 @@ typedef struct CompareShared
 	Latch *reader;					/* NULL if no reader is running */
 	int reader_pid;
 	int coordinator_pid;
+	int queue_pid; /* only in the home database */
 	CompareTold told;
 	CompareContent read; /* the last range that this node has read */
+} CompareState;
+
+/* Counters for all databases. */
+typedef struct CompareShared
+{
 	pg_atomic_uint64 ranges;
 	pg_atomic_uint64 missed;
 	pg_atomic_uint64 differences;
@@ -89,6 +99,7 @@ extern CompareShared *compare_shared;
 extern int nodedb_compare_rate;		/* kB per second; 0 disables comparison */
 extern int nodedb_compare_interval; /* minutes between rounds; 0 means only on request */
 
+extern CompareState *compare_state(void);
 extern void compare_guc_init(void);
 extern Size compare_shmem_size(void);
 extern void compare_shmem_init(void *at, bool found);
@@ -105,6 +116,15 @@ extern bool compare_mind(void);
 extern void compare_note_difference(void);
 
 /* ---- for this folder and repair/ ---- */
+
+/* launcher.c, in a transaction: request a round in this database, and test whether it has ended. */
+extern void compare_request(void);
+extern bool compare_is_pending(void);
+
+/* queue.c: if this is the home database, queue the others. Requires an SPI connection. */
+extern void queue_fill(void);
+/* queue.c: a task of the lease worker on the leader. Returns false if no worker was available. */
+extern bool queue_start_if_needed(void);
 
 /* snapshot.c: make the lease worker check whether a round is due. */
 extern void compare_wake(void *arg);

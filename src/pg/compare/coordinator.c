@@ -10,6 +10,7 @@
  */
 #include "compare/compare.h"
 
+#include "databases.h"
 #include "shared/background.h"
 #include "shmem.h"
 
@@ -63,13 +64,13 @@ static CompareContent await_local_result(uint64 number)
 
 	do
 	{
-		SpinLockAcquire(&compare_shared->lock);
-		read = compare_shared->read;
-		SpinLockRelease(&compare_shared->lock);
+		SpinLockAcquire(&compare_state()->lock);
+		read = compare_state()->read;
+		SpinLockRelease(&compare_state()->lock);
 		if (read.number == number)
 			return read;
 		background_sleep(5);
-	} while (pg_atomic_read_u64(&compare_shared->missed_turn) != number + 1 &&
+	} while (pg_atomic_read_u64(&compare_state()->missed_turn) != number + 1 &&
 			 GetCurrentTimestamp() < until);
 	return (CompareContent){0};
 }
@@ -205,7 +206,7 @@ static void end_stretch(Coordinator *c)
 
 static void at_exit(int code, Datum arg)
 {
-	worker_leave(&compare_shared->coordinator_pid);
+	worker_leave(&compare_state()->coordinator_pid);
 }
 
 void nodedb_compare_coordinator_main(Datum arg)
@@ -216,8 +217,8 @@ void nodedb_compare_coordinator_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	background_connect(nodedb_database);
-	if (!worker_claim(&compare_shared->coordinator_pid))
+	databases_connect(DatumGetObjectId(arg));
+	if (!worker_claim(&compare_state()->coordinator_pid))
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);
 	background_settings();
@@ -241,5 +242,7 @@ void nodedb_compare_coordinator_main(Datum arg)
 		if (c->n_open == STRETCH_RANGES || (s.over && s.stays_in_round))
 			end_stretch(c);
 	}
+	worker_leave(&compare_state()->coordinator_pid);
+	compare_wake(NULL); /* for the queue of other databases */
 	proc_exit(0);
 }

@@ -4,6 +4,7 @@
  */
 #include "compare/compare.h"
 
+#include "databases.h"
 #include "shared/background.h"
 #include "util/commit_action.h"
 #include "internal.h"
@@ -25,7 +26,8 @@ PG_FUNCTION_INFO_V1(nodedb_compare_tables);
 
 /*
  * Check whether a round is due, or has stalled because its coordinator is gone. The first round is
- * due one interval after the cluster was created.
+ * due one interval after the cluster was created. In other databases than the home database, a round
+ * is due only on request (queue.c).
  */
 static void check_round_due(void *arg)
 {
@@ -39,7 +41,7 @@ static void check_round_due(void *arg)
 
 	if (SPI_execute(
 			"SELECT CASE WHEN schema IS NOT NULL THEN number ELSE -1 END FROM nodedb.comparison "
-			"WHERE schema IS NOT NULL OR due <= pg_catalog.now()",
+			"WHERE " COMPARE_IS_PENDING,
 			true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.comparison");
 	if (SPI_processed > 0)
@@ -52,7 +54,7 @@ static void check_round_due(void *arg)
 	}
 	*due = SPI_processed > 0 &&
 		   (number == -1 || TimestampDifferenceExceeds(since, GetCurrentTimestamp(), STALLED_MS));
-	if (SPI_processed == 0 &&
+	if (SPI_processed == 0 && databases_current_is_home() &&
 		SPI_execute_with_args(
 			"INSERT INTO nodedb.comparison (due) SELECT CASE WHEN $1 = 0 THEN 'infinity' ELSE "
 			"pg_catalog.now() + pg_catalog.make_interval(mins => $1) END WHERE NOT EXISTS "
@@ -64,35 +66,64 @@ static void check_round_due(void *arg)
 /* Whether a round was requested so recently that its row may not be visible yet. */
 static bool requested_recently(void)
 {
-	return !TimestampDifferenceExceeds((TimestampTz) pg_atomic_read_u64(&compare_shared->asked_at),
+	return !TimestampDifferenceExceeds((TimestampTz) pg_atomic_read_u64(&compare_state()->asked_at),
 									   GetCurrentTimestamp(), ASKED_MS);
 }
 
+static void start_worker(const char *name, const char *function)
+{
+	(void) databases_start_worker(databases_current_id(), name, function, NULL, 0, NULL);
+}
+
 /* If no background worker is available, this retries at the next turn or after a minute. */
-bool compare_mind(void)
+static bool start_workers(void)
 {
 	bool due = false;
 
 	/* A node answers votes whatever its nodedb.compare_rate is. */
-	if (pg_atomic_exchange_u32(&compare_shared->reader_wanted, 0) != 0 &&
-		compare_shared->reader_pid == 0)
-		(void) background_start("nodedb reader", "nodedb_compare_reader_main", NULL);
+	if (pg_atomic_exchange_u32(&compare_state()->reader_wanted, 0) != 0 &&
+		compare_state()->reader_pid == 0)
+		start_worker("nodedb reader", "nodedb_compare_reader_main");
 	if (nodedb_compare_rate == 0 ||
 		!OidIsValid(get_relname_relid("comparison", nodedb_schema_oid())))
 		return true;
 	/* Wait while the cluster is new or is being upgraded. */
 	if (!node_properties_agree(TRAIT_EXTENSION))
 		return !requested_recently();
-	if (compare_shared->reader_pid == 0 &&
-		pg_atomic_exchange_u64(&compare_shared->missed_turn, 0) != 0)
-		(void) background_start("nodedb reader", "nodedb_compare_reader_main", NULL);
+	if (compare_state()->reader_pid == 0 &&
+		pg_atomic_exchange_u64(&compare_state()->missed_turn, 0) != 0)
+		start_worker("nodedb reader", "nodedb_compare_reader_main");
 	if (nodedb_groups[1].status.raft.leader != nodedb_shared->self ||
-		compare_shared->coordinator_pid != 0)
+		compare_state()->coordinator_pid != 0)
 		return true;
 	session_internal(check_round_due, &due);
 	if (due)
-		(void) background_start("nodedb comparer", "nodedb_compare_coordinator_main", NULL);
-	return due || !requested_recently();
+		start_worker("nodedb comparer", "nodedb_compare_coordinator_main");
+	return queue_start_if_needed() && (due || !requested_recently());
+}
+
+static void query_pending(void *pending)
+{
+	if (SPI_execute("SELECT FROM nodedb.comparison WHERE " COMPARE_IS_PENDING, true, 1) !=
+		SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read nodedb.comparison");
+	*(bool *) pending = SPI_processed > 0;
+}
+
+bool compare_is_pending(void)
+{
+	bool pending = false;
+
+	if (OidIsValid(get_relname_relid("comparison", nodedb_schema_oid())))
+		session_internal(query_pending, &pending);
+	return pending;
+}
+
+/* Any node may have to resume a round, so its lease worker stays until the round has ended. */
+bool compare_mind(void)
+{
+	return start_workers() && (databases_current_is_home() || nodedb_compare_rate == 0 ||
+							   !(requested_recently() || compare_is_pending()));
 }
 
 /* ---- nodedb.compare_tables() ---- */
@@ -107,6 +138,12 @@ static void request_round(void *arg)
 		elog(ERROR, "nodedb: could not change nodedb.comparison");
 }
 
+void compare_request(void)
+{
+	session_internal(request_round, NULL);
+	commit_action_set(compare_wake, NULL, false);
+}
+
 /* compare_tables() returns void */
 Datum nodedb_compare_tables(PG_FUNCTION_ARGS)
 {
@@ -114,7 +151,6 @@ Datum nodedb_compare_tables(PG_FUNCTION_ARGS)
 	if (nodedb_compare_rate == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot compare tables because nodedb.compare_rate is 0")));
-	session_internal(request_round, NULL);
-	commit_action_set(compare_wake, NULL, false);
+	compare_request();
 	PG_RETURN_VOID();
 }

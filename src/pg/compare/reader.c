@@ -14,6 +14,7 @@
  */
 #include "compare/compare.h"
 
+#include "databases.h"
 #include "shared/background.h"
 #include "compare/vote.h"
 #include "shmem.h"
@@ -41,6 +42,7 @@
 #include "utils/wait_event.h"
 
 #define IDLE_MS 60000
+#define ROUND_OVER_MS 5000 /* outside the home database, which may be one of many */
 #define KEPT 4
 
 PGDLLEXPORT void nodedb_compare_reader_main(Datum arg);
@@ -57,6 +59,7 @@ static uint64 seen; /* the last turn */
 /* Range numbers since the last roll call. A ring, because there are no roll calls before 0.5. */
 static uint64 compared[STRETCH_RANGES];
 static uint64 n_compared;
+static bool round_is_over; /* as of the last turn */
 
 /* ---- the row ---- */
 
@@ -76,9 +79,11 @@ static bool read_row(Kept *k)
 		table_open(get_relname_relid("comparison", nodedb_schema_oid()), AccessShareLock);
 	TupleTableSlot *slot = table_slot_create(rel, NULL);
 	TableScanDesc scan = table_beginscan(rel, GetActiveSnapshot(), 0, NULL);
-	bool named = table_scan_getnextslot(scan, ForwardScanDirection, slot) &&
-				 !slot_attisnull(slot, COLUMN_SCHEMA) && step_kind(slot) == STEP_NEXT;
+	bool named;
 
+	round_is_over = !table_scan_getnextslot(scan, ForwardScanDirection, slot) ||
+					slot_attisnull(slot, COLUMN_SCHEMA);
+	named = !round_is_over && step_kind(slot) == STEP_NEXT;
 	if (named)
 	{
 		MemoryContext old = MemoryContextSwitchTo(k->context);
@@ -114,17 +119,17 @@ Relation reader_claim_turn(uint64 turn, const CompareRange *range)
 		range_table(range) == relid)
 		rel = try_relation_open(relid, NoLock);
 	/* The process that waits for the snapshot writes 0 before it lets commits continue. */
-	if (rel == NULL || pg_atomic_read_u64(&compare_shared->turn) != turn)
+	if (rel == NULL || pg_atomic_read_u64(&compare_state()->turn) != turn)
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("could not take the snapshot for the comparison in "
 							   "time")));
-	pg_atomic_write_u64(&compare_shared->taken, turn);
+	pg_atomic_write_u64(&compare_state()->taken, turn);
 	return rel;
 }
 
 static void read_range(uint64 turn)
 {
-	CompareShared *s = compare_shared;
+	CompareState *s = compare_state();
 	Kept *k = &kept[turn % KEPT];
 	const CompareRange *range = &k->found.range;
 	Relation rel;
@@ -147,7 +152,7 @@ static void read_range(uint64 turn)
 	SpinLockAcquire(&s->lock);
 	s->read = k->found.content;
 	SpinLockRelease(&s->lock);
-	pg_atomic_fetch_add_u64(&s->ranges, 1);
+	pg_atomic_fetch_add_u64(&compare_shared->ranges, 1);
 }
 
 /* ---- the coordinator's results ---- */
@@ -172,10 +177,10 @@ static bool handle_step_report(void)
 {
 	CompareTold told;
 
-	SpinLockAcquire(&compare_shared->lock);
-	told = compare_shared->told;
-	compare_shared->told = (CompareTold){0};
-	SpinLockRelease(&compare_shared->lock);
+	SpinLockAcquire(&compare_state()->lock);
+	told = compare_state()->told;
+	compare_state()->told = (CompareTold){0};
+	SpinLockRelease(&compare_state()->lock);
 	if (told.content.number != 0)
 		compare_with(&told.content);
 	if (told.roll_call != 0)
@@ -215,7 +220,7 @@ static void take_turn(uint64 turn)
 		FlushErrorState();
 		AbortCurrentTransaction();
 		record_read_failure(&kept[turn % KEPT], edata);
-		pg_atomic_write_u64(&compare_shared->missed_turn, turn);
+		pg_atomic_write_u64(&compare_state()->missed_turn, turn);
 	}
 	PG_END_TRY();
 	MemoryContextSwitchTo(loop_context);
@@ -223,19 +228,20 @@ static void take_turn(uint64 turn)
 
 static void at_exit(int code, Datum arg)
 {
-	compare_shared->reader = NULL;
-	worker_leave(&compare_shared->reader_pid);
+	compare_state()->reader = NULL;
+	worker_leave(&compare_state()->reader_pid);
 }
 
 void nodedb_compare_reader_main(Datum arg)
 {
-	CompareShared *s = compare_shared;
+	CompareState *s;
 	bool woken = true;
 
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	background_connect(nodedb_database);
+	databases_connect(DatumGetObjectId(arg));
+	s = compare_state();
 	if (!worker_claim(&s->reader_pid))
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);
@@ -267,7 +273,8 @@ void nodedb_compare_reader_main(Datum arg)
 		if (handle_step_report())
 			continue;
 		pgstat_report_activity(STATE_IDLE, NULL);
-		woken = (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, IDLE_MS,
+		woken = (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
+						   round_is_over && !databases_current_is_home() ? ROUND_OVER_MS : IDLE_MS,
 						   PG_WAIT_EXTENSION) &
 				 WL_LATCH_SET) != 0;
 		ResetLatch(MyLatch);

@@ -12,7 +12,9 @@
 #include "compare/vote.h"
 #include "util/commit_action.h"
 #include "util/process_mode.h"
-#include "sequence/sequence.h"
+#include "databases.h"
+#include "database_workers.h"
+#include "util/database_state.h"
 #include "shmem.h"
 
 #include <limits.h>
@@ -46,24 +48,37 @@ void compare_guc_init(void)
 							GUC_UNIT_MIN, NULL, NULL, NULL);
 }
 
+static void init_state(void *arg)
+{
+	CompareState *state = arg;
+
+	SpinLockInit(&state->lock);
+	pg_atomic_init_u64(&state->turn, 0);
+	pg_atomic_init_u64(&state->taken, 0);
+	pg_atomic_init_u64(&state->asked_at, 0);
+	pg_atomic_init_u64(&state->difference_at, 0);
+	pg_atomic_init_u32(&state->reader_wanted, 0);
+	pg_atomic_init_u64(&state->missed_turn, 0);
+}
+
+static DatabaseStates states = {sizeof(CompareState), init_state};
+
+CompareState *compare_state(void)
+{
+	return database_state(&states);
+}
+
 Size compare_shmem_size(void)
 {
-	return MAXALIGN(sizeof(CompareShared));
+	return MAXALIGN(sizeof(CompareShared)) + database_states_size(&states);
 }
 
 void compare_shmem_init(void *at, bool found)
 {
 	compare_shared = at;
+	database_states_init(&states, (char *) at + MAXALIGN(sizeof(CompareShared)), found);
 	if (found)
 		return;
-	memset(compare_shared, 0, sizeof(*compare_shared));
-	SpinLockInit(&compare_shared->lock);
-	pg_atomic_init_u64(&compare_shared->turn, 0);
-	pg_atomic_init_u64(&compare_shared->taken, 0);
-	pg_atomic_init_u64(&compare_shared->asked_at, 0);
-	pg_atomic_init_u64(&compare_shared->difference_at, 0);
-	pg_atomic_init_u32(&compare_shared->reader_wanted, 0);
-	pg_atomic_init_u64(&compare_shared->missed_turn, 0);
 	pg_atomic_init_u64(&compare_shared->ranges, 0);
 	pg_atomic_init_u64(&compare_shared->missed, 0);
 	pg_atomic_init_u64(&compare_shared->differences, 0);
@@ -71,33 +86,32 @@ void compare_shmem_init(void *at, bool found)
 
 static void wake_lease_worker(void)
 {
-	pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
-	sequence_wake_worker();
+	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 }
 
 void compare_wake(void *arg)
 {
-	pg_atomic_write_u64(&compare_shared->asked_at, (uint64) GetCurrentTimestamp());
+	pg_atomic_write_u64(&compare_state()->asked_at, (uint64) GetCurrentTimestamp());
 	wake_lease_worker();
 }
 
 void compare_note_difference(void)
 {
-	pg_atomic_write_u64(&compare_shared->difference_at, (uint64) GetCurrentTimestamp());
+	pg_atomic_write_u64(&compare_state()->difference_at, (uint64) GetCurrentTimestamp());
 	wake_lease_worker();
 }
 
 void compare_want_reader(void)
 {
-	if (compare_shared->reader != NULL)
+	if (compare_state()->reader != NULL)
 		return;
-	pg_atomic_write_u32(&compare_shared->reader_wanted, 1);
+	pg_atomic_write_u32(&compare_state()->reader_wanted, 1);
 	wake_lease_worker();
 }
 
 bool compare_wait_for_snapshot(uint64 turn)
 {
-	CompareShared *s = compare_shared;
+	CompareState *s = compare_state();
 	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), SNAPSHOT_MS);
 
 	if (s->reader == NULL)
@@ -114,7 +128,7 @@ bool compare_wait_for_snapshot(uint64 turn)
 
 void compare_turn(uint64 number, const CompareTold *told)
 {
-	CompareShared *s = compare_shared;
+	CompareState *s = compare_state();
 
 	SpinLockAcquire(&s->lock);
 	s->told = *told;

@@ -9,6 +9,7 @@
  */
 #include "compare/compare.h"
 
+#include "databases.h"
 #include "shared/background.h"
 #include "util/commit_action.h"
 #include "shmem.h"
@@ -240,7 +241,8 @@ static void write_row(const CompareStep *s)
 				  CStringGetTextDatum(range->table), reads ? range->after : no_key(s->kind),
 				  range->up_to, Int64GetDatum(s->told.number), Int64GetDatum(s->told.rows),
 				  Int64GetDatum(s->told.digest), Int32GetDatum((int32) nodedb_shared->self),
-				  Int64GetDatum(s->round), Int32GetDatum(nodedb_compare_interval)},
+				  Int64GetDatum(s->round),
+				  Int32GetDatum(databases_current_is_home() ? nodedb_compare_interval : 0)},
 		nulls, SPI_OK_UPDATE);
 }
 
@@ -263,6 +265,8 @@ static void run_step(void *arg)
 		return;
 	}
 	write_row(s);
+	if (s->begins)
+		queue_fill();
 	/* Delete the differences that are older than the previous round. */
 	if (s->begins)
 		run_sql("DELETE FROM nodedb.differences WHERE round < (SELECT round - 1 FROM "

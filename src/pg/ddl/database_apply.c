@@ -21,6 +21,7 @@
 #include "database_sessions.h"
 #include "database_setup.h"
 
+#include "damage.h"
 #include "databases.h"
 #include "stop_event.h"
 #include "util/process_mode.h"
@@ -223,6 +224,9 @@ static void create_database(const CreatedbStmt *stmt, const char *text, bool at_
 	database_write_row(&form);
 	database_set_defaults(database);
 	databases_mark(database);
+	damage_copy_database(
+		databases_id(get_database_oid(defGetString(database_option(stmt, "template")), false)),
+		database);
 	STOP_EVENT("database-named");
 }
 

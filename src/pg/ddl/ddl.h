@@ -37,8 +37,7 @@ extern void ddl_build_row_applied(Relation rel);
 /* Keep the schema changes of the whole cluster away until this transaction ends; those before are applied here. As for a schema change, with its errors. */
 extern void ddl_reserve_schema(void);
 
-/* For the lease worker: have the rows changed since the last call? Start this node's builder, in a transaction; false: look again soon. */
-extern bool ddl_builds_changed(void);
+/* For the lease worker: start this node's builder, in a transaction; false: look again soon. */
 extern bool ddl_start_builder(void);
 /* The same for nodedb.shard_builds (shards/wait.c). */
 extern bool ddl_mind_shards(void);

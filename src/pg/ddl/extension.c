@@ -11,10 +11,12 @@
  *    tells of the library that runs as well: as an extension of that name.
  * 4. A node where an administrator has made the extension before (nodedb.replicate_ddl = off) leaves it as it is.
  * 5. A node that joins has the cluster's newest version of nodedb from the start: it passes over the updates to older ones that it finds in the log.
+ * 6. Only the home database has rows in nodedb.available_extensions. A command in another database asks it.
  */
 #include "ddl.h"
 #include "ddl_internal.h"
 
+#include "databases.h"
 #include "session/session.h"
 #include "shmem.h"
 
@@ -29,6 +31,7 @@
 #include "utils/wait_event.h"
 
 #define TELL_POLL_MS 20
+#define NEEDED_BYTES 8192
 #define LIBRARY "nodedb.so"
 #define LIBRARY_VERSION "0.6"	/* the newest of nodedb that this library works with: default_version of nodedb.control */
 
@@ -63,11 +66,7 @@ typedef struct Wanted
 	bool		cascade;
 	MemoryContext context;		/* of what is found */
 	char	   *found;			/* the version; NULL: not on this node */
-	NdNodeId	node;			/* under examination */
-	char	   *lacking;		/* what the node lacks */
-	char	   *lacking_version;
-	bool		silent;			/* it has not told what it has */
-	bool		old_library;
+	char	   *needed;			/* the result of NEEDED */
 } Wanted;
 
 static void
@@ -175,94 +174,143 @@ ddl_extension_is_newer(AlterExtensionStmt *stmt)
 
 /* ---- do the others have it? ---- */
 
-/* What this extension needs that is not created here yet, itself first: name, version, must it be the default; without those that the node has. */
-#define LACKING \
+/* A question to the home database. It has no pointers, because another process may answer it. */
+typedef struct Inquiry
+{
+	NdNodeId	node;
+	char		needed[NEEDED_BYTES];	/* the result of NEEDED */
+	char		library[NAMEDATALEN];	/* the version that the node must run; empty: any */
+	/* answers */
+	char		lacking[NAMEDATALEN];	/* what the node lacks; empty: nothing */
+	char		lacking_version[NAMEDATALEN];
+	bool		silent;			/* it has not told what it has */
+	bool		old_library;
+} Inquiry;
+
+/* This extension and those that it needs and this database lacks, as JSON: name, version, and whether that must be the default. */
+#define NEEDED \
 	"WITH RECURSIVE needed (name, version, as_default) AS (" \
-	"    SELECT $2 COLLATE \"C\", $3 COLLATE \"C\", false" \
+	"    SELECT $1 COLLATE \"C\", $2 COLLATE \"C\", false" \
 	"  UNION" \
 	"    SELECT r.name::pg_catalog.text COLLATE \"C\", e.default_version COLLATE \"C\", true" \
 	"    FROM needed n JOIN pg_catalog.pg_available_extension_versions v ON v.name = n.name AND v.version = n.version" \
 	"      CROSS JOIN pg_catalog.unnest(v.requires) r (name) JOIN pg_catalog.pg_available_extensions e ON e.name = r.name" \
-	"    WHERE $4 AND e.installed_version IS NULL)" \
-	" SELECT n.name, n.version FROM needed n" \
+	"    WHERE $3 AND e.installed_version IS NULL)" \
+	" SELECT pg_catalog.json_agg(n) FROM needed n"
+
+#define LACKING \
+	"SELECT n.name, n.version FROM pg_catalog.json_to_recordset($2::pg_catalog.json) n (name pg_catalog.text, version pg_catalog.text, as_default pg_catalog.bool)" \
 	" WHERE NOT EXISTS (SELECT FROM nodedb.available_extensions a WHERE a.node_id = $1 AND a.name = n.name AND a.version = n.version AND (a.is_default OR NOT n.as_default))" \
-	" ORDER BY n.as_default DESC, n.name"
+	" ORDER BY n.as_default DESC, n.name COLLATE \"C\""
+
+static void
+find_needed(void *arg)
+{
+	Wanted	   *w = arg;
+	Oid			types[] = {TEXTOID, TEXTOID, BOOLOID};
+	Datum		values[] = {CStringGetTextDatum(w->name), CStringGetTextDatum(w->found), BoolGetDatum(w->cascade)};
+
+	if (SPI_execute_with_args(NEEDED, 3, types, values, NULL, true, 1) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not look for an extension");
+	w->needed = kept_value(w, 1);
+	if (strlen(w->needed) >= NEEDED_BYTES)
+		ereport(ERROR,
+				(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+				 errmsg("extension \"%s\" requires too many other extensions", w->name),
+				 errhint("Create some of them first.")));
+}
 
 static void
 find_lacking(void *arg)
 {
-	Wanted	   *w = arg;
-	Oid			types[] = {INT4OID, TEXTOID, TEXTOID, BOOLOID};
-	Datum		values[] = {Int32GetDatum(w->node), CStringGetTextDatum(w->name), CStringGetTextDatum(w->found), BoolGetDatum(w->cascade)};
+	Inquiry    *q = arg;
+	Oid			types[] = {INT4OID, TEXTOID};
+	Datum		values[] = {Int32GetDatum(q->node), CStringGetTextDatum(q->needed)};
 
 	if (SPI_execute_with_args("SELECT FROM nodedb.available_extensions WHERE node_id = $1", 1, types, values, NULL, true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.available_extensions");
-	w->silent = SPI_processed == 0;
-	if (w->silent)
+	q->silent = SPI_processed == 0;
+	if (q->silent)
 		return;
-	if (SPI_execute_with_args(LACKING, 4, types, values, NULL, true, 1) != SPI_OK_SELECT)
+	if (SPI_execute_with_args(LACKING, 2, types, values, NULL, true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.available_extensions");
 	if (SPI_processed > 0)
 	{
-		w->lacking = kept_value(w, 1);
-		w->lacking_version = kept_value(w, 2);
+		char	   *version = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2);
+
+		strlcpy(q->lacking, SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1), NAMEDATALEN);
+		strlcpy(q->lacking_version, version != NULL ? version : "", NAMEDATALEN);
 	}
 }
 
 static void
 find_library(void *arg)
 {
-	Wanted	   *w = arg;
+	Inquiry    *q = arg;
 	Oid			types[] = {INT4OID, TEXTOID};
-	Datum		values[] = {Int32GetDatum(w->node), CStringGetTextDatum(w->found)};
+	Datum		values[] = {Int32GetDatum(q->node), CStringGetTextDatum(q->library)};
 
 	if (SPI_execute_with_args("SELECT FROM nodedb.available_extensions WHERE node_id = $1 AND name = '" LIBRARY "'"
 							  " AND string_to_array(version, '.')::int[] >= string_to_array($2, '.')::int[]", 2, types, values, NULL, true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.available_extensions");
-	w->old_library = SPI_processed == 0;
+	q->old_library = SPI_processed == 0;
 }
 
 /* As of now, whatever the transaction's snapshot shows. */
 static void
-look_at_node(Wanted *w)
+answer_inquiry(void *arg)
 {
+	Inquiry    *q = arg;
+
 	PushActiveSnapshot(GetLatestSnapshot());
-	session_internal(find_lacking, w);
-	if (!w->silent && w->lacking == NULL && strcmp(w->name, "nodedb") == 0)
-		session_internal(find_library, w);
+	session_internal(find_lacking, q);
+	if (!q->silent && q->lacking[0] == '\0' && q->library[0] != '\0')
+		session_internal(find_library, q);
 	PopActiveSnapshot();
+}
+
+static void
+look_at_node(Inquiry *q)
+{
+	if (databases_current_is_home())
+		answer_inquiry(q);
+	else
+		databases_run(databases_home_oid(), answer_inquiry, q, sizeof(*q));
 }
 
 static void
 check_node(Wanted *w, const NodeMember *member, bool connected)
 {
 	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
+	Inquiry		q = {.node = member->node};
 
-	w->node = member->node;
-	look_at_node(w);
+	strlcpy(q.needed, w->needed, sizeof(q.needed));
+	if (strcmp(w->name, "nodedb") == 0)
+		strlcpy(q.library, w->found, sizeof(q.library));
+	look_at_node(&q);
 	/* One that has just joined is about to tell. */
-	while (w->silent && connected && GetCurrentTimestamp() < until)
+	while (q.silent && connected && GetCurrentTimestamp() < until)
 	{
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, TELL_POLL_MS, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
-		look_at_node(w);
+		look_at_node(&q);
 	}
-	if (w->silent)
+	if (q.silent)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("node \"%s\" has not reported its available extensions yet", member->name),
 				 errhint("Make sure that the node is running, and try again. A running node reports its extensions within a minute.")));
-	if (w->old_library)
+	if (q.old_library)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("node \"%s\" has not loaded the library of nodedb %s yet", member->name, w->found),
 				 errdetail("Nothing has been changed on any node."),
 				 errhint("Restart that server, and try again. The node reports its new version within a minute.")));
-	if (w->lacking != NULL)
+	if (q.lacking[0] != '\0')
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_FILE),
-				 errmsg("extension \"%s\" version \"%s\" is not available on node \"%s\"", w->lacking, w->lacking_version, member->name),
+				 errmsg("extension \"%s\" version \"%s\" is not available on node \"%s\"", q.lacking, q.lacking_version, member->name),
 				 errdetail("Nothing has been changed on any node."),
 				 errhint("Install the same package on that node, and try again. The node reports new extensions within a minute.")));
 }
@@ -279,6 +327,7 @@ ddl_extension_check(Node *stmt)
 	find_version(&w);
 	if (w.found == NULL)
 		return;					/* PostgreSQL says so */
+	session_internal(find_needed, &w);
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	n = nodedb_shared->n_members;
 	memcpy(members, nodedb_shared->members, n * sizeof(NodeMember));

@@ -17,6 +17,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "extension_update.h"
 #include "reserve.h"
 #include "role_relay.h"
 #include "roles.h"
@@ -380,6 +381,7 @@ run_schema_command(void *arg)
 							   call->context == PROCESS_UTILITY_TOPLEVEL);
 		return;
 	}
+	ddl_extension_update_others(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL);
 	c = palloc0(sizeof(DdlCommand));
 	c->stmt = call->pstmt->utilityStmt;
 	c->source = call->source;

@@ -28,7 +28,9 @@
 
 #include "util/restarts.h"
 #include "util/rights.h"
-#include "sequence/sequence.h"
+#include "util/worker_lookup.h"
+#include "databases.h"
+#include "database_workers.h"
 #include "session/session.h"
 #include "capture/writeset.h"
 #include "locks/shown.h"
@@ -103,7 +105,8 @@ static bool row_applied = false;	/* in this transaction */
 void
 ddl_build_row_applied(Relation rel)
 {
-	if (!row_applied && (strcmp(RelationGetRelationName(rel), "index_builds") == 0 || strcmp(RelationGetRelationName(rel), "shard_builds") == 0) &&
+	if (!row_applied && (strcmp(RelationGetRelationName(rel), "index_builds") == 0 || strcmp(RelationGetRelationName(rel), "shard_builds") == 0 ||
+						 strcmp(RelationGetRelationName(rel), "slots") == 0) &&
 		RelationGetNamespace(rel) == nodedb_schema_oid())
 		row_applied = true;
 }
@@ -112,18 +115,9 @@ static void
 xact_callback(XactEvent event, void *arg)
 {
 	if (row_applied && event == XACT_EVENT_COMMIT)
-	{
-		pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
-		sequence_wake_worker();
-	}
+		database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		row_applied = false;
-}
-
-bool
-ddl_builds_changed(void)
-{
-	return pg_atomic_exchange_u32(&nodedb_shared->builds_changed, 0) != 0;
 }
 
 /* ---- the session that asks for it ---- */
@@ -732,7 +726,7 @@ nodedb_index_builder_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	pqsignal(SIGINT, StatementCancelHandler);	/* the guard, when a build is in the applier's way */
 	BackgroundWorkerUnblockSignals();
-	background_connect(nodedb_database);
+	databases_connect(DatumGetObjectId(arg));
 	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("nodedb.replicate_ddl", "off", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("nodedb.read_consistency", "local", PGC_SUSET, PGC_S_OVERRIDE);
@@ -769,6 +763,7 @@ typedef struct Work
 {
 	char	   *job;			/* identifies the row and its purpose; NULL: there is no work */
 	bool		is_drop;
+	bool		has_rows;		/* of any node */
 	Build		build;
 } Work;
 
@@ -779,6 +774,9 @@ look_for_work(void *arg)
 	Oid			types[] = {INT4OID, TEXTOID};
 	Datum		values[] = {Int32GetDatum(nodedb_shared->self), CStringGetTextDatum(psprintf("%u.%u.", nodedb_shared->self, nodedb_shared->incarnation))};
 
+	if (SPI_execute("SELECT FROM nodedb.index_builds", true, 1) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read nodedb.index_builds");
+	work->has_rows = SPI_processed > 0;
 	/* Sessions of this node that are gone, of this life or an earlier one; and those of nodes that left the cluster. And rows that nobody will see to. */
 	if (SPI_execute_with_args(psprintf("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE state <> 'unwanted' AND"
 									   " (%s OR pg_catalog.split_part(session, '.', 1)::int = $1 AND"
@@ -824,9 +822,10 @@ ddl_start_builder(void)
 	{
 		restarts = (Restarts) {0};
 		no_worker_since = 0;
-		return true;
+		/* Only the home database has a periodic check for sessions that are gone. */
+		return !work.has_rows || databases_current_is_home();
 	}
-	if (running != NULL && GetBackgroundWorkerPid(running, &pid) != BGWH_STOPPED)
+	if ((running != NULL && GetBackgroundWorkerPid(running, &pid) != BGWH_STOPPED) || worker_is_connected(BUILDER))
 		return false;			/* it may have looked before this row came: look again */
 	exhausted = restarts_exhausted(&restarts, work.job, BUILDER);
 	if (exhausted != NULL && !work.is_drop)
@@ -834,7 +833,7 @@ ddl_start_builder(void)
 	/* No client waits for a drop, and the index must go, so a drop is only slowed down. */
 	if (exhausted != NULL && (!work.is_drop || !TimestampDifferenceExceeds(started, now, DROP_AGAIN_MS)))
 		return false;
-	if (background_start(BUILDER, "nodedb_index_builder_main", &running))
+	if (databases_start_worker(databases_current_id(), BUILDER, "nodedb_index_builder_main", NULL, 0, &running))
 	{
 		restarts_count(&restarts, work.job);
 		started = now;

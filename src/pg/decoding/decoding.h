@@ -9,6 +9,8 @@
 extern void decoding_guc_init(void);
 extern void walsender_init(void); /* installs the hook */
 extern void slot_sync_register(void);
+/* A task of the lease worker. Returns false while this database needs a slot sync worker. */
+extern bool slot_sync_start_if_needed(void);
 extern Size slots_shmem_size(void);
 extern void slots_shmem_init(void *at, bool found);
 

@@ -110,8 +110,15 @@ static void wait_for_all_nodes(Request *r)
 
 static void check_slot_request(const char *name)
 {
+	const ReplicationSlot *here;
+
 	CheckSlotPermissions();
 	(void) ReplicationSlotValidateName(name, ERROR);
+	here = max_replication_slots > 0 ? SearchNamedReplicationSlot(name, true) : NULL;
+	if (here != NULL && SlotIsLogical(here) && here->data.database != MyDatabaseId)
+		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
+						errmsg("replication slot \"%s\" already exists in another database", name),
+						errhint("Choose another name.")));
 	slots_check_groups();
 	if (wal_level < WAL_LEVEL_LOGICAL)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -150,6 +157,7 @@ Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 	if (SPI_connect_ext(SPI_OPT_NONATOMIC) != SPI_OK_CONNECT)
 		elog(ERROR, "nodedb: SPI_connect failed");
 	session_internal(insert_slot_row, &r);
+	slots_wake_at_commit();
 	SPI_commit();
 	wait_for_all_nodes(&r);
 	if (r.missing != NULL)

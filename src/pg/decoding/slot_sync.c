@@ -16,15 +16,19 @@
  *    position of an idle slot is published too.
  * 5. This node's WAL position stays above every log position (util/position.h).
  * 6. An error delays only the slot that caused it.
+ * 7. The home database's worker always runs. Another database has one while it has such slots.
+ *    Slot names are unique in a server, so a worker never touches a slot of another database.
  */
 #include "decoding.h"
 
 #include "shared/background.h"
+#include "databases.h"
 #include "internal.h"
 #include "placement.h"
 #include "lsn_map.h"
 #include "shmem.h"
 #include "util/slot_wal.h"
+#include "util/worker_lookup.h"
 #include "slots.h"
 #include "wal_mark.h"
 
@@ -37,6 +41,7 @@
 #include "pgstat.h"
 #include "postmaster/interrupt.h"
 #include "replication/slot.h"
+#include "storage/ipc.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
@@ -199,10 +204,18 @@ static uint64 in_transaction(const Slot *slot, const char *query, uint64 number,
 	return step.rows;
 }
 
+/* This database's slot with that name, or NULL. */
+static ReplicationSlot *find_local_slot(const Slot *slot)
+{
+	ReplicationSlot *here = SearchNamedReplicationSlot(slot->name, true);
+
+	return here != NULL && here->data.database == MyDatabaseId ? here : NULL;
+}
+
 /* Returns false if the slot is in use. Its walsender is then terminated, so a retry can succeed. */
 static bool drop_local_slot(const Slot *slot)
 {
-	ReplicationSlot *here = SearchNamedReplicationSlot(slot->name, true);
+	ReplicationSlot *here = find_local_slot(slot);
 	int reader;
 
 	if (here == NULL)
@@ -322,7 +335,7 @@ static void publish_confirmed(const Slot *slot)
 static bool sync_slot(void *arg)
 {
 	const Slot *slot = arg;
-	ReplicationSlot *here = SearchNamedReplicationSlot(slot->name, true);
+	ReplicationSlot *here = find_local_slot(slot);
 
 	if (slot->is_foreign)
 		(void) in_transaction(slot, "DELETE FROM nodedb.slots WHERE name = $1 AND cluster <> $2",
@@ -330,7 +343,7 @@ static bool sync_slot(void *arg)
 	else if (slot->is_former && (slot->is_lost || drop_local_slot(slot)))
 		(void) in_transaction(slot, "DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $3",
 							  0, SPI_OK_DELETE);
-	else if (!slot->is_ours && here == NULL)
+	else if (!slot->is_ours && SearchNamedReplicationSlot(slot->name, true) == NULL)
 	{
 		(void) in_transaction(
 			slot, "INSERT INTO nodedb.slot_nodes (slot, node, made) VALUES ($1, $3, $2)",
@@ -428,7 +441,7 @@ void nodedb_slots_main(Datum arg)
 	while (nodedb_shared == NULL ||
 		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
 		background_sleep(ROUND_MS);
-	background_connect(nodedb_database);
+	databases_connect(DatumGetObjectId(arg));
 	background_settings();
 	/* Creating a slot waits for all running transactions to end. */
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
@@ -441,11 +454,13 @@ void nodedb_slots_main(Datum arg)
 		MemoryContextReset(context);
 		if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING)
 		{
-			if (!wal_reaches(ENTRIES_AHEAD))
+			if (DatumGetObjectId(arg) == DATABASE_ID_HOME && !wal_reaches(ENTRIES_AHEAD))
 				wal_lengthen();
 			update_lsn_map();
 			pgstat_report_activity(STATE_RUNNING, "synchronizing replication slots");
 			done = background_try(read_slots, context, context);
+			if (done && n_slots == 0 && DatumGetObjectId(arg) != DATABASE_ID_HOME)
+				proc_exit(0);
 			for (int i = 0; done && i < n_slots; i++)
 				try_sync_slot(&slots[i], context);
 			(void) pgstat_report_stat(false);
@@ -453,6 +468,26 @@ void nodedb_slots_main(Datum arg)
 		}
 		background_sleep(done ? ROUND_MS : FAILED_MS);
 	}
+}
+
+bool slot_sync_start_if_needed(void)
+{
+	static BackgroundWorkerHandle *running = NULL;
+	pid_t pid;
+
+	if (wal_level < WAL_LEVEL_LOGICAL || databases_current_is_home() || !slots_exist())
+		return true;
+	if ((running != NULL && GetBackgroundWorkerPid(running, &pid) != BGWH_STOPPED) ||
+		worker_is_connected("nodedb slots"))
+		return false;
+	session_internal(read_rows, CurrentMemoryContext);
+	if (n_slots == 0)
+		return true;
+	if (running != NULL)
+		pfree(running);
+	(void) databases_start_worker(databases_current_id(), "nodedb slots", "nodedb_slots_main", NULL,
+								  0, &running);
+	return false;
 }
 
 void slot_sync_register(void)

@@ -3,6 +3,8 @@
  */
 #include "slots.h"
 
+#include "databases.h"
+#include "database_workers.h"
 #include "internal.h"
 #include "ledger.h"
 #include "placement.h"
@@ -194,6 +196,26 @@ void slots_find(const char *name, ClusterSlot *slot)
 	run_in_transaction(select_slot, &row, false);
 }
 
+static bool wakes_at_commit = false;
+
+static void wake_lease_worker(XactEvent event, void *arg)
+{
+	if (wakes_at_commit && event == XACT_EVENT_COMMIT)
+		database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
+		wakes_at_commit = false;
+}
+
+void slots_wake_at_commit(void)
+{
+	static bool is_registered = false;
+
+	if (!is_registered)
+		RegisterXactCallback(wake_lease_worker, NULL);
+	is_registered = true;
+	wakes_at_commit = true;
+}
+
 static void insert_slot_rows(void *arg)
 {
 	const Row *row = arg;
@@ -205,6 +227,7 @@ static void insert_slot_rows(void *arg)
 					  Int64GetDatum(nodedb_shared->cluster_id),
 					  Int64GetDatum(GetCurrentTimestamp())};
 
+	slots_wake_at_commit();
 	execute_query("INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
 				  " VALUES ($1, $2, $3, $5, $6)",
 				  6, types, values, SPI_OK_INSERT);

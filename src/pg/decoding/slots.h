@@ -27,6 +27,9 @@ extern void slots_check_groups(void);
 /* Whether the slot tables exist, which older extension versions lack. Call in a transaction. */
 extern bool slots_exist(void);
 
+/* Call this in a transaction that adds a slot, so that this node's slot sync worker runs. */
+extern void slots_wake_at_commit(void);
+
 /* Look up a slot. This works inside or outside a transaction, also in a walsender. */
 extern void slots_find(const char *name, ClusterSlot *slot);
 /* Make a local slot cluster-wide, when its consumer is about to use it for the first time. */

@@ -17,6 +17,7 @@
  */
 #include "decoding.h"
 
+#include "databases.h"
 #include "entries.h"
 #include "placement.h"
 #include "util/position.h"
@@ -59,6 +60,7 @@ static int stream_positions = POSITIONS_NODE;
 static ClientAuthentication_hook_type prev_client_authentication = NULL;
 static const PQcommMethods *theirs;
 static PQcommMethods ours;
+static bool is_replicated = false; /* the walsender's database */
 static bool streams = false;
 static Positions positions;	  /* of the stream */
 static uint64 applied_before; /* watermark when this process started */
@@ -369,6 +371,8 @@ static void drop_slot_on_other_nodes(void)
 
 static int put_message(char type, const char *data, size_t len)
 {
+	if (!is_replicated)
+		return theirs->putmessage(type, data, len);
 	if (MyReplicationSlot == NULL || !SlotIsLogical(MyReplicationSlot))
 		streams = false;
 	else if (type == 'W')
@@ -474,15 +478,22 @@ static bool is_send_pending(void)
 
 /* ---- the hook ---- */
 
+/* The database is not known at authentication, but it is when the startup transaction commits. */
+static void note_database(XactEvent event, void *arg)
+{
+	if (event == XACT_EVENT_PRE_COMMIT && !is_replicated)
+		is_replicated = databases_current_is_replicated();
+}
+
 static void client_authentication(Port *port, int status)
 {
 	if (prev_client_authentication)
 		prev_client_authentication(port, status);
 	if (status != STATUS_OK || !am_db_walsender || nodedb_shared == NULL ||
-		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE ||
-		strcmp(port->database_name, nodedb_database) != 0)
+		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		return;
 	applied_before = nodedb_watermark(PLACEMENT_DEFAULT);
+	RegisterXactCallback(note_database, NULL);
 	theirs = PqCommMethods;
 	ours = *theirs;
 	ours.putmessage = put_message;

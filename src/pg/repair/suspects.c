@@ -9,6 +9,8 @@
 
 #include "shared/background.h"
 #include "damage.h"
+#include "databases.h"
+#include "database_workers.h"
 #include "internal.h"
 #include "shmem.h"
 #include "shared/node_properties.h"
@@ -166,24 +168,44 @@ static void count_differing_tables(void *arg)
 
 	query_for_this_node(*can_repair ? "SELECT DISTINCT schema, table_name" UNREPAIRED_RANGES
 									: "SELECT FROM nodedb.differing_tables WHERE node_id = $1");
-	pg_atomic_write_u32(&damage_shared->differing_tables, (uint32) SPI_processed);
+	pg_atomic_write_u32(&damage_repair_state()->differing_tables, (uint32) SPI_processed);
+}
+
+/* A database can get damaged tables while it is idle, from its template. */
+static void wake_damaged_databases(void)
+{
+	List *ids;
+	ListCell *cell;
+
+	damage_forget_dropped_databases();
+	ids = damage_databases();
+	foreach (cell, ids)
+		if (lfirst_oid(cell) != DATABASE_ID_HOME)
+			database_workers_wake(DATABASE_WORKER_LEASES, lfirst_oid(cell), DATABASE_WORK_BUILDS);
 }
 
 bool repair_start_if_needed(void)
 {
 	Oid schema = nodedb_schema_oid();
 	bool can_repair = OidIsValid(get_relname_relid("repairs", schema));
-	bool settled =
-		TimestampDifferenceExceeds((TimestampTz) pg_atomic_read_u64(&compare_shared->difference_at),
-								   GetCurrentTimestamp(), COMMIT_DELAY_MS);
+	bool settled = TimestampDifferenceExceeds(
+		(TimestampTz) pg_atomic_read_u64(&compare_state()->difference_at), GetCurrentTimestamp(),
+		COMMIT_DELAY_MS);
 
+	if (databases_current_is_home())
+		wake_damaged_databases();
 	if (!OidIsValid(get_relname_relid("differing_tables", schema)))
 		return true;
 	session_internal(count_differing_tables, &can_repair);
-	if (!can_repair || damage_shared->repair_pid != 0 ||
-		(pg_atomic_read_u32(&damage_shared->differing_tables) == 0 && damage_table_count() == 0))
+	/* The gauge and a successor of the repair worker need this lease worker. */
+	if (damage_repair_state()->repair_pid != 0)
+		return settled && databases_current_is_home();
+	if (!can_repair || (pg_atomic_read_u32(&damage_repair_state()->differing_tables) == 0 &&
+						damage_tables() == NIL))
 		return settled;
 	/* A node with an older version of the extension could not apply the rows of a vote. */
 	return node_properties_agree(TRAIT_EXTENSION) &&
-		   background_start("nodedb repair", "nodedb_repair_main", NULL) && settled;
+		   databases_start_worker(databases_current_id(), "nodedb repair", "nodedb_repair_main",
+								  NULL, 0, NULL) &&
+		   settled && databases_current_is_home();
 }

@@ -12,6 +12,7 @@
 
 #include "shared/background.h"
 #include "damage.h"
+#include "databases.h"
 #include "util/process_mode.h"
 #include "shmem.h"
 #include "stop_event.h"
@@ -286,7 +287,7 @@ static void note_failure(Repair *repair, long took_ms)
 		TimestampTzPlusMilliseconds(GetCurrentTimestamp(), Max(RETRY_MS, took_ms * RETRY_FACTOR));
 	MemoryContextSwitchTo(old);
 	if (damage_is_listed(repair->relid))
-		pg_atomic_write_u32(&damage_shared->repair_failed, 1);
+		pg_atomic_write_u32(&damage_repair_state()->repair_failed, 1);
 	if (!is_new)
 		return;
 	ereport(LOG,
@@ -305,7 +306,7 @@ static void forget_failure(Oid relid)
 	pfree(failure->error);
 	pfree(failure);
 	if (failures == NIL)
-		pg_atomic_write_u32(&damage_shared->repair_failed, 0);
+		pg_atomic_write_u32(&damage_repair_state()->repair_failed, 0);
 }
 
 static bool is_due(const Repair *repair)
@@ -356,8 +357,8 @@ static void repair_suspects(List *repairs)
 
 static void at_exit(int code, Datum arg)
 {
-	pg_atomic_write_u32(&damage_shared->repair_failed, 0);
-	worker_leave(&damage_shared->repair_pid);
+	pg_atomic_write_u32(&damage_repair_state()->repair_failed, 0);
+	worker_leave(&damage_repair_state()->repair_pid);
 	/* If this is an error exit, the lease worker should start a successor. */
 	if (code != 0)
 		compare_note_difference();
@@ -370,8 +371,8 @@ void nodedb_repair_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
-	background_connect(nodedb_database);
-	if (!worker_claim(&damage_shared->repair_pid))
+	databases_connect(DatumGetObjectId(arg));
+	if (!worker_claim(&damage_repair_state()->repair_pid))
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);
 	background_settings();

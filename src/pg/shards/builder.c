@@ -15,8 +15,10 @@
 #include "online.h"
 #include "shared/background.h"
 
+#include "util/database_state.h"
 #include "util/rights.h"
-#include "sequence/sequence.h"
+#include "databases.h"
+#include "database_workers.h"
 #include "shmem.h"
 #include "stop_event.h"
 
@@ -52,23 +54,30 @@ PGDLLEXPORT void nodedb_shard_builder_main(Datum arg);
 
 /* ---- shared state ---- */
 
-ShardsShared *shards_shared = NULL;
+static void
+init_state(void *state)
+{
+	SpinLockInit(&((ShardsShared *) state)->lock);
+}
+
+static DatabaseStates states = {sizeof(ShardsShared), init_state};
 
 Size
 ddl_shards_shmem_size(void)
 {
-	return MAXALIGN(sizeof(ShardsShared));
+	return database_states_size(&states);
 }
 
 void
 ddl_shards_shmem_init(void *at, bool found)
 {
-	shards_shared = at;
-	if (!found)
-	{
-		memset(shards_shared, 0, sizeof(ShardsShared));
-		SpinLockInit(&shards_shared->lock);
-	}
+	database_states_init(&states, at, found);
+}
+
+ShardsShared *
+ddl_shards_state(void)
+{
+	return database_state(&states);
 }
 
 void
@@ -77,8 +86,7 @@ ddl_shards_set_phase(ShardsPhase phase)
 	SpinLockAcquire(&shards_shared->lock);
 	shards_shared->phase = phase;
 	SpinLockRelease(&shards_shared->lock);
-	pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
-	sequence_wake_worker();
+	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 }
 
 static bool
@@ -111,7 +119,7 @@ at_exit(int code, Datum arg)
 	if (shards_shared->phase != SHARDS_FAILED && shards_shared->phase != SHARDS_DONE)
 		shards_shared->phase = SHARDS_IDLE;
 	SpinLockRelease(&shards_shared->lock);
-	pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
+	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	forget_files();
 }
 
@@ -351,7 +359,7 @@ nodedb_shard_builder_main(Datum arg)
 	pqsignal(SIGTERM, die);
 	pqsignal(SIGINT, StatementCancelHandler);	/* the guard, and whoever does not want it any more */
 	BackgroundWorkerUnblockSignals();
-	background_connect(nodedb_database);
+	databases_connect(DatumGetObjectId(arg));
 	SpinLockAcquire(&shards_shared->lock);
 	first = shards_shared->pid == 0;
 	if (first)

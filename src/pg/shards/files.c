@@ -11,6 +11,8 @@
 #include "shards.h"
 #include "online.h"
 
+#include "databases.h"
+
 #include "access/relation.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
@@ -19,7 +21,19 @@
 
 #include <unistd.h>
 
-#define LIST "nodedb.shard_files"	/* in the data directory, which is every process's working directory */
+#define LIST list_name()
+
+/* In the data directory, which is every process's working directory. Each database has its own list. */
+static const char *
+list_name(void)
+{
+	static char name[MAXPGPATH];
+
+	if (databases_current_is_home())
+		return "nodedb.shard_files";
+	snprintf(name, sizeof(name), "nodedb.shard_files.%u", MyDatabaseId);
+	return name;
+}
 
 static void
 list_one(FILE *list, Oid relid)

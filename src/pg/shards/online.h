@@ -88,7 +88,9 @@ typedef struct ShardsShared
 	TransactionId switcher_xid; /* it has the lock; it is over when this is */
 } ShardsShared;
 
-extern ShardsShared *shards_shared;
+/* Each database has its own, and so its own builder. */
+extern ShardsShared *ddl_shards_state(void);
+#define shards_shared (ddl_shards_state())
 
 extern void ddl_shards_init(void);	/* _PG_init */
 extern Size ddl_shards_shmem_size(void);
@@ -101,6 +103,9 @@ extern char *ddl_shards_hidden_name(int shard, Oid index);
 /* ---- wait.c: the session ---- */
 /* Returns when all nodes are ready, or at once where that is not to be had: then the rows are copied under the lock. ereports what a node reports. */
 extern void ddl_shards_prepare(Oid relid, const char *column, int n_shards);
+
+/* Has a builder left tables or files in this database? Needs an SPI connection. */
+extern bool ddl_shards_have_leftovers(void);
 
 /* ---- switch.c ---- */
 /* Another schema change of these tables is about to run here: the builder of one of them begins anew behind it. */

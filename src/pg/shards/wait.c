@@ -2,7 +2,7 @@
  * wait.c: a table is about to be spread: all nodes are told to prepare it, and are waited for (online.h).
  *
  * The session stands in a transaction, where nothing can be committed: the lease worker puts rows into nodedb.shard_builds for it, one for each member, and takes them out again when the session's
- * transaction is over, whichever way. It also writes down how far this node's builder is, and starts and ends it. One table at a time in the whole cluster, for a node prepares one;
+ * transaction is over, whichever way. It also writes down how far this node's builder is, and starts and ends it. One table at a time in each database, because a node prepares one there;
  * sessions stand in line.
  *
  * Not waited for are nodes that are not connected or stand still (wait_headway()): they copy the rows at the schema change's place in the log. A node that reports that it cannot prepare the
@@ -15,7 +15,8 @@
 #include "shards.h"
 #include "online.h"
 
-#include "sequence/sequence.h"
+#include "databases.h"
+#include "database_workers.h"
 #include "session/session.h"
 #include "wait.h"
 #include "shared/background.h"
@@ -72,8 +73,7 @@ xact_callback(XactEvent event, void *arg)
 	if (shards_shared->want_pid == MyProcPid)
 		shards_shared->want_pid = 0;
 	SpinLockRelease(&shards_shared->lock);
-	pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
-	sequence_wake_worker();
+	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 }
 
 /* To be copied. */
@@ -113,10 +113,7 @@ ask(Wait *w)
 	}
 	SpinLockRelease(&shards_shared->lock);
 	if (free)
-	{
-		pg_atomic_write_u32(&nodedb_shared->builds_changed, 1);
-		sequence_wake_worker();
-	}
+		database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	return free;
 }
 
@@ -219,6 +216,13 @@ run(const char *sql, int n, Oid *types, Datum *values, int expected)
 		elog(ERROR, "nodedb: could not change nodedb.shard_builds");
 }
 
+bool
+ddl_shards_have_leftovers(void)
+{
+	run("SELECT FROM pg_catalog.pg_class WHERE relnamespace = 'nodedb'::pg_catalog.regnamespace AND relkind = 'r' AND relname LIKE 'shard\\_build\\_%'", 0, NULL, NULL, SPI_OK_SELECT);
+	return SPI_processed > 0 || (shards_shared->pid == 0 && ddl_shards_files_left());
+}
+
 static void
 mind_rows(void *arg)
 {
@@ -243,8 +247,7 @@ mind_rows(void *arg)
 		strlcpy(m->job.column, text_at(4), sizeof(m->job.column));
 		m->job.n_shards = atoi(text_at(5));
 	}
-	run("SELECT FROM pg_catalog.pg_class WHERE relnamespace = 'nodedb'::pg_catalog.regnamespace AND relkind = 'r' AND relname LIKE 'shard\\_build\\_%'", 0, NULL, NULL, SPI_OK_SELECT);
-	m->leftovers = SPI_processed > 0 || (shards_shared->pid == 0 && ddl_shards_files_left());
+	m->leftovers = ddl_shards_have_leftovers();
 }
 
 static const char *
@@ -315,7 +318,7 @@ start(const ShardsJob *job, BackgroundWorkerHandle **running)
 		return;
 	}
 	restarts_count(&restarts, job->session);
-	if (!background_start("nodedb shard builder", "nodedb_shard_builder_main", running))
+	if (!databases_start_worker(databases_current_id(), "nodedb shard builder", "nodedb_shard_builder_main", NULL, 0, running))
 	{
 		fail_job("no background worker is free to prepare shards");
 		ereport(LOG,
@@ -384,7 +387,7 @@ ddl_mind_shards(void)
 	if (m.job.session[0] == '\0' && m.mine.session[0] == '\0' && !m.leftovers && now.pid == 0)
 		return true;
 	mind_owner(&m);
-	over = running == NULL || GetBackgroundWorkerPid(running, &pid) == BGWH_STOPPED;
+	over = (running == NULL || GetBackgroundWorkerPid(running, &pid) == BGWH_STOPPED) && now.pid == 0;
 	if (!over && strcmp(now.job.session, m.job.session) != 0)
 		end(&m.job);
 	else if (over && m.job.session[0] != '\0')

@@ -6,6 +6,7 @@
 
 #include "background.h"
 
+#include "access/xact.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/dsm.h"
@@ -47,10 +48,17 @@ bool databases_start_worker(Oid database, const char *name, const char *function
 
 void databases_connect(Oid database)
 {
+	MemoryContext caller = CurrentMemoryContext;
+
 	if (database == DATABASE_ID_HOME)
 		background_connect(nodedb_database);
 	else
 		background_connect_by_oid(database);
+	/* From now on databases_current_id() also works outside a transaction. */
+	StartTransactionCommand();
+	(void) databases_current_id();
+	CommitTransactionCommand();
+	MemoryContextSwitchTo(caller);
 }
 
 static void pause_briefly(void)
