@@ -20,6 +20,7 @@
 #include "database_cleanup.h"
 #include "database_sessions.h"
 #include "database_setup.h"
+#include "type_oids.h"
 
 #include "damage.h"
 #include "databases.h"
@@ -167,6 +168,11 @@ static void copy_template(void *arg)
 	STOP_EVENT("database-copying");
 }
 
+static void install_extension(void *creation)
+{
+	database_install_extension(((const Creation *) creation)->version);
+}
+
 static void prepare_copy(void *arg)
 {
 	const Creation *creation = arg;
@@ -176,7 +182,7 @@ static void prepare_copy(void *arg)
 	if (database_extension_version() != NULL)
 		database_forget_template();
 	else
-		database_install_extension(creation->version);
+		type_oids_run(TYPE_OIDS_FIXED_BLOCK, install_extension, arg);
 }
 
 /* ---- in the caller ---- */
@@ -242,6 +248,16 @@ static void drop_database(const DropdbStmt *stmt)
 	database_hide(database);
 	database_cleanup_at_commit();
 	STOP_EVENT("database-hidden");
+}
+
+void database_exclude_replay(void)
+{
+	LockSharedObject(DatabaseRelationId, InvalidOid, 0, ExclusiveLock);
+}
+
+void database_await_origin(void)
+{
+	LockSharedObject(DatabaseRelationId, InvalidOid, 0, ShareLock);
 }
 
 bool database_is_command_record(const DdlRecord *record)

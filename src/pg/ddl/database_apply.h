@@ -15,6 +15,13 @@ extern bool database_is_command_record(const DdlRecord *record);
  * earlier entries have committed. After an error the call can be repeated.
  */
 extern void database_apply(const DdlRecord *record, bool at_origin);
+/*
+ * The origin takes its locks only at the entry's turn, so its applier must not start a later schema
+ * change before. The origin calls the first function before it proposes the entry, and an applier
+ * calls the second before each command. Both hold until the transaction ends.
+ */
+extern void database_exclude_replay(void);
+extern void database_await_origin(void);
 /* The option of CREATE DATABASE with this name, or NULL if it is absent or DEFAULT. */
 extern DefElem *database_option(const CreatedbStmt *stmt, const char *name);
 

@@ -356,6 +356,7 @@ bool ddl_role_relay_has_run(const DdlRecord *record)
 		database_apply(record, false);
 		return true;
 	}
+	database_await_origin();
 	for (int i = 0; i < record->n_pairs; i++)
 		if (strcmp(record->keys[i], RECEIPT_SETTING) == 0)
 		{

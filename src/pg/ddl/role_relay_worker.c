@@ -177,6 +177,7 @@ static void handle_execute(StringInfo request)
 	session_before_utility();
 	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
 	writeset_utility(data, size);
+	database_exclude_replay();
 	PopActiveSnapshot();
 	ddl_record_decode(data, size, &record);
 	commit_action_set(apply_database_command, &record, true);

@@ -1,0 +1,349 @@
+#!/usr/bin/env python3
+"""With scope server, commands on databases and roles work in any database of any node, and hold on
+all nodes when they return."""
+import concurrent.futures
+import os
+
+from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+import pq
+from scenario import Session, at_event, release, stop_applier, stopped
+
+setup(nodes=3, scope="server", conf=["nodedb.schema_wait = 60000"])
+
+DATABASE = """
+SELECT oid, datdba::regrole, datacl, encoding, datcollate, datistemplate, datallowconn,
+       datconnlimit, shobj_description(oid, 'pg_database'),
+       (SELECT array_agg(setconfig::text ORDER BY setconfig::text) FROM pg_db_role_setting
+        WHERE setdatabase = d.oid),
+       (SELECT replicated FROM nodedb.databases WHERE name = datname)
+FROM pg_database d WHERE datname = $1"""
+HERE_ONLY = "SET nodedb.replicate_ddl = off"
+
+
+def connect(c, i, database="postgres", user="postgres"):
+    return pq.Connection(c.dsn(i, database).replace("user=postgres", "user=" + user), 120)
+
+
+def run(c, i, *commands, database="postgres", user="postgres"):
+    """Run the commands in one session, and return its notices."""
+    with connect(c, i, database, user) as connection:
+        for command in commands:
+            connection.execute(command)
+        return "".join(connection.notices)
+
+
+def described(c, name):
+    """The database's properties, which every node must show without waiting. None if it is gone."""
+    seen = [c.execute(i, DATABASE, name, consistency="local") for i in c.running()]
+    equal(seen, [seen[0]] * len(seen), name)
+    return seen[0][0] if seen[0] else None
+
+
+def on_each(c, database, query):
+    return [c.value(i, query, database=database) for i in c]
+
+
+def wait_for_cleanup(c):
+    """Each directory belongs to a database that is not hidden."""
+    def is_clean(i):
+        oids = c.execute(i, "SELECT oid FROM pg_database WHERE datname !~ '^nodedb_(new|dropped)_'")
+        files = set(os.listdir(os.path.join(c.servers[i].data, "base"))) - {"pgsql_tmp"}
+        return files <= {oid for oid, in oids}
+
+    for i in c:
+        poll("node %d to remove hidden databases" % i, lambda: is_clean(i))
+
+
+@test
+def new_database_is_replicated(c):
+    run(c, 1, "CREATE ROLE app LOGIN CREATEDB")
+    run(c, 2, "CREATE DATABASE shop", user="app")
+    equal([described(c, "shop")[n] for n in (1, 10)], ["app", "t"])
+    run(c, 3, "CREATE TABLE item (id serial PRIMARY KEY, name text)",
+        "INSERT INTO item (name) VALUES ('a'), ('b')", database="shop", user="app")
+    equal(on_each(c, "shop", "SELECT count(*) FROM item"), ["2"] * 3)
+    equal(c.value(1, "SELECT active FROM nodedb.databases WHERE name = 'shop'"), "t")
+
+
+@test
+def options_hold_on_every_node(c):
+    name = 'Odd "name\\\''
+    quoted = '"%s"' % name.replace('"', '""')
+    run(c, 3, "CREATE DATABASE %s TEMPLATE template0 OWNER app ENCODING 'LATIN1' LOCALE 'C' "
+        "CONNECTION LIMIT 7 IS_TEMPLATE true ALLOW_CONNECTIONS false TABLESPACE spare" % quoted,
+        database="unrelated")
+    equal(list(described(c, name)[1:8]), ["app", None, "8", "C", "t", "f", "7"])
+    fails("42809", run, c, 1, "DROP DATABASE " + quoted)
+    run(c, 1, "ALTER DATABASE %s IS_TEMPLATE false ALLOW_CONNECTIONS true" % quoted,
+        "ALTER DATABASE %s RENAME TO latin" % quoted, database="nodedb")
+    run(c, 2, "CREATE TABLE t AS SELECT chr(233) AS letter", database="latin")
+    equal(on_each(c, "latin", "SELECT ascii(letter) FROM t"), ["233"] * 3)
+    types = "SELECT sum(oid::bigint) FROM pg_type WHERE typnamespace = 'nodedb'::regnamespace"
+    equal(len(set(on_each(c, "latin", types))), 1)
+    run(c, 1, "DROP DATABASE latin", database="shop")
+    equal(described(c, "latin"), None)
+
+
+@test
+def template_gives_rows_and_sequences(c):
+    """The session is connected to the template, as PostgreSQL allows."""
+    run(c, 1, "CREATE DATABASE clone TEMPLATE shop", database="shop", user="app")
+    for i in c:
+        run(c, i, "INSERT INTO item (name) VALUES ('clone')", database="clone")
+    run(c, 2, "INSERT INTO item (name) VALUES ('original')", database="shop")
+    equal(on_each(c, "clone", "SELECT count(DISTINCT id) FROM item"), ["5"] * 3)
+    equal(on_each(c, "shop", "SELECT count(*) FROM item"), ["3"] * 3)
+
+
+@test
+def changes_hold_from_any_database(c):
+    commands = ["ALTER DATABASE clone SET work_mem = '{n}MB'",
+                "ALTER DATABASE clone CONNECTION LIMIT {n}",
+                "COMMENT ON DATABASE clone IS '{n}'",
+                "ALTER ROLE app IN DATABASE clone SET lock_timeout = '{n}min'"]
+    cases = [(i, database, command) for i, database in enumerate(("nodedb", "clone", "unrelated"), 1)
+             for command in commands]
+    cases += [(1, "shop", "GRANT CREATE ON DATABASE clone, shop TO PUBLIC"),
+              (2, "unrelated", "ALTER DATABASE clone OWNER TO postgres"),
+              (3, "clone", "ALTER DATABASE clone RESET ALL")]
+    for i, database, command in cases:
+        before = described(c, "clone")
+        run(c, i, command.format(n=20 + i), database=database)
+        assert described(c, "clone") != before, command
+    assert "default_table_access_method=nodedb" in described(c, "clone")[9]
+
+    before = described(c, "clone")
+    run(c, 1, "BEGIN", "ALTER DATABASE clone RENAME TO other", "ROLLBACK", database="shop")
+    run(c, 2, "ALTER DATABASE clone RENAME TO renamed", database="unrelated")
+    equal([described(c, name) for name in ("clone", "other", "renamed")], [None, None, before])
+    run(c, 3, "DELETE FROM item", database="renamed")
+    equal(on_each(c, "renamed", "SELECT count(*) FROM item"), ["0"] * 3)
+
+
+@test
+def role_commands_commit_with_their_transaction(c):
+    script = ("BEGIN", "CREATE ROLE clerk", "CREATE TABLE note (id int)",
+              "ALTER TABLE note OWNER TO clerk", "INSERT INTO note VALUES (1)")
+    run(c, 1, *script, "ROLLBACK", *script, "COMMIT", database="shop")
+    equal(on_each(c, "shop", "SELECT tableowner FROM pg_tables, note WHERE tablename = 'note'"),
+          ["clerk"] * 3)
+    run(c, 2, "GRANT clerk TO app", database="nodedb")
+    run(c, 3, "GRANT SELECT ON item TO clerk", database="renamed")
+    run(c, 2, "REASSIGN OWNED BY clerk TO app", "DROP OWNED BY clerk", database="shop")
+    fails("2BP01", run, c, 2, "DROP ROLE clerk")
+    run(c, 3, "DROP DATABASE renamed", "DROP ROLE clerk", database="shop")
+    equal(on_each(c, "shop", "SELECT to_regrole('clerk')"), [None] * 3)
+    run(c, 1, "CREATE ROLE clerk", "DROP ROLE clerk", database="nodedb")
+
+
+@test
+def role_of_one_node_is_refused(c):
+    poll("all nodes to publish their roles", lambda: c.value(
+        1, "SELECT count(*) FROM nodedb.node_roles WHERE role = 'app'") == "3", 120)
+    run(c, 1, HERE_ONLY, "CREATE ROLE visitor")
+    for database in ("nodedb", "shop", "unrelated"):
+        fails("42704", lambda: run(c, 1, "GRANT visitor TO app", database=database))
+    run(c, 1, HERE_ONLY, "DROP ROLE visitor")
+
+
+@test
+def administration_works_in_any_database(c):
+    with connect(c, 2, "shop") as admin:
+        equal(admin.value("SELECT count(*) FROM nodedb.nodes"), "3")
+        assert "node2" in admin.value("SELECT nodedb.status()")
+        admin.execute("SELECT nodedb.drain_node(3)")
+        poll("node 3 to be drained",
+             lambda: "drained" in c.value(3, "SELECT nodedb.status()", consistency="local").lower())
+        admin.execute("SELECT nodedb.resume_node(3)")
+        views = "SELECT viewname FROM pg_views WHERE schemaname = 'nodedb'"
+        for view, in admin.execute(views):
+            admin.execute("SELECT * FROM nodedb." + view)
+    c.wait_ready()
+
+
+@test
+def errors_are_those_of_postgresql(c):
+    run(c, 1, "CREATE ROLE guest LOGIN")
+    for sqlstate, command, options in [
+            ("42P04", "CREATE DATABASE shop", {}),
+            ("42P04", "ALTER DATABASE shop RENAME TO nodedb", {}),
+            ("3D000", "CREATE DATABASE x TEMPLATE missing", {}),
+            ("3D000", "DROP DATABASE missing", {}),
+            ("3D000", "ALTER DATABASE missing SET work_mem = 100", {}),
+            ("42809", "CREATE DATABASE x TEMPLATE template0 LOCALE 'missing'", {}),
+            ("42601", "CREATE DATABASE x colour 'red'", {}),
+            ("25001", "BEGIN; CREATE DATABASE x", {}),
+            ("25001", "BEGIN; DROP DATABASE shop", {}),
+            ("42501", "CREATE DATABASE x", {"user": "guest"}),
+            ("42501", "DROP DATABASE shop", {"user": "guest"}),
+            ("42501", "ALTER DATABASE shop RENAME TO x", {"user": "guest"}),
+            ("42501", "CREATE DATABASE x OWNER guest", {"user": "app"}),
+            ("55006", "DROP DATABASE shop", {"database": "shop"}),
+            ("55006", "DROP DATABASE nodedb", {}),
+            ("0A000", "ALTER DATABASE shop RENAME TO x", {"database": "shop"}),
+            ("0A000", "CREATE DATABASE x TEMPLATE unrelated", {}),
+            ("0A000", "CREATE DATABASE x TEMPLATE nodedb", {}),
+            ("0A000", "CREATE DATABASE x OID 70000", {}),
+            ("42939", "CREATE DATABASE nodedb_dropped_5", {})]:
+        fails(sqlstate, lambda: run(c, 2, command, **options))
+    fails("0A000", run, c, 2, HERE_ONLY, "DROP DATABASE shop")
+    fails("0A000", run, c, 2, HERE_ONLY, "ALTER DATABASE shop RENAME TO x")
+    assert "skipping" in run(c, 2, "DROP DATABASE IF EXISTS missing")
+    equal(described(c, "x"), None)
+
+
+@test
+def default_scope_stays_local_and_warns(c):
+    notices = run(c, 2, "SET nodedb.scope = database", "CREATE DATABASE mine TEMPLATE shop")
+    assert "WARNING" in notices and "nodedb.scope = server" in notices, notices
+    equal(on_each(c, "nodedb", "SELECT replicated FROM nodedb.databases WHERE name = 'mine'"),
+          [None, "f", None])
+
+
+@test
+def local_database_makes_room(c):
+    local = c.value(2, "SELECT oid FROM pg_database WHERE datname = 'mine'")
+    run(c, 1, "ALTER DATABASE shop RENAME TO mine", "ALTER DATABASE mine RENAME TO shop")
+    equal(c.value(2, "SELECT datname FROM pg_database WHERE oid = $1", local), "mine_local")
+    run(c, 2, "DROP DATABASE mine_local")
+
+
+@test
+def later_schema_change_waits_for_the_origin(c):
+    """If the applier locked the template ahead of its turn, the copy would wait forever."""
+    stop_applier(c, 1, "database-begin")
+    with Session(c, 1) as session:
+        session.start("CREATE DATABASE slow TEMPLATE shop")
+        stopped(c, 1, "database-begin")
+        run(c, 2, "SET nodedb.schema_wait = 0", "SET nodedb.commit_timeout = '1min'",
+            "COMMENT ON DATABASE shop IS 'later'", database="nodedb")
+        poll("the applier of node 1 to reach the comment", lambda: c.execute(
+            1, "SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'object' "
+            "AND backend_type = 'nodedb applier'", consistency="local"))
+        c.execute(1, "ALTER SYSTEM RESET nodedb.stop_at", consistency="local")
+        c.execute(1, "SELECT pg_reload_conf()", consistency="local")
+        release(c, 1, "database-begin")
+        equal(session.end(), "ok")
+    run(c, 3, "DROP DATABASE slow")
+
+
+@test
+def session_on_another_node_counts(c):
+    with connect(c, 3, "shop") as user:
+        user.execute("BEGIN; INSERT INTO item (name) VALUES ('lost'); CREATE TABLE lost ()")
+        fails("55006", run, c, 1, "DROP DATABASE shop")
+        fails("42501", lambda: run(c, 1, "DROP DATABASE shop WITH (FORCE)", user="app"))
+        run(c, 1, "DROP DATABASE shop WITH (FORCE)", "DROP ROLE app")
+        fails(("57P01", None), user.execute, "COMMIT")
+    equal(described(c, "shop"), None)
+    wait_for_cleanup(c)
+
+
+@long_test
+def session_on_another_node_blocks_rename_and_template(c):
+    run(c, 1, "CREATE DATABASE busy")
+    with connect(c, 3, "busy"):
+        fails("55006", run, c, 1, "ALTER DATABASE busy RENAME TO x")
+        fails("55006", run, c, 2, "CREATE DATABASE x TEMPLATE busy")
+    run(c, 1, "DROP DATABASE busy")
+
+
+def crash_during(c, node, event, command):
+    """Node 1 runs the command, and `node` is killed at the event."""
+    stop_applier(c, node, event)
+    with Session(c, 1) as session:
+        session.start(command)
+        stopped(c, node, event)
+        c.execute(node, "ALTER SYSTEM RESET nodedb.stop_at", consistency="local")
+        if event != "database-copying":
+            c.execute(node, "CHECKPOINT", consistency="local")
+        c.kill(node)
+        outcome = session.end()
+        assert node == 1 or outcome == "ok", outcome
+    c.start(node)
+    c.wait_ready()
+    c.wait_caught_up()
+
+
+@long_test
+def crash_at_each_step(c):
+    run(c, 1, "CREATE DATABASE source")
+    run(c, 1, "CREATE TABLE t AS SELECT generate_series(1, 100) AS id", database="source")
+    for node in (3, 1):
+        for event in ("database-copying", "database-copied", "database-named"):
+            crash_during(c, node, event, "CREATE DATABASE survivor TEMPLATE source")
+            run(c, node, "INSERT INTO t VALUES (0)", database="survivor")
+            equal(on_each(c, "survivor", "SELECT count(*) FROM t"), ["101"] * 3, event)
+            if event == "database-named":
+                crash_during(c, node, "database-hidden", "DROP DATABASE survivor")
+            else:
+                run(c, 2, "DROP DATABASE survivor")
+            equal(described(c, "survivor"), None)
+    wait_for_cleanup(c)
+
+
+@long_test
+def absent_node_copies_the_template_as_it_was(c):
+    c.kill(3)
+    run(c, 1, "CREATE DATABASE first TEMPLATE template0")
+    run(c, 2, "CREATE TABLE t AS SELECT 1 AS id", database="first")
+    run(c, 1, "CREATE DATABASE second TEMPLATE first")
+    run(c, 2, "INSERT INTO t VALUES (2)", database="first")
+    run(c, 1, "DROP DATABASE first", "CREATE DATABASE first TEMPLATE second")
+    c.start(3)
+    c.wait_ready()
+    same_everywhere(c, "t", database="first")
+    equal(on_each(c, "second", "SELECT count(*) FROM t"), ["1"] * 3)
+    assert described(c, "first") and described(c, "second")
+
+
+@long_test
+def all_nodes_create_and_drop_concurrently(c):
+    """As a parallel test runner does, while another database takes writes."""
+    run(c, 1, "CREATE DATABASE model", "CREATE DATABASE live")
+    for database in ("model", "live"):
+        run(c, 1, "CREATE TABLE t (id serial PRIMARY KEY)", "INSERT INTO t DEFAULT VALUES",
+            database=database)
+
+    def work(i):
+        name = "worker%d" % i
+        for _ in range(4):
+            run(c, i, "DROP DATABASE IF EXISTS " + name, "CREATE DATABASE %s TEMPLATE model" % name)
+            run(c, i % 3 + 1, "INSERT INTO t DEFAULT VALUES", database=name)
+            run(c, i, "INSERT INTO t DEFAULT VALUES", database="live")
+            equal(on_each(c, name, "SELECT count(*) FROM t"), ["2"] * 3)
+        run(c, i, "DROP DATABASE " + name)
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        list(pool.map(work, c))
+    equal(on_each(c, "live", "SELECT count(*) FROM t"), ["13"] * 3)
+    wait_for_cleanup(c)
+
+
+@long_test
+def local_database_with_the_same_oid_is_kept(c):
+    stop_applier(c, 3, "database-begin")
+    with Session(c, 1) as session, c.connect(3, consistency="local") as local:
+        local.execute(HERE_ONLY)
+        session.start("CREATE DATABASE twin")
+        stopped(c, 3, "database-begin")
+        oid = poll("the database on node 2", lambda: c.value(
+            2, "SELECT oid FROM pg_database WHERE datname = 'twin'", consistency="local"))
+        local.execute("CREATE DATABASE twin TEMPLATE template0 OID " + oid)
+        local.execute("ALTER SYSTEM RESET nodedb.stop_at")
+        local.execute("SELECT pg_reload_conf()")
+
+        def node_reports_it():
+            if at_event(c, 3, "database-begin"):
+                release(c, 3, "database-begin")
+            return "has the OID of a new" in local.value("SELECT nodedb.status()")
+
+        poll("node 3 to report the conflict", node_reports_it)
+        local.execute("CREATE DATABASE saved TEMPLATE twin")
+        local.execute("DROP DATABASE twin")
+        equal(session.end(), "ok")
+    c.wait_caught_up()
+    equal(described(c, "twin")[0], oid)
+
+
+main()
