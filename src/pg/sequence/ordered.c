@@ -124,9 +124,9 @@ static bool fetch_batch(SequenceInfo *info)
 
 	if (batch->values.left > 0)
 	{
-		/* The batch was too large, or the sequence has changed. Start again with a small one. */
+		/* The batch is too old, or the sequence has changed. Continue with a smaller one. */
+		batch->used = (batch->size - batch->values.left) / 2;
 		request = surrender_batch(batch);
-		batch->used = 0;
 		(void) relay_call(&request, &reply);
 	}
 	batch->sequence = holder_name(info->schema, info->name);
@@ -148,6 +148,7 @@ static bool fetch_batch(SequenceInfo *info)
 		ereport(ERROR, (errcode(reply.sqlstate), errmsg_internal("%s", reply.message),
 						reply.hint[0] != '\0' ? errhint("%s", reply.hint) : 0));
 	batch->values = reply.values;
+	batch->size = reply.values.left;
 	batch->receipt = reply.receipt;
 	batch->lookups = info->lookups;
 	batch->received_at = GetCurrentTimestamp();

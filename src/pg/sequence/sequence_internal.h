@@ -46,10 +46,11 @@ typedef struct Batch
 {
 	SequenceName sequence;
 	Lease		values;
+	uint64		size;			/* how many there were at first */
 	HolderReceipt receipt;
 	TimestampTz received_at;
 	uint64		lookups;		/* SequenceInfo.lookups at that time */
-	uint64		used;			/* values that the statement has drawn */
+	uint64		used;			/* values that the statement has drawn recently */
 	bool		listed;			/* in the list of sequences that the statement has drawn from */
 	struct SequenceInfo *next;	/* in that list */
 } Batch;
