@@ -24,6 +24,7 @@
 #include "utils/hsearch.h"
 
 #define WAKE_AGAIN_MS 1000
+#define BATCHES_PER_LEASE 4
 
 typedef struct HolderEntry
 {
@@ -319,6 +320,15 @@ void holder_forget_all(Oid database, const char *schema)
 
 /* ---- the lease worker ---- */
 
+/* A lease should last for several batches, because its requester waits for the commit. */
+static uint64 next_lease_size(const HolderEntry *entry)
+{
+	uint64 batches =
+		Min(Min(entry->wanted, table_block_max()) * BATCHES_PER_LEASE, table_block_max());
+
+	return Max(batches, table_next_block(entry->block, entry->leased_at));
+}
+
 int holder_asks(Ask *asks, int max)
 {
 	Oid database = databases_current_id();
@@ -335,13 +345,12 @@ int holder_asks(Ask *asks, int max)
 			entry->asked = 0; /* the requesters will find the new holder */
 		if (entry->asked == 0 || entry->sequence.database != database || n == max)
 			continue;
-		asks[n++] =
-			(Ask){.kind = ASK_HOLD,
-				  .name = entry->sequence,
-				  .term = term,
-				  .number = entry->asked,
-				  .block = Max(entry->wanted, table_next_block(entry->block, entry->leased_at)),
-				  .asked_at = entry->asked_at};
+		asks[n++] = (Ask){.kind = ASK_HOLD,
+						  .name = entry->sequence,
+						  .term = term,
+						  .number = entry->asked,
+						  .block = next_lease_size(entry),
+						  .asked_at = entry->asked_at};
 	}
 	LWLockRelease(&holder->lock);
 	return n;
