@@ -101,7 +101,7 @@ def run(options):
 	if os.path.exists(os.path.join(cluster.DEFAULT_DIR, "cluster.json")):
 		cluster.Cluster.load(cluster.DEFAULT_DIR).down()
 	checks = Checks()
-	c = cluster.Cluster(options.nodes, cluster.DEFAULT_DIR)
+	c = cluster.Cluster(options.nodes, cluster.DEFAULT_DIR, scope="server")
 	c.up()
 	say("a cluster of %d nodes in %s" % (options.nodes, c.dir))
 	pgbench.initialize(c, options.scale)

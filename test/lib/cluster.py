@@ -337,12 +337,13 @@ class Cluster:
 	programs: the folder with the "postgres" of new nodes (released.py has another one); database: the name of the replicated one; init_options: of init_cluster(), by default those in NODEDB_INIT_OPTIONS ("data_groups => 3" runs a test over groups).
 	Lines of NODEDB_CONF, separated by semicolons, come behind conf ("nodedb.default_data_group = 0" spreads the test's tables over them)
 	untidy: servers as people really have them; see untidy.py
-	scope: of init_cluster(), "database" or "server"
+	scope: of init_cluster(), "database" or "server"; with "server" each joining node gets a copy and restarts
+	initialize: if false, up() only starts the servers
 	"""
 
 	def __init__(self, nodes=3, directory=None, port=None, conf=(), netns=False, init_options=os.environ.get("NODEDB_INIT_OPTIONS", ""), database=DATABASE,
-				 programs=BIN, version=None, untidy=False, scope="database"):
-		self.programs, self.untidy, self.scope = programs, untidy, scope
+				 programs=BIN, version=None, untidy=False, scope="database", initialize=True):
+		self.programs, self.untidy, self.scope, self.initialize = programs, untidy, scope, initialize
 		self.version = version						# of the extension; None: the newest that the programs have
 		self.dir = os.path.abspath(directory or tempfile.mkdtemp(prefix="nodedb-"))
 		if os.path.exists(os.path.join(self.dir, "cluster.json")):
@@ -397,15 +398,12 @@ class Cluster:
 		try:
 			for _ in range(self.count):
 				self.new_server()
+			if not self.initialize:
+				return self
 			self.init_cluster()
 			for i in range(2, self.count + 1):
 				self.join(i)
 			self.wait_ready()
-			if self.scope == "server":
-				self.execute(1, "ALTER ROLE ALL SET nodedb.scope = server")
-				self.wait_caught_up()
-				for server in self.servers.values():
-					server.sessions.forget()
 			with concurrent.futures.ThreadPoolExecutor() as pool:
 				list(pool.map(self._add_other_database, self))
 			return self
@@ -415,7 +413,7 @@ class Cluster:
 
 	def init_cluster(self):
 		"""Make server 1 the first node."""
-		options = ["name => 'node1'"] + [self.init_options] * bool(self.init_options)
+		options = ["name => 'node1'"] + [self.init_options] * bool(self.init_options) + ["scope => 'server'"] * (self.scope == "server")
 		self.token = self.value(1, "SELECT nodedb.init_cluster(%s)" % ", ".join(options))
 		self._save()
 

@@ -31,7 +31,7 @@ MAY_USE = {
     "copy": set(),
     "decoding": set(),
     "raft_worker": {"backends", "copy", "locks"},
-    "adoption": {"ddl", "capture"},
+    "adoption": {"ddl", "sequence", "capture"},
     "admin": {"adoption", "compare", "copy", "ddl", "session", "locks", "capture"},
 }
 # What puts the modules together.

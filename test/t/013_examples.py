@@ -114,7 +114,7 @@ def readme(c):
 @test
 def tutorial(_):
     """The tutorial kills and replaces nodes, so it gets its own cluster with default options."""
-    with Cluster(nodes=3, init_options="", conf=CONF) as cluster:
+    with Cluster(nodes=3, init_options="", conf=CONF, scope="server") as cluster:
         run_pages(cluster, ["docs/tutorial.md"], {})
 
 

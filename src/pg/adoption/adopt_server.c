@@ -17,9 +17,14 @@
 #include "shared/node_properties.h"
 #include "stop_event.h"
 
+#include "access/genam.h"
+#include "access/heapam.h"
+#include "access/table.h"
 #include "access/xact.h"
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #define ARGUMENT_LOCAL_DATABASES 4
@@ -49,7 +54,19 @@ static void check_member_state(void)
 
 static void write_ledger(void *arg)
 {
-	objects_execute("DELETE FROM nodedb.ledger");
+	Relation ledger =
+		table_open(get_relname_relid("ledger", nodedb_schema_oid()), RowExclusiveLock);
+	SysScanDesc scan = systable_beginscan(ledger, InvalidOid, false, GetActiveSnapshot(), 0, NULL);
+	HeapTuple row;
+
+	/*
+	 * An interrupted call may have left rows. DELETE would fail under a publication of all tables,
+	 * because the ledger has no key, and TRUNCATE would wait for the calling session.
+	 */
+	while ((row = systable_getnext(scan)) != NULL)
+		simple_heap_delete(ledger, &row->t_self);
+	systable_endscan(scan);
+	table_close(ledger, NoLock);
 	objects_execute(psprintf("INSERT INTO nodedb.ledger SELECT generate_series(1, %d), %d",
 							 *(int *) arg, ADOPTION_SKIPPED_INDEX));
 	ForceSyncCommit();
@@ -80,12 +97,11 @@ static void prepare_databases(List *databases)
 }
 
 /* A new cluster needs a moment to record what its members support. */
-static void wait_for_formats(List *databases)
+static void wait_until_ready(void)
 {
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
 
-	while (!node_properties_agree(TRAIT_EXTENSION) ||
-		   (list_length(databases) > 1 && !databases_are_supported()))
+	while (adoption_member_state() != MEMBER_RUNNING || !node_properties_agree(TRAIT_EXTENSION))
 	{
 		if (GetCurrentTimestamp() > end)
 			ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
@@ -140,7 +156,7 @@ void adoption_run(FunctionCallInfo fcinfo, int data_groups,
 		create_cluster(fcinfo, data_groups);
 	}
 	STOP_EVENT("adoption-founded");
-	wait_for_formats(databases);
+	wait_until_ready();
 
 	/* Clients may create tables and databases meanwhile, so the last round must find nothing. */
 	while (adopt_databases(databases) || !equal(databases, report_databases(local)))

@@ -17,7 +17,7 @@
 #include "ddl/access_method.h"
 #include "ddl/database_setup.h"
 #include "ddl/ddl_internal.h"
-#include "internal.h"
+#include "sequence/sequence.h"
 #include "shared/background.h"
 #include "stop_event.h"
 #include "util/subtransaction.h"
@@ -27,13 +27,11 @@
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/dbcommands.h"
-#include "executor/spi.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "pgstat.h"
 #include "storage/lmgr.h"
 #include "tcop/utility.h"
-#include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
@@ -134,7 +132,7 @@ static void convert_relations(Pass *pass, const char *activity, const char *cond
 }
 
 /* Lock a relation and return its sequences, which are locked too. A sequence returns itself. */
-static List *lock_with_sequences(Oid relid)
+static List *lock_with_sequences(Oid relid, LOCKMODE sequence_mode)
 {
 	List *sequences = list_make1_oid(relid);
 	ListCell *cell;
@@ -145,9 +143,8 @@ static List *lock_with_sequences(Oid relid)
 		sequences = getOwnedSequences(relid);
 		set_for_worker("lock_timeout", SEQUENCE_WAIT);
 	}
-	/* pg_dump does not lock sequences for long, and the lease worker only takes a weak lock. */
 	foreach (cell, sequences)
-		LockRelationOid(lfirst_oid(cell), AccessExclusiveLock);
+		LockRelationOid(lfirst_oid(cell), sequence_mode);
 	return sequences;
 }
 
@@ -287,7 +284,7 @@ static void adopt_relation(Oid relid)
 {
 	FormData_pg_class form;
 
-	(void) lock_with_sequences(relid);
+	(void) lock_with_sequences(relid, ExclusiveLock);
 	if (!nodedb_pg_class(relid, &form))
 		return;
 	set_local_label(relid, false);
@@ -338,41 +335,21 @@ void convert_to_nodedb(void *arg)
 
 /* ---- to heap ---- */
 
-/* The local sequence follows the leases with a delay. It is only ever moved forward here. */
-static void move_past_leases(Oid sequence)
-{
-	char *schema = get_namespace_name(get_rel_namespace(sequence));
-	char *name = get_rel_name(sequence);
-
-	objects_execute(psprintf(
-		"SELECT setval(d.seqrelid, r.last_value, r.is_called)"
-		" FROM nodedb.sequences r, %s s, pg_sequence d"
-		" WHERE r.schema = %s AND r.name = %s AND d.seqrelid = '%u'"
-		" AND r.last_value BETWEEN d.seqmin AND d.seqmax"
-		" AND (sign(d.seqincrement::numeric) * (r.last_value::numeric - s.last_value), r.is_called)"
-		"  > (0, s.is_called)",
-		quote_qualified_identifier(schema, name), quote_literal_cstr(schema),
-		quote_literal_cstr(name), sequence));
-}
-
 static void release_relation(Oid relid)
 {
-	List *sequences = lock_with_sequences(relid);
+	/* A transaction that takes a lease holds only AccessShareLock. */
+	List *sequences = lock_with_sequences(relid, AccessExclusiveLock);
 	FormData_pg_class form;
 	ListCell *cell;
 
 	if (!nodedb_pg_class(relid, &form))
 		return;
+	foreach (cell, sequences)
+		sequence_make_local(lfirst_oid(cell));
 	if (form.relam == nodedb_am_oid())
 		ddl_switch_access_method(relid, false);
 	if (form.relkind == RELKIND_SEQUENCE || form.relkind == RELKIND_PARTITIONED_TABLE)
 		set_local_label(relid, true);
-	foreach (cell, sequences)
-	{
-		CacheInvalidateRelcacheByRelid(lfirst_oid(cell));
-		CommandCounterIncrement();
-		move_past_leases(lfirst_oid(cell));
-	}
 }
 
 void convert_to_heap(void *arg)

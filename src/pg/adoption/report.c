@@ -13,6 +13,8 @@
 #include "databases.h"
 #include "internal.h"
 
+#include "access/genam.h"
+#include "access/htup_details.h"
 #include "access/table.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_type.h"
@@ -116,6 +118,12 @@ static const Check checks[] = {
 	 " AND starts_with(item, 'default_table_access_method=')"
 	 " AND item <> 'default_table_access_method=nodedb'",
 	 "The tables that this role creates after the adoption are not replicated. Reset the setting."},
+	{"limited", true,
+	 "SELECT format('standby %s', application_name) FROM pg_catalog.pg_stat_replication r"
+	 " JOIN pg_catalog.pg_stat_activity a USING (pid, application_name)"
+	 " WHERE a.datid IS NULL AND r.state <> 'backup'",
+	 "It cannot read the adopted tables until it loads nodedb too. Commits no longer wait for it, "
+	 "even if it is synchronous."},
 	{"reconnect", false, "SELECT format('session %s', unnest(listeners)) FROM given",
 	 "It ran LISTEN before the adoption, and does not receive the notifications of other nodes "
 	 "until it runs LISTEN again."},
@@ -263,14 +271,27 @@ List *report_local_databases(FunctionCallInfo fcinfo, int argument)
 	return local;
 }
 
+/* This avoids SQL, because the caller's snapshot may be as old as its transaction. */
 List *report_databases(List *local)
 {
-	/* A connection limit of -2 marks a database whose DROP was interrupted. */
-	List *all = objects_query("SELECT oid FROM pg_catalog.pg_database WHERE datname <> 'template0'"
-							  " AND datconnlimit <> -2 ORDER BY oid");
 	Oid home = databases_home_oid();
+	Relation catalog = table_open(DatabaseRelationId, AccessShareLock);
+	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	List *others = NIL;
+	HeapTuple row;
 
-	return lcons_oid(home, list_delete_oid(list_difference_oid(all, local), home));
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		Form_pg_database form = (Form_pg_database) GETSTRUCT(row);
+
+		if (form->oid != home && strcmp(NameStr(form->datname), "template0") != 0 &&
+			!database_is_invalid_form(form) && !list_member_oid(local, form->oid))
+			others = lappend_oid(others, form->oid);
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	list_sort(others, list_oid_cmp);
+	return lcons_oid(home, others);
 }
 
 static List *add_row(List *rows, Oid database, const char *object, const char *outcome,

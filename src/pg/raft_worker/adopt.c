@@ -100,7 +100,7 @@ bool adopt_wanted(void)
 	uint64_t inode = 0;
 	NdStatus status;
 
-	if (rw.node == NULL && adopt_serve_leaving())
+	if (rw.node == NULL && adopt_turn())
 		return true;
 	if (nodedb_shared->command.kind != COMMAND_ADOPT || rw.store != NULL || rw.vfs == NULL)
 		return false;

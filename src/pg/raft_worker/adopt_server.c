@@ -7,6 +7,7 @@
 #include "adopt_server.h"
 
 #include "adoption_state.h"
+#include "databases.h"
 #include "health.h"
 
 #include <signal.h>
@@ -19,9 +20,25 @@
 #define POLL_MS 10
 #define IDLE_MS 60000
 
-bool adopt_is_founding(void)
+static bool running_is_deferred = false;
+
+bool adopt_defers_state(MemberState state)
 {
-	return nodedb_shared->command.kind == COMMAND_ADOPT && adoption_phase() == ADOPTION_ADOPTING;
+	if (nodedb_shared->command.kind != COMMAND_ADOPT || adoption_phase() != ADOPTION_ADOPTING)
+		return false;
+	running_is_deferred = state == MEMBER_RUNNING;
+	return state == MEMBER_STARTING || state == MEMBER_RUNNING;
+}
+
+/* Until the first metadata record is committed, the cluster supports only the oldest formats. */
+static void publish_running(void)
+{
+	if (!running_is_deferred || nodedb_shared->command.kind == COMMAND_ADOPT ||
+		!databases_are_supported())
+		return;
+	running_is_deferred = false;
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
+		status_state(MEMBER_RUNNING, "running");
 }
 
 bool adopt_refuse_join(const uint8 *request, size_t len, NdBuf *answer)
@@ -113,8 +130,9 @@ static bool serve_request(bool is_own)
 	return false;
 }
 
-bool adopt_serve_leaving(void)
+bool adopt_turn(void)
 {
+	publish_running();
 	if (likely(adoption_request() == ADOPTION_REQUEST_NONE))
 		return false;
 	if (rw.node == NULL)

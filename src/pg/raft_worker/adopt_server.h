@@ -7,15 +7,18 @@
 
 #include "worker.h"
 
-/* Is the cluster being created on a server whose clients must not notice it? */
-extern bool adopt_is_founding(void);
+/*
+ * Returns true if this state must not be published now. The clients of a server that is being
+ * adopted work as on a plain server until the new cluster is completely ready.
+ */
+extern bool adopt_defers_state(MemberState state);
 /* Answer a join request while a conversion is unfinished. Returns false in all other cases. */
 extern bool adopt_refuse_join(const uint8 *request, size_t len, NdBuf *answer);
 /*
- * Carry out a request of leave_cluster(), if there is one. Returns true if that has removed the
- * log. It does not return if the node was running, because a process runs only one node.
+ * Publish a deferred state, and carry out a request of leave_cluster(). Returns true if that has
+ * removed the log. It does not return if it stops the node, because a process runs only one node.
  */
-extern bool adopt_serve_leaving(void);
+extern bool adopt_turn(void);
 
 /* adopt.c: remove the log unless it may belong to a live node. Returns ND_WRONG_CLUSTER then. */
 extern NdStatus adopt_remove_log(bool is_own);

@@ -572,7 +572,7 @@ command_run(void)
 {
 	NodedbCommand *c = &nodedb_shared->command;
 
-	(void) adopt_serve_leaving();
+	(void) adopt_turn();
 	if (c->kind == COMMAND_NONE)
 		return;
 	pg_read_barrier();

@@ -16,7 +16,7 @@ status_state(MemberState state, const char *fmt,...)
 {
 	va_list		args;
 
-	if (state == MEMBER_STARTING && adopt_is_founding())
+	if (adopt_defers_state(state))
 		return;
 	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
 	va_start(args, fmt);

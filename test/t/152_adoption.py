@@ -1,0 +1,353 @@
+#!/usr/bin/env python3
+"""init_cluster(scope => 'server') adopts a server that is in use, and leave_cluster() reverses it.
+
+The tests run in order on two servers. The first has an application with most kinds of objects.
+"""
+import os
+import re
+import subprocess
+import threading
+
+from harness import (PACE, Cluster, Error, equal, fails, long_test, main, poll, same_everywhere,
+                     setup, test)
+from cluster import BIN
+import manual
+from scenario import Session, release, stopped
+
+setup(nodes=2, scope="server", initialize=False)
+
+ADOPT = "SELECT nodedb.init_cluster(name => 'node1', scope => 'server', local_databases => %s)"
+OTHER = "shop"
+LOCAL = "'{private}'"
+DATABASES = ["nodedb", OTHER]
+
+OBJECTS = """
+CREATE EXTENSION hstore;
+CREATE TYPE state AS ENUM ('open', 'paid');
+CREATE TABLE invoice (id serial PRIMARY KEY, s state, h hstore, body text, gone int);
+CREATE INDEX ON invoice (s);
+ALTER TABLE invoice OWNER TO app;
+INSERT INTO invoice (s, body) SELECT 'open', (SELECT string_agg(md5(g || '.' || i), '')
+    FROM generate_series(1, 300) i) FROM generate_series(1, 20) g;
+ALTER TABLE invoice DROP gone, ADD late int DEFAULT 7;
+CREATE TABLE line (id int GENERATED ALWAYS AS IDENTITY, invoice int REFERENCES invoice);
+INSERT INTO line (invoice) VALUES (1), (2);
+CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY RANGE (id);
+CREATE TABLE part0 PARTITION OF parted DEFAULT;
+CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM invoice;
+CREATE SEQUENCE cached CACHE 20;
+SELECT lo_from_bytea(4711, 'old');
+CREATE TABLE extra (id int PRIMARY KEY);
+ALTER EXTENSION hstore ADD TABLE extra;
+CREATE EXTENSION postgres_fdw;
+CREATE SERVER far FOREIGN DATA WRAPPER postgres_fdw;
+CREATE FOREIGN TABLE remote (a int) SERVER far;
+CREATE VIEW over_remote AS TABLE remote;
+CREATE PUBLICATION everything FOR ALL TABLES;
+CREATE SEQUENCE ring MAXVALUE 3 CYCLE;
+CREATE SEQUENCE ticket;
+CREATE TABLE debit (id serial PRIMARY KEY, ticket bigint UNIQUE);
+CREATE TABLE credit (id int PRIMARY KEY REFERENCES debit)
+"""
+TABLES = ["invoice", "line", "part0", "total", "extra", "debit", "credit"]
+USER_TABLES = "FROM pg_class c WHERE relnamespace = 'public'::regnamespace"
+
+
+def adopt(c):
+    c.token = c.value(1, ADOPT % LOCAL)
+
+
+def methods(c, node, database):
+    return c.execute(node, "SELECT DISTINCT (SELECT amname FROM pg_am WHERE oid = relam) "
+                     + USER_TABLES + " AND relkind IN ('r', 'm')", database=database)
+
+
+def files(c):
+    return [c.execute(1, "SELECT oid, relfilenode %s AND relname !~ '^(cache|newer)' ORDER BY 1"
+                      % USER_TABLES, database=database) for database in DATABASES]
+
+
+def dump_all(c):
+    text = subprocess.run([BIN + "/pg_dumpall", "-d", c.dsn(1)], check=True,
+                          stdout=subprocess.PIPE, text=True).stdout
+    return [line for line in text.splitlines() if not re.match(r"\\(un)?restrict ", line)]
+
+
+class Writers:
+    """A client in each database. It writes two tables in a transaction, and never retries."""
+
+    def __init__(self, c):
+        self.done = False
+        self.errors = []
+        self.commits = dict.fromkeys(DATABASES, 0)
+        self.threads = [threading.Thread(target=self._write, args=(c, database))
+                        for database in DATABASES]
+
+    def __enter__(self):
+        for thread in self.threads:
+            thread.start()
+        self.more()
+        return self
+
+    def __exit__(self, *_):
+        self.done = True
+        for thread in self.threads:
+            thread.join()
+
+    def _write(self, c, database):
+        try:
+            with c.connect(1, database=database) as session:
+                session.execute("PREPARE draw AS SELECT nextval('ticket');"
+                                "PREPARE add AS INSERT INTO debit (ticket) VALUES ($1)")
+                while not self.done:
+                    ticket = session.value("EXECUTE draw")
+                    session.execute("SELECT pg_advisory_xact_lock(1), pg_notify('c', '');"
+                                    "EXECUTE add(%s); INSERT INTO credit VALUES (lastval())"
+                                    % ticket)
+                    self.commits[database] += 1
+                    threading.Event().wait(PACE)
+        except Error as error:
+            self.errors.append(error)
+
+    def more(self):
+        before = dict(self.commits)
+        poll("more commits", lambda: self.errors or all(
+            self.commits[database] > before[database] + 3 for database in DATABASES), interval=0.01)
+        equal(self.errors, [])
+
+
+def rows(c, node, database):
+    """Return the number of the writers' transactions. Each must be complete."""
+    debits, credits = c.execute(node, "SELECT (SELECT count(*) FROM debit), count(*) FROM credit",
+                                database=database)[0]
+    equal(debits, credits, "rows of the two tables that each transaction writes")
+    return int(debits)
+
+
+@test
+def report_and_refusals(c):
+    c.execute(1, "CREATE ROLE app LOGIN")
+    for database in (OTHER, "private"):
+        c.execute(1, "CREATE DATABASE " + database)
+    for database in DATABASES:
+        c.execute(1, OBJECTS, database=database)
+    c.execute(1, "CREATE TABLE mine (a int)", database="private")
+    c.execute(1, """
+        CREATE UNLOGGED TABLE cache (a int);
+        CREATE TABLE by_enum (s state) PARTITION BY HASH (s);
+        CREATE TABLE mixed (a int) PARTITION BY LIST (a);
+        CREATE FOREIGN TABLE mixed0 PARTITION OF mixed DEFAULT SERVER far""", database=OTHER)
+    report = c.execute(1, "SELECT outcome, object FROM nodedb.adoption_report(%s) "
+                       "WHERE database IS DISTINCT FROM 'nodedb'" % LOCAL)
+    equal(report, [("local", "tablespace spare"),
+                   ("refused", "table public.mixed"), ("refused", "table public.by_enum"),
+                   ("rewritten", "table public.cache (0 bytes)"),
+                   ("local", "foreign table public.mixed0"),
+                   ("local", "foreign table public.remote"),
+                   ("local", "view public.over_remote"), ("local", "server far"),
+                   ("local", "database")])
+    before = dump_all(c)
+    assert "table public.by_enum" in fails("0A000", adopt, c).detail
+    equal(dump_all(c), before, "dump after the refusal")
+    c.execute(1, "DROP TABLE by_enum, mixed, cache", database=OTHER)
+
+
+@test
+def bad_calls(c):
+    for sqlstate, arguments in (
+            ("22023", "scope => 'world'"), ("22023", "local_databases => '{private}'"),
+            ("22023", "scope => 'server', default_table_access_method => false"),
+            ("22023", "scope => 'server', local_databases => '{nodedb}'"),
+            ("3D000", "scope => 'server', local_databases => '{missing}'"),
+            ("22004", "scope => 'server', local_databases => '{NULL}'")):
+        fails(sqlstate, c.execute, 1, "SELECT nodedb.init_cluster(%s)" % arguments)
+    fails("25001", c.execute, 1, "BEGIN; " + ADOPT % LOCAL)
+    for function in ("adoption_report()", "leave_cluster()"):
+        fails("42501", c.execute, 1, "SET ROLE app; SELECT nodedb." + function)
+    assert "not in a cluster" in c.value(1, "SELECT nodedb.status()")
+
+
+@test
+def dumps_are_equal_before_adoption_and_after_leaving(c):
+    server = c.servers[1]
+    c.execute(1, "DROP EXTENSION nodedb; DROP SCHEMA nodedb")
+    before = dump_all(c)
+    c.execute(1, "CREATE EXTENSION nodedb")
+    adopt(c)
+    equal(methods(c, 1, OTHER), [("nodedb",)])
+    c.execute(1, "SELECT nodedb.leave_cluster()")
+    c.execute(1, "DROP EXTENSION nodedb; DROP SCHEMA nodedb")
+    equal(os.listdir(server.data + "/nodedb"), [])
+    server.configure("shared_preload_libraries = ''")
+    c.restart(1)
+    after = dump_all(c)
+    equal([line for line in after if line not in before], [])
+    equal(after, before)
+    equal(c.execute(1, "TABLE pg_db_role_setting") + c.execute(1, "TABLE pg_shseclabel"), [])
+
+    with open(server.data + "/postgresql.conf", "r+") as file:
+        lines = file.readlines()
+        file.seek(0)
+        file.truncate()
+        file.writelines(lines[:-1])
+    c.restart(1)
+    c.execute(1, "CREATE EXTENSION nodedb")
+
+
+@test
+def clients_keep_writing_during_adoption(c):
+    c.execute(1, "CREATE UNLOGGED TABLE cache (id serial PRIMARY KEY);"
+                 "CREATE UNLOGGED TABLE cache_user (id int REFERENCES cache);"
+                 "INSERT INTO cache DEFAULT VALUES")
+    before = files(c)
+    with c.connect(1, database=OTHER) as old, c.connect(1) as reader, Writers(c) as writers, \
+            Session(c, 1, "SET nodedb.stop_at = 'adoption-converted'") as admin:
+        old.execute("LISTEN c")
+        reader.execute("BEGIN; DECLARE scan CURSOR FOR SELECT id FROM invoice; FETCH 1 FROM scan")
+        admin.start(ADOPT % LOCAL)
+        stopped(c, 1, "adoption-converted")
+        writers.more()
+        assert "adoption of this server has not finished" in c.value(1, "SELECT nodedb.status()")
+        fails("55006", adopt, c)
+        early_token = c.value(1, "SELECT nodedb.rotate_token()")
+        assert "has not finished" in str(fails("28000", c.join, 2, early_token))
+        release(c, 1, "adoption-converted")
+        equal(admin.end(), "ok")
+        c.token = admin.rows[0][0]
+        writers.more()
+        notices = "".join(admin.connection.notices)
+        assert 'adopted database "%s"' % OTHER in notices, notices
+        assert 'session %d in database "%s" should reconnect' % (old.pid, OTHER) in notices, notices
+        equal(len(reader.execute("FETCH ALL FROM scan")), 19)
+        reader.execute("COMMIT")
+        equal(old.value("SHOW nodedb.scope"), "server")
+        old.execute("CREATE TABLE newer (a int)")
+    equal(writers.errors, [])
+    equal(files(c), before, "files of the tables")
+    for database in DATABASES:
+        equal(methods(c, 1, database), [("nodedb",)])
+        equal(rows(c, 1, database), writers.commits[database])
+    equal(methods(c, 1, "private"), [("heap",)])
+    fails("55000", adopt, c)
+
+
+@test
+def joining_server_gets_everything(c):
+    c.join(2)
+    c.wait_ready()
+    for database in DATABASES:
+        c.execute(2, """
+            SET ROLE app; UPDATE invoice SET body = body || 'x', s = 'paid' WHERE id = 2;
+            INSERT INTO invoice (h) VALUES ('a=>b'); ALTER TABLE invoice ADD note state; RESET ROLE;
+            INSERT INTO line (invoice) VALUES (3); INSERT INTO parted VALUES (1);
+            INSERT INTO extra VALUES (nextval('cached')); REFRESH MATERIALIZED VIEW total;
+            SELECT lo_put(4711, 0, 'new')""", database=database)
+        tickets = "SELECT nextval('ticket') > max(ticket), nextval('ticket') FROM debit"
+        first, second = (c.execute(node, tickets, database=database)[0] for node in c)
+        assert first[0] == second[0] == "t" and first[1] != second[1], (first, second)
+        same_everywhere(c, *TABLES, database=database)
+        equal(c.execute(1, "SELECT count, encode(lo_get(4711), 'escape') FROM total",
+                        database=database), [("21", "new")])
+        c.execute(1, "COMMENT ON VIEW over_remote IS 'local'", database=database)
+    same_everywhere(c, "cache")
+    equal([c.value(node, "SELECT nextval('ring')") for node in (1, 2, 1, 2)], list("1231"))
+    for database in ("postgres", "template1"):
+        c.execute(2, "CREATE TABLE t AS SELECT 1", database=database)
+        equal(c.value(1, "TABLE t", database=database), "1")
+    equal(c.value(2, "SELECT count(*) FROM pg_database WHERE datname = 'private'"), "0")
+
+
+@test
+def nodes_leave_with_all_their_data(c):
+    assert "decommission_node" in fails("55000", c.execute, 2, "SELECT nodedb.leave_cluster()").hint
+    c.execute(1, "SELECT nodedb.decommission_node(2)")
+    c.execute(2, "SELECT nodedb.leave_cluster()", consistency="local")
+    c.execute(2, "DROP EXTENSION nodedb")
+    before = {database: rows(c, 1, database) for database in DATABASES}
+    with Writers(c) as writers:
+        c.execute(1, "SELECT nodedb.leave_cluster()")
+        writers.more()
+        c.execute(1, "DROP EXTENSION nodedb")
+        writers.more()
+    equal(writers.errors, [])
+    for database in DATABASES:
+        equal(rows(c, 1, database), before[database] + writers.commits[database])
+        equal(rows(c, 2, database), before[database])
+        c.execute(2, "INSERT INTO debit (ticket) VALUES (nextval('ticket'));"
+                     "CREATE TABLE last (a int)", database=database)
+        equal([methods(c, node, database) for node in c], [[("heap",)]] * 2)
+
+
+def kill_at(c, event, sql):
+    """Kill the server during the call, while clients write. No transaction is lost or torn."""
+    before = {database: rows(c, 1, database) for database in DATABASES}
+    c.execute(1, "ALTER SYSTEM SET nodedb.stop_at = '%s'" % event)
+    c.restart(1)
+    c.execute(1, "ALTER SYSTEM RESET nodedb.stop_at")
+    with Writers(c) as writers, Session(c, 1) as admin:
+        admin.start(sql)
+        stopped(c, 1, event)
+        # Stop between the two tables that each transaction writes.
+        while event == "adoption-relation" and c.value(
+                1, "SELECT count(DISTINCT relam) FROM pg_class "
+                   "WHERE relname IN ('debit', 'credit')") == "1":
+            release(c, 1, event)
+            stopped(c, 1, event)
+        writers.more()
+        c.kill(1)
+    c.start(1)
+    for database in DATABASES:
+        added = rows(c, 1, database) - before[database]
+        assert 0 <= added - writers.commits[database] <= 1, (event, added, writers.commits)
+    with Writers(c):
+        pass
+
+
+@long_test
+def each_step_resumes_after_a_kill(c):
+    c.execute(1, "CREATE EXTENSION nodedb")
+    for event in ("prepared", "ledger", "founded", "relation", "converted"):
+        # A call that resumes the adoption need not name the local databases again.
+        kill_at(c, "adoption-" + event, ADOPT % (LOCAL if event == "prepared" else "NULL"))
+        assert "has not finished" in c.value(1, "SELECT nodedb.status()")
+        fails("55000", c.execute, 1, "SELECT nodedb.init_cluster()")
+    c.token = c.value(1, ADOPT % "NULL")
+    equal(methods(c, 1, "private"), [("heap",)])
+    c.stop(2)
+    node = c.add()
+    for database in DATABASES:
+        same_everywhere(c, *TABLES, database=database)
+    c.execute(1, "SELECT nodedb.decommission_node(2)")
+    c.stop(node)
+
+    for event in ("adoption-relation", "leaving-converted", "leaving-forgotten"):
+        kill_at(c, event, "SELECT nodedb.leave_cluster()")
+        assert "has not finished leaving" in c.value(1, "SELECT nodedb.status()")
+    c.execute(1, "SELECT nodedb.leave_cluster()")
+    c.execute(1, "DROP EXTENSION nodedb")
+    with Writers(c):
+        equal([methods(c, 1, database) for database in DATABASES], [[("heap",)]] * 2)
+
+
+@long_test
+def examples_of_the_manual(_):
+    with Cluster(nodes=2, initialize=False, database="shop", tidy="as the page shows them") as c:
+        c.execute(1, "DROP EXTENSION nodedb; CREATE UNLOGGED TABLE cache AS SELECT 1")
+        c.execute(1, "ANALYZE cache")
+        for lines, shown in manual.examples("docs/adoption.md"):
+            text = "\n".join(lines)
+            joins = "join_cluster" in text
+            text = text.replace("10.0.0.1:6543", "127.0.0.1:%d" % c.servers[1].listen)
+            printed = subprocess.run(
+                [BIN + "/psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-f", "-", c.dsn(1 + joins)],
+                input=text.replace("<token>", c.token or ""), check=True, text=True,
+                stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout
+            assert shown is None or manual.output_matches(shown, printed), printed
+            c.token = c.token or "".join(re.findall(r"ndb1\S+", printed))
+            if joins:
+                poll("the second voter", lambda: c.value(
+                    1, "SELECT count(*) = 2 FROM nodedb.nodes WHERE role = 'voter'") == "t")
+        equal(methods(c, 1, "shop"), [("heap",)])
+
+
+main()
