@@ -101,8 +101,8 @@ def changes_hold_from_any_database(c):
                 "ALTER DATABASE clone CONNECTION LIMIT {n}",
                 "COMMENT ON DATABASE clone IS '{n}'",
                 "ALTER ROLE app IN DATABASE clone SET lock_timeout = '{n}min'"]
-    cases = [(i, database, command) for i, database in enumerate(("nodedb", "clone", "unrelated"), 1)
-             for command in commands]
+    origins = [(1, "nodedb"), (2, "clone"), (3, "unrelated")]
+    cases = [(i, database, command) for i, database in origins for command in commands]
     cases += [(1, "shop", "GRANT CREATE ON DATABASE clone, shop TO PUBLIC"),
               (2, "unrelated", "ALTER DATABASE clone OWNER TO postgres"),
               (3, "clone", "ALTER DATABASE clone RESET ALL")]
