@@ -663,6 +663,28 @@ COMMENT ON TABLE restore_points IS 'The restore points that nodedb.restore_point
 COMMENT ON COLUMN restore_points.name IS 'The name of the restore point';
 COMMENT ON COLUMN restore_points.set_at IS 'When it was created';
 
+-- ---- objects that are older than the cluster (src/pg/ddl/preexisting.h) ----
+
+CREATE TABLE preexisting_objects (
+	type text COLLATE "C" NOT NULL,
+	identity text COLLATE "C" NOT NULL,
+	node_id int NOT NULL,
+	classid oid NOT NULL,
+	objid oid NOT NULL,
+	PRIMARY KEY (type, identity, node_id)
+) USING nodedb;
+GRANT SELECT ON preexisting_objects TO pg_monitor;
+COMMENT ON TABLE preexisting_objects IS
+	'The objects other than tables that a server had before it became a node, with one row for '
+	'each node that has an object of that name. A replicated command can use such an object only '
+	'if every node has it. Each node updates its rows once a minute.';
+COMMENT ON COLUMN preexisting_objects.type IS 'The kind of object, as in pg_identify_object()';
+COMMENT ON COLUMN preexisting_objects.identity IS 'The qualified name of the object';
+COMMENT ON COLUMN preexisting_objects.node_id IS
+	'The node that has the object, or 0 if a replicated command has created or used it on all nodes';
+COMMENT ON COLUMN preexisting_objects.classid IS 'The OID of the catalog that contains the object';
+COMMENT ON COLUMN preexisting_objects.objid IS 'The OID of the object on that node';
+
 -- ---- the end: this stays after everything that creates tables ----
 
 -- Logical decoding skips nodedb's own tables and their TOAST tables (src/pg/util/own_table.h).

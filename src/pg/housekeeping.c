@@ -22,6 +22,7 @@
 #include "databases.h"
 #include "ddl/database_cleanup.h"
 #include "ddl/ddl.h"
+#include "ddl/preexisting.h"
 #include "ddl/roles.h"
 #include "ddl/type_oids_report.h"
 #include "ledger.h"
@@ -93,6 +94,7 @@ static bool run_periodic_tasks(bool home, MemoryContext context)
 	done &= run_task(node_properties_publish, context);
 	done &= run_task(ddl_publish_roles, context);
 	done &= run_task(database_cleanup_start, context);
+	done &= run_task(preexisting_publish, context);
 	return done;
 }
 

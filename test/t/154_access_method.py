@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """SET ACCESS METHOD turns a node-local table into a replicated one and back, and UNLOGGED relations
 are replicated with nodedb.scope = server."""
-from harness import equal, fails, long_test, main, same_everywhere, setup, test
-from scenario import dump, same_schema
+from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+from scenario import Session, dump, same_schema, stopped
 
 setup(nodes=3)
 
@@ -70,9 +70,9 @@ def said(c, i, sql):
 
 
 def definition(c, i):
-    lines = dump(c, i)
-    lines = lines.splitlines() if isinstance(lines, str) else lines
-    return [line for line in lines if line.strip() and "default_table_access_method" not in line]
+    """The node's dump, without the access methods."""
+    return [line for line in dump(c, i).splitlines()
+            if line.strip() and "default_table_access_method" not in line]
 
 
 @test
@@ -131,6 +131,15 @@ def conversion_is_transactional(c):
         equal([c.value(i, "SELECT count(*) FROM there") for i in c], ["3", "2", "2"])
         for i in c:
             c.execute(i, "DROP TABLE there")
+    with c.connect(1) as session:
+        session.execute("SET default_transaction_isolation = serializable")
+        session.execute("CREATE TABLE there (id serial PRIMARY KEY) USING heap")
+        for target in ("nodedb", "heap"):
+            session.execute("ALTER TABLE there SET ACCESS METHOD " + target)
+            session.execute("INSERT INTO there DEFAULT VALUES")
+    equal(methods(c, "there"), ["heap"] * 3)
+    for i in c:
+        c.execute(i, "DROP TABLE there")
 
 
 @test
@@ -222,6 +231,41 @@ def unlogged_rows_survive_a_crash(c):
     c.start(2)
     c.wait_ready()
     equal(c.value(2, "SELECT count(*) FROM kept"), "100")
+
+
+@long_test
+def origin_that_crashes_after_the_commit_keeps_the_old_table_too(c):
+    c.execute(1, "CREATE TABLE late (id serial PRIMARY KEY) USING heap;"
+                 " INSERT INTO late DEFAULT VALUES")
+    with Session(c, 1, "SET nodedb.stop_at = 'granted'") as session:
+        session.start("ALTER TABLE late SET ACCESS METHOD nodedb")
+        stopped(c, 1, "granted", session.pid)
+        poll("the table on node 2", lambda: method(c, 2, "late") == "nodedb")
+        c.kill(1)
+        session.end()
+    c.start(1)
+    c.wait_ready()
+    equal(c.value(1, "INSERT INTO late DEFAULT VALUES RETURNING id"), "2")
+    same_everywhere(c, "late")
+    equal(c.value(1, "SELECT count(*) FROM late_local"), "1")
+
+
+@long_test
+def conversion_waits_for_a_writer_on_another_node(c):
+    c.execute(1, "CREATE TABLE busy (id serial PRIMARY KEY)")
+    with Session(c, 2, SERVER + "BEGIN") as writer, Session(c, 1, SERVER) as converter:
+        writer.start("INSERT INTO busy DEFAULT VALUES")
+        equal(writer.end(), "ok")
+        converter.start("ALTER TABLE busy SET ACCESS METHOD heap")
+        poll("the lock request", lambda: c.value(
+            1, "SELECT wait_event FROM pg_stat_activity WHERE pid = %d AND state = 'active'"
+               " AND query ~ 'ACCESS METHOD'" % converter.pid))
+        writer.start("INSERT INTO busy DEFAULT VALUES; COMMIT")
+        equal((writer.end(), converter.end()), ("ok", "ok"))
+    equal(methods(c, "busy"), ["heap"] * 3)
+    for i in c:
+        c.execute(i, "INSERT INTO busy DEFAULT VALUES")
+        equal(c.value(i, "SELECT count(*) FROM busy"), "3")
 
 
 @long_test

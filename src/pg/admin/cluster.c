@@ -8,6 +8,7 @@
 #include "copy/copy.h"
 #include "databases.h"
 #include "ddl/ddl.h"
+#include "ddl/preexisting.h"
 #include "placement.h"
 #include "session/read.h"
 #include "session/session.h"
@@ -233,6 +234,7 @@ nodedb_init_cluster(PG_FUNCTION_ARGS)
 	int			groups = PG_ARGISNULL(1) ? 1 : PG_GETARG_INT32(1);
 	bool		adopts = wants_server_scope(fcinfo);
 	char	   *token;
+	char	   *objects;
 
 	/* The replicated tables of an unfinished adoption are its own. */
 	if (!adopts || adoption_phase() == ADOPTION_NONE)
@@ -248,6 +250,7 @@ nodedb_init_cluster(PG_FUNCTION_ARGS)
 		/* An earlier call may have created the cluster, and only the hash of its token is stored. */
 		return nodedb_rotate_token(fcinfo);
 	}
+	objects = preexisting_find();
 	c = command_begin();
 	command_fill_name(c, fcinfo, 0);
 	c->data_groups = groups;
@@ -255,6 +258,8 @@ nodedb_init_cluster(PG_FUNCTION_ARGS)
 	token = command_wait(c, COMMAND_INIT);
 	if (PG_ARGISNULL(2) || PG_GETARG_BOOL(2))
 		set_default_access_method();
+	preexisting_warn();
+	preexisting_list(objects);
 	PG_RETURN_TEXT_P(cstring_to_text(token));
 }
 
@@ -273,6 +278,7 @@ Datum
 nodedb_join_cluster(PG_FUNCTION_ARGS)
 {
 	NodedbCommand *c;
+	char	   *objects;
 
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("seed and token must not be null")));
@@ -280,6 +286,7 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 	if (debug_query_string != NULL)
 		debug_query_string = "SELECT nodedb.join_cluster(...)";
 	refuse_used_database();
+	objects = preexisting_find();
 	c = command_begin();
 	command_fill_name(c, fcinfo, 2);
 	copy_text(c->address, sizeof(c->address), PG_GETARG_TEXT_PP(0), "the seed address");
@@ -304,12 +311,13 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 					(errmsg("this server has received a copy of the cluster's data, and restarts with it now"),
 					 errdetail("The restart ends all sessions. Roles and passwords are then those of the cluster."),
 					 errhint("Reconnect in a few seconds. The node is ready when nodedb.nodes shows it as a voter.")));
-			break;
+			PG_RETURN_INT32((int32) nodedb_shared->self);
 		}
 		CHECK_FOR_INTERRUPTS();
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
+	preexisting_list(objects);
 	PG_RETURN_INT32((int32) nodedb_shared->self);
 }
 

@@ -35,6 +35,7 @@
 #include "shared/notifications.h"
 #include "replay.h"
 #include "ddl/ddl.h"
+#include "ddl/preexisting.h"
 #include "voided.h"
 #include "shared/background.h"
 
@@ -702,7 +703,9 @@ static void recover(const ErrorData *edata, uint64 first, uint32 n)
 			? retry.tries >= UNCLEAR_TRIES
 			: failure == FAILURE_MENDABLE &&
 				  TimestampDifferenceExceeds(retry.since, GetCurrentTimestamp(), nodedb_mend_wait))
-		answer = at_txn.counter == 0 ? NODE_DISPUTED_STANDS : compare(first, edata);
+		answer = at_txn.counter == 0 || (failure == FAILURE_MENDABLE && preexisting_node_is_new())
+					 ? NODE_DISPUTED_STANDS
+					 : compare(first, edata);
 	if (failure == FAILURE_MENDABLE && answer == NODE_DISPUTED_STANDS)
 	{
 		show_standing(

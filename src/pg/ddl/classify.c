@@ -56,6 +56,15 @@ found(DdlCommand *c, DdlScope scope)
 		ddl_refuse_mixed(NULL);
 }
 
+static void
+add_named(DdlCommand *c, Oid classid, Oid objid)
+{
+	ObjectAddress *object = palloc(sizeof(ObjectAddress));
+
+	ObjectAddressSet(*object, classid, objid);
+	c->named = lappend(c->named, object);
+}
+
 /* The table and all below it: partitions and children. */
 static void
 add_relation(DdlCommand *c, Oid relid)
@@ -75,6 +84,7 @@ add_relation(DdlCommand *c, Oid relid)
 		relid = ddl_owning_table(&index);
 		relkind = get_rel_relkind(relid);
 	}
+	add_named(c, RelationRelationId, relid);
 	if (relkind != RELKIND_RELATION && relkind != RELKIND_PARTITIONED_TABLE)
 	{
 		c->relations = lappend_oid(c->relations, relid);
@@ -123,6 +133,7 @@ add_object(DdlCommand *c, ObjectType type, Node *object)
 		c->retry_fresh = true;
 		return address;
 	}
+	add_named(c, address.classId, address.objectId);
 	relid = ddl_owning_table(&address);
 	if (OidIsValid(relid))
 		add_relation(c, relid);
@@ -206,6 +217,7 @@ add_type(DdlCommand *c, List *names)
 		return;
 	}
 	ObjectAddressSet(address, TypeRelationId, type);
+	add_named(c, TypeRelationId, type);
 	found(c, ddl_object_scope(&address));
 	add_tables_with(c, type);
 }
@@ -269,7 +281,7 @@ check_parent(RangeVar *parent, DdlScope child)
 
 /* LIKE leaves no dependency behind that would tell (touched.c). */
 static void
-check_template(RangeVar *template)
+check_template(DdlCommand *c, RangeVar *template)
 {
 	Oid			relid = RangeVarGetRelid(template, NoLock, true);
 
@@ -278,6 +290,7 @@ check_template(RangeVar *template)
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot create a replicated table LIKE node-local table \"%s\"", template->relname),
 				 errhint("List the columns, or use CREATE TABLE ... AS TABLE ... WITH NO DATA.")));
+	add_named(c, RelationRelationId, relid);
 }
 
 /* They stay apart from c->relations until the command is classified. */
@@ -353,7 +366,7 @@ classify_create_table(DdlCommand *c)
 	foreach(lc, stmt->tableElts)
 	{
 		if (IsA(lfirst(lc), TableLikeClause))
-			check_template(((TableLikeClause *) lfirst(lc))->relation);
+			check_template(c, ((TableLikeClause *) lfirst(lc))->relation);
 		add_referenced(c, lfirst(lc));
 	}
 	foreach(lc, stmt->constraints)
@@ -846,7 +859,10 @@ classify_grant(DdlCommand *c)
 			add_object(c, stmt->objtype, stmt->objtype == OBJECT_TYPE || stmt->objtype == OBJECT_DOMAIN ?
 					   (Node *) makeTypeNameFromNameList((List *) object) : object);
 		else if (OidIsValid(relid = RangeVarGetRelid((RangeVar *) object, NoLock, true)))
+		{
 			found(c, ddl_relation_scope(relid));	/* no lock on the table */
+			add_named(c, RelationRelationId, relid);
+		}
 		else
 			c->retry_fresh = true;
 	}
@@ -1090,7 +1106,7 @@ ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
+	c->relations = c->named = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
 	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = false;
 	for (int i = 0; i < lengthof(shapes); i++)

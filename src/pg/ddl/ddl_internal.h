@@ -26,6 +26,7 @@ typedef struct DdlCommand
 	bool		retry_fresh;	/* the answer may be due to catalogs that lag behind: reserve, then ask again */
 	List	   *relations;		/* oids of replicated relations that it locks: reserved before it runs */
 	List	   *as_named;		/* the same in the order in which the command locks them; may repeat one */
+	List	   *named;			/* ObjectAddress *: existing objects that it names */
 	List	   *checked;		/* those among them on which PostgreSQL requires a privilege */
 	List	   *only_referenced;	/* those among them that it locks only for the sake of a foreign key */
 	List	   *dependents;		/* while it is classified: those that lose something with a dropped object */
@@ -41,6 +42,7 @@ typedef struct DdlCommand
 	/* touched.c, while it runs */
 	List	   *created;		/* ObjectAddress * */
 	List	   *altered;		/* likewise, of what was there before */
+	List	   *dropped;		/* ObjectAddress * */
 
 	/* rewrite.c */
 	List	   *rewritten;		/* oids of tables whose rows travel behind the command */

@@ -21,6 +21,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "preexisting.h"
 
 #include "util/rights.h"
 #include "sequence/sequence.h"
@@ -185,6 +186,7 @@ refuse_if_local(Oid classid, Oid objid)
 	ObjectAddress object;
 
 	ObjectAddressSet(object, classid, objid);
+	preexisting_check_use(&object);
 	if (!OidIsValid(objid) || IsPinnedObject(classid, objid) || ddl_object_scope(&object) != DDL_NODE)
 		return;
 	ereport(ERROR,

@@ -8,6 +8,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "preexisting.h"
 #include "table_locks.h"
 
 #include "session/session.h"
@@ -77,6 +78,8 @@ object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *
 		note_object(&current->created, classid, objid, subid);
 	else if (access == OAT_POST_ALTER)
 		note_object(&current->altered, classid, objid, 0);
+	else if (access == OAT_DROP)
+		note_object(&current->dropped, classid, objid, subid);
 	if (access != OAT_POST_CREATE && current->scope == DDL_CLUSTER)
 	{
 		ObjectAddress object;
@@ -286,6 +289,7 @@ finish_cluster(DdlCommand *c)
 		names = lappend(names, get_rel_name(object->objectId));
 	}
 	check_altered(c);
+	preexisting_check_command(c);
 	/* New names of what was there before. */
 	foreach(lc, c->relations)
 	{

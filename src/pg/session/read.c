@@ -697,6 +697,16 @@ runs_queries(Node *statement)
 	}
 }
 
+/*
+ * A schema change may read nodedb's own tables, such as nodedb.sequences. In SERIALIZABLE those
+ * reads are certified, and without a sampled base they would conflict with long-finished commits.
+ */
+static bool
+may_read_later(Node *statement)
+{
+	return IsTransactionBlock() || (IsolationIsSerializable() && GetCommandLogLevel(statement) <= LOGSTMT_MOD);
+}
+
 void
 read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 {
@@ -732,7 +742,7 @@ read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 		read_mark_waited(&groups);
 	}
 	else if (context == PROCESS_UTILITY_TOPLEVEL && settled_lxid != pg_lxid(MyProc) &&
-			 (runs_queries(statement) || (IsTransactionBlock() && PlannedStmtRequiresSnapshot(plan))))
+			 (runs_queries(statement) || (may_read_later(statement) && PlannedStmtRequiresSnapshot(plan))))
 		settle_transaction(NULL);
 }
 
