@@ -86,11 +86,11 @@ static bool run_periodic_tasks(bool home, MemoryContext context)
 						   "removing expired idempotency keys and publishing this node's "
 						   "extensions and roles");
 	done = run_task(idempotency_prune, context);
+	done &= run_task(type_oids_publish, context);
 	pruning = true;
 	if (!home)
 		return done;
 	done &= run_task(ddl_publish_extensions, context);
-	done &= run_task(type_oids_publish, context);
 	done &= run_task(node_properties_publish, context);
 	done &= run_task(ddl_publish_roles, context);
 	done &= run_task(database_cleanup_start, context);

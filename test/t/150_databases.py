@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Several replicated databases share the data groups, but not their keys, locks or notifications.
 
-The nodes have PostgreSQL's default number of worker slots, so the databases compete for them.
+The nodes have only four free worker slots, so the databases compete for them.
 """
 import os
 import random

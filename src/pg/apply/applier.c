@@ -79,7 +79,7 @@ static struct
 	uint32 honoured; /* ... as of it */
 } batch;
 
-/* The part that was being replayed last, for what is said about an error, and whose it is; counter 0: not known. */
+/* The part that was replayed last, and its transaction (counter 0 if unknown), for messages. */
 static NodedbPart at_part;
 static TxnId at_txn;
 
@@ -178,7 +178,7 @@ static void forget_unreachable(void)
 	LWLockRelease(nodedb_shared->status_lock);
 }
 
-/* For the home applier: take the ticket at the turnstile if its database's applier cannot start because the database is gone. */
+/* The home applier takes the ticket at the turnstile if that ticket's database is gone. */
 static void adopt_orphaned_ticket(void)
 {
 	uint64 ticket;
@@ -402,7 +402,7 @@ static void commit_batch(uint64 first, uint32 n)
 	notifications_write();
 	batch.n = n;
 	pg_atomic_write_u64(&nodedb_shared->applier_committing, first);
-	/* From here to the advance of the turnstile nothing may be cancelled half-way: the commit itself decides. */
+	/* From here on, only the commit itself decides whether the turnstile advances. */
 	CommitTransactionCommand();
 	/* Now its catalogue changes have been announced, too: the COMMIT callback comes before that. */
 	pg_atomic_write_u64(&nodedb_shared->applier_committing, 0);
@@ -482,7 +482,7 @@ static void apply_batch(uint64 first, uint32 n)
 
 typedef enum Failure
 {
-	FAILURE_PASSES, /* without anybody's help, or with an operator's: space, memory, locks. Says nothing about the entry */
+	FAILURE_PASSES,	  /* transient: space, memory or locks */
 	FAILURE_MENDABLE, /* an administrator of this node can fix it */
 	FAILURE_UNCLEAR
 } Failure;
@@ -498,8 +498,8 @@ static Failure classify(const ErrorData *edata)
 	switch (edata->sqlerrcode)
 	{
 		case ERRCODE_INSUFFICIENT_PRIVILEGE: /* a table's owner lacks EXECUTE on an index function */
-		case ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE: /* a schema change does not fit this node's own objects (ddl/replay.c) */
-		case ERRCODE_UNDEFINED_FILE: /* the library of a function */
+		case ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE: /* node-local objects are in the way */
+		case ERRCODE_UNDEFINED_FILE:				   /* the library of a function */
 			return FAILURE_MENDABLE;
 	}
 	switch (ERRCODE_TO_CATEGORY(edata->sqlerrcode))
@@ -607,7 +607,7 @@ static NodeDisputed ask(StrikesQuestion question)
 	return s->answer;
 }
 
-/* An applier before this one has said that it cannot apply the first ticket: that counts till it is taken back. */
+/* Withdraw an earlier applier's report that it cannot apply the first ticket. */
 static void take_back(void)
 {
 	while (nodedb_strikes->waits && ask(STRIKES_TRY_AGAIN) == NODE_DISPUTED_WAIT)
@@ -830,7 +830,10 @@ static void release_table_locks(int code, Datum arg)
 	LockReleaseAll(DEFAULT_LOCKMETHOD, true);
 }
 
-/* The appliers' first open ticket; how many consecutive ones are this database's, of at most max entries but for the first; 0 = none. */
+/*
+ * Find the appliers' first open ticket, and count the consecutive ones of this database. A batch of
+ * several tickets has at most `max` entries.
+ */
 static uint32 next_batch(uint64 *first, uint32 max)
 {
 	uint32 entries = 0;
@@ -856,7 +859,7 @@ static uint32 next_batch(uint64 *first, uint32 max)
 	return n;
 }
 
-/* Like next_batch(). If there is a batch, this process is the replaying applier until end_replaying(). */
+/* Like next_batch(). If there is a batch, the caller must call end_replaying() afterwards. */
 static uint32 claim_batch(uint64 *first)
 {
 	uint32 max = retry.single || XLogLogicalInfoActive() ? 1 : nodedb_apply_batch;
@@ -989,7 +992,7 @@ void nodedb_applier_main(Datum arg)
 		}
 		take_back();
 		pg_atomic_write_u64(&s->applier_ticket, first);
-		pg_memory_barrier(); /* the guard says that it sleeps before it looks at the ticket for the last time */
+		pg_memory_barrier(); /* the guard sets guard_asleep before it reads applier_ticket */
 		if (pg_atomic_read_u32(&s->guard_asleep) != 0)
 			nodedb_wake(&s->guard_latch);
 
