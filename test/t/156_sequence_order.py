@@ -3,11 +3,12 @@
 
 CYCLE works in either scope. 050_sequences.py tests the per-node ranges of the default scope.
 """
+import os
 import re
 import subprocess
 import threading
 
-from harness import Error, equal, fails, long_test, main, poll, setup, test
+from harness import Cluster, Error, equal, fails, long_test, main, poll, setup, skip, test
 from postgres import BIN
 
 # A failover leaves a gap, so a busy machine must not cause one.
@@ -253,6 +254,37 @@ def values_ascend_when_the_leader_fails(c):
         thread.join()
     equal(wrong[:5], [])
     equal(c.execute(1, "SELECT id FROM failed GROUP BY 1 HAVING count(*) > 1 LIMIT 5"), [])
+
+
+@long_test
+def values_are_unique_across_a_partition(_):
+    if os.geteuid() != 0:
+        skip("network namespaces need root")
+    with Cluster(nodes=3, netns=True, conf=["nodedb.election_timeout = 2000"]) as c:
+        use_server_scope(c)
+        c.execute(1, "CREATE SEQUENCE split")
+        c.wait_caught_up()
+        values = draw(c, "split", 3)
+        old = c.leader()
+        other = old % 3 + 1
+        with c.connect(old) as isolated:
+            isolated.execute("SET nodedb.commit_timeout = 1000")
+            c.isolate(old)
+
+            def stops():
+                try:
+                    values.append(int(isolated.value("SELECT nextval('split')")))
+                except Error as error:
+                    equal(error.sqlstate, "57P03")
+                    return True
+
+            poll("the old leader stops handing out values", stops)
+        poll("a new leader", lambda: c.leader(1, other) != old)
+        values.append(int(c.value(other, "SELECT nextval('split')")))
+        c.heal()
+        c.wait_ready()
+        values += draw(c, "split", 3)
+        equal(values, sorted(set(values)))
 
 
 main()
