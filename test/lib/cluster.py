@@ -10,11 +10,13 @@ Invariants:
 4. Nodes are counted from 1. Their ports lie below the range of outgoing connections, so that a stopped node finds its port free again.
 """
 import concurrent.futures
+import contextlib
 import glob
 import json
 import os
 import pwd
 import random
+import re
 import shutil
 import signal
 import socket
@@ -281,6 +283,24 @@ class Server:
 		poll("death of node %d" % self.number, lambda: not any(map(alive, processes)), 30, 0.01)
 		self._reap()
 
+	def discard(self):
+		"""Kill the server for good, and free the shared memory that only its next start would free. The kernel has room for 4096 System V segments."""
+		self.signal(signal.SIGCONT)
+		files = set()
+		for pid in self.processes():
+			with contextlib.suppress(OSError), open("/proc/%d/maps" % pid) as maps:
+				files.update(re.findall(r"/dev/shm/PostgreSQL\.\d+$", maps.read(), re.M))
+		self.kill()
+		for path in files:
+			with contextlib.suppress(FileNotFoundError):
+				os.unlink(path)
+		with contextlib.suppress(OSError, IndexError), open(os.path.join(self.data, "postmaster.pid")) as file, open("/proc/sysvipc/shm") as segments:
+			lines = file.readlines()
+			# A copied data directory names the segment of the original, which is still attached. Columns: key, id, ..., creator, ..., attachments.
+			wanted = (lines[6].split()[1], lines[0].strip(), "0")
+			if any((row[1], row[4], row[6]) == wanted for row in map(str.split, segments)):
+				subprocess.run(["ipcrm", "-m", wanted[0]], stderr=subprocess.DEVNULL)
+
 	def _reap(self):
 		process = getattr(self, "process", None)
 		if process:
@@ -472,8 +492,7 @@ class Cluster:
 	def down(self):
 		"""End everything and remove the directory."""
 		for server in self.servers.values():
-			server.signal(signal.SIGCONT)
-			server.kill()
+			server.discard()
 		if self.network:
 			self.network.remove(self.servers)
 		shutil.rmtree(self.dir, ignore_errors=True)
@@ -481,8 +500,7 @@ class Cluster:
 	def stop_all(self):
 		"""End the processes and the network, but keep files and logs to look at."""
 		for server in self.servers.values():
-			server.signal(signal.SIGCONT)
-			server.kill()
+			server.discard()
 		if self.network:
 			self.network.remove(self.servers)
 			self.network = None
