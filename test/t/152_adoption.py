@@ -168,6 +168,13 @@ def bad_calls(c):
 
 
 @test
+def serializable_transactions_work_before_adoption(c):
+    for database in DATABASES:
+        c.execute(1, "BEGIN ISOLATION LEVEL SERIALIZABLE; UPDATE invoice SET late = 8; COMMIT",
+                  database=database)
+
+
+@test
 def dumps_are_equal_before_adoption_and_after_leaving(c):
     server = c.servers[1]
     c.execute(1, "DROP EXTENSION nodedb; DROP SCHEMA nodedb")

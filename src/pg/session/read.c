@@ -454,7 +454,7 @@ bool
 read_needs_certifying(void)
 {
 	return IsolationIsSerializable() && !XactReadOnly && fenced_lxid != pg_lxid(MyProc) &&
-		nodedb_read_consistency >= READ_STRONG;
+		nodedb_read_consistency >= READ_STRONG && pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE;
 }
 
 bool
