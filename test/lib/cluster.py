@@ -219,7 +219,8 @@ class Server:
 				raise RuntimeError("node %d did not start:\n%s" % (self.number, log.read()[-4000:]))
 		if not says_ready(os.path.join(self.data, "postmaster.pid")):		# to ask would start a process each time
 			return False
-		pq.Connection(self.dsn("postgres"), 2).close()
+		# With scope "server" this database is replicated too, and the node may be drained or lack a majority.
+		pq.Connection(self.dsn("postgres") + " options='-c nodedb.read_consistency=local'", 2).close()
 		return True
 
 	def _drop_stale_lock(self):
