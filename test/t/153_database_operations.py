@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 from harness import Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from cluster import Server, as_postgres, free_ports
 from damage import behind_its_back, wait_repaired
 from postgres import BIN
 import untidy
@@ -238,6 +239,30 @@ def a_copy_contains_every_replicated_database(c):
         same_everywhere(c, "item", database=database.name)
     poll("the slot", lambda: has_slot(c, 3, "copied") == "stock")
     stock.execute(1, "SELECT nodedb.drop_slot('copied')")
+
+
+@long_test
+def a_clone_receives_the_standard_databases(_):
+    with Cluster(nodes=1, scope="server") as source:
+        seed = source.servers[1]
+        for name in "postgres", "template1":
+            source.execute(1, "CREATE TABLE note AS SELECT current_database()", database=name)
+        server = Server(source.dir, 2, "127.0.0.1", *free_ports(2, {seed.port, seed.listen}))
+        os.makedirs(server.dir)
+        os.chmod(server.dir, 0o777)
+        subprocess.run([os.path.join(BIN, "nodedb_clone"), "-D", server.data, "--token-file=-",
+                        "--seed=%s:%d" % (seed.host, seed.listen),
+                        "--listen=127.0.0.1:%d" % server.listen, "--name=node2"],
+                       input=source.token, text=True, timeout=300, check=True, **as_postgres())
+        server.configure("port = {port}\nunix_socket_directories = '{dir}'")
+        with open(server.data + "/pg_hba.conf", "w", encoding="ascii") as hba:
+            hba.write("host all all 127.0.0.1/32 trust\n")
+        source.servers[2] = server
+        source.start(2)
+        source.wait_ready()
+        for name in "postgres", "template1":
+            source.execute(2, "INSERT INTO note VALUES ('new')", database=name)
+            equal(source.execute(1, "TABLE note ORDER BY 1", database=name), [("new",), (name,)])
 
 
 @long_test
