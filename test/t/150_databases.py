@@ -178,7 +178,7 @@ def recovery_reads_every_ledger(c):
     """Replaying an entry twice would violate a primary key, and skipping one would lose a row."""
     insert_interleaved(c, 1, 1000, 2)
     run(c, 3, "green", "INSERT INTO other VALUES (-1)")
-    run(c, 3, "blue", "INSERT INTO item VALUES (-1)", "CHECKPOINT")
+    run(c, 3, "blue", "INSERT INTO item VALUES (-1)")
     insert_interleaved(c, 3, 1010, 2)
     c.kill(3)
     insert_interleaved(c, 2, 1020, 2)
@@ -273,6 +273,17 @@ def status_names_a_database_that_cannot_be_used(c):
     os.rename(version + ".away", version)
     c.wait_ready(SECONDS)
     check_all(c)
+
+
+@long_test
+def drain_covers_every_database(c):
+    with connect(c, 3, "red") as client:
+        c.execute(1, "SELECT nodedb.drain_node(3)")
+        poll("the session's end", lambda: not local(
+            c, 3, "SELECT 1 FROM pg_stat_activity WHERE pid = $1", client.pid), SECONDS)
+    equal("drained" in str(fails("08006", connect, c, 3, "red")), True)
+    c.execute(1, "SELECT nodedb.resume_node(3)")
+    poll("a connection", lambda: run(c, 3, "red", "SELECT 1"), SECONDS)
 
 
 @long_test
