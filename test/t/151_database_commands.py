@@ -228,6 +228,24 @@ def later_schema_change_waits_for_the_origin(c):
 
 
 @test
+def node_that_publishes_its_roles_does_not_block(c):
+    """That task locks pg_database, and could wait to commit after the command that needs it."""
+    for node in (1, 2):
+        stop_applier(c, node, "roles-read")
+        run(c, 3, "CREATE ROLE late%d" % node)
+        worker = stopped(c, node, "roles-read")
+        stop_applier(c, node, "")
+        with Session(c, 1) as session:
+            session.start("CREATE DATABASE late%d" % node)
+            poll("the command to wait or end", lambda: not session.busy() or c.execute(
+                node, "SELECT 1 FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid))",
+                str(worker), consistency="local"))
+            release(c, node, "roles-read")
+            equal(session.end(), "ok")
+        assert described(c, "late%d" % node)
+
+
+@test
 def session_on_another_node_counts(c):
     with connect(c, 3, "shop") as user:
         user.execute("BEGIN; INSERT INTO item (name) VALUES ('lost'); CREATE TABLE lost ()")

@@ -260,6 +260,14 @@ void database_await_origin(void)
 	LockSharedObject(DatabaseRelationId, InvalidOid, 0, ShareLock);
 }
 
+bool database_try_exclude_commands(void)
+{
+	LOCKTAG tag;
+
+	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, InvalidOid, 0);
+	return LockAcquire(&tag, ShareLock, false, true) != LOCKACQUIRE_NOT_AVAIL;
+}
+
 bool database_is_command_record(const DdlRecord *record)
 {
 	for (int i = 0; record->kind == DDL_RECORD_COMMAND && i < record->n_pairs; i++)
@@ -293,6 +301,7 @@ void database_apply(const DdlRecord *record, bool at_origin)
 
 	if (!at_origin && !apply_alone)
 		apply_ask_alone();
+	database_exclude_replay(); /* the guard sees an applier's wait, but not its workers' */
 	AcceptInvalidationMessages();
 	PushActiveSnapshot(GetLatestSnapshot());
 	PG_TRY();

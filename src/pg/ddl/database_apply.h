@@ -22,6 +22,12 @@ extern void database_apply(const DdlRecord *record, bool at_origin);
  */
 extern void database_exclude_replay(void);
 extern void database_await_origin(void);
+/*
+ * Keep CREATE DATABASE and DROP DATABASE from starting until this transaction ends, or return false
+ * if one is running. Call this before locking a shared catalog against writes. Otherwise the
+ * command's workers could wait for a transaction that commits after the command.
+ */
+extern bool database_try_exclude_commands(void);
 /* The option of CREATE DATABASE with this name, or NULL if it is absent or DEFAULT. */
 extern DefElem *database_option(const CreatedbStmt *stmt, const char *name);
 

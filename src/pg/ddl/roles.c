@@ -14,6 +14,7 @@
  *    new role never appears as a difference. After one of another database, each node publishes its
  *    roles at once.
  */
+#include "database_apply.h"
 #include "database_hook.h"
 #include "ddl_internal.h"
 #include "util/rights.h"
@@ -786,7 +787,7 @@ bool ddl_publish_roles(void)
 {
 	if (!nodes_publish_roles())
 		return true;
-	if (!lock_role_catalogs())
+	if (!database_try_exclude_commands() || !lock_role_catalogs())
 		return false;
 	session_internal(publish_own_roles, NULL);
 	return true;
