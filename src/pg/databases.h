@@ -85,7 +85,10 @@ extern bool databases_are_supported(void);
  */
 extern bool databases_start_worker(Oid database, const char *name, const char *function,
 								   const void *extra, Size size, BackgroundWorkerHandle **handle);
-/* Connect this worker to a database by OID or ID, even if the database does not allow it. */
+/*
+ * Connect this worker to a database by OID or ID, even if the database does not allow it. If the
+ * database has been dropped, the worker exits without a message.
+ */
 extern void databases_connect(Oid database);
 
 /*

@@ -5,12 +5,11 @@ The nodes have only four free worker slots, so the databases compete for them.
 """
 import os
 import random
-import signal
 import threading
 import uuid
 
 from harness import PACE, Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
-from scenario import SECONDS, SKIP_LOCKS, local, metric, release, stopped
+from scenario import SECONDS, SKIP_LOCKS, local, metric, release, stop_applier, stopped
 
 setup(nodes=3, init_options="data_groups => 2",
       conf=["max_worker_processes = 9", "nodedb.commit_timeout = 60000",
@@ -311,6 +310,21 @@ def recovery_needs_no_ledger_of_a_dropped_database(c):
 
 
 @long_test
+def periodic_tasks_of_a_dropped_database_log_nothing(c):
+    for name in ("gone", "kept"):
+        create_database(c, name)
+    run(c, 1, "gone", "CREATE TABLE t (id int)")
+    run(c, 1, None, "DROP DATABASE gone")
+    begin = len(c.log(1))
+    run(c, 1, "kept", "CREATE TABLE t (id int)", "INSERT INTO t VALUES (1)")
+    poll("the ledger to be pruned",
+         lambda: run(c, 1, "kept", "SELECT count(*) FROM nodedb.ledger WHERE group_id = 1") == "1",
+         SECONDS, 1)
+    poll("idle workers to exit", lambda: workers(c, 1) <= 1, SECONDS)
+    equal([line for line in c.log(1)[begin:].splitlines() if "does not exist" in line], [])
+
+
+@long_test
 def entry_after_the_drop_has_no_effect(c):
     """Node 2's applier is stopped, so its session commits after the others have dropped it."""
     create_database(c, "late")
@@ -319,19 +333,22 @@ def entry_after_the_drop_has_no_effect(c):
         late.execute("BEGIN; INSERT INTO t VALUES (1); SET LOCAL nodedb.stop_at = 'before-propose'")
         late.send("COMMIT")
         stopped(c, 2, "before-propose")
-        applier = int(local(c, 2, "SELECT pid FROM pg_stat_activity WHERE "
-                            "backend_type = 'nodedb applier' AND datname = current_database()"))
-        os.kill(late.pid, signal.SIGSTOP)    # FORCE would end it before it proposes
-        os.kill(applier, signal.SIGSTOP)
+        stop_applier(c, 2, "apply-read")
+        c.pause(2)    # or the DROP would find the session
         try:
-            run(c, 1, None, "SET nodedb.schema_wait = 0", "DROP DATABASE late (FORCE)")
-            release(c, 2, "before-propose")
+            poll("node 2 to be disconnected", lambda: local(
+                c, 1, "SELECT connected FROM nodedb.nodes WHERE node_id = 2") == "f", SECONDS)
+            poll("the DROP", lambda: run(c, 1, None, "DROP DATABASE IF EXISTS late", "SELECT 1"),
+                 SECONDS)
         finally:
-            os.kill(late.pid, signal.SIGCONT)
-        try:
-            poll("the entry", lambda: "has been dropped" in c.log(1), SECONDS)
-        finally:
-            os.kill(applier, signal.SIGCONT)
+            c.resume(2)
+        release(c, 2, "before-propose")
+        poll("the entry", lambda: "has been dropped" in c.log(1), SECONDS)
+        stopped(c, 2, "apply-read")
+        local(c, 2, "ALTER SYSTEM RESET nodedb.stop_at")
+        local(c, 2, "SELECT pg_reload_conf()")
+        poll("node 2 to skip it", lambda: release(c, 2, "apply-read") >= 0
+             and "has been dropped" in c.log(2), SECONDS)
     insert_interleaved(c, 2, 3100, 2)
     check_all(c)
 
@@ -371,6 +388,7 @@ def voided_entry_of_another_database(c):
     poll("quarantine of node 1", lambda: metric(c, 1, "nodedb_member_state") == 3, SECONDS)
     for database in ("red", None):
         equal(run(c, 2, database, status), "aborted")
+    c.stop(1)
     run(c, 2, None, "DROP DATABASE red (FORCE)")
     c.restart(3)
     poll("a commit", lambda: run(c, 3, "green", "DELETE FROM item WHERE id = 1; SELECT 1"), SECONDS)

@@ -46,6 +46,37 @@ bool databases_start_worker(Oid database, const char *name, const char *function
 	return background_start_for(ObjectIdGetDatum(database), name, function, extra, size, handle);
 }
 
+static emit_log_hook_type previous_log_hook = NULL;
+static bool database_is_gone = false;
+
+/* A request can outlive its database. A missing directory is damage, and is still logged. */
+static void hide_dropped_database(ErrorData *error)
+{
+	if (previous_log_hook != NULL)
+		previous_log_hook(error);
+	if (error->sqlerrcode != ERRCODE_UNDEFINED_DATABASE ||
+		(error->detail != NULL && strchr(error->detail, '/') != NULL))
+		return;
+	error->output_to_server = false;
+	database_is_gone = true;
+}
+
+/* The postmaster would log any other exit code. */
+static void exit_with_success_if_gone(int code, Datum arg)
+{
+	if (code != 0 && database_is_gone)
+		proc_exit(0);
+}
+
+static void connect_unless_dropped(Oid database)
+{
+	on_proc_exit(exit_with_success_if_gone, (Datum) 0);
+	previous_log_hook = emit_log_hook;
+	emit_log_hook = hide_dropped_database;
+	background_connect_by_oid(database);
+	emit_log_hook = previous_log_hook;
+}
+
 void databases_connect(Oid database)
 {
 	MemoryContext caller = CurrentMemoryContext;
@@ -53,7 +84,7 @@ void databases_connect(Oid database)
 	if (database == DATABASE_ID_HOME)
 		background_connect(nodedb_database);
 	else
-		background_connect_by_oid(database);
+		connect_unless_dropped(database);
 	/* From now on databases_current_id() also works outside a transaction. */
 	StartTransactionCommand();
 	(void) databases_current_id();
