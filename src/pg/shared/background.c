@@ -81,14 +81,26 @@ bool background_start_for(Datum arg, const char *name, const char *function, con
 	return start_worker(&worker, handle);
 }
 
+/* The database's owner can store any of these with ALTER DATABASE ... SET. */
+static void override_stored_settings(void)
+{
+	SetConfigOption("role", "none", PGC_SUSET, PGC_S_OVERRIDE);
+	SetConfigOption("exit_on_error", "off", PGC_SUSET, PGC_S_OVERRIDE);
+	SetConfigOption("max_parallel_workers_per_gather", "0", PGC_SUSET, PGC_S_OVERRIDE);
+	/* The stored path stays the reset value, which extension scripts such as PostGIS's read. */
+	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
+}
+
 void background_connect(const char *database)
 {
 	pg_connect_worker(database);
 	/*
-	 * The database's owner controls its search_path. That stays the reset value, because replayed
-	 * extension scripts, such as PostGIS's, read it.
+	 * Without a database, the indexes of shared catalogs can be opened only from the relation cache
+	 * file, which is missing between its invalidation and the next login.
 	 */
-	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
+	if (database == NULL && !criticalSharedRelcachesBuilt)
+		IgnoreSystemIndexes = true;
+	override_stored_settings();
 }
 
 void background_connect_by_oid(Oid database)
@@ -96,7 +108,7 @@ void background_connect_by_oid(Oid database)
 	if (GetConfigOption("transaction_timeout", true, false) != NULL)
 		SetConfigOption("transaction_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	BackgroundWorkerInitializeConnectionByOid(database, InvalidOid, BGWORKER_BYPASS_ALLOWCONN);
-	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
+	override_stored_settings();
 }
 
 void background_settings(void)
