@@ -121,6 +121,17 @@ def changes_hold_from_any_database(c):
 
 
 @test
+def catalog_update_holds_on_every_node(c):
+    update = "UPDATE pg_database SET %s WHERE datname = 'renamed'"
+    run(c, 1, update % "datistemplate = true, datallowconn = false, datconnlimit = 3")
+    equal(list(described(c, "renamed")[5:8]), ["t", "f", "3"])
+    run(c, 2, "BEGIN", update % "datconnlimit = 4", "ROLLBACK", database="shop")
+    run(c, 3, update % "datistemplate = false, datallowconn = true", database="unrelated")
+    equal(list(described(c, "renamed")[5:8]), ["f", "t", "3"])
+    assert "this node only" in run(c, 1, update % "datcollate = datcollate")
+
+
+@test
 def role_commands_commit_with_their_transaction(c):
     script = ("BEGIN", "CREATE ROLE clerk", "CREATE TABLE note (id int)",
               "ALTER TABLE note OWNER TO clerk", "INSERT INTO note VALUES (1)")

@@ -15,6 +15,7 @@
 #include "database_create.h"
 #include "database_sessions.h"
 #include "database_setup.h"
+#include "database_update.h"
 #include "role_relay.h"
 #include "roles.h"
 
@@ -317,6 +318,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 void database_hook_init(void)
 {
 	database_cleanup_init();
+	database_update_init();
 	prev_process_utility = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;
 }
