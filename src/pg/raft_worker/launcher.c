@@ -30,6 +30,7 @@
 #define WAITING_POLL_MS 2
 #define EAGER_FOR_MS 1000
 #define RETRY_MS 100
+#define RESTART_MS 1000 /* like the permanent workers; appliers use RETRY_MS */
 #define TERMINATE_MS 500
 #define PERIODIC_MS 60000
 
@@ -163,6 +164,7 @@ static void reap_worker(uint32 i)
 {
 	DatabaseWorker *worker = &database_workers->entries[i];
 	bool failed;
+	bool interrupted;
 	pid_t pid;
 
 	if (launches[i].handle == NULL ||
@@ -173,10 +175,14 @@ static void reap_worker(uint32 i)
 	SpinLockAcquire(&database_workers->lock);
 	worker->launched = false;
 	failed = worker->failed = !worker->connected && launches[i].yield_asked_at == 0;
+	interrupted = worker->idle_since == 0 && launches[i].yield_asked_at == 0;
 	if (failed)
 		worker->requests = 0;
 	SpinLockRelease(&database_workers->lock);
-	launches[i] = (Launch){.retry_at = failed ? clock_ms + RETRY_MS : 0};
+	launches[i] = (Launch){0};
+	if (interrupted)
+		launches[i].retry_at =
+			clock_ms + (worker->kind == DATABASE_WORKER_APPLIER ? RETRY_MS : RESTART_MS);
 	/* The home applier checks whether the database is gone. */
 	if (failed)
 		database_workers_wake_applier(DATABASE_ID_HOME);
