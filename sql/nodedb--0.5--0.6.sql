@@ -585,7 +585,7 @@ COMMENT ON VIEW role_differences IS
 	'The roles whose definitions differ between nodes, with one row for each role and node. The '
 	'data can be up to a minute old.';
 COMMENT ON COLUMN role_differences.role IS
-	'The name of the role, or an empty string if the row describes the replicated database. The '
+	'The name of the role, or an empty string if the row describes the home database. The '
 	'database is listed if its owner, privileges or settings differ between nodes.';
 COMMENT ON COLUMN role_differences.node_id IS 'The ID of the node';
 COMMENT ON COLUMN role_differences.node_name IS 'The name of the node';

@@ -122,8 +122,9 @@ nodedb_guc_init(void)
 							"node learns the remaining addresses.",
 							&nodedb_addresses, "", PGC_SIGHUP, 0, check_addresses, NULL, NULL);
 	DefineCustomStringVariable("nodedb.database",
-							"Sets the name of the replicated database.",
-							"A cluster replicates one database. Use the same name on every node.",
+							"Sets the name of the home database.",
+							"The home database is always replicated, and holds the cluster's own "
+							"state. Use the same name on every node.",
 							&nodedb_database, "nodedb", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.directory",
 							"Sets the directory of the replicated log.",
@@ -341,8 +342,8 @@ nodedb_guc_init(void)
 	DefineCustomIntVariable("nodedb.sequence_block",
 							"Sets the initial size of the range of values that a node allocates "
 							"from a sequence for its own use.",
-							"The node serves nextval() from this range without contacting other "
-							"nodes. If the node uses up a range within a second, its next range "
+							"For a sequence that ascends across nodes, only the leader allocates "
+							"ranges. If a node uses up a range within a second, its next range "
 							"is twice as large. A restart discards the unused values of a range, "
 							"which leaves a gap in the sequence. Raise the value for bulk loads, "
 							"or lower it for smaller gaps.",

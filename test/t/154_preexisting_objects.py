@@ -12,7 +12,8 @@ CREATE TABLE invoice (id serial PRIMARY KEY, s state); INSERT INTO invoice (s) V
 CREATE TABLE bill (s state);
 CREATE VIEW unpaid AS TABLE invoice; CREATE VIEW answer AS SELECT 42 AS n;
 CREATE TABLE split (id int) PARTITION BY LIST (id); CREATE DOMAIN doomed AS int;
-CREATE FUNCTION twice(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 2 * $1'
+CREATE FUNCTION twice(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 2 * $1';
+SELECT lo_create(77)
 """
 
 
@@ -34,6 +35,7 @@ setup(nodes=3)
 def init_cluster_says_what_stays_local(c):
     equal("WARNING:  the existing objects of this database are not replicated" in c.said, True)
     equal("table public.invoice" in c.said and "scope => 'server'" in c.said, True, c.said)
+    equal("large object 77" in c.said, True, c.said)
 
 
 @test

@@ -398,6 +398,11 @@ void writeset_key(uint64 hash, uint8 mode)
 	append_key(hash, mode, NULL, false, false);
 }
 
+void writeset_default_group_key(uint64 hash, uint8 mode)
+{
+	append_key(hash, mode, NULL, false, false)->group = PLACEMENT_DEFAULT;
+}
+
 /* In this transaction, before whatever was cut off since. Else thousands of rollbacks would leave thousands of numbers, and appliers open the table for each. */
 static bool still_announced(const RelationEntry *entry)
 {

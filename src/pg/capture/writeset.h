@@ -70,6 +70,8 @@ extern void writeset_relation_lock_name(const char *schema, const char *name, LO
 extern NdGroupId writeset_group(Oid relid);
 extern uint64 writeset_relation_hash(const char *schema, const char *name);
 extern void writeset_key(uint64 hash, uint8 mode);
+/* For a transaction that writes to the default group. With several groups, writeset_key() keeps its mode only in a schema change. */
+extern void writeset_default_group_key(uint64 hash, uint8 mode);
 /* Append a utility record ('X'). */
 extern void writeset_utility(const char *data, Size len);
 

@@ -16,6 +16,7 @@
  * 3. Commands of one node that write flush WAL at commit (session_note_local_write): no log would replay them.
  */
 #include "ddl.h"
+#include "database_hook.h"
 #include "ddl_internal.h"
 #include "extension_update.h"
 #include "reserve.h"
@@ -478,6 +479,7 @@ ddl_init(void)
 {
 	ddl_touched_init();
 	ddl_concurrent_init();
+	database_hook_init();
 	ddl_role_relay_init();
 	prev_process_utility = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;

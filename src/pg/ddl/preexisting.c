@@ -135,7 +135,7 @@ static void update_own_rows(const char *found)
 
 	/* Conflict with any concurrent schema change, because it may have changed the objects. */
 	if (changed != NULL && strcmp(found, NO_OBJECTS) == 0)
-		writeset_key(ddl_global_key(), KEY_REL_ROW_EXCLUSIVE);
+		writeset_default_group_key(ddl_global_key(), KEY_REL_ROW_EXCLUSIVE);
 }
 
 bool preexisting_publish(void)
@@ -184,7 +184,9 @@ void preexisting_warn(void)
 		run_query(psprintf("%s SELECT concat(array_to_string((array_agg(concat(type, ' ', identity)"
 						   "  ORDER BY type <> 'table', type, identity))[1:10], ', '),"
 						   "  ' and ' || nullif(greatest(count(*) - 10, 0), 0) || ' more')"
-						   " FROM created HAVING count(*) > 0",
+						   " FROM (SELECT type, identity FROM created UNION ALL"
+						   "  SELECT 'large object', concat(oid) FROM pg_largeobject_metadata) o"
+						   " HAVING count(*) > 0",
 						   common_tables),
 				  NULL);
 

@@ -8,6 +8,7 @@
  * 4. An error that this node's own objects may cause (a name that is taken, a missing extension) is class 55, which the applier tries again, for ever. What
  *    stands in the way gives way (local_conflicts.c); what is missing waits for an administrator. The other nodes go on meanwhile.
  */
+#include "database_apply.h"
 #include "ddl.h"
 #include "ddl_internal.h"
 
@@ -339,8 +340,17 @@ ddl_apply(const char *data, Size len)
 	DdlRecord	r;
 
 	ddl_record_decode(data, len, &r);
-	if (r.kind == DDL_RECORD_COMMAND && ddl_role_relay_has_run(&r))
-		return;
+	if (r.kind == DDL_RECORD_COMMAND)
+	{
+		if (database_is_command_record(&r))
+		{
+			database_apply(&r, false);
+			return;
+		}
+		database_await_origin();
+		if (ddl_role_relay_has_run(&r))
+			return;
+	}
 	ddl_record_need_roles(&r);
 	refused = ddl_local_conflicts_begin(&in_the_way, &r, nd_checksum(data, len, 0));
 	PG_TRY();

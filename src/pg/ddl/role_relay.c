@@ -25,7 +25,6 @@
  * 6. The worker ends with the session's transaction, because that detaches its queue.
  */
 #include "database_apply.h"
-#include "database_hook.h"
 #include "ddl_internal.h"
 #include "role_local.h"
 #include "role_relay.h"
@@ -351,12 +350,6 @@ static void lock_receipt(LOCKMODE mode)
 
 bool ddl_role_relay_has_run(const DdlRecord *record)
 {
-	if (database_is_command_record(record))
-	{
-		database_apply(record, false);
-		return true;
-	}
-	database_await_origin();
 	for (int i = 0; i < record->n_pairs; i++)
 		if (strcmp(record->keys[i], RECEIPT_SETTING) == 0)
 		{
@@ -432,7 +425,6 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 
 void ddl_role_relay_init(void)
 {
-	database_hook_init();
 	role_local_init();
 	RegisterXactCallback(xact_callback, NULL);
 	RegisterSubXactCallback(subxact_callback, NULL);

@@ -24,8 +24,7 @@ extern void ddl_role_relay_execute(const char *text);
 extern void ddl_role_relay_release(void);
 
 /*
- * In the applier, before each command: whether nothing is left to do for it. That is so if a session
- * on this node has committed it, or if it is a CREATE or DROP DATABASE, which this function runs.
+ * In the applier, before each command: whether a session on this node has already committed it.
  */
 struct DdlRecord;
 extern bool ddl_role_relay_has_run(const struct DdlRecord *record);

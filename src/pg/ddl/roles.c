@@ -763,7 +763,7 @@ static void publish_own_roles(void *arg)
 	/* Conflict with any concurrent schema change, because it may have changed roles. */
 	if (changed + SPI_processed > 0)
 	{
-		writeset_key(ddl_global_key(), KEY_REL_ROW_EXCLUSIVE);
+		writeset_default_group_key(ddl_global_key(), KEY_REL_ROW_EXCLUSIVE);
 		STOP_EVENT("roles-read");
 	}
 }

@@ -69,7 +69,7 @@ session_check_node(void)
 	if (nodedb_shared == NULL || !session_in_replicated_database() || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this is not the replicated database of a cluster")));
+				 errmsg("this is not a replicated database of a cluster")));
 }
 
 bool
@@ -150,8 +150,8 @@ check_member(void)
 	if (!session_in_replicated_database())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("replicated tables can be used only in the replicated database \"%s\"", nodedb_database),
-				 errhint("Connect to that database, or use access method heap.")));
+				 errmsg("replicated tables can be used only in a replicated database"),
+				 errhint("Connect to a database that nodedb.databases shows as replicated, such as \"%s\", or use access method heap.", nodedb_database)));
 	state = (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
 	if (state == MEMBER_RUNNING)
 		return;

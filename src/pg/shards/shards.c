@@ -677,7 +677,7 @@ shard(text *table, char *column, ArrayType *groups)
 	if (!apply_active && !ddl_is_running())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("shards can be changed only in the replicated database of a cluster, and only on all nodes at once")));
+				 errmsg("shards can be changed only in a replicated database of a cluster, and only on all nodes at once")));
 	ddl_shards_check(&p);
 	rel = table_open(p.relid, NoLock);
 	CheckTableNotInUse(rel, "nodedb.shard_table()");
