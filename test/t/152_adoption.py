@@ -133,7 +133,8 @@ def report_and_refusals(c):
         c.execute(1, OBJECTS, database=database)
     c.execute(1, "CREATE TABLE mine (a int)", database="private")
     c.execute(1, """
-        CREATE UNLOGGED TABLE cache (a int);
+        CREATE UNLOGGED TABLE cache AS SELECT 1;
+        ALTER DATABASE shop SET default_table_access_method = heap;
         CREATE TABLE by_enum (s state) PARTITION BY HASH (s);
         CREATE TABLE mixed (a int) PARTITION BY LIST (a);
         CREATE FOREIGN TABLE mixed0 PARTITION OF mixed DEFAULT SERVER far""", database=OTHER)
@@ -141,15 +142,15 @@ def report_and_refusals(c):
                        "WHERE database IS DISTINCT FROM 'nodedb'" % LOCAL)
     equal(report, [("local", "tablespace spare"),
                    ("refused", "table public.mixed"), ("refused", "table public.by_enum"),
-                   ("rewritten", "table public.cache (0 bytes)"),
+                   ("rewritten", "table public.cache (8192 bytes)"),
                    ("local", "foreign table public.mixed0"),
                    ("local", "foreign table public.remote"),
                    ("local", "view public.over_remote"), ("local", "server far"),
-                   ("local", "database")])
+                   ("limited", "setting default_table_access_method"), ("local", "database")])
     before = dump_all(c)
     assert "table public.by_enum" in fails("0A000", adopt, c).detail
     equal(dump_all(c), before, "dump after the refusal")
-    c.execute(1, "DROP TABLE by_enum, mixed, cache", database=OTHER)
+    c.execute(1, "DROP TABLE by_enum, mixed, cache; ALTER DATABASE shop RESET ALL", database=OTHER)
 
 
 @test
@@ -262,6 +263,21 @@ def joining_server_gets_everything(c):
         c.execute(2, "CREATE TABLE t AS SELECT 1", database=database)
         equal(c.value(1, "TABLE t", database=database), "1")
     equal(c.value(2, "SELECT count(*) FROM pg_database WHERE datname = 'private'"), "0")
+
+
+@test
+def tables_never_become_local_silently(c):
+    settings = "SELECT setdatabase, setconfig FROM pg_db_role_setting ORDER BY 1"
+    before = c.execute(1, settings)
+    for target in ("ROLE ALL", "DATABASE nodedb", "DATABASE shop", "ROLE ALL IN DATABASE shop"):
+        c.execute(2, "ALTER %s SET work_mem = '5MB'; ALTER %s RESET ALL" % (target, target))
+    c.wait_caught_up()
+    equal([c.execute(node, settings) for node in c], [before] * 2)
+    c.execute(1, "ALTER DATABASE postgres RESET default_table_access_method")
+    with c.connect(1, database="postgres") as session:
+        session.execute("CREATE TABLE deliberate () USING heap; CREATE TABLE accidental ()")
+        equal([notice.split("\n")[0] for notice in session.notices],
+              ['WARNING:  table "accidental" exists on this node only'])
 
 
 @test

@@ -80,7 +80,7 @@ static const Check checks[] = {
 	 "It is not at its newest version. Run ALTER EXTENSION nodedb UPDATE."},
 	{"rewritten", false,
 	 "SELECT format('%s (%s)', pg_describe_object(c.tableoid, c.oid, 0), pg_size_pretty("
-	 "c.relpages::bigint * current_setting('block_size')::int)) FROM pg_catalog.pg_class c"
+	 "pg_relation_size(c.oid))) FROM pg_catalog.pg_class c"
 	 " WHERE c.relpersistence = 'u' AND c.relkind = 'r' AND " IS_ORDINARY,
 	 "It is unlogged, and is rewritten as a logged table. Clients cannot use it meanwhile."},
 	{"local", false,
@@ -125,6 +125,14 @@ static const Check checks[] = {
 	 " WHERE a.datid IS NULL AND r.state <> 'backup'",
 	 "It cannot read the adopted tables until it loads nodedb too. Commits no longer wait for it, "
 	 "even if it is synchronous."},
+	{"limited", false,
+	 "SELECT 'setting default_table_access_method' FROM pg_catalog.pg_db_role_setting"
+	 " JOIN pg_catalog.pg_database d ON d.oid = setdatabase, unnest(setconfig) item"
+	 " WHERE setrole = 0 AND d.datname = current_database()"
+	 " AND starts_with(item, 'default_table_access_method=')"
+	 " AND item <> 'default_table_access_method=nodedb'",
+	 "The adoption replaces the database's value with nodedb, and leave_cluster() does not restore "
+	 "it."},
 	{"reconnect", false, "SELECT format('session %s', unnest(listeners)) FROM given",
 	 "It ran LISTEN before the adoption, and does not receive the notifications of other nodes "
 	 "until it runs LISTEN again."},

@@ -3,7 +3,8 @@
  *
  * PostgreSQL reads stored settings only when a session starts. An older session would keep creating
  * heap tables on an adopted server. So each session reads nodedb's two settings again at its first
- * statement after they have changed.
+ * statement after they have changed. RESET ALL keeps both, because it is not meant to stop the
+ * replication of new tables and databases.
  *
  * Invariant: a setting is applied with the priority that it has at the start of a session. So SET,
  * connection options and the settings of roles still override it.
@@ -21,6 +22,7 @@
 #include "access/xact.h"
 #include "catalog/pg_db_role_setting.h"
 #include "catalog/pg_namespace.h"
+#include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "parser/analyze.h"
@@ -141,6 +143,38 @@ static void reload_if_changed(void)
 	seen_changes = changes;
 }
 
+static bool is_stored(Oid database, const Setting *setting)
+{
+	const char *value = stored_value(database, setting->name);
+
+	return value != NULL && strcmp(value, setting->value) == 0;
+}
+
+/*
+ * Would this command remove a setting of an adopted server by RESET ALL? Then `database` is set as
+ * for sessions_store_setting(). The answer depends only on the catalogs, so all nodes agree on it.
+ */
+static bool resets_setting(Node *stmt, Oid *database)
+{
+	const VariableSetStmt *set = NULL;
+	const char *name = NULL;
+
+	if (IsA(stmt, AlterDatabaseSetStmt))
+	{
+		set = ((AlterDatabaseSetStmt *) stmt)->setstmt;
+		name = ((AlterDatabaseSetStmt *) stmt)->dbname;
+	}
+	else if (IsA(stmt, AlterRoleSetStmt) && ((AlterRoleSetStmt *) stmt)->role == NULL)
+	{
+		set = ((AlterRoleSetStmt *) stmt)->setstmt;
+		name = ((AlterRoleSetStmt *) stmt)->database;
+	}
+	if (set == NULL || set->kind != VAR_RESET_ALL || !is_stored(InvalidOid, &of_server))
+		return false;
+	*database = name != NULL ? get_database_oid(name, true) : InvalidOid;
+	return name == NULL || (OidIsValid(*database) && is_stored(*database, &of_database));
+}
+
 /* ---- listeners ---- */
 
 static void forget_listener(int code, Datum arg)
@@ -238,12 +272,20 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 							ProcessUtilityContext context, ParamListInfo params,
 							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
 {
+	Oid database = InvalidOid;
+	bool resets = resets_setting(pstmt->utilityStmt, &database);
+
 	if (context != PROCESS_UTILITY_SUBCOMMAND)
 		reload_if_changed();
 	if (IsA(pstmt->utilityStmt, ListenStmt))
 		note_listener();
 	(prev_process_utility != NULL ? prev_process_utility : standard_ProcessUtility)(
 		pstmt, source, read_only_tree, context, params, env, dest, qc);
+	if (resets)
+	{
+		CommandCounterIncrement();
+		sessions_store_setting(database, true);
+	}
 }
 
 void adoption_init(void)

@@ -95,8 +95,18 @@ static const char *method_of(Node *stmt)
 static void warn_of_local(RangeVar *name, const char *access_method)
 {
 	if (access_method != NULL || name->relpersistence != RELPERSISTENCE_PERMANENT ||
-		is_restoring() || strcmp(default_table_access_method, "heap") != 0 ||
-		!is_default_here("nodedb") || ddl_create_scope(name, "nodedb") != DDL_CLUSTER)
+		strcmp(default_table_access_method, "heap") != 0 ||
+		ddl_create_scope(name, "nodedb") != DDL_CLUSTER)
+		return;
+	if (!is_default_here("nodedb") && nodedb_scope == SCOPE_SERVER &&
+		session_in_replicated_database())
+		ereport(WARNING,
+				(errmsg("table \"%s\" exists on this node only", name->relname),
+				 errdetail("This session started with default_table_access_method \"heap\"."),
+				 errhint("To create replicated tables, run ALTER DATABASE ... SET "
+						 "default_table_access_method = nodedb, reset that setting for the role, "
+						 "and reconnect. If the table should be node-local, specify USING heap.")));
+	if (is_restoring() || !is_default_here("nodedb"))
 		return;
 	ereport(WARNING, (errmsg("table \"%s\" exists on this node only", name->relname),
 					  errdetail("default_table_access_method is \"heap\" in this session, but "
