@@ -177,13 +177,14 @@ COMMENT ON FUNCTION adoption_report IS
 	'replicate. The outcome is refused, rewritten, local, limited or reconnect, and the detail '
 	'says what to do. The function changes nothing.';
 
-CREATE FUNCTION leave_cluster() RETURNS void
-	AS 'MODULE_PATHNAME', 'nodedb_leave_cluster' LANGUAGE C VOLATILE;
+CREATE FUNCTION leave_cluster(force boolean DEFAULT false) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_leave_cluster' LANGUAGE C VOLATILE STRICT;
 COMMENT ON FUNCTION leave_cluster IS
 	'Turns this server into a plain PostgreSQL server with all its data, and deletes its '
 	'replicated log. The server must be the last member of its cluster, a removed node or a '
 	'restored backup. Afterwards you can drop the extension and remove the library. If the call '
-	'is interrupted, call it again.';
+	'is interrupted, call it again. With force, a node that cannot reach any other member leaves '
+	'too, with the data that it has.';
 REVOKE ALL ON FUNCTION init_cluster, adoption_report, leave_cluster FROM PUBLIC;
 
 -- ---- comments, from which test/reference generates docs/sql.md ----

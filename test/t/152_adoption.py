@@ -353,6 +353,24 @@ def each_step_resumes_after_a_kill(c):
 
 
 @long_test
+def node_without_a_cluster_leaves_by_force(_):
+    with Cluster(nodes=2, scope="server", conf=["nodedb.schema_wait = 60000"]) as c:
+        c.execute(1, "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES")
+        c.wait_caught_up()
+        fails("55000", c.execute, 2, "SELECT nodedb.leave_cluster(force => true)")
+        c.stop(1)
+        poll("the lost connection", lambda: c.value(
+            2, "SELECT NOT connected FROM nodedb.nodes WHERE NOT is_self",
+            consistency="local") == "t")
+        with c.connect(2, consistency="local") as session:
+            session.execute("SET nodedb.commit_timeout = '1s'")
+            assert "force" in fails("55000", session.execute, "SELECT nodedb.leave_cluster()").hint
+            session.execute("SELECT nodedb.leave_cluster(force => true)")
+        c.execute(2, "DROP EXTENSION nodedb; INSERT INTO t DEFAULT VALUES")
+        equal(c.value(2, "SELECT count(*) FROM t"), "2")
+
+
+@long_test
 def examples_of_the_manual(_):
     with Cluster(nodes=2, initialize=False, database="shop", tidy="as the page shows them") as c:
         c.execute(1, "DROP EXTENSION nodedb; CREATE UNLOGGED TABLE cache AS SELECT 1")

@@ -5,7 +5,8 @@
  *
  * Invariants:
  * 1. Only the last member, a removed node or a server in no cluster leaves. So no cluster loses a
- *    vote, and no other node misses a commit.
+ *    vote, and no other node misses a commit. With `force`, so does a node without contact to its
+ *    cluster, which then treats it like any lost node.
  * 2. The log is removed only when no user table is replicated and every sequence is past its
  *    leases.
  * 3. Each step can be repeated, so a new call resumes the work.
@@ -18,6 +19,8 @@
 #include "shared/background.h"
 #include "stop_event.h"
 #include "util/subtransaction.h"
+
+#include <unistd.h>
 
 #include "access/xact.h"
 #include "commands/dbcommands.h"
@@ -75,14 +78,24 @@ static bool stays_member(void)
 }
 
 /* A node needs a few seconds to find out that it was removed (raft_worker/removal_check.c). */
-static void check_membership(void)
+static void check_membership(bool force)
 {
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
 
+	if (force && nodedb_shared->raft_started && count_others().members > 0 && !stays_member())
+		return;
 	while (!may_leave() && !stays_member() && GetCurrentTimestamp() < end)
 		background_sleep(POLL_MS);
 	if (may_leave() || (adoption_phase() == ADOPTION_LEAVING && !stays_member()))
 		return;
+	if (count_others().members > 0 && !stays_member())
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("could not confirm that this node was removed from its cluster"),
+				 errdetail("No other member has reported the removal."),
+				 errhint("If the node was removed, or its cluster no longer exists, call "
+						 "nodedb.leave_cluster(force => true). The server then keeps the data that "
+						 "it has now, which may lack the cluster's last commits.")));
 	if (count_others().members == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("this node is not currently participating in its cluster"),
@@ -238,7 +251,7 @@ static void clean_databases(void)
 Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 {
 	state_lock("nodedb.leave_cluster()");
-	check_membership();
+	check_membership(PG_GETARG_BOOL(0));
 	state_begin(ADOPTION_LEAVING, NIL);
 	if (adoption_member_state() != MEMBER_NONE && !is_last_member())
 		stop_applying();
@@ -250,6 +263,7 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	STOP_EVENT("leaving-forgotten");
 	clean_databases();
 	membership_forget_restore();
+	(void) rmdir(NODEDB_MEMBER_DIR);
 	state_finish();
 
 	/* init_cluster() and join_cluster() may have set it for this session. */
