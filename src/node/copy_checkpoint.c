@@ -19,7 +19,7 @@
 
 typedef struct Parts
 {
-	NodeSeed seed;
+	NodeCopyCheckpoint seed;
 	RaftConfiguration configuration;
 	const uint8_t *state; /* the certifier's */
 	size_t state_len;
@@ -27,7 +27,7 @@ typedef struct Parts
 
 static bool encode_seed(const Parts *p, NdBuf *out)
 {
-	size_t start = nd_seal_begin(out, MAGIC, NODE_SEED_FORMAT);
+	size_t start = nd_seal_begin(out, MAGIC, NODE_COPY_CHECKPOINT_FORMAT);
 	NdBuf members;
 
 	nd_buf_init(&members);
@@ -66,7 +66,7 @@ static NdStatus inspect_certifier_state(Parts *p, uint64_t *chunk_floor)
 static NdStatus decode_seed(const void *seed, size_t len, Parts *p)
 {
 	NdReader r;
-	NdStatus status = nd_seal_open(&r, seed, len, MAGIC, NODE_SEED_FORMAT);
+	NdStatus status = nd_seal_open(&r, seed, len, MAGIC, NODE_COPY_CHECKPOINT_FORMAT);
 	uint64_t configured;
 	uint64_t chunk_floor;
 	const uint8_t *members;
@@ -90,7 +90,7 @@ static NdStatus decode_seed(const void *seed, size_t len, Parts *p)
 	return inspect_certifier_state(p, &chunk_floor);
 }
 
-NdStatus node_seed_read(const void *seed, size_t len, NodeSeed *out)
+NdStatus node_copy_checkpoint_read(const void *seed, size_t len, NodeCopyCheckpoint *out)
 {
 	Parts *p = nd_zalloc(sizeof(*p));
 	NdStatus status = p != NULL ? decode_seed(seed, len, p) : ND_NOMEM;
@@ -173,7 +173,7 @@ static NdStatus build_seed(NodeGroup *g, Parts *p, NdBuf *state)
 	return status;
 }
 
-NdStatus node_seed(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out)
+NdStatus node_copy_checkpoint(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out)
 {
 	NodeGroup *g = node__group(n, group);
 	size_t before = out->len;
@@ -229,7 +229,7 @@ static NdStatus request_retention(NodeGroup *g, uint64_t wants)
 	return status;
 }
 
-NdStatus node_hold(Node *n, const NodeSeed *seeds, uint32_t n_seeds)
+NdStatus node_hold(Node *n, const NodeCopyCheckpoint *seeds, uint32_t n_seeds)
 {
 	NdStatus status = n->failed;
 	uint32_t found = 0;
@@ -258,7 +258,7 @@ NdStatus node_hold(Node *n, const NodeSeed *seeds, uint32_t n_seeds)
 /* ---- on the receiver (D), after the swap ---- */
 
 /* The stored term must not be below the term of the entry at which the log restarts. */
-static NdStatus raise_term(Store *s, const NodeSeed *seed, RaftRestore *restore)
+static NdStatus raise_term(Store *s, const NodeCopyCheckpoint *seed, RaftRestore *restore)
 {
 	NdStatus status = store_restore(s, seed->group, restore);
 	RaftHardState hard = {.term = seed->term, .commit = restore->hard.commit};
@@ -270,7 +270,7 @@ static NdStatus raise_term(Store *s, const NodeSeed *seed, RaftRestore *restore)
 
 static NdStatus install_seed(Store *s, const Parts *p)
 {
-	const NodeSeed *seed = &p->seed;
+	const NodeCopyCheckpoint *seed = &p->seed;
 	RaftRestore *restore = nd_zalloc(sizeof(*restore));
 	RaftConfiguration *nobody = nd_zalloc(sizeof(*nobody));
 	NdStatus status = restore != NULL && nobody != NULL ? ND_OK : ND_NOMEM;

@@ -15,16 +15,16 @@
  * The host performs these steps:
  *
  * 1. D: NodeCallbacks.copy_wanted() is called, or a rebuild is requested. D keeps running.
- * 2. A: Call node_seed() with *fresh = 1 to check that A is a usable donor, and discard the result.
+ * 2. A: Call node_copy_checkpoint() with *fresh = 1 to check that A is a usable donor, and discard the result.
  *    Start a backup and send the files. This may take hours, so no log is retained yet.
- * 3. A: After the files, but before the backup ends, send D the result of node_seed() for every
+ * 3. A: After the files, but before the backup ends, send D the result of node_copy_checkpoint() for every
  *    data group. Then end the backup. Its WAL contains everything that was durable before, so S >=
  *    C.
  * 4. D: Call node_hold() with all seeds about once per tick until step 6, so that all members
  *    retain their logs from L. ND_COMPACTED means that the seeds are unusable. New seeds are enough
  *    if A also sends its WAL up to a later point; otherwise D needs a new copy.
  * 5. D: Recover the copy while the old server keeps running. The copy is usable only if its ledger
- *    has reached NodeSeed.last_commit in every group.
+ *    has reached NodeCopyCheckpoint.last_commit in every group.
  * 6. D: Transfer leadership (node_set_idle()). Swap the tables only after node_hold() has returned
  *    ND_OK for these seeds in this incarnation.
  * 7. D: At every start that finds seeds, call store_open(), node_plant() for each seed, and
@@ -52,9 +52,9 @@
  * A host that implements these steps sets NodeConfig.formats.newest[WIRE_FORMAT_COPY]. Logs are
  * truncated above lagging members only once all members have set it (truncate.c).
  */
-#define NODE_SEED_FORMAT 1
+#define NODE_COPY_CHECKPOINT_FORMAT 1
 
-typedef struct NodeSeed
+typedef struct NodeCopyCheckpoint
 {
 	NdGroupId group;
 	uint64_t index;		 /* L */
@@ -65,7 +65,7 @@ typedef struct NodeSeed
 	 * the two do not change tables.
 	 */
 	uint64_t last_commit;
-} NodeSeed;
+} NodeCopyCheckpoint;
 
 /*
  * On A: append a data group's seed to `out`. A seed takes about 24 bytes for each key in the
@@ -80,10 +80,10 @@ typedef struct NodeSeed
  * Returns ND_NOTFOUND if this node has no such data group, ND_FROZEN if the group has stopped,
  * ND_COMPACTED if this node lags and another donor is needed, or ND_NOMEM.
  */
-NdStatus node_seed(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out);
+NdStatus node_copy_checkpoint(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out);
 
 /* Decode a seed's description. Returns ND_DAMAGED, ND_VERSION or ND_NOMEM on failure. */
-NdStatus node_seed_read(const void *seed, size_t len, NodeSeed *out);
+NdStatus node_copy_checkpoint_read(const void *seed, size_t len, NodeCopyCheckpoint *out);
 
 /*
  * On D: ask all members to retain the entries after these seeds. The seeds replace those of the
@@ -96,7 +96,7 @@ NdStatus node_seed_read(const void *seed, size_t len, NodeSeed *out);
  * ND_COMPACTED if some node's log starts above a seed or a group has no seed; the host then needs
  * new seeds or another donor.
  */
-NdStatus node_hold(Node *n, const NodeSeed *seeds, uint32_t n_seeds);
+NdStatus node_hold(Node *n, const NodeCopyCheckpoint *seeds, uint32_t n_seeds);
 
 /*
  * On D: install a seed in the store, creating the group if necessary. `applied` is the applied

@@ -211,7 +211,7 @@ static NdStatus judge(NodeGroup *g, const RaftEntry *e, NodeDelivery *d)
 			node__take_goal(n, e);
 			node__disputes_members(n);
 		}
-		if (e->kind == RAFT_ENTRY_DATA && e->payload != NULL && dispute_is_saying(e->payload->data, e->payload->len))
+		if (e->kind == RAFT_ENTRY_DATA && e->payload != NULL && dispute_is_report(e->payload->data, e->payload->len))
 			return node__disputes_entry(n, e);
 		return e->kind == RAFT_ENTRY_DATA ? node__take_meta(n, e) : ND_OK;
 	}

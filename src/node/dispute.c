@@ -115,7 +115,7 @@ static void notify_host(Node *n)
 		nd->told++;
 		node__log(n, 2, "transaction %u.%u.%llu %s: %s", d->txn.node, d->txn.incarnation,
 				  (unsigned long long) d->txn.counter,
-				  d->outcome == DISPUTE_STRUCK
+				  d->outcome == DISPUTE_VOIDED
 					  ? "is voided because most nodes cannot apply it"
 					  : "stays committed because enough nodes have applied it",
 				  d->reason);
@@ -148,7 +148,7 @@ void node__disputes_members(Node *n)
 
 NdStatus node__disputes_entry(Node *n, const RaftEntry *e)
 {
-	DisputeSaying s;
+	DisputeReport s;
 	NdStatus status = dispute_decode(e->payload->data, e->payload->len, &s);
 
 	if (status == ND_VERSION)
@@ -171,7 +171,7 @@ static bool all_read_reports(const Node *n)
 	return node_format(n, WIRE_FORMAT_ENTRY) >= ENTRY_FORMAT_HONOURS;
 }
 
-static bool is_news(const Node *n, const DisputeSaying *s)
+static bool is_news(const Node *n, const DisputeReport *s)
 {
 	const Dispute *d = disputes_find(n->disputes.state, s->txn);
 	const DisputeOpinion *o = d == NULL ? NULL : dispute_opinion(d, s->node);
@@ -187,7 +187,7 @@ static bool is_news(const Node *n, const DisputeSaying *s)
 static void propose_report(Node *n, NdNodeId from, const void *data, size_t len)
 {
 	NodeGroup *g = n->groups[0];
-	DisputeSaying s;
+	DisputeReport s;
 	NdBlob *blob;
 	uint64_t first;
 	uint64_t term;
@@ -205,9 +205,9 @@ static void propose_report(Node *n, NdNodeId from, const void *data, size_t len)
 	node__event(g, status);
 }
 
-bool node__take_saying(Node *n, NdNodeId from, const WireProposal *p)
+bool node__take_report(Node *n, NdNodeId from, const WireProposal *p)
 {
-	if (!dispute_is_saying(p->entry, p->len))
+	if (!dispute_is_report(p->entry, p->len))
 		return false;
 	if (n->groups[0]->leads && n->groups[0]->stopped == NULL)
 		propose_report(n, from, p->entry, p->len);
@@ -218,7 +218,7 @@ static void send_report(Node *n, DisputeSays says, TxnId txn, const DisputePart 
 						uint32_t n_parts, const char *reason)
 {
 	NodeGroup *g = n->groups[0];
-	DisputeSaying s = {.node = n->config.self,
+	DisputeReport s = {.node = n->config.self,
 					   .incarnation = n->config.incarnation,
 					   .number = ++n->disputes.number,
 					   .says = says,
@@ -331,7 +331,7 @@ static bool outcome_of(const Node *n, TxnId txn, NodeDisputed *answer)
 
 	if (d == NULL || d->outcome == DISPUTE_OPEN)
 		return false;
-	*answer = d->outcome == DISPUTE_STRUCK ? NODE_DISPUTED_STRUCK : NODE_DISPUTED_STANDS;
+	*answer = d->outcome == DISPUTE_VOIDED ? NODE_DISPUTED_VOIDED : NODE_DISPUTED_STANDS;
 	/* Invariant 4. */
 	for (uint32_t i = 0; i < disputes_count(n->disputes.state); i++)
 		if (is_presumed(n, disputes_at(n->disputes.state, i)))

@@ -305,7 +305,7 @@ typedef enum NodeDisputed
 	NODE_DISPUTED_TRY,			/* go on trying: the others have not been asked yet, or it was taken back */
 	NODE_DISPUTED_WAIT,			/* do not apply it: nothing is decided */
 	NODE_DISPUTED_STANDS,		/* most nodes have applied it, or nobody can be asked: this one is the stranger */
-	NODE_DISPUTED_STRUCK		/* no node applies it */
+	NODE_DISPUTED_VOIDED		/* no node applies it */
 } NodeDisputed;
 /*
  * The host's applier stands at a committed transaction that it cannot apply, for a reason that does not pass by itself (memory, locks and the like do). Parts ascend by group. Say it again at

@@ -564,7 +564,7 @@ NdStatus	node__disputes_create(Node *n);
 void		node__disputes_destroy(Node *n);
 NdStatus	node__disputes_entry(Node *n, const RaftEntry *e);	/* of group 0, a saying. ND_NOMEM: later */
 void		node__disputes_members(Node *n);	/* the goal is another one */
-bool		node__take_saying(Node *n, NdNodeId from, const WireProposal *p);	/* false: it is none */
+bool		node__take_report(Node *n, NdNodeId from, const WireProposal *p);	/* false: it is none */
 void		node__disputes_told(NodeGroup *g, const RaftMessage *m);
 void		node__disputes_woken(NodeGroup *g);
 void		node__disputes_lacks(NodeGroup *g);	/* a leader offers what covers more than the tables hold: only other tables help */

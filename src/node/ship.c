@@ -23,7 +23,7 @@
 
 bool node__copies(const Node *n)
 {
-	return node_format(n, WIRE_FORMAT_COPY) >= NODE_SEED_FORMAT;
+	return node_format(n, WIRE_FORMAT_COPY) >= NODE_COPY_CHECKPOINT_FORMAT;
 }
 
 bool node__ships(const NodeGroup *g)

@@ -17,7 +17,7 @@
 #include "housekeeping.h"
 
 #include "shared/background.h"
-#include "chores.h"
+#include "worker_tasks.h"
 #include "database_workers.h"
 #include "databases.h"
 #include "ddl/database_cleanup.h"
@@ -150,7 +150,7 @@ void nodedb_lease_worker_main(Datum arg)
 				tasks_due = DT_NOEND;
 		}
 		if (builds)
-			builds = !chores_run(context);
+			builds = !worker_tasks_run(context);
 		if (pruning)
 		{
 			(void) run_task(prune_ledger, context);

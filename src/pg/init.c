@@ -55,7 +55,7 @@
 #include "shared/background.h"
 #include "bulk.h"
 #include "capture/parallel_reads.h"
-#include "chores.h"
+#include "worker_tasks.h"
 #include "housekeeping.h"
 #include "compare/compare.h"
 #include "damage.h"
@@ -106,7 +106,7 @@ static const ShmemModule modules[] = {
 	{copy_shmem_size, copy_shmem_init},
 	{parallel_reads_shmem_size, parallel_reads_shmem_init},
 	{read_index_shmem_size, read_index_shmem_init},
-	{chores_shmem_size, chores_shmem_init},
+	{worker_tasks_shmem_size, worker_tasks_shmem_init},
 	{compare_shmem_size, compare_shmem_init},
 	{damage_shmem_size, damage_shmem_init},
 	{type_oids_shmem_size, type_oids_shmem_init},

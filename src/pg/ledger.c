@@ -64,7 +64,7 @@ void ledger_insert_passed(uint64 ticket, uint32 honoured)
 
 static void load_passed(int32 group, uint64 index)
 {
-	NodedbStrikes *s = nodedb_strikes;
+	VoidedShared *s = voided_shared;
 
 	if (group == LEDGER_HONOURED)
 		pg_atomic_write_u32(&s->honoured, Max(voided_honoured(), (uint32) index));

@@ -3,31 +3,31 @@
  */
 #include "voided.h"
 
-NodedbStrikes *nodedb_strikes = NULL;
+VoidedShared *voided_shared = NULL;
 int nodedb_mend_wait = 60000;
 
 Size voided_shmem_size(void)
 {
-	return MAXALIGN(sizeof(NodedbStrikes));
+	return MAXALIGN(sizeof(VoidedShared));
 }
 
 void voided_shmem_init(void *at, bool found)
 {
-	nodedb_strikes = at;
+	voided_shared = at;
 	if (found)
 		return;
-	memset(nodedb_strikes, 0, sizeof(*nodedb_strikes));
-	pg_atomic_init_u32(&nodedb_strikes->n, 0);
-	pg_atomic_init_u32(&nodedb_strikes->honoured, 0);
-	pg_atomic_init_u32(&nodedb_strikes->question, STRIKES_NOTHING);
-	pg_atomic_init_u32(&nodedb_strikes->waits_for_mending, 0);
+	memset(voided_shared, 0, sizeof(*voided_shared));
+	pg_atomic_init_u32(&voided_shared->n, 0);
+	pg_atomic_init_u32(&voided_shared->honoured, 0);
+	pg_atomic_init_u32(&voided_shared->question, VOIDED_NO_QUESTION);
+	pg_atomic_init_u32(&voided_shared->waits_for_mending, 0);
 }
 
 static bool was_skipped(const DisputePart *part)
 {
-	for (uint32 i = 0; i < nodedb_strikes->n_loaded; i++)
-		if (nodedb_strikes->loaded[i].group == part->group &&
-			nodedb_strikes->loaded[i].index == part->index)
+	for (uint32 i = 0; i < voided_shared->n_loaded; i++)
+		if (voided_shared->loaded[i].group == part->group &&
+			voided_shared->loaded[i].index == part->index)
 			return true;
 	return false;
 }
@@ -38,12 +38,12 @@ void voided_add(const Dispute *d)
 
 	for (uint32 i = 0; i < d->n_parts && n < DISPUTE_STRIKES_MAX; i++, n++)
 	{
-		nodedb_strikes->strikes[n] =
+		voided_shared->strikes[n] =
 			(Strike){.group = d->parts[i].group, .number = d->strike, .index = d->parts[i].index};
-		nodedb_strikes->passed[n] = was_skipped(&d->parts[i]);
+		voided_shared->passed[n] = was_skipped(&d->parts[i]);
 	}
 	pg_write_barrier();
-	pg_atomic_write_u32(&nodedb_strikes->n, n);
+	pg_atomic_write_u32(&voided_shared->n, n);
 }
 
 bool voided_cover(NdGroupId group, uint64 index, uint64 base, uint32 honours)
@@ -51,7 +51,7 @@ bool voided_cover(NdGroupId group, uint64 index, uint64 base, uint32 honours)
 	uint32 n = voided_count();
 
 	pg_read_barrier();
-	return n > 0 && strike_covers(nodedb_strikes->strikes, n, group, index, base, honours);
+	return n > 0 && strike_covers(voided_shared->strikes, n, group, index, base, honours);
 }
 
 bool voided_name_ticket(uint64 ticket)
@@ -72,13 +72,13 @@ bool voided_held(DisputePart *part)
 	pg_read_barrier();
 	for (uint32 i = 0; i < n; i++)
 	{
-		const Strike *s = &nodedb_strikes->strikes[i];
+		const Strike *s = &voided_shared->strikes[i];
 
-		if (nodedb_strikes->passed[i] || nodedb_watermark(s->group) < s->index)
+		if (voided_shared->passed[i] || nodedb_watermark(s->group) < s->index)
 			continue;
 		/* The applier sets `passed` before it advances the watermark, so check it again. */
 		pg_read_barrier();
-		if (((volatile bool *) nodedb_strikes->passed)[i])
+		if (((volatile bool *) voided_shared->passed)[i])
 			continue;
 		*part = (DisputePart){.group = s->group, .index = s->index};
 		return true;
@@ -93,10 +93,10 @@ void voided_pass(uint64 ticket, uint32 honoured)
 
 	for (uint32 i = 0; i < n; i++)
 		for (uint32 p = 0; p < t->n_parts; p++)
-			if (nodedb_strikes->strikes[i].group == ticket_part(t, p)->group &&
-				nodedb_strikes->strikes[i].index == ticket_part(t, p)->index)
-				nodedb_strikes->passed[i] = true;
+			if (voided_shared->strikes[i].group == ticket_part(t, p)->group &&
+				voided_shared->strikes[i].index == ticket_part(t, p)->index)
+				voided_shared->passed[i] = true;
 	if (honoured > voided_honoured())
-		pg_atomic_write_u32(&nodedb_strikes->honoured, honoured);
+		pg_atomic_write_u32(&voided_shared->honoured, honoured);
 	pg_write_barrier();
 }

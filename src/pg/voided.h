@@ -24,15 +24,15 @@
 #include "core/dispute/dispute.h"
 
 /* The applier's request to the raft worker about the entry that it cannot apply. */
-typedef enum StrikesQuestion
+typedef enum VoidedQuestion
 {
-	STRIKES_NOTHING = 0,
-	STRIKES_CANNOT,
-	STRIKES_TRY_AGAIN,
-	STRIKES_ANSWERED
-} StrikesQuestion;
+	VOIDED_NO_QUESTION = 0,
+	VOIDED_CANNOT_APPLY,
+	VOIDED_TRY_AGAIN,
+	VOIDED_ANSWERED
+} VoidedQuestion;
 
-typedef struct NodedbStrikes
+typedef struct VoidedShared
 {
 	pg_atomic_uint32 n;		   /* raft worker: entries of `strikes` that are complete */
 	pg_atomic_uint32 honoured; /* applier */
@@ -41,7 +41,7 @@ typedef struct NodedbStrikes
 	uint32 n_loaded;				  /* applier, before the node starts: from the ledger */
 	DisputePart loaded[DISPUTE_STRIKES_MAX];
 
-	pg_atomic_uint32 question; /* StrikesQuestion; the applier asks, the raft worker answers */
+	pg_atomic_uint32 question; /* VoidedQuestion; the applier asks, the raft worker answers */
 	uint64 ticket;
 	TxnId txn;
 	char reason[DISPUTE_REASON_MAX];
@@ -51,9 +51,9 @@ typedef struct NodedbStrikes
 	pg_atomic_uint32 waits_for_mending; /* applier: 1 if the other nodes can apply the entry */
 	char stands_at[512]; /* applier, under status_lock: what it cannot apply; empty: nothing */
 	char remedy[256];	 /* likewise: what to do about it; empty: nothing special */
-} NodedbStrikes;
+} VoidedShared;
 
-extern NodedbStrikes *nodedb_strikes;
+extern VoidedShared *voided_shared;
 extern int nodedb_mend_wait; /* ms that an administrator has before the other nodes are asked */
 
 extern Size voided_shmem_size(void);
@@ -64,12 +64,12 @@ extern void voided_add(const Dispute *d);
 
 static inline uint32 voided_count(void)
 {
-	return pg_atomic_read_u32(&nodedb_strikes->n);
+	return pg_atomic_read_u32(&voided_shared->n);
 }
 
 static inline uint32 voided_honoured(void)
 {
-	return pg_atomic_read_u32(&nodedb_strikes->honoured);
+	return pg_atomic_read_u32(&voided_shared->honoured);
 }
 
 /*

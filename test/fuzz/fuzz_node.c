@@ -16,7 +16,7 @@
 #define PEERS 2					/* nodes 2 and 3 */
 #define GROUPS 3				/* group 0 and two data groups */
 #define DISK_BYTES (4u << 20)
-#define ROUNDS_MAX 100
+#define READ_INDEX_ROUNDS_MAX 100
 #define EVENTS_MAX 1500
 
 typedef struct World
@@ -214,7 +214,7 @@ static void start(World *w)
 	char		error[400] = "";
 	NdStatus	status = store_open(memvfs_vfs(w->disk), &config, &w->store, error, sizeof(error));
 
-	node.formats.newest[WIRE_FORMAT_COPY] = w->copies ? NODE_SEED_FORMAT : 0;
+	node.formats.newest[WIRE_FORMAT_COPY] = w->copies ? NODE_COPY_CHECKPOINT_FORMAT : 0;
 	if (status == ND_OK && store_groups(w->store, groups, GROUPS) == 0)
 		for (NdGroupId g = 0; g < GROUPS; g++)
 			MUST(store_create_group(w->store, g, members(w, 3)) == ND_OK);
@@ -254,7 +254,7 @@ static void look(World *w)
 
 static void work(World *w)
 {
-	for (int i = 0; i < ROUNDS_MAX && node_work(w->node); i++)
+	for (int i = 0; i < READ_INDEX_ROUNDS_MAX && node_work(w->node); i++)
 		;
 	look(w);
 }

@@ -35,7 +35,7 @@ MAY_USE = {
     "admin": {"adoption", "compare", "copy", "ddl", "session", "locks", "capture"},
 }
 # What puts the modules together.
-ABOVE_ALL = {"src/pg/init.c", "src/pg/housekeeping.c", "src/pg/chores.c"}
+ABOVE_ALL = {"src/pg/init.c", "src/pg/housekeeping.c", "src/pg/worker_tasks.c"}
 BELOW_ALL = {"src/pg/compat.h", "src/pg/nodedb.h"}
 
 

@@ -124,13 +124,13 @@ static void take_seed(Host *h)
 	if (++c->tries > SEED_TRIES)
 		c->fresh = 1;
 	nd_buf_init(&c->seeds[c->n_seeds]);
-	status = node_seed(a->node, group, &c->fresh, &c->seeds[c->n_seeds]);
+	status = node_copy_checkpoint(a->node, group, &c->fresh, &c->seeds[c->n_seeds]);
 	host_kick(a);
 	if (status == ND_OK)
 	{
 		NdBuf *seed = &c->seeds[c->n_seeds];
 
-		status = node_seed_read(seed->data, seed->len, &c->heads[c->n_seeds]);
+		status = node_copy_checkpoint_read(seed->data, seed->len, &c->heads[c->n_seeds]);
 		if (status != ND_OK || c->heads[c->n_seeds].group != group)
 			sim_fail(h->sim, "copy", "a seed of node %u cannot be read: %s", a->id,
 					 nd_status_text(status));

@@ -594,7 +594,7 @@ void host_start(Host *h)
 	config.self = h->id;
 	config.incarnation = h->incarnation;
 	config.seed = nd_random_next(&s->rng);
-	config.formats.newest[WIRE_FORMAT_COPY] = s->o.snapshots ? NODE_SEED_FORMAT : 0;
+	config.formats.newest[WIRE_FORMAT_COPY] = s->o.snapshots ? NODE_COPY_CHECKPOINT_FORMAT : 0;
 	config.formats.newest[WIRE_FORMAT_LEASE] = s->o.leases;
 	config.formats.newest[WIRE_FORMAT_LOCKS] = s->o.row_locks ? LOCKS_FORMAT : 0;
 	status = node_create(&config, h->store, &callbacks, on_applied, &h->node, error, sizeof error);

@@ -367,7 +367,7 @@ typedef struct HostCopy
 	uint64_t	fresh;
 	uint32_t	n_seeds;		/* of groups 1, 2, ... */
 	NdBuf		seeds[SIM_GROUPS_MAX];
-	NodeSeed	heads[SIM_GROUPS_MAX];
+	NodeCopyCheckpoint	heads[SIM_GROUPS_MAX];
 	uint64_t	shown[SIM_GROUPS_MAX];	/* the tables */
 	uint64_t	tables[SIM_GROUPS_MAX][SIM_KEYS];
 	uint32_t	honours;		/* strikes, as the tables do */

@@ -298,7 +298,7 @@ void kit_stop(Kit *k, NdNodeId id, bool crash)
 
 void kit_with_copies(Kit *k)
 {
-	k->config.formats.newest[WIRE_FORMAT_COPY] = NODE_SEED_FORMAT;
+	k->config.formats.newest[WIRE_FORMAT_COPY] = NODE_COPY_CHECKPOINT_FORMAT;
 	k->config.hold_bytes = 1 << 20;
 }
 
@@ -307,7 +307,7 @@ NdStatus kit_seed(Kit *k, NdNodeId from, NdGroupId group, NdBuf *out)
 	uint64_t	fresh = 0;
 	NdStatus	status;
 
-	for (int i = 0; (status = node_seed(k->nodes[from].node, group, &fresh, out)) == ND_BUSY && i < 100; i++)
+	for (int i = 0; (status = node_copy_checkpoint(k->nodes[from].node, group, &fresh, out)) == ND_BUSY && i < 100; i++)
 	{
 		k->nodes[from].applied[group] = kit_status(k, from, group)->delivered;
 		node_applied_durable(k->nodes[from].node, group, k->nodes[from].applied[group], 0);
@@ -329,7 +329,7 @@ void kit_plant(Kit *k, NdNodeId at, const NdBuf *seed, uint64_t applied)
 
 void kit_copy(Kit *k, NdNodeId from, NdNodeId to)
 {
-	NodeSeed	seeds[8];
+	NodeCopyCheckpoint	seeds[8];
 	NdBuf		bytes[8];
 	NdStatus	status;
 
@@ -337,7 +337,7 @@ void kit_copy(Kit *k, NdNodeId from, NdNodeId to)
 	{
 		nd_buf_init(&bytes[g]);
 		assert_int_equal(kit_seed(k, from, g, &bytes[g]), ND_OK);
-		assert_int_equal(node_seed_read(bytes[g].data, bytes[g].len, &seeds[g - 1]), ND_OK);
+		assert_int_equal(node_copy_checkpoint_read(bytes[g].data, bytes[g].len, &seeds[g - 1]), ND_OK);
 	}
 	for (int i = 0; (status = node_hold(k->nodes[to].node, seeds, k->n_groups)) == ND_BUSY && i < 100; i++)
 		kit_tick(k, 1);

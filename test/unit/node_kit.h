@@ -103,7 +103,7 @@ void		kit_stop(Kit *k, NdNodeId id, bool crash);
 void		kit_with_copies(Kit *k);
 /* `to` gets a copy of the tables of `from`, as servers do it (copy_checkpoint.h): KitNode.applied stands for them. Both run, and do again. */
 void		kit_copy(Kit *k, NdNodeId from, NdNodeId to);
-NdStatus	kit_seed(Kit *k, NdNodeId from, NdGroupId group, NdBuf *out);	/* node_seed(), until it is done */
+NdStatus	kit_seed(Kit *k, NdNodeId from, NdGroupId group, NdBuf *out);	/* node_copy_checkpoint(), until it is done */
 void		kit_plant(Kit *k, NdNodeId at, const NdBuf *seed, uint64_t applied);	/* at a node that is open and not started */
 
 void		kit_settle(Kit *k);					/* until all frames are read and nothing is left to do */

@@ -20,14 +20,14 @@ static NdStatus say_number(Disputes *d, NdNodeId node, uint32_t incarnation, uin
 						   DisputeSays says, TxnId txn)
 {
 	const DisputePart parts[] = {{1, 100 + txn.counter}, {3, 7}};
-	DisputeSaying out = {.node = node,
+	DisputeReport out = {.node = node,
 						 .incarnation = incarnation,
 						 .number = number,
 						 .says = says,
 						 .txn = txn,
 						 .n_parts = 2,
 						 .reason = "no such function"};
-	DisputeSaying in;
+	DisputeReport in;
 	NdStatus status;
 	NdBuf buf;
 
@@ -87,12 +87,12 @@ static void majorities(void **state)
 
 			for (uint32_t i = 1; i <= cannot; i++)
 			{
-				assert_int_equal(outcome(d), 2 * (i - 1) > voters ? DISPUTE_STRUCK : DISPUTE_OPEN);
+				assert_int_equal(outcome(d), 2 * (i - 1) > voters ? DISPUTE_VOIDED : DISPUTE_OPEN);
 				say(d, i, DISPUTE_CANNOT);
 			}
 			for (uint32_t i = cannot + 1; i <= voters; i++)
 				say(d, i, DISPUTE_HOLDS);
-			assert_int_equal(outcome(d), 2 * cannot > voters ? DISPUTE_STRUCK : DISPUTE_STANDS);
+			assert_int_equal(outcome(d), 2 * cannot > voters ? DISPUTE_VOIDED : DISPUTE_STANDS);
 			disputes_destroy(d);
 		}
 }
@@ -104,13 +104,13 @@ static void an_outcome_is_final(void **state)
 	(void) state;
 	say(d, 2, DISPUTE_CANNOT);
 	say(d, 3, DISPUTE_CANNOT);
-	assert_int_equal(outcome(d), DISPUTE_STRUCK);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
 	assert_int_equal(disputes_find(d, E)->strike, 1);
 	say(d, 2, DISPUTE_HOLDS);
 	say(d, 3, DISPUTE_TRIES);
 	say(d, 1, DISPUTE_HOLDS);
 	members(d, 1, 0);
-	assert_int_equal(outcome(d), DISPUTE_STRUCK);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
 	assert_ptr_equal(disputes_decided(d, 0), disputes_find(d, E));
 	assert_null(disputes_decided(d, 1));
 	assert_string_equal(disputes_find(d, E)->reason, "no such function");
@@ -133,7 +133,7 @@ static void voters_alone_count(void **state)
 	say(d, 2, DISPUTE_CANNOT);
 	assert_int_equal(outcome(d), DISPUTE_OPEN);
 	members(d, 3, 0);
-	assert_int_equal(outcome(d), DISPUTE_STRUCK);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
 	disputes_destroy(d);
 
 	/* Without a configuration in the log, a later node could not reproduce a decision. */
@@ -156,7 +156,7 @@ static void the_newest_saying_counts(void **state)
 	assert_int_equal(dispute_opinion(disputes_find(d, E), 2)->says, DISPUTE_TRIES);
 	assert_int_equal(outcome(d), DISPUTE_OPEN);
 	assert_int_equal(say_number(d, 2, 6, 1, DISPUTE_CANNOT, E), ND_OK);
-	assert_int_equal(outcome(d), DISPUTE_STRUCK);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
 	disputes_destroy(d);
 
 	/* TRIES before the CANNOT that it takes back */
@@ -226,14 +226,14 @@ static const uint8_t golden[] = {1, 3, 1,							 /* format, type, says */
 static void golden_bytes(void **state)
 {
 	const DisputePart parts[] = {{1, 7}, {3, 8}};
-	DisputeSaying s = {.node = 2,
+	DisputeReport s = {.node = 2,
 					   .incarnation = 9,
 					   .number = 5,
 					   .says = DISPUTE_CANNOT,
 					   .txn = E,
 					   .n_parts = 2,
 					   .reason = "why"};
-	DisputeSaying in;
+	DisputeReport in;
 	NdBuf buf;
 
 	(void) state;
@@ -241,7 +241,7 @@ static void golden_bytes(void **state)
 	assert_int_equal(dispute_encode(&s, parts, &buf), ND_OK);
 	assert_int_equal(buf.len, sizeof(golden));
 	assert_memory_equal(buf.data, golden, sizeof(golden));
-	assert_true(dispute_is_saying(golden, sizeof(golden)));
+	assert_true(dispute_is_report(golden, sizeof(golden)));
 	assert_int_equal(dispute_decode(golden, sizeof(golden), &in), ND_OK);
 	assert_int_equal(dispute_part(&in, 1).group, 3);
 	assert_int_equal(dispute_part(&in, 1).index, 8);
@@ -264,7 +264,7 @@ static void malformed_bytes(void **state)
 		{35, 0, ND_INVALID}, {35, 3, ND_INVALID}, {37, 0, ND_INVALID}, {41, 0, ND_INVALID},
 		{49, 1, ND_INVALID}, {61, 4, ND_INVALID}, {61, 2, ND_INVALID},
 	};
-	DisputeSaying s;
+	DisputeReport s;
 
 	(void) state;
 	for (size_t len = 0; len < sizeof(golden); len++)

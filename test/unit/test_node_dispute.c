@@ -98,12 +98,12 @@ static void most_cannot(void **state)
 
 	(void) state;
 	k->nodes[1].holds[1] = index;
-	nobody_waits(k, 2, 3, 1, index, NODE_DISPUTED_STRUCK);
+	nobody_waits(k, 2, 3, 1, index, NODE_DISPUTED_VOIDED);
 	kit_tick(k, 2 * KIT_ELECTION);
 	for (NdNodeId id = 1; id <= 3; id++)
 	{
 		assert_int_equal(k->nodes[id].outcomes, 1);
-		assert_int_equal(k->nodes[id].outcome_was, DISPUTE_STRUCK);
+		assert_int_equal(k->nodes[id].outcome_was, DISPUTE_VOIDED);
 		assert_int_equal(txnid_compare(k->nodes[id].outcome_txn, txn_of(1)), 0);
 	}
 
@@ -218,7 +218,7 @@ static void who_was_away(void **state)
 	kit_tick(k, KIT_ELECTION);
 	index = commit(k, 1);
 	k->nodes[1].holds[1] = index;
-	nobody_waits(k, 2, 4, 1, index, NODE_DISPUTED_STRUCK);
+	nobody_waits(k, 2, 4, 1, index, NODE_DISPUTED_VOIDED);
 	for (uint64_t c = 2; c < 40; c++)
 		(void) commit(k, c);
 	assert_int_equal(knew(k, 5, index), UINT32_MAX);
@@ -244,7 +244,7 @@ static void who_has_ended(void **state)
 	kit_tick(k, LONG);
 	d = disputes_find(node_disputes(k->nodes[1].node), txn_of(1));
 	assert_null(dispute_opinion(d, 4));
-	nobody_waits(k, 2, 3, 1, index, NODE_DISPUTED_STRUCK);
+	nobody_waits(k, 2, 3, 1, index, NODE_DISPUTED_VOIDED);
 	kit_free(k);
 }
 

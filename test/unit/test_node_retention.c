@@ -157,13 +157,13 @@ static void a_slow_copy_does_not_fill_the_disk(void **state)
 {
 	Kit *k = start_cluster();
 	NdBuf encoded;
-	NodeSeed seed;
+	NodeCopyCheckpoint seed;
 
 	(void) state;
 	write_log(k, MB);
 	nd_buf_init(&encoded);
 	assert_int_equal(kit_seed(k, 1, 1, &encoded), ND_OK);
-	assert_int_equal(node_seed_read(encoded.data, encoded.len, &seed), ND_OK);
+	assert_int_equal(node_copy_checkpoint_read(encoded.data, encoded.len, &seed), ND_OK);
 	nd_buf_free(&encoded);
 	(void) node_hold(k->nodes[3].node, &seed, 1);
 	kit_tick(k, 4 * KIT_ELECTION);

@@ -215,7 +215,7 @@ static void a_seed_belongs_to_its_tables(void **state)
 {
 	Kit *k = three(1);
 	NdBuf seed;
-	NodeSeed s;
+	NodeCopyCheckpoint s;
 	uint64_t last;
 
 	(void) state;
@@ -225,7 +225,7 @@ static void a_seed_belongs_to_its_tables(void **state)
 	work(k, 1, 100);
 	nd_buf_init(&seed);
 	assert_int_equal(kit_seed(k, 1, 1, &seed), ND_OK);
-	assert_int_equal(node_seed_read(seed.data, seed.len, &s), ND_OK);
+	assert_int_equal(node_copy_checkpoint_read(seed.data, seed.len, &s), ND_OK);
 	assert_true(s.group == 1 && s.index > last && s.index <= s.checkpoint &&
 				s.last_commit <= s.checkpoint && s.last_commit > last);
 	kit_open(k, 3);
@@ -238,9 +238,9 @@ static void a_seed_belongs_to_its_tables(void **state)
 	for (size_t i = 0; i < seed.len; i += 1 + seed.len / 50)
 	{
 		seed.data[i] ^= 1;
-		assert_int_not_equal(node_seed_read(seed.data, seed.len, &s), ND_OK);
+		assert_int_not_equal(node_copy_checkpoint_read(seed.data, seed.len, &s), ND_OK);
 		seed.data[i] ^= 1;
-		assert_int_not_equal(node_seed_read(seed.data, i, &s), ND_OK);
+		assert_int_not_equal(node_copy_checkpoint_read(seed.data, i, &s), ND_OK);
 	}
 	nd_buf_free(&seed);
 	kit_free(k);
@@ -296,7 +296,7 @@ static void a_fresh_checkpoint(void **state)
 	uint64_t fresh = 0;
 	uint64_t delivered;
 	NdBuf seed;
-	NodeSeed s;
+	NodeCopyCheckpoint s;
 
 	(void) state;
 	work(k, 1, 50);
@@ -307,20 +307,20 @@ static void a_fresh_checkpoint(void **state)
 	nd_buf_init(&seed);
 	for (int i = 0; i < 5; i++)
 	{
-		assert_int_equal(node_seed(k->nodes[1].node, 1, &fresh, &seed), ND_BUSY);
+		assert_int_equal(node_copy_checkpoint(k->nodes[1].node, 1, &fresh, &seed), ND_BUSY);
 		kit_tick(k, 1);
 	}
 	assert_int_equal(seed.len, 0);
 	fresh = 1;
-	assert_int_equal(node_seed(k->nodes[1].node, 1, &fresh, &seed), ND_OK);
-	assert_int_equal(node_seed_read(seed.data, seed.len, &s), ND_OK);
+	assert_int_equal(node_copy_checkpoint(k->nodes[1].node, 1, &fresh, &seed), ND_OK);
+	assert_int_equal(node_copy_checkpoint_read(seed.data, seed.len, &s), ND_OK);
 	assert_true(s.checkpoint < delivered);
 	nd_buf_reset(&seed);
 	assert_int_equal(kit_seed(k, 1, 1, &seed), ND_OK);
-	assert_int_equal(node_seed_read(seed.data, seed.len, &s), ND_OK);
+	assert_int_equal(node_copy_checkpoint_read(seed.data, seed.len, &s), ND_OK);
 	assert_int_equal(s.checkpoint, delivered);
-	assert_int_equal(node_seed(k->nodes[1].node, 0, &fresh, &seed), ND_NOTFOUND);
-	assert_int_equal(node_seed(k->nodes[1].node, 7, &fresh, &seed), ND_NOTFOUND);
+	assert_int_equal(node_copy_checkpoint(k->nodes[1].node, 0, &fresh, &seed), ND_NOTFOUND);
+	assert_int_equal(node_copy_checkpoint(k->nodes[1].node, 7, &fresh, &seed), ND_NOTFOUND);
 	nd_buf_free(&seed);
 	kit_free(k);
 }
@@ -330,7 +330,7 @@ static void a_group_that_nobody_uses(void **state)
 {
 	Kit *k = cluster(2, true);
 	NdBuf seed;
-	NodeSeed s;
+	NodeCopyCheckpoint s;
 
 	(void) state;
 	for (int i = 0; i < 50; i++)
@@ -340,7 +340,7 @@ static void a_group_that_nobody_uses(void **state)
 	assert_int_equal(kit_status(k, 1, 2)->delivered, 1);
 	nd_buf_init(&seed);
 	assert_int_equal(kit_seed(k, 1, 2, &seed), ND_OK);
-	assert_int_equal(node_seed_read(seed.data, seed.len, &s), ND_OK);
+	assert_int_equal(node_copy_checkpoint_read(seed.data, seed.len, &s), ND_OK);
 	assert_int_equal(s.checkpoint, 1);
 	nd_buf_free(&seed);
 	kit_free(k);
@@ -351,14 +351,14 @@ static void a_hold(void **state)
 {
 	Kit *k = three(1);
 	NdBuf seed;
-	NodeSeed s;
+	NodeCopyCheckpoint s;
 	NdStatus status = ND_BUSY;
 
 	(void) state;
 	work(k, 1, 100);
 	nd_buf_init(&seed);
 	assert_int_equal(kit_seed(k, 1, 1, &seed), ND_OK);
-	assert_int_equal(node_seed_read(seed.data, seed.len, &s), ND_OK);
+	assert_int_equal(node_copy_checkpoint_read(seed.data, seed.len, &s), ND_OK);
 	assert_int_equal(node_hold(k->nodes[3].node, &s, 1), ND_BUSY);
 	for (int i = 0; status == ND_BUSY && i < 4 * KIT_ELECTION; i++)
 	{
@@ -394,14 +394,14 @@ static void a_hold_is_bounded(void **state)
 {
 	Kit *k;
 	NdBuf seed;
-	NodeSeed s;
+	NodeCopyCheckpoint s;
 
 	(void) state;
 	k = three_that_cut(1);
 	work(k, 1, 100);
 	nd_buf_init(&seed);
 	assert_int_equal(kit_seed(k, 1, 1, &seed), ND_OK);
-	assert_int_equal(node_seed_read(seed.data, seed.len, &s), ND_OK);
+	assert_int_equal(node_copy_checkpoint_read(seed.data, seed.len, &s), ND_OK);
 	for (int i = 0; i < 10 * KIT_ELECTION; i++)
 	{
 		(void) node_hold(k->nodes[3].node, &s, 1);

@@ -66,7 +66,7 @@ static void decide_outcome(Disputes *d, uint32_t at)
 		return;
 	if (2 * cannot > d->n_voters || (cannot > 0 && MUTANT(DISPUTE_ONE_STRIKES)))
 	{
-		dispute->outcome = DISPUTE_STRUCK;
+		dispute->outcome = DISPUTE_VOIDED;
 		dispute->strike = ++d->n_strikes;
 		d->n_struck_parts += dispute->n_parts;
 	}
@@ -106,7 +106,7 @@ bool disputes_have_room(const Disputes *d, uint32_t n_parts)
 	return d->n < DISPUTES_MAX && d->n_struck_parts + open + n_parts <= DISPUTE_STRIKES_MAX;
 }
 
-static NdStatus open_dispute(Disputes *d, const DisputeSaying *s)
+static NdStatus open_dispute(Disputes *d, const DisputeReport *s)
 {
 	Dispute *dispute;
 
@@ -158,7 +158,7 @@ static DisputeOpinion *opinion_of(const Disputes *d, Dispute *dispute, NdNodeId 
 	return place;
 }
 
-static bool is_newer(const DisputeSaying *s, const DisputeOpinion *o)
+static bool is_newer(const DisputeReport *s, const DisputeOpinion *o)
 {
 	if (MUTANT(DISPUTE_ANY_ORDER))
 		return true;
@@ -166,7 +166,7 @@ static bool is_newer(const DisputeSaying *s, const DisputeOpinion *o)
 		   (s->incarnation == o->incarnation && s->number > o->number);
 }
 
-NdStatus disputes_take(Disputes *d, const DisputeSaying *s)
+NdStatus disputes_take(Disputes *d, const DisputeReport *s)
 {
 	uint32_t at = find_dispute_index(d, s->txn);
 	DisputeOpinion *o;

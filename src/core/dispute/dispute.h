@@ -3,11 +3,11 @@
  *
  * Certification uses only the log, so a node can still fail to apply a committed transaction. For
  * example, a function may be missing or return a different value there, or a node-local object may
- * conflict. Each node then appends a report (DisputeSaying) to group 0's log, which states that it
+ * conflict. Each node then appends a report (DisputeReport) to group 0's log, which states that it
  * has applied the transaction or cannot apply it. Disputes is the state machine for those reports,
  * and is the same on all nodes. The voters of group 0 decide:
  *
- * - If more than half cannot apply the entry, it is voided (DISPUTE_STRUCK; the decision is a
+ * - If more than half cannot apply the entry, it is voided (DISPUTE_VOIDED; the decision is a
  *   "strike"). The nodes that have applied it have diverged.
  * - If half or more have applied it, it stands. The nodes that cannot apply it have diverged. A tie
  *   therefore keeps a commit that was acknowledged to the client.
@@ -49,7 +49,7 @@ typedef enum DisputeSays
 typedef enum DisputeOutcome
 {
 	DISPUTE_OPEN = 0,
-	DISPUTE_STRUCK,
+	DISPUTE_VOIDED,
 	DISPUTE_STANDS
 } DisputeOutcome;
 
@@ -63,7 +63,7 @@ typedef struct DisputePart
 	uint64_t index;
 } DisputePart;
 
-typedef struct DisputeSaying
+typedef struct DisputeReport
 {
 	NdNodeId node;
 	uint32_t incarnation;
@@ -73,18 +73,18 @@ typedef struct DisputeSaying
 	uint32_t n_parts;
 	const uint8_t *parts; /* encoded: dispute_part() */
 	char reason[DISPUTE_REASON_MAX];
-} DisputeSaying;
+} DisputeReport;
 
 /*
  * Encode a report with the given parts; s->parts is ignored. Returns ND_INVALID if there are no
  * parts or too many.
  */
-NdStatus dispute_encode(const DisputeSaying *s, const DisputePart *parts, NdBuf *out);
+NdStatus dispute_encode(const DisputeReport *s, const DisputePart *parts, NdBuf *out);
 /* Is this entry of group 0 a report? All others are meta records (wire.h). */
-bool dispute_is_saying(const void *data, size_t len);
+bool dispute_is_report(const void *data, size_t len);
 /* Returns ND_INVALID or ND_VERSION on failure. The result points into data. */
-NdStatus dispute_decode(const void *data, size_t len, DisputeSaying *out);
-DisputePart dispute_part(const DisputeSaying *s, uint32_t i);
+NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out);
+DisputePart dispute_part(const DisputeReport *s, uint32_t i);
 
 /* ---- the state ---- */
 
@@ -116,7 +116,7 @@ void disputes_destroy(Disputes *d);
 /* Apply a configuration of group 0. This can decide disputes, because only current voters count. */
 void disputes_members(Disputes *d, const RaftConfiguration *c);
 /* Apply a report. After ND_NOMEM nothing has changed, and the caller must retry. */
-NdStatus disputes_take(Disputes *d, const DisputeSaying *s);
+NdStatus disputes_take(Disputes *d, const DisputeReport *s);
 
 uint32_t disputes_count(const Disputes *d);
 const Dispute *disputes_at(const Disputes *d, uint32_t i);				/* oldest first */

@@ -19,7 +19,7 @@
 
 _Static_assert(DISPUTE_REASON_MAX <= 256, "its length is a byte");
 
-NdStatus dispute_encode(const DisputeSaying *s, const DisputePart *parts, NdBuf *out)
+NdStatus dispute_encode(const DisputeReport *s, const DisputePart *parts, NdBuf *out)
 {
 	size_t reason = strnlen(s->reason, DISPUTE_REASON_MAX - 1);
 
@@ -45,12 +45,12 @@ NdStatus dispute_encode(const DisputeSaying *s, const DisputePart *parts, NdBuf 
 	return out->failed ? ND_NOMEM : ND_OK;
 }
 
-bool dispute_is_saying(const void *data, size_t len)
+bool dispute_is_report(const void *data, size_t len)
 {
 	return len >= 2 && ((const uint8_t *) data)[1] == TYPE;
 }
 
-DisputePart dispute_part(const DisputeSaying *s, uint32_t i)
+DisputePart dispute_part(const DisputeReport *s, uint32_t i)
 {
 	NdReader r;
 	DisputePart part;
@@ -61,7 +61,7 @@ DisputePart dispute_part(const DisputeSaying *s, uint32_t i)
 	return part;
 }
 
-static bool parts_are_valid(const DisputeSaying *s)
+static bool parts_are_valid(const DisputeReport *s)
 {
 	for (uint32_t i = 0; i < s->n_parts; i++)
 	{
@@ -73,7 +73,7 @@ static bool parts_are_valid(const DisputeSaying *s)
 	return s->n_parts > 0 && s->n_parts <= ENTRY_GROUPS_MAX;
 }
 
-NdStatus dispute_decode(const void *data, size_t len, DisputeSaying *out)
+NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out)
 {
 	NdReader r;
 	uint8_t format;

@@ -40,9 +40,9 @@ static bool diagnose_quarantined(Diagnosis *t)
 
 static bool diagnose_cannot_apply(Diagnosis *t)
 {
-	if (member_state() != MEMBER_RUNNING || nodedb_strikes->stands_at[0] == '\0')
+	if (member_state() != MEMBER_RUNNING || voided_shared->stands_at[0] == '\0')
 		return false;
-	t->state = psprintf("APPLIES NOTHING (%s)", nodedb_strikes->stands_at);
+	t->state = psprintf("APPLIES NOTHING (%s)", voided_shared->stands_at);
 	t->clients =
 		"Strong reads and writes on this node wait or fail. The other nodes continue, unless "
 		"they report the same state.";
@@ -50,8 +50,8 @@ static bool diagnose_cannot_apply(Diagnosis *t)
 		psprintf("%s If most nodes can apply the entry, this node is quarantined; if most "
 				 "cannot, the cluster continues without the entry. If no decision is reached, "
 				 "start the nodes that are down, or remove them with nodedb.remove_node().",
-				 nodedb_strikes->remedy[0] != '\0'
-					 ? nodedb_strikes->remedy
+				 voided_shared->remedy[0] != '\0'
+					 ? voided_shared->remedy
 					 : "Compare this node's functions, libraries and node-local objects with "
 					   "those of another node, and fix the cause of the error.");
 	return true;

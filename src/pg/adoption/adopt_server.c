@@ -101,7 +101,7 @@ static void wait_until_ready(void)
 {
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
 
-	while (adoption_member_state() != MEMBER_RUNNING || !node_properties_agree(TRAIT_EXTENSION))
+	while (adoption_member_state() != MEMBER_RUNNING || !node_properties_agree(PROPERTY_EXTENSION))
 	{
 		if (GetCurrentTimestamp() > end)
 			ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),

@@ -161,10 +161,10 @@ static void note_unreachable(uint64 ticket, Oid database)
 		return;
 	unreachable.shown = true;
 	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
-	snprintf(nodedb_strikes->stands_at, sizeof(nodedb_strikes->stands_at),
+	snprintf(voided_shared->stands_at, sizeof(voided_shared->stands_at),
 			 "the applier could not connect to database \"%s\"", name);
-	strlcpy(nodedb_strikes->remedy, "Fix the error in the server log, or rebuild this node.",
-			sizeof(nodedb_strikes->remedy));
+	strlcpy(voided_shared->remedy, "Fix the error in the server log, or rebuild this node.",
+			sizeof(voided_shared->remedy));
 	LWLockRelease(nodedb_shared->status_lock);
 }
 
@@ -174,7 +174,7 @@ static void forget_unreachable(void)
 		return;
 	unreachable.shown = false;
 	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
-	nodedb_strikes->stands_at[0] = nodedb_strikes->remedy[0] = '\0';
+	voided_shared->stands_at[0] = voided_shared->remedy[0] = '\0';
 	LWLockRelease(nodedb_shared->status_lock);
 }
 
@@ -422,7 +422,7 @@ static void pass_over(uint64 ticket)
 	StartTransactionCommand();
 	batch.first = ticket;
 	batch.passes = true;
-	batch.honoured = voided_count() > 0 ? nodedb_strikes->strikes[voided_count() - 1].number : 0;
+	batch.honoured = voided_count() > 0 ? voided_shared->strikes[voided_count() - 1].number : 0;
 	ledger_insert_passed(ticket, batch.honoured);
 	ledger_insert_tickets(ticket, 1);
 	commit_batch(ticket, 1);
@@ -570,16 +570,16 @@ static struct
 static void show_standing(const ErrorData *edata, const char *what)
 {
 	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
-	strlcpy(nodedb_strikes->remedy,
+	strlcpy(voided_shared->remedy,
 			edata != NULL && edata->hint != NULL &&
 					edata->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE
 				? edata->hint
 				: "",
-			sizeof(nodedb_strikes->remedy));
+			sizeof(voided_shared->remedy));
 	if (edata == NULL)
-		nodedb_strikes->stands_at[0] = '\0';
+		voided_shared->stands_at[0] = '\0';
 	else
-		snprintf(nodedb_strikes->stands_at, sizeof(nodedb_strikes->stands_at),
+		snprintf(voided_shared->stands_at, sizeof(voided_shared->stands_at),
 				 "entry " UINT64_FORMAT " of group %u, a transaction of node %u, cannot be "
 				 "applied on this node: %s (%s)",
 				 at_part.index, at_part.group, at_txn.node, edata->message, what);
@@ -587,14 +587,14 @@ static void show_standing(const ErrorData *edata, const char *what)
 }
 
 /* About ticket, txn and reason in shared memory. */
-static NodeDisputed ask(StrikesQuestion question)
+static NodeDisputed ask(VoidedQuestion question)
 {
-	NodedbStrikes *s = nodedb_strikes;
+	VoidedShared *s = voided_shared;
 
 	pg_write_barrier();
 	pg_atomic_write_u32(&s->question, question);
 	nodedb_wake(&nodedb_shared->raft_latch);
-	while (pg_atomic_read_u32(&s->question) != STRIKES_ANSWERED)
+	while (pg_atomic_read_u32(&s->question) != VOIDED_ANSWERED)
 	{
 		CHECK_FOR_INTERRUPTS();
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
@@ -602,7 +602,7 @@ static NodeDisputed ask(StrikesQuestion question)
 		ResetLatch(MyLatch);
 	}
 	pg_read_barrier();
-	pg_atomic_write_u32(&s->question, STRIKES_NOTHING);
+	pg_atomic_write_u32(&s->question, VOIDED_NO_QUESTION);
 	s->waits = s->answer == NODE_DISPUTED_WAIT;
 	return s->answer;
 }
@@ -610,7 +610,7 @@ static NodeDisputed ask(StrikesQuestion question)
 /* Withdraw an earlier applier's report that it cannot apply the first ticket. */
 static void take_back(void)
 {
-	while (nodedb_strikes->waits && ask(STRIKES_TRY_AGAIN) == NODE_DISPUTED_WAIT)
+	while (voided_shared->waits && ask(VOIDED_TRY_AGAIN) == NODE_DISPUTED_WAIT)
 	{
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
 						 PG_WAIT_EXTENSION);
@@ -622,7 +622,7 @@ static void take_back(void)
 /* Until the answer is no WAIT; after a while, ever longer, the question is whether to try again. */
 static NodeDisputed compare(uint64 ticket, const ErrorData *edata)
 {
-	NodedbStrikes *s = nodedb_strikes;
+	VoidedShared *s = voided_shared;
 	TimestampTz begun = GetCurrentTimestamp();
 	NodeDisputed answer;
 	bool told = false;
@@ -631,7 +631,7 @@ static NodeDisputed compare(uint64 ticket, const ErrorData *edata)
 	s->txn = at_txn;
 	snprintf(s->reason, sizeof(s->reason), "%s (SQLSTATE %s)", edata->message,
 			 unpack_sql_state(edata->sqlerrcode));
-	answer = ask(STRIKES_CANNOT);
+	answer = ask(VOIDED_CANNOT_APPLY);
 	if (answer == NODE_DISPUTED_WAIT)
 		retry.again_ms =
 			retry.again_ms == 0 ? TRY_AGAIN_MS : Min(retry.again_ms * 2, TRY_AGAIN_MS_MAX);
@@ -649,7 +649,7 @@ static NodeDisputed compare(uint64 ticket, const ErrorData *edata)
 						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
-		answer = ask(again ? STRIKES_TRY_AGAIN : STRIKES_CANNOT);
+		answer = ask(again ? VOIDED_TRY_AGAIN : VOIDED_CANNOT_APPLY);
 	}
 	return answer;
 }
@@ -660,7 +660,7 @@ static void forget_failures(void)
 	{
 		show_standing(NULL, NULL);
 		ddl_local_conflicts_forget();
-		pg_atomic_write_u32(&nodedb_strikes->waits_for_mending, 0);
+		pg_atomic_write_u32(&voided_shared->waits_for_mending, 0);
 	}
 	memset(&retry, 0, sizeof(retry));
 }
@@ -711,9 +711,9 @@ static void recover(const ErrorData *edata, uint64 first, uint32 n)
 		show_standing(
 			edata,
 			"other nodes can apply it; this node retries until an administrator fixes the cause");
-		pg_atomic_write_u32(&nodedb_strikes->waits_for_mending, 1);
+		pg_atomic_write_u32(&voided_shared->waits_for_mending, 1);
 	}
-	if (answer == NODE_DISPUTED_STRUCK)
+	if (answer == NODE_DISPUTED_VOIDED)
 		return;
 	if (failure == FAILURE_UNCLEAR && answer == NODE_DISPUTED_STANDS)
 	{

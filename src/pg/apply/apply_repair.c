@@ -221,7 +221,7 @@ static void take_out_of_service(const ApplyTable *table)
 {
 	if (!range_is_comparable(RelationGetRelid(table->rel)) ||
 		!OidIsValid(get_relname_relid("repairs", nodedb_schema_oid())) ||
-		!node_properties_agree(TRAIT_EXTENSION))
+		!node_properties_agree(PROPERTY_EXTENSION))
 		return;
 	damage_add(RelationGetRelid(table->rel), quote_qualified_identifier(table->schema, table->name),
 			   "A row that the other nodes have changed is missing on this node.");

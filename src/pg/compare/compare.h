@@ -110,7 +110,7 @@ extern void compare_row_applied(Relation rel, TupleTableSlot *slot);
  * A periodic task of the lease worker: start the reader and the coordinator when they are needed.
  * Returns false if it should be called again soon.
  */
-extern bool compare_mind(void);
+extern bool compare_start_if_needed(void);
 
 /* Make the lease worker check nodedb.differences. */
 extern void compare_note_difference(void);

@@ -88,7 +88,7 @@ static bool start_workers(void)
 		!OidIsValid(get_relname_relid("comparison", nodedb_schema_oid())))
 		return true;
 	/* Wait while the cluster is new or is being upgraded. */
-	if (!node_properties_agree(TRAIT_EXTENSION))
+	if (!node_properties_agree(PROPERTY_EXTENSION))
 		return !requested_recently();
 	if (compare_state()->reader_pid == 0 &&
 		pg_atomic_exchange_u64(&compare_state()->missed_turn, 0) != 0)
@@ -120,7 +120,7 @@ bool compare_is_pending(void)
 }
 
 /* Any node may have to resume a round, so its lease worker stays until the round has ended. */
-bool compare_mind(void)
+bool compare_start_if_needed(void)
 {
 	return start_workers() && (databases_current_is_home() || nodedb_compare_rate == 0 ||
 							   !(requested_recently() || compare_is_pending()));

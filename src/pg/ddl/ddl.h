@@ -40,7 +40,7 @@ extern void ddl_reserve_schema(void);
 /* For the lease worker: start this node's builder, in a transaction; false: look again soon. */
 extern bool ddl_start_builder(void);
 /* The same for nodedb.shard_builds (shards/wait.c). */
-extern bool ddl_mind_shards(void);
+extern bool ddl_start_shard_builder(void);
 /* Tell the other nodes which extensions are installed on this one; inside a transaction. A chore of the lease worker. */
 extern bool ddl_publish_extensions(void);	/* true: done */
 

@@ -162,7 +162,7 @@ static bool wait_until_caught_up(void)
 		uint32 state = pg_atomic_read_u32(&nodedb_shared->member_state);
 
 		if ((state != MEMBER_STARTING && state != MEMBER_RUNNING) ||
-			nodedb_strikes->stands_at[0] != '\0')
+			voided_shared->stands_at[0] != '\0')
 			return false;
 		CHECK_FOR_INTERRUPTS();
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,

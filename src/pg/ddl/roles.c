@@ -540,7 +540,7 @@ static bool nodes_publish_roles(void)
 {
 	return databases_current_is_home() &&
 		   OidIsValid(get_relname_relid("node_roles", nodedb_schema_oid())) &&
-		   node_properties_agree(TRAIT_EXTENSION);
+		   node_properties_agree(PROPERTY_EXTENSION);
 }
 
 static Datum name_array(List *names)

@@ -56,7 +56,7 @@ static NdNodeId last_asked = 0;
 static uint64 last_request_id = COPY_REQUEST_IDS;
 static dsm_segment *segment = NULL;
 static BackgroundWorkerHandle *receiver = NULL;
-static NodeSeed *seeds = NULL;
+static NodeCopyCheckpoint *seeds = NULL;
 static uint32 n_seeds = 0;
 static TimestampTz contact_at = 0;
 static TimestampTz received_at = 0; /* the last message of the copy */
@@ -437,7 +437,7 @@ static void read_seeds(void)
 
 	if (seeds != NULL)
 		pfree(seeds);
-	seeds = MemoryContextAllocZero(TopMemoryContext, sizeof(NodeSeed) * n);
+	seeds = MemoryContextAllocZero(TopMemoryContext, sizeof(NodeCopyCheckpoint) * n);
 	n_seeds = 0;
 	for (NdGroupId g = 1; g < n; g++)
 	{
@@ -447,7 +447,7 @@ static void read_seeds(void)
 		/* The group was created after the copy, so its log is complete. */
 		if (data == NULL)
 			continue;
-		if (node_seed_read(data, len, &seeds[n_seeds++]) != ND_OK)
+		if (node_copy_checkpoint_read(data, len, &seeds[n_seeds++]) != ND_OK)
 			ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
 							errmsg("could not read the log state of group %u", g)));
 		pfree(data);

@@ -9,7 +9,7 @@
 
 void disputes_outcome(void *ctx, const Dispute *d)
 {
-	if (d->outcome == DISPUTE_STRUCK)
+	if (d->outcome == DISPUTE_VOIDED)
 		voided_add(d);
 	disputes_tick();
 }
@@ -21,16 +21,16 @@ bool disputes_holds(void *ctx, NdGroupId group, uint64_t index)
 
 void disputes_serve(void)
 {
-	NodedbStrikes *s = nodedb_strikes;
-	StrikesQuestion question = (StrikesQuestion) pg_atomic_read_u32(&s->question);
+	VoidedShared *s = voided_shared;
+	VoidedQuestion question = (VoidedQuestion) pg_atomic_read_u32(&s->question);
 	const NodedbTicket *t;
 	DisputePart *parts;
 
-	if (question != STRIKES_CANNOT && question != STRIKES_TRY_AGAIN)
+	if (question != VOIDED_CANNOT_APPLY && question != VOIDED_TRY_AGAIN)
 		return;
 	pg_read_barrier();
 	t = &nodedb_tickets[s->ticket % TICKETS];
-	if (question == STRIKES_TRY_AGAIN)
+	if (question == VOIDED_TRY_AGAIN)
 		s->answer = node_try_again(rw.node, s->txn);
 	else
 	{
@@ -41,7 +41,7 @@ void disputes_serve(void)
 		pfree(parts);
 	}
 	pg_write_barrier();
-	pg_atomic_write_u32(&s->question, STRIKES_ANSWERED);
+	pg_atomic_write_u32(&s->question, VOIDED_ANSWERED);
 	nodedb_wake_replaying_applier();
 }
 
@@ -69,7 +69,7 @@ void disputes_tick(void)
 		node_set_ended(rw.node);
 		return;
 	}
-	node_set_idle(rw.node, pg_atomic_read_u32(&nodedb_strikes->waits_for_mending) != 0);
+	node_set_idle(rw.node, pg_atomic_read_u32(&voided_shared->waits_for_mending) != 0);
 	if (!voided_held(&part))
 		return;
 	d = find_dispute(&part);

@@ -16,7 +16,7 @@ typedef struct ActiveRound
 	bool failed;
 } ActiveRound;
 
-static ActiveRound active_rounds[ROUNDS_MAX];
+static ActiveRound active_rounds[READ_INDEX_ROUNDS_MAX];
 
 static void group_done(ActiveRound *u)
 {
@@ -63,7 +63,7 @@ void requests_reads(void)
 	if (rw.node != NULL)
 		node_want_leases(rw.node, read_index_leases_wanted());
 	while (read_index_begin(&round, &done))
-		for (int i = 0; i < ROUNDS_MAX; i++)
+		for (int i = 0; i < READ_INDEX_ROUNDS_MAX; i++)
 			if (active_rounds[i].round.last == 0)
 			{
 				active_rounds[i].round = round;
@@ -74,7 +74,7 @@ void requests_reads(void)
 
 void requests_read_done(void *ctx, NdGroupId group, uint64_t token, NdStatus status, uint64_t index)
 {
-	for (int i = 0; i < ROUNDS_MAX; i++)
+	for (int i = 0; i < READ_INDEX_ROUNDS_MAX; i++)
 	{
 		ActiveRound *u = &active_rounds[i];
 
@@ -128,9 +128,9 @@ static bool fetch_start_indexes(uint32 n)
 	if (start_groups < n)
 		request_all_groups(n);
 	state = read_index_poll(&start_request, n, indexes, &ends);
-	if (state == ROUNDS_FAILED)
+	if (state == READ_INDEX_FAILED)
 		start_groups = 0;
-	if (state == ROUNDS_DONE)
+	if (state == READ_INDEX_DONE)
 	{
 		SpinLockAcquire(&nodedb_shared->read_lock);
 		for (NdGroupId g = 0; g < n; g++)
@@ -138,7 +138,7 @@ static bool fetch_start_indexes(uint32 n)
 		SpinLockRelease(&nodedb_shared->read_lock);
 	}
 	pfree(indexes);
-	return state == ROUNDS_DONE;
+	return state == READ_INDEX_DONE;
 }
 
 /*

@@ -301,7 +301,7 @@ tell_addresses(void)
 void
 raft_worker_add_formats(WireFormats *formats)
 {
-	formats->newest[WIRE_FORMAT_COPY] = NODE_SEED_FORMAT;
+	formats->newest[WIRE_FORMAT_COPY] = NODE_COPY_CHECKPOINT_FORMAT;
 	formats->newest[WIRE_FORMAT_LEASE] = 1;
 	formats->newest[WIRE_FORMAT_ROWS] = 1;
 	formats->newest[WIRE_FORMAT_LOCKS] = LOCKS_FORMAT;

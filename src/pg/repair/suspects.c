@@ -204,7 +204,7 @@ bool repair_start_if_needed(void)
 						damage_tables() == NIL))
 		return settled;
 	/* A node with an older version of the extension could not apply the rows of a vote. */
-	return node_properties_agree(TRAIT_EXTENSION) &&
+	return node_properties_agree(PROPERTY_EXTENSION) &&
 		   databases_start_worker(databases_current_id(), "nodedb repair", "nodedb_repair_main",
 								  NULL, 0, NULL) &&
 		   settled && databases_current_is_home();

@@ -234,7 +234,7 @@ confirm(const ReadGroups *groups, uint32 n, const ReadIndexRequest *asked, Times
 		request = *asked;
 	else
 		read_index_ask(&request, n, groups->all, groups->some);
-	while ((state = read_index_poll(&request, n, target, &ends)) != ROUNDS_DONE)
+	while ((state = read_index_poll(&request, n, target, &ends)) != READ_INDEX_DONE)
 	{
 		long		left = ms_left(end);
 
@@ -243,7 +243,7 @@ confirm(const ReadGroups *groups, uint32 n, const ReadIndexRequest *asked, Times
 		if (left <= 0)
 			raise_no_majority();
 		/* It failed before our own deadline, or the worker that had it is gone: again, but only after a sleep. */
-		if (!read_index_sleep(&request, ends, (int) Min(left, READ_POLL_MS)) && state == ROUNDS_FAILED)
+		if (!read_index_sleep(&request, ends, (int) Min(left, READ_POLL_MS)) && state == READ_INDEX_FAILED)
 			read_index_ask(&request, n, groups->all, groups->some);
 	}
 	slow_commits_read(READ_GOES_ON);

@@ -364,7 +364,7 @@ mind_owner(Mind *m)
 }
 
 bool
-ddl_mind_shards(void)
+ddl_start_shard_builder(void)
 {
 	static BackgroundWorkerHandle *running = NULL;
 	static TimestampTz published = 0;

@@ -68,7 +68,7 @@ static const Property properties[] = {
 	{"version of ICU's collations", REMEDY_SERVER},
 	{"nodedb.database", REMEDY_SETTING},
 	{"nodedb.election_timeout", REMEDY_SETTING},
-	{TRAIT_EXTENSION, REMEDY_EXTENSION},
+	{PROPERTY_EXTENSION, REMEDY_EXTENSION},
 	{"~PostgreSQL minor version", REMEDY_SERVER},
 };
 
@@ -168,7 +168,7 @@ void node_properties_read(char out[WIRE_TRAITS_MAX])
 	add_property(out, "nodedb.database", nodedb_database);
 	add_property(out, "nodedb.election_timeout",
 				 GetConfigOptionByName("nodedb.election_timeout", NULL, false));
-	add_property(out, TRAIT_EXTENSION, extension_version());
+	add_property(out, PROPERTY_EXTENSION, extension_version());
 	/* Drop the package suffix of "15.6 (Debian 15.6-1)", which is not a relevant difference. */
 	minor = pstrdup(GetConfigOptionByName("server_version", NULL, false));
 	minor[strcspn(minor, " ")] = '\0';
@@ -205,7 +205,7 @@ bool node_properties_extension_everywhere(void)
 {
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
 
-	while (!node_properties_agree(TRAIT_EXTENSION))
+	while (!node_properties_agree(PROPERTY_EXTENSION))
 	{
 		if (pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_META]) < 3 ||
 			GetCurrentTimestamp() > end)

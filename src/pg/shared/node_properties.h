@@ -19,7 +19,7 @@ extern void node_properties_read(char out[WIRE_TRAITS_MAX]);
  * The version that ALTER EXTENSION nodedb UPDATE changes. Tables that a later version added are
  * written to only when all nodes have them.
  */
-#define TRAIT_EXTENSION "~version of extension nodedb"
+#define PROPERTY_EXTENSION "~version of extension nodedb"
 /* Whether all nodes have this node's value. False while any member runs the first release. */
 extern bool node_properties_agree(const char *name);
 /*

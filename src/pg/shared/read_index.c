@@ -97,7 +97,7 @@ static bool round_is_due(uint64 now)
 {
 	return rounds->requested > rounds->started &&
 		   (rounds->under_way == 0 ||
-			(rounds->under_way < ROUNDS_MAX && now >= rounds->began_us + ROUNDS_APART_US));
+			(rounds->under_way < READ_INDEX_ROUNDS_MAX && now >= rounds->began_us + READ_INDEX_APART_US));
 }
 
 /* ---- sessions ---- */
@@ -120,7 +120,7 @@ void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *so
 			rounds->groups[g].wanted = r->number;
 	first = r->number == rounds->started + 1;
 	call = first && round_is_due(now);
-	r->call_us = first && !call ? rounds->began_us + ROUNDS_APART_US : 0;
+	r->call_us = first && !call ? rounds->began_us + READ_INDEX_APART_US : 0;
 	unlock();
 	if (call)
 		nodedb_wake(&nodedb_shared->raft_latch);
@@ -128,7 +128,7 @@ void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *so
 
 ReadIndexState read_index_poll(const ReadIndexRequest *r, uint32 n, uint64 *indexes, uint32 *ends)
 {
-	ReadIndexState state = ROUNDS_UNDER_WAY;
+	ReadIndexState state = READ_INDEX_RUNNING;
 
 	lock();
 	*ends = rounds->ends;
@@ -136,10 +136,10 @@ ReadIndexState read_index_poll(const ReadIndexRequest *r, uint32 n, uint64 *inde
 	{
 		for (NdGroupId g = 0; g < n; g++)
 			indexes[g] = rounds->groups[g].index;
-		state = ROUNDS_DONE;
+		state = READ_INDEX_DONE;
 	}
 	else if (rounds->failed >= r->number || r->worker != nodedb_shared->raft_pid)
-		state = ROUNDS_FAILED;
+		state = READ_INDEX_FAILED;
 	unlock();
 	return state;
 }

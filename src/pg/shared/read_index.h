@@ -7,10 +7,10 @@
  *
  * A round costs three raft worker wakeups, whether it serves one session or twenty. So normally one
  * round runs at a time, and sessions that arrive meanwhile share the next, which begins when it
- * ends. Rounds overlap only if one takes longer than ROUNDS_APART_US, as with distant nodes.
+ * ends. Rounds overlap only if one takes longer than READ_INDEX_APART_US, as with distant nodes.
  *
  * The first requester of a round wakes the raft worker: immediately if no round is running, and
- * otherwise after ROUNDS_APART_US. Any session whose sleep times out also wakes it, so the first
+ * otherwise after READ_INDEX_APART_US. Any session whose sleep times out also wakes it, so the first
  * requester can safely be canceled.
  */
 #ifndef NODEDB_READ_INDEX_H
@@ -21,8 +21,8 @@
 #include "node/node.h"
 #include "nodes/bitmapset.h"
 
-#define ROUNDS_MAX 4 /* at the same time */
-#define ROUNDS_APART_US 400
+#define READ_INDEX_ROUNDS_MAX 4 /* at the same time */
+#define READ_INDEX_APART_US 400
 
 extern Size read_index_shmem_size(void);
 extern void read_index_shmem_init(void *at, bool found);
@@ -45,13 +45,13 @@ extern void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmap
 
 typedef enum ReadIndexState
 {
-	ROUNDS_UNDER_WAY,
-	ROUNDS_DONE,
-	ROUNDS_FAILED /* retry after a delay */
+	READ_INDEX_RUNNING,
+	READ_INDEX_DONE,
+	READ_INDEX_FAILED /* retry after a delay */
 } ReadIndexState;
 
 /*
- * Check a request. On ROUNDS_DONE, `indexes` has the known read indexes of all n groups, which are
+ * Check a request. On READ_INDEX_DONE, `indexes` has the known read indexes of all n groups, which are
  * current for the requested groups. Pass *ends to read_index_sleep().
  */
 extern ReadIndexState read_index_poll(const ReadIndexRequest *r, uint32 n, uint64 *indexes,

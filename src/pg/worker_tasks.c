@@ -1,5 +1,5 @@
 /*
- * chores.c: runs the tasks of chores.h, and finds the idle databases that have such work.
+ * worker_tasks.c: runs the tasks of worker_tasks.h, and finds the idle databases that have such work.
  *
  * A commit that creates work wakes the lease worker of its database. That wakeup is lost if the
  * server stops. After each start, the worker "nodedb survey" therefore reads the databases one at a
@@ -8,7 +8,7 @@
  * Invariant: if a database has work, then its lease worker is running or starting, or a survey is
  * running or wanted.
  */
-#include "chores.h"
+#include "worker_tasks.h"
 
 #include "compare/compare.h"
 #include "damage.h"
@@ -32,17 +32,17 @@
 
 PGDLLEXPORT void nodedb_survey_main(Datum arg);
 
-typedef bool (*Chore)(void); /* runs in a transaction; false: call it again soon */
+typedef bool (*WorkerTask)(void); /* runs in a transaction; false: call it again soon */
 
 /* Set at startup and by a survey that fails. The home database's lease worker resets it. */
 static pg_atomic_uint32 *survey_wanted = NULL;
 
-Size chores_shmem_size(void)
+Size worker_tasks_shmem_size(void)
 {
 	return MAXALIGN(sizeof(*survey_wanted));
 }
 
-void chores_shmem_init(void *at, bool found)
+void worker_tasks_shmem_init(void *at, bool found)
 {
 	survey_wanted = at;
 	if (!found)
@@ -136,23 +136,23 @@ static bool start_survey(void)
 
 /* ---- the lease worker ---- */
 
-static bool run_chore(void *chore)
+static bool run_task(void *task)
 {
 	bool done;
 
 	background_begin();
-	done = !OidIsValid(nodedb_am_oid()) || (*(const Chore *) chore)();
+	done = !OidIsValid(nodedb_am_oid()) || (*(const WorkerTask *) task)();
 	background_commit();
 	return done;
 }
 
-bool chores_run(MemoryContext context)
+bool worker_tasks_run(MemoryContext context)
 {
-	static Chore chores[] = {ddl_start_builder,		 ddl_mind_shards,			compare_mind,
+	static WorkerTask tasks[] = {ddl_start_builder,		 ddl_start_shard_builder,			compare_start_if_needed,
 							 repair_start_if_needed, slot_sync_start_if_needed, start_survey};
 	bool done = true;
 
-	for (int i = 0; i < lengthof(chores); i++)
-		done &= background_try(run_chore, &chores[i], context);
+	for (int i = 0; i < lengthof(tasks); i++)
+		done &= background_try(run_task, &tasks[i], context);
 	return done;
 }
