@@ -148,8 +148,9 @@ static bool run_task(void *task)
 
 bool worker_tasks_run(MemoryContext context)
 {
-	static WorkerTask tasks[] = {ddl_start_builder,		 ddl_start_shard_builder,			compare_start_if_needed,
-							 repair_start_if_needed, slot_sync_start_if_needed, start_survey};
+	static WorkerTask tasks[] = {ddl_start_builder,			ddl_start_shard_builder,
+								 compare_start_if_needed,	repair_start_if_needed,
+								 slot_sync_start_if_needed, start_survey};
 	bool done = true;
 
 	for (int i = 0; i < lengthof(tasks); i++)

@@ -12,6 +12,7 @@
 #include "catalog/pg_type.h"
 #include "compare/compare.h"
 #include "damage.h"
+#include "databases.h"
 #include "ddl/ddl.h"
 #include "executor/spi.h"
 #include "fmgr.h"
@@ -60,6 +61,11 @@ void nodedb_show_applying(const char *schema, const char *table)
 void session_before_write(Relation rel)
 {
 	before_write_calls++;
+}
+
+Oid databases_current_id(void)
+{
+	return DATABASE_ID_HOME;
 }
 
 /* A single server has no other nodes to compare with, so no table is ever out of service. */

@@ -151,7 +151,8 @@ void copy_out_turn(void)
 	}
 	nd_buf_init(&seed);
 	/* Damage that was found during the copy is in its files. */
-	status = damage_table_count() > 0 ? ND_DAMAGED : node_copy_checkpoint(rw.node, seeding, &fresh, &seed);
+	status = damage_table_count() > 0 ? ND_DAMAGED
+									  : node_copy_checkpoint(rw.node, seeding, &fresh, &seed);
 	if (status == ND_OK)
 	{
 		pass_checkpoint_to_sender(&seed);

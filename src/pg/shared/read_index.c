@@ -96,8 +96,8 @@ static uint64 now_us(void)
 static bool round_is_due(uint64 now)
 {
 	return rounds->requested > rounds->started &&
-		   (rounds->under_way == 0 ||
-			(rounds->under_way < READ_INDEX_ROUNDS_MAX && now >= rounds->began_us + READ_INDEX_APART_US));
+		   (rounds->under_way == 0 || (rounds->under_way < READ_INDEX_ROUNDS_MAX &&
+									   now >= rounds->began_us + READ_INDEX_APART_US));
 }
 
 /* ---- sessions ---- */
