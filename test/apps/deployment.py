@@ -32,7 +32,7 @@ PASSWORD = "app-password-1"
 COMMAND_SECONDS = 900
 REQUEST_SECONDS = 180
 
-# These settings only change logging. All nodedb settings keep their defaults.
+# These settings only change logging. All other settings keep their defaults.
 LOGGING = ["log_line_prefix = '%m [%p] %b user=%u %e '", "log_connections = on"]
 SERVER_ERROR = re.compile(r" user=%s (\w{5}) (?:ERROR|FATAL|PANIC):  (.*)" % ROLE)
 SERVER_CRASH = re.compile(r"was terminated by signal \d+|PANIC:  .*")
@@ -47,6 +47,13 @@ defaults
 listen database
     bind {host}:{port}
     balance roundrobin
+{servers}
+listen database_with_affinity
+    bind {host}:{affinity_port}
+    balance roundrobin
+    stick-table type ipv6 size 100k
+    stick on src
+{servers}
 """
 
 
@@ -98,7 +105,7 @@ class Deployment:
             self._cleanup.callback(self._save_logs)
             self._cleanup.push(self._services)
             self._create_role()
-            self.port, self.http_port = cluster.free_ports(2)
+            self.port, self.affinity_port, self.http_port = cluster.free_ports(3)
             self.url = "postgres://%s:%s@%s:%d/%s" % (ROLE, PASSWORD, HOST, self.port, DATABASE)
             self._start_haproxy()
         except BaseException:
@@ -116,8 +123,10 @@ class Deployment:
                 connection.execute("ALTER DATABASE %s OWNER TO %s" % (DATABASE, ROLE))
 
     def _start_haproxy(self):
-        conf = HAPROXY_CONF.format(host=HOST, port=self.port) + "".join(
-            "    server node%d %s:%d\n" % (s.number, s.host, s.port) for s in self.servers)
+        servers = "".join("    server node%d %s:%d\n" % (s.number, s.host, s.port)
+                          for s in self.servers)
+        conf = HAPROXY_CONF.format(host=HOST, port=self.port, affinity_port=self.affinity_port,
+                                   servers=servers)
         self.start("haproxy", [self._haproxy, "-db", "-f", self.write("haproxy.cfg", conf)],
                    self.port)
 
@@ -127,6 +136,9 @@ class Deployment:
             shutil.copy(path, self._log_dir)
         for server in self.servers:
             shutil.copy(server.log, os.path.join(self._log_dir, "node%d.log" % server.number))
+
+    def expect_log(self, pattern):
+        """Declare an internal error (XX000) that the application provokes on any server."""
 
     def write(self, name, text):
         """Write a file below the work directory, and return its path."""
@@ -242,7 +254,7 @@ class Deployment:
             outcome.server_errors.update("%s %s" % (sqlstate, error_kind(message))
                                          for sqlstate, message in SERVER_ERROR.findall(log)
                                          if sqlstate != "08006")
-            unused_count += "authorized: user=%s database=%s" % (ROLE, DATABASE) not in log
+            unused_count += "authorized: user=%s " % ROLE not in log
         outcome.invariants["servers that the application never connected to"] = unused_count
         return outcome
 
@@ -263,16 +275,19 @@ class PlainDeployment(Deployment):
 
 
 class ClusterDeployment(Deployment):
-    """Three nodedb nodes."""
+    """Three nodedb nodes, with scope 'server'."""
 
     label = "cluster"
 
     def _start_servers(self, directory):
-        self._cluster = checked.Cluster(3, directory, conf=LOGGING,
+        self._cluster = checked.Cluster(3, directory, conf=LOGGING, scope="server",
                                         tidy="it is compared with a plain server")
         self._cleanup.callback(self._cluster.down)
         self._cluster.up()
         self.servers = list(self._cluster.servers.values())
+
+    def expect_log(self, pattern):
+        self._cluster.expect_log(pattern)
 
     def finish(self):
         """Also check that all nodes hold the same data."""

@@ -1,7 +1,7 @@
-"""Django: the modules of its own test suite that cover transactions and row locks.
+"""Django: the modules of its own test suite for transactions, row locks and contrib.postgres.
 
-Tests that open a second connection reach a different node through HAProxy. The suite runs with
---keepdb in the replicated database, because CREATE DATABASE affects only one node.
+The test runner creates and drops its own databases. Tests that open another connection reach a
+different node through HAProxy, and use the type OIDs that Django has looked up on the first one.
 """
 import os
 import re
@@ -11,9 +11,9 @@ from deployment import DATABASE, HOST, PASSWORD, ROLE
 
 PYTHON = "/usr/bin/python3"     # the interpreter that sees Debian's packages
 MODULES = ["transactions", "transaction_hooks", "select_for_update", "get_or_create", "update",
-           "force_insert_update", "delete_regress"]
+           "force_insert_update", "delete_regress", "postgres_tests"]
 
-EXPECTED = {"tests failed": 0}
+EXPECTED = {"tests failed": 0, "test databases left": 0}
 
 
 def install():
@@ -24,17 +24,14 @@ def install():
 
 def run(site, tests):
     databases = {
-        "default": {"ENGINE": "django.db.backends.postgresql", "HOST": HOST, "PORT": site.port,
-                    "NAME": DATABASE, "USER": ROLE, "PASSWORD": PASSWORD,
-                    "TEST": {"NAME": DATABASE}},
-        # The suite requires a second database, but the cluster replicates only one.
-        "other": {"ENGINE": "django.db.backends.sqlite3"},
-    }
+        alias: {"ENGINE": "django.db.backends.postgresql", "HOST": HOST, "PORT": site.port,
+                "NAME": DATABASE, "USER": ROLE, "PASSWORD": PASSWORD,
+                "TEST": {"NAME": "test_" + alias}} for alias in ("default", "other")}
     site.write("apps_settings.py", "DATABASES = %r\nSECRET_KEY = 'test'\n"
                "DEFAULT_AUTO_FIELD = 'django.db.models.AutoField'\n" % databases)
     site.query("ALTER ROLE %s SUPERUSER" % ROLE)
     output = site.run("runtests", [
-        PYTHON, "-B", os.path.join(tests, "runtests.py"), "--settings=apps_settings", "--keepdb",
+        PYTHON, "-B", os.path.join(tests, "runtests.py"), "--settings=apps_settings",
         "--noinput", "--parallel=1", "--verbosity=2", *MODULES],
         check=False, env={"PYTHONPATH": site.dir})
 
@@ -49,3 +46,5 @@ def run(site, tests):
         "tests skipped": counts.get("skipped", 0),
         "tests failed": counts.get("failures", 0) + counts.get("errors", 0),
     })
+    site.measure({"test databases left":
+                  "SELECT count(*) FROM pg_database WHERE datname ~ '^test_'"})

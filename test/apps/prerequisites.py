@@ -110,7 +110,7 @@ def node_modules():
             os.mkdir(scratch + "/result")
             for name in ("package.json", "package-lock.json"):
                 shutil.copy(os.path.join(HERE, name), scratch + "/result")
-            require("npm package graphile-worker or pg-boss", "npm", "ci", "--ignore-scripts",
+            require("a package in package-lock.json", "npm", "ci", "--ignore-scripts",
                     "--no-fund", "--no-audit", "--no-update-notifier",
                     "--cache", scratch + "/cache", cwd=scratch + "/result")
     return os.path.join(target, "node_modules")
