@@ -24,6 +24,7 @@
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/array.h"
+#include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/partcache.h"
 #include "utils/tuplestore.h"
