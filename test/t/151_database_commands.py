@@ -268,6 +268,26 @@ def session_on_another_node_counts(c):
     wait_for_cleanup(c)
 
 
+@test
+def default_as_the_value_of_an_option(c):
+    run(c, 1, "CREATE DATABASE plain TEMPLATE template0 LOCALE_PROVIDER DEFAULT OWNER DEFAULT")
+    equal(described(c, "plain")[1], "postgres")
+
+
+@test
+def replayed_function_cannot_rename_a_database(c):
+    run(c, 1, "CREATE ROLE lowly LOGIN", "GRANT CREATE ON SCHEMA public TO lowly")
+    run(c, 1, "CREATE TABLE renamer (id int)", "INSERT INTO renamer VALUES (1)",
+        """CREATE FUNCTION try_rename() RETURNS int LANGUAGE plpgsql AS $$BEGIN
+               ALTER DATABASE plain RENAME TO taken; RETURN 1;
+           EXCEPTION WHEN insufficient_privilege THEN RETURN 0; END$$""",
+        "CREATE FUNCTION wrapper() RETURNS int STABLE LANGUAGE plpgsql"
+        " AS 'BEGIN RETURN public.try_rename(); END'",
+        "ALTER TABLE renamer ADD renamed int DEFAULT wrapper()", user="lowly")
+    equal(on_each(c, "postgres", "SELECT renamed FROM renamer"), ["0"] * 3)
+    equal(described(c, "taken"), None)
+
+
 @long_test
 def session_on_another_node_blocks_rename_and_template(c):
     run(c, 1, "CREATE DATABASE busy")

@@ -34,6 +34,8 @@ CREATE TABLE line (id int GENERATED ALWAYS AS IDENTITY, invoice int REFERENCES i
 INSERT INTO line (invoice) VALUES (1), (2);
 CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY RANGE (id);
 CREATE TABLE part0 PARTITION OF parted DEFAULT;
+CREATE FUNCTION one() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+CREATE TABLE hashed (a int) PARTITION BY HASH ((a + public.one()));
 CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM invoice;
 CREATE SEQUENCE cached CACHE 20;
 SELECT lo_from_bytea(4711, 'old');
@@ -204,6 +206,7 @@ def dumps_are_equal_before_adoption_and_after_leaving(c):
 
 @test
 def clients_keep_writing_during_adoption(c):
+    c.execute(1, "CREATE SCHEMA nodedb AUTHORIZATION app", database="postgres")
     c.execute(1, "CREATE UNLOGGED TABLE cache (id serial PRIMARY KEY);"
                  "CREATE UNLOGGED TABLE cache_user (id int REFERENCES cache);"
                  "INSERT INTO cache DEFAULT VALUES")
@@ -237,6 +240,12 @@ def clients_keep_writing_during_adoption(c):
         equal(rows(c, 1, database), writers.commits[database])
     equal(methods(c, 1, "private"), [("heap",)])
     fails("55000", adopt, c)
+
+
+@test
+def an_existing_schema_is_not_used_for_the_extension(c):
+    equal(c.value(1, "SELECT nspowner::regrole FROM pg_namespace WHERE nspname = 'nodedb'",
+                  database="postgres"), "postgres")
 
 
 @test

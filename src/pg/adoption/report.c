@@ -24,7 +24,6 @@
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/array.h"
-#include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/partcache.h"
 #include "utils/tuplestore.h"
@@ -170,11 +169,15 @@ static bool is_hashed_by_oid(Oid relid)
 {
 	Relation rel = try_table_open(relid, AccessShareLock);
 	PartitionKey key;
+	Rights before;
 	bool found = false;
 
 	if (rel == NULL)
 		return false;
+	/* This evaluates the constant parts of the key's expressions. */
+	before = rights_of_role(rel->rd_rel->relowner, NULL);
 	key = RelationGetPartitionKey(rel);
+	rights_back(&before);
 	for (int i = 0; i < key->partnatts; i++)
 		found |= value_holds_oids(key->parttypid[i]);
 	table_close(rel, AccessShareLock);

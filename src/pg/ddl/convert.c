@@ -23,9 +23,11 @@
 #include "ddl_internal.h"
 #include "table_definition.h"
 
+#include "databases.h"
 #include "internal.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "util/sequence_tuple.h"
 
 #include "access/detoast.h"
 #include "access/relation.h"
@@ -218,9 +220,15 @@ static List *restarts_of_local_sequences(Oid relid)
 	foreach (cell, sequences)
 	{
 		Oid sequence = lfirst_oid(cell);
+		int64 last_value;
+		bool is_called;
 
 		LockRelationOid(sequence, AccessExclusiveLock);
-		commands = lappend(commands, restart_command(sequence, qualified_name(sequence)));
+		sequence_tuple_read(sequence, &last_value, &is_called);
+		commands =
+			lappend(commands, restart_command(sequence, psprintf("(VALUES (" INT64_FORMAT
+																 ", %d)) v (last_value, is_called)",
+																 last_value, is_called)));
 	}
 	return commands;
 }
@@ -419,6 +427,10 @@ static void make_local(Oid relid, const char *method)
 
 	/* After this, no node can create an object that depends on the table. */
 	ddl_reserve_schema();
+	if (!databases_are_supported())
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("not all nodes of the cluster support SET ACCESS METHOD"),
+						errhint("Upgrade nodedb on all nodes first.")));
 	check_links(relid);
 	sequences = getOwnedSequences(relid);
 	foreach (cell, sequences)

@@ -20,6 +20,7 @@
 #include "database_cleanup.h"
 #include "database_sessions.h"
 #include "database_setup.h"
+#include "roles.h"
 #include "type_oids.h"
 
 #include "damage.h"
@@ -67,8 +68,9 @@ DefElem *database_option(const CreatedbStmt *stmt, const char *name)
 	ListCell *cell;
 
 	foreach (cell, stmt->options)
-		if (strcmp(lfirst_node(DefElem, cell)->defname, name) == 0)
-			return lfirst_node(DefElem, cell)->arg != NULL ? lfirst(cell) : NULL;
+		if (strcmp(lfirst_node(DefElem, cell)->defname, name) == 0 &&
+			lfirst_node(DefElem, cell)->arg != NULL)
+			return lfirst(cell);
 	return NULL;
 }
 
@@ -229,6 +231,8 @@ static void create_database(const CreatedbStmt *stmt, const char *text, bool at_
 	namestrcpy(&form.datname, stmt->dbname);
 	database_write_row(&form);
 	database_set_defaults(database);
+	if (list_length(databases_list()) == 1)
+		ddl_roles_mark_local();
 	databases_mark(database);
 	damage_copy_database(
 		databases_id(get_database_oid(defGetString(database_option(stmt, "template")), false)),

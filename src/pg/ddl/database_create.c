@@ -18,6 +18,7 @@
 #include "util/subtransaction.h"
 
 #include "access/htup_details.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_collation.h"
 #include "catalog/pg_database.h"
 #include "commands/dbcommands.h"
@@ -26,6 +27,7 @@
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "storage/proc.h"
+#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/syscache.h"
 
@@ -179,12 +181,12 @@ static char *command_text(const CreatedbStmt *stmt)
  * A session may copy its own database, because it changes nothing meanwhile. But the copy is made
  * by a worker, which must not count this session as a user of the template.
  */
-static void execute_from_template(const char *text)
+static void execute_from_template(const char *text, List *roles)
 {
 	PG_TRY();
 	{
 		MyProc->databaseId = InvalidOid;
-		ddl_role_relay_execute(text);
+		ddl_role_relay_execute(text, roles);
 	}
 	PG_FINALLY();
 	{
@@ -195,6 +197,8 @@ static void execute_from_template(const char *text)
 
 void database_create_replicated(ParseState *pstate, CreatedbStmt *stmt)
 {
+	List *roles = NIL;
+	char *owner;
 	Oid template;
 
 	if (database_option(stmt, "oid") != NULL)
@@ -210,10 +214,13 @@ void database_create_replicated(ParseState *pstate, CreatedbStmt *stmt)
 	database_check_options(pstate, stmt);
 	choose_template(stmt);
 	set_default(stmt, "owner", GetUserNameFromId(GetUserId(), false));
+	owner = defGetString(database_option(stmt, "owner"));
+	if (get_role_oid(owner, false) != BOOTSTRAP_SUPERUSERID)
+		roles = list_make1(makeString(owner));
 	template = get_database_oid(database_template_name(stmt), false);
 	database_check_unused(template, true);
 	if (template == MyDatabaseId)
-		execute_from_template(command_text(stmt));
+		execute_from_template(command_text(stmt), roles);
 	else
-		ddl_role_relay_execute(command_text(stmt));
+		ddl_role_relay_execute(command_text(stmt), roles);
 }

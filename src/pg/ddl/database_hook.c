@@ -198,7 +198,7 @@ static bool handle_drop(DropdbStmt *stmt, ProcessUtilityContext context)
 	}
 	check_drop(database);
 	clear_sessions(database, stmt);
-	ddl_role_relay_execute(psprintf("DROP DATABASE %s", quote_identifier(stmt->dbname)));
+	ddl_role_relay_execute(psprintf("DROP DATABASE %s", quote_identifier(stmt->dbname)), NIL);
 	return true;
 }
 
@@ -220,14 +220,15 @@ static void check_rename(const RenameStmt *stmt, Oid database)
 	database_check_unused(database, false);
 }
 
-static bool handle_rename(RenameStmt *stmt)
+static bool handle_rename(RenameStmt *stmt, ProcessUtilityContext context)
 {
 	Oid database = find_marked(stmt->subname);
 
 	check_name(stmt->newname);
 	if (!OidIsValid(database))
 		return false;
-	if (apply_active)
+	/* The origin has checked a replayed command, but not one that a user's function runs in it. */
+	if (apply_active && context == PROCESS_UTILITY_SUBCOMMAND)
 		database_make_room(stmt->newname);
 	else
 		check_rename(stmt, database);
@@ -267,7 +268,7 @@ static bool handle_command(Node *stmt, const char *source, ProcessUtilityContext
 		return handle_drop((DropdbStmt *) stmt, context);
 	if (IsA(stmt, AlterDatabaseStmt))
 		return handle_alter((AlterDatabaseStmt *) stmt, context);
-	return IsA(stmt, RenameStmt) && handle_rename((RenameStmt *) stmt);
+	return IsA(stmt, RenameStmt) && handle_rename((RenameStmt *) stmt, context);
 }
 
 static void finish_command(Node *stmt)

@@ -10,11 +10,15 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "catalog/dependency.h"
+#include "catalog/namespace.h"
 #include "catalog/objectaddress.h"
 #include "catalog/pg_db_role_setting.h"
 #include "catalog/pg_extension.h"
+#include "catalog/pg_namespace.h"
 #include "commands/extension.h"
 #include "executor/spi.h"
+#include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "parser/parser.h"
 #include "utils/builtins.h"
@@ -40,6 +44,23 @@ char *database_extension_version(void)
 	return version;
 }
 
+/*
+ * CREATE EXTENSION would use an existing schema, whose owner could then add functions that shadow
+ * the extension's. So an empty one is replaced, and any other is an error.
+ */
+static void create_schema(void)
+{
+	ObjectAddress schema = {NamespaceRelationId, get_namespace_oid("nodedb", true), 0};
+
+	if (OidIsValid(schema.objectId))
+	{
+		performDeletion(&schema, DROP_RESTRICT, PERFORM_DELETION_INTERNAL);
+		CommandCounterIncrement();
+	}
+	(void) NamespaceCreate("nodedb", GetUserId(), false);
+	CommandCounterIncrement();
+}
+
 void database_install_extension(const char *version)
 {
 	CreateExtensionStmt *stmt = makeNode(CreateExtensionStmt);
@@ -56,6 +77,7 @@ void database_install_extension(const char *version)
 							 GUC_ACTION_SAVE, true, 0, false);
 	(void) set_config_option("default_tablespace", "", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE,
 							 true, 0, false);
+	create_schema();
 	(void) CreateExtension(make_parsestate(NULL), stmt);
 	rights_back(&before);
 	CommandCounterIncrement();

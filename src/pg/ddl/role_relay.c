@@ -274,13 +274,14 @@ void ddl_role_relay_release(void)
 	relay = NULL;
 }
 
-void ddl_role_relay_execute(const char *text)
+void ddl_role_relay_execute(const char *text, List *needed_roles)
 {
 	StringInfoData record;
 	StringInfoData request;
 
 	ddl_record_encode(&record, text, DATABASE_RECORD_SETTING, "on");
 	begin_request(&request, RELAY_EXECUTE);
+	put_names(&request, needed_roles);
 	appendBinaryStringInfo(&request, record.data, record.len);
 	(void) call_worker(relay, &request);
 	QueryCancelPending = false; /* it came too late */

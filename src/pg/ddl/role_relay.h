@@ -20,7 +20,7 @@ extern void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(v
  * commit the command on all nodes or release the reservation.
  */
 extern void ddl_role_relay_reserve(void);
-extern void ddl_role_relay_execute(const char *text);
+extern void ddl_role_relay_execute(const char *text, List *needed_roles);
 extern void ddl_role_relay_release(void);
 
 /*

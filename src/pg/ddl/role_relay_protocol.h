@@ -21,7 +21,7 @@ typedef enum RelayMessage
 	RELAY_RESERVE = 'b',   /* session role, role; the reply has ddl_roles_query() */
 	RELAY_RECORD = 'r',	   /* levels, nested, needed, made and lost roles, all roles, record */
 	RELAY_COMMIT = 'c',	   /* levels */
-	RELAY_EXECUTE = 'x',   /* record; the worker runs it and commits */
+	RELAY_EXECUTE = 'x',   /* needed roles, record; the worker runs it and commits */
 	RELAY_COMMITTED = 'k', /* only after RELAY_YOUR_TURN */
 
 	/* Replies. */

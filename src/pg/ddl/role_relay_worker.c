@@ -169,12 +169,14 @@ static void apply_database_command(void *record)
 
 static void handle_execute(StringInfo request)
 {
+	RoleNames names = {.needed = read_names(request)};
 	const char *data = request->data + request->cursor;
 	Size size = request->len - request->cursor;
 	DdlRecord record;
 
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_before_utility();
+	ddl_roles_check_names(&names);
 	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
 	writeset_utility(data, size);
 	database_exclude_replay();

@@ -608,6 +608,31 @@ static void check_published_role(void *name)
 	check_published(&(RoleNames){.needed = list_make1(makeString(name))});
 }
 
+static void mark_roles_that_others_lack(void *arg)
+{
+	SPITupleTable *roles;
+
+	if (SPI_execute(
+			"SELECT a.oid FROM pg_catalog.pg_authid a WHERE EXISTS (SELECT FROM nodedb.nodes n"
+			" WHERE NOT n.is_self AND NOT EXISTS (SELECT FROM nodedb.node_roles r"
+			"  WHERE r.node_id = n.node_id AND r.role = a.rolname)"
+			" AND EXISTS (SELECT FROM nodedb.node_roles r WHERE r.node_id = n.node_id))",
+			true, 0) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read nodedb.node_roles");
+	roles = SPI_tuptable;
+	for (uint64 i = 0; i < roles->numvals; i++)
+		role_local_mark(atooid(SPI_getvalue(roles->vals[i], roles->tupdesc, 1)));
+}
+
+void ddl_roles_mark_local(void)
+{
+	if (!OidIsValid(get_relname_relid("node_roles", nodedb_schema_oid())))
+		return;
+	PushActiveSnapshot(GetLatestSnapshot());
+	session_internal(mark_roles_that_others_lack, NULL);
+	PopActiveSnapshot();
+}
+
 /* role_local.c explains why several databases need a different check. */
 void ddl_roles_check_names(const RoleNames *names)
 {

@@ -49,7 +49,12 @@ typedef struct RoleNames
 
 /* In the session, before the command runs. */
 extern RoleNames ddl_roles_names(Node *stmt);
-/* In the replicated database: the query for ddl_roles_read(), or "" if nodes publish no roles. */
+/*
+ * Mark the roles that other nodes lack, such as those that are older than the cluster. Call this in
+ * the home database before a second database is replicated (role_local.c).
+ */
+extern void ddl_roles_mark_local(void);
+/* In the home database: the query for ddl_roles_read(), or "" if nodes publish no roles. */
 extern const char *ddl_roles_query(void);
 /* In the session, after the command has run: nodedb.own_roles as an array's text, or "". */
 extern const char *ddl_roles_read(const char *query);

@@ -35,6 +35,9 @@ static const struct
 	{"nodedb.max_staleness", NULL, WIRE_FORMAT_SCHEMA, WIRE_SCHEMA_FORMAT_BOUNDED},
 	{"nodedb.staleness_wait", NULL, WIRE_FORMAT_SCHEMA, WIRE_SCHEMA_FORMAT_BOUNDED},
 	{"nodedb.forward_tables", NULL, WIRE_FORMAT_SCHEMA, WIRE_SCHEMA_FORMAT_LISTED},
+	{"nodedb.row_locks", NULL, WIRE_FORMAT_ENTRY, ENTRY_FORMAT_DATABASE},
+	{"nodedb.debug_skip_locks", NULL, WIRE_FORMAT_ENTRY, ENTRY_FORMAT_DATABASE},
+	{"nodedb.scope", NULL, WIRE_FORMAT_ENTRY, ENTRY_FORMAT_DATABASE},
 };
 
 static const char *value_of(VariableSetStmt *set)

@@ -15,6 +15,7 @@
 
 #include "session/session.h"
 #include "capture/writeset.h"
+#include "util/sequence_tuple.h"
 
 #include "catalog/namespace.h"
 #include "catalog/pg_type.h"
@@ -84,17 +85,6 @@ read_row(const char *schema, const char *name, Row *row)
 }
 
 static void
-read_local(const SequenceInfo *info, int64 *value, bool *called)
-{
-	char	   *sql = psprintf("SELECT last_value, is_called FROM %s", quote_qualified_identifier(info->schema, info->name));
-
-	if (run(sql, 0, NULL, NULL) != 1)
-		elog(ERROR, "nodedb: sequence \"%s\" has no row", info->name);
-	fetch(1, value, NULL);
-	fetch(2, NULL, called);
-}
-
-static void
 write_row(const char *schema, const char *name, const Row *row)
 {
 	Datum		values[] = {CStringGetTextDatum(schema), CStringGetTextDatum(name), Int64GetDatum(row->last),
@@ -151,7 +141,7 @@ row_lease(const SequenceInfo *info, uint64 wanted)
 	session_internal_begin(&caller);
 	read_row(info->schema, info->name, &row);
 	if (!row.exists)
-		read_local(info, &row.last, &row.called);
+		sequence_tuple_read(info->oid, &row.last, &row.called);
 	first = (int128) row.last + (row.called ? info->increment : 0);
 	if (values_left(info, first) == 0)
 	{
@@ -267,11 +257,7 @@ row_place(const SequenceInfo *info, int64 value, bool called)
 void
 row_local_position(const SequenceInfo *info, int64 *value, bool *called)
 {
-	Rights		caller;
-
-	session_internal_begin(&caller);
-	read_local(info, value, called);
-	session_internal_end(&caller);
+	sequence_tuple_read(info->oid, value, called);
 }
 
 void
@@ -302,7 +288,7 @@ row_adopt(const SequenceInfo *info)
 	read_row(info->schema, info->name, &row);
 	if (!row.exists)
 	{
-		read_local(info, &row.last, &row.called);
+		sequence_tuple_read(info->oid, &row.last, &row.called);
 		if (row.called || row.last != info->start)
 		{
 			write_row(info->schema, info->name, &row);
