@@ -185,7 +185,8 @@ void preexisting_warn(void)
 						   "  ORDER BY type <> 'table', type, identity))[1:10], ', '),"
 						   "  ' and ' || nullif(greatest(count(*) - 10, 0), 0) || ' more')"
 						   " FROM (SELECT type, identity FROM created UNION ALL"
-						   "  SELECT 'large object', concat(oid) FROM pg_largeobject_metadata) o"
+						   "  SELECT 'large object', concat(oid) "
+						   " FROM pg_catalog.pg_largeobject_metadata) o"
 						   " HAVING count(*) > 0",
 						   common_tables),
 				  NULL);

@@ -224,7 +224,10 @@ changes_bounds(const AlterSeqStmt *stmt)
 		(has_option(stmt->options, "minvalue", false) || has_option(stmt->options, "maxvalue", false) || has_option(stmt->options, "as", false));
 }
 
-/* An ordered sequence continues from its last value, and PostgreSQL checks new bounds against that value. */
+/*
+ * An ordered sequence continues from its last value. PostgreSQL checks new bounds against the local sequence, which may not have followed the row
+ * yet.
+ */
 static void
 prepare_alter(AlterSeqStmt *stmt)
 {
@@ -235,13 +238,14 @@ prepare_alter(AlterSeqStmt *stmt)
 	if (!noting || !has_option(stmt->options, "owned_by", true) || has_option(stmt->options, "restart", false))
 		return;
 	info = replicated(stmt->sequence);
-	if (info == NULL || !ordered_applies(info))
+	if (info == NULL || !(ordered_applies(info) || changes_bounds(stmt)))
 		return;
 	sequence = RangeVarGetRelidExtended(stmt->sequence, ShareRowExclusiveLock, RVR_MISSING_OK, RangeVarCallbackOwnsRelation, NULL);
 	if (sequence != info->oid || info_get(sequence) == NULL)
 		return;
-	ordered_reclaim(sequence, info->schema, info->name);
-	if (changes_bounds(stmt) && row_position(info->schema, info->name, &position, NULL))
+	if (ordered_applies(info))
+		ordered_reclaim(sequence, info->schema, info->name);
+	if (changes_bounds(stmt) && row_position(info->schema, info->name, &position, NULL) && position.last >= info->min && position.last <= info->max)
 		row_set_local(sequence, position);
 }
 
