@@ -24,6 +24,7 @@ import server_log
 STEP_SECONDS = 30       # for a statement that neither completes nor waits for a lock
 STEADY_SECONDS = 0.1    # a wait whose blocker is not a known session counts after this time
 QUEUE_SECONDS = 10      # for a table lock request to reach all nodes
+DEADLOCKED_SECONDS = 2  # other lock waits end when the blocker is disconnected
 CONF = ["fsync = off", "autovacuum = off", "max_prepared_transactions = 10"]
 # The timeouts are long, so that a slow machine adds no error or notice to a step's output.
 CLUSTER_CONF = ["default_table_access_method = nodedb", "nodedb.commit_timeout = 60000",
@@ -184,15 +185,25 @@ class Site:
         return session
 
     def disconnect(self):
-        """End all sessions, and wait until their backends have released their locks."""
+        """End all sessions, and wait until their backends have released their locks.
+
+        Only waiting sessions are terminated. One that is terminated during its commit leaves the
+        commit in flight without its locks, and the next schema change can then get 40001.
+        """
         sessions, self.sessions = self.sessions, []
         for session in sessions:
             session.connection.close()
+        deadline = str(time.time() + DEADLOCKED_SECONDS)
         for node, monitor in self.monitors.items():
             pids = "{%s}" % ",".join(str(s.pid) for s in sessions if s.node == node)
             cluster.poll("the end of the sessions", lambda: not query(
-                monitor, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
-                "WHERE pid = ANY ($1)", pids), STEP_SECONDS, 0.003)
+                monitor, """
+                SELECT CASE WHEN wait_event_type IN ('Client', 'Timeout')
+                    OR wait_event = 'SafeSnapshot'
+                    OR wait_event_type = 'Lock' AND $2::float < extract(epoch FROM now())
+                    THEN pg_terminate_backend(pid) END
+                FROM pg_stat_activity WHERE pid = ANY ($1)""", pids, deadline),
+                STEP_SECONDS, 0.003)
 
     def reset(self):
         """End all sessions and drop all objects. Replace the servers if that fails."""
