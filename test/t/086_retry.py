@@ -270,6 +270,28 @@ def the_schema_changes_between_attempts(c):
 	equal(c.execute(3, "SELECT m, more, most FROM shape ORDER BY id"), [("11", "5", "6"), ("10", "5", "6"), ("10", "5", "6")])
 
 
+@long_test
+def kicked_out_while_it_is_planned_again(c):
+	"""The retry has locked one table and waits for another, when the applier needs the first."""
+	make(c, "CREATE TABLE wanted (id int PRIMARY KEY, n int); CREATE TABLE awaited (id int)")
+	c.execute(1, "INSERT INTO wanted VALUES (1, 0); INSERT INTO awaited VALUES (1)")
+	with Session(c, 1, SKIP_LOCKS) as holder, Session(c, 2, SKIP_LOCKS) as change, Session(c, 1, "SET nodedb.stop_at = 'before-propose,before-retry'") as session:
+		session.start("UPDATE wanted SET n = n + 1 FROM awaited WHERE wanted.id = awaited.id")
+		stopped(c, 1, "before-propose", session.pid)
+		overtake(c, 2, "UPDATE wanted SET n = 10")
+		release(c, 1, "before-propose")
+		stopped(c, 1, "before-retry", session.pid)
+		holder.execute("BEGIN; LOCK awaited")
+		release(c, 1, "before-retry")
+		wait_until_blocked(c, session, holder)
+		change.execute("ALTER TABLE wanted ADD COLUMN more int")
+		c.wait_caught_up()
+		holder.execute("ROLLBACK")
+		poll("the end", lambda: not session.busy() or (release(c, 1, "before-propose"), release(c, 1, "before-retry"), False)[2], SECONDS)
+		equal(session.end(), "ok")
+	equal(c.value(3, "SELECT n FROM wanted"), "11")
+
+
 @test
 def kicked_out_and_run_again(c):
 	"""A statement that is half done when the applier needs its row: it holds 61 and waits for the lock 62 of another session."""
