@@ -218,6 +218,8 @@ def schema_change_waits_for_the_builder(c):
 		def run():
 			session.start("CREATE INDEX CONCURRENTLY brief_a ON brief (a)")
 			builds(c, 2, "brief_a")
+			# A builder on the drop's own node would wait for its snapshot and deadlock with it, as on one server.
+			poll("the other builders to finish", lambda: c.value(3, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid'") == "2", SECONDS)
 			drop.start("DROP TABLE brief")
 			poll("the drop to wait", lambda: local(c, 3, "SELECT 1 FROM nodedb.locks WHERE pid = $1", drop.pid), SECONDS)
 		waiting_for(c, 2, run)
