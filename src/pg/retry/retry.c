@@ -307,7 +307,10 @@ attempt(Statement *s, int failures, NdGroupId group, uint64 behind, ErrorData *l
 		if (behind != 0)
 			wait_watermark(group, behind, nodedb_commit_timeout);
 		pg_atomic_fetch_add_u64(&nodedb_shared->retry_reservations, s->first_locks.count > 0);
-		/* Planning locks the tables. The guard's signal reads as a user's cancel in a transaction that it does not know. */
+		/*
+		 * Planning locks the tables, so the guard may abort this attempt. Unless the transaction is
+		 * announced, the client would get 57014 instead of another retry.
+		 */
 		session_announce();
 		lock_first_take(&s->first_locks, failures > nodedb_reserve_after + 1);
 		plan = plan_again(s);

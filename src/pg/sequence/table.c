@@ -7,7 +7,7 @@
  * Who writes what: draws hold `lock` shared and the entry's spinlock; everything else holds `lock` exclusively.
  *
  * Asking: `asked` and `answered` count questions of an entry. A session that finds both equal asks (asked + 1); others wait for the same
- * answer. A lease that is published answers, whoever took it; else the worker does. An entry is not evicted while a session may wait for it.
+ * answer. Any published lease answers the request; otherwise the worker does. An entry is not evicted while a session may wait for it.
  *
  * Invariants:
  * 1. Every value of a lease was taken from the cluster by a committed transaction before it came here (row.c): whatever is lost here
