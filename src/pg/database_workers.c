@@ -8,10 +8,8 @@
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
-#include "utils/guc.h"
 #include "utils/timestamp.h"
 
-#define DEFAULT_WORKER_PROCESSES "48"
 #define FEW_WORKER_PROCESSES 16 /* with fewer, an idle worker may block a builder or a copy */
 #define FEW_WORKERS_IDLE_MS 1000
 #define FOREVER_MS 60000
@@ -20,16 +18,6 @@ DatabaseWorkers *database_workers = NULL;
 
 static DatabaseWorker *mine = NULL;
 static uint32 unfinished = 0; /* requests that this worker has taken since it was last idle */
-
-/*
- * With PostgreSQL's default of 8, two parallel queries could take all free slots. An applier that
- * cannot start would then stop the commits of all databases. A configured value is left alone.
- */
-void database_workers_raise_default(void)
-{
-	SetConfigOption("max_worker_processes", DEFAULT_WORKER_PROCESSES, PGC_POSTMASTER,
-					PGC_S_DYNAMIC_DEFAULT);
-}
 
 /* Each process can wait for a worker or be one, and the launcher adds a few requests. */
 uint32 database_workers_capacity(void)

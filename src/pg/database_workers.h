@@ -59,8 +59,6 @@ typedef struct DatabaseWorkers
 
 extern DatabaseWorkers *database_workers;
 
-/* Raise the default of max_worker_processes. Call it from _PG_init(). */
-extern void database_workers_raise_default(void);
 extern uint32 database_workers_capacity(void);
 extern Size database_workers_shmem_size(void);
 extern void database_workers_shmem_init(void *at, bool found);

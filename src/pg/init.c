@@ -81,6 +81,7 @@
 #include "stop_event.h"
 #include "decoding/decoding.h"
 #include "voided.h"
+#include "worker_slots.h"
 
 #include "fmgr.h"
 #include "miscadmin.h"
@@ -154,6 +155,7 @@ _PG_init(void)
 				 errhint("Add nodedb to shared_preload_libraries and restart the server.")));
 
 	takeover_init();			/* nothing has read the tables yet */
+	worker_slots_reserve();
 	copy_guc_init();
 	deprecated_guc_init();
 	advisory_guc_init();

@@ -165,7 +165,6 @@ shmem_startup(void)
 void
 nodedb_shmem_init(const ShmemModule *all_modules, void (*all_loaded) (void))
 {
-	database_workers_raise_default();
 	modules = all_modules;
 	when_loaded = all_loaded;
 	prev_shmem_request = shmem_request_hook;

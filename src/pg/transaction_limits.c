@@ -14,6 +14,7 @@
 #include "transaction_limits.h"
 
 #include "nodedb.h"
+#include "util/setting_lookup.h"
 
 #include "access/parallel.h"
 #include "miscadmin.h"
@@ -21,7 +22,6 @@
 #include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/guc.h"
-#include "utils/guc_tables.h"
 
 int nodedb_max_transaction_size = 4096;
 int nodedb_bulk_keys = 100000;
@@ -154,16 +154,6 @@ static void process_utility(PlannedStmt *plan, const char *text, bool read_only,
 	PG_END_TRY();
 }
 
-static void find_setting(GuardedLimit *l)
-{
-	int n;
-	struct config_generic **all = pg_all_settings(&n);
-
-	for (int i = 0; i < n; i++)
-		if (strcmp(all[i]->name, l->name) == 0)
-			l->setting = all[i];
-}
-
 void transaction_limits_init(void)
 {
 	DefineCustomIntVariable(transaction_size.name,
@@ -185,8 +175,8 @@ void transaction_limits_init(void)
 							"configured for the server, database or role.",
 							bulk_keys.value, 100000, 100, 10000000, PGC_USERSET, 0, check_bulk_keys,
 							assign_bulk_keys, NULL);
-	find_setting(&transaction_size);
-	find_setting(&bulk_keys);
+	transaction_size.setting = setting_lookup(transaction_size.name);
+	bulk_keys.setting = setting_lookup(bulk_keys.name);
 	prev_utility = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;
 }

@@ -14,7 +14,7 @@ from scenario import Session, local, metric
 
 WORKERS = 8
 setup(nodes=1, conf=["max_worker_processes = %d" % WORKERS, "max_parallel_workers = %d" % WORKERS,
-                     "nodedb.directory = '{dir}/replicated'"])
+                     "nodedb.reserved_workers = 0", "nodedb.directory = '{dir}/replicated'"])
 
 
 def process(c, node, name):
@@ -58,6 +58,33 @@ def no_free_worker_is_no_reason_to_restart(c):
     equal(process(c, 1, "raft worker"), raft)
     equal(c.value(1, "SELECT pg_postmaster_start_time()"), started)
     equal("because of crash of another server process" in c.log(1), False)
+
+
+@test
+def nodedb_adds_its_own_worker_slots(c):
+    slots = "SELECT (setting, pending_restart) FROM pg_settings WHERE name = 'max_worker_processes'"
+    loaded = "SELECT pg_conf_load_time()"
+
+    def reload():
+        before = local(c, 1, loaded)
+        local(c, 1, "SELECT pg_reload_conf()")
+        poll("the reload", lambda: local(c, 1, loaded) != before)
+
+    c.execute(1, "ALTER SYSTEM SET max_worker_processes = 0")
+    c.execute(1, "ALTER SYSTEM SET nodedb.reserved_workers = 20")
+    c.restart(1)
+    c.wait_ready()
+    c.execute(1, "CREATE TABLE served (id int PRIMARY KEY); INSERT INTO served VALUES (1)")
+    reload()
+    equal(c.value(1, slots), "(20,f)")
+    equal('"max_worker_processes" cannot be changed' in c.log(1), False)
+    c.execute(1, "ALTER SYSTEM RESET max_worker_processes")
+    c.execute(1, "ALTER SYSTEM RESET nodedb.reserved_workers")
+    reload()
+    equal('"max_worker_processes" cannot be changed' in c.log(1), True)
+    c.restart(1)
+    c.wait_ready()
+    equal(c.value(1, slots), "(%d,f)" % WORKERS)
 
 
 @test

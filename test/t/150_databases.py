@@ -12,7 +12,8 @@ from harness import PACE, Error, equal, fails, long_test, main, poll, same_every
 from scenario import SECONDS, SKIP_LOCKS, local, metric, release, stop_applier, stopped
 
 setup(nodes=3, init_options="data_groups => 2",
-      conf=["max_worker_processes = 9", "nodedb.commit_timeout = 60000",
+      conf=["max_worker_processes = 9", "nodedb.reserved_workers = 0",
+            "nodedb.commit_timeout = 60000",
             "nodedb.default_data_group = 1", "nodedb.mend_wait = 1000"])
 
 NAMES = ("red", "green", "blue")

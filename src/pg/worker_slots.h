@@ -1,0 +1,16 @@
+/*
+ * worker_slots.h: adds nodedb's own background worker slots to max_worker_processes.
+ *
+ * The configured value keeps the meaning that it has without nodedb: the slots for parallel queries
+ * and other extensions. A user therefore never has to calculate a new value.
+ *
+ * Invariant: the same configuration gives the same value at startup and at every reload, so a
+ * reload does not report a pending restart.
+ */
+#ifndef NODEDB_WORKER_SLOTS_H
+#define NODEDB_WORKER_SLOTS_H
+
+/* Define nodedb.reserved_workers and add it. Call this before any worker is registered. */
+extern void worker_slots_reserve(void);
+
+#endif
