@@ -23,7 +23,7 @@ static X509 *parse_certificate(const char *pem, size_t len)
 
 /* ---- this node's files ---- */
 
-static bool check_key_access(const char *path, char *problem, size_t problem_len)
+bool tls_check_key_access(const char *path, char *problem, size_t problem_len)
 {
 	struct stat st;
 	mode_t forbidden;
@@ -70,7 +70,7 @@ static bool check_purpose(const TlsFiles *files, char *problem, size_t problem_l
 bool tls_check_own_files(const TlsFiles *files, char *problem, size_t problem_len)
 {
 	return check_purpose(files, problem, problem_len) &&
-		   check_key_access(files->paths[TLS_KEY], problem, problem_len);
+		   tls_check_key_access(files->paths[TLS_KEY], problem, problem_len);
 }
 
 /* ---- revocation ---- */

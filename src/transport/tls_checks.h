@@ -15,6 +15,8 @@
  * and the remedy.
  */
 bool tls_check_own_files(const TlsFiles *files, char *problem, size_t problem_len);
+/* Only the check of a key file's owner and permissions. */
+bool tls_check_key_access(const char *path, char *problem, size_t problem_len);
 
 /*
  * The CA file can contain certificate revocation lists. They are trusted like the certificates in

@@ -16,6 +16,54 @@
 #define WIRE_VERSION_MIN 1
 #define WIRE_VERSION_MAX 1
 #define TRANSPORT_FRAME_BYTES_MAX (16u << 20)	/* larger frames: ND_TOOBIG at send */
+#define TRANSPORT_FINGERPRINT_BYTES 32	/* SHA-256 of a node key's SubjectPublicKeyInfo */
+#define TRANSPORT_JOIN_KEY_BYTES 32
+#define TRANSPORT_MEMBERS_MAX 128
+#define TRANSPORT_PROBLEM_BYTES 320
+#define TRANSPORT_UNANSWERED "the node did not answer in time"	/* the cause of a failed request that reached a node */
+
+typedef struct TransportMember
+{
+	NdNodeId	node;
+	uint8_t		fingerprint[TRANSPORT_FINGERPRINT_BYTES];	/* all zero: the member has not registered a key */
+} TransportMember;
+
+/*
+ * Whom the transport trusts. A new transport has all fields zero, so call set_trust() before the first poll() or request().
+ *
+ * A link uses TLS as soon as the dialer knows the other node's key. A plaintext link is then replaced without peer_down and without
+ * losing a frame.
+ */
+typedef struct TransportTrust
+{
+	/* Refuse plaintext, gRPC and members without a key, in both directions. Set this only if every member has a key. */
+	bool		require_tls;
+	/*
+	 * The pre-shared key that both sides derive from the join token. A member accepts join requests with it. A transport with
+	 * self = 0 uses it for its requests, and never falls back to plaintext or gRPC.
+	 */
+	bool		has_join_key;
+	uint8_t		join_key[TRANSPORT_JOIN_KEY_BYTES];
+	/* From the committed configuration. A caller with an ID up to this one that is not in `members` is told that it was removed. */
+	NdNodeId	highest_node;
+	uint32_t	n_members;
+	TransportMember members[TRANSPORT_MEMBERS_MAX];	/* including this node, whose own copy sender is a caller like any other */
+} TransportTrust;
+
+typedef enum TransportProtection
+{
+	TRANSPORT_NOT_CONNECTED,
+	TRANSPORT_PLAINTEXT,
+	TRANSPORT_UNVERIFIED,		/* encrypted, but the peer has not registered its key yet */
+	TRANSPORT_NODE_KEY,
+	TRANSPORT_CERTIFICATE		/* a certificate from tls_ca_file, and also the node key if the peer has registered one */
+} TransportProtection;
+
+typedef struct TransportLink
+{
+	TransportProtection protection;
+	char		problem[TRANSPORT_PROBLEM_BYTES];	/* why the last attempt failed or was refused; empty while connected */
+} TransportLink;
 
 typedef struct TransportCallbacks
 {
@@ -26,10 +74,14 @@ typedef struct TransportCallbacks
 	void		(*refused)(void *ctx, const char *peer_address, const char *text);
 	/* A join request from a node that is no member yet. Answer with transport_answer(request_id, ...), once, now or later. */
 	void		(*request)(void *ctx, uint64_t request_id, const uint8_t *data, size_t len);
-	/* The answer to transport_request(); len 0 and ok = false when the peer could not be reached or the time ran out. */
+	/* The answer to transport_request(); ok = false when the peer refused or could not be reached or the time ran out, and data is then the cause as text, if it is known. */
 	void		(*answer)(void *ctx, uint64_t request_id, bool ok, const uint8_t *data, size_t len);
 	void		(*log)(void *ctx, int level, const char *text);	/* 0 debug, 1 log, 2 warning */
 	void	   *ctx;
+	/* Like `request`, for a caller that is authenticated but is not a member. Accept only a join request here. NULL: refuse such callers. */
+	void		(*join_request)(void *ctx, uint64_t request_id, const uint8_t *data, size_t len);
+	/* An authenticated member has refused a request because this node was removed from the cluster. May be NULL. */
+	void		(*removed)(void *ctx);
 } TransportCallbacks;
 
 typedef struct TransportConfig
@@ -46,6 +98,8 @@ typedef struct TransportConfig
 	uint64_t	receive_queue_bytes_max;	/* not yet polled; above it the stream is not read */
 	uint32_t	keepalive_ms;
 	uint32_t	drain_ms;		/* destroy: how long frames that were taken may need to arrive; 0: 100 */
+	const char *node_key_file;	/* TCP: from transport_key_prepare(); NULL: this node has no key */
+	const char *address;		/* TCP: host:port at which the others reach this node, to check tls_cert_file's names; NULL: no check */
 } TransportConfig;
 
 typedef struct Transport Transport;
@@ -61,6 +115,9 @@ typedef struct TransportOps
 	int			(*fd)(Transport *t);		/* readable when poll has work; -1: none (loopback) */
 	void		(*poll)(Transport *t);		/* run callbacks for all that has come */
 	void		(*destroy)(Transport *t);	/* orderly: frames that were taken arrive at peers that read, within drain_ms and some 50 ms */
+	/* The following are NULL in all transports but TCP. */
+	void		(*set_trust)(Transport *t, const TransportTrust *trust);	/* copies; cheap if nothing has changed */
+	void		(*link)(Transport *t, NdNodeId peer, TransportLink *out);
 } TransportOps;
 
 struct Transport
@@ -71,6 +128,12 @@ struct Transport
 /* error gets a sentence for people (address in use, unreadable certificate ...). SIGPIPE must be ignored. */
 NdStatus	transport_tcp_create(const TransportConfig *config, const TransportCallbacks *callbacks, Transport **out, char *error, size_t error_len);
 NdStatus	transport_grpc_create(const TransportConfig *config, const TransportCallbacks *callbacks, Transport **out, char *error, size_t error_len);
+
+/*
+ * Load the node key in this file and return its fingerprint. With `create`, a missing file is first created durably, with mode 0600;
+ * its directory must exist. Returns ND_NOTFOUND if the file is missing, ND_INVALID if it is malformed or not private, or ND_IO.
+ */
+NdStatus	transport_key_prepare(const char *path, bool create, uint8_t fingerprint[TRANSPORT_FINGERPRINT_BYTES], char *error, size_t error_len);
 
 /* When the first of the certificates in this PEM file ends, in seconds since 1970; 0: there is none that can be read. */
 int64_t		transport_certificates_end(const char *path);

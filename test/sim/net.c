@@ -144,7 +144,7 @@ static void no_destroy(Transport *t)
 	(void) t;					/* part of its host */
 }
 
-static const TransportOps sim_transport_ops = {set_peer, remove_peer, send_frame, connected, request, answer, no_fd, no_poll, no_destroy};
+static const TransportOps sim_transport_ops = {set_peer, remove_peer, send_frame, connected, request, answer, no_fd, no_poll, no_destroy, NULL, NULL};
 
 void net_init_transport(Host *h)
 {

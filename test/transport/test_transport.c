@@ -186,7 +186,7 @@ static void reset_nodes(void)
 static void start_node(unsigned i)
 {
 	TestNode   *n = &nodes[i];
-	TransportCallbacks callbacks = {on_frame, on_up, on_down, on_refused, on_request, on_answer, on_log, n};
+	TransportCallbacks callbacks = {on_frame, on_up, on_down, on_refused, on_request, on_answer, on_log, n, NULL, NULL};
 	char		error[256] = "";
 	int64_t		deadline = now_ms() + PATIENCE_MS;
 	NdStatus	status;
