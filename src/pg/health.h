@@ -32,6 +32,12 @@ typedef struct NodedbHealth
 	pg_atomic_uint32 drained;	   /* clients must move to other nodes */
 	pg_atomic_uint32 drain_caller; /* PID of the caller of drain_node(), which is spared */
 
+	/* For serving.c. Times are those of serving_clock_ms(), and 0 means never. */
+	pg_atomic_uint32 watched_reason; /* a ServingReason from raft_worker/serving_watch.c */
+	pg_atomic_uint64 watched_at_ms;	 /* when the raft worker last wrote it */
+	pg_atomic_uint64 probed_at_ms;	 /* any process: the last health check of a load balancer */
+	pg_atomic_uint32 drain_refuses;	 /* the drain has reached the phase that refuses sessions */
+
 	SlowCommits slow_commits;
 
 	slock_t lock; /* protects the fields below */

@@ -1,8 +1,10 @@
 /*
- * members.c: nodedb.health and nodedb.may_stop(): the members' state as this node sees it.
+ * members.c: nodedb.health, nodedb.ready() and nodedb.may_stop(): the members' state as this node
+ * sees it.
  */
 #include "nodedb.h"
 
+#include "serving.h"
 #include "shmem.h"
 #include "views.h"
 
@@ -14,6 +16,7 @@
 
 PG_FUNCTION_INFO_V1(nodedb_show_health);
 PG_FUNCTION_INFO_V1(nodedb_may_stop);
+PG_FUNCTION_INFO_V1(nodedb_ready);
 
 typedef struct MemberSnapshot
 {
@@ -128,4 +131,18 @@ Datum nodedb_may_stop(PG_FUNCTION_ARGS)
 	ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 					errmsg("there is no node %d in the cluster", PG_GETARG_INT32(0)),
 					errhint("See nodedb.nodes.")));
+}
+
+/* ready(OUT ready boolean, OUT reason text, OUT detail text) */
+Datum nodedb_ready(PG_FUNCTION_ARGS)
+{
+	Serving serving = serving_check();
+	Datum values[3] = {BoolGetDatum(serving.ready), CStringGetTextDatum(serving.code),
+					   CStringGetTextDatum(serving.detail)};
+	bool nulls[3] = {false, serving.ready, serving.ready};
+	TupleDesc desc;
+
+	if (get_call_result_type(fcinfo, NULL, &desc) != TYPEFUNC_COMPOSITE)
+		elog(ERROR, "return type must be a row type");
+	PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(BlessTupleDesc(desc), values, nulls)));
 }

@@ -1,0 +1,133 @@
+/*
+ * serving.c: decides whether this node can serve clients (serving.h).
+ *
+ * Conditions that count only after they have lasted for a while are timed by the raft worker
+ * (raft_worker/serving_watch.c). This file combines them with the flags of other processes.
+ */
+#include "serving.h"
+
+#include <time.h>
+
+#include "damage.h"
+#include "health.h"
+#include "shmem.h"
+
+/* Longer than any pause of a busy machine that the cluster tolerates without an election. */
+#define UNRESPONSIVE_ELECTION_TIMEOUTS 5
+
+#define SEE_STATUS "An administrator can find the cause and the remedy with SELECT nodedb.status()."
+
+static const struct
+{
+	const char *detail;
+	const char *hint;
+} texts[SERVING_REASONS] = {
+	[SERVING_READY] = {"The node can serve clients.", ""},
+	[SERVING_NOT_A_MEMBER] = {"The server is not a member of a cluster.",
+							  "Call nodedb.init_cluster() or nodedb.join_cluster()."},
+	[SERVING_STARTING] = {"The node has not caught up with the cluster since it started.",
+						  "Wait until the node has caught up."},
+	[SERVING_DRAINED] = {"An administrator has drained the node.",
+						 "To return the node to service, call nodedb.resume_node()."},
+	[SERVING_NO_MAJORITY] = {"A majority of the voting nodes is down or unreachable from this "
+							 "node.",
+							 "Start the nodes that are down, or repair the network."},
+	[SERVING_NO_LEADER] = {"A Raft group has had no leader that this node can reach for longer "
+						   "than an election takes.",
+						   SEE_STATUS},
+	[SERVING_NOT_APPLYING] = {"The node cannot apply committed changes, so its tables are out of "
+							  "date.",
+							  SEE_STATUS},
+	[SERVING_DAMAGED] = {"Tables on the node differ from those of the other nodes and are out of "
+						 "service until they are repaired.",
+						 SEE_STATUS},
+	[SERVING_QUARANTINED] = {"The node has diverged from the cluster and applies no more changes.",
+							 SEE_STATUS},
+	[SERVING_FAILED] = {"The node cannot use its replicated log.", SEE_STATUS},
+	[SERVING_REMOVED] = {"The node was removed from its cluster and receives no more changes.",
+						 "Stop this server, and remove it from connection strings and load "
+						 "balancers."},
+	[SERVING_UNRESPONSIVE] = {"The raft worker of the node has exited or is not making progress.",
+							  "Check the server log, the log disk and the load of the machine."},
+	[SERVING_WITNESS] = {"The node is a witness, which votes but stores no tables.",
+						 "Remove the witness from connection strings and load balancers."},
+};
+
+uint64 serving_clock_ms(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return (uint64) now.tv_sec * 1000 + now.tv_nsec / 1000000 + 1;
+}
+
+void serving_note_probe(void)
+{
+	if (nodedb_health != NULL)
+		pg_atomic_write_u64(&nodedb_health->probed_at_ms, serving_clock_ms());
+}
+
+static bool raft_worker_is_unresponsive(void)
+{
+	uint64 watched_at_ms = pg_atomic_read_u64(&nodedb_health->watched_at_ms);
+	uint64 limit_ms = (uint64) UNRESPONSIVE_ELECTION_TIMEOUTS * Max(nodedb_election_timeout, 600);
+
+	return nodedb_shared->raft_pid == 0 ||
+		   (watched_at_ms != 0 && serving_clock_ms() > watched_at_ms + limit_ms);
+}
+
+/* damage_table_count() may read a file, so the raft worker calls it and this only reads the count. */
+static bool has_damaged_tables(void)
+{
+	uint32 count = pg_atomic_read_u32(&damage_shared->table_count);
+
+	return count != 0 && count != PG_UINT32_MAX;
+}
+
+static ServingReason find_reason(void)
+{
+	MemberState state;
+	ServingReason watched;
+
+	if (nodedb_shared == NULL)
+		return SERVING_NOT_A_MEMBER;
+	if (pg_atomic_read_u32(&nodedb_health->removed))
+		return SERVING_REMOVED;
+	state = (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
+	switch (state)
+	{
+		case MEMBER_NONE:
+			return SERVING_NOT_A_MEMBER;
+		case MEMBER_STARTING:
+			return SERVING_STARTING;
+		case MEMBER_QUARANTINED:
+			return SERVING_QUARANTINED;
+		case MEMBER_FAILED:
+			return SERVING_FAILED;
+		case MEMBER_RUNNING:
+			break;
+	}
+	if (raft_worker_is_unresponsive())
+		return SERVING_UNRESPONSIVE;
+	watched = (ServingReason) pg_atomic_read_u32(&nodedb_health->watched_reason);
+	if (watched != SERVING_READY)
+		return watched;
+	if (!pg_atomic_read_u32(&nodedb_shared->caught_up))
+		return SERVING_STARTING;
+	if (has_damaged_tables())
+		return SERVING_DAMAGED;
+	if (pg_atomic_read_u32(&nodedb_health->drained))
+		return SERVING_DRAINED;
+	return SERVING_READY;
+}
+
+Serving serving_check(void)
+{
+	ServingReason reason = find_reason();
+
+	return (Serving){.ready = reason == SERVING_READY,
+					 .reason = reason,
+					 .code = serving_reason_code(reason),
+					 .detail = texts[reason].detail,
+					 .hint = texts[reason].hint};
+}

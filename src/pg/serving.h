@@ -1,0 +1,39 @@
+/*
+ * serving.h: the one definition of "this node can serve clients". The connection check, probes,
+ * metrics, may_stop() and the health reports to other members all use it.
+ *
+ * Invariants:
+ * 1. serving_check() reads only shared memory. It needs no database connection, takes no lock,
+ *    allocates nothing and raises no error. So any thread may call it, even if the raft worker
+ *    hangs.
+ * 2. Its texts are constant and name no object, so an unauthenticated caller may see them.
+ * 3. The answer only routes clients. No consistency guarantee depends on it.
+ */
+#ifndef NODEDB_SERVING_H
+#define NODEDB_SERVING_H
+
+#include "compat.h"
+
+#include "node/serving_reason.h"
+
+typedef struct Serving
+{
+	bool ready;			  /* reason == SERVING_READY */
+	ServingReason reason; /* the most serious one, if several apply */
+	const char *code;	  /* stable, such as "no_majority"; "ready" if the node is ready */
+	const char *detail;	  /* complete sentences: the cause */
+	const char *hint;	  /* complete sentences: the remedy; empty if the node is ready */
+} Serving;
+
+extern Serving serving_check(void);
+
+/*
+ * Record that a load balancer has asked whether this node is ready. A drain then keeps accepting
+ * sessions until the load balancer has had time to notice it (raft_worker/drain.c).
+ */
+extern void serving_note_probe(void);
+
+/* A monotonic clock in milliseconds that all processes share. It is never 0. */
+extern uint64 serving_clock_ms(void);
+
+#endif
