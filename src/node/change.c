@@ -34,6 +34,8 @@
 #define WISH_CHANGE 0x43   /* "C"; distinct from the types in operate.c and address.c */
 #define BALANCE_TIMEOUTS 6 /* election timeouts for which one request moves leaders */
 
+_Static_assert(ND_ZONE_MAX == ND_NAME_MAX, "a request carries a zone in its name field");
+
 static bool find_member(const RaftConfiguration *c, NdNodeId node, WireMember *out)
 {
 	const RaftMember *m = raft_configuration_find(c, node);
@@ -111,7 +113,14 @@ static NdStatus member_change_status(const Node *n, NodeChange *c)
 			snprintf(c->why, sizeof(c->why), "node %u already has this name", other.node);
 			return ND_INVALID;
 		}
-	return strcmp(m.name, c->name) == 0 ? ND_OK : ND_BUSY;
+	if (strcmp(m.name, c->name) == 0)
+		return ND_OK;
+	if (strlen(c->name) + strlen(m.address) + strlen(m.zone) <= WIRE_MEMBER_TEXT_MAX)
+		return ND_BUSY;
+	snprintf(c->why, sizeof(c->why),
+			 "the name, address and zone of a node must not be longer than %d bytes in total",
+			 WIRE_MEMBER_TEXT_MAX);
+	return ND_INVALID;
 }
 
 static NdStatus leader_change_status(const Node *n, NodeChange *c)
@@ -149,6 +158,10 @@ static NdStatus change_status(const Node *n, NodeChange *c)
 						   wire_token_equal(n->meta.token_hash, c->token_hash)
 					   ? ND_OK
 					   : ND_BUSY;
+		case NODE_CHANGE_PREFERRED_ZONE:
+			if (n->has_meta && strcmp(n->meta.preferred_zone, c->name) == 0)
+				return ND_OK;
+			return node_format(n, WIRE_FORMAT_META) < WIRE_META_FORMAT_TLS ? ND_VERSION : ND_BUSY;
 		case NODE_CHANGE_LEADER:
 			return leader_change_status(n, c);
 		case NODE_CHANGE_BALANCE:
@@ -177,13 +190,16 @@ static void write_member(Node *n, NodeChange *c)
 	(void) node__put_member(n, &m);
 }
 
-static void write_voters(Node *n, uint32_t voters)
+static void write_meta(Node *n, const NodeChange *c)
 {
 	WireMeta m = n->meta;
 
 	if (!node__meta_settled(n) || !n->has_meta)
 		return;
-	m.voters = voters;
+	if (c->kind == NODE_CHANGE_VOTERS)
+		m.voters = c->number;
+	else
+		memcpy(m.preferred_zone, c->name, sizeof(m.preferred_zone));
 	(void) node__propose_meta(n, &m);
 }
 
@@ -220,8 +236,8 @@ static void attempt_change(Node *n, NodeChange *c)
 	if (c->kind == NODE_CHANGE_BALANCE || !meta->leads || !node__ready(meta))
 		return;
 	node__wake(meta);
-	if (c->kind == NODE_CHANGE_VOTERS)
-		write_voters(n, c->number);
+	if (c->kind == NODE_CHANGE_VOTERS || c->kind == NODE_CHANGE_PREFERRED_ZONE)
+		write_meta(n, c);
 	else if (c->kind == NODE_CHANGE_TOKEN)
 	{
 		memcpy(n->token_hash, c->token_hash, sizeof(n->token_hash));

@@ -18,6 +18,7 @@ typedef enum NodeChangeKind
 	NODE_CHANGE_TOKEN = 5,	 /* set the hash of the join token */
 	NODE_CHANGE_LEADER = 6,	 /* make `node` the leader of group `number` */
 	NODE_CHANGE_BALANCE = 7, /* give each group its preferred leader (balance.c) */
+	NODE_CHANGE_PREFERRED_ZONE = 8, /* prefer leaders in zone `name`; empty means no preference */
 } NodeChangeKind;
 
 typedef struct NodeChange

@@ -184,6 +184,7 @@ static void accept(const Node *n, NdNodeId id, WireJoinAnswer *a)
 	a->certifier_keys_max = n->meta.certifier_keys_max;
 	a->certifier_ids_max = n->meta.certifier_ids_max;
 	a->has_sequencer = n->sequencer_group != NULL;
+	a->tls_required = n->meta.tls_required;
 	for (uint32_t i = 0; i < n->goal.n; i++)
 		if (wire_member_from_raft(&n->goal.members[i], &a->members[a->n_members]) == ND_OK)
 			a->n_members++;
@@ -227,6 +228,48 @@ static NdStatus make_way(Node *n, const WireMember *w, WireJoinAnswer *a)
 	return ND_OK;
 }
 
+/* Copy the request's attributes, unless some member could not read them. The node then registers them later (attributes.c). */
+static void take_attributes(const Node *n, const WireJoinRequest *r, WireMember *m)
+{
+	if (!node_has_attributes(n))
+		return;
+	m->key = r->key;
+	m->witness = r->witness;
+	memcpy(m->zone, r->zone, sizeof(m->zone));
+}
+
+/* A repeated request may have other attributes, such as a new key. They must be committed before the answer. */
+static NdStatus accept_again(Node *n, const WireJoinRequest *r, const WireMember *known, WireJoinAnswer *a)
+{
+	WireMember	m = *known;
+
+	take_attributes(n, r, &m);
+	if (!wire_key_equal(&m.key, &known->key) || m.witness != known->witness || strcmp(m.zone, known->zone) != 0)
+	{
+		if (raft_configuration(n->groups[0]->raft)->index == n->goal.index)
+			(void) node__put_member(n, &m);
+		return ND_BUSY;
+	}
+	accept(n, m.node, a);
+	return ND_OK;
+}
+
+static bool refuse_attributes(const Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
+{
+	if (r->witness && !node_has_attributes(n))
+		refuse(a, "some nodes of the cluster are too old for a witness; first install the newest version of nodedb on all nodes");
+	else if (n->meta.tls_required && !wire_key_is_set(&r->key))
+		refuse(a, "the cluster requires TLS, but the joining server has no node key");
+	else if (strlen(r->name) + strlen(r->address) + strlen(r->zone) > WIRE_MEMBER_TEXT_MAX)
+	{
+		a->kind = WIRE_JOIN_REFUSED;
+		snprintf(a->text, sizeof(a->text), "the name, address and zone of a node must not be longer than %d bytes in total", WIRE_MEMBER_TEXT_MAX);
+	}
+	else
+		return false;
+	return true;
+}
+
 /* ND_OK: judged; ND_NOTFOUND: nobody like him is known, he may be added; ND_BUSY: somebody goes first. */
 static NdStatus compare_members(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 {
@@ -246,8 +289,8 @@ static NdStatus compare_members(Node *n, const WireJoinRequest *r, WireJoinAnswe
 		if (!name && !address && !(host && r->host_id != 0))
 			continue;
 		if (name && address && host && !w.leaving && !has_begun(n, w.node))
-			accept(n, w.node, a);
-		else if (r->replaces == w.node)
+			return accept_again(n, r, &w, a);
+		if (r->replaces == w.node)
 			return make_way(n, &w, a);
 		else if (name && address && host && !w.leaving)
 		{
@@ -344,7 +387,7 @@ static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 		refuse(a, "this cluster's data format cannot be read by the joining node's version of nodedb; install the version that the other nodes have");
 		return ND_OK;
 	}
-	if (refuse_stranger(n, r, a))
+	if (refuse_stranger(n, r, a) || refuse_attributes(n, r, a))
 		return ND_OK;
 	if (r->groups_max > 0 && r->groups_max < n->meta.n_data_groups)
 	{
@@ -371,6 +414,7 @@ static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 	m.node = (n->meta.highest_node > n->highest_seen ? n->meta.highest_node : n->highest_seen) + 1;
 	memcpy(m.name, r->name, sizeof(m.name));
 	memcpy(m.address, r->address, sizeof(m.address));
+	take_attributes(n, r, &m);
 	status = node_add_member(n, &m);
 	if (status == ND_TOOBIG)
 	{

@@ -42,6 +42,7 @@
 #include "../core/multiraft/multiraft.h"
 #include "../core/sequencer/participant.h"
 #include "address.h"
+#include "attributes.h"
 #include "dispute.h"
 #include "member_health.h"
 #include "node.h"
@@ -81,6 +82,7 @@ typedef struct NodePeer
 	char		address[ND_ADDRESS_MAX];
 	bool		wanted;			/* in a configuration or a seed */
 	bool		told;			/* the transport knows it */
+	WireKey		key;			/* the key that the transport expects of it (keys.c) */
 	bool		up;
 	bool		no_space;		/* it said that its disk is full */
 	uint32_t	groups_max;		/* it said that it has room for so many data groups; 0: it has not */
@@ -443,6 +445,7 @@ struct Node
 		void	   *ctx;
 	}			services[WIRE_SERVICES];
 	NodeAddresses addresses;
+	NodeAttributes attributes;
 	NodeDisputes disputes;
 
 	/* group 0, committed */

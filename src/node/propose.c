@@ -475,7 +475,8 @@ void node__take_proposal(NodeGroup *g, NdNodeId from, const WireProposal *p)
 	if (g->id == ND_GROUP_META)
 	{
 		/* not answered: who wants it says it again until it is there */
-		if (!node__take_report(n, from, p) && !node__take_move(n, from, p) && !node__take_change(n, p))
+		if (!node__take_report(n, from, p) && !node__take_move(n, from, p) && !node__take_change(n, p) &&
+			!node__take_attributes(n, from, p))
 			node__take_growth(n, p);
 		return;
 	}

@@ -344,6 +344,7 @@ void node_tick(Node *n)
 	node__sweep_peers(n);
 	node__scrub(n);
 	node__change_ticks(n);
+	node__attribute_ticks(n);
 	node__space_ticks(n);
 	node__balance(n);
 	retire(n);

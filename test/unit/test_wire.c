@@ -611,7 +611,7 @@ static void test_member_context(void **state)
 	assert_string_equal(back.name, "n1");
 	assert_string_equal(back.address, "h:1");
 	assert_true(back.leaving);
-	raft.context[0] = 3;
+	raft.context[0] = WIRE_MEMBER_FORMAT + 1;
 	assert_int_equal(wire_member_from_raft(&raft, &back), ND_VERSION);
 	raft.context[0] = 1;
 	for (raft.context_len = 0; raft.context_len < sizeof(golden); raft.context_len++)

@@ -18,6 +18,19 @@
 #define ND_NAME_MAX 64
 #define WIRE_ENTRY_BYTES_MAX (8u << 20)	/* one entry with all that is around it stays well below TRANSPORT_FRAME_BYTES_MAX */
 #define WIRE_TOKEN_HASH_BYTES 32
+#define ND_ZONE_MAX 64			/* bytes of a zone's name, including the terminating zero */
+#define WIRE_KEY_BYTES 32
+/* A member's name, address and zone share its context, so their total length is limited. */
+#define WIRE_MEMBER_TEXT_MAX 206
+
+/* The SHA-256 fingerprint of a node's public key. All zeros means that there is no key. */
+typedef struct WireKey
+{
+	uint8_t		bytes[WIRE_KEY_BYTES];
+} WireKey;
+
+bool		wire_key_is_set(const WireKey *key);
+bool		wire_key_equal(const WireKey *a, const WireKey *b);
 
 typedef struct WireMember
 {
@@ -30,6 +43,10 @@ typedef struct WireMember
 	/* From format 2 on, both written only when every member reads that. */
 	bool		learns;			/* it shall have no vote: there are as many voters as there shall be */
 	uint32_t	drained;		/* it shall lead nothing and have no clients, in its lives up to this incarnation; 0: it works */
+	/* From format 3 on, written only when every member reads that format. */
+	WireKey		key;			/* the only key that peers accept for this node */
+	char		zone[ND_ZONE_MAX];	/* empty if it has none */
+	bool		witness;		/* it votes and stores the log, but has no tables; fixed when it joins */
 } WireMember;
 
 #define WIRE_DRAINED UINT32_MAX	/* until somebody takes it back */
@@ -59,8 +76,10 @@ typedef struct WireFormats
 } WireFormats;
 
 /* Where src/core has no header for it. */
-#define WIRE_META_FORMAT 5		/* a record without what a format brought is still written as the one before */
-#define WIRE_MEMBER_FORMAT 2	/* likewise */
+#define WIRE_META_FORMAT 6		/* a record without what a format brought is still written as the one before */
+#define WIRE_MEMBER_FORMAT 3	/* likewise */
+#define WIRE_META_FORMAT_TLS 6	/* adds tls_required and preferred_zone */
+#define WIRE_MEMBER_FORMAT_ATTRIBUTES 3	/* adds key, zone and witness */
 #define WIRE_SCHEMA_FORMAT 6	/* src/pg/ddl/record.c */
 #define WIRE_SCHEMA_FORMAT_BOUNDED 4	/* who reads it knows bounded reads (src/pg/ddl/settings.c) */
 #define WIRE_SCHEMA_FORMAT_LISTED 5	/* ... nodedb.forward_tables */
@@ -293,6 +312,10 @@ typedef struct WireJoinRequest
 	char		traits[WIRE_TRAITS_MAX];	/* empty: the first release, which does not say */
 	uint32_t	groups_max;		/* it has room for so many data groups; 0: it does not say */
 	NdNodeId	replaces;		/* this member is dead, and may be removed where its name or address is wanted; 0: nobody */
+	/* As in WireMember. Older releases ignore these fields, so check the member in the answer. */
+	WireKey		key;
+	char		zone[ND_ZONE_MAX];
+	bool		witness;
 } WireJoinRequest;
 
 typedef enum WireJoinKind
@@ -315,6 +338,7 @@ typedef struct WireJoinAnswer
 	uint64_t	certifier_ids_max;
 	bool		has_sequencer;	/* the cluster has a sequencer group; those that were founded before there was one have none */
 	char		traits[WIRE_TRAITS_MAX];	/* the cluster's, to compare; empty: not known */
+	bool		tls_required;	/* as in WireMeta */
 	uint32_t	n_members;
 	WireMember	members[RAFT_MEMBERS_MAX];
 } WireJoinAnswer;
@@ -346,6 +370,9 @@ typedef struct WireMeta
 	char		traits[WIRE_TRAITS_MAX];	/* the cluster's; only beside formats */
 	uint32_t	voters;			/* so many members vote, the others learn; 0: all vote. Only beside formats */
 	uint64_t	given_up[WIRE_DATA_GROUPS_MAX + 1];	/* by data group: what stands before this entry is kept for no voter; 0: all is. Likewise */
+	/* From format 6 on, written only when every member reads that format. */
+	bool		tls_required;	/* members refuse connections without TLS; never reset */
+	char		preferred_zone[ND_ZONE_MAX];	/* leaders should be in this zone; empty if there is none */
 } WireMeta;
 
 NdStatus	wire_encode_meta(const WireMeta *m, NdBuf *out);

@@ -16,6 +16,18 @@ static bool copy_text(char *out, size_t cap, const char *text)
 	return true;
 }
 
+static ProtobufCBinaryData put_key(const WireKey *key)
+{
+	return (ProtobufCBinaryData) {.len = wire_key_is_set(key) ? WIRE_KEY_BYTES : 0, .data = (uint8_t *) key->bytes};
+}
+
+static bool take_key(ProtobufCBinaryData field, WireKey *out)
+{
+	if (field.len == WIRE_KEY_BYTES)
+		memcpy(out->bytes, field.data, WIRE_KEY_BYTES);
+	return field.len == WIRE_KEY_BYTES || field.len == 0;
+}
+
 NdStatus wire_encode_join_request(const WireJoinRequest *r, NdBuf *out)
 {
 	Nodedb__JoinRequest m = NODEDB__JOIN_REQUEST__INIT;
@@ -31,6 +43,9 @@ NdStatus wire_encode_join_request(const WireJoinRequest *r, NdBuf *out)
 	m.traits = (char *) r->traits;
 	m.groups_max = r->groups_max;
 	m.replaces = r->replaces;
+	m.key = put_key(&r->key);
+	m.zone = (char *) r->zone;
+	m.witness = r->witness;
 	wire__pack(out, &m.base);
 	return out->failed ? ND_NOMEM : ND_OK;
 }
@@ -52,7 +67,9 @@ NdStatus wire_decode_join_request(const uint8_t *data, size_t len, WireJoinReque
 	out->formats = wire__formats(m->formats, m->n_formats);
 	out->groups_max = m->groups_max;
 	out->replaces = m->replaces;
-	if (!copy_text(out->token, sizeof(out->token), m->token) ||
+	out->witness = m->witness;
+	if (!take_key(m->key, &out->key) || !copy_text(out->zone, sizeof(out->zone), m->zone) ||
+		!copy_text(out->token, sizeof(out->token), m->token) ||
 		!copy_text(out->name, sizeof(out->name), m->name) ||
 		!copy_text(out->address, sizeof(out->address), m->address) ||
 		!copy_text(out->traits, sizeof(out->traits), m->traits) || !wire_traits_valid(out->traits) ||
@@ -80,6 +97,7 @@ NdStatus wire_encode_join_answer(const WireJoinAnswer *a, NdBuf *out)
 	m.certifier_ids_max = a->certifier_ids_max;
 	m.has_sequencer = a->has_sequencer;
 	m.traits = (char *) a->traits;
+	m.tls_required = a->tls_required;
 	for (uint32_t i = 0; i < a->n_members; i++)
 	{
 		nodedb__member__init(&members[i]);
@@ -89,6 +107,9 @@ NdStatus wire_encode_join_answer(const WireJoinAnswer *a, NdBuf *out)
 		members[i].address = (char *) a->members[i].address;
 		members[i].host_id = a->members[i].host_id;
 		members[i].leaving = a->members[i].leaving;
+		members[i].key = put_key(&a->members[i].key);
+		members[i].zone = (char *) a->members[i].zone;
+		members[i].witness = a->members[i].witness;
 		pointers[i] = &members[i];
 	}
 	m.n_members = a->n_members;
@@ -103,7 +124,9 @@ static bool take_member(const Nodedb__Member *m, WireMember *out)
 	out->role = (RaftRole) m->role;
 	out->host_id = m->host_id;
 	out->leaving = m->leaving;
-	return m->node > 0 && m->role <= RAFT_VOTER &&
+	out->witness = m->witness;
+	return m->node > 0 && m->role <= RAFT_VOTER && take_key(m->key, &out->key) &&
+		copy_text(out->zone, sizeof(out->zone), m->zone) &&
 		copy_text(out->name, sizeof(out->name), m->name) &&
 		copy_text(out->address, sizeof(out->address), m->address);
 }
@@ -125,6 +148,7 @@ NdStatus wire_decode_join_answer(const uint8_t *data, size_t len, WireJoinAnswer
 	out->certifier_keys_max = m->certifier_keys_max;
 	out->certifier_ids_max = m->certifier_ids_max;
 	out->has_sequencer = m->has_sequencer;
+	out->tls_required = m->tls_required;
 	out->kind = (WireJoinKind) m->kind;
 	if (m->kind > WIRE_JOIN_LATER || m->n_members > RAFT_MEMBERS_MAX ||
 		!copy_text(out->text, sizeof(out->text), m->text) ||

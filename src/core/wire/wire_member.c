@@ -2,14 +2,16 @@
  * wire_member.c: what group 0 keeps about the cluster: a member's context in its configuration, and the meta record among its entries.
  *
  * Context of a member (at most RAFT_CONTEXT_MAX bytes; the sizes in wire.h keep it below):
- *   u8 format (1, or 2)  u8 flags (1 = leaving; in format 2: 2 = learns)  u64 host id  u8 name length, name  u8 address length, address
+ *   u8 format (1 to 3)  u8 flags (1 = leaving; from format 2: 2 = learns; from format 3: 4 = witness)  u64 host id  u8 name length, name  u8 address length, address
  *   from format 2 on: u32 drained
+ *   from format 3 on: 32 bytes key  u8 zone length, zone (name, address and zone together have at most WIRE_MEMBER_TEXT_MAX bytes)
  * Meta record:
- *   u8 format (1, with a replication factor 2, with formats and traits 3, with a number of voters 4, with entries that are given up 5)  u8 type (1)  u32 highest node id  u32 data groups  u64 certifier keys_max  u64 ids_max  u8 has token  32 bytes token hash
+ *   u8 format (1, with a replication factor 2, with formats and traits 3, with a number of voters 4, with entries that are given up 5, with TLS or a preferred zone 6)  u8 type (1)  u32 highest node id  u32 data groups  u64 certifier keys_max  u64 ids_max  u8 has token  32 bytes token hash
  *   from format 2 on: u32 replication factor (in 2 never 0)
  *   from format 3 on: u8 n  n times u32 format, in the order of WireFormat (at least as many as there are here)  u16 length, traits
  *   from format 4 on: u32 voters (in 4 never 0)
- *   from format 5 on: u16 n (never 0)  n times u64 given up, of data groups 1 to n (the last one never 0)
+ *   from format 5 on: u16 n (in 5 never 0)  n times u64 given up, of data groups 1 to n (the last one never 0)
+ *   from format 6 on: u8 TLS required  u8 length, preferred zone
  * A wish for more data groups, which is sent to the leader of group 0 and stands in no log:
  *   u8 format (1)  u8 type (2)  u32 data groups
  */
@@ -20,12 +22,32 @@
 #define CONTEXT_FORMAT WIRE_MEMBER_FORMAT
 #define CONTEXT_LEAVING 1
 #define CONTEXT_LEARNS 2
+#define CONTEXT_WITNESS 4
 #define META_FORMAT WIRE_META_FORMAT
 #define META_TYPE 1
 #define GROWTH_FORMAT 1
 #define GROWTH_TYPE 2
 
 _Static_assert(2 + 8 + 1 + (ND_NAME_MAX - 1) + 1 + (ND_ADDRESS_MAX - 1) + 4 <= RAFT_CONTEXT_MAX, "a member's context must fit");
+_Static_assert(2 + 8 + 1 + 1 + 4 + WIRE_KEY_BYTES + 1 + WIRE_MEMBER_TEXT_MAX == RAFT_CONTEXT_MAX, "a context of format 3 must fit");
+
+bool wire_key_equal(const WireKey *a, const WireKey *b)
+{
+	return memcmp(a->bytes, b->bytes, sizeof(a->bytes)) == 0;
+}
+
+bool wire_key_is_set(const WireKey *key)
+{
+	return !wire_key_equal(key, &(WireKey) {{0}});
+}
+
+/* Return the oldest format that can hold the member, so that older releases can read it if possible. */
+static uint8_t context_format(const WireMember *m)
+{
+	if (wire_key_is_set(&m->key) || m->zone[0] != '\0' || m->witness)
+		return 3;
+	return m->learns || m->drained > 0 ? 2 : 1;
+}
 
 /* Length of a text in a field of cap bytes; cap when it is not terminated. */
 static size_t text_len(const char *text, size_t cap)
@@ -39,16 +61,19 @@ NdStatus wire_member_to_raft(const WireMember *m, RaftMember *out)
 {
 	size_t		name_len = text_len(m->name, ND_NAME_MAX);
 	size_t		address_len = text_len(m->address, ND_ADDRESS_MAX);
+	size_t		zone_len = text_len(m->zone, ND_ZONE_MAX);
 	uint8_t    *p = out->context;
-	bool		plain = !m->learns && m->drained == 0;	/* what the first release reads is written as it writes it */
+	uint8_t		format = context_format(m);
 
-	if (m->node == 0 || name_len == ND_NAME_MAX || address_len == ND_ADDRESS_MAX)
+	if (m->node == 0 || name_len == ND_NAME_MAX || address_len == ND_ADDRESS_MAX || zone_len == ND_ZONE_MAX)
+		return ND_INVALID;
+	if (format >= 3 && name_len + address_len + zone_len > WIRE_MEMBER_TEXT_MAX)
 		return ND_INVALID;
 	memset(out, 0, sizeof(*out));
 	out->node = m->node;
 	out->role = m->role;
-	*p++ = plain ? 1 : CONTEXT_FORMAT;
-	*p++ = (m->leaving ? CONTEXT_LEAVING : 0) | (m->learns ? CONTEXT_LEARNS : 0);
+	*p++ = format;
+	*p++ = (m->leaving ? CONTEXT_LEAVING : 0) | (m->learns ? CONTEXT_LEARNS : 0) | (m->witness ? CONTEXT_WITNESS : 0);
 	for (int i = 0; i < 8; i++)
 		*p++ = (uint8_t) (m->host_id >> (8 * i));
 	*p++ = (uint8_t) name_len;
@@ -57,8 +82,16 @@ NdStatus wire_member_to_raft(const WireMember *m, RaftMember *out)
 	*p++ = (uint8_t) address_len;
 	memcpy(p, m->address, address_len);
 	p += address_len;
-	for (int i = 0; i < 4 && !plain; i++)
+	for (int i = 0; i < 4 && format >= 2; i++)
 		*p++ = (uint8_t) (m->drained >> (8 * i));
+	if (format >= 3)
+	{
+		memcpy(p, m->key.bytes, WIRE_KEY_BYTES);
+		p += WIRE_KEY_BYTES;
+		*p++ = (uint8_t) zone_len;
+		memcpy(p, m->zone, zone_len);
+		p += zone_len;
+	}
 	out->context_len = (uint8_t) (p - out->context);
 	return ND_OK;
 }
@@ -96,7 +129,16 @@ NdStatus wire_member_from_raft(const RaftMember *m, WireMember *out)
 		return ND_INVALID;
 	if (format >= 2)
 		out->drained = nd_read_u32(&r);
-	return r.failed || format < 1 || (format == 2 && !out->learns && out->drained == 0) || nd_reader_left(&r) > 0 ? ND_INVALID : ND_OK;
+	if (format >= 3)
+	{
+		const uint8_t *key = nd_read_bytes(&r, WIRE_KEY_BYTES);
+
+		if (key == NULL || !read_text(&r, out->zone, sizeof(out->zone)))
+			return ND_INVALID;
+		memcpy(out->key.bytes, key, WIRE_KEY_BYTES);
+		out->witness = (flags & CONTEXT_WITNESS) != 0;
+	}
+	return r.failed || format != context_format(out) || nd_reader_left(&r) > 0 ? ND_INVALID : ND_OK;
 }
 
 /* A record that says nothing new is one that the first release reads. */
@@ -153,7 +195,7 @@ static uint32_t given_up(const WireMeta *m)
 	return n;
 }
 
-static bool take_given_up(NdReader *r, WireMeta *out)
+static bool take_given_up(NdReader *r, uint8_t format, WireMeta *out)
 {
 	uint32_t	n = nd_read_u16(r);
 
@@ -161,14 +203,21 @@ static bool take_given_up(NdReader *r, WireMeta *out)
 		return false;
 	for (uint32_t i = 1; i <= n; i++)
 		out->given_up[i] = nd_read_u64(r);
-	return n > 0 && out->given_up[n] > 0;
+	return n > 0 ? out->given_up[n] > 0 : format > 5;
+}
+
+static bool needs_format_6(const WireMeta *m)
+{
+	return m->tls_required || m->preferred_zone[0] != '\0';
 }
 
 NdStatus wire_encode_meta(const WireMeta *m, NdBuf *out)
 {
 	uint32_t	n = given_up(m);
+	uint8_t		format = needs_format_6(m) ? 6 : n > 0 ? 5 : m->voters > 0 ? 4 : has_formats(m) ? 3 : m->replication_factor > 0 ? 2 : 1;
+	size_t		zone_len = text_len(m->preferred_zone, ND_ZONE_MAX - 1);
 
-	nd_buf_u8(out, n > 0 ? 5 : m->voters > 0 ? 4 : has_formats(m) ? 3 : m->replication_factor > 0 ? 2 : 1);
+	nd_buf_u8(out, format);
 	nd_buf_u8(out, META_TYPE);
 	nd_buf_u32(out, m->highest_node);
 	nd_buf_u32(out, m->n_data_groups);
@@ -180,12 +229,18 @@ NdStatus wire_encode_meta(const WireMeta *m, NdBuf *out)
 		nd_buf_u32(out, m->replication_factor);
 	if (has_formats(m))
 		put_formats(m, out);
-	if (m->voters > 0 || n > 0)
+	if (format >= 4)
 		nd_buf_u32(out, m->voters);
-	if (n > 0)
+	if (format >= 5)
 		nd_buf_u16(out, (uint16_t) n);
 	for (uint32_t i = 1; i <= n; i++)
 		nd_buf_u64(out, m->given_up[i]);
+	if (format >= 6)
+	{
+		nd_buf_u8(out, m->tls_required);
+		nd_buf_u8(out, (uint8_t) zone_len);
+		nd_buf_bytes(out, m->preferred_zone, zone_len);
+	}
 	return out->failed ? ND_NOMEM : ND_OK;
 }
 
@@ -215,8 +270,14 @@ NdStatus wire_decode_meta(const uint8_t *data, size_t len, WireMeta *out)
 		return ND_INVALID;
 	if (format >= 4)
 		out->voters = nd_read_u32(&r);
-	if (format >= 5 && !take_given_up(&r, out))
+	if (format >= 5 && !take_given_up(&r, format, out))
 		return ND_INVALID;
+	if (format >= 6)
+	{
+		out->tls_required = nd_read_u8(&r) != 0;
+		if (!read_text(&r, out->preferred_zone, sizeof(out->preferred_zone)) || !needs_format_6(out))
+			return ND_INVALID;
+	}
 	if (r.failed || format < 1 || (format == 2 && out->replication_factor == 0) || (format == 4 && out->voters == 0) || type != META_TYPE || nd_reader_left(&r) > 0)
 		return ND_INVALID;
 	memcpy(out->token_hash, hash, sizeof(out->token_hash));
