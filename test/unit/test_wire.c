@@ -683,7 +683,7 @@ static void test_meta(void **state)
 	assert_int_equal(wire_decode_meta(buf.data, buf.len, &back), ND_INVALID);
 	buf.data[0] = 3;
 	assert_int_equal(wire_decode_meta(buf.data, buf.len, &back), ND_INVALID);
-	buf.data[0] = 6;
+	buf.data[0] = WIRE_META_FORMAT + 1;
 	assert_int_equal(wire_decode_meta(buf.data, buf.len, &back), ND_VERSION);
 	nd_buf_free(&buf);
 	m.replication_factor = 5;
