@@ -248,7 +248,7 @@ def a_single_one_loses_to_several(c):
 			release(c, node, "before-propose")
 			got += [one.end(), one.error.constraint]
 		if got != ["ok", "40001", "a_u_key"]:
-			wrong.append((node, "unique", got))
+			wrong.append((node, "unique", got, str(one.error)))
 	equal(wrong, [])
 	everywhere(c)
 

@@ -43,6 +43,7 @@ typedef struct Pending
 	uint64		until_tick;		/* it is aborted, and answered at this tick though no reason is known; 0: not aborted */
 } Pending;
 
+#define JUDGED_REASON_TICKS (200 / TICK_MS)	/* REASON_TICKS if the applier is waiting for the transaction's locks */
 #define REASON_TICKS (1000 / TICK_MS)	/* how long an abort is not told because the MARKER that says why may be on its way */
 
 #define CIRCLE_TICKS (100 / TICK_MS)	/* how often those who wait for reservations look whether they wait in a circle */
@@ -486,7 +487,10 @@ requests_judge(void)
 		if ((p->key.kind != ENTRY_TXN && p->key.kind != ENTRY_MARKER) || slot->judge_request != p->request || !awaits(p->slot, p->request))
 			continue;
 		if (p->until_tick != 0)
-			answer_aborted(p);
+		{
+			if (p->until_tick - REASON_TICKS + JUDGED_REASON_TICKS <= tick)
+				answer_aborted(p);
+		}
 		else if ((verdict.kind != VERDICT_NONE && verdict.kind != VERDICT_DUPLICATE) || node_is_lost(rw.node, p->group, p->key.txn, p->key.kind, &verdict, &by))
 		{
 			node_forget(rw.node, p->group, p->key.txn, p->key.kind);
