@@ -487,10 +487,7 @@ requests_judge(void)
 		if ((p->key.kind != ENTRY_TXN && p->key.kind != ENTRY_MARKER) || slot->judge_request != p->request || !awaits(p->slot, p->request))
 			continue;
 		if (p->until_tick != 0)
-		{
-			if (p->until_tick - REASON_TICKS + JUDGED_REASON_TICKS <= tick)
-				answer_aborted(p);
-		}
+			p->until_tick = Min(p->until_tick, tick + JUDGED_REASON_TICKS);
 		else if ((verdict.kind != VERDICT_NONE && verdict.kind != VERDICT_DUPLICATE) || node_is_lost(rw.node, p->group, p->key.txn, p->key.kind, &verdict, &by))
 		{
 			node_forget(rw.node, p->group, p->key.txn, p->key.kind);
