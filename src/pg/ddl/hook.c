@@ -24,6 +24,7 @@
 #include "roles.h"
 #include "table_locks.h"
 #include "type_oids.h"
+#include "utility_call.h"
 
 #include "databases.h"
 #include "locks/waiting.h"
@@ -56,18 +57,6 @@ void		(*ddl_before_change) (List *relids) = NULL;
 bool		(*ddl_switch_is_prepared) (void) = NULL;
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
-
-typedef struct UtilityCall
-{
-	PlannedStmt *pstmt;
-	const char *source;
-	bool		read_only_tree;
-	ProcessUtilityContext context;
-	ParamListInfo params;
-	QueryEnvironment *env;
-	DestReceiver *dest;
-	QueryCompletion *qc;
-} UtilityCall;
 
 static void
 run(const UtilityCall *call)

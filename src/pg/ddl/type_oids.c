@@ -23,6 +23,7 @@
  *    OID of a dropped type is reused only by chance, as on a server whose counter has wrapped.
  */
 #include "type_oids.h"
+#include "utility_call.h"
 
 #include "shmem.h"
 
@@ -93,18 +94,6 @@ typedef struct Creation
 	Oid relation; /* the OID for its relation, from this node's counter */
 	Oid created;  /* the type, once it exists */
 } Creation;
-
-typedef struct UtilityCall
-{
-	PlannedStmt *pstmt;
-	const char *source;
-	bool read_only_tree;
-	ProcessUtilityContext context;
-	ParamListInfo params;
-	QueryEnvironment *env;
-	DestReceiver *dest;
-	QueryCompletion *qc;
-} UtilityCall;
 
 /* In shared memory: where this node's next block starts. Any origin backend advances it. */
 static pg_atomic_uint32 *next_block = NULL;
