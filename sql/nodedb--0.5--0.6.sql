@@ -215,7 +215,8 @@ COMMENT ON FUNCTION drain_node IS
 	'Moves clients and leadership away from a node. The default is this node. The function '
 	'returns when the node has no clients and leads no Raft group. Check may_stop() before you '
 	'stop the node. The node stays drained until you call resume_node(). If until_start is true, '
-	'restarting the node also ends the drain.';
+	'restarting the node also ends the drain. If the call fails or is canceled, the node returns '
+	'to service.';
 COMMENT ON FUNCTION resume_node IS
 	'Puts a drained node back into service. The default is this node.';
 COMMENT ON FUNCTION may_stop IS
@@ -351,8 +352,8 @@ COMMENT ON VIEW health IS 'The health of each member, as last reported to this n
 COMMENT ON COLUMN health.node_id IS 'The ID of the node';
 COMMENT ON COLUMN health.name IS 'The name of the node';
 COMMENT ON COLUMN health.state IS
-	'working, joining, starting, draining, drained, leaving, away (unreachable) or flapping '
-	'(disconnects repeatedly)';
+	'working, joining, starting, draining, drained, leaving, away (unreachable), flapping '
+	'(disconnects repeatedly), or another reason code of ready(), such as quarantined';
 COMMENT ON COLUMN health.may_stop IS
 	'True if the cluster would stay available if the listed node stopped';
 COMMENT ON COLUMN health.reason IS 'Why may_stop is true or false';
@@ -663,6 +664,26 @@ COMMENT ON COLUMN comparison.due IS 'When the next comparison starts';
 COMMENT ON TABLE restore_points IS 'The restore points that nodedb.restore_point() has created.';
 COMMENT ON COLUMN restore_points.name IS 'The name of the restore point';
 COMMENT ON COLUMN restore_points.set_at IS 'When it was created';
+
+-- ---- whether a node can serve clients (src/pg/serving.h) ----
+
+CREATE FUNCTION ready(OUT ready boolean, OUT reason text, OUT detail text)
+	AS 'MODULE_PATHNAME', 'nodedb_ready' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION ready IS
+	'Reports whether this node can serve clients. If it cannot, reason is a stable code such as '
+	'no_majority, and detail explains it. Otherwise both are NULL. The function never waits.';
+
+CREATE FUNCTION show_readiness(OUT node_id int, OUT ready boolean, OUT reason text)
+	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_readiness' LANGUAGE C VOLATILE;
+CREATE OR REPLACE VIEW nodes AS
+	SELECT n.*, r.ready, r.reason
+	FROM show_nodes() n LEFT JOIN show_readiness() r USING (node_id)
+	ORDER BY node_id;
+COMMENT ON COLUMN nodes.ready IS
+	'True if the listed node can serve clients, as it last reported to this node';
+COMMENT ON COLUMN nodes.reason IS
+	'Why the listed node cannot serve clients: a reason code of ready(), or unreachable. NULL if '
+	'it is ready.';
 
 -- ---- objects that are older than the cluster (src/pg/ddl/preexisting.h) ----
 

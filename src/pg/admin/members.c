@@ -17,6 +17,7 @@
 PG_FUNCTION_INFO_V1(nodedb_show_health);
 PG_FUNCTION_INFO_V1(nodedb_may_stop);
 PG_FUNCTION_INFO_V1(nodedb_ready);
+PG_FUNCTION_INFO_V1(nodedb_show_readiness);
 
 typedef struct MemberSnapshot
 {
@@ -41,6 +42,23 @@ static MemberSnapshot *copy_members(uint32 *n)
 								   .self = s->members[i].node == s->self};
 	LWLockRelease(nodedb_shared->status_lock);
 	return seen;
+}
+
+static bool is_reachable(const MemberSnapshot *s)
+{
+	return s->connected;
+}
+
+/* A ServingReason, or a number that only a newer version knows. */
+static uint32 reason_of(const MemberSnapshot *s)
+{
+	const MemberHealth *h = &s->health.seen;
+
+	if (s->self)
+		return serving_check().reason;
+	if (h->known && !h->said.ready)
+		return SERVING_STARTING;
+	return s->member.drained > 0 ? SERVING_DRAINED : SERVING_READY;
 }
 
 static const char *state_of(const MemberSnapshot *s)
@@ -145,4 +163,29 @@ Datum nodedb_ready(PG_FUNCTION_ARGS)
 	if (get_call_result_type(fcinfo, NULL, &desc) != TYPEFUNC_COMPOSITE)
 		elog(ERROR, "return type must be a row type");
 	PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(BlessTupleDesc(desc), values, nulls)));
+}
+
+/* show_readiness(OUT node_id int, OUT ready boolean, OUT reason text), for nodedb.nodes */
+Datum nodedb_show_readiness(PG_FUNCTION_ARGS)
+{
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	uint32 n;
+	MemberSnapshot *seen;
+
+	require_loaded();
+	InitMaterializedSRF(fcinfo, 0);
+	seen = copy_members(&n);
+	for (uint32 i = 0; i < n; i++)
+	{
+		uint32 reason = reason_of(&seen[i]);
+		bool reachable = is_reachable(&seen[i]);
+		bool ready = reachable && reason == SERVING_READY;
+		Datum values[3] = {
+			Int32GetDatum((int32) seen[i].member.node), BoolGetDatum(ready),
+			CStringGetTextDatum(reachable ? serving_reason_code(reason) : "unreachable")};
+		bool nulls[3] = {false, false, ready};
+
+		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+	}
+	return (Datum) 0;
 }
