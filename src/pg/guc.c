@@ -106,15 +106,17 @@ static const struct config_enum_entry read_consistency_options[] = {
 void
 nodedb_guc_init(void)
 {
+	listen_address_guc_init();
 	DefineCustomStringVariable("nodedb.listen",
-							"Sets the address (host:port) on which this node accepts connections "
-							"from other nodes.",
-							"This node announces the address to the cluster, so choose an address "
-							"that the other nodes can reach. The port in this address is called "
-							"the node port.",
+							"Sets the address (host or host:port) on which this node accepts "
+							"connections from other nodes.",
+							"The other nodes connect to this address unless nodedb.advertise is "
+							"set. A wildcard (*, 0.0.0.0 or [::]) binds all addresses of the "
+							"machine and requires nodedb.advertise. The port is called the node "
+							"port and defaults to 6543.",
 							&nodedb_listen, "127.0.0.1:6543", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.addresses",
-							"Lists additional addresses (host:port, separated by commas) at which "
+							"Lists additional addresses (host[:port], separated by commas) at which "
 							"to look for other nodes.",
 							"Use it when the addresses of all nodes have changed, so that the "
 							"nodes can no longer find each other. Set it on every node. The list "

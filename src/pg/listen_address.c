@@ -1,75 +1,117 @@
 /*
- * listen_address.c: parses and validates nodedb.listen as the other nodes will use it
- * (listen_address.h).
+ * listen_address.c: derives this node's addresses from nodedb.listen and nodedb.advertise, and
+ * validates them as the other nodes will use them (listen_address.h).
  */
 #include "listen_address.h"
 
-#include "node/address.h"
+#include "node/host_port.h"
+
+#include "lib/stringinfo.h"
+#include "utils/guc.h"
 
 #include <netdb.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define PORT_MAX 65535
+static char *advertise = NULL;
 
-/* Split host:port or [host]:port into pointers to a copy. Returns false for any other form. */
-static bool split_address(const char *address, char **host, char **port)
+static bool is_advertise_set(void)
 {
-	char *copy = pstrdup(address);
-	char *colon = strrchr(copy, ':');
-
-	if (colon == NULL)
-		return false;
-	*colon = '\0';
-	*host = copy;
-	*port = colon + 1;
-	if (copy[0] == '[' && colon[-1] == ']')
-	{
-		colon[-1] = '\0';
-		(*host)++;
-	}
-	else if (strchr(copy, ':') != NULL)
-		return false;
-	return true;
+	return advertise != NULL && advertise[0] != '\0';
 }
 
-static bool is_wildcard(const char *host)
+static bool check_advertise(char **value, void **extra, GucSource source)
 {
-	static const char *const all[] = {"*", "0", "0.0.0.0", "::", "::0", "0:0:0:0:0:0:0:0"};
+	HostPort address;
+	char why[HOST_PORT_WHY_BYTES];
 
-	for (int i = 0; i < (int) lengthof(all); i++)
-		if (strcmp(host, all[i]) == 0)
-			return true;
+	/* The default port is not known yet, so leave room for the longest one. */
+	if (*value == NULL || **value == '\0' || host_port_parse(*value, UINT16_MAX, &address, why))
+		return true;
+	GUC_check_errdetail("This cannot be the address of a node: %s.", why);
 	return false;
 }
 
-static bool is_loopback(const char *host)
+void listen_address_guc_init(void)
 {
-	return strncmp(host, "127.", 4) == 0 || strcmp(host, "::1") == 0 ||
-		   strcmp(host, "localhost") == 0;
+	DefineCustomStringVariable(
+		"nodedb.advertise",
+		"Sets the address (host or host:port) at which the other nodes reach this node.",
+		"If this setting is empty, the other nodes connect to nodedb.listen. Set it if "
+		"nodedb.listen is a wildcard address, or if the node is behind NAT or in a container with "
+		"a published port. The port defaults to the port of nodedb.listen.",
+		&advertise, "", PGC_SIGHUP, 0, check_advertise, NULL, NULL);
 }
 
-char *listen_address_problem(const char *address)
+static bool parse_bound(HostPort *out, char why[HOST_PORT_WHY_BYTES])
 {
-	char *host;
-	char *port;
+	return host_port_parse_bound(nodedb_listen, HOST_PORT_DEFAULT, out, why);
+}
 
-	if (address[strcspn(address, " ,;\t")] != '\0')
-		return pstrdup("expected a single address without spaces");
-	if (!split_address(address, &host, &port))
-		return pstrdup("expected host:port, with an IPv6 address in brackets");
-	if (host[0] == '\0')
-		return pstrdup("the host is missing");
-	if (is_wildcard(host))
-		return psprintf(
-			"\"%s\" is a wildcard address, but the other nodes need a specific address to "
-			"connect to",
-			host);
-	if (port[0] == '\0' || strspn(port, "0123456789") != strlen(port))
-		return psprintf("\"%s\" is not a valid port number", port);
-	if (strlen(port) > 5 || atoi(port) > PORT_MAX || atoi(port) == 0)
-		return psprintf("port %s is out of range (the maximum is %d)", port, PORT_MAX);
-	return NULL;
+static bool parse_advertised(HostPort *out, char why[HOST_PORT_WHY_BYTES])
+{
+	HostPort bound;
+
+	return parse_bound(&bound, why) &&
+		   host_port_parse(is_advertise_set() ? advertise : nodedb_listen, bound.port, out, why);
+}
+
+const char *listen_address_bound(void)
+{
+	static HostPort address;
+	char why[HOST_PORT_WHY_BYTES];
+
+	return parse_bound(&address, why) ? address.text : nodedb_listen;
+}
+
+const char *listen_address_advertised(void)
+{
+	static HostPort address;
+	char why[HOST_PORT_WHY_BYTES];
+
+	return parse_advertised(&address, why) ? address.text : nodedb_listen;
+}
+
+static bool advertises_loopback(HostPort *address)
+{
+	char why[HOST_PORT_WHY_BYTES];
+
+	return parse_advertised(address, why) && host_port_is_loopback(address);
+}
+
+bool listen_address_is_loopback(void)
+{
+	HostPort address;
+	char why[HOST_PORT_WHY_BYTES];
+
+	return parse_bound(&address, why) && host_port_is_loopback(&address) &&
+		   advertises_loopback(&address);
+}
+
+/* ---- problems ---- */
+
+static char *setting_problem(bool is_advertise, const char *why)
+{
+	return psprintf("%s = \"%s\" cannot be the address of a node: %s",
+					is_advertise ? "nodedb.advertise" : "nodedb.listen",
+					is_advertise ? advertise : nodedb_listen, why);
+}
+
+static char *loopback_problem(const HostPort *own, const HostPort *other)
+{
+	return setting_problem(is_advertise_set(),
+						   psprintf("\"%s\" is reachable only from this machine, but \"%s\" is a "
+									"different machine",
+									own->host, other->host));
+}
+
+char *listen_address_problem(void)
+{
+	HostPort address;
+	char why[HOST_PORT_WHY_BYTES];
+
+	/* check_advertise() has accepted nodedb.advertise, so only nodedb.listen can be at fault. */
+	return parse_advertised(&address, why) ? NULL : setting_problem(false, why);
 }
 
 /*
@@ -97,61 +139,74 @@ static bool is_local_address(const char *host)
 	return here;
 }
 
-char *listen_address_problem_with(const char *address, const char *seed)
+char *listen_address_problem_with(const char *seeds)
 {
-	char *text = listen_address_problem(address);
-	char *host;
-	char *port;
-	char *seed_host;
+	HostPort own;
+	HostPortList list;
+	char why[HOST_PORT_WHY_BYTES];
 
-	if (text != NULL || !split_address(address, &host, &port) || !is_loopback(host) ||
-		!split_address(seed, &seed_host, &port) || is_loopback(seed_host) ||
-		is_local_address(seed_host))
-		return text;
-	return psprintf("\"%s\" is reachable only from this machine, but \"%s\" is a different "
-					"machine",
-					host, seed_host);
+	if (!advertises_loopback(&own) || !host_port_parse_list(seeds, &list, why))
+		return listen_address_problem();
+	for (uint32 i = 0; i < list.count; i++)
+		if (!host_port_is_loopback(&list.items[i]) && !is_local_address(list.items[i].host))
+			return loopback_problem(&own, &list.items[i]);
+	return NULL;
 }
 
-char *listen_address_problem_among(const char *address)
+char *listen_address_problem_among(void)
 {
-	char *text = listen_address_problem(address);
-	char *host;
-	char *port;
+	HostPort own;
+	HostPort other;
+	char why[HOST_PORT_WHY_BYTES];
 
-	if (text != NULL || !split_address(address, &host, &port) || !is_loopback(host))
-		return text;
+	if (!advertises_loopback(&own))
+		return listen_address_problem();
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 	{
 		const NodeMember *m = &nodedb_shared->members[i];
-		char *other;
 
-		if (m->node != nodedb_shared->self && split_address(m->address, &other, &port) &&
-			!is_loopback(other))
-			return psprintf("\"%s\" is reachable only from this machine, but \"%s\" is a "
-							"different machine",
-							host, other);
+		if (m->node != nodedb_shared->self &&
+			host_port_parse_bound(m->address, HOST_PORT_DEFAULT, &other, why) &&
+			!host_port_is_loopback(&other))
+			return loopback_problem(&own, &other);
 	}
 	return NULL;
 }
 
+/* ---- lists ---- */
+
 char *listen_address_problem_list(const char *addresses)
 {
-	static const char separators[] = ", \t\n";
-	int n = 0;
+	HostPortList list;
+	char why[HOST_PORT_WHY_BYTES];
 
-	while (*(addresses += strspn(addresses, separators)) != '\0')
-	{
-		char *one = pnstrdup(addresses, strcspn(addresses, separators));
-		char *problem = listen_address_problem(one);
+	return host_port_parse_list(addresses, &list, why) ? NULL : pstrdup(why);
+}
 
-		if (problem != NULL)
-			return psprintf("\"%s\" cannot be the address of a node: %s", one, problem);
-		if (strlen(one) >= ND_ADDRESS_MAX)
-			return psprintf("an address must be shorter than %d characters", ND_ADDRESS_MAX);
-		if (++n > NODE_PLACES_MAX)
-			return psprintf("at most %d addresses are allowed", NODE_PLACES_MAX);
-		addresses += strlen(one);
-	}
-	return NULL;
+char *listen_address_complete_list(const char *addresses)
+{
+	HostPortList list;
+	StringInfoData out;
+	char why[HOST_PORT_WHY_BYTES];
+
+	initStringInfo(&out);
+	if (host_port_parse_list(addresses, &list, why))
+		for (uint32 i = 0; i < list.count; i++)
+			appendStringInfo(&out, "%s%s", i > 0 ? "," : "", list.items[i].text);
+	return out.data;
+}
+
+char *listen_address_check_seeds(const char *seeds)
+{
+	char *problem = listen_address_problem_list(seeds);
+	char *complete = listen_address_complete_list(seeds);
+
+	if (complete[0] == '\0')
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("invalid seed: %s",
+							   problem != NULL ? problem : "the list of addresses is empty"),
+						errhint("Pass the addresses of one or more nodes, separated by commas, "
+								"such as '10.0.0.1, 10.0.0.2:7000'. The port defaults to %d.",
+								HOST_PORT_DEFAULT)));
+	return complete;
 }

@@ -1,8 +1,8 @@
 /*
- * listen_address.h: checks whether nodedb.listen is usable as a node address.
+ * listen_address.h: this node's two addresses, and whether they are usable.
  *
- * The setting is both the address on which this server listens and the address to which the other
- * nodes connect. A wildcard address, for example, is valid for the first purpose only.
+ * The server binds nodedb.listen. The other nodes connect to nodedb.advertise, or to nodedb.listen
+ * if nodedb.advertise is empty. A wildcard address is valid for binding only.
  */
 #ifndef NODEDB_LISTEN_ADDRESS_H
 #define NODEDB_LISTEN_ADDRESS_H
@@ -11,16 +11,42 @@
 
 #include "shmem.h"
 
-/* Return why other nodes could not connect to the address, as a lowercase clause, or NULL. */
-extern char *listen_address_problem(const char *address);
+#define LISTEN_ADDRESS_HINT                                                                        \
+	"Set nodedb.listen to an address of this server that the other nodes can reach, such as "      \
+	"10.0.0.1:6543, and restart the server. If nodedb.listen is a wildcard, or if the server is "  \
+	"behind NAT, set nodedb.advertise to the reachable address and reload the configuration."
+
+/* Define nodedb.advertise. */
+extern void listen_address_guc_init(void);
+
 /*
- * The same check for a server that joins through `seed`. It may block on name resolution, so a
+ * The address to bind and the address to announce, as host:port. An invalid setting is returned as
+ * it is. Each result is valid until the next call of the same function.
+ */
+extern const char *listen_address_bound(void);
+extern const char *listen_address_advertised(void);
+
+/* Are both addresses reachable only from this machine? */
+extern bool listen_address_is_loopback(void);
+
+/*
+ * Return why other nodes could not connect to this server, or NULL. The text is an error message
+ * that names the setting.
+ */
+extern char *listen_address_problem(void);
+/*
+ * The same check for a server that joins through `seeds`. It may block on name resolution, so a
  * running node must not call it.
  */
-extern char *listen_address_problem_with(const char *address, const char *seed);
+extern char *listen_address_problem_with(const char *seeds);
 /* The same check for a member, against the other members' addresses. Hold status_lock. */
-extern char *listen_address_problem_among(const char *address);
+extern char *listen_address_problem_among(void);
 /* Return why a value of nodedb.addresses is invalid, or NULL. */
 extern char *listen_address_problem_list(const char *addresses);
+
+/* Raise an error unless `seeds` is a valid seed list. Returns the list with all ports filled in. */
+extern char *listen_address_check_seeds(const char *seeds);
+/* Return a valid list with all ports filled in. */
+extern char *listen_address_complete_list(const char *addresses);
 
 #endif

@@ -39,6 +39,7 @@
 #include "nodedb.h"
 
 #include "core/certifier/certifier.h"
+#include "node/host_port.h"
 #include "node/member_health.h"
 #include "node/node.h"
 #include "port/atomics.h"
@@ -209,7 +210,7 @@ typedef struct NodedbCommand
 	NdGroupId	group;
 	NdNodeId	node;
 	char		name[ND_NAME_MAX];
-	char		address[ND_ADDRESS_MAX];	/* seed for JOIN */
+	char		seeds[HOST_PORT_LIST_MAX * ND_ADDRESS_MAX];	/* JOIN */
 	char		token[256];
 	char		traits[WIRE_TRAITS_MAX];	/* INIT, JOIN: this server's (shared/node_properties.h) */
 	/* answer */
@@ -217,7 +218,7 @@ typedef struct NodedbCommand
 	NdStatus	status;
 	int			sqlerrcode;		/* 0: that of the status */
 	char		text[512];		/* what went wrong, or the result (the token of INIT) */
-	char		detail[512];	/* may be empty, like the next */
+	char		detail[8192];	/* may be empty, like the next */
 	char		hint[512];		/* what to do about it */
 } NodedbCommand;
 

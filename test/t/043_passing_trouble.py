@@ -138,7 +138,7 @@ def what_is_no_address_is_refused_with_the_cause(c):
     commands = ("init_cluster()", "join_cluster('127.0.0.1:1', '%s')" % c.token)
     for listen, cause in (("0.0.0.0:1", "is a wildcard address"),
                           ("127.0.0.1:72804", "port 72804 is out of range"),
-                          ("db1", "expected host:port")):
+                          ("fd00::1", "expected host or host:port")):
         server.configure("nodedb.listen = '%s'" % listen)
         c.restart(new)
         poll("the message at the start", lambda: cause in c.log(new))

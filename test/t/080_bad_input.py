@@ -17,6 +17,7 @@ import threading
 
 from harness import *
 from scenario import *
+from forward import Forward
 import cluster
 
 setup(nodes=3, conf=["nodedb.segment_size = 1", "nodedb.log_keep = 16"])
@@ -239,44 +240,6 @@ def garbage_on_the_node_port(c):
 	healthy(c)
 
 
-class Forward(threading.Thread):
-	"""Whoever connects here reaches another port."""
-
-	def __init__(self, port, to):
-		super().__init__(daemon=True)
-		self.to, self.open = to, []
-		self.listener = socket.create_server(("127.0.0.1", port))
-		self.start()
-
-	def run(self):
-		while True:
-			try:
-				here = self.listener.accept()[0]
-				there = socket.create_connection(("127.0.0.1", self.to))
-			except OSError:
-				return
-			self.open += [here, there]
-			for a, b in ((here, there), (there, here)):
-				threading.Thread(target=self._copy, args=(a, b), daemon=True).start()
-
-	@staticmethod
-	def _copy(a, b):
-		try:
-			while True:
-				data = a.recv(65536)
-				if not data:
-					break
-				b.sendall(data)
-			b.shutdown(socket.SHUT_WR)
-		except OSError:
-			pass
-
-	def close(self):
-		self.listener.shutdown(socket.SHUT_RDWR)
-		for s in [self.listener] + self.open:
-			s.close()
-
-
 @long_test
 def node_of_another_cluster_points_at_this_one(c):
 	with another(2) as stranger, another(0) as spare:
@@ -318,15 +281,15 @@ def join_that_must_not_be(c):
 			fails("22023", join, c.token, "")
 			fails("22001", join, c.token, "x" * 300)
 			# a second session while one waits for a cluster that is not there; the first is cancelled, what it began ends by itself
-			with spare.connect(1) as first:
-				first.send("SELECT nodedb.join_cluster('127.0.0.1:1', '%s')" % c.token)
+			with spare.connect(1) as first, socket.create_server(("127.0.0.1", 0)) as silent:
+				first.send("SELECT nodedb.join_cluster('127.0.0.1:%d', '%s')" % (silent.getsockname()[1], c.token))
 				poll("the first waits", lambda: local(spare, 1, "SELECT wait_event_type FROM pg_stat_activity WHERE pid = $1", first.pid) == "Extension", SECONDS)
 				fails("55006", join, c.token, "spare", "127.0.0.1:1")
 				first.cancel()
 				fails("57014", first.result)
 			poll("what the cancelled session began has ended", lambda: unblocked(join, c.token), 60)
-			with spare.connect(1) as ended:
-				ended.send("SELECT nodedb.join_cluster('127.0.0.1:1', '%s')" % c.token)
+			with spare.connect(1) as ended, socket.create_server(("127.0.0.1", 0)) as silent:
+				ended.send("SELECT nodedb.join_cluster('127.0.0.1:%d', '%s')" % (silent.getsockname()[1], c.token))
 				poll("it waits", lambda: local(spare, 1, "SELECT wait_event_type FROM pg_stat_activity WHERE pid = $1", ended.pid) == "Extension", SECONDS)
 				local(spare, 1, "SELECT pg_terminate_backend($1)", ended.pid)
 				fails(("57P01", "08006"), ended.result)

@@ -13,6 +13,7 @@
 #include "session/read.h"
 #include "session/session.h"
 #include "internal.h"
+#include "listen_address.h"
 #include "membership.h"
 #include "shmem.h"
 #include "shared/node_properties.h"
@@ -129,7 +130,7 @@ command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg)
 	else if (cluster_name != NULL && cluster_name[0] != '\0')
 		strlcpy(c->name, cluster_name, sizeof(c->name));
 	else
-		strlcpy(c->name, nodedb_listen, sizeof(c->name));
+		strlcpy(c->name, listen_address_advertised(), sizeof(c->name));
 	if (c->name[0] == '\0')
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("the node name must not be empty")));
 }
@@ -289,7 +290,7 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 	objects = preexisting_find();
 	c = command_begin();
 	command_fill_name(c, fcinfo, 2);
-	copy_text(c->address, sizeof(c->address), PG_GETARG_TEXT_PP(0), "the seed address");
+	strlcpy(c->seeds, listen_address_check_seeds(text_to_cstring(PG_GETARG_TEXT_PP(0))), sizeof(c->seeds));
 	copy_text(c->token, sizeof(c->token), PG_GETARG_TEXT_PP(1), "the token");
 	/* scripts before 0.3 have no such argument */
 	c->node = PG_NARGS() > 4 && !PG_ARGISNULL(4) ? (NdNodeId) PG_GETARG_INT32(4) : 0;

@@ -207,18 +207,16 @@ bool diagnose_address(Diagnosis *t)
 	{
 		const NodeMember *m = &s->members[i];
 
-		if (m->node != s->self || strcmp(m->address, nodedb_listen) == 0)
+		if (m->node != s->self || strcmp(m->address, listen_address_advertised()) == 0)
 			continue;
-		problem = listen_address_problem_among(nodedb_listen);
+		problem = listen_address_problem_among();
 		t->state = psprintf("ANOTHER ADDRESS THAN THE CLUSTER KNOWS (%s here, %s there)",
-							nodedb_listen, m->address);
+							listen_address_advertised(), m->address);
 		t->clients = "If the other nodes cannot reach this node, writes and strong reads on it "
 					 "fail. The other nodes continue.";
 		t->remedy =
 			problem != NULL
-				? psprintf("Set nodedb.listen to the address at which the other nodes reach this "
-						   "server, and restart it: %s.",
-						   problem)
+				? psprintf("%s. " LISTEN_ADDRESS_HINT, problem)
 				: "The cluster adopts the new address as soon as this node reaches a majority. "
 				  "If all nodes have moved, set nodedb.addresses to the new addresses on each "
 				  "node, and reload the configuration.";

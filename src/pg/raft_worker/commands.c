@@ -9,11 +9,13 @@
 #include "worker.h"
 #include "adopt_server.h"
 #include "copies.h"
+#include "listen_address.h"
 
 #include "node/address.h"
 #include "node/adopt.h"
 #include "node/operate.h"
 #include "node/copy_checkpoint.h"
+#include "node/seeds.h"
 
 #include "shared/node_properties.h"
 
@@ -22,7 +24,6 @@
 #include "utils/memutils.h"
 
 #define TOKEN_PREFIX "ndb1"
-#define JOIN_TRIES_MS 30000
 #define REMOVE_TRIES_MS 10000
 
 typedef struct Visitor
@@ -40,11 +41,9 @@ static Visitor visitors[VISITORS];
 static struct
 {
 	bool		active;
-	bool		asked;			/* JOIN: a request is under way */
-	uint64		request_id;
-	int			wait_ticks;		/* JOIN: before asking again */
+	Seeds		seeds;			/* JOIN */
 	int			ticks_left;
-	char		address[ND_ADDRESS_MAX];
+	char		address[ND_ADDRESS_MAX];	/* JOIN: of the node that refused */
 	uint64		cluster_id;
 	char		secret[64];
 	bool		accepted;
@@ -52,7 +51,7 @@ static struct
 	WireJoinAnswer join;
 	NodeGrowth	growth;			/* GROW */
 	uint64		again_tick;		/* REMOVE */
-	char		detail[512];	/* of the answer to come */
+	char		detail[SEEDS_DESCRIPTION_BYTES];	/* of the answer to come */
 } cmd;
 
 static void
@@ -141,7 +140,7 @@ set_self(WireMember *m, const char *name, NdNodeId node)
 	m->node = node;
 	m->role = RAFT_VOTER;
 	strlcpy(m->name, name, sizeof(m->name));
-	strlcpy(m->address, nodedb_listen, sizeof(m->address));
+	strlcpy(m->address, listen_address_advertised(), sizeof(m->address));
 	m->host_id = GetSystemIdentifier();
 }
 
@@ -178,7 +177,7 @@ run_init(NodedbCommand *c)
 		if (!pg_strong_random(&cmd.cluster_id, sizeof(cmd.cluster_id)))
 			ereport(ERROR, (errcode(ERRCODE_INTERNAL_ERROR), errmsg("could not generate random bytes")));
 		random_hex(cmd.secret, 16);
-		rw.transport = raft_worker_connect(1, cmd.cluster_id, 1, nodedb_listen);
+		rw.transport = raft_worker_connect(1, cmd.cluster_id, 1, listen_address_bound());
 		memset(&rw.identity, 0, sizeof(rw.identity));
 		rw.identity.cluster_id = cmd.cluster_id;
 		rw.identity.node = 1;
@@ -220,7 +219,7 @@ parse_token(const char *token)
 }
 
 static void
-ask_to_join(NodedbCommand *c)
+ask_to_join(NodedbCommand *c, Seed *seed)
 {
 	WireJoinRequest request;
 	NdBuf		bytes;
@@ -228,7 +227,7 @@ ask_to_join(NodedbCommand *c)
 	memset(&request, 0, sizeof(request));
 	strlcpy(request.token, cmd.secret, sizeof(request.token));
 	strlcpy(request.name, c->name, sizeof(request.name));
-	strlcpy(request.address, nodedb_listen, sizeof(request.address));
+	strlcpy(request.address, listen_address_advertised(), sizeof(request.address));
 	request.host_id = GetSystemIdentifier();
 	request.format_min = 1;
 	request.format_max = ENTRY_FORMAT;
@@ -238,9 +237,9 @@ ask_to_join(NodedbCommand *c)
 	request.groups_max = Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX);
 	request.replaces = c->node;
 	nd_buf_init(&bytes);
-	if (wire_encode_join_request(&request, &bytes) == ND_OK && !bytes.failed &&
-		rw.transport->ops->request(rw.transport, cmd.address, ++cmd.request_id, bytes.data, bytes.len, 5000) == ND_OK)
-		cmd.asked = true;
+	if (wire_encode_join_request(&request, &bytes) != ND_OK || bytes.failed ||
+		rw.transport->ops->request(rw.transport, seed->address, seed->request_id, bytes.data, bytes.len, SEEDS_REQUEST_MS) != ND_OK)
+		seeds_failed(&cmd.seeds, seed, "could not send the request");
 	nd_buf_free(&bytes);
 	explicit_bzero(&request, sizeof(request));
 }
@@ -256,7 +255,7 @@ become_member(void)
 				 errmsg("the cluster has %u groups, but nodedb.max_groups is %u", cmd.join.n_data_groups + 1, nodedb_shared->max_groups),
 				 errhint("Increase nodedb.max_groups, restart the server, and join again.")));
 	raft_worker_disconnect();
-	rw.transport = raft_worker_connect(cmd.join.node, cmd.cluster_id, 1, nodedb_listen);
+	rw.transport = raft_worker_connect(cmd.join.node, cmd.cluster_id, 1, listen_address_bound());
 	memset(&rw.identity, 0, sizeof(rw.identity));
 	rw.identity.cluster_id = cmd.cluster_id;
 	rw.identity.node = cmd.join.node;
@@ -297,11 +296,34 @@ refuse_join(const NodedbCommand *c)
 	answer(ND_WRONG_CLUSTER, hint != NULL ? ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE : 0, hint, "the node at \"%s\" refused: %s", cmd.address, cmd.join.text);
 }
 
+/* The detail lists every address with its cause. */
+static void
+give_up_join(SeedsState state)
+{
+	const char *hint = "A seed is the node port of a running node (nodedb.advertise or nodedb.listen, port 6543 by default), not the port for "
+		"PostgreSQL clients. Check the addresses, the firewall, and that the nodedb.tls_* settings match the cluster's.";
+	const Seed *refusal = seeds_refusal(&cmd.seeds);
+
+	if (state != SEEDS_REFUSED || cmd.seeds.count > 1)
+		seeds_describe(&cmd.seeds, cmd.detail, sizeof(cmd.detail));
+	if (state == SEEDS_REFUSED)
+		finish(ND_WRONG_CLUSTER, "the node at \"%s\" refused: %s", refusal->address, refusal->cause);
+	else if (state == SEEDS_UNREACHABLE)
+		answer(ND_NOLEADER, 0, hint, "could not get an answer from a cluster at any seed address");
+	else
+		answer(ND_NOLEADER, 0, "Check with nodedb.status() that the cluster has a majority, and that this server can reach all of its nodes.",
+			   "could not get an answer from a cluster within %d s", SEEDS_TOTAL_MS / 1000);
+}
+
 static void
 run_join(NodedbCommand *c)
 {
+	Seed	   *seed;
+
 	if (!cmd.active)
 	{
+		char		why[HOST_PORT_WHY_BYTES];
+
 		if (rw.node != NULL)
 		{
 			finish(ND_INVALID, "this server is already node %u of a cluster", nodedb_shared->self);
@@ -313,11 +335,11 @@ run_join(NodedbCommand *c)
 			finish(ND_INVALID, "invalid join token: use the token that nodedb.init_cluster() returned");
 			return;
 		}
+		if (!seeds_init(&cmd.seeds, c->seeds, why))
+			elog(ERROR, "invalid seed: %s", why);	/* the backend has checked the list */
 		cmd.active = true;
-		cmd.ticks_left = JOIN_TRIES_MS / TICK_MS;
-		strlcpy(cmd.address, c->address, sizeof(cmd.address));
 		/* A node port that cannot be had is found out before the cluster knows this node. */
-		rw.transport = raft_worker_connect(0, cmd.cluster_id, 0, nodedb_listen);
+		rw.transport = raft_worker_connect(0, cmd.cluster_id, 0, listen_address_bound());
 		raft_worker_disconnect();
 		rw.transport = raft_worker_connect(0, cmd.cluster_id, 0, NULL);
 	}
@@ -340,62 +362,40 @@ run_join(NodedbCommand *c)
 		finish(ND_OK, "%u", nodedb_shared->self);
 		return;
 	}
-	if (!cmd.asked && cmd.wait_ticks <= 0)
-		ask_to_join(c);
-	if (cmd.ticks_left <= 0)
+	if (seeds_state(&cmd.seeds) != SEEDS_TRYING)
 	{
 		raft_worker_disconnect();
-		answer(ND_NOLEADER, 0, "Check that the address is the node port (nodedb.listen) of a "
-							   "running node whose cluster has a majority, and that the "
-							   "nodedb.tls_* settings match the cluster's. See this server's log "
-							   "for details.",
-			   "could not get an answer from a cluster at \"%s\" within %d s", cmd.address, JOIN_TRIES_MS / 1000);
+		give_up_join(seeds_state(&cmd.seeds));
+		return;
 	}
+	while ((seed = seeds_next(&cmd.seeds)) != NULL)
+		ask_to_join(c, seed);
 }
 
 /* Between nodes that do not fit together by their versions, clusters or certificates: it will not be otherwise the next time. */
 void
 command_peer_refused(const char *address, const char *text)
 {
-	if (!cmd.active || !cmd.asked || strcmp(address, cmd.address) != 0)
-		return;
-	cmd.refused = true;
-	strlcpy(cmd.join.text, text, sizeof(cmd.join.text));
+	if (cmd.active)
+		seeds_refused(&cmd.seeds, address, text);
 }
 
 void
 command_answer(void *ctx, uint64_t request_id, bool ok, const uint8_t *data, size_t len)
 {
+	Seed	   *seed;
+
 	if (copies_answer(request_id, ok, data, len))
 		return;
-	if ((rw.node != NULL && node_take_answer(rw.node, request_id, ok, data, len)) || removal_check_answer(request_id, ok, data, len) || !cmd.active || !cmd.asked || request_id != cmd.request_id)
+	if ((rw.node != NULL && node_take_answer(rw.node, request_id, ok, data, len)) || removal_check_answer(request_id, ok, data, len) || !cmd.active)
 		return;
-	cmd.asked = false;
-	cmd.wait_ticks = 200 / TICK_MS;
-	if (!ok || wire_decode_join_answer(data, len, &cmd.join) != ND_OK)
-	{
-		/* The node asked may be down, or the leader that it named: begin again with the seed. */
-		strlcpy(cmd.address, nodedb_shared->command.address, sizeof(cmd.address));
+	seed = seeds_find_request(&cmd.seeds, request_id);
+	/* A later answer from another seed must not overwrite the decision in cmd.join. */
+	if (seed == NULL || cmd.accepted || cmd.refused || !seeds_take_answer(&cmd.seeds, seed, ok, data, len, &cmd.join))
 		return;
-	}
-	switch (cmd.join.kind)
-	{
-		case WIRE_JOIN_ACCEPTED:
-			cmd.accepted = true;
-			break;
-		case WIRE_JOIN_REFUSED:
-			cmd.refused = true;
-			break;
-		case WIRE_JOIN_ELSEWHERE:
-			if (cmd.join.leader_address[0] != '\0')
-			{
-				strlcpy(cmd.address, cmd.join.leader_address, sizeof(cmd.address));
-				cmd.wait_ticks = 0;
-			}
-			break;
-		case WIRE_JOIN_LATER:
-			break;
-	}
+	strlcpy(cmd.address, seed->address, sizeof(cmd.address));
+	cmd.accepted = cmd.join.kind == WIRE_JOIN_ACCEPTED;
+	cmd.refused = !cmd.accepted;
 }
 
 /* ---- answering those who join ---- */
@@ -445,7 +445,7 @@ command_request(void *ctx, uint64_t request_id, const uint8_t *data, size_t len)
 void
 command_tick(void)
 {
-	cmd.wait_ticks--;
+	seeds_tick(&cmd.seeds, TICK_MS);
 	cmd.ticks_left--;
 	if (rw.node == NULL || rw.transport == NULL)
 		return;

@@ -169,13 +169,13 @@ Transport *
 raft_worker_connect(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *listen)
 {
 	const NodedbCommand *c = &nodedb_shared->command;
-	char	   *trouble = listen == NULL ? NULL : c->kind == COMMAND_JOIN ? listen_address_problem_with(listen, c->address) : listen_address_problem(listen);
+	char	   *trouble = listen == NULL ? NULL : c->kind == COMMAND_JOIN ? listen_address_problem_with(c->seeds) : listen_address_problem();
 
 	if (trouble != NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("nodedb.listen = \"%s\" cannot be the address of a node: %s", listen, trouble),
-				 errhint("Set it to the address at which the other nodes reach this server, such as 10.0.0.1:6543, and restart the server.")));
+				 errmsg("%s", trouble),
+				 errhint(LISTEN_ADDRESS_HINT)));
 	return open_port(self, cluster_id, incarnation, listen, true);
 }
 
@@ -291,11 +291,11 @@ tell_addresses(void)
 	char	   *trouble;
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	trouble = listen_address_problem_among(nodedb_listen);
+	trouble = listen_address_problem_among();
 	LWLockRelease(nodedb_shared->status_lock);
 	if (trouble == NULL)
-		node_set_address(rw.node, nodedb_listen);
-	(void) node_set_places(rw.node, nodedb_addresses);
+		node_set_address(rw.node, listen_address_advertised());
+	(void) node_set_places(rw.node, listen_address_complete_list(nodedb_addresses));
 }
 
 void
@@ -528,7 +528,7 @@ resume_member(uint64 inode)
 					 errhint("%s", repair_hint(status))));
 		own_incarnation = rw.identity.incarnation;
 	}
-	rw.transport = open_port(rw.identity.node, rw.identity.cluster_id, rw.identity.incarnation, nodedb_listen, false);
+	rw.transport = open_port(rw.identity.node, rw.identity.cluster_id, rw.identity.incarnation, listen_address_bound(), false);
 	raft_worker_remember();
 	raft_worker_start_node(NULL, 0);
 }
@@ -557,7 +557,7 @@ reload_if_told(void)
 	ConfigReloadPending = false;
 	ProcessConfigFile(PGC_SIGHUP);
 	if (rw.node != NULL)
-		(void) node_set_places(rw.node, nodedb_addresses);
+		tell_addresses();
 }
 
 /* This worker cannot run: say why until the server is restarted or adopted, and refuse what backends ask for. */
@@ -944,12 +944,12 @@ start_patiently(void)
 static void
 warn_of_settings(void)
 {
-	char	   *trouble = listen_address_problem(nodedb_listen);
+	char	   *trouble = listen_address_problem();
 
 	if (trouble != NULL)
 		ereport(WARNING,
-				(errmsg("nodedb.listen = \"%s\" cannot be the address of a node: %s", nodedb_listen, trouble),
-				 errhint("Set it to the address at which the other nodes reach this server, such as 10.0.0.1:6543, and restart the server.")));
+				(errmsg("%s", trouble),
+				 errhint(LISTEN_ADDRESS_HINT)));
 	if (!restart_after_crash)
 		ereport(WARNING,
 				(errmsg("restart_after_crash is off: if a process crashes, this node stays down until it is started manually"),

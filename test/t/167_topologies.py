@@ -1,0 +1,127 @@
+#!/usr/bin/env python3
+"""Advertised addresses, seed lists, zones, and the warnings of status() about a weak topology.
+
+The tests build one cluster step by step. Node 1 binds a wildcard address and is reachable only
+through a port forward. test/unit/test_node_zones.c covers the choice of voters and leaders.
+"""
+import contextlib
+import socket
+
+from harness import equal, fails, long_test, main, poll, setup, test
+from forward import Forward
+
+setup(nodes=3, initialize=False)
+forwards = []
+
+
+def status(c, node: int) -> str:
+    return c.value(node, "SELECT nodedb.status()", consistency="local")
+
+
+def says(text: str, *parts: str) -> None:
+    for part in parts:
+        assert part in text, "%r is not in: %s" % (part, text)
+
+
+def set_and_reload(c, node: int, name: str, value: str) -> None:
+    c.execute(node, "ALTER SYSTEM SET %s = '%s'" % (name, value))
+    c.execute(node, "SELECT pg_reload_conf()")
+    poll("the reload", lambda: c.value(node, "SHOW " + name) == value)
+
+
+def forward_to(c, node: int) -> str:
+    """Publish the node's port under another port, and advertise that one."""
+    forwards.append(Forward(0, c.servers[node].listen))
+    address = "127.0.0.1:%d" % forwards[-1].port
+    set_and_reload(c, node, "nodedb.advertise", address)
+    return address
+
+
+def known_address(c, at: int, node: int) -> str:
+    return c.value(at, "SELECT address FROM nodedb.nodes WHERE node_id = $1", node)
+
+
+def join(c, node: int, seeds: str) -> None:
+    c.execute(node, "SELECT nodedb.join_cluster($1, $2, name => $3)", seeds, c.token,
+              "node%d" % node)
+
+
+@contextlib.contextmanager
+def unusable_addresses():
+    """An address that refuses connections, and one that accepts them but never responds."""
+    with socket.socket() as dead, socket.create_server(("127.0.0.1", 0)) as silent:
+        dead.bind(("127.0.0.1", 0))
+        yield ["127.0.0.1:%d" % s.getsockname()[1] for s in (dead, silent)]
+
+
+@test
+def wildcard_needs_an_advertised_address(c):
+    c.servers[1].configure("nodedb.listen = '*:{listen}'")
+    c.restart(1)
+    error = fails("22023", c.init_cluster)
+    says(str(error), "is a wildcard address")
+    says(error.hint, "nodedb.advertise")
+    for value, cause in (("0.0.0.0", "wildcard"), ("a:70000", "out of range"), ("a,b", "single")):
+        error = fails("22023", c.execute, 1, "ALTER SYSTEM SET nodedb.advertise = '%s'" % value)
+        says(error.detail, cause)
+    address = forward_to(c, 1)
+    c.init_cluster()
+    equal(known_address(c, 1, 1), address)
+
+
+@test
+def invalid_seeds_are_rejected(c):
+    for seeds, cause in (("", "empty"), ("127.0.0.1:1, 127.0.0.1:x", '"127.0.0.1:x"')):
+        says(str(fails("22023", join, c, 2, seeds)), cause)
+
+
+@test
+def dead_seeds_are_named_with_their_causes(c):
+    clients = "127.0.0.1:%d" % c.servers[1].port
+    with unusable_addresses() as (dead, _):
+        error = fails("57P03", join, c, 2, dead + "," + clients)
+    says(str(error), "at any seed address")
+    causes = dict(line.split(": ", 1) for line in error.detail.splitlines())
+    equal(list(causes), [dead, clients])
+    says(error.hint, "not the port for PostgreSQL clients")
+
+
+@long_test
+def a_silent_seed_is_given_up(c):
+    with unusable_addresses() as (_, silent):
+        error = fails("57P03", join, c, 2, silent)
+    says(str(error), "at any seed address")
+    says(error.detail, silent)
+
+
+@test
+def one_live_seed_is_enough(c):
+    """Node 1 connects to node 2, and can do so only through node 2's port forward."""
+    address = forward_to(c, 2)
+    with unusable_addresses() as unusable:
+        join(c, 2, ", ".join(unusable + [known_address(c, 1, 1)]))
+    equal(known_address(c, 1, 2), address)
+    equal([bool(f.open) for f in forwards], [True, True], "connections through the forwards")
+
+
+@test
+def a_seed_redirects_to_the_advertised_address(c):
+    # The advertised port defaults to the bound one.
+    set_and_reload(c, 3, "nodedb.advertise", "localhost")
+    join(c, 3, "127.0.0.1:%d" % c.servers[2].listen)
+    c.wait_ready()
+    equal(known_address(c, 1, 3), "localhost:%d" % c.servers[3].listen)
+
+
+@test
+def a_new_advertised_address_takes_effect_on_reload(c):
+    old = forwards[1]
+    address = forward_to(c, 2)
+    poll("the new address", lambda: all(known_address(c, i, 2) == address for i in c))
+    old.close()
+    poll("a connection through the new forward", lambda: forwards[-1].open)
+    c.wait_ready()
+    c.execute(2, "CREATE TABLE moved (id int)")
+
+
+main()
