@@ -113,8 +113,9 @@ nodedb_guc_init(void)
 							"The other nodes connect to this address unless nodedb.advertise is "
 							"set. A wildcard (*, 0.0.0.0 or [::]) binds all addresses of the "
 							"machine and requires nodedb.advertise. The port is called the node "
-							"port and defaults to 6543.",
-							&nodedb_listen, "127.0.0.1:6543", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+							"port and defaults to 6543. Until the server is a node of a cluster, a "
+							"reload applies a change. After that, a change requires a restart.",
+							&nodedb_listen, "127.0.0.1:6543", PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("nodedb.addresses",
 							"Lists additional addresses (host[:port], separated by commas) at which "
 							"to look for other nodes.",

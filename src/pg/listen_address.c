@@ -20,6 +20,25 @@ static bool is_advertise_set(void)
 	return advertise != NULL && advertise[0] != '\0';
 }
 
+static const char *listen_in_effect(void)
+{
+	return nodedb_shared->listen[0] != '\0' ? nodedb_shared->listen : nodedb_listen;
+}
+
+void listen_address_pin(bool is_running)
+{
+	const char *value = is_running ? pstrdup(listen_in_effect()) : "";
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
+	strlcpy(nodedb_shared->listen, value, sizeof(nodedb_shared->listen));
+	LWLockRelease(nodedb_shared->status_lock);
+}
+
+bool listen_address_needs_restart(void)
+{
+	return strcmp(listen_in_effect(), nodedb_listen) != 0;
+}
+
 static bool check_advertise(char **value, void **extra, GucSource source)
 {
 	HostPort address;
@@ -45,7 +64,7 @@ void listen_address_guc_init(void)
 
 static bool parse_bound(HostPort *out, char why[HOST_PORT_WHY_BYTES])
 {
-	return host_port_parse_bound(nodedb_listen, HOST_PORT_DEFAULT, out, why);
+	return host_port_parse_bound(listen_in_effect(), HOST_PORT_DEFAULT, out, why);
 }
 
 static bool parse_advertised(HostPort *out, char why[HOST_PORT_WHY_BYTES])
@@ -53,7 +72,8 @@ static bool parse_advertised(HostPort *out, char why[HOST_PORT_WHY_BYTES])
 	HostPort bound;
 
 	return parse_bound(&bound, why) &&
-		   host_port_parse(is_advertise_set() ? advertise : nodedb_listen, bound.port, out, why);
+		   host_port_parse(is_advertise_set() ? advertise : listen_in_effect(), bound.port, out,
+						   why);
 }
 
 const char *listen_address_bound(void)
@@ -61,7 +81,7 @@ const char *listen_address_bound(void)
 	static HostPort address;
 	char why[HOST_PORT_WHY_BYTES];
 
-	return parse_bound(&address, why) ? address.text : nodedb_listen;
+	return parse_bound(&address, why) ? address.text : listen_in_effect();
 }
 
 const char *listen_address_advertised(void)
@@ -69,7 +89,7 @@ const char *listen_address_advertised(void)
 	static HostPort address;
 	char why[HOST_PORT_WHY_BYTES];
 
-	return parse_advertised(&address, why) ? address.text : nodedb_listen;
+	return parse_advertised(&address, why) ? address.text : listen_in_effect();
 }
 
 static bool advertises_loopback(HostPort *address)
@@ -94,7 +114,7 @@ static char *setting_problem(bool is_advertise, const char *why)
 {
 	return psprintf("%s = \"%s\" cannot be the address of a node: %s",
 					is_advertise ? "nodedb.advertise" : "nodedb.listen",
-					is_advertise ? advertise : nodedb_listen, why);
+					is_advertise ? advertise : listen_in_effect(), why);
 }
 
 static char *loopback_problem(const HostPort *own, const HostPort *other)

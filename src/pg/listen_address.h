@@ -13,11 +13,21 @@
 
 #define LISTEN_ADDRESS_HINT                                                                        \
 	"Set nodedb.listen to an address of this server that the other nodes can reach, such as "      \
-	"10.0.0.1:6543, and restart the server. If nodedb.listen is a wildcard, or if the server is "  \
-	"behind NAT, set nodedb.advertise to the reachable address and reload the configuration."
+	"10.0.0.1:6543, or set nodedb.advertise to the reachable address if nodedb.listen is a "       \
+	"wildcard or the server is behind NAT. Then reload the configuration. If the server is "       \
+	"already a node, a change of nodedb.listen requires a restart."
 
 /* Define nodedb.advertise. */
 extern void listen_address_guc_init(void);
+
+/*
+ * A running node keeps its socket, so a reloaded nodedb.listen must not change its addresses. The
+ * raft worker passes true when the node starts, and false if it discards the node. In between, all
+ * functions below use the value from the start, in every process.
+ */
+extern void listen_address_pin(bool is_running);
+/* Has nodedb.listen changed since the node started? */
+extern bool listen_address_needs_restart(void);
 
 /*
  * The address to bind and the address to announce, as host:port. An invalid setting is returned as

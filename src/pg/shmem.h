@@ -311,6 +311,8 @@ typedef struct NodedbShared
 	uint32		n_reservations;	/* raft worker, under status_lock: the first of each group, owners before those who wait */
 	NodedbReservation reservations[SHOWN_RESERVATIONS];
 	char		traits[WIRE_TRAITS_MAX];	/* lease worker: what must be equal on all nodes, as it is here (shared/node_properties.h); empty: not known yet */
+	char		listen[ND_ADDRESS_MAX];	/* raft worker: nodedb.listen as it was when the node started; empty before that */
+	char		preferred_zone[ND_ZONE_MAX];	/* raft worker: empty if there is none */
 	char		cluster_traits[WIRE_TRAITS_MAX];	/* ... and as the cluster has it; empty: not known */
 	NdNodeId	newest_member;	/* node_newest_member() */
 	uint32		n_members;

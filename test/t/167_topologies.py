@@ -56,8 +56,7 @@ def unusable_addresses():
 
 @test
 def wildcard_needs_an_advertised_address(c):
-    c.servers[1].configure("nodedb.listen = '*:{listen}'")
-    c.restart(1)
+    set_and_reload(c, 1, "nodedb.listen", "*:%d" % c.servers[1].listen)
     error = fails("22023", c.init_cluster)
     says(str(error), "is a wildcard address")
     says(error.hint, "nodedb.advertise")

@@ -94,6 +94,7 @@ static void stop_node(void)
 	stop_helper(&nodedb_shared->guard_pid);
 	node_destroy(rw.node);
 	rw.node = NULL;
+	listen_address_pin(false);
 	raft_worker_disconnect();
 	store_close(rw.store);
 	rw.store = NULL;

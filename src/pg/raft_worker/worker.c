@@ -140,6 +140,7 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 	config.self = self;
 	config.incarnation = incarnation;
 	config.listen = listen;
+	config.address = listen_address_advertised();
 	config.tls_cert_file = none_if_empty(nodedb_tls_cert_file);
 	config.tls_key_file = none_if_empty(nodedb_tls_key_file);
 	config.tls_ca_file = none_if_empty(nodedb_tls_ca_file);
@@ -290,6 +291,7 @@ tell_addresses(void)
 {
 	char	   *trouble;
 
+	listen_address_pin(true);
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	trouble = listen_address_problem_among();
 	LWLockRelease(nodedb_shared->status_lock);
@@ -778,6 +780,7 @@ loop(void)
 			}
 			command_tick();
 		}
+		reload_if_told();		/* a command may depend on a setting that was just reloaded */
 		command_run();
 		if (rw.node == NULL)
 			continue;
