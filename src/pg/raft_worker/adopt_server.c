@@ -5,6 +5,7 @@
  * Invariant: the node and its applier have stopped before the log is removed.
  */
 #include "adopt_server.h"
+#include "listen_address.h"
 
 #include "adoption_state.h"
 #include "databases.h"
