@@ -6,6 +6,7 @@
 #   nodedb.so                src/pg except src/pg/raft_worker; named in shared_preload_libraries
 #   nodedb_worker.so         src/pg/raft_worker, the network code and all of libnodedb.a; only the
 #                            Raft worker loads it
+#   nodedb                   the command-line tool; needs only libpq
 #   nodedb_logdump           prints the Raft log of a node
 #
 # Invariants:
@@ -135,7 +136,17 @@ $(P)/nodedb_worker.so: $(patsubst %.c,$(P)/pg/%.o,$(WORKER_SRC)) $(call objects,
 $(B)/nodedb_logdump: $(call objects,obj,$(wildcard src/tools/logdump*.c)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_SAN) -o $@ $^ $(CORE_LIBS)
 
-PROGRAMS_BUILT := $(B)/nodedb_logdump
+CLI_VERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" nodedb.control)
+CLI_MANUAL  := src/tools/cli/nodedb.1
+
+$(P)/cli/%.o: src/tools/cli/%.c nodedb.control
+	@mkdir -p $(@D)
+	$(say)$(CC) $(STD) $(FLAGS_obj) -I$(includedir) -DNODEDB_VERSION='"$(CLI_VERSION)"' -c -o $@ $<
+
+$(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c))
+	$(say)$(CC) $(SO_SAN) -o $@ $^ -L$(libdir) $(if $(filter yes,$(enable_rpath)),$(rpath)) -lpq
+
+PROGRAMS_BUILT := $(B)/nodedb_logdump $(P)/nodedb
 SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so)
 
 .PHONY: help deps all core install-shlibs uninstall-shlibs demo demo-stop clean-build
@@ -163,11 +174,13 @@ SCRIPTS := src/tools/nodedb_clone src/tools/nodedb_node
 
 install: install-shlibs
 install-shlibs: $(SHLIBS) $(PROGRAMS_BUILT)
-	mkdir -p '$(DESTDIR)$(pkglibdir)' '$(DESTDIR)$(bindir)'
+	mkdir -p '$(DESTDIR)$(pkglibdir)' '$(DESTDIR)$(bindir)' '$(DESTDIR)$(mandir)/man1'
+	install -m 644 $(CLI_MANUAL) '$(DESTDIR)$(mandir)/man1/'
 	install -m 755 $(PROGRAMS_BUILT) $(SCRIPTS) '$(DESTDIR)$(bindir)/'
 	install -m 755 $(SHLIBS) '$(DESTDIR)$(pkglibdir)/'
 uninstall: uninstall-shlibs
 uninstall-shlibs:
+	rm -f '$(DESTDIR)$(mandir)/man1/$(notdir $(CLI_MANUAL))'
 	rm -f $(patsubst %,'$(DESTDIR)$(bindir)/%',$(notdir $(PROGRAMS_BUILT) $(SCRIPTS))) $(patsubst %,'$(DESTDIR)$(pkglibdir)/%',$(notdir $(SHLIBS)))
 
 ifeq ($(wildcard $(PGXS)),)

@@ -116,6 +116,7 @@ $(B)/exp/explore: $(call objects,exp,$(EXPLORE_SRC) $(wildcard src/core/raft/*.c
 	$(say)gcc -o $@ $^ $(CORE_LIBS)
 
 # Sources that a fuzz target needs in addition to libnodedb.a
+FUZZ_SRC_cli_text := src/tools/cli/text.c
 FUZZ_SRC_logdump_body := src/tools/logdump_body.c
 
 $(B)/fuzz/fuzz_%: $(B)/fuzz/test/fuzz/fuzz_%.o $$(call objects,fuzz,$$(FUZZ_SRC_$$*)) $(B)/fuzz/libtest.a $(B)/fuzz/libnodedb.a

@@ -114,8 +114,10 @@ def readme(c):
 @test
 def tutorial(_):
     """The tutorial kills and replaces nodes, so it gets its own cluster with default options."""
-    with Cluster(nodes=3, init_options="", conf=CONF, scope="server") as cluster:
-        run_pages(cluster, ["docs/tutorial.md"], {})
+    with Cluster(nodes=3, init_options="", conf=CONF, initialize=False) as cluster:
+        replacements = {"127.0.0.1:560%d" % i: "127.0.0.1:%d" % cluster.servers[i].listen
+                        for i in cluster}
+        run_pages(cluster, ["docs/tutorial.md"], {"/tmp/nodedb-demo": cluster.dir, **replacements})
 
 
 @test

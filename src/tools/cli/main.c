@@ -1,0 +1,285 @@
+/*
+ * main.c: parses the command line of the nodedb program, prints its help and runs a command.
+ *
+ * The two tables below drive both the parser and the help, so the help cannot omit an option.
+ */
+#include "cli.h"
+#include "terminal.h"
+#include "text.h"
+
+#include <getopt.h>
+#include <signal.h>
+#include <stddef.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define COUNT(array) ((int) (sizeof(array) / sizeof((array)[0])))
+#define LONG_OPTION_BASE 256
+
+enum
+{
+	CHECK = 1 << 0,
+	INIT = 1 << 1,
+	JOIN = 1 << 2,
+	STATUS = 1 << 3,
+	READY = 1 << 4,
+	DRAIN = 1 << 5,
+	RESUME = 1 << 6,
+	REMOVE = 1 << 7,
+	REBUILD = 1 << 8,
+	RESTART = 1 << 9,
+	ALL = (1 << 10) - 1
+};
+
+typedef struct Command
+{
+	const char *name;
+	int bit;
+	ExitStatus (*run)(const Options *options);
+	const char *argument; /* in brackets if it is optional, and empty if there is none */
+	int default_timeout_seconds;
+	const char *summary;
+} Command;
+
+static const Command commands[] = {
+	{"check", CHECK, command_check, "", 0, "print the settings that a server must change"},
+	{"init", INIT, command_init, "", 0, "create a cluster, and print its join token"},
+	{"join", JOIN, command_join, "SEED[,SEED...]", 0, "add this server to a cluster"},
+	{"status", STATUS, command_status, "", 0, "show all nodes, and this node's problems"},
+	{"ready", READY, command_ready, "[NODE]", 0, "test whether a node can serve clients"},
+	{"drain", DRAIN, command_drain, "[NODE]", 120, "move clients and leadership away from a node"},
+	{"resume", RESUME, command_resume, "[NODE]", 0, "return a drained node to service"},
+	{"remove", REMOVE, command_remove, "NODE", 0, "remove a node from the cluster"},
+	{"rebuild", REBUILD, command_rebuild, "[NODE]", 0, "replace this node's data with a copy"},
+	{"rolling-restart", RESTART, command_rolling_restart, "", 600,
+	 "restart all nodes, one at a time"},
+};
+
+typedef struct Option
+{
+	const char *name;
+	char letter;	   /* or 0 */
+	const char *value; /* NULL for a flag */
+	size_t offset;	   /* in Options */
+	int commands;
+	const char *help;
+} Option;
+
+#define AT(field) offsetof(Options, field)
+
+static const Option option_table[] = {
+	{"against", 0, "MEMBER", AT(against), CHECK, "compare with this host or connection string"},
+	{"listen", 0, "HOST[:PORT]", AT(listen), INIT | JOIN,
+	 "address for connections from other nodes"},
+	{"advertise", 0, "HOST[:PORT]", AT(advertise), INIT | JOIN,
+	 "address that other nodes use, if different"},
+	{"name", 0, "NAME", AT(name), INIT | JOIN, "name of this node"},
+	{"zone", 0, "ZONE", AT(zone), INIT | JOIN, "zone of this node"},
+	{"scope", 0, "SCOPE", AT(scope), INIT, "\"server\" (default) or \"database\""},
+	{"local-databases", 0, "LIST", AT(local_databases), INIT, "databases that are not replicated"},
+	{"data-groups", 0, "NUMBER", AT(data_groups), INIT, "number of data groups (default: 1)"},
+	{"token-file", 0, "FILE", AT(token_file), INIT | JOIN,
+	 "file for the join token, or - for a pipe"},
+	{"token", 0, "TOKEN", AT(token), JOIN, "join token (visible to other users in ps)"},
+	{"witness", 0, NULL, AT(witness), JOIN, "join as a witness, which stores no tables"},
+	{"replaces", 0, "ID", AT(replaces), JOIN, "ID of a dead node that this one replaces"},
+	{"json", 0, NULL, AT(json), STATUS, "print JSON"},
+	{"watch", 0, NULL, AT(watch), STATUS, "repeat every two seconds"},
+	{"wait", 0, NULL, AT(wait), READY, "wait until the node is ready"},
+	{"until-restart", 0, NULL, AT(until_restart), DRAIN, "end the drain when the node restarts"},
+	{"force", 0, NULL, AT(force), DRAIN, "drain even if the node is not safe to stop"},
+	{"no-drain", 0, NULL, AT(no_drain), REMOVE, "do not wait for the node's clients"},
+	{"discard-own", 0, NULL, AT(discard_own), REBUILD, "discard data that only this node has"},
+	{"command", 'c', "COMMAND", AT(command), RESTART, "shell command that restarts one node"},
+	{"timeout", 't', "SECONDS", AT(timeout), JOIN | READY | DRAIN | REMOVE | REBUILD | RESTART,
+	 "give up after this time; 0 means never"},
+	{"yes", 'y', NULL, AT(yes), REMOVE | REBUILD | RESTART, "do not ask for confirmation"},
+
+	{"dbname", 'd', "DBNAME", AT(dbname), ALL, "connection string, URI or first database"},
+	{"host", 'h', "HOSTNAME", AT(host), ALL, "database server host or socket directory"},
+	{"port", 'p', "PORT", AT(port), ALL, "database server port"},
+	{"username", 'U', "USERNAME", AT(username), ALL, "user name to connect as"},
+	{"no-password", 'w', NULL, AT(no_password), ALL, "never prompt for a password"},
+	{"password", 'W', NULL, AT(password), ALL, "force a password prompt"},
+	{"quiet", 'q', NULL, AT(quiet), ALL, "do not show progress"},
+};
+
+/* ---- help ---- */
+
+static void print_options(int bit, bool common)
+{
+	for (int i = 0; i < COUNT(option_table); i++)
+	{
+		const Option *o = &option_table[i];
+		int width;
+
+		if ((o->commands == ALL) != common || (o->commands & bit) == 0)
+			continue;
+		width = o->letter != 0 ? printf("  -%c, ", o->letter) : printf("      ");
+		width += printf("--%s%s%s", o->name, o->value ? "=" : "", o->value ? o->value : "");
+		printf("%*s%s\n", 31 - width, "", o->help);
+	}
+}
+
+static void print_help(const Command *command)
+{
+	if (command == NULL)
+	{
+		puts("nodedb creates and operates a nodedb cluster.\n\n"
+			 "Usage:\n  nodedb COMMAND [OPTION]...\n\nCommands:");
+		for (int i = 0; i < COUNT(commands); i++)
+			printf("  %s %-*s%s\n", commands[i].name, 21 - (int) strlen(commands[i].name),
+				   commands[i].argument, commands[i].summary);
+	}
+	else
+	{
+		printf("nodedb %s: %s\n\nUsage:\n  nodedb %s [OPTION]... %s\n\nOptions:\n", command->name,
+			   command->summary, command->name, command->argument);
+		print_options(command->bit, false);
+	}
+	if (command == NULL)
+		puts("\nOptions of all commands:");
+	print_options(ALL, true);
+	puts("  -V, --version                show the version\n"
+		 "  -?, --help                   show this help, or the options of a command\n");
+	if (command == NULL || strstr(command->argument, "NODE") != NULL)
+		puts("NODE is a node's name or ID. [NODE] defaults to the node that you connect to.");
+	if (command != NULL && command->bit == JOIN)
+		puts("SEED is the HOST[:PORT] of a member's node port. The token can also be in\n"
+			 "NODEDB_TOKEN. On a terminal, nodedb prompts for a missing token.");
+	if (command != NULL && command->bit == RESTART)
+		puts("COMMAND can use $NODEDB_NODE_ID, $NODEDB_NODE_NAME and $NODEDB_NODE_HOST.");
+	if (command != NULL && command->default_timeout_seconds != 0)
+		printf("The default timeout is %d seconds for each node.\n",
+			   command->default_timeout_seconds);
+	puts("Exit status: 0 success, 1 failure, 2 wrong usage, 3 no connection, 130 interrupted.");
+}
+
+/* ---- parsing ---- */
+
+static _Noreturn void exit_with_usage_hint(void)
+{
+	report_hint("Try \"nodedb --help\" for more information.");
+	exit(EXIT_USAGE);
+}
+
+#define USAGE_ERROR(...) (report_error(__VA_ARGS__), exit_with_usage_hint())
+
+static const char **option_field(Options *options, const Option *option)
+{
+	return (const char **) ((char *) options + option->offset);
+}
+
+static const Command *find_command(const char *name)
+{
+	for (int i = 0; i < COUNT(commands); i++)
+		if (strcmp(commands[i].name, name) == 0)
+			return &commands[i];
+	USAGE_ERROR("unrecognized command \"%s\"", name);
+}
+
+/* Returns true if the user asks for help. */
+static bool parse_options(int argc, char **argv, Options *options)
+{
+	struct option long_options[COUNT(option_table) + 3] = {{"help", no_argument, NULL, 'H'},
+														   {"version", no_argument, NULL, 'V'}};
+	char letters[2 * COUNT(option_table) + 2] = "V";
+	bool wants_help = false;
+	int code;
+
+	for (int i = 0; i < COUNT(option_table); i++)
+	{
+		const Option *o = &option_table[i];
+
+		long_options[i + 2] = (struct option){o->name, o->value ? required_argument : no_argument,
+											  NULL, LONG_OPTION_BASE + i};
+		if (o->letter != 0)
+			sprintf(letters + strlen(letters), "%c%s", o->letter, o->value ? ":" : "");
+	}
+	/* getopt_long() uses "?" for errors, and starts its messages with argv[0]. */
+	argv[0] = "nodedb";
+	for (int i = 1; i < argc && i <= 2; i++)
+		if (strcmp(argv[i], "-?") == 0)
+			argv[i] = "--help";
+	while ((code = getopt_long(argc, argv, letters, long_options, NULL)) != -1)
+	{
+		if (code == '?')
+			exit_with_usage_hint();
+		if (code == 'V')
+		{
+			puts("nodedb " NODEDB_VERSION);
+			exit(EXIT_DONE);
+		}
+		wants_help |= code == 'H';
+		for (int i = 0; i < COUNT(option_table); i++)
+			if (code == LONG_OPTION_BASE + i || code == option_table[i].letter)
+				*option_field(options, &option_table[i]) = option_table[i].value ? optarg : "";
+	}
+	return wants_help;
+}
+
+static void require_number(const char *name, const char *value)
+{
+	if (value != NULL && text_number(value) < 0)
+		USAGE_ERROR("option --%s needs a whole number, not \"%s\"", name, value);
+}
+
+static void validate_options(const Command *command, Options *options)
+{
+	for (int i = 0; i < COUNT(option_table); i++)
+		if (*option_field(options, &option_table[i]) != NULL &&
+			(option_table[i].commands & command->bit) == 0)
+			USAGE_ERROR("command \"%s\" has no option --%s", command->name, option_table[i].name);
+	require_number("timeout", options->timeout);
+	require_number("data-groups", options->data_groups);
+	require_number("replaces", options->replaces);
+	if (options->scope != NULL && strcmp(options->scope, "server") != 0 &&
+		strcmp(options->scope, "database") != 0)
+		USAGE_ERROR("option --scope must be \"server\" or \"database\"");
+	if (options->token != NULL && options->token_file != NULL)
+		USAGE_ERROR("options --token and --token-file cannot be used together");
+	if (options->password != NULL && options->no_password != NULL)
+		USAGE_ERROR("options --password and --no-password cannot be used together");
+	if (command->bit == READY && options->timeout != NULL && options->wait == NULL)
+		USAGE_ERROR("option --timeout needs --wait");
+	if (command->bit == RESTART && (options->command == NULL || options->command[0] == '\0'))
+		USAGE_ERROR("command \"rolling-restart\" needs --command");
+	options->timeout_seconds =
+		options->timeout != NULL ? text_number(options->timeout) : command->default_timeout_seconds;
+}
+
+int main(int argc, char **argv)
+{
+	Options options = {0};
+	bool wants_help = parse_options(argc, argv, &options);
+	const Command *command = optind < argc ? find_command(argv[optind++]) : NULL;
+	ExitStatus status;
+
+	if (wants_help)
+	{
+		print_help(command);
+		return EXIT_DONE;
+	}
+	if (command == NULL)
+		USAGE_ERROR("no command was given");
+	if (command->argument[0] != '\0' && optind < argc)
+		options.argument = argv[optind++];
+	/* The extra argument is not shown, because it could be a misplaced token. */
+	if (optind < argc)
+		USAGE_ERROR("too many arguments for command \"%s\"", command->name);
+	if (options.argument == NULL && command->argument[0] != '\0' && command->argument[0] != '[')
+		USAGE_ERROR("command \"%s\" needs the argument %s", command->name, command->argument);
+	validate_options(command, &options);
+
+	/* An ignored SIGCHLD is inherited, and would hide the exit status of the restart command. */
+	signal(SIGCHLD, SIG_DFL);
+	terminal_init(options.quiet != NULL);
+	status = command->run(&options);
+	if (fflush(stdout) != 0 || ferror(stdout))
+	{
+		report_error("could not write to standard output");
+		return EXIT_FAILED;
+	}
+	return status != EXIT_DONE && interrupt_received() ? EXIT_INTERRUPTED : status;
+}

@@ -1,0 +1,158 @@
+/*
+ * maintenance.c: the commands drain, resume, remove and rebuild.
+ *
+ * Invariant: a command that fails or is interrupted leaves no node drained that was not drained
+ * before, or it warns that it could not resume the node.
+ */
+#include "member.h"
+#include "terminal.h"
+
+#include <string.h>
+
+static bool open_member(Server *server, const Options *options, Member *member)
+{
+	server_init(server, options);
+	return server_open_member(server) && member_find(server, options->argument, member);
+}
+
+ExitStatus command_drain(const Options *options)
+{
+	double deadline = deadline_after(options->timeout_seconds);
+	bool checks_quorum = options->force == NULL;
+	Server server;
+	Member member;
+
+	if (!open_member(&server, options, &member))
+		return server_report(&server);
+	if (checks_quorum && !member_await_may_stop(&server, &member, deadline))
+	{
+		server_report(&server);
+		report_hint("Nothing was changed. With --force, the node is drained even if stopping it "
+					"would interrupt the cluster.");
+		return EXIT_FAILED;
+	}
+	interrupt_defer();
+	/* Another node can fail during the drain. */
+	if (!member_drain(&server, &member, options->until_restart != NULL, deadline) ||
+		(checks_quorum && !member_await_may_stop(&server, &member, deadline)))
+	{
+		server_report(&server);
+		member_undo_drain(&server, &member);
+		return EXIT_FAILED;
+	}
+	report_step("%s is drained%s", member.label, checks_quorum ? " and safe to stop" : "");
+	return EXIT_DONE;
+}
+
+ExitStatus command_resume(const Options *options)
+{
+	Server server;
+	Member member;
+
+	if (!open_member(&server, options, &member) ||
+		!server_value(&server, "SELECT nodedb.resume_node($1::int)", PARAMETERS(member.id), NULL))
+		return server_report(&server);
+	report_step("resumed %s", member.label);
+	return EXIT_DONE;
+}
+
+/* ---- remove ---- */
+
+/* Once the removal has begun, the cluster completes it, and the node must stay drained. */
+static ExitStatus report_failed_removal(Server *server, const Member *member, bool drained)
+{
+	bool stays;
+
+	server_report(server);
+	if (strcmp(server->sqlstate, "42501") == 0)
+		return EXIT_FAILED;
+	interrupt_acknowledge();
+	if (!server_test(server, "SELECT state <> 'leaving' FROM nodedb.health WHERE node_id = $1",
+					 PARAMETERS(member->id), &stays))
+		report_hint("Check the state of %s with \"nodedb status\".", member->label);
+	else if (!stays)
+		report_hint("The removal has begun, and the cluster completes it in the background.");
+	else if (drained)
+		member_undo_drain(server, member);
+	return EXIT_FAILED;
+}
+
+ExitStatus command_remove(const Options *options)
+{
+	static const char remaining[] =
+		"SELECT CASE state WHEN 'leaving' THEN 'the remaining nodes are taking over'"
+		" ELSE 'the removal has not begun' END || coalesce((SELECT '; not ready: ' ||"
+		" string_agg(format('\"%s\" (%s)', name, state), ', ' ORDER BY node_id) FROM" MEMBERS
+		"WHERE node_id <> $1 AND NOT " MEMBER_IN_ORDER "), '')"
+		" FROM nodedb.health WHERE node_id = $1";
+	double deadline;
+	Server server;
+	Member member;
+	bool drains;
+
+	if (!open_member(&server, options, &member))
+		return server_report(&server);
+	if (member.is_self)
+	{
+		report_error("cannot remove %s while connected to it", member.label);
+		report_hint("Connect to a node that stays in the cluster.");
+		return EXIT_FAILED;
+	}
+	if (options->yes == NULL &&
+		!prompt_confirm("Remove %s from the cluster? It can return only as a new node.",
+						member.label))
+		return EXIT_FAILED;
+	interrupt_defer();
+	deadline = deadline_after(options->timeout_seconds);
+	drains = member.is_connected && options->no_drain == NULL;
+	if (drains && !member_drain(&server, &member, false, deadline))
+		return report_failed_removal(&server, &member, drains);
+	report_step("removing %s", member.label);
+	if (!server_run(&server,
+					(Operation){"SELECT nodedb.remove_node($1::int)", PARAMETERS(member.id),
+								deadline, remaining, PARAMETERS(member.id)},
+					NULL) ||
+		!server_wait(&server, remaining, PARAMETERS(member.id), deadline))
+		return report_failed_removal(&server, &member, drains);
+	report_step("removed %s", member.label);
+	return EXIT_DONE;
+}
+
+/* ---- rebuild ---- */
+
+ExitStatus command_rebuild(const Options *options)
+{
+	Operation rebuild = {"SELECT nodedb.rebuild($1)",
+						 PARAMETERS(options->discard_own != NULL ? "true" : "false"),
+						 .progress_sql = COPY_PROGRESS};
+	Server server;
+	Member member = {.label = "this node", .is_self = true};
+
+	/* A node that has failed to start does not know its members, but may need a rebuild most. */
+	server_init(&server, options);
+	if (!server_open_node(&server) ||
+		(!member_find(&server, options->argument, &member) && options->argument != NULL))
+		return server_report(&server);
+	if (!member.is_self)
+	{
+		report_error("cannot rebuild %s while connected to another node", member.label);
+		report_hint("Connect to the node that you want to rebuild, at %s.", member.host);
+		return EXIT_FAILED;
+	}
+	if (options->yes == NULL &&
+		!prompt_confirm("Replace all data of %s with a copy of another node, and restart it?",
+						member.label))
+		return EXIT_FAILED;
+	interrupt_defer();
+	report_step("rebuilding %s", member.label);
+	rebuild.deadline = deadline_after(options->timeout_seconds);
+	if (server_run(&server, rebuild, NULL))
+	{
+		report_step("the copy has arrived, and the server restarts with it");
+		return member_await_self(&server, rebuild.deadline);
+	}
+	server_report(&server);
+	if (server.sqlstate[0] == '\0')
+		report_hint("A rebuild that has begun continues in the background.");
+	return EXIT_FAILED;
+}

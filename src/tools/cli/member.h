@@ -1,0 +1,54 @@
+/*
+ * member.h: the steps that several commands take on a member of the cluster.
+ */
+#ifndef NODEDB_CLI_MEMBER_H
+#define NODEDB_CLI_MEMBER_H
+
+#include "server.h"
+
+/* A FROM item with one row for each member. A witness never serves clients, but can be in order. */
+#define MEMBERS                                                                                    \
+	" (SELECT n.node_id, n.name, n.address, n.role, n.is_self, n.connected, n.ready, n.reason,"    \
+	" to_jsonb(n) ->> 'zone' AS zone, (to_jsonb(n) ->> 'witness')::boolean IS TRUE AS witness,"    \
+	" to_jsonb(n) ->> 'tls' AS tls, h.state, h.may_stop, h.reason AS may_stop_reason, h.leads,"    \
+	" h.clients, h.lag, h.latency_ms FROM nodedb.nodes n JOIN nodedb.health h USING (node_id)) m "
+#define MEMBER_IN_ORDER "(m.state IN ('working', 'flapping') AND (m.ready IS TRUE OR m.witness))"
+
+/* Says how far the copy that this server receives has come. */
+#define COPY_PROGRESS                                                                              \
+	"SELECT 'receiving a copy: ' || step"                                                          \
+	" || coalesce(', ' || pg_size_pretty(bytes) || ' of ' || pg_size_pretty(total_bytes), '')"     \
+	" || coalesce(', ' || time_left || ' left', '') || coalesce('; last error: ' || error, '')"    \
+	" FROM nodedb.copies WHERE direction = 'in'"
+
+typedef struct Member
+{
+	char *id;
+	char *name;
+	char *host;
+	char *label; /* for messages: node 2 "two" */
+	bool is_self;
+	bool is_connected;
+	bool is_drained;
+} Member;
+
+/* Look up a member by its name or ID. NULL means the server's own node. */
+extern bool member_find(Server *server, const char *name_or_id, Member *member);
+extern bool member_find_id(Server *server, const char *id, Member *member);
+
+/* Wait until the cluster can do without the member. */
+extern bool member_await_may_stop(Server *server, const Member *member, double deadline);
+
+/* Drain the member. After a failure, the caller must call member_undo_drain(). */
+extern bool member_drain(Server *server, const Member *member, bool until_restart, double deadline);
+
+/* Resume the member, unless it was drained when it was looked up. Prints the outcome. */
+extern void member_undo_drain(Server *server, const Member *member);
+
+/*
+ * Wait until the server's own node is in order, after it has restarted with a copy if it has
+ * received one. Prints the outcome, and returns the command's exit status.
+ */
+extern ExitStatus member_await_self(Server *server, double deadline);
+
+#endif

@@ -1,0 +1,319 @@
+/*
+ * setup.c: the commands init and join, which also prepare the server.
+ *
+ * Invariants:
+ * 1. Every step can be repeated, so the remedy after a failure is to run the command again.
+ * 2. The settings of a server that is already a member are never changed.
+ * 3. The only database that is ever dropped is a home database that this run has created, and only
+ *    while the server is not a member.
+ */
+#include "member.h"
+#include "terminal.h"
+#include "text.h"
+
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#define RELOAD_SECONDS 30
+#define TOKEN_BYTES_MAX 1024
+
+/*
+ * The node name in parameter $1. The server's default is cluster_name, but Debian sets that to the
+ * same value, such as 15/main, on every machine.
+ */
+#define NODE_NAME                                                                                  \
+	"coalesce($1, CASE WHEN current_setting('cluster_name') ~ '^[0-9]+/' THEN coalesce("           \
+	"nullif(current_setting('nodedb.advertise', true), ''), current_setting('nodedb.listen')) "    \
+	"END)"
+
+typedef struct Setup
+{
+	Server server;
+	bool is_member;
+	bool created_database;
+	char *first_database; /* where the session was before it created the home database */
+} Setup;
+
+/* ---- preparing the server ---- */
+
+/* Run a utility command, which takes no parameters. The server quotes the values. */
+static bool run_formatted(Server *server, const char *pattern, const char *a, const char *b)
+{
+	char *sql = NULL;
+	bool done = server_value(server, "SELECT format($1::text, $2::text, $3::text)",
+							 PARAMETERS(pattern, a, b), &sql) &&
+				server_run(server, (Operation){.sql = sql}, NULL);
+
+	free(sql);
+	return done;
+}
+
+static bool change_setting(Server *server, const char *name, const char *value)
+{
+	if (value == NULL)
+		return true;
+	report_step("setting %s to \"%s\" in postgresql.auto.conf", name, value);
+	return run_formatted(server, "ALTER SYSTEM SET %s = %L", name, value) &&
+		   server_value(server, "SELECT pg_reload_conf()", NO_PARAMETERS, NULL) &&
+		   server_wait(server,
+					   "SELECT format('%s has not taken effect; see the server log', name),"
+					   " source = 'command line' OR context = 'postmaster'"
+					   " FROM pg_settings WHERE name = $1 AND setting <> $2",
+					   PARAMETERS(name, value), deadline_after(RELOAD_SECONDS)) &&
+		   /* The postmaster accepts this connection after it has signaled all its processes. */
+		   server_reconnect(server, server->database);
+}
+
+static bool configure(Server *server, const Options *options)
+{
+	bool is_default;
+
+	if (!server_test(server,
+					 "SELECT source = 'default' FROM pg_settings WHERE name = 'nodedb.listen'",
+					 NO_PARAMETERS, &is_default))
+		return false;
+	if (is_default && options->listen == NULL)
+		return server_fail(server, "this server has no address for other nodes",
+						   "The default of nodedb.listen is reachable only from this machine.",
+						   "Add --listen with the address of this server, such as --listen "
+						   "10.0.0.1. For a cluster on one machine, use --listen 127.0.0.1:PORT.");
+	interrupt_defer();
+	return change_setting(server, "nodedb.advertise", options->advertise) &&
+		   change_setting(server, "nodedb.listen", options->listen) &&
+		   change_setting(server, "nodedb.zone", options->zone);
+}
+
+/* command: a CREATE DATABASE command, or NULL for the server's default encoding and locale. */
+static bool create_home(Setup *setup, const char *command)
+{
+	Server *server = &setup->server;
+
+	report_step("creating database \"%s\"", server->home);
+	if (command != NULL
+			? !server_run(server, (Operation){.sql = command}, NULL)
+			: !run_formatted(server, "CREATE DATABASE %I TEMPLATE template0", server->home, NULL))
+		return false;
+	setup->created_database = true;
+	return server_reconnect(server, server->home);
+}
+
+static bool create_extension(Server *server)
+{
+	report_step("creating extension \"nodedb\"");
+	return server_run(server, (Operation){.sql = "CREATE EXTENSION nodedb"}, NULL);
+}
+
+static bool drop_home(Setup *setup)
+{
+	Server *server = &setup->server;
+
+	setup->created_database = false;
+	return server_reconnect(server, setup->first_database) &&
+		   run_formatted(server, "DROP DATABASE %I", server->home, NULL);
+}
+
+/* A node has no rows in nodedb.nodes until it has started, but it has left member state 0. */
+static bool read_membership(Setup *setup)
+{
+	return server_test(&setup->server,
+					   "SELECT value <> 0 FROM nodedb.metrics WHERE name = 'nodedb_member_state'",
+					   NO_PARAMETERS, &setup->is_member);
+}
+
+static bool prepare_server(Setup *setup, const Options *options)
+{
+	Server *server = &setup->server;
+
+	memset(setup, 0, sizeof(*setup));
+	server_init(server, options);
+	if (!server_open(server) || !server_is_supported(server))
+		return false;
+	if (strcmp(PQparameterStatus(server->conn, "is_superuser"), "on") != 0)
+		return server_fail(server, "only a superuser can create or join a cluster", NULL,
+						   "Use -U, or run the command with sudo -u postgres.");
+	if (server->extension != NULL && !read_membership(setup))
+		return false;
+	if (!setup->is_member && !configure(server, options))
+		return false;
+	interrupt_defer();
+	setup->first_database = format("%s", server->database);
+	return (server->is_at_home || create_home(setup, NULL)) &&
+		   (server->extension != NULL || create_extension(server));
+}
+
+/* ---- init ---- */
+
+static bool create_cluster(Server *server, const Options *options, char **token)
+{
+	report_step("creating the cluster");
+	return server_run(
+		server,
+		(Operation){"SELECT nodedb.init_cluster(name => " NODE_NAME ", scope => $2,"
+					" data_groups => coalesce($3, 1), local_databases => string_to_array($4, ','))",
+					PARAMETERS(options->name, options->scope != NULL ? options->scope : "server",
+							   options->data_groups, options->local_databases),
+					.progress_sql =
+						"SELECT format('database \"%s\": %s', datname, query) FROM pg_stat_activity"
+						" WHERE backend_type = 'nodedb database task'"},
+		token);
+}
+
+ExitStatus command_init(const Options *options)
+{
+	bool to_file = options->token_file != NULL && strcmp(options->token_file, "-") != 0;
+	int output = STDOUT_FILENO;
+	Setup setup;
+	char *token = NULL;
+
+	if (to_file && access(options->token_file, F_OK) == 0)
+	{
+		report_error("file \"%s\" already exists", options->token_file);
+		return EXIT_FAILED;
+	}
+	if (!prepare_server(&setup, options))
+		return server_report(&setup.server);
+	/* The token is shown only once, so the file must be writable before the cluster exists. */
+	if (to_file)
+		output = open(options->token_file, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+	if (output < 0)
+	{
+		report_error("could not create file \"%s\": %m", options->token_file);
+		return EXIT_FAILED;
+	}
+	if (!create_cluster(&setup.server, options, &token))
+	{
+		if (to_file)
+			unlink(options->token_file);
+		server_report(&setup.server);
+		if (interrupt_received())
+			report_hint("Run the same command again to finish creating the cluster.");
+		return EXIT_FAILED;
+	}
+	if (dprintf(output, "%s\n", token) < 0 || (to_file && close(output) != 0))
+	{
+		report_error("the cluster was created, but its join token could not be written: %m");
+		report_hint("Run SELECT nodedb.rotate_token() to get a new token.");
+		return EXIT_FAILED;
+	}
+	report_step("created the cluster; keep the join token secret, and pass it to \"nodedb join\"");
+	return member_await_self(&setup.server, 0);
+}
+
+/* ---- join ---- */
+
+static char *read_token_file(const char *path)
+{
+	FILE *file = strcmp(path, "-") == 0 ? stdin : fopen(path, "re");
+	char text[TOKEN_BYTES_MAX + 1];
+	size_t length = file != NULL ? fread(text, 1, sizeof(text), file) : 0;
+
+	if (file == NULL || ferror(file))
+	{
+		report_error("could not read file \"%s\": %m", path);
+		exit(EXIT_FAILED);
+	}
+	if (file != stdin)
+		fclose(file);
+	return format("%.*s", length <= TOKEN_BYTES_MAX ? (int) length : 0, text);
+}
+
+/* Exits if there is no token. Messages never repeat it. */
+static const char *obtain_token(const Options *options)
+{
+	static char *text;
+	const char *variable = getenv("NODEDB_TOKEN");
+	const char *token;
+
+	if (options->token != NULL)
+		text = format("%s", options->token);
+	else if (options->token_file != NULL)
+		text = read_token_file(options->token_file);
+	else if (variable != NULL && variable[0] != '\0')
+		text = format("%s", variable);
+	else if (isatty(STDIN_FILENO))
+		text = prompt_secret("Join token: ");
+	token = text != NULL ? text_token(text) : NULL;
+	if (token != NULL)
+		return token;
+	report_error(text == NULL ? "no join token was given" : "invalid join token");
+	report_hint("Pass the token that \"nodedb init\" printed, with --token-file or in the "
+				"environment variable NODEDB_TOKEN.");
+	exit(text == NULL ? EXIT_USAGE : EXIT_FAILED);
+}
+
+static bool join_cluster(Server *server, const Options *options, const char *token)
+{
+	Operation join = {
+		.parameters = PARAMETERS(options->name, options->argument, token, options->replaces),
+		.deadline = deadline_after(options->timeout_seconds),
+		.progress_sql = "SELECT coalesce((" COPY_PROGRESS "), CASE WHEN EXISTS (SELECT FROM"
+						" nodedb.nodes) THEN 'the node is catching up'"
+						" ELSE 'the cluster has not answered yet' END)"};
+
+	join.sql = options->witness != NULL ? "SELECT nodedb.join_cluster($2, $3, " NODE_NAME
+										  ", replaces => $4, witness => true)"
+										: "SELECT nodedb.join_cluster($2, $3, " NODE_NAME
+										  ", replaces => $4)";
+	report_step("joining the cluster at %s", options->argument);
+	/* Keep the token out of the server log. */
+	return server_value(server,
+						"SELECT set_config('log_parameter_max_length', '0', false),"
+						" set_config('log_parameter_max_length_on_error', '0', false),"
+						" set_config('pgaudit.log_parameter', 'off', false),"
+						" set_config('auto_explain.log_min_duration', '-1', false)",
+						NO_PARAMETERS, NULL) &&
+		   server_run(server, join, NULL);
+}
+
+/* If the cluster has refused the encoding or locale of the new home database, use the cluster's. */
+static bool recreate_home(Setup *setup)
+{
+	Server *server = &setup->server;
+	char *hint = format("%s", server->hint != NULL ? server->hint : "");
+	const char *command = setup->created_database ? text_create_database(hint) : NULL;
+	bool recreated = false;
+
+	if (command != NULL)
+	{
+		report_step("the cluster has a different encoding or locale");
+		recreated = drop_home(setup) && create_home(setup, command) && create_extension(server);
+	}
+	free(hint);
+	return recreated;
+}
+
+static ExitStatus report_failed_join(Setup *setup)
+{
+	Server *server = &setup->server;
+	bool was_member = setup->is_member;
+	/* The raft worker can still complete a join whose statement was canceled or disconnected. */
+	bool was_refused = server->conn != NULL && server->sqlstate[0] != '\0' &&
+					   strcmp(server->sqlstate, "57014") != 0;
+
+	server_report(server);
+	interrupt_acknowledge();
+	if (was_member || !read_membership(setup))
+		return EXIT_FAILED;
+	if (setup->is_member)
+		report_hint("This server is already a member. \"nodedb status\" shows what it waits for. "
+					"To undo the join, run \"nodedb remove\" on another node.");
+	else if (was_refused && setup->created_database && !drop_home(setup))
+		report_warning("could not drop database \"%s\": %s", server->home, server->error);
+	return EXIT_FAILED;
+}
+
+ExitStatus command_join(const Options *options)
+{
+	const char *token = obtain_token(options);
+	double deadline = deadline_after(options->timeout_seconds);
+	Setup setup;
+
+	if (!prepare_server(&setup, options))
+		return server_report(&setup.server);
+	if (!join_cluster(&setup.server, options, token) &&
+		!(recreate_home(&setup) && join_cluster(&setup.server, options, token)))
+		return report_failed_join(&setup);
+	return member_await_self(&setup.server, deadline);
+}

@@ -1,0 +1,71 @@
+/*
+ * text.c: parses the text that the program receives from users and servers (text.h).
+ */
+#include "text.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#define WHITE_SPACE " \t\r\n"
+#define DIGITS_MAX 9
+
+int text_number(const char *text)
+{
+	size_t digits = strspn(text, "0123456789");
+
+	if (digits == 0 || digits > DIGITS_MAX || text[digits] != '\0')
+		return -1;
+	return (int) strtol(text, NULL, 10);
+}
+
+char *text_token(char *text)
+{
+	char *token = text + strspn(text, WHITE_SPACE);
+	char *end = token;
+
+	while (*end > ' ' && *end <= '~')
+		end++;
+	if (end == token || end[strspn(end, WHITE_SPACE)] != '\0')
+		return NULL;
+	*end = '\0';
+	return token;
+}
+
+char *text_host(char *address)
+{
+	bool bracketed = address[0] == '[';
+	char *end = strrchr(address, bracketed ? ']' : ':');
+
+	if (end != NULL)
+		*end = '\0';
+	return address + bracketed;
+}
+
+/* node_properties_remedy() in the server writes this hint, and quotes the values in it. */
+char *text_create_database(char *hint)
+{
+	static const char start[] = "Recreate the database: ";
+	static const char ending[] = "; then CREATE EXTENSION nodedb in it, and join again.";
+	size_t length = strlen(hint);
+	char *command;
+	bool quoted = false;
+
+	if (strncmp(hint, start, strlen(start)) != 0 || length < strlen(ending) ||
+		strcmp(hint + length - strlen(ending), ending) != 0)
+		return NULL;
+	hint[length - strlen(ending)] = '\0';
+	/* Skip the DROP DATABASE command, in which a quoted name can contain a semicolon. */
+	for (command = hint; *command != '\0' && (quoted || *command != ';'); command++)
+		quoted ^= *command == '"';
+	if (strncmp(command, "; CREATE DATABASE ", strlen("; CREATE DATABASE ")) != 0)
+		return NULL;
+	return command + strlen("; ");
+}
+
+char *text_one_line(char *text)
+{
+	for (char *c = text; *c != '\0'; c++)
+		if ((unsigned char) *c < ' ' || *c == '\177')
+			*c = '?';
+	return text;
+}

@@ -1,0 +1,31 @@
+/*
+ * text.h: parses the text that the program receives from users and servers. These functions do no
+ * I/O, so that test/fuzz/fuzz_cli_text.c can call them.
+ */
+#ifndef NODEDB_CLI_TEXT_H
+#define NODEDB_CLI_TEXT_H
+
+#include <stdbool.h>
+
+/* Parse a decimal number of at most nine digits. Returns -1 for any other text. */
+extern int text_number(const char *text);
+
+/*
+ * Remove the white space around a join token, in place. Returns NULL if the rest is not one word of
+ * printable ASCII characters. The server checks the token's format.
+ */
+extern char *text_token(char *text);
+
+/* Cut the host out of host:port or [host]:port, in place. */
+extern char *text_host(char *address);
+
+/*
+ * Cut the CREATE DATABASE command out of the hint with which join_cluster() refuses a home database
+ * that has the wrong encoding or locale, in place. Returns NULL for any other hint.
+ */
+extern char *text_create_database(char *hint);
+
+/* Replace control characters with "?" in place, so that the text stays on one line. */
+extern char *text_one_line(char *text);
+
+#endif

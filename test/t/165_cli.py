@@ -1,0 +1,280 @@
+#!/usr/bin/env python3
+"""The nodedb program turns three plain servers into a cluster with one restart and one command on
+each, and then operates that cluster. Each test continues where the previous one ended."""
+import json
+import os
+import re
+
+from harness import equal, long_test, main, poll, same_everywhere, setup, test
+from cli import Running, address, connection_options, nodedb, plain_server
+from cluster import free_ports
+from manual import ROOT
+import pq
+
+setup(nodes=0, initialize=False)
+
+ODD_NAME = "it's \"3\"; $(false)"
+LOAD_LIBRARY = "shared_preload_libraries = 'nodedb'"
+
+
+def states(c, i=1):
+    return [state for state, in c.execute(i, "SELECT state FROM nodedb.health ORDER BY node_id",
+                                          consistency="local")]
+
+
+def await_working(c):
+    for i in c.running():
+        poll("all nodes working", lambda: set(states(c, i)) == {"working"})
+
+
+def home_exists(c, i):
+    return c.value(i, "SELECT count(*) FROM pg_database WHERE datname = 'nodedb'",
+                   database="postgres") == "1"
+
+
+def paste(server, lines):
+    server.configure(lines.replace("{", "{{").replace("}", "}}"))
+    server.stop()
+    server.start()
+
+
+@test
+def usage(_):
+    nodedb(None, "--version", says="nodedb 0.")
+    for wrong in ([], ["start"], ["remove"], ["status", "one"], ["status", "--witness"],
+                  ["drain", "--timeout", "soon"], ["rolling-restart"], ["status", "--what"],
+                  ["init", "--scope", "all"], ["status", "-d", "host='x"], ["join", "127.0.0.1"]):
+        nodedb(None, *wrong, status=2, says="nodedb: ")
+    nodedb(None, "status", "-h", "127.0.0.1", "-p", str(free_ports(1)[0]), status=3)
+
+
+@test
+def every_option_is_documented(_):
+    commands = re.findall(r"^  ([a-z-]+) .*  ", nodedb(None, "-?").stdout.split("Options")[0], re.M)
+    equal(len(commands), 10)
+    words = {option for command in commands
+             for option in re.findall(r"--[a-z-]+", nodedb(None, command, "--help").stdout)}
+    for page in ("src/tools/cli/nodedb.1", "docs/cli.md"):
+        with open(os.path.join(ROOT, page), encoding="utf-8") as file:
+            text = file.read().replace("\\-", "-")
+        equal([word for word in words | set(commands) if word not in text], [], page)
+
+
+@test
+def check_and_init(c):
+    server = plain_server(c, "restart_after_crash = off")
+    nodedb(server, "init", status=1, says="has not loaded nodedb")
+    advice = nodedb(server, "check", status=1).stdout
+    equal([line for line in advice.splitlines() if not line.startswith("#")],
+          ["shared_preload_libraries = 'pg_stat_statements, nodedb'", "restart_after_crash = 'on'"])
+    paste(server, advice)
+    nodedb(server, "check", says="Nothing needs to change")
+    nodedb(server, "status", status=1, says="not a node of a cluster")
+    nodedb(server, "init", status=1, says="--listen")
+    equal(home_exists(c, 1), False)
+
+    # Joining servers have another locale.
+    c.execute(1, "CREATE DATABASE nodedb TEMPLATE template0 LOCALE 'C'", database="postgres")
+    c.execute(1, "CREATE EXTENSION nodedb VERSION '0.5'")
+    nodedb(server, "status", status=1, says="ALTER EXTENSION nodedb UPDATE")
+    c.execute(1, "DROP EXTENSION nodedb")
+    c.execute(1, "CREATE TABLE kept AS SELECT 1 AS id", database="postgres")
+
+    path = os.path.join(c.dir, "token")
+    done = nodedb(server, "init", "--listen", address(server), "--name", "node1",
+                  "--token-file", path, says='node 1 "node1" is ready')
+    equal((done.stdout, os.stat(path).st_mode & 0o777), ("", 0o600))
+    with open(path, encoding="ascii") as file:
+        c.token = file.read().strip()
+    nodedb(server, "init", "--token-file", path, status=1, says="already exists")
+    nodedb(server, "init", "--listen", "127.0.0.1:1", status=1, says="already")
+    equal(c.value(1, "SHOW nodedb.listen"), address(server))
+    nodedb(server, "drain", status=1, says="Nothing was changed")
+
+
+@test
+def join(c):
+    first = c.servers[1]
+    second = plain_server(c, "log_statement = all", "nodedb.election_timeout = '2s'")
+    c.execute(2, "CREATE DATABASE mine", database="postgres")
+    advice = nodedb(second, "check", "--against", first.dsn("postgres"), status=1,
+                    says='# Move or drop database "mine"').stdout
+    assert "nodedb.election_timeout = '600ms'" in advice, advice
+    c.execute(2, "DROP DATABASE mine", database="postgres")
+    paste(second, advice)
+    nodedb(second, "check", "--against", first.dsn("postgres"))
+
+    arguments = ["join", address(first), "--listen", address(second), "--name", "node2"]
+    nodedb(second, *arguments, "--token", "two words", status=1, says="invalid join token")
+    nodedb(second, *arguments, "--token", "wrong", status=1, says="token")
+    equal(home_exists(c, 2), False, "after a refused join")
+    nodedb(second, *arguments, "--token-file", "-", stdin=c.token + "\n",
+           says='node 2 "node2" is ready')
+    equal(c.value(2, "SELECT id FROM kept", database="postgres"), "1")
+    equal(c.token.split(".")[-1] in c.log(2), False, "the token is in the server log")
+
+    third = plain_server(c, LOAD_LIBRARY)
+    nodedb(third, "join", address(first), "--listen", address(third), NODEDB_TOKEN=c.token,
+           says='node 3 "%s" is ready' % address(third))
+    c.execute(3, "INSERT INTO kept VALUES (2)", database="postgres")
+    c.execute(1, "SELECT nodedb.rename_node(3, $1)", ODD_NAME)
+    await_working(c)
+
+
+@test
+def status_and_ready(c):
+    table = nodedb(c.servers[1], "status", says="running").stdout.splitlines()
+    equal([line.split()[0] for line in table[:4]], ["ID", "1*", "2", "3"])
+    equal({line.index("working") for line in table[1:4]}, {table[0].index("STATE")})
+    report = json.loads(nodedb(c.servers[1], "status", "--json").stdout)
+    equal((report["node_id"], report["ready"], [node["name"] for node in report["nodes"]]),
+          (1, True, ["node1", "node2", ODD_NAME]))
+    equal(nodedb(c.servers[2], "ready").stdout, "ready\n")
+    nodedb(c.servers[1], "ready", ODD_NAME, "--wait")
+    nodedb(c.servers[1], "ready", "4", status=1, says="there is no node")
+    c.execute(1, "SELECT nodedb.rename_node(1, '2')")
+    poll("the new name", lambda: c.value(1, "SELECT name FROM nodedb.nodes WHERE is_self") == "2")
+    nodedb(c.servers[1], "drain", "2", status=1, says="the name of one node and the ID of another")
+    c.execute(1, "SELECT nodedb.rename_node(1, 'node1')")
+    with Running(c.servers[1], "status", "--watch") as watch:
+        watch.expect("node2")
+        watch.press_ctrl_c()
+        watch.finish(130)
+
+
+@test
+def libpq_conventions(c):
+    server = c.servers[2]
+    dead = free_ports(1, {port for s in c.servers.values() for port in (s.port, s.listen)})[0]
+    services = os.path.join(c.dir, "services")
+    with open(services, "w", encoding="ascii") as file:
+        file.write("[two]\nhost=127.0.0.1\nport=%d\nuser=postgres\n" % server.port)
+    here = 'node 2 "node2"'
+    nodedb(None, "status", "-d", "postgresql://postgres@127.0.0.1:%d,127.0.0.1:%d/template1"
+           % (dead, server.port), says=here)
+    nodedb(None, "status", "-d", "service=two", PGSERVICEFILE=services, says=here)
+    nodedb(None, "status", PGHOST=server.dir, PGPORT=str(server.port), PGUSER="postgres",
+           PGOPTIONS="-c nodedb.read_consistency=strong", says=here)
+
+    c.execute(2, "CREATE ROLE viewer LOGIN PASSWORD 'secret'")
+    with open(os.path.join(server.data, "pg_hba.conf"), "w", encoding="ascii") as file:
+        file.write("host all viewer 127.0.0.1/32 scram-sha-256\nhost all all 127.0.0.1/32 trust\n")
+    c.execute(2, "SELECT pg_reload_conf()")
+
+    def needs_password():
+        try:
+            pq.Connection(server.dsn() + " user=viewer").close()
+        except pq.Error:
+            return True
+        return False
+    poll("the new pg_hba.conf", needs_password)
+    nodedb(server, "status", "-U", "viewer", "-w", status=3, says="no password supplied")
+    with Running(server, "status", "-U", "viewer") as prompted:
+        prompted.expect("Password: ")
+        prompted.type("secret\n")
+        prompted.finish(0)
+        equal((here in prompted.output, "secret" in prompted.output), (True, False))
+    nodedb(server, "drain", "-U", "viewer", PGPASSWORD="secret", status=1, says="permission denied")
+
+
+@test
+def drain_and_resume(c):
+    nodedb(c.servers[1], "drain", "node2", says="drained and safe to stop")
+    nodedb(c.servers[2], "ready", status=1, says="not ready: drained")
+    nodedb(c.servers[1], "drain", "3", "--timeout", "1", status=1, says="not safe to stop")
+    equal(states(c), ["working", "drained", "working"])
+    nodedb(c.servers[2], "resume")
+    nodedb(c.servers[2], "ready", "--wait")
+    await_working(c)
+
+
+@test
+def interrupted_drain_changes_nothing(c):
+    with c.connect(2) as busy:
+        busy.execute("BEGIN")
+        with Running(c.servers[2], "drain") as drain:
+            drain.expect("sessions still open: 1")
+            drain.press_ctrl_c()
+            drain.finish(130)
+        busy.execute("COMMIT")
+    await_working(c)
+
+
+@test
+def failed_restart_command_stops_the_rolling_restart(c):
+    done = nodedb(c.servers[1], "rolling-restart", "-c",
+                  'echo "$NODEDB_NODE_ID $NODEDB_NODE_NAME $NODEDB_NODE_HOST"; exit 7',
+                  status=1, says="exit status 7")
+    equal(done.stdout, "2 node2 127.0.0.1\n")
+    await_working(c)
+
+
+@long_test
+def rolling_restart(c):
+    nodedb(c.servers[1], "rolling-restart", "-c", "true", "--timeout", "10", status=1,
+           says="stopped at node 2")
+    with Running(c.servers[1], "rolling-restart", "-c",
+                 'echo "restart $NODEDB_NODE_ID $NODEDB_NODE_NAME."; read done') as restart:
+        restart.expect("[y/N]")
+        restart.type("y\n")
+        for i, name in ((2, "node2"), (3, ODD_NAME), (1, "node1")):
+            restart.expect("restart %d %s." % (i, name))
+            poll("one drained node", lambda: sorted(states(c, i)) == ["drained"] + ["working"] * 2)
+            c.stop(i)
+            restart.type("\n")
+            restart.expect("waiting")
+            c.start(i)
+        restart.finish(0)
+    await_working(c)
+
+
+@long_test
+def rebuild(c):
+    nodedb(c.servers[1], "rebuild", "node2", status=1, says="connected to another node")
+    c.execute(2, "CREATE TABLE own (id int) USING heap")
+    nodedb(c.servers[2], "rebuild", status=1, says="own")
+    nodedb(c.servers[2], "rebuild", "node2", "--discard-own", says='node 2 "node2" is ready')
+    equal(c.value(2, "SELECT to_regclass('own')"), None)
+    same_everywhere(c, "kept", database="postgres")
+
+
+@long_test
+def join_replaces_the_password(c):
+    """After its copy, the server rejects the password with which the command has connected."""
+    server = plain_server(c, LOAD_LIBRARY)
+    c.execute(4, "ALTER ROLE postgres PASSWORD 'before'", database="postgres")
+    with open(os.path.join(server.data, "pg_hba.conf"), "w", encoding="ascii") as file:
+        file.write("local all all scram-sha-256\nhost all all 127.0.0.1/32 trust\n")
+    c.restart(4)
+    with Running(None, "join", address(c.servers[1]), "--listen", address(server), "--name",
+                 "node4", *connection_options(server), "-h", server.dir,
+                 PGPASSWORD="before") as joining:
+        joining.expect("Join token: ")
+        joining.type(c.token + "\n")
+        joining.expect("the cluster's roles and passwords")
+        joining.finish(0)
+    nodedb(server, "ready", "--wait")
+    nodedb(c.servers[1], "remove", "node4", says='removed node 4 "node4"')
+    equal(len(states(c)), 3)
+    c.servers.pop(4).discard()
+
+
+@test
+def without_a_majority_and_remove(c):
+    c.stop(2)
+    c.stop(3)
+    poll("two nodes away", lambda: states(c) == ["working", "away", "away"])
+    equal(nodedb(c.servers[1], "status", says="NO MAJORITY").stdout.count(" away "), 2)
+    c.start(2)
+    nodedb(c.servers[2], "ready", "--wait")
+    nodedb(c.servers[1], "ready", "--wait")
+    nodedb(c.servers[1], "remove", "node1", status=1, says="while connected to it")
+    for answer, status, members in (("n", 1, 3), ("y", 0, 2)):
+        with Running(c.servers[1], "remove", ODD_NAME) as removal:
+            removal.expect("[y/N]")
+            removal.type(answer + "\n")
+            removal.finish(status)
+        equal(len(states(c)), members)
+
+
+main()
