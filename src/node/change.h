@@ -12,12 +12,12 @@ typedef enum NodeChangeKind
 {
 	/* Move leaders and clients away from `node`; if `number` is 1, only until it restarts. */
 	NODE_CHANGE_DRAIN = 1,
-	NODE_CHANGE_RESUME = 2,	 /* undo a drain */
-	NODE_CHANGE_NAME = 3,	 /* rename `node` to `name` */
-	NODE_CHANGE_VOTERS = 4,	 /* use `number` voters; 0 means all members */
-	NODE_CHANGE_TOKEN = 5,	 /* set the hash of the join token */
-	NODE_CHANGE_LEADER = 6,	 /* make `node` the leader of group `number` */
-	NODE_CHANGE_BALANCE = 7, /* give each group its preferred leader (balance.c) */
+	NODE_CHANGE_RESUME = 2,			/* undo a drain */
+	NODE_CHANGE_NAME = 3,			/* rename `node` to `name` */
+	NODE_CHANGE_VOTERS = 4,			/* use `number` voters; 0 means all members */
+	NODE_CHANGE_TOKEN = 5,			/* set the hash of the join token */
+	NODE_CHANGE_LEADER = 6,			/* make `node` the leader of group `number` */
+	NODE_CHANGE_BALANCE = 7,		/* give each group its preferred leader (balance.c) */
 	NODE_CHANGE_PREFERRED_ZONE = 8, /* prefer leaders in zone `name`; empty means no preference */
 } NodeChangeKind;
 

@@ -20,7 +20,8 @@ bool quiet_worth_saying(Quiet *quiet, const char *address, const char *text, int
 		if (quiet->said[i].at < quiet->said[place].at)
 			place = i;
 	}
-	if (quiet->said[place].hash == hash && now_ms - quiet->said[place].at < QUIET_MS)
+	/* If all places hold recent messages, a caller is varying them to flood the log. */
+	if (quiet->said[place].hash != 0 && now_ms - quiet->said[place].at < QUIET_MS)
 		return false;
 	quiet->said[place].hash = hash;
 	quiet->said[place].at = now_ms;

@@ -18,7 +18,10 @@ typedef struct Quiet
 	} said[QUIET_KEPT];
 } Quiet;
 
-/* Return true, and record the message, unless it was already logged within the last QUIET_MS. */
+/*
+ * Return true, and record the message, unless it or QUIET_KEPT other messages were logged within the
+ * last QUIET_MS.
+ */
 bool quiet_worth_saying(Quiet *quiet, const char *address, const char *text, int64_t now_ms);
 
 #endif

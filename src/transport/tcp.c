@@ -116,7 +116,8 @@ static void accept_ready(Tcp *tcp, Watch *listener, uint32_t events)
 
 	(void) events;
 	for (const Conn *c = tcp->conns; c != NULL; c = c->next)
-		strangers += !c->dialled && c->state != CONN_UP;
+		strangers += !c->dialled && c->state != CONN_UP && c->state != CONN_REQUEST_IDLE &&
+					 c->state != CONN_REQUEST_OPEN;
 	for (int i = 0; i < ACCEPTS_MAX; i++)
 	{
 		struct sockaddr_storage from;
@@ -176,13 +177,18 @@ static int64_t conn_timers(Tcp *tcp, Conn *c, bool all_read)
 			tcp__peer_close(tcp, c, "timed out waiting for the handshake");
 		return INT64_MAX;
 	}
+	if (c->deadline != 0 && c->deadline <= tcp->now)
+	{
+		tcp__peer_close(tcp, c, "it does not use TLS, but this cluster requires it");
+		return INT64_MAX;
+	}
 	if (all_read && tcp->now - c->heard_at >= 2 * keepalive)
 	{
 		tcp__peer_close(tcp, c, "the peer stopped responding");
 		return INT64_MAX;
 	}
 	if (tcp->now - c->sent_at >= keepalive / 2 && tcp__conn_unsent(c) == 0)
-		tcp__conn_sign(tcp, c);
+		tcp__conn_signal(tcp, c, SIGN_OF_LIFE);
 	return tcp->now + keepalive / 2;
 }
 
@@ -202,6 +208,8 @@ static void run_timers(Tcp *tcp, bool all_read)
 		next = at < next ? at : next;
 	}
 	at = tcp__peers_timers(tcp);
+	next = at < next ? at : next;
+	at = tcp__requests_timers(tcp);
 	next = at < next ? at : next;
 	at = tcp__grpc_timers(tcp);
 	next = at < next ? at : next;
@@ -308,24 +316,31 @@ static NdStatus tcp_request(Transport *t, const char *address, uint64_t id, cons
 							size_t len, uint32_t timeout_ms)
 {
 	Tcp *tcp = (Tcp *) t;
-	Transport *grpc;
-	NdStatus status;
 
 	tcp->now = tcp__now_us() / 1000;
-	grpc = tcp__grpc_start(tcp);
-	if (grpc == NULL)
-		return ND_IO;
-	status = grpc->ops->request(grpc, address, id, data, len, timeout_ms);
-	if (status == ND_OK)
-		tcp__grpc_asked(tcp);
-	return status;
+	return tcp__request_ask(tcp, address, id, data, len, timeout_ms);
 }
 
 static NdStatus tcp_answer(Transport *t, uint64_t id, const uint8_t *data, size_t len)
 {
-	Transport *grpc = tcp__grpc_running((Tcp *) t);
+	Tcp *tcp = (Tcp *) t;
 
-	return grpc != NULL ? grpc->ops->answer(grpc, id, data, len) : ND_NOTFOUND;
+	tcp->now = tcp__now_us() / 1000;
+	return tcp__request_answer(tcp, id, data, len);
+}
+
+static void tcp_set_trust(Transport *t, const TransportTrust *trust)
+{
+	tcp__set_trust((Tcp *) t, trust);
+}
+
+static void tcp_link(Transport *t, NdNodeId id, TransportLink *out)
+{
+	const Peer *peer = tcp__peer_find((Tcp *) t, id);
+
+	out->protection = peer != NULL ? tcp__protection((Tcp *) t, peer) : TRANSPORT_NOT_CONNECTED;
+	snprintf(out->problem, sizeof out->problem, "%s",
+			 peer != NULL && out->protection == TRANSPORT_NOT_CONNECTED ? peer->problem : "");
 }
 
 /* ---- create and destroy ---- */
@@ -344,6 +359,7 @@ static void release(Tcp *tcp)
 		tcp__conn_free(c);
 	}
 	tcp__peers_free(tcp);
+	tcp__requests_free(tcp);
 	tcp__tls_close(tcp);
 	if (tcp->timer.fd > 0)
 		close(tcp->timer.fd);
@@ -353,6 +369,9 @@ static void release(Tcp *tcp)
 	nd_free((void *) tcp->config.tls_cert_file);
 	nd_free((void *) tcp->config.tls_key_file);
 	nd_free((void *) tcp->config.tls_ca_file);
+	nd_free((void *) tcp->config.node_key_file);
+	nd_free((void *) tcp->config.address);
+	explicit_bzero(tcp->trust.join_key, sizeof tcp->trust.join_key);
 	nd_free(tcp);
 }
 
@@ -406,6 +425,8 @@ static const TransportOps tcp_ops = {
 	.fd = tcp_fd,
 	.poll = tcp_poll,
 	.destroy = tcp_destroy,
+	.set_trust = tcp_set_trust,
+	.link = tcp_link,
 };
 
 /* Replace *text with a copy, unless it is NULL. Returns false if memory runs out. */
@@ -429,6 +450,8 @@ static bool copy_config(Tcp *tcp, const TransportConfig *config)
 	good = copy_text(&tcp->config.tls_cert_file) && good;
 	good = copy_text(&tcp->config.tls_key_file) && good;
 	good = copy_text(&tcp->config.tls_ca_file) && good;
+	good = copy_text(&tcp->config.node_key_file) && good;
+	good = copy_text(&tcp->config.address) && good;
 	if (config->send_queue_bytes_max == 0)
 		tcp->config.send_queue_bytes_max = SEND_QUEUE_DEFAULT_BYTES;
 	if (config->keepalive_ms == 0)

@@ -19,11 +19,8 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-#define PREAMBLE_VERSION 1
 #define KEPT_BYTES_MAX (1U << 20) /* a larger buffer is freed when it is empty */
 #define LENGTH_BYTES 4
-
-static const char magic[4] = {'N', 'D', 'B', 'T'};
 
 static void put_length(uint8_t *p, uint32_t value)
 {
@@ -45,6 +42,8 @@ size_t tcp__conn_unsent(const Conn *c)
 
 void tcp__conn_flush(Tcp *tcp, Conn *c)
 {
+	if (c->held)
+		return;
 	while (tcp__conn_unsent(c) > 0)
 	{
 		const uint8_t *data = c->out.data + c->out_at;
@@ -112,7 +111,9 @@ static bool conn_write(Tcp *tcp, Conn *c, const uint8_t *head, size_t head_len, 
 		tcp__peer_close(tcp, c, "out of memory");
 		return false;
 	}
-	if (c->ssl != NULL && (c->burst <= BURST_MAX || tcp__conn_unsent(c) >= IN_BYTES))
+	if (c->held || c->for_requests)
+		tcp__conn_flush(tcp, c);
+	else if (c->ssl != NULL && (c->burst <= BURST_MAX || tcp__conn_unsent(c) >= IN_BYTES))
 		tcp__conn_flush(tcp, c);
 	else
 		tcp__want(tcp, &c->watch, EPOLLIN | EPOLLOUT);
@@ -127,11 +128,16 @@ bool tcp__conn_send(Tcp *tcp, Conn *c, const void *data, size_t len)
 	return conn_write(tcp, c, head, sizeof head, data, len);
 }
 
-void tcp__conn_sign(Tcp *tcp, Conn *c)
+void tcp__conn_send_raw(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
+{
+	(void) conn_write(tcp, c, data, len, NULL, 0);
+}
+
+void tcp__conn_signal(Tcp *tcp, Conn *c, uint32_t signal)
 {
 	uint8_t head[LENGTH_BYTES];
 
-	put_length(head, SIGN_OF_LIFE);
+	put_length(head, signal);
 	(void) conn_write(tcp, c, head, sizeof head, NULL, 0);
 }
 
@@ -144,88 +150,7 @@ void tcp__conn_greet(Tcp *tcp, Conn *c, char kind, const char *text)
 						  (size_t) len < sizeof greeting ? (size_t) len : sizeof greeting - 1);
 }
 
-static void send_preamble(Tcp *tcp, Conn *c)
-{
-	uint8_t preamble[PREAMBLE_BYTES] = {0};
-
-	memcpy(preamble, magic, sizeof magic);
-	preamble[4] = PREAMBLE_VERSION;
-	preamble[5] = tcp->tls != NULL;
-	(void) conn_write(tcp, c, preamble, sizeof preamble, NULL, 0);
-}
-
-/* ---- states ---- */
-
-static void begin_greeting(Tcp *tcp, Conn *c)
-{
-	char text[HELLO_TEXT_BYTES];
-
-	c->state = CONN_GREETING;
-	if (!c->dialled)
-		return;
-	hello_write(&tcp->hello, text);
-	tcp__conn_greet(tcp, c, 'H', text);
-}
-
-static void shake_hands(Tcp *tcp, Conn *c)
-{
-	char why[TEXT_BYTES];
-	int64_t began = tcp__now_us();
-	TlsResult result;
-
-	if (!c->dialled && tcp->now < tcp->tls_free_at)
-	{
-		tcp__want(tcp, &c->watch, 0); /* until a timer resumes the handshake */
-		tcp__wake_at(tcp, tcp->tls_free_at);
-		return;
-	}
-	result = tls_go_on(c->ssl, why, sizeof why);
-	if (!c->dialled)
-		tcp->tls_free_at = tcp->now + (tcp__now_us() - began) * TLS_SHARE / 1000;
-	if (result == TLS_FAILED)
-	{
-		tcp__refused(tcp, c->address, why);
-		tcp__peer_close(tcp, c, why);
-		return;
-	}
-	tcp__want(tcp, &c->watch, result == TLS_WRITES ? EPOLLOUT : EPOLLIN);
-	if (result == TLS_DONE)
-		begin_greeting(tcp, c);
-}
-
-/* Handle the peer's complete preamble. */
-static void handle_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
-{
-	bool with_tls = data[5] != 0;
-
-	if (!c->dialled)
-		send_preamble(tcp, c);
-	if (with_tls != (tcp->tls != NULL))
-	{
-		const char *why = with_tls ? "the peer uses TLS, but this node does not; set "
-									 "nodedb.tls_cert_file on all nodes or on none"
-								   : "the peer does not use TLS, but this node does; set "
-									 "nodedb.tls_cert_file on all nodes or on none";
-
-		tcp__refused(tcp, c->address, why);
-		tcp__peer_close(tcp, c, why);
-		return;
-	}
-	if (!with_tls)
-	{
-		begin_greeting(tcp, c);
-		return;
-	}
-	/* Neither side begins the handshake before it has seen the other's preamble. */
-	if (len > PREAMBLE_BYTES || !tcp__tls_begin(tcp, c))
-	{
-		tcp__peer_close(tcp, c, "the peer's preamble is malformed, or memory ran out");
-		return;
-	}
-	c->state = CONN_TLS;
-	if (c->dialled)
-		shake_hands(tcp, c);
-}
+/* ---- receiving ---- */
 
 /* Handle a connection that uses gRPC or an unknown protocol. */
 static void handle_other_protocol(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
@@ -241,11 +166,9 @@ static void handle_other_protocol(Tcp *tcp, Conn *c, const uint8_t *data, size_t
 	if (tcp__grpc_pass(tcp, fd, c->address, data, len))
 		c->watch.fd = -1;
 	else
-		tcp__refused(tcp, c->address, "the peer's handshake message is missing or malformed");
+		tcp__refused(tcp, c->address, preamble_describe_other(data, len));
 	tcp__peer_close(tcp, c, "the peer uses a different protocol");
 }
-
-/* ---- receiving ---- */
 
 /*
  * A backend of version 0.5 opens a connection with this preamble to forward a transaction. If the
@@ -262,6 +185,46 @@ static void malformed(Tcp *tcp, Conn *c)
 	tcp__peer_close(tcp, c, "the peer sent a malformed message");
 }
 
+static size_t consume_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
+{
+	if (len < PREAMBLE_MAGIC_BYTES)
+		return 0;
+	if (memcmp(data, FORWARDING_MAGIC, PREAMBLE_MAGIC_BYTES) == 0 && !c->dialled)
+	{
+		if (len < FORWARDING_PREAMBLE_BYTES)
+			return 0;
+		tcp__peer_close(tcp, c, "statement forwarding is no longer supported");
+	}
+	else if (memcmp(data, PREAMBLE_MAGIC, PREAMBLE_MAGIC_BYTES) != 0)
+		handle_other_protocol(tcp, c, data, len);
+	else if (len < PREAMBLE_BYTES)
+		return 0;
+	else
+		tcp__handshake_preamble(tcp, c, data, len);
+	return PREAMBLE_BYTES;
+}
+
+static uint32_t message_bytes_max(const Conn *c)
+{
+	if (c->state == CONN_UP)
+		return TRANSPORT_FRAME_BYTES_MAX;
+	if (c->state == CONN_PROOF || c->state == CONN_GREETING)
+		return GREETING_BYTES_MAX;
+	return c->dialled || c->is_member ? REQUEST_BYTES_MAX : IN_BYTES - LENGTH_BYTES;
+}
+
+static void handle_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
+{
+	if (c->state == CONN_PROOF)
+		tcp__handshake_proof(tcp, c, data, len);
+	else if (c->state == CONN_GREETING)
+		tcp__peer_greeted(tcp, c, data, len);
+	else if (c->for_requests)
+		tcp__request_message(tcp, c, data, len);
+	else if (tcp->callbacks.frame != NULL)
+		tcp->callbacks.frame(tcp->callbacks.ctx, c->peer->id, data, len);
+}
+
 /*
  * Consume the first item in data[0..len). *want gets the item's full size, as far as it is known.
  * Returns the number of bytes consumed, or 0 if the item is incomplete.
@@ -269,40 +232,29 @@ static void malformed(Tcp *tcp, Conn *c)
 static size_t consume_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len, size_t *want)
 {
 	uint32_t size;
-	uint32_t largest = c->state == CONN_GREETING ? GREETING_BYTES_MAX : TRANSPORT_FRAME_BYTES_MAX;
 
 	if (c->state == CONN_REFUSING)
 		return len;
+	*want = c->state == CONN_PREAMBLE ? PREAMBLE_BYTES : LENGTH_BYTES;
 	if (c->state == CONN_PREAMBLE)
-	{
-		*want = PREAMBLE_BYTES;
-		if (len < sizeof magic)
-			return 0;
-		if (memcmp(data, FORWARDING_MAGIC, sizeof magic) == 0 && !c->dialled)
-		{
-			if (len < FORWARDING_PREAMBLE_BYTES)
-				return 0;
-			tcp__peer_close(tcp, c, "statement forwarding is no longer supported");
-		}
-		else if (memcmp(data, magic, sizeof magic) != 0)
-			handle_other_protocol(tcp, c, data, len);
-		else if (len < PREAMBLE_BYTES)
-			return 0;
-		else
-			handle_preamble(tcp, c, data, len);
-		return PREAMBLE_BYTES;
-	}
-	*want = LENGTH_BYTES;
+		return consume_preamble(tcp, c, data, len);
 	if (len < LENGTH_BYTES)
 		return 0;
 	size = get_length(data);
-	if (size == SIGN_OF_LIFE && c->state != CONN_GREETING)
+	if (size == SIGN_OF_LIFE && (c->state == CONN_ACCEPTED || c->state == CONN_UP))
 	{
 		if (c->state == CONN_ACCEPTED)
 			tcp__peer_up(tcp, c);
+		else if (c->held && !c->dialled)
+			tcp__upgrade_finish(tcp, c->peer);
 		return LENGTH_BYTES;
 	}
-	if (size > largest || c->state == CONN_ACCEPTED)
+	if (size == END_OF_STREAM && c->state == CONN_UP)
+	{
+		tcp__upgrade_end_of_stream(tcp, c);
+		return LENGTH_BYTES;
+	}
+	if (size > message_bytes_max(c) || c->state == CONN_ACCEPTED)
 	{
 		malformed(tcp, c);
 		return len;
@@ -310,10 +262,7 @@ static size_t consume_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len
 	*want = LENGTH_BYTES + (size_t) size;
 	if (len < *want)
 		return 0;
-	if (c->state == CONN_GREETING)
-		tcp__peer_greeted(tcp, c, data + LENGTH_BYTES, size);
-	else if (tcp->callbacks.frame != NULL)
-		tcp->callbacks.frame(tcp->callbacks.ctx, c->peer->id, data + LENGTH_BYTES, size);
+	handle_message(tcp, c, data + LENGTH_BYTES, size);
 	return *want;
 }
 
@@ -367,27 +316,49 @@ static void handle_disconnect(Tcp *tcp, Conn *c, const char *why)
 		tcp__peer_close(tcp, c, why);
 }
 
+/* Read and handle what has arrived. Returns true if more can probably be read at once. */
+static bool receive_once(Tcp *tcp, Conn *c)
+{
+	char why[TEXT_BYTES];
+	size_t room = c->in_cap - c->in_len;
+	uint8_t *to = c->in + c->in_len;
+	bool decrypt = c->ssl != NULL && c->state != CONN_REFUSING;
+	ssize_t n = decrypt ? tls_receive(c->ssl, to, room) : recv(c->watch.fd, to, room, MSG_DONTWAIT);
+
+	if (n < 0 && (errno == EAGAIN || errno == EINTR))
+		return false;
+	/* In TLS 1.3, a dialer learns only now that its certificate was refused. */
+	if (n < 0 && errno == EPROTO && decrypt &&
+		(c->state == CONN_PROOF || c->state == CONN_GREETING))
+	{
+		tls_explain_failure(c->ssl, why, sizeof why);
+		tcp__reject(tcp, c, why);
+		return false;
+	}
+	if (n <= 0)
+	{
+		handle_disconnect(tcp, c, n == 0 ? "closed by the other side" : strerror(errno));
+		return false;
+	}
+	c->heard_at = tcp->now;
+	c->in_len += (size_t) n;
+	return consume_messages(tcp, c) && (decrypt ? SSL_has_pending(c->ssl) : (size_t) n == room);
+}
+
 static void receive(Tcp *tcp, Conn *c)
 {
-	for (int i = 0; i < READS_MAX || (c->ssl != NULL && SSL_pending(c->ssl) > 0); i++)
-	{
-		size_t room = c->in_cap - c->in_len;
-		uint8_t *to = c->in + c->in_len;
-		ssize_t n = c->ssl != NULL ? tls_receive(c->ssl, to, room)
-								   : recv(c->watch.fd, to, room, MSG_DONTWAIT);
+	int reads_max = c->ssl != NULL ? READS_MAX * (IN_BYTES / SSL3_RT_MAX_PLAIN_LENGTH) : READS_MAX;
 
-		if (n < 0 && (errno == EAGAIN || errno == EINTR))
+	for (int i = 0; i < reads_max; i++)
+		if (!receive_once(tcp, c))
 			return;
-		if (n <= 0)
-		{
-			handle_disconnect(tcp, c, n == 0 ? "closed by the other side" : strerror(errno));
-			return;
-		}
-		c->heard_at = tcp->now;
-		c->in_len += (size_t) n;
-		if (!consume_messages(tcp, c) || (c->ssl == NULL && (size_t) n < room))
-			return;
-	}
+	if (c->ssl == NULL || c->state == CONN_REFUSING)
+		return;
+	/* epoll does not know about the records that OpenSSL has read ahead, so finish those. */
+	SSL_set_read_ahead(c->ssl, 0);
+	while (receive_once(tcp, c) && c->state != CONN_REFUSING)
+		;
+	SSL_set_read_ahead(c->ssl, 1);
 }
 
 static void connected(Tcp *tcp, Conn *c)
@@ -401,9 +372,8 @@ static void connected(Tcp *tcp, Conn *c)
 		tcp__peer_failed(tcp, c, strerror(error));
 		return;
 	}
-	c->state = CONN_PREAMBLE;
 	tcp__want(tcp, &c->watch, EPOLLIN);
-	send_preamble(tcp, c);
+	tcp__handshake_begin(tcp, c);
 }
 
 static void conn_ready(Tcp *tcp, Watch *watch, uint32_t events)
@@ -419,7 +389,9 @@ static void conn_ready(Tcp *tcp, Watch *watch, uint32_t events)
 	}
 	if (c->state == CONN_TLS)
 	{
-		shake_hands(tcp, c);
+		tcp__handshake_tls(tcp, c);
+		if (c->state != CONN_TLS && c->state != CONN_CLOSED && SSL_has_pending(c->ssl))
+			receive(tcp, c);
 		return;
 	}
 	if (events & EPOLLOUT)
@@ -428,15 +400,14 @@ static void conn_ready(Tcp *tcp, Watch *watch, uint32_t events)
 		receive(tcp, c);
 }
 
-Conn *tcp__conn_new(Tcp *tcp, int fd, Peer *dialled, const char *address)
+Conn *tcp__conn_new(Tcp *tcp, int fd, bool dialed, const char *address)
 {
 	Conn *c = nd_zalloc(sizeof *c);
 	int one = 1;
 
 	if (c != NULL)
 		c->in = nd_alloc(IN_BYTES);
-	if (c == NULL || c->in == NULL ||
-		!tcp__watch(tcp, &c->watch, fd, dialled != NULL ? EPOLLOUT : EPOLLIN))
+	if (c == NULL || c->in == NULL || !tcp__watch(tcp, &c->watch, fd, dialed ? EPOLLOUT : EPOLLIN))
 	{
 		if (c != NULL)
 			nd_free(c->in);
@@ -446,9 +417,8 @@ Conn *tcp__conn_new(Tcp *tcp, int fd, Peer *dialled, const char *address)
 	}
 	(void) setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
 	c->watch.ready = conn_ready;
-	c->state = dialled != NULL ? CONN_CONNECTING : CONN_PREAMBLE;
-	c->dialled = dialled != NULL;
-	c->peer = dialled;
+	c->state = dialed ? CONN_CONNECTING : CONN_PREAMBLE;
+	c->dialled = dialed;
 	c->in_cap = IN_BYTES;
 	c->heard_at = c->sent_at = tcp->now;
 	nd_buf_init(&c->out);

@@ -1,9 +1,10 @@
 /*
  * tcp_grpc.c: runs the gRPC transport on the TCP transport's port.
  *
- * gRPC serves version 0.1 nodes and one-shot requests such as joins, which use gRPC in every
- * version. The TCP transport owns the node port. It relays a connection that starts like gRPC,
- * unchanged, to a local socket on which gRPC listens, so TLS runs between gRPC and the caller.
+ * gRPC serves version 0.1 nodes, and the one-shot requests of releases 0.1 and 0.5. It is never
+ * started in a cluster that requires TLS. The TCP transport owns the node port. It relays a
+ * connection that starts like gRPC, unchanged, to a local socket on which gRPC listens, so TLS runs
+ * between gRPC and the caller.
  *
  * gRPC uses about ten threads. It is therefore started on demand, and stopped LINGER_MS after its
  * last use.
@@ -258,7 +259,7 @@ static void on_request(void *ctx, uint64_t id, const uint8_t *data, size_t len)
 {
 	Tcp *tcp = ctx;
 
-	if (tcp->callbacks.request != NULL)
+	if (tcp__allows_grpc(tcp) && tcp->callbacks.request != NULL)
 		tcp->callbacks.request(tcp->callbacks.ctx, id, data, len);
 }
 
@@ -267,8 +268,7 @@ static void on_answer(void *ctx, uint64_t id, bool ok, const uint8_t *data, size
 	Tcp *tcp = ctx;
 
 	tcp->behind->asked--;
-	if (tcp->callbacks.answer != NULL)
-		tcp->callbacks.answer(tcp->callbacks.ctx, id, ok, data, len);
+	tcp__request_grpc_answer(tcp, id, ok, data, len);
 }
 
 static void on_log(void *ctx, int level, const char *text)
@@ -332,6 +332,8 @@ Transport *tcp__grpc_start(Tcp *tcp)
 {
 	Behind *b = tcp->behind;
 
+	if (!tcp__allows_grpc(tcp))
+		return NULL;
 	if (b == NULL)
 		b = tcp->behind = nd_zalloc(sizeof *b);
 	if (b == NULL)
@@ -373,6 +375,8 @@ static int64_t expire_relays(Tcp *tcp)
 
 	for (Relay *relay = tcp->behind->relays; relay != NULL; relay = relay->next)
 	{
+		if (!tcp__allows_grpc(tcp))
+			relay_close(tcp, relay);
 		if (relay->close_at == 0)
 			continue;
 		if (relay->close_at <= tcp->now)

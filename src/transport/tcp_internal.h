@@ -2,23 +2,19 @@
  * tcp_internal.h: declarations that are private to the TCP transport.
  *
  * The transport runs on the driver's thread. send() writes to the socket at once, and poll() does
- * the rest. gRPC runs only while a version 0.1 node or a one-shot request needs it.
- *
- *   tcp.c       transport.h: creation, the driver's calls, the event loop and timers
- *   tcp_peer.c  connecting to members, checking their greetings and replacing connections
- *   tcp_conn.c  one connection: its states, buffers and framing
- *   tcp_tls.c   loading the certificates
- *   tcp_name.c  asynchronous name lookup and listening sockets
- *   tcp_grpc.c  the gRPC transport, and the connections that are relayed to it
+ * the rest. gRPC runs only while a node of an earlier release needs it. README.md lists the files.
  *
  * Each side sends the following, in this order:
- *   preamble   8 unencrypted bytes: "NDBT", version, 1 with TLS or 0, 0, 0
- *   TLS        if both sides use it; if only one does, the connection is refused
- *   greeting   a message: 'H' and the text from hello.h, or 'R' and the reason for a refusal
- *   messages   the driver's frames, each preceded by its length (4 bytes, little-endian)
+ *   preamble   8 unencrypted bytes (preamble.h)
+ *   TLS        unless the preambles select plaintext
+ *   proof      a message (tls_proof.h), if both sides have company certificates and node keys
+ *   greeting   a message: GREETING_HELLO and the text from hello.h, or a refusal and its reason
+ *   messages   the driver's frames, or one-shot requests and their answers
  *
- * The length SIGN_OF_LIFE is a keepalive without a message. The dialer's first keepalive confirms
- * that it accepts the other side's greeting. The other side reports the connection as up only then.
+ * Each message is preceded by its length (4 bytes, little-endian). The length SIGN_OF_LIFE is a
+ * keepalive without a message. The dialer's first keepalive confirms that it accepts the other
+ * side's greeting. The other side reports the connection as up only then. The length END_OF_STREAM
+ * moves the stream to another connection (tcp_upgrade.c).
  *
  * Invariants:
  * 1. A Watch is freed only at the end of poll(), because a callback may close any connection.
@@ -32,15 +28,17 @@
 #include <netdb.h>
 
 #include "hello.h"
+#include "preamble.h"
 #include "quiet.h"
 #include "tls.h"
 #include "transport.h"
 
 #define ADDRESS_BYTES 256 /* host:port with the terminating zero */
 #define TEXT_BYTES 320	  /* a log message with its terminating zero */
-#define PREAMBLE_BYTES 8
 #define GREETING_BYTES_MAX (1 + TEXT_BYTES)
 #define SIGN_OF_LIFE UINT32_MAX
+#define END_OF_STREAM (UINT32_MAX - 1)
+#define REQUEST_BYTES_MAX (1U << 20) /* of a request or an answer */
 #define IN_BYTES (64U << 10)
 #define READS_MAX 16	  /* per connection and poll, for fairness */
 #define BURST_MAX 16	  /* immediate writes per poll; later sends are combined */
@@ -48,11 +46,30 @@
 #define HANDSHAKE_MS 5000
 #define TLS_SHARE 10 /* incoming TLS handshakes may take 1/10 of the time */
 #define LISTENERS_MAX 8
+#define LOOKUP_MS 20 /* how often to poll a name lookup */
+#define NOT_A_NODE_PORT                                                                            \
+	"the server closed the connection or uses another protocol; this is not a node port"
+#define UNKNOWN_MEMBER "is not known as a member"
+
+/* The first byte of a greeting. */
+#define GREETING_HELLO 'H'
+#define REFUSAL_FINAL 'R'
+#define REFUSAL_TEMPORARY 'L' /* the caller is not a member yet, as at the start of every join */
+#define REFUSAL_REMOVED 'G'
 
 typedef struct Tcp Tcp;
 typedef struct Peer Peer;
 typedef struct Conn Conn;
 typedef struct Lookup Lookup;
+typedef struct Request Request;
+
+/* Resolves an address and connects to its results one after another (tcp_name.c). */
+typedef struct Dialer
+{
+	Lookup *lookup;			/* a name lookup in progress */
+	struct addrinfo *found; /* its addresses; those from `left` onward are untried */
+	struct addrinfo *left;
+} Dialer;
 
 /* A descriptor that epoll watches. This is the first field of the structure that owns it. */
 typedef struct Watch
@@ -67,23 +84,29 @@ typedef struct Watch
 /*
  * The states of a connection, and their successors:
  *
- *   CONNECTING  dialing                                  -> PREAMBLE
- *   PREAMBLE    waiting for the peer's preamble          -> TLS, GREETING, or relayed to gRPC
- *   TLS         in the TLS handshake                     -> GREETING
- *   GREETING    waiting for the peer's greeting          -> ACCEPTED (incoming), UP, REFUSING
- *   ACCEPTED    waiting for the dialer's confirmation    -> UP
- *   UP          exchanging frames                        -> CLOSED
- *   REFUSING    sending the reason for a refusal         -> CLOSED
- *   CLOSED      reachable from any state; freed at the end of poll()
+ *   CONNECTING    dialing                                -> PREAMBLE
+ *   PREAMBLE      waiting for the peer's preamble        -> TLS, GREETING, or relayed to gRPC
+ *   TLS           in the TLS handshake                   -> PROOF, GREETING, REFUSING
+ *   PROOF         waiting for the proof of the node key  -> GREETING, REFUSING
+ *   GREETING      waiting for the peer's greeting        -> ACCEPTED, UP, REQUEST_*, REFUSING
+ *   ACCEPTED      waiting for the dialer's confirmation  -> UP
+ *   UP            exchanging frames                      -> CLOSED
+ *   REQUEST_IDLE  between one-shot requests              -> REQUEST_OPEN
+ *   REQUEST_OPEN  a request awaits its answer            -> REQUEST_IDLE
+ *   REFUSING      sending the reason for a refusal       -> CLOSED
+ *   CLOSED        reachable from any state; freed at the end of poll()
  */
 typedef enum ConnState
 {
 	CONN_CONNECTING,
 	CONN_PREAMBLE,
 	CONN_TLS,
+	CONN_PROOF,
 	CONN_GREETING,
 	CONN_ACCEPTED,
 	CONN_UP,
+	CONN_REQUEST_IDLE,
+	CONN_REQUEST_OPEN,
 	CONN_REFUSING,
 	CONN_CLOSED
 } ConnState;
@@ -94,10 +117,21 @@ struct Conn
 	Conn *next;
 	ConnState state;
 	bool dialled;
-	Peer *peer; /* NULL for an incoming connection until its greeting */
-	SSL *ssl;	/* NULL without TLS */
+	Peer *peer;			/* NULL for requests, and for an incoming connection until its greeting */
+	Preamble preamble;	/* this side's */
+	uint8_t peer_flags; /* of the other side's preamble */
+	Security security;
+	SSL *ssl;	  /* NULL without TLS */
+	bool has_key; /* the other side has proved that it has the key with this fingerprint */
+	uint8_t fingerprint[TRANSPORT_FINGERPRINT_BYTES];
+	NdNodeId claimed_node; /* an incoming connection's unverified ID, for messages; or 0 */
+	bool is_member;		   /* an incoming connection may do more than ask to join */
+	bool for_requests;
+	Request *request;	/* the request of this node that uses the connection */
+	uint64_t served_id; /* of the other side's open request */
+	bool held;			/* output is queued but not written (tcp_upgrade.c) */
 	uint32_t incarnation;
-	int64_t deadline; /* before UP */
+	int64_t deadline; /* when the connection is closed; 0: never */
 	int64_t heard_at;
 	int64_t sent_at;
 	uint64_t poll; /* the poll of the last send, and the sends during it */
@@ -111,18 +145,80 @@ struct Conn
 };
 
 /* Takes ownership of fd. If memory runs out, closes fd and returns NULL. */
-Conn *tcp__conn_new(Tcp *tcp, int fd, Peer *dialled, const char *address);
+Conn *tcp__conn_new(Tcp *tcp, int fd, bool dialed, const char *address);
 /*
  * Send a message of up to TRANSPORT_FRAME_BYTES_MAX bytes. If memory runs out, closes the
  * connection and returns false.
  */
 bool tcp__conn_send(Tcp *tcp, Conn *c, const void *data, size_t len);
-void tcp__conn_sign(Tcp *tcp, Conn *c);
+/* Send bytes without a length. */
+void tcp__conn_send_raw(Tcp *tcp, Conn *c, const uint8_t *data, size_t len);
+/* Send SIGN_OF_LIFE or END_OF_STREAM. */
+void tcp__conn_signal(Tcp *tcp, Conn *c, uint32_t signal);
 void tcp__conn_greet(Tcp *tcp, Conn *c, char kind, const char *text);
 /* Write as much of the pending output as the socket accepts. */
 void tcp__conn_flush(Tcp *tcp, Conn *c);
 size_t tcp__conn_unsent(const Conn *c);
 void tcp__conn_free(Conn *c);
+
+/* ---- the handshake (tcp_handshake.c) ---- */
+
+/* Start the handshake of a dialed connection. */
+void tcp__handshake_begin(Tcp *tcp, Conn *c);
+/* Handle the other side's preamble; len counts all bytes that have arrived. */
+void tcp__handshake_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t len);
+void tcp__handshake_tls(Tcp *tcp, Conn *c);
+void tcp__handshake_proof(Tcp *tcp, Conn *c, const uint8_t *proof, size_t len);
+/* Log a refusal of this kind, send it to the caller, and close the connection afterward. */
+void tcp__refuse(Tcp *tcp, Conn *c, char kind, const char *why);
+/* Report a refusal to the driver and close the connection, without sending anything. */
+void tcp__reject(Tcp *tcp, Conn *c, const char *why);
+/* If this greeting is a listener's refusal, report it, close the connection and return true. */
+bool tcp__take_refusal(Tcp *tcp, Conn *c, const uint8_t *message, size_t len);
+
+/* ---- authorization (tcp_trust.c) ---- */
+
+void tcp__set_trust(Tcp *tcp, const TransportTrust *trust);
+/* Check an incoming connection and set its is_member. Returns 0, or the kind of refusal. */
+char tcp__check_caller(const Tcp *tcp, Conn *c, char *why, size_t why_len);
+/* Check the server that a dialed connection has reached. */
+bool tcp__check_listener(const Tcp *tcp, const Conn *c, char *why, size_t why_len);
+/* May the other side act as this member? */
+bool tcp__check_peer(const Tcp *tcp, const Conn *c, const Peer *peer, char *why, size_t why_len);
+/* Return the member whose registered key the other side has proved, or 0. */
+NdNodeId tcp__key_owner(const Tcp *tcp, const Conn *c);
+/* Should a connection to this peer use node keys? peer is NULL for a request. */
+bool tcp__prefers_tls(const Tcp *tcp, const Peer *peer);
+/* Does this transport authenticate itself with the join key? */
+bool tcp__is_joining(const Tcp *tcp);
+bool tcp__allows_grpc(const Tcp *tcp);
+TransportProtection tcp__protection(const Tcp *tcp, const Peer *peer);
+
+/* ---- one-shot requests (tcp_request.c) ---- */
+
+NdStatus tcp__request_ask(Tcp *tcp, const char *address, uint64_t id, const uint8_t *data,
+						  size_t len, uint32_t timeout_ms);
+NdStatus tcp__request_answer(Tcp *tcp, uint64_t id, const uint8_t *data, size_t len);
+void tcp__request_greeted(Tcp *tcp, Conn *c, const Hello *theirs);
+void tcp__request_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len);
+/* The connection is about to be closed. Fail its request, if it has one. */
+void tcp__request_closed(Tcp *tcp, Conn *c, const char *why);
+/* The listener does not serve requests in this protocol. Close the connection and try gRPC. */
+void tcp__request_foreign(Tcp *tcp, Conn *c, bool is_node);
+void tcp__request_grpc_answer(Tcp *tcp, uint64_t grpc_id, bool ok, const uint8_t *data, size_t len);
+/* Connect for new requests and report failed ones. Returns when to check again. */
+int64_t tcp__requests_timers(Tcp *tcp);
+void tcp__requests_free(Tcp *tcp);
+
+/* ---- moving a link to TLS (tcp_upgrade.c) ---- */
+
+bool tcp__upgrade_is_due(const Tcp *tcp, const Peer *peer);
+/* If this greeted connection can continue its peer's plaintext stream, start that and return true. */
+bool tcp__upgrade_begin(Tcp *tcp, Conn *c);
+void tcp__upgrade_end_of_stream(Tcp *tcp, Conn *old);
+void tcp__upgrade_finish(Tcp *tcp, Peer *peer);
+/* A connection of a peer was closed. Close the other one if the move cannot finish. */
+void tcp__upgrade_closed(Tcp *tcp, Conn *c, const char *why);
 
 /* ---- peers (tcp_peer.c) ---- */
 
@@ -134,6 +230,7 @@ struct Peer
 	bool up_told; /* between peer_up and peer_down */
 	Conn *active; /* UP */
 	Conn *opening;
+	Conn *retiring;	  /* the plaintext connection that `active` is replacing */
 	bool by_grpc;	  /* connected through gRPC */
 	int64_t old_at;	  /* when the fallback to gRPC began, or 0 */
 	int64_t probe_ms; /* pause between tries of TCP while gRPC is connected; 0: no more tries */
@@ -141,20 +238,21 @@ struct Peer
 	unsigned silent_ends;	   /* consecutive connections closed without any data */
 	uint32_t incarnation;	   /* of the connection */
 	uint32_t incarnation_seen; /* the highest one */
-	Lookup *lookup;			   /* a name lookup in progress */
-	struct addrinfo *found;	   /* its addresses; those from `left` onward are untried */
-	struct addrinfo *left;
+	Dialer dialer;
 	int64_t redial_at;
 	int64_t redial_ms;
 	int64_t dial_ms; /* for one attempt */
 	uint64_t told;	 /* hash of the last logged connection error, or 0 */
 	int64_t told_at;
+	char problem[TRANSPORT_PROBLEM_BYTES]; /* the last failure since it was connected */
 	char address[ADDRESS_BYTES];
 };
 
 Peer *tcp__peer_find(const Tcp *tcp, NdNodeId id);
 NdStatus tcp__peer_set(Tcp *tcp, NdNodeId id, const char *address);
 NdStatus tcp__peer_remove(Tcp *tcp, NdNodeId id);
+/* Record why a connection failed, for the member that it belongs or claims to belong to. */
+void tcp__peer_note_problem(Tcp *tcp, const Conn *c, const char *why);
 /* Handle the other side's greeting. */
 void tcp__peer_greeted(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t len);
 /* The dialer has confirmed that it accepts this node's greeting. */
@@ -177,22 +275,20 @@ void tcp__peer_grpc_down(Tcp *tcp, NdNodeId id);
 
 NdStatus tcp__tls_open(Tcp *tcp, const TransportConfig *config, char *error, size_t error_len);
 void tcp__tls_close(Tcp *tcp);
-/* Begin a TLS handshake with the current contents of the TLS files. */
+/* Reload the company certificates if their files have changed. */
+void tcp__tls_refresh(Tcp *tcp);
+/* Begin the TLS handshake that c->security selects. */
 bool tcp__tls_begin(Tcp *tcp, Conn *c);
 
 /* ---- addresses (tcp_name.c) ---- */
 
 /*
- * Start resolving an address. A numeric address resolves at once, and a name in a thread of the C
- * library. Returns NULL if memory runs out.
+ * Start a connection to the next result for this address, resolving it first if none is left.
+ * Returns NULL on failure with *why set, or with *why = NULL if the caller should call again after
+ * LOOKUP_MS. *why is valid until the next call.
  */
-Lookup *tcp__lookup_begin(const char *address);
-/*
- * If the lookup has finished, free it and return true. On failure, *found is NULL and *why is set.
- */
-bool tcp__lookup_over(Lookup *lookup, struct addrinfo **found, const char **why);
-/* Abandon a lookup. */
-void tcp__lookup_forget(Lookup *lookup);
+Conn *tcp__dialer_connect(Tcp *tcp, Dialer *dialer, const char *address, const char **why);
+void tcp__dialer_reset(Dialer *dialer);
 /* Listen on an address. Returns the number of sockets, or 0 with a message in `error`. */
 unsigned tcp__listen(const char *address, int fds[LISTENERS_MAX], char *error, size_t error_len);
 
@@ -205,7 +301,7 @@ typedef struct Behind Behind;
  */
 bool tcp__grpc_pass(Tcp *tcp, int fd, const char *address, const uint8_t *data, size_t len);
 /*
- * Return the gRPC transport, starting it if necessary. On failure, logs the cause and returns NULL.
+ * Return the gRPC transport, starting it if necessary. Returns NULL if gRPC is not allowed, or after logging a failure.
  */
 Transport *tcp__grpc_start(Tcp *tcp);
 /* Return the gRPC transport if it is running, or NULL. */
@@ -239,6 +335,14 @@ struct Tcp
 	TlsFiles *tls;		  /* NULL: without */
 	SSL_CTX *tls_context; /* of tls_version */
 	uint64_t tls_version;
+	EVP_PKEY *node_key; /* NULL: without */
+	SSL_CTX *node_key_context;
+	SSL_CTX *join_key_context; /* created on first use */
+	TransportTrust trust;
+	Request *requests; /* this node's open requests */
+	unsigned n_requests;
+	uint64_t last_request_id;
+	char dial_problem[TEXT_BYTES];
 	Behind *behind;
 	Quiet quiet;
 };

@@ -41,7 +41,8 @@ static bool split_host_port(char *text, char **host, char **port)
 	return true;
 }
 
-Lookup *tcp__lookup_begin(const char *address)
+/* A numeric address resolves at once. Returns NULL if memory runs out. */
+static Lookup *begin_lookup(const char *address)
 {
 	Lookup *l = nd_zalloc(sizeof *l);
 	char *host;
@@ -77,7 +78,8 @@ Lookup *tcp__lookup_begin(const char *address)
 	return l;
 }
 
-bool tcp__lookup_over(Lookup *l, struct addrinfo **found, const char **why)
+/* If the lookup has finished, free it and return true. On failure, *found is NULL. */
+static bool finish_lookup(Lookup *l, struct addrinfo **found, const char **why)
 {
 	int rc = 0;
 
@@ -97,7 +99,7 @@ bool tcp__lookup_over(Lookup *l, struct addrinfo **found, const char **why)
 	return true;
 }
 
-void tcp__lookup_forget(Lookup *l)
+static void abandon_lookup(Lookup *l)
 {
 	struct addrinfo *found;
 	const char *why;
@@ -107,8 +109,57 @@ void tcp__lookup_forget(Lookup *l)
 	if (l->list[0] != NULL)
 		(void) gai_cancel(&l->request);
 	/* A running lookup thread still writes to this structure, so it is leaked in that case. */
-	if (tcp__lookup_over(l, &found, &why) && found != NULL)
+	if (finish_lookup(l, &found, &why) && found != NULL)
 		freeaddrinfo(found);
+}
+
+/* ---- dialing ---- */
+
+void tcp__dialer_reset(Dialer *dialer)
+{
+	abandon_lookup(dialer->lookup);
+	if (dialer->found != NULL)
+		freeaddrinfo(dialer->found);
+	*dialer = (Dialer){0};
+}
+
+Conn *tcp__dialer_connect(Tcp *tcp, Dialer *dialer, const char *address, const char **why)
+{
+	*why = "out of memory";
+	if (dialer->left == NULL && dialer->lookup == NULL)
+	{
+		tcp__dialer_reset(dialer); /* the name may resolve differently now */
+		dialer->lookup = begin_lookup(address);
+	}
+	if (dialer->lookup != NULL)
+	{
+		if (!finish_lookup(dialer->lookup, &dialer->found, why))
+			return NULL;
+		dialer->lookup = NULL;
+		dialer->left = dialer->found;
+		if (dialer->found == NULL)
+		{
+			snprintf(tcp->dial_problem, sizeof tcp->dial_problem,
+					 "could not resolve the host name: %s", *why);
+			*why = tcp->dial_problem;
+		}
+	}
+	while (dialer->left != NULL)
+	{
+		struct addrinfo *a = dialer->left;
+		int fd = socket(a->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+
+		dialer->left = a->ai_next;
+		if (fd >= 0 && (connect(fd, a->ai_addr, a->ai_addrlen) == 0 || errno == EINPROGRESS))
+		{
+			*why = "out of memory";
+			return tcp__conn_new(tcp, fd, true, address);
+		}
+		*why = strerror(errno);
+		if (fd >= 0)
+			close(fd);
+	}
+	return NULL;
 }
 
 /* ---- listening ---- */

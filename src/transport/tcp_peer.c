@@ -15,23 +15,18 @@
  */
 #include "tcp_internal.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 #define REDIAL_MIN_MS 50
 #define REDIAL_MAX_MS 1000
 #define DIAL_MIN_MS 1000 /* for one attempt; doubles to allow for slow networks */
 #define DIAL_MAX_MS 8000
-#define LOOKUP_MS 20 /* how often to poll a name lookup */
-#define OLD_MS 5000	 /* for gRPC to connect, before this protocol is tried again */
+#define OLD_MS 5000 /* for gRPC to connect, before this protocol is tried again */
 #define PROBE_MIN_MS 500
 #define PROBE_MAX_MS 600000
 #define UNREACHABLE_QUIET_MS 600000 /* between identical log messages about a peer */
-#define REFUSING_MS 1000
-#define UNKNOWN_MEMBER "is not known as a member"
 
 Peer *tcp__peer_find(const Tcp *tcp, NdNodeId id)
 {
@@ -66,6 +61,7 @@ static void report_peer_up(Tcp *tcp, Peer *peer, uint32_t incarnation)
 	peer->redial_ms = peer->dial_ms = 0;
 	peer->silent_ends = 0;
 	peer->told = 0;
+	peer->problem[0] = '\0';
 	peer->up_told = true;
 	if (tcp->callbacks.peer_up != NULL)
 		tcp->callbacks.peer_up(tcp->callbacks.ctx, peer->id, incarnation);
@@ -83,7 +79,7 @@ void tcp__peers_tell_down(Tcp *tcp)
 /* Schedule the next attempt, at once if the name has more addresses. */
 static void redial_later(Tcp *tcp, Peer *peer)
 {
-	if (peer->left != NULL)
+	if (peer->dialer.left != NULL)
 		peer->redial_at = tcp->now;
 	else
 	{
@@ -101,8 +97,9 @@ void tcp__peer_close(Tcp *tcp, Conn *c, const char *why)
 
 	if (c->state == CONN_CLOSED)
 		return;
-	if (c->state == CONN_UP)
+	if (c->state == CONN_UP && c != peer->retiring)
 		tcp__log(tcp, 1, "connection to node %u ended: %s", peer->id, why);
+	tcp__request_closed(tcp, c, why);
 	c->state = CONN_CLOSED;
 	if (c->watch.fd >= 0)
 		close(c->watch.fd);
@@ -117,6 +114,15 @@ void tcp__peer_close(Tcp *tcp, Conn *c, const char *why)
 		peer->opening = NULL;
 	if (c->dialled)
 		redial_later(tcp, peer);
+	tcp__upgrade_closed(tcp, c, why);
+}
+
+void tcp__peer_note_problem(Tcp *tcp, const Conn *c, const char *why)
+{
+	Peer *peer = c->peer != NULL ? c->peer : tcp__peer_find(tcp, c->claimed_node);
+
+	if (peer != NULL)
+		snprintf(peer->problem, sizeof peer->problem, "%s", why);
 }
 
 /* Log a connection failure, but rarely, because the peer may be down for weeks. */
@@ -124,6 +130,7 @@ static void log_unreachable(Tcp *tcp, Peer *peer, const char *why)
 {
 	uint64_t hash = nd_checksum(why, strlen(why), 0) | 1;
 
+	snprintf(peer->problem, sizeof peer->problem, "%s", why);
 	if (peer->by_grpc || (hash == peer->told && tcp->now - peer->told_at < UNREACHABLE_QUIET_MS))
 		return;
 	peer->told = hash;
@@ -133,7 +140,7 @@ static void log_unreachable(Tcp *tcp, Peer *peer, const char *why)
 
 void tcp__peer_failed(Tcp *tcp, Conn *c, const char *why)
 {
-	if (c->peer->left == NULL)
+	if (c->peer != NULL && c->peer->dialer.left == NULL)
 		log_unreachable(tcp, c->peer, why);
 	tcp__peer_close(tcp, c, why);
 }
@@ -143,6 +150,21 @@ void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent)
 	Peer *peer = c->peer;
 	Transport *grpc;
 
+	if (c->for_requests)
+	{
+		/* Version 0.1 is silent only with certificates. A proxy must not cause a downgrade. */
+		if (silent && tcp__is_joining(tcp) && tcp->tls == NULL)
+			tcp__peer_close(tcp, c, NOT_A_NODE_PORT);
+		else
+			tcp__request_foreign(tcp, c, false);
+		return;
+	}
+	if (!tcp__allows_grpc(tcp) || peer->active != NULL)
+	{
+		tcp__peer_failed(
+			tcp, c, silent ? "closed by the other side" : "the peer uses a different protocol");
+		return;
+	}
 	if (peer->by_grpc)
 	{
 		if (!silent)
@@ -169,23 +191,6 @@ void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent)
 
 /* ---- greetings ---- */
 
-static void refuse(Tcp *tcp, Conn *c, char kind, const char *why)
-{
-	if (kind == 'R')
-		tcp__refused(tcp, c->address, why);
-	else if (tcp__worth_saying(tcp, c->address, why))
-		tcp__log(tcp, 1,
-				 "%s: %s (expected while that node joins or this node starts; otherwise that node "
-				 "was removed)",
-				 c->address, why);
-	c->state = CONN_REFUSING;
-	c->deadline = tcp->now + REFUSING_MS;
-	tcp__wake_at(tcp, c->deadline);
-	tcp__conn_greet(tcp, c, kind, why);
-	if (c->state == CONN_REFUSING && tcp__conn_unsent(c) == 0)
-		shutdown(c->watch.fd, SHUT_WR);
-}
-
 /* Return the peer's incarnation if it is connected and has recently sent data, or 0. */
 static uint32_t live_incarnation(const Tcp *tcp, const Peer *peer)
 {
@@ -200,13 +205,13 @@ static void handle_incoming_greeting(Tcp *tcp, Conn *c, const Hello *theirs)
 	Peer *peer = tcp__peer_find(tcp, theirs->node);
 	char why[TEXT_BYTES];
 	char text[HELLO_TEXT_BYTES];
-	char kind = 'R';
+	char kind = REFUSAL_FINAL;
 
 	if (!hello_fits(&tcp->hello, theirs, false, why, sizeof why))
 		;
 	else if (peer == NULL || !peer->wanted)
 	{
-		kind = 'L'; /* expected at the start of every join */
+		kind = REFUSAL_TEMPORARY;
 		snprintf(why, sizeof why, "node %u " UNKNOWN_MEMBER " at node %u", theirs->node,
 				 tcp->hello.node);
 	}
@@ -214,7 +219,8 @@ static void handle_incoming_greeting(Tcp *tcp, Conn *c, const Hello *theirs)
 		snprintf(why, sizeof why,
 				 "node %u must wait for a connection from node %u, which has the lower ID",
 				 theirs->node, tcp->hello.node);
-	else if (hello_incarnation_fits(theirs, peer->incarnation_seen, live_incarnation(tcp, peer),
+	else if (tcp__check_peer(tcp, c, peer, why, sizeof why) &&
+			 hello_incarnation_fits(theirs, peer->incarnation_seen, live_incarnation(tcp, peer),
 									why, sizeof why))
 	{
 		if (peer->opening != NULL)
@@ -224,10 +230,11 @@ static void handle_incoming_greeting(Tcp *tcp, Conn *c, const Hello *theirs)
 		c->incarnation = theirs->incarnation;
 		c->state = CONN_ACCEPTED;
 		hello_write(&tcp->hello, text);
-		tcp__conn_greet(tcp, c, 'H', text);
+		tcp__conn_greet(tcp, c, GREETING_HELLO, text);
 		return;
 	}
-	refuse(tcp, c, kind, why);
+	c->claimed_node = theirs->node;
+	tcp__refuse(tcp, c, kind, why);
 }
 
 static void handle_outgoing_greeting(Tcp *tcp, Conn *c, const Hello *theirs)
@@ -241,47 +248,37 @@ static void handle_outgoing_greeting(Tcp *tcp, Conn *c, const Hello *theirs)
 	else if (hello_incarnation_fits(theirs, c->peer->incarnation_seen, 0, why, sizeof why))
 	{
 		c->incarnation = theirs->incarnation;
-		tcp__conn_sign(tcp, c);
-		tcp__peer_up(tcp, c);
+		if (c->peer->active != NULL && c->security == SECURITY_NONE &&
+			c->incarnation == c->peer->incarnation)
+			tcp__peer_failed(tcp, c, "the node does not offer TLS");
+		else if (!tcp__upgrade_begin(tcp, c))
+		{
+			tcp__conn_signal(tcp, c, SIGN_OF_LIFE);
+			if (c->state != CONN_CLOSED)
+				tcp__peer_up(tcp, c);
+		}
 		return;
 	}
-	tcp__refused(tcp, c->address, why);
-	tcp__peer_close(tcp, c, why);
-}
-
-/* Handle a refusal: 'R' or 'L' followed by the peer's text, which is sanitized for the log. */
-static void refused_by_them(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t len)
-{
-	char why[2 * TEXT_BYTES];
-	int at = snprintf(why, sizeof why, greeting[0] == 'R' ? "refused by the other side: " : "");
-
-	for (size_t i = 1; i < len && (size_t) at < sizeof why - 1; i++)
-		why[at++] = greeting[i] >= ' ' && greeting[i] <= '~' ? (char) greeting[i] : '?';
-	why[at] = '\0';
-	if (greeting[0] == 'R')
-		tcp__refused(tcp, c->peer->address, why);
-	else
-		log_unreachable(tcp, c->peer, why);
-	tcp__peer_close(tcp, c, why);
+	tcp__reject(tcp, c, why);
 }
 
 void tcp__peer_greeted(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t len)
 {
 	Hello theirs;
 
-	if (len > 0 && greeting[0] == 'H' && hello_read(greeting + 1, len - 1, &theirs))
+	if (len > 0 && greeting[0] == GREETING_HELLO && hello_read(greeting + 1, len - 1, &theirs))
 	{
-		if (c->dialled)
+		if (c->for_requests)
+			tcp__request_greeted(tcp, c, &theirs);
+		else if (c->dialled)
 			handle_outgoing_greeting(tcp, c, &theirs);
 		else
 			handle_incoming_greeting(tcp, c, &theirs);
 	}
-	else if (c->dialled && len > 0 && (greeting[0] == 'R' || greeting[0] == 'L'))
-		refused_by_them(tcp, c, greeting, len);
-	else if (c->dialled)
+	else if (!c->dialled)
+		tcp__refuse(tcp, c, REFUSAL_FINAL, "the peer's handshake message is missing or malformed");
+	else if (!tcp__take_refusal(tcp, c, greeting, len))
 		tcp__peer_failed(tcp, c, "the peer's handshake message is missing or malformed");
-	else
-		refuse(tcp, c, 'R', "the peer's handshake message is missing or malformed");
 }
 
 /*
@@ -328,7 +325,7 @@ void tcp__peer_grpc_up(Tcp *tcp, NdNodeId id, uint32_t incarnation)
 	Hello theirs = {.node = id, .incarnation = incarnation};
 	char why[TEXT_BYTES];
 
-	if (peer == NULL || !peer->wanted)
+	if (peer == NULL || !peer->wanted || !tcp__allows_grpc(tcp))
 		return;
 	if (!hello_incarnation_fits(&theirs, peer->incarnation_seen, live_incarnation(tcp, peer), why,
 								sizeof why))
@@ -365,57 +362,16 @@ void tcp__peer_grpc_down(Tcp *tcp, NdNodeId id)
 
 /* ---- dialing ---- */
 
-static void forget_addresses(Peer *peer)
-{
-	tcp__lookup_forget(peer->lookup);
-	peer->lookup = NULL;
-	if (peer->found != NULL)
-		freeaddrinfo(peer->found);
-	peer->found = peer->left = NULL;
-}
-
-/* Connect to the peer's next usable address. Returns NULL and sets *why if there is none. */
-static Conn *connect_to_next(Tcp *tcp, Peer *peer, const char **why)
-{
-	while (peer->left != NULL)
-	{
-		struct addrinfo *a = peer->left;
-		int fd = socket(a->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-
-		peer->left = a->ai_next;
-		if (fd >= 0 && (connect(fd, a->ai_addr, a->ai_addrlen) == 0 || errno == EINPROGRESS))
-		{
-			*why = "out of memory";
-			return tcp__conn_new(tcp, fd, peer, peer->address);
-		}
-		*why = strerror(errno);
-		if (fd >= 0)
-			close(fd);
-	}
-	return NULL;
-}
-
 static void dial(Tcp *tcp, Peer *peer)
 {
-	const char *why = "out of memory";
-	Conn *c = NULL;
+	const char *why;
+	Conn *c = tcp__dialer_connect(tcp, &peer->dialer, peer->address, &why);
 
-	if (peer->left == NULL && peer->lookup == NULL)
+	if (c == NULL && why == NULL)
 	{
-		forget_addresses(peer); /* the name may resolve differently now */
-		peer->lookup = tcp__lookup_begin(peer->address);
+		peer->redial_at = tcp->now + LOOKUP_MS;
+		return;
 	}
-	if (peer->lookup != NULL)
-	{
-		if (!tcp__lookup_over(peer->lookup, &peer->found, &why))
-		{
-			peer->redial_at = tcp->now + LOOKUP_MS;
-			return;
-		}
-		peer->lookup = NULL;
-		peer->left = peer->found;
-	}
-	c = connect_to_next(tcp, peer, &why);
 	if (c == NULL)
 	{
 		log_unreachable(tcp, peer, why);
@@ -425,6 +381,7 @@ static void dial(Tcp *tcp, Peer *peer)
 	peer->dial_ms =
 		peer->dial_ms == 0 || peer->dial_ms >= DIAL_MAX_MS ? DIAL_MIN_MS : 2 * peer->dial_ms;
 	c->deadline = tcp->now + peer->dial_ms;
+	c->peer = peer;
 	peer->opening = c;
 }
 
@@ -436,7 +393,7 @@ static int64_t probe_tcp(Tcp *tcp, Peer *peer)
 	if (peer->probe_at > tcp->now)
 		return peer->probe_at;
 	dial(tcp, peer);
-	if (peer->lookup != NULL)
+	if (peer->dialer.lookup != NULL)
 		return peer->redial_at;
 	peer->probe_ms = 2 * peer->probe_ms < PROBE_MAX_MS ? 2 * peer->probe_ms : PROBE_MAX_MS;
 	peer->probe_at = tcp->now + peer->probe_ms;
@@ -451,7 +408,13 @@ int64_t tcp__peers_timers(Tcp *tcp)
 	{
 		int64_t at;
 
-		if (!peer->wanted || !dials(tcp, peer) || peer->active != NULL || peer->opening != NULL)
+		if (!tcp__allows_grpc(tcp) && (peer->by_grpc || peer->old_at != 0))
+		{
+			leave_grpc(tcp, peer);
+			tcp__peer_grpc_down(tcp, peer->id);
+		}
+		if (!peer->wanted || !dials(tcp, peer) || peer->opening != NULL ||
+			(peer->active != NULL && !tcp__upgrade_is_due(tcp, peer)))
 			continue;
 		if (peer->by_grpc)
 		{
@@ -484,7 +447,7 @@ static void hang_up(Tcp *tcp, Peer *peer, const char *why)
 		leave_grpc(tcp, peer);
 	peer->by_grpc = false;
 	tcp->swept = false; /* poll() reports it */
-	forget_addresses(peer);
+	tcp__dialer_reset(&peer->dialer);
 	peer->redial_at = peer->redial_ms = peer->dial_ms = 0;
 	tcp__wake_at(tcp, tcp->now);
 }
@@ -535,7 +498,7 @@ void tcp__peers_free(Tcp *tcp)
 		Peer *peer = tcp->peers;
 
 		tcp->peers = peer->next;
-		forget_addresses(peer);
+		tcp__dialer_reset(&peer->dialer);
 		nd_free(peer);
 	}
 }

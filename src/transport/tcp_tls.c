@@ -1,6 +1,6 @@
 /*
- * tcp_tls.c: loads the TLS files for the TCP transport. Each new connection uses their current
- * contents.
+ * tcp_tls.c: loads the node key and the company certificates for the TCP transport. Each new
+ * connection uses the current contents of the certificate files.
  */
 #include "tcp_internal.h"
 
@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "tls_checks.h"
+#include "tls_key.h"
 
 static bool reload_tls_files(Tcp *tcp, char *error, size_t error_len)
 {
@@ -19,7 +20,7 @@ static bool reload_tls_files(Tcp *tcp, char *error, size_t error_len)
 		return false;
 	if (tcp->tls->version == tcp->tls_version)
 		return true;
-	if (!tls_check_own_files(tcp->tls, problem, sizeof problem))
+	if (!tls_check_own_files(tcp->tls, tcp->config.address, problem, sizeof problem))
 	{
 		if (tcp->config.tls_strict && tcp->tls_context == NULL)
 		{
@@ -44,14 +45,30 @@ static bool reload_tls_files(Tcp *tcp, char *error, size_t error_len)
 	return true;
 }
 
+static NdStatus load_node_key(Tcp *tcp, const char *path, char *error, size_t error_len)
+{
+	NdStatus status = tls_key_load(path, &tcp->node_key, error, error_len);
+
+	if (status != ND_OK)
+		return status;
+	tcp->node_key_context = tls_context_for_node_key(tcp->node_key);
+	if (tcp->node_key_context != NULL)
+		return ND_OK;
+	snprintf(error, error_len, "could not use the node key \"%s\"", path);
+	return ND_INVALID;
+}
+
 NdStatus tcp__tls_open(Tcp *tcp, const TransportConfig *config, char *error, size_t error_len)
 {
 	const char *const paths[TLS_FILES] = {config->tls_cert_file, config->tls_key_file,
 										  config->tls_ca_file};
-	NdStatus status;
+	NdStatus status = ND_OK;
 
-	if (paths[TLS_CERT] == NULL && paths[TLS_KEY] == NULL && paths[TLS_CA] == NULL)
-		return ND_OK;
+	if (config->node_key_file != NULL)
+		status = load_node_key(tcp, config->node_key_file, error, error_len);
+	if (status != ND_OK ||
+		(paths[TLS_CERT] == NULL && paths[TLS_KEY] == NULL && paths[TLS_CA] == NULL))
+		return status;
 	tcp->tls = nd_zalloc(sizeof *tcp->tls);
 	if (tcp->tls == NULL)
 		return ND_NOMEM;
@@ -63,18 +80,44 @@ NdStatus tcp__tls_open(Tcp *tcp, const TransportConfig *config, char *error, siz
 
 void tcp__tls_close(Tcp *tcp)
 {
+	SSL_CTX_free(tcp->node_key_context);
+	SSL_CTX_free(tcp->join_key_context);
+	EVP_PKEY_free(tcp->node_key);
 	SSL_CTX_free(tcp->tls_context);
 	if (tcp->tls != NULL)
 		tls_files_close(tcp->tls);
 	nd_free(tcp->tls);
 }
 
-bool tcp__tls_begin(Tcp *tcp, Conn *c)
+void tcp__tls_refresh(Tcp *tcp)
 {
 	char error[2 * TEXT_BYTES] = "";
 
-	if (!reload_tls_files(tcp, error, sizeof error))
+	if (tcp->tls != NULL && !reload_tls_files(tcp, error, sizeof error))
 		tcp__log(tcp, 2, "%s; the previously loaded TLS files stay in use", error);
-	c->ssl = tls_begin(tcp->tls_context, c->watch.fd, c->dialled);
-	return c->ssl != NULL;
+}
+
+static SSL_CTX *find_context(Tcp *tcp, Security security)
+{
+	if (security == SECURITY_CERTIFICATE)
+		return tcp->tls_context;
+	if (security == SECURITY_NODE_KEY)
+		return tcp->node_key_context;
+	if (tcp->join_key_context == NULL)
+		tcp->join_key_context = tls_context_for_join_key(&tcp->trust);
+	return tcp->join_key_context;
+}
+
+bool tcp__tls_begin(Tcp *tcp, Conn *c)
+{
+	char name[SERVER_NAME_BYTES];
+	SSL_CTX *context;
+
+	tcp__tls_refresh(tcp);
+	context = find_context(tcp, c->security);
+	c->ssl = context != NULL ? tls_begin(context, c->watch.fd, c->dialled) : NULL;
+	if (c->ssl == NULL || !c->dialled || tcp->hello.node == 0)
+		return c->ssl != NULL;
+	server_name_write(tcp->hello.node, name);
+	return SSL_set_tlsext_host_name(c->ssl, name) == 1;
 }

@@ -13,6 +13,12 @@
 #include <string.h>
 
 #include "tls_checks.h"
+#include "tls_key.h"
+
+/* The first is the fastest with AES instructions. A pre-shared key ties both to one hash. */
+#define CIPHER_SUITES "TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256"
+#define JOIN_KEY_IDENTITY "nodedb join token"
+#define READ_AHEAD_BYTES (64U << 10)
 
 /* Every certificate in the text is given to take(), which keeps a reference of its own. */
 static bool each_certificate(const char *pem, bool (*take)(SSL_CTX *, X509 *, int), SSL_CTX *to)
@@ -68,31 +74,142 @@ static int verify_peer(X509_STORE_CTX *store, void *arg)
 	return 0;
 }
 
-SSL_CTX *tls_context_new(const TlsFiles *files)
+static SSL_CTX *new_context(int version_min, int (*verify)(X509_STORE_CTX *, void *),
+							const void *arg)
 {
 	SSL_CTX *context = SSL_CTX_new(TLS_method());
-	X509_VERIFY_PARAM *param;
 
 	if (context == NULL)
 		return NULL;
-	param = SSL_CTX_get0_param(context);
 	SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
-	SSL_CTX_set_cert_verify_callback(context, verify_peer, (void *) files);
+	SSL_CTX_set_cert_verify_callback(context, verify, (void *) arg);
 	SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
 	SSL_CTX_set_options(context,
 						SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET | SSL_OP_IGNORE_UNEXPECTED_EOF);
 	SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
-	X509_VERIFY_PARAM_set_hostflags(param, X509_CHECK_FLAG_NO_WILDCARDS);
-	if (SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION) == 1 &&
-		SSL_CTX_set_num_tickets(context, 0) == 1 &&
-		X509_VERIFY_PARAM_set1_host(param, TLS_NAME, 0) == 1 &&
-		each_certificate(files->pem[TLS_CERT], take_own, context) &&
+	/* Otherwise each record costs one system call for its header and one for its body. */
+	SSL_CTX_set_read_ahead(context, 1);
+	SSL_CTX_set_default_read_buffer_len(context, READ_AHEAD_BYTES);
+	if (SSL_CTX_set_min_proto_version(context, version_min) == 1 &&
+		SSL_CTX_set_num_tickets(context, 0) == 1)
+		return context;
+	SSL_CTX_free(context);
+	return NULL;
+}
+
+SSL_CTX *tls_context_new(const TlsFiles *files)
+{
+	SSL_CTX *context = new_context(TLS1_2_VERSION, verify_peer, files);
+
+	if (context != NULL && each_certificate(files->pem[TLS_CERT], take_own, context) &&
 		take_key(context, files->pem[TLS_KEY]) &&
 		each_certificate(files->pem[TLS_CA], take_authority, context))
 		return context;
 	SSL_CTX_free(context);
 	return NULL;
 }
+
+/* ---- node keys ---- */
+
+/* OpenSSL still verifies that the peer has the certificate's private key. */
+static int accept_any_certificate(X509_STORE_CTX *store, void *arg)
+{
+	(void) store;
+	(void) arg;
+	return 1;
+}
+
+SSL_CTX *tls_context_for_node_key(EVP_PKEY *key)
+{
+	SSL_CTX *context = new_context(TLS1_3_VERSION, accept_any_certificate, NULL);
+	X509 *certificate = tls_key_certificate(key);
+	bool good = context != NULL && certificate != NULL &&
+				SSL_CTX_set_ciphersuites(context, CIPHER_SUITES) == 1 &&
+				SSL_CTX_use_certificate(context, certificate) == 1 &&
+				SSL_CTX_use_PrivateKey(context, key) == 1;
+
+	X509_free(certificate);
+	ERR_clear_error();
+	if (good)
+		return context;
+	SSL_CTX_free(context);
+	return NULL;
+}
+
+/* ---- the join key ---- */
+
+/* OpenSSL treats a pre-shared key as a session, and needs this if it also verifies peers. */
+static const unsigned char session_context[] = "join";
+
+/* A server that ignores the pre-shared key presents a certificate instead. */
+static int refuse_any_certificate(X509_STORE_CTX *store, void *arg)
+{
+	(void) arg;
+	X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REJECTED);
+	return 0;
+}
+
+/* Returns NULL for the other kinds of context. */
+static const TransportTrust *join_key_source(const SSL *ssl)
+{
+	return SSL_CTX_get_app_data(SSL_get_SSL_CTX(ssl));
+}
+
+static SSL_SESSION *new_join_session(SSL *ssl)
+{
+	static const unsigned char aes_128_gcm_sha256[] = {0x13, 0x01};
+	const TransportTrust *trust = join_key_source(ssl);
+	const SSL_CIPHER *cipher = SSL_CIPHER_find(ssl, aes_128_gcm_sha256);
+	SSL_SESSION *session = trust->has_join_key && cipher != NULL ? SSL_SESSION_new() : NULL;
+
+	if (session != NULL &&
+		SSL_SESSION_set1_master_key(session, trust->join_key, sizeof trust->join_key) == 1 &&
+		SSL_SESSION_set1_id_context(session, session_context, sizeof session_context) == 1 &&
+		SSL_SESSION_set_cipher(session, cipher) == 1 &&
+		SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION) == 1)
+		return session;
+	SSL_SESSION_free(session);
+	return NULL;
+}
+
+static int offer_join_key(SSL *ssl, const EVP_MD *digest, const unsigned char **identity,
+						  size_t *identity_len, SSL_SESSION **session)
+{
+	(void) digest;
+	*identity = (const unsigned char *) JOIN_KEY_IDENTITY;
+	*identity_len = strlen(JOIN_KEY_IDENTITY);
+	*session = new_join_session(ssl);
+	return *session != NULL;
+}
+
+static int find_join_key(SSL *ssl, const unsigned char *identity, size_t identity_len,
+						 SSL_SESSION **session)
+{
+	bool known = identity_len == strlen(JOIN_KEY_IDENTITY) &&
+				 memcmp(identity, JOIN_KEY_IDENTITY, identity_len) == 0;
+
+	*session = known ? new_join_session(ssl) : NULL;
+	return *session != NULL;
+}
+
+SSL_CTX *tls_context_for_join_key(const TransportTrust *trust)
+{
+	SSL_CTX *context = new_context(TLS1_3_VERSION, refuse_any_certificate, NULL);
+
+	if (context == NULL || SSL_CTX_set_ciphersuites(context, CIPHER_SUITES) != 1 ||
+		SSL_CTX_set_session_id_context(context, session_context, sizeof session_context) != 1 ||
+		SSL_CTX_set_app_data(context, (void *) trust) != 1)
+	{
+		SSL_CTX_free(context);
+		return NULL;
+	}
+	SSL_CTX_clear_options(context, SSL_OP_ALLOW_NO_DHE_KEX);
+	SSL_CTX_set_psk_use_session_callback(context, offer_join_key);
+	SSL_CTX_set_psk_find_session_callback(context, find_join_key);
+	return context;
+}
+
+/* ---- connections ---- */
 
 SSL *tls_begin(SSL_CTX *context, int fd, bool dialled)
 {
@@ -157,9 +274,51 @@ ssize_t tls_send(SSL *ssl, const void *data, size_t len)
 	return n;
 }
 
+/* What did the peer's alert say about this node's certificate? Returns NULL for other errors. */
+static const char *own_certificate_problem(int reason)
+{
+	switch (reason)
+	{
+		case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
+			return "it has expired";
+		case SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED:
+			return "it is revoked";
+		case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
+			return "it is not signed by a CA in the peer's nodedb.tls_ca_file";
+		case SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE:
+			return "it lacks the extended key usage serverAuth or clientAuth";
+		case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE:
+			return "it is not valid yet, or not valid for this node";
+		default:
+			return NULL;
+	}
+}
+
+void tls_explain_failure(SSL *ssl, char *why, size_t why_len)
+{
+	long verdict = SSL_get_verify_result(ssl);
+	int reason = ERR_GET_REASON(ERR_peek_error());
+	const char *text = ERR_reason_error_string(ERR_peek_error());
+
+	/* OpenSSL versions differ in the alert that they send for a wrong pre-shared key. */
+	if (join_key_source(ssl) != NULL &&
+		(reason == SSL_R_BINDER_DOES_NOT_VERIFY || reason == SSL_R_TLSV1_ALERT_DECRYPT_ERROR ||
+		 reason == SSL_R_SSLV3_ALERT_ILLEGAL_PARAMETER))
+		snprintf(why, why_len, "the join token is wrong");
+	else if (verdict != X509_V_OK)
+		snprintf(why, why_len, "the peer's certificate is not accepted: %s",
+				 X509_verify_cert_error_string(verdict));
+	else if (own_certificate_problem(reason) != NULL)
+		snprintf(why, why_len, "the peer does not accept this server's TLS certificate: %s",
+				 own_certificate_problem(reason));
+	else
+		snprintf(why, why_len, "the TLS handshake failed: %s",
+				 text != NULL ? text : "unknown error");
+	ERR_clear_error();
+}
+
 TlsResult tls_go_on(SSL *ssl, char *why, size_t why_len)
 {
-	long verdict;
 	int rc;
 
 	ERR_clear_error();
@@ -173,22 +332,12 @@ TlsResult tls_go_on(SSL *ssl, char *why, size_t why_len)
 			return TLS_READS;
 		case SSL_ERROR_WANT_WRITE:
 			return TLS_WRITES;
+		case SSL_ERROR_SSL:
+			tls_explain_failure(ssl, why, why_len);
+			return TLS_FAILED;
 		default:
-			break;
+			snprintf(why, why_len, "the TLS handshake failed: %s",
+					 errno != 0 ? strerror(errno) : "closed by the other side");
+			return TLS_CLOSED;
 	}
-	verdict = SSL_get_verify_result(ssl);
-	if (verdict != X509_V_OK)
-		snprintf(why, why_len, "the peer's certificate is not accepted: %s",
-				 X509_verify_cert_error_string(verdict));
-	else
-	{
-		const char *reason = ERR_reason_error_string(ERR_peek_error());
-
-		snprintf(why, why_len, "the TLS handshake failed: %s",
-				 reason != NULL ? reason
-				 : errno != 0	? strerror(errno)
-								: "closed by the other side");
-	}
-	ERR_clear_error();
-	return TLS_FAILED;
 }

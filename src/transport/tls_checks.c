@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #define CRL_BEGIN "-----BEGIN X509 CRL-----"
+#define HOST_BYTES 256
 
 static X509 *parse_certificate(const char *pem, size_t len)
 {
@@ -19,6 +20,27 @@ static X509 *parse_certificate(const char *pem, size_t len)
 
 	BIO_free(bio);
 	return certificate;
+}
+
+bool tls_names_node(X509 *certificate, const char *address)
+{
+	const unsigned flags = X509_CHECK_FLAG_NO_WILDCARDS;
+	const char *port = address != NULL ? strrchr(address, ':') : NULL;
+	size_t brackets = port != NULL && address[0] == '[' && port[-1] == ']';
+	char host[HOST_BYTES];
+
+	if (certificate == NULL)
+		return false;
+	if (X509_check_host(certificate, TLS_NAME, 0, flags, NULL) == 1)
+		return true;
+	/* OpenSSL would take a leading dot as a pattern for all subdomains. */
+	if (port == NULL || address[brackets] == '.')
+		return false;
+	snprintf(host, sizeof host, "%.*s", (int) ((size_t) (port - address) - 2 * brackets),
+			 address + brackets);
+	return X509_check_ip_asc(certificate, host, 0) == 1 ||
+		   X509_check_host(certificate, host, 0, flags | X509_CHECK_FLAG_NEVER_CHECK_SUBJECT,
+						   NULL) == 1;
 }
 
 /* ---- this node's files ---- */
@@ -67,10 +89,28 @@ static bool check_purpose(const TlsFiles *files, char *problem, size_t problem_l
 	return missing == NULL;
 }
 
-bool tls_check_own_files(const TlsFiles *files, char *problem, size_t problem_len)
+static bool check_names(const TlsFiles *files, const char *address, char *problem,
+						size_t problem_len)
+{
+	X509 *certificate = parse_certificate(files->pem[TLS_CERT], strlen(files->pem[TLS_CERT]));
+	bool good = tls_names_node(certificate, address);
+
+	X509_free(certificate);
+	ERR_clear_error();
+	if (!good)
+		snprintf(problem, problem_len,
+				 "certificate \"%s\" is not issued for this node; it needs \"" TLS_NAME
+				 "\" or the host in \"%s\" as a subject alternative name",
+				 files->paths[TLS_CERT], address);
+	return good;
+}
+
+bool tls_check_own_files(const TlsFiles *files, const char *address, char *problem,
+						 size_t problem_len)
 {
 	return check_purpose(files, problem, problem_len) &&
-		   tls_check_key_access(files->paths[TLS_KEY], problem, problem_len);
+		   tls_check_key_access(files->paths[TLS_KEY], problem, problem_len) &&
+		   (address == NULL || check_names(files, address, problem, problem_len));
 }
 
 /* ---- revocation ---- */
@@ -103,6 +143,11 @@ bool tls_revocation_lists_valid(const char *ca_pem)
 	return passes_all_lists(ca_pem, NULL);
 }
 
+bool tls_has_revocation_list(const char *ca_pem)
+{
+	return strstr(ca_pem, CRL_BEGIN) != NULL;
+}
+
 bool tls_is_revoked(const char *ca_pem, X509 *certificate)
 {
 	return certificate == NULL || !passes_all_lists(ca_pem, certificate);
@@ -114,7 +159,7 @@ bool tls_pem_is_revoked(const char *ca_pem, const char *pem, size_t pem_len)
 	bool revoked;
 
 	/* gRPC asks for every request, and most clusters have no list. */
-	if (strstr(ca_pem, CRL_BEGIN) == NULL)
+	if (!tls_has_revocation_list(ca_pem))
 		return false;
 	certificate = pem != NULL ? parse_certificate(pem, pem_len) : NULL;
 	revoked = tls_is_revoked(ca_pem, certificate);

@@ -12,7 +12,7 @@
 
 #include "../core/base/base.h"
 
-/* Every node's certificate contains this name, so an address change needs no new certificate. */
+/* A certificate for this name is valid for any node at any address. */
 #define TLS_NAME "nodedb"
 
 enum

@@ -44,6 +44,7 @@ typedef struct TransportTrust
 	 */
 	bool		has_join_key;
 	uint8_t		join_key[TRANSPORT_JOIN_KEY_BYTES];
+	bool		join_may_fall_back;	/* except if the seed shows that it runs an earlier release; for tokens of clusters that do not require TLS */
 	/* From the committed configuration. A caller with an ID up to this one that is not in `members` is told that it was removed. */
 	NdNodeId	highest_node;
 	uint32_t	n_members;

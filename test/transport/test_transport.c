@@ -157,8 +157,8 @@ static void on_answer(void *ctx, uint64_t id, bool ok, const uint8_t *data, size
 	(void) id;
 	n->answers++;
 	n->answer_ok = ok;
-	if (!ok)
-		assert_int_equal(len, 0);
+	if (!ok && n->t->ops->link != NULL)
+		assert_true(len > 0);	/* the TCP transport names the cause */
 	snprintf(n->answer, sizeof n->answer, "%.*s", (int) len, (const char *) data);
 }
 
