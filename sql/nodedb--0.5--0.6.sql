@@ -675,15 +675,39 @@ COMMENT ON FUNCTION ready IS
 
 CREATE FUNCTION show_readiness(OUT node_id int, OUT ready boolean, OUT reason text)
 	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_readiness' LANGUAGE C VOLATILE;
+CREATE FUNCTION show_zones(OUT node_id int, OUT zone text)
+	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_zones' LANGUAGE C VOLATILE;
 CREATE OR REPLACE VIEW nodes AS
-	SELECT n.*, r.ready, r.reason
+	SELECT n.*, r.ready, r.reason, z.zone
 	FROM show_nodes() n LEFT JOIN show_readiness() r USING (node_id)
+		LEFT JOIN show_zones() z USING (node_id)
 	ORDER BY node_id;
 COMMENT ON COLUMN nodes.ready IS
 	'True if the listed node can serve clients, as it last reported to this node';
 COMMENT ON COLUMN nodes.reason IS
 	'Why the listed node cannot serve clients: a reason code of ready(), or unreachable. NULL if '
 	'it is ready.';
+
+-- ---- zones and node names (docs/topologies.md) ----
+
+COMMENT ON COLUMN nodes.zone IS 'The zone of the node (nodedb.zone), or NULL if it has none';
+
+CREATE FUNCTION set_preferred_zone(zone text) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_set_preferred_zone' LANGUAGE C VOLATILE;
+REVOKE ALL ON FUNCTION set_preferred_zone(text) FROM PUBLIC;
+COMMENT ON FUNCTION set_preferred_zone(text) IS
+	'Keeps the leaders of all groups in the given zone whenever a healthy voter there can lead. '
+	'NULL removes the preference. The leaders move one at a time after the function returns.';
+CREATE FUNCTION preferred_zone() RETURNS text
+	AS 'MODULE_PATHNAME', 'nodedb_preferred_zone' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION preferred_zone() IS
+	'Returns the zone that set_preferred_zone() has chosen, or NULL if there is none.';
+
+CREATE FUNCTION node_id(name text) RETURNS int
+	AS 'MODULE_PATHNAME', 'nodedb_node_id' LANGUAGE C STABLE;
+COMMENT ON FUNCTION node_id(text) IS
+	'Returns the ID of the node with the given name, for any function that takes a node ID. '
+	'Raises an error if there is no such node.';
 
 -- ---- objects that are older than the cluster (src/pg/ddl/preexisting.h) ----
 

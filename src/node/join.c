@@ -14,6 +14,7 @@
 #include "node_internal.h"
 #include "operate.h"
 #include "donors.h"
+#include "zones.h"
 
 NdStatus node__take_meta(Node *n, const RaftEntry *e)
 {
@@ -30,6 +31,8 @@ NdStatus node__take_meta(Node *n, const RaftEntry *e)
 	}
 	if (meta.replication_factor != n->meta.replication_factor)
 		node__alarm(n->groups[0], "the cluster keeps %u replicas of each data group, but this version places one on every node", meta.replication_factor);
+	if (strcmp(meta.preferred_zone, n->meta.preferred_zone) != 0)
+		node__unpin_leaders(n);
 	n->meta = meta;
 	n->has_meta = true;
 	n->changed = true;

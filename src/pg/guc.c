@@ -6,6 +6,7 @@
 #include "nodedb.h"
 #include "util/lease_clock.h"
 #include "listen_address.h"
+#include "zone.h"
 
 #include "stop_event.h"
 #include "voided.h"
@@ -107,6 +108,7 @@ void
 nodedb_guc_init(void)
 {
 	listen_address_guc_init();
+	zone_guc_init();
 	DefineCustomStringVariable("nodedb.listen",
 							"Sets the address (host or host:port) on which this node accepts "
 							"connections from other nodes.",

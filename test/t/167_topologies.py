@@ -10,7 +10,7 @@ import socket
 from harness import equal, fails, long_test, main, poll, setup, test
 from forward import Forward
 
-setup(nodes=3, initialize=False)
+setup(nodes=3, initialize=False, conf=["nodedb.zone = 'east'"])
 forwards = []
 
 
@@ -21,6 +21,21 @@ def status(c, node: int) -> str:
 def says(text: str, *parts: str) -> None:
     for part in parts:
         assert part in text, "%r is not in: %s" % (part, text)
+
+
+def warns(c, node: int, *texts: str) -> None:
+    """Wait for exactly these warnings. They must leave the state line alone."""
+    def matches() -> bool:
+        state, *rest = status(c, node).splitlines()
+        lines = [line for line in rest if line.startswith("warning: ")]
+        return (state.endswith(": running") and len(lines) == len(texts)
+                and all(text in line for text, line in zip(texts, lines)))
+    poll("the warnings %r" % (texts,), matches)
+
+
+def all_led_by(c, node: int) -> None:
+    poll("leadership of node %d" % node, lambda: c.value(
+        node, "SELECT bool_and(leader IS NOT DISTINCT FROM $1) FROM nodedb.groups", node) == "t")
 
 
 def set_and_reload(c, node: int, name: str, value: str) -> None:
@@ -66,6 +81,7 @@ def wildcard_needs_an_advertised_address(c):
     address = forward_to(c, 1)
     c.init_cluster()
     equal(known_address(c, 1, 1), address)
+    warns(c, 1, "it has only one voter")
 
 
 @test
@@ -101,6 +117,7 @@ def one_live_seed_is_enough(c):
         join(c, 2, ", ".join(unusable + [known_address(c, 1, 1)]))
     equal(known_address(c, 1, 2), address)
     equal([bool(f.open) for f in forwards], [True, True], "connections through the forwards")
+    warns(c, 2, "it has only two voters")
 
 
 @test
@@ -121,6 +138,54 @@ def a_new_advertised_address_takes_effect_on_reload(c):
     poll("a connection through the new forward", lambda: forwards[-1].open)
     c.wait_ready()
     c.execute(2, "CREATE TABLE moved (id int)")
+
+
+@test
+def status_names_a_zone_with_too_many_voters(c):
+    warns(c, 1, 'the loss of zone "east", which has 3 of its 3 voters')
+    fails("22023", c.execute, 2, "ALTER SYSTEM SET nodedb.zone = 'a, b'")
+    set_and_reload(c, 2, "nodedb.zone", "west")
+    set_and_reload(c, 3, "nodedb.zone", "north")
+    warns(c, 1)
+    equal(c.value(1, "SELECT string_agg(zone, ' ') FROM nodedb.nodes"), "east west north")
+
+
+@test
+def the_preferred_zone_attracts_the_leaders(c):
+    fails("42704", c.execute, 1, "SELECT nodedb.set_preferred_zone('nowhere')")
+    c.execute(1, "SELECT nodedb.set_preferred_zone('north')")
+    poll("the preference", lambda: c.value(2, "SELECT nodedb.preferred_zone()") == "north")
+    all_led_by(c, 3)
+
+
+@long_test
+def leaders_leave_a_failed_zone_and_return(c):
+    c.kill(3)
+    warns(c, 1, "only 2 of its 3 voters are connected")
+    poll("a commit", lambda: c.execute(1, "INSERT INTO moved VALUES (1)") or True)
+    c.start(3)
+    all_led_by(c, 3)
+
+
+@test
+def status_names_settings_that_are_not_in_effect(c):
+    c.execute(1, "SELECT nodedb.set_preferred_zone(NULL)")
+    equal(c.value(1, "SELECT nodedb.preferred_zone()"), None)
+    # The last line is valid, and only needs a restart.
+    c.servers[1].configure("nodedb.log_keep = '10gb'\nnodedb.zoen = 'a'\nnodedb.max_groups = 20")
+    set_and_reload(c, 1, "nodedb.listen", "127.0.0.1:1")
+    warns(c, 1, "still listens on 0.0.0.0:%d" % c.servers[1].listen,
+          "rejects the setting nodedb.log_keep = '10gb'", "rejects the setting nodedb.zoen")
+    with c.connect(1) as session:
+        session.execute("SET ROLE pg_signal_backend")
+        equal("log_keep" in session.value("SELECT nodedb.status()"), False)
+
+
+@test
+def a_node_is_found_by_its_name(c):
+    equal(c.value(1, "SELECT nodedb.node_id('node3')"), "3")
+    fails("42704", c.execute, 1, "SELECT nodedb.drain_node(nodedb.node_id('node9'))")
+    fails("22004", c.execute, 1, "SELECT nodedb.drain_node(nodedb.node_id(NULL))")
 
 
 main()

@@ -11,6 +11,7 @@
 #include "health.h"
 #include "node/change.h"
 #include "shmem.h"
+#include "zone.h"
 
 #include "fmgr.h"
 #include "miscadmin.h"
@@ -27,6 +28,7 @@ PG_FUNCTION_INFO_V1(nodedb_set_voters);
 PG_FUNCTION_INFO_V1(nodedb_rotate_token);
 PG_FUNCTION_INFO_V1(nodedb_transfer_leadership);
 PG_FUNCTION_INFO_V1(nodedb_balance_leadership);
+PG_FUNCTION_INFO_V1(nodedb_set_preferred_zone);
 
 #define POLL_MS 100
 
@@ -283,6 +285,18 @@ Datum nodedb_transfer_leadership(PG_FUNCTION_ARGS)
 {
 	(void) request_change(NODE_CHANGE_LEADER, (NdNodeId) PG_GETARG_INT32(1),
 						  (uint32) PG_GETARG_INT32(0), "");
+	PG_RETURN_VOID();
+}
+
+/* set_preferred_zone(zone text): returns when the choice is committed. The leaders move later. */
+Datum nodedb_set_preferred_zone(PG_FUNCTION_ARGS)
+{
+	const char *zone = PG_ARGISNULL(0) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(0));
+
+	require_running();
+	if (nodedb_shared != NULL && zone[0] != '\0')
+		zone_require_data_node(zone);
+	(void) request_change(NODE_CHANGE_PREFERRED_ZONE, 0, 0, zone);
 	PG_RETURN_VOID();
 }
 

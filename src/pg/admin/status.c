@@ -14,6 +14,7 @@
 #include "ledger.h"
 #include "membership.h"
 #include "diagnose.h"
+#include "diagnose_topology.h"
 #include "views.h"
 
 #include "catalog/pg_authid.h"
@@ -88,6 +89,9 @@ static void show_nodes(StringInfo out)
 						 m->node == s->self		  ? "this node"
 						 : s->member_connected[i] ? "connected"
 												  : "NOT CONNECTED");
+		if (m->zone[0] != '\0')
+			appendStringInfo(out, ", zone %s%s", m->zone,
+							 strcmp(m->zone, s->preferred_zone) == 0 ? " (preferred)" : "");
 	}
 }
 
@@ -178,6 +182,7 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 		show_node(&out);
 		show_nodes(&out);
 		show_groups(&out);
+		diagnose_topology_show(&out);
 	}
 	LWLockRelease(s->status_lock);
 	if (state != MEMBER_NONE && has_privs_of_role(GetUserId(), ROLE_PG_MONITOR) &&
@@ -185,5 +190,7 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 		session_internal(damaged_tables_show, &out);
 	if (state != MEMBER_NONE && has_privs_of_role(GetUserId(), ROLE_PG_MONITOR))
 		type_oids_show_differences(&out);
+	if (has_privs_of_role(GetUserId(), ROLE_PG_READ_ALL_SETTINGS))
+		diagnose_rejected_settings_show(&out);
 	PG_RETURN_TEXT_P(cstring_to_text(out.data));
 }

@@ -146,7 +146,7 @@ void changes_turn(void)
 		refuse_unknown();
 	else if (status == ND_VERSION)
 		finish_change(status, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-					  "Install version 0.4 or later on all nodes first.",
+					  "Install the newest version of nodedb on all nodes first.",
 					  "a node of the cluster runs a version that does not support this operation");
 	else if (run.change.why[0] != '\0')
 		finish_change(status, 0, "See nodedb.nodes.", "the request was refused: %s",

@@ -10,6 +10,7 @@
 #include "adopt_server.h"
 #include "copies.h"
 #include "listen_address.h"
+#include "zone.h"
 
 #include "node/address.h"
 #include "node/adopt.h"
@@ -228,6 +229,7 @@ ask_to_join(NodedbCommand *c, Seed *seed)
 	strlcpy(request.token, cmd.secret, sizeof(request.token));
 	strlcpy(request.name, c->name, sizeof(request.name));
 	strlcpy(request.address, listen_address_advertised(), sizeof(request.address));
+	strlcpy(request.zone, nodedb_zone, sizeof(request.zone));
 	request.host_id = GetSystemIdentifier();
 	request.format_min = 1;
 	request.format_max = ENTRY_FORMAT;

@@ -7,6 +7,7 @@
 
 #include "locks.h"
 
+#include "node/attributes.h"
 #include "placement.h"
 
 #include "pgstat.h"
@@ -87,6 +88,7 @@ status_publish(void)
 			(rw.transport != NULL && rw.transport->ops->connected(rw.transport, members[i].node));
 		s->member_shown[i] = node_shown_by(rw.node, PLACEMENT_DEFAULT, members[i].node);
 	}
+	strlcpy(s->preferred_zone, node_preferred_zone(rw.node), sizeof(s->preferred_zone));
 	health_members();
 	for (uint32 i = 0; i < node_group_count(rw.node); i++)
 	{

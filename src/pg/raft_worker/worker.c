@@ -23,11 +23,13 @@
 #include "disputes.h"
 
 #include "node/address.h"
+#include "node/attributes.h"
 #include "node/copy_checkpoint.h"
 
 #include "util/activity.h"
 #include "health.h"
 #include "listen_address.h"
+#include "zone.h"
 #include "membership.h"
 #include "wait.h"
 
@@ -297,6 +299,7 @@ tell_addresses(void)
 	LWLockRelease(nodedb_shared->status_lock);
 	if (trouble == NULL)
 		node_set_address(rw.node, listen_address_advertised());
+	(void) node_set_zone(rw.node, nodedb_zone);
 	(void) node_set_places(rw.node, listen_address_complete_list(nodedb_addresses));
 }
 

@@ -1,0 +1,102 @@
+/*
+ * zone.c: defines nodedb.zone and shows the zones that group 0 has committed (zone.h).
+ * src/node/voters.c and src/node/balance.c act on them.
+ */
+#include "nodedb.h"
+
+#include "admin/views.h"
+#include "shmem.h"
+#include "zone.h"
+
+#include "fmgr.h"
+#include "funcapi.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/tuplestore.h"
+
+PG_FUNCTION_INFO_V1(nodedb_preferred_zone);
+PG_FUNCTION_INFO_V1(nodedb_show_zones);
+
+/* ASCII only, because the name is shown in databases of any encoding. */
+#define ZONE_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
+
+char *nodedb_zone = NULL;
+
+static bool check_zone(char **value, void **extra, GucSource source)
+{
+	if (strlen(*value) < ND_ZONE_MAX && (*value)[strspn(*value, ZONE_CHARACTERS)] == '\0')
+		return true;
+	GUC_check_errdetail("A zone name consists of at most %d ASCII letters, digits, periods, "
+						"hyphens and underscores.",
+						ND_ZONE_MAX - 1);
+	return false;
+}
+
+void zone_guc_init(void)
+{
+	DefineCustomStringVariable(
+		"nodedb.zone", "Sets the name of this node's zone, such as a rack or a data center.",
+		"Give the same name to nodes that can fail together. If not all nodes vote, the cluster "
+		"spreads the voters over the zones. nodedb.set_preferred_zone() keeps the leaders in one "
+		"zone.",
+		&nodedb_zone, "", PGC_SIGHUP, 0, check_zone, NULL, NULL);
+}
+
+void zone_require_data_node(const char *zone)
+{
+	bool found = false;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+	{
+		const NodeMember *m = &nodedb_shared->members[i];
+
+		found |= !m->witness && !m->leaving && strcmp(m->zone, zone) == 0;
+	}
+	LWLockRelease(nodedb_shared->status_lock);
+	if (!found)
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("there is no data node in zone \"%s\"", zone),
+				 errhint("Set nodedb.zone on the nodes of that zone, reload their configuration, "
+						 "and wait until nodedb.nodes shows the zone.")));
+}
+
+Datum nodedb_preferred_zone(PG_FUNCTION_ARGS)
+{
+	char zone[ND_ZONE_MAX] = "";
+
+	require_loaded();
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	if (nodedb_shared->n_members > 0)
+		strlcpy(zone, nodedb_shared->preferred_zone, sizeof(zone));
+	LWLockRelease(nodedb_shared->status_lock);
+	if (zone[0] == '\0')
+		PG_RETURN_NULL();
+	PG_RETURN_TEXT_P(cstring_to_text(zone));
+}
+
+/* show_zones(OUT node_id int, OUT zone text): one row for each member that has a zone. */
+Datum nodedb_show_zones(PG_FUNCTION_ARGS)
+{
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	NodeMember *members = palloc(sizeof(NodeMember) * RAFT_MEMBERS_MAX);
+	uint32 count;
+
+	require_loaded();
+	InitMaterializedSRF(fcinfo, 0);
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	count = nodedb_shared->n_members;
+	memcpy(members, nodedb_shared->members, sizeof(NodeMember) * count);
+	LWLockRelease(nodedb_shared->status_lock);
+	for (uint32 i = 0; i < count; i++)
+	{
+		Datum values[2] = {Int32GetDatum((int32) members[i].node),
+						   CStringGetTextDatum(members[i].zone)};
+		bool nulls[2] = {false};
+
+		if (members[i].zone[0] != '\0')
+			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+	}
+	return (Datum) 0;
+}
