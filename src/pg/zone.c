@@ -1,21 +1,10 @@
 /*
- * zone.c: defines nodedb.zone and shows the zones that group 0 has committed (zone.h).
- * src/node/voters.c and src/node/balance.c act on them.
+ * zone.c: defines nodedb.zone (zone.h). src/node/voters.c and src/node/balance.c act on the zones.
  */
-#include "nodedb.h"
-
-#include "admin/views.h"
 #include "shmem.h"
 #include "zone.h"
 
-#include "fmgr.h"
-#include "funcapi.h"
-#include "utils/builtins.h"
 #include "utils/guc.h"
-#include "utils/tuplestore.h"
-
-PG_FUNCTION_INFO_V1(nodedb_preferred_zone);
-PG_FUNCTION_INFO_V1(nodedb_show_zones);
 
 /* ASCII only, because the name is shown in databases of any encoding. */
 #define ZONE_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
@@ -60,43 +49,4 @@ void zone_require_data_node(const char *zone)
 				 errmsg("there is no data node in zone \"%s\"", zone),
 				 errhint("Set nodedb.zone on the nodes of that zone, reload their configuration, "
 						 "and wait until nodedb.nodes shows the zone.")));
-}
-
-Datum nodedb_preferred_zone(PG_FUNCTION_ARGS)
-{
-	char zone[ND_ZONE_MAX] = "";
-
-	require_loaded();
-	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	if (nodedb_shared->n_members > 0)
-		strlcpy(zone, nodedb_shared->preferred_zone, sizeof(zone));
-	LWLockRelease(nodedb_shared->status_lock);
-	if (zone[0] == '\0')
-		PG_RETURN_NULL();
-	PG_RETURN_TEXT_P(cstring_to_text(zone));
-}
-
-/* show_zones(OUT node_id int, OUT zone text): one row for each member that has a zone. */
-Datum nodedb_show_zones(PG_FUNCTION_ARGS)
-{
-	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	NodeMember *members = palloc(sizeof(NodeMember) * RAFT_MEMBERS_MAX);
-	uint32 count;
-
-	require_loaded();
-	InitMaterializedSRF(fcinfo, 0);
-	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	count = nodedb_shared->n_members;
-	memcpy(members, nodedb_shared->members, sizeof(NodeMember) * count);
-	LWLockRelease(nodedb_shared->status_lock);
-	for (uint32 i = 0; i < count; i++)
-	{
-		Datum values[2] = {Int32GetDatum((int32) members[i].node),
-						   CStringGetTextDatum(members[i].zone)};
-		bool nulls[2] = {false};
-
-		if (members[i].zone[0] != '\0')
-			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
-	}
-	return (Datum) 0;
 }

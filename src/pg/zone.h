@@ -1,5 +1,5 @@
 /*
- * zone.h: the setting nodedb.zone, and the SQL functions about zones (zone.c).
+ * zone.h: the setting nodedb.zone (zone.c).
  */
 #ifndef NODEDB_ZONE_H
 #define NODEDB_ZONE_H
