@@ -3,9 +3,10 @@
 #
 # What is built:
 #   build/obj/libnodedb.a    the core: src/core, src/store, src/node and the transport's logic
-#   nodedb.so                src/pg except src/pg/raft_worker; named in shared_preload_libraries
+#   nodedb.so                src/pg except raft_worker and http; named in shared_preload_libraries
 #   nodedb_worker.so         src/pg/raft_worker, the network code and all of libnodedb.a; only the
 #                            Raft worker loads it
+#   nodedb_http.so           src/pg/http, with libmicrohttpd; only the HTTP worker loads it
 #   nodedb                   the command-line tool; needs only libpq
 #   nodedb_logdump           prints the Raft log of a node
 #
@@ -72,7 +73,8 @@ CC := $(CHOSEN_CC)
 NET_SRC    := $(wildcard $(addprefix src/transport/,grpc*.c tcp*.c tls*.c))
 CORE_SRC   := $(filter-out $(NET_SRC),$(wildcard src/core/*/*.c src/store/*.c src/node/*.c src/transport/*.c))
 WORKER_SRC := $(wildcard src/pg/raft_worker/*.c)
-PG_SRC     := $(filter-out $(WORKER_SRC),$(wildcard src/pg/*.c src/pg/*/*.c))
+HTTP_SRC   := $(wildcard src/pg/http/*.c)
+PG_SRC     := $(filter-out $(WORKER_SRC) $(HTTP_SRC),$(wildcard src/pg/*.c src/pg/*/*.c))
 PROTO      := $(wildcard src/core/wire/*.proto src/transport/*.proto)
 PB         := $(patsubst %.proto,$(B)/gen/%.pb-c,$(notdir $(PROTO)))
 PB_C       := $(addsuffix .c,$(PB))
@@ -133,6 +135,9 @@ $(P)/nodedb.so: $(patsubst %.c,$(P)/pg/%.o,$(PG_SRC)) $(B)/obj/libnodedb.a
 $(P)/nodedb_worker.so: $(patsubst %.c,$(P)/pg/%.o,$(WORKER_SRC)) $(call objects,obj,$(NET_SRC)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_FLAGS) -o $@ $(filter %.o,$^) -Wl,--whole-archive $(B)/obj/libnodedb.a -Wl,--no-whole-archive $(NET_LIBS) $(CORE_LIBS)
 
+$(P)/nodedb_http.so: $(patsubst %.c,$(P)/pg/%.o,$(HTTP_SRC))
+	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lmicrohttpd -pthread
+
 $(B)/nodedb_logdump: $(call objects,obj,$(wildcard src/tools/logdump*.c)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_SAN) -o $@ $^ $(CORE_LIBS)
 
@@ -147,7 +152,7 @@ $(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c))
 	$(say)$(CC) $(SO_SAN) -o $@ $^ -L$(libdir) $(if $(filter yes,$(enable_rpath)),$(rpath)) -lpq
 
 PROGRAMS_BUILT := $(B)/nodedb_logdump $(P)/nodedb
-SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so)
+SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so) $(P)/nodedb_http.so
 
 .PHONY: help deps all core install-shlibs uninstall-shlibs demo demo-stop clean-build
 .SECONDARY:

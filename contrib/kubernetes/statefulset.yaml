@@ -1,6 +1,6 @@
 # What a StatefulSet needs for a nodedb cluster beside what any PostgreSQL server needs (image, volumes,
 # passwords): nodedb.listen is the pod's stable name, probes ask the node, and one pod goes at a time.
-# The image has PostgreSQL 15 with the package postgresql-15-nodedb; the probes run as user postgres.
+# The image has PostgreSQL 15 with the package postgresql-15-nodedb; the preStop hook runs as user postgres.
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,6 +12,7 @@ spec:
   ports:
     - {name: postgres, port: 5432}
     - {name: nodes, port: 6543}
+    - {name: http, port: 6580}  # for Prometheus
 ---
 apiVersion: v1
 kind: Service
@@ -52,15 +53,22 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-          args: ["-c", "nodedb.listen=$(POD).nodedb:6543"]
+          args: ["-c", "nodedb.listen=$(POD).nodedb:6543", "-c", "nodedb.http_listen=*:6580"]
+          ports:
+            - {name: http, containerPort: 6580}
+          # The server does not listen while it syncs its data directory or installs a node copy.
+          startupProbe:
+            httpGet: {path: /live, port: http}
+            periodSeconds: 2
+            failureThreshold: 900
           livenessProbe:
-            exec: {command: ["pg_isready", "-q"]}
+            httpGet: {path: /live, port: http}
             periodSeconds: 10
-            failureThreshold: 6
+            failureThreshold: 30
           readinessProbe:
-            exec: {command: ["nodedb_node", "ready"]}
-            periodSeconds: 5
-            timeoutSeconds: 6
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 1
+            failureThreshold: 1
           lifecycle:
             preStop:
               exec: {command: ["nodedb_node", "drain", "--wait", "90"]}

@@ -1,8 +1,27 @@
-# Alert rules for Prometheus on what contrib/prometheus/queries.yaml gives. What to do about each:
-# docs/monitoring.md, "Alerts". $labels.instance is the node that was asked.
+# Alert rules for the metrics that each node serves at /metrics. All but NodedbCommitsSlow also work with
+# queries.yaml. docs/monitoring.md, "Alerts", gives the remedies. $labels.instance is the scraped node.
 groups:
   - name: nodedb
     rules:
+      - alert: NodedbMetricsMissing
+        expr: up{job="nodedb"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus gets no metrics from {{ $labels.instance }}"
+      - alert: NodedbNodeNotReady
+        # These reasons are deliberate: not a member (1), drained (3) and witness (12).
+        expr: nodedb_not_ready_reason > 1 != 3 != 12
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve clients; see nodedb.status() on that node"
+      - alert: NodedbCommitsSlow
+        expr: histogram_quantile(0.5, rate(nodedb_commit_duration_seconds_bucket[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "half of the commits on {{ $labels.instance }} take over a second; see nodedb.slow_commits"
       - alert: NodedbNodeStopped
         expr: nodedb_member_state >= 3
         for: 1m

@@ -1,5 +1,6 @@
-# Queries for the Prometheus postgres exporter (--extend.query-path). Connect it to every node, with the
-# option that lets monitoring connect to a node that is drained or has no majority:
+# Queries for the Prometheus postgres exporter (--extend.query-path), for nodes without nodedb.http_listen.
+# They give the same series as /metrics, except for the commit latency histograms. Connect an exporter to
+# every node, with the option that lets monitoring connect to a node that cannot serve clients:
 #   DATA_SOURCE_NAME="host=10.0.0.1 dbname=nodedb user=monitor options='-c nodedb.read_consistency=local'"
 #
 # nodedb_...: the rows of nodedb.metrics under their names. nodedb_group_..., nodedb_member_...: views
@@ -8,6 +9,13 @@
 nodedb:
   query: |
     SELECT
+      max(value) FILTER (WHERE name = 'nodedb_ready') AS ready,
+      max(value) FILTER (WHERE name = 'nodedb_not_ready_reason') AS not_ready_reason,
+      max(value) FILTER (WHERE name = 'nodedb_copy_receiving') AS copy_receiving,
+      max(value) FILTER (WHERE name = 'nodedb_copy_received_bytes') AS copy_received_bytes,
+      max(value) FILTER (WHERE name = 'nodedb_copy_expected_bytes') AS copy_expected_bytes,
+      max(value) FILTER (WHERE name = 'nodedb_copy_sending') AS copy_sending,
+      max(value) FILTER (WHERE name = 'nodedb_copy_sent_bytes') AS copy_sent_bytes,
       max(value) FILTER (WHERE name = 'nodedb_read_rounds_total') AS read_rounds_total,
       max(value) FILTER (WHERE name = 'nodedb_member_state') AS member_state,
       max(value) FILTER (WHERE name = 'nodedb_commits_local_total') AS commits_local_total,
@@ -52,6 +60,27 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_workers_missing') AS workers_missing
     FROM nodedb.metrics
   metrics:
+    - ready:
+        usage: "GAUGE"
+        description: "1 if this node can serve clients"
+    - not_ready_reason:
+        usage: "GAUGE"
+        description: "code of the reason why this node cannot serve clients; 0 if it can"
+    - copy_receiving:
+        usage: "GAUGE"
+        description: "1 if this node is getting a copy of another node"
+    - copy_received_bytes:
+        usage: "GAUGE"
+        description: "bytes received in the current or last attempt to get a copy"
+    - copy_expected_bytes:
+        usage: "GAUGE"
+        description: "expected size of the copy that this node receives; 0 if unknown"
+    - copy_sending:
+        usage: "GAUGE"
+        description: "1 if this node is sending a copy to another node"
+    - copy_sent_bytes:
+        usage: "GAUGE"
+        description: "bytes sent of the current or last copy for another node"
     - read_rounds_total:
         usage: "COUNTER"
         description: "ReadIndex rounds that this node has started, each shared by all waiting sessions"

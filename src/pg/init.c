@@ -65,6 +65,8 @@
 #include "ddl/type_oids.h"
 #include "deprecated.h"
 #include "health.h"
+#include "commit_latency.h"
+#include "http_listen.h"
 #include "largeobject/largeobject.h"
 #include "shared/lock_sessions.h"
 #include "locks/owner.h"
@@ -100,6 +102,8 @@ static const ShmemModule modules[] = {
 	{stop_event_shmem_size, stop_event_shmem_init},
 	{adoption_shmem_size, adoption_shmem_init},
 	{health_shmem_size, health_shmem_init},
+	{commit_latency_shmem_size, commit_latency_shmem_init},
+	{http_listen_shmem_size, http_listen_shmem_init},
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
 	{mailbox_shmem_size, mailbox_shmem_init, NULL, MAILBOX_LOCK},
 	{lock_shared_size, lock_shared_init},
@@ -169,6 +173,7 @@ _PG_init(void)
 	housekeeping_register();
 	slot_sync_register();
 	background_register("nodedb raft worker", "nodedb_worker", "nodedb_raft_worker_main", false);
+	http_listen_init();
 
 	/* This must come last, because it discards the configured values of settings that are not defined yet. */
 	MarkGUCPrefixReserved("nodedb");

@@ -5,11 +5,13 @@
  * nodedb.slow_commits. nodedb.waits shows the commits and reads that are waiting now, because
  * PostgreSQL 15 has only one wait event, "Extension", for all extensions.
  *
- * A commit reads the clock five times and writes only to its backend's own entry. The report is
- * made after the turnstile has advanced, so no other commit waits for it.
+ * A commit reads the clock five times and writes to its backend's own entry. The report and
+ * the histograms (commit_latency.h) are written after the turnstile has advanced, so no other
+ * commit waits for them.
  */
 #include "slow_commits.h"
 
+#include "commit_latency.h"
 #include "health.h"
 
 #include <limits.h>
@@ -150,9 +152,10 @@ static void on_transaction_end(XactEvent event, void *arg)
 		c.ended = began[COMMIT_STEPS] = GetCurrentTimestamp();
 		for (int i = COMMIT_IN_LOG; i < COMMIT_STEPS; i++)
 			total += c.us[i] = began[i + 1] - began[i];
+		commit_latency_observe(&c);
 	}
 	enter_step(COMMIT_NOT_BEGUN);
-	if (nodedb_health == NULL || total == 0 ||
+	if (nodedb_health == NULL || total == 0 || nodedb_log_min_commit_duration < 0 ||
 		total < (int64) nodedb_log_min_commit_duration * 1000)
 		return;
 	c.pid = MyProcPid;

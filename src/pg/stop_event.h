@@ -58,8 +58,7 @@ extern void stop_event_wait(const char *name);
 /* The steps of a commit are timed at these places, too. */
 #define STOP_EVENT(name) \
 	do { \
-		if (likely(nodedb_log_min_commit_duration >= 0)) \
-			slow_commits_step(name); \
+		slow_commits_step(name); \
 		if (unlikely(nodedb_stop_at[0] != '\0')) \
 			stop_event_wait(name); \
 	} while (0)

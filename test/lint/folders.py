@@ -33,6 +33,7 @@ MAY_USE = {
     "raft_worker": {"backends", "copy", "locks"},
     "adoption": {"ddl", "sequence", "capture"},
     "admin": {"adoption", "compare", "copy", "ddl", "session", "locks", "capture"},
+    "http": {"admin"},
 }
 # What puts the modules together.
 ABOVE_ALL = {"src/pg/init.c", "src/pg/housekeeping.c", "src/pg/worker_tasks.c"}

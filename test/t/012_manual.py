@@ -65,7 +65,8 @@ def what_is_shipped_for_prometheus_fits_the_metrics(c):
           metrics - {"nodedb_member_state"}, "nodedb.metrics and its query")
     for file in ("alerts.yaml", "grafana.json"):
         used = set(re.findall(r"\bnodedb_\w+", read("contrib", "prometheus", file)))
-        equal(used - exported, set(), file)
+        # Only /metrics has histograms; 163_http.py checks their names.
+        equal({name for name in used - exported if "_duration_seconds_" not in name}, set(), file)
 
 
 @test

@@ -154,14 +154,14 @@ def a_node_is_drained_in_good_order(c):
 @long_test
 def nodes_are_restarted_one_after_the_other(c):
     c.execute(1, "CREATE TABLE IF NOT EXISTS kept (id int)")
-    ready, drain = shipped("kubernetes/statefulset.yaml")
+    drain, = shipped("kubernetes/statefulset.yaml")
     equal(shipped("systemd/nodedb.conf"), [drain])
     for node in c:
         status, output = script(c, node, *drain)
         equal(status, 0, output)
         equal(script(c, node, "may-stop")[0], 0)
         c.restart(node)                             # it works again by itself
-        poll("node %d is ready" % node, lambda: script(c, node, *ready)[0] == 0)
+        poll("node %d is ready" % node, lambda: script(c, node, "ready")[0] == 0)
         c.execute(node, "INSERT INTO kept VALUES (8)")
     c.stop(3)
     poll("nobody else may", lambda: may_stop(c, 1, 2).endswith("node 3 is not connected"))

@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
-"""The files in contrib/prometheus work with a real postgres_exporter and Prometheus.
+"""The files in contrib/prometheus work with a real Prometheus and postgres_exporter.
 
-Every dashboard panel gets data. A healthy cluster raises no alert, and a cluster that has lost
-nodes raises the right ones. Only `make test-long` runs this. It needs `test/deps monitoring`.
+Every dashboard panel gets data from /metrics, and all but the histograms also from the exporter. A
+healthy cluster raises no alert, and a cluster that has lost nodes raises the right ones. Only
+`make test-long` runs this. It needs `test/deps monitoring`.
 """
 import atexit
 import json
 import os
+import re
 import shutil
 import subprocess
 import urllib.parse
@@ -14,14 +16,15 @@ import urllib.request
 
 from harness import equal, long_program, main, poll, setup, skip, test
 from cluster import free_ports
+import endpoints
 
 long_program()
-if not all(map(shutil.which, ("prometheus", "prometheus-postgres-exporter"))):
+if not all(map(shutil.which, ("prometheus", "promtool", "prometheus-postgres-exporter"))):
     skip("Prometheus or its exporter is not installed: run `test/deps monitoring`")
 
 SHIPPED = os.path.join(os.path.dirname(os.path.realpath(__file__)),
                        "..", "..", "contrib", "prometheus")
-PORT, *EXPORTERS = free_ports(4)
+PORT, EXPORTER_PORT = free_ports(2)
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 setup(nodes=3)
@@ -50,26 +53,40 @@ def alerts():
 
 
 @test
+def promtool_accepts_the_metrics_and_the_rules(c):
+    endpoints.enable(c)
+    c.execute(1, "SELECT nodedb.rename_node(3, $1)", 'a "b" \\ \u00e4')
+    text = poll("the name", lambda: "\u00e4" in (t := endpoints.ask(c, 1, "/metrics").body) and t)
+    c.execute(1, "SELECT nodedb.rename_node(3, 'node3')")
+    subprocess.run(["promtool", "check", "metrics"], input=text.encode(), check=True)
+    subprocess.run(["promtool", "check", "config", SHIPPED + "/prometheus.yml"], check=True)
+
+
+@test
 def every_panel_gets_data(c):
+    endpoints.enable(c)
     c.execute(1, "CREATE ROLE monitor LOGIN IN ROLE pg_monitor")
-    for i, port in zip(c, EXPORTERS):
-        start("prometheus-postgres-exporter", "--web.listen-address=127.0.0.1:%d" % port,
-              "--extend.query-path=" + os.path.join(SHIPPED, "queries.yaml"),
-              DATA_SOURCE_NAME=c.dsn(i).replace("user=postgres", "user=monitor")
-              + " sslmode=disable options='-c nodedb.read_consistency=local'")
+    start("prometheus-postgres-exporter", "--web.listen-address=127.0.0.1:%d" % EXPORTER_PORT,
+          "--extend.query-path=" + os.path.join(SHIPPED, "queries.yaml"),
+          DATA_SOURCE_NAME=c.dsn(1).replace("user=postgres", "user=monitor")
+          + " sslmode=disable options='-c nodedb.read_consistency=local'")
+    with open(os.path.join(SHIPPED, "prometheus.yml"), encoding="utf-8") as file:
+        text = file.read().replace("15s", "1s").replace("alerts.yaml", SHIPPED + "/alerts.yaml")
+    for i in c:
+        text = text.replace("10.0.0.%d:6580" % i, "%s:%d" % endpoints.address(c, i))
     configuration = os.path.join(c.dir, "prometheus.yml")
     with open(configuration, "w", encoding="utf-8") as file:
-        json.dump({"global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-                   "rule_files": [os.path.join(SHIPPED, "alerts.yaml")],
-                   "scrape_configs": [{"job_name": "nodedb", "static_configs": [
-                       {"targets": ["127.0.0.1:%d" % port for port in EXPORTERS]}]}]}, file)
+        file.write(text + "  - {job_name: exporter, static_configs: [targets: ['127.0.0.1:%d']]}\n"
+                   % EXPORTER_PORT)
     start("prometheus", "--config.file=" + configuration, "--storage.tsdb.path=%s/tsdb" % c.dir,
           "--web.listen-address=127.0.0.1:%d" % PORT)
-    poll("all nodes", lambda: len(ask("nodedb_member_state == 2") or ()) == 3)
+    poll("all nodes and the exporter", lambda: len(ask("nodedb_member_state == 2") or ()) == 4)
     with open(os.path.join(SHIPPED, "grafana.json"), encoding="utf-8") as file:
-        for panel in json.load(file)["panels"]:
-            for target in panel["targets"]:
-                poll(target["expr"], lambda: ask(target["expr"]))
+        expressions = [t["expr"] for panel in json.load(file)["panels"] for t in panel["targets"]]
+    for expression in expressions:
+        for job in ["nodedb"] + ["exporter"] * ("_duration_seconds_" not in expression):
+            of_job = re.sub(r"nodedb_\w+", r'\g<0>{job="%s"}' % job, expression)
+            poll(of_job, lambda: ask(of_job))
     equal(ask("pg_exporter_last_scrape_error == 1 or pg_exporter_user_queries_load_error == 1"), [])
     poll("no alert", lambda: not alerts())
 
@@ -77,9 +94,10 @@ def every_panel_gets_data(c):
 @test
 def lost_nodes_set_off_alerts(c):
     c.kill(3)
-    poll("one node", lambda: alerts() == {"NodedbMemberAway", "NodedbNoNodeMayStop"})
+    poll("one node",
+         lambda: alerts() == {"NodedbMemberAway", "NodedbNoNodeMayStop", "NodedbMetricsMissing"})
     c.kill(2)
-    poll("two nodes", lambda: "NodedbNoLeader" in alerts())
+    poll("two nodes", lambda: {"NodedbNoLeader", "NodedbNodeNotReady"} <= alerts())
     for i in (2, 3):
         c.start(i)
     poll("all is well again", lambda: not alerts())

@@ -44,8 +44,8 @@ extern bool diagnose_no_worker(Diagnosis *t);
 extern bool diagnose_drained(Diagnosis *t);
 extern bool diagnose_slot(Diagnosis *t);
 
-/* diagnose_environment.c: rows of nodedb.metrics, (name, value, help). */
-extern void health_metrics(ReturnSetInfo *rsinfo);
+/* diagnose_http.c: the HTTP worker cannot listen. */
+extern bool diagnose_http(Diagnosis *t);
 
 /* diagnose_copies.c: problems with node copies. */
 extern bool diagnose_copy_has_stopped(void);

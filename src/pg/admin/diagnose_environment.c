@@ -9,6 +9,7 @@
 #include "listen_address.h"
 #include "util/slot_wal.h"
 #include "diagnose.h"
+#include "metrics.h"
 #include "views.h"
 
 #include <time.h>
@@ -16,7 +17,6 @@
 #include "funcapi.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
-#include "utils/tuplestore.h"
 
 #define DAY 86400
 
@@ -303,13 +303,14 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_copy_stopped(&out[n]);
 	n += diagnose_backup_needed(&out[n]);
 	n += diagnose_slot(&out[n]);
+	n += diagnose_http(&out[n]);
 	n += diagnose_certificate_expiring(&out[n]);
 	return n;
 }
 
 /* ---- metrics ---- */
 
-void health_metrics(ReturnSetInfo *rsinfo)
+void health_metrics(MetricSink sink, void *arg)
 {
 	NameData slot;
 	const struct
@@ -355,12 +356,5 @@ void health_metrics(ReturnSetInfo *rsinfo)
 	};
 
 	for (int i = 0; i < (int) lengthof(metrics); i++)
-	{
-		Datum values[3] = {CStringGetTextDatum(metrics[i].name),
-						   Int64GetDatum((int64) metrics[i].value),
-						   CStringGetTextDatum(metrics[i].help)};
-		bool nulls[3] = {false};
-
-		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
-	}
+		sink(arg, metrics[i].name, metrics[i].value, metrics[i].help);
 }

@@ -7,7 +7,7 @@
 #include "shared/read_index.h"
 #include "wait.h"
 #include "shmem.h"
-#include "diagnose.h"
+#include "metrics.h"
 #include "views.h"
 
 #include "catalog/pg_authid.h"
@@ -22,7 +22,6 @@
 
 PG_FUNCTION_INFO_V1(nodedb_show_nodes);
 PG_FUNCTION_INFO_V1(nodedb_show_groups);
-PG_FUNCTION_INFO_V1(nodedb_show_metrics);
 PG_FUNCTION_INFO_V1(nodedb_applied_index);
 PG_FUNCTION_INFO_V1(nodedb_wait_applied);
 
@@ -191,15 +190,11 @@ nodedb_show_groups(PG_FUNCTION_ARGS)
 	return (Datum) 0;
 }
 
-Datum
-nodedb_show_metrics(PG_FUNCTION_ARGS)
+void
+activity_metrics(MetricSink sink, void *arg)
 {
-	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	NodedbShared *s;
+	NodedbShared *s = nodedb_shared;
 
-	require_loaded();
-	s = nodedb_shared;
-	InitMaterializedSRF(fcinfo, 0);
 	{
 		const struct
 		{
@@ -246,18 +241,8 @@ nodedb_show_metrics(PG_FUNCTION_ARGS)
 		};
 
 		for (int i = 0; i < lengthof(metrics); i++)
-		{
-			Datum		values[3];
-			bool		nulls[3] = {false};
-
-			values[0] = CStringGetTextDatum(metrics[i].name);
-			values[1] = Int64GetDatum((int64) metrics[i].value);
-			values[2] = CStringGetTextDatum(metrics[i].help);
-			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
-		}
+			sink(arg, metrics[i].name, metrics[i].value, metrics[i].help);
 	}
-	health_metrics(rsinfo);
-	return (Datum) 0;
 }
 
 Datum

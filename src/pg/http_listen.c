@@ -1,0 +1,102 @@
+/*
+ * http_listen.c: defines nodedb.http_listen and registers the HTTP worker (http_listen.h).
+ */
+#include "http_listen.h"
+
+#include "postmaster/bgworker.h"
+#include "storage/spin.h"
+#include "utils/guc.h"
+
+#define HTTP_PORT_DEFAULT 6580
+
+typedef struct HttpShared
+{
+	slock_t lock;
+	char problem[HTTP_PROBLEM_BYTES]; /* written by the HTTP worker, under `lock` */
+} HttpShared;
+
+static char *http_listen = NULL;
+static HttpShared *http_shared = NULL;
+
+static bool check_http_listen(char **value, void **extra, GucSource source)
+{
+	HostPort address;
+	char why[HOST_PORT_WHY_BYTES];
+
+	if (*value == NULL || **value == '\0' ||
+		host_port_parse_bound(*value, HTTP_PORT_DEFAULT, &address, why))
+		return true;
+	GUC_check_errdetail("The address is invalid: %s.", why);
+	GUC_check_errhint("Use an address such as 10.0.0.1:%d or *:%d.", HTTP_PORT_DEFAULT,
+					  HTTP_PORT_DEFAULT);
+	return false;
+}
+
+/*
+ * The worker starts before recovery. Otherwise a liveness probe would fail during a long crash
+ * recovery, and restart the server again and again.
+ */
+static void register_worker(void)
+{
+	BackgroundWorker worker = {.bgw_name = "nodedb http",
+							   .bgw_type = "nodedb http",
+							   .bgw_flags = BGWORKER_SHMEM_ACCESS,
+							   .bgw_start_time = BgWorkerStart_PostmasterStart,
+							   .bgw_restart_time = 1,
+							   .bgw_library_name = "nodedb_http",
+							   .bgw_function_name = "nodedb_http_main"};
+
+	RegisterBackgroundWorker(&worker);
+}
+
+void http_listen_init(void)
+{
+	DefineCustomStringVariable(
+		"nodedb.http_listen",
+		"Sets the address on which the node answers health checks and serves metrics over HTTP.",
+		"The form is host:port. The host * means all addresses, and the port defaults to 6580. "
+		"Empty turns the endpoints off. They need no authentication, so choose an address that "
+		"only load balancers and monitoring systems can reach.",
+		&http_listen, "", PGC_POSTMASTER, 0, check_http_listen, NULL, NULL);
+	if (http_listen[0] != '\0')
+		register_worker();
+}
+
+Size http_listen_shmem_size(void)
+{
+	return sizeof(HttpShared);
+}
+
+void http_listen_shmem_init(void *at, bool found)
+{
+	http_shared = at;
+	if (found)
+		return;
+	SpinLockInit(&http_shared->lock);
+	http_shared->problem[0] = '\0';
+}
+
+HostPort http_listen_address(void)
+{
+	HostPort address;
+	char why[HOST_PORT_WHY_BYTES];
+
+	if (!host_port_parse_bound(http_listen, HTTP_PORT_DEFAULT, &address, why))
+		elog(ERROR, "invalid nodedb.http_listen: %s", why);
+	return address;
+}
+
+void http_listen_set_problem(const char *problem)
+{
+	SpinLockAcquire(&http_shared->lock);
+	strlcpy(http_shared->problem, problem, HTTP_PROBLEM_BYTES);
+	SpinLockRelease(&http_shared->lock);
+}
+
+bool http_listen_get_problem(char problem[HTTP_PROBLEM_BYTES])
+{
+	SpinLockAcquire(&http_shared->lock);
+	memcpy(problem, http_shared->problem, HTTP_PROBLEM_BYTES);
+	SpinLockRelease(&http_shared->lock);
+	return problem[0] != '\0';
+}
