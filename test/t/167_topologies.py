@@ -98,6 +98,8 @@ def dead_seeds_are_named_with_their_causes(c):
     says(str(error), "at any seed address")
     causes = dict(line.split(": ", 1) for line in error.detail.splitlines())
     equal(list(causes), [dead, clients])
+    says(causes[dead], "Connection refused")
+    says(causes[clients], "not a node port")
     says(error.hint, "not the port for PostgreSQL clients")
 
 
@@ -106,7 +108,7 @@ def a_silent_seed_is_given_up(c):
     with unusable_addresses() as (_, silent):
         error = fails("57P03", join, c, 2, silent)
     says(str(error), "at any seed address")
-    says(error.detail, silent)
+    says(error.detail, silent, "timed out")
 
 
 @test
@@ -165,6 +167,20 @@ def leaders_leave_a_failed_zone_and_return(c):
     poll("a commit", lambda: c.execute(1, "INSERT INTO moved VALUES (1)") or True)
     c.start(3)
     all_led_by(c, 3)
+
+
+@long_test
+def a_node_in_a_new_zone_takes_over_a_vote(c):
+    def voters() -> str:
+        return c.value(1, "SELECT string_agg(name, ' ') FROM nodedb.nodes WHERE role = 'voter'")
+
+    set_and_reload(c, 2, "nodedb.zone", "east")
+    c.execute(1, "SELECT nodedb.set_voters(3)")
+    new = c.new_server()
+    set_and_reload(c, new, "nodedb.zone", "west")
+    c.join(new)
+    poll("the move of the vote", lambda: voters() == "node1 node3 node4")
+    warns(c, 1)
 
 
 @test
