@@ -1,13 +1,13 @@
 /*
  * member_health.c: exchanges health reports between members (member_health.h).
  *
- * Each node sends every other node a health report about once per second. The report echoes the
+ * Each node sends every other node a health report several times per second. The report echoes the
  * time of the last report from that peer, which yields the round-trip time and the clock offset
  * without extra messages (as in NTP, RFC 5905, section 8).
  *
  * Invariants:
  * 1. Health reports never decide commits or leadership. A wrong or late report only makes a view
- *    wrong.
+ *    wrong, or sends new clients to another node.
  * 2. A member that has sent no report is judged by its connection alone, because older versions
  *    send none.
  */
@@ -21,6 +21,8 @@
 #define FLAPS_MS 300000		  /* three lost connections in this time are flapping */
 #define ROUND_MAX_US 60000000 /* a longer round trip means that a clock was set */
 #define SETTLED 4			  /* election timeouts to wait for a new connection's first report */
+#define SILENCE_MIN_MS 1000
+#define SILENCES_UNRESPONSIVE 3 /* a member that is silent for so many limits is not responding */
 
 /* ---- sending ---- */
 
@@ -50,15 +52,19 @@ uint32_t node_leads(const Node *n)
 
 void node_tell_health(Node *n, const WireHealth *own)
 {
+	n->health.reached_before = n->health.reached;
+	n->health.reached = sum_stored_indexes(n);
+	node_repeat_health(n, own);
+}
+
+void node_repeat_health(Node *n, const WireHealth *own)
+{
 	WireHealth h = *own;
 
+	n->health.reason = member_health_reported_reason(own);
 	if (n->failed != ND_OK)
 		return;
-	n->health.told = true;
-	n->health.ready = own->ready;
-	n->health.reached_before = n->health.reached;
-	n->health.reached = h.reached = sum_stored_indexes(n);
-	h.drained = n->drained;
+	h.reached = sum_stored_indexes(n);
 	h.leads = node_leads(n);
 	for (uint32_t i = 0; i < n->n_peers; i++)
 	{
@@ -118,6 +124,57 @@ static bool is_flapping(const Node *n, const PeerHealth *p)
 		   (n->tick - p->lost_ticks[p->lost % HEALTH_LOSSES]) * n->config.tick_ms < FLAPS_MS;
 }
 
+/* ---- silence ---- */
+
+/* A failover takes about as long, so a shorter limit would only send clients to a node that waits. */
+static uint64_t silence_limit_ticks(const Node *n)
+{
+	uint64_t ticks = 5 * (uint64_t) n->config.election_ticks / 3;
+	uint64_t ticks_min = SILENCE_MIN_MS / (n->config.tick_ms > 0 ? n->config.tick_ms : 1);
+
+	return ticks > ticks_min ? ticks : ticks_min;
+}
+
+static bool is_silent(const Node *n, const NodePeer *p, uint64_t limit_ticks)
+{
+	/* An older version reports too rarely, so only its connection counts. */
+	if (node__connected(n, p->node) && (!p->health.known || p->health.said.serving == 0))
+		return false;
+	return n->tick - p->heard_tick >= limit_ticks;
+}
+
+bool node_hears_majority(const Node *n)
+{
+	const RaftConfiguration *c = raft_configuration(n->groups[0]->raft);
+	uint32_t voters = 0;
+	uint32_t heard = 0;
+
+	for (uint32_t i = 0; i < c->n; i++)
+	{
+		const NodePeer *p = node__peer(n, c->members[i].node);
+
+		if (c->members[i].role != RAFT_VOTER)
+			continue;
+		voters++;
+		heard += c->members[i].node == n->config.self ||
+				 (p != NULL && !is_silent(n, p, silence_limit_ticks(n)));
+	}
+	return voters == 0 || 2 * heard > voters;
+}
+
+bool node_is_behind(const Node *n)
+{
+	uint64_t reached = sum_stored_indexes(n);
+
+	for (uint32_t i = 0; i < n->n_peers; i++)
+		if (node__connected(n, n->peers[i].node) && n->peers[i].health.known &&
+			n->peers[i].health.said.reached > reached)
+			return true;
+	return false;
+}
+
+/* ---- what the host sees ---- */
+
 bool node_member_health(const Node *n, NdNodeId member, MemberHealth *out)
 {
 	const NodePeer *p = node__peer(n, member);
@@ -131,24 +188,30 @@ bool node_member_health(const Node *n, NdNodeId member, MemberHealth *out)
 						  .clock_us = p->health.clock_us,
 						  .lost = p->health.lost,
 						  .flaps = is_flapping(n, &p->health)};
+	out->silent = node__connected(n, member) &&
+				  is_silent(n, p, SILENCES_UNRESPONSIVE * silence_limit_ticks(n));
 	return true;
 }
 
 /* ---- whether a member may stop ---- */
+
+static const char *trouble_of(uint32_t reason)
+{
+	return serving_reason_is_healthy(reason) ? NULL : serving_reason_predicate(reason);
+}
 
 /* Return why the cluster cannot rely on this member now, or NULL if it can. */
 static const char *unavailable_reason(const Node *n, const RaftMember *m)
 {
 	NdNodeId node = m->node;
 	const NodePeer *p = node__peer(n, node);
+	MemberHealth health;
 	WireMember w;
 
 	if (wire_member_from_raft(m, &w) != ND_OK || w.leaving)
 		return "is leaving";
 	if (node == n->config.self)
-		return n->drained							? "is drained"
-			   : n->health.told && !n->health.ready ? "has not caught up since it started"
-													: NULL;
+		return n->drained ? "is drained" : trouble_of(n->health.reason);
 	if (p == NULL || !node__connected(n, node))
 		return "is not connected";
 	if (node__is_drained(n, m))
@@ -157,8 +220,9 @@ static const char *unavailable_reason(const Node *n, const RaftMember *m)
 		return n->tick - p->up_tick < SETTLED * n->config.election_ticks
 				   ? "has only just reconnected"
 				   : NULL;
-	if (!p->health.said.ready)
-		return "has not caught up since it started";
+	(void) node_member_health(n, node, &health);
+	if (trouble_of(member_health_reason(&health)) != NULL)
+		return trouble_of(member_health_reason(&health));
 	if (p->health.said.reached + NODE_CAUGHT_UP < n->health.reached_before)
 		return "has not caught up";
 	return NULL;
@@ -202,6 +266,26 @@ static bool keeps_quorum_without(const Node *n, const RaftConfiguration *c, NdNo
 	return 2 * stay > voters;
 }
 
+/* A quorum is not enough, because witnesses take no clients. */
+static bool is_last_data_node(const RaftConfiguration *members, NdNodeId member,
+							  const char *const *troubles)
+{
+	bool has_data = false;
+
+	for (uint32_t i = 0; i < members->n; i++)
+	{
+		WireMember w;
+
+		if (wire_member_from_raft(&members->members[i], &w) != ND_OK || w.witness)
+			continue;
+		if (members->members[i].node == member)
+			has_data = true;
+		else if (troubles[i] == NULL)
+			return false;
+	}
+	return has_data;
+}
+
 bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 {
 	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
@@ -226,6 +310,11 @@ bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 		votes = true;
 		if (!keeps_quorum_without(n, c, member, troubles, why))
 			return false;
+	}
+	if (is_last_data_node(members, member, troubles))
+	{
+		snprintf(why, NODE_WHY_BYTES, "no other node could serve clients");
+		return false;
 	}
 	if (!votes)
 		snprintf(why, NODE_WHY_BYTES, "the node is not a voter");

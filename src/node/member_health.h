@@ -6,6 +6,7 @@
 #define ND_MEMBER_HEALTH_H
 
 #include "node.h"
+#include "serving_reason.h"
 
 typedef struct MemberHealth
 {
@@ -15,16 +16,46 @@ typedef struct MemberHealth
 	int64_t clock_us;	 /* its clock minus this node's; valid if latency_us is */
 	uint32_t lost;		 /* connections lost since this node started */
 	bool flaps;			 /* three connections were lost in the last five minutes */
+	bool silent;		 /* it is connected, but has sent nothing for several seconds */
 } MemberHealth;
 
 /*
  * Send a health report to all connected members. The host calls this about once per second and
- * fills in sent, lag, disk_us, clients and ready. The driver fills in the rest.
+ * fills in sent, lag, disk_us, clients, ready, drained and serving. The driver fills in the rest.
  */
 void node_tell_health(Node *n, const WireHealth *own);
+/*
+ * Send an additional report. A host that fills in `serving` must report several times per second,
+ * because the other members take its silence for a partition.
+ */
+void node_repeat_health(Node *n, const WireHealth *own);
 uint32_t node_leads(const Node *n); /* groups */
 /* Returns false if there is no such peer. */
 bool node_member_health(const Node *n, NdNodeId member, MemberHealth *out);
+
+/* These are inline because backends use them, and do not link the driver. */
+static inline uint32_t member_health_reported_reason(const WireHealth *h)
+{
+	if (h->serving > 0)
+		return h->serving - 1;
+	return h->ready ? SERVING_READY : SERVING_STARTING;
+}
+
+/* Why a connected member cannot serve: a ServingReason, or a number of a newer version. */
+static inline uint32_t member_health_reason(const MemberHealth *h)
+{
+	if (h->silent)
+		return SERVING_UNRESPONSIVE;
+	return h->known ? member_health_reported_reason(&h->said) : SERVING_READY;
+}
+
+/*
+ * Has a majority of the voters, including this node, sent something within about the last second?
+ * The time is counted in ticks, so a pause of this node does not look like the others' silence.
+ */
+bool node_hears_majority(const Node *n);
+/* Has a connected member stored more committed entries than this node? */
+bool node_is_behind(const Node *n);
 
 /*
  * Would every group keep its quorum without this member? In both cases, `why` gets the reason,
@@ -50,8 +81,7 @@ typedef struct PeerHealth
 
 typedef struct OwnHealth
 {
-	bool told; /* the host has called node_tell_health() */
-	bool ready;
+	uint32_t reason;  /* the ServingReason in the last report */
 	uint64_t reached; /* sum of the committed, durable indexes in the last report */
 	uint64_t reached_before;
 } OwnHealth;

@@ -14,7 +14,7 @@ static const struct
 	[SERVING_DRAINED] = {"drained", "is drained"},
 	[SERVING_NO_MAJORITY] = {"no_majority", "cannot reach a majority of the cluster"},
 	[SERVING_NO_LEADER] = {"no_leader", "cannot reach a leader"},
-	[SERVING_NOT_APPLYING] = {"not_applying", "is not applying the cluster's changes"},
+	[SERVING_NOT_APPLYING] = {"not_applying", "applies nothing from the log"},
 	[SERVING_DAMAGED] = {"damaged", "has damaged tables"},
 	[SERVING_QUARANTINED] = {"quarantined", "is quarantined"},
 	[SERVING_FAILED] = {"failed", "has stopped participating in its cluster"},

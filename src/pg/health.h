@@ -14,6 +14,7 @@
 #include "storage/spin.h"
 
 #define HEALTH_TEXT_BYTES 200
+#define HEALTH_DRAIN_UNDOS 64
 #define HEALTH_WARN_DAYS 30 /* warn this long before a certificate expires */
 
 typedef struct NodedbHealth
@@ -37,6 +38,8 @@ typedef struct NodedbHealth
 	pg_atomic_uint64 watched_at_ms;	 /* when the raft worker last wrote it */
 	pg_atomic_uint64 probed_at_ms;	 /* any process: the last health check of a load balancer */
 	pg_atomic_uint32 drain_refuses;	 /* the drain has reached the phase that refuses sessions */
+	/* Nodes whose drain has failed, or 0. Backends add them, for raft_worker/drain_undo.c. */
+	pg_atomic_uint32 drain_undo[HEALTH_DRAIN_UNDOS];
 
 	SlowCommits slow_commits;
 

@@ -12,8 +12,8 @@
 #include "health.h"
 #include "shmem.h"
 
-/* Longer than any pause of a busy machine that the cluster tolerates without an election. */
-#define UNRESPONSIVE_ELECTION_TIMEOUTS 5
+#define PATIENCE_ELECTION_TIMEOUTS 5
+#define PATIENCE_MIN_MS 3000
 
 #define SEE_STATUS "An administrator can find the cause and the remedy with SELECT nodedb.status()."
 
@@ -61,6 +61,11 @@ uint64 serving_clock_ms(void)
 	return (uint64) now.tv_sec * 1000 + now.tv_nsec / 1000000 + 1;
 }
 
+uint64 serving_patience_ms(void)
+{
+	return Max((uint64) PATIENCE_ELECTION_TIMEOUTS * nodedb_election_timeout, PATIENCE_MIN_MS);
+}
+
 void serving_note_probe(void)
 {
 	if (nodedb_health != NULL)
@@ -70,10 +75,9 @@ void serving_note_probe(void)
 static bool raft_worker_is_unresponsive(void)
 {
 	uint64 watched_at_ms = pg_atomic_read_u64(&nodedb_health->watched_at_ms);
-	uint64 limit_ms = (uint64) UNRESPONSIVE_ELECTION_TIMEOUTS * Max(nodedb_election_timeout, 600);
 
 	return nodedb_shared->raft_pid == 0 ||
-		   (watched_at_ms != 0 && serving_clock_ms() > watched_at_ms + limit_ms);
+		   (watched_at_ms != 0 && serving_clock_ms() > watched_at_ms + serving_patience_ms());
 }
 
 /* damage_table_count() may read a file, so the raft worker calls it and this only reads the count. */

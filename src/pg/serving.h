@@ -33,6 +33,9 @@ extern Serving serving_check(void);
  */
 extern void serving_note_probe(void);
 
+/* How long an election or a pause of the raft worker may last before the node stops serving. */
+extern uint64 serving_patience_ms(void);
+
 /* A monotonic clock in milliseconds that all processes share. It is never 0. */
 extern uint64 serving_clock_ms(void);
 

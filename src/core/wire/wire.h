@@ -236,6 +236,7 @@ typedef struct WireHealth
 	uint32_t	clients;		/* sessions that its end would end */
 	bool		ready;			/* it has caught up since its start */
 	bool		drained;		/* it knows that it is: `clients` are those that have yet to go */
+	uint32_t	serving;		/* its ServingReason plus 1 (node/serving_reason.h); 0 from older nodes */
 } WireHealth;
 
 /* A message of the lock service (src/core/locks). Older nodes skip it. */

@@ -3,18 +3,20 @@
  * resume, decommission or rename a node, set the number of voters, rotate the join token, and
  * transfer leadership.
  *
- * Each function is safe to call again: completed work is not repeated, and a canceled call resumes.
- * nodedb.health shows the progress.
+ * Each function is safe to call again: completed work is not repeated. A drain that fails or is
+ * canceled is undone. nodedb.health shows the progress.
  */
 #include "admin/command.h"
 
 #include "health.h"
 #include "node/change.h"
+#include "serving.h"
 #include "shmem.h"
 #include "zone.h"
 
 #include "fmgr.h"
 #include "miscadmin.h"
+#include "storage/ipc.h"
 #include "storage/latch.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
@@ -31,6 +33,7 @@ PG_FUNCTION_INFO_V1(nodedb_balance_leadership);
 PG_FUNCTION_INFO_V1(nodedb_set_preferred_zone);
 
 #define POLL_MS 100
+#define NOTICE_AFTER_MS 3000
 
 /* The raft worker answers a request only while the node is running. */
 static void require_running(void)
@@ -50,7 +53,8 @@ static void require_running(void)
 								"problem on this node.")));
 }
 
-static char *request_change(NodeChangeKind kind, NdNodeId node, uint32 number, const char *name)
+static NodedbCommand *begin_change(NodeChangeKind kind, NdNodeId node, uint32 number,
+								   const char *name)
 {
 	bool leads = kind == NODE_CHANGE_LEADER || kind == NODE_CHANGE_BALANCE;
 	NodedbCommand *c;
@@ -63,7 +67,12 @@ static char *request_change(NodeChangeKind kind, NdNodeId node, uint32 number, c
 	strlcpy(c->name, name, sizeof(c->name));
 	pg_write_barrier();
 	c->change = kind;
-	return command_wait(c, COMMAND_NONE);
+	return c;
+}
+
+static char *request_change(NodeChangeKind kind, NdNodeId node, uint32 number, const char *name)
+{
+	return command_wait(begin_change(kind, node, number, name), COMMAND_NONE);
 }
 
 /* The node that an argument names; this one if it is null. */
@@ -119,20 +128,111 @@ static DrainState drain_state(NdNodeId node)
 	return state;
 }
 
-static void drain(NdNodeId node, bool until_start)
+/* Return whether `from` was in the list of drains to undo, in which 0 marks a free entry. */
+static bool replace_undo(NdNodeId from, NdNodeId to)
+{
+	for (int i = 0; i < HEALTH_DRAIN_UNDOS; i++)
+	{
+		uint32 expected = from;
+
+		if (pg_atomic_compare_exchange_u32(&nodedb_health->drain_undo[i], &expected, to))
+			return true;
+	}
+	return false;
+}
+
+/*
+ * Error cleanup: have the raft worker resume the node (raft_worker/drain_undo.c), unless the
+ * argument is 0. Wait for a while, so that the node is back in service when the caller sees the
+ * error.
+ */
+static void undo_drain(int code, Datum argument)
+{
+	NdNodeId node = DatumGetUInt32(argument);
+	uint64 until_ms = serving_clock_ms() + serving_patience_ms();
+
+	if (node == 0 || !replace_undo(0, node) || proc_exit_inprogress)
+		return;
+	while (replace_undo(node, node))
+	{
+		if (serving_clock_ms() >= until_ms)
+		{
+			ereport(
+				WARNING,
+				(errmsg("node %u may still be drained", node),
+				 errdetail("This node will return it to service when the cluster has a majority."),
+				 errhint("If this server stops before then, run SELECT nodedb.resume_node(%u).",
+						 node)));
+			return;
+		}
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
+						 PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+	}
+}
+
+/* Why the removal of `node` cannot proceed, as a sentence. */
+static char *removal_obstacle(NdNodeId node)
+{
+	const NodedbShared *s = nodedb_shared;
+	char *obstacle = NULL;
+	bool draining = false;
+
+	LWLockAcquire(s->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < s->n_members && !draining; i++)
+	{
+		const MemberHealth *h = &s->member_health[i].seen;
+		uint32 reason = member_health_reason(h);
+
+		if (s->members[i].node == node)
+		{
+			draining = !s->members[i].leaving && s->member_connected[i];
+			if (draining)
+				obstacle =
+					psprintf("The node is being drained. It leads %u groups and has %u sessions.",
+							 h->said.leads, h->said.clients);
+		}
+		else if (!s->member_connected[i] || !serving_reason_is_healthy(reason))
+			obstacle = psprintf(
+				"The remaining nodes must have all data and a quorum, but node %u %s.",
+				s->members[i].node,
+				s->member_connected[i] ? serving_reason_predicate(reason) : "is not connected");
+	}
+	LWLockRelease(s->status_lock);
+	return obstacle != NULL ? obstacle : pstrdup("The remaining nodes are catching up.");
+}
+
+/* What decommission_node() has last told its client. */
+typedef struct WaitReport
+{
+	uint64 next_at_ms;
+	char *obstacle;
+} WaitReport;
+
+static void report_wait(WaitReport *report, NdNodeId node)
+{
+	char *obstacle;
+
+	if (report == NULL || serving_clock_ms() < report->next_at_ms)
+		return;
+	report->next_at_ms = serving_clock_ms() + NOTICE_AFTER_MS;
+	obstacle = removal_obstacle(node);
+	if (report->obstacle != NULL && strcmp(obstacle, report->obstacle) == 0)
+	{
+		pfree(obstacle);
+		return;
+	}
+	report->obstacle = obstacle;
+	ereport(NOTICE, (errmsg("waiting to remove node %u", node), errdetail("%s", obstacle)));
+}
+
+/* Return false if the drain was ended by someone else. */
+static bool await_drain(NdNodeId node, WaitReport *report)
 {
 	TimestampTz disconnected_since = 0;
 	DrainState state;
 
-	if (node == nodedb_shared->self && nodedb_shared->n_members == 1)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("cannot drain the only node of a cluster"),
-						errdetail("No other node can take over its leadership and its clients."),
-						errhint("Stop the server without draining it.")));
-	if (node == nodedb_shared->self)
-		pg_atomic_write_u32(&nodedb_health->drain_caller, (uint32) MyProcPid);
-	(void) request_change(NODE_CHANGE_DRAIN, node, until_start, "");
-	while ((state = drain_state(node)) != DRAINED && state != REMOVED)
+	while ((state = drain_state(node)) == DRAINING || state == DISCONNECTED)
 	{
 		TimestampTz now = GetCurrentTimestamp();
 
@@ -142,14 +242,45 @@ static void drain(NdNodeId node, bool until_start)
 			disconnected_since = now;
 		/* The node is down, or it is isolated and its clients cannot write. */
 		else if (TimestampDifferenceExceeds(disconnected_since, now, 4 * nodedb_election_timeout))
-			return;
-		if (state == RESUMED)
-			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-							errmsg("node %u is no longer being drained: it was restarted, or "
-								   "nodedb.resume_node() was called",
-								   node)));
+			break;
+		report_wait(report, node);
 		sleep_until_next_poll();
 	}
+	return state != RESUMED;
+}
+
+/* `report` may be NULL. After an error, the node is drained only if it was before the call. */
+static void drain(NdNodeId node, bool until_start, WaitReport *report)
+{
+	bool was_drained;
+	volatile bool drained = false;
+	NodedbCommand *c;
+	Datum to_undo;
+
+	if (node == nodedb_shared->self && nodedb_shared->n_members == 1)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot drain the only node of a cluster"),
+						errdetail("No other node can take over its leadership and its clients."),
+						errhint("Stop the server without draining it.")));
+	if (node == nodedb_shared->self)
+		pg_atomic_write_u32(&nodedb_health->drain_caller, (uint32) MyProcPid);
+	was_drained = drain_state(node) != RESUMED;
+	c = begin_change(NODE_CHANGE_DRAIN, node, until_start, "");
+	/* This call takes over from an earlier one whose drain is not undone yet. */
+	while (node != 0 && replace_undo(node, 0))
+		was_drained = false;
+	to_undo = UInt32GetDatum(was_drained ? 0 : node);
+	PG_ENSURE_ERROR_CLEANUP(undo_drain, to_undo);
+	{
+		(void) command_wait(c, COMMAND_NONE);
+		drained = await_drain(node, report);
+	}
+	PG_END_ENSURE_ERROR_CLEANUP(undo_drain, to_undo);
+	if (!drained)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("node %u is no longer being drained: it was restarted, or "
+							   "nodedb.resume_node() was called",
+							   node)));
 }
 
 /*
@@ -158,7 +289,7 @@ static void drain(NdNodeId node, bool until_start)
  */
 Datum nodedb_drain_node(PG_FUNCTION_ARGS)
 {
-	drain(node_argument(fcinfo, 0), !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
+	drain(node_argument(fcinfo, 0), !PG_ARGISNULL(1) && PG_GETARG_BOOL(1), NULL);
 	PG_RETURN_VOID();
 }
 
@@ -202,17 +333,21 @@ static bool is_leaving(NdNodeId node)
 Datum nodedb_decommission_node(PG_FUNCTION_ARGS)
 {
 	NdNodeId node = (NdNodeId) PG_GETARG_INT32(0);
+	WaitReport report = {.next_at_ms = serving_clock_ms() + NOTICE_AFTER_MS};
 	NodedbCommand *c;
 
 	if (nodedb_shared != NULL)
 		require_other_node(node);
 	if (nodedb_shared != NULL && is_member(node) && !is_leaving(node))
-		drain(node, false);
+		drain(node, false, &report);
 	c = command_begin();
 	c->node = node;
 	(void) command_wait(c, COMMAND_REMOVE);
 	while (is_member(node))
+	{
+		report_wait(&report, node);
 		sleep_until_next_poll();
+	}
 	PG_RETURN_VOID();
 }
 

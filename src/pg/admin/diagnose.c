@@ -6,16 +6,9 @@
  */
 #include "diagnose.h"
 
+#include "shared/applier_blocker.h"
 #include "voided.h"
 #include "views.h"
-
-#include "replication/syncrep.h"
-#include "storage/lock.h"
-#include "storage/proc.h"
-#include "storage/procarray.h"
-#include "utils/array.h"
-#include "utils/fmgrprotos.h"
-#include "utils/timestamp.h"
 
 /* Returns true, with all fields of *t set, if the problem is present. */
 typedef bool (*DiagnosisCheck)(Diagnosis *t);
@@ -57,42 +50,26 @@ static bool diagnose_cannot_apply(Diagnosis *t)
 	return true;
 }
 
-/* How long the applier must wait for a lock before the wait is reported. */
-#define BLOCKED_MS 5000
-
 /* The applier waits for a lock whose holder neither it nor the guard can abort. */
 static bool diagnose_blocked_applier(Diagnosis *t)
 {
-	PGPROC *applier = BackendPidGetProc(nodedb_shared->applier_pid);
-	ArrayType *pids;
-	char *blocker = NULL;
+	char *blocker;
+	int pid;
 
-	if (nodedb_shared->applier_pid == 0 || applier == NULL || applier->waitLock == NULL ||
-		!TimestampDifferenceExceeds((TimestampTz) pg_atomic_read_u64(&applier->waitStart),
-									GetCurrentTimestamp(), BLOCKED_MS))
+	if (!applier_is_blocked(&pid))
 		return false;
-	pids = DatumGetArrayTypeP(
-		DirectFunctionCall1(pg_blocking_pids, Int32GetDatum(nodedb_shared->applier_pid)));
-	for (int i = 0; blocker == NULL && i < ArrayGetNItems(ARR_NDIM(pids), ARR_DIMS(pids)); i++)
+	if (pid == 0)
 	{
-		int pid = ((int32 *) ARR_DATA_PTR(pids))[i];
-		PGPROC *holder = pid == 0 ? NULL : BackendPidGetProc(pid);
-
-		if (pid == 0)
-		{
-			blocker = "a prepared transaction";
-			t->remedy = "Run COMMIT PREPARED or ROLLBACK PREPARED in the transaction's database. "
-						"To find it, run: SELECT gid, database, prepared FROM "
-						"pg_catalog.pg_prepared_xacts.";
-		}
-		else if (holder != NULL && holder->syncRepState == SYNC_REP_WAITING)
-		{
-			blocker = psprintf("process %d, which waits for a synchronous standby,", pid);
-			t->remedy = "Restart the standby, or remove it from synchronous_standby_names.";
-		}
+		blocker = "a prepared transaction";
+		t->remedy = "Run COMMIT PREPARED or ROLLBACK PREPARED in the transaction's database. "
+					"To find it, run: SELECT gid, database, prepared FROM "
+					"pg_catalog.pg_prepared_xacts.";
 	}
-	if (blocker == NULL)
-		return false;
+	else
+	{
+		blocker = psprintf("process %d, which waits for a synchronous standby,", pid);
+		t->remedy = "Restart the standby, or remove it from synchronous_standby_names.";
+	}
 	t->state = psprintf("APPLIES NOTHING (%s holds a lock that it needs)", blocker);
 	t->clients = "Strong reads and writes on this node wait or fail. The other nodes continue.";
 	return true;

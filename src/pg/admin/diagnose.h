@@ -52,6 +52,10 @@ extern bool diagnose_copy_has_stopped(void);
 extern bool diagnose_copy_stopped(Diagnosis *t);
 extern bool diagnose_backup_needed(Diagnosis *t);
 
+/* diagnose_serving.c: why this node cannot serve, and the state of members[index] in a few words. */
+extern bool diagnose_not_serving(Diagnosis *t);
+extern const char *diagnose_connected_member(uint32 index);
+
 /* diagnose_properties.c: a node property differs from the cluster's. */
 extern bool diagnose_differs(Diagnosis *t);
 

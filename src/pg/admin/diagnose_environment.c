@@ -87,7 +87,7 @@ bool diagnose_drained(Diagnosis *t)
 			if (s->members[i].drained != WIRE_DRAINED)
 				until = " The node also resumes at its next start.";
 		}
-	t->state = leads + clients > 0
+	t->state = leads + clients > 0 || !read_u32(&nodedb_health->drain_refuses)
 				   ? psprintf("IS BEING DRAINED (it leads %u groups, and %u sessions are still "
 							  "open)",
 							  leads, clients)
@@ -296,6 +296,7 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_address(&out[n]);
 	n += diagnose_no_majority(&out[n]);
 	n += diagnose_disk_full(&out[n]);
+	n += diagnose_not_serving(&out[n]);
 	n += diagnose_damaged_tables(&out[n]);
 	n += diagnose_drained(&out[n]);
 	n += diagnose_no_worker(&out[n]);

@@ -44,26 +44,19 @@ static MemberSnapshot *copy_members(uint32 *n)
 	return seen;
 }
 
-static bool is_reachable(const MemberSnapshot *s)
-{
-	return s->connected;
-}
-
 /* A ServingReason, or a number that only a newer version knows. */
 static uint32 reason_of(const MemberSnapshot *s)
 {
-	const MemberHealth *h = &s->health.seen;
+	uint32 reason = s->self ? serving_check().reason : member_health_reason(&s->health.seen);
 
-	if (s->self)
-		return serving_check().reason;
-	if (h->known && !h->said.ready)
-		return SERVING_STARTING;
-	return s->member.drained > 0 ? SERVING_DRAINED : SERVING_READY;
+	/* The drain mark can arrive before the member's report. */
+	return !s->self && reason == SERVING_READY && s->member.drained > 0 ? SERVING_DRAINED : reason;
 }
 
 static const char *state_of(const MemberSnapshot *s)
 {
 	const MemberHealth *h = &s->health.seen;
+	uint32 reason = reason_of(s);
 
 	if (s->member.leaving)
 		return "leaving";
@@ -71,8 +64,8 @@ static const char *state_of(const MemberSnapshot *s)
 		return s->member.drained > 0 ? "drained, away" : "away";
 	if (s->member.drained > 0)
 		return h->said.drained && h->said.leads + h->said.clients == 0 ? "drained" : "draining";
-	if (h->known && !h->said.ready)
-		return "starting";
+	if (!serving_reason_is_healthy(reason))
+		return serving_reason_code(reason);
 	if (h->flaps)
 		return "flapping";
 	return s->member.role == RAFT_VOTER || s->member.learns ? "working" : "joining";
@@ -178,7 +171,7 @@ Datum nodedb_show_readiness(PG_FUNCTION_ARGS)
 	for (uint32 i = 0; i < n; i++)
 	{
 		uint32 reason = reason_of(&seen[i]);
-		bool reachable = is_reachable(&seen[i]);
+		bool reachable = seen[i].connected;
 		bool ready = reachable && reason == SERVING_READY;
 		Datum values[3] = {
 			Int32GetDatum((int32) seen[i].member.node), BoolGetDatum(ready),

@@ -87,7 +87,7 @@ static void show_nodes(StringInfo out)
 		appendStringInfo(out, "\n  %-3u %-20s %-24s %-8s %s", m->node, m->name, m->address,
 						 m->role == RAFT_VOTER ? "voter" : "learner",
 						 m->node == s->self		  ? "this node"
-						 : s->member_connected[i] ? "connected"
+						 : s->member_connected[i] ? diagnose_connected_member(i)
 												  : "NOT CONNECTED");
 		if (m->zone[0] != '\0')
 			appendStringInfo(out, ", zone %s%s", m->zone,

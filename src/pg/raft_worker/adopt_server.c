@@ -115,6 +115,7 @@ static bool forget_cluster(bool is_own)
 		pg_atomic_write_u32(&nodedb_shared->n_groups, 0);
 		pg_atomic_write_u32(&nodedb_health->removed, 0);
 		pg_atomic_write_u32(&nodedb_health->drained, 0);
+		pg_atomic_write_u32(&nodedb_health->drain_refuses, 0);
 		status_state(MEMBER_NONE, "not in a cluster");
 	}
 	adoption_answer(status);

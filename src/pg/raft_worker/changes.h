@@ -13,6 +13,18 @@ extern void changes_turn(void);
 /* Return the number of clients. While this node is drained, also terminate their sessions. */
 extern uint32 drain_turn(void);
 
+/* Return nodes to service whose drain has failed (drain_undo.c). */
+extern void drain_undo_turn(void);
+
+/* Publish the raft worker's part of serving_check(), after the status (serving_watch.c). */
+extern void serving_watch_turn(void);
+/* Whether this node has seen its own removal in the list of members. */
+extern bool serving_watch_has_left(void);
+
+/* Record durably that this node was removed, and read that record at startup (removal_check.c). */
+extern void removal_check_note_removed(void);
+extern void removal_check_recall(void);
+
 /* Publish the members' health for the views. The caller holds status_lock. */
 extern void health_members(void);
 

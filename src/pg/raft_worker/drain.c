@@ -1,10 +1,18 @@
 /*
  * drain.c: moves the clients of a drained node to other nodes.
  *
- * New sessions are refused (session/start.c), so a client with several hosts tries the next one.
- * Existing sessions are terminated between two transactions with SQLSTATE 57P01, as at a server
- * shutdown, and unconditionally after nodedb.drain_timeout. Sessions that connect during the drain
- * and accept stale reads, such as monitoring and administrators, are not terminated.
+ * A drain has four phases, so that no client needs to see an error:
+ * 1. The node reports that it is not ready, but still accepts sessions for nodedb.drain_delay,
+ *    because a load balancer learns of the drain only at its next health check. This phase is
+ *    skipped if no load balancer has been checking.
+ * 2. New sessions are refused (session/start.c), so a client with several hosts tries the next one.
+ *    A session is terminated with SQLSTATE 57P01 once it has been idle for a second. Pools test
+ *    such a connection before they reuse it, but not one that was in use a moment ago.
+ * 3. After another nodedb.drain_delay, a session is terminated between any two transactions.
+ * 4. nodedb.drain_timeout after phase 2 began, all remaining sessions are terminated.
+ *
+ * Sessions that connect after phase 1 and accept stale reads, such as monitoring and
+ * administrators, are not terminated.
  */
 #include "changes.h"
 #include "worker.h"
@@ -12,6 +20,7 @@
 #include "util/drain.h"
 #include "health.h"
 #include "node/change.h"
+#include "serving.h"
 
 #include <signal.h>
 
@@ -19,6 +28,9 @@
 #include "storage/proc.h"
 #include "utils/backend_status.h"
 #include "utils/timestamp.h"
+
+#define POOL_IDLE_MS 1000
+#define PROBE_MEMORY_MS 60000 /* longer than the usual interval between health checks */
 
 /* Take the database from the applier, which runs as long as the node does. */
 static Oid replicated_database(void)
@@ -59,28 +71,44 @@ static uint32 end_sessions(TimestampTz since)
 {
 	Oid database = replicated_database();
 	int caller = (int) pg_atomic_read_u32(&nodedb_health->drain_caller);
-	bool all = nodedb_drain_timeout >= 0 &&
-			   TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_drain_timeout);
+	TimestampTz now = GetCurrentTimestamp();
+	bool all =
+		nodedb_drain_timeout >= 0 && TimestampDifferenceExceeds(since, now, nodedb_drain_timeout);
+	bool any_idle = TimestampDifferenceExceeds(since, now, nodedb_drain_delay);
 	uint32 n = 0;
 
 	pgstat_clear_backend_activity_snapshot();
 	for (int i = 1; i <= pgstat_fetch_stat_numbackends(); i++)
 	{
 		const PgBackendStatus *b = pg_backend_status(i);
+		TimestampTz idle_since;
 
 		if (b->st_backendType != B_BACKEND ||
 			(b->st_databaseid != database && !in_marked_database(b->st_procpid)) ||
 			b->st_proc_start_timestamp > since || b->st_procpid == caller)
 			continue;
 		n++;
-		if (b->st_state == STATE_IDLE || all)
+		/* Counting from `since` spares the sessions if a failed drain is undone at once. */
+		idle_since = Max(b->st_state_start_timestamp, since);
+		if (all || (b->st_state == STATE_IDLE &&
+					(any_idle || TimestampDifferenceExceeds(idle_since, now, POOL_IDLE_MS))))
 			(void) kill(b->st_procpid, SIGTERM);
 	}
 	return n;
 }
 
+/* A node that is drained when it starts has never been in a load balancer's rotation. */
+static bool load_balancer_needs_notice(void)
+{
+	uint64 probed_at_ms = pg_atomic_read_u64(&nodedb_health->probed_at_ms);
+
+	return probed_at_ms != 0 && serving_clock_ms() < probed_at_ms + PROBE_MEMORY_MS &&
+		   pg_atomic_read_u32(&nodedb_shared->caught_up);
+}
+
 uint32 drain_turn(void)
 {
+	static uint64 announced_at_ms = 0; /* 0 if phase 1 is skipped */
 	static TimestampTz since = 0;
 	static uint32 left = 0;
 	bool drained = node_drained(rw.node);
@@ -88,8 +116,8 @@ uint32 drain_turn(void)
 
 	if (drained != (pg_atomic_read_u32(&nodedb_health->drained) != 0))
 	{
-		since = GetCurrentTimestamp();
-		left = before = UINT32_MAX;
+		announced_at_ms = load_balancer_needs_notice() ? serving_clock_ms() : 0;
+		pg_atomic_write_u32(&nodedb_health->drain_refuses, 0);
 		pg_atomic_write_u32(&nodedb_health->drained, drained);
 		if (drained)
 			ereport(LOG,
@@ -102,6 +130,14 @@ uint32 drain_turn(void)
 	}
 	if (!drained)
 		return count_clients();
+	if (!pg_atomic_read_u32(&nodedb_health->drain_refuses))
+	{
+		if (announced_at_ms != 0 && serving_clock_ms() < announced_at_ms + nodedb_drain_delay)
+			return count_clients();
+		pg_atomic_write_u32(&nodedb_health->drain_refuses, 1);
+		since = GetCurrentTimestamp();
+		before = UINT32_MAX;
+	}
 	left = end_sessions(since);
 	if (left == 0 && before > 0)
 		ereport(LOG, (errmsg("nodedb: all clients of this drained node have disconnected")));

@@ -12,10 +12,12 @@
 #include "health.h"
 #include "node/change.h"
 #include "node/operate.h"
+#include "serving.h"
 
 #include "miscadmin.h"
 #include "utils/timestamp.h"
 
+#define REPORT_MS 150 /* less than the interval at which the status is published */
 #define CHECK_MS 1000
 #define CHECK_FILES_MS 5000 /* certificates */
 
@@ -113,7 +115,7 @@ static uint64 apply_lag(void)
 	return sum;
 }
 
-static void report_to_members(void)
+static void report_to_members(void (*send)(Node *, const WireHealth *))
 {
 	node_set_clock(rw.node, clock_us);
 	own.sent = clock_us(NULL);
@@ -121,7 +123,8 @@ static void report_to_members(void)
 	own.disk_us = (uint32) vfs_posix_job_us(rw.vfs);
 	own.ready = pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 &&
 				pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
-	node_tell_health(rw.node, &own);
+	own.drained = pg_atomic_read_u32(&nodedb_health->drain_refuses) != 0;
+	send(rw.node, &own);
 	/* The next loop iteration sends the report. Any delay would be measured as network latency. */
 	SetLatch(MyLatch);
 }
@@ -140,31 +143,59 @@ void health_members(void)
 		{
 			h->seen = (MemberHealth){.known = true, .said = own};
 			h->seen.said.leads = node_leads(rw.node);
-			h->seen.said.drained = node_drained(rw.node);
 		}
 		h->may_stop = node_may_stop(rw.node, node, h->why);
 	}
 }
 
+/* Return whether the reason has changed. */
+static bool update_serving(void)
+{
+	static bool was_refusing = false;
+	Serving serving = serving_check();
+	bool refusing =
+		!serving_reason_is_healthy(serving.reason) && serving.reason != SERVING_STARTING;
+
+	if (own.serving == serving.reason + 1U)
+		return false;
+	own.serving = serving.reason + 1U;
+	if (refusing)
+		ereport(LOG, (errmsg("nodedb: this node refuses new sessions, because it %s",
+							 serving_reason_predicate(serving.reason))));
+	else if (was_refusing && serving.ready)
+		ereport(LOG, (errmsg("nodedb: this node accepts new sessions again")));
+	was_refusing = refusing || (was_refusing && !serving.ready);
+	return true;
+}
+
 void health_publish(void)
 {
+	static uint64 reported_at_ms = 0;
 	static TimestampTz checked_at = 0;
 	static TimestampTz files_checked_at = 0;
 	TimestampTz now = GetCurrentTimestamp();
 	bool majority = check_majority();
 	uint32 clients = drain_turn();
-	bool gone = own.clients > 0 && clients == 0; /* drain_node() may be waiting for this */
+	bool changed = own.clients > 0 && clients == 0; /* drain_node() may be waiting for this */
 
 	own.clients = clients;
 	changes_turn();
-	if (gone)
-		report_to_members();
+	drain_undo_turn();
+	if (checked_at == 0)
+		removal_check_recall();
+	serving_watch_turn();
+	changed |= update_serving();
+	if (changed || serving_clock_ms() >= reported_at_ms + REPORT_MS)
+	{
+		reported_at_ms = serving_clock_ms();
+		report_to_members(node_repeat_health);
+	}
 	if (checked_at != 0 && !TimestampDifferenceExceeds(checked_at, now, CHECK_MS))
 		return;
 	checked_at = now;
-	if (!majority)
+	if (!majority || serving_watch_has_left())
 		removal_check_ask();
-	report_to_members();
+	report_to_members(node_tell_health);
 	check_disk();
 	check_groups();
 	pg_atomic_write_u32(&nodedb_health->log_held_by, node_log_held_by(rw.node));

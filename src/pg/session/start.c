@@ -1,37 +1,45 @@
 /*
- * start.c: who is let in while this server has not caught up since its start, or is drained.
+ * start.c: refuses new sessions while this node cannot serve them (../serving.h).
  *
- * Names are looked up before a statement could wait for a read index. So a node that comes back would say of a table that was made meanwhile, and
- * acknowledged, that it does not exist. Like a server in crash recovery it refuses instead: a client with several hosts goes on to the next.
+ * The refusal has SQLSTATE 57P03, as during crash recovery, so a client with several hosts tries the next one. It applies to replicated databases only.
  *
  * Invariants:
  * 1. No session whose read_consistency is bounded, strong, leased or fenced at its connection begins before everything up to a read index asked for after the start is shown here.
- * 2. Nobody waits longer than nodedb.commit_timeout, majority or not. 57P03 tells how far this node is.
- * 3. "local" and "session" promise nothing about others' changes and are let in at once: as startup options, or by the configuration file. What
- *    ALTER ROLE or ALTER DATABASE say is not known yet, for a refusal after the authentication would no longer send libpq to its next host.
- * 4. Who is let in to a drained node (raft_worker/drain.c) has asked for an older state in the same way: its other clients shall go on to the next one.
- * 5. A node that takes no part (no cluster, FAILED, QUARANTINED) lets everybody in, who then learn why it refuses their statements.
+ *    Names are looked up before a statement could wait for a read index, so the session would miss a table that was created while the node was down.
+ * 2. Only a starting node makes a client wait, and never longer than nodedb.commit_timeout.
+ * 3. "local" and "session" promise nothing about others' changes and are always admitted. On a drained node (raft_worker/drain.c), ALTER ROLE and ALTER DATABASE do not count,
+ *    because an application's clients must leave that node.
+ * 4. Administrators, monitoring and replication are admitted unless the node is starting or drained. They then learn why it refuses their statements.
+ * 5. A server that is not a member of a cluster admits everybody.
  */
 #include "session.h"
 
 #include "util/drain.h"
 #include "databases.h"
+#include "greeting.h"
 #include "health.h"
+#include "serving.h"
 #include "shmem.h"
 #include "wait.h"
 
 /* Kerberos' headers are not wanted for this; Port has a pointer in their place, so that its layout is the same. */
 #undef ENABLE_GSS
+#include "catalog/pg_authid.h"
 #include "libpq/auth.h"
 #include "libpq/libpq-be.h"
 #include "miscadmin.h"
 #include "postmaster/postmaster.h"
+#include "replication/walsender.h"
+#include "utils/acl.h"
 #include "utils/guc.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
 #define POLL_MS 10
+#define START_WAIT_MS 1000		/* for an application, which may have other hosts to try */
+
+#define LOCAL_READS_HINT "Use another node, or connect with the option -c nodedb.read_consistency=local."
 
 static ClientAuthentication_hook_type prev_client_authentication = NULL;
 
@@ -87,6 +95,15 @@ wants_newest(Port *port)
 		pg_strcasecmp(level, "fenced") == 0;
 }
 
+/* Superusers have the privileges of every role. This reads only shared catalogs. */
+static bool
+is_privileged(Port *port)
+{
+	Oid			role = get_role_oid(port->user_name, true);
+
+	return am_walsender || (OidIsValid(role) && has_privs_of_role(role, ROLE_PG_MONITOR));
+}
+
 /* ---- waiting ---- */
 
 static bool
@@ -125,43 +142,87 @@ progress(void)
 	return "No majority of the cluster's nodes has answered.";
 }
 
-static void
-await_start(void)
+/* Wait for a while for a starting node to catch up, and return whether it is no longer starting. */
+static bool
+await_start(Port *port)
 {
+	static TimestampTz end = 0;	/* a login may wait twice */
+	bool		privileged = is_privileged(port);
 	/* Not as long as PostgreSQL itself waits for a client's authentication: its message would not say why. */
 	int			timeout_ms = Min(nodedb_commit_timeout, AuthenticationTimeout * 500);
-	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), timeout_ms);
 
+	if (end == 0)
+		end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), privileged ? timeout_ms : Min(timeout_ms, START_WAIT_MS));
 	ConditionVariablePrepareToSleep(&nodedb_shared->applied_cv);
 	while (starting())
 	{
 		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 
-		if (left <= 0)
+		if (left <= 0 || (!privileged && serving_check().reason != SERVING_STARTING))
 		{
 			ConditionVariableCancelSleep();
-			ereport(FATAL,
-					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-					 errmsg("this node is starting and has not caught up with the cluster"),
-					 errdetail("%s", progress()),
-					 errhint("Wait, use another node, or connect with the option -c nodedb.read_consistency=local to see an older state.")));
+			return false;
 		}
 		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, Min(left, POLL_MS), PG_WAIT_EXTENSION);
 	}
 	ConditionVariableCancelSleep();
 	/* What the last of these commits changed in the catalogues is told to us by now. */
 	wait_watermark(1, 0, 0);
+	InvalidateCatalogSnapshot();
+	return true;
+}
+
+/* ---- refusing ---- */
+
+static void
+refuse_as_starting(void)
+{
+	ereport(FATAL,
+			(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+			 errmsg("this node is starting and has not caught up with the cluster"),
+			 errdetail("%s", progress()),
+			 errhint("Wait, use another node, or connect with the option -c nodedb.read_consistency=local to see an older state.")));
 }
 
 static void
 refuse_if_drained(void)
 {
-	if (pg_atomic_read_u32(&nodedb_health->drained))
+	/* A decommissioned node is still marked as drained, but cannot be resumed. */
+	if (pg_atomic_read_u32(&nodedb_health->drain_refuses) && serving_check().reason != SERVING_REMOVED)
 		ereport(FATAL,
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 				 errmsg("this node is drained and does not accept new clients"),
-				 errhint("Use another node, or connect with the option -c nodedb.read_consistency=local. To return this node to service, run SELECT nodedb.resume_node(%u) on any node.",
-						 nodedb_shared->self)));
+				 errdetail("An administrator has drained the node."),
+				 errhint(LOCAL_READS_HINT " To return this node to service, run SELECT nodedb.resume_node(%u) on any node.", nodedb_shared->self)));
+}
+
+static void
+refuse_as_not_serving(const Serving *serving)
+{
+	ereport(FATAL,
+			(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+			 errmsg("this node %s and does not accept new clients", serving_reason_predicate(serving->reason)),
+			 errdetail("%s", serving->detail),
+			 errhint(LOCAL_READS_HINT " %s", serving->hint)));
+}
+
+/* What client_authentication() has found, for check_with_settings(). */
+static struct
+{
+	Serving		serving;
+	bool		starting;
+	bool		privileged;
+}			login;
+
+static void
+check_with_settings(void)
+{
+	if (nodedb_read_consistency < READ_BOUNDED)
+		return;
+	if (login.starting)
+		refuse_as_starting();
+	if (!login.privileged)
+		refuse_as_not_serving(&login.serving);
 }
 
 static bool
@@ -177,8 +238,8 @@ is_replicated(Port *port)
 	/* It may have been created while this node was down. */
 	if (!database.exists && (database.others_marked || nodedb_scope == SCOPE_SERVER) && starting() && wants_newest(port))
 	{
-		await_start();
-		InvalidateCatalogSnapshot();
+		if (!await_start(port))
+			refuse_as_starting();
 		database = databases_look_up_at_login(port->database_name);
 	}
 	if (database.marked && pg_backend(MyProc) >= 0)
@@ -191,16 +252,28 @@ client_authentication(Port *port, int status)
 {
 	if (prev_client_authentication)
 		prev_client_authentication(port, status);
-	if (status != STATUS_OK || nodedb_shared == NULL || !is_replicated(port) ||
-		(!starting() && !pg_atomic_read_u32(&nodedb_health->drained)) || !wants_newest(port))
+	if (status != STATUS_OK || nodedb_shared == NULL)
 		return;
-	refuse_if_drained();
-	if (starting())
+	if (!is_replicated(port))
 	{
-		await_start();
-		InvalidateCatalogSnapshot();
+		/* A witness lacks the application's databases, and "does not exist" would not make the client try another host. */
+		login.serving = serving_check();
+		if (login.serving.reason == SERVING_WITNESS && !am_walsender && !databases_look_up_at_login(port->database_name).exists)
+			refuse_as_not_serving(&login.serving);
+		return;
 	}
-	refuse_if_drained();
+	login.starting = starting();
+	if (wants_newest(port))
+	{
+		refuse_if_drained();
+		login.starting = login.starting && !await_start(port);
+		refuse_if_drained();
+	}
+	login.serving = serving_check();
+	if (!login.starting && (login.serving.ready || login.serving.reason == SERVING_NOT_A_MEMBER || login.serving.reason == SERVING_DRAINED))
+		return;
+	login.privileged = is_privileged(port);
+	greeting_intercept(check_with_settings);
 }
 
 void

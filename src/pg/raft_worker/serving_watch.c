@@ -1,0 +1,106 @@
+/*
+ * serving_watch.c: finds the reasons for not serving (../serving.h) that only the raft worker can
+ * see, or that count only after they have lasted for a while.
+ *
+ * Invariants:
+ * 1. An election, a reconnection or a restart of the applier is over before it counts.
+ * 2. A reason ends as soon as its condition does.
+ * 3. An applier that is only slow does not count. All nodes replay a large transaction at the same
+ *    time, so they would all refuse their clients.
+ */
+#include "changes.h"
+#include "worker.h"
+
+#include "copy/copy.h"
+#include "damage.h"
+#include "health.h"
+#include "serving.h"
+#include "shared/applier_blocker.h"
+#include "voided.h"
+
+#define CANNOT_APPLY_MS 1000 /* the applier retries an entry that has failed */
+#define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */
+
+/* Whether `condition` has been true at every call for `duration_ms`. */
+static bool has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
+{
+	uint64 now_ms = serving_clock_ms();
+
+	if (!condition)
+		*since_ms = 0;
+	else if (*since_ms == 0)
+		*since_ms = now_ms;
+	return condition && now_ms - *since_ms >= duration_ms;
+}
+
+static bool group_lacks_leader(void)
+{
+	for (NdGroupId g = 0; g < raft_worker_groups(); g++)
+		if (nodedb_groups[g].status.raft.leader == 0)
+			return true;
+	return nodedb_shared->has_sequencer && nodedb_shared->sequencer.raft.leader == 0;
+}
+
+static bool group_is_frozen(void)
+{
+	for (NdGroupId g = 0; g < raft_worker_groups(); g++)
+		if (nodedb_groups[g].status.frozen != NULL)
+			return true;
+	return nodedb_shared->has_sequencer && nodedb_shared->sequencer.frozen != NULL;
+}
+
+/* If most log disks are full, nothing commits, and every node can still answer reads. */
+static bool log_holds_node_back(void)
+{
+	return (pg_atomic_read_u32(&nodedb_health->log_full) || copy_shared->log_needs_copy) &&
+		   node_is_behind(rw.node);
+}
+
+static bool is_not_applying(void)
+{
+	static uint64 cannot_apply_since_ms = 0;
+	static uint64 no_applier_since_ms = 0;
+	bool cannot_apply = voided_shared->stands_at[0] != '\0' || log_holds_node_back();
+	bool no_applier =
+		pg_atomic_read_u32(&nodedb_health->no_worker) &&
+		pg_atomic_read_u64(&nodedb_shared->turn) < pg_atomic_read_u64(&nodedb_shared->tickets_end);
+	int blocker;
+
+	cannot_apply = has_lasted(&cannot_apply_since_ms, cannot_apply, CANNOT_APPLY_MS);
+	no_applier = has_lasted(&no_applier_since_ms, no_applier, NO_APPLIER_MS);
+	return cannot_apply || no_applier || group_is_frozen() || applier_is_blocked(&blocker);
+}
+
+bool serving_watch_has_left(void)
+{
+	const NodedbShared *s = nodedb_shared;
+
+	for (uint32 i = 0; i < s->n_members; i++)
+		if (s->members[i].node == s->self)
+			return false;
+	/* A node that is still joining may know only an older list of members. */
+	return s->self <= s->newest_member && pg_atomic_read_u32(&nodedb_shared->caught_up);
+}
+
+void serving_watch_turn(void)
+{
+	static uint64 no_leader_since_ms = 0;
+	bool has_majority = node_hears_majority(rw.node);
+	/* After a partition has healed, the election gets its full time. */
+	bool no_leader = has_lasted(&no_leader_since_ms, has_majority && group_lacks_leader(),
+								serving_patience_ms());
+	bool not_applying = is_not_applying();
+	ServingReason reason = SERVING_READY;
+
+	(void) damage_table_count(); /* loads the list, which serving_check() must not do */
+	if (serving_watch_has_left())
+		reason = SERVING_REMOVED;
+	else if (!has_majority)
+		reason = SERVING_NO_MAJORITY;
+	else if (not_applying)
+		reason = SERVING_NOT_APPLYING;
+	else if (no_leader)
+		reason = SERVING_NO_LEADER;
+	pg_atomic_write_u32(&nodedb_health->watched_reason, reason);
+	pg_atomic_write_u64(&nodedb_health->watched_at_ms, serving_clock_ms());
+}

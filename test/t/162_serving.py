@@ -1,0 +1,244 @@
+#!/usr/bin/env python3
+"""A node that cannot serve refuses new sessions in a way that sends libpq to its next host, and
+every report agrees about it. A drain that fails changes nothing.
+
+The time limits themselves are tested in ticks, in test/unit/test_node_health.c."""
+import contextlib
+import os
+import signal
+import subprocess
+
+from harness import equal, fails, long_test, main, poll, setup, test
+import pq
+from scenario import SECONDS, Session, local, make
+
+NODEDB_NODE = os.path.join(os.path.dirname(os.path.realpath(__file__)),
+                           "..", "..", "src", "tools", "nodedb_node")
+LOCAL_READS = "options='-c nodedb.read_consistency=local'"
+
+setup(nodes=3, conf=["nodedb.auto_rebuild = off", "nodedb.mend_wait = '1h'"])
+
+
+def create_roles(c):
+    if not c.value(1, "SELECT 1 FROM pg_roles WHERE rolname = 'app'"):
+        make(c, "CREATE ROLE app LOGIN", "CREATE ROLE monitor LOGIN IN ROLE pg_monitor",
+             "CREATE ROLE reporter LOGIN",
+             "ALTER ROLE reporter SET nodedb.read_consistency = 'local'")
+
+
+def connect(c, nodes, user, more=""):
+    ports = ",".join(str(c.servers[i].port) for i in nodes)
+    hosts = ",".join("127.0.0.1" for _ in nodes)
+    return pq.Connection("%s host=%s port=%s user=%s %s" % (c.dsn(1), hosts, ports, user, more), 60)
+
+
+def chosen_node(c, nodes, user, more=""):
+    """The node on which libpq ends up."""
+    with connect(c, nodes, user, more) as session:
+        port = int(session.value("SHOW port"))
+    return next(i for i in nodes if c.servers[i].port == port)
+
+
+def tool(c, node, *words):
+    done = subprocess.run([NODEDB_NODE, *words, "--", "-d", c.dsn(node)], stdout=subprocess.PIPE,
+                          stderr=subprocess.STDOUT, text=True, timeout=SECONDS)
+    return done.returncode, done.stdout
+
+
+def await_reason(c, node, reason):
+    poll("node %d to report %s" % (node, reason),
+         lambda: local(c, node, "SELECT reason FROM nodedb.ready()") == reason, SECONDS)
+
+
+def await_report(c, observer, node, reason):
+    query = "SELECT ready::text, reason FROM nodedb.nodes WHERE node_id = %d" % node
+    wanted = [("false" if reason else "true", reason)]
+    poll("node %d to see node %d as %s" % (observer, node, reason),
+         lambda: c.execute(observer, query, consistency="local") == wanted, SECONDS)
+
+
+def assert_refuses(c, node, reason, words):
+    await_reason(c, node, reason)
+    message = str(fails("08006", connect, c, [node], "app"))
+    equal([part in message for part in (words, "DETAIL:", "HINT:")], [True] * 3, message)
+    status, output = tool(c, node, "ready")
+    equal((status, reason in output), (1, True), output)
+
+
+def await_service(c):
+    for i in c.running():
+        await_reason(c, i, None)
+        await_report(c, 1, i, None)
+
+
+@contextlib.contextmanager
+def paused(c, *nodes):
+    """The connections stay open, as in a partition that drops packets."""
+    try:
+        for i in nodes:
+            c.pause(i)
+        yield
+    finally:
+        for i in nodes:
+            c.resume(i)
+
+
+@test
+def node_that_applies_nothing_admits_only_those_who_can_use_it(c):
+    create_roles(c)
+    make(c, "CREATE TYPE state AS ENUM ('open')")
+    rename = "SET nodedb.replicate_ddl = off; ALTER TYPE %s RENAME TO %s"
+    with c.connect(3) as repair:
+        repair.execute(rename % ("state", "mislaid"))
+        with Session(c, 1) as creator:
+            creator.start("CREATE TABLE invoice (s state)")
+            assert_refuses(c, 3, "not_applying", "applies nothing")
+            await_reason(c, 1, None)
+            equal(poll("a session", lambda: chosen_node(c, [3, 1], "app")), 1)
+            for user, more in (("app", LOCAL_READS), ("reporter", ""), ("monitor", ""),
+                               ("postgres", ""), ("app", "dbname=postgres")):
+                equal(chosen_node(c, [3, 1], user, more), 3, user + " " + more)
+            # The startup option overrides the role's setting.
+            fails("08006", connect, c, [3], "reporter",
+                  "options='-c nodedb.read_consistency=strong'")
+            # An error during the startup still reaches the client.
+            error = fails("08006", connect, c, [3], "postgres", "options='-c work_mem=much'")
+            equal("work_mem" in str(error), True, str(error))
+            writable = "target_session_attrs=read-write"
+            equal(chosen_node(c, [3, 1], "postgres", writable), 1)
+            equal(c.value(3, "SHOW default_transaction_read_only"), "off")
+
+            await_report(c, 1, 3, "not_applying")
+            poll("the other reports of node 1", lambda: (
+                local(c, 1, "SELECT state FROM nodedb.health WHERE node_id = 3") == "not_applying"
+                and "but it applies nothing" in local(c, 1, "SELECT nodedb.status()")
+                and "node 3 applies nothing" in local(
+                    c, 1, "SELECT reason FROM nodedb.may_stop(2) WHERE NOT may_stop")))
+            repair.execute("SET nodedb.read_consistency = local")
+            repair.execute(rename % ("mislaid", "state"))
+            equal(creator.end(), "ok")
+    await_service(c)
+    equal(poll("a session", lambda: chosen_node(c, [3], "postgres", writable)), 3)
+
+
+@test
+def node_that_hears_no_majority_refuses(c):
+    create_roles(c)
+    with paused(c, 2, 3):
+        assert_refuses(c, 1, "no_majority", "cannot reach a majority")
+        equal(chosen_node(c, [1], "monitor"), 1)
+    await_service(c)
+    equal(poll("a session", lambda: chosen_node(c, [1], "app")), 1)
+
+
+def start_blocked_drain(c, blocker, administrator):
+    blocker.execute("BEGIN")
+    administrator.start("SELECT nodedb.drain_node(%d)" % blocker.node)
+    await_reason(c, blocker.node, "drained")
+
+
+@test
+def canceled_drain_is_undone(c):
+    create_roles(c)
+    with Session(c, 2) as blocker, Session(c, 1) as administrator:
+        start_blocked_drain(c, blocker, administrator)
+        # A drain moves applications away whatever their roles' settings are.
+        poll("a refusal", lambda: chosen_node(c, [2, 1], "reporter") == 1)
+        administrator.connection.cancel()
+        equal(administrator.end(), "57014")
+        await_service(c)
+        blocker.execute("COMMIT")
+
+
+@long_test
+def terminated_drain_is_undone_unless_the_node_was_drained_before(c):
+    with Session(c, 2) as blocker, Session(c, 1) as first, Session(c, 3) as second:
+        start_blocked_drain(c, blocker, first)
+        await_report(c, 3, 2, "drained")
+        second.execute("SET statement_timeout = 300")
+        fails("57014", second.execute, "SELECT nodedb.drain_node(2)")
+        equal(local(c, 2, "SELECT reason FROM nodedb.ready()"), "drained")
+        os.kill(first.pid, signal.SIGTERM)
+        first.end()
+        await_service(c)
+        status, output = tool(c, 2, "drain", "--wait", "4")
+        equal(status, 1, output)
+        await_service(c)
+        blocker.execute("COMMIT")
+
+
+@long_test
+def drain_without_a_majority_does_not_take_effect_later(c):
+    c.lead(0, 1)
+    with Session(c, 1, "SET nodedb.commit_timeout = 500") as administrator:
+        with paused(c, 2, 3):
+            fails("57P03", administrator.execute, "SELECT nodedb.drain_node(1)")
+    poll("a commit in group 0", lambda: c.value(1, "SELECT 1 FROM nodedb.rotate_token()"), SECONDS)
+    await_service(c)
+
+
+@long_test
+def node_whose_raft_worker_hangs_refuses(c):
+    create_roles(c)
+    worker = int(local(c, 3, "SELECT pid FROM pg_stat_activity "
+                             "WHERE backend_type = 'nodedb raft worker'"))
+    os.kill(worker, signal.SIGSTOP)
+    try:
+        assert_refuses(c, 3, "unresponsive", "is not responding")
+    finally:
+        os.kill(worker, signal.SIGCONT)
+    await_service(c)
+
+
+@long_test
+def restarted_node_without_a_majority_does_not_make_applications_wait(c):
+    create_roles(c)
+    c.servers[1].configure("nodedb.commit_timeout = '10min'\nauthentication_timeout = '10min'")
+    with paused(c, 2, 3):
+        c.restart(1)
+        assert_refuses(c, 1, "no_majority", "is starting")
+        equal(chosen_node(c, [1], "reporter"), 1)
+    await_service(c)
+
+
+@long_test
+def quarantined_node_is_reported_as_such(c):
+    create_roles(c)
+    make(c, "CREATE TABLE damaged (id int PRIMARY KEY)")
+    rename = "SET allow_system_table_mods = on; UPDATE pg_class SET relname = '%s' " \
+             "WHERE relname = '%s'"
+    c.servers[3].configure("nodedb.mend_wait = 0")
+    with c.connect(3, consistency="local") as session:
+        session.execute("SELECT pg_reload_conf()")
+        session.execute(rename % ("mislaid", "damaged"))
+        c.execute(1, "INSERT INTO damaged VALUES (1)")
+        assert_refuses(c, 3, "quarantined", "is quarantined")
+        await_report(c, 1, 3, "quarantined")
+        equal(local(c, 1, "SELECT state FROM nodedb.health WHERE node_id = 3"), "quarantined")
+        session.execute(rename % ("damaged", "mislaid"))
+    c.restart(3)
+    await_service(c)
+
+
+@long_test
+def decommission_says_what_it_waits_for_and_the_node_remembers_its_removal(c):
+    create_roles(c)
+    c.stop(2)
+    await_report(c, 1, 2, "unreachable")
+    with Session(c, 1) as administrator:
+        administrator.start("SELECT nodedb.decommission_node(3)")
+        poll("a notice", lambda: any("node 2 is not connected" in notice
+                                     for notice in administrator.connection.notices), SECONDS)
+        c.start(2)
+        equal(administrator.end(), "ok")
+    poll("node 3 to learn of its removal",
+         lambda: "REMOVED" in local(c, 3, "SELECT nodedb.status()"), SECONDS)
+    with paused(c, 1, 2):
+        c.restart(3)
+        await_reason(c, 3, "removed")
+        equal("REMOVED" in local(c, 3, "SELECT nodedb.status()"), True)
+        assert_refuses(c, 3, "removed", "was removed")
+    c.stop(3)
+
+
+main()

@@ -1,0 +1,133 @@
+/*
+ * test_node_health.c: when a node counts as cut off, and how the reasons for not serving reach the
+ * other members and may_stop.
+ */
+#include "node_kit.h"
+
+#include "../../src/node/member_health.h"
+
+#define REPORT_TICKS 20	  /* 200 ms, as in the raft worker */
+#define SILENCE_TICKS 100 /* one second */
+
+static uint32_t serving[KIT_NODES + 1]; /* WireHealth.serving of each node */
+
+static void run(Kit *k, uint32_t ticks)
+{
+	for (uint32_t done = 0; done < ticks; done += REPORT_TICKS)
+	{
+		for (NdNodeId id = 1; id <= KIT_NODES; id++)
+			if (k->nodes[id].node != NULL && !k->nodes[id].stopped)
+				node_tell_health(k->nodes[id].node,
+								 &(WireHealth){.ready = true, .serving = serving[id]});
+		kit_tick(k, REPORT_TICKS);
+	}
+}
+
+static Kit *start_cluster(uint32_t n_nodes, uint32_t serving_of_all)
+{
+	Kit *k = kit_cluster(n_nodes, 1);
+
+	for (NdNodeId id = 1; id <= KIT_NODES; id++)
+		serving[id] = serving_of_all;
+	assert_int_not_equal(kit_leader(k, 0), 0);
+	run(k, 2 * SILENCE_TICKS);
+	return k;
+}
+
+static uint32_t reason_seen(Kit *k, NdNodeId at, NdNodeId of)
+{
+	MemberHealth health;
+
+	assert_true(node_member_health(k->nodes[at].node, of, &health));
+	return member_health_reason(&health);
+}
+
+static void test_silent_majority(void **state)
+{
+	Kit *k = start_cluster(3, SERVING_READY + 1);
+
+	(void) state;
+	k->nodes[2].stopped = k->nodes[3].stopped = true;
+	run(k, SILENCE_TICKS - 2 * REPORT_TICKS);
+	assert_true(node_hears_majority(k->nodes[1].node));
+	run(k, 2 * REPORT_TICKS);
+	assert_false(node_hears_majority(k->nodes[1].node));
+	/* Their own pause is not a silence of the others. */
+	assert_true(node_hears_majority(k->nodes[2].node));
+	run(k, 2 * SILENCE_TICKS);
+	assert_int_equal(reason_seen(k, 1, 3), SERVING_UNRESPONSIVE);
+	k->nodes[2].stopped = false;
+	run(k, REPORT_TICKS);
+	assert_true(node_hears_majority(k->nodes[1].node));
+	assert_int_equal(reason_seen(k, 1, 2), SERVING_READY);
+	kit_free(k);
+}
+
+static void test_election_cuts_off_no_node(void **state)
+{
+	Kit *k = start_cluster(5, SERVING_READY + 1);
+	NdNodeId leader = kit_leader(k, 1);
+
+	(void) state;
+	k->nodes[leader].stopped = true;
+	for (int i = 0; i < 15; i++)
+	{
+		run(k, REPORT_TICKS);
+		for (NdNodeId id = 1; id <= 5; id++)
+			assert_true(node_hears_majority(k->nodes[id].node));
+	}
+	kit_free(k);
+}
+
+static void test_older_members_count_while_connected(void **state)
+{
+	Kit *k = start_cluster(3, 0);
+
+	(void) state;
+	k->nodes[2].stopped = k->nodes[3].stopped = true;
+	run(k, 2 * SILENCE_TICKS);
+	assert_true(node_hears_majority(k->nodes[1].node));
+	assert_int_equal(reason_seen(k, 1, 2), SERVING_READY);
+	kit_stop(k, 2, true);
+	kit_stop(k, 3, true);
+	run(k, SILENCE_TICKS + REPORT_TICKS);
+	assert_false(node_hears_majority(k->nodes[1].node));
+	kit_free(k);
+}
+
+static void test_may_stop_follows_the_reasons(void **state)
+{
+	Kit *k = start_cluster(3, SERVING_READY + 1);
+	char why[NODE_WHY_BYTES];
+
+	(void) state;
+	/* The last number is one that only a newer version knows. */
+	for (uint32_t reason = SERVING_READY; reason <= SERVING_REASONS; reason++)
+	{
+		serving[3] = reason + 1;
+		run(k, REPORT_TICKS);
+		assert_int_equal(reason_seen(k, 1, 3), reason);
+		assert_non_null(serving_reason_code(reason));
+		for (NdNodeId at = 1; at <= 3; at += 2)
+		{
+			assert_true(node_may_stop(k->nodes[at].node, 3, why));
+			assert_int_equal(node_may_stop(k->nodes[at].node, 2, why),
+							 serving_reason_is_healthy(reason));
+			if (!serving_reason_is_healthy(reason))
+				assert_non_null(strstr(why, serving_reason_predicate(reason)));
+		}
+	}
+	kit_free(k);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(test_silent_majority),
+		cmocka_unit_test(test_election_cuts_off_no_node),
+		cmocka_unit_test(test_older_members_count_while_connected),
+		cmocka_unit_test(test_may_stop_follows_the_reasons),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
