@@ -675,18 +675,35 @@ COMMENT ON FUNCTION ready IS
 
 CREATE FUNCTION show_readiness(OUT node_id int, OUT ready boolean, OUT reason text)
 	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_readiness' LANGUAGE C VOLATILE;
+CREATE FUNCTION show_node_keys(OUT node_id int, OUT tls boolean, OUT key_fingerprint text)
+	RETURNS SETOF record
+	AS 'MODULE_PATHNAME', 'nodedb_show_node_keys' LANGUAGE C VOLATILE;
 CREATE FUNCTION show_zones(OUT node_id int, OUT zone text)
 	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_zones' LANGUAGE C VOLATILE;
 CREATE OR REPLACE VIEW nodes AS
-	SELECT n.*, r.ready, r.reason, z.zone
+	SELECT n.*, r.ready, r.reason, z.zone, k.tls, k.key_fingerprint
 	FROM show_nodes() n LEFT JOIN show_readiness() r USING (node_id)
 		LEFT JOIN show_zones() z USING (node_id)
+		LEFT JOIN show_node_keys() k USING (node_id)
 	ORDER BY node_id;
 COMMENT ON COLUMN nodes.ready IS
 	'True if the listed node can serve clients, as it last reported to this node';
 COMMENT ON COLUMN nodes.reason IS
 	'Why the listed node cannot serve clients: a reason code of ready(), or unreachable. NULL if '
 	'it is ready.';
+COMMENT ON COLUMN nodes.tls IS
+	'True if the connection to the listed node is encrypted and authenticated, and NULL if there '
+	'is no connection. For this node, true if it refuses connections without TLS.';
+COMMENT ON COLUMN nodes.key_fingerprint IS
+	'The SHA-256 fingerprint of the node''s public key, or NULL if it has not registered a key';
+
+CREATE FUNCTION set_node_key(node_id int, fingerprint text) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_set_node_key' LANGUAGE C VOLATILE STRICT;
+REVOKE ALL ON FUNCTION set_node_key(int, text) FROM PUBLIC;
+COMMENT ON FUNCTION set_node_key IS
+	'Registers a new key for a node whose key file was lost or replaced. status() on that node '
+	'shows the fingerprint. The old key stops working. The function fails while the node is '
+	'connected with its old key.';
 
 -- ---- zones and node names (docs/topologies.md) ----
 

@@ -84,6 +84,29 @@ static bool drain_would_lose_quorum(const Node *n, NodeChange *c)
 
 /* ---- checking whether a change has taken effect ---- */
 
+/* A mistaken call must not disconnect a working node, which the quorum may depend on. */
+static NdStatus key_change_status(const Node *n, NodeChange *c, const WireMember *m)
+{
+	NdNodeId owner = node__key_owner(n, &c->key);
+
+	if (!node_has_attributes(n))
+		return ND_VERSION;
+	if (owner == c->node)
+		return ND_OK;
+	if (owner != 0)
+		snprintf(c->why, sizeof(c->why), "node %u already has this key", owner);
+	else if (!wire_key_is_set(&c->key) ||
+			 (c->node == n->config.self && !wire_key_equal(&c->key, &n->attributes.key)))
+		snprintf(c->why, sizeof(c->why), "node %u does not have this key", c->node);
+	else if (node__connected(n, c->node))
+		snprintf(c->why, sizeof(c->why), "node %u is connected with its current key", c->node);
+	else if (strlen(m->name) + strlen(m->address) > WIRE_MEMBER_TEXT_MAX)
+		snprintf(c->why, sizeof(c->why), "the name and address of node %u are too long", c->node);
+	else
+		return ND_BUSY;
+	return ND_INVALID;
+}
+
 static NdStatus member_change_status(const Node *n, NodeChange *c)
 {
 	WireMember m;
@@ -96,6 +119,8 @@ static NdStatus member_change_status(const Node *n, NodeChange *c)
 		snprintf(c->why, sizeof(c->why), "node %u is being removed", c->node);
 		return ND_INVALID;
 	}
+	if (c->kind == NODE_CHANGE_KEY)
+		return key_change_status(n, c, &m);
 	if (c->kind == NODE_CHANGE_RESUME)
 		return m.drained == 0 ? ND_OK : ND_BUSY;
 	if (c->kind == NODE_CHANGE_DRAIN)
@@ -146,6 +171,7 @@ static NdStatus change_status(const Node *n, NodeChange *c)
 		case NODE_CHANGE_DRAIN:
 		case NODE_CHANGE_RESUME:
 		case NODE_CHANGE_NAME:
+		case NODE_CHANGE_KEY:
 			return member_change_status(n, c);
 		case NODE_CHANGE_VOTERS:
 			if (n->has_meta && n->meta.voters == c->number)
@@ -180,6 +206,8 @@ static void write_member(Node *n, NodeChange *c)
 		return;
 	if (c->kind == NODE_CHANGE_NAME)
 		memcpy(m.name, c->name, sizeof(m.name));
+	else if (c->kind == NODE_CHANGE_KEY)
+		m.key = c->key;
 	else if (c->kind == NODE_CHANGE_RESUME)
 		m.drained = 0;
 	else if (drain_would_lose_quorum(n, c))

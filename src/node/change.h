@@ -19,6 +19,7 @@ typedef enum NodeChangeKind
 	NODE_CHANGE_LEADER = 6,			/* make `node` the leader of group `number` */
 	NODE_CHANGE_BALANCE = 7,		/* give each group its preferred leader (balance.c) */
 	NODE_CHANGE_PREFERRED_ZONE = 8, /* prefer leaders in zone `name`; empty means no preference */
+	NODE_CHANGE_KEY = 9, /* replace the key of `node`, which must not be connected, with `key` */
 } NodeChangeKind;
 
 typedef struct NodeChange
@@ -27,7 +28,11 @@ typedef struct NodeChange
 	NdNodeId node;
 	uint32_t number;
 	char name[ND_NAME_MAX];
-	uint8_t token_hash[WIRE_TOKEN_HASH_BYTES];
+	union /* a request has room for one of these */
+	{
+		uint8_t token_hash[WIRE_TOKEN_HASH_BYTES];
+		WireKey key;
+	};
 	/* Used by the driver. The caller initializes it to zero. */
 	uint64_t again_tick;
 	/* the reason for ND_BUSY or ND_INVALID, or empty if it is unknown */

@@ -84,6 +84,7 @@ static WireMeta wanted_meta(const Node *n)
 	}
 	node__want_formats(n, &m);
 	node__give_up(n, &m);
+	m.tls_required |= node__wants_tls(n, &m);
 	if (n->highest_seen > m.highest_node)
 		m.highest_node = n->highest_seen;
 	if (n->want_token && n->token_term == n->groups[0]->term)
@@ -132,7 +133,7 @@ void node__reconcile_meta(Node *n)
 
 	if (!node__meta_settled(n))
 		return;
-	if (n->has_meta && m.highest_node == n->meta.highest_node && m.has_token == n->meta.has_token &&
+	if (n->has_meta && m.highest_node == n->meta.highest_node && m.has_token == n->meta.has_token && m.tls_required == n->meta.tls_required &&
 		wire_token_equal(m.token_hash, n->meta.token_hash) && memcmp(&m.formats, &n->meta.formats, sizeof(m.formats)) == 0 &&
 		memcmp(m.given_up, n->meta.given_up, sizeof(m.given_up)) == 0 && strcmp(m.traits, n->meta.traits) == 0)
 		return;
@@ -409,6 +410,12 @@ static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 	status = compare_members(n, r, a);
 	if (status != ND_NOTFOUND)
 		return status;
+	if (node__key_owner(n, &r->key) != 0)
+	{
+		a->kind = WIRE_JOIN_REFUSED;
+		snprintf(a->text, sizeof(a->text), "node %u has the same node key; remove the file member.key from the joining server's log directory, and join again", node__key_owner(n, &r->key));
+		return ND_OK;
+	}
 	if (!has_rows_to_give(n))
 	{
 		refuse(a, "the cluster's log has been truncated (nodedb.log_keep), and some of its nodes are too old to send a node copy; first install the newest version of nodedb on all nodes");
@@ -430,14 +437,19 @@ static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 
 NdStatus node_handle_join(Node *n, const uint8_t *request, size_t len, NdBuf *answer)
 {
+	if (n->failed == ND_OK && node__answer_standing(n, request, len, answer))
+		return ND_OK;
+	return node_answer_joiner(n, request, len, answer);
+}
+
+NdStatus node_answer_joiner(Node *n, const uint8_t *request, size_t len, NdBuf *answer)
+{
 	WireJoinRequest r;
 	WireJoinAnswer *a;
 	NdStatus	status;
 
 	if (n->failed != ND_OK)
 		return n->failed;
-	if (node__answer_standing(n, request, len, answer))
-		return ND_OK;
 	a = nd_zalloc(sizeof(*a));
 	if (a == NULL)
 		return ND_BUSY;

@@ -44,6 +44,7 @@
 #include "address.h"
 #include "attributes.h"
 #include "dispute.h"
+#include "keys.h"
 #include "member_health.h"
 #include "node.h"
 
@@ -82,7 +83,6 @@ typedef struct NodePeer
 	char		address[ND_ADDRESS_MAX];
 	bool		wanted;			/* in a configuration or a seed */
 	bool		told;			/* the transport knows it */
-	WireKey		key;			/* the key that the transport expects of it (keys.c) */
 	bool		up;
 	bool		no_space;		/* it said that its disk is full */
 	uint32_t	groups_max;		/* it said that it has room for so many data groups; 0: it has not */
@@ -446,6 +446,7 @@ struct Node
 	}			services[WIRE_SERVICES];
 	NodeAddresses addresses;
 	NodeAttributes attributes;
+	NodeKeys	keys;
 	NodeDisputes disputes;
 
 	/* group 0, committed */

@@ -228,6 +228,7 @@ void node__refresh_peers(Node *n)
 {
 	const RaftConfiguration *newest = raft_configuration(n->groups[0]->raft);
 
+	node__update_trust(n);
 	for (uint32_t i = 0; i < n->n_peers; i++)
 		n->peers[i].wanted = false;
 	/* Oldest knowledge first: the newest address of a member counts. */
@@ -271,6 +272,7 @@ void node__sweep_peers(Node *n)
 			n->transport->ops->remove_peer(n->transport, p->node);
 		free_peer(p);
 		*p = n->peers[--n->n_peers];
+		node__update_trust(n);
 	}
 }
 

@@ -345,6 +345,7 @@ void node_tick(Node *n)
 	node__scrub(n);
 	node__change_ticks(n);
 	node__attribute_ticks(n);
+	node__key_ticks(n);
 	node__space_ticks(n);
 	node__balance(n);
 	retire(n);

@@ -70,6 +70,7 @@
 #include "largeobject/largeobject.h"
 #include "shared/lock_sessions.h"
 #include "locks/owner.h"
+#include "node_keys.h"
 #include "shared/notifications.h"
 #include "notify/notify.h"
 #include "retry/retry.h"
@@ -104,6 +105,7 @@ static const ShmemModule modules[] = {
 	{health_shmem_size, health_shmem_init},
 	{commit_latency_shmem_size, commit_latency_shmem_init},
 	{http_listen_shmem_size, http_listen_shmem_init},
+	{node_keys_shmem_size, node_keys_shmem_init},
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
 	{mailbox_shmem_size, mailbox_shmem_init, NULL, MAILBOX_LOCK},
 	{lock_shared_size, lock_shared_init},
@@ -164,6 +166,7 @@ _PG_init(void)
 	deprecated_guc_init();
 	advisory_guc_init();
 	lock_owner_guc_init();
+	node_keys_guc_init();
 	notify_guc_init();
 	compare_guc_init();
 	decoding_guc_init();

@@ -45,6 +45,7 @@ static void member(const uint8_t *data, size_t size)
 	MUST(wire_member_from_raft(&raft[1], &m[1]) == ND_OK);
 	MUST(strcmp(m[0].name, m[1].name) == 0 && strcmp(m[0].address, m[1].address) == 0);
 	MUST(m[0].node == m[1].node && m[0].role == m[1].role && m[0].host_id == m[1].host_id && m[0].leaving == m[1].leaving);
+	MUST(wire_key_equal(&m[0].key, &m[1].key) && strcmp(m[0].zone, m[1].zone) == 0 && m[0].witness == m[1].witness);
 }
 
 static void meta(const uint8_t *data, size_t size)
@@ -62,6 +63,7 @@ static void meta(const uint8_t *data, size_t size)
 	MUST(memcmp(&m[0].formats, &m[1].formats, sizeof(m[0].formats)) == 0 && strcmp(m[0].traits, m[1].traits) == 0);
 	MUST(wire_token_equal(m[0].token_hash, m[1].token_hash) && m[0].replication_factor == m[1].replication_factor);
 	MUST(m[0].voters == m[1].voters && memcmp(m[0].given_up, m[1].given_up, sizeof(m[0].given_up)) == 0);
+	MUST(m[0].tls_required == m[1].tls_required && strcmp(m[0].preferred_zone, m[1].preferred_zone) == 0);
 	nd_buf_free(&buf);
 }
 

@@ -72,7 +72,7 @@ static Kit *cluster(uint32_t n_nodes, uint32_t n_groups)
 
 	assert_int_not_equal(kit_leader(k, 0), 0);
 	kit_tick(k, 20 * KIT_ELECTION); /* all have told what they read */
-	assert_int_equal(node_format(k->nodes[1].node, WIRE_FORMAT_MEMBER), 2);
+	assert_int_equal(node_format(k->nodes[1].node, WIRE_FORMAT_MEMBER), WIRE_MEMBER_FORMAT);
 	talk(k);
 	return k;
 }

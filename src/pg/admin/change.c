@@ -28,6 +28,7 @@ PG_FUNCTION_INFO_V1(nodedb_decommission_node);
 PG_FUNCTION_INFO_V1(nodedb_rename_node);
 PG_FUNCTION_INFO_V1(nodedb_set_voters);
 PG_FUNCTION_INFO_V1(nodedb_rotate_token);
+PG_FUNCTION_INFO_V1(nodedb_set_node_key);
 PG_FUNCTION_INFO_V1(nodedb_transfer_leadership);
 PG_FUNCTION_INFO_V1(nodedb_balance_leadership);
 PG_FUNCTION_INFO_V1(nodedb_set_preferred_zone);
@@ -53,8 +54,9 @@ static void require_running(void)
 								"problem on this node.")));
 }
 
+/* `text` is a name, or for NODE_CHANGE_KEY a fingerprint, which is too long for that field. */
 static NodedbCommand *begin_change(NodeChangeKind kind, NdNodeId node, uint32 number,
-								   const char *name)
+								   const char *text)
 {
 	bool leads = kind == NODE_CHANGE_LEADER || kind == NODE_CHANGE_BALANCE;
 	NodedbCommand *c;
@@ -64,7 +66,10 @@ static NodedbCommand *begin_change(NodeChangeKind kind, NdNodeId node, uint32 nu
 	c->node = node;
 	c->number = number;
 	c->timeout_ms = leads ? 4 * nodedb_election_timeout : nodedb_commit_timeout;
-	strlcpy(c->name, name, sizeof(c->name));
+	if (kind == NODE_CHANGE_KEY)
+		strlcpy(c->token, text, sizeof(c->token));
+	else
+		strlcpy(c->name, text, sizeof(c->name));
 	pg_write_barrier();
 	c->change = kind;
 	return c;
@@ -407,6 +412,21 @@ Datum nodedb_set_voters(PG_FUNCTION_ARGS)
 Datum nodedb_rotate_token(PG_FUNCTION_ARGS)
 {
 	PG_RETURN_TEXT_P(cstring_to_text(request_change(NODE_CHANGE_TOKEN, 0, 0, "")));
+}
+
+/* set_node_key(node_id int, fingerprint text) */
+Datum nodedb_set_node_key(PG_FUNCTION_ARGS)
+{
+	char *fingerprint = text_to_cstring(PG_GETARG_TEXT_PP(1));
+	size_t digits = strspn(fingerprint, "0123456789abcdefABCDEF");
+
+	if (digits != 2 * sizeof(WireKey) || fingerprint[digits] != '\0')
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("a key fingerprint must have %d hexadecimal digits", 2 * WIRE_KEY_BYTES),
+				 errhint("Run nodedb.status() on the node whose key has changed.")));
+	(void) request_change(NODE_CHANGE_KEY, (NdNodeId) PG_GETARG_INT32(0), 0, fingerprint);
+	PG_RETURN_VOID();
 }
 
 /* ---- leaders ---- */

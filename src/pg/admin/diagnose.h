@@ -56,6 +56,10 @@ extern bool diagnose_backup_needed(Diagnosis *t);
 extern bool diagnose_not_serving(Diagnosis *t);
 extern const char *diagnose_connected_member(uint32 index);
 
+/* diagnose_tls.c: problems with this node's key, and a node port without TLS. */
+extern bool diagnose_key_mismatch(Diagnosis *t);
+extern bool diagnose_unprotected(Diagnosis *t);
+
 /* diagnose_properties.c: a node property differs from the cluster's. */
 extern bool diagnose_differs(Diagnosis *t);
 

@@ -291,9 +291,10 @@ int diagnose_all(Diagnosis *out)
 		return 1;
 	n = diagnose_stopped(out);
 	n += diagnose_group(&out[n]);
-	/* These two can cause a missing majority, so they are listed before it. */
+	/* These can cause a missing majority, so they are listed before it. */
 	n += diagnose_certificate_expired(&out[n]);
 	n += diagnose_address(&out[n]);
+	n += diagnose_key_mismatch(&out[n]);
 	n += diagnose_no_majority(&out[n]);
 	n += diagnose_disk_full(&out[n]);
 	n += diagnose_not_serving(&out[n]);
@@ -306,6 +307,7 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_slot(&out[n]);
 	n += diagnose_http(&out[n]);
 	n += diagnose_certificate_expiring(&out[n]);
+	n += diagnose_unprotected(&out[n]);
 	return n;
 }
 

@@ -13,6 +13,7 @@
 #include "internal.h"
 #include "ledger.h"
 #include "membership.h"
+#include "node_keys.h"
 #include "diagnose.h"
 #include "diagnose_topology.h"
 #include "views.h"
@@ -183,6 +184,7 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 		show_nodes(&out);
 		show_groups(&out);
 		diagnose_topology_show(&out);
+		node_keys_show_status(&out);
 	}
 	LWLockRelease(s->status_lock);
 	if (state != MEMBER_NONE && has_privs_of_role(GetUserId(), ROLE_PG_MONITOR) &&

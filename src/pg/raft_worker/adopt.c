@@ -20,6 +20,7 @@
  *   token. Stop the server, remove the log directory, and call the function again.
  */
 #include "adopt_server.h"
+#include "keys.h"
 
 #include "access/xlog.h"
 #include "miscadmin.h"
@@ -89,6 +90,8 @@ NdStatus adopt_remove_log(bool is_own)
 			rw.vfs->ops->sync_dir(rw.vfs, psprintf("%s/" NODEDB_MEMBER_DIR, DataDir)));
 	if (status == ND_OK)
 		status = ignore_missing(remove_file(rw.dir, "identity"));
+	if (status == ND_OK)
+		status = keys_remove_file();
 	if (status == ND_OK)
 		status = ignore_missing(rw.vfs->ops->sync_dir(rw.vfs, rw.dir));
 	return status == ND_OK ? ignore_missing(remove_segments()) : status;

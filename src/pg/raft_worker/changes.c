@@ -9,12 +9,13 @@
 #include "changes.h"
 #include "worker.h"
 
+#include "core/wire/join_token.h"
 #include "node/change.h"
+#include "node/keys.h"
 
+#include "utils/builtins.h"
 #include "utils/timestamp.h"
 
-/* The format of a join token: the cluster ID, and a secret whose hash the cluster stores. */
-#define TOKEN_FORMAT "ndb1.%016llx.%s"
 #define TOKEN_SECRET_BYTES 33
 
 static struct
@@ -71,12 +72,27 @@ static bool begin_change(const NodedbCommand *c)
 	run.change.node = c->node;
 	run.change.number = c->number;
 	strlcpy(run.change.name, c->name, sizeof(run.change.name));
+	if (run.change.kind == NODE_CHANGE_KEY)
+		(void) hex_decode(c->token, 2 * sizeof(run.change.key), (char *) run.change.key.bytes);
 	if (run.change.kind != NODE_CHANGE_TOKEN)
 		return true;
 	if (!make_secret())
 		return false;
 	wire_token_hash(run.secret, strlen(run.secret), run.change.token_hash);
 	return true;
+}
+
+static void return_token(void)
+{
+	JoinToken token = {.cluster_id = nodedb_shared->cluster_id,
+					   .tls_only = node_cluster_requires_tls(rw.node)};
+	char text[JOIN_TOKEN_TEXT_MAX];
+
+	strlcpy(token.secret, run.secret, sizeof(token.secret));
+	join_token_format(&token, text);
+	finish_change(ND_OK, 0, NULL, "%s", text);
+	explicit_bzero(&token, sizeof(token));
+	explicit_bzero(text, sizeof(text));
 }
 
 static void refuse_unknown(void)
@@ -136,8 +152,7 @@ void changes_turn(void)
 		return;
 	run.active = false;
 	if (status == ND_OK && run.change.kind == NODE_CHANGE_TOKEN)
-		finish_change(ND_OK, 0, NULL, TOKEN_FORMAT, (unsigned long long) nodedb_shared->cluster_id,
-					  run.secret);
+		return_token();
 	else if (status == ND_OK)
 		finish_change(ND_OK, 0, NULL, "done");
 	else if (status == ND_BUSY)

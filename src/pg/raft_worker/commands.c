@@ -9,11 +9,13 @@
 #include "worker.h"
 #include "adopt_server.h"
 #include "copies.h"
+#include "keys.h"
 #include "listen_address.h"
 #include "zone.h"
 
 #include "node/address.h"
 #include "node/adopt.h"
+#include "node/keys.h"
 #include "node/operate.h"
 #include "node/copy_checkpoint.h"
 #include "node/seeds.h"
@@ -24,7 +26,6 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
-#define TOKEN_PREFIX "ndb1"
 #define REMOVE_TRIES_MS 10000
 
 typedef struct Visitor
@@ -32,6 +33,7 @@ typedef struct Visitor
 	uint64		request_id;		/* 0 = free */
 	uint8	   *data;
 	size_t		len;
+	bool		only_joins;		/* the caller is not a member */
 } Visitor;
 
 #define VISITORS 16
@@ -45,8 +47,7 @@ static struct
 	Seeds		seeds;			/* JOIN */
 	int			ticks_left;
 	char		address[ND_ADDRESS_MAX];	/* JOIN: of the node that refused */
-	uint64		cluster_id;
-	char		secret[64];
+	JoinToken	token;			/* INIT, JOIN */
 	bool		accepted;
 	bool		refused;		/* join.text says why */
 	WireJoinAnswer join;
@@ -73,7 +74,7 @@ answer(NdStatus status, int sqlerrcode, const char *hint, const char *fmt,...)
 	va_start(args, fmt);
 	vsnprintf(c->text, sizeof(c->text), fmt, args);
 	va_end(args);
-	explicit_bzero(cmd.secret, sizeof(cmd.secret));
+	explicit_bzero(&cmd.token, sizeof(cmd.token));
 	explicit_bzero(c->token, sizeof(c->token));
 	cmd.active = false;
 	c->kind = COMMAND_NONE;
@@ -143,6 +144,7 @@ set_self(WireMember *m, const char *name, NdNodeId node)
 	strlcpy(m->name, name, sizeof(m->name));
 	strlcpy(m->address, listen_address_advertised(), sizeof(m->address));
 	m->host_id = GetSystemIdentifier();
+	m->key = keys_to_register(false);
 }
 
 /* ---- founding ---- */
@@ -157,6 +159,17 @@ random_hex(char *out, int bytes)
 	for (int i = 0; i < bytes; i++)
 		sprintf(out + 2 * i, "%02x", raw[i]);
 	explicit_bzero(raw, sizeof(raw));
+}
+
+static void
+return_token(void)
+{
+	char		text[JOIN_TOKEN_TEXT_MAX];
+
+	cmd.token.tls_only = node_cluster_requires_tls(rw.node);
+	join_token_format(&cmd.token, text);
+	finish(ND_OK, "%s", text);
+	explicit_bzero(text, sizeof(text));
 }
 
 static void
@@ -175,12 +188,16 @@ run_init(NodedbCommand *c)
 		}
 		memset(&cmd, 0, sizeof(cmd));
 		cmd.active = true;
-		if (!pg_strong_random(&cmd.cluster_id, sizeof(cmd.cluster_id)))
+		if (!pg_strong_random(&cmd.token.cluster_id, sizeof(cmd.token.cluster_id)))
 			ereport(ERROR, (errcode(ERRCODE_INTERNAL_ERROR), errmsg("could not generate random bytes")));
-		random_hex(cmd.secret, 16);
-		rw.transport = raft_worker_connect(1, cmd.cluster_id, 1, listen_address_bound());
+		random_hex(cmd.token.secret, 16);
+		/* A restored backup has the key of the node that it was taken from. */
+		status = keys_remove_file();
+		if (status != ND_OK)
+			ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not remove the old node key in \"%s\": %s", rw.dir, nd_status_text(status))));
+		rw.transport = raft_worker_connect(1, cmd.token.cluster_id, 1, listen_address_bound());
 		memset(&rw.identity, 0, sizeof(rw.identity));
-		rw.identity.cluster_id = cmd.cluster_id;
+		rw.identity.cluster_id = cmd.token.cluster_id;
 		rw.identity.node = 1;
 		rw.identity.incarnation = 1;
 		rw.identity.host_id = GetSystemIdentifier();
@@ -196,28 +213,14 @@ run_init(NodedbCommand *c)
 		node_set_traits(rw.node, c->traits);
 	}
 	/* The token's hash goes through the log of the metadata group: wait until it is in force. */
-	status = node_set_token(rw.node, cmd.secret, strlen(cmd.secret));
+	status = node_set_token(rw.node, cmd.token.secret, strlen(cmd.token.secret));
 	if (status == ND_OK)
-		finish(ND_OK, TOKEN_PREFIX ".%016llx.%s", (unsigned long long) cmd.cluster_id, cmd.secret);
+		return_token();
 	else if (status != ND_BUSY && status != ND_NOTLEADER && status != ND_NOLEADER)
 		finish(status, "could not store the join token: %s", nd_status_text(status));
 }
 
 /* ---- joining ---- */
-
-static bool
-parse_token(const char *token)
-{
-	unsigned long long id;
-	char		secret[64];
-
-	if (sscanf(token, TOKEN_PREFIX ".%16llx.%63[0-9a-f]", &id, secret) != 2)
-		return false;
-	cmd.cluster_id = id;
-	strlcpy(cmd.secret, secret, sizeof(cmd.secret));
-	explicit_bzero(secret, sizeof(secret));
-	return true;
-}
 
 static void
 ask_to_join(NodedbCommand *c, Seed *seed)
@@ -226,7 +229,7 @@ ask_to_join(NodedbCommand *c, Seed *seed)
 	NdBuf		bytes;
 
 	memset(&request, 0, sizeof(request));
-	strlcpy(request.token, cmd.secret, sizeof(request.token));
+	strlcpy(request.token, cmd.token.secret, sizeof(request.token));
 	strlcpy(request.name, c->name, sizeof(request.name));
 	strlcpy(request.address, listen_address_advertised(), sizeof(request.address));
 	strlcpy(request.zone, nodedb_zone, sizeof(request.zone));
@@ -238,6 +241,7 @@ ask_to_join(NodedbCommand *c, Seed *seed)
 	strlcpy(request.traits, c->traits, sizeof(request.traits));
 	request.groups_max = Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX);
 	request.replaces = c->node;
+	request.key = keys_to_register(cmd.token.tls_only);
 	nd_buf_init(&bytes);
 	if (wire_encode_join_request(&request, &bytes) != ND_OK || bytes.failed ||
 		rw.transport->ops->request(rw.transport, seed->address, seed->request_id, bytes.data, bytes.len, SEEDS_REQUEST_MS) != ND_OK)
@@ -257,9 +261,9 @@ become_member(void)
 				 errmsg("the cluster has %u groups, but nodedb.max_groups is %u", cmd.join.n_data_groups + 1, nodedb_shared->max_groups),
 				 errhint("Increase nodedb.max_groups, restart the server, and join again.")));
 	raft_worker_disconnect();
-	rw.transport = raft_worker_connect(cmd.join.node, cmd.cluster_id, 1, listen_address_bound());
+	rw.transport = raft_worker_connect(cmd.join.node, cmd.token.cluster_id, 1, listen_address_bound());
 	memset(&rw.identity, 0, sizeof(rw.identity));
-	rw.identity.cluster_id = cmd.cluster_id;
+	rw.identity.cluster_id = cmd.token.cluster_id;
 	rw.identity.node = cmd.join.node;
 	rw.identity.incarnation = 1;
 	rw.identity.host_id = GetSystemIdentifier();
@@ -273,6 +277,8 @@ become_member(void)
 	if (status != ND_OK)
 		ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not join the cluster: %s", nd_status_text(status))));
 	raft_worker_start_node(cmd.join.members, cmd.join.n_members);
+	if (cmd.join.tls_required)
+		node_require_tls(rw.node);
 }
 
 /* All differences as the detail, what to do about the first one as the hint. */
@@ -332,7 +338,7 @@ run_join(NodedbCommand *c)
 			return;
 		}
 		memset(&cmd, 0, sizeof(cmd));
-		if (!parse_token(c->token))
+		if (!join_token_parse(c->token, &cmd.token))
 		{
 			finish(ND_INVALID, "invalid join token: use the token that nodedb.init_cluster() returned");
 			return;
@@ -341,9 +347,10 @@ run_join(NodedbCommand *c)
 			elog(ERROR, "invalid seed: %s", why);	/* the backend has checked the list */
 		cmd.active = true;
 		/* A node port that cannot be had is found out before the cluster knows this node. */
-		rw.transport = raft_worker_connect(0, cmd.cluster_id, 0, listen_address_bound());
+		rw.transport = raft_worker_connect(0, cmd.token.cluster_id, 0, listen_address_bound());
 		raft_worker_disconnect();
-		rw.transport = raft_worker_connect(0, cmd.cluster_id, 0, NULL);
+		rw.transport = raft_worker_connect(0, cmd.token.cluster_id, 0, NULL);
+		keys_use_token(&cmd.token);
 	}
 	if (!cmd.accepted && c->pid == 0)
 	{
@@ -403,13 +410,16 @@ command_answer(void *ctx, uint64_t request_id, bool ok, const uint8_t *data, siz
 /* ---- answering those who join ---- */
 
 static bool
-answer_visitor(uint64 request_id, const uint8 *data, size_t len)
+answer_visitor(uint64 request_id, const uint8 *data, size_t len, bool only_joins)
 {
 	NdBuf		answer;
 	NdStatus	status;
 
 	nd_buf_init(&answer);
-	status = node_answer_words(rw.node, data, len, &answer) || adopt_refuse_join(data, len, &answer) ? ND_OK : node_handle_join(rw.node, data, len, &answer);
+	if ((!only_joins && node_answer_words(rw.node, data, len, &answer)) || adopt_refuse_join(data, len, &answer))
+		status = ND_OK;
+	else
+		status = only_joins ? node_answer_joiner(rw.node, data, len, &answer) : node_handle_join(rw.node, data, len, &answer);
 	if (status == ND_OK && !answer.failed)
 		(void) rw.transport->ops->answer(rw.transport, request_id, answer.data, answer.len);
 	else if (status != ND_BUSY)
@@ -418,17 +428,15 @@ answer_visitor(uint64 request_id, const uint8 *data, size_t len)
 	return status != ND_BUSY;
 }
 
-void
-command_request(void *ctx, uint64_t request_id, const uint8_t *data, size_t len)
+static void
+take_visitor(uint64 request_id, const uint8 *data, size_t len, bool only_joins)
 {
-	if (copies_request(request_id, data, len))
-		return;
 	if (rw.node == NULL)
 	{
 		(void) rw.transport->ops->answer(rw.transport, request_id, NULL, 0);
 		return;
 	}
-	if (answer_visitor(request_id, data, len))
+	if (answer_visitor(request_id, data, len, only_joins))
 		return;
 	for (int i = 0; i < VISITORS; i++)
 		if (visitors[i].request_id == 0)
@@ -438,10 +446,24 @@ command_request(void *ctx, uint64_t request_id, const uint8_t *data, size_t len)
 				break;
 			memcpy(visitors[i].data, data, len);
 			visitors[i].len = len;
+			visitors[i].only_joins = only_joins;
 			visitors[i].request_id = request_id;
 			return;
 		}
 	(void) rw.transport->ops->answer(rw.transport, request_id, NULL, 0);	/* too many at once: they ask again */
+}
+
+void
+command_request(void *ctx, uint64_t request_id, const uint8_t *data, size_t len)
+{
+	if (!copies_request(request_id, data, len))
+		take_visitor(request_id, data, len, false);
+}
+
+void
+command_join_request(void *ctx, uint64_t request_id, const uint8_t *data, size_t len)
+{
+	take_visitor(request_id, data, len, true);
 }
 
 void
@@ -452,7 +474,7 @@ command_tick(void)
 	if (rw.node == NULL || rw.transport == NULL)
 		return;
 	for (int i = 0; i < VISITORS; i++)
-		if (visitors[i].request_id != 0 && answer_visitor(visitors[i].request_id, visitors[i].data, visitors[i].len))
+		if (visitors[i].request_id != 0 && answer_visitor(visitors[i].request_id, visitors[i].data, visitors[i].len, visitors[i].only_joins))
 		{
 			nd_free(visitors[i].data);
 			visitors[i].request_id = 0;

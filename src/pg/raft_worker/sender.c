@@ -13,6 +13,7 @@
 #include "raft_worker/sender.h"
 #include "shared/background.h"
 
+#include "node_keys.h"
 #include "shmem.h"
 #include "transport/transport.h"
 
@@ -155,6 +156,24 @@ static void check_wal_disk(TimestampTz now)
 						   (long long) (room >> 20), (long long) (kept >> 20))));
 }
 
+/* The cluster may start to require TLS, or remove the receiver, during a copy. */
+static void update_trust(void)
+{
+	const NodedbShared *s = nodedb_shared;
+	TransportTrust trust = {0};
+
+	LWLockAcquire(s->status_lock, LW_SHARED);
+	trust.require_tls = node_keys->tls_required;
+	trust.n_members = s->n_members;
+	for (uint32 i = 0; i < s->n_members; i++)
+	{
+		trust.members[i].node = s->members[i].node;
+		memcpy(trust.members[i].fingerprint, s->members[i].key.bytes, WIRE_KEY_BYTES);
+	}
+	LWLockRelease(s->status_lock);
+	transport->ops->set_trust(transport, &trust);
+}
+
 /* Process interrupts and answers, and resend the messages that are due. */
 static void process_events(void)
 {
@@ -166,6 +185,7 @@ static void process_events(void)
 		ConfigReloadPending = false;
 		ProcessConfigFile(PGC_SIGHUP);
 	}
+	update_trust();
 	transport->ops->poll(transport);
 	if (refusal[0] != '\0')
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
@@ -274,13 +294,15 @@ static void connect_to_receiver(void)
 							  .tls_ca_file = nodedb_tls_ca_file[0] ? nodedb_tls_ca_file : NULL,
 							  .send_queue_bytes_max = 16 << 20,
 							  .receive_queue_bytes_max = 16 << 20,
-							  .keepalive_ms = 1000};
+							  .keepalive_ms = 1000,
+							  .node_key_file = node_keys_path()};
 	TransportCallbacks callbacks = {.answer = on_answer, .refused = on_refused, .log = on_log};
 	char error[256] = "";
 
-	if (transport_grpc_create(&config, &callbacks, &transport, error, sizeof(error)) != ND_OK)
+	if (transport_tcp_create(&config, &callbacks, &transport, error, sizeof(error)) != ND_OK)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("could not prepare a connection: %s", error)));
+	update_trust();
 	for (int i = 0; i < COPY_WINDOW; i++)
 		nd_buf_init(&window[i].bytes);
 	answered_at = next_send_at = GetCurrentTimestamp();

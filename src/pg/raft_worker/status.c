@@ -3,6 +3,7 @@
  */
 #include "adopt_server.h"
 #include "changes.h"
+#include "keys.h"
 #include "worker.h"
 
 #include "locks.h"
@@ -90,6 +91,7 @@ status_publish(void)
 	}
 	strlcpy(s->preferred_zone, node_preferred_zone(rw.node), sizeof(s->preferred_zone));
 	health_members();
+	keys_publish();
 	for (uint32 i = 0; i < node_group_count(rw.node); i++)
 	{
 		NodeGroupStatus gs;
@@ -121,6 +123,7 @@ status_publish(void)
 	pg_atomic_write_u64(&s->log_damages, log.damages);
 	rw.changed = false;
 	health_publish();
+	keys_turn();
 	show_activity();
 
 	if (node_failed(rw.node, &failure) && !rw.alarmed)

@@ -17,10 +17,12 @@
 #include "lock_host.h"
 #include "backend_messages.h"
 #include "sequences.h"
+#include "changes.h"
 #include "chunks.h"
 #include "launcher.h"
 #include "copies.h"
 #include "disputes.h"
+#include "keys.h"
 
 #include "node/address.h"
 #include "node/attributes.h"
@@ -106,7 +108,14 @@ static void
 on_refused(void *ctx, const char *peer_address, const char *text)
 {
 	elog(WARNING, "nodedb: connection with %s refused: %s", peer_address, text);
+	keys_note_refusal(peer_address, text);
 	command_peer_refused(peer_address, text);
+}
+
+static void
+on_removed(void *ctx)
+{
+	removal_check_note_removed();
 }
 
 static void
@@ -150,12 +159,15 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 	config.send_queue_bytes_max = 64 << 20;
 	config.receive_queue_bytes_max = 64 << 20;
 	config.keepalive_ms = 1000;
+	keys_configure(&config);
 	memset(&callbacks, 0, sizeof(callbacks));
 	callbacks.frame = on_frame;
 	callbacks.peer_up = on_peer_up;
 	callbacks.peer_down = on_peer_down;
 	callbacks.refused = on_refused;
 	callbacks.request = command_request;
+	callbacks.join_request = command_join_request;
+	callbacks.removed = on_removed;
 	callbacks.answer = command_answer;
 	callbacks.log = raft_worker_log;
 	status = transport_tcp_create(&config, &callbacks, &t, error, sizeof(error));

@@ -85,6 +85,7 @@ extern void requests_read_done(void *ctx, NdGroupId group, uint64_t token, NdSta
 /* commands.c: founding, joining, membership */
 extern void command_run(void);	/* look at the command in shared memory and move it on */
 extern void command_request(void *ctx, uint64_t request_id, const uint8_t *data, size_t len);
+extern void command_join_request(void *ctx, uint64_t request_id, const uint8_t *data, size_t len);	/* from a caller that is not a member */
 extern void command_answer(void *ctx, uint64_t request_id, bool ok, const uint8_t *data, size_t len);
 extern void command_tick(void);
 extern void command_peer_refused(const char *address, const char *text);

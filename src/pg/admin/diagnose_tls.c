@@ -1,0 +1,54 @@
+/*
+ * diagnose_tls.c: what nodedb.status() says about node keys and TLS (diagnose.h, node_keys.h).
+ */
+#include "diagnose.h"
+
+#include "node_keys.h"
+
+#include "utils/timestamp.h"
+
+bool diagnose_key_mismatch(Diagnosis *t)
+{
+	if (!node_keys_mismatch())
+		return false;
+	t->state = "WRONG NODE KEY: its key is not the key that the cluster has registered";
+	t->clients = "The other nodes refuse connections with this node, so it cannot serve clients "
+				 "unless it is the only node.";
+	t->remedy = psprintf(NODE_KEY_MISMATCH_HINT, NODE_KEY_FILE, nodedb_shared->self,
+						 node_keys_fingerprint_text(&node_keys->own));
+	return true;
+}
+
+bool diagnose_unprotected(Diagnosis *t)
+{
+	if (!node_keys_unprotected())
+		return false;
+	t->state = "running, but its node port accepts connections without TLS";
+	t->clients = "Clients are not affected, but anyone who can reach the node port can read and "
+				 "change the cluster's data.";
+	t->remedy = NODE_KEY_UNPROTECTED_HINT;
+	return true;
+}
+
+void node_keys_show_status(StringInfo out)
+{
+	const NodedbShared *s = nodedb_shared;
+
+	appendStringInfo(out, "\nTLS between nodes: %s",
+					 node_keys->tls_required		   ? "required"
+					 : nodedb_tls_cert_file[0] != '\0' ? "required, with certificates only"
+													   : "not required yet");
+	for (uint32 i = 0; i < s->n_members; i++)
+	{
+		const NodeMember *m = &s->members[i];
+
+		if (!wire_key_is_set(&m->key))
+			appendStringInfo(out, "\n  node %u has not registered a key", m->node);
+		if (!s->member_connected[i] && node_keys->links[i].problem[0] != '\0')
+			appendStringInfo(out, "\n  no link to node %u: %s", m->node,
+							 node_keys->links[i].problem);
+	}
+	if (node_keys->refused_at != 0)
+		appendStringInfo(out, "\n  last refused connection, at %s: %s",
+						 timestamptz_to_str(node_keys->refused_at), node_keys->refusal);
+}

@@ -1,0 +1,163 @@
+#!/usr/bin/env python3
+"""A new cluster authenticates its nodes with keys that they create themselves.
+
+The tests follow a key through joining, a node copy, its loss and the node's removal.
+"""
+import hashlib
+import os
+import select
+import socket
+import stat
+import subprocess
+import threading
+
+from harness import Cluster, Error, equal, fails, long_test, main, poll, setup, test
+
+setup(nodes=2)
+
+
+def key_file(c: Cluster, node: int) -> str:
+    return os.path.join(c.servers[node].data, "nodedb", "member.key")
+
+
+def fingerprint(c: Cluster, node: int) -> str:
+    """Compute it as the manual tells an administrator to."""
+    public = subprocess.run(["openssl", "pkey", "-in", key_file(c, node), "-pubout",
+                             "-outform", "DER"], check=True, capture_output=True).stdout
+    return hashlib.sha256(public).hexdigest()
+
+
+def status(c: Cluster, node: int) -> str:
+    return c.value(node, "SELECT nodedb.status()", consistency="local")
+
+
+def expect_protected(c: Cluster) -> None:
+    wanted = [("node%d" % i, "t", fingerprint(c, i)) for i in c]
+    equal(len({row[2] for row in wanted}), len(wanted), "distinct keys")
+    for i in c:
+        poll("node %d to show all keys" % i, lambda: wanted == c.execute(
+            i, "SELECT name, tls, key_fingerprint FROM nodedb.nodes"))
+
+
+class Recorder(threading.Thread):
+    """Relays connections to a node port, and records the bytes in both directions."""
+
+    def __init__(self, port: int) -> None:
+        super().__init__(daemon=True)
+        self.port, self.recorded = port, b""
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
+        self.start()
+
+    def run(self) -> None:
+        partner: dict[socket.socket, socket.socket] = {}
+        while True:
+            source = select.select([self.listener, *partner], [], [])[0][0]
+            if source is self.listener:
+                near = source.accept()[0]
+                far = socket.create_connection(("127.0.0.1", self.port))
+                partner.update({near: far, far: near})
+            elif not self.relay(source, partner[source]):
+                partner.pop(partner[source]).close()
+                partner.pop(source).close()
+
+    def relay(self, source: socket.socket, target: socket.socket) -> bool:
+        try:
+            data = source.recv(65536)
+            self.recorded += data
+            target.sendall(data)
+        except OSError:
+            return False
+        return data != b""
+
+
+@test
+def a_new_cluster_requires_tls(c: Cluster) -> None:
+    expect_protected(c)
+    for i in c:
+        equal(stat.S_IMODE(os.stat(key_file(c, i)).st_mode), 0o600)
+        equal("TLS between nodes: required" in status(c, i), True, status(c, i))
+        equal("now requires TLS" in c.log(i), False, "node %d began without TLS" % i)
+
+
+@test
+def only_the_current_token_admits_a_server(c: Cluster) -> None:
+    old, c.token = c.token, c.value(1, "SELECT nodedb.rotate_token()")
+    node = c.new_server()
+    for wrong in (old, c.token[:-1]):
+        error = fails("28000", c.join, node, wrong)
+        equal("the join token is wrong" in str(error), True, str(error))
+    equal("last refused connection" in status(c, 1), True, status(c, 1))
+    c.lead(0, 1)
+    recorder = Recorder(c.servers[1].listen)
+    c.execute(node, "SELECT nodedb.join_cluster($1, $2, name => 'node3')", recorder.address,
+              c.token)
+    c.wait_ready()
+    expect_protected(c)
+    secret = c.token.split(".tls")[1]
+    equal(len(recorder.recorded) > 0, True, "the join used the relay")
+    for text in (secret, "node1", "node3"):
+        equal(text.encode() in recorder.recorded, False, text + " in plaintext")
+    for i in c:
+        equal(secret in status(c, i), False, "the token in status()")
+
+
+@test
+def a_lost_key_is_reported_and_can_be_replaced(c: Cluster) -> None:
+    fails("22023", c.execute, 1, "SELECT nodedb.set_node_key(3, 'abc')")
+    error = fails("22023", c.execute, 1, "SELECT nodedb.set_node_key(3, repeat('ab', 32))")
+    equal("connected with its current key" in str(error), True, str(error))
+    c.stop(3)
+    os.unlink(key_file(c, 3))
+    c.start(3)
+    poll("node 3 to report its key", lambda: "WRONG NODE KEY" in status(c, 3))
+    command = "SELECT nodedb.set_node_key(3, '%s')" % fingerprint(c, 3)
+    equal(command in status(c, 3), True, status(c, 3))
+    poll("node 1 to name the cause", lambda: any(
+        "no link to node 3" in line and "key" in line for line in status(c, 1).splitlines()))
+    equal(c.value(1, "SELECT connected FROM nodedb.nodes WHERE node_id = 3"), "f")
+    c.execute(1, command)
+    c.wait_ready()
+    expect_protected(c)
+
+
+@long_test
+def a_key_that_others_can_read_is_refused(c: Cluster) -> None:
+    c.stop(3)
+    os.chmod(key_file(c, 3), 0o644)
+    c.start(3)
+    poll("node 3 to name the cause", lambda: "group or world access" in status(c, 3))
+    os.chmod(key_file(c, 3), 0o600)
+    c.wait_ready()
+
+
+@long_test
+def a_node_copy_keeps_the_receivers_key(c: Cluster) -> None:
+    before = fingerprint(c, 3)
+    c.drop_other_database(3)
+    try:
+        c.execute(3, "SELECT nodedb.rebuild(discard_own => true)", consistency="local")
+    except Error as error:      # the server restarts to use the copy
+        equal(error.sqlstate in ("08006", "57P01", "57P02"), True, str(error))
+    poll("the copy", lambda: c.value(3, "SELECT timeline_id > 1 FROM pg_control_checkpoint()")
+         == "t", 300)
+    c.wait_ready()
+    equal(fingerprint(c, 3), before)
+    expect_protected(c)
+
+
+@test
+def a_removed_node_is_refused(c: Cluster) -> None:
+    c.stop(3)
+    c.execute(1, "SELECT nodedb.remove_node(3)")
+    for i in (1, 2):
+        poll("the removal", lambda: c.value(i, "SELECT count(*) FROM nodedb.nodes") == "2")
+    c.start(3)
+    poll("node 3 to learn of its removal", lambda: "REMOVED" in status(c, 3).upper())
+    poll("a node to refuse it", lambda: any(
+        "node 3 is not known as a member" in c.log(i) for i in (1, 2)))
+    equal(c.value(3, "SELECT count(*) FROM nodedb.nodes WHERE connected AND NOT is_self",
+                  consistency="local"), "0")
+
+
+main()
