@@ -2,7 +2,7 @@
  * greeting.c: intercepts the first messages that a backend sends to its client (greeting.h).
  *
  * libpq tries its next host after SQLSTATE 57P03 only if the error arrives before AuthenticationOk
- * (CONNECTION_AWAITING_RESPONSE in fe-connect.c). PostgreSQL sends that message before it reads the
+ * (its state CONNECTION_AWAITING_RESPONSE). PostgreSQL sends that message before it reads the
  * settings of ALTER ROLE and ALTER DATABASE, and has no hook after it has read them. So this file
  * holds the messages back until the first ParameterStatus, which follows those settings.
  *
