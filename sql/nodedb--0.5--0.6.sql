@@ -399,7 +399,8 @@ COMMENT ON COLUMN groups.certifier_checksum IS
 	'at which it was computed. Nodes should have the same checksum at the same index.';
 COMMENT ON COLUMN groups.state IS
 	'The state of the group on this node: "ok", "frozen" (this node has stopped processing the '
-	'group) or "alarm" (the group has a problem; see the server log). If the node itself is '
+	'group), "not applying" (see ready()) '
+	'or "alarm" (the group has a problem; see the server log). If the node itself is '
 	'starting, is quarantined or has failed, the column shows "starting", "QUARANTINED" or "FAILED" '
 	'instead of "ok". If the value is not "ok", call nodedb.status() for an explanation.';
 COMMENT ON COLUMN groups.kind IS 'metadata, data or sequencer';

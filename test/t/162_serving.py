@@ -93,6 +93,7 @@ def node_that_applies_nothing_admits_only_those_who_can_use_it(c):
         with Session(c, 1) as creator:
             creator.start("CREATE TABLE invoice (s state)")
             assert_refuses(c, 3, "not_applying", "applies nothing")
+            equal(local(c, 3, "SELECT state FROM nodedb.groups WHERE group_id = 1"), "not applying")
             await_reason(c, 1, None)
             equal(poll("a session", lambda: chosen_node(c, [3, 1], "app")), 1)
             for user, more in (("app", LOCAL_READS), ("reporter", ""), ("monitor", ""),

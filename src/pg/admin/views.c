@@ -6,6 +6,7 @@
 #include "compare/compare.h"
 #include "shared/read_index.h"
 #include "wait.h"
+#include "serving.h"
 #include "shmem.h"
 #include "metrics.h"
 #include "views.h"
@@ -154,7 +155,8 @@ show_group(ReturnSetInfo *rsinfo, const char *kind, const NodeGroupStatus *gs, u
 	values[10] = Int64GetDatum((int64) gs->certifier.keys);
 	values[11] = Int64GetDatum((int64) gs->certifier.reservations);
 	values[12] = CStringGetTextDatum(psprintf("%016llx at %llu", (unsigned long long) gs->certifier_checksum, (unsigned long long) gs->checksum_index));
-	values[13] = CStringGetTextDatum(gs->frozen ? "frozen" : gs->alarm ? "alarm" : state == MEMBER_RUNNING ? "ok" : member_state_text(state));
+	values[13] = CStringGetTextDatum(gs->frozen ? "frozen" : gs->alarm ? "alarm" : state != MEMBER_RUNNING ? member_state_text(state) :
+									 serving_check().reason == SERVING_NOT_APPLYING ? "not applying" : "ok");
 	values[14] = CStringGetTextDatum(kind);
 	for (uint32 i = 0; i < gs->n_replicas; i++)
 		replicas[i] = Int32GetDatum((int32) gs->replicas[i]);

@@ -16,6 +16,7 @@
 
 #include "admin/metrics.h"
 #include "commit_latency.h"
+#include "serving.h"
 #include "shmem.h"
 
 #include "lib/stringinfo.h"
@@ -79,22 +80,24 @@ static Row group_row(NdGroupId group, const char *kind, const NodeGroupStatus *s
 	const RaftStatus *raft = &status->raft;
 	bool running = pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
 
-	return (Row){
-		psprintf("group_id=\"%d\",kind=\"%s\"", (int32) group, kind),
-		{
-			{"nodedb_group_has_leader", raft->leader != 0,
-			 "1 if this node knows the group's leader"},
-			{"nodedb_group_leads", raft->state == RAFT_LEADER,
-			 "1 if this node is the group's leader"},
-			{"nodedb_group_ok", running && status->frozen == NULL && status->alarm == NULL,
-			 "0 if the group is frozen on this node or has raised an alarm; see nodedb.status()"},
-			{"nodedb_group_term", (double) raft->term,
-			 "Raft term, which increases with each election"},
-			{"nodedb_group_commit_index", (double) raft->commit,
-			 "entries that a majority has stored"},
-			{"nodedb_group_lag", (double) (raft->commit - Min(applied, raft->commit)),
-			 "committed entries not yet applied on this node"},
-		}};
+	return (Row){psprintf("group_id=\"%d\",kind=\"%s\"", (int32) group, kind),
+				 {
+					 {"nodedb_group_has_leader", raft->leader != 0,
+					  "1 if this node knows the group's leader"},
+					 {"nodedb_group_leads", raft->state == RAFT_LEADER,
+					  "1 if this node is the group's leader"},
+					 {"nodedb_group_ok",
+					  running && serving_check().reason != SERVING_NOT_APPLYING &&
+						  status->frozen == NULL && status->alarm == NULL,
+					  "0 if this node does not apply the group or the group has raised an alarm; "
+					  "see nodedb.status()"},
+					 {"nodedb_group_term", (double) raft->term,
+					  "Raft term, which increases with each election"},
+					 {"nodedb_group_commit_index", (double) raft->commit,
+					  "entries that a majority has stored"},
+					 {"nodedb_group_lag", (double) (raft->commit - Min(applied, raft->commit)),
+					  "committed entries not yet applied on this node"},
+				 }};
 }
 
 static NodeGroupStatus copy_status(const NodeGroupStatus *shared)
