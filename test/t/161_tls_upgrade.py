@@ -74,16 +74,11 @@ def a_new_server_joins_the_old_cluster_with_its_token(c: Cluster) -> None:
     c.execute(1, "CREATE TABLE written (node int, n int, PRIMARY KEY (node, n))")
     node = add_upgraded_server(c)
     fails("28000", c.join, node, c.token[:-1])
+    # With the mark of a cluster that requires TLS, the token must not be sent to an old release.
+    fails(("28000", "57P03"), c.join, node, ".tls".join(c.token.rsplit(".", 1)))
+    equal(c.value(1, "SELECT count(*) FROM nodedb.nodes"), "2")
     c.join(node)
     c.wait_ready()
-
-
-@test
-def a_token_for_tls_never_falls_back(c: Cluster) -> None:
-    node = add_upgraded_server(c)
-    fails(("28000", "57P03"), c.join, node, ".tls".join(c.token.rsplit(".", 1)))
-    equal(c.value(1, "SELECT count(*) FROM nodedb.nodes"), "3")
-    c.servers.pop(node).discard()
 
 
 @test
