@@ -16,6 +16,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "serving_reason.h"
 #include "zones.h"
 
 #define EVERY 2					/* election timeouts between two moves; a transfer is given up after one */
@@ -145,7 +146,7 @@ static NdNodeId preferred(NodeGroup *g)
 	return order_of(g, order) > 0 && can_take_over(g, order[0]) ? order[0] : 0;
 }
 
-/* The first healthy voter of the preferred zone that can take over, or 0. */
+/* The first voter of the preferred zone that can take over, or 0. It must be able to serve, because a node that lacks a majority would lose the election again and again. */
 static NdNodeId preferred_in_zone(NodeGroup *g)
 {
 	NdNodeId	order[RAFT_MEMBERS_MAX];
@@ -153,7 +154,8 @@ static NdNodeId preferred_in_zone(NodeGroup *g)
 	MemberHealth health;
 
 	for (uint32_t i = 0; i < voters && tier_of(g->node, order[i]) == TIER_PREFERRED_ZONE; i++)
-		if (can_take_over(g, order[i]) && node_member_health(g->node, order[i], &health) && health.known && health.said.ready && !health.flaps)
+		if (can_take_over(g, order[i]) && node_member_health(g->node, order[i], &health) && health.known && health.said.serving == SERVING_READY + 1 &&
+			!health.flaps)
 			return order[i];
 	return 0;
 }

@@ -8,6 +8,7 @@
 #include "../../src/node/attributes.h"
 #include "../../src/node/change.h"
 #include "../../src/node/node_internal.h"
+#include "../../src/node/serving_reason.h"
 
 #define NODE(id) (1U << (id))
 #define SETTLE_TIMEOUTS 40
@@ -32,10 +33,13 @@ static void run(Kit *k, uint32_t timeouts)
 	{
 		for (NdNodeId id = 1; id <= KIT_NODES; id++)
 		{
+			bool ready = !(unready & NODE(id));
+			WireHealth health = {.ready = ready, .serving = ready ? SERVING_READY + 1 : 0};
+
 			if (k->nodes[id].node == NULL)
 				continue;
 			if (tick % KIT_ELECTION == 0)
-				node_tell_health(k->nodes[id].node, &(WireHealth){.ready = !(unready & NODE(id))});
+				node_tell_health(k->nodes[id].node, &health);
 			for (NdGroupId g = 0; voters_min > 0 && g <= k->n_groups; g++)
 				assert_true((uint32_t) __builtin_popcount(voters_of(k, id, g)) >= voters_min);
 		}
