@@ -154,7 +154,7 @@ static NdNodeId preferred_in_zone(NodeGroup *g)
 	MemberHealth health;
 
 	for (uint32_t i = 0; i < voters && tier_of(g->node, order[i]) == TIER_PREFERRED_ZONE; i++)
-		if (can_take_over(g, order[i]) && node_member_health(g->node, order[i], &health) && health.known && health.said.serving == SERVING_READY + 1 &&
+		if (can_take_over(g, order[i]) && node_member_health(g->node, order[i], &health) && health.known && member_health_reported_reason(&health.said) == SERVING_READY &&
 			!health.flaps)
 			return order[i];
 	return 0;
