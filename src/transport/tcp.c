@@ -110,14 +110,30 @@ static void accept_failed(Tcp *tcp, int error)
 	tcp__wake_at(tcp, tcp->accept_again_at);
 }
 
-static void accept_ready(Tcp *tcp, Watch *listener, uint32_t events)
+/*
+ * If there are too many unidentified callers, close the oldest. Refusing the new one instead would
+ * let idle connections keep the members out.
+ */
+static void make_room_for_caller(Tcp *tcp)
 {
 	unsigned strangers = 0;
+	Conn *oldest = NULL;
 
+	for (Conn *c = tcp->conns; c != NULL; c = c->next)
+	{
+		if (c->dialled || c->state == CONN_UP || c->state == CONN_REQUEST_IDLE ||
+			c->state == CONN_REQUEST_OPEN || c->state == CONN_CLOSED)
+			continue;
+		strangers++;
+		oldest = c;
+	}
+	if (strangers >= STRANGERS_MAX)
+		tcp__peer_close(tcp, oldest, "too many unidentified callers");
+}
+
+static void accept_ready(Tcp *tcp, Watch *listener, uint32_t events)
+{
 	(void) events;
-	for (const Conn *c = tcp->conns; c != NULL; c = c->next)
-		strangers += !c->dialled && c->state != CONN_UP && c->state != CONN_REQUEST_IDLE &&
-					 c->state != CONN_REQUEST_OPEN;
 	for (int i = 0; i < ACCEPTS_MAX; i++)
 	{
 		struct sockaddr_storage from;
@@ -132,11 +148,7 @@ static void accept_ready(Tcp *tcp, Watch *listener, uint32_t events)
 			accept_failed(tcp, errno);
 			return;
 		}
-		if (strangers++ >= STRANGERS_MAX)
-		{
-			close(fd);
-			continue;
-		}
+		make_room_for_caller(tcp);
 		/* Omit the port, which changes with every attempt. */
 		(void) getnameinfo((struct sockaddr *) &from, len, address, sizeof address, NULL, 0,
 						   NI_NUMERICHOST);

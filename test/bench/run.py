@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 """nodedb beside what its users have now, on this machine, in one run. `make bench` runs it; BENCH_ARGS="--seconds 20 --rounds 5" and so on.
 
-Three systems stand at the same time, one works at a time, in turns (A B C A B C), so that a slow minute of the machine meets all:
+Four systems stand at the same time, one works at a time, in turns (A B C D A B C D), so that a slow minute of the machine meets all:
     plain     one server, heap tables, nothing replicated: the upper bound
     sync      streaming replication: primary and two standbys, synchronous_standby_names = 'ANY 1 (...)', synchronous_commit = on
     nodedb    three nodes; the load is on the leader of the data group, then ("nodedb-f") on a follower,
               then ("nodedb-l") on the leader again, with nodedb.read_consistency = local: what strong reads cost,
               and ("nodedb-t") = leased: what a lease saves of that, and ("nodedb-b") = bounded
+    no-tls    the same three nodes without TLS between them; the load is on the leader, then ("no-tls-f") on a follower
 Work: pgbench -N (updates without the hot rows) with 1 and with 16 clients, and -S (reads) with 16. Writes run on the disk as it is and once more
 as if each fsync took one and four milliseconds longer, for all servers alike (slowdisk.c): a commit waits for one fsync here and for two in a row with streaming
 replication, which shows on disks that are slower than this machine's may be, as those of virtual machines are. Medians over the rounds, and their ratio to plain. Everything shares the machine's processors and its one disk: ratios count, absolute figures do not.
@@ -97,9 +98,10 @@ class Sync(Plain):
 
 class Nodedb:
 	name = "nodedb"
+	conf = ["nodedb.lease_clock = trusted"]
 
 	def __init__(self, directory):
-		self.cluster = cluster.Cluster(3, os.path.join(directory, self.name), conf=["nodedb.lease_clock = trusted"])
+		self.cluster = cluster.Cluster(3, os.path.join(directory, self.name), conf=self.conf)
 		self.cluster.up()
 
 	def dsns(self):
@@ -117,6 +119,24 @@ class Nodedb:
 
 	def down(self):
 		self.cluster.down()
+
+
+class WithoutTls(Nodedb):
+	"""A cluster whose nodes register no keys, like one that was upgraded and has not turned TLS on."""
+	name = "no-tls"
+	conf = Nodedb.conf + ["nodedb.register_key = off"]
+
+	def dsns(self):
+		dsns = super().dsns()
+		return {"no-tls": dsns["nodedb"], "no-tls-f": dsns["nodedb-f"]}
+
+
+def tls_cost(results):
+	lines = ["%-18s%20s%20s" % ("TLS on / off", "at the leader", "at a follower")]
+	for work, tps in results.items():
+		ratios = [statistics.median(tps["nodedb" + at]) / statistics.median(tps["no-tls" + at]) for at in ("", "-f")]
+		lines.append("%-18s%20.2f%20.2f" % (work, *ratios))
+	return "\n".join(lines)
 
 
 class Disk:
@@ -177,7 +197,7 @@ def main():
 	systems = []
 	disk = Disk(directory)
 	try:
-		for kind in (Plain, Sync, Nodedb):
+		for kind in (Plain, Sync, WithoutTls, Nodedb):
 			systems.append(kind(directory))
 			pgbench(next(iter(systems[-1].dsns().values())), "-i", "-q", "-s", str(options.scale))
 			print("%s is ready" % systems[-1].name, flush=True)
@@ -193,7 +213,7 @@ def main():
 						tps = float(re.search(r"^tps = ([0-9.]+)", out, re.M).group(1))
 						results[work].setdefault(name, []).append(tps)
 						print("round %d  %-16s %-9s %8.0f tps" % (round_number + 1, work, name, tps), flush=True)
-		text = table(results, list(next(iter(results.values()))))
+		text = table(results, list(next(iter(results.values())))) + "\n\n" + tls_cost(results)
 		print("\nmedians of %d rounds of %d s, scale %d, %d processors, an fsync takes %.0f us (+n ms: as much more)\n%s" %
 			  (options.rounds, options.seconds, options.scale, os.cpu_count(), disk.fsync_us(), text))
 		if options.account != "-":

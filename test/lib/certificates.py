@@ -13,12 +13,14 @@ def _openssl(*words):
     subprocess.run(["openssl", *words], cwd=FOLDER, check=True, capture_output=True)
 
 
-def renew(days):
-    """A new key and certificate in the files that the nodes know."""
+def renew(days, host=None):
+    """A new key and certificate in the files that the nodes know. With an IP address as `host`,
+    the certificate names only that address, as an alternative name."""
+    names = ["/O=Example", "-addext", "subjectAltName=IP:" + host] if host else ["/CN=nodedb"]
     _openssl("req", "-newkey", "rsa:2048", "-nodes", "-keyout", "new.key", "-out", "new.csr",
-             "-subj", "/CN=nodedb")
+             "-subj", *names)
     _openssl("x509", "-req", "-in", "new.csr", "-CA", "ca.crt", "-CAkey", "ca.key",
-             "-CAcreateserial", "-days", str(days), "-out", "new.crt")
+             "-CAcreateserial", "-days", str(days), "-copy_extensions", "copy", "-out", "new.crt")
     for end, mode in (("key", 0o600), ("crt", 0o644)):
         os.chmod(os.path.join(FOLDER, "new." + end), mode)
         if os.geteuid() == 0:

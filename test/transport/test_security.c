@@ -445,7 +445,7 @@ static void test_a_removed_node_is_refused_and_told(void **state)
 		/* A member that has not yet heard of node 2 must not call it removed. */
 		secure(1, 1);
 		apply_trust(1);
-		ask(2, 1, "closed by the other side"); /* the connection that was kept open */
+		ask(2, 1, ""); /* on the connection that was kept open */
 		ask(2, 1, "is not known as a member");
 		WAIT_FOR(pair_has(TRANSPORT_NOT_CONNECTED));
 		assert_int_equal(nodes[2].removals, with_certificate);
@@ -601,6 +601,27 @@ static void test_other_protocols_start_nothing(void **state)
 	assert_int_equal(count_threads(), threads);
 }
 
+static void test_idle_callers_do_not_keep_members_out(void **state)
+{
+	struct sockaddr_in to = loopback(nodes[2].port);
+	int callers[300];
+
+	(void) state;
+	secure(1, 2);
+	secure(2, 2);
+	restart(1);
+	restart(2);
+	for (size_t i = 0; i < sizeof callers / sizeof callers[0]; i++)
+	{
+		callers[i] = socket(AF_INET, SOCK_STREAM, 0);
+		assert_int_equal(connect(callers[i], (struct sockaddr *) &to, sizeof to), 0);
+		nodes[2].t->ops->poll(nodes[2].t);
+	}
+	ask(1, 2, NULL);
+	for (size_t i = 0; i < sizeof callers / sizeof callers[0]; i++)
+		close(callers[i]);
+}
+
 /* ---- company certificates ---- */
 
 static void test_certificates_come_and_go_node_by_node(void **state)
@@ -744,6 +765,7 @@ int main(void)
 		TEST(test_a_node_that_knows_no_keys_catches_up),
 		TEST(test_no_downgrade),
 		TEST(test_other_protocols_start_nothing),
+		TEST(test_idle_callers_do_not_keep_members_out),
 		TEST(test_certificates_come_and_go_node_by_node),
 		TEST(test_certificates_are_needed_without_registered_keys),
 		TEST(test_host_certificates),
