@@ -304,7 +304,7 @@ void tls_explain_failure(SSL *ssl, char *why, size_t why_len)
 	if (join_key_source(ssl) != NULL &&
 		(reason == SSL_R_BINDER_DOES_NOT_VERIFY || reason == SSL_R_TLSV1_ALERT_DECRYPT_ERROR ||
 		 reason == SSL_R_SSLV3_ALERT_ILLEGAL_PARAMETER))
-		snprintf(why, why_len, "the join token is wrong");
+		snprintf(why, why_len, "the join token is wrong, or it belongs to another cluster");
 	else if (verdict != X509_V_OK)
 		snprintf(why, why_len, "the peer's certificate is not accepted: %s",
 				 X509_verify_cert_error_string(verdict));

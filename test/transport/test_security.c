@@ -467,8 +467,8 @@ static void test_join_key(void **state)
 	make_joiner(4, 41);
 	restart(4);
 	ask(4, 1, "the join token is wrong");
-	assert_string_equal(nodes[4].refusal, "the join token is wrong");
-	assert_string_equal(nodes[1].refusal, "the join token is wrong");
+	assert_non_null(strstr(nodes[4].refusal, "the join token is wrong"));
+	assert_non_null(strstr(nodes[1].refusal, "the join token is wrong"));
 	nodes[4].trust.has_join_key = false;
 	restart(4);
 	ask(4, 1, "needs the cluster's current join token");
