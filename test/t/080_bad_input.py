@@ -224,7 +224,7 @@ def garbage_on_the_node_port(c):
 		for server in c.servers.values():
 			for what in junk + [dice.randbytes(dice.randrange(1, 3000)) for _ in range(20)]:
 				knock(server, what)
-			# what is no HTTP/2 at all gRPC hangs up on without a word; who gets as far as calling us is named in the log
+			# the cluster requires TLS, so these calls must not reach gRPC
 			knock(server, call(b"/nodedb.Transport/Stream"))
 			knock(server, call(b"/nodedb.Transport/Request", (b"nodedb-hello", b"1 zz 1 1 1 1 l")))
 			knock(server, call(b"/nodedb.Transport/Request", (b"nodedb-hello", b"1 0000000000000001 9 1 1 1 l")))
@@ -235,8 +235,9 @@ def garbage_on_the_node_port(c):
 			s.close()
 	for i in c:
 		equal("lost the connection" in c.log(i)[before[i]:], False, "node %d lost a peer" % i)
-		named(c, i, before[i], call(b"/nodedb.Transport/Stream"), "refused", "handshake message is missing or malformed")
-		named(c, i, before[i], call(b"/nodedb.Transport/Request", (b"nodedb-hello", b"1 0000000000000001 9 1 1 1 l")), "refused", "another cluster")
+		named(c, i, before[i], call(b"/nodedb.Transport/Stream"), "refused", "the caller uses grpc")
+		named(c, i, before[i], b"\1" * 100, "refused", "handshake message is missing or malformed")
+		named(c, i, before[i], b"NDBT\1\0\0\0", "refused", "does not use tls")
 	healthy(c)
 
 
@@ -706,9 +707,8 @@ def certificates(c):
 			make(secure, "CREATE TABLE bad (id bigint PRIMARY KEY, note text)", "CREATE TABLE load (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), node int, note text)")
 			healthy(secure)
 			conf = {i: read(os.path.join(secure.servers[i].data, "postgresql.conf")) for i in secure}
-			nothing = "\n".join("nodedb.tls_%s_file = ''" % what for what in ("ca", "cert", "key"))
 			# node 1 calls the others, node 3 is called by them
-			for node, settings in ((1, nothing), (3, nothing), (1, tls(where, "theirs", "foreign")), (3, tls(where, "theirs", "foreign")),
+			for node, settings in ((1, tls(where, "theirs", "foreign")), (3, tls(where, "theirs", "foreign")),
 								   (1, tls(where, "ours", "misnamed"))):
 				rest = others(secure, node)
 				secure.stop(node)
