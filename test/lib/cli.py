@@ -1,6 +1,8 @@
 """Run the nodedb program, and start servers on which nothing is prepared for it."""
+import contextlib
 import os
 import select
+import socket
 import subprocess
 
 import cluster
@@ -17,6 +19,14 @@ def environment(**variables):
 
 def address(server):
     return "%s:%d" % (server.host, server.listen)
+
+
+@contextlib.contextmanager
+def closed_port():
+    """Reserve a port that refuses connections."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield reserved.getsockname()[1]
 
 
 def connection_options(server):
@@ -95,7 +105,8 @@ def plain_server(c, *lines):
     """Start a server as a package installs it: without nodedb's library, settings or database."""
     i = max(c.servers, default=0) + 1
     taken = {port for server in c.servers.values() for port in (server.port, server.listen)}
-    server = c.servers[i] = cluster.Server(c.dir, i, "127.0.0.1", *cluster.free_ports(2, taken))
+    server = c.servers[i] = cluster.Server(c.dir, i, "127.0.0.1", *cluster.free_ports(2, taken),
+                                           database=c.database)
     server.first_oid = untidy.first_oid(i)
     server.initdb("\n".join([cluster.CONF, *untidy.settings(i, server.programs),
                              "shared_preload_libraries = 'pg_stat_statements'",

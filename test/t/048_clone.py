@@ -4,7 +4,8 @@ server lacks something that the cluster has. A wrong token leaves nothing behind
 import os
 import subprocess
 
-from harness import equal, main, poll, same_everywhere, setup, test
+from harness import Cluster, equal, long_test, main, poll, same_everywhere, setup, test
+from cli import address, nodedb, plain_server
 from cluster import BIN, Server, as_postgres, free_ports
 
 setup(nodes=3, conf=["nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB"])
@@ -65,6 +66,18 @@ def a_directory_becomes_a_node(c):
     poll("a vote", lambda: c.value(i, "SELECT role FROM nodedb.nodes WHERE name = 'it''s new'")
          == "voter")
     same_everywhere(c, "filled")
+
+
+@long_test
+def the_home_database_can_be_postgres(_):
+    """initdb creates that database, here with another locale than the cluster's."""
+    with Cluster(nodes=0, database="postgres", initialize=False) as c:
+        first = plain_server(c, "shared_preload_libraries = 'nodedb'", "nodedb.database = postgres")
+        token = nodedb(first, "init", "--listen", address(first)).stdout
+        _, server = new_place(c)
+        done = clone(c, server.data, server.listen, token, "--database", "postgres")
+        equal(done.returncode, 0, done.stdout)
+        equal(c.value(1, "SELECT count(*) FROM nodedb.nodes", consistency="local"), "2")
 
 
 main()
