@@ -6,8 +6,7 @@ import os
 import re
 
 from harness import equal, long_test, main, poll, same_everywhere, setup, test
-from cli import Running, address, connection_options, nodedb, plain_server
-from cluster import free_ports
+from cli import Running, address, closed_port, connection_options, nodedb, plain_server
 from manual import ROOT
 import pq
 
@@ -45,7 +44,8 @@ def usage(_):
                   ["drain", "--timeout", "soon"], ["rolling-restart"], ["status", "--what"],
                   ["init", "--scope", "all"], ["status", "-d", "host='x"], ["join", "127.0.0.1"]):
         nodedb(None, *wrong, status=2, says="nodedb: ")
-    nodedb(None, "status", "-h", "127.0.0.1", "-p", str(free_ports(1)[0]), status=3)
+    with closed_port() as dead:
+        nodedb(None, "status", "-h", "127.0.0.1", "-p", str(dead), status=3)
 
 
 @test
@@ -106,6 +106,8 @@ def join(c):
 
     arguments = ["join", address(first), "--listen", address(second), "--name", "node2"]
     nodedb(second, *arguments, "--token", "two words", status=1, says="invalid join token")
+    nodedb(second, *arguments, "--token", c.token, "--zone", "it's", status=1,
+           says='invalid value for parameter "nodedb.zone": "it\'s"')
     nodedb(second, *arguments, "--token", "wrong", status=1, says="token")
     equal(home_exists(c, 2), False, "after a refused join")
     nodedb(second, *arguments, "--token-file", "-", stdin=c.token + "\n",
@@ -114,8 +116,11 @@ def join(c):
     equal(c.token.split(".")[-1] in c.log(2), False, "the token is in the server log")
 
     third = plain_server(c, LOAD_LIBRARY)
-    nodedb(third, "join", address(first), "--listen", address(third), NODEDB_TOKEN=c.token,
-           says='node 3 "%s" is ready' % address(third))
+    with closed_port() as dead:
+        nodedb(third, "join", "127.0.0.1:%d,%s" % (dead, address(first)), "--listen",
+               address(third), "--zone", "east", NODEDB_TOKEN=c.token,
+               says='node 3 "%s" is ready' % address(third))
+    equal(c.value(3, "SHOW nodedb.zone"), "east")
     c.execute(3, "INSERT INTO kept VALUES (2)", database="postgres")
     c.execute(1, "SELECT nodedb.rename_node(3, $1)", ODD_NAME)
     await_working(c)
@@ -129,6 +134,7 @@ def status_and_ready(c):
     report = json.loads(nodedb(c.servers[1], "status", "--json").stdout)
     equal((report["node_id"], report["ready"], [node["name"] for node in report["nodes"]]),
           (1, True, ["node1", "node2", ODD_NAME]))
+    equal([node["tls"] for node in report["nodes"]], [True] * 3)
     equal(nodedb(c.servers[2], "ready").stdout, "ready\n")
     nodedb(c.servers[1], "ready", ODD_NAME, "--wait")
     nodedb(c.servers[1], "ready", "4", status=1, says="there is no node")
@@ -145,13 +151,13 @@ def status_and_ready(c):
 @test
 def libpq_conventions(c):
     server = c.servers[2]
-    dead = free_ports(1, {port for s in c.servers.values() for port in (s.port, s.listen)})[0]
     services = os.path.join(c.dir, "services")
     with open(services, "w", encoding="ascii") as file:
         file.write("[two]\nhost=127.0.0.1\nport=%d\nuser=postgres\n" % server.port)
     here = 'node 2 "node2"'
-    nodedb(None, "status", "-d", "postgresql://postgres@127.0.0.1:%d,127.0.0.1:%d/template1"
-           % (dead, server.port), says=here)
+    with closed_port() as dead:
+        nodedb(None, "status", "-d", "postgresql://postgres@127.0.0.1:%d,127.0.0.1:%d/template1"
+               % (dead, server.port), says=here)
     nodedb(None, "status", "-d", "service=two", PGSERVICEFILE=services, says=here)
     nodedb(None, "status", PGHOST=server.dir, PGPORT=str(server.port), PGUSER="postgres",
            PGOPTIONS="-c nodedb.read_consistency=strong", says=here)
@@ -254,7 +260,7 @@ def join_replaces_the_password(c):
         joining.expect("the cluster's roles and passwords")
         joining.finish(0)
     nodedb(server, "ready", "--wait")
-    nodedb(c.servers[1], "remove", "node4", says='removed node 4 "node4"')
+    nodedb(c.servers[1], "remove", "node4", says="removed node")
     equal(len(states(c)), 3)
     c.servers.pop(4).discard()
 

@@ -35,14 +35,13 @@ static void replace(char **field, const char *value)
 
 bool server_fail(Server *server, const char *error, const char *detail, const char *hint)
 {
-	size_t length;
+	size_t length = strlen(error);
 
 	replace(&server->error, error);
 	replace(&server->detail, detail);
 	replace(&server->hint, hint);
 	server->sqlstate[0] = '\0';
 	/* libpq's messages end with a newline. */
-	length = strlen(server->error);
 	if (length > 0 && server->error[length - 1] == '\n')
 		server->error[length - 1] = '\0';
 	return false;
@@ -296,13 +295,14 @@ bool server_open(Server *server)
 	if (found == NULL)
 		return false;
 	server->has_library = PQgetvalue(found, 0, 0)[0] == 't';
-	replace(&server->home, PQgetvalue(found, 0, 1));
+	free(server->home);
+	server->home = format("%s", PQgetvalue(found, 0, 1));
 	server->is_at_home = PQgetvalue(found, 0, 2)[0] == 't';
 	PQclear(found);
 	replace(&server->extension, NULL);
 	if (!server->is_at_home)
 		return true;
-	if (strcmp(server->database, server->home) != 0 && !server_reconnect(server, server->home))
+	if (strcmp(PQdb(server->conn), server->home) != 0 && !server_reconnect(server, server->home))
 		return false;
 	return server_value(server, "SELECT extversion FROM pg_extension WHERE extname = 'nodedb'",
 						NO_PARAMETERS, &server->extension);

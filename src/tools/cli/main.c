@@ -36,73 +36,73 @@ typedef struct Command
 {
 	const char *name;
 	int bit;
+	int default_timeout_seconds;
 	ExitStatus (*run)(const Options *options);
 	const char *argument; /* in brackets if it is optional, and empty if there is none */
-	int default_timeout_seconds;
 	const char *summary;
 } Command;
 
 static const Command commands[] = {
-	{"check", CHECK, command_check, "", 0, "print the settings that a server must change"},
-	{"init", INIT, command_init, "", 0, "create a cluster, and print its join token"},
-	{"join", JOIN, command_join, "SEED[,SEED...]", 0, "add this server to a cluster"},
-	{"status", STATUS, command_status, "", 0, "show all nodes, and this node's problems"},
-	{"ready", READY, command_ready, "[NODE]", 0, "test whether a node can serve clients"},
-	{"drain", DRAIN, command_drain, "[NODE]", 120, "move clients and leadership away from a node"},
-	{"resume", RESUME, command_resume, "[NODE]", 0, "return a drained node to service"},
-	{"remove", REMOVE, command_remove, "NODE", 0, "remove a node from the cluster"},
-	{"rebuild", REBUILD, command_rebuild, "[NODE]", 0, "replace this node's data with a copy"},
-	{"rolling-restart", RESTART, command_rolling_restart, "", 600,
+	{"check", CHECK, 0, command_check, "", "print the settings that a server must change"},
+	{"init", INIT, 0, command_init, "", "create a cluster, and print its join token"},
+	{"join", JOIN, 0, command_join, "SEED[,SEED...]", "add this server to a cluster"},
+	{"status", STATUS, 0, command_status, "", "show all nodes, and this node's problems"},
+	{"ready", READY, 0, command_ready, "[NODE]", "test whether a node can serve clients"},
+	{"drain", DRAIN, 120, command_drain, "[NODE]", "move clients and leadership away from a node"},
+	{"resume", RESUME, 0, command_resume, "[NODE]", "return a drained node to service"},
+	{"remove", REMOVE, 0, command_remove, "NODE", "remove a node from the cluster"},
+	{"rebuild", REBUILD, 0, command_rebuild, "[NODE]", "replace this node's data with a copy"},
+	{"rolling-restart", RESTART, 600, command_rolling_restart, "",
 	 "restart all nodes, one at a time"},
 };
 
 typedef struct Option
 {
 	const char *name;
-	char letter;	   /* or 0 */
+	char letter; /* or 0 */
+	int commands;
 	const char *value; /* NULL for a flag */
 	size_t offset;	   /* in Options */
-	int commands;
 	const char *help;
 } Option;
 
 #define AT(field) offsetof(Options, field)
 
 static const Option option_table[] = {
-	{"against", 0, "MEMBER", AT(against), CHECK, "compare with this host or connection string"},
-	{"listen", 0, "HOST[:PORT]", AT(listen), INIT | JOIN,
+	{"against", 0, CHECK, "MEMBER", AT(against), "compare with this host or connection string"},
+	{"listen", 0, INIT | JOIN, "HOST[:PORT]", AT(listen),
 	 "address for connections from other nodes"},
-	{"advertise", 0, "HOST[:PORT]", AT(advertise), INIT | JOIN,
+	{"advertise", 0, INIT | JOIN, "HOST[:PORT]", AT(advertise),
 	 "address that other nodes use, if different"},
-	{"name", 0, "NAME", AT(name), INIT | JOIN, "name of this node"},
-	{"zone", 0, "ZONE", AT(zone), INIT | JOIN, "zone of this node"},
-	{"scope", 0, "SCOPE", AT(scope), INIT, "\"server\" (default) or \"database\""},
-	{"local-databases", 0, "LIST", AT(local_databases), INIT, "databases that are not replicated"},
-	{"data-groups", 0, "NUMBER", AT(data_groups), INIT, "number of data groups (default: 1)"},
-	{"token-file", 0, "FILE", AT(token_file), INIT | JOIN,
+	{"name", 0, INIT | JOIN, "NAME", AT(name), "name of this node"},
+	{"zone", 0, INIT | JOIN, "ZONE", AT(zone), "zone of this node"},
+	{"scope", 0, INIT, "SCOPE", AT(scope), "\"server\" (default) or \"database\""},
+	{"local-databases", 0, INIT, "LIST", AT(local_databases), "databases that are not replicated"},
+	{"data-groups", 0, INIT, "NUMBER", AT(data_groups), "number of data groups (default: 1)"},
+	{"token-file", 0, INIT | JOIN, "FILE", AT(token_file),
 	 "file for the join token, or - for a pipe"},
-	{"token", 0, "TOKEN", AT(token), JOIN, "join token (visible to other users in ps)"},
-	{"witness", 0, NULL, AT(witness), JOIN, "join as a witness, which stores no tables"},
-	{"replaces", 0, "ID", AT(replaces), JOIN, "ID of a dead node that this one replaces"},
-	{"json", 0, NULL, AT(json), STATUS, "print JSON"},
-	{"watch", 0, NULL, AT(watch), STATUS, "repeat every two seconds"},
-	{"wait", 0, NULL, AT(wait), READY, "wait until the node is ready"},
-	{"until-restart", 0, NULL, AT(until_restart), DRAIN, "end the drain when the node restarts"},
-	{"force", 0, NULL, AT(force), DRAIN, "drain even if the node is not safe to stop"},
-	{"no-drain", 0, NULL, AT(no_drain), REMOVE, "do not wait for the node's clients"},
-	{"discard-own", 0, NULL, AT(discard_own), REBUILD, "discard data that only this node has"},
-	{"command", 'c', "COMMAND", AT(command), RESTART, "shell command that restarts one node"},
-	{"timeout", 't', "SECONDS", AT(timeout), JOIN | READY | DRAIN | REMOVE | REBUILD | RESTART,
+	{"token", 0, JOIN, "TOKEN", AT(token), "join token (visible to other users in ps)"},
+	{"witness", 0, JOIN, NULL, AT(witness), "join as a witness, which stores no tables"},
+	{"replaces", 0, JOIN, "ID", AT(replaces), "ID of a dead node that this one replaces"},
+	{"json", 0, STATUS, NULL, AT(json), "print JSON"},
+	{"watch", 0, STATUS, NULL, AT(watch), "repeat every two seconds"},
+	{"wait", 0, READY, NULL, AT(wait), "wait until the node is ready"},
+	{"until-restart", 0, DRAIN, NULL, AT(until_restart), "end the drain when the node restarts"},
+	{"force", 0, DRAIN, NULL, AT(force), "drain even if the node is not safe to stop"},
+	{"no-drain", 0, REMOVE, NULL, AT(no_drain), "do not wait for the node's clients"},
+	{"discard-own", 0, REBUILD, NULL, AT(discard_own), "discard data that only this node has"},
+	{"command", 'c', RESTART, "COMMAND", AT(command), "shell command that restarts one node"},
+	{"timeout", 't', JOIN | READY | DRAIN | REMOVE | REBUILD | RESTART, "SECONDS", AT(timeout),
 	 "give up after this time; 0 means never"},
-	{"yes", 'y', NULL, AT(yes), REMOVE | REBUILD | RESTART, "do not ask for confirmation"},
+	{"yes", 'y', REMOVE | REBUILD | RESTART, NULL, AT(yes), "do not ask for confirmation"},
 
-	{"dbname", 'd', "DBNAME", AT(dbname), ALL, "connection string, URI or first database"},
-	{"host", 'h', "HOSTNAME", AT(host), ALL, "database server host or socket directory"},
-	{"port", 'p', "PORT", AT(port), ALL, "database server port"},
-	{"username", 'U', "USERNAME", AT(username), ALL, "user name to connect as"},
-	{"no-password", 'w', NULL, AT(no_password), ALL, "never prompt for a password"},
-	{"password", 'W', NULL, AT(password), ALL, "force a password prompt"},
-	{"quiet", 'q', NULL, AT(quiet), ALL, "do not show progress"},
+	{"dbname", 'd', ALL, "DBNAME", AT(dbname), "connection string, URI or first database"},
+	{"host", 'h', ALL, "HOSTNAME", AT(host), "database server host or socket directory"},
+	{"port", 'p', ALL, "PORT", AT(port), "database server port"},
+	{"username", 'U', ALL, "USERNAME", AT(username), "user name to connect as"},
+	{"no-password", 'w', ALL, NULL, AT(no_password), "never prompt for a password"},
+	{"password", 'W', ALL, NULL, AT(password), "force a password prompt"},
+	{"quiet", 'q', ALL, NULL, AT(quiet), "do not show progress"},
 };
 
 /* ---- help ---- */

@@ -31,11 +31,11 @@ static bool fail_to_find(Server *server, const char *name_or_id, int matches)
 /* If both are NULL, find the server's own node. */
 static bool find_by_id_or_name(Server *server, const char *id, const char *name, Member *member)
 {
-	PGresult *rows = server_query(
-		server,
-		"SELECT node_id, name, address, is_self, connected, state LIKE 'drain%' FROM" MEMBERS
-		"WHERE node_id::text = $1 OR name = $2 OR is_self AND $1 IS NULL",
-		PARAMETERS(id, name));
+	PGresult *rows = server_query(server,
+								  "SELECT node_id, name, address, is_self, connected, state LIKE "
+								  "'drain%', witness FROM" MEMBERS
+								  "WHERE node_id::text = $1 OR name = $2 OR is_self AND $1 IS NULL",
+								  PARAMETERS(id, name));
 	int matches = PQntuples(rows);
 
 	if (rows == NULL)
@@ -49,6 +49,7 @@ static bool find_by_id_or_name(Server *server, const char *id, const char *name,
 		member->is_self = PQgetvalue(rows, 0, 3)[0] == 't';
 		member->is_connected = PQgetvalue(rows, 0, 4)[0] == 't';
 		member->is_drained = PQgetvalue(rows, 0, 5)[0] == 't';
+		member->is_witness = PQgetvalue(rows, 0, 6)[0] == 't';
 	}
 	PQclear(rows);
 	return matches == 1 || fail_to_find(server, id, matches);
@@ -130,11 +131,14 @@ ExitStatus member_await_self(Server *server, double deadline)
 		" ELSE coalesce((SELECT detail FROM nodedb.ready()), 'the node is not ready') END, stopped"
 		" FROM (SELECT value > 0 AS stopped FROM nodedb.metrics"
 		" WHERE name = 'nodedb_copy_stopped') c LEFT JOIN" MEMBERS "ON m.is_self";
-	Member self;
+	Member self = {0};
 
 	if (server_wait(server, missing, NO_PARAMETERS, deadline) && member_find(server, NULL, &self))
 	{
-		report_step("%s is %s", self.label, self.is_drained ? "drained" : "ready");
+		report_step("%s is %s", self.label,
+					self.is_drained	  ? "drained"
+					: self.is_witness ? "a working witness"
+									  : "ready");
 		return EXIT_DONE;
 	}
 	if (strcmp(server->sqlstate, SQLSTATE_LOGIN_REJECTED) == 0)

@@ -9,8 +9,8 @@
 /* A FROM item with one row for each member. A witness never serves clients, but can be in order. */
 #define MEMBERS                                                                                    \
 	" (SELECT n.node_id, n.name, n.address, n.role, n.is_self, n.connected, n.ready, n.reason,"    \
-	" to_jsonb(n) ->> 'zone' AS zone, (to_jsonb(n) ->> 'witness')::boolean IS TRUE AS witness,"    \
-	" to_jsonb(n) ->> 'tls' AS tls, h.state, h.may_stop, h.reason AS may_stop_reason, h.leads,"    \
+	" n.zone, (to_jsonb(n) ->> 'witness')::boolean IS TRUE AS witness,"                            \
+	" n.tls, h.state, h.may_stop, h.reason AS may_stop_reason, h.leads,"                           \
 	" h.clients, h.lag, h.latency_ms FROM nodedb.nodes n JOIN nodedb.health h USING (node_id)) m "
 #define MEMBER_IN_ORDER "(m.state IN ('working', 'flapping') AND (m.ready IS TRUE OR m.witness))"
 
@@ -30,6 +30,7 @@ typedef struct Member
 	bool is_self;
 	bool is_connected;
 	bool is_drained;
+	bool is_witness;
 } Member;
 
 /* Look up a member by its name or ID. NULL means the server's own node. */

@@ -22,10 +22,10 @@
 
 static const char table_sql[] =
 	"SELECT node_id || CASE WHEN is_self THEN '*' ELSE '' END AS \"ID\", name AS \"NAME\","
-	" address AS \"ADDRESS\", nullif(zone, '') AS \"ZONE\","
+	" address AS \"ADDRESS\", zone AS \"ZONE\","
 	" CASE WHEN witness THEN 'witness' ELSE role END AS \"ROLE\", state AS \"STATE\","
 	" CASE WHEN ready THEN 'yes' ELSE 'no' END AS \"READY\","
-	" CASE tls::text WHEN 'true' THEN 'yes' WHEN 'false' THEN 'no' ELSE tls::text END AS \"TLS\","
+	" CASE WHEN tls THEN 'yes' WHEN NOT tls THEN 'no' END AS \"TLS\","
 	" leads AS \"LEADS\", clients AS \"CLIENTS\", lag AS \"LAG\","
 	" CASE WHEN ready IS NOT TRUE THEN reason END AS \"REASON\""
 	" FROM" MEMBERS "ORDER BY node_id";

@@ -15,7 +15,7 @@
 extern void terminal_init(bool quiet);
 
 /* Return a formatted string that the caller owns. Exits if there is no memory. */
-extern char *format(const char *pattern, ...) PRINTF_LIKE;
+extern char *format(const char *pattern, ...) PRINTF_LIKE __attribute__((returns_nonnull));
 
 extern void report_error(const char *pattern, ...) PRINTF_LIKE;
 extern void report_warning(const char *pattern, ...) PRINTF_LIKE;
