@@ -4,7 +4,7 @@
 # bugs), build/exp (a small Raft core for test/explore), build/fuzz (clang) and build/cov (coverage).
 
 TEST_GOALS := check test test-pg test-clients test-apps test-packages test-assert test-long \
-	test-build workload history sim mutants explore explore-mutants spin fuzz fuzz-merge coverage \
+	test-majors test-build workload history sim mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-galera bench-account bench-arrays bench-copies bench-locks bench-contention \
 	bench-adoption bench-hot bench-large bench-several bench-core format lint
 .PHONY: help-tests $(TEST_GOALS)
@@ -17,7 +17,8 @@ help-tests: help-build
 	@echo "                       sim mutants pg isolation cluster upgrade suites newer"
 	@echo "                       T=store selects the tests with that text in their name"
 	@echo "make check             test the core, without a server"
-	@echo "make test-long         make test with the slow tests, a short test-assert and PostgreSQL 18 (hours)"
+	@echo "make test-long         make test with the slow tests, a short test-assert and test-majors (hours)"
+	@echo "make test-majors       the tests that need a server, on PostgreSQL 16, 17 and 18; MAJORS=17 selects"
 	@echo "make test-assert       cluster tests with assertions and sanitizers; T='010 030' selects some"
 	@echo "make test-pg           PostgreSQL's regression and isolation suites, compared with heap tables"
 	@echo "make test-clients      client drivers with node failures; CLIENTS='jdbc node' selects some"
@@ -191,15 +192,21 @@ test-apps:
 test-packages:
 	@test/packages/run $(PACKAGES)
 
-# Everything in `make test`, with the long tests and the long forms of the others. Debian 12 has no
-# pgvector, so its test runs on PostgreSQL 18, which conda-forge has it for.
+# Everything in `make test`, with the long tests and the long forms of the others, on every version.
 test-long:
 	@test/deps long
 	@NODEDB_LONG=1 $(MAKE) --no-print-directory test
 	@$(MAKE) --no-print-directory test-assert T=--short
-	@$(MAKE) --no-print-directory test PG=18
-	@PG=18 test/deps pgvector
-	@PG=18 NODEDB_LONG=1 test/t/036_other_extensions.py pgvector_finds_rows_of_all_nodes
+	@NODEDB_LONG=1 $(MAKE) --no-print-directory test-majors
+
+# Debian 12 has no pgvector, so its test runs on these versions, for which conda-forge has it.
+MAJORS ?= 16 17 18
+test-majors:
+	@failed=; for major in $(MAJORS); do \
+		echo "PostgreSQL $$major"; \
+		PG=$$major test/deps pgvector && $(MAKE) --no-print-directory test PG=$$major || failed="$$failed $$major"; \
+	done; \
+	[ -z "$$failed" ] || { echo "The tests failed on PostgreSQL$$failed." >&2; exit 1; }
 
 workload:
 	@test/deps
