@@ -49,6 +49,7 @@
 #define Anum_pg_database_daticurules 0 /* none */
 #define guc_malloc(level, size) malloc(size)
 #define guc_free free
+#define pg_is_random_since_16(function) false
 #define PG_ROLE_SETTINGS /* what CREATE ROLE depends on, in a list of names */
 #define TU_UpdateIndexes bool
 #define pg_changed_indexes(how) (how)
@@ -89,6 +90,8 @@
 #include "varatt.h"
 
 #define PG_ROLE_SETTINGS "createrole_self_grant",
+#define pg_is_random_since_16(function) \
+	((function) == F_RANDOM_NORMAL || (function) == F_ARRAY_SHUFFLE || (function) == F_ARRAY_SAMPLE)
 #define pg_stat_relid(table) ((table)->id)
 #define pg_stat_shared(table) ((table)->shared)
 #define pg_backend_status(i) (&pgstat_get_local_beentry_by_index(i)->backendStatus)
@@ -152,6 +155,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_wait_event_set(n) CreateWaitEventSet(TopMemoryContext, n)
 #define pq_buffer_remaining_data pq_buffer_has_data
 #define F_RANDOM_ F_RANDOM
+#define pg_is_random_since_17(function) false
+#define PG_PARTITIONED_TABLES_HAVE_METHODS false
 #define CONSTRAINT_NOTNULL 'n' /* no such rows in pg_constraint */
 /* Of a row of pg_attribute; -1: the default. */
 #define pg_statistics_target(tuple) (((Form_pg_attribute) GETSTRUCT(tuple))->attstattarget)
@@ -167,6 +172,10 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_create_temporary_slot(name) \
 	ReplicationSlotCreate(name, false, RS_TEMPORARY, false, false, false)
 #define OldSnapshotThresholdActive() false
+#define pg_is_random_since_17(function) \
+	((function) == F_RANDOM_INT4_INT4 || (function) == F_RANDOM_INT8_INT8 || \
+	 (function) == F_RANDOM_NUMERIC_NUMERIC)
+#define PG_PARTITIONED_TABLES_HAVE_METHODS true
 #define pg_statistics_target(tuple) \
 	(heap_attisnull(tuple, Anum_pg_attribute_attstattarget, NULL) \
 		 ? -1 \
@@ -203,6 +212,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_fast_path_slots() FP_LOCK_SLOTS_PER_BACKEND
 #define pg_fast_path_locks(proc, i) ((proc)->fpLockBits >> (3 * (i)))
 #define pg_has_period(foreign_key) false
+#define pg_is_random_since_18(function) false
 #define PG_SEQUENCE_DATA_OID InvalidOid
 #define pg_sequence_data(fcinfo) ((Datum) 0)
 #define pg_is_period_index(index) false
@@ -229,6 +239,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 	((proc)->fpLockBits[(i) / FP_LOCK_SLOTS_PER_GROUP] >> (3 * ((i) % FP_LOCK_SLOTS_PER_GROUP)))
 #define PG_SEQUENCE_DATA_OID F_PG_GET_SEQUENCE_DATA
 #define pg_sequence_data(fcinfo) pg_get_sequence_data(fcinfo)
+#define pg_is_random_since_18(function) \
+	((function) == F_UUIDV4 || (function) == F_UUIDV7_ || (function) == F_UUIDV7_INTERVAL)
 #define pg_has_period(foreign_key) ((foreign_key)->fk_with_period)
 #define pg_is_period_index(index) (get_rel_relam(index) != BTREE_AM_OID)
 #define PG_ONCE

@@ -3,8 +3,9 @@
 import subprocess
 
 from harness import equal, fails, main, poll, same_everywhere, setup, skip, test
-from scenario import Session, release, stopped, wait_until_blocked
+from scenario import Session, overtake, release, stopped, wait_until_blocked
 import cluster
+import content
 import pq
 import skips
 from postgres import BIN, MAJOR
@@ -48,6 +49,129 @@ def a_role_that_makes_roles_gets_the_same_rights_on_all_nodes(c):
     everywhere(c, """SELECT admin_option, inherit_option, set_option FROM pg_auth_members
                      WHERE roleid = 'made'::regrole AND member = 'maker'::regrole ORDER BY 1""",
                [("f", "f", "t"), ("t", "f", "f")])
+
+
+@since(16)
+def statements_with_new_random_functions_are_retried(c):
+    calls = {16: "random_normal(), array_shuffle('{1,2}'::int[]), array_sample('{1,2}'::int[], 1)",
+             17: "random(1, 9), random(1::bigint, 9), random(1.0, 9.0)",
+             18: "uuidv4(), uuidv7(), uuidv7('1 day')"}
+    c.execute(1, "CREATE TABLE drawn (id int PRIMARY KEY, n int, v text);"
+                 "INSERT INTO drawn VALUES (1, 0)")
+    c.wait_caught_up()
+    with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as session:
+        session.start("UPDATE drawn SET n = n + 1, v = concat(%s)"
+                      % ", ".join(calls[major] for major in calls if major <= MAJOR))
+        stopped(c, 1, "before-propose", session.pid)
+        overtake(c, 2, "UPDATE drawn SET n = n + 10")
+        poll("the end of its attempts",
+             lambda: not session.busy() or (release(c, 1, "before-propose"), False)[1])
+        equal(session.end(), "ok")
+    everywhere(c, "SELECT n FROM drawn", [("11",)])
+
+
+def run_on_all_nodes_in_turn(c, script):
+    """Run each statement on the next node, and then compare the nodes' catalogs and rows."""
+    for i, statement in enumerate(script.strip().split(";\n")):
+        c.execute(i % 3 + 1, statement)
+    content.same_everywhere(c)
+
+
+@since(16)
+def commands_of_16_are_replicated(c):
+    run_on_all_nodes_in_turn(c, """
+        CREATE TABLE stored (id serial PRIMARY KEY, a text STORAGE EXTERNAL, b int DEFAULT 0x1_0,
+                             j json DEFAULT JSON_OBJECT('a': 1) CHECK (j IS JSON OBJECT));
+        INSERT INTO stored (a) VALUES (repeat('x', 9000));
+        ALTER TABLE stored ALTER a SET STORAGE DEFAULT;
+        CREATE STATISTICS ON id, b FROM stored;
+        CREATE INDEX ON stored USING brin (b);
+        UPDATE stored SET b = 1_000;
+        CREATE TABLE stored_copy AS SELECT * FROM (SELECT id, JSON_ARRAY(b) AS j FROM stored);
+        CREATE ROLE giver;
+        CREATE ROLE taker;
+        GRANT giver TO taker WITH INHERIT FALSE, SET TRUE;
+        REVOKE SET OPTION FOR giver FROM taker;
+        VACUUM (PROCESS_MAIN false, SKIP_DATABASE_STATS, BUFFER_USAGE_LIMIT '1MB') stored;
+        REINDEX DATABASE;
+        DELETE FROM stored WHERE b = 1000""")
+    everywhere(c, "SELECT inherit_option, set_option FROM pg_auth_members"
+                  " WHERE member = 'taker'::regrole", [("f", "f")])
+
+
+@since(17)
+def commands_of_17_are_replicated(c):
+    run_on_all_nodes_in_turn(c, """
+        CREATE TABLE split (id int GENERATED ALWAYS AS IDENTITY, k int, EXCLUDE (k WITH =))
+            PARTITION BY LIST (k);
+        CREATE TABLE split_rest PARTITION OF split DEFAULT;
+        INSERT INTO split_rest (k) VALUES (1);
+        INSERT INTO split_rest (k) VALUES (2);
+        INSERT INTO split (k) VALUES (3);
+        COPY split_rest (k) FROM PROGRAM 'echo 4; echo bad; echo 5' (ON_ERROR ignore);
+        ALTER TABLE split ALTER k SET STATISTICS 5;
+        ALTER TABLE split ALTER k SET STATISTICS DEFAULT;
+        ALTER TABLE split_rest SET ACCESS METHOD DEFAULT;
+        CREATE DOMAIN required AS int;
+        ALTER DOMAIN required ADD CONSTRAINT is_there NOT NULL;
+        CREATE OPERATOR === (FUNCTION = int4eq, LEFTARG = int, RIGHTARG = int);
+        ALTER OPERATOR === (int, int) SET (COMMUTATOR = ===, HASHES);
+        CREATE COLLATION simple_case (PROVIDER = builtin, LOCALE = 'C.UTF-8');
+        CREATE VIEW split_view AS SELECT k FROM split;
+        MERGE INTO split_view v USING JSON_TABLE('[6]', '$[*]' COLUMNS (k int PATH '$')) j
+            ON v.k = j.k WHEN NOT MATCHED THEN INSERT VALUES (j.k);
+        CREATE FUNCTION ignore_event() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
+        CREATE EVENT TRIGGER at_reindex ON ddl_command_end WHEN TAG IN ('REINDEX')
+            EXECUTE FUNCTION ignore_event();
+        REINDEX TABLE split_rest;
+        DROP EVENT TRIGGER at_reindex""")
+    everywhere(c, "SELECT count(DISTINCT id), sum(k) FROM split", [("6", "21")])
+    fails("23P01", c.execute, 2, "INSERT INTO split (k) VALUES (6)")
+
+
+def methods(pattern):
+    return ("SELECT relname, amname FROM pg_class LEFT JOIN pg_am a ON a.oid = relam"
+            " WHERE relname ~ '%s' ORDER BY 1" % pattern)
+
+
+@since(17)
+def partitions_inherit_the_access_method_and_the_scope(c):
+    c.execute(1, "CREATE TABLE everyones (k int) PARTITION BY LIST (k)")
+    error = fails("0A000", c.execute, 1, "ALTER TABLE everyones SET ACCESS METHOD heap")
+    equal(bool(error.hint), True, "a hint")
+    c.execute(2, "ALTER TABLE everyones SET ACCESS METHOD nodedb")
+    with c.connect(3) as connection:
+        connection.execute("SET default_table_access_method = heap")
+        connection.execute("CREATE TABLE everyones_1 PARTITION OF everyones FOR VALUES IN (1)")
+        connection.execute("INSERT INTO everyones VALUES (1)")
+    c.execute(1, "ALTER TABLE everyones SET ACCESS METHOD DEFAULT")
+    everywhere(c, methods("^everyones"), [("everyones", None), ("everyones_1", "nodedb")])
+    everywhere(c, "TABLE everyones", [("1",)])
+
+    c.execute(1, "CREATE TABLE mine (k int) PARTITION BY LIST (k) USING heap")
+    c.execute(1, "CREATE TABLE mine_1 PARTITION OF mine FOR VALUES IN (1)")
+    fails("0A000", c.execute, 1, "ALTER TABLE mine SET ACCESS METHOD nodedb")
+    c.wait_caught_up()
+    equal([[tuple(row) for row in c.execute(i, methods("^mine"))] for i in c],
+          [[("mine", "heap"), ("mine_1", "heap")], [], []])
+    c.execute(1, "DROP TABLE mine")
+
+
+@since(17)
+def dumps_of_partitioned_tables_with_an_access_method_are_restored(c):
+    for method, database in (("heap", "postgres"), ("nodedb", "nodedb")):
+        name, source = "dumped_" + method, c.servers[1].dsn(database)
+        with pq.Connection(source, 60) as connection:
+            connection.execute("CREATE TABLE {0} (k int) PARTITION BY LIST (k) USING {1};"
+                               "CREATE TABLE {0}_1 PARTITION OF {0} FOR VALUES IN (1)"
+                               .format(name, method))
+            dump = subprocess.check_output([BIN + "/pg_dump", "-t", name + "*", source])
+            connection.execute("DROP TABLE " + name)
+        subprocess.run([BIN + "/psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1)], input=dump,
+                       stdout=subprocess.DEVNULL, check=True)
+        c.execute(2, "CREATE TABLE {0}_2 PARTITION OF {0} FOR VALUES IN (2)".format(name))
+        c.execute(3, "INSERT INTO %s VALUES (1), (2)" % name)
+        everywhere(c, "SELECT count(*) FROM " + name, [("2",)])
 
 
 @since(17)

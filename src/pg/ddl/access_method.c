@@ -1,5 +1,5 @@
 /*
- * access_method.c: switches a table between the access methods heap and nodedb (access_method.h).
+ * access_method.c: finds and switches the access method of a table (access_method.h).
  *
  * Invariant: a relation depends on the access method nodedb exactly if it uses it, or if it is a
  * marked index of a relation that does. So DROP EXTENSION never leaves an unreadable table.
@@ -13,7 +13,9 @@
 #include "access/xact.h"
 #include "catalog/dependency.h"
 #include "catalog/indexing.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_am_d.h"
+#include "commands/defrem.h"
 #include "commands/seclabel.h"
 #include "utils/inval.h"
 #include "utils/rel.h"
@@ -62,4 +64,15 @@ void ddl_switch_access_method(Oid relid, bool replicated)
 	foreach (cell, getOwnedSequences(relid))
 		CacheInvalidateRelcacheByRelid(lfirst_oid(cell));
 	CommandCounterIncrement();
+}
+
+const char *ddl_new_table_method(const CreateStmt *stmt)
+{
+	FormData_pg_class parent;
+
+	if (stmt->accessMethod == NULL && stmt->partbound != NULL &&
+		nodedb_pg_class(RangeVarGetRelid(linitial(stmt->inhRelations), NoLock, true), &parent) &&
+		parent.relkind == RELKIND_PARTITIONED_TABLE && OidIsValid(parent.relam))
+		return get_am_name(parent.relam);
+	return stmt->accessMethod;
 }

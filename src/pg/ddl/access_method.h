@@ -1,5 +1,6 @@
 /*
- * access_method.h: switches a table between the access methods heap and nodedb, in place.
+ * access_method.h: determines the access method of a new table, and switches an existing table
+ * between heap and nodedb, in place.
  *
  * Both use the same files, so only catalog rows change. Nothing here is written to the replicated
  * log. The caller must make sure that all nodes end up with the same table.
@@ -8,6 +9,8 @@
 #define NODEDB_ACCESS_METHOD_H
 
 #include "nodedb.h"
+
+#include "nodes/parsenodes.h"
 
 /*
  * Give a table or a materialized view the access method nodedb, or heap if `replicated` is false.
@@ -18,6 +21,12 @@
  * both access methods use heap's scan state.
  */
 extern void ddl_switch_access_method(Oid relid, bool replicated);
+
+/*
+ * Return the access method that CREATE TABLE names or inherits, or NULL if it uses the default.
+ * Since PostgreSQL 17, a partition inherits the access method of its parent, if that has one.
+ */
+extern const char *ddl_new_table_method(const CreateStmt *stmt);
 
 /*
  * Mark the valid indexes of a replicated table as present on all nodes (index_named.c). Use this

@@ -13,6 +13,7 @@
  *    get their key when they are touched (touched.c).
  */
 #include "privileges.h"
+#include "access_method.h"
 #include "ddl_internal.h"
 #include "dependents.h"
 #include "roles.h"
@@ -347,7 +348,7 @@ classify_create_table(DdlCommand *c)
 	CreateStmt *stmt = castNode(CreateStmt, c->stmt);
 	ListCell   *lc;
 
-	c->scope = ddl_create_scope(stmt->relation, stmt->accessMethod);
+	c->scope = ddl_create_scope(stmt->relation, ddl_new_table_method(stmt));
 	if (c->scope != DDL_CLUSTER)
 	{
 		foreach(lc, stmt->inhRelations)

@@ -38,6 +38,22 @@ refuse(const char *what, const char *hint)
 
 /* ---- ALTER TABLE ---- */
 
+/* New partitions inherit a partitioned table's access method, so it must match the table's scope. */
+static void
+check_parent_method(const FormData_pg_class *form, const char *method)
+{
+	bool		replicated = ddl_relation_scope(form->oid) == DDL_CLUSTER;
+
+	if (method == NULL || form->relpersistence == RELPERSISTENCE_TEMP || (strcmp(method, "nodedb") == 0) == replicated)
+		return;
+	ereport(ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot change the access method of relation \"%s\"", NameStr(form->relname)),
+			 replicated ? errdetail("The table is replicated, but its new partitions would be node-local.") :
+			 errdetail("The table is node-local, but its new partitions would be replicated."),
+			 errhint("Create the relation again with the access method that you want.")));
+}
+
 /* A command that gets here without convert.c must leave the relation as node-local or as replicated as it is. */
 static void
 check_access_method(const FormData_pg_class *form, const AlterTableCmd *cmd)
@@ -83,7 +99,10 @@ ddl_refuse_alter_table(DdlCommand *c, AlterTableStmt *stmt, Oid relid)
 		switch (cmd->subtype)
 		{
 			case AT_SetAccessMethod:
-				check_access_method(&form, cmd);
+				if (PG_PARTITIONED_TABLES_HAVE_METHODS && form.relkind == RELKIND_PARTITIONED_TABLE)
+					check_parent_method(&form, cmd->name);
+				else
+					check_access_method(&form, cmd);
 				break;
 			case AT_SetLogged:
 			case AT_SetUnLogged:

@@ -6,7 +6,8 @@
  * - SET default_table_access_method = heap describes the old server. It is replaced by this
  *   database's default, so that the restored tables are replicated.
  * - For CREATE TABLE ... PARTITION BY, the setting is merely left over from the previous table. The
- *   database's default is used instead.
+ *   database's default is used instead. SET ACCESS METHOD heap, which follows since PostgreSQL 17
+ *   if the table had that access method, is skipped.
  * - DROP EXTENSION nodedb, DROP SCHEMA nodedb and CREATE SCHEMA nodedb, which appear in a cluster's
  *   dump with --clean, are skipped.
  *
@@ -21,6 +22,7 @@
  * 2. The node-local tables in a cluster's dump stay node-local. Such a dump is recognized because
  *    it mentions nodedb before its tables.
  */
+#include "access_method.h"
 #include "convert.h"
 #include "ddl.h"
 #include "ddl_internal.h"
@@ -85,6 +87,22 @@ static bool is_partitioned_in_dump(Node *stmt)
 		   is_default_here("nodedb");
 }
 
+static bool sets_heap_on_replicated_parent(Node *stmt)
+{
+	const AlterTableStmt *alter = (const AlterTableStmt *) stmt;
+	const AlterTableCmd *cmd;
+	Oid relid;
+
+	if (!IsA(stmt, AlterTableStmt) || list_length(alter->cmds) != 1)
+		return false;
+	cmd = linitial(alter->cmds);
+	if (cmd->subtype != AT_SetAccessMethod || cmd->name == NULL || strcmp(cmd->name, "heap") != 0)
+		return false;
+	relid = RangeVarGetRelid(alter->relation, NoLock, true);
+	return get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE &&
+		   ddl_relation_scope(relid) == DDL_CLUSTER;
+}
+
 /* The default access method for the command, or NULL to use the session's. */
 static const char *method_of(Node *stmt)
 {
@@ -120,7 +138,7 @@ static void warn_of_local_tables(Node *stmt)
 	IntoClause *into;
 
 	if (IsA(stmt, CreateStmt))
-		warn_of_local(((CreateStmt *) stmt)->relation, ((CreateStmt *) stmt)->accessMethod);
+		warn_of_local(((CreateStmt *) stmt)->relation, ddl_new_table_method((CreateStmt *) stmt));
 	else if (IsA(stmt, CreateTableAsStmt) && ((CreateTableAsStmt *) stmt)->objtype == OBJECT_TABLE)
 	{
 		into = ((CreateTableAsStmt *) stmt)->into;
@@ -178,6 +196,8 @@ static PlannedStmt *adapt_command(PlannedStmt *pstmt)
 									"is a node of a cluster")));
 			return NULL;
 		}
+		if (sets_heap_on_replicated_parent(stmt))
+			return NULL;
 		if (IsA(stmt, VariableSetStmt))
 			adapted = (Node *) adapt_setting((VariableSetStmt *) stmt);
 	}

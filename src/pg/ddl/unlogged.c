@@ -13,6 +13,7 @@
 #include "unlogged.h"
 
 #include "convert.h"
+#include "access_method.h"
 #include "ddl_internal.h"
 
 #include "shmem.h"
@@ -88,7 +89,7 @@ static List *unlogged_names(Node *stmt)
 	if (IsA(stmt, CreateStmt))
 	{
 		name = ((CreateStmt *) stmt)->relation;
-		access_method = ((CreateStmt *) stmt)->accessMethod;
+		access_method = ddl_new_table_method((CreateStmt *) stmt);
 	}
 	else if (IsA(stmt, CreateTableAsStmt) && ((CreateTableAsStmt *) stmt)->objtype == OBJECT_TABLE)
 	{

@@ -128,7 +128,8 @@ pinned_is_safe(Oid function)
 		case F_PG_TRY_ADVISORY_XACT_LOCK_SHARED_INT4_INT4:
 			return true;
 		default:
-			return func_volatile(function) != PROVOLATILE_VOLATILE;
+			return pg_is_random_since_16(function) || pg_is_random_since_17(function) || pg_is_random_since_18(function) ||
+				func_volatile(function) != PROVOLATILE_VOLATILE;
 	}
 }
 
