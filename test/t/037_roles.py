@@ -167,7 +167,7 @@ def a_transaction_sees_its_own_commands(c):
         equal(roles(c, "^(boss|clerk|typist)"), [["boss", "typist"]] * 3)
         same_roles(c)
         equal(c.execute(2, "SELECT * FROM nodedb.role_differences"), [])
-        c.execute(3, "GRANT boss TO typist")
+        c.execute(3, "GRANT typist TO boss")
         connection.execute("BEGIN; DROP TABLE owned; DROP ROLE typist, boss; COMMIT")
     equal(roles(c, "^(boss|clerk|typist)"), [[]] * 3)
 
