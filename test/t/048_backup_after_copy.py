@@ -7,12 +7,33 @@ import re
 import shutil
 
 from harness import equal, long_program, main, poll, setup, skip, test
-from cluster import CONF, NODEDB_CONF, Cluster, Server, as_postgres, free_ports, run
+from cluster import BIN, CONF, NODEDB_CONF, Cluster, Server, as_postgres, free_ports, run
+import initdb
 import manual
+
+
+def pgbackrest_knows_this_version():
+    """Debian 12's pgBackRest refuses the data directories of PostgreSQL 16 and later."""
+    folder = run("mktemp", "-d", **as_postgres()).strip()
+    try:
+        initdb.make(BIN, "postgres", folder + "/data", **as_postgres())
+        run("pgbackrest", "--no-online", "--stanza=probe", "--log-level-file=off",
+            "--repo1-path=" + folder, "--lock-path=" + folder, "--pg1-path=%s/data" % folder,
+            "stanza-create", cwd="/", **as_postgres())
+    except RuntimeError as error:
+        if "unexpected control version" not in str(error):
+            raise
+        return False
+    finally:
+        shutil.rmtree(folder)
+    return True
+
 
 long_program()
 if not shutil.which("pgbackrest"):
     skip("pgbackrest is not installed")
+if not pgbackrest_knows_this_version():
+    skip("the installed pgbackrest does not support this PostgreSQL version")
 
 setup(nodes=3, conf=["archive_mode = on", "archive_command = 'true'", "nodedb.segment_size = 4MB"],
       tidy="a backup on the same machine would share the tablespaces")
