@@ -187,6 +187,15 @@ COMMENT ON FUNCTION leave_cluster IS
 	'too, with the data that it has.';
 REVOKE ALL ON FUNCTION init_cluster, adoption_report, leave_cluster FROM PUBLIC;
 
+-- ---- witnesses ----
+
+DROP FUNCTION join_cluster(text, text, text, boolean, int);
+CREATE FUNCTION join_cluster(seed text, token text, name text DEFAULT NULL,
+							 default_table_access_method boolean DEFAULT true,
+							 replaces int DEFAULT NULL, witness boolean DEFAULT false) RETURNS int
+	AS 'MODULE_PATHNAME', 'nodedb_join_cluster' LANGUAGE C VOLATILE;
+REVOKE ALL ON FUNCTION join_cluster FROM PUBLIC;
+
 -- ---- comments, from which test/reference generates docs/sql.md ----
 
 COMMENT ON FUNCTION join_cluster IS
@@ -197,7 +206,8 @@ COMMENT ON FUNCTION join_cluster IS
 	'can vote. The function normally returns when this server has joined. If the cluster has '
 	'already truncated its log, this server cannot catch up from the log and receives a copy of '
 	'another node instead. The function then returns when the copy has arrived. The server '
-	'restarts, and the copy replaces all of its data.';
+	'restarts, and the copy replaces all of its data. With witness, the server joins as a '
+	'witness, which votes and stores the log but has no tables and never needs a copy.';
 COMMENT ON FUNCTION adopt_cluster IS
 	'Creates a new cluster from a restored backup of a node, and returns the new join token. Call '
 	'it on the restored server, which keeps its rows and becomes the first node. The name '
@@ -681,12 +691,17 @@ CREATE FUNCTION show_node_keys(OUT node_id int, OUT tls boolean, OUT key_fingerp
 	AS 'MODULE_PATHNAME', 'nodedb_show_node_keys' LANGUAGE C VOLATILE;
 CREATE FUNCTION show_zones(OUT node_id int, OUT zone text)
 	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_zones' LANGUAGE C VOLATILE;
+CREATE FUNCTION show_witness(node_id int) RETURNS boolean
+	AS 'MODULE_PATHNAME', 'nodedb_show_witness' LANGUAGE C STRICT VOLATILE;
 CREATE OR REPLACE VIEW nodes AS
-	SELECT n.*, r.ready, r.reason, z.zone, k.tls, k.key_fingerprint
+	SELECT n.*, r.ready, r.reason, z.zone, show_witness(node_id) AS witness, k.tls,
+		k.key_fingerprint
 	FROM show_nodes() n LEFT JOIN show_readiness() r USING (node_id)
 		LEFT JOIN show_zones() z USING (node_id)
 		LEFT JOIN show_node_keys() k USING (node_id)
 	ORDER BY node_id;
+COMMENT ON COLUMN nodes.witness IS
+	'True if the listed node is a witness, which votes and stores the log but has no tables';
 COMMENT ON COLUMN nodes.ready IS
 	'True if the listed node can serve clients, as it last reported to this node';
 COMMENT ON COLUMN nodes.reason IS

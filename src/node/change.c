@@ -29,6 +29,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "witness.h"
 
 #define WISH_FORMAT 1
 #define WISH_CHANGE 0x43   /* "C"; distinct from the types in operate.c and address.c */
@@ -70,10 +71,13 @@ bool node_drained(const Node *n)
 static bool drain_would_lose_quorum(const Node *n, NodeChange *c)
 {
 	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
+	/* A witness cannot take over, so a data node's drain needs the others to be available. */
+	bool needs_others = node__has_witness(n) && !node__is_witness(n, c->node);
 	char why[NODE_WHY_BYTES];
 
 	for (uint32_t i = 0; i < members->n; i++)
-		if (members->members[i].node != c->node && node__is_drained(n, &members->members[i]) &&
+		if (members->members[i].node != c->node &&
+			(needs_others || node__is_drained(n, &members->members[i])) &&
 			!node_may_stop(n, c->node, why))
 		{
 			memcpy(c->why, why, sizeof(why));
@@ -123,6 +127,12 @@ static NdStatus member_change_status(const Node *n, NodeChange *c)
 		return key_change_status(n, c, &m);
 	if (c->kind == NODE_CHANGE_RESUME)
 		return m.drained == 0 ? ND_OK : ND_BUSY;
+	if (c->kind == NODE_CHANGE_DRAIN && node__has_witness(n) &&
+		node__other_data_voters(&n->goal, c->node) == 0)
+	{
+		snprintf(c->why, sizeof(c->why), "node %u is the last data node", c->node);
+		return ND_INVALID;
+	}
 	if (c->kind == NODE_CHANGE_DRAIN)
 	{
 		if (node__is_drained(n, raft_configuration_find(&n->goal, c->node)) &&
@@ -156,6 +166,11 @@ static NdStatus leader_change_status(const Node *n, NodeChange *c)
 
 	if (m == NULL)
 		return ND_NOTFOUND;
+	if (node__is_witness(n, c->node))
+	{
+		snprintf(c->why, sizeof(c->why), "node %u is a witness, which cannot lead", c->node);
+		return ND_INVALID;
+	}
 	if (g->leader == c->node)
 		return ND_OK;
 	if (m->role == RAFT_VOTER)

@@ -10,7 +10,7 @@
  *    the checkpoint hold all that the checkpoint does, though what they keep may name a lower index.
  * 4. No delivery from the moment when the host may replace its tables by a snapshot's until the log and the certifier are the snapshot's too.
  * 5. Group 0 has no certifier and no checkpoint: it is never truncated, and read anew from its start. The sequencer group has its state in place of a certifier and
- *    no tables: its checkpoint may be stored as soon as its index is delivered.
+ *    no tables: its checkpoint may be stored as soon as its index is delivered. The same holds for every group on a witness (witness.h).
  * 6. An OUTCOME that commits waits, held, until every other group of the transaction stands at its own here; one that is not made yet (grow.c) does not; then all are delivered by one
  *    call. Outcomes stand in the order of decisions everywhere, so of those that wait the lowest is never waited for in vain.
  */
@@ -58,7 +58,7 @@ NdStatus node__restore_state(NodeGroup *g, char *error, size_t error_len)
 	else if (status == ND_NOTFOUND)
 		status = restore_state(g, NULL, 0);
 	nd_buf_free(&buf);
-	if (status == ND_OK && g->applied_start < g->checkpoint && (g->certifier == NULL || g->applied_start >= certifier_last_commit(g->certifier)))
+	if (status == ND_OK && g->applied_start < g->checkpoint && (g->certifier == NULL || g->node->config.witness || g->applied_start >= certifier_last_commit(g->certifier)))
 		g->applied_start = g->applied_durable = g->checkpoint;
 	if (status == ND_OK && (g->checkpoint > g->applied_start || g->cut > g->checkpoint + 1))
 		status = ND_DAMAGED;
@@ -293,7 +293,7 @@ static void pass(NodeGroup *g)
 	for (uint32_t i = 0; i < n_granted; i++)
 		tell_granted(g, granted[i]);
 	node__activate(g);
-	if (g->id == ND_GROUP_SEQUENCER)
+	if (g->id == ND_GROUP_SEQUENCER || (g->certifier != NULL && g->node->config.witness))
 		g->applied_durable = g->delivered;
 	if (g->id != ND_GROUP_META && g->delivered % g->node->config.checkpoint_every == 0)
 		at_checkpoint(g);
@@ -305,7 +305,7 @@ static NdStatus deliver_one(NodeGroup *g, const RaftEntry *e)
 	NodePart	parts[ENTRY_GROUPS_MAX];
 	NodeDelivery d = {
 		.group = g->id, .index = e->index, .term = e->term, .kind = e->kind,
-		.replayed = e->index <= g->applied_start,
+		.replayed = e->index <= g->applied_start || (g->certifier != NULL && n->config.witness),
 	};
 	NdStatus	status = store_position(n->store, g->id, e->index, &d.position);
 

@@ -45,6 +45,7 @@
  *   (NODE_DISPUTED_STANDS).
  */
 #include "node_internal.h"
+#include "witness.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -119,9 +120,18 @@ static void notify_host(Node *n)
 					  ? "is voided because most nodes cannot apply it"
 					  : "stays committed because enough nodes have applied it",
 				  d->reason);
-		if (n->callbacks.disputed != NULL)
+		if (n->callbacks.disputed != NULL && !n->config.witness)
 			n->callbacks.disputed(n->callbacks.ctx, d);
 	}
+}
+
+/* A witness applies nothing, so it has no vote here. `c` is changed. */
+static void set_voters(Node *n, RaftConfiguration *c)
+{
+	for (uint32_t i = 0; i < c->n && !MUTANT(NODE_WITNESS_DISPUTES); i++)
+		if (node__member_is_witness(&c->members[i]))
+			c->members[i].role = RAFT_LEARNER;
+	disputes_members(n->disputes.state, c);
 }
 
 /*
@@ -136,13 +146,14 @@ static void take_first_members(Node *n)
 		return;
 	n->disputes.begun = true;
 	if (store_configuration(n->store, ND_GROUP_META, 0, c) == ND_OK && c->n > 1)
-		disputes_members(n->disputes.state, c);
+		set_voters(n, c);
 }
 
 void node__disputes_members(Node *n)
 {
 	take_first_members(n);
-	disputes_members(n->disputes.state, &n->goal);
+	raft_configuration_copy(&n->scratch_configuration, &n->goal);
+	set_voters(n, &n->scratch_configuration);
 	notify_host(n);
 }
 
@@ -457,7 +468,7 @@ static bool most_others_cannot(const Node *n, const Dispute *d)
 		const RaftMember *m = &n->goal.members[i];
 		const DisputeOpinion *o = dispute_opinion(d, m->node);
 
-		if (m->role != RAFT_VOTER || m->node == n->config.self)
+		if (m->role != RAFT_VOTER || m->node == n->config.self || node__member_is_witness(m))
 			continue;
 		others++;
 		cannot += o != NULL && o->says == DISPUTE_CANNOT;
@@ -533,7 +544,7 @@ void node__disputes_ticks(Node *n)
 	for (uint32_t i = 0; i < n->n_active; i++)
 		if (n->active[i]->certifier != NULL)
 			update_watch(n->active[i]);
-	if (n->tick % n->config.election_ticks == 0)
+	if (n->tick % n->config.election_ticks == 0 && !n->config.witness)
 		report_on_open_disputes(n);
 }
 
@@ -574,7 +585,8 @@ uint64_t node__cleared(NodeGroup *g, uint64_t limit)
 	DisputeWatch *w = &g->watch;
 
 	finish_round(n);
-	if (g->certifier == NULL || limit <= g->applied_start || MUTANT(NODE_DISPUTE_UNINFORMED))
+	if (g->certifier == NULL || limit <= g->applied_start || n->config.witness ||
+		MUTANT(NODE_DISPUTE_UNINFORMED))
 		return limit;
 	if (limit > w->cleared && w->current_tick != 0 &&
 		n->tick - w->current_tick <= CURRENT_TIMEOUTS * n->config.election_ticks)

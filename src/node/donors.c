@@ -21,9 +21,14 @@
  * late, because a release is permanent and every eligible donor has the released entries. The
  * members' progress reports may also be old, because a member has at least what it reported.
  *
+ * A witness has no tables, so "voters" means data voters throughout this file. With two data nodes
+ * and a witness, a majority may therefore contain no eligible donor, but only after one data node
+ * has fallen behind the witness's log as well (witness.h).
+ *
  * Until all members support the record, each node decides from the reports that it has received.
  */
 #include "donors.h"
+#include "witness.h"
 
 #define GIVE_UP_FORMAT 5 /* of WIRE_FORMAT_META */
 
@@ -52,6 +57,11 @@ static uint64_t highest_first_index(const NodeGroup *g)
 			raft_configuration_find(&g->node->goal, g->peers[i].node) != NULL)
 			found = g->peers[i].first;
 	return found;
+}
+
+static bool is_data_voter(const NodeGroup *g, const RaftMember *m)
+{
+	return m->role == RAFT_VOTER && !node__is_witness(g->node, m->node);
 }
 
 bool node__whole(const Node *n, NdNodeId id)
@@ -97,7 +107,7 @@ static uint64_t index_on_half_of_voters(const NodeGroup *g)
 	{
 		NdNodeId id = c->members[i].node;
 
-		if (c->members[i].role != RAFT_VOTER || !node__stays(g, &c->members[i]))
+		if (!is_data_voter(g, &c->members[i]) || !node__stays(g, &c->members[i]))
 			continue;
 		if (node__whole(g->node, id) || MUTANT(NODE_GIVE_UP_ALL))
 			whole[n_whole++] = stored_index(g, id);
@@ -130,7 +140,7 @@ static uint64_t index_on_all_voters(const NodeGroup *g)
 	uint64_t least = UINT64_MAX;
 
 	for (uint32_t i = 0; i < c->n; i++)
-		if (c->members[i].role == RAFT_VOTER && stored_index(g, c->members[i].node) < least)
+		if (is_data_voter(g, &c->members[i]) && stored_index(g, c->members[i].node) < least)
 			least = stored_index(g, c->members[i].node);
 	return least == UINT64_MAX ? 0 : least;
 }

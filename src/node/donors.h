@@ -7,7 +7,7 @@
 
 #include "node_internal.h"
 
-/* Is the member an eligible donor in all data groups, as far as this node knows? */
+/* Is this data node an eligible donor in all data groups, as far as this node knows? */
 bool node__whole(const Node *n, NdNodeId id);
 /*
  * Return the index at which this data group's log may start: `wanted`, or a lower index if the

@@ -23,6 +23,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "witness.h"
 
 void node_own_formats(WireFormats *f)
 {
@@ -82,7 +83,11 @@ static uint32_t count_trait_value(const Node *n, const RaftConfiguration *c, con
 		WireTrait other;
 
 		if (!wire_trait_find(traits_of(n, c->members[i].node), t->name, &other))
+		{
+			/* A witness reports only the traits that matter without tables. */
+			same += node__member_is_witness(&c->members[i]);
 			continue;
+		}
 		++*told;
 		same += strcmp(other.value, t->value) == 0;
 	}
@@ -162,8 +167,8 @@ void node__want_formats(const Node *n, WireMeta *m)
 			m->formats.newest[k] = least;
 	}
 	/* Traits need format 3 of the meta record. */
-	if (m->formats.newest[WIRE_FORMAT_META] >= 3)
-		want_traits(n, c, m);
-	else
+	if (m->formats.newest[WIRE_FORMAT_META] < 3)
 		m->formats = WIRE_FORMATS_FIRST;
+	else if (!n->config.witness) /* it would drop the traits that it does not have */
+		want_traits(n, c, m);
 }

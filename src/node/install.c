@@ -114,7 +114,7 @@ static bool fits_tables(NodeGroup *g, const WireSnapshotOffer *o)
 {
 	const NodeCallbacks *callbacks = &g->node->callbacks;
 
-	if (g->certifier == NULL || (o->applied <= g->applied_durable && g->wants == 0) || MUTANT(NODE_SNAPSHOT_ROWS_BEHIND))
+	if (g->certifier == NULL || g->node->config.witness || (o->applied <= g->applied_durable && g->wants == 0) || MUTANT(NODE_SNAPSHOT_ROWS_BEHIND))
 		return true;
 	if (o->applied > g->applied_durable)
 		node__disputes_lacks(g);
@@ -325,6 +325,8 @@ static void finish(NodeGroup *g)
 	g->checkpoint = g->delivered = a->offer.checkpoint;
 	if (a->offer.checkpoint > g->applied_start)
 		g->applied_start = a->offer.checkpoint;
+	if (g->certifier != NULL && n->config.witness)
+		g->applied_durable = a->offer.checkpoint;
 	if (g->applied_durable > g->applied_start)
 		g->applied_start = g->applied_durable;
 	held = g->held_owed;

@@ -15,6 +15,7 @@
 #include "operate.h"
 #include "donors.h"
 #include "zones.h"
+#include "witness.h"
 
 NdStatus node__take_meta(Node *n, const RaftEntry *e)
 {
@@ -228,7 +229,7 @@ static NdStatus make_way(Node *n, const WireMember *w, WireJoinAnswer *a)
 		status = node_remove_member(n, w->node);
 	if (status != ND_INVALID)
 		return ND_BUSY;
-	refuse(a, "the node that this server is to replace is the last voter");
+	refuse(a, "the node that this server is to replace is the last voter that has data");
 	return ND_OK;
 }
 
@@ -248,7 +249,7 @@ static NdStatus accept_again(Node *n, const WireJoinRequest *r, const WireMember
 	WireMember	m = *known;
 
 	take_attributes(n, r, &m);
-	if (!wire_key_equal(&m.key, &known->key) || m.witness != known->witness || strcmp(m.zone, known->zone) != 0)
+	if (!wire_key_equal(&m.key, &known->key) || strcmp(m.zone, known->zone) != 0)
 	{
 		if (raft_configuration(n->groups[0]->raft)->index == n->goal.index)
 			(void) node__put_member(n, &m);
@@ -391,7 +392,7 @@ static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 		refuse(a, "this cluster's data format cannot be read by the joining node's version of nodedb; install the version that the other nodes have");
 		return ND_OK;
 	}
-	if (refuse_stranger(n, r, a) || refuse_attributes(n, r, a))
+	if (refuse_stranger(n, r, a) || refuse_attributes(n, r, a) || node__witness_refuse_join(n, r, a))
 		return ND_OK;
 	if (r->groups_max > 0 && r->groups_max < n->meta.n_data_groups)
 	{

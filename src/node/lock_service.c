@@ -7,6 +7,7 @@
 #include "lock_service.h"
 
 #include "node_internal.h"
+#include "witness.h"
 
 #define QUIET_MS 100
 #define UNUSED_MS 10000
@@ -29,7 +30,8 @@ static uint32_t connected_peers(void *ctx, NdNodeId *out)
 	uint32_t count = 0;
 
 	for (uint32_t i = 0; i < n->n_peers && count < LOCKS_NODES_MAX - 1; i++)
-		if (n->peers[i].wanted && node__connected(n, n->peers[i].node))
+		if (n->peers[i].wanted && node__connected(n, n->peers[i].node) &&
+			!node__is_witness(n, n->peers[i].node))
 			out[count++] = n->peers[i].node;
 	return count;
 }
@@ -61,7 +63,8 @@ void node__locks_follow_leader(NodeGroup *g)
 	const NodePeer *former = node__peer(n, g->lock_leader);
 	bool silent = former != NULL && n->tick - former->heard_tick >= n->config.election_ticks;
 
-	if (n->locks == NULL || g->certifier == NULL)
+	/* A witness opens no session, so no table lock waits for it. As a leader it serves none. */
+	if (n->locks == NULL || g->certifier == NULL || n->config.witness)
 		return;
 	locks_set_leader(n->locks, g->id, g->leader, g->term, silent ? former->node : 0);
 	if (g->leader != 0)

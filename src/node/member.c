@@ -21,6 +21,7 @@
 #include <string.h>
 
 #include "donors.h"
+#include "witness.h"
 
 /* ---- founding ---- */
 
@@ -94,6 +95,7 @@ void node__take_goal(Node *n, const RaftEntry *e)
 		n->highest_seen = n->scratch_configuration.members[n->scratch_configuration.n - 1].node;
 	n->members_due = true;
 	n->changed = true;
+	node__witness_check_self(n);
 	/* Leaders that sleep take no steps. */
 	for (uint32_t i = 0; i < n->n_groups; i++)
 		node__wake(n->groups[i]);
@@ -233,7 +235,6 @@ NdStatus node_remove_member(Node *n, NdNodeId node)
 	RaftMember *m;
 	WireMember	w;
 	NdStatus	status = meta_leader(n);
-	uint32_t	staying = 0;
 
 	if (status != ND_OK)
 		return status;
@@ -245,9 +246,7 @@ NdStatus node_remove_member(Node *n, NdNodeId node)
 		return ND_NOTFOUND;
 	if (w.leaving)
 		return ND_OK;
-	for (uint32_t i = 0; i < next->n; i++)
-		staying += next->members[i].node != node && next->members[i].role == RAFT_VOTER && !is_leaving(&next->members[i]);
-	if (staying == 0)
+	if (node__other_data_voters(next, node) == 0)
 		return ND_INVALID;
 	w.leaving = true;
 	status = wire_member_to_raft(&w, m);
@@ -381,7 +380,8 @@ static bool hand_over(NodeGroup *g, const RaftStatus *s, const RaftConfiguration
 	{
 		const RaftMember *m = raft_configuration_find(c, s->peers[i].node);
 
-		if (m != NULL && m->role == RAFT_VOTER && s->peers[i].active && !s->peers[i].snapshotting && s->peers[i].match >= match && !will_go(g, m) && !will_learn(g, m))
+		if (m != NULL && m->role == RAFT_VOTER && s->peers[i].active && !s->peers[i].snapshotting && s->peers[i].match >= match && !will_go(g, m) && !will_learn(g, m) &&
+			!node__is_witness(g->node, m->node))
 		{
 			best = m->node;
 			match = s->peers[i].match;
@@ -421,10 +421,10 @@ static bool is_reached(const Node *n, NdNodeId id)
 /* ... a copy of itself to others? */
 static bool can_give(const Node *n, NdNodeId id)
 {
-	return is_reached(n, id) && node__whole(n, id);
+	return is_reached(n, id) && !node__is_witness(n, id) && node__whole(n, id);
 }
 
-/* Of the voters that stay: how many are there, and how many can give copies? */
+/* Of the data voters that stay: how many are there, and how many can give copies? */
 typedef struct Staying
 {
 	uint32_t	n;
@@ -438,7 +438,7 @@ static Staying staying(const NodeGroup *g)
 
 	for (uint32_t i = 0; i < c->n; i++)
 	{
-		if (c->members[i].role != RAFT_VOTER || must_go(g, &c->members[i]) || will_learn(g, &c->members[i]))
+		if (c->members[i].role != RAFT_VOTER || must_go(g, &c->members[i]) || will_learn(g, &c->members[i]) || node__is_witness(g->node, c->members[i].node))
 			continue;
 		s.n++;
 		s.whole += can_give(g->node, c->members[i].node);
@@ -449,11 +449,13 @@ static Staying staying(const NodeGroup *g)
 /* Invariant 5: may this voter go? */
 static bool is_spare(const NodeGroup *g, NdNodeId id)
 {
-	Staying		others;
+	Staying		others = staying(g);
 
+	/* A witness must never be left as the only voter. */
+	if (others.n == 0)
+		return false;
 	if (g->certifier == NULL || !node__copies(g->node))
 		return true;
-	others = staying(g);
 	if (can_give(g->node, id))
 		return 2 * others.whole >= others.n;
 	return others.whole > 0 || is_reached(g->node, id);

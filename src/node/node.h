@@ -153,6 +153,7 @@ typedef struct NodeConfig
 	uint32_t	lease_ticks;	/* how long a promise to a leader holds; the same on all nodes; 0: a third of the election timeout */
 	WireFormats formats;		/* the newest that this node reads; 0 in a place: that of this version, where src/core knows it (formats.c) */
 	uint64_t	seed;
+	bool		witness;		/* the host has no tables, and gets all entries as replayed (witness.h) */
 } NodeConfig;
 
 /* The driver's own CANCEL entries carry these flags, whatever their id: local clients use others. */

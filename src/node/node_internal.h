@@ -31,6 +31,7 @@
  *   change.c       planned changes that are asked for on any node
  *   lock_service.c row and table locks (core/locks)
  *   voters.c       which members vote
+ *   witness.c      members without tables (witness.h)
  *   member_health.c  how members are, and whether one may stop
  */
 #ifndef ND_NODE_INTERNAL_H
@@ -352,6 +353,8 @@ struct NodeGroup
 	NdNodeId	placed_at;		/* an administrator wants it to lead: balancing leaves it there; 0: nobody said so */
 	NdNodeId	campaign_against;
 	uint32_t	campaigns_left;
+	uint64_t	handed_over_term;	/* a witness's last attempt to transfer this group (witness.c) */
+	uint64_t	handed_over_tick;
 	bool		told_snapshot;
 	bool		told_ahead;		/* a member has committed what this leader lacks (disk_rollback.c) */
 
@@ -584,7 +587,8 @@ bool		node__is_balanced(const Node *n);	/* as far as it can be: each group has t
 /* space.c */
 bool		node__room(Node *n, uint64_t bytes);	/* may entries of so many payload bytes come in? True: they are counted */
 void		node__space_ticks(Node *n);
-NdNodeId	node__heir(NodeGroup *g);	/* who should lead when this node cannot; 0: nobody is better */
+/* The data voter that should lead instead of this node, or 0. `any` includes those that have asked not to lead. */
+NdNodeId	node__heir(NodeGroup *g, bool any);
 
 /* join.c */
 NdStatus	node__take_meta(Node *n, const RaftEntry *e);

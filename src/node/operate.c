@@ -13,6 +13,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "witness.h"
 
 /* ---- removing from any node ---- */
 
@@ -68,7 +69,6 @@ NdStatus node_want_removal(Node *n, NdNodeId member, uint64_t *again_tick)
 {
 	NodeGroup *g = n->groups[0];
 	const RaftMember *m = raft_configuration_find(&n->goal, member);
-	uint32_t staying = 0;
 	NdStatus status;
 
 	if (n->failed != ND_OK)
@@ -77,10 +77,7 @@ NdStatus node_want_removal(Node *n, NdNodeId member, uint64_t *again_tick)
 		return member > 0 && member <= highest_id(n) ? ND_OK : ND_NOTFOUND;
 	if (leaves(m))
 		return ND_OK;
-	for (uint32_t i = 0; i < n->goal.n; i++)
-		staying += n->goal.members[i].node != member && n->goal.members[i].role == RAFT_VOTER &&
-				   !leaves(&n->goal.members[i]);
-	if (staying == 0)
+	if (node__other_data_voters(&n->goal, member) == 0)
 		return ND_INVALID;
 	node__wake(g);
 	if (g->leads)

@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "witness.h"
 
 static void tell_commit(NodeGroup *g)
 {
@@ -102,7 +103,7 @@ void node_prepared(Node *n, NdGroupId group, uint64_t until)
 /* Has it clients who expect to see what others see? A node that joins has none yet. */
 static bool counts(const Node *n, const RaftMember *m)
 {
-	return node__connected(n, m->node) && (m->role == RAFT_VOTER || (node__learns(m) && node__peer(n, m->node)->health.said.ready));
+	return node__connected(n, m->node) && !node__member_is_witness(m) && (m->role == RAFT_VOTER || (node__learns(m) && node__peer(n, m->node)->health.said.ready));
 }
 
 /* The least of the connected members but this one. A learner that is still catching up is not waited for. */

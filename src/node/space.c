@@ -14,6 +14,7 @@
  * The same bound serves a disk that does not finish: what is not durable stands in the store's buffers, and they must not grow for ever.
  */
 #include "node_internal.h"
+#include "witness.h"
 
 bool node__room(Node *n, uint64_t bytes)
 {
@@ -23,7 +24,7 @@ bool node__room(Node *n, uint64_t bytes)
 	return true;
 }
 
-NdNodeId node__heir(NodeGroup *g)
+NdNodeId node__heir(NodeGroup *g, bool any)
 {
 	Node	   *n = g->node;
 	const RaftConfiguration *c = raft_configuration(g->raft);
@@ -37,7 +38,7 @@ NdNodeId node__heir(NodeGroup *g)
 		const RaftMember *m = raft_configuration_find(c, s->peers[i].node);
 		const NodePeer *p = node__peer(n, s->peers[i].node);
 
-		if (m == NULL || m->role != RAFT_VOTER || p == NULL || p->no_space || !node__connected(n, p->node) || !s->peers[i].active ||
+		if (m == NULL || m->role != RAFT_VOTER || p == NULL || (p->no_space && !any) || node__is_witness(n, p->node) || !node__connected(n, p->node) || !s->peers[i].active ||
 			s->peers[i].snapshotting || s->peers[i].match + NODE_CAUGHT_UP < s->last_index || (best != 0 && s->peers[i].match <= match))
 			continue;
 		best = p->node;
@@ -51,7 +52,7 @@ static void hand_over(Node *n, const char *why)
 	for (uint32_t i = 0; i < n->n_groups; i++)
 	{
 		NodeGroup  *g = n->groups[i];
-		NdNodeId	heir = g->leads && node__ready(g) ? node__heir(g) : 0;
+		NdNodeId	heir = g->leads && node__ready(g) ? node__heir(g, false) : 0;
 
 		if (heir != 0 && node_transfer(n, g->id, heir) == ND_OK)
 			node__log(n, 1, "%s: transferring leadership of group %d to node %u", why, (int) g->id, heir);
@@ -72,8 +73,9 @@ void node__space_ticks(Node *n)
 		store_find_space(n->store);
 		full = store_full(n->store);
 	}
-	why = full ? "the log disk is full" : idle ? "this node is not applying changes" : n->drained ? "this node is drained" : "this node may lead again";
-	must_not_lead = full || idle || n->drained;
+	why = full ? "the log disk is full" : idle ? "this node is not applying changes" : n->drained ? "this node is drained" :
+		n->config.witness ? "this node is a witness" : "this node may lead again";
+	must_not_lead = full || idle || n->drained || n->config.witness;
 	news = must_not_lead != n->no_space;
 	n->no_space = must_not_lead;
 	if (news)
@@ -81,6 +83,8 @@ void node__space_ticks(Node *n)
 		node__log(n, full || idle ? 2 : 1, "%s", why);
 		node__put_gossip(n->groups[0]);
 	}
-	if (must_not_lead && (news || due))
+	if (n->config.witness)
+		node__witness_hand_over(n);
+	else if (must_not_lead && (news || due))
 		hand_over(n, why);
 }

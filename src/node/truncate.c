@@ -13,7 +13,7 @@
  *
  * Where there are copies a member that lags, or waits for the log behind a seed, holds only a part that is bounded: hold_bytes beyond keep_bytes, while it is connected or was of late,
  * and while the disk has space. Who needs what is gone already holds nothing. So a log does not outgrow keep_bytes for a member that is away.
- * Both amounts shrink as the disk fills (retention.h).
+ * Both amounts shrink as the disk fills (retention.h). A witness keeps more (witness.h, invariant 4).
  *
  * What is above the newest checkpoint cannot be cut. One is taken each `checkpoint_every` entries (deliver.c), and earlier when nothing else holds files that are longer than
  * keep_bytes by a quarter; but not for less than the checkpoints of all groups take, twice over: their own records would fill what they free.
@@ -22,6 +22,7 @@
 
 #include "retention.h"
 #include "donors.h"
+#include "witness.h"
 
 #define HOLD_BYTES_LEAST (UINT64_C(1) << 30)
 
@@ -143,6 +144,12 @@ static uint64_t members_have(NodeGroup *g, const RaftConfiguration *c)
 	return limit;
 }
 
+/* An absent data node may return to find that only the witness has what it lacks. */
+static bool holds_for_absent(const Node *n)
+{
+	return n->config.witness && !MUTANT(NODE_WITNESS_HOLDS_BRIEFLY);
+}
+
 /* The last entry of which this member can do without the log; UINT64_MAX: it can do without it, or the log is of no use to it. */
 static uint64_t member_lacks(NodeGroup *g, NdNodeId id)
 {
@@ -152,11 +159,14 @@ static uint64_t member_lacks(NodeGroup *g, NdNodeId id)
 	uint64_t	first = store_first_index(n->store, g->id);
 	uint64_t	has;
 
-	if (id == n->config.self || (!node__connected(n, id) && (peer == NULL || n->tick - peer->down_tick >= n->config.hold_ticks)))
+	if (id == n->config.self || (!node__connected(n, id) && (peer == NULL || (n->tick - peer->down_tick >= n->config.hold_ticks && !holds_for_absent(n)))))
 		return UINT64_MAX;
 	if (p == NULL || !p->told)
 		return first - 1;
 	has = p->wants > 0 && !MUTANT(NODE_HOLD_NONE) ? p->wants - 1 : p->stored;
+	/* The copy that it waits for may fail with its donor. */
+	if (n->config.witness && p->stored + 1 >= first)
+		has = min64(has, p->stored);
 	return has + 1 < first ? UINT64_MAX : has;
 }
 
@@ -198,6 +208,7 @@ static uint64_t dispensable(NodeGroup *g)
 		limit = min64(limit, chunk - 1);
 	if (raft_configuration_find(c, g->node->config.self) == NULL)
 		return 0;
+	limit = min64(limit, node__witness_truncation_limit(g));
 	if (g->wants > 0)
 		limit = min64(limit, g->wants - 1);
 	if (!MUTANT(NODE_SNAPSHOT_LOG_CUT))

@@ -84,6 +84,7 @@
 #include "stop_event.h"
 #include "decoding/decoding.h"
 #include "voided.h"
+#include "witness.h"
 #include "worker_slots.h"
 
 #include "fmgr.h"
@@ -106,6 +107,7 @@ static const ShmemModule modules[] = {
 	{commit_latency_shmem_size, commit_latency_shmem_init},
 	{http_listen_shmem_size, http_listen_shmem_init},
 	{node_keys_shmem_size, node_keys_shmem_init},
+	{witness_shmem_size, witness_shmem_init},
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
 	{mailbox_shmem_size, mailbox_shmem_init, NULL, MAILBOX_LOCK},
 	{lock_shared_size, lock_shared_init},
@@ -149,6 +151,7 @@ install_outer_hooks(void)
 	largeobject_init();
 	retry_init();
 	adoption_init();
+	witness_init();
 }
 
 void

@@ -109,6 +109,7 @@ static ServingReason find_reason(void)
 		case MEMBER_FAILED:
 			return SERVING_FAILED;
 		case MEMBER_RUNNING:
+		case MEMBER_WITNESS:
 			break;
 	}
 	if (raft_worker_is_unresponsive())
@@ -122,7 +123,7 @@ static ServingReason find_reason(void)
 		return SERVING_DAMAGED;
 	if (pg_atomic_read_u32(&nodedb_health->drained))
 		return SERVING_DRAINED;
-	return SERVING_READY;
+	return state == MEMBER_WITNESS ? SERVING_WITNESS : SERVING_READY;
 }
 
 Serving serving_check(void)

@@ -184,7 +184,8 @@ typedef enum MemberState
 	MEMBER_STARTING,			/* waiting for the ledger and recovery */
 	MEMBER_RUNNING,
 	MEMBER_QUARANTINED,			/* an entry could not be applied: nothing is applied any more */
-	MEMBER_FAILED				/* the log failed: restart the server after mending */
+	MEMBER_FAILED,				/* the log failed: restart the server after mending */
+	MEMBER_WITNESS				/* running, but without tables (witness.h) */
 } MemberState;
 
 typedef enum CommandKind
@@ -213,6 +214,7 @@ typedef struct NodedbCommand
 	char		seeds[HOST_PORT_LIST_MAX * ND_ADDRESS_MAX];	/* JOIN */
 	char		token[256];
 	char		traits[WIRE_TRAITS_MAX];	/* INIT, JOIN: this server's (shared/node_properties.h) */
+	bool		witness;		/* JOIN */
 	/* answer */
 	pg_atomic_uint32 done;
 	NdStatus	status;

@@ -2,6 +2,7 @@
  * wait.c: waiting for the turnstile and for watermarks (wait.h).
  */
 #include "wait.h"
+#include "witness.h"
 
 #include "adoption_state.h"
 #include "membership.h"
@@ -79,6 +80,7 @@ check_applying(void)
 	if (state == MEMBER_RUNNING || state == MEMBER_STARTING ||
 		(state == MEMBER_NONE && adoption_has_left() && adoption_phase() == ADOPTION_LEAVING))
 		return;
+	witness_refuse();
 	if (state == MEMBER_NONE && !membership_is_restored())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -220,7 +222,7 @@ wait_headway(WaitHeadway *w, int timeout_ms)
 	LWLockAcquire(s->status_lock, LW_SHARED);
 	for (uint32 i = 0; i < s->n_members; i++)
 	{
-		int			at = s->members[i].node == s->self ? -1 : place_in(w, &s->members[i]);
+		int			at = s->members[i].node == s->self || s->members[i].witness ? -1 : place_in(w, &s->members[i]);
 
 		if (at < 0)
 			continue;

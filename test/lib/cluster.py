@@ -249,6 +249,9 @@ class Server:
 	def running(self):
 		return bool(self.processes())
 
+	def is_witness(self):
+		return os.path.exists(os.path.join(self.data, "nodedb.witness"))
+
 	def hangs(self):
 		"""Is its postmaster stopped by a signal?"""
 		return state("/proc/%s" % self.pid()) in "Tt"
@@ -466,16 +469,16 @@ class Cluster:
 			connection.execute("CREATE EXTENSION nodedb" + (" VERSION '%s'" % self.version if self.version else ""))
 		return i
 
-	def join(self, i, token=None, name=None):
+	def join(self, i, token=None, name=None, witness=False):
 		"""Join through the first running node; other words than the right ones are for tests of what is refused."""
 		seed = self.servers[min(n for n in self if n != i and self.servers[n].running())]
-		self.execute(i, "SELECT nodedb.join_cluster($1, $2, name => $3)", "%s:%d" % (seed.host, seed.listen), token or self.token,
-					 name or "node%d" % i)
+		self.execute(i, "SELECT nodedb.join_cluster($1, $2, name => $3%s)" % (", witness => true" if witness else ""),
+					 "%s:%d" % (seed.host, seed.listen), token or self.token, name or "node%d" % i)
 
-	def add(self):
+	def add(self, witness=False):
 		"""One more node, joined; its number."""
 		i = self.new_server()
-		self.join(i)
+		self.join(i, witness=witness)
 		self.wait_ready()
 		self._add_other_database(i)
 		return i
@@ -567,6 +570,10 @@ class Cluster:
 	def running(self):
 		return [i for i in self if self.servers[i].running()]
 
+	def data_nodes(self):
+		"""The running nodes that are not witnesses."""
+		return [i for i in self.running() if not self.servers[i].is_witness()]
+
 	def wait_ready(self, seconds=READY_SECONDS):
 		"""Until every running node sees all running nodes as connected voters and a leader in every group, and lets everybody in."""
 		nodes = self.running()
@@ -633,7 +640,7 @@ class Cluster:
 		tables whenever it likes: those are read until they agree."""
 		deadline = time.monotonic() + (READY_SECONDS if table.startswith("nodedb.") else 0)
 		while True:
-			digests = {i: self.digest(i, table, database) for i in self.running()}
+			digests = {i: self.digest(i, table, database) for i in self.data_nodes()}
 			if len(set(digests.values())) == 1:
 				return ""
 			if time.monotonic() > deadline:

@@ -29,11 +29,11 @@ def check(c, loads):
 	"""Broken promises after loads have ended, on every running node; empty when all is well. Waits until the nodes are caught up."""
 	c.wait_caught_up()
 	broken = list(filter(None, map(c.difference, TABLES)))
-	for i in c.running():
+	for i in c.data_nodes():
 		sums = c.execute(i, SUMS)[0]
 		if len(set(sums)) != 1:
 			broken.append("node %d: sums of accounts, branches, tellers, history differ: %r" % (i, sums))
-	names = [name.strip() for name, in c.execute(c.running()[0], "SELECT filler FROM pgbench_history")]
+	names = [name.strip() for name, in c.execute(c.data_nodes()[0], "SELECT filler FROM pgbench_history")]
 	return broken + account(loads, names)
 
 

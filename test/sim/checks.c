@@ -887,6 +887,11 @@ static void check_order(Host *h, const NodeDelivery *d)
 					 h->id, d->index, hg->delivered, checkpoint);
 		return;
 	}
+	if (witness_is(h) && d->group != ND_GROUP_META)
+	{
+		witness_check_delivery(h, d);
+		return;
+	}
 	/* A snapshot whose rows the tables hold already skips entries that would only come as replayed. */
 	if (hg->delivered == 0 ? d->index > hg->applied_at_start + 1 :
 		d->index != hg->delivered + 1 && !(s->o.snapshots && d->index > hg->delivered && d->index <= hg->applied_at_start + 1))
@@ -1117,6 +1122,7 @@ void check_host(Host *h)
 	for (uint32_t g = 0; g < sim_places(h->sim) && !h->sim->failed; g++)
 		check_group(h, g);
 	copies_look(h);
+	witness_look(h);
 }
 
 /* What a node promised in a vote survives every crash. */
@@ -1307,8 +1313,13 @@ static bool host_converged(Sim *s, NdNodeId id, NdGroupId group, uint64_t last, 
 		return false;
 	}
 	raft_status(host_raft(h, group), &raft);
-	delivered = sim_sequencer(s, group) ? host_status(h, group).delivered : h->groups[group].delivered;
-	applied = sim_sequencer(s, group) ? delivered : h->groups[group].applied;
+	if (witness_is(h) && raft_is_leader(host_raft(h, group)))
+	{
+		snprintf(why, why_len, "node %u is a witness and still leads group %u", id, group);
+		return false;
+	}
+	delivered = sim_sequencer(s, group) || witness_is(h) ? host_status(h, group).delivered : h->groups[group].delivered;
+	applied = sim_sequencer(s, group) || witness_is(h) ? delivered : h->groups[group].applied;
 	/* Tables and checkpoint of a copy may have been at the end already. */
 	if (delivered == 0)
 		delivered = h->groups[group].applied_at_start;
@@ -1323,7 +1334,7 @@ static bool host_converged(Sim *s, NdNodeId id, NdGroupId group, uint64_t last, 
 		snprintf(why, why_len, "node %u: %u transactions over several groups are not finished", id, sequencer_unfinished(node_sequencer(h->node)));
 		return false;
 	}
-	if (memcmp(h->groups[group].table, s->ledgers[group].table, sizeof h->groups[group].table) != 0)
+	if (!witness_is(h) && memcmp(h->groups[group].table, s->ledgers[group].table, sizeof h->groups[group].table) != 0)
 		sim_fail(s, "equal tables", "node %u group %u: another table at entry %" PRIu64, id, group, last);
 	if (group == ND_GROUP_META)
 		return true;

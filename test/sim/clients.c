@@ -396,7 +396,7 @@ static Host *choose_host(Sim *s)
 	uint32_t	n = 0;
 
 	for (NdNodeId id = 1; id < s->next_id; id++)
-		if (s->hosts[id].up && !s->hosts[id].quarantined && s->hosts[id].paused_until <= s->now)
+		if (s->hosts[id].up && !s->hosts[id].quarantined && !witness_is(&s->hosts[id]) && s->hosts[id].paused_until <= s->now)
 			up[n++] = id;
 	return n ? &s->hosts[up[nd_random_below(&s->client_rng, n)]] : NULL;
 }
@@ -411,7 +411,7 @@ static Host *choose_probe(Sim *s, NdGroupId *group)
 		{
 			Host	   *h = &s->hosts[members->members[i].node];
 
-			if (h->up && !disputes_excused(h) && host_raft(h, *group) != NULL && !(s->probed[*group] & 1u << h->id) && (!sim_sequencer(s, *group) || node_data_groups(h->node) > 1))
+			if (h->up && !disputes_excused(h) && !witness_is(h) && host_raft(h, *group) != NULL && !(s->probed[*group] & 1u << h->id) && (!sim_sequencer(s, *group) || node_data_groups(h->node) > 1))
 				return h;
 		}
 	return NULL;

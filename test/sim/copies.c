@@ -49,7 +49,7 @@ static void drop_seeds(HostCopy *c)
 
 void copies_begin(Host *h)
 {
-	if (h->sim->o.snapshots && h->copy.step == COPY_NONE)
+	if (h->sim->o.snapshots && h->copy.step == COPY_NONE && !witness_is(h))
 		enter(h, COPY_FILES, h->sim->o.copy_us);
 }
 
@@ -83,7 +83,7 @@ static void choose_sender(Host *h)
 	Host *a = &s->hosts[id];
 
 	drop_seeds(&h->copy);
-	if (a == h || !a->up || a->quarantined || is_strange(a) ||
+	if (a == h || !a->up || a->quarantined || is_strange(a) || witness_is(a) ||
 		node_data_groups(a->node) < node_data_groups(h->node))
 	{
 		next(h, STEP_US);
@@ -268,7 +268,7 @@ void copies_look(Host *h)
 			hg->log_stored = stored;
 	}
 	if (cut && s->o.snapshots && s->o.data_groups > 1 && s->o.strange == 0 && !s->failed &&
-		faults_stable(s))
+		s->o.witness == 0 && faults_stable(s))
 		look_at_majorities(h);
 }
 

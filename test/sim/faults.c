@@ -150,7 +150,7 @@ static uint32_t strange_members(const Sim *s)
 /* May one more disk be lost for good? */
 static bool may_lose(const Sim *s, const Host *h)
 {
-	return lost(h) || (faults_stable(s) && 2 * (dead_members(s) + strange_members(s) + 1) < s->ledgers[0].configuration.n);
+	return lost(h) || (faults_stable(s) && witness_allows_loss(h, dead_members(s)) && 2 * (dead_members(s) + strange_members(s) + 1) < s->ledgers[0].configuration.n);
 }
 
 static void change_member(Sim *s, uint32_t *members, uint32_t *leaving, uint32_t *leaving_lost)
@@ -178,6 +178,9 @@ static void change_member(Sim *s, uint32_t *members, uint32_t *leaving, uint32_t
 		return;
 	if (lost(&s->hosts[id]))
 		dead--;
+	/* A witness cannot be the only member that stays. */
+	if (!witness_is(&s->hosts[id]) && is_member(c, s->o.witness) && !s->hosts[s->o.witness].leaving && staying <= 2 + dead)
+		return;
 	if (staying > 1 + dead + strange && 2 * (staying - 1 - dead - strange) > staying - 1)
 	{
 		s->hosts[id].leaving = true;
@@ -219,6 +222,7 @@ static void ask(Sim *s, Host *leader, NdNodeId id)
 	if (!h->leaving && !member && !h->dead)
 	{
 		member_of(id, &m);
+		m.witness = witness_is(h);
 		sim_trace(s, T_ADD, id, leader->id, node_add_member(leader->node, &m), 0, 0, 0);
 		host_kick(leader);
 	}

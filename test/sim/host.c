@@ -273,7 +273,7 @@ static void take_one(Host *h, const NodeDelivery *d)
 {
 	Sim		   *s = h->sim;
 
-	bool		skipped = sim_sequencer(s, d->group) && d->index == host_status(h, d->group).applied_start + 1;	/* a snapshot, of which the host hears nothing */
+	bool		skipped = (sim_sequencer(s, d->group) || witness_is(h)) && d->index == host_status(h, d->group).applied_start + 1;	/* a snapshot, of which the host hears nothing */
 
 	if (h->refused_index[d->group] && h->refused_index[d->group] != d->index && !skipped)
 		sim_fail(s, "delivery", "node %u group %u was busy at entry %" PRIu64 " and is offered entry %" PRIu64 " next",
@@ -405,8 +405,11 @@ static bool on_holds(void *ctx, NdGroupId group, uint64_t index)
 
 static void on_copy_wanted(void *ctx, NdGroupId group)
 {
-	(void) group;
-	copies_begin(ctx);
+	Host	   *h = ctx;
+
+	if (witness_is(h))
+		sim_fail(h->sim, "witness", "node %u wants a copy for group %u", h->id, group);
+	copies_begin(h);
 }
 
 static void on_changed(void *ctx)
@@ -592,6 +595,9 @@ void host_start(Host *h)
 	if (!h->earlier)
 		check_started(h);
 	config.self = h->id;
+	config.witness = witness_is(h);
+	if (config.witness)
+		config.hold_bytes = 0;
 	config.incarnation = h->incarnation;
 	config.seed = nd_random_next(&s->rng);
 	config.formats.newest[WIRE_FORMAT_COPY] = s->o.snapshots ? NODE_COPY_CHECKPOINT_FORMAT : 0;
@@ -606,7 +612,7 @@ void host_start(Host *h)
 		return;
 	}
 	/* A checkpoint that was planted may cover entries behind the last commit that the tables show. */
-	for (uint32_t g = 1; g <= node_data_groups(h->node); g++)
+	for (uint32_t g = 1; g <= node_data_groups(h->node) && !witness_is(h); g++)
 		if (host_status(h, g).applied_start > h->groups[g].applied)
 			h->groups[g].applied = h->groups[g].applied_at_start = h->groups[g].durable = host_status(h, g).applied_start;
 	node_want_leases(h->node, s->o.leases);

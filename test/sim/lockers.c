@@ -128,7 +128,8 @@ static void begin(Sim *s, Locker *l)
 	NdNodeId id = 1 + (NdNodeId) nd_random_below(&s->locker_rng, s->next_id - 1);
 	Host *h = &s->hosts[id];
 
-	if (s->phase == PHASE_HEAL || !h->up || h->quarantined || h->paused_until > s->now)
+	if (s->phase == PHASE_HEAL || !h->up || h->quarantined || witness_is(h) ||
+		h->paused_until > s->now)
 	{
 		if (s->phase != PHASE_HEAL)
 			next(s, l, LOCKER_IDLE);

@@ -224,4 +224,5 @@ void options_choose(SimOptions *o, uint64_t seed)
 	/* Elections do not wait for them, so they may be longer than an election takes. */
 	o->node.lease_ticks = o->node.election_ticks * (uint32_t) (nd_checksum(&seed, sizeof seed, 4) % 4);
 	row_locks_choose(o, seed);
+	witness_choose(o, seed);
 }

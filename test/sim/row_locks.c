@@ -133,7 +133,7 @@ void row_locks_host_started(Host *h)
 	LockHost host;
 	Locks *locks;
 
-	if (!h->sim->o.row_locks)
+	if (!h->sim->o.row_locks || witness_is(h))
 		return;
 	host = lock_model_host(h->sim->lock_model, h->id);
 	if (node_start_locks(h->node, &host, &locks) != ND_OK)
@@ -143,7 +143,7 @@ void row_locks_host_started(Host *h)
 
 void row_locks_host_stopped(Host *h)
 {
-	if (h->sim->o.row_locks)
+	if (h->sim->o.row_locks && !witness_is(h))
 		lock_model_attach(h->sim->lock_model, h->id, NULL);
 }
 
@@ -223,7 +223,7 @@ void row_locks_event(Sim *s)
 	{
 		Host *h = &s->hosts[id];
 
-		if (!h->up || h->paused_until > s->now)
+		if (!h->up || h->paused_until > s->now || witness_is(h))
 			continue;
 		lock_model_step(s->lock_model, id,
 						s->phase != PHASE_FOUND && is_member(s, h) ? node_data_groups(h->node) : 0);

@@ -25,6 +25,7 @@
 #define SIM_READS_MAX 2			/* rows read by one transaction and not written, in a group */
 #define SIM_PARTS_MAX 3			/* groups of one transaction */
 
+#define SIM_WITNESS_SEED_FIRST UINT64_C(500000)	/* lower seeds run without a witness */
 #define SIM_LOCK_SEED_FIRST UINT64_C(1000000)	/* lower seeds run without row and table locks */
 
 #define SIM_MS 1000ull			/* virtual time is in microseconds */
@@ -141,6 +142,7 @@ typedef struct SimOptions
 	NdRandom	past_rng;
 	bool		leases;			/* clients read by leases, too */
 	bool		row_locks;		/* the hosts run the lock service (row_locks.c) */
+	NdNodeId	witness;		/* this host has no tables (witness.c); 0: all have */
 	/* driver */
 	NodeConfig	node;
 	StoreConfig store;
@@ -294,6 +296,8 @@ typedef struct HostGroup
 	NdNodeId	vote;
 	uint64_t	log_first;		/* its log begins there */
 	uint64_t	log_stored;		/* it has, durably, what is committed up to there */
+	uint64_t	log_reached;	/* the highest durable_log so far (witness.c) */
+	bool		witness_covers;	/* the witness's log has reached back to this one */
 } HostGroup;
 
 /* What the applier does in one step: one entry, or the outcomes of a transaction in all groups that have not applied theirs. */
@@ -823,6 +827,13 @@ bool		lockers_granted(Host *h, TxnId txn);
 bool		lockers_failed(Host *h, TxnId txn);
 bool		lockers_judge(Sim *s, const NodeDelivery *d);	/* the first delivery of an entry anywhere; true: judged */
 bool		lockers_settled(const Sim *s, char *why, size_t why_len);
+
+/* ---- witness.c ---- */
+void		witness_choose(SimOptions *o, uint64_t seed);
+bool		witness_is(const Host *h);
+bool		witness_allows_loss(const Host *h, uint32_t lost_members);	/* of this host's disk, for good */
+void		witness_check_delivery(Host *h, const NodeDelivery *d);	/* of a data group, on the witness */
+void		witness_look(Host *h);	/* after every event of any host */
 
 /* ---- row_locks.c ---- */
 void		row_locks_choose(SimOptions *o, uint64_t seed);

@@ -58,6 +58,9 @@
 	X(NODE_LATE_NOT_SENT, "a proposal that left this node is called not sent at its deadline") \
 	X(NODE_REMOVE_UNHEARD, "a voter is removed though those that stay are no majority without it") \
 	X(NODE_CUT_ALONE, "a node cuts its log above voters that the cluster has not given up") \
+	X(NODE_WITNESS_CUTS_LAST_COPY, "a witness truncates entries that no connected data node has") \
+	X(NODE_WITNESS_HOLDS_BRIEFLY, "a witness stops retaining its log for a data node that is absent for long") \
+	X(NODE_WITNESS_DISPUTES, "a witness counts in the vote on an entry that cannot be applied") \
 	X(NODE_GIVE_UP_ALL, "a log is given up for voters that others were to be copied from") \
 	X(NODE_REMOVE_WHOLE, "a voter that has everything is removed though those that stay wait for copies") \
 	X(NODE_UNVOTE_WHOLE, "a voter that has everything loses its vote though those that keep theirs wait for copies") \

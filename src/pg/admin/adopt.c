@@ -7,6 +7,7 @@
  * after that point (src/node/adopt.c). raft_worker/adopt.c describes what a crash leaves on disk.
  */
 #include "admin/command.h"
+#include "witness.h"
 
 #include "databases.h"
 #include "internal.h"
@@ -100,6 +101,7 @@ Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 						errmsg("recovery is in progress"),
 						errhint("If recovery has paused at its target, call "
 								"pg_wal_replay_resume() to finish it.")));
+	witness_refuse();
 	refuse_member();
 	/* This waits for other processes, so it must precede the lock that command_begin() takes. */
 	read_ledgers(&applied);

@@ -16,6 +16,7 @@
 #include "listen_address.h"
 #include "membership.h"
 #include "shmem.h"
+#include "witness.h"
 #include "shared/node_properties.h"
 
 #include "access/xact.h"
@@ -294,7 +295,12 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 	copy_text(c->token, sizeof(c->token), PG_GETARG_TEXT_PP(1), "the token");
 	/* scripts before 0.3 have no such argument */
 	c->node = PG_NARGS() > 4 && !PG_ARGISNULL(4) ? (NdNodeId) PG_GETARG_INT32(4) : 0;
-	node_properties_read(c->traits);
+	/* scripts before 0.6 have no such argument */
+	c->witness = PG_NARGS() > 5 && !PG_ARGISNULL(5) && PG_GETARG_BOOL(5);
+	if (c->witness)
+		node_properties_of_witness(c->traits);
+	else
+		node_properties_read(c->traits);
 	(void) command_wait(c, COMMAND_JOIN);
 	if (PG_ARGISNULL(3) || PG_GETARG_BOOL(3))
 		set_default_access_method();
@@ -318,7 +324,8 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100, PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
-	preexisting_list(objects);
+	if (!witness_is_self())
+		preexisting_list(objects);
 	PG_RETURN_INT32((int32) nodedb_shared->self);
 }
 

@@ -4,6 +4,7 @@
 #include "copy/copy.h"
 
 #include "shmem.h"
+#include "witness.h"
 #include "admin/views.h"
 
 #include "access/xlog.h"
@@ -103,6 +104,7 @@ Datum nodedb_rebuild(PG_FUNCTION_ARGS)
 	if (nodedb_shared->self == 0 || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("this server is not a node of a cluster")));
+	witness_refuse();
 	require_majority_of_others();
 	copy_request(PG_GETARG_BOOL(0));
 	nodedb_wake(&nodedb_shared->raft_latch);

@@ -32,7 +32,9 @@ static uint64 read_u64(pg_atomic_uint64 *f)
 
 static bool is_running(void)
 {
-	return read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
+	uint32 state = read_u32(&nodedb_shared->member_state);
+
+	return state == MEMBER_RUNNING || state == MEMBER_WITNESS;
 }
 
 bool diagnose_removed(Diagnosis *t)

@@ -55,7 +55,7 @@ static void show_node(StringInfo out)
 		appendStringInfoString(out, diagnoses[0].state);
 	else
 		appendStringInfoString(out, member_state_text(state));
-	if (n == 0 && state != MEMBER_RUNNING)
+	if (n == 0 && state != MEMBER_RUNNING && state != MEMBER_WITNESS)
 		appendStringInfo(out, " (%s)", member_state_reason());
 	else if (state == MEMBER_RUNNING && !pg_atomic_read_u32(&s->caught_up))
 		appendStringInfoString(out, " (has not caught up since its start: new sessions need "
@@ -86,7 +86,9 @@ static void show_nodes(StringInfo out)
 		const NodeMember *m = &s->members[i];
 
 		appendStringInfo(out, "\n  %-3u %-20s %-24s %-8s %s", m->node, m->name, m->address,
-						 m->role == RAFT_VOTER ? "voter" : "learner",
+						 m->role != RAFT_VOTER ? "learner"
+						 : m->witness		   ? "witness"
+											   : "voter",
 						 m->node == s->self		  ? "this node"
 						 : s->member_connected[i] ? diagnose_connected_member(i)
 												  : "NOT CONNECTED");

@@ -9,6 +9,7 @@
 #include "serving.h"
 #include "shmem.h"
 #include "metrics.h"
+#include "util/rights.h"
 #include "views.h"
 
 #include "catalog/pg_authid.h"
@@ -56,6 +57,8 @@ member_state_text(MemberState state)
 			return "QUARANTINED";
 		case MEMBER_FAILED:
 			return "FAILED";
+		case MEMBER_WITNESS:
+			return "witness";
 	}
 	return "?";
 }
@@ -105,6 +108,9 @@ nodedb_show_nodes(PG_FUNCTION_ARGS)
 		Datum		values[6];
 		bool		nulls[6] = {false};
 
+		/* nodedb's own queries list the nodes that must report, build or compare something. A witness does none of that. */
+		if (members[i].witness && rights_are_nodedbs())
+			continue;
 		values[0] = Int32GetDatum((int32) members[i].node);
 		values[1] = CStringGetTextDatum(members[i].name);
 		values[2] = CStringGetTextDatum(members[i].address);
@@ -155,7 +161,7 @@ show_group(ReturnSetInfo *rsinfo, const char *kind, const NodeGroupStatus *gs, u
 	values[10] = Int64GetDatum((int64) gs->certifier.keys);
 	values[11] = Int64GetDatum((int64) gs->certifier.reservations);
 	values[12] = CStringGetTextDatum(psprintf("%016llx at %llu", (unsigned long long) gs->certifier_checksum, (unsigned long long) gs->checksum_index));
-	values[13] = CStringGetTextDatum(gs->frozen ? "frozen" : gs->alarm ? "alarm" : state != MEMBER_RUNNING ? member_state_text(state) :
+	values[13] = CStringGetTextDatum(gs->frozen ? "frozen" : gs->alarm ? "alarm" : state != MEMBER_RUNNING && state != MEMBER_WITNESS ? member_state_text(state) :
 									 serving_check().reason == SERVING_NOT_APPLYING ? "not applying" : "ok");
 	values[14] = CStringGetTextDatum(kind);
 	for (uint32 i = 0; i < gs->n_replicas; i++)

@@ -12,6 +12,7 @@
  * 3. Each step can be repeated, so a new call resumes the work.
  */
 #include "adoption/adoption_internal.h"
+#include "witness.h"
 
 #include "databases.h"
 #include "health.h"
@@ -250,6 +251,7 @@ static void clean_databases(void)
 
 Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 {
+	witness_refuse();
 	state_lock("nodedb.leave_cluster()");
 	check_membership(PG_GETARG_BOOL(0));
 	state_begin(ADOPTION_LEAVING, NIL);

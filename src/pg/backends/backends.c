@@ -48,14 +48,15 @@ static const char *execute_on_node(NdNodeId node, WireBackendsMessage request, L
 	return NULL;
 }
 
-/* The members' IDs. This node is always among them, as 0 if it is in no cluster. */
+/* The data nodes' IDs. This node is always among them, as 0 if it is in no cluster. */
 static List *member_ids(void)
 {
 	List *ids = NIL;
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
-		ids = lappend_int(ids, (int) nodedb_shared->members[i].node);
+		if (!nodedb_shared->members[i].witness)
+			ids = lappend_int(ids, (int) nodedb_shared->members[i].node);
 	LWLockRelease(nodedb_shared->status_lock);
 	return list_append_unique_int(ids, (int) nodedb_shared->self);
 }

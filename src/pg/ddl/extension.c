@@ -334,7 +334,7 @@ ddl_extension_check(Node *stmt)
 	memcpy(connected, nodedb_shared->member_connected, sizeof(connected));
 	LWLockRelease(nodedb_shared->status_lock);
 	for (uint32 i = 0; i < n; i++)
-		if (members[i].node != nodedb_shared->self)
+		if (members[i].node != nodedb_shared->self && !members[i].witness)
 			check_node(&w, &members[i], connected[i]);
 	pfree(members);
 }

@@ -78,7 +78,8 @@ static Row group_row(NdGroupId group, const char *kind, const NodeGroupStatus *s
 					 uint64 applied)
 {
 	const RaftStatus *raft = &status->raft;
-	bool running = pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
+	uint32 state = pg_atomic_read_u32(&nodedb_shared->member_state);
+	bool running = state == MEMBER_RUNNING || state == MEMBER_WITNESS;
 
 	return (Row){psprintf("group_id=\"%d\",kind=\"%s\"", (int32) group, kind),
 				 {

@@ -12,6 +12,7 @@
 #include "keys.h"
 #include "listen_address.h"
 #include "zone.h"
+#include "witness_host.h"
 
 #include "node/address.h"
 #include "node/adopt.h"
@@ -21,6 +22,7 @@
 #include "node/seeds.h"
 
 #include "shared/node_properties.h"
+#include "witness.h"
 
 #include "access/xlog.h"
 #include "miscadmin.h"
@@ -201,6 +203,7 @@ run_init(NodedbCommand *c)
 		rw.identity.node = 1;
 		rw.identity.incarnation = 1;
 		rw.identity.host_id = GetSystemIdentifier();
+		witness_remember(false);
 		open_new_store();
 		set_self(&self, c->name, 1);
 		status = c->kind == COMMAND_ADOPT ? node_bootstrap_adopted(rw.store, &self, c->data_groups, c->shown, rw.limits) : node_bootstrap(rw.store, &self, c->data_groups);
@@ -242,6 +245,7 @@ ask_to_join(NodedbCommand *c, Seed *seed)
 	request.groups_max = Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX);
 	request.replaces = c->node;
 	request.key = keys_to_register(cmd.token.tls_only);
+	request.witness = c->witness;
 	nd_buf_init(&bytes);
 	if (wire_encode_join_request(&request, &bytes) != ND_OK || bytes.failed ||
 		rw.transport->ops->request(rw.transport, seed->address, seed->request_id, bytes.data, bytes.len, SEEDS_REQUEST_MS) != ND_OK)
@@ -269,6 +273,7 @@ become_member(void)
 	rw.identity.host_id = GetSystemIdentifier();
 	rw.limits.keys_max = cmd.join.certifier_keys_max;
 	rw.limits.ids_max = cmd.join.certifier_ids_max;
+	witness_host_join(&cmd.join, nodedb_shared->command.witness);
 	replaces_write(nodedb_shared->command.node);
 	open_new_store();
 	status = node_bootstrap_joining(rw.store, cmd.join.n_data_groups);
@@ -506,7 +511,8 @@ run_remove(NodedbCommand *c)
 	else if (status == ND_NOTFOUND)
 		answer(status, 0, "See nodedb.nodes.", "there is no node %u in the cluster", c->node);
 	else if (status == ND_INVALID)
-		answer(status, 0, "To shut down the cluster permanently, stop its servers.", "cannot remove node %u because it is the last voter", c->node);
+		answer(status, 0, "To shut down the cluster permanently, stop its servers.", "cannot remove node %u because it is the last %s", c->node,
+			   witness_host_cluster_has_one() ? "data node" : "voter");
 	else if (status != ND_BUSY)
 		finish(status, "the request was refused: %s", nd_status_text(status));
 	else if (cmd.ticks_left <= 0)

@@ -250,7 +250,7 @@ static const NodeMember *choose_donor(bool leaving)
 		const NodeMember *m = &nodedb_shared->members[i];
 
 		if (m->node == nodedb_shared->self || m->role != RAFT_VOTER || m->leaving != leaving ||
-			!nodedb_shared->member_connected[i])
+			m->witness || !nodedb_shared->member_connected[i])
 			continue;
 		if (best == NULL || *times_asked(m->node) < *times_asked(best->node) ||
 			(*times_asked(m->node) == *times_asked(best->node) &&

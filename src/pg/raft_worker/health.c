@@ -122,7 +122,8 @@ static void report_to_members(void (*send)(Node *, const WireHealth *))
 	own.lag = apply_lag();
 	own.disk_us = (uint32) vfs_posix_job_us(rw.vfs);
 	own.ready = pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 &&
-				pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
+				(pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING ||
+				 pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_WITNESS);
 	own.drained = pg_atomic_read_u32(&nodedb_health->drain_refuses) != 0;
 	send(rw.node, &own);
 	/* The next loop iteration sends the report. Any delay would be measured as network latency. */

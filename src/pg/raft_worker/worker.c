@@ -14,6 +14,7 @@
  * PostgreSQL reinitialises everything, and the log is replayed (docs/internals/rules.md, "A worker that dies").
  */
 #include "worker.h"
+#include "witness.h"
 #include "lock_host.h"
 #include "backend_messages.h"
 #include "sequences.h"
@@ -23,6 +24,7 @@
 #include "copies.h"
 #include "disputes.h"
 #include "keys.h"
+#include "witness_host.h"
 
 #include "node/address.h"
 #include "node/attributes.h"
@@ -371,6 +373,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	config.sequencer.request_bytes_max = REQUEST_BYTES_MAX;
 	config.groups_max = Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX);
 	raft_worker_add_formats(&config.formats);
+	config.witness = witness_is_self();
 	config.seed = rw.identity.host_id ^ rw.identity.incarnation;
 	memset(&callbacks, 0, sizeof(callbacks));
 	callbacks.deliver = requests_deliver;
@@ -403,7 +406,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	node_set_transport(rw.node, rw.transport);
 	raft_worker_count_groups();
 	nodedb_shared->has_sequencer = node_sequencer(rw.node) != NULL;
-	status_state(MEMBER_RUNNING, "running");
+	status_state(config.witness ? MEMBER_WITNESS : MEMBER_RUNNING, "running");
 	status_publish();
 	tell_addresses();
 	elog(LOG, "nodedb: node %u of cluster %016llx started, incarnation %u", rw.identity.node,
@@ -847,6 +850,7 @@ loop(void)
 		if (rw.changed || now >= next_status)
 		{
 			next_status = now + 200;
+			witness_host_turn();
 			status_publish();
 			if (rw.unborn)
 				command_founded();

@@ -13,6 +13,7 @@
 #include "session.h"
 
 #include "shmem.h"
+#include "witness.h"
 #include "commit.h"
 #include "conflict.h"
 #include "damage.h"
@@ -70,6 +71,7 @@ session_check_node(void)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this is not a replicated database of a cluster")));
+	witness_refuse();
 }
 
 bool
@@ -155,6 +157,7 @@ check_member(void)
 	state = (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
 	if (state == MEMBER_RUNNING)
 		return;
+	witness_refuse();
 	if (state == MEMBER_NONE && membership_is_restored())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -138,6 +138,18 @@ static const char *collation_library_version(char provider)
 	return get_collation_actual_version(provider, provider == COLLPROVIDER_ICU ? "und" : "en_US");
 }
 
+static void add_election_timeout(char *out)
+{
+	add_property(out, "nodedb.election_timeout",
+				 GetConfigOptionByName("nodedb.election_timeout", NULL, false));
+}
+
+void node_properties_of_witness(char out[WIRE_TRAITS_MAX])
+{
+	out[0] = '\0';
+	add_election_timeout(out);
+}
+
 void node_properties_read(char out[WIRE_TRAITS_MAX])
 {
 	HeapTuple row = SearchSysCache1(DATABASEOID, ObjectIdGetDatum(MyDatabaseId));
@@ -166,8 +178,7 @@ void node_properties_read(char out[WIRE_TRAITS_MAX])
 				 collation_library_version(COLLPROVIDER_LIBC));
 	add_property(out, "version of ICU's collations", collation_library_version(COLLPROVIDER_ICU));
 	add_property(out, "nodedb.database", nodedb_database);
-	add_property(out, "nodedb.election_timeout",
-				 GetConfigOptionByName("nodedb.election_timeout", NULL, false));
+	add_election_timeout(out);
 	add_property(out, PROPERTY_EXTENSION, extension_version());
 	/* Drop the package suffix of "15.6 (Debian 15.6-1)", which is not a relevant difference. */
 	minor = pstrdup(GetConfigOptionByName("server_version", NULL, false));

@@ -14,6 +14,8 @@
 
 /* Read the current properties in wire format. Needs a transaction in the replicated database. */
 extern void node_properties_read(char out[WIRE_TRAITS_MAX]);
+/* The properties that matter on a node without tables. This needs no database connection. */
+extern void node_properties_of_witness(char out[WIRE_TRAITS_MAX]);
 
 /*
  * The version that ALTER EXTENSION nodedb UPDATE changes. Tables that a later version added are
