@@ -44,6 +44,7 @@ typedef struct TestNode
 	unsigned removals;
 	unsigned refusals;
 	unsigned answers;
+	unsigned failures;
 	bool answer_ok;
 	char answer[TEXT_BYTES];
 	char refusal[TEXT_BYTES];
@@ -108,6 +109,7 @@ static void on_answer(void *ctx, uint64_t id, bool ok, const uint8_t *data, size
 
 	(void) id;
 	n->answers++;
+	n->failures += !ok;
 	n->answer_ok = ok;
 	snprintf(n->answer, sizeof n->answer, "%.*s", (int) len, (const char *) data);
 }
@@ -398,6 +400,32 @@ static void test_members_exchange_frames_and_requests(void **state)
 	ask(2, 1, NULL);
 	assert_int_equal(nodes[2].requests, 2);
 	assert_int_equal(nodes[1].refusals + nodes[2].refusals + nodes[1].downs + nodes[2].downs, 0);
+}
+
+/* A copy sender has its node's key but no node ID, and keeps several large requests open. */
+static void test_requests_of_a_copy_sender(void **state)
+{
+	static uint8_t block[1U << 20];
+	TestNode *sender = &nodes[1];
+
+	(void) state;
+	secure(1, 2);
+	secure(2, 2);
+	sender->config.self = 0;
+	sender->config.listen = NULL;
+	sender->trust.has_join_key = false;
+	restart(1);
+	restart(2);
+	for (unsigned i = 0; i < 40; i++)
+	{
+		WAIT_FOR(i - sender->answers < 8);
+		assert_int_equal(sender->t->ops->request(sender->t, nodes[2].address, i, block,
+												 sizeof block, PATIENCE_MS),
+						 ND_OK);
+	}
+	WAIT_FOR(sender->answers == 40);
+	assert_int_equal(sender->failures, 0);
+	assert_int_equal(nodes[2].requests, 40);
 }
 
 /* With a shared company certificate too, the node key decides which node a server is. */
@@ -757,6 +785,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(test_key_file),
 		TEST(test_members_exchange_frames_and_requests),
+		TEST(test_requests_of_a_copy_sender),
 		TEST(test_a_node_id_needs_its_key),
 		TEST(test_a_removed_node_is_refused_and_told),
 		TEST(test_join_key),
