@@ -4,7 +4,7 @@ import http.client
 
 from cluster import free_ports, poll
 
-PORT_IN_NAMESPACE = 6580
+DEFAULT_PORT = 6580     # used in network namespaces, where a node listens on all its addresses
 Answer = collections.namedtuple("Answer", "status body headers")
 
 
@@ -16,8 +16,9 @@ def configure(c, i):
     """Choose a port for the server, and set nodedb.http_listen for its next start."""
     taken = {getattr(server, name, None) for server in c.servers.values()
              for name in ("port", "listen", "http_port")}
-    c.servers[i].http_port = PORT_IN_NAMESPACE if c.network else free_ports(1, taken)[0]
-    c.servers[i].configure("nodedb.http_listen = '%s:%d'" % address(c, i))
+    c.servers[i].http_port = DEFAULT_PORT if c.network else free_ports(1, taken)[0]
+    host, port = address(c, i)
+    c.servers[i].configure("nodedb.http_listen = '%s'" % ("*" if c.network else f"{host}:{port}"))
 
 
 def enable(c):

@@ -13,6 +13,7 @@ import sys
 from harness import equal, fails, long_test, main, poll, setup, skip, test
 from cluster import free_ports
 from postgres import BIN
+import endpoints
 import pq
 
 ROOT = os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..")
@@ -340,18 +341,15 @@ def haproxy(c, sticky):
     with open(os.path.join(ROOT, "docs", "connecting.md")) as file:
         page = file.read()
     port, = free_ports(1)
-    check, path = os.path.join(c.dir, "check-nodedb"), os.path.join(c.dir, "haproxy.cfg")
+    path = os.path.join(c.dir, "haproxy.cfg")
     conf = re.search(r"```haproxy\n(.*?)```", page, re.S)[1]
     for i in c:
-        conf = conf.replace("10.0.0.%d:5432" % i, "127.0.0.1:%d" % c.servers[i].port)
+        conf = conf.replace("10.0.0.%d:5432" % i, "127.0.0.1:%d port %d"
+                            % (c.servers[i].port, c.servers[i].http_port))
     conf = conf.replace("bind :5432", "bind 127.0.0.1:%d" % port)
-    conf = conf.replace("/usr/local/bin/check-nodedb", check)
-    conf = conf.replace("/usr/lib/postgresql/15/bin", BIN)
+    conf = re.sub(r"timeout (check|connect) \w+", r"timeout \1 30s", conf)    # for a busy machine
     with open(path, "w") as file:
         file.write(conf if sticky else re.sub(r"(?m)^ *stick.*\n", "", conf))
-    with open(check, "w") as file:
-        file.write(re.search(r"```sh\n(.*?)```", page, re.S)[1].replace("-U monitor", "-U bob"))
-    os.chmod(check, 0o755)
 
     def listens():
         with socket.socket() as probe:
@@ -390,6 +388,7 @@ def cancel_requests_work_through_the_documented_haproxy(c):
         fails("57014", session.result)
 
     connect(c, 1).close()
+    endpoints.enable(c)
     c.wait_ready()
     with haproxy(c, sticky=False) as port, through(port) as session:
         node = node_of(c, session.pid)

@@ -286,6 +286,32 @@ def a_port_in_use_is_reported_and_retried(c):
 
 
 @long_test
+def metrics_show_a_copy_in_progress(c):
+    endpoints.enable(c)
+    c.wait_ready()
+    c.drop_other_database(3)
+    equal([metrics(c, i)["nodedb_copy_" + way] for i, way in ((1, "sending"), (3, "receiving"))],
+          [0, 0])
+    for i in (1, 2):
+        c.execute(i, "ALTER SYSTEM SET nodedb.copy_rate = '1MB'")
+        c.execute(i, "SELECT pg_reload_conf()")
+    with c.connect(3) as session:
+        session.send("SELECT nodedb.rebuild()")
+        poll("node 3 receives", lambda: (now := metrics(c, 3))["nodedb_copy_receiving"] == 1
+             and 0 < now["nodedb_copy_received_bytes"] < now["nodedb_copy_expected_bytes"])
+        sender = poll("another node sends", lambda: next(
+            (i for i in (1, 2) if metrics(c, i)["nodedb_copy_sending"] == 1), None))
+        for i in (1, 2):
+            c.execute(i, "ALTER SYSTEM RESET nodedb.copy_rate")
+            c.execute(i, "SELECT pg_reload_conf()")
+        session.result()
+    poll("the copy ends", lambda: metrics(c, sender)["nodedb_copy_sending"] == 0)
+    assert metrics(c, sender)["nodedb_copy_sent_bytes"] > 0
+    poll("node 3 has restarted", lambda: metrics(c, 3)["nodedb_copy_received_bytes"] == 0)
+    await_code(c, 3, "ready")
+
+
+@long_test
 def the_endpoints_need_no_cluster_and_no_database(c):
     i = c.new_server()
     server = c.servers[i]
