@@ -145,7 +145,7 @@ static uint64_t members_have(NodeGroup *g, const RaftConfiguration *c)
 }
 
 /* An absent data node may return to find that only the witness has what it lacks. */
-static bool holds_for_absent(const Node *n)
+static bool is_witness_holding(const Node *n)
 {
 	return n->config.witness && !MUTANT(NODE_WITNESS_HOLDS_BRIEFLY);
 }
@@ -159,14 +159,14 @@ static uint64_t member_lacks(NodeGroup *g, NdNodeId id)
 	uint64_t	first = store_first_index(n->store, g->id);
 	uint64_t	has;
 
-	if (id == n->config.self || (!node__connected(n, id) && (peer == NULL || (n->tick - peer->down_tick >= n->config.hold_ticks && !holds_for_absent(n)))))
+	if (id == n->config.self || (!node__connected(n, id) && (peer == NULL || (n->tick - peer->down_tick >= n->config.hold_ticks && !is_witness_holding(n)))))
 		return UINT64_MAX;
 	if (p == NULL || !p->told)
 		return first - 1;
 	has = p->wants > 0 && !MUTANT(NODE_HOLD_NONE) ? p->wants - 1 : p->stored;
-	/* The copy that it waits for may fail with its donor. */
-	if (n->config.witness && p->stored + 1 >= first)
-		has = min64(has, p->stored);
+	/* A witness gives up on no member: a restarted one reports less than its log has, and a copy may fail with its donor. */
+	if (is_witness_holding(n))
+		return min64(has, p->stored) + 1 < first ? first - 1 : min64(has, p->stored);
 	return has + 1 < first ? UINT64_MAX : has;
 }
 

@@ -161,6 +161,27 @@ static void brings_a_data_node_up_to_date(void **state)
 	kit_free(k);
 }
 
+/* Node 2 returns and waits for a copy of node 1, which is lost before it has sent one. */
+static void keeps_the_log_while_a_copy_is_pending(void **state)
+{
+	Kit *k = cluster(1 << 20);
+
+	(void) state;
+	work(k, 1, 40);
+	idle(k, 4);
+	kit_stop(k, 2, true);
+	work(k, 1, 100);
+	idle(k, 3 * HOLD_TICKS / KIT_ELECTION);
+	start(k, 2);
+	idle(k, 10);
+	assert_true(k->nodes[2].copies_wanted > 0);
+	k->nodes[2].copies_wanted = 0;
+	kit_stop(k, 1, true);
+	idle(k, 10);
+	assert_caught_up(k, 2, WITNESS);
+	kit_free(k);
+}
+
 static void log_is_bounded_while_a_data_node_is_absent(void **state)
 {
 	Kit *k = cluster(1);
@@ -295,6 +316,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(joins_and_restarts_after_truncation),
 		cmocka_unit_test(brings_a_data_node_up_to_date),
+		cmocka_unit_test(keeps_the_log_while_a_copy_is_pending),
 		cmocka_unit_test(log_is_bounded_while_a_data_node_is_absent),
 		cmocka_unit_test(keeps_the_last_reachable_copy),
 		cmocka_unit_test(has_no_vote_on_entries_that_cannot_be_applied),

@@ -261,6 +261,8 @@ static void test_witness_attracts_no_leaders(void **state)
 	assert_int_equal(node_members(leader, members, 3), 3);
 	members[2].witness = true;
 	assert_int_equal(node__put_member(leader, &members[2]), ND_OK);
+	/* Otherwise the node stops when its host disagrees with the new record. */
+	k->nodes[3].node->config.witness = true;
 	prefer(k, "b");
 	assert_int_equal(leaders(k), NODE(2));
 	prefer(k, "");
