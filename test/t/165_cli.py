@@ -4,6 +4,8 @@ each, and then operates that cluster. Each test continues where the previous one
 import json
 import os
 import re
+import shutil
+import socket
 
 from harness import equal, long_test, main, poll, same_everywhere, setup, test
 from cli import Running, address, closed_port, connection_options, nodedb, plain_server
@@ -242,6 +244,34 @@ def rebuild(c):
     nodedb(c.servers[2], "rebuild", "node2", "--discard-own", says='node 2 "node2" is ready')
     equal(c.value(2, "SELECT to_regclass('own')"), None)
     same_everywhere(c, "kept", database="postgres")
+
+
+@long_test
+def witness(c):
+    """The first join is interrupted, and the second one uses what the first has prepared."""
+    server = plain_server(c, LOAD_LIBRARY)
+    c.execute(server.number, "CREATE DATABASE nodedb TEMPLATE template0 LOCALE 'C'",
+              database="postgres")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        with Running(server, "join", "127.0.0.1:%d" % silent.getsockname()[1], "--listen",
+                     address(server), NODEDB_TOKEN=c.token) as joining:
+            joining.expect("the cluster has not answered yet")
+            joining.press_ctrl_c()
+            joining.finish(130)
+    nodedb(server, "join", address(c.servers[1]), "--witness", "--name", "small",
+           NODEDB_TOKEN=c.token, says='"small" is a working witness')
+    nodedb(server, "status", says=" witness ")
+    nodedb(server, "ready", status=1, says="not ready: witness")
+    with Running(server, "rolling-restart", "--yes", "-c",
+                 'echo "restart $NODEDB_NODE_ID."; read done') as restart:
+        for i in c:
+            restart.expect("restart %d." % i)
+            c.restart(i)
+            restart.type("\n")
+        restart.finish(0)
+    nodedb(c.servers[1], "remove", "small")
+    c.servers.pop(server.number).discard()
+    shutil.rmtree(server.dir)
 
 
 @long_test

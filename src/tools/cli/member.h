@@ -8,10 +8,8 @@
 
 /* A FROM item with one row for each member. A witness never serves clients, but can be in order. */
 #define MEMBERS                                                                                    \
-	" (SELECT n.node_id, n.name, n.address, n.role, n.is_self, n.connected, n.ready, n.reason,"    \
-	" n.zone, (to_jsonb(n) ->> 'witness')::boolean IS TRUE AS witness,"                            \
-	" n.tls, h.state, h.may_stop, h.reason AS may_stop_reason, h.leads,"                           \
-	" h.clients, h.lag, h.latency_ms FROM nodedb.nodes n JOIN nodedb.health h USING (node_id)) m "
+	" (SELECT n.*, h.state, h.may_stop, h.reason AS may_stop_reason, h.leads, h.clients, h.lag,"   \
+	" h.latency_ms FROM nodedb.nodes n JOIN nodedb.health h USING (node_id)) m "
 #define MEMBER_IN_ORDER "(m.state IN ('working', 'flapping') AND (m.ready IS TRUE OR m.witness))"
 
 /* Says how far the copy that this server receives has come. */
