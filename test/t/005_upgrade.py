@@ -5,6 +5,7 @@ While old and new nodes are mixed, every kind of change replicates in both direc
 NODEDB_RELEASED names the initial version. test/run uses 0.1 and 0.5, and also 0.3 in long runs.
 """
 import os
+import subprocess
 import sys
 import threading
 import time
@@ -208,6 +209,10 @@ def extension_is_updated_on_all_nodes_by_one_command(c):
     poll("clients write", lambda: all(client.acknowledged for client in clients))
     poll("all run the new library", lambda: c.value(
         1, "SELECT count(*) FROM nodedb.available_extensions WHERE name = 'nodedb.so'") == "3")
+    tool = os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../src/tools/nodedb_node")
+    if c.value(1, "SELECT to_regclass('nodedb.health')"):
+        poll("nodedb_node to work with the old SQL script",
+             lambda: subprocess.run([tool, "ready", "--", "-d", c.dsn(1)]).returncode == 0)
     equal(second_lock(c, 1, 2), SECOND_LOCK)
     for setting in SETTINGS_OF_0_5:
         c.execute(1, "ALTER ROLE keeper SET nodedb." + setting)

@@ -4,11 +4,13 @@ every report agrees about it. A drain that fails changes nothing.
 
 The time limits themselves are tested in ticks, in test/unit/test_node_health.c."""
 import contextlib
+import http.client
 import os
 import signal
 import subprocess
 
 from harness import equal, fails, long_test, main, poll, setup, test
+from cluster import free_ports
 import pq
 from scenario import SECONDS, Session, local, make
 
@@ -199,6 +201,41 @@ def restarted_node_without_a_majority_does_not_make_applications_wait(c):
         c.restart(1)
         assert_refuses(c, 1, "no_majority", "is starting")
         equal(chosen_node(c, [1], "reporter"), 1)
+    await_service(c)
+
+
+def probe(port):
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, SECONDS)) as client:
+        try:
+            client.request("GET", "/ready")
+        except ConnectionRefusedError:
+            return None
+        return client.getresponse().status
+
+
+@long_test
+def drain_accepts_sessions_until_the_load_balancer_has_noticed(c):
+    create_roles(c)
+    port, = free_ports(1)
+    c.servers[2].configure("nodedb.http_listen = '127.0.0.1:%d'" % port)
+    c.servers[2].configure("nodedb.drain_delay = '1h'")
+    c.restart(2)
+    await_service(c)
+    poll("a health check to succeed", lambda: probe(port) == 200, SECONDS)
+    with Session(c, 1) as administrator:
+        administrator.start("SELECT nodedb.drain_node(2)")
+        poll("a health check to fail", lambda: probe(port) == 503, SECONDS)
+        poll("node 2 to lead no group", lambda: local(
+            c, 1, "SELECT 1 FROM nodedb.health WHERE node_id = 2 AND leads = 0"), SECONDS)
+        with connect(c, [2], "app") as late:
+            equal(late.value("SELECT 1"), "1")
+            equal(administrator.busy(), True)
+            c.servers[2].configure("nodedb.drain_delay = 0")
+            os.kill(c.servers[2].pid(), signal.SIGHUP)
+            equal(administrator.end(), "ok")
+            fails(("57P01", "08006"), late.execute, "SELECT 1")
+    assert_refuses(c, 2, "drained", "is drained")
+    c.execute(1, "SELECT nodedb.resume_node(2)")
     await_service(c)
 
 
