@@ -28,6 +28,7 @@
  * - If the transfer or B's election fails, W remains or becomes the leader, and tries again.
  * - If W fails, A and B continue. W later catches up from the log or from a snapshot.
  * - If W crashes, it restarts from its last checkpoint, which depends on no tables.
+ * - If A has truncated what B lacks, B asks for a copy of A. If A fails first, B catches up from W.
  * - If B is absent until W's log reaches its limit, B needs a copy of A. Until B has that copy, A
  *   has the only complete data, and the failure of A would be a second failure.
  * - If W's disk is full, W truncates to keep_bytes, and commits need both A and B until it has room.

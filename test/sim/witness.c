@@ -26,6 +26,8 @@ void witness_choose(SimOptions *o, uint64_t seed)
 	if (o->nodes < 3 || nd_random_below(&r, 2))
 		o->nodes = 3;
 	o->witness = 2 + (NdNodeId) nd_random_below(&r, o->nodes - 1);
+	/* Every version that supports witnesses supports node copies. */
+	o->snapshots = true;
 	/* Two data nodes cannot outvote a diverged one. test_node_witness.c covers that tie. */
 	o->strange = 0;
 }

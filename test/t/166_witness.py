@@ -214,4 +214,60 @@ def adopted_server_gets_a_witness_and_a_second_data_node(_):
         equal(c.execute(second, "TABLE t"), [("2",)])
 
 
+@long_test
+def witness_is_replaced_after_truncation(_):
+    first_index = "SELECT first_index FROM nodedb.groups WHERE group_id = 1"
+    with Cluster(nodes=2, conf=["nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB"]) as c:
+        old = c.add(witness=True)
+        c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, filler text)")
+        c.execute(1, "ALTER TABLE t ALTER filler SET STORAGE external")
+        c.execute(1, "INSERT INTO t VALUES (1)")
+
+        def all_have_truncated():
+            c.execute(1, "UPDATE t SET filler = repeat(md5(random()::text), 16000)")
+            return all(int(c.value(node, first_index)) > 1 for node in c)
+        poll("truncation on all nodes", all_have_truncated, 300, 0)
+        c.kill(old)
+        new = c.new_server()
+        c.execute(new, "SELECT nodedb.join_cluster($1, $2, 'node4', replaces => 3, witness => true)",
+                  "127.0.0.1:%d" % c.servers[1].listen, c.token)
+        poll("the old witness to leave", lambda: c.execute(
+            1, "SELECT node_id FROM nodedb.nodes WHERE witness") == [("4",)])
+        c.wait_ready()
+        assert "installed a snapshot" in c.log(new)
+        poll("node 1 may stop", lambda: may_stop(c, 1))
+        c.execute(2, "SELECT nodedb.drain_node(1)")
+        equal(c.value(2, "SELECT bool_and(leader = 2) FROM nodedb.groups"), "t")
+        c.kill(1)
+        c.execute(2, "INSERT INTO t VALUES (2)")
+
+
+@long_test
+def data_node_that_waits_for_a_copy_catches_up_from_the_witness(_):
+    """Node 1 truncates its log while node 2 is absent, and is lost before node 2 has a copy."""
+    with Cluster(nodes=2, conf=["nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB"]) as c:
+        c.add(witness=True)
+        c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, filler text)")
+        c.execute(1, "ALTER TABLE t ALTER filler SET STORAGE external")
+        c.kill(2)
+        missed = int(c.value(1, "SELECT last_index + 1 FROM nodedb.groups WHERE group_id = 1"))
+        for row in range(64):
+            c.execute(1, "INSERT INTO t VALUES ($1, repeat('x', 500000))", row)
+        poll("node 1 to truncate its log", lambda: int(c.value(
+            1, "SELECT first_index FROM nodedb.groups WHERE group_id = 1")) > missed, 600)
+        # Node 2 refuses every copy, because it would lose its second database.
+        c.start(2)
+        poll("node 2 to need a copy", lambda: "needs a copy of another" in c.log(2))
+        c.kill(1)
+        poll("node 2 to catch up", lambda: c.value(2, "SELECT count(*) FROM t") == "64")
+        poll("node 2 to stop waiting", lambda: "no longer needs a copy" in c.log(2))
+        c.execute(2, "SELECT nodedb.remove_node(1)")
+        c.execute(2, "INSERT INTO t VALUES (64)")
+        poll("node 2 to truncate its log", lambda: int(c.value(
+            2, "SELECT first_index FROM nodedb.groups WHERE group_id = 1")) > 1)
+        new = c.add()
+        equal(c.value(new, "SELECT count(*) FROM t"), "65")
+        assert "has sent a copy" in c.log(2)
+
+
 main()

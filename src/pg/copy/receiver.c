@@ -350,11 +350,14 @@ void nodedb_copy_receiver_main(Datum arg)
 	PG_END_TRY();
 }
 
-/* Remove the files that a copy has replaced. This runs once the node has caught up. */
+/*
+ * Remove the files that a copy has replaced. This runs once the node has caught up. If the argument
+ * is not 0, remove a partial copy that is no longer needed instead.
+ */
 void nodedb_copy_cleaner_main(Datum arg)
 {
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
 	copy_stand_back();
-	takeover_remove(COPY_REPLACED);
+	takeover_remove(DatumGetInt32(arg) != 0 ? COPY_INCOMING : COPY_REPLACED);
 }

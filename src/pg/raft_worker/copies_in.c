@@ -13,6 +13,8 @@
  *   any -> CHOOSING         The attempt failed. After a delay the node tries another donor, unless
  *                           the same error repeats (copy/failures.c).
  *
+ * While it is CHOOSING, the node stops waiting for a copy if the missing entries arrive after all.
+ *
  * No state in this file is durable. copy/receiver.c and copy/takeover.c describe crash recovery.
  */
 #include "raft_worker/copies_internal.h"
@@ -66,11 +68,14 @@ static bool leftovers_checked = false;
 static bool resumed = false;
 static bool has_stopped = false; /* retries stopped after the last attempt */
 static bool continuing = false;	 /* requests refer to a copy in progress, not a new one */
+/* For each data group: the first entry that its leader could not send, or 0. */
+static uint64 missing_index[ENTRY_GROUPS_MAX + 1];
 
 void copies_wanted(void *ctx, NdGroupId group)
 {
 	CopyFailure stopped = copy_stopped(NULL, NULL);
 
+	missing_index[group] = store_last_index(rw.store, group) + 1;
 	copy_shared->log_needs_copy = true;
 	/* A refusal costs no transfer, so it is checked again until the user has removed its cause. */
 	if (stopped != COPY_FAILURE_NONE && stopped != COPY_FAILURE_REFUSED)
@@ -659,9 +664,48 @@ static void check_leftovers(void)
 										&cleaner);
 }
 
+static bool has_missing_entries(void)
+{
+	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
+		if (nodedb_watermark(g) < missing_index[g])
+			return true;
+	return false;
+}
+
+/*
+ * A new leader may have retained the entries that the old one had truncated. A witness usually has.
+ * This node may then be the only one with tables, so it must stop waiting and supply copies itself.
+ */
+static void stop_waiting_if_caught_up(void)
+{
+	pid_t pid;
+
+	if (!copy_shared->log_needs_copy || phase != CHOOSING || has_missing_entries() ||
+		(receiver != NULL && GetBackgroundWorkerPid(receiver, &pid) != BGWH_STOPPED))
+		return;
+	copy_shared->log_needs_copy = false;
+	if (copy_shared->caller_pid != 0 ||
+		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
+		return;
+	pg_atomic_write_u32(&copy_shared->wanted, 0);
+	SpinLockAcquire(&copy_shared->lock);
+	copy_shared->stopped = COPY_FAILURE_NONE;
+	SpinLockRelease(&copy_shared->lock);
+	if (copy_shared->in.began != 0 && copy_shared->in.ended == 0)
+		copy_end(&copy_shared->in, COPY_FAILED);
+	ereport(LOG, (errmsg("nodedb: this node is catching up from the log, and no longer needs a "
+						 "copy of another node's tables")));
+	/* A partial copy would be resumed at the next start. A later attempt waits for the cleaner. */
+	receiver = NULL;
+	if (access(COPY_INCOMING, F_OK) == 0)
+		(void) raft_worker_start_helper("copy cleaner", "nodedb_copy_cleaner_main", false, true,
+										&receiver);
+}
+
 void copy_in_turn(void)
 {
 	check_leftovers();
+	stop_waiting_if_caught_up();
 	rebuild_if_quarantined();
 	if (!pg_atomic_read_u32(&copy_shared->wanted))
 		return;
