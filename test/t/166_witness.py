@@ -229,7 +229,8 @@ def witness_is_replaced_after_truncation(_):
         poll("truncation on all nodes", all_have_truncated, 300, 0)
         c.kill(old)
         new = c.new_server()
-        c.execute(new, "SELECT nodedb.join_cluster($1, $2, 'node4', replaces => 3, witness => true)",
+        c.execute(new,
+                  "SELECT nodedb.join_cluster($1, $2, 'node4', replaces => 3, witness => true)",
                   "127.0.0.1:%d" % c.servers[1].listen, c.token)
         poll("the old witness to leave", lambda: c.execute(
             1, "SELECT node_id FROM nodedb.nodes WHERE witness") == [("4",)])
