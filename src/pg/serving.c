@@ -126,11 +126,20 @@ static ServingReason find_reason(void)
 	return state == MEMBER_WITNESS ? SERVING_WITNESS : SERVING_READY;
 }
 
+static bool refuses_sessions(ServingReason reason)
+{
+	/* The other tables still work, and one bad page on each node must not stop the cluster. */
+	if (reason == SERVING_DAMAGED)
+		return pg_atomic_read_u32(&nodedb_health->other_is_ready) != 0;
+	return reason != SERVING_READY && reason != SERVING_NOT_A_MEMBER && reason != SERVING_DRAINED;
+}
+
 Serving serving_check(void)
 {
 	ServingReason reason = find_reason();
 
 	return (Serving){.ready = reason == SERVING_READY,
+					 .refuses = refuses_sessions(reason),
 					 .reason = reason,
 					 .code = serving_reason_code(reason),
 					 .detail = texts[reason].detail,

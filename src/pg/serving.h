@@ -18,7 +18,8 @@
 
 typedef struct Serving
 {
-	bool ready;			  /* reason == SERVING_READY */
+	bool ready;	  /* reason == SERVING_READY */
+	bool refuses; /* sessions are refused; start.c has its own rules for starting and drained */
 	ServingReason reason; /* the most serious one, if several apply */
 	const char *code;	  /* stable, such as "no_majority"; "ready" if the node is ready */
 	const char *detail;	  /* complete sentences: the cause */

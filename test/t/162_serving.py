@@ -11,14 +11,16 @@ import subprocess
 
 from harness import equal, fails, long_test, main, poll, setup, test
 from cluster import free_ports
+from damage import a_round, behind_its_back, wait_repaired
 import pq
-from scenario import SECONDS, Session, local, make
+from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
 
 NODEDB_NODE = os.path.join(os.path.dirname(os.path.realpath(__file__)),
                            "..", "..", "src", "tools", "nodedb_node")
 LOCAL_READS = "options='-c nodedb.read_consistency=local'"
 
-setup(nodes=3, conf=["nodedb.auto_rebuild = off", "nodedb.mend_wait = '1h'"])
+setup(nodes=3, conf=["nodedb.auto_rebuild = off", "nodedb.mend_wait = '1h'",
+                     "nodedb.compare_rate = 1GB"])
 
 
 def create_roles(c):
@@ -236,6 +238,27 @@ def drain_accepts_sessions_until_the_load_balancer_has_noticed(c):
             fails(("57P01", "08006"), late.execute, "SELECT 1")
     assert_refuses(c, 2, "drained", "is drained")
     c.execute(1, "SELECT nodedb.resume_node(2)")
+    await_service(c)
+
+
+@long_test
+def damaged_node_refuses_only_while_another_node_is_ready(c):
+    create_roles(c)
+    make(c, "CREATE TABLE account (id int PRIMARY KEY, n int)", "INSERT INTO account VALUES (1, 0)")
+    behind_its_back(c, 3, "account", "UPDATE account SET n = 1")
+    stop_applier(c, 3, "repair-begin")
+    a_round(c)
+    stopped(c, 3, "repair-begin")
+    assert_refuses(c, 3, "damaged", "has damaged tables")
+    c.execute(1, "SELECT nodedb.drain_node(1)")
+    c.stop(2)
+    equal(poll("node 3 to admit a session", lambda: chosen_node(c, [3], "app"), SECONDS), 3)
+    await_reason(c, 3, "damaged")
+    c.start(2)
+    poll("node 1 to resume", lambda: c.value(3, "SELECT 1 FROM nodedb.resume_node(1)"), SECONDS)
+    stop_applier(c, 3, "")
+    poll("the repair to continue", lambda: release(c, 3, "repair-begin") == 0, SECONDS)
+    wait_repaired(c, 3, "account")
     await_service(c)
 
 

@@ -152,20 +152,19 @@ void health_members(void)
 /* Return whether the reason has changed. */
 static bool update_serving(void)
 {
-	static bool was_refusing = false;
+	static bool was_unwell = false;
 	Serving serving = serving_check();
-	bool refusing =
-		!serving_reason_is_healthy(serving.reason) && serving.reason != SERVING_STARTING;
+	bool unwell = !serving_reason_is_healthy(serving.reason) && serving.reason != SERVING_STARTING;
 
 	if (own.serving == serving.reason + 1U)
 		return false;
 	own.serving = serving.reason + 1U;
-	if (refusing)
-		ereport(LOG, (errmsg("nodedb: this node refuses new sessions, because it %s",
+	if (unwell)
+		ereport(LOG, (errmsg("nodedb: this node is not ready, because it %s",
 							 serving_reason_predicate(serving.reason))));
-	else if (was_refusing && serving.ready)
-		ereport(LOG, (errmsg("nodedb: this node accepts new sessions again")));
-	was_refusing = refusing || (was_refusing && !serving.ready);
+	else if (was_unwell && serving.ready)
+		ereport(LOG, (errmsg("nodedb: this node is ready again")));
+	was_unwell = unwell || (was_unwell && !serving.ready);
 	return true;
 }
 

@@ -71,6 +71,18 @@ static bool is_not_applying(void)
 	return cannot_apply || no_applier || group_is_frozen() || applier_is_blocked(&blocker);
 }
 
+static bool other_member_is_ready(void)
+{
+	const NodedbShared *s = nodedb_shared;
+
+	for (uint32 i = 0; i < s->n_members; i++)
+		if (s->members[i].node != s->self && s->member_connected[i] && s->members[i].drained == 0 &&
+			s->member_health[i].seen.known &&
+			member_health_reason(&s->member_health[i].seen) == SERVING_READY)
+			return true;
+	return false;
+}
+
 bool serving_watch_has_left(void)
 {
 	const NodedbShared *s = nodedb_shared;
@@ -101,6 +113,7 @@ void serving_watch_turn(void)
 		reason = SERVING_NOT_APPLYING;
 	else if (no_leader)
 		reason = SERVING_NO_LEADER;
+	pg_atomic_write_u32(&nodedb_health->other_is_ready, other_member_is_ready());
 	pg_atomic_write_u32(&nodedb_health->watched_reason, reason);
 	pg_atomic_write_u64(&nodedb_health->watched_at_ms, serving_clock_ms());
 }

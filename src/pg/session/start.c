@@ -270,7 +270,7 @@ client_authentication(Port *port, int status)
 		refuse_if_drained();
 	}
 	login.serving = serving_check();
-	if (!login.starting && (login.serving.ready || login.serving.reason == SERVING_NOT_A_MEMBER || login.serving.reason == SERVING_DRAINED))
+	if (!login.starting && !login.serving.refuses)
 		return;
 	login.privileged = is_privileged(port);
 	greeting_intercept(check_with_settings);
