@@ -102,10 +102,14 @@ COMMENT ON COLUMN comparison_queue.queued_at IS 'When the comparison began.';
 REVOKE ALL ON comparison_queue FROM PUBLIC;
 GRANT SELECT ON comparison_queue TO pg_monitor;
 
+CREATE FUNCTION show_witness(node_id int) RETURNS boolean
+	AS 'MODULE_PATHNAME', 'nodedb_show_witness' LANGUAGE C STRICT VOLATILE;
+
 -- If a majority reports the same digest, the node that they were compared with is the odd one.
 CREATE VIEW differing_ranges AS
 	SELECT CASE WHEN 2 * count(*) OVER (PARTITION BY number, digest) >
-					 (SELECT greatest(count(*), 2) FROM nodes WHERE role = 'voter')
+					 (SELECT greatest(count(*), 2) FROM nodes n
+					  WHERE n.role = 'voter' AND NOT show_witness(n.node_id))
 				THEN other_node ELSE node_id END AS node_id,
 		   number, schema, table_name, after, up_to, found_at
 	FROM differences;
@@ -691,8 +695,6 @@ CREATE FUNCTION show_node_keys(OUT node_id int, OUT tls boolean, OUT key_fingerp
 	AS 'MODULE_PATHNAME', 'nodedb_show_node_keys' LANGUAGE C VOLATILE;
 CREATE FUNCTION show_zones(OUT node_id int, OUT zone text)
 	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_zones' LANGUAGE C VOLATILE;
-CREATE FUNCTION show_witness(node_id int) RETURNS boolean
-	AS 'MODULE_PATHNAME', 'nodedb_show_witness' LANGUAGE C STRICT VOLATILE;
 CREATE OR REPLACE VIEW nodes AS
 	SELECT n.*, r.ready, r.reason, z.zone, show_witness(node_id) AS witness, k.tls,
 		k.key_fingerprint

@@ -124,6 +124,36 @@ static uint64_t index_on_half_of_voters(const NodeGroup *g)
 	return all < rest ? all : rest;
 }
 
+/* Return where a member's log starts, or UINT64_MAX if it has not reported that. */
+static uint64_t first_index(const NodeGroup *g, NdNodeId id)
+{
+	const GroupPeer *p = node__group_peer((NodeGroup *) g, id, false);
+
+	if (id == g->node->config.self)
+		return store_first_index(g->node->store, g->id);
+	return p != NULL && p->first > 0 ? p->first : UINT64_MAX;
+}
+
+bool node__witness_lacks_needed_entries(const NodeGroup *g)
+{
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	uint64_t first = 0;
+	uint64_t stored = UINT64_MAX - 1;
+
+	for (uint32_t i = 0; i < c->n; i++)
+	{
+		const RaftMember *m = &c->members[i];
+
+		if (!node__stays(g, m))
+			continue;
+		if (node__is_witness(g->node, m->node))
+			first = max64(first, first_index(g, m->node));
+		else if (m->role == RAFT_VOTER && stored_index(g, m->node) < stored)
+			stored = stored_index(g, m->node);
+	}
+	return stored + 1 < first;
+}
+
 void node__hear_cuts(const NodeGroup *g)
 {
 	NodeGroup *meta = g->node->groups[0];

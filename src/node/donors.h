@@ -14,6 +14,8 @@ bool node__whole(const Node *n, NdNodeId id);
  * cluster has not released the entries in between.
  */
 uint64_t node__agreed_cut(NodeGroup *g, uint64_t wanted);
+/* Does the log of a witness that stays start above what some data voter has stored? */
+bool node__witness_lacks_needed_entries(const NodeGroup *g);
 /* Call this when a member wants to truncate the log further than the cluster has released. */
 void node__hear_cuts(const NodeGroup *g);
 /* On the leader of group 0: set what the next meta record releases for truncation. */

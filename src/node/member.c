@@ -456,6 +456,9 @@ static bool is_spare(const NodeGroup *g, NdNodeId id)
 		return false;
 	if (g->certifier == NULL || !node__copies(g->node))
 		return true;
+	/* Its successor began with a snapshot, so this witness may be the only one that has what a data node lacks. */
+	if (node__is_witness(g->node, id) && is_reached(g->node, id))
+		return !node__witness_lacks_needed_entries(g);
 	if (can_give(g->node, id))
 		return 2 * others.whole >= others.n;
 	return others.whole > 0 || is_reached(g->node, id);

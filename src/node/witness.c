@@ -126,6 +126,30 @@ uint64_t node__witness_truncation_limit(NodeGroup *g)
 
 /* ---- leadership ---- */
 
+/* Return the other witness if its log reaches a connected data node that this one's does not. */
+static NdNodeId find_witness_with_longer_log(NodeGroup *g)
+{
+	Node *n = g->node;
+	RaftStatus *s = &n->scratch_status;
+	bool is_stuck = false;
+	NdNodeId other = 0;
+
+	raft_status(g->raft, s);
+	for (uint32_t i = 0; g->certifier != NULL && i < s->n_peers; i++)
+	{
+		NdNodeId id = s->peers[i].node;
+		const GroupPeer *p = node__group_peer(g, id, false);
+
+		if (!node__connected(n, id))
+			continue;
+		if (!node__is_witness(n, id))
+			is_stuck |= s->peers[i].snapshotting;
+		else if (p != NULL && p->first > 0 && p->first < store_first_index(n->store, g->id))
+			other = id;
+	}
+	return is_stuck ? other : 0;
+}
+
 void node__witness_hand_over(Node *n)
 {
 	for (uint32_t i = 0; i < n->n_groups; i++)
@@ -145,6 +169,8 @@ void node__witness_hand_over(Node *n)
 		heir = node__heir(g, false);
 		if (heir == 0)
 			heir = node__heir(g, true);
+		if (heir == 0)
+			heir = find_witness_with_longer_log(g);
 		if (heir == 0 || node_transfer(n, g->id, heir) != ND_OK)
 			continue;
 		g->handed_over_term = g->term;

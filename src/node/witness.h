@@ -31,6 +31,8 @@
  * - If A has truncated what B lacks, B asks for a copy of A. If A fails first, B catches up from W.
  * - If B is absent until W's log reaches its limit, B needs a copy of A. Until B has that copy, A
  *   has the only complete data, and the failure of A would be a second failure.
+ * - If W is replaced while B lags, W stays until its successor's log reaches back to B's. If A fails
+ *   meanwhile and the successor wins the election, it transfers the group to W.
  * - If W's disk is full, W truncates to keep_bytes, and commits need both A and B until it has room.
  */
 #ifndef ND_WITNESS_H

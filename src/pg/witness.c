@@ -15,6 +15,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_largeobject.h"
 #include "catalog/pg_largeobject_metadata.h"
+#include "commands/extension.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
@@ -52,6 +53,21 @@ bool witness_is_self(void)
 			membership_is_restored());
 }
 
+uint32 witness_count_data_voters(void)
+{
+	uint32 count = 0;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+	{
+		const NodeMember *m = &nodedb_shared->members[i];
+
+		count += m->role == RAFT_VOTER && !m->leaving && !m->witness;
+	}
+	LWLockRelease(nodedb_shared->status_lock);
+	return count;
+}
+
 void witness_remember(bool is_witness)
 {
 	if (is_witness)
@@ -76,10 +92,14 @@ void witness_refuse(void)
 						errdetail(DETAIL), errhint(HINT)));
 }
 
-/* In every database, because the data nodes may replicate one of the same name. */
+/*
+ * In every database, because the data nodes may replicate one of the same name. Extension scripts
+ * are exempt, so that nodedb itself can be updated.
+ */
 static bool is_client_of_witness(void)
 {
-	return witness_is_self() && !rights_are_nodedbs() && !AmBackgroundWorkerProcess();
+	return witness_is_self() && !rights_are_nodedbs() && !AmBackgroundWorkerProcess() &&
+		   !creating_extension;
 }
 
 /*

@@ -24,6 +24,9 @@ extern bool witness_is_self(void);
 /* Raise the error that explains a witness, if this server is one. */
 extern void witness_refuse(void);
 
+/* Count the voters that have tables and are not leaving. Takes status_lock. */
+extern uint32 witness_count_data_voters(void);
+
 /* For the raft worker, before it writes a new identity. Raises an error on failure. */
 extern void witness_remember(bool is_witness);
 

@@ -7,6 +7,7 @@ import os
 import subprocess
 
 from harness import Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from damage import behind_its_back
 import cluster
 import pgbench
 import pq
@@ -16,6 +17,7 @@ setup(nodes=2, conf=["wal_level = logical"])
 DATA_NODES = (1, 2)
 WITNESS = 3
 REFUSAL = "this server is a witness"
+SMALL_LOG = ["nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB"]
 
 
 def on_witness(c, sql, node=WITNESS):
@@ -124,6 +126,10 @@ def witness_alone_has_the_newest_entries(c):
     last = int(c.value(1, "INSERT INTO t (note) VALUES ('last') RETURNING id"))
     poll("node 1 to be needed", lambda: not may_stop(c, 1))
     c.kill(1)
+    poll("the witness to be cut off", lambda: on_witness(
+        c, "SELECT reason FROM nodedb.ready()") != [("witness",)])
+    error = fails(("57P03", "08006", "08001"), pq.Connection, c.dsn(WITNESS, "application"))
+    assert "does not exist" not in str(error), error
     before = c.log(WITNESS).count(handed_over)
     restart(c, 2)
     equal(c.value(2, "SELECT count(*) FROM added"), "100")
@@ -217,7 +223,7 @@ def adopted_server_gets_a_witness_and_a_second_data_node(_):
 @long_test
 def witness_is_replaced_after_truncation(_):
     first_index = "SELECT first_index FROM nodedb.groups WHERE group_id = 1"
-    with Cluster(nodes=2, conf=["nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB"]) as c:
+    with Cluster(nodes=2, conf=SMALL_LOG) as c:
         old = c.add(witness=True)
         c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, filler text)")
         c.execute(1, "ALTER TABLE t ALTER filler SET STORAGE external")
@@ -243,19 +249,99 @@ def witness_is_replaced_after_truncation(_):
         c.execute(2, "INSERT INTO t VALUES (2)")
 
 
+def truncate_without_node_2(c):
+    """Add a witness, and write until node 1 has truncated entries that node 2 lacks."""
+    c.add(witness=True)
+    c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, filler text)")
+    c.execute(1, "ALTER TABLE t ALTER filler SET STORAGE external")
+    c.kill(2)
+    missed = int(c.value(1, "SELECT last_index + 1 FROM nodedb.groups WHERE group_id = 1"))
+    for row in range(64):
+        c.execute(1, "INSERT INTO t VALUES ($1, repeat('x', 500000))", row)
+    poll("node 1 to truncate its log", lambda: int(c.value(
+        1, "SELECT first_index FROM nodedb.groups WHERE group_id = 1")) > missed, 600)
+
+
+def fail_while_node_2_has_a_ready_copy(c, victim):
+    poll("the copy to be ready", lambda: c.value(
+        2, "SELECT pid FROM nodedb.stop_events", consistency="local"), 300)
+    c.kill(victim)
+    c.execute(2, "SELECT nodedb.continue_from('copy-ready')", consistency="local")
+    poll("the restart with the copy", lambda: "resuming from copied tables" in c.log(2))
+
+
+@long_test
+def copy_is_installed_although_the_witness_fails(_):
+    with Cluster(nodes=2, conf=SMALL_LOG + ["nodedb.stop_at = 'copy-ready'"]) as c:
+        c.drop_other_database(2)
+        truncate_without_node_2(c)
+        c.start(2)
+        fail_while_node_2_has_a_ready_copy(c, WITNESS)
+        poll("node 2 to catch up", lambda: c.value(2, "SELECT count(*) FROM t") == "64")
+        c.execute(1, "INSERT INTO t VALUES (64)")
+
+
+@long_test
+def copy_is_installed_although_its_donor_fails(_):
+    with Cluster(nodes=2, conf=["nodedb.stop_at = 'copy-ready'"]) as c:
+        c.add(witness=True)
+        c.drop_other_database(2)
+        c.execute(1, "CREATE TABLE t AS SELECT 1 AS id")
+        with c.connect(2) as session:
+            session.send("SELECT nodedb.rebuild()")
+            fail_while_node_2_has_a_ready_copy(c, 1)
+        poll("a write", lambda: c.execute(2, "UPDATE t SET id = 2 RETURNING id") == [("2",)])
+
+
+@long_test
+def damage_is_judged_by_the_data_nodes(_):
+    """Three data nodes name the damaged one. With two, it is quarantined and rebuilt."""
+    with Cluster(nodes=3, conf=["nodedb.compare_rate = 1GB", "nodedb.auto_rebuild = on"]) as c:
+        c.add(witness=True)
+        c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, n int)")
+        c.execute(1, "INSERT INTO t SELECT generate_series(1, 10), 0")
+        c.wait_caught_up()
+        # Nodes 1 and 2 have reported the same digest, which differs from that of node 3.
+        with c.connect(1) as session:
+            session.execute("BEGIN")
+            session.execute("INSERT INTO nodedb.differences (node_id, other_node, number, digest,"
+                            " round, rows, other_rows, schema, table_name, found_at)"
+                            " SELECT n, 3, 1, 7, 1, 1, 1, 'public', 't', now()"
+                            " FROM generate_series(1, 2) n")
+            equal(session.execute("SELECT node_id FROM nodedb.differing_tables"), [("3",)])
+            session.execute("ROLLBACK")
+        c.execute(1, "SELECT nodedb.decommission_node(3)")
+        c.kill(3)
+        c.drop_other_database(2)
+        behind_its_back(c, 2, "t", "DELETE FROM t WHERE id = 5")
+        c.execute(1, "UPDATE t SET n = 1")
+        poll("the rebuild", lambda: "resuming from copied tables" in c.log(2), 300)
+        assert "quarantined" in c.log(2)
+        poll("node 2 to serve", lambda: c.value(2, "SELECT sum(n) FROM t") == "10")
+
+
+@long_test
+def extension_is_updated_on_the_witness(_):
+    """Version 0.5's script has no argument for a witness, so the test declares the function."""
+    with Cluster(nodes=1) as c:
+        node = c.new_server()
+        c.execute(node, "DROP EXTENSION nodedb; CREATE EXTENSION nodedb VERSION '0.5'")
+        c.execute(node, "CREATE FUNCTION public.join_cluster(text, text, text, bool, int, bool)"
+                        " RETURNS int AS 'nodedb', 'nodedb_join_cluster' LANGUAGE C")
+        c.execute(node, "SELECT public.join_cluster($1, $2, 'node2', true, NULL, true)",
+                  "127.0.0.1:%d" % c.servers[1].listen, c.token)
+        with c.connect(node, consistency="local") as session:
+            refused("55000", REFUSAL, session.execute, "ALTER EXTENSION nodedb UPDATE")
+            session.execute("SET nodedb.replicate_ddl = off")
+            session.execute("ALTER EXTENSION nodedb UPDATE")
+            equal(session.execute("SELECT name FROM nodedb.nodes WHERE witness"), [("node2",)])
+
+
 @long_test
 def data_node_that_waits_for_a_copy_catches_up_from_the_witness(_):
     """Node 1 truncates its log while node 2 is absent, and is lost before node 2 has a copy."""
-    with Cluster(nodes=2, conf=["nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB"]) as c:
-        c.add(witness=True)
-        c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, filler text)")
-        c.execute(1, "ALTER TABLE t ALTER filler SET STORAGE external")
-        c.kill(2)
-        missed = int(c.value(1, "SELECT last_index + 1 FROM nodedb.groups WHERE group_id = 1"))
-        for row in range(64):
-            c.execute(1, "INSERT INTO t VALUES ($1, repeat('x', 500000))", row)
-        poll("node 1 to truncate its log", lambda: int(c.value(
-            1, "SELECT first_index FROM nodedb.groups WHERE group_id = 1")) > missed, 600)
+    with Cluster(nodes=2, conf=SMALL_LOG) as c:
+        truncate_without_node_2(c)
         # Node 2 refuses every copy, because it would lose its second database.
         c.start(2)
         poll("node 2 to need a copy", lambda: "needs a copy of another" in c.log(2))

@@ -10,6 +10,7 @@
 #include "../../src/node/operate.h"
 
 #define WITNESS 3
+#define NEW_WITNESS 4
 #define GROUPS 2
 #define HOLD_TICKS (5 * KIT_ELECTION)
 
@@ -17,7 +18,7 @@ static uint64_t counter;
 
 static void start(Kit *k, NdNodeId id)
 {
-	k->config.witness = id == WITNESS;
+	k->config.witness = id >= WITNESS;
 	kit_start(k, id);
 }
 
@@ -27,7 +28,7 @@ static void apply(Kit *k)
 	for (NdNodeId id = 1; id <= KIT_NODES; id++)
 		for (NdGroupId g = 1; k->nodes[id].node != NULL && g <= GROUPS; g++)
 		{
-			if (id != WITNESS)
+			if (id < WITNESS)
 				k->nodes[id].applied[g] = kit_status(k, id, g)->delivered;
 			node_applied_durable(k->nodes[id].node, g, k->nodes[id].applied[g], 0);
 		}
@@ -61,7 +62,7 @@ static void join(Kit *k, NdNodeId id)
 	NodeMember members[KIT_NODES];
 	uint32_t n = node_members(k->nodes[1].node, members, KIT_NODES);
 
-	m.witness = id == WITNESS;
+	m.witness = id >= WITNESS;
 	kit_open(k, id);
 	assert_int_equal(node_bootstrap_joining(k->nodes[id].store, GROUPS), ND_OK);
 	start(k, id);
@@ -179,6 +180,34 @@ static void keeps_the_log_while_a_copy_is_pending(void **state)
 	kit_stop(k, 1, true);
 	idle(k, 10);
 	assert_caught_up(k, 2, WITNESS);
+	kit_free(k);
+}
+
+/* The new witness joins from a snapshot while node 2 is absent. It even leads when node 1 is lost. */
+static void replaced_witness_stays_while_its_log_is_needed(void **state)
+{
+	Kit *k = cluster(1 << 20);
+
+	(void) state;
+	kit_stop(k, 2, true);
+	work(k, 1, 100);
+	idle(k, 3 * HOLD_TICKS / KIT_ELECTION);
+	join(k, NEW_WITNESS);
+	assert_int_equal(node_remove_member(k->nodes[kit_leader(k, 0)].node, WITNESS), ND_OK);
+	idle(k, 10);
+	assert_int_equal(kit_role(k, 1, 1, WITNESS), RAFT_VOTER);
+	assert_int_equal(node_transfer(k->nodes[1].node, 1, NEW_WITNESS), ND_OK);
+	kit_settle(k);
+	assert_true(raft_is_leader(node_raft(k->nodes[NEW_WITNESS].node, 1)));
+	kit_stop(k, 1, true);
+	start(k, 2);
+	idle(k, 30);
+	assert_int_equal(kit_count(k, 2, 1, counter - 1, VERDICT_COMMIT), 1);
+	assert_int_equal(kit_count(k, 2, 1, counter, VERDICT_COMMIT), 1);
+	assert_int_equal(node_remove_member(k->nodes[kit_leader(k, 0)].node, 1), ND_OK);
+	idle(k, 20);
+	assert_int_equal(node_members(k->nodes[2].node, NULL, 0), 2);
+	work(k, 2, 2);
 	kit_free(k);
 }
 
@@ -317,6 +346,7 @@ int main(void)
 		cmocka_unit_test(joins_and_restarts_after_truncation),
 		cmocka_unit_test(brings_a_data_node_up_to_date),
 		cmocka_unit_test(keeps_the_log_while_a_copy_is_pending),
+		cmocka_unit_test(replaced_witness_stays_while_its_log_is_needed),
 		cmocka_unit_test(log_is_bounded_while_a_data_node_is_absent),
 		cmocka_unit_test(keeps_the_last_reachable_copy),
 		cmocka_unit_test(has_no_vote_on_entries_that_cannot_be_applied),

@@ -19,6 +19,7 @@
 #include "damage.h"
 #include "util/subtransaction.h"
 #include "shared/node_properties.h"
+#include "witness.h"
 
 #include "access/heapam.h"
 #include "access/tableam.h"
@@ -216,10 +217,13 @@ static void insert_row(ApplyTable *table, const WireValue *tuple, const char *ac
 	CommandCounterIncrement();
 }
 
-/* The other nodes found the row, so this node is the damaged one, and need not be quarantined. */
+/*
+ * The other nodes found the row, so this node is the damaged one, and need not be quarantined. But a
+ * repair needs a majority without this node, so it needs at least three data voters.
+ */
 static void take_out_of_service(const ApplyTable *table)
 {
-	if (!range_is_comparable(RelationGetRelid(table->rel)) ||
+	if (witness_count_data_voters() < 3 || !range_is_comparable(RelationGetRelid(table->rel)) ||
 		!OidIsValid(get_relname_relid("repairs", nodedb_schema_oid())) ||
 		!node_properties_agree(PROPERTY_EXTENSION))
 		return;

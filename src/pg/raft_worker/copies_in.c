@@ -582,12 +582,23 @@ static Sessions scan_sessions(bool end)
 	return s;
 }
 
+/*
+ * A restart must not cost the cluster its majority. But waiting is worse if this node cannot store
+ * new entries without the copy, or if it is the only data node that is left to serve clients.
+ */
+static bool may_restart(void)
+{
+	uint32 others;
+	uint32 voters;
+
+	return copy_others_suffice(&others, &voters) || copy_shared->log_needs_copy ||
+		   (choose_donor(false) == NULL && choose_donor(true) == NULL);
+}
+
 static void restart_when_safe(void)
 {
 	static TimestampTz polled_at = 0;
 	TimestampTz now = GetCurrentTimestamp();
-	uint32 others;
-	uint32 voters;
 
 	if (!TimestampDifferenceExceeds(polled_at, now, POLL_MS))
 		return;
@@ -595,7 +606,7 @@ static void restart_when_safe(void)
 	if (!sessions_end)
 	{
 		/* Another node may be down by now, perhaps because it is installing a copy too. */
-		if (!copy_others_suffice(&others, &voters) || !copy_queue_is_mine())
+		if (!may_restart() || !copy_queue_is_mine())
 			return;
 		if ((scan_sessions(false).caller_waits &&
 			 !TimestampDifferenceExceeds(restarting_since, now, CALLER_MS)) ||

@@ -20,6 +20,7 @@
 #include "health.h"
 #include "serving.h"
 #include "shmem.h"
+#include "witness.h"
 #include "wait.h"
 
 /* Kerberos' headers are not wanted for this; Port has a pointer in their place, so that its layout is the same. */
@@ -258,7 +259,7 @@ client_authentication(Port *port, int status)
 	{
 		/* A witness lacks the application's databases, and "does not exist" would not make the client try another host. */
 		login.serving = serving_check();
-		if (login.serving.reason == SERVING_WITNESS && !am_walsender && !databases_look_up_at_login(port->database_name).exists)
+		if (witness_is_self() && !am_walsender && !databases_look_up_at_login(port->database_name).exists)
 			refuse_as_not_serving(&login.serving);
 		return;
 	}
