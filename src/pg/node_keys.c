@@ -18,7 +18,7 @@ void node_keys_guc_init(void)
 		"nodedb.register_key", "Registers this node's key, so that the cluster can use TLS.",
 		"Turn this off only to measure the cost of TLS or to test an upgrade. A cluster does not "
 		"require TLS while any node has no registered key. The setting has no effect once the "
-		"key is registered, or when the server joins a cluster that requires TLS.",
+		"key is registered, or if the join token requires TLS.",
 		&nodedb_register_key, true, PGC_SIGHUP, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
 }
 

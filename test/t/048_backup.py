@@ -258,6 +258,9 @@ def it_founds_a_cluster_that_others_join(c):
         new.token = new.value(1, example("adopt_cluster", {"'one'": "'node1'"}))
         new.wait_ready()
         equal(contents(new), made["found"])
+        keys = "SELECT key_fingerprint FROM nodedb.nodes"
+        equal(set(new.execute(1, keys)) & set(c.execute(1, keys)), set(), "the original's key")
+        equal(".tls" in new.token, True, "a token that requires TLS")
         new.execute(1, "INSERT INTO two VALUES (-1)")
         joining = new.new_server()
         new.execute(joining, example("join_cluster", {

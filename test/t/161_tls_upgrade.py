@@ -8,7 +8,7 @@ import os
 import threading
 import time
 
-from harness import PACE, Cluster, Error, equal, fails, long_program, main, poll, setup, test
+from harness import PACE, Cluster, Error, equal, fails, long_program, main, poll, setup, skip, test
 import certificates
 import released
 
@@ -17,6 +17,7 @@ WARNING = "accepts connections without TLS"
 
 long_program()
 setup(nodes=2, netns=True, programs=released.for_this_test(),
+      tidy="release 0.5 cannot receive a copy that has tablespaces",
       conf=[released.PRELOAD] + (certificates.make(100) if CERTIFICATES else []))
 
 
@@ -82,8 +83,22 @@ def a_new_server_joins_the_old_cluster_with_its_token(c: Cluster) -> None:
 
 
 @test
-def upgraded_nodes_warn_while_they_are_unprotected(c: Cluster) -> None:
+def an_upgraded_node_sends_a_copy_to_an_old_one(c: Cluster) -> None:
     upgrade(c, 1, registers=False)
+    if released.VERSION == "0.1":
+        skip("release 0.1 has no node copies")
+    c.drop_other_database(2)
+    try:
+        c.execute(2, "SELECT nodedb.rebuild(discard_own => true)", consistency="local")
+    except Error as error:      # the server restarts to use the copy
+        equal(error.sqlstate in ("08006", "57P01", "57P02"), True, str(error))
+    poll("the copy", lambda: c.value(2, "SELECT timeline_id > 1 FROM pg_control_checkpoint()")
+         == "t", 300)
+    c.wait_ready()
+
+
+@test
+def upgraded_nodes_warn_while_they_are_unprotected(c: Cluster) -> None:
     upgrade(c, 2, registers=False)
     for i in c:
         equal(WARNING in status(c, i), not CERTIFICATES, status(c, i))
