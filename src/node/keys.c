@@ -16,6 +16,8 @@
  *    Otherwise a removed node would be accepted for a moment at every start.
  * 4. A removed node's key is trusted only as long as it is a peer (outbox.c), which gives it time
  *    to learn of its removal.
+ * 5. A peer's configuration (the hint) counts only while this node may have missed a change, and
+ *    never if it names a removed member. So a member cannot plant a key that outlasts its removal.
  *
  * Failures:
  * - A member that is down before it has registered its key delays the switch until it returns or is
@@ -135,6 +137,51 @@ bool node__wants_tls(const Node *n, const WireMeta *m)
 		   (since > 0 && n->tick >= since + (uint64_t) SWITCH_TIMEOUTS * n->config.election_ticks);
 }
 
+/* ---- hints ---- */
+
+static bool names_removed_member(const Node *n, const RaftConfiguration *c)
+{
+	for (uint32_t i = 0; i < c->n; i++)
+		if (c->members[i].node <= n->highest_seen &&
+			raft_configuration_find(&n->goal, c->members[i].node) == NULL)
+			return true;
+	return false;
+}
+
+static bool is_up_to_date(const Node *n)
+{
+	const NodeGroup *g = n->groups[0];
+
+	return g->leads || (n->keys.confirmed_by != 0 && n->keys.confirmed_by == g->leader);
+}
+
+/* Invariant 5. */
+static void check_hint(Node *n)
+{
+	if (n->keys.confirmed_by != 0 && !node__connected(n, n->keys.confirmed_by))
+		n->keys.confirmed_by = 0;
+	if (n->hint.index == 0 || (!is_up_to_date(n) && !names_removed_member(n, &n->hint)))
+		return;
+	n->hint.index = 0;
+	n->hint.n = 0;
+	n->changed = true;
+}
+
+void node__take_hint(Node *n, NdNodeId from, const WireMembers *m)
+{
+	bool from_leader = from == n->groups[0]->leader;
+
+	if (from_leader)
+		n->keys.confirmed_by = m->index <= n->goal.index ? from : 0;
+	check_hint(n);
+	if (m->index <= n->goal.index || (m->index <= n->hint.index && !from_leader) ||
+		is_up_to_date(n) || names_removed_member(n, m->configuration))
+		return;
+	n->hint = *m->configuration;
+	n->hint.index = m->index;
+	n->changed = true;
+}
+
 /* ---- the trusted keys ---- */
 
 /* The first key that is added for a node counts. */
@@ -232,6 +279,7 @@ void node__key_ticks(Node *n)
 	NodeKeys *k = &n->keys;
 	NodeGroup *g = n->groups[0];
 
+	check_hint(n);
 	if (k->is_provisional)
 		node__update_trust(n);
 	if (n->meta.tls_required || n->tick % n->config.heartbeat_ticks != 0)

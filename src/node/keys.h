@@ -32,11 +32,14 @@ typedef struct NodeKeys
 	uint64_t record_index;	/* of the newest cluster record in the log at startup, or 0 */
 	uint64_t complete_tick; /* since when all members have had a key, or 0 */
 	bool is_provisional;	/* `trust` was computed before group 0 was delivered */
+	NdNodeId confirmed_by;	/* this leader of group 0 has no newer configuration, or 0 */
 } NodeKeys;
 
 /* Tell the transport whom to trust. Call this before the transport learns of a new peer. */
 void node__update_trust(Node *n);
 void node__key_ticks(Node *n);
+/* Handle a peer's committed configuration, which may name members that this node has missed. */
+void node__take_hint(Node *n, NdNodeId from, const WireMembers *m);
 /* On the leader of group 0: should the cluster record *m start to require TLS? */
 bool node__wants_tls(const Node *n, const WireMeta *m);
 /* Return the member that has this key, or 0. */

@@ -75,13 +75,8 @@ static void take_sleep(void *ctx, const WireSleep *s)
 static void take_members(void *ctx, const WireMembers *m)
 {
 	Receiving  *r = ctx;
-	Node	   *n = r->node;
 
-	if (m->index <= n->goal.index || m->index <= n->hint.index)
-		return;
-	n->hint = *m->configuration;
-	n->hint.index = m->index;
-	n->changed = true;
+	node__take_hint(r->node, r->from, m);
 }
 
 static void take_snapshot_offer(void *ctx, const WireSnapshotOffer *o)

@@ -12,6 +12,7 @@ import subprocess
 import threading
 
 from harness import Cluster, Error, equal, fails, long_test, main, poll, setup, test
+from cluster import free_ports
 
 setup(nodes=2)
 
@@ -42,10 +43,10 @@ def expect_protected(c: Cluster) -> None:
 class Recorder(threading.Thread):
     """Relays connections to a node port, and records the bytes in both directions."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, own_port: int = 0) -> None:
         super().__init__(daemon=True)
         self.port, self.recorded = port, b""
-        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.listener = socket.create_server(("127.0.0.1", own_port))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
         self.start()
 
@@ -90,8 +91,12 @@ def only_the_current_token_admits_a_server(c: Cluster) -> None:
     equal("last refused connection" in status(c, 1), True, status(c, 1))
     c.lead(0, 1)
     recorder = Recorder(c.servers[1].listen)
-    c.execute(node, "SELECT nodedb.join_cluster($1, $2, name => 'node3')", recorder.address,
-              c.token)
+    with c.connect(node) as joining:
+        pid = joining.value("SELECT pg_backend_pid()")
+        joining.execute("SELECT nodedb.join_cluster('%s', '%s', name => 'node3')"
+                        % (recorder.address, c.token))
+        equal(c.value(node, "SELECT query FROM pg_stat_activity WHERE pid = $1", pid),
+              "SELECT nodedb.join_cluster(...)")
     c.wait_ready()
     expect_protected(c)
     secret = c.token.split(".tls")[1]
@@ -158,6 +163,27 @@ def a_removed_node_is_refused(c: Cluster) -> None:
         "node 3 is not known as a member" in c.log(i) for i in (1, 2)))
     equal(c.value(3, "SELECT count(*) FROM nodedb.nodes WHERE connected AND NOT is_self",
                   consistency="local"), "0")
+
+
+@long_test
+def a_node_that_restarts_before_it_is_reached_completes_its_join(_: Cluster) -> None:
+    with Cluster(nodes=1) as c:
+        node = c.new_server()
+        port, = free_ports(1, {p for s in c.servers.values() for p in (s.port, s.listen)})
+        c.servers[node].configure("nodedb.advertise = '127.0.0.1:%d'" % port)
+        c.restart(node)
+        with c.connect(node) as joining:
+            joining.send("SELECT nodedb.join_cluster('127.0.0.1:%d', '%s', name => 'node2')"
+                         % (c.servers[1].listen, c.token))
+            poll("node 2 to start", lambda: "node 2 of cluster" in c.log(node))
+            poll("its groups", lambda: c.execute(node, "TABLE nodedb.groups", consistency="local"))
+            c.stop(node)
+        c.start(node)
+        poll("node 2 to resume", lambda: "incarnation 2" in c.log(node))
+        Recorder(c.servers[node].listen, port)
+        c.wait_ready()
+        expect_protected(c)
+        equal(os.path.exists(c.servers[node].data + "/nodedb/join_answer"), False)
 
 
 main()

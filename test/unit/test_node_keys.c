@@ -262,6 +262,54 @@ static void a_removed_key_is_never_trusted_again(void **state)
 	kit_free(k);
 }
 
+/* Node 3 reports a configuration with a huge index, in which node `extra` has the key 9. */
+static void send_false_hint(Kit *k, NdNodeId to, NdNodeId extra)
+{
+	static RaftConfiguration c;
+	WireMembers hint = {.index = 1000000, .configuration = &c};
+	NdBuf frame;
+
+	c.n = 0;
+	for (NdNodeId id = 1; id <= (extra > 3 ? extra : 3); id++)
+	{
+		NodeMember m = kit_member(id);
+
+		m.role = RAFT_VOTER;
+		m.key = key_of(id == extra ? 9 : (uint8_t) id);
+		assert_int_equal(wire_member_to_raft(&m, &c.members[c.n++]), ND_OK);
+	}
+	nd_buf_init(&frame);
+	wire_put_members(&frame, &hint);
+	node_frame(k->nodes[to].node, 3, frame.data, frame.len);
+	nd_buf_free(&frame);
+	kit_settle(k);
+}
+
+static void a_hint_does_not_outlast_the_log(void **state)
+{
+	Kit *k = cluster(3);
+
+	(void) state;
+	assert_int_equal(change(k, 1, (NodeChange){.kind = NODE_CHANGE_LEADER, .node = 1}), ND_OK);
+	/* A node that has just started cannot know better. */
+	restart(k, 2);
+	send_false_hint(k, 2, 4);
+	assert_int_equal(trusted(2, 4), 9);
+	kit_tick(k, SETTLE);
+	assert_int_equal(trusted(2, 4), -1);
+	for (NdNodeId to = 1; to <= 2; to++)
+	{
+		send_false_hint(k, to, 3);
+		assert_int_equal(trusted(to, 3), 3);
+	}
+	kit_stop(k, 3, true);
+	assert_int_equal(node_remove_member(leader(k), 3), ND_OK);
+	kit_tick(k, SETTLE);
+	assert_int_equal(trusted(1, 3), -1);
+	assert_int_equal(trusted(2, 3), -1);
+	kit_free(k);
+}
+
 static void a_join_registers_the_key(void **state)
 {
 	Kit *k = cluster(3);
@@ -381,6 +429,7 @@ int main(void)
 		cmocka_unit_test(a_member_misses_the_switch),
 		cmocka_unit_test(a_restart_never_relaxes_the_rules),
 		cmocka_unit_test(a_removed_key_is_never_trusted_again),
+		cmocka_unit_test(a_hint_does_not_outlast_the_log),
 		cmocka_unit_test(a_join_registers_the_key),
 		cmocka_unit_test(only_an_administrator_replaces_a_key),
 		cmocka_unit_test(zones_follow_the_host),

@@ -414,6 +414,24 @@ Datum nodedb_rotate_token(PG_FUNCTION_ARGS)
 	PG_RETURN_TEXT_P(cstring_to_text(request_change(NODE_CHANGE_TOKEN, 0, 0, "")));
 }
 
+/* A node that misses the key changes of all its peers can no longer authenticate any of them. */
+static void warn_about_absent_nodes(NdNodeId changed)
+{
+	const NodedbShared *s = nodedb_shared;
+	NdNodeId absent = 0;
+
+	LWLockAcquire(s->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < s->n_members; i++)
+		if (!s->member_connected[i] && s->members[i].node != changed)
+			absent = s->members[i].node;
+	LWLockRelease(s->status_lock);
+	if (absent != 0)
+		ereport(WARNING,
+				(errmsg("node %u is not connected, and has not received the new key", absent),
+				 errdetail("It can return only while another node still has a key that it knows."),
+				 errhint("Let node %u reconnect before you replace more keys.", absent)));
+}
+
 /* set_node_key(node_id int, fingerprint text) */
 Datum nodedb_set_node_key(PG_FUNCTION_ARGS)
 {
@@ -426,6 +444,7 @@ Datum nodedb_set_node_key(PG_FUNCTION_ARGS)
 				 errmsg("a key fingerprint must have %d hexadecimal digits", 2 * WIRE_KEY_BYTES),
 				 errhint("Run nodedb.status() on the node whose key has changed.")));
 	(void) request_change(NODE_CHANGE_KEY, (NdNodeId) PG_GETARG_INT32(0), 0, fingerprint);
+	warn_about_absent_nodes((NdNodeId) PG_GETARG_INT32(0));
 	PG_RETURN_VOID();
 }
 

@@ -24,6 +24,7 @@
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "tcop/tcopprot.h"
+#include "utils/backend_status.h"
 #include "utils/builtins.h"
 #include "utils/wait_event.h"
 
@@ -284,9 +285,12 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("seed and token must not be null")));
-	/* The statement holds the token. Should it fail or be ended, the server's log shows this instead. */
+	/* The statement holds the token. Should it fail or be ended, the server's log shows this instead, and so does pg_stat_activity. */
 	if (debug_query_string != NULL)
+	{
 		debug_query_string = "SELECT nodedb.join_cluster(...)";
+		pgstat_report_activity(STATE_RUNNING, debug_query_string);
+	}
 	refuse_used_database();
 	objects = preexisting_find();
 	c = command_begin();

@@ -44,6 +44,12 @@ void node_keys_show_status(StringInfo out)
 
 		if (!wire_key_is_set(&m->key))
 			appendStringInfo(out, "\n  node %u has not registered a key", m->node);
+		if (!wire_key_is_set(&m->key) &&
+			strlen(m->name) + strlen(m->address) > WIRE_MEMBER_TEXT_MAX)
+			appendStringInfo(out,
+							 " because its name and address are longer than %d bytes in total; "
+							 "shorten the name with nodedb.rename_node()",
+							 WIRE_MEMBER_TEXT_MAX);
 		if (!s->member_connected[i] && node_keys->links[i].problem[0] != '\0')
 			appendStringInfo(out, "\n  no link to node %u: %s", m->node,
 							 node_keys->links[i].problem);

@@ -20,6 +20,7 @@
  *   token. Stop the server, remove the log directory, and call the function again.
  */
 #include "adopt_server.h"
+#include "join_answer.h"
 #include "keys.h"
 
 #include "access/xlog.h"
@@ -92,6 +93,7 @@ NdStatus adopt_remove_log(bool is_own)
 		status = ignore_missing(remove_file(rw.dir, "identity"));
 	if (status == ND_OK)
 		status = keys_remove_file();
+	join_answer_remove();
 	if (status == ND_OK)
 		status = ignore_missing(rw.vfs->ops->sync_dir(rw.vfs, rw.dir));
 	return status == ND_OK ? ignore_missing(remove_segments()) : status;

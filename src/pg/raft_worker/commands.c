@@ -9,6 +9,7 @@
 #include "worker.h"
 #include "adopt_server.h"
 #include "copies.h"
+#include "join_answer.h"
 #include "keys.h"
 #include "listen_address.h"
 #include "zone.h"
@@ -275,6 +276,7 @@ become_member(void)
 	rw.limits.ids_max = cmd.join.certifier_ids_max;
 	witness_host_join(&cmd.join, nodedb_shared->command.witness);
 	replaces_write(nodedb_shared->command.node);
+	join_answer_save(&cmd.join);
 	open_new_store();
 	status = node_bootstrap_joining(rw.store, cmd.join.n_data_groups);
 	if (status == ND_OK && cmd.join.has_sequencer)

@@ -3,6 +3,7 @@
  */
 #include "adopt_server.h"
 #include "changes.h"
+#include "join_answer.h"
 #include "keys.h"
 #include "worker.h"
 
@@ -124,6 +125,7 @@ status_publish(void)
 	rw.changed = false;
 	health_publish();
 	keys_turn();
+	join_answer_turn();
 	show_activity();
 
 	if (node_failed(rw.node, &failure) && !rw.alarmed)

@@ -23,6 +23,7 @@
 #include "launcher.h"
 #include "copies.h"
 #include "disputes.h"
+#include "join_answer.h"
 #include "keys.h"
 #include "witness_host.h"
 
@@ -537,7 +538,7 @@ resume_member(uint64 inode)
 		return;
 	}
 	/* One for each process, however often it tries. 1 was this node's first life, even if it ended before the identity file said so. */
-	if (rw.identity.incarnation != own_incarnation)
+	if (own_incarnation == 0 || rw.identity.incarnation != own_incarnation)
 	{
 		rw.identity.incarnation = Max(rw.identity.incarnation, 1) + 1;
 		status = store_identity_write(rw.vfs, rw.dir, &rw.identity);
@@ -551,6 +552,7 @@ resume_member(uint64 inode)
 	rw.transport = open_port(rw.identity.node, rw.identity.cluster_id, rw.identity.incarnation, listen_address_bound(), false);
 	raft_worker_remember();
 	raft_worker_start_node(NULL, 0);
+	join_answer_resume();
 }
 
 /* Identity, damage, versions, settings: what only people can change. Anything else may pass. */
