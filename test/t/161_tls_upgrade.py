@@ -5,6 +5,7 @@ NODEDB_RELEASED names the release. With NODEDB_CERTIFICATES=1, the cluster has i
 from the start. The nodes run in network namespaces, because a node on loopback does not warn.
 """
 import os
+import shutil
 import threading
 import time
 
@@ -87,7 +88,8 @@ def an_upgraded_node_sends_a_copy_to_an_old_one(c: Cluster) -> None:
     upgrade(c, 1, registers=False)
     if released.VERSION == "0.1":
         skip("release 0.1 has no node copies")
-    c.drop_other_database(2)
+    # The receiver runs this program, which the release's installation lacks.
+    shutil.copy(os.path.join(released.BIN, "pg_resetwal"), c.servers[2].programs)
     try:
         c.execute(2, "SELECT nodedb.rebuild(discard_own => true)", consistency="local")
     except Error as error:      # the server restarts to use the copy
