@@ -10,6 +10,7 @@
  *   ProcessUtility
  *     adoption/sessions.c      applies the stored settings that have changed since the session began (also post_parse_analyze)
  *     retry/retry.c            sees everything that an attempt does, to know whether it may run again
+ *     witness.c                refuses COPY and LISTEN on a witness
  *     largeobject/owner.c      writes down what became of a large object's owner, rights and comment
  *     session/foreign.c        notes COPY and TRUNCATE of foreign tables
  *     apply/maintenance.c      says that a command holds locks which the applier needs; words its end
@@ -24,6 +25,7 @@
  *     ddl/type_oids.c          gives new types the OIDs that the command's record names
  *   ExecutorStart, ExecutorRun, ExecutorFinish, ExecutorEnd
  *     retry/retry.c            runs the whole statement again, so all others see each attempt (Start, Run, Finish, End)
+ *     witness.c                refuses reads of replicated data on a witness (Start)
  *     session/foreign.c        notes writes to foreign tables (Run)
  *     others
  *     sequence/ordered.c       gives back unused sequence values when the outermost statement ends (Run, Finish)
@@ -40,6 +42,7 @@
  *     session/start.c          nobody is let in to tables that are behind
  *     decoding/walsender.c       who sends changes says of his positions whose they are
  *   emit_log
+ *     witness.c                says that a missing object may exist on the data nodes
  *     session/session.c        an error that the guard has caused says so, a deadlock across nodes too
  *
  * Callbacks of transactions run newest first, too: leases are published (sequence/) before the turnstile moves (session/).
@@ -149,9 +152,9 @@ install_outer_hooks(void)
 	maintenance_init();
 	foreign_init();
 	largeobject_init();
-	retry_init();
-	adoption_init();
 	witness_init();
+	retry_init();				/* its executor hooks must be the outermost, or nothing is retried */
+	adoption_init();
 }
 
 void
