@@ -11,7 +11,8 @@ groups:
           summary: "Prometheus gets no metrics from {{ $labels.instance }}"
       - alert: NodedbNodeNotReady
         # These reasons are deliberate: not a member (1), drained (3) and witness (12).
-        expr: nodedb_not_ready_reason > 1 != 3 != 12
+        # A removed node (10) has its own alert.
+        expr: nodedb_not_ready_reason > 1 != 3 != 10 != 12
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -23,11 +24,17 @@ groups:
         annotations:
           summary: "half of the commits on {{ $labels.instance }} take over a second; see nodedb.slow_commits"
       - alert: NodedbNodeStopped
-        expr: nodedb_member_state >= 3
+        expr: nodedb_member_state >= 3 <= 4 unless on (instance) nodedb_not_ready_reason == 10
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has stopped applying the log; see nodedb.status() on that node"
+      - alert: NodedbNodeRemoved
+        expr: nodedb_not_ready_reason == 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} was removed from its cluster, but is still running: stop the server"
       - alert: NodedbNodeWaitsToStart
         expr: nodedb_member_state == 1
         for: 5m

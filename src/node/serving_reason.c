@@ -21,6 +21,7 @@ static const struct
 	[SERVING_REMOVED] = {"removed", "was removed from its cluster"},
 	[SERVING_UNRESPONSIVE] = {"unresponsive", "is not responding"},
 	[SERVING_WITNESS] = {"witness", "is a witness"},
+	[SERVING_STOPPING] = {"stopping", "is shutting down"},
 };
 
 const char *serving_reason_code(uint32_t reason)

@@ -5,6 +5,7 @@
 
 #include "postmaster/bgworker.h"
 #include "storage/spin.h"
+#include "utils/builtins.h"
 #include "utils/guc.h"
 
 #define HTTP_PORT_DEFAULT 6580
@@ -18,15 +19,27 @@ typedef struct HttpShared
 static char *http_listen = NULL;
 static HttpShared *http_shared = NULL;
 
+static bool is_off(const char *value)
+{
+	bool on;
+
+	return value == NULL || value[0] == '\0' || (parse_bool(value, &on) && !on);
+}
+
 static bool check_http_listen(char **value, void **extra, GucSource source)
 {
 	HostPort address;
 	char why[HOST_PORT_WHY_BYTES];
+	bool on;
 
-	if (*value == NULL || **value == '\0' ||
-		host_port_parse_bound(*value, HTTP_PORT_DEFAULT, &address, why))
+	if (is_off(*value))
 		return true;
-	GUC_check_errdetail("The address is invalid: %s.", why);
+	if (parse_bool(*value, &on))
+		GUC_check_errdetail("The setting needs the address to listen on.");
+	else if (host_port_parse_bound(*value, HTTP_PORT_DEFAULT, &address, why))
+		return true;
+	else
+		GUC_check_errdetail("The address is invalid: %s.", why);
 	GUC_check_errhint("Use an address such as 10.0.0.1:%d or *:%d.", HTTP_PORT_DEFAULT,
 					  HTTP_PORT_DEFAULT);
 	return false;
@@ -55,10 +68,10 @@ void http_listen_init(void)
 		"nodedb.http_listen",
 		"Sets the address on which the node answers health checks and serves metrics over HTTP.",
 		"The form is host:port. The host * means all addresses, and the port defaults to 6580. "
-		"Empty turns the endpoints off. They need no authentication, so choose an address that "
-		"only load balancers and monitoring systems can reach.",
+		"Empty or off turns the endpoints off. They need no authentication, so choose an address "
+		"that only load balancers and monitoring systems can reach.",
 		&http_listen, "", PGC_POSTMASTER, 0, check_http_listen, NULL, NULL);
-	if (http_listen[0] != '\0')
+	if (!is_off(http_listen))
 		register_worker();
 }
 

@@ -51,6 +51,8 @@ static const struct
 							  "Check the server log, the log disk and the load of the machine."},
 	[SERVING_WITNESS] = {"The node is a witness, which votes but stores no tables.",
 						 "Remove the witness from connection strings and load balancers."},
+	[SERVING_STOPPING] = {"PostgreSQL is shutting down.",
+						  "A smart shutdown ends when all sessions have disconnected."},
 };
 
 uint64 serving_clock_ms(void)
@@ -124,6 +126,27 @@ static ServingReason find_reason(void)
 	if (pg_atomic_read_u32(&nodedb_health->drained))
 		return SERVING_DRAINED;
 	return state == MEMBER_WITNESS ? SERVING_WITNESS : SERVING_READY;
+}
+
+/* In find_reason(), a more serious reason such as quarantine can hide the last two. */
+static ServingReason find_reason_for_doubt(void)
+{
+	ServingReason reason = find_reason();
+
+	if (reason == SERVING_REMOVED || reason == SERVING_FAILED || reason == SERVING_NOT_A_MEMBER)
+		return reason;
+	if (raft_worker_is_unresponsive())
+		return SERVING_UNRESPONSIVE;
+	if (pg_atomic_read_u32(&nodedb_health->watched_reason) == SERVING_NO_MAJORITY)
+		return SERVING_NO_MAJORITY;
+	return SERVING_READY;
+}
+
+const char *serving_doubt_about_members(void)
+{
+	ServingReason reason = find_reason_for_doubt();
+
+	return reason == SERVING_READY ? NULL : serving_reason_predicate(reason);
 }
 
 static bool refuses_sessions(ServingReason reason)

@@ -29,6 +29,12 @@ typedef struct Serving
 extern Serving serving_check(void);
 
 /*
+ * Why this node's published view of the members may be out of date, as a predicate that can follow
+ * "this node", or NULL if the view is current. An outdated view must not allow a member to stop.
+ */
+extern const char *serving_doubt_about_members(void);
+
+/*
  * Record that a load balancer has asked whether this node is ready. A drain then keeps accepting
  * sessions until the load balancer has had time to notice it (raft_worker/drain.c).
  */

@@ -20,7 +20,7 @@ NODEDB_NODE = os.path.join(os.path.dirname(os.path.realpath(__file__)),
 LOCAL_READS = "options='-c nodedb.read_consistency=local'"
 
 setup(nodes=3, conf=["nodedb.auto_rebuild = off", "nodedb.mend_wait = '1h'",
-                     "nodedb.compare_rate = 1GB"])
+                     "nodedb.compare_rate = 1GB", "max_prepared_transactions = 1"])
 
 
 def create_roles(c):
@@ -190,8 +190,39 @@ def node_whose_raft_worker_hangs_refuses(c):
     os.kill(worker, signal.SIGSTOP)
     try:
         assert_refuses(c, 3, "unresponsive", "is not responding")
+        equal(local(c, 3, "SELECT count(*) FROM nodedb.health WHERE may_stop"), "0")
+        equal(local(c, 3, "SELECT may_stop FROM nodedb.may_stop(2)"), "f")
     finally:
         os.kill(worker, signal.SIGCONT)
+    await_service(c)
+
+
+@long_test
+def node_whose_applier_is_blocked_refuses(c):
+    create_roles(c)
+    make(c, "CREATE SCHEMA room")
+    with c.connect(3) as session:
+        session.execute("BEGIN; CREATE TABLE room.own (a int) USING heap; PREPARE TRANSACTION 'p'")
+        c.execute(1, "DROP SCHEMA room")
+        assert_refuses(c, 3, "not_applying", "applies nothing")
+        await_report(c, 1, 3, "not_applying")
+        session.execute("ROLLBACK PREPARED 'p'")
+    await_service(c)
+
+
+@long_test
+def every_report_shows_a_smart_shutdown(c):
+    await_service(c)
+    with c.connect(3, consistency="local") as session:
+        os.kill(c.servers[3].pid(), signal.SIGTERM)
+        await_report(c, 1, 3, "stopping")
+        poll("node 3 to report it", lambda: session.value(
+            "SELECT reason FROM nodedb.ready()") == "stopping", SECONDS)
+        equal(session.value("SELECT value FROM nodedb.metrics WHERE name = 'nodedb_ready'"), "0")
+        equal("IS SHUTTING DOWN" in session.value("SELECT nodedb.status()"), True)
+        poll("node 2 to be needed", lambda: "node 3 is shutting down" in local(
+            c, 1, "SELECT reason FROM nodedb.may_stop(2) WHERE NOT may_stop"), SECONDS)
+    c.restart(3)
     await_service(c)
 
 
@@ -232,6 +263,7 @@ def drain_accepts_sessions_until_the_load_balancer_has_noticed(c):
         with connect(c, [2], "app") as late:
             equal(late.value("SELECT 1"), "1")
             equal(administrator.busy(), True)
+            equal("still accepts new sessions" in late.value("SELECT nodedb.status()"), True)
             c.servers[2].configure("nodedb.drain_delay = 0")
             os.kill(c.servers[2].pid(), signal.SIGHUP)
             equal(administrator.end(), "ok")
@@ -294,9 +326,12 @@ def decommission_says_what_it_waits_for_and_the_node_remembers_its_removal(c):
         equal(administrator.end(), "ok")
     poll("node 3 to learn of its removal",
          lambda: "REMOVED" in local(c, 3, "SELECT nodedb.status()"), SECONDS)
+    own_state = "SELECT state FROM nodedb.health WHERE node_id = 3 AND state <> 'removed'"
+    equal(local(c, 3, own_state), None)
     with paused(c, 1, 2):
         c.restart(3)
         await_reason(c, 3, "removed")
+        equal(local(c, 3, own_state), None)
         equal("REMOVED" in local(c, 3, "SELECT nodedb.status()"), True)
         assert_refuses(c, 3, "removed", "was removed")
     c.stop(3)

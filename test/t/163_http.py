@@ -274,6 +274,8 @@ def a_port_in_use_is_reported_and_retried(c):
 
     error = fails("22023", c.execute, 3, "ALTER SYSTEM SET nodedb.http_listen = 'localhost:99999'")
     assert "port 99999 is out of range" in error.detail, error.detail
+    error = fails("22023", c.execute, 3, "ALTER SYSTEM SET nodedb.http_listen = on")
+    assert "Use an address such as" in error.hint, error.hint
     endpoints.enable(c)
     c.stop(3)
     message = "could not listen for HTTP requests on %s:%d: Address already in use" % address(c, 3)
@@ -309,6 +311,22 @@ def metrics_show_a_copy_in_progress(c):
     assert metrics(c, sender)["nodedb_copy_sent_bytes"] > 0
     poll("node 3 has restarted", lambda: metrics(c, 3)["nodedb_copy_received_bytes"] == 0)
     await_code(c, 3, "ready")
+
+
+@long_test
+def a_server_outside_a_cluster_reports_a_port_in_use_and_off_means_off(c):
+    i = c.new_server()
+    endpoints.configure(c, i)
+    with socket.create_server(address(c, i)):
+        c.restart(i)
+        poll("status() reports it",
+             lambda: "Address already in use" in c.value(i, "SELECT nodedb.status()"))
+    c.servers[i].configure("nodedb.http_listen = off")
+    c.restart(i)
+    equal(c.value(i, "SHOW nodedb.http_listen"), "off")
+    equal(processes_with_library(c, i), [])
+    assert "HTTP" not in c.value(i, "SELECT nodedb.status()")
+    c.stop(i)
 
 
 @long_test

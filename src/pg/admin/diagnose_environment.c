@@ -94,8 +94,12 @@ bool diagnose_drained(Diagnosis *t)
 							  "open)",
 							  leads, clients)
 				   : "DRAINED (it leads nothing and has no clients)";
-	t->clients = "This node refuses new sessions, except those with the option -c "
-				 "nodedb.read_consistency=local. The other nodes accept them.";
+	if (read_u32(&nodedb_health->drain_refuses))
+		t->clients = "This node refuses new sessions, except those with the option -c "
+					 "nodedb.read_consistency=local. The other nodes accept them.";
+	else
+		t->clients = "This node fails its health checks, but still accepts new sessions until "
+					 "nodedb.drain_delay has passed.";
 	t->remedy =
 		psprintf("To return the node to service, run SELECT nodedb.resume_node(%u) on any node.%s",
 				 s->self, until);

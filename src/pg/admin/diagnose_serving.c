@@ -10,6 +10,13 @@ bool diagnose_not_serving(Diagnosis *t)
 {
 	Serving serving = serving_check();
 
+	if (serving.reason == SERVING_STOPPING)
+	{
+		t->state = "IS SHUTTING DOWN";
+		t->clients = "Open sessions continue, but new sessions are refused.";
+		t->remedy = pstrdup(serving.hint);
+		return true;
+	}
 	if (serving.reason == SERVING_NO_MAJORITY && !diagnose_no_majority(t))
 	{
 		t->state = "CUT OFF (most voters are connected, but have stopped answering)";

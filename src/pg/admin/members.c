@@ -32,6 +32,7 @@ static MemberSnapshot *copy_members(uint32 *n)
 {
 	const NodedbShared *s = nodedb_shared;
 	MemberSnapshot *seen = palloc(sizeof(MemberSnapshot) * RAFT_MEMBERS_MAX);
+	const char *doubt = serving_doubt_about_members();
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	*n = s->n_members;
@@ -41,6 +42,15 @@ static MemberSnapshot *copy_members(uint32 *n)
 								   .connected = s->member_connected[i],
 								   .self = s->members[i].node == s->self};
 	LWLockRelease(nodedb_shared->status_lock);
+	for (uint32 i = 0; doubt != NULL && i < *n; i++)
+	{
+		NodedbMemberHealth *health = &seen[i].health;
+
+		if (health->may_stop)
+			snprintf(health->why, sizeof(health->why), "this node cannot tell, because it %s",
+					 doubt);
+		health->may_stop = false;
+	}
 	return seen;
 }
 
@@ -58,6 +68,8 @@ static const char *state_of(const MemberSnapshot *s)
 	const MemberHealth *h = &s->health.seen;
 	uint32 reason = reason_of(s);
 
+	if (s->self && reason == SERVING_REMOVED)
+		return serving_reason_code(reason);
 	if (s->member.leaving)
 		return "leaving";
 	if (!s->connected)

@@ -42,6 +42,12 @@ static void show_diagnosis(StringInfo out, const Diagnosis *t)
 	appendStringInfo(out, "\n  for clients: %s\n  what to do: %s", t->clients, t->remedy);
 }
 
+static void show_further_diagnosis(StringInfo out, const Diagnosis *t)
+{
+	appendStringInfo(out, "\nalso: %s", t->state);
+	show_diagnosis(out, t);
+}
+
 static void show_node(StringInfo out)
 {
 	NodedbShared *s = nodedb_shared;
@@ -63,8 +69,9 @@ static void show_node(StringInfo out)
 	for (int i = 0; i < n; i++)
 	{
 		if (i > 0)
-			appendStringInfo(out, "\nalso: %s", diagnoses[i].state);
-		show_diagnosis(out, &diagnoses[i]);
+			show_further_diagnosis(out, &diagnoses[i]);
+		else
+			show_diagnosis(out, &diagnoses[i]);
 	}
 }
 
@@ -146,6 +153,8 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 	MemberState state;
 	bool restored;
 	bool log_lost;
+	bool diagnosed = false;
+	Diagnosis http;
 
 	require_loaded();
 	s = nodedb_shared;
@@ -187,7 +196,10 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 		show_groups(&out);
 		diagnose_topology_show(&out);
 		node_keys_show_status(&out);
+		diagnosed = true;
 	}
+	if (!diagnosed && diagnose_http(&http))
+		show_further_diagnosis(&out, &http);
 	LWLockRelease(s->status_lock);
 	if (state != MEMBER_NONE && has_privs_of_role(GetUserId(), ROLE_PG_MONITOR) &&
 		OidIsValid(get_relname_relid("differing_tables", nodedb_schema_oid())))

@@ -20,15 +20,15 @@
 #define METRICS_AGE_MAX_MS 10000
 #define METRICS_TYPE "text/plain; version=0.0.4; charset=utf-8"
 
-static _Atomic ServerPhase server_phase = SERVER_STARTING;
+static atomic_bool server_has_started = false;
 
 static pthread_mutex_t metrics_lock = PTHREAD_MUTEX_INITIALIZER; /* protects the next two */
 static char *metrics_text = NULL;
 static uint64 metrics_at_ms;
 
-void endpoints_set_phase(ServerPhase phase)
+void endpoints_note_server_started(void)
 {
-	atomic_store(&server_phase, phase);
+	atomic_store(&server_has_started, true);
 }
 
 void endpoints_set_metrics(const char *text)
@@ -62,16 +62,12 @@ static bool leads_default_group(void)
 
 static HttpAnswer answer_readiness(bool must_lead, unsigned status_if_drained)
 {
-	ServerPhase phase = atomic_load(&server_phase);
 	Serving serving;
 
 	serving_note_probe();
-	if (phase == SERVER_STARTING)
+	if (!atomic_load(&server_has_started))
 		return plain_answer(MHD_HTTP_SERVICE_UNAVAILABLE, "starting",
 							"PostgreSQL is starting or in recovery.");
-	if (phase == SERVER_STOPPING)
-		return plain_answer(MHD_HTTP_SERVICE_UNAVAILABLE, "stopping",
-							"PostgreSQL is shutting down.");
 	serving = serving_check();
 	if (serving.reason == SERVING_DRAINED)
 		return plain_answer(status_if_drained, serving.code, serving.detail);

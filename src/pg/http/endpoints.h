@@ -8,18 +8,11 @@
 
 #include "server.h"
 
-typedef enum ServerPhase
-{
-	SERVER_STARTING, /* includes recovery, and a standby */
-	SERVER_ACCEPTING,
-	SERVER_STOPPING
-} ServerPhase;
-
 /* The HttpHandler. */
 extern HttpAnswer endpoints_answer(const char *path);
 
 /* In the worker's main thread: publish what the endpoints cannot read from shared memory. */
-extern void endpoints_set_phase(ServerPhase phase);
+extern void endpoints_note_server_started(void);
 extern void endpoints_set_metrics(const char *text);
 
 #endif

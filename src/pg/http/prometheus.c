@@ -175,7 +175,7 @@ static Row member_row(const NodeMember *member, const NodedbMemberHealth *health
 			 "1 if the connection was lost three times within five minutes"},
 			{"nodedb_member_drained", member->drained > 0 || member->leaving,
 			 "1 if an administrator has drained the member, or is removing it"},
-			{"nodedb_member_may_stop", health->may_stop,
+			{"nodedb_member_may_stop", health->may_stop && serving_doubt_about_members() == NULL,
 			 "1 if the cluster stays available without the member"},
 			{"nodedb_member_leads", value_if(reported, seen->said.leads),
 			 "groups that the member leads"},

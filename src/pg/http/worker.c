@@ -13,6 +13,7 @@
 
 #include "http_listen.h"
 #include "shared/background.h"
+#include "shared/postmaster_status.h"
 
 #include "fmgr.h"
 #include "miscadmin.h"
@@ -21,7 +22,6 @@
 #include "storage/ipc.h"
 #include "storage/lwlock.h"
 #include "utils/memutils.h"
-#include "utils/pidfile.h"
 
 #define REFRESH_MS 500
 
@@ -55,29 +55,6 @@ static bool start_server(void)
 static void stop_server(int code, Datum arg)
 {
 	http_server_stop();
-}
-
-/*
- * During a smart shutdown the postmaster refuses connections while nodedb's workers still run. It
- * publishes that state only in its lock file, where pg_ctl reads it too.
- */
-static void refresh_phase(void)
-{
-	FILE *file = AllocateFile("postmaster.pid", "r");
-	char line[MAXPGPATH];
-	int number = 0;
-
-	if (file == NULL)
-		return;
-	while (number < LOCK_FILE_LINE_PM_STATUS && fgets(line, sizeof(line), file) != NULL)
-		number++;
-	FreeFile(file);
-	if (number < LOCK_FILE_LINE_PM_STATUS)
-		return;
-	if (strcmp(line, PM_STATUS_STOPPING "\n") == 0)
-		endpoints_set_phase(SERVER_STOPPING);
-	else if (strcmp(line, PM_STATUS_READY "\n") == 0)
-		endpoints_set_phase(SERVER_ACCEPTING);
 }
 
 static void refresh_metrics(MemoryContext context)
@@ -117,7 +94,8 @@ void nodedb_http_main(Datum arg)
 	MemoryContextSwitchTo(context);
 	while (!ShutdownRequestPending)
 	{
-		refresh_phase();
+		if (postmaster_status_read() != POSTMASTER_STARTING)
+			endpoints_note_server_started();
 		listening = listening || start_server();
 		if (listening)
 			refresh_metrics(context);

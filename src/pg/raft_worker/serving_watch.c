@@ -16,10 +16,12 @@
 #include "health.h"
 #include "serving.h"
 #include "shared/applier_blocker.h"
+#include "shared/postmaster_status.h"
 #include "voided.h"
 
 #define CANNOT_APPLY_MS 1000 /* the applier retries an entry that has failed */
 #define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */
+#define READ_POSTMASTER_MS 150
 
 /* Whether `condition` has been true at every call for `duration_ms`. */
 static bool has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
@@ -71,6 +73,20 @@ static bool is_not_applying(void)
 	return cannot_apply || no_applier || group_is_frozen() || applier_is_blocked(&blocker);
 }
 
+/* A shutdown cannot be canceled. */
+static bool server_is_stopping(void)
+{
+	static uint64 next_read_ms = 0;
+	static bool stopping = false;
+
+	if (!stopping && serving_clock_ms() >= next_read_ms)
+	{
+		next_read_ms = serving_clock_ms() + READ_POSTMASTER_MS;
+		stopping = postmaster_status_read() == POSTMASTER_STOPPING;
+	}
+	return stopping;
+}
+
 static bool other_member_is_ready(void)
 {
 	const NodedbShared *s = nodedb_shared;
@@ -109,6 +125,8 @@ void serving_watch_turn(void)
 		reason = SERVING_REMOVED;
 	else if (!has_majority)
 		reason = SERVING_NO_MAJORITY;
+	else if (server_is_stopping())
+		reason = SERVING_STOPPING;
 	else if (not_applying)
 		reason = SERVING_NOT_APPLYING;
 	else if (no_leader)
