@@ -7,6 +7,7 @@ the copy. After a failure, the server still starts.
 """
 import glob
 import os
+import re
 import shutil
 import subprocess
 
@@ -41,6 +42,12 @@ def names(c, node, query):
 
 def program(name, *arguments):
     return run(os.path.join(BIN, name), *arguments, cwd="/", **as_postgres())
+
+
+def enable_checksums(data):
+    """Since PostgreSQL 18, initdb has already enabled them."""
+    if re.search(r"checksum version: +0$", program("pg_controldata", data), re.M):
+        program("pg_checksums", "--enable", "--no-sync", "-D", data)
 
 
 def directory(c, node, name):
@@ -168,7 +175,7 @@ def the_receiver_keeps_its_layout_and_gets_nothing_of_the_sender(c):
           "ALTER DATABASE postgres SET work_mem = '7MB'")
     data = c.servers[3].data
     c.stop(3)
-    program("pg_checksums", "--enable", "--no-sync", "-D", data)
+    enable_checksums(data)
     program("pg_resetwal", "--wal-segsize=4", "-D", data)
     os.rename(data + "/pg_wal", c.servers[3].dir + "/wal_volume")
     os.symlink(c.servers[3].dir + "/wal_volume", data + "/pg_wal")
@@ -277,7 +284,7 @@ def a_copy_that_fails_twice_stops(c):
                      "SELECT pg_relation_filepath('rotten')")
         files.append(os.path.join(c.servers[i].data, path))
         c.stop(i)
-        program("pg_checksums", "--enable", "--no-sync", "-D", c.servers[i].data)
+        enable_checksums(c.servers[i].data)
         flip_byte(files[-1])
         c.start(i)
         c.wait_ready()
