@@ -25,6 +25,8 @@
  *   If the leader crashes, the next leader has the entry or receives the announcement.
  * - A member that was absent during the change learns the address from the others (WireMembers), or
  *   from the announcement if there are only two members.
+ * - A new member that joined with a wrong address has no configuration yet. It announces the
+ *   corrected address to the members in its join answer.
  * - If another server now has the old address, the handshake fails on the node or cluster ID.
  * - If two members swap addresses, the configuration may briefly list one address twice.
  * - If two servers claim to be one member, the connected one stays. If neither is connected, both
@@ -59,12 +61,20 @@ static uint64_t tick_after_ms(const Node *n, uint32_t ms)
 	return n->tick + 1 + ms / (n->config.tick_ms > 0 ? n->config.tick_ms : 1);
 }
 
-/* Look up a member in group 0's configuration. */
+/* Look up a member in group 0's configuration, or in the join answer if that is newer. */
 static bool find_member(const Node *n, NdNodeId node, WireMember *out)
 {
 	const RaftMember *m = raft_configuration_find(&n->goal, node);
 
-	return m != NULL && wire_member_from_raft(m, out) == ND_OK;
+	if (m != NULL)
+		return wire_member_from_raft(m, out) == ND_OK;
+	for (uint32_t i = 0; n->highest_seen < n->config.self && i < n->n_seeds; i++)
+		if (n->seeds[i].node == node)
+		{
+			*out = n->seeds[i];
+			return true;
+		}
+	return false;
 }
 
 static MemberWord *find_word(const Node *n, NdNodeId node)

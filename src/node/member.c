@@ -3,7 +3,7 @@
  * that can be done at once: several changes of voters go through a joint configuration (core/raft/membership.c). No step is remembered, so any
  * leader goes on where another stopped.
  *
- * Steps: a member of the goal enters as learner (in group 0 by node_add_member()); a learner that is close to the end becomes a voter, unless it is marked to learn
+ * Steps: a member of the goal enters as learner (in group 0 by node_add_member()); a learner that has caught up in all groups becomes a voter (promotion.c), unless it is marked to learn
  * (voters.c): then a voter becomes a learner; a member marked leaving goes.
  *
  * Invariants:
@@ -21,6 +21,7 @@
 #include <string.h>
 
 #include "donors.h"
+#include "promotion.h"
 #include "witness.h"
 
 /* ---- founding ---- */
@@ -474,7 +475,8 @@ static bool take_steps(const NodeGroup *g, const RaftStatus *s, RaftConfiguratio
 	uint32_t	n_voters;
 
 	for (uint32_t i = 0; i < c->n; i++)
-		if (c->members[i].role == RAFT_LEARNER && !will_go(g, &c->members[i]) && !will_learn(g, &c->members[i]) && caught_up(s, c->members[i].node))
+		if (c->members[i].role == RAFT_LEARNER && !will_go(g, &c->members[i]) && !will_learn(g, &c->members[i]) && caught_up(s, c->members[i].node) &&
+			node__may_promote(g, c->members[i].node))
 		{
 			c->members[i].role = RAFT_VOTER;
 			changed = true;

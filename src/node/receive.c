@@ -2,6 +2,7 @@
  * receive.c: frames from peers: each item goes to its group. What a stopped or waiting group cannot take is dropped, as if the network had lost it.
  */
 #include "node_internal.h"
+#include "promotion.h"
 
 typedef struct Receiving
 {
@@ -59,6 +60,8 @@ static void take_gossip(void *ctx, const WireGossip *gossip)
 
 	if (g != NULL && g->stopped == NULL)
 		node__take_gossip(g, r->from, gossip);
+	else if (g != NULL)
+		node__note_learner_progress(g, r->from, gossip);
 }
 
 static void take_sleep(void *ctx, const WireSleep *s)

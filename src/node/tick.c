@@ -13,6 +13,7 @@
  * interval; a peer that is silent for an election timeout wakes the groups that it leads.
  */
 #include "node_internal.h"
+#include "promotion.h"
 
 #define CAMPAIGNS 4
 #define RANKS 3					/* beyond it all wait about as long */
@@ -340,6 +341,7 @@ void node_tick(Node *n)
 	node__several_ticks(n);
 	node__disputes_ticks(n);
 	gossip(n);
+	node__promotion_ticks(n);
 	keepalive(n);
 	node__sweep_peers(n);
 	node__scrub(n);

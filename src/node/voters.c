@@ -22,6 +22,7 @@
  */
 #include <string.h>
 
+#include "donors.h"
 #include "node_internal.h"
 #include "zones.h"
 
@@ -83,8 +84,10 @@ static bool votes_in_every_group(const Node *n, NdNodeId node)
 static VoterRank voter_rank(const Node *n, const RaftMember *m, const WireMember *w)
 {
 	const NodePeer *p = node__peer(n, m->node);
+	/* Such a learner may never get its copy, so it must not keep a ready one from voting. */
+	bool needs_copy = m->role != RAFT_VOTER && !w->witness && !node__whole(n, m->node);
 
-	if (!w->learns && is_present(n, m->node))
+	if (!w->learns && is_present(n, m->node) && !needs_copy)
 		return votes_in_every_group(n, m->node) ? RANK_VOTER : RANK_BEING_PROMOTED;
 	if (!w->learns && m->role == RAFT_VOTER)
 		return p == NULL || (n->tick - p->down_tick) * n->config.tick_ms >= AWAY_MS

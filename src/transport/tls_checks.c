@@ -2,6 +2,7 @@
  * tls_checks.c: checks of keys and certificates beyond those of the TLS handshake (tls_checks.h).
  */
 #include "tls_checks.h"
+#include "tls_key_access.h"
 
 #include <openssl/err.h>
 #include <openssl/pem.h>
@@ -44,30 +45,6 @@ bool tls_names_node(X509 *certificate, const char *address)
 }
 
 /* ---- this node's files ---- */
-
-bool tls_check_key_access(const char *path, char *problem, size_t problem_len)
-{
-	struct stat st;
-	mode_t forbidden;
-
-	/* The key was read a moment ago. If it is being replaced, the next load checks the new one. */
-	if (stat(path, &st) != 0)
-		return true;
-	if (st.st_uid != geteuid() && st.st_uid != 0)
-	{
-		snprintf(problem, problem_len,
-				 "private key file \"%s\" must be owned by the database user or root", path);
-		return false;
-	}
-	forbidden = st.st_uid == geteuid() ? S_IRWXG | S_IRWXO : S_IWGRP | S_IXGRP | S_IRWXO;
-	if ((st.st_mode & forbidden) == 0)
-		return true;
-	snprintf(problem, problem_len,
-			 "private key file \"%s\" has group or world access; it must have permissions 0600 or "
-			 "less if the database user owns it, or 0640 or less if root owns it",
-			 path);
-	return false;
-}
 
 static bool check_purpose(const TlsFiles *files, char *problem, size_t problem_len)
 {

@@ -16,8 +16,6 @@
  */
 bool tls_check_own_files(const TlsFiles *files, const char *address, char *problem,
 						 size_t problem_len);
-/* Only the check of a key file's owner and permissions. */
-bool tls_check_key_access(const char *path, char *problem, size_t problem_len);
 
 /*
  * Is the certificate issued for TLS_NAME, or does a DNS or IP alternative name equal the host in

@@ -20,7 +20,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "tls_checks.h"
+#include "tls_key_access.h"
 
 NdStatus tls_key_load(const char *path, EVP_PKEY **key, char *error, size_t error_len)
 {

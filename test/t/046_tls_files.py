@@ -55,6 +55,8 @@ def an_existing_member_warns_and_continues(c: Cluster) -> None:
     c.execute(1, "CREATE TABLE still_works (id int PRIMARY KEY)")
     warnings = [line for line in c.log(1)[before:].splitlines() if "WARNING" in line]
     equal(any("has group or world access" in line for line in warnings), True, str(warnings))
+    equal("have access to its certificate's private key" in c.value(1, "SELECT nodedb.status()"),
+          True)
 
 
 main()

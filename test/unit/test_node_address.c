@@ -265,6 +265,28 @@ static void places_are_read_strictly(void **state)
 	kit_free(k);
 }
 
+/* The new member has no log yet, so it knows the others only from the join answer. */
+static void a_new_member_corrects_its_address(void **state)
+{
+	Kit *k = ready();
+	NodeMember members[KIT_NODES];
+	NodeMember mistyped = kit_member(4);
+	uint32_t count;
+
+	(void) state;
+	snprintf(mistyped.address, sizeof(mistyped.address), "mistyped:1");
+	assert_int_equal(node_add_member(k->nodes[kit_leader(k, 0)].node, &mistyped), ND_OK);
+	kit_tick(k, 3 * KIT_ELECTION);
+	count = node_members(k->nodes[1].node, members, KIT_NODES);
+	assert_int_equal(count, 4);
+	kit_open(k, 4);
+	assert_int_equal(node_bootstrap_joining(k->nodes[4].store, k->n_groups), ND_OK);
+	kit_start(k, 4);
+	assert_int_equal(node_set_seed_peers(k->nodes[4].node, members, count), ND_OK);
+	assert_settles(k);
+	kit_free(k);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -275,6 +297,7 @@ int main(void)
 		cmocka_unit_test(two_exchange_their_addresses),
 		cmocka_unit_test(a_copy_is_not_recorded),
 		cmocka_unit_test(crashes_between),
+		cmocka_unit_test(a_new_member_corrects_its_address),
 		cmocka_unit_test(places_are_read_strictly),
 	};
 

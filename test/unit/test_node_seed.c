@@ -671,6 +671,45 @@ static void without_copies(void **state)
 	kit_free(k);
 }
 
+static void assert_votes_nowhere(Kit *k, NdNodeId id)
+{
+	for (NdGroupId g = 0; g <= k->n_groups; g++)
+		assert_int_equal(kit_role(k, 1, g, id), RAFT_LEARNER);
+}
+
+/* Group 0 is never truncated, so a new member catches up there without a copy. */
+static void a_new_member_votes_nowhere_before_its_copy(void **state)
+{
+	Kit *k = cluster(2, true);
+
+	(void) state;
+	/* Only group 1 is truncated. The new member can read group 2 from its beginning. */
+	for (int i = 0; i < 100; i++)
+		propose(k, 1, 1);
+	for (int round = 0; round < 20; round++)
+	{
+		kit_tick(k, KIT_ELECTION);
+		k->nodes[1].applied[1] = kit_status(k, 1, 1)->delivered;
+		node_applied_durable(k->nodes[1].node, 1, k->nodes[1].applied[1], 0);
+	}
+	join(k, 2);
+	kit_tick(k, 30 * KIT_ELECTION);
+	assert_true(k->nodes[2].copies_wanted > 0);
+	assert_votes_nowhere(k, 2);
+
+	kit_stop(k, 2, true);
+	kit_tick(k, 10 * KIT_ELECTION);
+	for (NdGroupId g = 0; g <= k->n_groups; g++)
+		assert_int_equal(kit_leader(k, g), 1);
+
+	kit_start(k, 2);
+	kit_tick(k, 3 * KIT_ELECTION);
+	assert_votes_nowhere(k, 2);
+	kit_copy(k, 1, 2);
+	until_voter(k, 2);
+	kit_free(k);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -688,6 +727,7 @@ int main(void)
 		cmocka_unit_test(logs_are_not_cut_above_different_members),
 		cmocka_unit_test(a_link_is_lost_for_long),
 		cmocka_unit_test(without_copies),
+		cmocka_unit_test(a_new_member_votes_nowhere_before_its_copy),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

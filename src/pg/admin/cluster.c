@@ -2,6 +2,7 @@
  * cluster.c: SQL functions that change the cluster. Each leaves a command for the raft worker in shared memory and waits for its answer.
  */
 #include "admin/command.h"
+#include "admin/diagnose.h"
 
 #include "adoption/adoption.h"
 #include "adoption_state.h"
@@ -314,6 +315,7 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 	 */
 	while (!has_joined())
 	{
+		diagnose_slow_join();
 		/* A refusal can end the copy between two polls. copy_await() reports it. */
 		if (copy_is_wanted() || copy_stopped(NULL, NULL) != COPY_FAILURE_NONE)
 		{

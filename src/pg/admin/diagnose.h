@@ -44,6 +44,9 @@ extern bool diagnose_no_worker(Diagnosis *t);
 extern bool diagnose_drained(Diagnosis *t);
 extern bool diagnose_slot(Diagnosis *t);
 
+/* Send one notice per statement if a joining node is not reached. Takes status_lock. */
+extern void diagnose_slow_join(void);
+
 /* diagnose_http.c: the HTTP worker cannot listen. */
 extern bool diagnose_http(Diagnosis *t);
 
@@ -59,6 +62,7 @@ extern const char *diagnose_connected_member(uint32 index);
 /* diagnose_tls.c: problems with this node's key, and a node port without TLS. */
 extern bool diagnose_key_mismatch(Diagnosis *t);
 extern bool diagnose_unprotected(Diagnosis *t);
+extern bool diagnose_exposed_key(Diagnosis *t);
 
 /* diagnose_properties.c: a node property differs from the cluster's. */
 extern bool diagnose_differs(Diagnosis *t);

@@ -14,11 +14,13 @@
 
 #include <time.h>
 
+#include "access/xact.h"
 #include "funcapi.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
 
 #define DAY 86400
+#define SLOW_JOIN_MS 10000
 
 static uint32 read_u32(pg_atomic_uint32 *f)
 {
@@ -231,8 +233,57 @@ bool diagnose_address(Diagnosis *t)
 	return false;
 }
 
+static bool diagnose_not_reached(Diagnosis *t)
+{
+	if (!is_running() || nodedb_shared->n_members > 0 ||
+		nodedb_groups[ND_GROUP_META].status.raft.last_index > 0)
+		return false;
+	t->state = psprintf("NOT REACHED (the cluster has admitted this node, but no other node has "
+						"connected to its address %s)",
+						listen_address_advertised());
+	t->clients = "This node cannot serve clients yet. The other nodes are not affected.";
+	t->remedy = "If the address is wrong, correct nodedb.advertise and reload the configuration. "
+				"Otherwise, check that no firewall blocks it. The join then continues.";
+	return true;
+}
+
+void diagnose_slow_join(void)
+{
+	static TimestampTz reported_statement = 0;
+	TimestampTz statement = GetCurrentStatementStartTimestamp();
+	Diagnosis diagnosis;
+	bool is_waiting;
+
+	if (statement == reported_statement ||
+		!TimestampDifferenceExceeds(statement, GetCurrentTimestamp(), SLOW_JOIN_MS))
+		return;
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	is_waiting = diagnose_not_reached(&diagnosis);
+	LWLockRelease(nodedb_shared->status_lock);
+	if (!is_waiting)
+		return;
+	reported_statement = statement;
+	ereport(NOTICE,
+			(errmsg("the cluster has admitted this server, but has not connected to its address %s",
+					listen_address_advertised()),
+			 errhint("%s", diagnosis.remedy)));
+}
+
+/* Check for problems of this node that can cause a missing majority. */
+static int diagnose_isolation(Diagnosis *out)
+{
+	int n = diagnose_certificate_expired(out);
+
+	n += diagnose_address(&out[n]);
+	n += diagnose_key_mismatch(&out[n]);
+	n += diagnose_not_reached(&out[n]);
+	return n;
+}
+
 bool diagnose_no_majority(Diagnosis *t)
 {
+	Diagnosis causes[DIAGNOSES_MAX];
+	bool is_healthy;
 	uint32 connected = 0;
 	uint32 voters = 0;
 
@@ -244,12 +295,12 @@ bool diagnose_no_majority(Diagnosis *t)
 		}
 	if (!is_running() || voters == 0 || connected > voters / 2)
 		return false;
+	is_healthy = diagnose_isolation(causes) == 0;
 	if (read_u32(&nodedb_health->had_majority))
 	{
-		t->state = psprintf(
-			"NO MAJORITY (this node is healthy, but reaches only %u of %u voters, including "
-			"itself)",
-			connected, voters);
+		t->state =
+			psprintf("NO MAJORITY (this node %sreaches only %u of %u voters, including itself)",
+					 is_healthy ? "is healthy, but " : "", connected, voters);
 		t->clients = "Writes and strong reads on this node fail until more nodes are reachable.";
 	}
 	else
@@ -262,6 +313,9 @@ bool diagnose_no_majority(Diagnosis *t)
 	t->remedy = "Start the nodes that are NOT CONNECTED below, or repair the network to them. "
 				"Nothing is wrong with this node. If they are permanently lost, see "
 				"docs/operations.md, \"A majority is lost for good\".";
+	if (!is_healthy)
+		t->remedy = "First fix this node's problem that is described above. Then start any node "
+					"that is still NOT CONNECTED, or repair the network to it.";
 	return true;
 }
 
@@ -297,10 +351,7 @@ int diagnose_all(Diagnosis *out)
 		return 1;
 	n = diagnose_stopped(out);
 	n += diagnose_group(&out[n]);
-	/* These can cause a missing majority, so they are listed before it. */
-	n += diagnose_certificate_expired(&out[n]);
-	n += diagnose_address(&out[n]);
-	n += diagnose_key_mismatch(&out[n]);
+	n += diagnose_isolation(&out[n]);
 	n += diagnose_no_majority(&out[n]);
 	n += diagnose_disk_full(&out[n]);
 	n += diagnose_not_serving(&out[n]);
@@ -314,6 +365,7 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_http(&out[n]);
 	n += diagnose_certificate_expiring(&out[n]);
 	n += diagnose_unprotected(&out[n]);
+	n += diagnose_exposed_key(&out[n]);
 	return n;
 }
 

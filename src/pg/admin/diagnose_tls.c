@@ -4,6 +4,7 @@
 #include "diagnose.h"
 
 #include "node_keys.h"
+#include "transport/tls_key_access.h"
 
 #include "utils/timestamp.h"
 
@@ -27,6 +28,20 @@ bool diagnose_unprotected(Diagnosis *t)
 	t->clients = "Clients are not affected, but anyone who can reach the node port can read and "
 				 "change the cluster's data.";
 	t->remedy = NODE_KEY_UNPROTECTED_HINT;
+	return true;
+}
+
+bool diagnose_exposed_key(Diagnosis *t)
+{
+	char problem[MAXPGPATH]; /* not shown, because only superusers may see the path */
+
+	if (nodedb_tls_key_file[0] == '\0' ||
+		tls_check_key_access(nodedb_tls_key_file, problem, sizeof(problem)))
+		return false;
+	t->state = "running, but other users have access to its certificate's private key";
+	t->clients = "Clients are not affected.";
+	t->remedy = "Give the file named by nodedb.tls_key_file to the server's user with permissions "
+				"0600, or to root with 0640. If the key may have been read, replace it.";
 	return true;
 }
 

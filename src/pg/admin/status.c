@@ -12,6 +12,7 @@
 #include "ddl/type_oids_report.h"
 #include "internal.h"
 #include "ledger.h"
+#include "health.h"
 #include "membership.h"
 #include "node_keys.h"
 #include "diagnose.h"
@@ -194,7 +195,8 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 		show_node(&out);
 		show_nodes(&out);
 		show_groups(&out);
-		diagnose_topology_show(&out);
+		if (!pg_atomic_read_u32(&nodedb_health->removed))
+			diagnose_topology_show(&out);
 		node_keys_show_status(&out);
 		diagnosed = true;
 	}

@@ -75,10 +75,22 @@ void keys_note_refusal(const char *address, const char *text)
 	LWLockRelease(nodedb_shared->status_lock);
 }
 
+/* A failed attempt to join is of no interest once a join has succeeded. */
+static void forget_refusal_after_join(void)
+{
+	static NdNodeId newest_before = 0;
+	NdNodeId newest = Max(nodedb_shared->newest_member, nodedb_shared->self);
+
+	if (newest != newest_before)
+		node_keys->refused_at = 0;
+	newest_before = newest;
+}
+
 void keys_publish(void)
 {
 	const NodedbShared *s = nodedb_shared;
 
+	forget_refusal_after_join();
 	node_keys->own = own_key;
 	node_keys->tls_required = node_tls_required(rw.node);
 	for (uint32 i = 0; i < s->n_members; i++)
