@@ -300,6 +300,7 @@ def who_is_gone_keeps_no_more_than_the_bound(c):
 
     def has(i):
         return c.value(i, "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'gone'") == "1"
+    c.execute(1, "SELECT pg_switch_wal()")      # so that the first write counts as a whole segment
     c.execute(1, "CALL nodedb.create_slot('gone', 'test_decoding')")
     for i in c:
         c.execute(i, "ALTER SYSTEM SET nodedb.slot_keep = '200MB'")

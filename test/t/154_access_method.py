@@ -2,6 +2,7 @@
 """SET ACCESS METHOD turns a node-local table into a replicated one and back, and UNLOGGED relations
 are replicated with nodedb.scope = server."""
 from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+from postgres import MAJOR
 from scenario import Session, dump, same_schema, stopped
 
 setup(nodes=3)
@@ -168,6 +169,8 @@ def impossible_conversions_name_the_reason(c):
                           ("r_child", "r_child_id_fkey"), ("r_viewed", "r_view"),
                           ("r_serial", "r_user"), ("r_part", "partitioned"),
                           ("r_split", "ordinary tables")):
+        if table == "r_split" and MAJOR >= 17:
+            continue    # it can have an access method; see 110_newer_majors.py
         target = "heap" if table[0] == "r" and table != "r_split" else "nodedb"
         error = fails("0A000", c.execute, 1,
                       "ALTER TABLE %s SET ACCESS METHOD %s" % (table, target))
