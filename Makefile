@@ -3,10 +3,11 @@
 #
 # What is built:
 #   build/obj/libnodedb.a    the core: src/core, src/store, src/node and the transport's logic
-#   nodedb.so                src/pg except raft_worker and http; named in shared_preload_libraries
+#   nodedb.so                src/pg except raft_worker, http and check; it is preloaded
 #   nodedb_worker.so         src/pg/raft_worker, the network code and all of libnodedb.a; only the
 #                            Raft worker loads it
 #   nodedb_http.so           src/pg/http, with libmicrohttpd; only the HTTP worker loads it
+#   nodedb_check.so          src/pg/check, with OpenSSL; only "nodedb check" loads it
 #   nodedb                   the command-line tool; needs only libpq
 #   nodedb_logdump           prints the Raft log of a node
 #
@@ -74,7 +75,8 @@ NET_SRC    := $(wildcard $(addprefix src/transport/,grpc*.c tcp*.c tls*.c))
 CORE_SRC   := $(filter-out $(NET_SRC),$(wildcard src/core/*/*.c src/store/*.c src/node/*.c src/transport/*.c))
 WORKER_SRC := $(wildcard src/pg/raft_worker/*.c)
 HTTP_SRC   := $(wildcard src/pg/http/*.c)
-PG_SRC     := $(filter-out $(WORKER_SRC) $(HTTP_SRC),$(wildcard src/pg/*.c src/pg/*/*.c))
+CHECK_SRC  := $(wildcard src/pg/check/*.c)
+PG_SRC     := $(filter-out $(WORKER_SRC) $(HTTP_SRC) $(CHECK_SRC),$(wildcard src/pg/*.c src/pg/*/*.c))
 PROTO      := $(wildcard src/core/wire/*.proto src/transport/*.proto)
 PB         := $(patsubst %.proto,$(B)/gen/%.pb-c,$(notdir $(PROTO)))
 PB_C       := $(addsuffix .c,$(PB))
@@ -138,6 +140,9 @@ $(P)/nodedb_worker.so: $(patsubst %.c,$(P)/pg/%.o,$(WORKER_SRC)) $(call objects,
 $(P)/nodedb_http.so: $(patsubst %.c,$(P)/pg/%.o,$(HTTP_SRC))
 	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lmicrohttpd -pthread
 
+$(P)/nodedb_check.so: $(patsubst %.c,$(P)/pg/%.o,$(CHECK_SRC)) $(call objects,obj,src/transport/tls_checks.c src/transport/tls_files.c) $(B)/obj/libnodedb.a
+	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lcrypto $(CORE_LIBS)
+
 $(B)/nodedb_logdump: $(call objects,obj,$(wildcard src/tools/logdump*.c)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_SAN) -o $@ $^ $(CORE_LIBS)
 
@@ -152,7 +157,7 @@ $(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c))
 	$(say)$(CC) $(SO_SAN) -o $@ $^ -L$(libdir) $(if $(filter yes,$(enable_rpath)),$(rpath)) -lpq
 
 PROGRAMS_BUILT := $(B)/nodedb_logdump $(P)/nodedb
-SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so) $(P)/nodedb_http.so
+SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so) $(P)/nodedb_http.so $(P)/nodedb_check.so
 
 .PHONY: help deps all core install-shlibs uninstall-shlibs demo demo-stop clean-build
 .SECONDARY:

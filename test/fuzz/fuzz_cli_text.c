@@ -1,6 +1,6 @@
 /*
- * fuzz_cli_text.c: any bytes as a number, a join token, an address and a hint for the nodedb
- * program.
+ * fuzz_cli_text.c: any bytes as a number, a join token, an address, a list of names and a hint for
+ * the nodedb program.
  */
 #include "../../src/tools/cli/text.h"
 
@@ -37,6 +37,14 @@ static void check_hint(char *text)
 	MUST(command == NULL || strncmp(command, "CREATE DATABASE ", strlen("CREATE DATABASE ")) == 0);
 }
 
+static void check_names(char *text)
+{
+	char *array = text_name_array(text);
+
+	MUST(array == NULL || (array[0] == '{' && array[strlen(array) - 1] == '}'));
+	free(array);
+}
+
 static void check_one_line(char *text)
 {
 	MUST(strpbrk(text_one_line(text), "\r\n\033") == NULL);
@@ -44,8 +52,8 @@ static void check_one_line(char *text)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-	static void (*const checks[])(char *) = {check_number, check_token, check_host, check_hint,
-											 check_one_line};
+	static void (*const checks[])(char *) = {check_number, check_token, check_host,
+											 check_hint,   check_names, check_one_line};
 
 	for (size_t i = 0; i < sizeof(checks) / sizeof(checks[0]); i++)
 	{

@@ -34,6 +34,7 @@ MAY_USE = {
     "adoption": {"ddl", "sequence", "capture"},
     "admin": {"adoption", "compare", "copy", "ddl", "session", "locks", "capture"},
     "http": {"admin"},
+    "check": set(),
 }
 # What puts the modules together.
 ABOVE_ALL = {"src/pg/init.c", "src/pg/housekeeping.c", "src/pg/worker_tasks.c"}

@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """The nodedb program turns three plain servers into a cluster with one restart and one command on
-each, and then operates that cluster. Each test continues where the previous one ended."""
+each, and then operates that cluster. Each test continues where the previous one ended. The tests
+that need a third node are long tests, because each join copies a server."""
+import contextlib
 import json
 import os
 import re
@@ -10,6 +12,7 @@ import socket
 from harness import equal, long_test, main, poll, same_everywhere, setup, test
 from cli import Running, address, closed_port, connection_options, nodedb, plain_server
 from manual import ROOT
+import certificates
 import pq
 
 setup(nodes=0, initialize=False)
@@ -33,6 +36,21 @@ def home_exists(c, i):
                    database="postgres") == "1"
 
 
+def stored_settings(c, i):
+    return c.execute(i, "SELECT name, setting FROM pg_file_settings WHERE name LIKE 'nodedb.%'"
+                        " AND sourcefile LIKE '%.auto.conf' ORDER BY 1", database="postgres")
+
+
+@contextlib.contextmanager
+def spare_server(c, *lines):
+    server = plain_server(c, *lines)
+    try:
+        yield server
+    finally:
+        c.servers.pop(server.number).discard()
+        shutil.rmtree(server.dir)
+
+
 def paste(server, lines):
     server.configure(lines.replace("{", "{{").replace("}", "}}"))
     server.stop()
@@ -44,7 +62,9 @@ def usage(_):
     nodedb(None, "--version", says="nodedb 0.")
     for wrong in ([], ["start"], ["remove"], ["status", "one"], ["status", "--witness"],
                   ["drain", "--timeout", "soon"], ["rolling-restart"], ["status", "--what"],
-                  ["init", "--scope", "all"], ["status", "-d", "host='x"], ["join", "127.0.0.1"]):
+                  ["init", "--scope", "all"], ["status", "-d", "host='x"], ["join", "127.0.0.1"],
+                  ["join", "127.0.0.1", "--token", "x", "--replaces", "two"],
+                  *(["init", "--local-databases", names] for names in ("a,", '"a', "a b", '""'))):
         nodedb(None, *wrong, status=2, says="nodedb: ")
     with closed_port() as dead:
         nodedb(None, "status", "-h", "127.0.0.1", "-p", str(dead), status=3)
@@ -91,7 +111,7 @@ def check_and_init(c):
     nodedb(server, "init", "--token-file", path, status=1, says="already exists")
     nodedb(server, "init", "--listen", "127.0.0.1:1", status=1, says="already")
     equal(c.value(1, "SHOW nodedb.listen"), address(server))
-    nodedb(server, "drain", status=1, says="Nothing was changed")
+    nodedb(server, "drain", status=1, says="Nothing was changed. The only node")
 
 
 @test
@@ -100,7 +120,7 @@ def join(c):
     second = plain_server(c, "log_statement = all", "nodedb.election_timeout = '2s'")
     c.execute(2, "CREATE DATABASE mine", database="postgres")
     advice = nodedb(second, "check", "--against", first.dsn("postgres"), status=1,
-                    says='# Move or drop database "mine"').stdout
+                    says='replaces database "mine".').stdout
     assert "nodedb.election_timeout = '600ms'" in advice, advice
     c.execute(2, "DROP DATABASE mine", database="postgres")
     paste(second, advice)
@@ -110,13 +130,91 @@ def join(c):
     nodedb(second, *arguments, "--token", "two words", status=1, says="invalid join token")
     nodedb(second, *arguments, "--token", c.token, "--zone", "it's", status=1,
            says='invalid value for parameter "nodedb.zone": "it\'s"')
-    nodedb(second, *arguments, "--token", "wrong", status=1, says="token")
-    equal(home_exists(c, 2), False, "after a refused join")
     nodedb(second, *arguments, "--token-file", "-", stdin=c.token + "\n",
            says='node 2 "node2" is ready')
     equal(c.value(2, "SELECT id FROM kept", database="postgres"), "1")
     equal(c.token.split(".")[-1] in c.log(2), False, "the token is in the server log")
+    nodedb(second, *arguments, "--token", c.token, status=1, says='"nodedb ready --wait"')
 
+
+@test
+def operate_two_nodes(c):
+    await_working(c)
+    equal(nodedb(c.servers[1], "status").stdout.count(" working "), 2)
+    nodedb(c.servers[1], "drain", "node2", status=1, says="With --force")
+    nodedb(c.servers[1], "drain", "node2", "--force")
+    nodedb(c.servers[2], "ready", status=1, says="not ready: drained")
+    nodedb(c.servers[2], "resume")
+    nodedb(c.servers[2], "ready", "--wait")
+
+
+@long_test
+def check_certificates(c):
+    lines = certificates.make(days=30)
+    key = os.path.join(certificates.FOLDER, "node.key")
+    with spare_server(c, *lines) as server:
+        for is_loaded in (False, True):
+            equal("tls" in nodedb(server, "check", status=0 if is_loaded else 1).stdout, False)
+            os.chmod(key, 0o644)
+            nodedb(server, "check", status=1, says="has group or world access")
+            os.remove(key)
+            nodedb(server, "check", status=1, says='could not read "%s"' % key)
+            certificates.renew(days=-1)
+            nodedb(server, "check", status=1, says="certificate has expired")
+            certificates.renew(days=30)
+            if not is_loaded:
+                paste(server, LOAD_LIBRARY)
+        nodedb(server, "init", "--listen", address(server), "--scope", "database")
+        with spare_server(c) as other:
+            nodedb(other, "check", "--against", server.dsn("postgres"), status=1,
+                   says="The cluster uses company certificates")
+
+
+@long_test
+def init_options(c):
+    with spare_server(c, LOAD_LIBRARY) as server:
+        i = server.number
+        c.execute(i, "ALTER SYSTEM SET nodedb.zone = 'before'", database="postgres")
+        before = stored_settings(c, i)
+        nodedb(server, "init", "--listen", "127.0.0.1:99999", "--zone", "after", status=1,
+               says="99999")
+        equal(stored_settings(c, i), before)
+        for name in ('"Logs"', '"a, ""b""\\"'):
+            c.execute(i, "CREATE DATABASE " + name, database="postgres")
+        done = nodedb(server, "init", "--listen", address(server), "--local-databases",
+                      ' Logs , "a, ""b""\\"')
+        equal(re.findall(r": $", done.stderr, re.M), [])
+        equal(c.value(i, "SELECT string_agg(name, '|' ORDER BY lower(name)) FROM nodedb.databases"
+                         " WHERE NOT replicated AND name <> 'template0'"), 'a, "b"\\|Logs')
+
+
+@long_test
+def own_objects_stop_the_join(c):
+    member = c.servers[1].dsn("postgres")
+    with spare_server(c, LOAD_LIBRARY) as server:
+        i = server.number
+        arguments = ["join", address(c.servers[1]), "--listen", address(server)]
+        nodedb(server, *arguments, "--token", "wrong", status=1,
+               says='The command for init_cluster() is "nodedb init"')
+        equal((home_exists(c, i), stored_settings(c, i)), (False, []), "after a refused join")
+        c.execute(1, "CREATE ROLE on_both")
+        for command in ("CREATE ROLE on_both", "CREATE ROLE only_here", "CREATE TABLE t (id int)"):
+            c.execute(i, command, database="postgres")
+        objects = 'role "only_here", table public.t in database "postgres".'
+        nodedb(server, "check", says=objects)
+        nodedb(server, "check", "--against", member, status=1, says="replaces " + objects)
+        nodedb(server, *arguments, "--against", member, NODEDB_TOKEN=c.token, status=1,
+               says="would replace " + objects)
+        with Running(server, *arguments, NODEDB_TOKEN=c.token) as joining:
+            joining.expect("Join anyway? [y/N]")
+            joining.type("n\n")
+            joining.finish(1)
+        equal((home_exists(c, i), stored_settings(c, i), len(states(c))), (False, [], 2))
+
+
+@long_test
+def join_with_a_seed_list(c):
+    first = c.servers[1]
     third = plain_server(c, LOAD_LIBRARY)
     with closed_port() as dead:
         nodedb(third, "join", "127.0.0.1:%d,%s" % (dead, address(first)), "--listen",
@@ -128,7 +226,7 @@ def join(c):
     await_working(c)
 
 
-@test
+@long_test
 def status_and_ready(c):
     table = nodedb(c.servers[1], "status", says="running").stdout.splitlines()
     equal([line.split()[0] for line in table[:4]], ["ID", "1*", "2", "3"])
@@ -150,7 +248,7 @@ def status_and_ready(c):
         watch.finish(130)
 
 
-@test
+@long_test
 def libpq_conventions(c):
     server = c.servers[2]
     services = os.path.join(c.dir, "services")
@@ -185,18 +283,20 @@ def libpq_conventions(c):
     nodedb(server, "drain", "-U", "viewer", PGPASSWORD="secret", status=1, says="permission denied")
 
 
-@test
+@long_test
 def drain_and_resume(c):
     nodedb(c.servers[1], "drain", "node2", says="drained and safe to stop")
     nodedb(c.servers[2], "ready", status=1, says="not ready: drained")
-    nodedb(c.servers[1], "drain", "3", "--timeout", "1", status=1, says="not safe to stop")
+    nodedb(c.servers[1], "drain", "3", "--timeout", "1", status=1,
+           says='--force does not help. First run "nodedb resume 2"')
+    nodedb(c.servers[1], "drain", "3", "--force", status=1)
     equal(states(c), ["working", "drained", "working"])
     nodedb(c.servers[2], "resume")
     nodedb(c.servers[2], "ready", "--wait")
     await_working(c)
 
 
-@test
+@long_test
 def interrupted_drain_changes_nothing(c):
     with c.connect(2) as busy:
         busy.execute("BEGIN")
@@ -208,7 +308,7 @@ def interrupted_drain_changes_nothing(c):
     await_working(c)
 
 
-@test
+@long_test
 def failed_restart_command_stops_the_rolling_restart(c):
     done = nodedb(c.servers[1], "rolling-restart", "-c",
                   'echo "$NODEDB_NODE_ID $NODEDB_NODE_NAME $NODEDB_NODE_HOST"; exit 7',
@@ -240,7 +340,7 @@ def rolling_restart(c):
 def rebuild(c):
     nodedb(c.servers[1], "rebuild", "node2", status=1, says="connected to another node")
     c.execute(2, "CREATE TABLE own (id int) USING heap")
-    nodedb(c.servers[2], "rebuild", status=1, says="own")
+    nodedb(c.servers[2], "rebuild", status=1, says='"nodedb rebuild --discard-own"')
     nodedb(c.servers[2], "rebuild", "node2", "--discard-own", says='node 2 "node2" is ready')
     equal(c.value(2, "SELECT to_regclass('own')"), None)
     same_everywhere(c, "kept", database="postgres")
@@ -257,11 +357,14 @@ def witness(c):
                      address(server), NODEDB_TOKEN=c.token) as joining:
             joining.expect("the cluster has not answered yet")
             joining.press_ctrl_c()
+            joining.expect("the join continues")
             joining.finish(130)
     nodedb(server, "join", address(c.servers[1]), "--witness", "--name", "small",
            NODEDB_TOKEN=c.token, says='"small" is a working witness')
     nodedb(server, "status", says=" witness ")
     nodedb(server, "ready", status=1, says="not ready: witness")
+    nodedb(server, "ready", "--wait", status=1, says="never becomes ready")
+    nodedb(c.servers[1], "ready", "small", "--wait", status=1, says="never becomes ready")
     with Running(server, "rolling-restart", "--yes", "-c",
                  'echo "restart $NODEDB_NODE_ID."; read done') as restart:
         for i in c:
@@ -295,12 +398,13 @@ def join_replaces_the_password(c):
     c.servers.pop(4).discard()
 
 
-@test
+@long_test
 def without_a_majority_and_remove(c):
     c.stop(2)
     c.stop(3)
     poll("two nodes away", lambda: states(c) == ["working", "away", "away"])
-    equal(nodedb(c.servers[1], "status", says="NO MAJORITY").stdout.count(" away "), 2)
+    shown = nodedb(c.servers[1], "status", says="NO MAJORITY").stdout
+    equal((shown.count(" away "), 'shown as "away" above' in shown), (2, True))
     c.start(2)
     nodedb(c.servers[2], "ready", "--wait")
     nodedb(c.servers[1], "ready", "--wait")
@@ -311,6 +415,36 @@ def without_a_majority_and_remove(c):
             removal.type(answer + "\n")
             removal.finish(status)
         equal(len(states(c)), members)
+
+
+@long_test
+def replace_by_name_and_late_removal(c):
+    def names():
+        return [name for name, in c.execute(1, "SELECT name FROM nodedb.nodes ORDER BY node_id",
+                                            consistency="local")]
+
+    first = c.servers[1]
+    removed = c.servers.pop(3)
+    removed.discard()
+    shutil.rmtree(removed.dir)
+    lost = plain_server(c, LOAD_LIBRARY)
+    nodedb(lost, "join", address(first), "--listen", address(lost), "--name", "small", "--witness",
+           NODEDB_TOKEN=c.token)
+    c.servers.pop(lost.number).discard()
+    shutil.rmtree(lost.dir)
+    server = plain_server(c, LOAD_LIBRARY)
+    arguments = ["join", address(first), "--listen", address(server), "--name", "new", "--witness",
+                 "--token", c.token]
+    nodedb(server, *arguments, status=1, says='"nodedb join --replaces NODE"')
+    arguments += ["--against", first.dsn("postgres"), "--replaces"]
+    nodedb(server, *arguments, "absent", status=1, says="there is no node")
+    nodedb(server, *arguments, "small")
+    poll("the replacement", lambda: names() == ["node1", "node2", "new"])
+
+    c.stop(2)
+    c.stop(server.number)
+    poll("two nodes away", lambda: states(c) == ["working", "away", "away"])
+    nodedb(first, "remove", "new", "--timeout", "2", status=1, says="may still take effect")
 
 
 main()

@@ -13,6 +13,7 @@
 #include "copy/prepare.h"
 
 #include "access/xact.h"
+#include "core/base/created_objects.h"
 #include "databases.h"
 #include "shared/background.h"
 #include "commands/dbcommands.h"
@@ -65,32 +66,6 @@ static const char local_objects[] =
 
 static const char labelled_objects[] =
 	"SELECT pg_catalog.concat_ws(' ', type, identity) FROM (" OWN_LABELLED_OBJECTS ") o";
-
-/*
- * In a standard database: everything that initdb did not create, without temporary objects and
- * parts of other objects. The kinds after pg_depend may have no dependency.
- */
-static const char created_objects[] =
-	"SELECT pg_catalog.pg_describe_object(classid, objid, 0) FROM ("
-	"SELECT classid, objid FROM pg_catalog.pg_depend "
-	"UNION SELECT tableoid, oid FROM pg_catalog.pg_class "
-	"UNION SELECT tableoid, oid FROM pg_catalog.pg_proc "
-	"UNION SELECT tableoid, oid FROM pg_catalog.pg_extension "
-	"UNION SELECT tableoid, oid FROM pg_catalog.pg_publication "
-	"UNION SELECT tableoid, oid FROM pg_catalog.pg_default_acl "
-	"UNION SELECT tableoid, oid FROM pg_catalog.pg_cast "
-	"UNION SELECT tableoid, oid FROM pg_catalog.pg_foreign_data_wrapper "
-	"UNION SELECT tableoid, oid FROM pg_catalog.pg_namespace "
-	"WHERE NOT pg_catalog.starts_with(nspname, 'pg_') AND nspname <> 'public' "
-	"UNION SELECT 'pg_catalog.pg_largeobject'::pg_catalog.regclass, oid "
-	"FROM pg_catalog.pg_largeobject_metadata) o "
-	"WHERE (objid >= 16384::pg_catalog.oid "
-	"OR classid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass) "
-	"AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = o.classid "
-	"AND d.objid = o.objid AND (d.deptype IN ('a', 'e', 'i') AND d.objsubid = 0 "
-	"AND d.refobjid <> o.objid "
-	"OR d.refclassid = 'pg_catalog.pg_namespace'::pg_catalog.regclass AND d.refobjid IN "
-	"(SELECT oid FROM pg_catalog.pg_namespace WHERE pg_catalog.starts_with(nspname, 'pg_temp_'))))";
 
 /* ---- queries ---- */
 
@@ -210,7 +185,7 @@ void nodedb_copy_inspector_main(Datum arg)
 	background_settings();
 	background_begin();
 	found = databases_current_is_replicated() ? add_local_objects(NIL)
-											  : add_found(NIL, created_objects);
+											  : add_found(NIL, CREATED_OBJECTS_QUERY);
 	foreach (cell, found)
 		lfirst(cell) = psprintf("%s in database %s", (char *) lfirst(cell),
 								quote_identifier(get_database_name(MyDatabaseId)));

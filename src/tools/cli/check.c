@@ -8,8 +8,7 @@
  * 1. Nothing is changed on either server.
  * 2. Every line of output is a setting or a comment, so all of it can go into postgresql.conf.
  */
-#include "server.h"
-
+#include "own_objects.h"
 #include "terminal.h"
 #include "text.h"
 
@@ -35,7 +34,11 @@ static const char facts_sql[] =
 	" 'election_timeout', coalesce(current_setting('nodedb.election_timeout', true), '600ms'),"
 	" 'max_groups', coalesce(current_setting('nodedb.max_groups', true), '64'),"
 	" 'wal_level', current_setting('wal_level'),"
-	" 'scope', current_setting('nodedb.scope', true),"
+	" 'has_certificate', current_setting('nodedb.tls_cert_file', true) <> '',"
+	" 'tls', (SELECT jsonb_object_agg(file, coalesce((SELECT setting FROM pg_file_settings"
+	"  WHERE name = 'nodedb.tls_' || file ORDER BY seqno DESC LIMIT 1),"
+	"  current_setting('nodedb.tls_' || file, true), ''))"
+	"  FROM unnest('{cert_file, key_file, ca_file}'::text[]) file),"
 	" 'libraries', (SELECT coalesce(jsonb_agg(library ORDER BY n), '[]')"
 	"  FROM unnest(string_to_array(coalesce((SELECT setting FROM pg_file_settings"
 	"   WHERE name = 'shared_preload_libraries' ORDER BY seqno DESC LIMIT 1),"
@@ -76,6 +79,9 @@ static const char *const rules[] = {
 		 " FROM facts WHERE NOT EXISTS (SELECT FROM pg_settings WHERE name = 'nodedb.database')"
 		 " AND EXISTS (SELECT FROM jsonb_array_elements_text(here -> 'libraries') l"
 		 " WHERE l " IS_NODEDB ")"),
+	RULE("SELECT 'Restart the server, so that it uses the new nodedb.tls_* settings.'" NO_SETTING
+		 " FROM facts, jsonb_each_text(here -> 'tls') t JOIN pg_settings"
+		 " ON name = 'nodedb.tls_' || t.key WHERE setting <> t.value LIMIT 1"),
 	RULE("SELECT why, name, 'on' FROM (VALUES"
 		 " ('restart_after_crash', 'A node restarts by itself after it has received a copy.'),"
 		 " ('fsync', 'Without fsync, a power failure can corrupt the tables of this node.')"
@@ -107,10 +113,10 @@ static const char *const rules[] = {
 	RULE("SELECT format('Install version %s of extension \"%s\", which the cluster uses.', value,"
 		 " key)" NO_SETTING " FROM facts, jsonb_each_text(member -> 'extensions') WHERE NOT EXISTS"
 		 " (SELECT FROM pg_available_extension_versions WHERE name = key AND version = value)"),
-	RULE("SELECT format('Move or drop database \"%s\". This server would refuse the copy of the"
-		 " cluster''s data that replaces it.', datname)" NO_SETTING " FROM facts, pg_database"
-		 " WHERE member ->> 'scope' = 'server' AND here ->> 'scope' IS DISTINCT FROM 'server'"
-		 " AND datname NOT IN ('postgres', 'template0', 'template1', member ->> 'home')"),
+	RULE("SELECT 'The cluster uses company certificates. Set nodedb.tls_cert_file,"
+		 " nodedb.tls_key_file and nodedb.tls_ca_file. This needs a restart.'" NO_SETTING
+		 " FROM facts WHERE (member ->> 'has_certificate')::boolean"
+		 " AND here -> 'tls' ->> 'cert_file' = ''"),
 };
 
 /* Return the number of problems, or -1 after a failure. */
@@ -167,21 +173,72 @@ static bool add_other_extensions(Server *member, char **facts)
 	return complete;
 }
 
-/* --against takes a host or a connection string. The other connection options also apply. */
-static bool read_member_facts(Server *member, const Options *options, char **facts)
+/* Return the number of problems, or -1 after a failure. */
+static int check_tls_files(Server *server, const char *facts)
 {
-	Options member_options = *options;
+	char *problem = NULL;
+	bool has_files;
 
-	if (is_connection_string(options->against))
-		member_options.dbname = options->against;
+	/* The check is in a library of the package. Another rule reports a missing package. */
+	if (!server_test(server,
+					 "SELECT bool_or(set_config('nodedb_check.' || key, value, false) <> '')"
+					 " AND EXISTS (SELECT FROM pg_available_extension_versions"
+					 " WHERE name = 'nodedb' AND version !~ '^0[.][0-5]$')"
+					 " FROM jsonb_each_text($1::jsonb -> 'tls')",
+					 PARAMETERS(facts), &has_files))
+		return -1;
+	if (!has_files)
+		return 0;
+	if (!server_value(server, "LOAD '$libdir/nodedb_check'", NO_PARAMETERS, NULL) ||
+		!server_value(server, "SELECT nullif(current_setting('nodedb_check.problem'), '')",
+					  NO_PARAMETERS, &problem))
+		return -1;
+	if (problem == NULL)
+		return 0;
+	printf("# Correct the files that nodedb.tls_*_file name: %s.\n", text_one_line(problem));
+	free(problem);
+	return 1;
+}
+
+/* The same. Without a member, the objects are no problem, because init adopts them. */
+static int check_own_objects(Server *server, Server *member)
+{
+	char *objects = NULL;
+	bool is_member = false;
+
+	if (server->has_library && server->extension != NULL &&
+		!server_test(server, "SELECT EXISTS (SELECT FROM nodedb.nodes)", NO_PARAMETERS, &is_member))
+		return -1;
+	if (!is_member && !own_objects_find(server, member, &objects))
+		return -1;
+	if (objects == NULL)
+		return 0;
+	if (member != NULL)
+		printf("# This server would refuse the copy of the cluster's data, which replaces %s.\n"
+			   "# " OWN_OBJECTS_REMEDY "\n",
+			   objects);
 	else
+		printf(
+			"# Before this server joins a cluster, check it with --against, because it has %s.\n",
+			objects);
+	free(objects);
+	return member != NULL;
+}
+
+/* The same, for all checks. */
+static int count_problems(Server *server, Server *member, const char *facts,
+						  const char *member_facts)
+{
+	int problems = check_tls_files(server, facts);
+	int found;
+
+	for (size_t i = 0; problems >= 0 && i < sizeof(rules) / sizeof(rules[0]); i++)
 	{
-		member_options.host = options->against;
-		member_options.dbname = NULL;
+		found = apply_rule(server, rules[i], facts, member_facts);
+		problems = found < 0 ? -1 : problems + found;
 	}
-	server_init(member, &member_options);
-	return server_open_member(member) && read_facts(member, facts) &&
-		   add_other_extensions(member, facts);
+	found = problems < 0 ? -1 : check_own_objects(server, member);
+	return found < 0 ? -1 : problems + found;
 }
 
 ExitStatus command_check(const Options *options)
@@ -190,24 +247,22 @@ ExitStatus command_check(const Options *options)
 	Server member;
 	char *facts = NULL;
 	char *member_facts = NULL;
-	int problems = 0;
+	int problems;
 
 	server_init(&server, options);
 	if (!server_open(&server) || !read_facts(&server, &facts))
 		return server_report(&server);
-	if (options->against != NULL && !read_member_facts(&member, options, &member_facts))
+	if (options->against != NULL &&
+		!(server_open_against(&member, options) && read_facts(&member, &member_facts) &&
+		  add_other_extensions(&member, &member_facts) && server_reconnect(&member, member.home)))
 	{
 		report_error("could not inspect the member that --against names");
 		return server_report(&member);
 	}
-	for (size_t i = 0; i < sizeof(rules) / sizeof(rules[0]); i++)
-	{
-		int found = apply_rule(&server, rules[i], facts, member_facts);
-
-		if (found < 0)
-			return server_report(&server);
-		problems += found;
-	}
+	problems =
+		count_problems(&server, options->against != NULL ? &member : NULL, facts, member_facts);
+	if (problems < 0)
+		return server_report(&server);
 	if (problems == 0)
 		puts("# Nothing needs to change.");
 	return problems == 0 ? EXIT_DONE : EXIT_FAILED;

@@ -49,11 +49,16 @@ bool server_fail(Server *server, const char *error, const char *detail, const ch
 
 ExitStatus server_report(const Server *server)
 {
+	char *texts = format("%s %s %s", server->error, server->detail ? server->detail : "",
+						 server->hint ? server->hint : "");
+
 	report_error("%s", server->error);
 	if (server->detail != NULL)
 		report_detail("%s", server->detail);
 	if (server->hint != NULL)
 		report_hint("%s", server->hint);
+	report_equivalents(texts);
+	free(texts);
 	return server->host == NULL ? EXIT_NO_CONNECTION : EXIT_FAILED;
 }
 
@@ -117,7 +122,7 @@ static bool has_parameter(const Server *server, const char *keyword)
 	return found;
 }
 
-bool is_connection_string(const char *text)
+static bool is_connection_string(const char *text)
 {
 	return strchr(text, '=') != NULL ||
 		   strncmp(text, "postgresql://", strlen("postgresql://")) == 0 ||
@@ -352,6 +357,22 @@ bool server_open_member(Server *server)
 	server_fail(server, "this server is not an active node of a cluster", status, NULL);
 	free(status);
 	return false;
+}
+
+/* The other connection options also apply to the member. */
+bool server_open_against(Server *member, const Options *options)
+{
+	Options member_options = *options;
+
+	if (is_connection_string(options->against))
+		member_options.dbname = options->against;
+	else
+	{
+		member_options.host = options->against;
+		member_options.dbname = NULL;
+	}
+	server_init(member, &member_options);
+	return server_open_member(member);
 }
 
 void server_copy(const Server *server, Server *copy)

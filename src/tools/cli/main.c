@@ -69,7 +69,8 @@ typedef struct Option
 #define AT(field) offsetof(Options, field)
 
 static const Option option_table[] = {
-	{"against", 0, CHECK, "MEMBER", AT(against), "compare with this host or connection string"},
+	{"against", 0, CHECK | JOIN, "MEMBER", AT(against),
+	 "compare with this host or connection string"},
 	{"listen", 0, INIT | JOIN, "HOST[:PORT]", AT(listen),
 	 "address for connections from other nodes"},
 	{"advertise", 0, INIT | JOIN, "HOST[:PORT]", AT(advertise),
@@ -83,7 +84,7 @@ static const Option option_table[] = {
 	 "file for the join token, or - for a pipe"},
 	{"token", 0, JOIN, "TOKEN", AT(token), "join token (visible to other users in ps)"},
 	{"witness", 0, JOIN, NULL, AT(witness), "join as a witness, which stores no tables"},
-	{"replaces", 0, JOIN, "ID", AT(replaces), "ID of a dead node that this one replaces"},
+	{"replaces", 0, JOIN, "NODE", AT(replaces), "dead node to replace; a name needs --against"},
 	{"json", 0, STATUS, NULL, AT(json), "print JSON"},
 	{"watch", 0, STATUS, NULL, AT(watch), "repeat every two seconds"},
 	{"wait", 0, READY, NULL, AT(wait), "wait until the node is ready"},
@@ -94,7 +95,7 @@ static const Option option_table[] = {
 	{"command", 'c', RESTART, "COMMAND", AT(command), "shell command that restarts one node"},
 	{"timeout", 't', JOIN | READY | DRAIN | REMOVE | REBUILD | RESTART, "SECONDS", AT(timeout),
 	 "give up after this time; 0 means never"},
-	{"yes", 'y', REMOVE | REBUILD | RESTART, NULL, AT(yes), "do not ask for confirmation"},
+	{"yes", 'y', JOIN | REMOVE | REBUILD | RESTART, NULL, AT(yes), "do not ask for confirmation"},
 
 	{"dbname", 'd', ALL, "DBNAME", AT(dbname), "connection string, URI or first database"},
 	{"host", 'h', ALL, "HOSTNAME", AT(host), "database server host or socket directory"},
@@ -233,7 +234,12 @@ static void validate_options(const Command *command, Options *options)
 			USAGE_ERROR("command \"%s\" has no option --%s", command->name, option_table[i].name);
 	require_number("timeout", options->timeout);
 	require_number("data-groups", options->data_groups);
-	require_number("replaces", options->replaces);
+	if (options->replaces != NULL && options->against == NULL && text_number(options->replaces) < 0)
+		USAGE_ERROR("option --replaces needs a node ID, or --against to look up a node name");
+	if (options->local_databases != NULL &&
+		(options->local_databases = text_name_array(options->local_databases)) == NULL)
+		USAGE_ERROR("option --local-databases needs names that are separated by commas; put a "
+					"name with spaces or commas in double quotes");
 	if (options->scope != NULL && strcmp(options->scope, "server") != 0 &&
 		strcmp(options->scope, "database") != 0)
 		USAGE_ERROR("option --scope must be \"server\" or \"database\"");

@@ -7,12 +7,35 @@
 #include "member.h"
 #include "terminal.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 static bool open_member(Server *server, const Options *options, Member *member)
 {
 	server_init(server, options);
 	return server_open_member(server) && member_find(server, options->argument, member);
+}
+
+/* Recommend --force only if the server would accept it (src/node/change.c). */
+static void report_unsafe_drain(Server *server, const Member *member)
+{
+	static const char hint_sql[] =
+		"SELECT CASE WHEN count(*) = 1 THEN 'The only node of a cluster cannot be drained.'"
+		" WHEN 2 * count(*) FILTER (WHERE role = 'voter' AND connected)"
+		" <= count(*) FILTER (WHERE role = 'voter') THEN 'A drain needs a majority of the nodes.'"
+		" WHEN bool_or(other AND state LIKE 'drain%') THEN format('Another node is drained, so"
+		" --force does not help. First run \"nodedb resume %s\".',"
+		" min(node_id) FILTER (WHERE other AND state LIKE 'drain%'))"
+		" WHEN bool_or(other AND witness) THEN 'The cluster has a witness, so --force does not"
+		" help. A data node can be drained only while it is safe to stop.'"
+		" ELSE 'With --force, the node is drained even if stopping it would interrupt the"
+		" cluster.' END FROM" MEMBERS ", LATERAL (SELECT node_id <> $1 AS other) o";
+	char *hint = NULL;
+
+	server_report(server);
+	(void) server_value(server, hint_sql, PARAMETERS(member->id), &hint);
+	report_hint("Nothing was changed.%s%s", hint != NULL ? " " : "", hint != NULL ? hint : "");
+	free(hint);
 }
 
 ExitStatus command_drain(const Options *options)
@@ -26,9 +49,7 @@ ExitStatus command_drain(const Options *options)
 		return server_report(&server);
 	if (checks_quorum && !member_await_may_stop(&server, &member, deadline))
 	{
-		server_report(&server);
-		report_hint("Nothing was changed. With --force, the node is drained even if stopping it "
-					"would interrupt the cluster.");
+		report_unsafe_drain(&server, &member);
 		return EXIT_FAILED;
 	}
 	interrupt_defer();
@@ -58,9 +79,18 @@ ExitStatus command_resume(const Options *options)
 
 /* ---- remove ---- */
 
-/* Once the removal has begun, the cluster completes it, and the node must stay drained. */
-static ExitStatus report_failed_removal(Server *server, const Member *member, bool drained)
+/* Whether the server has rejected the request, as opposed to leaving its outcome open. */
+static bool is_refusal(const char *sqlstate)
 {
+	return strncmp(sqlstate, "22", 2) == 0 || strncmp(sqlstate, "42", 2) == 0 ||
+		   strncmp(sqlstate, "55", 2) == 0;
+}
+
+/* Once the removal has begun, the cluster completes it, and the node must stay drained. */
+static ExitStatus report_failed_removal(Server *server, const Member *member, bool drained,
+										bool requested)
+{
+	bool is_pending = requested && !is_refusal(server->sqlstate);
 	bool stays;
 
 	server_report(server);
@@ -71,9 +101,15 @@ static ExitStatus report_failed_removal(Server *server, const Member *member, bo
 					 PARAMETERS(member->id), &stays))
 		report_hint("Check the state of %s with \"nodedb status\".", member->label);
 	else if (!stays)
+	{
 		report_hint("The removal has begun, and the cluster completes it in the background.");
+		return EXIT_FAILED;
+	}
 	else if (drained)
 		member_undo_drain(server, member);
+	if (is_pending)
+		report_hint("The request cannot be withdrawn, so the removal may still take effect, for "
+					"example when the cluster has a majority again.");
 	return EXIT_FAILED;
 }
 
@@ -81,7 +117,7 @@ ExitStatus command_remove(const Options *options)
 {
 	static const char remaining[] =
 		"SELECT CASE state WHEN 'leaving' THEN 'the remaining nodes are taking over'"
-		" ELSE 'the removal has not begun' END || coalesce((SELECT '; not ready: ' ||"
+		" ELSE 'the removal is not confirmed' END || coalesce((SELECT '; not ready: ' ||"
 		" string_agg(format('\"%s\" (%s)', name, state), ', ' ORDER BY node_id) FROM" MEMBERS
 		"WHERE node_id <> $1 AND NOT " MEMBER_IN_ORDER "), '')"
 		" FROM nodedb.health WHERE node_id = $1";
@@ -106,14 +142,14 @@ ExitStatus command_remove(const Options *options)
 	deadline = deadline_after(options->timeout_seconds);
 	drains = member.is_connected && options->no_drain == NULL;
 	if (drains && !member_drain(&server, &member, false, deadline))
-		return report_failed_removal(&server, &member, drains);
+		return report_failed_removal(&server, &member, drains, false);
 	report_step("removing %s", member.label);
 	if (!server_run(&server,
 					(Operation){"SELECT nodedb.remove_node($1::int)", PARAMETERS(member.id),
 								deadline, remaining, PARAMETERS(member.id)},
 					NULL) ||
 		!server_wait(&server, remaining, PARAMETERS(member.id), deadline))
-		return report_failed_removal(&server, &member, drains);
+		return report_failed_removal(&server, &member, drains, true);
 	report_step("removed %s", member.label);
 	return EXIT_DONE;
 }

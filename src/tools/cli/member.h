@@ -12,10 +12,11 @@
 	" h.latency_ms FROM nodedb.nodes n JOIN nodedb.health h USING (node_id)) m "
 #define MEMBER_IN_ORDER "(m.state IN ('working', 'flapping') AND (m.ready IS TRUE OR m.witness))"
 
-/* Says how far the copy that this server receives has come. */
+/* Says how far this server's copy has come. The total is an estimate, which a copy can exceed. */
 #define COPY_PROGRESS                                                                              \
-	"SELECT 'receiving a copy: ' || step"                                                          \
-	" || coalesce(', ' || pg_size_pretty(bytes) || ' of ' || pg_size_pretty(total_bytes), '')"     \
+	"SELECT 'receiving a copy: ' || step || coalesce(', ' || pg_size_pretty(nullif(bytes, 0))"     \
+	" || CASE WHEN bytes < total_bytes THEN ' of about ' || pg_size_pretty(total_bytes)"           \
+	" ELSE '' END, '')"                                                                            \
 	" || coalesce(', ' || time_left || ' left', '') || coalesce('; last error: ' || error, '')"    \
 	" FROM nodedb.copies WHERE direction = 'in'"
 

@@ -62,7 +62,6 @@ typedef struct Parameters
 
 /* Take the connection parameters from the command line. Exits if they are malformed. */
 extern void server_init(Server *server, const Options *options);
-extern bool is_connection_string(const char *text);
 
 /* Connect to the first host that accepts, and switch to its home database if that exists. */
 extern bool server_open(Server *server);
@@ -70,6 +69,8 @@ extern bool server_open(Server *server);
 extern bool server_open_node(Server *server);
 /* server_open_node(), but also fail unless the node has started and knows the other members. */
 extern bool server_open_member(Server *server);
+/* server_init() and server_open_member() for the host or connection string of --against. */
+extern bool server_open_against(Server *member, const Options *options);
 /* Fail unless server_open() found the library, and either no extension or a recent one. */
 extern bool server_is_supported(Server *server);
 /* Connect to the same host as before, even if the user has listed several. */

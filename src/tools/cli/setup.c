@@ -6,8 +6,10 @@
  * 2. The settings of a server that is already a member are never changed.
  * 3. The only database that is ever dropped is a home database that this run has created, and only
  *    while the server is not a member.
+ * 4. If the server refuses the command and is not a member, the changed settings are restored.
  */
 #include "member.h"
+#include "own_objects.h"
 #include "terminal.h"
 #include "text.h"
 
@@ -18,6 +20,7 @@
 
 #define RELOAD_SECONDS 30
 #define TOKEN_BYTES_MAX 1024
+#define CHANGED_SETTINGS_MAX 3
 
 /*
  * The node name in parameter $1. The server's default is cluster_name, but Debian sets that to the
@@ -28,12 +31,20 @@
 	"nullif(current_setting('nodedb.advertise', true), ''), current_setting('nodedb.listen')) "    \
 	"END)"
 
+typedef struct ChangedSetting
+{
+	const char *name;
+	char *before; /* its value in postgresql.auto.conf, or NULL */
+} ChangedSetting;
+
 typedef struct Setup
 {
 	Server server;
 	bool is_member;
 	bool created_database;
 	char *first_database; /* where the session was before it created the home database */
+	ChangedSetting changed[CHANGED_SETTINGS_MAX];
+	int changed_count;
 } Setup;
 
 /* ---- preparing the server ---- */
@@ -50,13 +61,25 @@ static bool run_formatted(Server *server, const char *pattern, const char *a, co
 	return done;
 }
 
-static bool change_setting(Server *server, const char *name, const char *value)
+static bool change_setting(Setup *setup, const char *name, const char *value)
 {
+	Server *server = &setup->server;
+	ChangedSetting change = {.name = name};
+
 	if (value == NULL)
 		return true;
 	report_step("setting %s to \"%s\" in postgresql.auto.conf", name, value);
-	return run_formatted(server, "ALTER SYSTEM SET %s = %L", name, value) &&
-		   server_value(server, "SELECT pg_reload_conf()", NO_PARAMETERS, NULL) &&
+	if (!server_value(server,
+					  "SELECT setting FROM pg_file_settings WHERE name = $1"
+					  " AND sourcefile LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC",
+					  PARAMETERS(name), &change.before) ||
+		!run_formatted(server, "ALTER SYSTEM SET %s = %L", name, value))
+	{
+		free(change.before);
+		return false;
+	}
+	setup->changed[setup->changed_count++] = change;
+	return server_value(server, "SELECT pg_reload_conf()", NO_PARAMETERS, NULL) &&
 		   server_wait(server,
 					   "SELECT format('%s has not taken effect; see the server log', name),"
 					   " source = 'command line' OR context = 'postmaster'"
@@ -66,8 +89,27 @@ static bool change_setting(Server *server, const char *name, const char *value)
 		   server_reconnect(server, server->database);
 }
 
-static bool configure(Server *server, const Options *options)
+static void restore_settings(Setup *setup)
 {
+	Server *server = &setup->server;
+
+	while (setup->changed_count > 0)
+	{
+		const ChangedSetting *change = &setup->changed[--setup->changed_count];
+
+		report_step("restoring the previous value of %s", change->name);
+		if (!run_formatted(server,
+						   change->before != NULL ? "ALTER SYSTEM SET %s = %L"
+												  : "ALTER SYSTEM RESET %s",
+						   change->name, change->before) ||
+			!server_value(server, "SELECT pg_reload_conf()", NO_PARAMETERS, NULL))
+			report_warning("could not restore %s: %s", change->name, server->error);
+	}
+}
+
+static bool configure(Setup *setup, const Options *options)
+{
+	Server *server = &setup->server;
 	bool is_default;
 
 	if (!server_test(server,
@@ -80,9 +122,9 @@ static bool configure(Server *server, const Options *options)
 						   "Add --listen with the address of this server, such as --listen "
 						   "10.0.0.1. For a cluster on one machine, use --listen 127.0.0.1:PORT.");
 	interrupt_defer();
-	return change_setting(server, "nodedb.advertise", options->advertise) &&
-		   change_setting(server, "nodedb.listen", options->listen) &&
-		   change_setting(server, "nodedb.zone", options->zone);
+	return change_setting(setup, "nodedb.advertise", options->advertise) &&
+		   change_setting(setup, "nodedb.listen", options->listen) &&
+		   change_setting(setup, "nodedb.zone", options->zone);
 }
 
 /* command: a CREATE DATABASE command, or NULL for the server's default encoding and locale. */
@@ -122,7 +164,7 @@ static bool read_membership(Setup *setup)
 					   NO_PARAMETERS, &setup->is_member);
 }
 
-static bool prepare_server(Setup *setup, const Options *options)
+static bool open_server(Setup *setup, const Options *options)
 {
 	Server *server = &setup->server;
 
@@ -133,9 +175,31 @@ static bool prepare_server(Setup *setup, const Options *options)
 	if (strcmp(PQparameterStatus(server->conn, "is_superuser"), "on") != 0)
 		return server_fail(server, "only a superuser can create or join a cluster", NULL,
 						   "Use -U, or run the command with sudo -u postgres.");
-	if (server->extension != NULL && !read_membership(setup))
-		return false;
-	if (!setup->is_member && !configure(server, options))
+	return server->extension == NULL || read_membership(setup);
+}
+
+/* The raft worker can still complete a command whose statement was canceled or disconnected. */
+static bool was_refused(const Server *server)
+{
+	return server->conn != NULL && server->sqlstate[0] != '\0' &&
+		   strcmp(server->sqlstate, "57014") != 0;
+}
+
+/* Report a failure before any request to create or join a cluster. */
+static ExitStatus report_failed_preparation(Setup *setup)
+{
+	ExitStatus status = server_report(&setup->server);
+
+	interrupt_acknowledge();
+	restore_settings(setup);
+	return status;
+}
+
+static bool prepare_server(Setup *setup, const Options *options)
+{
+	Server *server = &setup->server;
+
+	if (!setup->is_member && !configure(setup, options))
 		return false;
 	interrupt_defer();
 	setup->first_database = format("%s", server->database);
@@ -151,12 +215,13 @@ static bool create_cluster(Server *server, const Options *options, char **token)
 	return server_run(
 		server,
 		(Operation){"SELECT nodedb.init_cluster(name => " NODE_NAME ", scope => $2,"
-					" data_groups => coalesce($3, 1), local_databases => string_to_array($4, ','))",
+					" data_groups => coalesce($3, 1), local_databases => $4::text[])",
 					PARAMETERS(options->name, options->scope != NULL ? options->scope : "server",
 							   options->data_groups, options->local_databases),
 					.progress_sql =
-						"SELECT format('database \"%s\": %s', datname, query) FROM pg_stat_activity"
-						" WHERE backend_type = 'nodedb database task'"},
+						"SELECT format('database \"%s\": %s', datname, coalesce(nullif(query, ''),"
+						" 'preparing')) FROM pg_stat_activity"
+						" WHERE backend_type = 'nodedb database task' AND datname IS NOT NULL"},
 		token);
 }
 
@@ -172,14 +237,15 @@ ExitStatus command_init(const Options *options)
 		report_error("file \"%s\" already exists", options->token_file);
 		return EXIT_FAILED;
 	}
-	if (!prepare_server(&setup, options))
-		return server_report(&setup.server);
+	if (!open_server(&setup, options) || !prepare_server(&setup, options))
+		return report_failed_preparation(&setup);
 	/* The token is shown only once, so the file must be writable before the cluster exists. */
 	if (to_file)
 		output = open(options->token_file, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
 	if (output < 0)
 	{
 		report_error("could not create file \"%s\": %m", options->token_file);
+		restore_settings(&setup);
 		return EXIT_FAILED;
 	}
 	if (!create_cluster(&setup.server, options, &token))
@@ -187,6 +253,8 @@ ExitStatus command_init(const Options *options)
 		if (to_file)
 			unlink(options->token_file);
 		server_report(&setup.server);
+		if (was_refused(&setup.server) && read_membership(&setup) && !setup.is_member)
+			restore_settings(&setup);
 		if (interrupt_received())
 			report_hint("Run the same command again to finish creating the cluster.");
 		return EXIT_FAILED;
@@ -243,14 +311,18 @@ static const char *obtain_token(const Options *options)
 	exit(text == NULL ? EXIT_USAGE : EXIT_FAILED);
 }
 
-static bool join_cluster(Server *server, const Options *options, const char *token)
+static bool join_cluster(Server *server, const Options *options, const char *token,
+						 const char *replaces)
 {
 	Operation join = {
-		.parameters = PARAMETERS(options->name, options->argument, token, options->replaces),
+		.parameters = PARAMETERS(options->name, options->argument, token, replaces),
 		.deadline = deadline_after(options->timeout_seconds),
-		.progress_sql = "SELECT coalesce((" COPY_PROGRESS "), CASE WHEN EXISTS (SELECT FROM"
-						" nodedb.nodes) THEN 'the node is catching up'"
-						" ELSE 'the cluster has not answered yet' END)"};
+		.progress_sql =
+			"SELECT coalesce((" COPY_PROGRESS "), CASE WHEN EXISTS (SELECT FROM"
+			" nodedb.nodes) THEN 'the node is catching up'"
+			" WHEN EXISTS (SELECT FROM nodedb.groups) THEN 'the cluster has admitted this"
+			" server but has not connected to it; check the firewall and --advertise'"
+			" ELSE 'the cluster has not answered yet' END)"};
 
 	join.sql = options->witness != NULL ? "SELECT nodedb.join_cluster($2, $3, " NODE_NAME
 										  ", replaces => $4, witness => true)"
@@ -286,34 +358,91 @@ static bool recreate_home(Setup *setup)
 
 static ExitStatus report_failed_join(Setup *setup)
 {
+	static const char next_steps[] =
+		"\"nodedb status\" shows what it waits for, and \"nodedb ready --wait\" waits until a "
+		"data node is ready. To undo the join, run \"nodedb remove\" on another node.";
 	Server *server = &setup->server;
-	bool was_member = setup->is_member;
-	/* The raft worker can still complete a join whose statement was canceled or disconnected. */
-	bool was_refused = server->conn != NULL && server->sqlstate[0] != '\0' &&
-					   strcmp(server->sqlstate, "57014") != 0;
+	bool refused = was_refused(server);
+	bool is_known;
 
 	server_report(server);
 	interrupt_acknowledge();
-	if (was_member || !read_membership(setup))
-		return EXIT_FAILED;
+	is_known = setup->is_member || read_membership(setup);
 	if (setup->is_member)
-		report_hint("This server is already a member. \"nodedb status\" shows what it waits for. "
-					"To undo the join, run \"nodedb remove\" on another node.");
-	else if (was_refused && setup->created_database && !drop_home(setup))
-		report_warning("could not drop database \"%s\": %s", server->home, server->error);
+		report_hint("This server is already a member. %s", next_steps);
+	else if (!refused || !is_known)
+		report_hint("If the cluster has already accepted this server, the join continues. %s",
+					next_steps);
+	else
+	{
+		restore_settings(setup);
+		if (setup->created_database && !drop_home(setup))
+			report_warning("could not drop database \"%s\": %s", server->home, server->error);
+	}
 	return EXIT_FAILED;
+}
+
+/*
+ * The server itself refuses a copy only after it has become a member. Without a member to ask, it
+ * is unknown whether there will be a copy, so the user decides. Prints the cause of a failure.
+ */
+static bool may_receive_copy(Server *server, Server *member, const Options *options)
+{
+	char *objects = NULL;
+
+	if (!own_objects_find(server, member, &objects))
+	{
+		server_report(server);
+		return false;
+	}
+	if (objects == NULL)
+		return true;
+	if (member != NULL)
+		report_error("this server would refuse the copy of the cluster's data, so it has not "
+					 "joined");
+	else
+		report_warning("this server has objects that can block the copy of the cluster's data");
+	report_detail("A copy would replace %s.", objects);
+	free(objects);
+	report_hint("%s", member != NULL
+						  ? OWN_OBJECTS_REMEDY
+						  : "A cluster with scope \"server\" always sends a copy. Add "
+							"--against to find out before this server becomes a member.");
+	return member == NULL && (options->yes != NULL || prompt_confirm("Join anyway?"));
 }
 
 ExitStatus command_join(const Options *options)
 {
 	const char *token = obtain_token(options);
 	double deadline = deadline_after(options->timeout_seconds);
+	const char *replaces = options->replaces;
+	Server against;
+	Server *member = NULL;
+	Member replaced;
 	Setup setup;
 
-	if (!prepare_server(&setup, options))
+	if (!open_server(&setup, options))
 		return server_report(&setup.server);
-	if (!join_cluster(&setup.server, options, token) &&
-		!(recreate_home(&setup) && join_cluster(&setup.server, options, token)))
+	if (options->against != NULL && !setup.is_member)
+	{
+		member = &against;
+		if (!server_open_against(member, options) ||
+			(replaces != NULL && !member_find(member, replaces, &replaced)))
+			return server_report(member);
+		replaces = replaces != NULL ? replaced.id : NULL;
+	}
+	/* A witness receives no copy. */
+	if (!setup.is_member && options->witness == NULL &&
+		!may_receive_copy(&setup.server, member, options))
+		return EXIT_FAILED;
+	if (member != NULL)
+		server_close(member);
+	if (!prepare_server(&setup, options))
+		return report_failed_preparation(&setup);
+	if (setup.is_member)
+		replaces = NULL;
+	if (!join_cluster(&setup.server, options, token, replaces) &&
+		!(recreate_home(&setup) && join_cluster(&setup.server, options, token, replaces)))
 		return report_failed_join(&setup);
 	return member_await_self(&setup.server, deadline);
 }

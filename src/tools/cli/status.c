@@ -17,7 +17,7 @@
 
 /* nodedb.status() without its lists of nodes and groups, which the table replaces. */
 #define DIAGNOSIS                                                                                  \
-	"regexp_replace(nodedb.status(),"                                                              \
+	"regexp_replace(replace(nodedb.status(), 'NOT CONNECTED below', 'shown as \"away\" above'),"   \
 	" E'\\nnodes: [^\\n]*(\\n  [^\\n]*)*(\\n(sequencer )?group [^\\n]*)*', '')"
 
 static const char table_sql[] =
@@ -113,6 +113,8 @@ static bool print_status(Server *server, bool as_json)
 	}
 	if (complete)
 		puts(text);
+	if (complete && !as_json)
+		report_equivalents(text);
 	PQclear(rows);
 	free(text);
 	return complete;
@@ -143,18 +145,23 @@ ExitStatus command_status(const Options *options)
 /* ---- ready ---- */
 
 /* Set *reason to NULL if the node is ready. */
-static bool read_readiness(Server *server, const char *node, char **reason)
+static bool read_readiness(Server *server, const char *node, char **reason, bool *is_witness)
 {
 	static Member member;
 
 	if (!open_node(server))
 		return false;
 	if (node == NULL)
-		return server_value(
-			server, "SELECT concat_ws(': ', reason, detail) FROM nodedb.ready() WHERE NOT ready",
-			NO_PARAMETERS, reason);
-	return (member.id != NULL || member_find(server, node, &member)) &&
-		   server_value(server,
+		return server_test(server, "SELECT witness FROM nodedb.nodes WHERE is_self", NO_PARAMETERS,
+						   is_witness) &&
+			   server_value(
+				   server,
+				   "SELECT concat_ws(': ', reason, detail) FROM nodedb.ready() WHERE NOT ready",
+				   NO_PARAMETERS, reason);
+	if (member.id == NULL && !member_find(server, node, &member))
+		return false;
+	*is_witness = member.is_witness;
+	return server_value(server,
 						"SELECT CASE WHEN node_id IS NULL THEN 'the node is not a member'"
 						" WHEN ready IS NOT TRUE THEN coalesce(reason, 'its state is unknown') END"
 						" FROM (SELECT) one LEFT JOIN nodedb.nodes ON node_id = $1",
@@ -170,15 +177,21 @@ ExitStatus command_ready(const Options *options)
 	for (;;)
 	{
 		char *reason = NULL;
-		bool answered = read_readiness(&server, options->argument, &reason);
+		bool is_witness = false;
+		bool answered = read_readiness(&server, options->argument, &reason, &is_witness);
 		bool is_ready = answered && reason == NULL;
 
-		if (is_ready || options->wait == NULL || deadline_passed(deadline))
+		if (is_ready || is_witness || options->wait == NULL || deadline_passed(deadline))
 		{
 			if (!answered)
 				return server_report(&server);
 			if (options->quiet == NULL)
 				printf("%s%s\n", is_ready ? "ready" : "not ready: ", is_ready ? "" : reason);
+			if (options->quiet == NULL && !is_ready)
+				report_equivalents(reason);
+			if (is_witness && options->wait != NULL)
+				report_hint("A witness serves no clients, so it never becomes ready. \"nodedb "
+							"status\" shows whether it is working.");
 			free(reason);
 			return is_ready ? EXIT_DONE : EXIT_FAILED;
 		}

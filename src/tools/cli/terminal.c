@@ -168,6 +168,29 @@ void report_hint(const char *pattern, ...)
 	PRINT_MESSAGE("nodedb: hint: ", pattern, "\n");
 }
 
+void report_equivalents(const char *text)
+{
+	static const char *const equivalents[][3] = {
+		/* in the server's text, its name in the hint, the command */
+		{"init_cluster(", "init_cluster()", "init"},
+		{"join_cluster(", "join_cluster()", "join"},
+		{"replaces => ", "replaces", "join --replaces NODE"},
+		{"nodedb.rebuild()", "rebuild()", "rebuild"},
+		{"discard_own => true", "discard_own", "rebuild --discard-own"},
+		{"drain_node(", "drain_node()", "drain NODE"},
+		{"resume_node(", "resume_node()", "resume NODE"},
+		{"remove_node(", "remove_node()", "remove NODE"},
+		{"decommission_node(", "decommission_node()", "remove NODE"},
+		{"local_databases", "local_databases", "init --local-databases LIST"},
+		{"nodedb.status()", "status()", "status"},
+	};
+
+	for (size_t i = 0; i < sizeof(equivalents) / sizeof(equivalents[0]); i++)
+		if (strstr(text, equivalents[i][0]) != NULL)
+			report_hint("The command for %s is \"nodedb %s\".", equivalents[i][1],
+						equivalents[i][2]);
+}
+
 void report_step(const char *pattern, ...)
 {
 	step_began = last_line_at = clock_now();

@@ -22,6 +22,8 @@ extern void report_warning(const char *pattern, ...) PRINTF_LIKE;
 extern void report_detail(const char *pattern, ...) PRINTF_LIKE;
 extern void report_hint(const char *pattern, ...) PRINTF_LIKE;
 extern void report_step(const char *pattern, ...) PRINTF_LIKE;
+/* For each SQL call that a server's text recommends, name the command that does the same. */
+extern void report_equivalents(const char *text);
 /* Say what the current step waits for. The longer the step takes, the fewer calls print a line. */
 extern void report_progress(const char *text);
 

@@ -62,6 +62,54 @@ char *text_create_database(char *hint)
 	return command + strlen("; ");
 }
 
+/* Append one name as an array element. Returns the text after it, or NULL if it is malformed. */
+static const char *copy_name(const char *from, char **to)
+{
+	bool quoted = *from == '"';
+	const char *start = from + quoted;
+
+	*(*to)++ = '"';
+	for (from = start; *from != '\0'; from++)
+	{
+		if (quoted ? from[0] == '"' && from[1] != '"' : strchr(",\"" WHITE_SPACE, *from) != NULL)
+			break;
+		from += *from == '"';
+		if (*from == '"' || *from == '\\')
+			*(*to)++ = '\\';
+		*(*to)++ = *from;
+	}
+	*(*to)++ = '"';
+	return from == start || (quoted && *from != '"') ? NULL : from + quoted;
+}
+
+char *text_name_array(const char *list)
+{
+	/* The worst case is a name of one backslash, which needs four bytes. */
+	char *array = malloc(4 * strlen(list) + sizeof("{\"\"}"));
+	char *to = array;
+	bool expects_name;
+
+	if (array == NULL)
+		return NULL;
+	*to++ = '{';
+	list += strspn(list, WHITE_SPACE);
+	expects_name = *list != '\0';
+	while (expects_name && (list = copy_name(list + strspn(list, WHITE_SPACE), &to)) != NULL)
+	{
+		list += strspn(list, WHITE_SPACE);
+		expects_name = *list == ',';
+		if (expects_name)
+			*to++ = *list++;
+	}
+	if (list == NULL || *list != '\0')
+	{
+		free(array);
+		return NULL;
+	}
+	memcpy(to, "}", sizeof("}"));
+	return array;
+}
+
 char *text_one_line(char *text)
 {
 	for (char *c = text; *c != '\0'; c++)

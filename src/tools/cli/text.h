@@ -25,6 +25,13 @@ extern char *text_host(char *address);
  */
 extern char *text_create_database(char *hint);
 
+/*
+ * Convert a list of names to the text of an SQL array, which the caller owns. As in PostgreSQL's
+ * settings, commas separate the names, white space around them is ignored, and a name can be in
+ * double quotes. Case is preserved. Returns NULL if the list is malformed or there is no memory.
+ */
+extern char *text_name_array(const char *list);
+
 /* Replace control characters with "?" in place, so that the text stays on one line. */
 extern char *text_one_line(char *text);
 
