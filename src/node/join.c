@@ -307,8 +307,8 @@ static NdStatus compare_members(Node *n, const WireJoinRequest *r, WireJoinAnswe
 		else if (name || address)
 		{
 			a->kind = WIRE_JOIN_REFUSED;
-			snprintf(a->text, sizeof(a->text), "node %u of the cluster has this %s; choose another %s, or, if that node is lost and this server takes its place, join with replaces => %u",
-					 w.node, name ? "name" : "address", name ? "name" : "address", w.node);
+			snprintf(a->text, sizeof(a->text), "node %u of the cluster has this %s; choose another %s, or, if that node is lost, join with replaces => %u or first run SELECT nodedb.remove_node(%u) on any other node",
+					 w.node, name ? "name" : "address", name ? "name" : "address", w.node, w.node);
 		}
 		else
 			refuse(a, "another node has this system identifier; a copied data directory cannot join");

@@ -118,6 +118,7 @@ def a_lost_key_is_reported_and_can_be_replaced(c: Cluster) -> None:
     poll("node 3 to report its key", lambda: "WRONG NODE KEY" in status(c, 3))
     command = "SELECT nodedb.set_node_key(3, '%s')" % fingerprint(c, 3)
     equal(command in status(c, 3), True, status(c, 3))
+    equal("Nothing is wrong" in status(c, 3), False, status(c, 3))
     poll("node 1 to name the cause", lambda: any(
         "no link to node 3" in line and "key" in line for line in status(c, 1).splitlines()))
     equal(c.value(1, "SELECT connected FROM nodedb.nodes WHERE node_id = 3"), "f")
