@@ -32,6 +32,7 @@
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/snapmgr.h"
+#include "witness.h"
 
 PG_MODULE_MAGIC;
 
@@ -92,6 +93,11 @@ void damage_add(Oid relid, const char *name, const char *reason)
 bool range_is_comparable(Oid relid)
 {
 	return false;
+}
+
+uint32 witness_count_data_voters(void)
+{
+	return 3;
 }
 
 void compare_note_difference(void)
