@@ -160,6 +160,8 @@ def quarantined_nodes_are_mended_by_themselves(c):
             session.execute("SET nodedb.replicate_ddl = off")
             session.execute("CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql"
                             " AS 'SELECT 0'")
+            # A copy does not replace a function that is known to be node-local.
+            session.execute("SECURITY LABEL FOR nodedb ON FUNCTION f(int) IS NULL")
     c.execute(1, "INSERT INTO unlike VALUES (1), (2)")
     for i in strange:
         with c.connect(i, consistency="local") as session:
@@ -177,7 +179,8 @@ def quarantined_nodes_are_mended_by_themselves(c):
     equal([under_way(c, i) for i in strange], [False, False])
     c.start(2)
     mended = set()
-    while len(mended) < 2:
+
+    def both_are_rebuilt():
         for i in set(strange) - mended:
             try:
                 equal(all(under_way(c, i) for i in strange), False, "both at once")
@@ -185,7 +188,9 @@ def quarantined_nodes_are_mended_by_themselves(c):
                     mended.add(i)
             except Error:                                   # it restarts
                 pass
-        time.sleep(0.1)
+        return len(mended) == 2
+
+    poll("both nodes are rebuilt", both_are_rebuilt, 300)
     for i in strange:
         came_back(c, i)
     same_everywhere(c, "unlike", "written")
