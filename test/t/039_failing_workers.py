@@ -2,7 +2,7 @@
 """A background worker that fails reports the error to the waiting client, and one failing job does
 not stop the others."""
 from harness import equal, fails, long_test, main, poll, setup, test
-from scenario import SECONDS, local, make
+from scenario import SECONDS, Session, local, make
 
 setup(nodes=3, conf=["wal_level = logical", "nodedb.shard_online_size = 0"])
 
@@ -69,6 +69,21 @@ def a_wrong_plugin_is_refused_at_once(c):
     fails("42501" if restricted else "58P01", c.execute, 1, create % "pgouptut")
     fails("42501" if restricted else "22023", c.execute, 1, create % "plpgsql")
     equal(c.value(1, "SELECT count(*) FROM nodedb.slots"), "0")
+
+
+@test
+def dropping_a_slot_waits_for_an_update_of_its_position(c):
+    c.execute(1, "CALL nodedb.create_slot('moving', 'pgoutput')")
+    with Session(c, 2, "BEGIN") as updater, Session(c, 3) as dropper:
+        updater.execute("UPDATE nodedb.slots SET confirmed = confirmed")
+        dropper.start("SELECT nodedb.drop_slot('moving')")
+        waits = "SELECT count(*) FROM nodedb.locks WHERE blocker_pid = %s" % updater.pid
+        poll("drop_slot() waits", lambda: c.value(3, waits) != "0", SECONDS)
+        updater.execute("COMMIT")
+        equal(dropper.end(), "ok")
+    for i in c:
+        poll("no slot on node %d" % i,
+             lambda: local(c, i, "SELECT count(*) FROM pg_replication_slots") == "0", SECONDS)
 
 
 @test

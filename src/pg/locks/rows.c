@@ -104,13 +104,17 @@ void row_locks_forget(bool whole_transaction)
 
 /* ---- one call ---- */
 
-/* No other node can have rows of a table that this transaction has created. */
+/*
+ * No other node can have rows of a table that this transaction has created. Of nodedb's own tables,
+ * only those need locks in which a client's statement could conflict with another node's change.
+ */
 static bool needs_locks(Relation rel)
 {
 	return lock_owner_policy() != LOCK_POLICY_NONE &&
 		   rel->rd_createSubid == InvalidSubTransactionId &&
 		   (RelationGetNamespace(rel) != nodedb_schema_oid() ||
-			strcmp(RelationGetRelationName(rel), "large_objects") == 0);
+			strcmp(RelationGetRelationName(rel), "large_objects") == 0 ||
+			strcmp(RelationGetRelationName(rel), "slots") == 0);
 }
 
 static void begin_call(RowCall *call, Relation rel)
