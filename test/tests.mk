@@ -18,7 +18,7 @@ help-tests: help-build
 	@echo "                       T=store selects the tests with that text in their name"
 	@echo "make check             test the core, without a server"
 	@echo "make test-long         make test with the slow tests, a short test-assert and test-majors (hours)"
-	@echo "make test-majors       the tests that need a server, on PostgreSQL 16, 17 and 18; MAJORS=17 selects"
+	@echo "make test-majors       the cluster tests on PostgreSQL 16, 17 and 18; MAJORS=17 selects"
 	@echo "make test-assert       cluster tests with assertions and sanitizers; T='010 030' selects some"
 	@echo "make test-pg           PostgreSQL's regression and isolation suites, compared with heap tables"
 	@echo "make test-clients      client drivers with node failures; CLIENTS='jdbc node' selects some"
@@ -198,13 +198,15 @@ test-long:
 	@NODEDB_LONG=1 $(MAKE) --no-print-directory test
 	@$(MAKE) --no-print-directory test-assert T=--short
 	@NODEDB_LONG=1 $(MAKE) --no-print-directory test-majors
+	@NODEDB_LONG=1 $(MAKE) --no-print-directory test PG=18 ONLY=suites
 
 # Debian 12 has no pgvector, so its test runs on these versions, for which conda-forge has it.
 MAJORS ?= 16 17 18
 test-majors:
 	@failed=; for major in $(MAJORS); do \
 		echo "PostgreSQL $$major"; \
-		PG=$$major test/deps pgvector && $(MAKE) --no-print-directory test PG=$$major || failed="$$failed $$major"; \
+		PG=$$major test/deps pgvector && $(MAKE) --no-print-directory test PG=$$major ONLY='$(or $(ONLY),pg isolation cluster)' || \
+			failed="$$failed $$major"; \
 	done; \
 	[ -z "$$failed" ] || { echo "The tests failed on PostgreSQL$$failed." >&2; exit 1; }
 
