@@ -522,10 +522,15 @@ def a_statement_is_run_again(c):
 		one.start(PAY)
 		stopped(c, 1, "before-propose", one.pid)
 		equal(run(c, 2, SKIP_LOCKS, "UPDATE c SET v = 'other' WHERE id = 4000"), "ok")
-		for attempt in range(2):
+		release(c, 1, "before-propose")
+		stopped(c, 1, "before-propose", one.pid)
+
+		def has_ended():
+			"""A leader change, as after the previous test's restarts, can cost another attempt."""
 			release(c, 1, "before-propose")
-			if attempt == 0:
-				stopped(c, 1, "before-propose", one.pid)
+			return not one.busy()
+
+		poll("the end of the statement", has_ended, SECONDS)
 		equal(one.end(), "ok")
 	equal(paid(c), before + 1)
 
