@@ -5,8 +5,8 @@
 
 TEST_GOALS := check test test-pg test-clients test-apps test-packages test-assert test-long \
 	test-majors test-build workload history sim mutants explore explore-mutants spin fuzz fuzz-merge coverage \
-	bench bench-galera bench-account bench-arrays bench-copies bench-locks bench-contention \
-	bench-adoption bench-hot bench-large bench-several bench-core format lint
+	bench bench-all bench-galera bench-report bench-account bench-arrays bench-copies bench-locks \
+	bench-contention bench-adoption bench-hot bench-large bench-several bench-core format lint
 .PHONY: help-tests $(TEST_GOALS)
 # Build for the PostgreSQL that the tests run on, whichever pg_config is on the PATH.
 $(TEST_GOALS): export PG := $(TEST_PG)
@@ -35,8 +35,10 @@ help-tests: help-build
 	@echo "make fuzz-merge        add the useful inputs that it found to test/fuzz/corpus"
 	@echo "make coverage          line and branch coverage of the core, in build/coverage"
 	@echo "make lint              run the checks of test/lint; make format runs clang-format on FILES"
-	@echo "make bench             compare with plain PostgreSQL and synchronous replication, then Galera"
-	@echo "make bench-galera      compare with MariaDB Galera"
+	@echo "make bench             compare with synchronous streaming replication on the main workloads"
+	@echo "make bench-all         all workloads, also compared with MariaDB Galera and one server"
+	@echo "make bench-galera      the main workloads, also compared with MariaDB Galera"
+	@echo "make bench-report      put the last results and their chart in docs/performance.md"
 	@echo "make bench-account     CPU time, wake-ups and system calls of a commit and of a strong read"
 	@echo "make bench-arrays      slices and loads of an array, compared with a plain table"
 	@echo "make bench-copies      node copies, compared with pg_basebackup"
@@ -248,12 +250,20 @@ spin:
 	test/spin/run.sh
 
 bench:
+	@test/deps bench
 	@test/bench/run.py $(BENCH_ARGS)
-	@$(if $(BENCH_ARGS),,$(MAKE) --no-print-directory bench-galera)
+
+bench-all:
+	@test/deps bench
+	@test/bench/run.py --all $(BENCH_ARGS)
 
 bench-galera:
 	@test/deps bench
-	@test/bench/galera.py $(BENCH_ARGS)
+	@test/bench/run.py --without plain orm tpcc sysbench pgbench-1 pgbench-16 reads $(BENCH_ARGS)
+
+bench-report:
+	@test/deps bench
+	@test/bench/report.py $(BENCH_ARGS)
 
 bench-account:
 	@test/bench/account.py $(BENCH_ARGS)

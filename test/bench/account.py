@@ -29,7 +29,8 @@ import time
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
 import cluster  # noqa: E402
-import run  # noqa: E402
+from suite import systems  # noqa: E402
+from suite.hardware import Hardware  # noqa: E402
 
 # By what a process does in a transaction. A call that is in no kind counts as "other".
 CALLS = collections.OrderedDict((
@@ -227,14 +228,14 @@ def of_cluster(c, scale, seconds, only=""):
 
 
 def of_streaming(system, scale, seconds, only=""):
-    """The same of run.py's Sync: what users have now."""
+    """The same tables for streaming replication."""
     servers = {"primary": system.servers[:1], "standbys": system.servers[1:]}
     texts = []
     with tempfile.TemporaryDirectory() as directory:
         for name, arguments in works(scale, directory):
             what = "streaming replication: " + name
             if only in what and "read" not in name:
-                dsn = system.primary.dsn("postgres")
+                dsn = system.dsn()
                 texts.append(what + "\n" + table(*measure(servers, dsn, arguments, seconds)))
     return "\n\n".join(texts)
 
@@ -249,17 +250,19 @@ def main():
     directory = tempfile.mkdtemp(prefix="nodedb-account-")
     os.chmod(directory, 0o755)
     try:
-        for kind, account in ((run.Nodedb, lambda s, *rest: of_cluster(s.cluster, *rest)),
-                              (run.Sync, of_streaming)):
-            system = kind(directory)
+        hardware = Hardware(directory)
+        for kind, account in ((systems.Nodedb, lambda s, *rest: of_cluster(s.cluster, *rest)),
+                              (systems.Streaming, of_streaming)):
+            system = kind(os.path.join(directory, kind.name), hardware)
             try:
-                dsn = next(iter(system.dsns().values()))
-                run.pgbench(dsn, "-i", "-q", "-s", str(options.scale))
-                system.settle()
+                system.use()
+                cluster.run(os.path.join(cluster.BIN, "pgbench"), "-i", "-q", "-s",
+                            str(options.scale), system.dsn())
+                system.finish_loading("public")
                 text = account(system, options.scale, options.seconds, options.only)
                 print(text + "\n", flush=True)
             finally:
-                system.down()
+                system.stop(kill=True)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
 

@@ -1,235 +1,130 @@
 #!/usr/bin/env python3
-"""nodedb beside what its users have now, on this machine, in one run. `make bench` runs it; BENCH_ARGS="--seconds 20 --rounds 5" and so on.
+"""Compare nodedb with streaming replication, Galera and one server (`make bench`).
 
-Four systems stand at the same time, one works at a time, in turns (A B C D A B C D), so that a slow minute of the machine meets all:
-    plain     one server, heap tables, nothing replicated: the upper bound
-    sync      streaming replication: primary and two standbys, synchronous_standby_names = 'ANY 1 (...)', synchronous_commit = on
-    nodedb    three nodes; the load is on the leader of the data group, then ("nodedb-f") on a follower,
-              then ("nodedb-l") on the leader again, with nodedb.read_consistency = local: what strong reads cost,
-              and ("nodedb-t") = leased: what a lease saves of that, and ("nodedb-b") = bounded
-    no-tls    the same three nodes without TLS between them; the load is on the leader, then ("no-tls-f") on a follower
-Work: pgbench -N (updates without the hot rows) with 1 and with 16 clients, and -S (reads) with 16. Writes run on the disk as it is and once more
-as if each fsync took one and four milliseconds longer, for all servers alike (slowdisk.c): a commit waits for one fsync here and for two in a row with streaming
-replication, which shows on disks that are slower than this machine's may be, as those of virtual machines are. Medians over the rounds, and their ratio to plain. Everything shares the machine's processors and its one disk: ratios count, absolute figures do not.
+Without names or --only, the program runs the short form, which leaves out Galera and the single
+server. docs/performance.md describes the method and the workloads.
 """
 import argparse
+import datetime
 import os
-import re
-import statistics
-import struct
+import signal
+import subprocess
 import sys
 import tempfile
 import time
 
 sys.dont_write_bytecode = True
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
-import cluster  # noqa: E402
-import pq  # noqa: E402
-from postgres import BUILD  # noqa: E402
+from suite import HERE, bulk, commits, distance, replay, throughput  # noqa: E402
+from suite.hardware import Hardware, without_simulation  # noqa: E402
+from suite.lab import KINDS, Lab, Measurement, Options  # noqa: E402
+from suite.results import Results  # noqa: E402
+import postgres  # noqa: E402
 
-ONE = ["-N", "-c", "1"]
-MANY = ["-N", "-c", "16", "-j", "2"]
-# name, microseconds added to an fsync, what pgbench does
-WORK = (("-N, 1 client", 0, ONE), ("-N, 16 clients", 0, MANY), ("-S, 16 clients", 0, ["-S", "-c", "16", "-j", "2"]),
-		("-N, 1, +1 ms", 1000, ONE), ("-N, 1, +4 ms", 4000, ONE), ("-N, 16, +4 ms", 4000, MANY))
-STANDBY_CONF = """
-primary_conninfo = 'host=127.0.0.1 port={primary} user=postgres application_name=standby{number}'
-"""
+SHORT = (distance.ORM, throughput.TPCC, throughput.SYSBENCH, *throughput.PGBENCH)
+# The most important measurements come first, because --minutes drops the last ones. Those that
+# need the same server settings are next to each other, which saves restarts.
+ALL = (*SHORT, replay.APPLIER, commits.SIZES, commits.CHECKPOINT, bulk.PAIR, commits.TURNSTILE,
+       *replay.SLOW_READS, throughput.READS, *throughput.FURTHER, bulk.THREE)
 
 
-def pgbench(dsn, *options):
-	return cluster.run(os.path.join(cluster.BIN, "pgbench"), *options, dsn)
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter,
+        epilog="measurements (* is in the short form):\n" + "\n".join(
+            f" {'*' if m in SHORT else ' '}{m.name:<16}{m.description}" for m in ALL))
+    add = parser.add_argument
+    add("names", nargs="*", metavar="NAME", help="the measurements to run")
+    add("--all", action="store_true", help="run all measurements")
+    add("--only", metavar="TEXT", help="run the measurements whose description contains TEXT")
+    add("--skip", action="append", default=[], metavar="NAME", help="leave out a measurement")
+    add("--without", action="append", default=[], choices=[kind.name for kind in KINDS],
+        metavar="SYSTEM", help="leave out nodedb, streaming, galera or plain")
+    add("--seconds", type=int, default=3, help="the length of one run (default: 3)")
+    add("--rounds", type=int, default=3, help="runs of each system (default: 3)")
+    add("--minutes", type=float, help="start no measurement after this time")
+    add("--scale", type=int, default=20, help="pgbench's scale (default: 20)")
+    add("--rows", type=int, default=1000000, help="rows of a large statement (default: 1000000)")
+    add("--set", action="append", default=[], metavar="NAME=VALUE", dest="settings",
+        help="a setting for all PostgreSQL servers")
+    add("--data", metavar="DIRECTORY", help="keep the servers' data here for the next run")
+    add("--prepare", action="store_true", help="with --data: load the data, but measure nothing")
+    add("--results", default=f"{postgres.BUILD}/bench.json", metavar="FILE",
+        help="where results are written as they arrive (default: %(default)s)")
+    add("--append", action="store_true", help="keep the other measurements in the results file")
+    add("--output", default=f"{postgres.BUILD}/bench.txt", metavar="FILE",
+        help="where the tables are written (default: %(default)s)")
+    add("--account", default="-", metavar="TEXT",
+        help="also print the tables of account.py whose name contains TEXT")
+    arguments = parser.parse_args()
+    for name in set(arguments.names + arguments.skip) - {m.name for m in ALL}:
+        parser.error(f'there is no measurement "{name}"')
+    if min(arguments.seconds, arguments.rounds, arguments.scale, arguments.rows) < 1:
+        parser.error("--seconds, --rounds, --scale and --rows must be at least 1")
+    if arguments.prepare and not arguments.data:
+        parser.error("--prepare needs --data")
+    if not (arguments.names or arguments.all or arguments.only is not None):
+        arguments.names = [m.name for m in SHORT]
+        arguments.without += ["galera", "plain"]
+    if not select(arguments):
+        parser.error("no measurement is selected")
+    return arguments
 
 
-class Plain:
-	name = "plain"
-
-	def __init__(self, directory):
-		self.dir = os.path.join(directory, self.name)
-		os.makedirs(self.dir)
-		self.servers = []
-		self.primary = self.add()
-
-	def add(self):
-		server = cluster.Server(self.dir, len(self.servers) + 1, "127.0.0.1", *cluster.free_ports(2))
-		self.servers.append(server)
-		server.initdb(cluster.CONF)
-		server.start()
-		return server
-
-	def dsns(self):
-		return {self.name: self.primary.dsn("postgres")}
-
-	def settle(self):
-		with pq.Connection(self.primary.dsn("postgres")) as connection:
-			connection.execute("CHECKPOINT")
-
-	def down(self):
-		for server in self.servers:
-			server.kill()
+def select(arguments: argparse.Namespace) -> list[Measurement]:
+    return [m for m in ALL if (not arguments.names or m.name in arguments.names)
+            and (arguments.only or "") in m.description and m.name not in arguments.skip]
 
 
-class Sync(Plain):
-	name = "sync"
-
-	def __init__(self, directory, conf=""):
-		"""conf: for primary and standbys; the primary's takes effect when it is started again."""
-		super().__init__(directory)
-		self.conf = conf
-		for number in (1, 2):
-			self.add_standby(number)
-		self.primary.configure("synchronous_standby_names = 'ANY 1 (standby1, standby2)'\nsynchronous_commit = on\n")
-		with pq.Connection(self.primary.dsn("postgres")) as connection:
-			connection.execute("SELECT pg_reload_conf()")
-			cluster.poll("two standbys", lambda: connection.value("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == "2")
-
-	def add_standby(self, number):
-		server = cluster.Server(self.dir, len(self.servers) + 1, "127.0.0.1", *cluster.free_ports(2))
-		self.servers.append(server)
-		os.makedirs(server.dir)
-		if os.geteuid() == 0:
-			cluster.shutil.chown(server.dir, "postgres", "postgres")
-		cluster.run(os.path.join(cluster.BIN, "pg_basebackup"), "-D", server.data, "-d", self.primary.dsn("postgres"), "-c", "fast",
-					cwd="/", **cluster.as_postgres())
-		server.configure(cluster.CONF + STANDBY_CONF.format(primary=self.primary.port, number=number) + self.conf)
-		open(os.path.join(server.data, "standby.signal"), "w").close()
-		server.start()
+def describe_conditions(options: Options, hardware: Hardware) -> str:
+    return ", ".join([
+        str(datetime.date.today()), f"PostgreSQL {postgres.MAJOR}", f"{os.cpu_count()} cores",
+        f"an fsync takes {hardware.real_fsync_us() / 1000:.1f} ms",
+        f"`--rounds {options.rounds} --seconds {options.seconds} --scale {options.scale}`",
+        *(f"`{setting}`" for setting in options.settings)])
 
 
-class Nodedb:
-	name = "nodedb"
-	conf = ["nodedb.lease_clock = trusted"]
-
-	def __init__(self, directory):
-		self.cluster = cluster.Cluster(3, os.path.join(directory, self.name), conf=self.conf)
-		self.cluster.up()
-
-	def dsns(self):
-		leader = self.cluster.leader()
-		follower = next(i for i in self.cluster if i != leader)
-		level = " options='-c nodedb.read_consistency=%s'"
-		return {"nodedb": self.cluster.dsn(leader), "nodedb-f": self.cluster.dsn(follower),
-				"nodedb-l": self.cluster.dsn(leader) + level % "local", "nodedb-t": self.cluster.dsn(leader) + level % "leased",
-				"nodedb-b": self.cluster.dsn(leader) + level % "bounded"}
-
-	def settle(self):
-		self.cluster.wait_caught_up()
-		for i in self.cluster:
-			self.cluster.execute(i, "CHECKPOINT")
-
-	def down(self):
-		self.cluster.down()
+def run_measurements(arguments: argparse.Namespace, results: Results, scratch: str) -> None:
+    options = Options(arguments.seconds, arguments.rounds, arguments.scale, arguments.rows,
+                      arguments.without, arguments.settings, arguments.prepare)
+    hardware = Hardware(scratch)
+    lab = Lab(os.path.abspath(arguments.data or scratch), hardware, options, results,
+              describe_conditions(options, hardware))
+    selected, finished = select(arguments), False
+    try:
+        for number, measurement in enumerate(selected, 1):
+            if arguments.minutes and time.monotonic() - lab.began > 60 * arguments.minutes:
+                lab.say("out of time for: " + " ".join(m.name for m in selected[number - 1:]))
+                break
+            lab.say(f"[{number}/{len(selected)}] {measurement.name}: {measurement.description}")
+            lab.measure(measurement)
+        finished = True
+    finally:
+        lab.stop(kill=not (finished and arguments.data))
+    lab.say("done")
 
 
-class WithoutTls(Nodedb):
-	"""A cluster whose nodes register no keys, like one that was upgraded and has not turned TLS on."""
-	name = "no-tls"
-	conf = Nodedb.conf + ["nodedb.register_key = off"]
-
-	def dsns(self):
-		dsns = super().dsns()
-		return {"no-tls": dsns["nodedb"], "no-tls-f": dsns["nodedb-f"]}
-
-
-def tls_cost(results):
-	lines = ["%-18s%20s%20s" % ("TLS on / off", "at the leader", "at a follower")]
-	for work, tps in results.items():
-		ratios = [statistics.median(tps["nodedb" + at]) / statistics.median(tps["no-tls" + at]) for at in ("", "-f")]
-		lines.append("%-18s%20.2f%20.2f" % (work, *ratios))
-	return "\n".join(lines)
-
-
-class Disk:
-	"""The disk under all servers, as slow as wanted (slowdisk.c)."""
-
-	def __init__(self, directory):
-		self.path = os.path.join(directory, "fsync_us")
-		library = os.path.join(directory, "slowdisk.so")
-		cluster.run("gcc", "-O2", "-shared", "-fPIC", "-D_GNU_SOURCE", "-o", library, os.path.join(os.path.dirname(os.path.realpath(__file__)), "slowdisk.c"), "-ldl")
-		self.add(0)
-		os.environ["NODEDB_SLOWDISK"] = self.path
-		os.environ["LD_PRELOAD"] = library
-
-	def add(self, microseconds):
-		# in place: the servers have it mapped
-		with open(self.path, "r+b" if os.path.exists(self.path) else "wb") as file:
-			file.write(struct.pack("=I", microseconds))
-
-	def fsync_us(self):
-		"""What an fsync costs here: the median of some."""
-		path = os.path.join(os.path.dirname(self.path), "probe")
-		taken = []
-		with open(path, "wb") as file:
-			for _ in range(200):
-				file.write(b"x" * 512)
-				file.flush()
-				began = time.monotonic()
-				os.fdatasync(file.fileno())
-				taken.append(time.monotonic() - began)
-		os.unlink(path)
-		return statistics.median(taken) * 1e6
-
-
-def table(results, names):
-	lines = ["%-18s" % "tps (ratio)" + "".join("%20s" % name for name in names)]
-	for work in results:
-		base = statistics.median(results[work]["plain"])
-		cells = []
-		for name in names:
-			median = statistics.median(results[work][name])
-			cells.append("%20s" % ("%.0f (%.2f)" % (median, median / base)))
-		lines.append("%-18s" % work + "".join(cells))
-	return "\n".join(lines)
-
-
-def main():
-	parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-	parser.add_argument("--seconds", type=int, default=10, help="of each measurement")
-	parser.add_argument("--rounds", type=int, default=3)
-	parser.add_argument("--scale", type=int, default=10)
-	parser.add_argument("--only", default="", metavar="TEXT", help="measurements whose name holds this")
-	parser.add_argument("--account", default="at the leader", metavar="TEXT", help="tables of account.py whose name holds this; - for none")
-	parser.add_argument("--output", default=BUILD + "/bench.txt")
-	options = parser.parse_args()
-
-	directory = tempfile.mkdtemp(prefix="nodedb-bench-")
-	os.chmod(directory, 0o755)
-	systems = []
-	disk = Disk(directory)
-	try:
-		for kind in (Plain, Sync, WithoutTls, Nodedb):
-			systems.append(kind(directory))
-			pgbench(next(iter(systems[-1].dsns().values())), "-i", "-q", "-s", str(options.scale))
-			print("%s is ready" % systems[-1].name, flush=True)
-		results = {work[0]: {} for work in WORK if options.only in work[0]}
-		for round_number in range(options.rounds):
-			for work, extra_us, arguments in (w for w in WORK if w[0] in results):
-				for system in systems:
-					for name, dsn in system.dsns().items():
-						disk.add(0)
-						system.settle()
-						disk.add(extra_us)
-						out = pgbench(dsn, "-n", "-T", str(options.seconds), "--max-tries=100", *arguments)
-						tps = float(re.search(r"^tps = ([0-9.]+)", out, re.M).group(1))
-						results[work].setdefault(name, []).append(tps)
-						print("round %d  %-16s %-9s %8.0f tps" % (round_number + 1, work, name, tps), flush=True)
-		text = table(results, list(next(iter(results.values())))) + "\n\n" + tls_cost(results)
-		print("\nmedians of %d rounds of %d s, scale %d, %d processors, an fsync takes %.0f us (+n ms: as much more)\n%s" %
-			  (options.rounds, options.seconds, options.scale, os.cpu_count(), disk.fsync_us(), text))
-		if options.account != "-":
-			disk.add(0)
-			costs = account.of_cluster(systems[-1].cluster, options.scale, 1, options.account)
-			print("\nfor one transaction (account.py says what the columns are)\n" + costs)
-			text += "\n\n" + costs
-		os.makedirs(os.path.dirname(options.output) or ".", exist_ok=True)
-		with open(options.output, "w") as out:
-			out.write(text + "\n")
-	finally:
-		for system in systems:
-			system.down()
-		cluster.shutil.rmtree(directory, ignore_errors=True)
+def main() -> None:
+    arguments = parse_arguments()
+    results = Results(arguments.results)
+    if arguments.append and os.path.exists(results.path):
+        results.load()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    with tempfile.TemporaryDirectory(prefix="nodedb-bench-") as scratch:
+        os.chmod(scratch, 0o755)
+        run_measurements(arguments, results, scratch)
+    if not arguments.prepare:
+        text = results.markdown()
+        if arguments.account != "-":
+            text += "\n" + subprocess.check_output(
+                [os.path.join(HERE, "..", "account.py"), "--seconds=1",
+                 f"--scale={arguments.scale}", f"--only={arguments.account}"], text=True,
+                env=without_simulation())
+        print("\n" + text, end="")
+        os.makedirs(os.path.dirname(arguments.output) or ".", exist_ok=True)
+        with open(arguments.output, "w", encoding="utf-8") as file:
+            file.write(text)
+    sys.exit(1 if results.failures() else 0)
 
 
 if __name__ == "__main__":
-	import account  # it uses the systems above
-	main()
+    main()

@@ -6,7 +6,7 @@
     2pc        one row each in two plain servers: PREPARE TRANSACTION on both at once, COMMIT PREPARED on both at once. Nothing is replicated there.
     2pc-sync   the same over two servers that each wait for one of two standbys (quorum-synchronous streaming replication): what is committed is on two disks, as with nodedb
 Three nodes with eight data groups; clients on all nodes. Then pgbench -N, the work of `make bench`, on this cluster and on one with a single data group: what groups that are not
-used cost. Every transaction runs on the disk as it is and, for all servers alike, as if each fsync took longer (slowdisk.c). In turns; medians over the rounds.
+used cost. Every transaction runs on the disk as it is and, for all servers alike, as if each fsync took longer (suite/hardware.c). In turns; medians over the rounds.
 """
 import argparse
 import os
@@ -17,8 +17,10 @@ import tempfile
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.dirname(os.path.realpath(__file__)))
-import run  # noqa: E402
-from run import cluster  # noqa: E402
+from suite.hardware import Hardware  # noqa: E402
+from suite.systems import Nodedb, Plain, Streaming  # noqa: E402
+from suite.workloads import PGBENCH  # noqa: E402
+import cluster  # noqa: E402
 
 GROUPS = 8
 ROWS = 100000
@@ -31,13 +33,14 @@ def fill(execute, tables):
 		execute("INSERT INTO t%d SELECT i, 0 FROM generate_series(1, %d) i" % (number, ROWS))
 
 
-def prepared(server):
-	"""One that can prepare transactions, with the table."""
-	server.configure(PREPARED)
-	server.stop()
-	server.start()
-	with run.pq.Connection(server.dsn("postgres")) as connection:
-		fill(connection.execute, 1)
+class EightGroups(Nodedb):
+	init_options = "data_groups => %d" % GROUPS
+
+
+def settle(system):
+	if isinstance(system, Nodedb):
+		system.cluster.wait_caught_up()
+	system.checkpoint()
 
 
 def build(directory):
@@ -61,32 +64,22 @@ def main():
 	systems = []
 	try:
 		load = build(directory)
-		disk = run.Disk(directory)
-		plain = run.Plain(directory)
-		systems.append(plain)
-		plain.add()
-		for server in plain.servers:
-			prepared(server)
-		replicated = []
-		for name in ("first", "second"):
-			os.makedirs(os.path.join(directory, name))
-			replicated.append(run.Sync(os.path.join(directory, name), PREPARED))
-			systems.append(replicated[-1])
-			prepared(replicated[-1].primary)
-		single = run.Nodedb.__new__(run.Nodedb)
-		single.cluster = cluster.Cluster(3, os.path.join(directory, "single"))
-		eight = run.Nodedb.__new__(run.Nodedb)
-		eight.cluster = cluster.Cluster(3, os.path.join(directory, "eight"), init_options="data_groups => %d" % GROUPS)
-		for system in (single, eight):
+		hardware = Hardware(directory)
+		for number, kind in enumerate((Plain, Plain, Streaming, Streaming, Nodedb, EightGroups)):
+			system = kind(os.path.join(directory, str(number)), hardware)
 			systems.append(system)
-			system.cluster.up()
-			run.pgbench(system.cluster.dsn(1), "-i", "-q", "-s", "10")
+			if isinstance(system, Nodedb):
+				system.use()
+				cluster.run(PGBENCH, "-i", "-q", "-s", "10", system.dsn())
+			else:
+				system.use([PREPARED])
+				fill(lambda text: system.execute(text, "public"), 1)
+		plain, replicated, single, eight = systems[:2], systems[2:4], systems[4], systems[5]
 		fill(lambda text: eight.cluster.execute(1, text), GROUPS)
 		for number in range(1, GROUPS + 1):
 			eight.cluster.execute(1, "SELECT nodedb.place_table('t%d', %d)" % (number, number))
-		systems[-1].settle()
 
-		modes = {"one": [eight.cluster.dsn(i) for i in eight.cluster], "2pc": [s.dsn("postgres") for s in plain.servers], "2pc-sync": [s.primary.dsn("postgres") for s in replicated]}
+		modes = {"one": [eight.cluster.dsn(i) for i in eight.cluster], "2pc": [s.dsn() for s in plain], "2pc-sync": [s.dsn() for s in replicated]}
 		modes["several"] = modes["one"]
 		os.environ["TABLES"] = str(GROUPS)
 		seen = {}
@@ -94,18 +87,18 @@ def main():
 			for extra_us in options.fsync:
 				for clients in options.clients:
 					for mode, dsns in modes.items():
-						disk.add(0)
+						hardware.set_delays()
 						for system in systems:
-							system.settle()
-						disk.add(extra_us)
+							settle(system)
+						hardware.set_delays(fsync_us=extra_us)
 						out = cluster.run(load, mode.removesuffix("-sync"), str(clients), str(options.seconds), str(ROWS), *dsns).split()
 						seen.setdefault((extra_us, clients), {}).setdefault(mode, []).append([int(word) for word in out[-5:]])
 						print("round %d  +%d us, %d clients, %-8s %s committed, %s again, median %s us, 99 %% below %s us" %
 							  (round_number + 1, extra_us, clients, mode, out[-5], out[-4], out[-2], out[-1]), flush=True)
-			disk.add(0)
+			hardware.set_delays()
 			for name, system in (("1 group", single), ("8 groups", eight)):
-				system.settle()
-				out = run.pgbench(system.cluster.dsn(system.cluster.leader()), "-n", "-T", str(options.seconds), "--max-tries=100", *run.MANY)
+				settle(system)
+				out = cluster.run(PGBENCH, "-n", "-N", "-c", "16", "-j", "2", "-T", str(options.seconds), "--max-tries=100", system.cluster.dsn(system.cluster.leader()))
 				tps = float(re.search(r"^tps = ([0-9.]+)", out, re.M).group(1))
 				seen.setdefault("pgbench -N, 16 clients", {}).setdefault(name, []).append([tps])
 				print("round %d  pgbench -N, %-9s %8.0f tps" % (round_number + 1, name, tps), flush=True)
@@ -127,7 +120,7 @@ def main():
 			out.write("\n".join(lines) + "\n")
 	finally:
 		for system in systems:
-			system.down()
+			system.stop(kill=True)
 		cluster.shutil.rmtree(directory, ignore_errors=True)
 
 
