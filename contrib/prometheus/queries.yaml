@@ -40,6 +40,10 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_sequencer_ordered') AS sequencer_ordered,
       max(value) FILTER (WHERE name = 'nodedb_sequencer_decided') AS sequencer_decided,
       max(value) FILTER (WHERE name = 'nodedb_sequencer_unfinished') AS sequencer_unfinished,
+      max(value) FILTER (WHERE name = 'nodedb_turn_spun_total') AS turn_spun_total,
+      max(value) FILTER (WHERE name = 'nodedb_turn_spun_microseconds_total') AS turn_spun_microseconds_total,
+      max(value) FILTER (WHERE name = 'nodedb_turn_slept_total') AS turn_slept_total,
+      max(value) FILTER (WHERE name = 'nodedb_turn_slept_microseconds_total') AS turn_slept_microseconds_total,
       max(value) FILTER (WHERE name = 'nodedb_tickets_open') AS tickets_open,
       max(value) FILTER (WHERE name = 'nodedb_slot_wal_bytes') AS slot_wal_bytes,
       max(value) FILTER (WHERE name = 'nodedb_slot_keep_bytes') AS slot_keep_bytes,
@@ -153,6 +157,18 @@ nodedb:
     - sequencer_unfinished:
         usage: "GAUGE"
         description: "multi-group transactions whose outcome is not yet in the logs of all their groups"
+    - turn_spun_total:
+        usage: "COUNTER"
+        description: "commits that waited for the previous commit on an idle core"
+    - turn_spun_microseconds_total:
+        usage: "COUNTER"
+        description: "time in which commits that waited on an idle core kept later ones waiting"
+    - turn_slept_total:
+        usage: "COUNTER"
+        description: "commits that the previous commit had to wake"
+    - turn_slept_microseconds_total:
+        usage: "COUNTER"
+        description: "time in which commits that had to be woken kept later ones waiting"
     - tickets_open:
         usage: "GAUGE"
         description: "committed entries not yet applied on this node"

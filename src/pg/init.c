@@ -85,6 +85,8 @@
 #include "shards/online.h"
 #include "shmem.h"
 #include "stop_event.h"
+#include "request_buffer.h"
+#include "turnstile.h"
 #include "decoding/decoding.h"
 #include "voided.h"
 #include "witness.h"
@@ -100,6 +102,8 @@ void		_PG_init(void);
 
 static const ShmemModule modules[] = {
 	{retry_limits_size, retry_limits_init},
+	{turnstile_shmem_size, turnstile_shmem_init},
+	{request_buffer_shmem_size, request_buffer_shmem_init, request_buffer_pool_size},
 	{bulk_shmem_size, bulk_shmem_init},
 	{voided_shmem_size, voided_shmem_init},
 	{ddl_shards_shmem_size, ddl_shards_shmem_init},

@@ -4,6 +4,7 @@
 #include "shmem.h"
 #include "database_workers.h"
 #include "membership.h"
+#include "turnstile.h"
 #include "wait.h"
 
 #include "miscadmin.h"
@@ -263,32 +264,13 @@ nodedb_entry_passed(NdGroupId group, uint64 index)
 		ConditionVariableBroadcast(&nodedb_shared->applied_cv);
 }
 
-/* Wake whoever may commit now. */
-static void
-wake_turn(uint64 turn)
-{
-	NodedbTicket *t;
-
-	pg_memory_barrier();
-	if (turn >= pg_atomic_read_u64(&nodedb_shared->tickets_end))
-		return;
-	t = &nodedb_tickets[turn % TICKETS];
-	if (pg_atomic_read_u32(&t->owner) == TICKET_LOCAL)
-	{
-		int			procno = nodedb_slots[t->slot].pgprocno;
-
-		SetLatch(&ProcGlobal->allProcs[procno].procLatch);
-	}
-	else
-		database_workers_wake_next_applier();
-}
-
 void
 nodedb_advance(uint64 first, uint32 n)
 {
 	NodedbShared *s = nodedb_shared;
 
 	Assert(pg_atomic_read_u64(&s->turn) == first);
+	turnstile_leave(first, first + n);
 	SpinLockAcquire(&s->watermark_lock);
 	for (uint64 ticket = first; ticket < first + n; ticket++)
 	{
@@ -306,7 +288,7 @@ nodedb_advance(uint64 first, uint32 n)
 	}
 	pg_atomic_write_u64(&s->turn, first + n);
 	SpinLockRelease(&s->watermark_lock);
-	wake_turn(first + n);
+	turnstile_hand_over(first + n);
 	ConditionVariableBroadcast(&s->applied_cv);
 }
 

@@ -5,6 +5,7 @@
 
 #include "compare/compare.h"
 #include "shared/read_index.h"
+#include "turnstile.h"
 #include "wait.h"
 #include "serving.h"
 #include "shmem.h"
@@ -245,6 +246,10 @@ activity_metrics(MetricSink sink, void *arg)
 																					"this node knows"},
 			{"nodedb_sequencer_unfinished", pg_atomic_read_u64(&s->sequencer_unfinished), "multi-group transactions whose outcome is not yet in the "
 																						  "logs of all their groups"},
+			{"nodedb_turn_spun_total", turnstile_handover_count(TURNSTILE_SPUN), "commits that waited for the previous commit on an idle core"},
+			{"nodedb_turn_spun_microseconds_total", turnstile_handover_us(TURNSTILE_SPUN), "time in which commits that waited on an idle core kept later ones waiting"},
+			{"nodedb_turn_slept_total", turnstile_handover_count(TURNSTILE_SLEPT), "commits that the previous commit had to wake"},
+			{"nodedb_turn_slept_microseconds_total", turnstile_handover_us(TURNSTILE_SLEPT), "time in which commits that had to be woken kept later ones waiting"},
 			{"nodedb_tickets_open", pg_atomic_read_u64(&s->tickets_end) - pg_atomic_read_u64(&s->turn), "committed entries not yet applied on this node"},
 		};
 

@@ -18,6 +18,7 @@
 #include "launcher.h"
 #include "locks.h"
 #include "orphans.h"
+#include "request_buffer.h"
 
 #include "utils/hsearch.h"
 #include "utils/memutils.h"
@@ -165,10 +166,11 @@ static void
 copy_request(NodedbSlot *slot, NdBlob **copy)
 {
 	MemoryContext context = CurrentMemoryContext;
+	const char *bytes = request_buffer_bytes(slot);
 
-	if (slot->segment == DSM_HANDLE_INVALID)
+	if (bytes != NULL)
 	{
-		*copy = nd_blob_new(slot->bytes, slot->len);
+		*copy = nd_blob_new(bytes, slot->len);
 		return;
 	}
 	PG_TRY();
@@ -233,6 +235,7 @@ take(uint32 number)
 
 	if (slot_state(word) == SLOT_SUBMITTED || kind == ENTRY_CANCEL)
 		copy_request(slot, &blob);
+	request_buffer_release(slot);
 	pg_memory_barrier();
 	pg_atomic_write_u32(&slot->queued, 0);	/* the buffer is the backend's again */
 

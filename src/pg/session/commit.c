@@ -24,6 +24,8 @@
 #include "database_workers.h"
 #include "databases.h"
 #include "ledger.h"
+#include "request_buffer.h"
+#include "turnstile.h"
 #include "voided.h"
 #include "conflict.h"
 #include "notify.h"
@@ -35,7 +37,6 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "replication/syncrep.h"
-#include "storage/dsm.h"
 #include "storage/ipc.h"
 #include "storage/lmgr.h"
 #include "storage/predicate.h"
@@ -85,8 +86,6 @@ typedef struct InGroup
 } InGroup;
 
 static InGroup *in_group = NULL;
-
-static dsm_segment *request_segment = NULL; /* of this transaction's large requests */
 
 const CommitLocks *commit_locks = NULL;
 
@@ -283,7 +282,7 @@ enqueue(NodedbSlot *slot, SlotState state)
 	return head == 0;
 }
 
-/* Header and a piece of the body, from header into the slot or a segment; then SUBMITTED and linked. */
+/* Header and a piece of the body, copied into the request buffer; then SUBMITTED and linked. */
 static void
 submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint64 body_len)
 {
@@ -295,27 +294,7 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("nodedb's raft worker is not running"),
 						errhint("The server is starting or shutting down. Connect to another node.")));
 	wait_buffer_free(slot);
-	if (len <= SLOT_INLINE_BYTES)
-	{
-		to = slot->bytes;
-		slot->segment = DSM_HANDLE_INVALID;
-	}
-	else
-	{
-		if (request_segment != NULL && dsm_segment_map_length(request_segment) < len)
-		{
-			dsm_detach(request_segment);
-			request_segment = NULL;
-		}
-		if (request_segment == NULL)
-		{
-			request_segment = dsm_create(Max(len, CHUNK_BYTES + 4096), 0);
-			/* It is the transaction's: the resource owner of now may be a portal's, or a subtransaction's. */
-			dsm_pin_mapping(request_segment);
-		}
-		to = dsm_segment_address(request_segment);
-		slot->segment = dsm_segment_handle(request_segment);
-	}
+	to = request_buffer_reserve(slot, len);
 	memcpy(to, header->data, header->len);
 	if (body_len > 0)
 		writeset_read(body_offset, to + header->len, body_len);
@@ -504,8 +483,7 @@ tell(NdGroupId group, NdBuf *request, SlotState state)
 	told = pg_atomic_read_u32(&slot->queued) == 0;
 	if (told)
 	{
-		memcpy(slot->bytes, request->data, request->len);
-		slot->segment = DSM_HANDLE_INVALID;
+		memcpy(request_buffer_reserve(slot, request->len), request->data, request->len);
 		slot->group = group;
 		slot->kind = ENTRY_CANCEL;
 		slot->timeout_ms = 60000;
@@ -1002,8 +980,7 @@ commit_pre_commit(void)
 	synchronous_commit = tx.local_write ? SYNCHRONOUS_COMMIT_LOCAL_FLUSH : SYNCHRONOUS_COMMIT_OFF;
 
 	STOP_EVENT("before-turn");
-	/* Not before tickets_end shows the ticket, either: commit_base() of others looks there for what may be visible. Mostly the turn has come: nobody wakes us before it (shmem.h). */
-	while (pg_atomic_read_u64(&nodedb_shared->turn) != tx.ticket || pg_atomic_read_u64(&nodedb_shared->tickets_end) <= tx.ticket)
+	while (!turnstile_wait(tx.ticket, 1, 1000, wait_events[WAIT_COMMIT_TURN]))
 	{
 		if (slot->demoted_request == tx.request)
 			ereport(ERROR,
@@ -1013,8 +990,6 @@ commit_pre_commit(void)
 					 hint_outcome()));
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000, wait_events[WAIT_COMMIT_TURN]);
-		ResetLatch(MyLatch);
 	}
 	/* Decided while it waited: the applier has its ticket now, and passes over it. */
 	if (voided_name_ticket(tx.ticket))
@@ -1036,11 +1011,7 @@ end_of_transaction(void)
 	if (tx.sync_saved)
 		synchronous_commit = tx.sync_commit;
 	pop_outcome_context();
-	if (request_segment != NULL)
-	{
-		dsm_detach(request_segment);
-		request_segment = NULL;
-	}
+	request_buffer_end_transaction();
 	commit_action_forget();
 	commit_tables_forget();
 	if (tx.counter != 0)
