@@ -43,8 +43,10 @@ static LockLogState log_state(void *ctx, NdGroupId group)
 
 	if (g == NULL)
 		return (LockLogState){0};
-	return (LockLogState){
-		.last = store_last_index(n->store, group), .commit = g->commit, .delivered = g->delivered};
+	return (LockLogState){.last = store_last_index(n->store, group),
+						  .commit = g->commit,
+						  .delivered = g->delivered,
+						  .commit_bound = g->leads ? raft_commit_bound(g->raft) : 0};
 }
 
 static void expedite_log(void *ctx, NdGroupId group, NdNodeId peer, uint64_t index)

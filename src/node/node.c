@@ -180,6 +180,7 @@ static NdStatus start_group(Node *n, NodeGroup *g, RaftRestore *restore, char *e
 		/* whoever leads a data group waits for all that the sequencer's log says */
 		.frugal = id != ND_GROUP_SEQUENCER,
 		.spares = n->config.spares && id != ND_GROUP_SEQUENCER && id != ND_GROUP_META,
+		.confirm_handover = id != ND_GROUP_SEQUENCER && id != ND_GROUP_META,
 		.append_bytes_max = n->config.append_bytes_max, .inflight_max = n->config.inflight_max,
 		.inflight_bytes_max = n->config.inflight_bytes_max, .uncommitted_bytes_max = n->config.uncommitted_bytes_max,
 	};

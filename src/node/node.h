@@ -75,6 +75,8 @@ typedef struct NodeLease
 	uint64_t	commit;
 	uint64_t	until_us;
 	uint64_t	leads;
+	bool		covers;			/* raft_commit_covers(): a read may use `commit` without a round, if it is validated later */
+	uint64_t	handed_over;	/* raft_handed_over(): all such reads of this term are valid */
 } NodeLease;
 
 typedef enum NodeOutcome
@@ -139,6 +141,7 @@ typedef struct NodeConfig
 	uint32_t	entry_bytes_max;	/* larger proposals: ND_TOOBIG; not above StoreConfig.record_bytes_max; 0: WIRE_ENTRY_BYTES_MAX, which is also the most */
 	uint64_t	undurable_bytes_max;	/* in the store's buffers while the disk lags: above it no entries come in; 0: 128 MB */
 	uint32_t	sleep_after_ticks;	/* an idle group sleeps after so long (core/multiraft); 0: never */
+	bool		eager_offers;	/* for tests: followers may commit first even while the leader's sessions read (read.c) */
 	bool		spares;			/* followers that commits do not need get their entries in batches: the host calls node_feed_spares() */
 	bool		fixed_leaders;	/* leadership stays where it is: no balance between nodes (balance.c) */
 	uint32_t	orphan_ticks;	/* a member out of reach for so long loses what its transactions reserved and their chunks; 0: never (orphan.c) */

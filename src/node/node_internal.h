@@ -57,7 +57,7 @@
 #define NODE_FORWARDED_BYTES_MAX (64u << 20)
 #define NODE_BATCH_MAX 256				/* proposals in one raft_propose() */
 #define NODE_BATCH_BYTES (1u << 20)
-#define NODE_READ_ROUNDS 4				/* read rounds of one group under way */
+#define NODE_READ_ROUNDS 16				/* read rounds of one group under way */
 #define NODE_READS_MAX 65536			/* local reads that wait, over all groups */
 #define NODE_READ_OWN UINT64_MAX		/* token of the driver's own read of group 0; no host's */
 #define NODE_WAITING_BYTES_MAX (1u << 20)	/* of messages to one peer that wait for one flush */
@@ -347,6 +347,7 @@ struct NodeGroup
 	uint32_t	n_reads;
 	ReadWait   *reads;			/* in no round yet; newest first: order does not matter */
 	ReadRound	rounds[NODE_READ_ROUNDS];
+	uint64_t	offers_tick;	/* read.c: followers get no offers before this tick */
 
 	/* elections */
 	uint64_t	campaign_tick;	/* the leader's node is gone: campaign then; 0: no */

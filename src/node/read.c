@@ -8,6 +8,8 @@
  */
 #include "node_internal.h"
 
+#define OFFERS_ENTRY_FORMAT 6	/* members that read this entry format understand offers */
+
 NdStatus node_read(Node *n, NdGroupId group, uint64_t token, uint32_t deadline_ticks)
 {
 	NodeGroup  *g = node__group(n, group);
@@ -66,12 +68,31 @@ static void ask_again(NodeGroup *g, ReadRound *round)
 	round->context = 0;
 }
 
+/*
+ * An offer saves a follower one round trip per commit (core/raft/offer.c). But until it is
+ * acknowledged, the leader's sessions cannot read without a round, which may cost them one round trip
+ * per statement. So there are no offers while those sessions read, or use a lease.
+ */
+static void allow_offers(NodeGroup *g)
+{
+	Node	   *n = g->node;
+	bool		local_readers;
+
+	if (g->id == ND_GROUP_META || g->id == ND_GROUP_SEQUENCER || !node__ready(g))
+		return;
+	if (g->leads && g->n_reads > 0)
+		g->offers_tick = n->tick + n->config.election_ticks / 3 + 1;
+	local_readers = n->want_leases || n->tick < g->offers_tick;
+	raft_allow_offers(g->raft, node_format(n, WIRE_FORMAT_ENTRY) >= OFFERS_ENTRY_FORMAT && (!local_readers || n->config.eager_offers));
+}
+
 bool node__read_round(NodeGroup *g)
 {
 	Node	   *n = g->node;
 
 	if (g->reads == NULL || !node__ready(g))
 		return false;
+	allow_offers(g);
 	if (MUTANT(NODE_READ_WITHOUT_ROUND))
 	{
 		ReadWait   *waits = g->reads;
@@ -164,10 +185,10 @@ void node_want_leases(Node *n, bool wanted)
 void node__tell_lease(NodeGroup *g, uint64_t commit)
 {
 	Node	   *n = g->node;
-	NodeLease	lease = {commit, raft_lease(g->raft), raft_leads(g->raft)};
+	NodeLease	lease = {commit, raft_lease(g->raft), raft_leads(g->raft), raft_commit_covers(g->raft), raft_handed_over(g->raft)};
 
 	if (n->callbacks.lease == NULL || g->id == ND_GROUP_META || g->id == ND_GROUP_SEQUENCER || (lease.leads == 0 && g->lease.leads == 0) ||
-		(lease.until_us == g->lease.until_us && lease.commit == g->lease.commit && lease.leads == g->lease.leads))
+		(lease.until_us == g->lease.until_us && lease.commit == g->lease.commit && lease.leads == g->lease.leads && lease.covers == g->lease.covers))
 		return;
 	g->lease = lease;
 	n->callbacks.lease(n->callbacks.ctx, g->id, lease);
@@ -178,6 +199,7 @@ void node__read_ticks(NodeGroup *g)
 	ReadWait   *late = NULL;
 
 	want_lease(g);
+	allow_offers(g);
 	if (g->n_reads == 0)
 		return;
 	take_late(g, &g->reads, &late);

@@ -8,6 +8,7 @@
  * - a peer's progress, batches, rounds: of a leader only; they begin anew with its term (raft__become_leader()).
  * - numbers of hard states: they are compared with each other and no more, so their distances are what counts.
  * - whether a peer is active: looked at only at ticks (and before a snapshot).
+ * - offers and the last round of a transfer: the explorer enables neither, so their fields stay 0.
  * - in_round, scratch: written before they are read.
  * - what was seen of terms that all nodes have left, on their disks: nobody leads there any more.
  * - capacities, and where memory lies. The heap of the node is followed, not hashed.

@@ -48,7 +48,7 @@ static LockLogState log_state(void *ctx, NdGroupId group)
 	const Fuzz *fuzz = ctx;
 
 	(void) group;
-	return (LockLogState){fuzz->index + 1, fuzz->index + 1, fuzz->index};
+	return (LockLogState){fuzz->index + 1, fuzz->index + 1, fuzz->index, 0};
 }
 
 static void expedite_log(void *ctx, NdGroupId group, NdNodeId peer, uint64_t index)

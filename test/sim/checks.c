@@ -187,6 +187,7 @@ void check_told(Sim *s, NdGroupId group, uint64_t index)
 	s->ledgers[group].read_floor = index;
 	for (NdNodeId id = 1; id < s->next_id; id++)
 	{
+		leader_reads_check(&s->hosts[id], group);
 		if (!host_lease(&s->hosts[id], group, &read))
 			continue;
 		sim_totals.leased++;

@@ -535,6 +535,7 @@ static void on_lease(void *ctx, NdGroupId group, NodeLease lease)
 	Host	   *h = ctx;
 
 	h->groups[group].lease = lease;
+	leader_reads_check(h, group);
 }
 
 bool host_lease(const Host *h, NdGroupId group, uint64_t *index)

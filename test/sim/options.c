@@ -223,6 +223,7 @@ void options_choose(SimOptions *o, uint64_t seed)
 	o->leases = nd_checksum(&seed, sizeof seed, 3) % 3 > 0;
 	/* Elections do not wait for them, so they may be longer than an election takes. */
 	o->node.lease_ticks = o->node.election_ticks * (uint32_t) (nd_checksum(&seed, sizeof seed, 4) % 4);
+	o->node.eager_offers = nd_checksum(&seed, sizeof seed, 30) % 3 > 0;
 	row_locks_choose(o, seed);
 	witness_choose(o, seed);
 }

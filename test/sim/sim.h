@@ -290,6 +290,7 @@ typedef struct HostGroup
 	uint64_t	durable_log;
 	uint64_t	configuration;	/* index of the one that it appended last as leader */
 	NodeLease	lease;
+	uint64_t	stale_term;		/* leader_reads.c: the last term in which a read without a round was stale */
 	uint32_t	audits_due;		/* its log was cut and grew anew: what it calls durable is looked up */
 	/* of all lives: the newest vote that left this host */
 	uint64_t	vote_term;
@@ -871,6 +872,7 @@ void		check_host(Host *h);		/* after every event of a host */
 void		check_started(Host *h);		/* the store was recovered, the node not created yet */
 /* A client has heard of this entry, or seen it: so must everybody who begins to read now, those who read by leases, too. */
 void		check_told(Sim *s, NdGroupId group, uint64_t index);
+void		leader_reads_check(Host *h, NdGroupId group);
 void		check_acked(Host *h, NdGroupId group, uint64_t index);	/* a client was told COMMIT */
 void		check_turn(Host *h, NdGroupId group, TxnId txn, uint64_t after, bool said);	/* of a reservation that waited: the driver tells so, or has not yet */
 bool		check_turn_over(const Sim *s, NdGroupId group, TxnId txn);

@@ -57,7 +57,8 @@ static LockLogState log_state(void *ctx, NdGroupId group)
 {
 	const KitNode *self = ctx;
 
-	return (LockLogState){kit.last[group], kit.commit[group], self->delivered[group]};
+	return (LockLogState){kit.last[group], kit.commit[group], self->delivered[group],
+						  kit.commit_bound[group]};
 }
 
 static void expedite_log(void *ctx, NdGroupId group, NdNodeId peer, uint64_t index)

@@ -69,6 +69,7 @@ typedef struct Kit
 	uint64_t term;
 	uint64_t last[KIT_GROUPS + 1];
 	uint64_t commit[KIT_GROUPS + 1];
+	uint64_t commit_bound[KIT_GROUPS + 1];
 	uint32_t lose[KIT_NODES + 1][KIT_NODES + 1]; /* so many of the next messages, by from and to */
 	void (*route)(KitMessage message);			 /* NULL: kit_post() */
 	LockHost (*host)(NdNodeId node);			 /* NULL: the default host */

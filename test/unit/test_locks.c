@@ -185,6 +185,20 @@ static void nowait_waits_for_a_commit_that_the_leader_has_yet_to_deliver(void **
 	expect("refused 22.1");
 }
 
+static void nowait_waits_for_a_commit_that_only_a_follower_knows(void **state)
+{
+	(void) state;
+	ask(21, 5, UPDATE, 0);
+	expect("granted 21.1");
+	append_commit(21);
+	kit.commit_bound[1] = kit.commit[1]--;
+	ask(31, 5, UPDATE, LOCKS_NOWAIT);
+	expect("");
+	kit.commit[1]++;
+	deliver_commit(1, 21, 1);
+	expect("granted 31.1 @1");
+}
+
 static void ranges_conflict_if_they_overlap(void **state)
 {
 	(void) state;
@@ -707,6 +721,7 @@ int main(void)
 		KIT_TEST(a_skipping_request_learns_the_busy_keys),
 		KIT_TEST(the_list_of_busy_keys_is_bounded),
 		KIT_TEST(nowait_waits_for_a_commit_that_the_leader_has_yet_to_deliver),
+		KIT_TEST(nowait_waits_for_a_commit_that_only_a_follower_knows),
 		KIT_TEST(ranges_conflict_if_they_overlap),
 		KIT_TEST(a_lock_on_all_rows_covers_the_keys_that_are_free),
 		KIT_TEST(key_zero_is_an_ordinary_key),

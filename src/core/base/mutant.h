@@ -106,6 +106,18 @@
 	X(RAFT_READ_OLD_ROUND, "a leader answers reads by a round that began before the request") \
 	X(RAFT_READ_TRUST_ASKER, "a leader answers a follower's read at once though the two are no quorum") \
 	X(RAFT_READ_ANY_ANSWER, "a follower takes whatever answer comes for the oldest of its reads") \
+	X(RAFT_OFFER_UNDURABLE, "a leader offers entries before its own flush") \
+	X(RAFT_OFFER_BEFORE_COMMIT, "a leader makes offers before it has committed in its own term") \
+	X(RAFT_OFFER_NO_QUORUM, "a leader makes an offer to a follower with which it forms no quorum") \
+	X(RAFT_OFFER_TAKEN_UNDURABLE, "a follower commits offered entries before its own flush") \
+	X(RAFT_OFFER_OLD_TERM, "a follower keeps an offer in a later term") \
+	X(RAFT_READ_IGNORES_OFFER, "a read index does not cover what followers may have committed") \
+	X(RAFT_READ_UNCOMMITTED, "a read gets an index that the next leader may discard") \
+	X(RAFT_LEASE_IGNORES_OFFER, "a lease holds while a follower may have committed more than the leader") \
+	X(RAFT_COVERS_IGNORES_OFFER, "a leader reads without a round while a follower may have committed more") \
+	X(RAFT_COVERS_DURING_TRANSFER, "a leader reads without a round after the last round of a transfer") \
+	X(RAFT_HANDOVER_UNCONFIRMED, "a term counts as handed over without a last round") \
+	X(LOCKS_REFUSE_IGNORES_OFFER, "NOWAIT fails because of a holder that has committed on a follower") \
 	X(RAFT_LEASE_FORGOTTEN, "a voter that starts knows of no promise") \
 	X(RAFT_LEASE_UNTOLD, "a vote does not tell what is left of the voter's promise") \
 	X(RAFT_LEASE_FROM_ANSWER, "a lease counts from the answers to its question") \

@@ -186,6 +186,7 @@ typedef struct LockLogState
 	uint64_t last;
 	uint64_t commit;
 	uint64_t delivered;
+	uint64_t commit_bound; /* if above commit: a follower may have committed up to this index */
 } LockLogState;
 
 /* What the node driver provides. */

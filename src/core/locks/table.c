@@ -425,7 +425,9 @@ static bool must_refuse(Hold *hold, const Blockers *blockers)
 	LockLogState log = network->log_state(network->ctx, server->group);
 
 	if (hold->refuse_index == 0)
-		hold->refuse_index = log.commit;
+		hold->refuse_index = MUTANT(LOCKS_REFUSE_IGNORES_OFFER)
+								 ? log.commit
+								 : locks__max(log.commit, log.commit_bound);
 	if (blockers->committing_count < blockers->count || log.delivered >= hold->refuse_index)
 		return true;
 	if (server->refuse_index == 0 || hold->refuse_index < server->refuse_index)

@@ -177,9 +177,11 @@ NdStatus raft__handle_append(Raft *r, const RaftMessage *m)
 	}
 	r->matched = raft__max(r->matched, prev + n);
 	raft__advance_commit(r, MUTANT(RAFT_COMMIT_UNMATCHED) ? raft__min(m->commit, r->log.last) : raft__min(m->commit, prev + n));
+	r->offer = raft__max(r->offer, raft__min(m->hint_index, prev + n));
+	raft__offer_accept(r);
 
-	/* New entries are acknowledged when durable; anything else is a question that wants its answer now. */
-	raft__acknowledge(r, known == n);
+	/* New entries are acknowledged when durable, and an offer needs no answer; anything else is a question that wants its answer now. */
+	raft__acknowledge(r, known == n && m->hint_index == 0);
 	return ND_OK;
 }
 

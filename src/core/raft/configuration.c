@@ -265,3 +265,15 @@ uint64_t raft__quorum_value(const Raft *r, uint64_t own, uint64_t (*get) (const 
 
 	return r->config->joint && !MUTANT(RAFT_JOINT_ONE_MAJORITY) ? raft__min(value, majority_value(r, own, get, true)) : value;
 }
+
+static uint64_t get_in_round(const RaftPeer *p)
+{
+	return p->in_round;
+}
+
+bool raft__is_quorum_with(Raft *r, NdNodeId peer)
+{
+	for (uint32_t i = 0; i < r->n_peers; i++)
+		r->peers[i].in_round = r->peers[i].node == peer;
+	return raft__quorum_value(r, 1, get_in_round) > 0;
+}

@@ -33,6 +33,8 @@ static void set_term(Raft *r, uint64_t term)
 	r->vote = 0;
 	r->matched = 0;
 	r->acked = 0;
+	if (!MUTANT(RAFT_OFFER_OLD_TERM))
+		r->offer = 0;
 	raft__drop_dependent(r);
 }
 
@@ -40,7 +42,9 @@ static void set_term(Raft *r, uint64_t term)
 static void leave_state(Raft *r)
 {
 	raft__lose_reads(r);
+	raft__handover_end(r);
 	r->transferee = 0;
+	r->offered = 0;
 	r->heartbeat_wanted = false;
 	r->send_wanted = false;
 	r->send_retry = false;

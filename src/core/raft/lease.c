@@ -151,7 +151,8 @@ uint64_t raft_lease(const Raft *r)
 {
 	bool settled = r->config->index <= r->commit && r->self_new;
 
-	if (raft_leads(r) == 0 || !settled)
+	if (raft_leads(r) == 0 || !settled ||
+		(r->offered > r->commit && !MUTANT(RAFT_LEASE_IGNORES_OFFER)))
 		return 0;
 	return r->lease_until;
 }

@@ -105,10 +105,11 @@ typedef struct RaftMessage
 	uint64_t	index;			/* APPEND: prev index; VOTE: last index; replies: match / last; SNAPSHOT: its index */
 	uint64_t	log_term;		/* term of `index` where that makes sense */
 	uint64_t	commit;			/* APPEND, HEARTBEAT: leader's commit; READ_INDEX_REPLY: the read index */
-	uint64_t	hint_index;		/* rejected APPEND: where to probe next (fast back-up) */
+	uint64_t	hint_index;		/* rejected APPEND: where to probe next (fast back-up); APPEND: an offer (offer.c);
+								 * READ_INDEX_REPLY: the read index, if the leader has not committed it yet */
 	uint64_t	hint_term;
 	uint64_t	context;		/* HEARTBEAT(_REPLY): read round; READ_INDEX(_REPLY): request id; VOTE: 1 = transfer */
-	bool		reject;
+	bool		reject;			/* READ_INDEX: answer only with a committed index */
 	uint32_t	lease_us;		/* HEARTBEAT: a promise that is asked for, _REPLY: that was given; VOTE_REPLY: what is left of one */
 	uint32_t	n_entries;		/* APPEND */
 	RaftEntry  *entries;
@@ -154,6 +155,7 @@ typedef struct RaftConfig
 	bool		frugal;			/* fewer messages: commits are told with the next message, at the next tick, or to who waits for one (raft_commit_wanted());
 								 * a round for reads goes to just a quorum, to all at the next tick */
 	bool		spares;			/* with frugal: peers that commits do not need get their entries at raft_feed_spares(), or at the next tick */
+	bool		confirm_handover;	/* a transfer waits for a last round: raft_handed_over() */
 	uint32_t	priority;			/* 0 = ordinary; a higher one waits less for its election */
 	uint64_t	seed;
 	/* lease.c. The same on all replicas; 0: no promises are asked for, nor given. */
@@ -218,9 +220,20 @@ void		raft_feed_spares(Raft *r);
 void		raft_want_lease(Raft *r, bool wanted);
 uint64_t	raft_lease(const Raft *r);
 /*
- * The term in which it leads, when it has committed something in it: then its commit covers all that is acknowledged anywhere, unless it has a successor and has not heard of it. Else 0.
+ * The term in which this replica leads, once it has committed an entry of that term; otherwise 0.
  */
 uint64_t	raft_leads(const Raft *r);
+/*
+ * Whether this replica leads and its commit index covers every commit that any node has acknowledged, provided that no
+ * successor has been elected. A later round in the same term rules out a successor, and so does raft_handed_over().
+ */
+bool		raft_commit_covers(const Raft *r);
+/* The last term that this replica ended by a transfer, and in which raft_commit_covers() was never wrong; or 0. */
+uint64_t	raft_handed_over(const Raft *r);
+/* Let followers commit before this leader does (offer.c). Allow it only when all members understand offers. */
+void		raft_allow_offers(Raft *r, bool allowed);
+/* At a leader, the highest index that a replica may have committed in this term. It may still be uncommitted. */
+uint64_t	raft_commit_bound(const Raft *r);
 NdStatus	raft_campaign(Raft *r);		/* start a pre-vote now, e.g. the connection to the leader broke */
 /* The transport lost a peer. When it is the leader, others are not refused votes on its behalf until it is heard again. */
 NdStatus	raft_peer_unreachable(Raft *r, NdNodeId peer);

@@ -10,6 +10,8 @@
  *   membership.c      a leader: changes of the configuration
  *   replication.c     a leader's side: progress of the peers, APPENDs, commit by counting, proposals
  *   spare.c           which peers get their entries in batches
+ *   offer.c           a follower commits before the leader does
+ *   handover.c        reads that are validated later, and the last round before a transfer
  *   readindex.c       rounds and reads
  *   lease.c           promises, and until when nobody else commits
  *   update.c          queues of messages, RaftUpdate, storage completions
@@ -68,6 +70,7 @@ typedef struct RaftPeer
 	uint64_t	next;			/* next entry to send; > match */
 	uint64_t	told_commit;	/* the commit that our last APPEND lets it take */
 	uint64_t	wanted_commit;	/* frugal: it waits for the commit of this entry */
+	uint64_t	offered;		/* offer.c: the highest index that it was offered */
 	bool		spare;			/* spare.c */
 	uint32_t	wants_ticks;	/* ... for so many more it is none */
 	uint64_t	acked_round;	/* newest heartbeat round that it answered */
@@ -111,7 +114,8 @@ typedef struct RaftRead
 	uint64_t	context;
 	NdNodeId	from;			/* who asked; self = local */
 	uint64_t	round;			/* leader: the round that must be confirmed; 0 = none began yet */
-	uint64_t	index;			/* leader: the commit when the round began */
+	uint64_t	index;			/* leader: the commit bound when the round began; follower: an answer that is not committed yet, or 0 */
+	uint32_t	held_ticks;		/* follower: since that answer */
 	uint32_t	age_ticks;		/* follower: since it was forwarded */
 } RaftRead;
 
@@ -165,9 +169,10 @@ struct Raft
 	uint32_t	election_elapsed;	/* ticks: follower since it heard the leader, leader since the last quorum check */
 	uint32_t	election_timeout;	/* ticks, randomized */
 
-	/* follower: both of the current term */
+	/* follower: all of the current term */
 	uint64_t	matched;		/* our log is the leader's up to here */
 	uint64_t	acked;			/* what we told the leader */
+	uint64_t	offer;			/* offer.c: entries up to here are committed once they are durable; <= matched */
 	RaftInstall install;		/* a snapshot comes in */
 
 	/* leader */
@@ -183,6 +188,10 @@ struct Raft
 	bool		send_retry;		/* memory or the log's reader said "later": look again at the next tick */
 	NdNodeId	transferee;		/* 0 = no transfer */
 	uint32_t	transfer_elapsed;
+	uint64_t	handover_round;	/* handover.c: TIMEOUT_NOW waits until this round is confirmed */
+	uint64_t	handed_over;	/* raft_handed_over() */
+	bool		offers_allowed;
+	uint64_t	offered;		/* offer.c: the highest offer to any peer in this term */
 	RaftBatch  *batches;		/* proposals of this term not committed yet */
 	uint32_t	n_batches;
 	uint32_t	cap_batches;
@@ -267,6 +276,8 @@ RaftPeer   *raft__peer(Raft *r, NdNodeId node);
 void		raft__commit_wanted(Raft *r, RaftPeer *p, uint64_t index);
 /* The largest value that a quorum of voters has reached: own, and each peer's by get(). */
 uint64_t	raft__quorum_value(const Raft *r, uint64_t own, uint64_t (*get) (const RaftPeer *p));
+/* Whether this replica and that peer form a quorum. */
+bool		raft__is_quorum_with(Raft *r, NdNodeId peer);
 
 /* election.c */
 void		raft__reset_timeout(Raft *r);
@@ -312,10 +323,21 @@ bool		raft__spare_awaits_own(const Raft *r);	/* is nothing to be committed that 
 void		raft__spare_committed(Raft *r, uint64_t before);	/* the commit has moved on from there */
 bool		raft__spare_waits(const Raft *r, const RaftPeer *p);	/* has it entries to come that may wait? */
 
+/* offer.c */
+void		raft__offer_check(Raft *r);		/* request an update if an offer is due */
+void		raft__offer_send(Raft *r, RaftPeer *p);	/* if one is due */
+void		raft__offer_accept(Raft *r);	/* commit the offered entries that are durable */
+
+/* handover.c */
+void		raft__handover_begin(Raft *r);	/* before transferee is set */
+bool		raft__handover_ready(const Raft *r);
+void		raft__handover_end(Raft *r);	/* the state ends; before the term and transferee change */
+
 /* readindex.c */
 bool		raft__round_due(const Raft *r);
 void		raft__begin_round(Raft *r);
 void		raft__confirm_reads(Raft *r);
+void		raft__release_reads(Raft *r);	/* the commit index has advanced */
 void		raft__lose_reads(Raft *r);
 void		raft__age_reads(Raft *r);
 void		raft__age_rounds(Raft *r);

@@ -23,6 +23,7 @@ void raft__peer_start(Raft *r, RaftPeer *p)
 	p->next = r->log.last + 1;
 	p->told_commit = 0;
 	p->wanted_commit = 0;
+	p->offered = 0;
 	p->spare = false;
 	p->wants_ticks = 0;
 	p->acked_round = 0;
@@ -248,7 +249,7 @@ static bool commit_due(const Raft *r, const RaftPeer *p)
 
 	if (known <= p->told_commit || p->match + 1 < r->log.first)
 		return false;
-	return !r->cfg.frugal || r->tell_commit || p->told_commit < p->wanted_commit || p->told_commit < r->term_start ||
+	return !r->cfg.frugal || r->tell_commit || raft__max(p->told_commit, p->offered) < p->wanted_commit || p->told_commit < r->term_start ||
 		(p->told_commit < r->config->index && r->config->index <= known);
 }
 
@@ -270,6 +271,7 @@ void raft__commit_wanted(Raft *r, RaftPeer *p, uint64_t index)
 	raft__spare_wants(r, p);
 	p->wanted_commit = raft__max(p->wanted_commit, index);
 	r->send_wanted = r->send_wanted || commit_due(r, p);
+	raft__offer_check(r);
 }
 
 bool raft_commit_untold(const Raft *r)
@@ -319,6 +321,7 @@ void raft__replicate(Raft *r)
 			p->check = false;
 		if (r->frozen == NULL && commit_due(r, p))
 			send_append(r, p, p->match, false);
+		raft__offer_send(r, p);
 	}
 	r->tell_commit = false;
 	r->feed_spares = false;
@@ -346,6 +349,7 @@ void raft__advance_commit(Raft *r, uint64_t commit)
 		memmove(r->batches, r->batches + done, (r->n_batches - done) * sizeof(RaftBatch));
 		r->n_batches -= done;
 	}
+	raft__release_reads(r);
 }
 
 static uint64_t get_match(const RaftPeer *p)
@@ -432,7 +436,7 @@ static void hand_over_if_ready(Raft *r)
 {
 	const RaftPeer *p = r->transferee == 0 ? NULL : raft__peer(r, r->transferee);
 
-	if (p != NULL && p->match == r->log.last)
+	if (p != NULL && p->match == r->log.last && raft__handover_ready(r))
 	{
 		RaftMessage m = raft__message(r, RAFT_MSG_TIMEOUT_NOW, p->node);
 
@@ -455,6 +459,7 @@ NdStatus raft_transfer(Raft *r, NdNodeId to)
 	p = raft__peer(r, to);
 	if (p == NULL || !p->in_new)
 		return ND_NOTFOUND;
+	raft__handover_begin(r);
 	r->transferee = to;
 	r->transfer_elapsed = 0;
 	r->send_wanted = true;
@@ -511,6 +516,8 @@ void raft__handle_append_reply(Raft *r, RaftPeer *p, const RaftMessage *m)
 
 void raft__handle_heartbeat_reply(Raft *r, RaftPeer *p, const RaftMessage *m)
 {
+	bool		was_ready = raft__handover_ready(r);
+
 	if (m->context <= r->round)
 		p->acked_round = raft__max(p->acked_round, m->context);
 	raft__lease_answered(r, p, m);
@@ -518,9 +525,9 @@ void raft__handle_heartbeat_reply(Raft *r, RaftPeer *p, const RaftMessage *m)
 	p->check = p->state == PEER_REPLICATE && p->match < r->log.last;
 	if (p->check || p->state == PEER_PROBE)
 		r->send_wanted = true;
-	if (r->transferee == p->node)
-		hand_over_if_ready(r);	/* the first TIMEOUT_NOW may be lost */
 	raft__confirm_reads(r);
+	if (r->transferee == p->node || !was_ready)
+		hand_over_if_ready(r);	/* the first TIMEOUT_NOW may be lost */
 }
 
 /*

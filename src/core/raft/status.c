@@ -177,6 +177,8 @@ const char *raft_check(const Raft *r)
 		return "a second vote in one term";
 	if (r->matched > r->log.last || r->acked > raft__min(r->matched, r->log.durable))
 		return "more was acknowledged than is matched and durable";
+	if (r->offer > r->matched || r->offered > r->log.durable)
+		return "an offer covers entries that are not matched, or not durable on the leader";
 	if (r->config->index > r->log.last || r->config_prev->index > r->config->index)
 		return "a configuration outlived its entry";
 	if (r->state != RAFT_LEADER && r->transferee != 0)

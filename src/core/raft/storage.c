@@ -14,6 +14,8 @@ static void durable_to(Raft *r, uint64_t index)
 		return;
 	r->log.durable = index;
 	raft__count(r);
+	raft__offer_check(r);
+	raft__offer_accept(r);
 	raft__acknowledge(r, false);
 }
 
