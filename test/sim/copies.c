@@ -171,6 +171,9 @@ static void look_at_holders(Host *h, bool begun)
 
 		for (uint32_t i = 0; holds && i < c->n_seeds; i++)
 			holds = first_of(m, c->heads[i].group) <= c->heads[i].index + 1;
+		/* node_hold() does not wait for a disconnected member, which has promised nothing. */
+		if (begun && holds)
+			holds = h->transport.base.ops->connected(&h->transport.base, id);
 		if (begun)
 			c->holds[id] = holds ? 1 + m->exchanges : 0;
 		else if (c->holds[id] == 1 + m->exchanges && m->up && !holds && s->o.node.hold_bytes == 0 &&
