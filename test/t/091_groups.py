@@ -3,6 +3,7 @@
 
 Tables a and b live in group 2, c in group 3, d in group 4, plain in group 1.
 """
+import contextlib
 import os
 import signal
 import threading
@@ -428,6 +429,21 @@ def outcomes_over_groups(c):
 	equal(len(id.split(".")), 3 + GROUPS)
 	fails("22023", status, c, 1, id + ".1")
 	everywhere(c, *PLACES, "plain")
+
+
+@test
+def concurrent_questions_get_their_own_answers(c):
+	"""Sessions on different nodes send identical entries to each group. One group's entry must not answer for another group."""
+	with c.connect(1) as one:
+		one.execute("BEGIN; INSERT INTO d VALUES (4020)")
+		id = one.value("SELECT nodedb.transaction_id()")
+		one.execute("COMMIT")
+	with contextlib.ExitStack() as stack:
+		sessions = [stack.enter_context(Session(c, node)) for node in c for _ in range(3)]
+		for session in sessions:
+			session.start("DO $$ BEGIN FOR i IN 1..10 LOOP ASSERT nodedb.transaction_status('%s') = 'committed'; END LOOP; END $$" % id)
+		equal({session.end() for session in sessions}, {"ok"})
+	c.execute(1, "DELETE FROM d WHERE id = 4020")
 
 
 @test

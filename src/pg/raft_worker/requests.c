@@ -28,12 +28,13 @@ typedef struct PendingKey
 	TxnId		txn;			/* of this life; of a CANCEL any that somebody asked for (session/outcome.c) */
 	uint32		kind;
 	uint32		flags;
+	NdGroupId	group;			/* ND_GROUP_SEQUENCER: a MARKER. Other nodes can send the same CANCEL to every group. */
+	uint32		zero;			/* a hash key must have no padding */
 } PendingKey;
 
 typedef struct Pending
 {
 	PendingKey	key;
-	NdGroupId	group;			/* ND_GROUP_SEQUENCER: a MARKER */
 	uint32		slot;
 	uint64		request;
 	/* MARKER */
@@ -44,7 +45,7 @@ typedef struct Pending
 	uint64		until_tick;		/* it is aborted, and answered at this tick though no reason is known; 0: not aborted */
 } Pending;
 
-#define JUDGED_REASON_TICKS (200 / TICK_MS)	/* REASON_TICKS if the applier is waiting for the transaction's locks */
+#define BLOCKING_REASON_TICKS (200 / TICK_MS)	/* REASON_TICKS if the applier is waiting for the transaction's locks */
 #define REASON_TICKS (1000 / TICK_MS)	/* how long an abort is not told because the MARKER that says why may be on its way */
 
 #define CIRCLE_TICKS (100 / TICK_MS)	/* how often those who wait for reservations look whether they wait in a circle */
@@ -125,7 +126,7 @@ answer_failed(uint32 slot, uint64 request, NdStatus reason, bool unknown)
 }
 
 static PendingKey
-pending_key(TxnId txn, EntryKind kind, uint16 flags)
+pending_key(NdGroupId group, TxnId txn, EntryKind kind, uint16 flags)
 {
 	PendingKey	key;
 
@@ -133,13 +134,14 @@ pending_key(TxnId txn, EntryKind kind, uint16 flags)
 	key.txn = txn;
 	key.kind = kind;
 	key.flags = kind == ENTRY_TXN ? 0 : flags;
+	key.group = kind == ENTRY_MARKER ? ND_GROUP_SEQUENCER : group;
 	return key;
 }
 
 static Pending *
-find_pending(const EntryHeader *h)
+find_pending(const NodeDelivery *d)
 {
-	PendingKey	key = pending_key(h->txn, h->kind, h->flags);
+	PendingKey	key = pending_key(d->group, d->header.txn, d->header.kind, d->header.flags);
 
 	return hash_search(pending, &key, HASH_FIND, NULL);
 }
@@ -148,7 +150,7 @@ find_pending(const EntryHeader *h)
 static Pending *
 find_several(TxnId txn)
 {
-	PendingKey	key = pending_key(txn, ENTRY_MARKER, 0);
+	PendingKey	key = pending_key(ND_GROUP_SEQUENCER, txn, ENTRY_MARKER, 0);
 
 	return hash_search(pending, &key, HASH_FIND, NULL);
 }
@@ -259,10 +261,9 @@ take(uint32 number)
 	}
 	if (kind == ENTRY_RESERVE && rw.node != NULL && entry_decode(blob->data, blob->len, &header) == ND_OK)
 		node_end_circle(rw.node, group, header.txn, &header);
-	key = pending_key(header.txn, kind, header.flags);
+	key = pending_key(group, header.txn, kind, header.flags);
 	p = hash_search(pending, &key, HASH_ENTER, &found);
 	memset((char *) p + sizeof(key), 0, sizeof(*p) - sizeof(key));
-	p->group = kind == ENTRY_MARKER ? ND_GROUP_SEQUENCER : group;
 	p->slot = number;
 	p->request = request;
 	slot->lost_early = false;
@@ -372,7 +373,7 @@ deliver_commit(const NodeDelivery *d)
 		return ND_BUSY;
 	}
 	if (d->local)
-		p = d->header.kind == ENTRY_OUTCOME ? find_several(d->header.txn) : find_pending(&d->header);
+		p = d->header.kind == ENTRY_OUTCOME ? find_several(d->header.txn) : find_pending(d);
 
 	/* Before the ring's places are written: who moved the turnstile past them has let go of this lock. */
 	SpinLockAcquire(&s->watermark_lock);
@@ -490,10 +491,10 @@ requests_judge(void)
 		if ((p->key.kind != ENTRY_TXN && p->key.kind != ENTRY_MARKER) || slot->judge_request != p->request || !awaits(p->slot, p->request))
 			continue;
 		if (p->until_tick != 0)
-			p->until_tick = Min(p->until_tick, tick + JUDGED_REASON_TICKS);
-		else if ((verdict.kind != VERDICT_NONE && verdict.kind != VERDICT_DUPLICATE) || node_is_lost(rw.node, p->group, p->key.txn, p->key.kind, &verdict, &by))
+			p->until_tick = Min(p->until_tick, tick + BLOCKING_REASON_TICKS);
+		else if ((verdict.kind != VERDICT_NONE && verdict.kind != VERDICT_DUPLICATE) || node_is_lost(rw.node, p->key.group, p->key.txn, p->key.kind, &verdict, &by))
 		{
-			node_forget(rw.node, p->group, p->key.txn, p->key.kind);
+			node_forget(rw.node, p->key.group, p->key.txn, p->key.kind);
 			slot->lost_early = true;
 			pg_atomic_fetch_add_u64(&s->lost_early, 1);
 			answer_verdict(p, SLOT_REFUSED, 0, 0, &verdict, by);
@@ -578,7 +579,7 @@ find_waiting(NdGroupId group, TxnId txn, HASHACTION action)
 static void
 deliver_queued(const NodeDelivery *d)
 {
-	Pending    *p = find_pending(&d->header);
+	Pending    *p = find_pending(d);
 	Waiting    *w;
 
 	if (p == NULL)
@@ -671,7 +672,7 @@ requests_deliver(void *ctx, const NodeDelivery *d)
 		}
 		else if ((d->local || kind == ENTRY_CANCEL) && d->verdict.kind != VERDICT_DUPLICATE)
 		{
-			Pending    *p = find_pending(&d->header);
+			Pending    *p = find_pending(d);
 
 			if (p != NULL)
 				answer_verdict(p, good ? SLOT_GRANTED : SLOT_REFUSED, d->index, d->term, &d->verdict, d->group);
@@ -689,16 +690,14 @@ requests_failed(void *ctx, NdGroupId group, TxnId txn, EntryKind kind, NodeOutco
 	HASH_SEQ_STATUS scan;
 	Pending    *p;
 
-	/* A transaction has one request under way: its kind is enough, but chunks and reservations are told apart by their number. */
+	/* A transaction has one request in progress, but several sessions may be asking for its outcome. They all fail, so that none waits forever. */
 	hash_seq_init(&scan, pending);
 	while ((p = hash_seq_search(&scan)) != NULL)
 	{
-		if (txnid_compare(p->key.txn, txn) != 0 || p->key.kind != (uint32) kind)
+		if (txnid_compare(p->key.txn, txn) != 0 || p->key.kind != (uint32) kind || p->key.group != group)
 			continue;
 		answer_failed(p->slot, p->request, reason, outcome == NODE_UNKNOWN);
 		forget_pending(p);
-		hash_seq_term(&scan);
-		break;
 	}
 }
 
