@@ -160,13 +160,12 @@ await_start(Port *port)
 		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 
 		if (left <= 0 || (!privileged && serving_check().reason != SERVING_STARTING))
-		{
-			ConditionVariableCancelSleep();
-			return false;
-		}
+			break;
 		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, Min(left, POLL_MS), PG_WAIT_EXTENSION);
 	}
 	ConditionVariableCancelSleep();
+	if (starting())
+		return false;
 	/* What the last of these commits changed in the catalogues is told to us by now. */
 	wait_watermark(1, 0, 0);
 	InvalidateCatalogSnapshot();
