@@ -11,8 +11,9 @@ import stat
 import subprocess
 import threading
 
-from harness import Cluster, Error, equal, fails, long_test, main, poll, setup, test
+from harness import Cluster, equal, fails, long_test, main, poll, setup, test
 from cluster import free_ports
+from scenario import rebuild_from_copy
 
 setup(nodes=2)
 
@@ -141,13 +142,7 @@ def a_key_that_others_can_read_is_refused(c: Cluster) -> None:
 def a_node_copy_keeps_the_receivers_key(c: Cluster) -> None:
     before = fingerprint(c, 3)
     c.drop_other_database(3)
-    try:
-        c.execute(3, "SELECT nodedb.rebuild(discard_own => true)", consistency="local")
-    except Error as error:      # the server restarts to use the copy
-        equal(error.sqlstate in ("08006", "57P01", "57P02"), True, str(error))
-    poll("the copy", lambda: c.value(3, "SELECT timeline_id > 1 FROM pg_control_checkpoint()")
-         == "t", 300)
-    c.wait_ready()
+    rebuild_from_copy(c, 3)
     equal(fingerprint(c, 3), before)
     expect_protected(c)
 

@@ -12,6 +12,7 @@ import time
 from harness import PACE, Cluster, Error, equal, fails, long_program, main, poll, setup, skip, test
 import certificates
 import released
+from scenario import rebuild_from_copy
 
 CERTIFICATES = os.environ.get("NODEDB_CERTIFICATES") == "1"
 WARNING = "accepts connections without TLS"
@@ -90,13 +91,7 @@ def an_upgraded_node_sends_a_copy_to_an_old_one(c: Cluster) -> None:
         skip("release 0.1 has no node copies")
     # The receiver runs this program, which the release's installation lacks.
     shutil.copy(os.path.join(released.BIN, "pg_resetwal"), c.servers[2].programs)
-    try:
-        c.execute(2, "SELECT nodedb.rebuild(discard_own => true)", consistency="local")
-    except Error as error:      # the server restarts to use the copy
-        equal(error.sqlstate in ("08006", "57P01", "57P02"), True, str(error))
-    poll("the copy", lambda: c.value(2, "SELECT timeline_id > 1 FROM pg_control_checkpoint()")
-         == "t", 300)
-    c.wait_ready()
+    rebuild_from_copy(c, 2)
 
 
 @test

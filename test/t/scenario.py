@@ -169,3 +169,13 @@ def effect(c, table, key, told, nodes=None):
 	elif told not in ("40003", "08006", "57P02"):
 		equal(there, False, "row %s, whose client heard %s, is there" % (key, told))
 	return there
+
+
+def rebuild_from_copy(c, node):
+	"""Replace the node's server with its first node copy, and wait until the cluster is ready."""
+	try:
+		c.execute(node, "SELECT nodedb.rebuild(discard_own => true)", consistency="local")
+	except Error as error:		# the server restarts to use the copy
+		equal(error.sqlstate in ("08006", "57P01", "57P02"), True, str(error))
+	poll("the copy", lambda: c.value(node, "SELECT timeline_id > 1 FROM pg_control_checkpoint()") == "t", 300)
+	c.wait_ready()
