@@ -5,13 +5,13 @@
  * is. A bulk applier replays them in a local transaction of its own as they come, so that at the transaction's turn little is left to do.
  *
  * States of a bulk applier (every change that two could make is a compare-and-swap):
- *   FREE    -> OPEN      raft worker: the transaction has PIECES_MIN pieces
+ *   FREE    -> OPEN      raft worker: the transaction has PIECES_MIN pieces, or an early one
  *   OPEN    -> TURN      applier: the transaction is certified, its ticket stands at the turnstile
  *   OPEN    -> DROPPED   raft worker: the transaction will not commit (verdict, CANCEL, fence), or cannot be replayed ahead after all
  *   OPEN, TURN -> FAILED bulk applier: it has rolled back by itself; the raft worker for one whose process is gone
  *   TURN    -> FREE      bulk applier: committed
  *   DROPPED -> FREE      bulk applier: rolled back
- *   FAILED  -> FREE      applier at the ticket, which it then replays itself; raft worker when there is no ticket to come
+ *   FAILED  -> FREE      applier at the ticket, which it then replays itself; raft worker when there is no ticket to come, or to start again at the origin's commit
  */
 #ifndef NODEDB_BULK_H
 #define NODEDB_BULK_H
@@ -33,7 +33,7 @@ typedef enum BulkState
 typedef struct BulkPiece
 {
 	NdGroupId	group;
-	uint64		base;			/* of all pieces of this group */
+	uint64		base;			/* the piece is replayed once the group's watermark is here */
 	uint64		index;
 	uint64		term;
 	StorePosition position;
@@ -50,6 +50,9 @@ struct NodedbBulk
 	/* raft worker: pieces of each group in the order of its log; below n_pieces are written before it moves, and then stay */
 	pg_atomic_uint32 n_pieces;
 	BulkPiece	pieces[BULK_PIECES_MAX];
+
+	/* raft worker: all pieces so far are early chunks, so the origin is not committing yet */
+	volatile bool early;
 
 	/* applier, before TURN */
 	uint64		ticket;

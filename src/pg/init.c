@@ -57,6 +57,7 @@
 #include "backends/xids.h"
 #include "shared/background.h"
 #include "bulk.h"
+#include "shared/early_chunks.h"
 #include "capture/parallel_reads.h"
 #include "worker_tasks.h"
 #include "housekeeping.h"
@@ -105,6 +106,7 @@ static const ShmemModule modules[] = {
 	{turnstile_shmem_size, turnstile_shmem_init},
 	{request_buffer_shmem_size, request_buffer_shmem_init, request_buffer_pool_size},
 	{bulk_shmem_size, bulk_shmem_init},
+	{early_chunks_shmem_size, early_chunks_shmem_init},
 	{voided_shmem_size, voided_shmem_init},
 	{ddl_shards_shmem_size, ddl_shards_shmem_init},
 	{maintenance_shmem_size, maintenance_shmem_init},

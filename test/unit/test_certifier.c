@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "certifier_kit.h"
+#include "core/wire/chunk.h"
 #include "nomem_kit.h"
 
 #define SMALL ((CertifierLimits) {16, 16})
@@ -530,6 +531,36 @@ static void open_chunks(void **state)
 	chunk(c, 50, ID(1, 1), 2);
 	assert_int_equal(give(c, 51, chunked(ID(3, 1), 49, 6)).kind, VERDICT_COMMIT);
 	assert_int_equal(certifier_open_chunk_floor(c), 0);
+	certifier_destroy(c);
+}
+
+static void withdraw(Certifier *c, uint64_t index, TxnId txn, uint64_t first_index)
+{
+	EntryHeader h = {.kind = ENTRY_CHUNK, .flags = CHUNK_WITHDRAWAL, .txn = txn, .base = first_index};
+	Verdict		v;
+
+	assert_int_equal(certifier_certify(c, index, &h, &v), ND_OK);
+	assert_int_equal(v.kind, VERDICT_NONE);
+}
+
+static void withdrawn_chunks(void **state)
+{
+	Certifier  *c = create(LARGE);
+
+	(void) state;
+	chunk(c, 3, ID(1, 1), 2);
+	chunk(c, 4, ID(2, 1), 2);
+	withdraw(c, 5, ID(1, 1), 3);
+	assert_int_equal(certifier_open_chunk_floor(c), 4);
+	/* A late copy opens nothing, and does not end the chunks that replace the withdrawn ones. */
+	withdraw(c, 6, ID(1, 1), 3);
+	assert_false(certifier_chunks_open(c, ID(1, 1)));
+	chunk(c, 7, ID(1, 1), 6);
+	withdraw(c, 8, ID(1, 1), 3);
+	assert_int_equal(give(c, 9, chunked(ID(1, 1), 8, 7)).kind, VERDICT_COMMIT);
+	withdraw(c, 10, ID(2, 1), 4);
+	assert_int_equal(certifier_open_chunk_floor(c), 0);
+	assert_int_equal(give(c, 11, chunked(ID(2, 1), 10, 4)).kind, VERDICT_ABORT_OLD);
 	certifier_destroy(c);
 }
 
@@ -1164,6 +1195,7 @@ int main(void)
 		cmocka_unit_test(cancel_is_a_tombstone),
 		cmocka_unit_test(cancel_proves_only_what_the_window_holds),
 		cmocka_unit_test(open_chunks),
+		cmocka_unit_test(withdrawn_chunks),
 		cmocka_unit_test(chunk_that_is_not_kept),
 		cmocka_unit_test(out_of_contract),
 		cmocka_unit_test(checkpoint_round_trip),

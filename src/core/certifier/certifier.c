@@ -29,6 +29,7 @@
  *    owned till then.)
  */
 #include "../base/mutant.h"
+#include "../wire/chunk.h"
 #include "certifier_int.h"
 
 #include <string.h>
@@ -39,6 +40,7 @@ typedef struct Judgement
 	bool		fences;			/* a higher incarnation: older ones of the node end here */
 	bool		remember;		/* add the entry to the window */
 	bool		keep_chunk;
+	bool		withdraws;		/* ends the id's open chunks, and nothing else (chunk.h) */
 	uint8_t		recorded;		/* verdict kept with the entry */
 	bool		leaves;			/* whatever the id waits for, it does no more */
 	uint64_t	age;			/* of a RESERVE */
@@ -124,6 +126,13 @@ static const OpenChunks *chunks_find(const Certifier *c, TxnId txn)
 		if (txnid_compare(c->chunks[i].txn, txn) == 0)
 			return &c->chunks[i];
 	return NULL;
+}
+
+static bool withdraws_open_chunks(const Certifier *c, const EntryHeader *h)
+{
+	const OpenChunks *open = chunk_is_withdrawal(h) ? chunks_find(c, h->txn) : NULL;
+
+	return open != NULL && open->first == h->base && certifier__marker_of(c, h->txn) == NULL;
 }
 
 /* All that the TXN names must be in the log still: at or above the index from which its chunks are kept. */
@@ -392,7 +401,8 @@ static NdStatus judge(const Certifier *c, uint64_t index, const EntryHeader *h, 
 		case ENTRY_CHUNK:
 			/* A late copy would keep the log for ever: nothing comes to end it. */
 			j->keep_chunk = !fenced && certifier__marker_of(c, h->txn) == NULL && (earlier == NULL || earlier->kind == ENTRY_RESERVE) && h->base >= c->window.start &&
-				chunks_find(c, h->txn) == NULL;
+				chunks_find(c, h->txn) == NULL && !chunk_is_withdrawal(h);
+			j->withdraws = withdraws_open_chunks(c, h);
 			j->verdict.kind = fenced ? VERDICT_ABORT_FENCED : VERDICT_NONE;
 			return ND_OK;
 		case ENTRY_MARKER:
@@ -546,6 +556,8 @@ static void take_effect(Certifier *c, uint64_t index, const EntryHeader *h, cons
 		fence(c, h->txn);
 	if (j->keep_chunk)
 		c->chunks[c->n_chunks++] = (OpenChunks) {h->txn, index};
+	if (j->withdraws)
+		chunks_end(c, h->txn, false);
 	if (j->leaves)
 		certifier__queue_leave(&c->reservations, h->txn);
 	if (j->verdict.kind == VERDICT_PREPARED)

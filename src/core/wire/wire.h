@@ -251,6 +251,7 @@ typedef enum WireService
 {
 	WIRE_SERVICE_BACKENDS = 0,	/* wire_backends.h */
 	WIRE_SERVICE_SEQUENCES = 1,
+	WIRE_SERVICE_BULK = 2,
 	WIRE_SERVICES
 } WireService;
 

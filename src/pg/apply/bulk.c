@@ -15,6 +15,9 @@
  * behind that base the certifier refuses; up to the OUTCOME it refuses them as well, for the MARKER owns its keys. Changes of local transactions that are not committed are waited for, as the applier does. They
  * roll back in the end, or commit with an entry behind b: then it is this transaction that does not commit.
  *
+ * An early chunk (session/commit_chunks.c) has a base of its own, sampled when the origin held the locks of all records up to that chunk's end. The argument holds for each
+ * such prefix, because the origin keeps those locks until it has proposed. If it releases some by a rollback to a savepoint, its TXN names other chunks.
+ *
  * A schema change among it is replayed ahead as well. Its reservation stands below b (docs/internals/rules.md, "Several data groups"), and from there to its end no other schema change and no change of the tables that
  * it reserved commits: so the catalogs here at b, and those tables, are what it will find at its turn. What it locks without a reservation (CASCADE) is as any lock, below. Sessions of this
  * node wait for these tables from then on, as those of the origin do. Not where there are several data groups: all of its body is in one group's log (capture/parts.h), so that the base of
@@ -23,7 +26,8 @@
  * Why nobody waits for it for ever. It holds locks before its turn. An entry that needs one of them conflicts with it, so it will not commit: the guard
  * tells it to give way like any local transaction that is in the applier's way. A lock that is no certification conflict costs no more than the
  * work. Local transactions wait for it as they would for a local one, and it for them: PostgreSQL's deadlock check sees both. At its turn the guard takes
- * it for the applier and frees it. While it has the turn the applier holds no lock and waits for it alone.
+ * it for the applier and frees it. While it has the turn the applier holds no lock and waits for it alone. While the origin is not committing yet, it
+ * yields to anybody who waits for it (bulk_yield.c).
  *
  * Invariants:
  * 1. It commits only in state TURN, with the ledger rows, and moves the turnstile itself; the applier touches the ticket again only when the state says that it is
@@ -45,6 +49,7 @@
 #include "replay.h"
 
 #include "stop_event.h"
+#include "wait.h"
 #include "apply.h"
 #include "shared/background.h"
 
@@ -57,7 +62,9 @@
 #include "storage/procsignal.h"
 #include "tcop/tcopprot.h"
 #include "utils/guc.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
+#include "utils/snapmgr.h"
 #include "utils/wait_event.h"
 
 PGDLLEXPORT void nodedb_bulk_main(Datum arg);
@@ -138,8 +145,14 @@ nap(long ms)
 static void
 wait_base(const BulkPiece *piece)
 {
+	uint64		unsettled;
+
 	while (look() != BULK_TURN && nodedb_watermark(piece->group) < piece->base)
 		nap(10);
+	/* The commit that moved the watermark may not have sent its invalidations yet. */
+	unsettled = wait_unsettled_ticket();
+	while (unsettled != 0 && wait_unsettled_ticket() == unsettled && look() != BULK_TURN)
+		nap(1);
 }
 
 /* What is replayed of a group. */
@@ -228,6 +241,9 @@ replay_piece(Parts *all, const BulkPiece *piece)
 	Part	   *part = part_of(all, piece->group);
 
 	wait_base(piece);
+	/* The origin may have used a table or an enum label that is newer than the previous piece. */
+	AcceptInvalidationMessages();
+	InvalidateCatalogSnapshot();
 	if (piece == mine->pieces)
 		STOP_EVENT("bulk-read");
 	/* At its turn it is the applier: who is in its way can be told of which table. */
@@ -369,7 +385,7 @@ replay_or_give_up(MemoryContext context)
 		AbortCurrentTransaction();
 		RESUME_INTERRUPTS();
 		MemoryContextSwitchTo(context);
-		ereport(edata->sqlerrcode == ERRCODE_QUERY_CANCELED ? DEBUG1 : LOG,
+		ereport(edata->sqlerrcode == ERRCODE_QUERY_CANCELED || mine->early ? DEBUG1 : LOG,
 				(errmsg("nodedb: could not apply a large transaction of node %u speculatively: %s", mine->txn.node, edata->message)));
 	}
 	PG_END_TRY();

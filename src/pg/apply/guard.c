@@ -18,6 +18,7 @@
  * Durability: effects up to a watermark are durable once WAL is flushed up to a position taken after the watermark was read.
  */
 #include "bulk.h"
+#include "bulk_yield.h"
 #include "kick.h"
 #include "lending.h"
 #include "idle_ddl.h"
@@ -431,6 +432,7 @@ nodedb_guard_main(Datum arg)
 		follow_durability();
 		walwriter_mind();
 		idle_ddl_watch();
+		bulk_yield_watch();
 		idle_ms = wait_graph_serve(IDLE_MS);
 		sleep = attentive == 0;
 		if (sleep)

@@ -19,6 +19,7 @@
  */
 #include "visits.h"
 
+#include "bulk_yield.h"
 #include "lending.h"
 
 #include "shared/background.h"
@@ -299,11 +300,15 @@ static void look_up_table(uint32 i, const SharedVisit *shared)
 static void serve_other_node(uint32 i, const SharedVisit *shared)
 {
 	HeldVisit *visit = &held[i];
+	/* It may be replaying the owner's own rows, which must not make NOWAIT fail. */
+	bool yields = bulk_yield_table(&visit->tag, visit->mode);
 
 	if (shared->progress == VISIT_REFUSED || !OidIsValid(visit->tag.locktag_field2))
 		visit->finished = true;
 	else if (try_lock(visit, visit->mode))
 		visit->locked = true;
+	else if (yields)
+		return;
 	else if ((shared->spec.flags & LOCKS_NOWAIT) && shared->progress != VISIT_LOCKED)
 	{
 		set_progress(i, VISIT_REFUSED);

@@ -93,6 +93,7 @@ static struct
 	bool		escalated;		/* row keys have become relation keys */
 	bool		joined;			/* value keys have become one of their table */
 	bool		has_utility;	/* or had, before a rollback to a savepoint */
+	bool		command_running;	/* the last utility record's command may not have all its locks yet */
 	List	   *path;			/* schemas of the last 'P', in TopMemoryContext; of the epoch path_epoch */
 	Oid			path_role;
 	uint64		path_epoch;
@@ -191,6 +192,7 @@ void writeset_reset(void)
 	ws.n_ops = 0;
 	ws.lock_end = 0;
 	ws.has_utility = false;
+	ws.command_running = false;
 	if (ws.cap > BUFFER_KEEP_BYTES)
 	{
 		pfree(ws.buf);
@@ -233,6 +235,23 @@ bool writeset_has_ops(void)
 uint64 writeset_body_len(void)
 {
 	return ws.spilled + ws.len;
+}
+
+uint64 writeset_stable_len(void)
+{
+	uint64		len = writeset_body_len();
+
+	return ws.lock_end == len && len > 0 ? ws.lock_begin : len;	/* see drop_last_lock() */
+}
+
+bool writeset_command_is_running(void)
+{
+	return ws.command_running;
+}
+
+void writeset_command_finished(void)
+{
+	ws.command_running = false;
 }
 
 static void check_size(uint64 len)
@@ -577,6 +596,7 @@ void writeset_utility(const char *data, Size len)
 {
 	record_begin('X');
 	ws.has_utility = true;
+	ws.command_running = true;
 	put(data, len);
 	record_end();
 }

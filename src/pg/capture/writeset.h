@@ -40,6 +40,11 @@
 extern bool writeset_has_utility(void);		/* a utility command is, or was, among them */
 extern bool writeset_has_ops(void);			/* rows or utility commands: the transaction must go through the log */
 extern uint64 writeset_body_len(void);		/* bytes */
+/* The length of the body's prefix that only a rollback can change. */
+extern uint64 writeset_stable_len(void);
+/* True from writeset_utility() until writeset_command_finished(), which a failed command never calls. */
+extern bool writeset_command_is_running(void);
+extern void writeset_command_finished(void);
 /* Copy a range of the body (from memory or the spill file). */
 extern void writeset_read(uint64 offset, void *dst, Size len);
 /* The keys of rows become relation keys, as they do above nodedb.bulk_keys. */

@@ -19,6 +19,7 @@
 #include "database_hook.h"
 #include "ddl_internal.h"
 #include "extension_update.h"
+#include "index_early.h"
 #include "reserve.h"
 #include "role_relay.h"
 #include "roles.h"
@@ -29,6 +30,7 @@
 #include "databases.h"
 #include "locks/waiting.h"
 #include "placement.h"
+#include "session/commit_chunks.h"
 #include "session/read.h"
 #include "session/session.h"
 #include "shmem.h"
@@ -113,6 +115,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 {
 	char	   *text = c->text;
 	bool		own_snapshot = !IsolationUsesXactSnapshot() && ActiveSnapshotSet();
+	bool		outermost = !writeset_command_is_running();
 	Oid			type_oids;
 
 	if (text == NULL)
@@ -160,6 +163,8 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	ddl_record_command_with_oids(text, type_oids);
 	if (!IsA(c->stmt, CallStmt))
 		ddl_before_change(c->relations);
+	if (outermost && ddl_is_long_index_build(c))
+		commit_chunks_flush();
 	type_oids_run(type_oids, run_callback, call);
 	ddl_lock_as_taken(c);
 	ddl_touched_finish(c);
@@ -168,6 +173,8 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (c->rewritten != NIL)
 		ddl_rewrite_finish(c);
 	ddl_matview_rows(c);
+	if (outermost)
+		writeset_command_finished();
 	if (own_snapshot)
 		PopActiveSnapshot();
 }

@@ -9,37 +9,52 @@
  *    that does not commit, a CANCEL, a fence. (A certifier keeps them up to the OUTCOME. One that commits ends them when it is judged, and is delivered when all groups
  *    have got to theirs; until then nothing is delivered in a group that has.)
  * 3. A process is started only where none is left.
+ * 4. A transaction that has only early chunks never delays one that is committing: it gives up its bulk applier to it, and does not hold back the prepared index.
+ *    Having lost its bulk applier for any reason, it gets another one at its commit.
  */
 #include "worker.h"
 #include "chunks.h"
 
+#include "own_chunks.h"
+
+#include "core/wire/chunk.h"
 #include "database_workers.h"
 
 #include <signal.h>
 
+#include "miscadmin.h"
 #include "postmaster/bgworker.h"
 #include "utils/memutils.h"
 
-#define GATHERED_MAX 64			/* transactions; more are replayed in their turn */
+#define GATHERED_MAX 64 /* transactions; more are replayed in their turn */
 
 typedef struct Gathered
 {
-	bool		used;
-	bool		ignored;		/* replayed in its turn, whatever comes */
-	TxnId		txn;
-	Oid			database;
-	uint32	   *n_of;			/* pieces by group, max_groups of them; stays for the next one in this place */
-	uint32		n;				/* pieces */
-	NodedbBulk *bulk;			/* NULL: none yet */
-	BulkPiece	first[BULK_PIECES_MIN];
+	bool used;
+	bool ignored; /* replayed in its turn, whatever comes */
+	TxnId txn;
+	Oid database;
+	uint32 *n_of;	/* pieces by group, max_groups of them; stays for the next one in this place */
+	uint32 n;		/* pieces */
+	uint32 n_early; /* the first so many are early chunks */
+	uint32 n_reported; /* replayed pieces that the origin knows of */
+	bool postponed;	   /* it gets no bulk applier while all its pieces are early */
+	NodedbBulk *bulk;  /* NULL: none yet */
+	BulkPiece *pieces; /* BULK_PIECES_MAX of them; stays like n_of */
 } Gathered;
+
+/* The entry that ended the transaction of a bulk applier in state DROPPED. */
+static struct
+{
+	NdGroupId group;
+	uint64 index; /* 0: it was dropped for another reason */
+} dropped_by[BULK_APPLIERS_MAX];
 
 static Gathered gathered[GATHERED_MAX];
 static uint32 n_gathered = 0;
 static BackgroundWorkerHandle *handles[BULK_APPLIERS_MAX];
 
-static Gathered *
-find(TxnId txn)
+static Gathered *find(TxnId txn)
 {
 	for (int i = 0; n_gathered > 0 && i < GATHERED_MAX; i++)
 		if (gathered[i].used && txnid_compare(gathered[i].txn, txn) == 0)
@@ -47,96 +62,106 @@ find(TxnId txn)
 	return NULL;
 }
 
-static Gathered *
-begin(const NodeDelivery *d)
+static Gathered *begin(const NodeDelivery *d)
 {
-	if (nodedb_bulk_appliers == 0 || d->header.flags != 0 || !node_chunks_open(rw.node, d->group, d->header.txn))
+	if (nodedb_bulk_appliers == 0 || chunk_number(&d->header) != 0 ||
+		!node_chunks_open(rw.node, d->group, d->header.txn))
 		return NULL;
 	for (int i = 0; i < GATHERED_MAX; i++)
 	{
-		Gathered   *g = &gathered[i];
+		Gathered *g = &gathered[i];
 
 		if (g->used)
 			continue;
 		if (g->n_of == NULL)
-			g->n_of = MemoryContextAlloc(TopMemoryContext, nodedb_shared->max_groups * sizeof(uint32));
+			g->n_of =
+				MemoryContextAlloc(TopMemoryContext, nodedb_shared->max_groups * sizeof(uint32));
+		if (g->pieces == NULL)
+			g->pieces = MemoryContextAlloc(TopMemoryContext, BULK_PIECES_MAX * sizeof(BulkPiece));
 		memset(g->n_of, 0, nodedb_shared->max_groups * sizeof(uint32));
-		*g = (Gathered) {.used = true, .txn = d->header.txn, .database = d->header.database, .n_of = g->n_of};
+		*g = (Gathered){.used = true,
+						.txn = d->header.txn,
+						.database = d->header.database,
+						.n_of = g->n_of,
+						.pieces = g->pieces};
 		n_gathered++;
 		return g;
 	}
 	return NULL;
 }
 
-static void
-forget(Gathered *g)
+static void forget(Gathered *g)
 {
 	g->used = false;
 	n_gathered--;
 }
 
-static bool
-has_process(int i)
+static bool has_process(int i)
 {
-	pid_t		pid;
+	pid_t pid;
 
 	return handles[i] != NULL && GetBackgroundWorkerPid(handles[i], &pid) != BGWH_STOPPED;
 }
 
-static bool
-start_process(int i)
+static bool start_process(int i)
 {
 	if (handles[i] != NULL)
 		pfree(handles[i]);
 	handles[i] = NULL;
 	nodedb_bulks[i].retired = false;
-	return !database_workers->starved && raft_worker_start_helper("bulk applier", "nodedb_bulk_main", true, i, &handles[i]);
+	return !database_workers->starved &&
+		   raft_worker_start_helper("bulk applier", "nodedb_bulk_main", true, i, &handles[i]);
 }
 
-/* Find a bulk applier for it; without one it is replayed in its turn. */
-static void
-open_bulk(Gathered *g)
+static bool is_early(const Gathered *g)
 {
-	g->ignored = true;
-	for (int i = 0; i < nodedb_bulk_appliers; i++)
-	{
-		NodedbBulk *b = &nodedb_bulks[i];
-
-		if (pg_atomic_read_u32(&b->state) != BULK_FREE)
-			continue;
-		/* A process that is connected to another database retires, and bulk_mind() starts its successor. */
-		b->database = g->database;
-		if (OidIsValid(g->database))
-			nodedb_shared->several_databases = true;
-		if (!has_process(i) && !start_process(i))
-			return;
-		b->txn = g->txn;
-		b->ticket = 0;
-		memcpy(b->pieces, g->first, sizeof(g->first));
-		pg_atomic_write_u32(&b->n_pieces, g->n);
-		pg_atomic_write_u32(&b->n_done, 0);
-		pg_write_barrier();
-		pg_atomic_write_u32(&b->state, BULK_OPEN);
-		nodedb_wake(&b->latch);
-		g->bulk = b;
-		g->ignored = false;
-		return;
-	}
+	return g->n == g->n_early;
 }
 
-/* Whoever works on it shall stop: no ticket will name him. */
-static void
-let_go(Gathered *g)
+static bool wants_bulk(const Gathered *g)
+{
+	return g->used && !g->ignored && g->bulk == NULL &&
+		   (is_early(g) ? !g->postponed : g->n >= BULK_PIECES_MIN);
+}
+
+/* Returns false if the free bulk applier has no process, and none can be started. */
+static bool open_bulk(Gathered *g, int i)
+{
+	NodedbBulk *b = &nodedb_bulks[i];
+
+	/* A process that is connected to another database retires, and bulk_mind() starts its successor. */
+	b->database = g->database;
+	if (OidIsValid(g->database))
+		nodedb_shared->several_databases = true;
+	if (!has_process(i) && !start_process(i))
+		return false;
+	b->txn = g->txn;
+	b->ticket = 0;
+	b->early = is_early(g);
+	memcpy(b->pieces, g->pieces, g->n * sizeof(BulkPiece));
+	pg_atomic_write_u32(&b->n_pieces, g->n);
+	pg_atomic_write_u32(&b->n_done, 0);
+	pg_write_barrier();
+	pg_atomic_write_u32(&b->state, BULK_OPEN);
+	nodedb_wake(&b->latch);
+	dropped_by[i].index = 0;
+	g->bulk = b;
+	g->n_reported = 0;
+	return true;
+}
+
+/* Stop its bulk applier, which no ticket will name. */
+static void let_go(Gathered *g)
 {
 	NodedbBulk *b = g->bulk;
-	uint32		state = BULK_OPEN;
+	uint32 state = BULK_OPEN;
 
 	g->bulk = NULL;
 	if (b == NULL)
 		return;
 	if (pg_atomic_compare_exchange_u32(&b->state, &state, BULK_DROPPED))
 	{
-		int			pid = *(volatile int *) &b->pid;
+		int pid = *(volatile int *) &b->pid;
 
 		nodedb_wake(&b->latch);
 		/* It may wait for a lock. */
@@ -147,23 +172,86 @@ let_go(Gathered *g)
 		pg_atomic_write_u32(&b->state, BULK_FREE);
 }
 
-static void
-drop(Gathered *g)
+static void drop(Gathered *g, const NodeDelivery *d)
 {
+	if (g->bulk != NULL && is_early(g))
+	{
+		dropped_by[g->bulk - nodedb_bulks].group = d->group;
+		dropped_by[g->bulk - nodedb_bulks].index = d->index;
+	}
 	let_go(g);
 	forget(g);
 }
 
-static void
-take_piece(const NodeDelivery *d)
+static void postpone(Gathered *g)
 {
-	Gathered   *g = find(d->header.txn);
-	BulkPiece	piece = {.group = d->group, .base = d->header.base, .index = d->index, .term = d->term, .position = d->position};
-	uint32		number = d->header.flags;
+	let_go(g);
+	g->postponed = true;
+}
 
+static void postpone_if_failed(Gathered *g)
+{
+	if (g->used && g->bulk != NULL && is_early(g) &&
+		pg_atomic_read_u32(&g->bulk->state) == BULK_FAILED)
+		postpone(g);
+}
+
+static int find_bulk(BulkState state)
+{
+	for (int i = 0; i < nodedb_bulk_appliers; i++)
+		if (pg_atomic_read_u32(&nodedb_bulks[i].state) == state)
+			return i;
+	return -1;
+}
+
+/* Returns true if a bulk applier is free now, or will be when it has rolled back (invariant 4). */
+static bool make_room(void)
+{
+	if (find_bulk(BULK_DROPPED) >= 0 || find_bulk(BULK_FREE) >= 0)
+		return true;
+	for (int i = 0; i < GATHERED_MAX; i++)
+		if (gathered[i].used && gathered[i].bulk != NULL && is_early(&gathered[i]))
+		{
+			postpone(&gathered[i]);
+			return true;
+		}
+	return false;
+}
+
+/* Find a bulk applier for it. A committing transaction that can get none is replayed in its turn. */
+static void assign_bulk(Gathered *g)
+{
+	int i;
+
+	if (!is_early(g) && !make_room())
+		g->ignored = true;
+	else if ((i = find_bulk(BULK_FREE)) >= 0 && !open_bulk(g, i))
+	{
+		g->postponed = true;
+		g->ignored = !is_early(g);
+	}
+}
+
+static void take_piece(const NodeDelivery *d)
+{
+	Gathered *g = find(d->header.txn);
+	BulkPiece piece = {.group = d->group,
+					   .base = d->header.base,
+					   .index = d->index,
+					   .term = d->term,
+					   .position = d->position};
+	uint32 number = chunk_number(&d->header);
+	bool early = chunk_is_early(&d->header);
+
+	/* The origin starts over. Its withdrawal can come later if it is in another group's log. */
+	if (g != NULL && is_early(g) && !early && number == 0)
+	{
+		drop(g, d);
+		g = NULL;
+	}
 	if (g == NULL)
 		g = begin(d);
-	if (g == NULL || number < g->n_of[d->group])
+	if (g == NULL || number < g->n_of[d->group] || (early && !is_early(g)))
 		return;
 	if (number > g->n_of[d->group] || g->n == BULK_PIECES_MAX)
 	{
@@ -174,33 +262,69 @@ take_piece(const NodeDelivery *d)
 		g->n_of[d->group]++;
 	if (g->ignored)
 		return;
-	if (g->bulk == NULL)
+	postpone_if_failed(g);
+	g->pieces[g->n++] = piece;
+	g->n_early += early;
+	if (g->bulk != NULL)
 	{
-		g->first[g->n++] = piece;
-		if (g->n == BULK_PIECES_MIN)
-			open_bulk(g);
-		return;
+		g->bulk->pieces[g->n - 1] = piece;
+		g->bulk->early = early;
+		pg_write_barrier();
+		pg_atomic_write_u32(&g->bulk->n_pieces, g->n);
+		nodedb_wake(&g->bulk->latch);
 	}
-	g->bulk->pieces[g->n++] = piece;
-	pg_write_barrier();
-	pg_atomic_write_u32(&g->bulk->n_pieces, g->n);
-	nodedb_wake(&g->bulk->latch);
+	else if (early)
+		SetLatch(MyLatch); /* for bulk_turn(), which serves committing transactions first */
+	else if (wants_bulk(g))
+		assign_bulk(g);
 }
 
-void
-bulk_delivered(const NodeDelivery *d)
+void bulk_delivered(const NodeDelivery *d)
 {
-	if (d->header.kind == ENTRY_CHUNK && d->header.txn.node != nodedb_shared->self)
+	own_chunks_delivered(d);
+	if (d->header.kind == ENTRY_CHUNK && !chunk_is_withdrawal(&d->header) &&
+		d->header.txn.node != nodedb_shared->self)
 		take_piece(d);
 	for (int i = 0; n_gathered > 0 && i < GATHERED_MAX; i++)
-		if (gathered[i].used && gathered[i].n_of[d->group] > 0 && !node_chunks_open(rw.node, d->group, gathered[i].txn))
-			drop(&gathered[i]);
+		if (gathered[i].used && gathered[i].n_of[d->group] > 0 &&
+			!node_chunks_open(rw.node, d->group, gathered[i].txn))
+			drop(&gathered[i], d);
 }
 
-uint32
-bulk_of(const NodeDelivery *d)
+static void report_progress(Gathered *g)
 {
-	Gathered   *g = find(d->header.txn);
+	uint32 done = pg_atomic_read_u32(&g->bulk->n_done);
+
+	if (g->n_early == 0 || is_early(g) || done == g->n_reported)
+		return;
+	g->n_reported = done;
+	own_chunks_report_progress(g->txn);
+}
+
+void bulk_turn(void)
+{
+	bool committing_waits = false;
+
+	own_chunks_turn();
+	for (int i = 0; n_gathered > 0 && i < GATHERED_MAX; i++)
+	{
+		Gathered *g = &gathered[i];
+
+		postpone_if_failed(g);
+		if (wants_bulk(g) && !is_early(g))
+			assign_bulk(g);
+		committing_waits |= wants_bulk(g) && !is_early(g);
+		if (g->used && g->bulk != NULL)
+			report_progress(g);
+	}
+	for (int i = 0; n_gathered > 0 && !committing_waits && i < GATHERED_MAX; i++)
+		if (wants_bulk(&gathered[i]))
+			assign_bulk(&gathered[i]);
+}
+
+uint32 bulk_of(const NodeDelivery *d)
+{
+	Gathered *g = find(d->header.txn);
 	NodedbBulk *b;
 
 	if (g == NULL)
@@ -210,34 +334,38 @@ bulk_of(const NodeDelivery *d)
 	return b == NULL ? 0 : (uint32) (b - nodedb_bulks) + 1;
 }
 
-uint64
-bulk_prepared(NdGroupId group)
+uint64 bulk_prepared(NdGroupId group)
 {
-	uint64		until = UINT64_MAX;
+	uint64 until = UINT64_MAX;
 
 	for (int i = 0; n_gathered > 0 && i < GATHERED_MAX; i++)
 	{
 		const Gathered *g = &gathered[i];
-		uint32		next;
+		uint32 next;
 
-		if (!g->used || g->n_of[group] == 0 || g->bulk == NULL || pg_atomic_read_u32(&g->bulk->state) != BULK_OPEN)
+		if (!g->used || g->n_of[group] == 0 ||
+			(g->bulk == NULL ? !wants_bulk(g) : pg_atomic_read_u32(&g->bulk->state) != BULK_OPEN))
 			continue;
-		next = pg_atomic_read_u32(&g->bulk->n_done);
-		while (next < g->n && g->bulk->pieces[next].group != group)
+		next = Max(g->n_early, g->bulk != NULL ? pg_atomic_read_u32(&g->bulk->n_done) : 0);
+		while (next < g->n && g->pieces[next].group != group)
 			next++;
 		if (next < g->n)
-			until = Min(until, g->bulk->pieces[next].index);
+			until = Min(until, g->pieces[next].index);
 	}
+	/* The origin of a rollback waits until the rows are unlocked here. */
+	for (int i = 0; i < nodedb_bulk_appliers; i++)
+		if (dropped_by[i].index != 0 && dropped_by[i].group == group &&
+			pg_atomic_read_u32(&nodedb_bulks[i].state) == BULK_DROPPED)
+			until = Min(until, dropped_by[i].index);
 	return until;
 }
 
-void
-bulk_mind(void)
+void bulk_mind(void)
 {
 	for (int i = 0; i < nodedb_bulk_appliers; i++)
 	{
 		NodedbBulk *b = &nodedb_bulks[i];
-		uint32		state = pg_atomic_read_u32(&b->state);
+		uint32 state = pg_atomic_read_u32(&b->state);
 
 		if (state == BULK_FREE || state == BULK_FAILED || has_process(i))
 			continue;
@@ -245,7 +373,8 @@ bulk_mind(void)
 			continue;
 		/* It never came to life, or left just when it got work: nobody else changes this state but the applier, from OPEN to TURN. */
 		while (state != BULK_FREE && state != BULK_FAILED &&
-			   !pg_atomic_compare_exchange_u32(&b->state, &state, state == BULK_DROPPED ? BULK_FREE : BULK_FAILED))
+			   !pg_atomic_compare_exchange_u32(&b->state, &state,
+											   state == BULK_DROPPED ? BULK_FREE : BULK_FAILED))
 			;
 		database_workers_wake_next_applier();
 	}

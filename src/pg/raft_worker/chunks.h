@@ -11,6 +11,8 @@
 extern void bulk_delivered(const NodeDelivery *d);
 /* This entry commits: the bulk applier that works on it, + 1; 0: none does. It is the applier's from now on. */
 extern uint32 bulk_of(const NodeDelivery *d);
+/* Call this in each iteration of the loop, before node_work(). */
+extern void bulk_turn(void);
 /* For node_prepared(). */
 extern uint64 bulk_prepared(NdGroupId group);
 /* Now and then: processes that are gone. */

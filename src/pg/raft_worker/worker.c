@@ -807,6 +807,7 @@ loop(void)
 		copies_turn();
 		replaces_turn();
 		backend_messages_turn();
+		bulk_turn();
 		rw.ring_full = false;
 		if (tell_commit != 0 && now >= tell_commit)
 			node_tell_commit(rw.node);

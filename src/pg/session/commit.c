@@ -15,11 +15,11 @@
  * 5. A transaction is proposed again only after a verdict in the log, under a new id and with a new base.
  */
 #include "commit_internal.h"
+#include "commit_chunks.h"
 
 #include "adoption_state.h"
 #include "shared/lock_sessions.h"
 #include "stop_event.h"
-#include "bulk.h"
 #include "util/commit_action.h"
 #include "database_workers.h"
 #include "databases.h"
@@ -293,6 +293,7 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 	if (nodedb_shared->raft_latch == NULL)
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("nodedb's raft worker is not running"),
 						errhint("The server is starting or shutting down. Connect to another node.")));
+	commit_chunks_settle();
 	wait_buffer_free(slot);
 	to = request_buffer_reserve(slot, len);
 	memcpy(to, header->data, header->len);
@@ -612,6 +613,23 @@ forget_id(void)
 	tx.counter = 0;
 	nodedb_my_slot()->counter = 0;
 	tx.reserve_level = 0;
+	commit_chunks_forget_id();
+}
+
+bool
+commit_renew_id(void)
+{
+	if (tx.told_groups > 0 || tx.reserve_level > 0)
+		return false;
+	forget_id();
+	return true;
+}
+
+void
+commit_refresh_id_base(NdGroupId group)
+{
+	if (tx.told_groups == 0)
+		in_group[group].id_base = in_group[group].first_base = nodedb_watermark(group);
 }
 
 uint64
@@ -739,7 +757,7 @@ commit_fence_leave(void)
 /* ---- pre-commit ---- */
 
 uint64
-commit_chunk(NdGroupId group, uint32 number, uint64 base, const char *head, Size head_len, uint64 offset, Size len)
+commit_submit_chunk(NdGroupId group, uint32 number, uint64 base, const char *head, Size head_len, uint64 offset, Size len)
 {
 	NdBuf		buf;
 
@@ -752,35 +770,15 @@ commit_chunk(NdGroupId group, uint32 number, uint64 base, const char *head, Size
 	enter_log(group, base);
 	submit(ENTRY_CHUNK, group, &buf, offset, len);
 	nd_buf_free(&buf);
-	(void) await_side_request(group);
-	return nodedb_my_slot()->index;
+	return tx.request;
 }
 
-/*
- * Send all but the last piece of a large body as CHUNK entries; their indexes in a palloc'd array. Of a body that other nodes replay ahead of the TXN (apply/bulk.c) send
- * all, and give them the time for it: behind the TXN everybody's commits would wait.
- */
-static uint64 *
-send_chunks(NdGroupId group, uint64 body_len, uint32 *n, uint64 *sent)
+uint64
+commit_chunk(NdGroupId group, uint32 number, uint64 base, const char *head, Size head_len, uint64 offset, Size len)
 {
-	uint32		cap = body_len / CHUNK_BYTES + 1;
-	uint64	   *indexes = palloc(cap * sizeof(uint64));
-	uint64		base = commit_base(group);
-	bool		ahead = body_len > (uint64) BULK_PIECES_MIN * CHUNK_BYTES;
-
-	*n = 0;
-	*sent = 0;
-	while (body_len - *sent > (ahead ? 0 : CHUNK_BYTES))
-	{
-		uint64		piece = Min(CHUNK_BYTES, body_len - *sent);
-
-		indexes[*n] = commit_chunk(group, *n, base, NULL, 0, *sent, piece);
-		(*n)++;
-		*sent += piece;
-	}
-	if (ahead && nodedb_bulk_wait > 0)
-		wait_prepared(group, indexes[*n - 1], nodedb_bulk_wait);
-	return indexes;
+	(void) commit_submit_chunk(group, number, base, head, head_len, offset, len);
+	(void) await_side_request(group);
+	return nodedb_my_slot()->index;
 }
 
 uint64
@@ -814,7 +812,7 @@ propose_one(const TxnPart *part)
 	uint64		read_base = part->n_reads > 0 ? commit_read_base(part->group) : 0;
 	uint32		n_chunks;
 	uint64		sent;
-	uint64	   *chunks = send_chunks(part->group, body_len, &n_chunks, &sent);
+	uint64	   *chunks = commit_chunks_finish(part->group, &n_chunks, &sent);
 	uint64		base;
 	NdBuf		header;
 	EntryLocks	locks;
@@ -1046,6 +1044,7 @@ commit_done(void)
 	if (commit_locks != NULL)
 		commit_locks->committed();
 	give_up_id();
+	commit_chunks_end_transaction();
 	lock_owner_end(tx.granted ? LOCK_END_COMMITTED : LOCK_END_NOTHING_PROPOSED);
 	end_of_transaction();
 }
@@ -1065,6 +1064,7 @@ commit_aborted(void)
 	if (tx.request != 0)
 		abandon();
 	give_up_id();
+	commit_chunks_end_transaction();
 	lock_owner_end(tx.outcome_open ? LOCK_END_UNKNOWN : LOCK_END_NOTHING_PROPOSED);
 	if (commit_locks != NULL)
 		commit_locks->aborted();

@@ -11,6 +11,7 @@
  * 2. Memory is bounded by a chunk per group, whatever the body's size.
  */
 #include "commit_internal.h"
+#include "commit_chunks.h"
 
 #include "core/wire/seq_entry.h"
 #include "capture/readset.h"
@@ -207,6 +208,7 @@ commit_several(TxnPart **parts, uint32 *n)
 	for (uint32 i = 0; i < *n; i++)
 		if ((*parts)[i].n_reads > 0)
 			(void) commit_read_base((*parts)[i].group);
+	commit_chunks_discard();
 	out = send_bodies(*parts, *n);
 	commit_reserve_tables(*parts, *n, writeset_body_len() > REQUEST_BODIES_MAX);
 	notify_wait(writeset_has_utility() ? NOTIFY_ALONE : NOTIFY_IN_TURN);

@@ -15,6 +15,7 @@
 #include "shmem.h"
 #include "witness.h"
 #include "commit.h"
+#include "commit_chunks.h"
 #include "conflict.h"
 #include "damage.h"
 #include "databases.h"
@@ -201,6 +202,7 @@ session_before_write(Relation rel)
 	}
 	if (IsParallelWorker())
 		elog(ERROR, "nodedb: write to \"%s\" in a parallel worker", RelationGetRelationName(rel));
+	commit_chunks_continue();
 }
 
 /* ---- statements: relation locks, strong reads ---- */
@@ -440,6 +442,7 @@ subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId par
 	commit_subxact(event);
 	if (event == SUBXACT_EVENT_ABORT_SUB)
 	{
+		commit_chunks_abort_subtransaction();
 		lock_owner_abort_subtransaction(mine);
 		row_locks_forget(false);
 		serial_forget();

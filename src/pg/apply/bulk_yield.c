@@ -1,0 +1,189 @@
+/*
+ * bulk_yield.c: rolls back a bulk applier that blocks others while its transaction is still running
+ * on the origin (bulk_yield.h).
+ *
+ * Such a bulk applier keeps its locks for as long as the origin's client likes. It waits for the
+ * origin, but no deadlock detector knows that, and the origin may in turn wait for the blocked
+ * process. So the bulk applier yields, and starts again when the origin commits.
+ *
+ * Invariant: a process waits for such a bulk applier for longer than an iteration of the guard only
+ * if it would also wait without it, for a cluster row lock or for another holder of the lock.
+ */
+#include "bulk_yield.h"
+
+#include "bulk.h"
+#include "locks/shared.h"
+
+#include "miscadmin.h"
+#include "storage/procarray.h"
+#include "utils/timestamp.h"
+
+#include <signal.h>
+
+#define CHECK_INTERVAL_MS 50
+/* A shorter wait is usually for a table lock that the applier is about to lend. */
+#define STUCK_MS 100
+
+/* The process of a bulk applier that may hold locks for a running transaction, or NULL. */
+static PGPROC *find_early_process(NodedbBulk *bulk)
+{
+	BulkState state = (BulkState) pg_atomic_read_u32(&bulk->state);
+
+	if ((state != BULK_OPEN && state != BULK_DROPPED) || !bulk->early)
+		return NULL;
+	return BackendPidGetProc(bulk->pid);
+}
+
+static bool holds_conflicting(const LockInstanceData *lock, LOCKMODE wanted)
+{
+	for (LOCKMODE mode = 1; mode <= MaxLockMode; mode++)
+		if ((lock->holdMask & LOCKBIT_ON(mode)) && DoLockModesConflict(mode, wanted))
+			return true;
+	return false;
+}
+
+static bool is_same_object(const LockInstanceData *a, const LockInstanceData *b)
+{
+	return memcmp(&a->locktag, &b->locktag, sizeof(LOCKTAG)) == 0;
+}
+
+/* Such a process also waits for the row's local holder, but only so that pg_locks shows it. */
+static bool is_queued_for_row(int pid)
+{
+	PGPROC *proc = BackendPidGetProc(pid);
+	int number = proc != NULL ? pg_backend(proc) : -1;
+	LockSlot *slot;
+	bool queued;
+
+	if (number < 0 || number >= MaxBackends)
+		return false;
+	slot = &lock_slots[number];
+	SpinLockAcquire(&slot->lock);
+	queued = slot->wait_pid == pid && slot->wait.id != 0 && slot->wait.kind == LOCK_WAIT_ROW &&
+			 slot->reply.result == LOCKS_QUEUED;
+	SpinLockRelease(&slot->lock);
+	return queued;
+}
+
+static bool has_other_blocker(const LockData *data, const LockInstanceData *waiter, int bulk_pid)
+{
+	for (int i = 0; i < data->nelements; i++)
+	{
+		const LockInstanceData *other = &data->locks[i];
+
+		if (other->leaderPid != bulk_pid && other->leaderPid != waiter->leaderPid &&
+			is_same_object(other, waiter) && holds_conflicting(other, waiter->waitLockMode))
+			return true;
+	}
+	return false;
+}
+
+/*
+ * `own` is a lock that the bulk applier holds or waits for. If it is stuck itself, it may be part
+ * of a cycle in which PostgreSQL would choose a client as the victim, so every waiter counts.
+ */
+static bool delays_waiter(const LockData *data, const LockInstanceData *own, bool stuck)
+{
+	for (int i = 0; i < data->nelements; i++)
+	{
+		const LockInstanceData *waiter = &data->locks[i];
+		bool holds;
+
+		if (waiter->waitLockMode == NoLock || waiter->leaderPid == own->leaderPid ||
+			!is_same_object(waiter, own))
+			continue;
+		holds = holds_conflicting(own, waiter->waitLockMode);
+		if (stuck && (holds || (own->waitLockMode != NoLock &&
+								DoLockModesConflict(own->waitLockMode, waiter->waitLockMode))))
+			return true;
+		if (holds && !is_queued_for_row(waiter->pid) &&
+			!has_other_blocker(data, waiter, own->leaderPid))
+			return true;
+	}
+	return false;
+}
+
+static bool must_yield(const LockData *data, PGPROC *proc, TimestampTz now)
+{
+	TimestampTz wait_start = (TimestampTz) pg_atomic_read_u64(&proc->waitStart);
+	bool stuck = proc->waitLock != NULL && wait_start != 0 &&
+				 TimestampDifferenceExceeds(wait_start, now, STUCK_MS);
+
+	for (int i = 0; i < data->nelements; i++)
+	{
+		const LockInstanceData *own = &data->locks[i];
+		LockTagType type = (LockTagType) own->locktag.locktag_type;
+
+		/* These two kinds are released long before the transaction ends. */
+		if (own->leaderPid == proc->pid && type != LOCKTAG_RELATION_EXTEND &&
+			type != LOCKTAG_PAGE && delays_waiter(data, own, stuck))
+			return true;
+	}
+	return false;
+}
+
+static bool any_process_waits(void)
+{
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+		if (ProcGlobal->allProcs[i].waitLock != NULL)
+			return true;
+	return false;
+}
+
+void bulk_yield_watch(void)
+{
+	static TimestampTz checked_at;
+	const LockData *data = NULL;
+
+	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	{
+		PGPROC *proc = find_early_process(&nodedb_bulks[i]);
+		int pid = proc != NULL ? proc->pid : 0;
+
+		if (pid == 0)
+			continue;
+		if (data == NULL)
+		{
+			TimestampTz now = GetCurrentTimestamp();
+
+			if ((now >= checked_at &&
+				 !TimestampDifferenceExceeds(checked_at, now, CHECK_INTERVAL_MS)) ||
+				!any_process_waits())
+				return;
+			checked_at = now;
+			data = GetLockStatusData();
+		}
+		if (must_yield(data, proc, checked_at))
+			kill(pid, SIGINT);
+	}
+}
+
+static bool holds_table(const PGPROC *proc, const LOCKTAG *tag, LOCKMODE mode)
+{
+	VirtualTransactionId own;
+
+	GET_VXID_FROM_PGPROC(own, *proc);
+	for (VirtualTransactionId *holder = GetLockConflicts(tag, mode, NULL);
+		 VirtualTransactionIdIsValid(*holder); holder++)
+		if (VirtualTransactionIdEquals(*holder, own))
+			return true;
+	return false;
+}
+
+bool bulk_yield_table(const LOCKTAG *tag, LOCKMODE mode)
+{
+	bool any = false;
+
+	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	{
+		PGPROC *proc = find_early_process(&nodedb_bulks[i]);
+		int pid = proc != NULL ? proc->pid : 0;
+
+		if (pid != 0 && holds_table(proc, tag, mode))
+		{
+			kill(pid, SIGINT);
+			any = true;
+		}
+	}
+	return any;
+}
