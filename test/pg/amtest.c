@@ -26,6 +26,7 @@
 #include "shmem.h"
 #include "storage/fd.h"
 #include "apply/apply.h"
+#include "capture/compressed.h"
 #include "capture/parts.h"
 #include "capture/writeset.h"
 #include "utils/array.h"
@@ -394,6 +395,7 @@ Datum amtest_lock(PG_FUNCTION_ARGS)
 
 void _PG_init(void)
 {
+	DefineCustomBoolVariable("amtest.lz4", "", NULL, &compressed_has_lz4, compressed_has_lz4, PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("amtest.log", "File that bodies are appended to.", NULL, &log_path, "", PGC_USERSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("amtest.writeset_memory", "kB before a body spills.", NULL, &nodedb_writeset_memory, 16384, 1, 1000000,
 							PGC_USERSET, 0, NULL, NULL, NULL);

@@ -176,9 +176,9 @@ static WireValue *read_tuple(ApplyTable *table, NdReader *r)
 		value->form = nd_read_u8(r);
 		value->data = NULL;
 		value->len = 0;
-		if (value->form > VALUE_TEXT)
+		if (value->form > VALUE_COMPRESSED)
 			malformed("invalid value format");
-		if (value->form == VALUE_RAW || value->form == VALUE_TEXT)
+		if (value->form >= VALUE_RAW)
 		{
 			value->len = nd_read_varint(r);
 			value->data = (const char *) nd_read_bytes(r, value->len);

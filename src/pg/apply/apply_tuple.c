@@ -10,6 +10,7 @@
  */
 #include "apply_internal.h"
 
+#include "capture/compressed.h"
 #include "capture/lock_chain.h"
 #include "compare/compare.h"
 #include "largeobject/largeobject.h"
@@ -260,6 +261,8 @@ static Datum raw_datum(ApplyTable *table, ApplyColumn *column, const WireValue *
 
 static Datum wire_datum(ApplyTable *table, ApplyColumn *column, const WireValue *value)
 {
+	if (value->form == VALUE_COMPRESSED && column->column.type.form == VALUE_RAW)
+		return compressed_decode(TupleDescAttr(RelationGetDescr(table->rel), column->column.attnum - 1), value->data, value->len);
 	if (value->form != column->column.type.form)
 		apply_damaged(table, psprintf("column %d has a different type", column->column.attnum));
 	return value->form == VALUE_RAW ? raw_datum(table, column, value) : text_datum(table, column, value);

@@ -13,6 +13,7 @@
  */
 #include "writeset_internal.h"
 
+#include "compressed.h"
 #include "lock_chain.h"
 #include "databases.h"
 #include "placement.h"
@@ -674,8 +675,27 @@ typedef enum TupleKind
 	TUPLE_UNIQUE				/* the columns of unique indexes; the others as unchanged */
 } TupleKind;
 
-/* old_values: what the row had before, for columns that need not travel again; NULL when there is none. */
-static void put_tuple(Relation rel, RelationInfo *info, Datum *values, bool *nulls, TupleKind kind, Datum *old_values, bool *old_nulls)
+/*
+ * An indexed value travels raw. It may be a search key, and an index compresses it by its own method, on which the size limit of an
+ * index tuple depends.
+ */
+static bool put_compressed(StoredRow *stored, const Column *column, Datum value)
+{
+	StringInfoData bytes;
+
+	if (column->type.len != -1 || column->type.form != VALUE_RAW || column->in_index || !all_read_rows_format_1() ||
+		!compressed_encode(stored, column->attnum, value, &bytes))
+		return false;
+	put_u8(VALUE_COMPRESSED);
+	put_bytes(bytes.data, bytes.len);
+	return true;
+}
+
+/*
+ * old_values: what the row had before, for columns that need not travel again; NULL when there is none.
+ * stored: of a new row; NULL for a tuple by which other nodes search.
+ */
+static void put_values(Relation rel, RelationInfo *info, Datum *values, bool *nulls, TupleKind kind, Datum *old_values, bool *old_nulls, StoredRow *stored)
 {
 	put_varint(info->n_columns);
 	for (int i = 0; i < info->n_columns; i++)
@@ -702,10 +722,27 @@ static void put_tuple(Relation rel, RelationInfo *info, Datum *values, bool *nul
 			put_u8(VALUE_UNCHANGED);
 			continue;
 		}
+		if (stored != NULL && put_compressed(stored, column, values[at]))
+			continue;
 		value_view(&column->type, values[at], bytes, &data, &len);
 		put_u8(column->type.form);
 		put_bytes(data, len);
 	}
+}
+
+static void put_tuple(Relation rel, RelationInfo *info, Datum *values, bool *nulls, TupleKind kind)
+{
+	put_values(rel, info, values, nulls, kind, NULL, NULL, NULL);
+}
+
+/* in_heap: heap has just stored the row at the slot's address. */
+static void put_new_row(Relation rel, RelationInfo *info, TupleTableSlot *slot, bool in_heap, Datum *old_values, bool *old_nulls)
+{
+	StoredRow	stored = {.rel = rel, .tid = slot->tts_tid};
+
+	if (!in_heap)
+		ItemPointerSetInvalid(&stored.tid);
+	put_values(rel, info, slot->tts_values, slot->tts_isnull, TUPLE_WHOLE, old_values, old_nulls, &stored);
 }
 
 /* A row is worked on in a context of its own, reset behind it. */
@@ -776,7 +813,7 @@ static void record_insert(Relation rel, TupleTableSlot *slot, bool keys)
 	level = value_settings_begin(info->settings);
 	record_begin('I');
 	put_varint(relno);
-	put_tuple(rel, info, slot->tts_values, slot->tts_isnull, TUPLE_WHOLE, NULL, NULL);
+	put_new_row(rel, info, slot, keys, NULL, NULL);
 	record_end();
 	value_settings_end(level);
 	row_end(caller);
@@ -822,10 +859,10 @@ void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupl
 	put_varint(relno);
 	put_u8(!info->has_identity ? 2 : identity_changed ? 1 : 0);
 	if (!info->has_identity)
-		put_tuple(rel, info, old_values, old_nulls, TUPLE_WHOLE, NULL, NULL);
+		put_tuple(rel, info, old_values, old_nulls, TUPLE_WHOLE);
 	else if (identity_changed)
-		put_tuple(rel, info, old_values, old_nulls, TUPLE_IDENTITY, NULL, NULL);
-	put_tuple(rel, info, slot->tts_values, slot->tts_isnull, TUPLE_WHOLE, old_values, old_nulls);
+		put_tuple(rel, info, old_values, old_nulls, TUPLE_IDENTITY);
+	put_new_row(rel, info, slot, true, old_values, old_nulls);
 	record_end();
 	value_settings_end(level);
 	row_end(caller);
@@ -851,7 +888,7 @@ static void record_delete(Relation rel, HeapTuple old, char op)
 	record_begin(op);
 	put_varint(relno);
 	put_u8(info->has_identity ? 1 : 2);
-	put_tuple(rel, info, values, nulls, info->has_identity ? TUPLE_IDENTITY : TUPLE_WHOLE, NULL, NULL);
+	put_tuple(rel, info, values, nulls, info->has_identity ? TUPLE_IDENTITY : TUPLE_WHOLE);
 	record_end();
 	value_settings_end(level);
 	row_end(caller);
@@ -896,7 +933,7 @@ static void record_lock(Relation rel, TupleTableSlot *slot, LockTupleMode mode)
 	put_varint(relno);
 	put_u8((uint8) mode);
 	put_u8(kind == TUPLE_IDENTITY ? 1 : kind == TUPLE_WHOLE ? 2 : 3);
-	put_tuple(rel, info, slot->tts_values, slot->tts_isnull, kind, NULL, NULL);
+	put_tuple(rel, info, slot->tts_values, slot->tts_isnull, kind);
 	record_end();
 	value_settings_end(level);
 	row_end(caller);

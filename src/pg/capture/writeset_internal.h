@@ -23,7 +23,8 @@ typedef enum ValueForm
 	VALUE_NULL = 0,
 	VALUE_UNCHANGED = 1,
 	VALUE_RAW = 2,
-	VALUE_TEXT = 3
+	VALUE_TEXT = 3,
+	VALUE_COMPRESSED = 4		/* instead of VALUE_RAW, in a new row only (compressed.h) */
 } ValueForm;
 
 /* Which settings the output function of a type may listen to. */
@@ -49,6 +50,7 @@ typedef struct Column
 	AttrNumber	attnum;
 	bool		in_identity;
 	bool		in_unique;		/* a key column of a unique index without expressions or a predicate */
+	bool		in_index;		/* a plain column of an index other than GIN */
 	ValueType	type;
 } Column;
 

@@ -362,6 +362,9 @@ static void add_indexes(RelationInfo *info, Relation rel, uint64 relation_hash)
 
 		if (RelationGetIndexExpressions(index) != NIL || RelationGetIndexPredicate(index) != NIL)
 			info->evaluates = true;
+		for (int i = 0; i < index->rd_index->indnatts && index->rd_rel->relam != GIN_AM_OID; i++)
+			if (index->rd_index->indkey.values[i] > 0)
+				info->columns[place_of(info, index->rd_index->indkey.values[i])].in_index = true;
 		if (index->rd_rel->relam == BTREE_AM_OID || index->rd_rel->relam == HASH_AM_OID)
 			add_values(info, rel, index, relation_hash);
 		if (index->rd_index->indisunique || index->rd_index->indisexclusion)
