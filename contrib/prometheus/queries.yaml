@@ -29,6 +29,7 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_lost_early_total') AS lost_early_total,
       max(value) FILTER (WHERE name = 'nodedb_demoted_total') AS demoted_total,
       max(value) FILTER (WHERE name = 'nodedb_apply_retries_total') AS apply_retries_total,
+      max(value) FILTER (WHERE name = 'nodedb_prefetched_pages_total') AS prefetched_pages_total,
       max(value) FILTER (WHERE name = 'nodedb_bulk_applied_total') AS bulk_applied_total,
       max(value) FILTER (WHERE name = 'nodedb_bulk_given_up_total') AS bulk_given_up_total,
       max(value) FILTER (WHERE name = 'nodedb_scrub_rounds_total') AS scrub_rounds_total,
@@ -124,6 +125,9 @@ nodedb:
     - apply_retries_total:
         usage: "COUNTER"
         description: "batches that the applier rolled back and retried"
+    - prefetched_pages_total:
+        usage: "COUNTER"
+        description: "pages that were requested from the disk ahead of the applier"
     - bulk_applied_total:
         usage: "COUNTER"
         description: "large transactions from other nodes that were applied speculatively"

@@ -53,6 +53,7 @@
 #include "adoption_state.h"
 #include "advisory/advisory.h"
 #include "apply/maintenance.h"
+#include "prefetch.h"
 #include "backends/mailbox.h"
 #include "backends/xids.h"
 #include "shared/background.h"
@@ -110,6 +111,7 @@ static const ShmemModule modules[] = {
 	{voided_shmem_size, voided_shmem_init},
 	{ddl_shards_shmem_size, ddl_shards_shmem_init},
 	{maintenance_shmem_size, maintenance_shmem_init},
+	{prefetch_shmem_size, prefetch_shmem_init},
 	{stop_event_shmem_size, stop_event_shmem_init},
 	{adoption_shmem_size, adoption_shmem_init},
 	{health_shmem_size, health_shmem_init},

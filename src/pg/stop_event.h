@@ -32,6 +32,7 @@
  *   bulk      bulk-read          about to replay a large transaction ahead of its turn
  *   applier   bulk-waits         all pieces that are there are replayed, its turn has not come
  *             bulk-commit        replayed, in turn: last moment before the commit
+ *   prefetch  prefetch-round     the prefetcher has requested pages, and still holds its table locks
  *   repair    repair-begin       a table is out of service, and a range of it is about to be fetched
  *             repair-patch       ... the majority's rows are here, and none is changed yet
  *   receiver  copy-files         a copy of another server comes in: a message of it is written

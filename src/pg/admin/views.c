@@ -3,6 +3,7 @@
  */
 #include "nodedb.h"
 
+#include "prefetch.h"
 #include "compare/compare.h"
 #include "shared/read_index.h"
 #include "turnstile.h"
@@ -227,6 +228,7 @@ activity_metrics(MetricSink sink, void *arg)
 			{"nodedb_demoted_total", pg_atomic_read_u64(&s->demoted), "proposed local transactions that were rolled back locally in favor of a "
 																	  "replicated transaction (40003)"},
 			{"nodedb_apply_retries_total", pg_atomic_read_u64(&s->apply_retries), "batches that the applier rolled back and retried"},
+			{"nodedb_prefetched_pages_total", prefetch_page_count(), "pages that were requested from the disk ahead of the applier"},
 			{"nodedb_bulk_applied_total", pg_atomic_read_u64(&s->bulk_applied), "large transactions from other nodes that were applied speculatively"},
 			{"nodedb_bulk_given_up_total", pg_atomic_read_u64(&s->bulk_given_up), "speculatively applied large transactions that did not commit or "
 																				  "were rolled back to release their locks"},

@@ -32,6 +32,7 @@
 #include "databases.h"
 #include "ledger.h"
 #include "lock_space.h"
+#include "prefetch.h"
 #include "shared/notifications.h"
 #include "replay.h"
 #include "ddl/ddl.h"
@@ -461,12 +462,14 @@ static void apply_batch(uint64 first, uint32 n)
 
 		at_ticket = first + i;
 		notifications_transaction();
+		prefetch_before_ticket(at_ticket);
 		for (uint32 j = 0; j < t->n_parts; j++)
 		{
 			if (i > 0 || j > 0)
 				CommandCounterIncrement();
 			apply_part(ticket_part(t, j), tables);
 		}
+		prefetch_after_ticket();
 	}
 	apply_tables_end(tables);
 	ledger_insert_tickets(first, n);

@@ -59,7 +59,7 @@ pg_noreturn static void not_ahead(const char *what)
 	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("%s cannot be applied speculatively", what)));
 }
 
-static char *read_string(NdReader *r)
+char *apply_read_name(NdReader *r)
 {
 	uint64		len = nd_read_varint(r);
 	const uint8 *bytes = nd_read_bytes(r, len);
@@ -128,8 +128,8 @@ static void read_relation(ApplyBody *a, NdReader *r)
 
 	if (relno != a->n_tables)
 		malformed("invalid table number");
-	schema = read_string(r);
-	name = read_string(r);
+	schema = apply_read_name(r);
+	name = apply_read_name(r);
 	n_columns = nd_read_varint(r);
 	if (r->failed || nd_reader_left(r) != 0 || n_columns > MaxTupleAttributeNumber)
 		malformed("table");
@@ -163,13 +163,13 @@ static ApplyTable *read_table(ApplyBody *a, NdReader *r, bool writable)
 	return a->tables[relno];
 }
 
-static WireValue *read_tuple(ApplyTable *table, NdReader *r)
+WireValue *apply_read_tuple(NdReader *r, uint64 n_columns)
 {
-	WireValue  *tuple = palloc(Max(table->n_columns, 1) * sizeof(WireValue));
+	WireValue  *tuple = palloc(Max(n_columns, 1) * sizeof(WireValue));
 
-	if (nd_read_varint(r) != table->n_columns)
+	if (nd_read_varint(r) != n_columns)
 		malformed("invalid number of columns");
-	for (uint64 i = 0; i < table->n_columns; i++)
+	for (uint64 i = 0; i < n_columns; i++)
 	{
 		WireValue  *value = &tuple[i];
 
@@ -192,7 +192,7 @@ static WireValue *read_tuple(ApplyTable *table, NdReader *r)
 static void read_insert(ApplyBody *a, NdReader *r)
 {
 	ApplyTable *table = read_table(a, r, true);
-	WireValue  *tuple = read_tuple(table, r);
+	WireValue  *tuple = apply_read_tuple(r, table->n_columns);
 
 	if (a->inserting != table)
 		flush(a);
@@ -210,8 +210,8 @@ static void read_update(ApplyBody *a, NdReader *r)
 
 	if (old > 2)
 		malformed("invalid update format");
-	search = old == 0 ? NULL : read_tuple(table, r);
-	tuple = read_tuple(table, r);
+	search = old == 0 ? NULL : apply_read_tuple(r, table->n_columns);
+	tuple = apply_read_tuple(r, table->n_columns);
 	flush(a);
 	show(a, table);
 	apply_update(table, search == NULL ? tuple : search, old == 0 ? SEARCH_IDENTITY : (SearchForm) old, tuple);
@@ -222,7 +222,7 @@ static void read_delete(ApplyBody *a, NdReader *r, bool moved)
 {
 	ApplyTable *table = read_table(a, r, true);
 	uint8		old = nd_read_u8(r);
-	WireValue  *search = read_tuple(table, r);
+	WireValue  *search = apply_read_tuple(r, table->n_columns);
 
 	if (old != 1 && old != 2)
 		malformed("invalid deletion format");
@@ -252,7 +252,7 @@ static void read_lock(ApplyBody *a, NdReader *r)
 	ApplyTable *table = read_table(a, r, false);
 	uint8		mode = nd_read_u8(r);
 	uint8		old = nd_read_u8(r);
-	WireValue  *search = read_tuple(table, r);
+	WireValue  *search = apply_read_tuple(r, table->n_columns);
 
 	if (mode > LockTupleExclusive || old < SEARCH_IDENTITY || old > SEARCH_UNIQUE)
 		malformed("invalid row lock format");

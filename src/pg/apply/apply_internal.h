@@ -21,6 +21,10 @@ typedef struct WireValue
 	Size		len;
 } WireValue;
 
+/* Decode parts of a record into the current memory context. Both raise an error on bad input. */
+extern char *apply_read_name(NdReader *r);
+extern WireValue *apply_read_tuple(NdReader *r, uint64 n_columns);
+
 /* How a record names its row. The numbers are those of "old" in writeset.h. */
 typedef enum SearchForm
 {
