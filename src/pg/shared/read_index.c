@@ -251,7 +251,7 @@ uint64 read_index_leads(NdGroupId group, uint64 *commit)
 
 	lock();
 	leads = rounds->groups[group].lease.leads;
-	*commit = rounds->groups[group].lease.commit;
+	*commit = rounds->groups[group].lease.covers ? rounds->groups[group].lease.commit : UINT64_MAX;
 	unlock();
 	return leads;
 }

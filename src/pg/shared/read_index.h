@@ -79,6 +79,7 @@ extern bool read_index_fresh(uint32 n, bool all, const Bitmapset *some, uint64 m
 /*
  * Return the term in which this node believes that it leads the group, or 0. *commit covers
  * everything acknowledged anywhere, unless there is a new leader that this node does not know of.
+ * It is UINT64_MAX if this node cannot name such an index without a round.
  */
 extern uint64 read_index_leads(NdGroupId group, uint64 *commit);
 
