@@ -23,7 +23,7 @@ import postgres  # noqa: E402
 SHORT = (distance.ORM, throughput.TPCC, throughput.SYSBENCH, *throughput.PGBENCH)
 # The most important measurements come first, because --minutes drops the last ones. Those that
 # need the same server settings are next to each other, which saves restarts.
-ALL = (*SHORT, replay.APPLIER, commits.SIZES, commits.CHECKPOINT, bulk.PAIR, commits.TURNSTILE,
+ALL = (*SHORT, *replay.BACKLOG, commits.SIZES, commits.CHECKPOINT, bulk.PAIR, commits.TURNSTILE,
        *replay.SLOW_READS, throughput.READS, *throughput.FURTHER, bulk.THREE)
 
 

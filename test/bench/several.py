@@ -19,7 +19,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.dirname(os.path.realpath(__file__)))
 from suite.hardware import Hardware  # noqa: E402
 from suite.systems import Nodedb, Plain, Streaming  # noqa: E402
-from suite.workloads import PGBENCH  # noqa: E402
+from suite.clients import PGBENCH  # noqa: E402
 import cluster  # noqa: E402
 
 GROUPS = 8

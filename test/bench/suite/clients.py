@@ -10,12 +10,13 @@ import subprocess
 import tempfile
 from typing import Callable, Optional, Sequence
 
-import cluster
+import postgres
 
 from . import galera
 from .hardware import without_simulation
 from .systems import Postgres, System, session_options
 
+PGBENCH = os.path.join(postgres.BIN, "pgbench")
 TIMEOUT_S = 300
 
 
@@ -94,7 +95,7 @@ class Clients:
         assert isinstance(self.system, Postgres)
         scripts = [f"--file={self._write(f'{number}.sql', text)}@{weight}"
                    for number, (text, weight) in enumerate(self.workload.scripts)]
-        return [os.path.join(cluster.BIN, "pgbench"), "--no-vacuum", *scripts, "--max-tries=100",
+        return [PGBENCH, "--no-vacuum", *scripts, "--max-tries=100",
                 f"--protocol={self.workload.protocol}", f"--client={self.count_per_node}",
                 f"--jobs={2 if self.count_per_node >= 16 else 1}",
                 f"--time={self.seconds}" if self.seconds else f"--transactions={self.transactions}",

@@ -4,6 +4,7 @@ import statistics
 import time
 
 import cluster
+import pq
 
 from . import clients, processes
 from .clients import Workload
@@ -22,11 +23,12 @@ CREATE TABLE documents (id int PRIMARY KEY, document jsonb);
 INSERT INTO documents SELECT 1, jsonb_object_agg('key ' || n, jsonb_build_object('name',
     'item ' || n, 'state', 'in stock', 'price', n % 100)) FROM generate_series(1, 13000) n""")
 QUEUE_LENGTH = 90
+SPIN_METRICS = ("turn_spun_total", "turn_spun_microseconds_total")
 CHECKPOINT_EVERY = 100000  # entries, as in src/pg/raft_worker/worker.h
 PAUSE_WINDOW_S = 1.5
 
 
-def _release_queue(system: Nodedb, sessions: list[cluster.pq.Connection]) -> list[float]:
+def _release_queue(system: Nodedb, sessions: list[pq.Connection]) -> list[float]:
     """Queue commits behind an entry that the stopped applier holds, and then let them all run.
 
     Return the microseconds between consecutive commit records.
@@ -48,6 +50,12 @@ def _release_queue(system: Nodedb, sessions: list[cluster.pq.Connection]) -> lis
 
 
 def turnstile(lab: Lab) -> None:
+    """With few cores, the time between queued commits includes the backends' other work.
+
+    The server therefore also times the commits whose backend was waiting on an idle core.
+    """
+    idle_core = lab.figure(SECTION, "Turnstile: time per commit with an idle core", "µs")
+    share = lab.figure(SECTION, "Turnstile: queued commits that had an idle core", "%")
     gap = lab.figure(SECTION, f"Turnstile: time between {QUEUE_LENGTH} queued commits", "µs")
     for system in lab.systems([Nodedb], TABLES, settings=["track_commit_timestamp = on"]):
         with contextlib.ExitStack() as stack:
@@ -55,7 +63,13 @@ def turnstile(lab: Lab) -> None:
                         for _ in range(QUEUE_LENGTH)]
             _release_queue(system, sessions)  # This fills the backends' caches.
             for _ in lab.turns([system]):
-                lab.record(gap, system, statistics.median(_release_queue(system, sessions)))
+                before = [system.metric(name) for name in SPIN_METRICS]
+                gaps = [us for _ in range(3) for us in _release_queue(system, sessions)]
+                count, us = (system.metric(name) - old for name, old in zip(SPIN_METRICS, before))
+                lab.record(gap, system, statistics.median(gaps))
+                lab.record(share, system, 100 * count / (3 * QUEUE_LENGTH))
+                if count:
+                    lab.record(idle_core, system, us / count)
 
 
 def commit_sizes(lab: Lab) -> None:

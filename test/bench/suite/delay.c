@@ -1,25 +1,25 @@
 /*
  * delay.c: a delay line. `delay PORT` accepts connections on the listening socket that is its
  * standard input, and forwards them to that loopback port. It holds all data for
- * Hardware.one_way_us in each direction, and does not limit the bandwidth. It exits with its
- * parent.
+ * Hardware.one_way_us in each direction. It exits with its parent.
  */
 #include <arpa/inet.h>
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <pthread.h>
 #include <signal.h>
-#include <string.h>
+#include <stdbool.h>
 #include <sys/prctl.h>
 
 #include "hardware.h"
 
+#define PACKETS_MAX 512
+
 typedef struct Packet
 {
-	struct Packet *next;
 	uint64_t due_us;
-	size_t len; /* 0 means that the sender has closed the connection */
-	char bytes[];
+	ssize_t len; /* 0 or less means that the sender has closed the connection */
+	char bytes[1 << 16];
 } Packet;
 
 typedef struct Direction
@@ -39,52 +39,38 @@ static void *allocate(size_t size)
 	return memory;
 }
 
-static Packet *receive_packet(int fd)
-{
-	char bytes[1 << 16];
-	ssize_t received = read(fd, bytes, sizeof(bytes));
-	size_t len = received < 0 ? 0 : received;
-	Packet *packet = allocate(sizeof(Packet) + len);
-
-	memcpy(packet->bytes, bytes, len);
-	packet->next = NULL;
-	packet->due_us = now_us() + hardware->one_way_us;
-	packet->len = len;
-	return packet;
-}
-
 static void *forward_data(void *argument)
 {
 	const Direction *direction = argument;
-	struct pollfd input = {direction->from, POLLIN, 0};
-	Packet *first = NULL;
-	Packet **end = &first;
+	Packet *ring = allocate(PACKETS_MAX * sizeof(Packet));
+	uint64_t received = 0;
+	uint64_t sent = 0;
+	bool closed = false;
 
-	while (input.fd >= 0 || first != NULL)
+	while (!closed || sent < received)
 	{
+		bool can_receive = !closed && received - sent < PACKETS_MAX;
+		struct pollfd input = {can_receive ? direction->from : -1, POLLIN, 0};
+		const Packet *next = sent < received ? &ring[sent % PACKETS_MAX] : NULL;
 		uint64_t now = now_us();
-		struct timespec timeout =
-			timespec_from_us(first != NULL && first->due_us > now ? first->due_us - now : 0);
+		struct timespec timeout = timespec_from_us(next != NULL ? next->due_us - now : 0);
 
-		if (ppoll(&input, 1, first == NULL ? NULL : &timeout, NULL) > 0)
+		if (next != NULL && next->due_us <= now)
 		{
-			*end = receive_packet(input.fd);
-			if ((*end)->len == 0)
-				input.fd = -1;
-			end = &(*end)->next;
-		}
-		while (first != NULL && first->due_us <= now_us())
-		{
-			Packet *due = first;
-
-			if (due->len == 0 || send(direction->to, due->bytes, due->len, MSG_NOSIGNAL) < 0)
+			if (next->len <= 0 || send(direction->to, next->bytes, next->len, MSG_NOSIGNAL) < 0)
 				shutdown(direction->to, SHUT_RDWR);
-			first = due->next;
-			if (first == NULL)
-				end = &first;
-			free(due);
+			sent++;
+		}
+		else if (ppoll(&input, 1, next != NULL ? &timeout : NULL, NULL) > 0)
+		{
+			Packet *packet = &ring[received++ % PACKETS_MAX];
+
+			packet->len = read(direction->from, packet->bytes, sizeof(packet->bytes));
+			packet->due_us = now_us() + hardware->one_way_us;
+			closed = packet->len <= 0;
 		}
 	}
+	free(ring);
 	return NULL;
 }
 

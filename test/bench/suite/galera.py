@@ -43,10 +43,14 @@ DIALECT = (
     # MariaDB has no UPDATE ... RETURNING.
     (r"UPDATE (\w+) (SET .*) (WHERE .*) RETURNING (.*)", r"UPDATE \1 \2 \3;SELECT \4 FROM \1 \3"))
 LUA = """
-local random = sysbench.rand.uniform
 local variables = {}
 local scripts = {}
 local connection
+
+-- sysbench's own function takes no negative bounds.
+local function random(low, high)
+    return low + sysbench.rand.uniform(0, high - low)
+end
 
 local function query(sql)
     return connection:query((sql:gsub(":(%%a%%w*)", variables)))

@@ -87,5 +87,5 @@ class Hardware:
                 began = time.monotonic()
                 os.fdatasync(file.fileno())
                 durations.append(time.monotonic() - began)
-        os.unlink(file.name)
+        os.unlink(self.path + ".probe")
         return statistics.median(durations) * 1e6

@@ -8,6 +8,7 @@ import pq
 
 from . import clients, processes, tpcc, workloads
 from .lab import Lab, Measurement
+from .results import Figure
 from .systems import Nodedb, Replicated, Streaming
 
 SECTION = "Applying changes"
@@ -18,6 +19,9 @@ SMALL_CACHE = ("shared_buffers = 16MB",)
 READ_US = 1000
 SLOW_READ_CLIENTS = 32
 FAILOVER_TIMEOUT_S = 120
+WIDE_TPCC = tpcc.workload(tpcc.WIDE)
+APPLIERS = 4
+ORDERED_METRIC = "parallel_serial_microseconds_total"
 
 
 def apply_rate(lab: Lab) -> None:
@@ -82,33 +86,62 @@ def failover(lab: Lab) -> None:
         system.cluster.wait_ready()
 
 
-def serial_apply_time(lab: Lab) -> None:
-    """Let a backlog grow on one follower, and measure the CPU time that it takes to apply it.
+def _apply_backlog(lab: Lab, system: Replicated) -> tuple[int, list[float]]:
+    """Let a backlog grow on the last node, and then let the node apply it undisturbed.
 
-    The busiest applier limits the apply rate, however many cores the machine has.
+    Return the number of transactions, and each applier's CPU microseconds per transaction.
     """
-    workload = tpcc.workload(tpcc.WIDE)
-    name = "per TPC-C-like transaction"
-    busiest = lab.figure(SECTION, f"CPU time of the busiest applier {name}", "µs", chart=True)
-    total = lab.figure(SECTION, f"CPU time of all appliers {name}", "µs")
-    ceiling = lab.figure(SECTION, "TPC-C-like rate at which the busiest applier is saturated",
+    server = system.servers[-1]
+    with contextlib.ExitStack() as measuring:
+        with processes.stopped(processes.of_server(server, system.APPLIERS)):
+            count = clients.run(system, WIDE_TPCC, 8,
+                                transactions=50 * lab.options.seconds).committed
+            position = system.position()
+            system.wait_until_applied(1, position)
+            used = measuring.enter_context(processes.cpu_times(server, system.APPLIERS, 0.05))
+        system.wait_until_applied(2, position)
+    return count, [us / count for us in used.values()]
+
+
+def serial_apply_time(lab: Lab) -> None:
+    """The busiest applier limits the apply rate, however many cores the machine has."""
+    busiest = lab.figure(SECTION, "TPC-C-like, CPU time in the busiest applier", "µs", chart=True)
+    for system in lab.turns(lab.systems(KINDS, WIDE_TPCC.dataset)):
+        _, times = _apply_backlog(lab, system)
+        lab.record(busiest, system, max(times))
+
+
+def parallel_apply_time(lab: Lab) -> None:
+    """Run as many appliers as a larger machine would start.
+
+    The part of their work that must follow the previous commit is a second limit.
+    """
+    def figure(title: str, chart: bool = False) -> Figure:
+        return lab.figure(SECTION, f"TPC-C-like, CPU time {title}", "µs", chart=chart)
+    several = f"of {APPLIERS} appliers"
+    busiest = figure(f"in the busiest {several}", chart=True)
+    total = figure(f"of all {APPLIERS} appliers together")
+    ordered = figure(f"{several} that cannot overlap")
+    ceiling = lab.figure(SECTION, f"TPC-C-like, highest apply rate {several} with a core each",
                          "tps", computed=True)
-    for system in lab.turns(lab.systems(KINDS, workload.dataset)):
-        server = system.servers[2]
-        with contextlib.ExitStack() as measuring:
-            with processes.stopped(processes.of_server(server, system.APPLIERS)):
-                outcome = clients.run(system, workload, 8, transactions=60 * lab.options.seconds)
-                position = system.position()
-                system.wait_until_applied(1, position)
-                used = measuring.enter_context(processes.cpu_times(server, system.APPLIERS, 0.05))
-            system.wait_until_applied(2, position)
-        lab.record(busiest, system, max(used.values()) / outcome.committed)
-        lab.record(total, system, sum(used.values()) / outcome.committed)
-        lab.record(ceiling, system, outcome.committed * 1e6 / max(used.values()))
+    for system in lab.turns(lab.systems(KINDS, WIDE_TPCC.dataset)):
+        if isinstance(system, Nodedb):
+            before = system.metric(ORDERED_METRIC, 2)
+            with system.reloaded(f"nodedb.appliers = {APPLIERS}"):
+                count, times = _apply_backlog(lab, system)
+            ordered_us = (system.metric(ORDERED_METRIC, 2) - before) / count
+        else:
+            _, times = _apply_backlog(lab, system)
+            ordered_us = max(times)  # A standby replays in one process.
+        lab.record(busiest, system, max(times))
+        lab.record(total, system, sum(times))
+        lab.record(ordered, system, ordered_us)
+        lab.record(ceiling, system, 1e6 / max(ordered_us, *times))
 
 
-APPLIER = Measurement("applier", "CPU time of the busiest applier, TPC-C-like with 100 warehouses",
-                      serial_apply_time)
+BACKLOG = (Measurement("applier", "CPU time of the busiest applier, TPC-C-like with 100 warehouses",
+                       serial_apply_time),
+           Measurement("appliers", f"the same with {APPLIERS} appliers", parallel_apply_time))
 SLOW_READS = (Measurement("slow-reads", "the apply rate when each read takes 1 ms", apply_rate),
               Measurement("failover", "the first commit after a failover under that load",
                           failover))

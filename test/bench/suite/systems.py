@@ -5,13 +5,16 @@ its state in its directory, so a later run can start it again with its data.
 """
 import abc
 import concurrent.futures
+import contextlib
 import json
 import os
 import shutil
+import signal
 import time
-from typing import Any, Optional, Sequence
+from typing import Any, Iterator, Optional, Sequence
 
 import cluster
+import postgres
 import pq
 
 from .hardware import Hardware
@@ -127,8 +130,28 @@ class Postgres(System):
             file.writelines(line + "\n" for line in settings)
 
     def _stop(self, kill: bool) -> None:
+        def stop(server: cluster.Server) -> None:
+            if kill:
+                server.discard()
+            else:
+                server.stop()
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            list(pool.map(cluster.Server.discard if kill else cluster.Server.stop, self.servers))
+            list(pool.map(stop, self.servers))
+
+    @contextlib.contextmanager
+    def reloaded(self, setting: str) -> Iterator[None]:
+        """Within the block, run with one more setting that needs no restart."""
+        def reload(settings: Sequence[str]) -> None:
+            self._configure(settings)
+            for server in self.servers:
+                os.kill(server.pid(), signal.SIGHUP)
+        assert self.configuration is not None
+        usual = self.configuration[0]
+        reload([*usual, setting])
+        try:
+            yield
+        finally:
+            reload(usual)
 
     def dsn(self, node: int = 0, schema: str = "public", level: str = "") -> str:
         return f"{self.servers[node].dsn()} options='{session_options(schema, level)}'"
@@ -250,7 +273,7 @@ class Streaming(Replicated, Plain):
             os.makedirs(server.dir)
             if os.geteuid() == 0:
                 shutil.chown(server.dir, "postgres", "postgres")
-            cluster.run(os.path.join(cluster.BIN, "pg_basebackup"), "-D", server.data, "-d",
+            cluster.run(os.path.join(postgres.BIN, "pg_basebackup"), "-D", server.data, "-d",
                         primary.dsn(), "--checkpoint=fast", "--no-sync", "--create-slot",
                         "--slot", name, cwd="/", **cluster.as_postgres())
             server.configure(f"{cluster.CONF}{self.include}primary_slot_name = {name}\n"
@@ -316,8 +339,9 @@ class Nodedb(Replicated):
         self.cluster.lead(1, 1)
         super().settle()
 
-    def metric(self, name: str) -> float:
-        return float(self.value(f"SELECT value FROM nodedb.metrics WHERE name = 'nodedb_{name}'"))
+    def metric(self, name: str, node: int = 0) -> float:
+        return float(self.value(
+            f"SELECT value FROM nodedb.metrics WHERE name = 'nodedb_{name}'", node))
 
 
 class NodedbPair(Nodedb):

@@ -8,7 +8,7 @@ from .lab import Lab, Measurement
 from .systems import Nodedb, NodedbWithoutTls, Plain, Streaming, System
 
 REPLICATED: Sequence[type[System]] = (Streaming, Nodedb, Galera)
-ALL = (*REPLICATED, Plain)
+ALL: Sequence[type[System]] = (*REPLICATED, Plain)
 
 
 class Case(NamedTuple):

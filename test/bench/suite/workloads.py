@@ -2,14 +2,11 @@
 
 SQL that also runs on Galera is limited to what galera.py can translate.
 """
-import os
-
 import cluster
 
-from .clients import Dataset, Workload, sysbench_environment
+from .clients import PGBENCH, Dataset, Workload, sysbench_environment
 from .systems import Postgres, System
 
-PGBENCH = os.path.join(cluster.BIN, "pgbench")
 PGBENCH_TABLES = """
 CREATE TABLE pgbench_accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84));
 CREATE TABLE pgbench_history (tid int, bid int, aid int, delta int, mtime timestamp,
