@@ -41,6 +41,7 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_sequencer_ordered') AS sequencer_ordered,
       max(value) FILTER (WHERE name = 'nodedb_sequencer_decided') AS sequencer_decided,
       max(value) FILTER (WHERE name = 'nodedb_sequencer_unfinished') AS sequencer_unfinished,
+      max(value) FILTER (WHERE name = 'nodedb_lock_requests_total') AS lock_requests_total,
       max(value) FILTER (WHERE name = 'nodedb_turn_spun_total') AS turn_spun_total,
       max(value) FILTER (WHERE name = 'nodedb_turn_spun_microseconds_total') AS turn_spun_microseconds_total,
       max(value) FILTER (WHERE name = 'nodedb_turn_slept_total') AS turn_slept_total,
@@ -161,6 +162,9 @@ nodedb:
     - sequencer_unfinished:
         usage: "GAUGE"
         description: "multi-group transactions whose outcome is not yet in the logs of all their groups"
+    - lock_requests_total:
+        usage: "COUNTER"
+        description: "cluster-wide row and table locks that were requested from a leader"
     - turn_spun_total:
         usage: "COUNTER"
         description: "commits that waited for the previous commit on an idle core"

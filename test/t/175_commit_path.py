@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Queued commits pass the turnstile in log order, and large requests need no segment of their own.
+"""Queued commits keep the log order, and commits need few shared segments and lock requests.
 
 Whether a holder spins or sleeps depends on the machine's load, so the tests accept both.
 """
@@ -9,7 +9,7 @@ import re
 import signal
 
 from harness import equal, main, poll, same_everywhere, setup, test
-from scenario import SECONDS, Session, local, make, metric, release, stopped
+from scenario import SECONDS, Session, local, make, metric, release, stopped, wait_until_blocked
 
 setup(nodes=3, conf=["nodedb.commit_timeout = '100s'", "track_commit_timestamp = on"])
 
@@ -121,6 +121,27 @@ def requests_that_do_not_fit_in_the_pool_commit_too(c):
         release(c, 1, "proposed")
         equal({session.end() for session in sessions}, {"ok"})
     check_blobs(c, sizes)
+
+
+@test
+def a_transaction_with_many_small_statements_gets_a_table_grant(c):
+    make(c, "CREATE TABLE counters (id int PRIMARY KEY, n int NOT NULL DEFAULT 0)",
+         "INSERT INTO counters SELECT generate_series(0, 200)")
+    before = metric(c, 2, "nodedb_lock_requests_total")
+    with Session(c, 2) as loop, Session(c, 3) as other:
+        loop.execute("BEGIN")
+        for key in range(200):
+            # Another node's requests recall the grant, and keep the leader from offering one.
+            if key % 50 == 0:
+                other.execute("UPDATE counters SET n = n + 1 WHERE id = 200")
+            loop.execute("UPDATE counters SET n = n + 1 WHERE id = $1", key)
+        requests = metric(c, 2, "nodedb_lock_requests_total") - before
+        equal(0 < requests < 150, True, "%d requests for 200 rows" % requests)
+        other.start("UPDATE counters SET n = n + 1 WHERE id = 199")
+        wait_until_blocked(c, other, loop)
+        loop.execute("COMMIT")
+        equal(other.end(), "ok")
+    equal(c.value(1, "SELECT sum(n) FROM counters"), "205")
 
 
 main()

@@ -6,6 +6,7 @@
 #include "prefetch.h"
 #include "compare/compare.h"
 #include "shared/read_index.h"
+#include "locks/shared.h"
 #include "turnstile.h"
 #include "wait.h"
 #include "serving.h"
@@ -248,6 +249,7 @@ activity_metrics(MetricSink sink, void *arg)
 																					"this node knows"},
 			{"nodedb_sequencer_unfinished", pg_atomic_read_u64(&s->sequencer_unfinished), "multi-group transactions whose outcome is not yet in the "
 																						  "logs of all their groups"},
+			{"nodedb_lock_requests_total", pg_atomic_read_u64(&lock_shared->requests), "cluster-wide row and table locks that were requested from a leader"},
 			{"nodedb_turn_spun_total", turnstile_handover_count(TURNSTILE_SPUN), "commits that waited for the previous commit on an idle core"},
 			{"nodedb_turn_spun_microseconds_total", turnstile_handover_us(TURNSTILE_SPUN), "time in which commits that waited on an idle core kept later ones waiting"},
 			{"nodedb_turn_slept_total", turnstile_handover_count(TURNSTILE_SLEPT), "commits that the previous commit had to wake"},

@@ -24,8 +24,9 @@
 #include "utils/wait_event.h"
 
 #define CROWDED_LOCKS_MAX 1000
-#define BATCH_FROM 16 /* locks of one statement in one table and mode */
-#define BATCH_COUNTERS 8
+#define BATCH_FROM 16		  /* locks of one statement in one table and mode */
+#define REQUESTS_PER_GRANT 16 /* requests of one transaction in one table and mode */
+#define COUNTERS 32
 #define LAG_MS 100
 #define LOCAL_WAIT_FROM_MS 5 /* shorter waits are not worth showing in pg_locks */
 
@@ -41,17 +42,27 @@ typedef struct AllRows
 
 static AllRows *all_rows; /* in TopTransactionContext */
 
-/* Of the client's current statement. */
+/* Counts by table and mode. A collision restarts a count, which only delays a table grant. */
+typedef struct Counter
+{
+	uint64 table;
+	uint8 mode;
+	uint32 count;
+} Counter;
+
+/* The locks of the client's current statement. */
 static struct
 {
 	TimestampTz began;
-	struct
-	{
-		uint64 table;
-		uint8 mode;
-		uint32 count;
-	} counters[BATCH_COUNTERS];
+	Counter counters[COUNTERS];
 } statement;
+
+/* The requests that one transaction has sent to the leaders. */
+static struct
+{
+	LockOwnerId owner;
+	Counter counters[COUNTERS];
+} requests;
 
 /* Keys that a SKIP LOCKED need not ask for: they were busy earlier in the same command. */
 static struct
@@ -153,32 +164,47 @@ static bool apply_or_release(NdGroupId group, uint64 index, uint32 number)
 
 /* ---- asking ---- */
 
+static uint32 count_up(Counter *counters, const LockSpec *spec)
+{
+	Counter *counter = &counters[(spec->table + spec->mode) % COUNTERS];
+
+	if (counter->table != spec->table || counter->mode != spec->mode)
+		*counter = (Counter){.table = spec->table, .mode = spec->mode};
+	return ++counter->count;
+}
+
 static bool is_batch(const LockSpec *spec)
 {
-	int i = (int) ((spec->table + spec->mode) % BATCH_COUNTERS);
-
 	if (statement.began != GetCurrentStatementStartTimestamp())
 	{
 		memset(&statement, 0, sizeof(statement));
 		statement.began = GetCurrentStatementStartTimestamp();
 	}
-	if (statement.counters[i].table != spec->table || statement.counters[i].mode != spec->mode)
+	return count_up(statement.counters, spec) > BATCH_FROM;
+}
+
+/*
+ * A transaction that locks many rows with small statements asks for a table grant too. It does so
+ * only now and then, because another node may recall the grant at once.
+ */
+static bool is_grant_due(const LockSpec *spec)
+{
+	if (requests.owner != lock_owner_id())
 	{
-		statement.counters[i].table = spec->table;
-		statement.counters[i].mode = spec->mode;
-		statement.counters[i].count = 0;
+		memset(&requests, 0, sizeof(requests));
+		requests.owner = lock_owner_id();
 	}
-	return ++statement.counters[i].count > BATCH_FROM;
+	return count_up(requests.counters, spec) % REQUESTS_PER_GRANT == 0;
 }
 
 static uint32 ask_leader(const LockWanted *wanted, bool batch)
 {
 	LockSpec spec = wanted->spec;
 
-	spec.flags |= batch ? LOCKS_BATCH : 0;
+	spec.flags |= is_grant_due(&spec) || batch ? LOCKS_BATCH : 0;
 	spec.flags |= wanted->policy != LockWaitBlock ? LOCKS_NOWAIT : 0;
 	spec.flags |= wanted->policy == LockWaitSkip ? LOCKS_SKIP : 0;
-	return lock_owner_ask(wanted->group, &spec);
+	return lock_owner_ask(wanted->group, &spec, batch);
 }
 
 static void remember_busy_keys(const LockSpec *spec, const LockReply *reply)

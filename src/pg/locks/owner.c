@@ -246,11 +246,13 @@ uint32 lock_owner_take_granted(NdGroupId group, const LockSpec *spec, uint64 *in
 	return 0;
 }
 
-uint32 lock_owner_ask(NdGroupId group, const LockSpec *spec)
+uint32 lock_owner_ask(NdGroupId group, const LockSpec *spec, bool keeps_grant)
 {
 	LockEvent event = list_lock(LOCK_EVENT_ASK, group, spec);
 
+	event.value = keeps_grant;
 	owner.asked = true;
+	pg_atomic_fetch_add_u64(&lock_shared->requests, 1);
 	lock_events_push(&event);
 	return event.number;
 }

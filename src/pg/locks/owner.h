@@ -32,8 +32,11 @@ extern LockOwnerId lock_owner_id(void);
 
 /* Takes the lock under a table grant. Returns 0 if there is none; see lock_events_push_granted(). */
 extern uint32 lock_owner_take_granted(NdGroupId group, const LockSpec *spec, uint64 *index);
-/* Asks the leader, without waking the raft worker. Only the newest request gets a reply. */
-extern uint32 lock_owner_ask(NdGroupId group, const LockSpec *spec);
+/*
+ * Asks the leader, without waking the raft worker. Only the newest request gets a reply. With
+ * `keeps_grant`, a table grant that comes with the lock is kept briefly even if it is recalled.
+ */
+extern uint32 lock_owner_ask(NdGroupId group, const LockSpec *spec, bool keeps_grant);
 /* Only lists the lock, for lock_owner_each_deferred(). */
 extern uint32 lock_owner_defer(NdGroupId group, const LockSpec *spec, Oid relid);
 extern void lock_owner_each_deferred(void (*visit)(NdGroupId, const LockSpec *, Oid relid));

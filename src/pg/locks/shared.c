@@ -34,6 +34,7 @@ void lock_shared_init(void *at, bool found)
 	if (found)
 		return;
 	SpinLockInit(&lock_shared->visit_lock);
+	pg_atomic_init_u64(&lock_shared->requests, 0);
 	for (int i = 0; i < LOCK_GRANTS; i++)
 		pg_atomic_init_u64(&lock_shared->grants[i].index, 0);
 	for (int i = 0; i < MaxBackends; i++)

@@ -30,7 +30,7 @@
 
 typedef enum LockEventKind
 {
-	LOCK_EVENT_ASK,
+	LOCK_EVENT_ASK, /* value: 1 if a table grant for it is kept briefly after a recall */
 	LOCK_EVENT_NOTE,
 	LOCK_EVENT_RELEASE,	   /* number to last; value: a token, or 0 */
 	LOCK_EVENT_COMMITTING, /* value: the counter of the transaction id */
@@ -174,6 +174,7 @@ typedef struct ShownWait
 
 typedef struct LockShared
 {
+	pg_atomic_uint64 requests;	   /* any backend: locks that no table grant covered */
 	pg_atomic_uint32 owner_serial; /* any backend */
 	pg_atomic_uint32 revocations;  /* raft worker: raised before it reports unreported locks */
 	pg_atomic_uint32 crowded;	   /* raft worker: this node's transactions have very many locks */

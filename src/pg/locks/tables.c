@@ -224,7 +224,7 @@ static void make_attempt(void *arg)
 
 	request->began = GetCurrentTimestamp();
 	lock_events_slot()->note = request->note;
-	request->number = lock_owner_ask(LOCKS_TABLE_GROUP, &request->spec);
+	request->number = lock_owner_ask(LOCKS_TABLE_GROUP, &request->spec, false);
 	lock_events_wake_worker();
 	if (request->wait != TABLE_LOCK_NOWAIT)
 		lock_waiting_set_number(request->number);

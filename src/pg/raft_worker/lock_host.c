@@ -38,7 +38,7 @@ static uint32 held_count; /* grants with a batch_owner */
 static uint64 due_ms;
 static uint64 clock_ms; /* as of the last loop iteration */
 
-/* The last request with LOCKS_BATCH. */
+/* The last request of a statement that takes many locks. */
 static struct
 {
 	LockOwnerId owner;
@@ -208,7 +208,7 @@ static void request_from_leader(uint32 slot, const LockEvent *event, LockRequest
 		lock_shared_encode_note(&lock_slots[slot].note, &note);
 	request->note = note.data;
 	request->note_len = (uint32) note.len;
-	if (event->spec.flags & LOCKS_BATCH)
+	if (event->value != 0)
 	{
 		if (batch.owner != event->owner)
 			batch.began_ms = clock_ms;
