@@ -316,7 +316,8 @@ nodedb_guc_init(void)
 							"into one local transaction when it applies them.",
 							"Raise it so that this node catches up faster, or lower it so that "
 							"the changed rows stay locked for less time. With wal_level = "
-							"logical, transactions are never combined.",
+							"logical, transactions are combined only while this node has no "
+							"replication slot and no replication connection.",
 							&nodedb_apply_batch, 64, 1, 1024, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomBoolVariable("nodedb.replicate_ddl",
 							"Replicates utility commands, such as CREATE, ALTER, DROP and GRANT, "

@@ -54,6 +54,7 @@
 #include "advisory/advisory.h"
 #include "apply/maintenance.h"
 #include "prefetch.h"
+#include "apply/parallel.h"
 #include "backends/mailbox.h"
 #include "backends/xids.h"
 #include "shared/background.h"
@@ -108,6 +109,7 @@ static const ShmemModule modules[] = {
 	{request_buffer_shmem_size, request_buffer_shmem_init, request_buffer_pool_size},
 	{bulk_shmem_size, bulk_shmem_init},
 	{early_chunks_shmem_size, early_chunks_shmem_init},
+	{parallel_shmem_size, parallel_shmem_init},
 	{voided_shmem_size, voided_shmem_init},
 	{ddl_shards_shmem_size, ddl_shards_shmem_init},
 	{maintenance_shmem_size, maintenance_shmem_init},
@@ -182,6 +184,7 @@ _PG_init(void)
 	lock_owner_guc_init();
 	node_keys_guc_init();
 	notify_guc_init();
+	parallel_guc_init();
 	compare_guc_init();
 	decoding_guc_init();
 	nodedb_guc_init();

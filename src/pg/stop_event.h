@@ -29,6 +29,9 @@
  *             shards-locked      ... and it is locked: last moment before the last pass
  *   applier   apply-read         about to replay a batch
  *             apply-commit       replayed, in turn: last moment before the commit
+ *   parallel  run-read           about to replay a run
+ *   applier   run-replayed       ... it is replayed, and its turn may not have come
+ *             run-commit         ... in turn: last moment before the commit
  *   bulk      bulk-read          about to replay a large transaction ahead of its turn
  *   applier   bulk-waits         all pieces that are there are replayed, its turn has not come
  *             bulk-commit        replayed, in turn: last moment before the commit

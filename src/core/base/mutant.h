@@ -79,6 +79,9 @@
 	X(NODE_DISPUTE_UNINFORMED, "a node that was away applies what was voided meanwhile, if it can") \
 	X(NODE_DISPUTE_FORGOTTEN, "a node that restarts applies what it has said that it cannot") \
 	X(NODE_DISPUTE_ELSEWHERE, "nodes that stand at different entries wait for each other") \
+	X(DEPENDENCIES_NOT_INHERITED, "a transaction overtakes a conflicting one of its run that has to wait") \
+	X(DEPENDENCIES_LAST_SHARER_ONLY, "a writer follows only the last holder of a shared key") \
+	X(DEPENDENCIES_DROP_OPEN, "the keys of the oldest uncommitted transaction are forgotten") \
 	X(DISPUTE_ONE_STRIKES, "an entry is voided when one node cannot apply it") \
 	X(DISPUTE_ANY_ORDER, "what a node said earlier counts when it comes later") \
 	X(DISPUTE_SUCCESSORS_STAY, "what was built on a voided entry is applied") \

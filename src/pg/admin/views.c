@@ -4,6 +4,7 @@
 #include "nodedb.h"
 
 #include "prefetch.h"
+#include "parallel_appliers.h"
 #include "compare/compare.h"
 #include "shared/read_index.h"
 #include "locks/shared.h"
@@ -230,6 +231,9 @@ activity_metrics(MetricSink sink, void *arg)
 																	  "replicated transaction (40003)"},
 			{"nodedb_apply_retries_total", pg_atomic_read_u64(&s->apply_retries), "batches that the applier rolled back and retried"},
 			{"nodedb_prefetched_pages_total", prefetch_page_count(), "pages that were requested from the disk ahead of the applier"},
+			{"nodedb_parallel_applied_total", pg_atomic_read_u64(&parallel_counters()->applied), "log entries that parallel appliers have applied"},
+			{"nodedb_parallel_fallbacks_total", pg_atomic_read_u64(&parallel_counters()->fallbacks), "times that parallel appliers rolled back and left their entries to the applier"},
+			{"nodedb_parallel_serial_microseconds_total", pg_atomic_read_u64(&parallel_counters()->serial_us), "processor time of parallel appliers that had to follow the previous commit"},
 			{"nodedb_bulk_applied_total", pg_atomic_read_u64(&s->bulk_applied), "large transactions from other nodes that were applied speculatively"},
 			{"nodedb_bulk_given_up_total", pg_atomic_read_u64(&s->bulk_given_up), "speculatively applied large transactions that did not commit or "
 																				  "were rolled back to release their locks"},

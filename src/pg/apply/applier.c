@@ -18,13 +18,14 @@
  * 5. A ticket that has asked for it is replayed alone, and only from its turn on.
  * 6. Nothing after a bulk applier's ticket begins before that ticket is finished, because the bulk
  *    applier may still need locks that later tickets take.
- * 7. With wal_level = logical a batch is one ticket, so that consumers get the clients'
- *    transactions, with the same boundaries on every node.
+ * 7. A batch that logical decoding could send is one ticket (logical_batch.h).
  * 8. After reporting that it cannot apply an entry, the applier does not retry it until the vote
  *    has ended or the report has been withdrawn.
  * 9. Only the applier that holds `replaying_applier` replays, and a batch stays within one
  *    database. All appliers together therefore behave like one process. A ticket without effect
  *    is passed to the home database's applier, which writes its ledger rows.
+ * 10. The applier may hand a backlog to parallel appliers (parallel.c). It replays nothing itself
+ *    until they have committed or rolled back.
  */
 #include "apply_repair.h"
 #include "bulk.h"
@@ -33,6 +34,8 @@
 #include "ledger.h"
 #include "lock_space.h"
 #include "prefetch.h"
+#include "logical_batch.h"
+#include "parallel.h"
 #include "shared/notifications.h"
 #include "replay.h"
 #include "ddl/ddl.h"
@@ -42,12 +45,12 @@
 
 #include "shmem.h"
 #include "stop_event.h"
+#include "turnstile.h"
 #include "visits.h"
 #include "wait.h"
 #include "apply.h"
 
 #include "access/xact.h"
-#include "access/xlog.h"
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -64,6 +67,7 @@
 #include "utils/wait_event.h"
 
 #define IDLE_MS 5000
+#define BATCH_MS 100 /* a slow batch ends early, because others see progress only at its commit */
 #define UNREACHABLE_MS 2000
 #define UNCLEAR_TRIES 5
 #define TRY_AGAIN_MS 15000 /* retry an undecided entry, in case the cause has been fixed */
@@ -334,20 +338,18 @@ static void apply_part(const NodedbPart *part, ApplyTables *tables)
 /* ---- one batch ---- */
 
 /* Wait until the turnstile stands at our first ticket; false: an earlier one has become ours. */
-static bool wait_turn(uint64 first)
+static bool wait_turn(uint64 first, uint32 n)
 {
 	for (;;)
 	{
 		uint64 turn = pg_atomic_read_u64(&nodedb_shared->turn);
 
-		if (turn == first)
-			return true;
-		if (pg_atomic_read_u32(&nodedb_tickets[turn % TICKETS].owner) == TICKET_APPLIER)
+		if (turn != first &&
+			pg_atomic_read_u32(&nodedb_tickets[turn % TICKETS].owner) == TICKET_APPLIER)
 			return false;
+		if (turnstile_wait(first, n, 1000, PG_WAIT_EXTENSION))
+			return true;
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
 	}
 }
 
@@ -414,7 +416,7 @@ static void pass_over(uint64 ticket)
 {
 	DisputePart held;
 
-	if (!wait_turn(ticket))
+	if (!wait_turn(ticket, 1))
 		return;
 	/* Who holds one does not honour others: the raft worker is about to say so (voided.h, invariant 3). */
 	if (voided_held(&held))
@@ -438,6 +440,7 @@ static void pass_over(uint64 ticket)
 static void apply_batch(uint64 first, uint32 n)
 {
 	ApplyTables *tables;
+	TimestampTz started_at;
 
 	batch.passes = false;
 	if (first == struck_ticket)
@@ -446,7 +449,7 @@ static void apply_batch(uint64 first, uint32 n)
 		return;
 	}
 	apply_alone = first == alone_ticket;
-	if (apply_alone && !wait_turn(first))
+	if (apply_alone && !wait_turn(first, 1))
 		return;
 	SetCurrentStatementStartTimestamp();
 	StartTransactionCommand();
@@ -455,6 +458,7 @@ static void apply_batch(uint64 first, uint32 n)
 		psprintf("applying tickets " UINT64_FORMAT " to " UINT64_FORMAT, first, first + n - 1));
 	batch.first = first;
 	STOP_EVENT("apply-read");
+	started_at = GetCurrentTimestamp();
 	tables = apply_tables_begin();
 	for (uint32 i = 0; i < n; i++)
 	{
@@ -470,10 +474,12 @@ static void apply_batch(uint64 first, uint32 n)
 			apply_part(ticket_part(t, j), tables);
 		}
 		prefetch_after_ticket();
+		if (TimestampDifferenceExceeds(started_at, GetCurrentTimestamp(), BATCH_MS))
+			n = i + 1;
 	}
 	apply_tables_end(tables);
 	ledger_insert_tickets(first, n);
-	if (!wait_turn(first))
+	if (!wait_turn(first, n) || (n > 1 && !logical_batch_is_allowed()))
 	{
 		AbortCurrentTransaction();
 		return;
@@ -790,7 +796,7 @@ static void apply_by_bulk(uint64 first)
 	pgstat_report_activity(
 		STATE_RUNNING,
 		psprintf("waiting for a bulk applier to apply ticket " UINT64_FORMAT, first));
-	if (!wait_turn(first))
+	if (!wait_turn(first, 1))
 		return;
 	if (is_struck(first) || t->for_home)
 		bulk_drop(b);
@@ -817,6 +823,7 @@ static void apply_by_bulk(uint64 first)
 
 static void at_exit(int code, Datum arg)
 {
+	parallel_abort();
 	if (my_database == DATABASE_ID_HOME)
 	{
 		nodedb_shared->applier_latch = NULL;
@@ -865,7 +872,7 @@ static uint32 next_batch(uint64 *first, uint32 max)
 /* Like next_batch(). If there is a batch, the caller must call end_replaying() afterwards. */
 static uint32 claim_batch(uint64 *first)
 {
-	uint32 max = retry.single || XLogLogicalInfoActive() ? 1 : nodedb_apply_batch;
+	uint32 max = retry.single || !logical_batch_is_allowed() ? 1 : nodedb_apply_batch;
 	uint32 n;
 
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
@@ -878,6 +885,11 @@ static uint32 claim_batch(uint64 *first)
 	if (n == 0)
 		end_replaying();
 	return n;
+}
+
+static bool needs_this_applier(uint64 first)
+{
+	return retry.single || first <= alone_ticket || first <= struck_ticket;
 }
 
 static void load_other_ledger(void *arg)
@@ -986,6 +998,7 @@ void nodedb_applier_main(Datum arg)
 		{
 			long idle_ms = database_worker_pause(true, visits_are_open());
 
+			parallel_note_idle();
 			pgstat_report_activity(STATE_IDLE, NULL);
 			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
 							 visit_ms >= 0 ? visit_ms : Min(idle_ms, IDLE_MS),
@@ -1004,7 +1017,7 @@ void nodedb_applier_main(Datum arg)
 			alone_ticket = first;
 		if (nodedb_tickets[first % TICKETS].bulk != 0)
 			apply_by_bulk(first);
-		else
+		else if (needs_this_applier(first) || !parallel_apply(my_database, &n))
 			apply_or_recover(first, until_alone(first, n), loop_context);
 		end_replaying();
 		if (retry.tries == 0)

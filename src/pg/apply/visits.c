@@ -484,6 +484,12 @@ bool visits_are_open(void)
 	return any_visit;
 }
 
+bool visits_are_settled(uint32 *changes)
+{
+	*changes = changes_seen;
+	return !any_visit && !unfinished;
+}
+
 bool visits_hold_locks(void)
 {
 	for (uint32 i = 0; any_held && i < pg_atomic_read_u32(&lock_shared->visit_end); i++)

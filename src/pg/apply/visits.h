@@ -16,6 +16,8 @@ extern long visits_serve(void);
 extern void visits_before_schema_change(void);
 /* Whether some table lock of this database has not ended yet. */
 extern bool visits_are_open(void);
+/* Whether no table lock is held or requested, as long as `visits_changed` equals *changes. */
+extern bool visits_are_settled(uint32 *changes);
 /* Whether a rollback of the applier's transaction would release a table lock. */
 extern bool visits_hold_locks(void);
 /* Call it when the applier's transaction aborts, because that releases its session locks too. */

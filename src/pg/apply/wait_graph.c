@@ -13,6 +13,7 @@
 #include "locks/shared.h"
 #include "locks/waiting.h"
 #include "database_workers.h"
+#include "parallel.h"
 #include "shmem.h"
 
 #include "miscadmin.h"
@@ -44,7 +45,7 @@ typedef struct Collection
 
 static bool is_applier(int pid)
 {
-	return database_workers_is_applier(pid);
+	return database_workers_is_applier(pid) || parallel_is_worker(pid);
 }
 
 /* Read a process's wait, except its age and a heavyweight lock's target. False if it has none. */

@@ -16,6 +16,7 @@
 #include "database_workers.h"
 #include "databases.h"
 #include "locks/shared.h"
+#include "parallel_appliers.h"
 #include "worker.h"
 
 #include "miscadmin.h"
@@ -224,7 +225,7 @@ static int64 eviction_cost(const DatabaseWorker *worker)
 	return PG_INT64_MAX - (worker->kind == DATABASE_WORKER_APPLIER ? 3 : 2);
 }
 
-/* Bulk appliers and queue workers are optional, and an applier finishes a worker's commit. */
+/* Some kinds of workers are optional, and an applier finishes a worker's commit. */
 static bool is_dispensable(const PGPROC *proc)
 {
 	const char *type = GetBackgroundWorkerTypeByPid(proc->pid);
@@ -232,6 +233,8 @@ static bool is_dispensable(const PGPROC *proc)
 
 	if (type == NULL || strncmp(type, "nodedb ", strlen("nodedb ")) != 0 || pg_backend(proc) < 0)
 		return false;
+	if (strcmp(type, PARALLEL_WORKER_TYPE) == 0)
+		return true;
 	if (strcmp(type, "nodedb bulk applier") == 0 || strcmp(type, "nodedb queue worker") == 0)
 		return true;
 	/* A permanent worker would keep its slot. */

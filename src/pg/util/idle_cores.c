@@ -17,6 +17,7 @@
 #define LOAD_FILE "/proc/loadavg"
 
 static long usable_cores; /* 0: not known */
+static bool load_is_current;
 static int load_fd = -1;
 
 static bool read_text(int fd, char *text, size_t size)
@@ -58,14 +59,20 @@ void idle_cores_init(void)
 
 	usable_cores = 0;
 	/* LXCFS replaces the file with one that is slow to read and seconds old. */
-	if (statfs(LOAD_FILE, &file_system) != 0 || file_system.f_type != PROC_SUPER_MAGIC ||
-		sched_getaffinity(0, sizeof(allowed), &allowed) != 0)
+	load_is_current =
+		statfs(LOAD_FILE, &file_system) == 0 && file_system.f_type == PROC_SUPER_MAGIC;
+	if (sched_getaffinity(0, sizeof(allowed), &allowed) != 0)
 		return;
 	usable_cores = CPU_COUNT(&allowed);
 	limit_to_quota(read_number("/sys/fs/cgroup/cpu.max", 0),
 				   read_number("/sys/fs/cgroup/cpu.max", 1));
 	limit_to_quota(read_number("/sys/fs/cgroup/cpu/cpu.cfs_quota_us", 0),
 				   read_number("/sys/fs/cgroup/cpu/cpu.cfs_period_us", 0));
+}
+
+int idle_cores_usable(void)
+{
+	return (int) usable_cores;
 }
 
 static bool open_load_file(void)
@@ -86,7 +93,8 @@ int idle_cores_count(void)
 	char *field;
 	long runnable;
 
-	if (usable_cores < 2 || !open_load_file() || !read_text(load_fd, text, sizeof(text)))
+	if (usable_cores < 2 || !load_is_current || !open_load_file() ||
+		!read_text(load_fd, text, sizeof(text)))
 		return -1;
 	/* The text is like "0.92 1.93 3.76 6/205 17207", where 6 threads are runnable. */
 	field = strchr(text, '/');

@@ -8,6 +8,8 @@
 
 /* Finds out how many cores the server may use. The postmaster calls it before it forks. */
 extern void idle_cores_init(void);
+/* That number, or 0 if it is not known. */
+extern int idle_cores_usable(void);
 
 /*
  * The usable cores minus the runnable threads, of which the caller is one. The result is negative

@@ -1,0 +1,173 @@
+/*
+ * parallel_pool.c: the shared memory of the parallel appliers, their number, and their start.
+ */
+#include "parallel_internal.h"
+
+#include "database_workers.h"
+#include "shared/background.h"
+#include "util/idle_cores.h"
+
+#include "miscadmin.h"
+#include "utils/guc.h"
+#include "utils/timestamp.h"
+
+#define START_AGAIN_MS 1000
+#define FORCED_START_MS 10000
+#define FORCED_POLL_MS 2
+
+ParallelShared *parallel_shared = NULL;
+
+static int appliers = 0;
+static BackgroundWorkerHandle *handles[PARALLEL_WORKERS_MAX]; /* those that this applier started */
+
+void parallel_guc_init(void)
+{
+	DefineCustomIntVariable(
+		"nodedb.appliers",
+		"Sets how many processes apply transactions from other nodes (for developers).",
+		"With 0, a node that falls behind uses one process for every two processor cores, up to "
+		"16. With 1, it always uses one process. With a higher value, it uses that many whenever "
+		"two transactions are waiting, even if one process would be faster.",
+		&appliers, 0, 0, PARALLEL_WORKERS_MAX, PGC_SIGHUP, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
+}
+
+Size parallel_shmem_size(void)
+{
+	return sizeof(ParallelShared);
+}
+
+void parallel_shmem_init(void *at, bool found)
+{
+	parallel_shared = at;
+	if (found)
+		return;
+	memset(at, 0, sizeof(ParallelShared));
+	SpinLockInit(&parallel_shared->lock);
+	pg_atomic_init_u64(&parallel_shared->limit, NO_LIMIT);
+	pg_atomic_init_u64(&parallel_shared->counters.applied, 0);
+	pg_atomic_init_u64(&parallel_shared->counters.fallbacks, 0);
+	pg_atomic_init_u64(&parallel_shared->counters.serial_us, 0);
+}
+
+ParallelCounters *parallel_counters(void)
+{
+	return &parallel_shared->counters;
+}
+
+bool parallel_is_worker(int pid)
+{
+	bool found = false;
+
+	SpinLockAcquire(&parallel_shared->lock);
+	for (int i = 0; i < PARALLEL_SLOTS; i++)
+		found |= pid != 0 && parallel_shared->workers[i].pid == pid;
+	SpinLockRelease(&parallel_shared->lock);
+	return found;
+}
+
+void parallel__lower_limit(uint64 ticket)
+{
+	uint64 limit = pg_atomic_read_u64(&parallel_shared->limit);
+
+	while (ticket < limit)
+		if (pg_atomic_compare_exchange_u64(&parallel_shared->limit, &limit, ticket))
+		{
+			ConditionVariableBroadcast(&nodedb_shared->applied_cv);
+			for (int i = 0; i < PARALLEL_SLOTS; i++)
+				nodedb_wake(&parallel_shared->workers[i].latch);
+			return;
+		}
+}
+
+/* ---- the number of workers ---- */
+
+int parallel__workers_wanted(void)
+{
+	int wanted = appliers > 0 ? appliers : Min(idle_cores_usable() / 2, PARALLEL_WORKERS_MAX);
+
+	return wanted > 1 ? wanted : 0;
+}
+
+bool parallel__is_forced(void)
+{
+	return appliers > 1;
+}
+
+/* ---- starting workers ---- */
+
+static int count_ready(Oid database)
+{
+	int ready = 0;
+
+	SpinLockAcquire(&parallel_shared->lock);
+	for (int i = 0; i < PARALLEL_SLOTS; i++)
+		ready += parallel_shared->workers[i].pid != 0 &&
+				 parallel_shared->workers[i].database == database;
+	SpinLockRelease(&parallel_shared->lock);
+	return ready;
+}
+
+/* Count the workers that this process has started and that have not exited. */
+static int count_started(void)
+{
+	int started = 0;
+	pid_t pid;
+
+	for (int i = 0; i < PARALLEL_WORKERS_MAX; i++)
+	{
+		if (handles[i] != NULL && GetBackgroundWorkerPid(handles[i], &pid) == BGWH_STOPPED)
+		{
+			pfree(handles[i]);
+			handles[i] = NULL;
+		}
+		started += handles[i] != NULL;
+	}
+	return started;
+}
+
+static void start_missing(Oid database, int missing)
+{
+	for (int i = 0; i < PARALLEL_WORKERS_MAX && missing > 0; i++)
+	{
+		if (handles[i] != NULL)
+			continue;
+		if (!background_start_for(ObjectIdGetDatum(database), PARALLEL_WORKER_TYPE,
+								  "nodedb_parallel_applier_main", NULL, 0, &handles[i]))
+			return;
+		missing--;
+	}
+}
+
+/* Without this wait, the applier could finish the backlog of a test alone. */
+static void await_started(Oid database, TimestampTz since)
+{
+	while (count_ready(database) < count_started() &&
+		   !TimestampDifferenceExceeds(since, GetCurrentTimestamp(), FORCED_START_MS))
+	{
+		CHECK_FOR_INTERRUPTS();
+		pg_usleep(FORCED_POLL_MS * 1000L);
+	}
+}
+
+int parallel__start_workers(Oid database)
+{
+	static TimestampTz failed_at = 0;
+	int wanted = parallel__workers_wanted();
+	int ready = count_ready(database);
+	int started;
+	TimestampTz now;
+
+	if (ready >= wanted || database_workers->starved)
+		return ready;
+	started = count_started();
+	now = GetCurrentTimestamp();
+	if (started >= wanted || !TimestampDifferenceExceeds(failed_at, now, START_AGAIN_MS))
+		return ready;
+	start_missing(database, wanted - Max(ready, started));
+	if (parallel__is_forced())
+		await_started(database, now);
+	/* The attempt counts as failed until the workers are ready. */
+	ready = count_ready(database);
+	failed_at = ready >= wanted ? 0 : now;
+	return ready;
+}
