@@ -17,6 +17,7 @@ def status(c: Cluster, node: int) -> str:
 @test
 def the_log_is_cut_by_bytes(c: Cluster) -> None:
     c.execute(1, "CREATE TABLE big (id int PRIMARY KEY, t text)")
+    c.execute(1, "ALTER TABLE big ALTER t SET STORAGE EXTERNAL")  # or the log gets it compressed
     for i in range(30):
         c.execute(1, "INSERT INTO big VALUES (%d, repeat(md5('%d'), 32768))" % (i, i))
     for node in c:

@@ -360,6 +360,7 @@ def no_orphans_under_races(c):
 @long_test
 def large_ones(c):
 	"""Bodies that go ahead as chunks, spilled ones, more keys than a request holds, and tables without keys."""
+	make(c, *["ALTER TABLE %s ALTER v SET STORAGE EXTERNAL" % t for t in ("a", "c")])
 	for number, (setting, rows, width) in enumerate((("nodedb.bulk_keys = 100000", 300, 10000), ("nodedb.writeset_memory = 64", 5000, 1000),
 													 ("nodedb.bulk_keys = 1000", 3000, 10), ("nodedb.bulk_keys = 1000000", 60000, 1))):
 		first = 100000 + number * 1000000
