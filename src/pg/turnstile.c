@@ -21,10 +21,9 @@
 #include "database_workers.h"
 #include "shmem.h"
 #include "util/idle_cores.h"
+#include "util/monotonic.h"
 
 #include "miscadmin.h"
-
-#include <time.h>
 
 #define EARLY_HOLDERS_MAX 8 /* enough to hide a wakeup behind their commits */
 #define SPIN_NS 60000
@@ -94,14 +93,6 @@ void turnstile_shmem_init(void *at, bool found)
 	idle_cores_init();
 }
 
-static uint64 now_ns(void)
-{
-	struct timespec now;
-
-	clock_gettime(CLOCK_MONOTONIC, &now);
-	return (uint64) now.tv_sec * 1000000000 + (uint64) now.tv_nsec;
-}
-
 static Place *place_of(uint64 ticket)
 {
 	return &turnstile->places[ticket % TICKETS];
@@ -117,7 +108,7 @@ static void set_spare_cores(int count, uint64 expires_ns)
 
 static uint32 spare_cores(void)
 {
-	uint64 now = now_ns();
+	uint64 now = monotonic_ns();
 
 	if (now >= pg_atomic_read_u64(&turnstile->sample_expires_ns))
 	{
@@ -195,7 +186,7 @@ static bool is_turn_of(uint64 ticket)
 static bool spin_for_turn(uint64 ticket)
 {
 	uint64 seen = pg_atomic_read_u64(&nodedb_shared->turn);
-	uint64 deadline = now_ns() + SPIN_NS;
+	uint64 deadline = monotonic_ns() + SPIN_NS;
 
 	for (uint32 spins = 1; !is_turn_of(ticket); spins++)
 	{
@@ -205,7 +196,7 @@ static bool spin_for_turn(uint64 ticket)
 		pg_spin_delay();
 		if (spins % SPINS_PER_CLOCK_READ != 0)
 			continue;
-		now = now_ns();
+		now = monotonic_ns();
 		turn = pg_atomic_read_u64(&nodedb_shared->turn);
 		if (turn != seen)
 			deadline = now + SPIN_NS;
@@ -272,7 +263,7 @@ void turnstile_leave(uint64 first, uint64 next)
 {
 	TurnstileHandover kind = spun_until == first ? TURNSTILE_SPUN : TURNSTILE_SLEPT;
 	uint64 began = pg_atomic_read_u64(&turnstile->handed_over_ns);
-	uint64 now = now_ns();
+	uint64 now = monotonic_ns();
 	Holder holder;
 
 	if (began != 0)
