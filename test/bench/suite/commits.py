@@ -23,6 +23,8 @@ CREATE TABLE documents (id int PRIMARY KEY, document jsonb);
 INSERT INTO documents SELECT 1, jsonb_object_agg('key ' || n, jsonb_build_object('name',
     'item ' || n, 'state', 'in stock', 'price', n % 100)) FROM generate_series(1, 13000) n""")
 QUEUE_LENGTH = 90
+SHORT_QUEUE_LENGTH = 4
+SHORT_QUEUES = 15
 SPIN_METRICS = ("turn_spun_total", "turn_spun_microseconds_total")
 CHECKPOINT_EVERY = 100000  # entries, as in src/pg/raft_worker/worker.h
 PAUSE_WINDOW_S = 1.5
@@ -39,8 +41,8 @@ def _release_queue(system: Nodedb, sessions: list[pq.Connection]) -> list[float]
         system.execute("INSERT INTO queue VALUES (-1)", TABLES.schema, node=1)
         for number, session in enumerate(sessions):
             session.send(f"BEGIN; INSERT INTO queue VALUES ({number}); COMMIT")
-        cluster.poll("the queue", lambda: system.metric("tickets_open") > len(sessions), 30)
-    time.sleep(0.2)  # Reading the answers now would take a core from the server.
+        cluster.poll("the queue", lambda: system.metric("tickets_open") > len(sessions), 30, 0.01)
+    time.sleep(0.002 * len(sessions))  # Reading the answers now would take up a core.
     for session in sessions:
         session.result()
     times = [float(us) for us, in sessions[0].execute(
@@ -52,10 +54,11 @@ def _release_queue(system: Nodedb, sessions: list[pq.Connection]) -> list[float]
 def turnstile(lab: Lab) -> None:
     """With few cores, the time between queued commits includes the backends' other work.
 
-    The server therefore also times the commits whose backend was waiting on an idle core.
+    The server therefore also times the commits whose backend was waiting on an idle core. Short
+    queues add such commits, because they leave a core idle more often.
     """
     idle_core = lab.figure(SECTION, "Turnstile: time per commit with an idle core", "µs")
-    share = lab.figure(SECTION, "Turnstile: queued commits that had an idle core", "%")
+    sampled = lab.figure(SECTION, "Turnstile: sample size of that time", "commits")
     gap = lab.figure(SECTION, f"Turnstile: time between {QUEUE_LENGTH} queued commits", "µs")
     for system in lab.systems([Nodedb], TABLES, settings=["track_commit_timestamp = on"]):
         with contextlib.ExitStack() as stack:
@@ -65,9 +68,11 @@ def turnstile(lab: Lab) -> None:
             for _ in lab.turns([system]):
                 before = [system.metric(name) for name in SPIN_METRICS]
                 gaps = [us for _ in range(3) for us in _release_queue(system, sessions)]
+                for _ in range(SHORT_QUEUES):
+                    _release_queue(system, sessions[:SHORT_QUEUE_LENGTH])
                 count, us = (system.metric(name) - old for name, old in zip(SPIN_METRICS, before))
                 lab.record(gap, system, statistics.median(gaps))
-                lab.record(share, system, 100 * count / (3 * QUEUE_LENGTH))
+                lab.record(sampled, system, count)
                 if count:
                     lab.record(idle_core, system, us / count)
 

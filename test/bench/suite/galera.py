@@ -140,12 +140,14 @@ class Galera(System):
                 text = file.read().replace("safe_to_bootstrap: 0", "safe_to_bootstrap: 1")
                 file.seek(0)
                 file.write(text)
+        # The kernel divides the CPU among sessions, and each PostgreSQL server has its own too.
         for node in NODES:
             with open(self._data(node) + ".log", "ab") as log:
                 self.processes.append(subprocess.Popen(
                     ["/usr/sbin/mariadbd", f"--defaults-file={self._data(node)}.cnf",
                      *(["--wsrep-new-cluster"] if node == 0 else [])], cwd="/",
-                    stdin=subprocess.DEVNULL, stdout=log, stderr=log, **cluster.as_postgres()))
+                    stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
+                    **cluster.as_postgres()))
             cluster.poll(f"node {node} of Galera", lambda: self._is_synced(node), 120, 0.25)
 
     def _is_synced(self, node: int) -> bool:

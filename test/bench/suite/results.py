@@ -53,7 +53,7 @@ class Measured:
 
 def format_number(value: float) -> str:
     """Round to three significant digits, but keep all digits before the decimal point."""
-    decimals = 2 - math.floor(math.log10(abs(value))) if value else 0
+    decimals = 2 - math.floor(math.log10(abs(value))) if value % 1 else 0
     return f"{value:,.{min(max(decimals, 0), 3)}f}"
 
 
