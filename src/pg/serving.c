@@ -6,11 +6,10 @@
  */
 #include "serving.h"
 
-#include <time.h>
-
 #include "damage.h"
 #include "health.h"
 #include "shmem.h"
+#include "util/monotonic.h"
 
 #define PATIENCE_ELECTION_TIMEOUTS 5
 #define PATIENCE_MIN_MS 3000
@@ -57,10 +56,7 @@ static const struct
 
 uint64 serving_clock_ms(void)
 {
-	struct timespec now;
-
-	clock_gettime(CLOCK_MONOTONIC, &now);
-	return (uint64) now.tv_sec * 1000 + now.tv_nsec / 1000000 + 1;
+	return monotonic_ms() + 1;
 }
 
 uint64 serving_patience_ms(void)

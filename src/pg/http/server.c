@@ -14,6 +14,8 @@
  */
 #include "server.h"
 
+#include "util/monotonic.h"
+
 #include <errno.h>
 #include <microhttpd.h>
 #include <netdb.h>
@@ -26,7 +28,6 @@
 #include <string.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
-#include <time.h>
 #include <unistd.h>
 
 #define LISTENERS_MAX 8
@@ -60,14 +61,6 @@ static struct
 	Connection connections[CONNECTION_SLOTS];
 	uint64_t accepted_count;
 } server = {.stop_fd = -1};
-
-static uint64_t clock_ms(void)
-{
-	struct timespec now;
-
-	clock_gettime(CLOCK_MONOTONIC, &now);
-	return (uint64_t) now.tv_sec * 1000 + (uint64_t) now.tv_nsec / 1000000;
-}
 
 /* ---- requests ---- */
 
@@ -128,7 +121,7 @@ static void track_connection(void *arg, struct MHD_Connection *connection, void 
 			continue;
 		*slot = (Connection){.fd = fd,
 							 .number = server.accepted_count++,
-							 .deadline_ms = clock_ms() + CONNECTION_MS,
+							 .deadline_ms = monotonic_ms() + CONNECTION_MS,
 							 .in_use = true};
 		*context = slot;
 		return;
@@ -145,7 +138,7 @@ static void disconnect(Connection *connection)
 
 static void enforce_limits(void)
 {
-	uint64_t now_ms = clock_ms();
+	uint64_t now_ms = monotonic_ms();
 	Connection *oldest = NULL;
 	int open_count = 0;
 

@@ -14,6 +14,7 @@
  * PostgreSQL reinitialises everything, and the log is replayed (docs/internals/rules.md, "A worker that dies").
  */
 #include "worker.h"
+#include "util/monotonic.h"
 #include "witness.h"
 #include "lock_host.h"
 #include "backend_messages.h"
@@ -69,15 +70,6 @@ void
 raft_worker_log(void *ctx, int level, const char *text)
 {
 	elog(level >= 2 ? WARNING : level == 1 ? LOG : DEBUG1, "nodedb: %s", text);
-}
-
-static uint64
-monotonic_ms(void)
-{
-	struct timespec ts;
-
-	clock_gettime(CLOCK_MONOTONIC, &ts);
-	return (uint64) ts.tv_sec * 1000 + ts.tv_nsec / 1000000;
 }
 
 /* ---- callbacks of transport and node ---- */
