@@ -267,6 +267,13 @@ bool		node_work(Node *n);
 #define NODE_NO_DEADLINE UINT32_MAX
 NdStatus	node_propose(Node *n, NdGroupId group, NdBlob *entry, uint32_t deadline_ticks);
 /*
+ * Like node_propose(), but only this node may append the entry, as the leader of `term`. If such an
+ * entry commits, no later leader had committed anything at the time of the call. If it cannot commit
+ * any more, it fails with NODE_NOT_SENT and ND_NOTLEADER. A leadership transfer that ends the term
+ * (NodeLease.handed_over) lifts the restriction. With term 0 there is none.
+ */
+NdStatus	node_propose_in_term(Node *n, NdGroupId group, NdBlob *entry, uint32_t deadline_ticks, uint64_t term);
+/*
  * Propose a transaction over several groups: an encoded REQUEST (seq_entry.h). It is answered by the first OUTCOME of its id that is delivered as local: a commit comes once
  * with all parts, an abort once per group. Or by proposal_failed() of ND_GROUP_SEQUENCER and ENTRY_MARKER, as for node_propose(); a sequencer without room, or for which it
  * is too big, refuses it at once (ND_BUSY, ND_TOOBIG; NODE_UNKNOWN from another node, for a copy may be under way: a CANCEL of the id in one of its groups settles it). Once it

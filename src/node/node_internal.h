@@ -125,6 +125,7 @@ typedef struct Pending
 	PendingState state;
 	bool		internal;		/* the driver's own: nobody is told how it ends */
 	bool		ever_sent;		/* once true, nobody can say that it has no effect */
+	uint64_t	only_term;		/* node_propose_in_term(); 0: any leader may append it */
 	uint64_t	request;		/* of the last forwarding */
 	uint64_t	deadline_tick;	/* UINT64_MAX: none */
 	uint64_t	retry_tick;		/* QUEUED: not before; SENT: when silence means lost */

@@ -6,7 +6,7 @@
  *
  * Invariants:
  * 1. Re-proposals carry the same bytes: whatever reaches the log twice is judged once (certifier: DUPLICATE).
- * 2. NODE_NOT_SENT only while ever_sent is false: no raft_propose() accepted it and no frame held it.
+ * 2. NODE_NOT_SENT only while ever_sent is false: no raft_propose() accepted it and no frame held it, or its only copy can no longer commit (missed_its_term()).
  * 3. What is proposed at once may be appended in another order than it came (core/certifier/order.h): nobody has been told anything of it.
  * 4. Forwarded proposals are bounded per node; they are answered in the round after they came, and never kept for later: their origin asks again.
  */
@@ -126,7 +126,7 @@ static NdStatus decode_request(const NdBlob *request, EntryHeader *h)
 	return status;
 }
 
-static NdStatus accept(NodeGroup *g, NdBlob *entry, uint32_t deadline_ticks, bool internal)
+static NdStatus accept(NodeGroup *g, NdBlob *entry, uint32_t deadline_ticks, bool internal, uint64_t only_term)
 {
 	Node	   *n = g->node;
 	EntryHeader h;
@@ -158,6 +158,7 @@ static NdStatus accept(NodeGroup *g, NdBlob *entry, uint32_t deadline_ticks, boo
 	p->flags = h.flags;
 	p->entry = nd_blob_ref(entry);
 	p->internal = internal;
+	p->only_term = only_term;
 	p->deadline_tick = deadline_ticks == NODE_NO_DEADLINE ? UINT64_MAX : n->tick + deadline_ticks;
 	*at = p;
 	append_pending(&g->queued, p);
@@ -169,6 +170,11 @@ static NdStatus accept(NodeGroup *g, NdBlob *entry, uint32_t deadline_ticks, boo
 
 NdStatus node_propose(Node *n, NdGroupId group, NdBlob *entry, uint32_t deadline_ticks)
 {
+	return node_propose_in_term(n, group, entry, deadline_ticks, 0);
+}
+
+NdStatus node_propose_in_term(Node *n, NdGroupId group, NdBlob *entry, uint32_t deadline_ticks, uint64_t term)
+{
 	NodeGroup  *g = node__group(n, group);
 	EntryHeader h;
 
@@ -177,12 +183,12 @@ NdStatus node_propose(Node *n, NdGroupId group, NdBlob *entry, uint32_t deadline
 	/* markers and outcomes are the sequencer's word */
 	if (entry_peek(entry->data, entry->len, &h) == ND_OK && h.kind >= ENTRY_MARKER)
 		return ND_INVALID;
-	return accept(g, entry, deadline_ticks, false);
+	return accept(g, entry, deadline_ticks, false, term);
 }
 
 NdStatus node_propose_several(Node *n, NdBlob *request, uint32_t deadline_ticks)
 {
-	return n->sequencer_group != NULL ? accept(n->sequencer_group, request, deadline_ticks, false) : ND_NOTFOUND;
+	return n->sequencer_group != NULL ? accept(n->sequencer_group, request, deadline_ticks, false, 0) : ND_NOTFOUND;
 }
 
 /* Those that have their position are proposed no more, whatever leaders come: they wait for their outcome. */
@@ -262,7 +268,7 @@ NdStatus node__propose_cancel(NodeGroup *g, TxnId txn, uint64_t base, uint32_t d
 		return status;
 	if (entry == NULL)
 		return ND_NOMEM;
-	status = accept(g, entry, deadline_ticks, true);
+	status = accept(g, entry, deadline_ticks, true, 0);
 	nd_blob_unref(entry);
 	return status;
 }
@@ -358,9 +364,26 @@ void node__requeue(NodeGroup *g)
 	requeue(g, false);
 }
 
+/* Whether the proposal is restricted to a term that this node does not lead now. */
+static bool is_out_of_term(const NodeGroup *g, const Pending *p)
+{
+	return p->only_term != 0 && p->only_term != raft_handed_over(g->raft) && p->only_term != raft_leads(g->raft) && !MUTANT(NODE_ANY_TERM);
+}
+
+/*
+ * Whether it can no longer commit. A copy that this node appended may be committed by the next
+ * leader, but it would precede all entries of later terms.
+ */
+static bool missed_its_term(const NodeGroup *g, const Pending *p)
+{
+	return g->stopped == NULL && is_out_of_term(g, p) &&
+		(!p->ever_sent || store_term(g->node->store, g->id, g->delivered) > p->only_term || MUTANT(NODE_TERM_LOST_EARLY));
+}
+
 void node__proposal_ticks(NodeGroup *g)
 {
 	Node	   *n = g->node;
+	Pending    *missed = NULL;
 	Pending    *late[2] = {NULL, NULL};
 	PendingList *lists[2] = {&g->queued, &g->under_way};
 	bool		full = g->leads && store_full(n->store);
@@ -369,7 +392,14 @@ void node__proposal_ticks(NodeGroup *g)
 		for (Pending *p = lists[l]->first, *next; p != NULL; p = next)
 		{
 			next = p->next;
-			if (p->deadline_tick <= n->tick)
+			if (missed_its_term(g, p))
+			{
+				detach(p);
+				p->ever_sent = false;
+				p->next = missed;
+				missed = p;
+			}
+			else if (p->deadline_tick <= n->tick)
 			{
 				detach(p);
 				p->next = late[l];
@@ -381,6 +411,7 @@ void node__proposal_ticks(NodeGroup *g)
 				p->retry_tick = 0;
 			}
 		}
+	fail_chain(missed, ND_NOTLEADER);
 	fail_chain(late[0], g->leader == 0 ? ND_NOLEADER : full ? ND_FULL : ND_BUSY);
 	fail_chain(late[1], g->leader == 0 ? ND_NOLEADER : full ? ND_FULL : ND_NOQUORUM);
 }
@@ -596,7 +627,7 @@ static bool propose_own(NodeGroup *g)
 
 	for (Pending *p = g->queued.first; p != NULL && count < NODE_BATCH_MAX && bytes < NODE_BATCH_BYTES; p = p->next)
 	{
-		if (p->retry_tick > n->tick)
+		if (p->retry_tick > n->tick || is_out_of_term(g, p))
 			continue;
 		if (p->ever_sent && MUTANT(NODE_NEW_ID))
 		{
@@ -683,7 +714,7 @@ static bool forward(NodeGroup *g)
 		WireProposal item = {.group = g->id, .entry = p->entry->data, .len = p->entry->len};
 
 		next = p->next;
-		if (p->retry_tick > n->tick)
+		if (p->retry_tick > n->tick || is_out_of_term(g, p))
 			continue;
 		set_request(n, p);
 		item.request = p->request;

@@ -98,6 +98,7 @@ static const struct config_enum_entry read_consistency_options[] = {
 	{"local", READ_LOCAL, false},
 	{"session", READ_SESSION, false},
 	{"bounded", READ_BOUNDED, false},
+	{"transaction", READ_TRANSACTION, false},
 	{"strong", READ_STRONG, false},
 	{"leased", READ_LEASED, false},
 	{"fenced", READ_FENCED, false},
@@ -178,7 +179,10 @@ nodedb_guc_init(void)
 							"and reads on the leader save a network round trip. This level is "
 							"safe only if the leader's clock never stops. With \"fenced\", reads "
 							"are strong, and all readers also see the commits of different data "
-							"groups in the same order. With \"bounded\", the data may be as old "
+							"groups in the same order. With \"transaction\", a read sees every "
+							"commit that was acknowledged before its transaction's first read, "
+							"so a transaction waits for a quorum only once. "
+							"With \"bounded\", the data may be as old "
 							"as nodedb.max_staleness. With \"session\", a read sees at least "
 							"what the session has already read or written. With \"local\", a "
 							"read never waits and may return stale data.",

@@ -37,6 +37,8 @@
 	X(NODE_DELIVER_UNDURABLE, "committed entries are delivered before they are durable here") \
 	X(NODE_SKIP_REPLAYED_VERDICT, "entries that the tables already hold are not certified again after a restart") \
 	X(NODE_NEW_ID, "a proposal is proposed again under another transaction id") \
+	X(NODE_ANY_TERM, "a proposal that is restricted to one term is sent to a later leader") \
+	X(NODE_TERM_LOST_EARLY, "a proposal that is restricted to one term fails while it can still commit") \
 	X(NODE_LOSE_BUSY, "an entry that deliver() had no room for is not offered again") \
 	X(NODE_READ_WITHOUT_ROUND, "a node answers reads with its own commit index") \
 	X(NODE_SNAPSHOT_CHECKSUM, "a snapshot's chunk is taken whatever its checksum says") \

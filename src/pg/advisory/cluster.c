@@ -22,6 +22,7 @@
 #include "node/locks.h"
 #include "session/commit.h"
 #include "session/conflict.h"
+#include "session/read.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "wait.h"
@@ -424,6 +425,7 @@ bool cluster_take(EntryKey lock, bool wait, bool others, uint64 *token)
 				*token = nodedb_my_slot()->index;
 				/* Later statements must see what earlier holders committed. */
 				wait_watermark(NODE_LOCK_GROUP, *token, nodedb_commit_timeout);
+				read_rounds_expire();
 			}
 		}
 		PG_CATCH();

@@ -37,6 +37,8 @@ static const struct
 	{"nodedb.forward_tables", NULL, WIRE_FORMAT_SCHEMA, WIRE_SCHEMA_FORMAT_LISTED},
 	{"nodedb.row_locks", NULL, WIRE_FORMAT_ENTRY, ENTRY_FORMAT_DATABASE},
 	{"nodedb.debug_skip_locks", NULL, WIRE_FORMAT_ENTRY, ENTRY_FORMAT_DATABASE},
+	{"nodedb.debug_read_bug", NULL, WIRE_FORMAT_ENTRY, ENTRY_FORMAT_DATABASE},
+	{"nodedb.read_consistency", "transaction", WIRE_FORMAT_ENTRY, ENTRY_FORMAT_DATABASE},
 	{"nodedb.scope", NULL, WIRE_FORMAT_ENTRY, ENTRY_FORMAT_DATABASE},
 };
 

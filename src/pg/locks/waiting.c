@@ -20,6 +20,7 @@
 static LockWait current; /* id 0: none */
 static SubTransactionId began_in;
 static bool logged;
+static uint64 wait_count;
 static int published_timeout;
 
 static const char *awaited_object(void)
@@ -57,7 +58,13 @@ void lock_waiting_begin(LockWait wait)
 	current.id = (uint64) GetCurrentTimestamp();
 	began_in = GetCurrentSubTransactionId();
 	logged = false;
+	wait_count++;
 	publish_wait();
+}
+
+uint64 lock_waiting_count(void)
+{
+	return wait_count;
 }
 
 void lock_waiting_set_number(uint32 number)

@@ -14,6 +14,9 @@
  * mode, table and key of the argument are used. Nothing changes if it is waiting already.
  */
 extern void lock_waiting_begin(LockWait wait);
+
+/* How many waits this process has begun. */
+extern uint64 lock_waiting_count(void);
 /* The wait continues with a new request to the leader. */
 extern void lock_waiting_set_number(uint32 number);
 /* Also called when a transaction aborts. */

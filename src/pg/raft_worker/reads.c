@@ -9,6 +9,9 @@
 
 #include "miscadmin.h"
 
+#define CONFIRM_EVERY_US 50000
+#define CONFIRM_TOKEN (UINT64_C(1) << 62) /* set in the tokens of confirm_deferred_reads() */
+
 typedef struct ActiveRound
 {
 	Round round;	/* round.last is 0 if this slot is free */
@@ -55,6 +58,29 @@ static void begin_round(ActiveRound *u, uint64 done)
 	group_done(u);
 }
 
+/*
+ * Confirm deferred reads that no session has asked about. If this node is deposed, only
+ * transactions that read in its last moments as the leader then fail.
+ */
+static void confirm_deferred_reads(void)
+{
+	static uint64 due_us = 0;
+	uint64 now = lease_clock_us();
+
+	if (now < due_us || !read_index_take_deferred())
+		return;
+	due_us = now + CONFIRM_EVERY_US;
+	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
+	{
+		uint64 moment = read_index_confirm_begin(g);
+
+		/* If this fails, the transactions ask for a round themselves when they commit. */
+		if (moment != 0)
+			(void) node_read(rw.node, g, CONFIRM_TOKEN | moment,
+							 Max(1, nodedb_commit_timeout / TICK_MS));
+	}
+}
+
 void requests_reads(void)
 {
 	Round round;
@@ -70,10 +96,14 @@ void requests_reads(void)
 				begin_round(&active_rounds[i], done);
 				break;
 			}
+	if (rw.node != NULL)
+		confirm_deferred_reads();
 }
 
 void requests_read_done(void *ctx, NdGroupId group, uint64_t token, NdStatus status, uint64_t index)
 {
+	if ((token & CONFIRM_TOKEN) != 0 && status == ND_OK)
+		read_index_confirm_end(group, token & ~CONFIRM_TOKEN);
 	for (int i = 0; i < READ_INDEX_ROUNDS_MAX; i++)
 	{
 		ActiveRound *u = &active_rounds[i];

@@ -228,6 +228,7 @@ take(uint32 number)
 	EntryKind	kind = slot->kind;
 	NdGroupId	group = slot->group;
 	uint32		ticks = Max(1, slot->timeout_ms / TICK_MS);
+	uint64		only_term = kind == ENTRY_TXN ? slot->only_term : 0;
 	NdBlob	   *blob = NULL;
 	EntryHeader header;
 	PendingKey	key;
@@ -270,7 +271,7 @@ take(uint32 number)
 	if (rw.node == NULL)
 		status = ND_NOLEADER;
 	else
-		status = kind == ENTRY_MARKER ? node_propose_several(rw.node, blob, ticks) : node_propose(rw.node, group, blob, ticks);
+		status = kind == ENTRY_MARKER ? node_propose_several(rw.node, blob, ticks) : node_propose_in_term(rw.node, group, blob, ticks, only_term);
 	nd_blob_unref(blob);
 	if (status != ND_OK)
 	{

@@ -302,6 +302,7 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 
 	slot->group = group;
 	slot->kind = kind;
+	slot->only_term = kind == ENTRY_TXN ? read_deferred_term(group) : 0;
 	slot->timeout_ms = nodedb_commit_timeout;
 	slot->len = len;
 	tx.request = (pg_atomic_read_u64(&slot->word) >> 8) + 1;
@@ -367,6 +368,8 @@ await_answer(void)
 void
 commit_raise_failed(NdStatus reason)
 {
+	if (reason == ND_NOTLEADER)
+		read_deferred_raise_lost();
 	if (reason == ND_TOOBIG)
 		ereport(ERROR,
 				(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
@@ -908,6 +911,7 @@ reads_from_several(const TxnPart *parts, uint32 n)
 static void
 commit_without_entry(void)
 {
+	read_deferred_confirm();
 	if (commit_locks != NULL)
 		commit_locks->alone();
 	notify_wait(NOTIFY_ALONE);
@@ -950,6 +954,7 @@ commit_pre_commit(void)
 				 errdetail("The ID covers %u data groups, but the transaction uses data group %u.", tx.told_groups, parts[n - 1].group),
 				 errhint("Retry the transaction.")));
 	lock_acquire_deferred();
+	read_deferred_confirm_except(n == 1 ? parts[0].group : ND_GROUP_META);
 	state = propose(&parts, &n);
 	if (state != SLOT_GRANTED)
 		raise_refused(state, parts, n);

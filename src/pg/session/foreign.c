@@ -20,6 +20,7 @@
  */
 #include "foreign.h"
 
+#include "read.h"
 #include "session.h"
 
 #include "shmem.h"
@@ -114,8 +115,10 @@ static void reserve_all(void)
 
 static void xact_callback(XactEvent event, void *arg)
 {
-	if (event == XACT_EVENT_PRE_COMMIT && wrote_lxid == pg_lxid(MyProc) && !apply_active &&
-		writeset_has_ops())
+	if (event != XACT_EVENT_PRE_COMMIT || wrote_lxid != pg_lxid(MyProc) || apply_active)
+		return;
+	read_deferred_confirm();
+	if (writeset_has_ops())
 	{
 		session_check_doomed();
 		reserve_all();

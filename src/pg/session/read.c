@@ -13,6 +13,7 @@
  * gets 40001.
  * SELECT 1, the plain INSERT of VALUES, and in READ COMMITTED catalogues and local tables wait for nothing; nor do most changes of one row where this node leads
  * its group (read_change.c), and a SELECT of the row that its transaction has just changed (read_own.c).
+ * A wait need not include a round if the transaction has taken one (read_rounds.c).
  *
  * Hooks: session.c calls read_before_executor(); our own ExecutorStart hook runs inside of it and starts a plan once more when its functions,
  * known only then (OAT_FUNCTION_EXECUTE), turn out to read; the utility hook sees to COPY TO and to REPEATABLE READ.
@@ -295,7 +296,8 @@ concerned(void)
 static bool
 message_has_waited(const ReadGroups *groups)
 {
-	return waited_lxid == pg_lxid(MyProc) && waited_message == GetCurrentStatementStartTimestamp() && read_groups_within(groups, &waited_groups);
+	return waited_lxid == pg_lxid(MyProc) && waited_message == GetCurrentStatementStartTimestamp() && read_groups_within(groups, &waited_groups) &&
+		(nodedb_read_consistency != READ_TRANSACTION || read_rounds_cover(groups));
 }
 
 void
@@ -508,6 +510,9 @@ object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, void *
 		prev_object_access(access, class_id, object, sub, arg);
 	if (access == OAT_FUNCTION_EXECUTE && !reader_called && concerned() && function_reads(object))
 		reader_called = true;
+	/* The transaction that imports a snapshot does not depend on this transaction's commit. */
+	if (access == OAT_FUNCTION_EXECUTE && object == F_PG_EXPORT_SNAPSHOT && concerned())
+		read_deferred_stop();
 }
 
 static bool
@@ -560,7 +565,7 @@ run_plan(QueryDesc *query)
 }
 
 static void
-run_after_wait(QueryDesc *query)
+run_after_wait(QueryDesc *query, DestReceiver *dest)
 {
 	ReadGroups	groups;
 	QueryDesc  *again;
@@ -570,7 +575,7 @@ run_after_wait(QueryDesc *query)
 	PushActiveSnapshot(GetTransactionSnapshot());
 	(void) commit_fence_leave();
 	read_mark_waited(&groups);
-	again = CreateQueryDesc(query->plannedstmt, query->sourceText, GetActiveSnapshot(), InvalidSnapshot, query->dest, query->params, query->queryEnv, 0);
+	again = CreateQueryDesc(query->plannedstmt, query->sourceText, GetActiveSnapshot(), InvalidSnapshot, dest, query->params, query->queryEnv, 0);
 	read_snapshot_keep(again->snapshot);
 	read_snapshot_mark(again->snapshot);
 	start_plan(again, 0);
@@ -601,7 +606,42 @@ run_change(QueryDesc *query)
 	}
 	PG_END_TRY();
 	if (query->estate->es_processed == 0)
-		run_after_wait(query);
+		run_after_wait(query, query->dest);
+}
+
+/* Triggers of a cascade run in the same security context, so the text has to match as well. */
+static bool
+is_foreign_key_check(const QueryDesc *query)
+{
+	return InNoForceRLSOperation() && query->dest->mydest == DestSPI && query->plannedstmt->rowMarks != NIL &&
+		strncmp(query->sourceText, "SELECT 1 FROM ", 14) == 0 && strstr(query->sourceText, " FOR KEY SHARE OF x") != NULL;
+}
+
+static void
+continue_receiving(DestReceiver *self, int operation, TupleDesc columns)
+{
+}
+
+/*
+ * At level "transaction", a foreign key check that has found no row may have missed one that another
+ * node committed after the transaction's round. It runs again after a new round.
+ */
+static void
+repeat_foreign_key_check(QueryDesc *query)
+{
+	DestReceiver dest;
+	ReadGroups	groups;
+
+	if (query->estate->es_processed != 0 || !is_foreign_key_check(query) || IsolationUsesXactSnapshot() || !concerned() || !read_wanted() ||
+		plan_reads(query->plannedstmt, &groups) != READS_DISTRIBUTED)
+		return;
+	read_rounds_expire_earlier();
+	if (read_rounds_cover(&groups))
+		return;
+	/* SPI's receiver has no state of its own, and must not be started twice. */
+	dest = *query->dest;
+	dest.rStartup = continue_receiving;
+	run_after_wait(query, &dest);
 }
 
 /* In PG_CATCH(), of a statement that inserts and may not have waited. */
@@ -615,6 +655,7 @@ insert_failed(MemoryContext context)
 	if (!concerned() || !read_duplicate_failed(&group))
 		return;
 	one = (ReadGroups) {.some = bms_make_singleton((int) group)};
+	read_rounds_expire_earlier();
 	if (!message_has_waited(&one))
 		read_duplicate_confirm(group);
 }
@@ -651,6 +692,8 @@ executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 		pg_executor_run(run_insert, query, direction, count, once);
 	else
 		pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
+	if (nodedb_read_consistency == READ_TRANSACTION)
+		repeat_foreign_key_check(query);
 	tableam_scan_cover = outer;
 	read_own_ran(query);
 }
@@ -826,4 +869,6 @@ read_init(void)
 	ProcessUtility_hook = utility;
 	prev_object_access = object_access_hook;
 	object_access_hook = object_access;
+	read_deferred_init();
+	read_bugs_init();
 }

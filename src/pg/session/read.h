@@ -32,4 +32,17 @@ extern bool read_serial_base(NdGroupId group, uint64 *index);
 /* Must the reads of this transaction be certified though it changes nothing, if they are of several data groups? SERIALIZABLE, and its snapshot is not fenced. */
 extern bool read_needs_certifying(void);
 
+/* At level "transaction", make the next read take a round. Call this for a lock wait. */
+extern void read_rounds_expire(void);
+
+/* ---- read_deferred.c ---- */
+
+/* Confirm this transaction's deferred reads, with a round if necessary. Raises 40001 or 57P03. */
+extern void read_deferred_confirm(void);
+/* The same, but leave those of one group to the transaction's entry, which needs this term. */
+extern void read_deferred_confirm_except(NdGroupId group);
+/* The term to which the transaction's entry in this group is restricted, or 0. */
+extern uint64 read_deferred_term(NdGroupId group);
+pg_noreturn extern void read_deferred_raise_lost(void);
+
 #endif

@@ -163,25 +163,11 @@ bool read_change_runs_early(const QueryDesc *query)
 	return runs;
 }
 
-static bool may_depend_on_row(int sqlerrcode)
-{
-	switch (ERRCODE_TO_CATEGORY(sqlerrcode))
-	{
-		case ERRCODE_TO_CATEGORY(ERRCODE_T_R_SERIALIZATION_FAILURE):
-		case ERRCODE_TO_CATEGORY(ERRCODE_INSUFFICIENT_RESOURCES):
-		case ERRCODE_TO_CATEGORY(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE):
-		case ERRCODE_TO_CATEGORY(ERRCODE_OPERATOR_INTERVENTION):
-		case ERRCODE_TO_CATEGORY(ERRCODE_SYSTEM_ERROR):
-			return false;
-	}
-	return true;
-}
-
 void read_change_failed(void)
 {
 	uint64 commit;
 
-	if (!may_depend_on_row(geterrcode()))
+	if (!read_error_may_depend_on_rows())
 		return;
 	LWLockReleaseAll(); /* as abort would, so that the wait blocks no other process */
 	read_confirm(early.group, NULL);

@@ -21,6 +21,7 @@ typedef struct ReadGroups
 #define READ_ALL_GROUPS ((ReadGroups) {.all = true})
 
 extern bool read_groups_within(const ReadGroups *part, const ReadGroups *whole);
+extern bool read_groups_have(const ReadGroups *groups, NdGroupId group);
 
 /*
  * Per group: an index of its log, from 1 to read_groups() - 1; more of read_token. NULL before read_prepare(); they live as long as the process.
@@ -57,6 +58,8 @@ extern ReadWait read_wait(const ReadGroups *groups, bool lets_go);
 extern bool read_leased(NdGroupId group);
 /* One read round, and nothing else: that which was asked for; NULL: a new one. */
 extern void read_confirm(NdGroupId group, const ReadIndexRequest *asked);
+/* The same for several groups. */
+extern void read_confirm_groups(const ReadGroups *groups);
 /* Sample the watermarks into read_sampled. True: beyond read_seen, so that a snapshot taken now shows more. */
 extern bool read_sample(void);
 /* Is the applier stopped at a lock while somebody waits for one of ours? */
@@ -64,6 +67,46 @@ extern bool read_in_the_way(void);
 pg_noreturn extern void read_raise_in_the_way(void);
 
 #define READ_POLL_MS 10
+
+/* ---- read_rounds.c ---- */
+
+/* A round has returned this read index. `is_new`: it was requested just now, not in advance. */
+extern void read_rounds_note(NdGroupId group, uint64 index, bool is_new);
+/* Whether the transaction has taken a round for each of these groups that still counts. */
+extern bool read_rounds_cover(const ReadGroups *groups);
+/* Stop counting the rounds of earlier client messages, as read_rounds_expire() does for all. */
+extern void read_rounds_expire_earlier(void);
+/*
+ * Fill the first n places of `indexes` for a read that needs no round because its transaction has
+ * taken one, with 0 for other groups. Returns false if the read needs a round.
+ */
+extern bool read_rounds_reuse(const ReadGroups *groups, uint32 n, uint64 *indexes);
+
+/* ---- read_deferred.c ---- */
+
+extern void read_deferred_init(void);
+/* Like read_rounds_reuse(), if this node leads all of these groups. */
+extern bool read_deferred_begin(const ReadGroups *groups, uint32 n, uint64 *indexes);
+/* Confirm the transaction's deferred reads, and defer no more of them. */
+extern void read_deferred_stop(void);
+/* In PG_CATCH(): whether stale rows could have caused the error. */
+extern bool read_error_may_depend_on_rows(void);
+
+/* ---- read_bugs.c ---- */
+
+/* The values of nodedb.debug_read_bug. */
+typedef enum ReadBug
+{
+	READ_BUG_NONE,
+	READ_BUG_NO_FIRST_ROUND,
+	READ_BUG_NO_WAIT,
+	READ_BUG_NO_CONFIRMATION,
+	READ_BUG_ANY_TERM,
+	READ_BUG_NO_EXPIRY
+} ReadBug;
+
+extern int read_bug;
+extern void read_bugs_init(void);
 
 /* ---- read_fence.c ---- */
 

@@ -46,6 +46,14 @@ static bool still_leads(void)
 	return read_index_leads(own.group, &commit) == own.term;
 }
 
+/* Whether the SELECT can be treated like any later read of its transaction (read_rounds.c). */
+static bool has_taken_round(void)
+{
+	const ReadGroups one = {.some = bms_make_singleton((int) own.group)};
+
+	return read_rounds_cover(&one);
+}
+
 void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key, NdGroupId group,
 					uint64 term)
 {
@@ -67,7 +75,7 @@ void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key
 	own.request.number = 0;
 	own.key_len = key->len;
 	memcpy(own.key, key->data, key->len);
-	if (term == 0 || relid != read_last)
+	if (term == 0 || relid != read_last || has_taken_round())
 		return;
 	if (read_leased(group) && still_leads())
 		own.term = 0;
@@ -103,6 +111,8 @@ bool read_own_suffices(const QueryDesc *query)
 	session_check_doomed();
 	if (own.term == 0)
 		return true;
+	if (has_taken_round())
+		return false;
 	read_confirm(own.group, own.request.number != 0 ? &own.request : NULL);
 	own.found = still_leads();
 	own.term = 0;

@@ -118,5 +118,6 @@ nodedb_use_session_token(PG_FUNCTION_ARGS)
 	}
 	for (NdGroupId g = 1; g < n; g++)
 		read_token[g] = Max(read_token[g], indexes[g]);
+	read_rounds_expire();
 	PG_RETURN_VOID();
 }

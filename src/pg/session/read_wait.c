@@ -4,6 +4,8 @@
  * A strong read is one ReadIndex round that began after the read arrived (Ongaro's thesis, 6.4): a round that was confirmed earlier would be a
  * lease in disguise. All sessions that wait at that moment share it (shared/read_index.h). It asks for the data groups that they read from, and for no others.
  *
+ * Later reads of a transaction often need no round of their own (read_rounds.c).
+ *
  * A bounded read needs no round while this node is known to show what was acknowledged nodedb.max_staleness ago (node/freshness.h). Else it is a strong one, which gives up after
  * nodedb.staleness_wait.
  *
@@ -81,8 +83,8 @@ read_groups_within(const ReadGroups *part, const ReadGroups *whole)
 	return whole->all || (!part->all && bms_is_subset(part->some, whole->some));
 }
 
-static bool
-reads_from(const ReadGroups *groups, NdGroupId group)
+bool
+read_groups_have(const ReadGroups *groups, NdGroupId group)
 {
 	return groups->all ? group != ND_GROUP_META : bms_is_member((int) group, groups->some);
 }
@@ -248,7 +250,9 @@ confirm(const ReadGroups *groups, uint32 n, const ReadIndexRequest *asked, Times
 	}
 	slow_commits_read(READ_GOES_ON);
 	for (NdGroupId g = 0; g < n; g++)
-		if (!reads_from(groups, g))
+		if (read_groups_have(groups, g))
+			read_rounds_note(g, target[g], asked == NULL);
+		else
 			target[g] = 0;
 }
 
@@ -276,7 +280,7 @@ add_token(const ReadGroups *groups, uint32 n)
 	bool		behind = false;
 
 	for (NdGroupId g = 1; g < n; g++)
-		if (reads_from(groups, g))
+		if (read_groups_have(groups, g))
 		{
 			target[g] = Max(target[g], read_token[g]);
 			behind |= nodedb_watermark(g) < read_token[g];
@@ -333,7 +337,7 @@ read_wait(const ReadGroups *groups, bool lets_go)
 		n = read_groups();
 		if (nodedb_read_consistency < READ_BOUNDED)
 			memset(target, 0, sizeof(uint64) * n);
-		else if (!leased(groups, n) && !fresh(groups, n))
+		else if (!leased(groups, n) && !fresh(groups, n) && !read_rounds_reuse(groups, n, target))
 			confirm(groups, n, NULL, end);
 		if (nodedb_read_consistency < READ_STRONG)
 			add_token(groups, n);
@@ -372,6 +376,12 @@ void
 read_confirm(NdGroupId group, const ReadIndexRequest *asked)
 {
 	(void) confirm_one(group, asked);
+}
+
+void
+read_confirm_groups(const ReadGroups *groups)
+{
+	confirm(groups, read_groups(), NULL, begin_wait(nodedb_commit_timeout));
 }
 
 void

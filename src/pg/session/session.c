@@ -414,6 +414,7 @@ xact_callback(XactEvent event, void *arg)
 						(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						 errmsg("PREPARE TRANSACTION is not supported for transactions that hold cluster-wide advisory locks"),
 						 errhint("Use COMMIT, or use node-local locks with SET nodedb.advisory_locks = local.")));
+			read_deferred_confirm();
 			break;
 		case XACT_EVENT_COMMIT:
 			commit_done();

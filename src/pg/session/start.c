@@ -4,7 +4,7 @@
  * The refusal has SQLSTATE 57P03, as during crash recovery, so a client with several hosts tries the next one. It applies to replicated databases only.
  *
  * Invariants:
- * 1. No session whose read_consistency is bounded, strong, leased or fenced at its connection begins before everything up to a read index asked for after the start is shown here.
+ * 1. No session whose read_consistency is bounded, transaction, strong, leased or fenced at its connection begins before everything up to a read index asked for after the start is shown here.
  *    Names are looked up before a statement could wait for a read index, so the session would miss a table that was created while the node was down.
  * 2. Only a starting node makes a client wait, and never longer than nodedb.commit_timeout.
  * 3. "local" and "session" promise nothing about others' changes and are always admitted. On a drained node (raft_worker/drain.c), ALTER ROLE and ALTER DATABASE do not count,
@@ -93,7 +93,7 @@ wants_newest(Port *port)
 	if (level == NULL)
 		return nodedb_read_consistency >= READ_BOUNDED;
 	return pg_strcasecmp(level, "bounded") == 0 || pg_strcasecmp(level, "strong") == 0 || pg_strcasecmp(level, "leased") == 0 ||
-		pg_strcasecmp(level, "fenced") == 0;
+		pg_strcasecmp(level, "fenced") == 0 || pg_strcasecmp(level, "transaction") == 0;
 }
 
 /* Superusers have the privileges of every role. This reads only shared catalogs. */

@@ -11,6 +11,8 @@
  * 4. The freshness that a round establishes counts from before its request was sent.
  * 5. Rounds may finish in a different order than they began. A later round answers the requests of
  *    earlier ones, which then have no sessions left to wake.
+ * 6. A node leads a term without interruption. So if it leads the same term at a deferred read and at
+ *    the end of a round that began later, a quorum was still in that term after the read.
  */
 #include "read_index.h"
 
@@ -32,6 +34,18 @@
 #include "storage/pmsignal.h"
 #include "utils/wait_event.h"
 
+#define APART_US_MAX 20000
+
+/* The deferred reads of one group, by their moments. */
+typedef struct Deferrals
+{
+	uint64 newest;	  /* in the term that this node leads; 0: none */
+	uint64 confirmed; /* reads up to this moment, in that term */
+	/* The last term that ended with open reads, and its `confirmed`. Earlier terms are forgotten. */
+	uint64 lost_term;
+	uint64 lost_after;
+} Deferrals;
+
 typedef struct Rounds
 {
 	uint64 requested; /* number of the newest request */
@@ -40,6 +54,9 @@ typedef struct Rounds
 	uint64 failed;	  /* ... have failed, if they are not answered */
 	uint64 began_us;  /* the newest round */
 	uint32 newest;	  /* its number */
+	uint64 apart_us;  /* least time between the beginnings of overlapping rounds */
+	uint64 moment;	  /* of the newest round, including those that only confirm deferred reads */
+	bool deferred;	  /* for read_index_take_deferred() */
 	uint64 count;
 	uint32 under_way; /* rounds that have not ended */
 	uint32 ends;	  /* number of rounds that have ended */
@@ -50,6 +67,7 @@ typedef struct Rounds
 		uint64 index;
 		NodeLease lease;
 		Freshness freshness;
+		Deferrals deferrals;
 	} groups[FLEXIBLE_ARRAY_MEMBER];
 } Rounds;
 
@@ -65,8 +83,10 @@ Size read_index_shmem_size(void)
 void read_index_shmem_init(void *at, bool found)
 {
 	rounds = at;
-	if (!found)
-		memset(rounds, 0, read_index_shmem_size());
+	if (found)
+		return;
+	memset(rounds, 0, read_index_shmem_size());
+	rounds->apart_us = READ_INDEX_APART_US;
 }
 
 static void lock(void)
@@ -97,7 +117,7 @@ static bool round_is_due(uint64 now)
 {
 	return rounds->requested > rounds->started &&
 		   (rounds->under_way == 0 || (rounds->under_way < READ_INDEX_ROUNDS_MAX &&
-									   now >= rounds->began_us + READ_INDEX_APART_US));
+									   now >= rounds->began_us + rounds->apart_us));
 }
 
 /* ---- sessions ---- */
@@ -120,7 +140,7 @@ void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *so
 			rounds->groups[g].wanted = r->number;
 	first = r->number == rounds->started + 1;
 	call = first && round_is_due(now);
-	r->call_us = first && !call ? rounds->began_us + READ_INDEX_APART_US : 0;
+	r->call_us = first && !call ? rounds->began_us + rounds->apart_us : 0;
 	unlock();
 	if (call)
 		nodedb_wake(&nodedb_shared->raft_latch);
@@ -256,6 +276,41 @@ uint64 read_index_leads(NdGroupId group, uint64 *commit)
 	return leads;
 }
 
+bool read_index_defer(NdGroupId group, DeferredRead *read, uint64 *index)
+{
+	const NodeLease *lease = &rounds->groups[group].lease;
+	bool possible;
+
+	lock();
+	possible = lease->leads != 0 && lease->covers;
+	if (possible)
+	{
+		*read = (DeferredRead){.term = lease->leads, .moment = rounds->moment + 1};
+		*index = lease->commit;
+		rounds->groups[group].deferrals.newest = read->moment;
+		rounds->deferred = true;
+	}
+	unlock();
+	return possible;
+}
+
+DeferredState read_index_deferred_state(NdGroupId group, const DeferredRead *read)
+{
+	const Deferrals *d = &rounds->groups[group].deferrals;
+	DeferredState state = DEFERRED_CONFIRMED;
+
+	if (read->term == 0)
+		return state;
+	lock();
+	if (read->term == rounds->groups[group].lease.leads && read->moment > d->confirmed)
+		state = DEFERRED_OPEN;
+	else if (read->term < d->lost_term ||
+			 (read->term == d->lost_term && read->moment > d->lost_after))
+		state = DEFERRED_LOST;
+	unlock();
+	return state;
+}
+
 uint64 read_index_count(void)
 {
 	uint64 n;
@@ -277,8 +332,54 @@ bool read_index_leases_wanted(void)
 
 void read_index_set_lease(NdGroupId group, NodeLease lease)
 {
+	uint64 led = rounds->groups[group].lease.leads;
+	Deferrals *d = &rounds->groups[group].deferrals;
+
 	lock();
+	if (lease.leads != led)
+	{
+		/* A leadership transfer confirms all reads of the term that it ends. */
+		if (d->newest > d->confirmed && lease.handed_over != led)
+		{
+			d->lost_term = led;
+			d->lost_after = d->confirmed;
+		}
+		d->newest = 0;
+	}
 	rounds->groups[group].lease = lease;
+	unlock();
+}
+
+bool read_index_take_deferred(void)
+{
+	bool deferred;
+
+	lock();
+	deferred = rounds->deferred;
+	rounds->deferred = false;
+	unlock();
+	return deferred;
+}
+
+uint64 read_index_confirm_begin(NdGroupId group)
+{
+	const Deferrals *d = &rounds->groups[group].deferrals;
+	uint64 moment = 0;
+
+	lock();
+	if (d->newest > d->confirmed)
+		moment = ++rounds->moment;
+	unlock();
+	return moment;
+}
+
+/* A round from before the current term has a moment below those of all reads in that term. */
+void read_index_confirm_end(NdGroupId group, uint64 moment)
+{
+	Deferrals *d = &rounds->groups[group].deferrals;
+
+	lock();
+	d->confirmed = Max(d->confirmed, moment);
 	unlock();
 }
 
@@ -293,6 +394,7 @@ bool read_index_begin(Round *r, uint64 *done)
 	{
 		r->last = rounds->requested;
 		r->number = ++rounds->newest;
+		r->moment = ++rounds->moment;
 		r->since_us = lease_clock_us();
 		rounds->count++;
 		rounds->started = rounds->requested;
@@ -320,6 +422,7 @@ void read_index_result(const Round *r, NdGroupId group, uint64 index)
 	rounds->groups[group].index = Max(rounds->groups[group].index, index);
 	freshness_round(&rounds->groups[group].freshness, index, r->since_us, nodedb_watermark(group));
 	unlock();
+	read_index_confirm_end(group, r->moment);
 }
 
 /* Return the futex bits of the rounds up to this one whose sessions have not been woken yet. */
@@ -335,13 +438,17 @@ static uint32 bits_to_wake(uint32 number)
 
 void read_index_end(const Round *r, bool failed)
 {
+	uint64 apart_us = (lease_clock_us() - r->since_us) / (READ_INDEX_ROUNDS_MAX * 3 / 4);
 	uint32 bits;
 
 	lock();
 	if (failed)
 		rounds->failed = Max(rounds->failed, r->last);
 	else
+	{
 		rounds->done = Max(rounds->done, r->last);
+		rounds->apart_us = Min(Max(apart_us, READ_INDEX_APART_US), APART_US_MAX);
+	}
 	rounds->under_way--;
 	rounds->ends++;
 	unlock();

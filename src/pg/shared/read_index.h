@@ -8,6 +8,7 @@
  * A round costs three raft worker wakeups, whether it serves one session or twenty. So normally one
  * round runs at a time, and sessions that arrive meanwhile share the next, which begins when it
  * ends. Rounds overlap only if one takes longer than READ_INDEX_APART_US, as with distant nodes.
+ * Slow rounds are spaced further apart, so that a burst does not use up READ_INDEX_ROUNDS_MAX.
  *
  * The first requester of a round wakes the raft worker: immediately if no round is running, and
  * otherwise after READ_INDEX_APART_US. Any session whose sleep times out also wakes it, so the first
@@ -21,7 +22,7 @@
 #include "node/node.h"
 #include "nodes/bitmapset.h"
 
-#define READ_INDEX_ROUNDS_MAX 4 /* at the same time */
+#define READ_INDEX_ROUNDS_MAX 16 /* at the same time */
 #define READ_INDEX_APART_US 400
 
 extern Size read_index_shmem_size(void);
@@ -83,6 +84,27 @@ extern bool read_index_fresh(uint32 n, bool all, const Bitmapset *some, uint64 m
  */
 extern uint64 read_index_leads(NdGroupId group, uint64 *commit);
 
+/*
+ * A read that used the leader's own commit index instead of a round. It was up to date if no later
+ * leader had committed anything by then, which remains to be confirmed.
+ */
+typedef struct DeferredRead
+{
+	uint64 term;   /* 0: none */
+	uint64 moment; /* rounds with this moment or a later one began after the read */
+} DeferredRead;
+
+typedef enum DeferredState
+{
+	DEFERRED_CONFIRMED,
+	DEFERRED_OPEN, /* any round that begins from now on decides it */
+	DEFERRED_LOST  /* the term ended first, so the read may have been stale */
+} DeferredState;
+
+/* Begin such a read, and set *index to its read index. Returns false if it needs a round. */
+extern bool read_index_defer(NdGroupId group, DeferredRead *read, uint64 *index);
+extern DeferredState read_index_deferred_state(NdGroupId group, const DeferredRead *read);
+
 /* Rounds since this server's start. */
 extern uint64 read_index_count(void);
 
@@ -92,6 +114,7 @@ typedef struct Round
 {
 	uint64 last; /* the last request that the round serves; 0: no round */
 	uint32 number;
+	uint64 moment;	 /* see DeferredRead */
 	uint64 since_us; /* when it began, by lease_clock_us() */
 } Round;
 
@@ -101,6 +124,12 @@ extern bool read_index_begin(Round *r, uint64 *done);
 extern bool read_index_wants(NdGroupId group, uint64 done);
 extern void read_index_result(const Round *r, NdGroupId group, uint64 index);
 extern void read_index_end(const Round *r, bool failed);
+/* Whether any group may have had a deferred read since the previous call. */
+extern bool read_index_take_deferred(void);
+/* The moment for a round that is about to confirm the group's deferred reads, or 0 if none is open. */
+extern uint64 read_index_confirm_begin(NdGroupId group);
+/* That round has succeeded. */
+extern void read_index_confirm_end(NdGroupId group, uint64 moment);
 /* Whether any session has called read_index_leased() in the last second. */
 extern bool read_index_leases_wanted(void);
 /* Publish a lease. Call this before any other process or node learns of lease.commit. */

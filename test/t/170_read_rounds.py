@@ -1,0 +1,297 @@
+#!/usr/bin/env python3
+"""Later statements of a transaction read without a ReadIndex round.
+
+At level "strong" this happens on the leader, and a transaction that may have read stale rows cannot
+commit. At level "transaction" it happens on every node, until the transaction waits for a lock.
+Each safeguard is also switched off (nodedb.debug_read_bug), to show that the test then sees the
+stale read.
+"""
+import contextlib
+import os
+import signal
+
+from harness import Error, equal, fails, long_test, main, poll, setup, test
+from scenario import SKIP_LOCKS, local, make, metric, overtake
+
+setup(nodes=3, init_options="data_groups => 2")
+
+LEADER, FOLLOWER, OTHER = 1, 2, 3
+READ = "SELECT v FROM item WHERE id = 1"
+READ_FAR = "SELECT v FROM far WHERE id = 1"
+AT_LEVEL = "SET nodedb.read_consistency = transaction"
+
+
+def bug(name):
+    return "SET nodedb.debug_read_bug = " + name
+
+
+@contextlib.contextmanager
+def paused(c, node, worker):
+    """Stop the node's "raft worker" or "applier". Yields a function that resumes it early."""
+    query = "SELECT pid FROM pg_stat_activity WHERE backend_type = $1"
+    pid = int(local(c, node, query, "nodedb " + worker))
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield lambda: os.kill(pid, signal.SIGCONT)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def deposed(c):
+    """Another node leads group 1, and LEADER does not know it."""
+    with paused(c, LEADER, "raft worker"):
+        poll("another leader", lambda: c.leader(of=FOLLOWER) != LEADER)
+        yield
+
+
+def begin(c, stack, node, *settings):
+    """A session in a transaction that has taken its round for both data groups."""
+    session = stack.enter_context(c.connect(node))
+    for sql in settings + ("BEGIN", "SELECT * FROM item, far"):
+        session.execute(sql)
+    return session
+
+
+def increment(c, node, table="item"):
+    """Commit a new value, and return it."""
+    overtake(c, node, "UPDATE %s SET v = v + 1 WHERE id = 1" % table)
+    return local(c, node, "SELECT v FROM %s WHERE id = 1" % table)
+
+
+def wait_until_waiting(c, node, session, kind="Extension"):
+    query = ("SELECT 1 FROM pg_stat_activity"
+             " WHERE pid = $1 AND state = 'active' AND wait_event_type = $2")
+    poll("the session to wait or answer",
+         lambda: not session.waiting() or local(c, node, query, session.pid, kind), 60, 0.01)
+    equal(session.waiting(), True, "the session waits")
+
+
+def outcome(session):
+    try:
+        session.result()
+    except Error as error:
+        return error.sqlstate
+    return "ok"
+
+
+def restore_leader(c):
+    c.wait_ready()
+    for group in (1, 2):
+        c.lead(group, LEADER)
+    c.wait_caught_up()
+
+
+@test
+def tables_are_created(c):
+    make(c, """
+        CREATE TABLE item (id int PRIMARY KEY, v int);
+        CREATE TABLE far (id int PRIMARY KEY, v int);
+        CREATE TABLE note (id int REFERENCES item, what text);
+        CREATE TABLE mutex (id int PRIMARY KEY);
+        CREATE TABLE done (what text)""", "SELECT nodedb.place_table('far', 2)",
+         "INSERT INTO item VALUES (1, 0); INSERT INTO far VALUES (1, 0)",
+         "INSERT INTO mutex VALUES (1)")
+    restore_leader(c)
+
+
+@test
+def leader_takes_one_round_and_validates_at_commit(c):
+    """Rounds of background workers count as well, so this compares many transactions."""
+    count = 20
+    with c.connect(LEADER) as session:
+        for last, rounds_each in (("INSERT INTO done VALUES ('counted')", 1), (READ, 2)):
+            before = metric(c, LEADER, "nodedb_read_rounds_total")
+            for _ in range(count):
+                for sql in ("BEGIN", READ, READ, READ, READ, last, "COMMIT"):
+                    session.execute(sql)
+            rounds = metric(c, LEADER, "nodedb_read_rounds_total") - before
+            if not count <= rounds < count * (rounds_each + 0.75):
+                raise AssertionError("%d rounds, %d transactions: %s" % (rounds, count, last))
+
+
+@test
+def deferred_read_waits_for_the_applier(c):
+    def read_in_time(session):
+        """The value, or None if the read waits."""
+        session.execute("SAVEPOINT s; SET LOCAL statement_timeout = 200")
+        try:
+            return session.value(READ)
+        except Error:
+            return None
+        finally:
+            session.execute("ROLLBACK TO s")
+
+    with contextlib.ExitStack() as stack:
+        correct = begin(c, stack, LEADER)
+        buggy = begin(c, stack, LEADER, bug("no_wait"))
+        with paused(c, LEADER, "applier") as resume:
+            new = increment(c, FOLLOWER)
+            equal(int(poll("the planted bug to show", lambda: read_in_time(buggy))), int(new) - 1)
+            correct.send(READ)
+            wait_until_waiting(c, LEADER, correct)
+            resume()
+            equal(correct.result(), [(new,)])
+        correct.execute("COMMIT")
+
+
+# What a transaction does after a stale read: (settings, statements, outcome of the statements).
+ENDINGS = {
+    "read only": ((), "COMMIT", "40001"),
+    "entry": ((), "INSERT INTO done VALUES ('stale'); COMMIT", "40001"),
+    "entry in another group": ((), "INSERT INTO far VALUES (2, 0); COMMIT", "40001"),
+    "two groups": ((), "INSERT INTO done VALUES ('stale'); INSERT INTO far VALUES (3, 0); COMMIT",
+                   "40001"),
+    "savepoint": ((), "ROLLBACK TO s; INSERT INTO done VALUES ('stale'); COMMIT", "40001"),
+    "local table": (("CREATE TEMP TABLE t (n int)",), "INSERT INTO t VALUES (1); COMMIT", "40001"),
+    "notify": ((), "NOTIFY stale; COMMIT", "40001"),
+    "error": ((), "SELECT v / 0 FROM item", "40001"),
+    "foreign key": ((), "INSERT INTO note VALUES (77)", "40001"),
+    "raise": ((), "DO $$ BEGIN RAISE 'no'; END $$", "40001"),
+    "exported snapshot": ((), "SELECT pg_export_snapshot()", "40001"),
+    "planted, read only": ((bug("no_confirmation"),), "COMMIT", "ok"),
+    "planted, entry": ((bug("any_term"),), "INSERT INTO done VALUES ('planted'); COMMIT", "ok"),
+}
+
+
+@test
+def deposed_leader_commits_no_stale_read(c):
+    """The raft worker is stopped, so a read that succeeds has taken no round."""
+    with contextlib.ExitStack() as stack:
+        sessions = {name: begin(c, stack, LEADER, SKIP_LOCKS, *ending[0])
+                    for name, ending in ENDINGS.items()}
+        late, confirmed = begin(c, stack, LEADER), begin(c, stack, LEADER)
+        old = confirmed.value(READ)
+        equal(c.value(LEADER, READ), old)  # this round confirms the read before it
+        first, first_buggy = (stack.enter_context(c.connect(LEADER)) for _ in range(2))
+        first_buggy.execute(bug("no_first_round"))
+        with deposed(c):
+            new = increment(c, FOLLOWER)
+            equal((late.value(READ), first_buggy.value("BEGIN; " + READ)), (old, old))
+            first.send("BEGIN; " + READ)
+            wait_until_waiting(c, LEADER, first)
+            for name, session in sessions.items():
+                equal(session.value("SAVEPOINT s; " + READ), old)
+                session.send(ENDINGS[name][1])
+            for name, session in sessions.items():
+                if name != "planted, read only":
+                    wait_until_waiting(c, LEADER, session)
+        equal({name: outcome(session) for name, session in sessions.items()},
+              {name: ending[2] for name, ending in ENDINGS.items()})
+        equal(first.result(), [(new,)])
+        equal(late.value(READ), new)
+        fails("40001", late.execute, "INSERT INTO done VALUES ('stale'); COMMIT")
+        confirmed.execute("INSERT INTO done VALUES ('confirmed'); COMMIT")
+    equal(c.execute(OTHER, "SELECT what FROM done WHERE what <> 'counted' ORDER BY 1"),
+          [("confirmed",), ("planted",)])
+    equal(c.value(OTHER, "SELECT count(*) FROM far"), "1")
+    restore_leader(c)
+
+
+@test
+def leadership_transfer_fails_no_transaction(c):
+    """The sessions read again and again until the leader changes, so their last reads are open."""
+    transfer = ("SELECT nodedb.transfer_leadership(1, node_id) FROM nodedb.nodes"
+                " WHERE name = 'node%d'" % FOLLOWER)
+    with contextlib.ExitStack() as stack:
+        reader, writer = begin(c, stack, LEADER), begin(c, stack, LEADER)
+        admin = stack.enter_context(c.connect(LEADER))
+        admin.send(transfer)
+        while admin.waiting():
+            reader.execute(READ)
+            writer.execute(READ)
+        admin.result()
+        restore_leader(c)
+        reader.execute("COMMIT")
+        writer.execute("INSERT INTO done VALUES ('counted'); COMMIT")
+
+
+@long_test
+def idle_transaction_is_confirmed_in_the_background(c):
+    with contextlib.ExitStack() as stack:
+        session = begin(c, stack, LEADER)
+        session.execute(READ)
+        session.execute("SELECT pg_sleep(2)")  # no other session takes a round meanwhile
+        with deposed(c):
+            session.execute("COMMIT")
+    restore_leader(c)
+
+
+@test
+def level_transaction_takes_one_round_for_each_group(c):
+    with contextlib.ExitStack() as stack:
+        both = begin(c, stack, FOLLOWER, AT_LEVEL)
+        old = both.value(READ)
+        one, fresh = (stack.enter_context(c.connect(FOLLOWER)) for _ in range(2))
+        one.execute(AT_LEVEL + "; BEGIN; " + READ)
+        fresh.execute(AT_LEVEL + "; BEGIN")
+        with paused(c, FOLLOWER, "applier") as resume:
+            new, new_far = increment(c, LEADER), increment(c, LEADER, "far")
+            equal((both.value(READ), one.value(READ)), (old, old))
+            for session, sql in ((fresh, READ), (one, READ_FAR)):
+                session.send(sql)
+                wait_until_waiting(c, FOLLOWER, session)
+            resume()
+            equal((fresh.result(), one.result()), ([(new,)], [(new_far,)]))
+        equal(both.value(READ), new, "what the node has applied meanwhile")
+
+
+def wait_for_row_lock(c, holder, session):
+    session.send("SELECT 1 FROM mutex FOR UPDATE")
+    wait_until_waiting(c, FOLLOWER, session, "Lock")
+    holder.execute("COMMIT")
+    session.result()
+
+
+@test
+def level_transaction_takes_a_new_round_after_a_lock(c):
+    """The locks are in group 1 and the change is in group 2, so no lock's index covers it."""
+    token = c.value(FOLLOWER, "SELECT nodedb.session_token()")
+    cases = {"advisory lock": "SELECT pg_advisory_xact_lock(1)",
+             "token": "SELECT nodedb.use_session_token('%s')" % token,
+             "row lock of another node": LEADER, "row lock of this node": FOLLOWER}
+    for name, case in cases.items():
+        for planted in (False, True):
+            with contextlib.ExitStack() as stack:
+                settings = [AT_LEVEL, bug("no_expiry" if planted else "none")]
+                session = begin(c, stack, FOLLOWER, *settings)
+                if case in (LEADER, FOLLOWER):
+                    # Without cluster locks, the wait is in heap, as it is under a table grant.
+                    holder = begin(c, stack, case, *[SKIP_LOCKS] * (case == FOLLOWER))
+                    holder.execute("SELECT 1 FROM mutex FOR UPDATE")
+                resume = stack.enter_context(paused(c, FOLLOWER, "applier"))
+                new = int(increment(c, LEADER, "far"))
+                if case in (LEADER, FOLLOWER):
+                    wait_for_row_lock(c, holder, session)
+                else:
+                    session.execute(case)
+                session.send(READ_FAR)
+                if not planted:
+                    wait_until_waiting(c, FOLLOWER, session)
+                    resume()
+                equal(int(session.result()[0][0]), new - planted, name)
+                resume()
+                session.execute("COMMIT")
+
+
+@test
+def level_transaction_confirms_a_missing_parent_and_a_duplicate(c):
+    c.execute(LEADER, "INSERT INTO item VALUES (3, 0)")
+    with contextlib.ExitStack() as stack:
+        child, duplicate, buggy = (begin(c, stack, FOLLOWER, AT_LEVEL, SKIP_LOCKS, bug(name))
+                                   for name in ("none", "none", "no_expiry"))
+        with paused(c, FOLLOWER, "applier") as resume:
+            overtake(c, LEADER, "INSERT INTO item VALUES (2, 0); DELETE FROM item WHERE id = 3")
+            fails("23503", buggy.execute, "INSERT INTO note VALUES (2)")
+            child.send("INSERT INTO note VALUES (2)")
+            duplicate.send("SELECT * FROM item; INSERT INTO item VALUES (3, 0)")
+            for session in (child, duplicate):
+                wait_until_waiting(c, FOLLOWER, session)
+            resume()
+            equal((outcome(child), outcome(duplicate)), ("ok", "40001"))
+        child.execute("COMMIT; BEGIN; " + READ)
+        fails("23503", child.execute, "INSERT INTO note VALUES (77)")
+    equal(c.value(OTHER, "SELECT id FROM note"), "2")
+
+
+main()
