@@ -3,6 +3,7 @@
  * space is given back; limits are refused. Faults: test_store_faults.c; random histories: test_store_random.c.
  */
 #include "store_kit.h"
+#include "store/store_window.h"
 
 #include <fcntl.h>
 #include <poll.h>
@@ -525,6 +526,51 @@ static void remove_from_disk(void *arg, const char *name)
 	v->ops->unlink(v, path);
 }
 
+/* A window serves the entries that follow the first one, and notices entries that were written after it was filled. */
+static void test_window(void **state)
+{
+	static StoreWindow window;
+	Kit			k;
+	StoreReader reader;
+	StorePosition at = {0};
+	NdBuf		buf;
+	NdBuf		expected;
+	int			hits = 0;
+
+	(void) state;
+	nd_buf_init(&buf);
+	nd_buf_init(&expected);
+	kit_init(&k);
+	reader = (StoreReader) {.vfs = memvfs_vfs(k.m), .dir = KIT_DIR};
+	kit_must_open(&k);
+	kit_group(&k, 1);
+	for (uint64_t first = 1; first <= 200; first += 10)
+	{
+		for (uint64_t i = first; i < first + 10; i++)
+			kit_must_append(&k, 1, i, 1, 1, 500 + i);
+		kit_flush(&k);
+		for (uint64_t i = first; i < first + 10; i++)
+		{
+			assert_int_equal(store_position(k.s, 1, i, &at), ND_OK);
+			assert_int_equal(store_window_read(&reader, &window, SIZE_MAX / 2, at, 1, i, 1, &buf), ND_OK);
+			hits += window.segment == at.segment && window.offset < at.offset;
+			assert_int_equal(store_read_position(reader.vfs, KIT_DIR, at, 1, i, 1, &expected), ND_OK);
+			assert_int_equal(buf.len, 500 + i);
+			assert_memory_equal(buf.data, expected.data, buf.len);
+		}
+		assert_int_equal(store_window_read(&reader, &window, 0, at, 1, first + 9, 2, &buf), ND_DAMAGED);
+		/* A damaged copy is read again. */
+		window.bytes[at.len - 9] ^= 1;
+		assert_int_equal(store_window_read(&reader, &window, SIZE_MAX / 2, at, 1, first + 9, 1, &buf), ND_OK);
+		assert_memory_equal(buf.data, expected.data, buf.len);
+	}
+	assert_true(hits > 150);
+	store_reader_close(&reader);
+	nd_buf_free(&buf);
+	nd_buf_free(&expected);
+	kit_free(&k);
+}
+
 /* A reader that keeps its file open: entry after entry over several segments; a file that is not the segment any more is not believed. */
 static void test_reader(void **state)
 {
@@ -653,6 +699,7 @@ int main(void)
 		cmocka_unit_test(test_posix),
 		cmocka_unit_test(test_posix_without_handles),
 		cmocka_unit_test(test_reader),
+		cmocka_unit_test(test_window),
 		cmocka_unit_test(test_identity_copied),
 	};
 

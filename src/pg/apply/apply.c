@@ -253,12 +253,16 @@ static void read_lock(ApplyBody *a, NdReader *r)
 	uint8		mode = nd_read_u8(r);
 	uint8		old = nd_read_u8(r);
 	WireValue  *search = apply_read_tuple(r, table->n_columns);
+	HeldRow		held;
 
 	if (mode > LockTupleExclusive || old < SEARCH_IDENTITY || old > SEARCH_UNIQUE)
 		malformed("invalid row lock format");
+	apply_held_find(table, search, &held);
+	if (held.mode >= mode)
+		return;
 	if (a->inserting != NULL && RelationGetRelid(a->inserting->rel) == RelationGetRelid(table->rel))
 		flush(a);
-	apply_lock(table, search, (SearchForm) old, (LockTupleMode) mode);
+	apply_lock(table, search, (SearchForm) old, (LockTupleMode) mode, &held);
 }
 
 /* Only readers are spared: what they have read stands before this entry. */
@@ -442,7 +446,8 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 			flush(a);
 			show(a, NULL);
 			close_tables(a->open, a->shares);
-			apply_recheck(&a->rechecks);
+			if (a->rechecks.n > 0)
+				apply_recheck(&a->rechecks);
 		}
 		PopActiveSnapshot();
 	}

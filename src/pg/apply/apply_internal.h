@@ -69,6 +69,7 @@ typedef struct ApplyTable
 	bool		repairing;		/* opened by the repair worker, which applies no entry */
 
 	Relation	rel;			/* NULL: closed; the rest is valid only when open */
+	uint64		opening;		/* differs each time that any table is opened (apply_held.c) */
 	MemoryContext cx;
 	ResultRelInfo *result_rel;
 	EState	   *estate;
@@ -136,8 +137,31 @@ extern void apply_flush(ApplyTable *table);
 extern void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, const WireValue *tuple);
 /* moved: the row went to another partition, which heap reports to sessions that find the old version. */
 extern void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, bool moved);
-/* Find the row and lock it to the end of the transaction, as its origin did. */
-extern void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, LockTupleMode mode);
+
+/* ---- apply_held.c ---- */
+
+#define HELD_NONE (-1)
+
+/* A row's identity key, and what the transaction is known to hold on that row. */
+typedef struct HeldRow
+{
+	uint64		opening;		/* of the table; 0: the row cannot be remembered */
+	ItemPointerData tid;		/* invalid: unknown */
+	uint16		position;		/* in the cache */
+	int8		mode;			/* LockTupleMode or HELD_NONE */
+	uint8		key_len;
+	uint8		key[46];
+} HeldRow;
+
+extern uint64 apply_held_new_opening(void);
+/* Fill `row` for the identity key in `tuple`. */
+extern void apply_held_find(const ApplyTable *table, const WireValue *tuple, HeldRow *row);
+/* The transaction has taken this lock. `tid` is the row's current version, or NULL if unknown. */
+extern void apply_held_remember(HeldRow *row, LockTupleMode mode, ItemPointer tid);
+extern void apply_held_forget(const HeldRow *row);
+
+/* Find the row and lock it to the end of the transaction, as its origin did. `held` is from apply_held_find(). */
+extern void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, LockTupleMode mode, HeldRow *held);
 
 /* base: the row that unchanged values are taken from; NULL when there may be none. */
 extern void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *tuple, TupleTableSlot *base);

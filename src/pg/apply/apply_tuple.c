@@ -35,6 +35,7 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 /* Not the table's routine, which is ours: nothing is captured here, whatever the table's access method is. */
 static const TableAmRoutine *heap;
@@ -106,6 +107,22 @@ static void open_search(ApplyTable *table)
 	table->scan = pg_index_beginscan(table->rel, index, &table->dirty, table->n_keys);
 }
 
+/* Only built-in types travel raw. They never change, so the process keeps their descriptions. */
+static void describe_type(ValueType *type, Oid typid, MemoryContext cx)
+{
+	static ValueType built_in[61];
+	ValueType  *known = &built_in[typid % lengthof(built_in)];
+
+	if (known->base == typid)
+	{
+		*type = *known;
+		return;
+	}
+	value_type_init(type, typid, cx);
+	if (type->form == VALUE_RAW && type->base == typid)
+		*known = *type;
+}
+
 static void open_columns(ApplyTable *table)
 {
 	TupleDesc	desc = RelationGetDescr(table->rel);
@@ -122,7 +139,7 @@ static void open_columns(ApplyTable *table)
 		if (n < table->n_columns)
 		{
 			table->columns[n].column.attnum = att->attnum;
-			value_type_init(&table->columns[n].column.type, att->atttypid, table->cx);
+			describe_type(&table->columns[n].column.type, att->atttypid, table->cx);
 			table->settings = Max(table->settings, table->columns[n].column.type.settings);
 		}
 		n++;
@@ -131,13 +148,39 @@ static void open_columns(ApplyTable *table)
 		apply_damaged(table, psprintf("it has " UINT64_FORMAT " columns, but " UINT64_FORMAT " were expected", n, table->n_columns));
 }
 
+/* Whether no index has an expression or a predicate. */
+static bool has_plain_indexes(Relation rel)
+{
+	List	   *indexes = RelationGetIndexList(rel);
+	bool		plain = true;
+	ListCell   *cell;
+
+	foreach(cell, indexes)
+	{
+		HeapTuple	row = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(lfirst_oid(cell)));
+
+		if (!HeapTupleIsValid(row))
+			return false;
+		plain &= heap_attisnull(row, Anum_pg_index_indexprs, NULL) && heap_attisnull(row, Anum_pg_index_indpred, NULL);
+		ReleaseSysCache(row);
+	}
+	/* The catalog lookups may have received the invalidation of a concurrent index build. */
+	return plain && equal(indexes, RelationGetIndexList(rel));
+}
+
 /* PostgreSQL looks into functions of expressions when it reads them, and inlines what it finds there. */
 static void open_indexes(ApplyTable *table)
 {
-	Rights		as = apply_as_writer(table->rel);
+	/* Switching the role and the search path costs more than replaying a small transaction. */
+	if (has_plain_indexes(table->rel))
+		ExecOpenIndices(table->result_rel, false);
+	else
+	{
+		Rights		as = apply_as_writer(table->rel);
 
-	ExecOpenIndices(table->result_rel, false);
-	apply_as_end(&as);
+		ExecOpenIndices(table->result_rel, false);
+		apply_as_end(&as);
+	}
 	for (int i = 0; i < table->result_rel->ri_NumIndices; i++)
 		table->evaluates |= table->result_rel->ri_IndexRelationInfo[i]->ii_Expressions != NIL ||
 			table->result_rel->ri_IndexRelationInfo[i]->ii_Predicate != NIL;
@@ -172,11 +215,12 @@ void apply_table_open(ApplyTable *table, bool writable)
 		apply_damaged(table, "it does not exist");
 	if (rel->rd_rel->relkind != RELKIND_RELATION && rel->rd_rel->relkind != RELKIND_MATVIEW)
 		apply_damaged(table, "it is not an ordinary table");
-	table->cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply table", ALLOCSET_SMALL_SIZES);
+	table->cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply table", ALLOCSET_DEFAULT_SIZES);
 	MemoryContextSetParent(table->cx, GetMemoryChunkContext(table));
 	old = MemoryContextSwitchTo(table->cx);
 	heap = GetHeapamTableAmRoutine();
 	table->rel = rel;
+	table->opening = apply_held_new_opening();
 	table->evaluates = false;
 	table->writable = false;	/* it may have been, before a command of the entry */
 	table->near = 0;			/* a command of the entry may have made it shorter; while it is open, nobody can */
@@ -318,7 +362,11 @@ void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool up
 bool apply_insert(ApplyTable *table, const WireValue *tuple)
 {
 	MemoryContext old;
+	HeldRow		held;
 
+	/* No other transaction can see the row, which is as good as any lock. */
+	apply_held_find(table, tuple, &held);
+	apply_held_remember(&held, LockTupleExclusive, NULL);
 	if (table->n_batch == table->n_batch_slots)
 	{
 		old = MemoryContextSwitchTo(table->cx);
@@ -651,8 +699,11 @@ static bool find_row(ApplyTable *table, const WireValue *search, SearchForm form
  * ticket is visible, and what changes it under a later one has to wait, in doubt, and is waited for. So an attempt that began there sees the
  * row, and applier.c believes none that began before.
  */
-static void find(ApplyTable *table, const WireValue *search, SearchForm form, bool to_lock, const char *op)
+static void find(ApplyTable *table, const WireValue *search, SearchForm form, HeldRow *held, bool to_lock, const char *op)
 {
+	if (form == SEARCH_IDENTITY && ItemPointerIsValid(&held->tid) &&
+		heap->tuple_fetch_row_version(table->rel, &held->tid, &table->dirty, table->found) && !TransactionIdIsValid(doubtful_because(table)))
+		return;
 	if (find_row(table, search, form, to_lock) || (apply_supply_row(table, search) && find_row(table, search, form, to_lock)))
 		return;
 	apply_damaged(table, psprintf("could not find the row for %s", op));
@@ -681,17 +732,23 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	LockTupleMode mode;
 	TU_UpdateIndexes update_indexes;
 	TM_Result	result;
+	HeldRow		held;
 
+	apply_held_find(table, search, &held);
 	rights_work_for(table->rel->rd_rel->relowner);
 	do
 	{
-		find(table, search, form, false, "update");
+		find(table, search, form, &held, false, "update");
 		slot_getallattrs(table->found);
 		apply_fill_slot(table, table->changed, tuple, table->found);
 		apply_remove_conflicts(table, table->changed, &table->found->tts_tid);
 		result = heap->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
 											InvalidSnapshot, InvalidSnapshot, true, &failure, &mode, &update_indexes);
 	} while (!changed_here(table, result, "update"));
+	if (search == tuple)
+		apply_held_remember(&held, mode, &table->changed->tts_tid);
+	else
+		apply_held_forget(&held);
 	if (pg_changed_indexes(update_indexes))
 		apply_insert_index_entries(table, table->changed, true, pg_changed_summaries(update_indexes));
 	sequence_row_applied(table->rel, table->changed);
@@ -706,11 +763,14 @@ void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, b
 {
 	TM_FailureData failure;
 	TM_Result	result;
+	HeldRow		held;
 
+	apply_held_find(table, search, &held);
+	apply_held_forget(&held);
 	rights_work_for(table->rel->rd_rel->relowner);
 	do
 	{
-		find(table, search, form, false, "delete");
+		find(table, search, form, &held, false, "delete");
 		result = heap->tuple_delete(table->rel, &table->found->tts_tid, GetCurrentCommandId(true), InvalidSnapshot,
 											InvalidSnapshot, true, &failure, moved);
 	} while (!changed_here(table, result, "delete"));
@@ -722,7 +782,7 @@ void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, b
  * Nobody on this node waits for the lock of a session on another one; so those who hold what excludes it are made to lose, here as everywhere. A version that
  * another transaction is just making is locked as well: it may go on to delete it.
  */
-void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, LockTupleMode mode)
+void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, LockTupleMode mode, HeldRow *held)
 {
 	TM_FailureData failure;
 	TM_Result	result;
@@ -730,10 +790,12 @@ void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, Loc
 	rights_work_for(table->rel->rd_rel->relowner);
 	do
 	{
-		find(table, search, form, true, "row lock");
+		find(table, search, form, held, true, "row lock");
 		result = heap->tuple_lock(table->rel, &table->found->tts_tid, InvalidSnapshot, table->changed, GetCurrentCommandId(false), mode,
 								  LockWaitBlock, TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS, &failure);
 	} while (!changed_here(table, result, "row lock") || (mode == LockTupleKeyShare && !lock_chain_complete(table->rel, table->changed)));
+	if (form == SEARCH_IDENTITY)
+		apply_held_remember(held, mode, &table->changed->tts_tid);
 	ExecClearTuple(table->changed);
 	ExecClearTuple(table->found);
 	rights_work_for(InvalidOid);

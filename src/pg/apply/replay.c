@@ -5,6 +5,8 @@
 
 #include "util/rights.h"
 #include "apply.h"
+#include "shmem.h"
+#include "store/store_window.h"
 
 #include "executor/executor.h"
 #include "miscadmin.h"
@@ -12,6 +14,7 @@
 
 static char log_dir[MAXPGPATH];
 static StoreReader reader = {.dir = log_dir};	/* process life */
+static StoreWindow window;
 
 static void
 pin_settings(void)
@@ -67,10 +70,13 @@ replay_sqlstate(NdStatus status)
 void
 replay_read(StorePosition at, NdGroupId group, uint64 index, uint64 term, NdBuf *payload, EntryHeader *header)
 {
+	/* The entries of later tickets probably follow this one in the file. */
+	uint64		turn = pg_atomic_read_u64(&nodedb_shared->turn);
+	uint64		open_tickets = pg_atomic_read_u64(&nodedb_shared->tickets_end) - turn;
 	NdStatus	status;
 
 	nd_buf_init(payload);
-	status = store_reader_read(&reader, at, group, index, term, payload);
+	status = store_window_read(&reader, &window, open_tickets > 1 ? Min(open_tickets, TICKETS) * at.len : 0, at, group, index, term, payload);
 	if (status == ND_OK)
 		status = entry_decode(payload->data, payload->len, header);
 	if (status != ND_OK)
