@@ -19,7 +19,7 @@
  * and advances the turnstile: the COMMIT callback (after the commit is visible, before locks are released), or the applier likewise. Of an applier's
  * ticket that a bulk applier works on, the bulk applier does, when the applier has given it the turn (bulk.h).
  *
- * A backend with a ticket sleeps until its turn, and is woken once: by the raft worker, which publishes tickets_end and then reads turn; or by whoever advances, who stores
+ * A backend with a ticket sleeps until its turn, unless turnstile.h wakes it early. It is woken by the raft worker, which publishes tickets_end and then reads turn; or by whoever advances, who stores
  * turn and then reads tickets_end. Either of the two sees the other's store (full barriers between), so none is forgotten. One that wakes for another reason (a signal, the
  * guard's word, a latch's time-out) finds its answer, and sleeps on. One that is killed hands its ticket over and wakes the applier, which has to find it: tickets_end shows it by then,
  * or the raft worker reads the owner after showing it. A raft worker that dies takes the server with it, and no ticket is left.
@@ -52,7 +52,7 @@
 
 #define TICKETS 8192			/* power of two */
 #define PARTS (2 * TICKETS)		/* power of two */
-#define SLOT_INLINE_BYTES 8192	/* larger requests travel in a dynamic shared memory segment */
+#define SLOT_INLINE_BYTES 8192	/* larger requests travel elsewhere: request_buffer.h */
 #define REQUEST_BYTES_MAX (7 << 20)	/* of a transaction over several groups, as one entry (WIRE_ENTRY_BYTES_MAX); what is longer goes ahead as CHUNKs */
 
 typedef enum SlotState
@@ -85,7 +85,7 @@ typedef struct NodedbSlot
 	uint64		only_term;		/* TXN: for node_propose_in_term() */
 	int			timeout_ms;
 	uint32		len;
-	dsm_handle	segment;		/* DSM_HANDLE_INVALID: the bytes are in `bytes` */
+	dsm_handle	segment;		/* DSM_HANDLE_INVALID: the bytes are in `bytes` or in the pool */
 
 	/* written by the raft worker, before the state that shows them */
 	uint64		index;
