@@ -116,6 +116,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has rows that differ from another node; nodedb.status() names the table"
+      - alert: NodedbCommitsThrottled
+        expr: nodedb_throttled_by_node > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} throttles its commits, because node {{ $value }} and all other voters apply too slowly"
       - alert: NodedbCopyStopped
         expr: nodedb_copy_stopped == 1
         for: 1m

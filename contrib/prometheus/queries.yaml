@@ -11,6 +11,10 @@ nodedb:
     SELECT
       max(value) FILTER (WHERE name = 'nodedb_ready') AS ready,
       max(value) FILTER (WHERE name = 'nodedb_not_ready_reason') AS not_ready_reason,
+      max(value) FILTER (WHERE name = 'nodedb_throttled_by_node') AS throttled_by_node,
+      max(value) FILTER (WHERE name = 'nodedb_throttled_commits_total') AS throttled_commits_total,
+      max(value) FILTER (WHERE name = 'nodedb_throttled_milliseconds_total') AS throttled_milliseconds_total,
+      max(value) FILTER (WHERE name = 'nodedb_catch_up_milliseconds') AS catch_up_milliseconds,
       max(value) FILTER (WHERE name = 'nodedb_copy_receiving') AS copy_receiving,
       max(value) FILTER (WHERE name = 'nodedb_copy_received_bytes') AS copy_received_bytes,
       max(value) FILTER (WHERE name = 'nodedb_copy_expected_bytes') AS copy_expected_bytes,
@@ -72,6 +76,18 @@ nodedb:
     - not_ready_reason:
         usage: "GAUGE"
         description: "code of the reason why this node cannot serve clients; 0 if it can"
+    - throttled_by_node:
+        usage: "GAUGE"
+        description: "ID of the node for which this node throttles its commits; 0 if it does not"
+    - throttled_commits_total:
+        usage: "COUNTER"
+        description: "commits whose result was delayed so that other nodes could catch up"
+    - throttled_milliseconds_total:
+        usage: "COUNTER"
+        description: "total delay of throttled commits"
+    - catch_up_milliseconds:
+        usage: "GAUGE"
+        description: "estimated time that this node needs to apply the committed entries"
     - copy_receiving:
         usage: "GAUGE"
         description: "1 if this node is getting a copy of another node"

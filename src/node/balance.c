@@ -106,16 +106,32 @@ static uint32_t order_of(const NodeGroup *g, NdNodeId out[RAFT_MEMBERS_MAX])
 	return n;
 }
 
+/* The time that a connected member needs to apply its backlog, or 0 if that hardly matters. */
+static uint32_t catch_up_ms(const Node *n, NdNodeId node)
+{
+	const NodePeer *p = node__peer(n, node);
+	uint32_t	ms = node == n->config.self ? n->health.catch_up_ms : p->health.known ? p->health.said.catch_up_ms : 0;
+
+	return ms < HEALTH_CAUGHT_UP_MS ? 0 : ms;
+}
+
 uint32_t node__rank(const NodeGroup *g, NdNodeId gone)
 {
 	const Node *n = g->node;
 	NdNodeId	order[RAFT_MEMBERS_MAX];
 	uint32_t	voters = order_of(g, order);
+	uint32_t	own_ms = catch_up_ms(n, n->config.self);
 	uint32_t	before = 0;
+	bool		earlier = true;
 
-	/* Who should not lead asks last. */
-	for (uint32_t i = 0; i < voters && (order[i] != n->config.self || n->no_space); i++)
-		before += order[i] != gone && node__connected(n, order[i]) && !node__peer(n, order[i])->no_space;
+	/* A node that should not lead campaigns last. Among the others, a smaller backlog takes precedence over the order. */
+	for (uint32_t i = 0; i < voters; i++)
+	{
+		if (order[i] == n->config.self)
+			earlier = false;
+		else if (order[i] != gone && may_lead(n, order[i]))
+			before += n->no_space || catch_up_ms(n, order[i]) < own_ms || (earlier && catch_up_ms(n, order[i]) == own_ms);
+	}
 	return before;
 }
 

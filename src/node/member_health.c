@@ -6,8 +6,8 @@
  * without extra messages (as in NTP, RFC 5905, section 8).
  *
  * Invariants:
- * 1. Health reports never decide commits or leadership. A wrong or late report only makes a view
- *    wrong, or sends new clients to another node.
+ * 1. Health reports never decide an outcome or an election. A wrong or late report only makes a
+ *    view wrong, delays commits, or makes clients or groups prefer another node.
  * 2. A member that has sent no report is judged by its connection alone, because older versions
  *    send none.
  */
@@ -62,6 +62,7 @@ void node_repeat_health(Node *n, const WireHealth *own)
 	WireHealth h = *own;
 
 	n->health.reason = member_health_reported_reason(own);
+	n->health.catch_up_ms = own->catch_up_ms;
 	if (n->failed != ND_OK)
 		return;
 	h.reached = sum_stored_indexes(n);

@@ -21,7 +21,7 @@ typedef struct MemberHealth
 
 /*
  * Send a health report to all connected members. The host calls this about once per second and
- * fills in sent, lag, disk_us, clients, ready, drained and serving. The driver fills in the rest.
+ * fills in all fields except echoed, held, reached and leads.
  */
 void node_tell_health(Node *n, const WireHealth *own);
 /*
@@ -84,7 +84,11 @@ typedef struct OwnHealth
 	uint32_t reason;  /* the ServingReason in the last report */
 	uint64_t reached; /* sum of the committed, durable indexes in the last report */
 	uint64_t reached_before;
+	uint32_t catch_up_ms; /* as in the last report */
 } OwnHealth;
+
+/* A member that needs less time than this to catch up is as good as one without a backlog. */
+#define HEALTH_CAUGHT_UP_MS 1000
 
 struct NodePeer;
 

@@ -22,6 +22,7 @@ static const struct
 	[SERVING_UNRESPONSIVE] = {"unresponsive", "is not responding"},
 	[SERVING_WITNESS] = {"witness", "is a witness"},
 	[SERVING_STOPPING] = {"stopping", "is shutting down"},
+	[SERVING_BEHIND] = {"behind", "is far behind the other nodes"},
 };
 
 const char *serving_reason_code(uint32_t reason)

@@ -1,7 +1,7 @@
 /*
  * space.c: disks that are full, and disks that lag: what may still come in, and who leads meanwhile.
  *
- * Two others must not lead either: a node that is drained (change.c), and one whose host applies nothing. The latter takes no entries for long, and then the certifier
+ * Two others must not lead either: a node that is drained (change.c), and one whose host applies nothing or is far behind. The latter takes no entries for long, and then the certifier
  * here stands still, by which a leader votes on transactions over several groups.
  *
  * The store says early that its disk is full: the last preallocation failed, but the current segment has room, and more is kept back for votes, truncations
@@ -63,6 +63,7 @@ void node__space_ticks(Node *n)
 {
 	bool		full = store_full(n->store);
 	bool		idle = node__is_idle(n);
+	bool		behind = n->health.reason == SERVING_BEHIND;
 	bool		due = n->tick % (n->config.election_ticks + 1) == 0;	/* as in node__balance() */
 	bool		must_not_lead;
 	bool		news;
@@ -74,8 +75,8 @@ void node__space_ticks(Node *n)
 		full = store_full(n->store);
 	}
 	why = full ? "the log disk is full" : idle ? "this node is not applying changes" : n->drained ? "this node is drained" :
-		n->config.witness ? "this node is a witness" : "this node may lead again";
-	must_not_lead = full || idle || n->drained || n->config.witness;
+		n->config.witness ? "this node is a witness" : behind ? "this node is far behind" : "this node may lead again";
+	must_not_lead = full || idle || n->drained || n->config.witness || behind;
 	news = must_not_lead != n->no_space;
 	n->no_space = must_not_lead;
 	if (news)

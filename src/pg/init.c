@@ -72,6 +72,7 @@
 #include "deprecated.h"
 #include "health.h"
 #include "commit_latency.h"
+#include "throttle.h"
 #include "http_listen.h"
 #include "largeobject/largeobject.h"
 #include "shared/lock_sessions.h"
@@ -117,6 +118,7 @@ static const ShmemModule modules[] = {
 	{stop_event_shmem_size, stop_event_shmem_init},
 	{adoption_shmem_size, adoption_shmem_init},
 	{health_shmem_size, health_shmem_init},
+	{throttle_shmem_size, throttle_shmem_init},
 	{commit_latency_shmem_size, commit_latency_shmem_init},
 	{http_listen_shmem_size, http_listen_shmem_init},
 	{node_keys_shmem_size, node_keys_shmem_init},
@@ -147,6 +149,7 @@ install_inner_hooks(void)
 	walsender_init();
 	session_init();
 	start_init();
+	throttle_init();
 	sequence_init();
 	xids_init();
 	advisory_init();

@@ -52,6 +52,9 @@ static const struct
 						 "Remove the witness from connection strings and load balancers."},
 	[SERVING_STOPPING] = {"PostgreSQL is shutting down.",
 						  "A smart shutdown ends when all sessions have disconnected."},
+	[SERVING_BEHIND] = {"The node applies changes more slowly than they are committed, and needs "
+						"several seconds to catch up.",
+						SEE_STATUS},
 };
 
 uint64 serving_clock_ms(void)

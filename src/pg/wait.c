@@ -26,6 +26,7 @@ wait_name_events(void)
 		[WAIT_READ_ROUND] = "NodedbReadRound",
 		[WAIT_READ_APPLIED] = "NodedbReadApplied",
 		[WAIT_LOCK_LEADER] = "NodedbLockLeader",
+		[WAIT_FLOW_CONTROL] = "NodedbFlowControl",
 		[WAIT_RAFT_WORKER] = "NodedbRaftWorkerMain",
 		[WAIT_APPLIER] = "NodedbApplierMain",
 		[WAIT_GUARD] = "NodedbGuardMain",

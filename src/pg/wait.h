@@ -14,6 +14,7 @@ typedef enum WaitName
 	WAIT_READ_ROUND,			/* for a majority */
 	WAIT_READ_APPLIED,			/* for this node's tables */
 	WAIT_LOCK_LEADER,			/* for the answer to a lock request or release */
+	WAIT_FLOW_CONTROL,			/* after a commit, for the other nodes to catch up */
 	WAIT_RAFT_WORKER,
 	WAIT_APPLIER,
 	WAIT_GUARD,

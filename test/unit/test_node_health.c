@@ -11,14 +11,17 @@
 
 static uint32_t serving[KIT_NODES + 1]; /* WireHealth.serving of each node */
 
+static uint32_t catch_up_ms[KIT_NODES + 1];
+
 static void run(Kit *k, uint32_t ticks)
 {
 	for (uint32_t done = 0; done < ticks; done += REPORT_TICKS)
 	{
 		for (NdNodeId id = 1; id <= KIT_NODES; id++)
 			if (k->nodes[id].node != NULL && !k->nodes[id].stopped)
-				node_tell_health(k->nodes[id].node,
-								 &(WireHealth){.ready = true, .serving = serving[id]});
+				node_tell_health(k->nodes[id].node, &(WireHealth){.ready = true,
+																  .serving = serving[id],
+																  .catch_up_ms = catch_up_ms[id]});
 		kit_tick(k, REPORT_TICKS);
 	}
 }
@@ -28,7 +31,10 @@ static Kit *start_cluster(uint32_t n_nodes, uint32_t serving_of_all)
 	Kit *k = kit_cluster(n_nodes, 1);
 
 	for (NdNodeId id = 1; id <= KIT_NODES; id++)
+	{
 		serving[id] = serving_of_all;
+		catch_up_ms[id] = 0;
+	}
 	assert_int_not_equal(kit_leader(k, 0), 0);
 	run(k, 2 * SILENCE_TICKS);
 	return k;
@@ -120,6 +126,38 @@ static void test_may_stop_follows_the_reasons(void **state)
 	kit_free(k);
 }
 
+static void test_smallest_backlog_campaigns_first(void **state)
+{
+	(void) state;
+	/* Either survivor wins, so the group's own order cannot be the cause. */
+	for (NdNodeId step = 1; step <= 2; step++)
+		for (uint32_t best_ms = 0; best_ms <= 5000; best_ms += 5000)
+		{
+			Kit *k = start_cluster(3, SERVING_READY + 1);
+			NdNodeId leader = kit_leader(k, 1);
+			NdNodeId best = (leader - 1 + step) % 3 + 1;
+
+			for (NdNodeId id = 1; id <= 3; id++)
+				catch_up_ms[id] = id == best ? best_ms : 9000;
+			run(k, REPORT_TICKS);
+			kit_stop(k, leader, true);
+			assert_int_equal(kit_leader(k, 1), best);
+			kit_free(k);
+		}
+}
+
+static void test_leader_that_is_far_behind_hands_over(void **state)
+{
+	Kit *k = start_cluster(3, SERVING_READY + 1);
+	NdNodeId leader = kit_leader(k, 1);
+
+	(void) state;
+	serving[leader] = SERVING_BEHIND + 1;
+	run(k, 2 * REPORT_TICKS);
+	assert_int_not_equal(kit_leader(k, 1), leader);
+	kit_free(k);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -127,6 +165,8 @@ int main(void)
 		cmocka_unit_test(test_election_cuts_off_no_node),
 		cmocka_unit_test(test_older_members_count_while_connected),
 		cmocka_unit_test(test_may_stop_follows_the_reasons),
+		cmocka_unit_test(test_smallest_backlog_campaigns_first),
+		cmocka_unit_test(test_leader_that_is_far_behind_hands_over),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -644,7 +644,7 @@ static void hear_health(void *ctx, const WireHealth *h)
 static void test_health(void **state)
 {
 	static const uint8_t golden[] = {0x62, 20, 8, 1, 16, 2, 24, 3, 32, 4, 40, 5, 48, 6, 56, 7, 64, 8, 72, 1, 80, 1};
-	WireHealth	h = {1, 2, 3, 4, 5, 6, 7, 8, true, true, 0};
+	WireHealth	h = {1, 2, 3, 4, 5, 6, 7, 8, true, true, 0, 0, 0};
 	NdBuf		buf;
 
 	(void) state;
@@ -657,6 +657,12 @@ static void test_health(void **state)
 	assert_int_equal(heard.clients, 8);
 	assert_true(heard.ready && heard.drained);
 	assert_int_equal(wire_decode(buf.data, buf.len, 1, 2, &(WireSink) {0}), ND_OK);	/* nobody wants it */
+	buf.len = 0;
+	wire_put_health(&buf, &(WireHealth) {.applied = 12, .catch_up_ms = 13});
+	assert_int_equal(buf.len, 6);
+	assert_memory_equal(buf.data, ((uint8_t[]) {0x62, 4, 96, 12, 104, 13}), 6);
+	assert_int_equal(wire_decode(buf.data, buf.len, 1, 2, &(WireSink) {.health = hear_health}), ND_OK);
+	assert_true(heard.applied == 12 && heard.catch_up_ms == 13);
 	nd_buf_free(&buf);
 }
 

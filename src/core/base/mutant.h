@@ -186,6 +186,10 @@
 	X(SEQ_FORGET_EARLY, "a transaction is forgotten when one of its groups has its outcome") \
 	X(SEQ_VOTE_EARLY, "a group votes yes before its marker is certified") \
 	X(SEQ_OUTCOME_UNORDERED, "outcomes are appended though one decided before is missing") \
+	X(FLOW_WAITS_FOR_SLOWEST, "commits are throttled for the slowest voter instead of the best one") \
+	X(FLOW_WAITS_FOR_STUCK, "commits stay throttled for a voter that applies nothing") \
+	X(FLOW_KEEPS_BACKLOG, "the pace equals the voter's rate, so its backlog never shrinks") \
+	X(FLOW_DISTANCE_IS_BACKLOG, "the round trip to a voter counts as its backlog") \
 	X(STORE_CUT_DAMAGE, "recovery cuts at a bad checksum, whatever stands behind it") \
 	X(STORE_ACK_BEFORE_SYNC, "a flush is called durable before its fdatasync has finished") \
 	X(STORE_FORGET_SUFFIX, "a truncated suffix comes back at recovery") \

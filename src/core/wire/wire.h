@@ -237,6 +237,8 @@ typedef struct WireHealth
 	bool		ready;			/* it has caught up since its start */
 	bool		drained;		/* it knows that it is: `clients` are those that have yet to go */
 	uint32_t	serving;		/* its ServingReason plus 1 (node/serving_reason.h); 0 from older nodes */
+	uint64_t	applied;		/* its position for flow control (core/flow/flow.h); 0 from older nodes */
+	uint32_t	catch_up_ms;	/* its estimate of the time that it needs to apply `lag` */
 } WireHealth;
 
 /* A message of the lock service (src/core/locks). Older nodes skip it. */

@@ -279,6 +279,8 @@ void wire_put_health(NdBuf *buf, const WireHealth *h)
 	msg.ready = h->ready;
 	msg.drained = h->drained;
 	msg.serving = h->serving;
+	msg.applied = h->applied;
+	msg.catch_up_ms = h->catch_up_ms;
 	frame.n_health = 1;
 	frame.health = &msgs;
 	wire__pack(buf, &frame.base);
@@ -440,7 +442,8 @@ static void hand_small(const Nodedb__Frame *f, const WireSink *sink)
 	{
 		const Nodedb__Health *h = f->health[i];
 
-		sink->health(sink->ctx, &(WireHealth) {h->sent, h->echoed, h->held, h->reached, h->lag, h->disk_us, h->leads, h->clients, h->ready != 0, h->drained != 0, h->serving});
+		sink->health(sink->ctx, &(WireHealth) {h->sent, h->echoed, h->held, h->reached, h->lag, h->disk_us, h->leads, h->clients, h->ready != 0, h->drained != 0, h->serving,
+			h->applied, h->catch_up_ms});
 	}
 }
 

@@ -59,6 +59,10 @@ extern bool diagnose_backup_needed(Diagnosis *t);
 extern bool diagnose_not_serving(Diagnosis *t);
 extern const char *diagnose_connected_member(uint32 index);
 
+/* diagnose_flow.c: this node is far behind, or throttles its commits for another node. */
+extern bool diagnose_far_behind(Diagnosis *t);
+extern bool diagnose_throttled(Diagnosis *t);
+
 /* diagnose_tls.c: problems with this node's key, and a node port without TLS. */
 extern bool diagnose_key_mismatch(Diagnosis *t);
 extern bool diagnose_unprotected(Diagnosis *t);

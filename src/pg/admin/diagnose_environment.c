@@ -355,12 +355,14 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_no_majority(&out[n]);
 	n += diagnose_disk_full(&out[n]);
 	n += diagnose_not_serving(&out[n]);
+	n += diagnose_far_behind(&out[n]);
 	n += diagnose_damaged_tables(&out[n]);
 	n += diagnose_drained(&out[n]);
 	n += diagnose_no_worker(&out[n]);
 	n += diagnose_differs(&out[n]);
 	n += diagnose_copy_stopped(&out[n]);
 	n += diagnose_backup_needed(&out[n]);
+	n += diagnose_throttled(&out[n]);
 	n += diagnose_slot(&out[n]);
 	n += diagnose_http(&out[n]);
 	n += diagnose_certificate_expiring(&out[n]);

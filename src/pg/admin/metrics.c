@@ -5,6 +5,7 @@
 
 #include "copy/copy.h"
 #include "serving.h"
+#include "throttle.h"
 #include "views.h"
 
 #include "fmgr.h"
@@ -40,6 +41,20 @@ static void copy_metrics(MetricSink sink, void *arg)
 		 "bytes sent of the current or last copy for another node");
 }
 
+static void flow_control_metrics(MetricSink sink, void *arg)
+{
+	ThrottleStatus status = throttle_status();
+
+	sink(arg, "nodedb_throttled_by_node", status.waits_for,
+		 "ID of the node for which this node throttles its commits; 0 if it does not");
+	sink(arg, "nodedb_throttled_commits_total", status.commits,
+		 "commits whose result was delayed so that other nodes could catch up");
+	sink(arg, "nodedb_throttled_milliseconds_total", status.delay_us / 1000,
+		 "total delay of throttled commits");
+	sink(arg, "nodedb_catch_up_milliseconds", status.own_catch_up_ms,
+		 "estimated time that this node needs to apply the committed entries");
+}
+
 void metrics_collect(MetricSink sink, void *arg)
 {
 	Serving serving = serving_check();
@@ -50,6 +65,7 @@ void metrics_collect(MetricSink sink, void *arg)
 	activity_metrics(sink, arg);
 	health_metrics(sink, arg);
 	copy_metrics(sink, arg);
+	flow_control_metrics(sink, arg);
 }
 
 static void put_row(void *arg, const char *name, uint64 value, const char *help)

@@ -4,6 +4,7 @@
  * (node/member_health.h).
  */
 #include "changes.h"
+#include "flow_control.h"
 #include "worker.h"
 
 #include <sys/statvfs.h>
@@ -120,6 +121,7 @@ static void report_to_members(void (*send)(Node *, const WireHealth *))
 	node_set_clock(rw.node, clock_us);
 	own.sent = clock_us(NULL);
 	own.lag = apply_lag();
+	flow_control_fill_report(&own);
 	own.disk_us = (uint32) vfs_posix_job_us(rw.vfs);
 	own.ready = pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 &&
 				(pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING ||

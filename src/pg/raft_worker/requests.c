@@ -15,6 +15,7 @@
 #include "lock_host.h"
 #include "disputes.h"
 #include "chunks.h"
+#include "flow_control.h"
 #include "launcher.h"
 #include "locks.h"
 #include "orphans.h"
@@ -657,6 +658,7 @@ requests_deliver(void *ctx, const NodeDelivery *d)
 			if (deliver_commit(d) != ND_OK)
 				return ND_BUSY;
 			bulk_delivered(d);
+			flow_control_delivered(d);
 			return ND_OK;
 		}
 		if (d->verdict.kind == VERDICT_ABORT_RESERVED || d->verdict.kind == VERDICT_QUEUED)
@@ -679,6 +681,7 @@ requests_deliver(void *ctx, const NodeDelivery *d)
 				answer_verdict(p, good ? SLOT_GRANTED : SLOT_REFUSED, d->index, d->term, &d->verdict, d->group);
 		}
 		bulk_delivered(d);
+		flow_control_delivered(d);
 	}
 	nodedb_entry_passed(d->group, d->index);
 	pg_atomic_write_u64(&nodedb_groups[d->group].delivered, d->index);

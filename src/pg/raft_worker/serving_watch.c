@@ -5,10 +5,11 @@
  * Invariants:
  * 1. An election, a reconnection or a restart of the applier is over before it counts.
  * 2. A reason ends as soon as its condition does.
- * 3. An applier that is only slow does not count. All nodes replay a large transaction at the same
- *    time, so they would all refuse their clients.
+ * 3. One long transaction does not count, because all nodes replay it at the same time. A slow
+ *    applier counts only while another member is ready and has no backlog.
  */
 #include "changes.h"
+#include "flow_control.h"
 #include "worker.h"
 
 #include "copy/copy.h"
@@ -22,6 +23,7 @@
 #define CANNOT_APPLY_MS 1000 /* the applier retries an entry that has failed */
 #define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */
 #define READ_POSTMASTER_MS 150
+#define FAR_BEHIND_MS 3000
 
 /* Whether `condition` has been true at every call for `duration_ms`. */
 static bool has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
@@ -87,16 +89,31 @@ static bool server_is_stopping(void)
 	return stopping;
 }
 
-static bool other_member_is_ready(void)
+static bool other_member_is_ready(uint32 catch_up_ms_max)
 {
 	const NodedbShared *s = nodedb_shared;
 
 	for (uint32 i = 0; i < s->n_members; i++)
 		if (s->members[i].node != s->self && s->member_connected[i] && s->members[i].drained == 0 &&
 			s->member_health[i].seen.known &&
-			member_health_reason(&s->member_health[i].seen) == SERVING_READY)
+			member_health_reason(&s->member_health[i].seen) == SERVING_READY &&
+			s->member_health[i].seen.said.catch_up_ms <= catch_up_ms_max)
 			return true;
 	return false;
+}
+
+/* The node returns to service only when it has nearly caught up, so that it does not flap. */
+static bool is_far_behind(void)
+{
+	static uint64 slow_since_ms = 0;
+	static bool behind = false;
+	uint32 catch_up_ms = flow_control_catch_up_ms();
+	bool slow = catch_up_ms > FAR_BEHIND_MS && !flow_control_applier_is_stuck() &&
+				pg_atomic_read_u32(&nodedb_shared->caught_up);
+
+	behind |= has_lasted(&slow_since_ms, slow, FAR_BEHIND_MS);
+	behind &= catch_up_ms >= HEALTH_CAUGHT_UP_MS && other_member_is_ready(HEALTH_CAUGHT_UP_MS);
+	return behind;
 }
 
 bool serving_watch_has_left(void)
@@ -118,6 +135,7 @@ void serving_watch_turn(void)
 	bool no_leader = has_lasted(&no_leader_since_ms, has_majority && group_lacks_leader(),
 								serving_patience_ms());
 	bool not_applying = is_not_applying();
+	bool far_behind = is_far_behind();
 	ServingReason reason = SERVING_READY;
 
 	(void) damage_table_count(); /* loads the list, which serving_check() must not do */
@@ -131,7 +149,9 @@ void serving_watch_turn(void)
 		reason = SERVING_NOT_APPLYING;
 	else if (no_leader)
 		reason = SERVING_NO_LEADER;
-	pg_atomic_write_u32(&nodedb_health->other_is_ready, other_member_is_ready());
+	else if (far_behind)
+		reason = SERVING_BEHIND;
+	pg_atomic_write_u32(&nodedb_health->other_is_ready, other_member_is_ready(PG_UINT32_MAX));
 	pg_atomic_write_u32(&nodedb_health->watched_reason, reason);
 	pg_atomic_write_u64(&nodedb_health->watched_at_ms, serving_clock_ms());
 }

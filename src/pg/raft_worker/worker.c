@@ -24,6 +24,7 @@
 #include "launcher.h"
 #include "copies.h"
 #include "disputes.h"
+#include "flow_control.h"
 #include "join_answer.h"
 #include "keys.h"
 #include "witness_host.h"
@@ -789,6 +790,7 @@ loop(void)
 			{
 				node_tick(rw.node);
 				requests_tick();
+				flow_control_tick();
 			}
 			command_tick();
 		}

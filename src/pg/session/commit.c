@@ -30,6 +30,7 @@
 #include "conflict.h"
 #include "notify.h"
 #include "read.h"
+#include "throttle.h"
 #include "wait.h"
 
 #include "access/xact.h"
@@ -305,6 +306,8 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 	slot->only_term = kind == ENTRY_TXN ? read_deferred_term(group) : 0;
 	slot->timeout_ms = nodedb_commit_timeout;
 	slot->len = len;
+	if ((kind == ENTRY_TXN || kind == ENTRY_MARKER || kind == ENTRY_CHUNK) && !tx.fence)
+		throttle_note_entry(len);
 	tx.request = (pg_atomic_read_u64(&slot->word) >> 8) + 1;
 	if ((kind == ENTRY_TXN || kind == ENTRY_MARKER) && !tx.fence)
 	{
