@@ -16,10 +16,12 @@
  */
 #include <stdio.h>
 
+#include "../core/certifier/checkpoint.h"
 #include "donors.h"
 
 #define DELIVER_BATCH 32
 #define DELIVER_BATCH_BYTES (1u << 20)
+#define CHECKPOINT_SLICE 16384	/* keys and entries that are encoded in one tick */
 
 /* The state that a checkpoint holds. data NULL: there is none yet. */
 static NdStatus restore_state(NodeGroup *g, const void *data, size_t len)
@@ -147,11 +149,16 @@ void node__take_gossip(NodeGroup *g, NdNodeId from, const WireGossip *gossip)
 	compare_sums(g);
 }
 
+bool node__is_saving(const NodeGroup *g)
+{
+	return g->candidate_index > 0 && g->candidate.len == 0;
+}
+
 void node__store_checkpoint(NodeGroup *g)
 {
 	NdStatus	status;
 
-	if (g->candidate_index == 0 || (g->applied_durable < g->candidate_index && !MUTANT(NODE_CHECKPOINT_ABOVE_TABLES)) || g->node->failed != ND_OK)
+	if (g->candidate_index == 0 || node__is_saving(g) || (g->applied_durable < g->candidate_index && !MUTANT(NODE_CHECKPOINT_ABOVE_TABLES)) || g->node->failed != ND_OK)
 		return;
 	status = store_checkpoint(g->node->store, g->id, g->candidate_index, g->candidate.data, g->candidate.len);
 	if (status == ND_IO || status == ND_DAMAGED)
@@ -166,21 +173,33 @@ void node__store_checkpoint(NodeGroup *g)
 	nd_buf_init(&g->candidate);
 }
 
+void node__continue_saving(NodeGroup *g)
+{
+	NdStatus	status;
+
+	if (!node__is_saving(g))
+		return;
+	status = g->certifier != NULL ? certifier_save_continue(g->certifier, CHECKPOINT_SLICE, &g->candidate) : sequencer_save(g->node->sequencer, &g->candidate);
+	if (status == ND_BUSY)
+		node__activate(g);
+	else if (status == ND_OK && !g->candidate.failed)
+		node__store_checkpoint(g);
+	else
+	{
+		g->candidate_index = 0;
+		nd_buf_free(&g->candidate);
+	}
+}
+
 void node__take_checkpoint(NodeGroup *g, uint64_t index)
 {
 	if (g->candidate_index > 0)
 		return;
-	if ((g->certifier != NULL ? certifier_save(g->certifier, &g->candidate) : sequencer_save(g->node->sequencer, &g->candidate)) == ND_OK && !g->candidate.failed)
-	{
-		g->candidate_index = index;
-		g->candidate_epochs = node__sequencer_floor(g);
-	}
-	else
-	{
-		nd_buf_free(&g->candidate);
-		nd_buf_init(&g->candidate);
-	}
-	node__store_checkpoint(g);
+	g->candidate_index = index;
+	g->candidate_epochs = node__sequencer_floor(g);
+	if (g->certifier != NULL)
+		certifier_save_begin(g->certifier);
+	node__continue_saving(g);
 }
 
 static void at_checkpoint(NodeGroup *g)

@@ -522,6 +522,8 @@ NdStatus	node__restore_state(NodeGroup *g, char *error, size_t error_len);
 void		node__tell_owners(NodeGroup *g);
 void		node__store_checkpoint(NodeGroup *g);
 void		node__take_checkpoint(NodeGroup *g, uint64_t index);	/* of what was judged up to index, unless one waits to be stored */
+bool		node__is_saving(const NodeGroup *g);	/* the candidate is not complete yet */
+void		node__continue_saving(NodeGroup *g);	/* encode its next slice */
 void		node__take_gossip(NodeGroup *g, NdNodeId from, const WireGossip *gossip);
 void		node__put_gossip(NodeGroup *g);
 void		node__answer_wants(NodeGroup *g, NdNodeId to, uint64_t wants);

@@ -286,7 +286,8 @@ static bool is_quiet(const NodeGroup *g)
 	const FlushMark *marks[3] = {&g->gather, &g->flight, &g->owed};
 
 	if (!(g->sleep.asleep || g->stopped != NULL) || g->taken || (g->dirty && g->stopped == NULL) || g->queued.first != NULL ||
-		g->under_way.first != NULL || g->n_forwarded > 0 || g->n_reads > 0 || g->campaign_tick != 0 || g->shipments != NULL || g->arrival != NULL)
+		g->under_way.first != NULL || g->n_forwarded > 0 || g->n_reads > 0 || g->campaign_tick != 0 || g->shipments != NULL || g->arrival != NULL ||
+		node__is_saving(g))
 		return false;
 	for (int i = 0; i < 3; i++)
 		if (marks[i]->index > 0 || marks[i]->hard_seq > 0 || marks[i]->checkpoint > 0 || marks[i]->reset)
@@ -329,6 +330,7 @@ void node_tick(Node *n)
 		campaign(g);
 		node__ship_ticks(g);
 		node__install_ticks(g);
+		node__continue_saving(g);
 		if (g->leads)
 			node__reconcile(g);
 	}

@@ -63,6 +63,23 @@ typedef struct WindowEntry
 	uint8_t		verdict;		/* of a CANCEL: VERDICT_ABORT_CANCELLED, or VERDICT_NONE when an earlier verdict may be forgotten */
 } WindowEntry;
 
+/* The entries that remain to be encoded for a checkpoint. */
+typedef struct WindowCursor
+{
+	uint64_t	entry;			/* number of the next one */
+	uint64_t	end;
+	uint64_t	key;			/* number of its first key */
+	uint64_t	previous_index;
+} WindowCursor;
+
+/* A checkpoint in progress (checkpoint.h). All zero if there is none. */
+typedef struct SlicedSave
+{
+	WindowCursor cursor;
+	NdBuf		bytes;			/* everything before the cursor */
+	NdBuf		tail;			/* everything after the window */
+} SlicedSave;
+
 typedef struct Window
 {
 	WindowEntry *entries;		/* ring; entry number s stands at s & (entries_cap - 1) */
@@ -79,6 +96,7 @@ typedef struct Window
 	uint64_t	ids_used;
 	KeyTable	table;			/* derived from the keys above */
 	uint64_t	start;			/* index of the newest evicted entry */
+	SlicedSave	save;
 } Window;
 
 void		certifier__window_free(Window *w);
@@ -89,6 +107,12 @@ const WindowEntry *certifier__window_at(const Window *w, uint64_t index);	/* NUL
 void		certifier__window_push(Window *w, const WindowEntry *entry);
 void		certifier__window_push_key(Window *w, EntryKey key);
 void		certifier__window_evict(Window *w, uint64_t keys_max, uint64_t ids_max);
+
+/* ---- checkpoint.c ---- */
+
+/* Encode whole entries until they and their keys amount to `slice`. */
+void		certifier__put_window(const Window *w, WindowCursor *cursor, uint64_t slice, NdBuf *out);
+void		certifier__save_free(SlicedSave *save);
 
 /* ---- reservation.c ---- */
 

@@ -27,6 +27,7 @@
  * 2. restore() takes nothing on trust, the checksum notwithstanding: whatever it accepts is a state that save() writes back byte by byte (in the newest version).
  * 3. Memory that restore() takes is bounded by the length of its input.
  */
+#include "checkpoint.h"
 #include "certifier_int.h"
 #include "../base/mutant.h"
 
@@ -113,16 +114,11 @@ static void put_advisory(const Certifier *c, NdBuf *out)
 		put_id(out, c->markers[i].session);
 }
 
-NdStatus certifier_save(const Certifier *c, NdBuf *out)
+/* Everything before the window's entries. Returns the start of the seal. */
+static size_t put_head(const Certifier *c, NdBuf *out)
 {
 	const Window *w = &c->window;
-	const Reservations *r = &c->reservations;
 	size_t		start = nd_seal_begin(out, MAGIC, version_of(c));
-	uint64_t	key_number = w->keys_first;
-	uint64_t	previous = w->start;
-	uint64_t	n_markers = MUTANT(CERTIFIER_SAVE_FORGETS) || MUTANT(CERTIFIER_SAVE_NO_MARKERS) ? 0 : c->n_markers;
-	uint64_t	position = 0;
-	uint64_t	n_owners;
 
 	nd_buf_u64(out, c->limits.keys_max);
 	nd_buf_u64(out, c->limits.ids_max);
@@ -141,24 +137,45 @@ NdStatus certifier_save(const Certifier *c, NdBuf *out)
 	}
 
 	nd_buf_varint(out, w->next - w->first);
-	for (uint64_t s = w->first; s < w->next; s++)
-	{
-		const WindowEntry *entry = &w->entries[s & (w->entries_cap - 1)];
+	return start;
+}
 
-		nd_buf_varint(out, entry->index - previous);
-		previous = entry->index;
+static WindowCursor whole_window(const Window *w)
+{
+	return (WindowCursor) {.entry = w->first, .end = w->next, .key = w->keys_first, .previous_index = w->start};
+}
+
+void certifier__put_window(const Window *w, WindowCursor *cursor, uint64_t slice, NdBuf *out)
+{
+	for (uint64_t done = 0; cursor->entry < cursor->end && done < slice; cursor->entry++)
+	{
+		const WindowEntry *entry = &w->entries[cursor->entry & (w->entries_cap - 1)];
+
+		nd_buf_varint(out, entry->index - cursor->previous_index);
+		cursor->previous_index = entry->index;
 		nd_buf_u8(out, entry->kind);
 		nd_buf_u8(out, entry->verdict);
 		nd_buf_u16(out, entry->number);
 		put_id(out, entry->txn);
 		nd_buf_varint(out, entry->n_keys);
-		for (uint32_t i = 0; i < entry->n_keys; i++, key_number++)
+		for (uint32_t i = 0; i < entry->n_keys; i++, cursor->key++)
 		{
-			uint64_t	at = key_number & (w->keys_cap - 1);
+			uint64_t	at = cursor->key & (w->keys_cap - 1);
 
 			put_key(out, (EntryKey) {w->hashes[at], w->modes[at]});
 		}
+		done += 1 + (uint64_t) entry->n_keys;
 	}
+}
+
+/* Everything after the window's entries, without the checksum. */
+static void put_tail(const Certifier *c, NdBuf *out)
+{
+	const Reservations *r = &c->reservations;
+	uint64_t	n_markers = MUTANT(CERTIFIER_SAVE_FORGETS) || MUTANT(CERTIFIER_SAVE_NO_MARKERS) ? 0 : c->n_markers;
+	uint64_t	position = 0;
+	uint64_t	previous;
+	uint64_t	n_owners;
 
 	n_owners = MUTANT(CERTIFIER_SAVE_FORGETS) ? 0 : r->n_owners;
 	for (uint64_t i = 0; i < r->n_owners && MUTANT(CERTIFIER_SAVE_NO_MARKERS); i++)
@@ -222,8 +239,55 @@ NdStatus certifier_save(const Certifier *c, NdBuf *out)
 
 	if (c->advisory.used)
 		put_advisory(c, out);
+}
+
+NdStatus certifier_save(const Certifier *c, NdBuf *out)
+{
+	WindowCursor cursor = whole_window(&c->window);
+	size_t		start = put_head(c, out);
+
+	certifier__put_window(&c->window, &cursor, UINT64_MAX, out);
+	put_tail(c, out);
 	nd_seal_end(out, start);
 	return out->failed ? ND_NOMEM : ND_OK;
+}
+
+void certifier__save_free(SlicedSave *save)
+{
+	nd_buf_free(&save->bytes);
+	nd_buf_free(&save->tail);
+	save->cursor = (WindowCursor) {0};
+}
+
+void certifier_save_begin(Certifier *c)
+{
+	SlicedSave *save = &c->window.save;
+
+	certifier__save_free(save);
+	save->cursor = whole_window(&c->window);
+	(void) put_head(c, &save->bytes);
+	put_tail(c, &save->tail);
+}
+
+NdStatus certifier_save_continue(Certifier *c, uint64_t slice, NdBuf *out)
+{
+	SlicedSave *save = &c->window.save;
+	bool		failed;
+
+	certifier__put_window(&c->window, &save->cursor, slice, &save->bytes);
+	if (save->cursor.entry < save->cursor.end)
+		return ND_BUSY;
+	nd_buf_bytes(&save->bytes, save->tail.data, save->tail.len);
+	nd_seal_end(&save->bytes, 0);
+	failed = save->bytes.failed || save->tail.failed;
+	if (!failed)
+	{
+		nd_buf_free(out);
+		*out = save->bytes;
+		nd_buf_init(&save->bytes);
+	}
+	certifier__save_free(save);
+	return failed ? ND_NOMEM : ND_OK;
 }
 
 static NdStatus read_nodes(NdReader *r, Certifier *c)

@@ -65,6 +65,7 @@ void certifier__window_free(Window *w)
 	nd_free(w->modes);
 	nd_free(w->ids);
 	nd_free(w->table.slots);
+	certifier__save_free(&w->save);
 	memset(w, 0, sizeof(*w));
 }
 
@@ -208,6 +209,9 @@ void certifier__window_evict(Window *w, uint64_t keys_max, uint64_t ids_max)
 	{
 		WindowEntry *entry = entry_number(w, w->first);
 
+		/* A checkpoint in progress still needs this entry. Lack of memory fails only that checkpoint. */
+		if (w->save.cursor.entry == w->first)
+			certifier__put_window(w, &w->save.cursor, 1, &w->save.bytes);
 		for (uint32_t i = 0; i < entry->n_keys; i++)
 		{
 			uint64_t	at = w->keys_first++ & (w->keys_cap - 1);
