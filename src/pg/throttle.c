@@ -3,8 +3,7 @@
  */
 #include "throttle.h"
 
-#include <time.h>
-
+#include "util/monotonic.h"
 #include "wait.h"
 
 #include "miscadmin.h"
@@ -44,14 +43,6 @@ void throttle_shmem_init(void *at, bool found)
 	SpinLockInit(&shared->lock);
 }
 
-static uint64 clock_us(void)
-{
-	struct timespec now;
-
-	clock_gettime(CLOCK_MONOTONIC, &now);
-	return (uint64) now.tv_sec * 1000000 + now.tv_nsec / 1000;
-}
-
 /* ---- backends ---- */
 
 void throttle_note_entry(Size bytes)
@@ -67,7 +58,7 @@ static bool is_own_worker(void)
 
 static void wait_at_gate(uint64 work)
 {
-	uint64 began_us = clock_us();
+	uint64 began_us = monotonic_us();
 	uint64 now_us = began_us;
 	bool latch_was_set = false;
 	FlowWaiter waiter;
@@ -90,7 +81,7 @@ static void wait_at_gate(uint64 work)
 			ResetLatch(MyLatch);
 			latch_was_set = true;
 		}
-		now_us = clock_us();
+		now_us = monotonic_us();
 		SpinLockAcquire(&shared->lock);
 		sleep_us = flow_gate_sleep_us(&shared->gate, now_us, &waiter);
 		SpinLockRelease(&shared->lock);
@@ -128,7 +119,7 @@ void throttle_init(void)
 
 bool throttle_publish(const FlowControl *control, uint32 own_catch_up_ms)
 {
-	uint64 now_us = clock_us();
+	uint64 now_us = monotonic_us();
 	bool delayed;
 
 	SpinLockAcquire(&shared->lock);
