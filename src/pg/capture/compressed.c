@@ -17,6 +17,7 @@
 #include "access/toast_internals.h"
 #include "catalog/pg_type.h"
 #include "storage/bufmgr.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
@@ -170,7 +171,8 @@ Datum compressed_decode(Form_pg_attribute column, const char *data, Size len)
 	raw = detoast_attr(stored); /* invariant 1 */
 	if (VARSIZE(raw) != raw_len + VARHDRSZ)
 		raise_malformed();
-	if (column->attstorage == TYPSTORAGE_PLAIN)
+	/* STORAGE PLAIN alone is no reason, because the raw value may not fit in a page. */
+	if (column->attstorage == TYPSTORAGE_PLAIN && !TypeIsToastable(column->atttypid))
 		return PointerGetDatum(raw);
 	pfree(raw);
 	return PointerGetDatum(stored);

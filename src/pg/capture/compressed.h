@@ -31,8 +31,8 @@ typedef struct StoredRow
 extern bool compressed_encode(StoredRow *row, AttrNumber attnum, Datum value, StringInfo out);
 
 /*
- * Returns the datum for such bytes. It is compressed, unless the column or this server does not
- * allow that. Raises an error if the bytes are malformed.
+ * Returns the datum for such bytes. It is compressed, unless the column's type or this server does
+ * not allow that. Raises an error if the bytes are malformed.
  */
 extern Datum compressed_decode(Form_pg_attribute column, const char *data, Size len);
 

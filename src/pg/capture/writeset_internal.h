@@ -50,7 +50,7 @@ typedef struct Column
 	AttrNumber	attnum;
 	bool		in_identity;
 	bool		in_unique;		/* a key column of a unique index without expressions or a predicate */
-	bool		in_index;		/* a plain column of an index other than GIN */
+	bool		in_index;		/* an index other than GIN may store its value */
 	ValueType	type;
 } Column;
 

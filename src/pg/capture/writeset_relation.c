@@ -23,6 +23,7 @@
 #include "catalog/pg_type.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
+#include "parser/parse_coerce.h"
 #include "utils/builtins.h"
 #include "utils/catcache.h"
 #include "utils/hsearch.h"
@@ -347,6 +348,36 @@ static int compare_naming(const void *a, const void *b)
 	return strcmp(((const NamingIndex *) a)->name, ((const NamingIndex *) b)->name);
 }
 
+/* An expression such as coalesce(a, '') returns a column's datum as it is, even if that is compressed. */
+static void mark_returnable_columns(RelationInfo *info, Node *expression)
+{
+	Oid			result = getBaseType(exprType(expression));
+	Bitmapset  *used = NULL;
+	bool		whole_row;
+
+	pull_varattnos(expression, 1, &used);
+	whole_row = bms_is_member(-FirstLowInvalidHeapAttributeNumber, used);
+	for (int i = 0; i < info->n_columns; i++)
+	{
+		Column	   *column = &info->columns[i];
+
+		if ((whole_row || bms_is_member(column->attnum - FirstLowInvalidHeapAttributeNumber, used)) &&
+			(type_is_rowtype(result) || IsBinaryCoercible(column->type.base, result)))
+			column->in_index = true;
+	}
+}
+
+static void mark_indexed_columns(RelationInfo *info, Relation index)
+{
+	ListCell   *cell;
+
+	for (int i = 0; i < index->rd_index->indnatts; i++)
+		if (index->rd_index->indkey.values[i] > 0)
+			info->columns[place_of(info, index->rd_index->indkey.values[i])].in_index = true;
+	foreach(cell, RelationGetIndexExpressions(index))
+		mark_returnable_columns(info, lfirst(cell));
+}
+
 static void add_indexes(RelationInfo *info, Relation rel, uint64 relation_hash)
 {
 	List	   *indexes = RelationGetIndexList(rel);
@@ -362,9 +393,8 @@ static void add_indexes(RelationInfo *info, Relation rel, uint64 relation_hash)
 
 		if (RelationGetIndexExpressions(index) != NIL || RelationGetIndexPredicate(index) != NIL)
 			info->evaluates = true;
-		for (int i = 0; i < index->rd_index->indnatts && index->rd_rel->relam != GIN_AM_OID; i++)
-			if (index->rd_index->indkey.values[i] > 0)
-				info->columns[place_of(info, index->rd_index->indkey.values[i])].in_index = true;
+		if (index->rd_rel->relam != GIN_AM_OID)
+			mark_indexed_columns(info, index);
 		if (index->rd_rel->relam == BTREE_AM_OID || index->rd_rel->relam == HASH_AM_OID)
 			add_values(info, rel, index, relation_hash);
 		if (index->rd_index->indisunique || index->rd_index->indisexclusion)
