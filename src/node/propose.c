@@ -364,17 +364,22 @@ void node__requeue(NodeGroup *g)
 	requeue(g, false);
 }
 
-/* Whether the proposal is restricted to a term that this node does not lead now. */
-static bool is_out_of_term(const NodeGroup *g, const Pending *p)
+/*
+ * Whether the proposal is restricted to a term that this node does not lead now. A leadership transfer
+ * lifts the restriction permanently, because the core remembers only its latest transfer.
+ */
+static bool is_out_of_term(const NodeGroup *g, Pending *p)
 {
-	return p->only_term != 0 && p->only_term != raft_handed_over(g->raft) && p->only_term != raft_leads(g->raft) && !MUTANT(NODE_ANY_TERM);
+	if (p->only_term == raft_handed_over(g->raft))
+		p->only_term = 0;
+	return p->only_term != 0 && p->only_term != raft_leads(g->raft) && !MUTANT(NODE_ANY_TERM);
 }
 
 /*
  * Whether it can no longer commit. A copy that this node appended may be committed by the next
  * leader, but it would precede all entries of later terms.
  */
-static bool missed_its_term(const NodeGroup *g, const Pending *p)
+static bool missed_its_term(const NodeGroup *g, Pending *p)
 {
 	return g->stopped == NULL && is_out_of_term(g, p) &&
 		(!p->ever_sent || store_term(g->node->store, g->id, g->delivered) > p->only_term || MUTANT(NODE_TERM_LOST_EARLY));

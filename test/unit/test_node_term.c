@@ -115,6 +115,34 @@ static void test_survives_a_leadership_transfer(void **state)
 	assert_outcome(k, leader, true);
 }
 
+static void transfer(Kit *k, NdNodeId from, NdNodeId to)
+{
+	assert_int_equal(node_transfer(k->nodes[from].node, 1, to), ND_OK);
+	kit_tick(k, 2);
+	assert_int_not_equal(term_of(k, to), 0);
+}
+
+/* The entry commits under the next leader, but its origin delivers it only after more transfers. */
+static void test_survives_later_transfers(void **state)
+{
+	Kit *k = kit_cluster(3, 1);
+	NdNodeId origin = kit_leader(k, 1);
+	NdNodeId other = origin % 3 + 1;
+	uint64_t term = term_of(k, origin);
+
+	(void) state;
+	transfer(k, origin, other);
+	k->nodes[origin].busy = true;
+	assert_int_equal(kit_propose(k, other, 1, 1, 0, 2, DEADLINE_TICKS), ND_OK);
+	kit_tick(k, 1);
+	propose_in_term(k, origin, term);
+	kit_tick(k, 1);
+	transfer(k, other, origin);
+	transfer(k, origin, other);
+	k->nodes[origin].busy = false;
+	assert_outcome(k, origin, true);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -123,6 +151,7 @@ int main(void)
 		cmocka_unit_test(test_is_refused_after_its_term),
 		cmocka_unit_test(test_is_committed_by_the_next_leader),
 		cmocka_unit_test(test_survives_a_leadership_transfer),
+		cmocka_unit_test(test_survives_later_transfers),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
