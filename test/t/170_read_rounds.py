@@ -206,6 +206,26 @@ def leadership_transfer_fails_no_transaction(c):
         writer.execute("INSERT INTO done VALUES ('counted'); COMMIT")
 
 
+@test
+def error_of_a_parallel_worker_is_reported_after_confirmation(c):
+    """The worker exits while the session waits for the round. That must not replace its error."""
+    with contextlib.ExitStack() as stack:
+        session = begin(c, stack, LEADER, "SET parallel_setup_cost = 0",
+                        "SET parallel_tuple_cost = 0", "SET min_parallel_table_scan_size = 0",
+                        "SET parallel_leader_participation = off")
+        query = "SELECT v FROM item WHERE v / 0 = 1"
+        equal("Gather" in str(session.execute("EXPLAIN " + query)), True, "a parallel plan")
+        with paused(c, LEADER, "raft worker"):
+            session.send(query)
+            wait_until_waiting(c, LEADER, session)
+            poll("the workers to exit", lambda: not local(
+                c, LEADER, "SELECT 1 FROM pg_stat_activity WHERE leader_pid = $1", session.pid))
+        # The pause may have cost the node its leadership.
+        result = outcome(session)
+        equal(result in ("22012", "40001"), True, result)
+    restore_leader(c)
+
+
 @long_test
 def idle_transaction_is_confirmed_in_the_background(c):
     with contextlib.ExitStack() as stack:

@@ -28,8 +28,10 @@
 #include "database_workers.h"
 #include "shmem.h"
 
+#include "access/parallel.h"
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "miscadmin.h"
 #include "storage/lwlock.h"
 #include "storage/proc.h"
 #include "utils/memutils.h"
@@ -191,11 +193,18 @@ bool read_error_may_depend_on_rows(void)
 
 static void confirm_error(MemoryContext context)
 {
+	bool has_workers = ParallelContextActive();
+
 	MemoryContextSwitchTo(context);
 	if (!has_deferred_reads() || !read_error_may_depend_on_rows())
 		return;
 	LWLockReleaseAll(); /* as abort would, so that the wait blocks no other process */
+	/* The exit of a failed parallel worker would replace the error with "lost connection". */
+	if (has_workers)
+		HOLD_INTERRUPTS();
 	read_deferred_confirm();
+	if (has_workers)
+		RESUME_INTERRUPTS();
 }
 
 /* Make a call. If it raises an error, confirm the deferred reads before the error is passed on. */
