@@ -10,6 +10,7 @@
 #include "postmaster/bgworker.h"
 #include "storage/latch.h"
 #include "storage/spin.h"
+#include "tcop/pquery.h"
 #include "utils/resowner.h"
 
 #define SHOWN_US 1000000 /* the status names the voter for this long after a delay */
@@ -92,6 +93,9 @@ static void wait_at_gate(uint64 work)
 	shared->status.delay_us += now_us - began_us;
 	shared->delayed = true;
 	SpinLockRelease(&shared->lock);
+	/* A cancel error would deny the commit. A procedure that commits can still be canceled. */
+	if (ActivePortal == NULL)
+		QueryCancelPending = false;
 	/* The wakeup may have been meant for the loop that called for the commit. */
 	if (latch_was_set)
 		SetLatch(MyLatch);
