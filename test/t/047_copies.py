@@ -3,6 +3,7 @@
 
 An interruption at any step leaves either the old or the new data intact, and the copy continues.
 """
+import contextlib
 import os
 import threading
 import time
@@ -97,7 +98,11 @@ def a_node_joins_behind_a_log_that_was_cut(c):
 
 def log_size(c, node):
     directory = c.servers[node].data + "/nodedb"
-    return sum(os.path.getsize(os.path.join(directory, name)) for name in os.listdir(directory))
+    size = 0
+    for name in os.listdir(directory):
+        with contextlib.suppress(FileNotFoundError):
+            size += os.path.getsize(os.path.join(directory, name))
+    return size
 
 
 @long_test
@@ -112,8 +117,9 @@ def a_node_that_was_away_for_too_long_comes_back(c):
         while any(int(c.value(i, first)) <= seen + 1 for i in (1, 3, 4)):
             fill(connection)
             time.sleep(1)
+    # The first truncation ends at the last checkpoint, and the next one waits for a new checkpoint.
     for i in (1, 3, 4):
-        equal(log_size(c, i) < 64 << 20, True, "%d MB of log" % (log_size(c, i) >> 20))
+        poll("the log of node %d to shrink" % i, lambda i=i: log_size(c, i) < 64 << 20)
     c.start(2)
     came_back(c, 2)
     same_everywhere(c, "written", "filled")
