@@ -33,6 +33,9 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_lost_early_total') AS lost_early_total,
       max(value) FILTER (WHERE name = 'nodedb_demoted_total') AS demoted_total,
       max(value) FILTER (WHERE name = 'nodedb_apply_retries_total') AS apply_retries_total,
+      max(value) FILTER (WHERE name = 'nodedb_parallel_applied_total') AS parallel_applied_total,
+      max(value) FILTER (WHERE name = 'nodedb_parallel_fallbacks_total') AS parallel_fallbacks_total,
+      max(value) FILTER (WHERE name = 'nodedb_parallel_serial_microseconds_total') AS parallel_serial_microseconds_total,
       max(value) FILTER (WHERE name = 'nodedb_prefetched_pages_total') AS prefetched_pages_total,
       max(value) FILTER (WHERE name = 'nodedb_bulk_applied_total') AS bulk_applied_total,
       max(value) FILTER (WHERE name = 'nodedb_bulk_given_up_total') AS bulk_given_up_total,
@@ -142,6 +145,15 @@ nodedb:
     - apply_retries_total:
         usage: "COUNTER"
         description: "batches that the applier rolled back and retried"
+    - parallel_applied_total:
+        usage: "COUNTER"
+        description: "transactions that parallel appliers have committed"
+    - parallel_fallbacks_total:
+        usage: "COUNTER"
+        description: "times that the applier took over from the parallel appliers after a failure"
+    - parallel_serial_microseconds_total:
+        usage: "COUNTER"
+        description: "CPU time of the parallel appliers that could not overlap"
     - prefetched_pages_total:
         usage: "COUNTER"
         description: "pages that were requested from the disk ahead of the applier"
