@@ -77,6 +77,7 @@ def outcome(session):
 
 def restore_leader(c):
     c.wait_ready()
+    c.lead(0, OTHER)  # a node that leads all groups would soon give one away
     for group in (1, 2):
         c.lead(group, LEADER)
     c.wait_caught_up()
