@@ -19,7 +19,7 @@
  * and advances the turnstile: the COMMIT callback (after the commit is visible, before locks are released), or the applier likewise. Of an applier's
  * ticket that a bulk applier works on, the bulk applier does, when the applier has given it the turn (bulk.h).
  *
- * A backend with a ticket sleeps until its turn, unless turnstile.h wakes it early. It is woken by the raft worker, which publishes tickets_end and then reads turn; or by whoever advances, who stores
+ * A backend with a ticket sleeps until its turn, unless turnstile.h wakes it early. It is woken by the raft worker, which publishes tickets_end and then reads turn; or by the previous holder, which stores
  * turn and then reads tickets_end. Either of the two sees the other's store (full barriers between), so none is forgotten. One that wakes for another reason (a signal, the
  * guard's word, a latch's time-out) finds its answer, and sleeps on. One that is killed hands its ticket over and wakes the applier, which has to find it: tickets_end shows it by then,
  * or the raft worker reads the owner after showing it. A raft worker that dies takes the server with it, and no ticket is left.

@@ -19,6 +19,7 @@
 #include "util/lease_clock.h"
 #include "node/freshness.h"
 #include "shmem.h"
+#include "util/monotonic.h"
 #include "wait.h"
 
 #include <errno.h>
@@ -104,14 +105,6 @@ static bool is_selected(NdGroupId group, bool all, const Bitmapset *some)
 	return all ? group != ND_GROUP_META : bms_is_member((int) group, some);
 }
 
-static uint64 now_us(void)
-{
-	struct timespec ts;
-
-	clock_gettime(CLOCK_MONOTONIC, &ts);
-	return (uint64) ts.tv_sec * 1000000 + (uint64) ts.tv_nsec / 1000;
-}
-
 /* Is it time for the next round? */
 static bool round_is_due(uint64 now)
 {
@@ -124,7 +117,7 @@ static bool round_is_due(uint64 now)
 
 void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *some)
 {
-	uint64 now = now_us();
+	uint64 now = monotonic_us();
 	bool first;
 	bool call;
 
@@ -171,7 +164,7 @@ static uint32 bit_of(uint32 round)
 
 bool read_index_sleep(ReadIndexRequest *r, uint32 ends, int ms)
 {
-	uint64 until = now_us() + (uint64) ms * 1000;
+	uint64 until = monotonic_us() + (uint64) ms * 1000;
 	bool calls = r->call_us != 0 && r->call_us < until;
 	struct timespec ts;
 	long result;
@@ -385,7 +378,7 @@ void read_index_confirm_end(NdGroupId group, uint64 moment)
 
 bool read_index_begin(Round *r, uint64 *done)
 {
-	uint64 now = now_us();
+	uint64 now = monotonic_us();
 	bool begins;
 
 	lock();
