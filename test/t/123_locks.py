@@ -6,6 +6,7 @@ has what they lack: nodedb.locks, load, several groups, large transactions and t
 """
 from harness import LONG, equal, fails, main, poll, same_everywhere, setup, test
 from lock_sessions import SECONDS, Load, Sessions
+from workers import paused
 
 setup(nodes=3, init_options="data_groups => 2", conf=["deadlock_timeout = 100ms"])
 
@@ -57,6 +58,29 @@ def waits_end_early(c):
         other.wait_for(holder, "UPDATE early SET n = 1")
         holder.run("ROLLBACK TO a")
         equal(other.outcome(), "ok")
+
+
+@test
+def weak_nowait_fails_only_while_the_holder_is_open(c):
+    make_counters(c, "released")
+    c.execute(1, "CREATE VIEW released_view AS SELECT * FROM released")
+    c.wait_caught_up()
+    with Sessions(c) as s:
+        holder, other = s.on(1), s.on(2)
+        activity = "SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $1"
+        for end, name in (("COMMIT", "released"), ("ROLLBACK", "released"),
+                          ("COMMIT", "released_view")):
+            request = f"LOCK {name} IN ROW EXCLUSIVE MODE NOWAIT"
+            holder.run("BEGIN; LOCK released IN SHARE MODE")
+            fails("55P03", other.run, "BEGIN; " + request)
+            other.run("ROLLBACK; BEGIN")
+            with paused(c, 2, "applier"):
+                holder.run(end)
+                other.connection.send(request)
+                poll("the request to wait or end", lambda: not other.connection.waiting() or
+                     c.value(2, activity, other.pid, consistency="local") == "t")
+            equal(other.outcome(), "ok", f"{name} after {end}")
+            other.run("COMMIT")
 
 
 @test

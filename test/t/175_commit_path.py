@@ -10,6 +10,7 @@ import signal
 
 from harness import equal, main, poll, same_everywhere, setup, test
 from scenario import SECONDS, Session, local, make, metric, release, stopped, wait_until_blocked
+from workers import paused
 
 setup(nodes=3, conf=["nodedb.commit_timeout = '100s'", "track_commit_timestamp = on"])
 
@@ -43,17 +44,6 @@ def check_blobs(c, sizes):
                          "left(repeat(md5(id::text), length(body) / 32 + 1), length(body))",
                          min(sizes))
         equal({int(key): int(size) for key, size in rows}, sizes, "node %d" % node)
-
-
-@contextlib.contextmanager
-def raft_worker_paused(c):
-    pid = int(local(c, 1, "SELECT pid FROM pg_stat_activity "
-                    "WHERE backend_type = 'nodedb raft worker'"))
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        os.kill(pid, signal.SIGCONT)
 
 
 @test
@@ -111,7 +101,7 @@ def requests_that_do_not_fit_in_the_pool_commit_too(c):
                                                 "BEGIN;" + insert_blob(key, size)))
                     for key in sizes]
         before = [segments(session.pid) for session in sessions]
-        with raft_worker_paused(c):
+        with paused(c, 1, "raft worker"):
             for session in sessions:
                 session.start("COMMIT")
             poll("all proposals", lambda: watch.value("SELECT count(*) FROM nodedb.stop_events")

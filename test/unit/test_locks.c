@@ -290,6 +290,7 @@ static void invalid_requests_are_rejected(void **state)
 	static const LockRequest requests[] = {
 		{.group = 1, .spec = {.mode = LOCKS_ROW_MODES}},
 		{.group = 1, .spec = {.mode = KEY_REL_ROW_EXCLUSIVE}},
+		{.group = 1, .spec = {.mode = KEY_REL_ACCESS_SHARE - 1, .flags = LOCKS_NOWAIT}},
 		{.group = 2, .spec = {.mode = EXCLUSIVE_TABLE}},
 		{.group = 1, .spec = {.key = 1, .flags = LOCKS_ALL_ROWS}},
 		{.group = 1, .spec = {.flags = LOCKS_FLAGS + 1}},

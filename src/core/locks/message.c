@@ -54,7 +54,10 @@ bool locks__spec_valid(const LockSpec *spec)
 		return false;
 	if (!locks_is_table_mode(spec->mode))
 		return (spec->flags & LOCKS_ALL_ROWS) == 0 || spec->key == 0;
-	return spec->mode >= KEY_REL_SHARE_UPDATE_EXCLUSIVE && spec->mode <= KEY_REL_ACCESS_EXCLUSIVE &&
+	/* A weak mode stays on its node. It is requested only to learn whether the table is free. */
+	if (spec->mode < KEY_REL_SHARE_UPDATE_EXCLUSIVE && spec->flags != LOCKS_NOWAIT)
+		return false;
+	return spec->mode >= KEY_REL_ACCESS_SHARE && spec->mode <= KEY_REL_ACCESS_EXCLUSIVE &&
 		   spec->key == 0 && (spec->flags & ~LOCKS_NOWAIT) == 0;
 }
 

@@ -16,6 +16,7 @@
 #include "ddl.h"
 
 #include "capture/writeset.h"
+#include "locks/ended.h"
 #include "locks/owner.h"
 #include "locks/tables.h"
 #include "session/session.h"
@@ -278,15 +279,36 @@ static bool lock_named_table(const LockStmt *stmt, RangeVar *name)
 	return OidIsValid(relid);
 }
 
+static void await_ended_holders(const LockStmt *stmt, RangeVar *name)
+{
+	Oid relid = RangeVarGetRelid(name, NoLock, true);
+	ListCell *cell;
+
+	if (!OidIsValid(relid))
+		return;
+	/* The tables that a view reads cannot be listed before the view is locked. */
+	if (get_rel_relkind(relid) == RELKIND_VIEW)
+		table_locks_await_ended(InvalidOid, stmt->mode);
+	else
+		foreach (cell, name->inh ? find_all_inheritors(relid, NoLock, NULL) : list_make1_oid(relid))
+			table_locks_await_ended(lfirst_oid(cell), stmt->mode);
+}
+
 void ddl_lock_named_tables(const LockStmt *stmt, bool toplevel)
 {
 	ListCell *cell;
 
-	if (!needs_all_nodes(stmt) || !IsInTransactionBlock(toplevel))
+	if (!IsInTransactionBlock(toplevel))
 		return;
 	foreach (cell, stmt->relations)
-		if (!lock_named_table(stmt, lfirst_node(RangeVar, cell)))
+	{
+		RangeVar *name = lfirst_node(RangeVar, cell);
+
+		if (!needs_all_nodes(stmt) && stmt->nowait)
+			await_ended_holders(stmt, name);
+		else if (needs_all_nodes(stmt) && !lock_named_table(stmt, name))
 			return;
+	}
 }
 
 /* PostgreSQL has checked the privileges, and has locked here what the view reads. */
