@@ -38,6 +38,7 @@
 #include "parallel.h"
 #include "shared/notifications.h"
 #include "replay.h"
+#include "replay_steps.h"
 #include "ddl/ddl.h"
 #include "ddl/preexisting.h"
 #include "voided.h"
@@ -206,133 +207,42 @@ static void adopt_orphaned_ticket(void)
 	end_replaying();
 }
 
-/* ---- reading entries ---- */
+/* ---- one part of a ticket ---- */
 
-typedef struct BodyReader
+static bool check_part(const NodedbPart *part, const EntryHeader *header)
 {
-	NdGroupId group;
-	EntryHeader header;
-	uint64 *chunks;
-	uint32 next_chunk;
-	bool own_done;
-} BodyReader;
-
-/* Ask the raft worker where an entry stands. */
-static void find_entry(NdGroupId group, uint64 index, StorePosition *position, uint64 *term)
-{
-	NodedbShared *s = nodedb_shared;
-
-	s->find_group = group;
-	s->find_index = index;
-	pg_write_barrier();
-	pg_atomic_write_u32(&s->find_state, 1);
-	nodedb_wake(&s->raft_latch);
-	while (pg_atomic_read_u32(&s->find_state) != 2)
+	at_txn = header->txn;
+	if (voided_cover(part->group, part->index, header->base, header->honours))
 	{
-		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-	}
-	pg_read_barrier();
-	pg_atomic_write_u32(&s->find_state, 0);
-	if (s->find_status != ND_OK)
-		ereport(ERROR, (errcode(replay_sqlstate(s->find_status)),
-						errmsg("could not find entry " UINT64_FORMAT
-							   " of group %u, a chunk of a large transaction, in the log: %s",
-							   index, group, nd_status_text(s->find_status))));
-	*position = s->find_position;
-	*term = s->find_term;
-}
-
-static bool fetch_body(void *ctx, StringInfo buf)
-{
-	BodyReader *r = ctx;
-
-	if (r->next_chunk < r->header.n_chunks)
-	{
-		StorePosition position;
-		uint64 term;
-		NdBuf payload;
-		EntryHeader header;
-
-		find_entry(r->group, r->chunks[r->next_chunk], &position, &term);
-		replay_read(position, r->group, r->chunks[r->next_chunk], term, &payload, &header);
-		if (header.kind != ENTRY_CHUNK || txnid_compare(header.txn, r->header.txn) != 0)
+		if (my_database != DATABASE_ID_HOME)
 		{
-			nd_buf_free(&payload);
-			ereport(ERROR,
-					(errcode(ERRCODE_DATA_CORRUPTED),
-					 errmsg("entry " UINT64_FORMAT
-							" of group %u is not a chunk of the transaction that refers to it",
-							r->chunks[r->next_chunk], r->group)));
+			pass_to_home(at_ticket);
+			abandon_batch();
 		}
-		appendBinaryStringInfo(buf, (const char *) header.body, header.body_len);
-		nd_buf_free(&payload);
-		r->next_chunk++;
-		return true;
+		struck_ticket = at_ticket;
+		newly_struck = true;
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("the transaction has been voided")));
 	}
-	if (r->own_done)
-		return false;
-	r->own_done = true;
-	appendBinaryStringInfo(buf, (const char *) r->header.body, r->header.body_len);
-	return true;
-}
-
-static void apply_body(const NodedbPart *part, BodyReader *reader, ApplyTables *tables)
-{
-	ApplyBody *body;
-
-	reader->group = part->group;
-	reader->chunks = palloc(sizeof(uint64) * Max(1, reader->header.n_chunks));
-	entry_chunks(&reader->header, reader->chunks);
-	body = apply_begin(tables);
-	apply_feed(body, fetch_body, reader);
-	(void) apply_end(body);
+	if (header->database == my_database)
+		return true;
+	if (!nodedb_tickets[at_ticket % TICKETS].for_home)
+	{
+		nodedb_shared->several_databases = true;
+		nodedb_tickets[at_ticket % TICKETS].database = header->database;
+		abandon_batch();
+	}
+	ereport(LOG, (errmsg("nodedb: entry " UINT64_FORMAT
+						 " of group %u has no effect, because database %u has been dropped",
+						 part->index, part->group, header->database)));
+	return false;
 }
 
 static void apply_part(const NodedbPart *part, ApplyTables *tables)
 {
-	BodyReader reader;
-	NdBuf payload;
-
 	at_part = *part;
 	at_txn.counter = 0;
-	memset(&reader, 0, sizeof(reader));
-	replay_read(part->position, part->group, part->entry, part->term, &payload, &reader.header);
-	at_txn = reader.header.txn;
-	PG_TRY();
-	{
-		if (voided_cover(part->group, part->index, reader.header.base, reader.header.honours))
-		{
-			if (my_database != DATABASE_ID_HOME)
-			{
-				pass_to_home(at_ticket);
-				abandon_batch();
-			}
-			struck_ticket = at_ticket;
-			newly_struck = true;
-			ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-							errmsg("the transaction has been voided")));
-		}
-		if (reader.header.database == my_database)
-			apply_body(part, &reader, tables);
-		else if (!nodedb_tickets[at_ticket % TICKETS].for_home)
-		{
-			nodedb_shared->several_databases = true;
-			nodedb_tickets[at_ticket % TICKETS].database = reader.header.database;
-			abandon_batch();
-		}
-		else
-			ereport(LOG, (errmsg("nodedb: entry " UINT64_FORMAT
-								 " of group %u has no effect, because database %u has been dropped",
-								 part->index, part->group, reader.header.database)));
-	}
-	PG_FINALLY();
-	{
-		nd_buf_free(&payload);
-	}
-	PG_END_TRY();
+	replay_part(part, tables, check_part);
 }
 
 /* ---- one batch ---- */
@@ -749,16 +659,7 @@ static void apply_or_recover(uint64 first, uint32 n, MemoryContext context)
 	}
 	PG_CATCH();
 	{
-		ErrorData *edata;
-
-		MemoryContextSwitchTo(context);
-		edata = CopyErrorData();
-		FlushErrorState();
-		HOLD_INTERRUPTS();
-		AbortCurrentTransaction();
-		RESUME_INTERRUPTS();
-		MemoryContextSwitchTo(context);
-		recover(edata, first, n);
+		recover(replay_roll_back(context), first, n);
 	}
 	PG_END_TRY();
 }

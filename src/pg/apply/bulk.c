@@ -47,6 +47,7 @@
 #include "ledger.h"
 #include "shared/notifications.h"
 #include "replay.h"
+#include "replay_steps.h"
 
 #include "stop_event.h"
 #include "wait.h"
@@ -366,29 +367,11 @@ replay(void)
 static void
 replay_or_give_up(MemoryContext context)
 {
-	QueryCancelPending = false; /* it was for a transaction that is over */
-	RESUME_CANCEL_INTERRUPTS();
-	PG_TRY();
-	{
-		replay();
-		HOLD_CANCEL_INTERRUPTS();
-	}
-	PG_CATCH();
-	{
-		ErrorData  *edata;
+	ErrorData  *edata = replay_try(replay, context);
 
-		HOLD_CANCEL_INTERRUPTS();	/* an error ends all of them */
-		MemoryContextSwitchTo(context);
-		edata = CopyErrorData();
-		FlushErrorState();
-		HOLD_INTERRUPTS();
-		AbortCurrentTransaction();
-		RESUME_INTERRUPTS();
-		MemoryContextSwitchTo(context);
+	if (edata != NULL)
 		ereport(edata->sqlerrcode == ERRCODE_QUERY_CANCELED || mine->early ? DEBUG1 : LOG,
 				(errmsg("nodedb: could not apply a large transaction of node %u speculatively: %s", mine->txn.node, edata->message)));
-	}
-	PG_END_TRY();
 	pgstat_report_activity(STATE_IDLE, NULL);
 	(void) pgstat_report_stat(true);
 	leave();

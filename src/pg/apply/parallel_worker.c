@@ -18,6 +18,7 @@
 #include "logical_batch.h"
 #include "prefetch.h"
 #include "replay.h"
+#include "replay_steps.h"
 #include "shared/background.h"
 #include "shared/notifications.h"
 #include "stop_event.h"
@@ -116,38 +117,11 @@ static void report_run(void)
 									run.first, run.first + run.n - 1));
 }
 
-static bool fetch_body(void *ctx, StringInfo buf)
+static bool check_part(const NodedbPart *part, const EntryHeader *header)
 {
-	EntryHeader *header = ctx;
-
-	if (header->body == NULL)
-		return false;
-	appendBinaryStringInfo(buf, (const char *) header->body, (int) header->body_len);
-	header->body = NULL;
+	if (voided_cover(part->group, part->index, header->base, header->honours))
+		give_up("the transaction has been voided");
 	return true;
-}
-
-static void replay_part(const NodedbPart *part, ApplyTables *tables)
-{
-	NdBuf payload;
-	EntryHeader header;
-
-	replay_read(part->position, part->group, part->entry, part->term, &payload, &header);
-	PG_TRY();
-	{
-		ApplyBody *body;
-
-		if (voided_cover(part->group, part->index, header.base, header.honours))
-			give_up("the transaction has been voided");
-		body = apply_begin(tables);
-		apply_feed(body, fetch_body, &header);
-		(void) apply_end(body);
-	}
-	PG_FINALLY();
-	{
-		nd_buf_free(&payload);
-	}
-	PG_END_TRY();
 }
 
 static void replay_step(const RunStep *step, ApplyTables *tables)
@@ -169,7 +143,7 @@ static void replay_step(const RunStep *step, ApplyTables *tables)
 	for (uint32 i = 0; i < t->n_parts; i++)
 	{
 		CommandCounterIncrement();
-		replay_part(ticket_part(t, i), tables);
+		replay_part(ticket_part(t, i), tables, check_part);
 	}
 	prefetch_after_ticket();
 }
@@ -270,29 +244,12 @@ static void end_run(void)
 
 static void replay_or_give_up(MemoryContext context)
 {
-	QueryCancelPending = false; /* it was meant for an earlier run */
-	PG_TRY();
-	{
-		RESUME_CANCEL_INTERRUPTS();
-		replay_run();
-		HOLD_CANCEL_INTERRUPTS();
-	}
-	PG_CATCH();
-	{
-		ErrorData *error;
+	ErrorData *error = replay_try(replay_run, context);
 
-		HOLD_CANCEL_INTERRUPTS(); /* the error has reset the count */
-		MemoryContextSwitchTo(context);
-		error = CopyErrorData();
-		FlushErrorState();
-		HOLD_INTERRUPTS();
-		AbortCurrentTransaction();
-		RESUME_INTERRUPTS();
+	if (error != NULL)
 		ereport(DEBUG1, (errmsg("nodedb: could not apply tickets " UINT64_FORMAT
 								" to " UINT64_FORMAT " in parallel: %s",
 								run.first, run.first + run.n - 1, error->message)));
-	}
-	PG_END_TRY();
 	end_run();
 }
 

@@ -17,6 +17,7 @@
  */
 #include "prefetch_internal.h"
 #include "replay.h"
+#include "replay_steps.h"
 
 #include "databases.h"
 #include "shared/background.h"
@@ -183,14 +184,8 @@ static void run_round_or_skip_ticket(MemoryContext context)
 	}
 	PG_CATCH();
 	{
-		ErrorData *error;
+		ErrorData *error = replay_roll_back(context);
 
-		HOLD_INTERRUPTS();
-		MemoryContextSwitchTo(context);
-		error = CopyErrorData();
-		FlushErrorState();
-		AbortCurrentTransaction();
-		RESUME_INTERRUPTS();
 		prefetch__forget_lookups();
 		prefetch__end_tables(false);
 		ereport(DEBUG1, (errmsg("nodedb: could not prefetch pages: %s", error->message)));
