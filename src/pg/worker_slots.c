@@ -11,9 +11,11 @@
 #include "worker_slots.h"
 
 #include "miscadmin.h"
+#include "storage/proc.h"
 #include "utils/guc.h"
 
 #define SETTING "max_worker_processes"
+#define SPARE_SLOTS 8
 
 static int reserved_workers = 40;
 static const struct config_int *setting = NULL;
@@ -46,4 +48,19 @@ void worker_slots_reserve(void)
 	/* A value with the source "default" would be reset without a call of the check hook. */
 	SetConfigOption(SETTING, psprintf("%d", max_worker_processes), PGC_POSTMASTER,
 					Max(found->gen.source, PGC_S_DYNAMIC_DEFAULT));
+}
+
+int worker_slots_for_optional(void)
+{
+	int running = 0;
+
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		const PGPROC *proc = &ProcGlobal->allProcs[i];
+
+		/* In PostgreSQL 15, proc->pid keeps its value after the process has exited. */
+		running += proc->procLatch.owner_pid != 0 &&
+				   proc->procgloballist == &ProcGlobal->bgworkerFreeProcs;
+	}
+	return max_worker_processes - SPARE_SLOTS - running;
 }

@@ -13,4 +13,10 @@
 /* Define nodedb.reserved_workers and add it. Call this before any worker is registered. */
 extern void worker_slots_reserve(void);
 
+/*
+ * How many more optional workers may start. They leave some slots free for the workers that a
+ * statement needs. The result is negative if fewer than those are free.
+ */
+extern int worker_slots_for_optional(void);
+
 #endif

@@ -39,6 +39,7 @@ typedef struct Round
 {
 	Oid database;
 	uint32 visits_changed; /* at the start */
+	uint64 first;		   /* the ticket at the turnstile at the start */
 	uint64 next;		   /* the first ticket that is not planned */
 	uint64 n_tickets;	   /* in queued runs */
 	bool at_barrier;
@@ -200,7 +201,7 @@ static void end_round(void)
 
 	in_round = false;
 	parallel__plan_reset();
-	if (current.n_tickets >= Max(BACKLOG_MIN, 4 * penalty))
+	if (read_turn() - current.first >= Max(BACKLOG_MIN, 4 * penalty))
 		penalty = 0;
 	if (failed)
 	{
@@ -240,7 +241,7 @@ bool parallel_apply(Oid database, uint32 *n)
 		parallel__start_workers(database) < 2)
 		return false;
 	current.database = database;
-	current.next = read_turn();
+	current.first = current.next = read_turn();
 	current.n_tickets = 0;
 	current.closed = current.at_barrier = false;
 	in_round = true;

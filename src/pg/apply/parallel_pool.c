@@ -6,6 +6,7 @@
 #include "database_workers.h"
 #include "shared/background.h"
 #include "util/idle_cores.h"
+#include "worker_slots.h"
 
 #include "miscadmin.h"
 #include "utils/guc.h"
@@ -18,6 +19,7 @@
 ParallelShared *parallel_shared = NULL;
 
 static int appliers = 0;
+static int debug_cores = 0;
 static BackgroundWorkerHandle *handles[PARALLEL_WORKERS_MAX]; /* those that this applier started */
 
 void parallel_guc_init(void)
@@ -29,6 +31,12 @@ void parallel_guc_init(void)
 		"16. With 1, it always uses one process. With a higher value, it uses that many whenever "
 		"two transactions are waiting, even if one process would be faster.",
 		&appliers, 0, 0, PARALLEL_WORKERS_MAX, PGC_SIGHUP, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"nodedb.debug_cores",
+		"Sets the number of processor cores that nodedb.appliers = 0 assumes (for developers).",
+		"With 0, nodedb detects the number. Tests use this setting to get the default behavior of "
+		"a large machine on a small one.",
+		&debug_cores, 0, 0, 1024, PGC_SIGHUP, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
 }
 
 Size parallel_shmem_size(void)
@@ -83,7 +91,8 @@ void parallel__lower_limit(uint64 ticket)
 
 int parallel__workers_wanted(void)
 {
-	int wanted = appliers > 0 ? appliers : Min(idle_cores_usable() / 2, PARALLEL_WORKERS_MAX);
+	int cores = debug_cores > 0 ? debug_cores : idle_cores_usable();
+	int wanted = appliers > 0 ? appliers : Min(cores / 2, PARALLEL_WORKERS_MAX);
 
 	return wanted > 1 ? wanted : 0;
 }
@@ -163,11 +172,13 @@ int parallel__start_workers(Oid database)
 	now = GetCurrentTimestamp();
 	if (started >= wanted || !TimestampDifferenceExceeds(failed_at, now, START_AGAIN_MS))
 		return ready;
-	start_missing(database, wanted - Max(ready, started));
+	wanted = Min(wanted, ready + worker_slots_for_optional());
+	if (wanted > 1)
+		start_missing(database, wanted - Max(ready, started));
 	if (parallel__is_forced())
 		await_started(database, now);
 	/* The attempt counts as failed until the workers are ready. */
 	ready = count_ready(database);
-	failed_at = ready >= wanted ? 0 : now;
+	failed_at = ready >= parallel__workers_wanted() ? 0 : now;
 	return ready;
 }

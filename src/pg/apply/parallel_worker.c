@@ -288,7 +288,8 @@ static void wait_for_run(TimestampTz idle_since)
 	int events;
 
 	if (database_workers->starved ||
-		TimestampDifferenceExceeds(idle_since, GetCurrentTimestamp(), DATABASE_WORKER_IDLE_MS))
+		(!parallel__is_forced() &&
+		 TimestampDifferenceExceeds(idle_since, GetCurrentTimestamp(), DATABASE_WORKER_IDLE_MS)))
 		proc_exit(0);
 	pgstat_report_activity(STATE_IDLE, NULL);
 	events = WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,

@@ -21,6 +21,7 @@
 #include "database_workers.h"
 #include "databases.h"
 #include "shared/background.h"
+#include "worker_slots.h"
 
 #include <sys/resource.h>
 
@@ -33,7 +34,6 @@
 #define PREFETCHERS_MAX 4
 #define LEASE_MS 2000
 #define START_INTERVAL_MS 1000
-#define SPARE_WORKER_SLOTS 8
 
 /* Reads are slow if the applier sleeps SLOW_SLEEPS times within SAMPLE_READS reads. */
 #define SLOW_SLEEPS 4
@@ -110,15 +110,7 @@ static Prefetcher *find_free_entry(void)
 
 bool prefetch__slots_are_scarce(void)
 {
-	int running = 0;
-
-	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
-	{
-		const PGPROC *proc = &ProcGlobal->allProcs[i];
-
-		running += proc->pid != 0 && proc->procgloballist == &ProcGlobal->bgworkerFreeProcs;
-	}
-	return database_workers->starved || running + SPARE_WORKER_SLOTS > max_worker_processes;
+	return database_workers->starved || worker_slots_for_optional() < 0;
 }
 
 /* ---- the worker's entry ---- */
