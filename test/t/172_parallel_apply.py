@@ -2,8 +2,8 @@
 """Parallel appliers replay a backlog, and the follower ends with the same rows as the origin.
 
 Node 1 writes. Node 3 is made to fall behind, and then catches up with four parallel appliers.
-Every ordinary transaction adds the next number to the table `journal`, so a snapshot is a prefix
-of the log exactly if that table has no gap.
+A run gives up a lock wait after 50 ms, which on a busy machine can also be a wait to extend a
+table. Tests that need a successful run therefore repeat their backlog until there is one.
 """
 import itertools
 import os
@@ -12,128 +12,17 @@ import signal
 import threading
 
 from harness import equal, long_test, main, poll, same_everywhere, setup, test
+from backlog import (FOLLOWER, SCHEMA, WORKER, activity, catch_up, counter,
+                     create_index_that_reads_a_table, fall_behind, finish, generator, hold_applier,
+                     no_changes, random_changes, set_on_follower, wait_for, wait_for_backlog, write)
 from pq import Error
-from scenario import (SECONDS, Session, at_event, local, make, metric, release, stop_applier,
-                      stopped)
+from scenario import (SECONDS, SKIP_LOCKS, Session, at_event, local, make, metric, release,
+                      stop_applier, stopped)
 
 WORKERS = 4
+ATTEMPTS = 5
 setup(nodes=3, conf=[f"nodedb.appliers = {WORKERS}", "wal_level = logical",
                      "nodedb.compare_interval = 0"])
-
-FOLLOWER = 3
-TABLES = ("journal", "account", "child", "keyless", "booking", "parted", "coded", "coded_child")
-SCHEMA = """
-CREATE TABLE tick (n int);
-CREATE TABLE journal (id int PRIMARY KEY);
-CREATE TABLE account (id int PRIMARY KEY, n bigint, name int UNIQUE);
-CREATE TABLE child (id int PRIMARY KEY, account int REFERENCES account ON DELETE CASCADE);
-CREATE TABLE keyless (a int, b int);
-CREATE TABLE booking (id int PRIMARY KEY, during int4range, EXCLUDE USING gist (during WITH &&));
-CREATE TABLE parted (id int, side int, PRIMARY KEY (id, side)) PARTITION BY LIST (side);
-CREATE TABLE parted_0 PARTITION OF parted FOR VALUES IN (0);
-CREATE TABLE parted_1 PARTITION OF parted FOR VALUES IN (1);
-CREATE TABLE coded (code int UNIQUE, n int);
-CREATE TABLE coded_child (id int PRIMARY KEY, code int REFERENCES coded (code) ON DELETE CASCADE);
-INSERT INTO account SELECT g, 0, g FROM generate_series(1, 40) g;
-INSERT INTO account SELECT g, 0, g FROM generate_series(1001, 1010) g;
-INSERT INTO booking VALUES (1001, '[1000,1010)')
-"""
-CHANGES = (
-    "UPDATE account SET n = (n * 31 + {id}) % 1000003 WHERE id = {a}",
-    "UPDATE account SET name = NULL WHERE name = {a}",
-    "UPDATE account SET name = {b} WHERE id = {a} AND NOT EXISTS "
-    "(SELECT FROM account WHERE name = {b})",
-    "DELETE FROM account WHERE id = {a}",
-    "INSERT INTO account VALUES ({a}, {id}) ON CONFLICT DO NOTHING",
-    "INSERT INTO child SELECT {id}, id FROM account WHERE id = {a} ON CONFLICT DO NOTHING",
-    "SELECT FROM account WHERE id = {a} FOR SHARE",
-    "INSERT INTO keyless VALUES ({a}, 0)",
-    "UPDATE keyless SET b = (b * 31 + {id}) % 1000003 WHERE a = {a}",
-    "DELETE FROM keyless WHERE a = {a}",
-    "INSERT INTO booking VALUES ({id}, int4range({a}, {a} + 3)) ON CONFLICT DO NOTHING",
-    "DELETE FROM booking WHERE during @> {a}",
-    "INSERT INTO parted SELECT {a}, 0 WHERE NOT EXISTS (SELECT FROM parted WHERE id = {a})",
-    "UPDATE parted SET side = 1 - side WHERE id = {a}",
-    "INSERT INTO coded VALUES ({a}, 0) ON CONFLICT (code) DO UPDATE SET n = coded.n + 1",
-    "INSERT INTO coded_child SELECT {id}, code FROM coded WHERE code = {a} ON CONFLICT DO NOTHING",
-    "DELETE FROM coded WHERE code = {a}",
-)
-journal_ids = itertools.count(1)
-generator = random.Random(172)
-
-
-def random_changes(source, number):
-    return [change.format(id=number, a=source.randint(1, 40), b=source.randint(1, 40))
-            for change in source.choices(CHANGES, k=2)]
-
-
-def write(c, count, changes=lambda number: random_changes(generator, number)):
-    """Commit transactions on node 1, and return their numbers."""
-    numbers = list(itertools.islice(journal_ids, count))
-    with c.connect(1) as connection:
-        for number in numbers:
-            connection.execute(";".join([f"INSERT INTO journal VALUES ({number})",
-                                         *changes(number)]))
-    return numbers
-
-
-def no_changes(_):
-    return []
-
-
-def activity(c, backend_type, column, condition="true"):
-    return [row[0] for row in c.execute(
-        FOLLOWER, f"SELECT {column} FROM pg_stat_activity WHERE backend_type = $1 AND {condition}",
-        backend_type, consistency="local")]
-
-
-def wait_for(what, condition):
-    return poll(what, condition, SECONDS, 0.01)
-
-
-def hold_applier(c):
-    """Stop the follower's applier at a batch of its own. nodedb.stop_at must name apply-read."""
-    wait_for("an idle applier", lambda: activity(c, "nodedb applier", "state") == ["idle"]
-             or at_event(c, FOLLOWER, "apply-read"))
-    c.execute(1, "INSERT INTO tick VALUES (1)")
-    stopped(c, FOLLOWER, "apply-read")
-
-
-def fall_behind(c):
-    stop_applier(c, FOLLOWER, "apply-read")
-    hold_applier(c)
-
-
-def wait_for_backlog(c, count):
-    """Wait until the follower has this many tickets after the one that holds its applier."""
-    wait_for("the backlog", lambda: metric(c, FOLLOWER, "nodedb_tickets_open") > count)
-
-
-def catch_up(c, backlog, stop_at=""):
-    wait_for_backlog(c, backlog)
-    stop_applier(c, FOLLOWER, stop_at)
-    release(c, FOLLOWER, "apply-read")
-
-
-def finish(c, event=None):
-    """Let the follower continue, and check that its snapshots are prefixes until it is equal."""
-    if event:
-        stop_applier(c, FOLLOWER, "")
-    last = local(c, 1, "SELECT coalesce(max(id), 0) FROM journal")
-
-    def is_complete():
-        if event:
-            release(c, FOLLOWER, event)
-        count, highest = c.execute(FOLLOWER, "SELECT count(*), coalesce(max(id), 0) FROM journal",
-                                   consistency="local")[0]
-        equal(count, highest, "rows of the journal")
-        return highest == last
-    wait_for("the whole journal", is_complete)
-    same_everywhere(c, *TABLES)
-
-
-def counter(c, name):
-    return metric(c, FOLLOWER, f"nodedb_parallel_{name}_total")
 
 
 def all_at(c, event):
@@ -141,18 +30,13 @@ def all_at(c, event):
     return at_event(c, FOLLOWER, event)
 
 
-def set_on_follower(c, name, value):
-    c.execute(FOLLOWER, f"ALTER SYSTEM SET {name} = {value}")
-    c.execute(FOLLOWER, "SELECT pg_reload_conf()")
-
-
 @test
 def tables_are_created(c):
     make(c, SCHEMA)
 
 
-@test
-def mixed_backlog_gives_the_same_rows(c):
+def check_mixed_backlog(c):
+    """Returns whether the parallel appliers have committed some of it."""
     with c.connect(FOLLOWER) as listener:
         listener.execute("LISTEN numbers")
         fall_behind(c)
@@ -163,7 +47,6 @@ def mixed_backlog_gives_the_same_rows(c):
         write(c, 50)
         catch_up(c, 201)
         finish(c)
-        assert counter(c, "applied") > before
         expected, received = [str(n) for n in numbers if n % 3 == 0], []
 
         def receive():
@@ -172,6 +55,12 @@ def mixed_backlog_gives_the_same_rows(c):
             return len(received) >= len(expected)
         wait_for("the notifications", receive)
         equal(received, expected)
+    return counter(c, "applied") > before
+
+
+@test
+def mixed_backlog_gives_the_same_rows(c):
+    assert any(check_mixed_backlog(c) for _ in range(ATTEMPTS))
 
 
 # Whether the second transaction must wait until the first has committed.
@@ -194,7 +83,7 @@ def second_waits(c, first, second):
     def observe():
         if len(at_event(c, FOLLOWER, "run-replayed")) == 2:
             return "replayed"
-        return activity(c, "nodedb parallel applier", "'waits'", "query LIKE 'waiting%'")
+        return activity(c, WORKER, "'waits'", "state = 'active' AND query LIKE 'waiting%'")
 
     def drain():
         release(c, FOLLOWER, "run-replayed")
@@ -226,18 +115,56 @@ def only_dependent_transactions_wait(c):
     check_pairs(c, PAIRS[1:])
 
 
-@test
-def terminated_worker_is_replaced_by_the_applier(c):
+def terminate_replayed_run(c):
+    """Returns false if a run has given up before all of them were replayed."""
+    def are_settled():
+        held = at_event(c, FOLLOWER, "run-replayed")
+        return len(activity(c, WORKER, "pid", "state = 'active'")) == len(held)
     fall_behind(c)
+    before = counter(c, "fallbacks")
     shown = local(c, FOLLOWER, "SELECT count(*) FROM journal")
     write(c, 12, no_changes)
-    catch_up(c, 12, "run-replayed")
-    pids = all_at(c, "run-replayed")
-    equal(local(c, FOLLOWER, "SELECT count(*) FROM journal"), shown)
-    before = counter(c, "fallbacks")
-    local(c, FOLLOWER, "SELECT pg_terminate_backend($1, 120000)", pids[1])
-    finish(c, "run-replayed")
+    catch_up(c, 12, "run-read,run-replayed")
+    all_at(c, "run-read")
+    release(c, FOLLOWER, "run-read")
+    wait_for("the replay", are_settled)
+    pids = at_event(c, FOLLOWER, "run-replayed")
+    if len(pids) == WORKERS:
+        equal(local(c, FOLLOWER, "SELECT count(*) FROM journal"), shown)
+        local(c, FOLLOWER, "SELECT pg_terminate_backend($1, 120000)", pids[1])
+    finish(c, "run-read", "run-replayed")
     assert counter(c, "fallbacks") > before
+    return len(pids) == WORKERS
+
+
+@test
+def terminated_worker_is_replaced_by_the_applier(c):
+    assert any(terminate_replayed_run(c) for _ in range(ATTEMPTS))
+
+
+@long_test
+def backend_between_two_runs_hands_its_ticket_to_the_applier(c):
+    with Session(c, FOLLOWER, SKIP_LOCKS, "SET nodedb.read_consistency = local",
+                 "SET nodedb.stop_at = 'before-turn'") as session:
+        fall_behind(c)
+        before = counter(c, "fallbacks")
+        last = write(c, 4, no_changes)[-1]
+        wait_for_backlog(c, 4)
+        session.start("INSERT INTO keyless VALUES (2001, 0)")
+        stopped(c, FOLLOWER, "before-turn", session.pid)
+        # The first of these runs waits for its turn, and the second one for the backend's row.
+        write(c, 2, no_changes)
+        write(c, 2, lambda _: ["UPDATE keyless SET b = b + 1 WHERE a = 2001"])
+        catch_up(c, 9)
+        wait_for("the earlier runs", lambda: local(
+            c, FOLLOWER, "SELECT max(id) FROM journal") == str(last))
+        wait_for("the later runs", lambda: activity(
+            c, WORKER, "pid", "state = 'active' AND query LIKE 'waiting%'"))
+        local(c, FOLLOWER, "SELECT pg_terminate_backend($1)", session.pid)
+        equal(session.end(), "40003")
+    finish(c)
+    equal(local(c, FOLLOWER, "SELECT b FROM keyless WHERE a = 2001"), "2")
+    equal(counter(c, "fallbacks"), before + 1)
 
 
 @test
@@ -308,10 +235,7 @@ def slot_created_during_a_run_gets_single_transactions(c):
 
 @long_test
 def index_function_that_reads_a_table_sees_earlier_transactions(c):
-    make(c, "CREATE TABLE lookup (id int PRIMARY KEY, n int); CREATE TABLE looked (id int)",
-         "CREATE FUNCTION look_up(int) RETURNS int IMMUTABLE LANGUAGE plpgsql "
-         "AS 'BEGIN RETURN (SELECT n FROM public.lookup WHERE id = $1); END'",
-         "CREATE INDEX ON looked (look_up(id))")
+    create_index_that_reads_a_table(c)
     fall_behind(c)
     c.execute(1, "INSERT INTO lookup VALUES (1, 7)")
     c.execute(1, "INSERT INTO looked VALUES (1)")
@@ -319,7 +243,7 @@ def index_function_that_reads_a_table_sees_earlier_transactions(c):
     catch_up(c, 2, "run-commit")
     stopped(c, FOLLOWER, "run-commit")
     wait_for("the second run to give up", lambda: len(activity(
-        c, "nodedb parallel applier", "pid", "state = 'active'")) == 1)
+        c, WORKER, "pid", "state = 'active'")) == 1)
     finish(c, "run-commit")
     equal(c.value(FOLLOWER, "SET enable_seqscan = off; "
                             "SELECT count(*) FROM looked WHERE look_up(id) = 7"), "1")
@@ -329,7 +253,7 @@ def index_function_that_reads_a_table_sees_earlier_transactions(c):
 @long_test
 def processes_are_hit_at_every_step(c):
     events = ("run-read", "run-replayed", "run-commit")
-    victims = ("nodedb parallel applier", "nodedb applier")
+    victims = (WORKER, "nodedb applier")
     for event, victim, number in itertools.product(events, victims, (signal.SIGINT, signal.SIGTERM,
                                                                      signal.SIGKILL)):
         fall_behind(c)
@@ -380,7 +304,7 @@ def another_database_has_its_own_workers(c):
     write(c, 12)
     catch_up(c, 52, "run-commit")
     pid = stopped(c, FOLLOWER, "run-commit")
-    equal(activity(c, "nodedb parallel applier", "datname", f"pid = {pid}"), ["second"])
+    equal(activity(c, WORKER, "datname", f"pid = {pid}"), ["second"])
     finish(c, "run-commit")
     same_everywhere(c, "t", database="second")
     make(c, "DROP DATABASE second")
@@ -411,7 +335,7 @@ def random_load_on_all_nodes_with_failures(c):
         while counter(c, "applied") < goal and not errors:
             step = counter(c, "applied") + 100
             poll("more commits", lambda: errors or counter(c, "applied") >= step, SECONDS)
-            for pid in activity(c, "nodedb parallel applier", "pid")[:1]:
+            for pid in activity(c, WORKER, "pid")[:1]:
                 function = generator.choice(("pg_cancel_backend", "pg_terminate_backend"))
                 local(c, FOLLOWER, f"SELECT {function}($1)", pid)
     finally:

@@ -10,9 +10,10 @@ import signal
 
 from harness import equal, long_test, main, poll, same_everywhere, setup, test
 from cluster import run
-from scenario import SECONDS, at_event, local, metric, release, stop_applier
+from scenario import SECONDS, at_event, local, metric, release, stop_applier, stopped
 
-setup(nodes=2, scope="server", conf=["shared_buffers = 2MB", "autovacuum = off"])
+setup(nodes=2, scope="server", conf=["shared_buffers = 2MB", "autovacuum = off",
+                                     "nodedb.appliers = 1"])
 
 NODE = 2
 ROWS = 6000
@@ -64,16 +65,16 @@ def create_table(c, database=None):
 def backlog(c, database=None):
     """A session on node 1, whose commits node 2 begins to apply only at the end of the block."""
     c.wait_caught_up()
-    pid = int(local(c, NODE, "SELECT pid FROM pg_stat_activity WHERE backend_type = "
-                    "'nodedb applier' AND datname = current_database()"))
-    with c.connect(1, timeout=SECONDS, database=database) as session:
-        os.kill(pid, signal.SIGSTOP)
-        try:
-            if database is not None:    # this ticket holds up the other database's applier
-                c.execute(1, "INSERT INTO note VALUES (0)")
+    events = local(c, NODE, "SHOW nodedb.stop_at")
+    stop_applier(c, NODE, events + ",apply-read" if events else "apply-read")
+    try:
+        c.execute(1, "INSERT INTO note VALUES (0)")
+        stopped(c, NODE, "apply-read")
+        with c.connect(1, timeout=SECONDS, database=database) as session:
             yield session
-        finally:
-            os.kill(pid, signal.SIGCONT)
+    finally:
+        stop_applier(c, NODE, events)
+        release(c, NODE, "apply-read")
 
 
 def change_rows(session, statement):
@@ -197,6 +198,24 @@ def the_applier_does_not_depend_on_the_prefetcher(c):
     os.kill(pid, signal.SIGTERM)
     poll("a new prefetcher", lambda: start_prefetcher(c) != pid, 60, 0)
     poll("the exit of the idle prefetcher", lambda: local(c, NODE, PREFETCHER) is None, SECONDS)
+    same_everywhere(c, "item")
+
+
+@long_test
+def parallel_appliers_start_a_prefetcher_too(c):
+    def has_prefetched():
+        with backlog(c) as session:
+            change_rows(session, "UPDATE item SET n = n + 1 WHERE id = {id}")
+        c.wait_caught_up()
+        return metric(c, NODE, "nodedb_prefetched_pages_total") > before
+    create_table(c)
+    make_reads_slow(c)
+    poll("no prefetcher", lambda: local(c, NODE, PREFETCHER) is None, SECONDS)
+    before = metric(c, NODE, "nodedb_prefetched_pages_total")
+    c.execute(NODE, "ALTER SYSTEM SET nodedb.appliers = 4")
+    poll("prefetched pages", has_prefetched, 60, 0)
+    assert metric(c, NODE, "nodedb_parallel_applied_total") > 0
+    c.execute(NODE, "ALTER SYSTEM RESET nodedb.appliers")
     same_everywhere(c, "item")
 
 
