@@ -564,6 +564,41 @@ static void withdrawn_chunks(void **state)
 	certifier_destroy(c);
 }
 
+static void early_chunk(Certifier *c, uint64_t index, TxnId id, uint16_t number)
+{
+	give(c, index, (KitEntry) {.kind = ENTRY_CHUNK, .flags = CHUNK_EARLY | number, .txn = id, .base = 2});
+}
+
+static void late_early_chunks_stay_withdrawn(void **state)
+{
+	Certifier  *c = create(LARGE);
+	NdBuf		saved;
+
+	(void) state;
+	early_chunk(c, 3, ID(2, 1), 0);
+	early_chunk(c, 4, ID(1, 1), 0);
+	withdraw(c, 5, ID(1, 1), 4);
+	early_chunk(c, 6, ID(1, 1), 0);
+	assert_false(certifier_chunks_open(c, ID(1, 1)));
+	assert_int_equal(certifier_open_chunk_floor(c), 3);
+	withdraw(c, 7, ID(2, 1), 3);
+
+	nd_buf_init(&saved);
+	assert_int_equal(certifier_save(c, &saved), ND_OK);
+	certifier_destroy(c);
+	assert_int_equal(certifier_restore(saved.data, saved.len, &c), ND_OK);
+	nd_buf_free(&saved);
+	early_chunk(c, 8, ID(1, 1), 1);
+	early_chunk(c, 9, ID(2, 1), 0);
+	assert_int_equal(certifier_open_chunk_floor(c), 0);
+
+	/* The chunks that are sent at commit are kept. */
+	chunk(c, 10, ID(1, 1), 9);
+	assert_int_equal(certifier_open_chunk_floor(c), 10);
+	assert_int_equal(give(c, 11, chunked(ID(1, 1), 10, 10)).kind, VERDICT_COMMIT);
+	certifier_destroy(c);
+}
+
 static void chunk_that_is_not_kept(void **state)
 {
 	Certifier  *c = create(LARGE);
@@ -1196,6 +1231,7 @@ int main(void)
 		cmocka_unit_test(cancel_proves_only_what_the_window_holds),
 		cmocka_unit_test(open_chunks),
 		cmocka_unit_test(withdrawn_chunks),
+		cmocka_unit_test(late_early_chunks_stay_withdrawn),
 		cmocka_unit_test(chunk_that_is_not_kept),
 		cmocka_unit_test(out_of_contract),
 		cmocka_unit_test(checkpoint_round_trip),

@@ -21,6 +21,7 @@
 
 #include "../../src/core/base/mutant.h"
 #include "certifier_kit.h"
+#include "core/wire/chunk.h"
 #include "nomem_kit.h"
 
 #define ENTRIES 220				/* per history */
@@ -64,6 +65,7 @@ typedef struct OracleChunk
 {
 	TxnId		txn;
 	uint64_t	index;
+	bool		withdrawn;
 } OracleChunk;
 
 typedef struct Oracle
@@ -232,7 +234,7 @@ static uint64_t oracle_floor(const Oracle *o)
 	uint64_t	floor = 0;
 
 	for (size_t i = 0; i < o->n_chunks; i++)
-		if (floor == 0 || o->chunks[i].index < floor)
+		if (!o->chunks[i].withdrawn && (floor == 0 || o->chunks[i].index < floor))
 			floor = o->chunks[i].index;
 	for (size_t i = 0; i < o->n_open; i++)
 		if (floor == 0 || o->open[i].index < floor)
@@ -297,7 +299,7 @@ static bool oracle_chunks_kept(const Oracle *o, uint64_t index, const KitEntry *
 	uint64_t	from = 0;
 
 	for (size_t i = 0; i < o->n_chunks; i++)
-		if (same_id(o->chunks[i].txn, e->txn))
+		if (same_id(o->chunks[i].txn, e->txn) && !o->chunks[i].withdrawn)
 			from = o->chunks[i].index;
 	for (uint32_t i = 0; i < e->n_chunks; i++)
 		if (from == 0 || e->chunks[i] < from || e->chunks[i] >= index)
@@ -378,11 +380,18 @@ static Verdict oracle_judge(Oracle *o, uint64_t index, const KitEntry *e)
 		bool		has = open != NULL;
 
 		for (size_t i = 0; i < o->n_chunks; i++)
-			has |= same_id(o->chunks[i].txn, e->txn);
+		{
+			OracleChunk *chunk = &o->chunks[i];
+
+			if (!same_id(chunk->txn, e->txn))
+				continue;
+			chunk->withdrawn |= e->flags == CHUNK_WITHDRAWAL && e->base == chunk->index && open == NULL;
+			has |= !chunk->withdrawn || e->flags == CHUNK_EARLY;
+		}
 		if (fenced)
 			v.kind = VERDICT_ABORT_FENCED;
-		else if (!decided && !has && e->base >= o->start)
-			o->chunks[o->n_chunks++] = (OracleChunk) {e->txn, index};
+		else if (!decided && !has && e->base >= o->start && e->flags != CHUNK_WITHDRAWAL)
+			o->chunks[o->n_chunks++] = (OracleChunk) {e->txn, index, false};
 		return v;
 	}
 
@@ -591,8 +600,16 @@ static KitEntry random_entry(History *h)
 		e.chunks[e.n_chunks++] = h->chunk_index - (below(h, 8) == 0 && h->chunk_index > 1);
 		h->chunk_index = 0;
 	}
+	/* Half of the chunks continue the previous one: a withdrawal, a late early chunk, or a replacement. */
+	if (e.kind == ENTRY_CHUNK && h->chunk_index != 0 && h->index % 2 == 0)
+	{
+		e.txn = h->chunk_txn;
+		if (h->index % 4 == 0)
+			return (KitEntry) {.kind = ENTRY_CHUNK, .flags = CHUNK_WITHDRAWAL, .txn = e.txn, .base = h->chunk_index};
+	}
 	if (e.kind == ENTRY_CHUNK)
 	{
+		e.flags = h->index % 3 == 0 ? 0 : CHUNK_EARLY;
 		h->chunk_index = h->index;
 		h->chunk_txn = e.txn;
 	}

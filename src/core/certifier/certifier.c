@@ -123,9 +123,18 @@ static bool node_known(const Certifier *c, uint64_t at, NdNodeId node)
 static const OpenChunks *chunks_find(const Certifier *c, TxnId txn)
 {
 	for (uint64_t i = 0; i < c->n_chunks; i++)
-		if (txnid_compare(c->chunks[i].txn, txn) == 0)
+		if (c->chunks[i].first != 0 && txnid_compare(c->chunks[i].txn, txn) == 0)
 			return &c->chunks[i];
 	return NULL;
+}
+
+/* An early chunk that follows the withdrawal would retain the log again, and the origin withdraws only once. */
+static bool is_withdrawn_chunk(const Certifier *c, const EntryHeader *h)
+{
+	for (uint64_t i = 0; chunk_is_early(h) && i < c->n_chunks && c->chunks[i].first == 0; i++)
+		if (txnid_compare(c->chunks[i].txn, h->txn) == 0)
+			return true;
+	return false;
 }
 
 static bool withdraws_open_chunks(const Certifier *c, const EntryHeader *h)
@@ -401,7 +410,7 @@ static NdStatus judge(const Certifier *c, uint64_t index, const EntryHeader *h, 
 		case ENTRY_CHUNK:
 			/* A late copy would keep the log for ever: nothing comes to end it. */
 			j->keep_chunk = !fenced && certifier__marker_of(c, h->txn) == NULL && (earlier == NULL || earlier->kind == ENTRY_RESERVE) && h->base >= c->window.start &&
-				chunks_find(c, h->txn) == NULL && !chunk_is_withdrawal(h);
+				chunks_find(c, h->txn) == NULL && !chunk_is_withdrawal(h) && !is_withdrawn_chunk(c, h);
 			j->withdraws = withdraws_open_chunks(c, h);
 			j->verdict.kind = fenced ? VERDICT_ABORT_FENCED : VERDICT_NONE;
 			return ND_OK;
@@ -554,10 +563,16 @@ static void take_effect(Certifier *c, uint64_t index, const EntryHeader *h, cons
 	c->advisory.used |= h->session.node != 0;
 	if (j->fences)
 		fence(c, h->txn);
+	if (j->keep_chunk || j->withdraws)
+		chunks_end(c, h->txn, false);
 	if (j->keep_chunk)
 		c->chunks[c->n_chunks++] = (OpenChunks) {h->txn, index};
 	if (j->withdraws)
-		chunks_end(c, h->txn, false);
+	{
+		/* This takes the place of the element that was just removed. */
+		memmove(&c->chunks[1], &c->chunks[0], c->n_chunks++ * sizeof(OpenChunks));
+		c->chunks[0] = (OpenChunks) {h->txn, 0};
+	}
 	if (j->leaves)
 		certifier__queue_leave(&c->reservations, h->txn);
 	if (j->verdict.kind == VERDICT_PREPARED)
@@ -695,9 +710,11 @@ uint64_t certifier_window_start(const Certifier *c)
 
 uint64_t certifier_open_chunk_floor(const Certifier *c)
 {
-	uint64_t	chunk = c->n_chunks > 0 ? c->chunks[0].first : 0;
+	uint64_t	chunk = 0;
 	uint64_t	marker = c->n_markers > 0 ? c->markers[0].index : 0;
 
+	for (uint64_t i = 0; chunk == 0 && i < c->n_chunks; i++)
+		chunk = c->chunks[i].first;
 	return chunk == 0 || (marker > 0 && marker < chunk) ? marker : chunk;
 }
 

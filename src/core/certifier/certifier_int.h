@@ -301,7 +301,7 @@ typedef struct NodeIncarnation
 typedef struct OpenChunks
 {
 	TxnId		txn;
-	uint64_t	first;			/* index of the first CHUNK */
+	uint64_t	first;			/* index of the first CHUNK; 0: the early chunks were withdrawn, and none replace them yet */
 } OpenChunks;
 
 /* A MARKER that counted, voted yes, and waits for its OUTCOME. Its owner has the same id. */

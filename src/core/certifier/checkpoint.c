@@ -8,7 +8,7 @@
  *                           varint n, keys: u64 hash  u8 mode                  in log order
  *   varint n, owners:       id  u8 open  varint index  varint since (difference)  varint age  varint n, keys
  *                                                                              ascending by id; up to version 3 without since and age
- *   varint n, open chunks:  id  varint first index (difference)                ascending by first index
+ *   varint n, open chunks:  id  varint first index (difference)                ascending by first index, which is 0 after a withdrawal
  *   varint n, open markers: id  varint position (difference)  varint index (difference)  varint n, keys
  *                                                                              ascending by position; each has an owner that is open
  *   varint n, waiting:      id  varint index (difference)  varint age  varint n, keys
@@ -434,7 +434,7 @@ static NdStatus read_chunks(NdReader *r, Certifier *c)
 
 		const Owner *owner = certifier__reservations_find(&c->reservations, txn);
 
-		if (r->failed || step == 0 || step > c->last_index - first || !id_valid(c, txn, owner == NULL || !owner->open))
+		if (r->failed || (step == 0 && first != 0) || step > c->last_index - first || !id_valid(c, txn, owner == NULL || !owner->open))
 			return ND_DAMAGED;
 		first += step;
 		if (certifier__vector_reserve((void **) &c->chunks, &c->chunks_cap, c->n_chunks, sizeof(OpenChunks)) != ND_OK)

@@ -9,7 +9,8 @@
  *   0 and replace all early chunks. An ID therefore never uses the same flags for different bytes.
  * - A *withdrawal* says that no TXN will name the early chunks, so the log need not keep them. It
  *   has no body, and its base is the index of the first early chunk. Unlike a CANCEL, it leaves the
- *   ID and its reservations usable. A late copy of a withdrawal has no effect on newer chunks.
+ *   ID and its reservations usable. A late copy of a withdrawal has no effect on newer chunks,
+ *   and an early chunk that follows the withdrawal has no effect at all.
  */
 #ifndef ND_WIRE_CHUNK_H
 #define ND_WIRE_CHUNK_H
