@@ -69,7 +69,7 @@ static void print_tuple(NdReader *r)
 
 	for (uint64_t i = 0; i < n && !r->failed; i++)
 	{
-		uint8_t		form = nd_read_u8(r);
+		uint8_t		form = nd_read_u8(r) & 0x0f;	/* the other bits name compression methods */
 
 		printf("%s%llu=", i > 0 ? " " : "", (unsigned long long) i + 1);
 		if (form == 0)

@@ -172,11 +172,10 @@ WireValue *apply_read_tuple(NdReader *r, uint64 n_columns)
 	for (uint64 i = 0; i < n_columns; i++)
 	{
 		WireValue  *value = &tuple[i];
+		uint8		byte = nd_read_u8(r);
 
-		value->form = nd_read_u8(r);
-		value->data = NULL;
-		value->len = 0;
-		if (value->form > VALUE_COMPRESSED)
+		*value = (WireValue) {.form = VALUE_FORM(byte), .text_method = (byte >> VALUE_TEXT_METHOD_SHIFT) & 3, .default_method = byte >> VALUE_DEFAULT_METHOD_SHIFT};
+		if (value->form > VALUE_COMPRESSED || value->text_method > WIRE_METHOD_LZ4 || value->default_method > WIRE_METHOD_LZ4)
 			malformed("invalid value format");
 		if (value->form >= VALUE_RAW)
 		{
@@ -194,7 +193,7 @@ static void read_insert(ApplyBody *a, NdReader *r)
 	ApplyTable *table = read_table(a, r, true);
 	WireValue  *tuple = apply_read_tuple(r, table->n_columns);
 
-	if (a->inserting != table)
+	if (a->inserting != table || table->batch_method != apply_default_method(table, tuple))
 		flush(a);
 	a->inserting = table;
 	if (apply_insert(table, tuple))

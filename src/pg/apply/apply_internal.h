@@ -11,14 +11,17 @@
 #include "executor/executor.h"
 #include "util/rights.h"
 #include "apply.h"
+#include "capture/compressed.h"
 #include "capture/writeset_internal.h"
 
 /* A column's value as it stands in the body; data points into the record. */
 typedef struct WireValue
 {
-	ValueForm	form;
+	ValueForm form;
 	const char *data;
-	Size		len;
+	Size len;
+	WireMethod text_method; /* see compressed.h for these two */
+	WireMethod default_method;
 } WireValue;
 
 /* Decode parts of a record into the current memory context. Both raise an error on bad input. */
@@ -37,15 +40,15 @@ typedef struct ValueReader ValueReader;
 
 typedef struct ApplyColumn
 {
-	Column		column;
-	ValueReader *reader;		/* VALUE_TEXT: made at the first value */
+	Column column;
+	ValueReader *reader; /* VALUE_TEXT: made at the first value */
 } ApplyColumn;
 
 /* A row that a deferrable constraint let in, though it may have a duplicate. */
 typedef struct ApplyRecheck
 {
-	Oid			index;
-	Oid			file;			/* of the table, then */
+	Oid index;
+	Oid file; /* of the table, then */
 	ItemPointerData tid;
 } ApplyRecheck;
 
@@ -54,59 +57,63 @@ typedef struct ApplyRechecks
 {
 	MemoryContext cx;
 	ApplyRecheck *items;
-	int64		n;
-	int64		cap;
+	int64 n;
+	int64 cap;
 } ApplyRechecks;
 
 /* A table of the body: announced by 'R', opened at its first row. */
 typedef struct ApplyTable
 {
-	struct ApplyTable *next;	/* of ApplyTables */
-	char	   *schema;
-	char	   *name;
-	uint64		n_columns;		/* as announced */
-	ApplyRechecks *rechecks;	/* of the body */
-	bool		repairing;		/* opened by the repair worker, which applies no entry */
+	struct ApplyTable *next; /* of ApplyTables */
+	char *schema;
+	char *name;
+	uint64 n_columns;		 /* as announced */
+	ApplyRechecks *rechecks; /* of the body */
+	bool repairing;			 /* opened by the repair worker, which applies no entry */
 
-	Relation	rel;			/* NULL: closed; the rest is valid only when open */
-	uint64		opening;		/* differs each time that any table is opened (apply_held.c) */
+	Relation rel;	/* NULL: closed; the rest is valid only when open */
+	uint64 opening; /* differs each time that any table is opened (apply_held.c) */
 	MemoryContext cx;
 	ResultRelInfo *result_rel;
-	EState	   *estate;
+	EState *estate;
 	ApplyColumn *columns;
 	TextSettings settings;
-	bool		evaluates;		/* some index has expressions or a predicate */
-	TupleTableSlot *found;		/* the row that a search has found */
-	TupleTableSlot *changed;	/* its new version */
-	bool		writable;		/* the table lock is one for changes, and its indexes are open */
-	SnapshotData dirty;			/* the search sees rows of others that are still in doubt, to wait for them */
+	bool evaluates;			 /* some index has expressions or a predicate */
+	TupleTableSlot *found;	 /* the row that a search has found */
+	TupleTableSlot *changed; /* its new version */
+	bool writable;			 /* the table lock is one for changes, and its indexes are open */
+	SnapshotData
+		dirty; /* the search sees rows of others that are still in doubt, to wait for them */
 
-	Relation	index;			/* the next one, or else a unique index that leaves few rows to compare with an image; may be NULL */
-	Relation	identity;		/* index by which rows are found; NULL: by their image */
-	IndexScanDesc scan;			/* of `index` */
-	int			n_keys;
+	Relation
+		index; /* the next one, or else a unique index that leaves few rows to compare with an image; may be NULL */
+	Relation identity;	/* index by which rows are found; NULL: by their image */
+	IndexScanDesc scan; /* of `index` */
+	int n_keys;
 	ScanKeyData keys[INDEX_MAX_KEYS];
-	int			key_columns[INDEX_MAX_KEYS];	/* positions in columns */
-	BlockNumber near;			/* where the next search without an index begins: the block of the row that the last one found */
+	int key_columns[INDEX_MAX_KEYS]; /* positions in columns */
+	BlockNumber
+		near; /* where the next search without an index begins: the block of the row that the last one found */
 
-	MemoryContext batch_cx;		/* values of the rows that wait for insertion */
-	TupleTableSlot **batch;		/* cap: APPLY_BATCH_ROWS, created when needed */
-	int			n_batch;
-	int			n_batch_slots;
-	Size		batch_bytes;
+	MemoryContext batch_cx; /* values of the rows that wait for insertion */
+	TupleTableSlot **batch; /* cap: APPLY_BATCH_ROWS, created when needed */
+	int n_batch;
+	int n_batch_slots;
+	Size batch_bytes;
+	WireMethod batch_method; /* the origin's default_toast_compression for those rows */
 } ApplyTable;
 
-#define APPLY_BATCH_ROWS	500
-#define APPLY_BATCH_BYTES	(256 * 1024)
+#define APPLY_BATCH_ROWS 500
+#define APPLY_BATCH_BYTES (256 * 1024)
 
 /* Who wrote the rows, and under which search path: what the last 'P' record of a body says (apply_rights.c). */
 typedef struct ApplyWriter
 {
-	char	   *path;			/* NULL: there was none */
-	Oid			role;			/* InvalidOid: the table's owner stands for him */
+	char *path; /* NULL: there was none */
+	Oid role;	/* InvalidOid: the table's owner stands for him */
 } ApplyWriter;
 
-extern const ApplyWriter *apply_writer;	/* of the body that is being read */
+extern const ApplyWriter *apply_writer; /* of the body that is being read */
 extern void apply_writer_read(ApplyWriter *writer, const char *bytes, Size len);
 
 /* Around what evaluates expressions of a table's indexes, or looks into them. Values are read outside of it, under pinned settings. */
@@ -114,7 +121,7 @@ extern Rights apply_as_writer(Relation rel);
 extern void apply_as_end(const Rights *before);
 
 /* Only the path: around schema changes. Whoever makes one may do with the table what he wants. */
-extern int	apply_path_begin(void);
+extern int apply_path_begin(void);
 extern void apply_path_end(int level);
 
 /* An attempt has ended: with its entry applied; or, in PG_CATCH(), by an error, which may have been the writer's rights. */
@@ -129,12 +136,18 @@ extern void apply_table_close(ApplyTable *table);
 extern ValueReader *value_reader(Oid typid, MemoryContext cx);
 extern Datum value_read(ValueReader *reader, char *text);
 
-/* Add a row to the waiting ones; true when it is time to apply_flush(). */
+static inline WireMethod apply_default_method(const ApplyTable *table, const WireValue *tuple)
+{
+	return table->n_columns > 0 ? tuple[0].default_method : WIRE_METHOD_NONE;
+}
+
+/* Add a row to the waiting ones, which have the same default method; true when it is time to apply_flush(). */
 extern bool apply_insert(ApplyTable *table, const WireValue *tuple);
 /* Insert the waiting rows. */
 extern void apply_flush(ApplyTable *table);
 /* Find the row by key columns or by its whole image and replace it. */
-extern void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, const WireValue *tuple);
+extern void apply_update(ApplyTable *table, const WireValue *search, SearchForm form,
+						 const WireValue *tuple);
 /* moved: the row went to another partition, which heap reports to sessions that find the old version. */
 extern void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, bool moved);
 
@@ -145,12 +158,12 @@ extern void apply_delete(ApplyTable *table, const WireValue *search, SearchForm 
 /* A row's identity key, and what the transaction is known to hold on that row. */
 typedef struct HeldRow
 {
-	uint64		opening;		/* of the table; 0: the row cannot be remembered */
-	ItemPointerData tid;		/* invalid: unknown */
-	uint16		position;		/* in the cache */
-	int8		mode;			/* LockTupleMode or HELD_NONE */
-	uint8		key_len;
-	uint8		key[46];
+	uint64 opening;		 /* of the table; 0: the row cannot be remembered */
+	ItemPointerData tid; /* invalid: unknown */
+	uint16 position;	 /* in the cache */
+	int8 mode;			 /* LockTupleMode or HELD_NONE */
+	uint8 key_len;
+	uint8 key[46];
 } HeldRow;
 
 extern uint64 apply_held_new_opening(void);
@@ -161,11 +174,14 @@ extern void apply_held_remember(HeldRow *row, LockTupleMode mode, ItemPointer ti
 extern void apply_held_forget(const HeldRow *row);
 
 /* Find the row and lock it to the end of the transaction, as its origin did. `held` is from apply_held_find(). */
-extern void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, LockTupleMode mode, HeldRow *held);
+extern void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form,
+					   LockTupleMode mode, HeldRow *held);
 
 /* base: the row that unchanged values are taken from; NULL when there may be none. */
-extern void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *tuple, TupleTableSlot *base);
-extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool update, bool summaries);
+extern void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *tuple,
+							TupleTableSlot *base);
+extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool update,
+									   bool summaries);
 
 /*
  * apply_repair.c. Both do nothing unless the table is out of service (damage.h), or is taken out because of apply_entry_stands.
@@ -177,7 +193,8 @@ extern bool apply_supply_row(ApplyTable *table, const WireValue *search);
 extern void apply_remove_conflicts(ApplyTable *table, TupleTableSlot *slot, ItemPointer replaced);
 
 /* Note what an index that was changed for the row at tid wants to see again at the end of the entry. */
-extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid, List *indexes);
+extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid,
+							  List *indexes);
 /* Look at all of it; waits for rows in doubt, ereports a duplicate. No row waits to be inserted. */
 extern void apply_recheck(ApplyRechecks *rechecks);
 

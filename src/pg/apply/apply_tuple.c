@@ -10,7 +10,6 @@
  */
 #include "apply_internal.h"
 
-#include "capture/compressed.h"
 #include "capture/lock_chain.h"
 #include "compare/compare.h"
 #include "largeobject/largeobject.h"
@@ -268,7 +267,7 @@ static Datum text_datum(ApplyTable *table, ApplyColumn *column, const WireValue 
 
 	if (column->reader == NULL)
 		column->reader = value_reader(column->column.type.base, table->cx);
-	return value_read(column->reader, text);
+	return compressed_again(TupleDescAttr(RelationGetDescr(table->rel), column->column.attnum - 1), value_read(column->reader, text), value->text_method);
 }
 
 static Datum raw_datum(ApplyTable *table, ApplyColumn *column, const WireValue *value)
@@ -367,6 +366,7 @@ bool apply_insert(ApplyTable *table, const WireValue *tuple)
 	/* No other transaction can see the row, which is as good as any lock. */
 	apply_held_find(table, tuple, &held);
 	apply_held_remember(&held, LockTupleExclusive, NULL);
+	table->batch_method = apply_default_method(table, tuple);
 	if (table->n_batch == table->n_batch_slots)
 	{
 		old = MemoryContextSwitchTo(table->cx);
@@ -410,11 +410,13 @@ static void store_batch(ApplyTable *table)
 void apply_flush(ApplyTable *table)
 {
 	MemoryContext old = MemoryContextSwitchTo(table->batch_cx);
+	int			level = compressed_use_default_method(table->batch_method);
 
 	rights_work_for(table->rel->rd_rel->relowner);
 	if (!largeobject_replay(table->rel, table->batch, table->n_batch))
 		store_batch(table);
 	rights_work_for(InvalidOid);
+	value_settings_end(level);
 	for (int i = 0; i < table->n_batch; i++)
 		ExecClearTuple(table->batch[i]);
 	MemoryContextSwitchTo(old);
@@ -726,6 +728,20 @@ static bool changed_here(ApplyTable *table, TM_Result result, const char *op)
 	}
 }
 
+/* An unchanged identity travels expanded, but the origin's new row has it as it was stored. */
+static void keep_stored_identity(ApplyTable *table)
+{
+	for (int i = 0; i < table->n_keys; i++)
+	{
+		const Column *column = &table->columns[table->key_columns[i]].column;
+		int			at = column->attnum - 1;
+		const char *stored = DatumGetPointer(table->found->tts_values[at]);
+
+		if (column->type.len == -1 && !table->found->tts_isnull[at] && (VARATT_IS_EXTERNAL(stored) || VARATT_IS_COMPRESSED(stored)))
+			table->changed->tts_values[at] = table->found->tts_values[at];
+	}
+}
+
 void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, const WireValue *tuple)
 {
 	TM_FailureData failure;
@@ -733,6 +749,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	TU_UpdateIndexes update_indexes;
 	TM_Result	result;
 	HeldRow		held;
+	int			level = compressed_use_default_method(apply_default_method(table, tuple));
 
 	apply_held_find(table, search, &held);
 	rights_work_for(table->rel->rd_rel->relowner);
@@ -741,6 +758,8 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 		find(table, search, form, &held, false, "update");
 		slot_getallattrs(table->found);
 		apply_fill_slot(table, table->changed, tuple, table->found);
+		if (search == tuple)
+			keep_stored_identity(table);
 		apply_remove_conflicts(table, table->changed, &table->found->tts_tid);
 		result = heap->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
 											InvalidSnapshot, InvalidSnapshot, true, &failure, &mode, &update_indexes);
@@ -757,6 +776,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	ExecClearTuple(table->changed);
 	ExecClearTuple(table->found);
 	rights_work_for(InvalidOid);
+	value_settings_end(level);
 }
 
 void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, bool moved)

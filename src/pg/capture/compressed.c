@@ -6,20 +6,26 @@
  * Invariants:
  * 1. A node stores a compressed value only after it has decompressed it successfully.
  * 2. Every node can apply both methods. A server that was built without lz4 expands such a value
- *    here, so the origin need not know how present or future members were built.
+ *    here and uses pglz, so the origin need not know how present or future members were built.
+ * 3. Otherwise, an index receives a value in the same form on all nodes, and heap stores it so.
  */
 #include "compressed.h"
 
 #include "access/detoast.h"
 #include "access/heapam.h"
+#include "access/heaptoast.h"
 #include "access/htup_details.h"
 #include "access/toast_compression.h"
 #include "access/toast_internals.h"
 #include "catalog/pg_type.h"
+#include "miscadmin.h"
 #include "storage/bufmgr.h"
+#include "utils/array.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "utils/typcache.h"
 
 /* Heap rarely compresses a shorter value, and little would be saved. */
 #define CANDIDATE_BYTES_MIN 1024
@@ -69,14 +75,18 @@ static struct varlena *fetch_stored_value(StoredRow *row, AttrNumber attnum)
 	return isnull ? NULL : (struct varlena *) DatumGetPointer(value);
 }
 
-bool compressed_encode(StoredRow *row, AttrNumber attnum, Datum value, StringInfo out)
+bool compressed_encode(StoredRow *row, AttrNumber attnum, bool indexed, Datum value, StringInfo out)
 {
 	struct varlena *stored = (struct varlena *) DatumGetPointer(value);
 	uint32 raw_len;
 
+	/* Heap expands an out-of-line value for such a column. */
+	if (VARATT_IS_EXTERNAL(stored) && !indexed &&
+		TupleDescAttr(RelationGetDescr(row->rel), attnum - 1)->attstorage == TYPSTORAGE_PLAIN)
+		return false;
 	/* Reading a TOAST table needs a snapshot. */
-	if (!is_compressed(stored) && ItemPointerIsValid(&row->tid) && ActiveSnapshotSet() &&
-		toast_raw_datum_size(value) >= CANDIDATE_BYTES_MIN)
+	if (!indexed && !is_compressed(stored) && ItemPointerIsValid(&row->tid) &&
+		ActiveSnapshotSet() && toast_raw_datum_size(value) >= CANDIDATE_BYTES_MIN)
 		stored = fetch_stored_value(row, attnum);
 	if (stored == NULL || !is_compressed(stored))
 		return false;
@@ -92,7 +102,101 @@ bool compressed_encode(StoredRow *row, AttrNumber attnum, Datum value, StringInf
 	return true;
 }
 
+static WireMethod find_method(Oid base_type, Datum value);
+
+static WireMethod find_field_method(Datum value)
+{
+	HeapTupleHeader header = DatumGetHeapTupleHeader(value);
+	HeapTupleData tuple = {.t_len = HeapTupleHeaderGetDatumLength(header), .t_data = header};
+	TupleDesc desc =
+		lookup_rowtype_tupdesc(HeapTupleHeaderGetTypeId(header), HeapTupleHeaderGetTypMod(header));
+	WireMethod method = WIRE_METHOD_NONE;
+
+	for (int i = 0; i < desc->natts && method == WIRE_METHOD_NONE; i++)
+	{
+		Form_pg_attribute att = TupleDescAttr(desc, i);
+		bool isnull;
+		Datum field;
+
+		if (att->attisdropped || att->attlen != -1)
+			continue;
+		field = heap_getattr(&tuple, i + 1, desc, &isnull);
+		if (!isnull)
+			method = find_method(getBaseType(att->atttypid), field);
+	}
+	ReleaseTupleDesc(desc);
+	return method;
+}
+
+/* The fields of a composite value stay compressed, also within an array. */
+static WireMethod find_method(Oid base_type, Datum value)
+{
+	ToastCompressionId id = toast_get_compression_id((struct varlena *) DatumGetPointer(value));
+	WireMethod method = WIRE_METHOD_NONE;
+	Oid element_type;
+	ArrayIterator elements;
+	Datum element;
+	bool isnull;
+
+	check_stack_depth();
+	if (is_known_method(id))
+		return id == TOAST_LZ4_COMPRESSION_ID ? WIRE_METHOD_LZ4 : WIRE_METHOD_PGLZ;
+	if (type_is_rowtype(base_type))
+		return find_field_method(value);
+	element_type = get_element_type(base_type);
+	if (!OidIsValid(element_type) || !type_is_rowtype(element_type))
+		return WIRE_METHOD_NONE;
+	elements = array_create_iterator(DatumGetArrayTypeP(value), 0, NULL);
+	while (method == WIRE_METHOD_NONE && array_iterate(elements, &element, &isnull))
+		if (!isnull)
+			method = find_field_method(element);
+	array_free_iterator(elements);
+	return method;
+}
+
+WireMethod compressed_text_method(Oid base_type, Datum value, Size text_len)
+{
+	/* A short value is not worth a search through its fields. */
+	if (text_len <= TOAST_INDEX_TARGET && !is_compressed((struct varlena *) DatumGetPointer(value)))
+		return WIRE_METHOD_NONE;
+	return find_method(base_type, value);
+}
+
+WireMethod compressed_default_method(void)
+{
+	return default_toast_compression == TOAST_LZ4_COMPRESSION ? WIRE_METHOD_LZ4 : WIRE_METHOD_PGLZ;
+}
+
 /* ---- at a replica ---- */
+
+static bool means_lz4(WireMethod method)
+{
+	return method == WIRE_METHOD_LZ4 && compressed_has_lz4;
+}
+
+int compressed_use_default_method(WireMethod method)
+{
+	int level;
+
+	if (method == WIRE_METHOD_NONE || method == compressed_default_method())
+		return 0;
+	level = NewGUCNestLevel();
+	(void) set_config_option("default_toast_compression", means_lz4(method) ? "lz4" : "pglz",
+							 PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	return level;
+}
+
+Datum compressed_again(Form_pg_attribute column, Datum value, WireMethod method)
+{
+	Datum compressed;
+
+	if (method == WIRE_METHOD_NONE || column->attlen != -1 || !TypeIsToastable(column->atttypid))
+		return value;
+	compressed =
+		toast_compress_datum(PointerGetDatum(PG_DETOAST_DATUM(value)),
+							 means_lz4(method) ? TOAST_LZ4_COMPRESSION : TOAST_PGLZ_COMPRESSION);
+	return DatumGetPointer(compressed) != NULL ? compressed : value;
+}
 
 pg_noreturn static void raise_malformed(void)
 {
@@ -162,7 +266,8 @@ Datum compressed_decode(Form_pg_attribute column, const char *data, Size len)
 		raw_len > MaxAllocSize - VARHDRSZ || raw_len > (uint64) len * RATIO_MAX)
 		raise_malformed();
 	if (method == TOAST_LZ4_COMPRESSION_ID && !compressed_has_lz4)
-		return PointerGetDatum(expand_lz4(&in, raw_len));
+		return compressed_again(column, PointerGetDatum(expand_lz4(&in, raw_len)),
+								WIRE_METHOD_PGLZ);
 
 	stored = palloc(len + VARHDRSZ_COMPRESSED);
 	SET_VARSIZE_COMPRESSED(stored, len + VARHDRSZ_COMPRESSED);

@@ -671,62 +671,58 @@ static void announce_path(RelationInfo *info)
 typedef enum TupleKind
 {
 	TUPLE_WHOLE,
+	TUPLE_SAME_IDENTITY,		/* the whole new row of an update that has no old tuple */
 	TUPLE_IDENTITY,				/* the columns by which the row is found; the others as null */
 	TUPLE_UNIQUE				/* the columns of unique indexes; the others as unchanged */
 } TupleKind;
 
-/*
- * An indexed value travels raw. It may be a search key, and an index compresses it by its own method, on which the size limit of an
- * index tuple depends.
- */
-static bool put_compressed(StoredRow *stored, const Column *column, Datum value)
+/* stored: NULL if the value must travel expanded. flags: for the form byte (compressed.h). */
+static void put_value(Column *column, Datum value, StoredRow *stored, uint8 flags)
 {
-	StringInfoData bytes;
+	bool		may_compress = stored != NULL && column->type.len == -1;
+	StringInfoData compressed;
+	const char *data;
+	Size		len;
+	char		bytes[8];
 
-	if (column->type.len != -1 || column->type.form != VALUE_RAW || column->in_index || !all_read_rows_format_1() ||
-		!compressed_encode(stored, column->attnum, value, &bytes))
-		return false;
-	put_u8(VALUE_COMPRESSED);
-	put_bytes(bytes.data, bytes.len);
-	return true;
+	if (may_compress && column->type.form == VALUE_RAW && compressed_encode(stored, column->attnum, column->in_index, value, &compressed))
+	{
+		put_u8(VALUE_COMPRESSED | flags);
+		put_bytes(compressed.data, compressed.len);
+		return;
+	}
+	value_view(&column->type, value, bytes, &data, &len);
+	if (may_compress && column->type.form == VALUE_TEXT)
+		flags |= compressed_text_method(column->type.base, value, len) << VALUE_TEXT_METHOD_SHIFT;
+	put_u8(column->type.form | flags);
+	put_bytes(data, len);
 }
 
 /*
  * old_values: what the row had before, for columns that need not travel again; NULL when there is none.
- * stored: of a new row; NULL for a tuple by which other nodes search.
+ * stored: of a new row; NULL for a tuple by which other nodes search, and while a member does not read compressed values.
  */
 static void put_values(Relation rel, RelationInfo *info, Datum *values, bool *nulls, TupleKind kind, Datum *old_values, bool *old_nulls, StoredRow *stored)
 {
+	/* Other nodes search by the new row's identity, and keep it as they have stored it. */
+	bool		identity_is_searched = kind == TUPLE_SAME_IDENTITY;
+
 	put_varint(info->n_columns);
 	for (int i = 0; i < info->n_columns; i++)
 	{
 		Column	   *column = &info->columns[i];
 		int			at = column->attnum - 1;
-		const char *data;
-		Size		len;
-		char		bytes[8];
+		uint8		flags = i == 0 && stored != NULL ? compressed_default_method() << VALUE_DEFAULT_METHOD_SHIFT : 0;
 
 		if (kind == TUPLE_UNIQUE && !column->in_unique)
-		{
 			put_u8(VALUE_UNCHANGED);
-			continue;
-		}
-		if (nulls[at] || (kind == TUPLE_IDENTITY && !column->in_identity))
-		{
-			put_u8(VALUE_NULL);
-			continue;
-		}
-		if (old_values != NULL && !old_nulls[at] && !column->in_identity &&
-			value_big_unchanged(TupleDescAttr(RelationGetDescr(rel), at), old_values[at], values[at]))
-		{
-			put_u8(VALUE_UNCHANGED);
-			continue;
-		}
-		if (stored != NULL && put_compressed(stored, column, values[at]))
-			continue;
-		value_view(&column->type, values[at], bytes, &data, &len);
-		put_u8(column->type.form);
-		put_bytes(data, len);
+		else if (nulls[at] || (kind == TUPLE_IDENTITY && !column->in_identity))
+			put_u8(VALUE_NULL | flags);
+		else if (old_values != NULL && !old_nulls[at] && !column->in_identity &&
+				 value_big_unchanged(TupleDescAttr(RelationGetDescr(rel), at), old_values[at], values[at]))
+			put_u8(VALUE_UNCHANGED | flags);
+		else
+			put_value(column, values[at], column->in_identity && identity_is_searched ? NULL : stored, flags);
 	}
 }
 
@@ -736,13 +732,13 @@ static void put_tuple(Relation rel, RelationInfo *info, Datum *values, bool *nul
 }
 
 /* in_heap: heap has just stored the row at the slot's address. */
-static void put_new_row(Relation rel, RelationInfo *info, TupleTableSlot *slot, bool in_heap, Datum *old_values, bool *old_nulls)
+static void put_new_row(Relation rel, RelationInfo *info, TupleTableSlot *slot, TupleKind kind, bool in_heap, Datum *old_values, bool *old_nulls)
 {
 	StoredRow	stored = {.rel = rel, .tid = slot->tts_tid};
 
 	if (!in_heap)
 		ItemPointerSetInvalid(&stored.tid);
-	put_values(rel, info, slot->tts_values, slot->tts_isnull, TUPLE_WHOLE, old_values, old_nulls, &stored);
+	put_values(rel, info, slot->tts_values, slot->tts_isnull, kind, old_values, old_nulls, all_read_rows_format_1() ? &stored : NULL);
 }
 
 /* A row is worked on in a context of its own, reset behind it. */
@@ -813,7 +809,7 @@ static void record_insert(Relation rel, TupleTableSlot *slot, bool keys)
 	level = value_settings_begin(info->settings);
 	record_begin('I');
 	put_varint(relno);
-	put_new_row(rel, info, slot, keys, NULL, NULL);
+	put_new_row(rel, info, slot, TUPLE_WHOLE, keys, NULL, NULL);
 	record_end();
 	value_settings_end(level);
 	row_end(caller);
@@ -862,7 +858,7 @@ void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupl
 		put_tuple(rel, info, old_values, old_nulls, TUPLE_WHOLE);
 	else if (identity_changed)
 		put_tuple(rel, info, old_values, old_nulls, TUPLE_IDENTITY);
-	put_new_row(rel, info, slot, true, old_values, old_nulls);
+	put_new_row(rel, info, slot, info->has_identity && !identity_changed ? TUPLE_SAME_IDENTITY : TUPLE_WHOLE, true, old_values, old_nulls);
 	record_end();
 	value_settings_end(level);
 	row_end(caller);
