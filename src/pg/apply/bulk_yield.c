@@ -158,16 +158,19 @@ void bulk_yield_watch(void)
 	}
 }
 
-static bool holds_table(const PGPROC *proc, const LOCKTAG *tag, LOCKMODE mode)
+/* GetLockConflicts() would miss a process that is rolling back and still has its locks. */
+static bool holds_table(int pid, const LOCKTAG *tag, LOCKMODE mode)
 {
-	VirtualTransactionId own;
+	LockData *data = GetLockStatusData();
+	bool holds = false;
 
-	GET_VXID_FROM_PGPROC(own, *proc);
-	for (VirtualTransactionId *holder = GetLockConflicts(tag, mode, NULL);
-		 VirtualTransactionIdIsValid(*holder); holder++)
-		if (VirtualTransactionIdEquals(*holder, own))
-			return true;
-	return false;
+	for (int i = 0; !holds && i < data->nelements; i++)
+		holds = data->locks[i].leaderPid == pid &&
+				memcmp(&data->locks[i].locktag, tag, sizeof(LOCKTAG)) == 0 &&
+				holds_conflicting(&data->locks[i], mode);
+	pfree(data->locks);
+	pfree(data);
+	return holds;
 }
 
 bool bulk_yield_table(const LOCKTAG *tag, LOCKMODE mode)
@@ -179,7 +182,7 @@ bool bulk_yield_table(const LOCKTAG *tag, LOCKMODE mode)
 		PGPROC *proc = find_early_process(&nodedb_bulks[i]);
 		int pid = proc != NULL ? proc->pid : 0;
 
-		if (pid != 0 && holds_table(proc, tag, mode))
+		if (pid != 0 && holds_table(pid, tag, mode))
 		{
 			kill(pid, SIGINT);
 			any = true;
