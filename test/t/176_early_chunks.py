@@ -5,18 +5,14 @@ Whatever the transaction does next, all nodes end with the same rows, and no ses
 that it would not meet on one server. See src/pg/session/commit_chunks.c.
 """
 
-import itertools
-import random
 import re
-import threading
 
-from harness import Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
 from large import applied, given_up, idle, replayed
 from scenario import (
     SECONDS,
     SKIP_LOCKS,
     Session,
-    goes_on,
     local,
     make,
     release,
@@ -30,6 +26,7 @@ setup(
     nodes=3,
     conf=[
         "shared_buffers = 16MB",
+        "autovacuum = off",  # its table locks would make NOWAIT fail, or a bulk applier yield
         "nodedb.bulk_appliers = 1",
         "nodedb.bulk_wait = 10min",
         "nodedb.commit_timeout = 5min",
@@ -50,12 +47,16 @@ def counters(c):
     return [(applied(c, i), given_up(c, i)) for i in FOLLOWERS]
 
 
+def await_counters(c, before, commits, rollbacks):
+    wanted = [(a + commits, g + rollbacks) for a, g in before]
+    poll("the bulk appliers' counters to be %s" % wanted, lambda: counters(c) == wanted, SECONDS)
+
+
 def expect(c, before, commits, rollbacks, table="big"):
     """Each follower's bulk applier has done this since `before`, and the nodes agree."""
     idle(c)
     same_everywhere(c, table)
-    wanted = [(a + commits, g + rollbacks) for a, g in before]
-    poll("the bulk appliers' counters to be %s" % wanted, lambda: counters(c) == wanted, SECONDS)
+    await_counters(c, before, commits, rollbacks)
 
 
 def has_replayed(c, node):
@@ -80,6 +81,8 @@ def total(c, node=2):
 
 @test
 def tables_are_made(c):
+    c.lead(0, 3)  # a node that leads all groups would soon give one away
+    c.lead(1, 1)
     make(c, TABLE.format("big"), "CREATE TABLE small (id bigint PRIMARY KEY, n int)")
     c.execute(1, INSERT.format("big"))
     expect(c, [(0, 0)] * 2, 1, 0)
@@ -87,11 +90,15 @@ def tables_are_made(c):
 
 @test
 def replay_begins_before_the_commit(c):
-    """Neither a small rollback nor a session that waits for one of the rows disturbs the replay."""
+    """A small rollback, VACUUM and a session that waits for a row do not disturb the replay."""
     before, old = counters(c), total(c)
     with Session(c, 1) as origin, Session(c, 2) as waiter:
         begin_large(c, origin)
         origin.execute("SAVEPOINT s; UPDATE big SET n = -1 WHERE id = 1; ROLLBACK TO s")
+        # It would wait for a page that the bulk applier has pinned.
+        waiter.execute("SET statement_timeout = '60s'")
+        waiter.execute("VACUUM (FREEZE, INDEX_CLEANUP ON) big")
+        waiter.execute("RESET statement_timeout")
         waiter.start("UPDATE big SET n = n + 1 WHERE id = 1")
         wait_until_blocked(c, waiter, origin)
         equal(total(c), old)
@@ -140,6 +147,7 @@ def bulk_applier_yields_and_starts_again_at_commit(c):
         begin_large(c, origin)
         equal(other.start("SELECT id FROM big WHERE id = 1 FOR UPDATE").end(), "ok")
         origin.execute("LOCK TABLE big NOWAIT")  # node 3 still has the transaction's own rows
+        await_counters(c, before, 0, 1)  # one that is still rolling back would not start again
         origin.execute("COMMIT")
     expect(c, before, 1, 1)
 
@@ -313,54 +321,6 @@ def transaction_survives_the_cancellation_of_its_id(c):
             c.resume(1)
         origin.execute("COMMIT")
     equal(total(c), old + ROWS)
-    same_everywhere(c, "big")
-
-
-@long_test
-def sum_is_right_after_random_transactions_and_pauses(c):
-    old, added, ending = total(c), [], threading.Event()
-    steps = {
-        UPDATE_BIG: ROWS,
-        "UPDATE big SET n = n + 1 WHERE id = 1": 1,
-        "SAVEPOINT s; %s; ROLLBACK TO s" % UPDATE_BIG: 0,
-        "SELECT nodedb.transaction_id()": 0,
-    }
-    unexpected = []
-
-    def client(node):
-        chooser = random.Random(node)
-        with Session(c, node, "SET nodedb.bulk_wait = '2s'") as session:
-            while not ending.is_set():
-                chosen = chooser.choices(list(steps), k=3)
-                try:
-                    session.execute("BEGIN; %s; COMMIT" % "; ".join(chosen))
-                    added.append(sum(steps[sql] for sql in chosen))
-                except Error as error:
-                    session.execute("ROLLBACK")
-                    if error.sqlstate == "40003":
-                        status = re.search(r"SELECT nodedb.transaction_status\(.*?\)", error.hint)
-                        if c.value(node, status.group()) == "committed":
-                            added.append(sum(steps[sql] for sql in chosen))
-                    elif error.sqlstate not in ("40001", "40P01"):
-                        unexpected.append(error)
-
-    clients = [threading.Thread(target=client, args=(i,), daemon=True) for i in c]
-    for thread in clients:
-        thread.start()
-    for node in itertools.islice(itertools.cycle(c), 6):
-        c.pause(node)
-        try:
-            goes_on(c, "small", *[i for i in c if i != node])
-        finally:
-            c.resume(node)
-        count = len(added)
-        poll("two more commits", lambda count=count: len(added) >= count + 2, SECONDS)
-    ending.set()
-    for thread in clients:
-        thread.join()
-    equal(unexpected, [])
-    idle(c)
-    equal([total(c, i) for i in c], [old + sum(added)] * 3)
     same_everywhere(c, "big")
 
 

@@ -425,6 +425,15 @@ ApplyBody *apply_begin(ApplyTables *tables)
 	return a;
 }
 
+/* The next piece comes when the origin's client likes, and VACUUM would wait for a pinned page until then. */
+static void release_pins(ApplyBody *a)
+{
+	for (ApplyTable *table = a->open->first; table != NULL; table = table->next)
+		if (table->rel != NULL)
+			apply_table_release_pins(table);
+	InvalidateCatalogSnapshot();
+}
+
 /* fetch NULL: the body is whole. */
 static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 {
@@ -449,6 +458,8 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 				apply_recheck(&a->rechecks);
 		}
 		PopActiveSnapshot();
+		if (apply_ahead)
+			release_pins(a);
 	}
 	PG_CATCH();
 	{

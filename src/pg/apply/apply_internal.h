@@ -131,6 +131,8 @@ extern void apply_writer_failed(void);
 /* To change rows, or only to lock some; a table open for the second becomes open for the first. */
 extern void apply_table_open(ApplyTable *table, bool writable);
 extern void apply_table_close(ApplyTable *table);
+/* Between two records, only the table's index scan has pinned pages. */
+extern void apply_table_release_pins(ApplyTable *table);
 
 /* Reads text of a type as its output function writes it, without the constraints of domains. Lives in cx, like what it looks up. */
 extern ValueReader *value_reader(Oid typid, MemoryContext cx);

@@ -241,6 +241,15 @@ void apply_table_open(ApplyTable *table, bool writable)
 	MemoryContextSwitchTo(old);
 }
 
+void apply_table_release_pins(ApplyTable *table)
+{
+	MemoryContext old = MemoryContextSwitchTo(table->cx);
+
+	if (table->scan != NULL)
+		index_rescan(table->scan, NULL, table->scan->numberOfKeys, NULL, 0);
+	MemoryContextSwitchTo(old);
+}
+
 void apply_table_close(ApplyTable *table)
 {
 	if (table->scan != NULL)
