@@ -23,8 +23,7 @@ CREATE TABLE documents (id int PRIMARY KEY, document jsonb);
 INSERT INTO documents SELECT 1, jsonb_object_agg('key ' || n, jsonb_build_object('name',
     'item ' || n, 'state', 'in stock', 'price', n % 100)) FROM generate_series(1, 13000) n""")
 QUEUE_LENGTH = 90
-SHORT_QUEUE_LENGTH = 4
-SHORT_QUEUES = 15
+SPINNING_QUEUES = 6
 SPIN_METRICS = ("turn_spun_total", "turn_spun_microseconds_total")
 CHECKPOINT_EVERY = 100000  # entries, as in src/pg/raft_worker/worker.h
 PAUSE_WINDOW_S = 1.5
@@ -54,8 +53,8 @@ def _release_queue(system: Nodedb, sessions: list[pq.Connection]) -> list[float]
 def turnstile(lab: Lab) -> None:
     """With few cores, the time between queued commits includes the backends' other work.
 
-    The server therefore also times the commits whose backend was waiting on an idle core. Short
-    queues add such commits, because they leave a core idle more often.
+    The server therefore also times the commits whose backend was spinning when its turn came. Two
+    cores are hardly ever idle, so for that figure the server is told that one is.
     """
     idle_core = lab.figure(SECTION, "Turnstile: time per commit with an idle core", "µs")
     sampled = lab.figure(SECTION, "Turnstile: sample size of that time", "commits")
@@ -66,10 +65,11 @@ def turnstile(lab: Lab) -> None:
                         for _ in range(QUEUE_LENGTH)]
             _release_queue(system, sessions)  # This fills the backends' caches.
             for _ in lab.turns([system]):
-                before = [system.metric(name) for name in SPIN_METRICS]
                 gaps = [us for _ in range(3) for us in _release_queue(system, sessions)]
-                for _ in range(SHORT_QUEUES):
-                    _release_queue(system, sessions[:SHORT_QUEUE_LENGTH])
+                before = [system.metric(name) for name in SPIN_METRICS]
+                with lab.hardware.seeming_idle():
+                    for _ in range(SPINNING_QUEUES):
+                        _release_queue(system, sessions)
                 count, us = (system.metric(name) - old for name, old in zip(SPIN_METRICS, before))
                 lab.record(gap, system, statistics.median(gaps))
                 lab.record(sampled, system, count)

@@ -9,14 +9,18 @@
 #include <arpa/inet.h>
 #include <dlfcn.h>
 #include <errno.h>
+#include <linux/magic.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <sys/uio.h>
+#include <sys/vfs.h>
 
 #include "hardware.h"
 
 #define BLOCK_BYTES 8192
+#define IDLE_LOAD "0.00 0.00 0.00 1/100 1\n"
 
 static Hardware *hardware;
 static __typeof__(fsync) *real_fsync;
@@ -114,9 +118,20 @@ static void delay_read(int fd, off_t offset)
 	errno = saved_errno;
 }
 
+/* The only file of /proc that a server reads with pread() is /proc/loadavg. */
+static bool reads_simulated_load(int fd)
+{
+	struct statfs file_system;
+
+	return hardware != NULL && hardware->seems_idle && fstatfs(fd, &file_system) == 0 &&
+		   file_system.f_type == PROC_SUPER_MAGIC;
+}
+
 ssize_t pread(int fd, void *to, size_t len, off_t offset)
 {
 	initialize();
+	if (reads_simulated_load(fd) && len >= sizeof(IDLE_LOAD))
+		return snprintf(to, len, "%s", IDLE_LOAD);
 	delay_read(fd, offset);
 	return real_pread(fd, to, len, offset);
 }

@@ -37,11 +37,12 @@ typedef struct Hardware
 	volatile uint32_t fsync_us;	  /* added to each fsync */
 	volatile uint32_t read_us;	  /* added to each read of a table or an index */
 	volatile uint32_t one_way_us; /* how long a delay line holds data */
+	volatile uint32_t seems_idle; /* not 0: /proc/loadavg shows only one runnable thread */
 	Detour detours[DETOURS_MAX];
 	Prefetch prefetches[1 << PREFETCH_BITS];
 } Hardware;
 
-_Static_assert(offsetof(Hardware, detours) == 12 && sizeof(Hardware) <= 1 << 19,
+_Static_assert(offsetof(Hardware, detours) == 16 && sizeof(Hardware) <= 1 << 19,
 			   "hardware.py depends on this layout");
 
 /* Map the file. Returns NULL if there is none. */

@@ -14,7 +14,8 @@ from . import HERE
 
 # The layout of struct Hardware.
 FILE_BYTES = 1 << 19
-DETOURS_OFFSET = 12
+SEEMS_IDLE_OFFSET = 12
+DETOURS_OFFSET = 16
 DETOURS_MAX = 32
 
 
@@ -55,6 +56,15 @@ class Hardware:
             yield
         finally:
             self.set_delays()
+
+    @contextlib.contextmanager
+    def seeming_idle(self) -> Iterator[None]:
+        """Make the servers believe that all cores but one are idle."""
+        self._write(SEEMS_IDLE_OFFSET, struct.pack("=I", 1))
+        try:
+            yield
+        finally:
+            self._write(SEEMS_IDLE_OFFSET, struct.pack("=I", 0))
 
     def add_delay_lines(self, ports: Iterable[int]) -> None:
         """Send the servers' new connections to these ports through delay lines."""
