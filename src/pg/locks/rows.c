@@ -421,8 +421,13 @@ void row_locks_prefetch(QueryDesc *query)
 		ActivePortal->name[0] != '\0')
 		return;
 	entry = relation_entry(relid);
-	if (lock_events_has_grant(entry->hash, (uint8) mode))
-		return; /* there is no round trip to save */
+	/*
+	 * With a grant there is no round trip to save. If it is for a stronger mode, transactions tend
+	 * to have locked the row in that mode already, so the node never gets one for this mode.
+	 */
+	for (uint8 granted = (uint8) mode; granted <= KEY_ROW_UPDATE; granted++)
+		if (lock_events_has_grant(entry->hash, granted))
+			return;
 	wanted.rel = table_open(relid, NoLock);
 	wanted.group = entry->group;
 	wanted.spec = (LockSpec){.table = entry->hash, .mode = (uint8) mode};
