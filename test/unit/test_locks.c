@@ -149,6 +149,9 @@ static void a_skipping_request_learns_the_busy_keys(void **state)
 	expect("refused 31.1 busy 5 busy 6 busy 8");
 	ask(31, 6, NO_KEY_UPDATE, LOCKS_NOWAIT);
 	expect("refused 31.2");
+	/* The list begins at the requested key, so a scan advances through any number of locks. */
+	ask(31, 6, NO_KEY_UPDATE, LOCKS_NOWAIT | LOCKS_SKIP);
+	expect("refused 31.3 busy 6 busy 5 busy 8");
 	assert_int_equal(locks_count(locks_of(31)), 1);
 }
 

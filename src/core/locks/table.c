@@ -328,29 +328,55 @@ static LockRecord answer_to(const Hold *hold, LockResult result)
 						.result = (uint8_t) result};
 }
 
-/* Keys for which a SKIP LOCKED statement need not ask. */
+/* Looks at the holds from `first` up to `end`, as far as the budget allows. */
+static void put_blocking_keys(const Hold *want, LockList *first, const LockList *end,
+							  uint32_t *budget, NdBuf *out)
+{
+	for (LockList *at = first; at != end && *budget > 0; at = at->next, (*budget)--)
+	{
+		const Hold *held = LOCKS_ITEM(at, Hold, in_table);
+
+		if (blocks(held, want) && held->owner->by_counter.key == 0 &&
+			(held->spec.flags & LOCKS_ALL_ROWS) == 0)
+			nd_buf_u64(out, held->spec.key);
+	}
+}
+
+static Hold *find_row_blocker(const Hold *want)
+{
+	LOCKS_EACH (at, &want->entry->held)
+	{
+		Hold *held = LOCKS_ITEM(at, Hold, in_entry);
+
+		if (held->visits == NULL && blocks(held, want))
+			return held;
+	}
+	return NULL;
+}
+
+/*
+ * Keys for which a SKIP LOCKED statement need not ask. Those that were locked after the requested
+ * key come first, because the statement probably scans the rows in the same order.
+ */
 static void put_busy_keys(const Hold *want, NdBuf *out)
 {
-	uint32_t looked_at = 0;
+	Hold *blocker = find_row_blocker(want);
+	const LockList *begun = blocker != NULL ? &blocker->use->held[blocker->spec.mode] : NULL;
+	uint32_t budget = LOCKS_BUSY_KEYS_MAX;
 
-	LOCKS_EACH (use_at, &want->use->table->uses)
+	if (blocker != NULL)
+		put_blocking_keys(want, &blocker->in_table, begun, &budget, out);
+	LOCKS_EACH (at, &want->use->table->uses)
 	{
-		const TableUse *use = LOCKS_ITEM(use_at, TableUse, in_table);
+		const TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
 
 		for (uint8_t mode = 0; mode < LOCKS_ROW_MODES; mode++)
 		{
-			if (!locks_modes_conflict(mode, want->spec.mode))
-				continue;
-			LOCKS_EACH (at, &use->held[mode])
-			{
-				const Hold *held = LOCKS_ITEM(at, Hold, in_table);
+			const LockList *holds = &use->held[mode];
 
-				if (looked_at++ == LOCKS_BUSY_KEYS_MAX)
-					return;
-				if (blocks(held, want) && held->owner->by_counter.key == 0 &&
-					(held->spec.flags & LOCKS_ALL_ROWS) == 0)
-					nd_buf_u64(out, held->spec.key);
-			}
+			if (locks_modes_conflict(mode, want->spec.mode))
+				put_blocking_keys(want, holds->next, holds == begun ? &blocker->in_table : holds,
+								  &budget, out);
 		}
 	}
 }
