@@ -248,12 +248,19 @@ static ssize_t set_errno_from_ssl(SSL *ssl, int result)
 	}
 }
 
+/* ERR_clear_error() walks the whole queue even if it is empty, which shows in profiles. */
+static void clear_errors(void)
+{
+	if (ERR_peek_error() != 0)
+		ERR_clear_error();
+	errno = 0;
+}
+
 ssize_t tls_receive(SSL *ssl, void *data, size_t len)
 {
 	int n;
 
-	ERR_clear_error();
-	errno = 0;
+	clear_errors();
 	n = SSL_read(ssl, data, len < INT_MAX ? (int) len : INT_MAX);
 	return n > 0 ? n : set_errno_from_ssl(ssl, n);
 }
@@ -262,8 +269,7 @@ ssize_t tls_send(SSL *ssl, const void *data, size_t len)
 {
 	ssize_t n;
 
-	ERR_clear_error();
-	errno = 0;
+	clear_errors();
 	n = SSL_write(ssl, data, len < INT_MAX ? (int) len : INT_MAX);
 	n = n > 0 ? n : set_errno_from_ssl(ssl, (int) n);
 	if (n == 0)
