@@ -14,6 +14,7 @@ from harness import Cluster, equal, fails, main, poll, same_everywhere, setup, t
 from cluster import BIN
 from pq import Connection
 from scenario import SKIP_LOCKS, Session, overtake, release, stopped, wait_until_blocked
+from workers import stop_when_idle
 
 setup(nodes=3, conf=["max_prepared_transactions = 1"])
 
@@ -107,7 +108,7 @@ def what_one_node_alone_has_is_durable(c: Cluster) -> None:
         CREATE FUNCTION write_diary() RETURNS void LANGUAGE sql AS 'INSERT INTO diary1 VALUES (1)'
         """)
     writer = int(c.value(1, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'"))
-    os.kill(writer, signal.SIGSTOP)
+    stop_when_idle(writer)
     try:
         with c.connect(1) as one:
             for own in ("INSERT INTO diary VALUES (1)", "SELECT nextval('here_no')",
@@ -285,7 +286,7 @@ def foreign_server_commits_only_what_the_cluster_does(c: Cluster) -> None:
             with c.connect(1) as one:
                 one.execute("SET nodedb.read_consistency = local")
                 one.execute(SKIP_LOCKS)
-                os.kill(applier, signal.SIGSTOP)    # it would end the transaction earlier
+                stop_when_idle(applier)    # it would end the transaction earlier
                 try:
                     c.execute(2, "UPDATE paid SET n = n + 10 WHERE id = 1")
                     one.execute("BEGIN")

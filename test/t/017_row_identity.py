@@ -13,6 +13,7 @@ import subprocess
 from harness import equal, fails, main, poll, same_everywhere, setup, test
 from cluster import BIN
 from scenario import Session, local, make, release, stopped
+from workers import stop_when_idle
 
 setup(nodes=3, conf=["nodedb.advisory_locks = local", "nodedb.debug_skip_locks = 100"])
 
@@ -180,7 +181,7 @@ def lock_follows_an_update_that_overtook_it(c):
             first.execute("BEGIN; %s; %s" % (update, delete))
             child.start("BEGIN; INSERT INTO %s_child VALUES (%d)" % (table, code))
             wait_until_blocked(c, child)
-            os.kill(child.pid, signal.SIGSTOP)
+            stop_when_idle(child.pid)
             try:
                 first.execute("ROLLBACK")
                 second.execute(update + "; " + delete if deletes else update)

@@ -12,6 +12,7 @@ import time
 from harness import *
 from postgres import has_icu
 from scenario import SKIP_LOCKS, Session, overtake, release, stopped
+from workers import stop_when_idle
 
 GROUPS = 4
 setup(nodes=3, init_options="data_groups => %d" % GROUPS)
@@ -31,7 +32,7 @@ def lagging(c, node=READER):
 	"""Nothing of other nodes is applied there meanwhile; yields what ends that early."""
 	pid = int(c.value(node, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb applier'"))
 	resume = lambda: os.kill(pid, signal.SIGCONT)
-	os.kill(pid, signal.SIGSTOP)
+	stop_when_idle(pid)
 	try:
 		yield resume
 	finally:
@@ -42,7 +43,7 @@ def lagging(c, node=READER):
 def deposed(c, leader):
 	"""Meanwhile another node leads, and this one has not heard of it."""
 	raft = int(c.value(leader, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb raft worker'"))
-	os.kill(raft, signal.SIGSTOP)
+	stop_when_idle(raft)
 	try:
 		poll("another leader", lambda: c.leader(of=leader % 3 + 1) != leader)
 		yield

@@ -11,6 +11,7 @@ import socket
 
 from harness import equal, fails, long_test, main, poll, setup, test
 from scenario import Session, local, metric
+from workers import stop_when_idle
 
 WORKERS = 8
 setup(nodes=1, conf=["max_worker_processes = %d" % WORKERS, "max_parallel_workers = %d" % WORKERS,
@@ -42,7 +43,7 @@ def no_free_worker_is_no_reason_to_restart(c):
                 "SET min_parallel_table_scan_size = 0", "SET nodedb.read_consistency = 'local'",
                 "SET max_parallel_workers_per_gather = %d" % WORKERS]
     with Session(c, 1, *settings) as greedy:
-        os.kill(raft, signal.SIGSTOP)       # it must not be the first to take the applier's place
+        stop_when_idle(raft)       # it must not be the first to take the applier's place
         try:
             os.kill(applier, signal.SIGTERM)
             poll("the end of the applier", lambda: not os.path.exists("/proc/%d" % applier))

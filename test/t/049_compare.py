@@ -9,6 +9,7 @@ import time
 
 from harness import PACE, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from damage import a_round, behind_its_back, wait_repaired
+from workers import stop_when_idle
 
 setup(nodes=3, init_options="data_groups => 2", conf=["nodedb.compare_rate = 1GB"])
 
@@ -146,7 +147,7 @@ def what_a_busy_node_has_missed_is_read_again(c):
                 1, "SELECT after = '{NULL}' FROM nodedb.comparison") == "t", 120)
         finally:
             os.kill(reader, signal.SIGCONT)
-    os.kill(reader, signal.SIGSTOP)
+    stop_when_idle(reader)
     number = a_round(c, until_the_roll_call)
     equal(c.execute(1, "SELECT node_id, table_name FROM nodedb.differences WHERE round = $1"
                        " ORDER BY 2", number),

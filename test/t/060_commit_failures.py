@@ -9,6 +9,7 @@ import subprocess
 
 from harness import *
 from scenario import *
+from workers import stop_when_idle
 import cluster
 
 EVENTS = ("before-propose", "proposed", "granted", "before-turn", "in-turn", "before-advance")
@@ -279,7 +280,7 @@ def log_disk_is_full(c):
 			keys = []
 			# The node would truncate its log and reuse the files, unless the guard stops reporting which entries are durable in the tables.
 			guard = int(c.value(node, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb guard'"))
-			os.kill(guard, signal.SIGSTOP)
+			stop_when_idle(guard)
 			try:
 				# what is prepared of the log takes some more
 				for _ in range(80):

@@ -12,6 +12,7 @@ import time
 
 from harness import *
 from scenario import *
+from workers import stop_when_idle
 
 NETNS = os.geteuid() == 0
 # What a schema change waits for at its end would hide the moments looked for here, and so would a second attempt.
@@ -327,7 +328,7 @@ def l2_reservation_ends_though_its_cancel_was_lost(c):
 		changer.start("ALTER TABLE l2 ADD COLUMN lost int")
 		stopped(c, node, "reserved", changer.pid)
 		worker = worker_pid(c, node)
-		os.kill(worker, signal.SIGSTOP)
+		stop_when_idle(worker)
 		try:
 			release(c, node, "reserved")
 			poll("its commit", lambda: not at_event(c, node, "reserved", changer.pid) and local(c, node, "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND wait_event_type = 'Extension'", changer.pid), SECONDS)
@@ -528,7 +529,7 @@ def h6_frozen_victim_is_told_of(c):
 	key = row(c)
 	with Session(c, 1, SKIP_LOCKS) as victim:
 		victim.execute("BEGIN; UPDATE scen SET n = -1 WHERE id = %d" % key)
-		os.kill(victim.pid, signal.SIGSTOP)
+		stop_when_idle(victim.pid)
 		try:
 			c.execute(2, "UPDATE scen SET n = 2 WHERE id = $1", key)
 			goes_on(c, "scen", 2, 3)

@@ -14,6 +14,7 @@ from cluster import free_ports
 from damage import a_round, behind_its_back, wait_repaired
 import pq
 from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
+from workers import stop_when_idle
 
 NODEDB_NODE = os.path.join(os.path.dirname(os.path.realpath(__file__)),
                            "..", "..", "src", "tools", "nodedb_node")
@@ -187,7 +188,7 @@ def node_whose_raft_worker_hangs_refuses(c):
     create_roles(c)
     worker = int(local(c, 3, "SELECT pid FROM pg_stat_activity "
                              "WHERE backend_type = 'nodedb raft worker'"))
-    os.kill(worker, signal.SIGSTOP)
+    stop_when_idle(worker)
     try:
         assert_refuses(c, 3, "unresponsive", "is not responding")
         equal(local(c, 3, "SELECT count(*) FROM nodedb.health WHERE may_stop"), "0")

@@ -27,12 +27,17 @@ def _is_in_event_loop(pid):
 
 def _stop_if_idle(pid):
     os.kill(pid, signal.SIGSTOP)
-    poll("the worker to stop", lambda: _read(pid, "stat").rpartition(")")[2].split()[0] == "T"
-         and not _read(pid, "syscall").startswith("running"))
+    poll("the process to stop", lambda: _read(pid, "stat").rpartition(")")[2].split()[0] == "T"
+         and not _read(pid, "syscall").startswith("running"), interval=0.001)
     if _is_in_event_loop(pid):
         return True
     os.kill(pid, signal.SIGCONT)
     return False
+
+
+def stop_when_idle(pid):
+    """Stop a server process. The caller resumes it with SIGCONT."""
+    poll("process %d to be idle" % pid, lambda: _stop_if_idle(pid), interval=0.002)
 
 
 @contextlib.contextmanager
@@ -42,7 +47,7 @@ def paused(c, node, worker):
                       "AND coalesce(datname = current_database(), true)",
                       "nodedb " + worker, consistency="local"))
     try:
-        poll("the worker to be idle", lambda: _stop_if_idle(pid))
+        stop_when_idle(pid)
         yield lambda: os.kill(pid, signal.SIGCONT)
     finally:
         os.kill(pid, signal.SIGCONT)
