@@ -15,6 +15,7 @@
  *     session/foreign.c        notes COPY and TRUNCATE of foreign tables
  *     apply/maintenance.c      says that a command holds locks which the applier needs; words its end
  *     others
+ *     session/drain_exit.c     ends the session of a drained node before a new transaction (also ExecutorStart)
  *     ddl/restore.c            refuses what a node cannot do without, before the log hears of the command
  *     ddl/hook.c               reserves and records the command; what is inside sees the catalogs of its place in the log
  *     sequence/utility.c       has the command draw the cluster's values
@@ -84,6 +85,7 @@
 #include "util/rights.h"
 #include "shared/read_index.h"
 #include "sequence/sequence.h"
+#include "session/drain_exit.h"
 #include "session/foreign.h"
 #include "session/session.h"
 #include "shards/online.h"
@@ -157,6 +159,7 @@ install_inner_hooks(void)
 	ddl_shards_init();
 	ddl_init();
 	ddl_restore_init();
+	drain_exit_init();
 }
 
 static void

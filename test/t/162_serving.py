@@ -274,6 +274,38 @@ def drain_accepts_sessions_until_the_load_balancer_has_noticed(c):
     await_service(c)
 
 
+@test
+def drain_ends_a_session_that_is_never_idle(c):
+    """With COMMIT AND CHAIN, the session is always inside a transaction block."""
+    create_roles(c)
+    make(c, "CREATE TABLE busy (id serial PRIMARY KEY)")
+    c.servers[2].configure("nodedb.drain_delay = 0")
+    c.servers[2].configure("nodedb.drain_timeout = -1")
+    os.kill(c.servers[2].pid(), signal.SIGHUP)
+    commits = []
+
+    def commit_until_disconnected():
+        try:
+            busy.execute("INSERT INTO busy DEFAULT VALUES")
+        except pq.Error as error:
+            return error
+        commits.append(busy.execute("COMMIT AND CHAIN"))
+        return None
+
+    with Session(c, 1) as administrator, c.connect(2) as busy:
+        busy.execute("BEGIN")
+        administrator.start("SELECT nodedb.drain_node(2)")
+        error = poll("the session to end", commit_until_disconnected, SECONDS)
+        equal("The statement was not run" in str(error), True, error)
+        equal(administrator.end(), "ok")
+    equal(c.value(1, "SELECT count(*) FROM busy"), str(len(commits)))
+    c.servers[2].configure("nodedb.drain_delay = '5s'")
+    c.servers[2].configure("nodedb.drain_timeout = '1min'")
+    os.kill(c.servers[2].pid(), signal.SIGHUP)
+    c.execute(1, "SELECT nodedb.resume_node(2)")
+    await_service(c)
+
+
 @long_test
 def damaged_node_refuses_only_while_another_node_is_ready(c):
     create_roles(c)

@@ -9,6 +9,7 @@
  *    A session is terminated with SQLSTATE 57P01 once it has been idle for a second. Pools test
  *    such a connection before they reuse it, but not one that was in use a moment ago.
  * 3. After another nodedb.drain_delay, a session is terminated between any two transactions.
+ *    A session that is never found idle ends itself (session/drain_exit.c).
  * 4. nodedb.drain_timeout after phase 2 began, all remaining sessions are terminated.
  *
  * Sessions that connect after phase 1 and accept stale reads, such as monitoring and
@@ -77,6 +78,7 @@ static uint32 end_sessions(TimestampTz since)
 	bool any_idle = TimestampDifferenceExceeds(since, now, nodedb_drain_delay);
 	uint32 n = 0;
 
+	pg_atomic_write_u64(&nodedb_health->drain_ends_older, any_idle ? (uint64) since : 0);
 	pgstat_clear_backend_activity_snapshot();
 	for (int i = 1; i <= pgstat_fetch_stat_numbackends(); i++)
 	{
@@ -118,6 +120,7 @@ uint32 drain_turn(void)
 	{
 		announced_at_ms = load_balancer_needs_notice() ? serving_clock_ms() : 0;
 		pg_atomic_write_u32(&nodedb_health->drain_refuses, 0);
+		pg_atomic_write_u64(&nodedb_health->drain_ends_older, 0);
 		pg_atomic_write_u32(&nodedb_health->drained, drained);
 		if (drained)
 			ereport(LOG,

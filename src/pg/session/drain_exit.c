@@ -1,0 +1,78 @@
+/*
+ * drain_exit.c: ends a busy session between two transactions while its node is drained.
+ *
+ * The raft worker terminates the sessions that it finds idle (raft_worker/drain.c), but it never
+ * finds those that start their next transaction at once. Such a session ends itself.
+ *
+ * Invariant: a session ends only at the first statement of a transaction, and only if that
+ * transaction belongs to a new message. So the client knows the outcome of all earlier transactions.
+ */
+#include "drain_exit.h"
+
+#include "databases.h"
+#include "health.h"
+
+#include "access/xact.h"
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "tcop/utility.h"
+
+static ExecutorStart_hook_type prev_executor_start = NULL;
+static ProcessUtility_hook_type prev_utility = NULL;
+
+/* The arrival time of the message that ended the last transaction, or 0 once the next one runs. */
+static TimestampTz ending_message = 0;
+
+static void note_transaction_end(XactEvent event, void *arg)
+{
+	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
+		ending_message = GetCurrentStatementStartTimestamp();
+}
+
+static bool must_leave(void)
+{
+	return pg_atomic_read_u32(&nodedb_health->drain_refuses) && MyBackendType == B_BACKEND &&
+		   MyStartTimestamp <= (TimestampTz) pg_atomic_read_u64(&nodedb_health->drain_ends_older) &&
+		   MyProcPid != (int) pg_atomic_read_u32(&nodedb_health->drain_caller) &&
+		   databases_current_is_replicated();
+}
+
+static void exit_if_drained(void)
+{
+	bool is_new_message;
+
+	/* The ROLLBACK of a failed transaction block still belongs to that transaction. */
+	if (ending_message == 0 || !IsTransactionState())
+		return;
+	is_new_message = ending_message != GetCurrentStatementStartTimestamp();
+	ending_message = 0;
+	if (is_new_message && must_leave())
+		ereport(FATAL, (errcode(ERRCODE_ADMIN_SHUTDOWN),
+						errmsg("terminating connection due to administrator command"),
+						errdetail("This node is drained. The statement was not run."),
+						errhint("Connect to another node.")));
+}
+
+static void executor_start(QueryDesc *query, int flags)
+{
+	exit_if_drained();
+	(prev_executor_start ? prev_executor_start : standard_ExecutorStart)(query, flags);
+}
+
+static void utility(PlannedStmt *plan, const char *text, bool read_only,
+					ProcessUtilityContext context, ParamListInfo params,
+					QueryEnvironment *environment, DestReceiver *dest, QueryCompletion *completion)
+{
+	exit_if_drained();
+	(prev_utility ? prev_utility : standard_ProcessUtility)(plan, text, read_only, context, params,
+															environment, dest, completion);
+}
+
+void drain_exit_init(void)
+{
+	RegisterXactCallback(note_transaction_end, NULL);
+	prev_executor_start = ExecutorStart_hook;
+	ExecutorStart_hook = executor_start;
+	prev_utility = ProcessUtility_hook;
+	ProcessUtility_hook = utility;
+}
