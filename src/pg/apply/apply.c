@@ -425,8 +425,7 @@ ApplyBody *apply_begin(ApplyTables *tables)
 	return a;
 }
 
-/* The next piece comes when the origin's client likes, and VACUUM would wait for a pinned page until then. */
-static void release_pins(ApplyBody *a)
+void apply_release_pins(ApplyBody *a)
 {
 	for (ApplyTable *table = a->open->first; table != NULL; table = table->next)
 		if (table->rel != NULL)
@@ -458,8 +457,6 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 				apply_recheck(&a->rechecks);
 		}
 		PopActiveSnapshot();
-		if (apply_ahead)
-			release_pins(a);
 	}
 	PG_CATCH();
 	{

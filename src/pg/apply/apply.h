@@ -28,6 +28,8 @@ extern ApplyTables *apply_tables_begin(void);
 extern void apply_tables_end(ApplyTables *tables);
 extern ApplyBody *apply_begin(ApplyTables *tables);
 extern void apply_feed(ApplyBody *body, ApplyFetch fetch, void *ctx);
+/* Call this before a long wait between two feeds, or VACUUM would wait for the pinned pages. */
+extern void apply_release_pins(ApplyBody *body);
 extern uint64 apply_end(ApplyBody *body);
 
 #endif

@@ -1,5 +1,5 @@
 /*
- * apply_internal.h: what apply.c (records) and apply_tuple.c (rows) share.
+ * apply_internal.h: declarations shared by the files that replay a write set.
  */
 #ifndef NODEDB_APPLY_INTERNAL_H
 #define NODEDB_APPLY_INTERNAL_H
@@ -14,7 +14,7 @@
 #include "capture/compressed.h"
 #include "capture/writeset_internal.h"
 
-/* A column's value as it stands in the body; data points into the record. */
+/* A column's value in a write set. `data` points into the record. */
 typedef struct WireValue
 {
 	ValueForm form;
@@ -41,18 +41,18 @@ typedef struct ValueReader ValueReader;
 typedef struct ApplyColumn
 {
 	Column column;
-	ValueReader *reader; /* VALUE_TEXT: made at the first value */
+	ValueReader *reader; /* for VALUE_TEXT; created at the first value */
 } ApplyColumn;
 
-/* A row that a deferrable constraint let in, though it may have a duplicate. */
+/* A row that may have a duplicate under a deferrable constraint. */
 typedef struct ApplyRecheck
 {
 	Oid index;
-	Oid file; /* of the table, then */
+	Oid file; /* the table's file at that time */
 	ItemPointerData tid;
 } ApplyRecheck;
 
-/* Of one body. */
+/* The rechecks of one body. */
 typedef struct ApplyRechecks
 {
 	MemoryContext cx;
@@ -82,18 +82,15 @@ typedef struct ApplyTable
 	TupleTableSlot *found;	 /* the row that a search has found */
 	TupleTableSlot *changed; /* its new version */
 	bool writable;			 /* the table lock is one for changes, and its indexes are open */
-	SnapshotData
-		dirty; /* the search sees rows of others that are still in doubt, to wait for them */
+	SnapshotData dirty;		 /* shows uncommitted rows, so that a search can wait for them */
 
-	Relation
-		index; /* the next one, or else a unique index that leaves few rows to compare with an image; may be NULL */
+	Relation index;		/* `identity`, a unique index that narrows an image search, or NULL */
 	Relation identity;	/* index by which rows are found; NULL: by their image */
 	IndexScanDesc scan; /* of `index` */
 	int n_keys;
 	ScanKeyData keys[INDEX_MAX_KEYS];
 	int key_columns[INDEX_MAX_KEYS]; /* positions in columns */
-	BlockNumber
-		near; /* where the next search without an index begins: the block of the row that the last one found */
+	BlockNumber near;				 /* a search without an index begins at the last match */
 
 	MemoryContext batch_cx; /* values of the rows that wait for insertion */
 	TupleTableSlot **batch; /* cap: APPLY_BATCH_ROWS, created when needed */
@@ -106,35 +103,38 @@ typedef struct ApplyTable
 #define APPLY_BATCH_ROWS 500
 #define APPLY_BATCH_BYTES (256 * 1024)
 
-/* Who wrote the rows, and under which search path: what the last 'P' record of a body says (apply_rights.c). */
+/* The role and search path from the body's last 'P' record (apply_rights.c). */
 typedef struct ApplyWriter
 {
-	char *path; /* NULL: there was none */
-	Oid role;	/* InvalidOid: the table's owner stands for him */
+	char *path; /* NULL if there was no such record */
+	Oid role;	/* InvalidOid means the table's owner */
 } ApplyWriter;
 
 extern const ApplyWriter *apply_writer; /* of the body that is being read */
 extern void apply_writer_read(ApplyWriter *writer, const char *bytes, Size len);
 
-/* Around what evaluates expressions of a table's indexes, or looks into them. Values are read outside of it, under pinned settings. */
+/*
+ * These enclose code that searches a table's indexes or evaluates their expressions. Values are read
+ * outside of them, under fixed settings.
+ */
 extern Rights apply_as_writer(Relation rel);
 extern void apply_as_end(const Rights *before);
 
-/* Only the path: around schema changes. Whoever makes one may do with the table what he wants. */
+/* These enclose a schema change. They set only the path, because its role controls the table. */
 extern int apply_path_begin(void);
 extern void apply_path_end(int level);
 
-/* An attempt has ended: with its entry applied; or, in PG_CATCH(), by an error, which may have been the writer's rights. */
+/* Call one when an attempt ends. The second is for PG_CATCH(): the writer may lack a privilege. */
 extern void apply_writer_done(void);
 extern void apply_writer_failed(void);
 
-/* To change rows, or only to lock some; a table open for the second becomes open for the first. */
+/* Without `writable`, rows can only be locked. A second call can make the table writable. */
 extern void apply_table_open(ApplyTable *table, bool writable);
 extern void apply_table_close(ApplyTable *table);
 /* Between two records, only the table's index scan has pinned pages. */
 extern void apply_table_release_pins(ApplyTable *table);
 
-/* Reads text of a type as its output function writes it, without the constraints of domains. Lives in cx, like what it looks up. */
+/* A reader parses a type's output text without checking domain constraints. It lives in cx. */
 extern ValueReader *value_reader(Oid typid, MemoryContext cx);
 extern Datum value_read(ValueReader *reader, char *text);
 
@@ -143,14 +143,14 @@ static inline WireMethod apply_default_method(const ApplyTable *table, const Wir
 	return table->n_columns > 0 ? tuple[0].default_method : WIRE_METHOD_NONE;
 }
 
-/* Add a row to the waiting ones, which have the same default method; true when it is time to apply_flush(). */
+/* Add a row to a batch with the same default method. Returns true if the batch is full. */
 extern bool apply_insert(ApplyTable *table, const WireValue *tuple);
 /* Insert the waiting rows. */
 extern void apply_flush(ApplyTable *table);
 /* Find the row by key columns or by its whole image and replace it. */
 extern void apply_update(ApplyTable *table, const WireValue *search, SearchForm form,
 						 const WireValue *tuple);
-/* moved: the row went to another partition, which heap reports to sessions that find the old version. */
+/* moved: the row went to another partition. Heap reports that to sessions that find it here. */
 extern void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, bool moved);
 
 /* ---- apply_held.c ---- */
@@ -175,7 +175,7 @@ extern void apply_held_find(const ApplyTable *table, const WireValue *tuple, Hel
 extern void apply_held_remember(HeldRow *row, LockTupleMode mode, ItemPointer tid);
 extern void apply_held_forget(const HeldRow *row);
 
-/* Find the row and lock it to the end of the transaction, as its origin did. `held` is from apply_held_find(). */
+/* Find the row and lock it, as its origin did. `held` is from apply_held_find(). */
 extern void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form,
 					   LockTupleMode mode, HeldRow *held);
 
@@ -186,21 +186,24 @@ extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, 
 									   bool summaries);
 
 /*
- * apply_repair.c. Both do nothing unless the table is out of service (damage.h), or is taken out because of apply_entry_stands.
+ * apply_repair.c. Both do nothing unless the table is out of service (damage.h), or is taken out
+ * because of apply_entry_stands.
  *
- * apply_supply_row() inserts a placeholder for a row that `search` did not find, and returns true if it did.
- * apply_remove_conflicts() deletes the rows, other than `replaced`, that would keep `slot` out of a unique or exclusion index.
+ * apply_supply_row() inserts a placeholder for a row that `search` did not find, and returns true
+ * if it did.
+ * apply_remove_conflicts() deletes the rows, other than `replaced`, that would keep `slot` out of a
+ * unique or exclusion index.
  */
 extern bool apply_supply_row(ApplyTable *table, const WireValue *search);
 extern void apply_remove_conflicts(ApplyTable *table, TupleTableSlot *slot, ItemPointer replaced);
 
-/* Note what an index that was changed for the row at tid wants to see again at the end of the entry. */
+/* Remember that these indexes must check the row at `tid` again at the end of the entry. */
 extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid,
 							  List *indexes);
-/* Look at all of it; waits for rows in doubt, ereports a duplicate. No row waits to be inserted. */
+/* Run the rechecks, after all batches are flushed. Waits for uncommitted rows. */
 extern void apply_recheck(ApplyRechecks *rechecks);
 
-/* The body does not fit this replica: ereports. */
+/* Raises the error that the body does not fit this replica. */
 pg_noreturn extern void apply_damaged(const ApplyTable *table, const char *what);
 
 #endif

@@ -246,7 +246,11 @@ void apply_table_release_pins(ApplyTable *table)
 	MemoryContext old = MemoryContextSwitchTo(table->cx);
 
 	if (table->scan != NULL)
-		index_rescan(table->scan, NULL, table->scan->numberOfKeys, NULL, 0);
+	{
+		index_endscan(table->scan);
+		table->scan = NULL;		/* in case the next call fails */
+		table->scan = pg_index_beginscan(table->rel, table->index, &table->dirty, table->n_keys);
+	}
 	MemoryContextSwitchTo(old);
 }
 

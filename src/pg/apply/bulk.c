@@ -250,6 +250,7 @@ replay_piece(Parts *all, const BulkPiece *piece)
 	/* At its turn it is the applier: who is in its way can be told of which table. */
 	apply_ahead = look() != BULK_TURN;
 	apply_feed(part->body, fetch_entry, &reader);
+	apply_release_pins(part->body);
 }
 
 /* Until it is our turn, and all pieces are replayed. */
