@@ -7,34 +7,25 @@ Each safeguard is also switched off (nodedb.debug_read_bug), to show that the te
 stale read.
 """
 import contextlib
-import os
-import signal
 
 from harness import Error, equal, fails, long_test, main, poll, setup, test
+from pq import Connection
 from scenario import SKIP_LOCKS, local, make, metric, overtake
+from workers import paused
 
-setup(nodes=3, init_options="data_groups => 2")
+# Sessions wait for as long as a test keeps a worker stopped.
+setup(nodes=3, init_options="data_groups => 2",
+      conf=["nodedb.commit_timeout = 120000", "max_prepared_transactions = 2"])
 
 LEADER, FOLLOWER, OTHER = 1, 2, 3
 READ = "SELECT v FROM item WHERE id = 1"
 READ_FAR = "SELECT v FROM far WHERE id = 1"
+READ_OBJECT = "SELECT lo_get(4711)"
 AT_LEVEL = "SET nodedb.read_consistency = transaction"
 
 
 def bug(name):
     return "SET nodedb.debug_read_bug = " + name
-
-
-@contextlib.contextmanager
-def paused(c, node, worker):
-    """Stop the node's "raft worker" or "applier". Yields a function that resumes it early."""
-    query = "SELECT pid FROM pg_stat_activity WHERE backend_type = $1"
-    pid = int(local(c, node, query, "nodedb " + worker))
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        yield lambda: os.kill(pid, signal.SIGCONT)
-    finally:
-        os.kill(pid, signal.SIGCONT)
 
 
 @contextlib.contextmanager
@@ -76,11 +67,25 @@ def outcome(session):
 
 
 def restore_leader(c):
+    """Balancing moves a group only from a node that leads all groups, so this placement lasts."""
+    placement = {0: OTHER, 1: LEADER, 2: LEADER}
+
+    def place():
+        for group, node in placement.items():
+            c.lead(group, node)
+        # A node that was paused may not know yet that it has been replaced.
+        return all(c.leader(group, of=observer) == node
+                   for group, node in placement.items() for observer in c)
+
     c.wait_ready()
-    c.lead(0, OTHER)  # a node that leads all groups would soon give one away
-    for group in (1, 2):
-        c.lead(group, LEADER)
+    poll("the placement of the leaders", place)
     c.wait_caught_up()
+
+
+def read_and_confirm(c, session):
+    value = session.value(READ)
+    equal(c.value(LEADER, READ), value)  # this round confirms the read before it
+    return value
 
 
 @test
@@ -89,46 +94,43 @@ def tables_are_created(c):
         CREATE TABLE item (id int PRIMARY KEY, v int);
         CREATE TABLE far (id int PRIMARY KEY, v int);
         CREATE TABLE note (id int REFERENCES item, what text);
+        CREATE TABLE late_note (id int REFERENCES item DEFERRABLE INITIALLY DEFERRED);
+        CREATE FUNCTION refuse() RETURNS int IMMUTABLE LANGUAGE plpgsql
+            AS $$ BEGIN RAISE 'value %', (SELECT v FROM item WHERE id = 1); END $$;
         CREATE TABLE mutex (id int PRIMARY KEY);
         CREATE TABLE done (what text)""", "SELECT nodedb.place_table('far', 2)",
          "INSERT INTO item VALUES (1, 0); INSERT INTO far VALUES (1, 0)",
-         "INSERT INTO mutex VALUES (1)")
+         "INSERT INTO mutex VALUES (1)", "SELECT lo_from_bytea(4711, 'text')")
     restore_leader(c)
 
 
 @test
 def leader_takes_one_round_and_validates_at_commit(c):
-    """Rounds of background workers count as well, so this compares many transactions."""
-    count = 20
+    """Rounds of background workers count as well, so this waits for an undisturbed transaction."""
+    def count_rounds(last):
+        before = metric(c, LEADER, "nodedb_read_rounds_total")
+        for sql in ("BEGIN", READ, READ, READ, READ, last, "COMMIT"):
+            session.execute(sql)
+        rounds = metric(c, LEADER, "nodedb_read_rounds_total") - before
+        equal(rounds > 0, True, "the first read takes a round")
+        return rounds
+
     with c.connect(LEADER) as session:
-        for last, rounds_each in (("INSERT INTO done VALUES ('counted')", 1), (READ, 2)):
-            before = metric(c, LEADER, "nodedb_read_rounds_total")
-            for _ in range(count):
-                for sql in ("BEGIN", READ, READ, READ, READ, last, "COMMIT"):
-                    session.execute(sql)
-            rounds = metric(c, LEADER, "nodedb_read_rounds_total") - before
-            if not count <= rounds < count * (rounds_each + 0.75):
-                raise AssertionError("%d rounds, %d transactions: %s" % (rounds, count, last))
+        poll("one round", lambda: count_rounds("INSERT INTO done VALUES ('counted')") == 1)
+        poll("at most two rounds", lambda: count_rounds(READ) <= 2)
 
 
 @test
 def deferred_read_waits_for_the_applier(c):
-    def read_in_time(session):
-        """The value, or None if the read waits."""
-        session.execute("SAVEPOINT s; SET LOCAL statement_timeout = 200")
-        try:
-            return session.value(READ)
-        except Error:
-            return None
-        finally:
-            session.execute("ROLLBACK TO s")
-
+    # Until the leader has committed the follower's entry, even the planted bug takes a round.
+    attempt = "ROLLBACK TO s; SET LOCAL statement_timeout = 200; " + READ
     with contextlib.ExitStack() as stack:
         correct = begin(c, stack, LEADER)
         buggy = begin(c, stack, LEADER, bug("no_wait"))
+        buggy.execute("SAVEPOINT s")
         with paused(c, LEADER, "applier") as resume:
             new = increment(c, FOLLOWER)
-            equal(int(poll("the planted bug to show", lambda: read_in_time(buggy))), int(new) - 1)
+            equal(int(poll("the planted bug to show", lambda: buggy.value(attempt))), int(new) - 1)
             correct.send(READ)
             wait_until_waiting(c, LEADER, correct)
             resume()
@@ -149,6 +151,10 @@ ENDINGS = {
     "error": ((), "SELECT v / 0 FROM item", "40001"),
     "foreign key": ((), "INSERT INTO note VALUES (77)", "40001"),
     "raise": ((), "DO $$ BEGIN RAISE 'no'; END $$", "40001"),
+    "constraint checked early": (
+        (), "INSERT INTO late_note VALUES (77); SET CONSTRAINTS ALL IMMEDIATE", "40001"),
+    "caught error": ((), "DO $$ BEGIN PERFORM refuse(); EXCEPTION WHEN raise_exception THEN END $$;"
+                     "COMMIT", "40001"),
     "exported snapshot": ((), "SELECT pg_export_snapshot()", "40001"),
     "planted, read only": ((bug("no_confirmation"),), "COMMIT", "ok"),
     "planted, entry": ((bug("any_term"),), "INSERT INTO done VALUES ('planted'); COMMIT", "ok"),
@@ -162,8 +168,7 @@ def deposed_leader_commits_no_stale_read(c):
         sessions = {name: begin(c, stack, LEADER, SKIP_LOCKS, *ending[0])
                     for name, ending in ENDINGS.items()}
         late, confirmed = begin(c, stack, LEADER), begin(c, stack, LEADER)
-        old = confirmed.value(READ)
-        equal(c.value(LEADER, READ), old)  # this round confirms the read before it
+        old = read_and_confirm(c, confirmed)
         first, first_buggy = (stack.enter_context(c.connect(LEADER)) for _ in range(2))
         first_buggy.execute(bug("no_first_round"))
         with deposed(c):
@@ -175,7 +180,7 @@ def deposed_leader_commits_no_stale_read(c):
                 equal(session.value("SAVEPOINT s; " + READ), old)
                 session.send(ENDINGS[name][1])
             for name, session in sessions.items():
-                if name != "planted, read only":
+                if bug("no_confirmation") not in ENDINGS[name][0]:
                     wait_until_waiting(c, LEADER, session)
         equal({name: outcome(session) for name, session in sessions.items()},
               {name: ending[2] for name, ending in ENDINGS.items()})
@@ -187,6 +192,85 @@ def deposed_leader_commits_no_stale_read(c):
           [("confirmed",), ("planted",)])
     equal(c.value(OTHER, "SELECT count(*) FROM far"), "1")
     restore_leader(c)
+
+
+@test
+def errors_are_unchanged_while_the_leader_stays(c):
+    with c.connect(LEADER) as session:
+        for sqlstate, sql in (("P0001", "SELECT refuse()"),
+                              ("23503", "INSERT INTO late_note VALUES (77); COMMIT")):
+            session.execute("BEGIN; " + READ)
+            session.execute(READ)
+            fails(sqlstate, session.execute, sql)
+            session.execute("ROLLBACK")
+
+
+@long_test
+def error_is_withheld_if_its_reads_stay_unconfirmed(c):
+    with contextlib.ExitStack() as stack:
+        session = begin(c, stack, LEADER)
+        with paused(c, LEADER, "raft worker"):
+            session.execute("SET nodedb.commit_timeout = 100")
+            error = fails("57P03", session.execute, "INSERT INTO note VALUES (77)")
+            equal((error.table, error.constraint), (None, None))
+    restore_leader(c)
+
+
+def end_in_both_cases(c, prepare):
+    """
+    Outcomes of a transaction with a deferred read: at a leader that stays, at a deposed leader, and
+    there with the planted bug. prepare(session, name) reads and returns the last statement.
+    """
+    outcomes = {}
+    with contextlib.ExitStack() as stack:
+        sessions = {name: stack.enter_context(c.connect(LEADER))
+                    for name in ("healthy", "stale", "planted")}
+        sessions["planted"].execute(bug("no_confirmation"))
+        for session in sessions.values():
+            session.execute("BEGIN; " + READ_OBJECT)
+        sessions["healthy"].send(prepare(sessions["healthy"], "healthy"))
+        outcomes["healthy"] = outcome(sessions["healthy"])
+        with deposed(c):
+            for name in ("stale", "planted"):
+                sessions[name].send(prepare(sessions[name], name))
+            outcomes["planted"] = outcome(sessions["planted"])
+            wait_until_waiting(c, LEADER, sessions["stale"])
+        outcomes["stale"] = outcome(sessions["stale"])
+    restore_leader(c)
+    return outcomes
+
+
+@long_test
+def deposed_leader_prepares_no_stale_read(c):
+    """A transaction that has read a replicated table cannot prepare, so read a large object."""
+    def prepare(session, name):
+        session.execute(READ_OBJECT)
+        return "PREPARE TRANSACTION '%s'" % name
+
+    equal(end_in_both_cases(c, prepare), {"healthy": "ok", "stale": "40001", "planted": "ok"})
+    prepared = c.execute(LEADER, "SELECT gid FROM pg_prepared_xacts ORDER BY 1")
+    for name, in prepared:
+        c.execute(LEADER, "ROLLBACK PREPARED '%s'" % name)
+    equal(prepared, [("healthy",), ("planted",)])
+
+
+@long_test
+def foreign_server_commits_no_stale_read(c):
+    """The foreign server is a node-local database of another node. It commits before this node."""
+    def prepare(session, name):
+        session.execute("INSERT INTO bill SELECT '%s' FROM item WHERE id = 1" % name)
+        return "COMMIT"
+
+    with Connection(c.dsn(OTHER).replace("dbname=nodedb", "dbname=unrelated")) as other:
+        other.execute("CREATE TABLE bill (what text)")
+        address = other.execute("SELECT host(inet_server_addr()), inet_server_port()")[0]
+        make(c, "CREATE EXTENSION postgres_fdw",
+             "CREATE SERVER other FOREIGN DATA WRAPPER postgres_fdw"
+             " OPTIONS (host '%s', port '%s', dbname 'unrelated')" % address,
+             "CREATE USER MAPPING FOR CURRENT_USER SERVER other OPTIONS (user 'postgres')",
+             "CREATE FOREIGN TABLE bill (what text) SERVER other")
+        equal(end_in_both_cases(c, prepare), {"healthy": "ok", "stale": "40001", "planted": "ok"})
+        equal(other.execute("SELECT what FROM bill ORDER BY 1"), [("healthy",), ("planted",)])
 
 
 @test
