@@ -165,6 +165,10 @@ ENDINGS = {
 def deposed_leader_commits_no_stale_read(c):
     """The raft worker is stopped, so a read that succeeds has taken no round."""
     with contextlib.ExitStack() as stack:
+        earlier = begin(c, stack, LEADER)
+        read_and_confirm(c, earlier)
+        c.lead(1, FOLLOWER)  # the term that is lost below is a later one
+        restore_leader(c)
         sessions = {name: begin(c, stack, LEADER, SKIP_LOCKS, *ending[0])
                     for name, ending in ENDINGS.items()}
         late, confirmed = begin(c, stack, LEADER), begin(c, stack, LEADER)
@@ -188,6 +192,7 @@ def deposed_leader_commits_no_stale_read(c):
         equal(late.value(READ), new)
         fails("40001", late.execute, "INSERT INTO done VALUES ('stale'); COMMIT")
         confirmed.execute("INSERT INTO done VALUES ('confirmed'); COMMIT")
+        earlier.execute("COMMIT")
     equal(c.execute(OTHER, "SELECT what FROM done WHERE what <> 'counted' ORDER BY 1"),
           [("confirmed",), ("planted",)])
     equal(c.value(OTHER, "SELECT count(*) FROM far"), "1")
@@ -213,6 +218,28 @@ def error_is_withheld_if_its_reads_stay_unconfirmed(c):
             session.execute("SET nodedb.commit_timeout = 100")
             error = fails("57P03", session.execute, "INSERT INTO note VALUES (77)")
             equal((error.table, error.constraint), (None, None))
+    restore_leader(c)
+
+
+@long_test
+def outcome_of_a_read_survives_later_lost_terms(c):
+    """A node remembers eight lost terms. It then treats all older reads as lost."""
+    with contextlib.ExitStack() as stack:
+        confirmed, lost, forgotten = (begin(c, stack, LEADER) for _ in range(3))
+        read_and_confirm(c, confirmed)
+        with deposed(c):
+            lost.execute(READ)
+            forgotten.execute(READ)
+        for number in range(8):
+            restore_leader(c)
+            if number == 7:
+                confirmed.execute("COMMIT")
+                fails("40001", lost.execute, "COMMIT")
+            session = begin(c, stack, LEADER)
+            with deposed(c):
+                session.execute(READ)
+            fails("40001", session.execute, "COMMIT")
+        fails("40001", forgotten.execute, "COMMIT")
     restore_leader(c)
 
 

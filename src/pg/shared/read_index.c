@@ -36,15 +36,22 @@
 #include "utils/wait_event.h"
 
 #define APART_US_MAX 20000
+#define LOST_TERMS_MAX 8
+
+/* A term that ended while some of its deferred reads were open. */
+typedef struct LostTerm
+{
+	uint64 term;	  /* 0: unused */
+	uint64 confirmed; /* reads up to this moment were confirmed in time */
+} LostTerm;
 
 /* The deferred reads of one group, by their moments. */
 typedef struct Deferrals
 {
-	uint64 newest;	  /* in the term that this node leads; 0: none */
-	uint64 confirmed; /* reads up to this moment, in that term */
-	/* The last term that ended with open reads, and its `confirmed`. Earlier terms are forgotten. */
-	uint64 lost_term;
-	uint64 lost_after;
+	uint64 newest;				   /* in the term that this node leads; 0: none */
+	uint64 confirmed;			   /* reads up to this moment, in that term */
+	LostTerm lost[LOST_TERMS_MAX]; /* newest first */
+	uint64 forgotten_term; /* the newest that has left `lost`; all reads up to it count as lost */
 } Deferrals;
 
 typedef struct Rounds
@@ -287,6 +294,14 @@ bool read_index_defer(NdGroupId group, DeferredRead *read, uint64 *index)
 	return possible;
 }
 
+static bool is_lost(const Deferrals *d, const DeferredRead *read)
+{
+	for (int i = 0; i < LOST_TERMS_MAX; i++)
+		if (d->lost[i].term == read->term)
+			return read->moment > d->lost[i].confirmed;
+	return read->term <= d->forgotten_term;
+}
+
 DeferredState read_index_deferred_state(NdGroupId group, const DeferredRead *read)
 {
 	const Deferrals *d = &rounds->groups[group].deferrals;
@@ -297,8 +312,7 @@ DeferredState read_index_deferred_state(NdGroupId group, const DeferredRead *rea
 	lock();
 	if (read->term == rounds->groups[group].lease.leads && read->moment > d->confirmed)
 		state = DEFERRED_OPEN;
-	else if (read->term < d->lost_term ||
-			 (read->term == d->lost_term && read->moment > d->lost_after))
+	else if (is_lost(d, read))
 		state = DEFERRED_LOST;
 	unlock();
 	return state;
@@ -334,8 +348,9 @@ void read_index_set_lease(NdGroupId group, NodeLease lease)
 		/* A leadership transfer confirms all reads of the term that it ends. */
 		if (d->newest > d->confirmed && lease.handed_over != led)
 		{
-			d->lost_term = led;
-			d->lost_after = d->confirmed;
+			d->forgotten_term = d->lost[LOST_TERMS_MAX - 1].term;
+			memmove(&d->lost[1], &d->lost[0], sizeof(d->lost) - sizeof(d->lost[0]));
+			d->lost[0] = (LostTerm){.term = led, .confirmed = d->confirmed};
 		}
 		d->newest = 0;
 	}
