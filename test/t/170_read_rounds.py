@@ -151,12 +151,14 @@ ENDINGS = {
     "error": ((), "SELECT v / 0 FROM item", "40001"),
     "foreign key": ((), "INSERT INTO note VALUES (77)", "40001"),
     "raise": ((), "DO $$ BEGIN RAISE 'no'; END $$", "40001"),
+    "planning": ((), "SELECT refuse()", "40001"),
     "constraint checked early": (
         (), "INSERT INTO late_note VALUES (77); SET CONSTRAINTS ALL IMMEDIATE", "40001"),
     "caught error": ((), "DO $$ BEGIN PERFORM refuse(); EXCEPTION WHEN raise_exception THEN END $$;"
                      "COMMIT", "40001"),
     "exported snapshot": ((), "SELECT pg_export_snapshot()", "40001"),
     "planted, read only": ((bug("no_confirmation"),), "COMMIT", "ok"),
+    "planted, error": ((bug("no_confirmation"),), "SELECT refuse()", "P0001"),
     "planted, entry": ((bug("any_term"),), "INSERT INTO done VALUES ('planted'); COMMIT", "ok"),
 }
 

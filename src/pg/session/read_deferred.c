@@ -18,8 +18,10 @@
  * Invariants:
  * 1. A transaction commits or prepares only if all its deferred reads are confirmed, including those
  *    of subtransactions that were rolled back. The same holds for its foreign servers.
- * 2. An error that stale rows could have caused is reported only after confirmation, except for the
- *    errors of deferred triggers. An exported snapshot is confirmed as well.
+ * 2. If planning, running a plan or a utility statement raises an error that stale rows could have
+ *    caused, it is reported only after confirmation. An exported snapshot is confirmed as well.
+ *    PostgreSQL has no hook around the deferred triggers of a COMMIT, and confirming before they
+ *    fire would cost every such transaction a round, so their errors are reported at once.
  * 3. A confirmed read confirms the earlier reads of its term, so one record for each group is
  *    enough. A record is replaced only by one of the same term, unless it is confirmed.
  */
@@ -32,10 +34,12 @@
 #include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "optimizer/planner.h"
 #include "storage/lwlock.h"
 #include "storage/proc.h"
 #include "utils/memutils.h"
 
+static planner_hook_type prev_planner = NULL;
 static ExecutorRun_hook_type prev_executor_run = NULL;
 static ExecutorFinish_hook_type prev_executor_finish = NULL;
 static ProcessUtility_hook_type prev_utility = NULL;
@@ -225,6 +229,16 @@ static void confirm_error(MemoryContext context)
 		PG_END_TRY();                                                                              \
 	} while (0)
 
+/* The planner evaluates functions with constant arguments, and they may read tables. */
+static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
+{
+	PlannedStmt *plan;
+
+	CONFIRMING_ERRORS(
+		plan = (prev_planner ? prev_planner : standard_planner)(query, text, options, params));
+	return plan;
+}
+
 static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 {
 	CONFIRMING_ERRORS(pg_executor_run(prev_executor_run, query, direction, count, once));
@@ -247,6 +261,8 @@ static void utility(PlannedStmt *plan, const char *text, bool read_only,
 /* read.c has installed its hooks before. */
 void read_deferred_init(void)
 {
+	prev_planner = planner_hook;
+	planner_hook = plan_query;
 	prev_executor_run = ExecutorRun_hook;
 	ExecutorRun_hook = executor_run;
 	prev_executor_finish = ExecutorFinish_hook;
