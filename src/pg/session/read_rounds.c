@@ -58,7 +58,8 @@ void read_rounds_expire_earlier(void)
 
 /*
  * A holder on this node is waited for in PostgreSQL's lock manager, which has no hook. It sets
- * waitLockMode when a wait begins, never resets it, and reads it only during a wait.
+ * waitLockMode when a wait begins, never resets it, and reads it only during a wait. After an
+ * error, a wait lasts until the abort, so the field must not change while waitLock is set.
  */
 static void notice_lock_waits(void)
 {
@@ -67,7 +68,8 @@ static void notice_lock_waits(void)
 	if (MyProc->waitLockMode == NoLock && lock_waiting_count() == noticed_count)
 		return;
 	noticed_count = lock_waiting_count();
-	MyProc->waitLockMode = NoLock;
+	if (MyProc->waitLock == NULL)
+		MyProc->waitLockMode = NoLock;
 	read_rounds_expire();
 }
 
