@@ -409,6 +409,25 @@ def level_transaction_takes_a_new_round_after_a_lock(c):
 
 
 @test
+def level_transaction_takes_a_new_round_after_lock_table(c):
+    """None of these statements waits. The change is in another group than the locked tables."""
+    locks = ("mutex IN ACCESS SHARE MODE", "mutex IN ROW SHARE MODE", "mutex IN ROW EXCLUSIVE MODE",
+             "done IN SHARE MODE NOWAIT")
+    with contextlib.ExitStack() as stack:
+        sessions = [begin(c, stack, FOLLOWER, AT_LEVEL) for _ in locks]
+        buggy = begin(c, stack, FOLLOWER, AT_LEVEL, bug("no_expiry"))
+        for session, lock in zip(sessions + [buggy], locks + locks[:1]):
+            session.execute("LOCK TABLE " + lock)
+        with paused(c, FOLLOWER, "applier"):
+            new = increment(c, LEADER, "far")
+            equal(int(buggy.value(READ_FAR)), int(new) - 1)
+            for session in sessions:
+                session.send(READ_FAR)
+                wait_until_waiting(c, FOLLOWER, session)
+        equal([session.result() for session in sessions], [[(new,)]] * len(locks))
+
+
+@test
 def level_transaction_confirms_a_missing_parent_and_a_duplicate(c):
     c.execute(LEADER, "INSERT INTO item VALUES (3, 0)")
     with contextlib.ExitStack() as stack:

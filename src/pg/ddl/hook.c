@@ -283,6 +283,7 @@ run_lock(UtilityCall *call, LockStmt *stmt)
 	run(call);
 	ddl_lock_tables_of_views(stmt);
 	ship_locks(stmt);
+	read_rounds_expire();		/* even without a wait, as for an advisory lock */
 }
 
 static void

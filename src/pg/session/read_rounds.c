@@ -12,8 +12,8 @@
  * Invariants:
  * 1. The first read from each group takes a round at both levels. So even a transaction that rolls
  *    back sees every commit that was acknowledged before that read.
- * 2. At level "transaction", a statement that begins after a lock wait uses a round that began
- *    after the wait.
+ * 2. At level "transaction", a statement that begins after a lock wait, after LOCK TABLE or after an
+ *    advisory lock was granted uses a round that began later.
  */
 #include "read_internal.h"
 
