@@ -222,7 +222,7 @@ def stop_at(c, node, event):
     c.servers[node].configure("nodedb.stop_at = '%s'" % event)
 
 
-@test
+@long_test
 def the_server_is_killed_at_every_step(c):
     c.drop_other_database(3)
     for event in STEPS:

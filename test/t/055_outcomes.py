@@ -277,7 +277,7 @@ def keys_are_of_their_role(c):
 	fails("42501", c.execute, 1, "SET SESSION AUTHORIZATION clerk; SELECT * FROM nodedb.idempotency_keys")
 
 
-@test
+@long_test
 def client_that_lost_its_node_repeats_on_another(c):
 	"""Whatever had become of the first attempt, in the end it is there once."""
 	for event in ("before-propose", "proposed", "granted", "before-turn", "in-turn", "before-advance"):

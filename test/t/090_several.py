@@ -225,7 +225,7 @@ def leaders_are_killed_between_steps(c):
 	same_everywhere(c, "spread")
 
 
-@test
+@long_test
 def all_are_killed_with_open_markers(c):
 	"""A group's leader is frozen: its part is missing, the others' MARKERs are open. All nodes are killed then; after the restart it is decided, one way."""
 	for frozen in (2, 3):
@@ -253,7 +253,7 @@ def all_are_killed_with_open_markers(c):
 	same_everywhere(c, "spread")
 
 
-@test
+@long_test
 def replayed_after_a_crash(c):
 	"""A server that crashes loses the newest of its commits: of each transaction all parts or none, and what was lost comes back."""
 	for _ in range(2):

@@ -90,7 +90,7 @@ def workers_end_behind_the_verdict(other):
     other.execute(1, "SELECT pg_terminate_backend(pid) FROM pg_stat_subscription")
 
 
-@test
+@long_test
 def a_copy_beside_writers_has_what_the_slot_does_not_bring(c):
     publish(c, "copied")
     with Cluster(nodes=1) as other, Writer(c, "copied") as writer:

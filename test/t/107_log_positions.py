@@ -6,7 +6,7 @@ import signal
 import subprocess
 import threading
 
-from harness import LONG, PACE, Error, equal, fails, main, poll, setup, test
+from harness import LONG, PACE, Error, equal, fails, long_test, main, poll, setup, test
 from postgres import BIN
 from pq import Connection
 import manual
@@ -106,7 +106,7 @@ class Writers:
                 rest.wait(0.1)
 
 
-@test
+@long_test
 def the_node_that_serves_it_is_killed(c):
     """Again and again, under load: nothing is missing, nothing comes twice, or in another order."""
     empty_load(c)
@@ -289,7 +289,7 @@ def a_slot_of_the_same_name_is_another_one(c):
     c.execute(1, "SELECT nodedb.drop_slot('again')")
 
 
-@test
+@long_test
 def who_is_gone_keeps_no_more_than_the_bound(c):
     """Half of it is a warning; then the slot goes, on each node by itself, at last everywhere."""
     def write(nodes, mb):
