@@ -7,24 +7,28 @@ statement, it notes the highest value that has been acknowledged. These reads mu
 - at level "strong", every read of a transaction that commits, by the value before that read;
 - at both levels, every read, by the value before the transaction's first read of that table.
 
+Between its statements, a reader waits for more writes. So a fault usually finds it in the middle of
+a transaction, and it reads again as soon as a new leader has committed something.
+
 With a planted bug (nodedb.debug_read_bug), the same check must fail. Needs root.
 """
 import contextlib
 import os
 import random
-import signal
 import threading
 import time
 
 from harness import PACE, Error, equal, long_program, main, poll, setup, test
-from scenario import SKIP_LOCKS, local, make
+from scenario import SKIP_LOCKS, make
+from workers import paused
 
 long_program()
 setup(nodes=3, netns=True, init_options="data_groups => 2", conf=["nodedb.commit_timeout = 5000"])
 
 TABLES = ("near", "far")
 BUGS = ("no_first_round", "no_wait", "no_confirmation", "any_term")
-FAULT_COUNT = int(os.environ.get("HISTORY_FAULTS", "24"))
+FAULTS = ("raft worker", "partition", "raft worker", "server", "applier")
+FAULT_COUNT = int(os.environ.get("HISTORY_FAULTS", "10"))
 
 
 class History:
@@ -37,7 +41,8 @@ class History:
         self.commits = dict.fromkeys(kinds, 0)
         self.stale = {kind: [] for kind in kinds}
         self.errors = []
-        self.lock = threading.Lock()
+        self.finished = 0
+        self.changed = threading.Condition()
         self.stop = threading.Event()
         clients = [(node, self.write, None, settings) for node in c]
         for kind in kinds:
@@ -54,8 +59,11 @@ class History:
 
     def __exit__(self, *_):
         self.stop.set()
+        with self.changed:
+            self.changed.notify_all()
         for thread in self.threads:
             thread.join(120)
+        equal(self.finished, len(self.threads), "clients that ran to the end")
 
     def run(self, node, transaction, kind, settings):
         with self.c.connect(node) as session:
@@ -67,22 +75,30 @@ class History:
                 except Error as error:
                     self.errors.append(error)
                     session.execute("ROLLBACK")
+        with self.changed:
+            self.finished += 1
 
     def write(self, node, session, _):
         table = random.choice(TABLES)
         value = int(session.value("UPDATE %s SET v = v + 1 RETURNING v" % table))
-        with self.lock:
+        with self.changed:
             self.acknowledged[table] = max(self.acknowledged[table], value)
             self.writes[node] += 1
+            self.changed.notify_all()
+
+    def wait_for_change(self, table):
+        """Return the highest acknowledged value, once it has grown."""
+        with self.changed:
+            goal = self.acknowledged[table] + random.choice((1, 5, 10))
+            self.changed.wait_for(lambda: self.acknowledged[table] >= goal or self.stop.is_set())
+            return self.acknowledged[table]
 
     def read(self, node, session, kind):
         first, stale = {}, []
         session.execute("BEGIN")
         for _ in range(random.randint(2, 5)):
             table = random.choice(TABLES + TABLES[:1] * 2)
-            # Some transactions are idle for long enough that another leader is elected.
-            self.stop.wait(random.choice((PACE, PACE, 0.1, 0.6)))
-            wanted = self.acknowledged[table]
+            wanted = self.wait_for_change(table)
             first.setdefault(table, wanted)
             value = int(session.value("SELECT v FROM " + table))
             if value < first[table]:
@@ -92,7 +108,7 @@ class History:
         if kind == "any_term" or random.random() < 0.5:
             session.execute("INSERT INTO done VALUES (1)")
         session.execute("COMMIT")
-        with self.lock:
+        with self.changed:
             self.stale[kind] += stale
             self.commits[kind] += 1
 
@@ -103,31 +119,22 @@ class History:
 
 
 @contextlib.contextmanager
-def stopped_process(c, node, name):
-    pid = int(local(c, node, "SELECT pid FROM pg_stat_activity WHERE backend_type = $1", name))
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        os.kill(pid, signal.SIGCONT)
-
-
-@contextlib.contextmanager
 def fault(c, node, number):
-    """The faults take turns. If only the raft worker is paused, sessions keep reading."""
+    """The faults take turns. If only one worker is paused, the node's sessions keep reading."""
+    kind = FAULTS[number % len(FAULTS)]
     with contextlib.ExitStack() as stack:
-        if number % 4 == 1:
+        if kind == "partition":
             c.isolate(node)
             stack.callback(c.heal)
-        elif number % 4 == 3:
+        elif kind == "server":
             c.pause(node)
             stack.callback(c.resume, node)
         else:
-            stack.enter_context(stopped_process(c, node, "nodedb raft worker"))
+            stack.enter_context(paused(c, node, kind))
         yield
 
 
-def depose_leader(c, history, number):
+def disturb_leader(c, history, number):
     leader = c.leader()
     with fault(c, leader, number):
         history.wait_for_writes([node for node in c if node != leader], 100)
@@ -145,7 +152,7 @@ def tables_are_created(c):
 @test
 def leadership_transfers_cause_no_errors(c):
     with History(c, ("strong", "transaction")) as history:
-        for number in range(FAULT_COUNT):
+        for number in range(2 * FAULT_COUNT):
             group = number % 2 + 1
             c.lead(group, c.leader(group) % 3 + 1)
             history.wait_for_writes(list(c), 30)
@@ -163,7 +170,7 @@ def no_stale_read_commits_under_faults(c):
         while number < FAULT_COUNT or not all(history.stale[name] for name in BUGS):
             undetected = [name for name in BUGS if not history.stale[name]]
             equal(time.monotonic() < deadline, True, "detected in time: %s" % undetected)
-            depose_leader(c, history, number)
+            disturb_leader(c, history, number)
             number += 1
     print("%d faults; commits: %s; stale reads: %s" % (
         number, history.commits, {kind: len(reads) for kind, reads in history.stale.items()}))
