@@ -516,4 +516,44 @@ def node_that_joins_later_has_it(c):
 	same_schema(c)
 
 
+UNUSUAL_SETTINGS = ("SET timezone = 'Pacific/Chatham'; SET datestyle = 'SQL, DMY'; SET intervalstyle = sql_standard; SET extra_float_digits = -10;"
+					"SET bytea_output = escape; SET quote_all_identifiers = on; SET standard_conforming_strings = off; SET array_nulls = off")
+CONSTANTS = r"at > '02/01/2020 03:00' AND span > '-1 2:00' AND f > 0.1234567890123::float8 AND b > E'\\001' AND t > E'a\\b' AND a <> E'{1}'"
+
+
+@test
+def the_sessions_settings_do_not_change_a_definition(c):
+	"""Nodes compare an index by its printed definition. With the settings of their appliers, they found it different and stopped."""
+	make(c, "CREATE TABLE printed (id int PRIMARY KEY, v int, at timestamptz, span interval, f float8, b bytea, t text, a int[])")
+	kinds = ("INDEX", "UNIQUE INDEX", "INDEX CONCURRENTLY", "UNIQUE INDEX CONCURRENTLY")
+	with c.connect(2) as session:
+		session.execute(UNUSUAL_SETTINGS)
+		for n, kind in enumerate(kinds):
+			session.execute("CREATE %s printed_%d ON printed (v, id) WHERE %s" % (kind, n, CONSTANTS))
+	for n in range(len(kinds)):
+		valid_everywhere(c, "printed_%d" % n)
+	predicates = "SELECT pg_get_expr(indpred, indrelid), count(*), sum(indisunique::int) FROM pg_index WHERE indrelid = 'printed'::regclass AND indpred IS NOT NULL GROUP BY 1"
+	found = [c.execute(i, "SET timezone = UTC; " + predicates) for i in c]
+	equal(found, [[(found[1][0][0], "4", "2")]] * 3)
+
+
+@test
+def every_clause_of_an_index_with_expressions_reaches_the_builders(c):
+	make(c, 'CREATE TABLE "Clauses" (id int PRIMARY KEY, "A b" text, at timestamptz, words tsvector)')
+	clauses = ("""(lower("A b") COLLATE "C" text_pattern_ops DESC NULLS LAST, (id + 1) NULLS FIRST, "A b" ASC) INCLUDE (at) NULLS NOT DISTINCT"""
+			   " WITH (fillfactor = 70, deduplicate_items) WHERE at > '2020-01-02'", "USING gist (words tsvector_ops (siglen = 40)) WHERE id IN (1, 2)")
+	for n, text in enumerate(clauses):
+		unique = "UNIQUE" if n == 0 else ""
+		with c.connect(3) as session:
+			session.execute("SET timezone = 'Pacific/Chatham'")
+			session.execute('CREATE %s INDEX plain_%d ON "Clauses" %s' % (unique, n, text))
+			session.execute('CREATE %s INDEX CONCURRENTLY built_%d ON "Clauses" %s' % (unique, n, text))
+		valid_everywhere(c, "built_%d" % n)
+		for i in c:
+			built, plain = c.execute(i, "SELECT pg_get_indexdef('built_%d'::regclass), pg_get_indexdef('plain_%d'::regclass)" % (n, n))[0]
+			equal(built.replace("built_", "plain_"), plain)
+	c.execute(2, """CREATE INDEX CONCURRENTLY recent ON "Clauses" (id, at) WHERE at > 'now'""")
+	valid_everywhere(c, "recent")
+
+
 main()

@@ -144,8 +144,6 @@ typedef struct DdlBecomingUnique
 extern DdlBecomingUnique ddl_becoming_unique;
 /* For that one, with the table reserved, before the command's record: looks, records, marks. */
 extern void ddl_unique_begin(void);
-/* The same on every node, and for every search path. */
-extern char *ddl_index_definition(Oid index);
 struct DdlRecord;
 extern void ddl_unique_apply(const struct DdlRecord *r);
 

@@ -25,6 +25,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "index_definition.h"
 
 #include "util/restarts.h"
 #include "util/rights.h"
@@ -86,7 +87,7 @@ typedef struct Build
 	char	   *schema;			/* of table and index */
 	char	   *table;
 	char	   *name;
-	char	   *text;			/* the command, as the user gave it */
+	char	   *text;			/* the command, from ddl_index_command() */
 	char	   *search_path;	/* under which its names were looked up */
 	char	   *role;			/* who asks; NULL: not known, for a node of version 0.1 does not tell */
 	bool		unique;			/* it is to become unique */
@@ -424,6 +425,7 @@ adopt(Build *b)
 	/* that it is there already is no news to the client */
 	level = NewGUCNestLevel();
 	(void) set_config_option("client_min_messages", "warning", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	ddl_index_prepare_parsing();
 	ddl_becoming_unique = (DdlBecomingUnique) {b->unique ? index : InvalidOid, definition};
 	ddl_adopting = index;
 	ddl_run(psprintf("CREATE %sINDEX IF NOT EXISTS %s", b->unique ? "UNIQUE " : "", definition + strlen(prefix)));
@@ -441,16 +443,17 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	MemoryContext context = AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
 	MemoryContext old = MemoryContextSwitchTo(context);
 	Build		b = {.context = context};
+	IndexStmt  *analyzed;
 
 	PreventInTransactionBlock(toplevel, "CREATE INDEX CONCURRENTLY");
 	session_before_utility();
 	refuse(stmt, relid);
 	LockRelationOid(relid, AccessShareLock);
-	(void) transformIndexStmt(relid, copyObject(stmt), text);	/* PostgreSQL's own errors, before any node has begun */
+	analyzed = transformIndexStmt(relid, copyObject(stmt), text);	/* PostgreSQL's own errors, before any node has begun */
 	b.schema = get_namespace_name(schema);
 	b.table = get_rel_name(relid);
 	b.name = stmt->idxname ? pstrdup(stmt->idxname) : choose_name(stmt, schema);
-	b.text = text;
+	b.text = ddl_index_command(relid, analyzed, b.name, text);
 	b.unique = stmt->unique;
 	b.search_path = rights_search_path();
 	b.role = GetUserNameFromId(GetUserId(), false);
@@ -604,16 +607,22 @@ analyze(const Build *b, IndexStmt *stmt)
 static void
 build_here(const Build *b)
 {
-	IndexStmt  *stmt = castNode(IndexStmt, linitial_node(RawStmt, pg_parse_query(b->text))->stmt);
+	IndexStmt  *stmt;
+	int			level;
 
+	SetConfigOption("search_path", b->search_path, PGC_SUSET, PGC_S_SESSION);
+	begin();
+	MemoryContextSwitchTo(b->context);
+	level = NewGUCNestLevel();
+	ddl_index_prepare_parsing();
+	stmt = castNode(IndexStmt, linitial_node(RawStmt, pg_parse_query(b->text))->stmt);
 	stmt->idxname = b->name;
 	stmt->unique = false;		/* not yet: index_unique.c */
 	stmt->tableSpace = NULL;
 	stmt->relation->schemaname = b->schema;
 	stmt->relation->relname = b->table;
-	SetConfigOption("search_path", b->search_path, PGC_SUSET, PGC_S_SESSION);
-	begin();
 	stmt = analyze(b, stmt);
+	AtEOXact_GUC(true, level);
 	(void) pg_define_index(RangeVarGetRelid(stmt->relation, NoLock, false), stmt);	/* commits and starts transactions */
 	commit();
 	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);

@@ -20,6 +20,7 @@
 #include "access_method.h"
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "index_definition.h"
 #include "capture/readset.h"
 
 #include "access/genam.h"
@@ -152,7 +153,7 @@ ddl_named_apply(const DdlRecord *r)
 		Oid			index = OidIsValid(schema) ? get_relname_relid(r->values[i], schema) : InvalidOid;
 		char		relkind = OidIsValid(index) ? get_rel_relkind(index) : '\0';
 
-		if ((relkind != RELKIND_INDEX && relkind != RELKIND_PARTITIONED_INDEX) || strcmp(ddl_index_definition(index), r->values[i + 1]) != 0)
+		if ((relkind != RELKIND_INDEX && relkind != RELKIND_PARTITIONED_INDEX) || !ddl_index_has_definition(index, r->values[i + 1]))
 			ereport(ERROR,
 					(errcode(ERRCODE_DUPLICATE_OBJECT),
 					 errmsg("index \"%s.%s\" is missing or has a different definition on this node", r->keys[i], r->values[i]),

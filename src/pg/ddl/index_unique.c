@@ -31,6 +31,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "index_definition.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -58,18 +59,6 @@
 #include "utils/syscache.h"
 
 DdlBecomingUnique ddl_becoming_unique = {InvalidOid, NULL};
-
-char *
-ddl_index_definition(Oid index)
-{
-	int			level = NewGUCNestLevel();
-	char	   *definition;
-
-	(void) set_config_option("search_path", "pg_catalog", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-	definition = text_to_cstring(DatumGetTextPP(DirectFunctionCall1(pg_get_indexdef, ObjectIdGetDatum(index))));
-	AtEOXact_GUC(true, level);
-	return definition;
-}
 
 /* ---- two live rows with one value? ---- */
 
@@ -219,7 +208,6 @@ typedef struct Facts
 {
 	bool		valid;
 	bool		unique;
-	char	   *definition;		/* as it reads without being unique */
 } Facts;
 
 static Facts
@@ -233,7 +221,6 @@ facts_of(Oid index)
 	facts.valid = ((Form_pg_index) GETSTRUCT(tuple))->indisvalid;
 	facts.unique = ((Form_pg_index) GETSTRUCT(tuple))->indisunique;
 	ReleaseSysCache(tuple);
-	facts.definition = ddl_index_definition(index);
 	return facts;
 }
 
@@ -271,13 +258,13 @@ ddl_unique_begin(void)
 			facts = facts_of(index);
 	}
 	/* The text that replicas get was made before the table was reserved. */
-	if (!facts.valid || strcmp(facts.definition, expected) != 0)
+	if (!facts.valid || !ddl_index_has_definition(index, expected))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("index was dropped or changed while the nodes were building it")));
 	ddl_unique_look(index);
 	schema = get_namespace_name(get_rel_namespace(index));
-	ddl_record_names(DDL_RECORD_UNIQUE, list_make3(schema, schema, ""), list_make3(get_rel_name(index), get_rel_name(table), facts.definition));
+	ddl_record_names(DDL_RECORD_UNIQUE, list_make3(schema, schema, ""), list_make3(get_rel_name(index), get_rel_name(table), ddl_index_definition(index)));
 	mark(index);
 }
 
@@ -307,7 +294,7 @@ ddl_unique_apply(const DdlRecord *r)
 				 errmsg("relation \"%s\" already exists", r->values[0])));
 	PushActiveSnapshot(GetTransactionSnapshot());
 	facts = facts_of(index);
-	if (facts.valid && strcmp(facts.definition, r->values[2]) == 0)
+	if (facts.valid && ddl_index_has_definition(index, r->values[2]))
 		mark(index);
 	else if (!facts.unique)
 	{

@@ -1,0 +1,175 @@
+/*
+ * index_definition.c: prints an index for other nodes, which compare or build it.
+ *
+ * PostgreSQL prints and parses the constants of an expression or a predicate according to the session's
+ * settings. The canonical text uses fixed settings, so it is the same in all sessions on all nodes.
+ *
+ * Versions before 0.6 fix only the search path. While such a node is a member, an origin sends that
+ * older text, which the member can match if its settings are those of the origin's session. A
+ * replica accepts both texts, because the log may contain either.
+ */
+#include "index_definition.h"
+
+#include "shmem.h"
+
+#include "catalog/namespace.h"
+#include "commands/defrem.h"
+#include "core/wire/entry.h"
+#include "core/wire/wire.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+#include "utils/ruleutils.h"
+
+static void set_option(const char *name, const char *value)
+{
+	(void) set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
+							 false);
+}
+
+static bool all_members_accept_canonical_text(void)
+{
+	return pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_ENTRY]) >= ENTRY_FORMAT_DATABASE;
+}
+
+static void fix_syntax(void)
+{
+	set_option("standard_conforming_strings", "on");
+	set_option("array_nulls", "on");
+	set_option("lc_monetary", "C");
+}
+
+/* What the additional settings produce has the same meaning under any of their values. */
+static void fix_output(void)
+{
+	fix_syntax();
+	set_option("TimeZone", "UTC");
+	set_option("DateStyle", "ISO");
+	set_option("IntervalStyle", "postgres");
+	set_option("extra_float_digits", "3");
+	set_option("bytea_output", "hex");
+	set_option("quote_all_identifiers", "off");
+}
+
+/* ---- an existing index ---- */
+
+static char *print_definition(Oid index, bool canonical)
+{
+	int level = NewGUCNestLevel();
+	char *definition;
+
+	set_option("search_path", "pg_catalog");
+	if (canonical)
+		fix_output();
+	definition = TextDatumGetCString(DirectFunctionCall1(pg_get_indexdef, ObjectIdGetDatum(index)));
+	AtEOXact_GUC(true, level);
+	return definition;
+}
+
+char *ddl_index_definition(Oid index)
+{
+	return print_definition(index, all_members_accept_canonical_text());
+}
+
+bool ddl_index_has_definition(Oid index, const char *definition)
+{
+	return strcmp(print_definition(index, true), definition) == 0 ||
+		   strcmp(print_definition(index, false), definition) == 0;
+}
+
+/* ---- an index that is to be built ---- */
+
+static void print_options(StringInfo out, const char *keyword, List *options)
+{
+	ListCell *cell;
+
+	foreach (cell, options)
+	{
+		DefElem *option = lfirst_node(DefElem, cell);
+
+		appendStringInfo(out, "%s%s", foreach_current_index(cell) == 0 ? keyword : ", ",
+						 quote_qualified_identifier(option->defnamespace, option->defname));
+		if (option->arg != NULL)
+			appendStringInfo(out, " = %s", quote_literal_cstr(defGetString(option)));
+	}
+	if (options != NIL)
+		appendStringInfoChar(out, ')');
+}
+
+static void print_column(StringInfo out, const IndexElem *column, List *context)
+{
+	if (column->expr != NULL)
+		appendStringInfo(out, "(%s)", deparse_expression(column->expr, context, false, false));
+	else
+		appendStringInfoString(out, quote_identifier(column->name));
+	if (column->collation != NIL)
+		appendStringInfo(out, " COLLATE %s", NameListToQuotedString(column->collation));
+	if (column->opclass != NIL)
+		appendStringInfo(out, " %s", NameListToQuotedString(column->opclass));
+	print_options(out, " (", column->opclassopts);
+	if (column->ordering != SORTBY_DEFAULT)
+		appendStringInfoString(out, column->ordering == SORTBY_DESC ? " DESC" : " ASC");
+	if (column->nulls_ordering != SORTBY_NULLS_DEFAULT)
+		appendStringInfoString(out, column->nulls_ordering == SORTBY_NULLS_FIRST ? " NULLS FIRST"
+																				 : " NULLS LAST");
+}
+
+static void print_columns(StringInfo out, const char *keyword, List *columns, List *context)
+{
+	ListCell *cell;
+
+	foreach (cell, columns)
+	{
+		appendStringInfoString(out, foreach_current_index(cell) == 0 ? keyword : ", ");
+		print_column(out, lfirst_node(IndexElem, cell), context);
+	}
+	if (columns != NIL)
+		appendStringInfoChar(out, ')');
+}
+
+static bool has_expression(List *columns)
+{
+	ListCell *cell;
+
+	foreach (cell, columns)
+		if (lfirst_node(IndexElem, cell)->expr != NULL)
+			return true;
+	return false;
+}
+
+char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, char *text)
+{
+	List *context;
+	StringInfoData out;
+	int level;
+
+	/* PostgreSQL refuses an expression in INCLUDE, which the builders then report. */
+	if ((analyzed->whereClause == NULL && !has_expression(analyzed->indexParams)) ||
+		has_expression(analyzed->indexIncludingParams) || !all_members_accept_canonical_text())
+		return text;
+	context = deparse_context_for(get_rel_name(table), table);
+	level = NewGUCNestLevel();
+	fix_output();
+	initStringInfo(&out);
+	appendStringInfo(&out, "CREATE %sINDEX CONCURRENTLY %s ON %s USING %s",
+					 analyzed->unique ? "UNIQUE " : "", quote_identifier(name),
+					 quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)),
+												get_rel_name(table)),
+					 quote_identifier(analyzed->accessMethod));
+	print_columns(&out, " (", analyzed->indexParams, context);
+	print_columns(&out, " INCLUDE (", analyzed->indexIncludingParams, context);
+	if (analyzed->nulls_not_distinct)
+		appendStringInfoString(&out, " NULLS NOT DISTINCT");
+	print_options(&out, " WITH (", analyzed->options);
+	if (analyzed->whereClause != NULL)
+		appendStringInfo(&out, " WHERE %s",
+						 deparse_expression(analyzed->whereClause, context, false, false));
+	AtEOXact_GUC(true, level);
+	return out.data;
+}
+
+void ddl_index_prepare_parsing(void)
+{
+	if (all_members_accept_canonical_text())
+		fix_syntax();
+}

@@ -1,0 +1,26 @@
+/*
+ * index_definition.h: prints an index for other nodes, which compare or build it.
+ */
+#ifndef NODEDB_INDEX_DEFINITION_H
+#define NODEDB_INDEX_DEFINITION_H
+
+#include "postgres.h"
+
+#include "nodes/parsenodes.h"
+
+/* The index's CREATE INDEX command, for other nodes. */
+extern char *ddl_index_definition(Oid index);
+
+/* Whether `definition`, from a node of any version, describes this index. */
+extern bool ddl_index_has_definition(Oid index, const char *definition);
+
+/*
+ * A CREATE INDEX CONCURRENTLY command whose constants have the values that `text` has in this
+ * session. `analyzed` is the result of transformIndexStmt(). Names depend on the search path.
+ */
+extern char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, char *text);
+
+/* Change the settings that parsing these commands depends on, until the GUC nest level ends. */
+extern void ddl_index_prepare_parsing(void);
+
+#endif
