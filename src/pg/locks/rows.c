@@ -425,8 +425,8 @@ void row_locks_prefetch(QueryDesc *query)
 	 * With a grant there is no round trip to save. If it is for a stronger mode, transactions tend
 	 * to have locked the row in that mode already, so the node never gets one for this mode.
 	 */
-	for (uint8 granted = (uint8) mode; granted <= KEY_ROW_UPDATE; granted++)
-		if (lock_events_has_grant(entry->hash, granted))
+	for (int granted = (int) mode; granted <= KEY_ROW_UPDATE; granted++)
+		if (lock_events_has_grant(entry->hash, (uint8) granted))
 			return;
 	wanted.rel = table_open(relid, NoLock);
 	wanted.group = entry->group;
