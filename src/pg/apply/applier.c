@@ -50,6 +50,7 @@
 #include "visits.h"
 #include "wait.h"
 #include "apply.h"
+#include "apply_fit.h"
 
 #include "access/xact.h"
 #include "commands/dbcommands.h"
@@ -582,6 +583,7 @@ static void forget_failures(void)
 		pg_atomic_write_u32(&voided_shared->waits_for_mending, 0);
 	}
 	memset(&retry, 0, sizeof(retry));
+	apply_fit_wanted = false;
 }
 
 static void recover(const ErrorData *edata, uint64 first, uint32 n)
@@ -615,6 +617,8 @@ static void recover(const ErrorData *edata, uint64 first, uint32 n)
 		retry.since = GetCurrentTimestamp();
 	if (lock_table_is_full(edata))
 		lock_space_make();
+	apply_fit_wanted |=
+		edata->sqlerrcode == ERRCODE_PROGRAM_LIMIT_EXCEEDED && !ids_have_run_out(edata);
 	failure = classify(edata);
 	if (failure == FAILURE_MENDABLE && retry.tries >= UNCLEAR_TRIES)
 		show_standing(edata, "this node keeps retrying");

@@ -13,6 +13,7 @@
  */
 #include "apply_repair.h"
 
+#include "apply_fit.h"
 #include "apply_internal.h"
 #include "capture/content.h"
 #include "compare/compare.h"
@@ -210,6 +211,7 @@ static void insert_row(ApplyTable *table, const WireValue *tuple, const char *ac
 	apply_fill_slot(table, table->changed, tuple, NULL);
 	apply_remove_conflicts(table, table->changed, NULL);
 	log_row(table, table->changed, action);
+	apply_fit_values(table->changed);
 	GetHeapamTableAmRoutine()->tuple_insert(table->rel, table->changed, GetCurrentCommandId(true),
 											TABLE_INSERT_NO_LOGICAL, NULL);
 	apply_insert_index_entries(table, table->changed, false, false);

@@ -8,6 +8,7 @@
  * 3. A row still in doubt, of a local transaction that must lose, is waited for. docs/internals/rules.md, rule 8, makes the wait end.
  * 4. Exactly one row is found, by an index or byte for byte; none is damage. A table that is known to be damaged is the exception (apply_repair.c).
  */
+#include "apply_fit.h"
 #include "apply_internal.h"
 
 #include "capture/lock_chain.h"
@@ -363,7 +364,10 @@ void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool up
 	slot->tts_tableOid = RelationGetRelid(table->rel);
 	if (table->evaluates)
 		as = apply_as_writer(table->rel);
-	doubtful = pg_index_entries(table->result_rel, slot, table->estate, update, summaries);
+	if (unlikely(apply_fit_wanted || table->repairing))
+		doubtful = apply_fit_index_entries(table->result_rel, slot, table->estate, update, summaries);
+	else
+		doubtful = pg_index_entries(table->result_rel, slot, table->estate, update, summaries);
 	if (table->evaluates)
 		apply_as_end(&as);
 	apply_recheck_add(table->rechecks, table->rel, &slot->tts_tid, doubtful);

@@ -33,6 +33,7 @@
 #include "databases.h"
 #include "database_workers.h"
 #include "session/session.h"
+#include "capture/compressed.h"
 #include "capture/writeset.h"
 #include "locks/shown.h"
 #include "locks/waiting.h"
@@ -54,6 +55,7 @@
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_type_d.h"
 #include "commands/defrem.h"
+#include "common/string.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -78,6 +80,8 @@
 #define LOCK_CHECK_MS 100
 #define POLL_MS 100
 #define TRIES 5					/* of one node, when its builder was ended or met something that can pass */
+/* Ends the command of a session that uses lz4. Whether an entry fits in the index depends on the method, and older builders ignore a comment. */
+#define LZ4_COMMENT "\n-- default_toast_compression = lz4"
 
 PGDLLEXPORT void nodedb_index_builder_main(Datum arg);
 
@@ -454,6 +458,8 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	b.table = get_rel_name(relid);
 	b.name = stmt->idxname ? pstrdup(stmt->idxname) : choose_name(stmt, schema);
 	b.text = ddl_index_command(relid, analyzed, b.name, text);
+	if (compressed_default_method() == WIRE_METHOD_LZ4)
+		b.text = psprintf("%s" LZ4_COMMENT, b.text);
 	b.unique = stmt->unique;
 	b.search_path = rights_search_path();
 	b.role = GetUserNameFromId(GetUserId(), false);
@@ -611,6 +617,7 @@ build_here(const Build *b)
 	int			level;
 
 	SetConfigOption("search_path", b->search_path, PGC_SUSET, PGC_S_SESSION);
+	SetConfigOption("default_toast_compression", compressed_has_lz4 && pg_str_endswith(b->text, LZ4_COMMENT) ? "lz4" : "pglz", PGC_SUSET, PGC_S_SESSION);
 	begin();
 	MemoryContextSwitchTo(b->context);
 	level = NewGUCNestLevel();
