@@ -82,6 +82,7 @@
 #include "shared/notifications.h"
 #include "notify/notify.h"
 #include "retry/retry.h"
+#include "util/apply_bugs.h"
 #include "util/rights.h"
 #include "shared/read_index.h"
 #include "sequence/sequence.h"
@@ -187,6 +188,7 @@ _PG_init(void)
 	copy_guc_init();
 	deprecated_guc_init();
 	advisory_guc_init();
+	apply_bugs_init();
 	lock_owner_guc_init();
 	node_keys_guc_init();
 	notify_guc_init();

@@ -13,6 +13,7 @@
 #include "apply_internal.h"
 #include "visits.h"
 #include "capture/parts.h"
+#include "util/apply_bugs.h"
 
 #include "access/xact.h"
 #include "ddl/ddl.h"
@@ -257,7 +258,7 @@ static void read_lock(ApplyBody *a, NdReader *r)
 	if (mode > LockTupleExclusive || old < SEARCH_IDENTITY || old > SEARCH_UNIQUE)
 		malformed("invalid row lock format");
 	apply_held_find(table, search, &held);
-	if (held.mode >= mode)
+	if (held.mode >= mode || (held.mode != HELD_NONE && apply_bug == APPLY_BUG_WEAK_LOCK))
 		return;
 	if (a->inserting != NULL && RelationGetRelid(a->inserting->rel) == RelationGetRelid(table->rel))
 		flush(a);

@@ -26,6 +26,7 @@
 #include "databases.h"
 #include "placement.h"
 #include "shared/early_chunks.h"
+#include "util/apply_bugs.h"
 #include "wait.h"
 
 #include "miscadmin.h"
@@ -151,6 +152,8 @@ void commit_chunks_forget_id(void)
 void commit_chunks_abort_subtransaction(void)
 {
 	if (early.counter == 0 || (!early.id_given_up && writeset_body_len() >= early.sent_bytes))
+		return;
+	if (apply_bug == APPLY_BUG_STALE_CHUNKS)
 		return;
 	if (!early.id_given_up)
 		abandon_early_chunks();

@@ -1,0 +1,28 @@
+/*
+ * apply_bugs.c: the setting that selects a planted bug (apply_bugs.h).
+ *
+ * The server tests run the ordinary library, so they cannot use core/base/mutant.h. These bugs
+ * corrupt data, so only the server's configuration can enable them, and a session cannot.
+ */
+#include "postgres.h"
+
+#include "apply_bugs.h"
+
+#include "utils/guc.h"
+
+int apply_bug = APPLY_BUG_NONE;
+
+static const struct config_enum_entry bug_options[] = {
+	{"none", APPLY_BUG_NONE, false},
+	{"stale_chunks", APPLY_BUG_STALE_CHUNKS, false},
+	{"weak_lock", APPLY_BUG_WEAK_LOCK, false},
+	{NULL, 0, false}};
+
+void apply_bugs_init(void)
+{
+	DefineCustomEnumVariable(
+		"nodedb.debug_apply_bug", "Disables one safeguard of replication (for developers).",
+		"Tests use this setting to show that they detect wrong results. It corrupts data, so "
+		"never set it in production.",
+		&apply_bug, APPLY_BUG_NONE, bug_options, PGC_SIGHUP, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
+}
