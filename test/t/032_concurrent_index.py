@@ -556,4 +556,15 @@ def every_clause_of_an_index_with_expressions_reaches_the_builders(c):
 	valid_everywhere(c, "recent")
 
 
+@test
+def unnamed_index_is_named_as_by_postgresql(c):
+	make(c, "CREATE TABLE unnamed (id int PRIMARY KEY, a text, b text)")
+	names = []
+	for how in ("", "CONCURRENTLY"):
+		c.execute(1, "CREATE INDEX %s ON unnamed (lower(a), lower(b), (id + 1), a)" % how)
+		names.append(c.value(1, "SELECT indexrelid::regclass FROM pg_index WHERE indrelid = 'unnamed'::regclass AND NOT indisprimary"))
+		c.execute(1, "DROP INDEX " + names[-1])
+	equal(names[1], names[0])
+
+
 main()

@@ -138,19 +138,25 @@ ddl_is_concurrent_build(Node *stmt)
 	return OidIsValid(relid) && get_rel_relkind(relid) == RELKIND_RELATION && ddl_relation_scope(relid) == DDL_CLUSTER;
 }
 
-/* As PostgreSQL would name it: the table, its columns, included ones too, "idx". */
+/* As PostgreSQL would name it: the table, its columns, included ones too, "idx". A repeated column name gets a number. `stmt` is analyzed. */
 static char *
 choose_name(IndexStmt *stmt, Oid schema)
 {
 	StringInfoData columns;
+	List	   *used = NIL;
 	ListCell   *lc;
 
 	initStringInfo(&columns);
 	foreach(lc, list_concat_copy(stmt->indexParams, stmt->indexIncludingParams))
 	{
 		IndexElem  *element = lfirst_node(IndexElem, lc);
+		char	   *base = element->indexcolname ? element->indexcolname : element->name ? element->name : "expr";
+		String	   *name = makeString(base);
 
-		appendStringInfo(&columns, "%s%s", columns.len > 0 ? "_" : "", element->name ? element->name : "expr");
+		for (int n = 1; list_member(used, name); n++)
+			name = makeString(psprintf("%s%d", base, n));
+		used = lappend(used, name);
+		appendStringInfo(&columns, "%s%s", columns.len > 0 ? "_" : "", strVal(name));
 	}
 	return ChooseRelationName(stmt->relation->relname, columns.data, "idx", schema, false);
 }
@@ -456,7 +462,7 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	analyzed = transformIndexStmt(relid, copyObject(stmt), text);	/* PostgreSQL's own errors, before any node has begun */
 	b.schema = get_namespace_name(schema);
 	b.table = get_rel_name(relid);
-	b.name = stmt->idxname ? pstrdup(stmt->idxname) : choose_name(stmt, schema);
+	b.name = stmt->idxname ? pstrdup(stmt->idxname) : choose_name(analyzed, schema);
 	b.text = ddl_index_command(relid, analyzed, b.name, text);
 	if (compressed_default_method() == WIRE_METHOD_LZ4)
 		b.text = psprintf("%s" LZ4_COMMENT, b.text);
