@@ -331,6 +331,20 @@ def crash_at_each_step(c):
     wait_for_cleanup(c)
 
 
+@test
+def commands_complete_while_a_session_notifies(c):
+    """Their lock must not be PostgreSQL's NOTIFY lock, which a commit takes during its turn."""
+    def commands():
+        run(c, 1, "CREATE ROLE notified", "CREATE DATABASE notified", "DROP DATABASE notified",
+            "DROP ROLE notified")
+
+    with concurrent.futures.ThreadPoolExecutor() as pool, c.connect(1) as session:
+        running = pool.submit(commands)
+        while not running.done():
+            session.execute("NOTIFY channel")
+        running.result()
+
+
 @long_test
 def absent_node_copies_the_template_as_it_was(c):
     c.kill(3)

@@ -11,6 +11,7 @@
  */
 #include "adoption/adoption_internal.h"
 
+#include "util/lock_tags.h"
 #include "databases.h"
 #include "shared/background.h"
 
@@ -55,7 +56,7 @@ void state_lock(const char *function)
 	LOCKTAG tag;
 
 	check_caller(function);
-	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, MyDatabaseId, UINT16_MAX);
+	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, MyDatabaseId, SUBOBJECT_ADOPTION);
 	if (LockAcquire(&tag, ExclusiveLock, false, true) == LOCKACQUIRE_NOT_AVAIL)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
 						errmsg("another session is adopting this server or leaving the cluster"),

@@ -23,6 +23,7 @@
 #include "roles.h"
 #include "type_oids.h"
 
+#include "util/lock_tags.h"
 #include "damage.h"
 #include "databases.h"
 #include "stop_event.h"
@@ -256,19 +257,19 @@ static void drop_database(const DropdbStmt *stmt)
 
 void database_exclude_replay(void)
 {
-	LockSharedObject(DatabaseRelationId, InvalidOid, 0, ExclusiveLock);
+	LockSharedObject(DatabaseRelationId, InvalidOid, SUBOBJECT_COMMANDS, ExclusiveLock);
 }
 
 void database_await_origin(void)
 {
-	LockSharedObject(DatabaseRelationId, InvalidOid, 0, ShareLock);
+	LockSharedObject(DatabaseRelationId, InvalidOid, SUBOBJECT_COMMANDS, ShareLock);
 }
 
 bool database_try_exclude_commands(void)
 {
 	LOCKTAG tag;
 
-	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, InvalidOid, 0);
+	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, InvalidOid, SUBOBJECT_COMMANDS);
 	return LockAcquire(&tag, ShareLock, false, true) != LOCKACQUIRE_NOT_AVAIL;
 }
 

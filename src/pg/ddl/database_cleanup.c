@@ -12,6 +12,7 @@
  */
 #include "database_cleanup.h"
 
+#include "util/lock_tags.h"
 #include "databases.h"
 #include "shared/background.h"
 
@@ -27,9 +28,6 @@
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/syscache.h"
-
-/* PostgreSQL locks only subobject 0 of a database. */
-#define EXCLUSION_SUBOBJECT 1
 
 PGDLLEXPORT void nodedb_database_cleanup_main(Datum arg);
 
@@ -69,7 +67,7 @@ static bool lock_out_others(Oid database, bool waits)
 {
 	LOCKTAG tag;
 
-	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, database, EXCLUSION_SUBOBJECT);
+	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, database, SUBOBJECT_CLEANUP);
 	return LockAcquire(&tag, ExclusiveLock, false, !waits) != LOCKACQUIRE_NOT_AVAIL;
 }
 

@@ -18,6 +18,7 @@
  */
 #include "notify.h"
 
+#include "util/lock_tags.h"
 #include "shared/notifications.h"
 
 #include "catalog/pg_database.h"
@@ -25,9 +26,6 @@
 #include "storage/lmgr.h"
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
-
-/* PostgreSQL's own lock is (DatabaseRelationId, 0, 0). */
-#define SUBOBJECT 1
 
 /* Includes LISTEN and UNLISTEN. PostgreSQL reveals this only through an error at PREPARE. */
 static bool has_notifications(void)
@@ -76,7 +74,7 @@ void notify_wait(NotifyWay way)
 		return;
 	check_queue();
 	sends = way == NOTIFY_IN_TURN;
-	LockSharedObject(DatabaseRelationId, InvalidOid, SUBOBJECT,
+	LockSharedObject(DatabaseRelationId, InvalidOid, SUBOBJECT_NOTIFY,
 					 way == NOTIFY_IN_TURN ? ShareLock : AccessExclusiveLock);
 	/* PostgreSQL's lock is free now. Take it early, so that it cannot fail later. */
 	if (way == NOTIFY_ALONE)
