@@ -396,6 +396,17 @@ def role_and_search_path_travel(c):
 
 
 @test
+def quote_all_identifiers_changes_no_row(c):
+	"""The setting is replayed with a command, and the text of a regclass value in a row ignores it."""
+	c.execute(1, "CREATE TABLE quoted (id int, name regclass); INSERT INTO quoted VALUES (1, 'quoted')")
+	with c.connect(2) as two:
+		two.execute("SET quote_all_identifiers = on")
+		two.execute("ALTER TABLE quoted ADD COLUMN word text DEFAULT quote_ident('a')")
+		two.execute("UPDATE quoted SET id = 2")
+	everywhere(c, "SELECT id || word FROM quoted", '2"a"')
+
+
+@test
 def truncate_and_its_options(c):
 	c.execute(1, "CREATE TABLE tr (id serial PRIMARY KEY, a int)")
 	c.execute(1, "CREATE TABLE tr_child (t int REFERENCES tr)")

@@ -24,6 +24,7 @@ CREATE TABLE "it's" (
     number bigint GENERATED ALWAYS AS IDENTITY (START 100 INCREMENT 5) UNIQUE,
     parent int REFERENCES "it's" DEFERRABLE, s state NOT NULL DEFAULT 'open',
     price float8 DEFAULT 0.1234567890123456 CHECK (price > 0), note text COLLATE "C",
+    fragment xml DEFAULT 'a<b/>',
     twice int GENERATED ALWAYS AS (id * 2) STORED, during int4range,
     EXCLUDE USING gist (during WITH &&))
     USING heap WITH (fillfactor = 70, toast.autovacuum_enabled = off);
@@ -83,7 +84,8 @@ def heap_table_becomes_replicated_with_all_its_parts(c):
     c.execute(1, "ALTER DEFAULT PRIVILEGES FOR ROLE keeper GRANT INSERT ON TABLES TO guest")
     before, rows = definition(c, 1), c.digest(1, TABLE)
     with c.connect(1, timeout=60) as session:
-        session.execute("SET extra_float_digits = -5; SET DateStyle = 'SQL, DMY'")
+        session.execute("SET extra_float_digits = -5; SET DateStyle = 'SQL, DMY';"
+                        " SET xmloption = document")
         session.execute("ALTER TABLE %s SET ACCESS METHOD nodedb" % TABLE)
         equal(session.value("SHOW extra_float_digits"), "-5")
     equal(methods(c, TABLE), ["nodedb"] * 3)

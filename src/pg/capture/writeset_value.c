@@ -218,6 +218,7 @@ int value_settings_begin(TextSettings settings)
 		pin("search_path", "pg_catalog");
 		pin("lc_monetary", "C");
 		pin("timezone", "UTC");
+		pin("quote_all_identifiers", "off");
 	}
 	return level;
 }

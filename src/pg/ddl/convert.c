@@ -400,6 +400,7 @@ static void make_replicated(Oid relid)
 	set_option("IntervalStyle", "postgres");
 	set_option("extra_float_digits", "3");
 	set_option("array_nulls", "on");
+	set_option("xmloption", "content");
 	set_option("transform_null_equals", "off");
 	definition = table_definition_read(relid);
 	restarts = restarts_of_local_sequences(relid);

@@ -35,7 +35,7 @@ static const char *const settings[] = {
 	"search_path", "default_table_access_method", "default_toast_compression", "TimeZone", "timezone_abbreviations", "DateStyle", "IntervalStyle",
 	"standard_conforming_strings", "backslash_quote", "xmloption", "xmlbinary", "extra_float_digits", "bytea_output", "array_nulls",
 	"transform_null_equals", "lc_monetary", "lc_numeric", "lc_time", "default_text_search_config", "plpgsql.variable_conflict",
-	PG_ROLE_SETTINGS
+	"quote_all_identifiers", PG_ROLE_SETTINGS
 };
 
 static void
