@@ -35,11 +35,14 @@ def _release_queue(system: Nodedb, sessions: list[pq.Connection]) -> list[float]
     Return the microseconds between consecutive commit records.
     """
     sessions[0].execute("DELETE FROM queue")
+    # An INSERT can wait for the applier, so these must finish before it stops.
+    for number, session in enumerate(sessions):
+        session.execute(f"BEGIN; INSERT INTO queue VALUES ({number})")
     system.settle()
     with processes.stopped(processes.of_server(system.servers[0], system.APPLIERS)):
         system.execute("INSERT INTO queue VALUES (-1)", TABLES.schema, node=1)
-        for number, session in enumerate(sessions):
-            session.send(f"BEGIN; INSERT INTO queue VALUES ({number}); COMMIT")
+        for session in sessions:
+            session.send("COMMIT")
         cluster.poll("the queue", lambda: system.metric("tickets_open") > len(sessions), 30, 0.01)
     time.sleep(0.002 * len(sessions))  # Reading the answers now would take up a core.
     for session in sessions:
