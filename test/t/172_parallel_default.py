@@ -98,7 +98,10 @@ def failing_rounds_become_rare_and_later_ones_succeed(c):
     apply_in_parallel(c, 900, lambda number: [f"INSERT INTO looked VALUES ({number})"])
     assert 2 <= counter(c, "fallbacks") <= 5, counter(c, "fallbacks")
     equal(counter(c, "applied"), 0)
-    expect_parallel_commits(c, 700, no_changes)
+    # Until these tickets have passed, the applier would not replace workers that have exited.
+    write(c, 512, no_changes)
+    c.wait_caught_up()
+    expect_parallel_commits(c, 300, no_changes)
 
 
 @test
