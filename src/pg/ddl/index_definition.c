@@ -1,21 +1,21 @@
 /*
  * index_definition.c: prints an index for other nodes, which compare or build it.
  *
- * PostgreSQL prints and parses the constants of an expression or a predicate according to the session's
- * settings. The canonical text uses fixed settings, so it is the same in all sessions on all nodes.
+ * PostgreSQL prints and parses the constants of an expression or a predicate according to the
+ * session's settings. The canonical text uses fixed settings, so it is the same in all sessions on
+ * all nodes.
  *
- * Versions before 0.6 fix only the search path. While such a node is a member, an origin sends that
+ * Versions before 0.6 set only the search path. While such a node is a member, an origin sends that
  * older text, which the member can match if its settings are those of the origin's session. A
  * replica accepts both texts, because the log may contain either.
  */
 #include "index_definition.h"
 
-#include "shmem.h"
+#include "capture/writeset_internal.h"
+#include "databases.h"
 
 #include "catalog/namespace.h"
 #include "commands/defrem.h"
-#include "core/wire/entry.h"
-#include "core/wire/wire.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
@@ -27,28 +27,27 @@ static void set_option(const char *name, const char *value)
 							 false);
 }
 
+/* The canonical text is as old as the support for several databases. */
 static bool all_members_accept_canonical_text(void)
 {
-	return pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_ENTRY]) >= ENTRY_FORMAT_DATABASE;
+	return databases_are_supported();
 }
 
-static void fix_syntax(void)
+static void pin_syntax(void)
 {
 	set_option("standard_conforming_strings", "on");
 	set_option("array_nulls", "on");
 	set_option("lc_monetary", "C");
 }
 
-/* What the additional settings produce has the same meaning under any of their values. */
-static void fix_output(void)
+/*
+ * Print constants like the values in a write set, until the caller's GUC nest level ends. Only the
+ * settings of pin_syntax() affect how such a text is parsed.
+ */
+static void pin_output(void)
 {
-	fix_syntax();
-	set_option("TimeZone", "UTC");
-	set_option("DateStyle", "ISO");
-	set_option("IntervalStyle", "postgres");
-	set_option("extra_float_digits", "3");
-	set_option("bytea_output", "hex");
-	set_option("quote_all_identifiers", "off");
+	(void) value_settings_begin(TEXT_ALL);
+	pin_syntax();
 }
 
 /* ---- an existing index ---- */
@@ -60,7 +59,7 @@ static char *print_definition(Oid index, bool canonical)
 
 	set_option("search_path", "pg_catalog");
 	if (canonical)
-		fix_output();
+		pin_output();
 	definition = TextDatumGetCString(DirectFunctionCall1(pg_get_indexdef, ObjectIdGetDatum(index)));
 	AtEOXact_GUC(true, level);
 	return definition;
@@ -139,6 +138,7 @@ static bool has_expression(List *columns)
 
 char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, char *text)
 {
+	char *search_path = pstrdup(namespace_search_path);
 	List *context;
 	StringInfoData out;
 	int level;
@@ -149,7 +149,8 @@ char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, 
 		return text;
 	context = deparse_context_for(get_rel_name(table), table);
 	level = NewGUCNestLevel();
-	fix_output();
+	pin_output();
+	set_option("search_path", search_path); /* the builders use the session's path */
 	initStringInfo(&out);
 	appendStringInfo(&out, "CREATE %sINDEX CONCURRENTLY %s ON %s USING %s",
 					 analyzed->unique ? "UNIQUE " : "", quote_identifier(name),
@@ -171,5 +172,5 @@ char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, 
 void ddl_index_prepare_parsing(void)
 {
 	if (all_members_accept_canonical_text())
-		fix_syntax();
+		pin_syntax();
 }
