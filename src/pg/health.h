@@ -39,8 +39,8 @@ typedef struct NodedbHealth
 	pg_atomic_uint32 other_is_ready; /* a connected member reports that it is ready */
 	pg_atomic_uint64 probed_at_ms;	 /* any process: the last health check of a load balancer */
 	pg_atomic_uint32 drain_refuses;	 /* the drain has reached the phase that refuses sessions */
-	/* A TimestampTz: older sessions end before their next transaction, if drain_refuses is set. */
-	pg_atomic_uint64 drain_ends_older;
+	/* A TimestampTz. In phase 3 of a drain, sessions that started by then must end; otherwise 0. */
+	pg_atomic_uint64 drain_cutoff;
 	/* Nodes whose drain has failed, or 0. Backends add them, for raft_worker/drain_undo.c. */
 	pg_atomic_uint32 drain_undo[HEALTH_DRAIN_UNDOS];
 

@@ -78,7 +78,7 @@ static uint32 end_sessions(TimestampTz since)
 	bool any_idle = TimestampDifferenceExceeds(since, now, nodedb_drain_delay);
 	uint32 n = 0;
 
-	pg_atomic_write_u64(&nodedb_health->drain_ends_older, any_idle ? (uint64) since : 0);
+	pg_atomic_write_u64(&nodedb_health->drain_cutoff, any_idle ? (uint64) since : 0);
 	pgstat_clear_backend_activity_snapshot();
 	for (int i = 1; i <= pgstat_fetch_stat_numbackends(); i++)
 	{
@@ -120,7 +120,7 @@ uint32 drain_turn(void)
 	{
 		announced_at_ms = load_balancer_needs_notice() ? serving_clock_ms() : 0;
 		pg_atomic_write_u32(&nodedb_health->drain_refuses, 0);
-		pg_atomic_write_u64(&nodedb_health->drain_ends_older, 0);
+		pg_atomic_write_u64(&nodedb_health->drain_cutoff, 0);
 		pg_atomic_write_u32(&nodedb_health->drained, drained);
 		if (drained)
 			ereport(LOG,

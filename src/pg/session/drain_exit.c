@@ -21,18 +21,18 @@ static ExecutorStart_hook_type prev_executor_start = NULL;
 static ProcessUtility_hook_type prev_utility = NULL;
 
 /* The arrival time of the message that ended the last transaction, or 0 once the next one runs. */
-static TimestampTz ending_message = 0;
+static TimestampTz ending_message_time = 0;
 
 static void note_transaction_end(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
-		ending_message = GetCurrentStatementStartTimestamp();
+		ending_message_time = GetCurrentStatementStartTimestamp();
 }
 
 static bool must_leave(void)
 {
 	return pg_atomic_read_u32(&nodedb_health->drain_refuses) && MyBackendType == B_BACKEND &&
-		   MyStartTimestamp <= (TimestampTz) pg_atomic_read_u64(&nodedb_health->drain_ends_older) &&
+		   MyStartTimestamp <= (TimestampTz) pg_atomic_read_u64(&nodedb_health->drain_cutoff) &&
 		   MyProcPid != (int) pg_atomic_read_u32(&nodedb_health->drain_caller) &&
 		   databases_current_is_replicated();
 }
@@ -42,10 +42,10 @@ static void exit_if_drained(void)
 	bool is_new_message;
 
 	/* The ROLLBACK of a failed transaction block still belongs to that transaction. */
-	if (ending_message == 0 || !IsTransactionState())
+	if (ending_message_time == 0 || !IsTransactionState())
 		return;
-	is_new_message = ending_message != GetCurrentStatementStartTimestamp();
-	ending_message = 0;
+	is_new_message = ending_message_time != GetCurrentStatementStartTimestamp();
+	ending_message_time = 0;
 	if (is_new_message && must_leave())
 		ereport(FATAL, (errcode(ERRCODE_ADMIN_SHUTDOWN),
 						errmsg("terminating connection due to administrator command"),
