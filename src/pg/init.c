@@ -92,6 +92,7 @@
 #include "shards/online.h"
 #include "shmem.h"
 #include "stop_event.h"
+#include "replicas.h"
 #include "request_buffer.h"
 #include "turnstile.h"
 #include "decoding/decoding.h"
@@ -111,6 +112,7 @@ static const ShmemModule modules[] = {
 	{retry_limits_size, retry_limits_init},
 	{turnstile_shmem_size, turnstile_shmem_init},
 	{request_buffer_shmem_size, request_buffer_shmem_init, request_buffer_pool_size},
+	{replicas_shmem_size, replicas_shmem_init},
 	{bulk_shmem_size, bulk_shmem_init},
 	{early_chunks_shmem_size, early_chunks_shmem_init},
 	{parallel_shmem_size, parallel_shmem_init},
@@ -193,6 +195,7 @@ _PG_init(void)
 	node_keys_guc_init();
 	notify_guc_init();
 	parallel_guc_init();
+	replicas_guc_init();
 	compare_guc_init();
 	decoding_guc_init();
 	nodedb_guc_init();

@@ -1,0 +1,82 @@
+/*
+ * remote.h: a transaction's branches, as its coordinator sees them.
+ *
+ * Each remote group has one *place* in a transaction: the node whose branch stores and reads the
+ * group's rows for it. A branch holds the transaction's changes so that later statements see them,
+ * and always rolls back. The changes take effect through the log, like those of any other node.
+ *
+ * Invariants:
+ * 1. A group's place never changes once the branch holds changes or row locks.
+ * 2. Every reply carries the watermarks that the branch saw while it held its row locks. The last
+ *    one is a valid base, even if the branch has ended since.
+ */
+#ifndef NODEDB_REMOTE_H
+#define NODEDB_REMOTE_H
+
+#include "nodedb.h"
+
+#include "lib/stringinfo.h"
+
+extern void remote_init(void);
+
+/* ---- places ---- */
+
+/* The place of a remote group, chosen now if it has none. Raises 57P03 if no node can serve it. */
+extern NdNodeId remote_place(NdGroupId group);
+/* Whether this transaction has read or changed the group through a branch. */
+extern bool remote_has_place(NdGroupId group);
+
+/*
+ * Make the branch apply the group's log up to `index` before it serves this transaction's next
+ * request. This replaces wait_watermark() for a remote group, and does not wait.
+ */
+extern void remote_require(NdGroupId group, uint64 index);
+/* The same for all later transactions of this session, after a commit at `index`. */
+extern void remote_note_commit(NdGroupId group, uint64 index);
+
+/* ---- commit ---- */
+
+/* The base of a remote group. Asks a branch if there is none yet, or if the last one is old. */
+extern uint64 remote_base(NdGroupId group);
+/*
+ * End all branches, so that appliers do not wait for them. Call this just before the transaction's
+ * first CHUNK or its proposal. remote_base() keeps returning the same values. Raises no error.
+ */
+extern void remote_release(void);
+
+/* ---- other modules' requests ---- */
+
+/* branch/serve.c has a handler for each. The numbers are on the wire. */
+typedef enum RemoteService
+{
+	REMOTE_SERVICE_NONE = 0, /* does nothing, but the reply has new watermarks */
+	REMOTE_SERVICE_STORAGE = 1,
+	REMOTE_SERVICE_SCHEMA = 2,
+	REMOTE_SERVICE_SNAPSHOT = 3,
+	REMOTE_SERVICE_MAINTENANCE = 4,
+	REMOTE_SERVICE_COPY = 5,
+	REMOTE_SERVICES
+} RemoteService;
+
+/* Runs in the branch's transaction, at the coordinator's savepoint level and with its role. */
+typedef void (*RemoteHandler)(StringInfo request, StringInfo reply);
+
+/*
+ * Run a handler in the branch at the group's place, and return its reply. The branch's error is
+ * raised here unchanged. If `changes` is false and the branch is lost, another replica may be asked.
+ */
+extern StringInfo remote_call(NdGroupId group, RemoteService service, const StringInfoData *request,
+							  bool changes);
+/*
+ * Run a handler in every branch of this transaction: now in the open ones, and in a later one
+ * before its first request. A rollback to a savepoint undoes it in all of them.
+ */
+extern void remote_call_all(RemoteService service, const StringInfoData *request);
+
+/*
+ * While this is above zero, remote tables are empty and discard what is written to them, as they do
+ * in an applier. A schema change sets it while every node handles its own rows.
+ */
+extern int remote_tables_empty;
+
+#endif

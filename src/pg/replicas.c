@@ -1,0 +1,194 @@
+/*
+ * replicas.c: where the rows of each data group are, in shared memory (replicas.h).
+ */
+#include "replicas.h"
+
+#include "placement.h"
+#include "shmem.h"
+
+#include "catalog/pg_class.h"
+#include "utils/guc.h"
+#include "utils/hsearch.h"
+#include "utils/inval.h"
+
+typedef struct SharedGroup
+{
+	pg_atomic_uint32 local_state;
+	slock_t lock; /* protects `replicas` */
+	NodeGroupReplicas replicas;
+} SharedGroup;
+
+typedef struct SharedReplicas
+{
+	pg_atomic_uint32 partial;
+	pg_atomic_uint32 remote_groups; /* how many groups are not ready here */
+	SharedGroup groups[ENTRY_GROUPS_MAX + 1];
+} SharedReplicas;
+
+typedef struct CachedGroup
+{
+	Oid relid;
+	NdGroupId group;
+} CachedGroup;
+
+static SharedReplicas *shared;
+static HTAB *cached_groups;
+static bool debug_remote;
+
+void replicas_guc_init(void)
+{
+	DefineCustomBoolVariable("nodedb.debug_remote",
+							 "Treats all data groups but the first as remote.", NULL, &debug_remote,
+							 false, PGC_POSTMASTER, GUC_NOT_IN_SAMPLE | GUC_NO_SHOW_ALL, NULL, NULL,
+							 NULL);
+}
+
+Size replicas_shmem_size(void)
+{
+	return sizeof(SharedReplicas);
+}
+
+void replicas_shmem_init(void *at, bool found)
+{
+	shared = at;
+	if (found)
+		return;
+	memset(shared, 0, sizeof(*shared));
+	pg_atomic_init_u32(&shared->partial, 0);
+	pg_atomic_init_u32(&shared->remote_groups, debug_remote ? ENTRY_GROUPS_MAX - 1 : 0);
+	for (NdGroupId group = 0; group <= ENTRY_GROUPS_MAX; group++)
+	{
+		pg_atomic_init_u32(&shared->groups[group].local_state,
+						   debug_remote && group > 1 ? REPLICA_ABSENT : REPLICA_READY);
+		SpinLockInit(&shared->groups[group].lock);
+	}
+}
+
+static bool lacks_groups(void)
+{
+	return shared != NULL && pg_atomic_read_u32(&shared->remote_groups) > 0;
+}
+
+bool replicas_are_partial(void)
+{
+	return lacks_groups() || (shared != NULL && pg_atomic_read_u32(&shared->partial) != 0);
+}
+
+ReplicaState replicas_local_state(NdGroupId group)
+{
+	if (!lacks_groups() || group > ENTRY_GROUPS_MAX)
+		return REPLICA_READY;
+	return (ReplicaState) pg_atomic_read_u32(&shared->groups[group].local_state);
+}
+
+bool replicas_group_is_remote(NdGroupId group)
+{
+	return replicas_local_state(group) != REPLICA_READY;
+}
+
+static void forget_cached_group(Datum arg, Oid relid)
+{
+	HASH_SEQ_STATUS scan;
+	CachedGroup *entry;
+
+	if (OidIsValid(relid))
+	{
+		(void) hash_search(cached_groups, &relid, HASH_REMOVE, NULL);
+		return;
+	}
+	hash_seq_init(&scan, cached_groups);
+	while ((entry = hash_seq_search(&scan)) != NULL)
+		(void) hash_search(cached_groups, &entry->relid, HASH_REMOVE, NULL);
+}
+
+NdGroupId replicas_table_group(Relation rel)
+{
+	Oid relid = RelationGetRelid(rel);
+	CachedGroup *entry;
+	NdGroupId group;
+
+	if (cached_groups == NULL)
+	{
+		HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(CachedGroup)};
+
+		cached_groups = hash_create("nodedb table groups", 64, &options, HASH_ELEM | HASH_BLOBS);
+		CacheRegisterRelcacheCallback(forget_cached_group, (Datum) 0);
+	}
+	entry = hash_search(cached_groups, &relid, HASH_FIND, NULL);
+	if (entry != NULL)
+		return entry->group;
+	group = placement_group(relid);
+	entry = hash_search(cached_groups, &relid, HASH_ENTER, NULL);
+	entry->group = group;
+	return group;
+}
+
+bool replicas_table_is_remote(Relation rel)
+{
+	return lacks_groups() && rel->rd_rel->relkind == RELKIND_RELATION &&
+		   rel->rd_rel->relpersistence == RELPERSISTENCE_PERMANENT && nodedb_is_distributed(rel) &&
+		   replicas_group_is_remote(replicas_table_group(rel));
+}
+
+void replicas_get(NdGroupId group, NodeGroupReplicas *out)
+{
+	SharedGroup *entry = &shared->groups[group];
+
+	SpinLockAcquire(&entry->lock);
+	*out = entry->replicas;
+	SpinLockRelease(&entry->lock);
+}
+
+uint32 replicas_ready_nodes(NdGroupId group, NdNodeId *nodes)
+{
+	NodeGroupReplicas all;
+	uint32 count = 0;
+
+	if (debug_remote)
+	{
+		nodes[0] = 1;
+		return 1;
+	}
+	replicas_get(group, &all);
+	for (uint32 i = 0; i < all.count; i++)
+	{
+		const NodeReplica *replica = &all.replicas[i];
+
+		if (replica->state != REPLICA_READY || !replica->connected ||
+			replica->node == nodedb_shared->self)
+			continue;
+		nodes[count++] = replica->node;
+		if (replica->node == all.leader)
+		{
+			nodes[count - 1] = nodes[0];
+			nodes[0] = replica->node;
+		}
+	}
+	return count;
+}
+
+void replicas_publish(NdGroupId group, const NodeGroupReplicas *replicas)
+{
+	SharedGroup *entry = &shared->groups[group];
+
+	SpinLockAcquire(&entry->lock);
+	entry->replicas = *replicas;
+	SpinLockRelease(&entry->lock);
+}
+
+void replicas_publish_partial(bool partial)
+{
+	pg_atomic_write_u32(&shared->partial, partial);
+}
+
+void replicas_set_local_state(NdGroupId group, ReplicaState state)
+{
+	bool was_ready =
+		pg_atomic_exchange_u32(&shared->groups[group].local_state, state) == REPLICA_READY;
+
+	if (was_ready && state != REPLICA_READY)
+		pg_atomic_fetch_add_u32(&shared->remote_groups, 1);
+	else if (!was_ready && state == REPLICA_READY)
+		pg_atomic_fetch_sub_u32(&shared->remote_groups, 1);
+	nodedb_wake(&nodedb_shared->raft_latch);
+}
