@@ -5,6 +5,7 @@
 #include "worker.h"
 
 #include "util/lease_clock.h"
+#include "replicas.h"
 #include "shared/read_index.h"
 
 #include "miscadmin.h"
@@ -138,11 +139,14 @@ static ReadIndexRequest start_request;
 static uint32 start_groups = 0; /* number of groups requested; 0: no request */
 static bool start_known = false;
 
-/* Include group 0, which a session's request for all groups leaves out. */
+/* Include group 0, which a session's request for all groups leaves out, but no remote group. */
 static void request_all_groups(uint32 n)
 {
 	Bitmapset *all = bms_add_range(NULL, 0, (int) n - 1);
 
+	for (NdGroupId g = 1; g < n; g++)
+		if (replicas_group_is_remote(g))
+			all = bms_del_member(all, (int) g);
 	read_index_ask(&start_request, n, false, all);
 	bms_free(all);
 	start_groups = n;
@@ -189,7 +193,7 @@ void requests_catch_up(void)
 	if (!start_known)
 		return;
 	for (NdGroupId g = 0; g < n; g++)
-		if (nodedb_watermark(g) < nodedb_groups[g].start_index)
+		if (!replicas_group_is_remote(g) && nodedb_watermark(g) < nodedb_groups[g].start_index)
 			return;
 	pg_atomic_write_u32(&nodedb_shared->caught_up, 1);
 	ConditionVariableBroadcast(&nodedb_shared->applied_cv);

@@ -27,6 +27,7 @@
 
 #include "capture/row.h"
 #include "capture/writeset.h"
+#include "replicas.h"
 #include "shared/read_index.h"
 #include "shmem.h"
 
@@ -114,6 +115,8 @@ bool read_change_is_early(QueryDesc *query, bool must_read)
 	if (!OidIsValid(relid))
 		return false;
 	early.group = writeset_group(relid);
+	if (replicas_group_is_remote(early.group))
+		return false;
 	early.term = caught_up_leader_term(early.group);
 	if ((early.term == 0 && !IsTransactionBlock()) || !changes_one_row(query, relid, &key))
 		return false;

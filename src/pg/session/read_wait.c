@@ -23,6 +23,7 @@
 
 #include "membership.h"
 #include "placement.h"
+#include "replicas.h"
 #include "shared/read_index.h"
 #include "shmem.h"
 #include "slow_commits.h"
@@ -325,8 +326,22 @@ wait_applied(NdGroupId group, TimestampTz end)
 	return true;
 }
 
+/* Those of the first n groups that this node reads itself. A branch waits for the others. */
+static ReadGroups
+local_groups(const ReadGroups *groups, uint32 n)
+{
+	ReadGroups	local = {0};
+
+	if (!replicas_are_partial())
+		return *groups;
+	for (NdGroupId g = 1; g < n; g++)
+		if (read_groups_have(groups, g) && !replicas_group_is_remote(g))
+			local.some = bms_add_member(local.some, (int) g);
+	return local;
+}
+
 ReadWait
-read_wait(const ReadGroups *groups, bool lets_go)
+read_wait(const ReadGroups *wanted, bool lets_go)
 {
 	TimestampTz end = begin_wait(nodedb_read_consistency == READ_BOUNDED ? nodedb_staleness_wait : nodedb_commit_timeout);
 	uint32		n;
@@ -334,8 +349,12 @@ read_wait(const ReadGroups *groups, bool lets_go)
 	session_check_doomed();
 	do
 	{
+		ReadGroups	local;
+		const ReadGroups *groups = &local;
+
 		n = read_groups();
-		if (nodedb_read_consistency < READ_BOUNDED)
+		local = local_groups(wanted, n);
+		if (nodedb_read_consistency < READ_BOUNDED || (!local.all && local.some == NULL))
 			memset(target, 0, sizeof(uint64) * n);
 		else if (!leased(groups, n) && !fresh(groups, n) && !read_rounds_reuse(groups, n, target))
 			confirm(groups, n, NULL, end);
@@ -348,7 +367,7 @@ read_wait(const ReadGroups *groups, bool lets_go)
 					read_raise_in_the_way();
 				return READ_IN_THE_WAY;
 			}
-	} while (groups->all && read_groups() > n);
+	} while (wanted->all && read_groups() > n);
 	return beyond_seen(target) ? READ_RENEW : READ_SEEN;
 }
 
@@ -387,7 +406,7 @@ read_confirm_groups(const ReadGroups *groups)
 void
 read_know(NdGroupId group)
 {
-	if (!wait_applied(group, confirm_one(group, NULL)))
+	if (!replicas_group_is_remote(group) && !wait_applied(group, confirm_one(group, NULL)))
 		read_raise_in_the_way();
 }
 

@@ -18,6 +18,7 @@
 #include "databases.h"
 #include "greeting.h"
 #include "health.h"
+#include "replicas.h"
 #include "serving.h"
 #include "shmem.h"
 #include "witness.h"
@@ -137,7 +138,7 @@ progress(void)
 		SpinLockAcquire(&nodedb_shared->read_lock);
 		wanted = nodedb_groups[g].start_index;
 		SpinLockRelease(&nodedb_shared->read_lock);
-		if (applied < wanted)
+		if (applied < wanted && !replicas_group_is_remote(g))
 			return psprintf("Group %u is applied up to entry " UINT64_FORMAT ", but entry " UINT64_FORMAT " is required.", g, applied, wanted);
 	}
 	return "No majority of the cluster's nodes has answered.";
