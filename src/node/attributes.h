@@ -29,6 +29,7 @@ typedef struct NodeAttributes
 	WireKey key;
 	bool has_zone; /* the host has called node_set_zone() */
 	char zone[ND_ZONE_MAX];
+	bool keep_all_data;
 	uint64_t request_tick; /* earliest next request to the leader of group 0 */
 } NodeAttributes;
 

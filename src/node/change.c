@@ -207,6 +207,10 @@ static NdStatus change_status(const Node *n, NodeChange *c)
 			return leader_change_status(n, c);
 		case NODE_CHANGE_BALANCE:
 			return node__is_balanced(n) ? ND_OK : ND_BUSY;
+		case NODE_CHANGE_FACTOR:
+		case NODE_CHANGE_MOVE:
+		case NODE_CHANGE_REBALANCE:
+			return ND_VERSION;
 	}
 	return ND_INVALID;
 }

@@ -20,6 +20,10 @@ typedef enum NodeChangeKind
 	NODE_CHANGE_BALANCE = 7,		/* give each group its preferred leader (balance.c) */
 	NODE_CHANGE_PREFERRED_ZONE = 8, /* prefer leaders in zone `name`; empty means no preference */
 	NODE_CHANGE_KEY = 9, /* replace the key of `node`, which must not be connected, with `key` */
+	/* These change the goal of the data groups; replica_goal.h tells when it is reached. */
+	NODE_CHANGE_FACTOR = 10,	/* keep `number` replicas of each group; 0 means on every node */
+	NODE_CHANGE_MOVE = 11,		/* move the replica of group `number` from `node` to `target` */
+	NODE_CHANGE_REBALANCE = 12, /* spread the replicas over the zones, and evenly over the nodes */
 } NodeChangeKind;
 
 typedef struct NodeChange
@@ -32,6 +36,7 @@ typedef struct NodeChange
 	{
 		uint8_t token_hash[WIRE_TOKEN_HASH_BYTES];
 		WireKey key;
+		NdNodeId target;
 	};
 	/* Used by the driver. The caller initializes it to zero. */
 	uint64_t again_tick;

@@ -39,7 +39,12 @@ typedef struct NodeGroupReplicas
 /* Whether some data node lacks a group or may come to lack one. True before any rows are dropped. */
 bool node_is_partial(const Node *n);
 void node_group_replicas(const Node *n, NdGroupId group, NodeGroupReplicas *out);
-/* Report the durable state of this node's rows, at the start and after each change. */
+/*
+ * Report the durable state of this node's rows: between node_create() and the first node_work(), and
+ * after each change. A group that was never reported is READY, also one that is added later. If this
+ * node gets no replica of a new group, rows_wanted is false, and no entry with a part in that group
+ * is delivered until the host has reported ABSENT.
+ */
 void node_set_replica_state(Node *n, NdGroupId group, ReplicaState state);
 
 #endif

@@ -47,6 +47,8 @@ typedef struct WireMember
 	WireKey		key;			/* the only key that peers accept for this node */
 	char		zone[ND_ZONE_MAX];	/* empty if it has none */
 	bool		witness;		/* it votes and stores the log, but has no tables; fixed when it joins */
+	/* From format 4 on, likewise. */
+	bool		keep_all_data;	/* it holds every data group, whatever the replication factor is */
 } WireMember;
 
 #define WIRE_DRAINED UINT32_MAX	/* until somebody takes it back */
@@ -79,6 +81,8 @@ typedef struct WireFormats
 #define WIRE_META_FORMAT 6		/* a record without what a format brought is still written as the one before */
 #define WIRE_MEMBER_FORMAT 3	/* likewise */
 #define WIRE_META_FORMAT_TLS 6	/* adds tls_required and preferred_zone */
+#define WIRE_META_FORMAT_PLACEMENT 7	/* the record is unchanged, but group 0 may also hold placement records (wire_placement.h) */
+#define WIRE_MEMBER_FORMAT_KEEP_ALL 4	/* adds keep_all_data */
 #define WIRE_MEMBER_FORMAT_ATTRIBUTES 3	/* adds key, zone and witness */
 #define WIRE_SCHEMA_FORMAT 6	/* src/pg/ddl/record.c */
 #define WIRE_SCHEMA_FORMAT_BOUNDED 4	/* who reads it knows bounded reads (src/pg/ddl/settings.c) */
