@@ -189,9 +189,8 @@ WireValue *apply_read_tuple(NdReader *r, uint64 n_columns)
 	return tuple;
 }
 
-static void read_insert(ApplyBody *a, NdReader *r)
+static void read_insert(ApplyBody *a, ApplyTable *table, NdReader *r)
 {
-	ApplyTable *table = read_table(a, r, true);
 	WireValue  *tuple = apply_read_tuple(r, table->n_columns);
 
 	if (a->inserting != table || table->batch_method != apply_default_method(table, tuple))
@@ -201,9 +200,8 @@ static void read_insert(ApplyBody *a, NdReader *r)
 		flush(a);
 }
 
-static void read_update(ApplyBody *a, NdReader *r)
+static void read_update(ApplyBody *a, ApplyTable *table, NdReader *r)
 {
-	ApplyTable *table = read_table(a, r, true);
 	uint8		old = nd_read_u8(r);
 	WireValue  *search;
 	WireValue  *tuple;
@@ -218,9 +216,8 @@ static void read_update(ApplyBody *a, NdReader *r)
 	CommandCounterIncrement();
 }
 
-static void read_delete(ApplyBody *a, NdReader *r, bool moved)
+static void read_delete(ApplyBody *a, ApplyTable *table, NdReader *r, bool moved)
 {
-	ApplyTable *table = read_table(a, r, true);
 	uint8		old = nd_read_u8(r);
 	WireValue  *search = apply_read_tuple(r, table->n_columns);
 
@@ -247,9 +244,8 @@ static void read_path(ApplyBody *a, NdReader *r)
 }
 
 /* Insertions into another table may go on waiting: they are not what is locked. One table may have several numbers. */
-static void read_lock(ApplyBody *a, NdReader *r)
+static void read_lock(ApplyBody *a, ApplyTable *table, NdReader *r)
 {
-	ApplyTable *table = read_table(a, r, false);
 	uint8		mode = nd_read_u8(r);
 	uint8		old = nd_read_u8(r);
 	WireValue  *search = apply_read_tuple(r, table->n_columns);
@@ -315,29 +311,36 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 {
 	NdReader	r;
 	uint8		op;
+	ApplyTable *table = NULL;
 
 	nd_reader_init(&r, data, len);
 	op = nd_read_u8(&r);
+	if (op == 'I' || op == 'U' || op == 'D' || op == 'M' || op == 'L')
+	{
+		table = read_table(a, &r, op != 'L');
+		if (table->skipped)
+			return;
+	}
 	switch (op)
 	{
 		case 'R':
 			read_relation(a, &r);
 			return;
 		case 'I':
-			read_insert(a, &r);
+			read_insert(a, table, &r);
 			break;
 		case 'U':
-			read_update(a, &r);
+			read_update(a, table, &r);
 			break;
 		case 'D':
 		case 'M':
-			read_delete(a, &r, op == 'M');
+			read_delete(a, table, &r, op == 'M');
 			break;
 		case 'P':
 			read_path(a, &r);
 			return;
 		case 'L':
-			read_lock(a, &r);
+			read_lock(a, table, &r);
 			break;
 		case 'T':
 			read_table_lock(a, &r);

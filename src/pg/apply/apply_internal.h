@@ -72,6 +72,7 @@ typedef struct ApplyTable
 	bool repairing;			 /* opened by the repair worker, which applies no entry */
 
 	Relation rel;	/* NULL: closed; the rest is valid only when open */
+	bool skipped;	/* this node does not store its rows, so only `rel` is valid */
 	uint64 opening; /* differs each time that any table is opened (apply_held.c) */
 	MemoryContext cx;
 	ResultRelInfo *result_rel;

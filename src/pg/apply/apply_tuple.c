@@ -14,6 +14,7 @@
 #include "capture/lock_chain.h"
 #include "compare/compare.h"
 #include "largeobject/largeobject.h"
+#include "held_rows.h"
 #include "shared/restore_point.h"
 #include "sequence/sequence.h"
 
@@ -215,6 +216,16 @@ void apply_table_open(ApplyTable *table, bool writable)
 		apply_damaged(table, "it does not exist");
 	if (rel->rd_rel->relkind != RELKIND_RELATION && rel->rd_rel->relkind != RELKIND_MATVIEW)
 		apply_damaged(table, "it is not an ordinary table");
+	table->skipped = !held_rows_exist(rel);
+	if (table->skipped && table->repairing)
+		apply_damaged(table, "this node has no replica of its data group");
+	if (table->skipped)
+	{
+		table->rel = rel;
+		table->evaluates = false;
+		table->writable = true;
+		return;
+	}
 	table->cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply table", ALLOCSET_DEFAULT_SIZES);
 	MemoryContextSetParent(table->cx, GetMemoryChunkContext(table));
 	old = MemoryContextSwitchTo(table->cx);
@@ -244,8 +255,11 @@ void apply_table_open(ApplyTable *table, bool writable)
 
 void apply_table_release_pins(ApplyTable *table)
 {
-	MemoryContext old = MemoryContextSwitchTo(table->cx);
+	MemoryContext old;
 
+	if (table->skipped)
+		return;
+	old = MemoryContextSwitchTo(table->cx);
 	if (table->scan != NULL)
 	{
 		index_endscan(table->scan);
@@ -257,6 +271,12 @@ void apply_table_release_pins(ApplyTable *table)
 
 void apply_table_close(ApplyTable *table)
 {
+	if (table->skipped)
+	{
+		table_close(table->rel, NoLock);
+		table->rel = NULL;
+		return;
+	}
 	if (table->scan != NULL)
 		index_endscan(table->scan);
 	if (table->index != NULL)

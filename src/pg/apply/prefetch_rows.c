@@ -14,6 +14,7 @@
  * 3. A table or index whose lock is not available is skipped until the end of the transaction.
  */
 #include "apply_internal.h"
+#include "held_rows.h"
 #include "prefetch_internal.h"
 
 #include "access/relation.h"
@@ -165,7 +166,8 @@ static void open_table(PrefetchTable *table)
 	ListCell *cell;
 
 	table->rel = rel;
-	if (rel == NULL || rel->rd_rel->relkind != RELKIND_RELATION || !RelationIsPermanent(rel))
+	if (rel == NULL || rel->rd_rel->relkind != RELKIND_RELATION || !RelationIsPermanent(rel) ||
+		!held_rows_exist(rel))
 		return;
 	table->n_columns = position_of_column(RelationGetDescr(rel),
 										  (AttrNumber) (RelationGetNumberOfAttributes(rel) + 1));
