@@ -10,7 +10,7 @@
 #ifndef NODEDB_WORKER_SLOTS_H
 #define NODEDB_WORKER_SLOTS_H
 
-/* Define nodedb.reserved_workers and add it. Call this before any worker is registered. */
+/* Define the two settings and add their slots. Call this before any worker is registered. */
 extern void worker_slots_reserve(void);
 
 /*
@@ -18,5 +18,10 @@ extern void worker_slots_reserve(void);
  * statement needs. The result is negative if fewer than those are free.
  */
 extern int worker_slots_for_optional(void);
+
+/* How many branches may run on this node at once. */
+extern int worker_slots_branches_max(void);
+/* How many of max_worker_processes were added for branches. */
+extern int worker_slots_for_branches(void);
 
 #endif

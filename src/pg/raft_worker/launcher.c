@@ -18,6 +18,7 @@
 #include "locks/shared.h"
 #include "parallel_appliers.h"
 #include "worker.h"
+#include "worker_slots.h"
 
 #include "miscadmin.h"
 #include "storage/procarray.h"
@@ -75,7 +76,7 @@ static DatabaseWorker read_entry(uint32 i)
 /* Half of the unreserved slots stay available to parallel queries. */
 static int workers_max(void)
 {
-	int slots = max_worker_processes - RESERVED_SLOTS;
+	int slots = max_worker_processes - worker_slots_for_branches() - RESERVED_SLOTS;
 
 	return Max(WORKERS_MIN, slots - Min(max_parallel_workers, slots / 2));
 }

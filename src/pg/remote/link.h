@@ -16,7 +16,10 @@ typedef struct Link Link;
 /* Ask `node` for a branch in the current database. This does not wait: the first message asks. */
 extern Link *link_open(NdNodeId node);
 
-/* Send a message. Waits only for buffer space. A lost link discards the message. */
+/*
+ * Send a message. Waits only for buffer space, and serves interrupts meanwhile. After an error the
+ * message is not delivered, and the link is still usable. A lost link discards the message.
+ */
 extern void link_send(Link *link, const char *data, Size len);
 /* The same for a short message in an abort callback: no error, and no interrupt is served. */
 extern void link_send_quietly(Link *link, const char *data, Size len);
@@ -28,10 +31,22 @@ extern void link_send_quietly(Link *link, const char *data, Size len);
  */
 extern bool link_receive(Link *link, StringInfo into);
 
-/* Cancel the request that the branch is serving, if it is serving one. Raises no error. */
+/* Cancel the last message, if the branch is serving it or has yet to. Raises no error. */
 extern void link_cancel(Link *link);
 
-/* End the branch, which rolls back even if it is busy. Raises no error and does not wait. */
+/* End the branch, even if it is busy, and free the link. Raises no error and does not wait. */
 extern void link_close(Link *link);
+
+/* Whether the link is known to be lost. This does not wait. */
+extern bool link_is_lost(Link *link);
+
+/* ---- the branch's end (branch/worker.c) ---- */
+
+/* The link counts as lost as soon as `has_ended` returns true. */
+extern Link *link_accept(NdNodeId node, uint64 id, bool (*has_ended)(void));
+/* The next message in memory that the caller must pfree(), or NULL if none is complete yet. */
+extern char *link_poll(Link *link, Size *len);
+/* Like link_is_lost(), but without reading, which could complete a message unnoticed. */
+extern bool link_was_lost(Link *link);
 
 #endif
