@@ -160,7 +160,8 @@ GRANT SELECT ON type_oid_differences TO pg_monitor;
 DROP FUNCTION init_cluster(text, int, boolean);
 CREATE FUNCTION init_cluster(name text DEFAULT NULL, data_groups int DEFAULT 1,
 							 default_table_access_method boolean DEFAULT true,
-							 scope text DEFAULT 'database', local_databases text[] DEFAULT NULL)
+							 scope text DEFAULT 'database', local_databases text[] DEFAULT NULL,
+							 replication_factor int DEFAULT NULL)
 	RETURNS text AS 'MODULE_PATHNAME', 'nodedb_init_cluster' LANGUAGE C VOLATILE;
 COMMENT ON FUNCTION init_cluster IS
 	'Creates a cluster with this server as its first node, and returns the join token, which '
@@ -171,7 +172,8 @@ COMMENT ON FUNCTION init_cluster IS
 	'With scope ''server'', the function adopts the server as it is, while clients keep working. '
 	'All its databases are then replicated, except those named in local_databases. If the call is '
 	'interrupted, call it again. With scope ''database'', only what is created later in the '
-	'database that nodedb.database names is replicated.';
+	'database that nodedb.database names is replicated. For replication_factor, see '
+	'set_replication_factor(). It may exceed the number of nodes until the others have joined.';
 
 CREATE FUNCTION adoption_report(local_databases text[] DEFAULT NULL, OUT database text,
 								OUT object text, OUT outcome text, OUT detail text)
@@ -224,7 +226,8 @@ COMMENT ON FUNCTION decommission_node IS
 	'the one that you are removing.';
 COMMENT ON FUNCTION remove_node IS
 	'Removes a node from the cluster without draining it. Use this function for a dead node. You '
-	'can call it on any node. Node IDs are never reused.';
+	'can call it on any node. Node IDs are never reused. With a replication factor, the function '
+	'returns when other nodes have replaced the node''s replicas.';
 COMMENT ON FUNCTION drain_node IS
 	'Moves clients and leadership away from a node. The default is this node. The function '
 	'returns when the node has no clients and leads no Raft group. Check may_stop() before you '
@@ -268,7 +271,7 @@ COMMENT ON FUNCTION add_data_groups IS
 	'place_table() or change_shard_count().';
 COMMENT ON FUNCTION place_table IS
 	'Assigns a replicated table to a data group. For a partitioned table, it assigns all '
-	'partitions. No rows move, because every node stores every table. You must own the table.';
+	'partitions. You must own the table.';
 COMMENT ON FUNCTION table_group IS
 	'Returns the data group of a table, or NULL if the table is not replicated.';
 COMMENT ON FUNCTION create_distributed_table IS
@@ -329,7 +332,8 @@ COMMENT ON FUNCTION use_session_token IS
 	'session then see at least what the other session had read and written. Use the function when '
 	'nodedb.read_consistency is "session" or "bounded".';
 COMMENT ON FUNCTION applied_index IS
-	'Returns the log index up to which this node has applied the log of a Raft group.';
+	'Returns the log index up to which this node has applied the log of a Raft group, or NULL if '
+	'this node has no replica of the group.';
 COMMENT ON FUNCTION wait_applied IS
 	'Waits until this node has applied the log of a group up to the given index. The function '
 	'fails if that takes longer than timeout_ms milliseconds.';
@@ -392,7 +396,8 @@ COMMENT ON COLUMN groups.leader IS
 	'The node ID of the leader, or NULL if this node knows of no leader';
 COMMENT ON COLUMN groups.term IS 'The current Raft term';
 COMMENT ON COLUMN groups.role IS
-	'The Raft role of this node: leader, follower, candidate or precandidate';
+	'The Raft role of this node: leader, follower, candidate or precandidate. It is remote if '
+	'this node does not hold the group, and the columns that describe its log are then NULL.';
 COMMENT ON COLUMN groups.first_index IS 'The index of the oldest log entry that this node retains';
 COMMENT ON COLUMN groups.last_index IS 'The index of the newest log entry on this node';
 COMMENT ON COLUMN groups.commit_index IS
@@ -413,7 +418,7 @@ COMMENT ON COLUMN groups.certifier_checksum IS
 	'at which it was computed. Nodes should have the same checksum at the same index.';
 COMMENT ON COLUMN groups.state IS
 	'The state of the group on this node: "ok", "frozen" (this node has stopped processing the '
-	'group), "not applying" (see ready()) '
+	'group), "not applying" (see ready()), "no majority" (most of its replicas are unreachable) '
 	'or "alarm" (the group has a problem; see the server log). If the node itself is '
 	'starting, is quarantined or has failed, the column shows "starting", "QUARANTINED" or "FAILED" '
 	'instead of "ok". If the value is not "ok", call nodedb.status() for an explanation.';
@@ -525,7 +530,8 @@ COMMENT ON COLUMN shards.shard_name IS
 COMMENT ON COLUMN shards.group_id IS 'The data group of shard_name';
 COMMENT ON COLUMN shards.leader IS 'The node ID of the leader of that group';
 COMMENT ON COLUMN shards.rows IS 'The estimated number of rows in shard_name';
-COMMENT ON COLUMN shards.bytes IS 'The size of shard_name on this node, including indexes';
+COMMENT ON COLUMN shards.bytes IS
+	'The size of shard_name on this node, including indexes, or NULL if is_local is false';
 
 COMMENT ON TABLE shard_builds IS
 	'The progress of each node in sharding a table or merging its shards. You see only the tables '
@@ -765,6 +771,76 @@ COMMENT ON COLUMN preexisting_objects.node_id IS
 	'The node that has the object, or 0 if a replicated command has created or used it on all nodes';
 COMMENT ON COLUMN preexisting_objects.classid IS 'The OID of the catalog that contains the object';
 COMMENT ON COLUMN preexisting_objects.objid IS 'The OID of the object on that node';
+
+-- ---- the replication factor ----
+
+CREATE FUNCTION replication_factor() RETURNS int
+	AS 'MODULE_PATHNAME', 'nodedb_replication_factor' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION replication_factor() IS
+	'Returns the number of nodes that hold each data group, or NULL if every node holds all of them.';
+CREATE FUNCTION set_replication_factor(n int) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_set_replication_factor' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION set_replication_factor(int) IS
+	'Keeps each data group except group 1 on n nodes. NULL, the default of a cluster, keeps all '
+	'groups on every node. The function returns when all replicas have been copied or dropped. If '
+	'you cancel it, that work continues.';
+CREATE FUNCTION move_replica(group_id int, from_node int, to_node int) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_move_replica' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION move_replica(int, int, int) IS
+	'Moves the replica of a data group from one node to another, concurrently with writes. The '
+	'function returns when no move is left. If you cancel it, the move continues.';
+CREATE FUNCTION rebalance() RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_rebalance' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION rebalance() IS
+	'Moves replicas until those of each group are in different zones and all nodes hold about the '
+	'same number. Call it after you have added nodes or zones. The function returns when no move is '
+	'left. If you cancel it, the moves continue.';
+REVOKE ALL ON FUNCTION set_replication_factor, move_replica, rebalance FROM PUBLIC;
+
+CREATE FUNCTION show_replicas(OUT group_id int, OUT node_id int, OUT state text, OUT progress text)
+	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_replicas' LANGUAGE C VOLATILE;
+
+CREATE OR REPLACE VIEW shards AS
+	WITH holders AS MATERIALIZED (
+		SELECT group_id, array_agg(node_id ORDER BY node_id) AS nodes,
+			   bool_or(n.is_self) AS is_local
+		FROM show_replicas() r JOIN show_nodes() n USING (node_id)
+		WHERE r.state IN ('ready', 'leaving') GROUP BY group_id)
+	SELECT coalesce(pg_partition_root(c.oid), c.oid)::regclass AS table_name,
+		   substring(pg_get_expr(c.relpartbound, c.oid) FROM 'remainder ([0-9]+)')::int AS shard,
+		   c.oid::regclass AS shard_name, table_group(c.oid) AS group_id, g.leader,
+		   greatest(c.reltuples, 0)::bigint AS rows,
+		   CASE WHEN h.is_local IS NOT FALSE THEN pg_total_relation_size(c.oid) END AS bytes,
+		   h.nodes, h.is_local
+	FROM pg_class c JOIN pg_am a ON a.oid = c.relam AND a.amname = 'nodedb'
+		 LEFT JOIN groups g ON g.group_id = table_group(c.oid)
+		 LEFT JOIN holders h ON h.group_id = table_group(c.oid)
+	WHERE c.relkind = 'r' AND c.relnamespace <> 'nodedb'::regnamespace ORDER BY 1, 2, 3;
+COMMENT ON COLUMN shards.nodes IS 'The IDs of the nodes that have all rows of shard_name';
+COMMENT ON COLUMN shards.is_local IS 'True if this node is one of them';
+
+CREATE VIEW replicas AS
+	SELECT r.group_id, r.node_id, n.zone, r.state,
+		   CASE WHEN n.is_self THEN coalesce(s.bytes, 0) END AS bytes, r.progress
+	FROM show_replicas() r LEFT JOIN nodes n USING (node_id)
+		 LEFT JOIN (SELECT table_group(c.oid) AS group_id,
+						   sum(pg_total_relation_size(c.oid))::bigint AS bytes
+					FROM pg_class c JOIN pg_am a ON a.oid = c.relam AND a.amname = 'nodedb'
+					WHERE c.relkind = 'r' GROUP BY 1) s USING (group_id)
+	ORDER BY r.group_id, r.node_id;
+GRANT SELECT ON replicas TO PUBLIC;
+COMMENT ON VIEW replicas IS 'The nodes that hold each data group, as this node knows them.';
+COMMENT ON COLUMN replicas.group_id IS 'The data group';
+COMMENT ON COLUMN replicas.node_id IS 'The node that has the replica or is getting it';
+COMMENT ON COLUMN replicas.zone IS 'The zone of that node';
+COMMENT ON COLUMN replicas.state IS
+	'waiting (for its turn to be copied), copying, ready, leaving (complete, but it will be dropped) '
+	'or dropping';
+COMMENT ON COLUMN replicas.bytes IS
+	'The size of the group''s tables and indexes in this database. It is NULL in the rows of other '
+	'nodes.';
+COMMENT ON COLUMN replicas.progress IS
+	'How far the copy has come, and its last error. It is NULL unless this node is copying the group.';
 
 -- ---- the end: this stays after everything that creates tables ----
 

@@ -10,6 +10,7 @@
 
 #include "compat.h"
 #include "port/atomics.h"
+#include "replica_status.h"
 #include "slow_commits.h"
 #include "storage/spin.h"
 
@@ -45,6 +46,7 @@ typedef struct NodedbHealth
 	pg_atomic_uint32 drain_undo[HEALTH_DRAIN_UNDOS];
 
 	SlowCommits slow_commits;
+	ReplicaStatus replicas;
 
 	slock_t lock; /* protects the fields below */
 	/* The most serious problem of any group, or empty if all groups work. */

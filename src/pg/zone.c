@@ -1,5 +1,5 @@
 /*
- * zone.c: defines nodedb.zone (zone.h). src/node/voters.c and src/node/balance.c act on the zones.
+ * zone.c: defines nodedb.zone and nodedb.keep_all_data (zone.h). src/node acts on them.
  */
 #include "shmem.h"
 #include "zone.h"
@@ -10,6 +10,7 @@
 #define ZONE_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
 
 char *nodedb_zone = NULL;
+bool nodedb_keep_all_data = false;
 
 static bool check_zone(char **value, void **extra, GucSource source)
 {
@@ -29,6 +30,12 @@ void zone_guc_init(void)
 		"spreads the voters over the zones. nodedb.set_preferred_zone() keeps the leaders in one "
 		"zone.",
 		&nodedb_zone, "", PGC_SIGHUP, 0, check_zone, NULL, NULL);
+	DefineCustomBoolVariable(
+		"nodedb.keep_all_data",
+		"Makes this node hold every data group, whatever the replication factor is.",
+		"Turn it on for a node that takes physical backups or serves logical replication. The node "
+		"holds its replicas in addition to those of the replication factor.",
+		&nodedb_keep_all_data, false, PGC_SIGHUP, 0, NULL, NULL, NULL);
 }
 
 void zone_require_data_node(const char *zone)

@@ -27,6 +27,7 @@ import time
 import initdb
 import kept
 import pq
+import replicas
 import untidy
 from postgres import BIN
 DEFAULT_DIR = os.environ.get("NODEDB_DIR", "/tmp/nodedb-demo")
@@ -363,10 +364,14 @@ class Cluster:
 	untidy: servers as people really have them; see untidy.py
 	scope: of init_cluster(), "database" or "server"; with "server" each joining node gets a copy and restarts
 	initialize: if false, up() only starts the servers
+	factor: the replication factor, which up() sets when all nodes have joined; init_options must then ask for several data groups, or there is one for each node besides group 1
 	"""
 
 	def __init__(self, nodes=3, directory=None, port=None, conf=(), netns=False, init_options=os.environ.get("NODEDB_INIT_OPTIONS", ""), database=DATABASE,
-				 programs=BIN, version=None, untidy=False, scope="database", initialize=True):
+				 programs=BIN, version=None, untidy=False, scope="database", initialize=True, factor=None):
+		self.factor = factor
+		if factor and "data_groups" not in init_options:
+			init_options = ", ".join(filter(None, (init_options, "data_groups => %d" % (nodes + 1))))
 		self.programs, self.untidy, self.scope, self.initialize = programs, untidy, scope, initialize
 		self.version = version						# of the extension; None: the newest that the programs have
 		self.dir = os.path.abspath(directory or tempfile.mkdtemp(prefix="nodedb-"))
@@ -430,6 +435,8 @@ class Cluster:
 			self.wait_ready()
 			with concurrent.futures.ThreadPoolExecutor() as pool:
 				list(pool.map(self._add_other_database, self))
+			if self.factor:
+				replicas.set_factor(self, self.factor)
 			return self
 		except BaseException:
 			self.stop_all()
@@ -610,7 +617,7 @@ class Cluster:
 
 	def wait_caught_up(self, seconds=READY_SECONDS):
 		"""
-		Until every running node applied what any of them has applied by now; {group: index}.
+		Until every running node applied, of the groups that it holds, what any of them has applied by now; {group: index}.
 		Only when nothing writes meanwhile the nodes stand at the same index behind it.
 		"""
 		nodes = self.running()
@@ -618,9 +625,9 @@ class Cluster:
 
 		def applied(i):
 			rows = self.execute(i, "SELECT g, nodedb.applied_index(g) FROM unnest('{%s}'::int[]) g" % ",".join(map(str, groups)))
-			return {int(group): int(index) for group, index in rows}
+			return {int(group): int(index) for group, index in rows if index is not None}
 		seen = [poll("node %d to be ready" % i, lambda: applied(i), seconds) for i in nodes]
-		goal = {group: max(indexes[group] for indexes in seen) for group in groups}
+		goal = {group: max(indexes.get(group, 0) for indexes in seen) for group in groups}
 		for i in nodes:
 			poll("node %d at %r" % (i, goal), lambda: all(index >= goal[group] for group, index in applied(i).items()), seconds)
 		return goal

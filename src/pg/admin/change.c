@@ -8,8 +8,10 @@
  */
 #include "admin/command.h"
 
+#include "admin/replica_moves.h"
 #include "health.h"
 #include "node/change.h"
+#include "replicas.h"
 #include "serving.h"
 #include "shmem.h"
 #include "zone.h"
@@ -36,8 +38,7 @@ PG_FUNCTION_INFO_V1(nodedb_set_preferred_zone);
 #define POLL_MS 100
 #define NOTICE_AFTER_MS 3000
 
-/* The raft worker answers a request only while the node is running. */
-static void require_running(void)
+void command_require_running(void)
 {
 	MemberState state;
 
@@ -61,7 +62,7 @@ static NodedbCommand *begin_change(NodeChangeKind kind, NdNodeId node, uint32 nu
 	bool leads = kind == NODE_CHANGE_LEADER || kind == NODE_CHANGE_BALANCE;
 	NodedbCommand *c;
 
-	require_running();
+	command_require_running();
 	c = command_begin();
 	c->node = node;
 	c->number = number;
@@ -343,11 +344,14 @@ Datum nodedb_decommission_node(PG_FUNCTION_ARGS)
 
 	if (nodedb_shared != NULL)
 		require_other_node(node);
+	replica_moves_check_removal(node);
 	if (nodedb_shared != NULL && is_member(node) && !is_leaving(node))
 		drain(node, false, &report);
 	c = command_begin();
 	c->node = node;
 	(void) command_wait(c, COMMAND_REMOVE);
+	if (replicas_are_partial())
+		replica_moves_await(node);
 	while (is_member(node))
 	{
 		report_wait(&report, node);
@@ -467,7 +471,7 @@ Datum nodedb_set_preferred_zone(PG_FUNCTION_ARGS)
 {
 	const char *zone = PG_ARGISNULL(0) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(0));
 
-	require_running();
+	command_require_running();
 	if (nodedb_shared != NULL && zone[0] != '\0')
 		zone_require_data_node(zone);
 	(void) request_change(NODE_CHANGE_PREFERRED_ZONE, 0, 0, zone);

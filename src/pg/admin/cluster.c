@@ -3,6 +3,7 @@
  */
 #include "admin/command.h"
 #include "admin/diagnose.h"
+#include "admin/replica_moves.h"
 
 #include "adoption/adoption.h"
 #include "adoption_state.h"
@@ -11,6 +12,7 @@
 #include "ddl/ddl.h"
 #include "ddl/preexisting.h"
 #include "placement.h"
+#include "replicas.h"
 #include "session/read.h"
 #include "session/session.h"
 #include "internal.h"
@@ -237,6 +239,7 @@ nodedb_init_cluster(PG_FUNCTION_ARGS)
 	NodedbCommand *c;
 	int			groups = PG_ARGISNULL(1) ? 1 : PG_GETARG_INT32(1);
 	bool		adopts = wants_server_scope(fcinfo);
+	bool		has_factor = PG_NARGS() > 5 && !PG_ARGISNULL(5);	/* scripts before 0.6 have no such argument */
 	char	   *token;
 	char	   *objects;
 
@@ -248,9 +251,13 @@ nodedb_init_cluster(PG_FUNCTION_ARGS)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("data_groups must be between 1 and %u", Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX)),
 				 errhint("nodedb.max_groups sets the upper limit, up to %d.", ENTRY_GROUPS_MAX)));
+	if (has_factor)
+		replica_moves_check_factor(PG_GETARG_INT32(5), groups);
 	if (adopts)
 	{
 		adoption_run(fcinfo, groups, create_adopted_cluster);
+		if (has_factor)
+			replica_moves_set_factor(PG_GETARG_INT32(5));
 		/* An earlier call may have created the cluster, and only the hash of its token is stored. */
 		return nodedb_rotate_token(fcinfo);
 	}
@@ -260,6 +267,8 @@ nodedb_init_cluster(PG_FUNCTION_ARGS)
 	c->data_groups = groups;
 	node_properties_read(c->traits);
 	token = command_wait(c, COMMAND_INIT);
+	if (has_factor)
+		replica_moves_set_factor(PG_GETARG_INT32(5));
 	if (PG_ARGISNULL(2) || PG_GETARG_BOOL(2))
 		set_default_access_method();
 	preexisting_warn();
@@ -311,7 +320,7 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 		set_default_access_method();
 	/*
 	 * The cluster promotes the new node when it has caught up, by the log or by a copy of another
-	 * node's tables. A cancel here leaves a node that goes on by itself.
+	 * node's tables. A cancel here leaves a node that continues by itself.
 	 */
 	while (!has_joined())
 	{
@@ -338,10 +347,16 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 Datum
 nodedb_remove_node(PG_FUNCTION_ARGS)
 {
-	NodedbCommand *c = command_begin();
+	NdNodeId	node = (NdNodeId) PG_GETARG_INT32(0);
+	NodedbCommand *c;
 
-	c->node = (NdNodeId) PG_GETARG_INT32(0);
+	replica_moves_check_removal(node);
+	c = command_begin();
+	c->node = node;
 	(void) command_wait(c, COMMAND_REMOVE);
+	/* A node does not see the end of its own removal. */
+	if (replicas_are_partial() && node != nodedb_shared->self)
+		replica_moves_await(node);
 	PG_RETURN_VOID();
 }
 

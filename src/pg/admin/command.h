@@ -14,6 +14,8 @@
  * command is in progress, or outside the replicated database.
  */
 extern NodedbCommand *command_begin(void);
+/* Raise an error unless the node is running. Only then does the raft worker answer a change. */
+extern void command_require_running(void);
 /* Set the node name from argument `arg`, or from the settings if that is NULL. */
 extern void command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg);
 /* Submit the command and wait. Returns its result in a palloc'd string, or raises its error. */

@@ -10,6 +10,8 @@
 #include "locks/shared.h"
 #include "turnstile.h"
 #include "wait.h"
+#include "replica_status.h"
+#include "replicas.h"
 #include "serving.h"
 #include "shmem.h"
 #include "metrics.h"
@@ -143,6 +145,32 @@ role_text(RaftState state)
 	return "?";
 }
 
+/* Adjust a row of nodedb.groups for a group that only some nodes hold. Returns the number of replicas. */
+static uint32
+show_placed_group(NdGroupId group, Datum *values, bool *nulls, Datum *replicas)
+{
+	NodeGroupReplicas all;
+	bool		is_unavailable;
+
+	replicas_get(group, &all);
+	for (uint32 i = 0; i < all.count; i++)
+		replicas[i] = Int32GetDatum((int32) all.replicas[i].node);
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	is_unavailable = replica_status_is_unavailable(group);
+	LWLockRelease(nodedb_shared->status_lock);
+	if (is_unavailable && strcmp(TextDatumGetCString(values[13]), "ok") == 0)
+		values[13] = CStringGetTextDatum("no majority");
+	if (all.has_log)
+		return all.count;
+	/* The columns from term to certifier_checksum describe this node's log. */
+	for (int i = 2; i <= 12; i++)
+		nulls[i] = i != 3;
+	values[3] = CStringGetTextDatum("remote");
+	values[1] = Int32GetDatum((int32) all.leader);
+	nulls[1] = all.leader == 0;
+	return all.count;
+}
+
 static void
 show_group(ReturnSetInfo *rsinfo, const char *kind, const NodeGroupStatus *gs, uint64 applied, uint64 durable)
 {
@@ -150,6 +178,7 @@ show_group(ReturnSetInfo *rsinfo, const char *kind, const NodeGroupStatus *gs, u
 	Datum		values[16];
 	bool		nulls[16] = {false};
 	Datum		replicas[RAFT_MEMBERS_MAX];
+	uint32		n_replicas = gs->n_replicas;
 
 	values[0] = Int32GetDatum((int32) gs->group);
 	values[1] = Int32GetDatum((int32) gs->raft.leader);
@@ -170,7 +199,9 @@ show_group(ReturnSetInfo *rsinfo, const char *kind, const NodeGroupStatus *gs, u
 	values[14] = CStringGetTextDatum(kind);
 	for (uint32 i = 0; i < gs->n_replicas; i++)
 		replicas[i] = Int32GetDatum((int32) gs->replicas[i]);
-	values[15] = PointerGetDatum(construct_array(replicas, gs->n_replicas, INT4OID, sizeof(int32), true, TYPALIGN_INT));
+	if (replica_status_is_placed(gs->group))
+		n_replicas = show_placed_group(gs->group, values, nulls, replicas);
+	values[15] = PointerGetDatum(construct_array(replicas, n_replicas, INT4OID, sizeof(int32), true, TYPALIGN_INT));
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
@@ -269,12 +300,23 @@ activity_metrics(MetricSink sink, void *arg)
 Datum
 nodedb_applied_index(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_INT64((int64) nodedb_watermark(check_group(PG_GETARG_INT32(0))));
+	NdGroupId	group = check_group(PG_GETARG_INT32(0));
+
+	if (replicas_group_is_remote(group))
+		PG_RETURN_NULL();
+	PG_RETURN_INT64((int64) nodedb_watermark(group));
 }
 
 Datum
 nodedb_wait_applied(PG_FUNCTION_ARGS)
 {
-	wait_watermark(check_group(PG_GETARG_INT32(0)), (uint64) PG_GETARG_INT64(1), PG_GETARG_INT32(2));
+	NdGroupId	group = check_group(PG_GETARG_INT32(0));
+
+	if (replicas_group_is_remote(group))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this node has no replica of group %u", group),
+				 errhint("Call the function on a node that nodedb.replicas lists for the group.")));
+	wait_watermark(group, (uint64) PG_GETARG_INT64(1), PG_GETARG_INT32(2));
 	PG_RETURN_VOID();
 }

@@ -10,6 +10,7 @@
 #include "worker.h"
 
 #include "core/wire/join_token.h"
+#include "health.h"
 #include "node/change.h"
 #include "node/keys.h"
 
@@ -72,6 +73,8 @@ static bool begin_change(const NodedbCommand *c)
 	run.change.node = c->node;
 	run.change.number = c->number;
 	strlcpy(run.change.name, c->name, sizeof(run.change.name));
+	if (run.change.kind == NODE_CHANGE_MOVE)
+		run.change.target = nodedb_health->replicas.move_target;
 	if (run.change.kind == NODE_CHANGE_KEY)
 		(void) hex_decode(c->token, 2 * sizeof(run.change.key), (char *) run.change.key.bytes);
 	if (run.change.kind != NODE_CHANGE_TOKEN)
@@ -118,11 +121,15 @@ static void report_timeout(const NodedbCommand *c)
 		finish_change(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
 					  "See nodedb.health, and try again.",
 					  "not every group has its preferred leader after %d s", c->timeout_ms / 1000);
-	else if (run.change.why[0] != '\0')
+	else if (run.change.kind == NODE_CHANGE_DRAIN && run.change.why[0] != '\0')
 		finish_change(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
 					  "Wait until the other node is back in service, or resume it with "
 					  "nodedb.resume_node().",
 					  "node %u cannot be drained now: %s", run.change.node, run.change.why);
+	else if (run.change.why[0] != '\0')
+		finish_change(ND_BUSY, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+					  "See nodedb.status(), and try again.", "could not make the change: %s",
+					  run.change.why);
 	else
 		finish_change(
 			ND_NOLEADER, 0,
@@ -164,8 +171,10 @@ void changes_turn(void)
 					  "Install the newest version of nodedb on all nodes first.",
 					  "a node of the cluster runs a version that does not support this operation");
 	else if (run.change.why[0] != '\0')
-		finish_change(status, 0, "See nodedb.nodes.", "the request was refused: %s",
-					  run.change.why);
+		finish_change(status, 0,
+					  run.change.kind == NODE_CHANGE_MOVE ? "See nodedb.replicas."
+														  : "See nodedb.nodes.",
+					  "the request was refused: %s", run.change.why);
 	else
 		finish_change(status, 0, NULL, "the request was refused: %s", nd_status_text(status));
 	explicit_bzero(run.secret, sizeof(run.secret));

@@ -151,6 +151,30 @@ void health_members(void)
 	}
 }
 
+void health_replicas(void)
+{
+	ReplicaStatus *status = &nodedb_health->replicas;
+	uint32 moves = node_pending_moves(rw.node, status->moves, REPLICA_STATUS_MOVES);
+	uint32 blocked = 0;
+	uint32 unavailable = 0;
+
+	pg_atomic_write_u32(&status->factor, node_replication_factor(rw.node));
+	for (uint32 i = 0; i < Min(moves, REPLICA_STATUS_MOVES); i++)
+	{
+		char *obstacle = replica_status_obstacle(&status->moves[i]);
+
+		if (obstacle == NULL)
+			continue;
+		blocked++;
+		pfree(obstacle);
+	}
+	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
+		unavailable += replica_status_is_unavailable(g);
+	pg_atomic_write_u32(&status->move_count, moves);
+	pg_atomic_write_u32(&status->blocked_move_count, blocked);
+	pg_atomic_write_u32(&status->unavailable_group_count, unavailable);
+}
+
 /* Return whether the reason has changed. */
 static bool update_serving(void)
 {

@@ -37,10 +37,11 @@ static bool has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
 	return condition && now_ms - *since_ms >= duration_ms;
 }
 
+/* A group that only some nodes hold does not count, because it fails on all nodes alike. */
 static bool group_lacks_leader(void)
 {
 	for (NdGroupId g = 0; g < raft_worker_groups(); g++)
-		if (nodedb_groups[g].status.raft.leader == 0)
+		if (nodedb_groups[g].status.raft.leader == 0 && !replica_status_is_placed(g))
 			return true;
 	return nodedb_shared->has_sequencer && nodedb_shared->sequencer.raft.leader == 0;
 }

@@ -92,6 +92,7 @@ status_publish(void)
 	}
 	strlcpy(s->preferred_zone, node_preferred_zone(rw.node), sizeof(s->preferred_zone));
 	health_members();
+	health_replicas();
 	keys_publish();
 	for (uint32 i = 0; i < node_group_count(rw.node); i++)
 	{

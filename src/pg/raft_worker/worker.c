@@ -308,6 +308,7 @@ tell_addresses(void)
 	if (trouble == NULL)
 		node_set_address(rw.node, listen_address_advertised());
 	(void) node_set_zone(rw.node, nodedb_zone);
+	node_set_keep_all_data(rw.node, nodedb_keep_all_data);
 	(void) node_set_places(rw.node, listen_address_complete_list(nodedb_addresses));
 }
 
