@@ -92,6 +92,7 @@
 #include "shards/online.h"
 #include "shmem.h"
 #include "stop_event.h"
+#include "remote/link_port.h"
 #include "replicas.h"
 #include "request_buffer.h"
 #include "turnstile.h"
@@ -113,6 +114,7 @@ static const ShmemModule modules[] = {
 	{turnstile_shmem_size, turnstile_shmem_init},
 	{request_buffer_shmem_size, request_buffer_shmem_init, request_buffer_pool_size},
 	{replicas_shmem_size, replicas_shmem_init},
+	{link_shmem_size, link_shmem_init, link_rings_size},
 	{bulk_shmem_size, bulk_shmem_init},
 	{early_chunks_shmem_size, early_chunks_shmem_init},
 	{parallel_shmem_size, parallel_shmem_init},

@@ -77,7 +77,7 @@ def nodedb_adds_its_own_worker_slots(c):
     c.wait_ready()
     c.execute(1, "CREATE TABLE served (id int PRIMARY KEY); INSERT INTO served VALUES (1)")
     reload()
-    equal(c.value(1, slots), "(20,f)")
+    equal(c.value(1, slots), "(%d,f)" % (20 + int(c.value(1, "SHOW max_connections"))))
     equal('"max_worker_processes" cannot be changed' in c.log(1), False)
     c.execute(1, "ALTER SYSTEM RESET max_worker_processes")
     c.execute(1, "ALTER SYSTEM RESET nodedb.reserved_workers")

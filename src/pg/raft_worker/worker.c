@@ -22,6 +22,7 @@
 #include "changes.h"
 #include "chunks.h"
 #include "launcher.h"
+#include "link_relay.h"
 #include "copies.h"
 #include "disputes.h"
 #include "flow_control.h"
@@ -387,6 +388,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 		ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not start the node: %s", error[0] ? error : nd_status_text(status))));
 	lock_host_start();
 	backend_messages_start();
+	link_relay_start();
 	sequences_start();
 	/* The ledger ends with the last transaction. What the checkpoint holds behind it changed no table, and is not delivered again. */
 	for (uint32 i = 1; i < raft_worker_groups(); i++)
@@ -802,6 +804,7 @@ loop(void)
 		copies_turn();
 		replaces_turn();
 		backend_messages_turn();
+		link_relay_turn(now);
 		bulk_turn();
 		rw.ring_full = false;
 		if (tell_commit != 0 && now >= tell_commit)
