@@ -14,6 +14,7 @@
 typedef struct SharedGroup
 {
 	pg_atomic_uint32 local_state;
+	pg_atomic_uint64 changed_at;
 	slock_t lock; /* protects `replicas` */
 	NodeGroupReplicas replicas;
 } SharedGroup;
@@ -22,6 +23,7 @@ typedef struct SharedReplicas
 {
 	pg_atomic_uint32 partial;
 	pg_atomic_uint32 remote_groups; /* how many groups are not ready here */
+	pg_atomic_uint64 change_count;
 	SharedGroup groups[ENTRY_GROUPS_MAX + 1];
 } SharedReplicas;
 
@@ -55,11 +57,13 @@ void replicas_shmem_init(void *at, bool found)
 		return;
 	memset(shared, 0, sizeof(*shared));
 	pg_atomic_init_u32(&shared->partial, 0);
+	pg_atomic_init_u64(&shared->change_count, 0);
 	pg_atomic_init_u32(&shared->remote_groups, debug_remote ? ENTRY_GROUPS_MAX - 1 : 0);
 	for (NdGroupId group = 0; group <= ENTRY_GROUPS_MAX; group++)
 	{
 		pg_atomic_init_u32(&shared->groups[group].local_state,
 						   debug_remote && group > 1 ? REPLICA_ABSENT : REPLICA_READY);
+		pg_atomic_init_u64(&shared->groups[group].changed_at, 0);
 		SpinLockInit(&shared->groups[group].lock);
 	}
 }
@@ -84,6 +88,16 @@ ReplicaState replicas_local_state(NdGroupId group)
 bool replicas_group_is_remote(NdGroupId group)
 {
 	return replicas_local_state(group) != REPLICA_READY;
+}
+
+uint64 replicas_change_count(void)
+{
+	return pg_atomic_read_u64(&shared->change_count);
+}
+
+uint64 replicas_changed_at(NdGroupId group)
+{
+	return pg_atomic_read_u64(&shared->groups[group].changed_at);
 }
 
 static void forget_cached_group(Datum arg, Oid relid)
@@ -186,6 +200,9 @@ void replicas_set_local_state(NdGroupId group, ReplicaState state)
 	bool was_ready =
 		pg_atomic_exchange_u32(&shared->groups[group].local_state, state) == REPLICA_READY;
 
+	if (was_ready != (state == REPLICA_READY))
+		pg_atomic_write_u64(&shared->groups[group].changed_at,
+							pg_atomic_add_fetch_u64(&shared->change_count, 1));
 	if (was_ready && state != REPLICA_READY)
 		pg_atomic_fetch_add_u32(&shared->remote_groups, 1);
 	else if (!was_ready && state == REPLICA_READY)

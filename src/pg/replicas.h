@@ -32,6 +32,11 @@ extern NdGroupId replicas_table_group(Relation rel);
 /* Whether this is a replicated table with storage whose group is remote. */
 extern bool replicas_table_is_remote(Relation rel);
 
+/* Counts the times that any group has become ready here or has stopped being ready. */
+extern uint64 replicas_change_count(void);
+/* That count after the group's last such change, or 0. */
+extern uint64 replicas_changed_at(NdGroupId group);
+
 /* What the raft worker published last. */
 extern void replicas_get(NdGroupId group, NodeGroupReplicas *out);
 /*
