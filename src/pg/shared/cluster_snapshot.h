@@ -71,6 +71,12 @@ extern bool cluster_snapshot_held_by(const ClusterSnapshot *snapshot, NdGroupId 
 extern uint64 cluster_snapshot_index(const ClusterSnapshot *snapshot, NdGroupId group);
 extern void cluster_snapshot_set_index(ClusterSnapshot *snapshot, NdGroupId group, uint64 index);
 
+/*
+ * Move this copy forward to a read fence that committed after the snapshot was taken, at `index` in
+ * group 1. The encoding carries the change, but cluster_snapshot_import() does not see it.
+ */
+extern void cluster_snapshot_move_to_fence(ClusterSnapshot *snapshot, uint64 index);
+
 /* ---- reading at a replica (cluster_snapshot_replica.c) ---- */
 
 typedef enum MaterializeResult
