@@ -24,7 +24,6 @@ static const struct config_enum_entry forward_options[] = {
 
 static int forward = FORWARD_AUTO;
 static char *forward_tables = NULL;
-static int max_branches = 0;
 
 /* The length of the text up to the first comma outside double quotes, or up to its end. */
 static size_t list_item_length(const char *list)
@@ -70,8 +69,6 @@ void deprecated_guc_init(void)
 	DefineCustomStringVariable("nodedb.forward_tables", "Deprecated. Has no effect.", NULL,
 							   &forward_tables, "", PGC_USERSET, GUC_LIST_INPUT, check_table_names,
 							   NULL, NULL);
-	DefineCustomIntVariable("nodedb.max_branches", "Deprecated. Has no effect.", NULL,
-							&max_branches, 0, 0, 10000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 }
 
 bool deprecated_forward_is_off(void)
