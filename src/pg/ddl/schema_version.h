@@ -1,0 +1,36 @@
+/*
+ * schema_version.h: keeps a coordinator and its branches at the same schema change.
+ *
+ * Every schema change has a part in group 1, so an index of that group's log identifies it. A node
+ * may overestimate the index of its last schema change, which only costs a wait.
+ */
+#ifndef NODEDB_DDL_SCHEMA_VERSION_H
+#define NODEDB_DDL_SCHEMA_VERSION_H
+
+#include "nodedb.h"
+
+typedef struct SchemaVersion
+{
+	uint64 changed; /* no schema change that is visible on the node has a higher index */
+	uint64 applied; /* all schema changes up to this index are visible */
+} SchemaVersion;
+
+extern Size schema_version_shmem_size(void);
+extern void schema_version_shmem_init(void *at, bool found);
+
+/* The current transaction runs or replays a schema change. */
+extern void schema_version_will_change(void);
+/* The current transaction is about to commit at this index of group 1. */
+extern void schema_version_note(uint64 index);
+
+/* For the coordinator, once it has locked the table. This reads only shared memory. */
+extern SchemaVersion schema_version_get(void);
+/* For the branch, before it looks up a name: waits for the coordinator's last schema change. */
+extern void schema_version_await(const SchemaVersion *coordinator);
+/*
+ * For the branch, once it has locked the table. Returns the index of group 1 that the coordinator
+ * must apply before it repeats the request, or 0 if it has all of this node's schema changes.
+ */
+extern uint64 schema_version_is_behind(const SchemaVersion *coordinator);
+
+#endif
