@@ -4,8 +4,8 @@
  * Every schema change has a part in group 1, so an index of that group's log identifies it. A node
  * may overestimate the index of its last schema change, which only costs a wait.
  */
-#ifndef NODEDB_DDL_SCHEMA_VERSION_H
-#define NODEDB_DDL_SCHEMA_VERSION_H
+#ifndef NODEDB_SCHEMA_VERSION_H
+#define NODEDB_SCHEMA_VERSION_H
 
 #include "nodedb.h"
 
