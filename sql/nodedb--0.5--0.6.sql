@@ -105,11 +105,24 @@ GRANT SELECT ON comparison_queue TO pg_monitor;
 CREATE FUNCTION show_witness(node_id int) RETURNS boolean
 	AS 'MODULE_PATHNAME', 'nodedb_show_witness' LANGUAGE C STRICT VOLATILE;
 
+CREATE FUNCTION replication_factor() RETURNS int
+	AS 'MODULE_PATHNAME', 'nodedb_replication_factor' LANGUAGE C VOLATILE;
+CREATE FUNCTION show_replicas(OUT group_id int, OUT node_id int, OUT state text, OUT progress text)
+	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_replicas' LANGUAGE C VOLATILE;
+
 -- If a majority reports the same digest, the node that they were compared with is the odd one.
 CREATE VIEW differing_ranges AS
 	SELECT CASE WHEN 2 * count(*) OVER (PARTITION BY number, digest) >
-					 (SELECT greatest(count(*), 2) FROM nodes n
-					  WHERE n.role = 'voter' AND NOT show_witness(n.node_id))
+					 greatest(2, coalesce(
+						(SELECT nullif(count(*), 0) FROM show_replicas() r
+						 WHERE replication_factor() IS NOT NULL AND r.group_id > 1
+							   AND r.state IN ('ready', 'leaving')
+							   AND r.group_id = (SELECT table_group(c.oid) FROM pg_class c
+												 JOIN pg_namespace s ON s.oid = c.relnamespace
+												 WHERE s.nspname = schema::name
+													   AND c.relname = table_name::name)),
+						(SELECT count(*) FROM nodes n
+						 WHERE n.role = 'voter' AND NOT show_witness(n.node_id))))
 				THEN other_node ELSE node_id END AS node_id,
 		   number, schema, table_name, after, up_to, found_at
 	FROM differences;
@@ -774,8 +787,6 @@ COMMENT ON COLUMN preexisting_objects.objid IS 'The OID of the object on that no
 
 -- ---- the replication factor ----
 
-CREATE FUNCTION replication_factor() RETURNS int
-	AS 'MODULE_PATHNAME', 'nodedb_replication_factor' LANGUAGE C VOLATILE;
 COMMENT ON FUNCTION replication_factor() IS
 	'Returns the number of nodes that hold each data group, or NULL if every node holds all of them.';
 CREATE FUNCTION set_replication_factor(n int) RETURNS void
@@ -796,9 +807,6 @@ COMMENT ON FUNCTION rebalance() IS
 	'same number. Call it after you have added nodes or zones. The function returns when no move is '
 	'left. If you cancel it, the moves continue.';
 REVOKE ALL ON FUNCTION set_replication_factor, move_replica, rebalance FROM PUBLIC;
-
-CREATE FUNCTION show_replicas(OUT group_id int, OUT node_id int, OUT state text, OUT progress text)
-	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_show_replicas' LANGUAGE C VOLATILE;
 
 CREATE OR REPLACE VIEW shards AS
 	WITH holders AS MATERIALIZED (

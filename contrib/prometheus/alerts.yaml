@@ -47,6 +47,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has no leader for group {{ $labels.group_id }}, so writes fail on that node"
+      - alert: NodedbGroupUnavailable
+        expr: nodedb_unavailable_groups > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reaches no majority of {{ $value }} data groups; nodedb.status() names them"
+      - alert: NodedbMoveStuck
+        expr: nodedb_replica_moves_stuck > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "a replica cannot move; nodedb.status() on {{ $labels.instance }} gives the cause"
       - alert: NodedbGroupNeedsALook
         expr: nodedb_group_ok == 0 and on (instance) nodedb_member_state == 2
         for: 1m

@@ -70,6 +70,11 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_differing_tables') AS differing_tables,
       max(value) FILTER (WHERE name = 'nodedb_tables_out_of_service') AS tables_out_of_service,
       max(value) FILTER (WHERE name = 'nodedb_repaired_rows_total') AS repaired_rows_total,
+      max(value) FILTER (WHERE name = 'nodedb_replication_factor') AS replication_factor,
+      max(value) FILTER (WHERE name = 'nodedb_replica_moves') AS replica_moves,
+      max(value) FILTER (WHERE name = 'nodedb_replica_moves_stuck') AS replica_moves_stuck,
+      max(value) FILTER (WHERE name = 'nodedb_unavailable_groups') AS unavailable_groups,
+      max(value) FILTER (WHERE name = 'nodedb_remote_requests_total') AS remote_requests_total,
       max(value) FILTER (WHERE name = 'nodedb_workers_missing') AS workers_missing
     FROM nodedb.metrics
   metrics:
@@ -256,6 +261,21 @@ nodedb:
     - repaired_rows_total:
         usage: "COUNTER"
         description: "rows that repairs have removed or inserted on this node"
+    - replication_factor:
+        usage: "GAUGE"
+        description: "replicas of each data group; 0 if every node holds all groups"
+    - replica_moves:
+        usage: "GAUGE"
+        description: "replicas that have yet to be copied or dropped"
+    - replica_moves_stuck:
+        usage: "GAUGE"
+        description: "moves that cannot proceed; see nodedb.status()"
+    - unavailable_groups:
+        usage: "GAUGE"
+        description: "data groups of which this node reaches no majority, if there is a replication factor"
+    - remote_requests_total:
+        usage: "COUNTER"
+        description: "requests that this node's sessions have sent to the replicas of remote shards"
     - workers_missing:
         usage: "GAUGE"
         description: "1 if the applier or the guard is waiting for a free background worker"
@@ -263,8 +283,8 @@ nodedb:
 nodedb_group:
   query: |
     SELECT group_id::text AS group_id, kind, (leader IS NOT NULL)::int AS has_leader, (role = 'leader')::int AS leads,
-      (state = 'ok')::int AS ok, term, commit_index, lag
-    FROM nodedb.groups
+      (state IN ('ok', 'no majority'))::int AS ok, term, commit_index, lag
+    FROM nodedb.groups WHERE role <> 'remote'
   metrics:
     - group_id:
         usage: "LABEL"

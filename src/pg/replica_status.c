@@ -29,6 +29,16 @@ bool replica_status_is_placed(NdGroupId group)
 	return group > PLACEMENT_DEFAULT && group <= ENTRY_GROUPS_MAX && replicas_are_partial();
 }
 
+bool replica_status_has_log(NdGroupId group)
+{
+	NodeGroupReplicas all;
+
+	if (!replica_status_is_placed(group))
+		return true;
+	replicas_get(group, &all);
+	return all.has_log;
+}
+
 const NodeMember *replica_status_member(NdNodeId node)
 {
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)

@@ -41,6 +41,9 @@ extern NdGroupId replica_status_missing_group(void);
 /* Whether only some of the nodes may hold this group. */
 extern bool replica_status_is_placed(NdGroupId group);
 
+/* Whether this node follows the group's log. */
+extern bool replica_status_has_log(NdGroupId group);
+
 /* ---- the caller of these functions holds status_lock ---- */
 
 /* The member with this ID, or NULL. */

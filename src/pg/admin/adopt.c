@@ -12,6 +12,7 @@
 #include "databases.h"
 #include "internal.h"
 #include "membership.h"
+#include "replica_status.h"
 #include "shared/node_properties.h"
 
 #include "access/xlog.h"
@@ -90,6 +91,18 @@ static void refuse_member(void)
 					 "start the server, and call nodedb.adopt_cluster() again.")));
 }
 
+static void refuse_partial_backup(void)
+{
+	NdGroupId missing = replica_status_missing_group();
+
+	if (missing != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot create a cluster from a server that lacks data groups"),
+				 errdetail("This server does not have the rows of group %u.", missing),
+				 errhint("Restore the backup of a node with nodedb.keep_all_data, or a dump.")));
+}
+
 /* adopt_cluster(name text) returns text: the token that other nodes join with. */
 Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 {
@@ -103,6 +116,7 @@ Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 								"pg_wal_replay_resume() to finish it.")));
 	witness_refuse();
 	refuse_member();
+	refuse_partial_backup();
 	/* This waits for other processes, so it must precede the lock that command_begin() takes. */
 	read_ledgers(&applied);
 	c = command_begin();

@@ -63,6 +63,11 @@ extern const char *diagnose_connected_member(uint32 index);
 extern bool diagnose_far_behind(Diagnosis *t);
 extern bool diagnose_throttled(Diagnosis *t);
 
+/* diagnose_replicas.c: a data group without a majority, a stuck move, and the summary line. */
+extern bool diagnose_unavailable_groups(Diagnosis *t);
+extern bool diagnose_blocked_move(Diagnosis *t);
+extern void diagnose_replicas_show(StringInfo out);
+
 /* diagnose_tls.c: problems with this node's key, and a node port without TLS. */
 extern bool diagnose_key_mismatch(Diagnosis *t);
 extern bool diagnose_unprotected(Diagnosis *t);

@@ -357,11 +357,13 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_not_serving(&out[n]);
 	n += diagnose_far_behind(&out[n]);
 	n += diagnose_damaged_tables(&out[n]);
+	n += diagnose_unavailable_groups(&out[n]);
 	n += diagnose_drained(&out[n]);
 	n += diagnose_no_worker(&out[n]);
 	n += diagnose_differs(&out[n]);
 	n += diagnose_copy_stopped(&out[n]);
 	n += diagnose_backup_needed(&out[n]);
+	n += diagnose_blocked_move(&out[n]);
 	n += diagnose_throttled(&out[n]);
 	n += diagnose_slot(&out[n]);
 	n += diagnose_http(&out[n]);

@@ -66,6 +66,7 @@ void metrics_collect(MetricSink sink, void *arg)
 	health_metrics(sink, arg);
 	copy_metrics(sink, arg);
 	flow_control_metrics(sink, arg);
+	replica_metrics(sink, arg);
 }
 
 static void put_row(void *arg, const char *name, uint64 value, const char *help)

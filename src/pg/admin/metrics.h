@@ -14,8 +14,9 @@ typedef void (*MetricSink)(void *arg, const char *name, uint64 value, const char
 /* Call `sink` once for each metric. */
 extern void metrics_collect(MetricSink sink, void *arg);
 
-/* The parts that views.c and diagnose_environment.c contribute. */
+/* The parts that views.c, diagnose_environment.c and diagnose_replicas.c contribute. */
 extern void activity_metrics(MetricSink sink, void *arg);
 extern void health_metrics(MetricSink sink, void *arg);
+extern void replica_metrics(MetricSink sink, void *arg);
 
 #endif

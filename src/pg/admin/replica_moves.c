@@ -20,6 +20,8 @@
 #include "replicas.h"
 #include "serving.h"
 #include "shared/background.h"
+#include "shared/whole_node.h"
+#include "zone.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -247,6 +249,7 @@ static void set_first_factor(void *factor)
 static void check_cluster_for_factor(int factor)
 {
 	DataNodes nodes = count_data_nodes();
+	char *slot = nodedb_keep_all_data ? NULL : whole_node_find_slot();
 
 	if (!nodedb_shared->has_sequencer)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -262,6 +265,11 @@ static void check_cluster_for_factor(int factor)
 				 errdetail_plural("The cluster has %u data node.", "The cluster has %u data nodes.",
 								  nodes.count, nodes.count),
 				 errhint("Add nodes first, or pass NULL to keep all data on every node.")));
+	if (slot != NULL)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("a replication factor would break replication slot \"%s\"", slot),
+						errdetail("A node drops its logical slots when it gives up a data group."),
+						errhint("Set nodedb.keep_all_data on every node that has a consumer.")));
 	if (nodes.zones > 0 && nodes.zones < Min((uint32) factor, SAFE_FACTOR))
 		ereport(WARNING, (errmsg("the data groups cannot survive the loss of a zone"),
 						  errdetail("There are too few zones for %d replicas of each group to be "

@@ -15,6 +15,8 @@
 #include "health.h"
 #include "membership.h"
 #include "node_keys.h"
+#include "replica_status.h"
+#include "replicas.h"
 #include "diagnose.h"
 #include "diagnose_topology.h"
 #include "views.h"
@@ -124,13 +126,35 @@ static void show_group(StringInfo out, const char *what, const NodeGroupStatus *
 		appendStringInfoString(out, " - ALARM: see the server log");
 }
 
+static void show_replicas(StringInfo out, NdGroupId group)
+{
+	NodeGroupReplicas all;
+
+	replicas_get(group, &all);
+	appendStringInfoString(out, ", on nodes");
+	for (uint32 i = 0; i < all.count; i++)
+		appendStringInfo(out, " %u%s", all.replicas[i].node,
+						 !all.replicas[i].wanted				  ? " (leaving)"
+						 : all.replicas[i].state != REPLICA_READY ? " (copying)"
+																  : "");
+	if (replica_status_is_unavailable(group))
+		appendStringInfoString(out, " - NO MAJORITY");
+}
+
 static void show_groups(StringInfo out)
 {
 	NodedbShared *s = nodedb_shared;
 
 	for (uint32 g = 0; g < pg_atomic_read_u32(&s->n_groups); g++)
-		show_group(out, g == ND_GROUP_META ? "group 0 (metadata)" : psprintf("group %u", g),
-				   &nodedb_groups[g].status, nodedb_watermark(g));
+	{
+		if (replica_status_has_log(g))
+			show_group(out, g == ND_GROUP_META ? "group 0 (metadata)" : psprintf("group %u", g),
+					   &nodedb_groups[g].status, nodedb_watermark(g));
+		else
+			appendStringInfo(out, "\ngroup %u: remote", g);
+		if (replica_status_is_placed(g))
+			show_replicas(out, g);
+	}
 	if (s->has_sequencer)
 		show_group(out, "sequencer group (-1)", &s->sequencer, s->sequencer.delivered);
 	for (int i = 0; i < nodedb_bulk_appliers; i++)
@@ -195,6 +219,7 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 		show_node(&out);
 		show_nodes(&out);
 		show_groups(&out);
+		diagnose_replicas_show(&out);
 		if (!pg_atomic_read_u32(&nodedb_health->removed))
 			diagnose_topology_show(&out);
 		node_keys_show_status(&out);

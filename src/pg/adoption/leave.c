@@ -17,6 +17,7 @@
 #include "databases.h"
 #include "health.h"
 #include "membership.h"
+#include "replica_status.h"
 #include "shared/background.h"
 #include "stop_event.h"
 #include "util/subtransaction.h"
@@ -107,6 +108,20 @@ static void check_membership(bool force)
 							"server and give up the "
 							"cluster, decommission the other nodes instead.",
 							nodedb_shared->self)));
+}
+
+/* As heap tables, its remote shards would look empty. */
+static void refuse_partial_node(void)
+{
+	NdGroupId missing = replica_status_missing_group();
+
+	if (missing != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("a node that lacks data groups cannot leave its cluster"),
+				 errdetail("This node does not have the rows of group %u.", missing),
+				 errhint("Set nodedb.keep_all_data on a member, and let that node leave when "
+						 "all its replicas are ready.")));
 }
 
 /* ---- functions for databases_run() ---- */
@@ -253,6 +268,7 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 {
 	witness_refuse();
 	state_lock("nodedb.leave_cluster()");
+	refuse_partial_node();
 	check_membership(PG_GETARG_BOOL(0));
 	state_begin(ADOPTION_LEAVING, NIL);
 	if (adoption_member_state() != MEMBER_NONE && !is_last_member())

@@ -58,7 +58,8 @@ typedef struct CompareFinding
 	CompareContent content;
 	int64 round;
 	int32 asked_by;
-	char *damage; /* the read error, or NULL */
+	char *damage;	/* the read error, or NULL */
+	bool is_remote; /* this node does not hold the table, and has read nothing */
 } CompareFinding;
 
 /* What a step carries in addition to its range. */
@@ -157,6 +158,11 @@ extern bool findings_all_compared(uint64 roll_call, uint64 number);
 /* Delete this round's differences for the range from before step `number`. Requires SPI. */
 extern void findings_supersede(const CompareRange *range, uint64 number);
 
+/* passes.c: the node whose pass follows that of `after`, which may be 0. Returns 0 after the last. */
+extern NdNodeId passes_next_node(NdNodeId after);
+/* passes.c: whether this node's pass covers the table, which must be locked. */
+extern bool passes_include(Relation rel);
+
 /* step.c */
 typedef enum StepKind
 {
@@ -184,6 +190,8 @@ typedef struct CompareStep
 	bool over;			 /* no range is left */
 	bool displaced;		 /* another node is coordinating, so no step was taken */
 	char *damage;		 /* the error, if this node could not read the range */
+	bool starts_pass;	 /* the previous step left nothing to read */
+	NdNodeId successor;	 /* the step hands the round over to this node; 0 if it does not */
 } CompareStep;
 
 /*

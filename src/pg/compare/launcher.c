@@ -8,6 +8,7 @@
 #include "shared/background.h"
 #include "util/commit_action.h"
 #include "internal.h"
+#include "replicas.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "shared/node_properties.h"
@@ -63,6 +64,17 @@ static void check_round_due(void *arg)
 		elog(ERROR, "nodedb: could not change nodedb.comparison");
 }
 
+/* Check whether another coordinator has handed the round over to this node (passes.c). */
+static void check_pass_due(void *due)
+{
+	if (SPI_execute_with_args("SELECT FROM nodedb.comparison WHERE schema = '' AND asked_by = $1",
+							  1, (Oid[]){INT4OID},
+							  (Datum[]){Int32GetDatum((int32) nodedb_shared->self)}, NULL, true,
+							  1) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read nodedb.comparison");
+	*(bool *) due = SPI_processed > 0;
+}
+
 /* Whether a round was requested so recently that its row may not be visible yet. */
 static bool requested_recently(void)
 {
@@ -79,6 +91,7 @@ static void start_worker(const char *name, const char *function)
 static bool start_workers(void)
 {
 	bool due = false;
+	bool leads = nodedb_groups[1].status.raft.leader == nodedb_shared->self;
 
 	/* A node answers votes whatever its nodedb.compare_rate is. */
 	if (pg_atomic_exchange_u32(&compare_state()->reader_wanted, 0) != 0 &&
@@ -93,12 +106,16 @@ static bool start_workers(void)
 	if (compare_state()->reader_pid == 0 &&
 		pg_atomic_exchange_u64(&compare_state()->missed_turn, 0) != 0)
 		start_worker("nodedb reader", "nodedb_compare_reader_main");
-	if (nodedb_groups[1].status.raft.leader != nodedb_shared->self ||
-		compare_state()->coordinator_pid != 0)
-		return true;
-	session_internal(check_round_due, &due);
+	if (compare_state()->coordinator_pid != 0)
+		return !replicas_are_partial() || !requested_recently();
+	if (replicas_are_partial())
+		session_internal(check_pass_due, &due);
+	if (!due && leads)
+		session_internal(check_round_due, &due);
 	if (due)
 		start_worker("nodedb comparer", "nodedb_compare_coordinator_main");
+	if (!leads)
+		return due || !replicas_are_partial() || !requested_recently();
 	return queue_start_if_needed() && (due || !requested_recently());
 }
 

@@ -17,6 +17,7 @@
 #include "databases.h"
 #include "shared/background.h"
 #include "compare/vote.h"
+#include "replicas.h"
 #include "shmem.h"
 
 #include "access/relation.h"
@@ -144,6 +145,15 @@ static void read_range(uint64 turn)
 		return;
 	}
 	rel = reader_claim_turn(turn, range);
+	if (replicas_table_is_remote(rel))
+	{
+		k->found.is_remote = true;
+		table_close(rel, AccessShareLock);
+		background_commit();
+		/* A coordinator on this node must not wait for a result. */
+		pg_atomic_write_u64(&s->missed_turn, turn);
+		return;
+	}
 	pgstat_report_activity(
 		STATE_RUNNING, psprintf("comparing %s.%s with other nodes", range->schema, range->table));
 	range_read(rel, range, &k->found.content);
@@ -165,8 +175,8 @@ static void compare_with(const CompareContent *told)
 
 		if (found->content.number != told->number)
 			continue;
-		if (found->damage != NULL || found->content.rows != told->rows ||
-			found->content.digest != told->digest)
+		if (!found->is_remote && (found->damage != NULL || found->content.rows != told->rows ||
+								  found->content.digest != told->digest))
 			findings_difference(found, told->rows, loop_context);
 		compared[n_compared++ % STRETCH_RANGES] = told->number;
 	}

@@ -146,9 +146,12 @@ static void step_row_applied(TupleTableSlot *slot)
 	CompareTold told = {0};
 	bool isnull;
 	uint64 number;
+	Datum schema;
 
 	number = DatumGetInt64(slot_getattr(slot, COLUMN_NUMBER, &isnull));
-	if (slot_attisnull(slot, COLUMN_SCHEMA))
+	schema = slot_getattr(slot, COLUMN_SCHEMA, &isnull);
+	/* An empty name hands the round over, perhaps to this node. */
+	if (isnull || VARSIZE_ANY_EXHDR(DatumGetTextPP(schema)) == 0)
 		compare_wake(NULL);
 	if (number == 0)
 		return;

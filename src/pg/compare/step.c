@@ -10,6 +10,7 @@
 #include "compare/compare.h"
 
 #include "databases.h"
+#include "replicas.h"
 #include "shared/background.h"
 #include "util/commit_action.h"
 #include "shmem.h"
@@ -101,7 +102,7 @@ static bool is_too_large(Relation rel)
 			   Min(Max(most, KEYLESS_BYTES_MIN), KEYLESS_BYTES_MAX);
 }
 
-/* Set the range's upper bound. Returns false if the table is too large and must be skipped. */
+/* Set the range's upper bound. Returns false if this coordinator must skip the table. */
 static bool find_end(CompareRange *range, uint64 *bytes)
 {
 	bool taken;
@@ -117,7 +118,7 @@ static bool find_end(CompareRange *range, uint64 *bytes)
 	rel = try_relation_open(relid, NoLock);
 	if (rel == NULL)
 		return true;
-	taken = !is_too_large(rel);
+	taken = passes_include(rel) && !is_too_large(rel);
 	if (taken)
 		range->has_up_to = range_end(rel, range, range_bytes(), &range->up_to, bytes);
 	relation_close(rel, NoLock);
@@ -131,10 +132,11 @@ static void read_ranges(void *arg)
 	compare_turn(s->number, &(CompareTold){s->told, s->kind == STEP_ROLL_CALL ? s->number : 0});
 }
 
-/* Lock the row of nodedb.comparison and read it into the step. */
-static void read_row(CompareStep *s)
+/* Lock the row of nodedb.comparison and read it into the step. Returns the row's coordinator. */
+static NdNodeId read_row(CompareStep *s)
 {
 	Datum value;
+	NdNodeId asked_by;
 
 	run_sql("SELECT number, round, asked_by, schema, table_name, up_to, due <= pg_catalog.now()"
 			" FROM nodedb.comparison FOR UPDATE",
@@ -142,7 +144,8 @@ static void read_row(CompareStep *s)
 	if (SPI_processed == 0)
 		elog(ERROR, "nodedb: nodedb.comparison is empty");
 	(void) get_column(3, &value);
-	s->displaced = s->number != 0 && DatumGetInt32(value) != (int32) nodedb_shared->self;
+	asked_by = (NdNodeId) DatumGetInt32(value);
+	s->displaced = s->number != 0 && asked_by != nodedb_shared->self;
 	(void) get_column(1, &value);
 	s->number = DatumGetInt64(value) + 1;
 	(void) get_column(2, &value);
@@ -154,10 +157,12 @@ static void read_row(CompareStep *s)
 		s->round += s->begins;
 	}
 	if (s->kind != STEP_NEXT)
-		return;
+		return asked_by;
 	name_column(4, s->range.schema);
 	name_column(5, s->range.table);
 	s->range.has_after = get_column(6, &s->range.after);
+	s->starts_pass = !s->over && s->range.schema[0] == '\0';
+	return asked_by;
 }
 
 /* Bounds outlive the transaction. */
@@ -197,6 +202,34 @@ static void choose_range(CompareStep *s)
 	keep_bound(&range->up_to, range->has_up_to && !s->over, s->context);
 }
 
+/* End the pass of `node`. A step that hands the round over rests before the first table. */
+static void end_pass(CompareStep *s, NdNodeId node)
+{
+	NdNodeId next = passes_next_node(node);
+
+	s->range = (CompareRange){0};
+	s->over = next == 0;
+	s->starts_pass = true;
+	if (s->over || next == nodedb_shared->self)
+		return;
+	s->successor = next;
+	s->kind = STEP_REST;
+}
+
+/* choose_range() for a round that consists of passes. A pass that has stalled is skipped. */
+static void choose_range_or_successor(CompareStep *s, NdNodeId asked_by)
+{
+	if (s->over)
+		return;
+	if (s->begins || asked_by != nodedb_shared->self)
+		end_pass(s, s->begins ? 0 : asked_by);
+	if (s->over || s->successor != 0)
+		return;
+	choose_range(s);
+	if (s->over && !s->stays_in_round)
+		end_pass(s, nodedb_shared->self);
+}
+
 /* A step that reads nothing has an impossible key in `after`: {} to rest, {NULL} to call roll. */
 static Datum no_key(StepKind kind)
 {
@@ -227,6 +260,7 @@ static void write_row(const CompareStep *s)
 	Oid types[] = {INT8OID, TEXTOID, TEXTOID, TEXTARRAYOID, TEXTARRAYOID, INT8OID,
 				   INT8OID, INT8OID, INT4OID, INT8OID,		INT4OID};
 	char nulls[] = "           ";
+	NdNodeId asked_by = s->successor != 0 ? s->successor : nodedb_shared->self;
 
 	nulls[1] = nulls[2] = s->over ? 'n' : ' ';
 	nulls[3] = (range->has_after || !reads) && !s->over ? ' ' : 'n';
@@ -240,7 +274,7 @@ static void write_row(const CompareStep *s)
 		(Datum[]){Int64GetDatum(s->number), CStringGetTextDatum(range->schema),
 				  CStringGetTextDatum(range->table), reads ? range->after : no_key(s->kind),
 				  range->up_to, Int64GetDatum(s->told.number), Int64GetDatum(s->told.rows),
-				  Int64GetDatum(s->told.digest), Int32GetDatum((int32) nodedb_shared->self),
+				  Int64GetDatum(s->told.digest), Int32GetDatum((int32) asked_by),
 				  Int64GetDatum(s->round),
 				  Int32GetDatum(databases_current_is_home() ? nodedb_compare_interval : 0)},
 		nulls, SPI_OK_UPDATE);
@@ -249,15 +283,18 @@ static void write_row(const CompareStep *s)
 static void run_step(void *arg)
 {
 	CompareStep *s = arg;
+	NdNodeId asked_by;
 
 	/* The lock gives the step a part in every data group, so it is ordered in all of them. */
 	run_sql("LOCK TABLE nodedb.comparison IN SHARE ROW EXCLUSIVE MODE", 0, NULL, NULL, NULL,
 			SPI_OK_UTILITY);
 	s->has_roll_calls = OidIsValid(get_relname_relid("compared", nodedb_schema_oid()));
-	read_row(s);
+	asked_by = read_row(s);
 	if (s->displaced)
 		return;
-	if (s->kind == STEP_NEXT)
+	if (s->kind == STEP_NEXT && replicas_are_partial())
+		choose_range_or_successor(s, asked_by);
+	else if (s->kind == STEP_NEXT)
 		choose_range(s);
 	if (s->over && s->stays_in_round)
 	{

@@ -7,6 +7,8 @@
  */
 #include "compare/vote.h"
 
+#include "placement.h"
+#include "replica_status.h"
 #include "shared/background.h"
 #include "util/commit_action.h"
 #include "util/process_mode.h"
@@ -132,6 +134,20 @@ static void query_answers(const Ballot *ballot, const char *sql, int32 node)
 			NULL);
 }
 
+/* An SQL query for the nodes that hold the range's table, and whether each of them votes. */
+static const char *holders_query(const CompareRange *range)
+{
+	Oid relid = range_table(range);
+	NdGroupId group = OidIsValid(relid) ? placement_group(relid) : PLACEMENT_DEFAULT;
+
+	if (!replica_status_is_placed(group))
+		return "SELECT node_id, is_self, connected, role = 'voter' AS votes FROM nodedb.nodes";
+	return psprintf("SELECT node_id, is_self, connected, true AS votes FROM nodedb.nodes"
+					" JOIN nodedb.show_replicas() r USING (node_id)"
+					" WHERE r.group_id = %u AND r.state IN ('ready', 'leaving')",
+					group);
+}
+
 static void count_answers(void *arg)
 {
 	Ballot *ballot = arg;
@@ -141,17 +157,19 @@ static void count_answers(void *arg)
 	/* The majority is represented by the source, if that is one of its members. */
 	query_answers(
 		ballot,
-		"WITH answers AS (SELECT n.node_id, n.is_self, n.role = 'voter' AS votes, n.connected,"
-		"  a.number IS NOT NULL AS answered, a.digest, a.error FROM nodedb.nodes n"
-		"  LEFT JOIN nodedb.vote_answers a ON a.node_id = n.node_id AND " OF_THIS_VOTE "),"
-		" majority AS (SELECT node_id, is_self FROM answers WHERE digest = (SELECT digest"
-		"  FROM answers WHERE votes AND digest IS NOT NULL GROUP BY digest"
-		"  HAVING 2 * count(*) > (SELECT count(*) FROM answers WHERE votes)))"
-		" SELECT bool_and(answered OR NOT connected),"
-		" bool_or(answered AND digest IS NULL AND error IS NULL),"
-		" bool_or(is_self AND (digest IS NOT NULL OR error IS NOT NULL)),"
-		" EXISTS (SELECT FROM majority WHERE is_self),"
-		" (SELECT node_id FROM majority ORDER BY node_id <> $3, node_id LIMIT 1) FROM answers",
+		psprintf(
+			"WITH answers AS (SELECT n.node_id, n.is_self, n.votes, n.connected,"
+			"  a.number IS NOT NULL AS answered, a.digest, a.error FROM (%s) n"
+			"  LEFT JOIN nodedb.vote_answers a ON a.node_id = n.node_id AND " OF_THIS_VOTE "),"
+			" majority AS (SELECT node_id, is_self FROM answers WHERE digest = (SELECT digest"
+			"  FROM answers WHERE votes AND digest IS NOT NULL GROUP BY digest"
+			"  HAVING 2 * count(*) > (SELECT count(*) FROM answers WHERE votes)))"
+			" SELECT bool_and(answered OR NOT connected),"
+			" bool_or(answered AND digest IS NULL AND error IS NULL),"
+			" bool_or(is_self AND (digest IS NOT NULL OR error IS NOT NULL)),"
+			" EXISTS (SELECT FROM majority WHERE is_self),"
+			" (SELECT node_id FROM majority ORDER BY node_id <> $3, node_id LIMIT 1) FROM answers",
+			holders_query(&vote->range)),
 		vote->source);
 	ballot->all_answered = get_column(0, 1, &value) && DatumGetBool(value);
 	ballot->some_missed = get_column(0, 2, &value) && DatumGetBool(value);

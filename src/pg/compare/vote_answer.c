@@ -9,6 +9,7 @@
 
 #include "shared/background.h"
 #include "capture/content.h"
+#include "replicas.h"
 #include "shmem.h"
 
 #include "access/table.h"
@@ -112,6 +113,9 @@ static void read_answer(Answer *answer)
 	MemoryContextSwitchTo(answer->context);
 	read_question(answer);
 	rel = reader_claim_turn(answer->turn, &answer->range);
+	if (replicas_table_is_remote(rel))
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("this node does not hold table \"%s\"", answer->range.table)));
 	pgstat_report_activity(STATE_RUNNING,
 						   psprintf("reading %s.%s for node %d", answer->range.schema,
 									answer->range.table, answer->asked_by));

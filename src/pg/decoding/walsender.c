@@ -24,6 +24,7 @@
 #include "shmem.h"
 #include "util/slot_wal.h"
 #include "slots.h"
+#include "shared/whole_node.h"
 
 /* libpq-be.h would include GSSAPI headers, which may not be installed. */
 #undef ENABLE_GSS
@@ -261,6 +262,8 @@ static void begin_on_node(XLogRecPtr position)
 
 static void begin_stream(void)
 {
+	if (!whole_node_may_stream())
+		whole_node_refuse();
 	positions = stream_positions;
 	if (positions == POSITIONS_LOG)
 		begin_in_log(requested_position());
@@ -308,6 +311,15 @@ static void check_new_slot(void)
 	ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 					errmsg("cluster-wide replication slot \"%s\" already exists", name),
 					errhint("SELECT nodedb.drop_slot('%s') drops it on all nodes.", name)));
+}
+
+static void refuse_new_slot(void)
+{
+	char *name = pstrdup(my_slot());
+
+	ReplicationSlotRelease();
+	ReplicationSlotDrop(name, true);
+	whole_node_refuse();
 }
 
 /* Rewrite the result row of CREATE_REPLICATION_SLOT: name, position, snapshot and plugin. */
@@ -379,6 +391,8 @@ static int put_message(char type, const char *data, size_t len)
 		begin_stream();
 	else if (type == 'd' && streams && len > 0)
 		rewrite_positions(unconstify(char *, data), len); /* the walsender's own buffer */
+	else if (type == 'D' && !whole_node_may_create_slot() && is_command("CREATE_REPLICATION_SLOT"))
+		refuse_new_slot();
 	else if (type == 'D' && !streams && stream_positions == POSITIONS_LOG &&
 			 is_command("CREATE_REPLICATION_SLOT"))
 		return put_new_slot(data, len);
@@ -529,6 +543,7 @@ void decoding_guc_init(void)
 
 void walsender_init(void)
 {
+	whole_node_init();
 	prev_client_authentication = ClientAuthentication_hook;
 	ClientAuthentication_hook = client_authentication;
 }

@@ -16,6 +16,7 @@
 
 #include "admin/metrics.h"
 #include "commit_latency.h"
+#include "replica_status.h"
 #include "serving.h"
 #include "shmem.h"
 
@@ -113,15 +114,18 @@ static NodeGroupStatus copy_status(const NodeGroupStatus *shared)
 
 static void put_groups(StringInfo out)
 {
-	uint32 count = pg_atomic_read_u32(&nodedb_shared->n_groups);
-	Row *rows = palloc(sizeof(Row) * (count + 1));
+	uint32 groups = pg_atomic_read_u32(&nodedb_shared->n_groups);
+	Row *rows = palloc(sizeof(Row) * (groups + 1));
+	uint32 count = 0;
 	NodeGroupStatus status;
 
-	for (NdGroupId group = 0; group < count; group++)
+	for (NdGroupId group = 0; group < groups; group++)
 	{
+		if (!replica_status_has_log(group))
+			continue;
 		status = copy_status(&nodedb_groups[group].status);
-		rows[group] = group_row(group, group == ND_GROUP_META ? "metadata" : "data", &status,
-								nodedb_watermark(group));
+		rows[count++] = group_row(group, group == ND_GROUP_META ? "metadata" : "data", &status,
+								  nodedb_watermark(group));
 	}
 	if (nodedb_shared->has_sequencer)
 	{

@@ -12,6 +12,8 @@
 #include "databases.h"
 #include "database_workers.h"
 #include "internal.h"
+#include "placement.h"
+#include "replicas.h"
 #include "shmem.h"
 #include "shared/node_properties.h"
 
@@ -45,6 +47,13 @@ static void query_for_this_node(const char *sql)
 }
 
 /* ---- listing ---- */
+
+/* A table that has moved away needs no repair, like one that was dropped. */
+static Oid if_held(Oid relid)
+{
+	return OidIsValid(relid) && replicas_group_is_remote(placement_group(relid)) ? InvalidOid
+																				 : relid;
+}
 
 static Repair *find_or_add_repair(SuspectList *list, Oid relid, const char *schema,
 								  const char *table)
@@ -87,7 +96,7 @@ static void add_range(SuspectList *list, HeapTuple row)
 	strlcpy(range->table, SPI_getvalue(row, SPI_tuptable->tupdesc, 2), NAMEDATALEN);
 	range->after = copy_bound(row, 3, &range->has_after);
 	range->up_to = copy_bound(row, 4, &range->has_up_to);
-	repair = find_or_add_repair(list, range_table(range), range->schema, range->table);
+	repair = find_or_add_repair(list, if_held(range_table(range)), range->schema, range->table);
 	repair->ranges = lappend(repair->ranges, range);
 	repair->difference_number = Max(repair->difference_number, number);
 }
@@ -103,7 +112,7 @@ static void add_listed_table(SuspectList *list, Oid relid)
 						errmsg("a damaged table is being created or dropped")));
 	name = get_rel_name(relid);
 	schema = get_namespace_name(get_rel_namespace(relid));
-	if (name == NULL || schema == NULL || !range_is_comparable(relid))
+	if (name == NULL || schema == NULL || !range_is_comparable(if_held(relid)))
 		(void) damage_remove(relid, damage_mismatch_count(relid));
 	else if (relid == range_table(&range_of_large_objects))
 		(void) find_or_add_repair(list, relid, range_of_large_objects.schema,

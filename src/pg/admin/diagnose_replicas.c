@@ -1,0 +1,129 @@
+/*
+ * diagnose_replicas.c: what nodedb.status() and the metrics say about a cluster with a replication
+ * factor. These problems concern a group, so the node itself stays ready.
+ */
+#include "diagnose.h"
+
+#include "health.h"
+#include "metrics.h"
+#include "placement.h"
+#include "remote/link_port.h"
+#include "replica_status.h"
+#include "replicas.h"
+
+#define GROUPS_NAMED 8
+
+static void append_absent_replicas(StringInfo out, NdGroupId group)
+{
+	NodeGroupReplicas all;
+
+	replicas_get(group, &all);
+	for (uint32 i = 0; i < all.count; i++)
+		if (all.replicas[i].state == REPLICA_READY && !all.replicas[i].connected)
+			appendStringInfo(out, "%s%u", out->len > 0 ? ", " : "", all.replicas[i].node);
+}
+
+bool diagnose_unavailable_groups(Diagnosis *t)
+{
+	StringInfoData groups;
+	StringInfoData nodes;
+	uint32 count = 0;
+
+	initStringInfo(&groups);
+	initStringInfo(&nodes);
+	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
+	{
+		if (!replica_status_is_unavailable(group))
+			continue;
+		if (count == 0)
+			append_absent_replicas(&nodes, group);
+		if (++count <= GROUPS_NAMED)
+			appendStringInfo(&groups, "%s%u", count > 1 ? ", " : "", group);
+	}
+	if (count == 0)
+		return false;
+	t->state =
+		psprintf("running, but NO MAJORITY IN GROUP%s %s%s", count > 1 ? "S" : "", groups.data,
+				 count > GROUPS_NAMED ? psprintf(" and %u more", count - GROUPS_NAMED) : "");
+	t->clients = "Schema changes, and statements that need a table of such a group, fail with "
+				 "SQLSTATE 57P03. Other statements are not affected.";
+	t->remedy = psprintf("Start the nodes that hold the group%s, or repair the network to them. "
+						 "nodedb.replicas lists the nodes of each group.",
+						 count == 1 && nodes.len > 0 ? psprintf(" (%s)", nodes.data) : "");
+	return true;
+}
+
+bool diagnose_blocked_move(Diagnosis *t)
+{
+	ReplicaStatus *status = &nodedb_health->replicas;
+	uint32 count = Min(pg_atomic_read_u32(&status->move_count), REPLICA_STATUS_MOVES);
+
+	for (uint32 i = 0; i < count; i++)
+	{
+		char *obstacle = replica_status_obstacle(&status->moves[i]);
+
+		if (obstacle == NULL)
+			continue;
+		t->state = psprintf("running, but the move of %s is stuck, because %s",
+							replica_status_describe(&status->moves[i]), obstacle);
+		t->clients = "The move itself does not affect clients. The group keeps its old replicas.";
+		t->remedy = "Fix that cause, and the move continues by itself. If the target is lost for "
+					"good, remove it with nodedb.remove_node().";
+		return true;
+	}
+	return false;
+}
+
+/* A group that is available, but would not be after one more failure. */
+static bool is_at_risk(NdGroupId group)
+{
+	ReplicaCounts counts;
+
+	if (!replica_status_is_placed(group))
+		return false;
+	counts = replica_status_count(group);
+	return counts.connected == counts.ready / 2 + 1;
+}
+
+void diagnose_replicas_show(StringInfo out)
+{
+	uint32 factor = replica_status_factor();
+	uint32 moves = pg_atomic_read_u32(&nodedb_health->replicas.move_count);
+	uint32 held = 0;
+	uint32 at_risk = 0;
+
+	if (!replicas_are_partial())
+		return;
+	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
+	{
+		held += !replicas_group_is_remote(group);
+		at_risk += is_at_risk(group);
+	}
+	appendStringInfo(out, "\nreplication factor: %s; this node holds %u of %u data groups",
+					 factor == 0 ? "every node" : psprintf("%u", factor), held, placement_groups());
+	if (moves > 0)
+		appendStringInfo(out, "; moves left: %u (see nodedb.replicas)", moves);
+	if (at_risk > 0)
+		appendStringInfo(
+			out,
+			"\nwarning: %u of the data groups cannot survive the failure of another "
+			"node\n  what to do: Start or remove the nodes that are not connected, and "
+			"use at least three data nodes and a replication factor of 3 or more.",
+			at_risk);
+}
+
+void replica_metrics(MetricSink sink, void *arg)
+{
+	ReplicaStatus *status = &nodedb_health->replicas;
+
+	sink(arg, "nodedb_replication_factor", replica_status_factor(),
+		 "replicas of each data group; 0 if every node holds all groups");
+	sink(arg, "nodedb_replica_moves", pg_atomic_read_u32(&status->move_count),
+		 "replicas that have yet to be copied or dropped");
+	sink(arg, "nodedb_replica_moves_stuck", pg_atomic_read_u32(&status->blocked_move_count),
+		 "moves that cannot proceed; see nodedb.status()");
+	sink(arg, "nodedb_unavailable_groups", pg_atomic_read_u32(&status->unavailable_group_count),
+		 "data groups of which this node reaches no majority, if there is a replication factor");
+	sink(arg, "nodedb_remote_requests_total", pg_atomic_read_u64(&link_shared->requests),
+		 "requests that this node's sessions have sent to the replicas of remote shards");
+}
