@@ -6,7 +6,7 @@
 TEST_GOALS := check test test-pg test-clients test-apps test-packages test-assert test-long \
 	test-majors test-build workload history sim mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-all bench-galera bench-report bench-account bench-arrays bench-copies bench-locks \
-	bench-contention bench-adoption bench-hot bench-large bench-several bench-core format lint
+	bench-contention bench-adoption bench-hot bench-large bench-scale bench-several bench-core format lint
 .PHONY: help-tests $(TEST_GOALS)
 # Build for the PostgreSQL that the tests run on, whichever pg_config is on the PATH.
 $(TEST_GOALS): export PG := $(TEST_PG)
@@ -289,6 +289,9 @@ bench-large:
 
 bench-hot:
 	@test/bench/hotrow.py $(BENCH_ARGS)
+
+bench-scale:
+	@test/bench/scale.py $(BENCH_ARGS)
 
 bench-several:
 	@test/bench/several.py $(BENCH_ARGS)

@@ -25,6 +25,13 @@ def initialize(c, scale, node=1):
 	c.wait_caught_up()
 
 
+def shard(c, shards, node=1):
+	"""Shard the accounts and their history. The branches and tellers stay in group 1."""
+	c.execute(node, "SELECT nodedb.create_distributed_table('pgbench_accounts', 'aid', $1)", shards)
+	c.execute(node, "SELECT nodedb.create_distributed_table('pgbench_history', 'aid', colocate_with => 'pgbench_accounts')")
+	c.wait_caught_up()
+
+
 def check(c, loads):
 	"""Broken promises after loads have ended, on every running node; empty when all is well. Waits until the nodes are caught up."""
 	c.wait_caught_up()
