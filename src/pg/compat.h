@@ -143,6 +143,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define AmBackgroundWorkerProcess() IsBackgroundWorker
 #define pg_lxid(proc) ((proc)->lxid)
 #define pg_procno(proc) ((proc)->pgprocno)		/* index in ProcGlobal->allProcs */
+#define pg_vxid_backend(proc) ((proc)->backendId) /* as in the name of an exported snapshot */
 #define pg_backend(proc) ((proc)->backendId - 1) /* 0 to MaxBackends - 1, or negative */
 #define pg_signal_id(proc) ((proc)->backendId)
 #define pg_holder_of(vxid) BackendIdGetProc((vxid)->backendId)
@@ -182,6 +183,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 		 : DatumGetInt16(SysCacheGetAttrNotNull(ATTNUM, tuple, Anum_pg_attribute_attstattarget)))
 #define pg_lxid(proc) ((proc)->vxid.lxid)
 #define pg_procno(proc) GetNumberFromPGProc(proc)
+#define pg_vxid_backend(proc) ((proc)->vxid.procNumber)
 #define pg_backend(proc) ((proc)->vxid.procNumber)
 #define pg_signal_id(proc) ((proc)->vxid.procNumber)
 #define pg_holder_of(vxid) ProcNumberGetProc((vxid)->procNumber)
@@ -216,6 +218,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define PG_SEQUENCE_DATA_OID InvalidOid
 #define pg_sequence_data(fcinfo) ((Datum) 0)
 #define pg_is_period_index(index) false
+#define pg_has_run_time_pruning(append) ((append)->part_prune_info != NULL)
 #define PG_ONCE , bool once /* a parameter of ExecutorRun() */
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count, once)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \
@@ -243,6 +246,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 	((function) == F_UUIDV4 || (function) == F_UUIDV7_ || (function) == F_UUIDV7_INTERVAL)
 #define pg_has_period(foreign_key) ((foreign_key)->fk_with_period)
 #define pg_is_period_index(index) (get_rel_relam(index) != BTREE_AM_OID)
+#define pg_has_run_time_pruning(append) ((append)->part_prune_index >= 0)
 #define PG_ONCE
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \
