@@ -94,6 +94,8 @@
 #include "stop_event.h"
 #include "remote/link_port.h"
 #include "replicas.h"
+#include "shared/cluster_snapshot_internal.h"
+#include "shared/snapshot_history.h"
 #include "request_buffer.h"
 #include "turnstile.h"
 #include "decoding/decoding.h"
@@ -114,6 +116,8 @@ static const ShmemModule modules[] = {
 	{turnstile_shmem_size, turnstile_shmem_init},
 	{request_buffer_shmem_size, request_buffer_shmem_init, request_buffer_pool_size},
 	{replicas_shmem_size, replicas_shmem_init},
+	{cluster_snapshot_shmem_size, cluster_snapshot_shmem_init},
+	{snapshot_history_shmem_size, snapshot_history_shmem_init},
 	{link_shmem_size, link_shmem_init, link_rings_size},
 	{bulk_shmem_size, bulk_shmem_init},
 	{early_chunks_shmem_size, early_chunks_shmem_init},
@@ -198,6 +202,7 @@ _PG_init(void)
 	notify_guc_init();
 	parallel_guc_init();
 	replicas_guc_init();
+	snapshot_history_guc_init();
 	compare_guc_init();
 	decoding_guc_init();
 	nodedb_guc_init();

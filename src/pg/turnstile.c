@@ -19,6 +19,7 @@
 #include "turnstile.h"
 
 #include "database_workers.h"
+#include "shared/snapshot_history.h"
 #include "shmem.h"
 #include "util/idle_cores.h"
 #include "util/monotonic.h"
@@ -244,6 +245,7 @@ bool turnstile_wait(uint64 first, uint32 count, long timeout_ms, uint32 wait_eve
 	if (is_turn_of(first) || spin_if_chosen(first))
 	{
 		pg_read_barrier();
+		snapshot_history_note_commit(first);
 		return true;
 	}
 	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, timeout_ms,

@@ -18,7 +18,8 @@
  * 5. A ticket that has asked for it is replayed alone, and only from its turn on.
  * 6. Nothing after a bulk applier's ticket begins before that ticket is finished, because the bulk
  *    applier may still need locks that later tickets take.
- * 7. A batch that logical decoding could send is one ticket (logical_batch.h).
+ * 7. A batch that logical decoding could send (logical_batch.h), or that a cluster snapshot could
+ *    divide (snapshot_history.h), is one ticket.
  * 8. After reporting that it cannot apply an entry, the applier does not retry it until the vote
  *    has ended or the report has been withdrawn.
  * 9. Only the applier that holds `replaying_applier` replays, and a batch stays within one
@@ -43,6 +44,7 @@
 #include "ddl/preexisting.h"
 #include "voided.h"
 #include "shared/background.h"
+#include "shared/snapshot_history.h"
 
 #include "shmem.h"
 #include "stop_event.h"
@@ -307,6 +309,7 @@ static uint32 until_one(uint64 one, uint64 first, uint32 n)
 /* How many of these n tickets can be replayed in one transaction. */
 static uint32 until_alone(uint64 first, uint32 n)
 {
+	n = snapshot_history_batch_limit(first, n);
 	return until_one(struck_ticket, first, until_one(alone_ticket, first, n));
 }
 

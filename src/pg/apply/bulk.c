@@ -53,6 +53,7 @@
 #include "wait.h"
 #include "apply.h"
 #include "shared/background.h"
+#include "shared/snapshot_history.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -358,6 +359,7 @@ replay(void)
 	ledger_insert_tickets(ticket, 1);
 	STOP_EVENT("bulk-commit");
 	notifications_write();
+	snapshot_history_note_commit(ticket);
 	now.committing = true;
 	pg_atomic_write_u64(&nodedb_shared->applier_committing, ticket);
 	CommitTransactionCommand();

@@ -20,6 +20,7 @@
 #include "apply_internal.h"
 #include "core/certifier/dependencies.h"
 #include "replay.h"
+#include "shared/snapshot_history.h"
 
 #include "utils/memutils.h"
 
@@ -242,6 +243,7 @@ PlanResult parallel__plan_run(Oid database, uint64 first, uint32 n_max, Run *run
 	if (!belongs_to_applier(first))
 		return record_ticket(first, database, &dependency) || has_passed(first) ? PLAN_SKIPPED
 																				: PLAN_BARRIER;
+	n_max = snapshot_history_batch_limit(first, n_max);
 	while (run->n < Min(n_max, RUN_TICKETS_MAX) && n_records < RUN_RECORDS_MAX &&
 		   n_keys < RUN_KEYS_MAX && belongs_to_applier(first + run->n) &&
 		   record_ticket(first + run->n, database, &dependency))

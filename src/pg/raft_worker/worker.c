@@ -19,6 +19,7 @@
 #include "lock_host.h"
 #include "backend_messages.h"
 #include "sequences.h"
+#include "snapshot_host.h"
 #include "changes.h"
 #include "chunks.h"
 #include "launcher.h"
@@ -372,7 +373,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	config.witness = witness_is_self();
 	config.seed = rw.identity.host_id ^ rw.identity.incarnation;
 	memset(&callbacks, 0, sizeof(callbacks));
-	callbacks.deliver = requests_deliver;
+	callbacks.deliver = snapshot_host_deliver;
 	callbacks.granted = requests_granted;
 	callbacks.proposal_failed = requests_failed;
 	callbacks.read_done = requests_read_done;
@@ -390,6 +391,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	backend_messages_start();
 	link_relay_start();
 	sequences_start();
+	snapshot_host_start();
 	/* The ledger ends with the last transaction. What the checkpoint holds behind it changed no table, and is not delivered again. */
 	for (uint32 i = 1; i < raft_worker_groups(); i++)
 	{
@@ -824,6 +826,7 @@ loop(void)
 		{
 			more = node_work(rw.node);
 			more |= lock_host_turn(now);
+			more |= snapshot_host_turn();
 		}
 		if (!node_lingers(rw.node))
 			linger_end = 0;
