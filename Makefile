@@ -159,7 +159,7 @@ $(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c))
 PROGRAMS_BUILT := $(B)/nodedb_logdump $(P)/nodedb
 SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so) $(P)/nodedb_http.so $(P)/nodedb_check.so
 
-.PHONY: help deps all core install-shlibs uninstall-shlibs demo demo-stop clean-build
+.PHONY: help deps all core install-shlibs uninstall-shlibs demo demo-scale demo-stop clean-build
 .SECONDARY:
 .DELETE_ON_ERROR:
 
@@ -172,6 +172,7 @@ help-build:
 	@echo "                       PG=18 or PG_CONFIG=... selects another PostgreSQL, for any target"
 	@echo "make installcheck      run the SQL tests on a running server with nodedb (PGHOST, PGPORT)"
 	@echo "make demo              run pgbench on three local nodes and kill one; make demo-stop ends it"
+	@echo "make demo-scale        grow three local nodes to six under load, and watch the data spread"
 	@echo "make clean             remove build/"
 
 deps:
@@ -206,12 +207,12 @@ TEST_PG := $(or $(PG),15)
 INSTALL_AS_ROOT = $(SUDO) $(MAKE) --no-print-directory install PG=$(TEST_PG) \
 	$(if $(filter-out file,$(origin PG_CONFIG)),PG_CONFIG='$(PG_CONFIG)') >/dev/null
 
-demo demo-stop: export PG := $(TEST_PG)
-demo:
+demo demo-scale demo-stop: export PG := $(TEST_PG)
+demo demo-scale:
 	@$(MAKE) --no-print-directory deps
 	@$(MAKE) --no-print-directory -j$(JOBS) all
 	@$(INSTALL_AS_ROOT)
-	@test/demo/demo.py run $(DEMO_ARGS)
+	@$(if $(filter demo,$@),test/demo/demo.py run,test/demo/scale.py) $(DEMO_ARGS)
 
 demo-stop:
 	@test/demo/demo.py stop
