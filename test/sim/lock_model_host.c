@@ -160,8 +160,16 @@ LockHost lock_model_host(LockModel *model, NdNodeId id)
 		abort();
 	if (id >= model->node_end)
 		model->node_end = id + 1;
-	return (LockHost){on_answer, on_released, on_grant,	  on_revoke, on_visit,
-					  on_leave,	 on_collect,  on_verdict, on_show,	 model->nodes[id]};
+	return (LockHost){.answer = on_answer,
+					  .released = on_released,
+					  .grant = on_grant,
+					  .revoke = on_revoke,
+					  .visit = on_visit,
+					  .leave = on_leave,
+					  .collect = on_collect,
+					  .verdict = on_verdict,
+					  .show = on_show,
+					  .ctx = model->nodes[id]};
 }
 
 void lock_model_attach(LockModel *model, NdNodeId id, Locks *locks)
