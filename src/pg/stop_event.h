@@ -38,6 +38,13 @@
  *   prefetch  prefetch-round     the prefetcher has requested pages, and still holds its table locks
  *   repair    repair-begin       a table is out of service, and a range of it is about to be fetched
  *             repair-patch       ... the majority's rows are here, and none is changed yet
+ *   mover     move-phase         a group's rows have entered a new phase, which is committed
+ *             move-switch        all tables of a group are locked, and its new locality is not committed
+ *             move-emptied       a table has new, empty files, which is not committed
+ *             move-rows          a batch of a table's rows is stored
+ *             move-loaded        ... all of them are, and the changes since are not replayed
+ *             move-hand-over     ... the table is complete and marked, which is not committed
+ *   branch    move-source        about to send a batch of a table's rows
  *   receiver  copy-files         a copy of another server comes in: a message of it is written
  *             copy-all           every file is here
  *             copy-ready         it is this server's and durable, but does not count yet

@@ -13,6 +13,7 @@
 #include "apply_internal.h"
 #include "visits.h"
 #include "capture/parts.h"
+#include "held_rows.h"
 #include "util/apply_bugs.h"
 
 #include "access/xact.h"
@@ -31,6 +32,8 @@ struct ApplyTables
 {
 	MemoryContext cx;
 	ApplyTable *first;
+	const char *only_schema;	/* apply_tables_begin_only(); otherwise NULL */
+	const char *only_name;
 };
 
 typedef struct ApplyBody
@@ -41,7 +44,8 @@ typedef struct ApplyBody
 	MemoryContext record_cx;	/* of a record */
 	ApplyTables *open;
 	bool		shares;			/* ... with other bodies */
-	ApplyTable **tables;		/* by relno */
+	bool		ignores_tables;
+	ApplyTable **tables;		/* by relno; NULL: ignored */
 	int64		n_tables;
 	int64		cap_tables;
 	ApplyTable *inserting;		/* has rows that wait */
@@ -72,7 +76,7 @@ char *apply_read_name(NdReader *r)
 
 static void show(ApplyBody *a, ApplyTable *table)
 {
-	if (a->shown == table || apply_ahead)
+	if (a->shown == table || apply_ahead || apply_tables_are_for_move(a->open))
 		return;
 	a->shown = table;
 	nodedb_show_applying(table != NULL ? table->schema : NULL, table != NULL ? table->name : NULL);
@@ -113,8 +117,29 @@ static ApplyTable *add_table(ApplyTables *tables, const char *schema, const char
 	table->schema = MemoryContextStrdup(tables->cx, schema);
 	table->name = MemoryContextStrdup(tables->cx, name);
 	table->n_columns = n_columns;
+	table->moving = apply_tables_are_for_move(tables);
 	table->next = tables->first;
 	tables->first = table;
+	return table;
+}
+
+static bool is_ignored(const ApplyBody *a, const char *schema, const char *name)
+{
+	if (apply_tables_are_for_move(a->open))
+		return strcmp(name, a->open->only_name) != 0 || strcmp(schema, a->open->only_schema) != 0;
+	return a->ignores_tables;
+}
+
+static ApplyTable *use_table(ApplyBody *a, const char *schema, const char *name, uint64 n_columns)
+{
+	ApplyTable *table = find_table(a->open, schema, name, n_columns);
+
+	if (table == NULL)
+		table = add_table(a->open, schema, name, n_columns);
+	table->rechecks = &a->rechecks;
+	/* Leases of sequences and builds of indexes listen to rows before they are committed. */
+	if (apply_ahead && strcmp(table->schema, "nodedb") == 0 && strcmp(table->name, "idempotency_keys") != 0 && strncmp(table->name, "large_object", 12) != 0)
+		not_ahead("a change to nodedb's internal tables");
 	return table;
 }
 
@@ -134,13 +159,7 @@ static void read_relation(ApplyBody *a, NdReader *r)
 	n_columns = nd_read_varint(r);
 	if (r->failed || nd_reader_left(r) != 0 || n_columns > MaxTupleAttributeNumber)
 		malformed("table");
-	table = find_table(a->open, schema, name, n_columns);
-	if (table == NULL)
-		table = add_table(a->open, schema, name, n_columns);
-	table->rechecks = &a->rechecks;
-	/* Leases of sequences and builds of indexes listen to rows before they are committed. */
-	if (apply_ahead && strcmp(table->schema, "nodedb") == 0 && strcmp(table->name, "idempotency_keys") != 0 && strncmp(table->name, "large_object", 12) != 0)
-		not_ahead("a change to nodedb's internal tables");
+	table = is_ignored(a, schema, name) ? NULL : use_table(a, schema, name, n_columns);
 	old = MemoryContextSwitchTo(a->cx);
 	if (a->n_tables == a->cap_tables)
 	{
@@ -152,12 +171,15 @@ static void read_relation(ApplyBody *a, NdReader *r)
 	MemoryContextSwitchTo(old);
 }
 
+/* Returns NULL if the table is ignored. */
 static ApplyTable *read_table(ApplyBody *a, NdReader *r, bool writable)
 {
 	uint64		relno = nd_read_varint(r);
 
 	if (r->failed || relno >= a->n_tables)
 		malformed("unknown table number");
+	if (a->tables[relno] == NULL)
+		return NULL;
 	show(a, a->tables[relno]);
 	if (a->tables[relno]->rel == NULL || (writable && !a->tables[relno]->writable))
 		apply_table_open(a->tables[relno], writable);
@@ -243,7 +265,7 @@ static void read_path(ApplyBody *a, NdReader *r)
 	MemoryContextSwitchTo(old);
 }
 
-/* Insertions into another table may go on waiting: they are not what is locked. One table may have several numbers. */
+/* Insertions into another table may keep waiting: they are not what is locked. One table may have several numbers. */
 static void read_lock(ApplyBody *a, ApplyTable *table, NdReader *r)
 {
 	uint8		mode = nd_read_u8(r);
@@ -269,7 +291,8 @@ static void read_table_lock(ApplyBody *a, NdReader *r)
 
 	if (mode > AccessExclusiveLock || mode <= RowExclusiveLock)
 		malformed("invalid table lock mode");
-	LockRelationOid(RelationGetRelid(table->rel), Min(mode, ExclusiveLock));
+	if (table != NULL)
+		LockRelationOid(RelationGetRelid(table->rel), Min(mode, ExclusiveLock));
 }
 
 static void read_notification(NdReader *r)
@@ -301,7 +324,9 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	PopActiveSnapshot();
 	level = apply_path_begin();	/* a command brings its own */
 	visits_before_schema_change();
+	held_rows_begin_schema_change();
 	ddl_apply((const char *) r->p, nd_reader_left(r));
+	held_rows_end_schema_change(false);
 	apply_path_end(level);
 	CommandCounterIncrement();
 	PushActiveSnapshot(GetLatestSnapshot());
@@ -315,10 +340,12 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 
 	nd_reader_init(&r, data, len);
 	op = nd_read_u8(&r);
+	if (apply_tables_are_for_move(a->open) && (op == 'L' || op == 'T' || op == 'N' || op == 'X'))
+		return;
 	if (op == 'I' || op == 'U' || op == 'D' || op == 'M' || op == 'L')
 	{
 		table = read_table(a, &r, op != 'L');
-		if (table->skipped)
+		if (table == NULL || table->skipped)
 			return;
 	}
 	switch (op)
@@ -406,6 +433,20 @@ ApplyTables *apply_tables_begin(void)
 	return tables;
 }
 
+ApplyTables *apply_tables_begin_only(const char *schema, const char *name)
+{
+	ApplyTables *tables = apply_tables_begin();
+
+	tables->only_schema = MemoryContextStrdup(tables->cx, schema);
+	tables->only_name = MemoryContextStrdup(tables->cx, name);
+	return tables;
+}
+
+bool apply_tables_are_for_move(const ApplyTables *tables)
+{
+	return tables != NULL && tables->only_name != NULL;
+}
+
 void apply_tables_end(ApplyTables *tables)
 {
 	close_tables(tables, false);
@@ -427,6 +468,11 @@ ApplyBody *apply_begin(ApplyTables *tables)
 	initStringInfo(&a->buf);
 	MemoryContextSwitchTo(old);
 	return a;
+}
+
+void apply_ignore_tables(ApplyBody *a)
+{
+	a->ignores_tables = true;
 }
 
 void apply_release_pins(ApplyBody *a)

@@ -25,8 +25,16 @@ typedef bool (*ApplyFetch) (void *ctx, StringInfo buf);
 typedef struct ApplyBody ApplyBody;
 typedef struct ApplyTables ApplyTables;
 extern ApplyTables *apply_tables_begin(void);
+/*
+ * For loading a replica (../moves): the bodies that share these tables change only the named one, and logical decoding gets none of the changes.
+ * Schema changes, locks and notifications are skipped.
+ */
+extern ApplyTables *apply_tables_begin_only(const char *schema, const char *name);
+extern bool apply_tables_are_for_move(const ApplyTables *tables);
 extern void apply_tables_end(ApplyTables *tables);
 extern ApplyBody *apply_begin(ApplyTables *tables);
+/* Skip all records that name a table, without looking it up. Call this before the first feed. */
+extern void apply_ignore_tables(ApplyBody *body);
 extern void apply_feed(ApplyBody *body, ApplyFetch fetch, void *ctx);
 /* Call this before a long wait between two feeds, or VACUUM would wait for the pinned pages. */
 extern void apply_release_pins(ApplyBody *body);

@@ -8,6 +8,7 @@
 
 #include "access/genam.h"
 #include "access/skey.h"
+#include "access/tableam.h"
 #include "executor/executor.h"
 #include "util/rights.h"
 #include "apply.h"
@@ -70,6 +71,7 @@ typedef struct ApplyTable
 	uint64 n_columns;		 /* as announced */
 	ApplyRechecks *rechecks; /* of the body */
 	bool repairing;			 /* opened by the repair worker, which applies no entry */
+	bool moving;			 /* its replica is being loaded, which logical decoding must not see */
 
 	Relation rel;	/* NULL: closed; the rest is valid only when open */
 	bool skipped;	/* this node does not store its rows, so only `rel` is valid */
@@ -197,6 +199,9 @@ extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, 
  */
 extern bool apply_supply_row(ApplyTable *table, const WireValue *search);
 extern void apply_remove_conflicts(ApplyTable *table, TupleTableSlot *slot, ItemPointer replaced);
+
+/* Delete a row so that logical decoding has nothing to send. */
+extern TM_Result apply_delete_without_identity(Relation rel, ItemPointer tid);
 
 /* Remember that these indexes must check the row at `tid` again at the end of the entry. */
 extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid,

@@ -118,7 +118,7 @@ static void log_row(const ApplyTable *table, TupleTableSlot *slot, const char *a
  * heap_delete() has no option like TABLE_INSERT_NO_LOGICAL. Without a replica identity its WAL
  * record names no row, and output plugins have nothing to send.
  */
-static TM_Result delete_without_identity(Relation rel, ItemPointer tid)
+TM_Result apply_delete_without_identity(Relation rel, ItemPointer tid)
 {
 	char identity = rel->rd_rel->relreplident;
 	volatile TM_Result result = TM_Invisible;
@@ -143,7 +143,7 @@ static bool delete_row(ApplyTable *table, ItemPointer tid, const char *action)
 {
 	TupleTableSlot *old;
 
-	if (delete_without_identity(table->rel, tid) != TM_Ok)
+	if (apply_delete_without_identity(table->rel, tid) != TM_Ok)
 		return false;
 	old = table_slot_create(table->rel, NULL);
 	if (table_tuple_fetch_row_version(table->rel, tid, SnapshotAny, old))

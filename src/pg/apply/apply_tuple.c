@@ -427,7 +427,7 @@ static void store_batch(ApplyTable *table)
 	for (int i = 0; i < table->n_batch; i++)
 		apply_remove_conflicts(table, table->batch[i], NULL);
 	cid = GetCurrentCommandId(true);
-	if (XLogLogicalInfoActive() && ddl_refills())
+	if (XLogLogicalInfoActive() && (table->moving || ddl_refills()))
 		for (int i = 0; i < table->n_batch; i++)
 			heap->tuple_insert(table->rel, table->batch[i], cid, TABLE_INSERT_NO_LOGICAL, NULL);
 	else if (table->n_batch == 1)
@@ -779,11 +779,20 @@ static void keep_stored_identity(ApplyTable *table)
 	}
 }
 
+/* heap_update() cannot hide a change from logical decoding. The new version may share TOAST values with the old one, so it comes first. */
+static void replace_without_decoding(ApplyTable *table)
+{
+	heap->tuple_insert(table->rel, table->changed, GetCurrentCommandId(true), TABLE_INSERT_NO_LOGICAL, NULL);
+	if (apply_delete_without_identity(table->rel, &table->found->tts_tid) != TM_Ok)
+		apply_damaged(table, "another transaction has changed a row that is being loaded");
+	apply_insert_index_entries(table, table->changed, false, false);
+}
+
 void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, const WireValue *tuple)
 {
 	TM_FailureData failure;
-	LockTupleMode mode;
-	TU_UpdateIndexes update_indexes;
+	LockTupleMode mode = LockTupleExclusive;
+	TU_UpdateIndexes update_indexes = (TU_UpdateIndexes) 0;
 	TM_Result	result;
 	HeldRow		held;
 	int			level = compressed_use_default_method(apply_default_method(table, tuple));
@@ -798,6 +807,11 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 		if (search == tuple)
 			keep_stored_identity(table);
 		apply_remove_conflicts(table, table->changed, &table->found->tts_tid);
+		if (table->moving && XLogLogicalInfoActive())
+		{
+			replace_without_decoding(table);
+			break;
+		}
 		result = heap->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
 											InvalidSnapshot, InvalidSnapshot, true, &failure, &mode, &update_indexes);
 	} while (!changed_here(table, result, "update"));
@@ -828,8 +842,11 @@ void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, b
 	do
 	{
 		find(table, search, form, &held, false, "delete");
-		result = heap->tuple_delete(table->rel, &table->found->tts_tid, GetCurrentCommandId(true), InvalidSnapshot,
-											InvalidSnapshot, true, &failure, moved);
+		if (table->moving)
+			result = apply_delete_without_identity(table->rel, &table->found->tts_tid);
+		else
+			result = heap->tuple_delete(table->rel, &table->found->tts_tid, GetCurrentCommandId(true), InvalidSnapshot,
+										InvalidSnapshot, true, &failure, moved);
 	} while (!changed_here(table, result, "delete"));
 	ExecClearTuple(table->found);
 	rights_work_for(InvalidOid);

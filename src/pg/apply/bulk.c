@@ -45,6 +45,7 @@
 #include "database_workers.h"
 #include "databases.h"
 #include "ledger.h"
+#include "move_state.h"
 #include "shared/notifications.h"
 #include "replay.h"
 #include "replay_steps.h"
@@ -174,6 +175,9 @@ typedef struct Parts
 static Part *
 part_of(Parts *all, NdGroupId group)
 {
+	/* It cannot ignore the group's tables, because they may be loaded before its turn. */
+	if (!move_group_is_applied(group))
+		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("this node has no replica of data group %u", group)));
 	for (uint32 i = 0; i < all->n; i++)
 		if (all->parts[i].group == group)
 			return &all->parts[i];

@@ -15,6 +15,7 @@
 #include "lending.h"
 
 #include "bulk.h"
+#include "move_state.h"
 
 #include "storage/proc.h"
 #include "storage/procarray.h"
@@ -34,13 +35,31 @@ bool lending_is_wanted(void)
 	return false;
 }
 
+/*
+ * The mover locks tables to keep sessions out while a group becomes local or remote. It changes
+ * none of them, and the sessions that it waits for may be waiting for the applier.
+ */
+static bool is_held_by_mover(const LOCK *lock, LOCKMODE mode)
+{
+	uint32 number = move_shared != NULL ? pg_atomic_read_u32(&move_shared->switcher) : 0;
+	uint32 partition = LockHashPartition(LockTagHashCode(&lock->tag));
+	PROCLOCK *held = NULL;
+
+	if (number == 0 || mode != AccessExclusiveLock)
+		return false;
+	while ((held = pg_next_lock(&ProcGlobal->allProcs[number - 1].myProcLocks[partition], held)))
+		if (held->tag.myLock == lock)
+			return (held->holdMask & LOCKBIT_ON(mode)) != 0;
+	return false;
+}
+
 /* Under the lock's partition lock. */
 static bool has_other_holder(const PGPROC *waiter, const LOCKTAG *tag)
 {
 	for (LOCKMODE mode = 1; mode <= MaxLockMode; mode++)
 	{
-		int known =
-			((waiter->waitProcLock->holdMask & LOCKBIT_ON(mode)) != 0) + pg_holds_lock(tag, mode);
+		int known = ((waiter->waitProcLock->holdMask & LOCKBIT_ON(mode)) != 0) +
+					pg_holds_lock(tag, mode) + is_held_by_mover(waiter->waitLock, mode);
 
 		if (DoLockModesConflict(mode, waiter->waitLockMode) &&
 			waiter->waitLock->granted[mode] > known)

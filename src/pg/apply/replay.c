@@ -5,6 +5,7 @@
 
 #include "util/rights.h"
 #include "apply.h"
+#include "move_state.h"
 #include "shmem.h"
 #include "store/store_window.h"
 
@@ -42,6 +43,7 @@ void
 replay_init(void)
 {
 	pin_settings();
+	move_state_restore();
 	apply_active = true;
 	/*
 	 * Other modules checked and audited table access on the origin. Here a refusal would stop the node, and pgaudit would crash: a replayed command is a

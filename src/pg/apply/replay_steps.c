@@ -3,6 +3,7 @@
  */
 #include "replay_steps.h"
 
+#include "move_state.h"
 #include "replay.h"
 
 #include "access/xact.h"
@@ -18,10 +19,12 @@ typedef struct BodyReader
 	uint64 *chunks;
 	uint32 next_chunk;
 	bool own_done;
+	bool for_move;
 } BodyReader;
 
 /* Ask the raft worker where an entry is stored. */
-static void find_entry(NdGroupId group, uint64 index, StorePosition *position, uint64 *term)
+static NdStatus find_for_applier(NdGroupId group, uint64 index, StorePosition *position,
+								 uint64 *term)
 {
 	NodedbShared *s = nodedb_shared;
 
@@ -39,13 +42,22 @@ static void find_entry(NdGroupId group, uint64 index, StorePosition *position, u
 	}
 	pg_read_barrier();
 	pg_atomic_write_u32(&s->find_state, 0);
-	if (s->find_status != ND_OK)
-		ereport(ERROR, (errcode(replay_sqlstate(s->find_status)),
-						errmsg("could not find entry " UINT64_FORMAT
-							   " of group %u, a chunk of a large transaction, in the log: %s",
-							   index, group, nd_status_text(s->find_status))));
 	*position = s->find_position;
 	*term = s->find_term;
+	return s->find_status;
+}
+
+static void find_chunk(const BodyReader *r, StorePosition *position, uint64 *term)
+{
+	uint64 index = r->chunks[r->next_chunk];
+	NdStatus status = r->for_move ? move_find_entry(r->group, index, position, term)
+								  : find_for_applier(r->group, index, position, term);
+
+	if (status != ND_OK)
+		ereport(ERROR, (errcode(replay_sqlstate(status)),
+						errmsg("could not find entry " UINT64_FORMAT
+							   " of group %u, a chunk of a large transaction, in the log: %s",
+							   index, r->group, nd_status_text(status))));
 }
 
 static bool fetch_body(void *ctx, StringInfo buf)
@@ -59,7 +71,7 @@ static bool fetch_body(void *ctx, StringInfo buf)
 		NdBuf payload;
 		EntryHeader header;
 
-		find_entry(r->group, r->chunks[r->next_chunk], &position, &term);
+		find_chunk(r, &position, &term);
 		replay_read(position, r->group, r->chunks[r->next_chunk], term, &payload, &header);
 		if (header.kind != ENTRY_CHUNK || txnid_compare(header.txn, r->header.txn) != 0)
 		{
@@ -89,7 +101,10 @@ static void apply_body(const NodedbPart *part, BodyReader *reader, ApplyTables *
 	reader->group = part->group;
 	reader->chunks = palloc(sizeof(uint64) * Max(1, reader->header.n_chunks));
 	entry_chunks(&reader->header, reader->chunks);
+	reader->for_move = apply_tables_are_for_move(tables);
 	body = apply_begin(tables);
+	if (!move_group_is_applied(part->group))
+		apply_ignore_tables(body);
 	apply_feed(body, fetch_body, reader);
 	(void) apply_end(body);
 }

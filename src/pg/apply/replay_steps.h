@@ -15,8 +15,8 @@ typedef bool (*ReplayCheck)(const NodedbPart *part, const EntryHeader *header);
  * Read a part's entry from the log. If `check` accepts it, replay its chunks and its body in the
  * current transaction. After an error, the caller must roll back.
  *
- * The raft worker locates chunks only for the holder of `replaying_applier`, so other processes
- * must not pass an entry that has chunks.
+ * The raft worker locates chunks only for the holder of `replaying_applier` and for the mover, so
+ * other processes must not pass an entry that has chunks.
  */
 extern void replay_part(const NodedbPart *part, ApplyTables *tables, ReplayCheck check);
 

@@ -1,0 +1,273 @@
+/*
+ * move_state.c: stores and publishes the phase of each data group's rows (move_state.h).
+ */
+#include "move_state.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "access/xlog.h"
+#include "catalog/pg_shseclabel.h"
+#include "commands/seclabel.h"
+/* Kerberos' headers are not needed, and Port has the same layout without them. */
+#undef ENABLE_GSS
+#include "libpq/auth.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/wait_event.h"
+
+#define LABEL_PROVIDER "nodedb"
+#define RESTORING 1
+#define RESTORED 2
+
+typedef struct StoredPhase
+{
+	MovePhase phase;
+	uint64 attempt;
+} StoredPhase;
+
+/* A label is one of these names, a space and the attempt. */
+static const char *const phase_names[] = {[MOVE_ALIGNING] = "aligning",
+										  [MOVE_LOADING] = "loading",
+										  [MOVE_DROPPING] = "dropping",
+										  [MOVE_ABSENT] = "absent"};
+
+MoveShared *move_shared = NULL;
+
+static ClientAuthentication_hook_type previous_authentication = NULL;
+static NdGroupId pending_group = 0; /* the group that this transaction changes */
+static StoredPhase pending;
+
+Size move_shmem_size(void)
+{
+	return sizeof(MoveShared);
+}
+
+void move_shmem_init(void *at, bool found)
+{
+	MoveShared *s = move_shared = at;
+
+	if (found)
+		return;
+	memset(s, 0, sizeof(*s));
+	SpinLockInit(&s->lock);
+	pg_atomic_init_u32(&s->restored, 0);
+	pg_atomic_init_u32(&s->changes, 0);
+	pg_atomic_init_u32(&s->changes_seen, 0);
+	pg_atomic_init_u32(&s->loading_groups, 0);
+	pg_atomic_init_u32(&s->schema_changes, 0);
+	pg_atomic_init_u32(&s->switcher, 0);
+	pg_atomic_init_u32(&s->journal.asked, 0);
+	pg_atomic_init_u32(&s->journal.answered, 0);
+	pg_atomic_init_u64(&s->journal.records, 0);
+	pg_atomic_init_u64(&s->journal.tickets_end, 0);
+	pg_atomic_init_u32(&s->journal.failure, 0);
+	pg_atomic_init_u32(&s->lookup.asked, 0);
+	pg_atomic_init_u32(&s->lookup.answered, 0);
+	for (NdGroupId group = 0; group <= ENTRY_GROUPS_MAX; group++)
+	{
+		pg_atomic_init_u32(&s->groups[group].phase, MOVE_READY);
+		pg_atomic_init_u64(&s->groups[group].attempt, 0);
+	}
+}
+
+/* ---- phases ---- */
+
+ReplicaState move_replica_state(MovePhase phase)
+{
+	if (phase == MOVE_READY)
+		return REPLICA_READY;
+	return phase == MOVE_ALIGNING || phase == MOVE_LOADING ? REPLICA_COPYING : REPLICA_ABSENT;
+}
+
+static void publish_phase(NdGroupId group, StoredPhase stored)
+{
+	MoveGroup *entry = &move_shared->groups[group];
+	MovePhase old = move_phase(group);
+
+	if (old == stored.phase)
+		return;
+	pg_atomic_write_u64(&entry->attempt, stored.attempt);
+	pg_atomic_fetch_add_u32(&move_shared->loading_groups,
+							(stored.phase == MOVE_LOADING) - (old == MOVE_LOADING));
+	/* An applier that finds the group remote looks for marks, which count only in MOVE_LOADING. */
+	if (stored.phase != MOVE_READY)
+		pg_atomic_write_u32(&entry->phase, stored.phase);
+	if (move_replica_state(old) != move_replica_state(stored.phase))
+		replicas_set_local_state(group, move_replica_state(stored.phase));
+	pg_atomic_write_u32(&entry->phase, stored.phase);
+	pg_atomic_fetch_add_u32(&move_shared->changes, 1);
+	nodedb_wake(&nodedb_shared->raft_latch);
+}
+
+/* Rows in a phase that this version does not know cannot be trusted. */
+static StoredPhase parse_label(const char *label)
+{
+	for (MovePhase phase = MOVE_ALIGNING; phase <= MOVE_ABSENT; phase++)
+	{
+		size_t len = strlen(phase_names[phase]);
+
+		if (strncmp(label, phase_names[phase], len) == 0 && label[len] == ' ')
+			return (StoredPhase){phase, strtoull(label + len + 1, NULL, 10)};
+	}
+	return (StoredPhase){.phase = MOVE_DROPPING};
+}
+
+/* This uses no index and no cache, because it also runs during authentication. */
+static void read_phases(StoredPhase *phases)
+{
+	Relation catalog = table_open(SharedSecLabelRelationId, AccessShareLock);
+	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	HeapTuple row;
+
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		Form_pg_shseclabel form = (Form_pg_shseclabel) GETSTRUCT(row);
+		bool isnull;
+
+		if (form->classoid == SharedSecLabelRelationId && form->objoid > 1 &&
+			form->objoid <= ENTRY_GROUPS_MAX)
+			phases[form->objoid] = parse_label(TextDatumGetCString(
+				heap_getattr(row, Anum_pg_shseclabel_label, RelationGetDescr(catalog), &isnull)));
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+}
+
+void move_state_restore(void)
+{
+	StoredPhase phases[ENTRY_GROUPS_MAX + 1] = {0};
+	MemoryContext caller = CurrentMemoryContext;
+	bool own_transaction = !IsTransactionState();
+	bool is_standby = RecoveryInProgress();
+	uint32 state = 0;
+
+	if (move_shared == NULL || pg_atomic_read_u32(&move_shared->restored) == RESTORED)
+		return;
+	if (own_transaction)
+		StartTransactionCommand();
+	read_phases(phases);
+	if (own_transaction)
+		CommitTransactionCommand();
+	MemoryContextSwitchTo(caller);
+	while (!pg_atomic_compare_exchange_u32(&move_shared->restored, &state, RESTORING))
+	{
+		if (state == RESTORED)
+			return;
+		state = 0;
+		pg_usleep(1000);
+	}
+	for (NdGroupId group = 2; group <= ENTRY_GROUPS_MAX; group++)
+		publish_phase(group, phases[group]);
+	/* Recovery can change the labels, so each login to a standby reads them again. */
+	(void) pg_atomic_exchange_u32(&move_shared->restored, is_standby ? 0 : RESTORED);
+}
+
+void move_state_store(NdGroupId group, MovePhase phase, uint64 attempt)
+{
+	ObjectAddress address = {.classId = SharedSecLabelRelationId, .objectId = group};
+
+	SetSecurityLabel(
+		&address, LABEL_PROVIDER,
+		phase == MOVE_READY ? NULL : psprintf("%s " UINT64_FORMAT, phase_names[phase], attempt));
+	ForceSyncCommit();
+	pending_group = group;
+	pending = (StoredPhase){phase, attempt};
+}
+
+static void publish_at_commit(XactEvent event, void *arg)
+{
+	if (pending_group == 0 || (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT))
+		return;
+	if (event == XACT_EVENT_COMMIT)
+		publish_phase(pending_group, pending);
+	pending_group = 0;
+}
+
+static void restore_at_login(Port *port, int status)
+{
+	if (status == STATUS_OK)
+		move_state_restore();
+	if (previous_authentication != NULL)
+		previous_authentication(port, status);
+}
+
+void move_state_init(void)
+{
+	previous_authentication = ClientAuthentication_hook;
+	ClientAuthentication_hook = restore_at_login;
+	RegisterXactCallback(publish_at_commit, NULL);
+}
+
+NdGroupId move_first_missing_group(void)
+{
+	move_state_restore();
+	for (NdGroupId group = 2; group <= ENTRY_GROUPS_MAX; group++)
+		if (move_phase(group) != MOVE_READY)
+			return group;
+	return 0;
+}
+
+bool move_is_needed(NdGroupId group)
+{
+	MovePhase phase = move_phase(group);
+	NodeGroupReplicas replicas;
+
+	if (group <= 1 || !replicas_are_partial())
+		return false;
+	replicas_get(group, &replicas);
+	if (replicas.count == 0)
+		return false; /* the group is so new that nothing has been published */
+	if (phase == MOVE_READY)
+		return !replicas.rows_wanted || replicas.rows_stale;
+	if (phase == MOVE_ABSENT)
+		return replicas.rows_wanted && replicas.has_log && !replicas.rows_stale;
+	return true;
+}
+
+/* ---- progress ---- */
+
+void move_progress_get(NdGroupId group, MoveProgress *out)
+{
+	SpinLockAcquire(&move_shared->lock);
+	*out = move_shared->groups[group].progress;
+	SpinLockRelease(&move_shared->lock);
+}
+
+void move_progress_set(NdGroupId group, const MoveProgress *progress)
+{
+	SpinLockAcquire(&move_shared->lock);
+	move_shared->groups[group].progress = *progress;
+	SpinLockRelease(&move_shared->lock);
+}
+
+/* ---- requests to the raft worker ---- */
+
+void move_await_raft_worker(pg_atomic_uint32 *answered, uint32 asked)
+{
+	move_shared->waiter = MyLatch;
+	pg_memory_barrier();
+	while ((int32) (pg_atomic_read_u32(answered) - asked) < 0)
+	{
+		nodedb_wake(&nodedb_shared->raft_latch);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
+						 PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+	pg_read_barrier();
+}
+
+NdStatus move_find_entry(NdGroupId group, uint64 index, StorePosition *position, uint64 *term)
+{
+	MoveLookup *lookup = &move_shared->lookup;
+
+	/* A canceled caller may have left a request. */
+	move_await_raft_worker(&lookup->answered, pg_atomic_read_u32(&lookup->asked));
+	lookup->part = (NodedbPart){.group = group, .entry = index};
+	move_await_raft_worker(&lookup->answered, pg_atomic_add_fetch_u32(&lookup->asked, 1));
+	*position = lookup->part.position;
+	*term = lookup->part.term;
+	return lookup->status;
+}
