@@ -105,7 +105,8 @@ static ApplyTable *find_table(ApplyTables *tables, const char *schema, const cha
 {
 	ApplyTable *table = tables->first;
 
-	while (table != NULL && (table->rel == NULL || table->n_columns != n_columns || strcmp(table->name, name) != 0 || strcmp(table->schema, schema) != 0))
+	/* A move replays any number of bodies, so it must not add an entry for each. */
+	while (table != NULL && ((table->rel == NULL && !table->moving) || table->n_columns != n_columns || strcmp(table->name, name) != 0 || strcmp(table->schema, schema) != 0))
 		table = table->next;
 	return table;
 }

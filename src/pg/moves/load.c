@@ -5,7 +5,7 @@
  *
  * Invariants:
  * 1. The table is locked from before the source's snapshot until the commit. A schema change of the
- *    table cannot be applied meanwhile, because the guard cancels the load first.
+ *    table cannot be applied meanwhile, because the load gives way to it first.
  * 2. No row is stored before this node has applied everything that the source's snapshot shows. With
  *    invariant 1, the table therefore has the same definition on both nodes.
  * 3. The load commits only if no name that values or records depend on has changed during it.
@@ -69,6 +69,27 @@ static void check_disk(const char *path)
 				(errcode(ERRCODE_DISK_FULL), errmsg("the disk of \"%s\" is almost full", path)));
 }
 
+/*
+ * A statement that waits for the table would make the table's other users wait behind it. This reads
+ * shared memory without a lock, because a wrong answer only delays or restarts the load.
+ */
+static bool is_awaited(Oid relid)
+{
+	LOCKTAG tag;
+
+	SET_LOCKTAG_RELATION(tag, MyDatabaseId, relid);
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		const volatile PGPROC *proc = &ProcGlobal->allProcs[i];
+		const LOCK *lock = proc->waitLock;
+
+		if (lock != NULL && memcmp(&lock->tag, &tag, sizeof(tag)) == 0 &&
+			DoLockModesConflict(proc->waitLockMode, RowExclusiveLock))
+			return true;
+	}
+	return false;
+}
+
 void moves__check_attempt(NdGroupId group)
 {
 	NodeGroupReplicas replicas;
@@ -79,6 +100,10 @@ void moves__check_attempt(NdGroupId group)
 	if (!replicas.rows_wanted || !replicas.has_log || replicas.rows_stale)
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("the replica is no longer wanted, or its log has a gap")));
+	if (OidIsValid(held_rows_loading) && is_awaited(held_rows_loading))
+		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+						errmsg("another transaction needs to lock table \"%s\"",
+							   get_rel_name(held_rows_loading))));
 	check_disk(DataDir);
 	check_disk(nodedb_directory);
 }

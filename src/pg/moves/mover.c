@@ -44,6 +44,7 @@ typedef struct GroupWork
 	int last_sqlerrcode;
 	TimestampTz retry_at;
 	int databases_done; /* in this phase, by position in databases_list() */
+	int database_count; /* the length of that list */
 	bool counted;		/* the progress has the totals */
 	bool has_marks;		/* it is ready, but the marks remain */
 	bool disk_is_full;	/* the attempt is given up */
@@ -75,6 +76,9 @@ static bool run_in_next_database(GroupWork *work, void (*run)(MoveTask *task))
 {
 	List *databases = databases_list();
 
+	if (work->database_count != list_length(databases))
+		work->databases_done = 0;
+	work->database_count = list_length(databases);
 	if (work->databases_done < list_length(databases))
 	{
 		task.run = run;
