@@ -219,6 +219,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_sequence_data(fcinfo) ((Datum) 0)
 #define pg_is_period_index(index) false
 #define pg_has_run_time_pruning(append) ((append)->part_prune_info != NULL)
+#define pg_expand_generated(expression, rel) (expression) /* virtual columns */
+#define PG_PARTITIONED_TABLES_HAVE_INVALID_KEYS false
 #define PG_ONCE , bool once /* a parameter of ExecutorRun() */
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count, once)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \
@@ -247,6 +249,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_has_period(foreign_key) ((foreign_key)->fk_with_period)
 #define pg_is_period_index(index) (get_rel_relam(index) != BTREE_AM_OID)
 #define pg_has_run_time_pruning(append) ((append)->part_prune_index >= 0)
+#define pg_expand_generated(expression, rel) expand_generated_columns_in_expr(expression, rel, 1)
+#define PG_PARTITIONED_TABLES_HAVE_INVALID_KEYS true
 #define PG_ONCE
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \

@@ -85,6 +85,7 @@
 #include "util/apply_bugs.h"
 #include "util/rights.h"
 #include "shared/read_index.h"
+#include "schema_version.h"
 #include "sequence/sequence.h"
 #include "session/drain_exit.h"
 #include "session/foreign.h"
@@ -124,6 +125,7 @@ static const ShmemModule modules[] = {
 	{parallel_shmem_size, parallel_shmem_init},
 	{voided_shmem_size, voided_shmem_init},
 	{ddl_shards_shmem_size, ddl_shards_shmem_init},
+	{schema_version_shmem_size, schema_version_shmem_init},
 	{maintenance_shmem_size, maintenance_shmem_init},
 	{prefetch_shmem_size, prefetch_shmem_init},
 	{stop_event_shmem_size, stop_event_shmem_init},

@@ -8,6 +8,7 @@
 #include "ledger.h"
 #include "voided.h"
 
+#include "schema_version.h"
 #include "shmem.h"
 #include "wal_mark.h"
 
@@ -50,6 +51,8 @@ void ledger_insert(NdGroupId group, uint64 index)
 {
 	insert((int32) group, index);
 	wal_mark(group, index);
+	if (group == 1)
+		schema_version_note(index);
 }
 
 void ledger_insert_passed(uint64 ticket, uint32 honoured)

@@ -33,6 +33,8 @@ typedef struct CachedGroup
 	NdGroupId group;
 } CachedGroup;
 
+bool (*replicas_locality_hook)(Relation rel, bool remote) = NULL;
+
 static SharedReplicas *shared;
 static HTAB *cached_groups;
 static bool debug_remote;
@@ -139,9 +141,14 @@ NdGroupId replicas_table_group(Relation rel)
 
 bool replicas_table_is_remote(Relation rel)
 {
-	return lacks_groups() && rel->rd_rel->relkind == RELKIND_RELATION &&
-		   rel->rd_rel->relpersistence == RELPERSISTENCE_PERMANENT && nodedb_is_distributed(rel) &&
-		   replicas_group_is_remote(replicas_table_group(rel));
+	bool remote;
+
+	if ((!lacks_groups() && replicas_locality_hook == NULL) ||
+		rel->rd_rel->relkind != RELKIND_RELATION ||
+		rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT || !nodedb_is_distributed(rel))
+		return false;
+	remote = lacks_groups() && replicas_group_is_remote(replicas_table_group(rel));
+	return replicas_locality_hook != NULL ? replicas_locality_hook(rel, remote) : remote;
 }
 
 void replicas_get(NdGroupId group, NodeGroupReplicas *out)

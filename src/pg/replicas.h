@@ -31,6 +31,8 @@ extern bool replicas_group_is_remote(NdGroupId group);
 extern NdGroupId replicas_table_group(Relation rel);
 /* Whether this is a replicated table with storage whose group is remote. */
 extern bool replicas_table_is_remote(Relation rel);
+/* Lets a schema change correct that answer for a replicated table (ddl/row_access.c). */
+extern bool (*replicas_locality_hook)(Relation rel, bool remote);
 
 /* Counts the times that any group has become ready here or has stopped being ready. */
 extern uint64 replicas_change_count(void);
