@@ -78,6 +78,8 @@
 #include "largeobject/largeobject.h"
 #include "shared/lock_sessions.h"
 #include "locks/owner.h"
+#include "move_state.h"
+#include "moves/moves.h"
 #include "node_keys.h"
 #include "shared/notifications.h"
 #include "notify/notify.h"
@@ -120,6 +122,7 @@ static const ShmemModule modules[] = {
 	{cluster_snapshot_shmem_size, cluster_snapshot_shmem_init},
 	{snapshot_history_shmem_size, snapshot_history_shmem_init},
 	{link_shmem_size, link_shmem_init, link_rings_size},
+	{move_shmem_size, move_shmem_init},
 	{bulk_shmem_size, bulk_shmem_init},
 	{early_chunks_shmem_size, early_chunks_shmem_init},
 	{parallel_shmem_size, parallel_shmem_init},
@@ -176,6 +179,7 @@ install_inner_hooks(void)
 static void
 install_outer_hooks(void)
 {
+	moves_init();				/* its pre-commit callback must run before that of session/ */
 	maintenance_init();
 	foreign_init();
 	largeobject_init();

@@ -29,6 +29,7 @@
 #include "flow_control.h"
 #include "join_answer.h"
 #include "keys.h"
+#include "move_host.h"
 #include "witness_host.h"
 
 #include "node/address.h"
@@ -387,6 +388,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	status = node_create(&config, rw.store, &callbacks, applied, &rw.node, error, sizeof(error));
 	if (status != ND_OK)
 		ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not start the node: %s", error[0] ? error : nd_status_text(status))));
+	move_host_start();
 	lock_host_start();
 	backend_messages_start();
 	link_relay_start();
@@ -828,6 +830,7 @@ loop(void)
 			more |= lock_host_turn(now);
 			more |= snapshot_host_turn();
 		}
+		more |= move_host_turn(now);
 		if (!node_lingers(rw.node))
 			linger_end = 0;
 		else if (linger_end == 0)
@@ -849,7 +852,7 @@ loop(void)
 			mind_helpers();
 			bulk_mind();
 			for (NdGroupId g = 1; g < raft_worker_groups(); g++)
-				node_applied_durable(rw.node, g, pg_atomic_read_u64(&nodedb_groups[g].durable), (uint64) nodedb_log_keep << 20);
+				node_applied_durable(rw.node, g, move_host_durable_index(g), (uint64) nodedb_log_keep << 20);
 		}
 		if (rw.changed || now >= next_status)
 		{
