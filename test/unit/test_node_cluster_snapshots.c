@@ -1,0 +1,556 @@
+/*
+ * test_node_cluster_snapshots.c: the protocol of cluster snapshots, on real drivers.
+ *
+ * The test assembles each group's log from what the nodes deliver, and checks every snapshot against
+ * it. A snapshot is *torn* if it has only some parts of a transaction, *stale* if it lacks one that
+ * was known before it was asked for, and *passed* if a holder had applied more when it answered.
+ */
+#include "node_kit.h"
+
+#include "../../src/node/snapshots.h"
+
+#define NODES 5
+#define GROUPS 4
+#define TXNS_MAX 1024
+#define TAKEN_MAX 512
+#define HOLDS_MAX 4096
+
+typedef struct Txn
+{
+	bool in_group[GROUPS + 1];
+	uint64_t decision;
+	bool commits;
+	uint64_t index[GROUPS + 1]; /* of its TXN or OUTCOME */
+	uint64_t known_at;			/* the step at which some node could have told a client; 0: never */
+} Txn;
+
+typedef struct Taken
+{
+	NdNodeId asker;
+	uint64_t asked_at;
+	bool ended;
+	bool failed;
+	NodeSnapshot snapshot;
+} Taken;
+
+typedef struct Faults
+{
+	uint32_t torn;
+	uint32_t stale;
+	uint32_t passed;
+	uint32_t checked;
+	uint32_t undecided; /* groups whose index depended on an OUTCOME */
+} Faults;
+
+static struct
+{
+	Kit *kit;
+	NdRandom random;
+	SnapshotBug bug;
+	NodeSnapshots *service[NODES + 1];
+	uint64_t step;
+	uint32_t loss_percent;
+	NdNodeId isolated;
+	uint64_t delivered[NODES + 1][GROUPS + 1];
+	uint32_t n_txns;
+	Txn txns[TXNS_MAX];
+	uint32_t n_taken;
+	Taken taken[TAKEN_MAX];
+	uint32_t n_holds;
+	uint64_t delivered_at_hold[HOLDS_MAX][GROUPS + 1];
+} world;
+
+static uint32_t random_below(uint32_t n)
+{
+	return (uint32_t) nd_random_below(&world.random, n);
+}
+
+/* ---- the hosts ---- */
+
+static void note_effect(uint64_t counter, NdNodeId node, NdGroupId group, uint64_t index)
+{
+	world.txns[counter].index[group] = index;
+	if (world.delivered[node][group] < index)
+		world.delivered[node][group] = index;
+}
+
+static void note_known(Txn *t)
+{
+	t->commits = true;
+	if (t->known_at == 0)
+		t->known_at = world.step;
+}
+
+static void observe(KitNode *n)
+{
+	const Sequencer *sequencer = node_sequencer(n->node);
+
+	for (const KitSeen *s = n->seen; s < n->seen + n->n_seen; s++)
+	{
+		if (!s->has_header || !(s->entry_kind == ENTRY_TXN ? s->verdict == VERDICT_COMMIT
+														   : s->entry_kind == ENTRY_OUTCOME &&
+																 s->verdict != VERDICT_REPEATED))
+			continue;
+		note_effect(s->txn.counter, n->id, s->group, s->index);
+		for (uint32_t i = 0; i < s->n_parts; i++)
+			note_effect(s->txn.counter, n->id, s->parts[i].group, s->parts[i].index);
+		if (s->verdict == VERDICT_COMMIT)
+			note_known(&world.txns[s->txn.counter]);
+	}
+	n->n_seen = 0;
+	for (const SeqTxn *t = sequencer_next_decided(sequencer, 0, 0); t != NULL;
+		 t = sequencer_next_decided(sequencer, 0, t->decision))
+	{
+		world.txns[t->txn.counter].decision = t->decision;
+		if (t->decided == SEQ_COMMIT)
+			note_known(&world.txns[t->txn.counter]);
+	}
+}
+
+static void begin_hold(void *ctx, SnapshotHold *hold)
+{
+	const KitNode *n = ctx;
+
+	assert_true(world.n_holds < HOLDS_MAX);
+	hold->ticket = world.n_holds++;
+	memcpy(world.delivered_at_hold[hold->ticket], world.delivered[n->id],
+		   sizeof(world.delivered[0]));
+}
+
+static bool is_ready(void *ctx, NdGroupId group)
+{
+	const KitNode *n = ctx;
+
+	return kit_role(world.kit, n->id, group, n->id) == RAFT_VOTER;
+}
+
+static void taken(void *ctx, uint64_t number, const NodeSnapshot *snapshot)
+{
+	Taken *t = &world.taken[number];
+
+	assert_int_equal(t->asker, ((KitNode *) ctx)->id);
+	assert_false(t->ended);
+	t->ended = true;
+	t->failed = snapshot == NULL;
+	if (snapshot != NULL)
+		t->snapshot = *snapshot;
+}
+
+static void start_service(NdNodeId id)
+{
+	KitNode *n = &world.kit->nodes[id];
+
+	world.service[id] =
+		node_snapshots_create(n->node, &(SnapshotHost){begin_hold, is_ready, taken, n, world.bug});
+	assert_non_null(world.service[id]);
+}
+
+static void crash(NdNodeId id)
+{
+	node_snapshots_destroy(world.service[id]);
+	world.service[id] = NULL;
+	kit_stop(world.kit, id, true);
+	memset(world.delivered[id], 0, sizeof(world.delivered[id]));
+}
+
+static void restart(NdNodeId id)
+{
+	kit_start(world.kit, id);
+	start_service(id);
+}
+
+static bool passes(Kit *k, KitNode *to, NdNodeId from, const uint8_t *data, size_t len)
+{
+	(void) k;
+	(void) data;
+	(void) len;
+	return from != world.isolated && to->id != world.isolated &&
+		   random_below(100) >= world.loss_percent;
+}
+
+static void begin_world(uint64_t seed, SnapshotBug bug)
+{
+	memset(&world, 0, sizeof(world));
+	nd_random_seed(&world.random, seed);
+	world.bug = bug;
+	world.step = 1;
+	world.kit = kit_sequencer_cluster(NODES, GROUPS, NULL);
+	for (NdGroupId group = 0; group <= GROUPS; group++)
+		assert_int_not_equal(kit_leader(world.kit, group), 0);
+	assert_int_not_equal(kit_leader(world.kit, ND_GROUP_SEQUENCER), 0);
+	world.kit->filter = passes;
+	for (NdNodeId id = 1; id <= NODES; id++)
+		start_service(id);
+}
+
+static void end_world(void)
+{
+	for (NdNodeId id = 1; id <= NODES; id++)
+		node_snapshots_destroy(world.service[id]);
+	kit_free(world.kit);
+}
+
+/* ---- time ---- */
+
+static bool runs(NdNodeId id)
+{
+	return world.service[id] != NULL && !world.kit->nodes[id].stopped;
+}
+
+static bool step(NdNodeId id)
+{
+	KitNode *n = &world.kit->nodes[id];
+	bool more;
+
+	if (!runs(id))
+		return false;
+	world.step++;
+	n->transport->ops->poll(n->transport);
+	more = node_work(n->node);
+	observe(n);
+	return node_snapshots_work(world.service[id]) || more;
+}
+
+static void settle(void)
+{
+	for (int pass = 0, quiet = 0; quiet < 3 && pass < 100; pass++)
+	{
+		quiet++;
+		for (NdNodeId id = 1; id <= NODES; id++)
+			if (step(id))
+				quiet = 0;
+	}
+}
+
+static void tick_all(void)
+{
+	for (NdNodeId id = 1; id <= NODES; id++)
+		if (runs(id))
+			node_tick(world.kit->nodes[id].node);
+}
+
+static void pass_ticks(uint32_t ticks)
+{
+	for (uint32_t i = 0; i < ticks; i++)
+	{
+		tick_all();
+		settle();
+	}
+}
+
+/* ---- clients ---- */
+
+static void propose(NdNodeId origin, NdGroupId a, NdGroupId b)
+{
+	uint64_t counter = ++world.n_txns;
+
+	assert_true(counter < TXNS_MAX);
+	world.txns[counter].in_group[a] = world.txns[counter].in_group[b] = true;
+	if (a == b)
+		(void) kit_propose(world.kit, origin, a, counter, 0, counter, NODE_NO_DEADLINE);
+	else
+		(void) kit_propose_several(world.kit, origin, counter, 0, counter, NODE_NO_DEADLINE,
+								   a < b ? a : b, a < b ? b : a);
+}
+
+/* Bit g of `groups` asks for group g. */
+static Taken *take(NdNodeId asker, uint32_t groups)
+{
+	SnapshotGroups set = {{(uint8_t) groups}};
+	uint64_t number = ++world.n_taken;
+
+	assert_true(number < TAKEN_MAX);
+	world.taken[number] = (Taken){.asker = asker, .asked_at = ++world.step};
+	assert_int_equal(node_snapshots_take(world.service[asker], number, &set), ND_OK);
+	return &world.taken[number];
+}
+
+static uint32_t ticks_until_ended(const Taken *t)
+{
+	uint32_t ticks = 0;
+
+	for (settle(); !t->ended; ticks++)
+	{
+		assert_true(ticks < 5 * KIT_ELECTION);
+		pass_ticks(1);
+	}
+	return ticks;
+}
+
+/* ---- the checker ---- */
+
+static uint64_t exact_index(const SnapshotCut *cut, NdGroupId group)
+{
+	for (const Txn *t = world.txns + 1; cut->decision != 0 && t <= world.txns + world.n_txns; t++)
+	{
+		if (t->decision != cut->decision)
+			continue;
+		assert_int_not_equal(t->index[group], 0);
+		return t->index[group] > cut->index ? t->index[group] : cut->index;
+	}
+	assert_int_equal(cut->decision, 0);
+	return cut->index;
+}
+
+static void check_snapshot(const Taken *taken_one, Faults *faults)
+{
+	const NodeSnapshot *s = &taken_one->snapshot;
+	uint64_t index[GROUPS + 1] = {0};
+
+	faults->checked++;
+	for (NdGroupId group = 1; group <= GROUPS; group++)
+	{
+		index[group] = exact_index(&s->cuts[group], group);
+		faults->undecided += s->cuts[group].decision != 0;
+		for (uint32_t i = 0; i < s->n_holders; i++)
+			faults->passed += (s->cuts[group].holders >> i & 1) &&
+							  world.delivered_at_hold[s->holders[i].ticket][group] > index[group];
+	}
+	for (const Txn *t = world.txns + 1; t <= world.txns + world.n_txns; t++)
+	{
+		bool shown = false;
+		bool hidden = false;
+
+		for (NdGroupId group = 1; t->commits && group <= GROUPS; group++)
+		{
+			if (!t->in_group[group] || index[group] == 0)
+				continue;
+			assert_int_not_equal(t->index[group], 0);
+			shown |= t->index[group] <= index[group];
+			hidden |= t->index[group] > index[group];
+		}
+		faults->torn += shown && hidden;
+		faults->stale += hidden && t->known_at < taken_one->asked_at;
+	}
+}
+
+static void heal_and_check(Faults *faults)
+{
+	world.loss_percent = world.isolated = 0;
+	for (NdNodeId id = 1; id <= NODES; id++)
+		if (world.service[id] == NULL)
+			restart(id);
+	pass_ticks(8 * KIT_ELECTION);
+	for (const Taken *t = world.taken + 1; t <= world.taken + world.n_taken; t++)
+		if (t->ended && !t->failed)
+			check_snapshot(t, faults);
+}
+
+static void disturb(NdNodeId id, NdGroupId group)
+{
+	NdNodeId down = 0;
+
+	for (NdNodeId other = 1; other <= NODES; other++)
+		down = world.service[other] == NULL ? other : down;
+	if (down != 0)
+		restart(down);
+	else if (world.isolated != 0)
+		world.isolated = 0;
+	else if (random_below(3) == 0)
+		crash(id);
+	else if (random_below(2) == 0)
+		world.isolated = id;
+	else
+		(void) node_transfer(world.kit->nodes[id].node, group, 1 + random_below(NODES));
+}
+
+static void run_schedule(uint64_t seed, SnapshotBug bug, Faults *faults)
+{
+	begin_world(seed, bug);
+	world.loss_percent = seed % 2 == 0 ? 0 : 3;
+	for (uint32_t i = 0; i < 4000; i++)
+	{
+		NdNodeId id = 1 + random_below(NODES);
+		NdGroupId group = 1 + random_below(GROUPS);
+		uint32_t action = random_below(1000);
+
+		if (action < 3)
+			disturb(id, group);
+		else if (action < 25)
+			tick_all();
+		else if (action < 65 && runs(id))
+			propose(id, group, 1 + random_below(GROUPS));
+		else if (action < 90 && runs(id) && node_snapshots_can_take(world.service[id]))
+			take(id, random_below(2) == 0 ? 0xff : 1u << group | 2u << random_below(GROUPS));
+		else
+			step(id);
+	}
+	heal_and_check(faults);
+	end_world();
+}
+
+static Faults run_schedules(SnapshotBug bug, uint64_t seeds)
+{
+	Faults faults = {0};
+
+	for (uint64_t seed = 1; seed <= seeds; seed++)
+		run_schedule(seed, bug, &faults);
+	print_message("bug %d: %u snapshots, %u torn, %u stale, %u passed, %u open decisions\n", bug,
+				  faults.checked, faults.torn, faults.stale, faults.passed, faults.undecided);
+	return faults;
+}
+
+/* ---- tests ---- */
+
+static void snapshots_are_consistent_under_faults(void **state)
+{
+	Faults faults = run_schedules(SNAPSHOT_BUG_NONE, 3);
+
+	(void) state;
+	assert_true(faults.checked > 200 && faults.undecided > 20);
+	assert_int_equal(faults.torn + faults.stale + faults.passed, 0);
+}
+
+static void planted_bugs_are_found(void **state)
+{
+	Faults faults = run_schedules(SNAPSHOT_BUG_NO_SEQUENCER, 1);
+
+	(void) state;
+	assert_true(faults.torn > 0 && faults.stale > 0);
+	assert_true(run_schedules(SNAPSHOT_BUG_SEQUENCER_FIRST, 1).torn > 0);
+}
+
+static void the_index_covers_a_follower_that_answers_late(void **state)
+{
+	(void) state;
+	for (int planted = 0; planted <= 1; planted++)
+	{
+		Faults faults = {0};
+		NdNodeId leader;
+
+		begin_world(1, planted ? SNAPSHOT_BUG_LEADERS_ONLY : SNAPSHOT_BUG_NONE);
+		leader = kit_leader(world.kit, 1);
+		world.isolated = leader % NODES + 1;
+		take(leader, 1u << 1);
+		settle();
+		world.isolated = 0;
+		propose(leader % NODES + 1, 1, 1);
+		settle();
+		heal_and_check(&faults);
+		assert_int_equal(faults.checked, 1);
+		assert_int_equal(faults.passed, planted);
+		end_world();
+	}
+}
+
+static void a_deposed_leader_confirms_nothing(void **state)
+{
+	(void) state;
+	for (int planted = 0; planted <= 1; planted++)
+	{
+		Faults faults = {0};
+		NdNodeId old;
+		Taken *t;
+
+		begin_world(1, planted ? SNAPSHOT_BUG_NO_QUORUM : SNAPSHOT_BUG_NONE);
+		old = world.isolated = kit_leader(world.kit, 1);
+		world.kit->nodes[old].stopped = true;
+		propose(old % NODES + 1, 1, 1);
+		pass_ticks(6 * KIT_ELECTION);
+		assert_true(world.txns[1].commits);
+		world.kit->nodes[old].stopped = false;
+		t = take(old, 1u << 1);
+		pass_ticks(KIT_ELECTION / 2 + 1);
+		heal_and_check(&faults);
+		assert_true(t->ended && !t->failed);
+		assert_int_equal(faults.stale, planted);
+		end_world();
+	}
+}
+
+static void a_silent_node_delays_only_one_round(void **state)
+{
+	NdNodeId silent;
+	NdNodeId asker;
+	Taken *t;
+
+	(void) state;
+	begin_world(1, SNAPSHOT_BUG_NONE);
+	silent = kit_leader(world.kit, 2);
+	asker = silent % NODES + 1;
+	if (kit_leader(world.kit, ND_GROUP_SEQUENCER) == silent)
+		assert_int_equal(node_transfer(world.kit->nodes[silent].node, ND_GROUP_SEQUENCER, asker),
+						 ND_OK);
+	pass_ticks(1);
+	assert_int_equal(ticks_until_ended(take(asker, 0xff)), 0);
+
+	world.kit->nodes[silent].stopped = true;
+	assert_int_equal(ticks_until_ended(take(asker, 0xff)), KIT_ELECTION / 2 + 1);
+	t = take(asker, 0xff);
+	assert_int_equal(ticks_until_ended(t), 0);
+	for (NdGroupId group = 1; group <= GROUPS; group++)
+		assert_int_equal(t->snapshot.cuts[group].index == 0,
+						 raft_is_leader(node_raft(world.kit->nodes[silent].node, group)));
+
+	pass_ticks(4 * KIT_ELECTION);
+	t = take(asker, 0xff);
+	assert_int_equal(ticks_until_ended(t), 0);
+	for (NdGroupId group = 1; group <= GROUPS; group++)
+		assert_int_not_equal(t->snapshot.cuts[group].index, 0);
+	end_world();
+}
+
+static void a_round_fails_without_the_sequencer(void **state)
+{
+	Taken *t;
+
+	(void) state;
+	begin_world(1, SNAPSHOT_BUG_NONE);
+	for (NdNodeId id = 3; id <= NODES; id++)
+		crash(id);
+	t = take(1, 0xff);
+	(void) ticks_until_ended(t);
+	assert_true(t->failed);
+	end_world();
+}
+
+static uint32_t count_holders(void)
+{
+	uint32_t count = 0;
+
+	for (NdNodeId id = 1; id <= NODES; id++)
+		count += world.service[id] != NULL && node_snapshots_oldest_hold(world.service[id]) != NULL;
+	return count;
+}
+
+static void holds_end_with_the_snapshot_or_its_asker(void **state)
+{
+	(void) state;
+	begin_world(1, SNAPSHOT_BUG_NONE);
+	(void) ticks_until_ended(take(1, 0xff));
+	(void) ticks_until_ended(take(1, 0xff));
+	pass_ticks(25 * KIT_ELECTION);
+	assert_int_equal(count_holders(), NODES);
+	node_snapshots_release(world.service[1], 1);
+	pass_ticks(1);
+	assert_int_equal(node_snapshots_oldest_hold(world.service[2])->id, 2);
+
+	/* The release does not reach node 2. */
+	world.isolated = 2;
+	node_snapshots_release(world.service[1], 2);
+	pass_ticks(1);
+	assert_int_equal(count_holders(), 1);
+	world.isolated = 0;
+
+	(void) ticks_until_ended(take(3, 0xff));
+	crash(3);
+	assert_int_equal(count_holders(), NODES - 1);
+	pass_ticks(21 * KIT_ELECTION);
+	assert_int_equal(count_holders(), 0);
+	end_world();
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(snapshots_are_consistent_under_faults),
+		cmocka_unit_test(planted_bugs_are_found),
+		cmocka_unit_test(the_index_covers_a_follower_that_answers_late),
+		cmocka_unit_test(a_deposed_leader_confirms_nothing),
+		cmocka_unit_test(a_silent_node_delays_only_one_round),
+		cmocka_unit_test(a_round_fails_without_the_sequencer),
+		cmocka_unit_test(holds_end_with_the_snapshot_or_its_asker),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
