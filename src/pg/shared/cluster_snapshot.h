@@ -77,7 +77,7 @@ extern void cluster_snapshot_set_index(ClusterSnapshot *snapshot, NdGroupId grou
  */
 extern void cluster_snapshot_move_to_fence(ClusterSnapshot *snapshot, uint64 index);
 
-/* ---- reading at a replica (cluster_snapshot_replica.c) ---- */
+/* ---- reading at a replica (session/materialize.c) ---- */
 
 typedef enum MaterializeResult
 {

@@ -1,5 +1,5 @@
 /*
- * cluster_snapshot_replica.c: materializes a cluster snapshot on this node (cluster_snapshot.h).
+ * materialize.c: materializes a cluster snapshot on this node (cluster_snapshot.h).
  *
  * The result is a current snapshot in which the transactions of later entries count as running.
  *
@@ -8,12 +8,12 @@
  *    So the snapshot has every ticket that it must show, and the history every one that it must hide.
  * 2. The hold is checked last, together with the installation of the xmin.
  */
-#include "cluster_snapshot_internal.h"
+#include "shared/cluster_snapshot_internal.h"
 
 #include "replicas.h"
-#include "session/read_internal.h"
+#include "read_internal.h"
 #include "shmem.h"
-#include "snapshot_history.h"
+#include "shared/snapshot_history.h"
 #include "util/monotonic.h"
 #include "wait.h"
 
