@@ -59,6 +59,9 @@
 #define pg_qualified_names(text) stringToQualifiedNameList(text)
 #define pg_index_entries(rel, slot, estate, update, summaries) \
 	((void) (summaries), ExecInsertIndexTuples(rel, slot, estate, update, false, NULL, NIL))
+/* The same without errors for duplicates. Returns the indexes that may have one. */
+#define pg_index_entries_unchecked(rel, slot, estate, summaries) \
+	((void) (summaries), ExecInsertIndexTuples(rel, slot, estate, false, true, NULL, NIL))
 #define pg_define_index(relid, stmt) \
 	DefineIndex(relid, stmt, InvalidOid, InvalidOid, InvalidOid, false, false, false, false, true)
 #define pg_stat_relid(table) ((table)->t_id)
@@ -111,6 +114,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_qualified_names(text) stringToQualifiedNameList(text, NULL)
 #define pg_index_entries(rel, slot, estate, update, summaries) \
 	ExecInsertIndexTuples(rel, slot, estate, update, false, NULL, NIL, summaries)
+#define pg_index_entries_unchecked(rel, slot, estate, summaries) \
+	ExecInsertIndexTuples(rel, slot, estate, false, true, NULL, NIL, summaries)
 #define pg_define_index(relid, stmt) \
 	DefineIndex(relid, stmt, InvalidOid, InvalidOid, InvalidOid, -1, false, false, false, false, \
 				true)

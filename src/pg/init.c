@@ -96,6 +96,8 @@
 #include "shmem.h"
 #include "stop_event.h"
 #include "remote/link_port.h"
+#include "remote/remote.h"
+#include "remote/storage.h"
 #include "replicas.h"
 #include "shared/cluster_snapshot_internal.h"
 #include "shared/snapshot_history.h"
@@ -123,6 +125,7 @@ static const ShmemModule modules[] = {
 	{snapshot_history_shmem_size, snapshot_history_shmem_init},
 	{link_shmem_size, link_shmem_init, link_rings_size},
 	{move_shmem_size, move_shmem_init},
+	{remote_counters_shmem_size, remote_counters_shmem_init},
 	{bulk_shmem_size, bulk_shmem_init},
 	{early_chunks_shmem_size, early_chunks_shmem_init},
 	{parallel_shmem_size, parallel_shmem_init},
@@ -163,6 +166,7 @@ install_inner_hooks(void)
 	type_oids_init();
 	rights_check_init();
 	walsender_init();
+	remote_init();
 	session_init();
 	start_init();
 	throttle_init();

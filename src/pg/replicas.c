@@ -70,19 +70,19 @@ void replicas_shmem_init(void *at, bool found)
 	}
 }
 
-static bool lacks_groups(void)
+bool replicas_lack_groups(void)
 {
 	return shared != NULL && pg_atomic_read_u32(&shared->remote_groups) > 0;
 }
 
 bool replicas_are_partial(void)
 {
-	return lacks_groups() || (shared != NULL && pg_atomic_read_u32(&shared->partial) != 0);
+	return replicas_lack_groups() || (shared != NULL && pg_atomic_read_u32(&shared->partial) != 0);
 }
 
 ReplicaState replicas_local_state(NdGroupId group)
 {
-	if (!lacks_groups() || group > ENTRY_GROUPS_MAX)
+	if (!replicas_lack_groups() || group > ENTRY_GROUPS_MAX)
 		return REPLICA_READY;
 	return (ReplicaState) pg_atomic_read_u32(&shared->groups[group].local_state);
 }
@@ -143,11 +143,11 @@ bool replicas_table_is_remote(Relation rel)
 {
 	bool remote;
 
-	if ((!lacks_groups() && replicas_locality_hook == NULL) ||
+	if ((!replicas_lack_groups() && replicas_locality_hook == NULL) ||
 		rel->rd_rel->relkind != RELKIND_RELATION ||
 		rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT || !nodedb_is_distributed(rel))
 		return false;
-	remote = lacks_groups() && replicas_group_is_remote(replicas_table_group(rel));
+	remote = replicas_lack_groups() && replicas_group_is_remote(replicas_table_group(rel));
 	return replicas_locality_hook != NULL ? replicas_locality_hook(rel, remote) : remote;
 }
 

@@ -25,6 +25,8 @@ extern void replicas_guc_init(void);
 /* Whether any node may lack a group. If not, nothing below matters. This is one memory read. */
 extern bool replicas_are_partial(void);
 
+/* Whether some group is remote on this node. */
+extern bool replicas_lack_groups(void);
 extern ReplicaState replicas_local_state(NdGroupId group);
 extern bool replicas_group_is_remote(NdGroupId group);
 /* placement_group(), cached until the relcache entry changes. */

@@ -13,6 +13,7 @@
 #include "util/rights.h"
 #include "apply.h"
 #include "capture/compressed.h"
+#include "capture/value_read.h"
 #include "capture/writeset_internal.h"
 
 /* A column's value in a write set. `data` points into the record. */
@@ -36,8 +37,6 @@ typedef enum SearchForm
 	SEARCH_IMAGE = 2,
 	SEARCH_UNIQUE = 3
 } SearchForm;
-
-typedef struct ValueReader ValueReader;
 
 typedef struct ApplyColumn
 {
@@ -136,10 +135,6 @@ extern void apply_table_open(ApplyTable *table, bool writable);
 extern void apply_table_close(ApplyTable *table);
 /* Between two records, only the table's index scan has pinned pages. */
 extern void apply_table_release_pins(ApplyTable *table);
-
-/* A reader parses a type's output text without checking domain constraints. It lives in cx. */
-extern ValueReader *value_reader(Oid typid, MemoryContext cx);
-extern Datum value_read(ValueReader *reader, char *text);
 
 static inline WireMethod apply_default_method(const ApplyTable *table, const WireValue *tuple)
 {

@@ -25,10 +25,6 @@
 #include "utils/guc.h"
 #include "utils/memutils.h"
 
-#pragma weak branch_serve
-#pragma weak branch_end
-#pragma weak branch_check_idle
-
 #define IDLE_POLL_MS 1000
 
 PGDLLEXPORT void nodedb_branch_main(Datum arg);

@@ -11,6 +11,8 @@
  */
 #include "compressed.h"
 
+#include "row_storage.h"
+
 #include "access/detoast.h"
 #include "access/heapam.h"
 #include "access/heaptoast.h"
@@ -66,7 +68,8 @@ static struct varlena *fetch_stored_value(StoredRow *row, AttrNumber attnum)
 		HeapTupleData tuple = {.t_self = row->tid};
 		Buffer buffer;
 
-		if (!heap_fetch(row->rel, SnapshotAny, &tuple, &buffer, false))
+		if (row_storage_is_remote(row->rel) ||
+			!heap_fetch(row->rel, SnapshotAny, &tuple, &buffer, false))
 			return NULL;
 		row->version = heap_copytuple(&tuple);
 		ReleaseBuffer(buffer);

@@ -15,6 +15,7 @@
 
 #include "compressed.h"
 #include "lock_chain.h"
+#include "row_storage.h"
 #include "databases.h"
 #include "placement.h"
 #include "util/rights.h"
@@ -961,7 +962,7 @@ static void lock_newest_version(Relation rel, ItemPointerData tid, LockTupleMode
 {
 	TupleTableSlot *newest = table_slot_create(rel, NULL);
 	TM_FailureData failure;
-	TM_Result	result = GetHeapamTableAmRoutine()->tuple_lock(rel, &tid, InvalidSnapshot, newest, GetCurrentCommandId(false), mode, LockWaitBlock,
+	TM_Result	result = row_storage_of(rel)->tuple_lock(rel, &tid, InvalidSnapshot, newest, GetCurrentCommandId(false), mode, LockWaitBlock,
 															   TUPLE_LOCK_FLAG_FIND_LAST_VERSION, &failure);
 
 	/* If this transaction has changed the newest version, the record of that change locks it. */
@@ -979,7 +980,7 @@ void writeset_row_lock(Relation rel, TupleTableSlot *slot, LockTupleMode mode)
 
 	if (lock_is(seen, rel, &slot->tts_tid) && seen->mode >= (uint8) mode)
 		return;
-	if (mode == LockTupleKeyShare && !lock_chain_complete(rel, slot))
+	if (mode == LockTupleKeyShare && !row_storage_is_remote(rel) && !lock_chain_complete(rel, slot))
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE), errmsg("could not serialize access due to concurrent update"),
 						errhint("Retry the transaction.")));
 	needed = writeset_row_lock_mode(rel, slot, mode);

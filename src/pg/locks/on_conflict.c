@@ -11,6 +11,7 @@
 #include "rows.h"
 
 #include "capture/writeset_internal.h"
+#include "remote/storage.h"
 
 #include "access/nbtree.h"
 #include "storage/proc.h"
@@ -61,12 +62,19 @@ static void lock_searched_value(IndexScanDesc scan, ScanKey keys, int key_count)
 	row_locks_before_value_search(scan->heapRelation, keys_value_or_null(index, values, nulls));
 }
 
+static void before_dirty_scan(IndexScanDesc scan, ScanKey keys, int key_count)
+{
+	if (watching_lxid == pg_lxid(MyProc) && scan->heapRelation != NULL &&
+		scan->indexRelation->rd_index->indisunique &&
+		scan->indexRelation->rd_rel->relam == BTREE_AM_OID)
+		lock_searched_value(scan, keys, key_count);
+}
+
 static void rescan_unique(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orderbys,
 						  int orderby_count)
 {
-	if (watching_lxid == pg_lxid(MyProc) && scan->heapRelation != NULL &&
-		scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY)
-		lock_searched_value(scan, keys, key_count);
+	if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY)
+		before_dirty_scan(scan, keys, key_count);
 	btrescan(scan, keys, key_count, orderbys, orderby_count);
 }
 
@@ -77,6 +85,7 @@ void on_conflict_watch_indexes(Relation rel)
 
 	if (watching_lxid != pg_lxid(MyProc) || !nodedb_is_distributed(rel))
 		return;
+	remote_before_dirty_scan = before_dirty_scan;
 	indexes = RelationGetIndexList(rel);
 	foreach (cell, indexes)
 	{

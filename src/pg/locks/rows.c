@@ -19,6 +19,8 @@
 
 #include "capture/row.h"
 #include "capture/writeset_internal.h"
+#include "remote/storage.h"
+#include "row_storage.h"
 
 #include "access/heapam.h"
 #include "access/htup_details.h"
@@ -135,19 +137,40 @@ static void end_call(const RowCall *call)
 		MemoryContextReset(scratch);
 }
 
+/*
+ * A copy of a version, or NULL. A remote one counts as current, which saves a request. If it is not,
+ * the branch reports that when it is locked or changed.
+ */
+static HeapTuple copy_version(Relation rel, ItemPointer tid, bool *current)
+{
+	HeapTupleData tuple = {.t_self = *tid};
+	HeapTuple copy;
+	Buffer buffer;
+
+	if (row_storage_is_remote(rel))
+	{
+		copy = remote_row_version(rel, tid);
+		*current = copy != NULL;
+		return copy;
+	}
+	*current = heap_fetch(rel, SnapshotSelf, &tuple, &buffer, true);
+	if (!BufferIsValid(buffer))
+		return NULL;
+	copy = heap_copytuple(&tuple);
+	ReleaseBuffer(buffer);
+	return copy;
+}
+
 static void read_version(RowCall *call, ItemPointer tid)
 {
 	TupleDesc desc = RelationGetDescr(call->rel);
-	HeapTupleData tuple = {.t_self = *tid};
-	Buffer buffer;
+	HeapTuple version = copy_version(call->rel, tid, &call->current);
 
-	call->current = heap_fetch(call->rel, SnapshotSelf, &tuple, &buffer, true);
-	if (!BufferIsValid(buffer))
+	if (version == NULL)
 		return;
 	call->values = palloc(desc->natts * sizeof(Datum));
 	call->nulls = palloc(desc->natts * sizeof(bool));
-	heap_deform_tuple(heap_copytuple(&tuple), desc, call->values, call->nulls);
-	ReleaseBuffer(buffer);
+	heap_deform_tuple(version, desc, call->values, call->nulls);
 }
 
 static bool is_current(Relation rel, ItemPointer tid)
@@ -155,6 +178,8 @@ static bool is_current(Relation rel, ItemPointer tid)
 	HeapTupleData tuple = {.t_self = *tid};
 	Buffer buffer;
 
+	if (row_storage_is_remote(rel))
+		return true;
 	if (!heap_fetch(rel, SnapshotSelf, &tuple, &buffer, false))
 		return false;
 	ReleaseBuffer(buffer);
@@ -163,9 +188,13 @@ static bool is_current(Relation rel, ItemPointer tid)
 
 bool row_locks_find_latest(Relation rel, ItemPointer tid)
 {
-	TableScanDesc scan = table_beginscan_tid(rel, SnapshotSelf);
-	bool valid = table_tuple_tid_valid(scan, tid);
+	TableScanDesc scan;
+	bool valid;
 
+	if (row_storage_is_remote(rel))
+		return remote_row_find_latest(rel, tid);
+	scan = table_beginscan_tid(rel, SnapshotSelf);
+	valid = table_tuple_tid_valid(scan, tid);
 	if (valid)
 		heap_get_latest_tid(scan, tid);
 	table_endscan(scan);
@@ -174,14 +203,14 @@ bool row_locks_find_latest(Relation rel, ItemPointer tid)
 
 bool row_locks_is_own_version(Relation rel, ItemPointer tid)
 {
-	HeapTupleData tuple = {.t_self = *tid};
-	Buffer buffer;
+	bool current;
+	HeapTuple version = copy_version(rel, tid, &current);
 	bool own;
 
-	if (!heap_fetch(rel, SnapshotAny, &tuple, &buffer, false))
+	if (version == NULL)
 		return false;
-	own = TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetRawXmin(tuple.t_data));
-	ReleaseBuffer(buffer);
+	own = TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetRawXmin(version->t_data));
+	heap_freetuple(version);
 	return own;
 }
 

@@ -205,6 +205,8 @@ static void capture_table(Oid relid, bool also_through_am)
 	rel = table_open(relid, RowExclusiveLock);
 	if (tableam_captures(rel))
 	{
+		if (row_storage_is_remote(rel))
+			raise_bypassed(rel, "The table is stored on other nodes.");
 		if (also_through_am)
 			raise_bypassed(rel, "An SQL statement changed the table in the same transaction.");
 		if (RelationGetNumberOfBlocks(rel) > PAGES_MAX)
@@ -275,6 +277,8 @@ void direct_heap_new_file(Relation rel)
 
 	if (!is_truncated_directly(rel) || !tableam_captures(rel))
 		return;
+	if (row_storage_is_remote(rel))
+		raise_bypassed(rel, "The table is stored on other nodes.");
 	/* This key conflicts with concurrent changes on other nodes that the scan cannot see. */
 	writeset_relation_lock(RelationGetRelid(rel), AccessExclusiveLock);
 	slot = table_slot_create(rel, NULL);

@@ -9,7 +9,10 @@
  * 2. TOAST tables are plain heap: what they hold travels inside the rows that own it.
  */
 #include "direct_heap.h"
+#include "dispatch.h"
 #include "tableam.h"
+
+#include "held_rows.h"
 
 #include "catalog/pg_am_d.h"
 #include "fmgr.h"
@@ -43,6 +46,12 @@ static Oid relation_toast_am(Relation rel)
 	return HEAP_TABLE_AM_OID;
 }
 
+/* The files of a table that is about to be copied again may still hold outdated rows. */
+static bool has_no_rows_here(Relation rel)
+{
+	return row_storage_is_remote(rel) && !held_rows_exist(rel);
+}
+
 static double index_build_range_scan(Relation table_rel, Relation index_rel, IndexInfo *index_info, bool allow_sync, bool anyvisible,
 									 bool progress, BlockNumber start_blockno, BlockNumber numblocks, IndexBuildCallback callback,
 									 void *callback_state, TableScanDesc scan)
@@ -50,6 +59,12 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 	SwappedRelation self = {table_rel, swapped};
 	double		tuples = 0;
 
+	if (has_no_rows_here(table_rel) || (scan != NULL && remote_owns_scan(scan)))
+	{
+		if (scan != NULL)
+			table_endscan(scan);
+		return 0;
+	}
 	swapped = &self;
 	table_rel->rd_tableam = tableam_heap;
 	PG_TRY();
@@ -71,6 +86,8 @@ static void index_validate_scan(Relation table_rel, Relation index_rel, IndexInf
 {
 	SwappedRelation self = {table_rel, swapped};
 
+	if (has_no_rows_here(table_rel))
+		return;
 	swapped = &self;
 	table_rel->rd_tableam = tableam_heap;
 	PG_TRY();
@@ -98,6 +115,7 @@ Datum nodedb_tableam_handler(PG_FUNCTION_ARGS)
 		const TableAmRoutine *heap = GetHeapamTableAmRoutine();
 
 		routine = *heap;
+		dispatch_install(&routine);
 		routine.tuple_insert = tableam_tuple_insert;
 		routine.tuple_insert_speculative = tableam_tuple_insert_speculative;
 		routine.tuple_complete_speculative = tableam_tuple_complete_speculative;

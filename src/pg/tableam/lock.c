@@ -29,7 +29,7 @@ static TM_Result report_busy(Relation rel, LockWaitPolicy wait_policy)
  */
 static LockTupleMode needed_mode(Relation rel, ItemPointer tid, TupleTableSlot *slot, LockTupleMode mode)
 {
-	if (mode != LockTupleKeyShare || IsolationUsesXactSnapshot() || OidIsValid(rel->rd_pkindex) || !tableam_heap->tuple_fetch_row_version(rel, tid, SnapshotAny, slot))
+	if (mode != LockTupleKeyShare || IsolationUsesXactSnapshot() || OidIsValid(rel->rd_pkindex) || !row_storage_of(rel)->tuple_fetch_row_version(rel, tid, SnapshotAny, slot))
 		return mode;
 	return writeset_row_lock_mode(rel, slot, mode);
 }
@@ -52,7 +52,7 @@ static TM_Result lock_with_cluster(Relation rel, ItemPointer tid, Snapshot snaps
 		tmfd->traversed = false;
 		if (!row_locks_before_lock(rel, &version, mode, wait_policy))
 			return report_busy(rel, wait_policy);
-		result = tableam_heap->tuple_lock(rel, &version, snapshot, slot, cid, mode, wait_policy, flags & ~TUPLE_LOCK_FLAG_FIND_LAST_VERSION, tmfd);
+		result = row_storage_of(rel)->tuple_lock(rel, &version, snapshot, slot, cid, mode, wait_policy, flags & ~TUPLE_LOCK_FLAG_FIND_LAST_VERSION, tmfd);
 		if (result != TM_Updated || !(flags & TUPLE_LOCK_FLAG_FIND_LAST_VERSION))
 			break;
 		version = tried;
@@ -60,7 +60,7 @@ static TM_Result lock_with_cluster(Relation rel, ItemPointer tid, Snapshot snaps
 		if (!row_locks_find_latest(rel, &version) || ItemPointerEquals(&version, &tried) || row_locks_is_own_version(rel, &version))
 		{
 			*tid = tried;
-			return tableam_heap->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
+			return row_storage_of(rel)->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
 		}
 		traversed = true;
 	}
@@ -75,7 +75,7 @@ TM_Result tableam_tuple_lock(Relation rel, ItemPointer tid, Snapshot snapshot, T
 	TM_Result	result;
 
 	if (apply_active || rel->rd_rel->relkind != RELKIND_RELATION || rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT)
-		return tableam_heap->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
+		return row_storage_of(rel)->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
 	mode = needed_mode(rel, tid, slot, mode);
 	result = lock_with_cluster(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
 	row_locks_after(result);

@@ -41,12 +41,28 @@ bool tableam_captures(Relation rel)
 /*
  * The version that this transaction has just replaced or deleted. It cannot be pruned before the transaction ends; the pin keeps it in place.
  */
-static void fetch_old(Relation rel, ItemPointer tid, HeapTuple tuple, Buffer *buffer)
+static HeapTuple fetch_old(Relation rel, ItemPointer tid, HeapTuple tuple, Buffer *buffer)
 {
+	HeapTuple	old = tuple;
+
 	tuple->t_self = *tid;
-	if (!heap_fetch(rel, SnapshotAny, tuple, buffer, false))
+	*buffer = InvalidBuffer;
+	if (row_storage_is_remote(rel))
+		old = remote_row_version(rel, tid);
+	else if (!heap_fetch(rel, SnapshotAny, tuple, buffer, false))
+		old = NULL;
+	if (old == NULL)
 		elog(ERROR, "old version (%u,%u) of a row of \"%s\" vanished", ItemPointerGetBlockNumber(tid), ItemPointerGetOffsetNumber(tid),
 			 RelationGetRelationName(rel));
+	return old;
+}
+
+static void release_old(HeapTuple old, Buffer buffer)
+{
+	if (BufferIsValid(buffer))
+		ReleaseBuffer(buffer);
+	else
+		heap_freetuple(old);
 }
 
 static void lock_new_rows(Relation rel, TupleTableSlot **slots, int n_slots)
@@ -64,7 +80,7 @@ void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int
 
 	if (captures)
 		lock_new_rows(rel, &slot, 1);
-	tableam_heap->tuple_insert(rel, slot, cid, options, bistate);
+	row_storage_of(rel)->tuple_insert(rel, slot, cid, options, bistate);
 	direct_heap_note(rel, 1);
 	if (captures)
 		writeset_insert(rel, slot);
@@ -75,13 +91,13 @@ void tableam_tuple_insert_speculative(Relation rel, TupleTableSlot *slot, Comman
 {
 	if (tableam_captures(rel))
 		row_locks_before_insert(rel, slot);
-	tableam_heap->tuple_insert_speculative(rel, slot, cid, options, bistate, token);
+	row_storage_of(rel)->tuple_insert_speculative(rel, slot, cid, options, bistate, token);
 	direct_heap_note(rel, 1);
 }
 
 void tableam_tuple_complete_speculative(Relation rel, TupleTableSlot *slot, uint32 token, bool succeeded)
 {
-	tableam_heap->tuple_complete_speculative(rel, slot, token, succeeded);
+	row_storage_of(rel)->tuple_complete_speculative(rel, slot, token, succeeded);
 	if (!succeeded)
 		direct_heap_note(rel, 1);		/* heap has deleted it */
 	if (!tableam_captures(rel))
@@ -97,7 +113,7 @@ void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, Com
 
 	if (captures)
 		lock_new_rows(rel, slots, n_slots);
-	tableam_heap->multi_insert(rel, slots, n_slots, cid, options, bistate);
+	row_storage_of(rel)->multi_insert(rel, slots, n_slots, cid, options, bistate);
 	direct_heap_note(rel, n_slots);
 	if (captures)
 		for (int i = 0; i < n_slots; i++)
@@ -112,19 +128,19 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 
 	if (captures)
 		row_locks_before_delete(rel, tid);
-	result = tableam_heap->tuple_delete(rel, tid, cid, snapshot, crosscheck, wait, tmfd, changing_part);
+	result = row_storage_of(rel)->tuple_delete(rel, tid, cid, snapshot, crosscheck, wait, tmfd, changing_part);
 	if (captures)
 		row_locks_after(result);
 	if (result == TM_Ok)
 		direct_heap_note(rel, 1);
 	if (captures && result == TM_Ok)
 	{
-		HeapTupleData old;
+		HeapTupleData stored;
 		Buffer		buffer;
+		HeapTuple	old = fetch_old(rel, tid, &stored, &buffer);
 
-		fetch_old(rel, tid, &old, &buffer);
-		(changing_part ? writeset_move : writeset_delete) (rel, &old);
-		ReleaseBuffer(buffer);
+		(changing_part ? writeset_move : writeset_delete) (rel, old);
+		release_old(old, buffer);
 	}
 	return result;
 }
@@ -138,19 +154,19 @@ TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *s
 
 	if (captures)
 		row_locks_before_update(rel, otid, slot);
-	result = tableam_heap->tuple_update(rel, otid, slot, cid, snapshot, crosscheck, wait, tmfd, lockmode, update_indexes);
+	result = row_storage_of(rel)->tuple_update(rel, otid, slot, cid, snapshot, crosscheck, wait, tmfd, lockmode, update_indexes);
 	if (captures)
 		row_locks_after(result);
 	if (result == TM_Ok)
 		direct_heap_note(rel, 1);
 	if (captures && result == TM_Ok)
 	{
-		HeapTupleData old;
+		HeapTupleData stored;
 		Buffer		buffer;
+		HeapTuple	old = fetch_old(rel, &old_tid, &stored, &buffer);
 
-		fetch_old(rel, &old_tid, &old, &buffer);
-		writeset_update(rel, &old, slot, *lockmode);
-		ReleaseBuffer(buffer);
+		writeset_update(rel, old, slot, *lockmode);
+		release_old(old, buffer);
 	}
 	return result;
 }

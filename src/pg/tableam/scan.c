@@ -25,7 +25,7 @@ TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nkeys, str
 	if (unlikely(IsolationIsSerializable()) && !(flags & (SO_TYPE_ANALYZE | SO_TYPE_BITMAPSCAN)) && snapshot != NULL && IsMVCCSnapshot(snapshot) &&
 		tableam_scan_cover.relid != RelationGetRelid(rel) && readset_wanted(rel))
 		readset_relation(rel);
-	return tableam_heap->scan_begin(rel, snapshot, nkeys, key, parallel, flags);
+	return (flags & SO_TYPE_ANALYZE ? tableam_heap : row_storage_of(rel))->scan_begin(rel, snapshot, nkeys, key, parallel, flags);
 }
 
 /* Before the first page. */
@@ -65,7 +65,9 @@ static void check_duplicate_is_visible(Relation rel, TupleTableSlot *slot, Snaps
 	TransactionId xmin = HeapTupleHeaderGetXmin(row);
 
 	if (TransactionIdIsValid(dirty->xmin) || TransactionIdIsValid(dirty->xmax) || !readset_has_table(RelationGetRelid(rel)) ||
-		TransactionIdIsCurrentTransactionId(xmin) || !XidInMVCCSnapshot(xmin, GetTransactionSnapshot()))
+		TransactionIdIsCurrentTransactionId(xmin))
+		return;
+	if (row_storage_is_remote(rel) ? table_tuple_satisfies_snapshot(rel, slot, GetTransactionSnapshot()) : !XidInMVCCSnapshot(xmin, GetTransactionSnapshot()))
 		return;
 	ereport(ERROR,
 			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
@@ -78,14 +80,14 @@ struct IndexFetchTableData *tableam_index_fetch_begin(Relation rel)
 {
 	damage_check_access(rel);
 	on_conflict_watch_indexes(rel);
-	return tableam_heap->index_fetch_begin(rel);
+	return row_storage_of(rel)->index_fetch_begin(rel);
 }
 
 bool tableam_index_fetch_tuple(struct IndexFetchTableData *scan, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot, bool *call_again,
 							   bool *all_dead)
 {
 	ItemPointerData root = *tid;
-	bool		found = tableam_heap->index_fetch_tuple(scan, tid, snapshot, slot, call_again, all_dead);
+	bool		found = (remote_owns_fetch(scan) ? row_storage_remote : tableam_heap)->index_fetch_tuple(scan, tid, snapshot, slot, call_again, all_dead);
 
 	if (found && snapshot->snapshot_type == SNAPSHOT_DIRTY)
 	{
@@ -109,7 +111,7 @@ bool tableam_tuple_fetch_row_version(Relation rel, ItemPointer tid, Snapshot sna
 	bool		found;
 
 	damage_check_access(rel);
-	found = tableam_heap->tuple_fetch_row_version(rel, tid, snapshot, slot);
+	found = row_storage_of(rel)->tuple_fetch_row_version(rel, tid, snapshot, slot);
 	if (unlikely(IsolationIsSerializable()) && found && readset_wanted(rel))
 		readset_row(rel, slot);
 	return found;

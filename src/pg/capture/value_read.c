@@ -1,5 +1,5 @@
 /*
- * apply_read.c: reads the text of a value without asking any domain.
+ * value_read.c: reads the text of a value without asking any domain.
  *
  * A domain's constraints were checked at the origin, and may have been changed since (NOT VALID lets values stay that do not fit): a replica that
  * checked again would refuse what is committed (failure scenario D9). A column's own domain is easy, its base type's input function is called. But
@@ -11,11 +11,12 @@
  * 2. The datum is the same as the origin's: it names the domain where the origin's does.
  * 3. No type modifier is applied: the value has been through it.
  */
-#include "apply_internal.h"
+#include "value_read.h"
 
 #include "access/htup_details.h"
 #include "access/tupdesc.h"
 #include "catalog/pg_type.h"
+#include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
@@ -26,45 +27,46 @@
 #include "utils/rangetypes.h"
 #include "utils/typcache.h"
 
-typedef Datum (*ReadFunction) (ValueReader *reader, char *text);
+typedef Datum (*ReadFunction)(ValueReader *reader, char *text);
 
 struct ValueReader
 {
 	ReadFunction read;
-	Oid			type;			/* no domain */
-	FmgrInfo	input;			/* of the type; of arrays: array_in, with its state filled in */
-	Oid			io_param;
-	TypeCacheEntry *cached;		/* ranges, multiranges */
-	TupleDesc	desc;			/* composites */
-	ValueReader **inner;		/* one, or per column */
+	Oid type;		/* no domain */
+	FmgrInfo input; /* of the type; of arrays: array_in, with its state filled in */
+	Oid io_param;
+	TypeCacheEntry *cached; /* ranges, multiranges */
+	TupleDesc desc;			/* composites */
+	ValueReader **inner;	/* one, or per column */
 	MemoryContext cx;
 };
 
 pg_noreturn static void malformed(const ValueReader *reader)
 {
-	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
-					errmsg("replicated value of type %s is malformed", format_type_be(reader->type))));
+	ereport(ERROR,
+			(errcode(ERRCODE_DATA_CORRUPTED),
+			 errmsg("replicated value of type %s is malformed", format_type_be(reader->type))));
 }
 
 static bool holds_domain(Oid typid)
 {
-	Oid			element;
+	Oid element;
 
 	switch (get_typtype(typid))
 	{
 		case TYPTYPE_DOMAIN:
 			return true;
 		case TYPTYPE_COMPOSITE:
-			{
-				TupleDesc	desc = lookup_rowtype_tupdesc(typid, -1);
-				bool		holds = false;
+		{
+			TupleDesc desc = lookup_rowtype_tupdesc(typid, -1);
+			bool holds = false;
 
-				for (int i = 0; i < desc->natts && !holds; i++)
-					if (!TupleDescAttr(desc, i)->attisdropped)
-						holds = holds_domain(TupleDescAttr(desc, i)->atttypid);
-				ReleaseTupleDesc(desc);
-				return holds;
-			}
+			for (int i = 0; i < desc->natts && !holds; i++)
+				if (!TupleDescAttr(desc, i)->attisdropped)
+					holds = holds_domain(TupleDescAttr(desc, i)->atttypid);
+			ReleaseTupleDesc(desc);
+			return holds;
+		}
 		case TYPTYPE_RANGE:
 			return holds_domain(get_range_subtype(typid));
 		case TYPTYPE_MULTIRANGE:
@@ -93,13 +95,14 @@ static Datum element_input(PG_FUNCTION_ARGS)
 static void init_array(ValueReader *reader, Oid element)
 {
 	ArrayMetaState *state = MemoryContextAllocZero(reader->cx, sizeof(ArrayMetaState));
-	Oid			unused;
+	Oid unused;
 
 	fmgr_info_cxt(F_ARRAY_IN, &reader->input, reader->cx);
 	reader->io_param = element;
 	reader->inner = MemoryContextAlloc(reader->cx, sizeof(ValueReader *));
 	reader->inner[0] = value_reader(element, reader->cx);
-	get_type_io_data(element, IOFunc_input, &state->typlen, &state->typbyval, &state->typalign, &state->typdelim, &state->typioparam, &unused);
+	get_type_io_data(element, IOFunc_input, &state->typlen, &state->typbyval, &state->typalign,
+					 &state->typdelim, &state->typioparam, &unused);
 	state->element_type = element;
 	state->proc.fn_addr = element_input;
 	state->proc.fn_nargs = 3;
@@ -116,12 +119,12 @@ static char *read_part(const ValueReader *reader, const char **at, const char *e
 {
 	StringInfoData part;
 	const char *start = *at;
-	bool		quoted = false;
+	bool quoted = false;
 
 	initStringInfo(&part);
 	for (;; (*at)++)
 	{
-		char		c = **at;
+		char c = **at;
 
 		if (c == '\0')
 			malformed(reader);
@@ -143,17 +146,17 @@ static char *read_part(const ValueReader *reader, const char **at, const char *e
 
 static Datum read_record(ValueReader *reader, char *text)
 {
-	TupleDesc	desc = reader->desc;
-	Datum	   *values = palloc0(Max(desc->natts, 1) * sizeof(Datum));
-	bool	   *nulls = palloc(Max(desc->natts, 1) * sizeof(bool));
+	TupleDesc desc = reader->desc;
+	Datum *values = palloc0(Max(desc->natts, 1) * sizeof(Datum));
+	bool *nulls = palloc(Max(desc->natts, 1) * sizeof(bool));
 	const char *at = text;
-	bool		first = true;
+	bool first = true;
 
 	if (*at++ != '(')
 		malformed(reader);
 	for (int i = 0; i < desc->natts; i++)
 	{
-		char	   *part;
+		char *part;
 
 		nulls[i] = true;
 		if (TupleDescAttr(desc, i)->attisdropped)
@@ -189,7 +192,8 @@ static void init_record(ValueReader *reader)
 
 static RangeBound read_bound(ValueReader *subtype, char *part, bool inclusive, bool lower)
 {
-	RangeBound	bound = {.infinite = part == NULL, .inclusive = part != NULL && inclusive, .lower = lower};
+	RangeBound bound = {
+		.infinite = part == NULL, .inclusive = part != NULL && inclusive, .lower = lower};
 
 	if (part != NULL)
 		bound.val = value_read(subtype, part);
@@ -199,11 +203,11 @@ static RangeBound read_bound(ValueReader *subtype, char *part, bool inclusive, b
 /* One range at *at, which then stands behind it. Not through the canonical function: the stored range is canonical. */
 static RangeType *read_one_range(ValueReader *reader, TypeCacheEntry *cached, const char **at)
 {
-	RangeBound	lower;
-	RangeBound	upper;
-	char		open = **at;
-	char	   *low;
-	char	   *high;
+	RangeBound lower;
+	RangeBound upper;
+	char open = **at;
+	char *low;
+	char *high;
 
 	if (open != '[' && open != '(')
 		malformed(reader);
@@ -219,7 +223,7 @@ static RangeType *read_one_range(ValueReader *reader, TypeCacheEntry *cached, co
 static Datum read_range(ValueReader *reader, char *text)
 {
 	const char *at = text;
-	RangeType  *range;
+	RangeType *range;
 
 	if (strcmp(text, "empty") == 0)
 		return RangeTypePGetDatum(make_empty_range(reader->cached));
@@ -232,8 +236,8 @@ static Datum read_range(ValueReader *reader, char *text)
 static Datum read_multirange(ValueReader *reader, char *text)
 {
 	const char *at = text;
-	int			cap = 8;
-	int			n = 0;
+	int cap = 8;
+	int n = 0;
 	RangeType **ranges = palloc(cap * sizeof(RangeType *));
 
 	if (*at++ != '{')
@@ -248,7 +252,8 @@ static Datum read_multirange(ValueReader *reader, char *text)
 	}
 	if (at[1] != '\0')
 		malformed(reader);
-	return MultirangeTypePGetDatum(make_multirange(reader->type, reader->cached->rngtype, n, ranges));
+	return MultirangeTypePGetDatum(
+		make_multirange(reader->type, reader->cached->rngtype, n, ranges));
 }
 
 static void init_range(ValueReader *reader, Oid range, int flags)
@@ -263,7 +268,7 @@ static void init_range(ValueReader *reader, Oid range, int flags)
 ValueReader *value_reader(Oid typid, MemoryContext cx)
 {
 	ValueReader *reader = MemoryContextAllocZero(cx, sizeof(ValueReader));
-	Oid			function;
+	Oid function;
 
 	reader->type = getBaseType(typid);
 	reader->cx = cx;

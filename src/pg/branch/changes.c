@@ -1,0 +1,233 @@
+/*
+ * changes.c: stores a coordinator's changes and row locks in this node's heap.
+ *
+ * The branch maintains this node's indexes, which may differ from the coordinator's while one is
+ * being built. It never raises a constraint violation, but reports where there may be one.
+ */
+#include "request.h"
+
+#include "capture/lock_chain.h"
+#include "damage.h"
+#include "util/rights.h"
+
+#include "access/heapam.h"
+#include "access/toast_compression.h"
+#include "access/xact.h"
+#include "executor/executor.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "storage/lmgr.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+
+/* The new rows of one request, and what is needed to index them. */
+typedef struct NewRows
+{
+	Relation rel;
+	TupleTableSlot **slots;
+	int count;
+	Rights rights;
+	EState *estate; /* NULL until the first row is indexed */
+	ResultRelInfo *target;
+} NewRows;
+
+static void get_new_rows(NewRows *rows, Relation rel, StringInfo request)
+{
+	const char *path = pq_getmsgrawstring(request);
+	int compression = pq_getmsgbyte(request);
+	TupleDesc desc = CreateTupleDescCopyConstr(RelationGetDescr(rel)); /* needs no pins */
+	RowCodec codec;
+
+	*rows = (NewRows){.rel = rel, .count = (int) pq_getmsgint(request, 4)};
+	rows->slots = palloc(rows->count * sizeof(TupleTableSlot *));
+	codec = row_codec_begin(rel);
+	for (int i = 0; i < rows->count; i++)
+	{
+		TupleTableSlot *slot = MakeSingleTupleTableSlot(desc, table_slot_callbacks(rel));
+
+		row_codec_get(&codec, request, slot->tts_values, slot->tts_isnull);
+		rows->slots[i] = ExecStoreVirtualTuple(slot);
+	}
+	row_codec_end(&codec);
+	/* Index expressions run as they do in an applier (apply/apply_rights.c). */
+	rows->rights = rights_of_role(superuser() ? rel->rd_rel->relowner : GetUserId(),
+								  path[0] != '\0' ? path : NULL);
+	if (compression != default_toast_compression)
+		(void) set_config_option("default_toast_compression",
+								 compression == TOAST_LZ4_COMPRESSION ? "lz4" : "pglz", PGC_USERSET,
+								 PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+}
+
+static void open_indexes(NewRows *rows)
+{
+	rows->estate = CreateExecutorState();
+	rows->target = makeNode(ResultRelInfo);
+	InitResultRelInfo(rows->target, rows->rel, 0, NULL, 0);
+	ExecOpenIndices(rows->target, false);
+	/* The coordinator checks exclusion constraints with scans of its own. */
+	for (int i = 0; i < rows->target->ri_NumIndices; i++)
+		rows->target->ri_IndexRelationInfo[i]->ii_ExclusionOps = NULL;
+}
+
+/* Returns the unique indexes in which the row may have a duplicate. */
+static List *index_row(NewRows *rows, TupleTableSlot *slot, bool only_summaries)
+{
+	if (!rows->rel->rd_rel->relhasindex)
+		return NIL;
+	if (rows->estate == NULL)
+		open_indexes(rows);
+	ResetPerTupleExprContext(rows->estate);
+	return pg_index_entries_unchecked(rows->target, slot, rows->estate, only_summaries);
+}
+
+static void put_new_version(StringInfo reply, TupleTableSlot *slot, const List *conflicts)
+{
+	ListCell *cell;
+
+	storage_put_version(reply, slot);
+	pq_sendint16(reply, list_length(conflicts));
+	foreach (cell, conflicts)
+		protocol_put_string(reply, get_rel_name(lfirst_oid(cell)));
+}
+
+static void end_new_rows(NewRows *rows)
+{
+	if (rows->estate != NULL)
+	{
+		ExecCloseIndices(rows->target);
+		FreeExecutorState(rows->estate);
+	}
+	rights_back(&rows->rights);
+}
+
+static void put_result(StringInfo reply, TM_Result result, const TM_FailureData *failure)
+{
+	pq_sendbyte(reply, result);
+	protocol_put_tid(reply, &failure->ctid);
+	storage_put_xid(reply, failure->xmax);
+	pq_sendint32(reply, command_id_there(failure->cmax));
+	pq_sendbyte(reply, failure->traversed);
+}
+
+static void serve_insert(Relation rel, CommandId command, StringInfo request, StringInfo reply)
+{
+	const TableAmRoutine *heap = GetHeapamTableAmRoutine();
+	bool speculative = pq_getmsgbyte(request);
+	NewRows rows;
+
+	get_new_rows(&rows, rel, request);
+	for (int i = 0; i < rows.count; i++)
+	{
+		TupleTableSlot *slot = rows.slots[i];
+
+		CHECK_FOR_INTERRUPTS();
+		if (speculative)
+			heap->tuple_insert_speculative(
+				rel, slot, command, 0, NULL,
+				SpeculativeInsertionLockAcquire(GetCurrentTransactionId()));
+		else
+			heap->tuple_insert(rel, slot, command, 0, NULL);
+		put_new_version(reply, slot, index_row(&rows, slot, false));
+	}
+	end_new_rows(&rows);
+}
+
+static void serve_confirm(Relation rel, StringInfo request)
+{
+	ItemPointerData tid = protocol_get_tid(request);
+
+	if (pq_getmsgbyte(request))
+		heap_finish_speculative(rel, &tid);
+	else
+		heap_abort_speculative(rel, &tid);
+	SpeculativeInsertionLockRelease(GetCurrentTransactionId());
+}
+
+static void serve_update(Relation rel, CommandId command, StringInfo request, StringInfo reply)
+{
+	ItemPointerData tid = protocol_get_tid(request);
+	Snapshot crosscheck = storage_get_snapshot(request);
+	bool wait = pq_getmsgbyte(request);
+	TM_FailureData failure = {0};
+	LockTupleMode mode = LockTupleExclusive;
+	TU_UpdateIndexes indexes;
+	TM_Result result;
+	NewRows rows;
+
+	get_new_rows(&rows, rel, request);
+	result =
+		GetHeapamTableAmRoutine()->tuple_update(rel, &tid, rows.slots[0], command, InvalidSnapshot,
+												crosscheck, wait, &failure, &mode, &indexes);
+	put_result(reply, result, &failure);
+	pq_sendbyte(reply, mode);
+	pq_sendbyte(reply, indexes);
+	if (result == TM_Ok)
+		put_new_version(reply, rows.slots[0],
+						pg_changed_indexes(indexes)
+							? index_row(&rows, rows.slots[0], pg_changed_summaries(indexes))
+							: NIL);
+	end_new_rows(&rows);
+}
+
+static void serve_delete(Relation rel, CommandId command, StringInfo request, StringInfo reply)
+{
+	ItemPointerData tid = protocol_get_tid(request);
+	Snapshot crosscheck = storage_get_snapshot(request);
+	bool wait = pq_getmsgbyte(request);
+	bool moves = pq_getmsgbyte(request);
+	TM_FailureData failure = {0};
+	TM_Result result = GetHeapamTableAmRoutine()->tuple_delete(rel, &tid, command, InvalidSnapshot,
+															   crosscheck, wait, &failure, moves);
+
+	put_result(reply, result, &failure);
+}
+
+static void serve_lock(Relation rel, CommandId command, StringInfo request, StringInfo reply)
+{
+	ItemPointerData tid = protocol_get_tid(request);
+	LockTupleMode mode = (LockTupleMode) pq_getmsgbyte(request);
+	LockWaitPolicy policy = (LockWaitPolicy) pq_getmsgbyte(request);
+	uint8 flags = pq_getmsgbyte(request);
+	TupleTableSlot *slot = table_slot_create(rel, NULL);
+	TM_FailureData failure = {0};
+	TM_Result result = GetHeapamTableAmRoutine()->tuple_lock(
+		rel, &tid, InvalidSnapshot, slot, command, mode, policy, flags, &failure);
+
+	if (result == TM_Ok && mode == LockTupleKeyShare && !lock_chain_complete(rel, slot))
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("could not serialize access due to concurrent update"),
+						errhint("Retry the transaction.")));
+	put_result(reply, result, &failure);
+	protocol_put_tid(reply, &tid);
+	pq_sendbyte(reply, !TTS_EMPTY(slot));
+	if (!TTS_EMPTY(slot))
+		storage_put_row(reply, rel, slot);
+	ExecDropSingleTupleTableSlot(slot);
+}
+
+void changes_serve(StorageOp op, Relation rel, StringInfo request, StringInfo reply)
+{
+	CommandId command = command_id_here(pq_getmsgint(request, 4));
+
+	damage_check_access(rel);
+	switch (op)
+	{
+		case STORAGE_INSERT:
+			serve_insert(rel, command, request, reply);
+			break;
+		case STORAGE_CONFIRM:
+			serve_confirm(rel, request);
+			break;
+		case STORAGE_UPDATE:
+			serve_update(rel, command, request, reply);
+			break;
+		case STORAGE_DELETE:
+			serve_delete(rel, command, request, reply);
+			break;
+		case STORAGE_LOCK:
+			serve_lock(rel, command, request, reply);
+			break;
+		default:
+			elog(ERROR, "unknown storage request %d to a branch", op);
+	}
+}

@@ -1,0 +1,54 @@
+/*
+ * request.h: what serve.c and the handler for rows (storage.c, scans.c, changes.c) share.
+ */
+#ifndef NODEDB_BRANCH_REQUEST_H
+#define NODEDB_BRANCH_REQUEST_H
+
+#include "remote/protocol.h"
+#include "remote/row_codec.h"
+
+#include "access/tableam.h"
+
+/* ---- serve.c ---- */
+
+/* The request that is being served. */
+extern RemoteHeader branch_request;
+
+/*
+ * Call this with the table locked, or with NULL if it does not exist. If it returns false, the
+ * handler must return without doing anything, and the coordinator asks again.
+ */
+extern bool branch_can_serve(Relation rel);
+
+/* ---- command_ids.c ---- */
+
+/* Translate a command ID of the coordinator to this process's, and back. */
+extern CommandId command_id_here(CommandId coordinator);
+extern CommandId command_id_there(CommandId here);
+/* Bracket a handler that runs commands of its own, at this command ID of the coordinator. */
+extern void command_ids_before(CommandId coordinator);
+extern void command_ids_after(CommandId coordinator);
+extern void command_ids_forget(void);
+
+/* ---- storage.c ---- */
+
+extern void storage_serve(StringInfo request, StringInfo reply);
+/* A copy in the current memory context, or InvalidSnapshot. */
+extern Snapshot storage_get_snapshot(StringInfo request);
+extern void storage_put_xid(StringInfo reply, TransactionId xid);
+extern void storage_put_version(StringInfo reply, TupleTableSlot *slot);
+extern void storage_put_row(StringInfo reply, Relation rel, TupleTableSlot *slot);
+
+/* ---- scans.c ---- */
+
+extern void scans_open(StorageOp op, Relation rel, StringInfo request, StringInfo reply);
+extern void scans_continue(StringInfo request, StringInfo reply);
+extern void scans_close(int number);
+/* Before the current subtransaction is rolled back, or with `all`, the whole transaction. */
+extern void scans_before_rollback(bool all);
+
+/* ---- changes.c ---- */
+
+extern void changes_serve(StorageOp op, Relation rel, StringInfo request, StringInfo reply);
+
+#endif

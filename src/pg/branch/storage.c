@@ -1,0 +1,165 @@
+/*
+ * storage.c: serves the remote access method's requests (remote/storage.h).
+ *
+ * No privilege is checked here, and no trigger, default or constraint is run. The coordinator's
+ * executor does all that.
+ */
+#include "request.h"
+#include "view.h"
+
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "libpq/pqformat.h"
+#include "storage/bufmgr.h"
+#include "utils/snapmgr.h"
+
+static void *copy_array(const TransactionId *xids, uint32 count)
+{
+	TransactionId *copy = palloc(count * sizeof(TransactionId));
+
+	if (count > 0)
+		memcpy(copy, xids, count * sizeof(TransactionId));
+	return copy;
+}
+
+Snapshot storage_get_snapshot(StringInfo request)
+{
+	Snapshot snapshot;
+	Snapshot view = NULL;
+	SnapshotType type;
+	CommandId command;
+
+	if (!pq_getmsgbyte(request))
+		return InvalidSnapshot;
+	type = (SnapshotType) pq_getmsgbyte(request);
+	command = pq_getmsgint(request, 4);
+	if (pq_getmsgbyte(request))
+		view = branch_view_decode(request, branch_request.group);
+	snapshot = palloc0(sizeof(SnapshotData));
+	snapshot->snapshot_type = type;
+	if (type != SNAPSHOT_MVCC || view == NULL)
+		return snapshot;
+	*snapshot = *view;
+	snapshot->xip = copy_array(view->xip, view->xcnt);
+	snapshot->subxip = copy_array(view->subxip, view->subxcnt);
+	snapshot->curcid = command_id_here(command);
+	snapshot->copied = false; /* so that registering it makes a copy */
+	snapshot->active_count = 0;
+	snapshot->regd_count = 0;
+	return snapshot;
+}
+
+void storage_put_xid(StringInfo reply, TransactionId xid)
+{
+	pq_sendbyte(reply, TransactionIdIsCurrentTransactionId(xid));
+	pq_sendint32(reply, xid);
+}
+
+void storage_put_version(StringInfo reply, TupleTableSlot *slot)
+{
+	HeapTupleHeader header = ExecFetchSlotHeapTuple(slot, false, NULL)->t_data;
+
+	protocol_put_tid(reply, &slot->tts_tid);
+	storage_put_xid(reply, HeapTupleHeaderGetRawXmin(header));
+	storage_put_xid(reply, HeapTupleHeaderGetRawXmax(header));
+	pq_sendint32(reply, HeapTupleHeaderGetRawCommandId(header));
+}
+
+void storage_put_row(StringInfo reply, Relation rel, TupleTableSlot *slot)
+{
+	RowCodec codec = row_codec_begin(rel);
+
+	row_codec_put(&codec, reply, slot);
+	row_codec_end(&codec);
+	storage_put_version(reply, slot);
+}
+
+static bool fetch_chain(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot)
+{
+	IndexFetchTableData *fetch = table_index_fetch_begin(rel);
+	bool again = false;
+	bool found = table_index_fetch_tuple(fetch, tid, snapshot, slot, &again, NULL);
+
+	table_index_fetch_end(fetch);
+	return found;
+}
+
+static void find_latest(Relation rel, ItemPointer tid, Snapshot snapshot)
+{
+	TableScanDesc scan = table_beginscan_tid(rel, snapshot);
+
+	table_tuple_get_latest_tid(scan, tid);
+	table_endscan(scan);
+}
+
+static void serve_fetch(StorageOp op, Relation rel, StringInfo request, StringInfo reply)
+{
+	ItemPointerData tid = protocol_get_tid(request);
+	Snapshot snapshot = storage_get_snapshot(request);
+	TupleTableSlot *slot = table_slot_create(rel, NULL);
+	bool found = ItemPointerIsValid(&tid) &&
+				 ItemPointerGetBlockNumber(&tid) < RelationGetNumberOfBlocks(rel);
+
+	if (found && op == STORAGE_FIND_LATEST)
+		find_latest(rel, &tid, snapshot);
+	if (found)
+		found = op == STORAGE_FETCH_CHAIN
+					? fetch_chain(rel, &tid, snapshot, slot)
+					: table_tuple_fetch_row_version(rel, &tid, snapshot, slot);
+	pq_sendbyte(reply, found);
+	if (found)
+		storage_put_row(reply, rel, slot);
+	ExecDropSingleTupleTableSlot(slot);
+}
+
+static LOCKMODE table_lock_mode(StorageOp op)
+{
+	if (op == STORAGE_LOCK)
+		return RowShareLock;
+	return op >= STORAGE_INSERT ? RowExclusiveLock : AccessShareLock;
+}
+
+static void serve_table(StorageOp op, Relation rel, StringInfo request, StringInfo reply)
+{
+	switch (op)
+	{
+		case STORAGE_SCAN:
+		case STORAGE_INDEX_SCAN:
+			scans_open(op, rel, request, reply);
+			break;
+		case STORAGE_MORE:
+			scans_continue(request, reply);
+			break;
+		case STORAGE_FETCH:
+		case STORAGE_FETCH_CHAIN:
+		case STORAGE_FIND_LATEST:
+			serve_fetch(op, rel, request, reply);
+			break;
+		case STORAGE_SIZE:
+			(void) storage_get_snapshot(request); /* waits for the pages that it shows */
+			pq_sendint32(reply, RelationGetNumberOfBlocks(rel));
+			break;
+		default:
+			changes_serve(op, rel, request, reply);
+	}
+}
+
+void storage_serve(StringInfo request, StringInfo reply)
+{
+	StorageOp op = (StorageOp) pq_getmsgbyte(request);
+	Oid relid = protocol_get_table(request, table_lock_mode(op));
+	Relation rel = OidIsValid(relid) ? table_open(relid, NoLock) : NULL;
+
+	if (branch_can_serve(rel))
+	{
+		if (rel == NULL || !nodedb_is_distributed(rel))
+			ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+							errmsg("could not serialize access due to a concurrent schema change"),
+							errdetail("The table does not exist on the node that should store it."),
+							errhint("Retry the transaction.")));
+		serve_table(op, rel, request, reply);
+	}
+	if (rel != NULL)
+		table_close(rel, NoLock);
+}

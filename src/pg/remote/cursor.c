@@ -1,0 +1,191 @@
+/*
+ * cursor.c: receives the rows of a scan from a branch, in batches.
+ *
+ * The first batch is small, for the sake of LIMIT, and later ones grow. If the first batch has all
+ * rows, the branch keeps nothing, and the scan can move in both directions and be repeated here.
+ * Otherwise the branch's scan is ahead of this one, and must skip that many rows when it turns.
+ */
+#include "storage_internal.h"
+
+#include "libpq/pqformat.h"
+#include "storage/lmgr.h"
+#include "utils/memutils.h"
+
+#define FIRST_BATCH_ROWS 32
+#define BATCH_ROWS_MAX 8192
+#define BATCH_GROWTH 4
+
+typedef struct BatchRow
+{
+	HeapTuple tuple;
+	bool recheck;
+} BatchRow;
+
+struct Cursor
+{
+	Relation rel;
+	bool for_change;	   /* the statement may lock or change the rows */
+	MemoryContext context; /* its deletion, also by an abort, closes the branch's scan */
+	MemoryContext batch_context;
+	MemoryContextCallback on_delete;
+	PlacePin pin;
+	bool started;
+	int number; /* of the branch's scan; 0: all rows are here */
+
+	BatchRow *rows;
+	int count;
+	ScanDirection direction; /* in which the batch was read */
+	bool at_end;			 /* the branch's scan has passed its last row in that direction */
+	int position;			 /* of the row returned last; -1 and `count` are outside the batch */
+	bool rewound;			 /* the next call starts at the end that its direction calls for */
+	int limit;				 /* rows in the next batch */
+};
+
+static void release(void *arg)
+{
+	Cursor *cursor = arg;
+
+	remote_unpin(&cursor->pin, cursor->number);
+	cursor->number = 0;
+	cursor->started = false;
+}
+
+Cursor *cursor_create(Relation rel)
+{
+	MemoryContext context =
+		AllocSetContextCreate(CurrentMemoryContext, "nodedb cursor", ALLOCSET_SMALL_SIZES);
+	Cursor *cursor = MemoryContextAllocZero(context, sizeof(Cursor));
+
+	cursor->rel = rel;
+	cursor->for_change = CheckRelationLockedByMe(rel, RowShareLock, true);
+	cursor->context = context;
+	cursor->batch_context = AllocSetContextCreate(context, "nodedb batch", ALLOCSET_DEFAULT_SIZES);
+	cursor->on_delete = (MemoryContextCallback){.func = release, .arg = cursor};
+	MemoryContextRegisterResetCallback(context, &cursor->on_delete);
+	return cursor;
+}
+
+void cursor_destroy(Cursor *cursor)
+{
+	MemoryContextDelete(cursor->context);
+}
+
+/* The pin stays, because the statement may still use the tuple IDs of the last scan. */
+void cursor_reset(Cursor *cursor)
+{
+	NdGroupId group = cursor->pin.group;
+
+	release(cursor);
+	if (group != 0)
+		remote_pin(&cursor->pin, group);
+}
+
+void cursor_rewind(Cursor *cursor)
+{
+	if (cursor->number != 0)
+		cursor_reset(cursor);
+	cursor->rewound = true;
+}
+
+bool cursor_is_started(const Cursor *cursor)
+{
+	return cursor->started;
+}
+
+static void clear_batch(Cursor *cursor, ScanDirection direction)
+{
+	MemoryContextReset(cursor->batch_context);
+	cursor->count = 0;
+	cursor->position = -1;
+	cursor->direction = direction;
+	cursor->at_end = true;
+	cursor->rewound = false;
+}
+
+static void take_batch(Cursor *cursor, StringInfo reply)
+{
+	RowCodec codec = row_codec_begin(cursor->rel);
+	int capacity = FIRST_BATCH_ROWS;
+	BatchMark mark;
+
+	cursor->rows = MemoryContextAlloc(cursor->batch_context, capacity * sizeof(BatchRow));
+	while ((mark = (BatchMark) pq_getmsgbyte(reply)) < BATCH_MORE)
+	{
+		if (cursor->count == capacity)
+		{
+			capacity *= 2;
+			cursor->rows = repalloc(cursor->rows, capacity * sizeof(BatchRow));
+		}
+		cursor->rows[cursor->count] =
+			(BatchRow){reply_get_row(reply, cursor->rel, &codec, cursor->batch_context),
+					   mark == BATCH_ROW_RECHECK};
+		cursor->count++;
+	}
+	row_codec_end(&codec);
+	cursor->at_end = mark == BATCH_END;
+	cursor->limit = Min(cursor->limit * BATCH_GROWTH, BATCH_ROWS_MAX);
+	remote_count_rows(cursor->count);
+}
+
+void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot, ScanDirection direction)
+{
+	StringInfo reply;
+
+	clear_batch(cursor, direction);
+	cursor->started = true;
+	if (request == NULL)
+		return;
+	cursor->limit = FIRST_BATCH_ROWS;
+	request_put_snapshot(request, snapshot);
+	pq_sendbyte(&request->bytes, ScanDirectionIsBackward(direction));
+	pq_sendint32(&request->bytes, cursor->limit);
+	reply = request_send(request, false);
+	if (cursor->pin.group == 0)
+		remote_pin(&cursor->pin, request->group);
+	cursor->number = (int) pq_getmsgint(reply, 4);
+	take_batch(cursor, reply);
+	request_end(request);
+}
+
+static void ask_more(Cursor *cursor, ScanDirection direction)
+{
+	int branch_position = cursor->count - (cursor->at_end ? 0 : 1);
+	Request request;
+
+	request_begin(&request, STORAGE_MORE, cursor->rel);
+	pq_sendint32(&request.bytes, cursor->number);
+	pq_sendint32(&request.bytes,
+				 direction == cursor->direction ? 0 : branch_position - cursor->position);
+	if (direction != cursor->direction)
+		cursor->limit = FIRST_BATCH_ROWS;
+	pq_sendbyte(&request.bytes, ScanDirectionIsBackward(direction));
+	pq_sendint32(&request.bytes, cursor->limit);
+	clear_batch(cursor, direction);
+	take_batch(cursor, request_send(&request, false));
+	request_end(&request);
+}
+
+HeapTuple cursor_next(Cursor *cursor, ScanDirection direction, bool *recheck)
+{
+	const BatchRow *row;
+
+	if (ScanDirectionIsNoMovement(direction))
+		return NULL;
+	if (cursor->number != 0 && (direction != cursor->direction ||
+								(cursor->position == cursor->count - 1 && !cursor->at_end)))
+		ask_more(cursor, direction);
+	if (cursor->rewound)
+		cursor->position = direction == cursor->direction ? -1 : cursor->count;
+	cursor->rewound = false;
+	if (direction == cursor->direction)
+		cursor->position = Min(cursor->position + 1, cursor->count);
+	else
+		cursor->position = Max(cursor->position - 1, -1);
+	if (cursor->position < 0 || cursor->position == cursor->count)
+		return NULL;
+	row = &cursor->rows[cursor->position];
+	if (cursor->for_change)
+		fetch_remember(row->tuple);
+	*recheck = row->recheck;
+	return row->tuple;
+}

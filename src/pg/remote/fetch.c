@@ -1,0 +1,163 @@
+/*
+ * fetch.c: reads single rows of a remote table by tuple ID.
+ *
+ * An UPDATE or DELETE asks for the row that its scan has just returned several times: for the
+ * executor, for the cluster lock and for the write set. The values of a version never change, so the
+ * last few versions are kept here.
+ *
+ * Invariant: a kept version is used only for SnapshotAny, and only within one remote_tid_epoch().
+ */
+#include "storage_internal.h"
+
+#include "access/htup_details.h"
+#include "libpq/pqformat.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+#define RECENT_ROWS 8
+
+static struct
+{
+	HeapTuple rows[RECENT_ROWS]; /* a ring, in TopTransactionContext */
+	uint32 count;				 /* ever added */
+	uint64 epoch;
+} recent;
+
+static void check_epoch(void)
+{
+	if (recent.epoch == remote_tid_epoch())
+		return;
+	memset(&recent, 0, sizeof(recent));
+	recent.epoch = remote_tid_epoch();
+}
+
+void fetch_remember(HeapTuple row)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	HeapTuple copy = heap_copytuple(row);
+	HeapTuple *place;
+
+	MemoryContextSwitchTo(caller);
+	check_epoch();
+	place = &recent.rows[recent.count++ % RECENT_ROWS];
+	if (*place != NULL)
+		heap_freetuple(*place);
+	*place = copy;
+}
+
+static HeapTuple find_recent(Relation rel, ItemPointer tid)
+{
+	check_epoch();
+	for (uint32 age = 1; age <= RECENT_ROWS; age++)
+	{
+		HeapTuple row = recent.rows[(recent.count - age) % RECENT_ROWS];
+
+		if (row != NULL && row->t_tableOid == RelationGetRelid(rel) &&
+			ItemPointerEquals(&row->t_self, tid))
+			return row;
+	}
+	return NULL;
+}
+
+/* Returns a kept version, or NULL. STORAGE_FETCH_CHAIN follows HOT updates, as an index does. */
+static HeapTuple ask_row(Relation rel, StorageOp op, ItemPointer tid, Snapshot snapshot)
+{
+	Request request;
+	StringInfo reply;
+	HeapTuple row = NULL;
+
+	if (remote_is_empty())
+		return NULL;
+	if (op == STORAGE_FETCH && snapshot->snapshot_type == SNAPSHOT_ANY &&
+		(row = find_recent(rel, tid)) != NULL)
+		return row;
+	request_begin(&request, op, rel);
+	protocol_put_tid(&request.bytes, tid);
+	request_put_snapshot(&request, snapshot);
+	reply = request_send(&request, false);
+	if (pq_getmsgbyte(reply))
+	{
+		row = reply_get_only_row(reply, rel);
+		fetch_remember(row);
+		row = find_recent(rel, &row->t_self);
+	}
+	request_end(&request);
+	return row;
+}
+
+bool fetch_row(Relation rel, StorageOp op, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot)
+{
+	HeapTuple row = ask_row(rel, op, tid, snapshot);
+
+	if (row != NULL)
+		remote_store_row(row, slot);
+	return row != NULL;
+}
+
+HeapTuple remote_row_version(Relation rel, ItemPointer tid)
+{
+	HeapTuple row = ask_row(rel, STORAGE_FETCH, tid, SnapshotAny);
+
+	return row == NULL ? NULL : heap_copytuple(row);
+}
+
+/* Returns whether the version that was found is visible. */
+static bool find_latest(Relation rel, ItemPointer tid, Snapshot snapshot)
+{
+	Request request;
+	StringInfo reply;
+	bool visible;
+
+	if (remote_is_empty())
+		return false;
+	request_begin(&request, STORAGE_FIND_LATEST, rel);
+	protocol_put_tid(&request.bytes, tid);
+	request_put_snapshot(&request, snapshot);
+	reply = request_send(&request, false);
+	visible = pq_getmsgbyte(reply);
+	if (visible)
+	{
+		HeapTuple row = reply_get_only_row(reply, rel);
+
+		fetch_remember(row);
+		*tid = row->t_self;
+	}
+	request_end(&request);
+	return visible;
+}
+
+bool remote_row_find_latest(Relation rel, ItemPointer tid)
+{
+	return find_latest(rel, tid, SnapshotSelf);
+}
+
+/* ---- callbacks ---- */
+
+static bool fetch_row_version(Relation rel, ItemPointer tid, Snapshot snapshot,
+							  TupleTableSlot *slot)
+{
+	return fetch_row(rel, STORAGE_FETCH, tid, snapshot, slot);
+}
+
+static bool tid_is_valid(TableScanDesc scan, ItemPointer tid)
+{
+	return ItemPointerIsValid(tid);
+}
+
+static void get_latest_tid(TableScanDesc scan, ItemPointer tid)
+{
+	(void) find_latest(scan->rs_rd, tid, scan->rs_snapshot);
+}
+
+static bool satisfies_snapshot(Relation rel, TupleTableSlot *slot, Snapshot snapshot)
+{
+	return ask_row(rel, STORAGE_FETCH, &slot->tts_tid, snapshot) != NULL;
+}
+
+void fetch_install(TableAmRoutine *routine)
+{
+	routine->tuple_fetch_row_version = fetch_row_version;
+	routine->tuple_tid_valid = tid_is_valid;
+	routine->tuple_get_latest_tid = get_latest_tid;
+	routine->tuple_satisfies_snapshot = satisfies_snapshot;
+}

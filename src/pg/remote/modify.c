@@ -1,0 +1,242 @@
+/*
+ * modify.c: inserts, updates, deletes and locks the rows of a remote table.
+ *
+ * The branch calls heap with the same arguments, and heap's result comes back as it is. Each reply
+ * about a new version lists the unique indexes in which it may have a duplicate (index_scan.c).
+ */
+#include "storage_internal.h"
+
+#include "capture/writeset_internal.h"
+#include "util/rights.h"
+
+#include "access/toast_compression.h"
+#include "access/xact.h"
+#include "executor/executor.h"
+#include "libpq/pqformat.h"
+#include "utils/builtins.h"
+#include "utils/memutils.h"
+
+typedef struct Conflict
+{
+	Oid relid;
+	ItemPointerData tid;
+	NameData index;
+} Conflict;
+
+/*
+ * Those of the last change. An index expression cannot change rows between that change and its index
+ * insertions. In TopMemoryContext.
+ */
+static List *conflicts;
+
+bool modify_may_conflict(Relation index, ItemPointer tid)
+{
+	ListCell *cell;
+
+	foreach (cell, conflicts)
+	{
+		Conflict *conflict = lfirst(cell);
+
+		if (conflict->relid == index->rd_index->indrelid &&
+			ItemPointerEquals(&conflict->tid, tid) &&
+			namestrcmp(&conflict->index, RelationGetRelationName(index)) == 0)
+			return true;
+	}
+	return false;
+}
+
+static void begin_change(Request *request, StorageOp op, Relation rel, CommandId command)
+{
+	(void) GetCurrentTransactionId(); /* as heap would; reply_get_xid() needs it */
+	request_begin(request, op, rel);
+	pq_sendint32(&request->bytes, command);
+}
+
+static void put_new_rows(Request *request, TupleTableSlot **slots, int count)
+{
+	bool evaluates = relation_entry_full(request->rel)->info->evaluates;
+	RowCodec codec;
+
+	list_free_deep(conflicts);
+	conflicts = NIL;
+	protocol_put_string(&request->bytes, evaluates ? rights_search_path() : "");
+	pq_sendbyte(&request->bytes, default_toast_compression);
+	pq_sendint32(&request->bytes, count);
+	codec = row_codec_begin(request->rel);
+	for (int i = 0; i < count; i++)
+		row_codec_put(&codec, &request->bytes, slots[i]);
+	row_codec_end(&codec);
+	remote_count_rows(count);
+}
+
+static void get_new_version(StringInfo reply, Relation rel, TupleTableSlot *slot)
+{
+	HeapTuple tuple;
+	bool is_copy;
+
+	tuple = ExecFetchSlotHeapTuple(slot, true, &is_copy);
+	reply_get_version(reply, rel, tuple);
+	slot->tts_tid = tuple->t_self;
+	slot->tts_tableOid = tuple->t_tableOid;
+	for (int count = (int) pq_getmsgint(reply, 2); count > 0; count--)
+	{
+		MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+		Conflict *conflict = palloc(sizeof(Conflict));
+
+		conflicts = lappend(conflicts, conflict);
+		MemoryContextSwitchTo(caller);
+		conflict->relid = RelationGetRelid(rel);
+		conflict->tid = slot->tts_tid;
+		namestrcpy(&conflict->index, pq_getmsgrawstring(reply));
+	}
+}
+
+static TM_Result get_result(StringInfo reply, TM_FailureData *failure)
+{
+	TM_Result result = (TM_Result) pq_getmsgbyte(reply);
+
+	failure->ctid = protocol_get_tid(reply);
+	failure->xmax = reply_get_xid(reply);
+	failure->cmax = pq_getmsgint(reply, 4);
+	failure->traversed = pq_getmsgbyte(reply);
+	return result;
+}
+
+/* ---- insertions ---- */
+
+static void insert_rows(Relation rel, TupleTableSlot **slots, int count, CommandId command,
+						bool speculative)
+{
+	Request request;
+	StringInfo reply;
+
+	if (remote_is_empty())
+	{
+		for (int i = 0; i < count; i++)
+		{
+			ItemPointerSet(&slots[i]->tts_tid, 0, FirstOffsetNumber);
+			slots[i]->tts_tableOid = RelationGetRelid(rel);
+		}
+		index_proxies_install(rel);
+		return;
+	}
+	begin_change(&request, STORAGE_INSERT, rel, command);
+	pq_sendbyte(&request.bytes, speculative);
+	put_new_rows(&request, slots, count);
+	reply = request_send(&request, true);
+	for (int i = 0; i < count; i++)
+		get_new_version(reply, rel, slots[i]);
+	request_end(&request);
+	index_proxies_install(rel);
+}
+
+static void insert(Relation rel, TupleTableSlot *slot, CommandId command, int options,
+				   BulkInsertState state)
+{
+	insert_rows(rel, &slot, 1, command, false);
+}
+
+static void insert_many(Relation rel, TupleTableSlot **slots, int count, CommandId command,
+						int options, BulkInsertState state)
+{
+	insert_rows(rel, slots, count, command, false);
+}
+
+static void insert_speculative(Relation rel, TupleTableSlot *slot, CommandId command, int options,
+							   BulkInsertState state, uint32 token)
+{
+	insert_rows(rel, &slot, 1, command, true);
+}
+
+static void complete_speculative(Relation rel, TupleTableSlot *slot, uint32 token, bool succeeded)
+{
+	Request request;
+
+	if (remote_is_empty())
+		return;
+	begin_change(&request, STORAGE_CONFIRM, rel, InvalidCommandId);
+	protocol_put_tid(&request.bytes, &slot->tts_tid);
+	pq_sendbyte(&request.bytes, succeeded);
+	(void) request_send(&request, true);
+	request_end(&request);
+}
+
+/* ---- existing rows ---- */
+
+static TM_Result update(Relation rel, ItemPointer tid, TupleTableSlot *slot, CommandId command,
+						Snapshot snapshot, Snapshot crosscheck, bool wait, TM_FailureData *failure,
+						LockTupleMode *mode, TU_UpdateIndexes *update_indexes)
+{
+	Request request;
+	StringInfo reply;
+	TM_Result result;
+
+	begin_change(&request, STORAGE_UPDATE, rel, command);
+	protocol_put_tid(&request.bytes, tid);
+	request_put_snapshot(&request, crosscheck);
+	pq_sendbyte(&request.bytes, wait);
+	put_new_rows(&request, &slot, 1);
+	reply = request_send(&request, true);
+	result = get_result(reply, failure);
+	*mode = (LockTupleMode) pq_getmsgbyte(reply);
+	*update_indexes = (TU_UpdateIndexes) pq_getmsgbyte(reply);
+	if (result == TM_Ok)
+		get_new_version(reply, rel, slot);
+	request_end(&request);
+	index_proxies_install(rel);
+	return result;
+}
+
+static TM_Result delete (Relation rel, ItemPointer tid, CommandId command, Snapshot snapshot,
+						 Snapshot crosscheck, bool wait, TM_FailureData *failure, bool moves)
+{
+	Request request;
+	TM_Result result;
+
+	begin_change(&request, STORAGE_DELETE, rel, command);
+	protocol_put_tid(&request.bytes, tid);
+	request_put_snapshot(&request, crosscheck);
+	pq_sendbyte(&request.bytes, wait);
+	pq_sendbyte(&request.bytes, moves);
+	result = get_result(request_send(&request, true), failure);
+	request_end(&request);
+	return result;
+}
+
+static TM_Result lock(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot,
+					  CommandId command, LockTupleMode mode, LockWaitPolicy policy, uint8 flags,
+					  TM_FailureData *failure)
+{
+	Request request;
+	StringInfo reply;
+	TM_Result result;
+
+	begin_change(&request, STORAGE_LOCK, rel, command);
+	protocol_put_tid(&request.bytes, tid);
+	pq_sendbyte(&request.bytes, mode);
+	pq_sendbyte(&request.bytes, policy);
+	pq_sendbyte(&request.bytes, flags);
+	reply = request_send(&request, true);
+	result = get_result(reply, failure);
+	*tid = protocol_get_tid(reply);
+	if (pq_getmsgbyte(reply))
+	{
+		HeapTuple row = reply_get_only_row(reply, rel);
+
+		fetch_remember(row);
+		remote_store_row(row, slot);
+	}
+	request_end(&request);
+	return result;
+}
+
+void modify_install(TableAmRoutine *routine)
+{
+	routine->tuple_insert = insert;
+	routine->multi_insert = insert_many;
+	routine->tuple_insert_speculative = insert_speculative;
+	routine->tuple_complete_speculative = complete_speculative;
+	routine->tuple_update = update;
+	routine->tuple_delete = delete;
+	routine->tuple_lock = lock;
+}

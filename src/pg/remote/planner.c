@@ -1,0 +1,108 @@
+/*
+ * planner.c: restricts plans to what the remote access method can run.
+ *
+ * A bitmap scan and an index-only scan read the local index without asking the table, so they would
+ * find it empty. A parallel worker has no branch, and could not see the transaction's changes in one.
+ */
+#include "storage_internal.h"
+
+#include "replicas.h"
+#include "row_storage.h"
+
+#include "access/table.h"
+#include "access/transam.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "nodes/nodeFuncs.h"
+#include "optimizer/plancat.h"
+#include "utils/syscache.h"
+
+/* What heap assumes for a table that has never been vacuumed. */
+#define UNKNOWN_PAGES 10
+
+static get_relation_info_hook_type previous_hook;
+
+static void estimate_size(Relation rel, int32 *widths, BlockNumber *pages, double *tuples,
+						  double *all_visible)
+{
+	int row_bytes = get_rel_data_width(rel, widths) + SizeofHeapTupleHeader + sizeof(ItemIdData);
+
+	*all_visible = 0;
+	*pages = Max(rel->rd_rel->relpages, UNKNOWN_PAGES);
+	*tuples = rel->rd_rel->relpages > 0 && rel->rd_rel->reltuples > 0
+				  ? rel->rd_rel->reltuples
+				  : (double) *pages * BLCKSZ / row_bytes;
+	if (remote_is_empty())
+	{
+		*pages = 0;
+		*tuples = 0;
+	}
+}
+
+/* Functions in SQL or a procedural language can run queries. */
+static bool may_run_queries(Oid function, void *context)
+{
+	HeapTuple tuple;
+	Oid language;
+
+	if (function < FirstNormalObjectId)
+		return false;
+	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	if (!HeapTupleIsValid(tuple))
+		return false;
+	language = ((Form_pg_proc) GETSTRUCT(tuple))->prolang;
+	ReleaseSysCache(tuple);
+	return language != ClanguageId && language != INTERNALlanguageId;
+}
+
+static bool calls_queries(Node *node, void *context)
+{
+	if (node == NULL)
+		return false;
+	if (check_functions_in_node(node, may_run_queries, context))
+		return true;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, calls_queries, context, 0);
+	return expression_tree_walker(node, calls_queries, context);
+}
+
+static bool is_remote(Oid relid)
+{
+	Relation rel = table_open(relid, NoLock);
+	bool remote = row_storage_is_remote(rel);
+
+	table_close(rel, NoLock);
+	return remote;
+}
+
+static void restrict_plan(PlannerInfo *root, Oid relid, bool inheritance_parent, RelOptInfo *rel)
+{
+	ListCell *cell;
+
+	if (previous_hook != NULL)
+		previous_hook(root, relid, inheritance_parent, rel);
+	if (!replicas_lack_groups())
+		return;
+	if (root->glob->parallelModeOK && rel->reloptkind == RELOPT_BASEREL &&
+		calls_queries((Node *) root->parse, NULL))
+		root->glob->parallelModeOK = false;
+	if (relid < FirstNormalObjectId || !is_remote(relid))
+		return;
+	root->glob->parallelModeOK = false;
+	foreach (cell, rel->indexlist)
+	{
+		IndexOptInfo *index = lfirst(cell);
+
+		index->amhasgetbitmap = false;
+		index->amcanorderbyop = false;
+		index->amcanmarkpos = false;
+		memset(index->canreturn, false, index->ncolumns * sizeof(bool));
+	}
+}
+
+void planner_install(TableAmRoutine *routine)
+{
+	routine->relation_estimate_size = estimate_size;
+	previous_hook = get_relation_info_hook;
+	get_relation_info_hook = restrict_plan;
+}

@@ -1,0 +1,507 @@
+/*
+ * remote.c: a transaction's branches and the places of its groups (remote.h).
+ *
+ * | Event | Result |
+ * |---|---|
+ * | A branch is lost, or its node has dropped the replica | If the transaction has no changes and no open scan in the group, the request goes to another replica. Otherwise the group's next use fails with 40001. COMMIT continues with the last base. |
+ * | No replica can be reached | 57P03 after nodedb.commit_timeout |
+ * | An error interrupts a request | The abort cancels it, and its reply is skipped by its number. |
+ * | The coordinator ends | Its links close, and the branches roll back. |
+ *
+ * Savepoints reach a branch with its next request. Only a rollback is sent at once, because it
+ * releases locks.
+ */
+#include "link.h"
+#include "places.h"
+#include "protocol.h"
+#include "storage.h"
+
+#include "replicas.h"
+#include "wait.h"
+
+#include "access/parallel.h"
+#include "access/xact.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+#include "utils/wait_event.h"
+
+/* A base must stay inside the certifier's window, so COMMIT renews one that is older than this. */
+#define BASE_AGE_MS 100
+#define PLACE_RETRY_MS 20
+
+typedef struct Branch
+{
+	NdNodeId node;
+	Link *link;	   /* NULL: lost or released */
+	uint32 level;  /* the innermost transaction level that the branch shares with this backend */
+	uint32 number; /* of the last request */
+	bool busy;	   /* that request has had no reply */
+	int replayed;  /* how many of the shared requests it has run */
+	List *closed;  /* cursors to close with the next request */
+} Branch;
+
+typedef struct Place
+{
+	Branch *branch; /* NULL: none yet */
+	bool changed;
+	int pins;
+	uint64 base;
+	TimestampTz base_time; /* 0: there is no base */
+} Place;
+
+/* A request of remote_call_all(). */
+typedef struct SharedRequest
+{
+	RemoteService service;
+	uint32 level;
+	CommandId command;
+	const char *role;
+	StringInfoData bytes;
+} SharedRequest;
+
+/* All of it is in TopTransactionContext. */
+static struct
+{
+	Place *places; /* by group; NULL until the first is needed */
+	List *branches;
+	List *shared;
+	bool released;
+} current;
+
+static uint64 transaction_count;
+static uint64 tid_epoch;
+/* For each group, an index that everything this session reads from now on must include. */
+static uint64 required[ENTRY_GROUPS_MAX + 1];
+
+int remote_tables_empty = 0;
+
+/* ---- branches ---- */
+
+static Branch *find_branch(NdNodeId node)
+{
+	ListCell *cell;
+
+	foreach (cell, current.branches)
+	{
+		Branch *branch = lfirst(cell);
+
+		if (branch->node == node && branch->link != NULL && !link_is_lost(branch->link))
+			return branch;
+	}
+	return NULL;
+}
+
+static Branch *open_branch(NdNodeId node)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	Branch *branch = palloc0(sizeof(Branch));
+
+	current.branches = lappend(current.branches, branch);
+	branch->node = node;
+	branch->level = 1;
+	branch->link = link_open(node);
+	MemoryContextSwitchTo(caller);
+	return branch;
+}
+
+static void close_branch(Branch *branch)
+{
+	if (branch->link != NULL)
+		link_close(branch->link);
+	branch->link = NULL;
+}
+
+static const char *current_role(void)
+{
+	return superuser() ? "" : GetUserNameFromId(GetUserId(), false);
+}
+
+/* Returns the reply behind its number, or NULL if the branch is lost. */
+static StringInfo exchange(Branch *branch, RemoteHeader *header, const StringInfoData *request)
+{
+	StringInfo message;
+
+	if (branch->link == NULL)
+		return NULL;
+	message = makeStringInfo();
+	header->number = ++branch->number;
+	header->kept = branch->level;
+	header->schema = schema_version_get();
+	header->closed = branch->closed;
+	protocol_put_header(message, header);
+	if (request != NULL)
+		appendBinaryStringInfo(message, request->data, request->len);
+	link_send(branch->link, message->data, message->len);
+	list_free(branch->closed);
+	branch->closed = NIL;
+	branch->level = header->level;
+	branch->busy = true;
+	do
+	{
+		resetStringInfo(message);
+		if (!link_receive(branch->link, message))
+		{
+			close_branch(branch);
+			return NULL;
+		}
+	} while (pq_getmsgint(message, 4) != branch->number);
+	branch->busy = false;
+	return message;
+}
+
+/* Returns the handler's reply, or NULL if this branch cannot serve the request. */
+static StringInfo ask(Branch *branch, RemoteHeader *header, const StringInfoData *request,
+					  uint64 *base)
+{
+	for (;;)
+	{
+		StringInfo reply = exchange(branch, header, request);
+		RemoteStatus status;
+
+		if (reply == NULL)
+			return NULL;
+		status = (RemoteStatus) pq_getmsgbyte(reply);
+		*base = pq_getmsgint64(reply);
+		if (status == REMOTE_ERROR)
+			ThrowErrorData(protocol_get_error(reply));
+		if (status != REMOTE_OLD_SCHEMA)
+			return status == REMOTE_OK ? reply : NULL;
+		wait_watermark(1, *base, nodedb_commit_timeout);
+	}
+}
+
+/* Returns false if the branch is lost. */
+static bool replay_shared_requests(Branch *branch)
+{
+	while (branch->replayed < list_length(current.shared))
+	{
+		const SharedRequest *shared = list_nth(current.shared, branch->replayed);
+		RemoteHeader header = {.service = shared->service,
+							   .level = Max(shared->level, branch->level),
+							   .command = shared->command,
+							   .role = shared->role};
+		volatile bool done = false;
+		uint64 base;
+
+		PG_TRY();
+		{
+			done = ask(branch, &header, &shared->bytes, &base) != NULL;
+		}
+		PG_FINALLY();
+		{
+			/* The branch may have rolled back a level that continues here. */
+			if (!done && (int) header.level < GetCurrentTransactionNestLevel())
+				close_branch(branch);
+		}
+		PG_END_TRY();
+		if (!done)
+			return false;
+		branch->replayed++;
+	}
+	return true;
+}
+
+/* ---- places ---- */
+
+static Place *place_of(NdGroupId group)
+{
+	if (current.places == NULL)
+		current.places = MemoryContextAllocZero(TopTransactionContext,
+												nodedb_shared->max_groups * sizeof(Place));
+	return &current.places[group];
+}
+
+/* A replica on which the transaction has a branch, or else the first, which is the leader. */
+static Branch *choose_branch(NdGroupId group, const List *refused)
+{
+	NdNodeId nodes[RAFT_MEMBERS_MAX];
+	uint32 count = replicas_ready_nodes(group, nodes);
+	NdNodeId first = 0;
+
+	for (uint32 i = 0; i < count; i++)
+	{
+		Branch *branch = find_branch(nodes[i]);
+
+		if (list_member_int(refused, (int) nodes[i]))
+			continue;
+		if (branch != NULL)
+			return branch;
+		if (first == 0)
+			first = nodes[i];
+	}
+	return first == 0 ? NULL : open_branch(first);
+}
+
+/* The nodes that have refused a request, and when to give up. */
+typedef struct PlaceSearch
+{
+	List *refused;
+	TimestampTz deadline; /* 0: not set yet */
+} PlaceSearch;
+
+static void wait_for_replica(NdGroupId group, PlaceSearch *search)
+{
+	if (search->deadline == 0)
+		search->deadline =
+			TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
+	if (GetCurrentTimestamp() >= search->deadline)
+		ereport(ERROR,
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+				 errmsg("could not reach a replica of data group %u within %d ms", group,
+						nodedb_commit_timeout),
+				 errdetail("This node does not store the group's rows, and no connected node has a "
+						   "ready replica."),
+				 errhint("See nodedb.replicas and nodedb.nodes.")));
+	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, PLACE_RETRY_MS,
+					 PG_WAIT_EXTENSION);
+	ResetLatch(MyLatch);
+	CHECK_FOR_INTERRUPTS();
+	search->refused = NIL;
+}
+
+static Place *settle_place(NdGroupId group, PlaceSearch *search)
+{
+	Place *place = place_of(group);
+
+	if (IsParallelWorker())
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("a parallel worker cannot read data group %u, which is stored on "
+							   "other nodes",
+							   group),
+						errhint("Mark the function that reads the table PARALLEL RESTRICTED.")));
+	if (current.released)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_STATE),
+						errmsg("cannot use data group %u while the transaction commits", group)));
+	while (place->branch == NULL && (place->branch = choose_branch(group, search->refused)) == NULL)
+		wait_for_replica(group, search);
+	return place;
+}
+
+static void leave_place(NdGroupId group, PlaceSearch *search)
+{
+	Place *place = place_of(group);
+
+	if (place->changed || place->pins > 0)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+			 errmsg("could not serialize access because a replica of data group %u was lost",
+					group),
+			 errdetail("The transaction was using the replica on node %u.", place->branch->node),
+			 errhint("Retry the transaction.")));
+	search->refused = lappend_int(search->refused, (int) place->branch->node);
+	place->branch = NULL;
+	tid_epoch++;
+}
+
+NdNodeId remote_place(NdGroupId group)
+{
+	PlaceSearch search = {0};
+
+	return settle_place(group, &search)->branch->node;
+}
+
+bool remote_has_place(NdGroupId group)
+{
+	return current.places != NULL && current.places[group].branch != NULL;
+}
+
+void remote_require(NdGroupId group, uint64 index)
+{
+	required[group] = Max(required[group], index);
+}
+
+void remote_note_commit(NdGroupId group, uint64 index)
+{
+	remote_require(group, index);
+}
+
+void remote_pin(PlacePin *pin, NdGroupId group)
+{
+	*pin = (PlacePin){group, transaction_count};
+	place_of(group)->pins++;
+}
+
+void remote_unpin(PlacePin *pin, int cursor)
+{
+	if (pin->group != 0 && pin->transaction == transaction_count)
+	{
+		Place *place = &current.places[pin->group];
+		MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+		place->pins--;
+		if (cursor != 0 && place->branch->link != NULL)
+			place->branch->closed = lappend_int(place->branch->closed, cursor);
+		MemoryContextSwitchTo(caller);
+	}
+	pin->group = 0;
+}
+
+uint64 remote_tid_epoch(void)
+{
+	return tid_epoch;
+}
+
+/* ---- requests ---- */
+
+/* Returns NULL if the place cannot serve the request. */
+static StringInfo call_place(Place *place, NdGroupId group, RemoteService service,
+							 const StringInfoData *request)
+{
+	RemoteHeader header = {.service = service,
+						   .group = group,
+						   .required = required[group],
+						   .level = GetCurrentTransactionNestLevel(),
+						   .command = GetCurrentCommandId(false),
+						   .role = current_role()};
+	StringInfo reply;
+	uint64 base;
+
+	if (service != REMOTE_SERVICE_NONE && !replay_shared_requests(place->branch))
+		return NULL;
+	/* Without the shared requests, the branch must not get ahead of their savepoints. */
+	if (service == REMOTE_SERVICE_NONE)
+		header.level = place->branch->level;
+	reply = ask(place->branch, &header, request, &base);
+	if (reply == NULL)
+		return NULL;
+	place->base = base;
+	place->base_time = GetCurrentTimestamp();
+	remote_require(group, base);
+	return reply;
+}
+
+StringInfo remote_call(NdGroupId group, RemoteService service, const StringInfoData *request,
+					   bool changes)
+{
+	PlaceSearch search = {0};
+
+	for (;;)
+	{
+		Place *place = settle_place(group, &search);
+		StringInfo reply = call_place(place, group, service, request);
+
+		if (reply != NULL)
+		{
+			place->changed |= changes;
+			return reply;
+		}
+		leave_place(group, &search);
+	}
+}
+
+void remote_call_all(RemoteService service, const StringInfoData *request)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	SharedRequest *shared = palloc(sizeof(SharedRequest));
+	ListCell *cell;
+
+	*shared = (SharedRequest){.service = service,
+							  .level = GetCurrentTransactionNestLevel(),
+							  .command = GetCurrentCommandId(false),
+							  .role = current_role()};
+	initStringInfo(&shared->bytes);
+	appendBinaryStringInfo(&shared->bytes, request->data, request->len);
+	current.shared = lappend(current.shared, shared);
+	MemoryContextSwitchTo(caller);
+	tid_epoch++;
+	/* The loss of a branch shows when one of its groups is used again. */
+	foreach (cell, current.branches)
+		(void) replay_shared_requests(lfirst(cell));
+}
+
+/* ---- commit ---- */
+
+uint64 remote_base(NdGroupId group)
+{
+	Place *place = place_of(group);
+
+	if (place->base_time == 0)
+		(void) remote_call(group, REMOTE_SERVICE_NONE, NULL, false);
+	else if (place->branch != NULL &&
+			 TimestampDifferenceExceeds(place->base_time, GetCurrentTimestamp(), BASE_AGE_MS))
+		(void) call_place(place, group, REMOTE_SERVICE_NONE, NULL);
+	return place->base;
+}
+
+void remote_release(void)
+{
+	ListCell *cell;
+
+	foreach (cell, current.branches)
+		close_branch(lfirst(cell));
+	current.released = current.branches != NIL;
+}
+
+/* ---- transaction callbacks ---- */
+
+static void xact_callback(XactEvent event, void *arg)
+{
+	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PARALLEL_PRE_COMMIT ||
+		event == XACT_EVENT_PRE_PREPARE)
+		return;
+	remote_release();
+	memset(&current, 0, sizeof(current));
+	transaction_count++;
+	tid_epoch++;
+}
+
+static void roll_back_branch(Branch *branch, uint32 level)
+{
+	RemoteHeader header = {.kept = branch->level, .level = level - 1};
+	char bytes[32];
+	StringInfoData message = {.data = bytes, .maxlen = sizeof(bytes)};
+
+	if (branch->busy)
+		link_cancel(branch->link);
+	branch->busy = false;
+	protocol_put_header(&message, &header);
+	link_send_quietly(branch->link, message.data, message.len);
+}
+
+static void end_shared_requests(uint32 level, bool aborted)
+{
+	for (int i = list_length(current.shared) - 1; i >= 0; i--)
+	{
+		SharedRequest *shared = list_nth(current.shared, i);
+
+		if (shared->level < level)
+			break;
+		shared->level = level - 1;
+		if (aborted)
+			current.shared = list_truncate(current.shared, i);
+	}
+}
+
+static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
+							 void *arg)
+{
+	uint32 level = GetCurrentTransactionNestLevel();
+	bool aborted = event == SUBXACT_EVENT_ABORT_SUB;
+	ListCell *cell;
+
+	if (!aborted && event != SUBXACT_EVENT_COMMIT_SUB)
+		return;
+	tid_epoch += aborted;
+	end_shared_requests(level, aborted);
+	foreach (cell, current.branches)
+	{
+		Branch *branch = lfirst(cell);
+
+		branch->replayed = Min(branch->replayed, list_length(current.shared));
+		if (branch->level < level || branch->link == NULL)
+			continue;
+		if (aborted)
+			roll_back_branch(branch, level);
+		branch->level = level - 1;
+	}
+}
+
+void remote_init(void)
+{
+	RegisterXactCallback(xact_callback, NULL);
+	RegisterSubXactCallback(subxact_callback, NULL);
+	remote_storage_init();
+}

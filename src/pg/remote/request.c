@@ -1,0 +1,171 @@
+/*
+ * request.c: builds the remote access method's routine, and the parts that its requests share.
+ */
+#include "storage_internal.h"
+#include "view.h"
+
+#include "replicas.h"
+#include "row_storage.h"
+#include "util/process_mode.h"
+
+#include "access/htup_details.h"
+#include "access/xact.h"
+#include "executor/executor.h"
+#include "libpq/pqformat.h"
+#include "port/atomics.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+static TableAmRoutine routine;
+static pg_atomic_uint64 *rows_total;
+
+void remote_storage_init(void)
+{
+	routine = *GetHeapamTableAmRoutine();
+	table_scan_install(&routine);
+	index_scan_install(&routine);
+	fetch_install(&routine);
+	modify_install(&routine);
+	planner_install(&routine);
+	row_storage_remote = &routine;
+}
+
+bool remote_is_empty(void)
+{
+	return apply_active || remote_tables_empty > 0;
+}
+
+/* ---- requests ---- */
+
+void request_begin(Request *request, StorageOp op, Relation rel)
+{
+	request->rel = rel;
+	request->group = replicas_table_group(rel);
+	request->context =
+		AllocSetContextCreate(CurrentMemoryContext, "nodedb request", ALLOCSET_DEFAULT_SIZES);
+	request->caller = MemoryContextSwitchTo(request->context);
+	initStringInfo(&request->bytes);
+	pq_sendbyte(&request->bytes, op);
+	protocol_put_table(&request->bytes, rel);
+}
+
+/*
+ * A dirty scan must see what was committed before its statement began, so it carries the statement's
+ * view, which makes the branch wait.
+ */
+void request_put_snapshot(Request *request, Snapshot snapshot)
+{
+	StringInfo out = &request->bytes;
+	Snapshot view = snapshot;
+
+	pq_sendbyte(out, snapshot != NULL);
+	if (snapshot == NULL)
+		return;
+	if (snapshot->snapshot_type == SNAPSHOT_DIRTY && ActiveSnapshotSet() &&
+		!IsolationUsesXactSnapshot())
+		view = GetActiveSnapshot();
+	pq_sendbyte(out, snapshot->snapshot_type);
+	pq_sendint32(out, snapshot->curcid);
+	pq_sendbyte(out, view->snapshot_type == SNAPSHOT_MVCC);
+	if (view->snapshot_type == SNAPSHOT_MVCC)
+		remote_view_encode(out, request->group, view);
+}
+
+StringInfo request_send(Request *request, bool changes)
+{
+	return remote_call(request->group, REMOTE_SERVICE_STORAGE, &request->bytes, changes);
+}
+
+void request_end(Request *request)
+{
+	MemoryContextSwitchTo(request->caller);
+	MemoryContextDelete(request->context);
+}
+
+/* ---- rows ---- */
+
+/*
+ * Foreign keys, ON CONFLICT and MERGE ask whether a transaction ID is the current one. So the
+ * branch's own IDs become this backend's, and no other ID may look like one of those.
+ */
+TransactionId reply_get_xid(StringInfo reply)
+{
+	bool own = pq_getmsgbyte(reply);
+	TransactionId xid = pq_getmsgint(reply, 4);
+
+	if (own)
+		return TransactionIdIsValid(GetCurrentTransactionIdIfAny()) ? GetCurrentTransactionIdIfAny()
+																	: GetTopTransactionIdIfAny();
+	return TransactionIdIsCurrentTransactionId(xid) ? FrozenTransactionId : xid;
+}
+
+void reply_get_version(StringInfo reply, Relation rel, HeapTuple tuple)
+{
+	HeapTupleHeader header = tuple->t_data;
+
+	tuple->t_self = protocol_get_tid(reply);
+	tuple->t_tableOid = RelationGetRelid(rel);
+	header->t_ctid = tuple->t_self;
+	header->t_infomask = (header->t_infomask & ~HEAP_XACT_MASK) | HEAP_XMAX_INVALID;
+	HeapTupleHeaderSetXmin(header, reply_get_xid(reply));
+	HeapTupleHeaderSetXmax(header, reply_get_xid(reply));
+	header->t_choice.t_heap.t_field3.t_cid = pq_getmsgint(reply, 4);
+}
+
+HeapTuple reply_get_row(StringInfo reply, Relation rel, const RowCodec *codec,
+						MemoryContext context)
+{
+	Datum values[MaxHeapAttributeNumber];
+	bool nulls[MaxHeapAttributeNumber];
+	MemoryContext caller;
+	HeapTuple row;
+
+	row_codec_get(codec, reply, values, nulls);
+	caller = MemoryContextSwitchTo(context);
+	row = heap_form_tuple(codec->desc, values, nulls);
+	MemoryContextSwitchTo(caller);
+	reply_get_version(reply, rel, row);
+	return row;
+}
+
+HeapTuple reply_get_only_row(StringInfo reply, Relation rel)
+{
+	RowCodec codec = row_codec_begin(rel);
+	HeapTuple row = reply_get_row(reply, rel, &codec, CurrentMemoryContext);
+
+	row_codec_end(&codec);
+	remote_count_rows(1);
+	return row;
+}
+
+void remote_store_row(HeapTuple row, TupleTableSlot *slot)
+{
+	ExecForceStoreHeapTuple(row, slot, false);
+	ExecMaterializeSlot(slot);
+	slot->tts_tid = row->t_self;
+	slot->tts_tableOid = row->t_tableOid;
+}
+
+/* ---- the counter ---- */
+
+Size remote_counters_shmem_size(void)
+{
+	return sizeof(*rows_total);
+}
+
+void remote_counters_shmem_init(void *at, bool found)
+{
+	rows_total = at;
+	if (!found)
+		pg_atomic_init_u64(rows_total, 0);
+}
+
+void remote_count_rows(int count)
+{
+	pg_atomic_fetch_add_u64(rows_total, count);
+}
+
+uint64 remote_rows_total(void)
+{
+	return pg_atomic_read_u64(rows_total);
+}

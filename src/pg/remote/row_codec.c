@@ -1,0 +1,250 @@
+/*
+ * row_codec.c: encodes rows and values for another node (row_codec.h).
+ *
+ * A row is its number of columns and their values. A value is its ValueForm and, unless it is null,
+ * a length and the bytes.
+ */
+#include "row_codec.h"
+
+#include "capture/value_read.h"
+#include "capture/writeset_internal.h"
+
+#include "access/detoast.h"
+#include "access/xact.h"
+#include "libpq/pqformat.h"
+#include "utils/hsearch.h"
+#include "utils/inval.h"
+#include "utils/memutils.h"
+
+typedef struct ColumnFormat
+{
+	int position; /* in the tuple descriptor */
+	ValueType type;
+	ValueReader *reader; /* for VALUE_TEXT */
+} ColumnFormat;
+
+typedef struct RowFormat
+{
+	int count;
+	TextSettings settings;
+	ColumnFormat columns[FLEXIBLE_ARRAY_MEMBER];
+} RowFormat;
+
+typedef struct CachedFormat
+{
+	Oid relid;
+	RowFormat *format;
+} CachedFormat;
+
+static MemoryContext cache_context;
+static HTAB *cache;
+
+/* ---- formats ---- */
+
+static void init_column(ColumnFormat *column, Oid type, MemoryContext context)
+{
+	value_type_init(&column->type, type, context);
+	column->reader =
+		column->type.form == VALUE_TEXT ? value_reader(column->type.base, context) : NULL;
+}
+
+/* Any relation may be a column's row type. Formats in use stay valid until the transaction ends. */
+static void forget_formats(Datum arg, Oid relid)
+{
+	if (cache == NULL)
+		return;
+	if (TopTransactionContext != NULL && IsTransactionOrTransactionBlock())
+		MemoryContextSetParent(cache_context, TopTransactionContext);
+	else
+		MemoryContextDelete(cache_context);
+	cache = NULL;
+}
+
+static void create_cache(void)
+{
+	HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(CachedFormat)};
+
+	if (cache_context == NULL)
+		CacheRegisterRelcacheCallback(forget_formats, (Datum) 0);
+	cache_context =
+		AllocSetContextCreate(TopMemoryContext, "nodedb row formats", ALLOCSET_SMALL_SIZES);
+	options.hcxt = cache_context;
+	cache = hash_create("nodedb row formats", 16, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+}
+
+static RowFormat *build_format(TupleDesc desc, MemoryContext context)
+{
+	RowFormat *format = MemoryContextAllocZero(context, offsetof(RowFormat, columns) +
+															desc->natts * sizeof(ColumnFormat));
+
+	for (int i = 0; i < desc->natts; i++)
+	{
+		ColumnFormat *column = &format->columns[format->count];
+
+		if (TupleDescAttr(desc, i)->attisdropped)
+			continue;
+		column->position = i;
+		init_column(column, TupleDescAttr(desc, i)->atttypid, context);
+		format->settings = Max(format->settings, column->type.settings);
+		format->count++;
+	}
+	return format;
+}
+
+static const RowFormat *format_of(Relation rel)
+{
+	Oid relid = RelationGetRelid(rel);
+	HTAB *table;
+	CachedFormat *entry;
+	RowFormat *format;
+
+	if (cache == NULL)
+		create_cache();
+	table = cache; /* an invalidation may retire it while the format is built */
+	entry = hash_search(table, &relid, HASH_FIND, NULL);
+	if (entry != NULL)
+		return entry->format;
+	format = build_format(RelationGetDescr(rel), cache_context);
+	entry = hash_search(table, &relid, HASH_ENTER, NULL);
+	entry->format = format;
+	return format;
+}
+
+RowCodec row_codec_begin(Relation rel)
+{
+	const RowFormat *format = format_of(rel);
+
+	return (RowCodec){format, RelationGetDescr(rel), value_settings_begin(format->settings)};
+}
+
+void row_codec_end(const RowCodec *codec)
+{
+	value_settings_end(codec->settings_level);
+}
+
+/* ---- values ---- */
+
+static void put_bytes(StringInfo out, ValueForm form, const char *data, Size len)
+{
+	pq_sendbyte(out, form);
+	pq_sendint32(out, len);
+	appendBinaryStringInfo(out, data, (int) len);
+}
+
+static void put_value(StringInfo out, const ColumnFormat *column, Datum value)
+{
+	Datum scratch;
+	const char *data;
+	Size len;
+
+	if (column->type.form == VALUE_RAW && column->type.len == -1)
+	{
+		struct varlena *stored = (struct varlena *) DatumGetPointer(value);
+
+		if (VARATT_IS_EXTERNAL(stored))
+			stored = detoast_external_attr(stored);
+		if (VARATT_IS_COMPRESSED(stored))
+		{
+			put_bytes(out, VALUE_COMPRESSED, (const char *) stored, VARSIZE(stored));
+			return;
+		}
+		value = PointerGetDatum(stored);
+	}
+	value_view((ValueType *) &column->type, value, (char *) &scratch, &data, &len);
+	put_bytes(out, column->type.form, data, len);
+}
+
+pg_noreturn static void raise_mismatch(void)
+{
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("could not serialize access due to a concurrent schema change"),
+					errdetail("The table has different columns on the node that stores it."),
+					errhint("Retry the transaction.")));
+}
+
+static Datum copy_bytes(const char *data, int len, int header)
+{
+	char *copy = palloc(header + len);
+
+	if (header > 0)
+		SET_VARSIZE(copy, header + len);
+	memcpy(copy + header, data, len);
+	return PointerGetDatum(copy);
+}
+
+static Datum get_value(StringInfo in, const ColumnFormat *column, ValueForm form)
+{
+	const ValueType *type = &column->type;
+	int len = (int) pq_getmsgint(in, 4);
+	const char *data = pq_getmsgbytes(in, len);
+	Datum aligned = 0;
+
+	if (form == VALUE_COMPRESSED && type->form == VALUE_RAW && type->len == -1)
+		return copy_bytes(data, len, 0);
+	if (form != type->form || (form == VALUE_RAW && type->len > 0 && len != type->len))
+		raise_mismatch();
+	if (form == VALUE_TEXT)
+		return value_read(column->reader, pnstrdup(data, len));
+	if (!type->byval)
+		return copy_bytes(data, len, type->len == -1 ? VARHDRSZ : 0);
+	memcpy(&aligned, data, len);
+	return fetch_att(&aligned, true, len);
+}
+
+void row_codec_put_value(StringInfo out, Oid type, Datum value)
+{
+	ColumnFormat column;
+	int level;
+
+	value_type_init(&column.type, type, CurrentMemoryContext);
+	level = value_settings_begin(column.type.settings);
+	put_value(out, &column, value);
+	value_settings_end(level);
+}
+
+Datum row_codec_get_value(StringInfo in, Oid type)
+{
+	ColumnFormat column;
+	Datum value;
+	int level;
+
+	init_column(&column, type, CurrentMemoryContext);
+	level = value_settings_begin(column.type.settings);
+	value = get_value(in, &column, (ValueForm) pq_getmsgbyte(in));
+	value_settings_end(level);
+	return value;
+}
+
+/* ---- rows ---- */
+
+void row_codec_put(const RowCodec *codec, StringInfo out, TupleTableSlot *row)
+{
+	slot_getallattrs(row);
+	pq_sendint16(out, codec->format->count);
+	for (int i = 0; i < codec->format->count; i++)
+	{
+		const ColumnFormat *column = &codec->format->columns[i];
+
+		if (row->tts_isnull[column->position])
+			pq_sendbyte(out, VALUE_NULL);
+		else
+			put_value(out, column, row->tts_values[column->position]);
+	}
+}
+
+void row_codec_get(const RowCodec *codec, StringInfo in, Datum *values, bool *nulls)
+{
+	if ((int) pq_getmsgint(in, 2) != codec->format->count)
+		raise_mismatch();
+	memset(values, 0, codec->desc->natts * sizeof(Datum));
+	memset(nulls, true, codec->desc->natts * sizeof(bool));
+	for (int i = 0; i < codec->format->count; i++)
+	{
+		const ColumnFormat *column = &codec->format->columns[i];
+		ValueForm form = (ValueForm) pq_getmsgbyte(in);
+
+		nulls[column->position] = form == VALUE_NULL;
+		if (form != VALUE_NULL)
+			values[column->position] = get_value(in, column, form);
+	}
+}

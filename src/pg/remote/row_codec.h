@@ -1,0 +1,36 @@
+/*
+ * row_codec.h: encodes rows and values for another node.
+ *
+ * A value has the same form as in a write set: its own bytes for most built-in types, and otherwise
+ * its text. A compressed value stays compressed. Dropped columns are left out.
+ */
+#ifndef NODEDB_REMOTE_ROW_CODEC_H
+#define NODEDB_REMOTE_ROW_CODEC_H
+
+#include "nodedb.h"
+
+#include "executor/tuptable.h"
+#include "lib/stringinfo.h"
+#include "utils/rel.h"
+
+/* For a run of rows of one table. The settings that affect text are pinned until the end. */
+typedef struct RowCodec
+{
+	const struct RowFormat *format;
+	TupleDesc desc;
+	int settings_level;
+} RowCodec;
+
+extern RowCodec row_codec_begin(Relation rel);
+extern void row_codec_end(const RowCodec *codec);
+
+/* Both leave garbage in the current memory context. */
+extern void row_codec_put(const RowCodec *codec, StringInfo out, TupleTableSlot *row);
+/* Fills arrays with one element for each attribute. The values do not point into `in`. */
+extern void row_codec_get(const RowCodec *codec, StringInfo in, Datum *values, bool *nulls);
+
+/* One value that is not null. */
+extern void row_codec_put_value(StringInfo out, Oid type, Datum value);
+extern Datum row_codec_get_value(StringInfo in, Oid type);
+
+#endif

@@ -1,0 +1,81 @@
+/*
+ * storage_internal.h: what the files of the remote access method share.
+ */
+#ifndef NODEDB_REMOTE_STORAGE_INTERNAL_H
+#define NODEDB_REMOTE_STORAGE_INTERNAL_H
+
+#include "places.h"
+#include "protocol.h"
+#include "row_codec.h"
+#include "storage.h"
+
+/* ---- request.c ---- */
+
+/* One request about a table. Its memory context is current until request_end(). */
+typedef struct Request
+{
+	Relation rel;
+	NdGroupId group;
+	StringInfoData bytes;
+	MemoryContext context;
+	MemoryContext caller;
+} Request;
+
+extern bool remote_is_empty(void);
+extern void request_begin(Request *request, StorageOp op, Relation rel);
+/* The snapshot may be NULL. */
+extern void request_put_snapshot(Request *request, Snapshot snapshot);
+extern StringInfo request_send(Request *request, bool changes);
+extern void request_end(Request *request);
+
+extern TransactionId reply_get_xid(StringInfo reply);
+/* Give a tuple the ID and the transaction IDs of a version in the branch. */
+extern void reply_get_version(StringInfo reply, Relation rel, HeapTuple tuple);
+/* A version with its values, allocated in `context`. */
+extern HeapTuple reply_get_row(StringInfo reply, Relation rel, const RowCodec *codec,
+							   MemoryContext context);
+/* The same for a single row, in the request's context. */
+extern HeapTuple reply_get_only_row(StringInfo reply, Relation rel);
+
+extern void remote_store_row(HeapTuple row, TupleTableSlot *slot);
+extern void remote_count_rows(int count);
+
+/* ---- fetch.c ---- */
+
+/* Keep a version for remote_row_version(). */
+extern void fetch_remember(HeapTuple row);
+extern bool fetch_row(Relation rel, StorageOp op, ItemPointer tid, Snapshot snapshot,
+					  TupleTableSlot *slot);
+extern void fetch_install(TableAmRoutine *routine);
+
+/* ---- cursor.c ---- */
+
+typedef struct Cursor Cursor;
+
+/* The cursor lives in the current memory context. */
+extern Cursor *cursor_create(Relation rel);
+/* Make the next call of cursor_next() start a new scan. */
+extern void cursor_reset(Cursor *cursor);
+extern void cursor_destroy(Cursor *cursor);
+extern bool cursor_is_started(const Cursor *cursor);
+/* Send a request that describes a scan, and end it. NULL starts a scan without rows. */
+extern void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot,
+						 ScanDirection direction);
+/* Like cursor_reset(), but keeps the rows if they are all here. */
+extern void cursor_rewind(Cursor *cursor);
+/* The row is valid until the next call. Returns NULL at the end. */
+extern HeapTuple cursor_next(Cursor *cursor, ScanDirection direction, bool *recheck);
+
+/* ---- the other parts of the routine ---- */
+
+extern void table_scan_install(TableAmRoutine *routine);
+extern void index_scan_install(TableAmRoutine *routine);
+extern void modify_install(TableAmRoutine *routine);
+extern void planner_install(TableAmRoutine *routine);
+
+/* Redirect the callbacks of the table's indexes. This lasts while an index stays open. */
+extern void index_proxies_install(Relation rel);
+/* Whether a row that was just stored may have a duplicate in this index (modify.c). */
+extern bool modify_may_conflict(Relation index, ItemPointer tid);
+
+#endif
