@@ -50,6 +50,7 @@
 #define guc_malloc(level, size) malloc(size)
 #define guc_free free
 #define pg_is_random_since_16(function) false
+#define PG_CHECK_PERMISSIONS_PARAMETERS List *range_table, bool raises
 #define PG_ROLE_SETTINGS /* what CREATE ROLE depends on, in a list of names */
 #define TU_UpdateIndexes bool
 #define pg_changed_indexes(how) (how)
@@ -97,6 +98,7 @@
 	((function) == F_RANDOM_NORMAL || (function) == F_ARRAY_SHUFFLE || (function) == F_ARRAY_SAMPLE)
 #define pg_stat_relid(table) ((table)->id)
 #define pg_stat_shared(table) ((table)->shared)
+#define PG_CHECK_PERMISSIONS_PARAMETERS List *range_table, List *permissions, bool raises
 #define pg_backend_status(i) (&pgstat_get_local_beentry_by_index(i)->backendStatus)
 #define pg_all_settings(n) get_guc_variables(n)
 #define pg_next_lock(queue, lock) \
