@@ -237,7 +237,10 @@ static NdStatus judge(NodeGroup *g, const RaftEntry *e, NodeDelivery *d)
 	if (g->id == ND_GROUP_SEQUENCER)
 		return g->held ? ND_OK : node__sequencer_apply(g, e);
 	if (e->kind != RAFT_ENTRY_DATA || e->payload == NULL)
+	{
+		node__route_judged(g, d);
 		return ND_OK;
+	}
 	status = entry_decode(e->payload->data, e->payload->len, &d->header);
 	/* Malformed bytes were committed: every replica sees the same and gives them no effect. */
 	if (status == ND_INVALID)
@@ -264,6 +267,8 @@ static NdStatus judge(NodeGroup *g, const RaftEntry *e, NodeDelivery *d)
 		/* the certifier lets go of the MARKER and of its chunks: none stands below where it held the log till now */
 		if (status == ND_OK && d->header.kind == ENTRY_OUTCOME && d->verdict.kind == VERDICT_COMMIT && !MUTANT(NODE_MARKER_CUT))
 			node__need_log(g, e->index, floor);
+		if (status == ND_OK)
+			node__route_judged(g, d);
 		/*
 		 * It will be delivered, however late: from now on its deadline must not answer it a second time. CANCELs are proposed for ids of others
 		 * and of earlier lives as well.

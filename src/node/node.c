@@ -261,7 +261,8 @@ NdStatus node_create(const NodeConfig *config, Store *store, const NodeCallbacks
 		(n->active = nd_alloc((n_groups + 1) * sizeof(NodeGroup *))) == NULL ||
 		(n->peers = nd_zalloc(2 * RAFT_MEMBERS_MAX * sizeof(NodePeer))) == NULL ||
 		(n->pending = nd_zalloc(NODE_PENDING_BUCKETS * sizeof(Pending *))) == NULL ||
-		(n->by_request = nd_zalloc(NODE_PENDING_BUCKETS * sizeof(Pending *))) == NULL || node__disputes_create(n) != ND_OK)
+		(n->by_request = nd_zalloc(NODE_PENDING_BUCKETS * sizeof(Pending *))) == NULL || node__disputes_create(n) != ND_OK ||
+		node__routing_create(n) != ND_OK)
 		status = ND_NOMEM;
 	else
 	{
@@ -329,6 +330,7 @@ void node_destroy(Node *n)
 	locks_destroy(n->locks);
 	for (uint32_t i = 0; i < n->n_groups; i++)
 		free_group(n->groups[i]);
+	node__routing_destroy(n);
 	node__several_destroy(n);
 	node__disputes_destroy(n);
 	node__free_peers(n);

@@ -125,6 +125,9 @@ typedef struct Pending
 	PendingState state;
 	bool		internal;		/* the driver's own: nobody is told how it ends */
 	bool		ever_sent;		/* once true, nobody can say that it has no effect */
+	bool		wants_verdict;	/* a leader was asked to send the verdict back (route_verdicts.c) */
+	bool		committed;		/* a request that the sequencer has decided to commit; only in a partial cluster */
+	uint32_t	copies;			/* how often it was appended or forwarded */
 	uint64_t	only_term;		/* node_propose_in_term(); 0: any leader may append it */
 	uint64_t	request;		/* of the last forwarding */
 	uint64_t	deadline_tick;	/* UINT64_MAX: none */
@@ -449,6 +452,7 @@ struct Node
 		NodeMessageHandler handler;
 		void	   *ctx;
 	}			services[WIRE_SERVICES];
+	struct Routing *routing;	/* routes_internal.h */
 	NodeAddresses addresses;
 	NodeAttributes attributes;
 	NodeKeys	keys;
@@ -541,6 +545,13 @@ void		node__proposal_ticks(NodeGroup *g);
 void		node__fail_proposals(NodeGroup *g, NdStatus reason);
 void		node__fail_sent(NodeGroup *g, NdStatus reason);	/* only those that may be in the log */
 void		node__free_proposals(NodeGroup *g);
+
+/* routes.c, route_verdicts.c */
+NdStatus	node__routing_create(Node *n);
+void		node__routing_destroy(Node *n);
+void		node__routing_ticks(Node *n);
+void		node__route_judged(NodeGroup *g, const NodeDelivery *d);	/* once for each entry of a data group, before node__answered() */
+void		node__route_decided(Node *n, uint64_t after_decision);
 
 /* read.c */
 bool		node__read_round(NodeGroup *g);

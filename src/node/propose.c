@@ -9,10 +9,11 @@
  * 2. NODE_NOT_SENT only while ever_sent is false: no raft_propose() accepted it and no frame held it, or its only copy can no longer commit (missed_its_term()).
  * 3. What is proposed at once may be appended in another order than it came (core/certifier/order.h): nobody has been told anything of it.
  * 4. Forwarded proposals are bounded per node; they are answered in the round after they came, and never kept for later: their origin asks again.
+ * 5. Without ready rows of the group, the origin asks the leader for the verdict (route_verdicts.c).
  */
 #include <string.h>
 
-#include "node_internal.h"
+#include "routes_internal.h"
 
 #include "../core/certifier/order.h"
 
@@ -111,6 +112,23 @@ static void fail_chain(Pending *p, NdStatus reason)
 	}
 }
 
+Pending *node__find_pending(NodeGroup *g, TxnId txn, EntryKind kind, uint16_t flags)
+{
+	return *find(g->node, g->id, txn, kind, flags);
+}
+
+void node__remove_pending(Pending *p)
+{
+	detach(p);
+	free_pending(p);
+}
+
+void node__fail_pending(Pending *p, NdStatus reason)
+{
+	detach(p);
+	fail_chain(p, reason);
+}
+
 /* ---- local clients ---- */
 
 /* A request stands in the table like a proposal: as a MARKER of the sequencer group. */
@@ -188,6 +206,9 @@ NdStatus node_propose_in_term(Node *n, NdGroupId group, NdBlob *entry, uint32_t 
 
 NdStatus node_propose_several(Node *n, NdBlob *request, uint32_t deadline_ticks)
 {
+	/* Its MARKERs would lock rows in the other groups until the sequencer gives up. */
+	if (node__unavailable_part(n, request) != 0)
+		return ND_NOQUORUM;
 	return n->sequencer_group != NULL ? accept(n->sequencer_group, request, deadline_ticks, false, 0) : ND_NOTFOUND;
 }
 
@@ -392,6 +413,8 @@ void node__proposal_ticks(NodeGroup *g)
 	Pending    *late[2] = {NULL, NULL};
 	PendingList *lists[2] = {&g->queued, &g->under_way};
 	bool		full = g->leads && store_full(n->store);
+	bool		unavailable = node__route_unavailable(g);
+	bool		leaderless = unavailable || node__route_leader(g) == 0;
 
 	for (int l = 0; l < 2; l++)
 		for (Pending *p = lists[l]->first, *next; p != NULL; p = next)
@@ -404,7 +427,7 @@ void node__proposal_ticks(NodeGroup *g)
 				p->next = missed;
 				missed = p;
 			}
-			else if (p->deadline_tick <= n->tick)
+			else if (p->deadline_tick <= n->tick || (unavailable && !p->ever_sent && p->kind != ENTRY_CANCEL && p->deadline_tick != UINT64_MAX))
 			{
 				detach(p);
 				p->next = late[l];
@@ -417,8 +440,8 @@ void node__proposal_ticks(NodeGroup *g)
 			}
 		}
 	fail_chain(missed, ND_NOTLEADER);
-	fail_chain(late[0], g->leader == 0 ? ND_NOLEADER : full ? ND_FULL : ND_BUSY);
-	fail_chain(late[1], g->leader == 0 ? ND_NOLEADER : full ? ND_FULL : ND_NOQUORUM);
+	fail_chain(late[0], leaderless ? ND_NOLEADER : full ? ND_FULL : ND_BUSY);
+	fail_chain(late[1], leaderless ? ND_NOLEADER : full ? ND_FULL : ND_NOQUORUM);
 }
 
 void node__fail_proposals(NodeGroup *g, NdStatus reason)
@@ -446,7 +469,8 @@ void node__fail_sent(NodeGroup *g, NdStatus reason)
 		for (Pending *p = lists[l]->first, *next; p != NULL; p = next)
 		{
 			next = p->next;
-			if (!p->ever_sent || p->internal)
+			/* One that wants its verdict is proposed again, and gets that of its first copy. */
+			if (!p->ever_sent || p->internal || p->wants_verdict)
 				continue;
 			detach(p);
 			p->next = chain;
@@ -538,7 +562,8 @@ void node__take_proposal(NodeGroup *g, NdNodeId from, const WireProposal *p)
 		}
 	}
 	if (n->n_forwarded >= NODE_FORWARDED_MAX || n->forwarded_bytes + p->len > NODE_FORWARDED_BYTES_MAX ||
-		g->n_forwarded == g->cap_forwarded || (entry = nd_blob_new(p->entry, (uint32_t) p->len)) == NULL)
+		g->n_forwarded == g->cap_forwarded || ((p->request & ROUTE_WANTS_VERDICT) != 0 && g->certifier != NULL && !node__watch_verdict(g, from, p)) ||
+		(entry = nd_blob_new(p->entry, (uint32_t) p->len)) == NULL)
 	{
 		answer(g, from, p->request, WIRE_BUSY, 0, 0);
 		return;
@@ -552,14 +577,15 @@ void node__take_proposal(NodeGroup *g, NdNodeId from, const WireProposal *p)
 void node__take_answer(NodeGroup *g, NdNodeId from, const WireAnswer *a)
 {
 	Node	   *n = g->node;
-	Pending    *p = n->by_request[a->request % NODE_PENDING_BUCKETS];
+	uint64_t	request = a->request & ~ROUTE_WANTS_VERDICT;
+	Pending    *p = n->by_request[request % NODE_PENDING_BUCKETS];
 
-	if (p == NULL || p->request != a->request || p->group != g || p->state != PENDING_SENT)
+	if (p == NULL || p->request != request || p->group != g || p->state != PENDING_SENT)
 		return;
 	if (a->kind == WIRE_ACCEPTED)
 	{
 		/* It is in a leader's log. A new leader makes us ask again at once; the long wait only covers an answer from a past leader. */
-		p->retry_tick = n->tick + 8 * n->config.election_ticks;
+		p->retry_tick = n->tick + (p->wants_verdict ? 2 : 8) * n->config.election_ticks;	/* a verdict can be lost */
 		return;
 	}
 	if (a->kind == WIRE_REFUSED)
@@ -578,6 +604,8 @@ void node__take_answer(NodeGroup *g, NdNodeId from, const WireAnswer *a)
 	}
 	move(p, PENDING_QUEUED);
 	p->retry_tick = n->tick + 1;
+	if (a->kind == WIRE_NOT_LEADER)
+		node__route_refused(g, from);
 }
 
 /* ---- rounds ---- */
@@ -660,6 +688,7 @@ static bool propose_own(NodeGroup *g)
 	for (uint32_t i = 0; i < taken; i++)
 	{
 		from[i]->ever_sent = true;
+		from[i]->copies++;
 		move(from[i], PENDING_OWN);
 	}
 	return taken > 0;
@@ -710,9 +739,10 @@ static bool propose_forwarded(NodeGroup *g)
 static bool forward(NodeGroup *g)
 {
 	Node	   *n = g->node;
+	NdNodeId	leader = node__route_leader(g);
 	bool		any = false;
 
-	if (g->queued.first == NULL || g->leader == 0 || g->leader == n->config.self || !node__connected(n, g->leader))
+	if (g->queued.first == NULL || leader == 0 || leader == n->config.self || !node__connected(n, leader))
 		return false;
 	for (Pending *p = g->queued.first, *next; p != NULL; p = next)
 	{
@@ -722,11 +752,13 @@ static bool forward(NodeGroup *g)
 		if (p->retry_tick > n->tick || is_out_of_term(g, p))
 			continue;
 		set_request(n, p);
-		item.request = p->request;
+		p->wants_verdict |= !node__rows_are_here(g);
+		item.request = p->request | (p->wants_verdict ? ROUTE_WANTS_VERDICT : 0);
+		p->copies++;
 		p->ever_sent = true;
 		p->retry_tick = n->tick + n->config.election_ticks;
 		move(p, PENDING_SENT);
-		node__put_item(n, g->leader, node__item_proposal, &item);
+		node__put_item(n, leader, node__item_proposal, &item);
 		any = true;
 	}
 	return any;

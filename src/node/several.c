@@ -18,6 +18,7 @@
  * just then, the next votes or outcomes, would have to wait for that.
  */
 #include "node_internal.h"
+#include "replicas.h"
 
 #define DUTIES_MAX 64			/* of one group in one round: groups take turns */
 #define VOTE_TIMEOUTS 20
@@ -80,6 +81,9 @@ void node__sequencer_installed(NodeGroup *g, Sequencer *s)
 	sequencer_destroy(n->sequencer);
 	n->sequencer = s;
 	g->epochs = sequencer_floor(s);
+	/* The snapshot may hide a decision that no local OUTCOME repeats, and a second copy of the request would abort. */
+	if (node_is_partial(n))
+		node__fail_sent(g, ND_COMPACTED);
 	node__ordered(g);
 	wake_leaders(n);
 }
@@ -88,6 +92,7 @@ NdStatus node__sequencer_apply(NodeGroup *g, const RaftEntry *e)
 {
 	Node	   *n = g->node;
 	uint64_t	before = sequencer_position(n->sequencer);
+	uint64_t	last_decision = sequencer_decision(n->sequencer);
 	NdStatus	status = ND_OK;
 
 	if (e->kind == RAFT_ENTRY_DATA && e->payload != NULL)
@@ -97,6 +102,8 @@ NdStatus node__sequencer_apply(NodeGroup *g, const RaftEntry *e)
 		return status;
 	if (sequencer_position(n->sequencer) > before)
 		node__ordered(g);
+	if (sequencer_decision(n->sequencer) > last_decision)
+		node__route_decided(n, last_decision);
 	if (g->leads && e->term == g->term && n->leads_term != g->term)
 	{
 		n->leads_term = g->term;

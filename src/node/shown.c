@@ -4,11 +4,13 @@
  *
  * Who wants to know asks all members; each answers when it is there, and, for prepared, at each step on the way. Nothing here is remembered over a broken
  * connection and nothing is asked again: who waits does so for a bounded time, and periodic gossip says how far everybody is as well.
+ *
+ * Gossip reaches only a group's replicas. In a partial cluster the origin of a large transaction may have none, so progress also travels as route messages.
  */
 #include <stddef.h>
 #include <string.h>
 
-#include "node_internal.h"
+#include "routes_internal.h"
 #include "witness.h"
 
 static void tell_commit(NodeGroup *g)
@@ -37,7 +39,28 @@ void node_ask_prepared(Node *n, NdGroupId group, uint64_t index)
 	if (g == NULL || g->stopped != NULL || n->failed != ND_OK)
 		return;
 	tell_commit(g);
-	node__put_question(g, 0, index);
+	if (g->certifier != NULL && node__is_remote(g))
+		node__route_broadcast(n, &(RouteMessage) {.kind = ROUTE_ASK_PREPARED, .group = group, .index = index});
+	else
+		node__put_question(g, 0, index);
+}
+
+void node__take_prepared_message(NodeGroup *g, NdNodeId from, const RouteMessage *m)
+{
+	GroupPeer  *p;
+
+	if (m->kind == ROUTE_ASK_PREPARED && g->stopped == NULL && !node__is_remote(g))
+	{
+		tell_commit(g);
+		if (m->index > g->prepared && m->index > g->prepared_wanted)
+			g->prepared_wanted = m->index;
+		node__route_send(g->node, from, &(RouteMessage) {.kind = ROUTE_PREPARED, .group = g->id, .index = g->prepared});
+	}
+	else if (m->kind == ROUTE_PREPARED && (p = node__group_peer(g, from, true)) != NULL && m->index > p->prepared)
+	{
+		p->prepared = m->index;
+		g->node->changed = true;
+	}
 }
 
 void node__take_shown(NodeGroup *g, GroupPeer *p, const WireGossip *gossip)
@@ -98,6 +121,8 @@ void node_prepared(Node *n, NdGroupId group, uint64_t until)
 	if (index >= g->prepared_wanted)
 		g->prepared_wanted = 0;
 	node__put_gossip(g);
+	if (node_is_partial(n))
+		node__route_broadcast(n, &(RouteMessage) {.kind = ROUTE_PREPARED, .group = group, .index = index});
 }
 
 /* Has it clients who expect to see what others see? A node that joins has none yet. */
@@ -106,19 +131,31 @@ static bool counts(const Node *n, const RaftMember *m)
 	return node__connected(n, m->node) && !node__member_is_witness(m) && (m->role == RAFT_VOTER || (node__learns(m) && node__peer(n, m->node)->health.said.ready));
 }
 
+static bool is_ready_replica(const NodeGroupReplicas *all, NdNodeId node)
+{
+	for (uint32_t i = 0; i < all->count; i++)
+		if (all->replicas[i].node == node)
+			return all->replicas[i].state == REPLICA_READY;
+	return false;
+}
+
 /* The least of the connected members but this one. A learner that is still catching up is not waited for. */
 static uint64_t least(const Node *n, NdGroupId group, size_t field)
 {
 	NodeGroup  *g = node__group(n, group);
 	uint64_t	least = UINT64_MAX;
+	bool		on_some_nodes = g != NULL && group > 1 && node_is_partial(n);
+	NodeGroupReplicas replicas = {0};
 
+	if (on_some_nodes)
+		node_group_replicas(n, group, &replicas);
 	for (uint32_t i = 0; g != NULL && i < n->goal.n; i++)
 	{
 		NdNodeId	id = n->goal.members[i].node;
 		const GroupPeer *p = node__group_peer(g, id, false);
 		uint64_t	index = 0;
 
-		if (id == n->config.self || !counts(n, &n->goal.members[i]))
+		if (id == n->config.self || !counts(n, &n->goal.members[i]) || (on_some_nodes && !is_ready_replica(&replicas, id)))
 			continue;
 		if (p != NULL)
 			memcpy(&index, (const char *) p + field, sizeof(index));

@@ -340,6 +340,7 @@ void node_tick(Node *n)
 			node__cancel_orphans(n->groups[i]);
 	if (n->locks != NULL)
 		locks_tick(n->locks);
+	node__routing_ticks(n);
 	node__several_ticks(n);
 	node__disputes_ticks(n);
 	gossip(n);

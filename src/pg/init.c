@@ -101,6 +101,7 @@
 #include "replicas.h"
 #include "shared/cluster_snapshot_internal.h"
 #include "shared/snapshot_history.h"
+#include "routes.h"
 #include "request_buffer.h"
 #include "turnstile.h"
 #include "decoding/decoding.h"
@@ -123,6 +124,7 @@ static const ShmemModule modules[] = {
 	{replicas_shmem_size, replicas_shmem_init},
 	{cluster_snapshot_shmem_size, cluster_snapshot_shmem_init},
 	{snapshot_history_shmem_size, snapshot_history_shmem_init},
+	{routes_shmem_size, routes_shmem_init},
 	{link_shmem_size, link_shmem_init, link_rings_size},
 	{move_shmem_size, move_shmem_init},
 	{remote_counters_shmem_size, remote_counters_shmem_init},

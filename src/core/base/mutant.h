@@ -40,6 +40,8 @@
 	X(NODE_ANY_TERM, "a proposal that is restricted to one term is sent to a later leader") \
 	X(NODE_TERM_LOST_EARLY, "a proposal that is restricted to one term fails while it can still commit") \
 	X(NODE_LOSE_BUSY, "an entry that deliver() had no room for is not offered again") \
+	X(NODE_READ_INDEX_ALONE, "a read in a partial cluster ignores decided transactions whose OUTCOME is not in the log yet") \
+	X(NODE_VERDICT_LOST, "a proposal to a remote group that was made again does not get the verdict of its first copy") \
 	X(NODE_READ_WITHOUT_ROUND, "a node answers reads with its own commit index") \
 	X(NODE_SNAPSHOT_CHECKSUM, "a snapshot's chunk is taken whatever its checksum says") \
 	X(NODE_SNAPSHOT_OFFSET, "a snapshot's chunk is taken whatever its offset") \
