@@ -4,6 +4,7 @@
 #include "replica_status.h"
 
 #include "health.h"
+#include "move_state.h"
 #include "placement.h"
 #include "replicas.h"
 #include "shmem.h"
@@ -88,6 +89,16 @@ bool replica_status_is_unavailable(NdGroupId group)
 	return counts.connected <= counts.ready / 2;
 }
 
+static bool has_failed_here(const NodeMove *move)
+{
+	MoveProgress progress;
+
+	if (move->to != nodedb_shared->self && move->from != nodedb_shared->self)
+		return false;
+	move_progress_get(move->group, &progress);
+	return progress.error[0] != '\0' && move_is_needed(move->group);
+}
+
 char *replica_status_obstacle(const NodeMove *move)
 {
 	const NodeMember *target = replica_status_member(move->to);
@@ -95,6 +106,8 @@ char *replica_status_obstacle(const NodeMove *move)
 
 	if (replica_status_is_unavailable(move->group))
 		return psprintf("group %u has no majority", move->group);
+	if (has_failed_here(move))
+		return pstrdup("its last step on this node failed (see nodedb.replicas)");
 	if (target == NULL)
 		return NULL;
 	if (!replica_status_is_connected(move->to))

@@ -74,19 +74,19 @@ static DataNodes count_data_nodes(void)
 
 /* ---- waiting ---- */
 
-typedef struct MoveProgress
+typedef struct MoveSummary
 {
 	bool is_done;
 	uint32 count;
 	char *current; /* a move that is under way, or NULL */
 	char *blocked; /* a move that cannot proceed, or NULL */
 	char *obstacle;
-} MoveProgress;
+} MoveSummary;
 
-static MoveProgress read_progress(NdNodeId removed)
+static MoveSummary read_progress(NdNodeId removed)
 {
 	const ReplicaStatus *status = &nodedb_health->replicas;
-	MoveProgress progress = {0};
+	MoveSummary progress = {0};
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	progress.count = pg_atomic_read_u32(&nodedb_health->replicas.move_count);
@@ -105,7 +105,7 @@ static MoveProgress read_progress(NdNodeId removed)
 }
 
 /* Equal progress gives an equal text. */
-static char *progress_detail(const MoveProgress *progress)
+static char *progress_detail(const MoveSummary *progress)
 {
 	if (progress->blocked != NULL)
 		return psprintf("The move of %s cannot proceed, because %s. Moves left: %u.",
@@ -124,7 +124,7 @@ static void poll_moves(NdNodeId removed)
 
 	for (;;)
 	{
-		MoveProgress progress;
+		MoveSummary progress;
 		char *detail;
 
 		MemoryContextReset(turn);

@@ -2,11 +2,15 @@
  * replica_views.c: the rows of nodedb.replicas, which show the nodes that hold each data group.
  */
 #include "admin/views.h"
+#include "move_state.h"
 #include "placement.h"
 #include "replica_status.h"
 #include "replicas.h"
 
+#include "catalog/pg_authid.h"
 #include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/tuplestore.h"
 
@@ -42,6 +46,30 @@ static const char *state_text(const NodeReplica *replica)
 	return replica->state == REPLICA_COPYING ? "copying" : "waiting";
 }
 
+/* This node's work on a group, or NULL. An error can quote rows, so only pg_monitor may see it. */
+static char *progress_text(NdGroupId group, const NodeReplica *replica)
+{
+	MoveProgress progress;
+	StringInfoData text;
+
+	if (replica->node != nodedb_shared->self || !replica_status_is_placed(group) ||
+		(replica->wanted && replica->state == REPLICA_READY))
+		return NULL;
+	move_progress_get(group, &progress);
+	initStringInfo(&text);
+	if (replica->wanted && progress.source != 0)
+		appendStringInfo(
+			&text, "%u of %u tables, " UINT64_FORMAT " of about " UINT64_FORMAT " MB, from node %u",
+			progress.tables_done, progress.tables_total, progress.bytes_done >> 20,
+			progress.bytes_total >> 20, progress.source);
+	if (progress.error[0] != '\0')
+		appendStringInfo(&text, "%slast error: %s", text.len > 0 ? "; " : "",
+						 has_privs_of_role(GetUserId(), ROLE_PG_MONITOR)
+							 ? progress.error
+							 : "visible to members of pg_monitor");
+	return text.len > 0 ? text.data : NULL;
+}
+
 /* show_replicas(OUT group_id int, OUT node_id int, OUT state text, OUT progress text) */
 Datum nodedb_show_replicas(PG_FUNCTION_ARGS)
 {
@@ -59,10 +87,13 @@ Datum nodedb_show_replicas(PG_FUNCTION_ARGS)
 		for (uint32 i = 0; i < all.count; i++)
 		{
 			const NodeReplica *replica = &all.replicas[i];
+			char *progress = progress_text(group, replica);
 			Datum values[4] = {Int32GetDatum((int32) group), Int32GetDatum((int32) replica->node),
 							   CStringGetTextDatum(state_text(replica))};
-			bool nulls[4] = {[3] = true};
+			bool nulls[4] = {[3] = progress == NULL};
 
+			if (progress != NULL)
+				values[3] = CStringGetTextDatum(progress);
 			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 		}
 	}

@@ -33,6 +33,7 @@ typedef struct Options
 	const char *against;
 	const char *command;
 	const char *data_groups;
+	const char *replication_factor;
 	const char *discard_own;
 	const char *force;
 	const char *json;

@@ -80,6 +80,8 @@ static const Option option_table[] = {
 	{"scope", 0, INIT, "SCOPE", AT(scope), "\"server\" (default) or \"database\""},
 	{"local-databases", 0, INIT, "LIST", AT(local_databases), "databases that are not replicated"},
 	{"data-groups", 0, INIT, "NUMBER", AT(data_groups), "number of data groups (default: 1)"},
+	{"replication-factor", 0, INIT, "NUMBER", AT(replication_factor),
+	 "nodes per data group (default: all)"},
 	{"token-file", 0, INIT | JOIN, "FILE", AT(token_file),
 	 "file for the join token, or - for a pipe"},
 	{"token", 0, JOIN, "TOKEN", AT(token), "join token (visible to other users in ps)"},
@@ -234,6 +236,7 @@ static void validate_options(const Command *command, Options *options)
 			USAGE_ERROR("command \"%s\" has no option --%s", command->name, option_table[i].name);
 	require_number("timeout", options->timeout);
 	require_number("data-groups", options->data_groups);
+	require_number("replication-factor", options->replication_factor);
 	if (options->replaces != NULL && options->against == NULL && text_number(options->replaces) < 0)
 		USAGE_ERROR("option --replaces needs a node ID, or --against to look up a node name");
 	if (options->local_databases != NULL &&

@@ -215,9 +215,11 @@ static bool create_cluster(Server *server, const Options *options, char **token)
 	return server_run(
 		server,
 		(Operation){"SELECT nodedb.init_cluster(name => " NODE_NAME ", scope => $2,"
-					" data_groups => coalesce($3, 1), local_databases => $4::text[])",
+					" data_groups => coalesce($3, 1), local_databases => $4::text[],"
+					" replication_factor => $5::int)",
 					PARAMETERS(options->name, options->scope != NULL ? options->scope : "server",
-							   options->data_groups, options->local_databases),
+							   options->data_groups, options->local_databases,
+							   options->replication_factor),
 					.progress_sql =
 						"SELECT format('database \"%s\": %s', datname, coalesce(nullif(query, ''),"
 						" 'preparing')) FROM pg_stat_activity"
