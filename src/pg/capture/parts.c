@@ -17,6 +17,13 @@
 
 #define ROUTE_BYTES (64 * 1024)	/* of the body at once; more for a longer record */
 
+static bool includes_default = false;
+
+void parts_include_default(bool include)
+{
+	includes_default = include;
+}
+
 uint32 parts_groups(void)
 {
 	return nodedb_shared != NULL && nodedb_shared->has_sequencer ? Max(placement_groups(), 1) : 1;
@@ -111,7 +118,7 @@ static void find_groups(Groups *g, const NdGroupId *read_groups, uint32 n_reads)
 	for (uint32 i = 0; i < n_reads; i++)
 		touch(g, read_groups[i]);
 	/* advisory locks are in the log of the default group, and only that can tell whether they are held */
-	if (lock_sessions_holds())
+	if (lock_sessions_holds() || includes_default)
 		touch(g, PLACEMENT_DEFAULT);
 }
 
@@ -220,7 +227,7 @@ static void route_record(Route *r, const char *data, Size len)
 	}
 	if (op == 'N')
 	{
-		send_record(r, 0, op, NULL, 0, data + 1, len - 1);	/* of no table: into any part */
+		send_record(r, 0, op, NULL, 0, data + 1, len - 1);	/* of no table: into the first part */
 		return;
 	}
 	number = nd_read_varint(&reader);

@@ -31,6 +31,8 @@ typedef struct TxnPart
 
 /* How many data groups transactions can have: 1 without a sequencer. */
 extern uint32 parts_groups(void);
+/* Whether the transaction gets a part in group 1 even if it has nothing there. */
+extern void parts_include_default(bool include);
 /* Ascending by group, one or more; palloc'd. Looks nothing up: a transaction that failed may ask, too. */
 extern TxnPart *parts_make(uint32 *n);
 

@@ -11,6 +11,7 @@
  */
 #include "orphans.h"
 
+#include "routes.h"
 #include "shared/lock_sessions.h"
 #include "worker.h"
 
@@ -60,7 +61,7 @@ orphans_work(void)
 		NdStatus	status = ND_NOMEM;
 
 		nd_buf_init(&header);
-		if (entry_encode_header(&header, ENTRY_CANCEL, 0, owner, nodedb_watermark(group), NULL, 0, NULL, 0) == ND_OK && !header.failed)
+		if (entry_encode_header(&header, ENTRY_CANCEL, 0, owner, routes_known_index(group), NULL, 0, NULL, 0) == ND_OK && !header.failed)
 			blob = nd_blob_new(header.data, header.len);
 		if (blob != NULL)
 			status = node_propose(rw.node, group, blob, CANCEL_TICKS);

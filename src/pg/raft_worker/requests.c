@@ -10,6 +10,8 @@
  * 3. Tickets follow each group's log: they are handed out inside deliver(), which comes in index order per group.
  * 4. A transaction over several groups has one request and one answer: a ticket with all its parts, or why one group refused it.
  * 5. A RESERVE that waits has its answer when its turn comes (`waiting`), or when its id ends: a TXN, a CANCEL by whomever. Its backend may have gone on without.
+ * 6. A backend's ticket has exactly the parts whose groups are ready here, because it has written only those rows locally. Its other parts that this node applies follow in a
+ *    ticket for the applier. Without a ready part its answer is GRANTED with ticket 0.
  */
 #include "worker.h"
 #include "lock_host.h"
@@ -18,8 +20,11 @@
 #include "flow_control.h"
 #include "launcher.h"
 #include "locks.h"
+#include "move_host.h"
 #include "orphans.h"
+#include "replicas.h"
 #include "request_buffer.h"
+#include "routes.h"
 
 #include "utils/hsearch.h"
 #include "utils/memutils.h"
@@ -42,6 +47,8 @@ typedef struct Pending
 	Verdict		verdict;		/* of the first MARKER that voted no; VERDICT_NONE: none was delivered here */
 	NdGroupId	verdict_group;
 	uint64		verdict_index;
+	Verdict		refusal;		/* the same, as a leader has reported it (NOTICE_REFUSAL); it only explains an abort */
+	NdGroupId	refusal_group;
 	uint32		aborts;			/* OUTCOMEs that abort, delivered here */
 	uint64		until_tick;		/* it is aborted, and answered at this tick though no reason is known; 0: not aborted */
 } Pending;
@@ -64,6 +71,7 @@ typedef struct Waiting
 	WaitingKey	key;
 	uint32		slot;
 	uint64		request;
+	uint64		index;			/* of the RESERVE */
 } Waiting;
 
 static HTAB *pending = NULL;
@@ -71,6 +79,8 @@ static uint64 tick = 0;
 static uint32 n_unexplained = 0;	/* Pendings with until_tick */
 static uint64 parts_end = 0;	/* first part not handed out */
 static HTAB *waiting = NULL;
+
+static void take_notice(void *ctx, const NodeNotice *notice);
 
 void
 requests_init(void)
@@ -289,6 +299,10 @@ requests_take(void)
 
 	lock_host_take_events();	/* after the list was taken, so that every proposal follows its locks */
 	orphans_work();
+	if (head != 0 && rw.node != NULL)
+	{
+		node_set_notice_handler(rw.node, take_notice);
+	}
 	/* The list is newest first: turn it round, so that requests enter the log in the order of their submission. */
 	while (head != 0)
 	{
@@ -310,14 +324,15 @@ requests_take(void)
 
 /* ---- delivery ---- */
 
-/* Is there room for one more ticket, with so many parts? */
+/* Is there room for so many more tickets, with so many parts in all? */
 static bool
-room_for(uint64 ticket, uint32 n_parts)
+room_for(uint32 n_tickets, uint32 n_parts)
 {
+	uint64		ticket = pg_atomic_read_u64(&nodedb_shared->tickets_end);
 	uint64		turn = pg_atomic_read_u64(&nodedb_shared->turn);
 	uint64		parts_begin = turn == ticket ? parts_end : nodedb_tickets[turn % TICKETS].first_part;
 
-	return ticket - turn < TICKETS - 1 && parts_end - parts_begin + n_parts <= PARTS;
+	return ticket - turn + n_tickets < TICKETS && parts_end - parts_begin + n_parts <= PARTS;
 }
 
 /* Its parts, as they stand in the delivery: of a TXN itself. */
@@ -358,34 +373,24 @@ database_of(const NodeDelivery *d)
 	return d->header.database;
 }
 
-/* A TXN that commits, or the OUTCOMEs of all parts of a transaction over several groups. */
-static NdStatus
-deliver_commit(const NodeDelivery *d)
+/* The next ticket, for the backend that waits in p, or for the applier if p is NULL. The caller has checked that there is room. */
+static void
+issue_ticket(const NodeDelivery *d, const NodedbPart *parts, uint32 n_parts, Pending *p)
 {
 	NodedbShared *s = nodedb_shared;
 	uint64		ticket = pg_atomic_read_u64(&s->tickets_end);
 	NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
-	uint32		n_parts = Max(d->n_parts, 1);
-	Pending    *p = NULL;
 	uint32		owner_slot = 0;
-
-	if (!room_for(ticket, n_parts))
-	{
-		rw.ring_full = true;
-		return ND_BUSY;
-	}
-	if (d->local)
-		p = d->header.kind == ENTRY_OUTCOME ? find_several(d->header.txn) : find_pending(d);
 
 	/* Before the ring's places are written: who moved the turnstile past them has let go of this lock. */
 	SpinLockAcquire(&s->watermark_lock);
 	for (uint32 i = 0; i < n_parts; i++)
-		nodedb_groups[part_of(d, i).group].last_ticket = ticket;
+		nodedb_groups[parts[i].group].last_ticket = ticket;
 	SpinLockRelease(&s->watermark_lock);
 	t->n_parts = n_parts;
 	t->first_part = parts_end;
 	for (uint32 i = 0; i < n_parts; i++)
-		nodedb_parts[(parts_end + i) % PARTS] = part_of(d, i);
+		nodedb_parts[(parts_end + i) % PARTS] = parts[i];
 	parts_end += n_parts;
 	t->slot = p ? p->slot : 0;
 	t->database = database_of(d);
@@ -414,13 +419,12 @@ deliver_commit(const NodeDelivery *d)
 	pg_atomic_write_u64(&s->tickets_end, ticket + 1);
 	pg_memory_barrier();
 	for (uint32 i = 0; i < n_parts; i++)
-		pg_atomic_write_u64(&nodedb_groups[part_of(d, i).group].delivered, part_of(d, i).index);
+		pg_atomic_write_u64(&nodedb_groups[parts[i].group].delivered, parts[i].index);
 	/* By the owner as it is now: the backend may have handed the ticket over before tickets_end showed it. */
 	if (pg_atomic_read_u32(&t->owner) != TICKET_LOCAL)
 		applier_has_work();
 	else if (pg_atomic_read_u64(&s->turn) == ticket)
 		wake(owner_slot);
-	return ND_OK;
 }
 
 /* An entry that has a verdict and is no commit: whoever waits for it hears of it. */
@@ -433,12 +437,73 @@ answer_verdict(Pending *p, SlotState state, uint64 index, uint64 term, const Ver
 	{
 		slot->index = index;
 		slot->term = term;
+		slot->ticket = 0;
 		slot->verdict = *verdict;
 		slot->verdict_group = group;
 		if (answer(p->slot, p->request, state))
 			wake(p->slot);
 	}
 	forget_pending(p);
+}
+
+/* Whether the driver delivers this OUTCOME without its part in a ready group, because that group has lost its majority. */
+static bool
+lacks_ready_part(const NodeDelivery *d)
+{
+	NdGroupId	groups[ENTRY_GROUPS_MAX];
+	uint32		delivered = 0;
+
+	if (d->header.kind != ENTRY_OUTCOME || d->n_parts == d->header.n_groups || !replicas_are_partial())
+		return false;
+	entry_groups(&d->header, groups);
+	for (uint32 i = 0; i < d->header.n_groups; i++)
+		if (delivered < d->n_parts && d->parts[delivered].group == groups[i])
+			delivered++;
+		else if (!replicas_group_is_remote(groups[i]))
+			return true;
+	return false;
+}
+
+/* A TXN that commits, or the OUTCOMEs of all parts of a transaction over several groups. */
+static NdStatus
+deliver_commit(const NodeDelivery *d)
+{
+	static NodedbPart parts[ENTRY_GROUPS_MAX];
+	static NodedbPart remote_parts[ENTRY_GROUPS_MAX];
+	uint32		n_parts = 0;
+	uint32		n_remote = 0;
+	Pending    *p = NULL;
+
+	if (d->local)
+		p = d->header.kind == ENTRY_OUTCOME ? find_several(d->header.txn) : find_pending(d);
+	if (p != NULL && lacks_ready_part(d))
+	{
+		/* The backend would commit that part's rows without a ledger row. */
+		answer_failed(p->slot, p->request, ND_NOQUORUM, true);
+		forget_pending(p);
+		p = NULL;
+	}
+	for (uint32 i = 0; i < Max(d->n_parts, 1); i++)
+	{
+		NodedbPart	part = part_of(d, i);
+
+		if (p != NULL && replicas_group_is_remote(part.group))
+			remote_parts[n_remote++] = part;
+		else
+			parts[n_parts++] = part;
+	}
+	if (!room_for((n_parts > 0) + (n_remote > 0), n_parts + n_remote))
+	{
+		rw.ring_full = true;
+		return ND_BUSY;
+	}
+	if (n_parts > 0)
+		issue_ticket(d, parts, n_parts, p);
+	else if (p != NULL)
+		answer_verdict(p, SLOT_GRANTED, d->index, d->term, &d->verdict, d->group);
+	if (n_remote > 0)
+		issue_ticket(d, remote_parts, n_remote, NULL);
+	return ND_OK;
 }
 
 /* Who did not vote, or voted no for a reason that is not known here. 0: not known any more. */
@@ -462,8 +527,10 @@ answer_aborted(Pending *p)
 
 	if (p->verdict.kind != VERDICT_NONE)
 		answer_verdict(p, SLOT_REFUSED, p->verdict_index, 0, &p->verdict, p->verdict_group);
+	else if (p->refusal.kind != VERDICT_NONE)
+		answer_verdict(p, SLOT_REFUSED, 0, 0, &p->refusal, p->refusal_group);
 	else
-		answer_verdict(p, SLOT_REFUSED, 0, 0, &elsewhere, who_refused(p->key.txn));
+		answer_verdict(p, SLOT_REFUSED, 0, 0, &elsewhere, p->refusal_group != 0 ? p->refusal_group : who_refused(p->key.txn));
 }
 
 /*
@@ -522,7 +589,7 @@ deliver_several(const NodeDelivery *d)
 		n_unexplained += p->until_tick == 0;
 		p->until_tick = tick + REASON_TICKS;
 		p->aborts++;
-		if (p->verdict.kind != VERDICT_NONE || p->aborts == d->header.n_groups || (t != NULL && t->decided == SEQ_ABORT_SILENT))
+		if (p->verdict.kind != VERDICT_NONE || p->refusal.kind != VERDICT_NONE || p->aborts == d->header.n_groups || (t != NULL && t->decided == SEQ_ABORT_SILENT))
 			answer_aborted(p);
 	}
 	else if (p->verdict.kind == VERDICT_NONE)
@@ -535,16 +602,34 @@ deliver_several(const NodeDelivery *d)
 	}
 }
 
-/* Circles that were closed by those who came later. */
+/* End the circles that were closed by those who came later, and ask the leaders of remote groups whose turn has come. */
 static void
-end_circles(void)
+check_waiting(void)
 {
 	HASH_SEQ_STATUS scan;
 	Waiting    *w;
 
 	hash_seq_init(&scan, waiting);
 	while ((w = hash_seq_search(&scan)) != NULL)
-		node_end_circle(rw.node, w->key.group, w->key.txn, NULL);
+	{
+		Waiting		copy = *w;	/* an immediate answer removes the entry */
+
+		node_end_circle(rw.node, copy.key.group, copy.key.txn, NULL);
+		if (replicas_group_is_remote(copy.key.group))
+			node_ask_reservation(rw.node, copy.key.group, copy.key.txn, copy.index);
+	}
+}
+
+static void
+publish_routes(void)
+{
+	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
+	{
+		NodeRoute	route;
+
+		node_route(rw.node, g, &route);
+		routes_publish(g, &route);
+	}
 }
 
 void
@@ -556,7 +641,9 @@ requests_tick(void)
 	tick++;
 	disputes_tick();
 	if (tick % CIRCLE_TICKS == 0 && hash_get_num_entries(waiting) > 0)
-		end_circles();
+		check_waiting();
+	if (replicas_are_partial())
+		publish_routes();
 	if (n_unexplained == 0)
 		return;
 	hash_seq_init(&scan, pending);
@@ -579,14 +666,14 @@ find_waiting(NdGroupId group, TxnId txn, HASHACTION action)
 }
 
 static void
-deliver_queued(const NodeDelivery *d)
+begin_waiting(Pending *p, uint64 index)
 {
-	Pending    *p = find_pending(d);
 	Waiting    *w;
 
 	if (p == NULL)
 		return;
-	w = find_waiting(d->group, d->header.txn, HASH_ENTER);
+	w = find_waiting(p->key.group, p->key.txn, HASH_ENTER);
+	w->index = index;
 	w->slot = p->slot;
 	w->request = p->request;
 	pg_atomic_write_u64(&nodedb_slots[p->slot].queued_request, p->request);
@@ -594,25 +681,26 @@ deliver_queued(const NodeDelivery *d)
 	forget_pending(p);
 }
 
-/* Whatever its id comes with, it waits no more. */
+/* Whatever its id comes with, at `index`, it waits no more. */
 static void
-end_waiting(const NodeDelivery *d)
+end_waiting(NdGroupId group, TxnId txn, uint64 index)
 {
-	Waiting    *w = hash_get_num_entries(waiting) > 0 ? find_waiting(d->group, d->header.txn, HASH_FIND) : NULL;
+	Waiting    *w = hash_get_num_entries(waiting) > 0 ? find_waiting(group, txn, HASH_FIND) : NULL;
 	NodedbSlot *slot;
 
-	if (w == NULL || d->header.kind == ENTRY_CHUNK || (d->header.kind == ENTRY_RESERVE && d->verdict.kind == VERDICT_DUPLICATE))
+	/* A leader's notice can come before this node's own delivery of the RESERVE and of older entries. */
+	if (w == NULL || index <= w->index)
 		return;
 	slot = &nodedb_slots[w->slot];
 	if (awaits(w->slot, w->request))
 	{
 		/* its own backend does nothing while it waits: somebody has cancelled it */
-		slot->verdict = (Verdict) {.kind = VERDICT_ABORT_CANCELLED, .by_index = d->index, .by_txn = d->header.txn};
-		slot->verdict_group = d->group;
+		slot->verdict = (Verdict) {.kind = VERDICT_ABORT_CANCELLED, .by_index = index, .by_txn = txn};
+		slot->verdict_group = group;
 		if (answer(w->slot, w->request, SLOT_REFUSED))
 			wake(w->slot);
 	}
-	(void) find_waiting(d->group, d->header.txn, HASH_REMOVE);
+	(void) find_waiting(group, txn, HASH_REMOVE);
 }
 
 void
@@ -649,7 +737,8 @@ requests_deliver(void *ctx, const NodeDelivery *d)
 		EntryKind	kind = d->header.kind;
 		bool		good = d->verdict.kind == VERDICT_COMMIT || d->verdict.kind == VERDICT_NONE;
 
-		end_waiting(d);
+		if (kind != ENTRY_CHUNK && !(kind == ENTRY_RESERVE && d->verdict.kind == VERDICT_DUPLICATE))
+			end_waiting(d->group, d->header.txn, d->index);
 		if (kind == ENTRY_CANCEL)
 			locks_ended(d->header.txn);
 
@@ -671,7 +760,7 @@ requests_deliver(void *ctx, const NodeDelivery *d)
 		else if (d->verdict.kind == VERDICT_QUEUED)
 		{
 			if (d->local)
-				deliver_queued(d);
+				begin_waiting(find_pending(d), d->index);
 		}
 		else if ((d->local || kind == ENTRY_CANCEL) && d->verdict.kind != VERDICT_DUPLICATE)
 		{
@@ -702,6 +791,85 @@ requests_failed(void *ctx, NdGroupId group, TxnId txn, EntryKind kind, NodeOutco
 			continue;
 		answer_failed(p->slot, p->request, reason, outcome == NODE_UNKNOWN);
 		forget_pending(p);
+	}
+}
+
+/* ---- notices about remote groups ---- */
+
+static void
+take_verdict(const NodeNotice *notice)
+{
+	PendingKey	key = pending_key(notice->group, notice->txn, notice->entry_kind, notice->entry_flags);
+	Pending    *p = hash_search(pending, &key, HASH_FIND, NULL);
+	VerdictKind kind = notice->verdict.kind;
+
+	if (notice->entry_kind != ENTRY_CHUNK)
+		end_waiting(notice->group, notice->txn, notice->index);
+	if (p == NULL)
+		return;
+	if (kind == VERDICT_QUEUED)
+		begin_waiting(p, notice->index);
+	else if (kind == VERDICT_COMMIT && notice->entry_kind == ENTRY_TXN && !replicas_group_is_remote(notice->group))
+	{
+		/* This node has lost the log but not yet the rows. They must not be committed without a ledger row. */
+		answer_failed(p->slot, p->request, ND_COMPACTED, true);
+		forget_pending(p);
+	}
+	else
+		answer_verdict(p, kind == VERDICT_COMMIT || kind == VERDICT_NONE ? SLOT_GRANTED : SLOT_REFUSED, notice->index, 0, &notice->verdict, notice->group);
+}
+
+static void
+take_decision(Pending *p, const NodeNotice *notice)
+{
+	if (notice->verdict.kind == VERDICT_COMMIT)
+	{
+		answer_verdict(p, SLOT_GRANTED, 0, 0, &notice->verdict, 0);
+		return;
+	}
+	n_unexplained += p->until_tick == 0;
+	p->until_tick = tick + REASON_TICKS;
+	if (p->refusal.kind == VERDICT_NONE)
+		p->refusal_group = notice->group;
+	if (p->verdict.kind != VERDICT_NONE || p->refusal.kind != VERDICT_NONE || notice->timed_out)
+		answer_aborted(p);
+}
+
+static void
+take_refusal(Pending *p, const NodeNotice *notice)
+{
+	if (p->refusal.kind != VERDICT_NONE || notice->verdict.kind == VERDICT_DUPLICATE)
+		return;
+	p->refusal = notice->verdict;
+	p->refusal_group = notice->group;
+	if (p->until_tick != 0)
+		answer_aborted(p);
+}
+
+static void
+take_notice(void *ctx, const NodeNotice *notice)
+{
+	Pending    *several = find_several(notice->txn);
+
+	switch (notice->kind)
+	{
+		case NOTICE_VERDICT:
+			take_verdict(notice);
+			break;
+		case NOTICE_DECISION:
+			if (several != NULL)
+				take_decision(several, notice);
+			break;
+		case NOTICE_REFUSAL:
+			if (several != NULL)
+				take_refusal(several, notice);
+			break;
+		case NOTICE_WAIT_ENDED:
+			end_waiting(notice->group, notice->txn, PG_UINT64_MAX);
+			break;
+		case NOTICE_BLOCKING:
+			orphans_suspect(notice->group, notice->txn);
+			break;
 	}
 }
 

@@ -28,6 +28,8 @@
 #include "stop_event.h"
 #include "util/process_mode.h"
 #include "lock_first.h"
+#include "remote/remote.h"
+#include "replicas.h"
 #include "session/conflict.h"
 #include "session/portal.h"
 #include "submit.h"
@@ -304,7 +306,9 @@ attempt(Statement *s, int failures, NdGroupId group, uint64 behind, ErrorData *l
 			back_off(failures);
 		STOP_EVENT("before-retry");
 		/* With nodedb.read_consistency = local nobody else waits until what won is here. */
-		if (behind != 0)
+		if (behind != 0 && replicas_group_is_remote(group))
+			remote_require(group, behind);
+		else if (behind != 0)
 			wait_watermark(group, behind, nodedb_commit_timeout);
 		pg_atomic_fetch_add_u64(&nodedb_shared->retry_reservations, s->first_locks.count > 0);
 		/*

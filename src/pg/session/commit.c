@@ -13,9 +13,11 @@
  * 3. The ledger row stands in the same local transaction as the changes.
  * 4. A commit that carries a ticket never waits for a standby, and not for its WAL either, unless it also wrote local tables.
  * 5. A transaction is proposed again only after a verdict in the log, under a new id and with a new base.
+ * 6. A ticket has only the parts whose groups are ready here. Without such a part there is no ticket and no ledger row, and the backend commits at the verdict (commit_remote.c).
  */
 #include "commit_internal.h"
 #include "commit_chunks.h"
+#include "commit_remote.h"
 
 #include "adoption_state.h"
 #include "shared/lock_sessions.h"
@@ -24,7 +26,9 @@
 #include "database_workers.h"
 #include "databases.h"
 #include "ledger.h"
+#include "replicas.h"
 #include "request_buffer.h"
+#include "routes.h"
 #include "turnstile.h"
 #include "voided.h"
 #include "conflict.h"
@@ -61,7 +65,8 @@ static struct
 	bool		fence;			/* the newest request is a fence's */
 	bool		outcome_open;	/* a TXN or MARKER request was submitted and has no definite answer yet */
 	bool		granted;
-	uint64		ticket;
+	uint64		ticket;			/* 0: none of its groups is ready here */
+	bool		committing;		/* pre-commit has begun */
 	uint32		in_logs;		/* groups with in_log */
 	uint32		told_groups;	/* data groups that the id names which was told; 0: none was */
 	uint16		reserves;		/* RESERVE entries proposed, for their sequence number */
@@ -144,7 +149,7 @@ commit_txn_id(void)
 		if (in_group == NULL)
 			in_group = MemoryContextAllocZero(TopMemoryContext, nodedb_shared->max_groups * sizeof(InGroup));
 		for (NdGroupId g = 1; g < pg_atomic_read_u32(&nodedb_shared->n_groups); g++)
-			in_group[g].id_base = nodedb_watermark(g);
+			in_group[g].id_base = routes_known_index(g);
 		tx.counter = new_counter();
 		nodedb_my_slot()->counter = tx.counter;
 	}
@@ -321,7 +326,7 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 
 /*
  * For a RESERVE in the queue: how long the backend may sleep, or 0 if it has to give up. It waits like for any lock. Without the cluster's deadlock detector, which older members
- * lack, nodedb.commit_timeout ends the wait.
+ * lack, nodedb.commit_timeout ends the wait. So it does at commit in a partial cluster, where no node may see all reservations of a cycle (node/circle.c).
  */
 static long
 wait_in_queue(TimestampTz began)
@@ -331,7 +336,7 @@ wait_in_queue(TimestampTz began)
 	session_check_doomed();
 	lock_waiting_begin((LockWait) {.kind = LOCK_WAIT_RESERVATION, .alias = tx.counter, .mode = KEY_REL_EXCLUSIVE});
 	sleep_ms = lock_waiting_check();
-	if (lock_owner_policy() != LOCK_POLICY_NONE)
+	if (lock_owner_policy() != LOCK_POLICY_NONE && !(replicas_are_partial() && (tx.committing || replicas_group_is_remote(nodedb_my_slot()->group))))
 		return sleep_ms;
 	return Min(sleep_ms, TimestampDifferenceMilliseconds(GetCurrentTimestamp(), TimestampTzPlusMilliseconds(began, nodedb_commit_timeout)));
 }
@@ -390,6 +395,15 @@ commit_raise_failed(NdStatus reason)
 			 errhint("See nodedb.nodes and nodedb.groups. The node recovers automatically when a majority is reachable again. To wait longer, increase nodedb.commit_timeout.")));
 }
 
+/* The same, but names the data group if groups fail separately. */
+static void
+raise_failed_in(NdGroupId group, NdStatus reason)
+{
+	if (replicas_are_partial() && group > 1 && (reason == ND_NOLEADER || reason == ND_NOQUORUM))
+		routes_raise_unavailable(group);
+	commit_raise_failed(reason);
+}
+
 /* Answer of a request that is no TXN: true when it is in the log with verdict "commit". */
 static bool
 await_side_request(NdGroupId group)
@@ -399,7 +413,7 @@ await_side_request(NdGroupId group)
 
 	lock_waiting_end();
 	if (state == SLOT_FAILED)
-		commit_raise_failed(slot->failure);
+		raise_failed_in(group, slot->failure);
 	return state == SLOT_GRANTED;
 }
 
@@ -415,6 +429,8 @@ commit_base(NdGroupId group)
 {
 	uint64		turn = pg_atomic_read_u64(&nodedb_shared->turn);
 
+	if (replicas_group_is_remote(group))
+		return commit_remote_base(group);
 	if (turn < pg_atomic_read_u64(&nodedb_shared->tickets_end))
 	{
 		NodedbTicket *t = &nodedb_tickets[turn % TICKETS];
@@ -455,7 +471,10 @@ session_reserve(NdGroupId group, EntryKey *keys, uint32 n, bool queues)
 	}
 	in_group[group].owns = true;
 	index = nodedb_my_slot()->index;
-	wait_watermark(group, index, nodedb_commit_timeout);
+	if (replicas_group_is_remote(group))
+		commit_remote_reserved(group, index);
+	else
+		wait_watermark(group, index, nodedb_commit_timeout);
 	STOP_EVENT("reserved");
 	return true;
 }
@@ -540,9 +559,12 @@ abandon(void)
 		uint64		ticket = slot->ticket;
 		uint32		local = TICKET_LOCAL;
 
-		pg_atomic_compare_exchange_u32(&nodedb_tickets[ticket % TICKETS].owner, &local, TICKET_APPLIER);
-		pg_atomic_fetch_add_u64(&nodedb_shared->handed_over, !tx.fence);
-		database_workers_wake_next_applier();
+		if (ticket != 0)
+		{
+			pg_atomic_compare_exchange_u32(&nodedb_tickets[ticket % TICKETS].owner, &local, TICKET_APPLIER);
+			pg_atomic_fetch_add_u64(&nodedb_shared->handed_over, !tx.fence);
+			database_workers_wake_next_applier();
+		}
 		/* Else the guard would take the next transaction here for one that is about to commit. */
 		pg_atomic_write_u64(&slot->word, slot_word(tx.request, SLOT_IDLE));
 	}
@@ -635,7 +657,7 @@ void
 commit_refresh_id_base(NdGroupId group)
 {
 	if (tx.told_groups == 0)
-		in_group[group].id_base = in_group[group].first_base = nodedb_watermark(group);
+		in_group[group].id_base = in_group[group].first_base = routes_known_index(group);
 }
 
 uint64
@@ -837,13 +859,24 @@ propose_one(const TxnPart *part)
 	return commit_submit(ENTRY_TXN, part->group, &header, sent, body_len - sent);
 }
 
+/* The group of a proposal that has no majority, as far as this node knows, or 0. */
+static NdGroupId
+find_leaderless(const TxnPart *parts, uint32 n)
+{
+	for (uint32 i = 0; i < n; i++)
+		if (routes_lacks_leader(parts[i].group))
+			return parts[i].group;
+	return n == 1 && replicas_are_partial() ? parts[0].group : 0;
+}
+
 static void
-raise_unknown(void)
+raise_unknown(NdGroupId group)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN),
 			 errmsg("could not determine within %d ms whether the transaction was committed", nodedb_commit_timeout),
-			 errdetail("The transaction was proposed, but contact with a majority of the nodes was lost before they confirmed it."),
+			 group > 1 ? errdetail("The transaction was proposed, but contact with a majority of the replicas of data group %u was lost before they confirmed it.", group)
+			 : errdetail("The transaction was proposed, but contact with a majority of the nodes was lost before they confirmed it."),
 			 hint_outcome()));
 }
 
@@ -867,13 +900,15 @@ raise_refused(SlotState state, const TxnPart *parts, uint32 n)
 	bool		no_room = n > 1 && (reason == ND_BUSY || reason == ND_TOOBIG);
 
 	if (state == SLOT_FAILED && slot->outcome_unknown && !(no_room && settle(parts[0].group)))
-		raise_unknown();
+		raise_unknown(find_leaderless(parts, n));
 	close_outcome(state, parts, n);
+	if (state == SLOT_REFUSED && slot->verdict.kind == VERDICT_ABORT_ELSEWHERE && routes_lacks_leader(slot->verdict_group))
+		routes_raise_unavailable(slot->verdict_group);
 	if (state == SLOT_REFUSED)
 		conflict_raise_refused(&slot->verdict, n > 1 ? slot->verdict_group : parts[0].group);
 	if (no_room)
 		raise_no_room(reason);
-	commit_raise_failed(reason);
+	raise_failed_in(find_leaderless(parts, n), reason);
 }
 
 /* A schema change would lose its reservation, and a client may ask for the outcome of an id that it was told. */
@@ -882,6 +917,8 @@ may_propose_again(const TxnPart *parts, uint32 n)
 {
 	NodedbSlot *slot = nodedb_my_slot();
 
+	if (slot->verdict.kind == VERDICT_ABORT_CONFLICT && commit_remote_base_is_final(slot->verdict_group))
+		return false;
 	return !slot->lost_early && tx.told_groups == 0 && !writeset_has_utility() && commit_tables_refused(parts, n, &slot->verdict);
 }
 
@@ -890,8 +927,12 @@ propose(TxnPart **parts, uint32 *n)
 {
 	for (int proposals = 1;; proposals++)
 	{
-		SlotState	state = *n == 1 ? propose_one(*parts) : commit_several(parts, n);
+		SlotState	state;
 
+		if (*n > 1)
+			commit_several_check(parts, n);
+		commit_remote_prepare(*parts, *n);
+		state = *n == 1 ? propose_one(*parts) : commit_several(parts, n);
 		if (state != SLOT_REFUSED || proposals == PROPOSALS_MAX || !may_propose_again(*parts, *n))
 			return state;
 		close_outcome(state, *parts, *n);
@@ -920,6 +961,43 @@ commit_without_entry(void)
 	notify_wait(NOTIFY_ALONE);
 }
 
+static void
+insert_ledger_rows(const TxnPart *parts, uint32 n)
+{
+	if (n == 1)
+	{
+		tx.index = nodedb_my_slot()->index;
+		ledger_insert(parts[0].group, tx.index);
+	}
+	else
+	{
+		ledger_insert_tickets(tx.ticket, 1);
+		tx.index = ticket_part(&nodedb_tickets[tx.ticket % TICKETS], 0)->index;
+	}
+}
+
+static void
+await_turn(void)
+{
+	while (!turnstile_wait(tx.ticket, 1, 1000, wait_events[WAIT_COMMIT_TURN]))
+	{
+		if (nodedb_my_slot()->demoted_request == tx.request)
+			ereport(ERROR,
+					(errcode(ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN),
+					 errmsg("transaction was interrupted by replicated changes while waiting to commit on this node"),
+					 errdetail("The cluster has accepted the transaction, and this node will apply it from the replicated log."),
+					 hint_outcome()));
+		check_applying();
+		CHECK_FOR_INTERRUPTS();
+	}
+	/* Decided while it waited: the applier has its ticket now, and passes over it. */
+	if (voided_name_ticket(tx.ticket))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("transaction has no effect because most nodes cannot apply it"),
+				 errhint("Compare this node's functions, libraries and node-local objects with those of the other nodes.")));
+}
+
 void
 commit_pre_commit(void)
 {
@@ -943,6 +1021,9 @@ commit_pre_commit(void)
 
 	slot = nodedb_my_slot();
 	old = MemoryContextSwitchTo(TopTransactionContext);
+	tx.committing = true;
+	/* Only group 1 reaches every node, and is sure to give this backend a turn. */
+	parts_include_default(replicas_are_partial() && (commit_action_is_set() || notify_is_pending()));
 	parts = parts_make(&n);
 	if (!writeset_has_ops() && !reads_from_several(parts, n))
 	{
@@ -971,38 +1052,16 @@ commit_pre_commit(void)
 	tx.cancel_held = true;
 	for (uint32 i = 0; i < n; i++)
 		leave_log(parts[i].group);
-	if (n == 1)
-	{
-		ledger_insert(parts[0].group, slot->index);
-		tx.index = slot->index;
-	}
-	else
-	{
-		ledger_insert_tickets(tx.ticket, 1);
-		tx.index = ticket_part(&nodedb_tickets[tx.ticket % TICKETS], 0)->index;
-	}
+	commit_remote_granted(parts, n, slot->index);
+	if (tx.ticket != 0)
+		insert_ledger_rows(parts, n);
 	tx.sync_commit = synchronous_commit;
 	tx.sync_saved = true;
 	synchronous_commit = tx.local_write ? SYNCHRONOUS_COMMIT_LOCAL_FLUSH : SYNCHRONOUS_COMMIT_OFF;
 
 	STOP_EVENT("before-turn");
-	while (!turnstile_wait(tx.ticket, 1, 1000, wait_events[WAIT_COMMIT_TURN]))
-	{
-		if (slot->demoted_request == tx.request)
-			ereport(ERROR,
-					(errcode(ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN),
-					 errmsg("transaction was interrupted by replicated changes while waiting to commit on this node"),
-					 errdetail("The cluster has accepted the transaction, and this node will apply it from the replicated log."),
-					 hint_outcome()));
-		check_applying();
-		CHECK_FOR_INTERRUPTS();
-	}
-	/* Decided while it waited: the applier has its ticket now, and passes over it. */
-	if (voided_name_ticket(tx.ticket))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("transaction has no effect because most nodes cannot apply it"),
-				 errhint("Compare this node's functions, libraries and node-local objects with those of the other nodes.")));
+	if (tx.ticket != 0)
+		await_turn();
 	notify_in_turn();
 	tx.awaited = commit_action_run();
 	STOP_EVENT("in-turn");
@@ -1020,6 +1079,8 @@ end_of_transaction(void)
 	request_buffer_end_transaction();
 	commit_action_forget();
 	commit_tables_forget();
+	commit_remote_forget();
+	parts_include_default(false);
 	if (tx.counter != 0)
 		nodedb_my_slot()->counter = 0;	/* nobody works on this id any more (raft_worker/orphans.c) */
 	memset(&tx, 0, sizeof(tx));
@@ -1035,13 +1096,15 @@ commit_done(void)
 		STOP_EVENT("before-advance");
 		tx.outcome_open = false;
 		pg_atomic_fetch_add_u64(&nodedb_shared->commits_local, 1);
-		nodedb_advance(tx.ticket, 1);
+		if (tx.ticket != 0)
+			nodedb_advance(tx.ticket, 1);
 		pg_atomic_write_u64(&slot->word, slot_word(tx.request, SLOT_IDLE));
 		if (tx.cancel_held)
 		{
 			RESUME_CANCEL_INTERRUPTS();
 			QueryCancelPending = false; /* it was for this transaction, which is committed */
 		}
+		commit_remote_done(commit_txn_id());
 		/* Group 1's part shows when all others do: nodes apply them in one local transaction. */
 		if ((tx.schema_change || tx.awaited) && nodedb_schema_wait > 0 && !wait_shown(1, tx.index, nodedb_schema_wait))
 			ereport(NOTICE,

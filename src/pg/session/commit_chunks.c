@@ -19,12 +19,14 @@
  */
 #include "commit_chunks.h"
 #include "commit_internal.h"
+#include "commit_remote.h"
 
 #include "bulk.h"
 #include "capture/writeset_internal.h"
 #include "core/wire/chunk.h"
 #include "databases.h"
 #include "placement.h"
+#include "replicas.h"
 #include "shared/early_chunks.h"
 #include "util/apply_bugs.h"
 #include "wait.h"
@@ -238,6 +240,12 @@ static void send_early_chunk(Size len)
 {
 	NdGroupId group = find_only_group();
 
+	/* The other nodes' bulk appliers would wait for the locks of this transaction's own branches. */
+	if (replicas_group_is_remote(group) || commit_remote_has_branches())
+	{
+		abandon_early_chunks();
+		return;
+	}
 	/* Older members do not know early chunks. */
 	if (early.counter == 0 && group != 0 && databases_are_supported() &&
 		nodedb_shared->n_members > 1)

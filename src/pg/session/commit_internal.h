@@ -45,7 +45,9 @@ extern void commit_tables_forget(void);
 
 /* ---- commit_several.c ---- */
 
-/* The way of a transaction over several groups, as far as the answer to its request. May escalate the parts' keys. */
+/* Raises an error if the request would be too large. May escalate the parts' keys, which makes the parts again. */
+extern void commit_several_check(TxnPart **parts, uint32 *n);
+/* The way of a transaction over several groups, as far as the answer to its request. */
 extern SlotState commit_several(TxnPart **parts, uint32 *n);
 /* The REQUEST of a fence: a part without keys in every data group. */
 extern void commit_several_fence(TxnId id, NdBuf *request);

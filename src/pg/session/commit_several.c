@@ -19,6 +19,7 @@
 #include "bulk.h"
 #include "notify.h"
 #include "placement.h"
+#include "routes.h"
 #include "voided.h"
 #include "wait.h"
 
@@ -119,8 +120,8 @@ key_bytes(const TxnPart *parts, uint32 n)
 	return keys * ENTRY_KEY_BYTES;
 }
 
-static void
-check_parts(TxnPart **parts, uint32 *n)
+void
+commit_several_check(TxnPart **parts, uint32 *n)
 {
 	if (*n > ENTRY_GROUPS_MAX)
 		raise_too_large(psprintf("The transaction uses %u data groups, but the limit is %u.", *n, ENTRY_GROUPS_MAX));
@@ -186,7 +187,7 @@ commit_several_fence(TxnId id, NdBuf *request)
 	for (uint32 i = 0; i < n; i++)
 	{
 		nd_buf_init(&entries[i]);
-		if (entry_encode_txn(&entries[i], 0, id, nodedb_watermark(i + 1), NULL, 0, 0, NULL, 0, NULL, 0) != ND_OK)
+		if (entry_encode_txn(&entries[i], 0, id, routes_known_index(i + 1), NULL, 0, 0, NULL, 0, NULL, 0) != ND_OK)
 			entries[i].failed = true;
 		encoded[i] = (SeqPart) {.group = i + 1, .entry = entries[i].data, .len = (uint32) entries[i].len};
 		request->failed |= entries[i].failed;
@@ -204,7 +205,6 @@ commit_several(TxnPart **parts, uint32 *n)
 	Outgoing   *out;
 	NdBuf		request;
 
-	check_parts(parts, n);
 	for (uint32 i = 0; i < *n; i++)
 		if ((*parts)[i].n_reads > 0)
 			(void) commit_read_base((*parts)[i].group);

@@ -16,6 +16,7 @@
 #include "capture/readset.h"
 #include "capture/writeset.h"
 #include "capture/writeset_internal.h"
+#include "replicas.h"
 
 #include "access/genam.h"
 #include "access/heapam.h"
@@ -73,6 +74,9 @@ find_index(Relation rel, const KeySource *source, uint64 hash, Datum *values, bo
 	ItemPointerData tid = source->tid;
 	Oid			found = InvalidOid;
 
+	/* The tuple ID is the branch's, and the branch has rolled back. */
+	if (replicas_table_is_remote(rel))
+		return InvalidOid;
 	for (int i = 0; i < VERSIONS_MAX && !OidIsValid(found) && ItemPointerIsValid(&tid); i++)
 	{
 		HeapTupleData tuple;
@@ -224,7 +228,9 @@ detail_conflict(const Verdict *v, NdGroupId group, const Subject *subject)
 {
 	const char *node = v->by_txn.node != 0 ? node_name(v->by_txn.node) : "?";
 
-	if (subject->text == NULL)
+	if (v->by_index == 0)
+		errdetail("Another transaction changed or locked the same row, unique value or table in group %u first.", group);
+	else if (subject->text == NULL)
 		errdetail("Entry " UINT64_FORMAT " of group %u, from node \"%s\", changed or locked the same row, unique value or table first, or changed what was read.",
 				  v->by_index, group, node);
 	else if (subject->read)
@@ -236,6 +242,11 @@ detail_conflict(const Verdict *v, NdGroupId group, const Subject *subject)
 static void
 detail_reserved(const Verdict *v, NdGroupId group, const Subject *subject)
 {
+	if (v->by_index == 0)
+	{
+		errdetail("Another transaction has reserved an object in group %u that this transaction changed or locked.", group);
+		return;
+	}
 	errdetail("Entry " UINT64_FORMAT " of group %u, from node \"%s\", has reserved %s until its transaction ends.", v->by_index, group,
 			  v->by_txn.node != 0 ? node_name(v->by_txn.node) : "?", subject->text != NULL ? subject->text : "an object that this transaction changed or locked");
 }

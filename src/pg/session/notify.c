@@ -27,8 +27,8 @@
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
 
-/* Includes LISTEN and UNLISTEN. PostgreSQL reveals this only through an error at PREPARE. */
-static bool has_notifications(void)
+/* PostgreSQL reveals this only through an error at PREPARE. */
+bool notify_is_pending(void)
 {
 	MemoryContext context = CurrentMemoryContext;
 	volatile bool found = false;
@@ -70,7 +70,7 @@ void notify_in_turn(void)
 void notify_wait(NotifyWay way)
 {
 	sends = false;
-	if (!has_notifications())
+	if (!notify_is_pending())
 		return;
 	check_queue();
 	sends = way == NOTIFY_IN_TURN;

@@ -17,4 +17,7 @@ extern void notify_wait(NotifyWay way);
 /* Call in the commit's turn, so that local listeners get earlier notifications first. */
 extern void notify_in_turn(void);
 
+/* Whether the transaction has run NOTIFY, LISTEN or UNLISTEN. */
+extern bool notify_is_pending(void);
+
 #endif

@@ -22,6 +22,8 @@
 #include "capture/parts.h"
 #include "databases.h"
 #include "ledger.h"
+#include "remote/remote.h"
+#include "replicas.h"
 #include "voided.h"
 #include "wait.h"
 
@@ -130,7 +132,8 @@ ask_group(TxnId id, NdGroupId group, uint64 base)
 	for (;;)
 	{
 		if (!commit_ask_outcome(id, group, base, &v))
-			raise_later("could not reach a majority of the cluster's nodes");
+			raise_later(group > 1 && replicas_are_partial() ? psprintf("could not reach a majority of the replicas of data group %u", group)
+						: "could not reach a majority of the cluster's nodes");
 		if (v.by_index == 0 || v.first != VERDICT_PREPARED)
 			break;
 		if (GetCurrentTimestamp() >= end)
@@ -146,6 +149,11 @@ ask_group(TxnId id, NdGroupId group, uint64 base)
 		return OUTCOME_NOT_HERE;
 	if (v.first != VERDICT_COMMIT)
 		return OUTCOME_ABORTED;
+	if (replicas_group_is_remote(group))
+	{
+		remote_note_commit(group, v.by_index);
+		return OUTCOME_COMMITTED;
+	}
 	/* Most nodes could not apply it, or what it was built on. That this was decided is known when this node has passed it. */
 	wait_watermark(group, v.by_index, nodedb_commit_timeout);
 	return voided_count() > 0 && was_skipped(group, v.by_index) ? OUTCOME_ABORTED : OUTCOME_COMMITTED;

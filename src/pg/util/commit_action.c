@@ -18,6 +18,11 @@ void commit_action_set(void (*what)(void *arg), void *arg, bool awaited)
 	action.awaited = awaited;
 }
 
+bool commit_action_is_set(void)
+{
+	return action.what != NULL;
+}
+
 bool commit_action_run(void)
 {
 	if (action.what == NULL)

@@ -16,6 +16,8 @@
  */
 extern void commit_action_set(void (*what)(void *arg), void *arg, bool awaited);
 
+extern bool commit_action_is_set(void);
+
 /* Run the action, if any, and return its `awaited` flag. Called from session/commit.c. */
 extern bool commit_action_run(void);
 extern void commit_action_forget(void); /* at the transaction's end */
