@@ -4,6 +4,7 @@
  * While the committed record differs from the host's values, the node sends them to the leader of
  * group 0, which changes the configuration. A request has these bytes:
  *   u8 format (1)  u8 type ('M')  u32 incarnation  32 bytes key  64 bytes zone, padded with zeros
+ *   and one more byte (1) if the node keeps all data, which needs member format 4
  *
  * Invariants:
  * 1. A node changes only its own record. The sender is the node that the transport names.
@@ -23,6 +24,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "replicas_internal.h"
 
 #define REQUEST_FORMAT 1
 #define REQUEST_TYPE 0x4d /* "M"; distinct from the types in operate.c, address.c and change.c */
@@ -47,14 +49,19 @@ bool node_set_zone(Node *n, const char *zone)
 	return true;
 }
 
+void node_set_keep_all_data(Node *n, bool keep)
+{
+	n->attributes.keep_all_data = keep;
+}
+
 const char *node_preferred_zone(const Node *n)
 {
 	return n->meta.preferred_zone;
 }
 
 /* Put the node's record from c, with the given attributes, in *m. Returns true if that differs. */
-static bool updated_member(const RaftConfiguration *c, NdNodeId node, const NodeAttributes *wanted,
-						   WireMember *m)
+static bool updated_member(const Node *n, const RaftConfiguration *c, NdNodeId node,
+						   const NodeAttributes *wanted, WireMember *m)
 {
 	const RaftMember *found = raft_configuration_find(c, node);
 	bool changed = false;
@@ -75,6 +82,13 @@ static bool updated_member(const RaftConfiguration *c, NdNodeId node, const Node
 		memcpy(m->zone, wanted->zone, sizeof(m->zone));
 		changed = true;
 	}
+	if (m->keep_all_data != wanted->keep_all_data && !m->witness &&
+		text_bytes + strlen(m->zone) <= WIRE_MEMBER_TEXT_MAX &&
+		node_format(n, WIRE_FORMAT_MEMBER) >= WIRE_MEMBER_FORMAT_KEEP_ALL)
+	{
+		m->keep_all_data = wanted->keep_all_data;
+		changed = true;
+	}
 	return changed;
 }
 
@@ -84,7 +98,7 @@ static void write_attributes(Node *n, NdNodeId node, const NodeAttributes *wante
 	WireMember m;
 
 	if (g->leads && node__ready(g) && node_has_attributes(n) &&
-		updated_member(raft_configuration(g->raft), node, wanted, &m))
+		updated_member(n, raft_configuration(g->raft), node, wanted, &m))
 		(void) node__put_member(n, &m);
 }
 
@@ -103,6 +117,7 @@ bool node__take_attributes(Node *n, NdNodeId from, const WireProposal *p)
 	incarnation = nd_read_u32(&r);
 	key = nd_read_bytes(&r, WIRE_KEY_BYTES);
 	zone = nd_read_bytes(&r, ND_ZONE_MAX);
+	wanted.keep_all_data = nd_reader_left(&r) > 0 && nd_read_u8(&r) != 0;
 	if (r.failed || nd_reader_left(&r) > 0 || memchr(zone, '\0', ND_ZONE_MAX) == NULL ||
 		peer == NULL || incarnation < peer->incarnation)
 		return true;
@@ -122,6 +137,8 @@ static void send_attributes(Node *n, const WireMember *m)
 	nd_buf_u32(&buf, n->config.incarnation);
 	nd_buf_bytes(&buf, m->key.bytes, WIRE_KEY_BYTES);
 	nd_buf_bytes(&buf, m->zone, ND_ZONE_MAX);
+	if (m->keep_all_data)
+		nd_buf_u8(&buf, 1);
 	if (!buf.failed)
 	{
 		WireProposal item = {.group = ND_GROUP_META, .entry = buf.data, .len = buf.len};
@@ -137,7 +154,7 @@ void node__attribute_ticks(Node *n)
 	WireMember m;
 
 	if (n->tick < n->attributes.request_tick || !node_has_attributes(n) || !node__ready(g) ||
-		!updated_member(&n->goal, n->config.self, &n->attributes, &m))
+		!updated_member(n, &n->goal, n->config.self, &n->attributes, &m))
 		return;
 	n->attributes.request_tick = n->tick + n->config.election_ticks;
 	node__wake(g);

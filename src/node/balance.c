@@ -18,6 +18,7 @@
 #include "node_internal.h"
 #include "serving_reason.h"
 #include "zones.h"
+#include "replicas_internal.h"
 
 #define EVERY 2					/* election timeouts between two moves; a transfer is given up after one */
 #define SETTLED 4				/* election timeouts for which a node must have been connected */
@@ -91,16 +92,17 @@ static uint32_t order_of(const NodeGroup *g, NdNodeId out[RAFT_MEMBERS_MAX])
 	static const LeaderTier zone_first[] = {TIER_PREFERRED_ZONE, TIER_OTHER, TIER_WITNESS};
 	static const LeaderTier zone_last[] = {TIER_OTHER, TIER_PREFERRED_ZONE, TIER_WITNESS};
 	const LeaderTier *tiers = count_leaders(g->node, TIER_PREFERRED_ZONE) > 0 ? zone_first : zone_last;
-	const RaftConfiguration *c = raft_configuration(g->raft);
+	NdNodeId	voters[RAFT_MEMBERS_MAX];
+	uint32_t	n_voters = node__group_voters(g, voters);
 	uint32_t	n = 0;
 
 	for (int t = 0; t <= TIER_WITNESS; t++)
 	{
 		uint32_t	first = n;
 
-		for (uint32_t i = 0; i < c->n; i++)
-			if (c->members[i].role == RAFT_VOTER && tier_of(g->node, c->members[i].node) == tiers[t])
-				out[n++] = c->members[i].node;
+		for (uint32_t i = 0; i < n_voters; i++)
+			if (tier_of(g->node, voters[i]) == tiers[t])
+				out[n++] = voters[i];
 		permute(out + first, n - first, g->id);
 	}
 	return n;
@@ -143,7 +145,7 @@ static bool can_take_over(NodeGroup *g, NdNodeId node)
 	RaftStatus *s = &n->scratch_status;
 	const NodePeer *p = node__peer(n, node);
 
-	if (p == NULL || !node__connected(n, node) || p->no_space || n->tick - p->up_tick < SETTLED * n->config.election_ticks)
+	if (p == NULL || !node__connected(n, node) || p->no_space || !node__has_ready_replica(g, node) || n->tick - p->up_tick < SETTLED * n->config.election_ticks)
 		return false;
 	raft_status(g->raft, s);
 	if (!s->term_committed || c->joint || c->index > s->commit)
@@ -182,9 +184,10 @@ bool node__is_balanced(const Node *n)
 	{
 		const NodeGroup *g = n->groups[i];
 		NdNodeId	order[RAFT_MEMBERS_MAX];
-		NdNodeId	first = order_of(g, order) > 0 ? order[0] : g->leader;
+		NdNodeId	leader = node__group_leader(g);
+		NdNodeId	first = order_of(g, order) > 0 ? order[0] : leader;
 
-		if (g->leader == 0 || (may_lead(n, first) && g->leader != first))
+		if (leader == 0 || (may_lead(n, first) && node__has_ready_replica(g, first) && leader != first))
 			return false;
 	}
 	return true;

@@ -30,6 +30,7 @@
 
 #include "node_internal.h"
 #include "witness.h"
+#include "replicas_internal.h"
 
 #define WISH_FORMAT 1
 #define WISH_CHANGE 0x43   /* "C"; distinct from the types in operate.c and address.c */
@@ -158,12 +159,28 @@ static NdStatus member_change_status(const Node *n, NodeChange *c)
 	return ND_INVALID;
 }
 
+static NdStatus placed_leader_status(const NodeGroup *g, NodeChange *c)
+{
+	const PlacedReplica *r = placement_find(node__placement(g), c->node);
+
+	if (raft_configuration_find(&g->node->goal, c->node) == NULL)
+		return ND_NOTFOUND;
+	if (node__group_leader(g) == c->node)
+		return ND_OK;
+	if (r != NULL && r->votes && (r->stage == PLACED_HELD || r->stage == PLACED_LEAVING))
+		return ND_BUSY;
+	snprintf(c->why, sizeof(c->why), "node %u is not a voter in that group", c->node);
+	return ND_INVALID;
+}
+
 static NdStatus leader_change_status(const Node *n, NodeChange *c)
 {
 	const NodeGroup *g = node__group(n, c->number);
 	const RaftMember *m =
 		g != NULL ? raft_configuration_find(raft_configuration(g->raft), c->node) : NULL;
 
+	if (g != NULL && node__placement(g) != NULL)
+		return placed_leader_status(g, c);
 	if (m == NULL)
 		return ND_NOTFOUND;
 	if (node__is_witness(n, c->node))
@@ -210,7 +227,7 @@ static NdStatus change_status(const Node *n, NodeChange *c)
 		case NODE_CHANGE_FACTOR:
 		case NODE_CHANGE_MOVE:
 		case NODE_CHANGE_REBALANCE:
-			return ND_VERSION;
+			return node__placement_change_status(n, c);
 	}
 	return ND_INVALID;
 }
@@ -285,6 +302,8 @@ static void attempt_change(Node *n, NodeChange *c)
 	node__wake(meta);
 	if (c->kind == NODE_CHANGE_VOTERS || c->kind == NODE_CHANGE_PREFERRED_ZONE)
 		write_meta(n, c);
+	else if (c->kind >= NODE_CHANGE_FACTOR)
+		node__write_placement_change(n, c);
 	else if (c->kind == NODE_CHANGE_TOKEN)
 	{
 		memcpy(n->token_hash, c->token_hash, sizeof(n->token_hash));
@@ -362,7 +381,9 @@ NdStatus node_change(Node *n, NodeChange *c)
 		status = ND_BUSY;
 	if (status != ND_BUSY || n->tick < c->again_tick)
 		return status;
-	c->again_tick = n->tick + n->config.election_ticks;
+	/* While replicas move, the leader of group 0 is often busy with another record. */
+	c->again_tick = n->tick + (c->kind >= NODE_CHANGE_FACTOR ? n->config.heartbeat_ticks
+															 : n->config.election_ticks);
 	c->why[0] = '\0';
 	attempt_change(n, c);
 	send_change_request(n, c); /* sends nothing if this node is the leader */

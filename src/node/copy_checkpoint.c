@@ -12,6 +12,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "replicas_internal.h"
 
 #define MAGIC UINT32_C(0x44534e4e) /* "NNSD" */
 
@@ -111,6 +112,9 @@ static NdStatus retention_status(NodeGroup *g, uint64_t wants)
 	uint32_t heard = 0;
 	NdStatus status = ND_OK;
 
+	/* If a placed group's entries are gone after all, only that group's rows are loaded again. */
+	if (node__placement(g) != NULL)
+		return ND_OK;
 	for (uint32_t i = 0; i < n->goal.n; i++)
 	{
 		NdNodeId id = n->goal.members[i].node;
@@ -173,6 +177,27 @@ static NdStatus build_seed(NodeGroup *g, Parts *p, NdBuf *state)
 	return status;
 }
 
+/* A donor without the group's rows or log gives a seed at index 0, which changes no log. */
+static bool gives_empty_seed(const NodeGroup *g)
+{
+	return node__rows_state(g) == REPLICA_ABSENT || node__is_remote(g) || node__rows_are_behind(g);
+}
+
+static NdStatus build_empty_seed(NodeGroup *g, Parts *p, NdBuf *state)
+{
+	Certifier *empty;
+	NdStatus status = certifier_create(node__certifier_limits(g->node), &empty);
+
+	if (status != ND_OK)
+		return status;
+	status = certifier_save(empty, state);
+	certifier_destroy(empty);
+	p->seed.group = g->id;
+	p->state = state->data;
+	p->state_len = state->len;
+	return state->failed ? ND_NOMEM : status;
+}
+
 NdStatus node_copy_checkpoint(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *out)
 {
 	NodeGroup *g = node__group(n, group);
@@ -185,13 +210,14 @@ NdStatus node_copy_checkpoint(Node *n, NdGroupId group, uint64_t *fresh, NdBuf *
 		return ND_NOTFOUND;
 	if (n->failed != ND_OK || g->stopped != NULL)
 		return ND_FROZEN;
-	if (!node__ready(g) || node__installing(g) || !checkpoint_is_fresh(g, fresh))
+	if (!node__ready(g) || node__installing(g) ||
+		(!gives_empty_seed(g) && !checkpoint_is_fresh(g, fresh)))
 		return ND_BUSY;
 	p = nd_zalloc(sizeof(*p));
 	if (p == NULL)
 		return ND_NOMEM;
 	nd_buf_init(&state);
-	status = build_seed(g, p, &state);
+	status = gives_empty_seed(g) ? build_empty_seed(g, p, &state) : build_seed(g, p, &state);
 	if (status == ND_OK && !encode_seed(p, out))
 	{
 		out->failed = false;
@@ -229,6 +255,18 @@ static NdStatus request_retention(NodeGroup *g, uint64_t wants)
 	return status;
 }
 
+/* The copy replaces this node's rows, so it must wait while no other node has them. */
+static NdStatus status_without_rows(NodeGroup *g)
+{
+	(void) request_retention(g, 0);
+	if (node__rows_state(g) != REPLICA_READY || !node__is_placed(g, g->node->config.self) ||
+		node__has_other_ready_replica(g))
+		return ND_OK;
+	if (g->alarm == NULL)
+		node__alarm(g, "this node needs a node copy, but has the only ready replica of this group");
+	return ND_BUSY;
+}
+
 NdStatus node_hold(Node *n, const NodeCopyCheckpoint *seeds, uint32_t n_seeds)
 {
 	NdStatus status = n->failed;
@@ -244,7 +282,8 @@ NdStatus node_hold(Node *n, const NodeCopyCheckpoint *seeds, uint32_t n_seeds)
 			if (seeds[k].group == g->id)
 				wants = seeds[k].index + 1;
 		found += wants > 0;
-		one = request_retention(g, wants);
+		one = wants == 1 && node__placement(g) != NULL ? status_without_rows(g)
+													   : request_retention(g, wants);
 		/* A has not created this group, so its tables lack the group's entries. */
 		if (n_seeds > 0 && g->certifier != NULL && wants == 0)
 			one = ND_COMPACTED;
@@ -277,8 +316,10 @@ static NdStatus install_seed(Store *s, const Parts *p)
 
 	if (status == ND_OK && store_first_index(s, seed->group) == 0)
 		status = store_create_group(s, seed->group, nobody);
-	if (status != ND_OK || store_first_index(s, seed->group) > seed->index + 1)
-		; /* The log already starts after the seed: a crash brought removed seeds back. */
+	/* The seed may be empty, or a crash may have brought back one that the log has passed. */
+	if (status != ND_OK || (seed->checkpoint == 0 && p->configuration.n == 0) ||
+		store_first_index(s, seed->group) > seed->index + 1)
+		;
 	else if (store_last_index(s, seed->group) >= seed->index &&
 			 store_term(s, seed->group, seed->index) == seed->term && !MUTANT(NODE_PLANT_OVER))
 		status = store_checkpoint(s, seed->group, seed->checkpoint, p->state, p->state_len);

@@ -11,13 +11,14 @@
  * 4. No delivery from the moment when the host may replace its tables by a snapshot's until the log and the certifier are the snapshot's too.
  * 5. Group 0 has no certifier and no checkpoint: it is never truncated, and read anew from its start. The sequencer group has its state in place of a certifier and
  *    no tables: its checkpoint may be stored as soon as its index is delivered. The same holds for every group on a witness (witness.h).
- * 6. An OUTCOME that commits waits, held, until every other group of the transaction stands at its own here; one that is not made yet (grow.c) does not; then all are delivered by one
+ * 6. An OUTCOME that commits waits, held, until every other group of the transaction stands at its own here; one that is not made yet (grow.c) does not, and one without rows here is left out (replicas.c); then all are delivered by one
  *    call. Outcomes stand in the order of decisions everywhere, so of those that wait the lowest is never waited for in vain.
  */
 #include <stdio.h>
 
 #include "../core/certifier/checkpoint.h"
 #include "donors.h"
+#include "replicas_internal.h"
 
 #define DELIVER_BATCH 32
 #define DELIVER_BATCH_BYTES (1u << 20)
@@ -60,7 +61,8 @@ NdStatus node__restore_state(NodeGroup *g, char *error, size_t error_len)
 	else if (status == ND_NOTFOUND)
 		status = restore_state(g, NULL, 0);
 	nd_buf_free(&buf);
-	if (status == ND_OK && g->applied_start < g->checkpoint && (g->certifier == NULL || g->node->config.witness || g->applied_start >= certifier_last_commit(g->certifier)))
+	if (status == ND_OK && g->applied_start < g->checkpoint && (g->certifier == NULL || g->node->config.witness || g->applied_start >= certifier_last_commit(g->certifier) ||
+																	node__tolerate_old_tables(g)))
 		g->applied_start = g->applied_durable = g->checkpoint;
 	if (status == ND_OK && (g->checkpoint > g->applied_start || g->cut > g->checkpoint + 1))
 		status = ND_DAMAGED;
@@ -232,6 +234,8 @@ static NdStatus judge(NodeGroup *g, const RaftEntry *e, NodeDelivery *d)
 		}
 		if (e->kind == RAFT_ENTRY_DATA && e->payload != NULL && dispute_is_report(e->payload->data, e->payload->len))
 			return node__disputes_entry(n, e);
+		if (e->kind == RAFT_ENTRY_DATA && e->payload != NULL && placement_is_record(e->payload->data, e->payload->len))
+			return node__take_placement(n, e);
 		return e->kind == RAFT_ENTRY_DATA ? node__take_meta(n, e) : ND_OK;
 	}
 	if (g->id == ND_GROUP_SEQUENCER)
@@ -317,7 +321,7 @@ static void pass(NodeGroup *g)
 	for (uint32_t i = 0; i < n_granted; i++)
 		tell_granted(g, granted[i]);
 	node__activate(g);
-	if (g->id == ND_GROUP_SEQUENCER || (g->certifier != NULL && g->node->config.witness))
+	if (g->id == ND_GROUP_SEQUENCER || (g->certifier != NULL && g->node->config.witness) || (node__needs_no_entries(g) && g->delivered > g->applied_durable))
 		g->applied_durable = g->delivered;
 	if (g->id != ND_GROUP_META && g->delivered % g->node->config.checkpoint_every == 0)
 		at_checkpoint(g);
@@ -329,7 +333,7 @@ static NdStatus deliver_one(NodeGroup *g, const RaftEntry *e)
 	NodePart	parts[ENTRY_GROUPS_MAX];
 	NodeDelivery d = {
 		.group = g->id, .index = e->index, .term = e->term, .kind = e->kind,
-		.replayed = e->index <= g->applied_start || (g->certifier != NULL && n->config.witness),
+		.replayed = e->index <= g->applied_start || (g->certifier != NULL && n->config.witness) || node__rows_state(g) == REPLICA_ABSENT,
 	};
 	NdStatus	status = store_position(n->store, g->id, e->index, &d.position);
 
@@ -353,9 +357,14 @@ static NdStatus deliver_one(NodeGroup *g, const RaftEntry *e)
 		return ND_BUSY;
 	if (d.has_header && d.header.kind == ENTRY_OUTCOME && d.verdict.kind != VERDICT_REPEATED && d.local)
 		node__outcome(n, d.header.txn);
+	if (d.has_header && d.header.kind == ENTRY_TXN && d.verdict.kind == VERDICT_COMMIT && !d.replayed)
+		node__note_ticket(g, d.index);
 	for (uint32_t i = 0; i < d.n_parts; i++)
+	{
+		node__note_ticket(node__group(n, parts[i].group), parts[i].index);
 		if (parts[i].group != g->id)
 			pass(node__group(n, parts[i].group));
+	}
 	g->held_position = d.position;
 	pass(g);
 	node__locks_delivered(g, &d);
@@ -369,7 +378,7 @@ bool node__deliver(NodeGroup *g)
 	uint32_t	count = 0;
 	NdStatus	status = ND_OK;
 
-	if (g->stuck_tick > n->tick || node__installing(g))
+	if (g->stuck_tick > n->tick || node__installing(g) || node__holds_delivery(g))
 		return false;
 	if (g->delivered < limit)
 		limit = node__cleared(g, limit);

@@ -42,6 +42,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "replicas_internal.h"
 
 #define MAGIC UINT32_C(0x5453504e) /* "NPST" */
 #define VERSION 1
@@ -277,6 +278,9 @@ static bool stop_if_rolled_back(Node *n, NdNodeId from, const uint64_t *numbers)
 	uint64_t last = g != NULL ? store_last_index(n->store, g->id) : 0;
 	uint64_t term = g != NULL ? g->hard.term : 0;
 
+	/* A node that loses a replica empties its log, but keeps the term. */
+	if (g != NULL && node__may_have_emptied(g))
+		last = UINT64_MAX;
 	if (term >= numbers[1] && last >= numbers[2] && (term > numbers[1] || last >= numbers[3]))
 		return false;
 	snprintf(n->failure, sizeof(n->failure),

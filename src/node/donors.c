@@ -25,10 +25,14 @@
  * and a witness, a majority may therefore contain no eligible donor, but only after one data node
  * has fallen behind the witness's log as well (witness.h).
  *
+ * With a replication factor, all this concerns only group 1. A replica of another group that lacks
+ * truncated entries loads that group's rows again (replicas.c).
+ *
  * Until all members support the record, each node decides from the reports that it has received.
  */
 #include "donors.h"
 #include "witness.h"
+#include "replicas_internal.h"
 
 #define GIVE_UP_FORMAT 5 /* of WIRE_FORMAT_META */
 
@@ -70,7 +74,8 @@ bool node__whole(const Node *n, NdNodeId id)
 	{
 		const NodeGroup *g = n->groups[i];
 
-		if (g->certifier != NULL && stored_index(g, id) + 1 < highest_first_index(g))
+		if (g->certifier != NULL && node__placement(g) == NULL &&
+			stored_index(g, id) + 1 < highest_first_index(g))
 			return false;
 	}
 	return true;
@@ -175,12 +180,31 @@ static uint64_t index_on_all_voters(const NodeGroup *g)
 	return least == UINT64_MAX ? 0 : least;
 }
 
+/* The last entry that some ready replica of a placed group has. Other replicas are loaded from it. */
+static uint64_t index_on_ready_replica(const NodeGroup *g)
+{
+	const GroupPlacement *placed = node__placement(g);
+	uint64_t highest = 0;
+
+	for (uint32_t i = 0; i < placed->count; i++)
+		if (placed->replicas[i].stage != PLACED_RELEASED &&
+			node__reported_state(g, placed->replicas[i].node) == REPLICA_READY)
+			highest = max64(highest, stored_index(g, placed->replicas[i].node));
+	return highest;
+}
+
 uint64_t node__agreed_cut(NodeGroup *g, uint64_t wanted)
 {
 	uint64_t agreed;
 
 	if (MUTANT(NODE_CUT_ALONE))
 		return wanted;
+	if (node__placement(g) != NULL)
+	{
+		g->cuts = 0;
+		agreed = index_on_ready_replica(g) + 1;
+		return wanted > agreed ? agreed : wanted;
+	}
 	if (node_format(g->node, WIRE_FORMAT_META) < GIVE_UP_FORMAT)
 		agreed = index_on_half_of_voters(g) + 1;
 	else
@@ -218,7 +242,7 @@ void node__give_up(const Node *n, WireMeta *m)
 	{
 		const NodeGroup *g = n->groups[i];
 		uint64_t *given_up = &m->given_up[g->certifier != NULL ? g->id : 0];
-		uint64_t wanted = g->certifier != NULL ? wanted_cut(g) : 0;
+		uint64_t wanted = g->certifier != NULL && node__placement(g) == NULL ? wanted_cut(g) : 0;
 		uint64_t had;
 
 		if (wanted <= *given_up || wanted <= index_on_all_voters(g) + 1)

@@ -8,7 +8,7 @@
  * Invariants:
  * 1. The first configuration of a new group is the same wherever a voter makes it: the voters of group 0's configuration as of the record's index, without those that
  *    are marked as leaving there. Who is not among them makes an empty group, as a joining node does, and is added by the group's leader.
- *    Nothing of the goal as it is known now: it is another one on every node.
+ *    Nothing of the goal as it is known now: it is another one on every node. With a replication factor they are the nodes of the placement record that precedes the record.
  * 2. Limits of the certifier come from the record too: a setting of the node must not count.
  * 3. A group is in the store before anything of it is in the log, sent or delivered; a vote waits for a flush that covers both. A crash takes the group, and all
  *    that was done with it here, or nothing; the record makes it again.
@@ -38,6 +38,7 @@
 
 #include "node_internal.h"
 #include "operate.h"
+#include "replicas_internal.h"
 
 /* ---- making ---- */
 
@@ -112,7 +113,7 @@ static NdStatus make(Node *n, NdGroupId id, const RaftConfiguration *c)
 		node__log(n, 2, "group %u: could not cancel the transactions of this node's earlier incarnations: %s", id, nd_status_text(status));
 	if (c->n > 0)
 		node__plan_campaign(g, 0);
-	n->changed = true;
+	n->changed = n->replicas->review_due = true;
 	return ND_OK;
 }
 
@@ -133,9 +134,14 @@ NdStatus node__make_groups(Node *n, uint64_t index)
 	c = nd_alloc(sizeof(*c));
 	if (c == NULL)
 		return ND_NOMEM;
-	status = first_members(n, index, c);
+	status = ND_OK;
 	for (NdGroupId id = made + 1; status == ND_OK && id <= n->meta.n_data_groups; id++)
-		status = make(n, id, c);
+	{
+		if (!node__first_placed_members(n, id, c))
+			status = first_members(n, index, c);
+		if (status == ND_OK)
+			status = make(n, id, c);
+	}
 	nd_free(c);
 	if (status == ND_OK)
 		node__log(n, 1, "the cluster now has %u data groups", n->meta.n_data_groups);
@@ -197,6 +203,8 @@ static NdStatus lead_growth(Node *n, uint32_t n_data_groups)
 	/* what is proposed and not committed counts: it will be below the record */
 	if (!have_room(n, raft_configuration(g->raft), n_data_groups, &who, &room))
 		return ND_BUSY;
+	if (node__place_new_groups(n, n_data_groups) != ND_OK)
+		return ND_BUSY;
 	m = n->meta;
 	m.n_data_groups = n_data_groups;
 	return node__propose_meta(n, &m);
@@ -236,7 +244,7 @@ static bool is_grown(const Node *n, uint32_t n_data_groups)
 	if (!n->has_meta || n->meta.n_data_groups < n_data_groups || node__data_groups(n) < n_data_groups)
 		return false;
 	for (NdGroupId id = 1; id <= n_data_groups; id++)
-		if (node__group(n, id)->leader == 0)
+		if (node__group_leader(node__group(n, id)) == 0)
 			return false;
 	return true;
 }

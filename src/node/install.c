@@ -14,6 +14,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "replicas_internal.h"
 
 bool node__installing(const NodeGroup *g)
 {
@@ -114,8 +115,10 @@ static bool fits_tables(NodeGroup *g, const WireSnapshotOffer *o)
 {
 	const NodeCallbacks *callbacks = &g->node->callbacks;
 
-	if (g->certifier == NULL || g->node->config.witness || (o->applied <= g->applied_durable && g->wants == 0) || MUTANT(NODE_SNAPSHOT_ROWS_BEHIND))
+	if (g->certifier == NULL || g->node->config.witness || node__needs_no_entries(g) || (o->applied <= g->applied_durable && g->wants == 0) || MUTANT(NODE_SNAPSHOT_ROWS_BEHIND))
 		return true;
+	if (o->applied > g->applied_durable && node__rows_miss_snapshot(g, o))
+		return false;
 	if (o->applied > g->applied_durable)
 		node__disputes_lacks(g);
 	if (o->applied > g->applied_durable && callbacks->copy_wanted != NULL)
@@ -149,7 +152,8 @@ void node__take_snapshot_offer(NodeGroup *g, NdNodeId from, const WireSnapshotOf
 		return;
 	if (is_superfluous(g, o) || !fits_tables(g, o))
 	{
-		if (!raft_is_leader(g->raft))
+		/* The snapshot of a placed group fits once the host has dropped the rows, so its offer should come again. */
+		if (!raft_is_leader(g->raft) && (is_superfluous(g, o) || node__placement(g) == NULL))
 			acknowledge(g, from, o->id, is_superfluous(g, o) ? WIRE_SNAPSHOT_INSTALLED : WIRE_SNAPSHOT_REFUSED, 0);
 		return;
 	}
@@ -325,7 +329,7 @@ static void finish(NodeGroup *g)
 	g->checkpoint = g->delivered = a->offer.checkpoint;
 	if (a->offer.checkpoint > g->applied_start)
 		g->applied_start = a->offer.checkpoint;
-	if (g->certifier != NULL && n->config.witness)
+	if ((g->certifier != NULL && n->config.witness) || (node__needs_no_entries(g) && a->offer.checkpoint > g->applied_durable))
 		g->applied_durable = a->offer.checkpoint;
 	if (g->applied_durable > g->applied_start)
 		g->applied_start = g->applied_durable;

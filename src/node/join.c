@@ -16,6 +16,7 @@
 #include "donors.h"
 #include "zones.h"
 #include "witness.h"
+#include "replicas_internal.h"
 
 NdStatus node__take_meta(Node *n, const RaftEntry *e)
 {
@@ -105,26 +106,38 @@ bool node__meta_settled(const Node *n)
 		!(n->meta_proposed > g->delivered && n->meta_term == g->term);
 }
 
-NdStatus node__propose_meta(Node *n, const WireMeta *m)
+NdStatus node__propose_record(Node *n, const NdBuf *record)
 {
 	NodeGroup  *g = n->groups[0];
+	NdBlob	   *blob = nd_blob_new(record->data, (uint32_t) record->len);
+	uint64_t	index;
+	uint64_t	term;
 	NdStatus	status;
-	NdBuf		buf;
-	NdBlob	   *blob = NULL;
 
-	nd_buf_init(&buf);
-	status = wire_encode_meta(m, &buf);
-	if (status == ND_OK && (blob = nd_blob_new(buf.data, (uint32_t) buf.len)) == NULL)
-		status = ND_NOMEM;
-	nd_buf_free(&buf);
-	if (status != ND_OK)
-		return status;
-	status = raft_propose(g->raft, &blob, 1, &n->meta_proposed, &n->meta_term);
-	if (status != ND_OK)
-		n->meta_proposed = 0;
+	if (blob == NULL)
+		return ND_NOMEM;
+	status = raft_propose(g->raft, &blob, 1, &index, &term);
+	if (status == ND_OK)
+	{
+		n->meta_proposed = index;
+		n->meta_term = term;
+	}
 	node__wake(g);
 	node__event(g, status);
 	nd_blob_unref(blob);
+	return status;
+}
+
+NdStatus node__propose_meta(Node *n, const WireMeta *m)
+{
+	NdBuf		buf;
+	NdStatus	status;
+
+	nd_buf_init(&buf);
+	status = wire_encode_meta(m, &buf);
+	if (status == ND_OK)
+		status = node__propose_record(n, &buf);
+	nd_buf_free(&buf);
 	return status;
 }
 
@@ -263,6 +276,8 @@ static bool refuse_attributes(const Node *n, const WireJoinRequest *r, WireJoinA
 {
 	if (r->witness && !node_has_attributes(n))
 		refuse(a, "some nodes of the cluster are too old for a witness; first install the newest version of nodedb on all nodes");
+	else if (r->witness && node_is_partial(n))
+		refuse(a, "a cluster with a replication factor cannot have a witness; join as a data node instead");
 	else if (n->meta.tls_required && !wire_key_is_set(&r->key))
 		refuse(a, "the cluster requires TLS, but the joining server has no node key");
 	else if (strlen(r->name) + strlen(r->address) + strlen(r->zone) > WIRE_MEMBER_TEXT_MAX)

@@ -4,7 +4,7 @@
  * leader goes on where another stopped.
  *
  * Steps: a member of the goal enters as learner (in group 0 by node_add_member()); a learner that has caught up in all groups becomes a voter (promotion.c), unless it is marked to learn
- * (voters.c): then a voter becomes a learner; a member marked leaving goes.
+ * (voters.c): then a voter becomes a learner; a member marked leaving goes. With a replication factor, data groups from 2 up follow their placement instead (replica_members.c).
  *
  * Invariants:
  * 1. Only a committed goal counts: an addition that is rolled back must not leave traces in other groups, for its id may be given again.
@@ -23,6 +23,7 @@
 #include "donors.h"
 #include "promotion.h"
 #include "witness.h"
+#include "replicas_internal.h"
 
 /* ---- founding ---- */
 
@@ -94,7 +95,7 @@ void node__take_goal(Node *n, const RaftEntry *e)
 	n->drained = raft_configuration_find(&n->goal, n->config.self) != NULL && node__is_drained(n, raft_configuration_find(&n->goal, n->config.self));
 	if (n->scratch_configuration.n > 0 && n->scratch_configuration.members[n->scratch_configuration.n - 1].node > n->highest_seen)
 		n->highest_seen = n->scratch_configuration.members[n->scratch_configuration.n - 1].node;
-	n->members_due = true;
+	n->members_due = n->replicas->plan_due = true;
 	n->changed = true;
 	node__witness_check_self(n);
 	/* Leaders that sleep take no steps. */
@@ -129,7 +130,7 @@ static bool votes_everywhere(const Node *n, NdNodeId node)
 		const RaftConfiguration *c = raft_configuration(n->groups[i]->raft);
 		const RaftMember *m = raft_configuration_find(c, node);
 
-		if ((m == NULL || m->role != RAFT_VOTER) && (c->n > 0 || node == n->config.self))
+		if (node__placement(n->groups[i]) == NULL && (m == NULL || m->role != RAFT_VOTER) && (c->n > 0 || node == n->config.self))
 			return false;
 	}
 	return true;
@@ -329,7 +330,7 @@ static bool gone_from_data_groups(const Node *n, NdNodeId node)
 		const NodeGroup *g = n->groups[i];
 		const RaftConfiguration *c = raft_configuration(g->raft);
 
-		if (c->n == 0 || c->index > g->commit || raft_configuration_find(c, node) != NULL)
+		if (node__placement(g) != NULL ? node__is_placed(g, node) : c->n == 0 || c->index > g->commit || raft_configuration_find(c, node) != NULL)
 			return false;
 	}
 	return true;
@@ -518,6 +519,8 @@ bool node__members_settled(const NodeGroup *g)
 	const RaftConfiguration *goal = &g->node->goal;
 	const RaftConfiguration *c = raft_configuration(g->raft);
 
+	if (node__placement(g) != NULL)
+		return node__placed_members_settled(g);
 	if (c->n != goal->n || c->joint)
 		return false;
 	for (uint32_t i = 0; i < goal->n; i++)
@@ -540,8 +543,13 @@ void node__reconcile(NodeGroup *g)
 	if (!node__ready(g) || !raft_is_leader(g->raft) || g->sleep.asleep || n->goal.n == 0)
 		return;
 	raft_status(g->raft, s);
-	if (!s->term_committed || c->index > s->commit || c->joint)
+	if (!s->term_committed || c->index > s->commit || c->joint || !node__knows_placement(g) || node__is_outside(g))
 		return;
+	if (node__placement(g) != NULL)
+	{
+		node__reconcile_placed(g, s);
+		return;
+	}
 	if (g->id == ND_GROUP_META)
 		node__reconcile_meta(n);
 	if (g->id == ND_GROUP_META && node__choose_voters(n))

@@ -17,6 +17,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "replicas_internal.h"
 
 #define FLAPS_MS 300000		  /* three lost connections in this time are flapping */
 #define ROUND_MAX_US 60000000 /* a longer round trip means that a clock was set */
@@ -31,8 +32,9 @@ static uint64_t sum_stored_indexes(const Node *n)
 	uint64_t sum = 0;
 
 	for (uint32_t i = 0; i < n->n_groups; i++)
-		sum += n->groups[i]->commit < n->groups[i]->durable ? n->groups[i]->commit
-															: n->groups[i]->durable;
+		if (node__is_counted(n->groups[i]))
+			sum += n->groups[i]->commit < n->groups[i]->durable ? n->groups[i]->commit
+																: n->groups[i]->durable;
 	return sum;
 }
 
@@ -233,37 +235,44 @@ static const char *unavailable_reason(const Node *n, const RaftMember *m)
  * Check one group in which the member votes. `troubles` has unavailable_reason() for each member of
  * group 0.
  */
-static bool keeps_quorum_without(const Node *n, const RaftConfiguration *c, NdNodeId member,
-								 const char *const *troubles, char *why)
+static bool keeps_quorum_without(const NodeGroup *g, NdNodeId member, const char *const *troubles,
+								 char *why)
 {
-	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
+	const RaftConfiguration *members = raft_configuration(g->node->groups[0]->raft);
+	NdNodeId ids[RAFT_MEMBERS_MAX];
+	uint32_t voters = node__group_voters(g, ids);
+	char where[32] = "";
 	const char *trouble = NULL;
 	NdNodeId who = 0;
-	uint32_t voters = 0;
 	uint32_t stay = 0;
 
-	for (uint32_t i = 0; i < c->n; i++)
+	for (uint32_t i = 0; i < voters; i++)
 	{
-		const RaftMember *m = raft_configuration_find(members, c->members[i].node);
+		const RaftMember *m = raft_configuration_find(members, ids[i]);
 		const char *unfitness = m != NULL ? troubles[m - members->members] : "is leaving";
 
-		if (c->members[i].role != RAFT_VOTER)
+		if (ids[i] == member)
 			continue;
-		voters++;
-		if (c->members[i].node == member)
-			continue;
+		if (unfitness == NULL && !node__has_ready_replica(g, ids[i]))
+			unfitness = "is loading its replica";
+		if (unfitness == NULL && node__placement(g) != NULL &&
+			!(node__fresh_report(g, ids[i]) & REPORT_CAUGHT_UP))
+			unfitness = "has not caught up";
 		stay += unfitness == NULL;
 		if (unfitness != NULL)
 		{
 			trouble = unfitness;
-			who = c->members[i].node;
+			who = ids[i];
 		}
 	}
+	if (node__placement(g) != NULL)
+		snprintf(where, sizeof(where), " of group %u", g->id);
 	if (trouble != NULL)
-		snprintf(why, NODE_WHY_BYTES, "%u of %u voters would remain available: node %u %s", stay,
-				 voters, who, trouble);
+		snprintf(why, NODE_WHY_BYTES, "%u of %u voters%s would remain available: node %u %s", stay,
+				 voters, where, who, trouble);
 	else
-		snprintf(why, NODE_WHY_BYTES, "%u of %u voters would remain available", stay, voters);
+		snprintf(why, NODE_WHY_BYTES, "%u of %u voters%s would remain available", stay, voters,
+				 where);
 	return 2 * stay > voters;
 }
 
@@ -287,6 +296,17 @@ static bool is_last_data_node(const RaftConfiguration *members, NdNodeId member,
 	return has_data;
 }
 
+static bool is_group_voter(const NodeGroup *g, NdNodeId member)
+{
+	NdNodeId ids[RAFT_MEMBERS_MAX];
+	uint32_t voters = node__group_voters(g, ids);
+
+	for (uint32_t i = 0; i < voters; i++)
+		if (ids[i] == member)
+			return true;
+	return false;
+}
+
 bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 {
 	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
@@ -298,18 +318,19 @@ bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 	for (uint32_t i = 0; i < n->n_groups; i++)
 	{
 		const RaftConfiguration *c = raft_configuration(n->groups[i]->raft);
-		const RaftMember *m = raft_configuration_find(c, member);
 
-		if (c->joint || n->groups[i]->leader == 0)
+		if (!node__is_placed(n->groups[i], member))
+			continue;
+		if (c->joint || node__group_leader(n->groups[i]) == 0)
 		{
 			snprintf(why, NODE_WHY_BYTES, "group %d %s", (int) n->groups[i]->id,
 					 c->joint ? "is changing its voters" : "has no leader");
 			return false;
 		}
-		if (m == NULL || m->role != RAFT_VOTER)
+		if (!is_group_voter(n->groups[i], member))
 			continue;
 		votes = true;
-		if (!keeps_quorum_without(n, c, member, troubles, why))
+		if (!keeps_quorum_without(n->groups[i], member, troubles, why))
 			return false;
 	}
 	if (is_last_data_node(members, member, troubles))

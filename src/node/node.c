@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "replicas_internal.h"
 
 #define CHECKPOINT_EVERY 4096
 #define HOLD 300				/* election timeouts */
@@ -246,6 +247,48 @@ NdStatus node__start_group(Node *n, NdGroupId id, uint64_t applied, NodeGroup **
 	return status;
 }
 
+void node__restart_group(NodeGroup *g)
+{
+	Node	   *n = g->node;
+	RaftRestore *restore = nd_zalloc(sizeof(*restore));
+	Raft	   *raft = g->raft;
+	Certifier  *certifier = g->certifier;
+	bool		owed = g->held_owed;
+	char		error[256] = "out of memory";
+	NdStatus	status;
+
+	node__free_shipments(g);
+	node__free_arrival(g);
+	nd_buf_reset(&g->candidate);
+	g->candidate_index = g->applied_start = g->applied_durable = g->cuts = g->held_decision = g->campaign_tick = 0;
+	g->held = g->held_owed = g->held_judged = g->leads = g->diverged = false;
+	g->chunks_old = g->chunks_new = (ChunkNeed) {0};
+	g->n_sums = 0;
+	g->leader = 0;
+	g->raft = NULL;
+	g->certifier = NULL;
+	status = restore != NULL ? start_group(n, g, restore, error, sizeof(error)) : ND_NOMEM;
+	nd_free(restore);
+	/* A stopped group must still have both, because status queries look at them. */
+	if (g->raft != NULL)
+		raft_destroy(raft);
+	else
+		g->raft = raft;
+	if (g->certifier != NULL)
+		certifier_destroy(certifier);
+	else
+		g->certifier = certifier;
+	if (status != ND_OK)
+		node__stop_group(g, "%s", error);
+	node__tell_lease(g, 0);
+	node__requeue(g);
+	node__locks_follow_leader(g);
+	node__wake(g);
+	n->changed = true;
+	if (owed)
+		n->callbacks.proposal_failed(n->callbacks.ctx, g->id, g->held_txn, g->held_kind, NODE_UNKNOWN, ND_COMPACTED);
+}
+
 NdStatus node_create(const NodeConfig *config, Store *store, const NodeCallbacks *callbacks,
 					 uint64_t (*applied)(void *ctx, NdGroupId group), Node **out, char *error, size_t error_len)
 {
@@ -294,6 +337,8 @@ NdStatus node_create(const NodeConfig *config, Store *store, const NodeCallbacks
 			snprintf(error, error_len, "the replicated log has no metadata group: this node has never created or joined a cluster");
 			status = ND_NOTFOUND;
 		}
+		else
+			status = node__replicas_create(n);
 	}
 	for (uint32_t i = 0; status == ND_OK && i < n_groups; i++)
 	{
@@ -333,6 +378,7 @@ void node_destroy(Node *n)
 	node__routing_destroy(n);
 	node__several_destroy(n);
 	node__disputes_destroy(n);
+	node__replicas_destroy(n);
 	node__free_peers(n);
 	nd_free(n->pending);
 	nd_free(n->by_request);
@@ -406,6 +452,7 @@ bool node_work(Node *n)
 			more |= node__install(n->active[i]);
 		}
 		node__release_clean(n);
+		node__review_replicas(n);
 		/* A leader's appends leave before its own flush: the followers' disks work at the same time (thesis, 10.2.1). */
 		node__send_all(n);
 		/* A fast disk is flushed on this thread: what is committed already need not wait for that. */

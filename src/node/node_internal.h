@@ -32,6 +32,7 @@
  *   lock_service.c row and table locks (core/locks)
  *   voters.c       which members vote
  *   witness.c      members without tables (witness.h)
+ *   replica*.c     data groups that are on some of the nodes (replicas_internal.h)
  *   member_health.c  how members are, and whether one may stop
  */
 #ifndef ND_NODE_INTERNAL_H
@@ -457,6 +458,7 @@ struct Node
 	NodeAttributes attributes;
 	NodeKeys	keys;
 	NodeDisputes disputes;
+	struct NodeReplicas *replicas;	/* replicas_internal.h */
 
 	/* group 0, committed */
 	RaftConfiguration goal;
@@ -482,6 +484,8 @@ struct Node
 NodeGroup  *node__group(const Node *n, NdGroupId id);
 /* A group that the store has, from what the store has of it; in no list yet. On an error nothing is left. */
 NdStatus	node__start_group(Node *n, NdGroupId id, uint64_t applied, NodeGroup **out, char *error, size_t error_len);
+/* The store has an empty log for the group: replace its Raft state and certifier. Pending proposals and reads stay. */
+void		node__restart_group(NodeGroup *g);
 bool		node__ready(const NodeGroup *g);	/* may the core have an event now? */
 void		node__event(NodeGroup *g, NdStatus status);	/* after every event: dirty, active, frozen */
 void		node__activate(NodeGroup *g);	/* something is to be done */
@@ -610,6 +614,7 @@ NdStatus	node__take_meta(Node *n, const RaftEntry *e);
 void		node__reconcile_meta(Node *n);
 bool		node__meta_settled(const Node *n);	/* at the leader: it knows the newest record, and none is under way */
 NdStatus	node__propose_meta(Node *n, const WireMeta *m);
+NdStatus	node__propose_record(Node *n, const NdBuf *record);	/* a meta or placement record; node__meta_settled() is false until it is delivered */
 CertifierLimits node__certifier_limits(Node *n);	/* of groups that begin */
 
 /* grow.c */

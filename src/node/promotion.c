@@ -17,6 +17,7 @@
 #include "promotion.h"
 
 #include "donors.h"
+#include "replicas_internal.h"
 
 static bool is_awaiting_promotion(const Node *n, NdNodeId id)
 {
@@ -34,6 +35,8 @@ static bool has_caught_up_everywhere(const Node *n, NdNodeId id)
 	{
 		const GroupPeer *p = node__group_peer(n->groups[i], id, false);
 
+		if (!node__is_counted(n->groups[i]))
+			continue;
 		if (p == NULL || !p->told || p->stored == 0)
 			return false;
 		stored += p->stored;

@@ -3,6 +3,7 @@
  */
 #include "node_internal.h"
 #include "promotion.h"
+#include "replicas_internal.h"
 
 typedef struct Receiving
 {
@@ -24,7 +25,7 @@ static void take_raft(void *ctx, const RaftMessage *m)
 	Receiving  *r = ctx;
 	NodeGroup  *g = node__group(r->node, m->group);
 
-	if (g == NULL || !node__ready(g) || (m->n_entries > 0 && !node__room(r->node, entries_bytes(m))))
+	if (g == NULL || !node__ready(g) || !node__accepts_raft(g, m) || (m->n_entries > 0 && !node__room(r->node, entries_bytes(m))))
 		return;
 	/* A leader that is awake beats; its members' answers must not keep it awake for ever, nor wake it when it has just fallen asleep. */
 	if (m->type == RAFT_MSG_HEARTBEAT_REPLY ? g->sleep.asleep && m->term != g->term : g->sleep.asleep || m->type != RAFT_MSG_HEARTBEAT)
@@ -87,7 +88,7 @@ static void take_snapshot_offer(void *ctx, const WireSnapshotOffer *o)
 	Receiving  *r = ctx;
 	NodeGroup  *g = node__group(r->node, o->group);
 
-	if (g != NULL)
+	if (g != NULL && !node__is_outside(g))
 		node__take_snapshot_offer(g, r->from, o);
 }
 

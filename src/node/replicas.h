@@ -32,7 +32,12 @@ typedef struct NodeGroupReplicas
 	bool has_log;	  /* this node is a member of the group and follows its log */
 	bool rows_wanted; /* the host must get or keep the rows; otherwise it must drop them */
 	bool rows_stale;  /* the log cannot bring this node's rows up to date, so it must drop them */
-	uint32_t count;	  /* the nodes that are wanted or have rows, including this one */
+	/* A COPYING group may become READY once the entries delivered so far are applied: no
+	 * multi-group transaction is then applied in only some of this node's groups. */
+	bool in_step;
+	/* The group has long had no leader, and holds up this node's other groups. */
+	bool rows_blocking;
+	uint32_t count; /* the nodes that are wanted or have rows, including this one */
 	NodeReplica replicas[RAFT_MEMBERS_MAX];
 } NodeGroupReplicas;
 
@@ -46,5 +51,10 @@ void node_group_replicas(const Node *n, NdGroupId group, NodeGroupReplicas *out)
  * is delivered until the host has reported ABSENT.
  */
 void node_set_replica_state(Node *n, NdGroupId group, ReplicaState state);
+/*
+ * Let the other groups continue without one that is rows_blocking. The host must first report it as
+ * COPYING, but keeps its rows up to date, and makes it READY again when it is in_step.
+ */
+void node_detach_replica(Node *n, NdGroupId group);
 
 #endif

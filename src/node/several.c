@@ -18,7 +18,7 @@
  * just then, the next votes or outcomes, would have to wait for that.
  */
 #include "node_internal.h"
-#include "replicas.h"
+#include "replicas_internal.h"
 
 #define DUTIES_MAX 64			/* of one group in one round: groups take turns */
 #define VOTE_TIMEOUTS 20
@@ -418,6 +418,9 @@ bool node__parts_ready(NodeGroup *g, const EntryHeader *h, NodePart *parts, uint
 			continue;
 		if (MUTANT(NODE_PARTS_ALONE) && other != g)
 			continue;
+		/* Its rows are on other nodes, or will catch up by themselves. */
+		if (other != g && node__is_skipped(other) && !MUTANT(NODE_REMOTE_UNMADE))
+			continue;
 		/* Its tables, or its log, are another's already: what it holds is void, or will be. */
 		if (node__installing(other))
 			return false;
@@ -426,6 +429,7 @@ bool node__parts_ready(NodeGroup *g, const EntryHeader *h, NodePart *parts, uint
 			/* behind it already: the tables had it at the start, or by a snapshot */
 			if (certifier_decision(other->certifier) >= h->decision)
 				continue;
+			node__note_awaited(other);
 			return false;
 		}
 		*part = (NodePart) {.group = other->id, .index = other->delivered + 1, .marker = other->held_verdict.by_index};

@@ -15,6 +15,7 @@
  */
 #include "node_internal.h"
 #include "witness.h"
+#include "replicas_internal.h"
 
 bool node__room(Node *n, uint64_t bytes)
 {
@@ -39,7 +40,7 @@ NdNodeId node__heir(NodeGroup *g, bool any)
 		const NodePeer *p = node__peer(n, s->peers[i].node);
 
 		if (m == NULL || m->role != RAFT_VOTER || p == NULL || (p->no_space && !any) || node__is_witness(n, p->node) || !node__connected(n, p->node) || !s->peers[i].active ||
-			s->peers[i].snapshotting || s->peers[i].match + NODE_CAUGHT_UP < s->last_index || (best != 0 && s->peers[i].match <= match))
+			!node__has_ready_replica(g, p->node) || s->peers[i].snapshotting || s->peers[i].match + NODE_CAUGHT_UP < s->last_index || (best != 0 && s->peers[i].match <= match))
 			continue;
 		best = p->node;
 		match = s->peers[i].match;

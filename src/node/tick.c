@@ -14,6 +14,7 @@
  */
 #include "node_internal.h"
 #include "promotion.h"
+#include "replicas_internal.h"
 
 #define CAMPAIGNS 4
 #define RANKS 3					/* beyond it all wait about as long */
@@ -49,9 +50,12 @@ void node_peer_up(Node *n, NdNodeId peer, uint32_t incarnation)
 		p->heard_tick = n->tick;
 		node__disk_rollback_peer_up(n, p);
 	}
+	node__reports_peer_changed(n, peer);
 	/* It may have started anew and forgotten that it led. */
 	for (uint32_t i = 0; i < n->n_groups; i++)
 	{
+		if (!node__is_placed(n->groups[i], peer))
+			continue;
 		node__wake(n->groups[i]);
 		n->groups[i]->gossip_due = true;
 		node__ship_peer_up(n->groups[i], peer);
@@ -71,6 +75,7 @@ void node_peer_down(Node *n, NdNodeId peer)
 		p->down_tick = n->tick;
 		node__peer_lost(n, p);
 	}
+	node__reports_peer_changed(n, peer);
 	for (uint32_t i = 0; i < n->n_groups; i++)
 	{
 		NodeGroup  *g = n->groups[i];
@@ -90,6 +95,8 @@ static void campaign(NodeGroup *g)
 	if (g->campaign_tick == 0 || n->tick < g->campaign_tick || !node__ready(g))
 		return;
 	g->campaign_tick = 0;
+	if (node__is_remote(g))
+		return;
 	if ((g->leader != 0 && g->leader != g->campaign_against) || node__connected(n, g->campaign_against))
 		return;
 	raft_status(g->raft, &n->scratch_status);
@@ -128,7 +135,8 @@ static void tick_group(NodeGroup *g)
 {
 	Node	   *n = g->node;
 
-	if (!node__ready(g) || g->sleep.asleep)
+	/* A leader that was removed without noticing steps down at its next quorum check. */
+	if (!node__ready(g) || g->sleep.asleep || (node__is_remote(g) && !g->leads))
 		return;
 	node__event(g, raft_tick(g->raft));
 	if (n->config.sleep_after_ticks == 0 || !g->leads || !node__ready(g) ||
@@ -140,7 +148,7 @@ static void tick_group(NodeGroup *g)
 	{
 		WireSleep	s = {g->id, n->scratch_status.term, n->scratch_status.commit};
 
-		node__broadcast(n, node__item_sleep, &s);
+		node__send_to_placed(g, node__item_sleep, &s);
 	}
 }
 
@@ -182,7 +190,8 @@ void node__put_question(NodeGroup *g, uint64_t shown_wanted, uint64_t prepared_w
 	w.shown_wanted = shown_wanted;
 	w.prepared_wanted = prepared_wanted;
 	g->gossip_due = false;
-	node__broadcast(g->node, node__item_gossip, &w);
+	if (!node__is_outside(g))
+		node__send_to_placed(g, node__item_gossip, &w);
 }
 
 /* It wants to hear that its wish was heard, and how far this log goes back. */
@@ -285,7 +294,7 @@ static bool is_quiet(const NodeGroup *g)
 {
 	const FlushMark *marks[3] = {&g->gather, &g->flight, &g->owed};
 
-	if (!(g->sleep.asleep || g->stopped != NULL) || g->taken || (g->dirty && g->stopped == NULL) || g->queued.first != NULL ||
+	if (!(g->sleep.asleep || g->stopped != NULL || node__is_outside(g)) || g->taken || (g->dirty && g->stopped == NULL) || g->queued.first != NULL ||
 		g->under_way.first != NULL || g->n_forwarded > 0 || g->n_reads > 0 || g->campaign_tick != 0 || g->shipments != NULL || g->arrival != NULL ||
 		node__is_saving(g))
 		return false;
@@ -343,6 +352,7 @@ void node_tick(Node *n)
 	node__routing_ticks(n);
 	node__several_ticks(n);
 	node__disputes_ticks(n);
+	node__replica_ticks(n);
 	gossip(n);
 	node__promotion_ticks(n);
 	keepalive(n);

@@ -23,6 +23,7 @@
 #include "retention.h"
 #include "donors.h"
 #include "witness.h"
+#include "replicas_internal.h"
 
 #define HOLD_BYTES_LEAST (UINT64_C(1) << 30)
 
@@ -139,7 +140,7 @@ static uint64_t members_have(NodeGroup *g, const RaftConfiguration *c)
 	}
 	/* Members on their way into this group begin with its first entry. */
 	for (uint32_t i = 0; i < n->goal.n; i++)
-		if (raft_configuration_find(c, n->goal.members[i].node) == NULL)
+		if (raft_configuration_find(c, n->goal.members[i].node) == NULL && node__is_placed(g, n->goal.members[i].node))
 			return 0;
 	return limit;
 }
@@ -182,7 +183,8 @@ static uint64_t members_lack(NodeGroup *g)
 	for (uint32_t i = 0; i < c->n; i++)
 		limit = min64(limit, member_lacks(g, c->members[i].node));
 	for (uint32_t i = 0; i < n->goal.n; i++)
-		limit = min64(limit, member_lacks(g, n->goal.members[i].node));
+		if (node__is_placed(g, n->goal.members[i].node))
+			limit = min64(limit, member_lacks(g, n->goal.members[i].node));
 	return limit;
 }
 

@@ -71,6 +71,10 @@
 	X(NODE_REUSE_ID, "a node id is given twice") \
 	X(NODE_LEAVE_META_FIRST, "a member leaves group 0 while data groups still count it") \
 	X(NODE_PARTS_ALONE, "a part of a transaction over several groups is delivered without the others") \
+	X(NODE_REMOTE_UNMADE, "a part in a data group whose rows are on other nodes is taken for one in a group that is not made yet") \
+	X(NODE_READY_TOO_EARLY, "a loaded replica is ready before it is in step with the node's other groups") \
+	X(NODE_SOURCE_DROPPED_EARLY, "a replica is dropped before its replacement is ready") \
+	X(NODE_OLD_PLACEMENT, "a leader follows a placement that is older than its group's configuration") \
 	X(NODE_PARTS_UNMADE, "a part in a data group that is not made here yet is taken for one that this node has not got") \
 	X(NODE_GROW_ALONE, "a group that is added begins on each node with that node as the only voter") \
 	X(NODE_MARKER_CUT, "the log is cut above the marker of an outcome that the tables do not durably hold") \

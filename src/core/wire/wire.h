@@ -78,10 +78,10 @@ typedef struct WireFormats
 } WireFormats;
 
 /* Where src/core has no header for it. */
-#define WIRE_META_FORMAT 6		/* a record without what a format brought is still written as the one before */
-#define WIRE_MEMBER_FORMAT 3	/* likewise */
+#define WIRE_META_FORMAT 7		/* a record without what a format brought is still written as the one before */
+#define WIRE_MEMBER_FORMAT 4	/* likewise */
 #define WIRE_META_FORMAT_TLS 6	/* adds tls_required and preferred_zone */
-#define WIRE_META_FORMAT_PLACEMENT 7	/* the record is unchanged, but group 0 may also hold placement records (wire_placement.h) */
+#define WIRE_META_FORMAT_PLACEMENT 7	/* the record is unchanged, but group 0 may also hold placement records (core/placement) */
 #define WIRE_MEMBER_FORMAT_KEEP_ALL 4	/* adds keep_all_data */
 #define WIRE_MEMBER_FORMAT_ATTRIBUTES 3	/* adds key, zone and witness */
 #define WIRE_SCHEMA_FORMAT 6	/* src/pg/ddl/record.c */
@@ -262,6 +262,7 @@ typedef enum WireService
 	WIRE_SERVICE_ROUTES = 4,
 	WIRE_SERVICE_REPLICAS = 5,
 	WIRE_SERVICE_SNAPSHOTS = 6,
+	WIRE_SERVICE_MOVES = 7,
 	WIRE_SERVICES
 } WireService;
 
@@ -377,7 +378,7 @@ typedef struct WireMeta
 	uint64_t	certifier_ids_max;
 	bool		has_token;
 	uint8_t		token_hash[WIRE_TOKEN_HASH_BYTES];
-	uint32_t	replication_factor;	/* replicas of each data group; 0: one on every node, which is all that this version does */
+	uint32_t	replication_factor;	/* always 0: the factor is in the placement records */
 	WireFormats formats;		/* that every member reads, from this record on and for good. The first release's: a record that it can read */
 	char		traits[WIRE_TRAITS_MAX];	/* the cluster's; only beside formats */
 	uint32_t	voters;			/* so many members vote, the others learn; 0: all vote. Only beside formats */

@@ -2,7 +2,7 @@
  * wire_member.c: what group 0 keeps about the cluster: a member's context in its configuration, and the meta record among its entries.
  *
  * Context of a member (at most RAFT_CONTEXT_MAX bytes; the sizes in wire.h keep it below):
- *   u8 format (1 to 3)  u8 flags (1 = leaving; from format 2: 2 = learns; from format 3: 4 = witness)  u64 host id  u8 name length, name  u8 address length, address
+ *   u8 format (1 to 4)  u8 flags (1 = leaving; from format 2: 2 = learns; from format 3: 4 = witness; from format 4: 8 = keeps all data)  u64 host id  u8 name length, name  u8 address length, address
  *   from format 2 on: u32 drained
  *   from format 3 on: 32 bytes key  u8 zone length, zone (name, address and zone together have at most WIRE_MEMBER_TEXT_MAX bytes)
  * Meta record:
@@ -23,7 +23,8 @@
 #define CONTEXT_LEAVING 1
 #define CONTEXT_LEARNS 2
 #define CONTEXT_WITNESS 4
-#define META_FORMAT WIRE_META_FORMAT
+#define CONTEXT_KEEP_ALL 8
+#define META_FORMAT WIRE_META_FORMAT_TLS	/* the newest that a meta record has */
 #define META_TYPE 1
 #define GROWTH_FORMAT 1
 #define GROWTH_TYPE 2
@@ -44,6 +45,8 @@ bool wire_key_is_set(const WireKey *key)
 /* Return the oldest format that can hold the member, so that older releases can read it if possible. */
 static uint8_t context_format(const WireMember *m)
 {
+	if (m->keep_all_data)
+		return 4;
 	if (wire_key_is_set(&m->key) || m->zone[0] != '\0' || m->witness)
 		return 3;
 	return m->learns || m->drained > 0 ? 2 : 1;
@@ -73,7 +76,8 @@ NdStatus wire_member_to_raft(const WireMember *m, RaftMember *out)
 	out->node = m->node;
 	out->role = m->role;
 	*p++ = format;
-	*p++ = (m->leaving ? CONTEXT_LEAVING : 0) | (m->learns ? CONTEXT_LEARNS : 0) | (m->witness ? CONTEXT_WITNESS : 0);
+	*p++ = (m->leaving ? CONTEXT_LEAVING : 0) | (m->learns ? CONTEXT_LEARNS : 0) | (m->witness ? CONTEXT_WITNESS : 0) |
+		(m->keep_all_data ? CONTEXT_KEEP_ALL : 0);
 	for (int i = 0; i < 8; i++)
 		*p++ = (uint8_t) (m->host_id >> (8 * i));
 	*p++ = (uint8_t) name_len;
@@ -137,6 +141,7 @@ NdStatus wire_member_from_raft(const RaftMember *m, WireMember *out)
 			return ND_INVALID;
 		memcpy(out->key.bytes, key, WIRE_KEY_BYTES);
 		out->witness = (flags & CONTEXT_WITNESS) != 0;
+		out->keep_all_data = format >= 4 && (flags & CONTEXT_KEEP_ALL) != 0;
 	}
 	return r.failed || format != context_format(out) || nd_reader_left(&r) > 0 ? ND_INVALID : ND_OK;
 }

@@ -1,0 +1,338 @@
+/*
+ * planner.c: chooses the nodes of each data group (placement.h).
+ *
+ * The priorities are: replicas of a group in different zones, then few moves, then an even load. A
+ * node's load is the number of groups in which it is wanted.
+ *
+ * An "ordinary" node is one that is not leaving and does not keep all data. Only ordinary nodes count
+ * toward the factor. A node that keeps all data is wanted in every group, and votes only where it
+ * makes up for a lack of ordinary nodes.
+ */
+#include "placement.h"
+
+#define NONE UINT32_MAX /* as an index into PlannerCluster.nodes */
+
+typedef struct Planner
+{
+	const PlannerCluster *cluster;
+	uint32_t loads[RAFT_MEMBERS_MAX];
+} Planner;
+
+/* One group's ordinary replicas, and each node's stage in it (0 if it has none). */
+typedef struct GroupView
+{
+	uint32_t count;
+	uint32_t wanted[RAFT_MEMBERS_MAX]; /* indexes into PlannerCluster.nodes */
+	uint8_t stages[RAFT_MEMBERS_MAX];
+} GroupView;
+
+static bool is_ordinary(const PlannerNode *node)
+{
+	return !node->leaving && !node->keep_all_data;
+}
+
+static uint32_t index_of(const PlannerCluster *cluster, NdNodeId node)
+{
+	for (uint32_t i = 0; i < cluster->count; i++)
+		if (cluster->nodes[i].node == node)
+			return i;
+	return NONE;
+}
+
+static void view_group(const PlannerCluster *cluster, const GroupPlacement *g, GroupView *view)
+{
+	uint32_t at = 0;
+
+	view->count = 0;
+	for (uint32_t i = 0; i < cluster->count; i++)
+	{
+		while (at < g->count && g->replicas[at].node < cluster->nodes[i].node)
+			at++;
+		view->stages[i] = 0;
+		if (at == g->count || g->replicas[at].node != cluster->nodes[i].node)
+			continue;
+		view->stages[i] = g->replicas[at].stage;
+		if (placed_is_wanted(&g->replicas[at]) && is_ordinary(&cluster->nodes[i]))
+			view->wanted[view->count++] = i;
+	}
+}
+
+/* Count the replicas in the zone of `node`, apart from that node itself and `except`. */
+static uint32_t zone_neighbors(const PlannerCluster *cluster, const GroupView *view, uint32_t node,
+							   uint32_t except)
+{
+	uint32_t zone = cluster->nodes[node].zone;
+	uint32_t count = 0;
+
+	for (uint32_t k = 0; zone != 0 && k < view->count; k++)
+		count += view->wanted[k] != node && view->wanted[k] != except &&
+				 cluster->nodes[view->wanted[k]].zone == zone;
+	return count;
+}
+
+static void want_replica(GroupPlacement *g, NdNodeId node)
+{
+	PlacedReplica *known = (PlacedReplica *) placement_find(g, node);
+	uint32_t at = g->count;
+
+	if (known != NULL)
+	{
+		if (known->stage == PLACED_LEAVING)
+			known->stage = PLACED_ADDING;
+		return;
+	}
+	if (g->count == RAFT_MEMBERS_MAX)
+		return;
+	for (; at > 0 && g->replicas[at - 1].node > node; at--)
+		g->replicas[at] = g->replicas[at - 1];
+	g->replicas[at] = (PlacedReplica){node, PLACED_ADDING, true};
+	g->count++;
+}
+
+static void unwant_replica(GroupPlacement *g, NdNodeId node)
+{
+	PlacedReplica *r = (PlacedReplica *) placement_find(g, node);
+
+	if (placed_is_wanted(r))
+		r->stage = PLACED_LEAVING;
+}
+
+void placement_move(GroupPlacement *g, NdNodeId from, NdNodeId to)
+{
+	PlacedReplica *target;
+
+	unwant_replica(g, from);
+	want_replica(g, to);
+	target = (PlacedReplica *) placement_find(g, to);
+	if (target != NULL)
+		target->votes = true;
+}
+
+bool placement_move_keeps_zones(const GroupPlacement *g, const PlannerCluster *cluster,
+								NdNodeId from, NdNodeId to)
+{
+	uint32_t source = index_of(cluster, from);
+	uint32_t target = index_of(cluster, to);
+	GroupView view;
+
+	view_group(cluster, g, &view);
+	return source != NONE && target != NONE &&
+		   zone_neighbors(cluster, &view, target, source) <=
+			   zone_neighbors(cluster, &view, source, NONE);
+}
+
+static void count_loads(Planner *planner, const Placement *p, const PlannerCluster *cluster)
+{
+	GroupView view;
+
+	*planner = (Planner){.cluster = cluster};
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster->last_group; id++)
+	{
+		view_group(cluster, &p->groups[id], &view);
+		for (uint32_t k = 0; k < view.count; k++)
+			planner->loads[view.wanted[k]]++;
+	}
+}
+
+/* Combine four criteria into one number. The earlier ones take precedence. */
+static uint64_t score_of(uint32_t first, uint32_t second, uint32_t third, uint32_t fourth)
+{
+	return (uint64_t) first << 48 | (uint64_t) second << 32 | (uint64_t) third << 16 | fourth;
+}
+
+static bool can_receive(const Planner *planner, const GroupView *view, uint32_t node)
+{
+	return is_ordinary(&planner->cluster->nodes[node]) &&
+		   (view->stages[node] == 0 || view->stages[node] == PLACED_LEAVING);
+}
+
+/* Return the best node for another replica, or NONE. A disconnected node could not load its rows. */
+static uint32_t choose_addition(const Planner *planner, const GroupView *view)
+{
+	const PlannerCluster *cluster = planner->cluster;
+	uint32_t best = NONE;
+	uint64_t lowest = UINT64_MAX;
+
+	for (uint32_t i = 0; i < cluster->count; i++)
+	{
+		uint64_t score =
+			score_of(!cluster->nodes[i].connected, zone_neighbors(cluster, view, i, NONE),
+					 view->stages[i] != PLACED_LEAVING, planner->loads[i]);
+
+		if (can_receive(planner, view, i) && score < lowest)
+		{
+			best = i;
+			lowest = score;
+		}
+	}
+	return best;
+}
+
+/* Return the replica that the group can best do without. */
+static uint32_t choose_removal(const Planner *planner, const GroupView *view)
+{
+	uint32_t best = NONE;
+	uint64_t highest = 0;
+
+	for (uint32_t k = 0; k < view->count; k++)
+	{
+		uint32_t i = view->wanted[k];
+		uint64_t score = score_of(!planner->cluster->nodes[i].connected,
+								  zone_neighbors(planner->cluster, view, i, NONE),
+								  view->stages[i] == PLACED_ADDING, planner->loads[i]);
+
+		if (score >= highest)
+		{
+			best = i;
+			highest = score;
+		}
+	}
+	return best;
+}
+
+/* `spare_votes` is the number of votes that the ordinary replicas leave to the others. */
+static void assign_votes(const PlannerCluster *cluster, GroupPlacement *g, uint32_t spare_votes)
+{
+	for (uint32_t k = 0; k < g->count; k++)
+	{
+		PlacedReplica *r = &g->replicas[k];
+		bool is_additional;
+
+		if (!placed_is_wanted(r))
+			continue;
+		is_additional = cluster->nodes[index_of(cluster, r->node)].keep_all_data;
+		r->votes = !is_additional || spare_votes > 0;
+		spare_votes -= is_additional && r->votes;
+	}
+}
+
+static void repair_group(Planner *planner, GroupPlacement *g, uint32_t factor)
+{
+	const PlannerCluster *cluster = planner->cluster;
+	GroupView view;
+
+	for (uint32_t k = 0; k < g->count; k++)
+	{
+		uint32_t i = index_of(cluster, g->replicas[k].node);
+
+		if (i == NONE || cluster->nodes[i].leaving)
+			unwant_replica(g, g->replicas[k].node);
+	}
+	for (uint32_t i = 0; i < cluster->count; i++)
+		if (cluster->nodes[i].keep_all_data && !cluster->nodes[i].leaving)
+			want_replica(g, cluster->nodes[i].node);
+	for (view_group(cluster, g, &view); view.count > factor; view_group(cluster, g, &view))
+	{
+		uint32_t i = choose_removal(planner, &view);
+
+		unwant_replica(g, cluster->nodes[i].node);
+		planner->loads[i]--;
+	}
+	for (uint32_t missing = factor - view.count; missing > 0; missing--)
+	{
+		uint32_t i = choose_addition(planner, &view);
+
+		if (i == NONE)
+			break;
+		want_replica(g, cluster->nodes[i].node);
+		planner->loads[i]++;
+		view_group(cluster, g, &view);
+	}
+	assign_votes(cluster, g, factor - view.count);
+}
+
+void placement_repair(Placement *p, const PlannerCluster *cluster)
+{
+	uint32_t factor = p->factor > 0 && p->factor < RAFT_MEMBERS_MAX ? p->factor : RAFT_MEMBERS_MAX;
+	Planner planner;
+
+	count_loads(&planner, p, cluster);
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster->last_group; id++)
+		repair_group(&planner, &p->groups[id], factor);
+}
+
+/*
+ * Make the group's best move, if it has one. With a `level` of 0, the move must improve the zones.
+ * Otherwise it must not worsen them, and must go from a node with at least that load to a node whose
+ * load is lower by two or more.
+ */
+static bool improve_group(Planner *planner, GroupPlacement *g, uint32_t level)
+{
+	const PlannerCluster *cluster = planner->cluster;
+	uint32_t *loads = planner->loads;
+	uint32_t source = NONE;
+	uint32_t target = NONE;
+	uint64_t lowest = UINT64_MAX;
+	GroupView view;
+
+	view_group(cluster, g, &view);
+	for (uint32_t k = 0; k < view.count; k++)
+	{
+		uint32_t from = view.wanted[k];
+		uint32_t before = zone_neighbors(cluster, &view, from, NONE);
+
+		for (uint32_t to = 0; loads[from] >= level && to < cluster->count; to++)
+		{
+			uint32_t after;
+			uint64_t score;
+
+			if (!can_receive(planner, &view, to) || !cluster->nodes[to].connected)
+				continue;
+			after = zone_neighbors(cluster, &view, to, from);
+			if (level == 0 ? after >= before : after > before || loads[to] + 2 > loads[from])
+				continue;
+			score = score_of(after, view.stages[to] != PLACED_LEAVING, loads[to],
+							 PLACEMENT_LAST_GROUP - loads[from]);
+			if (score < lowest)
+			{
+				source = from;
+				target = to;
+				lowest = score;
+			}
+		}
+	}
+	if (source == NONE)
+		return false;
+	placement_move(g, cluster->nodes[source].node, cluster->nodes[target].node);
+	loads[source]--;
+	loads[target]++;
+	return true;
+}
+
+static bool improve_groups(Planner *planner, Placement *p, uint32_t level)
+{
+	bool improved = false;
+
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= planner->cluster->last_group; id++)
+		while (improve_group(planner, &p->groups[id], level))
+			improved = true;
+	return improved;
+}
+
+static bool has_node_with_load(const Planner *planner, uint32_t load)
+{
+	for (uint32_t i = 0; i < planner->cluster->count; i++)
+		if (planner->loads[i] == load)
+			return true;
+	return false;
+}
+
+/*
+ * The fullest nodes give first. Otherwise a node with an average load could give a replica to an
+ * empty node and then need another one, which takes two moves instead of one.
+ */
+void placement_rebalance(Placement *p, const PlannerCluster *cluster)
+{
+	Planner planner;
+	bool improved = true;
+
+	count_loads(&planner, p, cluster);
+	(void) improve_groups(&planner, p, 0);
+	while (improved)
+	{
+		improved = false;
+		for (uint32_t level = cluster->last_group; level >= 2; level--)
+			while (has_node_with_load(&planner, level) && improve_groups(&planner, p, level))
+				improved = true;
+	}
+}

@@ -1,0 +1,274 @@
+/*
+ * replica_members.c: the leader of a placed group moves its configuration toward the placement.
+ *
+ * No step is remembered, so any leader continues where another stopped. Each configuration carries a
+ * *stamp* in its members' contexts: the index of the placement record that it follows.
+ *
+ * Invariants:
+ * 1. A leader that has not delivered the record of the stamp takes no step. It could otherwise remove
+ *    a new replica, or add a node that has emptied its log.
+ * 2. A node is added only after it has reported that it knows the placement. It could otherwise
+ *    acknowledge entries, and then empty its log because of an earlier record.
+ * 3. Only a ready replica is promoted, and only a ready replica is given the leadership.
+ * 4. A voter is removed or demoted only while a majority of the remaining voters responds.
+ */
+#include <string.h>
+
+#include "promotion.h"
+#include "replicas_internal.h"
+
+#define STAMP_BYTES 8 /* a member's context in group 0 is always longer */
+
+uint64_t node__configuration_stamp(const RaftConfiguration *c)
+{
+	uint64_t highest = 0;
+
+	for (uint32_t i = 0; i < c->n; i++)
+	{
+		NdReader r;
+		uint64_t stamp;
+
+		if (c->members[i].context_len != STAMP_BYTES)
+			continue;
+		nd_reader_init(&r, c->members[i].context, STAMP_BYTES);
+		stamp = nd_read_u64(&r);
+		if (stamp > highest)
+			highest = stamp;
+	}
+	return highest;
+}
+
+static void append_member(RaftConfiguration *c, NdNodeId node, RaftRole role, uint64_t stamp)
+{
+	RaftMember *m = &c->members[c->n++];
+
+	*m = (RaftMember){.node = node, .role = role, .context_len = STAMP_BYTES};
+	for (int i = 0; i < STAMP_BYTES; i++)
+		m->context[i] = (uint8_t) (stamp >> (8 * i));
+}
+
+static uint64_t placement_index(const NodeGroup *g)
+{
+	return g->node->replicas->local[g->id].changed_index;
+}
+
+bool node__knows_placement(const NodeGroup *g)
+{
+	return node__configuration_stamp(raft_configuration(g->raft)) <= g->node->replicas->version ||
+		   MUTANT(NODE_OLD_PLACEMENT);
+}
+
+bool node__first_placed_members(const Node *n, NdGroupId group, RaftConfiguration *out)
+{
+	const Placement *p = n->replicas->placement;
+	const GroupPlacement *placed = p != NULL && p->active ? &p->groups[group] : NULL;
+
+	if (placed == NULL || placed->count == 0)
+		return false;
+	memset(out, 0, sizeof(*out));
+	for (uint32_t i = 0; placement_find(placed, n->config.self) != NULL && i < placed->count; i++)
+		append_member(out, placed->replicas[i].node,
+					  placed->replicas[i].stage == PLACED_HELD && placed->replicas[i].votes
+						  ? RAFT_VOTER
+						  : RAFT_LEARNER,
+					  n->replicas->local[group].changed_index);
+	return true;
+}
+
+uint32_t node__group_voters(const NodeGroup *g, NdNodeId out[RAFT_MEMBERS_MAX])
+{
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	const GroupPlacement *placed = node__is_remote(g) ? node__placement(g) : NULL;
+	uint32_t count = 0;
+
+	for (uint32_t i = 0; placed == NULL && i < c->n; i++)
+		if (c->members[i].role == RAFT_VOTER)
+			out[count++] = c->members[i].node;
+	for (uint32_t i = 0; placed != NULL && i < placed->count; i++)
+	{
+		const PlacedReplica *r = &placed->replicas[i];
+
+		if ((node__fresh_report(g, r->node) & REPORT_VOTES) ||
+			(r->votes && (r->stage == PLACED_HELD || r->stage == PLACED_LEAVING)))
+			out[count++] = r->node;
+	}
+	return count;
+}
+
+static bool is_released(const PlacedReplica *r)
+{
+	return r == NULL || r->stage == PLACED_RELEASED;
+}
+
+static bool follows_placement(const NodeGroup *g, const RaftConfiguration *c)
+{
+	return !c->joint && c->index <= g->commit && node__configuration_stamp(c) >= placement_index(g);
+}
+
+bool node__is_configured(const NodeGroup *g)
+{
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	const GroupPlacement *placed = node__placement(g);
+
+	if (placed == NULL || !follows_placement(g, c))
+		return false;
+	for (uint32_t i = 0; i < c->n; i++)
+		if (is_released(placement_find(placed, c->members[i].node)))
+			return false;
+	return true;
+}
+
+bool node__placed_members_settled(const NodeGroup *g)
+{
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	const GroupPlacement *placed = node__placement(g);
+
+	if (!follows_placement(g, c) || c->n != placed->count || node__rows_state(g) != REPLICA_READY)
+		return false;
+	for (uint32_t i = 0; i < c->n; i++)
+		if (c->members[i].node != placed->replicas[i].node ||
+			!placed_is_wanted(&placed->replicas[i]) ||
+			(c->members[i].role == RAFT_VOTER) != placed->replicas[i].votes)
+			return false;
+	return true;
+}
+
+/* ---- steps ---- */
+
+static const RaftPeerStatus *active_peer(const RaftStatus *s, NdNodeId node)
+{
+	for (uint32_t i = 0; i < s->n_peers; i++)
+		if (s->peers[i].node == node && s->peers[i].active && !s->peers[i].snapshotting)
+			return &s->peers[i];
+	return NULL;
+}
+
+static bool is_ready_peer(const NodeGroup *g, const RaftStatus *s, NdNodeId node)
+{
+	const RaftPeerStatus *peer = active_peer(s, node);
+
+	return peer != NULL && peer->match > 0 && peer->match + NODE_CAUGHT_UP >= s->last_index &&
+		   node__fresh_report(g, node) != 0 && node__has_ready_replica(g, node);
+}
+
+/* Returns true if a transfer has begun. Repeating one would restart its timeout. */
+static bool hand_over_to_ready(NodeGroup *g, const RaftStatus *s, const GroupPlacement *placed)
+{
+	Node *n = g->node;
+	const RaftConfiguration *c = raft_configuration(g->raft);
+
+	if (g->handed_over_term == g->term &&
+		n->tick - g->handed_over_tick < 2 * (uint64_t) n->config.election_ticks)
+		return false;
+	for (uint32_t k = 0; k < c->n; k++)
+	{
+		const RaftMember *m = &c->members[(g->id + k) % c->n];
+		const PlacedReplica *r = placement_find(placed, m->node);
+
+		if (m->role != RAFT_VOTER || is_released(r) || !r->votes || !is_ready_peer(g, s, m->node))
+			continue;
+		g->handed_over_term = g->term;
+		g->handed_over_tick = n->tick;
+		return node_transfer(n, g->id, m->node) == ND_OK;
+	}
+	return false;
+}
+
+/* Invariant 4. A voter that is to be demoted also waits until its successor votes. */
+static bool may_lose_voters(const NodeGroup *g, const RaftStatus *s, const GroupPlacement *placed,
+							bool *all_vote)
+{
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	uint32_t staying = 0;
+	uint32_t heard = 0;
+
+	*all_vote = true;
+	for (uint32_t i = 0; i < placed->count; i++)
+	{
+		const PlacedReplica *r = &placed->replicas[i];
+		const RaftMember *m = raft_configuration_find(c, r->node);
+
+		if (is_released(r) || !r->votes)
+			continue;
+		if (m == NULL || m->role != RAFT_VOTER)
+		{
+			*all_vote &= !placed_is_wanted(r);
+			continue;
+		}
+		staying++;
+		heard += r->node == g->node->config.self || active_peer(s, r->node) != NULL;
+	}
+	return 2 * heard > staying;
+}
+
+/* A node that has joined votes nowhere until group 0 has promoted it or made it a learner. */
+static bool has_finished_joining(const Node *n, NdNodeId node)
+{
+	const RaftMember *m = raft_configuration_find(&n->goal, node);
+
+	return m != NULL && (m->role == RAFT_VOTER || node__learns(m));
+}
+
+/* Sessions use a released replica until its rows are dropped, so it needs the log until then. */
+static bool still_has_rows(const NodeGroup *g, NdNodeId node)
+{
+	return node__connected(g->node, node) && node__reported_state(g, node) != REPLICA_ABSENT;
+}
+
+static bool plan_configuration(const NodeGroup *g, const RaftStatus *s,
+							   const GroupPlacement *placed, RaftConfiguration *next)
+{
+	const Node *n = g->node;
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	uint64_t stamp = placement_index(g);
+	bool changed = node__configuration_stamp(c) < stamp;
+	bool all_vote;
+	bool may_lose = may_lose_voters(g, s, placed, &all_vote);
+	uint32_t at = 0;
+
+	memset(next, 0, sizeof(*next));
+	for (uint32_t i = 0; i < placed->count; i++)
+	{
+		const PlacedReplica *r = &placed->replicas[i];
+		const RaftMember *m = raft_configuration_find(c, r->node);
+		const ReplicaReport *report = node__report_of(n, r->node);
+		bool is_other = r->node != n->config.self;
+		RaftRole role = m != NULL ? m->role : RAFT_LEARNER;
+
+		if (m == NULL && (!placed_is_wanted(r) || report == NULL || report->version < stamp))
+			continue;
+		at += m != NULL;
+		if (is_released(r) && is_other && !still_has_rows(g, r->node) &&
+			(role != RAFT_VOTER || may_lose))
+		{
+			changed = true;
+			continue;
+		}
+		if (placed_is_wanted(r) && r->votes && is_ready_peer(g, s, r->node) &&
+			has_finished_joining(n, r->node))
+			role = RAFT_VOTER;
+		else if (placed_is_wanted(r) && !r->votes && is_other && may_lose && all_vote)
+			role = RAFT_LEARNER;
+		changed |= m == NULL || m->role != role;
+		append_member(next, r->node, role, stamp);
+	}
+	/* The placement forgets a node only after the group has, so it names every member. */
+	return changed && at == c->n;
+}
+
+void node__reconcile_placed(NodeGroup *g, const RaftStatus *s)
+{
+	Node *n = g->node;
+	const GroupPlacement *placed = node__placement(g);
+	const PlacedReplica *own = placement_find(placed, n->config.self);
+	RaftConfiguration *next = &n->scratch_configuration;
+	uint64_t index;
+
+	if ((is_released(own) || !own->votes || !node__has_ready_replica(g, n->config.self)) &&
+		hand_over_to_ready(g, s, placed))
+		return;
+	if (!plan_configuration(g, s, placed, next))
+		return;
+	node__event(g, raft_propose_configuration(g->raft, next, &index));
+	node__wake(g);
+}

@@ -1,0 +1,489 @@
+/*
+ * test_node_replicas.c: data groups on some of the nodes, with the real driver. A small host drops
+ * and loads rows as the driver asks, and the tests check after every tick that no group has lost
+ * its last ready replica.
+ */
+#include "../../src/node/attributes.h"
+#include "../../src/node/change.h"
+#include "../../src/node/operate.h"
+#include "../../src/node/replica_goal.h"
+#include "node_kit.h"
+
+#define GROUPS 8
+#define PATIENCE (150 * KIT_ELECTION)
+
+typedef struct Host
+{
+	ReplicaState states[GROUPS];
+	bool paused; /* it loads nothing */
+	uint32_t loads;
+	uint32_t stale_drops;
+} Host;
+
+static Kit *kit;
+static Host hosts[KIT_NODES + 1];
+static uint64_t counter;
+
+static Node *node_of(NdNodeId id)
+{
+	return kit->nodes[id].node;
+}
+
+static NodeGroupReplicas *view_of(NdNodeId id, NdGroupId group)
+{
+	static NodeGroupReplicas view;
+
+	node_group_replicas(node_of(id), group, &view);
+	return &view;
+}
+
+static void set_state(NdNodeId id, NdGroupId group, ReplicaState state)
+{
+	hosts[id].states[group] = state;
+	node_set_replica_state(node_of(id), group, state);
+}
+
+static void run_host(NdNodeId id, NdGroupId group)
+{
+	Host *host = &hosts[id];
+	ReplicaState state = host->states[group];
+	NodeGroupReplicas view = *view_of(id, group);
+	uint64_t delivered = kit_status(kit, id, group)->delivered;
+
+	if (state != REPLICA_ABSENT && delivered > kit->nodes[id].applied[group])
+		kit->nodes[id].applied[group] = delivered;
+	node_applied_durable(node_of(id), group, kit->nodes[id].applied[group], 0);
+	if (state != REPLICA_ABSENT && (!view.rows_wanted || view.rows_stale))
+	{
+		host->stale_drops += view.rows_stale;
+		set_state(id, group, REPLICA_ABSENT);
+	}
+	else if (state == REPLICA_ABSENT && view.rows_wanted && view.has_log)
+	{
+		host->loads++;
+		set_state(id, group, REPLICA_COPYING);
+	}
+	else if (state == REPLICA_COPYING && view.in_step && !host->paused)
+		set_state(id, group, REPLICA_READY);
+}
+
+static uint32_t count_ready(NdGroupId group)
+{
+	uint32_t count = 0;
+
+	for (NdNodeId id = 1; id <= KIT_NODES; id++)
+		count += kit->nodes[id].disk != NULL && hosts[id].states[group] == REPLICA_READY;
+	return count;
+}
+
+static void run_ticks(uint32_t ticks)
+{
+	for (uint32_t t = 0; t < ticks; t++)
+	{
+		kit_tick(kit, 1);
+		for (NdNodeId id = 1; id <= KIT_NODES; id++)
+			for (NdGroupId g = 1; node_of(id) != NULL && g <= node_data_groups(node_of(id)); g++)
+				run_host(id, g);
+		for (NdGroupId g = 1; g <= kit->n_groups; g++)
+			assert_true(count_ready(g) > 0);
+	}
+}
+
+#define WAIT_FOR(condition)                                                                        \
+	for (int waited = 0; !(condition); waited++, run_ticks(1))                                     \
+	assert_true(waited < PATIENCE)
+
+static void start_node(NdNodeId id)
+{
+	kit_start(kit, id);
+	for (NdGroupId g = 1; g < GROUPS; g++)
+		node_set_replica_state(node_of(id), g, hosts[id].states[g]);
+}
+
+static void start_cluster(uint32_t nodes, uint32_t groups)
+{
+	memset(hosts, 0, sizeof(hosts));
+	kit = kit_sequencer_cluster(nodes, groups, NULL);
+	kit_settle(kit);
+	kit_with_copies(kit);
+	kit->config.sleep_after_ticks = 2 * KIT_ELECTION;
+	for (NdNodeId id = 1; id <= nodes; id++)
+	{
+		kit_stop(kit, id, false);
+		start_node(id);
+	}
+	WAIT_FOR(node_format(node_of(1), WIRE_FORMAT_META) >= WIRE_META_FORMAT_PLACEMENT);
+}
+
+static NdStatus request(NdNodeId at, NodeChange c)
+{
+	NdStatus status;
+
+	WAIT_FOR((status = node_change(node_of(at), &c)) != ND_BUSY);
+	return status;
+}
+
+static NdStatus move(NdNodeId at, NdGroupId group, NdNodeId from, NdNodeId to)
+{
+	return request(
+		at, (NodeChange){.kind = NODE_CHANGE_MOVE, .number = group, .node = from, .target = to});
+}
+
+static void finish_moves(NdNodeId at)
+{
+	run_ticks(KIT_ELECTION);
+	WAIT_FOR(node_pending_moves(node_of(at), NULL, 0) == 0);
+	run_ticks(KIT_ELECTION);
+}
+
+static void set_factor(uint32_t factor)
+{
+	assert_int_equal(request(1, (NodeChange){.kind = NODE_CHANGE_FACTOR, .number = factor}), ND_OK);
+	finish_moves(1);
+}
+
+/* The first running node whose rows of the group are in this state. */
+static NdNodeId node_in(NdGroupId group, ReplicaState state)
+{
+	for (NdNodeId id = 1; id <= KIT_NODES; id++)
+		if (node_of(id) != NULL && hosts[id].states[group] == state)
+			return id;
+	fail();
+	return 0;
+}
+
+static void commit_at(NdNodeId at, NdGroupId group)
+{
+	uint64_t base = kit_status(kit, at, group)->delivered;
+
+	counter++;
+	assert_int_equal(kit_propose(kit, at, group, counter, base, counter, PATIENCE), ND_OK);
+	WAIT_FOR(kit_count(kit, at, at, counter, VERDICT_COMMIT) == 1);
+}
+
+static int free_cluster(void **state)
+{
+	(void) state;
+	kit_free(kit);
+	return 0;
+}
+
+static void a_factor_shrinks_the_groups_and_can_be_undone(void **state)
+{
+	(void) state;
+	start_cluster(5, 6);
+	assert_false(node_is_partial(node_of(1)));
+	set_factor(3);
+	for (NdGroupId g = 2; g <= 6; g++)
+	{
+		NdNodeId holder = node_in(g, REPLICA_READY);
+		NdNodeId other = node_in(g, REPLICA_ABSENT);
+
+		assert_int_equal(count_ready(g), 3);
+		assert_int_equal(kit_status(kit, holder, g)->n_replicas, 3);
+		assert_int_equal(store_last_index(kit->nodes[other].store, g), 0);
+		assert_true(kit_status(kit, other, g)->raft.term > 0);
+		assert_false(view_of(other, g)->has_log);
+		assert_int_equal(view_of(other, g)->count, 3);
+		commit_at(holder, g);
+		WAIT_FOR(view_of(other, g)->leader == kit_status(kit, holder, g)->raft.leader);
+	}
+	assert_int_equal(count_ready(1), 5);
+	for (NdNodeId id = 1; id <= 5; id++)
+	{
+		assert_int_equal(hosts[id].loads, 0);
+		WAIT_FOR(node_active_groups(node_of(id)) == 0);
+	}
+	set_factor(0);
+	for (NdNodeId id = 1; id <= 5; id++)
+	{
+		WAIT_FOR(!node_is_partial(node_of(id)));
+		commit_at(id, 2);
+	}
+	for (NdGroupId g = 2; g <= 6; g++)
+		assert_int_equal(count_ready(g), 5);
+}
+
+static void the_source_stays_until_the_target_is_ready(void **state)
+{
+	NdNodeId from;
+	NdNodeId to;
+	NodeMove pending;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(1);
+	from = node_in(2, REPLICA_READY);
+	to = node_in(2, REPLICA_ABSENT);
+	for (int i = 0; i < 40; i++)
+		commit_at(from, 2);
+	assert_int_equal(move(1, 2, to, from), ND_INVALID);
+	assert_int_equal(move(1, 1, from, to), ND_INVALID);
+	assert_int_equal(move(1, 2, from, 7), ND_NOTFOUND);
+	hosts[to].paused = true;
+	assert_int_equal(move(to, 2, from, to), ND_OK);
+	WAIT_FOR(hosts[to].states[2] == REPLICA_COPYING);
+	run_ticks(10 * KIT_ELECTION);
+	assert_int_equal(hosts[from].states[2], REPLICA_READY);
+	assert_int_equal(kit_role(kit, from, 2, to), RAFT_LEARNER);
+	assert_int_equal(node_pending_moves(node_of(1), &pending, 1), 1);
+	assert_true(pending.from == from && pending.to == to && pending.state == REPLICA_COPYING);
+	hosts[to].paused = false;
+	finish_moves(1);
+	assert_int_equal(hosts[from].states[2], REPLICA_ABSENT);
+	commit_at(to, 2);
+
+	/* The first node has emptied its log, which its peers must not mistake for a disk rollback. */
+	kit_stop(kit, from, true);
+	start_node(from);
+	run_ticks(3 * KIT_ELECTION);
+	assert_false(node_failed(node_of(from), NULL));
+	assert_int_equal(move(1, 2, to, from), ND_OK);
+	finish_moves(1);
+	commit_at(from, 2);
+	assert_int_equal(count_ready(2), 1);
+}
+
+/* Replaying group 0 passes through placements that do not name the node. */
+static void a_restart_drops_nothing(void **state)
+{
+	NdNodeId to;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(2);
+	to = node_in(2, REPLICA_ABSENT);
+	assert_int_equal(move(1, 2, node_in(2, REPLICA_READY), to), ND_OK);
+	finish_moves(1);
+	for (NdNodeId id = 1; id <= 3; id++)
+		kit_stop(kit, id, true);
+	for (NdNodeId id = 1; id <= 3; id++)
+	{
+		start_node(id);
+		assert_true(node_is_partial(node_of(id)));
+	}
+	run_ticks(5 * KIT_ELECTION);
+	commit_at(to, 2);
+	assert_int_equal(hosts[to].loads, 1);
+	assert_int_equal(count_ready(2), 2);
+}
+
+static void an_outcome_leaves_out_the_remote_parts(void **state)
+{
+	NdNodeId holder;
+	NdNodeId other;
+	uint32_t parts;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(2);
+	holder = node_in(2, REPLICA_READY);
+	other = node_in(2, REPLICA_ABSENT);
+	assert_int_equal(kit_propose_several(kit, holder, ++counter, 0, 1, PATIENCE, 1, 2), ND_OK);
+	WAIT_FOR(kit_outcomes(kit, other, holder, counter, VERDICT_COMMIT, &parts) == 1);
+	assert_int_equal(parts, 1);
+	WAIT_FOR(kit_outcomes(kit, holder, holder, counter, VERDICT_COMMIT, &parts) == 1);
+	assert_int_equal(parts, 2);
+}
+
+/* The target's group 2 passes an OUTCOME while it has no rows, and group 1 has not applied it. */
+static void a_replica_waits_for_the_other_groups(void **state)
+{
+	NdNodeId from;
+	NdNodeId to;
+	uint32_t parts;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(2);
+	from = node_in(2, REPLICA_READY);
+	to = node_in(2, REPLICA_ABSENT);
+	assert_int_equal(
+		request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .number = 1, .node = from}), ND_OK);
+	kit->nodes[to].busy_group = 1;
+	assert_int_equal(kit_propose_several(kit, from, ++counter, 0, 1, PATIENCE, 1, 2), ND_OK);
+	WAIT_FOR(kit_outcomes(kit, from, from, counter, VERDICT_COMMIT, &parts) == 1);
+	assert_int_equal(move(1, 2, from, to), ND_OK);
+	run_ticks(20 * KIT_ELECTION);
+	assert_int_equal(hosts[to].states[2], REPLICA_COPYING);
+	kit->nodes[to].busy_group = 0;
+	finish_moves(1);
+	assert_int_equal(hosts[to].states[2], REPLICA_READY);
+}
+
+static void a_removed_node_is_replaced(void **state)
+{
+	(void) state;
+	start_cluster(4, 5);
+	set_factor(3);
+	kit_stop(kit, 4, true);
+	WAIT_FOR(node_want_removal(node_of(1), 4, &(uint64_t){0}) == ND_OK);
+	WAIT_FOR(node_members(node_of(1), NULL, 0) == 3);
+	for (NdGroupId g = 2; g <= 5; g++)
+		for (NdNodeId id = 1; id <= 3; id++)
+		{
+			assert_int_equal(hosts[id].states[g], REPLICA_READY);
+			assert_int_equal(kit_status(kit, id, g)->n_replicas, 3);
+		}
+}
+
+static void the_last_replica_is_never_removed(void **state)
+{
+	NdNodeId holder;
+	NdNodeId other;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(1);
+	holder = node_in(2, REPLICA_READY);
+	other = node_in(2, REPLICA_ABSENT);
+	kit_stop(kit, holder, true);
+	for (int t = 0; t < 30 * KIT_ELECTION; t++, run_ticks(1))
+		(void) node_want_removal(node_of(other), holder, &(uint64_t){0});
+	assert_int_equal(node_members(node_of(other), NULL, 0), 3);
+	start_node(holder);
+	WAIT_FOR(node_members(node_of(other), NULL, 0) == 2);
+	kit_stop(kit, holder, false);
+	commit_at(node_in(2, REPLICA_READY), 2);
+}
+
+static void join_node(NdNodeId id)
+{
+	NodeMember members[KIT_NODES];
+	NodeMember self = kit_member(id);
+
+	kit_open(kit, id);
+	assert_int_equal(node_bootstrap_joining(kit->nodes[id].store, kit->n_groups), ND_OK);
+	assert_int_equal(node_bootstrap_sequencer(kit->nodes[id].store, NULL), ND_OK);
+	start_node(id);
+	assert_int_equal(
+		node_set_seed_peers(node_of(id), members, node_members(node_of(1), members, KIT_NODES)),
+		ND_OK);
+	WAIT_FOR(node_add_member(node_of(kit_leader(kit, 0)), &self) == ND_OK);
+	WAIT_FOR(kit_role(kit, 1, 1, id) == RAFT_VOTER);
+	finish_moves(1);
+}
+
+static void joining_nodes_fill_short_groups_and_then_need_a_rebalance(void **state)
+{
+	uint32_t held = 0;
+
+	(void) state;
+	start_cluster(1, 4);
+	set_factor(2);
+	join_node(2);
+	assert_int_equal(hosts[2].loads, 0);
+	join_node(3);
+	for (NdGroupId g = 2; g <= 4; g++)
+	{
+		assert_int_equal(kit_role(kit, 1, g, 2), RAFT_VOTER);
+		assert_int_equal(hosts[3].states[g], REPLICA_ABSENT);
+	}
+	assert_int_equal(request(3, (NodeChange){.kind = NODE_CHANGE_REBALANCE}), ND_OK);
+	finish_moves(3);
+	for (NdGroupId g = 2; g <= 4; g++)
+	{
+		assert_int_equal(count_ready(g), 2);
+		held += hosts[3].states[g] == REPLICA_READY;
+	}
+	assert_int_equal(held, 2);
+}
+
+static void a_new_group_starts_on_its_nodes(void **state)
+{
+	NodeGrowth growth = {.n_data_groups = 4};
+
+	(void) state;
+	start_cluster(4, 2);
+	set_factor(2);
+	WAIT_FOR(node_add_groups(node_of(4), &growth) == ND_OK);
+	kit->n_groups = 4;
+	finish_moves(1);
+	for (NdGroupId g = 3; g <= 4; g++)
+	{
+		assert_int_equal(count_ready(g), 2);
+		commit_at(node_in(g, REPLICA_READY), g);
+	}
+	for (NdNodeId id = 1; id <= 4; id++)
+		assert_int_equal(hosts[id].loads, 0);
+}
+
+static void a_node_that_keeps_all_data_has_additional_replicas(void **state)
+{
+	(void) state;
+	start_cluster(4, 4);
+	set_factor(2);
+	node_set_keep_all_data(node_of(4), true);
+	run_ticks(3 * KIT_ELECTION);
+	finish_moves(1);
+	for (NdGroupId g = 2; g <= 4; g++)
+	{
+		assert_int_equal(hosts[4].states[g], REPLICA_READY);
+		assert_int_equal(count_ready(g), 3);
+		WAIT_FOR(kit_role(kit, 4, g, 4) == RAFT_LEARNER);
+	}
+	assert_int_equal(move(1, 2, 4, node_in(2, REPLICA_ABSENT)), ND_INVALID);
+}
+
+static void a_replica_whose_log_was_cut_is_loaded_again(void **state)
+{
+	NdNodeId lagging;
+	NdNodeId writer;
+	char why[NODE_WHY_BYTES];
+
+	(void) state;
+	start_cluster(4, 2);
+	set_factor(3);
+	kit->config.hold_ticks = 1;
+	for (NdNodeId id = 1; id <= 4; id++)
+	{
+		kit_stop(kit, id, false);
+		start_node(id);
+	}
+	run_ticks(5 * KIT_ELECTION);
+	lagging = node_in(2, REPLICA_READY);
+	kit_stop(kit, lagging, true);
+	writer = node_in(2, REPLICA_READY);
+	while (store_first_index(kit->nodes[writer].store, 2) < 100)
+		commit_at(writer, 2);
+	assert_false(node_may_stop(node_of(node_in(2, REPLICA_ABSENT)), writer, why));
+	start_node(lagging);
+	WAIT_FOR(hosts[lagging].stale_drops == 1 && hosts[lagging].states[2] == REPLICA_READY);
+	assert_int_equal(kit->nodes[lagging].copies_wanted, 0);
+	commit_at(lagging, 2);
+}
+
+static void a_factor_needs_every_member_to_read_it(void **state)
+{
+	(void) state;
+	memset(hosts, 0, sizeof(hosts));
+	kit = kit_sequencer_cluster(3, 2, NULL);
+	kit_settle(kit);
+	kit_stop(kit, 3, false);
+	kit->config.formats.newest[WIRE_FORMAT_META] = WIRE_META_FORMAT_TLS;
+	start_node(3);
+	WAIT_FOR(node_format(node_of(1), WIRE_FORMAT_META) == WIRE_META_FORMAT_TLS);
+	assert_int_equal(request(1, (NodeChange){.kind = NODE_CHANGE_FACTOR, .number = 2}), ND_VERSION);
+}
+
+#define TEST(name) cmocka_unit_test_teardown(name, free_cluster)
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		TEST(a_factor_shrinks_the_groups_and_can_be_undone),
+		TEST(the_source_stays_until_the_target_is_ready),
+		TEST(a_restart_drops_nothing),
+		TEST(an_outcome_leaves_out_the_remote_parts),
+		TEST(a_replica_waits_for_the_other_groups),
+		TEST(a_removed_node_is_replaced),
+		TEST(the_last_replica_is_never_removed),
+		TEST(joining_nodes_fill_short_groups_and_then_need_a_rebalance),
+		TEST(a_new_group_starts_on_its_nodes),
+		TEST(a_node_that_keeps_all_data_has_additional_replicas),
+		TEST(a_replica_whose_log_was_cut_is_loaded_again),
+		TEST(a_factor_needs_every_member_to_read_it),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
