@@ -333,7 +333,7 @@ def what_partitions_cannot_keep_is_refused(c):
 		 "CREATE TABLE excl (id int, r int4range, EXCLUDE USING gist (r WITH &&))", "CREATE TABLE inherits (id int CHECK (id > 0) NO INHERIT)",
 		 "CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'", "CREATE TABLE trans (id int)",
 		 "CREATE TRIGGER t AFTER INSERT ON trans REFERENCING NEW TABLE AS new FOR EACH ROW EXECUTE FUNCTION nothing()",
-		 "CREATE TABLE unchecked (id int, f int)", "ALTER TABLE unchecked ADD FOREIGN KEY (f) REFERENCES no (id) NOT VALID", "CREATE TABLE other_type (id text)",
+		 "CREATE TABLE other_type (id text)",
 		 "CREATE TABLE four (id int)", "SELECT nodedb.create_distributed_table('four', 'id', 4)", "CREATE VIEW on_four AS SELECT * FROM four_1")
 	before = dump(c, 1)
 
@@ -358,7 +358,6 @@ def what_partitions_cannot_keep_is_refused(c):
 	refused("0A000", "'excl', 'id'")
 	refused("0A000", "'inherits', 'id'")
 	refused("0A000", "'trans', 'id'")
-	refused("0A000", "'unchecked', 'id'")
 	refused("0A000", "'nodedb.sequences', 'name'")
 	refused("22023", "'free', 'id', 0")
 	refused("22023", "'free', 'id', 100000")

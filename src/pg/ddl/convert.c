@@ -21,10 +21,12 @@
 #include "access_method.h"
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "gather.h"
 #include "table_definition.h"
 
 #include "databases.h"
 #include "internal.h"
+#include "placement.h"
 #include "session/read.h"
 #include "session/session.h"
 #include "util/sequence_tuple.h"
@@ -433,6 +435,10 @@ static void make_local(Oid relid, const char *method)
 						errmsg("not all nodes of the cluster support SET ACCESS METHOD"),
 						errhint("Upgrade nodedb on all nodes first.")));
 	check_links(relid);
+	/* Every node keeps a copy, so the nodes that lack the rows must get them first. */
+	if (gather_must_ship(relid))
+		run_command(psprintf("SECURITY LABEL FOR " PLACEMENT_PROVIDER " ON TABLE %s IS NULL",
+							 qualified_name(relid)));
 	sequences = getOwnedSequences(relid);
 	foreach (cell, sequences)
 		hand_sequence_to_nodes(lfirst_oid(cell));

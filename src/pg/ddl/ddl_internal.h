@@ -93,6 +93,8 @@ extern void ddl_labels_register(const SecLabelStmt *stmt);
 extern bool ddl_is_sharding(CallStmt *stmt);
 /* Oids of the tables that it locks; NIL: it is not here (yet). */
 extern List *ddl_sharding_tables(CallStmt *stmt);
+/* The table that it shards, or InvalidOid. */
+extern Oid	ddl_sharded_table(CallStmt *stmt);
 /* The table, and what foreign keys of its partitions lock: both tables of each; those that refer to it before it, as their writers lock them. */
 extern List *ddl_sharding_locks(Oid relid);
 
@@ -139,6 +141,8 @@ typedef struct DdlBecomingUnique
 {
 	Oid			index;			/* InvalidOid: none */
 	const char *definition;		/* that the command's text was made of */
+	Oid			remote_table;	/* instead of `index`, if only the table's replicas have built it */
+	const char *name;			/* of that index */
 } DdlBecomingUnique;
 
 extern DdlBecomingUnique ddl_becoming_unique;
@@ -166,6 +170,10 @@ extern void ddl_rewrite_look(DdlCommand *c);
 /* For a command with c->rewritten, whose statement is the caller's own copy: before its record is written, and after it ran. */
 extern void ddl_rewrite_begin(DdlCommand *c);
 extern void ddl_rewrite_finish(DdlCommand *c);
+/* Record that replicas empty these tables, and gather their remote rows. Call this before the command's record. */
+extern void ddl_rewrite_announce(List *relids);
+/* Ship the rows of these tables after the command. */
+extern void ddl_rewrite_ship(List *relids);
 /* All rows of a relation that is empty on replicas at this place of the body. */
 extern void ddl_ship_rows(Oid relid);
 /* Does a value of that type have to pass a check that could say something else elsewhere? */
@@ -183,6 +191,8 @@ typedef struct DdlTrust
 	List	   *names;			/* char *: valid behind the statement */
 } DdlTrust;
 
+/* The next command's tables are empty here, and the origin ships their rows. */
+extern void ddl_trust_rows_are_shipped(void);
 /* Takes the looks at rows out of the statement; is something left to run? */
 extern bool ddl_trust_begin(Node *stmt, DdlTrust *t);
 extern void ddl_trust_finish(const DdlTrust *t);
@@ -237,14 +247,18 @@ typedef struct DdlRecord
 
 /* The command as it stands here and now: role, settings, time. */
 extern void ddl_record_command(const char *text);
-/* The same with the result of type_oids_choose_block(). */
-extern void ddl_record_command_with_oids(const char *text, Oid type_oids);
+/* The same with the result of type_oids_choose_block(). Returns the record's bytes. */
+extern StringInfoData ddl_record_command_with_oids(const char *text, Oid type_oids);
 /* Encode such a record without adding it to the write set. It has one more setting, unless that is NULL. */
 extern void ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value);
 extern void ddl_record_names(DdlRecordKind kind, List *schemas, List *names);
 extern void ddl_record_decode(const char *data, Size len, DdlRecord *out);
 /* Raise an error that the applier retries if a role of the record does not exist. */
 extern void ddl_record_need_roles(const DdlRecord *r);
+
+/* ---- replay.c ---- */
+/* Run a COMMAND record as ddl_apply() does, but raise its errors unchanged and leave node-local objects alone. */
+extern void ddl_apply_in_branch(const char *data, Size len, bool rows_are_shipped);
 
 /* ---- settings.c ---- */
 /* ereports when the command stores a setting that some node would not know. */

@@ -16,13 +16,17 @@
  * 3. Commands of one node that write flush WAL at commit (session_note_local_write): no log would replay them.
  */
 #include "ddl.h"
+#include "branches.h"
 #include "database_hook.h"
 #include "ddl_internal.h"
 #include "extension_update.h"
+#include "gather.h"
 #include "index_early.h"
 #include "reserve.h"
 #include "role_relay.h"
 #include "roles.h"
+#include "row_access.h"
+#include "sharded.h"
 #include "table_locks.h"
 #include "type_oids.h"
 #include "utility_call.h"
@@ -30,6 +34,7 @@
 #include "databases.h"
 #include "locks/waiting.h"
 #include "placement.h"
+#include "replicas.h"
 #include "session/commit_chunks.h"
 #include "session/read.h"
 #include "session/session.h"
@@ -73,6 +78,18 @@ run_callback(void *call)
 	run(call);
 }
 
+/* For commands that concern only this node's files, such as its indexes. */
+static void
+run_on_files(UtilityCall *call)
+{
+	RowAccess	access = {0};
+
+	if (replicas_are_partial())
+		row_access_run(&access, run_callback, call);
+	else
+		run(call);
+}
+
 uint64
 ddl_global_key(void)
 {
@@ -110,13 +127,39 @@ sets_password(Node *stmt)
 	return IsA(stmt, CreateRoleStmt) || IsA(stmt, AlterRoleStmt);
 }
 
+typedef struct CallWithOids
+{
+	UtilityCall *call;
+	Oid			type_oids;
+} CallWithOids;
+
+static void
+run_with_oids(void *arg)
+{
+	CallWithOids *with = arg;
+	Node	   *stmt = with->call->pstmt->utilityStmt;
+	List	   *invalid_keys = NIL;
+
+	if (not_valid_is_added(stmt) && not_valid_is_supported())
+	{
+		own_copy(with->call);
+		stmt = with->call->pstmt->utilityStmt;
+		invalid_keys = not_valid_begin(stmt);
+	}
+	type_oids_run(with->type_oids, run_callback, with->call);
+	if (invalid_keys != NIL)
+		not_valid_finish(stmt, invalid_keys);
+}
+
 static void
 run_replicated(UtilityCall *call, DdlCommand *c)
 {
 	char	   *text = c->text;
 	bool		own_snapshot = !IsolationUsesXactSnapshot() && ActiveSnapshotSet();
 	bool		outermost = !writeset_command_is_running();
-	Oid			type_oids;
+	CallWithOids with = {call};
+	StringInfoData record;
+	Oid			moved;
 
 	if (text == NULL)
 		text = ddl_source_text(call->pstmt, call->source);
@@ -155,23 +198,27 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		c->stmt = call->pstmt->utilityStmt;
 		ddl_rewrite_begin(c);
 	}
-	if (OidIsValid(ddl_becoming_unique.index))
+	moved = gather_begin_move(c);
+	if (OidIsValid(ddl_becoming_unique.index) || OidIsValid(ddl_becoming_unique.remote_table))
 		ddl_unique_begin();
 	c->adopted = ddl_adopting;
 	ddl_adopting = InvalidOid;	/* the command of an event trigger is another one */
-	type_oids = type_oids_choose_block(c->stmt);
-	ddl_record_command_with_oids(text, type_oids);
+	with.type_oids = type_oids_choose_block(c->stmt);
+	record = ddl_record_command_with_oids(text, with.type_oids);
 	if (!IsA(c->stmt, CallStmt))
 		ddl_before_change(c->relations);
 	if (outermost && ddl_is_long_index_build(c))
 		commit_chunks_flush();
-	type_oids_run(type_oids, run_callback, call);
+	branches_run_command(c, &record, run_with_oids, &with);
+	not_valid_validate(c->stmt);
 	ddl_lock_as_taken(c);
 	ddl_touched_finish(c);
 	ddl_roles_note(c->stmt);
 	ddl_placement_of_new(c);
 	if (c->rewritten != NIL)
 		ddl_rewrite_finish(c);
+	if (OidIsValid(moved))
+		gather_end_move(moved);
 	ddl_matview_rows(c);
 	if (outermost)
 		writeset_command_finished();
@@ -216,7 +263,7 @@ run_local(UtilityCall *call, DdlCommand *c)
 		level = NewGUCNestLevel();
 		(void) set_config_option("default_table_access_method", "heap", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	}
-	run(call);
+	run_on_files(call);
 	if (level > 0)
 		AtEOXact_GUC(true, level);
 	ddl_subscription_changed(c->stmt);
@@ -404,6 +451,8 @@ run_schema_command(void *arg)
 	{
 		if (c->scope == DDL_PASS && IsA(c->stmt, LockStmt))
 			run_lock(call, (LockStmt *) c->stmt);
+		else if (c->scope == DDL_PASS && (IsA(c->stmt, ReindexStmt) || IsA(c->stmt, ClusterStmt)))
+			run_on_files(call);
 		else if (c->scope == DDL_PASS)
 			run(call);
 		else if (c->scope == DDL_NODE)
@@ -417,6 +466,13 @@ run_schema_command(void *arg)
 		ddl_rewriting = outer_rewriting;
 	}
 	PG_END_TRY();
+}
+
+/* A command of an event trigger or a function must not use the type OIDs of the command around it. */
+static void
+run_with_own_oids(void *call)
+{
+	type_oids_run(InvalidOid, run_schema_command, call);
 }
 
 /* A member's session of another database. Its own commands are of no concern to the cluster, but roles are everybody's. */
@@ -444,8 +500,7 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 		run_transaction_command(&call);
 	else if (is_active(&call))
 	{
-		/* A command of an event trigger or a function must not use the type OIDs of the command around it. */
-		type_oids_run(InvalidOid, run_schema_command, &call);
+		row_access_run_query(run_with_own_oids, &call);
 		lock_waiting_note_timeout();	/* it may have been SET */
 	}
 	else if (is_forwarded(&call))
@@ -476,6 +531,9 @@ ddl_init(void)
 {
 	ddl_touched_init();
 	ddl_concurrent_init();
+	branches_init();
+	gather_init();
+	row_access_init();
 	database_hook_init();
 	ddl_role_relay_init();
 	prev_process_utility = ProcessUtility_hook;

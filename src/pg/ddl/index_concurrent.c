@@ -1,14 +1,18 @@
 /*
- * index_concurrent.c: CREATE INDEX CONCURRENTLY on a distributed table: built on each node beside its writers, then made a part of the schema by the log.
+ * index_concurrent.c: CREATE INDEX CONCURRENTLY on a distributed table: built on each node concurrently with writes, then made a part of the schema by the log.
  *
  * An index that is not unique is only a way to rows: nodes may have it or not, no verdict depends on it, until 3 has named it (index_named.c). So building it needs no order:
  *   1. the session puts a row for every member into nodedb.index_builds, replicated, and waits without a transaction
  *   2. each node's builder, a background worker of its own, runs CREATE INDEX CONCURRENTLY there and notes in its row how it ended. Until then the row's
- *      `message` says for whom: names mean what they mean to him
+ *      `message` says for whom: names mean what they mean to that role
  *   3. when all have it, the session runs CREATE INDEX IF NOT EXISTS of the same definition through the log, as any schema change: nothing to do where it was
  *      built, but a node that joins later, or was away, makes it at that place; and removes the rows
  *
  * A unique one is built as one that is not, and becomes unique in 3: index_unique.c has the argument.
+ *
+ * A sharded table gets one such index for each shard. Step 3 adopts all of them in one transaction, and then creates the table's own index, which attaches them.
+ *
+ * A node builds nothing for a remote table, because its sessions would use the index before the replicas have it. It creates its empty index in step 3.
  *
  * Where something fails, or the session goes away before 3, the rows become 'unwanted': each node's builder drops the index and removes its row.
  *
@@ -18,17 +22,21 @@
  * Invariants:
  * 1. Until 3 the index is each node's own: no verdict and no other command depends on it, and it goes with its table.
  * 2. Nobody waits for the builder: to the applier it is a reader, and is ended like one when it stands in the way of a schema change. It begins again.
- * 3. Behind 3 the index is there and valid on every node: a replica that meets one that is not valid, because its builder is not done, makes it anew (replay.c),
+ * 3. Behind 3 the index is there and valid on every node: a replica that meets one that is not valid, because its builder is not done, builds it again (replay.c),
  *    and a builder whose row is gone leaves the index alone.
  * 4. The session learns of every failure: a builder notes its errors in its row, and the lease worker notes there that a builder keeps exiting or cannot start.
- * 5. A builder runs no utility statement. Event triggers and the hooks of other modules see the command once, in the client's session.
+ * 5. A builder runs no utility statement. Event triggers and the hooks of other modules see the command only in the client's session.
  */
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "index_definition.h"
+#include "row_access.h"
+#include "sharded.h"
+#include "table_locks.h"
 
 #include "util/restarts.h"
 #include "util/rights.h"
+#include "util/subtransaction.h"
 #include "util/worker_lookup.h"
 #include "databases.h"
 #include "database_workers.h"
@@ -37,6 +45,9 @@
 #include "capture/writeset.h"
 #include "locks/shown.h"
 #include "locks/waiting.h"
+#include "locks/tables.h"
+#include "placement.h"
+#include "replicas.h"
 #include "wait.h"
 #include "shared/background.h"
 #include "shmem.h"
@@ -67,6 +78,7 @@
 #include "storage/lmgr.h"
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
+#include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
@@ -95,6 +107,10 @@ typedef struct Build
 	char	   *search_path;	/* under which its names were looked up */
 	char	   *role;			/* who asks; NULL: not known, for a node of version 0.1 does not tell */
 	bool		unique;			/* it is to become unique */
+	/* of the session */
+	bool		sharded;
+	List	   *parts;			/* the Builds of the shards; for a plain table, this one */
+	char	   *definition;		/* of a part, once it is adopted */
 	/* answers of queries */
 	MemoryContext context;
 	int64		open;			/* nodes that are not done */
@@ -135,12 +151,14 @@ ddl_is_concurrent_build(Node *stmt)
 	if (!IsA(stmt, IndexStmt) || !((IndexStmt *) stmt)->concurrent || !nodedb_replicate_ddl)
 		return false;
 	relid = RangeVarGetRelid(((IndexStmt *) stmt)->relation, NoLock, true);
-	return OidIsValid(relid) && get_rel_relkind(relid) == RELKIND_RELATION && ddl_relation_scope(relid) == DDL_CLUSTER;
+	if (!OidIsValid(relid) || ddl_relation_scope(relid) != DDL_CLUSTER)
+		return false;
+	return get_rel_relkind(relid) == RELKIND_RELATION || (((IndexStmt *) stmt)->relation->inh && sharded_shards(relid) != NIL);
 }
 
 /* As PostgreSQL would name it: the table, its columns, included ones too, "idx". A repeated column name gets a number. `stmt` is analyzed. */
 static char *
-choose_name(IndexStmt *stmt, Oid schema)
+choose_name(IndexStmt *stmt, const char *table, Oid schema, const char *label)
 {
 	StringInfoData columns;
 	List	   *used = NIL;
@@ -158,7 +176,7 @@ choose_name(IndexStmt *stmt, Oid schema)
 		used = lappend(used, name);
 		appendStringInfo(&columns, "%s%s", columns.len > 0 ? "_" : "", strVal(name));
 	}
-	return ChooseRelationName(stmt->relation->relname, columns.data, "idx", schema, false);
+	return ChooseRelationName(table, columns.data, label, schema, false);
 }
 
 static void
@@ -209,17 +227,37 @@ announce(void *arg)
 }
 
 static void
+announce_parts(void *arg)
+{
+	ListCell   *lc;
+
+	foreach(lc, ((Build *) arg)->parts)
+		announce(lfirst(lc));
+}
+
+static Datum
+names_of_parts(const Build *b)
+{
+	Datum	   *names = palloc(list_length(b->parts) * sizeof(Datum));
+	ListCell   *lc;
+
+	foreach(lc, b->parts)
+		names[foreach_current_index(lc)] = CStringGetTextDatum(((Build *) lfirst(lc))->name);
+	return PointerGetDatum(construct_array(names, list_length(b->parts), TEXTOID, -1, false, TYPALIGN_INT));
+}
+
+static void
 look(void *arg)
 {
 	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTOID, INT4ARRAYOID};
-	Datum		values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name), wait_headway_still(&b->headway)};
+	Oid			types[] = {TEXTOID, TEXTARRAYOID, INT4ARRAYOID};
+	Datum		values[] = {CStringGetTextDatum(b->schema), names_of_parts(b), wait_headway_still(&b->headway)};
 	bool		isnull;
 	char	   *failed;
 
 	if (SPI_execute_with_args("SELECT pg_catalog.count(*) FILTER (WHERE b.state <> 'unwanted'), pg_catalog.count(*) FILTER (WHERE b.state IN ('waiting', 'building') AND (n.connected AND b.node_id <> ALL ($3) OR n.is_self)),"
 							  " pg_catalog.min(coalesce(n.name, b.node_id::pg_catalog.text) || ': ' || b.message) FILTER (WHERE b.state = 'failed')"
-							  " FROM nodedb.index_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE b.schema = $1 AND b.name = $2",
+							  " FROM nodedb.index_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE b.schema = $1 AND b.name = ANY ($2)",
 							  3, types, values, NULL, true, 1) != SPI_OK_SELECT || SPI_processed != 1)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	b->gone = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull)) == 0;
@@ -232,10 +270,10 @@ static void
 remove_rows(void *arg)
 {
 	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTOID};
-	Datum		values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name)};
+	Oid			types[] = {TEXTOID, TEXTARRAYOID};
+	Datum		values[] = {CStringGetTextDatum(b->schema), names_of_parts(b)};
 
-	if (SPI_execute_with_args("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = $2", 2, types, values, NULL, false, 0) != SPI_OK_DELETE)
+	if (SPI_execute_with_args("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)", 2, types, values, NULL, false, 0) != SPI_OK_DELETE)
 		elog(ERROR, "nodedb: could not remove rows of nodedb.index_builds");
 }
 
@@ -288,10 +326,10 @@ static void
 make_unwanted(void *arg)
 {
 	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTOID};
-	Datum		values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name)};
+	Oid			types[] = {TEXTOID, TEXTARRAYOID};
+	Datum		values[] = {CStringGetTextDatum(b->schema), names_of_parts(b)};
 
-	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE schema = $1 AND name = $2", 2, types, values, NULL, false, 0) != SPI_OK_UPDATE)
+	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE schema = $1 AND name = ANY ($2)", 2, types, values, NULL, false, 0) != SPI_OK_UPDATE)
 		elog(ERROR, "nodedb: could not change nodedb.index_builds");
 	row_applied = true;
 }
@@ -316,16 +354,30 @@ builder_wait(const Build *b)
 					   .mode = lock_shared_key_mode(ShareUpdateExclusiveLock)};
 }
 
+static bool
+is_wait_of_builder(const Build *b, const ShownWait *shown)
+{
+	ListCell   *lc;
+
+	foreach(lc, b->parts)
+	{
+		LockSpec	spec = builder_wait(lfirst(lc));
+
+		if (shown->wait.table == spec.table && shown->wait.key == spec.key)
+			return true;
+	}
+	return false;
+}
+
 /* The builders wait in the session's stead, so its lock_timeout applies to them. */
 static void
 check_lock_timeout(const Build *b)
 {
-	LockSpec	spec = builder_wait(b);
 	uint32		count;
 	ShownWait  *shown = lock_shown_waits(&count);
 
 	for (uint32 i = 0; i < count; i++)
-		if (shown[i].wait.table == spec.table && shown[i].wait.key == spec.key && shown[i].wait.age_ms >= (uint32) LockTimeout)
+		if (is_wait_of_builder(b, &shown[i]) && shown[i].wait.age_ms >= (uint32) LockTimeout)
 			ereport(ERROR,
 					(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
 					 errmsg("canceling statement due to lock timeout"),
@@ -370,11 +422,11 @@ static void
 look_for_rest(void *arg)
 {
 	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTOID, INT4ARRAYOID};
-	Datum		values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name), wait_headway_still(&b->headway)};
+	Oid			types[] = {TEXTOID, TEXTARRAYOID, INT4ARRAYOID};
+	Datum		values[] = {CStringGetTextDatum(b->schema), names_of_parts(b), wait_headway_still(&b->headway)};
 
 	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds b JOIN nodedb.nodes n ON n.node_id = b.node_id"
-							  " WHERE b.schema = $1 AND b.name = $2 AND (n.connected AND b.node_id <> ALL ($3) OR n.is_self)", 3, types, values, NULL, true, 1) != SPI_OK_SELECT)
+							  " WHERE b.schema = $1 AND b.name = ANY ($2) AND (n.connected AND b.node_id <> ALL ($3) OR n.is_self)", 3, types, values, NULL, true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	b->open = SPI_processed;
 }
@@ -395,54 +447,193 @@ wait_until_dropped(Build *b)
 	}
 }
 
-/* Tells early, beside writers, and with nothing reserved. */
+/* Reports most duplicates early, concurrently with writes and with nothing reserved. */
 static void
 look_for_duplicates(Build *b)
 {
-	Oid			index;
+	ListCell   *lc;
 
-	begin();
-	index = index_here(b);
+	foreach(lc, b->parts)
+	{
+		Oid			index;
+
+		begin();
+		index = index_here(lfirst(lc));
+		if (OidIsValid(index))
+			ddl_unique_look(index);
+		commit();
+		MemoryContextSwitchTo(b->context);
+	}
+}
+
+/* The command for one table, not yet analyzed. The caller has called ddl_index_prepare_parsing(). */
+static IndexStmt *
+parse_command(const Build *b)
+{
+	IndexStmt  *stmt = castNode(IndexStmt, linitial_node(RawStmt, pg_parse_query(b->text))->stmt);
+
+	stmt->idxname = b->name;
+	stmt->unique = false;		/* not yet: index_unique.c */
+	stmt->tableSpace = NULL;
+	stmt->relation->schemaname = b->schema;
+	stmt->relation->relname = b->table;
+	return stmt;
+}
+
+static Oid
+table_here(const Build *b)
+{
+	return get_relname_relid(b->table, get_namespace_oid(b->schema, true));
+}
+
+static bool
+is_remote(Oid table)
+{
+	return replicas_are_partial() && nodedb_relid_is_distributed(table) && replicas_group_is_remote(placement_group(table));
+}
+
+/* Define the index on the empty table, only to print it. */
+static bool
+try_definition(void *arg)
+{
+	Build	   *b = arg;
+	IndexStmt  *stmt = parse_command(b);
+	Oid			table = table_here(b);
+
+	stmt->concurrent = stmt->if_not_exists = false;
+	(void) pg_define_index(table, transformIndexStmt(table, stmt, b->text));
+	CommandCounterIncrement();
+	b->definition = MemoryContextStrdup(b->context, ddl_index_definition(index_here(b)));
+	return false;
+}
+
+static void
+find_remote_definition(void *build)
+{
+	(void) subtransaction_keep_if(try_definition, build);
+}
+
+/* Make one table's index a part of the schema, and set b->definition. */
+static void
+adopt_part(Build *b)
+{
+	const char *prefix = "CREATE INDEX ";
+
+	/* A DROP TABLE may have been waiting for the builders. */
+	Oid			table = RangeVarGetRelid(makeRangeVar(b->schema, b->table, -1), AccessShareLock, true);
+	Oid			index = index_here(b);
+	RowAccess	empty = {0};
+
+	if (!OidIsValid(table) || (!OidIsValid(index) && !is_remote(table)))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("index \"%s\" was dropped while other nodes were building it", b->name)));
 	if (OidIsValid(index))
-		ddl_unique_look(index);
-	commit();
-	MemoryContextSwitchTo(b->context);
+		b->definition = ddl_index_definition(index);
+	else
+		row_access_run(&empty, find_remote_definition, b);
+	UnlockRelationOid(table, AccessShareLock);
+	if (strncmp(b->definition, prefix, strlen(prefix)) != 0)
+		elog(ERROR, "nodedb: unexpected definition of an index: %s", b->definition);
+	if (b->unique)
+		ddl_becoming_unique = (DdlBecomingUnique) {index, b->definition, OidIsValid(index) ? InvalidOid : table, b->name};
+	ddl_adopting = index;
+	ddl_run(psprintf("CREATE %sINDEX IF NOT EXISTS %s", b->unique ? "UNIQUE " : "", b->definition + strlen(prefix)));
+}
+
+/* What follows the table's name in a definition. */
+static const char *
+method_and_columns(const char *definition)
+{
+	bool		quoted = false;
+
+	for (; *definition != '\0' && (quoted || strncmp(definition, " USING ", strlen(" USING ")) != 0); definition++)
+		quoted ^= *definition == '"';
+	return definition;
+}
+
+/* Writers lock the parent before any shard, so none of them can hold a shard and wait for another. */
+static void
+lock_politely(Oid table)
+{
+	ListCell   *lc;
+
+	session_before_utility();
+	foreach(lc, lcons_oid(table, sharded_shards(table)))
+		(void) table_locks_acquire(lfirst_oid(lc), ShareLock, TABLE_LOCK_POLITE);
 }
 
 /* Now it is a part of the schema. */
 static void
 adopt(Build *b)
 {
-	const char *prefix = "CREATE INDEX ";
 	Oid			table;
-	Oid			index;
-	char	   *definition;
 	int			level;
+	ListCell   *lc;
 
 	begin();
-	/* A DROP TABLE may have been waiting for the builders. */
-	table = RangeVarGetRelid(makeRangeVar(b->schema, b->table, -1), AccessShareLock, true);
-	index = index_here(b);
-	if (!OidIsValid(table) || !OidIsValid(index))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("index \"%s\" was dropped while other nodes were building it", b->name)));
-	definition = ddl_index_definition(index);
-	UnlockRelationOid(table, AccessShareLock);
-	if (strncmp(definition, prefix, strlen(prefix)) != 0)
-		elog(ERROR, "nodedb: unexpected definition of an index: %s", definition);
+	table = table_here(b);
+	if (OidIsValid(table) && (b->sharded || is_remote(table)))
+		lock_politely(table);
 	session_internal(remove_rows, b);
 	/* that it is there already is no news to the client */
 	level = NewGUCNestLevel();
 	(void) set_config_option("client_min_messages", "warning", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	ddl_index_prepare_parsing();
-	ddl_becoming_unique = (DdlBecomingUnique) {b->unique ? index : InvalidOid, definition};
-	ddl_adopting = index;
-	ddl_run(psprintf("CREATE %sINDEX IF NOT EXISTS %s", b->unique ? "UNIQUE " : "", definition + strlen(prefix)));
+	foreach(lc, b->parts)
+		adopt_part(lfirst(lc));
+	/* PostgreSQL attaches the shards' indexes instead of building new ones. */
+	if (b->sharded)
+		ddl_run(psprintf("CREATE %sINDEX %s ON %s%s", b->unique ? "UNIQUE " : "", quote_identifier(b->name), quote_qualified_identifier(b->schema, b->table),
+						 method_and_columns(((Build *) linitial(b->parts))->definition)));
 	AtEOXact_GUC(true, level);
 	/* as PostgreSQL's own leaves it: the portal has no snapshot to pop any more */
 	if (ActiveSnapshotSet())
 		PopActiveSnapshot();
+}
+
+static bool
+has_part_named(const Build *b, const char *name)
+{
+	ListCell   *lc;
+
+	foreach(lc, b->parts)
+		if (strcmp(((Build *) lfirst(lc))->name, name) == 0)
+			return true;
+	return false;
+}
+
+/* A sharded table gets one index for each shard. */
+static void
+list_parts(Build *b, Oid relid, IndexStmt *analyzed)
+{
+	ListCell   *lc;
+
+	b->sharded = get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE;
+	if (!b->sharded)
+	{
+		b->parts = list_make1(b);
+		return;
+	}
+	if (b->unique)
+		sharded_check_unique_index(relid, analyzed);
+	foreach(lc, sharded_shards(relid))
+	{
+		Build	   *part = palloc(sizeof(Build));
+
+		*part = *b;
+		part->table = get_rel_name(lfirst_oid(lc));
+		part->name = choose_name(analyzed, part->table, get_rel_namespace(relid), "idx");
+		/* Truncation can make the names of two shards' indexes equal. */
+		for (int n = list_length(b->parts); has_part_named(b, part->name) || strcmp(part->name, b->name) == 0; n++)
+			part->name = choose_name(analyzed, part->table, get_rel_namespace(relid), psprintf("idx%d", n));
+		b->parts = lappend(b->parts, part);
+	}
+	if (b->parts == NIL)
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("table \"%s\" was changed concurrently", b->table),
+				 errhint("Run the command again.")));
 }
 
 void
@@ -462,7 +653,7 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	analyzed = transformIndexStmt(relid, copyObject(stmt), text);	/* PostgreSQL's own errors, before any node has begun */
 	b.schema = get_namespace_name(schema);
 	b.table = get_rel_name(relid);
-	b.name = stmt->idxname ? pstrdup(stmt->idxname) : choose_name(analyzed, schema);
+	b.name = stmt->idxname ? pstrdup(stmt->idxname) : choose_name(analyzed, b.table, schema, "idx");
 	b.text = ddl_index_command(relid, analyzed, b.name, text);
 	if (compressed_default_method() == WIRE_METHOD_LZ4)
 		b.text = psprintf("%s" LZ4_COMMENT, b.text);
@@ -477,7 +668,8 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 		MemoryContextSwitchTo(old);
 		return;
 	}
-	session_internal(announce, &b);
+	list_parts(&b, relid, analyzed);
+	session_internal(announce_parts, &b);
 	commit();
 	PG_TRY();
 	{
@@ -494,7 +686,7 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	{
 		ErrorData  *error;
 
-		ddl_becoming_unique.index = InvalidOid;
+		ddl_becoming_unique = (DdlBecomingUnique) {0};
 		ddl_adopting = InvalidOid;
 		MemoryContextSwitchTo(context);
 		error = CopyErrorData();
@@ -521,7 +713,7 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 		}
 		PG_END_TRY();
 		RESUME_INTERRUPTS();
-		StartTransactionCommand();	/* whoever catches the error expects one */
+		StartTransactionCommand();	/* the code that catches the error expects one */
 		MemoryContextSwitchTo(context);
 		ReThrowError(error);
 	}
@@ -570,7 +762,7 @@ is_valid_here(const Build *b)
 }
 
 /*
- * Only when it is not valid, unless it is unwanted. The table's lock keeps the applier from making it meanwhile. CONCURRENTLY: whoever waits for ACCESS EXCLUSIVE
+ * Only when it is not valid, unless it is unwanted. The table's lock keeps the applier from making it meanwhile. CONCURRENTLY: a process that waits for ACCESS EXCLUSIVE
  * stands in the way of the applier, and waits for writers who wait for the applier.
  */
 static void
@@ -598,7 +790,7 @@ drop_here(const Build *b, bool unwanted)
 	commit();
 }
 
-/* What names mean to who asks, and with his rights; what PostgreSQL evaluates behind that it evaluates as the table's owner. */
+/* What names mean to the requesting role, and with its rights; what PostgreSQL evaluates behind that it evaluates as the table's owner. */
 static IndexStmt *
 analyze(const Build *b, IndexStmt *stmt)
 {
@@ -628,13 +820,7 @@ build_here(const Build *b)
 	MemoryContextSwitchTo(b->context);
 	level = NewGUCNestLevel();
 	ddl_index_prepare_parsing();
-	stmt = castNode(IndexStmt, linitial_node(RawStmt, pg_parse_query(b->text))->stmt);
-	stmt->idxname = b->name;
-	stmt->unique = false;		/* not yet: index_unique.c */
-	stmt->tableSpace = NULL;
-	stmt->relation->schemaname = b->schema;
-	stmt->relation->relname = b->table;
-	stmt = analyze(b, stmt);
+	stmt = analyze(b, parse_command(b));
 	AtEOXact_GUC(true, level);
 	(void) pg_define_index(RangeVarGetRelid(stmt->relation, NoLock, false), stmt);	/* commits and starts transactions */
 	commit();
@@ -710,13 +896,13 @@ try_build(Build *b)
 	b->failed = NULL;
 	PG_TRY();
 	{
-		bool		valid;
+		bool		done;
 
 		begin();
-		valid = is_valid_here(b);
+		done = is_valid_here(b) || is_remote(table_here(b));
 		commit();
 		MemoryContextSwitchTo(b->context);
-		if (!valid)
+		if (!done)
 		{
 			drop_here(b, false);
 			MemoryContextSwitchTo(b->context);

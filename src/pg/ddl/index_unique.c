@@ -29,9 +29,12 @@
  *    would have the old flag.
  * 2. Replicas mark what the record names, and only when it has the definition that the origin's has. IF NOT EXISTS alone marks nothing.
  */
+#include "branches.h"
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "index_definition.h"
+
+#include "replicas.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -176,6 +179,12 @@ ddl_unique_look(Oid indexoid)
 	ItemPointer tid;
 
 	l.rel = table_open(IndexGetRelation(indexoid, false), AccessShareLock);
+	if (replicas_table_is_remote(l.rel))
+	{
+		branches_look_for_duplicates(l.rel, get_rel_name(indexoid), ddl_index_definition(indexoid));
+		table_close(l.rel, AccessShareLock);
+		return;
+	}
 	l.index = index_open(indexoid, AccessShareLock);
 	l.work = AllocSetContextCreate(CurrentMemoryContext, "nodedb look for duplicates", ALLOCSET_DEFAULT_SIZES);
 	l.snapshot = RegisterSnapshot(GetLatestSnapshot());
@@ -241,16 +250,35 @@ mark(Oid index)
 	CommandCounterIncrement();
 }
 
+/* The command itself creates this node's empty index. */
+static void
+begin_remote(DdlBecomingUnique asked)
+{
+	Relation	rel = table_open(asked.remote_table, ShareLock);
+	char	   *schema = get_namespace_name(RelationGetNamespace(rel));
+
+	branches_look_for_duplicates(rel, asked.name, asked.definition);
+	ddl_record_names(DDL_RECORD_UNIQUE, list_make3(schema, schema, ""),
+					 list_make3(pstrdup(asked.name), RelationGetRelationName(rel), pstrdup(asked.definition)));
+	table_close(rel, NoLock);
+}
+
 void
 ddl_unique_begin(void)
 {
-	Oid			index = ddl_becoming_unique.index;
-	const char *expected = ddl_becoming_unique.definition;
+	DdlBecomingUnique asked = ddl_becoming_unique;
+	Oid			index = asked.index;
+	const char *expected = asked.definition;
 	Oid			table = IndexGetRelation(index, true);
 	Facts		facts = {0};
 	char	   *schema;
 
-	ddl_becoming_unique.index = InvalidOid;	/* the command of an event trigger is another one */
+	ddl_becoming_unique = (DdlBecomingUnique) {0};	/* the command of an event trigger is another one */
+	if (OidIsValid(asked.remote_table))
+	{
+		begin_remote(asked);
+		return;
+	}
 	if (OidIsValid(table))
 	{
 		LockRelationOid(table, ShareLock);

@@ -12,6 +12,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "gather.h"
 
 #include "placement.h"
 #include "session/session.h"
@@ -140,6 +141,7 @@ ddl_placement_of_new(DdlCommand *c)
 		group = group_of_new(object->objectId);
 		if (group == PLACEMENT_DEFAULT)
 			continue;
+		gather_keep(object->objectId);
 		ddl_record_command(command(object->objectId, group));
 		placement_check(object, placement_label(group));
 		SetSecurityLabel(object, PLACEMENT_PROVIDER, placement_label(group));

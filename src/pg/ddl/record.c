@@ -13,6 +13,7 @@
  * 3. Bytes that do not parse are damage, never an assertion.
  */
 #include "ddl_internal.h"
+#include "schema_version.h"
 
 #include "access/xact.h"
 #include "catalog/pg_authid.h"
@@ -127,19 +128,21 @@ ddl_record_encode(StringInfo out, const char *text, const char *setting, const c
 	encode_command(out, text, setting, value, InvalidOid);
 }
 
-void
+StringInfoData
 ddl_record_command_with_oids(const char *text, Oid type_oids)
 {
 	StringInfoData record;
 
 	encode_command(&record, text, NULL, NULL, type_oids);
-	append(&record);
+	writeset_utility(record.data, record.len);
+	schema_version_will_change();
+	return record;
 }
 
 void
 ddl_record_command(const char *text)
 {
-	ddl_record_command_with_oids(text, InvalidOid);
+	pfree(ddl_record_command_with_oids(text, InvalidOid).data);
 }
 
 void

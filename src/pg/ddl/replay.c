@@ -12,10 +12,13 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 
+#include "gather.h"
 #include "role_relay.h"
 #include "restriction.h"
 #include "util/rights.h"
 #include "roles.h"
+#include "schema_version.h"
+#include "sharded.h"
 #include "type_oids.h"
 
 #include "access/htup_details.h"
@@ -161,6 +164,7 @@ run_command(void *arg)
 	DdlTrust	trust;
 	List	   *renamed = NIL;
 	List	   *sheltered = NIL;
+	List	   *invalid_keys = NIL;
 	bool		has_rows;
 	bool		to_run;
 
@@ -189,12 +193,17 @@ run_command(void *arg)
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
 	has_rows = ddl_matview_begin(pstmt->utilityStmt);
 	((Command *) arg)->planned = pstmt;
+	if (not_valid_is_added(pstmt->utilityStmt))
+		invalid_keys = not_valid_begin(pstmt->utilityStmt);
 	if (ddl_trust_begin(pstmt->utilityStmt, &trust))
 		type_oids_run(((Command *) arg)->type_oids, run_planned, arg);
 	CommandCounterIncrement();
+	not_valid_finish(pstmt->utilityStmt, invalid_keys);
 	if (ddl_is_extension(pstmt->utilityStmt))
 		ddl_extension_made(pstmt->utilityStmt);
 	ddl_trust_finish(&trust);
+	if (IsA(pstmt->utilityStmt, SecLabelStmt))
+		gather_drop_remote_rows(RangeVarGetRelid(makeRangeVarFromNameList((List *) ((SecLabelStmt *) pstmt->utilityStmt)->object), NoLock, true));
 	if (has_rows)
 		ddl_matview_finish(pstmt->utilityStmt);
 	ddl_shelter_ends(sheltered);
@@ -249,6 +258,20 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	AtEOXact_GUC(true, level);
 	/* What a script SETs stays set behind it. */
 	(void) set_config_option("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SET, true, 0, false);
+}
+
+void
+ddl_apply_in_branch(const char *data, Size len, bool rows_are_shipped)
+{
+	DdlRecord	r;
+
+	ddl_record_decode(data, len, &r);
+	if (r.kind != DDL_RECORD_COMMAND)
+		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("replicated command is malformed")));
+	ddl_record_need_roles(&r);
+	if (rows_are_shipped)
+		ddl_trust_rows_are_shipped();
+	apply_command(&r, NULL);
 }
 
 /* A relation of that name is not enough: it must be this transaction that made it. */
@@ -340,6 +363,7 @@ ddl_apply(const char *data, Size len)
 	DdlRecord	r;
 
 	ddl_record_decode(data, len, &r);
+	schema_version_will_change();
 	if (r.kind == DDL_RECORD_COMMAND)
 	{
 		if (database_is_command_record(&r))

@@ -21,8 +21,11 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "gather.h"
 #include "preexisting.h"
+#include "validate.h"
 
+#include "replicas.h"
 #include "util/rights.h"
 #include "sequence/sequence.h"
 #include "capture/writeset.h"
@@ -147,6 +150,13 @@ static bool
 differs(Node *expr)
 {
 	return expr != NULL && (contain_volatile_functions(expr) || node_walker(expr, NULL));
+}
+
+/* A stable function may read a table that some nodes lack. */
+static bool
+may_read_remote_rows(Node *expr)
+{
+	return expr != NULL && replicas_are_partial() && contain_mutable_functions(expr) && validate_runs_user_code(expr);
 }
 
 /* A check of these tables that stands on a column whose type changes: PostgreSQL looks again. */
@@ -389,12 +399,11 @@ tables_of_type(DdlCommand *c, Oid relid)
 	return tables;
 }
 
-/* Those of them, if any of them holds a row. */
+/* Those of them, if any of them holds a row or `any` is set. */
 static List *
-tables_with_rows(List *all)
+tables_with_rows(List *all, bool any)
 {
 	List	   *tables = NIL;
-	bool		any = false;
 	ListCell   *lc;
 
 	foreach(lc, all)
@@ -466,6 +475,7 @@ ddl_rewrite_look(DdlCommand *c)
 	Oid			relid;
 	Relation	rel = NULL;
 	bool		differ = false;
+	bool		reads_rows = false;
 	ListCell   *lc;
 
 	if (!IsA(c->stmt, AlterTableStmt) || (stmt->objtype != OBJECT_TABLE && stmt->objtype != OBJECT_TYPE))
@@ -490,9 +500,11 @@ ddl_rewrite_look(DdlCommand *c)
 		value = value_of(rel, cmd, c->source);
 		(void) local_walker(value, NULL);
 		differ |= differs(value) || command_differs(c, rel, cmd, (ColumnDef *) cmd->def);
+		reads_rows |= may_read_remote_rows(value);
 	}
-	if (differ)
-		c->rewritten = tables_with_rows(tables_of(c, RelationGetRelid(rel)));
+	/* PostgreSQL evaluates a stable default even for an empty table, unless trust.c knows that rows are shipped. */
+	if (differ || reads_rows)
+		c->rewritten = tables_with_rows(tables_of(c, RelationGetRelid(rel)), reads_rows);
 	foreach(lc, c->rewritten)
 		ddl_rewrite_check(lfirst_oid(lc));
 	if (c->rewritten != NIL)
@@ -552,14 +564,14 @@ add_name(Oid relid, List **schemas, List **names)
 }
 
 void
-ddl_rewrite_begin(DdlCommand *c)
+ddl_rewrite_announce(List *relids)
 {
 	List	   *schemas = NIL;
 	List	   *names = NIL;
 	ListCell   *lc;
 
-	draw_from_the_cluster(c);
-	foreach(lc, c->rewritten)
+	gather_rows(relids);
+	foreach(lc, relids)
 	{
 		Relation	rel = table_open(lfirst_oid(lc), NoLock);
 
@@ -568,7 +580,14 @@ ddl_rewrite_begin(DdlCommand *c)
 		table_close(rel, NoLock);
 	}
 	ddl_record_names(DDL_RECORD_EMPTIED, schemas, names);
-	ddl_rewriting = list_concat_copy(ddl_rewriting, c->rewritten);
+	ddl_rewriting = list_concat_copy(ddl_rewriting, relids);
+}
+
+void
+ddl_rewrite_begin(DdlCommand *c)
+{
+	draw_from_the_cluster(c);
+	ddl_rewrite_announce(c->rewritten);
 }
 
 void
@@ -654,17 +673,23 @@ ddl_ship_rows(Oid relid)
 }
 
 void
-ddl_rewrite_finish(DdlCommand *c)
+ddl_rewrite_ship(List *relids)
 {
 	ListCell   *lc;
 
-	finish_created(c);
 	CommandCounterIncrement();
 	/* Two of these enclose the rows (ddl_refills). To nodes of earlier versions they say nothing. */
 	ddl_record_names(DDL_RECORD_NAMES, NIL, NIL);
-	foreach(lc, c->rewritten)
+	foreach(lc, relids)
 		ddl_ship_rows(lfirst_oid(lc));
 	ddl_record_names(DDL_RECORD_NAMES, NIL, NIL);
+}
+
+void
+ddl_rewrite_finish(DdlCommand *c)
+{
+	finish_created(c);
+	ddl_rewrite_ship(c->rewritten);
 }
 
 /* ---- on a replica ---- */
@@ -704,5 +729,7 @@ ddl_rewrite_empty(const DdlRecord *r)
 					 errmsg("replicated table \"%s.%s\" does not exist", r->keys[i], r->values[i])));
 		ddl_empty_table(relid);
 	}
+	if (replicas_are_partial())
+		ddl_trust_rows_are_shipped();
 	PopActiveSnapshot();
 }

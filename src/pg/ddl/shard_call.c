@@ -46,10 +46,9 @@ List *ddl_sharding_locks(Oid relid)
 	return tables;
 }
 
-List *ddl_sharding_tables(CallStmt *stmt)
+Oid ddl_sharded_table(CallStmt *stmt)
 {
 	Const *name = linitial(stmt->funcexpr->args);
-	Oid relid;
 	ListCell *lc;
 
 	foreach (lc, stmt->funcexpr->args)
@@ -57,9 +56,15 @@ List *ddl_sharding_tables(CallStmt *stmt)
 			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 							errmsg("arguments of nodedb.shard_table() must be constants"),
 							errhint("Use nodedb.create_distributed_table().")));
-	relid = name->constisnull ? InvalidOid
-							  : RangeVarGetRelid(makeRangeVarFromNameList(textToQualifiedNameList(
-													 DatumGetTextPP(name->constvalue))),
-												 NoLock, true);
+	return name->constisnull ? InvalidOid
+							 : RangeVarGetRelid(makeRangeVarFromNameList(textToQualifiedNameList(
+													DatumGetTextPP(name->constvalue))),
+												NoLock, true);
+}
+
+List *ddl_sharding_tables(CallStmt *stmt)
+{
+	Oid relid = ddl_sharded_table(stmt);
+
 	return OidIsValid(relid) ? ddl_sharding_locks(relid) : NIL;
 }

@@ -11,9 +11,11 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "roles.h"
+#include "sharded.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "access/xact.h"
 #include "catalog/indexing.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
@@ -25,6 +27,15 @@
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
+
+/* The transaction whose next command finds its tables empty. */
+static TransactionId shipping = InvalidTransactionId;
+
+void
+ddl_trust_rows_are_shipped(void)
+{
+	shipping = GetTopTransactionId();
+}
 
 /* ---- before the statement runs ---- */
 
@@ -77,7 +88,7 @@ is_column_somewhere(Oid relid, const char *name)
  * the one is not the other.)
  */
 static AlterTableCmd *
-take_default(ColumnDef *column, Oid relid)
+take_default(ColumnDef *column, Oid relid, bool shipped)
 {
 	AlterTableCmd *cmd;
 	ListCell   *lc;
@@ -86,7 +97,7 @@ take_default(ColumnDef *column, Oid relid)
 	{
 		Constraint *own = lfirst_node(Constraint, lc);
 
-		if (own->contype != CONSTR_DEFAULT || own->raw_expr == NULL || !ddl_type_differs(typenameTypeId(NULL, column->typeName)) ||
+		if (own->contype != CONSTR_DEFAULT || own->raw_expr == NULL || !(shipped || ddl_type_differs(typenameTypeId(NULL, column->typeName))) ||
 			is_column_somewhere(relid, column->colname))
 			continue;
 		column->constraints = foreach_delete_current(column->constraints, lc);
@@ -113,7 +124,7 @@ is_not_null(Oid relid, const char *name)
 
 /* Is something left to run? */
 static bool
-begin_table(AlterTableStmt *stmt, DdlTrust *t)
+begin_table(AlterTableStmt *stmt, DdlTrust *t, bool shipped)
 {
 	List	   *cmds = NIL;
 	ListCell   *lc;
@@ -125,7 +136,7 @@ begin_table(AlterTableStmt *stmt, DdlTrust *t)
 	foreach(lc, stmt->cmds)
 	{
 		AlterTableCmd *cmd = lfirst_node(AlterTableCmd, lc);
-		AlterTableCmd *set_default = cmd->subtype == AT_AddColumn ? take_default((ColumnDef *) cmd->def, t->relid) : NULL;
+		AlterTableCmd *set_default = cmd->subtype == AT_AddColumn ? take_default((ColumnDef *) cmd->def, t->relid, shipped) : NULL;
 
 		trust_added(cmd->def);
 		if (cmd->subtype == AT_ValidateConstraint && !is_not_null(t->relid, cmd->name))
@@ -165,9 +176,12 @@ begin_domain(AlterDomainStmt *stmt, DdlTrust *t)
 bool
 ddl_trust_begin(Node *stmt, DdlTrust *t)
 {
+	bool		shipped = TransactionIdIsValid(shipping) && shipping == GetTopTransactionIdIfAny();
+
+	shipping = InvalidTransactionId;
 	*t = (DdlTrust) {0};
 	if (IsA(stmt, AlterTableStmt))
-		return begin_table((AlterTableStmt *) stmt, t);
+		return begin_table((AlterTableStmt *) stmt, t, shipped);
 	if (IsA(stmt, AlterDomainStmt))
 		return begin_domain((AlterDomainStmt *) stmt, t);
 	if (IsA(stmt, DropRoleStmt))
@@ -213,6 +227,7 @@ mark_table(Oid relid, const char *name)
 	ReleaseSysCache(tuple);
 	foreach(lc, relids)
 		mark_valid(get_relation_constraint_oid(lfirst_oid(lc), name, false));
+	not_valid_propagate(constraint);
 }
 
 void

@@ -14,6 +14,7 @@
 #include "shards.h"
 
 #include "arrays/arrays.h"
+#include "replicas.h"
 
 #include "access/attmap.h"
 #include "access/heapam.h"
@@ -40,6 +41,7 @@ typedef struct Target
 	AttrMap    *columns;		/* of the target, in the row at hand */
 	BulkInsertState bulk;
 	int64		rows;
+	bool		remote;			/* this node does not store its rows */
 } Target;
 
 typedef struct Move
@@ -57,6 +59,7 @@ target_open(Target *t, Oid relid, TupleDesc from)
 	t->columns = pg_attrmap_by_name(from, RelationGetDescr(t->rel));
 	t->bulk = GetBulkInsertState();
 	t->rows = 0;
+	t->remote = replicas_table_is_remote(t->rel);
 }
 
 static void
@@ -74,6 +77,8 @@ put(Target *t, Move *m, const Datum *row, const bool *is_null)
 	Datum	   *values;
 	bool	   *nulls;
 
+	if (t->remote)
+		return;
 	values = palloc(desc->natts * sizeof(Datum));
 	nulls = palloc(desc->natts * sizeof(bool));
 	for (int i = 0; i < desc->natts; i++)
@@ -254,7 +259,9 @@ ddl_shards_gather(Oid table, const Oid *shards, int n_shards, Oid to)
 		Target		target;
 
 		target_open(&target, to, RelationGetDescr(source));
-		move_rows(&m, source, RelationGetDescr(source), &target, NULL, NULL, NULL);
+		/* The origin ships the rows of remote shards. */
+		if (!replicas_table_is_remote(source))
+			move_rows(&m, source, RelationGetDescr(source), &target, NULL, NULL, NULL);
 		target_close(&target);
 		table_close(source, NoLock);
 	}

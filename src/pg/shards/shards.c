@@ -18,13 +18,17 @@
  *
  * As with PostgreSQL's own rewriting forms of ALTER TABLE, a transaction whose snapshot is older finds the table empty.
  */
+#include "ddl/branches.h"
 #include "ddl/ddl.h"
+#include "ddl/gather.h"
+#include "ddl/sharded.h"
 #include "ddl/type_oids.h"
 #include "shards.h"
 #include "online.h"
 
 #include "damage.h"
 #include "placement.h"
+#include "replicas.h"
 #include "util/rights.h"
 #include "session/session.h"
 #include "shmem.h"
@@ -82,6 +86,9 @@
 #define SHARDS_DEFAULT_MIN 8
 #define LOCK_TRIES 100			/* then as PostgreSQL does it */
 #define LOCK_WAIT_MS "200"
+#define PARTITIONING_LIMITS \
+	"The table is now partitioned, so unique indexes must include %s, which cannot be dropped or given another type. " \
+	"Exclusion constraints, ADD CONSTRAINT USING INDEX and COPY TO without a query are not available. See \"Limits\" in docs/sharding.md."
 
 PG_FUNCTION_INFO_V1(nodedb_create_distributed_table);
 PG_FUNCTION_INFO_V1(nodedb_undistribute_table);
@@ -256,8 +263,8 @@ check_constraints(const Sharding *p)
 
 		if (form->contype == CONSTRAINT_CHECK && form->connoinherit)
 			refuse(p->relid, psprintf("Constraint \"%s\" is marked NO INHERIT.", NameStr(form->conname)), "Drop it and add it again without NO INHERIT.");
-		if (form->contype == CONSTRAINT_FOREIGN && !form->convalidated)
-			refuse(p->relid, psprintf("Foreign key \"%s\" is not valid.", NameStr(form->conname)), "Run ALTER TABLE ... VALIDATE CONSTRAINT first.");
+		if (form->contype == CONSTRAINT_FOREIGN && !form->convalidated && !apply_active && !not_valid_is_supported())
+			refuse(p->relid, psprintf("Foreign key \"%s\" is not valid.", NameStr(form->conname)), "Run ALTER TABLE ... VALIDATE CONSTRAINT first, or upgrade nodedb on all nodes.");
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
@@ -283,10 +290,11 @@ static void
 check_builds(void *arg)
 {
 	const Sharding *p = arg;
-	Oid			types[] = {TEXTOID, TEXTOID};
-	Datum		values[] = {CStringGetTextDatum(get_namespace_name(get_rel_namespace(p->relid))), CStringGetTextDatum(get_rel_name(p->relid))};
+	Oid			types[] = {TEXTOID, OIDOID};
+	Datum		values[] = {CStringGetTextDatum(get_namespace_name(get_rel_namespace(p->relid))), ObjectIdGetDatum(p->relid)};
 
-	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE schema = $1 AND table_name = $2", 2, types, values, NULL, true, 1) != SPI_OK_SELECT)
+	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE schema = $1 AND table_name IN"
+							  " (SELECT c.relname FROM pg_catalog.pg_class c LEFT JOIN pg_catalog.pg_inherits i ON i.inhrelid = c.oid WHERE $2 IN (c.oid, i.inhparent))", 2, types, values, NULL, true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	if (SPI_processed > 0)
 		ereport(ERROR,
@@ -418,6 +426,19 @@ hand_statistics_down(Oid relid)
 	}
 }
 
+/* PostgreSQL may take a new partition's foreign keys for valid, because it expects no rows. */
+static void
+hand_validity_down(Oid relid)
+{
+	Relation	rel = table_open(relid, NoLock);
+	List	   *keys = copyObject(RelationGetFKeyList(rel));
+	ListCell   *lc;
+
+	table_close(rel, NoLock);
+	foreach(lc, keys)
+		not_valid_propagate(((ForeignKeyCacheInfo *) lfirst(lc))->conoid);
+}
+
 /* By which its rows are found, when it has no primary key. */
 static void
 hand_identity_down(Oid relid, Oid shard)
@@ -484,8 +505,10 @@ make_partitions(const Sharding *p, const char *options)
 		shards[i] = make_partition(psprintf("CREATE TABLE %s PARTITION OF %s FOR VALUES WITH (MODULUS %d, REMAINDER %d) USING nodedb%s",
 											quote_qualified_identifier(get_namespace_name(schema), name), qualified(p->relid), p->n_shards, i, options), form.relowner);
 		ObjectAddressSet(object, RelationRelationId, shards[i]);
+		gather_keep(shards[i]);
 		if (p->groups[i] != PLACEMENT_DEFAULT)
 			SetSecurityLabel(&object, PLACEMENT_PROVIDER, placement_label(p->groups[i]));
+		CacheInvalidateRelcacheByRelid(shards[i]);
 		CommandCounterIncrement();
 		hand_identity_down(p->relid, shards[i]);
 	}
@@ -507,7 +530,7 @@ typedef enum Rows
 {
 	ROWS_HERE,					/* the table has them */
 	ROWS_PREPARED,				/* the builder's tables do */
-	ROWS_LEFT					/* nowhere: the next step takes those of the builder */
+	ROWS_LEFT					/* nowhere: the next step takes those of the builder, or this is a branch */
 } Rows;
 
 static void
@@ -524,9 +547,10 @@ distribute(const Sharding *p, Rows rows)
 	heap = ddl_shards_to_partitioned(p->relid, &p->key);
 	shards = make_partitions(p, options);
 	hand_statistics_down(p->relid);
+	hand_validity_down(p->relid);
 	if (rows == ROWS_PREPARED)
 		ddl_shards_take(p->relid, shards, p->n_shards);
-	else
+	else if (rows == ROWS_HERE)
 		ddl_shards_spread(p->relid, heap, shards, p->n_shards);
 	drop(heap);
 	RemoveStatistics(p->relid, 0);
@@ -557,7 +581,7 @@ undistribute(Oid relid, Rows rows)
 	drop(heap);
 	if (rows == ROWS_PREPARED)
 		ddl_shards_take(relid, &relid, 1);
-	else if (rows == ROWS_HERE)
+	else if (rows == ROWS_HERE || ddl_in_branch)
 		ddl_shards_build_indexes(relid);
 	RemoveStatistics(relid, 0);
 	CommandCounterIncrement();
@@ -664,12 +688,14 @@ shard(text *table, char *column, ArrayType *groups)
 	Rights		caller;
 	bool		prepared;
 	bool		damaged;
+	Rows		rows;
 	TimestampTz locked;
 
 	if (column != NULL)
 		read_groups(&p, groups);
 	p.relid = RangeVarGetRelidExtended(name, NoLock, 0, RangeVarCallbackOwnsRelation, NULL);
-	prepared = ddl_shards_yield(p.relid, p.column, p.column == NULL ? 1 : p.n_shards);
+	/* The origin keeps the new shards until it commits, so a branch needs only the catalogs. */
+	prepared = !ddl_in_branch && ddl_shards_yield(p.relid, p.column, p.column == NULL ? 1 : p.n_shards);
 	if (!apply_active)
 		lock_without_deadlock(p.relid);
 	p.relid = RangeVarGetRelidExtended(name, AccessExclusiveLock, 0, RangeVarCallbackOwnsRelation, NULL);
@@ -684,15 +710,19 @@ shard(text *table, char *column, ArrayType *groups)
 	table_close(rel, NoLock);
 	damaged = damage_any_listed(find_all_inheritors(p.relid, AccessExclusiveLock, NULL));
 	prepared = prepared && ddl_shards_finish();
+	rows = prepared ? ROWS_PREPARED : ddl_in_branch ? ROWS_LEFT : ROWS_HERE;
 	STOP_EVENT("shards-taken");
 
 	caller = rights_of_nodedb(rights_search_path());	/* who has the table may lack rights to its schema */
 	(void) set_config_option("default_tablespace", "", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	if (get_rel_relkind(p.relid) == RELKIND_PARTITIONED_TABLE)
-		undistribute(p.relid, !prepared ? ROWS_HERE : p.column == NULL ? ROWS_PREPARED : ROWS_LEFT);
+		undistribute(p.relid, prepared && p.column != NULL ? ROWS_LEFT : rows);
 	if (p.column != NULL)
-		distribute(&p, prepared ? ROWS_PREPARED : ROWS_HERE);
+		distribute(&p, rows);
+	gather_drop_remote_rows(p.relid);
 	rights_back(&caller);
+	if (ddl_in_branch)
+		return;
 	if (damaged)
 		damage_inherit(find_all_inheritors(p.relid, NoLock, NULL));
 	ereport(LOG,
@@ -744,23 +774,27 @@ issue(const Sharding *p)
 	if (p->column != NULL && !one_column)
 		ereport(NOTICE,
 				(errmsg("table \"%s\" is distributed over %d shards", get_rel_name(p->relid), p->n_shards),
+				 errdetail(PARTITIONING_LIMITS, "the dimensions"),
 				 errhint("Run ANALYZE on the table on every node, because autovacuum analyzes only the shards.")));
 	else if (p->column != NULL)
 		ereport(NOTICE,
 				(errmsg("table \"%s\" is distributed over %d shards by column \"%s\"", get_rel_name(p->relid), p->n_shards, p->column),
+				 errdetail(PARTITIONING_LIMITS, "that column"),
 				 errhint("Run ANALYZE on the table on every node, because autovacuum analyzes only the shards. Set enable_partitionwise_join to join colocated tables on this column, and enable_partitionwise_aggregate to group by it.")));
 }
 
-/* One after another, from the first group on: tables of as many shards, by columns of one type, have equal values in one group. */
+/* One after another, from the first group on: tables of as many shards, by columns of one type, have equal values in one group.
+ * With a replication factor group 1 is left out, because every node stores it. */
 void
 ddl_shards_choose_groups(Sharding *p, int n_shards)
 {
-	uint32		groups = Max(placement_groups(), 1);
+	NdGroupId	first = replicas_are_partial() && placement_groups() > 1 ? 2 : 1;
+	uint32		groups = Max(placement_groups(), 1) - first + 1;
 
 	p->n_shards = n_shards > 0 ? n_shards : Min(Max(SHARDS_A_GROUP * (int) groups, SHARDS_DEFAULT_MIN), SHARDS_MAX);
 	p->groups = palloc(Max(p->n_shards, 1) * sizeof(NdGroupId));
 	for (int i = 0; i < p->n_shards; i++)
-		p->groups[i] = 1 + i % groups;
+		p->groups[i] = first + i % groups;
 }
 
 /* As another table has them. */

@@ -9,9 +9,10 @@
  * table is an error, nothing has changed anywhere: at the schema change it would most likely fail as well, and stop applying.
  *
  * Not prepared, but copied under the lock: a small table (nodedb.shard_online_size); in a transaction block, in one that has changed something, or above READ COMMITTED, where the session could not look
- * how far the others are without keeping its snapshot, or the builders would not see what it has done.
+ * how far the others are without keeping its snapshot, or the builders would not see what it has done; and a table whose rows only some nodes have (ddl/gather.c).
  */
 #include "ddl/ddl.h"
+#include "ddl/gather.h"
 #include "shards.h"
 #include "online.h"
 
@@ -161,7 +162,7 @@ ddl_shards_prepare(Oid relid, const char *column, int n_shards)
 	bool		announced = false;
 
 	if (!nodedb_replicate_ddl || IsTransactionBlock() || IsolationUsesXactSnapshot() || TransactionIdIsValid(GetTopTransactionIdIfAny()) ||
-		bytes_of(relid) < (uint64) nodedb_shard_online_size * 1024)
+		gather_must_ship(relid) || bytes_of(relid) < (uint64) nodedb_shard_online_size * 1024)
 		return;
 	w = palloc0(sizeof(Wait));
 	w->context = CurrentMemoryContext;

@@ -1,0 +1,320 @@
+/*
+ * gather.c: tables whose rows a transaction keeps on its own node until it commits (gather.h).
+ *
+ * Some commands need all rows of a table in one place: a rewrite whose values the origin computes,
+ * and a move to other data groups. The origin copies the remote rows into the table's own file,
+ * runs the command as on a node that has every group, and ships the result (rewrite.c). The table
+ * stays *gathered* for the rest of the transaction, so no branch ever needs the shipped rows. A new
+ * table is gathered from the start.
+ *
+ * Invariants:
+ * 1. A gathered table is new or locked exclusively on all nodes, so its file stays complete.
+ * 2. Rows are gathered into a new file, so a rollback or a crash restores the old state.
+ * 3. A table whose group is remote is emptied before the transaction commits. Replicas do the same
+ *    right after the command.
+ * 4. Rows from group 1 are never shipped, because every node has them.
+ */
+#include "gather.h"
+
+#include "ddl.h"
+#include "row_access.h"
+
+#include "held_rows.h"
+#include "placement.h"
+#include "replica_status.h"
+#include "replicas.h"
+#include "session/read.h"
+#include "util/process_mode.h"
+
+#include "access/heapam.h"
+#include "access/table.h"
+#include "access/tableam.h"
+#include "access/xact.h"
+#include "catalog/index.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_inherits.h"
+#include "commands/tablecmds.h"
+#include "miscadmin.h"
+#include "storage/lmgr.h"
+#include "utils/acl.h"
+#include "utils/inval.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/tuplestore.h"
+
+typedef struct Gathered
+{
+	Oid relid;
+	SubTransactionId since;
+} Gathered;
+
+static HTAB *gathered; /* in TopTransactionContext */
+
+bool gather_has_table(Oid relid)
+{
+	return gathered != NULL && hash_search(gathered, &relid, HASH_FIND, NULL) != NULL;
+}
+
+void gather_keep(Oid relid)
+{
+	Gathered *entry;
+	bool found;
+
+	if (!replicas_are_partial() || apply_active)
+		return;
+	if (gathered == NULL)
+	{
+		HASHCTL options = {
+			.keysize = sizeof(Oid), .entrysize = sizeof(Gathered), .hcxt = TopTransactionContext};
+
+		row_access_enable();
+		gathered = hash_create("nodedb gathered tables", 16, &options,
+							   HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	}
+	entry = hash_search(gathered, &relid, HASH_ENTER, &found);
+	if (!found)
+		entry->since = GetCurrentSubTransactionId();
+	/* Plans and index routines depend on the locality. A rollback repeats the invalidation. */
+	CacheInvalidateRelcacheByRelid(relid);
+	CommandCounterIncrement();
+}
+
+/* ---- copying remote rows ---- */
+
+static Tuplestorestate *fetch_rows(Relation rel)
+{
+	Tuplestorestate *rows = tuplestore_begin_heap(false, false, work_mem);
+	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
+	TupleTableSlot *slot = table_slot_create(rel, NULL);
+	TableScanDesc scan = table_beginscan_strat(rel, snapshot, 0, NULL, true, false);
+
+	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
+	{
+		CHECK_FOR_INTERRUPTS();
+		tuplestore_puttupleslot(rows, slot);
+	}
+	table_endscan(scan);
+	ExecDropSingleTupleTableSlot(slot);
+	UnregisterSnapshot(snapshot);
+	return rows;
+}
+
+static void store_rows(Relation rel, Tuplestorestate *rows)
+{
+	TupleDesc desc = RelationGetDescr(rel);
+	TupleTableSlot *slot = MakeSingleTupleTableSlot(desc, &TTSOpsMinimalTuple);
+	BulkInsertState bulk = GetBulkInsertState();
+	CommandId command = GetCurrentCommandId(true);
+
+	while (tuplestore_gettupleslot(rows, true, false, slot))
+	{
+		HeapTuple tuple;
+
+		CHECK_FOR_INTERRUPTS();
+		slot_getallattrs(slot);
+		tuple = heap_form_tuple(desc, slot->tts_values, slot->tts_isnull);
+		heap_insert(rel, tuple, command, TABLE_INSERT_SKIP_FSM | TABLE_INSERT_NO_LOGICAL, bulk);
+		heap_freetuple(tuple);
+	}
+	FreeBulkInsertState(bulk);
+	ExecDropSingleTupleTableSlot(slot);
+}
+
+static void gather_table(Oid relid)
+{
+	Relation rel = table_open(relid, AccessExclusiveLock);
+	ReindexParams params = {0};
+	Tuplestorestate *rows;
+
+	if (!replicas_table_is_remote(rel))
+	{
+		table_close(rel, NoLock);
+		return;
+	}
+	/* Open scans and pending triggers refer to the branch's tuple IDs. */
+	CheckTableNotInUse(rel, "ALTER TABLE");
+	rows = fetch_rows(rel);
+	table_close(rel, NoLock);
+
+	gather_keep(relid);
+	ddl_empty_table(relid);
+	rel = table_open(relid, NoLock);
+	store_rows(rel, rows);
+	table_close(rel, NoLock);
+	tuplestore_end(rows);
+	CommandCounterIncrement();
+	(void) pg_reindex_relation(relid, 0, &params);
+	CommandCounterIncrement();
+}
+
+void gather_rows(const List *relids)
+{
+	const ListCell *cell;
+
+	if (replicas_are_partial())
+		foreach (cell, relids)
+			gather_table(lfirst_oid(cell));
+}
+
+/* ---- moves between data groups ---- */
+
+/* The table itself if it has storage, and otherwise its shards. */
+static List *tables_with_storage(Oid relid, LOCKMODE mode)
+{
+	List *tables = NIL;
+	ListCell *cell;
+
+	if (nodedb_relid_is_distributed(relid))
+		return list_make1_oid(relid);
+	foreach (cell, find_all_inheritors(relid, mode, NULL))
+		if (nodedb_relid_is_distributed(lfirst_oid(cell)))
+			tables = lappend_oid(tables, lfirst_oid(cell));
+	return tables;
+}
+
+bool gather_must_ship(Oid relid)
+{
+	ListCell *cell;
+
+	foreach (cell, tables_with_storage(relid, NoLock))
+		if (placement_group(lfirst_oid(cell)) != PLACEMENT_DEFAULT)
+		{
+			/* Another node may have just set the first factor. It has to reserve the schema. */
+			if (!replicas_are_partial())
+				read_know_groups();
+			return replicas_are_partial() || replica_status_factor() > 0;
+		}
+	return false;
+}
+
+/* Returns the table whose rows the command gives to other data groups, or InvalidOid. */
+static Oid find_moved_table(Node *stmt)
+{
+	const SecLabelStmt *label = (const SecLabelStmt *) stmt;
+	Oid relid;
+
+	if (IsA(stmt, CallStmt))
+		return ddl_sharded_table((CallStmt *) stmt);
+	if (!IsA(stmt, SecLabelStmt))
+		return InvalidOid;
+	relid = RangeVarGetRelid(makeRangeVarFromNameList((List *) label->object), NoLock, true);
+	if (!nodedb_relid_is_distributed(relid) ||
+		placement_group(relid) == Max(placement_of_label(label->label), PLACEMENT_DEFAULT))
+		return InvalidOid;
+	return relid;
+}
+
+Oid gather_begin_move(const DdlCommand *c)
+{
+	Oid relid = find_moved_table(c->stmt);
+	List *sources;
+
+	/* Another role's command fails by itself. */
+	if (!OidIsValid(relid) || !object_ownercheck(RelationRelationId, relid, GetUserId()))
+		return InvalidOid;
+	if (!gather_must_ship(relid))
+	{
+		/* Sharding keeps its new shards itself, and must not have written anything before. */
+		if (IsA(c->stmt, SecLabelStmt))
+			gather_keep(relid);
+		return InvalidOid;
+	}
+	LockRelationOid(relid, AccessExclusiveLock);
+	sources = tables_with_storage(relid, AccessExclusiveLock);
+	ddl_rewrite_announce(sources);
+	if (IsA(c->stmt, SecLabelStmt))
+		gather_keep(relid);
+	return relid;
+}
+
+void gather_end_move(Oid relid)
+{
+	ddl_rewrite_ship(tables_with_storage(relid, NoLock));
+}
+
+/* ---- dropping rows that this node must not keep ---- */
+
+static bool has_remote_group(Oid relid)
+{
+	return nodedb_relid_is_distributed(relid) && replicas_group_is_remote(placement_group(relid));
+}
+
+static void empty_tables(void *relids)
+{
+	ListCell *cell;
+
+	PushActiveSnapshot(GetTransactionSnapshot());
+	foreach (cell, (List *) relids)
+		if (has_remote_group(lfirst_oid(cell)))
+			ddl_empty_table(lfirst_oid(cell));
+	PopActiveSnapshot();
+}
+
+static void empty_remote_tables(List *relids)
+{
+	RowAccess access = {0};
+
+	row_access_run(&access, empty_tables, relids);
+}
+
+void gather_drop_remote_rows(Oid relid)
+{
+	if (replicas_are_partial() && apply_active && OidIsValid(relid))
+		empty_remote_tables(tables_with_storage(relid, NoLock));
+}
+
+static void drop_gathered_rows(void)
+{
+	bool was_applying = apply_active;
+	List *relids = NIL;
+	HASH_SEQ_STATUS scan;
+	Gathered *entry;
+
+	/* No group can become ready between this decision and the commit. */
+	held_rows_begin_schema_change();
+	hash_seq_init(&scan, gathered);
+	while ((entry = hash_seq_search(&scan)) != NULL)
+		relids = lappend_oid(relids, entry->relid);
+	/* The new files must not be captured as deletions. */
+	apply_active = true;
+	PG_TRY();
+	{
+		empty_remote_tables(relids);
+	}
+	PG_FINALLY();
+	{
+		apply_active = was_applying;
+	}
+	PG_END_TRY();
+}
+
+/* Registered after session.c's callback, so it runs before the transaction is proposed. */
+static void xact_callback(XactEvent event, void *arg)
+{
+	if (gathered == NULL)
+		return;
+	if (event == XACT_EVENT_PRE_COMMIT)
+		drop_gathered_rows();
+	else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
+		gathered = NULL;
+}
+
+static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
+							 void *arg)
+{
+	HASH_SEQ_STATUS scan;
+	Gathered *entry;
+
+	if (gathered == NULL || event != SUBXACT_EVENT_ABORT_SUB)
+		return;
+	hash_seq_init(&scan, gathered);
+	while ((entry = hash_seq_search(&scan)) != NULL)
+		if (entry->since >= mine)
+			(void) hash_search(gathered, &entry->relid, HASH_REMOVE, NULL);
+}
+
+void gather_init(void)
+{
+	RegisterXactCallback(xact_callback, NULL);
+	RegisterSubXactCallback(subxact_callback, NULL);
+}

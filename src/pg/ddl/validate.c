@@ -1,0 +1,275 @@
+/*
+ * validate.c: checks new constraints against remote rows (validate.h).
+ *
+ * A branch replays a command as an applier does, and so takes CHECK constraints and foreign keys on
+ * trust (trust.c). The origin validates them after the command instead. An expression that depends
+ * only on its row is evaluated at the table's place. Any other one is evaluated at the origin,
+ * because it may read tables or the session's state.
+ */
+#include "validate.h"
+
+#include "branches.h"
+
+#include "replicas.h"
+
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/tableam.h"
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_type.h"
+#include "commands/trigger.h"
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
+#include "rewrite/rewriteHandler.h"
+#include "utils/builtins.h"
+#include "utils/fmgrprotos.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+typedef struct ConstraintInfo
+{
+	FormData_pg_constraint form; /* the fixed part */
+	Node *expression;			 /* of a CHECK constraint */
+} ConstraintInfo;
+
+/* Returns false if the constraint has been dropped. */
+static bool read_constraint(Oid constraint, ConstraintInfo *info)
+{
+	HeapTuple tuple = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
+	Datum source;
+	bool isnull;
+
+	memset(info, 0, sizeof(*info));
+	if (!HeapTupleIsValid(tuple))
+		return false;
+	memcpy(&info->form, GETSTRUCT(tuple), offsetof(FormData_pg_constraint, connoinherit));
+	source = SysCacheGetAttr(CONSTROID, tuple, Anum_pg_constraint_conbin, &isnull);
+	if (!isnull)
+		info->expression = stringToNode(TextDatumGetCString(source));
+	ReleaseSysCache(tuple);
+	return true;
+}
+
+/* Call `visit` for each row, in a memory context that is reset between rows. */
+static void scan_rows(Relation rel, EState *estate, void (*visit)(TupleTableSlot *row, void *arg),
+					  void *arg)
+{
+	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
+	TupleTableSlot *slot = table_slot_create(rel, NULL);
+	TableScanDesc scan = table_beginscan(rel, snapshot, 0, NULL);
+
+	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
+	{
+		MemoryContext caller = MemoryContextSwitchTo(GetPerTupleMemoryContext(estate));
+
+		CHECK_FOR_INTERRUPTS();
+		visit(slot, arg);
+		MemoryContextSwitchTo(caller);
+		ResetPerTupleExprContext(estate);
+	}
+	table_endscan(scan);
+	ExecDropSingleTupleTableSlot(slot);
+	UnregisterSnapshot(snapshot);
+}
+
+/* ---- CHECK constraints ---- */
+
+typedef struct Check
+{
+	Relation rel;
+	const char *name;
+	ExprState *state;
+	ExprContext *context;
+	List *columns; /* for a domain: the numbers of the columns that have it */
+} Check;
+
+static void check_table_row(TupleTableSlot *row, void *arg)
+{
+	Check *check = arg;
+
+	check->context->ecxt_scantuple = row;
+	if (!ExecCheck(check->state, check->context))
+		ereport(ERROR, (errcode(ERRCODE_CHECK_VIOLATION),
+						errmsg("check constraint \"%s\" of relation \"%s\" is violated by some row",
+							   check->name, RelationGetRelationName(check->rel)),
+						errtableconstraint(check->rel, check->name)));
+}
+
+static void check_domain_row(TupleTableSlot *row, void *arg)
+{
+	Check *check = arg;
+	ListCell *cell;
+
+	foreach (cell, check->columns)
+	{
+		int column = lfirst_int(cell);
+		Datum passes;
+		bool isnull;
+
+		check->context->domainValue_datum =
+			slot_getattr(row, column, &check->context->domainValue_isNull);
+		passes = ExecEvalExpr(check->state, check->context, &isnull);
+		if (!isnull && !DatumGetBool(passes))
+			ereport(ERROR,
+					(errcode(ERRCODE_CHECK_VIOLATION),
+					 errmsg("column \"%s\" of table \"%s\" contains values that violate the new "
+							"constraint",
+							NameStr(TupleDescAttr(row->tts_tupleDescriptor, column - 1)->attname),
+							RelationGetRelationName(check->rel)),
+					 errtablecol(check->rel, column)));
+	}
+}
+
+static bool is_based_on(Oid type, Oid domain)
+{
+	while (OidIsValid(type) && type != domain)
+		type = GetSysCacheOid1(TYPEOID, Anum_pg_type_typbasetype, ObjectIdGetDatum(type));
+	return type == domain;
+}
+
+void validate_check_constraint(Oid relid, Oid constraint)
+{
+	EState *estate = CreateExecutorState();
+	Check check = {.rel = table_open(relid, AccessShareLock),
+				   .context = GetPerTupleExprContext(estate)};
+	TupleDesc desc = RelationGetDescr(check.rel);
+	ConstraintInfo info;
+
+	if (!read_constraint(constraint, &info))
+		elog(ERROR, "cache lookup failed for constraint %u", constraint);
+	check.name = NameStr(info.form.conname);
+	for (int i = 0; OidIsValid(info.form.contypid) && i < desc->natts; i++)
+		if (is_based_on(TupleDescAttr(desc, i)->atttypid, info.form.contypid))
+			check.columns = lappend_int(check.columns, i + 1);
+	check.state = ExecPrepareExpr((Expr *) pg_expand_generated(info.expression, check.rel), estate);
+	scan_rows(check.rel, estate,
+			  OidIsValid(info.form.contypid) ? check_domain_row : check_table_row, &check);
+	FreeExecutorState(estate);
+	table_close(check.rel, NoLock);
+}
+
+static bool is_user_function(Oid function, void *context)
+{
+	return function >= FirstNormalObjectId;
+}
+
+static bool user_code_walker(Node *node, void *context)
+{
+	if (node == NULL)
+		return false;
+	return IsA(node, CoerceToDomain) || check_functions_in_node(node, is_user_function, NULL) ||
+		   expression_tree_walker(node, user_code_walker, context);
+}
+
+bool validate_runs_user_code(Node *expression)
+{
+	return user_code_walker(expression, NULL);
+}
+
+static void validate_remote_check(Oid relid, const ConstraintInfo *info)
+{
+	Relation rel = table_open(relid, AccessShareLock);
+
+	/* Users declare functions that read tables IMMUTABLE to use them in constraints. */
+	if (!replicas_table_is_remote(rel) || contain_mutable_functions(info->expression) ||
+		validate_runs_user_code(info->expression))
+		validate_check_constraint(relid, info->form.oid);
+	else
+		branches_check_constraint(rel, info->form.contypid, NameStr(info->form.conname));
+	table_close(rel, NoLock);
+}
+
+/* ---- foreign keys ---- */
+
+static void check_referencing_row(TupleTableSlot *row, void *arg)
+{
+	LOCAL_FCINFO(call, 0);
+	TriggerData *event = arg;
+
+	MemSet(call, 0, SizeForFunctionCallInfo(0));
+	event->tg_trigtuple = ExecFetchSlotHeapTuple(row, false, NULL);
+	event->tg_trigslot = row;
+	call->context = (Node *) event;
+	(void) RI_FKey_check_ins(call);
+}
+
+/* One query does it if the role may read both tables. Otherwise each row counts as inserted. */
+void validate_foreign_key(Oid constraint)
+{
+	ConstraintInfo info;
+	Relation rel;
+	Relation referenced;
+	Trigger trigger = {
+		.tgenabled = TRIGGER_FIRES_ON_ORIGIN, .tgisinternal = true, .tgconstraint = constraint};
+
+	if (!read_constraint(constraint, &info))
+		elog(ERROR, "cache lookup failed for constraint %u", constraint);
+	rel = table_open(info.form.conrelid, AccessShareLock);
+	referenced = table_open(info.form.confrelid, RowShareLock);
+	trigger.tgname = NameStr(info.form.conname);
+	trigger.tgconstrrelid = info.form.confrelid;
+	trigger.tgconstrindid = info.form.conindid;
+	if (!RI_Initial_Check(&trigger, rel, referenced))
+	{
+		EState *estate = CreateExecutorState();
+		TriggerData event = {.type = T_TriggerData,
+							 .tg_event = TRIGGER_EVENT_INSERT | TRIGGER_EVENT_ROW,
+							 .tg_relation = rel,
+							 .tg_trigger = &trigger};
+
+		scan_rows(rel, estate, check_referencing_row, &event);
+		FreeExecutorState(estate);
+	}
+	table_close(referenced, NoLock);
+	table_close(rel, NoLock);
+}
+
+/* A key that references a partitioned table has one such constraint for each partition. */
+static bool stands_for_referenced_partition(const ConstraintInfo *info)
+{
+	ConstraintInfo parent;
+
+	return read_constraint(info->form.conparentid, &parent) &&
+		   parent.form.conrelid == info->form.conrelid;
+}
+
+/* ---- after a command ---- */
+
+static void validate_constraint(Oid constraint, const List *relids)
+{
+	ConstraintInfo info;
+	const ListCell *cell;
+
+	if (!read_constraint(constraint, &info) || !info.form.convalidated)
+		return;
+	foreach (cell, relids)
+	{
+		Oid relid = lfirst_oid(cell);
+
+		if (!nodedb_relid_is_distributed(relid) ||
+			(relid != info.form.conrelid && !OidIsValid(info.form.contypid)))
+			continue;
+		if (info.form.contype == CONSTRAINT_CHECK)
+			validate_remote_check(relid, &info);
+		else if (info.form.contype == CONSTRAINT_FOREIGN && !stands_for_referenced_partition(&info))
+			validate_foreign_key(constraint);
+	}
+}
+
+void validate_remote_rows(const DdlCommand *c, const List *relids)
+{
+	List *constraints = NIL;
+	ListCell *cell;
+
+	if (relids == NIL)
+		return;
+	foreach (cell, list_concat_copy(c->created, c->altered))
+		if (((ObjectAddress *) lfirst(cell))->classId == ConstraintRelationId)
+			constraints =
+				list_append_unique_oid(constraints, ((ObjectAddress *) lfirst(cell))->objectId);
+	foreach (cell, constraints)
+		validate_constraint(lfirst_oid(cell), relids);
+}

@@ -1,0 +1,22 @@
+/*
+ * validate.h: checks new constraints against rows that PostgreSQL's own validation has not seen.
+ */
+#ifndef NODEDB_DDL_VALIDATE_H
+#define NODEDB_DDL_VALIDATE_H
+
+#include "ddl_internal.h"
+
+/* Check the constraints that the command has made valid, on these remote tables. */
+extern void validate_remote_rows(const DdlCommand *c, const List *relids);
+
+/* These raise PostgreSQL's own error for the first violating row. */
+
+/* A CHECK constraint of the table, or of a domain that its columns may have. */
+extern void validate_check_constraint(Oid relid, Oid constraint);
+/* A foreign key of a table that has storage. */
+extern void validate_foreign_key(Oid constraint);
+
+/* Whether evaluating the expression can run code that is not PostgreSQL's own. */
+extern bool validate_runs_user_code(Node *expression);
+
+#endif
