@@ -53,6 +53,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} reaches no majority of {{ $value }} data groups; nodedb.status() names them"
+      - alert: NodedbTransactionHalfApplied
+        expr: nodedb_half_applied_groups > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "a data group has not applied its part of a committed transaction; nodedb.status() on {{ $labels.instance }} names both"
       - alert: NodedbMoveStuck
         expr: nodedb_replica_moves_stuck > 0
         for: 10m

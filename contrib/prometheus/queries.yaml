@@ -75,6 +75,8 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_replica_moves_stuck') AS replica_moves_stuck,
       max(value) FILTER (WHERE name = 'nodedb_unavailable_groups') AS unavailable_groups,
       max(value) FILTER (WHERE name = 'nodedb_remote_requests_total') AS remote_requests_total,
+      max(value) FILTER (WHERE name = 'nodedb_half_applied_groups') AS half_applied_groups,
+      max(value) FILTER (WHERE name = 'nodedb_remote_rows_total') AS remote_rows_total,
       max(value) FILTER (WHERE name = 'nodedb_workers_missing') AS workers_missing
     FROM nodedb.metrics
   metrics:
@@ -276,6 +278,12 @@ nodedb:
     - remote_requests_total:
         usage: "COUNTER"
         description: "requests that this node's sessions have sent to the replicas of remote shards"
+    - half_applied_groups:
+        usage: "GAUGE"
+        description: "data groups that are overdue in applying their part of a committed transaction"
+    - remote_rows_total:
+        usage: "COUNTER"
+        description: "rows of remote shards that this node's sessions have read or written"
     - workers_missing:
         usage: "GAUGE"
         description: "1 if the applier or the guard is waiting for a free background worker"

@@ -10,6 +10,7 @@
 #include "compat.h"
 
 #include "node/replica_goal.h"
+#include "node/routes.h"
 #include "port/atomics.h"
 
 #define REPLICA_STATUS_MOVES 512
@@ -21,6 +22,10 @@ typedef struct ReplicaStatus
 	pg_atomic_uint32 move_count;
 	pg_atomic_uint32 blocked_move_count;
 	pg_atomic_uint32 unavailable_group_count;
+	pg_atomic_uint32
+		stalled_group_count;   /* groups that lack their part of a committed transaction */
+	NdGroupId stalled_group;   /* the first of them, or 0; protected by status_lock */
+	NodeStalledCommit stalled; /* its oldest such transaction; likewise */
 	NodeMove moves[REPLICA_STATUS_MOVES]; /* the first of them; protected by status_lock */
 	NdNodeId move_target; /* of NODE_CHANGE_MOVE; written by the backend that holds command_lock */
 } ReplicaStatus;

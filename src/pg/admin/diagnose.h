@@ -63,8 +63,9 @@ extern const char *diagnose_connected_member(uint32 index);
 extern bool diagnose_far_behind(Diagnosis *t);
 extern bool diagnose_throttled(Diagnosis *t);
 
-/* diagnose_replicas.c: a data group without a majority, a stuck move, and the summary line. */
+/* diagnose_replicas.c: the problems of a cluster with a replication factor, and its summary. */
 extern bool diagnose_unavailable_groups(Diagnosis *t);
+extern bool diagnose_stalled_commit(Diagnosis *t);
 extern bool diagnose_blocked_move(Diagnosis *t);
 extern void diagnose_replicas_show(StringInfo out);
 

@@ -8,6 +8,7 @@
 #include "metrics.h"
 #include "placement.h"
 #include "remote/link_port.h"
+#include "remote/storage.h"
 #include "replica_status.h"
 #include "replicas.h"
 
@@ -50,6 +51,26 @@ bool diagnose_unavailable_groups(Diagnosis *t)
 	t->remedy = psprintf("Start the nodes that hold the group%s, or repair the network to them. "
 						 "nodedb.replicas lists the nodes of each group.",
 						 count == 1 && nodes.len > 0 ? psprintf(" (%s)", nodes.data) : "");
+	return true;
+}
+
+bool diagnose_stalled_commit(Diagnosis *t)
+{
+	const ReplicaStatus *status = &nodedb_health->replicas;
+	const TxnId *txn = &status->stalled.txn;
+
+	if (status->stalled_group == 0)
+		return false;
+	t->state =
+		psprintf("running, but A TRANSACTION IS HALF APPLIED (%u.%u." UINT64_FORMAT
+				 " is committed, and group %u has not applied its part for " UINT64_FORMAT " s)",
+				 txn->node, txn->incarnation, txn->counter, status->stalled_group,
+				 status->stalled.age_ms / 1000);
+	t->clients = "Strong reads of that group wait or fail. The transaction's other groups may "
+				 "already show their parts.";
+	t->remedy = psprintf("Start the nodes that nodedb.replicas lists for group %u. The group then "
+						 "applies its part. The server log names each such transaction.",
+						 status->stalled_group);
 	return true;
 }
 
@@ -124,6 +145,10 @@ void replica_metrics(MetricSink sink, void *arg)
 		 "moves that cannot proceed; see nodedb.status()");
 	sink(arg, "nodedb_unavailable_groups", pg_atomic_read_u32(&status->unavailable_group_count),
 		 "data groups of which this node reaches no majority, if there is a replication factor");
+	sink(arg, "nodedb_half_applied_groups", pg_atomic_read_u32(&status->stalled_group_count),
+		 "data groups that are overdue in applying their part of a committed transaction");
 	sink(arg, "nodedb_remote_requests_total", pg_atomic_read_u64(&link_shared->requests),
 		 "requests that this node's sessions have sent to the replicas of remote shards");
+	sink(arg, "nodedb_remote_rows_total", remote_rows_total(),
+		 "rows of remote shards that this node's sessions have read or written");
 }

@@ -151,6 +151,23 @@ void health_members(void)
 	}
 }
 
+static void publish_stalled_commits(ReplicaStatus *status)
+{
+	uint32 count = 0;
+
+	status->stalled_group = 0;
+	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
+	{
+		NodeStalledCommit stalled;
+
+		if (!node_stalled_commit(rw.node, g, &stalled) || count++ > 0)
+			continue;
+		status->stalled_group = g;
+		status->stalled = stalled;
+	}
+	pg_atomic_write_u32(&status->stalled_group_count, count);
+}
+
 void health_replicas(void)
 {
 	ReplicaStatus *status = &nodedb_health->replicas;
@@ -173,6 +190,7 @@ void health_replicas(void)
 	pg_atomic_write_u32(&status->move_count, moves);
 	pg_atomic_write_u32(&status->blocked_move_count, blocked);
 	pg_atomic_write_u32(&status->unavailable_group_count, unavailable);
+	publish_stalled_commits(status);
 }
 
 /* Return whether the reason has changed. */
