@@ -46,7 +46,7 @@ static uint64 restart_at = 0;
 
 /* ---- states and placement ---- */
 
-static void report_states(void)
+void move_host_report_states(void)
 {
 	for (NdGroupId group = 2; group < raft_worker_groups(); group++)
 	{
@@ -63,7 +63,7 @@ static void publish_placement(void)
 	uint32 changes = pg_atomic_read_u32(&move_shared->changes);
 
 	pg_read_barrier();
-	report_states();
+	move_host_report_states();
 	for (NdGroupId group = 1; group < raft_worker_groups(); group++)
 	{
 		NodeGroupReplicas replicas;
@@ -112,7 +112,7 @@ static void start_journal(NdGroupId group)
 {
 	MoveJournal *shared = &move_shared->journal;
 
-	report_states();
+	move_host_report_states();
 	journal.group = group;
 	journal.buffered = 0;
 	journal.next_ticket = pg_atomic_read_u64(&nodedb_shared->tickets_end);

@@ -302,6 +302,9 @@ requests_take(void)
 	if (head != 0 && rw.node != NULL)
 	{
 		node_set_notice_handler(rw.node, take_notice);
+		/* The driver answers according to the state of the rows, so it must not lag behind these backends. */
+		if (replicas_are_partial())
+			move_host_report_states();
 	}
 	/* The list is newest first: turn it round, so that requests enter the log in the order of their submission. */
 	while (head != 0)
