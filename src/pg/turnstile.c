@@ -19,7 +19,7 @@
 #include "turnstile.h"
 
 #include "database_workers.h"
-#include "shared/snapshot_history.h"
+#include "snapshot_history.h"
 #include "shmem.h"
 #include "util/idle_cores.h"
 #include "util/monotonic.h"

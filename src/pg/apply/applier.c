@@ -44,7 +44,7 @@
 #include "ddl/preexisting.h"
 #include "voided.h"
 #include "shared/background.h"
-#include "shared/snapshot_history.h"
+#include "snapshot_history.h"
 
 #include "shmem.h"
 #include "stop_event.h"

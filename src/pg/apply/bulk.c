@@ -54,7 +54,7 @@
 #include "wait.h"
 #include "apply.h"
 #include "shared/background.h"
-#include "shared/snapshot_history.h"
+#include "snapshot_history.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"

@@ -20,7 +20,7 @@
 #include "apply_internal.h"
 #include "core/certifier/dependencies.h"
 #include "replay.h"
-#include "shared/snapshot_history.h"
+#include "snapshot_history.h"
 
 #include "utils/memutils.h"
 

@@ -6,7 +6,7 @@
 
 #include "replicas.h"
 #include "shared/cluster_snapshot_internal.h"
-#include "shared/snapshot_history.h"
+#include "snapshot_history.h"
 
 #define RELEASES_MAX 64 /* collected under the spinlock at a time */
 

@@ -13,7 +13,7 @@
 #include "replicas.h"
 #include "read_internal.h"
 #include "shmem.h"
-#include "shared/snapshot_history.h"
+#include "snapshot_history.h"
 #include "util/monotonic.h"
 #include "wait.h"
 
