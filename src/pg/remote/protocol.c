@@ -102,10 +102,11 @@ void protocol_put_tid(StringInfo out, const ItemPointerData *tid)
 
 ItemPointerData protocol_get_tid(StringInfo in)
 {
+	BlockNumber block = pq_getmsgint(in, 4);
+	OffsetNumber offset = pq_getmsgint(in, 2);
 	ItemPointerData tid;
 
-	ItemPointerSetBlockNumber(&tid, pq_getmsgint(in, 4));
-	ItemPointerSetOffsetNumber(&tid, pq_getmsgint(in, 2));
+	ItemPointerSet(&tid, block, offset);
 	return tid;
 }
 
