@@ -43,9 +43,13 @@
  *   that member lets the others decide.
  * - If some member cannot read reports, there is no vote. As in version 0.1, the entry stands
  *   (NODE_DISPUTED_STANDS).
+ * - With a replication factor, the replicas of the entry's groups vote. A node reports only the parts
+ *   that it has. If those are not all, and none is in group 1, other nodes could not tell that the
+ *   transaction is voided. There is no vote then, and the applier keeps trying.
  */
 #include "node_internal.h"
 #include "witness.h"
+#include "replicas_internal.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -152,6 +156,7 @@ static void take_first_members(Node *n)
 void node__disputes_members(Node *n)
 {
 	take_first_members(n);
+	disputes_placement(n->disputes.state, n->replicas->placement);
 	raft_configuration_copy(&n->scratch_configuration, &n->goal);
 	set_voters(n, &n->scratch_configuration);
 	notify_host(n);
@@ -363,6 +368,26 @@ static bool begin_own(Node *n, TxnId txn, const DisputePart *parts, uint32_t n_p
 	return true;
 }
 
+/* Would every node that has a part of the transaction recognize it by one of these parts? */
+static bool parts_identify_transaction(Node *n, const DisputePart *parts, uint32_t n_parts)
+{
+	RaftEntry e;
+	EntryHeader h;
+	uint32_t got = 0;
+	bool complete;
+
+	if (!node_is_partial(n) || parts[0].group < PLACEMENT_FIRST_GROUP)
+		return true;
+	if (store_entries(n->store, parts[0].group, parts[0].index, parts[0].index + 1, UINT32_MAX, &e,
+					  1, &got) != ND_OK ||
+		got == 0)
+		return false;
+	complete = e.payload != NULL && entry_decode(e.payload->data, e.payload->len, &h) == ND_OK &&
+			   (h.kind != ENTRY_OUTCOME || h.n_groups == n_parts);
+	nd_blob_unref(e.payload);
+	return complete;
+}
+
 NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uint32_t n_parts,
 							   const char *reason)
 {
@@ -383,7 +408,8 @@ NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uin
 		(disputes_find(n->disputes.state, txn) == NULL &&
 		 !disputes_have_room(n->disputes.state, n_parts)))
 		return NODE_DISPUTED_STANDS;
-	if (txnid_compare(own->txn, txn) != 0 && !begin_own(n, txn, parts, n_parts))
+	if (txnid_compare(own->txn, txn) != 0 &&
+		(!parts_identify_transaction(n, parts, n_parts) || !begin_own(n, txn, parts, n_parts)))
 		return NODE_DISPUTED_TRY;
 	if (n->tick - own->since_tick < ASK_TIMEOUTS * n->config.election_ticks)
 		return NODE_DISPUTED_TRY;
@@ -486,6 +512,19 @@ static bool may_presume(const Node *n, const Dispute *d)
 		   (is_out_of_reach(n, d) && most_others_cannot(n, d));
 }
 
+/* Without the rows, the watermark passes an entry that was never applied. */
+static const DisputePart *first_ready_part(const Node *n, const Dispute *d)
+{
+	for (uint32_t p = 0; p < d->n_parts; p++)
+	{
+		const NodeGroup *g = node__group(n, d->parts[p].group);
+
+		if (g == NULL || node__rows_state(g) == REPLICA_READY)
+			return &d->parts[p];
+	}
+	return NULL;
+}
+
 static void report_on_open_disputes(Node *n)
 {
 	const NodeDisputes *nd = &n->disputes;
@@ -494,11 +533,15 @@ static void report_on_open_disputes(Node *n)
 	{
 		const Dispute *d = disputes_at(nd->state, i);
 		const DisputeOpinion *o = dispute_opinion(d, n->config.self);
+		const DisputePart *part;
 
 		if (d->outcome != DISPUTE_OPEN || (o != NULL && o->says == DISPUTE_HOLDS))
 			continue;
-		if (n->callbacks.holds != NULL &&
-			n->callbacks.holds(n->callbacks.ctx, d->parts[0].group, d->parts[0].index))
+		part = first_ready_part(n, d);
+		if (part == NULL && !has_open_cannot(n, d))
+			continue;
+		if (part != NULL && n->callbacks.holds != NULL &&
+			n->callbacks.holds(n->callbacks.ctx, part->group, part->index))
 			send_report(n, DISPUTE_HOLDS, d->txn, d->parts, d->n_parts, "");
 		else if ((is_old_claim(n, d) || (is_presumed(n, d) && !is_blocked_for(n, 0))) &&
 				 !is_out_of_reach(n, d))

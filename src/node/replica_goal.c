@@ -97,11 +97,13 @@ static void note_group_change(Node *n, NdGroupId id, const GroupPlacement *befor
 	if (g != NULL && before->count > 0 && placement_find(before, n->config.self) == NULL &&
 		placement_find(&n->replicas->placement->groups[id], n->config.self) != NULL)
 		local->added_index = index;
-	if (g != NULL)
-	{
-		g->gossip_due = true;
-		node__wake(g);
-	}
+	if (g == NULL)
+		return;
+	node__wake(g);
+	/* A new replica learns from the gossip how far it must catch up. */
+	if (g->leads)
+		node__put_gossip(g);
+	g->gossip_due = true;
 }
 
 NdStatus node__take_placement(Node *n, const RaftEntry *e)
@@ -121,6 +123,7 @@ NdStatus node__take_placement(Node *n, const RaftEntry *e)
 			note_group_change(n, id, &r->scratch->groups[id], e->index);
 	note_releases(n, r->placement);
 	r->version = e->index;
+	node__disputes_members(n);
 	r->partial = r->review_due = r->plan_due = n->changed = true;
 	return ND_OK;
 }

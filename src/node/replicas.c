@@ -162,7 +162,7 @@ static void empty_log(NodeGroup *g)
 	status = reset_stored_log(g);
 	if (node__log_lost(n, status) || status != ND_OK)
 		return;
-	local->ticket_index = 0;
+	local->ticket_index = local->needed_index = 0;
 	local->caught_up = false;
 	node__restart_group(g);
 	node__log(n, 1, "group %u: discarded its log, because this node no longer has a replica",
@@ -365,10 +365,24 @@ static bool is_in_step(const NodeGroup *g)
 	return passed;
 }
 
+/* A heartbeat names no index that the follower lacks, so only the leader's gossip shows a gap. */
 static bool has_caught_up(const NodeGroup *g)
 {
-	return g->leader != 0 && g->commit > 0 && !node__is_remote(g) &&
-		   g->delivered + NODE_CAUGHT_UP >= (g->commit > g->watch.told ? g->commit : g->watch.told);
+	const GroupPeer *leader = node__group_peer((NodeGroup *) g, g->leader, false);
+	uint64_t target = g->commit > g->watch.told ? g->commit : g->watch.told;
+
+	if (g->leader == 0 || g->commit == 0 || node__is_remote(g))
+		return false;
+	if (!g->leads && (leader == NULL || !leader->told))
+		return false;
+	if (!g->leads && leader->stored > target)
+		target = leader->stored;
+	return g->delivered + NODE_CAUGHT_UP >= target;
+}
+
+static bool awaits_snapshot(const NodeGroup *g)
+{
+	return g->arrival != NULL || local_of(g)->needed_index > g->commit;
 }
 
 /* A group without a majority cannot log the OUTCOME of a transaction that it has voted for. */
@@ -436,7 +450,8 @@ static void review_group(NodeGroup *g)
 	review_log(g);
 	if (local->state != REPLICA_ABSENT && must_drop_rows(g))
 		local->dropping = true;
-	local->caught_up = !node__is_remote(g) && (local->caught_up || has_caught_up(g));
+	local->caught_up =
+		!node__is_remote(g) && !awaits_snapshot(g) && (local->caught_up || has_caught_up(g));
 	review_blocking(g);
 	if (local->state == REPLICA_COPYING && !local->detached && !local->in_step)
 		local->in_step = local->caught_up && is_in_step(g);
@@ -544,10 +559,10 @@ void node_set_replica_state(Node *n, NdGroupId group, ReplicaState state)
 	if (local->state == REPLICA_ABSENT && g != NULL && g->delivered > g->applied_start)
 		g->applied_start = g->delivered;
 	if (state == REPLICA_ABSENT)
-	{
 		local->dropping = local->behind_checkpoint = false;
-		local->needed_index = 0;
-	}
+	/* The next review decides whether the group can be loaded. */
+	if (r->loading == group && state != REPLICA_COPYING)
+		r->loading = 0;
 	local->state = state;
 	local->in_step = local->has_barrier = local->detached = false;
 	r->partial |= state != REPLICA_READY;

@@ -21,6 +21,7 @@ struct Disputes
 	uint32_t n_struck_parts;
 	uint32_t n_voters;
 	NdNodeId voters[RAFT_MEMBERS_MAX];
+	const Placement *placement; /* the caller's; may be NULL */
 };
 
 NdStatus disputes_create(Disputes **out)
@@ -43,37 +44,73 @@ void disputes_destroy(Disputes *d)
 
 /* ---- outcomes ---- */
 
-static uint32_t count_reports(const Disputes *d, const Dispute *dispute, DisputeSays says)
+static DisputeOutcome count_votes(const Dispute *dispute, const NdNodeId *voters, uint32_t n_voters)
 {
-	uint32_t n = 0;
+	uint32_t cannot = 0;
+	uint32_t holds = 0;
 
-	for (uint32_t i = 0; i < d->n_voters; i++)
+	for (uint32_t i = 0; i < n_voters; i++)
 	{
-		const DisputeOpinion *o = dispute_opinion(dispute, d->voters[i]);
+		const DisputeOpinion *o = dispute_opinion(dispute, voters[i]);
 
-		n += o != NULL && o->says == says;
+		cannot += o != NULL && o->says == DISPUTE_CANNOT;
+		holds += o != NULL && o->says == DISPUTE_HOLDS;
 	}
-	return n;
+	if (2 * cannot > n_voters || (cannot > 0 && MUTANT(DISPUTE_ONE_STRIKES)))
+		return DISPUTE_VOIDED;
+	return n_voters > 0 && 2 * holds >= n_voters ? DISPUTE_STANDS : DISPUTE_OPEN;
+}
+
+static const GroupPlacement *placement_of(const Disputes *d, NdGroupId group)
+{
+	if (d->placement == NULL || !d->placement->active || group > PLACEMENT_LAST_GROUP)
+		return NULL;
+	return d->placement->groups[group].count > 0 ? &d->placement->groups[group] : NULL;
+}
+
+static DisputeOutcome count_group_votes(const Disputes *d, const Dispute *dispute, NdGroupId group)
+{
+	const GroupPlacement *placed = placement_of(d, group);
+	NdNodeId voters[RAFT_MEMBERS_MAX];
+	uint32_t n_voters = 0;
+
+	if (placed == NULL)
+		return count_votes(dispute, d->voters, d->n_voters);
+	for (uint32_t i = 0; i < placed->count; i++)
+	{
+		const PlacedReplica *r = &placed->replicas[i];
+
+		if (r->votes && (r->stage == PLACED_HELD || r->stage == PLACED_LEAVING))
+			voters[n_voters++] = r->node;
+	}
+	return count_votes(dispute, voters, n_voters);
 }
 
 static void decide_outcome(Disputes *d, uint32_t at)
 {
 	Dispute *dispute = d->all[at];
-	uint32_t cannot = count_reports(d, dispute, DISPUTE_CANNOT);
-	uint32_t holds = count_reports(d, dispute, DISPUTE_HOLDS);
+	NdGroupId first = dispute->parts[0].group;
+	DisputeOutcome outcome;
 
 	if (dispute->outcome != DISPUTE_OPEN || d->n_voters == 0)
 		return;
-	if (2 * cannot > d->n_voters || (cannot > 0 && MUTANT(DISPUTE_ONE_STRIKES)))
+	outcome = count_group_votes(d, dispute, first);
+	for (uint32_t p = 1; placement_of(d, first) != NULL && p < dispute->n_parts; p++)
+		if (count_group_votes(d, dispute, dispute->parts[p].group) != outcome)
+			return;
+	dispute->outcome = outcome;
+	if (outcome == DISPUTE_VOIDED)
 	{
-		dispute->outcome = DISPUTE_VOIDED;
 		dispute->strike = ++d->n_strikes;
 		d->n_struck_parts += dispute->n_parts;
 	}
-	else if (2 * holds >= d->n_voters)
-		dispute->outcome = DISPUTE_STANDS;
-	if (dispute->outcome != DISPUTE_OPEN)
+	if (outcome != DISPUTE_OPEN)
 		d->outcomes[d->n_outcomes++] = at;
+}
+
+void disputes_placement(Disputes *d, const Placement *placement)
+{
+	d->placement = placement;
 }
 
 void disputes_members(Disputes *d, const RaftConfiguration *c)

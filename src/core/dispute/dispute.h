@@ -31,6 +31,7 @@
 #ifndef ND_DISPUTE_H
 #define ND_DISPUTE_H
 
+#include "../placement/placement.h"
 #include "../raft/raft.h"
 #include "../wire/entry.h"
 
@@ -115,6 +116,12 @@ NdStatus disputes_create(Disputes **out);
 void disputes_destroy(Disputes *d);
 /* Apply a configuration of group 0. This can decide disputes, because only current voters count. */
 void disputes_members(Disputes *d, const RaftConfiguration *c);
+/*
+ * Name the placement, or NULL; disputes_members() must follow each change of it. Its replicas then
+ * vote on a transaction that has no part in group 1, and all its groups must agree. Otherwise the
+ * dispute stays open, because either outcome would quarantine the replicas of a whole group.
+ */
+void disputes_placement(Disputes *d, const Placement *placement);
 /* Apply a report. After ND_NOMEM nothing has changed, and the caller must retry. */
 NdStatus disputes_take(Disputes *d, const DisputeReport *s);
 
