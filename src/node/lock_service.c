@@ -7,6 +7,7 @@
 #include "lock_service.h"
 
 #include "node_internal.h"
+#include "replicas.h"
 #include "witness.h"
 
 #define QUIET_MS 100
@@ -59,6 +60,11 @@ static void expedite_log(void *ctx, NdGroupId group, NdNodeId peer, uint64_t ind
 	node__event(g, ND_OK);
 }
 
+static bool is_partial(void *ctx)
+{
+	return node_is_partial(ctx);
+}
+
 void node__locks_follow_leader(NodeGroup *g)
 {
 	Node *n = g->node;
@@ -103,7 +109,7 @@ NdStatus node_start_locks(Node *n, const LockHost *host, Locks **out)
 						  .recovery_ticks = election_ticks,
 						  .quiet_ticks = at_least_one(QUIET_MS / n->config.tick_ms),
 						  .unused_ticks = at_least_one(UNUSED_MS / n->config.tick_ms)};
-	LockNetwork network = {send_message, connected_peers, log_state, expedite_log, n};
+	LockNetwork network = {send_message, connected_peers, log_state, expedite_log, n, is_partial};
 	NdStatus status = locks_create(&config, &network, host, &n->locks);
 
 	*out = n->locks;

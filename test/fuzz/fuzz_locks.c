@@ -247,9 +247,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 						  .recovery_ticks = 2,
 						  .quiet_ticks = 1,
 						  .unused_ticks = 8};
-	LockNetwork network = {send_message, connected_peers, log_state, expedite_log, &fuzz};
-	LockHost host = {on_answer, on_released, on_grant,	 on_revoke, on_visit,
-					 on_leave,	on_collect,	 on_verdict, on_show,	&fuzz};
+	LockNetwork network = {send_message, connected_peers, log_state, expedite_log, &fuzz, NULL};
+	LockHost host = {.answer = on_answer,
+					 .released = on_released,
+					 .grant = on_grant,
+					 .revoke = on_revoke,
+					 .visit = on_visit,
+					 .leave = on_leave,
+					 .collect = on_collect,
+					 .verdict = on_verdict,
+					 .show = on_show,
+					 .ctx = &fuzz};
 
 	nd_reader_init(&fuzz.in, data, size);
 	MUST(locks_create(&config, &network, &host, &fuzz.locks) == ND_OK);

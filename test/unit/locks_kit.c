@@ -103,6 +103,8 @@ static void on_answer(void *ctx, const LockAnswer *answer)
 	begin_event();
 	add_text("%s %" PRIu64 ".%u", results[answer->result], answer->owner, answer->number);
 	add_index(answer->index);
+	if (answer->blocker != 0)
+		add_text(" behind %" PRIu64, answer->blocker);
 	for (uint32_t i = 0; i < answer->busy_key_count; i++)
 		add_text(" busy %" PRIu64, answer->busy_keys[i]);
 	if (answer->filter != NULL)
@@ -130,6 +132,18 @@ static bool on_grant(void *ctx, NdGroupId group, uint64_t table, uint8_t mode, u
 	begin_event();
 	add_text("n%u grant %u", node->id, mode);
 	add_index(index);
+	return true;
+}
+
+static bool on_remote_grant(void *ctx, NdGroupId group, uint64_t table, uint8_t mode,
+							uint64_t index, const LockFilter *filter, LockOwnerId grantee)
+{
+	if (!on_grant(ctx, group, table, mode, index, filter))
+		return false;
+	if (grantee == LOCKS_ANY_REMOTE_OWNER)
+		add_text(" for any");
+	else
+		add_text(" for %" PRIu64, grantee);
 	return true;
 }
 
@@ -187,6 +201,12 @@ static void on_show(void *ctx, const LockGraph *graph)
 
 /* ---- nodes ---- */
 
+static bool is_partial(void *ctx)
+{
+	(void) ctx;
+	return kit.partial;
+}
+
 bool kit_start(NdNodeId id)
 {
 	KitNode *node = &kit.nodes[id];
@@ -197,9 +217,10 @@ bool kit_start(NdNodeId id)
 						  .recovery_ticks = KIT_RECOVERY_TICKS,
 						  .quiet_ticks = KIT_QUIET_TICKS,
 						  .unused_ticks = KIT_UNUSED_TICKS};
-	LockNetwork network = {send_message, connected_peers, log_state, expedite_log, node};
-	LockHost host = {on_answer, on_released, on_grant,	 on_revoke, on_visit,
-					 on_leave,	on_collect,	 on_verdict, on_show,	node};
+	LockNetwork network = {send_message, connected_peers, log_state, expedite_log,
+						   node,		 is_partial};
+	LockHost host = {on_answer,	 on_released, on_grant, on_revoke, on_visit,	   on_leave,
+					 on_collect, on_verdict,  on_show,	node,	   on_remote_grant};
 
 	node->id = id;
 	if (kit.host != NULL)

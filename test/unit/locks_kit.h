@@ -79,7 +79,8 @@ typedef struct Kit
 	uint64_t sent_count;
 	uint64_t sent_bytes;
 	uint64_t expedited_index;
-	bool quiet; /* callbacks are only counted */
+	bool partial; /* some nodes may lack the log */
+	bool quiet;	  /* callbacks are only counted */
 	uint64_t event_count;
 	char events[4096];
 } Kit;

@@ -56,7 +56,7 @@ static void use_every_message(void)
 	revoke_grants();
 	ask(21, 9, UPDATE, 0);
 	kit.nodes[1].waits[0] = (LockWait){.pid = 11, .id = 1, .age_ms = 3, .timeout_ms = 9};
-	two->waits[0] = (LockWait){0, 21, 2, 3, 4, 1, 5, 6, 7, 8, 9};
+	two->waits[0] = (LockWait){0, 21, 2, 3, 4, 1, 5, 6, 7, 8, 9, 0, 0};
 	two->edges[0] = (LockEdge){2, 23, 1, 2, 24, 3, LOCKS_EDGE_LOCAL};
 	kit.nodes[1].wait_count = two->wait_count = two->edge_count = 1;
 	kit_run();

@@ -34,6 +34,7 @@ typedef struct ClientOwner
 	bool known;		 /* the leader has been told of one of its locks in this session */
 	bool known_late; /* ... after its proposal, which the leader may have delivered already */
 	bool passes;
+	bool remote;			 /* it has had a lock with LOCKS_REMOTE */
 	uint64_t abandoned_tick; /* 0: its process still has it */
 	uint32_t known_count;	 /* the locks before this position are all known */
 	uint32_t count;
@@ -63,6 +64,13 @@ static ClientOwner *find_owner(const LockClient *client, LockOwnerId id)
 	LockMapLink *link = locks__map_find(&client->owners, id);
 
 	return link != NULL ? LOCKS_ITEM(link, ClientOwner, by_id) : NULL;
+}
+
+bool locks__client_is_running(const LockClient *client, LockOwnerId id)
+{
+	const ClientOwner *owner = find_owner(client, id);
+
+	return owner != NULL && owner->by_counter.key == 0;
 }
 
 static ClientOwner *find_owner_in(Locks *locks, NdGroupId group, LockOwnerId id,
@@ -158,6 +166,14 @@ static void tell_lock(LockClient *client, ClientOwner *owner, ClientLock *lock)
 											.len = lock->note_len});
 }
 
+static void report_owner(LockClient *client, ClientOwner *owner)
+{
+	client->locks->step_count += owner->count - owner->known_count;
+	for (; owner->known_count < owner->count; owner->known_count++)
+		if (!owner->locks[owner->known_count].known)
+			tell_lock(client, owner, &owner->locks[owner->known_count]);
+}
+
 /* The position after the last lock whose number is at most `number`. */
 static uint32_t position_after(const ClientOwner *owner, uint32_t number)
 {
@@ -202,6 +218,7 @@ static NdStatus add_lock(Locks *locks, const LockRequest *request, bool held)
 	at = position_after(owner, lock.number);
 	memmove(owner->locks + at + 1, owner->locks + at, (owner->count++ - at) * sizeof(ClientLock));
 	owner->locks[at] = lock;
+	owner->remote |= (lock.spec.flags & LOCKS_REMOTE) != 0;
 	if (owner->known_count > at)
 		owner->known_count = at;
 	locks->lock_count++;
@@ -241,6 +258,8 @@ void locks_release(Locks *locks, NdGroupId group, LockOwnerId id, uint32_t first
 		if (first <= 1 && last == UINT32_MAX)
 		{
 			known = owner->known;
+			if (owner->remote)
+				locks__grants_revoke_of(client, id);
 			free_owner(client, owner);
 		}
 	}
@@ -260,6 +279,11 @@ void locks_committing(Locks *locks, NdGroupId group, LockOwnerId id, uint64_t co
 
 	if (owner == NULL)
 		return;
+	/* This node may never learn the commit's index, so a returned grant could not cover it. */
+	if (owner->remote && client->open)
+		report_owner(client, owner);
+	if (owner->remote)
+		locks__grants_revoke_of(client, id);
 	if (owner->by_counter.key != 0)
 		locks__map_remove(&client->committing, &owner->by_counter);
 	if (counter != 0)
@@ -267,6 +291,19 @@ void locks_committing(Locks *locks, NdGroupId group, LockOwnerId id, uint64_t co
 	if (owner->known)
 		locks__client_put(client,
 						  &(LockRecord){.op = OP_COMMITTING, .owner = id, .value = counter});
+}
+
+void locks_committed(Locks *locks, NdGroupId group, LockOwnerId id, bool urgent)
+{
+	LockClient *client;
+	ClientOwner *owner = find_owner_in(locks, group, id, &client);
+
+	if (owner == NULL)
+		return;
+	if (owner->known && client->open)
+		(urgent || owner->known_late ? locks__put : locks__put_later)(
+			locks, &client->channel, &(LockRecord){.op = OP_COMMITTED, .owner = id});
+	free_owner(client, owner);
 }
 
 void locks_abandon(Locks *locks, NdGroupId group, LockOwnerId id)
@@ -305,19 +342,12 @@ void locks__client_committed(LockClient *client, uint64_t counter, uint64_t inde
 	LockMapLink *link = locks__map_find(&client->committing, counter);
 	ClientOwner *owner = link != NULL ? LOCKS_ITEM(link, ClientOwner, by_counter) : NULL;
 
+	client->committed_index = index;
 	if (owner != NULL)
 		end_owner(client, owner, index, owner->known_late);
 }
 
 /* ---- the session ---- */
-
-static void report_owner(LockClient *client, ClientOwner *owner)
-{
-	client->locks->step_count += owner->count - owner->known_count;
-	for (; owner->known_count < owner->count; owner->known_count++)
-		if (!owner->locks[owner->known_count].known)
-			tell_lock(client, owner, &owner->locks[owner->known_count]);
-}
 
 void locks__client_report(LockClient *client)
 {
@@ -428,7 +458,11 @@ static bool take_answer(LockClient *client, const LockRecord *record)
 	lock->queued = answer.result == LOCKS_QUEUED;
 	/* The owner may hold this key under a grant, and then it need not wait for its own node. */
 	if (lock->queued)
+	{
 		report_owner(client, owner);
+		answer.blocker = record->value;
+		answer.index = 0;
+	}
 	if (answer.result == LOCKS_REFUSED)
 	{
 		nd_reader_init(&in, record->bytes, record->len);
@@ -465,6 +499,7 @@ static bool take_record(LockClient *client, const LockRecord *record)
 			host->released(host->ctx, record->value);
 			return true;
 		case OP_GRANT:
+		case OP_GRANT_REMOTE:
 		case OP_RECALL:
 			locks__grants_receive(client, record);
 			return true;

@@ -11,6 +11,7 @@ typedef struct ClientGrant
 	LockList link;
 	uint64_t table;
 	uint8_t mode;
+	LockOwnerId grantee;
 	bool revoking;
 	uint64_t used_tick;
 } ClientGrant;
@@ -60,14 +61,24 @@ void locks__grants_revoke(LockClient *client, uint64_t unused_ticks)
 	}
 }
 
+void locks__grants_revoke_of(LockClient *client, LockOwnerId grantee)
+{
+	LOCKS_EACH (at, &client->grants)
+	{
+		if (LOCKS_ITEM(at, ClientGrant, link)->grantee == grantee)
+			revoke_grant(client, LOCKS_ITEM(at, ClientGrant, link));
+	}
+}
+
 static void return_grant(LockClient *client, uint64_t table, uint8_t mode)
 {
 	const LockNetwork *network = &client->locks->network;
+	uint64_t delivered = network->log_state(network->ctx, client->group).delivered;
 
-	locks__client_put(
-		client, &(LockRecord){.op = OP_RETURN,
-							  .spec = {.table = table, .mode = mode},
-							  .value = network->log_state(network->ctx, client->group).delivered});
+	locks__client_put(client,
+					  &(LockRecord){.op = OP_RETURN,
+									.spec = {.table = table, .mode = mode},
+									.value = locks__max(delivered, client->committed_index)});
 }
 
 void locks_revoked(Locks *locks, NdGroupId group, uint64_t table, uint8_t mode)
@@ -89,9 +100,17 @@ static bool offer_to_host(LockClient *client, const LockRecord *record)
 {
 	Locks *locks = client->locks;
 
-	return locks__filter_decode(record->bytes, record->len, &locks->filter) &&
-		   locks->host.grant(locks->host.ctx, client->group, record->spec.table, record->spec.mode,
-							 record->value, &locks->filter);
+	if (!locks__filter_decode(record->bytes, record->len, &locks->filter))
+		return false;
+	if (record->op == OP_GRANT)
+		return locks->host.grant(locks->host.ctx, client->group, record->spec.table,
+								 record->spec.mode, record->value, &locks->filter);
+	return locks->host.grant_remote != NULL &&
+		   (record->owner == LOCKS_ANY_REMOTE_OWNER ||
+			locks__client_is_running(client, record->owner)) &&
+		   locks->host.grant_remote(locks->host.ctx, client->group, record->spec.table,
+									record->spec.mode, record->value, &locks->filter,
+									record->owner);
 }
 
 void locks__grants_receive(LockClient *client, const LockRecord *record)
@@ -103,7 +122,7 @@ void locks__grants_receive(LockClient *client, const LockRecord *record)
 	{
 		if (grant != NULL && record->op == OP_RECALL)
 			revoke_grant(client, grant);
-		else if (grant != NULL && !grant->revoking)
+		else if (grant != NULL && !grant->revoking && grant->grantee == record->owner)
 			(void) offer_to_host(client, record);
 		return;
 	}
@@ -114,8 +133,10 @@ void locks__grants_receive(LockClient *client, const LockRecord *record)
 		return_grant(client, record->spec.table, record->spec.mode);
 		return;
 	}
-	*grant = (ClientGrant){
-		.table = record->spec.table, .mode = record->spec.mode, .used_tick = client->locks->tick};
+	*grant = (ClientGrant){.table = record->spec.table,
+						   .mode = record->spec.mode,
+						   .grantee = record->owner,
+						   .used_tick = client->locks->tick};
 	locks__list_insert_after(&client->grants, &grant->link);
 }
 

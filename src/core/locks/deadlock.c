@@ -11,6 +11,7 @@
  * 1. Only waits and edges that two rounds in a row have shown are used.
  * 2. A victim is remembered and left out of later searches, so its cycle gets no second victim.
  * 3. A waiter that PostgreSQL's own detector will fail gets no verdict.
+ * 4. A coordinator and its branches are one vertex. Its verdict goes to the process that waits.
  */
 #include <stdlib.h>
 
@@ -104,19 +105,63 @@ static uint32_t pid_of_alias(const LockGraph *graph, NdNodeId node, uint64_t ali
 	return 0;
 }
 
+static NdNodeId node_of_process(const LockWait *wait)
+{
+	return wait->branch_node != 0 ? wait->branch_node : wait->node;
+}
+
+/* Gives each branch's wait to its coordinator. */
+static void rename_branches(LockGraph *graph)
+{
+	for (const LockEdge *edge = graph->edges; edge < graph->edges + graph->edge_count; edge++)
+		for (uint32_t i = 0; (edge->flags & LOCKS_EDGE_BRANCH) && i < graph->wait_count; i++)
+		{
+			LockWait *wait = &graph->waits[i];
+
+			if (wait->node != edge->blocker_node || wait->pid != edge->blocker_pid)
+				continue;
+			wait->branch_node = wait->node;
+			wait->branch_pid = wait->pid;
+			wait->node = edge->waiter_node;
+			wait->pid = edge->waiter_pid;
+		}
+}
+
+/* A transaction may wait on several nodes at once. The same wait must stand for it in each round. */
+static void merge_waits(LockGraph *graph)
+{
+	uint32_t kept = 0;
+
+	for (uint32_t i = 0; i < graph->wait_count; i++)
+	{
+		const LockWait *wait = &graph->waits[i];
+
+		if (kept == 0 || compare_waits(wait, &graph->waits[kept - 1]) != 0)
+			graph->waits[kept++] = *wait;
+		else if (process_key(wait->branch_node, wait->branch_pid) <
+				 process_key(graph->waits[kept - 1].branch_node, graph->waits[kept - 1].branch_pid))
+			graph->waits[kept - 1] = *wait;
+	}
+	graph->wait_count = kept;
+}
+
 void locks__graph_normalize(LockGraph *graph)
 {
 	uint32_t kept = 0;
 
+	if (graph->edge_count > 0)
+		rename_branches(graph);
 	if (graph->wait_count > 0)
 		qsort(graph->waits, graph->wait_count, sizeof(LockWait), compare_waits);
+	merge_waits(graph);
 	for (uint32_t i = 0; i < graph->edge_count; i++)
 	{
 		LockEdge edge = graph->edges[i];
 
 		if (edge.waiter_pid == 0)
 			edge.waiter_pid = pid_of_alias(graph, edge.waiter_node, edge.waiter_alias);
-		if (find_wait(graph, edge.waiter_node, edge.waiter_pid) != NONE &&
+		if ((edge.flags & LOCKS_EDGE_BRANCH) == 0 &&
+			find_wait(graph, edge.waiter_node, edge.waiter_pid) != NONE &&
 			(edge.waiter_node != edge.blocker_node || edge.waiter_pid != edge.blocker_pid))
 			graph->edges[kept++] = edge;
 	}
@@ -134,7 +179,8 @@ static void end_search(Search *s)
 	nd_free(s->stack);
 }
 
-static Arc arc_of(const LockGraph *before, const LockGraph *now, const LockEdge *edge)
+static Arc arc_of(const LockGraph *before, const LockGraph *now, const LockWait *wait,
+				  const LockEdge *edge)
 {
 	Arc arc = {find_wait(now, edge->blocker_node, edge->blocker_pid), ARC_HARD};
 
@@ -146,7 +192,8 @@ static Arc arc_of(const LockGraph *before, const LockGraph *now, const LockEdge 
 	else if (arc.to != NONE && edge->blocker_number != 0 &&
 			 edge->blocker_number == now->waits[arc.to].number)
 		arc.kind = ARC_PENDING;
-	else if (edge->flags & LOCKS_EDGE_LOCAL)
+	else if ((edge->flags & LOCKS_EDGE_LOCAL) && arc.to != NONE &&
+			 node_of_process(wait) == node_of_process(&now->waits[arc.to]))
 		arc.kind = ARC_LOCAL;
 	return arc;
 }
@@ -174,7 +221,7 @@ static bool begin_search(Search *s, const LockGraph *before, const LockGraph *no
 		for (; edge < now->edge_count && now->edges[edge].waiter_node == wait->node &&
 			   now->edges[edge].waiter_pid == wait->pid;
 			 edge++)
-			s->arcs[edge] = arc_of(before, now, &now->edges[edge]);
+			s->arcs[edge] = arc_of(before, now, wait, &now->edges[edge]);
 	}
 	s->vertices[now->wait_count].first_arc = edge;
 	return true;

@@ -10,6 +10,7 @@
  *    every later request of that kind recalls the grant. So a later filter is a subset, and
  *    deadlock detection learns of all holders that a request waits for.
  * 3. A request waits only for grants that are older than it, so new grants cannot starve it.
+ * 4. For locks with LOCKS_REMOTE, the other owners on the same node count as another node.
  */
 #include <string.h>
 
@@ -32,6 +33,18 @@ static LockServer *server_of(const Hold *hold)
 	return hold->use->session->server;
 }
 
+/* Whether other owners could take locks under this grant that do not order them with the hold. */
+static bool is_foreign_grant(const TableUse *use, int mode, const Hold *hold)
+{
+	return use != hold->use ||
+		   use->grantee[mode] != (locks__is_remote(hold) ? hold->owner->by_id.key : 0);
+}
+
+static bool competes_with(const TableUse *use, const Hold *hold)
+{
+	return use != hold->use || locks__is_remote(hold);
+}
+
 uint64_t locks__grant_index(const LockServer *server, uint64_t table)
 {
 	return locks__max(server->floor_index,
@@ -49,7 +62,7 @@ void locks__grant_note_request(const Hold *hold)
 	{
 		TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
 
-		for (int other = 0; use != hold->use && other < LOCKS_ROW_MODES; other++)
+		for (int other = 0; competes_with(use, hold) && other < LOCKS_ROW_MODES; other++)
 			if (conflicts & 1 << other)
 				use->streak[other] = 0;
 	}
@@ -63,14 +76,17 @@ void locks__grant_recall(Hold *hold)
 	LOCKS_EACH (at, &hold->use->table->uses)
 	{
 		TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
-		uint8_t modes = use != hold->use ? use->granted & conflicts : 0;
+		uint8_t modes = use->granted & conflicts & ~use->recalled;
 
 		for (uint8_t mode = 0; mode < LOCKS_ROW_MODES; mode++)
-			if (modes & ~use->recalled & 1 << mode)
-				locks__put(server_of(hold)->locks, &use->session->channel,
-						   &(LockRecord){.op = OP_RECALL,
-										 .spec = {.table = hold->spec.table, .mode = mode}});
-		use->recalled |= modes;
+		{
+			if ((modes & 1 << mode) == 0 || !is_foreign_grant(use, mode, hold))
+				continue;
+			use->recalled |= 1 << mode;
+			locks__put(
+				server_of(hold)->locks, &use->session->channel,
+				&(LockRecord){.op = OP_RECALL, .spec = {.table = hold->spec.table, .mode = mode}});
+		}
 	}
 }
 
@@ -82,8 +98,9 @@ static bool has_conflicting_grant(const Hold *hold, uint64_t serial_max)
 	{
 		const TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
 
-		for (int mode = 0; use != hold->use && mode < LOCKS_ROW_MODES; mode++)
-			if ((use->granted & conflicts & 1 << mode) && use->grant_serial[mode] <= serial_max)
+		for (int mode = 0; mode < LOCKS_ROW_MODES; mode++)
+			if ((use->granted & conflicts & 1 << mode) && use->grant_serial[mode] <= serial_max &&
+				is_foreign_grant(use, mode, hold))
 				return true;
 	}
 	return false;
@@ -115,12 +132,17 @@ void locks__grant_returned(LockSession *session, const LockRecord *record)
 /* Returns the new number of keys, or more than FILTER_KEYS_MAX if the filter must have them all. */
 static uint32_t add_keys(const Hold *hold, const LockList *holds, uint32_t count)
 {
+	/* A grant that several owners share must not cover even this owner's keys. */
+	bool is_private = (hold->spec.flags & LOCKS_ALL_ROWS) != 0 ||
+					  locks_grantee(&hold->spec, hold->owner->by_id.key) != LOCKS_ANY_REMOTE_OWNER;
+
 	LOCKS_EACH (at, holds)
 	{
 		const Hold *other = LOCKS_ITEM(at, Hold, in_table);
 
 		server_of(hold)->locks->step_count++;
-		if (other->use == hold->use || !locks_modes_conflict(other->spec.mode, hold->spec.mode))
+		if (!competes_with(other->use, hold) || (is_private && other->owner == hold->owner) ||
+			!locks_modes_conflict(other->spec.mode, hold->spec.mode))
 			continue;
 		if ((other->spec.flags & LOCKS_ALL_ROWS) || ++count > FILTER_KEYS_MAX)
 			return FILTER_KEYS_MAX + 1;
@@ -139,7 +161,7 @@ uint32_t locks__grant_filter(const Hold *hold, bool with_waiters, NdBuf *out)
 	{
 		const TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
 
-		for (uint8_t mode = 0; use != hold->use && mode < LOCKS_ROW_MODES; mode++)
+		for (uint8_t mode = 0; competes_with(use, hold) && mode < LOCKS_ROW_MODES; mode++)
 			if (locks_modes_conflict(mode, hold->spec.mode) && !MUTANT(LOCKS_FILTER_OMITS_HOLDERS))
 				count = add_keys(hold, &use->held[mode], count);
 	}
@@ -163,7 +185,7 @@ static bool others_are_quiet(const Hold *hold)
 	{
 		const TableUse *use = LOCKS_ITEM(at, TableUse, in_table);
 
-		for (int mode = 0; use != hold->use && mode < LOCKS_ROW_MODES; mode++)
+		for (int mode = 0; competes_with(use, hold) && mode < LOCKS_ROW_MODES; mode++)
 			if ((conflicts & 1 << mode) && use->asked_tick[mode] != 0 &&
 				locks->tick - use->asked_tick[mode] < locks->config.quiet_ticks)
 				return false;
@@ -179,9 +201,11 @@ void locks__grant_offer(const Hold *hold)
 	uint8_t mode = hold->spec.mode;
 	uint8_t bit = (uint8_t) (1 << mode);
 	bool stands = (use->granted & bit) != 0;
+	LockOwnerId grantee = locks_grantee(&hold->spec, hold->owner->by_id.key);
 	uint32_t count;
 
-	if ((use->recalled & bit) || (stands && (use->filtered & bit) == 0))
+	if ((use->recalled & bit) ||
+		(stands && ((use->filtered & bit) == 0 || use->grantee[mode] != grantee)))
 		return;
 	if (((hold->spec.flags & LOCKS_BATCH) == 0 || stands) &&
 		(use->streak[mode] < STREAK_MIN || !others_are_quiet(hold)))
@@ -201,9 +225,11 @@ void locks__grant_offer(const Hold *hold)
 	if (!stands)
 		use->grant_serial[mode] = ++server->grant_serial;
 	use->granted |= bit;
+	use->grantee[mode] = grantee;
 	use->filtered = (uint8_t) (count > 0 ? use->filtered | bit : use->filtered & ~bit);
 	locks__put_with_index(use->session,
-						  &(LockRecord){.op = OP_GRANT,
+						  &(LockRecord){.op = grantee == 0 ? OP_GRANT : OP_GRANT_REMOTE,
+										.owner = grantee,
 										.result = stands,
 										.spec = {.table = hold->spec.table, .mode = mode},
 										.value = locks__grant_index(server, hold->spec.table),

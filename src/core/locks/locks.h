@@ -9,8 +9,8 @@
  * 1. Locks only make transactions wait. The certifier keeps the data correct, so a lost lock can
  *    only make a transaction fail.
  * 2. While no node is dropped for silence, owners on different nodes never hold conflicting locks,
- *    unless a deadlock verdict has let one pass a coarse lock. Owners on one node may: PostgreSQL's
- *    own locks order them.
+ *    unless a deadlock verdict has let one pass a coarse lock. Owners on one node may, because
+ *    PostgreSQL's own locks order them, unless their locks have LOCKS_REMOTE.
  * 3. A lock comes with a log index that covers every commit made under a conflicting lock. The
  *    owner must not use the lock before its node has applied that index.
  * 4. A deadlock has a victim only if two collections in a row show the same waits.
@@ -55,7 +55,8 @@ enum
 	LOCKS_COARSE = 4,	/* it may conflict where one server would not make anyone wait */
 	LOCKS_BATCH = 8,	/* the statement has asked for many locks: give its node a table grant */
 	LOCKS_SKIP = 16,	/* with LOCKS_NOWAIT: a refusal lists other busy keys of the table */
-	LOCKS_FLAGS = 31
+	LOCKS_REMOTE = 32,	/* the rows are on another node, so the owner's own node must wait too */
+	LOCKS_FLAGS = 63
 };
 
 typedef struct LockSpec
@@ -73,6 +74,19 @@ bool locks_modes_conflict(uint8_t a, uint8_t b);
 static inline bool locks_is_table_mode(uint8_t mode)
 {
 	return mode >= LOCKS_ROW_MODES;
+}
+
+#define LOCKS_ANY_REMOTE_OWNER UINT64_MAX
+
+/*
+ * Whose table grant covers this lock: 0 stands for all locks of the node without LOCKS_REMOTE. With
+ * that flag, owners can share a grant only if its mode does not conflict with itself.
+ */
+static inline LockOwnerId locks_grantee(const LockSpec *spec, LockOwnerId owner)
+{
+	if ((spec->flags & LOCKS_REMOTE) == 0)
+		return 0;
+	return locks_modes_conflict(spec->mode, spec->mode) ? owner : LOCKS_ANY_REMOTE_OWNER;
 }
 
 /* A Bloom filter of the keys that a table grant, or a lock on all rows, does not cover. */
@@ -102,6 +116,7 @@ typedef struct LockAnswer
 	const LockFilter *filter;  /* granted with LOCKS_ALL_ROWS; otherwise NULL */
 	const uint64_t *busy_keys; /* refused with LOCKS_SKIP */
 	uint32_t busy_key_count;
+	LockOwnerId blocker; /* queued with LOCKS_REMOTE: a holder on this node, or 0 */
 } LockAnswer;
 
 /* Names a table lock on every node. */
@@ -143,13 +158,21 @@ typedef struct LockWait
 	uint8_t mode;
 	uint64_t table;
 	uint64_t key;
+	/* Set by the collector if a branch waits on behalf of the process above; otherwise 0. */
+	NdNodeId branch_node;
+	uint32_t branch_pid;
 } LockWait;
 
 enum
 {
 	LOCKS_EDGE_LOCAL = 1,  /* PostgreSQL's own deadlock detector sees it */
 	LOCKS_EDGE_COARSE = 2, /* a lock with LOCKS_COARSE or LOCKS_ALL_ROWS causes it */
-	LOCKS_EDGE_ENDING = 4  /* the blocker is committing, so this edge is in no cycle */
+	LOCKS_EDGE_ENDING = 4, /* the blocker is committing, so this edge is in no cycle */
+	/*
+	 * Not a wait: the "blocker" is a waiting branch, and its wait counts as that of the "waiter", its
+	 * coordinator. All other edges must name coordinators instead of their branches.
+	 */
+	LOCKS_EDGE_BRANCH = 8
 };
 
 /* One process waits for another. Any node can report it. */
@@ -199,6 +222,8 @@ typedef struct LockNetwork
 	/* On the leader: this peer is about to wait for the entry at `index`. */
 	void (*expedite)(void *ctx, NdGroupId group, NdNodeId peer, uint64_t index);
 	void *ctx;
+	/* Whether some nodes may lack a group's log. NULL: all nodes have all logs. */
+	bool (*is_partial)(void *ctx);
 } LockNetwork;
 
 /* What the database provides. */
@@ -232,6 +257,9 @@ typedef struct LockHost
 	/* The answer to locks_show_waits(). Edges name their waiters by pid. */
 	void (*show)(void *ctx, const LockGraph *graph);
 	void *ctx;
+	/* Like `grant`, but only for the locks whose locks_grantee() is `grantee`. May be NULL. */
+	bool (*grant_remote)(void *ctx, NdGroupId group, uint64_t table, uint8_t mode, uint64_t index,
+						 const LockFilter *filter, LockOwnerId grantee);
 } LockHost;
 
 typedef struct LocksConfig
@@ -250,7 +278,10 @@ typedef struct LocksConfig
 NdStatus locks_create(const LocksConfig *config, const LockNetwork *network, const LockHost *host,
 					  Locks **out);
 void locks_destroy(Locks *locks);
-/* leader 0: none is known. `silent` is a peer that a new leader need not wait for, or 0. */
+/*
+ * leader 0: none is known. `silent` is a peer that a new leader need not wait for, or 0. A node
+ * without the group's log needs no call, because the leader invites it.
+ */
 void locks_set_leader(Locks *locks, NdGroupId group, NdNodeId leader, uint64_t term,
 					  NdNodeId silent);
 /* Malformed bytes are treated like a lost message. */
@@ -295,6 +326,12 @@ void locks_release(Locks *locks, NdGroupId group, LockOwnerId owner, uint32_t fi
  * owner's locks. Counter 0 takes that back after an abort. Note its locks before this call.
  */
 void locks_committing(Locks *locks, NdGroupId group, LockOwnerId owner, uint64_t counter);
+/*
+ * The owner has committed, but this node may never deliver the entry. If the transaction has a part
+ * in the group, the leader must have committed its TXN or OUTCOME. If not `urgent`, the leader has
+ * probably released the locks already, and the message waits for the next tick.
+ */
+void locks_committed(Locks *locks, NdGroupId group, LockOwnerId owner, bool urgent);
 /* The owner is gone, but its proposal may still commit. Its locks stay until then, or for a while. */
 void locks_abandon(Locks *locks, NdGroupId group, LockOwnerId owner);
 /* From now on coarse locks do not make this owner wait. */

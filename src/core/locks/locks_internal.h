@@ -52,12 +52,15 @@ typedef enum LockOp
 	/* To the client. */
 	OP_LIST,	 /* all visits follow, up to OP_WELCOME */
 	OP_WELCOME,	 /* all visits are listed; value: an index for those that have ended */
-	OP_ANSWER,	 /* owner, number, result; value: the index; bytes: a filter or busy keys */
+	OP_ANSWER,	 /* owner, number, result; value: index or blocker; bytes: filter or busy keys */
 	OP_RELEASED, /* value: the token */
 	OP_GRANT,	 /* spec; value: the index; bytes: a filter; result: 1 for a grant that stands */
 	OP_RECALL,	 /* spec */
 	OP_VISIT,	 /* node, owner, number, spec, note; result: active */
 	OP_LEAVE,	 /* node, owner, number; value: the index */
+	/* Only for locks with LOCKS_REMOTE, which older nodes never see. */
+	OP_COMMITTED,	 /* to the leader: owner */
+	OP_GRANT_REMOTE, /* to the client: like OP_GRANT; owner: the grantee */
 	OP_COUNT
 } LockOp;
 
@@ -113,6 +116,8 @@ typedef struct LockClient
 	uint64_t term;
 	bool open;	   /* the channel belongs to a session with the current leader */
 	bool welcomed; /* the leader has accepted the session */
+	uint64_t
+		committed_index; /* of this node's last commit; it outlasts the node's copy of the log */
 	LockChannel channel;
 	LockMap owners;		/* ClientOwner by id */
 	LockMap committing; /* ClientOwner by counter */
@@ -135,6 +140,8 @@ void locks__client_open(LockClient *client);
 void locks__client_report(LockClient *client);
 /* Sends OP_MARK at once, so that it is ahead of the node's report: see waits.c. */
 void locks__client_mark(LockClient *client, uint64_t round);
+/* Whether this owner exists and has not proposed. */
+bool locks__client_is_running(const LockClient *client, LockOwnerId owner);
 /* Does nothing while there is no session. */
 void locks__client_put(LockClient *client, const LockRecord *record);
 
@@ -144,6 +151,7 @@ void locks__grants_receive(LockClient *client, const LockRecord *record);
 void locks__grants_used(LockClient *client, uint64_t table, uint8_t mode);
 /* Revokes those that have been unused for at least so many ticks. */
 void locks__grants_revoke(LockClient *client, uint64_t unused_ticks);
+void locks__grants_revoke_of(LockClient *client, LockOwnerId grantee);
 void locks__grants_free(LockClient *client);
 /* Returns false if there is no memory. */
 bool locks__visits_receive(LockClient *client, const LockRecord *record);
@@ -208,6 +216,7 @@ typedef struct TableUse
 	uint8_t streak[LOCKS_ROW_MODES];		/* requests since another node's conflicting one */
 	uint64_t asked_tick[LOCKS_ROW_MODES];	/* 0: never */
 	uint64_t grant_serial[LOCKS_ROW_MODES]; /* orders grants and requests */
+	LockOwnerId grantee[LOCKS_ROW_MODES];	/* locks_grantee() of each grant */
 	uint64_t offer_tick;					/* when a large filter was last built for it */
 } TableUse;
 
@@ -248,6 +257,7 @@ typedef struct Hold
 	uint32_t number;
 	bool held;
 	bool queued;		   /* its client has been told that it waits */
+	LockOwnerId blocker;   /* LockAnswer.blocker, as its client has been told */
 	int64_t since_tick;	   /* of its request; below 0 if that was before this node started */
 	uint64_t grant_serial; /* of the last grant before it arrived */
 	uint64_t refuse_index; /* LOCKS_NOWAIT: refuse it once this entry is delivered */
@@ -287,6 +297,8 @@ void locks__server_receive(LockServer *server, NdNodeId from, const LockBatchHea
 void locks__server_delivered(LockServer *server, uint64_t index, const TxnId *committed);
 void locks__server_tick(LockServer *server);
 void locks__server_flush(LockServer *server);
+/* Tells a node that this node leads the group and has no session with it. */
+void locks__server_invite(LockServer *server, NdNodeId node);
 LockSession *locks__session_of(const LockServer *server, NdNodeId node);
 /* Puts the record, and has the node's copy of the log brought up to record->value soon. */
 void locks__put_with_index(LockSession *session, const LockRecord *record);
@@ -422,6 +434,16 @@ LockGroup *locks__group(Locks *locks, NdGroupId group);
 bool locks__is_empty(const Locks *locks);
 /* Sends the bytes unless the buffer has failed, and empties it. */
 void locks__send(Locks *locks, NdNodeId to, NdBuf *message);
+
+static inline bool locks__is_partial(const Locks *locks)
+{
+	return locks->network.is_partial != NULL && locks->network.is_partial(locks->network.ctx);
+}
+
+static inline bool locks__is_remote(const Hold *hold)
+{
+	return (hold->spec.flags & LOCKS_REMOTE) != 0;
+}
 
 static inline uint64_t locks__max(uint64_t a, uint64_t b)
 {

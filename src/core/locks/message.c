@@ -46,6 +46,8 @@ static const uint8_t fields[OP_COUNT] = {
 	[OP_RECALL] = FIELD_SPEC,
 	[OP_VISIT] = FIELD_NODE | FIELDS_LOCK | FIELD_RESULT | FIELD_SPEC | FIELD_BYTES,
 	[OP_LEAVE] = FIELD_NODE | FIELDS_LOCK | FIELD_VALUE,
+	[OP_COMMITTED] = FIELD_OWNER,
+	[OP_GRANT_REMOTE] = FIELD_OWNER | FIELD_RESULT | FIELD_VALUE | FIELD_SPEC | FIELD_BYTES,
 };
 
 bool locks__spec_valid(const LockSpec *spec)
@@ -147,6 +149,7 @@ static bool record_valid(const LockRecord *record)
 			return record->len <= LOCKS_NOTE_BYTES_MAX && locks_is_table_mode(record->spec.mode);
 		case OP_RETURN:
 		case OP_GRANT:
+		case OP_GRANT_REMOTE:
 		case OP_RECALL:
 			return !locks_is_table_mode(record->spec.mode);
 		case OP_ANSWER:

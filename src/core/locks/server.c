@@ -220,6 +220,11 @@ static void send_reset(LockServer *server, NdNodeId to, uint64_t session)
 	locks__send(server->locks, to, out);
 }
 
+void locks__server_invite(LockServer *server, NdNodeId node)
+{
+	send_reset(server, node, 0);
+}
+
 static LockSession *begin_session(LockServer *server, NdNodeId from, LockBatchHeader header)
 {
 	LockSession *old = locks__session_of(server, from);
@@ -254,6 +259,16 @@ static void take_release(LockSession *session, const LockRecord *record)
 	if (record->value != 0)
 		locks__put(session->server->locks, &session->channel,
 				   &(LockRecord){.op = OP_RELEASED, .value = record->value});
+}
+
+/* The node does not know the commit's index, but this leader has committed it. */
+static void take_committed(LockSession *session, const LockRecord *record)
+{
+	const LockNetwork *network = &session->server->locks->network;
+	TableOwner *owner = find_owner(session, record->owner, false);
+
+	if (owner != NULL)
+		end_owner(owner, network->log_state(network->ctx, session->server->group).commit);
 }
 
 /* Returns false if there is no memory. */
@@ -303,6 +318,9 @@ static bool take_record(LockSession *session, const LockRecord *record)
 			owner = find_owner(session, record->owner, false);
 			if (owner != NULL)
 				end_owner(owner, record->value);
+			return true;
+		case OP_COMMITTED:
+			take_committed(session, record);
 			return true;
 		case OP_RETURN:
 			locks__grant_returned(session, record);
@@ -375,6 +393,19 @@ static bool tick_session(LockSession *session, bool connected)
 		   !MUTANT(LOCKS_SILENT_NODE_KEEPS_LOCKS);
 }
 
+/*
+ * An idle node would not notice that it has no session, and table locks would pass it by. A node
+ * without the log would not even notice an election, and the recovery would wait for it.
+ */
+static bool invitations_are_due(const LockServer *server)
+{
+	bool periodic = server->locks->tick % server->locks->config.ping_ticks == 0;
+
+	if (periodic && server->group == LOCKS_TABLE_GROUP)
+		return true;
+	return (periodic || server->recovering) && locks__is_partial(server->locks);
+}
+
 void locks__server_tick(LockServer *server)
 {
 	Locks *locks = server->locks;
@@ -390,12 +421,11 @@ void locks__server_tick(LockServer *server)
 			free_session(session);
 	}
 	resume(server);
-	/* An idle node would not notice that it has no session, and table locks would pass it by. */
-	if (server->group != LOCKS_TABLE_GROUP || locks->tick % locks->config.ping_ticks != 0)
+	if (!invitations_are_due(server))
 		return;
 	for (uint32_t i = 0; i < count; i++)
 		if (locks__session_of(server, nodes[i]) == NULL)
-			send_reset(server, nodes[i], 0);
+			locks__server_invite(server, nodes[i]);
 }
 
 void locks__server_flush(LockServer *server)

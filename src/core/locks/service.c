@@ -7,6 +7,8 @@
  */
 #include "locks_internal.h"
 
+#define ASK_LEADER_TICKS 3
+
 bool locks_modes_conflict(uint8_t a, uint8_t b)
 {
 	if (a == LOCKS_VALUE || a == LOCKS_RANGE || b == LOCKS_VALUE || b == LOCKS_RANGE)
@@ -106,6 +108,10 @@ void locks_set_leader(Locks *locks, NdGroupId group, NdNodeId leader, uint64_t t
 
 	if (g == NULL || (g->client.leader == leader && g->client.term == term))
 		return;
+	/* A node without the log knows the leader from an invitation, and its Raft group knows less. */
+	if (locks__is_partial(locks) && g->client.leader != locks->config.self &&
+		(term < g->client.term || (term == g->client.term && leader == 0)))
+		return;
 	locks__server_destroy(g->server);
 	g->server = NULL;
 	locks__client_set_leader(&g->client, leader, term);
@@ -130,6 +136,39 @@ void locks__send(Locks *locks, NdNodeId to, NdBuf *message)
 	message->failed = false;
 }
 
+/* Handles a message between nodes that disagree about the leader. Returns false for any other. */
+static bool exchange_leader(Locks *locks, NdNodeId from, const LockBatchHeader *header)
+{
+	LockGroup *g = locks__is_partial(locks) ? locks__group(locks, header->group) : NULL;
+
+	if (g == NULL || from == locks->config.self)
+		return false;
+	if (header->kind == MESSAGE_RESET &&
+		(header->term > g->client.term ||
+		 (header->term == g->client.term && g->client.leader == 0)))
+		locks_set_leader(locks, header->group, from, header->term, 0);
+	else if (header->kind == MESSAGE_TO_LEADER && header->term == 0 && g->server != NULL)
+		locks__server_invite(g->server, from);
+	else
+		return false;
+	return true;
+}
+
+/* A leader does not invite a restarted node while it still has that node's old session. */
+static void ask_for_leader(Locks *locks, NdGroupId group)
+{
+	NdNodeId nodes[LOCKS_NODES_MAX];
+	uint32_t count = locks->network.peers(locks->network.ctx, nodes);
+
+	for (uint32_t i = 0; i < count; i++)
+	{
+		nd_buf_reset(&locks->scratch);
+		locks__put_header(&locks->scratch,
+						  &(LockBatchHeader){.kind = MESSAGE_TO_LEADER, .group = group});
+		locks__send(locks, nodes[i], &locks->scratch);
+	}
+}
+
 void locks_receive(Locks *locks, NdNodeId from, const uint8_t *data, size_t len)
 {
 	NdReader in;
@@ -144,7 +183,8 @@ void locks_receive(Locks *locks, NdNodeId from, const uint8_t *data, size_t len)
 		return;
 	}
 	if (header.kind == 0 || !locks__read_header(&in, &header) ||
-		(g = locks->groups[header.group]) == NULL || header.term != g->client.term)
+		exchange_leader(locks, from, &header) || (g = locks->groups[header.group]) == NULL ||
+		header.term != g->client.term)
 		return;
 	if (header.kind != MESSAGE_TO_LEADER)
 		locks__client_receive(&g->client, from, &header, &in);
@@ -176,6 +216,9 @@ void locks_tick(Locks *locks)
 			continue;
 		start_server(locks, g, 0);
 		locks__client_tick(&g->client);
+		if (g->client.leader == 0 && g->client.owners.count > 0 &&
+			locks->tick % ASK_LEADER_TICKS == 0 && locks__is_partial(locks))
+			ask_for_leader(locks, i);
 		if (g->server != NULL)
 			locks__server_tick(g->server);
 	}

@@ -11,6 +11,8 @@
  *    delivered yet: its client may have heard of that commit from another node.
  * 5. An owner that already holds the key, or all rows, does not wait for holders on its own node.
  *    They may be waiting for it in heap, and one server does not have that deadlock.
+ * 6. Invariants 2 and 5 do not apply to locks with LOCKS_REMOTE. Heap cannot order their owners,
+ *    whose branches roll back before the commit.
  */
 #include <string.h>
 
@@ -33,9 +35,10 @@ static bool is_coarse(const Hold *hold)
 	return (hold->spec.flags & (LOCKS_COARSE | LOCKS_ALL_ROWS)) != 0;
 }
 
+/* Whether one heap orders the two owners. */
 static bool same_node(const Hold *a, const Hold *b)
 {
-	return a->owner->session == b->owner->session;
+	return a->owner->session == b->owner->session && !locks__is_remote(a) && !locks__is_remote(b);
 }
 
 /* ---- indexes ---- */
@@ -133,6 +136,7 @@ typedef struct Blockers
 	uint32_t count;
 	uint32_t alike_count; /* of the same node and mode: see invariant 2 */
 	uint32_t committing_count;
+	LockOwnerId neighbor; /* LockAnswer.blocker */
 } Blockers;
 
 static void count_blocker(void *ctx, const Hold *held, const Hold *want)
@@ -144,6 +148,9 @@ static void count_blocker(void *ctx, const Hold *held, const Hold *want)
 							 held->spec.mode == want->spec.mode && want->visits == NULL &&
 							 want->spec.mode != LOCKS_RANGE;
 	blockers->committing_count += held->owner->by_counter.key != 0;
+	if (blockers->neighbor == 0 && locks__is_remote(want) && !is_coarse(held) && !is_coarse(want) &&
+		held->owner->session == want->owner->session && held->owner->by_counter.key == 0)
+		blockers->neighbor = held->owner->by_id.key;
 }
 
 static bool other_node_waits(const Hold *want)
@@ -400,13 +407,14 @@ void locks__table_refuse(Hold *hold)
 	locks__table_release(hold, 0);
 }
 
-static void tell_queued(Hold *hold)
+static void tell_queued(Hold *hold, LockOwnerId blocker)
 {
 	LockRecord answer = answer_to(hold, LOCKS_QUEUED);
 
-	if (hold->queued)
+	if (hold->queued && hold->blocker == blocker)
 		return;
 	hold->queued = true;
+	answer.value = hold->blocker = blocker;
 	locks__put(server_of(hold)->locks, &hold->owner->session->channel, &answer);
 	if (hold->visits != NULL)
 		locks__visit_announce(hold);
@@ -481,7 +489,7 @@ static void serve_hold(Hold *hold, uint64_t sweep)
 	if (blockers.count > blockers.alike_count ||
 		(blockers.count > 0 && !in_batch && other_node_waits(hold)))
 	{
-		tell_queued(hold);
+		tell_queued(hold, blockers.neighbor);
 		return;
 	}
 	if (hold->visits == NULL && locks__grant_awaited(hold))

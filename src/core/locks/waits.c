@@ -58,7 +58,7 @@ static void put_wait(NdBuf *out, const LockWait *wait)
 
 static void read_wait(NdReader *in, NdNodeId node, LockWait *wait)
 {
-	wait->node = node;
+	*wait = (LockWait){.node = node};
 	wait->pid = nd_read_u32(in);
 	wait->id = nd_read_u64(in);
 	wait->alias = nd_read_u64(in);
@@ -302,10 +302,10 @@ void locks__send_verdict(Locks *locks, const LockWait *wait, LockVerdict verdict
 {
 	NdBuf *out = begin_message(locks, MESSAGE_VERDICT);
 
-	nd_buf_u32(out, wait->pid);
+	nd_buf_u32(out, wait->branch_node != 0 ? wait->branch_pid : wait->pid);
 	nd_buf_u64(out, wait->id);
 	nd_buf_u8(out, (uint8_t) verdict);
-	locks__send(locks, wait->node, out);
+	locks__send(locks, wait->branch_node != 0 ? wait->branch_node : wait->node, out);
 }
 
 static void take_verdict(Locks *locks, NdReader *in)
