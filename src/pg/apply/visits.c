@@ -15,12 +15,14 @@
  *
  * Invariants:
  * 1. No queue worker, and no owner whose request is not ready, waits while the table is unpinned.
- * 2. The applier waits for a lock here for BLOCKED_MS at most.
+ * 2. The applier waits for a lock here for PASS_BRANCHES_MS at most.
+ * 3. The owner's own branches share the lock with the applier (visit_branches.h).
  */
 #include "visits.h"
 
 #include "bulk_yield.h"
 #include "lending.h"
+#include "visit_branches.h"
 
 #include "shared/background.h"
 #include "database_workers.h"
@@ -28,6 +30,7 @@
 #include "ddl/ddl.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
+#include "replicas.h"
 #include "scope.h"
 #include "shmem.h"
 #include "util/subtransaction.h"
@@ -45,6 +48,8 @@
 #include "utils/timestamp.h"
 
 #define BLOCKED_MS 5
+#define PASS_BRANCHES_MS 20 /* the guard has to run meanwhile */
+#define BRANCHES_MAX 64
 #define EAGER_POLL_MS 1
 #define EAGER_FOR_MS 100 /* most transactions that are in the way end sooner */
 #define POLL_MS 10
@@ -57,7 +62,9 @@ typedef struct HeldVisit
 	bool looked_up;
 	bool pinned;
 	bool locked;
-	bool lent;	   /* a bulk applier may hold the table too */
+	bool lent; /* a bulk applier may hold the table too */
+	bool shared_with_branch;
+	LockVisitId id;
 	bool finished; /* nothing is left to do until the visit ends */
 	LOCKTAG tag;
 	LOCKMODE mode;
@@ -242,22 +249,41 @@ static bool is_lock_timeout(void *arg, const ErrorData *error)
 		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
 }
 
-/* Before PostgreSQL 17, only a request that is willing to wait can pass the queue. */
-static bool try_to_pass_queue(HeldVisit *visit)
+static bool wait_briefly(HeldVisit *visit, int timeout_ms)
 {
-	int holder_count;
 	bool got;
 
-	(void) GetLockConflicts(&visit->tag, visit->mode, &holder_count);
-	if (holder_count > 0)
-		return false;
-	LockTimeout = BLOCKED_MS;
+	LockTimeout = timeout_ms;
 	(void) subtransaction_try(wait_for_lock, is_lock_timeout, visit);
 	LockTimeout = 0;
 	/* If it was granted in spite of the error, the rollback has not released a session lock. */
 	got = pg_holds_lock(&visit->tag, visit->mode);
 	any_held |= got;
 	return got;
+}
+
+/* Before PostgreSQL 17, only a request that is willing to wait can pass the queue. */
+static bool try_to_pass_queue(HeldVisit *visit)
+{
+	int holder_count;
+
+	(void) GetLockConflicts(&visit->tag, visit->mode, &holder_count);
+	return holder_count == 0 && wait_briefly(visit, BLOCKED_MS);
+}
+
+static bool try_to_pass_branches(HeldVisit *visit)
+{
+	visit_branches_pass(&visit->id);
+	PG_TRY();
+	{
+		visit->shared_with_branch = wait_briefly(visit, PASS_BRANCHES_MS);
+	}
+	PG_FINALLY();
+	{
+		visit_branches_pass(NULL);
+	}
+	PG_END_TRY();
+	return visit->shared_with_branch;
 }
 
 /* ---- one visit ---- */
@@ -288,6 +314,7 @@ static void look_up_table(uint32 i, const SharedVisit *shared)
 	if (OidIsValid(relid) && ddl_relation_scope(relid) != DDL_CLUSTER)
 		relid = InvalidOid;
 	SET_LOCKTAG_RELATION(held[i].tag, MyDatabaseId, relid);
+	held[i].id = shared->id;
 	held[i].mode = lock_shared_table_mode(shared->spec.mode);
 	/* The table lock that an inactive visit waits for may rename or replace the table. */
 	held[i].looked_up = shared->state != VISIT_INACTIVE;
@@ -309,6 +336,8 @@ static void serve_other_node(uint32 i, const SharedVisit *shared)
 		visit->locked = true;
 	else if (yields)
 		return;
+	else if (visit_branches_alone_hold(visit->id, &visit->tag, visit->mode))
+		visit->locked = try_to_pass_branches(visit);
 	else if ((shared->spec.flags & LOCKS_NOWAIT) && shared->progress != VISIT_LOCKED)
 	{
 		set_progress(i, VISIT_REFUSED);
@@ -329,8 +358,8 @@ static void serve_other_node(uint32 i, const SharedVisit *shared)
 static void serve_own_node(uint32 i, const SharedVisit *shared)
 {
 	HeldVisit *visit = &held[i];
-	bool ready =
-		shared->state == VISIT_COMPLETE && nodedb_watermark(shared->note.group) >= shared->index;
+	bool ready = shared->state == VISIT_COMPLETE &&
+				 lock_shared_table_is_current(shared->note.group, shared->index);
 	bool nowait = (shared->spec.flags & LOCKS_NOWAIT) != 0;
 
 	if (ready)
@@ -479,6 +508,43 @@ static bool admit_bulk_appliers(void)
 	return holds;
 }
 
+/* Returns when to look again, or -1. A branch that starts to wait cannot wake the applier. */
+static long admit_branches(void)
+{
+	long sleep_ms = -1;
+
+	if (!any_held || !replicas_are_partial())
+		return -1;
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+	{
+		HeldVisit *visit = &held[i];
+		PGPROC *branches[BRANCHES_MAX];
+		int count;
+
+		if (!visit->locked)
+			continue;
+		count = visit_branches_find(visit->id, branches, BRANCHES_MAX);
+		if (sleep_ms != EAGER_POLL_MS)
+			sleep_ms = count > 0 ? EAGER_POLL_MS : POLL_MS;
+		for (int k = 0; k < count; k++)
+			if (branches[k]->waitLock != NULL && lending_pass_queue(branches[k], &visit->tag))
+				visit->shared_with_branch = true;
+	}
+	return sleep_ms;
+}
+
+/*
+ * The owner ends its branches before it proposes. While a branch has its link, the schema change is
+ * therefore another transaction's, and cannot conflict with the owner's lock.
+ */
+static void await_ended_branches(const HeldVisit *visit)
+{
+	for (VirtualTransactionId *holder = GetLockConflicts(&visit->tag, visit->mode, NULL);
+		 VirtualTransactionIdIsValid(*holder); holder++)
+		if (!visit_branches_include(visit->id, holder))
+			(void) VirtualXactLock(*holder, true);
+}
+
 bool visits_are_open(void)
 {
 	return any_visit;
@@ -503,6 +569,8 @@ void visits_before_schema_change(void)
 	for (uint32 i = 0; any_held && i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
 		if (held[i].lent && held[i].locked)
 			lending_await_return(&held[i].tag, held[i].mode);
+		else if (held[i].shared_with_branch && held[i].locked)
+			await_ended_branches(&held[i]);
 }
 
 static long serve_changes(void)
@@ -547,9 +615,12 @@ static long serve_changes(void)
 long visits_serve(void)
 {
 	long sleep_ms = serve_changes();
+	long branch_ms = admit_branches();
 
 	/* A wait for a lock or a worker may have consumed the wake-up for a newer change. */
 	if (pg_atomic_read_u32(&lock_shared->visits_changed) != changes_seen)
 		return 0;
+	if (sleep_ms < 0 || (branch_ms >= 0 && branch_ms < sleep_ms))
+		sleep_ms = branch_ms;
 	return admit_bulk_appliers() ? EAGER_POLL_MS : sleep_ms;
 }

@@ -7,14 +7,18 @@
  * 1. A process has one wait. A wait for a cluster lock hides the heavyweight waits that it makes.
  * 2. The applier and the queue workers never appear. A process that they block waits for the owner
  *    of the table lock that they serve.
+ * 3. Edges name a branch's coordinator instead of the branch, because they are one transaction.
  */
 #include "wait_graph.h"
 
+#include "locks/holders.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
 #include "database_workers.h"
 #include "parallel.h"
+#include "remote/link_port.h"
 #include "shmem.h"
+#include "visit_branches.h"
 
 #include "miscadmin.h"
 #include "storage/procarray.h"
@@ -24,6 +28,7 @@
 /* Check early, because on one server a holder of the table would pass the request at once. */
 #define TABLE_CHECK_FROM_MS 20
 #define CHECK_AGAIN_MS 1000
+#define GRANT_AGAIN_MS 1
 
 /* When each process's current wait is to be checked next. */
 typedef struct CheckSchedule
@@ -103,8 +108,12 @@ static long request_deadlock_checks(long longest_ms)
 		LockWait wait;
 		long age;
 
+		if (!visit_branches_let_pass(proc))
+			longest_ms = Min(longest_ms, GRANT_AGAIN_MS);
 		if (!read_wait(proc, &wait, &last_row))
 			continue;
+		if (wait.kind == LOCK_WAIT_ROW && !lock_holders_end_wait(proc))
+			longest_ms = Min(longest_ms, GRANT_AGAIN_MS);
 		schedule = &schedules[Max(0, pg_backend(proc))];
 		age = age_ms(&wait, now);
 		if (schedule->wait_id != wait.id)
@@ -127,8 +136,28 @@ static long request_deadlock_checks(long longest_ms)
 
 /* ---- edges ---- */
 
+/* If the process is a branch, this replaces it by its coordinator and returns true. */
+static bool name_coordinator(NdNodeId *node, uint32 *pid)
+{
+	NdNodeId coordinator_node;
+	int coordinator_pid;
+
+	if (*node != nodedb_shared->self ||
+		!link_find_coordinator((int) *pid, &coordinator_node, &coordinator_pid))
+		return false;
+	*node = coordinator_node;
+	*pid = (uint32) coordinator_pid;
+	return true;
+}
+
 static void add_edge(LockEdge edge)
 {
+	bool waiter_is_branch = name_coordinator(&edge.waiter_node, &edge.waiter_pid);
+
+	if (edge.flags != LOCKS_EDGE_BRANCH)
+		(void) name_coordinator(&edge.blocker_node, &edge.blocker_pid);
+	else if (!waiter_is_branch)
+		return;
 	if (lock_shared->edge_count < lengthof(lock_shared->edges))
 		lock_shared->edges[lock_shared->edge_count++] = edge;
 }
@@ -301,6 +330,11 @@ static void add_process(const Collection *c, PGPROC *proc, TimestampTz now)
 		if (wait.kind == 0)
 			describe_heavyweight_wait(&wait, lock, table, &last_row);
 	}
+	add_edge((LockEdge){.waiter_node = nodedb_shared->self,
+						.waiter_pid = wait.pid,
+						.blocker_node = nodedb_shared->self,
+						.blocker_pid = wait.pid,
+						.flags = LOCKS_EDGE_BRANCH});
 	wait.age_ms = (uint32) age_ms(&wait, now);
 	lock_shared->waits[lock_shared->wait_count++] = wait;
 }

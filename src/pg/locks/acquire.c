@@ -6,12 +6,15 @@
  * 1. A transaction lists at most about nodedb.bulk_keys locks, and fewer when the node is crowded.
  *    Beyond that it locks all rows of a table at once, and takes no locks on values.
  * 2. A backend whose node lags does not keep a new lock while it waits for the applier.
+ * 3. For a remote group, the branch waits for the lock's index before the next request.
  */
 #include "acquire.h"
 
 #include "events.h"
 #include "holders.h"
 #include "database_workers.h"
+#include "remote/remote.h"
+#include "replicas.h"
 #include "shmem.h"
 #include "wait.h"
 #include "waiting.h"
@@ -100,28 +103,41 @@ void lock_acquire_check_leader(TimestampTz since)
 				 "majority is reachable again. To wait longer, increase nodedb.commit_timeout.")));
 }
 
-/* Returns how long the backend may sleep. */
-static long wait_in_queue(const LockWanted *wanted, uint32 number, bool *looked_locally)
+/* What one wait has found out about the holders on this node. */
+typedef struct LocalHolders
 {
+	bool none_in_heap;
+	LockOwnerId ended; /* a blocker that the leader has named, but that is not running any more */
+} LocalHolders;
+
+/* Returns how long the backend may sleep. */
+static long wait_in_queue(const LockWanted *wanted, const LockReply *reply, LocalHolders *local)
+{
+	bool remote = replicas_group_is_remote(wanted->group);
+
 	lock_waiting_begin((LockWait){.kind = LOCK_WAIT_ROW,
-								  .number = number,
+								  .number = reply->number,
 								  .mode = wanted->spec.mode,
 								  .table = wanted->spec.table,
 								  .key = wanted->spec.key});
 	if (lock_waiting_take_verdict(LOCKS_PASS))
 		lock_owner_pass(wanted->group);
-	if (wanted->tid == NULL || *looked_locally)
+	if (remote ? reply->blocker == 0 || reply->blocker == local->ended
+			   : wanted->tid == NULL || local->none_in_heap)
 		return lock_waiting_check();
 	if (lock_waiting_elapsed_ms() < LOCAL_WAIT_FROM_MS)
 		return Min(LOCAL_WAIT_FROM_MS, lock_waiting_check());
-	*looked_locally = !lock_holders_wait(wanted->rel, wanted->tid, wanted->spec.mode);
+	if (!remote)
+		local->none_in_heap = !lock_holders_wait(wanted->rel, wanted->tid, wanted->spec.mode);
+	else if (!lock_holders_wait_for_owner(reply))
+		local->ended = reply->blocker;
 	return 0;
 }
 
 static void await_reply(const LockWanted *wanted, uint32 number, LockReply *reply)
 {
 	TimestampTz asking_since = 0;
-	bool looked_locally = false;
+	LocalHolders local = {0};
 
 	for (bool first = true;; first = false)
 	{
@@ -136,7 +152,7 @@ static void await_reply(const LockWanted *wanted, uint32 number, LockReply *repl
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
 		if (queued)
-			sleep_ms = wait_in_queue(wanted, number, &looked_locally);
+			sleep_ms = wait_in_queue(wanted, reply, &local);
 		else if (asking_since != 0)
 			lock_acquire_check_leader(asking_since);
 		if (queued || asking_since == 0)
@@ -151,6 +167,11 @@ static void await_reply(const LockWanted *wanted, uint32 number, LockReply *repl
 /* Returns false if the node lags: then the lock is released, and has to be taken again. */
 static bool apply_or_release(NdGroupId group, uint64 index, uint32 number)
 {
+	if (replicas_group_is_remote(group))
+	{
+		remote_require(group, index);
+		return true;
+	}
 	if (nodedb_watermark(group) >= index)
 		return true;
 	/* A grant's index can be newer than what the applier has been woken for. */

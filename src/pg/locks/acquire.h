@@ -20,8 +20,8 @@ typedef struct LockWanted
 
 /*
  * Returns false if the lock is busy and the policy forbids waiting. Otherwise the transaction has
- * the lock, and this node has applied what earlier holders committed. *number is that of the new
- * lock, or 0 if none had to be added.
+ * the lock, and its next read of the row shows what earlier holders committed. *number is that of the
+ * new lock, or 0 if none had to be added.
  */
 extern bool lock_acquire(const LockWanted *wanted, uint32 *number);
 /* Starts a request without waiting, and returns its number or 0. */

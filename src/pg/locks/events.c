@@ -85,6 +85,7 @@ static bool grant_covers(LockGrant *grant, const LockEvent *event)
 	pg_read_barrier();
 	return grant->table == event->spec.table && grant->mode == event->spec.mode &&
 		   grant->group == event->group &&
+		   grant->grantee == locks_grantee(&event->spec, event->owner) &&
 		   !(grant->filtered && locks_filter_has(&grant->filter, event->spec.key));
 }
 

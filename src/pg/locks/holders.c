@@ -1,15 +1,16 @@
 /*
- * holders.c: reads the lockers of a row from its header (holders.h).
+ * holders.c: finds the holder of a row on this node, and waits for it (holders.h).
  */
 #include "holders.h"
 
-#include "core/locks/locks.h"
+#include "events.h"
 
 #include "access/heapam.h"
 #include "access/multixact.h"
 #include "access/xact.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
+#include "storage/proc.h"
 #include "storage/procarray.h"
 #include "utils/snapmgr.h"
 
@@ -72,4 +73,81 @@ bool lock_holders_wait(Relation rel, ItemPointer tid, uint8 mode)
 		return false;
 	XactLockTableWait(blocker, rel, tid, XLTW_Lock);
 	return true;
+}
+
+/* ---- remote rows ---- */
+
+/* Under the slot's spinlock. */
+static bool is_still_blocked(const LockSlot *slot)
+{
+	return slot->reply.result == LOCKS_QUEUED && slot->reply.blocker == slot->awaited_owner;
+}
+
+static bool set_awaited_owner(LockOwnerId blocker)
+{
+	LockSlot *slot = lock_events_slot();
+	bool blocked;
+
+	SpinLockAcquire(&slot->lock);
+	slot->awaited_owner = blocker;
+	blocked = is_still_blocked(slot);
+	SpinLockRelease(&slot->lock);
+	return blocked;
+}
+
+bool lock_holders_wait_for_owner(const LockReply *reply)
+{
+	PGPROC *holder = BackendPidGetProc((int) locks_owner_pid(reply->blocker));
+	VirtualTransactionId vxid;
+	volatile bool blocked = true;
+
+	if (holder == NULL || holder == MyProc)
+		return false;
+	GET_VXID_FROM_PGPROC(vxid, *holder);
+	if (!VirtualTransactionIdIsValid(vxid))
+		return false;
+	PG_TRY();
+	{
+		if (set_awaited_owner(reply->blocker))
+			(void) VirtualXactLock(vxid, true);
+		blocked = set_awaited_owner(reply->blocker);
+	}
+	PG_FINALLY();
+	{
+		(void) set_awaited_owner(0);
+	}
+	PG_END_TRY();
+	return !blocked;
+}
+
+static bool is_due(const PGPROC *proc)
+{
+	LockSlot *slot = &lock_slots[pg_backend(proc)];
+	bool due;
+
+	SpinLockAcquire(&slot->lock);
+	due = slot->wait_pid == proc->pid && slot->awaited_owner != 0 && !is_still_blocked(slot);
+	SpinLockRelease(&slot->lock);
+	return due;
+}
+
+/* The waiter releases the lock at once, so granting it in spite of its holder does no harm. */
+bool lock_holders_end_wait(PGPROC *proc)
+{
+	bool queued;
+
+	if (pg_backend(proc) < 0 || !is_due(proc))
+		return true;
+	for (int i = 0; i < NUM_LOCK_PARTITIONS; i++)
+		LWLockAcquire(LockHashPartitionLockByIndex(i), LW_EXCLUSIVE);
+	queued = proc->waitLock != NULL && proc->waitStatus == PROC_WAIT_STATUS_WAITING &&
+			 proc->waitLock->tag.locktag_type == LOCKTAG_VIRTUALTRANSACTION && is_due(proc);
+	if (queued)
+	{
+		GrantLock(proc->waitLock, proc->waitProcLock, proc->waitLockMode);
+		(void) ProcWakeup(proc, PROC_WAIT_STATUS_OK);
+	}
+	for (int i = NUM_LOCK_PARTITIONS - 1; i >= 0; i--)
+		LWLockRelease(LockHashPartitionLockByIndex(i));
+	return queued;
 }

@@ -4,7 +4,7 @@
 #ifndef NODEDB_LOCKS_HOLDERS_H
 #define NODEDB_LOCKS_HOLDERS_H
 
-#include "nodedb.h"
+#include "shared.h"
 
 #include "storage/itemptr.h"
 
@@ -16,5 +16,16 @@
  * pg_blocking_pids() and PostgreSQL's deadlock detector see the wait.
  */
 extern bool lock_holders_wait(Relation rel, ItemPointer tid, uint8 mode);
+
+/*
+ * The same for a remote row, whose holder the leader has named in this reply. The wait ends with
+ * that transaction, or when the leader sends another reply. Returns false if the reply still stands.
+ */
+extern bool lock_holders_wait_for_owner(const LockReply *reply);
+/*
+ * For the guard: end that wait if the process has a new reply. Returns false if the process is not
+ * in PostgreSQL's lock queue yet, so that the call must be repeated soon.
+ */
+extern bool lock_holders_end_wait(PGPROC *proc);
 
 #endif

@@ -11,6 +11,7 @@
 
 #include "deprecated.h"
 #include "events.h"
+#include "replicas.h"
 #include "waiting.h"
 
 #include "common/hashfn.h"
@@ -68,6 +69,7 @@ static struct
 	ListedLock *locks;
 	mode_sets_hash *modes; /* NULL: the list is short */
 	uint64 groups[GROUP_WORDS];
+	uint64 remote_groups[GROUP_WORDS]; /* a subset */
 } owner;
 
 void lock_owner_guc_init(void)
@@ -200,12 +202,19 @@ LockOwnerId lock_owner_id(void)
 	return owner.id;
 }
 
-static LockEvent list_lock(LockEventKind kind, NdGroupId group, const LockSpec *spec)
+static LockEvent list_lock(LockEventKind kind, NdGroupId group, const LockSpec *wanted)
 {
+	LockSpec spec = *wanted;
+
+	if (!locks_is_table_mode(spec.mode) && replicas_group_is_remote(group))
+	{
+		spec.flags |= LOCKS_REMOTE;
+		owner.remote_groups[group / 64] |= UINT64CONST(1) << (group % 64);
+	}
 	make_room();
 	if (owner.modes != NULL)
-		add_to_set(spec);
-	owner.locks[owner.count++] = (ListedLock){.spec = *spec,
+		add_to_set(&spec);
+	owner.locks[owner.count++] = (ListedLock){.spec = spec,
 											  .number = ++owner.last_number,
 											  .group = group,
 											  .subtransaction = GetCurrentSubTransactionId()};
@@ -214,7 +223,7 @@ static LockEvent list_lock(LockEventKind kind, NdGroupId group, const LockSpec *
 					   .group = group,
 					   .number = owner.last_number,
 					   .owner = lock_owner_id(),
-					   .spec = *spec};
+					   .spec = spec};
 }
 
 static void unlist_locks(uint32 from, uint32 end)
@@ -396,6 +405,8 @@ void lock_owner_end(LockEnd how)
 		push_release(owner.groups, 1, UINT32_MAX, owner.count > 0);
 	else if (owner.id != 0)
 	{
+		(void) push_to_groups(owner.remote_groups, (LockEvent){.kind = LOCK_EVENT_COMMITTED,
+															   .value = uses_several_groups()});
 		/* The entry has released the locks, except in groups where it has no part. */
 		(void) push_to_groups(
 			owner.groups, (LockEvent){.kind = LOCK_EVENT_RELEASE, .number = 1, .last = UINT32_MAX});

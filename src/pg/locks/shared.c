@@ -5,6 +5,7 @@
  */
 #include "shared.h"
 
+#include "replicas.h"
 #include "shmem.h"
 
 #include "miscadmin.h"
@@ -51,6 +52,11 @@ bool lock_shared_enabled(void)
 LockGrant *lock_shared_grants(uint64 table, uint8 mode)
 {
 	return &lock_shared->grants[(table + mode) % (LOCK_GRANTS / LOCK_GRANT_WAYS) * LOCK_GRANT_WAYS];
+}
+
+bool lock_shared_table_is_current(NdGroupId group, uint64 index)
+{
+	return nodedb_watermark(group) >= index || replicas_local_state(group) == REPLICA_ABSENT;
 }
 
 bool lock_shared_visit(uint32 i, SharedVisit *visit)

@@ -34,6 +34,7 @@ typedef enum LockEventKind
 	LOCK_EVENT_NOTE,
 	LOCK_EVENT_RELEASE,	   /* number to last; value: a token, or 0 */
 	LOCK_EVENT_COMMITTING, /* value: the counter of the transaction id */
+	LOCK_EVENT_COMMITTED,  /* in a remote group; value: 1 if it is urgent */
 	LOCK_EVENT_ABANDON,
 	LOCK_EVENT_PASS
 } LockEventKind;
@@ -69,6 +70,7 @@ typedef struct LockReply
 	LockResult result;
 	uint64 index;
 	uint32 busy_key_count;
+	LockOwnerId blocker; /* LockAnswer.blocker */
 } LockReply;
 
 /* LockWait.kind */
@@ -96,10 +98,13 @@ typedef struct LockSlot
 	LockWait wait;	   /* backend: id is the start time, or 0 while it waits for no cluster lock */
 	LockSpec last_row; /* backend: the row that it last gave to heap, for nodedb.locks */
 	int wait_pid;	   /* backend: whose `wait` and `last_row` these are */
-	uint64 verdict_id; /* guard: the wait that the next field is about; 0: none */
+	LockOwnerId awaited_owner; /* backend: it waits for this transaction's end (holders.h), or 0 */
+	uint64 verdict_id;		   /* guard: the wait that the next field is about; 0: none */
 	LockVerdict verdict;
 	uint32 pinned_number; /* applier: it has pinned the table of this request */
 	LockOwnerId pinned_owner;
+	int passing_pid; /* applier: its pid while it wants to pass the branches of `passing`; or 0 */
+	LockVisitId passing;
 
 	/* Raft worker, before the reply that they belong to. */
 	union
@@ -116,6 +121,7 @@ typedef struct LockGrant
 	NdGroupId group;
 	uint64 table;
 	uint8 mode;
+	LockOwnerId grantee;	/* locks_grantee() of the locks that it covers */
 	volatile bool filtered; /* false: the filter is empty */
 	pg_atomic_uint64 index; /* raised before the filter shrinks */
 	LockFilter filter;
@@ -217,6 +223,8 @@ extern bool lock_shared_enabled(void);
 extern LockGrant *lock_shared_grants(uint64 table, uint8 mode);
 /* Copies a visit. Returns false if the place is free. */
 extern bool lock_shared_visit(uint32 i, SharedVisit *visit);
+/* Whether this node's applier has no changes of a table left to make, up to the group's `index`. */
+extern bool lock_shared_table_is_current(NdGroupId group, uint64 index);
 
 static inline LOCKMODE lock_shared_table_mode(uint8 mode)
 {

@@ -124,7 +124,7 @@ static bool is_ready(const TableRequest *request)
 	uint64 index;
 
 	return current_result(request, &index) == LOCKS_GRANTED &&
-		   nodedb_watermark(request->note.group) >= index;
+		   lock_shared_table_is_current(request->note.group, index);
 }
 
 /* PostgreSQL restarts lock_timeout for each wait in its queue. */
@@ -172,7 +172,8 @@ static void wait_behind_holder(const TableRequest *request)
 
 static void finish_without_waiting(TableRequest *request, uint64 index)
 {
-	wait_watermark(request->note.group, index, nodedb_commit_timeout);
+	if (!lock_shared_table_is_current(request->note.group, index))
+		wait_watermark(request->note.group, index, nodedb_commit_timeout);
 	/* The applier may still hold the table for a transaction that has ended. */
 	while (!is_pinned(request) && !TimestampDifferenceExceeds(request->began, GetCurrentTimestamp(),
 															  (int) request->note.patience_ms))

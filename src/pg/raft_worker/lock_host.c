@@ -58,13 +58,17 @@ static void wake_backend(uint32 slot)
 void lock_host_reply(uint32 number, const LockReply *reply)
 {
 	LockSlot *slot = &lock_slots[number];
+	bool in_lock_queue;
 
 	SpinLockAcquire(&slot->lock);
 	/* A request that its backend has given up can still be answered until its release arrives. */
 	if (slot->reply.owner != reply->owner || slot->reply.number <= reply->number)
 		slot->reply = *reply;
+	in_lock_queue = slot->awaited_owner != 0;
 	SpinLockRelease(&slot->lock);
 	wake_backend(number);
+	if (in_lock_queue)
+		nodedb_wake(&nodedb_shared->guard_latch);
 }
 
 static void take_answer(void *ctx, const LockAnswer *answer)
@@ -80,8 +84,9 @@ static void take_answer(void *ctx, const LockAnswer *answer)
 		applier_is_awaited();
 		lock_visits_complete(answer->owner, answer->number, answer->index);
 	}
-	lock_host_reply(answer->cookie, &(LockReply){answer->owner, answer->number, answer->result,
-												 answer->index, answer->busy_key_count});
+	lock_host_reply(answer->cookie,
+					&(LockReply){answer->owner, answer->number, answer->result, answer->index,
+								 answer->busy_key_count, answer->blocker});
 }
 
 static void take_released(void *ctx, uint64_t token)
@@ -117,7 +122,7 @@ static LockGrant *find_grant(NdGroupId group, uint64 table, uint8 mode)
 	return NULL;
 }
 
-static LockGrant *claim_grant(NdGroupId group, uint64 table, uint8 mode)
+static LockGrant *claim_grant(NdGroupId group, uint64 table, uint8 mode, LockOwnerId grantee)
 {
 	LockGrant *grants = lock_shared_grants(table, mode);
 
@@ -131,6 +136,7 @@ static LockGrant *claim_grant(NdGroupId group, uint64 table, uint8 mode)
 		grants[i].group = group;
 		grants[i].table = table;
 		grants[i].mode = mode;
+		grants[i].grantee = grantee;
 		if (batch.owner != 0 && batch.table == table && batch.mode == mode)
 		{
 			uint64 hold_ms =
@@ -154,13 +160,13 @@ static bool is_empty(const LockFilter *filter)
 	return bits == 0;
 }
 
-static bool take_grant(void *ctx, NdGroupId group, uint64_t table, uint8_t mode, uint64_t index,
-					   const LockFilter *filter)
+static bool take_grant_for(void *ctx, NdGroupId group, uint64_t table, uint8_t mode, uint64_t index,
+						   const LockFilter *filter, LockOwnerId grantee)
 {
 	LockGrant *grant = find_grant(group, table, mode);
 	bool filtered = !is_empty(filter);
 
-	if (grant == NULL && (grant = claim_grant(group, table, mode)) == NULL)
+	if (grant == NULL && (grant = claim_grant(group, table, mode, grantee)) == NULL)
 		return false;
 	pg_atomic_write_u64(&grant->index, index);
 	pg_write_barrier();
@@ -170,6 +176,12 @@ static bool take_grant(void *ctx, NdGroupId group, uint64_t table, uint8_t mode,
 	pg_write_barrier();
 	pg_atomic_write_u32(&grant->usable, 1);
 	return true;
+}
+
+static bool take_grant(void *ctx, NdGroupId group, uint64_t table, uint8_t mode, uint64_t index,
+					   const LockFilter *filter)
+{
+	return take_grant_for(ctx, group, table, mode, index, filter, 0);
 }
 
 static void take_revoke(void *ctx, NdGroupId group, uint64_t table, uint8_t mode)
@@ -247,6 +259,9 @@ static void take_event(uint32 slot, const LockEvent *event)
 		case LOCK_EVENT_COMMITTING:
 			end_batches_of(event->owner);
 			locks_committing(lock_service, event->group, event->owner, event->value);
+			break;
+		case LOCK_EVENT_COMMITTED:
+			locks_committed(lock_service, event->group, event->owner, event->value != 0);
 			break;
 		case LOCK_EVENT_ABANDON:
 			locks_abandon(lock_service, event->group, event->owner);
@@ -353,6 +368,7 @@ void lock_host_start(void)
 	LockHost host = {.answer = take_answer,
 					 .released = take_released,
 					 .grant = take_grant,
+					 .grant_remote = take_grant_for,
 					 .revoke = take_revoke,
 					 .visit = lock_visits_begin,
 					 .leave = lock_visits_leave,

@@ -363,7 +363,8 @@ static Link *add_link(NdNodeId peer, uint64 id)
 Link *link_open(NdNodeId node)
 {
 	LinkOpen open = {.database = databases_current_id(),
-					 .pid = MyProcPid,
+					 .pid =
+						 MyProc->lockGroupLeader != NULL ? MyProc->lockGroupLeader->pid : MyProcPid,
 					 .timeout_ms = (uint32) nodedb_commit_timeout};
 	uint64 counter = pg_atomic_add_fetch_u64(&link_shared->links_opened, 1);
 	Link *link =

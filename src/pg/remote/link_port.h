@@ -55,7 +55,7 @@ typedef struct LinkRecord
 typedef struct LinkOpen
 {
 	Oid database;	   /* database ID */
-	int32 pid;		   /* of the coordinator */
+	int32 pid;		   /* of the coordinator, or of its parallel query's leader */
 	uint32 timeout_ms; /* how long to wait for a free branch */
 } LinkOpen;
 
