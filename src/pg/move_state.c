@@ -15,11 +15,13 @@
 #include "libpq/auth.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
+#include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
 #define LABEL_PROVIDER "nodedb"
 #define RESTORING 1
 #define RESTORED 2
+#define REPORT_VALID_MS 3000
 
 typedef struct StoredPhase
 {
@@ -220,7 +222,7 @@ bool move_is_needed(NdGroupId group)
 	if (replicas.count == 0)
 		return false; /* the group is so new that nothing has been published */
 	if (phase == MOVE_READY)
-		return !replicas.rows_wanted || replicas.rows_stale;
+		return !replicas.rows_wanted || replicas.rows_stale || replicas.rows_blocking;
 	if (phase == MOVE_ABSENT)
 		return replicas.rows_wanted && replicas.has_log && !replicas.rows_stale;
 	return true;
@@ -233,6 +235,29 @@ void move_progress_get(NdGroupId group, MoveProgress *out)
 	SpinLockAcquire(&move_shared->lock);
 	*out = move_shared->groups[group].progress;
 	SpinLockRelease(&move_shared->lock);
+}
+
+bool move_progress_of(NdNodeId node, NdGroupId group, MoveProgress *out)
+{
+	TimestampTz oldest = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), -REPORT_VALID_MS);
+	bool found = false;
+
+	if (node == nodedb_shared->self)
+	{
+		move_progress_get(group, out);
+		return move_is_needed(group);
+	}
+	SpinLockAcquire(&move_shared->lock);
+	for (int i = 0; i < MOVE_REPORTS && !found; i++)
+	{
+		const MoveReport *report = &move_shared->reports[i];
+
+		found = report->node == node && report->group == group && report->received_at >= oldest;
+		if (found)
+			*out = report->progress;
+	}
+	SpinLockRelease(&move_shared->lock);
+	return found;
 }
 
 void move_progress_set(NdGroupId group, const MoveProgress *progress)

@@ -20,6 +20,7 @@
 #define MOVE_JOURNAL_DIRECTORY "base/pgsql_tmp"
 #define MOVE_JOURNAL_FILE MOVE_JOURNAL_DIRECTORY "/pgsql_tmp_nodedb_move"
 #define MOVE_ERROR_BYTES 256
+#define MOVE_REPORTS 128
 
 /* The driver knows the second and third as COPYING, and the last two as ABSENT. */
 typedef enum MovePhase
@@ -48,6 +49,15 @@ typedef struct MoveGroup
 	pg_atomic_uint64 attempt; /* MOVE_LOADING: only marks with this number count */
 	MoveProgress progress;	  /* under MoveShared.lock */
 } MoveGroup;
+
+/* The progress that another node has reported last. */
+typedef struct MoveReport
+{
+	NdNodeId node; /* 0: unused */
+	NdGroupId group;
+	TimestampTz received_at;
+	MoveProgress progress;
+} MoveReport;
 
 /* A committed part that may have changed the table that is being loaded. */
 typedef struct MoveJournalRecord
@@ -93,6 +103,7 @@ typedef struct MoveShared
 	Latch *waiter;			   /* the process that waits for the raft worker */
 	MoveJournal journal;
 	MoveLookup lookup;
+	MoveReport reports[MOVE_REPORTS]; /* raft worker, under `lock` */
 	MoveGroup groups[ENTRY_GROUPS_MAX + 1];
 } MoveShared;
 
@@ -131,6 +142,8 @@ extern NdGroupId move_first_missing_group(void);
 extern bool move_is_needed(NdGroupId group);
 
 extern void move_progress_get(NdGroupId group, MoveProgress *out);
+/* The same for any node. Returns false if that node has not reported work on the group lately. */
+extern bool move_progress_of(NdNodeId node, NdGroupId group, MoveProgress *out);
 extern void move_progress_set(NdGroupId group, const MoveProgress *progress);
 
 /* Wake the raft worker, and wait until `answered` has reached `asked`. */

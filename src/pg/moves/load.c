@@ -35,9 +35,6 @@
 
 #include <sys/statvfs.h>
 
-#pragma weak remote_call
-#pragma weak remote_place
-#pragma weak remote_release
 
 #define POLL_MS 200
 #define RESERVED_BYTES ((uint64) 256 << 20) /* of each disk, or 5 % if that is less */
@@ -108,6 +105,13 @@ void moves__check_attempt(NdGroupId group)
 	check_disk(nodedb_directory);
 }
 
+bool moves__has_source(NdGroupId group)
+{
+	NdNodeId nodes[RAFT_MEMBERS_MAX];
+
+	return replicas_ready_nodes(group, nodes) > 0;
+}
+
 static void wait_for_position(NdGroupId group, MovePosition position)
 {
 	while (!wait_watermark_briefly(group, position.group_index, POLL_MS) ||
@@ -134,9 +138,6 @@ static void put_name(StringInfo request, const char *name)
 
 static StringInfo call_source(NdGroupId group, StringInfo request)
 {
-	if (remote_call == NULL)
-		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						errmsg("this version cannot load the rows of a replica")));
 	return remote_call(group, REMOTE_SERVICE_COPY, request, false);
 }
 
@@ -390,6 +391,10 @@ void moves__load_next_table(MoveTask *task)
 	{
 		if (held_rows_is_marked(lfirst_oid(cell), task->group))
 			continue;
+		/* Until then, this node's outdated rows may be the only ones that are left. */
+		if (!moves__has_source(task->group))
+			ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
+							errmsg("no node with a ready replica is connected")));
 		if (!moves__empty_table(task, lfirst_oid(cell)))
 			load_table(task, lfirst_oid(cell));
 		return;

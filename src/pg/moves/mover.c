@@ -20,6 +20,7 @@
 #include "stop_event.h"
 
 #include "access/xact.h"
+#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "postmaster/interrupt.h"
@@ -124,8 +125,24 @@ static void leave_ready(GroupWork *work, const NodeGroupReplicas *replicas)
 
 	if (urgent || !replicas->rows_wanted)
 		moves__make_remote(&task, MOVE_DROPPING, urgent);
+	else if (replicas->rows_blocking)
+	{
+		task.attempt = new_attempt();
+		moves__make_remote(&task, MOVE_LOADING, true);
+	}
 	work->has_marks = false;
 	work->databases_done = 0;
+}
+
+static void wait_for_open_tickets(void)
+{
+	uint64 end = pg_atomic_read_u64(&nodedb_shared->tickets_end);
+
+	while (pg_atomic_read_u64(&nodedb_shared->turn) < end)
+	{
+		moves__check_attempt(task.group);
+		background_sleep(1);
+	}
 }
 
 static void continue_loading(GroupWork *work, const NodeGroupReplicas *replicas)
@@ -135,8 +152,18 @@ static void continue_loading(GroupWork *work, const NodeGroupReplicas *replicas)
 		count_tables();
 		work->counted = true;
 	}
-	else if (run_in_next_database(work, moves__load_next_table))
+	else if (!run_in_next_database(work, moves__load_next_table))
+		return;
+	else if (replicas->in_step && !replicas->rows_blocking)
+	{
+		wait_for_open_tickets();
 		work->has_marks = work->counted = moves__make_local(&task);
+	}
+	else
+	{
+		work->databases_done = work->database_count;
+		work->retry_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), POLL_MS);
+	}
 }
 
 static void run_step(GroupWork *work)
@@ -191,7 +218,8 @@ static void show_error(NdGroupId group, const char *message)
 	MoveProgress progress;
 
 	move_progress_get(group, &progress);
-	strlcpy(progress.error, message, sizeof(progress.error));
+	strlcpy(progress.error, message,
+ pg_mbcliplen(message, (int) strlen(message), MOVE_ERROR_BYTES - 1) + 1);
 	if (move_phase(group) != MOVE_LOADING)
 		progress.source = 0;
 	move_progress_set(group, &progress);
@@ -214,7 +242,8 @@ static void note_failure(GroupWork *work, const ErrorData *error)
 	work->failures++;
 	work->last_sqlerrcode = error->sqlerrcode;
 	work->counted = false;
-	work->disk_is_full |= is_loading && error->sqlerrcode == ERRCODE_DISK_FULL;
+	work->disk_is_full |= is_loading && error->sqlerrcode == ERRCODE_DISK_FULL &&
+ moves__has_source(task.group);
 	work->retry_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), pause_ms);
 	show_error(task.group, error->message);
 	ereport(is_transient(error) && work->failures % QUIET_FAILURES != 0 ? DEBUG1 : LOG,

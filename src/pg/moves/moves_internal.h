@@ -101,6 +101,8 @@ extern void moves__put_bytes(StringInfo body, const char *data, Size len);
 /* Wait until the group's log and group 1's have passed the same schema changes. */
 extern void moves__align(MoveTask *task);
 extern void moves__load_next_table(MoveTask *task);
+/* Whether another node is known to have all rows of the group. */
+extern bool moves__has_source(NdGroupId group);
 /* Raises an error if the attempt should end, because it is not wanted or a disk is filling up. */
 extern void moves__check_attempt(NdGroupId group);
 

@@ -13,6 +13,7 @@
 #include "move_host.h"
 
 #include "database_workers.h"
+#include "move_reports.h"
 #include "move_state.h"
 #include "placement.h"
 #include "witness.h"
@@ -69,6 +70,11 @@ static void publish_placement(void)
 		NodeGroupReplicas replicas;
 
 		node_group_replicas(rw.node, group, &replicas);
+		if (replicas.rows_blocking && reported[group] == REPLICA_COPYING)
+		{
+			node_detach_replica(rw.node, group);
+			node_group_replicas(rw.node, group, &replicas);
+		}
 		replicas_publish(group, &replicas);
 	}
 	replicas_publish_partial(node_is_partial(rw.node));
@@ -79,6 +85,7 @@ static void publish_placement(void)
 void move_host_start(void)
 {
 	publish_placement();
+	move_reports_start();
 }
 
 /* ---- the journal ---- */
@@ -266,5 +273,7 @@ bool move_host_turn(uint64 now_ms)
 	publish_placement();
 	publish_at = now_ms + (replicas_are_partial() ? PARTIAL_PUBLISH_MS : PUBLISH_MS);
 	start_mover_if_needed(now_ms);
+	if (mover != NULL)
+		move_reports_send(now_ms);
 	return has_changes;
 }
