@@ -355,7 +355,7 @@ static bool acquire_in_bulk(const LockWanted *wanted, const AllRows *lock)
 
 /* ---- the entry points ---- */
 
-bool lock_acquire(const LockWanted *wanted, uint32 *number)
+static bool acquire_lock(const LockWanted *wanted, uint32 *number)
 {
 	bool of_row = wanted->spec.mode <= KEY_ROW_UPDATE;
 	const AllRows *lock;
@@ -377,6 +377,16 @@ bool lock_acquire(const LockWanted *wanted, uint32 *number)
 		return !of_row || acquire_in_bulk(wanted, lock_all_rows(wanted));
 	*number = take_and_apply(wanted);
 	return *number != 0;
+}
+
+bool lock_acquire(const LockWanted *wanted, uint32 *number)
+{
+	if (!acquire_lock(wanted, number))
+		return false;
+	if (wanted->policy != LockWaitBlock && wanted->tid != NULL &&
+		!replicas_group_is_remote(wanted->group))
+		lock_holders_await_branches(wanted->rel, wanted->tid, wanted->spec.mode);
+	return true;
 }
 
 uint32 lock_acquire_begin(const LockWanted *wanted)

@@ -4,15 +4,24 @@
 #include "holders.h"
 
 #include "events.h"
+#include "remote/link_port.h"
+#include "replicas.h"
+#include "util/monotonic.h"
 
 #include "access/heapam.h"
 #include "access/multixact.h"
+#include "access/subtrans.h"
 #include "access/xact.h"
+#include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "utils/snapmgr.h"
+#include "utils/wait_event.h"
+
+#define BRANCH_WAIT_MS 250 /* the limit is for a branch whose transaction takes no cluster locks */
+#define BRANCH_POLL_MS 1
 
 static const uint8 mode_of_status[MaxMultiXactStatus + 1] = {
 	[MultiXactStatusForKeyShare] = KEY_ROW_SHARE_KEY,
@@ -58,21 +67,54 @@ static TransactionId find_blocker(HeapTupleHeader row, uint8 mode)
 	return blocker;
 }
 
-bool lock_holders_wait(Relation rel, ItemPointer tid, uint8 mode)
+static TransactionId read_blocker(Relation rel, ItemPointer tid, uint8 mode)
 {
 	HeapTupleData tuple = {.t_self = *tid};
 	TransactionId blocker;
 	Buffer buffer;
 
 	if (!heap_fetch(rel, SnapshotAny, &tuple, &buffer, false))
-		return false;
+		return InvalidTransactionId;
 	LockBuffer(buffer, BUFFER_LOCK_SHARE);
 	blocker = find_blocker(tuple.t_data, mode);
 	UnlockReleaseBuffer(buffer);
+	return blocker;
+}
+
+bool lock_holders_wait(Relation rel, ItemPointer tid, uint8 mode)
+{
+	TransactionId blocker = read_blocker(rel, tid, mode);
+
 	if (!TransactionIdIsValid(blocker))
 		return false;
 	XactLockTableWait(blocker, rel, tid, XLTW_Lock);
 	return true;
+}
+
+/* The transaction may have ended since it was found, and then this is true as well. */
+static bool may_be_branch(TransactionId xid)
+{
+	int pid = BackendXidGetPid(SubTransGetTopmostTransaction(xid));
+
+	return pid == 0 || link_is_branch(pid);
+}
+
+void lock_holders_await_branches(Relation rel, ItemPointer tid, uint8 mode)
+{
+	uint64 deadline_ms;
+	TransactionId blocker;
+
+	if (!replicas_are_partial())
+		return;
+	deadline_ms = monotonic_ms() + BRANCH_WAIT_MS;
+	while (TransactionIdIsValid(blocker = read_blocker(rel, tid, mode)) && may_be_branch(blocker) &&
+		   monotonic_ms() < deadline_ms)
+	{
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, BRANCH_POLL_MS,
+						 PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
 }
 
 /* ---- remote rows ---- */

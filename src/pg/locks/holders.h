@@ -18,7 +18,13 @@
 extern bool lock_holders_wait(Relation rel, ItemPointer tid, uint8 mode);
 
 /*
- * The same for a remote row, whose holder the leader has named in this reply. The wait ends with
+ * Call this before a NOWAIT or SKIP LOCKED request to heap. A branch rolls back a moment after its
+ * coordinator has released the cluster lock, so this waits briefly for branches that hold the row.
+ */
+extern void lock_holders_await_branches(Relation rel, ItemPointer tid, uint8 mode);
+
+/*
+ * Like lock_holders_wait(), for a remote row, whose holder the leader has named in this reply. The wait ends with
  * that transaction, or when the leader sends another reply. Returns false if the reply still stands.
  */
 extern bool lock_holders_wait_for_owner(const LockReply *reply);

@@ -76,25 +76,33 @@ void link_shmem_init(void *at, bool found)
 		pg_atomic_init_u32(&written_map[i], 0);
 }
 
+static BranchSlot *find_branch(int pid)
+{
+	for (int i = 0; pid != 0 && i < worker_slots_branches_max(); i++)
+		if (pg_atomic_read_u32(&link_shared->branches[i].pid) == (uint32) pid)
+			return &link_shared->branches[i];
+	return NULL;
+}
+
+bool link_is_branch(int pid)
+{
+	return find_branch(pid) != NULL;
+}
+
 bool link_find_coordinator(int branch_pid, NdNodeId *node, int *coordinator_pid)
 {
-	if (branch_pid == 0 || pg_atomic_read_u32(&link_shared->open_branches) == 0)
-		return false;
-	for (int i = 0; i < worker_slots_branches_max(); i++)
-	{
-		BranchSlot *slot = &link_shared->branches[i];
-		uint32 assigned;
+	BranchSlot *slot =
+		pg_atomic_read_u32(&link_shared->open_branches) != 0 ? find_branch(branch_pid) : NULL;
+	uint32 assigned;
 
-		if (pg_atomic_read_u32(&slot->pid) != (uint32) branch_pid)
-			continue;
-		assigned = pg_atomic_read_u32(&slot->assigned);
-		pg_read_barrier();
-		*node = slot->node;
-		*coordinator_pid = slot->coordinator_pid;
-		pg_read_barrier();
-		return pg_atomic_read_u32(&slot->ended) + 1 == assigned;
-	}
-	return false;
+	if (slot == NULL)
+		return false;
+	assigned = pg_atomic_read_u32(&slot->assigned);
+	pg_read_barrier();
+	*node = slot->node;
+	*coordinator_pid = slot->coordinator_pid;
+	pg_read_barrier();
+	return pg_atomic_read_u32(&slot->ended) + 1 == assigned;
 }
 
 static LinkRing *ring_of(int port, LinkDirection direction)

@@ -110,6 +110,7 @@ typedef struct LinkShared
 
 extern LinkShared *link_shared;
 
+extern bool link_is_branch(int pid);
 /* Whether this process is a branch that has a link, and if so for which coordinator. */
 extern bool link_find_coordinator(int branch_pid, NdNodeId *node, int *coordinator_pid);
 
