@@ -27,7 +27,7 @@ MAY_USE = {
     "arrays": set(),
     "shards": {"arrays", "ddl", "sequence", "session", "capture", "remote"},
     "tableam": {"ddl", "session", "locks", "capture", "remote"},
-    "apply": {"compare", "ddl", "largeobject", "sequence", "session", "locks", "capture"},
+    "apply": {"remote", "compare", "ddl", "largeobject", "sequence", "session", "locks", "capture"},
     "moves": {"apply", "ddl", "session", "remote", "capture"},
     "branch": {"moves", "apply", "ddl", "session", "locks", "remote", "capture"},
     "repair": {"apply", "compare"},
