@@ -344,6 +344,8 @@ static NdStatus deliver_one(NodeGroup *g, const RaftEntry *e)
 	g->held = true;
 	g->held_verdict = d.verdict;
 	g->held_decision = 0;
+	if (!node__can_apply(g, &d))
+		return ND_BUSY;
 	if (d.has_header && d.header.kind == ENTRY_OUTCOME && d.verdict.kind == VERDICT_COMMIT && !d.replayed)
 	{
 		g->held_decision = d.header.decision;

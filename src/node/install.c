@@ -331,6 +331,9 @@ static void finish(NodeGroup *g)
 		g->applied_start = a->offer.checkpoint;
 	if ((g->certifier != NULL && n->config.witness) || (node__needs_no_entries(g) && a->offer.checkpoint > g->applied_durable))
 		g->applied_durable = a->offer.checkpoint;
+	/* The log may lack the chunks and markers of the entries that the sender's tables hold. */
+	if (node__rows_state(g) == REPLICA_ABSENT && a->offer.applied > g->applied_start)
+		g->applied_start = a->offer.applied;
 	if (g->applied_durable > g->applied_start)
 		g->applied_start = g->applied_durable;
 	held = g->held_owed;

@@ -344,6 +344,8 @@ static NdStatus factor_status(const Node *n, NodeChange *c)
 		return ND_OK;
 	if (node_format(n, WIRE_FORMAT_META) < WIRE_META_FORMAT_PLACEMENT)
 		return ND_VERSION;
+	if (n->meta.n_data_groups > PLACEMENT_LAST_GROUP)
+		return refuse_change(c, "the cluster has more than", PLACEMENT_LAST_GROUP, "data groups");
 	for (uint32_t i = 0; i < n->goal.n; i++)
 		if (node__member_is_witness(&n->goal.members[i]))
 			return refuse_change(c, "node", n->goal.members[i].node,

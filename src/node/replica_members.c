@@ -256,6 +256,20 @@ static bool plan_configuration(const NodeGroup *g, const RaftStatus *s,
 	return changed && at == c->n;
 }
 
+static bool has_peer(const RaftStatus *s, NdNodeId node)
+{
+	for (uint32_t i = 0; i < s->n_peers; i++)
+		if (s->peers[i].node == node)
+			return true;
+	return false;
+}
+
+bool node__wants_no_entries(const NodeGroup *g, NdNodeId node)
+{
+	return node__placement(g) != NULL && node__ships(g) &&
+		   node__reported_state(g, node) == REPLICA_ABSENT;
+}
+
 void node__reconcile_placed(NodeGroup *g, const RaftStatus *s)
 {
 	Node *n = g->node;
@@ -263,12 +277,19 @@ void node__reconcile_placed(NodeGroup *g, const RaftStatus *s)
 	const PlacedReplica *own = placement_find(placed, n->config.self);
 	RaftConfiguration *next = &n->scratch_configuration;
 	uint64_t index;
+	NdStatus status;
 
 	if ((is_released(own) || !own->votes || !node__has_ready_replica(g, n->config.self)) &&
 		hand_over_to_ready(g, s, placed))
 		return;
 	if (!plan_configuration(g, s, placed, next))
 		return;
-	node__event(g, raft_propose_configuration(g->raft, next, &index));
+	status = raft_propose_configuration(g->raft, next, &index);
+	node__event(g, status);
 	node__wake(g);
+	/* A node without rows needs only the certifier's state, not the entries that led to it. */
+	for (uint32_t i = 0; status == ND_OK && i < placed->count; i++)
+		if (!has_peer(s, placed->replicas[i].node) &&
+			node__wants_no_entries(g, placed->replicas[i].node))
+			raft_prefer_snapshot(g->raft, placed->replicas[i].node, g->checkpoint);
 }

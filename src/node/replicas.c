@@ -213,6 +213,29 @@ bool node__holds_delivery(const NodeGroup *g)
 	return local_of(g)->behind_checkpoint && local_of(g)->state != REPLICA_ABSENT;
 }
 
+/* A log keeps nothing for absent rows, so a load that a crash has set back can find a gap. */
+bool node__can_apply(NodeGroup *g, const NodeDelivery *d)
+{
+	uint64_t oldest = d->index;
+	NdReader r;
+
+	if (d->replayed || !d->has_header || d->verdict.kind != VERDICT_COMMIT ||
+		!can_be_placed(g->id) || !node_is_partial(g->node))
+		return true;
+	if (d->header.kind == ENTRY_OUTCOME)
+		oldest = d->verdict.by_index;
+	else if (d->header.kind == ENTRY_TXN && d->header.n_chunks > 0)
+	{
+		nd_reader_init(&r, d->header.chunks, (size_t) (d->header.body - d->header.chunks));
+		oldest = nd_read_varint(&r);
+	}
+	if (oldest >= store_first_index(g->node->store, g->id))
+		return true;
+	local_of(g)->behind_checkpoint = true;
+	g->node->replicas->review_due = true;
+	return false;
+}
+
 void node__note_ticket(NodeGroup *g, uint64_t index)
 {
 	if (can_be_placed(g->id))
@@ -374,6 +397,8 @@ static bool has_caught_up(const NodeGroup *g)
 	if (g->leader == 0 || g->commit == 0 || node__is_remote(g))
 		return false;
 	if (!g->leads && (leader == NULL || !leader->told))
+		return false;
+	if (g->delivered < g->applied_start)
 		return false;
 	if (!g->leads && leader->stored > target)
 		target = leader->stored;

@@ -43,7 +43,7 @@ typedef struct LocalReplica
 	uint64_t added_index;	/* of the record that added this node to a group in use; 0: none */
 	bool was_released;		/* its log may have been emptied at some time */
 	bool dropping;			/* the host was told to drop the rows, and has not reported ABSENT */
-	bool behind_checkpoint; /* the tables lack entries that the checkpoint covers */
+	bool behind_checkpoint; /* the tables lack entries that can no longer be applied */
 	uint64_t needed_index;	/* a snapshot that resumes after this entry did not fit the tables */
 	bool caught_up;
 	uint64_t ticket_index; /* the last entry that the host was given to apply */
@@ -111,6 +111,8 @@ bool node__rows_miss_snapshot(NodeGroup *g, const WireSnapshotOffer *o);
 bool node__needs_no_entries(const NodeGroup *g);
 /* Whether the group's entries must wait, because it is not known what becomes of its rows. */
 bool node__holds_delivery(const NodeGroup *g);
+/* Whether the log still has the entry's marker or chunks. If not, the rows count as behind. */
+bool node__can_apply(NodeGroup *g, const NodeDelivery *d);
 /* The host was given this entry to apply. */
 void node__note_ticket(NodeGroup *g, uint64_t index);
 /* Whether an OUTCOME of another group is delivered without its part in this group. */
@@ -162,6 +164,8 @@ uint64_t node__configuration_stamp(const RaftConfiguration *c);
 bool node__knows_placement(const NodeGroup *g);
 /* On the leader of a placed group: take the next step toward its placement. */
 void node__reconcile_placed(NodeGroup *g, const RaftStatus *s);
+/* Whether the node lacks the rows, so that a snapshot serves it better than old entries. */
+bool node__wants_no_entries(const NodeGroup *g, NdNodeId node);
 bool node__placed_members_settled(const NodeGroup *g);
 /* Whether the committed configuration follows the placement and has no released node. */
 bool node__is_configured(const NodeGroup *g);

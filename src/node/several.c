@@ -422,7 +422,7 @@ bool node__parts_ready(NodeGroup *g, const EntryHeader *h, NodePart *parts, uint
 		if (other != g && node__is_skipped(other) && !MUTANT(NODE_REMOTE_UNMADE))
 			continue;
 		/* Its tables, or its log, are another's already: what it holds is void, or will be. */
-		if (node__installing(other))
+		if (node__installing(other) || node__holds_delivery(other))
 			return false;
 		if (!(other->held && other->held_decision == h->decision))
 		{

@@ -16,6 +16,7 @@
 
 #include "node_internal.h"
 #include "copy_checkpoint.h"
+#include "replicas_internal.h"
 
 #define PATIENCE 32				/* election timeouts of silence, then the shipment is given up and the log let go */
 #define PAUSE 2					/* election timeouts after a failure. Who gets a copy of other tables is left alone for PATIENCE: he comes with a new connection */
@@ -163,7 +164,7 @@ static void send_offer(NodeGroup *g, Shipment *s)
 {
 	s->offer_due = false;
 	s->asked_tick = g->node->tick;
-	s->offer.first = store_first_index(g->node->store, g->id);
+	s->offer.first = node__wants_no_entries(g, s->to) ? 0 : store_first_index(g->node->store, g->id);
 	node__put_item(g->node, s->to, node__item_snapshot_offer, &s->offer);
 }
 

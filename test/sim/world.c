@@ -5,6 +5,7 @@
  * one for a paused host waits until the pause ends and keeps its place.
  */
 #include "sim.h"
+#include "subsets.h"
 
 #include <inttypes.h>
 #include <stdarg.h>
@@ -479,7 +480,7 @@ static void dispose(Sim *s)
 	free(s);
 }
 
-bool sim_run(uint64_t seed, bool print, uint64_t *trace_hash, char *checker, size_t checker_len)
+static bool run_full_replicas(uint64_t seed, bool print, uint64_t *trace_hash, char *checker, size_t checker_len)
 {
 	uint32_t	cap = 0;
 	Sim		   *s = sim_grow(NULL, &cap, 1, sizeof *s);
@@ -525,4 +526,11 @@ bool sim_run(uint64_t seed, bool print, uint64_t *trace_hash, char *checker, siz
 	sum_up(s);
 	dispose(s);
 	return good;
+}
+
+bool sim_run(uint64_t seed, bool print, uint64_t *trace_hash, char *checker, size_t checker_len)
+{
+	if (seed >= SUBSETS_SEED_FIRST && seed <= SUBSETS_SEED_LAST)
+		return subsets_run(seed, print, trace_hash, checker, checker_len);
+	return run_full_replicas(seed, print, trace_hash, checker, checker_len);
 }

@@ -242,6 +242,8 @@ NdStatus	raft_peer_unreachable(Raft *r, NdNodeId peer);
  * probed after its next answer to a heartbeat, so a failure is not tried again at once. No effect when the core waits for no snapshot any more.
  */
 NdStatus	raft_snapshot_sent(Raft *r, NdNodeId peer, uint64_t index);
+/* Announce a snapshot at `index` to a peer that was just added, even if the log has all entries. If it fails, the peer gets the entries. */
+void		raft_prefer_snapshot(Raft *r, NdNodeId peer, uint64_t index);
 
 /*
  * Storage completions. (index, term): everything up to this entry of this term is durable; ignored if the log no longer has it (ABA).

@@ -71,6 +71,7 @@ typedef struct RaftPeer
 	uint64_t	told_commit;	/* the commit that our last APPEND lets it take */
 	uint64_t	wanted_commit;	/* frugal: it waits for the commit of this entry */
 	uint64_t	offered;		/* offer.c: the highest index that it was offered */
+	uint64_t	snapshot_index;	/* raft_prefer_snapshot(); 0: entries, if the log has them */
 	bool		spare;			/* spare.c */
 	uint32_t	wants_ticks;	/* ... for so many more it is none */
 	uint64_t	acked_round;	/* newest heartbeat round that it answered */

@@ -32,6 +32,7 @@ void raft__peer_start(Raft *r, RaftPeer *p)
 	p->paused = false;
 	p->probe = (RaftInflight) {0, 0};
 	p->check = false;
+	p->snapshot_index = 0;
 	p->inflight_first = 0;
 	p->inflight_n = 0;
 	p->inflight_bytes = 0;
@@ -226,8 +227,8 @@ static void send_snapshot(Raft *r, RaftPeer *p)
 		r->send_wanted = true;
 		return;
 	}
-	m.index = r->log.first - 1;
-	m.log_term = r->log.prev_term;
+	m.index = raft__max(r->log.first - 1, p->snapshot_index);
+	m.log_term = raft__term(&r->log, m.index);
 	m.commit = r->commit;
 	if (!raft__send(r, &m))
 	{
@@ -235,7 +236,8 @@ static void send_snapshot(Raft *r, RaftPeer *p)
 		return;
 	}
 	enter(p, PEER_SNAPSHOT);
-	r->snapshot_needed_index = r->log.first - 1;
+	p->snapshot_index = 0;
+	r->snapshot_needed_index = m.index;
 	r->snapshot_peer = p->node;
 }
 
@@ -299,7 +301,7 @@ void raft__replicate(Raft *r)
 
 		if (p->state == PEER_SNAPSHOT || (p->state == PEER_PROBE && p->paused))
 			continue;
-		if (p->next < r->log.first)
+		if (p->next < r->log.first || p->snapshot_index > 0)
 		{
 			send_snapshot(r, p);
 			continue;
@@ -563,6 +565,14 @@ NdStatus raft_peer_unreachable(Raft *r, NdNodeId peer)
 	p->next = p->match + 1;
 	p->paused = true;			/* until a heartbeat gets through */
 	return ND_OK;
+}
+
+void raft_prefer_snapshot(Raft *r, NdNodeId peer, uint64_t index)
+{
+	RaftPeer   *p = raft__peer(r, peer);
+
+	if (r->state == RAFT_LEADER && p != NULL && p->state == PEER_PROBE && p->match == 0 && index <= r->commit)
+		p->snapshot_index = index;
 }
 
 NdStatus raft_snapshot_sent(Raft *r, NdNodeId peer, uint64_t index)

@@ -1,0 +1,158 @@
+/*
+ * subsets.h: simulates clusters whose data groups are on changing subsets of the nodes.
+ *
+ * These runs have a world of their own, because the checkers of sim.h compare every group on every
+ * host. Time advances in ticks, and frames travel over the loopback transport, which loses them only
+ * when a connection breaks. Every choice comes from the seed.
+ *
+ *   subsets.c          options, faults, the operator, clients and the phases of a run
+ *   subsets_host.c     one server: its applier, its tables, and how it loads and drops rows
+ *   subsets_checks.c   the oracle
+ */
+#ifndef ND_SIM_SUBSETS_H
+#define ND_SIM_SUBSETS_H
+
+#include "../../src/node/replica_goal.h"
+#include "../../src/node/routes.h"
+#include "../../src/transport/loopback.h"
+#include "memvfs.h"
+
+#define SUBSETS_SEED_FIRST UINT64_C(2000000)
+#define SUBSETS_LARGE_SEED_FIRST UINT64_C(3000000) /* 50 nodes and 256 groups, without faults */
+#define SUBSETS_SEED_LAST UINT64_C(3000099)
+
+#define SUBSETS_NODES_MAX 50
+#define SUBSETS_GROUPS_MAX 256
+#define SUBSETS_TXNS_MAX 4096
+#define SUBSETS_READS_MAX 2048
+#define SUBSETS_TICKETS_MAX 64
+#define SUBSETS_ELECTION 10
+
+typedef struct World World;
+
+/* One group's tables on one server. Their rows are a hash of the transactions applied, in order. */
+typedef struct Tables
+{
+	ReplicaState state;
+	bool loaded; /* COPYING: the rows are those of load_index or later */
+	uint64_t load_index;
+	uint64_t ledger; /* given to node_create() */
+	uint64_t watermark;
+	uint64_t rows;
+} Tables;
+
+typedef struct ServerTicket
+{
+	bool applies;
+	uint64_t txn;
+	uint32_t count;
+	NodePart parts[2];
+} ServerTicket;
+
+typedef struct Server
+{
+	World *world;
+	NdNodeId id;
+	uint32_t incarnation;
+	bool gone; /* removed from the cluster */
+	bool leaving;
+	bool keep_all_data;
+	uint64_t paused_until;
+	uint64_t starts_at; /* if it is down */
+	MemVfs *disk;		/* NULL: this ID is not in use */
+	Store *store;
+	Node *node; /* NULL: down */
+	Transport *transport;
+	Tables tables[SUBSETS_GROUPS_MAX + 1];
+	Tables durable[SUBSETS_GROUPS_MAX + 1];
+	ServerTicket tickets[SUBSETS_TICKETS_MAX]; /* a ring */
+	uint64_t tickets_issued;
+	uint64_t tickets_applied;
+	uint64_t ready_after[SUBSETS_GROUPS_MAX + 1]; /* tickets_issued + 1 when in_step was seen */
+} Server;
+
+typedef struct WorldTxn
+{
+	NdGroupId groups[2]; /* the second is 0 if it has one part */
+	uint64_t indexes[2]; /* where each part took effect; 0: not seen */
+	bool acknowledged;
+} WorldTxn;
+
+typedef struct WorldRead
+{
+	NdGroupId group;
+	uint64_t txn;	/* the last one in the group that was acknowledged before the read began */
+	uint64_t index; /* the answer; 0: none */
+} WorldRead;
+
+typedef struct GroupHistory
+{
+	uint64_t *rows; /* rows[i] are the rows after entry i + 1 */
+	uint32_t count;
+	uint32_t capacity;
+	uint64_t last_acknowledged;
+} GroupHistory;
+
+struct World
+{
+	uint64_t seed;
+	bool print;
+	bool large;
+	NdRandom random;
+	uint64_t tick;
+	bool calm; /* no faults, and fast hosts */
+	NodeConfig config;
+	uint32_t zones;
+	uint32_t groups;  /* the most that any node has */
+	NdNodeId last_id; /* given so far */
+	LoopbackHub *hub;
+	Server servers[SUBSETS_NODES_MAX + 1];
+	uint64_t txn_count;
+	WorldTxn txns[SUBSETS_TXNS_MAX + 1]; /* by counter, from 1 */
+	uint64_t read_count;
+	WorldRead reads[SUBSETS_READS_MAX];
+	GroupHistory histories[SUBSETS_GROUPS_MAX + 1];
+	uint64_t frames;
+	uint64_t frame_bytes;
+	uint64_t loads;
+	uint64_t hash; /* of all deliveries, to check determinism */
+	bool failed;
+	char checker[48];
+};
+
+/* ---- subsets.c ---- */
+
+/* As sim_run(). */
+bool subsets_run(uint64_t seed, bool print, uint64_t *hash, char *checker, size_t checker_len);
+bool world_chance(World *w, uint32_t per_mille);
+void world_fail(World *w, const char *checker, const char *format, ...)
+	__attribute__((format(printf, 3, 4)));
+
+/* ---- subsets_host.c ---- */
+
+NodeMember server_member(const World *w, NdNodeId id);
+/* Make the server's disk, as one of the first `founders` nodes or as a node that joins. */
+void server_create(World *w, NdNodeId id, uint32_t founders);
+void server_start(Server *s);
+void server_crash(Server *s);
+/* Read frames, work, and perhaps finish a flush. */
+void server_work(Server *s);
+/* Apply tickets, and load or drop rows. */
+void server_apply(Server *s);
+
+/* ---- subsets_checks.c ---- */
+
+uint64_t rows_after(uint64_t rows, uint64_t txn);
+/* An entry was delivered. `txn` is the counter of the transaction that it commits, or 0. */
+void oracle_entry(World *w, NdGroupId group, uint64_t index, uint64_t txn);
+void oracle_acknowledge(World *w, uint64_t txn);
+void oracle_check_rows(const Server *s, NdGroupId group);
+/* The ready groups of this server have all of the transaction or none of it. */
+void oracle_check_whole(const Server *s, uint64_t txn);
+/* The server is about to drop ready rows. */
+void oracle_check_drop(const Server *s, NdGroupId group);
+void oracle_check_running(const Server *s);
+/* At the end: acknowledged transactions are in the logs, and reads have seen them. */
+void oracle_check_history(World *w);
+
+#endif
