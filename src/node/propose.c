@@ -751,6 +751,9 @@ static bool forward(NodeGroup *g)
 		next = p->next;
 		if (p->retry_tick > n->tick || is_out_of_term(g, p))
 			continue;
+		/* Its changes are in this node's rows, so only a delivery can commit it. Wait for the log. */
+		if (p->kind == ENTRY_TXN && node__is_remote(g) && node__rows_state(g) == REPLICA_READY)
+			continue;
 		set_request(n, p);
 		p->wants_verdict |= !node__rows_are_here(g);
 		item.request = p->request | (p->wants_verdict ? ROUTE_WANTS_VERDICT : 0);

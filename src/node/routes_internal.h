@@ -11,16 +11,8 @@
 #define ND_NODE_ROUTES_INTERNAL_H
 
 #include "node_internal.h"
-#include "routes.h"
-
-#if __has_include("replicas_internal.h")
 #include "replicas_internal.h"
-#else
-/* Until a replication factor can be set, every node has every group. */
-#include "replicas.h"
-#define node__is_remote(g) ((void) (g), false)
-#define node__rows_state(g) ((void) (g), REPLICA_READY)
-#endif
+#include "routes.h"
 
 /* Set in WireProposal.request if the leader must send the verdict back. */
 #define ROUTE_WANTS_VERDICT (UINT64_C(1) << 62)
