@@ -117,10 +117,10 @@ typedef struct Routing
 	GroupRoute groups[ENTRY_GROUPS_MAX + 1];
 } Routing;
 
-/* Of a data group. */
+/* Of a data group. Only tests have more groups than a cluster can, and those are never remote. */
 static inline GroupRoute *node__route(const NodeGroup *g)
 {
-	return &g->node->routing->groups[g->id];
+	return &g->node->routing->groups[g->id <= ENTRY_GROUPS_MAX ? g->id : 0];
 }
 
 /* The last index that the group's certifier has seen. */
