@@ -1,0 +1,203 @@
+#!/usr/bin/env python3
+"""Statements on tables whose rows are on another node give the same results as on heap tables.
+
+Each script runs on a node that has no replica of the tables' group, and in a node-local database
+with plain heap tables. Rows, SQLSTATEs and error details must be equal, and the replica must end up
+with the same rows. test/pg-suite runs PostgreSQL's own suites in the same way.
+"""
+import os
+import signal
+
+from harness import Error, equal, fails, main, poll, setup, test
+import replicas
+import untidy
+
+setup(nodes=3, factor=2, init_options="data_groups => 2")
+GROUP = 2
+
+
+def coordinator(c):
+    return replicas.node_without(c, GROUP)
+
+
+def replica(c):
+    return replicas.holders(c, GROUP)[0]
+
+
+def outcome(session, statement):
+    try:
+        return session.execute(statement)
+    except Error as error:
+        return error.sqlstate, str(error).splitlines()[0], error.detail, error.constraint
+
+
+def compare(c, schema, script, tables=("t",)):
+    node = coordinator(c)
+    with c.connect(node) as remote, c.connect(node, database=untidy.DATABASE) as plain:
+        remote.execute("SET nodedb.default_data_group = %d" % GROUP)
+        for session in (remote, plain):
+            session.execute("SET timezone = 'Asia/Tokyo'; SET datestyle = 'German'")
+            session.execute("DROP SCHEMA IF EXISTS s CASCADE; CREATE SCHEMA s; SET search_path = s")
+            session.execute(schema)
+        for statement in filter(None, map(str.strip, script.split(";\n"))):
+            equal((statement, outcome(remote, statement)), (statement, outcome(plain, statement)))
+        with c.connect(replica(c)) as holder:
+            holder.execute("SET timezone = 'Asia/Tokyo'; SET datestyle = 'German'")
+            holder.execute("SET search_path = s")
+            for table in tables:
+                rows = "SELECT x::text FROM %s x ORDER BY 1" % table
+                equal(holder.execute(rows), plain.execute(rows))
+                equal(replicas.stored_bytes(c, node, "s." + table), 0)
+
+
+@test
+def rows_are_read_and_changed(c):
+    compare(c, "CREATE TABLE t (id int PRIMARY KEY, gone int, v text, at timestamptz UNIQUE);"
+            " ALTER TABLE t DROP COLUMN gone", """
+        INSERT INTO t SELECT i, 'v' || i, '2020-01-01'::timestamptz + i * interval '1 h'
+            FROM generate_series(1, 300) i;
+        SELECT count(*), sum(id) FROM t;
+        SELECT * FROM t WHERE id = 7;
+        SELECT id FROM t WHERE id = ANY ('{3,5,500}') ORDER BY id DESC;
+        SELECT id FROM t WHERE (id, at) > (297, now()) ORDER BY id;
+        SELECT min(at), max(id) FROM t;
+        UPDATE t SET v = repeat(md5(v), 5000) WHERE id = 1 RETURNING length(v);
+        UPDATE t SET id = -id WHERE id < 4 RETURNING id, md5(v);
+        DELETE FROM t WHERE id % 2 = 0 AND id > 290 RETURNING id;
+        INSERT INTO t VALUES (5, 'duplicate');
+        UPDATE t SET at = (SELECT at FROM t WHERE id = 6) WHERE id = 5;
+        INSERT INTO t VALUES (5, 'x'), (1000, 'y') ON CONFLICT (id) DO UPDATE SET v = excluded.v
+            RETURNING id, xmax = 0;
+        INSERT INTO t VALUES (5, 'x'), (5, 'y') ON CONFLICT (id) DO UPDATE SET v = excluded.v;
+        INSERT INTO t SELECT 2000, 'x', at FROM t WHERE id = 5 ON CONFLICT (id) DO NOTHING;
+        MERGE INTO t USING (VALUES (5), (3000)) s (id) ON t.id = s.id
+            WHEN MATCHED THEN DELETE WHEN NOT MATCHED THEN INSERT VALUES (s.id);
+        WITH gone AS (DELETE FROM t WHERE id = 9 RETURNING id) UPDATE t SET v = 'x' WHERE id = 9;
+        SELECT count(*) FROM t a JOIN t b ON a.id = b.id + 1;
+        SELECT count(*) FROM t TABLESAMPLE SYSTEM (100);
+        SELECT count(*) BETWEEN 50 AND 250 FROM t TABLESAMPLE BERNOULLI (50);
+        SELECT id FROM t WHERE ctid = (SELECT ctid FROM t WHERE id = 11);
+    """)
+
+
+@test
+def values_with_local_oids_are_translated(c):
+    compare(c, """CREATE TYPE mood AS ENUM ('sad', 'fine', 'glad');
+        CREATE TYPE pair AS (m mood, at timestamptz);
+        CREATE COLLATION own (locale = 'C');
+        CREATE TABLE t (m mood, p pair, ms mood[], r regclass, n name, w text COLLATE own,
+                        during int4range, EXCLUDE USING gist (during WITH &&));
+        CREATE INDEX ON t (m); CREATE INDEX ON t (p); CREATE INDEX ON t (ms); CREATE INDEX ON t (n);
+        CREATE UNIQUE INDEX ON t (lower(w)) WHERE m <> 'sad'""", """
+        SET enable_seqscan = off;
+        INSERT INTO t VALUES ('fine', ('glad', '2020-02-03'), '{sad,glad}', 't', 'a', 'A', '[1,5)');
+        INSERT INTO t (m, w) VALUES ('glad', 'a');
+        INSERT INTO t (m, w) VALUES ('sad', 'a');
+        INSERT INTO t (during) VALUES ('[4,6)');
+        SELECT * FROM t WHERE m > 'sad';
+        SELECT w FROM t WHERE m = ANY ('{sad,glad}');
+        SELECT w FROM t WHERE p = ('glad', '2020-02-03')::pair;
+        SELECT w FROM t WHERE ms = '{sad,glad}';
+        SELECT w FROM t WHERE n = 'a';
+        SELECT w FROM t WHERE during @> 3;
+        SELECT w FROM t WHERE lower(w) = 'a' AND m <> 'sad';
+        SELECT w FROM t WHERE p IS NULL;
+    """)
+
+
+@test
+def cursors_and_savepoints(c):
+    compare(c, "CREATE TABLE t (id int PRIMARY KEY, v int)", """
+        INSERT INTO t SELECT i, 0 FROM generate_series(1, 200) i;
+        SET enable_sort = off;
+        BEGIN;
+        DECLARE a SCROLL CURSOR FOR SELECT id, v FROM t ORDER BY id;
+        DECLARE b CURSOR FOR SELECT id FROM t WHERE id > 100 FOR UPDATE;
+        DECLARE h CURSOR WITH HOLD FOR SELECT sum(v) FROM t;
+        UPDATE t SET v = 1 WHERE id <= 100;
+        SAVEPOINT one;
+        FETCH 40 FROM a;
+        DELETE FROM t;
+        ROLLBACK TO one;
+        FETCH BACKWARD 12 FROM a;
+        FETCH ALL FROM a;
+        FETCH BACKWARD 50 FROM a;
+        FETCH BACKWARD ALL FROM a;
+        FETCH 2 FROM a;
+        FETCH 3 FROM b;
+        UPDATE t SET v = 7 WHERE CURRENT OF b;
+        UPDATE t SET v = v + 1 WHERE CURRENT OF b RETURNING *;
+        SAVEPOINT two;
+        INSERT INTO t VALUES (500, 0);
+        RELEASE two;
+        SAVEPOINT three;
+        INSERT INTO t VALUES (501, 0), (500, 0);
+        ROLLBACK TO three;
+        COMMIT;
+        FETCH h;
+        DO $$ BEGIN FOR i IN 198..203 LOOP BEGIN INSERT INTO t VALUES (i, 9); EXCEPTION
+            WHEN unique_violation THEN UPDATE t SET v = -1 WHERE id = i; END; END LOOP; END $$;
+    """)
+
+
+@test
+def constraints_and_triggers(c):
+    compare(c, """CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE DEFERRABLE INITIALLY DEFERRED,
+                                  v int);
+        CREATE TABLE child (id int REFERENCES t ON DELETE CASCADE ON UPDATE CASCADE, n int);
+        CREATE FUNCTION count_child() RETURNS trigger LANGUAGE plpgsql AS
+            $$ BEGIN UPDATE s.t SET v = v + 1 WHERE id = NEW.id; RETURN NEW; END $$;
+        CREATE TRIGGER counts AFTER INSERT ON child FOR EACH ROW EXECUTE FUNCTION count_child()
+        """, """
+        INSERT INTO t SELECT i, i, 0 FROM generate_series(1, 20) i;
+        INSERT INTO child SELECT i % 5 + 1, i FROM generate_series(1, 20) i;
+        INSERT INTO child VALUES (99, 0);
+        UPDATE t SET u = u + 1;
+        BEGIN;
+        UPDATE t SET u = 5 WHERE id = 10;
+        UPDATE t SET v = 5 WHERE id = 10;
+        COMMIT;
+        UPDATE t SET id = 100 WHERE id = 1;
+        DELETE FROM t WHERE id = 2;
+        BEGIN ISOLATION LEVEL REPEATABLE READ;
+        DELETE FROM t WHERE id = 3;
+        SELECT count(*) FROM child;
+        COMMIT;
+    """, tables=("t", "child"))
+
+
+def branch_of(c, session):
+    """Return the node and the process that store the session's rows."""
+    name = "node %s, pid %s" % session.execute(
+        "SELECT node_id, pg_backend_pid() FROM nodedb.nodes WHERE is_self")[0]
+    for node in replicas.holders(c, GROUP):
+        for pid, in c.execute(node, "SELECT pid FROM pg_stat_activity WHERE application_name = $1",
+                              name):
+            return node, int(pid)
+    raise AssertionError("the session has no branch")
+
+
+def end_branch(c, session):
+    node, pid = branch_of(c, session)
+    os.kill(pid, signal.SIGTERM)
+    poll("the branch to end", lambda: not c.execute(
+        node, "SELECT FROM pg_stat_activity WHERE pid = $1", pid))
+
+
+@test
+def a_lost_branch_fails_only_a_transaction_that_needs_its_state(c):
+    compare(c, "CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1);\n")
+    with c.connect(coordinator(c)) as session:
+        session.execute("BEGIN; SELECT * FROM s.t")
+        end_branch(c, session)
+        equal(session.value("SELECT count(*) FROM s.t"), "1")
+        session.execute("INSERT INTO s.t VALUES (2)")
+        end_branch(c, session)
+        fails("40001", session.execute, "SELECT * FROM s.t")
+        session.execute("ROLLBACK; BEGIN; INSERT INTO s.t VALUES (3)")
+        end_branch(c, session)
+        session.execute("COMMIT")
+        equal(session.execute("SELECT id FROM s.t ORDER BY id"), [("1",), ("3",)])
+
+
+main()
