@@ -31,6 +31,7 @@ typedef struct CachedTable
 } CachedTable;
 
 Oid held_rows_loading = InvalidOid;
+bool held_rows_ignore_marks = false;
 
 static CachedTable cached_tables[CACHED_TABLES];
 
@@ -152,6 +153,8 @@ bool held_rows_exist(Relation rel)
 
 	if (!replicas_table_is_remote(rel) || relid == held_rows_loading)
 		return true;
+	if (held_rows_ignore_marks)
+		return false;
 	group = replicas_table_group(rel);
 	tag = held_rows_hand_over_lock(relid);
 	if (!pg_holds_lock(&tag, ShareLock))

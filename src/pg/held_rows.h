@@ -25,6 +25,8 @@
  * replicated table.
  */
 extern bool held_rows_exist(Relation rel);
+/* Set while a branch runs a schema change: a table that counts as remote is then never held. */
+extern bool held_rows_ignore_marks;
 
 /* An applier calls this before it replays a command, and the origin before its commit. */
 extern void held_rows_begin_schema_change(void);

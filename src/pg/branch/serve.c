@@ -9,6 +9,7 @@
  */
 #include "branch.h"
 #include "request.h"
+#include "schema.h"
 #include "view.h"
 
 #include "moves/moves.h"
@@ -32,6 +33,7 @@ static void serve_nothing(StringInfo request, StringInfo reply);
 static const RemoteHandler handlers[REMOTE_SERVICES] = {
 	[REMOTE_SERVICE_NONE] = serve_nothing,
 	[REMOTE_SERVICE_STORAGE] = storage_serve,
+	[REMOTE_SERVICE_SCHEMA] = branch_schema_serve,
 	[REMOTE_SERVICE_COPY] = moves_serve_copy,
 };
 

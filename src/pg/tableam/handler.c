@@ -11,6 +11,7 @@
 #include "direct_heap.h"
 #include "dispatch.h"
 #include "tableam.h"
+#include "shared/cluster_snapshot.h"
 
 #include "held_rows.h"
 
@@ -100,6 +101,8 @@ static void index_validate_scan(Relation table_rel, Relation index_rel, IndexInf
 		table_rel->rd_tableam = &routine;
 	}
 	PG_END_TRY();
+	/* PostgreSQL waits next for older snapshots, but knows only those that have reached this node. */
+	cluster_snapshot_wait_for_older();
 }
 
 static void relation_set_new_filelocator(Relation rel, const RelFileLocator *node, char persistence, TransactionId *freeze_xid, MultiXactId *min_multi)
