@@ -21,7 +21,8 @@ sys.path.insert(0, os.path.join(ROOT, "test", "apps"))
 import prerequisites  # noqa: E402
 
 # An overloaded machine must not make a node look silent.
-setup(nodes=3, conf=["nodedb.commit_timeout = 60000", "track_activity_query_size = 50000"])
+setup(nodes=3, conf=["nodedb.commit_timeout = 60000", "track_activity_query_size = 50000",
+                     "nodedb.max_branches = 0"])
 
 COLUMNS = """datname, pid, leader_pid, usename, application_name, client_addr, client_port,
     backend_start, xact_start, query_start, state_change, wait_event_type, wait_event, state, query,
