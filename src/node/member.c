@@ -364,7 +364,8 @@ static bool must_go(const NodeGroup *g, const RaftMember *m)
 {
 	const Node *n = g->node;
 
-	return will_go(g, m) &&
+	/* Its other groups wait for group 1 and the sequencer, so it needs those until it has handed over its replicas. */
+	return will_go(g, m) && !node__has_replicas(n, m->node) &&
 		(g->id != ND_GROUP_META || MUTANT(NODE_LEAVE_META_FIRST) || (n->has_meta && n->meta.highest_node >= m->node && gone_from_data_groups(n, m->node)));
 }
 

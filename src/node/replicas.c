@@ -67,6 +67,14 @@ bool node__is_placed(const NodeGroup *g, NdNodeId node)
 	return placed == NULL || placement_find(placed, node) != NULL;
 }
 
+bool node__has_replicas(const Node *n, NdNodeId node)
+{
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		if (node__placement(n->groups[i]) != NULL && node__is_placed(n->groups[i], node))
+			return true;
+	return false;
+}
+
 /* Invariant 1. */
 static bool awaits_placement(const NodeGroup *g)
 {
@@ -498,7 +506,12 @@ void node__review_replicas(Node *n)
 	NodeReplicas *r = n->replicas;
 
 	if (!r->current && has_become_current(n))
+	{
 		r->current = r->review_due = true;
+		/* A group that waited for the placement has had no ticks. */
+		for (uint32_t i = 0; r->partial && i < n->n_groups; i++)
+			node__wake(n->groups[i]);
+	}
 	if (!r->current || !r->review_due || n->failed != ND_OK)
 		return;
 	r->review_due = false;

@@ -87,6 +87,8 @@ void node__review_replicas(Node *n);
 const GroupPlacement *node__placement(const NodeGroup *g);
 /* Whether the node has, or is to get, the group's log. True for all if the group is not placed. */
 bool node__is_placed(const NodeGroup *g, NdNodeId node);
+/* Whether the placement of any group names the node. */
+bool node__has_replicas(const Node *n, NdNodeId node);
 /* Whether the group counts in the sum of log positions that nodes compare (WireHealth.reached). */
 static inline bool node__is_counted(const NodeGroup *g)
 {
