@@ -134,7 +134,7 @@ static void count_group(NodeSnapshots *s, Round *round, uint64_t from, bool hold
 	if (term == t->term && (flags & GROUP_LEADS) && t->leader == 0)
 	{
 		t->leader = from;
-		t->bound = leadership.bound;
+		t->bound = s->host.bug == SNAPSHOT_BUG_IGNORES_OFFERS ? 0 : leadership.bound;
 		t->incoming = leadership.incoming;
 		t->outgoing = leadership.outgoing;
 	}

@@ -86,7 +86,8 @@ typedef enum SnapshotBug
 	SNAPSHOT_BUG_NO_SEQUENCER,
 	SNAPSHOT_BUG_SEQUENCER_FIRST,
 	SNAPSHOT_BUG_LEADERS_ONLY,
-	SNAPSHOT_BUG_NO_QUORUM
+	SNAPSHOT_BUG_NO_QUORUM,
+	SNAPSHOT_BUG_IGNORES_OFFERS
 } SnapshotBug;
 
 /* The callbacks must not call the functions below. */

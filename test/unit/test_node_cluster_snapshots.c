@@ -7,6 +7,8 @@
  */
 #include "node_kit.h"
 
+#include "../../src/node/change.h"
+#include "../../src/node/replica_goal.h"
 #include "../../src/node/snapshots.h"
 
 #define NODES 5
@@ -39,6 +41,7 @@ typedef struct Faults
 	uint32_t stale;
 	uint32_t passed;
 	uint32_t checked;
+	uint32_t moves;
 	uint32_t undecided; /* groups whose index depended on an OUTCOME */
 } Faults;
 
@@ -51,6 +54,9 @@ static struct
 	uint64_t step;
 	uint32_t loss_percent;
 	NdNodeId isolated;
+	NdNodeId muted; /* it still receives */
+	ReplicaState states[NODES + 1][GROUPS + 1];
+	uint32_t loads;
 	uint64_t delivered[NODES + 1][GROUPS + 1];
 	uint32_t n_txns;
 	Txn txns[TXNS_MAX];
@@ -121,7 +127,31 @@ static bool is_ready(void *ctx, NdGroupId group)
 {
 	const KitNode *n = ctx;
 
-	return kit_role(world.kit, n->id, group, n->id) == RAFT_VOTER;
+	return world.states[n->id][group] == REPLICA_READY;
+}
+
+/* Rows are loaded and dropped as soon as the driver asks. */
+static void move_rows(NdNodeId id)
+{
+	Node *node = world.kit->nodes[id].node;
+
+	for (NdGroupId group = 2; group <= GROUPS; group++)
+	{
+		ReplicaState *state = &world.states[id][group];
+		NodeGroupReplicas view;
+
+		node_group_replicas(node, group, &view);
+		if (*state != REPLICA_ABSENT && (!view.rows_wanted || view.rows_stale))
+			*state = REPLICA_ABSENT;
+		else if (*state == REPLICA_ABSENT && view.rows_wanted && view.has_log)
+			*state = REPLICA_COPYING;
+		else if (*state == REPLICA_COPYING && view.in_step)
+		{
+			*state = REPLICA_READY;
+			world.loads++;
+		}
+		node_set_replica_state(node, group, *state);
+	}
 }
 
 static void taken(void *ctx, uint64_t number, const NodeSnapshot *snapshot)
@@ -156,6 +186,8 @@ static void crash(NdNodeId id)
 static void restart(NdNodeId id)
 {
 	kit_start(world.kit, id);
+	for (NdGroupId group = 1; group <= GROUPS; group++)
+		node_set_replica_state(world.kit->nodes[id].node, group, world.states[id][group]);
 	start_service(id);
 }
 
@@ -164,7 +196,7 @@ static bool passes(Kit *k, KitNode *to, NdNodeId from, const uint8_t *data, size
 	(void) k;
 	(void) data;
 	(void) len;
-	return from != world.isolated && to->id != world.isolated &&
+	return from != world.isolated && from != world.muted && to->id != world.isolated &&
 		   random_below(100) >= world.loss_percent;
 }
 
@@ -175,12 +207,17 @@ static void begin_world(uint64_t seed, SnapshotBug bug)
 	world.bug = bug;
 	world.step = 1;
 	world.kit = kit_sequencer_cluster(NODES, GROUPS, NULL);
+	kit_settle(world.kit);
+	kit_with_copies(world.kit);
+	for (NdNodeId id = 1; id <= NODES; id++)
+	{
+		kit_stop(world.kit, id, false);
+		restart(id);
+	}
 	for (NdGroupId group = 0; group <= GROUPS; group++)
 		assert_int_not_equal(kit_leader(world.kit, group), 0);
 	assert_int_not_equal(kit_leader(world.kit, ND_GROUP_SEQUENCER), 0);
 	world.kit->filter = passes;
-	for (NdNodeId id = 1; id <= NODES; id++)
-		start_service(id);
 }
 
 static void end_world(void)
@@ -225,8 +262,12 @@ static void settle(void)
 static void tick_all(void)
 {
 	for (NdNodeId id = 1; id <= NODES; id++)
-		if (runs(id))
-			node_tick(world.kit->nodes[id].node);
+	{
+		if (!runs(id))
+			continue;
+		node_tick(world.kit->nodes[id].node);
+		move_rows(id);
+	}
 }
 
 static void pass_ticks(uint32_t ticks)
@@ -239,6 +280,31 @@ static void pass_ticks(uint32_t ticks)
 }
 
 /* ---- clients ---- */
+
+static void set_factor(uint32_t factor)
+{
+	Node *node = world.kit->nodes[1].node;
+	NodeChange change = {.kind = NODE_CHANGE_FACTOR, .number = factor};
+
+	pass_ticks(KIT_ELECTION);
+	for (int i = 0; node_change(node, &change) != ND_OK || node_pending_moves(node, NULL, 0); i++)
+	{
+		assert_true(i < 50 * KIT_ELECTION);
+		pass_ticks(1);
+	}
+	pass_ticks(KIT_ELECTION);
+}
+
+/* The request is not repeated, so it may have no effect. */
+static void try_move(NdNodeId target, NdGroupId group)
+{
+	NodeChange change = {.kind = NODE_CHANGE_MOVE, .number = group, .target = target};
+
+	for (NdNodeId id = 1; id <= NODES; id++)
+		if (world.states[id][group] == REPLICA_READY)
+			change.node = id;
+	(void) node_change(world.kit->nodes[target].node, &change);
+}
 
 static void propose(NdNodeId origin, NdGroupId a, NdGroupId b)
 {
@@ -326,7 +392,7 @@ static void check_snapshot(const Taken *taken_one, Faults *faults)
 
 static void heal_and_check(Faults *faults)
 {
-	world.loss_percent = world.isolated = 0;
+	world.loss_percent = world.isolated = world.muted = 0;
 	for (NdNodeId id = 1; id <= NODES; id++)
 		if (world.service[id] == NULL)
 			restart(id);
@@ -357,6 +423,8 @@ static void disturb(NdNodeId id, NdGroupId group)
 static void run_schedule(uint64_t seed, SnapshotBug bug, Faults *faults)
 {
 	begin_world(seed, bug);
+	set_factor(seed % 3 == 0 ? 2 : 3);
+	world.loads = 0;
 	world.loss_percent = seed % 2 == 0 ? 0 : 3;
 	for (uint32_t i = 0; i < 4000; i++)
 	{
@@ -372,9 +440,12 @@ static void run_schedule(uint64_t seed, SnapshotBug bug, Faults *faults)
 			propose(id, group, 1 + random_below(GROUPS));
 		else if (action < 90 && runs(id) && node_snapshots_can_take(world.service[id]))
 			take(id, random_below(2) == 0 ? 0xff : 1u << group | 2u << random_below(GROUPS));
+		else if (action < 96 && runs(id))
+			try_move(id, group);
 		else
 			step(id);
 	}
+	faults->moves += world.loads;
 	heal_and_check(faults);
 	end_world();
 }
@@ -385,8 +456,9 @@ static Faults run_schedules(SnapshotBug bug, uint64_t seeds)
 
 	for (uint64_t seed = 1; seed <= seeds; seed++)
 		run_schedule(seed, bug, &faults);
-	print_message("bug %d: %u snapshots, %u torn, %u stale, %u passed, %u open decisions\n", bug,
-				  faults.checked, faults.torn, faults.stale, faults.passed, faults.undecided);
+	print_message(
+		"bug %d: %u snapshots, %u torn, %u stale, %u passed, %u open decisions, %u moves\n", bug,
+		faults.checked, faults.torn, faults.stale, faults.passed, faults.undecided, faults.moves);
 	return faults;
 }
 
@@ -397,7 +469,7 @@ static void snapshots_are_consistent_under_faults(void **state)
 	Faults faults = run_schedules(SNAPSHOT_BUG_NONE, 3);
 
 	(void) state;
-	assert_true(faults.checked > 200 && faults.undecided > 20);
+	assert_true(faults.checked > 200 && faults.undecided > 20 && faults.moves > 0);
 	assert_int_equal(faults.torn + faults.stale + faults.passed, 0);
 }
 
@@ -453,6 +525,41 @@ static void a_deposed_leader_confirms_nothing(void **state)
 		pass_ticks(KIT_ELECTION / 2 + 1);
 		heal_and_check(&faults);
 		assert_true(t->ended && !t->failed);
+		assert_int_equal(faults.stale, planted);
+		end_world();
+	}
+}
+
+/* With three voters, a follower can acknowledge a commit that its leader does not know. */
+static void the_index_covers_what_the_leader_has_offered(void **state)
+{
+	(void) state;
+	for (int planted = 0; planted <= 1; planted++)
+	{
+		Faults faults = {0};
+		NdNodeId leader;
+		NdNodeId followers[NODES];
+		uint32_t count = 0;
+
+		begin_world(1, planted ? SNAPSHOT_BUG_IGNORES_OFFERS : SNAPSHOT_BUG_NONE);
+		set_factor(3);
+		pass_ticks(10 * KIT_ELECTION);
+		leader = kit_leader(world.kit, 2);
+		for (NdNodeId id = 1; id <= NODES; id++)
+			if (id != leader && world.states[id][2] == REPLICA_READY)
+				followers[count++] = id;
+		assert_int_equal(count, 2);
+		world.isolated = followers[1];
+		propose(followers[0], 2, 2);
+		step(followers[0]);
+		step(leader);
+		world.muted = followers[0];
+		settle();
+		assert_true(world.txns[1].commits && world.delivered[leader][2] == 0);
+		world.isolated = 0;
+		(void) ticks_until_ended(take(leader, 1u << 2));
+		heal_and_check(&faults);
+		assert_int_not_equal(world.taken[1].snapshot.cuts[2].index, 0);
 		assert_int_equal(faults.stale, planted);
 		end_world();
 	}
@@ -547,6 +654,7 @@ int main(void)
 		cmocka_unit_test(planted_bugs_are_found),
 		cmocka_unit_test(the_index_covers_a_follower_that_answers_late),
 		cmocka_unit_test(a_deposed_leader_confirms_nothing),
+		cmocka_unit_test(the_index_covers_what_the_leader_has_offered),
 		cmocka_unit_test(a_silent_node_delays_only_one_round),
 		cmocka_unit_test(a_round_fails_without_the_sequencer),
 		cmocka_unit_test(holds_end_with_the_snapshot_or_its_asker),
