@@ -8,52 +8,61 @@
 #include "replicas.h"
 #include "shared/read_index.h"
 
+#include "lib/ilist.h"
 #include "miscadmin.h"
+#include "utils/memutils.h"
 
 #define CONFIRM_EVERY_US 50000
 #define CONFIRM_TOKEN (UINT64_C(1) << 62) /* set in the tokens of confirm_deferred_reads() */
 
 typedef struct ActiveRound
 {
-	Round round;	/* round.last is 0 if this slot is free */
+	dlist_node node;
+	Round round;
 	uint32 waiting; /* groups still to answer */
-	bool failed;
 } ActiveRound;
 
-static ActiveRound active_rounds[READ_INDEX_ROUNDS_MAX];
+/*
+ * Newest first, in TopMemoryContext. Their number has no limit, because the rounds that wait for a
+ * group without a majority must not keep other rounds from starting. Each ends by its deadline.
+ */
+static dlist_head active_rounds = DLIST_STATIC_INIT(active_rounds);
 
 static void group_done(ActiveRound *u)
 {
-	Round round = u->round;
-
 	if (--u->waiting > 0)
 		return;
-	u->round.last = 0;
-	read_index_end(&round, u->failed);
+	dlist_delete(&u->node);
+	read_index_end(&u->round, false);
+	pfree(u);
 }
 
-/*
- * Query every group that any unanswered request reads from, because the end of this round also
- * answers the requests of earlier rounds.
- */
-static void begin_round(ActiveRound *u, uint64 done)
+/* Query every group that a request after `earlier` reads from. */
+static void begin_round(const Round *round, uint64 earlier)
 {
 	uint32 n = raft_worker_groups();
-	uint64 token = u->round.last;
+	ActiveRound *u;
 
 	applier_is_awaited();
-	u->waiting = 1; /* so that an answer inside node_read() does not end the round early */
 	/* A quarantined node may be up to date and still have rows that no other node has. */
-	u->failed = n == 0 || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED;
-	for (NdGroupId g = 0; g < n && !u->failed; g++)
+	if (n == 0 || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
 	{
-		if (!read_index_wants(g, done))
+		read_index_end(round, true);
+		return;
+	}
+	u = MemoryContextAlloc(TopMemoryContext, sizeof(*u));
+	u->round = *round;
+	u->waiting = 1; /* so that an answer inside node_read() does not end the round early */
+	dlist_push_head(&active_rounds, &u->node);
+	for (NdGroupId g = 0; g < n; g++)
+	{
+		if (!read_index_wants(g, earlier))
 			continue;
 		u->waiting++;
-		if (node_read(rw.node, g, token, Max(1, nodedb_commit_timeout / TICK_MS)) != ND_OK)
+		if (node_read(rw.node, g, round->last, Max(1, nodedb_commit_timeout / TICK_MS)) != ND_OK)
 		{
 			u->waiting--;
-			u->failed = true;
+			read_index_group_failed(round, g);
 		}
 	}
 	group_done(u);
@@ -85,34 +94,30 @@ static void confirm_deferred_reads(void)
 void requests_reads(void)
 {
 	Round round;
-	uint64 done;
+	uint64 earlier;
 
 	if (rw.node != NULL)
 		node_want_leases(rw.node, read_index_leases_wanted());
-	while (read_index_begin(&round, &done))
-		for (int i = 0; i < READ_INDEX_ROUNDS_MAX; i++)
-			if (active_rounds[i].round.last == 0)
-			{
-				active_rounds[i].round = round;
-				begin_round(&active_rounds[i], done);
-				break;
-			}
+	while (read_index_begin(&round, &earlier))
+		begin_round(&round, earlier);
 	if (rw.node != NULL)
 		confirm_deferred_reads();
 }
 
 void requests_read_done(void *ctx, NdGroupId group, uint64_t token, NdStatus status, uint64_t index)
 {
+	dlist_iter iter;
+
 	if ((token & CONFIRM_TOKEN) != 0 && status == ND_OK)
 		read_index_confirm_end(group, token & ~CONFIRM_TOKEN);
-	for (int i = 0; i < READ_INDEX_ROUNDS_MAX; i++)
+	dlist_foreach(iter, &active_rounds)
 	{
-		ActiveRound *u = &active_rounds[i];
+		ActiveRound *u = dlist_container(ActiveRound, node, iter.cur);
 
 		if (u->round.last != token)
 			continue;
 		if (status != ND_OK)
-			u->failed = true;
+			read_index_group_failed(&u->round, group);
 		else
 			read_index_result(&u->round, group, index);
 		group_done(u);
@@ -138,6 +143,7 @@ void reads_lease(void *ctx, NdGroupId group, NodeLease lease)
 static ReadIndexRequest start_request;
 static uint32 start_groups = 0; /* number of groups requested; 0: no request */
 static bool start_known = false;
+static uint64 start_changes = 0; /* replicas_change_count() at the request */
 
 /* Include group 0, which a session's request for all groups leaves out, but no remote group. */
 static void request_all_groups(uint32 n)
@@ -150,6 +156,7 @@ static void request_all_groups(uint32 n)
 	read_index_ask(&start_request, n, false, all);
 	bms_free(all);
 	start_groups = n;
+	start_changes = replicas_change_count();
 }
 
 /* Whether the read indexes that were requested after this start have arrived. */
@@ -159,7 +166,8 @@ static bool fetch_start_indexes(uint32 n)
 	uint32 ends;
 	ReadIndexState state;
 
-	if (start_groups < n)
+	/* A group that has become remote meanwhile need not answer. */
+	if (start_groups < n || start_changes != replicas_change_count())
 		request_all_groups(n);
 	state = read_index_poll(&start_request, n, indexes, &ends);
 	if (state == READ_INDEX_FAILED)

@@ -50,6 +50,7 @@
 #include "tcop/pquery.h"
 #include "tcop/utility.h"
 #include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
@@ -86,7 +87,10 @@ typedef enum Reads
 	READS_DISTRIBUTED
 } Reads;
 
-/* A plain INSERT reads nothing of its target; ON CONFLICT does. */
+/*
+ * A plain INSERT reads nothing of its target; ON CONFLICT does. The partitions that it searches are
+ * known only when its rows are routed, so it waits for them then (read_before_index_scan()).
+ */
 static bool
 only_inserted_into(PlannedStmt *plan, int rti)
 {
@@ -105,11 +109,9 @@ is_replicated_matview(const RangeTblEntry *rte)
 	return rte->relkind == RELKIND_MATVIEW && nodedb_pg_class(rte->relid, &form) && form.relam == nodedb_am_oid();
 }
 
-/*
- * And the data groups that it reads from. The range table has all partitions that the plan reads; which of them an INSERT with ON CONFLICT comes to shows only when it runs.
- */
+/* And the data groups that it reads from, apart from those of the partitions that are not in `scanned`, unless that is NULL. */
 static Reads
-plan_reads(PlannedStmt *plan, ReadGroups *groups)
+tables_read(PlannedStmt *plan, const Bitmapset *scanned, ReadGroups *groups)
 {
 	Reads		reads = READS_NOTHING;
 	ListCell   *lc;
@@ -118,6 +120,7 @@ plan_reads(PlannedStmt *plan, ReadGroups *groups)
 	foreach(lc, plan->rtable)
 	{
 		RangeTblEntry *rte = lfirst_node(RangeTblEntry, lc);
+		int			rti = foreach_current_index(lc) + 1;
 
 		if (rte->rtekind != RTE_RELATION)
 			continue;
@@ -128,19 +131,30 @@ plan_reads(PlannedStmt *plan, ReadGroups *groups)
 			reads = READS_DISTRIBUTED;
 			groups->some = bms_add_member(groups->some, PLACEMENT_DEFAULT);
 		}
-		if (rte->relid >= FirstNormalObjectId && !only_inserted_into(plan, foreach_current_index(lc) + 1) &&
+		if (rte->relid >= FirstNormalObjectId && !only_inserted_into(plan, rti) &&
 			(rte->relkind == RELKIND_PARTITIONED_TABLE || (rte->relkind == RELKIND_RELATION && nodedb_relid_is_distributed(rte->relid))))
 		{
 			reads = READS_DISTRIBUTED;
-			if (rte->relkind == RELKIND_RELATION && !groups->all)
-				groups->some = bms_add_member(groups->some, (int) writeset_group(rte->relid));
-			else if (list_member_int(plan->resultRelations, foreach_current_index(lc) + 1))
-				groups->all = true;
+			groups->all |= rte->relkind == RELKIND_PARTITIONED_TABLE && read_upsert_in_plan(plan);
 			if (groups->all)
 				return reads;
+			if (rte->relkind == RELKIND_RELATION && (scanned == NULL || bms_is_member(rti, scanned) || !get_rel_relispartition(rte->relid)))
+				groups->some = bms_add_member(groups->some, (int) writeset_group(rte->relid));
 		}
 	}
 	return reads;
+}
+
+bool
+read_plan_groups(QueryDesc *query, ReadGroups *groups)
+{
+	Bitmapset  *scanned;
+
+	if (tables_read(query->plannedstmt, NULL, groups) != READS_DISTRIBUTED)
+		return false;
+	if (!groups->all && bms_membership(groups->some) == BMS_MULTIPLE && (scanned = read_prune_plan(query)) != NULL)
+		(void) tables_read(query->plannedstmt, scanned, groups);
+	return true;
 }
 
 static bool
@@ -293,8 +307,8 @@ concerned(void)
 		session_in_replicated_database() && OidIsValid(nodedb_am_oid());
 }
 
-static bool
-message_has_waited(const ReadGroups *groups)
+bool
+read_has_waited(const ReadGroups *groups)
 {
 	return waited_lxid == pg_lxid(MyProc) && waited_message == GetCurrentStatementStartTimestamp() && read_groups_within(groups, &waited_groups) &&
 		(nodedb_read_consistency != READ_TRANSACTION || read_rounds_cover(groups));
@@ -347,9 +361,9 @@ can_renew_statement(QueryDesc *query)
 static bool
 is_new_enough(QueryDesc *query, const ReadGroups *groups)
 {
-	if (!message_has_waited(groups) || read_snapshot_is_old(query->snapshot))
+	if (!read_has_waited(groups) || read_snapshot_is_old(query->snapshot))
 		return false;
-	read_snapshot_mark(query->snapshot);
+	read_snapshot_mark(query->snapshot, groups);
 	return true;
 }
 
@@ -360,7 +374,7 @@ before_statement(QueryDesc *query, bool must_read)
 	bool		renewable;
 	bool		waited;
 
-	if (is_new_enough(query, &groups) || !read_wanted() || (!must_read && plan_reads(query->plannedstmt, &groups) != READS_DISTRIBUTED) ||
+	if (is_new_enough(query, &groups) || !read_wanted() || (!must_read && !read_plan_groups(query, &groups)) ||
 		is_new_enough(query, &groups))
 		return;
 	renewable = can_renew_statement(query);
@@ -373,7 +387,7 @@ before_statement(QueryDesc *query, bool must_read)
 			return;
 		groups = READ_ALL_GROUPS;	/* one stand-in for all that follows under the outer snapshot */
 	}
-	waited = message_has_waited(&groups) && !read_fences(&groups);
+	waited = read_has_waited(&groups) && !read_fences(&groups);
 	switch (waited ? READ_RENEW : wait_for(&groups, may_let_go(query)))
 	{
 		case READ_IN_THE_WAY:
@@ -391,7 +405,7 @@ before_statement(QueryDesc *query, bool must_read)
 		case READ_SEEN:
 			break;
 	}
-	read_snapshot_mark(query->snapshot);
+	read_snapshot_mark(query->snapshot, &groups);
 	read_mark_waited(&groups);
 }
 
@@ -477,7 +491,7 @@ before_query_of_transaction(QueryDesc *query, bool must_read)
 
 	if (settled_lxid == pg_lxid(MyProc))
 		return;
-	reads = plan_reads(query->plannedstmt, &groups);
+	reads = tables_read(query->plannedstmt, NULL, &groups);
 	if (!must_read && reads != READS_DISTRIBUTED &&
 		(IsTransactionBlock() ? reads == READS_NOTHING : !changes_may_read(query->plannedstmt) && (!IsolationIsSerializable() || is_last_statement())))
 		return;
@@ -522,7 +536,7 @@ must_wait_again(bool renewable)
 
 	if (!concerned())
 		return false;
-	return IsolationUsesXactSnapshot() ? settled_lxid != pg_lxid(MyProc) : renewable && !message_has_waited(&all) && read_wanted();
+	return IsolationUsesXactSnapshot() ? settled_lxid != pg_lxid(MyProc) : renewable && !read_has_waited(&all) && read_wanted();
 }
 
 static void
@@ -532,6 +546,7 @@ start_plan(QueryDesc *query, int eflags)
 		prev_executor_start(query, eflags);
 	else
 		standard_ExecutorStart(query, eflags);
+	read_upsert_started(query);
 }
 
 static void
@@ -570,14 +585,14 @@ run_after_wait(QueryDesc *query, DestReceiver *dest)
 	ReadGroups	groups;
 	QueryDesc  *again;
 
-	(void) plan_reads(query->plannedstmt, &groups);
+	(void) read_plan_groups(query, &groups);
 	(void) wait_for(&groups, false);
 	PushActiveSnapshot(GetTransactionSnapshot());
 	(void) commit_fence_leave();
 	read_mark_waited(&groups);
 	again = CreateQueryDesc(query->plannedstmt, query->sourceText, GetActiveSnapshot(), InvalidSnapshot, dest, query->params, query->queryEnv, 0);
 	read_snapshot_keep(again->snapshot);
-	read_snapshot_mark(again->snapshot);
+	read_snapshot_mark(again->snapshot, &groups);
 	start_plan(again, 0);
 	run_plan(again);
 	standard_ExecutorFinish(again);
@@ -633,7 +648,7 @@ repeat_foreign_key_check(QueryDesc *query)
 	ReadGroups	groups;
 
 	if (query->estate->es_processed != 0 || !is_foreign_key_check(query) || IsolationUsesXactSnapshot() || !concerned() || !read_wanted() ||
-		plan_reads(query->plannedstmt, &groups) != READS_DISTRIBUTED)
+		!read_plan_groups(query, &groups))
 		return;
 	read_rounds_expire_earlier();
 	if (read_rounds_cover(&groups))
@@ -656,7 +671,7 @@ insert_failed(MemoryContext context)
 		return;
 	one = (ReadGroups) {.some = bms_make_singleton((int) group)};
 	read_rounds_expire_earlier();
-	if (!message_has_waited(&one))
+	if (!read_has_waited(&one))
 		read_duplicate_confirm(group);
 }
 
@@ -774,7 +789,7 @@ read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 		ReadGroups	groups;
 
 		/* No executor there: the table is scanned under the portal's snapshot. Everything else waits in ExecutorStart. */
-		if (!IsA(statement, CopyStmt) || !read_wanted() || !copies_distributed((CopyStmt *) statement, &groups) || message_has_waited(&groups))
+		if (!IsA(statement, CopyStmt) || !read_wanted() || !copies_distributed((CopyStmt *) statement, &groups) || read_has_waited(&groups))
 			return;
 		if (read_wait(&groups, false) == READ_RENEW)
 		{

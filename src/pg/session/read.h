@@ -17,6 +17,8 @@ extern void read_take_first_snapshot(void);
 /* The utility hook calls it. Whoever has called it earlier for the statement does no harm. */
 extern void read_before_utility(PlannedStmt *plan, ProcessUtilityContext context);
 extern void read_before_executor(QueryDesc *query);
+/* Call this before an index of a table is searched. ON CONFLICT waits here for the shard's group. */
+extern void read_before_index_scan(Relation rel);
 /* After a commit: sample the watermarks, so that a later read at or below them needs no new snapshot. */
 extern void read_end_of_transaction(void);
 /* Wait until this node has the data groups that were there at the call: read_groups() counts them. 57P03 without a majority, whatever nodedb.read_consistency says. */

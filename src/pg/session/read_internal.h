@@ -123,6 +123,23 @@ extern ReadWait read_fence(bool lets_go);
 /* This transaction has waited for these groups: nothing in the same client message waits for them again. */
 extern void read_mark_waited(const ReadGroups *groups);
 
+/* Whether this client message has waited for these groups. */
+extern bool read_has_waited(const ReadGroups *groups);
+/* Whether the plan reads replicated tables, and of which groups. Pruned partitions do not count. */
+extern bool read_plan_groups(QueryDesc *query, ReadGroups *groups);
+
+/* ---- read_prune.c ---- */
+
+/* The range table indexes that a plan uses after its initial pruning, or NULL if it has no pruning. */
+extern Bitmapset *read_prune_plan(const QueryDesc *query);
+
+/* ---- read_upsert.c ---- */
+
+/* Whether any part of the plan is an INSERT with ON CONFLICT. */
+extern bool read_upsert_in_plan(const PlannedStmt *plan);
+/* Call this when a plan has been started. */
+extern void read_upsert_started(QueryDesc *query);
+
 /* ---- read_change.c ---- */
 
 /* READ COMMITTED: may this statement, which reads, run without waiting? must_read: it calls functions that do. */
@@ -170,8 +187,11 @@ extern void read_again(QueryDesc *query);
 extern bool read_can_renew_statement(QueryDesc *query, Portal utility, uint32 harmless);
 /* Exchange it for one taken now; only after read_can_renew_statement(). */
 extern void read_renew_statement(QueryDesc *query);
-/* READ COMMITTED: this snapshot shows what a strong read of its statement has to see; nothing nested under it waits, whatever message it runs in. */
-extern void read_snapshot_mark(Snapshot s);
+/*
+ * READ COMMITTED: this snapshot shows what a strong read of these groups has to see. If they are all
+ * groups, nothing nested under it waits, whatever message it runs in.
+ */
+extern void read_snapshot_mark(Snapshot s, const ReadGroups *groups);
 extern bool read_snapshot_is_marked(Snapshot s);
 /* The statement under this one has waited: of the rest of the client message, what is older does not show enough. */
 extern void read_snapshot_keep(Snapshot s);

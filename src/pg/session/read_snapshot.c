@@ -59,9 +59,10 @@ read_renew_statement(QueryDesc *query)
 #define HAS_WAITED 0x6e647265
 
 void
-read_snapshot_mark(Snapshot s)
+read_snapshot_mark(Snapshot s, const ReadGroups *groups)
 {
-	s->speculativeToken = HAS_WAITED;
+	if (groups->all)
+		s->speculativeToken = HAS_WAITED;
 }
 
 bool
@@ -101,6 +102,8 @@ read_snapshot_keep(Snapshot s)
 	copy->regd_count = 0;
 	copy->active_count = 0;
 	copy->copied = false;		/* whoever registers it gets a copy */
+	if (kept.snapshot != NULL && kept.lxid == pg_lxid(MyProc))
+		pfree(kept.snapshot);
 	kept.snapshot = copy;
 	kept.message = GetCurrentStatementStartTimestamp();
 	kept.lxid = pg_lxid(MyProc);

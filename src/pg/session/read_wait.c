@@ -212,15 +212,18 @@ ms_left(TimestampTz end)
 	return TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 }
 
+/* `group` is the first one that has not answered, or -1. */
 static void
-raise_no_majority(void)
+raise_no_majority(int group)
 {
+	const char *nodes = group < 0 ? "the cluster's nodes" : psprintf("the nodes of group %d", group);
+
 	ereport(ERROR,
 			(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 			 errmsg("could not confirm within %d ms that this node's data is up to date", timeout_ms),
 			 nodedb_read_consistency == READ_BOUNDED
-			 ? errdetail("The data may be older than nodedb.max_staleness (%d ms), and no majority of the cluster's nodes has answered.", nodedb_max_staleness)
-			 : errdetail("No majority of the cluster's nodes has answered."),
+			 ? errdetail("The data may be older than nodedb.max_staleness (%d ms), and no majority of %s has answered.", nodedb_max_staleness, nodes)
+			 : errdetail("No majority of %s has answered.", nodes),
 			 errhint("Wait, use another node, or set nodedb.read_consistency to \"local\" to read an older state.")));
 }
 
@@ -244,7 +247,7 @@ confirm(const ReadGroups *groups, uint32 n, const ReadIndexRequest *asked, Times
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
 		if (left <= 0)
-			raise_no_majority();
+			raise_no_majority(read_index_unanswered(&request, n));
 		/* It failed before our own deadline, or the worker that had it is gone: again, but only after a sleep. */
 		if (!read_index_sleep(&request, ends, (int) Min(left, READ_POLL_MS)) && state == READ_INDEX_FAILED)
 			read_index_ask(&request, n, groups->all, groups->some);

@@ -9,8 +9,8 @@
  * 3. A lease is read as a whole, and the clock is read after it. Combining the commit index of an
  *    earlier lease with the expiry of a later one could miss the commits of a leader in between.
  * 4. The freshness that a round establishes counts from before its request was sent.
- * 5. Rounds may finish in a different order than they began. A later round answers the requests of
- *    earlier ones, which then have no sessions left to wake.
+ * 5. Rounds may finish in a different order than they began. A group's answer in a later round
+ *    also counts for the requests of earlier ones.
  * 6. A node leads a term without interruption. So if it leads the same term at a deferred read and at
  *    the end of a round that began later, a quorum was still in that term after the read.
  */
@@ -58,8 +58,8 @@ typedef struct Rounds
 {
 	uint64 requested; /* number of the newest request */
 	uint64 started;	  /* requests up to here have their round */
-	uint64 done;	  /* ... are answered */
-	uint64 failed;	  /* ... have failed, if they are not answered */
+	uint64 done;	  /* ... are answered, if they include no group */
+	uint64 failed;	  /* ... have failed in all groups that have not answered them */
 	uint64 began_us;  /* the newest round */
 	uint32 newest;	  /* its number */
 	uint64 apart_us;  /* least time between the beginnings of overlapping rounds */
@@ -72,6 +72,8 @@ typedef struct Rounds
 	struct
 	{
 		uint64 wanted; /* the newest request that asks for this group */
+		uint64 done;   /* the group has answered the requests up to here */
+		uint64 failed; /* ... or else has failed to */
 		uint64 index;
 		NodeLease lease;
 		Freshness freshness;
@@ -112,12 +114,16 @@ static bool is_selected(NdGroupId group, bool all, const Bitmapset *some)
 	return all ? group != ND_GROUP_META : bms_is_member((int) group, some);
 }
 
+static bool is_requested(const ReadIndexRequest *r, NdGroupId group)
+{
+	return (r->groups[group / 64] >> (group % 64)) & 1;
+}
+
 /* Is it time for the next round? */
 static bool round_is_due(uint64 now)
 {
 	return rounds->requested > rounds->started &&
-		   (rounds->under_way == 0 || (rounds->under_way < READ_INDEX_ROUNDS_MAX &&
-									   now >= rounds->began_us + rounds->apart_us));
+		   (rounds->under_way == 0 || now >= rounds->began_us + rounds->apart_us);
 }
 
 /* ---- sessions ---- */
@@ -132,11 +138,15 @@ void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *so
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
 						errmsg("nodedb's raft worker is not running")));
 	r->worker = nodedb_shared->raft_pid;
+	memset(r->groups, 0, sizeof(r->groups));
+	for (NdGroupId g = 0; g < n; g++)
+		if (is_selected(g, all, some))
+			r->groups[g / 64] |= UINT64_C(1) << (g % 64);
 	lock();
 	r->number = ++rounds->requested;
 	r->round = rounds->newest + 1;
 	for (NdGroupId g = 0; g < n; g++)
-		if (is_selected(g, all, some))
+		if (is_requested(r, g))
 			rounds->groups[g].wanted = r->number;
 	first = r->number == rounds->started + 1;
 	call = first && round_is_due(now);
@@ -148,20 +158,43 @@ void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *so
 
 ReadIndexState read_index_poll(const ReadIndexRequest *r, uint32 n, uint64 *indexes, uint32 *ends)
 {
-	ReadIndexState state = READ_INDEX_RUNNING;
+	bool any = false;
+	bool done = true;
+	bool failed;
 
 	lock();
 	*ends = rounds->ends;
-	if (rounds->done >= r->number)
+	failed = rounds->failed >= r->number || r->worker != nodedb_shared->raft_pid;
+	for (NdGroupId g = 0; g < n; g++)
 	{
-		for (NdGroupId g = 0; g < n; g++)
-			indexes[g] = rounds->groups[g].index;
-		state = READ_INDEX_DONE;
+		any |= is_requested(r, g);
+		if (is_requested(r, g) && rounds->groups[g].done < r->number)
+		{
+			done = false;
+			failed |= rounds->groups[g].failed >= r->number;
+		}
 	}
-	else if (rounds->failed >= r->number || r->worker != nodedb_shared->raft_pid)
-		state = READ_INDEX_FAILED;
+	/* A starting node has no groups yet, which must not make its reads succeed. */
+	if (!any)
+		done = rounds->done >= r->number;
+	for (NdGroupId g = 0; done && g < n; g++)
+		indexes[g] = rounds->groups[g].index;
 	unlock();
-	return state;
+	if (done)
+		return READ_INDEX_DONE;
+	return failed ? READ_INDEX_FAILED : READ_INDEX_RUNNING;
+}
+
+int read_index_unanswered(const ReadIndexRequest *r, uint32 n)
+{
+	int group = -1;
+
+	lock();
+	for (NdGroupId g = 0; g < n && group < 0; g++)
+		if (is_requested(r, g) && rounds->groups[g].done < r->number)
+			group = (int) g;
+	unlock();
+	return group;
 }
 
 static uint32 bit_of(uint32 round)
@@ -226,7 +259,7 @@ static bool is_asked_for(uint32 n, bool all, const Bitmapset *some)
 {
 	for (NdGroupId g = 0; g < n; g++)
 		if (is_selected(g, all, some) &&
-			rounds->groups[g].wanted <= Max(rounds->done, rounds->failed))
+			rounds->groups[g].wanted <= Max(rounds->groups[g].done, Max(rounds->groups[g].failed, rounds->failed)))
 			return false;
 	return true;
 }
@@ -391,12 +424,13 @@ void read_index_confirm_end(NdGroupId group, uint64 moment)
 	unlock();
 }
 
-bool read_index_begin(Round *r, uint64 *done)
+bool read_index_begin(Round *r, uint64 *earlier)
 {
 	uint64 now = monotonic_us();
 	bool begins;
 
 	lock();
+	*earlier = rounds->started;
 	begins = round_is_due(now);
 	if (begins)
 	{
@@ -409,17 +443,16 @@ bool read_index_begin(Round *r, uint64 *done)
 		rounds->began_us = now;
 		rounds->under_way++;
 	}
-	*done = rounds->done;
 	unlock();
 	return begins;
 }
 
-bool read_index_wants(NdGroupId group, uint64 done)
+bool read_index_wants(NdGroupId group, uint64 earlier)
 {
 	bool wants;
 
 	lock();
-	wants = rounds->groups[group].wanted > done;
+	wants = rounds->groups[group].wanted > earlier;
 	unlock();
 	return wants;
 }
@@ -428,26 +461,22 @@ void read_index_result(const Round *r, NdGroupId group, uint64 index)
 {
 	lock();
 	rounds->groups[group].index = Max(rounds->groups[group].index, index);
+	rounds->groups[group].done = Max(rounds->groups[group].done, r->last);
 	freshness_round(&rounds->groups[group].freshness, index, r->since_us, nodedb_watermark(group));
 	unlock();
 	read_index_confirm_end(group, r->moment);
 }
 
-/* Return the futex bits of the rounds up to this one whose sessions have not been woken yet. */
-static uint32 bits_to_wake(uint32 number)
+void read_index_group_failed(const Round *r, NdGroupId group)
 {
-	static uint32 woken = 0;
-	uint32 bits = 0;
-
-	while ((int32) (number - woken) > 0)
-		bits |= bit_of(++woken);
-	return bits;
+	lock();
+	rounds->groups[group].failed = Max(rounds->groups[group].failed, r->last);
+	unlock();
 }
 
 void read_index_end(const Round *r, bool failed)
 {
-	uint64 apart_us = (lease_clock_us() - r->since_us) / (READ_INDEX_ROUNDS_MAX * 3 / 4);
-	uint32 bits;
+	uint64 apart_us = (lease_clock_us() - r->since_us) / READ_INDEX_OVERLAP;
 
 	lock();
 	if (failed)
@@ -460,8 +489,7 @@ void read_index_end(const Round *r, bool failed)
 	rounds->under_way--;
 	rounds->ends++;
 	unlock();
-	/* Sessions whose round has failed are not woken. They retry after their timeout. */
-	bits = failed ? 0 : bits_to_wake(r->number);
-	if (bits != 0)
-		(void) syscall(SYS_futex, &rounds->ends, FUTEX_WAKE_BITSET, INT_MAX, NULL, NULL, bits);
+	/* A session that shares its round with a slow group finds its answers after its timeout. */
+	if (!failed)
+		(void) syscall(SYS_futex, &rounds->ends, FUTEX_WAKE_BITSET, INT_MAX, NULL, NULL, bit_of(r->number));
 }

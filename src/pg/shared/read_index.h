@@ -2,13 +2,13 @@
  * read_index.h: ReadIndex rounds that sessions share.
  *
  * Each request gets a number. A new round serves all requests that were made before it began. A
- * request never joins a running round, whose read index may be older than the request. The end of a
- * round answers all requests up to its last one.
+ * request never joins a running round, whose read index may be older than the request. Each group
+ * answers for itself, so a group without a majority delays only the requests that include it.
  *
  * A round costs three raft worker wakeups, whether it serves one session or twenty. So normally one
  * round runs at a time, and sessions that arrive meanwhile share the next, which begins when it
  * ends. Rounds overlap only if one takes longer than READ_INDEX_APART_US, as with distant nodes.
- * Slow rounds are spaced further apart, so that a burst does not use up READ_INDEX_ROUNDS_MAX.
+ * Slow rounds are spaced further apart, so that about READ_INDEX_OVERLAP of them run at a time.
  *
  * The first requester of a round wakes the raft worker: immediately if no round is running, and
  * otherwise after READ_INDEX_APART_US. Any session whose sleep times out also wakes it, so the first
@@ -22,7 +22,7 @@
 #include "node/node.h"
 #include "nodes/bitmapset.h"
 
-#define READ_INDEX_ROUNDS_MAX 16 /* at the same time */
+#define READ_INDEX_OVERLAP 12
 #define READ_INDEX_APART_US 400
 
 extern Size read_index_shmem_size(void);
@@ -36,6 +36,7 @@ typedef struct ReadIndexRequest
 	uint32 round;	/* the round that will serve it */
 	uint64 call_us; /* when to wake the raft worker if the round has not begun; 0: others do */
 	int worker;		/* the raft worker's PID */
+	uint64 groups[ENTRY_GROUPS_MAX / 64 + 1]; /* one bit for each requested group */
 } ReadIndexRequest;
 
 /*
@@ -57,6 +58,9 @@ typedef enum ReadIndexState
  */
 extern ReadIndexState read_index_poll(const ReadIndexRequest *r, uint32 n, uint64 *indexes,
 									  uint32 *ends);
+
+/* The first requested group that has not answered, or -1. */
+extern int read_index_unanswered(const ReadIndexRequest *r, uint32 n);
 
 /* Sleep until the round ends or a signal arrives. Returns false on timeout. */
 extern bool read_index_sleep(ReadIndexRequest *r, uint32 ends, int ms);
@@ -118,11 +122,13 @@ typedef struct Round
 	uint64 since_us; /* when it began, by lease_clock_us() */
 } Round;
 
-/* Begin a round if one is due, and return true. Requests up to *done are already answered. */
-extern bool read_index_begin(Round *r, uint64 *done);
-/* Whether a request after `done` includes this group. */
-extern bool read_index_wants(NdGroupId group, uint64 done);
+/* Begin a round if one is due, and return true. Requests up to *earlier belong to other rounds. */
+extern bool read_index_begin(Round *r, uint64 *earlier);
+/* Whether a request after `earlier` includes this group. */
+extern bool read_index_wants(NdGroupId group, uint64 earlier);
 extern void read_index_result(const Round *r, NdGroupId group, uint64 index);
+extern void read_index_group_failed(const Round *r, NdGroupId group);
+/* Every group has answered or failed. `failed`: this node cannot confirm any read. */
 extern void read_index_end(const Round *r, bool failed);
 /* Whether any group may have had a deferred read since the previous call. */
 extern bool read_index_take_deferred(void);
