@@ -1,27 +1,190 @@
 /*
- * view.c: turns the output of remote_view_encode() into a snapshot of this node (view.h).
+ * view.c: keeps a branch's snapshots for the views of its coordinator (view.h).
+ *
+ * A snapshot is dropped at the first request that no longer lists its view. The tuple IDs that were
+ * read under it stay valid, because serve.c holds back VACUUM for the whole transaction.
+ *
+ * Invariant: a snapshot shows only groups that were ready here before it was taken, and have stayed
+ * so.
  */
 #include "branch/view.h"
 
-#include "session/read.h"
+#include "remote/view.h"
+#include "replicas.h"
+#include "session/read_internal.h"
+#include "shmem.h"
 
 #include "libpq/pqformat.h"
+#include "utils/memutils.h"
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
 
-static Snapshot oldest; /* keeps all tuple IDs of the transaction valid */
-
-Snapshot branch_view_decode(StringInfo request, NdGroupId group)
+typedef struct KeptSnapshot
 {
-	(void) pq_getmsgbyte(request);
-	read_know(group);
-	if (oldest == NULL)
-		oldest = RegisterSnapshotOnOwner(GetTransactionSnapshot(), TopTransactionResourceOwner);
-	return GetLatestSnapshot();
-}
+	uint32 view_id;
+	uint64 change_count; /* replicas_change_count() before it was taken */
+	Bitmapset *groups;
+	Snapshot snapshot;
+	ClusterSnapshot *cluster; /* or NULL */
+} KeptSnapshot;
+
+/* In TopTransactionContext. The snapshots are registered with TopTransactionResourceOwner. */
+static List *kept_snapshots;
 
 void branch_view_forget(void)
 {
-	UnregisterSnapshotFromOwner(oldest, TopTransactionResourceOwner);
-	oldest = NULL;
+	kept_snapshots = NIL;
+}
+
+/* Read the list of the views in use, and drop the snapshots of all others. */
+static void drop_unused(StringInfo request)
+{
+	List *in_use = NIL;
+	ListCell *cell;
+
+	for (uint32 count = pq_getmsgint(request, 4); count > 0; count--)
+		in_use = lappend_oid(in_use, pq_getmsgint(request, 4));
+	foreach (cell, kept_snapshots)
+	{
+		KeptSnapshot *kept = lfirst(cell);
+
+		if (list_member_oid(in_use, kept->view_id))
+			continue;
+		kept_snapshots = foreach_delete_current(kept_snapshots, cell);
+		UnregisterSnapshotFromOwner(kept->snapshot, TopTransactionResourceOwner);
+		if (kept->cluster != NULL)
+			cluster_snapshot_release(kept->cluster);
+		bms_free(kept->groups);
+		pfree(kept);
+	}
+	list_free(in_use);
+}
+
+static KeptSnapshot *add_kept(const KeptSnapshot *from)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	KeptSnapshot *kept = palloc(sizeof(*kept));
+
+	*kept = *from;
+	kept->groups = bms_copy(from->groups);
+	kept_snapshots = lappend(kept_snapshots, kept);
+	MemoryContextSwitchTo(caller);
+	return kept;
+}
+
+static KeptSnapshot *find_kept(uint32 view_id, const Bitmapset *groups)
+{
+	ListCell *cell;
+
+	foreach (cell, kept_snapshots)
+	{
+		KeptSnapshot *kept = lfirst(cell);
+
+		if (kept->view_id == view_id && bms_is_subset(groups, kept->groups))
+			return kept;
+	}
+	return NULL;
+}
+
+static KeptSnapshot *take_snapshot(StringInfo request, KeptSnapshot *made, int timeout_ms)
+{
+	ReadMode mode = (ReadMode) pq_getmsgbyte(request);
+	NdNodeId expected_node = pq_getmsgint(request, 4);
+	int staleness_ms = (int) pq_getmsgint(request, 4);
+	uint64 required[ENTRY_GROUPS_MAX + 1];
+	int group = -1;
+
+	made->groups = remote_view_receive_groups(request);
+	while ((group = bms_next_member(made->groups, group)) >= 0)
+	{
+		required[group] = (uint64) pq_getmsgint64(request);
+		if ((uint32) group >= read_groups() || replicas_group_is_remote((NdGroupId) group))
+			made->groups = bms_del_member(made->groups, group);
+	}
+	/* The coordinator knows only what the node that it meant to ask has applied. */
+	if (expected_node != nodedb_shared->self)
+		mode = READ_MODE_ROUND;
+	read_wait_in_mode(made->groups, mode, staleness_ms, timeout_ms);
+	for (group = -1; (group = bms_next_member(made->groups, group)) >= 0;)
+		(void) read_wait_index((NdGroupId) group, required[group], false);
+	made->snapshot = GetLatestSnapshot();
+	if (made->view_id == 0)
+		return made;
+	made->snapshot = RegisterSnapshotOnOwner(made->snapshot, TopTransactionResourceOwner);
+	return add_kept(made);
+}
+
+static KeptSnapshot *materialize(StringInfo request, const Bitmapset *groups, KeptSnapshot *made,
+								 int timeout_ms)
+{
+	int len = (int) pq_getmsgint(request, 4);
+	StringInfoData bytes = {.data = (char *) pq_getmsgbytes(request, len), .len = len};
+	KeptSnapshot *kept = find_kept(made->view_id, groups);
+	MaterializeResult result;
+
+	if (kept != NULL)
+		return kept;
+	made->cluster = cluster_snapshot_decode(&bytes);
+	result = cluster_snapshot_materialize(made->cluster, groups, timeout_ms, &made->snapshot,
+										  &made->groups);
+	if (result != MATERIALIZE_OK)
+		cluster_snapshot_raise(result, (NdGroupId) bms_next_member(groups, -1));
+	return add_kept(made);
+}
+
+static void raise_lost_snapshot(int group)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+			 errmsg("could not serialize access because the snapshot of group %d was lost", group),
+			 errdetail("The node on which the statement began to read the group is no longer "
+					   "serving it."),
+			 errhint("Retry the transaction.")));
+}
+
+static KeptSnapshot decode_view(StringInfo request, const Bitmapset *groups)
+{
+	KeptSnapshot made = {.change_count = replicas_change_count()};
+	KeptSnapshot *kept;
+	ViewKind kind;
+	int timeout_ms;
+	int group = -1;
+
+	drop_unused(request);
+	kind = (ViewKind) pq_getmsgbyte(request);
+	made.view_id = pq_getmsgint(request, 4);
+	timeout_ms = (int) pq_getmsgint(request, 4);
+	if (kind == VIEW_CLUSTER)
+		kept = materialize(request, groups, &made, timeout_ms);
+	else if (kind == VIEW_EXISTING)
+		kept = find_kept(made.view_id, groups);
+	else
+		kept = take_snapshot(request, &made, timeout_ms);
+	if (kept == NULL)
+		raise_lost_snapshot(bms_next_member(groups, -1));
+	while ((group = bms_next_member(groups, group)) >= 0)
+		if (!bms_is_member(group, kept->groups) ||
+			replicas_changed_at((NdGroupId) group) > kept->change_count)
+			read_view_raise_moved((NdGroupId) group);
+	return *kept;
+}
+
+Snapshot branch_view_decode(StringInfo request, NdGroupId group)
+{
+	Bitmapset *one = bms_make_singleton((int) group);
+	Snapshot snapshot = decode_view(request, one).snapshot;
+
+	bms_free(one);
+	return snapshot;
+}
+
+void branch_view_serve(StringInfo request, StringInfo reply)
+{
+	Bitmapset *groups = remote_view_receive_groups(request);
+	const ClusterSnapshot *cluster = decode_view(request, groups).cluster;
+	int group = -1;
+
+	while ((group = bms_next_member(groups, group)) >= 0)
+		pq_sendint64(reply,
+					 cluster != NULL ? cluster_snapshot_index(cluster, (NdGroupId) group) : 0);
 }

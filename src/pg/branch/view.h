@@ -10,11 +10,13 @@
 #include "utils/snapshot.h"
 
 /*
- * Waits as the view requires. The snapshot stays registered for as long as the coordinator may use
- * a tuple ID that was read under it. The caller copies it and sets the command ID.
+ * Waits as the view requires. The result is valid until the next snapshot is taken, so the caller
+ * copies it, and sets the command ID.
  */
 extern Snapshot branch_view_decode(StringInfo request, NdGroupId group);
-/* Unregister all snapshots, before the branch's transaction ends. */
+/* The handler of REMOTE_SERVICE_SNAPSHOT. */
+extern void branch_view_serve(StringInfo request, StringInfo reply);
+/* Forget all snapshots, before the branch's transaction is rolled back. */
 extern void branch_view_forget(void);
 
 #endif

@@ -1,18 +1,53 @@
 /*
- * view.h: tells a branch which snapshot to read under.
+ * view.h: tells a branch which snapshot to read under (session/read_view.h).
  */
 #ifndef NODEDB_REMOTE_VIEW_H
 #define NODEDB_REMOTE_VIEW_H
 
-#include "nodedb.h"
+#include "session/read_view.h"
 
 #include "lib/stringinfo.h"
 #include "utils/snapshot.h"
 
 /*
- * Describe an MVCC snapshot of this backend for a request about `group`. The bytes must mean the
- * same on any replica, or make it raise 40001, because a request can be repeated at another one.
+ * A view is encoded as follows. Numbers are in network order, and a set of groups is a 16-bit count
+ * followed by 16-bit IDs.
+ *
+ *   32 bits each: a count, and that many IDs of views in use
+ *   8 bits: the kind; 32 bits: the view ID; 32 bits: the timeout in ms
+ *   VIEW_CLUSTER: a 32-bit length and the cluster snapshot
+ *   VIEW_EXISTING: nothing
+ *   the others: 8 bits of ReadMode, the expected node, nodedb.max_staleness, a set of groups,
+ *   and for each of these a 64-bit index that the snapshot must include
+ */
+typedef enum ViewKind
+{
+	VIEW_PASSING = 1, /* a new snapshot for this request alone */
+	VIEW_NEW = 2,	  /* a new snapshot, which the branch keeps under the view's ID */
+	VIEW_EXISTING = 3,
+	VIEW_CLUSTER = 4
+} ViewKind;
+
+/*
+ * Describe an MVCC snapshot of this backend for a request about `group`, just before it is sent.
+ * The bytes mean the same on any replica, or make it raise 40001, because a request can be repeated
+ * at another one.
  */
 extern void remote_view_encode(StringInfo request, NdGroupId group, Snapshot snapshot);
+
+/* Whether `node` can show the group under all cluster snapshots that are in use. */
+extern bool remote_view_can_use(NdGroupId group, NdNodeId node);
+
+/*
+ * Make the branches take their snapshots for these groups now instead of at the first scan. For a
+ * cluster snapshot, this also gets the groups' indexes. Local groups are ignored.
+ */
+extern void remote_view_pin(ReadView *view, const Bitmapset *groups);
+
+/* Make the group's place wait as a read would, if that is necessary. */
+extern void remote_view_wait(NdGroupId group, ReadDemand demand);
+
+extern void remote_view_send_groups(StringInfo out, const Bitmapset *groups);
+extern Bitmapset *remote_view_receive_groups(StringInfo in);
 
 #endif

@@ -14,6 +14,7 @@
  * SELECT 1, the plain INSERT of VALUES, and in READ COMMITTED catalogues and local tables wait for nothing; nor do most changes of one row where this node leads
  * its group (read_change.c), and a SELECT of the row that its transaction has just changed (read_own.c).
  * A wait need not include a round if the transaction has taken one (read_rounds.c).
+ * Where groups can be remote, read_partial.c decides first, and uses the rules above for local groups.
  *
  * Hooks: session.c calls read_before_executor(); our own ExecutorStart hook runs inside of it and starts a plan once more when its functions,
  * known only then (OAT_FUNCTION_EXECUTE), turn out to read; the utility hook sees to COPY TO and to REPEATABLE READ.
@@ -24,8 +25,10 @@
 
 #include "commit.h"
 #include "portal.h"
+#include "read_partial.h"
 
 #include "placement.h"
+#include "replicas.h"
 #include "shmem.h"
 #include "util/process_mode.h"
 #include "capture/readset.h"
@@ -135,7 +138,6 @@ tables_read(PlannedStmt *plan, const Bitmapset *scanned, ReadGroups *groups)
 			(rte->relkind == RELKIND_PARTITIONED_TABLE || (rte->relkind == RELKIND_RELATION && nodedb_relid_is_distributed(rte->relid))))
 		{
 			reads = READS_DISTRIBUTED;
-			groups->all |= rte->relkind == RELKIND_PARTITIONED_TABLE && read_upsert_in_plan(plan);
 			if (groups->all)
 				return reads;
 			if (rte->relkind == RELKIND_RELATION && (scanned == NULL || bms_is_member(rti, scanned) || !get_rel_relispartition(rte->relid)))
@@ -315,6 +317,12 @@ read_has_waited(const ReadGroups *groups)
 }
 
 void
+read_forget_waits(void)
+{
+	waited_message = 0;
+}
+
+void
 read_mark_waited(const ReadGroups *groups)
 {
 	MemoryContext old = MemoryContextSwitchTo(TopTransactionContext);
@@ -335,8 +343,8 @@ read_mark_waited(const ReadGroups *groups)
 		settled_lxid = pg_lxid(MyProc);
 }
 
-static void
-raise_old_snapshot(void)
+void
+read_raise_old_snapshot(void)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
@@ -345,14 +353,14 @@ raise_old_snapshot(void)
 			 errhint("Retry the transaction, and read a replicated table in its first statement.")));
 }
 
-static bool
-may_let_go(QueryDesc *query)
+bool
+read_may_let_go(QueryDesc *query)
 {
 	return utility_depth == 0 && read_again_possible(query);
 }
 
-static bool
-can_renew_statement(QueryDesc *query)
+bool
+read_is_renewable(QueryDesc *query)
 {
 	return read_can_renew_statement(query, utility_portal, query->snapshot == nested_snapshot ? nested_registered : 0);
 }
@@ -367,8 +375,8 @@ is_new_enough(QueryDesc *query, const ReadGroups *groups)
 	return true;
 }
 
-static void
-before_statement(QueryDesc *query, bool must_read)
+void
+read_before_statement(QueryDesc *query, bool must_read)
 {
 	ReadGroups	groups = READ_ALL_GROUPS;	/* functions: whatever they look at */
 	bool		renewable;
@@ -377,7 +385,7 @@ before_statement(QueryDesc *query, bool must_read)
 	if (is_new_enough(query, &groups) || !read_wanted() || (!must_read && !read_plan_groups(query, &groups)) ||
 		is_new_enough(query, &groups))
 		return;
-	renewable = can_renew_statement(query);
+	renewable = read_is_renewable(query);
 	if (read_change_is_early(query, must_read || !renewable) || (!must_read && renewable && read_own_suffices(query)))
 		return;
 	if (!renewable)
@@ -388,7 +396,7 @@ before_statement(QueryDesc *query, bool must_read)
 		groups = READ_ALL_GROUPS;	/* one stand-in for all that follows under the outer snapshot */
 	}
 	waited = read_has_waited(&groups) && !read_fences(&groups);
-	switch (waited ? READ_RENEW : wait_for(&groups, may_let_go(query)))
+	switch (waited ? READ_RENEW : wait_for(&groups, read_may_let_go(query)))
 	{
 		case READ_IN_THE_WAY:
 			read_again_later(query);
@@ -416,6 +424,7 @@ settle_transaction(QueryDesc *query)
 	const ReadGroups all = READ_ALL_GROUPS;
 	bool		old = false;	/* older than the setting allows */
 	bool		newer = false;	/* a new one would show more */
+	uint64		changes = replicas_change_count();
 
 	/*
 	 * CREATE_REPLICATION_SLOT ... USE_SNAPSHOT has imported one without a hook: the slot streams all
@@ -427,9 +436,22 @@ settle_transaction(QueryDesc *query)
 		snapshot_imported = true;
 		return;
 	}
+	if (read_view_is_needed() && read_partial_wants_cluster_snapshot())
+	{
+		if (!read_partial_settle(query))
+		{
+			read_again_later(query);
+			return;
+		}
+		if (read_fences(&all))
+			fenced_lxid = pg_lxid(MyProc);
+		snapshot_imported = false;
+		read_mark_waited(&all);
+		return;
+	}
 	if (read_wanted())
 	{
-		bool		lets_go = query != NULL && may_let_go(query);
+		bool		lets_go = query != NULL && read_may_let_go(query);
 		ReadWait	result = wait_for(&all, lets_go);
 
 		if (result == READ_IN_THE_WAY)
@@ -439,6 +461,7 @@ settle_transaction(QueryDesc *query)
 		}
 		old = result == READ_RENEW;
 	}
+	old |= changes != read_view_changes_seen();
 	if (IsolationIsSerializable())
 		newer = read_sample();
 	if (!FirstSnapshotSet)
@@ -451,10 +474,12 @@ settle_transaction(QueryDesc *query)
 		if (read_renew_transaction(query))
 			sampled_lxid = pg_lxid(MyProc);
 		else if (old)
-			raise_old_snapshot();
+			read_raise_old_snapshot();
 	}
 	if (commit_fence_leave())
 		fenced_lxid = pg_lxid(MyProc);
+	if (read_view_is_needed())
+		read_partial_settle_locally(query, changes);
 	snapshot_imported = false;
 	read_mark_waited(&all);
 }
@@ -478,6 +503,8 @@ read_serial_base(NdGroupId group, uint64 *index)
 {
 	if (snapshot_imported && settled_lxid == pg_lxid(MyProc))
 		return false;
+	if (read_view_is_needed() && read_partial_serial_base(group, index))
+		return true;
 	read_prepare();
 	*index = IsolationIsSerializable() && sampled_lxid == pg_lxid(MyProc) ? read_sampled[group] : read_seen[group];
 	return true;
@@ -504,9 +531,15 @@ before_executor(QueryDesc *query, bool must_read)
 	if (query->snapshot == NULL || !IsMVCCSnapshot(query->snapshot))
 		return;
 	if (IsolationUsesXactSnapshot())
+	{
 		before_query_of_transaction(query, must_read);
+		if (settled_lxid == pg_lxid(MyProc) && read_view_is_needed())
+			read_partial_before_query(query, false);
+	}
+	else if (read_view_is_needed())
+		read_partial_before_query(query, must_read);
 	else
-		before_statement(query, must_read);
+		read_before_statement(query, must_read);
 }
 
 void
@@ -526,16 +559,22 @@ object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, void *
 		reader_called = true;
 	/* The transaction that imports a snapshot does not depend on this transaction's commit. */
 	if (access == OAT_FUNCTION_EXECUTE && object == F_PG_EXPORT_SNAPSHOT && concerned())
+	{
 		read_deferred_stop();
+		read_export_expect();
+	}
 }
 
 static bool
-must_wait_again(bool renewable)
+must_wait_again(const QueryDesc *query, bool renewable)
 {
 	const ReadGroups all = READ_ALL_GROUPS;
+	const ReadView *view = read_view_of(query->snapshot);
 
 	if (!concerned())
 		return false;
+	if (!IsolationUsesXactSnapshot() && read_view_is_needed())
+		return renewable && (view == NULL || !view->all_groups);
 	return IsolationUsesXactSnapshot() ? settled_lxid != pg_lxid(MyProc) : renewable && !read_has_waited(&all) && read_wanted();
 }
 
@@ -546,6 +585,7 @@ start_plan(QueryDesc *query, int eflags)
 		prev_executor_start(query, eflags);
 	else
 		standard_ExecutorStart(query, eflags);
+	read_view_started(query);
 	read_upsert_started(query);
 }
 
@@ -555,13 +595,13 @@ executor_start(QueryDesc *query, int eflags)
 	bool		outer = reader_called;
 	bool		calls;
 	/* Nested under another query's snapshot the functions are not waited for before they read: most never do, and those that do wait themselves. */
-	bool		renewable = query->snapshot != NULL && can_renew_statement(query);
+	bool		renewable = query->snapshot != NULL && read_is_renewable(query);
 
 	reader_called = false;
 	start_plan(query, eflags);
 	calls = reader_called;
 	reader_called = outer;
-	if (!calls || (eflags & EXEC_FLAG_EXPLAIN_ONLY) || !must_wait_again(renewable))
+	if (!calls || (eflags & EXEC_FLAG_EXPLAIN_ONLY) || !must_wait_again(query, renewable))
 		return;
 	/* Nothing was executed. End it without ExecutorFinish(), which would run data-modifying WITH queries; wait; start again. */
 	if (!(query->estate->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS))
@@ -646,7 +686,10 @@ repeat_foreign_key_check(QueryDesc *query)
 {
 	DestReceiver dest;
 	ReadGroups	groups;
+	const ReadView *view = read_view_of(query->snapshot);
 
+	if (view != NULL && (view->node != 0 || view->cluster != NULL))
+		return;					/* it was a strong read */
 	if (query->estate->es_processed != 0 || !is_foreign_key_check(query) || IsolationUsesXactSnapshot() || !concerned() || !read_wanted() ||
 		!read_plan_groups(query, &groups))
 		return;
@@ -711,18 +754,19 @@ executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 		repeat_foreign_key_check(query);
 	tableam_scan_cover = outer;
 	read_own_ran(query);
+	read_export_after_run(query);
 }
 
 /* ---- utility statements ---- */
 
 static bool
-copies_distributed(CopyStmt *copy, ReadGroups *groups)
+copies_distributed(CopyStmt *copy, LOCKMODE lock, ReadGroups *groups)
 {
 	Oid			relid;
 
 	if (copy->is_from || copy->relation == NULL)
 		return false;			/* COPY (query) goes through the executor */
-	relid = RangeVarGetRelid(copy->relation, NoLock, true);
+	relid = RangeVarGetRelid(copy->relation, lock, true);
 	if (!OidIsValid(relid) || !nodedb_relid_is_distributed(relid))
 		return false;			/* of a materialized view PostgreSQL wants COPY (query) */
 	*groups = (ReadGroups) {.some = bms_make_singleton((int) writeset_group(relid))};
@@ -765,6 +809,14 @@ may_read_later(Node *statement)
 	return IsTransactionBlock() || (IsolationIsSerializable() && GetCommandLogLevel(statement) <= LOGSTMT_MOD);
 }
 
+static bool
+imports_snapshot(Node *statement)
+{
+	VariableSetStmt *set = (VariableSetStmt *) statement;
+
+	return IsA(statement, VariableSetStmt) && set->kind == VAR_SET_MULTI && strcmp(set->name, "TRANSACTION SNAPSHOT") == 0;
+}
+
 void
 read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 {
@@ -772,10 +824,8 @@ read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 
 	if (IsA(statement, VariableSetStmt))
 	{
-		VariableSetStmt *set = (VariableSetStmt *) statement;
-
 		/* An imported snapshot is what the user wants to read under. */
-		if (set->kind == VAR_SET_MULTI && strcmp(set->name, "TRANSACTION SNAPSHOT") == 0)
+		if (imports_snapshot(statement))
 		{
 			settled_lxid = pg_lxid(MyProc);
 			snapshot_imported = true;
@@ -789,12 +839,13 @@ read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 		ReadGroups	groups;
 
 		/* No executor there: the table is scanned under the portal's snapshot. Everything else waits in ExecutorStart. */
-		if (!IsA(statement, CopyStmt) || !read_wanted() || !copies_distributed((CopyStmt *) statement, &groups) || read_has_waited(&groups))
+		if (!IsA(statement, CopyStmt) || !read_wanted() || read_view_is_needed() || !copies_distributed((CopyStmt *) statement, NoLock, &groups) ||
+			read_has_waited(&groups))
 			return;
 		if (read_wait(&groups, false) == READ_RENEW)
 		{
 			if (context != PROCESS_UTILITY_TOPLEVEL)
-				raise_old_snapshot();
+				read_raise_old_snapshot();
 			read_renew_portal(ActivePortal);
 		}
 		read_mark_waited(&groups);
@@ -830,14 +881,42 @@ run_copy(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityCont
 	PG_END_TRY();
 }
 
+/* Returns the view that COPY TO reads under, if it needs one of its own. */
+static ReadView *
+view_for_copy(PlannedStmt *plan)
+{
+	ReadGroups	groups;
+
+	if (!IsA(plan->utilityStmt, CopyStmt) || !concerned() || !read_view_is_needed() || !ActiveSnapshotSet() ||
+		!copies_distributed((CopyStmt *) plan->utilityStmt, AccessShareLock, &groups))
+		return NULL;
+	return read_partial_before_copy(plan, (NdGroupId) bms_singleton_member(groups.some));
+}
+
+static void
+after_utility(Node *statement)
+{
+	if (!IsA(statement, LockStmt) && !imports_snapshot(statement))
+		return;
+	if (!concerned() || !read_view_is_needed())
+		return;
+	if (IsA(statement, LockStmt))
+		read_partial_after_lock((LockStmt *) statement);
+	else
+		read_export_import(strVal(&linitial_node(A_Const, ((VariableSetStmt *) statement)->args)->val));
+}
+
 static void
 utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *environment,
 		DestReceiver *dest, QueryCompletion *completion)
 {
 	Snapshot	outer_snapshot = nested_snapshot;
 	uint32		outer_registered = nested_registered;
+	NodeTag		kind = nodeTag(plan->utilityStmt);
+	ReadView   *copy_view;
 
 	read_before_utility(plan, context);
+	copy_view = view_for_copy(plan);
 	if (context == PROCESS_UTILITY_TOPLEVEL)
 		utility_portal = ActivePortal;
 	/* Never in a STABLE function, which shares its caller's snapshot: PostgreSQL refuses utility statements there. */
@@ -859,6 +938,11 @@ utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityConte
 			utility_portal = NULL;
 	}
 	PG_END_TRY();
+	if (copy_view != NULL)
+		read_view_let_go(copy_view, plan);
+	/* Other statements may have ended the transaction and freed their plan. */
+	if (kind == T_LockStmt || kind == T_VariableSetStmt)
+		after_utility(plan->utilityStmt);
 }
 
 /* An aborted transaction saw nothing that its successor could miss. */
@@ -884,6 +968,8 @@ read_init(void)
 	ProcessUtility_hook = utility;
 	prev_object_access = object_access_hook;
 	object_access_hook = object_access;
+	read_view_init();
+	read_stable_init();
 	read_deferred_init();
 	read_bugs_init();
 }

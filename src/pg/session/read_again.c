@@ -15,6 +15,7 @@
 
 #include "commit.h"
 #include "portal.h"
+#include "read_view.h"
 
 #include "access/tupdesc.h"
 #include "access/xact.h"
@@ -56,7 +57,7 @@ fence(void)
 {
 	const ReadGroups all = READ_ALL_GROUPS;
 
-	if (read_fences(&all))
+	if (read_fences(&all) && !read_view_is_needed())
 		(void) read_fence(false);
 }
 
@@ -92,7 +93,8 @@ read_again(QueryDesc *query)
 	CurrentResourceOwner = p->resowner;
 	MemoryContextSwitchTo(p->portalContext);
 	(void) read_wait(&all, false);
-	read_mark_waited(&all);
+	if (!read_view_is_needed())	/* otherwise ExecutorStart() chooses a view and waits again */
+		read_mark_waited(&all);
 	if (IsolationUsesXactSnapshot())
 		fence();
 	PushActiveSnapshot(GetTransactionSnapshot());

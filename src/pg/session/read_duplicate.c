@@ -12,6 +12,8 @@
 
 #include "read.h"
 #include "capture/writeset.h"
+#include "remote/view.h"
+#include "replicas.h"
 
 #include "access/tableam.h"
 #include "executor/tuptable.h"
@@ -25,6 +27,9 @@ static struct
 {
 	Oid relid;
 	ItemPointerData root; /* the root of its HOT chain */
+	/* In a remote table, the check finds two rows, of which either can be the new one. */
+	ItemPointerData previous_root;
+	bool is_pair;
 } found;
 
 void read_duplicate_forget(void)
@@ -35,6 +40,7 @@ void read_duplicate_forget(void)
 void read_duplicate_found(Relation rel, ItemPointer root)
 {
 	found.relid = RelationGetRelid(rel);
+	found.previous_root = found.root;
 	found.root = *root;
 }
 
@@ -46,13 +52,13 @@ bool read_duplicate_failed(NdGroupId *group)
 		!OidIsValid(found.relid) || nodedb_read_consistency < READ_STRONG)
 		return false;
 	*group = writeset_group(found.relid);
+	found.is_pair = error == ERRCODE_UNIQUE_VIOLATION && replicas_group_is_remote(*group);
 	return true;
 }
 
-static bool found_row_exists(void)
+static bool found_row_exists(ItemPointerData at)
 {
 	Relation rel = RelationIdGetRelation(found.relid);
-	ItemPointerData at = found.root;
 	bool again = false;
 	IndexFetchTableData *fetch;
 	TupleTableSlot *slot;
@@ -74,8 +80,11 @@ void read_duplicate_confirm(NdGroupId group)
 	bool exists;
 
 	LWLockReleaseAll(); /* as abort would, so that the wait blocks no other process */
-	read_know(group);
-	exists = found_row_exists();
+	if (replicas_group_is_remote(group))
+		remote_view_wait(group, (ReadDemand){.level = READ_STRONG});
+	else
+		read_know(group);
+	exists = found_row_exists(found.root) && (!found.is_pair || found_row_exists(found.previous_root));
 	read_duplicate_forget(); /* an outer statement need not check again */
 	if (!exists)
 		ereport(ERROR,

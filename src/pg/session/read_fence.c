@@ -79,3 +79,9 @@ read_fence(bool lets_go)
 		ResetLatch(MyLatch);
 	}
 }
+
+uint64
+read_fence_index(void)
+{
+	return ticket_part(&nodedb_tickets[nodedb_my_slot()->ticket % TICKETS], 0)->index;
+}

@@ -5,6 +5,7 @@
 #define NODEDB_READ_INTERNAL_H
 
 #include "read.h"
+#include "read_order.h"
 #include "shared/read_index.h"
 #include "lib/stringinfo.h"
 #include "utils/portal.h"
@@ -54,6 +55,10 @@ typedef enum ReadWait
  * ereports 57P03: no majority, or not caught up, within nodedb.commit_timeout.
  */
 extern ReadWait read_wait(const ReadGroups *groups, bool lets_go);
+/* Wait for local groups as read_order.c has decided, whatever this process's settings are. */
+extern void read_wait_in_mode(const Bitmapset *groups, ReadMode mode, int staleness_ms, int wait_ms);
+/* Wait until this node has applied the index. Returns false for READ_IN_THE_WAY. */
+extern bool read_wait_index(NdGroupId group, uint64 index, bool lets_go);
 /* Would a read of this group need no round now, for this node has a lease? */
 extern bool read_leased(NdGroupId group);
 /* One read round, and nothing else: that which was asked for; NULL: a new one. */
@@ -72,6 +77,8 @@ pg_noreturn extern void read_raise_in_the_way(void);
 
 /* A round has returned this read index. `is_new`: it was requested just now, not in advance. */
 extern void read_rounds_note(NdGroupId group, uint64 index, bool is_new);
+/* Call read_rounds_expire() if the transaction has waited for a lock since the previous call. */
+extern void read_rounds_notice_lock_waits(void);
 /* Whether the transaction has taken a round for each of these groups that still counts. */
 extern bool read_rounds_cover(const ReadGroups *groups);
 /* Stop counting the rounds of earlier client messages, as read_rounds_expire() does for all. */
@@ -117,6 +124,8 @@ extern bool read_fences(const ReadGroups *groups);
  * at once. Never READ_SEEN.
  */
 extern ReadWait read_fence(bool lets_go);
+/* While this node stands there: the index of the fence in group 1. */
+extern uint64 read_fence_index(void);
 
 /* ---- read.c ---- */
 
@@ -125,6 +134,15 @@ extern void read_mark_waited(const ReadGroups *groups);
 
 /* Whether this client message has waited for these groups. */
 extern bool read_has_waited(const ReadGroups *groups);
+/* Make its next query wait again. */
+extern void read_forget_waits(void);
+/* READ COMMITTED: wait for the query's local groups, or for all if must_read, and renew its snapshot. */
+extern void read_before_statement(QueryDesc *query, bool must_read);
+/* READ COMMITTED: whether no outer query runs under this query's snapshot. */
+extern bool read_is_renewable(QueryDesc *query);
+/* Whether read_again_later() is possible for this query. */
+extern bool read_may_let_go(QueryDesc *query);
+pg_noreturn extern void read_raise_old_snapshot(void);
 /* Whether the plan reads replicated tables, and of which groups. Pruned partitions do not count. */
 extern bool read_plan_groups(QueryDesc *query, ReadGroups *groups);
 
@@ -187,6 +205,22 @@ extern void read_again(QueryDesc *query);
 extern bool read_can_renew_statement(QueryDesc *query, Portal utility, uint32 harmless);
 /* Exchange it for one taken now; only after read_can_renew_statement(). */
 extern void read_renew_statement(QueryDesc *query);
+/* Give the query a copy of `source`, or a new snapshot if that is NULL, at any isolation level. */
+extern void read_replace_snapshot(QueryDesc *query, Snapshot source);
+/* A copy that is not registered. Registering or pushing it makes another copy. */
+extern Snapshot read_snapshot_copy(Snapshot s, MemoryContext memory);
+/* Whether `s` shows a transaction that `other` does not. */
+extern bool read_snapshot_shows_more(Snapshot s, Snapshot other);
+/*
+ * REPEATABLE READ: make the transaction's snapshot and the running statement's copies of it name a
+ * view, and show what `source` shows, unless that is NULL. `source` must outlive them.
+ */
+extern void read_snapshot_install(QueryDesc *query, Snapshot source, uint32 view_id);
+
+/* In speculativeToken, which MVCC snapshots do not use and copies keep. Any other value is a view. */
+#define READ_HAS_WAITED 0x6e647265
+#define READ_NEEDS_ALL_GROUPS 0x6e647266	/* read_stable.c */
+
 /*
  * READ COMMITTED: this snapshot shows what a strong read of these groups has to see. If they are all
  * groups, nothing nested under it waits, whatever message it runs in.
@@ -205,5 +239,7 @@ extern void read_stand_in(QueryDesc *query, bool anew);
 extern bool read_renew_transaction(QueryDesc *query);
 /* READ COMMITTED: the snapshot that a utility statement of this portal scans under. */
 extern void read_renew_portal(Portal portal);
+/* The same for a utility statement that a function may have issued. */
+extern void read_renew_active_snapshot(void);
 
 #endif

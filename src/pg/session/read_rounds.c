@@ -42,6 +42,7 @@ static bool has_rounds(void)
 
 void read_rounds_expire(void)
 {
+	read_order_note_lock();
 	if (!has_rounds() || read_bug == READ_BUG_NO_EXPIRY)
 		return;
 	for (NdGroupId g = 1; g < read_groups(); g++)
@@ -61,7 +62,7 @@ void read_rounds_expire_earlier(void)
  * waitLockMode when a wait begins, never resets it, and reads it only during a wait. After an
  * error, a wait lasts until the abort, so the field must not change while waitLock is set.
  */
-static void notice_lock_waits(void)
+void read_rounds_notice_lock_waits(void)
 {
 	static uint64 noticed_count = 0;
 
@@ -75,7 +76,7 @@ static void notice_lock_waits(void)
 
 void read_rounds_note(NdGroupId group, uint64 index, bool is_new)
 {
-	notice_lock_waits();
+	read_rounds_notice_lock_waits();
 	if (!has_rounds())
 	{
 		taken = MemoryContextAllocZero(TopTransactionContext,
@@ -93,7 +94,7 @@ bool read_rounds_cover(const ReadGroups *groups)
 
 	if (!has_rounds() || (!expires && nodedb_read_consistency != READ_STRONG))
 		return false;
-	notice_lock_waits();
+	read_rounds_notice_lock_waits();
 	for (NdGroupId g = 1; g < read_groups(); g++)
 		if (read_groups_have(groups, g) && (taken[g].index == 0 || (expires && taken[g].expired)))
 			return false;

@@ -34,8 +34,8 @@ read_can_renew_statement(QueryDesc *query, Portal utility, uint32 harmless)
 	return s->regd_count == ours;
 }
 
-void
-read_renew_statement(QueryDesc *query)
+static void
+exchange_statement(QueryDesc *query, Snapshot source)
 {
 	Snapshot	s = query->snapshot;
 	Portal		p = ActivePortal;
@@ -45,30 +45,53 @@ read_renew_statement(QueryDesc *query)
 	PopActiveSnapshot();
 	if (of_portal)
 	{
-		PushActiveSnapshotWithLevel(GetTransactionSnapshot(), p->createLevel);
+		PushActiveSnapshotWithLevel(source != NULL ? source : GetTransactionSnapshot(), p->createLevel);
 		p->portalSnapshot = GetActiveSnapshot();
 	}
 	else
-		PushActiveSnapshot(GetTransactionSnapshot());
+		PushActiveSnapshot(source != NULL ? source : GetTransactionSnapshot());
 	query->snapshot = RegisterSnapshot(GetActiveSnapshot());
 }
 
-/* ---- a newer snapshot for what is nested under one that cannot be exchanged ---- */
+void
+read_renew_statement(QueryDesc *query)
+{
+	exchange_statement(query, NULL);
+}
 
-/* In snapshots of MVCC nobody looks at speculativeToken, and copies keep it. */
-#define HAS_WAITED 0x6e647265
+void
+read_replace_snapshot(QueryDesc *query, Snapshot source)
+{
+	Snapshot	old = query->snapshot;
+	SnapshotData wanted = source != NULL ? *source : *GetLatestSnapshot();
+	Snapshot	copy;
+
+	wanted.copied = false;
+	wanted.curcid = old->curcid;
+	copy = RegisterSnapshot(&wanted);	/* keeps this backend's xmin from passing it */
+	if (!IsolationUsesXactSnapshot() && read_is_renewable(query))
+	{
+		exchange_statement(query, &wanted);
+		UnregisterSnapshot(copy);
+		return;
+	}
+	query->snapshot = copy;
+	UnregisterSnapshot(old);
+}
+
+/* ---- a newer snapshot for what is nested under one that cannot be exchanged ---- */
 
 void
 read_snapshot_mark(Snapshot s, const ReadGroups *groups)
 {
 	if (groups->all)
-		s->speculativeToken = HAS_WAITED;
+		s->speculativeToken = READ_HAS_WAITED;
 }
 
 bool
 read_snapshot_is_marked(Snapshot s)
 {
-	return s->speculativeToken == HAS_WAITED;
+	return s->speculativeToken == READ_HAS_WAITED;
 }
 
 /* The snapshot that the last wait was followed by. Unregistered: whatever is compared with it is older or shows more, and keeps back what both need. */
@@ -85,11 +108,11 @@ is_kept(void)
 	return kept.lxid == pg_lxid(MyProc) && kept.message == GetCurrentStatementStartTimestamp();
 }
 
-void
-read_snapshot_keep(Snapshot s)
+Snapshot
+read_snapshot_copy(Snapshot s, MemoryContext memory)
 {
-	uint32		subxcnt = s->suboverflowed ? 0 : s->subxcnt;
-	Snapshot	copy = MemoryContextAlloc(TopTransactionContext, sizeof(SnapshotData) + (s->xcnt + subxcnt) * sizeof(TransactionId));
+	uint32		subxcnt = s->suboverflowed && !s->takenDuringRecovery ? 0 : s->subxcnt;
+	Snapshot	copy = MemoryContextAlloc(memory, sizeof(SnapshotData) + (s->xcnt + subxcnt) * sizeof(TransactionId));
 
 	*copy = *s;
 	copy->xip = (TransactionId *) (copy + 1);
@@ -102,6 +125,14 @@ read_snapshot_keep(Snapshot s)
 	copy->regd_count = 0;
 	copy->active_count = 0;
 	copy->copied = false;		/* whoever registers it gets a copy */
+	return copy;
+}
+
+void
+read_snapshot_keep(Snapshot s)
+{
+	Snapshot	copy = read_snapshot_copy(s, TopTransactionContext);
+
 	if (kept.snapshot != NULL && kept.lxid == pg_lxid(MyProc))
 		pfree(kept.snapshot);
 	kept.snapshot = copy;
@@ -110,16 +141,20 @@ read_snapshot_keep(Snapshot s)
 }
 
 bool
-read_snapshot_is_old(Snapshot s)
+read_snapshot_shows_more(Snapshot s, Snapshot other)
 {
-	if (read_snapshot_is_marked(s) || !is_kept())
-		return false;
-	if (TransactionIdPrecedes(s->xmax, kept.snapshot->xmax))
+	if (TransactionIdPrecedes(other->xmax, s->xmax))
 		return true;
-	for (uint32 i = 0; i < s->xcnt; i++)
-		if (!XidInMVCCSnapshot(s->xip[i], kept.snapshot))
+	for (uint32 i = 0; i < other->xcnt; i++)
+		if (!XidInMVCCSnapshot(other->xip[i], s))
 			return true;
 	return false;
+}
+
+bool
+read_snapshot_is_old(Snapshot s)
+{
+	return !read_snapshot_is_marked(s) && is_kept() && read_snapshot_shows_more(kept.snapshot, s);
 }
 
 void
@@ -140,6 +175,46 @@ read_renew_portal(Portal portal)
 	PopActiveSnapshot();
 	portal->portalSnapshot = NULL;
 	EnsurePortalSnapshotExists();
+}
+
+void
+read_renew_active_snapshot(void)
+{
+	if (ActivePortal != NULL && ActivePortal->portalSnapshot == GetActiveSnapshot())
+		read_renew_portal(ActivePortal);
+	else
+	{
+		PopActiveSnapshot();
+		PushActiveSnapshot(GetTransactionSnapshot());
+	}
+}
+
+/* xmin stays, because snapmgr.c orders snapshots by it. Nothing below it is running in `source`. */
+static void
+overwrite_snapshot(Snapshot s, Snapshot source, uint32 view_id)
+{
+	s->speculativeToken = view_id;
+	if (source == NULL)
+		return;
+	s->xmax = TransactionIdPrecedes(source->xmax, s->xmin) ? s->xmin : source->xmax;
+	s->xip = source->xip;
+	s->xcnt = source->xcnt;
+	s->subxip = source->subxip;
+	s->subxcnt = source->subxcnt;
+	s->suboverflowed = source->suboverflowed;
+	s->takenDuringRecovery = source->takenDuringRecovery;
+}
+
+void
+read_snapshot_install(QueryDesc *query, Snapshot source, uint32 view_id)
+{
+	overwrite_snapshot(GetTransactionSnapshot(), source, view_id);
+	if (query != NULL)
+		overwrite_snapshot(query->snapshot, source, view_id);
+	if (ActiveSnapshotSet())
+		overwrite_snapshot(GetActiveSnapshot(), source, view_id);
+	if (ActivePortal != NULL && ActivePortal->portalSnapshot != NULL)
+		overwrite_snapshot(ActivePortal->portalSnapshot, source, view_id);
 }
 
 /*

@@ -3,9 +3,13 @@
  *
  * A token is the cluster's id and an index per data group: `7f3a.../1:4711,2:15`. It is an upper bound, so that it may be taken at any time
  * outside of the transaction whose writes it should cover.
+ *
+ * A node does not know the indexes of the groups that it lacks. Its tokens end with `,0:1`, which makes
+ * the next read of each group a strong one.
  */
 #include "read_internal.h"
 
+#include "read_view.h"
 #include "shmem.h"
 
 #include "fmgr.h"
@@ -64,6 +68,8 @@ nodedb_session_token(PG_FUNCTION_ARGS)
 	for (NdGroupId g = 1; g < nodedb_shared->max_groups; g++)
 		if (g < n || read_token[g] > 0)
 			appendStringInfo(&text, "%s%u:" UINT64_FORMAT, g > 1 ? "," : "", g, g < n ? Max(Max(indexes[g], nodedb_watermark(g)), read_token[g]) : read_token[g]);
+	if (read_view_is_needed())
+		appendStringInfoString(&text, ",0:1");
 	PG_RETURN_TEXT_P(cstring_to_text(text.data));
 }
 
@@ -112,12 +118,17 @@ nodedb_use_session_token(PG_FUNCTION_ARGS)
 		uint64		group = number(&at, ':', token);
 		uint64		index = number(&at, ',', token);
 
-		if (group < 1 || group >= n)
+		if (group >= n || (group == 0 && index != 1))
 			raise_malformed(token);
 		indexes[group] = index;
 	}
 	for (NdGroupId g = 1; g < n; g++)
 		read_token[g] = Max(read_token[g], indexes[g]);
+	if (indexes[0] != 0)
+	{
+		read_view_require();
+		read_order_note_token();
+	}
 	read_rounds_expire();
 	PG_RETURN_VOID();
 }

@@ -9,6 +9,9 @@
 #include "read_internal.h"
 
 #include "capture/writeset.h"
+#include "read_partial.h"
+#include "remote/remote.h"
+#include "replicas.h"
 #include "util/process_mode.h"
 
 #include "access/xact.h"
@@ -53,12 +56,18 @@ void read_upsert_started(QueryDesc *query)
 void read_before_index_scan(Relation rel)
 {
 	ReadGroups one = {0};
+	NdGroupId group;
 
 	/* B-tree's uniqueness check comes here with a page locked, after ON CONFLICT's own search. */
 	if (open_upsert_count == 0 || InterruptHoldoffCount > 0 || apply_active ||
 		!nodedb_is_distributed(rel))
 		return;
-	one.some = bms_make_singleton((int) writeset_group(RelationGetRelid(rel)));
+	group = writeset_group(RelationGetRelid(rel));
+	if (read_view_is_needed() && remote_tables_empty == 0)
+		read_partial_before_upsert(group);
+	if (replicas_group_is_remote(group))
+		return;
+	one.some = bms_make_singleton((int) group);
 	if (rel->rd_rel->relispartition && !IsolationUsesXactSnapshot() && read_wanted() &&
 		!read_has_waited(&one))
 	{

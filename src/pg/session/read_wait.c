@@ -23,7 +23,9 @@
 
 #include "membership.h"
 #include "placement.h"
+#include "remote/view.h"
 #include "replicas.h"
+#include "routes.h"
 #include "shared/read_index.h"
 #include "shmem.h"
 #include "slow_commits.h"
@@ -243,9 +245,12 @@ confirm(const ReadGroups *groups, uint32 n, const ReadIndexRequest *asked, Times
 	while ((state = read_index_poll(&request, n, target, &ends)) != READ_INDEX_DONE)
 	{
 		long		left = ms_left(end);
+		int			missing = state == READ_INDEX_FAILED ? read_index_unanswered(&request, n) : -1;
 
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
+		if (missing > 0 && routes_is_unavailable((NdGroupId) missing))
+			routes_raise_unavailable((NdGroupId) missing);
 		if (left <= 0)
 			raise_no_majority(read_index_unanswered(&request, n));
 		/* It failed before our own deadline, or the worker that had it is gone: again, but only after a sleep. */
@@ -374,6 +379,37 @@ read_wait(const ReadGroups *wanted, bool lets_go)
 	return beyond_seen(target) ? READ_RENEW : READ_SEEN;
 }
 
+void
+read_wait_in_mode(const Bitmapset *some, ReadMode mode, int staleness_ms, int wait_ms)
+{
+	const ReadGroups groups = {.some = unconstify(Bitmapset *, some)};
+	TimestampTz end = begin_wait(wait_ms);
+	uint32		n = read_groups();
+	bool		running = pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
+
+	if (mode == READ_MODE_NONE || bms_is_empty(some))
+		return;
+	if (!(running && mode == READ_MODE_LEASED && read_index_leased(n, false, some, target)) &&
+		!(running && mode == READ_MODE_BOUNDED && read_index_fresh(n, false, some, (uint64) staleness_ms * 1000, target)))
+		confirm(&groups, n, NULL, end);
+	for (NdGroupId g = 1; g < n; g++)
+		if (!wait_applied(g, end))
+			read_raise_in_the_way();
+}
+
+bool
+read_wait_index(NdGroupId group, uint64 index, bool lets_go)
+{
+	TimestampTz end = begin_wait(nodedb_commit_timeout);
+
+	target[group] = index;
+	if (wait_applied(group, end))
+		return true;
+	if (!lets_go)
+		read_raise_in_the_way();
+	return false;
+}
+
 /* Returns until when the caller may go on waiting. */
 static TimestampTz
 confirm_one(NdGroupId group, const ReadIndexRequest *asked)
@@ -409,7 +445,12 @@ read_confirm_groups(const ReadGroups *groups)
 void
 read_know(NdGroupId group)
 {
-	if (!replicas_group_is_remote(group) && !wait_applied(group, confirm_one(group, NULL)))
+	if (replicas_group_is_remote(group))
+	{
+		read_order_note_lock();	/* so that no earlier round counts */
+		remote_view_wait(group, (ReadDemand) {.level = READ_STRONG});
+	}
+	else if (!wait_applied(group, confirm_one(group, NULL)))
 		read_raise_in_the_way();
 }
 

@@ -18,6 +18,7 @@
 #include "databases.h"
 #include "greeting.h"
 #include "health.h"
+#include "read_view.h"
 #include "replicas.h"
 #include "serving.h"
 #include "shmem.h"
@@ -255,6 +256,7 @@ client_authentication(Port *port, int status)
 		prev_client_authentication(port, status);
 	if (status != STATUS_OK || nodedb_shared == NULL)
 		return;
+	read_view_session_starts();
 	if (!is_replicated(port))
 	{
 		/* A witness lacks the application's databases, and "does not exist" would not make the client try another host. */

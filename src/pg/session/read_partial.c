@@ -1,0 +1,514 @@
+/*
+ * read_partial.c: chooses a statement's view when groups can be remote (read_view.h).
+ *
+ * In READ COMMITTED, a query that reads
+ * - only local groups waits as in any cluster (read.c);
+ * - groups of one other node leaves the wait and the snapshot to the branch there;
+ * - on several nodes, or through a function that may read anything, takes a cluster snapshot.
+ *
+ * REPEATABLE READ and SERIALIZABLE take a cluster snapshot at their first query. A query that brings
+ * a newer snapshot, as a foreign key's does, is then treated as in READ COMMITTED.
+ *
+ * Invariants:
+ * 1. No query reads a group under a snapshot whose view does not show it (read_view_check()).
+ * 2. If the transaction may have updated or deleted a row on another node, a foreign key's query
+ *    is a strong read that began after the change, at every level. The lock on a parent row makes
+ *    only the parent's node catch up, so another node could still lack a new child.
+ */
+#include "read_partial.h"
+
+#include "read_internal.h"
+
+#include "capture/writeset.h"
+#include "commit.h"
+#include "remote/remote.h"
+#include "remote/view.h"
+#include "replicas.h"
+#include "serving.h"
+#include "shmem.h"
+
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_inherits.h"
+#include "miscadmin.h"
+#include "storage/proc.h"
+#include "tcop/pquery.h"
+#include "utils/resowner.h"
+#include "utils/snapmgr.h"
+
+static ReadView *transaction_view; /* valid only in the transaction transaction_lxid */
+static LocalTransactionId transaction_lxid = InvalidLocalTransactionId;
+
+ReadView *read_partial_transaction_view(void)
+{
+	return transaction_lxid == pg_lxid(MyProc) && IsTransactionState() ? transaction_view : NULL;
+}
+
+void read_partial_set_transaction_view(ReadView *view)
+{
+	view->starter = NULL; /* its hold passes to the transaction */
+	GetTransactionSnapshot()->speculativeToken = view->id;
+	transaction_view = view;
+	transaction_lxid = pg_lxid(MyProc);
+}
+
+/* ---- groups and nodes ---- */
+
+static Bitmapset *local_groups_of(const ReadView *view)
+{
+	Bitmapset *local = NULL;
+
+	for (NdGroupId group = 1; group < view->group_count; group++)
+		if (read_view_includes(view, group) && !replicas_group_is_remote(group) &&
+			(view->cluster == NULL || cluster_snapshot_covers(view->cluster, group)))
+			local = bms_add_member(local, (int) group);
+	return local;
+}
+
+static ReadView *create_view(const void *starter, const ReadGroups *groups, ReadDemand demand)
+{
+	ReadView *view = read_view_create(starter);
+	MemoryContext caller = MemoryContextSwitchTo(view->memory);
+
+	view->all_groups = groups->all;
+	view->groups = bms_copy(groups->some);
+	view->local = local_groups_of(view);
+	view->demand = demand;
+	MemoryContextSwitchTo(caller);
+	return view;
+}
+
+/* The node on which all these groups are read, READ_MANY_NODES, or 0 if there are none. */
+static NdNodeId node_of(const Bitmapset *groups)
+{
+	NdNodeId node = 0;
+	int group = -1;
+
+	/* If possible, places are chosen after a cluster snapshot, among the nodes that have it. */
+	while ((group = bms_next_member(groups, group)) >= 0)
+		if (!replicas_group_is_remote((NdGroupId) group))
+			node = nodedb_shared->self;
+	for (group = -1; (group = bms_next_member(groups, group)) >= 0;)
+	{
+		if (!replicas_group_is_remote((NdGroupId) group))
+			continue;
+		if (node == 0)
+			node = remote_place((NdGroupId) group);
+		else if (node == nodedb_shared->self || node != remote_place((NdGroupId) group))
+			return READ_MANY_NODES;
+	}
+	return node;
+}
+
+static Bitmapset *groups_of_query(QueryDesc *query)
+{
+	ReadGroups groups;
+	int group = -1;
+
+	(void) read_plan_groups(query, &groups);
+	while (remote_tables_empty > 0 && (group = bms_next_member(groups.some, group)) >= 0)
+		if (replicas_group_is_remote((NdGroupId) group))
+			groups.some = bms_del_member(groups.some, group);
+	return groups.some;
+}
+
+/* Whether a query can read under the view that its snapshot already has. */
+static bool suffices(const ReadView *view, Bitmapset *groups, bool must_read)
+{
+	const ReadGroups some = {.some = groups};
+
+	if (view->all_groups || (bms_is_empty(groups) && !must_read))
+		return true;
+	if (must_read || !bms_is_subset(groups, view->groups))
+		return false;
+	/* A statement on local groups may have skipped its wait (read_change.c). */
+	return view->node != 0 || view->cluster != NULL || IsolationUsesXactSnapshot() ||
+		   view->demand.level < READ_STRONG || read_has_waited(&some);
+}
+
+static void check_groups(const ReadView *view, const Bitmapset *groups)
+{
+	int group = -1;
+
+	while ((group = bms_next_member(groups, group)) >= 0)
+		read_view_check(view, (NdGroupId) group);
+}
+
+/* The transaction's snapshot was taken while every node had every group, or was imported. */
+static void check_groups_without_view(const Bitmapset *groups)
+{
+	int group = -1;
+
+	while ((group = bms_next_member(groups, group)) >= 0)
+		if (replicas_group_is_remote((NdGroupId) group) ||
+			replicas_changed_at((NdGroupId) group) > read_view_changes_seen())
+			read_view_raise_moved((NdGroupId) group);
+}
+
+static void check_transaction_groups(const Bitmapset *groups)
+{
+	if (read_partial_transaction_view() != NULL)
+		check_groups(transaction_view, groups);
+	else
+		check_groups_without_view(groups);
+}
+
+/* ---- cluster snapshots ---- */
+
+/* The levels that need no quorum must keep working for local tables on a node that has none. */
+static bool can_take_cluster_snapshot(ReadDemand demand)
+{
+	if (!replicas_are_partial() || remote_tables_empty > 0)
+		return false;
+	return demand.level >= READ_BOUNDED || serving_check().ready;
+}
+
+/* Returns false if a lock of this transaction is in the applier's way, and `lets_go` is set. */
+static bool take_cluster_snapshot(ReadView *view, const Bitmapset *required, bool lets_go)
+{
+	const ReadGroups groups = {.all = view->all_groups, .some = view->groups};
+	Bitmapset *local;
+	int group = -1;
+
+	session_check_doomed();
+	read_order_note_node(READ_MANY_NODES);
+	view->cluster = cluster_snapshot_take(required, view->all_groups, nodedb_commit_timeout);
+	if (read_fences(&groups))
+	{
+		if (read_fence(lets_go) == READ_IN_THE_WAY)
+			return false;
+		cluster_snapshot_move_to_fence(view->cluster, read_fence_index());
+		(void) commit_fence_leave();
+		return true;
+	}
+	local = local_groups_of(view);
+	while ((group = bms_next_member(local, group)) >= 0)
+		if (!read_wait_index((NdGroupId) group,
+							 cluster_snapshot_index(view->cluster, (NdGroupId) group), lets_go))
+			return false;
+	bms_free(local);
+	return true;
+}
+
+/* Set view->snapshot to this node's part of the cluster snapshot, unless it has no groups here. */
+static void materialize_here(ReadView *view)
+{
+	MemoryContext caller = MemoryContextSwitchTo(view->memory);
+	MaterializeResult result;
+	Snapshot snapshot;
+	int group = -1;
+
+	view->local = local_groups_of(view);
+	/* A group that has arrived since fails only the queries that read it. */
+	while ((group = bms_next_member(view->local, group)) >= 0)
+		if (!cluster_snapshot_held_by(view->cluster, (NdGroupId) group, nodedb_shared->self))
+			view->local = bms_del_member(view->local, group);
+	MemoryContextSwitchTo(caller);
+	if (bms_is_empty(view->local))
+		return;
+	result = cluster_snapshot_materialize(view->cluster, view->local, nodedb_commit_timeout,
+										  &snapshot, NULL);
+	if (result != MATERIALIZE_OK)
+		cluster_snapshot_raise(result, (NdGroupId) bms_next_member(view->local, -1));
+	view->snapshot = read_snapshot_copy(snapshot, view->memory);
+	UnregisterSnapshotFromOwner(snapshot, TopTransactionResourceOwner);
+}
+
+/* ---- READ COMMITTED, and queries with a newer snapshot than their transaction's ---- */
+
+/* Triggers that a cascade fires run in the same security context, which is harmless here. */
+static bool is_of_foreign_key(const QueryDesc *query)
+{
+	return InNoForceRLSOperation() && query->dest->mydest == DestSPI;
+}
+
+static bool may_update_or_delete(const PlannedStmt *plan)
+{
+	return plan->hasModifyingCTE ||
+		   (plan->commandType != CMD_SELECT &&
+			(plan->commandType != CMD_INSERT || read_upsert_in_plan(plan)));
+}
+
+static ReadDemand demand_of(const QueryDesc *query, NdNodeId node)
+{
+	ReadDemand demand = {.level = (ReadConsistency) nodedb_read_consistency};
+	bool of_foreign_key = is_of_foreign_key(query);
+
+	/* A newer snapshot than the transaction's must show at least what that one does. */
+	if (IsolationUsesXactSnapshot())
+		demand.level = of_foreign_key ? READ_SESSION : READ_STRONG;
+	/* A stale check could report a violation. On this node it is repeated instead (read.c). */
+	if (of_foreign_key && demand.level == READ_TRANSACTION && node != nodedb_shared->self)
+		demand.level = READ_STRONG;
+	demand.after_changes = of_foreign_key && read_order_changed_elsewhere(node);
+	return demand;
+}
+
+/* A cursor shows the rows as they were when it was opened, however late it is fetched from. */
+static bool opens_cursor(const QueryDesc *query)
+{
+	return ActivePortal != NULL && ActivePortal->status == PORTAL_DEFINED &&
+		   ActivePortal->name[0] != '\0' && query->operation == CMD_SELECT;
+}
+
+/* Wait for local groups if read.c would not. Returns whether it has taken a round. */
+static bool wait_for_order(const ReadView *view)
+{
+	read_order_note_node(nodedb_shared->self);
+	if (!view->demand.after_changes &&
+		(view->demand.level >= READ_STRONG || IsolationUsesXactSnapshot()))
+		return false;
+	if (read_order_choose(view->local, nodedb_shared->self, view->demand) < READ_MODE_LEASED)
+		return false;
+	read_wait_in_mode(view->local, READ_MODE_ROUND, 0, nodedb_commit_timeout);
+	return true;
+}
+
+static void read_here(QueryDesc *query, const ReadView *view)
+{
+	const ReadGroups groups = {.all = view->all_groups, .some = view->groups};
+	bool has_waited = wait_for_order(view);
+
+	/* The snapshot can be older than the table locks, and so than a replica's arrival. */
+	if (has_waited || view->demand.after_changes || read_view_locality_changed() ||
+		(view->demand.level < READ_STRONG && !IsolationUsesXactSnapshot()))
+		read_replace_snapshot(query, NULL);
+	if (IsolationUsesXactSnapshot())
+		return;
+	if (has_waited && !read_fences(&groups))
+	{
+		read_snapshot_keep(query->snapshot);
+		read_mark_waited(&groups);
+	}
+	else
+		read_before_statement(query, view->all_groups);
+}
+
+/* Returns NULL if the query is to be planned again (read_again.c). */
+static ReadView *choose_view(QueryDesc *query, Bitmapset *some, NdNodeId node, bool all)
+{
+	const ReadGroups groups = {.all = all, .some = some};
+	ReadView *view = create_view(query, &groups, demand_of(query, node));
+	bool is_remote = node != 0 && node != nodedb_shared->self;
+
+	if (node == READ_MANY_NODES || (is_remote && (all || read_fences(&groups))) ||
+		(all && can_take_cluster_snapshot(view->demand)))
+	{
+		if (!take_cluster_snapshot(view, some, read_may_let_go(query)))
+		{
+			read_view_let_go(view, query);
+			read_again_later(query);
+			return NULL;
+		}
+		materialize_here(view);
+		if (view->snapshot != NULL)
+			read_replace_snapshot(query, view->snapshot);
+	}
+	else if (is_remote)
+		view->node = node;
+	else if (node != 0 || all)
+		read_here(query, view);
+	return view;
+}
+
+/*
+ * The query runs under the snapshot of an outer one, which did not expect it to read these groups.
+ * All such queries of that statement share one newer snapshot.
+ */
+static ReadView *use_stand_in(QueryDesc *query, ReadView *outer, Bitmapset *groups, NdNodeId node)
+{
+	ReadView *view = outer != NULL ? outer->stand_in : NULL;
+
+	if (view != NULL)
+	{
+		read_replace_snapshot(query, view->snapshot);
+		return view;
+	}
+	/* The query must have a snapshot of its own, because the view's ID is written into it. */
+	read_replace_snapshot(query, NULL);
+	view = choose_view(query, groups, node, true);
+	if (view != NULL && outer != NULL)
+	{
+		if (view->snapshot == NULL)
+			view->snapshot = read_snapshot_copy(query->snapshot, view->memory);
+		outer->stand_in = view;
+		view->hold_count++;
+	}
+	return view;
+}
+
+void read_partial_before_query(QueryDesc *query, bool must_read)
+{
+	ReadView *view = read_view_of(query->snapshot);
+	Bitmapset *groups = groups_of_query(query);
+	bool changes = may_update_or_delete(query->plannedstmt) && !bms_is_empty(groups);
+	bool is_of_function =
+		query->snapshot->speculativeToken == READ_NEEDS_ALL_GROUPS && !bms_is_empty(groups);
+	NdNodeId node = 0;
+
+	must_read |= is_of_function;
+	if (IsolationUsesXactSnapshot() && read_partial_transaction_view() == NULL)
+	{
+		check_groups_without_view(groups);
+		return;
+	}
+	if (view == NULL || !suffices(view, groups, must_read))
+	{
+		bool is_shared = !IsolationUsesXactSnapshot() && !read_is_renewable(query);
+
+		/* An INSERT needs a view only to keep the stand-in of the functions that it calls. */
+		if (bms_is_empty(groups) && !must_read &&
+			(is_shared || query->plannedstmt->resultRelations == NIL))
+			return;
+		node = node_of(groups);
+		/* Its caller may use the snapshot again, without meaning this view. */
+		if (IsolationUsesXactSnapshot())
+			read_replace_snapshot(query, query->snapshot);
+		view = is_shared ? use_stand_in(query, view, groups, node)
+						 : choose_view(query, groups, node, must_read);
+		if (view == NULL)
+			return;
+		query->snapshot->speculativeToken = view->id;
+		if (is_of_function && !is_shared)
+			read_stable_keep(view);
+	}
+	check_groups(view, groups);
+	if (query->crosscheck_snapshot != InvalidSnapshot && IsolationUsesXactSnapshot())
+		check_transaction_groups(groups);
+	if (changes)
+		read_order_note_change(node != 0 ? node : node_of(groups));
+	if (opens_cursor(query))
+		remote_view_pin(view, groups);
+}
+
+void read_partial_before_upsert(NdGroupId group)
+{
+	ReadDemand demand = {.level = (ReadConsistency) nodedb_read_consistency};
+	Bitmapset *one = bms_make_singleton((int) group);
+	ReadView *view = read_partial_transaction_view();
+	NdNodeId node = node_of(one);
+
+	read_order_note_change(node);
+	if (IsolationUsesXactSnapshot())
+	{
+		/* The search must find at least the rows that the transaction's snapshot shows. */
+		check_transaction_groups(one);
+		if (view != NULL)
+			remote_view_pin(view, one);
+	}
+	else if (node == nodedb_shared->self) /* a remote search carries the statement's view */
+	{
+		ReadView here = {.local = one, .demand = demand};
+
+		(void) wait_for_order(&here);
+	}
+	bms_free(one);
+}
+
+/* ---- the snapshot of a transaction ---- */
+
+bool read_partial_wants_cluster_snapshot(void)
+{
+	return can_take_cluster_snapshot((ReadDemand){.level = nodedb_read_consistency});
+}
+
+void read_partial_settle_locally(QueryDesc *query, uint64 change_count)
+{
+	const ReadGroups all = READ_ALL_GROUPS;
+	ReadView *view = create_view(&transaction_view, &all, (ReadDemand){0});
+
+	view->change_count = change_count;
+	read_partial_set_transaction_view(view);
+	read_snapshot_install(query, NULL, view->id);
+}
+
+bool read_partial_settle(QueryDesc *query)
+{
+	const ReadGroups all = READ_ALL_GROUPS;
+	/* First, so that this snapshot's xmin is below every transaction that the new one hides. */
+	bool is_alone = !FirstSnapshotSet || read_renew_transaction(query);
+	Snapshot own = GetTransactionSnapshot();
+	ReadView *view = create_view(&transaction_view, &all, (ReadDemand){0});
+
+	if (!take_cluster_snapshot(view, query != NULL ? groups_of_query(query) : NULL,
+							   query != NULL && read_may_let_go(query)))
+	{
+		read_view_let_go(view, &transaction_view);
+		return false;
+	}
+	materialize_here(view);
+	if (!is_alone && view->snapshot != NULL && read_snapshot_shows_more(view->snapshot, own))
+		read_raise_old_snapshot();
+	read_partial_set_transaction_view(view);
+	read_snapshot_install(query, view->snapshot, view->id);
+	return true;
+}
+
+bool read_partial_serial_base(NdGroupId group, uint64 *index)
+{
+	ReadView *view = read_partial_transaction_view();
+
+	if (view == NULL || view->cluster == NULL)
+	{
+		if (replicas_group_is_remote(group))
+			read_view_raise_moved(group);
+		return false;
+	}
+	read_view_check(view, group);
+	if (cluster_snapshot_index(view->cluster, group) == 0)
+		remote_view_pin(view, bms_make_singleton((int) group));
+	*index = cluster_snapshot_index(view->cluster, group);
+	return true;
+}
+
+/* ---- utility statements ---- */
+
+ReadView *read_partial_before_copy(const void *starter, NdGroupId group)
+{
+	const ReadGroups one = {.some = bms_make_singleton((int) group)};
+	ReadView *view;
+
+	if (IsolationUsesXactSnapshot())
+	{
+		check_transaction_groups(one.some);
+		return NULL;
+	}
+	view = create_view(starter, &one, (ReadDemand){.level = nodedb_read_consistency});
+	if (replicas_group_is_remote(group))
+		view->node = remote_place(group);
+	else
+	{
+		(void) wait_for_order(view);
+		if (read_wanted() && !read_has_waited(&one))
+		{
+			(void) read_wait(&one, false);
+			read_snapshot_keep(GetTransactionSnapshot());
+			read_mark_waited(&one);
+		}
+		read_renew_active_snapshot();
+	}
+	GetActiveSnapshot()->speculativeToken = view->id;
+	return view;
+}
+
+/* pg_dump locks its tables first and reads them much later, when a replica could not go back. */
+void read_partial_after_lock(const LockStmt *lock)
+{
+	ReadView *view = read_partial_transaction_view();
+	Bitmapset *groups = NULL;
+	ListCell *named;
+	ListCell *cell;
+
+	if (view == NULL || view->cluster == NULL)
+		return;
+	foreach (named, lock->relations)
+	{
+		Oid relid = RangeVarGetRelid(lfirst_node(RangeVar, named), NoLock, false);
+
+		foreach (cell, find_all_inheritors(relid, NoLock, NULL))
+			if (nodedb_relid_is_distributed(lfirst_oid(cell)) &&
+				cluster_snapshot_covers(view->cluster, writeset_group(lfirst_oid(cell))))
+				groups = bms_add_member(groups, (int) writeset_group(lfirst_oid(cell)));
+	}
+	remote_view_pin(view, groups);
+}

@@ -1,0 +1,53 @@
+/*
+ * read_partial.h: what read.c does besides when read_view_is_needed().
+ */
+#ifndef NODEDB_READ_PARTIAL_H
+#define NODEDB_READ_PARTIAL_H
+
+#include "read_view.h"
+
+#include "nodes/parsenodes.h"
+
+/* ---- read_partial.c ---- */
+
+/*
+ * Before a plan is started: give its snapshot a view of the groups that it reads, or of all groups
+ * if `must_read` is set. This may wait and replace the snapshot.
+ */
+extern void read_partial_before_query(QueryDesc *query, bool must_read);
+/* Before ON CONFLICT searches a table of this group. */
+extern void read_partial_before_upsert(NdGroupId group);
+/* Before COPY TO scans a locked table. A returned view needs read_view_let_go(). */
+extern ReadView *read_partial_before_copy(const void *starter, NdGroupId group);
+extern void read_partial_after_lock(const LockStmt *lock);
+
+/* Whether a REPEATABLE READ or SERIALIZABLE transaction must call read_partial_settle(). */
+extern bool read_partial_wants_cluster_snapshot(void);
+/*
+ * Make a cluster snapshot the transaction's snapshot. `query` is NULL before a utility statement.
+ * Returns false if the query must release its locks first (read_again.c).
+ */
+extern bool read_partial_settle(QueryDesc *query);
+/* Otherwise: the snapshot shows the groups that have been local since `change_count`. */
+extern void read_partial_settle_locally(QueryDesc *query, uint64 change_count);
+extern ReadView *read_partial_transaction_view(void);
+extern void read_partial_set_transaction_view(ReadView *view);
+/* The group's index in the transaction's cluster snapshot. Returns false if it has none. */
+extern bool read_partial_serial_base(NdGroupId group, uint64 *index);
+
+/* ---- read_stable.c ---- */
+
+extern void read_stable_init(void);
+/* Keep the view that was made for a snapshot with READ_NEEDS_ALL_GROUPS beyond its first query. */
+extern void read_stable_keep(ReadView *view);
+
+/* ---- read_export.c ---- */
+
+/* The transaction is about to call pg_export_snapshot(). */
+extern void read_export_expect(void);
+/* After a plan has run: add its view to the snapshots that have been exported since. */
+extern void read_export_after_run(QueryDesc *query);
+/* After SET TRANSACTION SNAPSHOT has succeeded. */
+extern void read_export_import(const char *name);
+
+#endif
