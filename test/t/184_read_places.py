@@ -1,0 +1,409 @@
+#!/usr/bin/env python3
+"""A statement waits only for the groups that it needs, and reads remote groups under one snapshot.
+
+The first tests run while every node holds every group. The others run with a replication factor
+of 1, so that no two of the groups 2 to 4 share a node. PostgreSQL is the oracle: where the
+order of events is fixed, the same steps also run on node-local heap tables.
+"""
+import contextlib
+import os
+import subprocess
+import tempfile
+import threading
+
+import replicas
+from cluster import BIN
+from harness import Error, equal, fails, long_test, main, poll, setup, test
+from scenario import make, metric
+from workers import paused
+
+# A frozen leader is not replaced while a test runs.
+setup(nodes=3, init_options="data_groups => 4", conf=["nodedb.election_timeout = 30000"])
+
+HERE = 1
+HOLDER = {2: 2, 3: 3, 4: HERE}
+FROZEN_GROUP = 3
+tenant = {}  # a tenant of each group
+
+
+def lead_from_holders(c):
+    placement = {0: 2, 1: HERE, **HOLDER}
+
+    def place():
+        for group, node in placement.items():
+            c.lead(group, node)
+        return all(c.leader(group, of=HERE) == node for group, node in placement.items())
+
+    poll("the placement of the leaders", place)
+
+
+@test
+def tables_are_created(c):
+    make(c, """
+        CREATE TABLE account (tenant int PRIMARY KEY, balance int);
+        CREATE TABLE entry (tenant int, id int, PRIMARY KEY (tenant, id));
+        CREATE TABLE audit (tenant int, what text)""",
+         "SELECT nodedb.create_distributed_table('account', 'tenant', shards => 4)",
+         "SELECT nodedb.create_distributed_table('entry', 'tenant', colocate_with => 'account')",
+         "SELECT nodedb.create_distributed_table('audit', 'tenant', colocate_with => 'account')",
+         """ALTER TABLE entry ADD FOREIGN KEY (tenant) REFERENCES account ON DELETE CASCADE;
+         CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+             INSERT INTO audit SELECT OLD.tenant, count(*) FROM entry WHERE tenant = OLD.tenant;
+             RETURN NULL;
+         END $$;
+         CREATE TRIGGER record AFTER UPDATE ON account FOR EACH ROW EXECUTE FUNCTION record()""",
+         "INSERT INTO account SELECT i, 100 FROM generate_series(1, 40) i")
+    for group, first in c.execute(HERE, "SELECT group_id, min(tenant) FROM account a JOIN"
+                                  " nodedb.shards ON shard_name = a.tableoid GROUP BY 1"):
+        tenant[int(group)] = int(first)
+    equal(set(tenant) >= set(HOLDER), True, "every group has a shard: %r" % tenant)
+    lead_from_holders(c)
+
+
+CHANGES = ("UPDATE account SET balance = balance + 0 WHERE tenant = $1",
+           "DELETE FROM account WHERE tenant = $1",
+           "INSERT INTO account VALUES ($1, 100) ON CONFLICT (tenant) DO UPDATE SET balance = 100",
+           "INSERT INTO entry VALUES ($1, 1)",
+           "MERGE INTO entry USING (SELECT) s ON tenant = $1 WHEN MATCHED THEN DELETE")
+
+
+@test
+def frozen_group_stops_only_its_own_statements(c):
+    with contextlib.ExitStack() as stack:
+        session = stack.enter_context(c.connect(HERE))
+        # More sessions wait for the frozen group than there used to be room for rounds.
+        waiters = [stack.enter_context(c.connect(HERE)) for _ in range(18)]
+        read = "SELECT balance FROM account WHERE tenant = %d" % tenant[FROZEN_GROUP]
+        with paused(c, HOLDER[FROZEN_GROUP], "raft worker"):
+            for waiter in waiters:
+                waiter.send(read)
+                session.execute("SELECT FROM account WHERE tenant = $1", tenant[4])
+            for mode in ("force_custom_plan", "force_generic_plan"):
+                session.execute("SET plan_cache_mode = " + mode)
+                for group in (2, 4):
+                    for change in CHANGES:
+                        session.execute(change, tenant[group])
+            session.execute("SET app.tenant = %d" % tenant[2])
+            equal(session.value("UPDATE account SET balance = 100 WHERE tenant ="
+                                " current_setting('app.tenant')::int RETURNING balance"), "100")
+            equal([waiter.waiting() for waiter in waiters], [True] * len(waiters))
+
+            session.execute("SET nodedb.commit_timeout = 200")
+            for change in CHANGES[:3]:
+                error = fails("57P03", session.execute, change, tenant[FROZEN_GROUP])
+                equal("group %d " % FROZEN_GROUP in error.detail, True, str(error))
+        for waiter in waiters:
+            equal(waiter.result(), [("100",)])
+
+
+@test
+def groups_are_spread(c):
+    make(c, """
+        CREATE TABLE a (id int PRIMARY KEY, v int);
+        CREATE TABLE b (id int PRIMARY KEY, v int);
+        CREATE TABLE here (id int PRIMARY KEY, v int);
+        CREATE TABLE parent (id int PRIMARY KEY);
+        CREATE TABLE far_child (id int REFERENCES parent);
+        CREATE TABLE near_child (id int REFERENCES parent);
+        CREATE TABLE cascading_child (id int REFERENCES parent ON DELETE CASCADE);
+        CREATE FUNCTION total() RETURNS int STABLE LANGUAGE plpgsql AS $$
+        DECLARE first int := (SELECT v FROM a WHERE id = 1);
+        BEGIN
+            PERFORM pg_advisory_lock_shared(1), pg_advisory_unlock_shared(1);
+            RETURN first + (SELECT v FROM b WHERE id = 1) + (SELECT v FROM here WHERE id = 1);
+        END $$""")
+    groups = {"a": 2, "b": 3, "here": 4, "parent": 2, "far_child": 3, "near_child": 4,
+              "cascading_child": 3}
+    make(c, *("SELECT nodedb.place_table('%s', %d)" % pair for pair in groups.items()))
+    make(c, "CREATE SCHEMA plain")
+    for table in ("a", "b", "here"):
+        c.execute(HERE, "CREATE TABLE plain.%s (id int PRIMARY KEY, v int) USING heap" % table)
+        for schema in ("public", "plain"):
+            c.execute(HERE, "INSERT INTO %s.%s SELECT i, 100 FROM generate_series(1, 300) i"
+                      % (schema, table))
+    replicas.set_factor(c, 1)
+    for group, node in HOLDER.items():
+        replicas.place(c, group, [node])
+
+
+TRANSFER = ("BEGIN; UPDATE a SET v = v - 2 WHERE id IN (1, 300);"
+            " UPDATE b SET v = v + 1 WHERE id IN (1, 300);"
+            " UPDATE here SET v = v + 1 WHERE id IN (1, 300); COMMIT")
+JOIN = "SELECT a.v, b.v, here.v FROM a JOIN b USING (id) JOIN here USING (id)"
+ONE = "SELECT v FROM %s WHERE id = 1"
+
+
+def like_postgresql(c, steps):
+    """Run steps(reader, writer) on the replicated tables and on heap tables, and compare."""
+    results = []
+    for schema in ("public", "plain"):
+        with c.connect(HERE) as reader, c.connect(HERE) as writer:
+            for session in (reader, writer):
+                session.execute("SET search_path = %s, public" % schema)
+                session.execute("SET nodedb.advisory_locks = local")
+            results.append(steps(reader, writer))
+    equal(results[0], results[1], steps.__name__)
+
+
+def run_across_transfer(reader, writer, sql):
+    """The statement takes advisory lock 1 midway, and a transfer commits while it waits."""
+    writer.execute("SELECT pg_advisory_lock(1)")
+    reader.send(sql)
+    poll("the reader to wait", lambda: not reader.waiting() or writer.value(
+        "SELECT 1 FROM pg_locks WHERE pid = $1 AND NOT granted", reader.pid), interval=0.01)
+    writer.execute(TRANSFER)
+    writer.execute("SELECT pg_advisory_unlock(1)")
+    return reader.result()
+
+
+@test
+def statement_reads_under_one_snapshot(c):
+    def cursors(reader, writer):
+        queries = ("SELECT v FROM a", "SELECT v FROM here", JOIN + " ORDER BY id")
+        reader.execute("BEGIN")
+        for i, query in enumerate(queries):
+            reader.execute("DECLARE c%d CURSOR WITH HOLD FOR %s" % (i, query))
+        writer.execute(TRANSFER)
+        rows = [reader.execute("FETCH 2 c%d" % i) for i in range(3)]
+        rows.append(reader.execute(JOIN + " WHERE id = 1"))
+        reader.execute("COMMIT")
+        return rows + [reader.execute("FETCH ALL c%d" % i) for i in range(3)]
+
+    def rescans(reader, writer):
+        return run_across_transfer(reader, writer, """
+            SELECT (SELECT v FROM a WHERE id = i),
+                   CASE WHEN i = 1 THEN pg_advisory_xact_lock_shared(1) END
+            FROM (VALUES (1), (300)) v (i)""")
+
+    def stable_function(reader, writer):
+        return run_across_transfer(reader, writer, "SELECT total(), (%s)" % (ONE % "b"))
+
+    def stable_function_in_an_assignment(reader, writer):
+        run_across_transfer(reader, writer, """DO $$ DECLARE n int; BEGIN
+            n := total(); PERFORM set_config('app.total', n::text, false); END $$""")
+        return reader.value("SHOW app.total")
+
+    for steps in (cursors, rescans, stable_function, stable_function_in_an_assignment):
+        like_postgresql(c, steps)
+
+
+@test
+def transaction_reads_under_one_snapshot(c):
+    for mode in ("REPEATABLE READ", "SERIALIZABLE READ ONLY DEFERRABLE"):
+        def late_reads(reader, writer, mode=mode):
+            reader.execute("BEGIN ISOLATION LEVEL " + mode)
+            rows = [reader.value(ONE % "a")]
+            writer.execute(TRANSFER)
+            rows += [reader.value(ONE % table) for table in ("a", "b", "here")]
+            reader.execute("SET LOCAL max_parallel_workers_per_gather = 1;"
+                           " SET LOCAL min_parallel_table_scan_size = 0;"
+                           " SET LOCAL parallel_setup_cost = 0; SET LOCAL parallel_tuple_cost = 0")
+            equal("Gather" in str(reader.execute("EXPLAIN SELECT sum(v) FROM here")), True)
+            return rows + [reader.value("SELECT sum(v) FROM here")]
+
+        like_postgresql(c, late_reads)
+
+    def late_update(reader, writer):
+        reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; " + ONE % "a")
+        writer.execute(TRANSFER)
+        return fails("40001", reader.execute, "UPDATE b SET v = 0 WHERE id = 1").sqlstate
+
+    def write_skew(reader, writer):
+        reader.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT v FROM a WHERE id = 2")
+        writer.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT v FROM b WHERE id = 2;"
+                       " UPDATE a SET v = v WHERE id = 2; COMMIT")
+        fails("40001", reader.execute, "UPDATE b SET v = v WHERE id = 2; COMMIT")
+        reader.execute("ROLLBACK")
+        reader.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT v FROM a WHERE id = 2;"
+                       " UPDATE b SET v = v WHERE id = 2; COMMIT")
+
+    def imported(reader, writer):
+        rows = []
+        for mode in ("READ COMMITTED", "REPEATABLE READ"):
+            with c.connect(HERE) as exporter:
+                exporter.execute("BEGIN ISOLATION LEVEL " + mode)
+                name = exporter.value("SELECT pg_export_snapshot()")
+                writer.execute(TRANSFER)
+                reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
+                reader.execute("SET TRANSACTION SNAPSHOT '%s'" % name)
+            writer.execute(TRANSFER)
+            rows.append(reader.execute(JOIN + " WHERE id = 1"))
+            reader.execute("COMMIT")
+        return rows
+
+    for steps in (late_update, write_skew, imported):
+        like_postgresql(c, steps)
+
+
+def rounds_of(c, session, node, sql):
+    """The fewest rounds that a node takes for the statement. Background workers take some, too."""
+    counts = []
+    for _ in range(3):
+        before = metric(c, node, "nodedb_read_rounds_total")
+        session.execute(sql)
+        counts.append(metric(c, node, "nodedb_read_rounds_total") - before)
+    return min(counts)
+
+
+@test
+def remote_reads_take_only_the_rounds_of_their_level(c):
+    loop = "DO $$ BEGIN FOR i IN 1..20 LOOP PERFORM FROM a WHERE id = i; END LOOP; END $$"
+    with c.connect(HERE) as session:
+        equal(rounds_of(c, session, 2, "SELECT * FROM a, parent WHERE a.id = 1"), 1)
+        equal(rounds_of(c, session, 2, loop), 1)
+        session.execute("SET nodedb.read_consistency = transaction; BEGIN; " + ONE % "a")
+        equal(rounds_of(c, session, 2, ONE % "a"), 0)
+        session.execute("COMMIT")
+        for level in ("bounded", "session", "local"):
+            session.execute("SET nodedb.read_consistency = " + level)
+            equal(rounds_of(c, session, 2, ONE % "a"), 0, level)
+
+
+def waits_for_applier(c, node, before, session, sql):
+    """Run `before` while the node cannot apply. The session's statement must wait for it."""
+    with paused(c, node, "applier"):
+        before()
+        session.send(sql)
+        poll("the statement to wait or answer", lambda: not session.waiting() or c.value(
+            node, "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND"
+            " (backend_type LIKE '%branch%' AND xact_start IS NOT NULL OR pid = $1)"
+            " AND xact_start < now() - '50 ms'::interval", session.pid, consistency="local"),
+            interval=0.02)
+        equal(session.waiting(), True, "%s waits" % sql)
+    return session.result()
+
+
+@test
+def every_level_sees_what_it_promises(c):
+    bump = "UPDATE a SET v = v + 1 WHERE id = 3"
+    read = "SELECT v FROM a WHERE id = 3"
+    value = 100
+    with c.connect(HERE) as writer:
+        for level in ("strong", "transaction", "fenced"):
+            with c.connect(HERE, consistency=level) as session:
+                value += 1
+                equal(waits_for_applier(c, 2, lambda: writer.execute(bump), session, read),
+                      [(str(value),)], level)
+        for level in ("bounded", "session", "local"):
+            with c.connect(HERE, consistency=level) as session:
+                value += 1
+                equal(waits_for_applier(c, 2, lambda: session.execute(bump), session, read),
+                      [(str(value),)], "own commit at " + level)
+        with c.connect(3, consistency="session") as session:
+            def pass_token():
+                writer.execute(bump)
+                token = writer.value("SELECT nodedb.session_token()")
+                session.execute("SELECT nodedb.use_session_token($1)", token)
+
+            equal(waits_for_applier(c, 2, pass_token, session, read), [(str(value + 1),)])
+        with c.connect(HERE, consistency="session") as session:
+            def see_transfer_here():
+                writer.execute(TRANSFER)
+                session.execute(ONE % "here")
+
+            equal(waits_for_applier(c, 3, see_transfer_here, session, ONE % "b"),
+                  writer.execute(ONE % "b"))
+        with c.connect(HERE, consistency="fenced") as session:
+            equal(session.value("SELECT total()"), "300")
+        writer.execute("SET search_path = plain; " + TRANSFER)
+
+
+@test
+def deleted_row_is_no_duplicate(c):
+    with c.connect(HERE) as session, c.connect(HERE) as writer:
+        session.execute("SET nodedb.row_locks = off")
+        for sql in ("INSERT INTO a VALUES (4, 1)",
+                    "INSERT INTO a VALUES (4, 1) ON CONFLICT DO NOTHING"):
+            waits_for_applier(c, 2, lambda: writer.execute("DELETE FROM a WHERE id = 4"),
+                              session, sql)
+            equal(writer.value("SELECT v FROM a WHERE id = 4"), "1")
+        fails("23505", session.execute, "INSERT INTO a VALUES (4, 2)")
+
+
+@test
+def parent_is_not_deleted_next_to_a_new_child(c):
+    """The child's node has not applied the child when the parent's deletion is checked."""
+    key = 0
+    for mode, level in (("READ COMMITTED", "local"), ("READ COMMITTED", "transaction"),
+                        ("REPEATABLE READ", "strong")):
+        for child, node in (("far_child", 3), ("near_child", HERE), ("cascading_child", 3)):
+            key += 1
+            c.execute(HERE, "INSERT INTO parent VALUES ($1)", key)
+            with c.connect(HERE, consistency=level) as session, c.connect(2) as writer:
+                session.execute("BEGIN ISOLATION LEVEL " + mode)
+                session.execute("SELECT FROM " + child)
+                insert = "INSERT INTO %s VALUES (%d)" % (child, key)
+                try:
+                    waits_for_applier(c, node, lambda: writer.execute(insert), session,
+                                      "DELETE FROM parent WHERE id = %d" % key)
+                    session.execute("COMMIT")
+                    outcome = "ok"
+                except Error as error:
+                    outcome = error.sqlstate
+            wanted = ("23503" if child != "cascading_child"
+                      else "ok" if mode == "READ COMMITTED" else "40001")
+            equal(outcome, wanted, "%s, %s, %s" % (mode, level, child))
+            equal(c.value(HERE, "SELECT count(*) FROM %s WHERE id NOT IN (SELECT id FROM parent)"
+                          % child), "0")
+
+
+@long_test
+def long_loop_needs_bounded_memory(c):
+    def branch_kilobytes():
+        pids = c.execute(2, "SELECT pid FROM pg_stat_activity WHERE backend_type LIKE '%branch%'"
+                         " AND xact_start IS NOT NULL", consistency="local")
+        equal(len(pids), 1)
+        with open("/proc/%s/status" % pids[0][0]) as status:
+            return next(int(line.split()[1]) for line in status if line.startswith("RssAnon"))
+
+    loop = "DO $$ BEGIN FOR i IN 1..%d LOOP PERFORM FROM a WHERE id = 1; END LOOP; END $$"
+    own = "SELECT sum(used_bytes) / 1024 FROM pg_backend_memory_contexts"
+    with c.connect(HERE) as session:
+        session.execute("BEGIN; " + loop % 200)
+        session.execute(own)
+        before = branch_kilobytes(), int(session.value(own))
+        session.execute(loop % 5000)
+        growth = branch_kilobytes() - before[0], int(session.value(own)) - before[1]
+        equal(max(growth) < 100, True, "kB more in the branch and here: %d, %d" % growth)
+
+
+@long_test
+def parallel_dump_is_consistent_under_load(c):
+    stop = threading.Event()
+    commits = []
+
+    def transfer():
+        with c.connect(2) as session:
+            while not stop.is_set():
+                commits.append(session.execute(TRANSFER))
+
+    thread = threading.Thread(target=transfer)
+    thread.start()
+    try:
+        for node in c:
+            with tempfile.TemporaryDirectory() as directory:
+                target = os.path.join(directory, "dump")
+                before = len(commits)
+                subprocess.run([BIN + "/pg_dump", "-j2", "-Fd", "-Z0", "-f", target, "-t", "a",
+                                "-t", "b", "-t", "here", c.dsn(node)], check=True)
+                equal(len(commits) > before, True, "transfers ran during the dump")
+                text = subprocess.run([BIN + "/pg_restore", "-f", "-", target], check=True,
+                                      stdout=subprocess.PIPE, text=True).stdout
+            values = [int(line[2:]) for line in text.splitlines() if line.startswith("1\t")]
+            equal((len(values), sum(values)), (3, 300), "node %d" % node)
+    finally:
+        stop.set()
+        thread.join()
+
+
+@long_test
+def snapshot_from_before_a_move_is_refused(c):
+    with c.connect(HERE) as session:
+        session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; " + ONE % "here")
+        replicas.move(c, 3, 3, HERE)
+        fails("40001", session.execute, ONE % "b")
+        session.execute("ROLLBACK")
+        equal(session.value("SELECT total()"), "300")
+
+
+main()
