@@ -84,7 +84,8 @@ void read_duplicate_confirm(NdGroupId group)
 		remote_view_wait(group, (ReadDemand){.level = READ_STRONG});
 	else
 		read_know(group);
-	exists = found_row_exists(found.root) && (!found.is_pair || found_row_exists(found.previous_root));
+	exists =
+		found_row_exists(found.root) && (!found.is_pair || found_row_exists(found.previous_root));
 	read_duplicate_forget(); /* an outer statement need not check again */
 	if (!exists)
 		ereport(ERROR,

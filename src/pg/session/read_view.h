@@ -22,8 +22,8 @@ typedef struct ReadView
 	const void *starter; /* the statement that holds it until its plan is started, or NULL */
 	SubTransactionId starter_subxact;
 
-	bool all_groups;   /* it is meant for every group that exists */
-	Bitmapset *groups; /* otherwise for these */
+	bool all_groups;	 /* it is meant for every group that exists */
+	Bitmapset *groups;	 /* otherwise for these */
 	uint32 group_count;	 /* read_groups() at its creation */
 	uint64 change_count; /* replicas_change_count() then */
 	Bitmapset *local;	 /* the groups that this node's snapshot shows correctly */
