@@ -213,7 +213,6 @@ _PG_init(void)
 	node_keys_guc_init();
 	notify_guc_init();
 	parallel_guc_init();
-	replicas_guc_init();
 	snapshot_history_guc_init();
 	compare_guc_init();
 	decoding_guc_init();

@@ -7,7 +7,6 @@
 #include "shmem.h"
 
 #include "catalog/pg_class.h"
-#include "utils/guc.h"
 #include "utils/hsearch.h"
 #include "utils/inval.h"
 
@@ -37,15 +36,6 @@ bool (*replicas_locality_hook)(Relation rel, bool remote) = NULL;
 
 static SharedReplicas *shared;
 static HTAB *cached_groups;
-static bool debug_remote;
-
-void replicas_guc_init(void)
-{
-	DefineCustomBoolVariable("nodedb.debug_remote",
-							 "Treats all data groups but the first as remote.", NULL, &debug_remote,
-							 false, PGC_POSTMASTER, GUC_NOT_IN_SAMPLE | GUC_NO_SHOW_ALL, NULL, NULL,
-							 NULL);
-}
 
 Size replicas_shmem_size(void)
 {
@@ -60,11 +50,11 @@ void replicas_shmem_init(void *at, bool found)
 	memset(shared, 0, sizeof(*shared));
 	pg_atomic_init_u32(&shared->partial, 0);
 	pg_atomic_init_u64(&shared->change_count, 0);
-	pg_atomic_init_u32(&shared->remote_groups, debug_remote ? ENTRY_GROUPS_MAX - 1 : 0);
+	pg_atomic_init_u32(&shared->remote_groups, 0);
 	for (NdGroupId group = 0; group <= ENTRY_GROUPS_MAX; group++)
 	{
 		pg_atomic_init_u32(&shared->groups[group].local_state,
-						   debug_remote && group > 1 ? REPLICA_ABSENT : REPLICA_READY);
+						   REPLICA_READY);
 		pg_atomic_init_u64(&shared->groups[group].changed_at, 0);
 		SpinLockInit(&shared->groups[group].lock);
 	}
@@ -165,11 +155,6 @@ uint32 replicas_ready_nodes(NdGroupId group, NdNodeId *nodes)
 	NodeGroupReplicas all;
 	uint32 count = 0;
 
-	if (debug_remote)
-	{
-		nodes[0] = 1;
-		return 1;
-	}
 	replicas_get(group, &all);
 	for (uint32 i = 0; i < all.count; i++)
 	{

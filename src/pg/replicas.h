@@ -20,7 +20,6 @@
 
 extern Size replicas_shmem_size(void);
 extern void replicas_shmem_init(void *at, bool found);
-extern void replicas_guc_init(void);
 
 /* Whether any node may lack a group. If not, nothing below matters. This is one memory read. */
 extern bool replicas_are_partial(void);
