@@ -1,0 +1,64 @@
+"""Removes from a regression test's output what depends only on the plans for remote tables.
+
+A remote table has no bitmap, index-only or parallel scans, and its rows lie in the order in which
+an applier stored them. So plans are not compared, and neither is the order of rows unless the
+statement has an ORDER BY.
+"""
+import re
+from typing import Iterator
+
+RULE = re.compile(r"-+(\+-+)*")
+COUNT = re.compile(r"\(\d+ rows?\)")
+PLAN_HEADING = re.compile(r" *(QUERY PLAN|explain_\w+) *")
+
+
+def result_tables(lines: list[str]) -> Iterator[tuple[int, int, str]]:
+    """Yield the first and last line of each result table, and the text since the previous one."""
+    previous = 0
+    heading = None
+    for number, line in enumerate(lines):
+        if (heading is None and RULE.fullmatch(line) and number > 0
+                and len(lines[number - 1]) == len(line)):
+            heading = number - 1
+        elif heading is not None and COUNT.fullmatch(line):
+            yield heading, number, "\n".join(lines[previous:heading])
+            previous, heading = number + 1, None
+
+
+def without_plans(lines: list[str]) -> list[str]:
+    kept = []
+    done = 0
+    for first, last, _ in result_tables(lines):
+        if PLAN_HEADING.fullmatch(lines[first]):
+            kept += lines[done:first] + ["(plan)"]
+            done = last + 1
+    return kept + lines[done:]
+
+
+def is_ordered(text: str) -> bool:
+    statement = text.rstrip().removesuffix(";").rsplit(";\n", 1)[-1]
+    return re.search(r"order\s+by", statement, re.I) is not None
+
+
+def without_plan_effects(old: list[str], new: list[str]) -> tuple[list[str], list[str]]:
+    old, new = without_plans(old), without_plans(new)
+    orders: dict[tuple[str, ...], list[list[str]]] = {}
+    for first, last, _ in result_tables(old):
+        orders.setdefault(tuple(sorted(old[first:last])), []).append(old[first:last])
+    for first, last, text in list(result_tables(new)):
+        same_rows = orders.get(tuple(sorted(new[first:last])))
+        if same_rows:
+            expected = same_rows.pop(0)
+            if not is_ordered(text):
+                new[first:last] = expected
+    return old, new
+
+
+def changed_lines(hunk: str) -> list[str]:
+    return [line for line in hunk.splitlines() if line[:1] in ("+", "-")]
+
+
+def not_among(hunks: list[str], known: list[str]) -> list[str]:
+    """Leave out the differences that tables with local rows have too."""
+    known_lines = {line for hunk in known for line in changed_lines(hunk)}
+    return [hunk for hunk in hunks if not known_lines.issuperset(changed_lines(hunk))]
