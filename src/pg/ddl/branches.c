@@ -192,9 +192,14 @@ static bool has_had_effect(const RunningCommand *running)
 static void before_query(RowAccess *access)
 {
 	RunningCommand *running = (RunningCommand *) access;
+	ErrorContextCallback *context = error_context_stack;
 
-	if (!running->sent && has_had_effect(running))
-		send_command(running, true);
+	if (running->sent || !has_had_effect(running))
+		return;
+	/* An error of the command in a branch has nothing to do with this query. */
+	error_context_stack = NULL;
+	send_command(running, true);
+	error_context_stack = context;
 }
 
 static bool note_scan(RowAccess *access, Relation rel, bool remote)

@@ -38,6 +38,7 @@ typedef struct DdlCommand
 	char	   *text;			/* what travels instead of the command's own text; NULL = its own */
 
 	Oid			adopted;		/* index_named.c: an index that was there */
+	bool		adopts_remote;	/* it creates an index that the table's replicas have already built */
 
 	/* touched.c, while it runs */
 	List	   *created;		/* ObjectAddress * */
@@ -154,6 +155,8 @@ extern void ddl_unique_apply(const struct DdlRecord *r);
 /* ---- index_named.c: indexes whose values all writers name ---- */
 /* The index that the nodes have built, whose CREATE INDEX IF NOT EXISTS the session is about to run; InvalidOid: none. */
 extern Oid	ddl_adopting;
+/* The same for a remote table, whose index this node has not built. */
+extern bool ddl_adopting_remote;
 /* After it ran, at the origin: those that the command made, or adopted. */
 extern void ddl_name_values(DdlCommand *c);
 extern void ddl_named_apply(const struct DdlRecord *r);

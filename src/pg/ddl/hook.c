@@ -202,6 +202,8 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (OidIsValid(ddl_becoming_unique.index) || OidIsValid(ddl_becoming_unique.remote_table))
 		ddl_unique_begin();
 	c->adopted = ddl_adopting;
+	c->adopts_remote = ddl_adopting_remote;
+	ddl_adopting_remote = false;
 	ddl_adopting = InvalidOid;	/* the command of an event trigger is another one */
 	with.type_oids = type_oids_choose_block(c->stmt);
 	record = ddl_record_command_with_oids(text, with.type_oids);

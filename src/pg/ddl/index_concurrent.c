@@ -538,6 +538,7 @@ adopt_part(Build *b)
 	if (b->unique)
 		ddl_becoming_unique = (DdlBecomingUnique) {index, b->definition, OidIsValid(index) ? InvalidOid : table, b->name};
 	ddl_adopting = index;
+	ddl_adopting_remote = !OidIsValid(index);
 	ddl_run(psprintf("CREATE %sINDEX IF NOT EXISTS %s", b->unique ? "UNIQUE " : "", b->definition + strlen(prefix)));
 }
 
@@ -688,6 +689,7 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 
 		ddl_becoming_unique = (DdlBecomingUnique) {0};
 		ddl_adopting = InvalidOid;
+		ddl_adopting_remote = false;
 		MemoryContextSwitchTo(context);
 		error = CopyErrorData();
 		FlushErrorState();

@@ -44,6 +44,7 @@
 #include "utils/syscache.h"
 
 Oid			ddl_adopting = InvalidOid;
+bool		ddl_adopting_remote = false;
 
 /* Is there a value to be named that is no key anyhow? As in capture/writeset_relation.c, but for types. */
 static bool

@@ -304,7 +304,7 @@ finish_cluster(DdlCommand *c)
 		ddl_extension_made(c->stmt);
 		return;
 	}
-	if (names != NIL)
+	if (names != NIL && !c->adopts_remote)
 		ddl_record_names(DDL_RECORD_NAMES, schemas, names);
 	ddl_name_values(c);
 }
