@@ -1,0 +1,342 @@
+#!/usr/bin/env python3
+"""A replica that is moved has the same rows as the others, whatever happens during the move."""
+import contextlib
+import itertools
+import random
+import threading
+
+import replicas
+from harness import Error, equal, long_test, main, poll, setup, test
+from scenario import SECONDS, Session, at_event, local, make, release, stop_applier, stopped
+
+GROUP = 2
+TABLES = ("accounts", "events", "odd")
+RETRYABLE = ("40001", "40P01", "57P03")
+
+setup(nodes=3, factor=2, init_options="data_groups => 3",
+      conf=["nodedb.commit_timeout = 30000"])
+
+
+def place_in_group(table):
+    return "SELECT nodedb.place_table('%s', %d)" % (table, GROUP)
+
+
+def create_tables(c):
+    if c.value(1, "SELECT to_regclass('accounts')") is not None:
+        return
+    make(c, "CREATE TYPE mood AS ENUM ('low', 'high')",
+         "CREATE TABLE accounts (id int PRIMARY KEY, balance int NOT NULL) USING nodedb",
+         "CREATE TABLE events (n int, note text) USING nodedb",
+         "CREATE TABLE odd (id int PRIMARY KEY, gone int, mood mood, big text,"
+         " twice int GENERATED ALWAYS AS (2 * id) STORED) USING nodedb",
+         "CREATE INDEX odd_big ON odd (md5(big))",
+         *map(place_in_group, TABLES))
+    for sql in ("INSERT INTO accounts SELECT g, 0 FROM generate_series(1, 1000) g",
+                "INSERT INTO events SELECT g % 10, 'same' FROM generate_series(1, 100) g",
+                # More than one batch, with compressed and out-of-line values.
+                "INSERT INTO odd SELECT g, g, 'low', CASE WHEN g % 2 = 0 THEN repeat('x', 9000)"
+                " ELSE (SELECT string_agg(md5(g || '.' || i), '') FROM generate_series(1, 700) i)"
+                " END FROM generate_series(1, 120) g",
+                "ALTER TABLE odd DROP COLUMN gone, ADD COLUMN late int DEFAULT 5",
+                "ANALYZE accounts"):
+        c.execute(replicas.holders(c, GROUP)[0], sql)
+
+
+def next_move(c):
+    """Return the node that gives its replica away, the one that keeps it, and the target."""
+    create_tables(c)
+    leaving, staying = replicas.holders(c, GROUP)
+    return leaving, staying, replicas.node_without(c, GROUP)
+
+
+@contextlib.contextmanager
+def moving(c, leaving, target, events, at=None):
+    """Run a move whose processes on one node, by default the target, stop at these events."""
+    stop_applier(c, at or target, events)
+    with Session(c, leaving) as session:
+        session.start("SELECT nodedb.move_replica(%d, nodedb.node_id('node%d'),"
+                      " nodedb.node_id('node%d'))" % (GROUP, leaving, target))
+        try:
+            yield
+        finally:
+            stop_applier(c, at or target, "")
+
+            def has_moved():
+                for event in events.split(","):
+                    release(c, at or target, event)
+                return not session.busy() and target in replicas.holders(c, GROUP)
+            poll("the move to end", has_moved, SECONDS)
+    replicas.wait_settled(c)
+
+
+def loading_table(c, node):
+    return local(c, node, "SELECT relation::regclass FROM pg_locks"
+                 " JOIN pg_stat_activity USING (pid)"
+                 " WHERE backend_type = 'nodedb replica mover' AND mode = 'RowExclusiveLock'"
+                 " AND relation::regclass::text = ANY ($1)", "{%s}" % ",".join(TABLES))
+
+
+def run_until_loading(c, node, event, table):
+    """Let the mover pass the event until it stands there with this table."""
+    def is_there():
+        if not at_event(c, node, event):
+            return False
+        return loading_table(c, node) == table or release(c, node, event) < 0
+    poll("the load of " + table, is_there, SECONDS)
+
+
+def check_replicas(c, tables=TABLES, database=None):
+    """The holders store equal rows, and the other nodes store none."""
+    c.wait_caught_up()
+    holders = replicas.holders(c, GROUP)
+    for table in tables:
+        digests = {node: c.digest(node, table, database) for node in holders}
+        equal(len(set(digests.values())), 1, "%s: %r" % (table, digests))
+        for node in set(c.data_nodes()) - set(holders):
+            poll("node %d to drop %s" % (node, table),
+                 lambda: replicas.stored_bytes(c, node, table, database) == 0, SECONDS)
+
+
+class Writers:
+    """Sessions that add to accounts and record each addition in a table without a key."""
+
+    def __init__(self, c, nodes):
+        self.c, self.stopping, self.commits, self.errors = c, False, [], []
+        self.threads = [threading.Thread(target=self.write, args=(node,)) for node in nodes]
+
+    def __enter__(self):
+        self.before = int(self.c.value(1, "SELECT sum(balance) FROM accounts"))
+        for thread in self.threads:
+            thread.start()
+        return self
+
+    def __exit__(self, failure, *_):
+        self.stopping = True
+        for thread in self.threads:
+            thread.join()
+        if failure is None:
+            equal(self.errors, [])
+            equal(int(self.c.value(1, "SELECT sum(balance) FROM accounts")),
+                  self.before + len(self.commits))
+
+    def write(self, node):
+        with self.c.connect(node) as session:
+            while not self.stopping:
+                key = random.randint(1, 1000)
+                try:
+                    session.execute("UPDATE accounts SET balance = balance + 1 WHERE id = %d;"
+                                    "INSERT INTO events VALUES (%d, 'added')" % (key, 100 + key))
+                    self.commits.append(node)
+                except Error as error:
+                    if error.sqlstate not in RETRYABLE:
+                        self.errors.append(str(error))
+                        return
+
+    def wait_for_commits(self, count):
+        goal = len(self.commits) + count
+        poll("the writers to commit", lambda: self.errors or len(self.commits) >= goal, SECONDS)
+
+
+@test
+def rows_are_stored_as_on_the_source(c):
+    leaving, staying, target = next_move(c)
+    replicas.move(c, GROUP, leaving, target)
+    check_replicas(c)
+    sizes = "SELECT sum(pg_column_size(big)), count(pg_column_compression(big)) FROM odd"
+    equal(c.execute(target, sizes), c.execute(staying, sizes))
+    with c.connect(target) as session:
+        session.execute("SET enable_seqscan = off")
+        equal(session.value("SELECT count(*) FROM odd WHERE md5(big) = md5(repeat('x', 9000))"),
+              "60")
+    equal(local(c, leaving, "SELECT reltuples FROM pg_class WHERE relname = 'accounts'"), "1000")
+
+
+@test
+def changes_after_the_snapshot_are_replayed(c):
+    leaving, staying, target = next_move(c)
+    with moving(c, leaving, target, "move-loaded"):
+        for table in TABLES:
+            run_until_loading(c, target, "move-loaded", table)
+            for node in (staying, target):
+                c.execute(node, "UPDATE accounts SET balance = balance + 1 WHERE id < 5;"
+                          "DELETE FROM events WHERE n = %d; INSERT INTO events VALUES (77, 'x');"
+                          "UPDATE odd SET mood = 'high', id = id + 1000 WHERE id < 5" % node)
+            # These rows are in group 1's part of the schema change.
+            c.execute(staying, "CREATE VIEW during_%s AS SELECT 1;"
+                      "INSERT INTO events VALUES (88, 'y')" % table)
+    check_replicas(c)
+    equal(c.value(target, "SELECT count(*) FROM events WHERE n IN (77, 88)"), "9")
+
+
+@test
+def move_concurrently_with_writers(c):
+    leaving, _, target = next_move(c)
+    with Writers(c, c.data_nodes()) as writers:
+        writers.wait_for_commits(10)
+        replicas.move(c, GROUP, leaving, target)
+        writers.wait_for_commits(10)
+    check_replicas(c)
+
+
+@long_test
+def schema_changes_during_a_move(c):
+    leaving, staying, target = next_move(c)
+    with moving(c, leaving, target, "move-loaded"):
+        run_until_loading(c, target, "move-loaded", "odd")
+        # The other two tables are loaded already.
+        c.execute(staying, "ALTER TABLE accounts ADD COLUMN luck float8 DEFAULT random()")
+        c.execute(target, "CREATE VIEW here AS SELECT 1; INSERT INTO events VALUES (99, 'z')")
+        c.execute(staying, "ALTER TYPE mood RENAME VALUE 'high' TO 'top'")
+        c.execute(staying, "UPDATE odd SET mood = 'top' WHERE id = 10")
+        make(c, "CREATE TABLE newer (id int PRIMARY KEY) USING nodedb", place_in_group("newer"))
+        c.execute(staying, "INSERT INTO newer VALUES (1), (2)")
+    check_replicas(c, TABLES + ("newer",))
+    equal(c.value(target, "SELECT count(*) FROM events WHERE n = 99"), "1")
+
+
+@long_test
+def truncate_during_a_move(c):
+    leaving, staying, target = next_move(c)
+    with Session(c, staying) as session:
+        with moving(c, leaving, target, "move-loaded"):
+            run_until_loading(c, target, "move-loaded", "events")
+            session.start("TRUNCATE events; INSERT INTO events VALUES (1, 'after')")
+            poll("TRUNCATE to wait or end", lambda: not session.busy() or local(
+                c, target, "SELECT 1 FROM pg_locks WHERE relation = 'events'::regclass"
+                " AND NOT granted"), SECONDS)
+        equal(session.end(), "ok")
+    check_replicas(c)
+    equal(c.execute(target, "SELECT note FROM events"), [("after",)])
+
+
+@long_test
+def large_transaction_during_a_load(c):
+    leaving, staying, target = next_move(c)
+    with moving(c, leaving, target, "move-loaded"):
+        run_until_loading(c, target, "move-loaded", "events")
+        c.execute(staying, "INSERT INTO events SELECT -1, repeat(md5(g::text), 30)"
+                  " FROM generate_series(1, 5000) g")
+    check_replicas(c)
+    equal(c.value(target, "SELECT count(*) FROM events WHERE n = -1"), "5000")
+    c.execute(target, "DELETE FROM events WHERE n = -1")
+
+
+@long_test
+def open_transaction_delays_only_the_switch(c):
+    leaving, staying, target = next_move(c)
+    with Session(c, target) as reader:
+        reader.execute("BEGIN; LOCK TABLE accounts IN ACCESS SHARE MODE")
+        with moving(c, leaving, target, "move-hand-over"):
+            run_until_loading(c, target, "move-hand-over", "odd")
+            release(c, target, "move-hand-over")
+            poll("the mover to wait for the reader", lambda: local(
+                c, target, "SELECT 1 FROM pg_locks WHERE relation = 'accounts'::regclass"
+                " AND NOT granted"), SECONDS, 0.01)
+            c.execute(target, "UPDATE accounts SET balance = balance + 1 WHERE id = 1")
+            equal(replicas.states(c, target)[GROUP, target], "copying")
+            reader.execute("COMMIT")
+    check_replicas(c)
+
+
+def crash(c, node, keeps_stopping=False):
+    if not keeps_stopping:
+        stop_applier(c, node, "")
+    c.kill(node)
+    c.start(node)
+    c.wait_ready()
+
+
+@long_test
+def target_crashes_at_each_step(c):
+    for event in ("move-phase", "move-rows", "move-loaded", "move-hand-over", "move-switch"):
+        leaving, staying, target = next_move(c)
+        with Writers(c, [staying]), moving(c, leaving, target, event):
+            stopped(c, target, event)
+            crash(c, target)
+        check_replicas(c)
+
+
+@long_test
+def crash_keeps_the_loaded_tables(c):
+    leaving, staying, target = next_move(c)
+    with moving(c, leaving, target, "move-loaded"):
+        run_until_loading(c, target, "move-loaded", "odd")
+        c.execute(target, "CHECKPOINT")
+        crash(c, target, keeps_stopping=True)
+        c.execute(staying, "UPDATE accounts SET balance = balance + 1; UPDATE events SET n = n + 1")
+        stopped(c, target, "move-loaded")
+        equal(loading_table(c, target), "odd")
+    check_replicas(c)
+
+
+@long_test
+def source_crashes(c):
+    leaving, staying, target = next_move(c)
+    c.lead(GROUP, staying)
+    with moving(c, leaving, target, "move-source", at=staying):
+        stopped(c, staying, "move-source")
+        crash(c, staying)
+    check_replicas(c)
+
+
+@long_test
+def crash_while_dropping(c):
+    for event in ("move-switch", "move-emptied"):
+        leaving, staying, target = next_move(c)
+        with moving(c, leaving, target, event, at=leaving):
+            stopped(c, leaving, event)
+            crash(c, leaving)
+        check_replicas(c)
+
+
+def on_server(c, *commands):
+    with Session(c, 1, "SET nodedb.scope = server") as session:
+        for command in commands:
+            session.execute(command)
+    c.wait_caught_up()
+
+
+@long_test
+def two_databases(c):
+    leaving, staying, target = next_move(c)
+    on_server(c, "CREATE DATABASE second", "CREATE DATABASE doomed")
+    for database, sql in itertools.product(("second", "doomed"), (
+            "CREATE TABLE accounts (id int PRIMARY KEY, note text) USING nodedb",
+            place_in_group("accounts"),
+            "INSERT INTO accounts SELECT g, 'old' FROM generate_series(1, 100) g")):
+        c.execute(staying, sql, database=database)
+    with moving(c, leaving, target, "move-loaded"):
+        run_until_loading(c, target, "move-loaded", "odd")
+        c.execute(staying, "UPDATE accounts SET note = 'new' WHERE id < 10", database="second")
+        on_server(c, "DROP DATABASE doomed", "CREATE DATABASE third TEMPLATE second")
+    check_replicas(c)
+    for database in ("second", "third"):
+        check_replicas(c, ["accounts"], database)
+        equal(c.value(target, "SELECT count(*) FROM accounts WHERE note = 'new'",
+                      database=database), "9")
+    on_server(c, "DROP DATABASE second", "DROP DATABASE third")
+
+
+@long_test
+def factor_changes_under_load(c):
+    create_tables(c)
+    with Writers(c, c.data_nodes()) as writers:
+        for factor in (3, 1, None, 2):
+            replicas.set_factor(c, factor)
+            equal(len(replicas.holders(c, GROUP)), factor or 3)
+            writers.wait_for_commits(10)
+    check_replicas(c)
+
+
+@long_test
+def node_joins_a_partial_cluster(c):
+    leaving, _, _ = next_move(c)
+    new = c.add()
+    replicas.wait_settled(c)
+    check_replicas(c)
+    if new not in replicas.holders(c, GROUP):
+        replicas.move(c, GROUP, leaving, new)
+    check_replicas(c)
+
+
+main()
