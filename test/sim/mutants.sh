@@ -16,6 +16,8 @@ TESTS=build/mut/test
 SEEDS=${SEEDS:-1..600}
 LOCK_SEEDS=${LOCK_SEEDS:-1000000..1000199}		# for LOCKS_*: only seeds from 1000000 on run the lock service
 SECONDS_EACH=${SECONDS_EACH:-240}
+SUBSET_SEEDS=${SUBSET_SEEDS:-2000000..2000199}
+ON_SUBSETS=" NODE_REMOTE_UNMADE NODE_READY_TOO_EARLY NODE_SOURCE_DROPPED_EARLY "
 QUICK="LOCKS_RECALL_OMITS_LOCKS LOCKS_RELEASE_WITHOUT_INDEX LOCKS_NEW_LEADER_NO_INDEX LOCKS_LEAVE_WITHOUT_INDEX LOCKS_COARSE_CYCLE_FAILS LOCKS_DEADLOCK_ONE_ROUND NODE_SEND_BEFORE_FLUSH NODE_SKIP_REPLAYED_VERDICT NODE_NEW_ID NODE_LOSE_BUSY NODE_READ_WITHOUT_ROUND RAFT_ACK_UNMATCHED RAFT_ACK_BEFORE_DURABLE RAFT_COUNT_OLD_TERMS RAFT_NO_NOOP RAFT_VOTE_BEFORE_DURABLE RAFT_VOTE_OLD_LOG RAFT_EARLY_CONFIG RAFT_TWO_CONFIGS RAFT_JOINT_LEFT_EARLY RAFT_READ_WITHOUT_ROUND CERTIFIER_BASE_OFF_BY_ONE CERTIFIER_RESERVATION_IGNORED CERTIFIER_DUPLICATE_MISSED CERTIFIER_READS_IGNORED CERTIFIER_QUEUE_HOLDS_OWNER NODE_PARTS_ALONE SEQ_COMMIT_EARLY STORE_DROP_HARD_STATE STORE_RETRY_SYNC"
 declare -A ELSEWHERE=(
 	[LOCKS_GRANT_DURING_RECOVERY]="unit/test_locks"
@@ -43,6 +45,7 @@ declare -A ELSEWHERE=(
 	[NODE_REMOVE_WHOLE]="unit/test_node_seed"
 	[NODE_UNVOTE_WHOLE]="unit/test_node_seed"
 	[NODE_REUSE_ID]="unit/test_node_member"
+	[NODE_OLD_PLACEMENT]="unit/test_node_replicas"
 	[NODE_PARTS_UNMADE]="unit/test_node_grow"
 	[NODE_VOTE_ONCE]="unit/test_node_several"
 	[NODE_SAY_FLOOD]="unit/test_node_several"
@@ -117,6 +120,7 @@ if [ "${1:-}" = --one ]; then
 		exit
 	fi
 	[ "${name#LOCKS_}" = "$name" ] || SEEDS=$LOCK_SEEDS
+	[[ $ON_SUBSETS != *" $name "* ]] || SEEDS=$SUBSET_SEEDS
 	output=$(timeout "$SECONDS_EACH" "$SIM" --mutant "$name" --seeds "$SEEDS" 2>&1)
 	code=$?
 	caught=$(printf '%s\n' "$output" | sed -n 's/^caught by \(.*\) after \([0-9]*\) seeds$/\2 | \1/p')
@@ -137,13 +141,13 @@ names=
 while [ $# -gt 0 ]; do
 	case $1 in
 		quick | --quick) names="$QUICK" ;;
-		--seeds) SEEDS=$2; LOCK_SEEDS=$2; shift ;;
+		--seeds) SEEDS=$2; LOCK_SEEDS=$2; SUBSET_SEEDS=$2; shift ;;
 		--write) write=1 ;;
 		*) names="$names $1" ;;
 	esac
 	shift
 done
-export SEEDS LOCK_SEEDS SECONDS_EACH SIM
+export SEEDS LOCK_SEEDS SUBSET_SEEDS SECONDS_EACH SIM
 all=$($SIM --list-mutants) || exit 2
 names=${names:-$all}
 table=$(mktemp)

@@ -89,10 +89,9 @@ void oracle_check_drop(const Server *s, NdGroupId group)
 	for (NdNodeId id = 1; id <= w->last_id; id++)
 	{
 		const Server *other = &w->servers[id];
-		const Tables *t = &other->durable[group];
 
-		if (other != s && !other->gone && t->state == REPLICA_READY &&
-			(t->watermark > 0 || s->tables[group].rows == 0))
+		if (other != s && !other->gone && other->durable[group].state == REPLICA_READY &&
+			(other->has_followed[group] || !s->has_followed[group]))
 			return;
 	}
 	world_fail(w, "last replica", "node %u drops the last ready replica of group %u", s->id, group);

@@ -32,6 +32,7 @@ static NdStatus on_deliver(void *ctx, const NodeDelivery *d)
 		return ND_OK;
 	if (s->tickets_issued - s->tickets_applied == SUBSETS_TICKETS_MAX)
 		return ND_BUSY;
+	s->has_followed[d->group] = true;
 	if (d->n_parts > 0)
 	{
 		ticket.count = d->n_parts;

@@ -453,6 +453,142 @@ static void a_replica_whose_log_was_cut_is_loaded_again(void **state)
 	commit_at(lagging, 2);
 }
 
+/* The donor lacks group 2, so its tables replace the receiver's rows of it with none. */
+static void a_node_copy_may_lack_groups(void **state)
+{
+	NdNodeId donor;
+	NdNodeId receiver;
+
+	(void) state;
+	start_cluster(4, 2);
+	set_factor(3);
+	donor = node_in(2, REPLICA_ABSENT);
+	receiver = node_in(2, REPLICA_READY);
+	for (int i = 0; i < 40; i++)
+		commit_at(receiver, 2);
+	kit_copy(kit, donor, receiver);
+	set_state(receiver, 2, REPLICA_ABSENT);
+	WAIT_FOR(hosts[receiver].states[2] == REPLICA_READY);
+	assert_int_equal(hosts[receiver].loads, 1);
+	commit_at(receiver, 2);
+}
+
+static void a_node_copy_waits_rather_than_replace_the_last_replica(void **state)
+{
+	NodeCopyCheckpoint seeds[2];
+	NdNodeId donor;
+	NdNodeId receiver;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(1);
+	donor = node_in(2, REPLICA_ABSENT);
+	receiver = node_in(2, REPLICA_READY);
+	for (NdGroupId g = 1; g <= 2; g++)
+	{
+		NdBuf seed;
+
+		nd_buf_init(&seed);
+		assert_int_equal(kit_seed(kit, donor, g, &seed), ND_OK);
+		assert_int_equal(node_copy_checkpoint_read(seed.data, seed.len, &seeds[g - 1]), ND_OK);
+		nd_buf_free(&seed);
+	}
+	for (int t = 0; t < 5 * KIT_ELECTION; t++, run_ticks(1))
+		assert_int_equal(node_hold(node_of(receiver), seeds, 2), ND_BUSY);
+	assert_non_null(strstr(kit->nodes[receiver].alarm, "only ready replica"));
+}
+
+/* Two of five nodes are no majority of the cluster, but they are one of the group. */
+static void the_replicas_of_a_group_decide_its_disputes(void **state)
+{
+	NdNodeId holders[3];
+	uint32_t count = 0;
+	DisputePart part = {.group = 2};
+	TxnId txn;
+
+	(void) state;
+	start_cluster(5, 2);
+	set_factor(3);
+	for (NdNodeId id = 1; id <= 5; id++)
+		if (hosts[id].states[2] == REPLICA_READY)
+			holders[count++] = id;
+	commit_at(holders[0], 2);
+	txn = (TxnId){holders[0], kit->nodes[holders[0]].incarnation, counter};
+	part.index = kit_status(kit, holders[0], 2)->delivered;
+	for (NdNodeId id = 1; id <= 5; id++)
+		kit->nodes[id].holds[2] = id == holders[1] || id == holders[2] ? 0 : part.index;
+	WAIT_FOR(
+		(node_cannot_apply(node_of(holders[1]), txn, &part, 1, "") == NODE_DISPUTED_VOIDED) +
+			(node_cannot_apply(node_of(holders[2]), txn, &part, 1, "") == NODE_DISPUTED_VOIDED) ==
+		2);
+}
+
+/* Group 2 loses its majority after its vote, because its other replica stops. */
+static void a_group_without_a_majority_can_be_detached(void **state)
+{
+	NdNodeId survivor;
+	NdNodeId outsider;
+	NdNodeId other;
+	uint32_t parts;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(2);
+	survivor = node_in(2, REPLICA_READY);
+	outsider = node_in(2, REPLICA_ABSENT);
+	other = 6 - survivor - outsider;
+	assert_int_equal(
+		request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .number = 2, .node = survivor}), ND_OK);
+	assert_int_equal(
+		request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .number = 1, .node = outsider}), ND_OK);
+	kit->nodes[outsider].busy_group = 1;
+	commit_at(survivor, 1);
+	assert_int_equal(kit_propose_several(kit, survivor, ++counter, 0, 0, PATIENCE, 1, 2), ND_OK);
+	run_ticks(KIT_ELECTION);
+	kit_stop(kit, other, true);
+	kit->nodes[outsider].busy_group = 0;
+	WAIT_FOR(view_of(survivor, 2)->rows_blocking);
+	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter, VERDICT_COMMIT, &parts), 0);
+
+	set_state(survivor, 2, REPLICA_COPYING);
+	node_detach_replica(node_of(survivor), 2);
+	commit_at(survivor, 1);
+	assert_int_equal(hosts[survivor].states[2], REPLICA_COPYING);
+	start_node(other);
+	WAIT_FOR(hosts[survivor].states[2] == REPLICA_READY);
+	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter - 1, VERDICT_COMMIT, &parts), 2);
+	assert_int_equal(hosts[survivor].loads, 0);
+}
+
+static void cut_off(NdNodeId id, bool cut)
+{
+	for (NdNodeId other = 1; other <= KIT_NODES; other++)
+		if (other != id)
+			assert_int_equal(loopback_cut(kit->hub, id, other, cut), ND_OK);
+}
+
+/* Node 3 stops delivering group 0, and so still believes that node 4 belongs to group 2. */
+static void a_leader_with_an_old_placement_takes_no_step(void **state)
+{
+	(void) state;
+	start_cluster(4, 2);
+	set_factor(4);
+	assert_int_equal(request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .node = 1}), ND_OK);
+	kit->nodes[3].busy_meta = true;
+	assert_int_equal(request(1, (NodeChange){.kind = NODE_CHANGE_NAME, .node = 1, .name = "one"}),
+					 ND_OK);
+	assert_int_equal(request(1, (NodeChange){.kind = NODE_CHANGE_FACTOR, .number = 3}), ND_OK);
+	cut_off(3, true);
+	finish_moves(1);
+	assert_int_equal(hosts[4].states[2], REPLICA_ABSENT);
+	cut_off(3, false);
+	run_ticks(3 * KIT_ELECTION);
+	assert_int_equal(node_transfer(node_of(kit_leader(kit, 2)), 2, 3), ND_OK);
+	run_ticks(3 * KIT_ELECTION);
+	assert_int_equal(kit_leader(kit, 2), 3);
+	assert_int_equal(kit_status(kit, 3, 2)->n_replicas, 3);
+}
+
 static void a_factor_needs_every_member_to_read_it(void **state)
 {
 	(void) state;
@@ -482,6 +618,11 @@ int main(void)
 		TEST(a_new_group_starts_on_its_nodes),
 		TEST(a_node_that_keeps_all_data_has_additional_replicas),
 		TEST(a_replica_whose_log_was_cut_is_loaded_again),
+		TEST(a_node_copy_may_lack_groups),
+		TEST(a_node_copy_waits_rather_than_replace_the_last_replica),
+		TEST(the_replicas_of_a_group_decide_its_disputes),
+		TEST(a_group_without_a_majority_can_be_detached),
+		TEST(a_leader_with_an_old_placement_takes_no_step),
 		TEST(a_factor_needs_every_member_to_read_it),
 	};
 

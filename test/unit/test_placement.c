@@ -1,0 +1,250 @@
+/*
+ * test_placement.c: the planner spreads each group over the zones, makes few moves and evens out the
+ * load; the record has fixed bytes and refuses malformed ones.
+ */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <cmocka.h>
+
+#include "../../src/core/placement/placement.h"
+
+static Placement plan;
+static Placement before;
+static PlannerCluster cluster;
+
+/* Node i + 1 is in zone i % zones + 1, or in none. */
+static void add_nodes(uint32_t count, uint32_t zones)
+{
+	for (uint32_t i = cluster.count; i < count; i++)
+		cluster.nodes[i] =
+			(PlannerNode){.node = i + 1, .zone = zones > 0 ? i % zones + 1 : 0, .connected = true};
+	cluster.count = count;
+}
+
+/* Do what the driver does, and return the number of replicas that had to be loaded. */
+static uint32_t finish_moves(void)
+{
+	uint32_t loads = 0;
+
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster.last_group; id++)
+	{
+		GroupPlacement *g = &plan.groups[id];
+		uint32_t kept = 0;
+
+		for (uint32_t i = 0; i < g->count; i++)
+		{
+			if (!placed_is_wanted(&g->replicas[i]))
+				continue;
+			loads += placement_find(&before.groups[id], g->replicas[i].node) == NULL;
+			g->replicas[i].stage = PLACED_HELD;
+			g->replicas[kept++] = g->replicas[i];
+		}
+		g->count = kept;
+	}
+	before = plan;
+	return loads;
+}
+
+static void start_cluster(uint32_t nodes, uint32_t zones, uint32_t groups, uint32_t factor)
+{
+	memset(&plan, 0, sizeof(plan));
+	cluster = (PlannerCluster){.last_group = groups};
+	plan.active = true;
+	plan.factor = factor;
+	add_nodes(nodes, zones);
+	placement_repair(&plan, &cluster);
+	(void) finish_moves();
+}
+
+static uint32_t load_of(NdNodeId node)
+{
+	uint32_t load = 0;
+
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster.last_group; id++)
+		load += placed_is_wanted(placement_find(&plan.groups[id], node));
+	return load;
+}
+
+/* Only nodes of the same zone are compared, because zones can differ in size. */
+static void assert_even(void)
+{
+	for (uint32_t a = 0; a < cluster.count; a++)
+		for (uint32_t b = 0; b < cluster.count; b++)
+			if (cluster.nodes[a].zone == cluster.nodes[b].zone)
+				assert_true(load_of(a + 1) <= load_of(b + 1) + 1);
+}
+
+static void assert_spread(uint32_t replicas)
+{
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster.last_group; id++)
+	{
+		const GroupPlacement *g = &plan.groups[id];
+		uint32_t zones = 0;
+
+		assert_int_equal(g->count, replicas);
+		for (uint32_t i = 0; i < g->count; i++)
+		{
+			uint32_t zone = cluster.nodes[g->replicas[i].node - 1].zone;
+
+			assert_true(zone == 0 || !(zones & 1u << zone));
+			zones |= 1u << zone;
+		}
+	}
+}
+
+static void assert_stable(void)
+{
+	placement_repair(&plan, &cluster);
+	placement_rebalance(&plan, &cluster);
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster.last_group; id++)
+		assert_true(placement_group_equal(&plan.groups[id], &before.groups[id]));
+}
+
+static void fifty_nodes_share_256_groups(void **state)
+{
+	(void) state;
+	for (uint32_t zones = 0; zones <= 5; zones += zones == 0 ? 3 : 2)
+	{
+		start_cluster(50, zones, 256, 3);
+		assert_spread(3);
+		assert_even();
+		assert_stable();
+	}
+}
+
+static void a_rebalance_moves_replicas_only_to_the_new_nodes(void **state)
+{
+	uint32_t gained = 0;
+
+	(void) state;
+	start_cluster(9, 3, 256, 3);
+	add_nodes(50, 3);
+	placement_repair(&plan, &cluster);
+	assert_int_equal(finish_moves(), 0);
+	placement_rebalance(&plan, &cluster);
+	for (NdNodeId node = 10; node <= 50; node++)
+		gained += load_of(node);
+	assert_int_equal(finish_moves(), gained);
+	assert_spread(3);
+	assert_even();
+	assert_stable();
+}
+
+static void a_lower_factor_loads_nothing(void **state)
+{
+	(void) state;
+	start_cluster(9, 3, 19, 0);
+	assert_int_equal(plan.groups[2].count, 9);
+	plan.factor = 3;
+	placement_repair(&plan, &cluster);
+	placement_rebalance(&plan, &cluster);
+	assert_int_equal(finish_moves(), 0);
+	assert_spread(3);
+	for (NdNodeId node = 1; node <= 9; node++)
+		assert_int_equal(load_of(node), 6);
+}
+
+static void only_the_replicas_of_a_leaving_node_move(void **state)
+{
+	uint32_t load;
+
+	(void) state;
+	start_cluster(12, 3, 64, 3);
+	load = load_of(5);
+	cluster.nodes[4].leaving = true;
+	placement_repair(&plan, &cluster);
+	assert_int_equal(load_of(5), 0);
+	assert_int_equal(finish_moves(), load);
+	assert_spread(3);
+}
+
+static void a_rebalance_follows_changed_zones(void **state)
+{
+	(void) state;
+	start_cluster(6, 0, 13, 3);
+	for (uint32_t i = 0; i < 6; i++)
+		cluster.nodes[i].zone = i / 2 + 1;
+	placement_rebalance(&plan, &cluster);
+	(void) finish_moves();
+	assert_spread(3);
+	assert_even();
+	assert_stable();
+	plan.groups[2] = (GroupPlacement){2, {{1, PLACED_HELD, true}, {3, PLACED_HELD, true}}};
+	assert_true(placement_move_keeps_zones(&plan.groups[2], &cluster, 1, 2));
+	assert_false(placement_move_keeps_zones(&plan.groups[2], &cluster, 1, 4));
+}
+
+static void a_node_that_keeps_all_data_votes_only_where_nodes_are_lacking(void **state)
+{
+	(void) state;
+	start_cluster(3, 0, 2, 3);
+	cluster.nodes[2].keep_all_data = true;
+	placement_repair(&plan, &cluster);
+	assert_true(placement_find(&plan.groups[2], 3)->votes);
+	add_nodes(4, 0);
+	placement_repair(&plan, &cluster);
+	assert_int_equal(finish_moves(), 1);
+	assert_int_equal(plan.groups[2].count, 4);
+	assert_false(placement_find(&plan.groups[2], 3)->votes);
+}
+
+static void released_and_disconnected_nodes_get_no_replica(void **state)
+{
+	(void) state;
+	start_cluster(4, 0, 2, 1);
+	plan.groups[2] = (GroupPlacement){2, {{1, PLACED_HELD, true}, {2, PLACED_RELEASED, true}}};
+	cluster.nodes[2].connected = false;
+	plan.factor = 2;
+	placement_repair(&plan, &cluster);
+	assert_int_equal(placement_find(&plan.groups[2], 2)->stage, PLACED_RELEASED);
+	assert_null(placement_find(&plan.groups[2], 3));
+	assert_int_equal(placement_find(&plan.groups[2], 4)->stage, PLACED_ADDING);
+}
+
+static void a_record_lists_the_changed_groups(void **state)
+{
+	static const uint8_t golden[] = {1, 4, 1, 1, 0, 0, 0, 3, 0, 2, 1,
+									 0, 0, 0, 1, 1, 2, 0, 0, 0, 3, 1};
+	NdBuf buf;
+
+	(void) state;
+	start_cluster(2, 0, 3, 1);
+	placement_move(&plan.groups[3], 2, 1);
+	nd_buf_init(&buf);
+	assert_int_equal(placement_encode(&before, &plan, &buf), ND_OK);
+	assert_int_equal(buf.len, sizeof(golden));
+	assert_memory_equal(buf.data, golden, sizeof(golden));
+	assert_true(placement_is_record(buf.data, buf.len));
+
+	for (size_t len = 8; len < buf.len; len++)
+		assert_int_equal(placement_apply(&before, buf.data, len), ND_INVALID);
+	buf.data[20] = PLACED_RELEASED + 1;
+	assert_int_equal(placement_apply(&before, buf.data, buf.len), ND_INVALID);
+	buf.data[0] = PLACEMENT_RECORD_FORMAT + 1;
+	assert_int_equal(placement_apply(&before, buf.data, buf.len), ND_VERSION);
+	assert_int_equal(before.groups[3].count, 1);
+
+	assert_int_equal(placement_apply(&before, golden, sizeof(golden)), ND_OK);
+	assert_true(placement_group_equal(&before.groups[3], &plan.groups[3]));
+	nd_buf_free(&buf);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(fifty_nodes_share_256_groups),
+		cmocka_unit_test(a_rebalance_moves_replicas_only_to_the_new_nodes),
+		cmocka_unit_test(a_lower_factor_loads_nothing),
+		cmocka_unit_test(only_the_replicas_of_a_leaving_node_move),
+		cmocka_unit_test(a_rebalance_follows_changed_zones),
+		cmocka_unit_test(a_node_that_keeps_all_data_votes_only_where_nodes_are_lacking),
+		cmocka_unit_test(released_and_disconnected_nodes_get_no_replica),
+		cmocka_unit_test(a_record_lists_the_changed_groups),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
