@@ -1,0 +1,94 @@
+#!/usr/bin/env python3
+"""Cluster snapshots over two data groups that share no node: no read is torn or stale, a replica
+that is asked late shows the past, and it stops keeping the past when it may."""
+import os
+import random
+import sys
+
+import replicas
+from cluster import poll
+from harness import equal, fails, long_test, main, setup, test
+
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../history"))
+import transfers  # noqa: E402
+
+SEED = int(os.environ.get("HISTORY_SEED", random.randrange(1 << 30)))
+HISTORY = 1500
+GROUPS = (2, 3)
+setup(nodes=3, factor=1, init_options="data_groups => 3",
+      conf=["nodedb.snapshot_history = %d" % HISTORY])
+HORIZON = "SELECT backend_xmin FROM pg_stat_activity WHERE backend_type = 'nodedb raft worker'"
+
+
+def begin_snapshot(c):
+    """Return a session on node 1 that has a snapshot, but has not read group 2 or 3."""
+    session = c.connect(1)
+    session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM unrelated")
+    return session
+
+
+def commit_updates(c, count):
+    """Commit so many transactions in group 2, each with a subtransaction."""
+    c.execute(2, "DO $$BEGIN FOR i IN 1..%d LOOP"
+              " BEGIN UPDATE counter SET n = n + 1; EXCEPTION WHEN OTHERS THEN RAISE; END;"
+              " COMMIT; END LOOP; END$$" % count)
+
+
+@test
+def each_group_has_its_own_node(c):
+    for group in GROUPS:
+        replicas.place(c, group, [group])
+    transfers.make(c, GROUPS)
+    c.execute(1, "CREATE TABLE unrelated (); CREATE TABLE counter (n int PRIMARY KEY)")
+    c.execute(1, "SELECT nodedb.place_table('counter', 2)")
+    c.execute(1, "INSERT INTO counter VALUES (0)")
+    equal([replicas.holders(c, group) for group in GROUPS], [[2], [3]])
+
+
+@test
+def the_checker_finds_anomalies(c):
+    whole = [(0, 200, 5), (0, 300, -5), (1, 200, 5), (1, 300, -5)]
+    equal(transfers.anomalies(whole, 2, {1}), ({1}, []))
+    equal(transfers.anomalies(whole, 2, {2})[1], ["stale: transfer 2 is missing"])
+    equal(transfers.anomalies([(0, 200, 5), (0, 300, 0), (1, 200, 5)], 2, set())[1],
+          ["torn: transfer 1 has 1 entries"])
+    equal(transfers.anomalies([(0, 200, 5), (0, 300, 0)], 2, set())[1],
+          ["torn: account 200 has 5, but its entries make 0"])
+    equal(transfers.anomalies([(0, 200, 0)], 2, set())[1], ["torn: there are 1 accounts"])
+
+
+@test
+def a_late_read_sees_rows_that_vacuum_would_remove(c):
+    before = c.value(2, "SELECT n FROM counter")
+    with begin_snapshot(c) as session:
+        commit_updates(c, 5)
+        c.execute(2, "VACUUM counter")
+        equal(session.execute("SELECT n FROM counter"), [(before,)])
+        equal(session.execute("SELECT n FROM counter WHERE n = " + before), [(before,)])
+    poll("node 2 to release its horizon", lambda: c.value(2, HORIZON, consistency="local") is None)
+
+
+@test
+def transfers_are_never_torn_or_stale(c):
+    print("HISTORY_SEED=%d" % SEED, flush=True)
+    workload = transfers.Transfers(c, GROUPS, SEED)
+    workload.run(2)
+    print(workload.summary(), flush=True)
+    equal(workload.check()[:10], [])
+
+
+@long_test
+def only_a_first_read_can_be_too_late(c):
+    before = c.value(2, "SELECT n FROM counter")
+    with begin_snapshot(c) as early, begin_snapshot(c) as late, begin_snapshot(c) as too_late:
+        equal(early.value("SELECT n FROM counter"), before)
+        commit_updates(c, HISTORY - 200)
+        equal(late.execute("SELECT n FROM counter"), [(before,)])
+        commit_updates(c, 300)
+        c.execute(2, "VACUUM counter")
+        for session in (early, late):
+            equal(session.execute("SELECT n FROM counter"), [(before,)])
+        fails("72000", too_late.execute, "SELECT n FROM counter")
+
+
+main()
