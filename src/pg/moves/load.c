@@ -35,7 +35,6 @@
 
 #include <sys/statvfs.h>
 
-
 #define POLL_MS 200
 #define RESERVED_BYTES ((uint64) 256 << 20) /* of each disk, or 5 % if that is less */
 
@@ -94,7 +93,7 @@ void moves__check_attempt(NdGroupId group)
 	CHECK_FOR_INTERRUPTS();
 	check_applying();
 	replicas_get(group, &replicas);
-	if (!replicas.rows_wanted || !replicas.has_log || replicas.rows_stale)
+	if (!replicas.rows_wanted || replicas.rows_stale)
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("the replica is no longer wanted, or its log has a gap")));
 	if (OidIsValid(held_rows_loading) && is_awaited(held_rows_loading))

@@ -123,7 +123,7 @@ static void leave_ready(GroupWork *work, const NodeGroupReplicas *replicas)
 {
 	bool urgent = replicas->rows_stale || !replicas->has_log;
 
-	if (urgent || !replicas->rows_wanted)
+	if (replicas->rows_stale || !replicas->rows_wanted)
 		moves__make_remote(&task, MOVE_DROPPING, urgent);
 	else if (replicas->rows_blocking)
 	{
@@ -174,7 +174,7 @@ static void run_step(GroupWork *work)
 	bool wanted;
 
 	replicas_get(group, &replicas);
-	wanted = replicas.rows_wanted && replicas.has_log && !replicas.rows_stale;
+	wanted = replicas.rows_wanted && !replicas.rows_stale;
 	if (phase == MOVE_READY && move_is_needed(group))
 		leave_ready(work, &replicas);
 	else if (phase == MOVE_READY)
@@ -186,7 +186,7 @@ static void run_step(GroupWork *work)
 	}
 	else if (phase == MOVE_ABSENT)
 	{
-		if (wanted)
+		if (wanted && replicas.has_log)
 			move_state_store(group, MOVE_ALIGNING, 0);
 		work->counted = work->disk_is_full = false;
 	}
@@ -195,6 +195,8 @@ static void run_step(GroupWork *work)
 		move_state_store(group, MOVE_DROPPING, 0);
 		work->databases_done = 0;
 	}
+	else if (!replicas.has_log) /* as after a restart, until the driver has read the placement */
+		work->retry_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), POLL_MS);
 	else if (phase == MOVE_ALIGNING)
 	{
 		moves__align(&task);
@@ -219,7 +221,7 @@ static void show_error(NdGroupId group, const char *message)
 
 	move_progress_get(group, &progress);
 	strlcpy(progress.error, message,
- pg_mbcliplen(message, (int) strlen(message), MOVE_ERROR_BYTES - 1) + 1);
+			pg_mbcliplen(message, (int) strlen(message), MOVE_ERROR_BYTES - 1) + 1);
 	if (move_phase(group) != MOVE_LOADING)
 		progress.source = 0;
 	move_progress_set(group, &progress);
@@ -242,8 +244,8 @@ static void note_failure(GroupWork *work, const ErrorData *error)
 	work->failures++;
 	work->last_sqlerrcode = error->sqlerrcode;
 	work->counted = false;
-	work->disk_is_full |= is_loading && error->sqlerrcode == ERRCODE_DISK_FULL &&
- moves__has_source(task.group);
+	work->disk_is_full |=
+		is_loading && error->sqlerrcode == ERRCODE_DISK_FULL && moves__has_source(task.group);
 	work->retry_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), pause_ms);
 	show_error(task.group, error->message);
 	ereport(is_transient(error) && work->failures % QUIET_FAILURES != 0 ? DEBUG1 : LOG,
