@@ -848,7 +848,7 @@ COMMENT ON COLUMN replicas.bytes IS
 	'The size of the group''s tables and indexes in this database. It is NULL in the rows of other '
 	'nodes.';
 COMMENT ON COLUMN replicas.progress IS
-	'How far the copy has come, and its last error. It is NULL in the rows of other nodes.';
+	'How far the copy has come, and the last error of copying or dropping the replica';
 
 -- ---- the end: this stays after everything that creates tables ----
 

@@ -89,25 +89,23 @@ bool replica_status_is_unavailable(NdGroupId group)
 	return counts.connected <= counts.ready / 2;
 }
 
-static bool has_failed_here(const NodeMove *move)
+static bool last_step_has_failed(NdNodeId node, NdGroupId group)
 {
 	MoveProgress progress;
 
-	if (move->to != nodedb_shared->self && move->from != nodedb_shared->self)
-		return false;
-	move_progress_get(move->group, &progress);
-	return progress.error[0] != '\0' && move_is_needed(move->group);
+	return node != 0 && move_progress_of(node, group, &progress) && progress.error[0] != '\0';
 }
 
 char *replica_status_obstacle(const NodeMove *move)
 {
 	const NodeMember *target = replica_status_member(move->to);
+	NdNodeId worker = move->to == 0 || move->state == REPLICA_READY ? move->from : move->to;
 	uint32 reason;
 
 	if (replica_status_is_unavailable(move->group))
 		return psprintf("group %u has no majority", move->group);
-	if (has_failed_here(move))
-		return pstrdup("its last step on this node failed (see nodedb.replicas)");
+	if (last_step_has_failed(worker, move->group))
+		return psprintf("its last step on node %u failed (see nodedb.replicas)", worker);
 	if (target == NULL)
 		return NULL;
 	if (!replica_status_is_connected(move->to))
@@ -124,6 +122,6 @@ char *replica_status_describe(const NodeMove *move)
 	if (move->from == 0)
 		return psprintf("group %u to node %u", move->group, move->to);
 	if (move->to == 0)
-		return psprintf("group %u off node %u", move->group, move->from);
+		return psprintf("group %u away from node %u", move->group, move->from);
 	return psprintf("group %u from node %u to node %u", move->group, move->from, move->to);
 }

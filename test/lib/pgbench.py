@@ -49,6 +49,7 @@ class Load:
 
 	def __init__(self, dsn, clients, seconds, directory, node, scale, *options, tries=100):
 		self.node, self.tries = node, tries
+		self.retries_field = 7 if "-R" in options else 6		# with a rate, the schedule lag comes first
 		self.prefix = os.path.join(directory, "pgbench%d" % node)
 		for old in glob.glob(self.prefix + ".*"):
 			os.unlink(old)
@@ -76,9 +77,9 @@ class Load:
 			with open(path) as log:
 				for line in log:
 					field = line.split()
-					if len(field) < (7 if self.tries > 1 else 6):
+					if len(field) < self.retries_field + (self.tries > 1):
 						continue		# cut short by the end of pgbench
-					client, retries = field[0], int(field[6]) if self.tries > 1 else 0
+					client, retries = field[0], int(field[self.retries_field]) if self.tries > 1 else 0
 					self.last_try[client] = self.last_try.get(client, 0) + 1 + retries
 					self.retries += retries
 					if field[2].isdigit():

@@ -175,6 +175,10 @@ def a_canceled_call_leaves_the_moves_running(c):
         admin.execute("SET statement_timeout = '2 s'")
         error = fails("57014", admin.execute, "SELECT nodedb.move_replica(2, 1, 4)")
         equal("moves continue" in str(error), True, str(error))
+        poll("the report", lambda: "group 2 away from node 1 is stuck" in status(c, 3))
+        poll("the metric", lambda: metric(c, 3, "nodedb_replica_moves_stuck") == 1)
+        poll("the cause", lambda: "waiting for transactions" in (c.value(
+            3, "SELECT progress FROM nodedb.replicas WHERE (group_id, node_id) = (2, 1)") or ""))
     replicas.wait_settled(c)
     equal(replicas.holders(c, 2), [2, 3, 4])
 

@@ -46,16 +46,15 @@ static const char *state_text(const NodeReplica *replica)
 	return replica->state == REPLICA_COPYING ? "copying" : "waiting";
 }
 
-/* This node's work on a group, or NULL. An error can quote rows, so only pg_monitor may see it. */
+/* A node's work on its replica, or NULL. An error can quote rows, so only pg_monitor may see it. */
 static char *progress_text(NdGroupId group, const NodeReplica *replica)
 {
 	MoveProgress progress;
 	StringInfoData text;
 
-	if (replica->node != nodedb_shared->self || !replica_status_is_placed(group) ||
-		(replica->wanted && replica->state == REPLICA_READY))
+	if (!replica_status_is_placed(group) || (replica->wanted && replica->state == REPLICA_READY) ||
+		!move_progress_of(replica->node, group, &progress))
 		return NULL;
-	move_progress_get(group, &progress);
 	initStringInfo(&text);
 	if (replica->wanted && progress.source != 0)
 		appendStringInfo(
