@@ -12,6 +12,7 @@
 #include "remote/view.h"
 #include "replicas.h"
 #include "session/read_internal.h"
+#include "session/read_view.h"
 #include "shmem.h"
 
 #include "libpq/pqformat.h"

@@ -1,22 +1,23 @@
 /*
- * view.c: tells a branch which snapshot to read under (view.h).
- *
- * A view of one node costs no request of its own. Its first request makes the branch wait and take
- * the snapshot, and later ones name it.
- *
- * Invariants:
- * 1. Only a view's first request can create its snapshot. A branch that has replaced a lost one
- *    therefore raises 40001 instead of showing the statement a second state.
- * 2. Every request lists the views that are still in use, so a branch keeps a bounded number.
+ * view.c: the part of view.h that does not depend on the session's statements.
  */
 #include "remote/view.h"
 
-#include "remote/remote.h"
-#include "replicas.h"
-#include "session/read_internal.h"
-#include "shmem.h"
+#include "core/wire/entry.h"
 
 #include "libpq/pqformat.h"
+
+RemoteViewSource remote_view_source;
+
+void remote_view_encode(StringInfo request, NdGroupId group, Snapshot snapshot)
+{
+	remote_view_source.encode(request, group, snapshot);
+}
+
+bool remote_view_can_use(NdGroupId group, NdNodeId node)
+{
+	return remote_view_source.can_use(group, node);
+}
 
 void remote_view_send_groups(StringInfo out, const Bitmapset *groups)
 {
@@ -41,190 +42,4 @@ Bitmapset *remote_view_receive_groups(StringInfo in)
 		groups = bms_add_member(groups, (int) group);
 	}
 	return groups;
-}
-
-static void send_header(StringInfo out, ViewKind kind, uint32 id)
-{
-	dlist_head *views = read_view_list();
-	uint32 sent_count = 0;
-	dlist_iter iter;
-
-	dlist_foreach(iter, views)
-	{
-		sent_count += dlist_container(ReadView, link, iter.cur)->is_sent;
-	}
-	pq_sendint32(out, sent_count);
-	dlist_foreach(iter, views)
-	{
-		const ReadView *view = dlist_container(ReadView, link, iter.cur);
-
-		if (view->is_sent)
-			pq_sendint32(out, view->id);
-	}
-	pq_sendbyte(out, kind);
-	pq_sendint32(out, id);
-	pq_sendint32(out, (uint32) nodedb_commit_timeout);
-}
-
-static void send_wait(StringInfo out, ReadMode mode, NdNodeId node, const Bitmapset *groups)
-{
-	int group = -1;
-
-	pq_sendbyte(out, mode);
-	pq_sendint32(out, node);
-	pq_sendint32(out, (uint32) nodedb_max_staleness);
-	remote_view_send_groups(out, groups);
-	/* These cover the session's tokens and its own commits. */
-	read_prepare();
-	while ((group = bms_next_member(groups, group)) >= 0)
-		pq_sendint64(out, read_token[group]);
-}
-
-static void encode_cluster_view(StringInfo out, ReadView *view)
-{
-	StringInfoData bytes;
-
-	view->is_sent = true;
-	send_header(out, VIEW_CLUSTER, view->id);
-	initStringInfo(&bytes);
-	cluster_snapshot_encode(&bytes, view->cluster);
-	pq_sendint32(out, (uint32) bytes.len);
-	pq_sendbytes(out, bytes.data, bytes.len);
-	pfree(bytes.data);
-}
-
-static void encode_node_view(StringInfo out, ReadView *view, NdNodeId node)
-{
-	bool is_first = !view->is_sent;
-
-	/* A row lock can show a newer row than the snapshot, so every request counts as a read. */
-	read_order_note_node(node);
-	view->is_sent = true;
-	send_header(out, is_first ? VIEW_NEW : VIEW_EXISTING, view->id);
-	if (is_first)
-		send_wait(out, read_order_choose(view->groups, node, view->demand), node, view->groups);
-}
-
-static void encode_view(StringInfo out, NdGroupId group, ReadView *view)
-{
-	ReadMode mode = READ_MODE_ROUND;
-	Bitmapset *one;
-	NdNodeId node;
-
-	if (view != NULL && read_view_includes(view, group))
-	{
-		read_view_check(view, group);
-		if (view->cluster != NULL)
-			encode_cluster_view(out, view);
-		else
-			encode_node_view(out, view, remote_place(group));
-		return;
-	}
-	/* An INSERT looks for duplicates in shards that its plan does not name. */
-	node = remote_place(group);
-	one = bms_make_singleton((int) group);
-	read_order_note_node(node);
-	if (view != NULL)
-	{
-		ReadDemand demand = view->demand;
-
-		if (demand.level == READ_TRANSACTION)
-			demand.level = READ_STRONG;
-		mode = read_order_choose(one, node, demand);
-	}
-	send_header(out, VIEW_PASSING, 0);
-	send_wait(out, mode, node, one);
-	bms_free(one);
-}
-
-void remote_view_encode(StringInfo request, NdGroupId group, Snapshot snapshot)
-{
-	encode_view(request, group, read_view_of(snapshot));
-}
-
-bool remote_view_can_use(NdGroupId group, NdNodeId node)
-{
-	dlist_iter iter;
-
-	dlist_foreach(iter, read_view_list())
-	{
-		const ClusterSnapshot *cluster = dlist_container(ReadView, link, iter.cur)->cluster;
-
-		if (cluster != NULL && cluster_snapshot_covers(cluster, group) &&
-			!cluster_snapshot_held_by(cluster, group, node))
-			return false;
-	}
-	return true;
-}
-
-/* ---- requests of their own ---- */
-
-/* A request is a set of groups and a view. The reply has a 64-bit index, or 0, for each group. */
-static void pin_at_one_place(ReadView *view, const Bitmapset *groups)
-{
-	int group = bms_next_member(groups, -1);
-	StringInfoData request;
-	StringInfo reply;
-	MemoryContext caller;
-
-	initStringInfo(&request);
-	remote_view_send_groups(&request, groups);
-	encode_view(&request, (NdGroupId) group, view);
-	reply = remote_call((NdGroupId) group, REMOTE_SERVICE_SNAPSHOT, &request, false);
-	pfree(request.data);
-	for (; group >= 0; group = bms_next_member(groups, group))
-	{
-		uint64 index = (uint64) pq_getmsgint64(reply);
-
-		if (view->cluster != NULL && index != 0)
-			cluster_snapshot_set_index(view->cluster, (NdGroupId) group, index);
-	}
-	caller = MemoryContextSwitchTo(view->memory);
-	view->pinned = bms_add_members(view->pinned, groups);
-	MemoryContextSwitchTo(caller);
-}
-
-void remote_view_pin(ReadView *view, const Bitmapset *groups)
-{
-	for (;;)
-	{
-		Bitmapset *together = NULL;
-		NdNodeId node = 0;
-		int group = -1;
-
-		while ((group = bms_next_member(groups, group)) >= 0)
-		{
-			if (!replicas_group_is_remote((NdGroupId) group) || bms_is_member(group, view->pinned))
-				continue;
-			if (node == 0)
-				node = remote_place((NdGroupId) group);
-			if (remote_place((NdGroupId) group) == node)
-				together = bms_add_member(together, group);
-		}
-		if (together == NULL)
-			return;
-		pin_at_one_place(view, together);
-		bms_free(together);
-	}
-}
-
-void remote_view_wait(NdGroupId group, ReadDemand demand)
-{
-	Bitmapset *one = bms_make_singleton((int) group);
-	NdNodeId node = remote_place(group);
-	StringInfoData request;
-	ReadMode mode;
-
-	read_order_note_node(node);
-	mode = read_order_choose(one, node, demand);
-	if (mode != READ_MODE_NONE)
-	{
-		initStringInfo(&request);
-		remote_view_send_groups(&request, one);
-		send_header(&request, VIEW_PASSING, 0);
-		send_wait(&request, mode, node, one);
-		(void) remote_call(group, REMOTE_SERVICE_SNAPSHOT, &request, false);
-		pfree(request.data);
-	}
-	bms_free(one);
 }

@@ -4,9 +4,10 @@
 #ifndef NODEDB_REMOTE_VIEW_H
 #define NODEDB_REMOTE_VIEW_H
 
-#include "session/read_view.h"
+#include "nodedb.h"
 
 #include "lib/stringinfo.h"
+#include "nodes/bitmapset.h"
 #include "utils/snapshot.h"
 
 /*
@@ -38,14 +39,14 @@ extern void remote_view_encode(StringInfo request, NdGroupId group, Snapshot sna
 /* Whether `node` can show the group under all cluster snapshots that are in use. */
 extern bool remote_view_can_use(NdGroupId group, NdNodeId node);
 
-/*
- * Make the branches take their snapshots for these groups now instead of at the first scan. For a
- * cluster snapshot, this also gets the groups' indexes. Local groups are ignored.
- */
-extern void remote_view_pin(ReadView *view, const Bitmapset *groups);
+/* session/read_remote.c provides these two, because it knows the statements. */
+typedef struct RemoteViewSource
+{
+	void (*encode)(StringInfo request, NdGroupId group, Snapshot snapshot);
+	bool (*can_use)(NdGroupId group, NdNodeId node);
+} RemoteViewSource;
 
-/* Make the group's place wait as a read would, if that is necessary. */
-extern void remote_view_wait(NdGroupId group, ReadDemand demand);
+extern RemoteViewSource remote_view_source;
 
 extern void remote_view_send_groups(StringInfo out, const Bitmapset *groups);
 extern Bitmapset *remote_view_receive_groups(StringInfo in);

@@ -436,7 +436,7 @@ settle_transaction(QueryDesc *query)
 		snapshot_imported = true;
 		return;
 	}
-	if (read_view_is_needed() && read_partial_wants_cluster_snapshot())
+	if (read_view_is_needed() && read_partial_wants_cluster_snapshot(query))
 	{
 		if (!read_partial_settle(query))
 		{
@@ -969,6 +969,7 @@ read_init(void)
 	prev_object_access = object_access_hook;
 	object_access_hook = object_access;
 	read_view_init();
+	read_remote_init();
 	read_stable_init();
 	read_deferred_init();
 	read_bugs_init();

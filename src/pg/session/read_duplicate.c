@@ -12,7 +12,7 @@
 
 #include "read.h"
 #include "capture/writeset.h"
-#include "remote/view.h"
+#include "read_partial.h"
 #include "replicas.h"
 
 #include "access/tableam.h"
@@ -81,7 +81,7 @@ void read_duplicate_confirm(NdGroupId group)
 
 	LWLockReleaseAll(); /* as abort would, so that the wait blocks no other process */
 	if (replicas_group_is_remote(group))
-		remote_view_wait(group, (ReadDemand){.level = READ_STRONG});
+		read_remote_wait(group, (ReadDemand){.level = READ_STRONG});
 	else
 		read_know(group);
 	exists =

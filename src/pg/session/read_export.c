@@ -160,5 +160,5 @@ void read_export_import(const char *name)
 	for (NdGroupId group = 1; group < view->group_count; group++)
 		if (cluster_snapshot_covers(view->cluster, group))
 			covered = bms_add_member(covered, (int) group);
-	remote_view_pin(view, covered);
+	read_remote_pin(view, covered);
 }

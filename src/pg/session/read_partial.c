@@ -22,7 +22,6 @@
 #include "capture/writeset.h"
 #include "commit.h"
 #include "remote/remote.h"
-#include "remote/view.h"
 #include "replicas.h"
 #include "serving.h"
 #include "shmem.h"
@@ -378,7 +377,7 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 	if (changes)
 		read_order_note_change(node != 0 ? node : node_of(groups));
 	if (opens_cursor(query))
-		remote_view_pin(view, groups);
+		read_remote_pin(view, groups);
 }
 
 void read_partial_before_upsert(NdGroupId group)
@@ -394,7 +393,7 @@ void read_partial_before_upsert(NdGroupId group)
 		/* The search must find at least the rows that the transaction's snapshot shows. */
 		check_transaction_groups(one);
 		if (view != NULL)
-			remote_view_pin(view, one);
+			read_remote_pin(view, one);
 	}
 	else if (node == nodedb_shared->self) /* a remote search carries the statement's view */
 	{
@@ -407,9 +406,14 @@ void read_partial_before_upsert(NdGroupId group)
 
 /* ---- the snapshot of a transaction ---- */
 
-bool read_partial_wants_cluster_snapshot(void)
+bool read_partial_wants_cluster_snapshot(QueryDesc *query)
 {
-	return can_take_cluster_snapshot((ReadDemand){.level = nodedb_read_consistency});
+	NdNodeId node;
+
+	if (can_take_cluster_snapshot((ReadDemand){.level = nodedb_read_consistency}))
+		return true;
+	node = query != NULL ? node_of(groups_of_query(query)) : 0;
+	return node != 0 && node != nodedb_shared->self;
 }
 
 void read_partial_settle_locally(QueryDesc *query, uint64 change_count)
@@ -456,7 +460,7 @@ bool read_partial_serial_base(NdGroupId group, uint64 *index)
 	}
 	read_view_check(view, group);
 	if (cluster_snapshot_index(view->cluster, group) == 0)
-		remote_view_pin(view, bms_make_singleton((int) group));
+		read_remote_pin(view, bms_make_singleton((int) group));
 	*index = cluster_snapshot_index(view->cluster, group);
 	return true;
 }
@@ -510,5 +514,5 @@ void read_partial_after_lock(const LockStmt *lock)
 				cluster_snapshot_covers(view->cluster, writeset_group(lfirst_oid(cell))))
 				groups = bms_add_member(groups, (int) writeset_group(lfirst_oid(cell)));
 	}
-	remote_view_pin(view, groups);
+	read_remote_pin(view, groups);
 }

@@ -22,7 +22,7 @@ extern ReadView *read_partial_before_copy(const void *starter, NdGroupId group);
 extern void read_partial_after_lock(const LockStmt *lock);
 
 /* Whether a REPEATABLE READ or SERIALIZABLE transaction must call read_partial_settle(). */
-extern bool read_partial_wants_cluster_snapshot(void);
+extern bool read_partial_wants_cluster_snapshot(QueryDesc *query);
 /*
  * Make a cluster snapshot the transaction's snapshot. `query` is NULL before a utility statement.
  * Returns false if the query must release its locks first (read_again.c).
@@ -34,6 +34,19 @@ extern ReadView *read_partial_transaction_view(void);
 extern void read_partial_set_transaction_view(ReadView *view);
 /* The group's index in the transaction's cluster snapshot. Returns false if it has none. */
 extern bool read_partial_serial_base(NdGroupId group, uint64 *index);
+
+/* ---- read_remote.c ---- */
+
+extern void read_remote_init(void);
+
+/*
+ * Make the branches take their snapshots for these groups now instead of at the first scan. For a
+ * cluster snapshot, this also gets the groups' indexes. Local groups are ignored.
+ */
+extern void read_remote_pin(ReadView *view, const Bitmapset *groups);
+
+/* Make the group's place wait as a read would, if that is necessary. */
+extern void read_remote_wait(NdGroupId group, ReadDemand demand);
 
 /* ---- read_stable.c ---- */
 

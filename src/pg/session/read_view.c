@@ -3,7 +3,7 @@
  *
  * PostgreSQL has no hook for the end of a snapshot. So a view is held by each started plan whose
  * snapshot names it, and by the transaction in REPEATABLE READ and SERIALIZABLE. Each request tells
- * the branch which views are left (remote/view.c).
+ * the branch which views are left (read_remote.c).
  *
  * Invariants:
  * 1. No view outlives its transaction, and a session does not use an ID twice before 2^32 others.

@@ -23,7 +23,7 @@
 
 #include "membership.h"
 #include "placement.h"
-#include "remote/view.h"
+#include "read_partial.h"
 #include "replicas.h"
 #include "routes.h"
 #include "shared/read_index.h"
@@ -448,7 +448,7 @@ read_know(NdGroupId group)
 	if (replicas_group_is_remote(group))
 	{
 		read_order_note_lock();	/* so that no earlier round counts */
-		remote_view_wait(group, (ReadDemand) {.level = READ_STRONG});
+		read_remote_wait(group, (ReadDemand) {.level = READ_STRONG});
 	}
 	else if (!wait_applied(group, confirm_one(group, NULL)))
 		read_raise_in_the_way();
