@@ -852,7 +852,7 @@ propose_one(const TxnPart *part)
 	nd_buf_init(&header);
 	commit_name_database(&header);
 	base = commit_base(part->group);	/* before the strikes that are honoured (voided.h) */
-	if (entry_encode_locked(&header, voided_honoured(), locked ? &locks : NULL, commit_txn_id(), base, part->keys, part->n_keys, read_base, part->reads, part->n_reads,
+	if (entry_encode_locked(&header, commit_honoured_strikes(part->group), locked ? &locks : NULL, commit_txn_id(), base, part->keys, part->n_keys, read_base, part->reads, part->n_reads,
 							   chunks, n_chunks) != ND_OK)
 		header.failed = true;
 	commit_check(&header);

@@ -23,6 +23,7 @@
 #include "routes.h"
 #include "shared/read_index.h"
 #include "stop_event.h"
+#include "voided.h"
 
 #include "miscadmin.h"
 #include "utils/memutils.h"
@@ -152,6 +153,21 @@ uint64 commit_remote_base(NdGroupId group)
 		return remote_base(group);
 	/* This is for a RESERVE, whose base only has to be in the certifier's window. */
 	return known > 0 ? known : read_indexes(bms_make_singleton((int) group))[group];
+}
+
+/*
+ * This node never skips an entry of a remote group, so its own count would make every later part in
+ * that group void. A replica has skipped the entry before its watermark passes it, or is quarantined.
+ */
+uint32 commit_honoured_strikes(NdGroupId group)
+{
+	uint32 honoured = voided_honoured();
+	uint32 count = replicas_group_is_remote(group) ? voided_count() : 0;
+
+	pg_read_barrier();
+	for (uint32 i = 0; i < count; i++)
+		honoured = Max(honoured, voided_shared->strikes[i].number);
+	return honoured;
 }
 
 void commit_remote_reserved(NdGroupId group, uint64 index)

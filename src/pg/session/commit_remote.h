@@ -10,6 +10,8 @@
 extern bool commit_remote_has_branches(void);
 /* commit_base() of a remote group. */
 extern uint64 commit_remote_base(NdGroupId group);
+/* The number of void decisions that a part honors (voided.h). Call it after commit_base(). */
+extern uint32 commit_honoured_strikes(NdGroupId group);
 /* The transaction's reservation in a remote group has been granted at `index`. */
 extern void commit_remote_reserved(NdGroupId group, uint64 index);
 

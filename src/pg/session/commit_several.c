@@ -12,6 +12,7 @@
  */
 #include "commit_internal.h"
 #include "commit_chunks.h"
+#include "commit_remote.h"
 
 #include "core/wire/seq_entry.h"
 #include "capture/readset.h"
@@ -20,7 +21,6 @@
 #include "notify.h"
 #include "placement.h"
 #include "routes.h"
-#include "voided.h"
 #include "wait.h"
 
 #include "miscadmin.h"
@@ -163,7 +163,7 @@ encode_request(const TxnPart *parts, const Outgoing *out, uint32 n, NdBuf *reque
 		/* Strikes behind the base (voided.h, invariant 3). */
 		base = commit_base(part->group);
 		/* advisory locks are in the log of the default group, where this transaction has a part then (capture/parts.c) */
-		if (entry_encode_locked(entry, voided_honoured(), locked && part->group == PLACEMENT_DEFAULT ? &locks : NULL, commit_txn_id(), base, part->keys, part->n_keys,
+		if (entry_encode_locked(entry, commit_honoured_strikes(part->group), locked && part->group == PLACEMENT_DEFAULT ? &locks : NULL, commit_txn_id(), base, part->keys, part->n_keys,
 							 part->n_reads > 0 ? commit_read_base(part->group) : 0, part->reads, part->n_reads, out[i].chunks, out[i].n_chunks) != ND_OK)
 			entry->failed = true;
 		nd_buf_bytes(entry, out[i].body.data, out[i].body.len);

@@ -152,7 +152,7 @@ ask_group(TxnId id, NdGroupId group, uint64 base)
 	if (replicas_group_is_remote(group))
 	{
 		remote_note_commit(group, v.by_index);
-		return OUTCOME_COMMITTED;
+		return voided_cover(group, v.by_index, 0, PG_UINT32_MAX) ? OUTCOME_ABORTED : OUTCOME_COMMITTED;
 	}
 	/* Most nodes could not apply it, or what it was built on. That this was decided is known when this node has passed it. */
 	wait_watermark(group, v.by_index, nodedb_commit_timeout);
