@@ -21,13 +21,14 @@ from workers import paused
 setup(nodes=3, init_options="data_groups => 4", conf=["nodedb.election_timeout = 30000"])
 
 HERE = 1
-HOLDER = {2: 2, 3: 3, 4: HERE}
+LEADER = {2: 2, 3: 3, 4: HERE}
 FROZEN_GROUP = 3
 tenant = {}  # a tenant of each group
+group_on = {}  # the group that each node holds, with a replication factor
 
 
-def lead_from_holders(c):
-    placement = {0: 2, 1: HERE, **HOLDER}
+def place_leaders(c):
+    placement = {0: 2, 1: HERE, **LEADER}
 
     def place():
         for group, node in placement.items():
@@ -56,8 +57,8 @@ def tables_are_created(c):
     for group, first in c.execute(HERE, "SELECT group_id, min(tenant) FROM account a JOIN"
                                   " nodedb.shards ON shard_name = a.tableoid GROUP BY 1"):
         tenant[int(group)] = int(first)
-    equal(set(tenant) >= set(HOLDER), True, "every group has a shard: %r" % tenant)
-    lead_from_holders(c)
+    equal(set(tenant) >= set(LEADER), True, "every group has a shard: %r" % tenant)
+    place_leaders(c)
 
 
 CHANGES = ("UPDATE account SET balance = balance + 0 WHERE tenant = $1",
@@ -74,7 +75,7 @@ def frozen_group_stops_only_its_own_statements(c):
         # More sessions wait for the frozen group than there used to be room for rounds.
         waiters = [stack.enter_context(c.connect(HERE)) for _ in range(18)]
         read = "SELECT balance FROM account WHERE tenant = %d" % tenant[FROZEN_GROUP]
-        with paused(c, HOLDER[FROZEN_GROUP], "raft worker"):
+        with paused(c, LEADER[FROZEN_GROUP], "raft worker"):
             for waiter in waiters:
                 waiter.send(read)
                 session.execute("SELECT FROM account WHERE tenant = $1", tenant[4])
@@ -112,18 +113,20 @@ def groups_are_spread(c):
             PERFORM pg_advisory_lock_shared(1), pg_advisory_unlock_shared(1);
             RETURN first + (SELECT v FROM b WHERE id = 1) + (SELECT v FROM here WHERE id = 1);
         END $$""")
-    groups = {"a": 2, "b": 3, "here": 4, "parent": 2, "far_child": 3, "near_child": 4,
-              "cascading_child": 3}
-    make(c, *("SELECT nodedb.place_table('%s', %d)" % pair for pair in groups.items()))
+    replicas.set_factor(c, 1)
+    for group in LEADER:
+        group_on[replicas.holders(c, group)[0]] = group
+    equal(sorted(group_on), [1, 2, 3], "the nodes that hold a group")
+    nodes = {"a": 2, "b": 3, "here": HERE, "parent": 2, "far_child": 3, "near_child": HERE,
+             "cascading_child": 3}
+    make(c, *("SELECT nodedb.place_table('%s', %d)" % (table, group_on[node])
+              for table, node in nodes.items()))
     make(c, "CREATE SCHEMA plain")
     for table in ("a", "b", "here"):
         c.execute(HERE, "CREATE TABLE plain.%s (id int PRIMARY KEY, v int) USING heap" % table)
         for schema in ("public", "plain"):
             c.execute(HERE, "INSERT INTO %s.%s SELECT i, 100 FROM generate_series(1, 300) i"
                       % (schema, table))
-    replicas.set_factor(c, 1)
-    for group, node in HOLDER.items():
-        replicas.place(c, group, [node])
 
 
 TRANSFER = ("BEGIN; UPDATE a SET v = v - 2 WHERE id IN (1, 300);"
@@ -348,6 +351,18 @@ def parent_is_not_deleted_next_to_a_new_child(c):
 
 
 @long_test
+def reader_gives_way_to_a_schema_change(c):
+    """A SELECT on several nodes waits for a TRUNCATE that its own lock blocks."""
+    make(c, "CREATE TABLE emptied (id int)", "INSERT INTO emptied VALUES (1)")
+    with c.connect(HERE) as session, c.connect(2) as writer:
+        writer.execute("SET nodedb.schema_wait = 0; SET nodedb.row_locks = off")
+        for mode in ("read committed", "repeatable read"):
+            session.execute("SET default_transaction_isolation = '%s'" % mode)
+            equal(waits_for_applier(c, HERE, lambda: writer.execute("TRUNCATE emptied"), session,
+                                    "SELECT count(*) FROM emptied, a"), [("0",)])
+
+
+@long_test
 def long_loop_needs_bounded_memory(c):
     def branch_kilobytes():
         pids = c.execute(2, "SELECT pid FROM pg_stat_activity WHERE backend_type LIKE '%branch%'"
@@ -357,7 +372,7 @@ def long_loop_needs_bounded_memory(c):
             return next(int(line.split()[1]) for line in status if line.startswith("RssAnon"))
 
     loop = "DO $$ BEGIN FOR i IN 1..%d LOOP PERFORM FROM a WHERE id = 1; END LOOP; END $$"
-    own = "SELECT sum(used_bytes) / 1024 FROM pg_backend_memory_contexts"
+    own = "SELECT sum(used_bytes)::bigint / 1024 FROM pg_backend_memory_contexts"
     with c.connect(HERE) as session:
         session.execute("BEGIN; " + loop % 200)
         session.execute(own)
@@ -400,7 +415,7 @@ def parallel_dump_is_consistent_under_load(c):
 def snapshot_from_before_a_move_is_refused(c):
     with c.connect(HERE) as session:
         session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; " + ONE % "here")
-        replicas.move(c, 3, 3, HERE)
+        replicas.move(c, group_on[3], 3, HERE)
         fails("40001", session.execute, ONE % "b")
         session.execute("ROLLBACK")
         equal(session.value("SELECT total()"), "300")

@@ -259,7 +259,8 @@ static bool is_asked_for(uint32 n, bool all, const Bitmapset *some)
 {
 	for (NdGroupId g = 0; g < n; g++)
 		if (is_selected(g, all, some) &&
-			rounds->groups[g].wanted <= Max(rounds->groups[g].done, Max(rounds->groups[g].failed, rounds->failed)))
+			rounds->groups[g].wanted <=
+				Max(rounds->groups[g].done, Max(rounds->groups[g].failed, rounds->failed)))
 			return false;
 	return true;
 }
@@ -491,5 +492,6 @@ void read_index_end(const Round *r, bool failed)
 	unlock();
 	/* A session that shares its round with a slow group finds its answers after its timeout. */
 	if (!failed)
-		(void) syscall(SYS_futex, &rounds->ends, FUTEX_WAKE_BITSET, INT_MAX, NULL, NULL, bit_of(r->number));
+		(void) syscall(SYS_futex, &rounds->ends, FUTEX_WAKE_BITSET, INT_MAX, NULL, NULL,
+					   bit_of(r->number));
 }
