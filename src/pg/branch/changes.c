@@ -8,6 +8,7 @@
 
 #include "capture/lock_chain.h"
 #include "damage.h"
+#include "locks/holders.h"
 #include "util/rights.h"
 
 #include "access/heapam.h"
@@ -190,9 +191,12 @@ static void serve_lock(Relation rel, CommandId command, StringInfo request, Stri
 	uint8 flags = pq_getmsgbyte(request);
 	TupleTableSlot *slot = table_slot_create(rel, NULL);
 	TM_FailureData failure = {0};
-	TM_Result result = GetHeapamTableAmRoutine()->tuple_lock(
-		rel, &tid, InvalidSnapshot, slot, command, mode, policy, flags, &failure);
+	TM_Result result;
 
+	if (policy != LockWaitBlock)
+		lock_holders_await_branches(rel, &tid, (uint8) mode);
+	result = GetHeapamTableAmRoutine()->tuple_lock(rel, &tid, InvalidSnapshot, slot, command, mode,
+												   policy, flags, &failure);
 	if (result == TM_Ok && mode == LockTupleKeyShare && !lock_chain_complete(rel, slot))
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("could not serialize access due to concurrent update"),

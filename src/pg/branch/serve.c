@@ -12,6 +12,7 @@
 #include "schema.h"
 #include "view.h"
 
+#include "locks/waiting.h"
 #include "moves/moves.h"
 #include "placement.h"
 #include "replicas.h"
@@ -144,6 +145,9 @@ static void serve_request(StringInfo request, StringInfo reply)
 
 	foreach (cell, branch_request.closed)
 		scans_close(lfirst_int(cell));
+	LockTimeout = branch_request.lock_timeout_ms;
+	DeadlockTimeout = branch_request.deadlock_timeout_ms;
+	lock_waiting_note_timeout();
 	session_check_doomed();
 	schema_version_await(&branch_request.schema);
 	if (group != 0 && (group > placement_groups() || replicas_group_is_remote(group)))

@@ -41,6 +41,8 @@ void protocol_put_header(StringInfo out, const RemoteHeader *header)
 	pq_sendint64(out, header->schema.changed);
 	pq_sendint64(out, header->schema.applied);
 	pq_sendint32(out, header->command);
+	pq_sendint32(out, header->lock_timeout_ms);
+	pq_sendint32(out, header->deadlock_timeout_ms);
 	protocol_put_string(out, header->role);
 	pq_sendint32(out, list_length(header->closed));
 	foreach (cell, header->closed)
@@ -61,6 +63,8 @@ void protocol_get_header(StringInfo in, RemoteHeader *header)
 	header->schema.changed = pq_getmsgint64(in);
 	header->schema.applied = pq_getmsgint64(in);
 	header->command = pq_getmsgint(in, 4);
+	header->lock_timeout_ms = (int) pq_getmsgint(in, 4);
+	header->deadlock_timeout_ms = (int) pq_getmsgint(in, 4);
 	header->role = pq_getmsgrawstring(in);
 	for (uint32 count = pq_getmsgint(in, 4); count > 0; count--)
 		header->closed = lappend_int(header->closed, (int) pq_getmsgint(in, 4));

@@ -30,6 +30,8 @@ typedef struct RemoteHeader
 	uint64 required; /* the branch first applies the group's log up to here */
 	SchemaVersion schema;
 	CommandId command;
+	int lock_timeout_ms; /* the coordinator's settings, for waits in the branch */
+	int deadlock_timeout_ms;
 	const char *role; /* empty for a superuser */
 	List *closed;	  /* the numbers of the cursors that the coordinator has finished with */
 } RemoteHeader;

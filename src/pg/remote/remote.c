@@ -129,6 +129,8 @@ static StringInfo exchange(Branch *branch, RemoteHeader *header, const StringInf
 	header->number = ++branch->number;
 	header->kept = branch->level;
 	header->schema = schema_version_get();
+	header->lock_timeout_ms = LockTimeout;
+	header->deadlock_timeout_ms = DeadlockTimeout;
 	header->closed = branch->closed;
 	protocol_put_header(message, header);
 	if (request != NULL)
