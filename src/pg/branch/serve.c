@@ -35,6 +35,7 @@ static const RemoteHandler handlers[REMOTE_SERVICES] = {
 	[REMOTE_SERVICE_NONE] = serve_nothing,
 	[REMOTE_SERVICE_STORAGE] = storage_serve,
 	[REMOTE_SERVICE_SCHEMA] = branch_schema_serve,
+	[REMOTE_SERVICE_SNAPSHOT] = branch_view_serve,
 	[REMOTE_SERVICE_COPY] = moves_serve_copy,
 };
 

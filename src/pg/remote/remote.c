@@ -15,6 +15,7 @@
 #include "places.h"
 #include "protocol.h"
 #include "storage.h"
+#include "view.h"
 
 #include "replicas.h"
 #include "wait.h"
@@ -221,6 +222,7 @@ static Branch *choose_branch(NdGroupId group, const List *refused)
 	NdNodeId nodes[RAFT_MEMBERS_MAX];
 	uint32 count = replicas_ready_nodes(group, nodes);
 	NdNodeId first = 0;
+	NdNodeId fallback = 0; /* it lacks a cluster snapshot that is in use */
 
 	for (uint32 i = 0; i < count; i++)
 	{
@@ -228,11 +230,18 @@ static Branch *choose_branch(NdGroupId group, const List *refused)
 
 		if (list_member_int(refused, (int) nodes[i]))
 			continue;
+		if (!remote_view_can_use(group, nodes[i]))
+		{
+			fallback = nodes[i];
+			continue;
+		}
 		if (branch != NULL)
 			return branch;
 		if (first == 0)
 			first = nodes[i];
 	}
+	if (first == 0 && fallback != 0)
+		return find_branch(fallback) != NULL ? find_branch(fallback) : open_branch(fallback);
 	return first == 0 ? NULL : open_branch(first);
 }
 

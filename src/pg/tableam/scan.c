@@ -79,6 +79,7 @@ static void check_duplicate_is_visible(Relation rel, TupleTableSlot *slot, Snaps
 struct IndexFetchTableData *tableam_index_fetch_begin(Relation rel)
 {
 	damage_check_access(rel);
+	read_before_index_scan(rel);
 	on_conflict_watch_indexes(rel);
 	return row_storage_of(rel)->index_fetch_begin(rel);
 }
