@@ -1,0 +1,236 @@
+#!/usr/bin/env python3
+"""Locks on rows that a node does not store, and the branches through which it reaches them.
+
+Nodes 1 and 2 hold the group, and node 3 does not. No statement is retried, so a lock that fails to
+order two transactions shows as 40001.
+"""
+import replicas
+from harness import equal, fails, long_test, main, poll, setup, test
+from lock_sessions import Load, Sessions
+
+BRANCHES_MAX = 4
+setup(nodes=3, factor=2, init_options="data_groups => 2", scope="server",
+      conf=["deadlock_timeout = 100ms", f"nodedb.max_branches = {BRANCHES_MAX}"])
+
+GROUP = 2
+REMOTE = 3
+EVERYWHERE = (1, 2, REMOTE, REMOTE, REMOTE)
+
+
+def lead_from(c, node):
+    c.execute(node, "SELECT nodedb.transfer_leadership($1, $2)", GROUP, node)
+    poll("the new leader", lambda: c.value(
+        REMOTE, "SELECT leader FROM nodedb.groups WHERE group_id = $1", GROUP) == str(node))
+
+
+def make_counters(c, name, rows=3):
+    """Create a table whose rows node 3 reaches through a branch on node 1."""
+    replicas.place(c, GROUP, [1, 2])
+    lead_from(c, 1)
+    c.execute(1, f"""
+        CREATE TABLE {name} (id int PRIMARY KEY, n int NOT NULL DEFAULT 0);
+        SELECT nodedb.place_table('{name}', {GROUP})""")
+    c.execute(1, f"INSERT INTO {name} SELECT generate_series(1, {rows})")
+
+
+def branches_of(c, session, node=1):
+    return [row[0] for row in c.execute(
+        node, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb branch'"
+        " AND application_name = $1", f"node {REMOTE}, pid {session.pid}", consistency="local")]
+
+
+def lock_requests(c):
+    return int(c.value(REMOTE, "SELECT value FROM nodedb.metrics WHERE name = $1",
+                       "nodedb_lock_requests_total"))
+
+
+@test
+def sessions_without_the_rows_wait_for_each_other(c):
+    make_counters(c, "waits")
+    with Sessions(c) as s:
+        holder = s.on(REMOTE, "BEGIN; UPDATE waits SET n = 1 WHERE id = 1; SAVEPOINT a;"
+                      " SELECT FROM waits WHERE id = 2 FOR UPDATE")
+        other, replica = s.on(REMOTE), s.on(1)
+        for session in (other, replica):
+            fails("55P03", session.run, "SELECT FROM waits WHERE id = 1 FOR SHARE NOWAIT")
+            fails("55P03", session.run, "SET LOCAL lock_timeout = 20; DELETE FROM waits")
+            equal(session.run("SELECT id FROM waits FOR UPDATE SKIP LOCKED"), [("3",)])
+        other.wait_for(holder, "UPDATE waits SET n = 5 WHERE id = 2")
+        poll("pg_blocking_pids()", lambda: c.value(
+            REMOTE, "SELECT pg_blocking_pids($1)", other.pid) == "{%s}" % holder.pid)
+        holder.run("ROLLBACK TO a")
+        equal(other.outcome(), "ok")
+        other.wait_for(holder, "UPDATE waits SET n = n + 1 WHERE id = 1 RETURNING n")
+        holder.run("COMMIT")
+        equal(other.result(), [("2",)])
+        for _ in range(10):
+            for session in (holder, other, replica):
+                session.run("SELECT FROM waits FOR UPDATE NOWAIT")
+
+
+@test
+def hot_rows_upserts_and_jobs_need_no_retry(c):
+    make_counters(c, "hot")
+    make_counters(c, "jobs", rows=1000)
+    with Load(c, EVERYWHERE, "UPDATE hot SET n = n + 1 WHERE id = 1") as updates:
+        updates.advance(10)
+    with Load(c, EVERYWHERE, "INSERT INTO hot VALUES (7, 1)"
+              " ON CONFLICT (id) DO UPDATE SET n = hot.n + 1") as upserts:
+        upserts.advance(10)
+    with Load(c, EVERYWHERE, """
+            UPDATE jobs SET n = n + 1 WHERE id = (
+                SELECT id FROM jobs WHERE n = 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED)
+            """) as jobs:
+        jobs.advance(10)
+    equal(c.execute(REMOTE, "SELECT n FROM hot WHERE id IN (1, 7) ORDER BY id"),
+          [(str(sum(updates.commits)),), (str(sum(upserts.commits)),)])
+    equal(c.execute(REMOTE, "SELECT max(n), sum(n) FROM jobs"),
+          [("1", str(min(1000, sum(jobs.commits))))])
+
+
+@test
+def a_table_lock_does_not_block_its_own_branch(c):
+    make_counters(c, "own")
+    update = "UPDATE own SET n = n + 1 WHERE id = 1"
+    with Sessions(c) as s:
+        holder, other = s.on(REMOTE), s.on(1)
+        for first, second in (("LOCK own", update), (update, "LOCK own NOWAIT"),
+                              ("LOCK own IN SHARE MODE", update + "; LOCK own")):
+            holder.run(f"BEGIN; {first}; {second}")
+            other.wait_for(holder, "SELECT n FROM own WHERE id = 1")
+            wanted = holder.run(update + " RETURNING n")
+            holder.run("COMMIT")
+            equal(other.outcome(), "ok")
+            equal(other.run("SELECT n FROM own WHERE id = 1"), wanted)
+
+
+@test
+def a_deadlock_across_a_branch_has_one_victim(c):
+    """Without cluster locks, a transaction waits in its branch's heap."""
+    make_counters(c, "crossed")
+    c.execute(1, "CREATE TABLE everywhere (id int PRIMARY KEY); INSERT INTO everywhere VALUES (1)")
+    row, other_row = "SELECT FROM crossed WHERE id = 1 FOR UPDATE", "DELETE FROM everywhere"
+    with Sessions(c) as s:
+        replica = s.on(1, "BEGIN; " + row)
+        remote = s.on(REMOTE, "BEGIN; " + other_row + "; SET nodedb.row_locks = off; SAVEPOINT a")
+        fails("55P03", remote.run, "SET LOCAL lock_timeout = 20; " + row)
+        remote.run("ROLLBACK TO a; RELEASE a")
+        remote.wait_for(replica, row)
+        replica.connection.send(other_row)
+        equal(sorted((remote.outcome(), replica.outcome())), ["40P01", "ok"])
+
+
+@long_test
+def a_table_lock_that_waits_for_a_coordinator_makes_no_deadlock(c):
+    """The applier on node 1 gets the table before the branch asks for it."""
+    make_counters(c, "passed")
+    with Sessions(c) as s:
+        remote = s.on(REMOTE, "BEGIN; LOCK passed IN ACCESS SHARE MODE")
+        for pid in branches_of(c, remote):
+            c.execute(1, "SELECT pg_terminate_backend($1, 5000)", pid)
+        locker = s.on(2, "BEGIN")
+        locker.wait_for(remote, "LOCK passed")
+        equal(remote.run("UPDATE passed SET n = 1 WHERE id = 1 RETURNING n"), [("1",)])
+        remote.run("COMMIT")
+        equal(locker.outcome(), "ok")
+
+
+@long_test
+def a_bulk_change_needs_few_lock_requests(c):
+    make_counters(c, "bulk", rows=500)
+    with Sessions(c) as s:
+        before = lock_requests(c)
+        holder = s.on(REMOTE, "BEGIN; UPDATE bulk SET n = 1;"
+                      " INSERT INTO bulk SELECT generate_series(501, 1000)")
+        equal(lock_requests(c) - before < 100, True, "fewer than 100 requests for 1000 rows")
+        row, value = s.on(REMOTE), s.on(REMOTE)
+        row.wait_for(holder, "UPDATE bulk SET n = n + 1 WHERE id = 400 RETURNING n")
+        value.wait_for(holder, "INSERT INTO bulk VALUES (900)")
+        holder.run("COMMIT")
+        equal((row.result(), value.outcome()), ([("2",)], "23505"))
+
+
+@long_test
+def transactions_over_two_groups_need_no_retry_while_the_leader_changes(c):
+    make_counters(c, "far")
+    c.execute(1, "CREATE TABLE near (n int); INSERT INTO near VALUES (0)")
+    with Load(c, EVERYWHERE, "UPDATE far SET n = n + 1 WHERE id = 1;"
+              " UPDATE near SET n = n + 1") as load:
+        for leader in (2, 1, 2):
+            load.advance(5)
+            lead_from(c, leader)
+        load.advance(5)
+    equal(c.execute(REMOTE, "SELECT far.n, near.n FROM far, near WHERE id = 1"),
+          [(str(sum(load.commits)),) * 2])
+
+
+@long_test
+def a_value_can_be_larger_than_every_window(c):
+    make_counters(c, "large")
+    c.execute(1, "ALTER TABLE large ADD body text, ALTER body SET STORAGE EXTERNAL")
+    body = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 100000) i)"
+    c.execute(REMOTE, f"INSERT INTO large VALUES (9, 0, {body})")
+    equal(c.value(REMOTE, f"SELECT body = {body} FROM large WHERE id = 9"), "t")
+
+
+@long_test
+def a_transaction_waits_for_a_free_branch(c):
+    make_counters(c, "scarce")
+    with Sessions(c) as s:
+        holders = [s.on(REMOTE, "BEGIN; SELECT FROM scarce") for _ in range(BRANCHES_MAX)]
+        late = s.on(REMOTE, "SET nodedb.commit_timeout = '1s'")
+        fails("53300", late.run, "SELECT FROM scarce")
+        late.run("RESET nodedb.commit_timeout")
+        late.connection.send("SELECT FROM scarce")
+        holders[0].run("COMMIT")
+        equal(late.outcome(), "ok")
+
+
+@long_test
+def locks_follow_a_group_that_turns_local_and_back(c):
+    make_counters(c, "moved")
+    commits = 0
+    for nodes in ([1, 2], [1, REMOTE], [1, 2]):
+        replicas.place(c, GROUP, nodes)
+        with Load(c, (REMOTE,) * 3, "UPDATE moved SET n = n + 1 WHERE id = 1") as load:
+            load.advance(10)
+        commits += sum(load.commits)
+    equal(c.value(2, "SELECT n FROM moved WHERE id = 1"), str(commits))
+
+
+@long_test
+def idle_branches_give_way_to_another_database_and_to_its_drop(c):
+    make_counters(c, "home")
+    c.execute(1, "CREATE DATABASE other TEMPLATE template0")
+    c.execute(1, f"CREATE TABLE t AS SELECT 1 n; SELECT nodedb.place_table('t', {GROUP})",
+              database="other")
+    with Sessions(c) as s:
+        for session in [s.on(REMOTE, "BEGIN; SELECT FROM home") for _ in range(BRANCHES_MAX)]:
+            session.run("COMMIT")
+    equal(c.value(REMOTE, "UPDATE t SET n = n + 1 RETURNING n", database="other"), "2")
+    c.execute(1, "DROP DATABASE other")
+    equal(c.value(REMOTE, "SELECT count(*) FROM home"), "3")
+
+
+@long_test
+def the_end_of_either_process_ends_the_link(c):
+    make_counters(c, "ended")
+    update = "UPDATE ended SET n = n + 1 WHERE id = 1"
+    with Sessions(c) as s:
+        remote = s.on(REMOTE, "BEGIN; " + update)
+        c.execute(1, "SELECT pg_terminate_backend($1, 5000)", *branches_of(c, remote))
+        fails("40001", remote.run, update)
+        for end in (lambda: c.execute(REMOTE, "SELECT pg_terminate_backend($1)", remote.pid),
+                    lambda: c.pause(REMOTE)):
+            remote.connection.close()
+            remote = s.on(REMOTE, "BEGIN; " + update)
+            equal(len(branches_of(c, remote)), 1)
+            end()
+            poll("the rollback", lambda: branches_of(c, remote) == [])
+        c.resume(REMOTE)
+        fails("40001", remote.run, update)
+    c.wait_ready()
+    equal(c.value(1, update + " RETURNING n"), "1")
+
+
+main()
