@@ -125,6 +125,9 @@ def main():
 	chosen = _choose(sys.argv[1:])
 	if _options.get("netns") and os.geteuid() != 0:
 		skip("network namespaces need root")
+	if _tests and not chosen:
+		print("0 passed, 0 failed")
+		return
 	outcomes = []
 	signal.signal(signal.SIGTERM, _terminated)
 	cluster = None
