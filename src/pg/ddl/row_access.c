@@ -120,7 +120,7 @@ static void check_script_query(const PlannedStmt *plan)
 
 /*
  * PostgreSQL has no hook for the validation of a foreign key, so its queries are recognized by
- * their text (ri_triggers.c). One kind selects the violating rows. A role that may not read both
+ * their text. One kind selects the violating rows. A role that may not read both
  * tables looks up the referenced row for each referencing row instead.
  */
 static bool answer_foreign_key_query(QueryDesc *query)

@@ -391,6 +391,8 @@ nodedb_shard_builder_main(Datum arg)
 			MemoryContextReset(context);
 			sleep_ms(100);
 		}
+		/* The switch has dropped the files of remote shards, which must not count as left by a crash. */
+		forget_files();
 		drop_leftovers();
 	}
 	proc_exit(0);

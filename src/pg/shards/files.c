@@ -101,10 +101,14 @@ ddl_shards_files_drop(void)
 		return 0;
 	while (fscanf(list, "%u %u %u", &node.spcOid, &node.dbOid, &node.relNumber) == 3)
 	{
-		SMgrRelation file = smgropen(node, INVALID_PROC_NUMBER);
+		SMgrRelation file;
 		Oid			tablespace = node.spcOid == MyDatabaseTableSpace ? InvalidOid : node.spcOid;
 
-		if (smgrexists(file, MAIN_FORKNUM) && !OidIsValid(RelidByRelfilenumber(tablespace, node.relNumber)))
+		/* The lookup comes first, because an invalidation that it receives can close the file. */
+		if (OidIsValid(RelidByRelfilenumber(tablespace, node.relNumber)))
+			continue;
+		file = smgropen(node, INVALID_PROC_NUMBER);
+		if (smgrexists(file, MAIN_FORKNUM))
 		{
 			smgrdounlinkall(&file, 1, false);
 			dropped++;

@@ -1,0 +1,383 @@
+#!/usr/bin/env python3
+"""Schema changes on tables whose rows are on other nodes, compared with plain PostgreSQL.
+
+Each group but the first has one replica: group 2 on node 2, group 3 on node 3 and group 4 on node
+1. The commands run on node 1, and again in a database that nodedb does not replicate.
+"""
+import subprocess
+
+import replicas
+from cluster import BIN, poll
+from harness import equal, fails, long_test, main, setup, test
+from pq import Error
+from scenario import Session, make, same_schema
+
+setup(nodes=3, factor=1, init_options="data_groups => 4")
+
+HOLDER = {2: 2, 3: 3, 4: 1}
+
+
+def outcome(session, sql, with_message):
+    try:
+        return session.execute(sql)
+    except Error as error:
+        return error.sqlstate, str(error).splitlines()[0] if with_message else None
+
+
+def compare(c, script, with_messages=True):
+    """Run each line on both servers. A line may begin with the SQLSTATE that it must raise."""
+    with c.connect(1) as ours, c.connect(1, database="plain") as plain:
+        for line in script.replace("\\\n", " ").strip().splitlines():
+            sql = line.strip()
+            sqlstate, sql = (sql[:5], sql[6:]) if sql[0].isdigit() else (None, sql)
+            if "nodedb." in sql:
+                ours.execute(sql)
+                continue
+            wanted = outcome(plain, sql, with_messages)
+            equal(wanted[0] if isinstance(wanted, tuple) else None, sqlstate, sql)
+            equal(outcome(ours, sql, with_messages), wanted, sql)
+
+
+def same_rows(c, *tables):
+    """Every node reads the rows that the plain server has, and stores only its own."""
+    same_schema(c)
+    for table in tables:
+        query = "SELECT t::text FROM %s t ORDER BY 1" % table
+        wanted = c.execute(1, query, database="plain")
+        for node in c.running():
+            equal(c.execute(node, query), wanted, "%s on node %d" % (table, node))
+    replicas.check_stored(c)
+
+
+@test
+def groups_are_placed(c):
+    c.execute(1, "CREATE DATABASE plain")
+    replicas.wait_settled(c)
+    for group, node in HOLDER.items():
+        replicas.place(c, group, [node])
+
+
+@test
+def constraints_see_remote_rows(c):
+    compare(c, """
+        CREATE DOMAIN amount AS int
+        CREATE TABLE r (id int PRIMARY KEY, n int, m amount, t text, span int4range)
+        CREATE TABLE p (id int PRIMARY KEY)
+        SELECT nodedb.place_table('r', 2), nodedb.place_table('p', 3)
+        INSERT INTO r VALUES (1, 7, -1, 'x', '[1,5)'), (2, 7, 2, NULL, '[4,6)')
+        23502 ALTER TABLE r ALTER t SET NOT NULL
+        23514 ALTER TABLE r ADD CHECK (n < 7)
+        23505 ALTER TABLE r ADD UNIQUE (n)
+        23505 CREATE UNIQUE INDEX ON r (n)
+        22012 CREATE INDEX ON r ((1 / (n - 7)))
+        23P01 ALTER TABLE r ADD EXCLUDE USING gist (span WITH &&)
+        23503 ALTER TABLE r ADD FOREIGN KEY (n) REFERENCES p
+        23514 ALTER DOMAIN amount ADD CHECK (VALUE > 0)
+        22P02 ALTER TABLE r ALTER t TYPE int USING t::int
+        23514 ALTER TABLE r ALTER n TYPE bigint, ADD CHECK (n < 7)
+        23502 ALTER TABLE r ADD extra int NOT NULL
+        ALTER TABLE r ADD CONSTRAINT small CHECK (n < 7) NOT VALID
+        23514 ALTER TABLE r VALIDATE CONSTRAINT small
+        ALTER TABLE r DROP CONSTRAINT small
+        CREATE FUNCTION known(int) RETURNS bool LANGUAGE sql IMMUTABLE \
+            AS 'SELECT EXISTS (SELECT FROM public.p WHERE id = $1)'
+        23514 ALTER TABLE r ADD CHECK (known(n))
+        INSERT INTO p VALUES (7)
+        ALTER TABLE r ADD CHECK (known(n))
+        ALTER TABLE r ADD FOREIGN KEY (n) REFERENCES p
+        ALTER TABLE r DROP CONSTRAINT r_n_check
+        ALTER TABLE r ALTER n TYPE bigint
+        ALTER DOMAIN amount ADD CHECK (VALUE > -5)
+        CREATE INDEX ON r (t)
+        REINDEX TABLE r
+        SELECT id FROM r WHERE t = 'x'
+    """)
+    same_rows(c, "r", "p")
+
+
+@long_test
+def partition_bounds_see_remote_rows(c):
+    compare(c, """
+        CREATE TABLE ranges (k int REFERENCES p) PARTITION BY RANGE (k)
+        CREATE TABLE others PARTITION OF ranges DEFAULT
+        CREATE TABLE loose (k int)
+        SELECT nodedb.place_table('others', 3), nodedb.place_table('loose', 2)
+        INSERT INTO p VALUES (20); INSERT INTO ranges VALUES (7); INSERT INTO loose VALUES (21)
+        23514 CREATE TABLE low PARTITION OF ranges FOR VALUES FROM (0) TO (10)
+        23514 ALTER TABLE ranges ATTACH PARTITION loose FOR VALUES FROM (10) TO (20)
+        23503 ALTER TABLE ranges ATTACH PARTITION loose FOR VALUES FROM (20) TO (30)
+        UPDATE loose SET k = 20
+        ALTER TABLE ranges ATTACH PARTITION loose FOR VALUES FROM (20) TO (30)
+    """)
+    same_rows(c, "ranges")
+
+
+@test
+def changes_of_rows_and_schema_alternate(c):
+    """The branches' copies of the partition in group 1 lack the transaction's UPDATE."""
+    compare(c, """
+        CREATE TABLE m (id int PRIMARY KEY, v int) PARTITION BY LIST (id)
+        CREATE TABLE m1 PARTITION OF m FOR VALUES IN (1)
+        CREATE TABLE m2 PARTITION OF m FOR VALUES IN (2)
+        CREATE TABLE m3 PARTITION OF m DEFAULT
+        SELECT nodedb.place_table('m2', 2), nodedb.place_table('m3', 3)
+        INSERT INTO m VALUES (1), (2), (3)
+        BEGIN
+        UPDATE m SET v = id
+        ALTER TABLE m ALTER v SET NOT NULL, ADD w text
+        UPDATE m SET w = 'w' || id
+        SAVEPOINT s
+        ALTER TABLE m DROP v
+        TRUNCATE m
+        SELECT count(*) FROM m
+        ROLLBACK TO s
+        23514 ALTER TABLE m ADD CHECK (w <> 'w3')
+        ROLLBACK TO s
+        ALTER TABLE m ALTER w SET NOT NULL, ALTER v TYPE numeric
+        SELECT * FROM m ORDER BY id
+        COMMIT
+    """)
+    same_rows(c, "m")
+
+
+@test
+def queries_of_a_command_see_remote_rows(c):
+    compare(c, """
+        SET nodedb.default_data_group = 3
+        CREATE TABLE copied AS SELECT * FROM m
+        CREATE MATERIALIZED VIEW total AS SELECT sum(v) FROM m
+        BEGIN; CREATE TABLE fresh (id int); INSERT INTO fresh SELECT id FROM m
+        ALTER TABLE fresh ADD PRIMARY KEY (id); UPDATE fresh SET id = 9 WHERE id = 1; COMMIT
+        CREATE FUNCTION third() RETURNS text LANGUAGE plpgsql STABLE AS \
+            'DECLARE t text; BEGIN SELECT w INTO STRICT t FROM public.m WHERE id = 3; RETURN t; END'
+        ALTER TABLE fresh ADD label text DEFAULT third()
+        CREATE FUNCTION count_rows() RETURNS trigger LANGUAGE plpgsql AS \
+            'BEGIN INSERT INTO p SELECT TG_ARGV[0]::int + count(*) FROM copied; RETURN NULL; END'
+        CREATE TRIGGER a BEFORE TRUNCATE ON copied EXECUTE FUNCTION count_rows(100)
+        CREATE TRIGGER b AFTER TRUNCATE ON copied EXECUTE FUNCTION count_rows(200)
+        SELECT * FROM copied ORDER BY id
+        TRUNCATE copied
+    """)
+    same_rows(c, "copied", "total", "fresh", "p")
+
+
+@test
+def rows_travel_with_rewrites_and_moves(c):
+    compare(c, """
+        CREATE TABLE w (id int PRIMARY KEY, big text)
+        SELECT nodedb.place_table('w', 2)
+        INSERT INTO w SELECT g, (SELECT string_agg(md5(i::text), '') \
+            FROM generate_series(1, g * 10) i) FROM generate_series(1, 30) g
+        23505 ALTER TABLE w ADD same int UNIQUE DEFAULT floor(random())
+        BEGIN; ALTER TABLE w ADD n int DEFAULT 1 + floor(random())
+        UPDATE w SET n = n + 1 WHERE id = 3; COMMIT
+        SELECT nodedb.place_table('w', 3)
+        SELECT count(*), sum(n) FROM w
+        BEGIN; SELECT nodedb.place_table('w', 4); ROLLBACK
+        SELECT nodedb.create_distributed_table('w', 'id', 3)
+    """)
+    same_rows(c, "w")
+    equal(c.value(1, "SELECT array_agg(group_id ORDER BY shard_name::text) FROM nodedb.shards"
+                     " WHERE table_name = 'w'::regclass"), "{2,3,4}")
+    c.execute(2, "SELECT nodedb.change_shard_count('w', 2)")
+    same_rows(c, "w")
+    c.execute(3, "SELECT nodedb.undistribute_table('w')")
+    c.execute(3, "SELECT nodedb.place_table('w', 2)")
+    c.execute(1, "ALTER TABLE w SET ACCESS METHOD heap")
+    same_rows(c, "w")
+
+
+@test
+def sharded_tables_are_indexed_concurrently(c):
+    compare(c, """
+        CREATE TABLE s (tenant int, id int, f int)
+        SELECT nodedb.create_distributed_table('s', 'tenant', 3)
+        INSERT INTO s SELECT g % 10, g, g % 4 FROM generate_series(1, 40) g
+        CREATE INDEX CONCURRENTLY ON s (abs(id)) WHERE f > 0
+        CREATE INDEX CONCURRENTLY IF NOT EXISTS s_abs_idx ON s (id)
+        23505 CREATE UNIQUE INDEX CONCURRENTLY twice ON s (tenant, f)
+        DROP INDEX IF EXISTS twice
+        CREATE UNIQUE INDEX CONCURRENTLY once ON s (tenant, id)
+        23505 INSERT INTO s VALUES (1, 1, 0)
+        SELECT indexrelid::regclass::text, indisunique, indisvalid FROM pg_index \
+            WHERE indrelid = 's'::regclass ORDER BY 1
+        DROP INDEX CONCURRENTLY s_abs_idx
+    """, with_messages=False)
+    fails("0A000", c.execute, 2, "CREATE UNIQUE INDEX CONCURRENTLY ON s (id)")
+    same_rows(c, "s")
+    for node in c.running():
+        equal(c.execute(node, "SELECT count(*), bool_and(indisunique AND indisvalid) FROM pg_index"
+                              " WHERE pg_partition_root(indrelid) = 's'::regclass"), [("4", "t")])
+
+
+def validity(c, node, database=None):
+    return c.value(node, "SELECT array_agg(DISTINCT convalidated) FROM pg_constraint"
+                         " WHERE conname = 's_f_fkey'", database=database)
+
+
+@test
+def sharded_tables_have_invalid_foreign_keys(c):
+    compare(c, """
+        CREATE TABLE kinds (id int PRIMARY KEY)
+        SELECT nodedb.place_table('kinds', 3)
+        INSERT INTO kinds VALUES (0), (1), (2)
+        ALTER TABLE s ADD FOREIGN KEY (f) REFERENCES kinds NOT VALID
+        SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid = 's'::regclass
+        23503 INSERT INTO s VALUES (1, 100, 3)
+        23503 DELETE FROM kinds WHERE id = 1
+        SELECT nodedb.change_shard_count('s', 4)
+        23503 ALTER TABLE s VALIDATE CONSTRAINT s_f_fkey
+    """, with_messages=False)
+    equal([validity(c, node) for node in c.running()], ["{f}"] * 3)
+    compare(c, """
+        INSERT INTO kinds VALUES (3)
+        ALTER TABLE s VALIDATE CONSTRAINT s_f_fkey
+    """)
+    equal([validity(c, node) for node in c.running()], ["{t}"] * 3)
+    same_rows(c, "s")
+
+
+@long_test
+def indexes_and_invalid_keys_survive_a_dump(c):
+    make(c, "CREATE SCHEMA d", "CREATE TABLE d.kinds (id int PRIMARY KEY)",
+         "CREATE TABLE d.s (tenant int, f int)", "INSERT INTO d.s VALUES (1, 1), (2, 2), (3, 3)",
+         "ALTER TABLE d.s ADD CONSTRAINT d_key FOREIGN KEY (f) REFERENCES d.kinds NOT VALID",
+         "SELECT nodedb.create_distributed_table('d.s', 'tenant', 3)",
+         "CREATE UNIQUE INDEX CONCURRENTLY ON d.s (tenant)")
+
+    def dump():
+        text = subprocess.check_output([BIN + "/pg_dump", "-n", "d", c.dsn(1)], text=True)
+        return [line for line in text.splitlines() if "restrict " not in line]
+
+    before = dump()
+    equal(sum(line.endswith("NOT VALID;") for line in before), 1)
+    c.execute(1, "DROP SCHEMA d CASCADE")
+    subprocess.run([BIN + "/psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(2)], check=True,
+                   input="\n".join(before), text=True, stdout=subprocess.DEVNULL)
+    equal(dump(), before)
+    fails("23503", c.execute, 3, "ALTER TABLE d.s VALIDATE CONSTRAINT d_key")
+    same_schema(c)
+
+
+@long_test
+def a_canceled_build_leaves_no_index(c):
+    """An open writer holds up the build, but the build holds up no other writer."""
+    indexes = "SELECT count(*) FROM pg_index WHERE pg_partition_root(indrelid) = 's'::regclass"
+    before = c.value(1, indexes)
+    with c.connect(2) as writer, Session(c, 1) as builder:
+        writer.execute("BEGIN; INSERT INTO s SELECT g, 500, 0 FROM generate_series(1, 20) g")
+        builder.start("CREATE INDEX CONCURRENTLY ON s (f)")
+        poll("a builder", lambda: c.execute(
+            3, "SELECT 1 FROM nodedb.index_builds WHERE state = 'building'"))
+        c.execute(3, "INSERT INTO s VALUES (1, 501, 0)")
+        c.execute(1, "SELECT pg_cancel_backend($1)", builder.pid)
+        equal(builder.end(), "57014")
+        writer.execute("ROLLBACK")
+    poll("no builds", lambda: not c.execute(1, "SELECT 1 FROM nodedb.index_builds"))
+    c.wait_caught_up()
+    equal([c.value(node, indexes) for node in c.running()], [before] * 3)
+
+
+@long_test
+def foreign_keys_are_checked_for_a_role_that_cannot_read(c):
+    """PostgreSQL then scans the table itself instead of running a query."""
+    compare(c, """
+        CREATE TABLE hidden (id int PRIMARY KEY); INSERT INTO hidden VALUES (1)
+        CREATE TABLE own (id int); INSERT INTO own VALUES (1), (2)
+        SELECT nodedb.place_table('hidden', 3), nodedb.place_table('own', 2)
+        GRANT CREATE ON SCHEMA public TO pg_monitor
+        GRANT REFERENCES ON hidden TO pg_monitor; ALTER TABLE own OWNER TO pg_monitor
+        SET ROLE pg_monitor
+        23503 ALTER TABLE own ADD FOREIGN KEY (id) REFERENCES hidden
+        DELETE FROM own WHERE id = 2
+        ALTER TABLE own ADD FOREIGN KEY (id) REFERENCES hidden
+        ALTER TABLE own ALTER id TYPE bigint USING id + 0
+    """)
+    same_rows(c, "own")
+
+
+@long_test
+def event_triggers_see_remote_rows(c):
+    """The trigger rolls back its first query, and with it what the branch has done by then."""
+    compare(c, """
+        CREATE TABLE e (id int); CREATE TABLE seen (event text, row text)
+        SELECT nodedb.place_table('e', 2)
+        INSERT INTO e VALUES (1), (2)
+        CREATE FUNCTION look() RETURNS event_trigger LANGUAGE plpgsql AS \
+            'BEGIN BEGIN PERFORM 1 / (id - 2) FROM e; EXCEPTION WHEN division_by_zero THEN END; \
+            INSERT INTO seen SELECT TG_EVENT, e::text FROM e; END'
+        CREATE EVENT TRIGGER ends ON ddl_command_end WHEN TAG IN ('ALTER TABLE') \
+            EXECUTE FUNCTION look()
+        ALTER TABLE e ADD v int NOT NULL DEFAULT 5
+        23514 ALTER TABLE e ADD CHECK (id < 2)
+        DROP EVENT TRIGGER ends
+        23505 CREATE UNIQUE INDEX CONCURRENTLY e_v ON e (v)
+        CREATE UNIQUE INDEX CONCURRENTLY ON e (id)
+        23505 INSERT INTO e VALUES (1)
+    """)
+    same_rows(c, "e", "seen")
+
+
+@long_test
+def a_command_fails_if_its_branch_is_lost(c):
+    make(c, "CREATE TABLE l (id int)", "SELECT nodedb.place_table('l', 2)",
+         "INSERT INTO l VALUES (1)",
+         "CREATE FUNCTION slow(int) RETURNS int LANGUAGE sql IMMUTABLE"
+         " AS 'SELECT 1 FROM pg_sleep(60)'")
+    with Session(c, 1) as session:
+        session.start("CREATE INDEX ON l (slow(id))")
+        poll("the branch", lambda: c.execute(
+            2, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+               " WHERE wait_event = 'PgSleep'", consistency="local"))
+        equal(session.end(), "40001")
+    equal(c.value(2, "SELECT count(*) FROM pg_index WHERE indrelid = 'l'::regclass"), "0")
+
+
+@long_test
+def the_documented_limits_of_sharded_tables_are_errors(c):
+    make(c, "CREATE TABLE z (k int PRIMARY KEY, f int)", "CREATE UNIQUE INDEX z_u ON z (k, f)",
+         "SELECT nodedb.create_distributed_table('z', 'k', 2)", "INSERT INTO z VALUES (1)")
+    for sqlstate, sql in (("42P16", "ALTER TABLE z ALTER k TYPE bigint"),
+                          ("42P16", "ALTER TABLE z DROP k"),
+                          ("0A000", "INSERT INTO z VALUES (1) ON CONFLICT (k) DO UPDATE SET k = 3"),
+                          ("0A000", "ALTER TABLE z ADD UNIQUE USING INDEX z_u"),
+                          ("42809", "COPY z TO STDOUT"),
+                          ("0A000", "INSERT INTO z VALUES (2) RETURNING xmax"),
+                          ("0A000", "ALTER TABLE z CLUSTER ON z_u"),
+                          (("22023", "42809"), "ALTER TABLE z SET (fillfactor = 50)")):
+        fails(sqlstate, c.execute, 1, sql)
+
+
+@long_test
+def tables_are_sharded_online_and_become_arrays(c):
+    compare(c, """
+        CREATE TABLE o (x int, y int, PRIMARY KEY (x, y))
+        INSERT INTO o SELECT g / 30, g % 30 FROM generate_series(0, 899) g
+        SET nodedb.shard_online_size = 0
+        SELECT nodedb.create_distributed_table('o', 'x')
+    """)
+    same_rows(c, "o")
+    for node in c.running():
+        if 'table "o" switched to the prepared files' not in c.log(node):
+            raise AssertionError("node %d copied the table under its lock" % node)
+    c.execute(2, "SELECT nodedb.create_array('o', '{x,y}', '{10,10}', 3)")
+    c.execute(3, "SELECT nodedb.compact_array('o')")
+    same_rows(c, "o")
+
+
+@long_test
+def a_group_without_a_majority_stops_schema_changes(c):
+    c.stop(3)
+    try:
+        with c.connect(1) as session:
+            session.execute("SET nodedb.commit_timeout = 2000")
+            fails("57P03", session.execute, "ALTER TABLE kinds ADD CHECK (id < 100)")
+            fails("57P03", session.execute, "ALTER TABLE r ADD unrelated int")
+    finally:
+        c.start(3)
+    c.wait_ready()
+    c.execute(1, "ALTER TABLE r ADD unrelated int")
+    same_schema(c)
+
+
+main()
