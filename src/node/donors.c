@@ -180,14 +180,23 @@ static uint64_t index_on_all_voters(const NodeGroup *g)
 	return least == UINT64_MAX ? 0 : least;
 }
 
-/* The last entry that some ready replica of a placed group has. Other replicas are loaded from it. */
+/*
+ * The last entry that some ready replica of a placed group has. Other replicas are loaded from it.
+ * Once a wanted replica is HELD, the leaving ones may be released, and so no longer count.
+ */
 static uint64_t index_on_ready_replica(const NodeGroup *g)
 {
 	const GroupPlacement *placed = node__placement(g);
+	PlacedStage stage = PLACED_LEAVING;
 	uint64_t highest = 0;
 
+	if (!node__knows_placement(g))
+		return 0;
 	for (uint32_t i = 0; i < placed->count; i++)
-		if (placed->replicas[i].stage != PLACED_RELEASED &&
+		if (placed->replicas[i].stage == PLACED_HELD)
+			stage = PLACED_HELD;
+	for (uint32_t i = 0; i < placed->count; i++)
+		if (placed->replicas[i].stage == stage &&
 			node__reported_state(g, placed->replicas[i].node) == REPLICA_READY)
 			highest = max64(highest, stored_index(g, placed->replicas[i].node));
 	return highest;

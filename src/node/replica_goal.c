@@ -201,7 +201,14 @@ static bool reports_ready(const NodeGroup *g, const PlacedReplica *r)
 	uint8_t byte = node__fresh_report(g, r->node);
 	uint8_t needed = REPORT_HAS_LOG | REPORT_CAUGHT_UP | (r->votes ? REPORT_VOTES : 0);
 
-	return (byte & REPORT_STATE) == REPLICA_READY && (byte & needed) == needed;
+	return (byte & (REPORT_STATE | REPORT_REPLACING)) == REPLICA_READY && (byte & needed) == needed;
+}
+
+static bool reports_stale(const NodeGroup *g, const PlacedReplica *r)
+{
+	uint8_t byte = node__fresh_report(g, r->node);
+
+	return byte != 0 && (byte & (REPORT_STATE | REPORT_HAS_LOG)) == REPLICA_READY;
 }
 
 /* Invariant 2. */
@@ -250,6 +257,8 @@ static void advance_group(const NodeGroup *g, GroupPlacement *placed)
 			continue;
 		if (r.stage == PLACED_ADDING && reports_ready(g, &r))
 			r.stage = PLACED_HELD;
+		else if (r.stage == PLACED_HELD && reports_stale(g, &r))
+			r.stage = PLACED_ADDING;
 		else if (r.stage == PLACED_LEAVING && releases)
 			r.stage = PLACED_RELEASED;
 		placed->replicas[kept++] = r;

@@ -236,10 +236,14 @@ static uint8_t describe_group(const NodeGroup *g)
 		return byte;
 	if (!local->dropping && !node__rows_are_behind(g))
 		byte |= REPORT_HAS_LOG;
-	if (local->caught_up)
+	/* The configuration that follows the newest record proves that the log was complete then. */
+	if (local->caught_up &&
+		(node__placement(g) == NULL || node__configuration_stamp(c) >= local->changed_index))
 		byte |= REPORT_CAUGHT_UP;
 	if (self != NULL && self->role == RAFT_VOTER && c->index <= g->commit)
 		byte |= REPORT_VOTES;
+	if (node__group(n, 1)->wants > 0)
+		byte |= REPORT_REPLACING;
 	if (g->leads)
 		byte |= REPORT_LEADS | (node__is_configured(g) ? REPORT_CONFIGURED : 0);
 	return byte;

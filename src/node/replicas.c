@@ -10,7 +10,8 @@
  * 3. A log is emptied only when the placement no longer names this node, and never loses its term and
  *    vote. A node that gets the log again neither votes nor campaigns until it has the configuration
  *    that added it, because it has forgotten entries that older configurations counted on.
- * 4. Stale rows are dropped only while another node reports a ready replica.
+ * 4. Stale rows are dropped only while another node reports a ready replica that cannot
+ *    be released in favor of these rows.
  * 5. One group at a time is loaded, but a group without a source does not hold up the others.
  */
 #include <string.h>
@@ -261,13 +262,29 @@ void node__note_awaited(NodeGroup *g)
 		local_of(g)->awaited_tick = g->node->tick;
 }
 
+/* A LEAVING replica may be released at any moment in favor of this node's, if that one is HELD. */
+static bool can_rely_on(const NodeGroup *g, NdNodeId node, bool gives_up_rows)
+{
+	const GroupPlacement *placed = node__placement(g);
+	const PlacedReplica *other = placed != NULL ? placement_find(placed, node) : NULL;
+	const PlacedReplica *own = placed != NULL ? placement_find(placed, g->node->config.self) : NULL;
+	uint8_t report = node__fresh_report(g, node);
+
+	if ((report & (REPORT_STATE | REPORT_HAS_LOG | REPORT_REPLACING)) !=
+		(REPLICA_READY | REPORT_HAS_LOG))
+		return false;
+	if (placed == NULL || placed_is_wanted(other))
+		return true;
+	return other != NULL && other->stage == PLACED_LEAVING &&
+		   (!gives_up_rows || own == NULL || own->stage != PLACED_HELD);
+}
+
 bool node__has_other_ready_replica(const NodeGroup *g)
 {
 	const Node *n = g->node;
 
 	for (uint32_t i = 0; i < n->n_peers; i++)
-		if (node__connected(n, n->peers[i].node) && node__is_placed(g, n->peers[i].node) &&
-			node__reported_state(g, n->peers[i].node) == REPLICA_READY)
+		if (can_rely_on(g, n->peers[i].node, local_of(g)->state == REPLICA_READY))
 			return true;
 	return false;
 }

@@ -24,6 +24,7 @@ _Static_assert(PLACEMENT_LAST_GROUP == WIRE_DATA_GROUPS_MAX, "every data group c
 #define REPORT_VOTES 0x10	  /* it is a voter in its committed configuration */
 #define REPORT_LEADS 0x20
 #define REPORT_CONFIGURED 0x40 /* it leads, and the group has let go of all released nodes */
+#define REPORT_REPLACING 0x80  /* its tables are about to be replaced by a node copy */
 
 typedef struct ReplicaReport
 {

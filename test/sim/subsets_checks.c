@@ -81,7 +81,7 @@ void oracle_check_whole(const Server *s, uint64_t txn)
 				   (unsigned long long) txn, t->groups[applied[1]], t->groups[applied[0]]);
 }
 
-/* A node that has only just joined is READY too, but its tables are empty. */
+/* A node that has only just joined is READY too, but its tables are empty. A detached one has the rows. */
 void oracle_check_drop(const Server *s, NdGroupId group)
 {
 	World *w = s->world;
@@ -90,7 +90,8 @@ void oracle_check_drop(const Server *s, NdGroupId group)
 	{
 		const Server *other = &w->servers[id];
 
-		if (other != s && !other->gone && other->durable[group].state == REPLICA_READY &&
+		if (other != s && !other->gone &&
+			(other->durable[group].state == REPLICA_READY || other->durable[group].loaded) &&
 			(other->has_followed[group] || !s->has_followed[group]))
 			return;
 	}
