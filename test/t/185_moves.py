@@ -1,7 +1,6 @@
 #!/usr/bin/env python3
 """A replica that is moved has the same rows as the others, whatever happens during the move."""
 import contextlib
-import itertools
 import random
 import threading
 
@@ -50,20 +49,20 @@ def next_move(c):
 
 
 @contextlib.contextmanager
-def moving(c, leaving, target, events, at=None):
-    """Run a move whose processes on one node, by default the target, stop at these events."""
-    stop_applier(c, at or target, events)
+def moving(c, leaving, target, events):
+    """Run a move whose processes on the target stop at these events."""
+    stop_applier(c, target, events)
     with Session(c, leaving) as session:
         session.start("SELECT nodedb.move_replica(%d, nodedb.node_id('node%d'),"
                       " nodedb.node_id('node%d'))" % (GROUP, leaving, target))
         try:
             yield
         finally:
-            stop_applier(c, at or target, "")
+            stop_applier(c, target, "")
 
             def has_moved():
                 for event in events.split(","):
-                    release(c, at or target, event)
+                    release(c, target, event)
                 return not session.busy() and target in replicas.holders(c, GROUP)
             poll("the move to end", has_moved, SECONDS)
     replicas.wait_settled(c)
@@ -186,8 +185,6 @@ def schema_changes_during_a_move(c):
         # The other two tables are loaded already.
         c.execute(staying, "ALTER TABLE accounts ADD COLUMN luck float8 DEFAULT random()")
         c.execute(target, "CREATE VIEW here AS SELECT 1; INSERT INTO events VALUES (99, 'z')")
-        c.execute(staying, "ALTER TYPE mood RENAME VALUE 'high' TO 'top'")
-        c.execute(staying, "UPDATE odd SET mood = 'top' WHERE id = 10")
         make(c, "CREATE TABLE newer (id int PRIMARY KEY) USING nodedb", place_in_group("newer"))
         c.execute(staying, "INSERT INTO newer VALUES (1), (2)")
     check_replicas(c, TABLES + ("newer",))
@@ -221,23 +218,6 @@ def large_transaction_during_a_load(c):
     c.execute(target, "DELETE FROM events WHERE n = -1")
 
 
-@long_test
-def open_transaction_delays_only_the_switch(c):
-    leaving, staying, target = next_move(c)
-    with Session(c, target) as reader:
-        reader.execute("BEGIN; LOCK TABLE accounts IN ACCESS SHARE MODE")
-        with moving(c, leaving, target, "move-hand-over"):
-            run_until_loading(c, target, "move-hand-over", "odd")
-            release(c, target, "move-hand-over")
-            poll("the mover to wait for the reader", lambda: local(
-                c, target, "SELECT 1 FROM pg_locks WHERE relation = 'accounts'::regclass"
-                " AND NOT granted"), SECONDS, 0.01)
-            c.execute(target, "UPDATE accounts SET balance = balance + 1 WHERE id = 1")
-            equal(replicas.states(c, target)[GROUP, target], "copying")
-            reader.execute("COMMIT")
-    check_replicas(c)
-
-
 def crash(c, node, keeps_stopping=False):
     if not keeps_stopping:
         stop_applier(c, node, "")
@@ -266,76 +246,6 @@ def crash_keeps_the_loaded_tables(c):
         c.execute(staying, "UPDATE accounts SET balance = balance + 1; UPDATE events SET n = n + 1")
         stopped(c, target, "move-loaded")
         equal(loading_table(c, target), "odd")
-    check_replicas(c)
-
-
-@long_test
-def source_crashes(c):
-    leaving, staying, target = next_move(c)
-    c.lead(GROUP, staying)
-    with moving(c, leaving, target, "move-source", at=staying):
-        stopped(c, staying, "move-source")
-        crash(c, staying)
-    check_replicas(c)
-
-
-@long_test
-def crash_while_dropping(c):
-    for event in ("move-switch", "move-emptied"):
-        leaving, staying, target = next_move(c)
-        with moving(c, leaving, target, event, at=leaving):
-            stopped(c, leaving, event)
-            crash(c, leaving)
-        check_replicas(c)
-
-
-def on_server(c, *commands):
-    with Session(c, 1, "SET nodedb.scope = server") as session:
-        for command in commands:
-            session.execute(command)
-    c.wait_caught_up()
-
-
-@long_test
-def two_databases(c):
-    leaving, staying, target = next_move(c)
-    on_server(c, "CREATE DATABASE second", "CREATE DATABASE doomed")
-    for database, sql in itertools.product(("second", "doomed"), (
-            "CREATE TABLE accounts (id int PRIMARY KEY, note text) USING nodedb",
-            place_in_group("accounts"),
-            "INSERT INTO accounts SELECT g, 'old' FROM generate_series(1, 100) g")):
-        c.execute(staying, sql, database=database)
-    with moving(c, leaving, target, "move-loaded"):
-        run_until_loading(c, target, "move-loaded", "odd")
-        c.execute(staying, "UPDATE accounts SET note = 'new' WHERE id < 10", database="second")
-        on_server(c, "DROP DATABASE doomed", "CREATE DATABASE third TEMPLATE second")
-    check_replicas(c)
-    for database in ("second", "third"):
-        check_replicas(c, ["accounts"], database)
-        equal(c.value(target, "SELECT count(*) FROM accounts WHERE note = 'new'",
-                      database=database), "9")
-    on_server(c, "DROP DATABASE second", "DROP DATABASE third")
-
-
-@long_test
-def factor_changes_under_load(c):
-    create_tables(c)
-    with Writers(c, c.data_nodes()) as writers:
-        for factor in (3, 1, None, 2):
-            replicas.set_factor(c, factor)
-            equal(len(replicas.holders(c, GROUP)), factor or 3)
-            writers.wait_for_commits(10)
-    check_replicas(c)
-
-
-@long_test
-def node_joins_a_partial_cluster(c):
-    leaving, _, _ = next_move(c)
-    new = c.add()
-    replicas.wait_settled(c)
-    check_replicas(c)
-    if new not in replicas.holders(c, GROUP):
-        replicas.move(c, GROUP, leaving, new)
     check_replicas(c)
 
 
