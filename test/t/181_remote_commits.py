@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """A node commits transactions whose data groups are stored on other nodes.
 
-The quick tests use a replication factor of 1, so that no two of the groups 2 to 4 share a node.
-The long ones change it to 3, and kill processes at each step of a commit to a remote group.
+Most tests use a replication factor of 1, so that no two of the groups 2 to 4 share a node.
+The last two change it to 3, and kill processes at each step of a commit to a remote group.
 """
 import os
 import signal
@@ -67,7 +67,7 @@ def session_reads_its_own_commits_at_every_level(c):
             equal([session.value(read(group, key)) for group in (3, 4)], ["2", "2"], level)
 
 
-@test
+@long_test
 def token_covers_remote_parts(c):
     with c.connect(HERE) as session:
         before = {g: int(c.value(HOLDER[g], "SELECT nodedb.applied_index($1)", g)) for g in (2, 3)}
@@ -123,7 +123,7 @@ def single_statement_is_retried(c):
     equal(metric(c, HERE, "nodedb_statements_retried_total"), retried + 1)
 
 
-@test
+@long_test
 def single_statement_is_retried_after_losing_its_branch(c):
     retried = metric(c, HERE, "nodedb_statements_retried_total")
     with Session(c, HERE) as session, Session(c, HOLDER[2]) as blocker:
@@ -148,7 +148,7 @@ def status_is_known_on_a_node_without_the_group(c):
         equal(c.value(BYSTANDER, "SELECT nodedb.transaction_status($1)", transaction), status)
 
 
-@test
+@long_test
 def large_transactions_commit(c):
     load = ("INSERT INTO t%d SELECT i, 0, repeat(md5(i::text), 2000)"
             " FROM generate_series(%d, %d + 49) i")
@@ -159,7 +159,7 @@ def large_transactions_commit(c):
     equal(list(c.execute(HOLDER[3], size % 3)[0]), ["50", "3200000"])
 
 
-@test
+@long_test
 def schema_change_has_a_part_in_every_remote_group(c):
     for column in ("a", "b"):
         c.execute(HOLDER[2], add(2, 12))
