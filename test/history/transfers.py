@@ -1,6 +1,6 @@
 """transfers: money moves between data groups that may share no node, and every read is checked.
 
-A transfer changes two accounts in different groups, and adds an entry beside each account. No table
+A transfer changes two accounts in different groups, and adds an entry for each account. No table
 is in group 1, which all nodes hold. A reader fetches all balances and entries, and its result is
 
 - torn, if it has only one entry of a transfer, or a balance that its entries do not explain;

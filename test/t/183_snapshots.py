@@ -91,4 +91,31 @@ def only_a_first_read_can_be_too_late(c):
         fails("72000", too_late.execute, "SELECT n FROM counter")
 
 
+@long_test
+def a_large_transaction_of_another_node_stays_hidden(c):
+    c.execute(1, "CREATE TABLE large (id int PRIMARY KEY, filler text)")
+    c.execute(1, "SELECT nodedb.place_table('large', 2)")
+    with begin_snapshot(c) as session:
+        c.execute(3, "INSERT INTO large SELECT i, string_agg(md5(i || ' ' || j), '')"
+                  " FROM generate_series(1, 200) i, generate_series(1, 1000) j GROUP BY i")
+        equal(c.value(2, "SELECT count(*) FROM large"), "200")
+        equal(c.value(2, "SELECT value > 0 FROM nodedb.metrics"
+                      " WHERE name = 'nodedb_bulk_applied_total'"), "t", "a bulk applier committed")
+        c.execute(2, "VACUUM large")
+        equal(session.value("SELECT count(*) FROM large"), "0")
+
+
+@long_test
+def a_silent_node_fails_only_the_readers_of_its_group(c):
+    c.pause(3)
+    try:
+        # Node 3 may have led group 1 or the sequencer, whose elections this waits for.
+        begin_snapshot(c).close()
+        with begin_snapshot(c) as session:
+            equal(session.value("SELECT count(*) FROM account_2"), "8")
+            fails("57P03", session.execute, "SELECT count(*) FROM account_3")
+    finally:
+        c.resume(3)
+
+
 main()
