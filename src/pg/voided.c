@@ -3,6 +3,8 @@
  */
 #include "voided.h"
 
+#include "move_state.h"
+
 VoidedShared *voided_shared = NULL;
 int nodedb_mend_wait = 60000;
 
@@ -75,6 +77,9 @@ bool voided_held(DisputePart *part)
 		const Strike *s = &voided_shared->strikes[i];
 
 		if (voided_shared->passed[i] || nodedb_watermark(s->group) < s->index)
+			continue;
+		/* The watermark of a group that is not ready also passes entries that were never applied. */
+		if (move_phase(s->group) != MOVE_READY)
 			continue;
 		/* The applier sets `passed` before it advances the watermark, so check it again. */
 		pg_read_barrier();

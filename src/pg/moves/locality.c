@@ -177,6 +177,7 @@ bool moves__make_local(MoveTask *task)
 		return false;
 	lock_tables(tags, task->lock_wait_ms, false);
 	moves__record_watermark(task->group, nodedb_watermark(task->group));
+	moves__record_voided_entries(task->group, nodedb_watermark(task->group));
 	move_state_store(task->group, MOVE_READY, 0);
 	CacheInvalidateRelcacheAll();
 	return true;

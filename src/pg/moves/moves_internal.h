@@ -60,6 +60,8 @@ extern bool moves__try_lock(const LOCKTAG *tag, LOCKMODE mode, int wait_ms);
 pg_noreturn extern void moves__raise_busy(void);
 /* Record that the group's tables show its log up to its watermark, even if no ticket did that. */
 extern void moves__record_watermark(NdGroupId group, uint64 watermark);
+/* Record the voided entries up to there as skipped, because the loaded rows do not show them. */
+extern void moves__record_voided_entries(NdGroupId group, uint64 watermark);
 
 /* ---- locality.c ---- */
 

@@ -9,10 +9,12 @@
 #include "damage.h"
 #include "databases.h"
 #include "held_rows.h"
+#include "ledger.h"
 #include "placement.h"
 #include "stop_event.h"
 #include "util/rights.h"
 #include "util/subtransaction.h"
+#include "voided.h"
 
 #include "access/genam.h"
 #include "access/heapam.h"
@@ -163,16 +165,51 @@ void moves__unmark_tables(MoveTask *task)
 	task->done = true;
 }
 
+/* ---- the ledger ---- */
+
 /* ledger_insert() would also tell logical decoding that this transaction commits that entry. */
-void moves__record_watermark(NdGroupId group, uint64 watermark)
+static void insert_ledger_row(int32 group, uint64 index)
 {
 	Relation ledger =
 		table_open(get_relname_relid("ledger", nodedb_schema_oid()), RowExclusiveLock);
-	Datum values[2] = {Int32GetDatum((int32) group), Int64GetDatum((int64) watermark)};
+	Datum values[2] = {Int32GetDatum(group), Int64GetDatum((int64) index)};
 	bool nulls[2] = {false, false};
 
 	simple_heap_insert(ledger, heap_form_tuple(RelationGetDescr(ledger), values, nulls));
 	table_close(ledger, NoLock);
+}
+
+void moves__record_watermark(NdGroupId group, uint64 watermark)
+{
+	insert_ledger_row((int32) group, watermark);
+}
+
+/* Setting `passed` before the commit is safe, because it means nothing until the group is ready. */
+void moves__record_voided_entries(NdGroupId group, uint64 watermark)
+{
+	uint32 count = voided_count();
+	bool has_any = false;
+	DisputePart held;
+
+	pg_read_barrier();
+	for (uint32 i = 0; i < count; i++)
+	{
+		const Strike *strike = &voided_shared->strikes[i];
+
+		if (strike->group != group || strike->index > watermark)
+			continue;
+		if (!ledger_has_passed(group, strike->index))
+			insert_ledger_row(-(int32) group, strike->index);
+		voided_shared->passed[i] = has_any = true;
+	}
+	/* Otherwise this node's transactions would count as depending on those entries. */
+	if (has_any && !voided_held(&held))
+	{
+		uint32 number = voided_shared->strikes[count - 1].number;
+
+		insert_ledger_row(LEDGER_HONOURED, number);
+		pg_atomic_write_u32(&voided_shared->honoured, Max(voided_honoured(), number));
+	}
 }
 
 /* ---- emptying ---- */
