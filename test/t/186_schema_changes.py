@@ -161,7 +161,7 @@ def queries_of_a_command_see_remote_rows(c):
     same_rows(c, "copied", "total", "fresh", "p")
 
 
-@test
+@long_test
 def rows_travel_with_rewrites_and_moves(c):
     compare(c, """
         CREATE TABLE w (id int PRIMARY KEY, big text)

@@ -63,7 +63,7 @@ static void set_access(RowAccess *access)
 		set_access(access);                                                                        \
 		PG_TRY();                                                                                  \
 		{                                                                                          \
-			call;                                                                                  \
+			(call);                                                                                \
 		}                                                                                          \
 		PG_FINALLY();                                                                              \
 		{                                                                                          \
@@ -77,7 +77,7 @@ static void set_access(RowAccess *access)
 	do                                                                                             \
 	{                                                                                              \
 		if (likely(current == NULL) || creating_extension)                                         \
-			call;                                                                                  \
+			(call);                                                                                \
 		else                                                                                       \
 			WITH_ACCESS(NULL, (announce_query(outer), call));                                      \
 	} while (0)
