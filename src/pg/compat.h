@@ -217,6 +217,9 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_show_process() pgstat_bestart()
 #define pg_primary_key(rel) RelationGetPrimaryKeyIndex(rel) /* unlike rd_pkindex never deferrable */
 #define pg_set_all_frozen(form, pages) ((void) 0)
+#define pg_update_relstats(rel, pages, tuples) \
+	vac_update_relstats(rel, pages, tuples, 0, true, InvalidTransactionId, InvalidMultiXactId, \
+						NULL, NULL, true)
 #define pg_is_worker(proc) ((proc)->isBackgroundWorker)
 #define pg_fast_path_slots() FP_LOCK_SLOTS_PER_BACKEND
 #define pg_fast_path_locks(proc, i) ((proc)->fpLockBits >> (3 * (i)))
@@ -243,6 +246,9 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #else
 #define pg_primary_key(rel) RelationGetPrimaryKeyIndex(rel, false)
 #define pg_show_process() (pgstat_bestart_initial(), pgstat_bestart_final())
+#define pg_update_relstats(rel, pages, tuples) \
+	vac_update_relstats(rel, pages, tuples, 0, 0, true, InvalidTransactionId, InvalidMultiXactId, \
+						NULL, NULL, true)
 #define pg_set_all_frozen(form, pages) ((form)->relallfrozen = (pages))
 #define pg_is_worker(proc) \
 	(!(proc)->isRegularBackend && ((proc)->statusFlags & PROC_IS_AUTOVACUUM) == 0)

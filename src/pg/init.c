@@ -22,6 +22,7 @@
  *     notify/capture.c         NOTIFY goes into the log, LISTEN has a process that hears other nodes
  *     advisory/held.c          DISCARD ALL gives back the cluster's advisory locks, too
  *     session/read.c           waits for what the command has to see
+ *     remote/analyze.c         fetches the statistics of remote tables after ANALYZE
  *     transaction_limits.c     who sets a limit has an administrator's right to lower it
  *     ddl/type_oids.c          gives new types the OIDs that the command's record names
  *   ExecutorStart, ExecutorRun, ExecutorFinish, ExecutorEnd

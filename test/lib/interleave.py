@@ -19,6 +19,7 @@ import time
 
 import cluster
 import pq
+import replicas
 import server_log
 
 STEP_SECONDS = 30       # for a statement that neither completes nor waits for a lock
@@ -270,25 +271,34 @@ class PlainSite(Site):
 
 
 class ClusterSite(Site):
-    """Three nodes. Sessions go to nodes 2, 3, 1, 2 and so on, or all to node 1."""
+    """Three nodes. Sessions go to nodes 2, 3, 1, 2 and so on, or all to node 1.
 
-    def __init__(self, database, conf, groups=1, one_node=False):
+    With `remote`, only node 3 stores the tables, and the sessions alternate between the others.
+    """
+
+    def __init__(self, database, conf, groups=1, one_node=False, remote=False):
         spread = ["nodedb.default_data_group = 0"] if groups > 1 else []
         super().__init__(database, CLUSTER_CONF + spread + list(conf))
-        self.groups, self.one_node = groups, one_node
+        self.groups, self.one_node, self.remote = 2 if remote else groups, one_node, remote
 
     def _start(self):
         self.cluster = cluster.Cluster(3, self.directory, conf=self.conf, database=self.database,
                                        init_options="data_groups => %d" % self.groups)
         self.servers = self.cluster.servers
         self.cluster.up()
+        if self.remote:
+            replicas.set_factor(self.cluster, 1)
+            replicas.place(self.cluster, 2, [3])
+            for i in self.cluster:
+                self.cluster.execute(
+                    i, "ALTER DATABASE %s SET nodedb.default_data_group = 2" % self.database)
         self.monitors = {i: self.cluster.connect(i, consistency="local") for i in self.cluster}
         self.node_ids = {i: monitor.value("SELECT node_id FROM nodedb.nodes WHERE is_self")
                          for i, monitor in self.monitors.items()}
         self.has_locks_view = bool(self.monitors[1].value("SELECT to_regclass('nodedb.locks')"))
 
     def node_of(self, index):
-        return 1 if self.one_node else (index + 1) % 3 + 1
+        return 1 if self.one_node else (index + 1) % (2 if self.remote else 3) + 1
 
     def blockers(self, session):
         """Return the sessions that this one waits for, or None if it does not wait.
@@ -335,6 +345,8 @@ def add_site_options(parser):
                         help="spread the tables over N data groups")
     parser.add_argument("--one-node", action="store_true",
                         help="connect all sessions to one node of the cluster")
+    parser.add_argument("--remote", action="store_true",
+                        help="connect the sessions to nodes that store none of the tables")
     parser.add_argument("--control", action="store_true",
                         help="test the test: compare two plain servers")
     parser.add_argument("--conf", action="append", default=[], metavar="LINE",
@@ -345,4 +357,5 @@ def make_subject(arguments, database, conf=()):
     """Return the site that is compared with the oracle. It starts in a `with` statement."""
     if arguments.control:
         return PlainSite(database, conf)
-    return ClusterSite(database, list(conf) + arguments.conf, arguments.groups, arguments.one_node)
+    return ClusterSite(database, list(conf) + arguments.conf, arguments.groups, arguments.one_node,
+                       arguments.remote)

@@ -166,6 +166,22 @@ def constraints_and_triggers(c):
     """, tables=("t", "child"))
 
 
+@test
+def analyze_gives_the_statistics_of_the_real_rows(c):
+    compare(c, """CREATE TYPE mood AS ENUM ('sad', 'glad');
+        CREATE TABLE t (gone int, id int PRIMARY KEY, m mood, tags text[]);
+        ALTER TABLE t DROP COLUMN gone; CREATE INDEX twice ON t ((id * 2))""", """
+        INSERT INTO t SELECT i, CASE WHEN i > 50 THEN 'glad' ELSE 'sad' END::mood,
+            ARRAY['t' || i % 3] FROM generate_series(1, 500) i;
+        ANALYZE t;
+        VACUUM t;
+        SELECT reltuples FROM pg_class WHERE oid = 't'::regclass;
+        SELECT attname, n_distinct, most_common_vals::text, histogram_bounds::text,
+            most_common_elems::text FROM pg_stats WHERE schemaname = 's' ORDER BY 1;
+        EXPLAIN (COSTS OFF) SELECT * FROM t WHERE id > 5;
+    """)
+
+
 def branch_of(c, session):
     """Return the node and the process that store the session's rows."""
     name = "node %s, pid %s" % session.execute(

@@ -33,11 +33,17 @@ extern void command_ids_forget(void);
 /* ---- storage.c ---- */
 
 extern void storage_serve(StringInfo request, StringInfo reply);
+/* Open the table that a request names. Returns NULL if branch_can_serve() says no. */
+extern Relation storage_open_table(StringInfo request, LOCKMODE mode);
 /* A copy in the current memory context, or InvalidSnapshot. */
 extern Snapshot storage_get_snapshot(StringInfo request);
 extern void storage_put_xid(StringInfo reply, TransactionId xid);
 extern void storage_put_version(StringInfo reply, TupleTableSlot *slot);
 extern void storage_put_row(StringInfo reply, Relation rel, TupleTableSlot *slot);
+
+/* ---- analyze.c ---- */
+
+extern void analyze_serve(StringInfo request, StringInfo reply);
 
 /* ---- scans.c ---- */
 

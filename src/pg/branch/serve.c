@@ -32,11 +32,9 @@
 static void serve_nothing(StringInfo request, StringInfo reply);
 
 static const RemoteHandler handlers[REMOTE_SERVICES] = {
-	[REMOTE_SERVICE_NONE] = serve_nothing,
-	[REMOTE_SERVICE_STORAGE] = storage_serve,
-	[REMOTE_SERVICE_SCHEMA] = branch_schema_serve,
-	[REMOTE_SERVICE_SNAPSHOT] = branch_view_serve,
-	[REMOTE_SERVICE_COPY] = moves_serve_copy,
+	[REMOTE_SERVICE_NONE] = serve_nothing,		   [REMOTE_SERVICE_STORAGE] = storage_serve,
+	[REMOTE_SERVICE_SCHEMA] = branch_schema_serve, [REMOTE_SERVICE_SNAPSHOT] = branch_view_serve,
+	[REMOTE_SERVICE_MAINTENANCE] = analyze_serve,  [REMOTE_SERVICE_COPY] = moves_serve_copy,
 };
 
 RemoteHeader branch_request;

@@ -145,21 +145,32 @@ static void serve_table(StorageOp op, Relation rel, StringInfo request, StringIn
 	}
 }
 
+Relation storage_open_table(StringInfo request, LOCKMODE mode)
+{
+	Oid relid = protocol_get_table(request, mode);
+	Relation rel = OidIsValid(relid) ? table_open(relid, NoLock) : NULL;
+
+	if (!branch_can_serve(rel))
+	{
+		if (rel != NULL)
+			table_close(rel, NoLock);
+		return NULL;
+	}
+	if (rel == NULL || !nodedb_is_distributed(rel))
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("could not serialize access due to a concurrent schema change"),
+						errdetail("The table does not exist on the node that should store it."),
+						errhint("Retry the transaction.")));
+	return rel;
+}
+
 void storage_serve(StringInfo request, StringInfo reply)
 {
 	StorageOp op = (StorageOp) pq_getmsgbyte(request);
-	Oid relid = protocol_get_table(request, table_lock_mode(op));
-	Relation rel = OidIsValid(relid) ? table_open(relid, NoLock) : NULL;
+	Relation rel = storage_open_table(request, table_lock_mode(op));
 
-	if (branch_can_serve(rel))
-	{
-		if (rel == NULL || !nodedb_is_distributed(rel))
-			ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-							errmsg("could not serialize access due to a concurrent schema change"),
-							errdetail("The table does not exist on the node that should store it."),
-							errhint("Retry the transaction.")));
-		serve_table(op, rel, request, reply);
-	}
-	if (rel != NULL)
-		table_close(rel, NoLock);
+	if (rel == NULL)
+		return;
+	serve_table(op, rel, request, reply);
+	table_close(rel, NoLock);
 }

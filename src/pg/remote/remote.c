@@ -14,6 +14,7 @@
 #include "link.h"
 #include "places.h"
 #include "protocol.h"
+#include "statistics.h"
 #include "storage.h"
 #include "view.h"
 
@@ -515,4 +516,5 @@ void remote_init(void)
 	RegisterXactCallback(xact_callback, NULL);
 	RegisterSubXactCallback(subxact_callback, NULL);
 	remote_storage_init();
+	remote_analyze_init();
 }
