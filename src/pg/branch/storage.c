@@ -82,7 +82,8 @@ static bool fetch_chain(Relation rel, ItemPointer tid, Snapshot snapshot, TupleT
 	bool found = table_index_fetch_tuple(fetch, tid, snapshot, slot, &again, NULL);
 
 	table_index_fetch_end(fetch);
-	return found;
+	/* The coordinator's index scans return the ID of a version, which may not start a chain. */
+	return found || table_tuple_fetch_row_version(rel, tid, snapshot, slot);
 }
 
 static void find_latest(Relation rel, ItemPointer tid, Snapshot snapshot)
