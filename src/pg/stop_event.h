@@ -10,6 +10,7 @@
  *             shards-ready       a table is about to be distributed: every node has its rows prepared, nothing is reserved
  *             shards-taken       ... the builder has committed what this transaction takes, which is locked and not changed yet; the applier as well
  *             before-retry       a statement that lost a conflict is about to run again, in a new transaction
+ *             branches-released  the bases of remote groups are known, and the branches roll back
  *             before-propose     the write set is encoded, nothing is in the log
  *             proposed           the raft worker has the request; the verdict is open
  *             granted            the verdict is "commit": the ticket is ours, no ledger row yet

@@ -182,10 +182,13 @@ def analyze_gives_the_statistics_of_the_real_rows(c):
     """)
 
 
-def branch_of(c, session):
-    """Return the node and the process that store the session's rows."""
-    name = "node %s, pid %s" % session.execute(
+def branch_name(session):
+    return "node %s, pid %s" % session.execute(
         "SELECT node_id, pg_backend_pid() FROM nodedb.nodes WHERE is_self")[0]
+
+
+def find_branch(c, name):
+    """Return the node and the process that store a session's rows."""
     for node in replicas.holders(c, GROUP):
         for pid, in c.execute(node, "SELECT pid FROM pg_stat_activity WHERE application_name = $1",
                               name):
@@ -193,8 +196,8 @@ def branch_of(c, session):
     raise AssertionError("the session has no branch")
 
 
-def end_branch(c, session):
-    node, pid = branch_of(c, session)
+def end_branch(c, name):
+    node, pid = find_branch(c, name)
     os.kill(pid, signal.SIGTERM)
     poll("the branch to end", lambda: not c.execute(
         node, "SELECT FROM pg_stat_activity WHERE pid = $1", pid))
@@ -204,16 +207,33 @@ def end_branch(c, session):
 def a_lost_branch_fails_only_a_transaction_that_needs_its_state(c):
     compare(c, "CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1);\n")
     with c.connect(coordinator(c)) as session:
+        name = branch_name(session)
         session.execute("BEGIN; SELECT * FROM s.t")
-        end_branch(c, session)
+        end_branch(c, name)
         equal(session.value("SELECT count(*) FROM s.t"), "1")
         session.execute("INSERT INTO s.t VALUES (2)")
-        end_branch(c, session)
+        end_branch(c, name)
         fails("40001", session.execute, "SELECT * FROM s.t")
         session.execute("ROLLBACK; BEGIN; INSERT INTO s.t VALUES (3)")
-        end_branch(c, session)
+        end_branch(c, name)
         session.execute("COMMIT")
         equal(session.execute("SELECT id FROM s.t ORDER BY id"), [("1",), ("3",)])
+
+
+@test
+def a_tuple_id_is_not_used_on_another_replica(c):
+    compare(c, "CREATE TABLE t (id int)", "INSERT INTO t VALUES (1);\n")
+    with c.connect(coordinator(c)) as session, c.connect(coordinator(c)) as blocker:
+        name = branch_name(session)
+        blocker.execute("SET nodedb.advisory_locks = local; SELECT pg_advisory_lock(1)")
+        session.execute("SET nodedb.advisory_locks = local; BEGIN")
+        session.send("UPDATE s.t SET id = length(pg_advisory_xact_lock(id)::text)"
+                     " WHERE ctid = '(0,1)'")
+        poll("the row to be read", lambda: blocker.value(
+            "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'") == "1")
+        end_branch(c, name)
+        blocker.execute("SELECT pg_advisory_unlock(1)")
+        fails("40001", session.result)
 
 
 main()

@@ -263,23 +263,29 @@ void gather_drop_remote_rows(Oid relid)
 		empty_remote_tables(tables_with_storage(relid, NoLock));
 }
 
-static void drop_gathered_rows(void)
+static pg_noinline List *gathered_tables(void)
 {
-	bool was_applying = apply_active;
 	List *relids = NIL;
 	HASH_SEQ_STATUS scan;
 	Gathered *entry;
 
-	/* No group can become ready between this decision and the commit. */
-	held_rows_begin_schema_change();
 	hash_seq_init(&scan, gathered);
 	while ((entry = hash_seq_search(&scan)) != NULL)
 		relids = lappend_oid(relids, entry->relid);
+	return relids;
+}
+
+static void drop_gathered_rows(void)
+{
+	bool was_applying = apply_active;
+
+	/* No group can become ready between this decision and the commit. */
+	held_rows_begin_schema_change();
 	/* The new files must not be captured as deletions. */
 	apply_active = true;
 	PG_TRY();
 	{
-		empty_remote_tables(relids);
+		empty_remote_tables(gathered_tables());
 	}
 	PG_FINALLY();
 	{

@@ -11,6 +11,7 @@
 
 #include "access/htup_details.h"
 #include "libpq/pqformat.h"
+#include "storage/lmgr.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
@@ -74,7 +75,8 @@ static HeapTuple ask_row(Relation rel, StorageOp op, ItemPointer tid, Snapshot s
 	request_begin(&request, op, rel);
 	protocol_put_tid(&request.bytes, tid);
 	request_put_snapshot(&request, snapshot);
-	reply = request_send(&request, false);
+	/* The statement may change the row later, and has no scan that would keep the place. */
+	reply = request_send(&request, CheckRelationLockedByMe(rel, RowShareLock, true));
 	if (pq_getmsgbyte(reply))
 	{
 		row = reply_get_only_row(reply, rel);

@@ -177,33 +177,35 @@ static StringInfo ask(Branch *branch, RemoteHeader *header, const StringInfoData
 }
 
 /* Returns false if the branch is lost. */
+static bool replay_shared_request(Branch *branch, const SharedRequest *shared)
+{
+	RemoteHeader header = {.service = shared->service,
+						   .level = Max(shared->level, branch->level),
+						   .command = shared->command,
+						   .role = shared->role};
+	uint64 base;
+
+	PG_TRY();
+	{
+		if (ask(branch, &header, &shared->bytes, &base) == NULL)
+			close_branch(branch);
+	}
+	PG_CATCH();
+	{
+		/* The branch may have rolled back a level that continues here. */
+		if ((int) header.level < GetCurrentTransactionNestLevel())
+			close_branch(branch);
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
+	return branch->link != NULL;
+}
+
 static bool replay_shared_requests(Branch *branch)
 {
-	while (branch->replayed < list_length(current.shared))
-	{
-		const SharedRequest *shared = list_nth(current.shared, branch->replayed);
-		RemoteHeader header = {.service = shared->service,
-							   .level = Max(shared->level, branch->level),
-							   .command = shared->command,
-							   .role = shared->role};
-		volatile bool done = false;
-		uint64 base;
-
-		PG_TRY();
-		{
-			done = ask(branch, &header, &shared->bytes, &base) != NULL;
-		}
-		PG_FINALLY();
-		{
-			/* The branch may have rolled back a level that continues here. */
-			if (!done && (int) header.level < GetCurrentTransactionNestLevel())
-				close_branch(branch);
-		}
-		PG_END_TRY();
-		if (!done)
+	for (; branch->replayed < list_length(current.shared); branch->replayed++)
+		if (!replay_shared_request(branch, list_nth(current.shared, branch->replayed)))
 			return false;
-		branch->replayed++;
-	}
 	return true;
 }
 
