@@ -228,7 +228,7 @@ def a_tuple_id_is_not_used_on_another_replica(c):
         blocker.execute("SET nodedb.advisory_locks = local; SELECT pg_advisory_lock(1)")
         session.execute("SET nodedb.advisory_locks = local; BEGIN")
         session.send("UPDATE s.t SET id = length(pg_advisory_xact_lock(id)::text)"
-                     " WHERE ctid = '(0,1)'")
+                     " WHERE ctid = $1", session.value("SELECT ctid FROM s.t"))
         poll("the row to be read", lambda: blocker.value(
             "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'") == "1")
         end_branch(c, name)
