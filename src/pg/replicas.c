@@ -53,8 +53,7 @@ void replicas_shmem_init(void *at, bool found)
 	pg_atomic_init_u32(&shared->remote_groups, 0);
 	for (NdGroupId group = 0; group <= ENTRY_GROUPS_MAX; group++)
 	{
-		pg_atomic_init_u32(&shared->groups[group].local_state,
-						   REPLICA_READY);
+		pg_atomic_init_u32(&shared->groups[group].local_state, REPLICA_READY);
 		pg_atomic_init_u64(&shared->groups[group].changed_at, 0);
 		SpinLockInit(&shared->groups[group].lock);
 	}

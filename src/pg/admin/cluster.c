@@ -36,41 +36,41 @@ PG_FUNCTION_INFO_V1(nodedb_join_cluster);
 PG_FUNCTION_INFO_V1(nodedb_remove_node);
 PG_FUNCTION_INFO_V1(nodedb_add_data_groups);
 
-extern PGDLLEXPORT Datum nodedb_rotate_token(PG_FUNCTION_ARGS);	/* change.c */
+extern PGDLLEXPORT Datum nodedb_rotate_token(PG_FUNCTION_ARGS); /* change.c */
 
-static void
-copy_text(char *to, Size size, text *from, const char *what)
+static void copy_text(char *to, Size size, text *from, const char *what)
 {
-	char	   *s = text_to_cstring(from);
+	char *s = text_to_cstring(from);
 
 	if (strlen(s) >= size)
-		ereport(ERROR, (errcode(ERRCODE_STRING_DATA_RIGHT_TRUNCATION), errmsg("%s is longer than %d bytes", what, (int) size - 1)));
+		ereport(ERROR, (errcode(ERRCODE_STRING_DATA_RIGHT_TRUNCATION),
+						errmsg("%s is longer than %d bytes", what, (int) size - 1)));
 	strlcpy(to, s, size);
 }
 
 /* Begin a command: lock, clear. The caller fills it in and calls command_wait(). */
-NodedbCommand *
-command_begin(void)
+NodedbCommand *command_begin(void)
 {
 	NodedbCommand *c;
 
 	if (nodedb_shared == NULL || nodedb_shared->raft_latch == NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("nodedb's raft worker is not running"),
-				 errhint("Add nodedb to shared_preload_libraries, restart the server, and check the server log.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("nodedb's raft worker is not running"),
+						errhint("Add nodedb to shared_preload_libraries, restart the server, and "
+								"check the server log.")));
 	/* The home database's properties become the cluster's, or are compared with them. */
 	if (!databases_current_is_replicated() ||
-		(!databases_current_is_home() && (membership_is_restored() || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("the replicated database is \"%s\"", nodedb_database),
-				 errhint("Call the function in that database, or change nodedb.database and restart the server.")));
+		(!databases_current_is_home() &&
+		 (membership_is_restored() ||
+		  pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)))
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("the replicated database is \"%s\"", nodedb_database),
+						errhint("Call the function in that database, or change nodedb.database and "
+								"restart the server.")));
 	if (!LWLockConditionalAcquire(nodedb_shared->command_lock, LW_EXCLUSIVE))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_IN_USE),
-				 errmsg("another session is changing the cluster from this node"),
-				 errhint("Try again when it has finished.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+						errmsg("another session is changing the cluster from this node"),
+						errhint("Try again when it has finished.")));
 	c = &nodedb_shared->command;
 	if (c->kind != COMMAND_NONE || c->change != 0)
 		ereport(ERROR,
@@ -87,14 +87,13 @@ command_begin(void)
  * Hand it over and wait. The lock is held meanwhile; LWLockAcquire holds off interrupts, so cancels are looked at by hand: the command itself goes
  * on, only nobody waits for it. A joining that nobody has answered yet ends.
  */
-char *
-command_wait(NodedbCommand *c, CommandKind kind)
+char *command_wait(NodedbCommand *c, CommandKind kind)
 {
-	char	   *text;
-	char	   *detail;
-	char	   *hint;
-	int			sqlerrcode;
-	NdStatus	status;
+	char *text;
+	char *detail;
+	char *hint;
+	int sqlerrcode;
+	NdStatus status;
 
 	pg_write_barrier();
 	c->kind = kind;
@@ -107,7 +106,8 @@ command_wait(NodedbCommand *c, CommandKind kind)
 			LWLockRelease(nodedb_shared->command_lock);
 			CHECK_FOR_INTERRUPTS();
 		}
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000,
+						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 	pg_read_barrier();
@@ -119,16 +119,13 @@ command_wait(NodedbCommand *c, CommandKind kind)
 	explicit_bzero(c->text, sizeof(c->text));
 	LWLockRelease(nodedb_shared->command_lock);
 	if (status != ND_OK)
-		ereport(ERROR,
-				(errcode(sqlerrcode),
-				 errmsg("%s", text),
-				 detail[0] != '\0' ? errdetail("%s", detail) : 0,
-				 hint[0] != '\0' ? errhint("%s", hint) : 0));
+		ereport(ERROR, (errcode(sqlerrcode), errmsg("%s", text),
+						detail[0] != '\0' ? errdetail("%s", detail) : 0,
+						hint[0] != '\0' ? errhint("%s", hint) : 0));
 	return text;
 }
 
-void
-command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg)
+void command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg)
 {
 	if (!PG_ARGISNULL(arg))
 		copy_text(c->name, sizeof(c->name), PG_GETARG_TEXT_PP(arg), "the node name");
@@ -137,65 +134,71 @@ command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg)
 	else
 		strlcpy(c->name, listen_address_advertised(), sizeof(c->name));
 	if (c->name[0] == '\0')
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("the node name must not be empty")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("the node name must not be empty")));
 }
 
-static void
-set_default_access_method(void)
+static void set_default_access_method(void)
 {
 	StringInfoData sql;
-	int			level;
+	int level;
 
 	initStringInfo(&sql);
-	appendStringInfo(&sql, "ALTER DATABASE %s SET default_table_access_method = nodedb", quote_identifier(nodedb_database));
+	appendStringInfo(&sql, "ALTER DATABASE %s SET default_table_access_method = nodedb",
+					 quote_identifier(nodedb_database));
 	SPI_connect();
 	/* Each node says for itself whether it wants this. */
 	level = NewGUCNestLevel();
-	(void) set_config_option("nodedb.replicate_ddl", "off", PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	(void) set_config_option("nodedb.replicate_ddl", "off", PGC_SUSET, PGC_S_SESSION,
+							 GUC_ACTION_SAVE, true, 0, false);
 	if (SPI_execute(sql.data, false, 0) != SPI_OK_UTILITY)
 		elog(ERROR, "could not set default_table_access_method");
 	AtEOXact_GUC(true, level);
 	SPI_finish();
 	/* This session, too. */
-	(void) set_config_option("default_table_access_method", "nodedb", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SET, true, 0, false);
+	(void) set_config_option("default_table_access_method", "nodedb", PGC_USERSET, PGC_S_SESSION,
+							 GUC_ACTION_SET, true, 0, false);
 }
 
 /*
  * A database is new to its cluster, or it holds rows that the cluster does not know, and a ledger that tells the applier to skip the first entries.
  */
-static void
-refuse_used_database(void)
+static void refuse_used_database(void)
 {
-	Rights		caller;
+	Rights caller;
 
 	adoption_refuse_unfinished();
 	/* A member hears from the raft worker that it is one. */
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE)
 		return;
 	session_internal_begin(&caller);
-	if (SPI_execute("SELECT c.oid::pg_catalog.regclass::pg_catalog.text FROM pg_catalog.pg_class c JOIN pg_catalog.pg_am a ON a.oid = c.relam WHERE a.amname = 'nodedb' AND c.relkind IN ('r', 'm')"
-					" AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.objid = c.oid AND d.deptype = 'e') LIMIT 1",
+	if (SPI_execute("SELECT c.oid::pg_catalog.regclass::pg_catalog.text FROM pg_catalog.pg_class c "
+					"JOIN pg_catalog.pg_am a ON a.oid = c.relam WHERE a.amname = 'nodedb' AND "
+					"c.relkind IN ('r', 'm')"
+					" AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = "
+					"'pg_catalog.pg_class'::pg_catalog.regclass AND d.objid = c.oid AND d.deptype "
+					"= 'e') LIMIT 1",
 					true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "could not look for replicated tables");
 	if (SPI_processed > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this database already contains the replicated table %s", SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1)),
+				 errmsg("this database already contains the replicated table %s",
+						SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1)),
 				 errhint("A new node needs a new, empty database; a joining node receives all "
 						 "replicated tables from the cluster. To create a cluster from a "
 						 "restored backup, use nodedb.adopt_cluster().")));
 	if (SPI_execute("SELECT FROM nodedb.ledger LIMIT 1", true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "could not read nodedb.ledger");
 	if (SPI_processed > 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this database has already been part of a nodedb cluster"),
-				 errhint("Use a new, empty database. To create a cluster from a restored backup, use nodedb.adopt_cluster().")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("this database has already been part of a nodedb cluster"),
+						errhint("Use a new, empty database. To create a cluster from a restored "
+								"backup, use nodedb.adopt_cluster().")));
 	session_internal_end(&caller);
 }
 
-static void
-create_adopted_cluster(FunctionCallInfo fcinfo, int data_groups)
+static void create_adopted_cluster(FunctionCallInfo fcinfo, int data_groups)
 {
 	NodedbCommand *c = command_begin();
 
@@ -209,39 +212,36 @@ create_adopted_cluster(FunctionCallInfo fcinfo, int data_groups)
 }
 
 /* Scripts before 0.6 have neither scope nor local_databases. */
-static bool
-wants_server_scope(FunctionCallInfo fcinfo)
+static bool wants_server_scope(FunctionCallInfo fcinfo)
 {
-	char	   *scope = PG_NARGS() > 3 && !PG_ARGISNULL(3) ? text_to_cstring(PG_GETARG_TEXT_PP(3)) : "database";
-	bool		is_server = strcmp(scope, "server") == 0;
+	char *scope =
+		PG_NARGS() > 3 && !PG_ARGISNULL(3) ? text_to_cstring(PG_GETARG_TEXT_PP(3)) : "database";
+	bool is_server = strcmp(scope, "server") == 0;
 
 	if (!is_server && strcmp(scope, "database") != 0)
 		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("invalid scope \"%s\"", scope),
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid scope \"%s\"", scope),
 				 errhint("Use 'server' or 'database'.")));
 	if (!is_server && PG_NARGS() > 4 && !PG_ARGISNULL(4))
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("local_databases requires scope 'server'"),
-				 errdetail("With scope 'database', all other databases are local.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("local_databases requires scope 'server'"),
+						errdetail("With scope 'database', all other databases are local.")));
 	if (is_server && !PG_ARGISNULL(2) && !PG_GETARG_BOOL(2))
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("default_table_access_method cannot be false with scope 'server'"),
-				 errhint("To create a node-local table, use CREATE TABLE ... USING heap.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("default_table_access_method cannot be false with scope 'server'"),
+						errhint("To create a node-local table, use CREATE TABLE ... USING heap.")));
 	return is_server;
 }
 
-Datum
-nodedb_init_cluster(PG_FUNCTION_ARGS)
+Datum nodedb_init_cluster(PG_FUNCTION_ARGS)
 {
 	NodedbCommand *c;
-	int			groups = PG_ARGISNULL(1) ? 1 : PG_GETARG_INT32(1);
-	bool		adopts = wants_server_scope(fcinfo);
-	bool		has_factor = PG_NARGS() > 5 && !PG_ARGISNULL(5);	/* scripts before 0.6 have no such argument */
-	char	   *token;
-	char	   *objects;
+	int groups = PG_ARGISNULL(1) ? 1 : PG_GETARG_INT32(1);
+	bool adopts = wants_server_scope(fcinfo);
+	bool has_factor =
+		PG_NARGS() > 5 && !PG_ARGISNULL(5); /* scripts before 0.6 have no such argument */
+	char *token;
+	char *objects;
 
 	/* The replicated tables of an unfinished adoption are its own. */
 	if (!adopts || adoption_phase() == ADOPTION_NONE)
@@ -249,7 +249,8 @@ nodedb_init_cluster(PG_FUNCTION_ARGS)
 	if (groups < 1 || groups >= nodedb_shared->max_groups || groups > ENTRY_GROUPS_MAX)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("data_groups must be between 1 and %u", Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX)),
+				 errmsg("data_groups must be between 1 and %u",
+						Min(nodedb_shared->max_groups - 1, ENTRY_GROUPS_MAX)),
 				 errhint("nodedb.max_groups sets the upper limit, up to %d.", ENTRY_GROUPS_MAX)));
 	if (has_factor)
 		replica_moves_check_factor(PG_GETARG_INT32(5), groups);
@@ -276,10 +277,9 @@ nodedb_init_cluster(PG_FUNCTION_ARGS)
 	PG_RETURN_TEXT_P(cstring_to_text(token));
 }
 
-static bool
-has_joined(void)
+static bool has_joined(void)
 {
-	bool		joined;
+	bool joined;
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	joined = nodedb_has_joined();
@@ -287,14 +287,14 @@ has_joined(void)
 	return joined;
 }
 
-Datum
-nodedb_join_cluster(PG_FUNCTION_ARGS)
+Datum nodedb_join_cluster(PG_FUNCTION_ARGS)
 {
 	NodedbCommand *c;
-	char	   *objects;
+	char *objects;
 
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
-		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("seed and token must not be null")));
+		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
+						errmsg("seed and token must not be null")));
 	/* The statement holds the token. Should it fail or be ended, the server's log shows this instead, and so does pg_stat_activity. */
 	if (debug_query_string != NULL)
 	{
@@ -305,7 +305,8 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 	objects = preexisting_find();
 	c = command_begin();
 	command_fill_name(c, fcinfo, 2);
-	strlcpy(c->seeds, listen_address_check_seeds(text_to_cstring(PG_GETARG_TEXT_PP(0))), sizeof(c->seeds));
+	strlcpy(c->seeds, listen_address_check_seeds(text_to_cstring(PG_GETARG_TEXT_PP(0))),
+			sizeof(c->seeds));
 	copy_text(c->token, sizeof(c->token), PG_GETARG_TEXT_PP(1), "the token");
 	/* scripts before 0.3 have no such argument */
 	c->node = PG_NARGS() > 4 && !PG_ARGISNULL(4) ? (NdNodeId) PG_GETARG_INT32(4) : 0;
@@ -329,14 +330,17 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 		if (copy_is_wanted() || copy_stopped(NULL, NULL) != COPY_FAILURE_NONE)
 		{
 			copy_await();
-			ereport(NOTICE,
-					(errmsg("this server has received a copy of the cluster's data, and restarts with it now"),
-					 errdetail("The restart ends all sessions. Roles and passwords are then those of the cluster."),
-					 errhint("Reconnect in a few seconds. The node is ready when nodedb.nodes shows it as a voter.")));
+			ereport(NOTICE, (errmsg("this server has received a copy of the cluster's data, and "
+									"restarts with it now"),
+							 errdetail("The restart ends all sessions. Roles and passwords are "
+									   "then those of the cluster."),
+							 errhint("Reconnect in a few seconds. The node is ready when "
+									 "nodedb.nodes shows it as a voter.")));
 			PG_RETURN_INT32((int32) nodedb_shared->self);
 		}
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
+						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 	if (!witness_is_self())
@@ -344,10 +348,9 @@ nodedb_join_cluster(PG_FUNCTION_ARGS)
 	PG_RETURN_INT32((int32) nodedb_shared->self);
 }
 
-Datum
-nodedb_remove_node(PG_FUNCTION_ARGS)
+Datum nodedb_remove_node(PG_FUNCTION_ARGS)
 {
-	NdNodeId	node = (NdNodeId) PG_GETARG_INT32(0);
+	NdNodeId node = (NdNodeId) PG_GETARG_INT32(0);
 	NodedbCommand *c;
 
 	replica_moves_check_removal(node);
@@ -364,36 +367,37 @@ nodedb_remove_node(PG_FUNCTION_ARGS)
  * add_data_groups(n int) returns int: more data groups, on all nodes; how many there are then. In line with the schema changes of the cluster: of two such calls the second one counts what
  * the first one has added, and no schema change is under way whose parts were counted before. The refusals that come later, by the raft worker, change nothing either.
  */
-Datum
-nodedb_add_data_groups(PG_FUNCTION_ARGS)
+Datum nodedb_add_data_groups(PG_FUNCTION_ARGS)
 {
-	int			n = PG_GETARG_INT32(0);
+	int n = PG_GETARG_INT32(0);
 	NodedbCommand *c;
-	uint32		have;
+	uint32 have;
 
 	session_check_node();
 	if (n < 1)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("the number of data groups to add must be at least 1"),
-				 errdetail("A data group cannot be removed, because its log is part of the tables' history."),
-				 errhint("See nodedb.groups for the existing groups.")));
-	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING && !nodedb_shared->has_sequencer)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this cluster cannot have several data groups"),
-				 errdetail("The cluster was created by a version without a sequencer group, which orders transactions that span several data groups."),
-				 errhint("Move the data to a new cluster.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("the number of data groups to add must be at least 1"),
+			 errdetail(
+				 "A data group cannot be removed, because its log is part of the tables' history."),
+			 errhint("See nodedb.groups for the existing groups.")));
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
+		!nodedb_shared->has_sequencer)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("this cluster cannot have several data groups"),
+						errdetail("The cluster was created by a version without a sequencer group, "
+								  "which orders transactions that span several data groups."),
+						errhint("Move the data to a new cluster.")));
 	ddl_reserve_schema();
 	/* What the call before this one has added, on whatever node, counts. */
 	read_know_groups();
 	have = placement_groups();
 	if (n > ENTRY_GROUPS_MAX - (int) have)
-		ereport(ERROR,
-				(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-				 errmsg("a cluster cannot have more than %d data groups", ENTRY_GROUPS_MAX),
-				 errdetail("The cluster has %u data groups.", have),
-				 errhint("Add fewer data groups.")));
+		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+						errmsg("a cluster cannot have more than %d data groups", ENTRY_GROUPS_MAX),
+						errdetail("The cluster has %u data groups.", have),
+						errhint("Add fewer data groups.")));
 	c = command_begin();
 	c->data_groups = have + n;
 	c->timeout_ms = nodedb_commit_timeout;

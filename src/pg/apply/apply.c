@@ -32,41 +32,43 @@ struct ApplyTables
 {
 	MemoryContext cx;
 	ApplyTable *first;
-	const char *only_schema;	/* apply_tables_begin_only(); otherwise NULL */
+	const char *only_schema; /* apply_tables_begin_only(); otherwise NULL */
 	const char *only_name;
 };
 
 typedef struct ApplyBody
 {
-	StringInfoData buf;			/* cursor: what is consumed */
-	ApplyWriter writer;			/* in its context */
-	MemoryContext cx;			/* of the body */
-	MemoryContext record_cx;	/* of a record */
+	StringInfoData buf;		 /* cursor: what is consumed */
+	ApplyWriter writer;		 /* in its context */
+	MemoryContext cx;		 /* of the body */
+	MemoryContext record_cx; /* of a record */
 	ApplyTables *open;
-	bool		shares;			/* ... with other bodies */
-	bool		ignores_tables;
-	ApplyTable **tables;		/* by relno; NULL: ignored */
-	int64		n_tables;
-	int64		cap_tables;
-	ApplyTable *inserting;		/* has rows that wait */
-	ApplyTable *shown;			/* what nodedb_show_applying() was told */
+	bool shares; /* ... with other bodies */
+	bool ignores_tables;
+	ApplyTable **tables; /* by relno; NULL: ignored */
+	int64 n_tables;
+	int64 cap_tables;
+	ApplyTable *inserting; /* has rows that wait */
+	ApplyTable *shown;	   /* what nodedb_show_applying() was told */
 	ApplyRechecks rechecks;
-	uint64		rows;
+	uint64 rows;
 } ApplyBody;
 
 pg_noreturn static void malformed(const char *what)
 {
-	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("replicated changes are malformed: %s", what)));
+	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
+					errmsg("replicated changes are malformed: %s", what)));
 }
 
 pg_noreturn static void not_ahead(const char *what)
 {
-	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("%s cannot be applied speculatively", what)));
+	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					errmsg("%s cannot be applied speculatively", what)));
 }
 
 char *apply_read_name(NdReader *r)
 {
-	uint64		len = nd_read_varint(r);
+	uint64 len = nd_read_varint(r);
 	const uint8 *bytes = nd_read_bytes(r, len);
 
 	if (bytes == NULL || len >= NAMEDATALEN)
@@ -101,17 +103,21 @@ static void close_tables(ApplyTables *tables, bool keeps)
 			apply_table_close(table);
 }
 
-static ApplyTable *find_table(ApplyTables *tables, const char *schema, const char *name, uint64 n_columns)
+static ApplyTable *find_table(ApplyTables *tables, const char *schema, const char *name,
+							  uint64 n_columns)
 {
 	ApplyTable *table = tables->first;
 
 	/* A move replays any number of bodies, so it must not add an entry for each. */
-	while (table != NULL && ((table->rel == NULL && !table->moving) || table->n_columns != n_columns || strcmp(table->name, name) != 0 || strcmp(table->schema, schema) != 0))
+	while (table != NULL &&
+		   ((table->rel == NULL && !table->moving) || table->n_columns != n_columns ||
+			strcmp(table->name, name) != 0 || strcmp(table->schema, schema) != 0))
 		table = table->next;
 	return table;
 }
 
-static ApplyTable *add_table(ApplyTables *tables, const char *schema, const char *name, uint64 n_columns)
+static ApplyTable *add_table(ApplyTables *tables, const char *schema, const char *name,
+							 uint64 n_columns)
 {
 	ApplyTable *table = MemoryContextAllocZero(tables->cx, sizeof(ApplyTable));
 
@@ -139,17 +145,19 @@ static ApplyTable *use_table(ApplyBody *a, const char *schema, const char *name,
 		table = add_table(a->open, schema, name, n_columns);
 	table->rechecks = &a->rechecks;
 	/* Leases of sequences and builds of indexes listen to rows before they are committed. */
-	if (apply_ahead && strcmp(table->schema, "nodedb") == 0 && strcmp(table->name, "idempotency_keys") != 0 && strncmp(table->name, "large_object", 12) != 0)
+	if (apply_ahead && strcmp(table->schema, "nodedb") == 0 &&
+		strcmp(table->name, "idempotency_keys") != 0 &&
+		strncmp(table->name, "large_object", 12) != 0)
 		not_ahead("a change to nodedb's internal tables");
 	return table;
 }
 
 static void read_relation(ApplyBody *a, NdReader *r)
 {
-	uint64		relno = nd_read_varint(r);
-	char	   *schema;
-	char	   *name;
-	uint64		n_columns;
+	uint64 relno = nd_read_varint(r);
+	char *schema;
+	char *name;
+	uint64 n_columns;
 	ApplyTable *table;
 	MemoryContext old;
 
@@ -165,8 +173,8 @@ static void read_relation(ApplyBody *a, NdReader *r)
 	if (a->n_tables == a->cap_tables)
 	{
 		a->cap_tables = Max(16, a->cap_tables * 2);
-		a->tables = a->tables == NULL ? palloc(a->cap_tables * sizeof(ApplyTable *)) :
-			repalloc(a->tables, a->cap_tables * sizeof(ApplyTable *));
+		a->tables = a->tables == NULL ? palloc(a->cap_tables * sizeof(ApplyTable *))
+									  : repalloc(a->tables, a->cap_tables * sizeof(ApplyTable *));
 	}
 	a->tables[a->n_tables++] = table;
 	MemoryContextSwitchTo(old);
@@ -175,7 +183,7 @@ static void read_relation(ApplyBody *a, NdReader *r)
 /* Returns NULL if the table is ignored. */
 static ApplyTable *read_table(ApplyBody *a, NdReader *r, bool writable)
 {
-	uint64		relno = nd_read_varint(r);
+	uint64 relno = nd_read_varint(r);
 
 	if (r->failed || relno >= a->n_tables)
 		malformed("unknown table number");
@@ -189,17 +197,20 @@ static ApplyTable *read_table(ApplyBody *a, NdReader *r, bool writable)
 
 WireValue *apply_read_tuple(NdReader *r, uint64 n_columns)
 {
-	WireValue  *tuple = palloc(Max(n_columns, 1) * sizeof(WireValue));
+	WireValue *tuple = palloc(Max(n_columns, 1) * sizeof(WireValue));
 
 	if (nd_read_varint(r) != n_columns)
 		malformed("invalid number of columns");
 	for (uint64 i = 0; i < n_columns; i++)
 	{
-		WireValue  *value = &tuple[i];
-		uint8		byte = nd_read_u8(r);
+		WireValue *value = &tuple[i];
+		uint8 byte = nd_read_u8(r);
 
-		*value = (WireValue) {.form = VALUE_FORM(byte), .text_method = (byte >> VALUE_TEXT_METHOD_SHIFT) & 3, .default_method = byte >> VALUE_DEFAULT_METHOD_SHIFT};
-		if (value->form > VALUE_COMPRESSED || value->text_method > WIRE_METHOD_LZ4 || value->default_method > WIRE_METHOD_LZ4)
+		*value = (WireValue){.form = VALUE_FORM(byte),
+							 .text_method = (byte >> VALUE_TEXT_METHOD_SHIFT) & 3,
+							 .default_method = byte >> VALUE_DEFAULT_METHOD_SHIFT};
+		if (value->form > VALUE_COMPRESSED || value->text_method > WIRE_METHOD_LZ4 ||
+			value->default_method > WIRE_METHOD_LZ4)
 			malformed("invalid value format");
 		if (value->form >= VALUE_RAW)
 		{
@@ -214,7 +225,7 @@ WireValue *apply_read_tuple(NdReader *r, uint64 n_columns)
 
 static void read_insert(ApplyBody *a, ApplyTable *table, NdReader *r)
 {
-	WireValue  *tuple = apply_read_tuple(r, table->n_columns);
+	WireValue *tuple = apply_read_tuple(r, table->n_columns);
 
 	if (a->inserting != table || table->batch_method != apply_default_method(table, tuple))
 		flush(a);
@@ -225,9 +236,9 @@ static void read_insert(ApplyBody *a, ApplyTable *table, NdReader *r)
 
 static void read_update(ApplyBody *a, ApplyTable *table, NdReader *r)
 {
-	uint8		old = nd_read_u8(r);
-	WireValue  *search;
-	WireValue  *tuple;
+	uint8 old = nd_read_u8(r);
+	WireValue *search;
+	WireValue *tuple;
 
 	if (old > 2)
 		malformed("invalid update format");
@@ -235,14 +246,15 @@ static void read_update(ApplyBody *a, ApplyTable *table, NdReader *r)
 	tuple = apply_read_tuple(r, table->n_columns);
 	flush(a);
 	show(a, table);
-	apply_update(table, search == NULL ? tuple : search, old == 0 ? SEARCH_IDENTITY : (SearchForm) old, tuple);
+	apply_update(table, search == NULL ? tuple : search,
+				 old == 0 ? SEARCH_IDENTITY : (SearchForm) old, tuple);
 	CommandCounterIncrement();
 }
 
 static void read_delete(ApplyBody *a, ApplyTable *table, NdReader *r, bool moved)
 {
-	uint8		old = nd_read_u8(r);
-	WireValue  *search = apply_read_tuple(r, table->n_columns);
+	uint8 old = nd_read_u8(r);
+	WireValue *search = apply_read_tuple(r, table->n_columns);
 
 	if (old != 1 && old != 2)
 		malformed("invalid deletion format");
@@ -254,7 +266,7 @@ static void read_delete(ApplyBody *a, ApplyTable *table, NdReader *r, bool moved
 
 static void read_path(ApplyBody *a, NdReader *r)
 {
-	uint64		len = nd_read_varint(r);
+	uint64 len = nd_read_varint(r);
 	const uint8 *bytes = nd_read_bytes(r, len);
 	MemoryContext old;
 
@@ -269,10 +281,10 @@ static void read_path(ApplyBody *a, NdReader *r)
 /* Insertions into another table may keep waiting: they are not what is locked. One table may have several numbers. */
 static void read_lock(ApplyBody *a, ApplyTable *table, NdReader *r)
 {
-	uint8		mode = nd_read_u8(r);
-	uint8		old = nd_read_u8(r);
-	WireValue  *search = apply_read_tuple(r, table->n_columns);
-	HeldRow		held;
+	uint8 mode = nd_read_u8(r);
+	uint8 old = nd_read_u8(r);
+	WireValue *search = apply_read_tuple(r, table->n_columns);
+	HeldRow held;
 
 	if (mode > LockTupleExclusive || old < SEARCH_IDENTITY || old > SEARCH_UNIQUE)
 		malformed("invalid row lock format");
@@ -288,7 +300,7 @@ static void read_lock(ApplyBody *a, ApplyTable *table, NdReader *r)
 static void read_table_lock(ApplyBody *a, NdReader *r)
 {
 	ApplyTable *table = read_table(a, r, false);
-	uint8		mode = nd_read_u8(r);
+	uint8 mode = nd_read_u8(r);
 
 	if (mode > AccessExclusiveLock || mode <= RowExclusiveLock)
 		malformed("invalid table lock mode");
@@ -298,11 +310,11 @@ static void read_table_lock(ApplyBody *a, NdReader *r)
 
 static void read_notification(NdReader *r)
 {
-	char	   *strings[2];
+	char *strings[2];
 
 	for (int i = 0; i < 2; i++)
 	{
-		uint64		len = nd_read_varint(r);
+		uint64 len = nd_read_varint(r);
 		const uint8 *bytes = nd_read_bytes(r, len);
 
 		if (bytes == NULL)
@@ -314,7 +326,7 @@ static void read_notification(NdReader *r)
 
 static void run_utility(ApplyBody *a, NdReader *r)
 {
-	int			level;
+	int level;
 
 	/* All of its transaction's body is in one part, whose base says nothing of tables in other groups. */
 	if (apply_ahead && parts_groups() > 1)
@@ -323,7 +335,7 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	show(a, NULL);
 	close_tables(a->open, false);
 	PopActiveSnapshot();
-	level = apply_path_begin();	/* a command brings its own */
+	level = apply_path_begin(); /* a command brings its own */
 	visits_before_schema_change();
 	held_rows_begin_schema_change();
 	ddl_apply((const char *) r->p, nd_reader_left(r));
@@ -335,8 +347,8 @@ static void run_utility(ApplyBody *a, NdReader *r)
 
 static void apply_record(ApplyBody *a, const char *data, Size len)
 {
-	NdReader	r;
-	uint8		op;
+	NdReader r;
+	uint8 op;
 	ApplyTable *table = NULL;
 
 	nd_reader_init(&r, data, len);
@@ -390,12 +402,12 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 /* Replay the records that are there as a whole. */
 static void apply_records(ApplyBody *a)
 {
-	StringInfo	buf = &a->buf;
+	StringInfo buf = &a->buf;
 
 	while (buf->len - buf->cursor >= (int) sizeof(uint32))
 	{
-		NdReader	r;
-		uint32		len;
+		NdReader r;
+		uint32 len;
 		MemoryContext old;
 
 		CHECK_FOR_INTERRUPTS();
@@ -430,7 +442,8 @@ ApplyTables *apply_tables_begin(void)
 {
 	ApplyTables *tables = palloc0(sizeof(ApplyTables));
 
-	tables->cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply tables", ALLOCSET_SMALL_SIZES);
+	tables->cx =
+		AllocSetContextCreate(CurrentMemoryContext, "nodedb apply tables", ALLOCSET_SMALL_SIZES);
 	return tables;
 }
 
@@ -457,9 +470,10 @@ void apply_tables_end(ApplyTables *tables)
 
 ApplyBody *apply_begin(ApplyTables *tables)
 {
-	MemoryContext cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext cx =
+		AllocSetContextCreate(CurrentMemoryContext, "nodedb apply", ALLOCSET_DEFAULT_SIZES);
 	MemoryContext old = MemoryContextSwitchTo(cx);
-	ApplyBody  *a = palloc0(sizeof(ApplyBody));
+	ApplyBody *a = palloc0(sizeof(ApplyBody));
 
 	a->cx = cx;
 	a->record_cx = AllocSetContextCreate(cx, "nodedb apply record", ALLOCSET_DEFAULT_SIZES);
@@ -487,7 +501,7 @@ void apply_release_pins(ApplyBody *a)
 /* fetch NULL: the body is whole. */
 static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 {
-	bool		was_active = apply_active;
+	bool was_active = apply_active;
 	MemoryContext caller = MemoryContextSwitchTo(a->cx);
 
 	apply_active = true;
@@ -530,7 +544,7 @@ void apply_feed(ApplyBody *a, ApplyFetch fetch, void *ctx)
 
 uint64 apply_end(ApplyBody *a)
 {
-	uint64		rows;
+	uint64 rows;
 
 	if (a->buf.len > 0)
 		malformed("unexpected end of data");

@@ -91,7 +91,7 @@
 
 #define LOCK_CHECK_MS 100
 #define POLL_MS 100
-#define TRIES 5					/* of one node, when its builder was ended or met something that can pass */
+#define TRIES 5 /* of one node, when its builder was ended or met something that can pass */
 /* Ends the command of a session that uses lz4. Whether an entry fits in the index depends on the method, and older builders ignore a comment. */
 #define LZ4_COMMENT "\n-- default_toast_compression = lz4"
 
@@ -100,40 +100,40 @@ PGDLLEXPORT void nodedb_index_builder_main(Datum arg);
 /* An index that is being made; strings live until the end of the command. */
 typedef struct Build
 {
-	char	   *schema;			/* of table and index */
-	char	   *table;
-	char	   *name;
-	char	   *text;			/* the command, from ddl_index_command() */
-	char	   *search_path;	/* under which its names were looked up */
-	char	   *role;			/* who asks; NULL: not known, for a node of version 0.1 does not tell */
-	bool		unique;			/* it is to become unique */
+	char *schema; /* of table and index */
+	char *table;
+	char *name;
+	char *text;		   /* the command, from ddl_index_command() */
+	char *search_path; /* under which its names were looked up */
+	char *role;		   /* who asks; NULL: not known, for a node of version 0.1 does not tell */
+	bool unique;	   /* it is to become unique */
 	/* of the session */
-	bool		sharded;
-	List	   *parts;			/* the Builds of the shards; for a plain table, this one */
-	char	   *definition;		/* of a part, once it is adopted */
+	bool sharded;
+	List *parts;	  /* the Builds of the shards; for a plain table, this one */
+	char *definition; /* of a part, once it is adopted */
 	/* answers of queries */
 	MemoryContext context;
-	int64		open;			/* nodes that are not done */
-	char	   *failed;			/* "node: reason"; NULL: none */
-	bool		gone;			/* the rows have been removed, or are unwanted */
+	int64 open;	  /* nodes that are not done */
+	char *failed; /* "node: reason"; NULL: none */
+	bool gone;	  /* the rows have been removed, or are unwanted */
 	WaitHeadway headway;
 } Build;
 
-static bool row_applied = false;	/* in this transaction */
+static bool row_applied = false; /* in this transaction */
 
 /* ---- waking the builders ---- */
 
-void
-ddl_build_row_applied(Relation rel)
+void ddl_build_row_applied(Relation rel)
 {
-	if (!row_applied && (strcmp(RelationGetRelationName(rel), "index_builds") == 0 || strcmp(RelationGetRelationName(rel), "shard_builds") == 0 ||
-						 strcmp(RelationGetRelationName(rel), "slots") == 0) &&
+	if (!row_applied &&
+		(strcmp(RelationGetRelationName(rel), "index_builds") == 0 ||
+		 strcmp(RelationGetRelationName(rel), "shard_builds") == 0 ||
+		 strcmp(RelationGetRelationName(rel), "slots") == 0) &&
 		RelationGetNamespace(rel) == nodedb_schema_oid())
 		row_applied = true;
 }
 
-static void
-xact_callback(XactEvent event, void *arg)
+static void xact_callback(XactEvent event, void *arg)
 {
 	if (row_applied && event == XACT_EVENT_COMMIT)
 		database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
@@ -143,33 +143,34 @@ xact_callback(XactEvent event, void *arg)
 
 /* ---- the session that asks for it ---- */
 
-bool
-ddl_is_concurrent_build(Node *stmt)
+bool ddl_is_concurrent_build(Node *stmt)
 {
-	Oid			relid;
+	Oid relid;
 
 	if (!IsA(stmt, IndexStmt) || !((IndexStmt *) stmt)->concurrent || !nodedb_replicate_ddl)
 		return false;
 	relid = RangeVarGetRelid(((IndexStmt *) stmt)->relation, NoLock, true);
 	if (!OidIsValid(relid) || ddl_relation_scope(relid) != DDL_CLUSTER)
 		return false;
-	return get_rel_relkind(relid) == RELKIND_RELATION || (((IndexStmt *) stmt)->relation->inh && sharded_shards(relid) != NIL);
+	return get_rel_relkind(relid) == RELKIND_RELATION ||
+		   (((IndexStmt *) stmt)->relation->inh && sharded_shards(relid) != NIL);
 }
 
 /* As PostgreSQL would name it: the table, its columns, included ones too, "idx". A repeated column name gets a number. `stmt` is analyzed. */
-static char *
-choose_name(IndexStmt *stmt, const char *table, Oid schema, const char *label)
+static char *choose_name(IndexStmt *stmt, const char *table, Oid schema, const char *label)
 {
 	StringInfoData columns;
-	List	   *used = NIL;
-	ListCell   *lc;
+	List *used = NIL;
+	ListCell *lc;
 
 	initStringInfo(&columns);
-	foreach(lc, list_concat_copy(stmt->indexParams, stmt->indexIncludingParams))
+	foreach (lc, list_concat_copy(stmt->indexParams, stmt->indexIncludingParams))
 	{
-		IndexElem  *element = lfirst_node(IndexElem, lc);
-		char	   *base = element->indexcolname ? element->indexcolname : element->name ? element->name : "expr";
-		String	   *name = makeString(base);
+		IndexElem *element = lfirst_node(IndexElem, lc);
+		char *base = element->indexcolname ? element->indexcolname
+					 : element->name	   ? element->name
+										   : "expr";
+		String *name = makeString(base);
 
 		for (int n = 1; list_member(used, name); n++)
 			name = makeString(psprintf("%s%d", base, n));
@@ -179,113 +180,122 @@ choose_name(IndexStmt *stmt, const char *table, Oid schema, const char *label)
 	return ChooseRelationName(table, columns.data, label, schema, false);
 }
 
-static void
-refuse(IndexStmt *stmt, Oid relid)
+static void refuse(IndexStmt *stmt, Oid relid)
 {
-	AclResult	create;
+	AclResult create;
 
 	if (!object_ownercheck(RelationRelationId, relid, GetUserId()))
 		aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_TABLE, get_rel_name(relid));
-	create = object_aclcheck(NamespaceRelationId, get_rel_namespace(relid), GetUserId(), ACL_CREATE);
+	create =
+		object_aclcheck(NamespaceRelationId, get_rel_namespace(relid), GetUserId(), ACL_CREATE);
 	if (create != ACLCHECK_OK)
 		aclcheck_error(create, OBJECT_SCHEMA, get_namespace_name(get_rel_namespace(relid)));
 	/* The builders would find nothing wrong with it. Others are PostgreSQL's to name: a btree is what index_unique.c knows. */
 	if (stmt->unique && strcmp(stmt->accessMethod, "btree") != 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("access method \"%s\" does not support unique indexes", stmt->accessMethod)));
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("access method \"%s\" does not support unique indexes",
+							   stmt->accessMethod)));
 }
 
 /* Who asks: node.incarnation.pid */
-static char *
-session_name(int pid)
+static char *session_name(int pid)
 {
 	return psprintf("%u.%u.%d", nodedb_shared->self, nodedb_shared->incarnation, pid);
 }
 
-static void
-announce(void *arg)
+static void announce(void *arg)
 {
-	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID};
-	Datum		values[] = {
-		CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name), CStringGetTextDatum(b->table), CStringGetTextDatum(b->text),
-		CStringGetTextDatum(b->search_path), CStringGetTextDatum(session_name(MyProcPid)), CStringGetTextDatum(b->role)
-	};
+	Build *b = arg;
+	Oid types[] = {TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID};
+	Datum values[] = {
+		CStringGetTextDatum(b->schema),		 CStringGetTextDatum(b->name),
+		CStringGetTextDatum(b->table),		 CStringGetTextDatum(b->text),
+		CStringGetTextDatum(b->search_path), CStringGetTextDatum(session_name(MyProcPid)),
+		CStringGetTextDatum(b->role)};
 
-	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2", 2, types, values, NULL, true, 1) != SPI_OK_SELECT)
+	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2", 2,
+							  types, values, NULL, true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	if (SPI_processed > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_IN_USE),
 				 errmsg("index \"%s\" is being built or removed by another session", b->name),
 				 errhint("See nodedb.index_builds.")));
-	if (SPI_execute_with_args("INSERT INTO nodedb.index_builds (schema, name, node_id, table_name, command, search_path, session, state, message)"
-							  " SELECT $1, $2, node_id, $3, $4, $5, $6, 'waiting', $7 FROM nodedb.nodes", 7, types, values, NULL, false, 0) != SPI_OK_INSERT)
+	if (SPI_execute_with_args(
+			"INSERT INTO nodedb.index_builds (schema, name, node_id, table_name, command, "
+			"search_path, session, state, message)"
+			" SELECT $1, $2, node_id, $3, $4, $5, $6, 'waiting', $7 FROM nodedb.nodes",
+			7, types, values, NULL, false, 0) != SPI_OK_INSERT)
 		elog(ERROR, "nodedb: could not announce an index");
 	row_applied = true;
 }
 
-static void
-announce_parts(void *arg)
+static void announce_parts(void *arg)
 {
-	ListCell   *lc;
+	ListCell *lc;
 
-	foreach(lc, ((Build *) arg)->parts)
+	foreach (lc, ((Build *) arg)->parts)
 		announce(lfirst(lc));
 }
 
-static Datum
-names_of_parts(const Build *b)
+static Datum names_of_parts(const Build *b)
 {
-	Datum	   *names = palloc(list_length(b->parts) * sizeof(Datum));
-	ListCell   *lc;
+	Datum *names = palloc(list_length(b->parts) * sizeof(Datum));
+	ListCell *lc;
 
-	foreach(lc, b->parts)
+	foreach (lc, b->parts)
 		names[foreach_current_index(lc)] = CStringGetTextDatum(((Build *) lfirst(lc))->name);
-	return PointerGetDatum(construct_array(names, list_length(b->parts), TEXTOID, -1, false, TYPALIGN_INT));
+	return PointerGetDatum(
+		construct_array(names, list_length(b->parts), TEXTOID, -1, false, TYPALIGN_INT));
 }
 
-static void
-look(void *arg)
+static void look(void *arg)
 {
-	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTARRAYOID, INT4ARRAYOID};
-	Datum		values[] = {CStringGetTextDatum(b->schema), names_of_parts(b), wait_headway_still(&b->headway)};
-	bool		isnull;
-	char	   *failed;
+	Build *b = arg;
+	Oid types[] = {TEXTOID, TEXTARRAYOID, INT4ARRAYOID};
+	Datum values[] = {CStringGetTextDatum(b->schema), names_of_parts(b),
+					  wait_headway_still(&b->headway)};
+	bool isnull;
+	char *failed;
 
-	if (SPI_execute_with_args("SELECT pg_catalog.count(*) FILTER (WHERE b.state <> 'unwanted'), pg_catalog.count(*) FILTER (WHERE b.state IN ('waiting', 'building') AND (n.connected AND b.node_id <> ALL ($3) OR n.is_self)),"
-							  " pg_catalog.min(coalesce(n.name, b.node_id::pg_catalog.text) || ': ' || b.message) FILTER (WHERE b.state = 'failed')"
-							  " FROM nodedb.index_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE b.schema = $1 AND b.name = ANY ($2)",
-							  3, types, values, NULL, true, 1) != SPI_OK_SELECT || SPI_processed != 1)
+	if (SPI_execute_with_args(
+			"SELECT pg_catalog.count(*) FILTER (WHERE b.state <> 'unwanted'), pg_catalog.count(*) "
+			"FILTER (WHERE b.state IN ('waiting', 'building') AND (n.connected AND b.node_id <> "
+			"ALL ($3) OR n.is_self)),"
+			" pg_catalog.min(coalesce(n.name, b.node_id::pg_catalog.text) || ': ' || b.message) "
+			"FILTER (WHERE b.state = 'failed')"
+			" FROM nodedb.index_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE "
+			"b.schema = $1 AND b.name = ANY ($2)",
+			3, types, values, NULL, true, 1) != SPI_OK_SELECT ||
+		SPI_processed != 1)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
-	b->gone = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull)) == 0;
-	b->open = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2, &isnull));
+	b->gone =
+		DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull)) == 0;
+	b->open =
+		DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2, &isnull));
 	failed = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 3);
 	b->failed = failed == NULL ? NULL : MemoryContextStrdup(b->context, failed);
 }
 
-static void
-remove_rows(void *arg)
+static void remove_rows(void *arg)
 {
-	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTARRAYOID};
-	Datum		values[] = {CStringGetTextDatum(b->schema), names_of_parts(b)};
+	Build *b = arg;
+	Oid types[] = {TEXTOID, TEXTARRAYOID};
+	Datum values[] = {CStringGetTextDatum(b->schema), names_of_parts(b)};
 
-	if (SPI_execute_with_args("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)", 2, types, values, NULL, false, 0) != SPI_OK_DELETE)
+	if (SPI_execute_with_args(
+			"DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)", 2, types,
+			values, NULL, false, 0) != SPI_OK_DELETE)
 		elog(ERROR, "nodedb: could not remove rows of nodedb.index_builds");
 }
 
-static void
-begin(void)
+static void begin(void)
 {
 	StartTransactionCommand();
 	PushActiveSnapshot(GetTransactionSnapshot());
 }
 
-static void
-commit(void)
+static void commit(void)
 {
 	if (ActiveSnapshotSet())
 		PopActiveSnapshot();
@@ -293,8 +303,7 @@ commit(void)
 }
 
 /* A query of ours in a transaction of its own; a conflict is tried again. */
-static void
-in_own_transaction(void (*run) (void *arg), Build *b)
+static void in_own_transaction(void (*run)(void *arg), Build *b)
 {
 	for (;;)
 	{
@@ -308,7 +317,8 @@ in_own_transaction(void (*run) (void *arg), Build *b)
 		}
 		PG_CATCH();
 		{
-			if (ERRCODE_TO_CATEGORY(geterrcode()) != ERRCODE_TO_CATEGORY(ERRCODE_T_R_SERIALIZATION_FAILURE))
+			if (ERRCODE_TO_CATEGORY(geterrcode()) !=
+				ERRCODE_TO_CATEGORY(ERRCODE_T_R_SERIALIZATION_FAILURE))
 				PG_RE_THROW();
 			FlushErrorState();
 			AbortCurrentTransaction();
@@ -322,46 +332,46 @@ in_own_transaction(void (*run) (void *arg), Build *b)
 	}
 }
 
-static void
-make_unwanted(void *arg)
+static void make_unwanted(void *arg)
 {
-	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTARRAYOID};
-	Datum		values[] = {CStringGetTextDatum(b->schema), names_of_parts(b)};
+	Build *b = arg;
+	Oid types[] = {TEXTOID, TEXTARRAYOID};
+	Datum values[] = {CStringGetTextDatum(b->schema), names_of_parts(b)};
 
-	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE schema = $1 AND name = ANY ($2)", 2, types, values, NULL, false, 0) != SPI_OK_UPDATE)
+	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE schema = $1 "
+							  "AND name = ANY ($2)",
+							  2, types, values, NULL, false, 0) != SPI_OK_UPDATE)
 		elog(ERROR, "nodedb: could not change nodedb.index_builds");
 	row_applied = true;
 }
 
 /* The index as this node has it, valid or not; InvalidOid: none, or one of another table. */
-static Oid
-index_here(const Build *b)
+static Oid index_here(const Build *b)
 {
-	Oid			schema = get_namespace_oid(b->schema, true);
-	Oid			index = OidIsValid(schema) ? get_relname_relid(b->name, schema) : InvalidOid;
+	Oid schema = get_namespace_oid(b->schema, true);
+	Oid index = OidIsValid(schema) ? get_relname_relid(b->name, schema) : InvalidOid;
 
-	if (!OidIsValid(index) || get_rel_relkind(index) != RELKIND_INDEX || IndexGetRelation(index, true) != get_relname_relid(b->table, schema))
+	if (!OidIsValid(index) || get_rel_relkind(index) != RELKIND_INDEX ||
+		IndexGetRelation(index, true) != get_relname_relid(b->table, schema))
 		return InvalidOid;
 	return index;
 }
 
 /* How a builder's waits for older transactions show among the cluster's waits. */
-static LockSpec
-builder_wait(const Build *b)
+static LockSpec builder_wait(const Build *b)
 {
-	return (LockSpec) {.table = writeset_relation_hash(b->schema, b->table), .key = writeset_relation_hash(b->schema, b->name),
-					   .mode = lock_shared_key_mode(ShareUpdateExclusiveLock)};
+	return (LockSpec){.table = writeset_relation_hash(b->schema, b->table),
+					  .key = writeset_relation_hash(b->schema, b->name),
+					  .mode = lock_shared_key_mode(ShareUpdateExclusiveLock)};
 }
 
-static bool
-is_wait_of_builder(const Build *b, const ShownWait *shown)
+static bool is_wait_of_builder(const Build *b, const ShownWait *shown)
 {
-	ListCell   *lc;
+	ListCell *lc;
 
-	foreach(lc, b->parts)
+	foreach (lc, b->parts)
 	{
-		LockSpec	spec = builder_wait(lfirst(lc));
+		LockSpec spec = builder_wait(lfirst(lc));
 
 		if (shown->wait.table == spec.table && shown->wait.key == spec.key)
 			return true;
@@ -370,23 +380,24 @@ is_wait_of_builder(const Build *b, const ShownWait *shown)
 }
 
 /* The builders wait in the session's stead, so its lock_timeout applies to them. */
-static void
-check_lock_timeout(const Build *b)
+static void check_lock_timeout(const Build *b)
 {
-	uint32		count;
-	ShownWait  *shown = lock_shown_waits(&count);
+	uint32 count;
+	ShownWait *shown = lock_shown_waits(&count);
 
 	for (uint32 i = 0; i < count; i++)
 		if (is_wait_of_builder(b, &shown[i]) && shown[i].wait.age_ms >= (uint32) LockTimeout)
-			ereport(ERROR,
-					(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
-					 errmsg("canceling statement due to lock timeout"),
-					 errdetail("The index build on node %u was waiting for the transaction of process %u.", shown[i].wait.node, shown[i].blocker_pid),
-					 errhint("The unfinished index will be dropped when that transaction ends.")));
+			ereport(
+				ERROR,
+				(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+				 errmsg("canceling statement due to lock timeout"),
+				 errdetail(
+					 "The index build on node %u was waiting for the transaction of process %u.",
+					 shown[i].wait.node, shown[i].blocker_pid),
+				 errhint("The unfinished index will be dropped when that transaction ends.")));
 }
 
-static void
-wait_for_all(Build *b)
+static void wait_for_all(Build *b)
 {
 	TimestampTz checked = GetCurrentTimestamp();
 
@@ -394,12 +405,14 @@ wait_for_all(Build *b)
 	{
 		wait_headway(&b->headway, nodedb_commit_timeout);
 		wait_headway_warn(&b->headway, "The node will build the index when it resumes.");
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
+						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
 		begin();
 		session_internal(look, b);
-		if (LockTimeout > 0 && TimestampDifferenceExceeds(checked, GetCurrentTimestamp(), LOCK_CHECK_MS))
+		if (LockTimeout > 0 &&
+			TimestampDifferenceExceeds(checked, GetCurrentTimestamp(), LOCK_CHECK_MS))
 		{
 			check_lock_timeout(b);
 			checked = GetCurrentTimestamp();
@@ -407,55 +420,58 @@ wait_for_all(Build *b)
 		commit();
 	} while (b->open > 0 && b->failed == NULL && !b->gone);
 	if (b->failed != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("index \"%s\" could not be built on every node", b->name),
-				 errdetail("Node %s", b->failed),
-				 errhint("The index will be dropped on all nodes. Check that node's server log, and try again.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("index \"%s\" could not be built on every node", b->name),
+						errdetail("Node %s", b->failed),
+						errhint("The index will be dropped on all nodes. Check that node's server "
+								"log, and try again.")));
 	if (b->gone)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("the build of index \"%s\" was canceled by another process", b->name)));
 }
 
-static void
-look_for_rest(void *arg)
+static void look_for_rest(void *arg)
 {
-	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTARRAYOID, INT4ARRAYOID};
-	Datum		values[] = {CStringGetTextDatum(b->schema), names_of_parts(b), wait_headway_still(&b->headway)};
+	Build *b = arg;
+	Oid types[] = {TEXTOID, TEXTARRAYOID, INT4ARRAYOID};
+	Datum values[] = {CStringGetTextDatum(b->schema), names_of_parts(b),
+					  wait_headway_still(&b->headway)};
 
-	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds b JOIN nodedb.nodes n ON n.node_id = b.node_id"
-							  " WHERE b.schema = $1 AND b.name = ANY ($2) AND (n.connected AND b.node_id <> ALL ($3) OR n.is_self)", 3, types, values, NULL, true, 1) != SPI_OK_SELECT)
+	if (SPI_execute_with_args(
+			"SELECT FROM nodedb.index_builds b JOIN nodedb.nodes n ON n.node_id = b.node_id"
+			" WHERE b.schema = $1 AND b.name = ANY ($2) AND (n.connected AND b.node_id <> ALL ($3) "
+			"OR n.is_self)",
+			3, types, values, NULL, true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	b->open = SPI_processed;
 }
 
 /* Behind the error: who hears of it finds no index left, and may try again at once. A builder may have to wait for old transactions: no longer than for a commit. */
-static void
-wait_until_dropped(Build *b)
+static void wait_until_dropped(Build *b)
 {
 	TimestampTz began = GetCurrentTimestamp();
 
 	for (;;)
 	{
 		in_own_transaction(look_for_rest, b);
-		if (b->open == 0 || QueryCancelPending || ProcDiePending || TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
+		if (b->open == 0 || QueryCancelPending || ProcDiePending ||
+			TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
 			return;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, PG_WAIT_EXTENSION);
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
+						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
 	}
 }
 
 /* Reports most duplicates early, concurrently with writes and with nothing reserved. */
-static void
-look_for_duplicates(Build *b)
+static void look_for_duplicates(Build *b)
 {
-	ListCell   *lc;
+	ListCell *lc;
 
-	foreach(lc, b->parts)
+	foreach (lc, b->parts)
 	{
-		Oid			index;
+		Oid index;
 
 		begin();
 		index = index_here(lfirst(lc));
@@ -467,38 +483,35 @@ look_for_duplicates(Build *b)
 }
 
 /* The command for one table, not yet analyzed. The caller has called ddl_index_prepare_parsing(). */
-static IndexStmt *
-parse_command(const Build *b)
+static IndexStmt *parse_command(const Build *b)
 {
-	IndexStmt  *stmt = castNode(IndexStmt, linitial_node(RawStmt, pg_parse_query(b->text))->stmt);
+	IndexStmt *stmt = castNode(IndexStmt, linitial_node(RawStmt, pg_parse_query(b->text))->stmt);
 
 	stmt->idxname = b->name;
-	stmt->unique = false;		/* not yet: index_unique.c */
+	stmt->unique = false; /* not yet: index_unique.c */
 	stmt->tableSpace = NULL;
 	stmt->relation->schemaname = b->schema;
 	stmt->relation->relname = b->table;
 	return stmt;
 }
 
-static Oid
-table_here(const Build *b)
+static Oid table_here(const Build *b)
 {
 	return get_relname_relid(b->table, get_namespace_oid(b->schema, true));
 }
 
-static bool
-is_remote(Oid table)
+static bool is_remote(Oid table)
 {
-	return replicas_are_partial() && nodedb_relid_is_distributed(table) && replicas_group_is_remote(placement_group(table));
+	return replicas_are_partial() && nodedb_relid_is_distributed(table) &&
+		   replicas_group_is_remote(placement_group(table));
 }
 
 /* Define the index on the empty table, only to print it. */
-static bool
-try_definition(void *arg)
+static bool try_definition(void *arg)
 {
-	Build	   *b = arg;
-	IndexStmt  *stmt = parse_command(b);
-	Oid			table = table_here(b);
+	Build *b = arg;
+	IndexStmt *stmt = parse_command(b);
+	Oid table = table_here(b);
 
 	stmt->concurrent = stmt->if_not_exists = false;
 	(void) pg_define_index(table, transformIndexStmt(table, stmt, b->text));
@@ -507,22 +520,20 @@ try_definition(void *arg)
 	return false;
 }
 
-static void
-find_remote_definition(void *build)
+static void find_remote_definition(void *build)
 {
 	(void) subtransaction_keep_if(try_definition, build);
 }
 
 /* Make one table's index a part of the schema, and set b->definition. */
-static void
-adopt_part(Build *b)
+static void adopt_part(Build *b)
 {
 	const char *prefix = "CREATE INDEX ";
 
 	/* A DROP TABLE may have been waiting for the builders. */
-	Oid			table = RangeVarGetRelid(makeRangeVar(b->schema, b->table, -1), AccessShareLock, true);
-	Oid			index = index_here(b);
-	RowAccess	empty = {0};
+	Oid table = RangeVarGetRelid(makeRangeVar(b->schema, b->table, -1), AccessShareLock, true);
+	Oid index = index_here(b);
+	RowAccess empty = {0};
 
 	if (!OidIsValid(table) || (!OidIsValid(index) && !is_remote(table)))
 		ereport(ERROR,
@@ -536,41 +547,42 @@ adopt_part(Build *b)
 	if (strncmp(b->definition, prefix, strlen(prefix)) != 0)
 		elog(ERROR, "nodedb: unexpected definition of an index: %s", b->definition);
 	if (b->unique)
-		ddl_becoming_unique = (DdlBecomingUnique) {index, b->definition, OidIsValid(index) ? InvalidOid : table, b->name};
+		ddl_becoming_unique = (DdlBecomingUnique){index, b->definition,
+												  OidIsValid(index) ? InvalidOid : table, b->name};
 	ddl_adopting = index;
 	ddl_adopting_remote = !OidIsValid(index);
-	ddl_run(psprintf("CREATE %sINDEX IF NOT EXISTS %s", b->unique ? "UNIQUE " : "", b->definition + strlen(prefix)));
+	ddl_run(psprintf("CREATE %sINDEX IF NOT EXISTS %s", b->unique ? "UNIQUE " : "",
+					 b->definition + strlen(prefix)));
 }
 
 /* What follows the table's name in a definition. */
-static const char *
-method_and_columns(const char *definition)
+static const char *method_and_columns(const char *definition)
 {
-	bool		quoted = false;
+	bool quoted = false;
 
-	for (; *definition != '\0' && (quoted || strncmp(definition, " USING ", strlen(" USING ")) != 0); definition++)
+	for (;
+		 *definition != '\0' && (quoted || strncmp(definition, " USING ", strlen(" USING ")) != 0);
+		 definition++)
 		quoted ^= *definition == '"';
 	return definition;
 }
 
 /* Writers lock the parent before any shard, so none of them can hold a shard and wait for another. */
-static void
-lock_politely(Oid table)
+static void lock_politely(Oid table)
 {
-	ListCell   *lc;
+	ListCell *lc;
 
 	session_before_utility();
-	foreach(lc, lcons_oid(table, sharded_shards(table)))
+	foreach (lc, lcons_oid(table, sharded_shards(table)))
 		(void) table_locks_acquire(lfirst_oid(lc), ShareLock, TABLE_LOCK_POLITE);
 }
 
 /* Now it is a part of the schema. */
-static void
-adopt(Build *b)
+static void adopt(Build *b)
 {
-	Oid			table;
-	int			level;
-	ListCell   *lc;
+	Oid table;
+	int level;
+	ListCell *lc;
 
 	begin();
 	table = table_here(b);
@@ -579,13 +591,15 @@ adopt(Build *b)
 	session_internal(remove_rows, b);
 	/* that it is there already is no news to the client */
 	level = NewGUCNestLevel();
-	(void) set_config_option("client_min_messages", "warning", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+	(void) set_config_option("client_min_messages", "warning", PGC_USERSET, PGC_S_SESSION,
+							 GUC_ACTION_SAVE, true, 0, false);
 	ddl_index_prepare_parsing();
-	foreach(lc, b->parts)
+	foreach (lc, b->parts)
 		adopt_part(lfirst(lc));
 	/* PostgreSQL attaches the shards' indexes instead of building new ones. */
 	if (b->sharded)
-		ddl_run(psprintf("CREATE %sINDEX %s ON %s%s", b->unique ? "UNIQUE " : "", quote_identifier(b->name), quote_qualified_identifier(b->schema, b->table),
+		ddl_run(psprintf("CREATE %sINDEX %s ON %s%s", b->unique ? "UNIQUE " : "",
+						 quote_identifier(b->name), quote_qualified_identifier(b->schema, b->table),
 						 method_and_columns(((Build *) linitial(b->parts))->definition)));
 	AtEOXact_GUC(true, level);
 	/* as PostgreSQL's own leaves it: the portal has no snapshot to pop any more */
@@ -593,22 +607,20 @@ adopt(Build *b)
 		PopActiveSnapshot();
 }
 
-static bool
-has_part_named(const Build *b, const char *name)
+static bool has_part_named(const Build *b, const char *name)
 {
-	ListCell   *lc;
+	ListCell *lc;
 
-	foreach(lc, b->parts)
+	foreach (lc, b->parts)
 		if (strcmp(((Build *) lfirst(lc))->name, name) == 0)
 			return true;
 	return false;
 }
 
 /* A sharded table gets one index for each shard. */
-static void
-list_parts(Build *b, Oid relid, IndexStmt *analyzed)
+static void list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 {
-	ListCell   *lc;
+	ListCell *lc;
 
 	b->sharded = get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE;
 	if (!b->sharded)
@@ -618,40 +630,42 @@ list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 	}
 	if (b->unique)
 		sharded_check_unique_index(relid, analyzed);
-	foreach(lc, sharded_shards(relid))
+	foreach (lc, sharded_shards(relid))
 	{
-		Build	   *part = palloc(sizeof(Build));
+		Build *part = palloc(sizeof(Build));
 
 		*part = *b;
 		part->table = get_rel_name(lfirst_oid(lc));
 		part->name = choose_name(analyzed, part->table, get_rel_namespace(relid), "idx");
 		/* Truncation can make the names of two shards' indexes equal. */
-		for (int n = list_length(b->parts); has_part_named(b, part->name) || strcmp(part->name, b->name) == 0; n++)
-			part->name = choose_name(analyzed, part->table, get_rel_namespace(relid), psprintf("idx%d", n));
+		for (int n = list_length(b->parts);
+			 has_part_named(b, part->name) || strcmp(part->name, b->name) == 0; n++)
+			part->name =
+				choose_name(analyzed, part->table, get_rel_namespace(relid), psprintf("idx%d", n));
 		b->parts = lappend(b->parts, part);
 	}
 	if (b->parts == NIL)
-		ereport(ERROR,
-				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-				 errmsg("table \"%s\" was changed concurrently", b->table),
-				 errhint("Run the command again.")));
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("table \"%s\" was changed concurrently", b->table),
+						errhint("Run the command again.")));
 }
 
-void
-ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
+void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 {
-	Oid			relid = RangeVarGetRelid(stmt->relation, NoLock, false);
-	Oid			schema = get_rel_namespace(relid);
-	MemoryContext context = AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
+	Oid relid = RangeVarGetRelid(stmt->relation, NoLock, false);
+	Oid schema = get_rel_namespace(relid);
+	MemoryContext context =
+		AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
 	MemoryContext old = MemoryContextSwitchTo(context);
-	Build		b = {.context = context};
-	IndexStmt  *analyzed;
+	Build b = {.context = context};
+	IndexStmt *analyzed;
 
 	PreventInTransactionBlock(toplevel, "CREATE INDEX CONCURRENTLY");
 	session_before_utility();
 	refuse(stmt, relid);
 	LockRelationOid(relid, AccessShareLock);
-	analyzed = transformIndexStmt(relid, copyObject(stmt), text);	/* PostgreSQL's own errors, before any node has begun */
+	analyzed = transformIndexStmt(relid, copyObject(stmt),
+								  text); /* PostgreSQL's own errors, before any node has begun */
 	b.schema = get_namespace_name(schema);
 	b.table = get_rel_name(relid);
 	b.name = stmt->idxname ? pstrdup(stmt->idxname) : choose_name(analyzed, b.table, schema, "idx");
@@ -663,9 +677,10 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	b.role = GetUserNameFromId(GetUserId(), false);
 	if (OidIsValid(get_relname_relid(b.name, schema)))
 	{
-		ereport(stmt->if_not_exists ? NOTICE : ERROR,
-				(errcode(ERRCODE_DUPLICATE_TABLE),
-				 errmsg("relation \"%s\" already exists%s", b.name, stmt->if_not_exists ? ", skipping" : "")));
+		ereport(
+			stmt->if_not_exists ? NOTICE : ERROR,
+			(errcode(ERRCODE_DUPLICATE_TABLE), errmsg("relation \"%s\" already exists%s", b.name,
+													  stmt->if_not_exists ? ", skipping" : "")));
 		MemoryContextSwitchTo(old);
 		return;
 	}
@@ -685,9 +700,9 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	}
 	PG_CATCH();
 	{
-		ErrorData  *error;
+		ErrorData *error;
 
-		ddl_becoming_unique = (DdlBecomingUnique) {0};
+		ddl_becoming_unique = (DdlBecomingUnique){0};
 		ddl_adopting = InvalidOid;
 		ddl_adopting_remote = false;
 		MemoryContextSwitchTo(context);
@@ -698,12 +713,14 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 		PG_TRY();
 		{
 			in_own_transaction(make_unwanted, &b);
-			if (error->sqlerrcode != ERRCODE_QUERY_CANCELED && error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN && error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
+			if (error->sqlerrcode != ERRCODE_QUERY_CANCELED &&
+				error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN &&
+				error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
 				wait_until_dropped(&b);
 		}
 		PG_CATCH();
 		{
-			ErrorData  *second;
+			ErrorData *second;
 
 			/* The lease worker sees to the rows of sessions that are gone. The client hears of the first error alone. */
 			MemoryContextSwitchTo(context);
@@ -715,7 +732,7 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 		}
 		PG_END_TRY();
 		RESUME_INTERRUPTS();
-		StartTransactionCommand();	/* the code that catches the error expects one */
+		StartTransactionCommand(); /* the code that catches the error expects one */
 		MemoryContextSwitchTo(context);
 		ReThrowError(error);
 	}
@@ -724,18 +741,20 @@ ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 
 /* ---- on a replica ---- */
 
-void
-ddl_drop_unfinished(IndexStmt *stmt)
+void ddl_drop_unfinished(IndexStmt *stmt)
 {
-	Oid			table = RangeVarGetRelid(stmt->relation, ShareLock, true);	/* the builder gives way */
-	Oid			index = OidIsValid(table) ? get_relname_relid(stmt->idxname, get_rel_namespace(table)) : InvalidOid;
-	HeapTuple	tuple = OidIsValid(index) ? SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index)) : NULL;
+	Oid table = RangeVarGetRelid(stmt->relation, ShareLock, true); /* the builder gives way */
+	Oid index =
+		OidIsValid(table) ? get_relname_relid(stmt->idxname, get_rel_namespace(table)) : InvalidOid;
+	HeapTuple tuple =
+		OidIsValid(index) ? SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index)) : NULL;
 	ObjectAddress object;
-	bool		unfinished;
+	bool unfinished;
 
 	if (!HeapTupleIsValid(tuple))
 		return;
-	unfinished = !((Form_pg_index) GETSTRUCT(tuple))->indisvalid && ((Form_pg_index) GETSTRUCT(tuple))->indrelid == table;
+	unfinished = !((Form_pg_index) GETSTRUCT(tuple))->indisvalid &&
+				 ((Form_pg_index) GETSTRUCT(tuple))->indrelid == table;
 	ReleaseSysCache(tuple);
 	if (!unfinished)
 		return;
@@ -746,12 +765,11 @@ ddl_drop_unfinished(IndexStmt *stmt)
 
 /* ---- the builder ---- */
 
-static bool
-is_valid_here(const Build *b)
+static bool is_valid_here(const Build *b)
 {
-	Oid			index = index_here(b);
-	HeapTuple	tuple;
-	bool		valid;
+	Oid index = index_here(b);
+	HeapTuple tuple;
+	bool valid;
 
 	if (!OidIsValid(index))
 		return false;
@@ -767,12 +785,11 @@ is_valid_here(const Build *b)
  * Only when it is not valid, unless it is unwanted. The table's lock keeps the applier from making it meanwhile. CONCURRENTLY: a process that waits for ACCESS EXCLUSIVE
  * stands in the way of the applier, and waits for writers who wait for the applier.
  */
-static void
-drop_here(const Build *b, bool unwanted)
+static void drop_here(const Build *b, bool unwanted)
 {
 	ObjectAddress index;
-	Oid			schema;
-	Oid			table;
+	Oid schema;
+	Oid table;
 
 	begin();
 	schema = get_namespace_oid(b->schema, true);
@@ -780,7 +797,7 @@ drop_here(const Build *b, bool unwanted)
 	if (OidIsValid(table))
 		LockRelationOid(table, ShareUpdateExclusiveLock);
 	ObjectAddressSet(index, RelationRelationId, index_here(b));
-	MemoryContextSwitchTo(b->context);	/* the deletion commits and starts transactions */
+	MemoryContextSwitchTo(b->context); /* the deletion commits and starts transactions */
 	if (OidIsValid(index.objectId) && (unwanted || !is_valid_here(b)))
 	{
 		ObjectAddresses *objects = new_object_addresses();
@@ -793,13 +810,12 @@ drop_here(const Build *b, bool unwanted)
 }
 
 /* What names mean to the requesting role, and with its rights; what PostgreSQL evaluates behind that it evaluates as the table's owner. */
-static IndexStmt *
-analyze(const Build *b, IndexStmt *stmt)
+static IndexStmt *analyze(const Build *b, IndexStmt *stmt)
 {
-	Oid			relid = RangeVarGetRelid(stmt->relation, ShareUpdateExclusiveLock, false);
-	Oid			role = b->role == NULL ? InvalidOid : get_role_oid(b->role, true);
+	Oid relid = RangeVarGetRelid(stmt->relation, ShareUpdateExclusiveLock, false);
+	Oid role = b->role == NULL ? InvalidOid : get_role_oid(b->role, true);
 	FormData_pg_class form;
-	Rights		builder;
+	Rights builder;
 
 	if (!nodedb_pg_class(relid, &form))
 		elog(ERROR, "cache lookup failed for relation %u", relid);
@@ -810,45 +826,50 @@ analyze(const Build *b, IndexStmt *stmt)
 	return stmt;
 }
 
-static void
-build_here(const Build *b)
+static void build_here(const Build *b)
 {
-	IndexStmt  *stmt;
-	int			level;
+	IndexStmt *stmt;
+	int level;
 
 	SetConfigOption("search_path", b->search_path, PGC_SUSET, PGC_S_SESSION);
-	SetConfigOption("default_toast_compression", compressed_has_lz4 && pg_str_endswith(b->text, LZ4_COMMENT) ? "lz4" : "pglz", PGC_SUSET, PGC_S_SESSION);
+	SetConfigOption("default_toast_compression",
+					compressed_has_lz4 && pg_str_endswith(b->text, LZ4_COMMENT) ? "lz4" : "pglz",
+					PGC_SUSET, PGC_S_SESSION);
 	begin();
 	MemoryContextSwitchTo(b->context);
 	level = NewGUCNestLevel();
 	ddl_index_prepare_parsing();
 	stmt = analyze(b, parse_command(b));
 	AtEOXact_GUC(true, level);
-	(void) pg_define_index(RangeVarGetRelid(stmt->relation, NoLock, false), stmt);	/* commits and starts transactions */
+	(void) pg_define_index(RangeVarGetRelid(stmt->relation, NoLock, false),
+						   stmt); /* commits and starts transactions */
 	commit();
 	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 }
 
-static char *
-column(const Build *b, int n)
+static char *column(const Build *b, int n)
 {
-	char	   *value = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, n);
+	char *value = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, n);
 
 	return value == NULL ? NULL : MemoryContextStrdup(b->context, value);
 }
 
-static void
-take_next(void *arg)
+static void take_next(void *arg)
 {
-	Build	   *b = arg;
-	Oid			types[] = {INT4OID};
-	Datum		values[] = {Int32GetDatum(nodedb_shared->self)};
+	Build *b = arg;
+	Oid types[] = {INT4OID};
+	Datum values[] = {Int32GetDatum(nodedb_shared->self)};
 
 	b->name = NULL;
-	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = CASE state WHEN 'unwanted' THEN state ELSE 'building' END"
-							  " WHERE (schema, name, node_id) IN (SELECT schema, name, node_id FROM nodedb.index_builds"
-							  " WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY state = 'unwanted', schema, name LIMIT 1)"
-							  " RETURNING schema, name, table_name, command, search_path, state, message", 1, types, values, NULL, false, 0) != SPI_OK_UPDATE_RETURNING)
+	if (SPI_execute_with_args(
+			"UPDATE nodedb.index_builds SET state = CASE state WHEN 'unwanted' THEN state ELSE "
+			"'building' END"
+			" WHERE (schema, name, node_id) IN (SELECT schema, name, node_id FROM "
+			"nodedb.index_builds"
+			" WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY state = "
+			"'unwanted', schema, name LIMIT 1)"
+			" RETURNING schema, name, table_name, command, search_path, state, message",
+			1, types, values, NULL, false, 0) != SPI_OK_UPDATE_RETURNING)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	if (SPI_processed == 0)
 		return;
@@ -861,44 +882,46 @@ take_next(void *arg)
 	b->role = column(b, 7);
 }
 
-static void
-note_end(void *arg)
+static void note_end(void *arg)
 {
-	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTOID, INT4OID, TEXTOID};
-	Datum		values[] = {
-		CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name), Int32GetDatum(nodedb_shared->self),
-		b->failed ? CStringGetTextDatum(b->failed) : (Datum) 0
-	};
-	char		nulls[] = {' ', ' ', ' ', b->failed ? ' ' : 'n'};
+	Build *b = arg;
+	Oid types[] = {TEXTOID, TEXTOID, INT4OID, TEXTOID};
+	Datum values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name),
+					  Int32GetDatum(nodedb_shared->self),
+					  b->failed ? CStringGetTextDatum(b->failed) : (Datum) 0};
+	char nulls[] = {' ', ' ', ' ', b->failed ? ' ' : 'n'};
 
-	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = CASE WHEN $4 IS NULL THEN 'valid' ELSE 'failed' END, message = $4"
-							  " WHERE schema = $1 AND name = $2 AND node_id = $3 AND (state = 'building' OR state = 'waiting' AND $4 IS NOT NULL)", 4, types, values, nulls, false, 0) != SPI_OK_UPDATE)
+	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = CASE WHEN $4 IS NULL THEN "
+							  "'valid' ELSE 'failed' END, message = $4"
+							  " WHERE schema = $1 AND name = $2 AND node_id = $3 AND (state = "
+							  "'building' OR state = 'waiting' AND $4 IS NOT NULL)",
+							  4, types, values, nulls, false, 0) != SPI_OK_UPDATE)
 		elog(ERROR, "nodedb: could not record the end of an index build");
 }
 
-static void
-remove_own_row(void *arg)
+static void remove_own_row(void *arg)
 {
-	Build	   *b = arg;
-	Oid			types[] = {TEXTOID, TEXTOID, INT4OID};
-	Datum		values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name), Int32GetDatum(nodedb_shared->self)};
+	Build *b = arg;
+	Oid types[] = {TEXTOID, TEXTOID, INT4OID};
+	Datum values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name),
+					  Int32GetDatum(nodedb_shared->self)};
 
-	if (SPI_execute_with_args("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND node_id = $3 AND state = 'unwanted'", 3, types, values, NULL, false, 0) != SPI_OK_DELETE)
+	if (SPI_execute_with_args("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND "
+							  "node_id = $3 AND state = 'unwanted'",
+							  3, types, values, NULL, false, 0) != SPI_OK_DELETE)
 		elog(ERROR, "nodedb: could not change nodedb.index_builds");
 }
 
 /* Try once, and put any error into b->failed. The next try, or the row becoming unwanted, drops what a failure leaves. */
-static void
-try_build(Build *b)
+static void try_build(Build *b)
 {
-	LockSpec	spec = builder_wait(b);
+	LockSpec spec = builder_wait(b);
 
 	lock_waiting_note_row(&spec);
 	b->failed = NULL;
 	PG_TRY();
 	{
-		bool		done;
+		bool done;
 
 		begin();
 		done = is_valid_here(b) || is_remote(table_here(b));
@@ -913,7 +936,7 @@ try_build(Build *b)
 	}
 	PG_CATCH();
 	{
-		ErrorData  *error;
+		ErrorData *error;
 
 		MemoryContextSwitchTo(b->context);
 		error = CopyErrorData();
@@ -928,19 +951,19 @@ try_build(Build *b)
 	MemoryContextSwitchTo(b->context);
 }
 
-void
-nodedb_index_builder_main(Datum arg)
+void nodedb_index_builder_main(Datum arg)
 {
-	Build		b = {0};
+	Build b = {0};
 
 	pqsignal(SIGTERM, die);
-	pqsignal(SIGINT, StatementCancelHandler);	/* the guard, when a build is in the applier's way */
+	pqsignal(SIGINT, StatementCancelHandler); /* the guard, when a build is in the applier's way */
 	BackgroundWorkerUnblockSignals();
 	databases_connect(DatumGetObjectId(arg));
 	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("nodedb.replicate_ddl", "off", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("nodedb.read_consistency", "local", PGC_SUSET, PGC_S_OVERRIDE);
-	b.context = AllocSetContextCreate(TopMemoryContext, "nodedb index builder", ALLOCSET_DEFAULT_SIZES);
+	b.context =
+		AllocSetContextCreate(TopMemoryContext, "nodedb index builder", ALLOCSET_DEFAULT_SIZES);
 	for (;;)
 	{
 		MemoryContextReset(b.context);
@@ -971,32 +994,39 @@ nodedb_index_builder_main(Datum arg)
 /* The row that the builder takes next. */
 typedef struct Work
 {
-	char	   *job;			/* identifies the row and its purpose; NULL: there is no work */
-	bool		is_drop;
-	bool		has_rows;		/* of any node */
-	Build		build;
+	char *job; /* identifies the row and its purpose; NULL: there is no work */
+	bool is_drop;
+	bool has_rows; /* of any node */
+	Build build;
 } Work;
 
-static void
-look_for_work(void *arg)
+static void look_for_work(void *arg)
 {
-	Work	   *work = arg;
-	Oid			types[] = {INT4OID, TEXTOID};
-	Datum		values[] = {Int32GetDatum(nodedb_shared->self), CStringGetTextDatum(psprintf("%u.%u.", nodedb_shared->self, nodedb_shared->incarnation))};
+	Work *work = arg;
+	Oid types[] = {INT4OID, TEXTOID};
+	Datum values[] = {
+		Int32GetDatum(nodedb_shared->self),
+		CStringGetTextDatum(psprintf("%u.%u.", nodedb_shared->self, nodedb_shared->incarnation))};
 
 	if (SPI_execute("SELECT FROM nodedb.index_builds", true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	work->has_rows = SPI_processed > 0;
 	/* Sessions of this node that are gone, of this life or an earlier one; and those of nodes that left the cluster. And rows that nobody will see to. */
-	if (SPI_execute_with_args(psprintf("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE state <> 'unwanted' AND"
-									   " (%s OR pg_catalog.split_part(session, '.', 1)::int = $1 AND"
-									   " session NOT IN (SELECT $2 || pid FROM pg_catalog.pg_stat_activity))",
-									   nodedb_sql_has_left("pg_catalog.split_part(session, '.', 1)::int")),
-							  2, types, values, NULL, false, 0) != SPI_OK_UPDATE ||
-		SPI_execute_with_args(psprintf("DELETE FROM nodedb.index_builds WHERE %s", nodedb_sql_has_left("node_id")),
-							  0, NULL, NULL, NULL, false, 0) != SPI_OK_DELETE ||
-		SPI_execute_with_args("SELECT schema, name, state = 'unwanted', ROW(schema, name, session, command, state = 'unwanted') FROM nodedb.index_builds"
-							  " WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY 3, 1, 2", 1, types, values, NULL, false, 1) != SPI_OK_SELECT)
+	if (SPI_execute_with_args(
+			psprintf(
+				"UPDATE nodedb.index_builds SET state = 'unwanted' WHERE state <> 'unwanted' AND"
+				" (%s OR pg_catalog.split_part(session, '.', 1)::int = $1 AND"
+				" session NOT IN (SELECT $2 || pid FROM pg_catalog.pg_stat_activity))",
+				nodedb_sql_has_left("pg_catalog.split_part(session, '.', 1)::int")),
+			2, types, values, NULL, false, 0) != SPI_OK_UPDATE ||
+		SPI_execute_with_args(
+			psprintf("DELETE FROM nodedb.index_builds WHERE %s", nodedb_sql_has_left("node_id")), 0,
+			NULL, NULL, NULL, false, 0) != SPI_OK_DELETE ||
+		SPI_execute_with_args(
+			"SELECT schema, name, state = 'unwanted', ROW(schema, name, session, command, state = "
+			"'unwanted') FROM nodedb.index_builds"
+			" WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY 3, 1, 2",
+			1, types, values, NULL, false, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	if (SPI_processed == 0)
 		return;
@@ -1007,43 +1037,44 @@ look_for_work(void *arg)
 }
 
 /* Report a failure for a builder that cannot do so itself. */
-static void
-fail_build(Build *b, char *message)
+static void fail_build(Build *b, char *message)
 {
 	b->failed = message;
 	session_internal(note_end, b);
 }
 
 /* In a transaction. True: there is no work left for a builder. */
-bool
-ddl_start_builder(void)
+bool ddl_start_builder(void)
 {
 	static BackgroundWorkerHandle *running = NULL;
 	static Restarts restarts;
 	static TimestampTz started = 0;
 	static TimestampTz no_worker_since = 0;
-	Work		work = {.build.context = CurrentMemoryContext};
+	Work work = {.build.context = CurrentMemoryContext};
 	TimestampTz now = GetCurrentTimestamp();
-	char	   *exhausted;
-	pid_t		pid;
+	char *exhausted;
+	pid_t pid;
 
 	session_internal(look_for_work, &work);
 	if (work.job == NULL)
 	{
-		restarts = (Restarts) {0};
+		restarts = (Restarts){0};
 		no_worker_since = 0;
 		/* Only the home database has a periodic check for sessions that are gone. */
 		return !work.has_rows || databases_current_is_home();
 	}
-	if ((running != NULL && GetBackgroundWorkerPid(running, &pid) != BGWH_STOPPED) || worker_is_connected(BUILDER))
-		return false;			/* it may have looked before this row came: look again */
+	if ((running != NULL && GetBackgroundWorkerPid(running, &pid) != BGWH_STOPPED) ||
+		worker_is_connected(BUILDER))
+		return false; /* it may have looked before this row came: look again */
 	exhausted = restarts_exhausted(&restarts, work.job, BUILDER);
 	if (exhausted != NULL && !work.is_drop)
 		fail_build(&work.build, exhausted);
 	/* No client waits for a drop, and the index must go, so a drop is only slowed down. */
-	if (exhausted != NULL && (!work.is_drop || !TimestampDifferenceExceeds(started, now, DROP_AGAIN_MS)))
+	if (exhausted != NULL &&
+		(!work.is_drop || !TimestampDifferenceExceeds(started, now, DROP_AGAIN_MS)))
 		return false;
-	if (databases_start_worker(databases_current_id(), BUILDER, "nodedb_index_builder_main", NULL, 0, &running))
+	if (databases_start_worker(databases_current_id(), BUILDER, "nodedb_index_builder_main", NULL,
+							   0, &running))
 	{
 		restarts_count(&restarts, work.job);
 		started = now;
@@ -1052,17 +1083,16 @@ ddl_start_builder(void)
 	else if (no_worker_since == 0)
 	{
 		no_worker_since = now;
-		ereport(LOG,
-				(errmsg("nodedb: no background worker is free to build an index"),
-				 errhint("Increase max_worker_processes.")));
+		ereport(LOG, (errmsg("nodedb: no background worker is free to build an index"),
+					  errhint("Increase max_worker_processes.")));
 	}
-	else if (!work.is_drop && TimestampDifferenceExceeds(no_worker_since, now, nodedb_commit_timeout))
+	else if (!work.is_drop &&
+			 TimestampDifferenceExceeds(no_worker_since, now, nodedb_commit_timeout))
 		fail_build(&work.build, "no background worker is free (max_worker_processes)");
 	return false;
 }
 
-void
-ddl_concurrent_init(void)
+void ddl_concurrent_init(void)
 {
 	RegisterXactCallback(xact_callback, NULL);
 }
