@@ -172,12 +172,24 @@ static Datum copy_bytes(const char *data, int len, int header)
 	return PointerGetDatum(copy);
 }
 
+static Datum read_by_value(const char *data, int len)
+{
+	union
+	{
+		char bytes[sizeof(Datum)];
+		Datum alignment;
+	} copy;
+	const char *aligned = copy.bytes;
+
+	memcpy(copy.bytes, data, len);
+	return fetch_att(aligned, true, len);
+}
+
 static Datum get_value(StringInfo in, const ColumnFormat *column, ValueForm form)
 {
 	const ValueType *type = &column->type;
 	int len = (int) pq_getmsgint(in, 4);
 	const char *data = pq_getmsgbytes(in, len);
-	Datum aligned = 0;
 
 	if (form == VALUE_COMPRESSED && type->form == VALUE_RAW && type->len == -1)
 		return copy_bytes(data, len, 0);
@@ -187,8 +199,7 @@ static Datum get_value(StringInfo in, const ColumnFormat *column, ValueForm form
 		return value_read(column->reader, pnstrdup(data, len));
 	if (!type->byval)
 		return copy_bytes(data, len, type->len == -1 ? VARHDRSZ : 0);
-	memcpy(&aligned, data, len);
-	return fetch_att(&aligned, true, len);
+	return read_by_value(data, len);
 }
 
 void row_codec_put_value(StringInfo out, Oid type, Datum value)
