@@ -153,6 +153,38 @@ void visits_before_schema_change(void)
 {
 }
 
+/* Every table is local. */
+bool replicas_table_is_remote(Relation rel)
+{
+	return false;
+}
+
+bool held_rows_exist(Relation rel)
+{
+	return true;
+}
+
+void held_rows_begin_schema_change(void)
+{
+}
+
+void held_rows_end_schema_change(bool at_origin)
+{
+}
+
+HeapTuple remote_row_version(Relation rel, ItemPointer tid)
+{
+	elog(ERROR, "unexpected request for a remote row");
+}
+
+void cluster_snapshot_wait_for_older(void)
+{
+}
+
+void read_before_index_scan(Relation rel)
+{
+}
+
 void on_conflict_watch_indexes(Relation rel)
 {
 }
