@@ -425,7 +425,8 @@ static void late_proposal(Sim *s)
 	if (late->entry == NULL)
 		return;
 	nd_buf_init(&frame);
-	wire_put_proposal(&frame, &(WireProposal) {late->group, UINT64_MAX, late->entry->data, late->entry->len});
+	/* A request number that the origin has not used, and that does not ask for the verdict (ROUTE_WANTS_VERDICT). */
+	wire_put_proposal(&frame, &(WireProposal) {late->group, UINT64_MAX >> 2, late->entry->data, late->entry->len});
 	for (NdNodeId id = 1; id < s->next_id; id++)
 		if (id != late->from && s->hosts[id].up && host_leads(&s->hosts[id], sim_place(s, late->group)) &&
 			net_inject(s, late->from, id, frame.data, frame.len))
