@@ -20,6 +20,7 @@
 
 #include "access/xact.h"
 #include "miscadmin.h"
+#include "storage/procarray.h"
 #include "storage/sinvaladt.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
