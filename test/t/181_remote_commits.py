@@ -8,8 +8,8 @@ import os
 import signal
 import time
 
-import replicas
 from harness import equal, fails, long_test, main, poll, setup, test
+import replicas
 from scenario import (SKIP_LOCKS, Session, at_event, local, make, metric, overtake, release,
                       wait_until_blocked)
 

@@ -4,8 +4,8 @@
 Nodes 1 and 2 hold the group, and node 3 does not. No statement is retried, so a lock that fails to
 order two transactions shows as 40001.
 """
-import replicas
 from harness import equal, fails, long_test, main, poll, setup, test
+import replicas
 from lock_sessions import Load, Sessions
 
 BRANCHES_MAX = 4

@@ -5,9 +5,9 @@ import os
 import random
 import sys
 
+from harness import equal, fails, long_test, main, setup, test
 import replicas
 from cluster import poll
-from harness import equal, fails, long_test, main, setup, test
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../history"))
 import transfers  # noqa: E402

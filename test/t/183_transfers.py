@@ -8,8 +8,8 @@ import os
 import random
 import sys
 
-import replicas
 from harness import equal, long_test, main, setup
+import replicas
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../history"))
 import transfers  # noqa: E402

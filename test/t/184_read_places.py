@@ -11,9 +11,9 @@ import subprocess
 import tempfile
 import threading
 
+from harness import Error, equal, fails, long_test, main, poll, setup, test
 import replicas
 from cluster import BIN
-from harness import Error, equal, fails, long_test, main, poll, setup, test
 from scenario import make, metric
 from workers import paused
 

@@ -4,8 +4,8 @@ import contextlib
 import random
 import threading
 
-import replicas
 from harness import Error, equal, long_test, main, poll, setup, test
+import replicas
 from scenario import SECONDS, Session, at_event, local, make, release, stop_applier, stopped
 
 GROUP = 2

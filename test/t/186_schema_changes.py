@@ -6,9 +6,9 @@ Each group but the first has one replica: group 2 on node 2, group 3 on node 3 a
 """
 import subprocess
 
+from harness import equal, fails, long_test, main, setup, test
 import replicas
 from cluster import BIN, poll
-from harness import equal, fails, long_test, main, setup, test
 from pq import Error
 from scenario import Session, make, same_schema
 
