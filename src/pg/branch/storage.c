@@ -7,21 +7,14 @@
 #include "request.h"
 #include "view.h"
 
+#include "session/read_internal.h"
+
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "storage/bufmgr.h"
 #include "utils/snapmgr.h"
-
-static void *copy_array(const TransactionId *xids, uint32 count)
-{
-	TransactionId *copy = palloc(count * sizeof(TransactionId));
-
-	if (count > 0)
-		memcpy(copy, xids, count * sizeof(TransactionId));
-	return copy;
-}
 
 Snapshot storage_get_snapshot(StringInfo request)
 {
@@ -36,17 +29,14 @@ Snapshot storage_get_snapshot(StringInfo request)
 	command = pq_getmsgint(request, 4);
 	if (pq_getmsgbyte(request))
 		view = branch_view_decode(request, branch_request.group);
+	if (type == SNAPSHOT_MVCC && view != NULL)
+	{
+		snapshot = read_snapshot_copy(view, CurrentMemoryContext);
+		snapshot->curcid = command_id_here(command);
+		return snapshot;
+	}
 	snapshot = palloc0(sizeof(SnapshotData));
 	snapshot->snapshot_type = type;
-	if (type != SNAPSHOT_MVCC || view == NULL)
-		return snapshot;
-	*snapshot = *view;
-	snapshot->xip = copy_array(view->xip, view->xcnt);
-	snapshot->subxip = copy_array(view->subxip, view->subxcnt);
-	snapshot->curcid = command_id_here(command);
-	snapshot->copied = false; /* so that registering it makes a copy */
-	snapshot->active_count = 0;
-	snapshot->regd_count = 0;
 	return snapshot;
 }
 

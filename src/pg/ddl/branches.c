@@ -22,7 +22,7 @@
 #include "row_access.h"
 #include "validate.h"
 
-#include "remote/remote.h"
+#include "remote/protocol.h"
 #include "remote/view.h"
 #include "replicas.h"
 
@@ -56,15 +56,10 @@ bool ddl_in_branch = false;
 
 static RunningCommand *innermost;
 
-static void put_string(StringInfo request, const char *string)
-{
-	appendBinaryStringInfo(request, string, (int) strlen(string) + 1);
-}
-
 static void put_relation(StringInfo request, Oid relid)
 {
-	put_string(request, get_namespace_name(get_rel_namespace(relid)));
-	put_string(request, get_rel_name(relid));
+	protocol_put_string(request, get_namespace_name(get_rel_namespace(relid)));
+	protocol_put_string(request, get_rel_name(relid));
 }
 
 static void put_latest_view(StringInfo request, NdGroupId group)
@@ -294,9 +289,9 @@ void branches_check_constraint(Relation rel, Oid domain, const char *constraint)
 	Form_pg_type type = HeapTupleIsValid(tuple) ? (Form_pg_type) GETSTRUCT(tuple) : NULL;
 
 	put_relation(request, RelationGetRelid(rel));
-	put_string(request, type != NULL ? get_namespace_name(type->typnamespace) : "");
-	put_string(request, type != NULL ? NameStr(type->typname) : "");
-	put_string(request, constraint);
+	protocol_put_string(request, type != NULL ? get_namespace_name(type->typnamespace) : "");
+	protocol_put_string(request, type != NULL ? NameStr(type->typname) : "");
+	protocol_put_string(request, constraint);
 	if (type != NULL)
 		ReleaseSysCache(tuple);
 	(void) remote_call(replicas_table_group(rel), REMOTE_SERVICE_SCHEMA, request, true);
@@ -307,8 +302,8 @@ void branches_look_for_duplicates(Relation rel, const char *index, const char *d
 	StringInfo request = begin_request(SCHEMA_REQUEST_DUPLICATES);
 
 	put_latest_view(request, replicas_table_group(rel));
-	put_string(request, get_namespace_name(RelationGetNamespace(rel)));
-	put_string(request, index);
-	put_string(request, definition);
+	protocol_put_string(request, get_namespace_name(RelationGetNamespace(rel)));
+	protocol_put_string(request, index);
+	protocol_put_string(request, definition);
 	(void) remote_call(replicas_table_group(rel), REMOTE_SERVICE_SCHEMA, request, false);
 }
