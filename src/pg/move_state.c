@@ -202,15 +202,6 @@ void move_state_init(void)
 	RegisterXactCallback(publish_at_commit, NULL);
 }
 
-NdGroupId move_first_missing_group(void)
-{
-	move_state_restore();
-	for (NdGroupId group = 2; group <= ENTRY_GROUPS_MAX; group++)
-		if (move_phase(group) != MOVE_READY)
-			return group;
-	return 0;
-}
-
 bool move_is_needed(NdGroupId group)
 {
 	MovePhase phase = move_phase(group);

@@ -136,8 +136,6 @@ static inline bool move_group_is_applied(NdGroupId group)
 	return phase == MOVE_READY || phase == MOVE_LOADING;
 }
 
-/* The lowest group whose rows this server lacks, or 0. This also works on a restored backup. */
-extern NdGroupId move_first_missing_group(void);
 /* Whether the group's phase differs from what the driver wants. */
 extern bool move_is_needed(NdGroupId group);
 
