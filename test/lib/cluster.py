@@ -221,7 +221,7 @@ class Server:
 		if not says_ready(os.path.join(self.data, "postmaster.pid")):		# to ask would start a process each time
 			return False
 		# With scope "server" this database is replicated too, and the node may be drained or lack a majority.
-		pq.Connection(self.dsn("postgres") + " options='-c nodedb.read_consistency=local'", 2).close()
+		pq.Connection(self.dsn("postgres") + " options='-c nodedb.read_consistency=local -c post_auth_delay=0'", 2).close()
 		return True
 
 	def _drop_stale_lock(self):

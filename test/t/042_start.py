@@ -110,4 +110,16 @@ def without_a_majority_only_local_sessions_are_let_in(c):
 		poll("node %d lets clients in" % i, lambda: c.value(i, "SELECT count(*) FROM kept") == "1", SECONDS)
 
 
+@test
+def a_command_waits_for_the_raft_worker_to_start(c):
+	i = c.new_server()
+	server = c.servers[i]
+	server.stop()
+	server.configure("post_auth_delay = 1")		# delays background workers too
+	server.start()
+	with pq.Connection(c.dsn(i) + " options='-c post_auth_delay=0 -c nodedb.commit_timeout=60s'") as connection:
+		equal(connection.value("SELECT nodedb.init_cluster('alone') IS NOT NULL"), "t")
+	server.stop()
+
+
 main()

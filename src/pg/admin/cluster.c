@@ -20,21 +20,26 @@
 #include "membership.h"
 #include "shmem.h"
 #include "witness.h"
+#include "shared/background.h"
 #include "shared/node_properties.h"
 
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "executor/spi.h"
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "tcop/tcopprot.h"
 #include "utils/backend_status.h"
 #include "utils/builtins.h"
+#include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
 PG_FUNCTION_INFO_V1(nodedb_init_cluster);
 PG_FUNCTION_INFO_V1(nodedb_join_cluster);
 PG_FUNCTION_INFO_V1(nodedb_remove_node);
 PG_FUNCTION_INFO_V1(nodedb_add_data_groups);
+
+#define START_POLL_MS 10
 
 extern PGDLLEXPORT Datum nodedb_rotate_token(PG_FUNCTION_ARGS); /* change.c */
 
@@ -48,12 +53,23 @@ static void copy_text(char *to, Size size, text *from, const char *what)
 	strlcpy(to, s, size);
 }
 
+/* The postmaster admits clients before it has started its background workers. */
+static bool await_raft_worker(void)
+{
+	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
+
+	while (nodedb_shared->raft_latch == NULL && !RecoveryInProgress() &&
+		   GetCurrentTimestamp() < end)
+		background_sleep(START_POLL_MS);
+	return nodedb_shared->raft_latch != NULL;
+}
+
 /* Begin a command: lock, clear. The caller fills it in and calls command_wait(). */
 NodedbCommand *command_begin(void)
 {
 	NodedbCommand *c;
 
-	if (nodedb_shared == NULL || nodedb_shared->raft_latch == NULL)
+	if (nodedb_shared == NULL || !await_raft_worker())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("nodedb's raft worker is not running"),
 						errhint("Add nodedb to shared_preload_libraries, restart the server, and "
