@@ -80,8 +80,6 @@ static uint32 n_unexplained = 0;	/* Pendings with until_tick */
 static uint64 parts_end = 0;	/* first part not handed out */
 static HTAB *waiting = NULL;
 
-static void take_notice(void *ctx, const NodeNotice *notice);
-
 void
 requests_init(void)
 {
@@ -299,13 +297,9 @@ requests_take(void)
 
 	lock_host_take_events();	/* after the list was taken, so that every proposal follows its locks */
 	orphans_work();
-	if (head != 0 && rw.node != NULL)
-	{
-		node_set_notice_handler(rw.node, take_notice);
-		/* The driver answers according to the state of the rows, so it must not lag behind these backends. */
-		if (replicas_are_partial())
-			move_host_report_states();
-	}
+	/* The driver answers according to the state of the rows, so it must not lag behind these backends. */
+	if (head != 0 && rw.node != NULL && replicas_are_partial())
+		move_host_report_states();
 	/* The list is newest first: turn it round, so that requests enter the log in the order of their submission. */
 	while (head != 0)
 	{
@@ -849,8 +843,8 @@ take_refusal(Pending *p, const NodeNotice *notice)
 		answer_aborted(p);
 }
 
-static void
-take_notice(void *ctx, const NodeNotice *notice)
+void
+requests_notice(void *ctx, const NodeNotice *notice)
 {
 	Pending    *several = find_several(notice->txn);
 

@@ -389,6 +389,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	if (status != ND_OK)
 		ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not start the node: %s", error[0] ? error : nd_status_text(status))));
 	move_host_start();
+	node_set_notice_handler(rw.node, requests_notice);
 	lock_host_start();
 	backend_messages_start();
 	link_relay_start();

@@ -4,6 +4,7 @@
 #ifndef NODEDB_RAFT_WORKER_H
 #define NODEDB_RAFT_WORKER_H
 
+#include "node/routes.h"
 #include "shmem.h"
 
 #include "postmaster/bgworker.h"
@@ -72,6 +73,7 @@ extern void requests_judge(void);	/* who has lost a conflict already hears so, w
 extern void requests_finds(void);
 extern void requests_tick(void);
 extern NdStatus requests_deliver(void *ctx, const NodeDelivery *d);
+extern void requests_notice(void *ctx, const NodeNotice *notice);
 extern void requests_granted(void *ctx, NdGroupId group, uint64_t index, TxnId txn);
 extern void requests_failed(void *ctx, NdGroupId group, TxnId txn, EntryKind kind, NodeOutcome outcome, NdStatus reason);
 
