@@ -47,7 +47,9 @@ def _build():
     archive = subprocess.run(["git", "-C", ROOT, "archive", COMMIT], stdout=subprocess.PIPE,
                              check=True).stdout
     subprocess.run(["tar", "-x", "-C", BUILT], input=archive, check=True)
-    run("make", "-C", BUILT, "-j%d" % (os.cpu_count() or 1), "all")
+    # Without optimization, the extension's files compile several times faster.
+    run("make", "-C", BUILT, "-j%d" % (os.cpu_count() or 1), "COPT=-O0 -g0 -U_FORTIFY_SOURCE",
+        "all")
     with open(os.path.join(BUILT, "built"), "w") as done:
         done.write(COMMIT)
 
