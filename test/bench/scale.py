@@ -63,6 +63,10 @@ def wal_bytes(c):
     return sum(int(c.value(i, "SELECT pg_current_wal_insert_lsn() - '0/0'")) for i in c) / c.count
 
 
+def fullest_node_kb(c):
+    return max(int(c.value(i, "SELECT sum(bytes) FROM nodedb.shards")) for i in c) / 1024
+
+
 def tenants_of(c, node, only_local):
     """Return some tenants of each shard, or of each shard that the node holds."""
     shards = c.execute(node, "SELECT shard_name FROM nodedb.shards"
@@ -104,7 +108,10 @@ def measure(c, options):
         c.execute(1, sql)
     balance_leaders(c)
     c.wait_caught_up()
-    fullest = max(int(c.value(i, "SELECT sum(bytes) FROM nodedb.shards")) for i in c)
+    loaded = fullest_node_kb(c)
+    for i in c:  # The load has left dead rows on the nodes that served it in branches.
+        c.execute(i, "VACUUM FULL account")
+    compacted = fullest_node_kb(c)
     local, anywhere = write_scripts(c, True), write_scripts(c, False)
     count = options.transactions // c.count * c.count
     run_clients(c, anywhere, options)  # starts the branches and fills the caches
@@ -121,7 +128,8 @@ def measure(c, options):
     on_any_node = cost(anywhere)
     if int(c.value(1, "SELECT sum(balance) FROM account")) != 3 * count:
         raise RuntimeError("some transactions did not commit")
-    return {"table size on the fullest node (kB)": fullest / 1024,
+    return {"table size on the fullest node, after one INSERT through node 1 (kB)": loaded,
+            "the same, after VACUUM FULL (kB)": compacted,
             "WAL per node (bytes per transaction)": wal,
             "CPU time of all servers, client on a replica (ms)": sum(on_replica),
             "the same, client on any node (ms)": sum(on_any_node),
