@@ -214,6 +214,8 @@ void changes_serve(StorageOp op, Relation rel, StringInfo request, StringInfo re
 	CommandId command = command_id_here(pq_getmsgint(request, 4));
 
 	damage_check_access(rel);
+	/* Heap stores and deletes TOAST values under this process's command ID, not the given one. */
+	command_ids_before(branch_request.command);
 	switch (op)
 	{
 		case STORAGE_INSERT:
