@@ -12,6 +12,7 @@
 #include "placement.h"
 #include "replicas.h"
 #include "util/process_mode.h"
+#include "util/rights.h"
 
 #include "access/relation.h"
 #include "access/table.h"
@@ -130,6 +131,7 @@ static void analyze_remotely(Relation rel)
 
 	protocol_put_table(request, rel);
 	pq_sendint32(request, default_statistics_target);
+	protocol_put_string(request, rights_search_path());
 	statistics_import(
 		remote_call(replicas_table_group(rel), REMOTE_SERVICE_MAINTENANCE, request, false), rel);
 	MemoryContextSwitchTo(caller);
