@@ -75,12 +75,29 @@ static bool is_remote(Oid relid)
 	return remote;
 }
 
+/*
+ * The workers of an index build decide by the table's group alone. A process that loads the table or
+ * runs a schema change may see its rows differently.
+ */
+static bool may_be_remote(Oid relid)
+{
+	Relation rel = table_open(relid, NoLock);
+	bool remote =
+		nodedb_is_distributed(rel) && (replicas_group_is_remote(replicas_table_group(rel)) ||
+									   (remote_tables_empty > 0 && row_storage_is_remote(rel)));
+
+	table_close(rel, NoLock);
+	return remote;
+}
+
 static void restrict_plan(PlannerInfo *root, Oid relid, bool inheritance_parent, RelOptInfo *rel)
 {
 	ListCell *cell;
 
 	if (previous_hook != NULL)
 		previous_hook(root, relid, inheritance_parent, rel);
+	if (replicas_are_partial() && relid >= FirstNormalObjectId && may_be_remote(relid))
+		rel->rel_parallel_workers = 0;
 	if (!replicas_lack_groups())
 		return;
 	if (root->glob->parallelModeOK && rel->reloptkind == RELOPT_BASEREL &&
