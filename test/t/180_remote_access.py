@@ -81,6 +81,20 @@ def rows_are_read_and_changed(c):
 
 
 @test
+def a_transaction_changes_its_own_toasted_values(c):
+    compare(c, "CREATE TABLE t (id int, v text); ALTER TABLE t ALTER v SET STORAGE EXTERNAL", """
+        BEGIN;
+        INSERT INTO t VALUES (1, repeat('a', 9000)), (2, repeat('b', 9000));
+        UPDATE t SET v = repeat('c', 9000) WHERE id = 1;
+        DELETE FROM t WHERE id = 2;
+        ALTER TABLE t ADD w int;
+        UPDATE t SET v = v || 'd';
+        UPDATE t SET v = v || 'e' RETURNING md5(v);
+        COMMIT;
+    """)
+
+
+@test
 def values_with_local_oids_are_translated(c):
     compare(c, """CREATE TYPE mood AS ENUM ('sad', 'fine', 'glad');
         CREATE TYPE pair AS (m mood, at timestamptz);
@@ -141,6 +155,17 @@ def cursors_and_savepoints(c):
 
 
 @test
+def a_duplicate_in_a_table_that_the_transaction_has_created(c):
+    compare(c, "", """
+        BEGIN;
+        CREATE TABLE u (a int UNIQUE);
+        INSERT INTO u VALUES (1);
+        INSERT INTO u VALUES (1);
+        ROLLBACK;
+    """, tables=())
+
+
+@test
 def constraints_and_triggers(c):
     compare(c, """CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE DEFERRABLE INITIALLY DEFERRED,
                                   v int);
@@ -167,10 +192,24 @@ def constraints_and_triggers(c):
 
 
 @test
+def an_index_is_built_without_parallel_workers(c):
+    compare(c, "CREATE TABLE t (id int) WITH (parallel_workers = 2)", """
+        INSERT INTO t VALUES (1), (2);
+        CREATE UNIQUE INDEX ON t (id);
+        REINDEX TABLE t;
+        VACUUM FULL t;
+        INSERT INTO t VALUES (2);
+    """)
+
+
+@test
 def analyze_gives_the_statistics_of_the_real_rows(c):
     compare(c, """CREATE TYPE mood AS ENUM ('sad', 'glad');
         CREATE TABLE t (gone int, id int PRIMARY KEY, m mood, tags text[]);
-        ALTER TABLE t DROP COLUMN gone; CREATE INDEX twice ON t ((id * 2))""", """
+        CREATE FUNCTION two() RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 2';
+        CREATE FUNCTION twice(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+            AS 'BEGIN RETURN $1 * two(); END';
+        ALTER TABLE t DROP COLUMN gone; CREATE INDEX twice ON t (twice(id))""", """
         INSERT INTO t SELECT i, CASE WHEN i > 50 THEN 'glad' ELSE 'sad' END::mood,
             ARRAY['t' || i % 3] FROM generate_series(1, 500) i;
         ANALYZE t;

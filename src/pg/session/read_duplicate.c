@@ -14,6 +14,7 @@
 #include "capture/writeset.h"
 #include "read_partial.h"
 #include "replicas.h"
+#include "row_storage.h"
 
 #include "access/tableam.h"
 #include "executor/tuptable.h"
@@ -29,6 +30,7 @@ static struct
 	ItemPointerData root; /* the root of its HOT chain */
 	/* In a remote table, the check finds two rows, of which either can be the new one. */
 	ItemPointerData previous_root;
+	bool is_remote;
 	bool is_pair;
 } found;
 
@@ -40,6 +42,7 @@ void read_duplicate_forget(void)
 void read_duplicate_found(Relation rel, ItemPointer root)
 {
 	found.relid = RelationGetRelid(rel);
+	found.is_remote = row_storage_is_remote(rel);
 	found.previous_root = found.root;
 	found.root = *root;
 }
@@ -52,7 +55,7 @@ bool read_duplicate_failed(NdGroupId *group)
 		!OidIsValid(found.relid) || nodedb_read_consistency < READ_STRONG)
 		return false;
 	*group = writeset_group(found.relid);
-	found.is_pair = error == ERRCODE_UNIQUE_VIOLATION && replicas_group_is_remote(*group);
+	found.is_pair = error == ERRCODE_UNIQUE_VIOLATION && found.is_remote;
 	return true;
 }
 
