@@ -32,6 +32,8 @@
 /* A base must stay inside the certifier's window, so COMMIT renews one that is older than this. */
 #define BASE_AGE_MS 100
 #define PLACE_RETRY_MS 20
+/* A branch with changes in this many groups gets another only if no replica has fewer. */
+#define CHANGED_GROUPS_PER_BRANCH 2
 
 typedef struct Branch
 {
@@ -219,17 +221,31 @@ static Place *place_of(NdGroupId group)
 	return &current.places[group];
 }
 
-/* A replica on which the transaction has a branch, or else the first, which is the leader. */
+static int count_changed_groups(const Branch *branch)
+{
+	int count = 0;
+
+	for (NdGroupId group = 0; branch != NULL && group < nodedb_shared->max_groups; group++)
+		count += current.places[group].branch == branch && current.places[group].changed;
+	return count;
+}
+
+/*
+ * Prefer a replica on which the transaction has a branch, and then the first, which is the leader.
+ * A branch's changes stay on its node as dead rows, so a load of many groups is spread evenly.
+ */
 static Branch *choose_branch(NdGroupId group, const List *refused)
 {
 	NdNodeId nodes[RAFT_MEMBERS_MAX];
 	uint32 count = replicas_ready_nodes(group, nodes);
-	NdNodeId first = 0;
+	NdNodeId best = 0;
+	int fewest_changed = INT_MAX;
 	NdNodeId fallback = 0; /* it lacks a cluster snapshot that is in use */
 
 	for (uint32 i = 0; i < count; i++)
 	{
 		Branch *branch = find_branch(nodes[i]);
+		int changed = count_changed_groups(branch);
 
 		if (list_member_int(refused, (int) nodes[i]))
 			continue;
@@ -238,14 +254,19 @@ static Branch *choose_branch(NdGroupId group, const List *refused)
 			fallback = nodes[i];
 			continue;
 		}
-		if (branch != NULL)
+		if (branch != NULL && changed < CHANGED_GROUPS_PER_BRANCH)
 			return branch;
-		if (first == 0)
-			first = nodes[i];
+		if (changed < fewest_changed)
+		{
+			best = nodes[i];
+			fewest_changed = changed;
+		}
 	}
-	if (first == 0 && fallback != 0)
-		return find_branch(fallback) != NULL ? find_branch(fallback) : open_branch(fallback);
-	return first == 0 ? NULL : open_branch(first);
+	if (best == 0)
+		best = fallback;
+	if (best == 0)
+		return NULL;
+	return find_branch(best) != NULL ? find_branch(best) : open_branch(best);
 }
 
 /* The nodes that have refused a request, and when to give up. */
