@@ -126,8 +126,9 @@ static Peer *find_peer(NdNodeId id)
 	dlist_iter iter;
 	Peer *peer;
 
-	dlist_foreach(iter, &peers) if (dlist_container(Peer, node, iter.cur)->id ==
-									id) return dlist_container(Peer, node, iter.cur);
+	dlist_foreach (iter, &peers)
+		if (dlist_container(Peer, node, iter.cur)->id == id)
+			return dlist_container(Peer, node, iter.cur);
 	peer = MemoryContextAllocZero(relay_context, sizeof(Peer));
 	peer->id = id;
 	dlist_init(&peer->queue);
@@ -212,7 +213,7 @@ static void deliver_backlog(void)
 {
 	dlist_mutable_iter iter;
 
-	dlist_foreach_modify(iter, &backlog)
+	dlist_foreach_modify (iter, &backlog)
 	{
 		RelayLink *link = dlist_container(RelayLink, backlog_node, iter.cur);
 
@@ -403,7 +404,7 @@ static void assign_branches(void)
 	/* Set this first, or a branch that finishes during the pass would not report it. */
 	(void) pg_atomic_exchange_u32(&link_shared->links_wait, 1);
 	branch_pool_begin_pass(clock_ms);
-	dlist_foreach_modify(iter, &waiting)
+	dlist_foreach_modify (iter, &waiting)
 	{
 		RelayLink *link = dlist_container(RelayLink, waiting_node, iter.cur);
 
@@ -442,7 +443,7 @@ static bool check_links(void)
 		else if (clock_ms >= link->sent_ms + PING_MS)
 			send_record(link, (LinkRecord){.kind = LINK_PING}, NULL);
 	}
-	dlist_foreach(iter, &peers)
+	dlist_foreach (iter, &peers)
 	{
 		Peer *peer = dlist_container(Peer, node, iter.cur);
 
@@ -476,8 +477,9 @@ void link_relay_turn(uint64 now_ms)
 	if (!dlist_is_empty(&waiting) && (assigns || pool_changed || clock_ms >= assigned_ms + TICK_MS))
 		assign_branches();
 	deliver_backlog();
-	dlist_foreach(iter,
-				  &peers) while (send_one_message(dlist_container(Peer, node, iter.cur))) continue;
+	dlist_foreach (iter, &peers)
+		while (send_one_message(dlist_container(Peer, node, iter.cur)))
+			continue;
 }
 
 void link_relay_start(void)

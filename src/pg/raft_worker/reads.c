@@ -110,7 +110,7 @@ void requests_read_done(void *ctx, NdGroupId group, uint64_t token, NdStatus sta
 
 	if ((token & CONFIRM_TOKEN) != 0 && status == ND_OK)
 		read_index_confirm_end(group, token & ~CONFIRM_TOKEN);
-	dlist_foreach(iter, &active_rounds)
+	dlist_foreach (iter, &active_rounds)
 	{
 		ActiveRound *u = dlist_container(ActiveRound, node, iter.cur);
 

@@ -212,7 +212,7 @@ static bool serve_waiting(void)
 	dlist_mutable_iter iter;
 	bool behind = false;
 
-	dlist_foreach_modify(iter, &waiting)
+	dlist_foreach_modify (iter, &waiting)
 	{
 		Call *call = dlist_container(Call, link, iter.cur);
 		HolderResult result = holder_serve(&call->request, &call->awaited, &call->reply);

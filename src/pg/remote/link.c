@@ -105,7 +105,7 @@ static Link *find_link(const LinkRecord *record)
 {
 	dlist_iter iter;
 
-	dlist_foreach(iter, &links)
+	dlist_foreach (iter, &links)
 	{
 		Link *link = dlist_container(Link, node, iter.cur);
 
@@ -171,7 +171,7 @@ static void return_credit(void)
 {
 	dlist_iter iter;
 
-	dlist_foreach(iter, &links)
+	dlist_foreach (iter, &links)
 	{
 		Link *link = dlist_container(Link, node, iter.cur);
 
@@ -336,7 +336,8 @@ static void disconnect_at_exit(int code, Datum arg)
 {
 	dlist_iter iter;
 
-	dlist_foreach(iter, &links) disconnect_link(dlist_container(Link, node, iter.cur));
+	dlist_foreach (iter, &links)
+		disconnect_link(dlist_container(Link, node, iter.cur));
 }
 
 static Link *add_link(NdNodeId peer, uint64 id)

@@ -25,12 +25,12 @@ static void send_header(StringInfo out, ViewKind kind, uint32 id)
 	uint32 sent_count = 0;
 	dlist_iter iter;
 
-	dlist_foreach(iter, views)
+	dlist_foreach (iter, views)
 	{
 		sent_count += dlist_container(ReadView, link, iter.cur)->is_sent;
 	}
 	pq_sendint32(out, sent_count);
-	dlist_foreach(iter, views)
+	dlist_foreach (iter, views)
 	{
 		const ReadView *view = dlist_container(ReadView, link, iter.cur);
 
@@ -122,7 +122,7 @@ static bool can_use_node(NdGroupId group, NdNodeId node)
 {
 	dlist_iter iter;
 
-	dlist_foreach(iter, read_view_list())
+	dlist_foreach (iter, read_view_list())
 	{
 		const ClusterSnapshot *cluster = dlist_container(ReadView, link, iter.cur)->cluster;
 

@@ -215,7 +215,7 @@ static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTra
 	{
 		ReadView *abandoned = NULL;
 
-		dlist_foreach(iter, &views)
+		dlist_foreach (iter, &views)
 		{
 			ReadView *view = dlist_container(ReadView, link, iter.cur);
 
