@@ -58,6 +58,8 @@ typedef struct Column
 extern void value_type_init(ValueType *type, Oid typid, MemoryContext cx);
 /* Does a datum of this type hold oids of this node: enum, reg*, aclitem, and whatever contains such or has a composite type's oid in it? */
 extern bool value_holds_oids(Oid typid);
+/* The same without enums, so true if nodes can sort the values of the type differently. */
+extern bool value_holds_oid_aliases(Oid typid);
 /*
  * The bytes of a datum as they travel. *data points into the datum, into scratch (8 bytes, for by-value types) or into the current memory
  * context. Text forms need value_settings_begin().

@@ -51,7 +51,7 @@ static bool is_oid_alias(Oid typid)
 	}
 }
 
-bool value_holds_oids(Oid typid)
+static bool holds_oids(Oid typid, bool counts_enums)
 {
 	Oid			base = getBaseType(typid);
 	Oid			element;
@@ -61,7 +61,7 @@ bool value_holds_oids(Oid typid)
 	switch (get_typtype(base))
 	{
 		case TYPTYPE_ENUM:
-			return true;
+			return counts_enums;
 		case TYPTYPE_COMPOSITE:
 			{
 				TupleDesc	desc = lookup_rowtype_tupdesc(base, -1);
@@ -69,18 +69,28 @@ bool value_holds_oids(Oid typid)
 
 				for (int i = 0; i < desc->natts && !holds; i++)
 					if (!TupleDescAttr(desc, i)->attisdropped)
-						holds = value_holds_oids(TupleDescAttr(desc, i)->atttypid);
+						holds = holds_oids(TupleDescAttr(desc, i)->atttypid, counts_enums);
 				ReleaseTupleDesc(desc);
 				return holds;
 			}
 		case TYPTYPE_RANGE:
-			return value_holds_oids(get_range_subtype(base));
+			return holds_oids(get_range_subtype(base), counts_enums);
 		case TYPTYPE_MULTIRANGE:
-			return value_holds_oids(get_multirange_range(base));
+			return holds_oids(get_multirange_range(base), counts_enums);
 		default:
 			element = get_element_type(base);
-			return OidIsValid(element) && value_holds_oids(element);
+			return OidIsValid(element) && holds_oids(element, counts_enums);
 	}
+}
+
+bool value_holds_oids(Oid typid)
+{
+	return holds_oids(typid, true);
+}
+
+bool value_holds_oid_aliases(Oid typid)
+{
+	return holds_oids(typid, false);
 }
 
 static TextSettings settings_of(Oid typid)

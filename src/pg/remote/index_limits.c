@@ -1,0 +1,132 @@
+/*
+ * index_limits.c: decides how far a replica's index can be used (index_limits.h).
+ *
+ * Invariants:
+ * 1. A plan uses no index that is newer than its snapshot. The replica's build may have left out
+ *    older row versions, and only the replica's own pg_index.indcheckxmin says so.
+ * 2. A plan neither searches nor sorts by a column that holds a node's own OIDs.
+ * 3. An operator that depends on settings is evaluated with the session's.
+ */
+#include "index_limits.h"
+
+#include "capture/writeset_internal.h"
+
+#include "access/amapi.h"
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/transam.h"
+#include "access/xact.h"
+#include "catalog/pg_proc.h"
+#include "nodes/nodeFuncs.h"
+#include "pgtime.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+
+Oid index_limits_column_type(Relation index, int column)
+{
+	AttrNumber attnum = index->rd_index->indkey.values[column];
+	int expression = 0;
+
+	if (attnum != 0)
+		return get_atttype(index->rd_index->indrelid, attnum);
+	for (int i = 0; i < column; i++)
+		expression += index->rd_index->indkey.values[i] == 0;
+	return exprType(list_nth(RelationGetIndexExpressions(index), expression));
+}
+
+/* ---- plans ---- */
+
+static bool is_newer_than_snapshot(Relation index)
+{
+	TransactionId creator = HeapTupleHeaderGetXmin(index->rd_indextuple->t_data);
+
+	if (TransactionIdIsCurrentTransactionId(creator))
+		return IsolationUsesXactSnapshot();
+	return ActiveSnapshotSet() && IsMVCCSnapshot(GetActiveSnapshot()) &&
+		   XidInMVCCSnapshot(creator, GetActiveSnapshot());
+}
+
+/* The number of leading key columns that are ordered in the same way on every node. */
+static int count_portable_columns(Relation index)
+{
+	int count = 0;
+
+	while (count < IndexRelationGetNumberOfKeyAttributes(index) &&
+		   !value_holds_oid_aliases(index_limits_column_type(index, count)))
+		count++;
+	return count;
+}
+
+static int count_usable_columns(PlannerInfo *root, Oid index_oid)
+{
+	Relation index = index_open(index_oid, NoLock);
+	int count = 0;
+
+	if (is_newer_than_snapshot(index))
+		root->glob->transientPlan = true;
+	else
+		count = count_portable_columns(index);
+	index_close(index, NoLock);
+	return count;
+}
+
+void index_limits_restrict(PlannerInfo *root, RelOptInfo *rel)
+{
+	ListCell *cell;
+
+	foreach (cell, rel->indexlist)
+	{
+		IndexOptInfo *index = lfirst(cell);
+		int usable =
+			index->hypothetical ? index->nkeycolumns : count_usable_columns(root, index->indexoid);
+
+		if (usable == 0)
+			rel->indexlist = foreach_delete_current(rel->indexlist, cell);
+		else if (usable < index->nkeycolumns)
+		{
+			/* The planner takes the other key columns for INCLUDE columns. */
+			index->nkeycolumns = usable;
+			index->unique = false;
+		}
+	}
+}
+
+/* ---- conditions ---- */
+
+/* Whether a condition uses a function in this range of OIDs that is not immutable. */
+static bool depends_on_settings(ScanKey key, Oid first, Oid last)
+{
+	Oid function = key->sk_func.fn_oid;
+
+	if (!(key->sk_flags & SK_ROW_HEADER))
+		return function >= first && function <= last &&
+			   func_volatile(function) != PROVOLATILE_IMMUTABLE;
+	for (ScanKey member = (ScanKey) DatumGetPointer(key->sk_argument);; member++)
+	{
+		if (depends_on_settings(member, first, last))
+			return true;
+		if (member->sk_flags & SK_ROW_END)
+			return false;
+	}
+}
+
+/* An extension's operator can depend on any setting, as pg_trgm's % does on its threshold. */
+int index_limits_portable_keys(Relation index, ScanKey keys, int count, ScanKey portable)
+{
+	int kept = 0;
+
+	for (int i = 0; i < count; i++)
+		if (!index->rd_indam->amoptionalkey ||
+			!depends_on_settings(&keys[i], FirstUnpinnedObjectId, OID_MAX))
+			portable[kept++] = keys[i];
+	return kept;
+}
+
+/* The only such operators that are built in compare a timestamptz with a date or a timestamp. */
+const char *index_limits_time_zone(ScanKey keys, int count)
+{
+	for (int i = 0; i < count; i++)
+		if (depends_on_settings(&keys[i], 1, FirstUnpinnedObjectId - 1))
+			return pg_get_timezone_name(session_timezone);
+	return "";
+}
