@@ -120,6 +120,69 @@ def values_with_local_oids_are_translated(c):
 
 
 @test
+def index_conditions_use_the_settings_of_the_session(c):
+    """The regclass column makes the branch encode rows in a fixed time zone."""
+    compare(c, """CREATE EXTENSION pg_trgm;
+        CREATE TABLE t (at timestamptz UNIQUE, day date UNIQUE, name text, r regclass);
+        CREATE INDEX ON t USING gist (name gist_trgm_ops); CREATE INDEX ON t (at, day)""", """
+        INSERT INTO t SELECT d, d, md5(i::text)
+            FROM generate_series(1, 100) i, LATERAL (SELECT '2020-01-01'::date + i) x (d);
+        SET enable_seqscan = off;
+        SELECT day FROM t WHERE at = '2020-01-05'::date;
+        SELECT count(*) FROM t WHERE at >= '2020-01-05'::date AND at < '2020-03-05'::timestamp;
+        SELECT day FROM t WHERE at = ANY ('{2020-01-05,2020-01-07}'::date[]) ORDER BY at;
+        SELECT count(*) FROM t WHERE (at, day) >= ('2020-03-05'::date, '2020-01-01'::date);
+        SELECT day FROM t WHERE day = '2020-01-05'::timestamptz;
+        SET pg_trgm.similarity_threshold = 0.1;
+        SELECT day FROM t WHERE name % left(md5('7'), 8) ORDER BY 1;
+        SET pg_trgm.similarity_threshold = 0.9;
+        SELECT day FROM t WHERE name % left(md5('7'), 20) ORDER BY 1;
+    """)
+
+
+@test
+def an_index_on_local_oids(c):
+    compare(c, """CREATE TABLE t (n int, r regclass UNIQUE, PRIMARY KEY (n, r));
+        CREATE TABLE child (r regclass REFERENCES t (r))""", """
+        SET enable_seqscan = off;
+        CREATE TEMP TABLE own ();
+        INSERT INTO t VALUES (1, 't'), (1, 'child');
+        SELECT n FROM t WHERE r = 't'::regclass;
+        SELECT r FROM t WHERE n = 1 AND r IN ('t'::regclass, 'own'::regclass);
+        INSERT INTO child VALUES ('t');
+        DO $$ BEGIN INSERT INTO t VALUES (2, 't'); EXCEPTION
+            WHEN unique_violation THEN NULL; END $$;
+        SELECT count(*) FROM t;
+        INSERT INTO t VALUES (3, 't') ON CONFLICT (r) DO UPDATE SET n = 4 RETURNING *;
+    """)
+
+
+@test
+def an_index_is_not_used_under_an_older_snapshot(c):
+    compare(c, "CREATE TABLE t (v int); CREATE TABLE other ()", "INSERT INTO t VALUES (1);\n")
+    with c.connect(coordinator(c)) as session:
+        session.execute("SET enable_seqscan = off; PREPARE q AS SELECT v FROM s.t WHERE v = 1")
+        session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM s.other")
+        c.execute(replica(c), "UPDATE s.t SET v = 2")
+        c.execute(coordinator(c), "CREATE INDEX ON s.t (v)")
+        equal(session.execute("EXECUTE q"), [("1",)])
+        session.execute("COMMIT")
+        poll("a plan with the index", lambda: "Index Scan" in session.execute(
+            "EXPLAIN EXECUTE q")[0][0])
+
+
+@test
+def a_parallel_safe_function_reads_a_remote_table(c):
+    compare(c, """CREATE TABLE t (id int); CREATE FUNCTION total() RETURNS bigint STABLE
+        PARALLEL SAFE LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM s.t); END'""", """
+        INSERT INTO t VALUES (1);
+        SELECT set_config(name, 'on', false) FROM pg_settings
+            WHERE name IN ('force_parallel_mode', 'debug_parallel_query');
+        SELECT total();
+    """)
+
+
+@test
 def cursors_and_savepoints(c):
     compare(c, "CREATE TABLE t (id int PRIMARY KEY, v int)", """
         INSERT INTO t SELECT i, 0 FROM generate_series(1, 200) i;

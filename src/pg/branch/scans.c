@@ -15,6 +15,7 @@
 #include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
+#include "pgtime.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -37,6 +38,7 @@ typedef struct BranchScan
 	IndexScanDesc index_scan;
 	ScanKey keys;
 	int key_count;
+	pg_tz *time_zone; /* the coordinator's, if the keys depend on it */
 } BranchScan;
 
 static List *scans; /* in TopTransactionContext */
@@ -68,9 +70,26 @@ static void take_snapshot(BranchScan *scan, StringInfo request)
 	scan->snapshot = IsMVCCSnapshot(snapshot) ? RegisterSnapshot(snapshot) : snapshot;
 }
 
+static pg_tz *get_time_zone(StringInfo request)
+{
+	const char *name = pq_getmsgrawstring(request);
+	pg_tz *zone;
+
+	if (name[0] == '\0')
+		return NULL;
+	zone = pg_tzset(name);
+	if (zone == NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("time zone \"%s\" is not known on the node that stores the table", name),
+				 errhint("Install the same time zone data on all nodes.")));
+	return zone;
+}
+
 static void begin_index_scan(BranchScan *scan, StringInfo request)
 {
 	scan->index = open_index(scan->rel, pq_getmsgrawstring(request));
+	scan->time_zone = get_time_zone(request);
 	scan->keys = protocol_get_keys(request, &scan->key_count);
 	take_snapshot(scan, request);
 	scan->index_scan = pg_index_beginscan(scan->rel, scan->index, scan->snapshot, scan->key_count);
@@ -167,13 +186,34 @@ void scans_before_rollback(bool all)
 
 /* ---- rows ---- */
 
+/* The setting itself stays, because the rows are encoded under fixed settings in between. */
+static bool next_row_in_time_zone(BranchScan *scan, ScanDirection direction)
+{
+	pg_tz *own = session_timezone;
+	volatile bool found = false;
+
+	session_timezone = scan->time_zone;
+	PG_TRY();
+	{
+		found = index_getnext_slot(scan->index_scan, direction, scan->slot);
+	}
+	PG_FINALLY();
+	{
+		session_timezone = own;
+	}
+	PG_END_TRY();
+	return found;
+}
+
 static bool next_row(BranchScan *scan, ScanDirection direction)
 {
 	MemoryContext caller = MemoryContextSwitchTo(scan->context);
 	bool found;
 
 	CHECK_FOR_INTERRUPTS();
-	if (scan->index_scan != NULL)
+	if (scan->time_zone != NULL)
+		found = next_row_in_time_zone(scan, direction);
+	else if (scan->index_scan != NULL)
 		found = index_getnext_slot(scan->index_scan, direction, scan->slot);
 	else if (scan->has_range)
 		found = table_scan_getnextslot_tidrange(scan->table_scan, direction, scan->slot);

@@ -8,6 +8,7 @@
  * A branch inserts a row's index entries together with the row, and reports possible duplicates. The
  * executor's insertion here only confirms those, so errors come at the same point as in PostgreSQL.
  */
+#include "index_limits.h"
 #include "storage_internal.h"
 
 #include "row_storage.h"
@@ -27,7 +28,8 @@ typedef struct RemoteFetch
 	IndexFetchHeapData heap; /* only to be told apart from heap's */
 	Cursor *cursor;
 	bool empty;
-	HeapTuple row; /* that the index scan has just returned */
+	bool lacks_keys; /* the branch evaluates only some of the conditions */
+	HeapTuple row;	 /* that the index scan has just returned */
 } RemoteFetch;
 
 typedef struct OriginalRoutine
@@ -90,6 +92,22 @@ static void proxy_rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKe
 	cursor_reset(fetch->cursor);
 }
 
+/* A constraint's scan keeps all its conditions, because their operators must be immutable. */
+static void put_conditions(StringInfo out, IndexScanDesc scan, RemoteFetch *fetch)
+{
+	ScanKey keys = scan->keyData;
+	int count = scan->numberOfKeys;
+
+	if (IsMVCCSnapshot(scan->xs_snapshot))
+	{
+		keys = palloc(count * sizeof(ScanKeyData));
+		count = index_limits_portable_keys(scan->indexRelation, scan->keyData, count, keys);
+	}
+	fetch->lacks_keys = count < scan->numberOfKeys;
+	protocol_put_string(out, index_limits_time_zone(keys, count));
+	protocol_put_keys(out, scan->indexRelation, keys, count);
+}
+
 static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection direction)
 {
 	Request request;
@@ -102,7 +120,7 @@ static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection dir
 	}
 	request_begin(&request, STORAGE_INDEX_SCAN, scan->heapRelation);
 	protocol_put_string(&request.bytes, RelationGetRelationName(scan->indexRelation));
-	protocol_put_keys(&request.bytes, scan->indexRelation, scan->keyData, scan->numberOfKeys);
+	put_conditions(&request.bytes, scan, fetch);
 	cursor_start(fetch->cursor, &request, scan->xs_snapshot, direction);
 }
 
@@ -130,6 +148,7 @@ static bool proxy_next(IndexScanDesc scan, ScanDirection direction)
 	fetch->row = cursor_next(fetch->cursor, direction, &scan->xs_recheck);
 	if (fetch->row == NULL)
 		return false;
+	scan->xs_recheck |= fetch->lacks_keys;
 	scan->xs_heaptid = fetch->row->t_self;
 	if (scan->xs_want_itup && scan->xs_hitup == NULL)
 		provide_null_columns(scan);

@@ -4,6 +4,7 @@
  * A bitmap scan and an index-only scan read the local index without asking the table, so they would
  * find it empty. A parallel worker has no branch, and could not see the transaction's changes in one.
  */
+#include "index_limits.h"
 #include "storage_internal.h"
 
 #include "replicas.h"
@@ -15,12 +16,14 @@
 #include "catalog/pg_proc.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/plancat.h"
+#include "optimizer/planner.h"
 #include "utils/syscache.h"
 
 /* What heap assumes for a table that has never been vacuumed. */
 #define UNKNOWN_PAGES 10
 
 static get_relation_info_hook_type previous_hook;
+static planner_hook_type previous_planner;
 
 static void estimate_size(Relation rel, int32 *widths, BlockNumber *pages, double *tuples,
 						  double *all_visible)
@@ -66,6 +69,15 @@ static bool calls_queries(Node *node, void *context)
 	return expression_tree_walker(node, calls_queries, context);
 }
 
+static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
+{
+	if ((options & CURSOR_OPT_PARALLEL_OK) && replicas_lack_groups() &&
+		calls_queries((Node *) query, NULL))
+		options &= ~CURSOR_OPT_PARALLEL_OK;
+	return (previous_planner != NULL ? previous_planner : standard_planner)(query, text, options,
+																			params);
+}
+
 static bool is_remote(Oid relid)
 {
 	Relation rel = table_open(relid, NoLock);
@@ -100,12 +112,10 @@ static void restrict_plan(PlannerInfo *root, Oid relid, bool inheritance_parent,
 		rel->rel_parallel_workers = 0;
 	if (!replicas_lack_groups())
 		return;
-	if (root->glob->parallelModeOK && rel->reloptkind == RELOPT_BASEREL &&
-		calls_queries((Node *) root->parse, NULL))
-		root->glob->parallelModeOK = false;
 	if (relid < FirstNormalObjectId || !is_remote(relid))
 		return;
 	root->glob->parallelModeOK = false;
+	index_limits_restrict(root, rel);
 	foreach (cell, rel->indexlist)
 	{
 		IndexOptInfo *index = lfirst(cell);
@@ -122,4 +132,6 @@ void planner_install(TableAmRoutine *routine)
 	routine->relation_estimate_size = estimate_size;
 	previous_hook = get_relation_info_hook;
 	get_relation_info_hook = restrict_plan;
+	previous_planner = planner_hook;
+	planner_hook = plan_query;
 }

@@ -1,6 +1,7 @@
 /*
  * scan_keys.c: encodes the conditions of an index scan for a branch (protocol.h).
  */
+#include "index_limits.h"
 #include "object_name.h"
 #include "protocol.h"
 #include "row_codec.h"
@@ -8,26 +9,12 @@
 #include "access/htup_details.h"
 #include "catalog/pg_type.h"
 #include "libpq/pqformat.h"
-#include "nodes/nodeFuncs.h"
 #include "utils/array.h"
 #include "utils/lsyscache.h"
 #include "utils/multirangetypes.h"
 #include "utils/rangetypes.h"
 
 /* ---- the type of a key's argument ---- */
-
-/* The type of the table's column or expression, which can differ from what the index stores. */
-static Oid indexed_type(Relation index, int column)
-{
-	AttrNumber attnum = index->rd_index->indkey.values[column];
-	int expression = 0;
-
-	if (attnum != 0)
-		return get_atttype(index->rd_index->indrelid, attnum);
-	for (int i = 0; i < column; i++)
-		expression += index->rd_index->indkey.values[i] == 0;
-	return exprType(list_nth(RelationGetIndexExpressions(index), expression));
-}
 
 static Oid array_type_of(Datum array)
 {
@@ -51,15 +38,18 @@ static Oid argument_type(Relation index, ScanKey key)
 		case ANYMULTIRANGEOID:
 			return MultirangeTypeGetOid(DatumGetMultirangeTypeP(key->sk_argument));
 		case ANYENUMOID:
-			return indexed_type(index, column);
+			return index_limits_column_type(index, column);
 		case RECORDOID:
 			type = HeapTupleHeaderGetTypeId(DatumGetHeapTupleHeader(key->sk_argument));
-			return type != RECORDOID ? type : indexed_type(index, column);
+			return type != RECORDOID ? type : index_limits_column_type(index, column);
 		case ANYELEMENTOID:
-			type = getBaseType(indexed_type(index, column));
+			type = getBaseType(index_limits_column_type(index, column));
 			if (type_is_multirange(type))
 				type = get_multirange_range(type);
 			return type_is_range(type) ? get_range_subtype(type) : type;
+		case OIDOID: /* also for regclass and the like, which must be sent by name */
+			return index->rd_opcintype[column] == OIDOID ? index_limits_column_type(index, column)
+														 : declared;
 		default:
 			return declared;
 	}
