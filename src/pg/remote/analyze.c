@@ -172,7 +172,7 @@ static void complete_target(const Target *target, bool analyzes, bool skips_lock
 	else if (replicas_table_is_remote(rel))
 		statistics_set_size(rel, target->pages, target->tuples);
 	relation_close(rel, NoLock);
-	CommandCounterIncrement();
+	statistics_show_sizes();
 }
 
 static void complete_command(const VacuumStmt *command, const List *targets)
@@ -181,7 +181,7 @@ static void complete_command(const VacuumStmt *command, const List *targets)
 	bool skips_locked = has_option(command, "skip_locked");
 	ListCell *cell;
 
-	CommandCounterIncrement();
+	statistics_show_sizes();
 	PushActiveSnapshot(GetTransactionSnapshot());
 	foreach (cell, targets)
 		if (((Target *) lfirst(cell))->kind == RELKIND_RELATION)
