@@ -259,6 +259,8 @@ def an_index_is_built_without_parallel_workers(c):
     compare(c, "CREATE TABLE t (id int) WITH (parallel_workers = 2)", """
         INSERT INTO t VALUES (1), (2);
         CREATE UNIQUE INDEX ON t (id);
+        SET statement_timeout = '60 s';
+        ALTER TABLE t ADD PRIMARY KEY (id);
         REINDEX TABLE t;
         VACUUM FULL t;
         INSERT INTO t VALUES (2);

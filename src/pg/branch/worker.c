@@ -166,6 +166,9 @@ void nodedb_branch_main(Datum arg)
 	background_settings();
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("gin_fuzzy_search_limit", "0", PGC_SUSET, PGC_S_OVERRIDE);
+	/* A parallel worker would wait forever for a table lock that the applier lends to this process. */
+	SetConfigOption("max_parallel_maintenance_workers", "0", PGC_SUSET, PGC_S_OVERRIDE);
+	SetConfigOption("max_parallel_workers_per_gather", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	wait_event = pg_wait_event("NodedbBranchMain");
 
 	while (pg_atomic_read_u32(&slot->must_exit) == 0)

@@ -91,12 +91,10 @@ static bool is_remote(Oid relid)
  * The workers of an index build decide by the table's group alone. A process that loads the table or
  * runs a schema change may see its rows differently.
  */
-static bool may_be_remote(Oid relid)
+static bool is_in_remote_group(Oid relid)
 {
 	Relation rel = table_open(relid, NoLock);
-	bool remote =
-		nodedb_is_distributed(rel) && (replicas_group_is_remote(replicas_table_group(rel)) ||
-									   (remote_tables_empty > 0 && row_storage_is_remote(rel)));
+	bool remote = nodedb_is_distributed(rel) && replicas_group_is_remote(replicas_table_group(rel));
 
 	table_close(rel, NoLock);
 	return remote;
@@ -108,11 +106,11 @@ static void restrict_plan(PlannerInfo *root, Oid relid, bool inheritance_parent,
 
 	if (previous_hook != NULL)
 		previous_hook(root, relid, inheritance_parent, rel);
-	if (replicas_are_partial() && relid >= FirstNormalObjectId && may_be_remote(relid))
-		rel->rel_parallel_workers = 0;
-	if (!replicas_lack_groups())
+	if (!replicas_lack_groups() || relid < FirstNormalObjectId)
 		return;
-	if (relid < FirstNormalObjectId || !is_remote(relid))
+	if (is_in_remote_group(relid))
+		rel->rel_parallel_workers = 0;
+	if (!is_remote(relid))
 		return;
 	root->glob->parallelModeOK = false;
 	index_limits_restrict(root, rel);
