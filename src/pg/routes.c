@@ -1,7 +1,8 @@
 /*
  * routes.c: publishes the driver's routes in shared memory (routes.h).
  *
- * Only the raft worker writes. The fields are independent hints, so they need no lock.
+ * Backends raise `own_commit`, and the raft worker writes the rest. The fields are independent, so
+ * they need no lock.
  */
 #include "routes.h"
 
@@ -18,6 +19,7 @@ typedef enum RouteHealth
 typedef struct SharedRoute
 {
 	pg_atomic_uint64 commit;
+	pg_atomic_uint64 own_commit;
 	pg_atomic_uint32 health;
 } SharedRoute;
 
@@ -34,6 +36,7 @@ void routes_shmem_init(void *at, bool found)
 	for (NdGroupId group = 0; !found && group <= ENTRY_GROUPS_MAX; group++)
 	{
 		pg_atomic_init_u64(&routes[group].commit, 0);
+		pg_atomic_init_u64(&routes[group].own_commit, 0);
 		pg_atomic_init_u32(&routes[group].health, ROUTE_HAS_LEADER);
 	}
 }
@@ -53,6 +56,20 @@ uint64 routes_known_index(NdGroupId group)
 	if (!replicas_group_is_remote(group))
 		return watermark;
 	return Max(watermark, pg_atomic_read_u64(&routes[group].commit));
+}
+
+void routes_note_own_commit(NdGroupId group, uint64 index)
+{
+	uint64 known = pg_atomic_read_u64(&routes[group].own_commit);
+
+	while (known < index &&
+		   !pg_atomic_compare_exchange_u64(&routes[group].own_commit, &known, index))
+		continue;
+}
+
+uint64 routes_own_commit(NdGroupId group)
+{
+	return group <= ENTRY_GROUPS_MAX ? pg_atomic_read_u64(&routes[group].own_commit) : 0;
 }
 
 static RouteHealth get_health(NdGroupId group)

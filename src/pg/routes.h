@@ -20,6 +20,13 @@ extern void routes_publish(NdGroupId group, const NodeRoute *route);
  */
 extern uint64 routes_known_index(NdGroupId group);
 
+/*
+ * The highest index at which a session of this node has committed in a group without the rows. A
+ * session records it before it releases its table locks.
+ */
+extern void routes_note_own_commit(NdGroupId group, uint64 index);
+extern uint64 routes_own_commit(NdGroupId group);
+
 /* These two are false in a cluster that is not partial. */
 extern bool routes_lacks_leader(NdGroupId group);
 /* Whether requests fail at once, because most of the group's replicas have been gone for a while. */

@@ -8,6 +8,7 @@
 #include "lock_host.h"
 
 #include "database_workers.h"
+#include "routes.h"
 #include "worker.h"
 
 #include "nodes/pg_list.h"
@@ -149,9 +150,13 @@ static bool report_visit(uint32 i)
 		(visit.progress == VISIT_UNSEEN && applies && clock_ms < deadline_ms[i]))
 		return false;
 	set_unreported((int) i, false);
-	/* The writers that the applier has waited for were delivered before they committed. */
+	/*
+	 * The writers that the applier has waited for were delivered before they committed, unless the
+	 * group is remote. Its replicas cannot report those, because a branch ends before its commit.
+	 */
 	locks_visited(lock_service, visit.id, visit.progress != VISIT_REFUSED,
-				  pg_atomic_read_u64(&nodedb_groups[visit.note.group].delivered));
+				  Max(pg_atomic_read_u64(&nodedb_groups[visit.note.group].delivered),
+					  routes_own_commit(visit.note.group)));
 	return true;
 }
 

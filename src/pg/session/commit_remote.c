@@ -249,6 +249,7 @@ bool commit_remote_base_is_final(NdGroupId group)
 static void note_commit(NdGroupId group, uint64 index)
 {
 	remote_note_commit(group, index);
+	routes_note_own_commit(group, index);
 	read_token[group] = Max(read_token[group], index);
 }
 
