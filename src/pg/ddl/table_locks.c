@@ -19,6 +19,7 @@
 #include "locks/ended.h"
 #include "locks/owner.h"
 #include "locks/tables.h"
+#include "replicas.h"
 #include "session/session.h"
 #include "util/subtransaction.h"
 
@@ -98,8 +99,9 @@ static TableLockWait wait_of(const DdlCommand *c)
 
 bool ddl_locks_relations(const DdlCommand *c)
 {
-	/* PostgreSQL locks only the index. */
-	if (IsA(c->stmt, RenameStmt) && ((RenameStmt *) c->stmt)->renameType == OBJECT_INDEX)
+	/* PostgreSQL locks only the index. But a transaction and its branches refer to it by name. */
+	if (IsA(c->stmt, RenameStmt) && ((RenameStmt *) c->stmt)->renameType == OBJECT_INDEX &&
+		!replicas_are_partial())
 		return false;
 	/* The script of an extension names its own locks while it runs. */
 	return c->relations != NIL && ddl_lock_mode(c->stmt) >= ShareLock &&
