@@ -8,12 +8,15 @@
 
 #include "capture/value_read.h"
 #include "capture/writeset_internal.h"
+#include "util/rights.h"
 
 #include "access/detoast.h"
 #include "access/xact.h"
+#include "catalog/pg_type.h"
 #include "libpq/pqformat.h"
 #include "utils/hsearch.h"
 #include "utils/inval.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
 typedef struct ColumnFormat
@@ -21,6 +24,7 @@ typedef struct ColumnFormat
 	int position; /* in the tuple descriptor */
 	ValueType type;
 	ValueReader *reader; /* for VALUE_TEXT */
+	bool names_objects;	 /* it holds a regclass or the like */
 } ColumnFormat;
 
 typedef struct RowFormat
@@ -41,9 +45,24 @@ static HTAB *cache;
 
 /* ---- formats ---- */
 
+/* The name of a function or operator is ambiguous without its argument types. */
+static Oid wire_type(Oid type)
+{
+	switch (getBaseType(type))
+	{
+		case REGPROCOID:
+			return REGPROCEDUREOID;
+		case REGOPEROID:
+			return REGOPERATOROID;
+		default:
+			return type;
+	}
+}
+
 static void init_column(ColumnFormat *column, Oid type, MemoryContext context)
 {
-	value_type_init(&column->type, type, context);
+	value_type_init(&column->type, wire_type(type), context);
+	column->names_objects = column->type.form == VALUE_TEXT && value_holds_oid_aliases(type);
 	column->reader =
 		column->type.form == VALUE_TEXT ? value_reader(column->type.base, context) : NULL;
 }
@@ -185,6 +204,20 @@ static Datum read_by_value(const char *data, int len)
 	return fetch_att(aligned, true, len);
 }
 
+/* A user may read a stored regclass without the privilege to look up its name. */
+static Datum read_text(const ColumnFormat *column, char *text)
+{
+	Rights rights;
+	Datum value;
+
+	if (!column->names_objects)
+		return value_read(column->reader, text);
+	rights = rights_of_nodedb(NULL);
+	value = value_read(column->reader, text);
+	rights_back(&rights);
+	return value;
+}
+
 static Datum get_value(StringInfo in, const ColumnFormat *column, ValueForm form)
 {
 	const ValueType *type = &column->type;
@@ -196,7 +229,7 @@ static Datum get_value(StringInfo in, const ColumnFormat *column, ValueForm form
 	if (form != type->form || (form == VALUE_RAW && type->len > 0 && len != type->len))
 		raise_mismatch();
 	if (form == VALUE_TEXT)
-		return value_read(column->reader, pnstrdup(data, len));
+		return read_text(column, pnstrdup(data, len));
 	if (!type->byval)
 		return copy_bytes(data, len, type->len == -1 ? VARHDRSZ : 0);
 	return read_by_value(data, len);
@@ -207,7 +240,7 @@ void row_codec_put_value(StringInfo out, Oid type, Datum value)
 	ColumnFormat column;
 	int level;
 
-	value_type_init(&column.type, type, CurrentMemoryContext);
+	value_type_init(&column.type, wire_type(type), CurrentMemoryContext);
 	level = value_settings_begin(column.type.settings);
 	put_value(out, &column, value);
 	value_settings_end(level);
