@@ -34,6 +34,45 @@ Oid index_limits_column_type(Relation index, int column)
 	return exprType(list_nth(RelationGetIndexExpressions(index), expression));
 }
 
+/* ---- names ---- */
+
+static bool has_same_definition(Relation a, Relation b)
+{
+	int key_count = IndexRelationGetNumberOfKeyAttributes(a);
+
+	if (IndexRelationGetNumberOfKeyAttributes(b) != key_count)
+		return false;
+	for (int i = 0; i < key_count; i++)
+		if (a->rd_index->indkey.values[i] != b->rd_index->indkey.values[i] ||
+			a->rd_opfamily[i] != b->rd_opfamily[i] || a->rd_indoption[i] != b->rd_indoption[i] ||
+			a->rd_indcollation[i] != b->rd_indcollation[i])
+			return false;
+	return equal(RelationGetIndexExpressions(a), RelationGetIndexExpressions(b)) &&
+		   equal(RelationGetIndexPredicate(a), RelationGetIndexPredicate(b));
+}
+
+/*
+ * REINDEX CONCURRENTLY on this node gives the name to a new index, while running queries continue
+ * with the old one.
+ */
+const char *index_limits_name(Relation table, Relation index)
+{
+	const char *name = NULL;
+	ListCell *cell;
+
+	if (index->rd_index->indisvalid)
+		return RelationGetRelationName(index);
+	foreach (cell, RelationGetIndexList(table))
+	{
+		Relation other = index_open(lfirst_oid(cell), AccessShareLock);
+
+		if (name == NULL && other->rd_index->indisvalid && has_same_definition(index, other))
+			name = pstrdup(RelationGetRelationName(other));
+		index_close(other, AccessShareLock);
+	}
+	return name != NULL ? name : RelationGetRelationName(index);
+}
+
 /* ---- plans ---- */
 
 static bool is_newer_than_snapshot(Relation index)

@@ -16,6 +16,9 @@
 /* The type of the table's column or expression, which can differ from what the index stores. */
 extern Oid index_limits_column_type(Relation index, int column);
 
+/* The name under which a replica has this index. */
+extern const char *index_limits_name(Relation table, Relation index);
+
 /* Remove the indexes and key columns of a remote table that the plan must not use. */
 extern void index_limits_restrict(PlannerInfo *root, RelOptInfo *rel);
 
