@@ -158,6 +158,22 @@ def an_index_on_local_oids(c):
 
 
 @test
+def a_stored_name_needs_no_privilege_and_may_be_overloaded(c):
+    compare(c, """CREATE TABLE t (id int PRIMARY KEY, r regclass, p regproc);
+        DROP SCHEMA IF EXISTS hidden CASCADE; CREATE SCHEMA hidden; CREATE TABLE hidden.u ();
+        CREATE FUNCTION f(int) RETURNS int RETURN 1;
+        GRANT USAGE ON SCHEMA s TO pg_monitor; GRANT ALL ON t TO pg_monitor""", """
+        INSERT INTO t VALUES (1, 'hidden.u', 'f');
+        CREATE FUNCTION f(text) RETURNS int RETURN 2;
+        SET ROLE pg_monitor;
+        SELECT r, p::regprocedure FROM t;
+        BEGIN;
+        UPDATE t SET id = 2 RETURNING r;
+        ROLLBACK;
+    """)
+
+
+@test
 def an_index_is_not_used_under_an_older_snapshot(c):
     compare(c, "CREATE TABLE t (v int); CREATE TABLE other ()", "INSERT INTO t VALUES (1);\n")
     with c.connect(coordinator(c)) as session:

@@ -53,6 +53,13 @@ static Relation open_index(Relation rel, const char *name)
 
 	if (list_member_oid(RelationGetIndexList(rel), oid))
 		index = index_open(oid, AccessShareLock);
+	/* REINDEX CONCURRENTLY may just have given the name to a new index. */
+	if (index != NULL && !index->rd_index->indisvalid &&
+		get_relname_relid(name, RelationGetNamespace(rel)) != oid)
+	{
+		index_close(index, AccessShareLock);
+		return open_index(rel, name);
+	}
 	if (index == NULL || !index->rd_index->indisvalid)
 		ereport(ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),

@@ -119,7 +119,7 @@ static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection dir
 		return;
 	}
 	request_begin(&request, STORAGE_INDEX_SCAN, scan->heapRelation);
-	protocol_put_string(&request.bytes, RelationGetRelationName(scan->indexRelation));
+	protocol_put_string(&request.bytes, index_limits_name(scan->heapRelation, scan->indexRelation));
 	put_conditions(&request.bytes, scan, fetch);
 	cursor_start(fetch->cursor, &request, scan->xs_snapshot, direction);
 }
