@@ -105,6 +105,46 @@ def a_table_lock_does_not_block_its_own_branch(c):
 
 
 @test
+def an_index_keeps_its_name_while_a_transaction_uses_it(c):
+    make_counters(c, "renamed")
+    with Sessions(c) as s:
+        reader = s.on(REMOTE, "SET enable_seqscan = off; BEGIN;"
+                      " DECLARE a CURSOR FOR SELECT id FROM renamed WHERE id = 2")
+        other = s.on(1)
+        other.wait_for(reader, "ALTER INDEX renamed_pkey RENAME TO renamed_id")
+        equal(reader.run("FETCH a"), [("2",)])
+        reader.run("COMMIT")
+        equal(other.outcome(), "ok")
+
+
+@long_test
+def a_query_outlives_the_concurrent_rebuild_of_its_index(c):
+    make_counters(c, "rebuilt")
+    with Sessions(c) as s:
+        older = s.on(REMOTE, "BEGIN; DECLARE a CURSOR FOR SELECT FROM pg_class")
+        rebuild = s.on(REMOTE)
+        rebuild.wait_for(older, "REINDEX INDEX CONCURRENTLY rebuilt_pkey")
+        reader = s.on(REMOTE, "SET enable_seqscan = off; BEGIN;"
+                      " DECLARE a CURSOR FOR SELECT id FROM rebuilt WHERE id = 2")
+        older.run("COMMIT")
+        poll("the new index", lambda: reader.run(
+            "SELECT 1 FROM pg_class WHERE relname = 'rebuilt_pkey_ccold'"))
+        equal(reader.run("FETCH a"), [("2",)])
+        reader.run("COMMIT")
+        equal(rebuild.outcome(), "ok")
+
+
+@long_test
+def a_table_lock_on_a_replica_follows_the_commits_of_a_node_without_the_rows(c):
+    make_counters(c, "migrated")
+    with Load(c, (REMOTE,) * 2, "UPDATE migrated SET n = n + 1 WHERE id = 1") as load:
+        for i in range(20):
+            load.advance(1)
+            c.execute(2, "BEGIN; LOCK migrated; SELECT n FROM migrated; COMMIT")
+            c.execute(2, f"ALTER TABLE migrated ADD c{i} int")
+
+
+@test
 def a_deadlock_across_a_branch_has_one_victim(c):
     """Without cluster locks, a transaction waits in its branch's heap."""
     make_counters(c, "crossed")
