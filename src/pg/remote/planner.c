@@ -88,8 +88,8 @@ static bool is_remote(Oid relid)
 }
 
 /*
- * The workers of an index build decide by the table's group alone. A process that loads the table or
- * runs a schema change may see its rows differently.
+ * A parallel worker decides by the table's group alone. Its leader may have the rows on this node,
+ * because it is loading the table or has created it (ddl/gather.c).
  */
 static bool is_in_remote_group(Oid relid)
 {
@@ -109,10 +109,12 @@ static void restrict_plan(PlannerInfo *root, Oid relid, bool inheritance_parent,
 	if (!replicas_lack_groups() || relid < FirstNormalObjectId)
 		return;
 	if (is_in_remote_group(relid))
-		rel->rel_parallel_workers = 0;
+	{
+		root->glob->parallelModeOK = false;
+		rel->rel_parallel_workers = 0; /* for index builds */
+	}
 	if (!is_remote(relid))
 		return;
-	root->glob->parallelModeOK = false;
 	index_limits_restrict(root, rel);
 	foreach (cell, rel->indexlist)
 	{
