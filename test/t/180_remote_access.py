@@ -63,7 +63,8 @@ def rows_are_read_and_changed(c):
         SELECT min(at), max(id) FROM t;
         UPDATE t SET v = repeat(md5(v), 5000) WHERE id = 1 RETURNING length(v);
         UPDATE t SET id = -id WHERE id < 4 RETURNING id, md5(v);
-        DELETE FROM t WHERE id % 2 = 0 AND id > 290 RETURNING id;
+        DELETE FROM t WHERE id % 2 = 0 AND id > 290
+            RETURNING id, xmax = pg_current_xact_id()::xid;
         INSERT INTO t VALUES (5, 'duplicate');
         UPDATE t SET at = (SELECT at FROM t WHERE id = 6) WHERE id = 5;
         INSERT INTO t VALUES (5, 'x'), (1000, 'y') ON CONFLICT (id) DO UPDATE SET v = excluded.v
@@ -234,11 +235,14 @@ def cursors_and_savepoints(c):
 
 
 @test
-def a_duplicate_in_a_table_that_the_transaction_has_created(c):
+def a_table_that_the_transaction_has_created(c):
     compare(c, "", """
         BEGIN;
         CREATE TABLE u (a int UNIQUE);
         INSERT INTO u VALUES (1);
+        SELECT set_config(name, 'on', true) FROM pg_settings
+            WHERE name IN ('force_parallel_mode', 'debug_parallel_query');
+        SELECT count(*) FROM u;
         INSERT INTO u VALUES (1);
         ROLLBACK;
     """, tables=())

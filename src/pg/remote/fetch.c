@@ -10,6 +10,7 @@
 #include "storage_internal.h"
 
 #include "access/htup_details.h"
+#include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "storage/lmgr.h"
 #include "utils/memutils.h"
@@ -58,6 +59,14 @@ static HeapTuple find_recent(Relation rel, ItemPointer tid)
 			return row;
 	}
 	return NULL;
+}
+
+void fetch_note_replaced(Relation rel, ItemPointer tid)
+{
+	HeapTuple row = find_recent(rel, tid);
+
+	if (row != NULL)
+		HeapTupleHeaderSetXmax(row->t_data, GetCurrentTransactionId());
 }
 
 /* Returns a kept version, or NULL. STORAGE_FETCH_CHAIN follows HOT updates, as an index does. */

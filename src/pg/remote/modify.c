@@ -181,7 +181,10 @@ static TM_Result update(Relation rel, ItemPointer tid, TupleTableSlot *slot, Com
 	*mode = (LockTupleMode) pq_getmsgbyte(reply);
 	*update_indexes = (TU_UpdateIndexes) pq_getmsgbyte(reply);
 	if (result == TM_Ok)
+	{
+		fetch_note_replaced(rel, tid);
 		get_new_version(reply, rel, slot);
+	}
 	request_end(&request);
 	index_proxies_install(rel);
 	return result;
@@ -199,6 +202,8 @@ static TM_Result delete (Relation rel, ItemPointer tid, CommandId command, Snaps
 	pq_sendbyte(&request.bytes, wait);
 	pq_sendbyte(&request.bytes, moves);
 	result = get_result(request_send(&request, true), failure);
+	if (result == TM_Ok)
+		fetch_note_replaced(rel, tid);
 	request_end(&request);
 	return result;
 }

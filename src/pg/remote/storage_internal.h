@@ -44,6 +44,8 @@ extern void remote_count_rows(int count);
 
 /* Keep a version for remote_row_version(). */
 extern void fetch_remember(HeapTuple row);
+/* Record in a kept version that this transaction has updated or deleted it. */
+extern void fetch_note_replaced(Relation rel, ItemPointer tid);
 extern bool fetch_row(Relation rel, StorageOp op, ItemPointer tid, Snapshot snapshot,
 					  TupleTableSlot *slot);
 extern void fetch_install(TableAmRoutine *routine);
