@@ -6,6 +6,7 @@
 
 #include "util/lease_clock.h"
 #include "replicas.h"
+#include "routes.h"
 #include "shared/read_index.h"
 
 #include "lib/ilist.h"
@@ -145,13 +146,22 @@ static uint32 start_groups = 0; /* number of groups requested; 0: no request */
 static bool start_known = false;
 static uint64 start_changes = 0; /* replicas_change_count() at the request */
 
-/* Include group 0, which a session's request for all groups leaves out, but no remote group. */
+/*
+ * With a replication factor, a group without a majority must not keep the node from serving the
+ * others. It has no part of the schema, and a strong read of it waits for a read index of its own.
+ */
+static bool is_needed_to_start(NdGroupId group)
+{
+	return !replicas_group_is_remote(group) && !routes_is_unavailable(group);
+}
+
+/* Include group 0, which a session's request for all groups leaves out. */
 static void request_all_groups(uint32 n)
 {
 	Bitmapset *all = bms_add_range(NULL, 0, (int) n - 1);
 
 	for (NdGroupId g = 1; g < n; g++)
-		if (replicas_group_is_remote(g))
+		if (!is_needed_to_start(g))
 			all = bms_del_member(all, (int) g);
 	read_index_ask(&start_request, n, false, all);
 	bms_free(all);
@@ -201,7 +211,7 @@ void requests_catch_up(void)
 	if (!start_known)
 		return;
 	for (NdGroupId g = 0; g < n; g++)
-		if (!replicas_group_is_remote(g) && nodedb_watermark(g) < nodedb_groups[g].start_index)
+		if (is_needed_to_start(g) && nodedb_watermark(g) < nodedb_groups[g].start_index)
 			return;
 	pg_atomic_write_u32(&nodedb_shared->caught_up, 1);
 	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
