@@ -15,6 +15,7 @@
 #include "database_workers.h"
 #include "remote/remote.h"
 #include "replicas.h"
+#include "routes.h"
 #include "shmem.h"
 #include "wait.h"
 #include "waiting.h"
@@ -153,6 +154,8 @@ static void await_reply(const LockWanted *wanted, uint32 number, LockReply *repl
 		CHECK_FOR_INTERRUPTS();
 		if (queued)
 			sleep_ms = wait_in_queue(wanted, reply, &local);
+		else if (routes_is_unavailable(wanted->group))
+			routes_raise_unavailable(wanted->group);
 		else if (asking_since != 0)
 			lock_acquire_check_leader(asking_since);
 		if (queued || asking_since == 0)
