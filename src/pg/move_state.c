@@ -3,6 +3,8 @@
  */
 #include "move_state.h"
 
+#include "replica_status.h"
+
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -187,10 +189,27 @@ static void publish_at_commit(XactEvent event, void *arg)
 	pending_group = 0;
 }
 
+/* pg_upgrade keeps the tables' files but not the phases, so a missing group would look empty. */
+static void refuse_binary_upgrade(void)
+{
+	NdGroupId missing = IsBinaryUpgrade ? replica_status_missing_group() : 0;
+
+	if (missing != 0)
+		ereport(FATAL,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot use pg_upgrade on a server that lacks data groups"),
+				 errdetail("This server does not have the rows of group %u.", missing),
+				 errhint("Set nodedb.keep_all_data on a node, wait until nodedb.replicas shows all "
+						 "its replicas as ready, and upgrade that node.")));
+}
+
 static void restore_at_login(Port *port, int status)
 {
 	if (status == STATUS_OK)
+	{
 		move_state_restore();
+		refuse_binary_upgrade();
+	}
 	if (previous_authentication != NULL)
 		previous_authentication(port, status);
 }
