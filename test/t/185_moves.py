@@ -1,12 +1,16 @@
 #!/usr/bin/env python3
 """A replica that is moved has the same rows as the others, whatever happens during the move."""
 import contextlib
+import os
 import random
+import shutil
+import subprocess
 import threading
 
-from harness import Error, equal, long_test, main, poll, setup, test
+from harness import Error, equal, long_test, main, need_mounts, poll, setup, test
 import replicas
-from scenario import SECONDS, Session, at_event, local, make, release, stop_applier, stopped
+from scenario import (SECONDS, Session, at_event, local, make, rebuild_from_copy, release,
+                      stop_applier, stopped)
 
 GROUP = 2
 TABLES = ("accounts", "events", "odd")
@@ -61,7 +65,7 @@ def moving(c, leaving, target, events):
             stop_applier(c, target, "")
 
             def has_moved():
-                for event in events.split(","):
+                for event in filter(None, events.split(",")):
                     release(c, target, event)
                 return not session.busy() and target in replicas.holders(c, GROUP)
             poll("the move to end", has_moved, SECONDS)
@@ -247,6 +251,99 @@ def crash_keeps_the_loaded_tables(c):
         stopped(c, target, "move-loaded")
         equal(loading_table(c, target), "odd")
     check_replicas(c)
+
+
+def progress(c, node):
+    return local(c, node, "SELECT progress FROM nodedb.replicas WHERE group_id = $1"
+                 " AND node_id = nodedb.node_id($2)", GROUP, "node%d" % node) or ""
+
+
+@long_test
+def source_crashes_during_a_load(c):
+    leaving, staying, target = next_move(c)
+    with Writers(c, [target]), moving(c, leaving, target, "move-rows"):
+        run_until_loading(c, target, "move-rows", "odd")  # its second batch is yet to be sent
+        source = next(node for node in (leaving, staying)
+                      if "from node %s" % local(c, node, "SELECT nodedb.node_id('node%d')" % node)
+                      in progress(c, target))
+        crash(c, source)
+    check_replicas(c)
+    equal(c.value(target, "SELECT count(*) FROM odd"), "120")
+
+
+def create_database(c, node, name, template="template0"):
+    with c.connect(node) as session:
+        session.execute("SET nodedb.scope = server")
+        session.execute("CREATE DATABASE %s TEMPLATE %s" % (name, template))
+
+
+@long_test
+def databases_come_and_go_during_a_move(c):
+    leaving, staying, target = next_move(c)
+    for name in ("kept", "dropped"):
+        create_database(c, staying, name)
+        c.execute(staying, "SET nodedb.default_data_group = %d;"
+                  "CREATE TABLE items AS SELECT generate_series(1, 500) AS id" % GROUP,
+                  database=name)
+    with moving(c, leaving, target, "move-loaded"):
+        stopped(c, target, "move-loaded")
+        c.execute(target, "DELETE FROM items WHERE id > 400", database="kept")
+        create_database(c, target, "early", "kept")
+        c.execute(staying, "DROP DATABASE dropped")
+    create_database(c, leaving, "late", "kept")
+    check_replicas(c)
+    for name in ("kept", "early", "late"):
+        check_replicas(c, ["items"], name)
+        for node in c.data_nodes():
+            equal(c.value(node, "SELECT count(*) FROM items", database=name), "400")
+        c.execute(staying, "DROP DATABASE " + name)
+
+
+@contextlib.contextmanager
+def small_tablespace(c, node, table):
+    """Keep one node's files of the table on a disk of 8 MB, and yield its path."""
+    need_mounts()
+    disk = os.path.join(c.servers[node].dir, "small")
+    os.mkdir(disk)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8m,mode=700", "tmpfs", disk], check=True)
+    try:
+        shutil.chown(disk, "postgres")
+        c.execute(node, "CREATE TABLESPACE small LOCATION '%s'" % disk)
+        c.execute(node, "ALTER TABLE %s SET TABLESPACE small" % table)
+        yield disk
+        c.execute(node, "ALTER TABLE %s SET TABLESPACE pg_default" % table)
+        c.execute(node, "DROP TABLESPACE small")
+    finally:
+        subprocess.run(["umount", "--lazy", disk], check=True)
+
+
+@long_test
+def target_with_a_full_disk_frees_what_it_has_copied(c):
+    leaving, staying, target = next_move(c)
+    c.expect_log("No space left on device")
+    with small_tablespace(c, target, "odd") as disk:
+        with open(os.path.join(disk, "ballast"), "wb") as ballast:
+            os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(disk).free - (512 << 10))
+        with moving(c, leaving, target, ""):
+            poll("the error", lambda: "No space left" in progress(c, target), SECONDS)
+            poll("the rows to go", lambda: replicas.stored_bytes(c, target, "odd") == 0
+                 and shutil.disk_usage(disk).free > 256 << 10, SECONDS)
+            equal(c.value(target, "SELECT count(*) FROM odd"), "120")
+            os.unlink(ballast.name)
+            c.restart(target)  # instead of waiting a minute for the next attempt
+        check_replicas(c)
+
+
+@long_test
+def node_copies_during_a_move(c):
+    for rebuilds_target in (True, False):
+        leaving, staying, target = next_move(c)
+        with moving(c, leaving, target, "move-loaded"):
+            run_until_loading(c, target, "move-loaded", "odd")
+            c.execute(staying, "UPDATE accounts SET balance = balance + 1")
+            rebuild_from_copy(c, target if rebuilds_target else leaving)
+            c.execute(staying, "UPDATE accounts SET balance = balance + 1")
+        check_replicas(c)
 
 
 main()

@@ -134,6 +134,18 @@ static void leave_ready(GroupWork *work, const NodeGroupReplicas *replicas)
 	work->databases_done = 0;
 }
 
+/* The new files of an emptied table's indexes need space before the old files are deleted. */
+static void make_room_for_dropping(GroupWork *work)
+{
+	List *databases = databases_list();
+	ListCell *cell;
+
+	task.run = moves__shrink_tables;
+	foreach (cell, databases)
+		moves__run_task(lfirst_oid(cell), &task);
+	work->last_sqlerrcode = 0;
+}
+
 static void wait_for_open_tickets(void)
 {
 	uint64 end = pg_atomic_read_u64(&nodedb_shared->tickets_end);
@@ -179,6 +191,8 @@ static void run_step(GroupWork *work)
 		leave_ready(work, &replicas);
 	else if (phase == MOVE_READY)
 		work->has_marks = work->has_marks && !run_in_next_database(work, moves__unmark_tables);
+	else if (phase == MOVE_DROPPING && work->last_sqlerrcode == ERRCODE_DISK_FULL)
+		make_room_for_dropping(work);
 	else if (phase == MOVE_DROPPING)
 	{
 		if (run_in_next_database(work, moves__empty_next_table))

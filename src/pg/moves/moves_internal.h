@@ -51,6 +51,8 @@ extern bool moves__empty_table(const MoveTask *task, Oid relid);
 
 extern void moves__list_tables(MoveTask *task);
 extern void moves__empty_next_table(MoveTask *task);
+/* Free most of the space of rows that are being dropped. Unlike emptying, this needs no space. */
+extern void moves__shrink_tables(MoveTask *task);
 extern void moves__mark_tables(MoveTask *task);
 extern void moves__unmark_tables(MoveTask *task);
 

@@ -23,6 +23,7 @@
 #include "catalog/index.h"
 #include "catalog/indexing.h"
 #include "catalog/pg_seclabel.h"
+#include "catalog/storage.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/bufmgr.h"
@@ -308,4 +309,43 @@ void moves__empty_next_table(MoveTask *task)
 		if (moves__empty_table(task, lfirst_oid(cell)))
 			return;
 	moves__unmark_tables(task);
+}
+
+/*
+ * This cannot be rolled back, and leaves the indexes invalid. The table therefore keeps its first
+ * page, which makes moves__empty_table() replace all its files before they are used again.
+ */
+static void shrink_table(Relation rel)
+{
+	if (smgrnblocks(RelationGetSmgr(rel), MAIN_FORKNUM) > 1)
+		RelationTruncate(rel, 1);
+	if (has_pages(rel) && OidIsValid(rel->rd_rel->reltoastrelid))
+	{
+		Relation toast = table_open(rel->rd_rel->reltoastrelid, AccessExclusiveLock);
+
+		RelationTruncate(toast, 0);
+		table_close(toast, AccessExclusiveLock);
+	}
+}
+
+void moves__shrink_tables(MoveTask *task)
+{
+	List *relids = moves__group_tables(task->group);
+	ListCell *cell;
+
+	foreach (cell, relids)
+	{
+		Oid relid = lfirst_oid(cell);
+		Relation rel;
+
+		if (!ConditionalLockRelationOid(relid, AccessExclusiveLock))
+			continue;
+		rel = try_table_open(relid, NoLock);
+		if (rel != NULL && nodedb_is_distributed(rel) && placement_group(relid) == task->group)
+			shrink_table(rel);
+		if (rel != NULL)
+			table_close(rel, NoLock);
+		UnlockRelationOid(relid, AccessExclusiveLock);
+	}
+	task->done = true;
 }
