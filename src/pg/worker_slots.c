@@ -58,7 +58,8 @@ void worker_slots_reserve(void)
 		"Sets how many transactions of other nodes can use this node's rows at once.",
 		"With a replication factor, a transaction that needs rows of another node occupies one "
 		"background worker there until it ends. If none is free, it waits for "
-		"nodedb.commit_timeout and then fails. -1 means max_connections. nodedb adds this many "
+		"nodedb.commit_timeout and then fails. -1 means max_connections. With 0, other nodes use "
+		"other replicas, also as the source of a move. nodedb adds this many "
 		"slots to max_worker_processes, unless nodedb.reserved_workers is 0.",
 		&max_branches, -1, -1, 100000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 

@@ -21,6 +21,7 @@
 #include "node/messages.h"
 #include "util/monotonic.h"
 #include "worker.h"
+#include "worker_slots.h"
 
 #include "lib/ilist.h"
 #include "utils/hsearch.h"
@@ -282,10 +283,14 @@ static void lose_link_of_branch(void *link)
 	lose_link(link, LINK_LOST);
 }
 
-/* A drained node still serves, and so does one that lacks a majority in some group. */
+/*
+ * A drained node still serves, and so does one that lacks a majority in some group. After a refusal,
+ * the coordinator tries another replica.
+ */
 static bool can_serve(void)
 {
-	return pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
+	return worker_slots_branches_max() > 0 &&
+		   pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
 		   pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 &&
 		   pg_atomic_read_u32(&nodedb_health->removed) == 0;
 }
