@@ -150,7 +150,9 @@ def a_backup_that_lacks_a_group_cannot_be_adopted(c):
         with pq.Connection(server.dsn()) as session:
             error = fails("55000", session.execute, "SELECT nodedb.adopt_cluster()")
             equal("group 2" in str(error), True, str(error))
-            fails(("55000", "57P03"), session.execute, "SELECT count(*) FROM two")
+            error = fails("55000", session.execute, "SELECT count(*) FROM two")
+            equal("data group 2" in str(error), True, str(error))
+            equal("LACKS DATA GROUPS" in session.value("SELECT nodedb.status()"), True)
     finally:
         server.discard()
 
@@ -199,6 +201,7 @@ def a_lost_group_is_named_and_its_last_replica_is_kept(_):
     with Cluster(3, init_options="data_groups => 2, replication_factor => 1") as c:
         replicas.wait_settled(c)
         replicas.place(c, 2, [3])
+        refused(c, "55000", "rebuild()", "last replica of group 2", node=3)
         c.stop(3)
         poll("the report", lambda: "NO MAJORITY IN GROUP 2" in status(c, 1))
         poll("the metric", lambda: metric(c, 1, "nodedb_unavailable_groups") == 1)

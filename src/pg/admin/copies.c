@@ -3,6 +3,9 @@
  */
 #include "copy/copy.h"
 
+#include "placement.h"
+#include "replica_status.h"
+#include "replicas.h"
 #include "shmem.h"
 #include "witness.h"
 #include "admin/views.h"
@@ -58,6 +61,23 @@ static void require_majority_of_others(void)
 			 errhint("See nodedb.nodes. Start the nodes that are down, then try again.")));
 }
 
+/* The copy would replace the only rows of such a group, so the driver would never let it finish. */
+static void require_other_replicas(void)
+{
+	NdNodeId nodes[RAFT_MEMBERS_MAX];
+
+	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
+		if (replica_status_is_placed(group) && !replicas_group_is_remote(group) &&
+			replicas_ready_nodes(group, nodes) == 0)
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("cannot rebuild this node because it has the last replica of group %u",
+							group),
+					 errdetail("No other connected node has the group's rows."),
+					 errhint("Start the group's other nodes, raise the replication factor, or move "
+							 "the replica with nodedb.move_replica().")));
+}
+
 bool copy_is_wanted(void)
 {
 	return pg_atomic_read_u32(&copy_shared->wanted) != 0;
@@ -106,6 +126,7 @@ Datum nodedb_rebuild(PG_FUNCTION_ARGS)
 						errmsg("this server is not a node of a cluster")));
 	witness_refuse();
 	require_majority_of_others();
+	require_other_replicas();
 	copy_request(PG_GETARG_BOOL(0));
 	nodedb_wake(&nodedb_shared->raft_latch);
 	copy_await();

@@ -111,7 +111,7 @@ static char *progress_detail(const MoveSummary *progress)
 		return psprintf("The move of %s cannot proceed, because %s. Moves left: %u.",
 						progress->blocked, progress->obstacle, progress->count);
 	if (progress->current != NULL)
-		return psprintf("Copying %s. Moves left: %u.", progress->current, progress->count);
+		return psprintf("Moving %s. Moves left: %u.", progress->current, progress->count);
 	return psprintf("Moves left: %u.", progress->count);
 }
 

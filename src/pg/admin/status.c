@@ -201,6 +201,14 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 				  "standby, in recovery\n  for clients: Clients can read the data.\n  "
 				  "what to do: Nothing, if this is a standby. To create a new cluster with this "
 				  "data, end recovery and run SELECT nodedb.adopt_cluster().");
+	else if (restored && replica_status_missing_group() != 0)
+		appendStringInfo(
+			&out,
+			"not in a cluster, with the tables of a former node: a restored backup that LACKS "
+			"DATA GROUPS, such as group %u\n  for clients: Clients can read only the tables of "
+			"the groups that the node held.\n  what to do: To create a new cluster, restore the "
+			"backup of a node with nodedb.keep_all_data, or a dump.",
+			replica_status_missing_group());
 	else if (restored)
 		appendStringInfoString(
 			&out, "not in a cluster, with the tables of a former node: a restored backup\n  "

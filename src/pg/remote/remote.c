@@ -18,6 +18,7 @@
 #include "storage.h"
 #include "view.h"
 
+#include "membership.h"
 #include "replicas.h"
 #include "wait.h"
 
@@ -278,6 +279,11 @@ typedef struct PlaceSearch
 
 static void wait_for_replica(NdGroupId group, PlaceSearch *search)
 {
+	if (nodedb_shared->self == 0 && membership_is_restored())
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("this server does not have the rows of data group %u", group),
+						errdetail("It is a backup or a standby of a node that lacked the group."),
+						errhint("Use a backup or a standby of a node with nodedb.keep_all_data.")));
 	if (search->deadline == 0)
 		search->deadline =
 			TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
@@ -286,9 +292,10 @@ static void wait_for_replica(NdGroupId group, PlaceSearch *search)
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 				 errmsg("could not reach a replica of data group %u within %d ms", group,
 						nodedb_commit_timeout),
-				 errdetail("This node does not store the group's rows, and no connected node has a "
-						   "ready replica."),
-				 errhint("See nodedb.replicas and nodedb.nodes.")));
+				 errdetail("This node does not store the group's rows, and no connected node can "
+						   "serve them."),
+				 errhint("See nodedb.replicas and nodedb.health. A node serves no rows while it is "
+						 "starting, or if its nodedb.max_branches is 0.")));
 	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, PLACE_RETRY_MS,
 					 PG_WAIT_EXTENSION);
 	ResetLatch(MyLatch);
