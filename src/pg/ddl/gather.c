@@ -5,7 +5,7 @@
  * and a move to other data groups. The origin copies the remote rows into the table's own file,
  * runs the command as on a node that has every group, and ships the result (rewrite.c). The table
  * stays *gathered* for the rest of the transaction, so no branch ever needs the shipped rows. A new
- * table is gathered from the start.
+ * table is gathered from the start, and so is a sharded table that becomes a plain one again.
  *
  * Invariants:
  * 1. A gathered table is new or locked exclusively on all nodes, so its file stays complete.

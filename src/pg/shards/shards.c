@@ -578,6 +578,7 @@ undistribute(Oid relid, Rows rows)
 		drop(shards[i]);
 	}
 	ddl_shards_to_plain(relid, heap);
+	gather_keep(relid);			/* it returns to its former group, which may be remote */
 	drop(heap);
 	if (rows == ROWS_PREPARED)
 		ddl_shards_take(relid, &relid, 1);
