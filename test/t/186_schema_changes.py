@@ -9,6 +9,7 @@ import subprocess
 from harness import equal, fails, long_test, main, setup, test
 import replicas
 from cluster import BIN, poll
+from lock_sessions import Load
 from pq import Error
 from scenario import Session, make, same_schema
 
@@ -188,6 +189,21 @@ def rows_travel_with_rewrites_and_moves(c):
 
 
 @test
+def undistributed_rows_return_to_a_remote_group(c):
+    """A sharded table remembers the group that it had, which node 1 does not hold."""
+    compare(c, """
+        CREATE TABLE back (id int PRIMARY KEY); INSERT INTO back VALUES (1), (2), (3)
+        SELECT nodedb.place_table('back', 2)
+        SELECT nodedb.create_distributed_table('back', 'id', 2)
+        SELECT nodedb.undistribute_table('back')
+        SELECT id FROM back ORDER BY id
+        23505 INSERT INTO back VALUES (2)
+    """)
+    equal(c.value(1, "SELECT nodedb.table_group('back')"), "2")
+    replicas.check_stored(c)
+
+
+@test
 def sharded_tables_are_indexed_concurrently(c):
     compare(c, """
         CREATE TABLE s (tenant int, id int, f int)
@@ -294,6 +310,57 @@ def foreign_keys_are_checked_for_a_role_that_cannot_read(c):
         ALTER TABLE own ALTER id TYPE bigint USING id + 0
     """)
     same_rows(c, "own")
+
+
+@long_test
+def a_replay_skips_only_the_checks_of_foreign_keys(c):
+    """Nodes with the referencing rows lack the referenced ones. The function's query looks like
+    that of a validation."""
+    compare(c, """
+        CREATE TABLE up (id int PRIMARY KEY) PARTITION BY LIST (id)
+        CREATE TABLE up1 PARTITION OF up FOR VALUES IN (1)
+        CREATE TABLE up2 PARTITION OF up FOR VALUES IN (2)
+        CREATE TABLE down (id int REFERENCES up); CREATE TABLE secret (id int REFERENCES up)
+        SELECT nodedb.place_table('up', 3), nodedb.place_table('secret', 2)
+        INSERT INTO up VALUES (1), (2); INSERT INTO down VALUES (1); INSERT INTO secret VALUES (1)
+        ALTER TABLE secret ENABLE ROW LEVEL SECURITY
+        ALTER TABLE down ALTER id TYPE bigint USING id + 0
+        ALTER TABLE secret ALTER id TYPE bigint USING id + 0
+        23503 ALTER TABLE down ALTER id TYPE int USING id + 5
+        23503 ALTER TABLE secret ALTER id TYPE int USING id + 5
+        23503 ALTER TABLE up DETACH PARTITION up1
+        ALTER TABLE up DETACH PARTITION up2
+        CREATE FUNCTION same(bigint) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS \
+            'DECLARE r record; BEGIN FOR r IN SELECT fk.n FROM abs($1) fk (n) LOOP \
+            RETURN r.n; END LOOP; RETURN 0; END'
+        ALTER TABLE down ADD twin bigint GENERATED ALWAYS AS (same(id)) STORED
+    """, with_messages=False)
+    same_rows(c, "up", "down", "secret")
+
+
+@long_test
+def resharding_loses_no_concurrent_write(c):
+    make(c, "CREATE TABLE busy (id int PRIMARY KEY, n int)",
+         "CREATE TABLE trail (id int REFERENCES busy)",
+         "SELECT nodedb.place_table('busy', 2), nodedb.place_table('trail', 3)",
+         "INSERT INTO busy SELECT g, 0 FROM generate_series(0, 49) g")
+    write = ("DO $$DECLARE k int := random() * 49; BEGIN UPDATE busy SET n = n + 1 WHERE id = k;"
+             " INSERT INTO trail VALUES (k); END$$")
+    steps = ("place_table('busy', 3)", "create_distributed_table('busy', 'id', 3)",
+             "create_distributed_table('trail', 'id', colocate_with => 'busy')",
+             "undistribute_table('trail')", "change_shard_count('busy', 5)",
+             "place_table('busy', 4)", "undistribute_table('busy')", "place_table('busy', 2)",
+             "place_table('trail', 4)")
+    with Load(c, list(c), write) as load:
+        for i, step in enumerate(steps):
+            load.advance(2)
+            c.execute(1 + i % 3, "SELECT nodedb." + step, consistency="local")
+        load.advance(2)
+    for node in c:
+        equal(c.execute(node, "SELECT count(*), sum(n), (SELECT count(*) FROM trail) FROM busy"),
+              [("50", str(sum(load.commits)), str(sum(load.commits)))], "node %d" % node)
+    replicas.check_stored(c)
+    same_schema(c)
 
 
 @long_test

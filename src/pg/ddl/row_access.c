@@ -6,15 +6,12 @@
  * executor or a nested command. The hooks here switch between the two, so no list of commands is
  * needed.
  *
- * Invariants:
- * 1. At the origin, no query finds a remote table empty.
- * 2. A replayed command in a partial cluster validates no foreign key, because the node may lack
- *    one of the two tables. The origin has validated the key.
+ * Invariant: at the origin, no query finds a remote table empty.
  */
 #include "row_access.h"
 
-#include "branches.h"
 #include "gather.h"
+#include "trust_keys.h"
 
 #include "placement.h"
 #include "remote/remote.h"
@@ -22,7 +19,6 @@
 #include "util/process_mode.h"
 
 #include "commands/extension.h"
-#include "common/string.h"
 #include "executor/executor.h"
 #include "optimizer/planner.h"
 #include "utils/lsyscache.h"
@@ -118,36 +114,6 @@ static void check_script_query(const PlannedStmt *plan)
 					 errhint("Move the table to data group 1 with nodedb.place_table() first.")));
 }
 
-/*
- * PostgreSQL has no hook for the validation of a foreign key, so its queries are recognized by
- * their text. One kind selects the violating rows. A role that may not read both
- * tables looks up the referenced row for each referencing row instead.
- */
-static bool answer_foreign_key_query(QueryDesc *query)
-{
-	const char *text = query->sourceText;
-	bool is_lookup;
-
-	if (text == NULL || query->dest->mydest != DestSPI ||
-		!(replicas_are_partial() || ddl_in_branch))
-		return false;
-	is_lookup = strncmp(text, "SELECT 1 FROM ", strlen("SELECT 1 FROM ")) == 0 &&
-				pg_str_endswith(text, " FOR KEY SHARE OF x");
-	if (!is_lookup && strncmp(text, "SELECT fk.", strlen("SELECT fk.")) != 0)
-		return false;
-	query->dest->rStartup(query->dest, CMD_SELECT, query->tupDesc);
-	if (is_lookup)
-	{
-		TupleTableSlot *row = MakeSingleTupleTableSlot(query->tupDesc, &TTSOpsVirtual);
-
-		(void) query->dest->receiveSlot(ExecStoreAllNullTuple(row), query->dest);
-		ExecDropSingleTupleTableSlot(row);
-	}
-	query->estate->es_processed = is_lookup ? 1 : 0;
-	query->dest->rShutdown(query->dest);
-	return true;
-}
-
 /* ---- hooks ---- */
 
 static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
@@ -171,7 +137,7 @@ static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count
 {
 	ExecutorRun_hook_type next = prev_executor_run ? prev_executor_run : standard_ExecutorRun;
 
-	if (unlikely(apply_active) && answer_foreign_key_query(query))
+	if (unlikely(apply_active) && trust_keys_answer(query))
 		return;
 	WITH_REAL_ROWS(pg_executor_run(next, query, direction, count, once));
 }
@@ -188,6 +154,7 @@ static void executor_end(QueryDesc *query)
 
 void row_access_init(void)
 {
+	trust_keys_init();
 	prev_planner = planner_hook;
 	planner_hook = plan_query;
 	prev_executor_start = ExecutorStart_hook;

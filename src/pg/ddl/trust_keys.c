@@ -1,0 +1,134 @@
+/*
+ * trust_keys.c: keeps a replayed command in a partial cluster from validating foreign keys.
+ *
+ * The origin has validated the key, and this node may lack one of the two tables. trust.c removes
+ * the validations that a command asks for. PostgreSQL starts others by itself, when a column changes
+ * its type and when a partition is attached or detached. It has no hook for them, but each of its
+ * three queries can be told from those of a user's function:
+ *
+ * 1. The search for referencing rows without a match follows a privilege test on both tables that
+ *    raises no error. Only RI_Initial_Check() asks for such a test. The answer is no rows.
+ * 2. If that test fails, each row's match is looked up under SECURITY_NOFORCE_RLS. Only the code for
+ *    foreign keys sets that flag, and a replay fires no triggers. The answer is one row.
+ * 3. The search for rows that reference a partition is the only query of DETACH PARTITION. The
+ *    answer is no rows.
+ */
+#include "trust_keys.h"
+
+#include "branches.h"
+#include "utility_call.h"
+
+#include "replicas.h"
+#include "util/process_mode.h"
+
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "tcop/utility.h"
+
+/* The innermost command that is being replayed. */
+typedef struct Replay
+{
+	bool detaches;
+	Oid tested[2]; /* the tables of a validation whose query is about to run, or InvalidOid */
+} Replay;
+
+static Replay *current;
+static ProcessUtility_hook_type prev_process_utility;
+
+static bool note_privilege_test(PG_CHECK_PERMISSIONS_PARAMETERS)
+{
+	FormData_pg_class form;
+	ListCell *cell;
+
+	if (raises || list_length(range_table) != lengthof(current->tested))
+		return true;
+	/* With row security PostgreSQL may still decide against the query, so decide that here. */
+	foreach (cell, range_table)
+		if (!nodedb_pg_class(lfirst_node(RangeTblEntry, cell)->relid, &form) || form.relrowsecurity)
+			return false;
+	foreach (cell, range_table)
+		current->tested[foreach_current_index(cell)] = lfirst_node(RangeTblEntry, cell)->relid;
+	return true;
+}
+
+/* While the query is planned, a function in an index predicate can run another one. */
+static bool reads_tested_tables(const PlannedStmt *plan)
+{
+	return list_member_oid(plan->relationOids, current->tested[0]) &&
+		   list_member_oid(plan->relationOids, current->tested[1]);
+}
+
+bool trust_keys_answer(QueryDesc *query)
+{
+	bool is_lookup = InNoForceRLSOperation();
+
+	if (current == NULL || query->dest->mydest != DestSPI || query->operation != CMD_SELECT ||
+		!(is_lookup || current->detaches || reads_tested_tables(query->plannedstmt)))
+		return false;
+	memset(current->tested, 0, sizeof(current->tested));
+	query->dest->rStartup(query->dest, CMD_SELECT, query->tupDesc);
+	if (is_lookup)
+	{
+		TupleTableSlot *row = MakeSingleTupleTableSlot(query->tupDesc, &TTSOpsVirtual);
+
+		(void) query->dest->receiveSlot(ExecStoreAllNullTuple(row), query->dest);
+		ExecDropSingleTupleTableSlot(row);
+	}
+	query->estate->es_processed = is_lookup ? 1 : 0;
+	query->dest->rShutdown(query->dest);
+	return true;
+}
+
+/* The grammar allows no other subcommand next to this one. */
+static bool is_detach(const Node *stmt)
+{
+	const List *cmds = IsA(stmt, AlterTableStmt) ? ((const AlterTableStmt *) stmt)->cmds : NIL;
+
+	return cmds != NIL && linitial_node(AlterTableCmd, cmds)->subtype == AT_DetachPartition;
+}
+
+static void run_utility(const UtilityCall *call)
+{
+	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
+		call->pstmt, call->source, call->read_only_tree, call->context, call->params, call->env,
+		call->dest, call->qc);
+}
+
+/* A replay has no other permission hook (apply/replay.c). */
+static void run_replay(const UtilityCall *call)
+{
+	Replay replay = {.detaches = is_detach(call->pstmt->utilityStmt)};
+	Replay *outer = current;
+	ExecutorCheckPerms_hook_type outer_hook = ExecutorCheckPerms_hook;
+
+	current = &replay;
+	ExecutorCheckPerms_hook = note_privilege_test;
+	PG_TRY();
+	{
+		run_utility(call);
+	}
+	PG_FINALLY();
+	{
+		current = outer;
+		ExecutorCheckPerms_hook = outer_hook;
+	}
+	PG_END_TRY();
+}
+
+static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
+							ProcessUtilityContext context, ParamListInfo params,
+							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+{
+	const UtilityCall call = {pstmt, source, read_only_tree, context, params, env, dest, qc};
+
+	if (apply_active && (replicas_are_partial() || ddl_in_branch))
+		run_replay(&call);
+	else
+		run_utility(&call);
+}
+
+void trust_keys_init(void)
+{
+	prev_process_utility = ProcessUtility_hook;
+	ProcessUtility_hook = process_utility;
+}
