@@ -3,56 +3,15 @@
  *
  * A round has two steps, which confirm the data groups and then the sequencer in the same way. Every
  * node applies the sequencer's log, so the asker reads the decisions from its own copy once that has
- * reached the confirmed index. A set of nodes is a mask of positions in the snapshot's `holders`.
+ * reached the confirmed index. snapshots_round.c decides when a group is confirmed.
  */
-#include "snapshots_internal.h"
+#include "snapshots_round.h"
 
 #include <string.h>
 
 #include "replicas.h"
 
 #define REPEAT_TICKS 2
-#define SEQUENCER 0 /* its place in Round.tallies, where group 0 would be */
-
-typedef struct Voters
-{
-	uint64_t nodes;
-	uint32_t count; /* including those that the asker does not know */
-} Voters;
-
-/* The answers about one group. */
-typedef struct Tally
-{
-	uint64_t commit; /* the highest of all answers, like the next two */
-	uint64_t decision;
-	uint64_t term;
-	uint64_t in_term; /* the nodes that named this term */
-	uint64_t leader;  /* the node that leads in this term; 0: it has not answered */
-	uint64_t bound;	  /* from the leader's first answer */
-	Voters incoming;
-	Voters outgoing;
-	bool confirmed;
-} Tally;
-
-struct Round
-{
-	SnapshotGroups groups;
-	uint64_t flags; /* ASK_SEQUENCER in the second step */
-	uint64_t deadline_tick;
-	uint64_t repeat_tick;
-	uint64_t asked; /* in this step, like the next */
-	uint64_t answered;
-	Tally tallies[ENTRY_GROUPS_MAX + 1];
-	NodeSnapshot snapshot;
-};
-
-static uint64_t node_bit(const Round *round, uint64_t node)
-{
-	for (uint32_t i = 0; i < round->snapshot.n_holders; i++)
-		if (round->snapshot.holders[i].node == node)
-			return UINT64_C(1) << i;
-	return 0;
-}
 
 /* The places of nodes that have left the cluster are reused. */
 static AskedPeer *find_peer(NodeSnapshots *s, NdNodeId node)
@@ -72,75 +31,6 @@ static AskedPeer *find_peer(NodeSnapshots *s, NdNodeId node)
 
 /* ---- answers ---- */
 
-static bool is_majority(const Voters *voters, uint64_t nodes)
-{
-	return 2 * (uint32_t) __builtin_popcountll(voters->nodes & nodes) > voters->count;
-}
-
-static bool has_quorum(const NodeSnapshots *s, const Tally *t)
-{
-	if (t->leader == 0 || s->host.bug == SNAPSHOT_BUG_NO_QUORUM)
-		return t->leader != 0;
-	return is_majority(&t->incoming, t->in_term) &&
-		   (t->outgoing.count == 0 || is_majority(&t->outgoing, t->in_term));
-}
-
-static void read_leadership(const Round *round, NdReader *r, Tally *t)
-{
-	t->bound = nd_read_varint(r);
-	for (uint64_t left = nd_read_varint(r); left > 0 && !r->failed; left--)
-	{
-		uint64_t node = node_bit(round, nd_read_varint(r));
-		uint64_t flags = nd_read_varint(r);
-
-		if (flags & MEMBER_VOTES)
-			t->incoming = (Voters){t->incoming.nodes | node, t->incoming.count + 1};
-		if (flags & MEMBER_VOTED)
-			t->outgoing = (Voters){t->outgoing.nodes | node, t->outgoing.count + 1};
-	}
-}
-
-static void count_group(NodeSnapshots *s, Round *round, uint64_t from, bool holds, NdReader *r)
-{
-	uint64_t group = nd_read_varint(r);
-	uint64_t flags = nd_read_varint(r);
-	uint64_t term = nd_read_varint(r);
-	uint64_t commit = nd_read_varint(r);
-	uint64_t decision = nd_read_varint(r);
-	Tally leadership = {0};
-	Tally *t;
-
-	if (flags & GROUP_LEADS)
-		read_leadership(round, r, &leadership);
-	if (r->failed)
-		return;
-	if (round->flags & ASK_SEQUENCER ? group != ND_GROUP_SEQUENCER
-									 : group == 0 || group > round->snapshot.n_groups)
-		return;
-	t = &round->tallies[group == ND_GROUP_SEQUENCER ? SEQUENCER : group];
-	if (holds && (flags & GROUP_READY) && group != ND_GROUP_SEQUENCER)
-		round->snapshot.cuts[group].holders |= from;
-	if ((flags & GROUP_LEADS) || s->host.bug != SNAPSHOT_BUG_LEADERS_ONLY)
-	{
-		t->commit = commit > t->commit ? commit : t->commit;
-		t->decision = decision > t->decision ? decision : t->decision;
-	}
-	if (t->confirmed)
-		return;
-	if (term > t->term)
-		*t = (Tally){.commit = t->commit, .decision = t->decision, .term = term};
-	if (term == t->term)
-		t->in_term |= from;
-	if (term == t->term && (flags & GROUP_LEADS) && t->leader == 0)
-	{
-		t->leader = from;
-		t->bound = s->host.bug == SNAPSHOT_BUG_IGNORES_OFFERS ? 0 : leadership.bound;
-		t->incoming = leadership.incoming;
-		t->outgoing = leadership.outgoing;
-	}
-	t->confirmed = has_quorum(s, t) && t->commit >= t->bound;
-}
-
 static Round *find_round(const NodeSnapshots *s, uint64_t number)
 {
 	for (uint32_t i = 0; i < s->n_rounds; i++)
@@ -155,7 +45,7 @@ static void take_answer(NodeSnapshots *s, NdNodeId node, NdReader *r)
 	Round *round = find_round(s, nd_read_varint(r));
 	uint64_t flags = nd_read_varint(r);
 	SnapshotHolder holder = {.node = node};
-	uint64_t from = round != NULL ? node_bit(round, node) : 0;
+	uint64_t from = round != NULL ? round__node_bit(round, node) : 0;
 
 	holder.incarnation = (uint32_t) nd_read_varint(r);
 	holder.hold = nd_read_varint(r);
@@ -173,7 +63,7 @@ static void take_answer(NodeSnapshots *s, NdNodeId node, NdReader *r)
 			round->snapshot.cuts[group].holders &= ~from;
 	}
 	while (nd_reader_left(r) > 0 && !r->failed)
-		count_group(s, round, from, holder.hold != 0, r);
+		round__count_group(s, round, from, holder.hold != 0, r);
 }
 
 /* ---- messages ---- */
@@ -277,18 +167,18 @@ static uint64_t nodes_of_group(const Node *n, const Round *round, NdGroupId grou
 {
 	const NodeGroup *g = node__group(n, group);
 	const RaftConfiguration *c = g != NULL ? raft_configuration(g->raft) : NULL;
-	uint64_t nodes = node_bit(round, n->config.self);
+	uint64_t nodes = round__node_bit(round, n->config.self);
 	NodeGroupReplicas replicas;
 
 	for (uint32_t i = 0; c != NULL && i < c->n; i++)
 		if (c->members[i].role == RAFT_VOTER || c->members[i].in_old)
-			nodes |= node_bit(round, c->members[i].node);
+			nodes |= round__node_bit(round, c->members[i].node);
 	if (group == 1 || group == ND_GROUP_SEQUENCER)
 		return nodes;
 	node_group_replicas(n, group, &replicas);
 	for (uint32_t i = 0; i < replicas.count; i++)
-		nodes |= node_bit(round, replicas.replicas[i].node);
-	return nodes | node_bit(round, replicas.leader);
+		nodes |= round__node_bit(round, replicas.replicas[i].node);
+	return nodes | round__node_bit(round, replicas.leader);
 }
 
 static void begin_step(NodeSnapshots *s, Round *round, uint64_t flags, uint32_t limit_ticks)
@@ -317,7 +207,7 @@ static void repeat_questions(NodeSnapshots *s, Round *round)
 
 		if (!is_in_step(round, place) || t->confirmed)
 			continue;
-		if (has_quorum(s, t))
+		if (round__has_quorum(s, t))
 			leaders |= t->leader; /* it is about to commit what it has offered */
 		else
 			lacks_quorum = true;
@@ -362,7 +252,7 @@ static bool groups_are_settled(NodeSnapshots *s, Round *round)
 		if (!is_in_step(round, group))
 			continue;
 		s->failing[group] = !t->confirmed && (s->failing[group] || late);
-		waits |= !t->confirmed && (!s->failing[group] || has_quorum(s, t));
+		waits |= !t->confirmed && (!s->failing[group] || round__has_quorum(s, t));
 	}
 	return late || !waits;
 }

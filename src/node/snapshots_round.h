@@ -1,0 +1,52 @@
+/*
+ * snapshots_round.h: the state of one attempt to take a cluster snapshot, for the asker's two files.
+ *
+ * A set of nodes is a mask of positions in the snapshot's `holders`.
+ */
+#ifndef ND_NODE_SNAPSHOTS_ROUND_H
+#define ND_NODE_SNAPSHOTS_ROUND_H
+
+#include "snapshots_internal.h"
+
+#define SEQUENCER 0 /* its place in Round.tallies, where group 0 would be */
+
+typedef struct Voters
+{
+	uint64_t nodes;
+	uint32_t count; /* including those that the asker does not know */
+} Voters;
+
+/* The answers about one group. */
+typedef struct Tally
+{
+	uint64_t commit; /* the highest of all answers, like the next two */
+	uint64_t decision;
+	uint64_t term;
+	uint64_t in_term; /* the nodes that named this term */
+	uint64_t leader;  /* the node that leads in this term; 0: it has not answered */
+	uint64_t bound;	  /* from the leader's first answer */
+	Voters incoming;
+	Voters outgoing;
+	bool confirmed;
+} Tally;
+
+struct Round
+{
+	SnapshotGroups groups;
+	uint64_t flags; /* ASK_SEQUENCER in the second step */
+	uint64_t deadline_tick;
+	uint64_t repeat_tick;
+	uint64_t asked; /* in this step, like the next */
+	uint64_t answered;
+	Tally tallies[ENTRY_GROUPS_MAX + 1];
+	NodeSnapshot snapshot;
+};
+
+/* The set of just this node, which is empty if the round does not know the node. */
+uint64_t round__node_bit(const Round *round, uint64_t node);
+/* Whether the leader and a quorum of its configuration have named one term. */
+bool round__has_quorum(const NodeSnapshots *s, const Tally *t);
+/* Read one group from the answer of the node in the set `from`, and add it to the group's tally. */
+void round__count_group(NodeSnapshots *s, Round *round, uint64_t from, bool holds, NdReader *r);
+
+#endif
