@@ -102,6 +102,7 @@
 #include "replicas.h"
 #include "shared/cluster_snapshot_internal.h"
 #include "routes.h"
+#include "session/local_writers.h"
 #include "snapshot_history.h"
 #include "request_buffer.h"
 #include "turnstile.h"
@@ -125,6 +126,7 @@ static const ShmemModule modules[] = {
 	{replicas_shmem_size, replicas_shmem_init},
 	{cluster_snapshot_shmem_size, cluster_snapshot_shmem_init},
 	{snapshot_history_shmem_size, snapshot_history_shmem_init},
+	{local_writers_shmem_size, local_writers_shmem_init},
 	{routes_shmem_size, routes_shmem_init},
 	{link_shmem_size, link_shmem_init, link_rings_size},
 	{move_shmem_size, move_shmem_init},
@@ -170,6 +172,7 @@ install_inner_hooks(void)
 	rights_check_init();
 	walsender_init();
 	remote_init();
+	local_writers_init();
 	session_init();
 	start_init();
 	throttle_init();

@@ -20,6 +20,7 @@
 #include "locks/on_conflict.h"
 #include "locks/rows.h"
 #include "sequence/sequence.h"
+#include "session/local_writers.h"
 #include "session/read.h"
 #include "session/session.h"
 #include "shared/node_properties.h"
@@ -175,6 +176,10 @@ void held_rows_end_schema_change(bool at_origin)
 HeapTuple remote_row_version(Relation rel, ItemPointer tid)
 {
 	elog(ERROR, "unexpected request for a remote row");
+}
+
+void local_writers_note_change(void)
+{
 }
 
 void cluster_snapshot_wait_for_older(void)

@@ -8,6 +8,8 @@ import sys
 from harness import equal, fails, long_test, main, setup, test
 import replicas
 from cluster import poll
+from lock_sessions import Load
+from scenario import Session, make, release, stopped
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../history"))
 import transfers  # noqa: E402
@@ -77,6 +79,105 @@ def transfers_are_never_torn_or_stale(c):
     equal(workload.check()[:10], [])
 
 
+@test
+def a_node_local_row_has_one_version(c):
+    """A transaction that the snapshot hides updates the row, and a node-local one follows it."""
+    make(c, "CREATE TABLE everywhere (n int)", "CREATE TABLE mine (n int) USING heap",
+         "INSERT INTO mine VALUES (0)")
+    with Session(c, 1, "SET nodedb.stop_at = 'snapshot-taken'") as reader:
+        reader.start("SELECT mine.n, (SELECT count(*) FROM everywhere) FROM mine, counter")
+        stopped(c, 1, "snapshot-taken", reader.pid)
+        c.execute(1, "UPDATE mine SET n = 1; INSERT INTO everywhere VALUES (1)")
+        c.execute(1, "DO $$BEGIN UPDATE mine SET n = 2; EXCEPTION WHEN OTHERS THEN RAISE; END$$")
+        release(c, 1, "snapshot-taken")
+        equal((reader.end(), reader.rows), ("ok", [("0", "0")]))
+
+
+def make_family(c):
+    make(c, "DROP TABLE IF EXISTS child, parent; CREATE TABLE parent (id int PRIMARY KEY);"
+         "CREATE TABLE child (id int CONSTRAINT key REFERENCES parent);"
+         "SELECT nodedb.place_table('parent', 2), nodedb.place_table('child', 3)")
+
+
+@test
+def a_parent_is_deleted_after_its_children_in_their_log(c):
+    """Otherwise a snapshot could contain the parent's deletion without the child's."""
+    make_family(c)
+    c.execute(1, "INSERT INTO parent VALUES (1)")
+    before = c.wait_caught_up()[3]
+    c.execute(1, "DELETE FROM parent")
+    equal(c.wait_caught_up()[3] > before, True, "the deletion has a part in group 3")
+
+
+@long_test
+def a_foreign_key_is_validated_concurrently_with_writes(c):
+    make_family(c)
+    life = """DO $$DECLARE k int := pg_backend_pid(); BEGIN
+        INSERT INTO parent VALUES (k); COMMIT; INSERT INTO child VALUES (k); COMMIT;
+        DELETE FROM child WHERE id = k; COMMIT; DELETE FROM parent WHERE id = k; END$$"""
+    add = "ALTER TABLE child ADD CONSTRAINT %s FOREIGN KEY (id) REFERENCES parent"
+    validate = "ALTER TABLE child VALIDATE CONSTRAINT %s"
+    with Load(c, (2, 3), life) as load:
+        for node in c:
+            with c.connect(node, consistency="local") as session:
+                for command in (add % "a%d", add % "b%d" + " NOT VALID", validate % "b%d"):
+                    session.execute(command % node)
+                    load.advance(1)
+    for node in c:
+        make_family(c)
+        with c.connect(node, consistency="local") as session:
+            session.execute("ALTER TABLE child DROP CONSTRAINT key")
+            c.execute(3, "INSERT INTO child VALUES (0)")
+            fails("23503", session.execute, add % "key")
+            session.execute(add % "key" + " NOT VALID")
+            fails("23503", session.execute, validate % "key")
+            c.execute(3, "DELETE FROM child")
+            session.execute(validate % "key")
+
+
+def import_snapshot(c, name):
+    session = c.connect(1)
+    session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '%s'" % name)
+    return session
+
+
+@long_test
+def a_dump_worker_can_start_late(c):
+    """With --snapshot, pg_dump locks the tables in a transaction that has imported it."""
+    before = c.value(2, "SELECT n FROM counter")
+    with begin_snapshot(c) as leader, begin_snapshot(c) as exporter:
+        names = [session.value("SELECT pg_export_snapshot()") for session in (leader, exporter)]
+        with import_snapshot(c, names[1]) as importing_leader:
+            for session in (leader, importing_leader):
+                session.execute("LOCK counter IN ACCESS SHARE MODE")
+            names.append(leader.value("SELECT pg_export_snapshot()"))
+            commit_updates(c, HISTORY + 100)
+            c.execute(2, "VACUUM counter")
+            for name in names:
+                with import_snapshot(c, name) as worker:
+                    worker.execute("LOCK counter IN ACCESS SHARE MODE NOWAIT")
+                    equal(worker.execute("SELECT n FROM counter"), [(before,)])
+        with import_snapshot(c, names[0]) as worker, import_snapshot(c, names[0]) as too_late:
+            equal(worker.execute("SELECT n FROM counter"), [(before,)])
+            leader.execute("COMMIT")
+            c.execute(2, "VACUUM counter")
+            equal(worker.execute("SELECT n FROM counter"), [(before,)])
+            fails("72000", too_late.execute, "SELECT n FROM counter")
+
+
+@long_test
+def an_importer_needs_only_the_groups_that_it_reads(c):
+    with begin_snapshot(c) as exporter:
+        name = exporter.value("SELECT pg_export_snapshot()")
+        c.stop(3)
+        try:
+            with import_snapshot(c, name) as session:
+                equal(session.value("SELECT count(*) FROM account_2"), "8")
+        finally:
+            c.start(3)
+            c.wait_ready()
+
+
 @long_test
 def only_a_first_read_can_be_too_late(c):
     before = c.value(2, "SELECT n FROM counter")
@@ -114,8 +215,12 @@ def a_silent_node_fails_only_the_readers_of_its_group(c):
         with begin_snapshot(c) as session:
             equal(session.value("SELECT count(*) FROM account_2"), "8")
             fails("57P03", session.execute, "SELECT count(*) FROM account_3")
+        late = begin_snapshot(c)
     finally:
         c.resume(3)
+    c.wait_ready()
+    with late:
+        fails("40001", late.execute, "SELECT count(*) FROM account_3")
 
 
 main()

@@ -4,8 +4,12 @@
  * A snapshot is dropped at the first request that no longer lists its view. The tuple IDs that were
  * read under it stay valid, because serve.c holds back VACUUM for the whole transaction.
  *
- * Invariant: a snapshot shows only groups that were ready here before it was taken, and have stayed
- * so.
+ * A branch can lend a materialized cluster snapshot to another one, whose coordinator has imported
+ * it (session/read_export.c). The loan is valid until the lender's transaction ends.
+ *
+ * Invariants:
+ * 1. A snapshot shows only groups that were ready here before it was taken, and have stayed so.
+ * 2. A borrowed snapshot's xmin is installed while the lender's still protects it.
  */
 #include "branch/view.h"
 
@@ -15,7 +19,10 @@
 #include "session/read_view.h"
 #include "shmem.h"
 
+#include "access/xact.h"
 #include "libpq/pqformat.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
@@ -27,7 +34,17 @@ typedef struct KeptSnapshot
 	Bitmapset *groups;
 	Snapshot snapshot;
 	ClusterSnapshot *cluster; /* or NULL */
+	bool is_borrowed;
 } KeptSnapshot;
+
+/* The start of a loan, before the groups and the snapshot. Only the node that made it reads it. */
+typedef struct LoanHeader
+{
+	NdNodeId node;
+	uint32 incarnation;
+	uint64 change_count;
+	VirtualTransactionId lender;
+} LoanHeader;
 
 /* In TopTransactionContext. The snapshots are registered with TopTransactionResourceOwner. */
 static List *kept_snapshots;
@@ -115,17 +132,70 @@ static KeptSnapshot *take_snapshot(StringInfo request, KeptSnapshot *made, int t
 	return add_kept(made);
 }
 
+static void lend_snapshot(const KeptSnapshot *kept, StringInfo reply)
+{
+	LoanHeader header = {.node = nodedb_shared->self,
+						 .incarnation = nodedb_shared->incarnation,
+						 .change_count = kept->change_count};
+	TransactionId own = GetTopTransactionIdIfAny();
+	int len = (int) EstimateSnapshotSpace(kept->snapshot);
+
+	/* A snapshot does not list its own transaction, which a borrower would then take for aborted. */
+	if (TransactionIdIsValid(own) && TransactionIdPrecedes(own, kept->snapshot->xmax))
+		return;
+	GET_VXID_FROM_PGPROC(header.lender, *MyProc);
+	pq_sendbytes(reply, (const char *) &header, sizeof(header));
+	remote_view_send_groups(reply, kept->groups);
+	enlargeStringInfo(reply, len);
+	SerializeSnapshot(kept->snapshot, reply->data + reply->len);
+	reply->len += len;
+}
+
+static bool borrow_snapshot(StringInfo loan, const Bitmapset *groups, KeptSnapshot *made)
+{
+	LoanHeader header;
+	Snapshot snapshot;
+
+	pq_copymsgbytes(loan, (char *) &header, sizeof(header));
+	/* A request can be repeated at another node. */
+	if (header.node != nodedb_shared->self || header.incarnation != nodedb_shared->incarnation)
+		return false;
+	made->groups = remote_view_receive_groups(loan);
+	if (!bms_is_subset(groups, made->groups))
+		return false;
+	snapshot = RestoreSnapshot(loan->data + loan->cursor);
+	if (TransactionIdPrecedes(snapshot->xmin, MyProc->xmin) &&
+		!ProcArrayInstallImportedXmin(snapshot->xmin, &header.lender))
+	{
+		pfree(snapshot);
+		return false;
+	}
+	made->snapshot = RegisterSnapshotOnOwner(snapshot, TopTransactionResourceOwner);
+	made->change_count = header.change_count;
+	made->is_borrowed = true;
+	return true;
+}
+
+static StringInfoData read_section(StringInfo request)
+{
+	int len = (int) pq_getmsgint(request, 4);
+
+	return (StringInfoData){.data = (char *) pq_getmsgbytes(request, len), .len = len};
+}
+
 static KeptSnapshot *materialize(StringInfo request, const Bitmapset *groups, KeptSnapshot *made,
 								 int timeout_ms)
 {
-	int len = (int) pq_getmsgint(request, 4);
-	StringInfoData bytes = {.data = (char *) pq_getmsgbytes(request, len), .len = len};
+	StringInfoData bytes = read_section(request);
+	StringInfoData loan = read_section(request);
 	KeptSnapshot *kept = find_kept(made->view_id, groups);
 	MaterializeResult result;
 
 	if (kept != NULL)
 		return kept;
 	made->cluster = cluster_snapshot_decode(&bytes);
+	if (loan.len > 0 && borrow_snapshot(&loan, groups, made))
+		return add_kept(made);
 	result = cluster_snapshot_materialize(made->cluster, groups, timeout_ms, &made->snapshot,
 										  &made->groups);
 	if (result != MATERIALIZE_OK)
@@ -182,10 +252,13 @@ Snapshot branch_view_decode(StringInfo request, NdGroupId group)
 void branch_view_serve(StringInfo request, StringInfo reply)
 {
 	Bitmapset *groups = remote_view_receive_groups(request);
-	const ClusterSnapshot *cluster = decode_view(request, groups).cluster;
+	KeptSnapshot kept = decode_view(request, groups);
+	const ClusterSnapshot *cluster = kept.cluster;
 	int group = -1;
 
 	while ((group = bms_next_member(groups, group)) >= 0)
 		pq_sendint64(reply,
 					 cluster != NULL ? cluster_snapshot_index(cluster, (NdGroupId) group) : 0);
+	if (cluster != NULL && !kept.is_borrowed)
+		lend_snapshot(&kept, reply);
 }

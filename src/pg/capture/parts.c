@@ -13,6 +13,7 @@
 #include "writeset_internal.h"
 
 #include "miscadmin.h"
+#include "storage/proc.h"
 #include "utils/memutils.h"
 
 #define ROUTE_BYTES (64 * 1024)	/* of the body at once; more for a longer record */
@@ -22,6 +23,23 @@ static bool includes_default = false;
 void parts_include_default(bool include)
 {
 	includes_default = include;
+}
+
+static Bitmapset *included;		/* valid only in the transaction included_lxid */
+static LocalTransactionId included_lxid = InvalidLocalTransactionId;
+
+static Bitmapset *included_groups(void)
+{
+	return included_lxid == pg_lxid(MyProc) ? included : NULL;
+}
+
+void parts_include_groups(const Bitmapset *groups)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+	included = bms_add_members(included_groups(), groups);
+	included_lxid = pg_lxid(MyProc);
+	MemoryContextSwitchTo(caller);
 }
 
 uint32 parts_groups(void)
@@ -117,6 +135,8 @@ static void find_groups(Groups *g, const NdGroupId *read_groups, uint32 n_reads)
 		touch(g, relations[i]);
 	for (uint32 i = 0; i < n_reads; i++)
 		touch(g, read_groups[i]);
+	for (int group = -1; (group = bms_next_member(included_groups(), group)) >= 0;)
+		touch(g, (NdGroupId) group);
 	/* advisory locks are in the log of the default group, and only that can tell whether they are held */
 	if (lock_sessions_holds() || includes_default)
 		touch(g, PLACEMENT_DEFAULT);

@@ -20,6 +20,8 @@
 
 #include "nodedb.h"
 
+#include "nodes/bitmapset.h"
+
 typedef struct TxnPart
 {
 	NdGroupId	group;
@@ -33,6 +35,8 @@ typedef struct TxnPart
 extern uint32 parts_groups(void);
 /* Whether the transaction gets a part in group 1 even if it has nothing there. */
 extern void parts_include_default(bool include);
+/* Give the running transaction a part in these groups, so that it follows all that it has read there. */
+extern void parts_include_groups(const Bitmapset *groups);
 /* Ascending by group, one or more; palloc'd. Looks nothing up: a transaction that failed may ask, too. */
 extern TxnPart *parts_make(uint32 *n);
 

@@ -16,7 +16,7 @@
  *
  *   32 bits each: a count, and that many IDs of views in use
  *   8 bits: the kind; 32 bits: the view ID; 32 bits: the timeout in ms
- *   VIEW_CLUSTER: a 32-bit length and the cluster snapshot
+ *   VIEW_CLUSTER: the cluster snapshot and a loan (branch/view.c), each after its 32-bit length
  *   VIEW_EXISTING: nothing
  *   the others: 8 bits of ReadMode, the expected node, nodedb.max_staleness, a set of groups,
  *   and for each of these a 64-bit index that the snapshot must include

@@ -7,9 +7,12 @@
  * 1. The groups are applied first, then the current snapshot is taken, and then the history is read.
  *    So the snapshot has every ticket that it must show, and the history every one that it must hide.
  * 2. The hold is checked last, together with the installation of the xmin.
+ * 3. In the process that took the snapshot, the visible writers of node-local tables are a prefix of
+ *    their commit order. Branches read no such tables.
  */
 #include "shared/cluster_snapshot_internal.h"
 
+#include "local_writers.h"
 #include "replicas.h"
 #include "read_internal.h"
 #include "shmem.h"
@@ -197,6 +200,58 @@ static void list_running(const SnapshotData *current, const HistoryCommit *commi
 	}
 }
 
+static bool lists_xid(const Running *running, TransactionId xid)
+{
+	for (int i = 0; i < running->count; i++)
+		if (running->xids[i] == xid)
+			return true;
+	return false;
+}
+
+static bool has_ticket(const HistoryCommit *commits, uint32 count, TransactionId xid)
+{
+	while (count > 0)
+		if (commits[--count].xid == xid)
+			return true;
+	return false;
+}
+
+/*
+ * Invariant 3. No transaction that committed before `turn` is hidden. Returns false if a writer
+ * that would have to be hidden has a ticket that the snapshot shows.
+ */
+static bool hide_local_writers(Snapshot current, TransactionId xmax, const HistoryCommit *commits,
+							   uint32 count, uint64 turn, Running *running)
+{
+	uint32 writer_count;
+	LocalWriter *writers = local_writers_since(turn, &writer_count);
+	bool hiding = false;
+	uint32 at;
+
+	if (writers == NULL)
+		return false;
+	running->xids =
+		repalloc(running->xids, sizeof(TransactionId) * (running->count + writer_count + 1));
+	for (at = 0; at < writer_count; at++)
+	{
+		TransactionId xid = writers[at].xid;
+
+		if (XidInMVCCSnapshot(xid, current))
+			continue;
+		if (!TransactionIdPrecedes(xid, xmax) || lists_xid(running, xid))
+			hiding = true;
+		else if (hiding && has_ticket(commits, count, xid))
+			break;
+		else if (hiding)
+		{
+			add_running(running, xid, xmax);
+			running->have_subxacts |= writers[at].has_subxacts;
+		}
+	}
+	pfree(writers);
+	return at == writer_count;
+}
+
 /*
  * PostgreSQL copies a transaction snapshot into arrays of a fixed size. A list that is too long for
  * `xip` goes into the much larger `subxip`, as on a standby. Returns false if it fits neither.
@@ -226,8 +281,9 @@ static bool set_running(SnapshotData *result, const Running *running)
 	return true;
 }
 
-static MaterializeResult build_snapshot(const NodeSnapshot *data, const SnapshotHolder *holder,
-										const Bitmapset *exact, Snapshot *result)
+static MaterializeResult build_snapshot(const ClusterSnapshot *snapshot,
+										const SnapshotHolder *holder, const Bitmapset *exact,
+										Snapshot *result)
 {
 	static SnapshotData current = {SNAPSHOT_MVCC}; /* GetSnapshotData() allocates its arrays once */
 	SnapshotData built = *GetSnapshotData(&current);
@@ -235,6 +291,7 @@ static MaterializeResult build_snapshot(const NodeSnapshot *data, const Snapshot
 	Running running = {0};
 	uint32 count;
 	uint32 needed;
+	uint32 first_hidden = 0;
 	HistoryCommit *commits = snapshot_history_read(holder, &count);
 	bool *hidden;
 
@@ -242,19 +299,27 @@ static MaterializeResult build_snapshot(const NodeSnapshot *data, const Snapshot
 		return MATERIALIZE_TOO_OLD;
 	hidden = palloc(count + 1);
 	running.xids = palloc(sizeof(TransactionId) * (built.xcnt + count + 1));
-	needed = choose_hidden(data, exact, commits, count, hidden);
+	needed = choose_hidden(&snapshot->data, exact, commits, count, hidden);
 	list_running(&built, commits, count, hidden, &running);
+	while (first_hidden < count && !hidden[first_hidden])
+		first_hidden++;
 	if (running.count > RUNNING_XIDS_MAX && needed < count)
 	{
 		/* Hide everything after the last needed ticket, most of it by lowering xmax. */
-		TransactionId xmax = commits[needed > 0 ? needed - 1 : 0].next_xid;
+		uint32 last_needed = needed > 0 ? needed - 1 : 0;
+		TransactionId xmax = commits[last_needed].next_xid;
 
+		first_hidden = Min(first_hidden, last_needed);
 		memset(hidden + needed, true, count - needed);
 		if (TransactionIdPrecedes(xmax, built.xmax))
 			built.xmax = xmax;
 		list_running(&built, commits, count, hidden, &running);
 	}
-	if (!set_running(&built, &running))
+	if (first_hidden < count && snapshot->place >= 0 &&
+		!hide_local_writers(&current, built.xmax, commits, count, commits[first_hidden].ticket,
+							&running))
+		outcome = MATERIALIZE_OUT_OF_ORDER;
+	else if (!set_running(&built, &running))
 		outcome = MATERIALIZE_TOO_OLD;
 	else if (!snapshot_history_install_xmin(holder, built.xmin))
 		outcome = why_not_held(holder);
@@ -282,7 +347,7 @@ MaterializeResult cluster_snapshot_materialize(ClusterSnapshot *snapshot, const 
 	if (outcome != MATERIALIZE_OK)
 		return outcome;
 	exact = applied_groups(snapshot, holder);
-	outcome = bms_is_subset(groups, exact) ? build_snapshot(&snapshot->data, holder, exact, result)
+	outcome = bms_is_subset(groups, exact) ? build_snapshot(snapshot, holder, exact, result)
 										   : MATERIALIZE_NOT_HELD;
 	if (outcome == MATERIALIZE_OK && shown != NULL)
 		*shown = exact;
@@ -301,6 +366,12 @@ void cluster_snapshot_raise(MaterializeResult result, NdGroupId group)
 						   group),
 				 errhint("Read or lock the tables earlier in the transaction, or increase "
 						 "nodedb.snapshot_history.")));
+	if (result == MATERIALIZE_OUT_OF_ORDER)
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not take a consistent snapshot of node-local and replicated tables"),
+				 errdetail("Concurrent transactions kept changing both kinds of table."),
+				 errhint("Retry the transaction.")));
 	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 					errmsg("could not read data group %u in this snapshot", group),
 					errdetail("The replica was unavailable when the snapshot was taken, or has "

@@ -14,16 +14,18 @@
  * 2. If the transaction may have updated or deleted a row on another node, a foreign key's query
  *    is a strong read that began after the change, at every level. The lock on a parent row makes
  *    only the parent's node catch up, so another node could still lack a new child.
+ * 3. A transaction has a part in every group that a foreign key's query has read, even if it found
+ *    no row there. Otherwise a snapshot could show the deletion of a parent without the earlier
+ *    deletion of its child, and a dump or VALIDATE CONSTRAINT would find an orphan.
  */
 #include "read_partial.h"
 
 #include "read_internal.h"
 
+#include "capture/parts.h"
 #include "capture/writeset.h"
-#include "commit.h"
 #include "remote/remote.h"
 #include "replicas.h"
-#include "serving.h"
 #include "shmem.h"
 
 #include "access/xact.h"
@@ -32,7 +34,6 @@
 #include "miscadmin.h"
 #include "storage/proc.h"
 #include "tcop/pquery.h"
-#include "utils/resowner.h"
 #include "utils/snapmgr.h"
 
 static ReadView *transaction_view; /* valid only in the transaction transaction_lxid */
@@ -53,17 +54,6 @@ void read_partial_set_transaction_view(ReadView *view)
 
 /* ---- groups and nodes ---- */
 
-static Bitmapset *local_groups_of(const ReadView *view)
-{
-	Bitmapset *local = NULL;
-
-	for (NdGroupId group = 1; group < view->group_count; group++)
-		if (read_view_includes(view, group) && !replicas_group_is_remote(group) &&
-			(view->cluster == NULL || cluster_snapshot_covers(view->cluster, group)))
-			local = bms_add_member(local, (int) group);
-	return local;
-}
-
 static ReadView *create_view(const void *starter, const ReadGroups *groups, ReadDemand demand)
 {
 	ReadView *view = read_view_create(starter);
@@ -71,7 +61,7 @@ static ReadView *create_view(const void *starter, const ReadGroups *groups, Read
 
 	view->all_groups = groups->all;
 	view->groups = bms_copy(groups->some);
-	view->local = local_groups_of(view);
+	view->local = read_view_local_groups(view);
 	view->demand = demand;
 	MemoryContextSwitchTo(caller);
 	return view;
@@ -152,67 +142,6 @@ static void check_transaction_groups(const Bitmapset *groups)
 		check_groups_without_view(groups);
 }
 
-/* ---- cluster snapshots ---- */
-
-/* The levels that need no quorum must keep working for local tables on a node that has none. */
-static bool can_take_cluster_snapshot(ReadDemand demand)
-{
-	if (!replicas_are_partial() || remote_tables_empty > 0)
-		return false;
-	return demand.level >= READ_BOUNDED || serving_check().ready;
-}
-
-/* Returns false if a lock of this transaction is in the applier's way, and `lets_go` is set. */
-static bool take_cluster_snapshot(ReadView *view, const Bitmapset *required, bool lets_go)
-{
-	const ReadGroups groups = {.all = view->all_groups, .some = view->groups};
-	Bitmapset *local;
-	int group = -1;
-
-	session_check_doomed();
-	read_order_note_node(READ_MANY_NODES);
-	view->cluster = cluster_snapshot_take(required, view->all_groups, nodedb_commit_timeout);
-	if (read_fences(&groups))
-	{
-		if (read_fence(lets_go) == READ_IN_THE_WAY)
-			return false;
-		cluster_snapshot_move_to_fence(view->cluster, read_fence_index());
-		(void) commit_fence_leave();
-		return true;
-	}
-	local = local_groups_of(view);
-	while ((group = bms_next_member(local, group)) >= 0)
-		if (!read_wait_index((NdGroupId) group,
-							 cluster_snapshot_index(view->cluster, (NdGroupId) group), lets_go))
-			return false;
-	bms_free(local);
-	return true;
-}
-
-/* Set view->snapshot to this node's part of the cluster snapshot, unless it has no groups here. */
-static void materialize_here(ReadView *view)
-{
-	MemoryContext caller = MemoryContextSwitchTo(view->memory);
-	MaterializeResult result;
-	Snapshot snapshot;
-	int group = -1;
-
-	view->local = local_groups_of(view);
-	/* A group that has arrived since fails only the queries that read it. */
-	while ((group = bms_next_member(view->local, group)) >= 0)
-		if (!cluster_snapshot_held_by(view->cluster, (NdGroupId) group, nodedb_shared->self))
-			view->local = bms_del_member(view->local, group);
-	MemoryContextSwitchTo(caller);
-	if (bms_is_empty(view->local))
-		return;
-	result = cluster_snapshot_materialize(view->cluster, view->local, nodedb_commit_timeout,
-										  &snapshot, NULL);
-	if (result != MATERIALIZE_OK)
-		cluster_snapshot_raise(result, (NdGroupId) bms_next_member(view->local, -1));
-	view->snapshot = read_snapshot_copy(snapshot, view->memory);
-	UnregisterSnapshotFromOwner(snapshot, TopTransactionResourceOwner);
-}
-
 /* ---- READ COMMITTED, and queries with a newer snapshot than their transaction's ---- */
 
 /* Triggers that a cascade fires run in the same security context, which is harmless here. */
@@ -291,15 +220,14 @@ static ReadView *choose_view(QueryDesc *query, Bitmapset *some, NdNodeId node, b
 	bool is_remote = node != 0 && node != nodedb_shared->self;
 
 	if (node == READ_MANY_NODES || (is_remote && (all || read_fences(&groups))) ||
-		(all && can_take_cluster_snapshot(view->demand)))
+		(all && read_cluster_is_possible(view->demand)))
 	{
-		if (!take_cluster_snapshot(view, some, read_may_let_go(query)))
+		if (!read_cluster_take(view, some, read_may_let_go(query)))
 		{
 			read_view_let_go(view, query);
 			read_again_later(query);
 			return NULL;
 		}
-		materialize_here(view);
 		if (view->snapshot != NULL)
 			read_replace_snapshot(query, view->snapshot);
 	}
@@ -346,6 +274,8 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 	NdNodeId node = 0;
 
 	must_read |= is_of_function;
+	if (is_of_foreign_key(query) && replicas_are_partial())
+		parts_include_groups(groups);
 	if (IsolationUsesXactSnapshot() && read_partial_transaction_view() == NULL)
 	{
 		check_groups_without_view(groups);
@@ -410,7 +340,7 @@ bool read_partial_wants_cluster_snapshot(QueryDesc *query)
 {
 	NdNodeId node;
 
-	if (can_take_cluster_snapshot((ReadDemand){.level = nodedb_read_consistency}))
+	if (read_cluster_is_possible((ReadDemand){.level = nodedb_read_consistency}))
 		return true;
 	node = query != NULL ? node_of(groups_of_query(query)) : 0;
 	return node != 0 && node != nodedb_shared->self;
@@ -434,13 +364,12 @@ bool read_partial_settle(QueryDesc *query)
 	Snapshot own = GetTransactionSnapshot();
 	ReadView *view = create_view(&transaction_view, &all, (ReadDemand){0});
 
-	if (!take_cluster_snapshot(view, query != NULL ? groups_of_query(query) : NULL,
-							   query != NULL && read_may_let_go(query)))
+	if (!read_cluster_take(view, query != NULL ? groups_of_query(query) : NULL,
+						   query != NULL && read_may_let_go(query)))
 	{
 		read_view_let_go(view, &transaction_view);
 		return false;
 	}
-	materialize_here(view);
 	if (!is_alone && view->snapshot != NULL && read_snapshot_shows_more(view->snapshot, own))
 		read_raise_old_snapshot();
 	read_partial_set_transaction_view(view);

@@ -35,6 +35,16 @@ extern void read_partial_set_transaction_view(ReadView *view);
 /* The group's index in the transaction's cluster snapshot. Returns false if it has none. */
 extern bool read_partial_serial_base(NdGroupId group, uint64 *index);
 
+/* ---- read_cluster.c ---- */
+
+extern bool read_cluster_is_possible(ReadDemand demand);
+/*
+ * Set view->cluster to a new snapshot that covers at least the `required` groups, and
+ * view->snapshot to this node's part of it, unless it has no groups here. Returns false if a lock of
+ * this transaction is in the applier's way and `lets_go` is set.
+ */
+extern bool read_cluster_take(ReadView *view, const Bitmapset *required, bool lets_go);
+
 /* ---- read_remote.c ---- */
 
 extern void read_remote_init(void);
@@ -60,6 +70,12 @@ extern void read_stable_keep(ReadView *view);
 extern void read_export_expect(void);
 /* After a plan has run: add its view to the snapshots that have been exported since. */
 extern void read_export_after_run(QueryDesc *query);
+/* A branch has materialized these groups. Offer the rest of its reply to the view's importers. */
+extern void read_export_lend(ReadView *view, NdNodeId node, const Bitmapset *groups,
+							 StringInfo reply);
+/* Another transaction's loan of the group on this node, or on any node if that is 0. May be NULL. */
+extern const SnapshotLoan *read_export_find_loan(const ReadView *view, NdGroupId group,
+												 NdNodeId node);
 /* After SET TRANSACTION SNAPSHOT has succeeded. */
 extern void read_export_import(const char *name);
 

@@ -56,8 +56,10 @@ static void send_wait(StringInfo out, ReadMode mode, NdNodeId node, const Bitmap
 		pq_sendint64(out, read_token[group]);
 }
 
-static void encode_cluster_view(StringInfo out, ReadView *view)
+static void encode_cluster_view(StringInfo out, ReadView *view, NdGroupId group)
 {
+	const SnapshotLoan *loan =
+		view->loans != NIL ? read_export_find_loan(view, group, remote_place(group)) : NULL;
 	StringInfoData bytes;
 
 	view->is_sent = true;
@@ -67,6 +69,9 @@ static void encode_cluster_view(StringInfo out, ReadView *view)
 	pq_sendint32(out, (uint32) bytes.len);
 	pq_sendbytes(out, bytes.data, bytes.len);
 	pfree(bytes.data);
+	pq_sendint32(out, loan != NULL ? (uint32) loan->len : 0);
+	if (loan != NULL)
+		pq_sendbytes(out, loan->bytes, loan->len);
 }
 
 static void encode_node_view(StringInfo out, ReadView *view, NdNodeId node)
@@ -91,7 +96,7 @@ static void encode_view(StringInfo out, NdGroupId group, ReadView *view)
 	{
 		read_view_check(view, group);
 		if (view->cluster != NULL)
-			encode_cluster_view(out, view);
+			encode_cluster_view(out, view, group);
 		else
 			encode_node_view(out, view, remote_place(group));
 		return;
@@ -124,8 +129,13 @@ static bool can_use_node(NdGroupId group, NdNodeId node)
 
 	dlist_foreach (iter, read_view_list())
 	{
-		const ClusterSnapshot *cluster = dlist_container(ReadView, link, iter.cur)->cluster;
+		const ReadView *view = dlist_container(ReadView, link, iter.cur);
+		const ClusterSnapshot *cluster = view->cluster;
 
+		/* The other replicas may have committed too much since. */
+		if (read_export_find_loan(view, group, 0) != NULL &&
+			read_export_find_loan(view, group, node) == NULL)
+			return false;
 		if (cluster != NULL && cluster_snapshot_covers(cluster, group) &&
 			!cluster_snapshot_held_by(cluster, group, node))
 			return false;
@@ -140,7 +150,10 @@ void read_remote_init(void)
 
 /* ---- requests of their own ---- */
 
-/* A request is a set of groups and a view. The reply has a 64-bit index, or 0, for each group. */
+/*
+ * A request is a set of groups and a view. The reply has a 64-bit index, or 0, for each group, and
+ * then perhaps a loan of the snapshot.
+ */
 static void pin_at_one_place(ReadView *view, const Bitmapset *groups)
 {
 	int group = bms_next_member(groups, -1);
@@ -160,6 +173,7 @@ static void pin_at_one_place(ReadView *view, const Bitmapset *groups)
 		if (view->cluster != NULL && index != 0)
 			cluster_snapshot_set_index(view->cluster, (NdGroupId) group, index);
 	}
+	read_export_lend(view, remote_place((NdGroupId) bms_next_member(groups, -1)), groups, reply);
 	caller = MemoryContextSwitchTo(view->memory);
 	view->pinned = bms_add_members(view->pinned, groups);
 	MemoryContextSwitchTo(caller);

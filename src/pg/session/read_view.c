@@ -158,6 +158,17 @@ bool read_view_includes(const ReadView *view, NdGroupId group)
 	return view->all_groups || bms_is_member((int) group, view->groups);
 }
 
+Bitmapset *read_view_local_groups(const ReadView *view)
+{
+	Bitmapset *local = NULL;
+
+	for (NdGroupId group = 1; group < view->group_count; group++)
+		if (read_view_includes(view, group) && !replicas_group_is_remote(group) &&
+			(view->cluster == NULL || cluster_snapshot_covers(view->cluster, group)))
+			local = bms_add_member(local, (int) group);
+	return local;
+}
+
 void read_view_raise_moved(NdGroupId group)
 {
 	ereport(ERROR,

@@ -13,6 +13,16 @@
 #include "executor/execdesc.h"
 #include "lib/ilist.h"
 
+/* A materialized cluster snapshot that one branch offers to other branches of its node. */
+typedef struct SnapshotLoan
+{
+	NdNodeId node;
+	Bitmapset *groups;
+	bool is_own; /* the branch belongs to this transaction */
+	int len;
+	char bytes[FLEXIBLE_ARRAY_MEMBER]; /* only that node can interpret them (branch/view.c) */
+} SnapshotLoan;
+
 typedef struct ReadView
 {
 	dlist_node link;
@@ -37,6 +47,9 @@ typedef struct ReadView
 	Bitmapset *pinned;		   /* the groups for which a branch is known to */
 	struct ReadView *stand_in; /* for nested queries that read other groups; held by this view */
 	Snapshot snapshot;		   /* of a stand-in: this node's snapshot, not registered */
+
+	List *loans;
+	List *files; /* the paths of the exported snapshots that it was written to or read from */
 } ReadView;
 
 extern void read_view_init(void);
@@ -64,6 +77,8 @@ extern dlist_head *read_view_list(void);
 
 /* Whether the view is meant for the group. */
 extern bool read_view_includes(const ReadView *view, NdGroupId group);
+/* Its groups that are local now, and that its cluster snapshot covers if it has one. */
+extern Bitmapset *read_view_local_groups(const ReadView *view);
 /* Raise 57P03 or 40001 unless the view can show the group. The caller has locked its tables. */
 extern void read_view_check(const ReadView *view, NdGroupId group);
 pg_noreturn extern void read_view_raise_moved(NdGroupId group);

@@ -6,6 +6,7 @@
  */
 #include "cluster_snapshot_internal.h"
 
+#include "routes.h"
 #include "shmem.h"
 #include "util/monotonic.h"
 #include "wait.h"
@@ -201,6 +202,8 @@ static void take_snapshot(ClusterSnapshot *snapshot, const Bitmapset *required,
 			unconfirmed = first_uncovered(snapshot, required);
 			if (unconfirmed == 0)
 				return;
+			if (routes_is_unavailable(unconfirmed))
+				routes_raise_unavailable(unconfirmed);
 		}
 		drop_reference(snapshot);
 		if (monotonic_ms() + RETRY_MS >= deadline_ms)
@@ -346,13 +349,16 @@ void cluster_snapshot_require(const ClusterSnapshot *snapshot, NdGroupId group)
 						errmsg("could not read data group %u in this snapshot", group),
 						errdetail("The group was added after the snapshot was taken."),
 						errhint("Retry the transaction.")));
-	if (!cluster_snapshot_covers(snapshot, group))
-		ereport(ERROR,
-				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-				 errmsg("could not read data group %u in this snapshot", group),
-				 errdetail("The group's leader and a majority of its replicas did not respond "
-						   "when the snapshot was taken."),
-				 errhint("Retry the transaction. If the error persists, see nodedb.status().")));
+	if (cluster_snapshot_covers(snapshot, group))
+		return;
+	/* The group may only have been electing a leader, and applications retry after 40001. */
+	cluster_snapshot_release(
+		cluster_snapshot_take(bms_make_singleton((int) group), false, nodedb_commit_timeout));
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("could not read data group %u in this snapshot", group),
+					errdetail("The group's leader and a majority of its replicas did not respond "
+							  "when the snapshot was taken."),
+					errhint("Retry the transaction.")));
 }
 
 bool cluster_snapshot_held_by(const ClusterSnapshot *snapshot, NdGroupId group, NdNodeId node)

@@ -54,7 +54,10 @@ extern ClusterSnapshot *cluster_snapshot_decode(StringInfo in);
 
 /* Whether the group was asked for and confirmed. */
 extern bool cluster_snapshot_covers(const ClusterSnapshot *snapshot, NdGroupId group);
-/* Raise 57P03 with the group's number unless the snapshot covers it. */
+/*
+ * Raise an error unless the snapshot covers the group. This waits for the group: the error is 40001
+ * if a new snapshot would cover it, and 57P03 otherwise.
+ */
 extern void cluster_snapshot_require(const ClusterSnapshot *snapshot, NdGroupId group);
 /*
  * Whether `node` answered in time with a ready replica of the group. No other node can materialize
@@ -85,7 +88,9 @@ typedef enum MaterializeResult
 	/* This node did not answer, has restarted, or got the rows later. Another replica may do. */
 	MATERIALIZE_NOT_HELD,
 	/* This node has committed more than nodedb.snapshot_history since. Another replica may do. */
-	MATERIALIZE_TOO_OLD
+	MATERIALIZE_TOO_OLD,
+	/* It would hide a writer of node-local tables and show a later one. A new snapshot may do. */
+	MATERIALIZE_OUT_OF_ORDER
 } MaterializeResult;
 
 /*
@@ -98,9 +103,8 @@ typedef enum MaterializeResult
  *
  * *shown, unless NULL, receives all groups that it shows exactly: `groups`, and every other covered
  * group that this node had already applied far enough. Of the remaining local groups it shows some
- * prefix of the log. It shows the caller's own transaction as any snapshot does. It shows node-local
- * tables as they are now, but without the changes of replicated transactions that it hides, so an
- * ordinary snapshot is the better choice for them.
+ * prefix of the log. It shows the caller's own transaction as any snapshot does. If this process keeps
+ * the snapshot open, it also shows node-local tables as they were at one moment.
  */
 extern MaterializeResult cluster_snapshot_materialize(ClusterSnapshot *snapshot,
 													  const Bitmapset *groups, int timeout_ms,

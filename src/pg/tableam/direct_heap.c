@@ -27,6 +27,7 @@
 #include "tableam.h"
 
 #include "ddl/ddl.h"
+#include "session/local_writers.h"
 #include "session/session.h"
 #include "util/own_table.h"
 #include "shmem.h"
@@ -198,6 +199,8 @@ static void capture_table(Oid relid, bool also_through_am)
 	{
 		if (form.relpersistence == RELPERSISTENCE_PERMANENT)
 			session_note_local_write();
+		if (form.relpersistence != RELPERSISTENCE_TEMP && form.relkind != RELKIND_TOASTVALUE)
+			local_writers_note_change();
 		return;
 	}
 	if (is_new(relid))
