@@ -289,11 +289,12 @@ def an_index_is_built_without_parallel_workers(c):
 
 @test
 def analyze_gives_the_statistics_of_the_real_rows(c):
-    compare(c, """CREATE TYPE mood AS ENUM ('sad', 'glad');
+    two = "s.two()" if MAJOR >= 17 else "two()"  # Since 17, ANALYZE ignores the search_path.
+    compare(c, f"""CREATE TYPE mood AS ENUM ('sad', 'glad');
         CREATE TABLE t (gone int, id int PRIMARY KEY, m mood, tags text[]);
         CREATE FUNCTION two() RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 2';
         CREATE FUNCTION twice(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
-            AS 'BEGIN RETURN $1 * two(); END';
+            AS 'BEGIN RETURN $1 * {two}; END';
         ALTER TABLE t DROP COLUMN gone; CREATE INDEX twice ON t (twice(id))""", """
         INSERT INTO t SELECT i, CASE WHEN i > 50 THEN 'glad' ELSE 'sad' END::mood,
             ARRAY['t' || i % 3] FROM generate_series(1, 500) i;

@@ -9,6 +9,7 @@
 #include "util/rights.h"
 
 #include "access/table.h"
+#include "access/xact.h"
 #include "commands/vacuum.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
@@ -50,7 +51,7 @@ void analyze_serve(StringInfo request, StringInfo reply)
 							 GUC_ACTION_SAVE, true, 0, false);
 	run_analyze(rel);
 	rights_back(&rights);
-	statistics_show_sizes();
+	CommandCounterIncrement();
 	statistics_export(reply, rel);
 	table_close(rel, NoLock);
 }

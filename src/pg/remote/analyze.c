@@ -172,7 +172,7 @@ static void complete_target(const Target *target, bool analyzes, bool skips_lock
 	else if (replicas_table_is_remote(rel))
 		statistics_set_size(rel, target->pages, target->tuples);
 	relation_close(rel, NoLock);
-	statistics_show_sizes();
+	CommandCounterIncrement();
 }
 
 static void complete_command(const VacuumStmt *command, const List *targets)
@@ -181,7 +181,7 @@ static void complete_command(const VacuumStmt *command, const List *targets)
 	bool skips_locked = has_option(command, "skip_locked");
 	ListCell *cell;
 
-	statistics_show_sizes();
+	CommandCounterIncrement();
 	PushActiveSnapshot(GetTransactionSnapshot());
 	foreach (cell, targets)
 		if (((Target *) lfirst(cell))->kind == RELKIND_RELATION)

@@ -14,14 +14,12 @@
 #include "access/htup_details.h"
 #include "access/multixact.h"
 #include "access/table.h"
-#include "access/xact.h"
 #include "catalog/indexing.h"
 #include "catalog/pg_statistic.h"
 #include "catalog/pg_type.h"
 #include "commands/vacuum.h"
 #include "libpq/pqformat.h"
 #include "utils/array.h"
-#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
@@ -177,13 +175,6 @@ static void store_column(Oid relid, AttrNumber attnum, StatisticsRow *row)
 void statistics_set_size(Relation rel, BlockNumber pages, double tuples)
 {
 	pg_update_relstats(rel, pages, tuples);
-}
-
-/* PostgreSQL 18 announces an in-place update through the shared queue, even to its own process. */
-void statistics_show_sizes(void)
-{
-	CommandCounterIncrement();
-	AcceptInvalidationMessages();
 }
 
 /* `rel` is NULL for an index that only the replica has. */

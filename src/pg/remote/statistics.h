@@ -20,7 +20,5 @@ extern void statistics_set_size(Relation rel, BlockNumber pages, double tuples);
 
 /* Installs the utility hook for ANALYZE and VACUUM (analyze.c). */
 extern void remote_analyze_init(void);
-/* Make the sizes and statistics that this process has just stored visible to it. */
-extern void statistics_show_sizes(void);
 
 #endif
