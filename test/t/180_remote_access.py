@@ -9,6 +9,7 @@ import os
 import signal
 
 from harness import Error, equal, fails, main, poll, setup, test
+from postgres import MAJOR
 import replicas
 import untidy
 
