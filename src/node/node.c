@@ -21,6 +21,8 @@ NodeGroup *node__group(const Node *n, NdGroupId id)
 	uint32_t	lo = 0;
 	uint32_t	hi = n->n_groups;
 
+	if (id < hi && n->groups[id]->id == id)
+		return n->groups[id];
 	while (lo < hi)
 	{
 		uint32_t	mid = lo + (hi - lo) / 2;

@@ -66,6 +66,7 @@
 #define NODE_UNDURABLE_BYTES_MAX (128u << 20)
 #define NODE_DELIVER_MAX 256			/* entries of one group in one round: groups take turns */
 #define NODE_PENDING_BUCKETS 4096
+#define NODE_PEER_HINTS 256
 #define NODE_SUMS 8						/* own checksums remembered to compare with peers' */
 #define NODE_SHIPMENTS_MAX 2			/* snapshots that are sent at the same time; more wait */
 #define NODE_SNAPSHOT_CHUNK (256u << 10)
@@ -411,6 +412,7 @@ struct Node
 	uint32_t	balanced;		/* place in groups of the last one whose leadership was moved */
 	uint32_t	n_peers;
 	NodePeer   *peers;			/* RAFT_MEMBERS_MAX * 2 places */
+	uint8_t		peer_hints[NODE_PEER_HINTS];	/* by node ID modulo the size: where in `peers` to look first */
 
 	bool		flushing;
 	uint64_t	flush_seq;

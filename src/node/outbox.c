@@ -16,6 +16,13 @@
 
 NodePeer *node__peer(const Node *n, NdNodeId node)
 {
+	uint32_t	hint = n->peer_hints[node % NODE_PEER_HINTS];
+
+	if (hint < n->n_peers && n->peers[hint].node == node)
+		return &n->peers[hint];
+	/* Callers often ask about this node, or about a leader that is not known. */
+	if (node == 0 || node == n->config.self)
+		return NULL;
 	for (uint32_t i = 0; i < n->n_peers; i++)
 		if (n->peers[i].node == node)
 			return &n->peers[i];
@@ -196,6 +203,7 @@ static void want(Node *n, const WireMember *m)
 	{
 		if (n->n_peers == 2 * RAFT_MEMBERS_MAX)
 			return;
+		n->peer_hints[m->node % NODE_PEER_HINTS] = (uint8_t) n->n_peers;
 		p = &n->peers[n->n_peers++];
 		memset(p, 0, sizeof(*p));
 		p->node = m->node;
@@ -272,6 +280,7 @@ void node__sweep_peers(Node *n)
 			n->transport->ops->remove_peer(n->transport, p->node);
 		free_peer(p);
 		*p = n->peers[--n->n_peers];
+		n->peer_hints[p->node % NODE_PEER_HINTS] = (uint8_t) i;
 		node__update_trust(n);
 	}
 }

@@ -151,10 +151,13 @@ static void store_report(Node *n, ReplicaReport *slot, const ReplicaReport *repo
 	slot->last_group = report->last_group;
 	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= report->last_group; id++)
 	{
-		NodeGroup *g = node__group(n, id);
 		uint8_t before = slot->groups[id];
 		NdNodeId leader = n->replicas->local[id].reported_leader;
+		NodeGroup *g;
 
+		if (before == report->groups[id] && !(before & REPORT_LEADS) && leader != slot->node)
+			continue;
+		g = node__group(n, id);
 		slot->groups[id] = report->groups[id];
 		is_news |= before != report->groups[id];
 		if (g == NULL)
@@ -175,6 +178,7 @@ static void take_report(void *ctx, NdNodeId from, const uint8_t *data, size_t le
 	Node *n = ctx;
 	ReplicaReport report = {0};
 	ReplicaReport *slot;
+	const uint8_t *bytes;
 	NdReader r;
 
 	nd_reader_init(&r, data, len);
@@ -185,9 +189,10 @@ static void take_report(void *ctx, NdNodeId from, const uint8_t *data, size_t le
 	report.last_group = nd_read_u16(&r);
 	if (report.last_group == 0 || report.last_group > PLACEMENT_LAST_GROUP)
 		return;
-	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= report.last_group; id++)
+	bytes = nd_read_bytes(&r, report.last_group + 1 - PLACEMENT_FIRST_GROUP);
+	for (NdGroupId id = PLACEMENT_FIRST_GROUP; !r.failed && id <= report.last_group; id++)
 	{
-		report.groups[id] = nd_read_u8(&r);
+		report.groups[id] = bytes[id - PLACEMENT_FIRST_GROUP];
 		if ((report.groups[id] & REPORT_STATE) > REPLICA_ABSENT)
 			return;
 	}

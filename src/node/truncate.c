@@ -32,15 +32,14 @@ GroupPeer *node__group_peer(NodeGroup *g, NdNodeId node, bool create)
 	GroupPeer  *place = NULL;
 
 	for (uint32_t i = 0; i < g->n_peers; i++)
-	{
 		if (g->peers[i].node == node)
 			return &g->peers[i];
-		/* the group of a node that joins has no members yet: the goal has */
-		if (raft_configuration_find(raft_configuration(g->raft), g->peers[i].node) == NULL && raft_configuration_find(&g->node->goal, g->peers[i].node) == NULL)
-			place = &g->peers[i];
-	}
 	if (!create)
 		return NULL;
+	/* the group of a node that joins has no members yet: the goal has */
+	for (uint32_t i = 0; i < g->n_peers; i++)
+		if (raft_configuration_find(raft_configuration(g->raft), g->peers[i].node) == NULL && raft_configuration_find(&g->node->goal, g->peers[i].node) == NULL)
+			place = &g->peers[i];
 	if (place == NULL && g->n_peers == g->cap_peers && g->n_peers < 2 * RAFT_MEMBERS_MAX)
 	{
 		uint32_t	cap = g->cap_peers > 0 ? 2 * g->cap_peers : 4;
@@ -267,7 +266,7 @@ void node__truncate(NodeGroup *g)
 	if (g->id == ND_GROUP_META || !node__ready(g) || node__installing(g))
 		return;
 	limit = dispensable(g);
-	held_above = members_lack(g);
+	held_above = cut <= limit ? members_lack(g) : 0;
 	/* no sums that could wrap: keep_bytes may be anything */
 	hold = min64(hold_bytes(g), UINT64_MAX - g->keep_bytes);
 	kept_from = store_horizon(n->store, g->keep_bytes);
@@ -276,7 +275,7 @@ void node__truncate(NodeGroup *g)
 		   store_is_before(at, cut > held_above ? held_from : kept_from))
 		cut++;
 	if (cut > g->checkpoint && g->delivered > g->checkpoint && g->keep_bytes > 0 &&
-		is_beyond(g, g->checkpoint + 1, max64(g->keep_bytes + 2 * slack, 2 * checkpoint_bytes(n))))
+		is_beyond(g, g->checkpoint + 1, g->keep_bytes + 2 * slack) && is_beyond(g, g->checkpoint + 1, 2 * checkpoint_bytes(n)))
 		node__take_checkpoint(g, g->delivered + g->held);	/* of all that was judged: an entry that the host was too busy to take is among it */
 	/* Each cut costs a record: not for single entries, unless they keep an old file. */
 	if (cut <= first || (cut < first + step && (g->keep_bytes == 0 || !is_beyond(g, first, g->keep_bytes + slack))))
@@ -348,6 +347,9 @@ void node_applied_durable(Node *n, NdGroupId group, uint64_t index, uint64_t kee
 	if (n->sequencer_group != NULL)
 		n->sequencer_group->keep_bytes = keep_bytes;
 	node__store_checkpoint(g);
+	/* The host calls this for every group, and most groups of a large cluster have no log here. */
+	if (node__placement(g) != NULL && store_last_index(n->store, group) == 0)
+		return;
 	node__truncate(g);
 	renew_meta(n->groups[0], keep_bytes);
 }

@@ -25,6 +25,9 @@ static uint32_t group_at(const Store *s, NdGroupId id)
 	uint32_t	lo = 0;
 	uint32_t	hi = s->n_groups;
 
+	/* Data groups are numbered without gaps. */
+	if (id < hi && s->groups[id]->id == id)
+		return id;
 	while (lo < hi)
 	{
 		uint32_t	mid = lo + (hi - lo) / 2;

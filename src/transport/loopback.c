@@ -14,6 +14,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#define INDEXED_IDS 64			/* ports and peers with lower IDs are found without a search */
+
 typedef struct Port Port;
 
 typedef enum ItemKind
@@ -68,6 +70,8 @@ struct Port
 	char		listen[160];
 	uint64_t	send_queue_bytes_max;
 	PortPeer   *peers;
+	PortPeer   *peers_by_id[INDEXED_IDS];
+	uint64_t	changes_seen;	/* LoopbackHub.changes before its last refresh */
 	Asked	   *asked;
 	Item	   *first;
 	Item	  **last;
@@ -84,7 +88,9 @@ typedef struct Cut
 struct LoopbackHub
 {
 	Port	   *ports;
+	Port	   *ports_by_id[INDEXED_IDS];	/* NULL: search the list */
 	Cut		   *cuts;
+	uint64_t	changes;		/* counts whatever may connect or disconnect two ports */
 	uint64_t	last_epoch;
 	uint64_t	last_request;
 };
@@ -112,7 +118,7 @@ static void inbox_put(Port *port, Item *item)
 
 static PortPeer *find_peer(const Port *port, NdNodeId id)
 {
-	PortPeer   *peer = port->peers;
+	PortPeer   *peer = id < INDEXED_IDS ? port->peers_by_id[id] : port->peers;
 
 	while (peer != NULL && peer->id != id)
 		peer = peer->next;
@@ -161,7 +167,7 @@ static void tell_refusal(Port *port, PortPeer *peer, const char *why)
 /* The port that has this node id now: the one created last, as a restarted node takes over from a forgotten one. */
 static Port *find_port(const LoopbackHub *hub, NdNodeId id)
 {
-	Port	   *port = hub->ports;
+	Port	   *port = id < INDEXED_IDS && hub->ports_by_id[id] != NULL ? hub->ports_by_id[id] : hub->ports;
 
 	while (port != NULL && port->self != id)
 		port = port->next;
@@ -171,6 +177,7 @@ static Port *find_port(const LoopbackHub *hub, NdNodeId id)
 /* Bring this port's connections up to date; told by epochs, both sides of a pair are written at once. */
 static void refresh(Port *port)
 {
+	port->changes_seen = port->hub->changes;
 	for (PortPeer *peer = port->peers; peer != NULL; peer = peer->next)
 	{
 		Port	   *other = find_port(port->hub, peer->id);
@@ -195,12 +202,14 @@ static void refresh(Port *port)
 			peer->incarnation_seen = other->incarnation;
 			back->incarnation_seen = port->incarnation;
 			peer->refusal_told = back->refusal_told = false;
+			port->hub->changes++;
 		}
 		else if (!want && peer->epoch != 0)
 		{
 			if (back != NULL && back->epoch == peer->epoch)
 				back->epoch = 0;
 			peer->epoch = 0;
+			port->hub->changes++;
 		}
 	}
 }
@@ -223,9 +232,12 @@ static NdStatus loopback_set_peer(Transport *t, NdNodeId id, const char *address
 		while (*end != NULL)
 			end = &(*end)->next;
 		*end = peer;
+		if (id < INDEXED_IDS)
+			port->peers_by_id[id] = peer;
 	}
 	peer->wanted = true;
 	snprintf(peer->address, sizeof peer->address, "%s", address);
+	port->hub->changes++;
 	refresh(port);
 	return ND_OK;
 }
@@ -238,6 +250,7 @@ static NdStatus loopback_remove_peer(Transport *t, NdNodeId id)
 	if (peer == NULL || !peer->wanted)
 		return ND_NOTFOUND;
 	peer->wanted = false;
+	port->hub->changes++;
 	refresh(port);
 	return ND_OK;
 }
@@ -402,7 +415,8 @@ static void loopback_poll(Transport *t)
 	Port	   *port = (Port *) t;
 	Item	   *item;
 
-	refresh(port);
+	if (port->changes_seen != port->hub->changes)
+		refresh(port);
 	tell_connections(port);
 	item = port->first;
 	port->first = NULL;
@@ -447,6 +461,9 @@ static void loopback_destroy(Transport *t)
 	for (PortPeer *peer = port->peers; peer != NULL; peer = peer->next)
 		peer->wanted = false;
 	refresh(port);
+	port->hub->changes++;
+	if (port->self < INDEXED_IDS && port->hub->ports_by_id[port->self] == port)
+		port->hub->ports_by_id[port->self] = NULL;
 	for (Port **p = &port->hub->ports; *p != NULL; p = &(*p)->next)
 		if (*p == port)
 		{
@@ -516,6 +533,9 @@ NdStatus loopback_create(LoopbackHub *hub, const TransportConfig *config, const 
 	port->last = &port->first;
 	port->next = hub->ports;
 	hub->ports = port;
+	if (port->self < INDEXED_IDS)
+		hub->ports_by_id[port->self] = port;
+	hub->changes++;
 	*out = &port->base;
 	return ND_OK;
 }
@@ -537,6 +557,7 @@ NdStatus loopback_cut(LoopbackHub *hub, NdNodeId a, NdNodeId b, bool cut)
 		hub->cuts = c;
 	}
 	c->cut = cut;
+	hub->changes++;
 	for (Port *p = hub->ports; p != NULL; p = p->next)
 		if (p->self == a || p->self == b)
 			refresh(p);
