@@ -11,17 +11,14 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #include "../../src/node/change.h"
 #include "../../src/node/copy_checkpoint.h"
 #include "../../src/node/operate.h"
 
 #define CHAOS_TICKS 1500
-#define PATIENCE_TICKS 6000
 #define DEADLINE_TICKS (20 * SUBSETS_ELECTION)
 #define SMALL_NODES_MAX 9
-#define SMALL_GROUPS_MAX 8
 #define ROUNDS 3 /* of frames in one tick */
 
 bool world_chance(World *w, uint32_t per_mille)
@@ -29,7 +26,7 @@ bool world_chance(World *w, uint32_t per_mille)
 	return nd_random_below(&w->random, 1000) < per_mille;
 }
 
-static uint32_t pick(World *w, uint32_t lowest, uint32_t highest)
+uint32_t world_pick(World *w, uint32_t lowest, uint32_t highest)
 {
 	return lowest + (uint32_t) nd_random_below(&w->random, highest - lowest + 1);
 }
@@ -57,7 +54,7 @@ static bool is_running(const Server *s)
 
 static Server *pick_running(World *w)
 {
-	Server *s = &w->servers[pick(w, 1, w->last_id)];
+	Server *s = &w->servers[world_pick(w, 1, w->last_id)];
 
 	return is_running(s) ? s : NULL;
 }
@@ -78,8 +75,7 @@ static void encode_part(World *w, TxnId txn, NdGroupId group, NdBuf *out)
 	(void) entry_encode_txn(out, 0, txn, w->histories[group].count, &key, 1, 0, NULL, 0, NULL, 0);
 }
 
-/* `second` is 0, or a higher group than `first`. */
-static void propose_txn(Server *s, NdGroupId first, NdGroupId second)
+void server_propose(Server *s, NdGroupId first, NdGroupId second)
 {
 	World *w = s->world;
 	TxnId txn = {s->id, s->incarnation, w->txn_count + 1};
@@ -111,7 +107,18 @@ static void propose_txn(Server *s, NdGroupId first, NdGroupId second)
 	nd_buf_free(&parts[1]);
 }
 
-static void run_clients(World *w)
+static void take_snapshot(Server *s)
+{
+	SnapshotGroups groups = {0};
+	bool of_all = world_chance(s->world, 700);
+
+	for (NdGroupId g = 1; g <= node_data_groups(s->node); g++)
+		if (of_all || world_chance(s->world, 500))
+			snapshot_groups_add(&groups, g);
+	server_take_snapshot(s, &groups);
+}
+
+void world_run_clients(World *w)
 {
 	Server *s = pick_running(w);
 	uint32_t groups = s != NULL ? node_data_groups(s->node) : 0;
@@ -119,12 +126,15 @@ static void run_clients(World *w)
 
 	if (s == NULL)
 		return;
-	first = pick(w, 1, groups);
-	propose_txn(s, first, first < groups && world_chance(w, 400) ? pick(w, first + 1, groups) : 0);
+	first = world_pick(w, 1, groups);
+	server_propose(s, first,
+				   first < groups && world_chance(w, 400) ? world_pick(w, first + 1, groups) : 0);
+	if (!w->large && world_chance(w, 300))
+		take_snapshot(s);
 	if (w->read_count == SUBSETS_READS_MAX)
 		return;
-	first = pick(w, 1, groups);
-	w->reads[w->read_count] = (WorldRead){first, w->histories[first].last_acknowledged, 0};
+	first = world_pick(w, 1, groups);
+	w->reads[w->read_count] = (WorldRead){first, ++w->clock, 0};
 	(void) node_read(s->node, first, w->read_count++, DEADLINE_TICKS);
 }
 
@@ -140,7 +150,7 @@ static void heal_network(World *w)
 static void inject_faults(World *w)
 {
 	Server *s = pick_running(w);
-	NdNodeId other = pick(w, 1, w->last_id);
+	NdNodeId other = world_pick(w, 1, w->last_id);
 
 	if (world_chance(w, 15))
 		heal_network(w);
@@ -150,12 +160,12 @@ static void inject_faults(World *w)
 	{
 		note_event(w, "crash", s->id, 0, 0);
 		server_crash(s);
-		s->starts_at = w->tick + pick(w, 1, world_chance(w, 300) ? 400 : 30);
+		s->starts_at = w->tick + world_pick(w, 1, world_chance(w, 300) ? 400 : 30);
 	}
 	else if (world_chance(w, 5))
 	{
 		note_event(w, "pause", s->id, 0, 0);
-		s->paused_until = w->tick + pick(w, 1, 150);
+		s->paused_until = w->tick + world_pick(w, 1, 150);
 	}
 	else if (other != s->id && world_chance(w, 20))
 	{
@@ -177,7 +187,7 @@ static uint32_t count_staying(const World *w)
 static void change_members(World *w, Server *s)
 {
 	NodeMember joiner = server_member(w, w->last_id + 1);
-	Server *leaver = &w->servers[pick(w, 1, w->last_id)];
+	Server *leaver = &w->servers[world_pick(w, 1, w->last_id)];
 
 	if (w->last_id < SMALL_NODES_MAX && node_replication_factor(s->node) > 0 &&
 		node_data_groups(s->node) == w->groups && node_add_member(s->node, &joiner) == ND_OK)
@@ -195,22 +205,22 @@ static void change_members(World *w, Server *s)
 static void run_operator(World *w)
 {
 	Server *s = pick_running(w);
-	NodeChange c = {.kind = NODE_CHANGE_MOVE, .number = pick(w, 2, w->groups)};
+	NodeChange c = {.kind = NODE_CHANGE_MOVE, .number = world_pick(w, 2, w->groups)};
 	NodeGrowth growth = {.n_data_groups = w->groups + 1};
 
 	if (s == NULL)
 		return;
-	c.node = pick(w, 1, w->last_id);
-	c.target = pick(w, 1, w->last_id);
+	c.node = world_pick(w, 1, w->last_id);
+	c.target = world_pick(w, 1, w->last_id);
 	if (world_chance(w, node_replication_factor(s->node) == 0 ? 50 : 6))
-		c = (NodeChange){.kind = NODE_CHANGE_FACTOR, .number = pick(w, 0, 4)};
+		c = (NodeChange){.kind = NODE_CHANGE_FACTOR, .number = world_pick(w, 0, 4)};
 	else if (world_chance(w, 10))
 		c = (NodeChange){.kind = NODE_CHANGE_REBALANCE};
 	if ((c.kind != NODE_CHANGE_MOVE || world_chance(w, 150)) && node_change(s->node, &c) == ND_BUSY)
 		note_event(w, c.kind == NODE_CHANGE_MOVE ? "move" : "change", c.number, c.node, c.target);
 	if (world_chance(w, 10))
 		change_members(w, s);
-	if (w->groups < SMALL_GROUPS_MAX && world_chance(w, 2))
+	if (w->groups < SUBSETS_SMALL_GROUPS_MAX && world_chance(w, 2))
 		(void) node_add_groups(s->node, &growth);
 	if (world_chance(w, s->keep_all_data ? 10 : 1))
 	{
@@ -258,7 +268,7 @@ static void pursue_members(World *w, Server *at)
 
 /* ---- a run ---- */
 
-static void run_tick(World *w)
+void world_tick(World *w)
 {
 	w->tick++;
 	for (NdNodeId id = 1; id <= w->last_id && !w->failed; id++)
@@ -360,14 +370,14 @@ static void print_replicas(const World *w)
 }
 
 /* Several checks in a row must pass, because a request can be under way during one of them. */
-static void settle(World *w)
+void world_settle(World *w)
 {
-	uint64_t deadline = w->tick + PATIENCE_TICKS;
+	uint64_t deadline = w->tick + SUBSETS_PATIENCE;
 
 	for (int passed = 0; passed < 3 && !w->failed;)
 	{
 		for (int i = 0; i < SUBSETS_ELECTION; i++)
-			run_tick(w);
+			world_tick(w);
 		passed = is_settled(w) ? passed + 1 : 0;
 		if (w->tick < deadline)
 			continue;
@@ -377,8 +387,7 @@ static void settle(World *w)
 	}
 }
 
-/* Every group must accept a write through a node of any kind. */
-static void probe_groups(World *w)
+void world_probe_groups(World *w)
 {
 	uint64_t first = w->txn_count + 1;
 
@@ -387,7 +396,7 @@ static void probe_groups(World *w)
 		Server *s = pick_running(w);
 
 		if (s != NULL)
-			propose_txn(s, g++, 0);
+			server_propose(s, g++, 0);
 	}
 	for (uint64_t txn = first, waited = 0; txn <= w->txn_count && !w->failed;)
 	{
@@ -396,7 +405,35 @@ static void probe_groups(World *w)
 		else if (waited++ > (uint64_t) DEADLINE_TICKS)
 			world_fail(w, "liveness", "group %u accepts no write", w->txns[txn].groups[0]);
 		else
-			run_tick(w);
+			world_tick(w);
+	}
+}
+
+/* Without this, the checks of snapshots could pass because none is ever taken. */
+static void probe_snapshot(World *w)
+{
+	SnapshotGroups groups = {0};
+	const WorldSnapshot *last = NULL;
+
+	for (NdGroupId g = 1; g <= w->groups; g++)
+		snapshot_groups_add(&groups, g);
+	for (int waited = 0; !w->failed; waited++)
+	{
+		Server *s = pick_running(w);
+		bool complete = last != NULL;
+
+		for (NdGroupId g = 1; complete && g <= w->groups; g++)
+			complete = last->cuts[g].index != 0 && last->cuts[g].holders != 0;
+		if (complete)
+			return;
+		if (waited == DEADLINE_TICKS)
+			world_fail(w, "liveness", "no snapshot has all groups");
+		if (s != NULL && (last == NULL || last->ended))
+		{
+			server_take_snapshot(s, &groups);
+			last = &w->snapshots[w->snapshot_count];
+		}
+		world_tick(w);
 	}
 }
 
@@ -404,88 +441,18 @@ static void run_small(World *w)
 {
 	while (w->tick < CHAOS_TICKS && !w->failed)
 	{
-		run_tick(w);
+		world_tick(w);
 		inject_faults(w);
 		run_operator(w);
-		run_clients(w);
+		world_run_clients(w);
 	}
 	note_event(w, "calm", 0, 0, 0);
 	w->calm = true;
 	heal_network(w);
-	settle(w);
+	world_settle(w);
 	if (!w->failed)
-		probe_groups(w);
-}
-
-/* Print what the whole cluster has done since the last call. */
-static void print_phase(World *w, const char *name, uint64_t count)
-{
-	static uint64_t last_tick;
-	static clock_t last_clock;
-
-	if (name != NULL)
-		printf("%-28s %6llu ticks %9llu frames %11llu bytes %7.2f s of CPU (%llu)\n", name,
-			   (unsigned long long) (w->tick - last_tick), (unsigned long long) w->frames,
-			   (unsigned long long) w->frame_bytes,
-			   (double) (clock() - last_clock) / CLOCKS_PER_SEC, (unsigned long long) count);
-	w->frames = w->frame_bytes = 0;
-	last_tick = w->tick;
-	last_clock = clock();
-}
-
-static void run_load(World *w, const char *name, uint32_t per_tick, bool two_groups)
-{
-	uint64_t before = w->txn_count;
-
-	for (int i = 0; i < 10 * SUBSETS_ELECTION; i++)
-	{
-		for (uint32_t k = 0; k < per_tick; k++)
-		{
-			NdGroupId first = pick(w, 2, w->groups - 1);
-
-			propose_txn(pick_running(w), first, two_groups ? pick(w, first + 1, w->groups) : 0);
-		}
-		run_tick(w);
-	}
-	print_phase(w, name, w->txn_count - before);
-}
-
-static void request_change(World *w, NodeChange c)
-{
-	for (int i = 0; !w->failed && node_change(w->servers[1].node, &c) != ND_OK; i++)
-	{
-		run_tick(w);
-		if (i == PATIENCE_TICKS)
-			world_fail(w, "liveness", "change %d is not accepted: %s", (int) c.kind, c.why);
-	}
-}
-
-/* The cluster starts small, as a real one does, and gets its groups after it has a factor. */
-static void run_large(World *w)
-{
-	NodeGrowth growth = {.n_data_groups = SUBSETS_GROUPS_MAX};
-
-	w->calm = true;
-	print_phase(w, NULL, 0);
-	settle(w);
-	request_change(w, (NodeChange){.kind = NODE_CHANGE_FACTOR, .number = 3});
-	while (!w->failed && w->tick < PATIENCE_TICKS &&
-		   node_add_groups(w->servers[1].node, &growth) != ND_OK)
-		run_tick(w);
-	settle(w);
-	print_phase(w, "creating the groups", w->groups);
-	run_load(w, "falling asleep", 0, false);
-	run_load(w, "idle", 0, false);
-	run_load(w, "transactions in one group", 10, false);
-	run_load(w, "transactions in two groups", 10, true);
-	settle(w);
-	print_phase(w, NULL, 0);
-	request_change(w, (NodeChange){.kind = NODE_CHANGE_FACTOR, .number = 4});
-	settle(w);
-	print_phase(w, "a fourth replica of each", w->loads);
-	printf("group 0 has %llu entries\n",
-		   (unsigned long long) store_last_index(w->servers[1].store, ND_GROUP_META));
-	probe_groups(w);
+		world_probe_groups(w);
+	probe_snapshot(w);
 }
 
 static void create_world(World *w)
@@ -493,14 +460,14 @@ static void create_world(World *w)
 	uint32_t founders;
 
 	nd_random_seed(&w->random, w->seed);
-	founders = w->large ? SUBSETS_NODES_MAX : pick(w, 3, 6);
-	w->groups = w->large ? 2 : pick(w, 2, 6);
-	w->zones = w->large ? 3 : pick(w, 0, 3);
+	founders = w->large ? SUBSETS_NODES_MAX : world_pick(w, 3, 6);
+	w->groups = w->large ? 2 : world_pick(w, 2, 6);
+	w->zones = w->large ? 3 : world_pick(w, 0, 3);
 	w->hub = loopback_hub_create();
 	w->config = (NodeConfig){.tick_ms = 10,
 							 .election_ticks = SUBSETS_ELECTION,
 							 .heartbeat_ticks = 2,
-							 .append_bytes_max = w->large ? 1 << 20 : 1 << pick(w, 9, 16),
+							 .append_bytes_max = w->large ? 1 << 20 : 1 << world_pick(w, 9, 16),
 							 .inflight_max = 16,
 							 .inflight_bytes_max = 4 << 20,
 							 .uncommitted_bytes_max = 16 << 20,
@@ -527,11 +494,11 @@ bool subsets_run(uint64_t seed, bool print, uint64_t *hash, char *checker, size_
 	w->large = seed >= SUBSETS_LARGE_SEED_FIRST;
 	create_world(w);
 	if (w->large)
-		run_large(w);
+		world_run_large(w);
 	else
 		run_small(w);
 	if (!w->failed)
-		settle(w);
+		world_settle(w);
 	if (!w->failed)
 		oracle_check_history(w);
 	passed = !w->failed;
@@ -543,7 +510,7 @@ bool subsets_run(uint64_t seed, bool print, uint64_t *hash, char *checker, size_
 		memvfs_destroy(w->servers[id].disk);
 	}
 	for (NdGroupId g = 0; g <= SUBSETS_GROUPS_MAX; g++)
-		free(w->histories[g].rows);
+		free(w->histories[g].entries);
 	loopback_hub_destroy(w->hub);
 	free(w);
 	return passed;

@@ -5,15 +5,18 @@
  * host. Time advances in ticks, and frames travel over the loopback transport, which loses them only
  * when a connection breaks. Every choice comes from the seed.
  *
- *   subsets.c          options, faults, the operator, clients and the phases of a run
- *   subsets_host.c     one server: its applier, its tables, and how it loads and drops rows
- *   subsets_checks.c   the oracle
+ *   subsets.c             options, faults, the operator, clients and the phases of a run
+ *   subsets_host.c        one server: its applier, its tables, and how it loads and drops rows
+ *   subsets_checks.c      the oracle
+ *   subsets_snapshots.c   cluster snapshots and their checks
+ *   subsets_large.c       the run with 50 nodes and 256 groups
  */
 #ifndef ND_SIM_SUBSETS_H
 #define ND_SIM_SUBSETS_H
 
 #include "../../src/node/replica_goal.h"
 #include "../../src/node/routes.h"
+#include "../../src/node/snapshots.h"
 #include "../../src/transport/loopback.h"
 #include "memvfs.h"
 
@@ -26,7 +29,12 @@
 #define SUBSETS_TXNS_MAX 4096
 #define SUBSETS_READS_MAX 2048
 #define SUBSETS_TICKETS_MAX 64
+#define SUBSETS_SMALL_GROUPS_MAX 8 /* in all runs but the large one */
+#define SUBSETS_SNAPSHOTS_MAX 2048
+#define SUBSETS_OPEN_MAX 2		/* snapshots of one server */
+#define SUBSETS_HOLDS_MAX 16384 /* later ones are not checked */
 #define SUBSETS_ELECTION 10
+#define SUBSETS_PATIENCE 6000 /* ticks */
 
 typedef struct World World;
 
@@ -62,7 +70,10 @@ typedef struct Server
 	MemVfs *disk;		/* NULL: this ID is not in use */
 	Store *store;
 	Node *node; /* NULL: down */
+	NodeSnapshots *snapshots;
+	uint64_t open_snapshots[SUBSETS_OPEN_MAX]; /* their numbers; 0: unused */
 	Transport *transport;
+	uint64_t frames; /* sent and received */
 	Tables tables[SUBSETS_GROUPS_MAX + 1];
 	Tables durable[SUBSETS_GROUPS_MAX + 1];
 	ServerTicket tickets[SUBSETS_TICKETS_MAX]; /* a ring */
@@ -77,21 +88,43 @@ typedef struct WorldTxn
 	NdGroupId groups[2]; /* the second is 0 if it has one part */
 	uint64_t indexes[2]; /* where each part took effect; 0: not seen */
 	bool acknowledged;
+	uint64_t shown_at; /* World.clock when a client could first know of it; 0: not yet */
 } WorldTxn;
 
 typedef struct WorldRead
 {
 	NdGroupId group;
-	uint64_t txn;	/* the last one in the group that was acknowledged before the read began */
-	uint64_t index; /* the answer; 0: none */
+	uint64_t began_at; /* World.clock */
+	uint64_t index;	   /* the answer; 0: none */
 } WorldRead;
+
+/* The arrays are by group. */
+typedef struct WorldSnapshot
+{
+	uint64_t began_at; /* World.clock */
+	bool ended;
+	bool succeeded;
+	SnapshotCut cuts[SUBSETS_SMALL_GROUPS_MAX + 1];
+	uint64_t held[SUBSETS_SMALL_GROUPS_MAX + 1]; /* the highest watermark at the start of a hold */
+} WorldSnapshot;
+
+typedef struct WorldHold
+{
+	uint64_t watermarks[SUBSETS_SMALL_GROUPS_MAX + 1];
+} WorldHold;
+
+/* A group's state after one entry. */
+typedef struct HistoryEntry
+{
+	uint64_t rows;
+	uint64_t decision; /* of the last OUTCOME */
+} HistoryEntry;
 
 typedef struct GroupHistory
 {
-	uint64_t *rows; /* rows[i] are the rows after entry i + 1 */
+	HistoryEntry *entries; /* from index 1 */
 	uint32_t count;
 	uint32_t capacity;
-	uint64_t last_acknowledged;
 } GroupHistory;
 
 struct World
@@ -101,7 +134,8 @@ struct World
 	bool large;
 	NdRandom random;
 	uint64_t tick;
-	bool calm; /* no faults, and fast hosts */
+	uint64_t clock; /* orders the events that clients can observe */
+	bool calm;		/* no faults, and fast hosts */
 	NodeConfig config;
 	uint32_t zones;
 	uint32_t groups;  /* the most that any node has */
@@ -112,6 +146,10 @@ struct World
 	WorldTxn txns[SUBSETS_TXNS_MAX + 1]; /* by counter, from 1 */
 	uint64_t read_count;
 	WorldRead reads[SUBSETS_READS_MAX];
+	uint64_t snapshot_count;
+	WorldSnapshot snapshots[SUBSETS_SNAPSHOTS_MAX + 1]; /* by number, from 1 */
+	uint64_t hold_count;
+	WorldHold holds[SUBSETS_HOLDS_MAX + 1]; /* by SnapshotHold.ticket, from 1 */
 	GroupHistory histories[SUBSETS_GROUPS_MAX + 1];
 	uint64_t frames;
 	uint64_t frame_bytes;
@@ -128,6 +166,28 @@ bool subsets_run(uint64_t seed, bool print, uint64_t *hash, char *checker, size_
 bool world_chance(World *w, uint32_t per_mille);
 void world_fail(World *w, const char *checker, const char *format, ...)
 	__attribute__((format(printf, 3, 4)));
+uint32_t world_pick(World *w, uint32_t lowest, uint32_t highest);
+void world_tick(World *w);
+/* Begin a transaction, a strong read and perhaps a snapshot, on one server. */
+void world_run_clients(World *w);
+/* Run until no move or transaction is left. */
+void world_settle(World *w);
+/* Every group must accept a write through a node of any kind. */
+void world_probe_groups(World *w);
+/* `second` is 0, or a higher group than `first`. */
+void server_propose(Server *s, NdGroupId first, NdGroupId second);
+
+/* ---- subsets_large.c ---- */
+
+void world_run_large(World *w);
+
+/* ---- subsets_snapshots.c ---- */
+
+NodeSnapshots *server_create_snapshots(Server *s);
+/* Release a snapshot whose round has ended, and begin another in its place. */
+void server_take_snapshot(Server *s, const SnapshotGroups *groups);
+/* At the end: no snapshot is torn or stale, and its holders could show it. */
+void oracle_check_snapshots(World *w);
 
 /* ---- subsets_host.c ---- */
 
@@ -144,8 +204,13 @@ void server_apply(Server *s);
 /* ---- subsets_checks.c ---- */
 
 uint64_t rows_after(uint64_t rows, uint64_t txn);
-/* An entry was delivered. `txn` is the counter of the transaction that it commits, or 0. */
-void oracle_entry(World *w, NdGroupId group, uint64_t index, uint64_t txn);
+/*
+ * An entry was delivered. `txn` is the counter of the transaction that it commits, or 0. `decision`
+ * is 0 unless it is an OUTCOME.
+ */
+void oracle_entry(World *w, NdGroupId group, uint64_t index, uint64_t txn, uint64_t decision);
+/* A ready replica shows a part of the transaction. */
+void oracle_show(World *w, uint64_t txn);
 void oracle_acknowledge(World *w, uint64_t txn);
 void oracle_check_rows(const Server *s, NdGroupId group);
 /* The ready groups of this server have all of the transaction or none of it. */

@@ -11,7 +11,7 @@ uint64_t rows_after(uint64_t rows, uint64_t txn)
 
 static uint64_t rows_at(const GroupHistory *h, uint64_t index)
 {
-	return index == 0 ? 0 : h->rows[index - 1];
+	return index == 0 ? 0 : h->entries[index - 1].rows;
 }
 
 static uint64_t *part_index(WorldTxn *t, NdGroupId group)
@@ -19,7 +19,7 @@ static uint64_t *part_index(WorldTxn *t, NdGroupId group)
 	return &t->indexes[t->groups[0] == group ? 0 : 1];
 }
 
-void oracle_entry(World *w, NdGroupId group, uint64_t index, uint64_t txn)
+void oracle_entry(World *w, NdGroupId group, uint64_t index, uint64_t txn, uint64_t decision)
 {
 	GroupHistory *h = &w->histories[group];
 	uint64_t rows;
@@ -38,21 +38,26 @@ void oracle_entry(World *w, NdGroupId group, uint64_t index, uint64_t txn)
 					   (unsigned long long) index, group);
 		return;
 	}
-	h->rows = sim_grow(h->rows, &h->capacity, h->count + 1, sizeof(*h->rows));
-	h->rows[h->count++] = rows;
+	if (decision == 0 && h->count > 0)
+		decision = h->entries[h->count - 1].decision;
+	h->entries = sim_grow(h->entries, &h->capacity, h->count + 1, sizeof(*h->entries));
+	h->entries[h->count++] = (HistoryEntry){rows, decision};
 	if (txn != 0 && *part_index(&w->txns[txn], group) != 0)
 		world_fail(w, "once", "transaction %llu committed twice", (unsigned long long) txn);
 	if (txn != 0)
 		*part_index(&w->txns[txn], group) = index;
 }
 
+void oracle_show(World *w, uint64_t txn)
+{
+	if (w->txns[txn].shown_at == 0)
+		w->txns[txn].shown_at = ++w->clock;
+}
+
 void oracle_acknowledge(World *w, uint64_t txn)
 {
-	WorldTxn *t = &w->txns[txn];
-
-	t->acknowledged = true;
-	for (int i = 0; i < 2 && t->groups[i] != 0; i++)
-		w->histories[t->groups[i]].last_acknowledged = txn;
+	w->txns[txn].acknowledged = true;
+	oracle_show(w, txn);
 }
 
 void oracle_check_rows(const Server *s, NdGroupId group)
@@ -111,6 +116,20 @@ void oracle_check_running(const Server *s)
 					   status.frozen != NULL ? status.frozen : status.alarm);
 }
 
+static void check_read(World *w, const WorldRead *r)
+{
+	for (uint64_t txn = 1; txn <= w->txn_count; txn++)
+	{
+		WorldTxn *t = &w->txns[txn];
+
+		if (t->shown_at != 0 && t->shown_at < r->began_at &&
+			(t->groups[0] == r->group || t->groups[1] == r->group) &&
+			r->index < *part_index(t, r->group))
+			world_fail(w, "stale read", "a read of group %u missed transaction %llu", r->group,
+					   (unsigned long long) txn);
+	}
+}
+
 void oracle_check_history(World *w)
 {
 	for (uint64_t txn = 1; txn <= w->txn_count; txn++)
@@ -126,11 +145,7 @@ void oracle_check_history(World *w)
 					   (unsigned long long) txn);
 	}
 	for (uint64_t i = 0; i < w->read_count; i++)
-	{
-		const WorldRead *r = &w->reads[i];
-
-		if (r->index != 0 && r->txn != 0 && r->index < *part_index(&w->txns[r->txn], r->group))
-			world_fail(w, "stale read", "a read of group %u missed transaction %llu", r->group,
-					   (unsigned long long) r->txn);
-	}
+		if (w->reads[i].index != 0)
+			check_read(w, &w->reads[i]);
+	oracle_check_snapshots(w);
 }

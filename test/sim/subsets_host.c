@@ -26,6 +26,8 @@ static NdStatus on_deliver(void *ctx, const NodeDelivery *d)
 						   .txn = commits ? d->header.txn.counter : 0,
 						   .count = 1,
 						   .parts = {{.group = d->group, .index = d->index}}};
+	bool decides =
+		d->has_header && d->header.kind == ENTRY_OUTCOME && d->verdict.kind != VERDICT_REPEATED;
 	uint64_t event[] = {s->id, d->group, d->index, w->tick};
 
 	if (d->group == ND_GROUP_META || d->group == ND_GROUP_SEQUENCER)
@@ -39,7 +41,8 @@ static NdStatus on_deliver(void *ctx, const NodeDelivery *d)
 		memcpy(ticket.parts, d->parts, d->n_parts * sizeof(*d->parts));
 	}
 	for (uint32_t i = 0; i < ticket.count; i++)
-		oracle_entry(w, ticket.parts[i].group, ticket.parts[i].index, ticket.txn);
+		oracle_entry(w, ticket.parts[i].group, ticket.parts[i].index, ticket.txn,
+					 decides ? d->header.decision : 0);
 	if (commits && d->local)
 		oracle_acknowledge(w, ticket.txn);
 	s->tickets[s->tickets_issued++ % SUBSETS_TICKETS_MAX] = ticket;
@@ -99,6 +102,8 @@ static void on_frame(void *ctx, NdNodeId from, const uint8_t *data, size_t len)
 {
 	Server *s = ctx;
 
+	s->frames++;
+	s->world->servers[from].frames++;
 	s->world->frames++;
 	s->world->frame_bytes += len;
 	node_frame(s->node, from, data, len);
@@ -238,6 +243,8 @@ void server_start(Server *s)
 	for (NdGroupId g = 1; g <= w->groups; g++)
 		node_set_replica_state(s->node, g, s->tables[g].state);
 	node_set_notice_handler(s->node, on_notice);
+	s->snapshots = server_create_snapshots(s);
+	require(s->snapshots != NULL ? ND_OK : ND_NOMEM, "snapshots");
 	node_set_keep_all_data(s->node, s->keep_all_data);
 	(void) node_set_zone(s->node, self.zone);
 	require(loopback_create(w->hub, &transport, &calls, &s->transport), "transport");
@@ -252,6 +259,7 @@ void server_crash(Server *s)
 {
 	if (s->node != NULL)
 	{
+		node_snapshots_destroy(s->snapshots);
 		node_destroy(s->node);
 		s->transport->ops->destroy(s->transport);
 	}
@@ -264,6 +272,7 @@ void server_crash(Server *s)
 	s->store = NULL;
 	s->tickets_applied = s->tickets_issued;
 	memcpy(s->tables, s->durable, sizeof(s->tables));
+	memset(s->open_snapshots, 0, sizeof(s->open_snapshots));
 	memset(s->ready_after, 0, sizeof(s->ready_after));
 	for (NdGroupId g = 1; g <= s->world->groups; g++)
 		s->tables[g].watermark = s->tables[g].ledger;
@@ -277,6 +286,8 @@ void server_work(Server *s)
 		memvfs_complete(s->disk);
 	s->transport->ops->poll(s->transport);
 	(void) node_work(s->node);
+	if (node_snapshots_work(s->snapshots))
+		(void) node_work(s->node);
 }
 
 /* ---- tables ---- */
@@ -309,6 +320,8 @@ static void apply_ticket(Server *s, const ServerTicket *ticket)
 			t->watermark = index;
 		if (t->state == REPLICA_READY)
 			oracle_check_rows(s, group);
+		if (t->state == REPLICA_READY && ticket->applies)
+			oracle_show(s->world, ticket->txn);
 	}
 	if (ticket->applies)
 		oracle_check_whole(s, ticket->txn);
@@ -394,7 +407,8 @@ void server_apply(Server *s)
 		apply_ticket(s, &s->tickets[s->tickets_applied++ % SUBSETS_TICKETS_MAX]);
 	if (world_chance(w, 100))
 		flush_tables(s);
+	/* In the large run, looking at all groups in every tick would take longer than the driver does. */
 	for (NdGroupId g = 2; node_is_partial(s->node) && g <= node_data_groups(s->node); g++)
-		if (w->calm || world_chance(w, 300))
+		if (w->large ? (w->tick + g) % 4 == 0 : w->calm || world_chance(w, 300))
 			follow_driver(s, g);
 }

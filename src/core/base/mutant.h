@@ -75,6 +75,11 @@
 	X(NODE_READY_TOO_EARLY, "a loaded replica is ready before it is in step with the node's other groups") \
 	X(NODE_SOURCE_DROPPED_EARLY, "a replica is dropped before its replacement is ready") \
 	X(NODE_OLD_PLACEMENT, "a leader follows a placement that is older than its group's configuration") \
+	X(NODE_SCHEMA_SKIPS_DETACHED, "a schema change is delivered without a detached group, which has older entries to apply") \
+	X(NODE_READER_UNAWARE, "a replica that has not learned of the replication factor reads by its read index alone") \
+	X(SNAPSHOTS_INDEX_ALONE, "a cluster snapshot consists of read indexes alone") \
+	X(SNAPSHOTS_SEQUENCER_FIRST, "a cluster snapshot asks the sequencer before the data groups") \
+	X(SNAPSHOTS_LEADERS_ONLY, "a cluster snapshot ignores the commit indexes of followers") \
 	X(NODE_PARTS_UNMADE, "a part in a data group that is not made here yet is taken for one that this node has not got") \
 	X(NODE_GROW_ALONE, "a group that is added begins on each node with that node as the only voter") \
 	X(NODE_MARKER_CUT, "the log is cut above the marker of an outcome that the tables do not durably hold") \
