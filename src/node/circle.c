@@ -15,7 +15,7 @@
  * 3. The end is a CANCEL in each group where the other owns or waits for something, based on its place there: safe whatever is true (orphan.c). Not only where it waits: before its backend
  *    has given up the rest, and asked for it once more, the schema change asks, and must find it free; it may be one that stands in no line, and would be refused again and again.
  */
-#include "node_internal.h"
+#include "routes_internal.h"
 
 /* All ids that own or wait for something here fit in. */
 typedef struct Chain
@@ -79,15 +79,23 @@ static bool owns_above(const Node *n, NdGroupId group, TxnId txn)
 	return false;
 }
 
-static void end(Node *n, TxnId txn, TxnId for_txn)
+void node__cancel_deadlocked(NodeGroup *g, TxnId txn, TxnId for_txn)
 {
+	Node	   *n = g->node;
 	CertifierReservation r;
 
+	if ((find(n, g->id, txn, true, &r) || find(n, g->id, txn, false, &r)) && node__propose_cancel(g, txn, r.index, 4 * n->config.election_ticks) == ND_OK)
+		node__log(n, 1, "group %u: canceling transaction %u.%u.%llu because its reservations deadlock with those of transaction %u.%u.%llu", g->id, txn.node,
+				  txn.incarnation, (unsigned long long) txn.counter, for_txn.node, for_txn.incarnation, (unsigned long long) for_txn.counter);
+}
+
+static void end(Node *n, TxnId txn, TxnId for_txn)
+{
 	for (uint32_t i = 0; i < n->n_groups; i++)
-		if ((find(n, n->groups[i]->id, txn, true, &r) || find(n, n->groups[i]->id, txn, false, &r)) &&
-			node__propose_cancel(n->groups[i], txn, r.index, 4 * n->config.election_ticks) == ND_OK)
-			node__log(n, 1, "group %u: canceling transaction %u.%u.%llu because its reservations deadlock with those of transaction %u.%u.%llu", n->groups[i]->id, txn.node,
-					  txn.incarnation, (unsigned long long) txn.counter, for_txn.node, for_txn.incarnation, (unsigned long long) for_txn.counter);
+		node__cancel_deadlocked(n->groups[i], txn, for_txn);
+	/* It may also own something in a remote group. */
+	if (node_is_partial(n))
+		node__route_broadcast(n, &(RouteMessage) {.kind = ROUTE_BREAK_CIRCLE, .txn = txn, .verdict.by_txn = for_txn});
 }
 
 static uint64_t count(const Node *n)
@@ -122,6 +130,8 @@ void node_end_circle(Node *n, NdGroupId group, TxnId txn, const EntryHeader *wan
 	Chain		blockers = {NULL, 0};
 	Chain		chain = {NULL, 0};
 
+	if (node_is_partial(n))
+		node__end_remote_circle(n, group, txn, wants == NULL);
 	if (g == NULL || g->certifier == NULL || !owns_above(n, group, txn))
 		return;
 	if (wants == NULL)

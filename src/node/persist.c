@@ -12,6 +12,7 @@
  * 3. `durable` counts only entries that the log still has: a completion whose (index, term) is gone says nothing (ABA).
  */
 #include "node_internal.h"
+#include "replicas_internal.h"
 
 enum
 {
@@ -231,6 +232,7 @@ static void finish(NodeGroup *g)
 	}			done[NODE_READ_ROUNDS];
 	uint32_t	n_done = 0;
 
+	node__note_configuration(g);
 	node__tell_lease(g, MUTANT(NODE_LEASE_LATE) ? g->commit : u->commit);
 	send_messages(g);
 	g->commit = u->commit;

@@ -27,6 +27,8 @@ static void take_raft(void *ctx, const RaftMessage *m)
 
 	if (g == NULL || !node__ready(g) || !node__accepts_raft(g, m) || (m->n_entries > 0 && !node__room(r->node, entries_bytes(m))))
 		return;
+	if (m->type == RAFT_MSG_READ_INDEX && !node__may_read_through(g, r->from))
+		return;
 	/* A leader that is awake beats; its members' answers must not keep it awake for ever, nor wake it when it has just fallen asleep. */
 	if (m->type == RAFT_MSG_HEARTBEAT_REPLY ? g->sleep.asleep && m->term != g->term : g->sleep.asleep || m->type != RAFT_MSG_HEARTBEAT)
 		node__wake(g);

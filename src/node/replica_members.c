@@ -215,6 +215,17 @@ static bool still_has_rows(const NodeGroup *g, NdNodeId node)
 	return node__connected(g->node, node) && node__reported_state(g, node) != REPLICA_ABSENT;
 }
 
+/*
+ * A host learns its position only from delivered entries. If a snapshot covers the whole log, a load
+ * would wait for the group's next write, so the leader repeats the configuration.
+ */
+static bool needs_entry_after_snapshot(const NodeGroup *g, const RaftStatus *s,
+									   const PlacedReplica *r)
+{
+	return g->checkpoint == s->last_index && placed_is_wanted(r) &&
+		   node__reported_state(g, r->node) != REPLICA_READY;
+}
+
 static bool plan_configuration(const NodeGroup *g, const RaftStatus *s,
 							   const GroupPlacement *placed, RaftConfiguration *next)
 {
@@ -249,7 +260,7 @@ static bool plan_configuration(const NodeGroup *g, const RaftStatus *s,
 			role = RAFT_VOTER;
 		else if (placed_is_wanted(r) && !r->votes && is_other && may_lose && all_vote)
 			role = RAFT_LEARNER;
-		changed |= m == NULL || m->role != role;
+		changed |= m == NULL || m->role != role || needs_entry_after_snapshot(g, s, r);
 		append_member(next, r->node, role, stamp);
 	}
 	/* The placement forgets a node only after the group has, so it names every member. */

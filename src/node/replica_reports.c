@@ -10,6 +10,10 @@
  * 2. A decision about a group uses only reports from nodes that know its current placement. An older
  *    READY may be from before the node dropped its rows.
  * 3. A cluster that has never had a replication factor sends no reports.
+ * 4. A group's rows are released only after it has committed a configuration with a stamp. From
+ *    then on, only a node that is partial gets a read index of the group, because other nodes do not
+ *    look for missing OUTCOMEs (read_outcomes.c). The stamp makes the leader partial, and the leader
+ *    ignores a follower's requests until the follower has reported that it knows a placement.
  */
 #include <string.h>
 
@@ -114,13 +118,37 @@ void node__send_to_placed(NodeGroup *g, void (*put)(NdBuf *buf, const void *item
 static void update_partial(Node *n)
 {
 	NodeReplicas *r = n->replicas;
-	bool partial = r->own.partial || (r->placement != NULL && r->placement->active) || !r->current;
+	bool partial = r->own.partial || (r->placement != NULL && r->placement->active) ||
+				   !r->current || r->newest_stamp > r->version;
 
 	for (uint32_t i = 0; !partial && i < PEER_SLOTS && r->peers[i].node != 0; i++)
 		partial = r->peers[i].partial && r->peers[i].version >= r->version &&
 				  node__connected(n, r->peers[i].node);
 	n->changed |= partial != r->partial;
 	r->partial = partial;
+}
+
+void node__note_configuration(NodeGroup *g)
+{
+	NodeReplicas *r = g->node->replicas;
+	uint64_t stamp =
+		g->certifier != NULL ? node__configuration_stamp(raft_configuration(g->raft)) : 0;
+
+	if (stamp <= r->version || stamp <= r->newest_stamp || MUTANT(NODE_READER_UNAWARE))
+		return;
+	r->newest_stamp = stamp;
+	r->partial = g->node->changed = true;
+}
+
+bool node__may_read_through(const NodeGroup *g, NdNodeId node)
+{
+	uint64_t stamp =
+		g->certifier != NULL ? node__configuration_stamp(raft_configuration(g->raft)) : 0;
+	const ReplicaReport *report = stamp > 0 ? node__report_of(g->node, node) : NULL;
+
+	if (stamp == 0 || MUTANT(NODE_READER_UNAWARE))
+		return true;
+	return report != NULL && report->version > 0 && (report->partial || report->version >= stamp);
 }
 
 /* ---- receiving ---- */

@@ -13,6 +13,8 @@
  * 4. Stale rows are dropped only while another node reports a ready replica that cannot
  *    be released in favor of these rows.
  * 5. One group at a time is loaded, but a group without a source does not hold up the others.
+ * 6. A schema change waits even for a detached group. That group's earlier entries were written for
+ *    the old schema, so applying them later could fail, and its rows may be the last ones.
  */
 #include <string.h>
 
@@ -254,6 +256,42 @@ void node__note_ticket(NodeGroup *g, uint64_t index)
 bool node__is_skipped(const NodeGroup *g)
 {
 	return local_of(g)->state == REPLICA_ABSENT || local_of(g)->detached;
+}
+
+/* A schema change has a part in every group, and an exclusive key in group 1. */
+static NdStatus examine_marker(Node *n, const EntryHeader *outcome, uint64_t marker)
+{
+	NodeReplicas *r = n->replicas;
+	NdGroupId groups[ENTRY_GROUPS_MAX];
+	RaftEntry e;
+	EntryHeader h;
+	uint32_t got = 0;
+	NdStatus status = store_entries(n->store, 1, marker, marker + 1, UINT32_MAX, &e, 1, &got);
+
+	if (node__log_lost(n, status) || status != ND_OK || got == 0)
+		return ND_BUSY;
+	entry_groups(outcome, groups);
+	r->examined_decision = outcome->decision;
+	r->is_schema_change = false;
+	if (groups[outcome->n_groups - 1] == outcome->n_groups &&
+		entry_decode(e.payload->data, e.payload->len, &h) == ND_OK)
+		for (uint32_t i = 0; i < h.n_keys; i++)
+			r->is_schema_change |= entry_key(&h, i).mode >= KEY_REL_EXCLUSIVE;
+	nd_blob_unref(e.payload);
+	return ND_OK;
+}
+
+/* Invariant 6. */
+bool node__needs_detached(const NodeGroup *g, const EntryHeader *outcome, const NodePart *first)
+{
+	const NodeReplicas *r = g->node->replicas;
+
+	if (!local_of(g)->detached || first->group != 1 || MUTANT(NODE_SCHEMA_SKIPS_DETACHED))
+		return false;
+	if (r->examined_decision != outcome->decision &&
+		examine_marker(g->node, outcome, first->marker) != ND_OK)
+		return true;
+	return r->is_schema_change;
 }
 
 void node__note_awaited(NodeGroup *g)

@@ -65,11 +65,14 @@ typedef struct NodeReplicas
 	uint64_t version;	  /* index of the last record delivered */
 	/* The last record that was in the log at the start. The node acts on no earlier one. */
 	uint64_t start_index;
-	bool current;	   /* that record has been delivered, and this node is a member */
-	bool partial;	   /* node_is_partial() */
-	bool review_due;   /* something has changed that replicas.c must look at */
-	bool plan_due;	   /* ... that the leader of group 0 must look at */
-	NdGroupId loading; /* the group whose turn it is to be loaded here; 0: none */
+	uint64_t newest_stamp;		/* of a configuration that was seen before its record */
+	uint64_t examined_decision; /* the last one that node__needs_detached() has looked at */
+	bool is_schema_change;		/* ... and the result */
+	bool current;				/* that record has been delivered, and this node is a member */
+	bool partial;				/* node_is_partial() */
+	bool review_due;			/* something has changed that replicas.c must look at */
+	bool plan_due;				/* ... that the leader of group 0 must look at */
+	NdGroupId loading;			/* the group whose turn it is to be loaded here; 0: none */
 	LocalReplica local[PLACEMENT_LAST_GROUP + 1];
 	ReplicaReport own; /* as sent last */
 	ReplicaReport peers[2 * RAFT_MEMBERS_MAX];
@@ -120,6 +123,8 @@ bool node__can_apply(NodeGroup *g, const NodeDelivery *d);
 void node__note_ticket(NodeGroup *g, uint64_t index);
 /* Whether an OUTCOME of another group is delivered without its part in this group. */
 bool node__is_skipped(const NodeGroup *g);
+/* Whether an OUTCOME must wait even for this skipped group. `first` is its first local part. */
+bool node__needs_detached(const NodeGroup *g, const EntryHeader *outcome, const NodePart *first);
 /* An OUTCOME of another group waits for this group. */
 void node__note_awaited(NodeGroup *g);
 /* Whether this node's log of the group may have been emptied. */
@@ -131,6 +136,10 @@ void node__reports_create(Node *n);
 /* Send this node's report to the peers that lack it. */
 void node__send_report(Node *n);
 void node__reports_peer_changed(Node *n, NdNodeId peer);
+/* Call this with each update of a group, before any read index or lease is passed on. */
+void node__note_configuration(NodeGroup *g);
+/* Whether a follower's request for a read index may be answered. */
+bool node__may_read_through(const NodeGroup *g, NdNodeId node);
 /* The node's last report, or NULL. It may be this node. */
 const ReplicaReport *node__report_of(const Node *n, NdNodeId node);
 /* The node's byte for the group, or 0 unless it is reachable and knows the group's placement. */

@@ -183,6 +183,8 @@ static void answer_proposal(Pending *p, uint64_t index, const Verdict *verdict)
 		notice.index = verdict->by_index;
 		notice.verdict = (Verdict){.kind = verdict->first};
 	}
+	if (p->kind == ENTRY_RESERVE)
+		node__note_reservation_verdict(n, p->txn, &notice.verdict);
 	node__remove_pending(p);
 	if (!internal)
 		notify_host(n, &notice);
@@ -206,6 +208,8 @@ void node__route_judged(NodeGroup *g, const NodeDelivery *d)
 	p = node__find_pending(g, d->header.txn, d->header.kind, d->header.flags);
 	if (p != NULL && (p->wants_verdict || d->replayed))
 		answer_proposal(p, d->index, &d->verdict);
+	else if (p != NULL && p->kind == ENTRY_RESERVE)
+		node__note_reservation_verdict(n, p->txn, &d->verdict);
 }
 
 void node__take_verdict_message(NodeGroup *g, NdNodeId from, const RouteMessage *m)

@@ -244,6 +244,8 @@ static void take_message(void *ctx, NdNodeId from, const uint8_t *data, size_t l
 		return;
 	if (m.kind == ROUTE_WHO_LEADS)
 		answer_who_leads(n, from);
+	else if (m.kind == ROUTE_ASK_WAITS || m.kind == ROUTE_WAITS_FOR || m.kind == ROUTE_BREAK_CIRCLE)
+		node__take_circle_message(n, from, &m);
 	g = node__group(n, m.group);
 	if (g == NULL || g->certifier == NULL)
 		return;
@@ -360,5 +362,7 @@ void node__routing_destroy(Node *n)
 			nd_free(w);
 		}
 	}
+	if (n->routing != NULL)
+		nd_free(n->routing->circles);
 	nd_free(n->routing);
 }

@@ -5,6 +5,7 @@
  *   route_verdicts.c  answers to proposals that deliver() does not answer
  *   read.c            read indexes of remote groups
  *   read_outcomes.c   read indexes that cover decided multi-group transactions
+ *   circle_remote.c   deadlocks between reservations
  *   stalled.c         committed transactions that a group has not recorded
  */
 #ifndef ND_NODE_ROUTES_INTERNAL_H
@@ -32,7 +33,10 @@ typedef enum RouteMessageKind
 	ROUTE_GRANTED = 10,		   /* txn, index */
 	ROUTE_WAIT_ENDED = 11,	   /* txn */
 	ROUTE_ASK_PREPARED = 12,   /* index */
-	ROUTE_PREPARED = 13		   /* index */
+	ROUTE_PREPARED = 13,	   /* index */
+	ROUTE_ASK_WAITS = 14,	   /* context; like the next two, it names no group */
+	ROUTE_WAITS_FOR = 15,	   /* context; txn waits for verdict.by_txn */
+	ROUTE_BREAK_CIRCLE = 16	   /* txn is to be canceled in favor of verdict.by_txn */
 } RouteMessageKind;
 
 /* All kinds have the same fields. An unused field is zero, and takes one byte. */
@@ -106,8 +110,11 @@ typedef struct GroupRoute
 	bool stalled;
 } GroupRoute;
 
+typedef struct RemoteCircles RemoteCircles;
+
 typedef struct Routing
 {
+	RemoteCircles *circles; /* NULL until it is needed */
 	NodeNoticeHandler handler;
 	bool active; /* the cluster is partial, or has been since this node started */
 	uint64_t next_question_tick;
@@ -175,6 +182,15 @@ void node__barrier_done(Node *n, uint64_t number, uint64_t index);
 bool node__may_lack_outcomes(const NodeGroup *g);
 /* The certifier has seen one more entry. */
 void node__review_lease(NodeGroup *g);
+
+/* ---- circle.c, circle_remote.c ---- */
+
+/* Cancel the transaction in this group, if it owns or waits for anything there. */
+void node__cancel_deadlocked(NodeGroup *g, TxnId txn, TxnId for_txn);
+/* A transaction of this node is about to ask for a reservation in the group, or is queued there. */
+void node__end_remote_circle(Node *n, NdGroupId group, TxnId txn, bool is_waiting);
+void node__note_reservation_verdict(Node *n, TxnId txn, const Verdict *verdict);
+void node__take_circle_message(Node *n, NdNodeId from, const RouteMessage *m);
 
 /* ---- shown.c, stalled.c ---- */
 

@@ -419,7 +419,7 @@ bool node__parts_ready(NodeGroup *g, const EntryHeader *h, NodePart *parts, uint
 		if (MUTANT(NODE_PARTS_ALONE) && other != g)
 			continue;
 		/* Its rows are on other nodes, or will catch up by themselves. */
-		if (other != g && node__is_skipped(other) && !MUTANT(NODE_REMOTE_UNMADE))
+		if (other != g && node__is_skipped(other) && !(*n_parts > 0 && node__needs_detached(other, h, &parts[0])) && !MUTANT(NODE_REMOTE_UNMADE))
 			continue;
 		/* Its tables, or its log, are another's already: what it holds is void, or will be. */
 		if (node__installing(other) || node__holds_delivery(other))

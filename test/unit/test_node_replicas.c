@@ -245,6 +245,38 @@ static void the_source_stays_until_the_target_is_ready(void **state)
 }
 
 /* Replaying group 0 passes through placements that do not name the node. */
+static bool has_seen_last_entry(NdNodeId id, NdGroupId group)
+{
+	const KitNode *node = &kit->nodes[id];
+
+	for (uint32_t i = 0; i < node->n_seen; i++)
+		if (node->seen[i].group == group &&
+			node->seen[i].index == kit_status(kit, id, group)->delivered)
+			return true;
+	return false;
+}
+
+/* A host learns its position only from deliveries, and the snapshot here covers the whole log. */
+static void an_entry_follows_the_snapshot_of_an_idle_group(void **state)
+{
+	NdNodeId from;
+	NdNodeId to;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(1);
+	from = node_in(2, REPLICA_READY);
+	to = node_in(2, REPLICA_ABSENT);
+	/* The configuration that adds the target is then the entry of the next checkpoint. */
+	while (kit_status(kit, from, 2)->delivered < 2 * kit->config.checkpoint_every - 1)
+		commit_at(from, 2);
+	hosts[to].paused = true;
+	assert_int_equal(move(1, 2, from, to), ND_OK);
+	WAIT_FOR(hosts[to].states[2] == REPLICA_COPYING);
+	WAIT_FOR(has_seen_last_entry(to, 2));
+	assert_int_equal(kit_status(kit, to, 2)->delivered, 2 * kit->config.checkpoint_every + 1);
+}
+
 static void a_restart_drops_nothing(void **state)
 {
 	NdNodeId to;
@@ -523,41 +555,87 @@ static void the_replicas_of_a_group_decide_its_disputes(void **state)
 		2);
 }
 
+/* Only its key in group 1 tells a schema change from another transaction over all groups. */
+static void propose_in_both_groups(NdNodeId at, KeyMode mode)
+{
+	TxnId txn = {at, kit->nodes[at].incarnation, ++counter};
+	NdBuf part;
+	NdBuf buf;
+	NdBlob *blob;
+
+	nd_buf_init(&part);
+	nd_buf_init(&buf);
+	assert_int_equal(
+		entry_encode_txn(&part, 0, txn, 0, &(EntryKey){0, mode}, 1, 0, NULL, 0, NULL, 0), ND_OK);
+	assert_int_equal(seq_encode_request(&buf, txn, 0,
+										(SeqPart[]){{1, part.data, (uint32_t) part.len},
+													{2, part.data, (uint32_t) part.len}},
+										2),
+					 ND_OK);
+	blob = nd_blob_new(buf.data, (uint32_t) buf.len);
+	assert_int_equal(node_propose_several(node_of(at), blob, PATIENCE), ND_OK);
+	nd_blob_unref(blob);
+	nd_buf_free(&buf);
+	nd_buf_free(&part);
+}
+
 /* Group 2 loses its majority after its vote, because its other replica stops. */
-static void a_group_without_a_majority_can_be_detached(void **state)
+static NdNodeId detach_group(KeyMode mode, NdNodeId *other)
 {
 	NdNodeId survivor;
 	NdNodeId outsider;
-	NdNodeId other;
 	uint32_t parts;
 
-	(void) state;
 	start_cluster(3, 2);
 	set_factor(2);
 	survivor = node_in(2, REPLICA_READY);
 	outsider = node_in(2, REPLICA_ABSENT);
-	other = 6 - survivor - outsider;
+	*other = 6 - survivor - outsider;
 	assert_int_equal(
 		request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .number = 2, .node = survivor}), ND_OK);
 	assert_int_equal(
 		request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .number = 1, .node = outsider}), ND_OK);
 	kit->nodes[outsider].busy_group = 1;
 	commit_at(survivor, 1);
-	assert_int_equal(kit_propose_several(kit, survivor, ++counter, 0, 0, PATIENCE, 1, 2), ND_OK);
+	propose_in_both_groups(survivor, mode);
 	run_ticks(KIT_ELECTION);
-	kit_stop(kit, other, true);
+	kit_stop(kit, *other, true);
 	kit->nodes[outsider].busy_group = 0;
 	WAIT_FOR(view_of(survivor, 2)->rows_blocking);
 	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter, VERDICT_COMMIT, &parts), 0);
-
 	set_state(survivor, 2, REPLICA_COPYING);
 	node_detach_replica(node_of(survivor), 2);
+	return survivor;
+}
+
+static void a_group_without_a_majority_can_be_detached(void **state)
+{
+	NdNodeId other;
+	NdNodeId survivor = detach_group(KEY_ROW_UPDATE, &other);
+	uint32_t parts;
+
+	(void) state;
 	commit_at(survivor, 1);
 	assert_int_equal(hosts[survivor].states[2], REPLICA_COPYING);
 	start_node(other);
 	WAIT_FOR(hosts[survivor].states[2] == REPLICA_READY);
 	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter - 1, VERDICT_COMMIT, &parts), 2);
 	assert_int_equal(hosts[survivor].loads, 0);
+}
+
+static void a_schema_change_waits_for_a_detached_group(void **state)
+{
+	NdNodeId other;
+	NdNodeId survivor = detach_group(KEY_REL_EXCLUSIVE, &other);
+	uint32_t parts;
+
+	(void) state;
+	run_ticks(2 * KIT_ELECTION);
+	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter, VERDICT_COMMIT, &parts), 0);
+	start_node(other);
+	WAIT_FOR(hosts[survivor].states[2] == REPLICA_READY);
+	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter, VERDICT_COMMIT, &parts), 1);
+	assert_int_equal(parts, 2);
 }
 
 static void cut_off(NdNodeId id, bool cut)
@@ -609,6 +687,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(a_factor_shrinks_the_groups_and_can_be_undone),
 		TEST(the_source_stays_until_the_target_is_ready),
+		TEST(an_entry_follows_the_snapshot_of_an_idle_group),
 		TEST(a_restart_drops_nothing),
 		TEST(an_outcome_leaves_out_the_remote_parts),
 		TEST(a_replica_waits_for_the_other_groups),
@@ -622,6 +701,7 @@ int main(void)
 		TEST(a_node_copy_waits_rather_than_replace_the_last_replica),
 		TEST(the_replicas_of_a_group_decide_its_disputes),
 		TEST(a_group_without_a_majority_can_be_detached),
+		TEST(a_schema_change_waits_for_a_detached_group),
 		TEST(a_leader_with_an_old_placement_takes_no_step),
 		TEST(a_factor_needs_every_member_to_read_it),
 	};

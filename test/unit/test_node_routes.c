@@ -146,8 +146,7 @@ static NodeRoute route_of(NdNodeId id, NdGroupId group)
 	return route;
 }
 
-/* Node 1 holds neither group 2, which starts at node 2, nor group 3, which starts at node 3. */
-static void start_cluster(uint32_t nodes, uint32_t factor)
+static void start_nodes(uint32_t nodes)
 {
 	memset(hosts, 0, sizeof(hosts));
 	kit = kit_sequencer_cluster(nodes, GROUPS, NULL);
@@ -161,6 +160,12 @@ static void start_cluster(uint32_t nodes, uint32_t factor)
 		start_node(id);
 	}
 	WAIT_FOR(node_format(node_of(1), WIRE_FORMAT_META) >= WIRE_META_FORMAT_PLACEMENT);
+}
+
+/* Node 1 holds neither group 2, which starts at node 2, nor group 3, which starts at node 3. */
+static void start_cluster(uint32_t nodes, uint32_t factor)
+{
+	start_nodes(nodes);
 	request_change((NodeChange){.kind = NODE_CHANGE_FACTOR, .number = factor});
 	finish_moves();
 	place_group(2, 2, factor);
@@ -178,6 +183,29 @@ static int free_cluster(void **state)
 static TxnId new_id(NdNodeId at)
 {
 	return (TxnId){at, kit->nodes[at].incarnation, ++counter};
+}
+
+/* As the raft worker does, this looks for deadlocks first. */
+static void reserve(TxnId txn, NdGroupId group, uint16_t number, bool queues)
+{
+	EntryKey key = {group, KEY_REL_EXCLUSIVE};
+	EntryHeader header;
+	NdBuf buf;
+	NdBlob *blob;
+
+	nd_buf_init(&buf);
+	assert_int_equal(entry_encode_header(&buf, ENTRY_RESERVE, number, txn,
+										 route_of(txn.node, group).commit, &key, 1, NULL, 0),
+					 ND_OK);
+	if (queues)
+		nd_buf_varint(&buf, 0);
+	assert_int_equal(entry_decode(buf.data, buf.len, &header), ND_OK);
+	node_end_circle(node_of(txn.node), group, txn, &header);
+	blob = nd_blob_new(buf.data, (uint32_t) buf.len);
+	assert_int_equal(node_propose(node_of(txn.node), group, blob, PATIENCE), ND_OK);
+	nd_blob_unref(blob);
+	nd_buf_free(&buf);
+	run_ticks(2);
 }
 
 static void propose_entry(NdNodeId at, EntryKind kind, TxnId txn, uint64_t key)
@@ -404,6 +432,52 @@ static void queued_reservations_are_granted_or_canceled(void **state)
 	assert_int_equal(kit_status(kit, 2, 2)->certifier.reservations, 0);
 }
 
+/* Returns true once the schema change owns the key of group 2. */
+static bool ask_again(TxnId schema_change, bool queues)
+{
+	static uint16_t number = 2;
+	CertifierReservation owner;
+
+	if (queues)
+		node_end_circle(node_of(1), 2, schema_change, NULL);
+	else
+		reserve(schema_change, 2, ++number, false);
+	return node_reservation(node_of(2), 2, 0, &owner) && owner.since != 0 &&
+		   txnid_compare(owner.txn, schema_change) == 0;
+}
+
+static void break_deadlock(bool queues)
+{
+	TxnId schema_change;
+	TxnId writer;
+
+	start_cluster(4, 1);
+	schema_change = new_id(1);
+	writer = new_id(4);
+	reserve(schema_change, 3, 1, true);
+	reserve(writer, 2, 1, true);
+	reserve(schema_change, 2, 2, queues);
+	for (int i = 0; i < 2 * KIT_ELECTION; i++, run_ticks(1))
+		assert_false(ask_again(schema_change, queues)); /* waiting is no deadlock */
+	reserve(writer, 3, 2, true);
+	assert_int_equal(kit_status(kit, 3, 3)->certifier.waiting, 1);
+	WAIT_FOR(ask_again(schema_change, queues));
+	assert_int_equal(kit_status(kit, 3, 3)->certifier.waiting, 0);
+	assert_int_equal(kit_status(kit, 3, 3)->certifier.reservations, 1);
+}
+
+static void a_deadlock_through_remote_groups_is_broken(void **state)
+{
+	(void) state;
+	break_deadlock(true);
+}
+
+static void a_deadlock_without_a_queue_is_broken(void **state)
+{
+	(void) state;
+	break_deadlock(false);
+}
+
 static void a_decision_answers_a_request_without_local_parts(void **state)
 {
 	uint32_t parts;
@@ -461,6 +535,45 @@ static void a_read_covers_a_decided_transaction(void **state)
 	assert_true(kit->nodes[3].read_index >= commit_index(3, 3));
 	assert_true(hosts[3].leases[3].covers);
 	assert_true(hosts[3].leases[3].commit >= commit_index(3, 3));
+}
+
+static void ignore_message(void *ctx, NdNodeId from, const uint8_t *data, size_t len)
+{
+	(void) ctx;
+	(void) from;
+	(void) data;
+	(void) len;
+}
+
+/*
+ * Node 3 learns of the first factor neither from group 0 nor from reports. The others release rows,
+ * so node 3 must not read without looking for missing OUTCOMEs.
+ */
+static void no_replica_reads_unaware_of_the_first_factor(void **state)
+{
+	(void) state;
+	start_nodes(3);
+	request_change((NodeChange){.kind = NODE_CHANGE_LEADER, .number = 0, .node = 1});
+	request_change((NodeChange){.kind = NODE_CHANGE_LEADER, .number = 2, .node = 2});
+	node_message_set_handler(node_of(3), WIRE_SERVICE_REPLICAS, ignore_message, NULL);
+	kit->nodes[3].busy_meta = true;
+	request_change((NodeChange){.kind = NODE_CHANGE_NAME, .node = 1, .name = "one"});
+	assert_int_equal(loopback_cut(kit->hub, 1, 3, true), ND_OK);
+	assert_int_equal(loopback_cut(kit->hub, 2, 3, true), ND_OK);
+	request_change((NodeChange){.kind = NODE_CHANGE_FACTOR, .number = 2});
+	WAIT_FOR(hosts[1].states[2] == REPLICA_READY && node_pending_moves(node_of(1), NULL, 0) > 0 &&
+			 raft_configuration(node_raft(node_of(2), 2))->index > 0);
+	assert_false(node_is_partial(node_of(3)));
+	assert_int_equal(node_read(node_of(3), 2, 1, PATIENCE), ND_OK);
+	assert_int_equal(loopback_cut(kit->hub, 2, 3, false), ND_OK);
+	WAIT_FOR(raft_configuration(node_raft(node_of(3), 2))->index > 0);
+	assert_true(node_is_partial(node_of(3)));
+	run_ticks(2 * KIT_ELECTION);
+	assert_int_equal(kit->nodes[3].reads, 0);
+	kit->nodes[3].busy_meta = false;
+	assert_int_equal(loopback_cut(kit->hub, 1, 3, false), ND_OK);
+	WAIT_FOR(kit->nodes[3].reads == 1);
+	assert_int_equal(kit->nodes[3].read_status, ND_OK);
 }
 
 static void a_lost_group_fails_only_its_own_requests(void **state)
@@ -535,8 +648,11 @@ int main(void)
 		TEST(a_lost_verdict_is_asked_for_again),
 		TEST(the_origin_gains_and_loses_the_log),
 		TEST(queued_reservations_are_granted_or_canceled),
+		TEST(a_deadlock_through_remote_groups_is_broken),
+		TEST(a_deadlock_without_a_queue_is_broken),
 		TEST(a_decision_answers_a_request_without_local_parts),
 		TEST(a_read_covers_a_decided_transaction),
+		TEST(no_replica_reads_unaware_of_the_first_factor),
 		TEST(a_lost_group_fails_only_its_own_requests),
 		TEST(a_half_applied_commit_is_reported),
 		TEST(only_replicas_prepare_a_large_transaction),
