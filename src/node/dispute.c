@@ -43,10 +43,10 @@
  *   that member lets the others decide.
  * - If some member cannot read reports, there is no vote. As in version 0.1, the entry stands
  *   (NODE_DISPUTED_STANDS).
- * - With a replication factor, the replicas of the entry's groups vote. A node reports only the parts
- *   that it has. If those are not all, and none is in group 1, other nodes could not tell that the
- *   transaction is voided. There is no vote then, and the applier keeps trying.
+ * - With a replication factor, a node reports only the part that it cannot apply, and the replicas of
+ *   that part's group vote (dispute_part.h).
  */
+#include "dispute_part.h"
 #include "node_internal.h"
 #include "witness.h"
 #include "replicas_internal.h"
@@ -87,12 +87,22 @@ static bool has_open_cannot(const Node *n, const Dispute *d)
 	return d->outcome == DISPUTE_OPEN && o != NULL && o->says == DISPUTE_CANNOT;
 }
 
+static bool is_own(const Node *n, TxnId txn, NdGroupId only_group)
+{
+	return txnid_compare(txn, n->disputes.own.txn) == 0 && only_group == n->disputes.own.only_group;
+}
+
+static const Dispute *find_own(const Node *n)
+{
+	return disputes_find_part(n->disputes.state, n->disputes.own.txn, n->disputes.own.only_group);
+}
+
 /* Has this incarnation reported CANNOT for an entry that its applier has not reached? */
 static bool is_presumed(const Node *n, const Dispute *d)
 {
 	return has_open_cannot(n, d) &&
 		   dispute_opinion(d, n->config.self)->incarnation == n->config.incarnation &&
-		   txnid_compare(d->txn, n->disputes.own.txn) != 0;
+		   !is_own(n, d->txn, d->only_group);
 }
 
 static bool is_old_claim(const Node *n, const Dispute *d)
@@ -117,8 +127,12 @@ static void notify_host(Node *n)
 		nd->n_held_back += holds_back(n, disputes_at(nd->state, i));
 	while ((d = disputes_decided(nd->state, nd->told)) != NULL)
 	{
+		char part[48] = "";
+
 		nd->told++;
-		node__log(n, 2, "transaction %u.%u.%llu %s: %s", d->txn.node, d->txn.incarnation,
+		if (d->only_group != 0)
+			snprintf(part, sizeof(part), "the part in data group %u of ", d->only_group);
+		node__log(n, 2, "%stransaction %u.%u.%llu %s: %s", part, d->txn.node, d->txn.incarnation,
 				  (unsigned long long) d->txn.counter,
 				  d->outcome == DISPUTE_VOIDED
 					  ? "is voided because most nodes cannot apply it"
@@ -189,7 +203,7 @@ static bool all_read_reports(const Node *n)
 
 static bool is_news(const Node *n, const DisputeReport *s)
 {
-	const Dispute *d = disputes_find(n->disputes.state, s->txn);
+	const Dispute *d = disputes_find_part(n->disputes.state, s->txn, dispute_only_group(s));
 	const DisputeOpinion *o = d == NULL ? NULL : dispute_opinion(d, s->node);
 
 	if (d == NULL)
@@ -230,8 +244,8 @@ bool node__take_report(Node *n, NdNodeId from, const WireProposal *p)
 	return true;
 }
 
-static void send_report(Node *n, DisputeSays says, TxnId txn, const DisputePart *parts,
-						uint32_t n_parts, const char *reason)
+static void send_report(Node *n, DisputeSays says, TxnId txn, NdGroupId only_group,
+						const DisputePart *parts, uint32_t n_parts, const char *reason)
 {
 	NodeGroup *g = n->groups[0];
 	DisputeReport s = {.node = n->config.self,
@@ -239,6 +253,7 @@ static void send_report(Node *n, DisputeSays says, TxnId txn, const DisputePart 
 					   .number = ++n->disputes.number,
 					   .says = says,
 					   .txn = txn,
+					   .alone = only_group != 0,
 					   .n_parts = n_parts};
 	NdBuf buf;
 
@@ -318,7 +333,7 @@ static void request_read_index(Node *n)
 static bool own_report_is_logged(const Node *n)
 {
 	const DisputeOwn *own = &n->disputes.own;
-	const Dispute *d = disputes_find(n->disputes.state, own->txn);
+	const Dispute *d = find_own(n);
 	const DisputeOpinion *o = d == NULL ? NULL : dispute_opinion(d, n->config.self);
 
 	return o != NULL && o->incarnation == n->config.incarnation && o->number >= own->number;
@@ -338,13 +353,16 @@ static void send_own_report(Node *n, DisputeSays says)
 		(own->said_tick != 0 && n->tick - own->said_tick < n->config.election_ticks))
 		return;
 	own->said_tick = n->tick;
-	send_report(n, says, own->txn, own->parts, own->n_parts, own->reason);
+	send_report(n, says, own->txn, own->only_group, own->parts, own->n_parts, own->reason);
 }
 
-static bool outcome_of(const Node *n, TxnId txn, NodeDisputed *answer)
+static bool outcome_of(const Node *n, TxnId txn, NdGroupId only_group, NodeDisputed *answer)
 {
 	const Dispute *d = disputes_find(n->disputes.state, txn);
 
+	/* The whole transaction may have been decided before the cluster got its factor. */
+	if (only_group != 0 && (d == NULL || d->outcome == DISPUTE_OPEN))
+		d = disputes_find_part(n->disputes.state, txn, only_group);
 	if (d == NULL || d->outcome == DISPUTE_OPEN)
 		return false;
 	*answer = d->outcome == DISPUTE_VOIDED ? NODE_DISPUTED_VOIDED : NODE_DISPUTED_STANDS;
@@ -355,7 +373,8 @@ static bool outcome_of(const Node *n, TxnId txn, NodeDisputed *answer)
 	return true;
 }
 
-static bool begin_own(Node *n, TxnId txn, const DisputePart *parts, uint32_t n_parts)
+static bool begin_own(Node *n, TxnId txn, NdGroupId only_group, const DisputePart *parts,
+					  uint32_t n_parts)
 {
 	DisputeOwn *own = &n->disputes.own;
 	DisputePart *copy = nd_alloc(n_parts * sizeof(*copy));
@@ -364,37 +383,21 @@ static bool begin_own(Node *n, TxnId txn, const DisputePart *parts, uint32_t n_p
 		return false;
 	nd_free(own->parts);
 	memcpy(copy, parts, n_parts * sizeof(*copy));
-	*own = (DisputeOwn){.txn = txn, .since_tick = n->tick, .n_parts = n_parts, .parts = copy};
+	*own = (DisputeOwn){.txn = txn,
+						.only_group = only_group,
+						.since_tick = n->tick,
+						.n_parts = n_parts,
+						.parts = copy};
 	return true;
 }
 
-/* Would every node that has a part of the transaction recognize it by one of these parts? */
-static bool parts_identify_transaction(Node *n, const DisputePart *parts, uint32_t n_parts)
-{
-	RaftEntry e;
-	EntryHeader h;
-	uint32_t got = 0;
-	bool complete;
-
-	if (!node_is_partial(n) || parts[0].group < PLACEMENT_FIRST_GROUP)
-		return true;
-	if (store_entries(n->store, parts[0].group, parts[0].index, parts[0].index + 1, UINT32_MAX, &e,
-					  1, &got) != ND_OK ||
-		got == 0)
-		return false;
-	complete = e.payload != NULL && entry_decode(e.payload->data, e.payload->len, &h) == ND_OK &&
-			   (h.kind != ENTRY_OUTCOME || h.n_groups == n_parts);
-	nd_blob_unref(e.payload);
-	return complete;
-}
-
-NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uint32_t n_parts,
-							   const char *reason)
+static NodeDisputed report_failure(Node *n, TxnId txn, NdGroupId only_group,
+								   const DisputePart *parts, uint32_t n_parts, const char *reason)
 {
 	DisputeOwn *own = &n->disputes.own;
 	NodeDisputed answer;
 
-	if (outcome_of(n, txn, &answer))
+	if (outcome_of(n, txn, only_group, &answer))
 		return answer;
 	/* After a start, the members and formats are out of date until group 0 has been replayed. */
 	if (!n->disputes.informed)
@@ -405,11 +408,10 @@ NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uin
 	}
 	/* A first node that has always been alone has no configuration in its log to vote with. */
 	if ((n->goal.n < 2 && n->goal.index == 0) || !all_read_reports(n) ||
-		(disputes_find(n->disputes.state, txn) == NULL &&
+		(disputes_find_part(n->disputes.state, txn, only_group) == NULL &&
 		 !disputes_have_room(n->disputes.state, n_parts)))
 		return NODE_DISPUTED_STANDS;
-	if (txnid_compare(own->txn, txn) != 0 &&
-		(!parts_identify_transaction(n, parts, n_parts) || !begin_own(n, txn, parts, n_parts)))
+	if (!is_own(n, txn, only_group) && !begin_own(n, txn, only_group, parts, n_parts))
 		return NODE_DISPUTED_TRY;
 	if (n->tick - own->since_tick < ASK_TIMEOUTS * n->config.election_ticks)
 		return NODE_DISPUTED_TRY;
@@ -418,12 +420,23 @@ NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uin
 	return NODE_DISPUTED_WAIT;
 }
 
+NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uint32_t n_parts,
+							   const char *reason)
+{
+	return report_failure(n, txn, 0, parts, n_parts, reason);
+}
+
+NodeDisputed node_cannot_apply_part(Node *n, TxnId txn, DisputePart part, const char *reason)
+{
+	return report_failure(n, txn, part.group, &part, 1, reason);
+}
+
 NodeDisputed node_try_again(Node *n, TxnId txn)
 {
 	DisputeOwn *own = &n->disputes.own;
 	NodeDisputed answer;
 
-	if (outcome_of(n, txn, &answer))
+	if (outcome_of(n, txn, txnid_compare(own->txn, txn) == 0 ? own->only_group : 0, &answer))
 		return answer;
 	if (txnid_compare(own->txn, txn) != 0 || own->says == 0)
 		return NODE_DISPUTED_TRY;
@@ -451,7 +464,7 @@ void node__disputes_lacks(NodeGroup *g)
 static bool is_blocked_for(const Node *n, uint32_t timeouts)
 {
 	const DisputeOwn *own = &n->disputes.own;
-	const Dispute *d = disputes_find(n->disputes.state, own->txn);
+	const Dispute *d = find_own(n);
 
 	return own->says == DISPUTE_CANNOT && (d == NULL || d->outcome == DISPUTE_OPEN) &&
 		   n->tick - own->since_tick >= timeouts * n->config.election_ticks;
@@ -486,6 +499,8 @@ static bool is_out_of_reach(const Node *n, const Dispute *d)
 /* Has a majority of the other voters reported CANNOT? */
 static bool most_others_cannot(const Node *n, const Dispute *d)
 {
+	const NodeGroup *g = d->only_group != 0 ? node__group(n, d->only_group) : NULL;
+	bool is_placed = g != NULL && node__placement(g) != NULL;
 	uint32_t others = 0;
 	uint32_t cannot = 0;
 
@@ -494,7 +509,8 @@ static bool most_others_cannot(const Node *n, const Dispute *d)
 		const RaftMember *m = &n->goal.members[i];
 		const DisputeOpinion *o = dispute_opinion(d, m->node);
 
-		if (m->role != RAFT_VOTER || m->node == n->config.self || node__member_is_witness(m))
+		if (m->node == n->config.self || node__member_is_witness(m) ||
+			(is_placed ? !node__is_placed(g, m->node) : m->role != RAFT_VOTER))
 			continue;
 		others++;
 		cannot += o != NULL && o->says == DISPUTE_CANNOT;
@@ -505,8 +521,7 @@ static bool most_others_cannot(const Node *n, const Dispute *d)
 /* Invariant 4. */
 static bool may_presume(const Node *n, const Dispute *d)
 {
-	if (has_open_cannot(n, d) || txnid_compare(d->txn, n->disputes.own.txn) == 0 ||
-		MUTANT(NODE_DISPUTE_ELSEWHERE))
+	if (has_open_cannot(n, d) || is_own(n, d->txn, d->only_group) || MUTANT(NODE_DISPUTE_ELSEWHERE))
 		return false;
 	return (is_blocked_for(n, PRESUME_TIMEOUTS) && !is_held_by_others(d)) ||
 		   (is_out_of_reach(n, d) && most_others_cannot(n, d));
@@ -542,12 +557,12 @@ static void report_on_open_disputes(Node *n)
 			continue;
 		if (part != NULL && n->callbacks.holds != NULL &&
 			n->callbacks.holds(n->callbacks.ctx, part->group, part->index))
-			send_report(n, DISPUTE_HOLDS, d->txn, d->parts, d->n_parts, "");
+			send_report(n, DISPUTE_HOLDS, d->txn, d->only_group, d->parts, d->n_parts, "");
 		else if ((is_old_claim(n, d) || (is_presumed(n, d) && !is_blocked_for(n, 0))) &&
 				 !is_out_of_reach(n, d))
-			send_report(n, DISPUTE_TRIES, d->txn, d->parts, d->n_parts, "");
+			send_report(n, DISPUTE_TRIES, d->txn, d->only_group, d->parts, d->n_parts, "");
 		else if (may_presume(n, d))
-			send_report(n, DISPUTE_CANNOT, d->txn, d->parts, d->n_parts,
+			send_report(n, DISPUTE_CANNOT, d->txn, d->only_group, d->parts, d->n_parts,
 						"the node is blocked at an earlier entry");
 	}
 }

@@ -21,10 +21,11 @@ typedef struct DisputeWatch
 /* This node's report about the entry at which its applier is blocked. */
 typedef struct DisputeOwn
 {
-	TxnId txn;			 /* counter 0 means that there is none */
-	DisputeSays says;	 /* 0 until the first report */
-	uint64_t since_tick; /* when applying first failed */
-	uint64_t number;	 /* of the first such report; later ones repeat it */
+	TxnId txn;			  /* counter 0 means that there is none */
+	NdGroupId only_group; /* as in Dispute */
+	DisputeSays says;	  /* 0 until the first report */
+	uint64_t since_tick;  /* when applying first failed */
+	uint64_t number;	  /* of the first such report; later ones repeat it */
 	uint64_t said_tick;
 	uint32_t n_parts;
 	DisputePart *parts;

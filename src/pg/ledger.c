@@ -65,6 +65,14 @@ void ledger_insert_passed(uint64 ticket, uint32 honoured)
 	insert(LEDGER_HONOURED, honoured);
 }
 
+void ledger_insert_passed_part(NdGroupId group, uint64 index, uint32 honoured)
+{
+	int32 base = voided_cover(group, index, 0, PG_UINT32_MAX) ? 0 : -LEDGER_FOLLOWED;
+
+	insert(base - (int32) group, index);
+	insert(LEDGER_HONOURED, honoured);
+}
+
 static void load_passed(int32 group, uint64 index)
 {
 	VoidedShared *s = voided_shared;

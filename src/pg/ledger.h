@@ -24,6 +24,8 @@ extern void ledger_insert(NdGroupId group, uint64 index); /* inside the transact
 extern void ledger_insert_tickets(uint64 first, uint32 n);
 /* The ticket, which is open, has no effect here; `honoured` as of it. */
 extern void ledger_insert_passed(uint64 ticket, uint32 honoured);
+/* The same for one part of a ticket whose other parts are applied. */
+extern void ledger_insert_passed_part(NdGroupId group, uint64 index, uint32 honoured);
 extern bool ledger_has_passed(NdGroupId group, uint64 index); /* any backend */
 extern bool ledger_is_empty(void); /* any backend: these tables never were a node's */
 extern void ledger_load(

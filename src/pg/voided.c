@@ -5,6 +5,10 @@
 
 #include "move_state.h"
 
+#include "utils/timestamp.h"
+
+#define RECENT_MS (24 * 3600 * 1000)
+
 VoidedShared *voided_shared = NULL;
 int nodedb_mend_wait = 60000;
 
@@ -40,12 +44,20 @@ void voided_add(const Dispute *d)
 
 	for (uint32 i = 0; i < d->n_parts && n < DISPUTE_STRIKES_MAX; i++, n++)
 	{
-		voided_shared->strikes[n] =
-			(Strike){.group = d->parts[i].group, .number = d->strike, .index = d->parts[i].index};
+		voided_shared->strikes[n] = (Strike){.group = d->parts[i].group,
+											 .number = d->strike,
+											 .index = d->parts[i].index,
+											 .alone = d->only_group != 0};
 		voided_shared->passed[n] = was_skipped(&d->parts[i]);
 	}
 	pg_write_barrier();
 	pg_atomic_write_u32(&voided_shared->n, n);
+	if (d->only_group == 0)
+		return;
+	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
+	voided_shared->part_count++;
+	voided_shared->last_part = (VoidedPart){d->txn, d->only_group};
+	LWLockRelease(nodedb_shared->status_lock);
 }
 
 bool voided_cover(NdGroupId group, uint64 index, uint64 base, uint32 honours)
@@ -54,6 +66,28 @@ bool voided_cover(NdGroupId group, uint64 index, uint64 base, uint32 honours)
 
 	pg_read_barrier();
 	return n > 0 && strike_covers(voided_shared->strikes, n, group, index, base, honours);
+}
+
+bool voided_cover_whole(NdGroupId group, uint64 index, uint64 base, uint32 honours)
+{
+	uint32 n = voided_count();
+
+	pg_read_barrier();
+	for (const Strike *s = voided_shared->strikes; s < voided_shared->strikes + n; s++)
+		if (!s->alone && strike_covers(s, 1, group, index, base, honours))
+			return true;
+	return false;
+}
+
+bool voided_any_alone(void)
+{
+	uint32 n = voided_count();
+
+	pg_read_barrier();
+	for (uint32 i = 0; i < n; i++)
+		if (voided_shared->strikes[i].alone)
+			return true;
+	return false;
 }
 
 bool voided_name_ticket(uint64 ticket)
@@ -91,17 +125,90 @@ bool voided_held(DisputePart *part)
 	return false;
 }
 
-void voided_pass(uint64 ticket, uint32 honoured)
+uint32 voided_begin_skipping(void)
+{
+	DisputePart held;
+	uint32 n;
+
+	/* Invariant 3. The raft worker is about to quarantine this node. */
+	if (voided_held(&held))
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("this node has applied a voided transaction")));
+	n = voided_count();
+	pg_read_barrier();
+	return n > 0 ? voided_shared->strikes[n - 1].number : 0;
+}
+
+void voided_report_part(TxnId txn, NdGroupId group)
+{
+	TimestampTz now = GetCurrentTimestamp();
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
+	voided_shared->skipped = (VoidedPart){txn, group};
+	voided_shared->skipped_at = now;
+	LWLockRelease(nodedb_shared->status_lock);
+	ereport(WARNING,
+			(errmsg("nodedb: the part of transaction %u.%u." UINT64_FORMAT
+					" in data group %u has no effect",
+					txn.node, txn.incarnation, txn.counter, group),
+			 errdetail("Most replicas of the group cannot apply that part or an entry that it "
+					   "depends on. The transaction's other data groups apply their parts."),
+			 errhint("To see what was lost, run nodedb_logdump --transaction=%u.%u." UINT64_FORMAT
+					 " --rows.",
+					 txn.node, txn.incarnation, txn.counter)));
+}
+
+bool voided_part_is_recent(void)
+{
+	return voided_shared->skipped_at != 0 &&
+		   !TimestampDifferenceExceeds(voided_shared->skipped_at, GetCurrentTimestamp(), RECENT_MS);
+}
+
+void voided_raise_partly_applied(TxnId txn, NdGroupId group)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("transaction %u.%u." UINT64_FORMAT
+					" is committed, but its part in data group %u has no effect",
+					txn.node, txn.incarnation, txn.counter, group),
+			 errdetail("Most replicas of the group cannot apply that part. The transaction's other "
+					   "data groups apply theirs."),
+			 errhint("See nodedb.status() on a replica of the group.")));
+}
+
+void voided_check_parts(uint64 ticket, TxnId txn)
 {
 	const NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
+
+	for (uint32 i = 0; voided_count() > 0 && i < t->n_parts; i++)
+	{
+		const NodedbPart *part = ticket_part(t, i);
+
+		if (part->entry != part->index &&
+			voided_cover(part->group, part->index, 0, PG_UINT32_MAX) &&
+			!voided_cover_whole(part->group, part->index, 0, PG_UINT32_MAX))
+			voided_raise_partly_applied(txn, part->group);
+	}
+}
+
+void voided_pass_part(DisputePart part, uint32 honoured)
+{
 	uint32 n = voided_count();
 
 	for (uint32 i = 0; i < n; i++)
-		for (uint32 p = 0; p < t->n_parts; p++)
-			if (voided_shared->strikes[i].group == ticket_part(t, p)->group &&
-				voided_shared->strikes[i].index == ticket_part(t, p)->index)
-				voided_shared->passed[i] = true;
+		if (voided_shared->strikes[i].group == part.group &&
+			voided_shared->strikes[i].index == part.index)
+			voided_shared->passed[i] = true;
 	if (honoured > voided_honoured())
 		pg_atomic_write_u32(&voided_shared->honoured, honoured);
 	pg_write_barrier();
+}
+
+void voided_pass(uint64 ticket, uint32 honoured)
+{
+	const NodedbTicket *t = &nodedb_tickets[ticket % TICKETS];
+
+	for (uint32 p = 0; p < t->n_parts; p++)
+		voided_pass_part((DisputePart){ticket_part(t, p)->group, ticket_part(t, p)->index},
+						 honoured);
 }

@@ -22,6 +22,7 @@
 #include "shmem.h"
 
 #include "core/dispute/dispute.h"
+#include "datatype/timestamp.h"
 
 /* The applier's request to the raft worker about the entry that it cannot apply. */
 typedef enum VoidedQuestion
@@ -31,6 +32,12 @@ typedef enum VoidedQuestion
 	VOIDED_TRY_AGAIN,
 	VOIDED_ANSWERED
 } VoidedQuestion;
+
+typedef struct VoidedPart
+{
+	TxnId txn;
+	NdGroupId group;
+} VoidedPart;
 
 typedef struct VoidedShared
 {
@@ -44,6 +51,8 @@ typedef struct VoidedShared
 	pg_atomic_uint32 question; /* VoidedQuestion; the applier asks, the raft worker answers */
 	uint64 ticket;
 	TxnId txn;
+	DisputePart part;	   /* the one that has failed */
+	bool is_schema_change; /* that part is group 1's part of one */
 	char reason[DISPUTE_REASON_MAX];
 	NodeDisputed answer;
 	bool waits; /* applier: the answer is still WAIT; survives an applier restart */
@@ -51,6 +60,12 @@ typedef struct VoidedShared
 	pg_atomic_uint32 waits_for_mending; /* applier: 1 if the other nodes can apply the entry */
 	char stands_at[512]; /* applier, under status_lock: what it cannot apply; empty: nothing */
 	char remedy[256];	 /* likewise: what to do about it; empty: nothing special */
+
+	/* Parts that are voided alone. These fields are protected by status_lock. */
+	uint32 part_count;	  /* raft worker: the decisions so far */
+	VoidedPart last_part; /* ... and the last of them */
+	VoidedPart skipped;	  /* applier: the last part of a multi-group transaction that it skipped */
+	TimestampTz skipped_at; /* 0: none since the server started */
 } VoidedShared;
 
 extern VoidedShared *voided_shared;
@@ -77,11 +92,27 @@ static inline uint32 voided_honoured(void)
  * entry.
  */
 extern bool voided_cover(NdGroupId group, uint64 index, uint64 base, uint32 honours);
+/* The same, but only if that voids the transaction's other parts, too. */
+extern bool voided_cover_whole(NdGroupId group, uint64 index, uint64 base, uint32 honours);
+/* Whether any part has been voided without the other parts of its transaction. */
+extern bool voided_any_alone(void);
 /* Whether the transaction of an open ticket is itself voided. */
 extern bool voided_name_ticket(uint64 ticket);
 /* Find a voided entry that this node has applied. Returns false if there is none. */
 extern bool voided_held(DisputePart *part);
+/* Return the count to pass to voided_pass(). Raises an error if this node holds a voided entry. */
+extern uint32 voided_begin_skipping(void);
+/* Log and publish that the applier skips one part of a multi-group transaction. */
+extern void voided_report_part(TxnId txn, NdGroupId group);
+/* Whether it has done so recently enough for an alert. The caller holds status_lock. */
+extern bool voided_part_is_recent(void);
+/* Raise the error for a client whose transaction has taken effect in only some of its groups. */
+pg_noreturn extern void voided_raise_partly_applied(TxnId txn, NdGroupId group);
+/* Raise that error if a part of this open ticket of a multi-group transaction is voided alone. */
+extern void voided_check_parts(uint64 ticket, TxnId txn);
 /* Record that the applier has skipped this ticket. Call it before the turnstile advances. */
 extern void voided_pass(uint64 ticket, uint32 honoured);
+/* The same for one part. */
+extern void voided_pass_part(DisputePart part, uint32 honoured);
 
 #endif

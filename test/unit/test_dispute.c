@@ -246,6 +246,18 @@ static void golden_bytes(void **state)
 	assert_int_equal(dispute_part(&in, 1).group, 3);
 	assert_int_equal(dispute_part(&in, 1).index, 8);
 	assert_string_equal(in.reason, "why");
+	assert_int_equal(dispute_only_group(&in), 0);
+
+	/* Format 2 has exactly one part. */
+	s.alone = true;
+	assert_int_equal(dispute_encode(&s, parts, &buf), ND_INVALID);
+	s.n_parts = 1;
+	nd_buf_reset(&buf);
+	assert_int_equal(dispute_encode(&s, &parts[1], &buf), ND_OK);
+	assert_int_equal(buf.data[0], 2);
+	assert_memory_equal(buf.data + 1, golden + 1, 34);
+	assert_int_equal(dispute_decode(buf.data, buf.len, &in), ND_OK);
+	assert_int_equal(dispute_only_group(&in), 3);
 	s.n_parts = 0;
 	assert_int_equal(dispute_encode(&s, parts, &buf), ND_INVALID);
 	nd_buf_free(&buf);
@@ -259,10 +271,10 @@ static void malformed_bytes(void **state)
 		uint8_t byte;
 		NdStatus status;
 	} bad[] = {
-		{0, 0, ND_INVALID},	 {0, 2, ND_VERSION},  {2, 0, ND_INVALID},  {2, 4, ND_INVALID},
+		{0, 0, ND_INVALID},	 {0, 3, ND_VERSION},  {2, 0, ND_INVALID},  {2, 4, ND_INVALID},
 		{3, 0, ND_INVALID},	 {11, 0, ND_INVALID}, {19, 0, ND_INVALID}, {27, 0, ND_INVALID},
 		{35, 0, ND_INVALID}, {35, 3, ND_INVALID}, {37, 0, ND_INVALID}, {41, 0, ND_INVALID},
-		{49, 1, ND_INVALID}, {61, 4, ND_INVALID}, {61, 2, ND_INVALID},
+		{49, 1, ND_INVALID}, {61, 4, ND_INVALID}, {61, 2, ND_INVALID}, {0, 2, ND_INVALID},
 	};
 	DisputeReport s;
 
@@ -283,7 +295,7 @@ static void malformed_bytes(void **state)
 
 static void what_a_strike_covers(void **state)
 {
-	const Strike strikes[] = {{1, 1, 50}, {2, 2, 20}};
+	const Strike strikes[] = {{1, 1, 50, false}, {2, 2, 20, false}};
 
 	(void) state;
 	assert_true(strike_covers(strikes, 2, 1, 50, 40, 0));

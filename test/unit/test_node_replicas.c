@@ -5,6 +5,7 @@
  */
 #include "../../src/node/attributes.h"
 #include "../../src/node/change.h"
+#include "../../src/node/dispute_part.h"
 #include "../../src/node/operate.h"
 #include "../../src/node/replica_goal.h"
 #include "node_kit.h"
@@ -530,6 +531,11 @@ static void a_node_copy_waits_rather_than_replace_the_last_replica(void **state)
 	assert_non_null(strstr(kit->nodes[receiver].alarm, "only ready replica"));
 }
 
+static bool is_voided(NdNodeId id, TxnId txn, DisputePart part)
+{
+	return node_cannot_apply_part(node_of(id), txn, part, "") == NODE_DISPUTED_VOIDED;
+}
+
 /* Two of five nodes are no majority of the cluster, but they are one of the group. */
 static void the_replicas_of_a_group_decide_its_disputes(void **state)
 {
@@ -549,10 +555,36 @@ static void the_replicas_of_a_group_decide_its_disputes(void **state)
 	part.index = kit_status(kit, holders[0], 2)->delivered;
 	for (NdNodeId id = 1; id <= 5; id++)
 		kit->nodes[id].holds[2] = id == holders[1] || id == holders[2] ? 0 : part.index;
-	WAIT_FOR(
-		(node_cannot_apply(node_of(holders[1]), txn, &part, 1, "") == NODE_DISPUTED_VOIDED) +
-			(node_cannot_apply(node_of(holders[2]), txn, &part, 1, "") == NODE_DISPUTED_VOIDED) ==
-		2);
+	WAIT_FOR(is_voided(holders[1], txn, part) + is_voided(holders[2], txn, part) == 2);
+}
+
+/* All nodes have applied the part in group 1, which must not decide the part in group 2. */
+static void each_part_of_a_transaction_is_decided_alone(void **state)
+{
+	NdNodeId holder;
+	NdNodeId other;
+	DisputePart parts[2];
+	TxnId txn;
+	uint32_t count;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(1);
+	holder = node_in(2, REPLICA_READY);
+	other = node_in(2, REPLICA_ABSENT);
+	txn = (TxnId){other, kit->nodes[other].incarnation, ++counter};
+	assert_int_equal(kit_propose_several(kit, other, counter, 0, 1, PATIENCE, 1, 2), ND_OK);
+	WAIT_FOR(kit_outcomes(kit, holder, other, counter, VERDICT_COMMIT, &count) == 1);
+	for (NdGroupId g = 1; g <= 2; g++)
+		parts[g - 1] = (DisputePart){g, kit_status(kit, holder, g)->delivered};
+	for (NdNodeId id = 1; id <= 3; id++)
+		kit->nodes[id].holds[1] = id == holder ? 0 : parts[0].index;
+	WAIT_FOR(is_voided(holder, txn, parts[1]));
+	WAIT_FOR(node_cannot_apply_part(node_of(holder), txn, parts[0], "") == NODE_DISPUTED_STANDS);
+	WAIT_FOR(kit->nodes[other].outcomes == 2);
+	assert_int_equal(disputes_find_part(node_disputes(node_of(other)), txn, 2)->outcome,
+					 DISPUTE_VOIDED);
+	assert_null(disputes_find(node_disputes(node_of(other)), txn));
 }
 
 /* Only its key in group 1 tells a schema change from another transaction over all groups. */
@@ -700,6 +732,7 @@ int main(void)
 		TEST(a_node_copy_may_lack_groups),
 		TEST(a_node_copy_waits_rather_than_replace_the_last_replica),
 		TEST(the_replicas_of_a_group_decide_its_disputes),
+		TEST(each_part_of_a_transaction_is_decided_alone),
 		TEST(a_group_without_a_majority_can_be_detached),
 		TEST(a_schema_change_waits_for_a_detached_group),
 		TEST(a_leader_with_an_old_placement_takes_no_step),

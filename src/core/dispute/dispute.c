@@ -125,11 +125,17 @@ void disputes_members(Disputes *d, const RaftConfiguration *c)
 
 /* ---- reports ---- */
 
-static uint32_t find_dispute_index(const Disputes *d, TxnId txn)
+NdGroupId dispute_only_group(const DisputeReport *s)
+{
+	return s->alone ? dispute_part(s, 0).group : 0;
+}
+
+static uint32_t find_dispute_index(const Disputes *d, TxnId txn, NdGroupId only_group)
 {
 	uint32_t i = 0;
 
-	while (i < d->n && txnid_compare(d->all[i]->txn, txn) != 0)
+	while (i < d->n &&
+		   (txnid_compare(d->all[i]->txn, txn) != 0 || d->all[i]->only_group != only_group))
 		i++;
 	return i;
 }
@@ -157,6 +163,7 @@ static NdStatus open_dispute(Disputes *d, const DisputeReport *s)
 		return ND_NOMEM;
 	}
 	dispute->txn = s->txn;
+	dispute->only_group = dispute_only_group(s);
 	dispute->n_parts = s->n_parts;
 	for (uint32_t i = 0; i < s->n_parts; i++)
 		dispute->parts[i] = dispute_part(s, i);
@@ -205,7 +212,7 @@ static bool is_newer(const DisputeReport *s, const DisputeOpinion *o)
 
 NdStatus disputes_take(Disputes *d, const DisputeReport *s)
 {
-	uint32_t at = find_dispute_index(d, s->txn);
+	uint32_t at = find_dispute_index(d, s->txn, dispute_only_group(s));
 	DisputeOpinion *o;
 
 	if (at == d->n)
@@ -242,7 +249,12 @@ const Dispute *disputes_at(const Disputes *d, uint32_t i)
 
 const Dispute *disputes_find(const Disputes *d, TxnId txn)
 {
-	uint32_t at = find_dispute_index(d, txn);
+	return disputes_find_part(d, txn, 0);
+}
+
+const Dispute *disputes_find_part(const Disputes *d, TxnId txn, NdGroupId only_group)
+{
+	uint32_t at = find_dispute_index(d, txn, only_group);
 
 	return at < d->n ? d->all[at] : NULL;
 }

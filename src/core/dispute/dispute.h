@@ -27,6 +27,9 @@
  * 6. Transactions that depend on a voided entry are also voided (strike_covers()). Each transaction
  *    records how many strikes its node had honored. If the node had not honored the strike and the
  *    base is at or above the voided entry, then the node had applied that entry.
+ * 7. With a replication factor, a dispute can concern one part *alone*, and that group's replicas vote.
+ *    Its strike covers no other part, neither of that transaction nor of a dependent one. All
+ *    replicas of a group thus skip the same entries, whichever other groups they hold.
  */
 #ifndef ND_DISPUTE_H
 #define ND_DISPUTE_H
@@ -35,7 +38,7 @@
 #include "../raft/raft.h"
 #include "../wire/entry.h"
 
-#define DISPUTE_FORMAT 1		 /* of a report in group 0's log */
+#define DISPUTE_FORMAT 2		 /* the newest of a report in group 0's log */
 #define DISPUTE_REASON_MAX 256	 /* bytes with the terminating zero */
 #define DISPUTES_MAX 1024		 /* in the cluster's lifetime; later ones get no vote */
 #define DISPUTE_STRIKES_MAX 4096 /* parts of voided entries, likewise */
@@ -71,6 +74,7 @@ typedef struct DisputeReport
 	uint64_t number; /* from 1 */
 	DisputeSays says;
 	TxnId txn;
+	bool alone; /* it concerns only its one part (invariant 7) */
 	uint32_t n_parts;
 	const uint8_t *parts; /* encoded: dispute_part() */
 	char reason[DISPUTE_REASON_MAX];
@@ -86,6 +90,8 @@ bool dispute_is_report(const void *data, size_t len);
 /* Returns ND_INVALID or ND_VERSION on failure. The result points into data. */
 NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out);
 DisputePart dispute_part(const DisputeReport *s, uint32_t i);
+/* Dispute.only_group of the dispute that a decoded report belongs to. */
+NdGroupId dispute_only_group(const DisputeReport *s);
 
 /* ---- the state ---- */
 
@@ -101,6 +107,7 @@ typedef struct DisputeOpinion
 typedef struct Dispute
 {
 	TxnId txn;
+	NdGroupId only_group; /* of the part that it concerns alone; 0: it concerns all parts */
 	DisputeOutcome outcome;
 	uint32_t strike; /* if voided: the strike's number, from 1 */
 	uint32_t n_parts;
@@ -117,17 +124,19 @@ void disputes_destroy(Disputes *d);
 /* Apply a configuration of group 0. This can decide disputes, because only current voters count. */
 void disputes_members(Disputes *d, const RaftConfiguration *c);
 /*
- * Name the placement, or NULL; disputes_members() must follow each change of it. Its replicas then
- * vote on a transaction that has no part in group 1, and all its groups must agree. Otherwise the
- * dispute stays open, because either outcome would quarantine the replicas of a whole group.
+ * Name the placement, or NULL; disputes_members() must follow each change of it. The replicas of a
+ * placed group then vote on its parts. A dispute from before the factor can have several such parts.
+ * Their groups must agree, because either outcome would quarantine the replicas of a whole group.
  */
 void disputes_placement(Disputes *d, const Placement *placement);
 /* Apply a report. After ND_NOMEM nothing has changed, and the caller must retry. */
 NdStatus disputes_take(Disputes *d, const DisputeReport *s);
 
 uint32_t disputes_count(const Disputes *d);
-const Dispute *disputes_at(const Disputes *d, uint32_t i);				/* oldest first */
-const Dispute *disputes_find(const Disputes *d, TxnId txn);				/* or NULL */
+const Dispute *disputes_at(const Disputes *d, uint32_t i);	/* oldest first */
+const Dispute *disputes_find(const Disputes *d, TxnId txn); /* or NULL */
+/* The same for the dispute with this Dispute.only_group. disputes_find() stands for 0. */
+const Dispute *disputes_find_part(const Disputes *d, TxnId txn, NdGroupId only_group);
 const DisputeOpinion *dispute_opinion(const Dispute *d, NdNodeId node); /* or NULL */
 /* Return the i-th dispute that was decided, counting from 0, or NULL if there is none yet. */
 const Dispute *disputes_decided(const Disputes *d, uint32_t i);
@@ -141,12 +150,13 @@ typedef struct Strike
 	NdGroupId group;
 	uint32_t number; /* Dispute.strike */
 	uint64_t index;
+	bool alone; /* invariant 7 */
 } Strike;
 
 /*
  * Is the part that takes effect at (group, index) voided? `base` is the part's base. `honoured` is
  * the number of strikes that its origin had honored, from the flags of its TXN or MARKER. A
- * transaction is voided if any of its parts is.
+ * transaction is voided as a whole if a strike that is not `alone` covers any of its parts.
  */
 bool strike_covers(const Strike *strikes, uint32_t n, NdGroupId group, uint64_t index,
 				   uint64_t base, uint32_t honoured);

@@ -2,10 +2,13 @@
  * report.c: encodes a node's report as an entry of group 0, whose other entries are meta records
  * (wire.h).
  *
- *   u8 format (1)  u8 type (3)  u8 says  u32 node  u32 incarnation  u64 number
+ *   u8 format  u8 type (3)  u8 says  u32 node  u32 incarnation  u64 number
  *   u32 node  u32 incarnation  u64 counter         the transaction
  *   u16 parts, then for each { u32 group, u64 index }, sorted by group
  *   u8 length, reason
+ *
+ * Format 1 concerns a whole transaction. Format 2 has one part and concerns it alone. It is written
+ * only in a cluster with a replication factor, where all members can read it.
  *
  * Version 0.1 mistakes type 3 for a newer meta record and stops its group 0. Reports are therefore
  * written only after all members have announced that they can read them (src/node/formats.c).
@@ -15,6 +18,8 @@
 #include <string.h>
 
 #define TYPE 3
+#define FORMAT_WHOLE 1
+#define FORMAT_ALONE 2
 #define PART_BYTES 12
 
 _Static_assert(DISPUTE_REASON_MAX <= 256, "its length is a byte");
@@ -23,9 +28,9 @@ NdStatus dispute_encode(const DisputeReport *s, const DisputePart *parts, NdBuf 
 {
 	size_t reason = strnlen(s->reason, DISPUTE_REASON_MAX - 1);
 
-	if (s->n_parts == 0 || s->n_parts > ENTRY_GROUPS_MAX)
+	if (s->n_parts == 0 || s->n_parts > (s->alone ? 1 : ENTRY_GROUPS_MAX))
 		return ND_INVALID;
-	nd_buf_u8(out, DISPUTE_FORMAT);
+	nd_buf_u8(out, s->alone ? FORMAT_ALONE : FORMAT_WHOLE);
 	nd_buf_u8(out, TYPE);
 	nd_buf_u8(out, (uint8_t) s->says);
 	nd_buf_u32(out, s->node);
@@ -70,7 +75,7 @@ static bool parts_are_valid(const DisputeReport *s)
 		if (part.index == 0 || part.group <= (i > 0 ? dispute_part(s, i - 1).group : 0))
 			return false;
 	}
-	return s->n_parts > 0 && s->n_parts <= ENTRY_GROUPS_MAX;
+	return s->n_parts > 0 && s->n_parts <= (s->alone ? 1 : ENTRY_GROUPS_MAX);
 }
 
 NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out)
@@ -87,6 +92,7 @@ NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out)
 	type = nd_read_u8(&r);
 	if (!r.failed && format > DISPUTE_FORMAT)
 		return ND_VERSION;
+	out->alone = format == FORMAT_ALONE;
 	out->says = (DisputeSays) nd_read_u8(&r);
 	out->node = nd_read_u32(&r);
 	out->incarnation = nd_read_u32(&r);

@@ -11,6 +11,7 @@
 #include "remote/storage.h"
 #include "replica_status.h"
 #include "replicas.h"
+#include "voided.h"
 
 #define GROUPS_NAMED 8
 
@@ -54,13 +55,29 @@ bool diagnose_unavailable_groups(Diagnosis *t)
 	return true;
 }
 
+static bool diagnose_voided_part(Diagnosis *t)
+{
+	const VoidedPart *part = &voided_shared->skipped;
+
+	if (!voided_part_is_recent())
+		return false;
+	t->state = psprintf("running, but A TRANSACTION IS HALF APPLIED (%u.%u." UINT64_FORMAT
+						" is committed, and its part in group %u is voided)",
+						part->txn.node, part->txn.incarnation, part->txn.counter, part->group);
+	t->clients = "The transaction's changes are missing in that group for good, but are visible in "
+				 "its other groups.";
+	t->remedy = "Repeat or undo those changes by hand. The server log names each such transaction "
+				"and the cause. This report ends after a day, or when the server restarts.";
+	return true;
+}
+
 bool diagnose_stalled_commit(Diagnosis *t)
 {
 	const ReplicaStatus *status = &nodedb_health->replicas;
 	const TxnId *txn = &status->stalled.txn;
 
 	if (status->stalled_group == 0)
-		return false;
+		return diagnose_voided_part(t);
 	t->state =
 		psprintf("running, but A TRANSACTION IS HALF APPLIED (%u.%u." UINT64_FORMAT
 				 " is committed, and group %u has not applied its part for " UINT64_FORMAT " s)",
@@ -110,6 +127,7 @@ void diagnose_replicas_show(StringInfo out)
 {
 	uint32 factor = replica_status_factor();
 	uint32 moves = pg_atomic_read_u32(&nodedb_health->replicas.move_count);
+	const VoidedPart *last = &voided_shared->last_part;
 	uint32 held = 0;
 	uint32 at_risk = 0;
 
@@ -124,6 +142,13 @@ void diagnose_replicas_show(StringInfo out)
 					 factor == 0 ? "every node" : psprintf("%u", factor), held, placement_groups());
 	if (moves > 0)
 		appendStringInfo(out, "; moves left: %u (see nodedb.replicas)", moves);
+	if (voided_shared->part_count > 0)
+		appendStringInfo(
+			out,
+			"\nvoided parts of transactions: %u; the last is that of %u.%u." UINT64_FORMAT
+			" in group %u",
+			voided_shared->part_count, last->txn.node, last->txn.incarnation, last->txn.counter,
+			last->group);
 	if (at_risk > 0)
 		appendStringInfo(
 			out,

@@ -13,6 +13,7 @@
  * 3. Only an error at the turnstile, in a batch of one, counts. Transient errors are retried
  *    indefinitely. For others the nodes vote (node/dispute.c). If most cannot apply the entry, all
  *    skip it. Otherwise this node is quarantined, or waits if an administrator can fix the cause.
+ *    With a replication factor, this concerns only the part that has failed (voided_parts.h).
  * 4. Nothing is replayed twice, because the ledger rows are in the same transaction, like all parts
  *    of a ticket.
  * 5. A ticket that has asked for it is replayed alone, and only from its turn on.
@@ -40,9 +41,11 @@
 #include "shared/notifications.h"
 #include "replay.h"
 #include "replay_steps.h"
+#include "replicas.h"
 #include "ddl/ddl.h"
 #include "ddl/preexisting.h"
 #include "voided.h"
+#include "voided_parts.h"
 #include "shared/background.h"
 #include "snapshot_history.h"
 
@@ -91,6 +94,7 @@ static struct
 /* The part that was replayed last, and its transaction (counter 0 if unknown), for messages. */
 static NodedbPart at_part;
 static TxnId at_txn;
+static bool at_schema_change; /* only known with a replication factor */
 
 /* A voided ticket (voided.h), which the next transaction skips. 0: none. */
 static uint64 struck_ticket = 0;
@@ -215,8 +219,16 @@ static void adopt_orphaned_ticket(void)
 static bool check_part(const NodedbPart *part, const EntryHeader *header)
 {
 	at_txn = header->txn;
+	at_schema_change = replicas_are_partial() && voided_parts_is_schema_change(part, header);
 	if (voided_cover(part->group, part->index, header->base, header->honours))
 	{
+		if (header->kind == ENTRY_MARKER &&
+			!voided_cover_whole(part->group, part->index, header->base, header->honours))
+		{
+			voided_parts_skip(part, header);
+			at_txn.counter = 0; /* a later error is not this part's */
+			return false;
+		}
 		if (my_database != DATABASE_ID_HOME)
 		{
 			pass_to_home(at_ticket);
@@ -328,18 +340,12 @@ static void commit_batch(uint64 first, uint32 n)
 /* No effect but the rows that say so. */
 static void pass_over(uint64 ticket)
 {
-	DisputePart held;
-
 	if (!wait_turn(ticket, 1))
 		return;
-	/* Who holds one does not honour others: the raft worker is about to say so (voided.h, invariant 3). */
-	if (voided_held(&held))
-		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-						errmsg("this node has applied a voided transaction")));
+	batch.honoured = voided_begin_skipping();
 	StartTransactionCommand();
 	batch.first = ticket;
 	batch.passes = true;
-	batch.honoured = voided_count() > 0 ? voided_shared->strikes[voided_count() - 1].number : 0;
 	ledger_insert_passed(ticket, batch.honoured);
 	ledger_insert_tickets(ticket, 1);
 	commit_batch(ticket, 1);
@@ -552,6 +558,8 @@ static NodeDisputed compare(uint64 ticket, const ErrorData *edata)
 
 	s->ticket = ticket;
 	s->txn = at_txn;
+	s->is_schema_change = at_schema_change;
+	s->part = (DisputePart){at_part.group, at_part.index};
 	snprintf(s->reason, sizeof(s->reason), "%s (SQLSTATE %s)", edata->message,
 			 unpack_sql_state(edata->sqlerrcode));
 	answer = ask(VOIDED_CANNOT_APPLY);

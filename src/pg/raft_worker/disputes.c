@@ -5,6 +5,8 @@
  */
 #include "disputes.h"
 
+#include "node/dispute_part.h"
+#include "node/replicas.h"
 #include "voided.h"
 
 void disputes_outcome(void *ctx, const Dispute *d)
@@ -32,6 +34,10 @@ void disputes_serve(void)
 	t = &nodedb_tickets[s->ticket % TICKETS];
 	if (question == VOIDED_TRY_AGAIN)
 		s->answer = node_try_again(rw.node, s->txn);
+	else if (node_is_partial(rw.node) && !s->is_schema_change)
+		s->answer = node_cannot_apply_part(rw.node, s->txn, s->part, s->reason);
+	else if (node_is_partial(rw.node)) /* only group 1's part is known to all nodes */
+		s->answer = node_cannot_apply(rw.node, s->txn, &s->part, 1, s->reason);
 	else
 	{
 		parts = palloc(t->n_parts * sizeof(DisputePart));

@@ -5,6 +5,7 @@
  */
 #include "changes.h"
 #include "flow_control.h"
+#include "voided.h"
 #include "worker.h"
 
 #include <sys/statvfs.h>
@@ -165,7 +166,7 @@ static void publish_stalled_commits(ReplicaStatus *status)
 		status->stalled_group = g;
 		status->stalled = stalled;
 	}
-	pg_atomic_write_u32(&status->stalled_group_count, count);
+	pg_atomic_write_u32(&status->stalled_group_count, count + voided_part_is_recent());
 }
 
 void health_replicas(void)

@@ -991,6 +991,7 @@ await_turn(void)
 		CHECK_FOR_INTERRUPTS();
 	}
 	/* Decided while it waited: the applier has its ticket now, and passes over it. */
+	voided_check_parts(tx.ticket, commit_txn_id());
 	if (voided_name_ticket(tx.ticket))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -80,6 +80,7 @@ runs_here(TxnId id)
 typedef enum Outcome
 {
 	OUTCOME_COMMITTED,
+	OUTCOME_PART_VOIDED,		/* the other groups may have applied their parts */
 	OUTCOME_ABORTED,			/* the transaction has, or had, a part in the group: it is aborted */
 	OUTCOME_NOT_HERE,			/* not committed in this group, now and for ever */
 	OUTCOME_FORGOTTEN
@@ -123,6 +124,12 @@ was_skipped(NdGroupId group, uint64 index)
 }
 
 static Outcome
+voided_outcome(NdGroupId group, uint64 index)
+{
+	return voided_any_alone() && !voided_cover_whole(group, index, 0, PG_UINT32_MAX) ? OUTCOME_PART_VOIDED : OUTCOME_ABORTED;
+}
+
+static Outcome
 ask_group(TxnId id, NdGroupId group, uint64 base)
 {
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
@@ -152,11 +159,11 @@ ask_group(TxnId id, NdGroupId group, uint64 base)
 	if (replicas_group_is_remote(group))
 	{
 		remote_note_commit(group, v.by_index);
-		return voided_cover(group, v.by_index, 0, PG_UINT32_MAX) ? OUTCOME_ABORTED : OUTCOME_COMMITTED;
+		return voided_cover(group, v.by_index, 0, PG_UINT32_MAX) ? voided_outcome(group, v.by_index) : OUTCOME_COMMITTED;
 	}
 	/* Most nodes could not apply it, or what it was built on. That this was decided is known when this node has passed it. */
 	wait_watermark(group, v.by_index, nodedb_commit_timeout);
-	return voided_count() > 0 && was_skipped(group, v.by_index) ? OUTCOME_ABORTED : OUTCOME_COMMITTED;
+	return voided_count() > 0 && was_skipped(group, v.by_index) ? voided_outcome(group, v.by_index) : OUTCOME_COMMITTED;
 }
 
 /* transaction_status(id text) returns text */
@@ -169,6 +176,8 @@ nodedb_transaction_status(PG_FUNCTION_ARGS)
 	int			n;
 	TxnId		id;
 	bool		forgotten = false;
+	bool		committed = false;
+	NdGroupId	voided_in = 0;
 
 	session_check_node();
 	numbers = palloc0((3 + nodedb_shared->max_groups) * sizeof(uint64));
@@ -187,19 +196,32 @@ nodedb_transaction_status(PG_FUNCTION_ARGS)
 		PG_RETURN_TEXT_P(cstring_to_text("in progress"));
 	/* The base of a group that came later is 0: it has nothing of this id, or has forgotten what it had of any. */
 	for (NdGroupId g = 1; g <= n_groups; g++)
+	{
 		switch (ask_group(id, g, numbers[2 + g]))
 		{
 			case OUTCOME_COMMITTED:
-				PG_RETURN_TEXT_P(cstring_to_text("committed"));
+				committed = true;
+				break;
 			case OUTCOME_ABORTED:
 				PG_RETURN_TEXT_P(cstring_to_text("aborted"));
+			case OUTCOME_PART_VOIDED:
+				voided_in = g;
+				break;
 			case OUTCOME_NOT_HERE:
 				break;
 			case OUTCOME_FORGOTTEN:
 				forgotten = true;
 				break;
 		}
-	if (forgotten)
+		/* The parts of a transaction can differ only once some part has been voided alone. */
+		if (committed && !voided_any_alone())
+			break;
+	}
+	if (committed && voided_in != 0)
+		voided_raise_partly_applied(id, voided_in);
+	if (committed)
+		PG_RETURN_TEXT_P(cstring_to_text("committed"));
+	if (forgotten && voided_in == 0)
 		PG_RETURN_NULL();
 	PG_RETURN_TEXT_P(cstring_to_text("aborted"));
 }
