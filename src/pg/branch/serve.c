@@ -18,6 +18,7 @@
 #include "replicas.h"
 #include "session/commit_internal.h"
 #include "util/rights.h"
+#include "voided.h"
 #include "wait.h"
 
 #include "access/xact.h"
@@ -199,6 +200,7 @@ static void send_reply(const StringInfoData *body)
 	pq_sendint32(&message, branch_request.number);
 	pq_sendbyte(&message, status);
 	pq_sendint64(&message, status_index);
+	pq_sendint32(&message, voided_honoured()); /* after the base (voided.h, invariant 3) */
 	appendBinaryStringInfo(&message, body->data, body->len);
 	HOLD_CANCEL_INTERRUPTS();
 	branch_send(message.data, message.len);

@@ -36,7 +36,10 @@ typedef struct RemoteHeader
 	List *closed;	  /* the numbers of the cursors that the coordinator has finished with */
 } RemoteHeader;
 
-/* A reply is the request's number, a status, an index, and the bytes that the status describes. */
+/*
+ * A reply is the request's number, a status, an index, the node's count of honored strikes
+ * (voided.h), and the bytes that the status describes.
+ */
 typedef enum RemoteStatus
 {
 	REMOTE_OK = 0,		  /* the index is the group's base; the handler's reply follows */

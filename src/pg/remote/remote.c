@@ -39,12 +39,13 @@
 typedef struct Branch
 {
 	NdNodeId node;
-	Link *link;	   /* NULL: lost or released */
-	uint32 level;  /* the innermost transaction level that the branch shares with this backend */
-	uint32 number; /* of the last request */
-	bool busy;	   /* that request has had no reply */
-	int replayed;  /* how many of the shared requests it has run */
-	List *closed;  /* cursors to close with the next request */
+	Link *link;		 /* NULL: lost or released */
+	uint32 level;	 /* the innermost transaction level that the branch shares with this backend */
+	uint32 number;	 /* of the last request */
+	bool busy;		 /* that request has had no reply */
+	int replayed;	 /* how many of the shared requests it has run */
+	List *closed;	 /* cursors to close with the next request */
+	uint32 honoured; /* from its last reply */
 } Branch;
 
 typedef struct Place
@@ -53,6 +54,7 @@ typedef struct Place
 	bool changed;
 	int pins;
 	uint64 base;
+	uint32 honoured;	   /* from the same reply as the base */
 	TimestampTz base_time; /* 0: there is no base */
 } Place;
 
@@ -171,6 +173,7 @@ static StringInfo ask(Branch *branch, RemoteHeader *header, const StringInfoData
 			return NULL;
 		status = (RemoteStatus) pq_getmsgbyte(reply);
 		*base = pq_getmsgint64(reply);
+		branch->honoured = pq_getmsgint(reply, 4);
 		if (status == REMOTE_ERROR)
 			ThrowErrorData(protocol_get_error(reply));
 		if (status != REMOTE_OLD_SCHEMA)
@@ -410,6 +413,7 @@ static StringInfo call_place(Place *place, NdGroupId group, RemoteService servic
 	if (reply == NULL)
 		return NULL;
 	place->base = base;
+	place->honoured = place->branch->honoured;
 	place->base_time = GetCurrentTimestamp();
 	remote_require(group, base);
 	return reply;
@@ -466,6 +470,11 @@ uint64 remote_base(NdGroupId group)
 			 TimestampDifferenceExceeds(place->base_time, GetCurrentTimestamp(), BASE_AGE_MS))
 		(void) call_place(place, group, REMOTE_SERVICE_NONE, NULL);
 	return place->base;
+}
+
+uint32 remote_honoured_strikes(NdGroupId group)
+{
+	return place_of(group)->honoured;
 }
 
 void remote_release(void)

@@ -38,6 +38,8 @@ extern void remote_note_commit(NdGroupId group, uint64 index);
 
 /* The base of a remote group. Asks a branch if there is none yet, or if the last one is old. */
 extern uint64 remote_base(NdGroupId group);
+/* How many decisions to void an entry the node that supplied that base had honored (voided.h). */
+extern uint32 remote_honoured_strikes(NdGroupId group);
 /*
  * End all branches, so that appliers do not wait for them. Call this just before the transaction's
  * first CHUNK or its proposal. remote_base() keeps returning the same values. Raises no error.

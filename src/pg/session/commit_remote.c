@@ -156,18 +156,15 @@ uint64 commit_remote_base(NdGroupId group)
 }
 
 /*
- * This node never skips an entry of a remote group, so its own count would make every later part in
- * that group void. A replica has skipped the entry before its watermark passes it, or is quarantined.
+ * Only the node that supplied a base knows whether its rows had a voided entry. This node may not
+ * have learned of the decision yet, or may know of it before a diverged replica does.
  */
 uint32 commit_honoured_strikes(NdGroupId group)
 {
-	uint32 honoured = voided_honoured();
-	uint32 count = replicas_group_is_remote(group) ? voided_count() : 0;
-
-	pg_read_barrier();
-	for (uint32 i = 0; i < count; i++)
-		honoured = Max(honoured, voided_shared->strikes[i].number);
-	return honoured;
+	if (state.parts == NULL || !state.parts[group].has_base)
+		return voided_honoured();
+	/* Without a branch, the part depends on no row (invariant 2). */
+	return state.parts[group].from_branch ? remote_honoured_strikes(group) : PG_UINT32_MAX;
 }
 
 void commit_remote_reserved(NdGroupId group, uint64 index)
