@@ -254,10 +254,14 @@ static bool wait_briefly(HeldVisit *visit, int timeout_ms)
 	bool got;
 
 	LockTimeout = timeout_ms;
-	(void) subtransaction_try(wait_for_lock, is_lock_timeout, visit);
+	got = subtransaction_try(wait_for_lock, is_lock_timeout, visit);
 	LockTimeout = 0;
-	/* If it was granted in spite of the error, the rollback has not released a session lock. */
-	got = pg_holds_lock(&visit->tag, visit->mode);
+	/*
+	 * The lock can be granted in spite of the error, and the rollback releases no session lock. It is
+	 * useless then, because PostgreSQL has already reopened the fast path for weak locks.
+	 */
+	if (!got && pg_holds_lock(&visit->tag, visit->mode))
+		(void) LockRelease(&visit->tag, visit->mode, true);
 	any_held |= got;
 	return got;
 }
