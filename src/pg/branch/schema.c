@@ -22,6 +22,7 @@
 #include "util/own_table.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
+#include "util/setting_save.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -110,12 +111,6 @@ static bool is_unclaimed(RowAccess *access, Relation rel, bool remote)
 	return !list_member_oid(claims.relids, RelationGetRelid(rel));
 }
 
-static void set_option(const char *name, const char *value)
-{
-	(void) set_config_option(name, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
-							 false);
-}
-
 static void replay_command(void *arg)
 {
 	StringInfo request = arg;
@@ -123,9 +118,9 @@ static void replay_command(void *arg)
 	int level = NewGUCNestLevel();
 
 	/* As in an applier (apply/replay.c), because the origin fires the triggers and is audited. */
-	set_option("session_replication_role", "replica");
+	setting_save("session_replication_role", "replica");
 	if (GetConfigOption("pgaudit.log", true, false) != NULL)
-		set_option("pgaudit.log", "none");
+		setting_save("pgaudit.log", "none");
 	ddl_apply_in_branch(request->data + request->cursor, request->len - request->cursor,
 						rows_are_shipped);
 	AtEOXact_GUC(true, level);

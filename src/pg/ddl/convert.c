@@ -30,6 +30,7 @@
 #include "session/read.h"
 #include "session/session.h"
 #include "util/sequence_tuple.h"
+#include "util/setting_save.h"
 
 #include "access/detoast.h"
 #include "access/relation.h"
@@ -147,12 +148,6 @@ static void run_command(char *command)
 	error_context_stack = context.previous;
 }
 
-static void set_option(const char *name, const char *value)
-{
-	(void) set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
-							 false);
-}
-
 static void run_steps(const List *steps)
 {
 	/* The bodies of functions in indexes may need the session's path. */
@@ -165,7 +160,7 @@ static void run_steps(const List *steps)
 		const DefinitionStep *step = lfirst(cell);
 		Rights caller = rights_of_role(step->role, path);
 
-		set_option("default_tablespace", step->tablespace);
+		setting_save("default_tablespace", step->tablespace);
 		run_command(step->command);
 		rights_back(&caller);
 	}
@@ -398,12 +393,12 @@ static void make_replicated(Oid relid)
 	if (obstacle != NULL)
 		refuse_conversion(relid, obstacle, "Change that first, and restore it afterward.");
 	/* With these settings, constants keep their values when they are printed and parsed. */
-	set_option("DateStyle", "ISO");
-	set_option("IntervalStyle", "postgres");
-	set_option("extra_float_digits", "3");
-	set_option("array_nulls", "on");
-	set_option("xmloption", "content");
-	set_option("transform_null_equals", "off");
+	setting_save("DateStyle", "ISO");
+	setting_save("IntervalStyle", "postgres");
+	setting_save("extra_float_digits", "3");
+	setting_save("array_nulls", "on");
+	setting_save("xmloption", "content");
+	setting_save("transform_null_equals", "off");
 	definition = table_definition_read(relid);
 	restarts = restarts_of_local_sequences(relid);
 	if (is_table)

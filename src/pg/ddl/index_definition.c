@@ -11,6 +11,8 @@
  */
 #include "index_definition.h"
 
+#include "util/setting_save.h"
+
 #include "capture/writeset_internal.h"
 #include "databases.h"
 
@@ -21,12 +23,6 @@
 #include "utils/lsyscache.h"
 #include "utils/ruleutils.h"
 
-static void set_option(const char *name, const char *value)
-{
-	(void) set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
-							 false);
-}
-
 /* The canonical text is as old as the support for several databases. */
 static bool all_members_accept_canonical_text(void)
 {
@@ -35,9 +31,9 @@ static bool all_members_accept_canonical_text(void)
 
 static void pin_syntax(void)
 {
-	set_option("standard_conforming_strings", "on");
-	set_option("array_nulls", "on");
-	set_option("lc_monetary", "C");
+	setting_save("standard_conforming_strings", "on");
+	setting_save("array_nulls", "on");
+	setting_save("lc_monetary", "C");
 }
 
 /*
@@ -57,7 +53,7 @@ static char *print_definition(Oid index, bool canonical)
 	int level = NewGUCNestLevel();
 	char *definition;
 
-	set_option("search_path", "pg_catalog");
+	setting_save("search_path", "pg_catalog");
 	if (canonical)
 		pin_output();
 	definition = TextDatumGetCString(DirectFunctionCall1(pg_get_indexdef, ObjectIdGetDatum(index)));
@@ -150,7 +146,7 @@ char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, 
 	context = deparse_context_for(get_rel_name(table), table);
 	level = NewGUCNestLevel();
 	pin_output();
-	set_option("search_path", search_path); /* the builders use the session's path */
+	setting_save("search_path", search_path); /* the builders use the session's path */
 	initStringInfo(&out);
 	appendStringInfo(&out, "CREATE %sINDEX CONCURRENTLY %s ON %s USING %s",
 					 analyzed->unique ? "UNIQUE " : "", quote_identifier(name),

@@ -16,6 +16,7 @@
 #include "role_relay.h"
 #include "restriction.h"
 #include "util/rights.h"
+#include "util/setting_save.h"
 #include "roles.h"
 #include "schema_version.h"
 #include "sharded.h"
@@ -58,12 +59,6 @@ set_times(TimestampTz xact, TimestampTz statement)
 	ParallelWorkerNumber = 0;
 	SetParallelStartTimestamps(xact, statement);
 	ParallelWorkerNumber = worker;
-}
-
-static void
-set(const char *name, const char *value)
-{
-	(void) set_config_option(name, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 }
 
 /* ---- the statement ---- */
@@ -235,9 +230,9 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	Node	   *stmt;
 
 	for (int i = 0; i < r->n_pairs; i++)
-		set(r->keys[i], r->values[i]);
-	set("default_tablespace", "");
-	set("check_function_bodies", "off");
+		setting_save(r->keys[i], r->values[i]);
+	setting_save("default_tablespace", "");
+	setting_save("check_function_bodies", "off");
 	command.parsed = pg_parse_query(r->text);	/* the grammar listens to some of the settings */
 	if (list_length(command.parsed) != 1)
 		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("replicated command is not a single statement")));

@@ -31,6 +31,7 @@
 #include "role_relay_protocol.h"
 #include "roles.h"
 
+#include "remote/protocol.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "stop_event.h"
@@ -149,18 +150,13 @@ static void begin_relay(void)
 	MemoryContextSwitchTo(old);
 }
 
-static void put_string(StringInfo request, const char *text)
-{
-	appendBinaryStringInfo(request, text, (int) strlen(text) + 1);
-}
-
 static void put_names(StringInfo request, List *names)
 {
 	ListCell *lc;
 
 	pq_sendint32(request, list_length(names));
 	foreach (lc, names)
-		put_string(request, strVal(lfirst(lc)));
+		protocol_put_string(request, strVal(lfirst(lc)));
 }
 
 /*
@@ -204,7 +200,7 @@ static void begin_request(StringInfo request, RelayMessage kind)
 	initStringInfo(request);
 	pq_sendbyte(request, kind);
 	for (int i = 0; i < lengthof(settings); i++)
-		put_string(request, GetConfigOption(settings[i], false, false));
+		protocol_put_string(request, GetConfigOption(settings[i], false, false));
 }
 
 pg_noreturn static void raise_worker_ended(bool committing)
@@ -333,9 +329,9 @@ void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *ar
 	pq_sendint32(&request, relay->keep);
 	pq_sendbyte(&request, nested);
 	put_names(&request, names.needed);
-	put_string(&request, names.made != NULL ? names.made : "");
+	protocol_put_string(&request, names.made != NULL ? names.made : "");
 	put_names(&request, names.lost);
-	put_string(&request, ddl_roles_read(relay->roles_query));
+	protocol_put_string(&request, ddl_roles_read(relay->roles_query));
 	appendBinaryStringInfo(&request, record.data, record.len);
 	relay->n_marks = relay->keep;
 	if (nested)

@@ -3,6 +3,8 @@
  */
 #include "rights.h"
 
+#include "setting_save.h"
+
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
 #include "lib/stringinfo.h"
@@ -20,12 +22,6 @@
 
 static int session_depth = 0; /* of calls of rights_in_session() */
 
-static void set_option(const char *name, const char *value)
-{
-	(void) set_config_option(name, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
-							 false);
-}
-
 static Rights switch_role(Oid role, const char *search_path, int own_statements)
 {
 	Rights before;
@@ -33,7 +29,7 @@ static Rights switch_role(Oid role, const char *search_path, int own_statements)
 	GetUserIdAndSecContext(&before.role, &before.security);
 	before.guc_level = NewGUCNestLevel();
 	if (search_path != NULL)
-		set_option("search_path", search_path);
+		setting_save("search_path", search_path);
 	SetUserIdAndSecContext(role, (before.security & ~SECURITY_OWN_STATEMENTS) | own_statements |
 									 SECURITY_RESTRICTED_OPERATION);
 	return before;
@@ -45,7 +41,7 @@ Rights rights_of_nodedb(const char *search_path)
 													  SECURITY_OWN_STATEMENTS)
 										: switch_role(BOOTSTRAP_SUPERUSERID, search_path, 0);
 
-	set_option("row_security", "off");
+	setting_save("row_security", "off");
 	return before;
 }
 
@@ -53,7 +49,7 @@ Rights rights_of_nodedb(const char *search_path)
 static void enable_row_security(void)
 {
 	if (!row_security)
-		set_option("row_security", "on");
+		setting_save("row_security", "on");
 }
 
 Rights rights_of_role(Oid role, const char *search_path)
