@@ -4,7 +4,7 @@
 # bugs), build/exp (a small Raft core for test/explore), build/fuzz (clang) and build/cov (coverage).
 
 TEST_GOALS := check test test-pg test-clients test-apps test-packages test-assert test-long \
-	test-majors test-build workload history sim mutants explore explore-mutants spin fuzz fuzz-merge coverage \
+	test-majors test-build workload history sim sim-scale mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-all bench-galera bench-report bench-account bench-arrays bench-copies bench-locks \
 	bench-contention bench-adoption bench-hot bench-large bench-scale bench-several bench-core format lint
 .PHONY: help-tests $(TEST_GOALS)
@@ -27,6 +27,7 @@ help-tests: help-build
 	@echo "make workload          random transactions with kills; SECONDS (60), SEED, GROUPS"
 	@echo "make history           check histories over eight data groups with faults; SECONDS (60), SEED"
 	@echo "make sim               simulate clusters for SIM_SECONDS (60); SEEDS=a..b, or SEED=n with a trace"
+	@echo "make sim-scale         simulate 50 nodes and 256 groups, and count their messages"
 	@echo "make mutants           check that every planted bug is caught"
 	@echo "make explore           all interleavings of a small Raft group; EXPLORE_SECONDS (120), BOUND"
 	@echo "make explore-mutants   check which planted Raft bugs the explorer finds"
@@ -198,6 +199,7 @@ test-packages:
 test-long:
 	@test/deps long
 	@NODEDB_LONG=1 $(MAKE) --no-print-directory test
+	@$(MAKE) --no-print-directory sim-scale
 	@$(MAKE) --no-print-directory test-assert T=--short
 	@NODEDB_LONG=1 $(MAKE) --no-print-directory test-majors
 	@NODEDB_LONG=1 $(MAKE) --no-print-directory test PG=18 ONLY=suites
@@ -230,6 +232,9 @@ SIM_SECONDS ?= 60
 # Without SEED or SEEDS, each run uses new seeds.
 sim: $(SIM_BIN)
 	$(SIM_BIN) $(if $(SEED),--seed $(SEED) --trace,--jobs $(JOBS) $(if $(SEEDS),--seeds $(SEEDS),--seconds $(SIM_SECONDS) --from $(shell date +%s)0000))
+
+sim-scale: $(SIM_BIN)
+	$(SIM_BIN) --seed 3000000
 
 mutants:
 	@test/deps
