@@ -79,7 +79,8 @@ typedef struct Server
 	ServerTicket tickets[SUBSETS_TICKETS_MAX]; /* a ring */
 	uint64_t tickets_issued;
 	uint64_t tickets_applied;
-	bool has_followed[SUBSETS_GROUPS_MAX + 1];	  /* it has delivered an entry of the group */
+	bool has_followed[SUBSETS_GROUPS_MAX + 1]; /* it has delivered an entry of the group */
+	bool wants_copy[SUBSETS_GROUPS_MAX + 1];
 	uint64_t ready_after[SUBSETS_GROUPS_MAX + 1]; /* tickets_issued + 1 when in_step was seen */
 } Server;
 

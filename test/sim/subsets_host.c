@@ -77,12 +77,15 @@ static void on_read(void *ctx, NdGroupId group, uint64_t token, NdStatus status,
 		read->index = index;
 }
 
+/* A node that was away while the factor was removed may need entries that were truncated before. */
 static void on_copy_wanted(void *ctx, NdGroupId group)
 {
-	const Server *s = ctx;
+	Server *s = ctx;
 
-	if (node_is_partial(s->node))
+	if (group == 1 || node_replication_factor(s->node) > 0 ||
+		node_pending_moves(s->node, NULL, 0) > 0)
 		world_fail(s->world, "copy", "node %u wants a node copy for group %u", s->id, group);
+	s->wants_copy[group] = true;
 }
 
 static void on_log(void *ctx, int level, const char *text)
@@ -273,6 +276,7 @@ void server_crash(Server *s)
 	s->tickets_applied = s->tickets_issued;
 	memcpy(s->tables, s->durable, sizeof(s->tables));
 	memset(s->open_snapshots, 0, sizeof(s->open_snapshots));
+	memset(s->wants_copy, 0, sizeof(s->wants_copy));
 	memset(s->ready_after, 0, sizeof(s->ready_after));
 	for (NdGroupId g = 1; g <= s->world->groups; g++)
 		s->tables[g].watermark = s->tables[g].ledger;
@@ -399,6 +403,17 @@ static void follow_driver(Server *s, NdGroupId group)
 		finish_load(s, group);
 }
 
+/* This stands for a node copy, as if from a donor that lacks the group. */
+static void replace_rows(Server *s, NdGroupId group)
+{
+	s->wants_copy[group] = false;
+	if (s->tables[group].state != REPLICA_READY)
+		return;
+	oracle_check_drop(s, group);
+	s->tables[group].loaded = false;
+	set_state(s, group, REPLICA_ABSENT);
+}
+
 void server_apply(Server *s)
 {
 	World *w = s->world;
@@ -407,6 +422,9 @@ void server_apply(Server *s)
 		apply_ticket(s, &s->tickets[s->tickets_applied++ % SUBSETS_TICKETS_MAX]);
 	if (world_chance(w, 100))
 		flush_tables(s);
+	for (NdGroupId g = 2; g <= w->groups; g++)
+		if (s->wants_copy[g])
+			replace_rows(s, g);
 	/* In the large run, looking at all groups in every tick would take longer than the driver does. */
 	for (NdGroupId g = 2; node_is_partial(s->node) && g <= node_data_groups(s->node); g++)
 		if (w->large ? (w->tick + g) % 4 == 0 : w->calm || world_chance(w, 300))
