@@ -93,6 +93,22 @@ def a_node_local_row_has_one_version(c):
         equal((reader.end(), reader.rows), ("ok", [("0", "0")]))
 
 
+@long_test
+def a_node_local_row_has_one_version_under_load(c):
+    """The writers commit in two groups, so a snapshot can disagree with their local order."""
+    make(c, "CREATE TABLE first (n int); CREATE TABLE second (n int)",
+         "SELECT nodedb.place_table('second', 2)")
+    c.execute(2, "CREATE TABLE theirs (n int) USING heap; INSERT INTO theirs VALUES (0)")
+    add = "UPDATE theirs SET n = n + 1; INSERT INTO %s VALUES (1)"
+    read = ("SELECT n - (SELECT count(*) FROM first) - (SELECT count(*) FROM second),"
+            " (SELECT count(*) FROM account_3) FROM theirs")
+    with Load(c, (2, 2), add % "first"), Load(c, (2, 2), add % "second"), \
+            Load(c, (2,), "UPDATE theirs SET n = n") as load, c.connect(2) as reader:
+        for _ in range(1000):
+            equal(reader.execute(read), [("0", "8")])
+        load.advance()
+
+
 def make_family(c):
     make(c, "DROP TABLE IF EXISTS child, parent; CREATE TABLE parent (id int PRIMARY KEY);"
          "CREATE TABLE child (id int CONSTRAINT key REFERENCES parent);"
