@@ -14,6 +14,7 @@
 #include "ddl_internal.h"
 #include "gather.h"
 
+#include "locks/tables.h"
 #include "placement.h"
 #include "session/session.h"
 
@@ -199,6 +200,13 @@ nodedb_place_table(PG_FUNCTION_ARGS)
 	{
 		if (!object_ownercheck(RelationRelationId, relid, GetUserId()))
 			aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_TABLE, get_rel_name(relid));
+		/* Copying a shard takes long, and a writer that held a later shard meanwhile could deadlock with this command. */
+		if (gather_must_ship(relid))
+		{
+			session_before_utility();
+			if (table_locks_acquire(relid, AccessExclusiveLock, TABLE_LOCK_QUEUE))
+				writeset_relation_lock(relid, AccessExclusiveLock);
+		}
 		foreach(lc, find_all_inheritors(relid, NoLock, NULL))
 			if (nodedb_relid_is_distributed(lfirst_oid(lc)))
 				ddl_run(command(lfirst_oid(lc), group));
