@@ -11,9 +11,11 @@
 #include "util/rights.h"
 
 #include "access/detoast.h"
+#include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "libpq/pqformat.h"
+#include "utils/datum.h"
 #include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
@@ -257,6 +259,42 @@ Datum row_codec_get_value(StringInfo in, Oid type)
 	value = get_value(in, &column, (ValueForm) pq_getmsgbyte(in));
 	value_settings_end(level);
 	return value;
+}
+
+static bool is_of_extension(Oid type)
+{
+	Oid element;
+
+	if (type < FirstUnpinnedObjectId)
+		return false;
+	type = getBaseType(type);
+	element = get_element_type(type);
+	if (OidIsValid(element))
+		return is_of_extension(element);
+	return type >= FirstUnpinnedObjectId && get_typtype(type) == TYPTYPE_BASE;
+}
+
+bool row_codec_preserves(Oid type, Datum value)
+{
+	MemoryContext scratch;
+	MemoryContext caller;
+	StringInfoData bytes;
+	int16 len;
+	bool by_value;
+	bool same;
+
+	if (!is_of_extension(type))
+		return true;
+	scratch =
+		AllocSetContextCreate(CurrentMemoryContext, "nodedb value check", ALLOCSET_DEFAULT_SIZES);
+	caller = MemoryContextSwitchTo(scratch);
+	get_typlenbyval(type, &len, &by_value);
+	initStringInfo(&bytes);
+	row_codec_put_value(&bytes, type, value);
+	same = datum_image_eq(value, row_codec_get_value(&bytes, type), by_value, len);
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(scratch);
+	return same;
 }
 
 /* ---- rows ---- */

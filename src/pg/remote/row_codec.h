@@ -33,4 +33,10 @@ extern void row_codec_get(const RowCodec *codec, StringInfo in, Datum *values, b
 extern void row_codec_put_value(StringInfo out, Oid type, Datum value);
 extern Datum row_codec_get_value(StringInfo in, Oid type);
 
+/*
+ * Whether the value arrives unchanged. The text of an extension's type can leave something out, such
+ * as the enlarged bounding box with which PostGIS searches an index for nearby geographies.
+ */
+extern bool row_codec_preserves(Oid type, Datum value);
+
 #endif
