@@ -143,6 +143,22 @@ def index_conditions_use_the_settings_of_the_session(c):
 
 
 @test
+def index_conditions_keep_what_their_text_leaves_out(c):
+    """A seg is printed with six digits. The search keys of PostGIS lose their bounding box."""
+    compare(c, """CREATE EXTENSION seg; CREATE TABLE t (id int, a seg, b seg);
+        CREATE INDEX ON t USING gist (a); CREATE INDEX ON t (b, id)""", """
+        INSERT INTO t SELECT i, i::text::seg, i::text::seg FROM generate_series(1, 3) i;
+        SET enable_seqscan = off;
+        SELECT id FROM t WHERE a << '2.000002' ORDER BY 1;
+        SELECT id FROM t WHERE a && '2.000002';
+        SELECT id FROM t WHERE a && '2';
+        SELECT id FROM t WHERE b < '2.000002' ORDER BY b;
+        SELECT id FROM t WHERE b < ANY ('{1,2.000002}') ORDER BY 1;
+        SELECT id FROM t WHERE (b, id) < ('2.000002', 0) ORDER BY b;
+    """)
+
+
+@test
 def an_index_on_local_oids(c):
     compare(c, """CREATE TABLE t (n int, r regclass UNIQUE, PRIMARY KEY (n, r));
         CREATE TABLE child (r regclass REFERENCES t (r))""", """

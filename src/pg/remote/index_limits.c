@@ -6,8 +6,11 @@
  *    older row versions, and only the replica's own pg_index.indcheckxmin says so.
  * 2. A plan neither searches nor sorts by a column that holds a node's own OIDs.
  * 3. An operator that depends on settings is evaluated with the session's.
+ * 4. A condition whose argument would change on its way to the replica is evaluated here.
  */
 #include "index_limits.h"
+
+#include "protocol.h"
 
 #include "capture/writeset_internal.h"
 
@@ -156,7 +159,8 @@ int index_limits_portable_keys(Relation index, ScanKey keys, int count, ScanKey 
 
 	for (int i = 0; i < count; i++)
 		if (!index->rd_indam->amoptionalkey ||
-			!depends_on_settings(&keys[i], FirstUnpinnedObjectId, OID_MAX))
+			(!depends_on_settings(&keys[i], FirstUnpinnedObjectId, OID_MAX) &&
+			 protocol_preserves_key(index, &keys[i])))
 			portable[kept++] = keys[i];
 	return kept;
 }

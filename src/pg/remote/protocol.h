@@ -92,5 +92,7 @@ extern Oid protocol_get_table(StringInfo in, LOCKMODE mode);
 /* The conditions of an index scan (scan_keys.c). */
 extern void protocol_put_keys(StringInfo out, Relation index, ScanKey keys, int count);
 extern ScanKey protocol_get_keys(StringInfo in, int *count);
+/* Whether the branch would get exactly this key's argument. */
+extern bool protocol_preserves_key(Relation index, ScanKey key);
 
 #endif

@@ -57,6 +57,20 @@ static Oid argument_type(Relation index, ScanKey key)
 
 /* ---- keys ---- */
 
+bool protocol_preserves_key(Relation index, ScanKey key)
+{
+	if (!(key->sk_flags & SK_ROW_HEADER))
+		return (key->sk_flags & SK_ISNULL) ||
+			   row_codec_preserves(argument_type(index, key), key->sk_argument);
+	for (ScanKey member = (ScanKey) DatumGetPointer(key->sk_argument);; member++)
+	{
+		if (!protocol_preserves_key(index, member))
+			return false;
+		if (member->sk_flags & SK_ROW_END)
+			return true;
+	}
+}
+
 static void put_key(StringInfo out, Relation index, ScanKey key)
 {
 	pq_sendint32(out, key->sk_flags);
