@@ -308,6 +308,9 @@ def every_level_sees_what_it_promises(c):
                   writer.execute(ONE % "b"))
         with c.connect(HERE, consistency="fenced") as session:
             equal(session.value("SELECT total()"), "300")
+            # Neither statement reads group 1, and the second one reads no group of this node.
+            for sql in (JOIN, "SELECT a.v, b.v FROM a JOIN b USING (id)"):
+                equal(session.execute(sql + " WHERE id = 1"), writer.execute(sql + " WHERE id = 1"))
         writer.execute("SET search_path = plain; " + TRANSFER)
 
 

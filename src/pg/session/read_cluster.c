@@ -28,13 +28,17 @@ bool read_cluster_is_possible(ReadDemand demand)
 static bool take_and_await(ReadView *view, const Bitmapset *required, bool lets_go)
 {
 	const ReadGroups groups = {.all = view->all_groups, .some = view->groups};
+	bool is_fenced = read_fences(&groups);
 	Bitmapset *local;
 	int group = -1;
 
+	/* Replicas find the fence by its index in group 1, even if the statement reads nothing there. */
+	if (is_fenced)
+		required = bms_add_member(bms_copy(required), 1);
 	session_check_doomed();
 	read_order_note_node(READ_MANY_NODES);
 	view->cluster = cluster_snapshot_take(required, view->all_groups, nodedb_commit_timeout);
-	if (read_fences(&groups))
+	if (is_fenced)
 	{
 		if (read_fence(lets_go) == READ_IN_THE_WAY)
 			return false;
