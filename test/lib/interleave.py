@@ -311,7 +311,8 @@ class ClusterSite(Site):
             session.pid) or [(None, None)]
         if event == "SafeSnapshot":     # SERIALIZABLE READ ONLY DEFERRABLE
             return set()
-        if event_type != "Lock":
+        # A session that waits for its branch may be waiting for a lock there.
+        if event_type != "Lock" and not (self.remote and event_type == "Extension"):
             return None
         if self.has_locks_view:
             found = query(monitor, "SELECT blocker_node, blocker_pid FROM nodedb.locks "

@@ -2,14 +2,19 @@
 
 A remote table has no bitmap, index-only or parallel scans, and its rows lie in the order in which
 an applier stored them. So plans are not compared, and neither is the order of rows unless the
-statement has an ORDER BY.
+statement has an ORDER BY. No other difference is left out.
 """
+import itertools
 import re
+import zlib
 from typing import Iterator
 
 RULE = re.compile(r"-+(\+-+)*")
 COUNT = re.compile(r"\(\d+ rows?\)")
 PLAN_HEADING = re.compile(r" *(QUERY PLAN|explain_\w+) *")
+RUN_LINES_MAX = 40
+RUN_LINES_KEPT = 5
+LINE_CHARACTERS_MAX = 400
 
 
 def result_tables(lines: list[str]) -> Iterator[tuple[int, int, str]]:
@@ -17,9 +22,10 @@ def result_tables(lines: list[str]) -> Iterator[tuple[int, int, str]]:
     previous = 0
     heading = None
     for number, line in enumerate(lines):
-        if (heading is None and RULE.fullmatch(line) and number > 0
-                and len(lines[number - 1]) == len(line)):
+        if RULE.fullmatch(line) and number > 0 and len(lines[number - 1]) == len(line):
             heading = number - 1
+        elif line == "":    # the end of a table without a count, such as that of \d
+            heading = None
         elif heading is not None and COUNT.fullmatch(line):
             yield heading, number, "\n".join(lines[previous:heading])
             previous, heading = number + 1, None
@@ -54,11 +60,20 @@ def without_plan_effects(old: list[str], new: list[str]) -> tuple[list[str], lis
     return old, new
 
 
-def changed_lines(hunk: str) -> list[str]:
-    return [line for line in hunk.splitlines() if line[:1] in ("+", "-")]
+def abridged_line(line: str) -> str:
+    if len(line) <= LINE_CHARACTERS_MAX:
+        return line
+    return "%s... (checksum %08x)" % (line[:LINE_CHARACTERS_MAX // 4], zlib.crc32(line.encode()))
 
 
-def not_among(hunks: list[str], known: list[str]) -> list[str]:
-    """Leave out the differences that tables with local rows have too."""
-    known_lines = {line for hunk in known for line in changed_lines(hunk)}
-    return [hunk for hunk in hunks if not known_lines.issuperset(changed_lines(hunk))]
+def abridged(hunk: str) -> str:
+    """Replace most of a long line, or of a long run of added or removed lines, by a checksum."""
+    kept = []
+    for sign, group in itertools.groupby(hunk.split("\n"), lambda line: line[:1]):
+        lines = list(group)
+        if len(lines) > RUN_LINES_MAX:
+            rest = lines[RUN_LINES_KEPT:]
+            lines[RUN_LINES_KEPT:] = ["%s(%d more lines, checksum %08x)"
+                                      % (sign, len(rest), zlib.crc32("\n".join(rest).encode()))]
+        kept += map(abridged_line, lines)
+    return "\n".join(kept)
