@@ -7,6 +7,7 @@
 
 #include "remote/statistics.h"
 #include "util/rights.h"
+#include "util/setting_save.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -14,7 +15,6 @@
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
-#include "utils/guc.h"
 #include "utils/memutils.h"
 
 /* Unlike analyze_rel(), the command refuses a nested ANALYZE in an index expression. */
@@ -47,8 +47,7 @@ void analyze_serve(StringInfo request, StringInfo reply)
 	target = psprintf("%u", pq_getmsgint(request, 4));
 	/* Functions in the expressions of indexes and statistics objects may need the search_path. */
 	rights = rights_of_role(GetUserId(), pq_getmsgrawstring(request));
-	(void) set_config_option("default_statistics_target", target, PGC_USERSET, PGC_S_SESSION,
-							 GUC_ACTION_SAVE, true, 0, false);
+	setting_save("default_statistics_target", target);
 	run_analyze(rel);
 	rights_back(&rights);
 	CommandCounterIncrement();

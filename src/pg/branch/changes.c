@@ -10,6 +10,7 @@
 #include "damage.h"
 #include "locks/holders.h"
 #include "util/rights.h"
+#include "util/setting_save.h"
 
 #include "access/heapam.h"
 #include "access/toast_compression.h"
@@ -18,7 +19,6 @@
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 
 /* The new rows of one request, and what is needed to index them. */
@@ -54,9 +54,8 @@ static void get_new_rows(NewRows *rows, Relation rel, StringInfo request)
 	rows->rights = rights_of_role(superuser() ? rel->rd_rel->relowner : GetUserId(),
 								  path[0] != '\0' ? path : NULL);
 	if (compression != default_toast_compression)
-		(void) set_config_option("default_toast_compression",
-								 compression == TOAST_LZ4_COMPRESSION ? "lz4" : "pglz", PGC_USERSET,
-								 PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+		setting_save("default_toast_compression",
+					 compression == TOAST_LZ4_COMPRESSION ? "lz4" : "pglz");
 }
 
 static void open_indexes(NewRows *rows)
