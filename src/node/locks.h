@@ -12,5 +12,7 @@
 
 /* certifier_advisory() of that group. */
 bool node_lock(const Node *n, uint64_t i, CertifierAdvisory *out);
+/* certifier_advisory_blocker() of that group. */
+bool node_lock_blocker(const Node *n, uint64_t i, uint64_t *at, TxnId *blocker);
 
 #endif

@@ -271,6 +271,18 @@ def a_deadlock_has_one_victim(c):
 
 
 @test
+def a_deadlock_can_lead_through_the_queue_of_an_advisory_lock(c):
+    make_counters(c, "queued")
+    with Sessions(c) as s:
+        holder = s.on(1, "BEGIN; SELECT pg_advisory_xact_lock_shared(6)")
+        first, second = s.on(2), s.on(3, "BEGIN; UPDATE queued SET n = 1 WHERE id = 1")
+        first.wait_for(holder, "SELECT pg_advisory_xact_lock(6)")
+        second.wait_for(first, "SELECT pg_advisory_xact_lock_shared(6); ROLLBACK")
+        holder.connection.send("UPDATE queued SET n = 2 WHERE id = 1; ROLLBACK")
+        equal(sorted(one.outcome() for one in (holder, first, second)), ["40P01", "ok", "ok"])
+
+
+@test
 def large_update_waits_and_is_waited_for(c):
     rows = 10_000_000 if LONG else 60_000
     make_counters(c, "large", rows=rows)

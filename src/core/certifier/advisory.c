@@ -126,6 +126,20 @@ static const AdvisoryLock *next_blocker(const Advisory *a, uint32_t database, En
 	return NULL;
 }
 
+bool certifier_advisory_blocker(const Certifier *c, uint64_t i, uint64_t *at, TxnId *blocker)
+{
+	const Advisory *a = &c->advisory;
+	const AdvisoryLock *waiter = i < a->n_locks ? &a->locks[i] : NULL;
+	const AdvisoryLock *found;
+
+	if (waiter == NULL || !waiter->waits)
+		return false;
+	found = next_blocker(a, waiter->database, waiter->lock, waiter->txn, waiter->index, at);
+	if (found != NULL)
+		*blocker = found->txn;
+	return found != NULL;
+}
+
 /* Would the session wait for itself? Visits each waiting session at most once. */
 static bool would_deadlock(const Advisory *a, uint32_t database, EntryKey want, TxnId txn,
 						   uint64_t place)

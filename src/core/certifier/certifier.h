@@ -133,6 +133,8 @@ typedef struct CertifierAdvisory
 	bool		waits;
 } CertifierAdvisory;
 bool		certifier_advisory(const Certifier *c, uint64_t i, CertifierAdvisory *out);
+/* The next holder or earlier waiter that the i-th record waits for. Start with *at = 0. false: there are no more. */
+bool		certifier_advisory_blocker(const Certifier *c, uint64_t i, uint64_t *at, TxnId *blocker);
 bool		certifier_lock_waits(const Certifier *c, TxnId session);	/* for an advisory lock */
 uint64_t	certifier_last_index(const Certifier *c);
 /* The newest TXN that committed, 0 = none: no entry behind it, up to the last one, has an effect on tables. */

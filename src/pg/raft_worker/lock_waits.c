@@ -84,22 +84,15 @@ static void add_edge(TxnId waiter, TxnId blocker)
 						   .blocker_pid = (uint32) nodedb_slots[i].pid};
 }
 
-static bool advisory_blocks(const CertifierAdvisory *other, const CertifierAdvisory *waiter)
-{
-	return other->lock.hash == waiter->lock.hash &&
-		   (other->lock.mode & LOCK_PAIR) == (waiter->lock.mode & LOCK_PAIR) &&
-		   ((other->lock.mode | waiter->lock.mode) & LOCK_EXCLUSIVE) != 0 && !other->waits;
-}
-
 static void add_advisory_edges(void)
 {
 	CertifierAdvisory waiter;
-	CertifierAdvisory other;
+	TxnId blocker;
 
 	for (uint64 i = 0; node_lock(rw.node, i, &waiter); i++)
-		for (uint64 k = 0; waiter.waits && node_lock(rw.node, k, &other); k++)
-			if (is_own(other.session) && advisory_blocks(&other, &waiter))
-				add_edge(waiter.session, other.session);
+		for (uint64 at = 0; node_lock_blocker(rw.node, i, &at, &blocker);)
+			if (is_own(blocker))
+				add_edge(waiter.session, blocker);
 }
 
 static void add_reservation_edges(NdGroupId group)
