@@ -80,13 +80,13 @@ static void take_answer(void *ctx, const LockAnswer *answer)
 	else if (answer->busy_key_count > 0)
 		memcpy(slot->busy_keys, answer->busy_keys, answer->busy_key_count * sizeof(uint64));
 	if (answer->result == LOCKS_GRANTED)
-	{
 		applier_is_awaited();
-		lock_visits_complete(answer->owner, answer->number, answer->index);
-	}
 	lock_host_reply(answer->cookie,
 					&(LockReply){answer->owner, answer->number, answer->result, answer->index,
 								 answer->busy_key_count, answer->blocker});
+	/* An owner that got its node's table lock before the reply would lose its place in the queue. */
+	if (answer->result == LOCKS_GRANTED)
+		lock_visits_complete(answer->owner, answer->number, answer->index);
 }
 
 static void take_released(void *ctx, uint64_t token)
