@@ -10,7 +10,7 @@ import os
 import signal
 import subprocess
 
-from harness import equal, fails, main, poll, same_everywhere, setup, test
+from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
 from cluster import BIN
 from scenario import Session, local, make, release, stopped
 from workers import stop_when_idle
@@ -125,7 +125,7 @@ def parent_is_not_removed_under_a_new_child(c):
         same_everywhere(c, table, table + "_child")
 
 
-@test
+@long_test
 def lock_of_a_child_survives_an_update_of_its_parent(c):
     make_tables(c)
     for table, update, node in itertools.product(PARENTS, UPDATES, (1, 2)):

@@ -4,7 +4,7 @@
 A role also cannot block other sessions with commands on tables that it has no privileges on, even
 if its transaction stays open. NODEDB_LONG=1 uses ten thousand tables.
 """
-from harness import LONG, equal, fails, main, setup, test
+from harness import LONG, equal, fails, long_test, main, setup, test
 from scenario import SECONDS, Session, local, make, overtake
 
 MANY = 10000 if LONG else 1000      # more keys than a slot of shared memory has room for
@@ -55,7 +55,7 @@ def schema_with_many_tables_is_dropped(c):
     equal(servers(c), before)
 
 
-@test
+@long_test
 def what_a_role_owns_is_dropped_or_given_away(c):
     make(c, "CREATE ROLE one", "CREATE ROLE other", "CREATE TABLE apart (id int)")
     before = servers(c)

@@ -263,7 +263,7 @@ def plan(c, read, settings):
 		return str(connection.execute("EXPLAIN " + read))
 
 
-@test
+@long_test
 def values_of_other_indexes(c):
 	"""By each kind of scan: a change of what was looked for conflicts, a phantom too, a change beside it does not."""
 	wrong, seen = [], {}

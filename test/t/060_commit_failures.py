@@ -265,7 +265,7 @@ def resize(directory, megabytes):
 	subprocess.run(["mount", "-o", "remount,size=%dm" % megabytes, directory], check=True)
 
 
-@test
+@long_test
 def log_disk_is_full(c):
 	"""First on a follower, then on the leader: no wrong answer, the others go on, and with space everything heals by itself."""
 	node, directory = add_with_small_disk(c)
