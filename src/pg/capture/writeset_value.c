@@ -11,6 +11,8 @@
  */
 #include "writeset_internal.h"
 
+#include "util/setting_save.h"
+
 #include "access/detoast.h"
 #include "access/transam.h"
 #include "catalog/pg_type.h"
@@ -200,11 +202,6 @@ bool value_big_unchanged(Form_pg_attribute att, Datum old_value, Datum new_value
 	return value_same_image(att, old_value, new_value);
 }
 
-static void pin(const char *name, const char *value)
-{
-	(void) set_config_option(name, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-}
-
 int value_settings_begin(TextSettings settings)
 {
 	int			level;
@@ -216,19 +213,19 @@ int value_settings_begin(TextSettings settings)
 	level = NewGUCNestLevel();
 	if (!styles_fit)
 	{
-		pin("datestyle", "ISO");
-		pin("intervalstyle", "postgres");
-		pin("extra_float_digits", "3");
-		pin("bytea_output", "hex");
-		pin("xmloption", "content");
-		pin("array_nulls", "on");
+		setting_save("datestyle", "ISO");
+		setting_save("intervalstyle", "postgres");
+		setting_save("extra_float_digits", "3");
+		setting_save("bytea_output", "hex");
+		setting_save("xmloption", "content");
+		setting_save("array_nulls", "on");
 	}
 	if (settings == TEXT_ALL)
 	{
-		pin("search_path", "pg_catalog");
-		pin("lc_monetary", "C");
-		pin("timezone", "UTC");
-		pin("quote_all_identifiers", "off");
+		setting_save("search_path", "pg_catalog");
+		setting_save("lc_monetary", "C");
+		setting_save("timezone", "UTC");
+		setting_save("quote_all_identifiers", "off");
 	}
 	return level;
 }
