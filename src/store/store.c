@@ -176,6 +176,7 @@ uint64_t store_space(const Store *s)
 
 	if (bytes == UINT64_MAX)
 		return bytes;
+	bytes += s->filled_bytes;
 	for (uint32_t k = 0; k < s->n_segments; k++)
 		bytes += s->segments[k]->bytes;
 	return bytes > spares ? bytes - spares : 0;

@@ -144,6 +144,7 @@ struct Store
 	uint32_t	cap_segments;
 	uint32_t	current;		/* where records go */
 	uint64_t	end;			/* offset in the current segment where the next batch would begin */
+	uint64_t	filled_bytes;	/* of the .tmp file that will be the next spare segment */
 	uint64_t	read_clock;
 	uint32_t	n_open;
 

@@ -3,11 +3,13 @@
  *
  * Owns the segment table and the live counts. A file gets its final name NNNNNNNNNNNNNNNN.seg only when its size and header are durable,
  * so a .seg file with a bad header is always damage; whatever is called .tmp is garbage of a crash.
- * All here is blocking I/O, outside the path of a commit: one segment is prepared ahead, after a flush has finished.
+ * All I/O here blocks the caller. It runs after a flush has finished, and a new file is filled in steps, so that it delays the next flush only briefly.
  */
 #include "store_internal.h"
 
 #include "../core/base/mutant.h"
+
+#define FILL_STEPS 16
 
 #include <stdio.h>
 #include <string.h>
@@ -189,10 +191,15 @@ static NdStatus prepare_file(Store *s, uint64_t number, const char *tmp, bool fr
 	return st;
 }
 
+static uint64_t next_number(const Store *s)
+{
+	return s->n_segments > 0 ? s->segments[s->n_segments - 1]->number + 1 : 1;
+}
+
 NdStatus store__segment_prepare(Store *s, StoreSegment *recycle)
 {
 	const VfsOps *ops = s->vfs->ops;
-	uint64_t	number = s->n_segments > 0 ? s->segments[s->n_segments - 1]->number + 1 : 1;
+	uint64_t	number = next_number(s);
 	char		tmp[STORE_PATH_MAX];
 	char		old[STORE_PATH_MAX];
 	StoreSegment *segment = NULL;
@@ -205,6 +212,7 @@ NdStatus store__segment_prepare(Store *s, StoreSegment *recycle)
 	if (store__segment_table_reserve(s) != ND_OK || (segment = nd_zalloc(sizeof(StoreSegment))) == NULL)
 		return ND_NOMEM;
 	store__segment_path(s->dir, number, "tmp", tmp);
+	s->filled_bytes = 0;
 	if (recycle != NULL)
 	{
 		store__segment_path(s->dir, recycle->number, "seg", old);
@@ -321,6 +329,49 @@ void store__segments_prepare(Store *s)
 		s->disk_full = false;
 }
 
+/* Extend the file that store__segment_prepare() will complete. */
+static void fill_next_file(Store *s, uint64_t bytes)
+{
+	const VfsOps *ops = s->vfs->ops;
+	char		tmp[STORE_PATH_MAX];
+	VfsFile    *f = NULL;
+	NdStatus	st;
+
+	store__segment_path(s->dir, next_number(s), "tmp", tmp);
+	st = ops->open(s->vfs, tmp, true, &f);
+	if (st == ND_OK)
+	{
+		st = ops->allocate(s->vfs, f, bytes);
+		if (st == ND_OK)
+			st = ops->sync(s->vfs, f);
+		ops->close(s->vfs, f);
+	}
+	s->filled_bytes = st == ND_OK ? bytes : 0;
+	if (st == ND_OK)
+		return;
+	ops->unlink(s->vfs, tmp);
+	(void) prepare_failed(s, st);
+}
+
+/*
+ * Writing a whole segment takes a tenth of a second or more. The last spare one therefore grows twice as fast as the current one fills. On a disk
+ * that is nearly full it is made at once, so that the lack of space is noticed early.
+ */
+static void prepare_gradually(Store *s)
+{
+	uint64_t	step = s->segment_bytes / FILL_STEPS;
+	uint64_t	due = (2 * s->end / step + 1) * step;
+
+	if (s->failed != ND_OK || s->disk_full || store__spares(s) != STORE_SPARES - 1 || due >= s->segment_bytes)
+		store__segments_prepare(s);
+	else if (due <= s->filled_bytes)
+		return;
+	else if (s->vfs->ops->free_bytes(s->vfs, s->dir) < 2 * s->segment_bytes)
+		store__segments_prepare(s);
+	else
+		fill_next_file(s, due);
+}
+
 void store__segment_maintain(Store *s)
 {
 	uint32_t	k = 0;
@@ -349,7 +400,7 @@ void store__segment_maintain(Store *s)
 				store__fail(s, ND_IO);
 		}
 	}
-	store__segments_prepare(s);
+	prepare_gradually(s);
 	if (s->failed == ND_OK)
 		move_checkpoints(s);
 }

@@ -327,6 +327,38 @@ static void test_failed_sync_restart_crash(void **state)
 	kit_free(&k);
 }
 
+/* No flush of small entries writes much of a new segment, and the store continues after a crash in between. */
+static void test_growth_in_steps(void **state)
+{
+	Kit			k;
+	uint64_t	last = 0;
+
+	(void) state;
+	kit_init(&k);
+	kit_must_open(&k);
+	kit_group(&k, 1);
+	while (memvfs_used(k.m) < 6 * KIT_SEGMENT + KIT_SEGMENT / 2)
+	{
+		uint64_t	before = memvfs_used(k.m);
+
+		kit_must_append(&k, 1, ++last, 1, 1, 100);
+		kit_flush(&k);
+		assert_in_range(memvfs_used(k.m) - before, 0, KIT_SEGMENT / 4);
+	}
+	assert_true(memvfs_used(k.m) < 7 * KIT_SEGMENT);
+	kit_crash(&k, 1);
+	kit_must_open(&k);
+	for (uint64_t i = 0; i < KIT_SEGMENT / KIT_SECTOR; i++)
+	{
+		kit_must_append(&k, 1, ++last, 1, 1, 100);
+		kit_flush(&k);
+	}
+	assert_in_range(memvfs_used(k.m), 7 * KIT_SEGMENT, 8 * KIT_SEGMENT);
+	for (uint64_t i = 1; i <= last; i++)
+		kit_check_entry(&k, 1, i, 1, true);
+	kit_free(&k);
+}
+
 static void test_disk_full(void **state)
 {
 	Kit			k;
@@ -485,6 +517,7 @@ int main(void)
 		cmocka_unit_test(test_newer_format),
 		cmocka_unit_test(test_failed_flush),
 		cmocka_unit_test(test_failed_sync_restart_crash),
+		cmocka_unit_test(test_growth_in_steps),
 		cmocka_unit_test(test_disk_full),
 		cmocka_unit_test(test_full_for_payloads_only),
 		cmocka_unit_test(test_full_at_the_flush),
