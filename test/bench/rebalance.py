@@ -2,24 +2,27 @@
 """Measure the latency of writers while a new node fills, compared with a cluster at rest.
 
     test/bench/rebalance.py [--rows 400000] [--rate 100] [--seconds 20] [--copy-rate 4MB]
+                            [--separate]
 
 Three nodes hold all groups with a replication factor of 3, and a fourth is empty. Clients of the
 three update single rows at a fixed rate, and latency counts from a transaction's scheduled start.
 A group that leaves a client's node becomes remote, which is slower, so the cluster at rest is
 measured both before and after the rebalance. All nodes share one machine, so the load of the
-receiving node counts against the writers too.
+receiving node counts against the writers too. --separate imitates a machine of its own for that
+node: its files are in memory, and its mover runs only when a processor is idle.
 """
 import argparse
-import glob
+import atexit
 import os
-import signal
-import subprocess
+import shutil
 import sys
+import tempfile
 import time
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
 import cluster  # noqa: E402
+import paced_clients  # noqa: E402
 import replicas  # noqa: E402
 
 FACTOR = 3
@@ -42,28 +45,21 @@ def load_rows(c, rows):
     c.wait_caught_up()
 
 
-def start_clients(c, nodes, options):
-    script = os.path.join(c.dir, "update.sql")
-    with open(script, "w") as file:
-        file.write(SCRIPT % options.rows)
-    return [subprocess.Popen(
-        [os.path.join(cluster.BIN, "pgbench"), "-n", "-f", script, "-c", str(CLIENTS),
-         "-T", str(LONGEST_SECONDS), "-R", str(options.rate / len(nodes)), "-l",
-         "--log-prefix", os.path.join(c.dir, "latency%d" % i), c.dsn(i)],
-        stdout=subprocess.DEVNULL) for i in nodes]
-
-
-def read_latencies(c):
-    """Return (scheduled start in seconds since 1970, latency in ms) for each transaction."""
-    result = []
-    for path in glob.glob(os.path.join(c.dir, "latency*")):
-        with open(path) as log:
-            for fields in map(str.split, log):
-                if not fields[2].isdigit():
-                    raise RuntimeError("a transaction failed: " + " ".join(fields))
-                seconds = int(fields[2]) / 1e6
-                result.append((int(fields[4]) + int(fields[5]) / 1e6 - seconds, seconds * 1000))
-    return result
+def add_separate_node(c):
+    """Add a node whose files are in memory, and whose future processes have the lowest priority."""
+    memory = tempfile.mkdtemp(dir="/dev/shm")
+    atexit.register(shutil.rmtree, memory)
+    os.chmod(memory, 0o755)
+    node = c.new_server()
+    server = c.servers[node]
+    server.stop()
+    cluster.run("mv", server.data, memory)
+    os.symlink(os.path.join(memory, "data"), server.data)
+    server.start()
+    c.join(node)
+    c.wait_ready()
+    os.sched_setscheduler(server.pid(), os.SCHED_IDLE, os.sched_param(0))
+    return node
 
 
 def rebalance(c, new_node):
@@ -84,29 +80,25 @@ def timed(work):
 
 
 def measure(c, options):
-    """Return {phase: (start, end)}."""
+    """Return {phase: (start, end)} and the transactions."""
     load_rows(c, options.rows)
     nodes = list(c)
-    new_node = c.add()
+    new_node = add_separate_node(c) if options.separate else c.add()
     for i in c:
         c.execute(i, "CHECKPOINT")
-    clients = start_clients(c, nodes, options)
-    try:
+    script = os.path.join(c.dir, "update.sql")
+    with open(script, "w") as file:
+        file.write(SCRIPT % options.rows)
+    with paced_clients.run(c, dict.fromkeys(nodes, script), options.rate, CLIENTS) as transactions:
         time.sleep(WARM_UP_SECONDS)
         phases = {"before": timed(lambda: time.sleep(options.seconds)),
                   "during": timed(lambda: rebalance(c, new_node)),
                   "after": timed(lambda: time.sleep(options.seconds))}
-    finally:
-        for client in clients:
-            client.send_signal(signal.SIGALRM)  # pgbench's own timer, so it flushes its log
-        failed = any([client.wait() for client in clients])
-    if failed:
-        raise RuntimeError("pgbench failed")
     print("The new node loaded %.0f MB." % (replicas.stored_bytes(c, new_node, "account") / 2**20))
     print("Commits that flow control delayed, by node: " + ", ".join(c.value(
         i, "SELECT value FROM nodedb.metrics WHERE name = 'nodedb_throttled_commits_total'")
         for i in nodes))
-    return phases
+    return phases, transactions
 
 
 def report(phases, latencies):
@@ -128,10 +120,12 @@ def main():
     parser.add_argument("--rate", type=float, default=100, help="transactions per second in all")
     parser.add_argument("--seconds", type=float, default=20, help="of each phase at rest")
     parser.add_argument("--copy-rate", default="0", help="nodedb.copy_rate (default: no limit)")
+    parser.add_argument("--separate", action="store_true",
+                        help="imitate a separate machine for the new node")
     options = parser.parse_args()
     with cluster.Cluster(FACTOR, conf=CONF + ["nodedb.copy_rate = '%s'" % options.copy_rate],
                          factor=FACTOR, init_options="data_groups => %d" % (GROUPS + 1)) as c:
-        report(measure(c, options), read_latencies(c))
+        report(*measure(c, options))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measure what a foreign key to a small shared table adds to a single-tenant transaction.
 
-    test/bench/reference_tables.py [--nodes 6] [--transactions 600] [--rate 100] [--rounds 3]
+    test/bench/reference_tables.py [--nodes 6] [--seconds 4] [--rate 100] [--rounds 3]
 
 The transaction is that of scale.py, and the clients connect to any node. Its INSERT has no foreign
 key, one to an ordinary table of group 1, or one to a reference table. The three take turns, first
@@ -12,7 +12,6 @@ import argparse
 import os
 import statistics
 import sys
-import time
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
@@ -63,18 +62,12 @@ def measure(c, options):
     """Return {variant: milliseconds per transaction}."""
     create_tables(c)
     scripts = {table: write_script(c, table) for table in VARIANTS}
-    count = options.transactions // c.count * c.count
-    scale.run_clients(c, scripts["reference_key"], options)  # starts the branches
-    idle, idle_seconds = scale.timed(c, lambda: time.sleep(scale.IDLE_SECONDS))
     costs = {table: [] for table in VARIANTS}
     for _ in range(options.rounds):
+        idle = scale.idle_cost(c)
         for table in VARIANTS:
-            used, seconds = scale.timed(c, lambda: scale.run_clients(c, scripts[table], options))
-            spent = sum(used.values()) - sum(idle.values()) * seconds / idle_seconds
-            costs[table].append(spent / count)
-    committed = int(c.value(1, "SELECT sum(balance) FROM account"))
-    if committed != (1 + options.rounds * len(VARIANTS)) * count:
-        raise RuntimeError("some transactions did not commit")
+            by_node, _ = scale.transaction_cost(c, scripts[table], idle, options)
+            costs[table].append(sum(by_node))
     c.execute(1, "DROP TABLE account, ordinary_kind, reference_kind, " + ", ".join(VARIANTS))
     return {table: statistics.median(values) for table, values in costs.items()}
 
@@ -82,7 +75,7 @@ def measure(c, options):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--nodes", type=int, default=6)
-    parser.add_argument("--transactions", type=int, default=600, help="in each measurement")
+    parser.add_argument("--seconds", type=float, default=4, help="of each measurement")
     parser.add_argument("--rate", type=float, default=100, help="transactions per second in all")
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()

@@ -1,25 +1,31 @@
 #!/usr/bin/env python3
 """Measure the work of each node as a cluster with a replication factor of 3 grows.
 
-    test/bench/scale.py [--nodes 3 6 9] [--transactions 540] [--rate 100]
+    test/bench/scale.py [--nodes 3 6 9] [--rounds 5] [--seconds 4] [--rate 100]
 
 One machine cannot show growing throughput, so this runs transactions of one tenant, and of two
 in different groups, at a fixed rate and reports what they cost. The processor time that the idle
 cluster uses is subtracted. Each figure is also given as a ratio to the first cluster.
+
+The speed of a virtual machine drifts, and each node has some work to do once a minute. The clusters
+therefore take turns, and a figure is the median of the rounds. Connections are opened beforehand.
 """
 import argparse
+import contextlib
 import os
-import subprocess
+import statistics
 import sys
 import time
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
 import cluster  # noqa: E402
+import paced_clients  # noqa: E402
 
 GROUPS = 18  # besides group 1; it divides evenly among 3, 6 and 9 nodes
 TENANTS_PER_GROUP = 8
-IDLE_SECONDS = 4
+IDLE_SECONDS = 2
+WARM_UP_SECONDS = 2
 CONF = ["fsync = off", "autovacuum = off", "full_page_writes = off", "shared_buffers = 32MB",
         "nodedb.compare_rate = 0", "nodedb.election_timeout = 3000",
         "nodedb.commit_timeout = 60000", "nodedb.segment_size = 8"]
@@ -64,11 +70,12 @@ def cpu_ms(server):
     return total + sum(map(int, ended)) * 1000 / os.sysconf("SC_CLK_TCK")
 
 
-def timed(c, work):
-    """Return each node's processor time for the work, and the elapsed seconds."""
-    before, began = {i: cpu_ms(c.servers[i]) for i in c}, time.monotonic()
-    work()
-    return {i: cpu_ms(c.servers[i]) - before[i] for i in c}, time.monotonic() - began
+def watch(c, seconds):
+    """Return each node's processor time during a period, and the period's start and end."""
+    before, began = [cpu_ms(c.servers[i]) for i in c], time.time()
+    time.sleep(seconds)
+    ended = time.time()
+    return [cpu_ms(c.servers[i]) - ms for i, ms in zip(c, before)], began, ended
 
 
 def wal_bytes(c):
@@ -108,15 +115,6 @@ def write_scripts(c, only_local):
     return paths
 
 
-def run_clients(c, scripts, options):
-    clients = [subprocess.Popen(
-        [os.path.join(cluster.BIN, "pgbench"), "-n", "-f", scripts[i], "--max-tries", "5",
-         "-t", str(options.transactions // c.count), "-R", str(options.rate / c.count), c.dsn(i)],
-        stdout=subprocess.DEVNULL) for i in c]
-    if any([client.wait() for client in clients]):
-        raise RuntimeError("pgbench failed")
-
-
 def balance_leaders(c):
     def is_balanced():
         c.execute(1, "SELECT nodedb.balance_leadership()")
@@ -124,8 +122,8 @@ def balance_leaders(c):
     cluster.poll("balanced leaders", is_balanced)
 
 
-def measure(c, options):
-    """Return {measure: value}."""
+def load_rows(c):
+    """Return {measure: value} for the size of the table."""
     for sql in SCHEMA:
         c.execute(1, sql)
     balance_leaders(c)
@@ -133,49 +131,72 @@ def measure(c, options):
     loaded = fullest_node_kb(c)
     for i in c:  # The load has left dead rows on the nodes that served it in branches.
         c.execute(i, "VACUUM FULL account")
-    compacted = fullest_node_kb(c)
-    local, anywhere = write_scripts(c, True), write_scripts(c, False)
-    count = options.transactions // c.count * c.count
-    run_clients(c, anywhere, options)  # starts the branches and fills the caches
-    time.sleep(IDLE_SECONDS)
-    idle, idle_seconds = timed(c, lambda: time.sleep(IDLE_SECONDS))
-
-    def cost(scripts):
-        used, seconds = timed(c, lambda: run_clients(c, scripts, options))
-        return [(used[i] - idle[i] * seconds / idle_seconds) / count for i in c]
-
-    wal_before = wal_bytes(c)
-    on_replica = cost(local)
-    wal = (wal_bytes(c) - wal_before) / count
-    on_any_node = cost(anywhere)
-    of_two_tenants = cost(write_two_tenant_scripts(c))
-    if int(c.value(1, "SELECT sum(balance) FROM account")) != 3 * count:
-        raise RuntimeError("some transactions did not commit")
     return {"table size on the fullest node, after one INSERT through node 1 (kB)": loaded,
-            "the same, after VACUUM FULL (kB)": compacted,
-            "WAL per node (bytes per transaction)": wal,
+            "the same, after VACUUM FULL (kB)": fullest_node_kb(c)}
+
+
+def idle_cost(c):
+    """Return each node's processor time per second."""
+    used, began, ended = watch(c, IDLE_SECONDS)
+    return [ms / (ended - began) for ms in used]
+
+
+def transaction_cost(c, scripts, idle, options):
+    """Return each node's processor time and the WAL of an average node, per transaction."""
+    wal_before = wal_bytes(c)
+    with paced_clients.run(c, scripts, options.rate) as transactions:
+        time.sleep(WARM_UP_SECONDS)
+        used, began, ended = watch(c, options.seconds)
+    count = sum(began <= at < ended for at, _ in transactions)
+    return ([(ms - idle_ms * (ended - began)) / count for ms, idle_ms in zip(used, idle)],
+            (wal_bytes(c) - wal_before) / len(transactions))
+
+
+def measure_round(c, options):
+    """Return {measure: value} for the transactions."""
+    idle = idle_cost(c)
+    on_replica, wal = transaction_cost(c, write_scripts(c, True), idle, options)
+    on_any_node, _ = transaction_cost(c, write_scripts(c, False), idle, options)
+    of_two_tenants, _ = transaction_cost(c, write_two_tenant_scripts(c), idle, options)
+    return {"WAL per node (bytes per transaction)": wal,
             "CPU time of all servers, client on a replica (ms)": sum(on_replica),
             "the same, client on any node (ms)": sum(on_any_node),
             "the same, two tenants in different groups (ms)": sum(of_two_tenants),
             "CPU time of the busiest node, client on a replica (ms)": max(on_replica)}
 
 
+def measure(clusters, options):
+    """Return {measure: [value of each round]} for each cluster."""
+    results = [{name: [value] for name, value in load_rows(c).items()} for c in clusters]
+    for number in range(1, options.rounds + 1):
+        print("round %d of %d" % (number, options.rounds), file=sys.stderr, flush=True)
+        for c, result in zip(clusters, results):
+            for name, value in measure_round(c, options).items():
+                result.setdefault(name, []).append(value)
+    return results
+
+
+def format_cell(values, first_values):
+    ratios = [value / first for value, first in zip(values, first_values)]
+    spread = "; %.2f to %.2f" % (min(ratios), max(ratios)) if min(ratios) < max(ratios) else ""
+    return "%.2f (%.2f%s)" % (statistics.median(values), statistics.median(ratios), spread)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 6, 9])
-    parser.add_argument("--transactions", type=int, default=540, help="in each measurement")
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=float, default=4, help="of each measurement")
     parser.add_argument("--rate", type=float, default=100, help="transactions per second in all")
     options = parser.parse_args()
-    results = []
-    for nodes in options.nodes:
-        print("measuring %d nodes" % nodes, file=sys.stderr, flush=True)
-        with cluster.Cluster(nodes, conf=CONF, factor=3,
-                             init_options="data_groups => %d" % (GROUPS + 1)) as c:
-            results.append(measure(c, options))
+    with contextlib.ExitStack() as stack:
+        results = measure([stack.enter_context(cluster.Cluster(
+            nodes, conf=CONF, factor=3, init_options="data_groups => %d" % (GROUPS + 1)))
+            for nodes in options.nodes], options)
     print("| Measure | %s |" % " | ".join("%d nodes" % nodes for nodes in options.nodes))
     print("|---" * (len(results) + 1) + "|")
     for name, first in results[0].items():
-        cells = ["%.2f (%.2f)" % (result[name], result[name] / first) for result in results]
+        cells = [format_cell(result[name], first) for result in results]
         print("| %s | %s |" % (name, " | ".join(cells)))
 
 
