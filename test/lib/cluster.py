@@ -237,18 +237,18 @@ class Server:
 	def processes(self):
 		"""The postmaster and its children; empty when it does not run."""
 		pid = self.pid()
-		if not pid or not alive(pid) or not self._is_ours(pid):
+		if not self._is_ours(pid):
 			return []
 		return [pid] + [child for child in map(int, filter(str.isdigit, os.listdir("/proc"))) if parent(child) == pid]
 
 	def _is_ours(self, pid):
 		try:
-			return os.path.realpath("/proc/%d/cwd" % pid) == os.path.realpath(self.data)
+			return bool(pid) and alive(pid) and os.path.realpath("/proc/%d/cwd" % pid) == os.path.realpath(self.data)
 		except OSError:
 			return False
 
 	def running(self):
-		return bool(self.processes())
+		return self._is_ours(self.pid())
 
 	def is_witness(self):
 		return os.path.exists(os.path.join(self.data, "nodedb.witness"))
