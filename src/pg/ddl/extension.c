@@ -341,22 +341,31 @@ ddl_extension_check(Node *stmt)
 
 /* ---- what this node has ---- */
 
+/* Returns JSON. With the many scripts of PostGIS installed, this takes tens of milliseconds. */
+static Datum
+list_available(void)
+{
+	if (SPI_execute("SELECT pg_catalog.json_agg(m) FROM (SELECT v.name, v.version, v.version IS NOT DISTINCT FROM e.default_version AS is_default"
+					" FROM pg_catalog.pg_available_extension_versions v JOIN pg_catalog.pg_available_extensions e ON e.name = v.name"
+					" UNION ALL SELECT '" LIBRARY "', '" LIBRARY_VERSION "', true) m", false, 1) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not list the available extensions");
+	return CStringGetTextDatum(SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1));
+}
+
 static void
 publish(void *arg)
 {
-	Oid			types[] = {INT4OID};
-	Datum		values[] = {Int32GetDatum(nodedb_shared->self)};
+	Oid			types[] = {INT4OID, JSONOID};
+	Datum		values[] = {Int32GetDatum(nodedb_shared->self), list_available()};
 
-#define MINE " (SELECT v.name, v.version, v.version IS NOT DISTINCT FROM e.default_version AS is_default" \
-	" FROM pg_catalog.pg_available_extension_versions v JOIN pg_catalog.pg_available_extensions e ON e.name = v.name" \
-	" UNION ALL SELECT '" LIBRARY "', '" LIBRARY_VERSION "', true) m "
+#define MINE " pg_catalog.json_to_recordset($2) m (name pg_catalog.text, version pg_catalog.text, is_default pg_catalog.bool) "
 	if (SPI_execute_with_args(psprintf("DELETE FROM nodedb.available_extensions a WHERE a.node_id = $1 AND NOT EXISTS (SELECT FROM" MINE
 									   "WHERE m.name = a.name AND m.version = a.version AND m.is_default = a.is_default) OR %s",
 									   nodedb_sql_has_left("a.node_id")),
-							  1, types, values, NULL, false, 0) != SPI_OK_DELETE ||
+							  2, types, values, NULL, false, 0) != SPI_OK_DELETE ||
 		SPI_execute_with_args("INSERT INTO nodedb.available_extensions SELECT $1, m.name, m.version, m.is_default FROM" MINE
 							  "WHERE NOT EXISTS (SELECT FROM nodedb.available_extensions a WHERE a.node_id = $1 AND a.name = m.name AND a.version = m.version)",
-							  1, types, values, NULL, false, 0) != SPI_OK_INSERT)
+							  2, types, values, NULL, false, 0) != SPI_OK_INSERT)
 		elog(ERROR, "nodedb: could not update nodedb.available_extensions");
 #undef MINE
 }
