@@ -248,6 +248,23 @@ def other_functions_run_at_the_coordinator(c):
 
 
 @test
+def an_insert_can_fill_dropped_and_generated_columns(c):
+    compare(c, """
+        BEGIN;
+        CREATE TEMP TABLE copy (id int, gone int, twice int GENERATED ALWAYS AS (id * 2) STORED);
+        ALTER TABLE copy DROP gone;
+        INSERT INTO copy SELECT id FROM invoice WHERE tenant = 1;
+        INSERT INTO copy SELECT id FROM invoice WHERE tenant = 2 AND is_odd(id / 20);
+        INSERT INTO copy SELECT count(*) FROM invoice WHERE tenant = 3;
+        INSERT INTO copy SELECT id FROM invoice WHERE total > 99;
+        INSERT INTO copy SELECT id FROM invoice ORDER BY total, id LIMIT 9;
+        INSERT INTO copy SELECT id FROM invoice WHERE total > 99 ORDER BY id;
+        SELECT count(*), sum(twice) FROM copy;
+        ROLLBACK;
+    """)
+
+
+@test
 def fragments_see_the_changes_of_their_transaction(c):
     compare(c, """
         BEGIN;

@@ -72,6 +72,7 @@ static void collect(Plan *plan, Collector *collector)
 		collect(*(Plan **) lfirst(cell), collector);
 }
 
+/* An INSERT requires a null constant in its input's output list for a dropped or generated column. */
 static List *refer_to_columns(const Plan *plan, int varno)
 {
 	List *columns = NIL;
@@ -81,7 +82,8 @@ static List *refer_to_columns(const Plan *plan, int varno)
 	{
 		TargetEntry *entry = flatCopyTargetEntry(lfirst(cell));
 
-		entry->expr = (Expr *) makeVarFromTargetEntry(varno, lfirst(cell));
+		if (varno != INDEX_VAR || !IsA(entry->expr, Const))
+			entry->expr = (Expr *) makeVarFromTargetEntry(varno, lfirst(cell));
 		columns = lappend(columns, entry);
 	}
 	return columns;
