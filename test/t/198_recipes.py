@@ -207,4 +207,25 @@ def spatial_queries(c):
                               "ST_Intersects": Pushed("place, district", 90, {"gist"})})
 
 
+@long_test
+def postgis_sees_the_reference_systems_of_its_transaction(c):
+    need_extension(c, "postgis")
+    setup_text = """
+        CREATE EXTENSION IF NOT EXISTS postgis;
+        CREATE TABLE spot (id int PRIMARY KEY, at geometry);
+        SELECT FROM nodedb.create_distributed_table('spot', 'id');
+        INSERT INTO spot SELECT i, ST_Point(i, 52, 4326) FROM generate_series(1, 90) i;"""
+    text = """
+        BEGIN;
+        INSERT INTO spatial_ref_sys VALUES (990005, 'x', 1, NULL, '+proj=merc +ellps=WGS84');
+        SELECT round(sum(ST_X(ST_Transform(at, 990005)))) FROM spot;
+        UPDATE spot SET at = NULL WHERE ST_X(ST_Transform(at, 990005)) < 2000000;
+        SELECT count(at) FROM spot;
+        ROLLBACK;"""
+    for dsn in c.dsn(1), plain_dsn(c):
+        psql(dsn, setup_text)
+    for node in c:
+        equal(psql(c.dsn(node), text), psql(plain_dsn(c), text))
+
+
 main()

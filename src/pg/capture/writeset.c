@@ -589,6 +589,12 @@ const NdGroupId *writeset_relation_groups(int64 *n)
 	return ws.relation_groups;
 }
 
+const Oid *writeset_relation_oids(int64 *n)
+{
+	*n = ws.n_relations;
+	return ws.relation_oids;
+}
+
 bool writeset_key_source(uint64 hash, KeySource *source)
 {
 	WriteKey   *strongest = NULL;

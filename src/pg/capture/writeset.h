@@ -75,6 +75,8 @@ extern void writeset_relation_lock(Oid relid, LOCKMODE mode);
 extern void writeset_relation_lock_name(const char *schema, const char *name, LOCKMODE mode);
 /* placement_group() of a distributed table, without looking into the catalog again. */
 extern NdGroupId writeset_group(Oid relid);
+/* The tables that the transaction has changed, locked or recorded reads of. */
+extern const Oid *writeset_relation_oids(int64 *n);
 extern uint64 writeset_relation_hash(const char *schema, const char *name);
 extern void writeset_key(uint64 hash, uint8 mode);
 /* For a transaction that writes to the default group. With several groups, writeset_key() keeps its mode only in a schema change. */

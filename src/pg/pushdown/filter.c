@@ -12,6 +12,7 @@
  */
 #include "filter.h"
 
+#include "extension_tables.h"
 #include "message.h"
 #include "portable.h"
 #include "settings.h"
@@ -87,21 +88,6 @@ static List *choose_conditions(const Plan *scan)
 	return sent;
 }
 
-static void put_inputs(StringInfo out, const List *inputs, PlanState *node)
-{
-	ListCell *cell;
-
-	pq_sendint32(out, list_length(inputs));
-	foreach (cell, inputs)
-	{
-		ExprState *input = ExecInitExpr(lfirst(cell), node);
-		bool is_null;
-		Datum value = ExecEvalExprSwitchContext(input, node->ps_ExprContext, &is_null);
-
-		message_put_input(out, exprType(lfirst(cell)), value, is_null);
-	}
-}
-
 static StringInfo encode_filter(ScanState *node)
 {
 	SeqScan *scan = makeNode(SeqScan);
@@ -114,13 +100,16 @@ static StringInfo encode_filter(ScanState *node)
 	if (scan->scan.plan.qual == NIL)
 		return NULL;
 	wrapper = fragment_wrap(&scan->scan.plan, &fragment, NIL);
+	if (OidIsValid(extension_table_changed(&fragment)))
+		return NULL;
 	out = makeStringInfo();
 	pq_sendint32(out, PG_VERSION_NUM);
 	message_put_table(out, scan->scan.scanrelid, node->ss_currentRelation);
 	message_put_objects(out, &fragment, NIL);
 	fragment_settings_put(out, fragment.object_oids != NIL);
 	protocol_put_string(out, fragment.plan_text);
-	put_inputs(out, wrapper->custom_exprs, &node->ps);
+	message_put_inputs(out, ExecInitExprList(wrapper->custom_exprs, &node->ps),
+					   list_length(wrapper->custom_exprs), node->ps.ps_ExprContext);
 	return out;
 }
 

@@ -12,7 +12,9 @@
 #include "remote/row_codec.h"
 
 #include "access/genam.h"
+#include "executor/executor.h"
 #include "libpq/pqformat.h"
+#include "nodes/nodeFuncs.h"
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
 
@@ -157,7 +159,7 @@ static void put_image(StringInfo out, Oid type, Datum value)
 	out->len += size;
 }
 
-void message_put_input(StringInfo out, Oid type, Datum value, bool is_null)
+static void put_input(StringInfo out, Oid type, Datum value, bool is_null)
 {
 	InputForm form = is_null ? INPUT_NULL : INPUT_ENCODED;
 
@@ -170,6 +172,19 @@ void message_put_input(StringInfo out, Oid type, Datum value, bool is_null)
 		row_codec_put_value(out, type, value);
 	else if (form == INPUT_IMAGE)
 		put_image(out, type, value);
+}
+
+void message_put_inputs(StringInfo out, const List *inputs, int count, ExprContext *context)
+{
+	pq_sendint32(out, count);
+	for (int i = 0; i < count; i++)
+	{
+		ExprState *input = list_nth(inputs, i);
+		bool is_null;
+		Datum value = ExecEvalExprSwitchContext(input, context, &is_null);
+
+		put_input(out, exprType((Node *) input->expr), value, is_null);
+	}
 }
 
 void message_get_input(StringInfo in, ParamExternData *input)

@@ -19,6 +19,7 @@
 #include "fragment.h"
 
 #include "lib/stringinfo.h"
+#include "nodes/execnodes.h"
 #include "nodes/params.h"
 #include "utils/rel.h"
 
@@ -72,7 +73,8 @@ extern void message_put_objects(StringInfo out, const Fragment *fragment, const 
 /* Returns NULL, or the description of an object that this node lacks. */
 extern char *message_get_objects(StringInfo in, const List *tables, FragmentObjects *objects);
 
-extern void message_put_input(StringInfo out, Oid type, Datum value, bool is_null);
+/* Evaluate the first `count` of these ExprStates, and put their number and their values. */
+extern void message_put_inputs(StringInfo out, const List *inputs, int count, ExprContext *context);
 extern void message_get_input(StringInfo in, ParamExternData *input);
 
 #endif

@@ -22,7 +22,6 @@
 #include "common/int.h"
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
-#include "nodes/nodeFuncs.h"
 #include "utils/memutils.h"
 #include "utils/timeout.h"
 #include "utils/timestamp.h"
@@ -104,15 +103,7 @@ static bool evaluate_inputs(FragmentState *state)
 
 	initStringInfo(&bytes);
 	pq_sendint64(&bytes, limit);
-	pq_sendint32(&bytes, count);
-	for (int i = 0; i < count; i++)
-	{
-		const ExprState *input = list_nth(state->inputs, i);
-		bool is_null;
-		Datum value = evaluate_input(state, i, &is_null);
-
-		message_put_input(&bytes, exprType((Node *) input->expr), value, is_null);
-	}
+	message_put_inputs(&bytes, state->inputs, count, state->node.ss.ps.ps_ExprContext);
 	changed = replace_bytes(&state->sent, &bytes);
 	resetStringInfo(&bytes);
 	fragment_settings_put(&bytes, may_call_extension(&state->fragment));

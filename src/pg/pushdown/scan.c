@@ -9,11 +9,14 @@
  */
 #include "run.h"
 
+#include "extension_tables.h"
+
 #include "remote/planner.h"
 #include "row_storage.h"
 
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "utils/lsyscache.h"
 
 /* A state leaves this list when its query's memory is freed, which an abort also does. */
 static dlist_head states = DLIST_STATIC_INIT(states);
@@ -43,6 +46,20 @@ static bool needs_exact_reads(const Fragment *fragment)
 {
 	return IsolationIsSerializable() && !XactReadOnly && fragment->uses_index &&
 		   !fragment->needs_replica;
+}
+
+static bool needs_local_changes(const Fragment *fragment)
+{
+	Oid table = extension_table_changed(fragment);
+
+	if (OidIsValid(table) && fragment->needs_replica)
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("a replica cannot run its part of this query"),
+						errdetail("The query calls an extension whose table \"%s\" this "
+								  "transaction has changed.",
+								  get_rel_name(table)),
+						errhint("Commit that change first, or set nodedb.pushdown to off.")));
+	return OidIsValid(table);
 }
 
 static void init_outer_plan(FragmentState *state, int flags)
@@ -75,7 +92,8 @@ static void begin_scan(CustomScanState *node, EState *estate, int flags)
 
 	state->fragment = fragment_of(plan);
 	state->executor_flags = flags;
-	state->runs_here = !open_tables(state, estate) || needs_exact_reads(&state->fragment);
+	state->runs_here = !open_tables(state, estate) || needs_exact_reads(&state->fragment) ||
+					   needs_local_changes(&state->fragment);
 	if (state->runs_here)
 	{
 		init_outer_plan(state, flags);
