@@ -14,6 +14,7 @@
 #include "health.h"
 #include "node/change.h"
 #include "node/operate.h"
+#include "replicas.h"
 #include "serving.h"
 
 #include "miscadmin.h"
@@ -112,7 +113,9 @@ static uint64 apply_lag(void)
 		uint64 commit = nodedb_groups[g].status.raft.commit;
 		uint64 applied = nodedb_watermark(g);
 
-		sum += commit > applied ? commit - applied : 0;
+		/* A new replica gets its log first. The applier has nothing to do for those entries. */
+		if (commit > applied && replicas_local_state(g) != REPLICA_ABSENT)
+			sum += commit - applied;
 	}
 	return sum;
 }
