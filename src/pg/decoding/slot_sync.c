@@ -15,7 +15,7 @@
  * 4. A consumer can use a node once it has confirmed everything that the node lacks, so the
  *    position of an idle slot is published too.
  * 5. This node's WAL position stays above every log position (util/position.h).
- * 6. An error delays only the slot that caused it.
+ * 6. An error delays only the slot that caused it, and a conflict only until the next round.
  * 7. The home database's worker always runs. Another database has one while it has such slots.
  *    Slot names are unique in a server, so a worker never touches a slot of another database.
  * 8. With a replication factor, only the nodes that keep all data have slots.
@@ -499,7 +499,8 @@ static void try_sync_slot(Slot *slot, MemoryContext context)
 	/* An abort does not release the slot. This also drops one that was not completely created. */
 	if (MyReplicationSlot != NULL)
 		ReplicationSlotRelease();
-	note_failure(slot);
+	if (!background_had_conflict())
+		note_failure(slot);
 }
 
 /* ---- the process ---- */
@@ -541,7 +542,7 @@ void nodedb_slots_main(Datum arg)
 			(void) pgstat_report_stat(false);
 			pgstat_report_activity(STATE_IDLE, NULL);
 		}
-		background_sleep(done ? ROUND_MS : FAILED_MS);
+		background_sleep(done || background_had_conflict() ? ROUND_MS : FAILED_MS);
 	}
 }
 

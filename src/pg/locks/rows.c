@@ -108,7 +108,8 @@ void row_locks_forget(bool whole_transaction)
 
 /*
  * No other node can have rows of a table that this transaction has created. Of nodedb's own tables,
- * only those need locks in which a client's statement could conflict with another node's change.
+ * only those need locks in which a client's statement could conflict with another node's change, and
+ * stream_barrier, whose only row all nodes update when a slot is created.
  */
 static bool needs_locks(Relation rel)
 {
@@ -116,7 +117,8 @@ static bool needs_locks(Relation rel)
 		   rel->rd_createSubid == InvalidSubTransactionId &&
 		   (RelationGetNamespace(rel) != nodedb_schema_oid() ||
 			strcmp(RelationGetRelationName(rel), "large_objects") == 0 ||
-			strcmp(RelationGetRelationName(rel), "slots") == 0);
+			strcmp(RelationGetRelationName(rel), "slots") == 0 ||
+			strcmp(RelationGetRelationName(rel), "stream_barrier") == 0);
 }
 
 static void begin_call(RowCall *call, Relation rel)

@@ -18,6 +18,8 @@
 
 #define LOCK_TIMEOUT_MS "10"
 
+static bool had_conflict = false;
+
 static BackgroundWorker describe_worker(const char *name, const char *library, const char *function,
 										bool connects)
 {
@@ -149,12 +151,13 @@ bool background_try(bool (*what)(void *arg), void *arg, MemoryContext context)
 	PG_TRY();
 	{
 		done = what(arg);
+		had_conflict = false;
 	}
 	PG_CATCH();
 	{
 		MemoryContextSwitchTo(context);
-		if (ERRCODE_TO_CATEGORY(geterrcode()) !=
-			ERRCODE_TO_CATEGORY(ERRCODE_T_R_SERIALIZATION_FAILURE))
+		had_conflict = ERRCODE_TO_CATEGORY(geterrcode()) == ERRCODE_TRANSACTION_ROLLBACK;
+		if (!had_conflict)
 			EmitErrorReport();
 		FlushErrorState();
 		AbortCurrentTransaction();
@@ -162,6 +165,11 @@ bool background_try(bool (*what)(void *arg), void *arg, MemoryContext context)
 	PG_END_TRY();
 	MemoryContextSwitchTo(context);
 	return done;
+}
+
+bool background_had_conflict(void)
+{
+	return had_conflict;
 }
 
 typedef struct Queries

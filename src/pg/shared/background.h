@@ -47,7 +47,9 @@ extern void background_sleep(long ms);
  * is a transaction rollback such as a serialization failure.
  */
 extern bool background_try(bool (*what)(void *arg), void *arg, MemoryContext context);
-/* The same for one transaction, in which `run` is called as by session_internal(). */
+/* Whether the last such call ended in a transaction rollback, which a prompt retry may avoid. */
+extern bool background_had_conflict(void);
+/* Like background_try(), for one transaction in which `run` is called as by session_internal(). */
 extern bool background_try_queries(void (*run)(void *arg), void *arg, MemoryContext context);
 
 #endif
