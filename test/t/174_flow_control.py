@@ -4,11 +4,14 @@ no clients and leads no group. The pace itself is tested in test/unit/test_flow.
 import contextlib
 import threading
 
-from harness import PACE, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import PACE, Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
 import pq
+import replicas
 from scenario import SECONDS, local, make, metric, release, stop_applier, stopped
 
-setup(nodes=3, conf=["nodedb.apply_batch = 2", "test.row_seconds = 0"])
+CONF = ["nodedb.apply_batch = 2", "test.row_seconds = 0"]
+
+setup(nodes=3, conf=CONF)
 
 
 def create_table(c):
@@ -120,6 +123,26 @@ def a_node_that_is_far_behind_takes_no_clients_and_stops_leading(c):
         equal("is far behind" in str(error), True, str(error))
         poll("another leader", lambda: c.leader(1, of=1) in (1, 2), SECONDS)
     poll("node 3 to be ready", lambda: reason() is None, SECONDS)
+
+
+@long_test
+def with_a_factor_only_a_real_backlog_throttles_commits(_):
+    """Node 1 alone has both busy groups, so the sum of its indexes exceeds that of the others."""
+    with Cluster(3, init_options="data_groups => 3, replication_factor => 2", conf=CONF) as c:
+        replicas.wait_settled(c)
+        for group in (2, 3):
+            replicas.place(c, group, [1, group])
+            make(c, "CREATE TABLE in%d (id int)" % group,
+                 "SELECT nodedb.place_table('in%d', %d)" % (group, group))
+            c.execute(1, "DO $$ BEGIN FOR i IN 1..500 LOOP INSERT INTO in%d VALUES (i); COMMIT;"
+                         " END LOOP; END $$" % group)
+        with load_with_slow_nodes(c) as commits:
+            poll("commits", lambda: len(commits) >= 600, SECONDS)
+            equal(metric(c, 1, "nodedb_throttled_commits_total"), 0)
+        with load_with_slow_nodes(c, 2, 3) as commits:
+            await_throttling(c, 2, 3)
+            set_row_seconds(c, 2, 0)
+            await_undelayed_commits(c, commits)
 
 
 main()

@@ -37,11 +37,13 @@ typedef struct Voter
 	uint64_t distance_ms; /* one way */
 	bool down;
 	bool silent;
-	bool old; /* its reports have no position */
+	bool old;			   /* its reports have no position */
+	uint64_t other_groups; /* its position in the groups that the origin lacks */
 	double done_work;
 	uint64_t batch_end;
 	uint64_t applied;
 	uint64_t applied_at[DURATION_MAX_MS];
+	uint64_t lag_at[DURATION_MAX_MS];
 	FlowReport report;
 } Voter;
 
@@ -52,6 +54,8 @@ typedef struct World
 	FlowPoint now;
 	bool delayed;
 	uint64_t foreign_every_ms; /* another origin commits at this interval; 0: never */
+	bool partial;
+	uint64_t other_groups; /* the origin's position in the groups that the voters lack */
 	uint64_t work_at[ENTRIES_MAX];
 	uint64_t position_at[DURATION_MAX_MS];
 	uint32_t n_clients;
@@ -89,6 +93,7 @@ static void append(uint64_t work)
 {
 	assert_true(w.now.position + 1 < ENTRIES_MAX);
 	w.now.work += work;
+	w.now.entries++;
 	w.work_at[++w.now.position] = w.now.work;
 }
 
@@ -121,7 +126,8 @@ static void step_client(Client *c, Result *r)
 
 static void step_voter(Voter *v, NdNodeId node)
 {
-	uint64_t known = w.position_at[w.now.ms - v->distance_ms];
+	uint64_t sent_ms = w.now.ms - v->distance_ms;
+	uint64_t known = w.position_at[sent_ms];
 
 	v->done_work += (double) v->tps * WORK / 1000;
 	while (v->tps > 0 && v->done_work >= (double) w.work_at[v->batch_end])
@@ -134,18 +140,23 @@ static void step_voter(Voter *v, NdNodeId node)
 		}
 		v->batch_end = known < v->applied + BATCH ? known : v->applied + BATCH;
 	}
-	v->applied_at[w.now.ms] = v->applied;
+	v->applied_at[w.now.ms] = v->applied + v->other_groups;
+	v->lag_at[w.now.ms] = known > v->applied ? known - v->applied : 0;
 	if (v->down)
 		v->report = (FlowReport){0};
 	else if (!v->silent && w.now.ms % REPORT_MS == UINT64_C(37) * node)
 		v->report = (FlowReport){.node = node,
 								 .id = w.now.ms,
-								 .applied = v->old ? 0 : v->applied_at[w.now.ms - v->distance_ms],
-								 .round_trip_ms = (uint32_t) (2 * v->distance_ms)};
+								 .applied = v->old ? 0 : v->applied_at[sent_ms],
+								 .round_trip_ms = (uint32_t) (2 * v->distance_ms),
+								 .partial = w.partial,
+								 .lag = v->lag_at[sent_ms]};
 }
 
 static void step(Result *r)
 {
+	FlowPoint delivered;
+
 	assert_true(++w.now.ms < DURATION_MAX_MS);
 	for (uint32_t i = 0; i < w.n_clients; i++)
 		step_client(&w.clients[i], r);
@@ -159,8 +170,10 @@ static void step(Result *r)
 	step_voter(&w.voters[1], 3);
 	if (w.now.ms % TICK_MS != 0)
 		return;
-	flow_control_step(&w.control, w.now, (FlowReport[]){w.voters[0].report, w.voters[1].report}, 2,
-					  w.delayed || w.gate.n_waiting > 0);
+	delivered = w.now;
+	delivered.position += w.other_groups;
+	flow_control_step(&w.control, delivered, (FlowReport[]){w.voters[0].report, w.voters[1].report},
+					  2, w.delayed || w.gate.n_waiting > 0);
 	w.delayed = false;
 	flow_gate_set_pace(&w.gate, w.now.ms * 1000, w.control.pace);
 }
@@ -337,6 +350,55 @@ static void test_delay_is_limited(void **state)
 	assert_in_range(r.tps, 900, 1100);
 }
 
+/* The origin's position is far above or far below those of the voters. */
+static void hold_different_groups(bool origin_is_higher)
+{
+	w.partial = true;
+	w.other_groups += origin_is_higher ? 1000000 : 0;
+	for (Voter *v = w.voters; v < w.voters + 2; v++)
+		v->other_groups += origin_is_higher ? 0 : 2000000;
+}
+
+static void test_different_groups_are_no_backlog(void **state)
+{
+	(void) state;
+	start(32, 30, 1200, 1200);
+	assert_int_equal(run(3).delay_max_ms, 0);
+	/* A factor is set, and then replicas move to the origin, to the voters and back. */
+	for (int move = 0; move < 4; move++)
+	{
+		hold_different_groups(move % 2 == 0);
+		assert_int_equal(run(3).delay_max_ms, 0);
+	}
+	w.voters[0].other_groups = w.voters[1].other_groups = 0;
+	assert_int_equal(run(3).delay_max_ms, 0);
+	/* Nor does a pause start a pace, or a long distance. */
+	w.voters[0].tps = w.voters[1].tps = 0;
+	assert_int_equal(run(3).delay_max_ms, 0);
+	w.voters[0].tps = w.voters[1].tps = FAST;
+	w.voters[0].distance_ms = w.voters[1].distance_ms = 400;
+	assert_int_equal(run(5).delay_max_ms, 0);
+}
+
+static void test_backlog_is_bounded_with_different_groups(void **state)
+{
+	(void) state;
+	for (int first = 0; first < 2; first++)
+	{
+		start(32, 30, SLOW, SLOW / 2);
+		for (Client *c = w.clients; c < w.clients + w.n_clients; c++)
+			c->work = UINT64_C(4) * WORK;
+		w.voters[0].tps *= 4;
+		w.voters[1].tps *= 4;
+		for (int move = 0; move < 2; move++)
+		{
+			hold_different_groups(move == first);
+			assert_true(run(14).catch_up_max_ms < (move == 0 ? 3500 : 1000));
+			assert_smooth_and_bounded(SLOW);
+		}
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -350,6 +412,8 @@ int main(void)
 		cmocka_unit_test(test_commits_of_other_nodes_count),
 		cmocka_unit_test(test_bulk_load_does_not_starve_small_transactions),
 		cmocka_unit_test(test_delay_is_limited),
+		cmocka_unit_test(test_different_groups_are_no_backlog),
+		cmocka_unit_test(test_backlog_is_bounded_with_different_groups),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -5,7 +5,8 @@
  * backlog and TARGET_MS. The backlog therefore converges, and commits never stop and restart.
  *
  * Voters report positions, but entries differ in size. The history of this node's own deliveries
- * translates positions to work.
+ * translates positions to work. A voter that may hold other groups has no place in that history, so
+ * it is compared with its own earlier report, and its entries count as being of average size.
  */
 #include "flow.h"
 
@@ -68,6 +69,15 @@ static double work_at(const FlowControl *c, uint64_t position)
 											  (double) (position - point(c, age)->position);
 }
 
+static double average_entry_work(const FlowControl *c, const FlowPoint *now)
+{
+	const FlowPoint *oldest = point(c, count_points(c) - 1);
+
+	if (now->work == oldest->work || now->entries == oldest->entries)
+		return USUAL_ENTRY_WORK;
+	return (double) (now->work - oldest->work) / (double) (now->entries - oldest->entries);
+}
+
 static double foreign_rate(const FlowControl *c, const FlowPoint *now)
 {
 	return (double) (now->foreign_work - point_before(c, now->ms, FOREIGN_RATE_MS)->foreign_work) /
@@ -76,23 +86,41 @@ static double foreign_rate(const FlowControl *c, const FlowPoint *now)
 
 /* ---- the voters ---- */
 
-static void observe_voter(const FlowControl *c, FlowVoter *v, const FlowReport *r, uint64_t now_ms)
+static void compare_with_history(const FlowControl *c, FlowVoter *v, const FlowReport *r,
+								 uint64_t now_ms)
 {
 	/* The voter learns of a commit late, and its report arrives late. Neither is a backlog. */
 	uint64_t transit_ms = MUTANT(FLOW_DISTANCE_IS_BACKLOG) ? 0 : r->round_trip_ms;
-	double applied;
+	double applied = work_at(c, r->applied);
 
-	if (r->node != v->report.node || v->report.applied == 0 || r->applied < v->report.applied)
+	v->backlog = (double) point_before(c, now_ms, transit_ms)->work - applied;
+	flow_meter_note(&v->meter, now_ms, applied - work_at(c, v->report.applied),
+					applied < (double) point_before(c, now_ms, transit_ms + KEEPS_UP_MS)->work);
+}
+
+/* A new replica makes the voter's position jump. It then seems fast for FLOW_SAMPLES reports. */
+static void compare_with_last_report(FlowVoter *v, const FlowReport *r, uint64_t now_ms)
+{
+	uint64_t progress = r->applied - v->report.applied;
+
+	v->backlog = (double) r->lag;
+	flow_meter_note(&v->meter, now_ms, (double) progress, r->lag > 0 && progress < v->report.lag);
+}
+
+static void observe_voter(const FlowControl *c, FlowVoter *v, const FlowReport *r, uint64_t now_ms)
+{
+	if (r->node != v->report.node || r->partial != v->report.partial || v->report.applied == 0 ||
+		r->applied < v->report.applied)
 	{
 		*v = (FlowVoter){.report = *r, .reported_ms = now_ms};
 		return;
 	}
 	if (r->id == v->report.id || now_ms < v->reported_ms + REPORTS_APART_MS)
 		return;
-	applied = work_at(c, r->applied);
-	v->backlog = (double) point_before(c, now_ms, transit_ms)->work - applied;
-	flow_meter_note(&v->meter, now_ms, applied - work_at(c, v->report.applied),
-					applied < (double) point_before(c, now_ms, transit_ms + KEEPS_UP_MS)->work);
+	if (r->partial)
+		compare_with_last_report(v, r, now_ms);
+	else
+		compare_with_history(c, v, r, now_ms);
 	v->report = *r;
 	v->reported_ms = now_ms;
 }
@@ -129,7 +157,7 @@ static const FlowVoter *find_best_voter(const FlowControl *c, uint32_t n, uint64
 
 static void follow_voter(FlowControl *c, const FlowVoter *v, const FlowPoint *now)
 {
-	double rate = flow_meter_rate(&v->meter);
+	double rate = flow_meter_rate(&v->meter) * (v->report.partial ? average_entry_work(c, now) : 1);
 	double catch_up_ms = time_to_catch_up(v);
 	double share = 1 + (TARGET_MS - catch_up_ms) / CORRECTION_MS;
 

@@ -14,6 +14,7 @@
  * 3. The pace is at least a quarter of the rate at which the best voter applies.
  * 4. No committer is delayed for longer than FLOW_DELAY_MAX_MS.
  * 5. Nothing here decides an outcome. A wrong or late input only changes a delay.
+ * 6. The positions of two nodes are compared only if both hold all groups.
  */
 #ifndef ND_FLOW_H
 #define ND_FLOW_H
@@ -57,13 +58,14 @@ uint64_t flow_meter_stalled_ms(const FlowMeter *m, uint64_t now_ms);
 
 /* ---- control.c ---- */
 
-/* What this node has delivered up to some moment. All fields only grow. */
+/* What this node has delivered up to some moment. A move makes the position jump. */
 typedef struct FlowPoint
 {
 	uint64_t ms;
 	uint64_t position;
 	uint64_t work;
 	uint64_t foreign_work; /* the part of `work` that came from other nodes */
+	uint64_t entries;	   /* the log entries that account for `work` */
 } FlowPoint;
 
 /* The last report of a member. */
@@ -73,13 +75,16 @@ typedef struct FlowReport
 	uint64_t id;	  /* differs from that of its previous report */
 	uint64_t applied; /* its position; 0 if it does not report one, as in version 0.5 */
 	uint32_t round_trip_ms;
+	bool partial; /* the member and this node may hold different groups */
+	uint64_t lag; /* the committed entries of its own groups that it has not applied */
 } FlowReport;
 
 typedef struct FlowVoter
 {
 	FlowReport report;
 	uint64_t reported_ms;
-	double backlog; /* work, without what is merely in transit */
+	/* Both count work, or entries if report.partial is set. */
+	double backlog; /* without what is merely in transit */
 	FlowMeter meter;
 } FlowVoter;
 

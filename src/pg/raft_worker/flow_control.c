@@ -10,7 +10,6 @@
 #include "throttle.h"
 
 #define MEASURE_EVERY_MS 100
-#define KEEPS_UP_MS 100
 
 static FlowControl control;
 static FlowPoint delivered;
@@ -33,6 +32,7 @@ void flow_control_delivered(const NodeDelivery *d)
 	EntryKind kind = d->header.kind;
 	uint64 work = d->position.len + FLOW_ENTRY_WORK;
 
+	delivered.entries += Max(d->n_parts, 1);
 	if (kind != ENTRY_CHUNK && !(kind == ENTRY_TXN && d->verdict.kind == VERDICT_COMMIT) &&
 		!(kind == ENTRY_MARKER && d->verdict.kind == VERDICT_PREPARED))
 		return;
@@ -48,16 +48,12 @@ static FlowReport report_of_member(uint32 index)
 	if (m->node == nodedb_shared->self || m->role != RAFT_VOTER || m->witness || m->leaving ||
 		!nodedb_shared->member_connected[index] || !node_member_health(rw.node, m->node, &health))
 		return (FlowReport){0};
-	/*
-	 * A position is a sum over all groups, so it differs between nodes that hold different groups.
-	 * That is no backlog, unless the voter itself finds that it is behind.
-	 */
-	if (replicas_are_partial() && health.said.catch_up_ms < KEEPS_UP_MS)
-		return (FlowReport){.node = m->node, .id = health.said.sent};
 	return (FlowReport){.node = m->node,
 						.id = health.said.sent,
 						.applied = health.known ? health.said.applied : 0,
-						.round_trip_ms = health.latency_us / 1000};
+						.round_trip_ms = health.latency_us / 1000,
+						.partial = replicas_are_partial(),
+						.lag = health.said.lag};
 }
 
 void flow_control_tick(void)
