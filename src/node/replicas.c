@@ -504,6 +504,17 @@ static void review_blocking(NodeGroup *g)
 		n->tick - local->awaited_tick >= BLOCKING_TIMEOUTS * (uint64_t) n->config.election_ticks;
 }
 
+/* Whether node__needs_detached() holds back the next entry of group 1 because of this group. */
+static bool blocks_schema_change(const NodeGroup *g)
+{
+	const NodeReplicas *r = g->node->replicas;
+	uint64_t decision = r->examined_decision;
+
+	return local_of(g)->detached && r->is_schema_change &&
+		   node__group(g->node, 1)->held_decision == decision && g->held_decision != decision &&
+		   passed_decision(g) < decision;
+}
+
 static void wake_data_groups(Node *n)
 {
 	for (uint32_t i = 0; i < n->n_groups; i++)
@@ -652,6 +663,7 @@ void node_group_replicas(const Node *n, NdGroupId group, NodeGroupReplicas *out)
 	out->rows_stale = local->dropping && node__rows_are_behind(g);
 	out->in_step = local->in_step && !local->dropping && !node__rows_are_behind(g);
 	out->rows_blocking = local->blocking;
+	out->blocks_schema_change = blocks_schema_change(g);
 	/* The survivor of a recovery serves nothing yet, but needs its rows first (recovery_log.c). */
 	out->in_step |= node__is_recovering(g);
 	for (uint32_t i = 0; placed != NULL && i < placed->count; i++)

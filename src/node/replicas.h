@@ -37,6 +37,8 @@ typedef struct NodeGroupReplicas
 	bool in_step;
 	/* The group has long had no leader, and holds up this node's other groups. */
 	bool rows_blocking;
+	/* The group is detached, and a schema change waits for it, as does the rest of group 1. */
+	bool blocks_schema_change;
 	uint32_t count; /* the nodes that are wanted or have rows, including this one */
 	NodeReplica replicas[RAFT_MEMBERS_MAX];
 } NodeGroupReplicas;

@@ -721,6 +721,7 @@ static void a_group_without_a_majority_can_be_detached(void **state)
 	(void) state;
 	commit_at(survivor, 1);
 	assert_int_equal(hosts[survivor].states[2], REPLICA_COPYING);
+	assert_false(view_of(survivor, 2)->blocks_schema_change);
 	start_node(other);
 	WAIT_FOR(hosts[survivor].states[2] == REPLICA_READY);
 	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter - 1, VERDICT_COMMIT, &parts), 2);
@@ -736,8 +737,10 @@ static void a_schema_change_waits_for_a_detached_group(void **state)
 	(void) state;
 	run_ticks(2 * KIT_ELECTION);
 	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter, VERDICT_COMMIT, &parts), 0);
+	assert_true(view_of(survivor, 2)->blocks_schema_change);
 	start_node(other);
 	WAIT_FOR(hosts[survivor].states[2] == REPLICA_READY);
+	assert_false(view_of(survivor, 2)->blocks_schema_change);
 	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter, VERDICT_COMMIT, &parts), 1);
 	assert_int_equal(parts, 2);
 }

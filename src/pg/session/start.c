@@ -132,9 +132,14 @@ progress(void)
 		LWLockRelease(nodedb_shared->status_lock);
 		return text;
 	}
-	for (NdGroupId g = 2; g < n && !routes_lacks_leader(1); g++)
-		if (!replicas_group_is_remote(g) && routes_is_unavailable(g))
-			return psprintf("Data group %u has no majority. This node has a replica of it, and cannot apply the schema changes that it has missed without that group.", g);
+	for (NdGroupId g = 2; g < n; g++)
+	{
+		NodeGroupReplicas replicas;
+
+		replicas_get(g, &replicas);
+		if (replicas.blocks_schema_change && routes_is_unavailable(g))
+			return psprintf("Data group %u has no majority. This node has a replica of it, and cannot apply a schema change that it has missed until that group returns or is recovered.", g);
+	}
 	for (NdGroupId g = 0; g < n; g++)
 	{
 		uint64		applied = nodedb_watermark(g);
