@@ -11,6 +11,7 @@ from harness import PACE, Cluster, Error, equal, fails, long_test, main, poll, s
 from postgres import BIN
 from pq import Connection
 import replicas
+from scenario import Session, release, stop_applier, stopped
 
 CONF = ["wal_level = logical", "nodedb.stream_positions = log", "wal_writer_delay = 10ms",
         "wal_retrieve_retry_interval = 200ms", "logical_decoding_work_mem = 64kB"]
@@ -163,9 +164,7 @@ def held_transactions_are_sorted_and_survive_local_maintenance(c):
         c.execute(1, "CREATE TABLE in%d (id int, v text);"
                      " ALTER TABLE in%d ALTER v SET STORAGE EXTERNAL" % (group, group))
         c.execute(1, "SELECT nodedb.place_table($1, $2)", "in%d" % group, group)
-    with c.connect(1) as session:  # after the timeout, the call only warns that a node is late
-        session.execute("SET nodedb.commit_timeout = '50s'")
-        session.execute("CALL nodedb.create_slot('sorted', 'test_decoding')")
+    c.execute(1, "CALL nodedb.create_slot('sorted', 'test_decoding')")
     c.execute(1, "INSERT INTO in3 VALUES (1, repeat('a', 3000))")
     c.execute(1, "INSERT INTO in2 VALUES (2, repeat('b', 100000))")  # spills to disk
     c.execute(1, "VACUUM FULL in3")
@@ -181,6 +180,43 @@ def held_transactions_are_sorted_and_survive_local_maintenance(c):
     equal(streams[0] == streams[1], True, "the same stream on both nodes")
     equal(sum("c" * 3000 in line for line in streams[0]), 1)
     c.execute(1, "SELECT nodedb.drop_slot('sorted')")
+
+
+@long_test
+def a_barrier_waits_for_that_of_another_node(c):
+    """All nodes commit a barrier for a new slot, often at the same moment."""
+    with c.connect(1) as holder, Session(c, 2) as creator:
+        holder.execute("BEGIN; INSERT INTO nodedb.stream_barrier AS b VALUES (true, 1)"
+                       " ON CONFLICT (id) DO UPDATE SET count = b.count + 1")
+        creator.start("CALL nodedb.create_slot('queued', 'test_decoding')")
+        poll("two waiting barriers", lambda: c.value(
+            3, "SELECT count(DISTINCT node) FROM nodedb.locks WHERE node <> $1",
+            c.value(1, "SELECT nodedb.node_id('node1')")) == "2", 30)
+        holder.execute("COMMIT")
+        equal(creator.end(), "ok")
+    wait_for_slots(c, "queued", 3)
+    c.execute(1, "SELECT nodedb.drop_slot('queued')")
+
+
+@long_test
+def a_conflict_does_not_delay_a_new_slot(c):
+    """Other errors make the slot sync worker pause for 10 seconds."""
+    poll("no slots", lambda: c.value(2, "SELECT count(*) FROM nodedb.slot_nodes") == "0")
+    with Session(c, 1) as creator:
+        stop_applier(c, 2, "before-propose")
+        creator.start("CALL nodedb.create_slot('retried', 'test_decoding')")
+        stopped(c, 2, "before-propose", int(c.value(
+            2, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb slots'")))
+        stop_applier(c, 2, "")
+        c.execute(1, "INSERT INTO nodedb.slot_nodes VALUES ('retried', nodedb.node_id('node2'), 0);"
+                     " DELETE FROM nodedb.slot_nodes WHERE made = 0")
+
+        def has_slot():
+            release(c, 2, "before-propose")
+            return c.value(2, "SELECT count(*) FROM pg_replication_slots") == "1"
+        poll("the slot on node 2", has_slot, 8)
+        equal(creator.end(), "ok")
+    c.execute(1, "SELECT nodedb.drop_slot('retried')")
 
 
 def json_rows(lines, table):
