@@ -197,6 +197,19 @@ def removing_a_node_restores_the_factor(c):
 
 
 @long_test
+def a_node_that_removes_itself_waits_for_its_replacements(_):
+    with Cluster(3, init_options="data_groups => 2, replication_factor => 1") as c:
+        c.execute(1, "CREATE TABLE two AS SELECT generate_series(1, 100) AS id")
+        c.execute(1, "SELECT nodedb.place_table('two', 2)")
+        replicas.wait_settled(c)
+        replicas.place(c, 2, [3])
+        c.execute(3, "SELECT nodedb.remove_node(3)")
+        c.kill(3)
+        c.servers.pop(3).discard()
+        poll("the rows", lambda: c.value(1, "SELECT count(*) FROM two") == "100", 30)
+
+
+@long_test
 def a_lost_group_is_named_and_its_last_replica_is_kept(_):
     with Cluster(3, init_options="data_groups => 2, replication_factor => 1") as c:
         replicas.wait_settled(c)

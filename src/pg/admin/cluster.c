@@ -382,8 +382,7 @@ Datum nodedb_remove_node(PG_FUNCTION_ARGS)
 	c = command_begin();
 	c->node = node;
 	(void) command_wait(c, COMMAND_REMOVE);
-	/* A node does not see the end of its own removal. */
-	if (replicas_are_partial() && node != nodedb_shared->self)
+	if (replicas_are_partial())
 		replica_moves_await(node);
 	PG_RETURN_VOID();
 }

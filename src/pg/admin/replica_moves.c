@@ -90,7 +90,11 @@ static MoveSummary read_progress(NdNodeId removed)
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	progress.count = pg_atomic_read_u32(&nodedb_health->replicas.move_count);
-	progress.is_done = progress.count == 0 && replica_status_member(removed) == NULL;
+	/* A node's own view of the members and the moves may stop just short of its removal. */
+	if (removed != 0 && removed == nodedb_shared->self)
+		progress.is_done = pg_atomic_read_u32(&nodedb_health->removed) != 0;
+	else
+		progress.is_done = progress.count == 0 && replica_status_member(removed) == NULL;
 	for (uint32 i = 0; i < Min(progress.count, REPLICA_STATUS_MOVES); i++)
 	{
 		const NodeMove *move = &status->moves[i];
@@ -124,6 +128,8 @@ static void poll_moves(NdNodeId removed)
 
 	for (;;)
 	{
+		/* Read this first, because a node stops running once it has been removed. */
+		bool is_running = pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
 		MoveSummary progress;
 		char *detail;
 
@@ -134,7 +140,8 @@ static void poll_moves(NdNodeId removed)
 		MemoryContextSwitchTo(caller);
 		if (progress.is_done)
 			break;
-		command_require_running();
+		if (!is_running)
+			command_require_running();
 		if (serving_clock_ms() >= notice_at_ms && strcmp(detail, reported) != 0)
 		{
 			notice_at_ms = serving_clock_ms() + NOTICE_AFTER_MS;

@@ -16,7 +16,10 @@ extern void replica_moves_set_factor(int factor);
 /* Raise an error if removing the node would lose a group, and warn if it lowers the redundancy. */
 extern void replica_moves_check_removal(NdNodeId node);
 
-/* Wait until no move is pending and `removed` is not a member. `removed` may be 0. */
+/*
+ * Wait until no move is pending and `removed` is not a member. `removed` may be 0. If it is this node,
+ * wait until the node has learned of its removal, which follows the moves of its own replicas.
+ */
 extern void replica_moves_await(NdNodeId removed);
 
 #endif
