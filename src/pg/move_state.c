@@ -75,6 +75,7 @@ void move_shmem_init(void *at, bool found)
 	{
 		pg_atomic_init_u32(&s->groups[group].phase, MOVE_READY);
 		pg_atomic_init_u64(&s->groups[group].attempt, 0);
+		pg_atomic_init_u64(&s->groups[group].unserved_at, 0);
 	}
 }
 

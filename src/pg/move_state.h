@@ -48,6 +48,8 @@ typedef struct MoveGroup
 	pg_atomic_uint32 phase;
 	pg_atomic_uint64 attempt; /* MOVE_LOADING: only marks with this number count */
 	MoveProgress progress;	  /* under MoveShared.lock */
+	/* backends: when one last found no replica to serve it, as a TimestampTz */
+	pg_atomic_uint64 unserved_at;
 } MoveGroup;
 
 /* The progress that another node has reported last. */

@@ -20,6 +20,7 @@
 #include "view.h"
 
 #include "membership.h"
+#include "move_state.h"
 #include "replicas.h"
 #include "wait.h"
 
@@ -346,6 +347,8 @@ static void wait_for_replica(NdGroupId group, PlaceSearch *search)
 						   "serve them."),
 				 errhint("See nodedb.replicas and nodedb.health. A node serves no rows while it is "
 						 "starting, or if its nodedb.max_branches is 0.")));
+	/* This node's own replica may be waiting for the locks of this transaction. */
+	pg_atomic_write_u64(&move_shared->groups[group].unserved_at, GetCurrentTimestamp());
 	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, PLACE_RETRY_MS,
 					 PG_WAIT_EXTENSION);
 	ResetLatch(MyLatch);
