@@ -111,7 +111,7 @@ char *replica_status_obstacle(const NodeMove *move)
 	if (replica_status_is_unavailable(move->group))
 		return psprintf("group %u has no majority", move->group);
 	if (last_step_has_failed(worker, move->group))
-		return psprintf("its last step on node %u failed (see nodedb.replicas)", worker);
+		return psprintf("node %u has to retry a step (nodedb.replicas shows why)", worker);
 	if (target == NULL)
 		return NULL;
 	if (!replica_status_is_connected(move->to))
