@@ -3,7 +3,9 @@
 
 With a factor of 2, the loss of one of three nodes takes a group's majority, but not the cluster's.
 """
+import contextlib
 import itertools
+import os
 import threading
 
 from harness import Error, equal, fails, long_test, main, poll, setup, test
@@ -128,9 +130,8 @@ def transactions_that_span_groups_are_finished(c):
     raise AssertionError("no transaction had to be finished")
 
 
-@long_test
-def a_survivor_that_stopped_using_its_rows_takes_them_back(c):
-    """It also restarts while it waits, so it must tell its rows from an unfinished load."""
+def detach_survivor(c):
+    """Kill node 3 so that node 2 stops using its rows of group 2. Returns the committed keys."""
     keys = itertools.count()
     for _ in range(12):
         arrange(c)
@@ -139,11 +140,68 @@ def a_survivor_that_stopped_using_its_rows_takes_them_back(c):
         try:
             poll("node 2 to stop using its rows",
                  lambda: replicas.states(c, 2).get((2, 2)) == "copying", 12)
-            break
+            return acknowledged
         except TimeoutError:
             c.start(3)
-    else:
-        raise AssertionError("the survivor never stopped using its rows")
+    raise AssertionError("the survivor never stopped using its rows")
+
+
+@contextlib.contextmanager
+def waiting_clients(c):
+    """Sessions of node 2 keep table two locked: one is idle, and the others retry a query."""
+    def read(sql):
+        with c.connect(2) as session:
+            while not over.is_set():
+                try:
+                    session.execute(sql)
+                except Error as error:
+                    errors.add(error.sqlstate)
+                over.wait(0.05)
+
+    over, errors = threading.Event(), set()
+    readers = [threading.Thread(target=read, args=(sql,))
+               for sql in 2 * ["SELECT count(*) FROM two", "TABLE two EXCEPT TABLE three"]]
+    with c.connect(2) as idle:
+        idle.execute("BEGIN; PREPARE locks_the_table AS TABLE two")
+        for reader in readers:
+            reader.start()
+        try:
+            yield
+        finally:
+            over.set()
+            for reader in readers:
+                reader.join()
+        fails(("57P01", "08006"), idle.execute, "SELECT 1")
+    equal(errors - {"57P03", "40001"}, set())
+
+
+@long_test
+def waiting_clients_do_not_delay_a_recovery(c):
+    acknowledged = detach_survivor(c)
+    with waiting_clients(c):
+        recover(c)
+    equal(acknowledged - keys_of(c, 2, "two"), set())
+    bring_back(c)
+
+
+@long_test
+def waiting_clients_do_not_delay_the_only_replica_that_can_serve_them(c):
+    acknowledged = detach_survivor(c)
+    with open(os.path.join(c.servers[3].data, "postgresql.auto.conf"), "a") as settings:
+        settings.write("nodedb.max_branches = 0\n")
+    with waiting_clients(c):
+        c.start(3)
+        poll("node 2 to use its rows", lambda: replicas.states(c, 2)[2, 2] == "ready", 30)
+    equal(acknowledged - keys_of(c, 2, "two"), set())
+    c.wait_ready()
+    c.execute(3, "ALTER SYSTEM RESET nodedb.max_branches")
+    c.restart(3)
+
+
+@long_test
+def a_survivor_that_stopped_using_its_rows_takes_them_back(c):
+    """It also restarts while it waits, so it must tell its rows from an unfinished load."""
+    acknowledged = detach_survivor(c)
     c.restart(2)
     poll("node 2 to be ready", lambda: local(c, 2, "SELECT ready FROM nodedb.ready()") == "t",
          SECONDS)

@@ -9,12 +9,15 @@
  * 2. Sessions wait for a bounded time. After that the attempt fails, and releases its locks.
  * 3. The replaying applier does not wait at all (apply/lending.c). It may change rows during the
  *    switch, because it holds the same tables before and after it, or the tables are emptied later.
+ * 4. The mover does not wait for transactions that can only be waiting for it. If no other replica
+ *    can serve the group, it aborts them.
  */
 #include "moves_internal.h"
 
 #include "apply/kick.h"
 #include "databases.h"
 #include "held_rows.h"
+#include "node/recovery.h"
 #include "shared/whole_node.h"
 #include "stop_event.h"
 
@@ -28,6 +31,8 @@
 
 #define REMEMBERED_TABLES 32
 #define WAITS_PER_ATTEMPT 3
+#define TERMINATE_MS 2000
+#define UNSERVED_MS 200 /* a backend that waits for a replica says so much more often */
 
 /*
  * The tables that were busy in earlier attempts, the latest first. Locking those first converges on
@@ -93,16 +98,51 @@ static List *list_all_tables(MoveTask *task, uint32 *marked_count)
 	return tags;
 }
 
-static void abort_holders(const LOCKTAG *tag)
+/*
+ * Whether this transaction has outlived an attempt to abort it. That happens if a session catches
+ * the error, or is idle and has only parsed a statement.
+ */
+static bool must_terminate(const PGPROC *proc, LocalTransactionId lxid)
+{
+	static struct
+	{
+		int pid;
+		LocalTransactionId lxid;
+		TimestampTz since;
+	} *kicked = NULL;
+	int at = pg_procno(proc);
+
+	if (kicked == NULL) /* It must outlast the attempt's transaction. */
+		kicked =
+			MemoryContextAllocZero(TopMemoryContext, ProcGlobal->allProcCount * sizeof(*kicked));
+	if (kicked[at].pid != proc->pid || kicked[at].lxid != lxid)
+	{
+		kicked[at].pid = proc->pid;
+		kicked[at].lxid = lxid;
+		kicked[at].since = GetCurrentTimestamp();
+	}
+	return !pg_is_worker(proc) &&
+		   TimestampDifferenceExceeds(kicked[at].since, GetCurrentTimestamp(), TERMINATE_MS);
+}
+
+static void abort_holders(const LOCKTAG *tag, const char *reason)
 {
 	for (VirtualTransactionId *holder = GetLockConflicts(tag, AccessExclusiveLock, NULL);
 		 VirtualTransactionIdIsValid(*holder); holder++)
 	{
 		PGPROC *proc = pg_holder_of(holder);
+		bool terminate;
 
-		if (proc != NULL && proc != nodedb_replaying_applier() &&
-			pg_lxid(proc) == holder->localTransactionId)
-			(void) kick_out(proc, "This node's replica of the table is out of date.", false);
+		if (proc == NULL || proc == nodedb_replaying_applier() ||
+			pg_lxid(proc) != holder->localTransactionId)
+			continue;
+		terminate = must_terminate(proc, holder->localTransactionId);
+		if (kick_out(proc, reason, terminate) && terminate)
+			ereport(
+				LOG,
+				(errmsg("nodedb: terminating process %d, which did not release its lock on a table",
+						proc->pid),
+				 errdetail_internal("%s", reason)));
 	}
 }
 
@@ -112,7 +152,8 @@ static void stop_sharing_locks(XactEvent event, void *arg)
 		(void) pg_atomic_exchange_u32(&move_shared->switcher, 0);
 }
 
-static void lock_tables(const List *tags, int wait_ms, bool urgent)
+/* Unless `abort_reason` is NULL, the transactions that hold a lock fail with that detail. */
+static void lock_tables(const List *tags, int wait_ms, const char *abort_reason)
 {
 	static bool has_callback = false;
 	TimestampTz end =
@@ -127,8 +168,8 @@ static void lock_tables(const List *tags, int wait_ms, bool urgent)
 	{
 		long left_ms = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 
-		if (urgent)
-			abort_holders(lfirst(cell));
+		if (abort_reason != NULL)
+			abort_holders(lfirst(cell), abort_reason);
 		if (moves__try_lock(lfirst(cell), AccessExclusiveLock, (int) Max(1, Min(wait_ms, left_ms))))
 			continue;
 		remember_busy_table(lfirst(cell));
@@ -160,10 +201,36 @@ void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 		foreach (cell, databases)
 			moves__run_task(lfirst_oid(cell), task);
 	}
-	lock_tables(list_all_tables(task, &marked_count), task->lock_wait_ms, urgent);
+	lock_tables(list_all_tables(task, &marked_count), task->lock_wait_ms,
+				urgent ? "This node's replica of the table is out of date." : NULL);
 	whole_node_drop_slots(task->group);
 	move_state_store(task->group, phase, task->attempt);
 	CacheInvalidateRelcacheAll();
+}
+
+/*
+ * Whether this node's sessions can use the group on another node. A replica that a recovery has
+ * evicted keeps its rows until the survivor is ready, but is not wanted, and the group has no leader.
+ */
+static bool is_served_elsewhere(NdGroupId group)
+{
+	TimestampTz unserved_at = pg_atomic_read_u64(&move_shared->groups[group].unserved_at);
+	NodeGroupReplicas all;
+	bool has_leader;
+
+	if (!TimestampDifferenceExceeds(unserved_at, GetCurrentTimestamp(), UNSERVED_MS))
+		return false;
+	replicas_get(group, &all);
+	has_leader = all.leader != 0 && all.leader != RECOVERY_AWAITED_NODE;
+	for (uint32 i = 0; i < all.count; i++)
+	{
+		const NodeReplica *replica = &all.replicas[i];
+
+		if (replica->state == REPLICA_READY && replica->connected &&
+			(replica->wanted || has_leader))
+			return true;
+	}
+	return false;
 }
 
 bool moves__make_local(MoveTask *task)
@@ -176,7 +243,10 @@ bool moves__make_local(MoveTask *task)
 	tags = list_all_tables(task, &marked_count);
 	if (marked_count < (uint32) list_length(tags))
 		return false;
-	lock_tables(tags, task->lock_wait_ms, false);
+	lock_tables(tags, task->lock_wait_ms,
+				is_served_elsewhere(task->group)
+					? NULL
+					: "The table's data group is returning to service on this node.");
 	moves__record_watermark(task->group, nodedb_watermark(task->group));
 	moves__record_voided_entries(task->group, nodedb_watermark(task->group));
 	move_state_store(task->group, MOVE_READY, 0);

@@ -72,7 +72,10 @@ extern void moves__record_voided_entries(NdGroupId group, uint64 watermark);
  * use its tables are aborted.
  */
 extern void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent);
-/* Returns false, and changes nothing, if one of the tables has no mark. */
+/*
+ * Returns false, and changes nothing, if one of the tables has no mark. If no other replica can serve
+ * the group, transactions that use its tables are aborted.
+ */
 extern bool moves__make_local(MoveTask *task);
 
 /* ---- source.c ---- */
