@@ -152,11 +152,14 @@ def leased_reads_are_current_and_local_ones_do_not_wait(c):
             c.execute(1 + n % 4, TRANSFER if n % 2 else "UPDATE a SET n = n + 1 WHERE id = 1")
             equal(leased.value(read), str(n))
         with c.connect(HERE, consistency="local") as local:
-            with paused(c, 1, "applier"):
-                c.execute(2, "UPDATE a SET n = 21 WHERE id = 1")
+            c.wait_caught_up()
+            # Any replica can serve the read, for example if the leader has no free branch.
+            with paused(c, 1, "applier"), paused(c, 2, "applier"), paused(c, 3, "applier"):
+                c.execute(HERE, "UPDATE a SET n = 21 WHERE id = 1")
                 equal(local.value(read), "20")
                 leased.send(read)
             equal(leased.result(), [("21",)])
+            c.wait_caught_up()
             equal(local.value(read), "21")
         # The old leader's lease must not serve a read after a new leader's commit.
         with without_node(c, 1, "pause"):
