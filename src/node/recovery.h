@@ -31,11 +31,24 @@ typedef enum RecoveryStage
 	RECOVERY_RECORDED	 /* it will take place */
 } RecoveryStage;
 
-/* One call of node_recover_group(). The caller sets `group` and zeroes the rest. */
+/* A group's last recovery, as group 0 records it. */
+typedef struct RecoveryStatus
+{
+	NdGroupId group;
+	NdNodeId survivor;
+	uint64_t requested_at; /* as in NodeRecovery */
+	bool is_running;	   /* the following fields are valid once this is false */
+	uint64_t lost_entries; /* committed entries after report.kept_index that some node knew of */
+	RecoveryReport report;
+} RecoveryStatus;
+
+/* One call of node_recover_group(). The caller sets the first two fields and zeroes the rest. */
 typedef struct NodeRecovery
 {
 	NdGroupId group;
+	uint64_t requested_at; /* the host's time, which the driver only stores; 0 in a restore */
 	RecoveryStage stage;
+	bool was_finished; /* the result is that of an earlier call */
 	NdNodeId survivor;
 	uint64_t known_commit; /* the highest index that any node knew to be committed */
 	RecoveryReport report;
@@ -47,12 +60,16 @@ typedef struct NodeRecovery
 
 /*
  * Recover a group from its most advanced surviving replica. Repeat the call while it returns ND_BUSY.
- * A node serves one caller at a time. A call for a recovery that is under way waits for that one.
+ * A node serves one caller at a time. A call for a recovery that is under way waits for that one,
+ * and a call for a working group that has been recovered returns the last result again.
  *
  * After these errors the call has changed nothing: ND_INVALID (the group is not placed, or has a
  * leader) and ND_NOTFOUND (no connected node has all its rows).
  */
 NdStatus node_recover_group(Node *n, NodeRecovery *recovery);
+
+/* Returns false if the group was never recovered, other than by a restore. */
+bool node_recovery_status(const Node *n, NdGroupId group, RecoveryStatus *out);
 
 /* Report whether a COPYING group has all its rows, and only waits until it is in step. */
 void node_set_rows_complete(Node *n, NdGroupId group, bool is_complete);

@@ -17,19 +17,32 @@
 /* The new log's terms are above its start index shifted by this, and the old log's are below. */
 #define RECOVERY_TERM_SHIFT 12
 
+/* What the caller's node has decided. */
+typedef struct RecoveryRequest
+{
+	NdNodeId survivor;
+	uint64_t start_index;  /* the new log begins after this */
+	uint64_t known_commit; /* as in NodeRecovery */
+	uint64_t requested_at; /* likewise */
+} RecoveryRequest;
+
 /* The newest recovery of one group. */
 typedef struct GroupRecovery
 {
-	NdNodeId survivor;
-	uint64_t start_index;  /* the new log begins after this; 0: the group was never recovered */
+	NdNodeId survivor;	  /* this and the next three fields are those of the request */
+	uint64_t start_index; /* 0: the group was never recovered */
+	uint64_t known_commit;
+	uint64_t requested_at;
 	uint64_t record_index; /* in group 0 */
-	bool rows_complete;	   /* node_set_rows_complete() */
+	bool has_result;	   /* group 0 has the report */
+	RecoveryReport report;
+	bool rows_complete; /* node_set_rows_complete() */
 
 	/* on the survivor */
 	uint64_t barrier; /* the number of its read of the sequencer; 0: none has begun */
 	uint64_t barrier_tick;
 	bool has_report;
-	RecoveryReport report;
+	uint64_t report_tick; /* when it was last sent to the leader of group 0 */
 } GroupRecovery;
 
 /* A node that had a replica of a group when the group was recovered. */
@@ -45,11 +58,11 @@ typedef struct SurvivorState
 	NdNodeId node;
 	bool has_rows;
 	bool has_leader;
+	bool leads_majority; /* it is the leader, and is connected to most voters */
 	bool is_recovering;
 	uint64_t last_term;
 	uint64_t last_index;
 	uint64_t known_commit;
-	RecoveryReport report;
 } SurvivorState;
 
 typedef struct NodeRecoveries
@@ -74,7 +87,13 @@ bool node__is_recovery_record(const RaftEntry *e);
 void node__scan_recovery(Node *n, const RaftEntry *e);
 NdStatus node__take_recovery(Node *n, const RaftEntry *e);
 /* On the leader of group 0. If this has no effect, the requester repeats it. */
-void node__propose_recovery(NodeGroup *g, NdNodeId survivor, uint64_t start_index);
+void node__propose_recovery(NodeGroup *g, const RecoveryRequest *request);
+void node__propose_recovery_result(NodeGroup *g, uint64_t start_index,
+								   const RecoveryReport *report);
+void node__put_recovery_report(NdBuf *buf, const RecoveryReport *report);
+void node__read_recovery_report(NdReader *r, RecoveryReport *report);
+/* For a recovery that has its report. */
+uint64_t node__count_lost_entries(const GroupRecovery *recovery);
 void node__encode_restore_record(const char *point, uint32_t n_data_groups, NdBuf *out);
 /* Whether this node is the group's survivor, and still has the old log. */
 bool node__is_recovering(const NodeGroup *g);
@@ -93,6 +112,8 @@ bool node__awaits_backup(const NodeGroup *g);
 bool node__take_recovery_message(Node *n, NdNodeId from, const uint8_t *data, size_t len);
 /* Offer this node's restored rows to a group that waits for them. */
 void node__offer_backup(NodeGroup *g);
+/* On the survivor, ask the leader of group 0 to record the report. */
+void node__send_recovery_result(NodeGroup *g);
 
 /* ---- recovery_log.c ---- */
 

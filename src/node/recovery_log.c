@@ -10,6 +10,7 @@
  *    load a table again, and there is no source.
  * 3. The old log is replaced, in one flush, only when the tables durably contain all of it.
  * 4. By then, no undecided transaction has a yes vote of the group, so none can commit without it.
+ * 5. Group 0 has the report before the first OUTCOME is appended, so a crash cannot shorten it.
  *
  * No step is remembered. After a crash, the survivor repeats them on what its log has.
  */
@@ -127,8 +128,9 @@ static const SeqTxn *next_commit(const NodeGroup *g, uint64_t after_decision)
 }
 
 /* The sequencer forgets a transaction once the lost replicas have confirmed its OUTCOME. */
-static void take_inventory(NodeGroup *g, RecoveryReport *report)
+static void take_inventory(NodeGroup *g, GroupRecovery *recovery)
 {
+	RecoveryReport *report = &recovery->report;
 	const Sequencer *s = node_sequencer(g->node);
 	uint64_t decision = certifier_decision(g->certifier);
 	CertifierReservation open;
@@ -136,7 +138,9 @@ static void take_inventory(NodeGroup *g, RecoveryReport *report)
 	*report = (RecoveryReport){.kept_index = g->commit,
 							   .has_unnamed = sequencer_acked(s, g->id) > decision};
 	for (const SeqTxn *t = next_commit(g, decision); t != NULL; t = next_commit(g, t->decision))
-		if (!certifier_is_prepared(g->certifier, t->txn))
+		if (certifier_is_prepared(g->certifier, t->txn))
+			report->finished_count++;
+		else
 			name_lost_part(g, report, t->txn, true);
 	for (uint64_t i = 0; certifier_reservation(g->certifier, i, &open); i++)
 		if (open.marker && report->has_unnamed && sequencer_find(s, open.txn) == NULL)
@@ -146,10 +150,16 @@ static void take_inventory(NodeGroup *g, RecoveryReport *report)
 			  report->has_unnamed ? "; it lacks the outcomes of transactions that span groups, "
 									"which may therefore be half applied"
 								  : "");
+	if (node__count_lost_entries(recovery) > 0)
+		node__log(g->node, 2, "group %u: at least %llu later entries were committed, and are lost",
+				  g->id, (unsigned long long) node__count_lost_entries(recovery));
+	else if (report->lost_count == 0 && !report->has_unnamed)
+		node__log(g->node, 1, "group %u: no commit is known to be lost", g->id);
+	recovery->has_report = true;
 }
 
 /* Returns true if no committed transaction is left whose MARKER is here. */
-static bool finish_next_commit(NodeGroup *g, RecoveryReport *report)
+static bool finish_next_commit(NodeGroup *g)
 {
 	const SeqTxn *t = next_commit(g, certifier_decision(g->certifier));
 
@@ -157,8 +167,8 @@ static bool finish_next_commit(NodeGroup *g, RecoveryReport *report)
 		t = next_commit(g, t->decision);
 	if (MUTANT(NODE_RECOVERY_NO_OUTCOME))
 		return true;
-	if (t != NULL && append_outcome(g, t) == ND_OK)
-		report->finished_count++;
+	if (t != NULL)
+		(void) append_outcome(g, t);
 	return t == NULL;
 }
 
@@ -233,11 +243,11 @@ void node__continue_recovery(NodeGroup *g)
 	}
 	if (g->delivered < g->commit || !has_current_sequencer(g, recovery) || has_undecided_vote(g))
 		return;
-	if (!recovery->has_report)
-		take_inventory(g, &recovery->report);
-	recovery->has_report = true;
-	if (finish_next_commit(g, &recovery->report) &&
-		g->applied_durable >= certifier_last_commit(g->certifier))
+	if (!recovery->has_result && !recovery->has_report)
+		take_inventory(g, recovery);
+	if (!recovery->has_result)
+		node__send_recovery_result(g);
+	else if (finish_next_commit(g) && g->applied_durable >= certifier_last_commit(g->certifier))
 		begin_new_log(g, recovery);
 }
 

@@ -6,7 +6,8 @@
  *   u8 0x80  u8 kind  varint group, and then as varints
  *     ASK      round
  *     ANSWER   round, the fields of SurvivorState
- *     REQUEST  survivor, start index
+ *     REQUEST  the fields of RecoveryRequest
+ *     RESULT   start index, the fields of RecoveryReport
  *
  * Invariant: a survivor is chosen only from a round that every connected node has answered.
  */
@@ -22,7 +23,8 @@ typedef enum MessageKind
 {
 	MESSAGE_ASK = 1,
 	MESSAGE_ANSWER = 2,
-	MESSAGE_REQUEST = 3
+	MESSAGE_REQUEST = 3,
+	MESSAGE_RESULT = 4
 } MessageKind;
 
 void node_set_rows_complete(Node *n, NdGroupId group, bool is_complete)
@@ -41,6 +43,25 @@ static bool has_leader(const NodeGroup *g)
 	return leader == g->node->config.self || node__connected(g->node, leader);
 }
 
+/* A leader notices only after an election timeout that it has lost its majority. */
+static bool leads_majority(const NodeGroup *g)
+{
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	uint32_t voters = 0;
+	uint32_t connected = 0;
+
+	for (uint32_t i = 0; g->leads && i < c->n; i++)
+	{
+		NdNodeId node = c->members[i].node;
+
+		if (c->members[i].role != RAFT_VOTER)
+			continue;
+		voters++;
+		connected += node == g->node->config.self || node__connected(g->node, node);
+	}
+	return connected > voters / 2;
+}
+
 /* Rows that a leader's snapshot has declared stale still match this node's own log. */
 static bool has_usable_rows(const NodeGroup *g)
 {
@@ -56,10 +77,10 @@ static bool has_usable_rows(const NodeGroup *g)
 static SurvivorState describe_survivor(const NodeGroup *g)
 {
 	const Node *n = g->node;
-	const GroupRecovery *recovery = node__recovery(g);
 	SurvivorState state = {.node = n->config.self,
 						   .has_rows = has_usable_rows(g),
 						   .has_leader = has_leader(g),
+						   .leads_majority = leads_majority(g),
 						   .is_recovering = node__is_recovering(g),
 						   .last_index = store_last_index(n->store, g->id)};
 	NodeRoute route;
@@ -67,11 +88,6 @@ static SurvivorState describe_survivor(const NodeGroup *g)
 	node_route(n, g->id, &route);
 	state.known_commit = route.commit;
 	state.last_term = store_term(n->store, g->id, state.last_index);
-	if (recovery != NULL)
-		state.report = recovery->report;
-	/* What this node had found before a restart is only in its server log. */
-	state.report.has_unnamed |=
-		recovery != NULL && recovery->record_index <= n->replicas->start_index;
 	return state;
 }
 
@@ -95,42 +111,23 @@ static void send_message(Node *n, NdNodeId to, NdBuf *buf)
 
 static void put_state(NdBuf *buf, const SurvivorState *state)
 {
-	const RecoveryReport *report = &state->report;
-	const uint64_t fields[] = {state->has_rows,	   state->has_leader,	   state->is_recovering,
-							   state->last_term,   state->last_index,	   state->known_commit,
-							   report->kept_index, report->finished_count, report->lost_count,
-							   report->has_unnamed};
+	const uint64_t fields[] = {state->has_rows,		 state->has_leader, state->leads_majority,
+							   state->is_recovering, state->last_term,	state->last_index,
+							   state->known_commit};
 
 	for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++)
 		nd_buf_varint(buf, fields[i]);
-	for (uint32_t i = 0; i < report->lost_count && i < RECOVERY_NAMED_MAX; i++)
-	{
-		nd_buf_varint(buf, report->lost[i].node);
-		nd_buf_varint(buf, report->lost[i].incarnation);
-		nd_buf_varint(buf, report->lost[i].counter);
-	}
 }
 
 static void read_state(NdReader *r, SurvivorState *state)
 {
-	RecoveryReport *report = &state->report;
-
 	state->has_rows = nd_read_varint(r) != 0;
 	state->has_leader = nd_read_varint(r) != 0;
+	state->leads_majority = nd_read_varint(r) != 0;
 	state->is_recovering = nd_read_varint(r) != 0;
 	state->last_term = nd_read_varint(r);
 	state->last_index = nd_read_varint(r);
 	state->known_commit = nd_read_varint(r);
-	report->kept_index = nd_read_varint(r);
-	report->finished_count = (uint32_t) nd_read_varint(r);
-	report->lost_count = (uint32_t) nd_read_varint(r);
-	report->has_unnamed = nd_read_varint(r) != 0;
-	for (uint32_t i = 0; i < report->lost_count && i < RECOVERY_NAMED_MAX; i++)
-	{
-		report->lost[i].node = (NdNodeId) nd_read_varint(r);
-		report->lost[i].incarnation = (uint32_t) nd_read_varint(r);
-		report->lost[i].counter = nd_read_varint(r);
-	}
 }
 
 static const SurvivorState *find_answer(const NodeRecoveries *all, NdNodeId node)
@@ -161,13 +158,32 @@ static void send_answer(NodeGroup *g, NdNodeId to, uint64_t round)
 	send_message(g->node, to, &buf);
 }
 
+static void take_request(NodeGroup *g, NdNodeId survivor, NdReader *r)
+{
+	RecoveryRequest request = {.survivor = survivor};
+
+	request.start_index = nd_read_varint(r);
+	request.known_commit = nd_read_varint(r);
+	request.requested_at = nd_read_varint(r);
+	if (!r->failed && request.start_index >= RECOVERY_INDEX_GAP)
+		node__propose_recovery(g, &request);
+}
+
+static void take_result(NodeGroup *g, uint64_t start_index, NdReader *r)
+{
+	RecoveryReport report;
+
+	node__read_recovery_report(r, &report);
+	if (!r->failed)
+		node__propose_recovery_result(g, start_index, &report);
+}
+
 bool node__take_recovery_message(Node *n, NdNodeId from, const uint8_t *data, size_t len)
 {
 	NdReader r;
 	uint8_t kind;
 	NodeGroup *g;
 	uint64_t first_field;
-	uint64_t start_index;
 
 	nd_reader_init(&r, data, len);
 	if (nd_read_u8(&r) != MESSAGE_FORMAT)
@@ -175,7 +191,6 @@ bool node__take_recovery_message(Node *n, NdNodeId from, const uint8_t *data, si
 	kind = nd_read_u8(&r);
 	g = node__group(n, (NdGroupId) nd_read_varint(&r));
 	first_field = nd_read_varint(&r);
-	start_index = kind == MESSAGE_REQUEST ? nd_read_varint(&r) : 0;
 	if (r.failed || g == NULL || node__placement(g) == NULL)
 		return true;
 	/* A node that is still replaying group 0 cannot tell yet whether its rows count. */
@@ -183,12 +198,14 @@ bool node__take_recovery_message(Node *n, NdNodeId from, const uint8_t *data, si
 		send_answer(g, from, first_field);
 	else if (kind == MESSAGE_ANSWER)
 		take_answer(n->replicas->recoveries, from, first_field, &r);
-	else if (kind == MESSAGE_REQUEST && start_index >= RECOVERY_INDEX_GAP)
-		node__propose_recovery(g, (NdNodeId) first_field, start_index);
+	else if (kind == MESSAGE_REQUEST)
+		take_request(g, (NdNodeId) first_field, &r);
+	else if (kind == MESSAGE_RESULT)
+		take_result(g, first_field, &r);
 	return true;
 }
 
-static void send_request(NodeGroup *g, NdNodeId survivor, uint64_t start_index)
+static void send_request(NodeGroup *g, const RecoveryRequest *request)
 {
 	NodeGroup *meta = g->node->groups[0];
 	NdBuf buf;
@@ -196,11 +213,33 @@ static void send_request(NodeGroup *g, NdNodeId survivor, uint64_t start_index)
 	node__wake(meta);
 	if (meta->leads)
 	{
-		node__propose_recovery(g, survivor, start_index);
+		node__propose_recovery(g, request);
 		return;
 	}
-	begin_message(&buf, MESSAGE_REQUEST, g->id, survivor);
-	nd_buf_varint(&buf, start_index);
+	begin_message(&buf, MESSAGE_REQUEST, g->id, request->survivor);
+	nd_buf_varint(&buf, request->start_index);
+	nd_buf_varint(&buf, request->known_commit);
+	nd_buf_varint(&buf, request->requested_at);
+	send_message(g->node, meta->leader, &buf);
+}
+
+void node__send_recovery_result(NodeGroup *g)
+{
+	NodeGroup *meta = g->node->groups[0];
+	GroupRecovery *recovery = node__recovery(g);
+	NdBuf buf;
+
+	if (recovery->report_tick == g->node->tick)
+		return;
+	recovery->report_tick = g->node->tick;
+	node__wake(meta);
+	if (meta->leads)
+	{
+		node__propose_recovery_result(g, recovery->start_index, &recovery->report);
+		return;
+	}
+	begin_message(&buf, MESSAGE_RESULT, g->id, recovery->start_index);
+	node__put_recovery_report(&buf, &recovery->report);
 	send_message(g->node, meta->leader, &buf);
 }
 
@@ -218,7 +257,8 @@ static uint64_t next_start_index(const NodeGroup *g, uint64_t last_index)
 void node__offer_backup(NodeGroup *g)
 {
 	if (node__awaits_backup(g) && node__rows_state(g) == REPLICA_READY && has_usable_rows(g))
-		send_request(g, g->node->config.self, next_start_index(g, g->commit));
+		send_request(g, &(RecoveryRequest){.survivor = g->node->config.self,
+										   .start_index = next_start_index(g, g->commit)});
 }
 
 /* ---- the caller ---- */
@@ -261,28 +301,46 @@ static bool is_more_advanced(const SurvivorState *a, const SurvivorState *b)
 		   (a->last_term == b->last_term && a->last_index > b->last_index);
 }
 
+static NdStatus copy_result(const GroupRecovery *recorded, NodeRecovery *recovery)
+{
+	if (!recorded->has_result)
+		return ND_BUSY;
+	recovery->survivor = recorded->survivor;
+	recovery->requested_at = recorded->requested_at;
+	recovery->report = recorded->report;
+	recovery->known_commit = recorded->report.kept_index + node__count_lost_entries(recorded);
+	return ND_OK;
+}
+
 static NdStatus choose_survivor(NodeGroup *g, NodeRecovery *recovery)
 {
 	const NodeRecoveries *all = g->node->replicas->recoveries;
+	const GroupRecovery *earlier = node__recovery(g);
 	const SurvivorState *best = NULL;
 	bool is_led = false;
+	bool is_working = false;
 
 	for (uint32_t i = 0; i < all->answer_count; i++)
 	{
 		const SurvivorState *state = &all->answers[i];
 
-		if (state->is_recovering && node__recovery(g) != NULL)
+		if (state->is_recovering && earlier != NULL)
 		{
-			recovery->start_index = node__recovery(g)->start_index;
+			recovery->start_index = earlier->start_index;
 			recovery->stage = RECOVERY_RECORDED;
 			return ND_BUSY;
 		}
 		is_led |= state->has_leader;
+		is_working |= state->leads_majority;
 		if (state->known_commit > recovery->known_commit)
 			recovery->known_commit = state->known_commit;
 		if (state->has_rows && is_more_advanced(state, best))
 			best = state;
 	}
+	recovery->was_finished = is_working && recovery->stage == RECOVERY_ASKING && earlier != NULL &&
+							 earlier->requested_at != 0;
+	if (recovery->was_finished)
+		return copy_result(earlier, recovery);
 	if (is_led)
 		return recovery->stage == RECOVERY_ASKING ? ND_INVALID : ND_BUSY;
 	if (!node__route_unavailable(g))
@@ -292,7 +350,8 @@ static NdStatus choose_survivor(NodeGroup *g, NodeRecovery *recovery)
 	if (recovery->stage == RECOVERY_ASKING)
 		recovery->start_index = next_start_index(g, best->last_index);
 	recovery->stage = RECOVERY_REQUESTED;
-	send_request(g, best->node, recovery->start_index);
+	send_request(g, &(RecoveryRequest){best->node, recovery->start_index, recovery->known_commit,
+									   recovery->requested_at});
 	return ND_BUSY;
 }
 
@@ -304,12 +363,7 @@ static NdStatus await_survivor(const NodeGroup *g, NodeRecovery *recovery)
 	state = find_answer(g->node->replicas->recoveries, recovery->survivor);
 	if (state == NULL || state->known_commit <= recovery->start_index || !has_leader(g))
 		return ND_BUSY;
-	recovery->report = state->report;
-	/* The difference counts entries only if both indexes are known and of the same log. */
-	if (state->report.kept_index == 0 ||
-		recovery->known_commit > state->report.kept_index + RECOVERY_INDEX_GAP / 2)
-		recovery->known_commit = state->report.kept_index;
-	return ND_OK;
+	return copy_result(node__recovery(g), recovery);
 }
 
 NdStatus node_recover_group(Node *n, NodeRecovery *recovery)
