@@ -373,6 +373,19 @@ def races_with_remote_shards_end_as_in_postgresql(c):
     rolled_back_deletion(c)
 
 
+@test
+def serializable_child_commits_on_a_replica_that_is_behind_its_snapshot(c):
+    holder, other = child_nodes(c)
+    key = new_parent(c)
+    insert = "INSERT INTO strict VALUES (%d)" % key
+    c.wait_caught_up()
+    with c.connect(other) as earlier, c.connect(other) as session:
+        with paused(c, holder, "applier"):
+            earlier.execute(insert)
+            session.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; %s; COMMIT" % insert)
+    equal(c.value(holder, "SELECT count(*) FROM strict WHERE kind = $1", key), "2")
+
+
 @long_test
 def all_races_with_remote_shards_end_as_in_postgresql(c):
     all_races(c)

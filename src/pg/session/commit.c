@@ -823,6 +823,25 @@ commit_read_base(NdGroupId group)
 	return base;
 }
 
+/*
+ * A branch that has read nothing need not have reached the snapshot, so its base can be older. Reads
+ * that are certified from that base are checked against more entries, which is safe.
+ */
+void
+commit_encode_part(NdBuf *entry, const TxnPart *part, uint64 read_base, const EntryLocks *locks, const uint64 *chunks, uint32 n_chunks)
+{
+	uint64		base = commit_base(part->group);	/* before the strikes that are honoured (voided.h) */
+
+	nd_buf_init(entry);
+	commit_name_database(entry);
+	if (entry_encode_locked(entry, commit_honoured_strikes(part->group), locks, commit_txn_id(), base, part->keys, part->n_keys,
+							Min(read_base, base), part->reads, part->n_reads, chunks, n_chunks) == ND_INVALID)
+	{
+		nd_buf_free(entry);
+		elog(ERROR, "nodedb: the transaction's entry for data group %u is invalid", part->group);
+	}
+}
+
 SlotState
 commit_submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 offset, Size len)
 {
@@ -842,7 +861,6 @@ propose_one(const TxnPart *part)
 	uint32		n_chunks;
 	uint64		sent;
 	uint64	   *chunks = commit_chunks_finish(part->group, &n_chunks, &sent);
-	uint64		base;
 	NdBuf		header;
 	EntryLocks	locks;
 	bool		locked = commit_locks != NULL && commit_locks->under(&locks);
@@ -850,12 +868,7 @@ propose_one(const TxnPart *part)
 	commit_reserve_tables(part, 1, n_chunks > 0);
 	notify_wait(writeset_has_utility() ? NOTIFY_ALONE : NOTIFY_IN_TURN);
 	session_enter_commit();
-	nd_buf_init(&header);
-	commit_name_database(&header);
-	base = commit_base(part->group);	/* before the strikes that are honoured (voided.h) */
-	if (entry_encode_locked(&header, commit_honoured_strikes(part->group), locked ? &locks : NULL, commit_txn_id(), base, part->keys, part->n_keys, read_base, part->reads, part->n_reads,
-							   chunks, n_chunks) != ND_OK)
-		header.failed = true;
+	commit_encode_part(&header, part, read_base, locked ? &locks : NULL, chunks, n_chunks);
 	commit_check(&header);
 	return commit_submit(ENTRY_TXN, part->group, &header, sent, body_len - sent);
 }

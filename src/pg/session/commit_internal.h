@@ -33,6 +33,8 @@ extern void commit_refresh_id_base(NdGroupId group);
 extern SlotState commit_submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 offset, Size len);
 /* Where the SERIALIZABLE transaction's reads of the group are judged from; ereports when that is not known. */
 extern uint64 commit_read_base(NdGroupId group);
+/* Initialize `entry` with the part's TXN, without its body. Sets entry->failed if memory is lacking. */
+extern void commit_encode_part(NdBuf *entry, const TxnPart *part, uint64 read_base, const EntryLocks *locks, const uint64 *chunks, uint32 n_chunks);
 extern void commit_check(NdBuf *buf);
 
 /* ---- commit_tables.c ---- */

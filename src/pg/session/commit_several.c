@@ -156,16 +156,10 @@ encode_request(const TxnPart *parts, const Outgoing *out, uint32 n, NdBuf *reque
 	{
 		const TxnPart *part = &parts[i];
 		NdBuf	   *entry = &entries[i];
-		uint64		base;
 
-		nd_buf_init(entry);
-		commit_name_database(entry);
-		/* Strikes behind the base (voided.h, invariant 3). */
-		base = commit_base(part->group);
 		/* advisory locks are in the log of the default group, where this transaction has a part then (capture/parts.c) */
-		if (entry_encode_locked(entry, commit_honoured_strikes(part->group), locked && part->group == PLACEMENT_DEFAULT ? &locks : NULL, commit_txn_id(), base, part->keys, part->n_keys,
-							 part->n_reads > 0 ? commit_read_base(part->group) : 0, part->reads, part->n_reads, out[i].chunks, out[i].n_chunks) != ND_OK)
-			entry->failed = true;
+		commit_encode_part(entry, part, part->n_reads > 0 ? commit_read_base(part->group) : 0,
+						   locked && part->group == PLACEMENT_DEFAULT ? &locks : NULL, out[i].chunks, out[i].n_chunks);
 		nd_buf_bytes(entry, out[i].body.data, out[i].body.len);
 		encoded[i] = (SeqPart) {.group = part->group, .entry = entry->data, .len = (uint32) entry->len};
 		request->failed |= entry->failed;
