@@ -838,7 +838,8 @@ CREATE FUNCTION recover_group(group_id int, OUT survivor int, OUT kept_index big
 COMMENT ON FUNCTION recover_group IS
 	'Brings back a data group that has permanently lost the majority of its replicas, from the most '
 	'advanced replica that is connected. Commits that only the lost replicas had are lost, and the '
-	'result says what is known of them. The function refuses while the group has a leader.';
+	'result says what is known of them. For a group that works, the function changes nothing, and '
+	'returns the result of its last recovery or fails.';
 REVOKE ALL ON FUNCTION recover_group FROM PUBLIC;
 CREATE FUNCTION backup_nodes() RETURNS TABLE (node_id int, name text, groups int[])
 	AS 'MODULE_PATHNAME', 'nodedb_backup_nodes' LANGUAGE C VOLATILE;

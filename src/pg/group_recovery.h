@@ -5,6 +5,8 @@
 #ifndef NODEDB_GROUP_RECOVERY_H
 #define NODEDB_GROUP_RECOVERY_H
 
+#include "compat.h"
+
 /* A value of NodedbCommand.change that is no NodeChangeKind. `number` is the group. */
 #define CHANGE_RECOVER_GROUP 1000
 
@@ -18,10 +20,13 @@ typedef enum RecoveryResultField
 	RECOVERY_RESULT_FINISHED,
 	RECOVERY_RESULT_HALF_APPLIED,
 	RECOVERY_RESULT_HAS_MORE,
+	RECOVERY_RESULT_EARLIER_TIME, /* no column: when an earlier call requested it, or 0 */
 	RECOVERY_RESULT_FIELDS
 } RecoveryResultField;
 
 /* For the raft worker: advance the requested recovery. */
 extern void recovery_host_turn(void);
+/* Update ReplicaStatus.recoveries. Returns the number of groups that have lately lost parts. */
+extern uint32 recovery_host_publish(void);
 
 #endif

@@ -9,6 +9,7 @@
 
 #include "compat.h"
 
+#include "node/recovery.h"
 #include "node/replica_goal.h"
 #include "node/routes.h"
 #include "port/atomics.h"
@@ -28,6 +29,9 @@ typedef struct ReplicaStatus
 	NdGroupId stalled_group;   /* the first of them, or 0; protected by status_lock */
 	NodeStalledCommit stalled; /* its oldest such transaction; likewise */
 	NodeMove moves[REPLICA_STATUS_MOVES]; /* the first of them; protected by status_lock */
+	/* The recoveries that are running or began in the last day; protected by status_lock. */
+	uint32 recovery_count;
+	RecoveryStatus recoveries[ENTRY_GROUPS_MAX];
 	NdNodeId move_target; /* of NODE_CHANGE_MOVE; written by the backend that holds command_lock */
 } ReplicaStatus;
 
@@ -49,6 +53,13 @@ extern bool replica_status_is_placed(NdGroupId group);
 
 /* Whether this node follows the group's log. */
 extern bool replica_status_has_log(NdGroupId group);
+
+/* Whether a finished recovery has left transactions half applied, or may have. */
+static inline bool replica_status_has_lost_parts(const RecoveryStatus *recovery)
+{
+	return !recovery->is_running &&
+		   (recovery->report.lost_count > 0 || recovery->report.has_unnamed);
+}
 
 /* ---- the caller of these functions holds status_lock ---- */
 

@@ -8,6 +8,7 @@
 #include "../../src/node/operate.h"
 #include "../../src/node/recovery.h"
 #include "../../src/node/replica_goal.h"
+#include "../../src/node/replicas_internal.h"
 #include "../../src/node/routes.h"
 #include "../../src/node/sequencer_members.h"
 #include "node_kit.h"
@@ -27,6 +28,7 @@ static Kit *kit;
 static Host hosts[KIT_NODES + 1];
 static uint32_t node_count;
 static uint64_t counter;
+static uint64_t call_count;
 
 static Node *node_of(NdNodeId id)
 {
@@ -166,7 +168,7 @@ static NdStatus call_recovery(NodeRecovery *recovery)
 {
 	NdStatus status;
 
-	*recovery = (NodeRecovery){.group = GROUP};
+	*recovery = (NodeRecovery){.group = GROUP, .requested_at = ++call_count};
 	WAIT_FOR((status = node_recover_group(node_of(node_count), recovery)) != ND_BUSY);
 	return status;
 }
@@ -184,6 +186,7 @@ static NodeRecovery recover_on(NdNodeId survivor)
 
 	await_loss();
 	assert_int_equal(call_recovery(&recovery), ND_OK);
+	assert_false(recovery.was_finished);
 	assert_int_equal(recovery.survivor, survivor);
 	assert_int_equal(hosts[survivor].drops, 0);
 	assert_int_equal(hosts[survivor].state, REPLICA_READY);
@@ -193,7 +196,7 @@ static NodeRecovery recover_on(NdNodeId survivor)
 /* The call is given up as soon as the record exists. */
 static void begin_recovery(void)
 {
-	NodeRecovery recovery = {.group = GROUP};
+	NodeRecovery recovery = {.group = GROUP, .requested_at = ++call_count};
 
 	await_loss();
 	WAIT_FOR(node_recover_group(node_of(node_count), &recovery) == ND_BUSY &&
@@ -551,6 +554,8 @@ static void a_commit_that_the_sequencer_has_forgotten_is_reported(void **state)
 
 static void a_crash_at_any_tick_only_delays_the_recovery(void **state)
 {
+	NodeRecovery recovery;
+
 	(void) state;
 	for (uint32_t ticks = 0; ticks < 8; ticks++)
 	{
@@ -565,7 +570,86 @@ static void a_crash_at_any_tick_only_delays_the_recovery(void **state)
 		WAIT_FOR(kit_status(kit, 3, GROUP)->delivered > OLD_INDEX_MAX);
 		commit_in_both_groups(3);
 		assert_int_equal(hosts[3].drops, 0);
+		assert_int_equal(call_recovery(&recovery), ND_OK);
+		assert_int_equal(recovery.report.finished_count, 1);
+		assert_false(recovery.report.has_unnamed);
 	}
+}
+
+static void the_result_outlasts_its_call_and_a_restart(void **state)
+{
+	NodeRecovery recovery;
+	RecoveryStatus status;
+	uint64_t number;
+	uint64_t first_call;
+
+	(void) state;
+	start_cluster(5, 3);
+	cut_link(1, 3, true);
+	number = lose_group_after_vote();
+	begin_recovery();
+	first_call = call_count;
+	assert_true(node_recovery_status(node_of(5), GROUP, &status) && status.is_running);
+	WAIT_FOR(kit_status(kit, 3, GROUP)->delivered > OLD_INDEX_MAX);
+	finish_moves();
+	for (NdNodeId id = 3; id <= 5; id++)
+	{
+		kit_stop(kit, id, true);
+		start_node(id);
+	}
+	commit_in_both_groups(3);
+	assert_int_equal(call_recovery(&recovery), ND_OK);
+	assert_true(recovery.was_finished);
+	assert_int_equal(recovery.requested_at, first_call);
+	assert_int_equal(recovery.report.lost[0].counter, number);
+	for (NdNodeId id = 3; id <= 5; id++)
+	{
+		assert_true(node_recovery_status(node_of(id), GROUP, &status) && !status.is_running);
+		assert_int_equal(status.report.lost_count, 1);
+		assert_true(status.lost_entries > 0);
+	}
+}
+
+/* The old result would make the caller believe that the new loss has been repaired. */
+static void the_result_is_not_repeated_for_a_group_that_is_lost_again(void **state)
+{
+	NodeRecovery recovery;
+
+	(void) state;
+	start_cluster(5, 2);
+	kit_stop(kit, 1, true);
+	recover_on(2);
+	finish_moves();
+	lead(GROUP, 2);
+	kit_stop(kit, 3, true);
+	assert_int_equal(call_recovery(&recovery), ND_INVALID);
+}
+
+static void a_record_of_format_1_is_read(void **state)
+{
+	const uint8_t head[] = {1, 9, GROUP, 0, 3, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0};
+	NodeReplicas *r;
+	RecoveryStatus status;
+	NdBuf buf;
+
+	(void) state;
+	start_cluster(5, 3);
+	kit_stop(kit, 1, true);
+	kit_stop(kit, 2, true);
+	await_loss();
+	WAIT_FOR(node__meta_settled(node_of(5)));
+	r = node_of(5)->replicas;
+	*r->scratch = *r->placement;
+	r->scratch->groups[GROUP].replicas[0] = r->scratch->groups[GROUP].replicas[2];
+	r->scratch->groups[GROUP].count = 1;
+	nd_buf_init(&buf);
+	nd_buf_bytes(&buf, head, sizeof(head));
+	assert_int_equal(placement_encode(r->placement, r->scratch, &buf), ND_OK);
+	assert_int_equal(node__propose_record(node_of(5), &buf), ND_OK);
+	nd_buf_free(&buf);
+	WAIT_FOR(kit_status(kit, 3, GROUP)->delivered > OLD_INDEX_MAX);
+	commit_at(3);
+	assert_false(node_recovery_status(node_of(5), GROUP, &status));
 }
 
 static void a_group_can_be_recovered_twice(void **state)
@@ -604,6 +688,9 @@ int main(void)
 		TEST(a_survivor_needs_no_log_of_the_sequencer),
 		TEST(a_commit_that_the_sequencer_has_forgotten_is_reported),
 		TEST(a_crash_at_any_tick_only_delays_the_recovery),
+		TEST(the_result_outlasts_its_call_and_a_restart),
+		TEST(the_result_is_not_repeated_for_a_group_that_is_lost_again),
+		TEST(a_record_of_format_1_is_read),
 		TEST(a_group_can_be_recovered_twice),
 	};
 

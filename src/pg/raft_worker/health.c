@@ -11,6 +11,7 @@
 #include <sys/statvfs.h>
 #include <time.h>
 
+#include "group_recovery.h"
 #include "health.h"
 #include "node/change.h"
 #include "node/operate.h"
@@ -169,7 +170,8 @@ static void publish_stalled_commits(ReplicaStatus *status)
 		status->stalled_group = g;
 		status->stalled = stalled;
 	}
-	pg_atomic_write_u32(&status->stalled_group_count, count + voided_part_is_recent());
+	pg_atomic_write_u32(&status->stalled_group_count,
+						count + voided_part_is_recent() + recovery_host_publish());
 }
 
 void health_replicas(void)

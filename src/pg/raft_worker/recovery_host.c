@@ -1,13 +1,17 @@
 /*
- * recovery_host.c: runs node_recover_group() for a backend (../group_recovery.h).
+ * recovery_host.c: runs node_recover_group() for a backend, and publishes the recent recoveries
+ * (../group_recovery.h).
  */
 #include "worker.h"
 
 #include "group_recovery.h"
+#include "health.h"
 #include "node/recovery.h"
 
 #include "lib/stringinfo.h"
 #include "utils/timestamp.h"
+
+#define RECENT_MS (24 * 3600 * 1000)
 
 static bool is_running = false;
 static TimestampTz deadline;
@@ -44,6 +48,8 @@ static char *format_result(void)
 						 report->lost[i].incarnation, (uint64) report->lost[i].counter);
 	appendStringInfo(&text, "}|%c",
 					 report->has_unnamed || report->lost_count > RECOVERY_NAMED_MAX ? 't' : 'f');
+	appendStringInfo(&text, "|" UINT64_FORMAT,
+					 (uint64) (recovery.was_finished ? recovery.requested_at : 0));
 	return text.data;
 }
 
@@ -54,13 +60,14 @@ static void report_timeout(void)
 							"replicas is connected. Nothing was changed.",
 		[RECOVERY_REQUESTED] = "The leader of group 0 has not confirmed the recovery, which may "
 							   "still take place.",
-		[RECOVERY_RECORDED] = "The recovery has begun, and continues in the background. It may be "
-							  "waiting for another group that has no majority."};
+		[RECOVERY_RECORDED] = "The recovery has begun, and continues in the background. If "
+							  "another group has no majority, it may be waiting for that group."};
 
 	finish_command(
 		ND_NOLEADER, psprintf("could not recover data group %u in time", recovery.group),
 		details[recovery.stage],
-		"See nodedb.status(), recover any other lost groups, and call the function again.");
+		"See nodedb.status(), recover any other lost groups, and call the function again for the "
+		"result.");
 }
 
 void recovery_host_turn(void)
@@ -71,7 +78,7 @@ void recovery_host_turn(void)
 	if (!is_running)
 	{
 		is_running = true;
-		recovery = (NodeRecovery){.group = c->number};
+		recovery = (NodeRecovery){.group = c->number, .requested_at = GetCurrentTimestamp()};
 		deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), c->timeout_ms);
 	}
 	status = c->pid != 0 ? node_recover_group(rw.node, &recovery) : ND_BUSY;
@@ -91,4 +98,24 @@ void recovery_host_turn(void)
 					   "This node has stopped.", "See nodedb.status().");
 	else if (c->pid == 0 || GetCurrentTimestamp() >= deadline)
 		report_timeout();
+}
+
+uint32 recovery_host_publish(void)
+{
+	ReplicaStatus *status = &nodedb_health->replicas;
+	uint32 half_applied_count = 0;
+
+	status->recovery_count = 0;
+	for (NdGroupId group = 2; group < raft_worker_groups(); group++)
+	{
+		RecoveryStatus last;
+
+		if (!node_recovery_status(rw.node, group, &last) ||
+			(!last.is_running && TimestampDifferenceExceeds((TimestampTz) last.requested_at,
+															GetCurrentTimestamp(), RECENT_MS)))
+			continue;
+		half_applied_count += replica_status_has_lost_parts(&last);
+		status->recoveries[status->recovery_count++] = last;
+	}
+	return half_applied_count;
 }
