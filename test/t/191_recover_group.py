@@ -8,7 +8,7 @@ import itertools
 import os
 import threading
 
-from harness import Error, equal, fails, long_test, main, poll, setup, test
+from harness import Cluster, Error, equal, fails, long_test, main, poll, setup, test
 import manual
 import replicas
 from scenario import SECONDS, local, make, metric, same_schema
@@ -75,9 +75,14 @@ def the_survivor_continues_and_the_lost_node_returns(c):
     c.execute(1, "INSERT INTO two VALUES (1); INSERT INTO three VALUES (1)")
     c.execute(1, "INSERT INTO two VALUES (2)")
     c.kill(3)
-    recover(c)
+    row = recover(c)
+    with c.connect(2) as session:
+        equal(session.execute("SELECT * FROM nodedb.recover_group(2)"), [row])
+        equal(any("has changed nothing" in text for text in session.notices), True)
     for node in (1, 2):
         equal(keys_of(c, node, "two"), {1, 2})
+        poll("the report", lambda: "recovered: group 2" in local(c, node, "SELECT nodedb.status()"),
+             SECONDS)
     c.execute(2, "DELETE FROM two WHERE id = 1; DELETE FROM three")
     bring_back(c)
     equal(keys_of(c, 3, "two"), {2})
@@ -209,6 +214,35 @@ def a_survivor_that_stopped_using_its_rows_takes_them_back(c):
     equal(keys_of(c, 2, "two"), keys_of(c, 1, "three"))
     equal(acknowledged - keys_of(c, 1, "two"), set())
     bring_back(c)
+
+
+@long_test
+def a_lost_part_is_reported_on_every_node(_):
+    """Node 3 misses a transfer, and is then the only replica of group 2."""
+    with Cluster(5, init_options="data_groups => 3, replication_factor => 3") as c:
+        for group, table in ((2, "two"), (3, "three")):
+            make(c, "CREATE TABLE %s (id int PRIMARY KEY) USING nodedb" % table,
+                 "SELECT nodedb.place_table('%s', %d)" % (table, group))
+        replicas.wait_settled(c)
+        replicas.place(c, 2, [3, 4, 5])
+        replicas.place(c, 3, [1, 2, 4])
+        c.lead(2, 4)
+        c.stop(3)
+        c.execute(4, "INSERT INTO two VALUES (1); INSERT INTO three VALUES (1)")
+        for node in (4, 5):
+            c.kill(node)
+        c.start(3)
+        poll("the group to count as lost", lambda: metric(c, 1, "nodedb_unavailable_groups"),
+             SECONDS)
+        row, = c.execute(1, "SELECT * FROM nodedb.recover_group(2)", consistency="local")
+        equal(row[4] != "{}" or row[5] == "t", True, repr(row))
+        c.restart(2)
+        for node in (1, 2, 3):
+            poll("the report", lambda: "HALF APPLIED after the recovery of group 2"
+                 in local(c, node, "SELECT nodedb.status()"), SECONDS)
+            poll("the metric", lambda: metric(c, node, "nodedb_half_applied_groups") == 1, SECONDS)
+        c.wait_ready()
+        equal(c.execute(2, "SELECT * FROM nodedb.recover_group(2)"), [row])
 
 
 @long_test

@@ -66,7 +66,9 @@ extern bool diagnose_throttled(Diagnosis *t);
 
 /* diagnose_replicas.c: the problems of a cluster with a replication factor, and its summary. */
 extern bool diagnose_unavailable_groups(Diagnosis *t);
+extern bool diagnose_running_recovery(Diagnosis *t);
 extern bool diagnose_stalled_commit(Diagnosis *t);
+extern bool diagnose_lost_parts(Diagnosis *t);
 extern bool diagnose_blocked_move(Diagnosis *t);
 extern void diagnose_replicas_show(StringInfo out);
 

@@ -359,7 +359,9 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_damaged_tables(&out[n]);
 	n += diagnose_lost_sequencer(&out[n]);
 	n += diagnose_unavailable_groups(&out[n]);
+	n += diagnose_running_recovery(&out[n]);
 	n += diagnose_stalled_commit(&out[n]);
+	n += diagnose_lost_parts(&out[n]);
 	n += diagnose_drained(&out[n]);
 	n += diagnose_no_worker(&out[n]);
 	n += diagnose_differs(&out[n]);

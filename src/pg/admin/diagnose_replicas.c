@@ -16,6 +16,7 @@
 #include "voided.h"
 
 #include "utils/guc.h"
+#include "utils/timestamp.h"
 
 #define GROUPS_NAMED 8
 
@@ -42,6 +43,64 @@ static bool diagnose_awaited_backups(Diagnosis *t)
 	return true;
 }
 
+static bool is_under_way(const RecoveryStatus *recovery)
+{
+	return recovery->is_running && replica_status_is_connected(recovery->survivor);
+}
+
+static bool is_being_recovered(NdGroupId group)
+{
+	const ReplicaStatus *status = &nodedb_health->replicas;
+
+	for (uint32 i = 0; i < status->recovery_count; i++)
+		if (status->recoveries[i].group == group)
+			return is_under_way(&status->recoveries[i]);
+	return false;
+}
+
+/* The first published recovery that matches, or NULL. */
+static const RecoveryStatus *find_recovery(bool (*matches)(const RecoveryStatus *recovery))
+{
+	const ReplicaStatus *status = &nodedb_health->replicas;
+
+	for (uint32 i = 0; i < status->recovery_count; i++)
+		if (matches(&status->recoveries[i]))
+			return &status->recoveries[i];
+	return NULL;
+}
+
+bool diagnose_running_recovery(Diagnosis *t)
+{
+	const RecoveryStatus *recovery = find_recovery(is_under_way);
+
+	if (recovery == NULL)
+		return false;
+	t->state = psprintf("running, but GROUP %u IS BEING RECOVERED on node %u", recovery->group,
+						recovery->survivor);
+	t->clients = "Schema changes, and statements that need a table of that group, wait or fail.";
+	t->remedy =
+		psprintf("Call nodedb.recover_group(%u) to wait for the result. If the recovery does "
+				 "not finish, recover any other lost group, and see nodedb.status() on node %u.",
+				 recovery->group, recovery->survivor);
+	return true;
+}
+
+bool diagnose_lost_parts(Diagnosis *t)
+{
+	const RecoveryStatus *recovery = find_recovery(replica_status_has_lost_parts);
+
+	if (recovery == NULL)
+		return false;
+	t->state = psprintf("running, but TRANSACTIONS %s HALF APPLIED after the recovery of group %u",
+						recovery->report.has_unnamed ? "MAY BE" : "ARE", recovery->group);
+	t->clients = "Their changes are missing in that group for good, but are visible in their other "
+				 "groups.";
+	t->remedy = psprintf("Repeat or undo those changes by hand. nodedb.recover_group(%u) shows the "
+						 "result again. This report ends a day after the recovery.",
+						 recovery->group);
+	return true;
+}
+
 bool diagnose_unavailable_groups(Diagnosis *t)
 {
 	StringInfoData groups;
@@ -54,7 +113,7 @@ bool diagnose_unavailable_groups(Diagnosis *t)
 	initStringInfo(&nodes);
 	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
 	{
-		if (!replica_status_is_unavailable(group))
+		if (!replica_status_is_unavailable(group) || is_being_recovered(group))
 			continue;
 		if (count == 0)
 			append_absent_replicas(&nodes, group);
@@ -121,7 +180,7 @@ bool diagnose_blocked_move(Diagnosis *t)
 	{
 		char *obstacle = replica_status_obstacle(&status->moves[i]);
 
-		if (obstacle == NULL)
+		if (obstacle == NULL || is_being_recovered(status->moves[i].group))
 			continue;
 		t->state = psprintf("running, but the move of %s is stuck, because %s",
 							replica_status_describe(&status->moves[i]), obstacle);
@@ -164,6 +223,25 @@ static void show_under_replicated_groups(StringInfo out)
 						 GetConfigOptionByName("nodedb.replace_after", NULL, false));
 }
 
+static void show_recovered_groups(StringInfo out)
+{
+	const ReplicaStatus *status = &nodedb_health->replicas;
+
+	for (uint32 i = 0; i < status->recovery_count; i++)
+	{
+		const RecoveryStatus *recovery = &status->recoveries[i];
+
+		if (!recovery->is_running)
+			appendStringInfo(
+				out,
+				"\nrecovered: group %u on node %u at %s; known to be lost: " UINT64_FORMAT
+				" log entries, parts of %u transactions",
+				recovery->group, recovery->survivor,
+				timestamptz_to_str((TimestampTz) recovery->requested_at),
+				(uint64) recovery->lost_entries, recovery->report.lost_count);
+	}
+}
+
 void diagnose_replicas_show(StringInfo out)
 {
 	uint32 factor = replica_status_factor();
@@ -184,6 +262,7 @@ void diagnose_replicas_show(StringInfo out)
 	if (moves > 0)
 		appendStringInfo(out, "; moves left: %u (see nodedb.replicas)", moves);
 	show_under_replicated_groups(out);
+	show_recovered_groups(out);
 	if (voided_shared->part_count > 0)
 		appendStringInfo(
 			out,

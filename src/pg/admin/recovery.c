@@ -14,6 +14,7 @@
 
 #include "access/xact.h"
 #include "funcapi.h"
+#include "utils/timestamp.h"
 
 PG_FUNCTION_INFO_V1(nodedb_recover_group);
 PG_FUNCTION_INFO_V1(nodedb_backup_nodes);
@@ -57,8 +58,14 @@ static void check_recoverable(int group)
 
 static void warn_about_losses(int group, char *const *fields)
 {
+	TimestampTz earlier_time = strtoi64(fields[RECOVERY_RESULT_EARLIER_TIME], NULL, 10);
 	StringInfoData detail;
 
+	if (earlier_time != 0)
+		ereport(NOTICE,
+				(errmsg("data group %d is working, so this call has changed nothing", group),
+				 errdetail("The result is that of the recovery that began at %s.",
+						   timestamptz_to_str(earlier_time))));
 	initStringInfo(&detail);
 	appendStringInfo(&detail, "The group continues from entry %s of the log on node %s.",
 					 fields[RECOVERY_RESULT_KEPT_INDEX], fields[RECOVERY_RESULT_SURVIVOR]);
