@@ -280,7 +280,9 @@ COMMENT ON FUNCTION compare_tables IS
 COMMENT ON FUNCTION restore_point IS
 	'Creates a named restore point in the WAL of every node. Pass the name as '
 	'recovery_target_name for point-in-time recovery. You can restore the backup of any node to '
-	'this point and get the same replicated rows.';
+	'this point and get the same replicated rows. With a replication factor, you need the backups '
+	'of nodes that together hold all groups, and the function warns of nodes that have not written '
+	'the point.';
 COMMENT ON FUNCTION add_data_groups IS
 	'Adds n data groups and returns the new total. The groups remain even if the calling '
 	'transaction rolls back. Existing tables stay in their data groups until you call '

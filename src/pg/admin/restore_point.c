@@ -9,8 +9,13 @@
 
 #include "databases.h"
 #include "internal.h"
+#include "placement.h"
+#include "replicas.h"
 #include "session/session.h"
+#include "shared/background.h"
 #include "shared/node_properties.h"
+#include "shmem.h"
+#include "wait.h"
 
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -19,8 +24,12 @@
 #include "executor/spi.h"
 #include "fmgr.h"
 #include "utils/builtins.h"
+#include "utils/timestamp.h"
 
 PG_FUNCTION_INFO_V1(nodedb_restore_point);
+
+#define CONFIRM_MS 5000
+#define POLL_MS 10
 
 static void insert_row(void *arg)
 {
@@ -49,10 +58,54 @@ static void create_point(void *name)
 	restore_point_set(name);
 }
 
+/* Lists the data nodes that have not applied this entry of group 1. Returns whether one still may. */
+static bool list_missing_nodes(uint64 index, StringInfo names)
+{
+	const NodedbShared *s = nodedb_shared;
+	bool is_any_connected = false;
+
+	resetStringInfo(names);
+	LWLockAcquire(s->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < s->n_members; i++)
+	{
+		const NodeMember *member = &s->members[i];
+
+		if (member->node == s->self || member->witness || s->member_shown[i] >= index)
+			continue;
+		appendStringInfo(names, "%s\"%s\"", names->len > 0 ? ", " : "", member->name);
+		is_any_connected |= s->member_connected[i];
+	}
+	LWLockRelease(s->status_lock);
+	return is_any_connected;
+}
+
+/*
+ * With a replication factor, a late node's backup may be needed, and is useless if the node loses its
+ * replicas before it reaches the restore point. Call this after the commit.
+ */
+static void warn_about_missing_nodes(const char *name)
+{
+	uint64 index = nodedb_watermark(PLACEMENT_DEFAULT);
+	TimestampTz deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), CONFIRM_MS);
+	StringInfoData names;
+
+	initStringInfo(&names);
+	(void) wait_shown(PLACEMENT_DEFAULT, index, 0); /* asks the nodes to report */
+	while (list_missing_nodes(index, &names) && GetCurrentTimestamp() < deadline)
+		background_sleep(POLL_MS);
+	if (names.len > 0)
+		ereport(WARNING,
+				(errmsg("not all nodes have written restore point \"%s\"", name),
+				 errdetail("These nodes have not confirmed it: %s.", names.data),
+				 errhint("Do not rely on the backups of these nodes for this restore point. Check "
+						 "that your other backups hold all groups (docs/partial-backup.md).")));
+}
+
 /* restore_point(name text) returns void */
 Datum nodedb_restore_point(PG_FUNCTION_ARGS)
 {
 	char *name = text_to_cstring(PG_GETARG_TEXT_PP(0));
+	bool is_partial = replicas_are_partial();
 
 	session_check_node();
 	/* The changes of a transaction block would commit after the restore point that it sets. */
@@ -71,10 +124,15 @@ Datum nodedb_restore_point(PG_FUNCTION_ARGS)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("not all nodes have the same version of extension nodedb"),
 				 errhint("Finish the upgrade, then try again. See nodedb.status() on each node.")));
-	/* A restore point covers the server, so the home database keeps all names. */
-	if (databases_current_is_home())
+	/*
+	 * A restore point covers the server, so the home database keeps all names. The
+	 * warning must follow the commit, so it needs a separate transaction too.
+	 */
+	if (databases_current_is_home() && !is_partial)
 		create_point(name);
 	else
 		databases_run(databases_home_oid(), create_point, name, strlen(name) + 1);
+	if (is_partial)
+		warn_about_missing_nodes(name);
 	PG_RETURN_VOID();
 }
