@@ -108,6 +108,8 @@ char *replica_status_obstacle(const NodeMove *move)
 	NdNodeId worker = move->to == 0 || move->state == REPLICA_READY ? move->from : move->to;
 	uint32 reason;
 
+	if (move->from == RECOVERY_AWAITED_NODE)
+		return psprintf("no restored backup holds group %u", move->group);
 	if (replica_status_is_unavailable(move->group))
 		return psprintf("group %u has no majority", move->group);
 	if (last_step_has_failed(worker, move->group))
@@ -125,7 +127,7 @@ char *replica_status_obstacle(const NodeMove *move)
 
 char *replica_status_describe(const NodeMove *move)
 {
-	if (move->from == 0)
+	if (move->from == 0 || move->from == RECOVERY_AWAITED_NODE)
 		return psprintf("group %u to node %u", move->group, move->to);
 	if (move->to == 0)
 		return psprintf("group %u away from node %u", move->group, move->from);

@@ -31,6 +31,8 @@ extern NodedbCommand *restored_part_begin_join(void);
 	"Recover the backups of the nodes that held these groups to the same restore point, and call " \
 	"nodedb.join_cluster() with adopt => true on each."
 
+/* Whether no server has brought this group's rows so far. */
+extern bool restored_part_is_awaited(NdGroupId group);
 /* A list of the groups whose rows no server has brought so far, or NULL. */
 extern char *restored_part_awaited_groups(void);
 /* Wait until this server's groups are in service, and tell the client which ones are missing. */

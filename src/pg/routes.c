@@ -7,6 +7,7 @@
 #include "routes.h"
 
 #include "replicas.h"
+#include "restored_part.h"
 #include "shmem.h"
 
 typedef enum RouteHealth
@@ -91,6 +92,12 @@ bool routes_is_unavailable(NdGroupId group)
 
 void routes_raise_unavailable(NdGroupId group)
 {
+	if (restored_part_is_awaited(group))
+		ereport(ERROR,
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+				 errmsg("data group %u has not been restored", group),
+				 errdetail("None of the backups that have joined this cluster holds the group."),
+				 errhint(RESTORED_PART_HINT)));
 	ereport(ERROR,
 			(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 			 errmsg("could not reach a majority of the replicas of data group %u", group),

@@ -204,6 +204,8 @@ def a_node_that_removes_itself_waits_for_its_replacements(_):
         replicas.wait_settled(c)
         replicas.place(c, 2, [3])
         c.execute(3, "SELECT nodedb.remove_node(3)")
+        error = fails("55000", lambda: c.execute(3, "TABLE two", consistency="local"))
+        equal("was removed" in str(error), True, str(error))
         c.kill(3)
         c.servers.pop(3).discard()
         poll("the rows", lambda: c.value(1, "SELECT count(*) FROM two") == "100", 30)

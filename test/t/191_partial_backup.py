@@ -170,6 +170,12 @@ def check_whole(new, node):
     return {int(row[0]) for row in new.execute(node, "SELECT id FROM transfer")}
 
 
+def notices_of(c, node, sql):
+    with c.connect(node) as session:
+        session.execute(sql)
+        return "".join(session.notices)
+
+
 made = {}
 
 
@@ -193,7 +199,7 @@ def backups_are_taken_under_load(c):
         made["missing"] = [str(g) for g in c.groups(1)[1:] if 1 not in replicas.holders(c, g)]
         equal(made["missing"][:3], ["3", "4", "5"])
         made["before"] = set(load.done)
-        c.execute(2, example("partial-backup", "restore_point('"))
+        equal(notices_of(c, 2, example("partial-backup", "restore_point('")), "")
         equal(c.execute(1, lacking), [])
         load.wait()
         replicas.move(c, 4, 3, 4)
@@ -221,9 +227,15 @@ def they_restore_to_one_point(c):
         restore(c, new, 1, "hourly-14")
         restore(c, new, 3, "hourly-14")
         says(adopt(new), "These groups are missing: %s." % ", ".join(made["missing"]))
-        says(new.value(1, "SELECT nodedb.status()"), "LACKS DATA GROUPS 3, 4")
+        status = new.value(1, "SELECT nodedb.status()")
+        says(status, "LACKS DATA GROUPS 3, 4")
+        says(status, "group 3: MISSING")
+        equal([word for word in ("2147483647", "stuck") if word in status], [], status)
+        equal(new.execute(1, "SELECT * FROM nodedb.replicas WHERE group_id = 3"), [])
+        says(fails("55000", new.execute, 2, "SELECT nodedb.join_cluster('127.0.0.1:%d', $1)"
+                   % new.servers[1].listen, new.token), "adopt => true")
         equal(new.value(1, "SELECT count(*) FROM east"), str(ACCOUNTS))
-        fails("57P03", new.execute, 1, "SELECT count(*) FROM west")
+        says(fails("57P03", new.execute, 1, "SELECT count(*) FROM west"), "adopt => true")
         new.restart(1)
         says(join(new, 2), "has all its data groups")
         new.wait_ready()
@@ -268,6 +280,21 @@ def other_points_and_incomplete_sets_are_refused(c):
         says(fails("55000", new.execute, 1, "SELECT nodedb.recover_group(4)"), "without a replica")
     finally:
         new.down()
+
+
+@test
+def a_restore_point_that_a_node_misses_is_reported(c):
+    lacking = example("partial-backup", "bool_or", {"'one', 'two'": "'node1', 'node3'"})
+    replicas.set_factor(c, 3)
+    replicas.place(c, 3, [2, 3, 4])
+    equal(c.execute(1, lacking), [])
+    c.pause(3)
+    try:
+        says(notices_of(c, 2, "SELECT nodedb.restore_point('missed')"),
+             'These nodes have not confirmed it: "node3".')
+        poll("the check", lambda: "3" in [row[0] for row in c.execute(1, lacking)], SECONDS)
+    finally:
+        c.resume(3)
 
 
 try:

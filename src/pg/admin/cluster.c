@@ -177,6 +177,14 @@ static void set_default_access_method(void)
 							 GUC_ACTION_SET, true, 0, false);
 }
 
+static const char *further_backup_hint(void)
+{
+	return replicas_lack_groups()
+			   ? " If another node's backup has already created the cluster, call "
+				 "nodedb.join_cluster() with adopt => true instead."
+			   : "";
+}
+
 /*
  * A database is new to its cluster, or it holds rows that the cluster does not know, and a ledger that tells the applier to skip the first entries.
  */
@@ -204,14 +212,16 @@ static void refuse_used_database(void)
 						SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1)),
 				 errhint("A new node needs a new, empty database; a joining node receives all "
 						 "replicated tables from the cluster. To create a cluster from a "
-						 "restored backup, use nodedb.adopt_cluster().")));
+						 "restored backup, use nodedb.adopt_cluster().%s",
+						 further_backup_hint())));
 	if (SPI_execute("SELECT FROM nodedb.ledger LIMIT 1", true, 1) != SPI_OK_SELECT)
 		elog(ERROR, "could not read nodedb.ledger");
 	if (SPI_processed > 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("this database has already been part of a nodedb cluster"),
 						errhint("Use a new, empty database. To create a cluster from a restored "
-								"backup, use nodedb.adopt_cluster().")));
+								"backup, use nodedb.adopt_cluster().%s",
+								further_backup_hint())));
 	session_internal_end(&caller);
 }
 

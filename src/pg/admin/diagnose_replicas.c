@@ -180,7 +180,8 @@ bool diagnose_blocked_move(Diagnosis *t)
 	{
 		char *obstacle = replica_status_obstacle(&status->moves[i]);
 
-		if (obstacle == NULL || is_being_recovered(status->moves[i].group))
+		if (obstacle == NULL || is_being_recovered(status->moves[i].group) ||
+			restored_part_is_awaited(status->moves[i].group))
 			continue;
 		t->state = psprintf("running, but the move of %s is stuck, because %s",
 							replica_status_describe(&status->moves[i]), obstacle);

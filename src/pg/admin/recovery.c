@@ -236,10 +236,12 @@ Datum nodedb_backup_nodes(PG_FUNCTION_ARGS)
 
 /* ---- a restored server ---- */
 
-static bool is_awaited(NdGroupId group)
+bool restored_part_is_awaited(NdGroupId group)
 {
 	NodeGroupReplicas all;
 
+	if (!replica_status_is_placed(group))
+		return false;
 	replicas_get(group, &all);
 	for (uint32 i = 0; i < all.count; i++)
 		if (all.replicas[i].node == RECOVERY_AWAITED_NODE)
@@ -253,7 +255,7 @@ char *restored_part_awaited_groups(void)
 	StringInfoData text;
 
 	for (NdGroupId group = PLACEMENT_DEFAULT + 1; group <= placement_groups(); group++)
-		if (is_awaited(group))
+		if (restored_part_is_awaited(group))
 			awaited = bms_add_member(awaited, (int) group);
 	initStringInfo(&text);
 	append_groups(&text, awaited, ", ");

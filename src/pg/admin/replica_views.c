@@ -6,6 +6,7 @@
 #include "placement.h"
 #include "replica_status.h"
 #include "replicas.h"
+#include "restored_part.h"
 
 #include "catalog/pg_authid.h"
 #include "funcapi.h"
@@ -79,6 +80,8 @@ Datum nodedb_show_replicas(PG_FUNCTION_ARGS)
 	InitMaterializedSRF(fcinfo, 0);
 	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
 	{
+		if (restored_part_is_awaited(group))
+			continue;
 		if (replica_status_is_placed(group))
 			replicas_get(group, &all);
 		else

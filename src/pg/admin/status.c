@@ -17,6 +17,7 @@
 #include "node_keys.h"
 #include "replica_status.h"
 #include "replicas.h"
+#include "restored_part.h"
 #include "diagnose.h"
 #include "diagnose_topology.h"
 #include "views.h"
@@ -147,6 +148,11 @@ static void show_groups(StringInfo out)
 
 	for (uint32 g = 0; g < pg_atomic_read_u32(&s->n_groups); g++)
 	{
+		if (restored_part_is_awaited(g))
+		{
+			appendStringInfo(out, "\ngroup %u: MISSING from the backups restored so far", g);
+			continue;
+		}
 		if (replica_status_has_log(g))
 			show_group(out, g == ND_GROUP_META ? "group 0 (metadata)" : psprintf("group %u", g),
 					   &nodedb_groups[g].status, nodedb_watermark(g));

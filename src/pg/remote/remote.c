@@ -19,9 +19,12 @@
 #include "storage.h"
 #include "view.h"
 
+#include "health.h"
 #include "membership.h"
 #include "move_state.h"
 #include "replicas.h"
+#include "restored_part.h"
+#include "routes.h"
 #include "wait.h"
 
 #include "access/parallel.h"
@@ -335,6 +338,14 @@ static void wait_for_replica(NdGroupId group, PlaceSearch *search)
 						errmsg("this server does not have the rows of data group %u", group),
 						errdetail("It is a backup or a standby of a node that lacked the group."),
 						errhint("Use a backup or a standby of a node with nodedb.keep_all_data.")));
+	if (restored_part_is_awaited(group))
+		routes_raise_unavailable(group);
+	if (pg_atomic_read_u32(&nodedb_health->removed) != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot use data group %u because this node was removed from its cluster",
+						group),
+				 errhint("Connect to another node.")));
 	if (search->deadline == 0)
 		search->deadline =
 			TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
