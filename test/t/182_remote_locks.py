@@ -259,7 +259,8 @@ def the_end_of_either_process_ends_the_link(c):
     with Sessions(c) as s:
         remote = s.on(REMOTE, "BEGIN; " + update)
         c.execute(1, "SELECT pg_terminate_backend($1, 5000)", *branches_of(c, remote))
-        fails("40001", remote.run, update)
+        # Another branch repeats the first change.
+        equal(remote.connection.value(update + " RETURNING n"), "2")
         for end in (lambda: c.execute(REMOTE, "SELECT pg_terminate_backend($1)", remote.pid),
                     lambda: c.pause(REMOTE)):
             remote.connection.close()
@@ -267,10 +268,11 @@ def the_end_of_either_process_ends_the_link(c):
             equal(len(branches_of(c, remote)), 1)
             end()
             poll("the rollback", lambda: branches_of(c, remote) == [])
+        equal(c.value(1, update + " RETURNING n"), "1")
         c.resume(REMOTE)
         fails("40001", remote.run, update)
     c.wait_ready()
-    equal(c.value(1, update + " RETURNING n"), "1")
+    equal(c.value(1, update + " RETURNING n"), "2")
 
 
 main()
