@@ -2,9 +2,12 @@
 """Large transactions over several data groups: pieces in several logs, replayed ahead of their turn in one local transaction (src/pg/apply/bulk.c)."""
 import signal
 
+import large
 from large import *
 
 GROUPS = 3
+# Write to all groups first. Early chunks for the first shard would be discarded, and count as given up (176_early_chunks.py).
+large.UPDATE = "UPDATE large SET n = n WHERE id <= 20; " + UPDATE
 
 setup(nodes=3, init_options="data_groups => %d" % GROUPS, conf=["shared_buffers = 16MB", "nodedb.log_cache = 4", "nodedb.commit_timeout = 30000"])
 

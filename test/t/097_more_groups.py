@@ -205,8 +205,10 @@ class Load:
 					while not self.stop:
 						k += 1
 						a, b = self.tables[k % len(self.tables)], self.tables[(k // 3 + 1) % len(self.tables)]
+						# Rows are locked in one order, because the transfers would otherwise deadlock, as on one server.
+						changes = sorted([(a, k % 5, -1), (b, k % 7, 1)])
 						try:
-							connection.execute("BEGIN; UPDATE %s SET n = n - 1 WHERE id = %d; UPDATE %s SET n = n + 1 WHERE id = %d; COMMIT" % (a, k % 5, b, k % 7))
+							connection.execute("BEGIN; %s COMMIT" % "".join("UPDATE %s SET n = n + %d WHERE id = %d; " % (table, amount, row) for table, row, amount in changes))
 							self.done += 1
 						except Error as error:
 							self.errors.add(error.sqlstate)
