@@ -534,32 +534,43 @@ static NdStatus take_file(Scan *c, uint64_t number)
 	return ND_OK;
 }
 
-static NdStatus take_files(Scan *c)
+static NdStatus take_files(Scan *c, Listing *l)
 {
 	Store	   *s = c->s;
-	Listing		l = {.s = s};
-	NdStatus	st = s->vfs->ops->list(s->vfs, s->dir, list_name, &l);
+	NdStatus	st = s->vfs->ops->list(s->vfs, s->dir, list_name, l);
 
-	if (st == ND_OK && l.no_memory)
+	if (st == ND_OK && l->no_memory)
 		st = ND_NOMEM;
-	for (uint32_t k = 0; k < l.n_garbage; k++)
-	{
-		if (st == ND_OK)
-			st = s->vfs->ops->unlink(s->vfs, l.garbage[k]);
-		nd_free(l.garbage[k]);
-	}
-	nd_free(l.garbage);
 	if (st != ND_OK)
 		say(c, st, "could not list directory %s: %s", s->dir, nd_status_text(st));
-	sort_numbers(l.numbers, l.n);
+	sort_numbers(l->numbers, l->n);
 	/* until the scan has found the current one, all handles may be closed for others */
-	for (uint32_t k = 0; k < l.n && st == ND_OK; k++)
+	for (uint32_t k = 0; k < l->n && st == ND_OK; k++)
 	{
 		s->current = k;
-		st = take_file(c, l.numbers[k]);
+		st = take_file(c, l->numbers[k]);
 	}
-	nd_free(l.numbers);
 	return st;
+}
+
+static NdStatus remove_garbage(Scan *c, const Listing *l)
+{
+	for (uint32_t k = 0; k < l->n_garbage; k++)
+	{
+		NdStatus	st = c->s->vfs->ops->unlink(c->s->vfs, l->garbage[k]);
+
+		if (st != ND_OK)
+			return say(c, st, "could not remove %s: %s", l->garbage[k], nd_status_text(st));
+	}
+	return ND_OK;
+}
+
+static void listing_free(Listing *l)
+{
+	for (uint32_t k = 0; k < l->n_garbage; k++)
+		nd_free(l->garbage[k]);
+	nd_free(l->garbage);
+	nd_free(l->numbers);
 }
 
 /* ---- judging ---- */
@@ -640,7 +651,8 @@ static NdStatus settle(Scan *c)
 static NdStatus scan_all(Scan *c)
 {
 	Store	   *s = c->s;
-	NdStatus	st = take_files(c);
+	Listing		l = {.s = s};
+	NdStatus	st = take_files(c, &l);
 
 	for (uint32_t k = 0; k < s->n_segments && st == ND_OK; k++)
 	{
@@ -651,6 +663,9 @@ static NdStatus scan_all(Scan *c)
 		st = damaged(c, c->broken, c->broken_at, "damaged batch");
 	if (st == ND_OK)
 		st = judge(c);
+	if (st == ND_OK)
+		st = remove_garbage(c, &l);
+	listing_free(&l);
 	if (st != ND_OK)
 		return st;
 	s->current = c->any ? c->good_segment : 0;

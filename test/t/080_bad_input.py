@@ -530,7 +530,8 @@ def lost_segment(c):
 def lost_log(c):
 	"""All segments are gone, the identity is there: a node without memory must not vote."""
 	def gone():
-		equal(sorted(contents(directory(c, 3))), ["identity", "member.key"])
+		unfinished = glob.glob("*.tmp", root_dir=directory(c, 3))		# the next segment, which holds no entries yet
+		equal(sorted(contents(directory(c, 3))), unfinished + ["identity", "member.key"])
 		fails_to_start(c, 3, "log of node 3", "is missing", "remove_node")
 	without(c, 3, glob.glob(os.path.join(directory(c, 3), "*.seg")), gone)
 

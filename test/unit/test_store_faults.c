@@ -153,6 +153,27 @@ static void test_flip_is_damage(void **state)
 	kit_free(&k);
 }
 
+/* An unfinished segment is removed by a recovery that succeeds, and by no other. */
+static void test_unfinished_segment(void **state)
+{
+	const char *unfinished = KIT_DIR "/00000000000000ff.tmp";
+	Kit			k;
+	char		path[64];
+
+	(void) state;
+	build_history(&k);
+	memvfs_put(k.m, unfinished, "\0\0\0", 4);
+	kit_path(1, path);
+	memvfs_flip(k.m, path, 1500, 1);
+	assert_int_equal(kit_open(&k), ND_DAMAGED);
+	assert_int_not_equal(memvfs_inode(k.m, unfinished), 0);
+	memvfs_flip(k.m, path, 1500, 1);
+	kit_must_open(&k);
+	assert_int_equal(memvfs_inode(k.m, unfinished), 0);
+	assert_int_equal(store_last_index(k.s, 1), 20);
+	kit_free(&k);
+}
+
 /* A bit that flips while the store is open is found by whoever reads the entry; the store stops. */
 static void test_flip_while_open(void **state)
 {
@@ -511,6 +532,7 @@ int main(void)
 		cmocka_unit_test(test_torn_tail),
 		cmocka_unit_test(test_torn_tail_crossing),
 		cmocka_unit_test(test_flip_is_damage),
+		cmocka_unit_test(test_unfinished_segment),
 		cmocka_unit_test(test_flip_while_open),
 		cmocka_unit_test(test_lost_file),
 		cmocka_unit_test(test_strange_cluster),
