@@ -1,16 +1,17 @@
 #!/usr/bin/env python3
 """Measure what a foreign key to a small shared table adds to a single-tenant transaction.
 
-    test/bench/reference_tables.py [--nodes 6] [--seconds 4] [--rate 100] [--rounds 3]
+    test/bench/reference_tables.py [--nodes 6] [--seconds 4] [--rate 100] [--rounds 9]
 
 The transaction is that of scale.py, and the clients connect to any node. Its INSERT has no foreign
 key, one to an ordinary table of group 1, or one to a reference table. The three take turns, first
 while every node holds every group and then with a replication factor of 3. The result is the median
-processor time of all servers per transaction, without what the idle cluster uses.
+processor time of all servers per transaction, without what the idle cluster uses. Because a
+machine's speed drifts, the order rotates and each ratio is taken within one round.
 """
 import argparse
+import collections
 import os
-import statistics
 import sys
 
 sys.dont_write_bytecode = True
@@ -59,17 +60,19 @@ def write_script(c, table):
 
 
 def measure(c, options):
-    """Return {variant: milliseconds per transaction}."""
+    """Return {variant: milliseconds per transaction in each round}."""
     create_tables(c)
     scripts = {table: write_script(c, table) for table in VARIANTS}
     costs = {table: [] for table in VARIANTS}
+    order = collections.deque(VARIANTS)
     for _ in range(options.rounds):
         idle = scale.idle_cost(c)
-        for table in VARIANTS:
+        order.rotate()
+        for table in order:
             by_node, _ = scale.transaction_cost(c, scripts[table], idle, options)
             costs[table].append(sum(by_node))
     c.execute(1, "DROP TABLE account, ordinary_kind, reference_kind, " + ", ".join(VARIANTS))
-    return {table: statistics.median(values) for table, values in costs.items()}
+    return costs
 
 
 def main():
@@ -77,7 +80,7 @@ def main():
     parser.add_argument("--nodes", type=int, default=6)
     parser.add_argument("--seconds", type=float, default=4, help="of each measurement")
     parser.add_argument("--rate", type=float, default=100, help="transactions per second in all")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=9)
     options = parser.parse_args()
     print("| Factor | No foreign key | To an ordinary table | To a reference table |")
     print("|---|---|---|---|", flush=True)
@@ -87,7 +90,7 @@ def main():
             if factor:
                 replicas.set_factor(c, factor)
             result = measure(c, options)
-            cells = ["%.2f ms (%.2f)" % (ms, ms / result["no_key"]) for ms in result.values()]
+            cells = [scale.format_cell(costs, result["no_key"]) for costs in result.values()]
             print("| %s | %s |" % (factor or "none", " | ".join(cells)), flush=True)
 
 
