@@ -534,7 +534,7 @@ def the_sessions_settings_do_not_change_a_definition(c):
 		valid_everywhere(c, "printed_%d" % n)
 	predicates = "SELECT pg_get_expr(indpred, indrelid), count(*), sum(indisunique::int) FROM pg_index WHERE indrelid = 'printed'::regclass AND indpred IS NOT NULL GROUP BY 1"
 	found = [c.execute(i, "SET timezone = UTC; " + predicates) for i in c]
-	equal(found, [[(found[1][0][0], "4", "2")]] * 3)
+	equal(found, [[(found[1][0][0], "4", "2")]] * len(found))
 
 
 @test

@@ -40,6 +40,7 @@
 #include "util/worker_lookup.h"
 #include "databases.h"
 #include "database_workers.h"
+#include "session/read.h"
 #include "session/session.h"
 #include "capture/compressed.h"
 #include "capture/writeset.h"
@@ -464,7 +465,15 @@ static void wait_until_dropped(Build *b)
 	}
 }
 
-/* Reports most duplicates early, concurrently with writes and with nothing reserved. */
+static Oid table_here(const Build *b)
+{
+	return get_relname_relid(b->table, get_namespace_oid(b->schema, true));
+}
+
+/*
+ * Reports most duplicates early, concurrently with writes and with nothing reserved. It waits like a
+ * strong read, because a lagging replica may still have a duplicate whose deletion was acknowledged.
+ */
 static void look_for_duplicates(Build *b)
 {
 	ListCell *lc;
@@ -474,7 +483,9 @@ static void look_for_duplicates(Build *b)
 		Oid index;
 
 		begin();
-		index = index_here(lfirst(lc));
+		if (OidIsValid(index_here(lfirst(lc))))
+			read_know(placement_group(table_here(lfirst(lc))));
+		index = index_here(lfirst(lc)); /* it may have been dropped during the wait */
 		if (OidIsValid(index))
 			ddl_unique_look(index);
 		commit();
@@ -493,11 +504,6 @@ static IndexStmt *parse_command(const Build *b)
 	stmt->relation->schemaname = b->schema;
 	stmt->relation->relname = b->table;
 	return stmt;
-}
-
-static Oid table_here(const Build *b)
-{
-	return get_relname_relid(b->table, get_namespace_oid(b->schema, true));
 }
 
 static bool is_remote(Oid table)
