@@ -5,6 +5,7 @@ different checksum settings and WAL segment sizes.
 None of the sender's local objects is copied. The receiver keeps its own local objects or refuses
 the copy. After a failure, the server still starts.
 """
+import contextlib
 import glob
 import os
 import re
@@ -114,6 +115,29 @@ def has_no_clutter(c, node):
     equal(local(c, node, "SELECT count(*) FROM pg_depend WHERE objid >= 16384",
                 database="postgres"), "0")
     equal(local(c, node, "SELECT to_regnamespace('starter')", database="template1"), None)
+
+
+@test
+def temporary_and_dropped_objects_do_not_prevent_a_copy(c):
+    """A rewrite creates and drops types. Earlier releases left their labels behind."""
+    prepare_tables(c)
+    c.drop_other_database(3)
+    temporary = ("CREATE TEMP TABLE scratch (id serial PRIMARY KEY, n int);"
+                 "ALTER TABLE scratch ALTER n TYPE text;"
+                 "CREATE TEMP VIEW recent AS TABLE t; CREATE TEMP SEQUENCE numbers;"
+                 "CREATE TYPE pg_temp.mood AS ENUM ('ok');"
+                 "CREATE FUNCTION pg_temp.one() RETURNS int RETURN 1")
+    with contextlib.ExitStack() as sessions:
+        for i in c:
+            sessions.enter_context(c.connect(i)).execute(temporary)
+            equal(local(c, i, "SELECT count(*) FROM pg_seclabel"
+                              " WHERE (pg_identify_object(classoid, objoid, 0)).identity IS NULL"),
+                  "0", "labels of dropped objects")
+            local(c, i, "INSERT INTO pg_seclabel"
+                        " VALUES (4000000000, 'pg_type'::regclass, 0, 'nodedb', 'local')")
+        local(c, 3, "CREATE TEMP TABLE scratch (n text)", database="postgres")
+        rebuild(c, 3)
+    same_everywhere(c, "t")
 
 
 @test

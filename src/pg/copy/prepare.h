@@ -81,13 +81,17 @@ extern void own_refuse_roles(List *copied);
 	"<> 'p' OR c.relam NOT IN (SELECT oid FROM pg_catalog.pg_am WHERE amname = 'nodedb'))) "       \
 	"AND " OWN_NOT_IN_EXTENSION("pg_class", "c.oid")
 
-/* Other objects that are marked as this node's (scope.c), as a query of their type and name. */
+/*
+ * Other objects that are marked as this node's (scope.c), as a query of their type and name.
+ * Earlier releases left labels of dropped objects, which have no identity.
+ */
 #define OWN_LABELLED_OBJECTS                                                                       \
 	"SELECT o.type, o.identity FROM pg_catalog.pg_seclabel l, "                                    \
 	"pg_catalog.pg_identify_object(l.classoid, l.objoid, 0) o "                                    \
 	"WHERE l.provider = 'nodedb' AND l.label = 'local' AND o.type IN ('view', 'materialized "      \
 	"view', "                                                                                      \
 	"'sequence', 'function', 'procedure', 'aggregate', 'type', 'schema', 'publication') "          \
+	"AND o.identity IS NOT NULL "                                                                  \
 	"AND NOT pg_catalog.starts_with(coalesce(o.schema, ''), 'pg_temp') "                           \
 	"AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = l.classoid "             \
 	"AND d.objid = l.objoid AND d.deptype IN ('e', 'i'))"

@@ -202,10 +202,19 @@ check_local_constraint(Oid constraint)
 		ddl_refuse_mixed(get_rel_name(referenced));
 }
 
+/* A command may drop what it has created: a rewrite drops its transient table and that table's types. */
 static bool
 still_there(const ObjectAddress *object)
 {
-	return object->classId != RelationRelationId || SearchSysCacheExists1(RELOID, ObjectIdGetDatum(object->objectId));
+	Relation	catalog;
+	bool		exists;
+
+	if (!is_objectclass_supported(object->classId))
+		return true;
+	catalog = table_open(object->classId, AccessShareLock);
+	exists = HeapTupleIsValid(get_catalog_object_by_oid(catalog, get_object_attnum_oid(object->classId), object->objectId));
+	table_close(catalog, AccessShareLock);
+	return exists;
 }
 
 /* What was there before may depend on something else now: a sequence on the table that owns it, a policy on those that it reads. */
