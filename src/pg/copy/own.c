@@ -64,7 +64,10 @@ static const char local_objects[] =
 				 "FROM pg_catalog.pg_foreign_data_wrapper w WHERE " OWN_NOT_IN_EXTENSION(
 					 "pg_foreign_data_wrapper", "w.oid");
 
-/* Omits the schemas of temporary objects, which outlive their sessions. The prefix is reserved. */
+/*
+ * Temporary schemas remain after their sessions end, but are no reason to refuse a copy. Users cannot
+ * create a schema whose name starts with "pg_".
+ */
 static const char labelled_objects[] =
 	"SELECT pg_catalog.concat_ws(' ', type, identity) FROM (" OWN_LABELLED_OBJECTS ") o "
 	"WHERE NOT (type = 'schema' AND pg_catalog.starts_with(identity, 'pg_'))";
