@@ -277,6 +277,23 @@ def role_dropped_while_a_node_publishes_it(c):
 
 
 @test
+def busy_worker_reloads_its_settings(c):
+    """The worker publishes extensions and then roles, and does not sleep in between."""
+    stop_applier(c, 2, "before-propose")
+    c.execute(1, "DELETE FROM nodedb.available_extensions WHERE node_id = 2 AND name = 'plpgsql';"
+                 "DELETE FROM nodedb.node_roles WHERE node_id = 2 AND role = 'postgres'")
+    c.wait_caught_up()
+    c.execute(2, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+                 " WHERE backend_type = 'nodedb leases'")
+    stopped(c, 2, "before-propose")
+    stop_applier(c, 2, "roles-read")
+    release(c, 2, "before-propose")
+    stopped(c, 2, "roles-read")
+    stop_applier(c, 2, "")
+    release(c, 2, "roles-read")
+
+
+@test
 def role_that_a_node_lacks(c):
     """It is found and named; and it never becomes another one."""
     for i in (1, 2):

@@ -901,11 +901,7 @@ void nodedb_applier_main(Datum arg)
 		MemoryContextSwitchTo(loop_context);
 		MemoryContextReset(loop_context);
 		CHECK_FOR_INTERRUPTS();
-		if (ConfigReloadPending)
-		{
-			ConfigReloadPending = false;
-			ProcessConfigFile(PGC_SIGHUP);
-		}
+		background_reload_config();
 		(void) pgstat_report_stat(false); /* autovacuum lives on it */
 		(void) database_worker_take_requests();
 		visit_ms = visits_serve();

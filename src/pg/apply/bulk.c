@@ -431,11 +431,7 @@ nodedb_bulk_main(Datum arg)
 		MemoryContextSwitchTo(context);
 		MemoryContextReset(context);
 		CHECK_FOR_INTERRUPTS();
-		if (ConfigReloadPending)
-		{
-			ConfigReloadPending = false;
-			ProcessConfigFile(PGC_SIGHUP);
-		}
+		background_reload_config();
 		state = (BulkState) pg_atomic_read_u32(&mine->state);
 		pg_read_barrier();
 		if (mine->database != my_database)

@@ -325,11 +325,7 @@ void nodedb_parallel_applier_main(Datum arg)
 		MemoryContextSwitchTo(context);
 		MemoryContextReset(context);
 		CHECK_FOR_INTERRUPTS();
-		if (ConfigReloadPending)
-		{
-			ConfigReloadPending = false;
-			ProcessConfigFile(PGC_SIGHUP);
-		}
+		background_reload_config();
 		if (!take_run())
 		{
 			wait_for_run(idle_since);

@@ -252,6 +252,7 @@ void nodedb_prefetcher_main(Datum arg)
 
 		MemoryContextSwitchTo(context);
 		MemoryContextReset(context);
+		background_reload_config();
 		exit_if_slots_are_scarce();
 		if (TimestampDifferenceExceeds(slow_until, now, IDLE_EXIT_MS))
 			proc_exit(0);

@@ -173,11 +173,7 @@ void nodedb_branch_main(Datum arg)
 
 	while (pg_atomic_read_u32(&slot->must_exit) == 0)
 	{
-		if (ConfigReloadPending)
-		{
-			ConfigReloadPending = false;
-			ProcessConfigFile(PGC_SIGHUP);
-		}
+		background_reload_config();
 		if (pg_atomic_read_u32(&slot->assigned) != pg_atomic_read_u32(&slot->finished))
 		{
 			serve_link(context);

@@ -99,6 +99,7 @@ void nodedb_notifier_main(Datum arg)
 		int error;
 
 		CHECK_FOR_INTERRUPTS();
+		background_reload_config();
 		MemoryContextReset(context);
 		(void) database_worker_take_requests();
 		all = notifications_read(&size);

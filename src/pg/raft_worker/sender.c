@@ -181,11 +181,7 @@ static void process_events(void)
 	TimestampTz now;
 
 	CHECK_FOR_INTERRUPTS();
-	if (ConfigReloadPending)
-	{
-		ConfigReloadPending = false;
-		ProcessConfigFile(PGC_SIGHUP);
-	}
+	background_reload_config();
 	update_trust();
 	transport->ops->poll(transport);
 	if (refusal[0] != '\0')

@@ -36,6 +36,9 @@ extern void background_connect_by_oid(Oid database);
  * Call this once per process.
  */
 extern void background_settings(void);
+/* Read the configuration files if a reload is pending. A loop that may never sleep calls this. */
+extern void background_reload_config(void);
+/* Process a pending reload, and start a transaction with an active snapshot. */
 extern void background_begin(void);
 extern void background_commit(void);
 /* Sleep until the latch is set or the time is up, then process interrupts and reloads. */
