@@ -327,8 +327,12 @@ bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 			continue;
 		if (c->joint || node__group_leader(n->groups[i]) == 0)
 		{
-			snprintf(why, NODE_WHY_BYTES, "group %d %s", (int) n->groups[i]->id,
-					 c->joint ? "is changing its voters" : "has no leader");
+			const char *problem = c->joint ? "is changing its voters" : "has no leader";
+
+			if (n->groups[i]->id == ND_GROUP_SEQUENCER)
+				snprintf(why, NODE_WHY_BYTES, "the sequencer %s", problem);
+			else
+				snprintf(why, NODE_WHY_BYTES, "group %u %s", n->groups[i]->id, problem);
 			return false;
 		}
 		if (!is_group_voter(n->groups[i], member))

@@ -347,6 +347,9 @@ static NdStatus choose_survivor(NodeGroup *g, NodeRecovery *recovery)
 		return ND_BUSY;
 	if (best == NULL)
 		return recovery->stage == RECOVERY_ASKING ? ND_NOTFOUND : ND_BUSY;
+	/* A request cannot be undone, and the recovery could not finish without the sequencer. */
+	if (recovery->stage == RECOVERY_ASKING && node__group_leader(g->node->sequencer_group) == 0)
+		return ND_BUSY;
 	if (recovery->stage == RECOVERY_ASKING)
 		recovery->start_index = next_start_index(g, best->last_index);
 	recovery->stage = RECOVERY_REQUESTED;

@@ -34,6 +34,10 @@ extern Serving serving_check(void);
  */
 extern bool serving_lacks_sequencer(void);
 
+#define SERVING_SEQUENCER_REMEDY                                                                   \
+	"Start the sequencer's nodes, or repair the network to them. nodedb.groups lists them. "       \
+	"If most of them are lost for good, restore the cluster from a backup."
+
 /*
  * Why this node's published view of the members may be out of date, as a predicate that can follow
  * "this node", or NULL if the view is current. An outdated view must not allow a member to stop.

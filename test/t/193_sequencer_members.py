@@ -92,6 +92,15 @@ def survive_without_sequencer(c, sequencer):
     with c.connect(survivor) as session:
         session.execute("SET nodedb.commit_timeout = '5s'")
         fails("57P03", session.execute, "CREATE TABLE other (id int)")
+        shard = local(c, survivor, "SELECT shard_name FROM nodedb.shards JOIN nodedb.groups"
+                                   " USING (group_id) WHERE state = 'ok' AND group_id > 1")
+        error = fails("57P03", session.execute,
+                      "INSERT INTO plain VALUES (2); UPDATE %s SET n = n" % shard)
+        assert "majority of the sequencer's nodes" in str(error), error
+        error = fails("57P03", session.execute, "SELECT nodedb.recover_group(2)")
+        assert "while the sequencer has no leader" in str(error), error
+        equal(session.value("SELECT state FROM nodedb.groups WHERE kind = 'sequencer'"),
+              "no majority")
     for node in c.running():
         poll("readiness", lambda: local(c, node, "SELECT ready FROM nodedb.ready()") == "t",
              SECONDS)

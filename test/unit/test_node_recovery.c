@@ -250,6 +250,24 @@ static void a_majority_or_a_group_without_rows_is_refused(void **state)
 	assert_true(kit_status(kit, 1, GROUP)->delivered < OLD_INDEX_MAX);
 }
 
+static void no_recovery_begins_without_the_sequencer(void **state)
+{
+	NodeRecovery recovery = {.group = GROUP, .requested_at = ++call_count};
+
+	(void) state;
+	start_cluster(7, 3);
+	kit_stop(kit, 1, true);
+	kit_stop(kit, 2, true);
+	kit_stop(kit, 4, true);
+	await_loss();
+	for (int tick = 0; tick < 10 * KIT_ELECTION; tick++, run_ticks(1))
+		assert_int_equal(node_recover_group(node_of(node_count), &recovery), ND_BUSY);
+	assert_int_equal(node__group_leader(node_of(node_count)->sequencer_group), 0);
+	assert_int_equal(recovery.stage, RECOVERY_ASKING);
+	start_node(4);
+	recover_on(3);
+}
+
 static void the_most_advanced_replica_survives(void **state)
 {
 	(void) state;
@@ -677,6 +695,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(a_majority_or_a_group_without_rows_is_refused),
+		TEST(no_recovery_begins_without_the_sequencer),
 		TEST(the_most_advanced_replica_survives),
 		TEST(the_other_history_is_discarded),
 		TEST(an_evicted_node_can_neither_read_nor_commit),

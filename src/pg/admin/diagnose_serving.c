@@ -47,8 +47,7 @@ bool diagnose_lost_sequencer(Diagnosis *t)
 	t->clients = "Schema changes, and transactions and statements that span data groups, fail with "
 				 "SQLSTATE 57P03. So can strong reads of a group in which such a transaction was "
 				 "committing.";
-	t->remedy = "Start the sequencer's nodes, or repair the network to them. nodedb.groups lists "
-				"them. If most of them are lost for good, restore the cluster from a backup.";
+	t->remedy = SERVING_SEQUENCER_REMEDY;
 	return true;
 }
 

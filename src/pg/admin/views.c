@@ -138,6 +138,13 @@ static const char *role_text(RaftState state)
 	return "?";
 }
 
+/* Set the state in a row of nodedb.groups, unless it already shows a problem. */
+static void show_no_majority(Datum *values)
+{
+	if (strcmp(TextDatumGetCString(values[13]), "ok") == 0)
+		values[13] = CStringGetTextDatum("no majority");
+}
+
 /* Adjust a row of nodedb.groups for a group that only some nodes hold. Returns the number of replicas. */
 static uint32 show_placed_group(NdGroupId group, Datum *values, bool *nulls, Datum *replicas)
 {
@@ -150,8 +157,8 @@ static uint32 show_placed_group(NdGroupId group, Datum *values, bool *nulls, Dat
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	is_unavailable = replica_status_is_unavailable(group);
 	LWLockRelease(nodedb_shared->status_lock);
-	if (is_unavailable && strcmp(TextDatumGetCString(values[13]), "ok") == 0)
-		values[13] = CStringGetTextDatum("no majority");
+	if (is_unavailable)
+		show_no_majority(values);
 	if (all.has_log)
 		return all.count;
 	/* The columns from term to certifier_checksum describe this node's log. */
@@ -210,6 +217,8 @@ static void show_group(ReturnSetInfo *rsinfo, const char *kind, const NodeGroupS
 	values[14] = CStringGetTextDatum(kind);
 	for (uint32 i = 0; i < gs->n_replicas; i++)
 		replicas[i] = Int32GetDatum((int32) gs->replicas[i]);
+	if (gs->group == ND_GROUP_SEQUENCER && serving_lacks_sequencer())
+		show_no_majority(values);
 	if (gs->group == ND_GROUP_SEQUENCER)
 		show_remote_sequencer(gs, values, nulls);
 	else if (replica_status_is_placed(gs->group))

@@ -7,6 +7,7 @@
 #include "group_recovery.h"
 #include "health.h"
 #include "node/recovery.h"
+#include "serving.h"
 
 #include "lib/stringinfo.h"
 #include "utils/timestamp.h"
@@ -60,8 +61,9 @@ static void report_timeout(void)
 							"replicas is connected. Nothing was changed.",
 		[RECOVERY_REQUESTED] = "The leader of group 0 has not confirmed the recovery, which may "
 							   "still take place.",
-		[RECOVERY_RECORDED] = "The recovery has begun, and continues in the background. If "
-							  "another group has no majority, it may be waiting for that group."};
+		[RECOVERY_RECORDED] = "The recovery has begun, and continues in the background. It may be "
+							  "waiting for another data group, or the sequencer, that has no "
+							  "majority."};
 
 	finish_command(
 		ND_NOLEADER, psprintf("could not recover data group %u in time", recovery.group),
@@ -96,6 +98,11 @@ void recovery_host_turn(void)
 	else if (status != ND_BUSY)
 		finish_command(status, psprintf("could not recover data group %u", recovery.group),
 					   "This node has stopped.", "See nodedb.status().");
+	else if (recovery.stage == RECOVERY_ASKING && serving_lacks_sequencer())
+		finish_command(ND_NOLEADER,
+					   psprintf("cannot recover data group %u while the sequencer has no leader",
+								recovery.group),
+					   "Nothing was changed.", SERVING_SEQUENCER_REMEDY);
 	else if (c->pid == 0 || GetCurrentTimestamp() >= deadline)
 		report_timeout();
 }

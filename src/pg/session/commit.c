@@ -29,6 +29,7 @@
 #include "replicas.h"
 #include "request_buffer.h"
 #include "routes.h"
+#include "serving.h"
 #include "turnstile.h"
 #include "voided.h"
 #include "conflict.h"
@@ -389,6 +390,12 @@ commit_raise_failed(NdStatus reason)
 				(errcode(ERRCODE_DISK_FULL),
 				 errmsg("could not write to the replicated log: no space left on device"),
 				 errhint("The transaction had no effect. Free up space on the log disk (nodedb.directory).")));
+	if (nodedb_sqlstate(reason) == ERRCODE_CANNOT_CONNECT_NOW && serving_lacks_sequencer())
+		ereport(ERROR,
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+				 errmsg("could not reach a majority of the sequencer's nodes"),
+				 errdetail("The transaction had no effect. Schema changes and transactions that span data groups need the sequencer."),
+				 errhint(SERVING_SEQUENCER_REMEDY)));
 	ereport(ERROR,
 			(errcode(nodedb_sqlstate(reason)),
 			 errmsg("could not reach a majority of the cluster's nodes within %d ms", nodedb_commit_timeout),
