@@ -843,6 +843,13 @@ COMMENT ON FUNCTION recover_group IS
 	'result says what is known of them. For a group that works, the function changes nothing, and '
 	'returns the result of its last recovery or fails.';
 REVOKE ALL ON FUNCTION recover_group FROM PUBLIC;
+CREATE FUNCTION discard_row(relation regclass, row_id tid) RETURNS boolean
+	AS 'MODULE_PATHNAME', 'nodedb_discard_row' LANGUAGE C VOLATILE STRICT;
+COMMENT ON FUNCTION discard_row IS
+	'Deletes a row on this node only and without firing triggers, and returns whether the row '
+	'existed. It works only on the survivor of a recovered data group, while that node cannot '
+	'apply a schema change.';
+REVOKE ALL ON FUNCTION discard_row FROM PUBLIC;
 CREATE FUNCTION backup_nodes() RETURNS TABLE (node_id int, name text, groups int[])
 	AS 'MODULE_PATHNAME', 'nodedb_backup_nodes' LANGUAGE C VOLATILE;
 COMMENT ON FUNCTION backup_nodes IS

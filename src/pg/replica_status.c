@@ -8,6 +8,7 @@
 #include "placement.h"
 #include "replicas.h"
 #include "shmem.h"
+#include "voided.h"
 
 uint32 replica_status_factor(void)
 {
@@ -93,6 +94,18 @@ bool replica_status_is_under_replicated(NdGroupId group)
 {
 	return replica_status_is_placed(group) &&
 		   replica_status_count(group).connected < replica_status_factor();
+}
+
+bool replica_status_is_stuck_survivor(NdGroupId group)
+{
+	const ReplicaStatus *status = &nodedb_health->replicas;
+
+	for (const RecoveryStatus *r = status->recoveries;
+		 r < status->recoveries + status->recovery_count; r++)
+		if (r->group == group)
+			return r->survivor == nodedb_shared->self && replica_status_has_lost_parts(r) &&
+				   voided_schema_change_fails() && replica_status_count(group).ready == 1;
+	return false;
 }
 
 static bool last_step_has_failed(NdNodeId node, NdGroupId group)

@@ -29,7 +29,10 @@ typedef struct ReplicaStatus
 	NdGroupId stalled_group;   /* the first of them, or 0; protected by status_lock */
 	NodeStalledCommit stalled; /* its oldest such transaction; likewise */
 	NodeMove moves[REPLICA_STATUS_MOVES]; /* the first of them; protected by status_lock */
-	/* The recoveries that are running or began in the last day; protected by status_lock. */
+	/*
+	 * The recoveries that are running, began in the last day, or have left this node unable to
+	 * apply a schema change; protected by status_lock.
+	 */
 	uint32 recovery_count;
 	RecoveryStatus recoveries[ENTRY_GROUPS_MAX];
 	NdNodeId move_target; /* of NODE_CHANGE_MOVE; written by the backend that holds command_lock */
@@ -71,6 +74,11 @@ extern ReplicaCounts replica_status_count(NdGroupId group);
 extern bool replica_status_is_unavailable(NdGroupId group);
 /* Whether this node reaches fewer ready replicas of a group than the factor asks for. */
 extern bool replica_status_is_under_replicated(NdGroupId group);
+/*
+ * Whether this node has the only rows of a group that was recovered with losses, and cannot apply a
+ * schema change.
+ */
+extern bool replica_status_is_stuck_survivor(NdGroupId group);
 /* Why a move cannot proceed, as a palloc'd clause, or NULL if this node knows of no obstacle. */
 extern char *replica_status_obstacle(const NodeMove *move);
 /* "group 2 from node 1 to node 4", or the like. */

@@ -212,3 +212,10 @@ void voided_pass(uint64 ticket, uint32 honoured)
 		voided_pass_part((DisputePart){ticket_part(t, p)->group, ticket_part(t, p)->index},
 						 honoured);
 }
+
+bool voided_schema_change_fails(void)
+{
+	return voided_shared->is_schema_change &&
+		   (voided_shared->stands_at[0] != '\0' ||
+			pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED);
+}

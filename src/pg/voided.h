@@ -106,6 +106,8 @@ extern uint32 voided_begin_skipping(void);
 extern void voided_report_part(TxnId txn, NdGroupId group);
 /* Whether it has done so recently enough for an alert. The caller holds status_lock. */
 extern bool voided_part_is_recent(void);
+/* Whether this node has stopped at a schema change that it cannot apply. */
+extern bool voided_schema_change_fails(void);
 /* Raise the error for a client whose transaction has taken effect in only some of its groups. */
 pg_noreturn extern void voided_raise_partly_applied(TxnId txn, NdGroupId group);
 /* Raise that error if a part of this open ticket of a multi-group transaction is voided alone. */

@@ -31,7 +31,7 @@ MAY_USE = {
     "apply": {"remote", "compare", "ddl", "largeobject", "sequence", "session", "locks", "capture"},
     "moves": {"apply", "ddl", "session", "remote", "capture"},
     "branch": {"pushdown", "moves", "apply", "ddl", "session", "locks", "remote", "capture"},
-    "repair": {"apply", "compare"},
+    "repair": {"apply", "compare", "tableam"},
     "copy": set(),
     "decoding": {"session", "capture"},
     "raft_worker": {"backends", "copy", "locks", "remote"},

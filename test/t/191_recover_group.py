@@ -3,6 +3,7 @@
 
 With a factor of 2, the loss of one of three nodes takes a group's majority, but not the cluster's.
 """
+import concurrent.futures
 import contextlib
 import itertools
 import os
@@ -15,8 +16,7 @@ from scenario import SECONDS, local, make, metric, same_schema
 
 setup(nodes=3, factor=2, init_options="data_groups => 3")
 
-RECOVER, = ["\n".join(block) for block in manual.blocks("docs/group-recovery.md")
-            if "recover_group(" in block[0]]
+RECOVER, DISCARD = ["\n".join(block) for block in manual.blocks("docs/group-recovery.md")]
 
 
 def arrange(c):
@@ -67,6 +67,8 @@ def it_refuses_a_group_that_is_not_lost(c):
     fails("55000", c.execute, 1, "SELECT nodedb.recover_group(1)")
     fails("42704", c.execute, 1, "SELECT nodedb.recover_group(4)")
     fails("25001", c.execute, 1, "SELECT 1; SELECT nodedb.recover_group(2)")
+    fails("55000", c.execute, 2, "SELECT nodedb.discard_row('two', '(0,1)')")
+    fails("42809", c.execute, 2, "SELECT nodedb.discard_row('pg_class', '(0,1)')")
 
 
 @test
@@ -243,6 +245,70 @@ def a_lost_part_is_reported_on_every_node(_):
             poll("the metric", lambda: metric(c, node, "nodedb_half_applied_groups") == 1, SECONDS)
         c.wait_ready()
         equal(c.execute(2, "SELECT * FROM nodedb.recover_group(2)"), [row])
+
+
+def strand_survivor(c):
+    """Node 3 misses two schema changes and the commits that they rely on, and is then the only
+    replica of groups 2 and 3."""
+    for group, table in ((1, "plain"), (2, "account"), (3, "note")):
+        make(c, "CREATE TABLE %s (id int PRIMARY KEY, code int, body text) USING nodedb" % table,
+             "SELECT nodedb.place_table('%s', %d)" % (table, group))
+    replicas.wait_settled(c)
+    for group in (2, 3):
+        replicas.place(c, group, [3, 4, 5])
+        c.lead(group, 4)
+    c.execute(4, "INSERT INTO account VALUES (1, 7), (2, 7), (3, 8); INSERT INTO plain VALUES (1)")
+    c.execute(4, "INSERT INTO note SELECT 1, NULL, string_agg(md5(i::text), '')"
+                 " FROM generate_series(1, 1000) i")
+    c.wait_caught_up()
+    c.stop(3)
+    for sql in ("DELETE FROM account WHERE id = 2", "CREATE UNIQUE INDEX ON account (code)",
+                "UPDATE note SET code = 0", "ALTER TABLE note ALTER code SET NOT NULL"):
+        c.execute(4, sql)
+    for node in (4, 5):
+        c.kill(node)
+    c.start(3)
+    poll("the loss", lambda: metric(c, 1, "nodedb_unavailable_groups") == 2, SECONDS)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        list(pool.map(lambda node: local(c, node, "SELECT nodedb.recover_group(%d)" % (node + 1)),
+                      (1, 2)))
+
+
+def wait_for_advice(c, *texts):
+    poll("the advice", lambda: all(text in local(c, 3, "SELECT nodedb.status()")
+                                   for text in texts + ("discard_row",)), SECONDS)
+
+
+@long_test
+def rows_that_contradict_a_schema_change_can_be_discarded(_):
+    with Cluster(5, init_options="data_groups => 3, replication_factor => 3") as c:
+        strand_survivor(c)
+        wait_for_advice(c, "APPLIES NOTHING", "unique index", "recovery of groups 2, 3")
+        fails("55000", local, c, 3, "SELECT nodedb.discard_row(tableoid, ctid) FROM plain")
+        fails("55000", local, c, 1, "SELECT nodedb.discard_row('account', '(0,2)')")
+        for tid in ("(0,0)", "(0,99)", "(9,1)", "(4294967295,1)"):
+            equal(local(c, 3, "SELECT nodedb.discard_row('account', $1)", tid), "f")
+        equal(c.execute(3, DISCARD, consistency="local"), [("2", "7", None, "t")])
+        c.restart(3)
+
+        wait_for_advice(c, "contains null values")
+        for node in (4, 5):  # most nodes have then applied the schema change
+            c.start(node)
+        wait_for_advice(c, "QUARANTINED")
+        (body, existed), = c.execute(3, "SELECT body, nodedb.discard_row(tableoid, ctid) FROM note",
+                                     consistency="local")
+        equal((len(body), existed), (32000, "t"))
+        c.restart(3)
+
+        c.wait_ready()
+        replicas.wait_settled(c)
+        c.execute(1, "INSERT INTO note VALUES (1, 0, $1)", body)
+        fails("23505", c.execute, 2, "INSERT INTO account VALUES (2, 7)")
+        fails("55000", c.execute, 3, "SELECT nodedb.discard_row(tableoid, ctid) FROM account")
+        for group in (2, 3):
+            replicas.place(c, group, [1, 2, 3])
+        for node in c:
+            equal([keys_of(c, node, table) for table in ("account", "note")], [{1, 3}, {1}])
 
 
 @long_test

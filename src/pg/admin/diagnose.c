@@ -6,6 +6,8 @@
  */
 #include "diagnose.h"
 
+#include "placement.h"
+#include "replica_status.h"
 #include "shared/applier_blocker.h"
 #include "voided.h"
 #include "views.h"
@@ -18,6 +20,16 @@ static MemberState member_state(void)
 	return (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
 }
 
+/* The usual remedies need another node that has the rows, which a survivor lacks. */
+static void advise_survivor(Diagnosis *t)
+{
+	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
+		if (replica_status_is_stuck_survivor(group))
+			t->remedy = "This node has the only rows of a recovered data group. If the schema "
+						"change fails because commits were lost, remove the offending rows with "
+						"nodedb.discard_row() (docs/group-recovery.md).";
+}
+
 static bool diagnose_quarantined(Diagnosis *t)
 {
 	if (member_state() != MEMBER_QUARANTINED)
@@ -28,6 +40,7 @@ static bool diagnose_quarantined(Diagnosis *t)
 		"continue.";
 	t->remedy = "Direct clients to the other nodes. To replace this node's tables with a copy from "
 				"another node, run on this node: SELECT nodedb.rebuild()";
+	advise_survivor(t);
 	return true;
 }
 
@@ -47,6 +60,7 @@ static bool diagnose_cannot_apply(Diagnosis *t)
 					 ? voided_shared->remedy
 					 : "Compare this node's functions, libraries and node-local objects with "
 					   "those of another node, and fix the cause of the error.");
+	advise_survivor(t);
 	return true;
 }
 

@@ -58,20 +58,19 @@ static bool is_being_recovered(NdGroupId group)
 	return false;
 }
 
-/* The first published recovery that matches, or NULL. */
-static const RecoveryStatus *find_recovery(bool (*matches)(const RecoveryStatus *recovery))
+static const RecoveryStatus *find_running_recovery(void)
 {
 	const ReplicaStatus *status = &nodedb_health->replicas;
 
 	for (uint32 i = 0; i < status->recovery_count; i++)
-		if (matches(&status->recoveries[i]))
+		if (is_under_way(&status->recoveries[i]))
 			return &status->recoveries[i];
 	return NULL;
 }
 
 bool diagnose_running_recovery(Diagnosis *t)
 {
-	const RecoveryStatus *recovery = find_recovery(is_under_way);
+	const RecoveryStatus *recovery = find_running_recovery();
 
 	if (recovery == NULL)
 		return false;
@@ -87,17 +86,32 @@ bool diagnose_running_recovery(Diagnosis *t)
 
 bool diagnose_lost_parts(Diagnosis *t)
 {
-	const RecoveryStatus *recovery = find_recovery(replica_status_has_lost_parts);
+	const ReplicaStatus *status = &nodedb_health->replicas;
+	StringInfoData groups;
+	uint32 count = 0;
+	bool is_uncertain = false;
 
-	if (recovery == NULL)
+	initStringInfo(&groups);
+	for (uint32 i = 0; i < status->recovery_count; i++)
+	{
+		const RecoveryStatus *recovery = &status->recoveries[i];
+
+		if (!replica_status_has_lost_parts(recovery))
+			continue;
+		is_uncertain |= recovery->report.has_unnamed;
+		appendStringInfo(&groups, "%s%u", count++ > 0 ? ", " : "", recovery->group);
+	}
+	if (count == 0)
 		return false;
-	t->state = psprintf("running, but TRANSACTIONS %s HALF APPLIED after the recovery of group %u",
-						recovery->report.has_unnamed ? "MAY BE" : "ARE", recovery->group);
-	t->clients = "Their changes are missing in that group for good, but are visible in their other "
-				 "groups.";
-	t->remedy = psprintf("Repeat or undo those changes by hand. nodedb.recover_group(%u) shows the "
-						 "result again. This report ends a day after the recovery.",
-						 recovery->group);
+	t->state =
+		psprintf("running, but TRANSACTIONS %s HALF APPLIED after the recovery of group%s %s",
+				 is_uncertain ? "MAY BE" : "ARE", count > 1 ? "s" : "", groups.data);
+	t->clients =
+		"Their changes are missing in a recovered group for good, but are visible in their "
+		"other groups.";
+	t->remedy =
+		"Repeat or undo those changes by hand. nodedb.recover_group() shows a group's result "
+		"again. This report ends a day after the recovery.";
 	return true;
 }
 

@@ -195,9 +195,6 @@ extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, 
 extern bool apply_supply_row(ApplyTable *table, const WireValue *search);
 extern void apply_remove_conflicts(ApplyTable *table, TupleTableSlot *slot, ItemPointer replaced);
 
-/* Delete a row so that logical decoding has nothing to send. */
-extern TM_Result apply_delete_without_identity(Relation rel, ItemPointer tid);
-
 /* Remember that these indexes must check the row at `tid` again at the end of the entry. */
 extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid,
 							  List *indexes);

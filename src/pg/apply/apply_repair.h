@@ -9,11 +9,15 @@
 
 #include "nodedb.h"
 
+#include "access/tableam.h"
 #include "lib/stringinfo.h"
 #include "storage/itemptr.h"
 
 /* Set by the applier: it has failed on this entry before, and most other nodes have applied it. */
 extern bool apply_entry_stands;
+
+/* Delete a row of any table so that logical decoding has nothing to send. The row is not logged. */
+extern TM_Result apply_delete_without_identity(Relation rel, ItemPointer tid);
 
 struct ApplyTable;
 

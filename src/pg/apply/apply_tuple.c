@@ -10,6 +10,7 @@
  */
 #include "apply_fit.h"
 #include "apply_internal.h"
+#include "apply_repair.h"
 
 #include "capture/lock_chain.h"
 #include "compare/compare.h"

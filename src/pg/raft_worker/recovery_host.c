@@ -8,6 +8,7 @@
 #include "health.h"
 #include "node/recovery.h"
 #include "serving.h"
+#include "voided.h"
 
 #include "lib/stringinfo.h"
 #include "utils/timestamp.h"
@@ -107,6 +108,14 @@ void recovery_host_turn(void)
 		report_timeout();
 }
 
+static bool is_worth_reporting(const RecoveryStatus *last)
+{
+	return last->is_running ||
+		   (last->survivor == nodedb_shared->self && voided_schema_change_fails()) ||
+		   !TimestampDifferenceExceeds((TimestampTz) last->requested_at, GetCurrentTimestamp(),
+									   RECENT_MS);
+}
+
 uint32 recovery_host_publish(void)
 {
 	ReplicaStatus *status = &nodedb_health->replicas;
@@ -117,9 +126,7 @@ uint32 recovery_host_publish(void)
 	{
 		RecoveryStatus last;
 
-		if (!node_recovery_status(rw.node, group, &last) ||
-			(!last.is_running && TimestampDifferenceExceeds((TimestampTz) last.requested_at,
-															GetCurrentTimestamp(), RECENT_MS)))
+		if (!node_recovery_status(rw.node, group, &last) || !is_worth_reporting(&last))
 			continue;
 		half_applied_count += replica_status_has_lost_parts(&last);
 		status->recoveries[status->recovery_count++] = last;
