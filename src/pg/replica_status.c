@@ -8,7 +8,6 @@
 #include "placement.h"
 #include "replicas.h"
 #include "shmem.h"
-#include "voided.h"
 
 uint32 replica_status_factor(void)
 {
@@ -96,7 +95,7 @@ bool replica_status_is_under_replicated(NdGroupId group)
 		   replica_status_count(group).connected < replica_status_factor();
 }
 
-bool replica_status_is_stuck_survivor(NdGroupId group)
+bool replica_status_is_sole_survivor(NdGroupId group)
 {
 	const ReplicaStatus *status = &nodedb_health->replicas;
 
@@ -104,7 +103,7 @@ bool replica_status_is_stuck_survivor(NdGroupId group)
 		 r < status->recoveries + status->recovery_count; r++)
 		if (r->group == group)
 			return r->survivor == nodedb_shared->self && replica_status_has_lost_parts(r) &&
-				   voided_schema_change_fails() && replica_status_count(group).ready == 1;
+				   replica_status_count(group).ready == 1;
 	return false;
 }
 

@@ -74,11 +74,8 @@ extern ReplicaCounts replica_status_count(NdGroupId group);
 extern bool replica_status_is_unavailable(NdGroupId group);
 /* Whether this node reaches fewer ready replicas of a group than the factor asks for. */
 extern bool replica_status_is_under_replicated(NdGroupId group);
-/*
- * Whether this node has the only rows of a group that was recovered with losses, and cannot apply a
- * schema change.
- */
-extern bool replica_status_is_stuck_survivor(NdGroupId group);
+/* Whether this node has the only rows of a group that was recovered with losses. */
+extern bool replica_status_is_sole_survivor(NdGroupId group);
 /* Why a move cannot proceed, as a palloc'd clause, or NULL if this node knows of no obstacle. */
 extern char *replica_status_obstacle(const NodeMove *move);
 /* "group 2 from node 1 to node 4", or the like. */

@@ -248,7 +248,7 @@ def a_lost_part_is_reported_on_every_node(_):
 
 
 def strand_survivor(c):
-    """Node 3 misses two schema changes and the commits that they rely on, and is then the only
+    """Node 3 misses three schema changes and the commits that they rely on, and is then the only
     replica of groups 2 and 3."""
     for group, table in ((1, "plain"), (2, "account"), (3, "note")):
         make(c, "CREATE TABLE %s (id int PRIMARY KEY, code int, body text) USING nodedb" % table,
@@ -262,7 +262,10 @@ def strand_survivor(c):
                  " FROM generate_series(1, 1000) i")
     c.wait_caught_up()
     c.stop(3)
-    for sql in ("DELETE FROM account WHERE id = 2", "CREATE UNIQUE INDEX ON account (code)",
+    for sql in ("INSERT INTO account VALUES (4, 40), (5, 50), (6, 60)",
+                "COMMENT ON TABLE account IS 'x'; SELECT FROM account WHERE id = 6 FOR UPDATE;"
+                "DELETE FROM account WHERE id = 5; UPDATE account SET body = 'new' WHERE id < 5",
+                "DELETE FROM account WHERE id = 2", "CREATE UNIQUE INDEX ON account (code)",
                 "UPDATE note SET code = 0", "ALTER TABLE note ALTER code SET NOT NULL"):
         c.execute(4, sql)
     for node in (4, 5):
@@ -288,7 +291,9 @@ def rows_that_contradict_a_schema_change_can_be_discarded(_):
         fails("55000", local, c, 1, "SELECT nodedb.discard_row('account', '(0,2)')")
         for tid in ("(0,0)", "(0,99)", "(9,1)", "(4294967295,1)"):
             equal(local(c, 3, "SELECT nodedb.discard_row('account', $1)", tid), "f")
-        equal(c.execute(3, DISCARD, consistency="local"), [("2", "7", None, "t")])
+        assert 'in database "nodedb": CREATE UNIQUE INDEX ON account' in c.log(3)
+        fails("25001", local, c, 3, "BEGIN;" + DISCARD)
+        equal(c.execute(3, DISCARD, consistency="local"), [("2", "7", "new", "t")])
         c.restart(3)
 
         wait_for_advice(c, "contains null values")

@@ -24,7 +24,7 @@ static MemberState member_state(void)
 static void advise_survivor(Diagnosis *t)
 {
 	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
-		if (replica_status_is_stuck_survivor(group))
+		if (voided_schema_change_fails() && replica_status_is_sole_survivor(group))
 			t->remedy = "This node has the only rows of a recovered data group. If the schema "
 						"change fails because commits were lost, remove the offending rows with "
 						"nodedb.discard_row() (docs/group-recovery.md).";

@@ -94,7 +94,6 @@ static struct
 /* The part that was replayed last, and its transaction (counter 0 if unknown), for messages. */
 static NodedbPart at_part;
 static TxnId at_txn;
-static bool at_schema_change; /* only known with a replication factor */
 
 /* A voided ticket (voided.h), which the next transaction skips. 0: none. */
 static uint64 struck_ticket = 0;
@@ -219,7 +218,7 @@ static void adopt_orphaned_ticket(void)
 static bool check_part(const NodedbPart *part, const EntryHeader *header)
 {
 	at_txn = header->txn;
-	at_schema_change = replicas_are_partial() && voided_parts_is_schema_change(part, header);
+	apply_in_schema_change = replicas_are_partial() && voided_parts_is_schema_change(part, header);
 	if (voided_cover(part->group, part->index, header->base, header->honours))
 	{
 		if (header->kind == ENTRY_MARKER &&
@@ -558,7 +557,7 @@ static NodeDisputed compare(uint64 ticket, const ErrorData *edata)
 
 	s->ticket = ticket;
 	s->txn = at_txn;
-	s->is_schema_change = at_schema_change;
+	s->is_schema_change = apply_in_schema_change;
 	s->part = (DisputePart){at_part.group, at_part.index};
 	snprintf(s->reason, sizeof(s->reason), "%s (SQLSTATE %s)", edata->message,
 			 unpack_sql_state(edata->sqlerrcode));
@@ -574,7 +573,9 @@ static NodeDisputed compare(uint64 ticket, const ErrorData *edata)
 		if (!told)
 			ereport(LOG, (errmsg("nodedb: could not apply entry " UINT64_FORMAT
 								 " of group %u, checking with the other nodes: %s",
-								 at_part.index, at_part.group, edata->message)));
+								 at_part.index, at_part.group, edata->message),
+						  edata->detail != NULL ? errdetail_internal("%s", edata->detail) : 0,
+						  edata->context != NULL ? errcontext("%s", edata->context) : 0));
 		told = true;
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
 						 PG_WAIT_EXTENSION);

@@ -195,6 +195,12 @@ extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, 
 extern bool apply_supply_row(ApplyTable *table, const WireValue *search);
 extern void apply_remove_conflicts(ApplyTable *table, TupleTableSlot *slot, ItemPointer replaced);
 
+/*
+ * Whether a row that a schema change cannot find may have been lost in the recovery of its group.
+ * No other node has the group's rows then, so the caller can skip the row's change.
+ */
+extern bool apply_accept_lost_row(const ApplyTable *table);
+
 /* Remember that these indexes must check the row at `tid` again at the end of the entry. */
 extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid,
 							  List *indexes);

@@ -18,6 +18,9 @@
 #include "capture/content.h"
 #include "compare/compare.h"
 #include "damage.h"
+#include "replica_status.h"
+#include "replicas.h"
+#include "shmem.h"
 #include "util/subtransaction.h"
 #include "shared/node_properties.h"
 #include "witness.h"
@@ -36,6 +39,7 @@
 #define LOGGED_VALUE_BYTES 1024
 
 bool apply_entry_stands = false;
+bool apply_in_schema_change = false;
 
 /* ---- logging rows ---- */
 
@@ -248,6 +252,30 @@ bool apply_supply_row(ApplyTable *table, const WireValue *search)
 	for (uint64 i = 0; i < table->n_columns; i++)
 		tuple[i] = search[i].form == VALUE_UNCHANGED ? (WireValue){VALUE_NULL} : search[i];
 	insert_row(table, tuple, "inserted a placeholder for a missing row");
+	return true;
+}
+
+bool apply_accept_lost_row(const ApplyTable *table)
+{
+	static Oid logged_table = InvalidOid;
+	NdGroupId group;
+	bool is_survivor;
+
+	if (!apply_in_schema_change)
+		return false;
+	group = replicas_table_group(table->rel);
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	is_survivor = replica_status_is_sole_survivor(group);
+	LWLockRelease(nodedb_shared->status_lock);
+	if (!is_survivor)
+		return false;
+	if (!apply_alone)
+		apply_ask_alone();
+	if (logged_table != RelationGetRelid(table->rel))
+		ereport(LOG, (errmsg("nodedb: skipping changes to rows of table %s that were lost in the "
+							 "recovery of group %u",
+							 quote_qualified_identifier(table->schema, table->name), group)));
+	logged_table = RelationGetRelid(table->rel);
 	return true;
 }
 

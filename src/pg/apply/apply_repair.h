@@ -15,6 +15,8 @@
 
 /* Set by the applier: it has failed on this entry before, and most other nodes have applied it. */
 extern bool apply_entry_stands;
+/* Set by the applier, but only with a replication factor: the entry is a schema change. */
+extern bool apply_in_schema_change;
 
 /* Delete a row of any table so that logical decoding has nothing to send. The row is not logged. */
 extern TM_Result apply_delete_without_identity(Relation rel, ItemPointer tid);

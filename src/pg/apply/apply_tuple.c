@@ -740,15 +740,21 @@ static bool find_row(ApplyTable *table, const WireValue *search, SearchForm form
  * its new version went to a place that the scan has passed. At the turnstile no such commit is possible: what changed this row under an earlier
  * ticket is visible, and what changes it under a later one has to wait, in doubt, and is waited for. So an attempt that began there sees the
  * row, and applier.c believes none that began before.
+ *
+ * Returns false if the row was lost in a group recovery, so that its change is skipped.
  */
-static void find(ApplyTable *table, const WireValue *search, SearchForm form, HeldRow *held, bool to_lock, const char *op)
+static bool find(ApplyTable *table, const WireValue *search, SearchForm form, HeldRow *held, bool to_lock, const char *op)
 {
 	if (form == SEARCH_IDENTITY && ItemPointerIsValid(&held->tid) &&
 		heap->tuple_fetch_row_version(table->rel, &held->tid, &table->dirty, table->found) && !TransactionIdIsValid(doubtful_because(table)))
-		return;
-	if (find_row(table, search, form, to_lock) || (apply_supply_row(table, search) && find_row(table, search, form, to_lock)))
-		return;
-	apply_damaged(table, psprintf("could not find the row for %s", op));
+		return true;
+	if (find_row(table, search, form, to_lock))
+		return true;
+	if (apply_accept_lost_row(table))
+		return false;
+	if (!apply_supply_row(table, search) || !find_row(table, search, form, to_lock))
+		apply_damaged(table, psprintf("could not find the row for %s", op));
+	return true;
 }
 
 /* ---- update, delete, lock ---- */
@@ -804,7 +810,12 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	rights_work_for(table->rel->rd_rel->relowner);
 	do
 	{
-		find(table, search, form, &held, false, "update");
+		if (!find(table, search, form, &held, false, "update"))
+		{
+			rights_work_for(InvalidOid);
+			value_settings_end(level);
+			return;
+		}
 		slot_getallattrs(table->found);
 		apply_fill_slot(table, table->changed, tuple, table->found);
 		if (search == tuple)
@@ -845,7 +856,8 @@ void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, b
 	rights_work_for(table->rel->rd_rel->relowner);
 	do
 	{
-		find(table, search, form, &held, false, "delete");
+		if (!find(table, search, form, &held, false, "delete"))
+			break;
 		if (table->moving)
 			result = apply_delete_without_identity(table->rel, &table->found->tts_tid);
 		else
@@ -868,7 +880,11 @@ void apply_lock(ApplyTable *table, const WireValue *search, SearchForm form, Loc
 	rights_work_for(table->rel->rd_rel->relowner);
 	do
 	{
-		find(table, search, form, held, true, "row lock");
+		if (!find(table, search, form, held, true, "row lock"))
+		{
+			rights_work_for(InvalidOid);
+			return;
+		}
 		result = heap->tuple_lock(table->rel, &table->found->tts_tid, InvalidSnapshot, table->changed, GetCurrentCommandId(false), mode,
 								  LockWaitBlock, TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS, &failure);
 	} while (!changed_here(table, result, "row lock") || (mode == LockTupleKeyShare && !lock_chain_complete(table->rel, table->changed)));

@@ -27,6 +27,7 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
+#include "commands/dbcommands.h"
 #include "commands/defrem.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -357,6 +358,7 @@ ddl_apply(const char *data, Size len)
 	MemoryContext caller = CurrentMemoryContext;
 	DdlLocalConflicts in_the_way;
 	const DdlRefused *refused;
+	const char *database = get_database_name(MyDatabaseId);
 	DdlRecord	r;
 
 	ddl_record_decode(data, len, &r);
@@ -395,7 +397,11 @@ ddl_apply(const char *data, Size len)
 		MemoryContextSwitchTo(caller);
 		error = CopyErrorData();
 		if (!can_be_mended(code_of(error)))
-			PG_RE_THROW();
+		{
+			error->context = psprintf("replaying a schema change in database \"%s\"%s", database, shown_text(&r));
+			FlushErrorState();
+			ReThrowError(error);
+		}
 		ended = ddl_local_conflicts_refused(&in_the_way, &r, code_of(error));
 		FlushErrorState();
 		if (ended != 0)

@@ -9,18 +9,20 @@
  * 1. No other node has or is loading the rows. Replicas are loaded only from a survivor that has
  *    applied the schema changes from before the recovery.
  * 2. A later load waits for the table's lock, and its snapshot sees the deletion only once that is
- *    durable. A crash or a rollback before the commit leaves the row.
+ *    durable. A crash or an error before the commit leaves the row.
  */
 #include "apply/apply_repair.h"
 #include "replica_status.h"
 #include "replicas.h"
 #include "shmem.h"
 #include "tableam/direct_heap.h"
+#include "voided.h"
 
 #include "access/table.h"
 #include "access/tableam.h"
 #include "access/xact.h"
 #include "executor/tuptable.h"
+#include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "utils/snapmgr.h"
@@ -36,7 +38,7 @@ static bool is_stuck_survivor(Relation rel)
 		return false;
 	group = replicas_table_group(rel);
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	is_stuck = replica_status_is_stuck_survivor(group);
+	is_stuck = voided_schema_change_fails() && replica_status_is_sole_survivor(group);
 	LWLockRelease(nodedb_shared->status_lock);
 	return is_stuck;
 }
@@ -80,6 +82,9 @@ Datum nodedb_discard_row(PG_FUNCTION_ARGS)
 	Relation rel = table_open(PG_GETARG_OID(0), AccessShareLock);
 	bool is_deleted;
 
+	PreventCommandIfReadOnly("nodedb.discard_row()");
+	/* Replicated changes of the same transaction would commit later, and without the deletion. */
+	PreventInTransactionBlock(true, "nodedb.discard_row()");
 	/* The first check keeps a mistaken call from blocking a table that is in use. */
 	if (!CheckRelationLockedByMe(rel, AccessExclusiveLock, false))
 	{
