@@ -47,10 +47,10 @@ static void check_table(Relation rel)
 {
 	if (rel->rd_rel->relkind != RELKIND_RELATION ||
 		!nodedb_relid_is_distributed(RelationGetRelid(rel)))
-		ereport(ERROR,
-				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-				 errmsg("\"%s\" is not a replicated table or shard", RelationGetRelationName(rel)),
-				 errhint("Pass the columns tableoid and ctid of the row.")));
+		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE),
+						errmsg("\"%s\" is neither a shard nor an unsharded replicated table",
+							   RelationGetRelationName(rel)),
+						errhint("Pass the columns tableoid and ctid of the row.")));
 	if (!is_stuck_survivor(rel))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
