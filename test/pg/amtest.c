@@ -165,6 +165,16 @@ bool replicas_table_is_remote(Relation rel)
 	return false;
 }
 
+NdGroupId replicas_table_group(Relation rel)
+{
+	return 1;
+}
+
+bool replica_status_is_sole_survivor(NdGroupId group)
+{
+	return false;
+}
+
 bool held_rows_exist(Relation rel)
 {
 	return true;
