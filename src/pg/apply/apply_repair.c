@@ -4,6 +4,7 @@
  *
  * The applier must not stop at a damaged table, because the repair itself arrives through the log.
  * So it supplies a row that it does not find, and removes a row that is in the way of a new one.
+ * On the only replica of a recovered group, a schema change skips rows that the recovery has lost.
  *
  * Invariants:
  * 1. The applier does either only in the entry's turn. Before that, the cause may be an earlier

@@ -18,7 +18,10 @@ extern bool apply_entry_stands;
 /* Set by the applier, but only with a replication factor: the entry is a schema change. */
 extern bool apply_in_schema_change;
 
-/* Delete a row of any table so that logical decoding has nothing to send. The row is not logged. */
+/*
+ * Delete a row so that logical decoding has nothing to send. Unlike the functions below, this works
+ * on any table, and writes nothing to the server log.
+ */
 extern TM_Result apply_delete_without_identity(Relation rel, ItemPointer tid);
 
 struct ApplyTable;

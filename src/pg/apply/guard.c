@@ -26,6 +26,7 @@
 #include "walwriter.h"
 
 #include "util/activity.h"
+#include "shared/background.h"
 #include "shmem.h"
 #include "wait.h"
 #include "wait_graph.h"
@@ -413,11 +414,7 @@ nodedb_guard_main(Datum arg)
 		long		idle_ms;
 		bool		busy = pg_atomic_read_u64(&nodedb_shared->applier_ticket) != 0;
 
-		if (ConfigReloadPending)
-		{
-			ConfigReloadPending = false;
-			ProcessConfigFile(PGC_SIGHUP);
-		}
+		background_reload_config();
 		MemoryContextReset(context);
 		if (busy)
 		{
