@@ -16,7 +16,7 @@ from cluster import BIN, run
 from postgres import DEFAULT, MAJOR, has_assertions
 from skips import skip_program
 
-COMMITS = {"0.1": "e3d79c4", "0.3": "761b338", "0.5": "b54cad2"}
+COMMITS = {"0.1": "e3d79c4", "0.3": "761b338", "0.5": "b54cad2", "0.6": "d54317d8"}
 VERSION = os.environ.get("NODEDB_RELEASED", "0.1")
 COMMIT = COMMITS[VERSION]
 # The released versions crash with pgaudit, so their clusters do not load it.

@@ -12,6 +12,7 @@ RELEASED = {
     "sql/nodedb--0.2--0.3.sql": "c93192b06e1d6bbcd2fc02228a9e9cc1af3fc5ca333bc44434ab0eb3467d53f0",
     "sql/nodedb--0.3--0.4.sql": "fda5b1309633d8d9c08d2faaa6af5751c6ce145a0e11bb5df68cc4285f67579a",
     "sql/nodedb--0.4--0.5.sql": "5d0d41fe48a6485f46ddfcfa66dd9af1cadbb012e162f034f347edfc409d2737",
+    "sql/nodedb--0.5--0.6.sql": "c3d5809c60722dcd7a62a926580ef90c6d66af61530452e683bc40ebff457c40",
 }
 
 

@@ -84,7 +84,8 @@ typedef struct WireFormats
 #define WIRE_META_FORMAT_PLACEMENT 7	/* the record is unchanged, but group 0 may also hold placement records (core/placement) */
 #define WIRE_MEMBER_FORMAT_KEEP_ALL 4	/* adds keep_all_data */
 #define WIRE_MEMBER_FORMAT_ATTRIBUTES 3	/* adds key, zone and witness */
-#define WIRE_SCHEMA_FORMAT 6	/* src/pg/ddl/record.c */
+#define WIRE_ROWS_FORMAT 2		/* src/pg/capture/writeset.h */
+#define WIRE_SCHEMA_FORMAT 7	/* src/pg/ddl/record.c */
 #define WIRE_SCHEMA_FORMAT_BOUNDED 4	/* who reads it knows bounded reads (src/pg/ddl/settings.c) */
 #define WIRE_SCHEMA_FORMAT_LISTED 5	/* ... nodedb.forward_tables */
 #define WIRE_SCHEMA_FORMAT_TYPE_OIDS 6	/* a command names the OIDs of its types (src/pg/ddl/type_oids.c) */

@@ -33,7 +33,7 @@
 #define TELL_POLL_MS 20
 #define NEEDED_BYTES 8192
 #define LIBRARY "nodedb.so"
-#define LIBRARY_VERSION "0.6"	/* the newest of nodedb that this library works with: default_version of nodedb.control */
+#define LIBRARY_VERSION "0.7"	/* the newest of nodedb that this library works with: default_version of nodedb.control */
 
 bool
 ddl_is_extension(Node *stmt)

@@ -28,7 +28,7 @@
 #define FORMAT 1
 #define FORMAT_2 2				/* EMPTIED, UNIQUE */
 #define FORMAT_3 3				/* NAMED */
-StaticAssertDecl(WIRE_SCHEMA_FORMAT == 6, "members tell each other which they read");
+StaticAssertDecl(WIRE_SCHEMA_FORMAT == 7, "members tell each other which they read");
 #define PAIRS_MAX 100000
 
 /* Settings that a command's meaning depends on. Those of extensions are left out where the extension is not loaded. */

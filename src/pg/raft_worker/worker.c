@@ -320,7 +320,7 @@ raft_worker_add_formats(WireFormats *formats)
 {
 	formats->newest[WIRE_FORMAT_COPY] = NODE_COPY_CHECKPOINT_FORMAT;
 	formats->newest[WIRE_FORMAT_LEASE] = 1;
-	formats->newest[WIRE_FORMAT_ROWS] = 1;
+	formats->newest[WIRE_FORMAT_ROWS] = WIRE_ROWS_FORMAT;
 	formats->newest[WIRE_FORMAT_LOCKS] = LOCKS_FORMAT;
 	formats->newest[WIRE_FORMAT_SEQUENCES] = HOLDER_FORMAT;
 }
