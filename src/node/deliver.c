@@ -13,11 +13,13 @@
  *    no tables: its checkpoint may be stored as soon as its index is delivered. The same holds for every group on a witness (witness.h).
  * 6. An OUTCOME that commits waits, held, until every other group of the transaction stands at its own here; one that is not made yet (grow.c) does not, and one without rows here is left out (replicas.c); then all are delivered by one
  *    call. Outcomes stand in the order of decisions everywhere, so of those that wait the lowest is never waited for in vain.
+ * 7. An entry with predecessors waits, held, until their groups have delivered them (predecessors.h).
  */
 #include <stdio.h>
 
 #include "../core/certifier/checkpoint.h"
 #include "donors.h"
+#include "predecessors.h"
 #include "recovery_internal.h"
 #include "relay.h"
 #include "split_internal.h"
@@ -265,6 +267,8 @@ static NdStatus judge(NodeGroup *g, const RaftEntry *e, NodeDelivery *d)
 	{
 		uint64_t	floor = certifier_open_chunk_floor(g->certifier);
 
+		if (d->header.n_predecessors > 0 && node__record_predecessors(g, e->index, &d->header) != ND_OK)
+			return ND_NOMEM;
 		status = certifier_certify(g->certifier, e->index, &d->header, &d->verdict);
 		g->held_judged = status == ND_OK;
 		if (status == ND_INVALID)
@@ -352,7 +356,10 @@ static NdStatus deliver_one(NodeGroup *g, const RaftEntry *e)
 	g->held = true;
 	g->held_verdict = d.verdict;
 	g->held_decision = 0;
+	g->awaited = NULL;
 	if (!node__can_apply(g, &d))
+		return ND_BUSY;
+	if (d.has_header && d.header.n_predecessors > 0 && !d.replayed && node__awaits_predecessors(g, &d.header))
 		return ND_BUSY;
 	if (d.has_header && d.header.kind == ENTRY_OUTCOME && d.verdict.kind == VERDICT_COMMIT && !d.replayed)
 	{

@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "predecessors.h"
 #include "node_internal.h"
 #include "replicas_internal.h"
 #include "sequencer_members.h"
@@ -170,6 +171,7 @@ static void free_group(NodeGroup *g)
 		certifier_destroy(g->certifier);
 	nd_buf_free(&g->candidate);
 	nd_free(g->peers);
+	node__free_predecessors(g);
 	node__free_shipments(g);
 	node__free_arrival(g);
 	nd_free(g);

@@ -7,6 +7,7 @@
  *   outbox.c       peers, frames, what the transport is told
  *   receive.c      frames from peers
  *   deliver.c      committed entries -> certifier -> deliver(); checkpoints, checksums
+ *   predecessors.c entries that follow their session's commits in other groups (predecessors.h)
  *   propose.c      pending proposals, local and forwarded
  *   read.c         read rounds
  *   tick.c         time: elections, early campaigns, sleep, gossip
@@ -316,6 +317,9 @@ struct NodeGroup
 	bool		held_owed;		/* ... and it is the answer to a proposal of ours, which is out of the table already */
 	TxnId		held_txn;
 	EntryKind	held_kind;
+	NodeGroup  *awaited;		/* the group that the held entry waits for; NULL: it waits for the host */
+	uint64_t	stalled_at;		/* no entry waits for this group while this is delivered + 1 (predecessors.c) */
+	struct Predecessors *predecessors;	/* NULL until an entry has some */
 	uint64_t	stuck_tick;		/* no memory or a busy store: not before this tick */
 
 	DisputeWatch watch;
@@ -560,6 +564,7 @@ void		node__route_judged(NodeGroup *g, const NodeDelivery *d);	/* once for each 
 void		node__route_decided(Node *n, uint64_t after_decision);
 
 /* read.c */
+uint64_t	node__new_read_context(Node *n);
 bool		node__read_round(NodeGroup *g);
 ReadWait   *node__read_answer(NodeGroup *g, const RaftReadState *r);
 void		node__read_finish(NodeGroup *g, ReadWait *waits, NdStatus status, uint64_t index);

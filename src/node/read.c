@@ -160,6 +160,11 @@ void node__take_read_message(NodeGroup *g, NdNodeId from, const RouteMessage *m)
 		(void) node__start_read(g, &(Read) {.wait = {.token = m->context, .deadline_tick = n->tick + n->config.election_ticks}, .asker = from});
 }
 
+uint64_t node__new_read_context(Node *n)
+{
+	return (uint64_t) n->config.incarnation << 40 | (++n->next_read & ((UINT64_C(1) << 40) - 1));
+}
+
 static bool start_round(NodeGroup *g)
 {
 	Node	   *n = g->node;
@@ -182,7 +187,7 @@ static bool start_round(NodeGroup *g)
 
 		if (round->context != 0)
 			continue;
-		context = (uint64_t) n->config.incarnation << 40 | (++n->next_read & ((UINT64_C(1) << 40) - 1));
+		context = node__new_read_context(n);
 		if (ask_for_index(g, context) != ND_OK)
 			return false;
 		round->context = context;

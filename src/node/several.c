@@ -482,6 +482,7 @@ bool node__parts_ready(NodeGroup *g, const EntryHeader *h, NodePart *parts, uint
 			/* behind it already: the tables had it at the start, or by a snapshot */
 			if (certifier_decision(other->certifier) >= h->decision)
 				continue;
+			g->awaited = other;
 			node__note_awaited(other);
 			return false;
 		}

@@ -3,7 +3,8 @@
  *
  * A round has two steps, which confirm the data groups and then the sequencer in the same way. The
  * asker reads the decisions from its own copy of the sequencer's state, or its mirror, once that has
- * reached the confirmed index. snapshots_round.c decides when a group is confirmed.
+ * reached the confirmed index. snapshots_round.c decides when a group is confirmed. During the second
+ * step, snapshots_predecessors.c raises the cuts until they contain each other's predecessors.
  */
 #include "snapshots_round.h"
 
@@ -67,9 +68,17 @@ static void take_answer(NodeSnapshots *s, NdNodeId node, NdReader *r)
 		round__count_group(round, from, holder.hold != 0, r);
 }
 
-/* ---- messages ---- */
+static void take_checked(NodeSnapshots *s, NdNodeId node, NdReader *r)
+{
+	uint64_t incarnation = nd_read_varint(r);
+	Round *round = find_round(s, nd_read_varint(r));
+	uint64_t from = round != NULL ? round__node_bit(round, node) : 0;
 
-static void send_message(NodeSnapshots *s, NdNodeId to, const NdBuf *message);
+	if (from != 0 && incarnation == s->node->config.incarnation)
+		round__take_predecessors(s, round, from, r);
+}
+
+/* ---- messages ---- */
 
 static void take_message(void *ctx, NdNodeId from, const uint8_t *data, size_t len)
 {
@@ -83,14 +92,17 @@ static void take_message(void *ctx, NdNodeId from, const uint8_t *data, size_t l
 	kind = nd_read_varint(&r);
 	if (kind == SNAPSHOT_ANSWER)
 		take_answer(s, from, &r);
+	else if (kind == SNAPSHOT_CHECKED)
+		take_checked(s, from, &r);
+	else if (kind == SNAPSHOT_CHECK && snapshots__serve_check(s, &r, &answer))
+		snapshots__send(s, from, &answer);
 	else if ((kind == SNAPSHOT_ASK || kind == SNAPSHOT_KEEP) &&
 			 snapshots__serve(s, from, kind, &r, &answer))
-		send_message(s, from, &answer);
+		snapshots__send(s, from, &answer);
 	nd_buf_free(&answer);
 }
 
-/* A message that found no memory counts as lost. */
-static void send_message(NodeSnapshots *s, NdNodeId to, const NdBuf *message)
+void snapshots__send(NodeSnapshots *s, NdNodeId to, const NdBuf *message)
 {
 	if (message->failed)
 		return;
@@ -139,7 +151,7 @@ static void ask(NodeSnapshots *s, Round *round, uint64_t nodes, uint64_t flags)
 		peer = find_peer(s, round->snapshot.holders[i].node);
 		if (peer->newest_asked < round->snapshot.number)
 			peer->newest_asked = round->snapshot.number;
-		send_message(s, peer->node, &message);
+		snapshots__send(s, peer->node, &message);
 	}
 	nd_buf_free(&message);
 }
@@ -153,7 +165,7 @@ static void send_keeps(NodeSnapshots *s)
 	{
 		if (peer->newest_asked == 0)
 			continue;
-		send_message(s, peer->node, &message);
+		snapshots__send(s, peer->node, &message);
 		if (s->n_open == 0 || s->open[0] > peer->newest_asked)
 			peer->newest_asked = 0;
 	}
@@ -258,6 +270,7 @@ static bool groups_are_settled(NodeSnapshots *s, Round *round)
 	return late || !waits;
 }
 
+/* An abort is left out, because its OUTCOME can be arbitrarily late without delaying anything. */
 static void read_decisions(const Sequencer *sequencer, NodeSnapshot *snapshot)
 {
 	for (NdGroupId group = 1; group <= snapshot->n_groups; group++)
@@ -265,28 +278,33 @@ static void read_decisions(const Sequencer *sequencer, NodeSnapshot *snapshot)
 	for (const SeqTxn *t = sequencer_next_decided(sequencer, 0, 0); t != NULL;
 		 t = sequencer_next_decided(sequencer, 0, t->decision))
 		for (const SeqTxnPart *part = t->parts; part < t->parts + t->n_parts; part++)
-			if (part->group <= snapshot->n_groups &&
+			if (t->decided == SEQ_COMMIT && part->group <= snapshot->n_groups &&
 				snapshot->cuts[part->group].decision < t->decision)
 				snapshot->cuts[part->group].decision = t->decision;
 }
 
-static void complete_snapshot(NodeSnapshots *s, Round *round)
+static void set_indexes(Round *round)
+{
+	for (NdGroupId group = 1; group <= round->snapshot.n_groups; group++)
+		if (round->tallies[group].confirmed)
+			round->snapshot.cuts[group].index = round->tallies[group].commit;
+}
+
+static void set_decisions(NodeSnapshots *s, Round *round)
 {
 	if (s->node->sequencer != NULL && !MUTANT(SNAPSHOTS_INDEX_ALONE) &&
 		!MUTANT(SNAPSHOTS_SEQUENCER_FIRST))
 		read_decisions(node_sequencer(s->node), &round->snapshot);
 	for (NdGroupId group = 1; group <= round->snapshot.n_groups; group++)
 	{
-		const Tally *t = &round->tallies[group];
 		SnapshotCut *cut = &round->snapshot.cuts[group];
 
-		cut->index = t->commit;
-		if (cut->decision <= t->decision)
+		if (cut->decision <= round->tallies[group].decision)
 			cut->decision = 0;
-		if (!t->confirmed)
+		if (cut->index == 0)
 			*cut = (SnapshotCut){0};
 	}
-	s->host.taken(s->host.ctx, round->snapshot.number, &round->snapshot);
+	round->has_decisions = true;
 }
 
 static bool await_decisions(NodeSnapshots *s, uint64_t index)
@@ -304,20 +322,25 @@ static bool advance_round(NodeSnapshots *s, Round *round)
 	Node *n = s->node;
 	const Tally *sequencer = &round->tallies[SEQUENCER];
 
-	repeat_questions(s, round);
+	if (!round->has_decisions)
+		repeat_questions(s, round);
 	if (!(round->flags & ASK_SEQUENCER))
 	{
 		if (!groups_are_settled(s, round))
 			return false;
+		set_indexes(round);
 		if (n->sequencer != NULL)
 		{
 			node__prefetch_sequencer(n);
 			begin_step(s, round, ASK_SEQUENCER, 2 * n->config.election_ticks);
 		}
 	}
-	if (n->sequencer == NULL || (sequencer->confirmed && await_decisions(s, sequencer->commit)))
-		complete_snapshot(s, round);
-	else if (n->tick >= round->deadline_tick)
+	if (!round->has_decisions &&
+		(n->sequencer == NULL || (sequencer->confirmed && await_decisions(s, sequencer->commit))))
+		set_decisions(s, round);
+	if (round__include_predecessors(s, round) && round->has_decisions)
+		s->host.taken(s->host.ctx, round->snapshot.number, &round->snapshot);
+	else if (!round->has_decisions && n->tick >= round->deadline_tick)
 		s->host.taken(s->host.ctx, round->snapshot.number, NULL);
 	else
 		return false;

@@ -15,6 +15,8 @@
  *    is therefore among its decisions, and so is every transaction that a client knew before.
  * 4. A round waits for at most half an election timeout for a node or a group. Later rounds do not
  *    wait for that node or group again until it has responded.
+ * 5. A snapshot that contains an entry contains its predecessors (predecessors.h), in all groups that
+ *    it covers.
  *
  * Messages may be lost. A question is repeated, and every message of an asker lists all of its open
  * snapshots, so the next one makes up for a lost release.

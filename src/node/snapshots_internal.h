@@ -8,6 +8,10 @@
  *   ANSWER  kind, the asker's incarnation, number, flags, incarnation, hold, ticket, then for each
  *           group: ID, flags, term, commit index and last decision. A leader adds its commit bound,
  *           the number of members, and the ID and flags of each.
+ *   CHECK   kind, incarnation, number, then for each group: ID, index and decision of its cut
+ *   CHECKED kind, the asker's incarnation, number, incarnation, a count, that many times the ID,
+ *           index and decision of a cut that the replica has reached, then up to the end: the group
+ *           and index of each predecessor of those cuts
  *
  * The open snapshots are a count and that many ascending numbers. A message of an unknown kind is
  * ignored, so a new format needs a new kind.
@@ -23,7 +27,9 @@ enum
 {
 	SNAPSHOT_ASK = 1,
 	SNAPSHOT_KEEP = 2,
-	SNAPSHOT_ANSWER = 3
+	SNAPSHOT_ANSWER = 3,
+	SNAPSHOT_CHECK = 4, /* sent only when all members read ENTRY_FORMAT_PREDECESSORS */
+	SNAPSHOT_CHECKED = 5
 };
 
 /* Flags of a question, which its answer repeats. */
@@ -73,6 +79,7 @@ struct NodeSnapshots
 	AskedPeer peers[SNAPSHOT_NODES_MAX];
 	bool
 		failing[ENTRY_GROUPS_MAX + 1]; /* the group has missed a round, and none has confirmed it */
+	bool unchecked[ENTRY_GROUPS_MAX + 1]; /* likewise, for the check of its predecessors */
 
 	/* the replica */
 	HoldEntry *holds; /* ascending by ID */
@@ -84,5 +91,9 @@ struct NodeSnapshots
 /* Handle an ASK or KEEP whose kind has been read. Returns whether `answer` must be sent. */
 bool snapshots__serve(NodeSnapshots *s, NdNodeId from, uint64_t kind, NdReader *r, NdBuf *answer);
 void snapshots__expire_holds(NodeSnapshots *s);
+/* The same for a CHECK. */
+bool snapshots__serve_check(NodeSnapshots *s, NdReader *r, NdBuf *answer);
+/* A message to this node is handled at once. One that found no memory counts as lost. */
+void snapshots__send(NodeSnapshots *s, NdNodeId to, const NdBuf *message);
 
 #endif

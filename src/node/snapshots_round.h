@@ -1,5 +1,5 @@
 /*
- * snapshots_round.h: the state of one attempt to take a cluster snapshot, for the asker's two files.
+ * snapshots_round.h: the state of one attempt to take a cluster snapshot, for the asker's files.
  *
  * A set of nodes is a mask of positions in the snapshot's `holders`.
  */
@@ -30,6 +30,16 @@ typedef struct Tally
 	bool confirmed;
 } Tally;
 
+/* How far the predecessors of a group's entries are known to be in the snapshot. */
+typedef struct Check
+{
+	uint64_t index; /* of the last cut that a holder has answered for, like the next */
+	uint64_t decision;
+	uint64_t asked; /* the holders that have not answered yet */
+	uint64_t repeat_tick;
+	uint64_t deadline_tick; /* 0: no question is open */
+} Check;
+
 struct Round
 {
 	SnapshotGroups groups;
@@ -38,7 +48,9 @@ struct Round
 	uint64_t repeat_tick;
 	uint64_t asked; /* in this step, like the next */
 	uint64_t answered;
+	bool has_decisions;
 	Tally tallies[ENTRY_GROUPS_MAX + 1];
+	Check checks[ENTRY_GROUPS_MAX + 1];
 	NodeSnapshot snapshot;
 };
 
@@ -48,5 +60,13 @@ uint64_t round__node_bit(const Round *round, uint64_t node);
 bool round__has_quorum(const Tally *t);
 /* Read one group from the answer of the node in the set `from`, and add it to the group's tally. */
 void round__count_group(Round *round, uint64_t from, bool holds, NdReader *r);
+
+/*
+ * Ask for the predecessors of the cuts that have changed (snapshots_predecessors.c). Returns true if
+ * every cut contains the predecessors of all others. A group that does not answer is left out.
+ */
+bool round__include_predecessors(NodeSnapshots *s, Round *round);
+/* Raise the cuts by a CHECKED of the node in the set `from`, behind its number. */
+void round__take_predecessors(NodeSnapshots *s, Round *round, uint64_t from, NdReader *r);
 
 #endif

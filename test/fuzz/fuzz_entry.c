@@ -13,6 +13,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 	NdStatus	status;
 	uint64_t   *chunks;
 	NdBuf		buf;
+	EntryPredecessor predecessors[ENTRY_GROUPS_MAX];
 
 	if (entry_decode(data, size, &h) != ND_OK)
 		return 0;
@@ -42,6 +43,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 		free(chunks);
 		return 0;
 	}
+	entry_predecessors(&h, predecessors);
+	entry_encode_predecessors(&buf, predecessors, h.n_predecessors);
 	entry_encode_database(&buf, h.database);
 	if (h.honours > 0 || h.session.node != 0)
 	{

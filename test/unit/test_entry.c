@@ -340,7 +340,7 @@ static void malformed(void **state)
 	assert_int_equal(decode_with(0, 5), ND_INVALID);	/* nor advisory locks */
 	assert_int_equal(decode_with(0, 6), ND_INVALID);	/* no entry follows the prefix */
 	assert_int_equal(decode_with(0, 7), ND_INVALID);	/* a prefix of MARKER and OUTCOME only */
-	assert_int_equal(decode_with(0, 8), ND_VERSION);
+	assert_int_equal(decode_with(0, ENTRY_FORMAT + 1), ND_VERSION);
 	assert_int_equal(decode_with(1, 0), ND_INVALID);
 	assert_int_equal(decode_with(1, ENTRY_MARKER), ND_INVALID);	/* not in format 1 */
 	assert_int_equal(decode_with(1, ENTRY_OUTCOME), ND_INVALID);

@@ -15,7 +15,7 @@
 #define ENTRY_FORMAT_READS 2
 #define ENTRY_FORMAT_SEVERAL 3
 
-_Static_assert(ENTRY_FORMAT == ENTRY_FORMAT_RELAYED, "the newest one");
+_Static_assert(ENTRY_FORMAT == ENTRY_FORMAT_PREDECESSORS, "the newest one");
 _Static_assert(KEY_REL_ACCESS_EXCLUSIVE == 16 + 8, "relation modes are lock.h's LOCKMODE + 16");
 
 static bool key_mode_valid(uint8_t mode)
@@ -140,6 +140,19 @@ static NdStatus encode(NdBuf *out, EntryKind kind, uint16_t flags, uint32_t hono
 	return out->failed ? ND_NOMEM : ND_OK;
 }
 
+void entry_encode_predecessors(NdBuf *out, const EntryPredecessor *predecessors, uint32_t count)
+{
+	if (count == 0)
+		return;
+	nd_buf_u8(out, ENTRY_FORMAT_PREDECESSORS);
+	nd_buf_varint(out, count);
+	for (uint32_t i = 0; i < count; i++)
+	{
+		nd_buf_varint(out, predecessors[i].group - (i > 0 ? predecessors[i - 1].group : 0));
+		nd_buf_varint(out, predecessors[i].index);
+	}
+}
+
 void entry_encode_database(NdBuf *out, uint32_t database)
 {
 	if (database == 0)
@@ -216,6 +229,8 @@ NdStatus entry_encode_marker(NdBuf *out, const EntryHeader *part, uint64_t posit
 		return ND_INVALID;
 	if (position == 0)
 		nd_buf_u8(out, ENTRY_FORMAT_RELAYED);
+	if (part->n_predecessors > 0)
+		nd_buf_bytes(out, part->predecessors, part->predecessors_len);
 	entry_encode_database(out, part->database);
 	put_head(out, part->session.node != 0 ? ENTRY_FORMAT_LOCKS : part->honours > 0 ? ENTRY_FORMAT_HONOURS : ENTRY_FORMAT_SEVERAL, ENTRY_MARKER,
 			 part->flags, part->txn, part->base);
@@ -319,6 +334,26 @@ static bool format_fits(uint8_t format, uint8_t kind)
 	return (kind >= ENTRY_MARKER) == (format == ENTRY_FORMAT_SEVERAL);
 }
 
+/* Read the prefix behind its format byte. Returns the number of predecessors, or 0 if it is invalid. `out` may be NULL. */
+static uint32_t take_predecessors(NdReader *r, EntryPredecessor *out)
+{
+	uint64_t	count = nd_read_varint(r);
+	uint64_t	group = 0;
+
+	for (uint64_t i = 0; i < count; i++)
+	{
+		uint64_t	step = nd_read_varint(r);
+		uint64_t	index = nd_read_varint(r);
+
+		if (r->failed || step == 0 || step > ENTRY_GROUPS_MAX - group || index == 0)
+			return 0;
+		group += step;
+		if (out != NULL)
+			out[i] = (EntryPredecessor) {(NdGroupId) group, index};
+	}
+	return (uint32_t) count;
+}
+
 /* What stands before the keys. */
 static NdStatus take_head(NdReader *r, uint8_t *format, bool *relayed, EntryHeader *out)
 {
@@ -326,8 +361,19 @@ static NdStatus take_head(NdReader *r, uint8_t *format, bool *relayed, EntryHead
 
 	*format = nd_read_u8(r);
 	*relayed = *format == ENTRY_FORMAT_RELAYED;
-	if (*relayed && (*format = nd_read_u8(r)) >= ENTRY_FORMAT_RELAYED)
+	if (*relayed && ((*format = nd_read_u8(r)) == ENTRY_FORMAT_RELAYED || *format > ENTRY_FORMAT))
 		return ND_INVALID;
+	out->n_predecessors = out->predecessors_len = 0;
+	out->predecessors = NULL;
+	if (*format == ENTRY_FORMAT_PREDECESSORS)
+	{
+		out->predecessors = r->p - 1;
+		out->n_predecessors = take_predecessors(r, NULL);
+		out->predecessors_len = (uint32_t) (r->p - out->predecessors);
+		*format = nd_read_u8(r);
+		if (out->n_predecessors == 0 || *format >= ENTRY_FORMAT_RELAYED)
+			return ND_INVALID;
+	}
 	out->database = 0;
 	if (*format == ENTRY_FORMAT_DATABASE)
 	{
@@ -349,7 +395,7 @@ static NdStatus take_head(NdReader *r, uint8_t *format, bool *relayed, EntryHead
 	if (r->failed || kind < ENTRY_TXN || kind > ENTRY_OUTCOME || !format_fits(*format, kind) || out->txn.node == 0 || out->txn.counter == 0)
 		return ND_INVALID;
 	out->kind = (EntryKind) kind;
-	if (*relayed && kind < ENTRY_MARKER)
+	if ((*relayed && kind < ENTRY_MARKER) || (out->n_predecessors > 0 && kind != ENTRY_TXN && kind != ENTRY_MARKER))
 		return ND_INVALID;
 	if (out->database != 0 && (kind == ENTRY_CANCEL || kind == ENTRY_OUTCOME || (kind == ENTRY_RESERVE && *format != ENTRY_FORMAT_LOCKS)))
 		return ND_INVALID;
@@ -519,6 +565,16 @@ void entry_groups(const EntryHeader *h, NdGroupId *out)
 		group += (NdGroupId) nd_read_varint(&r);
 		out[i] = group;
 	}
+}
+
+void entry_predecessors(const EntryHeader *h, EntryPredecessor *out)
+{
+	NdReader	r;
+
+	if (h->n_predecessors == 0)
+		return;
+	nd_reader_init(&r, h->predecessors + 1, h->predecessors_len - 1);
+	(void) take_predecessors(&r, out);
 }
 
 bool entry_reserve_waits(const EntryHeader *h, uint64_t *age)

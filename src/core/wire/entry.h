@@ -17,6 +17,9 @@
  * Format 7 is another prefix: u8 7, then a MARKER or an OUTCOME of an older format whose position is 0. Such an entry is *relayed*: its transaction has no EPOCH, and is identified
  * by its ID alone. A relayed MARKER's `previous` is 0 too.
  *
+ * Format 8 is a prefix of a TXN or MARKER, between those of formats 7 and 6: u8 8, varint n (not 0), then n times { varint group (ascending, as differences), varint index }. These are
+ * the entry's *predecessors*: the positions of its session's earlier commits in other groups (node/predecessors.h). They do not affect its verdict.
+ *
  * Kinds:
  *   TXN      certify; on commit apply the chunks' bodies, in order, then this body.
  *   CHUNK    a piece of a large transaction's body; no verdict, applied only through its TXN. The counter is the TXN's.
@@ -52,11 +55,12 @@
 
 #include "../base/base.h"
 
-#define ENTRY_FORMAT 7			/* newest; entries without what it brought are still written as 1 to 6 */
+#define ENTRY_FORMAT 8			/* newest; entries without what it brought are still written as 1 to 7 */
 #define ENTRY_FORMAT_HONOURS 4	/* who reads it knows strikes */
 #define ENTRY_FORMAT_LOCKS 5	/* who reads it knows advisory locks */
 #define ENTRY_FORMAT_DATABASE 6	/* a prefix that names a database */
 #define ENTRY_FORMAT_RELAYED 7	/* a prefix for MARKERs and OUTCOMEs without a position */
+#define ENTRY_FORMAT_PREDECESSORS 8	/* a prefix that names earlier commits in other groups */
 #define ENTRY_GROUPS_MAX 256	/* of one transaction */
 #define ENTRY_KEY_BYTES 9		/* u64 hash, u8 mode */
 #define ENTRY_AGE_MAX (UINT64_C(1) << 40)
@@ -127,6 +131,12 @@ typedef struct EntryLocks
 	uint32_t	n;
 } EntryLocks;
 
+typedef struct EntryPredecessor
+{
+	NdGroupId	group;			/* 1 to ENTRY_GROUPS_MAX */
+	uint64_t	index;			/* committed before the entry was proposed; not 0 */
+} EntryPredecessor;
+
 typedef struct EntryHeader
 {
 	EntryKind	kind;
@@ -153,6 +163,9 @@ typedef struct EntryHeader
 	uint64_t	decision;
 	uint32_t	n_groups;
 	const uint8_t *groups;		/* encoded: entry_groups() */
+	uint32_t	n_predecessors;	/* TXN and MARKER */
+	uint32_t	predecessors_len;
+	const uint8_t *predecessors;	/* the whole prefix: entry_predecessors() */
 } EntryHeader;
 
 /* Of a decoded MARKER or OUTCOME. */
@@ -161,6 +174,8 @@ static inline bool entry_is_relayed(const EntryHeader *h)
 	return h->kind >= ENTRY_MARKER && h->position == 0;
 }
 
+/* Write the prefix of a TXN that names its predecessors, before all else. Groups must ascend. Nothing is written if count is 0. */
+void		entry_encode_predecessors(NdBuf *out, const EntryPredecessor *predecessors, uint32_t count);
 /* Write the prefix that names a database, before one of the following functions. Database 0 has none. */
 void		entry_encode_database(NdBuf *out, uint32_t database);
 /* Write a header; the caller appends the body behind it. keys are sorted and made unique in place. ND_NOMEM. */
@@ -196,6 +211,7 @@ EntryKey	entry_lock(const EntryHeader *h, uint32_t i);
 EntryLockWhat entry_lock_what(const EntryHeader *h);	/* of a RESERVE with a session */
 void		entry_chunks(const EntryHeader *h, uint64_t *out);	/* n_chunks indexes */
 void		entry_groups(const EntryHeader *h, NdGroupId *out);	/* n_groups ids */
+void		entry_predecessors(const EntryHeader *h, EntryPredecessor *out);	/* n_predecessors of them */
 /* May the RESERVE wait? Then also its age, at most ENTRY_AGE_MAX. */
 bool		entry_reserve_waits(const EntryHeader *h, uint64_t *age);
 bool		key_modes_conflict(uint8_t a, uint8_t b);	/* false between a row and a relation mode */

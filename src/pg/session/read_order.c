@@ -159,6 +159,12 @@ static uint64 last_event_for(ReadDemand demand)
 	return event;
 }
 
+bool read_order_has_round(NdGroupId group)
+{
+	notice_events();
+	return by_group[group].round_at >= last.transaction;
+}
+
 ReadMode read_order_choose(const Bitmapset *groups, NdNodeId node, ReadDemand demand)
 {
 	bool needs_round = false;

@@ -42,5 +42,7 @@ extern void read_order_note_abort(void);
 
 /* How `node` must wait before it reads these groups. The round counts as taken from here on. */
 extern ReadMode read_order_choose(const Bitmapset *groups, NdNodeId node, ReadDemand demand);
+/* Whether it has chosen a round for the group in this transaction. */
+extern bool read_order_has_round(NdGroupId group);
 
 #endif

@@ -88,6 +88,11 @@ void read_rounds_note(NdGroupId group, uint64 index, bool is_new)
 	taken[group].expired = !is_new; /* a lock wait may have followed its request */
 }
 
+bool read_rounds_has_round(NdGroupId group)
+{
+	return has_rounds() && taken[group].index != 0;
+}
+
 bool read_rounds_cover(const ReadGroups *groups)
 {
 	bool expires = nodedb_read_consistency == READ_TRANSACTION;
