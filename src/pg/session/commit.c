@@ -36,6 +36,7 @@
 #include "notify.h"
 #include "read.h"
 #include "reference.h"
+#include "session_order.h"
 #include "throttle.h"
 #include "wait.h"
 
@@ -840,6 +841,7 @@ commit_encode_part(NdBuf *entry, const TxnPart *part, uint64 read_base, const En
 	uint64		base = commit_base(part->group);	/* before the strikes that are honoured (voided.h) */
 
 	nd_buf_init(entry);
+	session_order_encode(entry, part->group);
 	commit_name_database(entry);
 	if (entry_encode_locked(entry, commit_honoured_strikes(part->group), locks, commit_txn_id(), base, part->keys, part->n_keys,
 							Min(read_base, base), part->reads, part->n_reads, chunks, n_chunks) == ND_INVALID)
@@ -958,6 +960,7 @@ propose(TxnPart **parts, uint32 *n)
 
 		if (*n > 1)
 			commit_several_check(parts, n);
+		session_order_prepare(*parts, *n);
 		commit_remote_prepare(*parts, *n);
 		state = *n == 1 ? propose_one(*parts) : commit_several(parts, n);
 		if (state != SLOT_REFUSED || proposals == PROPOSALS_MAX || !may_propose_again(*parts, *n))
@@ -1140,6 +1143,7 @@ commit_done(void)
 			QueryCancelPending = false; /* it was for this transaction, which is committed */
 		}
 		commit_remote_done(commit_txn_id());
+		session_order_committed();
 		/* Group 1's part shows when all others do: nodes apply them in one local transaction. */
 		if ((tx.schema_change || tx.awaited) && nodedb_schema_wait > 0 && !wait_shown(1, tx.index, nodedb_schema_wait))
 			ereport(NOTICE,
