@@ -8,7 +8,7 @@
  * must also compress the other values as the origin does. Since rows format 1, the form byte of a
  * new row's value has two fields for that. Each is 0, or a method plus 1:
  *
- * - Bits 4 and 5, with VALUE_TEXT: the origin's datum was compressed with this method.
+ * - Bits 4 and 5, with VALUE_TEXT or VALUE_PARTS: the origin's datum was compressed with this method.
  * - Bits 6 and 7, in the first value: the origin's default_toast_compression.
  */
 #ifndef NODEDB_COMPRESSED_H
@@ -51,7 +51,7 @@ typedef struct StoredRow
 extern bool compressed_encode(StoredRow *row, AttrNumber attnum, bool indexed, Datum value,
 							  StringInfo out);
 
-/* The method of a varlena value whose text has this length, or that of a field within the value. */
+/* The method of a varlena value whose encoding has this length, or that of a field within the value. */
 extern WireMethod compressed_text_method(Oid base_type, Datum value, Size text_len);
 
 extern WireMethod compressed_default_method(void);

@@ -13,6 +13,7 @@
 #include "nodes/bitmapset.h"
 #include "nodes/execnodes.h"
 #include "storage/lock.h"
+#include "value_codec.h"
 #include "writeset.h"
 #include "utils/rel.h"
 
@@ -24,7 +25,8 @@ typedef enum ValueForm
 	VALUE_UNCHANGED = 1,
 	VALUE_RAW = 2,
 	VALUE_TEXT = 3,
-	VALUE_COMPRESSED = 4		/* instead of VALUE_RAW, in a new row only (compressed.h) */
+	VALUE_COMPRESSED = 4,		/* instead of VALUE_RAW, in a new row only (compressed.h) */
+	VALUE_PARTS = 5				/* since rows format 2, which no longer uses VALUE_TEXT (value_codec.h) */
 } ValueForm;
 
 /* Which settings the output function of a type may listen to. */
@@ -37,12 +39,15 @@ typedef enum TextSettings
 
 typedef struct ValueType
 {
-	ValueForm	form;			/* VALUE_RAW or VALUE_TEXT */
+	ValueForm	binary_form;	/* VALUE_RAW or VALUE_PARTS */
+	ValueForm	form;			/* before rows format 2, and in keys: VALUE_RAW or VALUE_TEXT */
 	Oid			base;			/* domains flattened */
 	int16		len;
 	bool		byval;
 	TextSettings settings;		/* VALUE_TEXT */
 	FmgrInfo	output;			/* VALUE_TEXT */
+	struct ValueReader *reader;	/* VALUE_TEXT; created in cx for the first value */
+	MemoryContext cx;
 } ValueType;
 
 typedef struct Column
@@ -61,8 +66,38 @@ extern bool value_holds_oids(Oid typid);
 /* The same without enums, so true if nodes can sort the values of the type differently. */
 extern bool value_holds_oid_aliases(Oid typid);
 /*
- * The bytes of a datum as they travel. *data points into the datum, into scratch (8 bytes, for by-value types) or into the current memory
- * context. Text forms need value_settings_begin().
+ * Encode a datum in a form that all members read, and return that form. *data points into the datum, into scratch (8 bytes) or into the current
+ * memory context. Before all members run 0.7, this needs value_settings_begin().
+ */
+extern ValueForm value_encode(ValueType *type, Datum value, ValueUse use, char *scratch,
+							  const char **data, Size *len);
+/* The same for a caller that has chosen the format: that of rows format 2, or the earlier one. */
+extern ValueForm value_encode_binary(ValueType *type, Datum value, ValueUse use, char *scratch,
+									 const char **data, Size *len);
+extern ValueForm value_encode_former(ValueType *type, Datum value, char *scratch, const char **data,
+									 Size *len);
+/*
+ * value_encode() for a column in a body. Returns the form byte, with the value's compression method (compressed.h). `stored` is NULL if the value
+ * must travel expanded.
+ */
+struct StoredRow;
+extern uint8 value_encode_column(Column *column, Datum value, struct StoredRow *stored,
+								 ValueUse use, char *scratch, const char **data, Size *len);
+/* Whether a value of this type can have this form. */
+extern bool value_form_fits(const ValueType *type, ValueForm form);
+/*
+ * The datum for VALUE_RAW, VALUE_PARTS or VALUE_TEXT, in the current memory context. The last needs value_settings_begin(). Raises an error if the
+ * form or the bytes do not fit the type.
+ */
+extern Datum value_decode(ValueType *type, ValueForm form, const char *data, Size len);
+/* Whether the datum has exactly this encoding. The form must fit, and VALUE_TEXT needs value_settings_begin(). */
+extern bool value_matches(ValueType *type, Datum value, ValueForm form, const char *data, Size len);
+/* The same, but ignoring what release 0.6 did not replicate exactly. Always needs value_settings_begin(). */
+extern bool value_is_similar(ValueType *type, Datum value, ValueForm form, const char *data,
+							 Size len);
+/*
+ * The bytes that represent a datum in a certification key or a cluster lock, returned as by value_encode(). They are the same on all nodes that
+ * have the row, in every release. Needs value_settings_begin().
  */
 extern void value_view(ValueType *type, Datum value, char *scratch, const char **data, Size *len);
 /* Do both hold the same bytes? false for equal values stored in different ways is allowed. */
@@ -214,7 +249,7 @@ extern uint64 keys_value_or_null(KeyIndex *key, Datum *values, const bool *nulls
 extern void keys_prefixes(ValueIndex *index, Datum *values, bool *nulls, uint64 *hashes);
 /* Hash of the first n columns' values, in the order of the index. */
 extern uint64 keys_prefix(ValueIndex *index, Datum *values, bool *nulls, int n);
-/* What stands for all values of the table: in the keys of a writer who does not name his, and of every reader by values. */
+/* What stands for all values of the table: in the keys of a writer that does not name its values, and of every reader by values. */
 extern uint64 keys_any_value(const RelationEntry *entry);
 /*
  * Which of the table's indexes gives this row this key? Fills the values of the index (INDEX_MAX_KEYS of each); they live as long as the row and the
@@ -230,8 +265,9 @@ typedef struct WriteKey
 	uint64		hash;
 	uint8		mode;
 	bool		row;			/* of a table that the session may escalate */
-	bool		value;			/* of a value that somebody may look for: stands for itself until there are too many */
+	bool		value;			/* of a value that a reader may look for: stands for itself until there are too many */
 	bool		everywhere;		/* LOCK TABLE: other groups must know of it, too (parts.c) */
+	bool		name;			/* from writeset_name_key() */
 	bool		reference;		/* of a reference table: stands in every part, in its own mode */
 	ItemPointerData tid;		/* row: of the version that gave the key, or that was replaced by it */
 	Oid			relid;			/* InvalidOid: of no table of this node */
@@ -259,6 +295,9 @@ extern Oid	writeset_checked_reference;
 extern uint32 writeset_reference_lock_count(void);
 /* Changes when the transaction ends, and when a rollback removes keys. */
 extern uint64 writeset_epoch(void);
+
+/* A shared key for a name or a row type that a value depends on (value_names.h). */
+extern void writeset_name_key(uint64 hash);
 
 /* Identifies the transaction: grows with every writeset_reset(). */
 extern uint64 writeset_serial(void);

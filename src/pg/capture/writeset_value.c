@@ -1,16 +1,22 @@
 /*
  * writeset_value.c: the form in which a column's value travels, and comparisons of stored bytes.
  *
- * Two forms: the datum's own bytes, for built-in types whose bytes mean the same on every node of one major version, and the text of the output
- * function for all others. Byte order and libraries are compared when nodes shake hands.
+ * Once all members run 0.7, every value travels in the binary format of value_codec.h. Until then, and in old entries, only built-in types without
+ * OIDs travel as their stored bytes, and all others as the text of their output function. Byte order and libraries are compared when nodes shake hands.
  *
  * Invariants:
- * 1. No oid of this node leaves it: enums, composites, reg* and everything above the pinned oids travel as text.
+ * 1. A reader accepts both formats, because each value names its form.
  * 2. A raw value is complete: neither compressed nor out of line.
  * 3. Text does not depend on the settings of the session, or is made and read under pinned ones: rows without a key are found by it.
+ * 4. Keys are still made from text. Nodes change their format at different moments, and the rows that release 0.6 replicated are equal only as text.
  */
 #include "writeset_internal.h"
 
+#include "compressed.h"
+#include "value_objects.h"
+#include "value_read.h"
+
+#include "cluster_version.h"
 #include "util/setting_save.h"
 
 #include "access/detoast.h"
@@ -33,24 +39,7 @@
 
 static bool is_oid_alias(Oid typid)
 {
-	switch (typid)
-	{
-		case REGPROCOID:
-		case REGPROCEDUREOID:
-		case REGOPEROID:
-		case REGOPERATOROID:
-		case REGCLASSOID:
-		case REGCOLLATIONOID:
-		case REGTYPEOID:
-		case REGROLEOID:
-		case REGNAMESPACEOID:
-		case REGCONFIGOID:
-		case REGDICTIONARYOID:
-		case ACLITEMOID:
-			return true;
-		default:
-			return false;
-	}
+	return typid == ACLITEMOID || value_objects_catalog_of_type(typid) != NULL;
 }
 
 static bool holds_oids(Oid typid, bool counts_enums)
@@ -125,6 +114,8 @@ void value_type_init(ValueType *type, Oid typid, MemoryContext cx)
 	memset(type, 0, sizeof(*type));
 	type->base = getBaseType(typid);
 	get_typlenbyval(type->base, &type->len, &type->byval);
+	type->cx = cx;
+	type->binary_form = value_codec_is_raw(type->base) ? VALUE_RAW : VALUE_PARTS;
 	typtype = get_typtype(type->base);
 	if (type->base < FirstUnpinnedObjectId && (typtype == TYPTYPE_BASE || typtype == TYPTYPE_RANGE || typtype == TYPTYPE_MULTIRANGE) &&
 		type->len != -2 && get_element_type(type->base) != RECORDOID && !value_holds_oids(type->base))
@@ -141,31 +132,135 @@ void value_type_init(ValueType *type, Oid typid, MemoryContext cx)
 	}
 }
 
-void value_view(ValueType *type, Datum value, char *scratch, const char **data, Size *len)
+static ValueForm encode_as(ValueType *type, Datum value, ValueForm form, ValueUse use, char *scratch, const char **data, Size *len)
 {
-	if (type->form == VALUE_TEXT)
+	if (form == VALUE_RAW)
+		value_codec_view_raw(type->len, type->byval, value, scratch, data, len);
+	else if (form == VALUE_TEXT)
 	{
 		*data = OutputFunctionCall(&type->output, value);
 		*len = strlen(*data);
 	}
-	else if (type->byval)
-	{
-		store_att_byval(scratch, value, type->len);
-		*data = scratch;
-		*len = type->len;
-	}
-	else if (type->len > 0)
-	{
-		*data = DatumGetPointer(value);
-		*len = type->len;
-	}
 	else
 	{
-		struct varlena *flat = pg_detoast_datum_packed((struct varlena *) DatumGetPointer(value));
+		StringInfoData parts = value_codec_encode(type->base, value, use).out;
 
-		*data = VARDATA_ANY(flat);
-		*len = VARSIZE_ANY_EXHDR(flat);
+		*data = parts.data;
+		*len = parts.len;
 	}
+	return form;
+}
+
+ValueForm value_encode_binary(ValueType *type, Datum value, ValueUse use, char *scratch,
+							  const char **data, Size *len)
+{
+	return encode_as(type, value, type->binary_form, use, scratch, data, len);
+}
+
+ValueForm value_encode_former(ValueType *type, Datum value, char *scratch, const char **data,
+							  Size *len)
+{
+	return encode_as(type, value, type->form, VALUE_FOR_PEER, scratch, data, len);
+}
+
+static ValueForm current_form(const ValueType *type)
+{
+	return type->form == type->binary_form || !cluster_runs_0_7() ? type->form : type->binary_form;
+}
+
+ValueForm value_encode(ValueType *type, Datum value, ValueUse use, char *scratch, const char **data,
+					   Size *len)
+{
+	return encode_as(type, value, current_form(type), use, scratch, data, len);
+}
+
+uint8 value_encode_column(Column *column, Datum value, StoredRow *stored, ValueUse use,
+						  char *scratch, const char **data, Size *len)
+{
+	ValueForm	form = current_form(&column->type);
+	bool		may_compress = stored != NULL && column->type.len == -1;
+	StringInfoData compressed;
+
+	if (may_compress && form == VALUE_RAW &&
+		compressed_encode(stored, column->attnum, column->in_index, value, &compressed))
+	{
+		*data = compressed.data;
+		*len = compressed.len;
+		return VALUE_COMPRESSED;
+	}
+	(void) encode_as(&column->type, value, form, use, scratch, data, len);
+	if (may_compress && form != VALUE_RAW)
+		return form | compressed_text_method(column->type.base, value, *len)
+						  << VALUE_TEXT_METHOD_SHIFT;
+	return form;
+}
+
+bool value_form_fits(const ValueType *type, ValueForm form)
+{
+	if (form == VALUE_COMPRESSED)
+		return type->len == -1 && value_form_fits(type, VALUE_RAW);
+	return form == type->form || form == type->binary_form;
+}
+
+static Datum decode(ValueType *type, ValueForm form, const char *data, Size len,
+					bool accepts_missing)
+{
+	if (form == VALUE_COMPRESSED || !value_form_fits(type, form) ||
+		(form == VALUE_RAW && type->len > 0 && len != type->len))
+		ereport(ERROR,
+				(errcode(ERRCODE_DATA_CORRUPTED),
+				 errmsg("replicated value of type %s is malformed", format_type_be(type->base))));
+	if (form == VALUE_RAW)
+		return value_codec_raw_datum(type->len, type->byval, data, len);
+	if (form == VALUE_PARTS)
+		return value_codec_decode(type->base, data, len, accepts_missing);
+	if (type->reader == NULL)
+		type->reader = value_reader(type->base, type->cx);
+	return value_read(type->reader, pnstrdup(data, len));
+}
+
+Datum value_decode(ValueType *type, ValueForm form, const char *data, Size len)
+{
+	return decode(type, form, data, len, false);
+}
+
+bool value_matches(ValueType *type, Datum value, ValueForm form, const char *data, Size len)
+{
+	char		scratch[8];
+	const char *own;
+	Size		own_len;
+
+	(void) encode_as(type, value, form, VALUE_FOR_PEER, scratch, &own, &own_len);
+	return own_len == len && memcmp(own, data, len) == 0;
+}
+
+bool value_is_similar(ValueType *type, Datum value, ValueForm form, const char *data, Size len)
+{
+	StringInfoData own;
+	StringInfoData other;
+
+	if (type->form == VALUE_RAW || form == VALUE_TEXT)
+		return value_matches(type, value, form, data, len);
+	own = value_codec_encode(type->base, value, VALUE_FOR_SIMILAR).out;
+	other =
+		value_codec_encode(type->base, decode(type, form, data, len, true), VALUE_FOR_SIMILAR).out;
+	return own.len == other.len && memcmp(own.data, other.data, own.len) == 0;
+}
+
+void value_view(ValueType *type, Datum value, char *scratch, const char **data, Size *len)
+{
+	/* The text of an OID that names nothing is its number, which differs between nodes. */
+	if (type->binary_form == VALUE_PARTS && type->settings == TEXT_ALL &&
+		value_holds_oid_aliases(type->base))
+	{
+		ValueEncoder key = value_codec_encode(type->base, value, VALUE_FOR_KEY);
+
+		*data = key.out.data;
+		*len = key.out.len;
+		if (key.has_dangling_oid)
+			return;
+	}
+	(void) value_encode_former(type, value, scratch, data, len);
 }
 
 static bool same_toast(const char *a, const char *b)

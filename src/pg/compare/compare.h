@@ -43,6 +43,12 @@ typedef struct CompareRange
 	bool has_up_to;
 } CompareRange;
 
+/*
+ * A flag in the row count of a summary whose digest is made from rows format 2. Nodes change to
+ * that format at different moments, so a range can be read in both formats.
+ */
+#define COMPARE_ROWS_BINARY (UINT64CONST(1) << 62)
+
 /* A summary of a range. Equal rows give the same summary on every node. */
 typedef struct CompareContent
 {

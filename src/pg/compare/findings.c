@@ -74,8 +74,8 @@ void findings_difference(const CompareFinding *found, uint64 other_rows, MemoryC
 					  range->after,
 					  range->up_to,
 					  Int32GetDatum(found->asked_by),
-					  Int64GetDatum(found->content.rows),
-					  Int64GetDatum(other_rows),
+					  Int64GetDatum(found->content.rows & ~COMPARE_ROWS_BINARY),
+					  Int64GetDatum(other_rows & ~COMPARE_ROWS_BINARY),
 					  Int64GetDatum(found->content.digest),
 					  found->damage != NULL ? CStringGetTextDatum(found->damage) : (Datum) 0};
 	char nulls[] = "            ";
@@ -93,7 +93,8 @@ void findings_difference(const CompareFinding *found, uint64 other_rows, MemoryC
 							 range->table, found->asked_by),
 					  errdetail("One key range has " UINT64_FORMAT
 								" rows on this node and " UINT64_FORMAT " on the other node.",
-								found->content.rows, other_rows),
+								found->content.rows & ~COMPARE_ROWS_BINARY,
+								other_rows & ~COMPARE_ROWS_BINARY),
 					  errhint("See nodedb.differences.")));
 	write_with_retries(
 		&(Statement){"INSERT INTO nodedb.differences VALUES ($1, $2, $3, $4, $5, $6, $7, $8,"

@@ -9,7 +9,8 @@
  * through nodedb.large_objects, which lists the replicated ones. Only the first OBJECT_BYTES of
  * each object are hashed, so that a range does not take too long.
  *
- * Bounds are text, produced by output functions under the fixed settings that replication uses.
+ * Bounds are text, produced by output functions under fixed settings, because users see them. They
+ * need not be exact, since every node reads the same text.
  *
  * Invariant: a range is read as the table's owner, because reading calls functions of the table's
  * types, of the domains inside them and of its operator classes.
@@ -251,7 +252,8 @@ void range_read(Relation rel, const CompareRange *range, CompareContent *out)
 	uint64 bytes = 0;
 	RangeScan s;
 
-	out->rows = out->digest = 0;
+	out->rows = content_is_binary(row) ? COMPARE_ROWS_BINARY : 0;
+	out->digest = 0;
 	begin_scan(&s, rel, range);
 	while (next_row(&s))
 	{

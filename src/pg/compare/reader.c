@@ -175,6 +175,10 @@ static void compare_with(const CompareContent *told)
 
 		if (found->content.number != told->number)
 			continue;
+		/* The range then counts as missed, and is read again. */
+		if (!found->is_remote && found->damage == NULL &&
+			((found->content.rows ^ told->rows) & COMPARE_ROWS_BINARY) != 0)
+			continue;
 		if (!found->is_remote && (found->damage != NULL || found->content.rows != told->rows ||
 								  found->content.digest != told->digest))
 			findings_difference(found, told->rows, loop_context);

@@ -107,23 +107,12 @@ static char *get_name(StringInfo request)
 
 static void put_value(StringInfo body, StoredRow *row, Column *column, Datum value, uint8 flags)
 {
-	bool is_varlena = column->type.len == -1;
-	StringInfoData compressed;
 	char scratch[8];
 	const char *data;
 	Size len;
 
-	if (is_varlena && column->type.form == VALUE_RAW &&
-		compressed_encode(row, column->attnum, column->in_index, value, &compressed))
-	{
-		appendStringInfoChar(body, (char) (VALUE_COMPRESSED | flags));
-		moves__put_bytes(body, compressed.data, compressed.len);
-		return;
-	}
-	value_view(&column->type, value, scratch, &data, &len);
-	if (is_varlena && column->type.form == VALUE_TEXT)
-		flags |= compressed_text_method(column->type.base, value, len) << VALUE_TEXT_METHOD_SHIFT;
-	appendStringInfoChar(body, (char) (column->type.form | flags));
+	flags |= value_encode_column(column, value, row, VALUE_FOR_PEER, scratch, &data, &len);
+	appendStringInfoChar(body, (char) flags);
 	moves__put_bytes(body, data, len);
 }
 

@@ -6,8 +6,8 @@
  */
 #include "row_codec.h"
 
-#include "capture/value_read.h"
 #include "capture/writeset_internal.h"
+#include "cluster_version.h"
 #include "util/rights.h"
 
 #include "access/detoast.h"
@@ -25,8 +25,7 @@ typedef struct ColumnFormat
 {
 	int position; /* in the tuple descriptor */
 	ValueType type;
-	ValueReader *reader; /* for VALUE_TEXT */
-	bool names_objects;	 /* it holds a regclass or the like */
+	bool names_objects; /* it holds a regclass or the like */
 } ColumnFormat;
 
 typedef struct RowFormat
@@ -65,8 +64,6 @@ static void init_column(ColumnFormat *column, Oid type, MemoryContext context)
 {
 	value_type_init(&column->type, wire_type(type), context);
 	column->names_objects = column->type.form == VALUE_TEXT && value_holds_oid_aliases(type);
-	column->reader =
-		column->type.form == VALUE_TEXT ? value_reader(column->type.base, context) : NULL;
 }
 
 /* Any relation may be a column's row type. Formats in use stay valid until the transaction ends. */
@@ -131,9 +128,14 @@ static const RowFormat *format_of(Relation rel)
 	return format;
 }
 
+static int begin_writing_text(TextSettings settings)
+{
+	return settings == TEXT_PLAIN || cluster_runs_0_7() ? 0 : value_settings_begin(settings);
+}
+
 RowCodec row_codec_begin_format(const RowFormat *format, TupleDesc desc)
 {
-	return (RowCodec){format, desc, value_settings_begin(format->settings)};
+	return (RowCodec){format, desc, begin_writing_text(format->settings)};
 }
 
 RowCodec row_codec_begin(Relation rel)
@@ -160,8 +162,9 @@ static void put_value(StringInfo out, const ColumnFormat *column, Datum value)
 	Datum scratch;
 	const char *data;
 	Size len;
+	ValueForm form = cluster_runs_0_7() ? column->type.binary_form : column->type.form;
 
-	if (column->type.form == VALUE_RAW && column->type.len == -1)
+	if (form == VALUE_RAW && column->type.len == -1)
 	{
 		struct varlena *stored = (struct varlena *) DatumGetPointer(value);
 
@@ -174,8 +177,9 @@ static void put_value(StringInfo out, const ColumnFormat *column, Datum value)
 		}
 		value = PointerGetDatum(stored);
 	}
-	value_view((ValueType *) &column->type, value, (char *) &scratch, &data, &len);
-	put_bytes(out, column->type.form, data, len);
+	form = value_encode((ValueType *) &column->type, value, VALUE_FOR_PEER, (char *) &scratch,
+						&data, &len);
+	put_bytes(out, form, data, len);
 }
 
 void row_codec_raise_mismatch(void)
@@ -186,40 +190,20 @@ void row_codec_raise_mismatch(void)
 					errhint("Retry the transaction.")));
 }
 
-static Datum copy_bytes(const char *data, int len, int header)
-{
-	char *copy = palloc(header + len);
-
-	if (header > 0)
-		SET_VARSIZE(copy, header + len);
-	memcpy(copy + header, data, len);
-	return PointerGetDatum(copy);
-}
-
-static Datum read_by_value(const char *data, int len)
-{
-	union
-	{
-		char bytes[sizeof(Datum)];
-		Datum alignment;
-	} copy;
-	const char *aligned = copy.bytes;
-
-	memcpy(copy.bytes, data, len);
-	return fetch_att(aligned, true, len);
-}
-
 /* A user may read a stored regclass without the privilege to look up its name. */
-static Datum read_text(const ColumnFormat *column, char *text)
+static Datum read_text(const ColumnFormat *column, const char *data, int len)
 {
 	Rights rights;
 	Datum value;
+	int level;
 
-	if (!column->names_objects)
-		return value_read(column->reader, text);
-	rights = rights_of_nodedb(NULL);
-	value = value_read(column->reader, text);
-	rights_back(&rights);
+	if (column->names_objects)
+		rights = rights_of_nodedb(NULL);
+	level = value_settings_begin(column->type.settings);
+	value = value_decode((ValueType *) &column->type, VALUE_TEXT, data, len);
+	value_settings_end(level);
+	if (column->names_objects)
+		rights_back(&rights);
 	return value;
 }
 
@@ -229,15 +213,13 @@ static Datum get_value(StringInfo in, const ColumnFormat *column, ValueForm form
 	int len = (int) pq_getmsgint(in, 4);
 	const char *data = pq_getmsgbytes(in, len);
 
-	if (form == VALUE_COMPRESSED && type->form == VALUE_RAW && type->len == -1)
-		return copy_bytes(data, len, 0);
-	if (form != type->form || (form == VALUE_RAW && type->len > 0 && len != type->len))
+	if (!value_form_fits(type, form) || (form == VALUE_RAW && type->len > 0 && len != type->len))
 		row_codec_raise_mismatch();
+	if (form == VALUE_COMPRESSED)
+		return PointerGetDatum(memcpy(palloc(len), data, len));
 	if (form == VALUE_TEXT)
-		return read_text(column, pnstrdup(data, len));
-	if (!type->byval)
-		return copy_bytes(data, len, type->len == -1 ? VARHDRSZ : 0);
-	return read_by_value(data, len);
+		return read_text(column, data, len);
+	return value_decode((ValueType *) type, form, data, len);
 }
 
 void row_codec_put_value(StringInfo out, Oid type, Datum value)
@@ -246,7 +228,7 @@ void row_codec_put_value(StringInfo out, Oid type, Datum value)
 	int level;
 
 	value_type_init(&column.type, wire_type(type), CurrentMemoryContext);
-	level = value_settings_begin(column.type.settings);
+	level = begin_writing_text(column.type.settings);
 	put_value(out, &column, value);
 	value_settings_end(level);
 }
@@ -254,14 +236,9 @@ void row_codec_put_value(StringInfo out, Oid type, Datum value)
 Datum row_codec_get_value(StringInfo in, Oid type)
 {
 	ColumnFormat column;
-	Datum value;
-	int level;
 
 	init_column(&column, type, CurrentMemoryContext);
-	level = value_settings_begin(column.type.settings);
-	value = get_value(in, &column, (ValueForm) pq_getmsgbyte(in));
-	value_settings_end(level);
-	return value;
+	return get_value(in, &column, (ValueForm) pq_getmsgbyte(in));
 }
 
 static bool is_of_extension(Oid type)
@@ -286,7 +263,7 @@ bool row_codec_preserves(Oid type, Datum value)
 	bool by_value;
 	bool same;
 
-	if (!is_of_extension(type))
+	if (cluster_runs_0_7() || !is_of_extension(type))
 		return true;
 	scratch =
 		AllocSetContextCreate(CurrentMemoryContext, "nodedb value check", ALLOCSET_DEFAULT_SIZES);

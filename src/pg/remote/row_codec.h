@@ -1,8 +1,8 @@
 /*
  * row_codec.h: encodes rows and values for another node.
  *
- * A value has the same form as in a write set: its own bytes for most built-in types, and otherwise
- * its text. A compressed value stays compressed. Dropped columns are left out.
+ * A value has the same form as in a write set (capture/value_codec.h), which is text for many types
+ * until all members run 0.7. A compressed value stays compressed. Dropped columns are left out.
  */
 #ifndef NODEDB_REMOTE_ROW_CODEC_H
 #define NODEDB_REMOTE_ROW_CODEC_H
@@ -39,7 +39,7 @@ extern void row_codec_put_value(StringInfo out, Oid type, Datum value);
 extern Datum row_codec_get_value(StringInfo in, Oid type);
 
 /*
- * Whether the value arrives unchanged. The text of an extension's type can leave something out, such
+ * Whether the value arrives unchanged. Before all members run 0.7, the text of an extension's type can leave something out, such
  * as the enlarged bounding box with which PostGIS searches an index for nearby geographies.
  */
 extern bool row_codec_preserves(Oid type, Datum value);

@@ -6,6 +6,8 @@
 #include "protocol.h"
 #include "row_codec.h"
 
+#include "cluster_version.h"
+
 #include "access/htup_details.h"
 #include "catalog/pg_type.h"
 #include "libpq/pqformat.h"
@@ -41,7 +43,10 @@ static Oid argument_type(Relation index, ScanKey key)
 			return index_limits_column_type(index, column);
 		case RECORDOID:
 			type = HeapTupleHeaderGetTypeId(DatumGetHeapTupleHeader(key->sk_argument));
-			return type != RECORDOID ? type : index_limits_column_type(index, column);
+			/* Release 0.6 can read a ROW() only as the column's type, which may round it. */
+			return type != RECORDOID || cluster_runs_0_7()
+					   ? type
+					   : index_limits_column_type(index, column);
 		case ANYELEMENTOID:
 			type = getBaseType(index_limits_column_type(index, column));
 			if (type_is_multirange(type))

@@ -1,0 +1,343 @@
+/*
+ * value_names.c: certifies the names and row types that values depend on (value_names.h).
+ *
+ * Invariants:
+ * 1. A key is the same on all nodes, and does not change when anything else is renamed. It is
+ *    therefore made from an unqualified name, or from the built-in types among a row type's fields.
+ *    Objects that share a key cause a needless conflict only while both transactions commit.
+ * 2. A check reads the catalogs themselves, because a commit advances the watermark before it
+ *    invalidates the caches of other processes.
+ * 3. A transaction has at most KEYS_MAX such keys and two more. Beyond that number, a writer
+ *    conflicts with every change of a name, and a schema change with every writer of one.
+ */
+#include "value_names.h"
+
+#include "writeset_internal.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/transam.h"
+#include "catalog/pg_attribute.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/hsearch.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/typcache.h"
+
+#define KEYS_MAX 1000
+#define KEY_OF_EVERY_WRITER "every value that uses a name"
+#define KEY_OF_EVERY_CHANGE "every change of a name"
+
+/* For a row type, this is AttributeRelationId and the type's relation. */
+typedef struct Subject
+{
+	Oid catalog;
+	Oid object;
+} Subject;
+
+/* What values rely on. It is all zeros for an object that does not exist. */
+typedef struct Definition
+{
+	uint64 key;
+	uint64 fingerprint; /* exact, but made from this node's OIDs and column numbers */
+} Definition;
+
+typedef struct Use
+{
+	Subject subject;
+	Definition definition;
+	NameData name;
+	bool is_replicated;	 /* value_names_require_replicated() has accepted the object */
+	bool within_command; /* the value follows the record of a command that was still running */
+	SubTransactionId used_in;
+	SubTransactionId settled_in; /* valid once a later command has made checks unnecessary */
+} Use;
+
+typedef struct UseEntry
+{
+	Subject subject;
+	Use *use;
+} UseEntry;
+
+/* All of it is in TopTransactionContext. */
+static struct
+{
+	uint64 serial; /* of the transaction */
+	List *uses;	   /* in the order of the write set */
+	int settled_count;
+	HTAB *latest; /* finds some or all of the unsettled uses by their subject; may be NULL */
+} writer;
+
+static struct
+{
+	uint64 epoch; /* of the write set */
+	int key_count;
+} changer;
+
+void (*value_names_require_replicated)(Oid catalog, Oid object) = NULL;
+
+/* ---- definitions ---- */
+
+static uint64 name_key(Oid catalog, const char *name)
+{
+	return nd_checksum(name, strlen(name), catalog);
+}
+
+static Definition define_object(const NameCatalog *catalog, HeapTuple row)
+{
+	Oid schema;
+	uint64 key = name_key(catalog->relation, value_objects_name(catalog, row, &schema));
+
+	return (Definition){key, key ^ schema};
+}
+
+static void define_field(Definition *definition, const FormData_pg_attribute *field)
+{
+	Oid exact[] = {field->attnum, field->atttypid};
+	Oid type = field->atttypid < FirstGenbkiObjectId ? field->atttypid : InvalidOid;
+
+	if (field->attisdropped)
+		return;
+	definition->key = nd_checksum(&type, sizeof(type), definition->key);
+	definition->fingerprint = nd_checksum(exact, sizeof(exact), definition->fingerprint);
+}
+
+static Definition read_row_type(Oid relation)
+{
+	Relation attributes = table_open(AttributeRelationId, AccessShareLock);
+	Definition definition = {0};
+	ScanKeyData keys[2];
+	SysScanDesc scan;
+	HeapTuple row;
+
+	ScanKeyInit(&keys[0], Anum_pg_attribute_attrelid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(relation));
+	ScanKeyInit(&keys[1], Anum_pg_attribute_attnum, BTGreaterStrategyNumber, F_INT2GT,
+				Int16GetDatum(0));
+	scan = systable_beginscan(attributes, AttributeRelidNumIndexId, true, NULL, 2, keys);
+	while (HeapTupleIsValid(row = systable_getnext(scan)))
+		define_field(&definition, (Form_pg_attribute) GETSTRUCT(row));
+	systable_endscan(scan);
+	table_close(attributes, AccessShareLock);
+	return definition;
+}
+
+/* A NULL snapshot means the catalog snapshot. */
+static Definition read_object(const NameCatalog *catalog, Oid object, Snapshot snapshot)
+{
+	Relation rel = table_open(catalog->relation, AccessShareLock);
+	Definition definition = {0};
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple row;
+
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(object));
+	scan = systable_beginscan(rel, catalog->oid_index, true, snapshot, 1, &key);
+	if (HeapTupleIsValid(row = systable_getnext(scan)))
+		definition = define_object(catalog, row);
+	systable_endscan(scan);
+	table_close(rel, AccessShareLock);
+	return definition;
+}
+
+/* ---- the writer ---- */
+
+static void forget_latest(void)
+{
+	hash_destroy(writer.latest);
+	writer.latest = NULL;
+}
+
+/* The write set removes the keys of the same uses. */
+static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
+							   void *arg)
+{
+	if (event != SUBXACT_EVENT_ABORT_SUB || writer.serial != writeset_serial())
+		return;
+	while (writer.settled_count > 0 &&
+		   ((Use *) list_nth(writer.uses, writer.settled_count - 1))->settled_in >= mine)
+		writer.settled_count--;
+	while (writer.uses != NIL && ((Use *) llast(writer.uses))->used_in >= mine)
+	{
+		if (writer.latest != NULL)
+			(void) hash_search(writer.latest, &((Use *) llast(writer.uses))->subject, HASH_REMOVE,
+							   NULL);
+		pfree(llast(writer.uses));
+		writer.uses = list_delete_last(writer.uses);
+	}
+}
+
+static void prepare_writer(void)
+{
+	HASHCTL options = {
+		.keysize = sizeof(Subject), .entrysize = sizeof(UseEntry), .hcxt = TopTransactionContext};
+
+	if (writer.serial == 0)
+		RegisterSubXactCallback(end_subtransaction, NULL);
+	if (writer.serial != writeset_serial())
+	{
+		memset(&writer, 0, sizeof(writer));
+		writer.serial = writeset_serial();
+	}
+	if (writer.latest == NULL)
+		writer.latest = hash_create("nodedb names in values", 8, &options,
+									HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+}
+
+pg_noreturn static void raise_changed(const Use *use)
+{
+	const NameCatalog *catalog = value_objects_catalog(use->subject.catalog);
+	const char *noun = catalog != NULL ? catalog->noun : "type";
+
+	if (use->within_command)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot replicate a value that refers to %s \"%s\"", noun, NameStr(use->name)),
+			 errdetail("The command that wrote the value changed or dropped that object "
+					   "afterwards."),
+			 errhint("Write the value in a ddl_command_end trigger, or store it as text.")));
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("could not serialize access due to a concurrent schema change"),
+					errdetail("This transaction wrote a value that refers to %s \"%s\", which "
+							  "another transaction then changed or dropped.",
+							  noun, NameStr(use->name)),
+					errhint("Retry the transaction.")));
+}
+
+/* Returns NULL if the subject is new. */
+static Use *find_use(Subject subject, Definition definition)
+{
+	UseEntry *entry;
+
+	prepare_writer();
+	entry = hash_search(writer.latest, &subject, HASH_FIND, NULL);
+	if (entry != NULL && entry->use->definition.fingerprint != definition.fingerprint)
+		raise_changed(entry->use);
+	return entry != NULL ? entry->use : NULL;
+}
+
+static Use *add_use(Subject subject, Definition definition, const char *name)
+{
+	int count = list_length(writer.uses);
+	MemoryContext caller;
+	Use *use;
+
+	if (count == 0)
+		writeset_name_key(name_key(InvalidOid, KEY_OF_EVERY_WRITER));
+	if (count <= KEYS_MAX)
+		writeset_name_key(count < KEYS_MAX ? definition.key
+										   : name_key(InvalidOid, KEY_OF_EVERY_CHANGE));
+	caller = MemoryContextSwitchTo(TopTransactionContext);
+	use = palloc(sizeof(Use));
+	*use = (Use){.subject = subject,
+				 .definition = definition,
+				 .within_command = writeset_command_is_running(),
+				 .used_in = GetCurrentSubTransactionId()};
+	namestrcpy(&use->name, name);
+	writer.uses = lappend(writer.uses, use);
+	MemoryContextSwitchTo(caller);
+	((UseEntry *) hash_search(writer.latest, &subject, HASH_ENTER, NULL))->use = use;
+	return use;
+}
+
+void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple row, bool is_stored)
+{
+	Subject subject = {catalog->relation, object};
+	Definition definition = define_object(catalog, row);
+	Use *use = find_use(subject, definition);
+	Oid schema;
+
+	if (use == NULL)
+		use = add_use(subject, definition, value_objects_name(catalog, row, &schema));
+	if (is_stored && !use->is_replicated && value_names_require_replicated != NULL)
+	{
+		value_names_require_replicated(catalog->relation, object);
+		use->is_replicated = true;
+	}
+}
+
+void value_names_use_row_type(TupleDesc desc)
+{
+	Subject subject = {AttributeRelationId, lookup_type_cache(desc->tdtypeid, 0)->typrelid};
+	Definition definition = {0};
+	const char *name;
+
+	for (int i = 0; i < desc->natts; i++)
+		define_field(&definition, TupleDescAttr(desc, i));
+	if (find_use(subject, definition) != NULL)
+		return;
+	name = get_rel_name(subject.object);
+	(void) add_use(subject, definition, name != NULL ? name : "");
+}
+
+bool value_names_are_used(void)
+{
+	return writer.serial == writeset_serial() && list_length(writer.uses) > writer.settled_count;
+}
+
+void value_names_check(void)
+{
+	if (!value_names_are_used())
+		return;
+	InvalidateCatalogSnapshot();
+	for (int i = writer.settled_count; i < list_length(writer.uses); i++)
+	{
+		const Use *use = list_nth(writer.uses, i);
+		const NameCatalog *catalog = value_objects_catalog(use->subject.catalog);
+		Definition now = catalog != NULL ? read_object(catalog, use->subject.object, NULL)
+										 : read_row_type(use->subject.object);
+
+		if (now.fingerprint != use->definition.fingerprint)
+			raise_changed(use);
+	}
+}
+
+void value_names_before_command(void)
+{
+	if (!value_names_are_used())
+		return;
+	value_names_check();
+	while (writer.settled_count < list_length(writer.uses))
+		((Use *) list_nth(writer.uses, writer.settled_count++))->settled_in =
+			GetCurrentSubTransactionId();
+	forget_latest();
+}
+
+/* ---- the schema change ---- */
+
+static void take_exclusive_key(uint64 key)
+{
+	if (changer.epoch != writeset_epoch())
+	{
+		changer.epoch = writeset_epoch();
+		changer.key_count = 0;
+		writeset_key(name_key(InvalidOid, KEY_OF_EVERY_CHANGE), KEY_REL_ACCESS_EXCLUSIVE);
+	}
+	if (changer.key_count > KEYS_MAX)
+		return;
+	if (changer.key_count++ == KEYS_MAX)
+		key = name_key(InvalidOid, KEY_OF_EVERY_WRITER);
+	writeset_key(key, KEY_REL_ACCESS_EXCLUSIVE);
+}
+
+void value_names_change_object(const NameCatalog *catalog, Oid object, bool is_dropped)
+{
+	Definition old = read_object(catalog, object, NULL);
+
+	if (is_dropped || old.fingerprint != read_object(catalog, object, SnapshotSelf).fingerprint)
+		take_exclusive_key(old.key);
+}
+
+void value_names_end_name(Oid catalog, const char *name)
+{
+	take_exclusive_key(name_key(catalog, name));
+}
+
+void value_names_change_row_type(Oid relation)
+{
+	take_exclusive_key(read_row_type(relation).key);
+}

@@ -1,0 +1,51 @@
+/*
+ * value_names.h: makes sure that a value means the same at its turn as when it was written.
+ *
+ * A value in the log depends on the names of the objects that it refers to, on its enum labels and
+ * on the fields of its row types. PostgreSQL locks none of these for the writer, and neither does
+ * nodedb, so a schema change never waits for such a transaction. The transaction fails with 40001
+ * instead, in one of two ways:
+ *
+ * - A change that its base covers is found by value_names_check(), which reads the catalogs again.
+ * - A later change is a certification conflict. The writer has a shared key for each name and row
+ *   type, and the schema change has an exclusive key for each one that it ends.
+ *
+ * The transaction's own schema changes follow its earlier rows in the body, so other nodes decode
+ * those rows first. Their names are checked for the last time before the command runs, when its
+ * reservation already excludes all other schema changes.
+ */
+#ifndef NODEDB_VALUE_NAMES_H
+#define NODEDB_VALUE_NAMES_H
+
+#include "value_objects.h"
+
+#include "access/tupdesc.h"
+
+/* ---- the transaction that writes values ---- */
+
+/* Raises an error if other nodes may lack the object. Set by ddl/named_objects.c. */
+extern void (*value_names_require_replicated)(Oid catalog, Oid object);
+
+/* A value in the write set names the object of this catalog row. `is_stored`: in a new row. */
+extern void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple row,
+								   bool is_stored);
+/* A value in the write set has the fields of this composite type. */
+extern void value_names_use_row_type(TupleDesc desc);
+
+/* Whether value_names_check() has anything to check. */
+extern bool value_names_are_used(void);
+/* Raise an error if anything has changed. Call this after a base is sampled. */
+extern void value_names_check(void);
+/* The same before a command is added to the write set. What passes is not checked again. */
+extern void value_names_before_command(void);
+
+/* ---- the schema change; the catalogs must still show the old state ---- */
+
+/* The command drops the object, or has altered it, possibly without changing its name. */
+extern void value_names_change_object(const NameCatalog *catalog, Oid object, bool is_dropped);
+/* The command drops or renames the object with this name. */
+extern void value_names_end_name(Oid catalog, const char *name);
+/* The command adds a column to the relation, or drops one. */
+extern void value_names_change_row_type(Oid relation);
+
+#endif

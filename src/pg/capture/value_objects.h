@@ -1,0 +1,54 @@
+/*
+ * value_objects.h: translates the OIDs inside a value, for value_codec.c.
+ *
+ * An object is a u8 and what follows it:
+ *
+ *   0   varint OID. It names nothing at the origin, and is stored unchanged.
+ *   1   Its schema as an object, if it has one, and its name as a string. A function adds a varint
+ *       count and its argument types, an operator its two types, and a collation its encoding + 1.
+ *   2   varint token of a dropped object.
+ *
+ * A stored regclass outlives its table, and then has a different number on each node. Such numbers
+ * can be keys, so they must stay distinct and must still find their rows. Each node therefore
+ * records a token for its own OID when the object is dropped, and the token is the same everywhere.
+ */
+#ifndef NODEDB_VALUE_OBJECTS_H
+#define NODEDB_VALUE_OBJECTS_H
+
+#include "value_codec.h"
+
+#include "access/htup.h"
+
+/* A system catalog whose rows a value can name. Its first column is the OID. */
+typedef struct NameCatalog
+{
+	Oid relation;
+	Oid oid_index;
+	int oid_cache;
+	AttrNumber name_column;
+	AttrNumber schema_column; /* 0 if its objects are in no schema */
+	const char *noun;
+} NameCatalog;
+
+/* Both return NULL if there is no such catalog. The type is a reg* type. */
+extern const NameCatalog *value_objects_catalog(Oid relation);
+extern const NameCatalog *value_objects_catalog_of_type(Oid type);
+
+/* The name and the schema in a row of the catalog. The name points into the row. */
+extern const char *value_objects_name(const NameCatalog *catalog, HeapTuple row, Oid *schema);
+
+/* `type` is the reg* type of the OID. */
+extern void value_objects_put(ValueEncoder *encoder, Oid type, Oid object);
+extern Oid value_objects_get(ValueDecoder *decoder, Oid type);
+
+extern void value_objects_put_label(ValueEncoder *encoder, Oid label);
+/* Returns InvalidOid if the enum has no such label. */
+extern Oid value_objects_get_label(ValueDecoder *decoder, Oid type);
+
+/*
+ * Record the token of an object that a replicated command is about to drop. Every node must call
+ * this for the same objects, with the statement timestamp of the origin.
+ */
+extern void value_objects_record_drop(const NameCatalog *catalog, Oid object);
+
+#endif
