@@ -71,6 +71,7 @@
 #include "copy/copy.h"
 #include "copy/takeover.h"
 #include "ddl/ddl.h"
+#include "ddl/named_objects.h"
 #include "ddl/type_oids.h"
 #include "deprecated.h"
 #include "health.h"
@@ -185,6 +186,7 @@ install_inner_hooks(void)
 	notify_init();
 	ddl_shards_init();
 	ddl_init();
+	named_objects_init();
 	ddl_restore_init();
 	drain_exit_init();
 }

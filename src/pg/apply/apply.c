@@ -209,7 +209,7 @@ WireValue *apply_read_tuple(NdReader *r, uint64 n_columns)
 		*value = (WireValue){.form = VALUE_FORM(byte),
 							 .text_method = (byte >> VALUE_TEXT_METHOD_SHIFT) & 3,
 							 .default_method = byte >> VALUE_DEFAULT_METHOD_SHIFT};
-		if (value->form > VALUE_COMPRESSED || value->text_method > WIRE_METHOD_LZ4 ||
+		if (value->form > VALUE_PARTS || value->text_method > WIRE_METHOD_LZ4 ||
 			value->default_method > WIRE_METHOD_LZ4)
 			malformed("invalid value format");
 		if (value->form >= VALUE_RAW)

@@ -44,7 +44,7 @@ void apply_held_find(const ApplyTable *table, const WireValue *tuple, HeldRow *r
 	{
 		const WireValue *value = &tuple[table->key_columns[i]];
 
-		if ((value->form != VALUE_RAW && value->form != VALUE_TEXT) ||
+		if (value->form < VALUE_RAW || value->form == VALUE_COMPRESSED ||
 			value->len + 1 > sizeof(row->key) - row->key_len)
 			return;
 		row->key[row->key_len++] = (uint8) value->len;

@@ -13,7 +13,6 @@
 #include "util/rights.h"
 #include "apply.h"
 #include "capture/compressed.h"
-#include "capture/value_read.h"
 #include "capture/writeset_internal.h"
 
 /* A column's value in a write set. `data` points into the record. */
@@ -41,7 +40,6 @@ typedef enum SearchForm
 typedef struct ApplyColumn
 {
 	Column column;
-	ValueReader *reader; /* for VALUE_TEXT; created at the first value */
 } ApplyColumn;
 
 /* A row that may have a duplicate under a deferrable constraint. */

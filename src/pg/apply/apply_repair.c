@@ -320,15 +320,8 @@ void apply_repair_insert(ApplyTable *table, StringInfo values)
 	WireValue *tuple = palloc0(Max(table->n_columns, 1) * sizeof(WireValue));
 
 	for (uint64 i = 0; i < table->n_columns; i++)
-	{
-		uint32 length = pq_getmsgint(values, sizeof(uint32));
-
-		if (length == CONTENT_NULL_LENGTH)
-			tuple[i].form = VALUE_NULL;
-		else
-			tuple[i] = (WireValue){table->columns[i].column.type.form,
-								   pq_getmsgbytes(values, (int) length), length};
-	}
+		tuple[i].form = content_read_value(values, &table->columns[i].column.type, &tuple[i].data,
+										   &tuple[i].len);
 	pq_getmsgend(values);
 	insert_row(table, tuple, "inserted the majority's row");
 	MemoryContextSwitchTo(old);

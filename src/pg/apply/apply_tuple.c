@@ -11,6 +11,7 @@
 #include "apply_fit.h"
 #include "apply_internal.h"
 #include "apply_repair.h"
+#include "similar_row.h"
 
 #include "capture/lock_chain.h"
 #include "compare/compare.h"
@@ -110,7 +111,7 @@ static void open_search(ApplyTable *table)
 	table->scan = pg_index_beginscan(table->rel, index, &table->dirty, table->n_keys);
 }
 
-/* Only built-in types travel raw. They never change, so the process keeps their descriptions. */
+/* Built-in types never change, so the process keeps their descriptions. */
 static void describe_type(ValueType *type, Oid typid, MemoryContext cx)
 {
 	static ValueType built_in[61];
@@ -297,54 +298,22 @@ void apply_table_close(ApplyTable *table)
 
 /* ---- values ---- */
 
-static Datum text_datum(ApplyTable *table, ApplyColumn *column, const WireValue *value)
+static void check_form(ApplyTable *table, const Column *column, const WireValue *value)
 {
-	char	   *text = pnstrdup(value->data, value->len);
-
-	if (column->reader == NULL)
-		column->reader = value_reader(column->column.type.base, table->cx);
-	return compressed_again(TupleDescAttr(RelationGetDescr(table->rel), column->column.attnum - 1), value_read(column->reader, text), value->text_method);
-}
-
-static Datum raw_datum(ApplyTable *table, ApplyColumn *column, const WireValue *value)
-{
-	ValueType  *type = &column->column.type;
-	char	   *copy;
-
-	if (type->len > 0 && value->len != type->len)
-		apply_damaged(table, psprintf("a value of column %d has the wrong length", column->column.attnum));
-	if (type->byval)
-	{
-		union
-		{
-			char		bytes[sizeof(Datum)];
-			Datum		align;
-		}			aligned;
-
-		memcpy(aligned.bytes, value->data, Min(value->len, sizeof(aligned)));
-		return fetch_att(aligned.bytes, true, type->len);
-	}
-	if (type->len > 0)
-	{
-		copy = palloc(type->len);
-		memcpy(copy, value->data, type->len);
-	}
-	else
-	{
-		copy = palloc(value->len + VARHDRSZ);
-		SET_VARSIZE(copy, value->len + VARHDRSZ);
-		memcpy(VARDATA(copy), value->data, value->len);
-	}
-	return PointerGetDatum(copy);
+	if (!value_form_fits(&column->type, value->form))
+		apply_damaged(table, psprintf("column %d has a different type", column->attnum));
+	if (value->form == VALUE_RAW && column->type.len > 0 && value->len != column->type.len)
+		apply_damaged(table, psprintf("a value of column %d has the wrong length", column->attnum));
 }
 
 static Datum wire_datum(ApplyTable *table, ApplyColumn *column, const WireValue *value)
 {
-	if (value->form == VALUE_COMPRESSED && column->column.type.form == VALUE_RAW)
-		return compressed_decode(TupleDescAttr(RelationGetDescr(table->rel), column->column.attnum - 1), value->data, value->len);
-	if (value->form != column->column.type.form)
-		apply_damaged(table, psprintf("column %d has a different type", column->column.attnum));
-	return value->form == VALUE_RAW ? raw_datum(table, column, value) : text_datum(table, column, value);
+	Form_pg_attribute att = TupleDescAttr(RelationGetDescr(table->rel), column->column.attnum - 1);
+
+	check_form(table, &column->column, value);
+	if (value->form == VALUE_COMPRESSED)
+		return compressed_decode(att, value->data, value->len);
+	return compressed_again(att, value_decode(&column->column.type, value->form, value->data, value->len), value->text_method);
 }
 
 void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *tuple, TupleTableSlot *base)
@@ -487,7 +456,7 @@ static void set_keys(ApplyTable *table, const WireValue *search)
 			key->sk_argument = (Datum) 0;
 			continue;
 		}
-		if (search[c].form != VALUE_RAW && search[c].form != VALUE_TEXT)
+		if (search[c].form < VALUE_RAW || search[c].form == VALUE_COMPRESSED)
 			apply_damaged(table, "a key value is missing");
 		key->sk_flags &= ~(SK_ISNULL | SK_SEARCHNULL);
 		key->sk_argument = wire_datum(table, &table->columns[c], &search[c]);
@@ -541,9 +510,6 @@ static bool image_matches(ApplyTable *table, const WireValue *search, bool parti
 	{
 		Column	   *column = &table->columns[i].column;
 		int			at = column->attnum - 1;
-		char		scratch[8];
-		const char *data;
-		Size		len;
 
 		if (partial && search[i].form == VALUE_UNCHANGED)
 			continue;
@@ -551,10 +517,9 @@ static bool image_matches(ApplyTable *table, const WireValue *search, bool parti
 			return false;
 		if (table->found->tts_isnull[at])
 			continue;
-		if (search[i].form != column->type.form)
+		if (search[i].form == VALUE_COMPRESSED || !value_form_fits(&column->type, search[i].form))
 			apply_damaged(table, psprintf("column %d has a different type", column->attnum));
-		value_view(&column->type, table->found->tts_values[at], scratch, &data, &len);
-		if (len != search[i].len || memcmp(data, search[i].data, len) != 0)
+		if (!value_matches(&column->type, table->found->tts_values[at], search[i].form, search[i].data, search[i].len))
 			return false;
 	}
 	return true;
@@ -745,10 +710,15 @@ static bool find_row(ApplyTable *table, const WireValue *search, SearchForm form
  */
 static bool find(ApplyTable *table, const WireValue *search, SearchForm form, HeldRow *held, bool to_lock, const char *op)
 {
+	const WireValue *similar;
+
 	if (form == SEARCH_IDENTITY && ItemPointerIsValid(&held->tid) &&
 		heap->tuple_fetch_row_version(table->rel, &held->tid, &table->dirty, table->found) && !TransactionIdIsValid(doubtful_because(table)))
 		return true;
 	if (find_row(table, search, form, to_lock))
+		return true;
+	similar = similar_row_find(table, search, form);
+	if (similar != NULL && find_row(table, similar, form, to_lock))
 		return true;
 	if (apply_accept_lost_row(table))
 		return false;

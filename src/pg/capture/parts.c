@@ -78,7 +78,10 @@ static void place_key(const Groups *g, TxnPart *parts, uint32 n_parts, const Wri
 	{
 		uint8		mode = key->mode;
 
-		if ((int32) i != own && !utility && !key->reference)
+		/* A marker owns no ACCESS SHARE key, so a schema change could take effect between it and its outcome. */
+		if (key->name)
+			mode = n_parts > 1 && !utility ? KEY_REL_ROW_SHARE : mode;
+		else if ((int32) i != own && !utility && !key->reference)
 		{
 			if (key->everywhere)
 				mode = KEY_REL_ACCESS_EXCLUSIVE;

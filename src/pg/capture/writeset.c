@@ -15,6 +15,7 @@
 
 #include "compressed.h"
 #include "lock_chain.h"
+#include "value_names.h"
 #include "row_storage.h"
 #include "databases.h"
 #include "placement.h"
@@ -432,6 +433,7 @@ static WriteKey *append_key(uint64 hash, uint8 mode, const RelationEntry *entry,
 	key->mode = mode;
 	key->row = row;
 	key->value = false;
+	key->name = false;
 	key->everywhere = everywhere;
 	key->reference = entry != NULL && entry->is_reference &&
 		(mode == KEY_ROW_UPDATE || mode == KEY_REL_ACCESS_EXCLUSIVE || (mode == KEY_REL_EXCLUSIVE && everywhere));
@@ -447,6 +449,11 @@ static WriteKey *append_key(uint64 hash, uint8 mode, const RelationEntry *entry,
 void writeset_key(uint64 hash, uint8 mode)
 {
 	append_key(hash, mode, NULL, false, false);
+}
+
+void writeset_name_key(uint64 hash)
+{
+	append_key(hash, KEY_REL_ACCESS_SHARE, NULL, false, false)->name = true;
 }
 
 void writeset_default_group_key(uint64 hash, uint8 mode)
@@ -642,6 +649,7 @@ static bool all_read_rows_format_1(void)
 
 void writeset_utility(const char *data, Size len)
 {
+	value_names_before_command();
 	record_begin('X');
 	ws.has_utility = true;
 	ws.command_running = true;
@@ -726,22 +734,11 @@ typedef enum TupleKind
 /* stored: NULL if the value must travel expanded. flags: for the form byte (compressed.h). */
 static void put_value(Column *column, Datum value, StoredRow *stored, uint8 flags)
 {
-	bool		may_compress = stored != NULL && column->type.len == -1;
-	StringInfoData compressed;
 	const char *data;
 	Size		len;
 	char		bytes[8];
 
-	if (may_compress && column->type.form == VALUE_RAW && compressed_encode(stored, column->attnum, column->in_index, value, &compressed))
-	{
-		put_u8(VALUE_COMPRESSED | flags);
-		put_bytes(compressed.data, compressed.len);
-		return;
-	}
-	value_view(&column->type, value, bytes, &data, &len);
-	if (may_compress && column->type.form == VALUE_TEXT)
-		flags |= compressed_text_method(column->type.base, value, len) << VALUE_TEXT_METHOD_SHIFT;
-	put_u8(column->type.form | flags);
+	put_u8(value_encode_column(column, value, stored, stored != NULL ? VALUE_FOR_ROW : VALUE_FOR_SEARCH, bytes, &data, &len) | flags);
 	put_bytes(data, len);
 }
 

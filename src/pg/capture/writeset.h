@@ -19,6 +19,7 @@
  * 2 raw (the datum's own bytes, for pinned types without OIDs inside: fixed length or flattened varlena payload), 3 text (the type's output
  * function under pinned settings: enums, composites, reg*, extension types), followed for 2 and 3 by varint length and bytes. Dropped and generated columns: generated ones travel as values.
  * Since rows format 1, a new row may have form 4 instead of 2: a compressed value (compressed.h), also with length and bytes. Its form bytes also name compression methods.
+ * Since rows format 2, form 3 is no longer written. Every type without OIDs inside has form 2, and the others have form 5 (value_codec.h).
  *
  * Invariants:
  * 1. Only changes of committed subtransactions remain: an aborted one cuts body, relations and keys back to its beginning.

@@ -48,5 +48,7 @@ struct DdlCommand;
 extern void preexisting_check_command(struct DdlCommand *c);
 /* The same for an object that the command uses without recording a dependency on it. */
 extern void preexisting_check_use(const ObjectAddress *object);
+/* The name of a member that lacks the object, or NULL. Unlike the above, this writes no row. */
+extern char *preexisting_node_without(const ObjectAddress *object);
 
 #endif

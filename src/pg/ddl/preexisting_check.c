@@ -327,3 +327,13 @@ void preexisting_check_use(const ObjectAddress *object)
 	if (is_listable(object) && preexisting_any())
 		require_on_all_nodes(*object, new_object_addresses());
 }
+
+char *preexisting_node_without(const ObjectAddress *object)
+{
+	ObjectAddress whole;
+
+	if (!is_listable(object) || !preexisting_any())
+		return NULL;
+	whole = whole_of(*object);
+	return query_object(node_without_object, &whole);
+}

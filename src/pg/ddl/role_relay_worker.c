@@ -12,6 +12,7 @@
 #include "roles.h"
 #include "shared/background.h"
 
+#include "capture/value_names.h"
 #include "capture/writeset.h"
 #include "util/commit_action.h"
 #include "util/rights.h"
@@ -19,6 +20,7 @@
 #include "shmem.h"
 
 #include "access/xact.h"
+#include "catalog/pg_authid.h"
 #include "libpq/pqformat.h"
 #include "libpq/pqmq.h"
 #include "mb/pg_wchar.h"
@@ -117,6 +119,7 @@ static void handle_record(StringInfo request)
 {
 	RoleNames names;
 	const char *all_roles;
+	ListCell *cell;
 
 	roll_back_levels(request);
 	if (pq_getmsgbyte(request) != 0)
@@ -132,6 +135,8 @@ static void handle_record(StringInfo request)
 	session_before_utility();
 	ddl_roles_check_names(&names);
 	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
+	foreach (cell, names.lost)
+		value_names_end_name(AuthIdRelationId, strVal(lfirst(cell)));
 	writeset_utility(request->data + request->cursor, request->len - request->cursor);
 	if (all_roles[0] != '\0')
 		ddl_roles_note_names(&names, all_roles);

@@ -23,6 +23,7 @@
 #include "shared/lock_sessions.h"
 #include "stop_event.h"
 #include "util/commit_action.h"
+#include "capture/value_names.h"
 #include "database_workers.h"
 #include "databases.h"
 #include "ledger.h"
@@ -840,6 +841,7 @@ commit_encode_part(NdBuf *entry, const TxnPart *part, uint64 read_base, const En
 {
 	uint64		base = commit_base(part->group);	/* before the strikes that are honoured (voided.h) */
 
+	value_names_check();
 	nd_buf_init(entry);
 	session_order_encode(entry, part->group);
 	commit_name_database(entry);

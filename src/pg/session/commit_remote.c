@@ -17,6 +17,8 @@
 #include "commit_remote.h"
 #include "commit_internal.h"
 
+#include "capture/value_names.h"
+#include "placement.h"
 #include "read_internal.h"
 #include "reference.h"
 #include "remote/remote.h"
@@ -25,6 +27,7 @@
 #include "shared/read_index.h"
 #include "stop_event.h"
 #include "voided.h"
+#include "wait.h"
 
 #include "miscadmin.h"
 #include "utils/memutils.h"
@@ -188,6 +191,10 @@ static void take_branch_base(const TxnPart *part)
 	}
 	remote->base = reference_take_base(part->group);
 	remote->has_base = remote->from_branch = true;
+	/* This node's catalogs must show the schema changes that the base covers. */
+	if (value_names_are_used())
+		wait_watermark(PLACEMENT_DEFAULT, remote_default_group_index(part->group),
+					   nodedb_commit_timeout);
 }
 
 static void release_branches(const TxnPart *parts, uint32 n)
