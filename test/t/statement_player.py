@@ -82,8 +82,11 @@ class Player:
         self.options = dict(options, scope="server", conf=CONF + CLUSTER_CONF + list(conf))
         self.shards = "data_groups" in options.get("init_options", "")
         self.counts, self.refusals = collections.Counter(), collections.Counter()
-        self.faults = {}
+        self.faults, self.examples = {}, {}
         self.resources = None
+
+    def is_sharded(self, case):
+        return self.shards and case.may_shard
 
     # ---- servers and sessions ----
 
@@ -152,10 +155,21 @@ class Player:
             except TimeoutError:
                 self.check_appliers()
             except Error as error:
+                if error.sqlstate == "40003" and self.has_committed(error):
+                    return []
                 if error.sqlstate in ("08006", "40003", "57P01", "57P02", "57P03"):
                     raise Stopped(str(error)) from error
                 raise
         raise Stopped("no answer within %d s" % ANSWER_SECONDS)
+
+    def has_committed(self, error):
+        """An applier can interrupt a COMMIT. The error's hint then has the query for the outcome."""
+        query = re.search(r"SELECT nodedb.transaction_status\(.*?\)", error.hint or "")
+        if not query:
+            return False
+        self.counts["commits whose outcome the client had to look up"] += 1
+        self.wait_for_nodes()
+        return self.c.value(self.c.running()[0], query.group()) == "committed"
 
     def run(self, session, sql):
         session.send(sql)
@@ -234,9 +248,13 @@ class Player:
             self.counts["transactions"] += 1
             if error and wanted:
                 self.counts["transactions that both servers reject"] += 1
+            elif error and error.sqlstate == "40001" and step.during:
+                self.counts["transactions that conflict with a concurrent schema change"] += 1
             elif error:
                 self.counts["transactions that only nodedb refuses"] += 1
-                self.refusals[case.kind.split(":")[0], describe(error)] += 1
+                kind = case.kind.split(":")[0] + " of a sharded table" * self.is_sharded(case)
+                self.refusals[kind, describe(error)] += 1
+                self.examples.setdefault((kind, describe(error)), case.number)
                 self.trace("case %d (%s; %s) is refused: %s"
                            % (case.number, case.kind, case.expression, error))
             elif wanted:
@@ -296,12 +314,11 @@ class Player:
         held = {node: dict(dumps[node][case.schema]) for node in servers}
         answers = {node: self.answers(case, node) if case.probes else {} for node in servers}
         self.reset_sessions()
-        # The plain server has no shards, so only the probes can be compared with it.
-        is_sharded = self.shards and case.may_shard
         for node in self.c:
             reported = set_aside[node, case.schema] | set_aside[case.origin, case.schema]
             pairs = [(held[node], held[case.origin], "the origin")]
-            if not is_sharded:
+            # The plain server has no shards, so only the probes can be compared with it.
+            if not self.is_sharded(case):
                 view = dict if case.exact else outline
                 pairs.append((view(held[node]), view(held[ORACLE]), "PostgreSQL"))
             if not (reported and case.searches_index):
@@ -318,7 +335,7 @@ class Player:
         sql = ";\n".join(["SET LOCAL check_function_bodies = off"]
                          + [case.objects for case in cases] + ["RESET search_path"])
         sharding = "".join(";\nSELECT nodedb.create_distributed_table('%s.t', 'id', 2)"
-                           % case.schema for case in cases if self.shards and case.may_shard)
+                           % case.schema for case in cases if self.is_sharded(case))
         self.run(self.connection(ORACLE, "admin"), sql)
         self.run(self.connection(cases[0].origin, "admin"), sql + sharding)
 
@@ -391,9 +408,9 @@ class Player:
             self.counts["cases"] += 1
         else:
             # The fault counts even if neither half of the batch repeats it.
-            self.faults["%d-%d" % (cases[0].number, cases[-1].number)] = text
-            print("FAULT in one of the cases %d-%d of seed %d: %s"
-                  % (cases[0].number, cases[-1].number, self.seed, text), flush=True)
+            numbers = ",".join(str(case.number) for case in cases)
+            self.faults[numbers] = text
+            print("FAULT in the batch %s of seed %d: %s" % (numbers, self.seed, text), flush=True)
         try:
             self.close()
         except AssertionError as logged:
@@ -404,14 +421,20 @@ class Player:
             return [cases[index + 1:] + cases[:index]]
         return [cases[:len(cases) // 2], cases[len(cases) // 2:]]
 
-    def play(self, numbers):
-        batches = collections.defaultdict(list)
+    def batches(self, numbers):
+        """Yield lists of cases that leave out the same node."""
+        nodes, waiting = self.options["nodes"], collections.defaultdict(list)
         for number in numbers:
-            batches[number // generator.BATCH].append(number)
+            absent = generator.absent_node(self.seed, number, nodes)
+            waiting[absent].append(generator.generate(self.seed, number, nodes))
+            if len(waiting[absent]) == generator.BATCH:
+                yield waiting.pop(absent)
+        yield from waiting.values()
+
+    def play(self, numbers):
         try:
-            for batch in batches.values():
-                pending = [[generator.generate(self.seed, number, self.options["nodes"])
-                            for number in batch]]
+            for batch in self.batches(numbers):
+                pending = [batch]
                 while pending:
                     cases = pending.pop()
                     if cases:
@@ -423,6 +446,6 @@ class Player:
 
     def report(self):
         lines = ["%6d %s" % (count, name) for name, count in sorted(self.counts.items())]
-        lines += ["%6d refused (%s): %s" % (count, *key)
+        lines += ["%6d refused (%s): %s, as in case %d" % (count, *key, self.examples[key])
                   for key, count in self.refusals.most_common()]
         return "\n".join(lines + ["%6d faults" % len(self.faults)])
