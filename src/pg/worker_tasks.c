@@ -10,6 +10,7 @@
  */
 #include "worker_tasks.h"
 
+#include "aside_list.h"
 #include "compare/compare.h"
 #include "damage.h"
 #include "databases.h"
@@ -17,6 +18,7 @@
 #include "decoding/decoding.h"
 #include "database_workers.h"
 #include "internal.h"
+#include "repair/index_rebuild.h"
 #include "repair/repair.h"
 #include "shards/online.h"
 #include "shared/background.h"
@@ -68,7 +70,7 @@ static void query_work(void *found)
 					  has_rows("slots", "true") || has_rows("slot_nodes", "true") ||
 					  has_rows("comparison", COMPARE_IS_PENDING) ||
 					  has_rows("differences", "true") || damage_tables() != NIL ||
-					  ddl_shards_have_leftovers();
+					  ddl_shards_have_leftovers() || aside_list_indexes() != NIL;
 }
 
 static void find_work(void *found)
@@ -148,9 +150,13 @@ static bool run_task(void *task)
 
 bool worker_tasks_run(MemoryContext context)
 {
-	static WorkerTask tasks[] = {ddl_start_builder,			ddl_start_shard_builder,
-								 compare_start_if_needed,	repair_start_if_needed,
-								 slot_sync_start_if_needed, start_survey};
+	static WorkerTask tasks[] = {ddl_start_builder,
+								 ddl_start_shard_builder,
+								 compare_start_if_needed,
+								 repair_start_if_needed,
+								 slot_sync_start_if_needed,
+								 index_rebuild_start_if_needed,
+								 start_survey};
 	bool done = true;
 
 	for (int i = 0; i < lengthof(tasks); i++)

@@ -10,6 +10,7 @@
 
 #include "access/xact.h"
 #include "catalog/pg_type.h"
+#include "aside_list.h"
 #include "compare/compare.h"
 #include "damage.h"
 #include "databases.h"
@@ -26,6 +27,7 @@
 #include "shared/node_properties.h"
 #include "shmem.h"
 #include "storage/fd.h"
+#include "storage/lmgr.h"
 #include "apply/apply.h"
 #include "capture/compressed.h"
 #include "capture/parts.h"
@@ -91,6 +93,23 @@ void damage_refuse_if_listed(Relation rel)
 
 void damage_add(Oid relid, const char *name, const char *reason)
 {
+}
+
+void aside_list_note_change(void)
+{
+}
+
+void aside_list_note_duplicate(void)
+{
+}
+
+void aside_list_count_addition(void)
+{
+}
+
+void aside_list_lock_table(Oid relid, LOCKMODE mode)
+{
+	LockRelationOid(relid, mode);
 }
 
 bool range_is_comparable(Oid relid)

@@ -3,6 +3,7 @@
  * connections, and provides the related metrics (health.h). diagnose_all() ranks all problems.
  */
 #include "copy/copy.h"
+#include "aside_list.h"
 #include "damage.h"
 #include "damaged_tables.h"
 #include "health.h"
@@ -420,6 +421,10 @@ void health_metrics(MetricSink sink, void *arg)
 		 "damaged tables that this node refuses to read or write"},
 		{"nodedb_repaired_rows_total", read_u64(&damage_shared->repaired_rows),
 		 "rows that repairs have removed or inserted on this node"},
+		{"nodedb_indexes_set_aside", aside_list_current_count(),
+		 "indexes that this node does not use until it has rebuilt them"},
+		{"nodedb_indexes_set_aside_total", aside_list_total_count(),
+		 "indexes that this node has set aside because they failed during replay"},
 		{"nodedb_workers_missing", read_u32(&nodedb_health->no_worker),
 		 "1 if the applier or the guard is waiting for a free background worker"},
 	};

@@ -78,7 +78,10 @@ typedef struct ApplyTable
 	EState *estate;
 	ApplyColumn *columns;
 	TextSettings settings;
-	bool evaluates;			 /* some index has expressions or a predicate */
+	bool evaluates;				/* some index has expressions or a predicate */
+	struct ApplyIndex *indexes; /* if `writable` */
+	int n_indexes;
+	NdReader *sent;			 /* the 'E' record for the next row, or NULL */
 	TupleTableSlot *found;	 /* the row that a search has found */
 	TupleTableSlot *changed; /* its new version */
 	bool writable;			 /* the table lock is one for changes, and its indexes are open */
@@ -86,7 +89,7 @@ typedef struct ApplyTable
 
 	Relation index;		/* `identity`, a unique index that narrows an image search, or NULL */
 	Relation identity;	/* index by which rows are found; NULL: by their image */
-	IndexScanDesc scan; /* of `index` */
+	IndexScanDesc scan; /* of `index`; NULL if there is none, or it is set aside */
 	int n_keys;
 	ScanKeyData keys[INDEX_MAX_KEYS];
 	int key_columns[INDEX_MAX_KEYS]; /* positions in columns */
@@ -94,6 +97,7 @@ typedef struct ApplyTable
 
 	MemoryContext batch_cx; /* values of the rows that wait for insertion */
 	TupleTableSlot **batch; /* cap: APPLY_BATCH_ROWS, created when needed */
+	NdReader **batch_sent;	/* the 'E' record of each */
 	int n_batch;
 	int n_batch_slots;
 	Size batch_bytes;
@@ -127,6 +131,8 @@ extern void apply_path_end(int level);
 /* Call one when an attempt ends. The second is for PG_CATCH(): the writer may lack a privilege. */
 extern void apply_writer_done(void);
 extern void apply_writer_failed(void);
+/* Call this if a subtransaction has caught an error that may come from an expression. */
+extern void apply_writer_was_caught(void);
 
 /* Without `writable`, rows can only be locked. A second call can make the table writable. */
 extern void apply_table_open(ApplyTable *table, bool writable);
@@ -178,8 +184,54 @@ extern void apply_lock(ApplyTable *table, const WireValue *search, SearchForm fo
 /* base: the row that unchanged values are taken from; NULL when there may be none. */
 extern void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *tuple,
 							TupleTableSlot *base);
-extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool update,
-									   bool summaries);
+/* If the table's rows are found through this index, find them by scanning from now on. */
+extern void apply_stop_searching(ApplyTable *table, Relation index);
+
+/* ---- apply_index.c ---- */
+
+extern void apply_indexes_open(ApplyTable *table);
+/* This releases the locks of the indexes, as the end of a statement does. */
+extern void apply_indexes_close(ApplyTable *table);
+/* Whether the caller should close other tables before it opens one, to make room for its locks. */
+extern bool apply_index_locks_are_many(void);
+/* Set aside the indexes that an earlier attempt could not search. Call this before opening them. */
+extern void apply_indexes_set_aside_condemned(ApplyTable *table);
+
+/* Keep the rest of an 'E' record for the table's next row, which takes and frees it. */
+extern void apply_index_read_values(ApplyTable *table, NdReader *r);
+extern NdReader *apply_index_take_values(ApplyTable *table);
+/* Index a stored row. `sent` is its 'E' record, or NULL. */
+extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot,
+									   const NdReader *sent, bool update, bool summaries);
+
+extern Relation apply_index_relation(const ApplyTable *table, int number);
+/* Find a row that would keep `slot` out of a unique or exclusion index. */
+extern bool apply_index_find_conflict(ApplyTable *table, int number, TupleTableSlot *slot,
+									  ItemPointer conflict);
+
+/* ---- apply_index_failure.c ---- */
+
+typedef enum IndexUse
+{
+	INDEX_USE_NONE,
+	INDEX_USE_INSERT, /* or a recheck */
+	INDEX_USE_SEARCH,
+	INDEX_USE_BUILD
+} IndexUse;
+
+/* Say to which index the next error is due. Only a search and a build need the relations. */
+extern void apply_index_use(IndexUse use, Relation table, Relation index);
+/* Call this in PG_CATCH(), outside ErrorContext. It may ask the applier to repeat the entry alone. */
+extern void apply_index_failed(void);
+/* Whether index operations must run in subtransactions. `table` may be NULL. */
+extern bool apply_index_is_careful(const ApplyTable *table);
+/* Whether such an error in a careful attempt is a reason to set the index aside. */
+extern bool apply_index_error_lasts(int sqlerrcode);
+/* The error for which this attempt must set the index aside, or NULL. */
+extern const char *apply_index_condemnation(Relation table, Relation index);
+/* These enclose a replayed schema change, whose index builds may fail. */
+extern void apply_index_begin_schema_change(void);
+extern void apply_index_end_schema_change(void);
 
 /*
  * apply_repair.c. Both do nothing unless the table is out of service (damage.h), or is taken out
@@ -199,9 +251,8 @@ extern void apply_remove_conflicts(ApplyTable *table, TupleTableSlot *slot, Item
  */
 extern bool apply_accept_lost_row(const ApplyTable *table);
 
-/* Remember that these indexes must check the row at `tid` again at the end of the entry. */
-extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid,
-							  List *indexes);
+/* Remember that this index must check the row at `tid` again at the end of the entry. */
+extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid, Oid index);
 /* Run the rechecks, after all batches are flushed. Waits for uncommitted rows. */
 extern void apply_recheck(ApplyRechecks *rechecks);
 

@@ -10,30 +10,32 @@
  * Invariants:
  * 1. Nothing is looked at before the end of the entry: on the way it may swap values.
  * 2. It is looked at before the entry's transaction commits, and so before any base that covers the entry is sampled.
- * 3. A table that a utility command of the same entry rewrote has other tids and an index built anew, under a lock that no open transaction outlived.
+ * 3. A duplicate among committed rows stops nothing and leaves the index in use: PostgreSQL itself skips the check under session_replication_role = replica,
+ *    and no plan relies on a deferrable constraint. Any other lasting error sets the index aside.
+ * 4. A table that a utility command of the same entry rewrote has other tids and a rebuilt index, under a lock that no open transaction outlived.
  */
 #include "apply_internal.h"
+
+#include "aside_list.h"
+#include "util/subtransaction.h"
 
 #include "access/table.h"
 #include "access/tableam.h"
 #include "catalog/index.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
-void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid, List *indexes)
+void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid, Oid index)
 {
-	ListCell   *cell;
-
-	foreach(cell, indexes)
+	if (rechecks->n == rechecks->cap)
 	{
-		if (rechecks->n == rechecks->cap)
-		{
-			rechecks->cap = Max(64, rechecks->cap * 2);
-			rechecks->items = rechecks->items == NULL ? MemoryContextAllocHuge(rechecks->cx, rechecks->cap * sizeof(ApplyRecheck)) :
-				repalloc_huge(rechecks->items, rechecks->cap * sizeof(ApplyRecheck));
-		}
-		rechecks->items[rechecks->n++] = (ApplyRecheck) {.index = lfirst_oid(cell), .file = rel->rd_locator.relNumber, .tid = *tid};
+		rechecks->cap = Max(64, rechecks->cap * 2);
+		rechecks->items = rechecks->items == NULL ? MemoryContextAllocHuge(rechecks->cx, rechecks->cap * sizeof(ApplyRecheck)) :
+			repalloc_huge(rechecks->items, rechecks->cap * sizeof(ApplyRecheck));
 	}
+	rechecks->items[rechecks->n++] = (ApplyRecheck) {.index = index, .file = rel->rd_locator.relNumber, .tid = *tid};
 }
 
 static void recheck_row(Relation rel, Relation index, IndexInfo *info, EState *estate, TupleTableSlot *slot, const ApplyRecheck *item)
@@ -65,39 +67,88 @@ static void recheck_row(Relation rel, Relation index, IndexInfo *info, EState *e
 	ResetPerTupleExprContext(estate);
 }
 
+/* Consecutive rechecks in one index. */
+typedef struct RecheckRun
+{
+	Relation	rel;
+	Relation	index;
+	const ApplyRecheck *items;
+	int64		count;
+	int			sqlerrcode;
+	char	   *message;
+} RecheckRun;
+
+static void recheck_rows(void *arg)
+{
+	const RecheckRun *run = arg;
+	Rights		as = apply_as_writer(run->rel);
+	IndexInfo  *info = BuildIndexInfo(run->index);
+	EState	   *estate = CreateExecutorState();
+	TupleTableSlot *slot = table_slot_create(run->rel, NULL);
+
+	for (int64 i = 0; i < run->count; i++)
+		if (run->items[i].file == run->rel->rd_locator.relNumber)
+			recheck_row(run->rel, run->index, info, estate, slot, &run->items[i]);
+	apply_as_end(&as);
+	ExecDropSingleTupleTableSlot(slot);
+	FreeExecutorState(estate);
+}
+
+static bool note_error(void *arg, const ErrorData *error)
+{
+	RecheckRun *run = arg;
+
+	run->sqlerrcode = error->sqlerrcode;
+	run->message = pstrdup(error->message);
+	apply_writer_was_caught();
+	return apply_index_error_lasts(error->sqlerrcode);
+}
+
+static void recheck_carefully(RecheckRun *run)
+{
+	if (subtransaction_try(recheck_rows, note_error, run))
+		return;
+	if (run->sqlerrcode != ERRCODE_UNIQUE_VIOLATION && run->sqlerrcode != ERRCODE_EXCLUSION_VIOLATION)
+	{
+		index_set_aside(run->index, run->message);
+		return;
+	}
+	/* The checks have ended early, so wait for every local transaction that could have such a key. */
+	aside_list_lock_table(RelationGetRelid(run->rel), ShareLock);
+	aside_list_note_duplicate();
+	ereport(WARNING,
+			(errmsg("nodedb: committed rows violate deferrable constraint %s",
+					quote_qualified_identifier(get_namespace_name(RelationGetNamespace(run->index)), RelationGetRelationName(run->index))),
+			 errdetail("The rows are stored, and the nodes will compare their tables."),
+			 errhint("If nodedb.differences stays empty, the writer has skipped the check, as session_replication_role = replica does.")));
+}
+
 /* The run of items from `from` on that are of one index; returns its end. */
 static int64 recheck_run(ApplyRechecks *rechecks, int64 from)
 {
 	Oid			oid = rechecks->items[from].index;
 	Oid			relid = IndexGetRelation(oid, true);
-	int64		end = from;
-	Relation	rel;
-	Relation	index;
-	IndexInfo  *info;
-	EState	   *estate;
-	TupleTableSlot *slot;
-	Rights		as;
+	RecheckRun	run = {.items = &rechecks->items[from]};
 
-	while (end < rechecks->n && rechecks->items[end].index == oid)
-		end++;
+	while (from + run.count < rechecks->n && run.items[run.count].index == oid)
+		run.count++;
 	if (!OidIsValid(relid))
-		return end;				/* dropped by the entry itself */
-	rel = table_open(relid, RowExclusiveLock);
-	index = index_open(oid, RowExclusiveLock);
-	as = apply_as_writer(rel);
-	info = BuildIndexInfo(index);
-	estate = CreateExecutorState();
-	slot = table_slot_create(rel, NULL);
-	for (int64 i = from; i < end; i++)
-		if (rechecks->items[i].file == rel->rd_locator.relNumber)
-			recheck_row(rel, index, info, estate, slot, &rechecks->items[i]);
-	apply_as_end(&as);
-	ExecDropSingleTupleTableSlot(slot);
-	FreeExecutorState(estate);
-	pfree(info);
-	index_close(index, NoLock);
-	table_close(rel, NoLock);
-	return end;
+		return from + run.count;	/* dropped by the entry itself */
+	run.rel = table_open(relid, RowExclusiveLock);
+	run.index = index_open(oid, RowExclusiveLock);
+	/* An index that is being rebuilt is checked, because the sessions may resume their writes at any moment. */
+	if (!index_is_set_aside(run.index) || index_aside_read_mark(run.index).state != INDEX_SET_ASIDE)
+	{
+		apply_index_use(INDEX_USE_INSERT, NULL, NULL);
+		if (apply_index_is_careful(NULL))
+			recheck_carefully(&run);
+		else
+			recheck_rows(&run);
+		apply_index_use(INDEX_USE_NONE, NULL, NULL);
+	}
+	index_close(run.index, RowExclusiveLock);
+	table_close(run.rel, NoLock);
+	return from + run.count;
 }
 
 void apply_recheck(ApplyRechecks *rechecks)

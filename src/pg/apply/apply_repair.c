@@ -29,7 +29,6 @@
 #include "access/heapam.h"
 #include "access/tableam.h"
 #include "access/xact.h"
-#include "catalog/index.h"
 #include "libpq/pqformat.h"
 #include "mb/pg_wchar.h"
 #include "utils/builtins.h"
@@ -158,31 +157,6 @@ static bool delete_row(ApplyTable *table, ItemPointer tid, const char *action)
 	return true;
 }
 
-static bool find_conflict(ApplyTable *table, int index_number, TupleTableSlot *slot,
-						  ItemPointer conflict)
-{
-	Relation index = table->result_rel->ri_IndexRelationDescs[index_number];
-	IndexInfo *info = table->result_rel->ri_IndexRelationInfo[index_number];
-	MemoryContext old;
-	Rights caller;
-	bool found;
-
-	/* A deferrable constraint allows duplicates until the end of the transaction. */
-	if ((!info->ii_Unique && info->ii_ExclusionOps == NULL) || !info->ii_ReadyForInserts ||
-		!index->rd_index->indimmediate)
-		return false;
-	old = MemoryContextSwitchTo(table->cx);
-	if (info->ii_ExclusionOps == NULL && info->ii_UniqueOps == NULL)
-		BuildSpeculativeIndexInfo(index, info);
-	MemoryContextSwitchTo(old);
-	caller = apply_as_writer(table->rel);
-	found = !pg_check_index_constraints(table->result_rel, slot, table->estate, conflict,
-										list_make1_oid(RelationGetRelid(index)));
-	apply_as_end(&caller);
-	ResetPerTupleExprContext(table->estate);
-	return found;
-}
-
 /* Returns false if the table is in service, where a mismatch is an error. */
 static bool accept_mismatch(const ApplyTable *table)
 {
@@ -197,14 +171,13 @@ void apply_remove_conflicts(ApplyTable *table, TupleTableSlot *slot, ItemPointer
 {
 	if (likely(!damage_is_listed(RelationGetRelid(table->rel))))
 		return;
-	for (int i = 0; i < table->result_rel->ri_NumIndices; i++)
+	for (int i = 0; i < table->n_indexes; i++)
 	{
 		/* A row with the same primary key is in the range that is being repaired. */
-		bool in_range =
-			table->repairing && table->result_rel->ri_IndexRelationDescs[i]->rd_index->indisprimary;
+		bool in_range = table->repairing && apply_index_relation(table, i)->rd_index->indisprimary;
 		ItemPointerData conflict;
 
-		while (find_conflict(table, i, slot, &conflict) &&
+		while (apply_index_find_conflict(table, i, slot, &conflict) &&
 			   (replaced == NULL || !ItemPointerEquals(&conflict, replaced)) &&
 			   (in_range || accept_mismatch(table)))
 			(void) delete_row(table, &conflict, "removed a conflicting row");
@@ -219,7 +192,7 @@ static void insert_row(ApplyTable *table, const WireValue *tuple, const char *ac
 	apply_fit_values(table->changed);
 	GetHeapamTableAmRoutine()->tuple_insert(table->rel, table->changed, GetCurrentCommandId(true),
 											TABLE_INSERT_NO_LOGICAL, NULL);
-	apply_insert_index_entries(table, table->changed, false, false);
+	apply_insert_index_entries(table, table->changed, NULL, false, false);
 	ExecClearTuple(table->changed);
 	CommandCounterIncrement();
 }

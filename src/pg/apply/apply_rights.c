@@ -2,6 +2,9 @@
  * apply_rights.c: chooses the role under which an applier evaluates index expressions and
  * predicates.
  *
+ * The origin sends their values (apply_index.c), so this concerns only origins before version 0.7,
+ * indexes that the origin lacks, moves, repairs, and rows that an exclusion constraint finds.
+ *
  * PostgreSQL evaluates them as the role that writes the row, with that session's search path, and
  * they may call functions that use unqualified names. The write set therefore contains the role and
  * the path, and the applier uses both in a security-restricted context. The result is the same as
@@ -11,8 +14,7 @@
  * - If a superuser wrote the row, the table's owner is used, because it defined the expression.
  * - If the role does not exist on this node, only the privileges of PUBLIC apply.
  * - If the role has since lost a privilege (42501), the next attempt uses the table's owner and a
- *   search path that the writer does not control. If that fails too, the applier retries until the
- *   privilege is granted.
+ *   search path that the writer does not control. If that fails too, the index is set aside.
  * - If the write set names no writer, because the origin has no such index, the table's owner and
  *   that same path are used.
  *
@@ -87,20 +89,11 @@ void apply_writer_done(void)
 
 void apply_writer_failed(void)
 {
-	bool again = denied;
-	ErrorData *error;
-
-	if (!evaluating)
-		return;
+	denied |= evaluating && geterrcode() == ERRCODE_INSUFFICIENT_PRIVILEGE;
 	evaluating = false;
-	denied = !again && geterrcode() == ERRCODE_INSUFFICIENT_PRIVILEGE;
-	if (!again || geterrcode() == ERRCODE_INSUFFICIENT_PRIVILEGE)
-		return;
-	/* The function may need the writer's path, but the cause is still the missing privilege. */
-	error = CopyErrorData();
-	FlushErrorState();
-	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-					errmsg("could not evaluate an index as the role that wrote the row, which "
-						   "has since lost a privilege, or as the table's owner: %s",
-						   error->message)));
+}
+
+void apply_writer_was_caught(void)
+{
+	evaluating = false;
 }

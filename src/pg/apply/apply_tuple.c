@@ -3,12 +3,10 @@
  *
  * Invariants:
  * 1. Heap's own routine and the index access methods are called directly: no trigger, CHECK, domain, rule or policy is looked at. The origin did.
- * 2. A unique index is checked all the same (the index does it itself): a duplicate here means that the replicas differ. What a deferrable one
- *    puts off is looked at when the entry ends (apply_recheck.c).
+ * 2. No index can keep a row out (apply_index.c). If the index that finds rows is set aside, they are found by scanning the table.
  * 3. A row still in doubt, of a local transaction that must lose, is waited for. docs/internals/rules.md, rule 8, makes the wait end.
  * 4. Exactly one row is found, by an index or byte for byte; none is damage. A table that is known to be damaged is the exception (apply_repair.c).
  */
-#include "apply_fit.h"
 #include "apply_internal.h"
 #include "apply_repair.h"
 #include "similar_row.h"
@@ -17,6 +15,7 @@
 #include "compare/compare.h"
 #include "largeobject/largeobject.h"
 #include "held_rows.h"
+#include "index_aside.h"
 #include "shared/restore_point.h"
 #include "sequence/sequence.h"
 #include "wal_mark.h"
@@ -78,9 +77,9 @@ static Relation search_index(ApplyTable *table)
 		foreach(lc, indexes)
 		{
 			found = index_open(lfirst_oid(lc), RowExclusiveLock);
-			if (narrows(found))
+			if (narrows(found) && !index_is_set_aside(found))
 				break;
-			index_close(found, NoLock);
+			index_close(found, RowExclusiveLock);
 			found = NULL;
 		}
 	list_free(indexes);
@@ -108,7 +107,16 @@ static void open_search(ApplyTable *table)
 			if (table->columns[c].column.attnum == attnum)
 				table->key_columns[i] = c;
 	}
-	table->scan = pg_index_beginscan(table->rel, index, &table->dirty, table->n_keys);
+	if (!index_is_set_aside(index))
+		table->scan = pg_index_beginscan(table->rel, index, &table->dirty, table->n_keys);
+}
+
+void apply_stop_searching(ApplyTable *table, Relation index)
+{
+	if (table->scan == NULL || RelationGetRelid(table->index) != RelationGetRelid(index))
+		return;
+	index_endscan(table->scan);
+	table->scan = NULL;
 }
 
 /* Built-in types never change, so the process keeps their descriptions. */
@@ -152,42 +160,9 @@ static void open_columns(ApplyTable *table)
 		apply_damaged(table, psprintf("it has " UINT64_FORMAT " columns, but " UINT64_FORMAT " were expected", n, table->n_columns));
 }
 
-/* Whether no index has an expression or a predicate. */
-static bool has_plain_indexes(Relation rel)
-{
-	List	   *indexes = RelationGetIndexList(rel);
-	bool		plain = true;
-	ListCell   *cell;
-
-	foreach(cell, indexes)
-	{
-		HeapTuple	row = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(lfirst_oid(cell)));
-
-		if (!HeapTupleIsValid(row))
-			return false;
-		plain &= heap_attisnull(row, Anum_pg_index_indexprs, NULL) && heap_attisnull(row, Anum_pg_index_indpred, NULL);
-		ReleaseSysCache(row);
-	}
-	/* The catalog lookups may have received the invalidation of a concurrent index build. */
-	return plain && equal(indexes, RelationGetIndexList(rel));
-}
-
-/* PostgreSQL looks into functions of expressions when it reads them, and inlines what it finds there. */
 static void open_indexes(ApplyTable *table)
 {
-	/* Switching the role and the search path costs more than replaying a small transaction. */
-	if (has_plain_indexes(table->rel))
-		ExecOpenIndices(table->result_rel, false);
-	else
-	{
-		Rights		as = apply_as_writer(table->rel);
-
-		ExecOpenIndices(table->result_rel, false);
-		apply_as_end(&as);
-	}
-	for (int i = 0; i < table->result_rel->ri_NumIndices; i++)
-		table->evaluates |= table->result_rel->ri_IndexRelationInfo[i]->ii_Expressions != NIL ||
-			table->result_rel->ri_IndexRelationInfo[i]->ii_Predicate != NIL;
+	apply_indexes_open(table);
 	table->writable = true;
 }
 
@@ -239,7 +214,9 @@ void apply_table_open(ApplyTable *table, bool writable)
 	table->writable = false;	/* it may have been, before a command of the entry */
 	table->near = 0;			/* a command of the entry may have made it shorter; while it is open, nobody can */
 	InitDirtySnapshot(table->dirty);
+	table->sent = NULL;
 	open_columns(table);
+	apply_indexes_set_aside_condemned(table);
 	table->estate = CreateExecutorState();
 	table->result_rel = makeNode(ResultRelInfo);
 	InitResultRelInfo(table->result_rel, rel, 0, NULL, 0);
@@ -250,6 +227,7 @@ void apply_table_open(ApplyTable *table, bool writable)
 	open_search(table);
 	table->batch_cx = AllocSetContextCreate(table->cx, "nodedb apply batch", ALLOCSET_DEFAULT_SIZES);
 	table->batch = palloc(APPLY_BATCH_ROWS * sizeof(TupleTableSlot *));
+	table->batch_sent = palloc(APPLY_BATCH_ROWS * sizeof(NdReader *));
 	table->n_batch = 0;
 	table->n_batch_slots = 0;
 	table->batch_bytes = 0;
@@ -283,10 +261,9 @@ void apply_table_close(ApplyTable *table)
 	if (table->scan != NULL)
 		index_endscan(table->scan);
 	if (table->index != NULL)
-		index_close(table->index, NoLock);
+		index_close(table->index, RowExclusiveLock);
 	ExecResetTupleTable(table->estate->es_tupleTable, false);
-	if (table->writable)
-		ExecCloseIndices(table->result_rel);
+	apply_indexes_close(table);
 	FreeExecutorState(table->estate);
 	table_close(table->rel, NoLock);
 	MemoryContextDelete(table->cx);
@@ -345,27 +322,6 @@ void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *t
 
 /* ---- insertion ---- */
 
-void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, bool update, bool summaries)
-{
-	List	   *doubtful;
-	Rights		as;
-
-	if (table->result_rel->ri_NumIndices == 0)
-		return;
-	slot->tts_tableOid = RelationGetRelid(table->rel);
-	if (table->evaluates)
-		as = apply_as_writer(table->rel);
-	if (unlikely(apply_fit_wanted || table->repairing))
-		doubtful = apply_fit_index_entries(table->result_rel, slot, table->estate, update, summaries);
-	else
-		doubtful = pg_index_entries(table->result_rel, slot, table->estate, update, summaries);
-	if (table->evaluates)
-		apply_as_end(&as);
-	apply_recheck_add(table->rechecks, table->rel, &slot->tts_tid, doubtful);
-	list_free(doubtful);
-	ResetPerTupleExprContext(table->estate);
-}
-
 bool apply_insert(ApplyTable *table, const WireValue *tuple)
 {
 	MemoryContext old;
@@ -381,6 +337,9 @@ bool apply_insert(ApplyTable *table, const WireValue *tuple)
 		table->batch[table->n_batch_slots++] = table_slot_create(table->rel, &table->estate->es_tupleTable);
 		MemoryContextSwitchTo(old);
 	}
+	table->batch_sent[table->n_batch] = apply_index_take_values(table);
+	if (table->batch_sent[table->n_batch] != NULL)
+		table->batch_bytes += nd_reader_left(table->batch_sent[table->n_batch]);
 	old = MemoryContextSwitchTo(table->batch_cx);
 	rights_work_for(table->rel->rd_rel->relowner);
 	apply_fill_slot(table, table->batch[table->n_batch++], tuple, NULL);
@@ -407,7 +366,9 @@ static void store_batch(ApplyTable *table)
 		heap->multi_insert(table->rel, table->batch, table->n_batch, cid, 0, NULL);
 	for (int i = 0; i < table->n_batch; i++)
 	{
-		apply_insert_index_entries(table, table->batch[i], false, false);
+		apply_insert_index_entries(table, table->batch[i], table->batch_sent[i], false, false);
+		if (table->batch_sent[i] != NULL)
+			pfree(table->batch_sent[i]);
 		sequence_row_applied(table->rel, table->batch[i]);
 		ddl_build_row_applied(table->rel);
 		restore_point_row_applied(table->rel, table->batch[i]);
@@ -463,6 +424,23 @@ static void set_keys(ApplyTable *table, const WireValue *search)
 	}
 }
 
+static void start_index_scan(ApplyTable *table)
+{
+	apply_index_use(INDEX_USE_SEARCH, table->rel, table->index);
+	index_rescan(table->scan, table->keys, table->n_keys, NULL, 0);
+	apply_index_use(INDEX_USE_NONE, NULL, NULL);
+}
+
+static bool next_of_index_scan(ApplyTable *table)
+{
+	bool		found;
+
+	apply_index_use(INDEX_USE_SEARCH, table->rel, table->index);
+	found = index_getnext_slot(table->scan, ForwardScanDirection, table->found);
+	apply_index_use(INDEX_USE_NONE, NULL, NULL);
+	return found;
+}
+
 /*
  * to_lock: a version that a transaction in doubt is changing is good enough, and better than the one that it makes: whether lock and change exclude each
  * other is heap's to say.
@@ -481,8 +459,8 @@ static bool find_by_index(ApplyTable *table, const WireValue *search, bool to_lo
 
 		/* The scan keeps what it allocates on the way (btree's killedItems): in the table's context, for the caller's is reset at every record. */
 		old = MemoryContextSwitchTo(table->cx);
-		index_rescan(table->scan, table->keys, table->n_keys, NULL, 0);
-		while ((found = index_getnext_slot(table->scan, ForwardScanDirection, table->found)))
+		start_index_scan(table);
+		while ((found = next_of_index_scan(table)))
 		{
 			if (!to_lock)
 				doubt = doubtful_because(table);
@@ -547,15 +525,14 @@ static void start_image_scan(ApplyTable *table, TableScanDesc rows)
 	if (rows != NULL)
 		table_rescan(rows, NULL);
 	else
-		index_rescan(table->scan, table->keys, table->n_keys, NULL, 0);
+		start_index_scan(table);
 	MemoryContextSwitchTo(old);
 }
 
 static bool next_of_image_scan(ApplyTable *table, TableScanDesc rows)
 {
 	MemoryContext old = MemoryContextSwitchTo(table->cx);
-	bool		found = rows != NULL ? table_scan_getnextslot(rows, ForwardScanDirection, table->found) :
-		index_getnext_slot(table->scan, ForwardScanDirection, table->found);
+	bool		found = rows != NULL ? table_scan_getnextslot(rows, ForwardScanDirection, table->found) : next_of_index_scan(table);
 
 	MemoryContextSwitchTo(old);
 	return found;
@@ -616,7 +593,7 @@ static TableScanDesc begin_rows(ApplyTable *table)
 static bool find_by_image(ApplyTable *table, const WireValue *search)
 {
 	MemoryContext work = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply search", ALLOCSET_SMALL_SIZES);
-	TableScanDesc scan = table->index != NULL ? NULL : begin_rows(table);
+	TableScanDesc scan = table->scan != NULL ? NULL : begin_rows(table);
 	int			level = value_settings_begin(table->settings);
 	TransactionId doubt;
 	bool		locked = false;
@@ -647,7 +624,7 @@ static bool find_by_image(ApplyTable *table, const WireValue *search)
 /* The index may have been created after the origin locked the row, and then the record lacks its columns. */
 static bool index_is_usable(const ApplyTable *table, const WireValue *search)
 {
-	if (table->index == NULL)
+	if (table->scan == NULL)
 		return false;
 	for (int i = 0; i < table->n_keys; i++)
 		if (search[table->key_columns[i]].form == VALUE_UNCHANGED)
@@ -689,15 +666,38 @@ static bool find_by_unique(ApplyTable *table, const WireValue *search)
 		XactLockTableWait(doubt, NULL, NULL, XLTW_None);
 	value_settings_end(level);
 	if (scan != NULL)
+	{
 		table_endscan(scan);
+		if (found)
+			table->near = ItemPointerGetBlockNumber(&table->found->tts_tid);
+	}
 	MemoryContextDelete(work);
 	return found;
+}
+
+/* If the index is set aside, compare the key's bytes. Heap then waits for a change that is in doubt. */
+static bool find_by_identity(ApplyTable *table, const WireValue *search, bool to_lock)
+{
+	WireValue  *key;
+
+	if (table->scan != NULL)
+		return find_by_index(table, search, to_lock);
+	key = palloc(table->n_columns * sizeof(WireValue));
+	for (uint64 i = 0; i < table->n_columns; i++)
+		key[i] = (WireValue) {.form = VALUE_UNCHANGED};
+	for (int i = 0; i < table->n_keys; i++)
+	{
+		key[table->key_columns[i]] = search[table->key_columns[i]];
+		if (key[table->key_columns[i]].form == VALUE_UNCHANGED)
+			apply_damaged(table, "a key value is missing");
+	}
+	return find_by_unique(table, key);
 }
 
 static bool find_row(ApplyTable *table, const WireValue *search, SearchForm form, bool to_lock)
 {
 	return form == SEARCH_IMAGE ? find_by_image(table, search) :
-		form == SEARCH_UNIQUE ? find_by_unique(table, search) : table->identity != NULL && find_by_index(table, search, to_lock);
+		form == SEARCH_UNIQUE ? find_by_unique(table, search) : table->identity != NULL && find_by_identity(table, search, to_lock);
 }
 
 /*
@@ -759,12 +759,12 @@ static void keep_stored_identity(ApplyTable *table)
 }
 
 /* heap_update() cannot hide a change from logical decoding. The new version may share TOAST values with the old one, so it comes first. */
-static void replace_without_decoding(ApplyTable *table)
+static void replace_without_decoding(ApplyTable *table, const NdReader *sent)
 {
 	heap->tuple_insert(table->rel, table->changed, GetCurrentCommandId(true), TABLE_INSERT_NO_LOGICAL, NULL);
 	if (apply_delete_without_identity(table->rel, &table->found->tts_tid) != TM_Ok)
 		apply_damaged(table, "another transaction has changed a row that is being loaded");
-	apply_insert_index_entries(table, table->changed, false, false);
+	apply_insert_index_entries(table, table->changed, sent, false, false);
 }
 
 void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, const WireValue *tuple)
@@ -774,6 +774,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	TU_UpdateIndexes update_indexes = (TU_UpdateIndexes) 0;
 	TM_Result	result;
 	HeldRow		held;
+	NdReader   *sent = apply_index_take_values(table);
 	int			level = compressed_use_default_method(apply_default_method(table, tuple));
 
 	apply_held_find(table, search, &held);
@@ -793,7 +794,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 		apply_remove_conflicts(table, table->changed, &table->found->tts_tid);
 		if (table->moving && XLogLogicalInfoActive())
 		{
-			replace_without_decoding(table);
+			replace_without_decoding(table, sent);
 			break;
 		}
 		result = heap->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
@@ -804,7 +805,9 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	else
 		apply_held_forget(&held);
 	if (pg_changed_indexes(update_indexes))
-		apply_insert_index_entries(table, table->changed, true, pg_changed_summaries(update_indexes));
+		apply_insert_index_entries(table, table->changed, sent, true, pg_changed_summaries(update_indexes));
+	if (sent != NULL)
+		pfree(sent);
 	sequence_row_applied(table->rel, table->changed);
 	ddl_build_row_applied(table->rel);
 	compare_row_applied(table->rel, table->changed);

@@ -9,6 +9,7 @@
 
 #include "capture/lock_chain.h"
 #include "damage.h"
+#include "index_aside.h"
 #include "locks/holders.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
@@ -40,6 +41,7 @@ static void get_new_rows(NewRows *rows, Relation rel, StringInfo request)
 	TupleDesc desc = CreateTupleDescCopyConstr(RelationGetDescr(rel)); /* needs no pins */
 	RowCodec codec;
 
+	index_aside_check_write(rel);
 	*rows = (NewRows){.rel = rel, .count = (int) pq_getmsgint(request, 4)};
 	rows->slots = palloc(rows->count * sizeof(TupleTableSlot *));
 	codec = row_codec_begin(rel);

@@ -13,7 +13,10 @@
  */
 #include "writeset_internal.h"
 
+#include "cluster_version.h"
 #include "compressed.h"
+#include "index_aside.h"
+#include "index_values.h"
 #include "lock_chain.h"
 #include "value_names.h"
 #include "row_storage.h"
@@ -375,7 +378,7 @@ static void record_begin(char op)
 	ws.record = ws.len;
 	put(&length, sizeof(length));
 	put_u8(op);
-	ws.n_ops += strchr("RPLT", op) == NULL;
+	ws.n_ops += strchr("RPLTE", op) == NULL;
 }
 
 static void record_end(void)
@@ -785,6 +788,47 @@ static void put_new_row(Relation rel, RelationInfo *info, TupleTableSlot *slot, 
 	put_values(rel, info, slot->tts_values, slot->tts_isnull, kind, old_values, old_nulls, all_read_rows_format_1() ? &stored : NULL);
 }
 
+/* Call this before row_begin(), because a function of an index may write rows itself. */
+static List *compute_index_values(Relation rel, RelationInfo *info, TupleTableSlot *slot, HeapTuple old)
+{
+	return info->evaluates && cluster_runs_0_7() ? index_values_compute(rel, info, slot, old) : NIL;
+}
+
+static void put_index_values(const IndexValues *index)
+{
+	for (int i = 0; i < 8; i++)
+		put_u8((uint8) (index->fingerprint >> (8 * i)));
+	put_u8(index->has_entry);
+	put_varint(index->count);
+	for (int i = 0; i < index->count; i++)
+	{
+		const char *data;
+		Size		len;
+		char		bytes[8];
+
+		if (index->nulls[i])
+		{
+			put_u8(VALUE_NULL);
+			continue;
+		}
+		put_u8(value_encode_binary(&index->types[i], index->values[i], VALUE_FOR_ROW, bytes, &data, &len));
+		put_bytes(data, len);
+	}
+}
+
+static void record_index_values(int64 relno, const List *indexes)
+{
+	ListCell   *cell;
+
+	if (indexes == NIL)
+		return;
+	record_begin('E');
+	put_varint(relno);
+	foreach(cell, indexes)
+		put_index_values(lfirst(cell));
+	record_end();
+}
+
 /* A row is worked on in a context of its own, reset behind it. */
 static MemoryContext row_begin(void)
 {
@@ -842,14 +886,17 @@ static void record_insert(Relation rel, TupleTableSlot *slot, bool keys)
 	MemoryContext caller;
 	int64		relno;
 	int			level;
+	List	   *index_values;
 
 	slot_getallattrs(slot);
+	index_values = compute_index_values(rel, info, slot, NULL);
 	caller = row_begin();
 	row_tid = slot->tts_tid;
 	if (keys)
 		keys_insert(rel, entry, info, slot->tts_values, slot->tts_isnull);
 	relno = announce(entry, info);
 	announce_path(info);
+	record_index_values(relno, index_values);
 	level = value_settings_begin(info->settings);
 	record_begin('I');
 	put_varint(relno);
@@ -861,6 +908,7 @@ static void record_insert(Relation rel, TupleTableSlot *slot, bool keys)
 
 void writeset_insert(Relation rel, TupleTableSlot *slot)
 {
+	index_aside_check_write(rel);
 	record_insert(rel, slot, true);
 }
 
@@ -884,8 +932,11 @@ void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupl
 	bool		identity_changed;
 	int64		relno;
 	int			level;
+	List	   *index_values;
 
+	index_aside_check_write(rel);
 	slot_getallattrs(slot);
+	index_values = compute_index_values(rel, info, slot, old);
 	caller = row_begin();
 	deform(rel, old, &old_values, &old_nulls);
 	row_tid = old->t_self;
@@ -894,6 +945,7 @@ void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupl
 	keys_update(rel, entry, info, old_values, old_nulls, slot->tts_values, slot->tts_isnull, identity_changed, (uint8) mode);
 	relno = announce(entry, info);
 	announce_path(info);
+	record_index_values(relno, index_values);
 	level = value_settings_begin(info->settings);
 	record_begin('U');
 	put_varint(relno);

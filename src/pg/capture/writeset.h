@@ -10,6 +10,8 @@
  *   'P' path:     string search path, zero byte, role: under which path and as whom the rows behind it were put into indexes with expressions or predicates,
  *                 which may call functions that look up others by unqualified names. Before the first such row, and when it changes. Version 0.1 writes the
  *                 path alone, and reads as far as the zero byte.
+ *   'E' index values: varint relno, then for each expression or partial index: u64 fingerprint, u8 whether the row has an entry, and a tuple with the values of
+ *                 its expressions (index_values.h). It belongs to the 'I' or 'U' that follows. Since rows format 2.
  *   'L' row lock: varint relno, u8 mode (LockTupleMode), u8 old (1 or 2), tuple; means nothing without a record that changes something
  *                 Since rows format 1, old may be 3: the tuple has the columns of unique indexes, and all others are "unchanged".
  *   'T' table lock: varint relno, u8 mode (LOCKMODE); likewise

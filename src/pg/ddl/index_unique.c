@@ -34,6 +34,7 @@
 #include "ddl_internal.h"
 #include "index_definition.h"
 
+#include "index_aside.h"
 #include "replicas.h"
 
 #include "access/genam.h"
@@ -186,6 +187,7 @@ ddl_unique_look(Oid indexoid)
 		return;
 	}
 	l.index = index_open(indexoid, AccessShareLock);
+	index_aside_check_read(l.index);
 	l.work = AllocSetContextCreate(CurrentMemoryContext, "nodedb look for duplicates", ALLOCSET_DEFAULT_SIZES);
 	l.snapshot = RegisterSnapshot(GetLatestSnapshot());
 	l.fetch = table_index_fetch_begin(l.rel);

@@ -13,6 +13,7 @@
 #include "protocol.h"
 
 #include "capture/writeset_internal.h"
+#include "index_aside.h"
 
 #include "access/amapi.h"
 #include "access/genam.h"
@@ -90,7 +91,7 @@ Relation index_limits_open(Relation rel, const char *name)
 		index_close(index, AccessShareLock);
 		return index_limits_open(rel, name);
 	}
-	if (index == NULL || !index->rd_index->indisvalid)
+	if (index == NULL || !index->rd_index->indisvalid || index_is_set_aside(index))
 		ereport(ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 				 errmsg("could not serialize access due to a concurrent schema change"),

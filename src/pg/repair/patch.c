@@ -9,6 +9,7 @@
 
 #include "apply/apply_repair.h"
 #include "damage.h"
+#include "index_aside.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -104,6 +105,13 @@ static int64 count_surplus(Patch *patch, const Vote *vote)
 
 /* ---- the table ---- */
 
+static bool is_read_by_key(Relation rel)
+{
+	Oid key = pg_primary_key(rel);
+
+	return OidIsValid(key) && !list_member_oid(index_aside_of_table(RelationGetRelid(rel)), key);
+}
+
 /*
  * Ranges are read through the primary key. A row without an index entry looks missing, and
  * inserting it would create a duplicate that no comparison can see.
@@ -137,7 +145,7 @@ void repair__check_primary_key(Oid relid)
 {
 	Relation rel = table_open(relid, AccessShareLock);
 
-	if (OidIsValid(pg_primary_key(rel)))
+	if (is_read_by_key(rel))
 		check_primary_key(rel);
 	table_close(rel, AccessShareLock);
 }
@@ -197,8 +205,7 @@ void repair__patch(Repair *repair, const Vote *vote, TableLayout layout)
 		range_table(&vote->range) != repair->relid)
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("the table's definition changed during the repair")));
-	if (count_surplus(&patch, vote) < 0 && OidIsValid(pg_primary_key(rel)) &&
-		!repair->index_checked)
+	if (count_surplus(&patch, vote) < 0 && is_read_by_key(rel) && !repair->index_checked)
 	{
 		check_primary_key(rel);
 		repair->index_checked = true;

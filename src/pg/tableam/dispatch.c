@@ -5,6 +5,8 @@
  */
 #include "dispatch.h"
 
+#include "index_aside.h"
+
 static inline const TableAmRoutine *of_scan(TableScanDesc scan)
 {
 	return unlikely(remote_owns_scan(scan)) ? row_storage_remote : tableam_heap;
@@ -88,6 +90,9 @@ static void copy_for_cluster(Relation from, Relation to, Relation index, bool so
 							 MultiXactId *multi_cutoff, double *kept, double *removed,
 							 double *recently_dead)
 {
+	/* A scan of an incomplete index would lose rows. A sort does not read the index. */
+	if (index != NULL && !sort)
+		index_aside_check_read(index);
 	row_storage_physical++;
 	PG_TRY();
 	{

@@ -14,6 +14,7 @@
 #include "shared/cluster_snapshot.h"
 
 #include "held_rows.h"
+#include "index_aside.h"
 
 #include "catalog/pg_am_d.h"
 #include "fmgr.h"
@@ -65,6 +66,13 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 		if (scan != NULL)
 			table_endscan(scan);
 		return 0;
+	}
+	if (index_aside_skips_build != NULL && index_aside_skips_build(table_rel, index_rel))
+	{
+		if (scan != NULL)
+			table_endscan(scan);
+		index_info->ii_ExclusionOps = NULL;	/* or PostgreSQL would evaluate the rows to check them */
+		return Max(table_rel->rd_rel->reltuples, 0);	/* becomes the table's statistic */
 	}
 	swapped = &self;
 	table_rel->rd_tableam = tableam_heap;

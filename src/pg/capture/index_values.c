@@ -1,0 +1,305 @@
+/*
+ * index_values.c: computes the values of a row in expression and partial indexes (index_values.h).
+ *
+ * Invariants:
+ * 1. Only indexes that this node's executor maintains are evaluated, so a concurrent build that is
+ *    not ready for insertions cannot make a statement fail.
+ * 2. A fingerprint contains the index's name. An outdated one therefore matches the same index on
+ *    another node, or none.
+ */
+#include "index_values.h"
+
+#include "util/setting_save.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/sysattr.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "executor/executor.h"
+#include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/hsearch.h"
+#include "utils/inval.h"
+#include "utils/memutils.h"
+#include "utils/ruleutils.h"
+#include "utils/syscache.h"
+
+/* ---- definitions ---- */
+
+bool index_values_are_computed(Relation index)
+{
+	return !heap_attisnull(index->rd_indextuple, Anum_pg_index_indexprs, NULL) ||
+		   !heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, NULL);
+}
+
+/* Unlike RelationGetIndexExpressions(), this folds no constants. Returns NULL if there is none. */
+static Node *stored_expression(Relation index, AttrNumber column)
+{
+	bool isnull;
+	Datum tree = SysCacheGetAttr(INDEXRELID, index->rd_indextuple, column, &isnull);
+
+	return isnull ? NULL : stringToNode(TextDatumGetCString(tree));
+}
+
+List *index_values_types(Relation index)
+{
+	List *types = NIL;
+	ListCell *cell;
+
+	foreach (cell, (List *) stored_expression(index, Anum_pg_index_indexprs))
+		types = lappend_oid(types, exprType(lfirst(cell)));
+	return types;
+}
+
+typedef struct Fingerprint
+{
+	Oid index;
+	Oid table;
+	uint64 hash;
+} Fingerprint;
+
+static HTAB *fingerprints = NULL;
+
+static void forget_relation(Datum arg, Oid relid)
+{
+	HASH_SEQ_STATUS scan;
+	Fingerprint *known;
+
+	hash_seq_init(&scan, fingerprints);
+	while ((known = hash_seq_search(&scan)) != NULL)
+		if (!OidIsValid(relid) || known->index == relid || known->table == relid)
+			(void) hash_search(fingerprints, &known->index, HASH_REMOVE, NULL);
+}
+
+/* The text names functions, types and schemas, whose renaming invalidates no relation. */
+static void forget_all(Datum arg, int cache, uint32 hash)
+{
+	forget_relation(arg, InvalidOid);
+}
+
+static uint64 hash_definition(Relation index)
+{
+	const char *name = RelationGetRelationName(index);
+	const AttrNumber columns[] = {Anum_pg_index_indexprs, Anum_pg_index_indpred};
+	List *context = deparse_context_for("t", index->rd_index->indrelid);
+	uint64 hash = nd_checksum(name, strlen(name), 0);
+	int level = NewGUCNestLevel();
+
+	(void) value_settings_begin(TEXT_ALL);
+	setting_save("standard_conforming_strings", "on");
+	for (int i = 0; i < lengthof(columns); i++)
+	{
+		Node *expression = stored_expression(index, columns[i]);
+		char *text =
+			expression != NULL ? deparse_expression(expression, context, false, false) : "";
+
+		hash = nd_checksum(text, strlen(text) + 1, hash);
+	}
+	AtEOXact_GUC(true, level);
+	return hash | 1;
+}
+
+uint64 index_values_fingerprint(Relation index)
+{
+	Oid oid = RelationGetRelid(index);
+	Fingerprint *known;
+	uint64 hash;
+
+	if (fingerprints == NULL)
+	{
+		HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(Fingerprint)};
+
+		fingerprints =
+			hash_create("nodedb index fingerprints", 16, &options, HASH_ELEM | HASH_BLOBS);
+		CacheRegisterRelcacheCallback(forget_relation, (Datum) 0);
+		CacheRegisterSyscacheCallback(PROCOID, forget_all, (Datum) 0);
+		CacheRegisterSyscacheCallback(TYPEOID, forget_all, (Datum) 0);
+		CacheRegisterSyscacheCallback(NAMESPACEOID, forget_all, (Datum) 0);
+	}
+	if ((known = hash_search(fingerprints, &oid, HASH_FIND, NULL)) != NULL)
+		return known->hash;
+	hash = hash_definition(index);
+	known = hash_search(fingerprints, &oid, HASH_ENTER, NULL);
+	*known = (Fingerprint){oid, index->rd_index->indrelid, hash};
+	return hash;
+}
+
+/* ---- preparation, once in each transaction ---- */
+
+typedef struct PreparedIndex
+{
+	uint64 fingerprint;
+	ExprState *predicate;
+	List *expressions;
+	ValueType *types;
+	Bitmapset *inputs; /* offset by FirstLowInvalidHeapAttributeNumber */
+	bool is_compiled;  /* it calls only functions in C, and no output function */
+} PreparedIndex;
+
+/* An invalidation gives the table a new RelationInfo, and the old one lasts until the commit. */
+typedef struct PreparedTable
+{
+	const RelationInfo *info;
+	List *indexes;
+	ExprContext *context; /* its own, because a function of an index may write to another table */
+} PreparedTable;
+
+static struct
+{
+	uint64 serial;
+	EState *estate;
+	HTAB *tables;
+} prepared;
+
+static bool is_interpreted(Oid function, void *arg)
+{
+	HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	Oid language =
+		HeapTupleIsValid(tuple) ? ((Form_pg_proc) GETSTRUCT(tuple))->prolang : InvalidOid;
+
+	if (HeapTupleIsValid(tuple))
+		ReleaseSysCache(tuple);
+	return language != INTERNALlanguageId && language != ClanguageId;
+}
+
+static bool may_read_session(Node *node, void *arg)
+{
+	return node != NULL && (IsA(node, CoerceViaIO) || IsA(node, CoerceToDomain) ||
+							check_functions_in_node(node, is_interpreted, NULL) ||
+							expression_tree_walker(node, may_read_session, NULL));
+}
+
+static PreparedIndex *prepare_index(Relation index)
+{
+	PreparedIndex *result = palloc0(sizeof(PreparedIndex));
+	Node *stored = (Node *) list_make2(stored_expression(index, Anum_pg_index_indexprs),
+									   stored_expression(index, Anum_pg_index_indpred));
+	List *types = index_values_types(index);
+	ListCell *cell;
+
+	result->fingerprint = index_values_fingerprint(index);
+	result->predicate = ExecPrepareQual(RelationGetIndexPredicate(index), prepared.estate);
+	result->expressions = ExecPrepareExprList(RelationGetIndexExpressions(index), prepared.estate);
+	result->types = palloc0(Max(list_length(types), 1) * sizeof(ValueType));
+	foreach (cell, types)
+		value_type_init(&result->types[foreach_current_index(cell)], lfirst_oid(cell),
+						CurrentMemoryContext);
+	pull_varattnos(stored, 1, &result->inputs);
+	result->is_compiled = !may_read_session(stored, NULL);
+	return result;
+}
+
+static void begin_transaction(void)
+{
+	HASHCTL options = {.keysize = sizeof(RelationInfo *),
+					   .entrysize = sizeof(PreparedTable),
+					   .hcxt = TopTransactionContext};
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+	prepared.estate = CreateExecutorState();
+	prepared.tables =
+		hash_create("nodedb index values", 16, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	prepared.serial = writeset_serial();
+	MemoryContextSwitchTo(caller);
+}
+
+static PreparedTable *prepare_table(Relation rel, const RelationInfo *info)
+{
+	PreparedTable *table;
+	MemoryContext caller;
+	ExprContext *context;
+	List *indexes = NIL;
+	ListCell *cell;
+
+	if (prepared.serial != writeset_serial())
+		begin_transaction();
+	if ((table = hash_search(prepared.tables, &info, HASH_FIND, NULL)) != NULL)
+		return table;
+	caller = MemoryContextSwitchTo(prepared.estate->es_query_cxt);
+	foreach (cell, RelationGetIndexList(rel))
+	{
+		Relation index = index_open(lfirst_oid(cell), AccessShareLock);
+
+		if (index->rd_index->indisready && index_values_are_computed(index))
+			indexes = lappend(indexes, prepare_index(index));
+		index_close(index, AccessShareLock);
+	}
+	MemoryContextSwitchTo(caller);
+	context = CreateExprContext(prepared.estate);
+	table = hash_search(prepared.tables, &info, HASH_ENTER, NULL);
+	*table = (PreparedTable){info, indexes, context};
+	return table;
+}
+
+/* ---- evaluation ---- */
+
+/*
+ * An update that changes no input of an index is often HOT here but not on another node, so the
+ * values are sent even then. The exception is a compiled expression over a large value, such as
+ * to_tsvector() of a document: each update of a counter would have to parse and send the document.
+ */
+static bool is_left_to_replicas(const PreparedIndex *index, TupleTableSlot *slot, HeapTuple old)
+{
+	TupleDesc desc = slot->tts_tupleDescriptor;
+	bool has_large_input = false;
+
+	if (old == NULL || !index->is_compiled)
+		return false;
+	for (int member = -1; (member = bms_next_member(index->inputs, member)) >= 0;)
+	{
+		int at = member + FirstLowInvalidHeapAttributeNumber - 1;
+		bool was_null;
+		Datum was;
+
+		if (at < 0)
+			return false; /* the whole row */
+		was = heap_getattr(old, at + 1, desc, &was_null);
+		if (was_null != slot->tts_isnull[at] ||
+			(!was_null && !value_same_image(TupleDescAttr(desc, at), was, slot->tts_values[at])))
+			return false;
+		has_large_input |=
+			!was_null && value_big_unchanged(TupleDescAttr(desc, at), was, slot->tts_values[at]);
+	}
+	return has_large_input;
+}
+
+static IndexValues *evaluate_index(const PreparedIndex *index, ExprContext *context)
+{
+	IndexValues *result = palloc(sizeof(IndexValues));
+	ListCell *cell;
+
+	result->fingerprint = index->fingerprint;
+	result->has_entry = ExecQual(index->predicate, context);
+	result->count = 0;
+	result->types = index->types;
+	if (!result->has_entry)
+		return result;
+	foreach (cell, index->expressions)
+	{
+		result->values[result->count] =
+			ExecEvalExpr(lfirst(cell), context, &result->nulls[result->count]);
+		result->count++;
+	}
+	return result;
+}
+
+List *index_values_compute(Relation rel, const RelationInfo *info, TupleTableSlot *slot,
+						   HeapTuple old)
+{
+	PreparedTable *table = prepare_table(rel, info);
+	List *results = NIL;
+	MemoryContext caller;
+	ListCell *cell;
+
+	ResetExprContext(table->context);
+	caller = MemoryContextSwitchTo(table->context->ecxt_per_tuple_memory);
+	table->context->ecxt_scantuple = slot;
+	foreach (cell, table->indexes)
+		if (!is_left_to_replicas(lfirst(cell), slot, old))
+			results = lappend(results, evaluate_index(lfirst(cell), table->context));
+	MemoryContextSwitchTo(caller);
+	return results;
+}

@@ -1,0 +1,41 @@
+/*
+ * index_values.h: computes the values of a row in the indexes that have expressions or a predicate,
+ * so that other nodes store them without evaluating anything.
+ *
+ * An expression can depend on the session in spite of IMMUTABLE. Another node would then fail, or
+ * index the row under another value.
+ */
+#ifndef NODEDB_INDEX_VALUES_H
+#define NODEDB_INDEX_VALUES_H
+
+#include "writeset_internal.h"
+
+/* A row's values in one index. */
+typedef struct IndexValues
+{
+	uint64 fingerprint;
+	bool has_entry; /* the row satisfies the predicate */
+	int count;		/* of the index's expressions, or 0 without an entry */
+	ValueType *types;
+	Datum values[INDEX_MAX_KEYS];
+	bool nulls[INDEX_MAX_KEYS];
+} IndexValues;
+
+/* Whether the index has an expression or a predicate. */
+extern bool index_values_are_computed(Relation index);
+/* The types of its expressions. This calls no function of the index. */
+extern List *index_values_types(Relation index);
+/*
+ * Identifies an index between nodes by its name, expressions and predicate. It is never 0. A node
+ * ignores values for an index that it lacks, and computes those that it does not receive.
+ */
+extern uint64 index_values_fingerprint(Relation index);
+
+/*
+ * Evaluate the indexes for a new row, under the current role and settings. `old` is the version that
+ * it replaces, or NULL. Returns a list of IndexValues, valid until the table's next row.
+ */
+extern List *index_values_compute(Relation rel, const RelationInfo *info, TupleTableSlot *slot,
+								  HeapTuple old);
+
+#endif

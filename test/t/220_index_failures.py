@@ -1,0 +1,266 @@
+#!/usr/bin/env python3
+"""No index stops an applier: the node sets the index aside, stores the row and rebuilds the index.
+
+Node 1 writes, and node 3 gets the errors. Expression indexes get their values from the origin.
+"""
+from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+from damage import behind_its_back, wait_repaired
+from scenario import SECONDS, local, make, metric, same_schema
+
+setup(nodes=3, scope="server", conf=["nodedb.compare_rate = 1GB", "autovacuum = off"])
+
+FAILING = 3
+SET_ASIDE = "55000"
+# Each index, and a condition that it can answer for every row.
+INDEXES = {
+    "t_pkey": (None, "id > 0"),
+    "t_code": ("UNIQUE INDEX t_code ON t (code)", "code > 0"),
+    "t_place": (None, "place > 0"),
+    "t_span": (None, "span && '(,)'"),
+    "t_hash": ("INDEX t_hash ON t USING hash (kind)", "kind = 'a'"),
+    "t_gin": ("INDEX t_gin ON t USING gin (tags)", "tags @> '{0}'"),
+    "t_spgist": ("INDEX t_spgist ON t USING spgist (name)", "name ^@ 'N'"),
+    "t_brin": ("INDEX t_brin ON t USING brin (amount)", "amount > 0"),
+    "t_lower": ("INDEX t_lower ON t (lower(name)) WHERE kind = 'a'",
+                "lower(name) > '' AND kind = 'a'"),
+}
+TABLE = """CREATE TABLE t (id int PRIMARY KEY, code int, place int, span int4range, kind text,
+               tags int[], name text, amount int, CONSTRAINT t_place UNIQUE (place) DEFERRABLE,
+               CONSTRAINT t_span EXCLUDE USING gist (span WITH &&))"""
+ROWS = """INSERT INTO t SELECT g, g, g, int4range(g, g + 1), 'a', ARRAY[0, g], 'N' || g, g
+          FROM generate_series(%d, %d) g"""
+# The comparison function of an operator class fails where trap.state is set to an SQLSTATE.
+TRAP = """
+    CREATE FUNCTION spring() RETURNS int LANGUAGE plpgsql AS $$
+    BEGIN
+        IF current_setting('trap.state', true) <> '' THEN
+            RAISE 'the trap has sprung' USING ERRCODE = current_setting('trap.state');
+        END IF;
+        RETURN 0;
+    END $$;
+    CREATE FUNCTION trapped(int) RETURNS int IMMUTABLE LANGUAGE sql
+        AS 'SELECT $1 + public.spring()';
+    CREATE FUNCTION compare(int, int) RETURNS int IMMUTABLE LANGUAGE sql
+        AS 'SELECT btint4cmp($1, $2) + public.spring()';
+    CREATE OPERATOR CLASS trapped_ops FOR TYPE int USING btree AS
+        OPERATOR 1 <, OPERATOR 2 <=, OPERATOR 3 =, OPERATOR 4 >=, OPERATOR 5 >,
+        FUNCTION 1 compare(int, int)"""
+
+
+def configure(c, name, value):
+    """Change a setting of the failing node, and wait until its applier has it."""
+    c.servers[FAILING].configure("%s = '%s'" % (name, value))
+    local(c, FAILING, "SELECT pg_reload_conf()")
+    poll("the reload", lambda: local(c, FAILING, "SELECT current_setting($1, true)", name)
+         == str(value), SECONDS, 0.01)
+
+
+def set_aside(c, columns="index_name"):
+    return [",".join(row) for row in c.execute(
+        FAILING, "SELECT %s FROM nodedb.set_aside_indexes ORDER BY index_name::text" % columns)]
+
+
+def total(c, node=FAILING):
+    return metric(c, node, "nodedb_indexes_set_aside_total")
+
+
+def wait_rebuilt(c):
+    poll("the rebuild", lambda: not set_aside(c), 60)
+
+
+def by_index(c, node, table, index, condition):
+    """Count the rows that the index finds."""
+    query = "SELECT count(*) FROM %s WHERE %s" % (table, condition)
+    with c.connect(node) as session:
+        session.execute("SET enable_seqscan = off; SET jit = off")
+        plan = str(session.execute("EXPLAIN " + query))
+        assert index in plan, plan
+        return session.value(query)
+
+
+def fail_each_insertion(c, change, rows):
+    """Call change(number) once for each insertion that it causes, and let that insertion fail."""
+    make(c, "DROP TABLE IF EXISTS t", TABLE,
+         *("CREATE " + command for command, _ in INDEXES.values() if command), ROWS % (1, 50))
+    start = len(c.log(FAILING))
+    for number in range(1, rows * len(INDEXES) + 1):
+        before = total(c)
+        configure(c, "nodedb.debug_fail_index_insertion", number)
+        c.execute(1, change(number))
+        c.wait_caught_up()
+        equal(total(c), before + 1, "indexes set aside by insertion %d" % number)
+        configure(c, "nodedb.debug_fail_index_insertion", 0)
+        same_everywhere(c, "t")
+        wait_rebuilt(c)
+    count = c.value(1, "SELECT count(*) FROM t")
+    for index, (_, condition) in INDEXES.items():
+        for message in ("is set aside", "has been rebuilt"):
+            equal(c.log(FAILING)[start:].count("index public.%s %s" % (index, message)), rows,
+                  index + " " + message)
+        equal(by_index(c, FAILING, "t", index, condition), count, index)
+    equal(total(c, 2), 0, "indexes set aside on the other replica")
+
+
+@test
+def each_index_fails_in_an_insert(c):
+    fail_each_insertion(c, lambda number: ROWS % (100 + number, 100 + number), 1)
+
+
+@long_test
+def each_index_fails_in_a_batch_and_an_update(c):
+    fail_each_insertion(c, lambda number: ROWS % (100 + 2 * number, 101 + 2 * number), 2)
+    fail_each_insertion(c, lambda number: "UPDATE t SET id = id + 1000 WHERE id = %d" % number, 1)
+
+
+@test
+def origin_sends_the_values_of_expressions(c):
+    make(c, """CREATE FUNCTION scoped(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS
+               $$BEGIN RETURN current_setting('app.tenant') || $1; END$$""",
+         "CREATE TYPE mood AS ENUM ('7a', '7b', '7c')",
+         "CREATE FUNCTION mood(text) RETURNS mood IMMUTABLE LANGUAGE sql AS 'SELECT $1::mood'",
+         """CREATE TABLE e (id int PRIMARY KEY, v text, n int,
+                            EXCLUDE USING hash (scoped(v || id) WITH =))""",
+         "CREATE INDEX e_value ON e (scoped(v), n, mood(scoped(v)), nullif(v, 'a'))",
+         "CREATE INDEX e_part ON e (n) WHERE scoped(v) = '7b'")
+    before = total(c)
+    with c.connect(1) as session:
+        session.execute("SET app.tenant = 7")
+        session.execute("INSERT INTO e VALUES (1, 'a', 0), (2, 'b', 0), (3, 'a', 0)")
+        session.execute("BEGIN; SAVEPOINT s; INSERT INTO e VALUES (4, 'b', 0); ROLLBACK TO s;"
+                        " UPDATE e SET v = 'b' WHERE id = 3; DELETE FROM e WHERE id = 2; COMMIT")
+        session.execute("INSERT INTO e VALUES (1, 'c', 0) ON CONFLICT (id) DO UPDATE SET v = 'c'")
+    for i in c:
+        equal(by_index(c, i, "e", "e_value", "scoped(v) = '7c' AND mood(scoped(v)) = '7c'"), "1")
+        equal(by_index(c, i, "e", "e_part", "n = 0 AND scoped(v) = '7b'"), "1")
+    equal(total(c), before)
+
+
+@test
+def local_index_of_the_same_name_gets_its_own_values(c):
+    make(c, "CREATE TABLE l (id int PRIMARY KEY, v text)")
+    for node, function in ((1, "lower"), (FAILING, "upper")):
+        c.execute(node, "SET nodedb.replicate_ddl = off; CREATE INDEX l_v ON l (%s(v))" % function)
+    c.execute(1, "INSERT INTO l VALUES (1, 'aB')")
+    equal(by_index(c, FAILING, "l", "l_v", "upper(v) = 'AB'"), "1")
+    make(c, "DROP TABLE l")
+
+
+def trap(c, sqlstate):
+    if c.value(1, "SELECT to_regproc('spring')") is None:
+        make(c, TRAP)
+    configure(c, "trap.state", sqlstate)
+
+
+@test
+def lasting_failure_is_a_warning(c):
+    trap(c, "")
+    make(c, "CREATE TABLE w (id int PRIMARY KEY, code int, note varchar(10))",
+         "CREATE UNIQUE INDEX w_code ON w (code trapped_ops, note)",
+         "INSERT INTO w VALUES (1, 1), (2, 2)")
+    with c.connect(FAILING) as cached, c.connect(FAILING) as writer:
+        cached.execute("SET enable_seqscan = off; PREPARE p AS SELECT count(code) FROM w")
+        assert "w_code" in str(cached.execute("EXPLAIN EXECUTE p"))
+        writer.execute("BEGIN; INSERT INTO w VALUES (10, 10)")
+        trap(c, "22012")
+        c.execute(1, "INSERT INTO w VALUES (3, 3)")
+        equal(cached.value("EXECUTE p"), "3", "the rows of a cached plan")
+        fails(("40001", "57P01", None), writer.execute, "COMMIT")
+    poll("a failed rebuild", lambda: set_aside(c, "index_name, refuses_writes, state, reason")
+         == ["w_code,t,failed,the trap has sprung"], SECONDS)
+    assert "index public.w_code is set aside" in c.value(FAILING, "SELECT nodedb.status()")
+    equal(metric(c, FAILING, "nodedb_indexes_set_aside"), 1)
+    fails(SET_ASIDE, c.execute, FAILING, "INSERT INTO w VALUES (4, 3)")
+    fails(SET_ASIDE, c.execute, FAILING, "UPDATE w SET code = 3")
+    c.execute(FAILING, "DELETE FROM w WHERE id = 1")
+
+    # The new index of this ALTER TABLE keeps the incomplete file.
+    make(c, "ALTER TABLE w ALTER note TYPE varchar(20)", "ALTER INDEX w_code RENAME TO w_key")
+    same_schema(c)
+    c.kill(FAILING)
+    c.start(FAILING)
+    c.wait_ready()
+    equal(set_aside(c), ["w_key"])
+    same_everywhere(c, "w")
+    make(c, "DROP INDEX w_key")
+    c.execute(FAILING, "INSERT INTO w VALUES (4, 3)")
+    poll("the gauge", lambda: metric(c, FAILING, "nodedb_indexes_set_aside") == 0, SECONDS)
+    trap(c, "")
+
+
+@test
+def replayed_builds_fail(c):
+    trap(c, "")
+    make(c, "CREATE TABLE b (id int, n int)", "INSERT INTO b VALUES (1, 1), (2, 2)")
+    trap(c, "22012")
+    c.stop(FAILING)
+    c.execute(1, """CREATE INDEX b_scan ON b (trapped(n)); CREATE INDEX b_sound ON b (n);
+                    CREATE INDEX b_sort ON b (n trapped_ops);
+                    ALTER TABLE b ADD CONSTRAINT b_apart EXCLUDE (trapped(id) WITH =);
+                    INSERT INTO b VALUES (3, 3)""")
+    c.start(FAILING)
+    c.wait_ready()
+    same_everywhere(c, "b")
+    equal(set_aside(c), ["b_apart", "b_scan", "b_sort"])
+    trap(c, "")
+    c.execute(FAILING, "REINDEX INDEX b_scan")
+    assert "b_scan" not in set_aside(c)
+    wait_rebuilt(c)
+    equal(by_index(c, FAILING, "b", "b_scan", "trapped(n) > 0"), "3")
+    fails("23P01", c.execute, FAILING, "INSERT INTO b VALUES (1, 1)")
+
+
+@test
+def failing_search_falls_back_to_a_scan(c):
+    trap(c, "")
+    make(c, "CREATE TABLE s (id int NOT NULL, n int)",
+         "CREATE UNIQUE INDEX s_id ON s (id trapped_ops)",
+         "ALTER TABLE s REPLICA IDENTITY USING INDEX s_id",
+         "INSERT INTO s SELECT g, 0 FROM generate_series(1, 9) g")
+    trap(c, "22012")
+    c.execute(1, "DELETE FROM s WHERE id = 1")
+    c.execute(1, "SELECT FROM s WHERE id = 5 FOR SHARE; UPDATE s SET n = 1 WHERE id = 2;"
+                 " UPDATE s SET id = 30 WHERE id = 3")
+    same_everywhere(c, "s")
+    equal(set_aside(c), ["s_id"])
+    trap(c, "")
+    wait_rebuilt(c)
+    c.execute(FAILING, "UPDATE s SET n = 2")
+    same_everywhere(c, "s")
+
+
+@test
+def unchecked_deferrable_duplicate_keeps_its_index(c):
+    make(c, "CREATE TABLE seat (id int PRIMARY KEY, place int UNIQUE DEFERRABLE)")
+    before = total(c)
+    c.execute(1, "SET session_replication_role = replica; INSERT INTO seat VALUES (1, 7), (2, 7)")
+    equal(by_index(c, FAILING, "seat", "seat_place_key", "place = 7"), "2")
+    equal(total(c), before)
+    fails("23505", c.execute, FAILING, "INSERT INTO seat VALUES (3, 7)")
+
+
+@long_test
+def duplicate_leads_to_a_repair(c):
+    make(c, "CREATE TABLE d (a int, b int, v text, PRIMARY KEY (a, b))",
+         "INSERT INTO d SELECT g / 7, g, repeat('x', 900) FROM generate_series(1, 5000) g")
+    behind_its_back(c, FAILING, "d", "INSERT INTO d VALUES (300, 0, 'only here')")
+    c.execute(1, "INSERT INTO d VALUES (300, 0, 'everywhere')")
+    wait_repaired(c, FAILING, "d")
+    wait_rebuilt(c)
+    same_everywhere(c, "d")
+    equal(by_index(c, FAILING, "d", "d_pkey", "a = 300 AND b = 0"), "1")
+
+
+@long_test
+def error_that_looks_transient_also_lasts(c):
+    trap(c, "")
+    make(c, "CREATE TABLE p (id int PRIMARY KEY, n int)", "CREATE INDEX p_n ON p (n trapped_ops)",
+         "INSERT INTO p VALUES (1, 1)")
+    trap(c, "40001")
+    c.execute(1, "INSERT INTO p VALUES (2, 2)")
+    same_everywhere(c, "p")
+    equal(set_aside(c), ["p_n"])
+    trap(c, "")
+    wait_rebuilt(c)
+
+
+main()
