@@ -1,3 +1,17 @@
 -- nodedb 0.6 to 0.7. Once 0.7 is released, this file never changes again.
 -- complain if script is sourced in psql, rather than via ALTER EXTENSION
 \echo Use "ALTER EXTENSION nodedb UPDATE TO '0.7'" to load this file. \quit
+
+-- ---- indexes that are set aside ----
+
+CREATE FUNCTION show_set_aside_indexes(OUT index_name regclass, OUT table_name regclass,
+	OUT refuses_writes boolean, OUT state text, OUT failed_rebuilds int, OUT reason text)
+	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_set_aside_indexes' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION show_set_aside_indexes IS 'The rows of nodedb.set_aside_indexes (internal).';
+CREATE VIEW set_aside_indexes AS SELECT * FROM show_set_aside_indexes();
+COMMENT ON VIEW set_aside_indexes IS
+	'The indexes of this database that this node does not use until it has rebuilt them, because '
+	'they failed while it applied the changes of another node.';
+REVOKE ALL ON FUNCTION show_set_aside_indexes FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION show_set_aside_indexes TO pg_monitor;
+GRANT SELECT ON set_aside_indexes TO pg_monitor;

@@ -57,6 +57,7 @@
 #include "apply/maintenance.h"
 #include "prefetch.h"
 #include "apply/parallel.h"
+#include "aside_list.h"
 #include "automatic_moves.h"
 #include "backends/mailbox.h"
 #include "backends/xids.h"
@@ -160,6 +161,7 @@ static const ShmemModule modules[] = {
 	{worker_tasks_shmem_size, worker_tasks_shmem_init},
 	{compare_shmem_size, compare_shmem_init},
 	{damage_shmem_size, damage_shmem_init},
+	{aside_list_shmem_size, aside_list_shmem_init},
 	{type_oids_shmem_size, type_oids_shmem_init},
 	{slots_shmem_size, slots_shmem_init},
 	{sequence_shmem_size, sequence_shmem_init, sequence_shmem_entries, SEQUENCE_LOCK},
@@ -173,6 +175,7 @@ install_inner_hooks(void)
 {
 	type_oids_init();
 	rights_check_init();
+	index_aside_init();
 	walsender_init();
 	remote_init();
 	pushdown_init();

@@ -8,6 +8,7 @@
 #include "nodedb.h"
 
 #include "bulk.h"
+#include "aside_list.h"
 #include "damaged_tables.h"
 #include "ddl/type_oids_report.h"
 #include "internal.h"
@@ -254,7 +255,10 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 		OidIsValid(get_relname_relid("differing_tables", nodedb_schema_oid())))
 		session_internal(damaged_tables_show, &out);
 	if (state != MEMBER_NONE && has_privs_of_role(GetUserId(), ROLE_PG_MONITOR))
+	{
+		aside_list_show_status(&out);
 		type_oids_show_differences(&out);
+	}
 	if (has_privs_of_role(GetUserId(), ROLE_PG_READ_ALL_SETTINGS))
 		diagnose_rejected_settings_show(&out);
 	PG_RETURN_TEXT_P(cstring_to_text(out.data));

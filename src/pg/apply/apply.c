@@ -26,6 +26,7 @@
 #include "utils/snapmgr.h"
 
 #define KEPT_BYTES (16 * 1024)
+#define LARGE_RECORD_BYTES (16 * 1024 * 1024)
 
 /* Those that are open, and others that were. */
 struct ApplyTables
@@ -180,6 +181,14 @@ static void read_relation(ApplyBody *a, NdReader *r)
 	MemoryContextSwitchTo(old);
 }
 
+/* PostgreSQL releases the locks of a table's indexes after each statement, and so had room for them. */
+static void release_index_locks(ApplyBody *a)
+{
+	for (ApplyTable *table = a->open->first; table != NULL; table = table->next)
+		if (table->rel != NULL && table != a->inserting)
+			apply_table_close(table);
+}
+
 /* Returns NULL if the table is ignored. */
 static ApplyTable *read_table(ApplyBody *a, NdReader *r, bool writable)
 {
@@ -190,6 +199,8 @@ static ApplyTable *read_table(ApplyBody *a, NdReader *r, bool writable)
 	if (a->tables[relno] == NULL)
 		return NULL;
 	show(a, a->tables[relno]);
+	if (a->tables[relno]->rel == NULL && apply_index_locks_are_many())
+		release_index_locks(a);
 	if (a->tables[relno]->rel == NULL || (writable && !a->tables[relno]->writable))
 		apply_table_open(a->tables[relno], writable);
 	return a->tables[relno];
@@ -338,7 +349,9 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	level = apply_path_begin(); /* a command brings its own */
 	visits_before_schema_change();
 	held_rows_begin_schema_change();
+	apply_index_begin_schema_change();
 	ddl_apply((const char *) r->p, nd_reader_left(r));
+	apply_index_end_schema_change();
 	held_rows_end_schema_change(false);
 	apply_path_end(level);
 	CommandCounterIncrement();
@@ -355,7 +368,7 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 	op = nd_read_u8(&r);
 	if (apply_tables_are_for_move(a->open) && (op == 'L' || op == 'T' || op == 'N' || op == 'X'))
 		return;
-	if (op == 'I' || op == 'U' || op == 'D' || op == 'M' || op == 'L')
+	if (op == 'I' || op == 'U' || op == 'D' || op == 'M' || op == 'L' || op == 'E')
 	{
 		table = read_table(a, &r, op != 'L');
 		if (table == NULL || table->skipped)
@@ -365,6 +378,9 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 	{
 		case 'R':
 			read_relation(a, &r);
+			return;
+		case 'E':
+			apply_index_read_values(table, &r);
 			return;
 		case 'I':
 			read_insert(a, table, &r);
@@ -427,6 +443,29 @@ static void apply_records(ApplyBody *a)
 	memmove(buf->data, buf->data + buf->cursor, buf->len - buf->cursor);
 	buf->len -= buf->cursor;
 	buf->cursor = 0;
+}
+
+/* A record may be almost as large as a buffer can be, so its last piece is added in two steps. */
+static bool fetch_and_apply(ApplyBody *a, ApplyFetch fetch, void *ctx)
+{
+	StringInfoData piece;
+	bool is_large = a->buf.len > LARGE_RECORD_BYTES;
+	bool has_piece;
+
+	if (is_large)
+		initStringInfo(&piece);
+	has_piece = fetch(ctx, is_large ? &piece : &a->buf);
+	if (is_large)
+	{
+		int first = Min(piece.len, (int) MaxAllocSize - 2 - a->buf.len);
+
+		appendBinaryStringInfo(&a->buf, piece.data, first);
+		apply_records(a);
+		appendBinaryStringInfo(&a->buf, piece.data + first, piece.len - first);
+		pfree(piece.data);
+	}
+	apply_records(a);
+	return has_piece;
 }
 
 /* Between two pieces a body keeps little: there may be many of them. */
@@ -510,8 +549,8 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 	{
 		/* For TOAST and for functions in index expressions; rows are found under dirty snapshots. */
 		PushActiveSnapshot(GetLatestSnapshot());
-		while (fetch != NULL && fetch(ctx, &a->buf))
-			apply_records(a);
+		while (fetch != NULL && fetch_and_apply(a, fetch, ctx))
+			continue;
 		shrink(a);
 		if (fetch == NULL)
 		{
@@ -529,6 +568,7 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 		apply_writer = NULL;
 		MemoryContextSwitchTo(caller);
 		apply_writer_failed();
+		apply_index_failed();
 		PG_RE_THROW();
 	}
 	PG_END_TRY();

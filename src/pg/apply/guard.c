@@ -25,6 +25,7 @@
 #include "maintenance.h"
 #include "walwriter.h"
 
+#include "aside_list.h"
 #include "util/activity.h"
 #include "shared/background.h"
 #include "shmem.h"
@@ -193,7 +194,7 @@ kick(int pid, int backend, bool holds_write_lock)
 
 			slot->demoted_request = word >> 8;
 			pg_atomic_fetch_add_u64(&nodedb_shared->demoted, 1);
-			if (later && slot->committing)	/* a fence changes nothing, but its backend may hold what it likes */
+			if (later && slot->committing && !aside_list_is_locking())	/* a fence changes nothing, but its backend may hold what it likes */
 				ereport(LOG,
 						(errmsg("nodedb: process %d, certified with ticket " UINT64_FORMAT ", blocks ticket " UINT64_FORMAT " and is demoted",
 								pid, slot->ticket, pg_atomic_read_u64(&nodedb_shared->turn)),

@@ -16,6 +16,7 @@
 
 #include "request.h"
 
+#include "index_aside.h"
 #include "remote/redo.h"
 
 #include "access/genam.h"
@@ -256,6 +257,7 @@ static void adopt_row(Relation rel, const ItemPointerData *old, const TupleTable
 	if ((known != NULL && !known->is_outdated) || !OidIsValid(key))
 		return;
 	index = index_open(key, AccessShareLock);
+	index_aside_check_read(index);
 	/* Other keys can match several rows. */
 	if (index->rd_rel->relam == BTREE_AM_OID && index->rd_index->indimmediate)
 	{

@@ -19,6 +19,7 @@
 
 #include "capture/content.h"
 #include "internal.h"
+#include "index_aside.h"
 #include "util/subtransaction.h"
 
 #include "access/genam.h"
@@ -47,6 +48,7 @@ typedef struct RangeScan
 	TableScanDesc all;
 	TupleTableSlot *slot;
 	ScanKeyData bounds[2];
+	int bound_count;
 	bool objects;
 	Rights caller;
 	int settings;
@@ -210,15 +212,45 @@ static void begin_scan(RangeScan *s, Relation rel, const CompareRange *range)
 		set_bound(s, &s->bounds[n++], BTGreaterStrategyNumber, range->after);
 	if (range->has_up_to)
 		set_bound(s, &s->bounds[n++], BTLessEqualStrategyNumber, range->up_to);
+	s->bound_count = n;
+	if (index_is_set_aside(s->index))
+	{
+		s->all = table_beginscan(rel, GetActiveSnapshot(), 0, NULL);
+		return;
+	}
 	s->by_key = pg_index_beginscan(rel, s->index, GetActiveSnapshot(), n);
 	index_rescan(s->by_key, s->bounds, n, NULL, 0);
+}
+
+/* Test the current row as the index would, for a primary key that is set aside. */
+static bool satisfies_bound(const RangeScan *s, ScanKey bound)
+{
+	bool is_row = (bound->sk_flags & SK_ROW_HEADER) != 0;
+
+	for (ScanKey key = is_row ? (ScanKey) DatumGetPointer(bound->sk_argument) : bound;; key++)
+	{
+		bool isnull;
+		Datum value =
+			slot_getattr(s->slot, s->index->rd_index->indkey.values[key->sk_attno - 1], &isnull);
+		Datum result = FunctionCall2Coll(&key->sk_func, key->sk_collation, value, key->sk_argument);
+
+		if (!is_row)
+			return DatumGetBool(result);
+		if (DatumGetInt32(result) != 0 || (key->sk_flags & SK_ROW_END) != 0)
+			return (DatumGetInt32(result) > 0) == (key->sk_strategy == BTGreaterStrategyNumber);
+	}
 }
 
 static bool next_row(RangeScan *s)
 {
 	CHECK_FOR_INTERRUPTS();
-	return s->all != NULL ? table_scan_getnextslot(s->all, ForwardScanDirection, s->slot)
-						  : index_getnext_slot(s->by_key, ForwardScanDirection, s->slot);
+	if (s->all == NULL)
+		return index_getnext_slot(s->by_key, ForwardScanDirection, s->slot);
+	while (table_scan_getnextslot(s->all, ForwardScanDirection, s->slot))
+		if ((s->bound_count < 1 || satisfies_bound(s, &s->bounds[0])) &&
+			(s->bound_count < 2 || satisfies_bound(s, &s->bounds[1])))
+			return true;
+	return false;
 }
 
 static uint64 digest(const RangeScan *s, ContentRow *row, uint64 *bytes)
@@ -237,10 +269,9 @@ static void end(RangeScan *s)
 	if (s->all != NULL)
 		table_endscan(s->all);
 	else
-	{
 		index_endscan(s->by_key);
+	if (s->index != NULL)
 		index_close(s->index, NoLock);
-	}
 	ExecDropSingleTupleTableSlot(s->slot);
 	content_settings_end(s->settings);
 	rights_back(&s->caller);

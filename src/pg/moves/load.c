@@ -381,7 +381,7 @@ static void load_table(MoveTask *task, Oid relid)
 
 	LockTimeout = 0;
 	held_rows_loading = relid;
-	apply_fit_wanted = task->last_sqlerrcode == ERRCODE_PROGRAM_LIMIT_EXCEEDED;
+	apply_fit_wanted = task->last_sqlerrcode != 0;
 	open_source(&load);
 	wait_for_position(task->group, load.shown);
 	load.tables = apply_tables_begin_only(load.schema, load.name);

@@ -13,6 +13,8 @@
 #include "access/xact.h"
 #include "capture/readset.h"
 #include "damage.h"
+#include "index_aside.h"
+#include "replication/logicalworker.h"
 #include "locks/on_conflict.h"
 #include "locks/rows.h"
 #include "session/read.h"
@@ -79,6 +81,9 @@ static void check_duplicate_is_visible(Relation rel, TupleTableSlot *slot, Snaps
 struct IndexFetchTableData *tableam_index_fetch_begin(Relation rel)
 {
 	damage_check_access(rel);
+	/* A subscription finds its rows without the planner, and skips a change whose row it misses. */
+	if (unlikely(IsLogicalWorker()))
+		index_aside_check_write(rel);
 	read_before_index_scan(rel);
 	on_conflict_watch_indexes(rel);
 	return row_storage_of(rel)->index_fetch_begin(rel);

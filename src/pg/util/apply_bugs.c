@@ -11,6 +11,7 @@
 #include "utils/guc.h"
 
 int apply_bug = APPLY_BUG_NONE;
+int apply_failing_insertion = 0;
 
 static const struct config_enum_entry bug_options[] = {
 	{"none", APPLY_BUG_NONE, false},
@@ -25,4 +26,10 @@ void apply_bugs_init(void)
 		"Tests use this setting to show that they detect wrong results. It corrupts data, so "
 		"never set it in production.",
 		&apply_bug, APPLY_BUG_NONE, bug_options, PGC_SIGHUP, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
+	DefineCustomIntVariable("nodedb.debug_fail_index_insertion",
+							"Makes one index insertion fail (for developers).",
+							"The insertion with this number in each replayed transaction raises an "
+							"error. 0 means none.",
+							&apply_failing_insertion, 0, 0, PG_INT32_MAX, PGC_SIGHUP,
+							GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
 }

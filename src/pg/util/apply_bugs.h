@@ -13,6 +13,8 @@ typedef enum ApplyBug
 
 extern int apply_bug; /* nodedb.debug_apply_bug */
 
+extern int apply_failing_insertion; /* nodedb.debug_fail_index_insertion */
+
 extern void apply_bugs_init(void);
 
 #endif
