@@ -5,7 +5,7 @@
  * is. A bulk applier replays them in a local transaction of its own as they come, so that at the transaction's turn little is left to do.
  *
  * States of a bulk applier (every change that two could make is a compare-and-swap):
- *   FREE    -> OPEN      raft worker: the transaction has PIECES_MIN pieces, or an early one
+ *   FREE    -> OPEN      raft worker: the transaction has PIECES_MIN pieces or an early one, or its origin asks for a schema change to be prepared (preparation.h)
  *   OPEN    -> TURN      applier: the transaction is certified, its ticket stands at the turnstile
  *   OPEN    -> DROPPED   raft worker: the transaction will not commit (verdict, CANCEL, fence), or cannot be replayed ahead after all
  *   OPEN, TURN -> FAILED bulk applier: it has rolled back by itself; the raft worker for one whose process is gone
@@ -16,6 +16,7 @@
 #ifndef NODEDB_BULK_H
 #define NODEDB_BULK_H
 
+#include "preparation.h"
 #include "shmem.h"
 
 #define BULK_PIECES_MIN 2		/* less is replayed in its turn: what everybody waits for then (test/bench/README.md) is about as long as a commit with its wait would take */
@@ -39,6 +40,14 @@ typedef struct BulkPiece
 	StorePosition position;
 } BulkPiece;
 
+/* What the origin of a schema change asks for. */
+typedef struct BulkRequest
+{
+	int			origin_pid;
+	int			lock_timeout_ms;
+	uint32		n_pieces;		/* of the whole body */
+} BulkRequest;
+
 struct NodedbBulk
 {
 	pg_atomic_uint32 state;		/* BulkState */
@@ -47,12 +56,22 @@ struct NodedbBulk
 	TxnId		txn;
 	Oid			database;		/* database ID */
 
-	/* raft worker: pieces of each group in the order of its log; below n_pieces are written before it moves, and then stay */
+	/* raft worker: pieces of each group in the order of its log; below n_pieces are written before it moves. Piece i is in pieces[i % BULK_PIECES_MAX] until it is done */
 	pg_atomic_uint32 n_pieces;
 	BulkPiece	pieces[BULK_PIECES_MAX];
 
 	/* raft worker: all pieces so far are early chunks, so the origin is not committing yet */
 	volatile bool early;
+
+	/* raft worker: `prepares` is set after `request`, and stays until the next transaction */
+	BulkRequest request;
+	volatile bool prepares;
+
+	/* bulk applier, if it prepares; the raft worker resets them before OPEN */
+	PrepareAnswer success;
+	volatile bool prepared;		/* set after `success` */
+	PrepareAnswer failure;		/* before FAILED; WORKING if another attempt may succeed */
+	bool		row_differs;	/* with `failure`: a concurrent commit could explain it */
 
 	/* applier, before TURN */
 	uint64		ticket;
@@ -63,6 +82,16 @@ struct NodedbBulk
 	Latch	   *latch;
 	bool		retired;		/* it has exited between two transactions, so the raft worker may start a successor */
 };
+
+/* The last one takes no large transactions, so a schema change never waits for them. */
+static inline int
+bulk_count(void)
+{
+	return nodedb_bulk_appliers + 1;
+}
+
+/* If the process is a bulk applier that prepares a schema change, this names the origin's backend and returns true. */
+extern bool bulk_find_origin(int pid, NdNodeId *node, int *origin_pid);
 
 extern Size bulk_shmem_size(void);
 extern void bulk_shmem_init(void *at, bool found);

@@ -63,6 +63,8 @@
 #include "backends/xids.h"
 #include "shared/background.h"
 #include "bulk.h"
+#include "preparation.h"
+#include "ddl/definitions.h"
 #include "shared/early_chunks.h"
 #include "capture/parallel_reads.h"
 #include "worker_tasks.h"
@@ -136,6 +138,7 @@ static const ShmemModule modules[] = {
 	{move_shmem_size, move_shmem_init},
 	{remote_counters_shmem_size, remote_counters_shmem_init},
 	{bulk_shmem_size, bulk_shmem_init},
+	{preparation_shmem_size, preparation_shmem_init},
 	{early_chunks_shmem_size, early_chunks_shmem_init},
 	{parallel_shmem_size, parallel_shmem_init},
 	{voided_shmem_size, voided_shmem_init},
@@ -190,6 +193,7 @@ install_inner_hooks(void)
 	ddl_shards_init();
 	ddl_init();
 	named_objects_init();
+	definitions_init();
 	ddl_restore_init();
 	drain_exit_init();
 }

@@ -6,6 +6,7 @@ import time
 
 from harness import *
 from scenario import SKIP_LOCKS, Session, dump, local, overtake, same_schema, wait_until_blocked
+from unprepared import unprepared
 from postgres import MAJOR, has_icu
 import cluster as cluster_module  # found by harness
 
@@ -277,7 +278,9 @@ def no_password_in_the_log(c):
 		equal(found, b"", "node %d" % i)
 	# nor its hash in the server's log where the command fails
 	c.execute(3, "SET nodedb.replicate_ddl = off; DROP ROLE keeper")
-	c.execute(1, "ALTER ROLE keeper PASSWORD 'x'")
+	fails("42704", c.execute, 1, "ALTER ROLE keeper PASSWORD 'x'")
+	with unprepared(c, 1):
+		c.execute(1, "ALTER ROLE keeper PASSWORD 'x'")
 	poll("word in node 3's log", lambda: 'role "keeper" does not exist' in c.log(3), 60)
 	poll("word in its status", lambda: "APPLIES NOTHING" in local(c, 3, "SELECT nodedb.status()"), 60)
 	c.execute(3, "SET nodedb.replicate_ddl = off; CREATE ROLE keeper VALID UNTIL 'infinity'")

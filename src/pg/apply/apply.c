@@ -53,7 +53,10 @@ typedef struct ApplyBody
 	ApplyTable *shown;	   /* what nodedb_show_applying() was told */
 	ApplyRechecks rechecks;
 	uint64 rows;
+	StringInfo definitions; /* NULL: they are not wanted */
 } ApplyBody;
+
+static bool at_rows = false; /* an error leaves it as it is */
 
 pg_noreturn static void malformed(const char *what)
 {
@@ -145,8 +148,11 @@ static ApplyTable *use_table(ApplyBody *a, const char *schema, const char *name,
 	if (table == NULL)
 		table = add_table(a->open, schema, name, n_columns);
 	table->rechecks = &a->rechecks;
-	/* Leases of sequences and builds of indexes listen to rows before they are committed. */
-	if (apply_ahead && strcmp(table->schema, "nodedb") == 0 &&
+	/*
+	 * A sequence loses its lease when its row is changed, and gets the next one when that row is
+	 * unlocked. That is harmless only if the origin is about to commit.
+	 */
+	if (apply_ahead && !apply_prepares && strcmp(table->schema, "nodedb") == 0 &&
 		strcmp(table->name, "idempotency_keys") != 0 &&
 		strncmp(table->name, "large_object", 12) != 0)
 		not_ahead("a change to nodedb's internal tables");
@@ -340,7 +346,7 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	int level;
 
 	/* All of its transaction's body is in one part, whose base says nothing of tables in other groups. */
-	if (apply_ahead && parts_groups() > 1)
+	if (apply_ahead && !apply_prepares && parts_groups() > 1)
 		not_ahead("a schema change that spans several data groups");
 	flush(a);
 	show(a, NULL);
@@ -350,7 +356,9 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	visits_before_schema_change();
 	held_rows_begin_schema_change();
 	apply_index_begin_schema_change();
+	at_rows = false;
 	ddl_apply((const char *) r->p, nd_reader_left(r));
+	at_rows = true;
 	apply_index_end_schema_change();
 	held_rows_end_schema_change(false);
 	apply_path_end(level);
@@ -406,6 +414,10 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 			break;
 		case 'X':
 			run_utility(a, &r);
+			return;
+		case 'S':
+			if (a->definitions != NULL)
+				appendBinaryStringInfo(a->definitions, (const char *) r.p, nd_reader_left(&r));
 			return;
 		default:
 			malformed("unknown record");
@@ -529,6 +541,16 @@ void apply_ignore_tables(ApplyBody *a)
 	a->ignores_tables = true;
 }
 
+void apply_keep_definitions(ApplyBody *a, StringInfo to)
+{
+	a->definitions = to;
+}
+
+bool apply_failed_at_row(void)
+{
+	return at_rows;
+}
+
 void apply_release_pins(ApplyBody *a)
 {
 	for (ApplyTable *table = a->open->first; table != NULL; table = table->next)
@@ -545,6 +567,7 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 
 	apply_active = true;
 	apply_writer = &a->writer;
+	at_rows = true;
 	PG_TRY();
 	{
 		/* For TOAST and for functions in index expressions; rows are found under dirty snapshots. */
@@ -572,6 +595,7 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 		PG_RE_THROW();
 	}
 	PG_END_TRY();
+	at_rows = false;
 	apply_active = was_active;
 	apply_writer = NULL;
 	MemoryContextSwitchTo(caller);

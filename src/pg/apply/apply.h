@@ -39,5 +39,9 @@ extern void apply_feed(ApplyBody *body, ApplyFetch fetch, void *ctx);
 /* Call this before a long wait between two feeds, or VACUUM would wait for the pinned pages. */
 extern void apply_release_pins(ApplyBody *body);
 extern uint64 apply_end(ApplyBody *body);
+/* Append the body's record of definitions (ddl/definitions.h) to `to` when it comes. Otherwise it is skipped. */
+extern void apply_keep_definitions(ApplyBody *body, StringInfo to);
+/* After an error: whether it was raised for a row change, and not by a schema change or outside a body. */
+extern bool apply_failed_at_row(void);
 
 #endif

@@ -20,8 +20,11 @@
  *
  * A schema change among it is replayed ahead as well. Its reservation stands below b (docs/internals/rules.md, "Several data groups"), and from there to its end no other schema change and no change of the tables that
  * it reserved commits: so the catalogs here at b, and those tables, are what it will find at its turn. What it locks without a reservation (CASCADE) is as any lock, below. Sessions of this
- * node wait for these tables from then on, as those of the origin do. Not where there are several data groups: all of its body is in one group's log (capture/parts.h), so that the base of
- * its pieces says nothing about tables of the others.
+ * node wait for these tables from then on, as those of the origin do. With several data groups all of its body is in one group's log (capture/parts.h), so that the base of
+ * its pieces says nothing about tables of the others. It is then replayed only at the origin's request, which has a base for each group.
+ *
+ * The origin makes that request for every schema change, however small, and waits for the result (preparation.h). The bulk applier then finishes the body and its deferred checks before
+ * its turn, and reports how that went (bulk_prepare.c).
  *
  * Why nobody waits for it for ever. It holds locks before its turn. An entry that needs one of them conflicts with it, so it will not commit: the guard
  * tells it to give way like any local transaction that is in the applier's way. A lock that is no certification conflict costs no more than the
@@ -33,7 +36,7 @@
  * 1. It commits only in state TURN, with the ledger rows, and moves the turnstile itself; the applier touches the ticket again only when the state says that it is
  *    over. A FAILED that was told is true: its transaction was rolled back before.
  * 2. It commits only what the TXN, or the MARKERs, name: the same chunks in the same order, all of them.
- * 3. Rows whose arrival has effects before a commit (nodedb's own tables) are not replayed ahead, nor are schema changes where there are several data groups.
+ * 3. Unless the origin has asked, rows whose arrival has effects before a commit (nodedb's own tables) are not replayed ahead, nor are schema changes where there are several data groups.
  * 4. A process that ends, however, leaves the slot as its transaction is: PostgreSQL restarts all of the server when one dies without a word.
  *
  * What if ... it is killed: as invariant 4. The applier ends while it has the turn: the next one finds the ticket, and waits for the same state. The node
@@ -42,6 +45,7 @@
  * transaction is replayed in its turn. The log is damaged at a piece: it gives up, and the applier finds the same and says so.
  */
 #include "bulk.h"
+#include "bulk_prepare.h"
 #include "database_workers.h"
 #include "databases.h"
 #include "ledger.h"
@@ -52,6 +56,7 @@
 
 #include "stop_event.h"
 #include "wait.h"
+#include "worker_slots.h"
 #include "apply.h"
 #include "shared/background.h"
 #include "snapshot_history.h"
@@ -70,6 +75,8 @@
 #include "utils/snapmgr.h"
 #include "utils/wait_event.h"
 
+#define SCARCE_IDLE_MS 100		/* how long it keeps a worker slot that others may need */
+
 PGDLLEXPORT void nodedb_bulk_main(Datum arg);
 
 static NodedbBulk *mine = NULL;
@@ -85,14 +92,14 @@ static struct
 Size
 bulk_shmem_size(void)
 {
-	return mul_size(nodedb_bulk_appliers, MAXALIGN(sizeof(NodedbBulk)));
+	return mul_size(bulk_count(), MAXALIGN(sizeof(NodedbBulk)));
 }
 
 void
 bulk_shmem_init(void *at, bool found)
 {
 	nodedb_bulks = at;
-	for (int i = 0; !found && i < nodedb_bulk_appliers; i++)
+	for (int i = 0; !found && i < bulk_count(); i++)
 	{
 		pg_atomic_init_u32(&nodedb_bulks[i].state, BULK_FREE);
 		pg_atomic_init_u32(&nodedb_bulks[i].n_pieces, 0);
@@ -120,6 +127,27 @@ bulk_drop(NodedbBulk *b)
 	nodedb_wake(&b->latch);
 }
 
+bool
+bulk_find_origin(int pid, NdNodeId *node, int *origin_pid)
+{
+	for (NodedbBulk *b = nodedb_bulks; b < nodedb_bulks + bulk_count(); b++)
+		if (b->pid == pid && pg_atomic_read_u32(&b->state) == BULK_OPEN && b->prepares)
+		{
+			pg_read_barrier();
+			*node = b->txn.node;
+			*origin_pid = b->request.origin_pid;
+			return true;
+		}
+	return false;
+}
+
+/* The counters are about large transactions, and not about small schema changes. */
+static bool
+is_counted(void)
+{
+	return !mine->prepares || mine->request.n_pieces >= BULK_PIECES_MIN;
+}
+
 /* ---- pieces ---- */
 
 /* ereports when there is no use in going on. */
@@ -133,6 +161,7 @@ look(void)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("the transaction did not commit")));
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("this node has stopped applying the replicated log")));
+	bulk_prepare_adjust(mine, state);
 	return state;
 }
 
@@ -163,6 +192,7 @@ typedef struct Part
 {
 	NdGroupId	group;
 	ApplyBody  *body;
+	List	   *indexes;		/* uint64 *: of the pieces */
 } Part;
 
 typedef struct Parts
@@ -170,23 +200,39 @@ typedef struct Parts
 	uint32		n;
 	uint32		cap;
 	Part	   *parts;
+	StringInfoData definitions;
 } Parts;
 
-static Part *
-part_of(Parts *all, NdGroupId group)
+static ApplyBody *
+begin_body(Parts *all, NdGroupId group)
 {
-	/* It cannot ignore the group's tables, because they may be loaded before its turn. */
+	ApplyBody  *body = apply_begin(NULL);
+
+	apply_keep_definitions(body, &all->definitions);
 	if (!move_group_is_applied(group))
-		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("this node has no replica of data group %u", group)));
-	for (uint32 i = 0; i < all->n; i++)
+		apply_ignore_tables(body);
+	return body;
+}
+
+static Part *
+part_of(Parts *all, NdGroupId group, bool has_pieces)
+{
+	Part	   *found = NULL;
+
+	for (uint32 i = 0; found == NULL && i < all->n; i++)
 		if (all->parts[i].group == group)
-			return &all->parts[i];
+			found = &all->parts[i];
+	/* Before its turn it cannot ignore the group's tables, because they may be loaded meanwhile. */
+	if ((has_pieces || found != NULL) && !move_group_is_applied(group))
+		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("this node has no replica of data group %u", group)));
+	if (found != NULL)
+		return found;
 	if (all->n == all->cap)
 	{
 		all->cap = Max(8, all->cap * 2);
 		all->parts = all->parts == NULL ? palloc(all->cap * sizeof(Part)) : repalloc(all->parts, all->cap * sizeof(Part));
 	}
-	all->parts[all->n] = (Part) {.group = group, .body = apply_begin(NULL)};
+	all->parts[all->n] = (Part) {.group = group, .body = begin_body(all, group)};
 	return &all->parts[all->n++];
 }
 
@@ -197,26 +243,24 @@ typedef struct EntryReader
 	uint64		index;
 	uint64		term;
 	StorePosition position;
-	bool		names;			/* the TXN or MARKER: it must name the pieces */
+	const Part *names;			/* the TXN or MARKER: it must name the pieces of this part */
 	bool		done;
 } EntryReader;
 
 /* Invariant 2. */
 static bool
-names_the_pieces(NdGroupId group, const EntryHeader *header)
+names_the_pieces(const Part *part, const EntryHeader *header)
 {
-	uint32		n = pg_atomic_read_u32(&mine->n_pieces);
-	uint32		named = 0;
 	uint64	   *chunks;
 	bool		right = (header->kind == ENTRY_TXN || header->kind == ENTRY_MARKER) && txnid_compare(header->txn, mine->txn) == 0;
 
 	chunks = palloc(sizeof(uint64) * Max(1, header->n_chunks));
 	entry_chunks(header, chunks);
-	for (uint32 i = 0; right && i < n; i++)
-		if (mine->pieces[i].group == group)
-			right = named < header->n_chunks && chunks[named++] == mine->pieces[i].index;
+	right &= header->n_chunks == list_length(part->indexes);
+	for (int i = 0; right && i < list_length(part->indexes); i++)
+		right = chunks[i] == *(uint64 *) list_nth(part->indexes, i);
 	pfree(chunks);
-	return right && named == header->n_chunks;
+	return right;
 }
 
 static bool
@@ -231,7 +275,7 @@ fetch_entry(void *ctx, StringInfo buf)
 		return false;
 	r->done = true;
 	replay_read(r->position, r->group, r->index, r->term, &payload, &header);
-	right = !r->names || names_the_pieces(r->group, &header);
+	right = r->names == NULL || names_the_pieces(r->names, &header);
 	if (right)
 		appendBinaryStringInfo(buf, (const char *) header.body, header.body_len);
 	nd_buf_free(&payload);
@@ -241,21 +285,37 @@ fetch_entry(void *ctx, StringInfo buf)
 }
 
 static void
-replay_piece(Parts *all, const BulkPiece *piece)
+replay_piece(Parts *all, uint32 number)
 {
+	const BulkPiece *piece = &mine->pieces[number % BULK_PIECES_MAX];
 	EntryReader reader = {.group = piece->group, .index = piece->index, .term = piece->term, .position = piece->position};
-	Part	   *part = part_of(all, piece->group);
+	Part	   *part = part_of(all, piece->group, true);
+	uint64	   *index = palloc(sizeof(uint64));
 
+	*index = piece->index;
+	part->indexes = lappend(part->indexes, index);
 	wait_base(piece);
 	/* The origin may have used a table or an enum label that is newer than the previous piece. */
 	AcceptInvalidationMessages();
 	InvalidateCatalogSnapshot();
-	if (piece == mine->pieces)
+	if (number == 0)
 		STOP_EVENT("bulk-read");
 	/* At its turn it is the applier: who is in its way can be told of which table. */
 	apply_ahead = look() != BULK_TURN;
 	apply_feed(part->body, fetch_entry, &reader);
 	apply_release_pins(part->body);
+}
+
+/* A schema change has all its pieces in one group. Its entry adds nothing, but is read into a new body like any other. */
+static void
+finish_preparing(Parts *all)
+{
+	Part	   *part = &all->parts[0];
+
+	(void) apply_end(part->body);
+	part->body = begin_body(all, part->group);
+	bulk_prepare_succeed(mine, &all->definitions);
+	InvalidateCatalogSnapshot();
 }
 
 /* Until it is our turn, and all pieces are replayed. */
@@ -269,12 +329,18 @@ replay_pieces(Parts *all)
 		BulkState	state = look();
 
 		/* But for a record that is cut in two, and rows that wait to be inserted together, all below is replayed. */
-		pg_atomic_write_u32(&mine->n_done, next);
-		nodedb_wake(&nodedb_shared->raft_latch);
+		(void) pg_atomic_exchange_u32(&mine->n_done, next);
+		if (apply_prepares && !mine->prepared && next == mine->request.n_pieces)
+		{
+			finish_preparing(all);
+			continue;
+		}
+		if (next > 0)
+			nodedb_wake(&nodedb_shared->raft_latch);
 		if (next < pg_atomic_read_u32(&mine->n_pieces))
 		{
 			pg_read_barrier();
-			replay_piece(all, &mine->pieces[next++]);
+			replay_piece(all, next++);
 			continue;
 		}
 		if (state == BULK_TURN)
@@ -294,8 +360,8 @@ replay_rest(Parts *all)
 	for (uint32 i = 0; i < t->n_parts; i++)
 	{
 		const NodedbPart *p = ticket_part(t, i);
-		EntryReader reader = {.group = p->group, .index = p->entry, .term = p->term, .position = p->position, .names = true};
-		Part	   *part = part_of(all, p->group);
+		Part	   *part = part_of(all, p->group, false);
+		EntryReader reader = {.group = p->group, .index = p->entry, .term = p->term, .position = p->position, .names = part};
 
 		apply_feed(part->body, fetch_entry, &reader);
 		(void) apply_end(part->body);
@@ -315,7 +381,7 @@ xact_callback(XactEvent event, void *arg)
 	{
 		now.committed = true;
 		pg_atomic_fetch_add_u64(&nodedb_shared->commits_applied, 1);
-		pg_atomic_fetch_add_u64(&nodedb_shared->bulk_applied, 1);
+		pg_atomic_fetch_add_u64(&nodedb_shared->bulk_applied, is_counted());
 		notifications_publish();
 		nodedb_advance(ticket, 1);
 	}
@@ -332,6 +398,7 @@ static void
 leave(void)
 {
 	uint32		state = pg_atomic_read_u32(&mine->state);
+	bool		counted = is_counted();
 
 	if (now.committed)
 		pg_atomic_write_u32(&mine->state, BULK_FREE);
@@ -340,7 +407,7 @@ leave(void)
 		while (state != BULK_FREE && state != BULK_FAILED &&
 			   !pg_atomic_compare_exchange_u32(&mine->state, &state, state == BULK_DROPPED ? BULK_FREE : BULK_FAILED))
 			;
-		pg_atomic_fetch_add_u64(&nodedb_shared->bulk_given_up, state != BULK_FREE && state != BULK_FAILED);
+		pg_atomic_fetch_add_u64(&nodedb_shared->bulk_given_up, counted && state != BULK_FREE && state != BULK_FAILED);
 	}
 	now.committed = false;
 	database_workers_wake_next_applier();
@@ -355,13 +422,17 @@ replay(void)
 
 	SetCurrentStatementStartTimestamp();
 	StartTransactionCommand();
+	initStringInfo(&all.definitions);
+	bulk_prepare_begin(mine);
 	database_workers_wake_applier(my_database); /* it may hold the transaction's table locks (lending.c) */
-	pgstat_report_activity(STATE_RUNNING, psprintf("replaying a large transaction of node %u", mine->txn.node));
+	pgstat_report_activity(STATE_RUNNING, psprintf(mine->prepares ? "preparing a schema change of node %u" : "replaying a large transaction of node %u", mine->txn.node));
 	replay_pieces(&all);
 	replay_rest(&all);
 	ticket = mine->ticket;
 	ledger_insert_tickets(ticket, 1);
 	STOP_EVENT("bulk-commit");
+	if (!is_counted())
+		STOP_EVENT("apply-commit");
 	notifications_write();
 	snapshot_history_note_commit(ticket);
 	now.committing = true;
@@ -377,10 +448,16 @@ replay_or_give_up(MemoryContext context)
 	ErrorData  *edata = replay_try(replay, context);
 
 	if (edata != NULL)
+		bulk_prepare_fail(mine, edata);
+	if (edata != NULL && mine->prepares)
+		ereport(mine->failure.result == PREPARE_NO ? LOG : DEBUG1,
+				(errmsg("nodedb: could not prepare a schema change of node %u: %s", mine->txn.node, edata->message)));
+	else if (edata != NULL)
 		ereport(edata->sqlerrcode == ERRCODE_QUERY_CANCELED || mine->early ? DEBUG1 : LOG,
 				(errmsg("nodedb: could not apply a large transaction of node %u speculatively: %s", mine->txn.node, edata->message)));
 	pgstat_report_activity(STATE_IDLE, NULL);
 	(void) pgstat_report_stat(true);
+	bulk_prepare_adjust(mine, BULK_FREE);
 	leave();
 }
 
@@ -395,6 +472,7 @@ at_exit(int code, Datum arg)
 		leave();
 	mine->latch = NULL;
 	mine->pid = 0;
+	nodedb_wake(&nodedb_shared->raft_latch);
 }
 
 static void
@@ -442,9 +520,10 @@ nodedb_bulk_main(Datum arg)
 			leave();
 		else
 		{
-			int			timeout = my_database != DATABASE_ID_HOME ? WL_TIMEOUT : 0;
+			bool		scarce = worker_slots_for_optional() < 0;
+			int			timeout = my_database != DATABASE_ID_HOME || scarce ? WL_TIMEOUT : 0;
 
-			if (WaitLatch(MyLatch, WL_LATCH_SET | timeout | WL_EXIT_ON_PM_DEATH, DATABASE_WORKER_IDLE_MS, PG_WAIT_EXTENSION) & WL_TIMEOUT)
+			if (WaitLatch(MyLatch, WL_LATCH_SET | timeout | WL_EXIT_ON_PM_DEATH, scarce ? SCARCE_IDLE_MS : DATABASE_WORKER_IDLE_MS, PG_WAIT_EXTENSION) & WL_TIMEOUT)
 				retire();
 			ResetLatch(MyLatch);
 		}

@@ -6,6 +6,9 @@
  * origin, but no deadlock detector knows that, and the origin may in turn wait for the blocked
  * process. So the bulk applier yields, and starts again when the origin commits.
  *
+ * The deadlock detector does know a bulk applier that prepares a schema change. That one yields only
+ * to a backend that has a ticket, because its own turn will come after that backend's.
+ *
  * Invariant: a process waits for such a bulk applier for longer than an iteration of the guard only
  * if it would also wait without it, for a cluster row lock or for another holder of the lock.
  */
@@ -122,6 +125,35 @@ static bool must_yield(const LockData *data, PGPROC *proc, TimestampTz now)
 	return false;
 }
 
+static bool has_ticket(int pid)
+{
+	PGPROC *proc = BackendPidGetProc(pid);
+	NodedbSlot *slot;
+
+	if (proc == NULL || pg_backend(proc) < 0)
+		return false;
+	slot = &nodedb_slots[pg_backend(proc)];
+	return slot->pid == pid && (slot->kind == ENTRY_TXN || slot->kind == ENTRY_MARKER) &&
+		   slot_state(pg_atomic_read_u64(&slot->word)) == SLOT_GRANTED;
+}
+
+static bool blocks_ticket(const LockData *data, int bulk_pid)
+{
+	const LockInstanceData *end = data->locks + data->nelements;
+
+	for (const LockInstanceData *waiter = data->locks; waiter < end; waiter++)
+	{
+		if (waiter->waitLockMode == NoLock ||
+			waiter->locktag.locktag_type == LOCKTAG_RELATION_EXTEND || !has_ticket(waiter->pid))
+			continue;
+		for (const LockInstanceData *own = data->locks; own < end; own++)
+			if (own->leaderPid == bulk_pid && is_same_object(own, waiter) &&
+				holds_conflicting(own, waiter->waitLockMode))
+				return true;
+	}
+	return false;
+}
+
 static bool any_process_waits(void)
 {
 	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
@@ -135,9 +167,11 @@ void bulk_yield_watch(void)
 	static TimestampTz checked_at;
 	const LockData *data = NULL;
 
-	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	for (int i = 0; i < bulk_count(); i++)
 	{
-		PGPROC *proc = find_early_process(&nodedb_bulks[i]);
+		NodedbBulk *bulk = &nodedb_bulks[i];
+		bool prepares = pg_atomic_read_u32(&bulk->state) == BULK_OPEN && bulk->prepares;
+		PGPROC *proc = prepares ? BackendPidGetProc(bulk->pid) : find_early_process(bulk);
 		int pid = proc != NULL ? proc->pid : 0;
 
 		if (pid == 0)
@@ -153,7 +187,7 @@ void bulk_yield_watch(void)
 			checked_at = now;
 			data = GetLockStatusData();
 		}
-		if (must_yield(data, proc, checked_at))
+		if (prepares ? blocks_ticket(data, pid) : must_yield(data, proc, checked_at))
 			kill(pid, SIGINT);
 	}
 }

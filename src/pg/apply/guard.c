@@ -422,7 +422,7 @@ nodedb_guard_main(Datum arg)
 			PGPROC	   *applier = nodedb_replaying_applier();
 
 			free_applier(applier != NULL ? applier->pid : 0);
-			for (int i = 0; i < nodedb_bulk_appliers; i++)
+			for (int i = 0; i < bulk_count(); i++)
 				if (pg_atomic_read_u32(&nodedb_bulks[i].state) == BULK_TURN)
 					free_applier(nodedb_bulks[i].pid);
 			attentive = ATTENTIVE_POLLS;

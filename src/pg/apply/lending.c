@@ -29,7 +29,7 @@ static bool is_replaying(NodedbBulk *bulk)
 
 bool lending_is_wanted(void)
 {
-	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	for (int i = 0; i < bulk_count(); i++)
 		if (is_replaying(&nodedb_bulks[i]))
 			return true;
 	return false;
@@ -104,7 +104,7 @@ bool lending_admit(const LOCKTAG *tag, LOCKMODE strongest)
 {
 	bool any = false;
 
-	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	for (int i = 0; i < bulk_count(); i++)
 	{
 		PGPROC *proc =
 			is_replaying(&nodedb_bulks[i]) ? BackendPidGetProc(nodedb_bulks[i].pid) : NULL;

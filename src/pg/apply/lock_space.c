@@ -6,6 +6,8 @@
  * of the table is aborted, as if it held a lock that the applier needs. If that does not help, the
  * session is terminated, because session-level locks survive an abort.
  *
+ * Bulk appliers give way first, because their transactions come later in the commit order.
+ *
  * An entry can also need more locks than this server has room for, if its origin has a larger lock
  * table. Only a configuration change helps then, and the server log names the setting.
  *
@@ -15,6 +17,7 @@
  */
 #include "lock_space.h"
 
+#include "bulk.h"
 #include "kick.h"
 
 #include "access/twophase.h"
@@ -24,6 +27,8 @@
 #include "storage/procarray.h"
 #include "utils/hsearch.h"
 #include "utils/timestamp.h"
+
+#include <signal.h>
 
 #define TERMINATE_MS 2000
 #define LOG_INTERVAL_MS 30000
@@ -97,12 +102,24 @@ static bool end_holder(const Holder *holder)
 	return true;
 }
 
+static void roll_back_bulk_appliers(void)
+{
+	for (int i = 0; i < bulk_count(); i++)
+	{
+		int pid = nodedb_bulks[i].pid;
+
+		if (pid != 0 && pg_atomic_read_u32(&nodedb_bulks[i].state) == BULK_OPEN)
+			kill(pid, SIGINT);
+	}
+}
+
 void lock_space_make(void)
 {
 	static TimestampTz logged_at = 0;
 	uint32 all;
 	Holder most = find_largest_holder(&all);
 
+	roll_back_bulk_appliers();
 	if (most.locks > all / 2 && most.locks > lock_table_capacity() / 2 && end_holder(&most))
 		return;
 	if (!TimestampDifferenceExceeds(logged_at, GetCurrentTimestamp(), LOG_INTERVAL_MS))

@@ -8,9 +8,11 @@
  * 2. The applier and the queue workers never appear. A process that they block waits for the owner
  *    of the table lock that they serve.
  * 3. Edges name a branch's coordinator instead of the branch, because they are one transaction.
+ *    A bulk applier that prepares a schema change counts as a branch of its origin.
  */
 #include "wait_graph.h"
 
+#include "bulk.h"
 #include "locks/holders.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
@@ -143,7 +145,8 @@ static bool name_coordinator(NdNodeId *node, uint32 *pid)
 	int coordinator_pid;
 
 	if (*node != nodedb_shared->self ||
-		!link_find_coordinator((int) *pid, &coordinator_node, &coordinator_pid))
+		(!link_find_coordinator((int) *pid, &coordinator_node, &coordinator_pid) &&
+		 !bulk_find_origin((int) *pid, &coordinator_node, &coordinator_pid)))
 		return false;
 	*node = coordinator_node;
 	*pid = (uint32) coordinator_pid;

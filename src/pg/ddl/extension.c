@@ -1,8 +1,9 @@
 /*
  * extension.c: CREATE, ALTER and DROP EXTENSION on every node.
  *
- * The command travels; each node runs the extension's script from its own files. So before anything happens it is asked whether all nodes have the same files: each
- * node keeps rows of nodedb.available_extensions about itself (a chore of the lease worker), and the command reads them when it has its reservation.
+ * The command travels; each node runs the extension's script from its own files. A node that lacks them refuses the command before its commit (preparation.h).
+ * Rolling upgrades need another check, for an update of nodedb itself and while a member runs 0.6: each node keeps rows of nodedb.available_extensions about itself
+ * (a chore of the lease worker), and the command reads them when it has its reservation.
  *
  * Invariants:
  * 1. The version travels by name: what is the default may differ from node to node. Extensions that CASCADE adds take the default, which must be the same everywhere.
@@ -16,6 +17,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 
+#include "cluster_version.h"
 #include "databases.h"
 #include "session/session.h"
 #include "shmem.h"
@@ -318,16 +320,19 @@ check_node(Wanted *w, const NodeMember *member, bool connected)
 void
 ddl_extension_check(Node *stmt)
 {
-	NodeMember *members = palloc(RAFT_MEMBERS_MAX * sizeof(NodeMember));
+	NodeMember *members;
 	bool		connected[RAFT_MEMBERS_MAX];
 	uint32		n;
 	Wanted		w;
 
 	read_options(stmt, &w);
+	if (cluster_runs_0_7() && strcmp(w.name, "nodedb") != 0)
+		return;
 	find_version(&w);
 	if (w.found == NULL)
 		return;					/* PostgreSQL says so */
 	session_internal(find_needed, &w);
+	members = palloc(RAFT_MEMBERS_MAX * sizeof(NodeMember));
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	n = nodedb_shared->n_members;
 	memcpy(members, nodedb_shared->members, n * sizeof(NodeMember));

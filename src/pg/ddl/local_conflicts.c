@@ -19,6 +19,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "local_conflicts.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -48,6 +49,9 @@
 
 #include <signal.h>
 
+/* The third attempt at a command finds the obstacles, and the fourth removes them. */
+#define ATTEMPTS_TO_RESOLVE 4
+
 /* A lock that would indicate a conflict with a node-local object. */
 typedef struct ConflictLock
 {
@@ -62,6 +66,7 @@ static List *refusals = NIL;
 static MemoryContext refused_context = NULL;
 static uint64 current_command;	 /* checksum of the latest command */
 static ObjectAddress refused_by; /* the obstacle; classId is 0 if unknown */
+static bool may_yield;			 /* see ddl_local_conflicts_may_yield() */
 
 static ConflictLock *add_lock(DdlLocalConflicts *t, int pid, const ObjectAddress *object,
 							  LOCKMODE mode_min)
@@ -390,6 +395,7 @@ static void remember_obstacle(DdlRefused *refused, const ObjectAddress *object)
 	copy = palloc(sizeof(ObjectAddress));
 	*copy = *object;
 	refused->objects = lappend(refused->objects, copy);
+	may_yield = true;
 }
 
 /* Does the error mean that a name was taken, or that PostgreSQL chose a different one? */
@@ -416,6 +422,7 @@ static void remember_failure(const DdlLocalConflicts *t, const DdlRecord *r, int
 		refusals = lappend(refusals, refused);
 	}
 	refused->times++;
+	may_yield |= refused->times <= ATTEMPTS_TO_RESOLVE;
 	refused->by_name |= is_name_conflict(code);
 	for (int i = 0; r->kind == DDL_RECORD_NAMES && i < r->n_pairs; i++)
 		refused->names = lappend(refused->names, pstrdup(r->values[i]));
@@ -446,5 +453,14 @@ int ddl_local_conflicts_refused(const DdlLocalConflicts *t, const DdlRecord *r, 
 								 "object that its temporary objects depend on",
 								 ended)));
 	}
+	may_yield |= ended != 0;
 	return ended;
+}
+
+bool ddl_local_conflicts_may_yield(void)
+{
+	bool result = may_yield;
+
+	may_yield = false;
+	return result;
 }

@@ -3,7 +3,9 @@
  * object that is older than the cluster (preexisting.h).
  *
  * The checks run at the origin after the command, while it holds the reservation for schema
- * changes. An error rolls the command back before any other node has seen it.
+ * changes. An error rolls the command back before any other node has seen it. They are needed only
+ * while a member runs 0.6. Later the nodes run each command before its commit (preparation.h), and
+ * this file only removes dropped objects from the list.
  *
  * Invariants:
  * 1. Once a command that needs an object has committed, the object is listed for every node,
@@ -13,13 +15,12 @@
 #include "preexisting.h"
 
 #include "ddl_internal.h"
+#include "definitions.h"
 
+#include "cluster_version.h"
 #include "internal.h"
 #include "shmem.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
@@ -31,7 +32,6 @@
 #include "commands/extension.h"
 #include "executor/spi.h"
 #include "tsearch/ts_cache.h"
-#include "utils/fmgroids.h"
 #include "utils/snapmgr.h"
 
 /* ---- queries about one object ---- */
@@ -102,31 +102,10 @@ static bool is_listable(const ObjectAddress *object)
 
 /* ---- dependencies ---- */
 
-/* Return the object's rows in pg_depend, as Form_pg_depend. */
-static List *dependencies_of(const ObjectAddress *object)
-{
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	ScanKeyData keys[2];
-	SysScanDesc scan;
-	HeapTuple tuple;
-	List *found = NIL;
-
-	ScanKeyInit(&keys[0], Anum_pg_depend_classid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(object->classId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_objid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(object->objectId));
-	scan = systable_beginscan(catalog, DependDependerIndexId, true, NULL, 2, keys);
-	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
-		found = lappend(found, GETSTRUCT(heap_copytuple(tuple)));
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
-	return found;
-}
-
 /* Return the independent object that this one is a part of, such as the extension of a type. */
 static ObjectAddress whole_of(ObjectAddress object)
 {
-	List *dependencies = dependencies_of(&object);
+	List *dependencies = definitions_dependencies(&object);
 	ListCell *cell;
 
 	foreach (cell, dependencies)
@@ -277,7 +256,7 @@ static bool creates_required_extensions(const Node *stmt)
 static void check_dependencies(const DdlCommand *c, const ObjectAddress *object,
 							   ObjectAddresses *checked)
 {
-	List *dependencies = dependencies_of(object);
+	List *dependencies = definitions_dependencies(object);
 	ListCell *cell;
 
 	foreach (cell, dependencies)
@@ -303,6 +282,8 @@ void preexisting_check_command(DdlCommand *c)
 	foreach (cell, c->dropped)
 		if (((ObjectAddress *) lfirst(cell))->objectSubId == 0 && is_listable(lfirst(cell)))
 			(void) query_object(forget_object, lfirst(cell));
+	if (cluster_runs_0_7())
+		return;
 	/* These commands affect whatever each node has. */
 	if (IsA(c->stmt, DropStmt) || IsA(c->stmt, DropOwnedStmt) || IsA(c->stmt, ReassignOwnedStmt))
 		return;
@@ -324,7 +305,7 @@ void preexisting_check_command(DdlCommand *c)
 
 void preexisting_check_use(const ObjectAddress *object)
 {
-	if (is_listable(object) && preexisting_any())
+	if (!cluster_runs_0_7() && is_listable(object) && preexisting_any())
 		require_on_all_nodes(*object, new_object_addresses());
 }
 

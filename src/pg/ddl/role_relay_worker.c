@@ -14,6 +14,7 @@
 
 #include "capture/value_names.h"
 #include "capture/writeset.h"
+#include "cluster_version.h"
 #include "util/commit_action.h"
 #include "util/rights.h"
 #include "session/session.h"
@@ -133,7 +134,8 @@ static void handle_record(StringInfo request)
 
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_before_utility();
-	ddl_roles_check_names(&names);
+	if (!cluster_runs_0_7())
+		ddl_roles_check_names(&names);
 	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
 	foreach (cell, names.lost)
 		value_names_end_name(AuthIdRelationId, strVal(lfirst(cell)));

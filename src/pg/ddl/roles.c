@@ -4,8 +4,9 @@
  * A role can be missing on a node if it was created before the server joined, with
  * nodedb.replicate_ddl off, or by a version that did not replicate the commands of other databases.
  * So each node's lease worker publishes the node's roles in nodedb.node_roles, and the view
- * nodedb.role_differences compares them. A command that needs a role that some node lacks is
- * refused before it runs.
+ * nodedb.role_differences compares them. A node that lacks a role refuses a command before its
+ * commit (preparation.h). Commands that the nodes cannot prepare are checked against that table
+ * instead: CREATE DATABASE, and all commands while a member runs 0.6.
  *
  * Invariants:
  * 1. A replica never substitutes another role. nodedb.node_roles can be a minute old, so a command
@@ -17,10 +18,12 @@
 #include "database_apply.h"
 #include "database_hook.h"
 #include "ddl_internal.h"
+#include "util/process_mode.h"
 #include "util/rights.h"
 #include "role_local.h"
 #include "roles.h"
 
+#include "cluster_version.h"
 #include "database_workers.h"
 #include "databases.h"
 #include "session/session.h"
@@ -499,7 +502,17 @@ static char *unused_local_name(const char *name)
 	return free;
 }
 
-/* The role keeps its objects. The bootstrap superuser is never renamed. */
+static bool can_log_in(Oid role)
+{
+	HeapTuple row = SearchSysCacheCopy1(AUTHOID, ObjectIdGetDatum(role));
+
+	return row != NULL && ((Form_pg_authid) GETSTRUCT(row))->rolcanlogin;
+}
+
+/*
+ * The role keeps its objects. The bootstrap superuser is never renamed. Nor is a role that can log
+ * in, as long as the command can be refused instead.
+ */
 void ddl_roles_make_room(Node *stmt)
 {
 	char *name = made(stmt);
@@ -507,7 +520,7 @@ void ddl_roles_make_room(Node *stmt)
 	char *other;
 	Rights before;
 
-	if (!OidIsValid(role) || role == BOOTSTRAP_SUPERUSERID)
+	if (!OidIsValid(role) || role == BOOTSTRAP_SUPERUSERID || (apply_prepares && can_log_in(role)))
 		return;
 	other = unused_local_name(name);
 	before = rights_of_nodedb(NULL);
@@ -654,8 +667,11 @@ void ddl_roles_check_names(const RoleNames *names)
 
 void ddl_roles_check(Node *stmt)
 {
-	RoleNames names = {.needed = needed(stmt), .made = made(stmt)};
+	RoleNames names;
 
+	if (cluster_runs_0_7())
+		return;
+	names = (RoleNames){.needed = needed(stmt), .made = made(stmt)};
 	/* PostgreSQL reports a role that exists on this node. */
 	if (names.made != NULL && OidIsValid(get_role_oid(names.made, true)))
 		names.made = NULL;

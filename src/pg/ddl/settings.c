@@ -3,11 +3,12 @@
  *
  * Such settings are stored on all nodes. A node that runs an older version cannot store an unknown
  * setting, so it would stop applying the log. If most nodes were old, the others would stop
- * instead.
+ * instead. The list ends with release 0.6, because later releases run each command before its commit
+ * (preparation.h).
  */
 #include "ddl_internal.h"
 
-#include "shmem.h"
+#include "cluster_version.h"
 
 #include "core/wire/entry.h"
 #include "core/wire/wire.h"
@@ -94,6 +95,8 @@ static void check_options(List *options)
 
 void ddl_settings_check(Node *stmt)
 {
+	if (cluster_runs_0_7())
+		return;
 	if (IsA(stmt, AlterRoleSetStmt))
 		check_setting(((AlterRoleSetStmt *) stmt)->setstmt);
 	else if (IsA(stmt, AlterDatabaseSetStmt))

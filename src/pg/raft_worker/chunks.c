@@ -16,9 +16,11 @@
 #include "chunks.h"
 
 #include "own_chunks.h"
+#include "prepare.h"
 
 #include "core/wire/chunk.h"
 #include "database_workers.h"
+#include "node/messages.h"
 
 #include <signal.h>
 
@@ -48,11 +50,11 @@ static struct
 {
 	NdGroupId group;
 	uint64 index; /* 0: it was dropped for another reason */
-} dropped_by[BULK_APPLIERS_MAX];
+} dropped_by[BULK_APPLIERS_MAX + 1];
 
 static Gathered gathered[GATHERED_MAX];
 static uint32 n_gathered = 0;
-static BackgroundWorkerHandle *handles[BULK_APPLIERS_MAX];
+static BackgroundWorkerHandle *handles[BULK_APPLIERS_MAX + 1];
 
 static Gathered *find(TxnId txn)
 {
@@ -125,40 +127,52 @@ static bool wants_bulk(const Gathered *g)
 }
 
 /* Returns false if the free bulk applier has no process, and none can be started. */
+static bool reset_bulk(int i, TxnId txn, Oid database)
+{
+	static const PrepareAnswer interrupted = {
+		.result = PREPARE_WORKING,
+		.sqlerrcode = ERRCODE_T_R_SERIALIZATION_FAILURE,
+		.message = "its worker was interrupted repeatedly",
+		.hint = "Retry the transaction. If the error persists, see the server log of that node."};
+	NodedbBulk *b = &nodedb_bulks[i];
+
+	/* A process that is connected to another database retires, and bulk_mind() starts its successor. */
+	b->database = database;
+	if (OidIsValid(database))
+		nodedb_shared->several_databases = true;
+	if (!has_process(i) && !start_process(i))
+		return false;
+	b->txn = txn;
+	b->ticket = 0;
+	b->early = b->prepares = b->prepared = b->row_differs = false;
+	b->failure = interrupted;
+	pg_atomic_write_u32(&b->n_pieces, 0);
+	pg_atomic_write_u32(&b->n_done, 0);
+	dropped_by[i].index = 0;
+	return true;
+}
+
 static bool open_bulk(Gathered *g, int i)
 {
 	NodedbBulk *b = &nodedb_bulks[i];
 
-	/* A process that is connected to another database retires, and bulk_mind() starts its successor. */
-	b->database = g->database;
-	if (OidIsValid(g->database))
-		nodedb_shared->several_databases = true;
-	if (!has_process(i) && !start_process(i))
+	if (!reset_bulk(i, g->txn, g->database))
 		return false;
-	b->txn = g->txn;
-	b->ticket = 0;
 	b->early = is_early(g);
 	memcpy(b->pieces, g->pieces, g->n * sizeof(BulkPiece));
 	pg_atomic_write_u32(&b->n_pieces, g->n);
-	pg_atomic_write_u32(&b->n_done, 0);
 	pg_write_barrier();
 	pg_atomic_write_u32(&b->state, BULK_OPEN);
 	nodedb_wake(&b->latch);
-	dropped_by[i].index = 0;
 	g->bulk = b;
 	g->n_reported = 0;
 	return true;
 }
 
-/* Stop its bulk applier, which no ticket will name. */
-static void let_go(Gathered *g)
+void bulk_release(NodedbBulk *b)
 {
-	NodedbBulk *b = g->bulk;
 	uint32 state = BULK_OPEN;
 
-	g->bulk = NULL;
-	if (b == NULL)
-		return;
 	if (pg_atomic_compare_exchange_u32(&b->state, &state, BULK_DROPPED))
 	{
 		int pid = *(volatile int *) &b->pid;
@@ -170,6 +184,13 @@ static void let_go(Gathered *g)
 	}
 	else if (state == BULK_FAILED)
 		pg_atomic_write_u32(&b->state, BULK_FREE);
+}
+
+static void let_go(Gathered *g)
+{
+	if (g->bulk != NULL)
+		bulk_release(g->bulk);
+	g->bulk = NULL;
 }
 
 static void drop(Gathered *g, const NodeDelivery *d)
@@ -282,6 +303,7 @@ static void take_piece(const NodeDelivery *d)
 void bulk_delivered(const NodeDelivery *d)
 {
 	own_chunks_delivered(d);
+	prepare_replica_delivered(d);
 	if (d->header.kind == ENTRY_CHUNK && !chunk_is_withdrawal(&d->header) &&
 		d->header.txn.node != nodedb_shared->self)
 		take_piece(d);
@@ -325,12 +347,12 @@ void bulk_turn(void)
 uint32 bulk_of(const NodeDelivery *d)
 {
 	Gathered *g = find(d->header.txn);
-	NodedbBulk *b;
+	NodedbBulk *b = prepare_replica_hand_over(d->header.txn);
 
-	if (g == NULL)
-		return 0;
-	b = g->bulk;
-	forget(g);
+	if (g != NULL && b == NULL)
+		b = g->bulk;
+	if (g != NULL)
+		forget(g);
 	return b == NULL ? 0 : (uint32) (b - nodedb_bulks) + 1;
 }
 
@@ -360,9 +382,112 @@ uint64 bulk_prepared(NdGroupId group)
 	return until;
 }
 
+/* ---- schema changes (preparation.h) ---- */
+
+static void give_request(NodedbBulk *b, const BulkRequest *request)
+{
+	b->request = *request;
+	pg_write_barrier();
+	b->prepares = true;
+}
+
+static bool has_pieces(const Gathered *g, const uint64 *chunks, uint32 count)
+{
+	bool equal = g->n == count;
+
+	for (uint32 i = 0; equal && i < count; i++)
+		equal = g->pieces[i].index == chunks[i];
+	return equal;
+}
+
+NodedbBulk *bulk_take_over(TxnId txn, const uint64 *chunks, uint32 count,
+						   const BulkRequest *request)
+{
+	Gathered *g = find(txn);
+	NodedbBulk *b = g != NULL ? g->bulk : NULL;
+
+	if (g == NULL)
+		return NULL;
+	g->ignored = true;
+	if (b == NULL || !has_pieces(g, chunks, count))
+	{
+		let_go(g);
+		return NULL;
+	}
+	g->bulk = NULL;
+	give_request(b, request);
+	nodedb_wake(&b->latch);
+	return b;
+}
+
+/*
+ * A process that is connected to the database is worth waiting for if its last schema change is
+ * ending, because starting one takes longer than a small command. Returns -1 to wait.
+ */
+static int choose_for_schema_change(Oid database)
+{
+	int chosen = -1;
+
+	for (int i = bulk_count() - 1; i >= 0; i--)
+	{
+		NodedbBulk *b = &nodedb_bulks[i];
+		BulkState state = (BulkState) pg_atomic_read_u32(&b->state);
+		bool connected = b->database == database && has_process(i) && !b->retired;
+
+		if (connected && state == BULK_FREE)
+			return i;
+		if (connected && b->prepares && (state == BULK_DROPPED || state == BULK_TURN))
+			return -1;
+		if (state == BULK_FREE && (chosen < 0 || (has_process(chosen) && !has_process(i))))
+			chosen = i;
+	}
+	return chosen;
+}
+
+NodedbBulk *bulk_open_prepared(TxnId txn, Oid database, const BulkRequest *request,
+							   bool *lacks_process)
+{
+	int i = choose_for_schema_change(database);
+
+	if (i < 0)
+		return NULL;
+	*lacks_process = !reset_bulk(i, txn, database);
+	if (*lacks_process)
+		return NULL;
+	give_request(&nodedb_bulks[i], request);
+	pg_write_barrier();
+	pg_atomic_write_u32(&nodedb_bulks[i].state, BULK_OPEN);
+	return &nodedb_bulks[i];
+}
+
+static void receive_message(void *ctx, NdNodeId from, const uint8_t *data, size_t len)
+{
+	NdReader message;
+	uint64 counter;
+	uint8 kind;
+
+	nd_reader_init(&message, data, len);
+	if ((counter = nd_read_u64(&message)) != 0)
+	{
+		own_chunks_take_progress(counter);
+		return;
+	}
+	kind = nd_read_u8(&message);
+	counter = nd_read_u64(&message);
+	if (kind == PREPARE_QUESTION)
+		prepare_replica_take_question(from, counter, &message);
+	else if (kind == PREPARE_ANSWER)
+		prepare_origin_take_answer(from, counter, &message);
+}
+
+void bulk_start(void)
+{
+	node_message_set_handler(rw.node, WIRE_SERVICE_BULK, receive_message, NULL);
+}
+
 void bulk_mind(void)
 {
-	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	for (int i = 0; i < bulk_count(); i++)
 	{
 		NodedbBulk *b = &nodedb_bulks[i];
 		uint32 state = pg_atomic_read_u32(&b->state);

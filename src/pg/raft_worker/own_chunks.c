@@ -44,15 +44,11 @@ typedef struct Watched
 static Watched *watched; /* at most one for each slot; lives as long as the process */
 static uint32 watched_count;
 
-static void receive_progress(void *ctx, NdNodeId from, const uint8_t *data, size_t len)
+void own_chunks_take_progress(uint64 counter)
 {
 	TimestampTz now = GetCurrentTimestamp();
-	NdReader reader;
-	uint64 counter;
 
-	nd_reader_init(&reader, data, len);
-	counter = nd_read_u64(&reader);
-	for (uint32 i = 0; !reader.failed && i < watched_count; i++)
+	for (uint32 i = 0; i < watched_count; i++)
 	{
 		EarlyChunks *shared = &early_chunks[watched[i].slot];
 
@@ -105,7 +101,6 @@ static void begin_watching(const NodeDelivery *d)
 	watched[i] =
 		(Watched){.slot = slot, .txn = d->header.txn, .group = d->group, .first_index = d->index};
 	watched_count = Max(watched_count, i + 1);
-	node_message_set_handler(rw.node, WIRE_SERVICE_BULK, receive_progress, NULL);
 }
 
 static void note_closed(const Watched *w, uint64 index)

@@ -12,5 +12,7 @@ extern void own_chunks_delivered(const NodeDelivery *d);
 extern void own_chunks_turn(void);
 /* On any other node: tells the transaction's origin that its replay is advancing here. */
 extern void own_chunks_report_progress(TxnId txn);
+/* Such a report has arrived for the transaction with this counter. */
+extern void own_chunks_take_progress(uint64 counter);
 
 #endif

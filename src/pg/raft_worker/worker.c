@@ -22,6 +22,7 @@
 #include "snapshot_host.h"
 #include "changes.h"
 #include "chunks.h"
+#include "prepare.h"
 #include "launcher.h"
 #include "link_relay.h"
 #include "copies.h"
@@ -392,6 +393,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	node_set_notice_handler(rw.node, requests_notice);
 	lock_host_start();
 	backend_messages_start();
+	bulk_start();
 	link_relay_start();
 	sequences_start();
 	snapshot_host_start();
@@ -811,6 +813,7 @@ loop(void)
 		backend_messages_turn();
 		link_relay_turn(now);
 		bulk_turn();
+		prepare_origin_turn(now);
 		rw.ring_full = false;
 		if (tell_commit != 0 && now >= tell_commit)
 			node_tell_commit(rw.node);
@@ -822,6 +825,7 @@ loop(void)
 		node_set_linger(rw.node, vfs_posix_job_us(rw.vfs) >= LINGER_FROM_US && (linger_end == 0 || now < linger_end));
 		awaited = follow_shown();
 		awaited |= sequences_turn(now);
+		awaited |= prepare_replica_turn(now);
 		if (awaited)
 			applier_is_awaited();
 		more = true;

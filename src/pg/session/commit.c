@@ -17,6 +17,7 @@
  */
 #include "commit_internal.h"
 #include "commit_chunks.h"
+#include "commit_prepare.h"
 #include "commit_remote.h"
 
 #include "adoption_state.h"
@@ -1060,6 +1061,7 @@ commit_pre_commit(void)
 	slot = nodedb_my_slot();
 	old = MemoryContextSwitchTo(TopTransactionContext);
 	tx.committing = true;
+	commit_prepare_begin();
 	/* Only group 1 reaches every node, and is sure to give this backend a turn. */
 	parts_include_default(replicas_are_partial() && (commit_action_is_set() || notify_is_pending()));
 	if (writeset_has_ops())

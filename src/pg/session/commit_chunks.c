@@ -19,6 +19,7 @@
  */
 #include "commit_chunks.h"
 #include "commit_internal.h"
+#include "commit_prepare.h"
 #include "commit_remote.h"
 
 #include "bulk.h"
@@ -383,11 +384,59 @@ static bool finish_early_chunks(uint64 *indexes, uint32 *count, uint64 *sent_byt
 	return true;
 }
 
+/* The end of the body and the trailer share a chunk, so a small schema change needs only one. */
+static void send_with_trailer(NdGroupId group, const StringInfoData *trailer, uint64 *indexes,
+							  uint32 *count, uint64 *sent_bytes)
+{
+	uint64 base = commit_base(group);
+	Size left;
+	Size len;
+	char *tail;
+
+	for (; writeset_body_len() - *sent_bytes > CHUNK_BYTES; *sent_bytes += CHUNK_BYTES, (*count)++)
+		indexes[*count] = commit_chunk(group, *count, base, NULL, 0, *sent_bytes, CHUNK_BYTES);
+	left = writeset_body_len() - *sent_bytes;
+	len = left + trailer->len;
+	tail = palloc(len);
+	if (left > 0)
+		writeset_read(*sent_bytes, tail, left);
+	memcpy(tail + left, trailer->data, trailer->len);
+	for (Size at = 0; at < len; at += CHUNK_BYTES, (*count)++)
+		indexes[*count] =
+			commit_chunk(group, *count, base, tail + at, Min(CHUNK_BYTES, len - at), 0, 0);
+	*sent_bytes += left;
+	pfree(tail);
+}
+
+/* A schema change keeps its ID, so the decision also tells whether a leader has canceled it. */
+static uint64 *finish_schema_change(NdGroupId group, const StringInfoData *trailer, uint32 *count,
+									uint64 *sent_bytes)
+{
+	bool claimed = early.counter != 0 && claim_early_chunks(group);
+	uint64 *indexes = palloc(
+		(early.count + (writeset_body_len() + trailer->len) / CHUNK_BYTES + 2) * sizeof(uint64));
+
+	*count = claimed ? early.count : 0;
+	*sent_bytes = claimed ? early.sent_bytes : 0;
+	if (claimed)
+	{
+		memcpy(indexes, early.indexes, early.count * sizeof(uint64));
+		commit_refresh_id_base(group);
+	}
+	else
+		commit_chunks_discard();
+	send_with_trailer(group, trailer, indexes, count, sent_bytes);
+	if (claimed)
+		forget_early_chunks();
+	commit_prepare_await(indexes, *count);
+	return indexes;
+}
+
 /*
  * A large body is sent entirely in chunks, and the other nodes get time to replay them. After the
  * TXN, all their commits would wait for that.
  */
-uint64 *commit_chunks_finish(NdGroupId group, uint32 *count, uint64 *sent_bytes)
+static uint64 *finish_rows(NdGroupId group, uint32 *count, uint64 *sent_bytes)
 {
 	bool large = writeset_body_len() > LARGE_BYTES;
 	bool claimed = early.counter != 0 && claim_early_chunks(group);
@@ -404,4 +453,13 @@ uint64 *commit_chunks_finish(NdGroupId group, uint32 *count, uint64 *sent_bytes)
 	if (large)
 		await_remote_replay(group, indexes[*count - 1]);
 	return indexes;
+}
+
+uint64 *commit_chunks_finish(NdGroupId group, uint32 *count, uint64 *sent_bytes)
+{
+	const StringInfoData *trailer = commit_prepare_trailer();
+
+	if (trailer != NULL)
+		return finish_schema_change(group, trailer, count, sent_bytes);
+	return finish_rows(group, count, sent_bytes);
 }

@@ -12,6 +12,7 @@
  */
 #include "commit_internal.h"
 #include "commit_chunks.h"
+#include "commit_prepare.h"
 #include "commit_remote.h"
 
 #include "core/wire/seq_entry.h"
@@ -81,7 +82,8 @@ send_bodies(const TxnPart *parts, uint32 n)
 {
 	Outgoing   *out = palloc0(n * sizeof(Outgoing));
 	uint64		left = 0;
-	bool		ahead = writeset_body_len() > (uint64) BULK_PIECES_MIN * CHUNK_BYTES;
+	const StringInfoData *trailer = commit_prepare_trailer();
+	bool		ahead = trailer != NULL || writeset_body_len() > (uint64) BULK_PIECES_MIN * CHUNK_BYTES;
 
 	for (uint32 i = 0; i < n; i++)
 	{
@@ -89,12 +91,16 @@ send_bodies(const TxnPart *parts, uint32 n)
 		initStringInfo(&out[i].body);
 	}
 	parts_route(parts, n, take_body, out);
+	if (trailer != NULL)
+		take_body(out, 0, trailer->data, trailer->len);
 	for (uint32 i = 0; i < n; i++)
 		left += out[i].body.len;
 	for (uint32 i = 0; i < n && (ahead || left > REQUEST_BODIES_MAX); i++)
 		if (out[i].body.len > 0)
 			send_chunk(&out[i]);
-	for (uint32 i = 0; i < n && ahead && nodedb_bulk_wait > 0; i++)
+	if (trailer != NULL)
+		commit_prepare_await(out[0].chunks, out[0].n_chunks);
+	for (uint32 i = 0; i < n && ahead && trailer == NULL && nodedb_bulk_wait > 0; i++)
 		if (out[i].n_chunks > 0)
 			wait_prepared(out[i].group, out[i].chunks[out[i].n_chunks - 1], nodedb_bulk_wait);
 	return out;

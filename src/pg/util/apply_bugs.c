@@ -17,6 +17,7 @@ static const struct config_enum_entry bug_options[] = {
 	{"none", APPLY_BUG_NONE, false},
 	{"stale_chunks", APPLY_BUG_STALE_CHUNKS, false},
 	{"weak_lock", APPLY_BUG_WEAK_LOCK, false},
+	{"unprepared_schema_change", APPLY_BUG_UNPREPARED_SCHEMA_CHANGE, false},
 	{NULL, 0, false}};
 
 void apply_bugs_init(void)

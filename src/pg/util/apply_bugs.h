@@ -7,8 +7,9 @@
 typedef enum ApplyBug
 {
 	APPLY_BUG_NONE = 0,
-	APPLY_BUG_STALE_CHUNKS, /* a TXN names early chunks whose rows were rolled back */
-	APPLY_BUG_WEAK_LOCK		/* the applier skips a row lock if it holds a weaker one */
+	APPLY_BUG_STALE_CHUNKS,			   /* a TXN names early chunks whose rows were rolled back */
+	APPLY_BUG_WEAK_LOCK,			   /* the applier skips a row lock if it holds a weaker one */
+	APPLY_BUG_UNPREPARED_SCHEMA_CHANGE /* the origin commits without asking the other nodes */
 } ApplyBug;
 
 extern int apply_bug; /* nodedb.debug_apply_bug */

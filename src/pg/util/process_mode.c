@@ -5,6 +5,7 @@
 
 bool apply_active = false;
 bool apply_ahead = false;
+bool apply_prepares = false;
 bool apply_alone = false;
 bool apply_can_ask_alone = false;
 bool apply_asked_alone = false;

@@ -12,10 +12,12 @@
 
 extern bool apply_active; /* applying entries, so the access method captures nothing */
 /*
- * A bulk applier is applying a transaction speculatively. Changes to nodedb's internal tables are
- * refused, and so are schema changes if there are several data groups.
+ * A bulk applier is applying a transaction speculatively. Without apply_prepares, changes to nodedb's
+ * internal tables are refused, and so are schema changes if there are several data groups.
  */
 extern bool apply_ahead;
+/* ... and the origin waits for the result of its schema change, so its client will see an error. */
+extern bool apply_prepares;
 /* The applier's transaction contains only this ticket, and the ticket is at the turnstile. */
 extern bool apply_alone;
 
@@ -24,7 +26,7 @@ extern bool apply_alone;
  * that must not be repeated or batched.
  */
 pg_noreturn extern void apply_ask_alone(void);
-extern bool apply_can_ask_alone; /* the applier, not a bulk applier */
+extern bool apply_can_ask_alone; /* the applier, or a bulk applier that prepares */
 extern bool apply_asked_alone;	 /* the applier resets it */
 
 #endif

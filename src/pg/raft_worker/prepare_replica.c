@@ -1,0 +1,370 @@
+/*
+ * prepare_replica.c: has a bulk applier run another node's schema change, and answers the origin
+ * (preparation.h).
+ *
+ * The question names all chunks, so it does not matter whether chunks.c has gathered them. Schema
+ * changes take turns, so there is one current question. The next one can arrive while this node
+ * still lacks the entry that ends the current one, and waits until its own chunks are delivered.
+ *
+ * Invariants:
+ * 1. A bulk applier starts only when this node has applied the bases, so it holds no lock that an
+ *    entry below them needs.
+ * 2. Each question is answered at once, and again whenever the answer changes.
+ * 3. The answer stays WORKING only while a bulk applier runs, for the origin's patience before that,
+ *    and for a bounded number of attempts.
+ * 4. The current question ends with its ticket, or with the entry that ends its chunks.
+ */
+#include "worker.h"
+
+#include "chunks.h"
+#include "prepare.h"
+
+#include "database_workers.h"
+#include "move_state.h"
+#include "node/messages.h"
+#include "placement.h"
+#include "serving.h"
+#include "util/monotonic.h"
+
+#include "miscadmin.h"
+#include "utils/memutils.h"
+
+#define ATTEMPTS_MAX 50
+#define BACKOFF_MS_MAX 200
+#define EAGER_FOR_MS 200 /* how long the loop polls for the bases or for a process */
+
+typedef struct Question
+{
+	TxnId txn;
+	int pid;
+	Oid database;
+	int lock_timeout_ms;
+	uint32 patience_ms;
+	uint32 group_count;
+	uint64 bases[ENTRY_GROUPS_MAX + 1]; /* by group */
+
+	PrepareAnswer answer;
+	NodedbBulk *bulk; /* NULL: no attempt is running */
+	int attempts;
+	uint64 start_ms;	/* the next attempt may start then */
+	bool lacks_process; /* the last start found no free worker slot */
+
+	uint32 chunk_count;
+	uint64 chunks[FLEXIBLE_ARRAY_MEMBER];
+} Question;
+
+/* Both are in TopMemoryContext until they end. */
+static Question *current;
+static Question *upcoming;
+
+static uint64 last_commits[ENTRY_GROUPS_MAX + 1]; /* by group: the last entry that has committed */
+
+/* ---- messages ---- */
+
+static void send_answer(Question *q)
+{
+	NdBuf message;
+
+	q->answer.ready = serving_check().ready;
+	preparation_begin_message(&message, PREPARE_ANSWER, q->txn.counter);
+	preparation_put_answer(&message, &q->answer);
+	if (!message.failed)
+		(void) node_message_send(rw.node, q->txn.node, WIRE_SERVICE_BULK, message.data,
+								 message.len);
+	nd_buf_free(&message);
+}
+
+static void change_answer(Question *q, const PrepareAnswer *answer)
+{
+	bool changes = q->answer.result != answer->result;
+
+	q->answer = *answer;
+	if (changes)
+		send_answer(q);
+}
+
+static void change_result(Question *q, PrepareResult result)
+{
+	if (q->answer.result != result)
+		change_answer(q, &(PrepareAnswer){.result = result});
+}
+
+/* Returns NULL if the bytes are malformed or memory is lacking. The origin will ask again. */
+static Question *read_question(TxnId txn, NdReader *message)
+{
+	Question head = {.txn = txn, .start_ms = monotonic_ms()};
+	Question *q;
+	uint64 count;
+
+	head.pid = (int) nd_read_u32(message);
+	head.database = nd_read_u32(message);
+	head.lock_timeout_ms = (int) (nd_read_u32(message) & PG_INT32_MAX);
+	head.patience_ms = nd_read_u32(message);
+	if ((count = nd_read_varint(message)) > ENTRY_GROUPS_MAX)
+		return NULL;
+	head.group_count = (uint32) count;
+	for (NdGroupId group = 1; group <= head.group_count; group++)
+		head.bases[group] = nd_read_varint(message);
+	count = nd_read_varint(message);
+	if (count == 0 || count > nd_reader_left(message))
+		return NULL;
+	head.chunk_count = (uint32) count;
+	q = MemoryContextAllocExtended(TopMemoryContext, sizeof(Question) + count * sizeof(uint64),
+								   MCXT_ALLOC_NO_OOM);
+	if (q == NULL)
+		return NULL;
+	*q = head;
+	for (uint32 i = 0; i < q->chunk_count; i++)
+		q->chunks[i] = nd_read_varint(message) + (i > 0 ? q->chunks[i - 1] : 0);
+	if (!message->failed)
+		return q;
+	pfree(q);
+	return NULL;
+}
+
+static bool is_about(const Question *q, TxnId txn)
+{
+	return q != NULL && txnid_compare(q->txn, txn) == 0;
+}
+
+void prepare_replica_take_question(NdNodeId from, uint64 counter, NdReader *message)
+{
+	TxnId txn = {.node = from, .incarnation = nd_read_u32(message), .counter = counter};
+	Question *q = is_about(current, txn) ? current : upcoming;
+
+	if (!is_about(q, txn))
+	{
+		if ((q = read_question(txn, message)) == NULL)
+			return;
+		if (upcoming != NULL)
+			pfree(upcoming);
+		upcoming = q;
+		node_feed_spares(rw.node);
+		node_tell_commit(rw.node);
+	}
+	send_answer(q);
+}
+
+/* ---- one attempt ---- */
+
+/* Show the bulk applier as many chunks as its ring takes. Returns false if the log lacks one. */
+static bool feed_chunks(Question *q)
+{
+	NodedbBulk *b = q->bulk;
+	uint32 shown = pg_atomic_read_u32(&b->n_pieces);
+	uint32 end = Min(q->chunk_count, pg_atomic_read_u32(&b->n_done) + BULK_PIECES_MAX);
+
+	if (shown == end)
+		return true;
+	pg_memory_barrier();
+	for (; shown < end; shown++)
+	{
+		BulkPiece *piece = &b->pieces[shown % BULK_PIECES_MAX];
+
+		*piece = (BulkPiece){.group = PLACEMENT_DEFAULT, .index = q->chunks[shown]};
+		if (node_entry_position(rw.node, piece->group, piece->index, &piece->position,
+								&piece->term) != ND_OK)
+			return false;
+	}
+	pg_write_barrier();
+	pg_atomic_write_u32(&b->n_pieces, end);
+	nodedb_wake(&b->latch);
+	return true;
+}
+
+static void stop_attempt(Question *q, uint64 start_ms)
+{
+	if (q->bulk != NULL)
+		bulk_release(q->bulk);
+	q->bulk = NULL;
+	q->start_ms = start_ms;
+}
+
+static BulkRequest make_request(const Question *q)
+{
+	return (BulkRequest){
+		.origin_pid = q->pid, .lock_timeout_ms = q->lock_timeout_ms, .n_pieces = q->chunk_count};
+}
+
+/* Invariant 1. Appliers ignore the tables of the other groups. */
+static bool has_applied_bases(const Question *q)
+{
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING ||
+		q->group_count >= raft_worker_groups())
+		return false;
+	for (NdGroupId group = 1; group <= q->group_count; group++)
+		if (move_group_is_applied(group) && nodedb_watermark(group) < q->bases[group])
+			return false;
+	return true;
+}
+
+static void start_attempt(Question *q)
+{
+	BulkRequest request = make_request(q);
+
+	/* With several groups, the base of a chunk says nothing about the tables of the others. */
+	q->bulk = bulk_take_over(q->txn, q->chunks, q->group_count == 1 ? q->chunk_count : 0, &request);
+	q->lacks_process = false;
+	if (q->bulk == NULL)
+		q->bulk = bulk_open_prepared(q->txn, q->database, &request, &q->lacks_process);
+	if (q->lacks_process)
+		database_workers_free_slots();
+}
+
+static bool others_have_committed(const Question *q)
+{
+	for (NdGroupId group = 1; group <= q->group_count; group++)
+		if (last_commits[group] > q->bases[group])
+			return true;
+	return false;
+}
+
+static void take_failure(Question *q, uint64 now_ms)
+{
+	PrepareAnswer failure = q->bulk->failure;
+
+	/* Certification would have refused the transaction, and a retry can succeed. */
+	if (q->bulk->row_differs && others_have_committed(q))
+	{
+		failure.sqlerrcode = ERRCODE_T_R_SERIALIZATION_FAILURE;
+		strlcpy(failure.hint, "Retry the transaction.", sizeof(failure.hint));
+	}
+	if (++q->attempts >= ATTEMPTS_MAX && failure.result == PREPARE_WORKING)
+		failure.result = PREPARE_NO;
+	stop_attempt(q, now_ms + Min((q->attempts - 1) * (q->attempts - 1), BACKOFF_MS_MAX));
+	change_answer(q, &failure);
+}
+
+static void follow_attempt(Question *q, uint64 now_ms)
+{
+	bool failed;
+	bool prepared = q->bulk->prepared;
+
+	if (q->bulk->pid == 0)
+		bulk_mind();
+	failed = pg_atomic_read_u32(&q->bulk->state) == BULK_FAILED;
+	pg_read_barrier();
+	if (failed)
+		take_failure(q, now_ms);
+	else if (prepared)
+		change_answer(q, &q->bulk->success);
+	else if (feed_chunks(q))
+		change_result(q, PREPARE_WORKING);
+	else
+	{
+		/* The node has received these entries as part of a snapshot, and needs a copy. */
+		stop_attempt(q, PG_UINT64_MAX);
+		change_result(q, PREPARE_BEHIND);
+	}
+}
+
+/* ---- the loop ---- */
+
+/* Invariant 3. */
+static void note_waiting(Question *q, uint64 now_ms)
+{
+	static const PrepareAnswer no_process = {
+		.result = PREPARE_NO,
+		.sqlerrcode = ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
+		.message = "no background worker slot is free",
+		.hint = "Increase nodedb.reserved_workers or max_worker_processes on that node."};
+
+	if (q->bulk != NULL || now_ms < q->start_ms || now_ms - q->start_ms < q->patience_ms)
+		return;
+	if (q->lacks_process)
+		change_answer(q, &no_process);
+	else
+		change_result(q, PREPARE_BEHIND);
+}
+
+static bool origin_is_reachable(const Question *q)
+{
+	MemberHealth health;
+
+	return rw.transport != NULL && rw.transport->ops->connected(rw.transport, q->txn.node) &&
+		   node_member_health(rw.node, q->txn.node, &health) && !health.silent;
+}
+
+static void serve_current(uint64 now_ms)
+{
+	Question *q = current;
+
+	if (q->answer.result == PREPARE_NO || q->answer.result == PREPARE_AT_TURN)
+		return;
+	/* Its locks would block this node's sessions until a leader has canceled the transaction. */
+	if (!origin_is_reachable(q))
+	{
+		stop_attempt(q, now_ms + BACKOFF_MS_MAX);
+		change_result(q, PREPARE_WORKING);
+		return;
+	}
+	if (q->bulk == NULL && now_ms >= q->start_ms && has_applied_bases(q))
+		start_attempt(q);
+	if (q->bulk != NULL)
+		follow_attempt(q, now_ms);
+	else
+		note_waiting(q, now_ms);
+}
+
+static void end_current(void)
+{
+	stop_attempt(current, 0);
+	pfree(current);
+	current = NULL;
+}
+
+static void serve_upcoming(uint64 now_ms)
+{
+	Question *q = upcoming;
+
+	if (current != NULL || pg_atomic_read_u64(&nodedb_groups[PLACEMENT_DEFAULT].delivered) <
+							   q->chunks[q->chunk_count - 1])
+		note_waiting(q, now_ms);
+	else if (!node_chunks_open(rw.node, PLACEMENT_DEFAULT, q->txn))
+		change_result(q, PREPARE_BEHIND); /* the transaction is over */
+	else
+	{
+		current = q;
+		upcoming = NULL;
+	}
+}
+
+bool prepare_replica_turn(uint64 now_ms)
+{
+	if (upcoming != NULL)
+		serve_upcoming(now_ms);
+	if (current == NULL)
+		return false;
+	serve_current(now_ms);
+	return current->answer.result == PREPARE_WORKING && now_ms < current->start_ms + EAGER_FOR_MS &&
+		   (current->bulk == NULL || current->bulk->pid == 0);
+}
+
+void prepare_replica_delivered(const NodeDelivery *d)
+{
+	if (d->verdict.kind == VERDICT_COMMIT &&
+		(d->header.kind == ENTRY_TXN || d->header.kind == ENTRY_OUTCOME))
+	{
+		last_commits[d->group] = d->index;
+		for (uint32 i = 0; i < d->n_parts; i++)
+			last_commits[d->parts[i].group] = d->parts[i].index;
+	}
+	if (d->group != PLACEMENT_DEFAULT)
+		return;
+	if (current != NULL && !node_chunks_open(rw.node, PLACEMENT_DEFAULT, current->txn))
+		end_current();
+	if (upcoming != NULL && d->index == upcoming->chunks[upcoming->chunk_count - 1])
+		SetLatch(MyLatch);
+}
+
+NodedbBulk *prepare_replica_hand_over(TxnId txn)
+{
+	NodedbBulk *b;
+
+	if (!is_about(current, txn))
+		return NULL;
+	b = current->bulk;
+	current->bulk = NULL;
+	end_current();
+	return b;
+}

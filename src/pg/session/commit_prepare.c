@@ -1,0 +1,209 @@
+/*
+ * commit_prepare.c: the origin's backend asks the other nodes to run its schema change, and waits
+ * for the raft worker's decision (preparation.h).
+ *
+ * Invariants:
+ * 1. The bases are sampled while the transaction holds all its locks and reservations. A node that
+ *    has applied them finds the catalogs and rows that it would find at the commit's turn.
+ * 2. Nothing has been proposed yet, so every error keeps its SQLSTATE and means a rollback.
+ */
+#include "commit_prepare.h"
+#include "commit_internal.h"
+
+#include "cluster_version.h"
+#include "conflict.h"
+#include "databases.h"
+#include "placement.h"
+#include "preparation.h"
+#include "util/apply_bugs.h"
+#include "wait.h"
+
+#include "miscadmin.h"
+#include "storage/ipc.h"
+#include "utils/timestamp.h"
+#include "utils/wait_event.h"
+
+#define CLAIM_POLL_MS 5
+#define POLL_MS 100
+
+#define REFUSAL_HINT                                                                               \
+	"Fix the cause on that node, or drain or stop the node, and then retry the transaction."
+
+const CommitSchema *commit_schema = NULL;
+
+/* Of the transaction that has last begun to commit. */
+static struct
+{
+	bool wanted;
+	StringInfoData trailer; /* in TopTransactionContext */
+	uint64 digest;
+	TimestampTz deadline; /* 0: none */
+} state;
+
+void commit_prepare_begin(void)
+{
+	state.wanted = commit_schema != NULL && commit_schema->changes() && cluster_runs_0_7() &&
+				   nodedb_shared->n_members > 1 && apply_bug != APPLY_BUG_UNPREPARED_SCHEMA_CHANGE;
+	if (!state.wanted)
+		return;
+	initStringInfo(&state.trailer);
+	state.digest = commit_schema->record(&state.trailer);
+}
+
+const StringInfoData *commit_prepare_trailer(void)
+{
+	return state.wanted ? &state.trailer : NULL;
+}
+
+/*
+ * PostgreSQL stops the statement's timer before a commit. The other nodes repeat all the work of the
+ * transaction, so they get the time that it has taken in addition to statement_timeout.
+ */
+static void set_deadline(void)
+{
+	TimestampTz now = GetCurrentTimestamp();
+
+	state.deadline = 0;
+	if (StatementTimeout > 0)
+		state.deadline = TimestampTzPlusMilliseconds(now, StatementTimeout) +
+						 (now - GetCurrentTransactionStartTimestamp());
+}
+
+static void sleep_or_fail(long ms)
+{
+	check_applying();
+	CHECK_FOR_INTERRUPTS();
+	session_check_doomed();
+	if (state.deadline != 0 && GetCurrentTimestamp() >= state.deadline)
+		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
+						errmsg("canceling statement due to statement timeout"),
+						errdetail("The commit was waiting for the other nodes to run the schema "
+								  "change. The transaction had no effect.")));
+	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
+					 wait_events[WAIT_COMMIT_LOG]);
+	ResetLatch(MyLatch);
+}
+
+/* ---- asking ---- */
+
+static StringInfoData encode_question(const uint64 *chunks, uint32 count)
+{
+	TxnId txn = commit_txn_id();
+	uint32 groups = parts_groups();
+	uint64 *bases = palloc(groups * sizeof(uint64));
+	StringInfoData copy;
+	NdBuf question;
+
+	for (uint32 i = 0; i < groups; i++)
+		bases[i] = commit_base(i + 1);
+	initStringInfo(&copy);
+	preparation_begin_message(&question, PREPARE_QUESTION, txn.counter);
+	nd_buf_u32(&question, txn.incarnation);
+	nd_buf_u32(&question, (uint32) MyProcPid);
+	nd_buf_u32(&question, databases_current_id());
+	nd_buf_u32(&question, (uint32) LockTimeout);
+	nd_buf_u32(&question, (uint32) nodedb_commit_timeout);
+	nd_buf_varint(&question, groups);
+	for (uint32 i = 0; i < groups; i++)
+		nd_buf_varint(&question, bases[i]);
+	nd_buf_varint(&question, count);
+	for (uint32 i = 0; i < count; i++)
+		nd_buf_varint(&question, chunks[i] - (i > 0 ? chunks[i - 1] : 0));
+	commit_check(&question);
+	appendBinaryStringInfo(&copy, (const char *) question.data, (int) question.len);
+	nd_buf_free(&question);
+	if (copy.len > PREPARE_QUESTION_BYTES_MAX)
+		commit_raise_failed(ND_TOOBIG);
+	return copy;
+}
+
+static void claim_preparation(void)
+{
+	for (uint32 none = 0;
+		 !pg_atomic_compare_exchange_u32(&preparation->pid, &none, (uint32) MyProcPid); none = 0)
+		sleep_or_fail(CLAIM_POLL_MS);
+}
+
+static void release_preparation(int code, Datum arg)
+{
+	pg_atomic_write_u64(&preparation->asked, 0);
+	(void) pg_atomic_exchange_u32(&preparation->pid, 0);
+}
+
+static void ask(const StringInfoData *question)
+{
+	preparation->latch = MyLatch;
+	preparation->txn = commit_txn_id();
+	preparation->digest = state.digest;
+	preparation->patience_ms = nodedb_commit_timeout;
+	preparation->question_len = (uint32) question->len;
+	memcpy(preparation->question, question->data, question->len);
+	pg_write_barrier();
+	pg_atomic_write_u64(&preparation->asked, preparation->txn.counter);
+	nodedb_wake(&nodedb_shared->raft_latch);
+}
+
+/* ---- the decision ---- */
+
+static void raise_difference(const char *node, const PrepareAnswer *answer)
+{
+	char *name = "an object";
+	char *definition = "";
+
+	(void) commit_schema->describe(answer->item, &name, &definition);
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("schema change defines %s differently on node \"%s\"", name, node),
+			 errdetail("On this node: %s\nOn node \"%s\": %s", definition, node, answer->detail),
+			 errhint("Qualify names with their schemas, and write out values that depend on the "
+					 "session. If an object exists on only one of the nodes, rename or drop it.")));
+}
+
+static void raise_refusal(const char *node, const PrepareAnswer *answer)
+{
+	if (answer->result == PREPARE_YES)
+		raise_difference(node, answer);
+	ereport(ERROR, (errcode(answer->sqlerrcode),
+					errmsg("schema change failed on node \"%s\": %s", node, answer->message),
+					errdetail("%s%sNothing has been changed on any node.", answer->detail,
+							  answer->detail[0] != '\0' ? "\n" : ""),
+					errhint("%s", answer->hint[0] != '\0' ? answer->hint : REFUSAL_HINT)));
+}
+
+static void raise_unless_agreed(void)
+{
+	Verdict canceled = {.kind = VERDICT_ABORT_CANCELLED, .by_txn = preparation->txn};
+
+	if (preparation->outcome == PREPARE_REFUSED)
+		raise_refusal(preparation->node, &preparation->answer);
+	if (preparation->outcome == PREPARE_CANCELED)
+		conflict_raise_refused(&canceled, PLACEMENT_DEFAULT);
+	if (preparation->outcome == PREPARE_NO_MAJORITY)
+		ereport(ERROR,
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+				 errmsg("could not run the schema change on a majority of the nodes within %d ms",
+						nodedb_commit_timeout),
+				 errdetail("Node \"%s\" of data group %u is down or has not applied earlier "
+						   "commits. The transaction had no effect.",
+						   preparation->node, preparation->group),
+				 errhint("See nodedb.nodes, and nodedb.status() on that node. To wait longer, "
+						 "increase nodedb.commit_timeout.")));
+}
+
+void commit_prepare_await(const uint64 *chunks, uint32 count)
+{
+	StringInfoData question = encode_question(chunks, count);
+
+	set_deadline();
+	claim_preparation();
+	PG_ENSURE_ERROR_CLEANUP(release_preparation, (Datum) 0);
+	{
+		ask(&question);
+		while (pg_atomic_read_u64(&preparation->decided) != preparation->txn.counter)
+			sleep_or_fail(POLL_MS);
+		pg_read_barrier();
+		raise_unless_agreed();
+	}
+	PG_END_ENSURE_ERROR_CLEANUP(release_preparation, (Datum) 0);
+	release_preparation(0, (Datum) 0);
+}

@@ -1,0 +1,35 @@
+/*
+ * commit_prepare.h: has the other nodes run a schema change before its commit is proposed
+ * (preparation.h).
+ */
+#ifndef NODEDB_COMMIT_PREPARE_H
+#define NODEDB_COMMIT_PREPARE_H
+
+#include "nodedb.h"
+
+#include "lib/stringinfo.h"
+
+/* What the commit needs to know about the transaction's schema changes. src/pg/ddl provides it. */
+typedef struct CommitSchema
+{
+	/* Whether the write set contains a schema change. */
+	bool (*changes)(void);
+	/* Append the body's last record, which lists the resulting definitions. Returns the digest. */
+	uint64 (*record)(StringInfo out);
+	/* The name and the definition of an item of that record. Returns false if there is none. */
+	bool (*describe)(uint32 item, char **name, char **definition);
+} CommitSchema;
+
+extern const CommitSchema *commit_schema;
+
+/* At pre-commit: decide whether the transaction is prepared. */
+extern void commit_prepare_begin(void);
+/*
+ * NULL if the transaction is not prepared. Otherwise the caller sends the whole body and then these
+ * bytes as chunks of group 1, and calls commit_prepare_await().
+ */
+extern const StringInfoData *commit_prepare_trailer(void);
+/* Wait until the other nodes have agreed. Otherwise raise an error that names a node. */
+extern void commit_prepare_await(const uint64 *chunks, uint32 count);
+
+#endif
