@@ -15,6 +15,7 @@
 #include "gather.h"
 #include "role_relay.h"
 #include "restriction.h"
+#include "util/process_mode.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
 #include "roles.h"
@@ -374,7 +375,8 @@ ddl_apply(const char *data, Size len)
 		if (ddl_role_relay_has_run(&r))
 			return;
 	}
-	ddl_record_need_roles(&r);
+	if (!apply_prepares)
+		ddl_record_need_roles(&r);
 	refused = ddl_local_conflicts_begin(&in_the_way, &r, nd_checksum(data, len, 0));
 	PG_TRY();
 	{
@@ -404,6 +406,8 @@ ddl_apply(const char *data, Size len)
 		}
 		ended = ddl_local_conflicts_refused(&in_the_way, &r, code_of(error));
 		FlushErrorState();
+		if (apply_prepares && ended == 0)
+			ReThrowError(error);	/* for the origin's client */
 		if (ended != 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -8,6 +8,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "definitions.h"
 #include "preexisting.h"
 #include "table_locks.h"
 
@@ -299,6 +300,7 @@ finish_cluster(DdlCommand *c)
 	}
 	check_altered(c);
 	preexisting_check_command(c);
+	definitions_note_command(c);
 	/* New names of what was there before. */
 	foreach(lc, c->relations)
 	{

@@ -149,7 +149,7 @@ turn_stands_at_a_lock(void)
 {
 	if (stands_at_a_lock(nodedb_replaying_applier()))
 		return true;
-	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	for (int i = 0; i < bulk_count(); i++)
 		if (pg_atomic_read_u32(&nodedb_bulks[i].state) == BULK_TURN && stands_at_a_lock(BackendPidGetProc(nodedb_bulks[i].pid)))
 			return true;
 	return false;
