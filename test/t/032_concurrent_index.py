@@ -232,7 +232,7 @@ def schema_change_waits_for_the_builder(c):
 def node_that_applies_nothing_is_not_waited_for(c):
 	"""Quarantined, and connected: the session is warned of it, and it makes the index when it is mended."""
 	make(c, "CREATE TABLE damaged (id int PRIMARY KEY)")
-	rename = "SET allow_system_table_mods = on; UPDATE pg_class SET relname = '%s' WHERE relname = '%s'"
+	rename = "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relname = '%s' WHERE relname = '%s'"
 	c.execute(3, rename % ("mislaid", "damaged"))
 	c.execute(1, "INSERT INTO damaged VALUES (1)")
 	poll("quarantine of node 3", lambda: metric(c, 3, "nodedb_member_state") == 3, SECONDS)

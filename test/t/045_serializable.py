@@ -385,7 +385,7 @@ def only_named_indexes(c):
 	c.execute(3, "ALTER TABLE owned RENAME TO own")
 	equal(outcomes(by_x), ["40001", "ok"], "renamed")
 	for node in c:		# as an older version has left it
-		c.execute(node, "DELETE FROM pg_depend WHERE objid = 'own_v'::regclass AND refclassid = 'pg_am'::regclass")
+		c.execute(node, "SET nodedb.replicate_ddl = off; DELETE FROM pg_depend WHERE objid = 'own_v'::regclass AND refclassid = 'pg_am'::regclass")
 	equal(outcomes(by_v), ["40001", "40001"], "of an older version")
 	c.execute(2, "CREATE INDEX IF NOT EXISTS own_v ON own (v)")
 	equal(outcomes(by_v), ["40001", "40001"], "it was there")

@@ -660,7 +660,7 @@ def l6_full_disk_at_apply_is_tried_again(c):
 def l6_damage_stops_one_node_loudly(c):
 	"""What cannot pass (here: the table is gone on one node) stops that node: nothing is skipped, the others go on, and mended it catches up."""
 	make(c, "CREATE TABLE damaged (id int PRIMARY KEY)")
-	rename = "SET allow_system_table_mods = on; UPDATE pg_class SET relname = '%s' WHERE relname = '%s'"
+	rename = "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relname = '%s' WHERE relname = '%s'"
 	c.execute(3, rename % ("mislaid", "damaged"))
 	c.execute(1, "INSERT INTO damaged VALUES (1)")
 	key = new_key()

@@ -329,7 +329,7 @@ def node_that_dies_copies_when_it_is_back(c):
 def node_that_applies_nothing_is_not_waited_for(c):
 	"""Quarantined, and connected: the session is warned of it, and it follows when it is mended."""
 	make(c, "CREATE TABLE damaged (id int PRIMARY KEY)", "CREATE TABLE goes (id int PRIMARY KEY)", "INSERT INTO goes SELECT generate_series(1, 1000)")
-	rename = "SET allow_system_table_mods = on; UPDATE pg_class SET relname = '%s' WHERE relname = '%s'"
+	rename = "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relname = '%s' WHERE relname = '%s'"
 	c.execute(3, rename % ("mislaid", "damaged"))
 	c.execute(1, "INSERT INTO damaged VALUES (1)")
 	poll("quarantine of node 3", lambda: metric(c, 3, "nodedb_member_state") == 3, SECONDS)

@@ -128,7 +128,7 @@ def catalog_update_holds_on_every_node(c):
     run(c, 2, "BEGIN", update % "datconnlimit = 4", "ROLLBACK", database="shop")
     run(c, 3, update % "datistemplate = false, datallowconn = true", database="unrelated")
     equal(list(described(c, "renamed")[5:8]), ["f", "t", "3"])
-    assert "this node only" in run(c, 1, update % "datcollate = datcollate")
+    assert "this node only" in fails("0A000", run, c, 1, update % "datcollate = 'POSIX'").detail
 
 
 @test

@@ -331,7 +331,7 @@ def damaged_node_refuses_only_while_another_node_is_ready(c):
 def quarantined_node_is_reported_as_such(c):
     create_roles(c)
     make(c, "CREATE TABLE damaged (id int PRIMARY KEY)")
-    rename = "SET allow_system_table_mods = on; UPDATE pg_class SET relname = '%s' " \
+    rename = "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relname = '%s' " \
              "WHERE relname = '%s'"
     c.servers[3].configure("nodedb.mend_wait = 0")
     with c.connect(3, consistency="local") as session:

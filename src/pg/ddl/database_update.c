@@ -3,9 +3,10 @@
  *
  * Installers, test runners and pg_dump set datistemplate, datallowconn and datconnlimit in the
  * catalog. After such a statement, the equivalent ALTER DATABASE runs in the same transaction for
- * each replicated database that it changed. A change of any other column gets a warning.
+ * each replicated database that it changed. catalog_guard.c deals with the other columns.
  */
 #include "database_update.h"
+#include "catalog_guard.h"
 #include "ddl_internal.h"
 
 #include "databases.h"
@@ -57,7 +58,8 @@ static List *written_rows(CommandId command)
 	return rows;
 }
 
-static void replicate_row(Form_pg_database form, const Bitmapset *columns)
+/* Return the command that repeats the change on the other nodes, or NULL if none is needed. */
+static char *translate_row(Form_pg_database form, const Bitmapset *columns, CommandId command)
 {
 	const char *name = NameStr(form->datname);
 	StringInfoData options;
@@ -79,20 +81,18 @@ static void replicate_row(Form_pg_database form, const Bitmapset *columns)
 		else
 			others = true;
 	}
-	if (others)
-		ereport(WARNING,
-				(errmsg("pg_database is changed on this node only for replicated database \"%s\"",
-						name),
-				 errdetail("Only datistemplate, datallowconn and datconnlimit are replicated."),
-				 errhint("Use ALTER DATABASE, or run the statement on every node with "
-						 "nodedb.replicate_ddl = off.")));
-	if (options.len > 0)
-		ddl_run(psprintf("ALTER DATABASE %s%s", quote_identifier(name), options.data));
+	if (!others)
+		catalog_guard_accept(DatabaseRelationId, form->oid, command);
+	/* With scope database, each node has its own options for the home database. */
+	if (options.len > 0 && (nodedb_scope == SCOPE_SERVER || form->oid != databases_home_oid()))
+		return psprintf("ALTER DATABASE %s%s", quote_identifier(name), options.data);
+	return NULL;
 }
 
 static void executor_finish(QueryDesc *query)
 {
 	Bitmapset *columns;
+	List *commands = NIL;
 	ListCell *cell;
 
 	(prev_executor_finish ? prev_executor_finish : standard_ExecutorFinish)(query);
@@ -104,11 +104,14 @@ static void executor_finish(QueryDesc *query)
 	{
 		Form_pg_database form = (Form_pg_database) GETSTRUCT((HeapTuple) lfirst(cell));
 
-		/* With scope database, each node has its own options for the home database. */
-		if (databases_is_replicated(form->oid) &&
-			(nodedb_scope == SCOPE_SERVER || form->oid != databases_home_oid()))
-			replicate_row(form, columns);
+		if (databases_is_replicated(form->oid))
+			commands =
+				lappend(commands, translate_row(form, columns, query->estate->es_output_cid));
 	}
+	/* The first command makes the guard examine all rows, so all must be accepted by then. */
+	foreach (cell, commands)
+		if (lfirst(cell) != NULL)
+			ddl_run(lfirst(cell));
 }
 
 void database_update_init(void)

@@ -142,6 +142,22 @@ static void protect_tile_function(ObjectType type, Node *object)
 				 errhint("Drop the operator family with the same name first.")));
 }
 
+/*
+ * catalog_guard.c refuses the file swap with which pg_repack ends, but pg_repack would then leave
+ * its trigger and its tables behind. The trigger is part of its first transaction, so an error here
+ * leaves nothing.
+ */
+static void refuse_repack(const CreateTrigStmt *stmt)
+{
+	if (strcmp(NameListToString(stmt->funcname), "repack.repack_trigger") == 0 &&
+		ddl_relation_scope(RangeVarGetRelid(stmt->relation, NoLock, true)) == DDL_CLUSTER)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot run pg_repack on replicated table \"%s\"", stmt->relation->relname),
+				 errdetail("pg_repack would replace the table's files on one node only."),
+				 errhint("Run VACUUM FULL or CLUSTER on one node at a time.")));
+}
+
 static void protect_database(const char *name)
 {
 	if (name != NULL && strcmp(name, nodedb_database) == 0)
@@ -199,6 +215,7 @@ void ddl_keep(Node *stmt)
 				protect_relation(((IndexStmt *) stmt)->relation);
 			break;
 		case T_CreateTrigStmt:
+			refuse_repack((CreateTrigStmt *) stmt);
 			protect_relation(((CreateTrigStmt *) stmt)->relation);
 			break;
 		case T_RuleStmt:

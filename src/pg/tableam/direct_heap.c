@@ -11,7 +11,8 @@
  * commit for the versions that this transaction created or deleted.
  *
  * A table that gets a new file outside a command that nodedb handles was truncated. That is
- * replicated as a deletion of each row.
+ * replicated as a deletion of each row. Any other exchange of its file is refused, like all direct
+ * changes of the catalogs (ddl/catalog_guard.c).
  *
  * Invariants:
  * 1. The access method's changes are counted in the same way as the statistics. An aborted
@@ -26,6 +27,7 @@
 #include "direct_heap.h"
 #include "tableam.h"
 
+#include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
 #include "session/local_writers.h"
 #include "session/session.h"
@@ -282,6 +284,8 @@ void direct_heap_new_file(Relation rel)
 		return;
 	if (row_storage_is_remote(rel))
 		raise_bypassed(rel, "The table is stored on other nodes.");
+	/* The caller stores the new file's number next. */
+	catalog_guard_accept(RelationRelationId, RelationGetRelid(rel), GetCurrentCommandId(false));
 	/* This key conflicts with concurrent changes on other nodes that the scan cannot see. */
 	writeset_relation_lock(RelationGetRelid(rel), AccessExclusiveLock);
 	slot = table_slot_create(rel, NULL);
