@@ -10,6 +10,7 @@
 #include "copy/copy.h"
 #include "databases.h"
 #include "ddl/ddl.h"
+#include "ddl/dump_mark.h"
 #include "ddl/preexisting.h"
 #include "placement.h"
 #include "replicas.h"
@@ -299,6 +300,7 @@ Datum nodedb_init_cluster(PG_FUNCTION_ARGS)
 		replica_moves_set_factor(PG_GETARG_INT32(5));
 	if (PG_ARGISNULL(2) || PG_GETARG_BOOL(2))
 		set_default_access_method();
+	dump_mark_set(NULL);
 	preexisting_warn();
 	preexisting_list(objects);
 	PG_RETURN_TEXT_P(cstring_to_text(token));
@@ -379,7 +381,10 @@ Datum nodedb_join_cluster(PG_FUNCTION_ARGS)
 	if (adopts)
 		restored_part_await_groups();
 	else if (!witness_is_self())
+	{
+		dump_mark_set(NULL);
 		preexisting_list(objects);
+	}
 	PG_RETURN_INT32((int32) nodedb_shared->self);
 }
 

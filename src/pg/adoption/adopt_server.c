@@ -13,6 +13,7 @@
 #include "adoption/adoption_internal.h"
 
 #include "databases.h"
+#include "ddl/dump_mark.h"
 #include "shared/background.h"
 #include "shared/node_properties.h"
 #include "stop_event.h"
@@ -165,6 +166,7 @@ void adoption_run(FunctionCallInfo fcinfo, int data_groups,
 		prepare_databases(databases);
 	}
 	report_refuse(local);
+	databases_run_in_each(dump_mark_set, NULL, 0);
 	STOP_EVENT("adoption-converted");
 
 	pg_atomic_write_u32(&adoption_shared->commits_locally, 0);

@@ -15,6 +15,7 @@
 #include "witness.h"
 
 #include "databases.h"
+#include "ddl/dump_mark.h"
 #include "health.h"
 #include "membership.h"
 #include "replica_status.h"
@@ -273,6 +274,7 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	state_begin(ADOPTION_LEAVING, NIL);
 	if (adoption_member_state() != MEMBER_NONE && !is_last_member())
 		stop_applying();
+	databases_run_in_each(dump_mark_remove, NULL, 0);
 	convert_databases();
 	STOP_EVENT("leaving-converted");
 

@@ -20,6 +20,7 @@
 #include "database_cleanup.h"
 #include "database_sessions.h"
 #include "database_setup.h"
+#include "dump_mark.h"
 #include "roles.h"
 #include "type_oids.h"
 
@@ -186,6 +187,7 @@ static void prepare_copy(void *arg)
 		database_forget_template();
 	else
 		type_oids_run(TYPE_OIDS_FIXED_BLOCK, install_extension, arg);
+	dump_mark_set(NULL);
 }
 
 /* ---- in the caller ---- */

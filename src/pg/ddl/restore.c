@@ -3,10 +3,14 @@
  *
  * A dump was written for another database, so some commands must not be taken literally:
  *
- * - SET default_table_access_method = heap describes the old server. It is replaced by this
- *   database's default, so that the restored tables are replicated.
+ * - SET default_table_access_method describes the old server, so the restored tables are replicated
+ *   whatever it says, and whatever the session's own default is. The setting counts only in a dump
+ *   that declares its heap tables node-local (dump_mark.c).
+ * - Without that declaration, the labels of node-local objects are skipped too. Otherwise the
+ *   tables that depend on such an object could not be replicated.
+ * - A view or a similar object that depends on a node-local object is created on this node only.
  * - For CREATE TABLE ... PARTITION BY, the setting is merely left over from the previous table. The
- *   database's default is used instead. SET ACCESS METHOD heap, which follows since PostgreSQL 17
+ *   table is always replicated. SET ACCESS METHOD heap, which follows since PostgreSQL 17
  *   if the table had that access method, is skipped.
  * - DROP EXTENSION nodedb, DROP SCHEMA nodedb and CREATE SCHEMA nodedb, which appear in a cluster's
  *   dump with --clean, are skipped.
@@ -19,36 +23,50 @@
  *
  * Invariants:
  * 1. CREATE TABLE ... USING heap creates a node-local table, even in a dump.
- * 2. The node-local tables in a cluster's dump stay node-local. Such a dump is recognized because
- *    it mentions nodedb before its tables.
+ * 2. A dump's declaration ends where the next dump begins, even in the same session.
  */
 #include "access_method.h"
 #include "convert.h"
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "dump_mark.h"
 #include "unlogged.h"
+#include "utility_call.h"
 
 #include "access/parallel.h"
 #include "access/tableam.h"
 #include "access/xact.h"
+#include "access/relation.h"
+#include "adoption_state.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
+#include "placement.h"
 #include "session/read.h"
 #include "session/session.h"
 #include "util/process_mode.h"
+#include "util/setting_save.h"
+#include "util/subtransaction.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
+#include "utils/rls.h"
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
 
-/* This session is restoring a dump of a cluster. */
-static bool is_cluster_dump = false;
+/* The dump that this session is restoring has declared its heap tables node-local. */
+static bool dump_is_marked = false;
+/* Such a dump has chosen an access method other than nodedb for its next tables. */
+static bool dump_wants_local = false;
+/* The dump, marked or not, has created objects on this node only. */
+static bool dump_has_local_objects = false;
 
-/* Every dump script starts with these settings and keeps them. */
+/*
+ * Every dump script starts with all three settings and keeps them. Two are enough, because users
+ * often remove the empty search path, and --enable-row-security changes the third.
+ */
 static bool is_restoring(void)
 {
-	return namespace_search_path != NULL && namespace_search_path[0] == '\0' &&
-		   !check_function_bodies;
+	return !check_function_bodies &&
+		   (!row_security || (namespace_search_path != NULL && namespace_search_path[0] == '\0'));
 }
 
 static bool is_default_here(const char *access_method)
@@ -69,22 +87,31 @@ static VariableSetStmt *adapt_setting(VariableSetStmt *stmt)
 		pg_strcasecmp(stmt->name, "default_table_access_method") != 0)
 		return stmt;
 	value = ExtractSetVariableArgs(stmt);
-	if (strcmp(value, "nodedb") == 0)
-		is_cluster_dump = true;
-	if (is_cluster_dump || strcmp(value, "heap") != 0 || !is_default_here("nodedb"))
+	dump_wants_local = dump_is_marked && strcmp(value, "nodedb") != 0;
+	dump_has_local_objects |= dump_wants_local;
+	if (dump_is_marked || strcmp(value, "nodedb") == 0)
 		return stmt;
+	if (strcmp(value, "heap") != 0)
+		ereport(WARNING, (errmsg("ignoring table access method \"%s\" of the dump", value),
+						  errdetail("Only tables with access method nodedb are replicated."),
+						  errhint("To restore a table as node-local, add USING %s to its CREATE "
+								  "TABLE command.",
+								  value)));
 	adapted = copyObject(stmt);
 	adapted->kind = VAR_SET_DEFAULT;
 	adapted->args = NIL;
 	return adapted;
 }
 
-/* pg_dump leaves the setting as it was for the table before. */
-static bool is_partitioned_in_dump(Node *stmt)
+static bool creates_replicated_tables_of_dump(Node *stmt)
 {
-	return IsA(stmt, CreateStmt) && ((CreateStmt *) stmt)->partspec != NULL &&
-		   ((CreateStmt *) stmt)->accessMethod == NULL && is_restoring() &&
-		   is_default_here("nodedb");
+	if (!is_restoring() || !nodedb_replicate_ddl || !OidIsValid(nodedb_am_oid()))
+		return false;
+	/* pg_dump leaves the setting as it was for the table before. */
+	if (IsA(stmt, CreateStmt) && ((CreateStmt *) stmt)->partspec != NULL)
+		return true;
+	return !dump_wants_local && (IsA(stmt, CreateStmt) || IsA(stmt, CreateTableAsStmt) ||
+								 IsA(stmt, CreateExtensionStmt));
 }
 
 static bool sets_heap_on_replicated_parent(Node *stmt)
@@ -106,7 +133,9 @@ static bool sets_heap_on_replicated_parent(Node *stmt)
 /* The default access method for the command, or NULL to use the session's. */
 static const char *method_of(Node *stmt)
 {
-	return is_partitioned_in_dump(stmt) ? "nodedb" : ddl_extension_method(stmt);
+	const char *method = ddl_extension_method(stmt);
+
+	return method == NULL && creates_replicated_tables_of_dump(stmt) ? "nodedb" : method;
 }
 
 /* Warn about a new table that the user probably expects to be replicated. */
@@ -146,6 +175,69 @@ static void warn_of_local_tables(Node *stmt)
 	}
 }
 
+/* ---- labels ---- */
+
+static const SecLabelStmt *own_label(Node *stmt)
+{
+	const SecLabelStmt *label = (const SecLabelStmt *) stmt;
+
+	return IsA(stmt, SecLabelStmt) && label->provider != NULL && label->label != NULL &&
+				   strcmp(label->provider, PLACEMENT_PROVIDER) == 0
+			   ? label
+			   : NULL;
+}
+
+/*
+ * Track the dump's declaration, and return true if the command must be skipped. The declaration
+ * describes the dumped server, so no server stores it, not even one outside a cluster.
+ */
+static bool read_dump_mark(Node *stmt)
+{
+	const SecLabelStmt *label = own_label(stmt);
+
+	if (IsA(stmt, VariableSetStmt) && ((VariableSetStmt *) stmt)->name != NULL &&
+		strcmp(((VariableSetStmt *) stmt)->name, "check_function_bodies") == 0)
+		dump_is_marked = dump_wants_local = dump_has_local_objects = false;
+	if (IsA(stmt, CreateForeignTableStmt) ||
+		(IsA(stmt, CreateStmt) &&
+		 ((CreateStmt *) stmt)->relation->relpersistence == RELPERSISTENCE_UNLOGGED) ||
+		(label != NULL && dump_is_marked && strcmp(label->label, PLACEMENT_LOCAL) == 0))
+		dump_has_local_objects = true;
+	if (label == NULL || strcmp(label->label, DUMP_MARK_LABEL) != 0 || !is_restoring())
+		return false;
+	dump_is_marked = true;
+	return true;
+}
+
+/* Does an unmarked dump label an object as node-local that it has just created on every node? */
+static bool skips_local_label(Node *stmt)
+{
+	const SecLabelStmt *label = own_label(stmt);
+	ObjectAddress object;
+	Relation rel = NULL;
+
+	if (label == NULL || dump_is_marked || !nodedb_replicate_ddl ||
+		strcmp(label->label, PLACEMENT_LOCAL) != 0)
+		return false;
+	object = get_object_address(label->objtype, label->object, &rel, AccessShareLock, false);
+	if (rel != NULL)
+		relation_close(rel, AccessShareLock);
+	if (ddl_object_scope(&object) != DDL_CLUSTER)
+		return false;
+	ereport(WARNING, (errmsg("%s is restored on every node", getObjectDescription(&object, false)),
+					  errdetail("It was node-local in the dumped database.")));
+	return true;
+}
+
+/* An update of the extension may make the database eligible for the label. */
+static void mark_after_update(Node *stmt)
+{
+	if (IsA(stmt, AlterExtensionStmt) &&
+		strcmp(((AlterExtensionStmt *) stmt)->extname, "nodedb") == 0 && ddl_is_member() &&
+		session_in_replicated_database() && adoption_phase() == ADOPTION_NONE)
+		dump_mark_set(NULL);
+}
+
 /* ---- nodedb itself ---- */
 
 static bool drops_only_nodedb(DropStmt *stmt)
@@ -169,6 +261,51 @@ static bool concerns_nodedb_alone(Node *stmt)
 		   strcmp(((CreateSchemaStmt *) stmt)->schemaname, "nodedb") == 0;
 }
 
+/* ---- objects that depend on node-local ones ---- */
+
+static void run_call(void *arg)
+{
+	const UtilityCall *call = arg;
+
+	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
+		call->pstmt, call->source, call->read_only_tree, call->context, call->params, call->env,
+		call->dest, call->qc);
+}
+
+/* Only a superuser may run a command on one node. */
+static bool may_depend_on_local_objects(Node *stmt)
+{
+	return dump_has_local_objects && is_restoring() && nodedb_replicate_ddl && superuser() &&
+		   (IsA(stmt, ViewStmt) || IsA(stmt, CreateFunctionStmt) || IsA(stmt, CreateDomainStmt) ||
+			IsA(stmt, CompositeTypeStmt) ||
+			(IsA(stmt, CreateTableAsStmt) &&
+			 ((CreateTableAsStmt *) stmt)->objtype == OBJECT_MATVIEW));
+}
+
+static bool is_local_dependency(void *arg, const ErrorData *error)
+{
+	return error->message_id != NULL &&
+		   strcmp(error->message_id, "replicated object cannot depend on a node-local object") == 0;
+}
+
+/* A dump labels such an object as node-local only after it has created it, if at all. */
+static void create_where_possible(UtilityCall *call)
+{
+	int level;
+
+	call->read_only_tree = true;
+	if (subtransaction_try(run_call, is_local_dependency, call))
+		return;
+	level = NewGUCNestLevel();
+	setting_save("nodedb.replicate_ddl", "off");
+	run_call(call);
+	AtEOXact_GUC(true, level);
+	if (!dump_is_marked)
+		ereport(WARNING, (errmsg("%s takes effect on this node only",
+								 GetCommandTagName(CreateCommandTag(call->pstmt->utilityStmt))),
+						  errdetail("The new object depends on a node-local object.")));
+}
+
 /* ---- the outermost utility hook ---- */
 
 static bool needs_inspection(PlannedStmt *pstmt, ProcessUtilityContext context)
@@ -186,17 +323,13 @@ static PlannedStmt *adapt_command(PlannedStmt *pstmt)
 
 	if (is_restoring())
 	{
-		if (IsA(stmt, CreateExtensionStmt) &&
-			strcmp(((CreateExtensionStmt *) stmt)->extname, "nodedb") == 0)
-			is_cluster_dump = true;
 		if (concerns_nodedb_alone(stmt))
 		{
-			is_cluster_dump = true;
 			ereport(NOTICE, (errmsg("keeping extension nodedb and its schema because this server "
 									"is a node of a cluster")));
 			return NULL;
 		}
-		if (sets_heap_on_replicated_parent(stmt))
+		if (sets_heap_on_replicated_parent(stmt) || skips_local_label(stmt))
 			return NULL;
 		if (IsA(stmt, VariableSetStmt))
 			adapted = (Node *) adapt_setting((VariableSetStmt *) stmt);
@@ -219,9 +352,13 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 	bool concerned = needs_inspection(pstmt, context);
 	/* Other commands may end the transaction and free their parse tree. */
 	bool alters_table = (concerned || apply_active) && IsA(pstmt->utilityStmt, AlterTableStmt);
-	const char *method;
+	bool alters_extension = IsA(pstmt->utilityStmt, AlterExtensionStmt);
+	const char *method = NULL;
+	UtilityCall call;
 	int level = 0;
 
+	if (!apply_active && read_dump_mark(pstmt->utilityStmt))
+		return;
 	if (concerned)
 	{
 		if (session_in_replicated_database())
@@ -240,7 +377,6 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 				read_before_utility(pstmt, context);
 			if (convert_run(pstmt->utilityStmt))
 				return;
-			unlogged_adapt(&pstmt, &source, is_restoring());
 		}
 		if (session_in_replicated_database() && (method = method_of(pstmt->utilityStmt)) != NULL)
 		{
@@ -248,14 +384,21 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 			(void) set_config_option("default_table_access_method", method, PGC_USERSET,
 									 PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 		}
+		if (session_in_replicated_database() && OidIsValid(nodedb_am_oid()))
+			unlogged_adapt(&pstmt, &source, is_restoring());
 	}
-	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
-		pstmt, source, read_only_tree, context, params, env, dest, qc);
+	call = (UtilityCall){pstmt, source, read_only_tree, context, params, env, dest, qc};
+	if (concerned && may_depend_on_local_objects(pstmt->utilityStmt))
+		create_where_possible(&call);
+	else
+		run_call(&call);
 	if (level > 0)
 		AtEOXact_GUC(true, level);
 	if (alters_table)
 		convert_after_command(pstmt->utilityStmt);
-	if (concerned && IsTransactionState() && session_in_replicated_database())
+	if (alters_extension)
+		mark_after_update(pstmt->utilityStmt);
+	if (concerned && method == NULL && IsTransactionState() && session_in_replicated_database())
 		warn_of_local_tables(pstmt->utilityStmt);
 }
 
