@@ -73,6 +73,7 @@
 #include "damage.h"
 #include "copy/copy.h"
 #include "copy/takeover.h"
+#include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
 #include "ddl/named_objects.h"
 #include "ddl/type_oids.h"
@@ -206,6 +207,7 @@ install_outer_hooks(void)
 	foreign_init();
 	largeobject_init();
 	witness_init();
+	catalog_guard_init();
 	retry_init();				/* its executor hooks must be the outermost, or nothing is retried */
 	adoption_init();
 }
