@@ -177,6 +177,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define F_RANDOM_ F_RANDOM
 #define pg_is_random_since_17(function) false
 #define PG_PARTITIONED_TABLES_HAVE_METHODS false
+#define pg_sets_expression(subcommand) false
 #define CONSTRAINT_NOTNULL 'n' /* no such rows in pg_constraint */
 /* Of a row of pg_attribute; -1: the default. */
 #define pg_statistics_target(tuple) (((Form_pg_attribute) GETSTRUCT(tuple))->attstattarget)
@@ -198,6 +199,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 	((function) == F_RANDOM_INT4_INT4 || (function) == F_RANDOM_INT8_INT8 || \
 	 (function) == F_RANDOM_NUMERIC_NUMERIC)
 #define PG_PARTITIONED_TABLES_HAVE_METHODS true
+#define pg_sets_expression(subcommand) ((subcommand)->subtype == AT_SetExpression)
 #define pg_statistics_target(tuple) \
 	(heap_attisnull(tuple, Anum_pg_attribute_attstattarget, NULL) \
 		 ? -1 \

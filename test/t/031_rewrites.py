@@ -329,10 +329,9 @@ def what_stays_refused(c):
 		one.execute("SET nodedb.replicate_ddl = off")
 		one.execute("CREATE FUNCTION mine(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $1'; CREATE TYPE mood AS ENUM ('1', '2'); CREATE TABLE here (a int) USING heap")
 	before = {i: dump(c, i) for i in c}
-	for command in ("target ALTER COLUMN v TYPE text USING mine(v)", "empty ALTER COLUMN v TYPE text USING mine(v)", "empty ALTER COLUMN v TYPE text USING v::mood::text",
-					"empty ALTER COLUMN v TYPE text USING v || 'here'::regclass", "empty ADD COLUMN m text DEFAULT mine('a')", "target ADD COLUMN m text DEFAULT mine('a')",
+	for command in ("empty ADD COLUMN m text DEFAULT mine('a')", "target ADD COLUMN m text DEFAULT mine('a')",
 					"target ALTER COLUMN v SET DEFAULT mine('a')",
-					"target ALTER COLUMN id TYPE bigint USING id + (random() * 0)::int", "target ADD COLUMN d drawn", "target ADD COLUMN s int DEFAULT self()"):
+					"target ADD COLUMN d drawn", "target ADD COLUMN s int DEFAULT self()"):
 		try:
 			equal(bool(fails("0A000", c.execute, 1, "ALTER TABLE " + command).hint), True, "hint")
 		except AssertionError as error:
@@ -340,7 +339,12 @@ def what_stays_refused(c):
 	for i in c:
 		equal(dump(c, i), before[i])
 	same_everywhere(c, "target", "empty")
-	c.execute(1, "ALTER TABLE target ALTER COLUMN id TYPE bigint")	# not volatile: as ever
+	# Replicas see no USING clause that needs a local object, and trust the origin's check of the foreign key.
+	for command in ("target ALTER COLUMN v TYPE text USING mine(v)", "empty ALTER COLUMN v TYPE text USING mine(v)", "target ALTER COLUMN v TYPE text USING v::mood::text",
+					"target ALTER COLUMN v TYPE text USING v || 'here'::regclass", "target ALTER COLUMN id TYPE bigint USING id + (random() * 0)::int"):
+		c.execute(1, "ALTER TABLE " + command)
+	fails("23503", c.execute, 1, "ALTER TABLE target ALTER COLUMN id TYPE int USING id + 1 + (random() * 0)::int")
+	equal(c.value(3, "SELECT id || ' ' || v FROM target"), "1 1here")
 	c.execute(2, "ALTER TABLE empty ADD COLUMN d drawn")
 	same_everywhere(c, "target", "source")
 

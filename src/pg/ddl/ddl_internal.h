@@ -48,6 +48,10 @@ typedef struct DdlCommand
 	/* rewrite.c */
 	List	   *rewritten;		/* oids of tables whose rows travel behind the command */
 	List	   *own_defaults;	/* OwnDefault * */
+
+	/* results.c */
+	List	   *results;		/* DdlResult *: they are part of its record */
+	List	   *constants;		/* those among them that the origin uses too */
 } DdlCommand;
 
 /* Where an entry of the global key stands: one schema change at a time, cluster-wide. */
@@ -168,8 +172,10 @@ extern void ddl_refuse_alone(DdlCommand *c);
 pg_noreturn extern void ddl_refuse_mixed(const char *what);
 
 /* ---- rewrite.c: ALTER TABLE whose values differ from node to node ---- */
-/* Just before it runs, with everything reserved: finds the tables whose rows must travel (c->rewritten); refuses what needs an object of this node. */
+/* Just before it runs, with everything reserved: adds its results, and finds the tables whose rows must travel (c->rewritten). */
 extern void ddl_rewrite_look(DdlCommand *c);
+/* Raise an error if an analyzed expression uses a node-local object. */
+extern void ddl_refuse_local_objects(Node *expression);
 /* For a command with c->rewritten, whose statement is the caller's own copy: before its record is written, and after it ran. */
 extern void ddl_rewrite_begin(DdlCommand *c);
 extern void ddl_rewrite_finish(DdlCommand *c);
@@ -179,8 +185,6 @@ extern void ddl_rewrite_announce(List *relids);
 extern void ddl_rewrite_ship(List *relids);
 /* All rows of a relation that is empty on replicas at this place of the body. */
 extern void ddl_ship_rows(Oid relid);
-/* Does a value of that type have to pass a check that could say something else elsewhere? */
-extern bool ddl_type_differs(Oid type);
 /* On a replica: the record before the command. */
 extern void ddl_rewrite_empty(const struct DdlRecord *r);
 /* New files for the table and its indexes: no trigger, no look at foreign keys. */
@@ -192,13 +196,14 @@ typedef struct DdlTrust
 	Oid			relid;			/* whose constraints these are: a table, or */
 	Oid			domain;
 	List	   *names;			/* char *: valid behind the statement */
+	List	   *suspended;		/* checks that are NOT VALID while the statement runs */
 } DdlTrust;
 
 /* The next command's tables are empty here, and the origin ships their rows. */
 extern void ddl_trust_rows_are_shipped(void);
 extern bool ddl_trust_has_shipped_rows(void);
-/* Takes the looks at rows out of the statement; is something left to run? */
-extern bool ddl_trust_begin(Node *stmt, DdlTrust *t);
+/* Takes the looks at rows out of the statement; is something left to run? `results` are those of its record. */
+extern bool ddl_trust_begin(Node *stmt, const List *results, DdlTrust *t);
 extern void ddl_trust_finish(const DdlTrust *t);
 
 /* ---- schemas.c: on a replica, schemas that hold objects of this node alone ---- */
@@ -232,7 +237,8 @@ typedef enum DdlRecordKind
 	DDL_RECORD_NAMES = 2,		/* relations that the command before made: they must have come out alike */
 	DDL_RECORD_EMPTIED = 3,		/* tables that the next command finds empty: their rows follow */
 	DDL_RECORD_UNIQUE = 4,		/* the index that the next command makes is unique from here on, where it is there: its name, its table's, its definition */
-	DDL_RECORD_NAMED = 5		/* from here on all writers name the values of these indexes: for each its name, and { "", its definition } */
+	DDL_RECORD_NAMED = 5,		/* from here on all writers name the values of these indexes: for each its name, and { "", its definition } */
+	DDL_RECORD_CHOSEN = 6		/* the names of the objects that the command before made: for each its description and its name (names.c) */
 } DdlRecordKind;
 
 typedef struct DdlRecord
@@ -247,12 +253,13 @@ typedef struct DdlRecord
 	char	  **values;
 	char	   *text;
 	Oid			type_oids;		/* COMMAND: the first OID of the block for its types, or InvalidOid */
+	List	   *results;		/* COMMAND: DdlResult * */
 } DdlRecord;
 
 /* The command as it stands here and now: role, settings, time. */
 extern void ddl_record_command(const char *text);
-/* The same with the result of type_oids_choose_block(). Returns the record's bytes. */
-extern StringInfoData ddl_record_command_with_oids(const char *text, Oid type_oids);
+/* The same with the result of type_oids_choose_block() and the command's results. Returns the record's bytes. */
+extern StringInfoData ddl_record_command_with_oids(const char *text, Oid type_oids, const List *results);
 /* Encode such a record without adding it to the write set. It has one more setting, unless that is NULL. */
 extern void ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value);
 extern void ddl_record_names(DdlRecordKind kind, List *schemas, List *names);

@@ -16,6 +16,7 @@
  * 3. Commands of one node that write flush WAL at commit (session_note_local_write): no log would replay them.
  */
 #include "ddl.h"
+#include "bounds.h"
 #include "branches.h"
 #include "database_hook.h"
 #include "ddl_internal.h"
@@ -23,6 +24,7 @@
 #include "gather.h"
 #include "index_early.h"
 #include "reserve.h"
+#include "results.h"
 #include "role_relay.h"
 #include "roles.h"
 #include "row_access.h"
@@ -31,6 +33,7 @@
 #include "type_oids.h"
 #include "utility_call.h"
 
+#include "cluster_version.h"
 #include "databases.h"
 #include "locks/waiting.h"
 #include "placement.h"
@@ -130,8 +133,17 @@ sets_password(Node *stmt)
 typedef struct CallWithOids
 {
 	UtilityCall *call;
+	DdlCommand *command;
 	Oid			type_oids;
 } CallWithOids;
+
+static void
+run_with_constants(void *arg)
+{
+	CallWithOids *with = arg;
+
+	results_run(with->command, with->call->pstmt->utilityStmt, with->command->constants, run_callback, with->call);
+}
 
 static void
 run_with_oids(void *arg)
@@ -146,7 +158,7 @@ run_with_oids(void *arg)
 		stmt = with->call->pstmt->utilityStmt;
 		invalid_keys = not_valid_begin(stmt);
 	}
-	type_oids_run(with->type_oids, run_callback, with->call);
+	type_oids_run(with->type_oids, run_with_constants, with);
 	if (invalid_keys != NIL)
 		not_valid_finish(stmt, invalid_keys);
 }
@@ -157,7 +169,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	char	   *text = c->text;
 	bool		own_snapshot = !IsolationUsesXactSnapshot() && ActiveSnapshotSet();
 	bool		outermost = !writeset_command_is_running();
-	CallWithOids with = {call};
+	CallWithOids with = {call, c};
 	StringInfoData record;
 	Oid			moved;
 
@@ -181,6 +193,8 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (own_snapshot)
 		PushActiveSnapshot(GetTransactionSnapshot());
 	ddl_rewrite_look(c);
+	if (cluster_runs_0_7())
+		bounds_evaluate(c);
 	if (IsA(c->stmt, SecLabelStmt))
 		ddl_placement_lock((SecLabelStmt *) c->stmt);
 	if (ddl_is_extension(c->stmt))
@@ -192,12 +206,13 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		writeset_key(placement_key(), KEY_REL_ACCESS_EXCLUSIVE);
 	for (int i = 0; i < list_length(c->relations); i++)
 		writeset_relation_lock(list_nth_oid(c->relations, i), ddl_relation_lock_mode(c, list_nth_oid(c->relations, i)));
-	if (c->rewritten != NIL)
+	if (c->rewritten != NIL || c->constants != NIL)
 	{
 		own_copy(call);
 		c->stmt = call->pstmt->utilityStmt;
-		ddl_rewrite_begin(c);
 	}
+	if (c->rewritten != NIL)
+		ddl_rewrite_begin(c);
 	moved = gather_begin_move(c);
 	if (OidIsValid(ddl_becoming_unique.index) || OidIsValid(ddl_becoming_unique.remote_table))
 		ddl_unique_begin();
@@ -206,7 +221,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	ddl_adopting_remote = false;
 	ddl_adopting = InvalidOid;	/* the command of an event trigger is another one */
 	with.type_oids = type_oids_choose_block(c->stmt);
-	record = ddl_record_command_with_oids(text, with.type_oids);
+	record = ddl_record_command_with_oids(text, with.type_oids, c->results);
 	if (!IsA(c->stmt, CallStmt))
 		ddl_before_change(c->relations);
 	if (outermost && ddl_is_long_index_build(c))
@@ -514,6 +529,12 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 		own_copy(&call);
 		ddl_role_relay(call.pstmt, source, run_callback, &call);
 	}
+	else if (apply_active && !creating_extension && results_creates_generated_column(pstmt->utilityStmt))
+	{
+		/* Here and not in replay.c, because it may be an element of CREATE SCHEMA. */
+		own_copy(&call);
+		results_run_create_table(call.pstmt->utilityStmt, run_callback, &call);
+	}
 	else
 		run(&call);
 }
@@ -536,6 +557,7 @@ void
 ddl_init(void)
 {
 	ddl_touched_init();
+	results_init();
 	ddl_concurrent_init();
 	branches_init();
 	gather_init();

@@ -3,17 +3,21 @@
  *
  *   u8 format  u8 kind
  *   COMMAND: string role, string session_role, u64 transaction timestamp, u64 statement timestamp (as in PostgreSQL), varint n, n times { setting, value }, string text;
- *            from format 6 also u32 first OID of the block for its types (type_oids.c)
- *   NAMES, EMPTIED, UNIQUE, NAMED:   varint n, n times { schema, name }
+ *            from format 6 also u32 first OID of the block for its types (type_oids.c);
+ *            from format 7 also varint n, n times { u8 kind, string key, string value }: the origin's results (results.h)
+ *   NAMES, EMPTIED, UNIQUE, NAMED, CHOSEN:   varint n, n times { schema, name }
  * Strings are varint length + bytes.
  *
  * Invariants:
- * 1. What changes the meaning of a command's text stands in the record. What is a matter of the node (tablespaces, memory, planner) does not.
+ * 1. What changes the meaning of a command's text stands in the record. What is a matter of the node (tablespaces, planner) does not.
+ *    A resource limit stands in it only if the session has another value than its server.
  * 2. A kind that older versions do not know has a higher format: they wait for their update.
  * 3. Bytes that do not parse are damage, never an assertion.
  */
 #include "ddl_internal.h"
+#include "results.h"
 #include "schema_version.h"
+#include "util/setting_lookup.h"
 
 #include "access/xact.h"
 #include "catalog/pg_authid.h"
@@ -28,6 +32,7 @@
 #define FORMAT 1
 #define FORMAT_2 2				/* EMPTIED, UNIQUE */
 #define FORMAT_3 3				/* NAMED */
+#define FORMAT_RESULTS 7		/* a command's results, CHOSEN */
 StaticAssertDecl(WIRE_SCHEMA_FORMAT == 7, "members tell each other which they read");
 #define PAIRS_MAX 100000
 
@@ -38,6 +43,9 @@ static const char *const settings[] = {
 	"transform_null_equals", "lc_monetary", "lc_numeric", "lc_time", "default_text_search_config", "plpgsql.variable_conflict",
 	"quote_all_identifiers", PG_ROLE_SETTINGS
 };
+
+/* A command may succeed only because its session has raised these. Otherwise each node uses its own value, which suits its hardware. */
+static const char *const limits[] = {"maintenance_work_mem", "temp_file_limit"};
 
 static void
 put_string(NdBuf *buf, const char *s)
@@ -81,12 +89,14 @@ append(StringInfo record)
 }
 
 static void
-encode_command(StringInfo out, const char *text, const char *setting, const char *value, Oid type_oids)
+encode_command(StringInfo out, const char *text, const char *setting, const char *value, Oid type_oids, const List *results)
 {
 	const char *role = role_name(GetUserId());
 	const char *session_role = role_name(GetSessionUserId());
 	const char *values[lengthof(settings)];
+	const char *limit_values[lengthof(limits)];
 	int			n = setting != NULL;
+	const ListCell *lc;
 	NdBuf		buf;
 
 	/* nothing below raises before the buffer is freed */
@@ -97,8 +107,15 @@ encode_command(StringInfo out, const char *text, const char *setting, const char
 		values[i] = current ? pstrdup(current) : NULL;
 		n += current != NULL;
 	}
+	for (int i = 0; i < lengthof(limits); i++)
+	{
+		bool		is_sessions = setting_lookup(limits[i])->source >= PGC_S_GLOBAL;
+
+		limit_values[i] = is_sessions ? pstrdup(GetConfigOption(limits[i], false, false)) : NULL;
+		n += is_sessions;
+	}
 	nd_buf_init(&buf);
-	nd_buf_u8(&buf, OidIsValid(type_oids) ? WIRE_SCHEMA_FORMAT_TYPE_OIDS : FORMAT);
+	nd_buf_u8(&buf, results != NIL ? FORMAT_RESULTS : OidIsValid(type_oids) ? WIRE_SCHEMA_FORMAT_TYPE_OIDS : FORMAT);
 	nd_buf_u8(&buf, DDL_RECORD_COMMAND);
 	put_string(&buf, role);
 	put_string(&buf, session_role);
@@ -111,29 +128,45 @@ encode_command(StringInfo out, const char *text, const char *setting, const char
 			put_string(&buf, settings[i]);
 			put_string(&buf, values[i]);
 		}
+	for (int i = 0; i < lengthof(limits); i++)
+		if (limit_values[i] != NULL)
+		{
+			put_string(&buf, limits[i]);
+			put_string(&buf, limit_values[i]);
+		}
 	if (setting != NULL)
 	{
 		put_string(&buf, setting);
 		put_string(&buf, value);
 	}
 	put_string(&buf, text);
-	if (OidIsValid(type_oids))
+	if (OidIsValid(type_oids) || results != NIL)
 		nd_buf_u32(&buf, type_oids);
+	if (results != NIL)
+		nd_buf_varint(&buf, list_length(results));
+	foreach(lc, results)
+	{
+		const DdlResult *result = lfirst(lc);
+
+		nd_buf_u8(&buf, result->kind);
+		put_string(&buf, result->key);
+		put_string(&buf, result->value);
+	}
 	take(&buf, out);
 }
 
 void
 ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value)
 {
-	encode_command(out, text, setting, value, InvalidOid);
+	encode_command(out, text, setting, value, InvalidOid, NIL);
 }
 
 StringInfoData
-ddl_record_command_with_oids(const char *text, Oid type_oids)
+ddl_record_command_with_oids(const char *text, Oid type_oids, const List *results)
 {
 	StringInfoData record;
 
-	encode_command(&record, text, NULL, NULL, type_oids);
+	encode_command(&record, text, NULL, NULL, type_oids, results);
 	writeset_utility(record.data, record.len);
 	schema_version_will_change();
 	return record;
@@ -142,7 +175,7 @@ ddl_record_command_with_oids(const char *text, Oid type_oids)
 void
 ddl_record_command(const char *text)
 {
-	pfree(ddl_record_command_with_oids(text, InvalidOid).data);
+	pfree(ddl_record_command_with_oids(text, InvalidOid, NIL).data);
 }
 
 void
@@ -154,7 +187,7 @@ ddl_record_names(DdlRecordKind kind, List *schemas, List *names)
 	StringInfoData record;
 
 	nd_buf_init(&buf);
-	nd_buf_u8(&buf, kind == DDL_RECORD_NAMES ? FORMAT : kind == DDL_RECORD_NAMED ? FORMAT_3 : FORMAT_2);
+	nd_buf_u8(&buf, kind == DDL_RECORD_NAMES ? FORMAT : kind == DDL_RECORD_NAMED ? FORMAT_3 : kind == DDL_RECORD_CHOSEN ? FORMAT_RESULTS : FORMAT_2);
 	nd_buf_u8(&buf, kind);
 	nd_buf_varint(&buf, list_length(names));
 	forboth(schema, schemas, name, names)
@@ -181,6 +214,25 @@ pg_noreturn static void
 malformed(void)
 {
 	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("replicated command is malformed")));
+}
+
+static List *
+read_results(NdReader *r)
+{
+	List	   *results = NIL;
+
+	for (uint64 n = nd_read_varint(r); n > 0; n--)
+	{
+		DdlResult  *result = palloc(sizeof(DdlResult));
+
+		result->kind = nd_read_u8(r);
+		result->key = read_string(r);
+		result->value = read_string(r);
+		if (r->failed || result->kind < RESULT_NEW_COLUMN || result->kind > RESULT_KIND_MAX)
+			malformed();
+		results = lappend(results, result);
+	}
+	return results;
 }
 
 /* A role never turns into another one: whoever lacks it waits for it, as for an update. */
@@ -210,7 +262,7 @@ ddl_record_decode(const char *data, Size len, DdlRecord *out)
 				 errmsg("replicated command comes from a newer version of nodedb"),
 				 errhint("Upgrade nodedb on this node.")));
 	out->kind = nd_read_u8(&r);
-	if (format < FORMAT || out->kind < DDL_RECORD_COMMAND || out->kind > DDL_RECORD_NAMED)
+	if (format < FORMAT || out->kind < DDL_RECORD_COMMAND || out->kind > DDL_RECORD_CHOSEN)
 		malformed();
 	if (out->kind == DDL_RECORD_COMMAND)
 	{
@@ -234,6 +286,8 @@ ddl_record_decode(const char *data, Size len, DdlRecord *out)
 		out->text = read_string(&r);
 	if (out->kind == DDL_RECORD_COMMAND && format >= WIRE_SCHEMA_FORMAT_TYPE_OIDS)
 		out->type_oids = nd_read_u32(&r);
+	if (out->kind == DDL_RECORD_COMMAND && format >= FORMAT_RESULTS)
+		out->results = read_results(&r);
 	if (r.failed || nd_reader_left(&r) != 0)
 		malformed();
 }

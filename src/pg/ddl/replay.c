@@ -15,6 +15,7 @@
 #include "gather.h"
 #include "role_relay.h"
 #include "restriction.h"
+#include "results.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
@@ -139,6 +140,7 @@ typedef struct Command
 	List	   *parsed;			/* one statement */
 	const DdlRefused *refused;	/* before, here; NULL: it was not */
 	Oid			type_oids;
+	const List *results;
 	PlannedStmt *planned;
 } Command;
 
@@ -148,6 +150,14 @@ run_planned(void *arg)
 	const Command *command = arg;
 
 	ProcessUtility(command->planned, command->text, false, PROCESS_UTILITY_SUBCOMMAND, NULL, NULL, None_Receiver, NULL);
+}
+
+static void
+run_with_results(void *arg)
+{
+	const Command *command = arg;
+
+	results_run(NULL, command->planned->utilityStmt, command->results, run_planned, arg);
 }
 
 static void
@@ -194,8 +204,8 @@ run_command(void *arg)
 	if (not_valid_is_added(pstmt->utilityStmt))
 		invalid_keys = not_valid_begin(pstmt->utilityStmt);
 	keeps_rows = gather_keeps_replayed_table(pstmt->utilityStmt);
-	if (ddl_trust_begin(pstmt->utilityStmt, &trust))
-		type_oids_run(((Command *) arg)->type_oids, run_planned, arg);
+	if (ddl_trust_begin(pstmt->utilityStmt, ((Command *) arg)->results, &trust))
+		type_oids_run(((Command *) arg)->type_oids, run_with_results, arg);
 	CommandCounterIncrement();
 	not_valid_finish(pstmt->utilityStmt, invalid_keys);
 	if (ddl_is_extension(pstmt->utilityStmt))
@@ -229,7 +239,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	int			level = NewGUCNestLevel();
 	TimestampTz xact_time = GetCurrentTransactionStartTimestamp();
 	TimestampTz statement_time = GetCurrentStatementStartTimestamp();
-	Command		command = {.text = r->text, .refused = refused, .type_oids = r->type_oids};
+	Command		command = {.text = r->text, .refused = refused, .type_oids = r->type_oids, .results = r->results};
 	AlterFunctionStmt *settings;
 	Node	   *stmt;
 

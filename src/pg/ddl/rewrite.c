@@ -1,10 +1,10 @@
 /*
  * rewrite.c: ALTER TABLE that gives rows values which differ from node to node: the origin evaluates, and the rows travel.
  *
- * random(), nextval(), clock_timestamp(), serial and identity columns, what tells something about the session: a replica that evaluated them would get
- * others. So the command travels between two things, in one transaction, under the reservation of all these tables:
+ * A replica evaluates only replayable expressions (replayable.h). If PostgreSQL evaluates any other default just once, its value is a result of the command
+ * (results.h). Otherwise the command travels between two things, in one transaction, under the reservation of all these tables:
  *   1. a record that empties the tables on a replica: new files, no trigger, no look at foreign keys
- *   2. the command: on empty tables it evaluates nothing and checks nothing, so all that is left of it is the schema
+ *   2. the command, with NULL in place of those expressions: it evaluates nothing and checks nothing, so all that is left of it is the schema
  *   3. every row of these tables as the command left it at the origin, as ordinary insertions
  * It costs the log what a COPY of the tables would, whatever part of a row is new.
  *
@@ -13,8 +13,8 @@
  *    that is only stable PostgreSQL keeps in the catalog.
  * 2. Nobody else changes rows of these tables between 1 and 3: no other session, by the reservation and ACCESS EXCLUSIVE; no function or event trigger of the
  *    command itself: refused, for its rows would be there twice.
- * 3. What the origin checked holds everywhere, for the rows are the same; unique indexes see to it by themselves. Foreign keys of other tables that
- *    the command would check again meet an empty table on a replica: refused before anything happens.
+ * 3. What the origin checked holds everywhere, for the rows are the same; unique indexes see to it by themselves. A replica does not check foreign keys
+ *    of other tables against its empty table (trust_keys.c). A member that runs 0.6 would, so such a command is refused while there is one.
  * 4. Values of a sequence are the cluster's: those of a sequence that is there already are drawn from its leases; one that the command itself makes is
  *    PostgreSQL's own until it ends, and its row for the cluster travels with the command.
  * 5. Rows take no keys: the tables' own, ACCESS EXCLUSIVE, stand for them.
@@ -22,13 +22,16 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "gather.h"
+#include "replayable.h"
 #include "preexisting.h"
+#include "results.h"
 #include "validate.h"
 
+#include "cluster_version.h"
 #include "replicas.h"
 #include "util/rights.h"
 #include "sequence/sequence.h"
-#include "capture/writeset.h"
+#include "capture/writeset_internal.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -40,12 +43,15 @@
 #include "catalog/index.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_attrdef.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_collation.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
+#include "catalog/pg_ts_config.h"
 #include "catalog/pg_type.h"
 #include "commands/event_trigger.h"
 #include "commands/tablecmds.h"
@@ -60,6 +66,7 @@
 #include "pgstat.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
+#include "utils/datum.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -75,82 +82,7 @@ typedef struct OwnDefault
 	Node	   *raw;			/* as the user wrote it */
 } OwnDefault;
 
-/* ---- does an expression give other values on other nodes? ---- */
-
-/* Stable functions of PostgreSQL that tell something about the session or the node. */
-static const char *const node_functions[] = {
-	"pg_backend_pid", "inet_client_addr", "inet_client_port", "inet_server_addr", "inet_server_port", "pg_postmaster_start_time", "pg_conf_load_time",
-	"txid_current", "txid_current_if_assigned", "txid_current_snapshot", "pg_current_xact_id", "pg_current_xact_id_if_assigned",
-	"pg_current_snapshot", "current_setting", "current_query", "session_user",
-};
-
-static bool
-is_node_function(Oid function, void *context)
-{
-	const char *name = function >= FirstUnpinnedObjectId ? NULL : get_func_name(function);
-
-	for (int i = 0; name != NULL && i < lengthof(node_functions); i++)
-		if (strcmp(name, node_functions[i]) == 0)
-			return true;
-	return false;
-}
-
-/* Does a value of that type have to pass a check that could say something else elsewhere? */
-bool
-ddl_type_differs(Oid type)
-{
-	Oid			element = get_element_type(type);
-	DomainConstraintRef *checks;
-	TupleDesc	row;
-	bool		found = false;
-	ListCell   *lc;
-
-	if (OidIsValid(element))
-		return ddl_type_differs(element);
-	switch (get_typtype(type))
-	{
-		case TYPTYPE_DOMAIN:
-			/* those that it inherits, too; the context's end has a use for it */
-			checks = palloc(sizeof(*checks));
-			InitDomainConstraintRef(type, checks, CurrentMemoryContext, false);
-			foreach(lc, checks->constraints)
-				found |= contain_mutable_functions((Node *) ((DomainConstraintState *) lfirst(lc))->check_expr);
-			return found || ddl_type_differs(getBaseType(type));
-		case TYPTYPE_RANGE:
-			return ddl_type_differs(get_range_subtype(type));
-		case TYPTYPE_MULTIRANGE:
-			return ddl_type_differs(get_multirange_range(type));
-		case TYPTYPE_COMPOSITE:
-			row = lookup_rowtype_tupdesc(type, -1);
-			for (int i = 0; !found && i < row->natts; i++)
-				found = !TupleDescAttr(row, i)->attisdropped && ddl_type_differs(TupleDescAttr(row, i)->atttypid);
-			ReleaseTupleDesc(row);
-			return found;
-		default:
-			return false;
-	}
-}
-
-static bool
-node_walker(Node *node, void *context)
-{
-	if (node == NULL)
-		return false;
-	if (IsA(node, CoerceToDomain) || IsA(node, CoerceViaIO) || IsA(node, ArrayCoerceExpr))
-		if (ddl_type_differs(exprType(node)))
-			return true;
-	if (IsA(node, SQLValueFunction) && ((SQLValueFunction *) node)->op == SVFOP_SESSION_USER)
-		return true;
-	if (check_functions_in_node(node, is_node_function, context))
-		return true;
-	return expression_tree_walker(node, node_walker, context);
-}
-
-static bool
-differs(Node *expr)
-{
-	return expr != NULL && (contain_volatile_functions(expr) || node_walker(expr, NULL));
-}
+/* ---- for members that run 0.6, which evaluate more than they should ---- */
 
 /* A stable function may read a table that some nodes lack. */
 static bool
@@ -190,69 +122,88 @@ checks_differ(List *relids, const char *column)
 
 /* ---- does it need an object of this node? ---- */
 
-static void
-refuse_if_local(Oid classid, Oid objid)
+/* With `refuse`, raise an error instead of returning true. */
+static bool
+is_local(Oid classid, Oid objid, bool refuse)
 {
 	ObjectAddress object;
 
 	ObjectAddressSet(object, classid, objid);
-	preexisting_check_use(&object);
+	if (refuse)
+		preexisting_check_use(&object);
 	if (!OidIsValid(objid) || IsPinnedObject(classid, objid) || ddl_object_scope(&object) != DDL_NODE)
-		return;
-	ereport(ERROR,
-			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("a replicated command cannot use a node-local object"),
-			 errdetail("An expression uses %s.", getObjectDescription(&object, false)),
-			 errhint("Create the object on every node with nodedb.replicate_ddl = on, or change the values with UPDATE.")));
+		return false;
+	if (refuse)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("a replicated command cannot use a node-local object"),
+				 errdetail("An expression uses %s.", getObjectDescription(&object, false)),
+				 errhint("Create the object on every node with nodedb.replicate_ddl = on, or change the values with UPDATE.")));
+	return true;
 }
 
 static bool
-refuse_local_function(Oid function, void *context)
+is_local_function(Oid function, void *refuse)
 {
-	refuse_if_local(ProcedureRelationId, function);
-	return false;
+	return is_local(ProcedureRelationId, function, *(bool *) refuse);
 }
 
-static void
-refuse_local_constant(Const *value)
+/* The catalog of the object that a value of this type names, or InvalidOid. */
+static Oid
+catalog_of_alias(Oid type)
 {
-	if (value->constisnull)
-		return;
-	switch (value->consttype)
+	switch (getBaseType(type))
 	{
 		case REGCLASSOID:
-			refuse_if_local(RelationRelationId, DatumGetObjectId(value->constvalue));
-			break;
+			return RelationRelationId;
 		case REGPROCOID:
 		case REGPROCEDUREOID:
-			refuse_if_local(ProcedureRelationId, DatumGetObjectId(value->constvalue));
-			break;
+			return ProcedureRelationId;
 		case REGTYPEOID:
-			refuse_if_local(TypeRelationId, DatumGetObjectId(value->constvalue));
-			break;
+			return TypeRelationId;
+		case REGCONFIGOID:
+			return TSConfigRelationId;
+		case REGNAMESPACEOID:
+			return NamespaceRelationId;
+		case REGROLEOID:
+			return AuthIdRelationId;
 		default:
-			break;
+			return InvalidOid;
 	}
 }
 
-/* A default's dependencies are looked at when it is there (touched.c); those of a conversion are written down nowhere. */
+/* A default's dependencies are looked at when it is there (touched.c); those of a conversion or a bound are written down nowhere. */
 static bool
 local_walker(Node *node, void *context)
 {
+	bool		refuse = *(bool *) context;
+	Const	   *value = (Const *) node;
+
 	if (node == NULL)
 		return false;
 	if (IsA(node, List))
 		return expression_tree_walker(node, local_walker, context);
-	(void) check_functions_in_node(node, refuse_local_function, NULL);
-	if (IsA(node, OpExpr) || IsA(node, DistinctExpr) || IsA(node, NullIfExpr))
-		refuse_if_local(OperatorRelationId, ((OpExpr *) node)->opno);
-	else if (IsA(node, ScalarArrayOpExpr))
-		refuse_if_local(OperatorRelationId, ((ScalarArrayOpExpr *) node)->opno);
-	else if (IsA(node, Const))
-		refuse_local_constant((Const *) node);
-	refuse_if_local(TypeRelationId, exprType(node));
-	refuse_if_local(CollationRelationId, exprCollation(node));
-	return expression_tree_walker(node, local_walker, context);
+	if ((IsA(node, OpExpr) || IsA(node, DistinctExpr) || IsA(node, NullIfExpr)) && is_local(OperatorRelationId, ((OpExpr *) node)->opno, refuse))
+		return true;
+	if (IsA(node, ScalarArrayOpExpr) && is_local(OperatorRelationId, ((ScalarArrayOpExpr *) node)->opno, refuse))
+		return true;
+	if (IsA(node, Const) && !value->constisnull && OidIsValid(catalog_of_alias(value->consttype)) &&
+		is_local(catalog_of_alias(value->consttype), DatumGetObjectId(value->constvalue), refuse))
+		return true;
+	return check_functions_in_node(node, is_local_function, context) || is_local(TypeRelationId, exprType(node), refuse) ||
+		is_local(CollationRelationId, exprCollation(node), refuse) || expression_tree_walker(node, local_walker, context);
+}
+
+static bool
+uses_local_objects(Node *expression)
+{
+	return local_walker(expression, &(bool) {false});
+}
+
+void
+ddl_refuse_local_objects(Node *expression)
+{
+	(void) local_walker(expression, &(bool) {true});
 }
 
 /* ---- what a subcommand evaluates ---- */
@@ -351,11 +302,29 @@ gives_values(AlterTableCmd *cmd)
 	return cmd->def != NULL && (cmd->subtype == AT_AddColumn || cmd->subtype == AT_AlterColumnType);
 }
 
-/* IF NOT EXISTS, and it exists. */
+/* Whether it adds a column that is there when it runs, so that it fails or does nothing. PostgreSQL drops columns first. */
 static bool
-does_nothing(Relation rel, AlterTableCmd *cmd)
+does_nothing(AlterTableStmt *stmt, Relation rel, AlterTableCmd *cmd)
 {
-	return cmd->subtype == AT_AddColumn && cmd->missing_ok && get_attnum(RelationGetRelid(rel), ((ColumnDef *) cmd->def)->colname) != InvalidAttrNumber;
+	const char *name = cmd->subtype == AT_AddColumn ? ((ColumnDef *) cmd->def)->colname : NULL;
+	bool		exists = name != NULL && get_attnum(RelationGetRelid(rel), name) != InvalidAttrNumber;
+	bool		added = false;
+	bool		earlier = true;
+	ListCell   *lc;
+
+	if (name == NULL)
+		return false;
+	foreach(lc, stmt->cmds)
+	{
+		AlterTableCmd *other = lfirst_node(AlterTableCmd, lc);
+
+		earlier &= other != cmd;
+		if (other->subtype == AT_DropColumn && strcmp(other->name, name) == 0)
+			exists = false;
+		if (earlier && other->subtype == AT_AddColumn && strcmp(((ColumnDef *) other->def)->colname, name) == 0)
+			added = true;
+	}
+	return exists || added;
 }
 
 static Node *
@@ -457,25 +426,150 @@ tables_of(DdlCommand *c, Oid relid)
 	return stmt->relation->inh ? find_all_inheritors(relid, AccessExclusiveLock, NULL) : list_make1_oid(relid);
 }
 
-/* ... beside the value itself. */
-static bool
-command_differs(DdlCommand *c, Relation rel, AlterTableCmd *cmd, ColumnDef *column)
+/* What the subcommands of one ALTER TABLE need. */
+typedef struct Survey
 {
-	if (cmd->subtype == AT_AddColumn && is_serial(column))
-		return true;
-	if (cmd->subtype == AT_AlterColumnType && checks_differ(tables_of(c, RelationGetRelid(rel)), cmd->name))
-		return true;
-	return ddl_type_differs(typenameTypeId(NULL, column->typeName));
+	DdlCommand *command;
+	Relation	rel;
+	List	   *tables;			/* tables_of() */
+	bool		has_results;	/* all members understand results */
+	bool		ships_rows;
+	bool		even_if_empty;	/* the origin may store a missing value that the replicas do not get */
+} Survey;
+
+/* Ship the rows, and keep the replicas from evaluating the column's expression. */
+static void
+ship_values(Survey *s, DdlResultKind kind, const char *column)
+{
+	s->ships_rows = true;
+	if (s->has_results)
+		results_add(s->command, kind, column, "NULL");
+}
+
+static bool
+has_storage(const List *tables)
+{
+	const ListCell *lc;
+
+	foreach(lc, tables)
+		if (get_rel_relkind(lfirst_oid(lc)) == RELKIND_RELATION)
+			return true;
+	return false;
+}
+
+/* Evaluate a new column's default. Returns a literal for exactly that value, or NULL if there is none. */
+static char *
+evaluate_default(Survey *s, const char *column, Node *expression, Oid type, int32 typmod)
+{
+	Const	   *value;
+	Const	   *again;
+	char	   *literal;
+
+	/* Reading such a literal would run a check, or look up names that may be node-local. */
+	if (!replayable_checks(type) || (value_holds_oid_aliases(type) && !OidIsValid(catalog_of_alias(type))))
+		return NULL;
+	value = results_evaluate(expression);
+	literal = uses_local_objects((Node *) value) ? NULL : replayable_literal(type, value->constvalue, value->constisnull);
+	if (literal == NULL || value->constisnull)
+		return literal;
+	again = results_evaluate(cookDefault(parse_state(s->rel, NULL), results_parse(literal), type, typmod, column, '\0'));
+	return !again->constisnull && datum_image_eq(value->constvalue, again->constvalue, value->constbyval, value->constlen) ? literal : NULL;
+}
+
+static bool
+names_missing_column(Node *raw, void *rel)
+{
+	Node	   *field = raw != NULL && IsA(raw, ColumnRef) ? llast(((ColumnRef *) raw)->fields) : NULL;
+
+	if (field != NULL)
+		return !IsA(field, String) || get_attnum(RelationGetRelid((Relation) rel), strVal(field)) == InvalidAttrNumber;
+	return raw_expression_tree_walker(raw, names_missing_column, rel);
+}
+
+/* The expression can be analyzed before the command only if the command leaves its columns as they are. */
+static bool
+is_replayable_generation(Survey *s, Node *raw, Oid type, int32 typmod)
+{
+	ListCell   *lc;
+
+	foreach(lc, castNode(AlterTableStmt, s->command->stmt)->cmds)
+		if (lfirst_node(AlterTableCmd, lc)->subtype == AT_AlterColumnType || lfirst_node(AlterTableCmd, lc)->subtype == AT_DropColumn)
+			return false;
+	return !names_missing_column(raw, s->rel) && replayable_expression(results_analyze_generation(s->rel, raw, type, typmod, s->command->source));
+}
+
+static void
+survey_new_column(Survey *s, ColumnDef *column)
+{
+	Node	   *value = new_column_value(s->rel, column, s->command->source);
+	char	   *literal = NULL;
+	Oid			type;
+	int32		typmod;
+
+	if (is_serial(column))
+	{
+		s->ships_rows = true;
+		return;
+	}
+	typenameTypeIdAndMod(NULL, column->typeName, &type, &typmod);
+	if (is_generated(column))
+	{
+		if (!is_replayable_generation(s, results_value_clause(column)->raw_expr, type, typmod))
+			ship_values(s, RESULT_NEW_COLUMN, column->colname);
+		return;
+	}
+	ddl_refuse_local_objects(value);
+	if (replayable_expression(value) && replayable_checks(type))
+		return;
+	s->even_if_empty |= !s->has_results && may_read_remote_rows(value);
+	/* This is when PostgreSQL evaluates the default once, and does not rewrite the table. */
+	if (s->has_results && value != NULL && has_storage(s->tables) && !DomainHasConstraints(type) &&
+		!contain_volatile_functions((Node *) expression_planner((Expr *) value)))
+	{
+		literal = evaluate_default(s, column->colname, value, type, typmod);
+		s->even_if_empty |= literal == NULL;
+	}
+	if (literal != NULL)
+		results_add_constant(s->command, RESULT_NEW_COLUMN, column->colname, literal);
+	else if (value != NULL || DomainHasConstraints(type) || !s->has_results)
+		ship_values(s, RESULT_NEW_COLUMN, column->colname);
+}
+
+static void
+survey_conversion(Survey *s, const char *name, ColumnDef *column)
+{
+	Node	   *value = converted_value(s->rel, name, column, s->command->source);
+
+	if (value != NULL && s->has_results && (!replayable_expression(value) || uses_local_objects(value)))
+	{
+		/* Only a cast is evaluated without USING, and only for rows. A generated column cannot have that clause. */
+		if (column->raw_default != NULL)
+			ship_values(s, RESULT_CONVERSION, name);
+		s->ships_rows = true;
+		return;
+	}
+	ddl_refuse_local_objects(value);
+	if (s->has_results)
+		return;
+	s->even_if_empty |= may_read_remote_rows(value);
+	s->ships_rows |= !replayable_expression(value) || !replayable_checks(typenameTypeId(NULL, column->typeName)) || checks_differ(s->tables, name);
+}
+
+static void
+survey_generation(Survey *s, AlterTableCmd *cmd)
+{
+	AttrNumber	attnum = get_attnum(RelationGetRelid(s->rel), cmd->name);
+	Form_pg_attribute column = attnum > 0 ? TupleDescAttr(RelationGetDescr(s->rel), attnum - 1) : NULL;
+
+	if (column == NULL || !is_replayable_generation(s, cmd->def, column->atttypid, column->atttypmod))
+		ship_values(s, RESULT_GENERATION, cmd->name);
 }
 
 void
 ddl_rewrite_look(DdlCommand *c)
 {
 	AlterTableStmt *stmt = (AlterTableStmt *) c->stmt;
-	Oid			relid;
-	Relation	rel = NULL;
-	bool		differ = false;
-	bool		reads_rows = false;
+	Survey		s = {.command = c, .has_results = cluster_runs_0_7()};
 	ListCell   *lc;
 
 	if (!IsA(c->stmt, AlterTableStmt) || (stmt->objtype != OBJECT_TABLE && stmt->objtype != OBJECT_TYPE))
@@ -483,36 +577,39 @@ ddl_rewrite_look(DdlCommand *c)
 	foreach(lc, stmt->cmds)
 	{
 		AlterTableCmd *cmd = lfirst_node(AlterTableCmd, lc);
-		Node	   *value;
 
-		if (!gives_values(cmd))
+		if (!gives_values(cmd) && !pg_sets_expression(cmd))
 			continue;
-		if (rel == NULL)
+		if (s.rel == NULL)
 		{
-			relid = RangeVarGetRelid(stmt->relation, NoLock, true);
+			Oid			relid = RangeVarGetRelid(stmt->relation, NoLock, true);
+
 			/* others' commands fail by themselves, without a lock */
 			if (!OidIsValid(relid) || !object_ownercheck(RelationRelationId, relid, GetUserId()))
 				return;
-			rel = relation_open(relid, AccessExclusiveLock);
+			s.rel = relation_open(relid, AccessExclusiveLock);
+			s.tables = tables_of(c, relid);
 		}
-		if (does_nothing(rel, cmd))
-			continue;
-		value = value_of(rel, cmd, c->source);
-		(void) local_walker(value, NULL);
-		differ |= differs(value) || command_differs(c, rel, cmd, (ColumnDef *) cmd->def);
-		reads_rows |= may_read_remote_rows(value);
+		if (cmd->subtype == AT_AlterColumnType)
+			survey_conversion(&s, cmd->name, (ColumnDef *) cmd->def);
+		else if (cmd->subtype != AT_AddColumn)
+			survey_generation(&s, cmd);
+		else if (!does_nothing(stmt, s.rel, cmd))
+			survey_new_column(&s, (ColumnDef *) cmd->def);
 	}
-	/* PostgreSQL evaluates a stable default even for an empty table, unless trust.c knows that rows are shipped. */
-	if (differ || reads_rows)
-		c->rewritten = tables_with_rows(tables_of(c, RelationGetRelid(rel)), reads_rows);
+	if (s.ships_rows)
+		c->rewritten = tables_with_rows(s.tables, s.even_if_empty);
 	foreach(lc, c->rewritten)
 		ddl_rewrite_check(lfirst_oid(lc));
-	if (c->rewritten != NIL)
+	/* Nothing is shipped for empty tables, so an event trigger must not give them rows either. */
+	if (s.ships_rows && c->rewritten == NIL)
+		ddl_rewriting = list_concat_copy(ddl_rewriting, s.tables);
+	if (c->rewritten != NIL && !s.has_results)
 		foreach(lc, stmt->cmds)
 			if (lfirst_node(AlterTableCmd, lc)->subtype == AT_AlterColumnType)
 				refuse_referenced(c->rewritten, lfirst_node(AlterTableCmd, lc)->name);
-	if (rel != NULL)
-		relation_close(rel, NoLock);
+	if (s.rel != NULL)
+		relation_close(s.rel, NoLock);
 }
 
 /* ---- before it runs ---- */
@@ -531,7 +628,7 @@ draw_from_the_cluster(DdlCommand *c)
 		ColumnDef  *column;
 		Constraint *own;
 
-		if (!gives_values(cmd) || does_nothing(rel, cmd))
+		if (!gives_values(cmd) || does_nothing(stmt, rel, cmd))
 			continue;
 		column = (ColumnDef *) cmd->def;
 		own = cmd->subtype == AT_AddColumn ? default_of(column) : NULL;

@@ -5,11 +5,12 @@
  * could change them, and the rows are the same here. The expression need not be: what is not immutable could refuse here what passed there, and this node would
  * stop. So a replica takes these looks out of the statement, and marks as valid what is left without one. It is faster, too, and everybody waits for it.
  *
- * What is checked again can only come out as it did at the origin: NOT NULL, unique and EXCLUDE constraints, bounds of partitions are made of values and of
- * immutable functions. Rewrites that evaluate a check of a domain, or of a column whose type changes, send the rows themselves (rewrite.c).
+ * NOT NULL, unique and EXCLUDE constraints are checked again, and so are replayable checks on a column whose type changes (replayable.h). Rewrites that evaluate
+ * any other check of a domain send the rows themselves (rewrite.c).
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "replayable.h"
 #include "roles.h"
 #include "sharded.h"
 
@@ -23,10 +24,12 @@
 #include "catalog/pg_type.h"
 #include "commands/tablecmds.h"
 #include "nodes/makefuncs.h"
+#include "optimizer/optimizer.h"
 #include "parser/parse_type.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
+#include "utils/typcache.h"
 
 /* The transaction whose next command finds its tables empty. */
 static TransactionId shipping = InvalidTransactionId;
@@ -42,6 +45,8 @@ ddl_trust_has_shipped_rows(void)
 {
 	return TransactionIdIsValid(shipping) && shipping == GetTopTransactionIdIfAny();
 }
+
+static void mark_suspended(const DdlTrust *t, bool valid);
 
 /* ---- before the statement runs ---- */
 
@@ -89,8 +94,44 @@ is_column_somewhere(Oid relid, const char *name)
 	return false;
 }
 
+/* Whether a value of the type has to pass a check that is not immutable. An origin before 0.7 has then shipped the rows. */
+static bool
+type_differs(Oid type)
+{
+	Oid			element = get_element_type(type);
+	DomainConstraintRef *checks;
+	TupleDesc	row;
+	bool		found = false;
+	ListCell   *lc;
+
+	if (OidIsValid(element))
+		return type_differs(element);
+	switch (get_typtype(type))
+	{
+		case TYPTYPE_DOMAIN:
+			/* those that it inherits, too; the context's end has a use for it */
+			checks = palloc(sizeof(*checks));
+			InitDomainConstraintRef(type, checks, CurrentMemoryContext, false);
+			foreach(lc, checks->constraints)
+				found |= contain_mutable_functions((Node *) ((DomainConstraintState *) lfirst(lc))->check_expr);
+			return found || type_differs(getBaseType(type));
+		case TYPTYPE_RANGE:
+			return type_differs(get_range_subtype(type));
+		case TYPTYPE_MULTIRANGE:
+			return type_differs(get_multirange_range(type));
+		case TYPTYPE_COMPOSITE:
+			row = lookup_rowtype_tupdesc(type, -1);
+			for (int i = 0; !found && i < row->natts; i++)
+				found = !TupleDescAttr(row, i)->attisdropped && type_differs(TupleDescAttr(row, i)->atttypid);
+			ReleaseTupleDesc(row);
+			return found;
+		default:
+			return false;
+	}
+}
+
 /*
- * PostgreSQL evaluates the default of a new column once, rows or not: not so that of a column that gets it behind that. (Below a table that has the column
+ * For records without results, as origins before 0.7 write them. PostgreSQL evaluates the default of a new column once, rows or not: not so that of a column that gets it behind that. (Below a table that has the column
  * the one is not the other.)
  */
 static AlterTableCmd *
@@ -103,7 +144,7 @@ take_default(ColumnDef *column, Oid relid, bool shipped)
 	{
 		Constraint *own = lfirst_node(Constraint, lc);
 
-		if (own->contype != CONSTR_DEFAULT || own->raw_expr == NULL || !(shipped || ddl_type_differs(typenameTypeId(NULL, column->typeName))) ||
+		if (own->contype != CONSTR_DEFAULT || own->raw_expr == NULL || !(shipped || type_differs(typenameTypeId(NULL, column->typeName))) ||
 			is_column_somewhere(relid, column->colname))
 			continue;
 		column->constraints = foreach_delete_current(column->constraints, lc);
@@ -128,9 +169,71 @@ is_not_null(Oid relid, const char *name)
 	return found;
 }
 
+typedef struct SuspendedCheck
+{
+	Oid			relid;
+	char	   *name;
+} SuspendedCheck;
+
+static bool
+changes_a_column(const AlterTableStmt *stmt)
+{
+	ListCell   *lc;
+
+	foreach(lc, stmt->cmds)
+		if (lfirst_node(AlterTableCmd, lc)->subtype == AT_AlterColumnType || pg_sets_expression(lfirst_node(AlterTableCmd, lc)))
+			return true;
+	return false;
+}
+
+/* Whether the statement adds or drops a constraint of this name, which is then its own to mark. */
+static bool
+names_constraint(const AlterTableStmt *stmt, const char *name)
+{
+	ListCell   *lc;
+
+	foreach(lc, stmt->cmds)
+	{
+		AlterTableCmd *cmd = lfirst_node(AlterTableCmd, lc);
+		Constraint *added = (Constraint *) cmd->def;
+
+		if (cmd->subtype == AT_AddConstraint && added->conname != NULL && strcmp(added->conname, name) == 0)
+			return true;
+		if (cmd->subtype == AT_DropConstraint && strcmp(cmd->name, name) == 0)
+			return true;
+	}
+	return false;
+}
+
+/* PostgreSQL adds the checks on a changed column again, and evaluates them unless they are NOT VALID. */
+static void
+suspend_checks(const AlterTableStmt *stmt, DdlTrust *t)
+{
+	ListCell   *lc;
+
+	if (!changes_a_column(stmt))
+		return;
+	foreach(lc, find_all_inheritors(t->relid, AccessExclusiveLock, NULL))
+	{
+		Relation	rel = table_open(lfirst_oid(lc), NoLock);
+		TupleConstr *constr = RelationGetDescr(rel)->constr;
+
+		for (int i = 0; constr != NULL && i < constr->num_check; i++)
+			if (constr->check[i].ccvalid && !names_constraint(stmt, constr->check[i].ccname) && !replayable_expression(stringToNode(constr->check[i].ccbin)))
+			{
+				SuspendedCheck *check = palloc(sizeof(SuspendedCheck));
+
+				*check = (SuspendedCheck) {lfirst_oid(lc), pstrdup(constr->check[i].ccname)};
+				t->suspended = lappend(t->suspended, check);
+			}
+		table_close(rel, NoLock);
+	}
+	mark_suspended(t, false);
+}
+
 /* Is something left to run? */
 static bool
-begin_table(AlterTableStmt *stmt, DdlTrust *t, bool shipped)
+begin_table(AlterTableStmt *stmt, DdlTrust *t, bool shipped, bool has_results)
 {
 	List	   *cmds = NIL;
 	ListCell   *lc;
@@ -142,7 +245,7 @@ begin_table(AlterTableStmt *stmt, DdlTrust *t, bool shipped)
 	foreach(lc, stmt->cmds)
 	{
 		AlterTableCmd *cmd = lfirst_node(AlterTableCmd, lc);
-		AlterTableCmd *set_default = cmd->subtype == AT_AddColumn ? take_default((ColumnDef *) cmd->def, t->relid, shipped) : NULL;
+		AlterTableCmd *set_default = cmd->subtype == AT_AddColumn && !has_results ? take_default((ColumnDef *) cmd->def, t->relid, shipped) : NULL;
 
 		trust_added(cmd->def);
 		if (cmd->subtype == AT_ValidateConstraint && !is_not_null(t->relid, cmd->name))
@@ -152,6 +255,7 @@ begin_table(AlterTableStmt *stmt, DdlTrust *t, bool shipped)
 		if (set_default != NULL)
 			cmds = lappend(cmds, set_default);
 	}
+	suspend_checks(stmt, t);
 	stmt->cmds = cmds;
 	return cmds != NIL;
 }
@@ -180,14 +284,14 @@ begin_domain(AlterDomainStmt *stmt, DdlTrust *t)
 }
 
 bool
-ddl_trust_begin(Node *stmt, DdlTrust *t)
+ddl_trust_begin(Node *stmt, const List *results, DdlTrust *t)
 {
 	bool		shipped = ddl_trust_has_shipped_rows();
 
 	shipping = InvalidTransactionId;
 	*t = (DdlTrust) {0};
 	if (IsA(stmt, AlterTableStmt))
-		return begin_table((AlterTableStmt *) stmt, t, shipped);
+		return begin_table((AlterTableStmt *) stmt, t, shipped, results != NIL);
 	if (IsA(stmt, AlterDomainStmt))
 		return begin_domain((AlterDomainStmt *) stmt, t);
 	if (IsA(stmt, DropRoleStmt))
@@ -202,15 +306,15 @@ ddl_trust_begin(Node *stmt, DdlTrust *t)
 /* ---- behind it ---- */
 
 static void
-mark_valid(Oid constraint)
+mark_validity(Oid constraint, bool valid)
 {
 	Relation	catalog = table_open(ConstraintRelationId, RowExclusiveLock);
 	HeapTuple	tuple = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(constraint));
 	Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(tuple);
 
-	if (!form->convalidated)
+	if (form->convalidated != valid)
 	{
-		form->convalidated = true;
+		form->convalidated = valid;
 		CatalogTupleUpdate(catalog, &tuple->t_self, tuple);
 		if (OidIsValid(form->conrelid))
 			CacheInvalidateRelcacheByRelid(form->conrelid);
@@ -232,8 +336,24 @@ mark_table(Oid relid, const char *name)
 
 	ReleaseSysCache(tuple);
 	foreach(lc, relids)
-		mark_valid(get_relation_constraint_oid(lfirst_oid(lc), name, false));
+		mark_validity(get_relation_constraint_oid(lfirst_oid(lc), name, false), true);
 	not_valid_propagate(constraint);
+}
+
+static void
+mark_suspended(const DdlTrust *t, bool valid)
+{
+	ListCell   *lc;
+
+	foreach(lc, t->suspended)
+	{
+		const SuspendedCheck *check = lfirst(lc);
+		Oid			constraint = get_relation_constraint_oid(check->relid, check->name, true);
+
+		if (OidIsValid(constraint))	/* it may have gone with a dropped column */
+			mark_validity(constraint, valid);
+	}
+	CommandCounterIncrement();
 }
 
 void
@@ -241,10 +361,11 @@ ddl_trust_finish(const DdlTrust *t)
 {
 	ListCell   *lc;
 
+	mark_suspended(t, true);
 	foreach(lc, t->names)
 	{
 		if (OidIsValid(t->domain))
-			mark_valid(get_domain_constraint_oid(t->domain, lfirst(lc), false));
+			mark_validity(get_domain_constraint_oid(t->domain, lfirst(lc), false), true);
 		else if (OidIsValid(t->relid))
 			mark_table(t->relid, lfirst(lc));
 	}

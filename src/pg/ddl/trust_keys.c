@@ -1,8 +1,8 @@
 /*
- * trust_keys.c: keeps a replayed command in a partial cluster from validating foreign keys.
+ * trust_keys.c: keeps a replayed command from validating foreign keys.
  *
- * The origin has validated the key, and this node may lack one of the two tables. trust.c removes
- * the validations that a command asks for. PostgreSQL starts others by itself, when a column changes
+ * The origin has validated the key. This node may lack one of the two tables, or have emptied it
+ * because its rows are shipped. trust.c removes the validations that a command asks for. PostgreSQL starts others by itself, when a column changes
  * its type and when a partition is attached or detached. It has no hook for them, but each of its
  * three queries can be told from those of a user's function:
  *
@@ -21,6 +21,7 @@
 #include "replicas.h"
 #include "util/process_mode.h"
 
+#include "commands/extension.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "tcop/utility.h"
@@ -121,7 +122,8 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 {
 	const UtilityCall call = {pstmt, source, read_only_tree, context, params, env, dest, qc};
 
-	if (apply_active && (replicas_are_partial() || ddl_in_branch))
+	if (apply_active && (replicas_are_partial() || ddl_in_branch ||
+						 (IsA(pstmt->utilityStmt, AlterTableStmt) && !creating_extension)))
 		run_replay(&call);
 	else
 		run_utility(&call);
