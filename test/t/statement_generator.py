@@ -96,6 +96,7 @@ class _Builder:
         self.rng, self.nodes = rng, nodes
         self.case = Case(number, rng.choice(nodes))
         self.names = {"s": self.case.schema}
+        self.index_only_probe = ""
 
     def build(self):
         if self.chance(0.1):
@@ -169,6 +170,8 @@ class _Builder:
         if shape == "column":
             value = self.rng.choice(("{k}", grammar.NOISE))
             writes = "INSERT INTO t (id, v) VALUES (20, %s)" % value
+        if method == "btree" and shape == "expression":
+            self.index_only_probe = "SELECT {v} FROM t WHERE {v} IS NOT NULL ORDER BY 1"
         self.case.searches_index = True
         return grammar.Site("%s %s" % (method, shape), sql, writes=writes, probe=probe,
                             immutable=shape != "column")
@@ -243,7 +246,10 @@ class _Builder:
             self.add(self.rng.choice(self.nodes), self.statements(source.later))
         if local_node:
             self.add(local_node, [DROP_LOCAL_TABLES], "alone", session="history", is_history=True)
-        case.probes = self.statements(site.probe) + ["TABLE t ORDER BY id, v"] * case.may_shard
+        # A search cannot compute an inexact key again, but an index-only scan returns stored keys.
+        probe = self.index_only_probe if case.searches_index and not case.exact else site.probe
+        case.searches_index &= bool(probe)
+        case.probes = self.statements(probe) + ["TABLE t ORDER BY id, v"] * case.may_shard
 
     def build_held_value(self):
         objects, held_type, value, changes = self.rng.choice(grammar.HELD_VALUES)

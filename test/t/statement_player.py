@@ -25,7 +25,6 @@ import statement_generator as generator
 CONF = ["fsync = off", "jit = off", "max_locks_per_transaction = 256"]
 CLUSTER_CONF = ["nodedb.schema_wait = 60000", "nodedb.commit_timeout = 60000"]
 ANSWER_SECONDS = 90
-INDEX_SCANS = "SET enable_seqscan = off"
 SET_ASIDE = re.compile(r'nodedb: index "?(c\d+)"?\."?(\w+).* is set aside')
 DUMP_HEADER = re.compile(
     r"^--\n-- (?:Data for )?Name: (.*); Type: (.*); Schema: (.*); Owner.*\n--$", re.M)
@@ -298,7 +297,7 @@ class Player:
 
     def answers(self, case, node):
         session, found = self.session(case, node, "main"), {}
-        self.run(session, INDEX_SCANS)
+        self.run(session, "SET enable_seqscan = off; SET enable_bitmapscan = %s" % case.exact)
         for sql in case.probes:
             try:
                 found["probe", sql] = self.run(session, sql)
@@ -321,9 +320,11 @@ class Player:
             if not self.is_sharded(case):
                 view = dict if case.exact else outline
                 pairs.append((view(held[node]), view(held[ORACLE]), "PostgreSQL"))
-            if not (reported and case.searches_index):
-                pairs.append((answers[node], answers[ORACLE if case.exact else case.origin],
-                              "PostgreSQL" if case.exact else "the origin"))
+            # A remote or sharded table need not be read with an index-only scan.
+            recomputes = not case.exact and (self.c.factor or self.is_sharded(case))
+            if not (case.searches_index and (reported or recomputes)):
+                pairs.append((answers[node], answers[ORACLE], "PostgreSQL") if case.exact
+                             else (answers[node], answers[case.origin], "the origin"))
             for got, wanted, other in pairs:
                 difference = first_difference(got, wanted)
                 if difference:
