@@ -207,9 +207,9 @@ install_outer_hooks(void)
 	foreign_init();
 	largeobject_init();
 	witness_init();
-	catalog_guard_init();
-	retry_init();				/* its executor hooks must be the outermost, or nothing is retried */
 	adoption_init();
+	catalog_guard_init();		/* it must enclose the utility hooks that write catalogs */
+	retry_init();				/* its executor hooks must be the outermost, or nothing is retried */
 }
 
 void
