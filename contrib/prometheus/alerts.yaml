@@ -141,6 +141,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has rows that differ from another node; nodedb.status() names the table"
+      - alert: NodedbIndexSetAside
+        expr: nodedb_indexes_set_aside > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not rebuilt an index that failed; nodedb.status() names the index"
       - alert: NodedbCommitsThrottled
         expr: nodedb_throttled_by_node > 0
         for: 10m

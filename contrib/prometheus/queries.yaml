@@ -70,6 +70,8 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_differing_tables') AS differing_tables,
       max(value) FILTER (WHERE name = 'nodedb_tables_out_of_service') AS tables_out_of_service,
       max(value) FILTER (WHERE name = 'nodedb_repaired_rows_total') AS repaired_rows_total,
+      max(value) FILTER (WHERE name = 'nodedb_indexes_set_aside') AS indexes_set_aside,
+      max(value) FILTER (WHERE name = 'nodedb_indexes_set_aside_total') AS indexes_set_aside_total,
       max(value) FILTER (WHERE name = 'nodedb_replication_factor') AS replication_factor,
       max(value) FILTER (WHERE name = 'nodedb_replica_moves') AS replica_moves,
       max(value) FILTER (WHERE name = 'nodedb_replica_moves_stuck') AS replica_moves_stuck,
@@ -261,6 +263,12 @@ nodedb:
     - tables_out_of_service:
         usage: "GAUGE"
         description: "damaged tables that this node refuses to read or write"
+    - indexes_set_aside:
+        usage: "GAUGE"
+        description: "indexes that this node does not use until it has rebuilt them"
+    - indexes_set_aside_total:
+        usage: "COUNTER"
+        description: "indexes that this node has set aside because they failed during replay"
     - repaired_rows_total:
         usage: "COUNTER"
         description: "rows that repairs have removed or inserted on this node"

@@ -6,6 +6,7 @@ table.
 """
 from harness import Error, equal, fails, main, poll, same_everywhere, setup, test
 import pq
+from backlog import create_local_indexes
 
 setup(nodes=3, conf=["nodedb.shard_online_size = 0"])
 
@@ -126,10 +127,10 @@ def indexes_are_evaluated_as_who_writes(c):
         run(keeper, function("keeper.helper(n int)", "int", "n"),
             function("keeper.f(n int)", "int", "helper(n)"), "SET search_path = keeper",
             "CREATE TABLE t (id int PRIMARY KEY, n int, UNIQUE (n) DEFERRABLE)",
-            "CREATE INDEX ON t (f(n))", "GRANT ALL ON t TO plain",
+            "GRANT ALL ON t TO plain",
             "CREATE FUNCTION add(int) RETURNS void LANGUAGE sql SECURITY DEFINER"
             " AS 'INSERT INTO keeper.t VALUES ($1, $1)'")
-        c.wait_caught_up()
+        create_local_indexes(c, "keeper.t", "(keeper.f(n))")
         run(plain, function("plain.helper(n int)", "int", "n + w.note('helper')"),
             "SET search_path = plain", "INSERT INTO keeper.t VALUES (1, 1), (2, 2)",
             "UPDATE keeper.t SET n = n + 1")
@@ -155,17 +156,17 @@ def rights_that_were_lost_on_the_way(c):
         run(keeper, "CREATE TABLE keeper.l (id int PRIMARY KEY)",
             function("keeper.inner(n int)", "int", "n"),
             function("keeper.l(n int)", "int", "keeper.inner(n)"),
-            "CREATE INDEX ON keeper.l (keeper.l(id))", "GRANT ALL ON keeper.l TO plain")
-        c.wait_caught_up()
+            "GRANT ALL ON keeper.l TO plain")
+        create_local_indexes(c, "keeper.l", "(keeper.l(id))")
         c.execute(2, alone + "REVOKE EXECUTE ON FUNCTION keeper.inner FROM PUBLIC")
         run(plain, "INSERT INTO keeper.l VALUES (1)")
         same_everywhere(c, "keeper.l")
-        # This function also needs the writer's search path, so only a grant helps.
+        # This function also needs the writer's search path, so the index is set aside.
         run(keeper, function("keeper.l(n int)", "int", "inner(n)"))
         run(plain, "SET search_path = keeper", "INSERT INTO keeper.l VALUES (2)")
-        poll("node 2 says what it waits for", lambda: "has since lost a privilege" in c.log(2))
-        c.execute(2, alone + "GRANT EXECUTE ON FUNCTION keeper.inner TO PUBLIC")
         same_everywhere(c, "keeper.l")
+        equal(c.value(2, "SELECT index_name FROM nodedb.set_aside_indexes"), "keeper.l_on_2")
+        run(keeper, "DROP TABLE keeper.l")
 
 
 @test

@@ -4,6 +4,7 @@ no clients and leads no group. The pace itself is tested in test/unit/test_flow.
 import contextlib
 import threading
 
+from backlog import create_local_indexes
 from harness import PACE, Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
 import pq
 import replicas
@@ -21,7 +22,8 @@ def create_table(c):
              "BEGIN PERFORM pg_sleep(current_setting('test.row_seconds')::float); "
              "RETURN id; END $$",
              "CREATE TABLE slow (id uuid PRIMARY KEY DEFAULT gen_random_uuid())",
-             "CREATE INDEX ON slow (delayed(id))", "CREATE ROLE app LOGIN")
+             "CREATE ROLE app LOGIN")
+        create_local_indexes(c, "slow", "(delayed(id))")
 
 
 def set_row_seconds(c, node, seconds):

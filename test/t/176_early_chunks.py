@@ -7,6 +7,7 @@ that it would not meet on one server. See src/pg/session/commit_chunks.c.
 
 import re
 
+from backlog import create_local_indexes
 from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
 from large import applied, given_up, idle, replayed
 from scenario import (
@@ -290,8 +291,8 @@ def commit_waits_for_a_node_that_advances_through_early_chunks(c):
         """CREATE FUNCTION lags(id int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
            IF current_setting('test.lags', true) IS NULL THEN PERFORM pg_sleep(0.01); END IF;
            RETURN id; END $$""",
-        "CREATE INDEX ON lagging (lags(id))",
     )
+    create_local_indexes(c, "lagging", "(lags(id))")
     settings = ("SET test.lags = off", "SET nodedb.bulk_wait = '10s'")
     with Session(c, 1, *settings, "SET nodedb.stop_at = 'before-propose'") as origin:
         origin.execute("BEGIN")

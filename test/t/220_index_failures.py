@@ -136,6 +136,24 @@ def origin_sends_the_values_of_expressions(c):
 
 
 @test
+def expressions_are_evaluated_once(c):
+    make(c, """CREATE FUNCTION loud(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+               $$BEGIN RAISE LOG 'loud % evaluated', $1; RETURN $1; END$$""",
+         "CREATE TABLE o (id int PRIMARY KEY, n int) PARTITION BY HASH (id)",
+         "CREATE TABLE o1 PARTITION OF o FOR VALUES WITH (MODULUS 1, REMAINDER 0)",
+         "CREATE INDEX o_n ON o1 (loud(n)) WHERE loud(id) > 1")
+    c.execute(1, "INSERT INTO o VALUES (1, 11), (2, 12), (3, 13); UPDATE o SET n = 14 WHERE id = 3")
+    c.wait_caught_up()
+    equal([c.log(1).count("loud %d evaluated" % n) for n in (1, 2, 3, 11, 12, 13, 14)],
+          [1, 1, 2, 0, 1, 1, 1])
+    assert "loud 2 evaluated" not in c.log(FAILING)
+    c.execute(1, "INSERT INTO o VALUES (2, 0), (4, 15), (3, 0), (5, 16) ON CONFLICT (id)"
+                 " DO UPDATE SET n = o.n + 10")
+    for i in c:
+        equal(by_index(c, i, "o1", "o_n", "loud(n) IN (15, 16, 22, 24) AND loud(id) > 1"), "4")
+
+
+@test
 def local_index_of_the_same_name_gets_its_own_values(c):
     make(c, "CREATE TABLE l (id int PRIMARY KEY, v text)")
     for node, function in ((1, "lower"), (FAILING, "upper")):

@@ -131,9 +131,17 @@ def set_on_follower(c, name, value):
     c.execute(FOLLOWER, "SELECT pg_reload_conf()")
 
 
+def create_local_indexes(c, table, definition):
+    """Give each node an index of its own name, whose expressions its applier must evaluate."""
+    c.wait_caught_up()
+    for i in c:
+        c.execute(i, "SET nodedb.replicate_ddl = off; CREATE INDEX %s_on_%d ON %s %s"
+                  % (table.split(".")[-1], i, table, definition))
+
+
 def create_index_that_reads_a_table(c):
     """A parallel applier gives up any run that inserts into the table `looked`."""
     make(c, "CREATE TABLE lookup (id int PRIMARY KEY, n int); CREATE TABLE looked (id int)",
          "CREATE FUNCTION look_up(int) RETURNS int IMMUTABLE LANGUAGE plpgsql "
-         "AS 'BEGIN RETURN (SELECT n FROM public.lookup WHERE id = $1); END'",
-         "CREATE INDEX ON looked (look_up(id))")
+         "AS 'BEGIN RETURN (SELECT n FROM public.lookup WHERE id = $1); END'")
+    create_local_indexes(c, "looked", "(look_up(id))")

@@ -69,9 +69,9 @@ static pg_tz *get_time_zone(StringInfo request)
 	return zone;
 }
 
-static void begin_index_scan(BranchScan *scan, StringInfo request)
+static void begin_index_scan(BranchScan *scan, const char *name, StringInfo request)
 {
-	scan->index = index_limits_open(scan->rel, pq_getmsgrawstring(request));
+	scan->index = index_limits_open(scan->rel, name);
 	scan->cursor.relations = lappend(scan->cursor.relations, scan->index);
 	scan->time_zone = get_time_zone(request);
 	scan->keys = protocol_get_keys(request, &scan->key_count);
@@ -231,19 +231,27 @@ static ScanDirection get_direction(StringInfo request)
 
 void scans_open(StorageOp op, Relation rel, StringInfo request, StringInfo reply)
 {
-	BranchScan *scan = cursors_create(sizeof(BranchScan));
+	const char *index_name = op == STORAGE_INDEX_SCAN ? pq_getmsgrawstring(request) : NULL;
 	ResourceOwner caller_owner = CurrentResourceOwner;
-	MemoryContext caller = MemoryContextSwitchTo(scan->cursor.context);
+	BranchScan *scan;
+	MemoryContext caller;
 	ScanDirection direction;
 	int number_at = reply->len;
 	bool complete;
 
+	if (index_name != NULL && index_limits_is_set_aside(rel, index_name))
+	{
+		branch_decline();
+		return;
+	}
+	scan = cursors_create(sizeof(BranchScan));
+	caller = MemoryContextSwitchTo(scan->cursor.context);
 	CurrentResourceOwner = scan->cursor.owner;
 	scan->rel = table_open(RelationGetRelid(rel), AccessShareLock);
 	scan->cursor.relations = list_make1(scan->rel);
 	scan->slot = table_slot_create(rel, NULL);
-	if (op == STORAGE_INDEX_SCAN)
-		begin_index_scan(scan, request);
+	if (index_name != NULL)
+		begin_index_scan(scan, index_name, request);
 	else
 		begin_table_scan(scan, request);
 	MemoryContextSwitchTo(caller);

@@ -6,9 +6,11 @@
  *    not ready for insertions cannot make a statement fail.
  * 2. A fingerprint contains the index's name. An outdated one therefore matches the same index on
  *    another node, or none.
+ * 3. The executor gets a computed value only for the row version that it was computed for.
  */
 #include "index_values.h"
 
+#include "row_storage.h"
 #include "util/setting_save.h"
 
 #include "access/genam.h"
@@ -131,12 +133,18 @@ uint64 index_values_fingerprint(Relation index)
 
 typedef struct PreparedIndex
 {
+	Oid oid;
 	uint64 fingerprint;
 	ExprState *predicate;
 	List *expressions;
 	ValueType *types;
 	Bitmapset *inputs; /* offset by FirstLowInvalidHeapAttributeNumber */
 	bool is_compiled;  /* it calls only functions in C, and no output function */
+
+	/* The table's last row, and its values. `last` is NULL if they were not computed. */
+	const TupleTableSlot *slot;
+	ItemPointerData tid;
+	const IndexValues *last;
 } PreparedIndex;
 
 /* An invalidation gives the table a new RelationInfo, and the old one lasts until the commit. */
@@ -180,6 +188,7 @@ static PreparedIndex *prepare_index(Relation index)
 	List *types = index_values_types(index);
 	ListCell *cell;
 
+	result->oid = RelationGetRelid(index);
 	result->fingerprint = index_values_fingerprint(index);
 	result->predicate = ExecPrepareQual(RelationGetIndexPredicate(index), prepared.estate);
 	result->expressions = ExecPrepareExprList(RelationGetIndexExpressions(index), prepared.estate);
@@ -232,6 +241,96 @@ static PreparedTable *prepare_table(Relation rel, const RelationInfo *info)
 	table = hash_search(prepared.tables, &info, HASH_ENTER, NULL);
 	*table = (PreparedTable){info, indexes, context};
 	return table;
+}
+
+/* ---- sharing the values with the executor ---- */
+
+EState *index_values_executor = NULL;
+
+/* Replaces an expression or the predicate in the executor's IndexInfo. */
+typedef struct SharedExpression
+{
+	ExprState state;
+	const PreparedIndex *index;
+	int number; /* -1 for the predicate */
+	EState *estate;
+	IndexInfo *info;
+	ExprState *own; /* prepared when a row has no computed value */
+} SharedExpression;
+
+static Datum shared_value(ExprState *state, ExprContext *context, bool *isnull)
+{
+	SharedExpression *shared = (SharedExpression *) state;
+	const PreparedIndex *index = shared->index;
+	TupleTableSlot *slot = context->ecxt_scantuple;
+
+	if (index->last != NULL && slot == index->slot &&
+		ItemPointerEquals(&slot->tts_tid, (ItemPointer) &index->tid))
+	{
+		*isnull = shared->number >= 0 && index->last->nulls[shared->number];
+		return shared->number >= 0 ? index->last->values[shared->number]
+								   : BoolGetDatum(index->last->has_entry);
+	}
+	if (shared->own == NULL)
+		shared->own = shared->number >= 0
+						  ? ExecPrepareExpr(list_nth(shared->info->ii_Expressions, shared->number),
+											shared->estate)
+						  : ExecPrepareQual(shared->info->ii_Predicate, shared->estate);
+	return ExecEvalExpr(shared->own, context, isnull);
+}
+
+static ExprState *share_expression(const PreparedIndex *index, IndexInfo *info, int number)
+{
+	SharedExpression *shared = palloc(sizeof(SharedExpression));
+
+	*shared = (SharedExpression){.state = {.type = T_ExprState,
+										   .flags = number < 0 ? EEO_FLAG_IS_QUAL : 0,
+										   .evalfunc = shared_value},
+								 .index = index,
+								 .number = number,
+								 .estate = index_values_executor,
+								 .info = info};
+	return &shared->state;
+}
+
+/* ON CONFLICT evaluates a constraint before the row is stored, when its slot has no valid address. */
+static void share_index(const PreparedIndex *index, IndexInfo *info)
+{
+	MemoryContext caller;
+
+	if (info->ii_ExpressionsState != NIL || info->ii_PredicateState != NULL ||
+		info->ii_UniqueOps != NULL || info->ii_ExclusionOps != NULL)
+		return;
+	caller = MemoryContextSwitchTo(index_values_executor->es_query_cxt);
+	for (int i = 0; i < list_length(info->ii_Expressions); i++)
+		info->ii_ExpressionsState =
+			lappend(info->ii_ExpressionsState, share_expression(index, info, i));
+	if (info->ii_Predicate != NIL)
+		info->ii_PredicateState = share_expression(index, info, -1);
+	MemoryContextSwitchTo(caller);
+}
+
+static void share_with_targets(const List *targets, Relation rel, const PreparedIndex *index)
+{
+	ListCell *cell;
+
+	foreach (cell, targets)
+	{
+		const ResultRelInfo *target = lfirst(cell);
+
+		for (int i = 0; target->ri_RelationDesc == rel && i < target->ri_NumIndices; i++)
+			if (RelationGetRelid(target->ri_IndexRelationDescs[i]) == index->oid)
+				share_index(index, target->ri_IndexRelationInfo[i]);
+	}
+}
+
+/* The executor indexes the row next, and would evaluate everything a second time. */
+static void share_with_executor(Relation rel, const PreparedIndex *index)
+{
+	if (index_values_executor == NULL || row_storage_is_remote(rel))
+		return;
+	share_with_targets(index_values_executor->es_opened_result_relations, rel, index);
+	share_with_targets(index_values_executor->es_tuple_routing_result_relations, rel, index);
 }
 
 /* ---- evaluation ---- */
@@ -294,12 +393,23 @@ List *index_values_compute(Relation rel, const RelationInfo *info, TupleTableSlo
 	MemoryContext caller;
 	ListCell *cell;
 
+	foreach (cell, table->indexes)
+		((PreparedIndex *) lfirst(cell))->last = NULL;
 	ResetExprContext(table->context);
 	caller = MemoryContextSwitchTo(table->context->ecxt_per_tuple_memory);
 	table->context->ecxt_scantuple = slot;
 	foreach (cell, table->indexes)
-		if (!is_left_to_replicas(lfirst(cell), slot, old))
-			results = lappend(results, evaluate_index(lfirst(cell), table->context));
+	{
+		PreparedIndex *index = lfirst(cell);
+
+		if (is_left_to_replicas(index, slot, old))
+			continue;
+		results = lappend(results, evaluate_index(index, table->context));
+		index->slot = slot;
+		index->tid = slot->tts_tid;
+		index->last = llast(results);
+		share_with_executor(rel, index);
+	}
 	MemoryContextSwitchTo(caller);
 	return results;
 }

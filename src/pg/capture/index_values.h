@@ -21,6 +21,12 @@ typedef struct IndexValues
 	bool nulls[INDEX_MAX_KEYS];
 } IndexValues;
 
+/*
+ * The innermost running statement that writes, or NULL. The ExecutorRun hook sets it. It is given
+ * the computed values, so that it does not evaluate the expressions again.
+ */
+extern EState *index_values_executor;
+
 /* Whether the index has an expression or a predicate. */
 extern bool index_values_are_computed(Relation index);
 /* The types of its expressions. This calls no function of the index. */

@@ -77,6 +77,14 @@ const char *index_limits_name(Relation table, Relation index)
 	return name != NULL ? name : RelationGetRelationName(index);
 }
 
+bool index_limits_is_set_aside(Relation rel, const char *name)
+{
+	List *set_aside = index_aside_of_table(RelationGetRelid(rel));
+
+	return set_aside != NIL &&
+		   list_member_oid(set_aside, get_relname_relid(name, RelationGetNamespace(rel)));
+}
+
 Relation index_limits_open(Relation rel, const char *name)
 {
 	Oid oid = get_relname_relid(name, RelationGetNamespace(rel));

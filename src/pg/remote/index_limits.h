@@ -21,6 +21,8 @@ extern const char *index_limits_name(Relation table, Relation index);
 
 /* In a branch: open the index of that name. Raises 40001 unless it is valid. */
 extern Relation index_limits_open(Relation rel, const char *name);
+/* Whether this node has set that index aside, so that another replica should serve the scan. */
+extern bool index_limits_is_set_aside(Relation rel, const char *name);
 
 /* Remove the indexes and key columns of a remote table that the plan must not use. */
 extern void index_limits_restrict(PlannerInfo *root, RelOptInfo *rel);

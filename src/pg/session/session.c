@@ -27,6 +27,7 @@
 #include "serial.h"
 #include "subscription.h"
 #include "util/process_mode.h"
+#include "capture/index_values.h"
 #include "capture/readset.h"
 #include "capture/writeset.h"
 #include "locks/on_conflict.h"
@@ -284,7 +285,23 @@ executor_start(QueryDesc *query, int eflags)
 static void
 executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 {
-	pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
+	if (query->operation == CMD_SELECT && !query->plannedstmt->hasModifyingCTE)
+		pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
+	else
+	{
+		EState	   *outer = index_values_executor;
+
+		index_values_executor = query->estate;
+		PG_TRY();
+		{
+			pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
+		}
+		PG_FINALLY();
+		{
+			index_values_executor = outer;
+		}
+		PG_END_TRY();
+	}
 	row_locks_settle();
 	serial_note_worker_reads();
 }
