@@ -12,6 +12,18 @@ CREATE VIEW set_aside_indexes AS SELECT * FROM show_set_aside_indexes();
 COMMENT ON VIEW set_aside_indexes IS
 	'The indexes of this database that this node does not use until it has rebuilt them, because '
 	'they failed while it applied the changes of another node.';
+COMMENT ON COLUMN set_aside_indexes.index_name IS
+	'The index';
+COMMENT ON COLUMN set_aside_indexes.table_name IS
+	'Its table';
+COMMENT ON COLUMN set_aside_indexes.refuses_writes IS
+	'True if INSERT and UPDATE on the table fail on this node meanwhile';
+COMMENT ON COLUMN set_aside_indexes.state IS
+	'waiting, rebuilding, or failed if the last rebuild has failed';
+COMMENT ON COLUMN set_aside_indexes.failed_rebuilds IS
+	'The number of rebuilds that have failed';
+COMMENT ON COLUMN set_aside_indexes.reason IS
+	'The last error of the index';
 REVOKE ALL ON FUNCTION show_set_aside_indexes FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION show_set_aside_indexes TO pg_monitor;
 GRANT SELECT ON set_aside_indexes TO pg_monitor;

@@ -13,6 +13,7 @@
 #include "cursors.h"
 #include "request.h"
 
+#include "index_aside.h"
 #include "pushdown/plan_walk.h"
 #include "pushdown/run.h"
 #include "pushdown/settings.h"
@@ -282,6 +283,16 @@ static List *lock_tables(StringInfo request)
 	return tables;
 }
 
+static bool has_index_set_aside(const List *tables)
+{
+	ListCell *cell;
+
+	foreach (cell, tables)
+		if (index_aside_of_table(((FragmentTable *) lfirst(cell))->relid) != NIL)
+			return true;
+	return false;
+}
+
 static void open_fragment(StringInfo request, int limit, StringInfo reply)
 {
 	ResourceOwner caller_owner = CurrentResourceOwner;
@@ -308,6 +319,8 @@ static void open_fragment(StringInfo request, int limit, StringInfo reply)
 	MemoryContextSwitchTo(caller);
 	if (refusal == NULL)
 		finished = put_batch(fragment, limit, reply);
+	else if (has_index_set_aside(tables))
+		branch_decline();
 	else
 	{
 		pq_sendbyte(reply, FRAGMENT_REFUSED);

@@ -21,6 +21,8 @@ extern RemoteHeader branch_request;
  * handler must return without doing anything, and the coordinator asks again.
  */
 extern bool branch_can_serve(Relation rel);
+/* Make the coordinator ask another replica. The handler must have done nothing. */
+extern void branch_decline(void);
 
 /* ---- command_ids.c ---- */
 

@@ -117,6 +117,11 @@ bool branch_can_serve(Relation rel)
 	return status == REMOTE_OK;
 }
 
+void branch_decline(void)
+{
+	status = REMOTE_NOT_HERE;
+}
+
 static void serve_nothing(StringInfo request, StringInfo reply)
 {
 }
