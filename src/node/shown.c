@@ -125,10 +125,19 @@ void node_prepared(Node *n, NdGroupId group, uint64_t until)
 		node__route_broadcast(n, &(RouteMessage) {.kind = ROUTE_PREPARED, .group = group, .index = index});
 }
 
+/* Such a member stays connected until an administrator has repaired it. */
+static bool has_stopped_applying(const Node *n, NdNodeId node)
+{
+	const PeerHealth *health = &node__peer(n, node)->health;
+	uint32_t	reason = health->known ? member_health_reported_reason(&health->said) : SERVING_READY;
+
+	return reason == SERVING_NOT_APPLYING || reason == SERVING_QUARANTINED;
+}
+
 /* Has it clients who expect to see what others see? A node that joins has none yet. */
 static bool counts(const Node *n, const RaftMember *m)
 {
-	return node__connected(n, m->node) && !node__member_is_witness(m) && (m->role == RAFT_VOTER || (node__learns(m) && node__peer(n, m->node)->health.said.ready));
+	return node__connected(n, m->node) && !has_stopped_applying(n, m->node) && !node__member_is_witness(m) && (m->role == RAFT_VOTER || (node__learns(m) && node__peer(n, m->node)->health.said.ready));
 }
 
 static bool is_ready_replica(const NodeGroupReplicas *all, NdNodeId node)

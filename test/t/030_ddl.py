@@ -747,7 +747,12 @@ def objects_of_one_node_give_way(c):
 	c.wait_caught_up()
 	for own, change, look, wanted in IN_THE_WAY:
 		c.execute(3, own)
-		c.execute(1, change)
+		if change.startswith("CREATE ROLE"):	# a role gives way only to a command that is committed
+			fails("42710", c.execute, 1, change)
+			with unprepared(c, 1):
+				c.execute(1, change)
+		else:
+			c.execute(1, change)
 		c.wait_caught_up()
 		equal(c.value(3, look), wanted, change)
 	for definition in ("SELECT a" if MAJOR >= 16 else "SELECT taken.a", "SELECT 1 AS id"):
@@ -769,8 +774,10 @@ def missing_extension_waits_for_the_administrator(c):
 			connection.execute("CREATE EXTENSION citext")
 			if not any("this node only" in notice for notice in connection.notices):
 				raise AssertionError("no notice")
-	c.execute(1, "CREATE TABLE ext (a citext PRIMARY KEY)")
-	poll("word in node 2's log", lambda: 'type "public.citext" does not exist' in c.log(2) or 'type "citext" does not exist' in c.log(2), 60)
+	equal("node2" in str(fails("42704", c.execute, 1, "CREATE TABLE ext (a citext PRIMARY KEY)")), True)
+	with unprepared(c, 1):
+		c.execute(1, "CREATE TABLE ext (a citext PRIMARY KEY)")
+	poll("word in node 2's log", lambda: 'local objects: type "citext" does not exist' in c.log(2), 60)
 	c.execute(2, "SET nodedb.replicate_ddl = off; CREATE EXTENSION citext")
 	same_schema(c)
 	for i in c:

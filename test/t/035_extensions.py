@@ -105,23 +105,23 @@ def in_a_transaction_with_all_or_nothing(c):
 
 @test
 def node_that_lacks_it_is_named(c):
-	last = None
+	"""Only the origin's session finds the files, through a setting of Debian's builds or of PostgreSQL 18."""
+	root = c.servers[1].data + "/own_extensions"
 	with c.connect(1) as connection:
-		for lacking, command in (("pg_trgm", "CREATE EXTENSION pg_trgm"), ("seg", "CREATE EXTENSION seg VERSION '1.4'"), ("hstore", "ALTER EXTENSION hstore UPDATE")):
-			connection.execute("BEGIN")
-			connection.execute("DELETE FROM nodedb.available_extensions WHERE node_id = 3 AND name = $1", lacking)
-			error = fails("58P01", connection.execute, command)
-			equal("node3" in str(error) and lacking in str(error), True, str(error))
-			connection.execute("ROLLBACK")
-		# one that CASCADE would add: its default version must be the same
-		connection.execute("BEGIN; DROP EXTENSION cube CASCADE; UPDATE nodedb.available_extensions SET is_default = false WHERE node_id = 2 AND name = 'cube'")
-		error = fails("58P01", connection.execute, "CREATE EXTENSION earthdistance CASCADE")
-		equal("node2" in str(error) and '"cube"' in str(error), True, str(error))
-		connection.execute("ROLLBACK")
-		connection.execute("BEGIN; DELETE FROM nodedb.available_extensions WHERE node_id = 2")
-		connection.execute("SET LOCAL nodedb.commit_timeout = 2000")
-		fails("55000", connection.execute, "CREATE EXTENSION pg_trgm")
-		connection.execute("ROLLBACK")
+		if connection.value("SELECT current_setting('extension_control_path', true)") is not None:
+			folder = root + "/extension"
+			connection.execute("SET extension_control_path = '%s:$system'" % root)
+		elif connection.value("SELECT current_setting('extension_destdir', true)") is not None:
+			folder = root + connection.value("SELECT setting FROM pg_config WHERE name = 'SHAREDIR'") + "/extension"
+			connection.execute("SET extension_destdir = '%s'" % root)
+		else:
+			skip("this server has only one directory for extensions")
+		os.makedirs(folder)
+		for name, text in (("lonely.control", "default_version = '1'"), ("lonely--1.sql", "CREATE DOMAIN lonely AS int")):
+			with open(os.path.join(folder, name), "w") as file:
+				file.write(text + "\n")
+		error = fails("58P01", connection.execute, "CREATE EXTENSION lonely")
+		equal("failed on node" in str(error) and "lonely" in str(error), True, str(error))
 	fails(("58P01", "0A000"), c.execute, 1, "CREATE EXTENSION no_such_extension")
 	same_extensions(c)
 

@@ -8,6 +8,7 @@ from harness import equal, fails, main, poll, setup, test
 import cluster as cluster_module
 import pq
 from scenario import release, stop_applier, stopped
+from unprepared import unprepared
 
 setup(nodes=3, conf=["nodedb.schema_wait = 60000", "nodedb.commit_timeout = 5000"])
 
@@ -306,11 +307,9 @@ def role_that_a_node_lacks(c):
               " AS 'SELECT current_user::text'")
     with connect(c, 1, "nodedb", "half") as connection:
         equal("node3" in str(fails("42704", connection.execute, create)), True)
-        # what the nodes have told is up to a minute old
-        c.execute(1, "INSERT INTO nodedb.node_roles (node_id, role, attributes)"
-                     " VALUES (3, 'half', '')")
         connection.execute("SET nodedb.schema_wait = 0")    # node 3 cannot apply it yet
-        connection.execute(create)
+        with unprepared(c, 1):
+            connection.execute(create)
         poll("node 2 has it", lambda: c.value(2, "SELECT to_regproc('half.who')"))
         poll("node 3 says what it waits for",
              lambda: 'role "half" does not exist on this node' in c.log(3))
@@ -329,7 +328,7 @@ def role_that_a_node_lacks(c):
         for command in ("CREATE ROLE third", "ALTER ROLE half RENAME TO third"):
             equal("node3" in str(fails("42710", give, c, 1, command)), True)
         error = fails("42704", c.execute, 3, "GRANT USAGE ON SCHEMA half TO third")
-        equal("node1" in str(error), True)
+        equal("node1" in str(error) or "node2" in str(error), True)
         c.execute(2, "GRANT pg_monitor TO half")
         give(c, 3, HERE_ONLY + "DROP ROLE third")
         told(c, "nothing differs",

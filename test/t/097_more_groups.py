@@ -5,6 +5,7 @@ import threading
 
 from harness import *
 from scenario import *
+from unprepared import unprepared
 
 setup(nodes=3, conf=["nodedb.commit_timeout = 10000", "nodedb.max_groups = 24"], init_options="data_groups => 2")
 
@@ -176,7 +177,8 @@ def lock_table_loses_to_a_first_table_it_has_not_seen(c):
 		late.execute("SELECT * FROM locked")
 		stop_applier(c, 3, "apply-read")
 		try:
-			c.execute(1, "SET nodedb.schema_wait = 0; SET nodedb.default_data_group = %d; CREATE TABLE first (id int PRIMARY KEY)" % n)
+			with unprepared(c, 1):
+				c.execute(1, "SET nodedb.schema_wait = 0; SET nodedb.default_data_group = %d; CREATE TABLE first (id int PRIMARY KEY)" % n)
 			stopped(c, 3, "apply-read")
 			late.execute("BEGIN; LOCK TABLE locked IN SHARE MODE; INSERT INTO locked VALUES (1)")
 			equal(late.start("COMMIT").end(), "40001")

@@ -90,12 +90,11 @@ def shards_are_prepared_by_the_builder(c):
 
 
 @test
-def the_home_database_knows_the_available_extensions(c):
+def extensions_are_created_in_another_database(c):
     shop = Database(c, "shop")
     shop.execute(2, "CREATE EXTENSION earthdistance CASCADE")
     equal(shop.value(3, "SELECT cube(1)"), "(1)")
-    error = fails("58P01", shop.execute, 2, "CREATE EXTENSION hstore VERSION '99'")
-    equal("is not available on node" in str(error), True, error)
+    fails("22023", shop.execute, 2, "CREATE EXTENSION hstore VERSION '99'")
 
 
 @test

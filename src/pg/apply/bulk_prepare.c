@@ -10,8 +10,23 @@
 #include "ddl/ddl.h"
 #include "ddl/definitions.h"
 #include "ddl/local_conflicts.h"
+#include "index_aside.h"
+#include "replay_steps.h"
 
+#include "access/relation.h"
+#include "access/xact.h"
+#include "catalog/pg_class.h"
 #include "mb/pg_wchar.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+
+/* The index whose build has ended the last attempt. */
+static struct
+{
+	Oid schema; /* InvalidOid: none */
+	NameData name;
+	bool is_set_aside;
+} failed_build;
 
 static void copy_text(char *to, Size size, const char *text)
 {
@@ -30,6 +45,7 @@ void bulk_prepare_begin(const NodedbBulk *bulk)
 		ddl_local_conflicts_forget();
 	attempted = bulk->txn;
 	apply_asked_alone = false;
+	failed_build.schema = InvalidOid;
 	(void) ddl_local_conflicts_may_yield();
 }
 
@@ -78,6 +94,41 @@ static bool means_that_row_differs(int code)
 		   code == ERRCODE_EXCLUSION_VIOLATION;
 }
 
+void bulk_prepare_note_failed_build(Oid schema, const char *index)
+{
+	failed_build.schema = schema;
+	namestrcpy(&failed_build.name, index);
+}
+
+static void read_mark_of_failed_build(void)
+{
+	Oid index;
+	Relation rel;
+
+	StartTransactionCommand();
+	index = get_relname_relid(NameStr(failed_build.name), failed_build.schema);
+	rel =
+		get_rel_relkind(index) == RELKIND_INDEX ? try_relation_open(index, AccessShareLock) : NULL;
+	if (rel != NULL)
+	{
+		failed_build.is_set_aside = index_is_set_aside(rel);
+		relation_close(rel, AccessShareLock);
+	}
+	CommitTransactionCommand();
+}
+
+/*
+ * Such an index must not block a rewrite of its table, and the applier can set it aside again. Its
+ * mark is in the old file, so it is readable only after the rollback.
+ */
+static bool failed_to_rebuild_set_aside_index(void)
+{
+	failed_build.is_set_aside = false;
+	if (OidIsValid(failed_build.schema))
+		(void) replay_try(read_mark_of_failed_build, CurrentMemoryContext);
+	return failed_build.is_set_aside;
+}
+
 void bulk_prepare_fail(NodedbBulk *bulk, const ErrorData *error)
 {
 	PrepareAnswer *failure = &bulk->failure;
@@ -85,7 +136,7 @@ void bulk_prepare_fail(NodedbBulk *bulk, const ErrorData *error)
 	/* An attempt that began as that of a large transaction is repeated. */
 	if (!apply_prepares || is_interruption(error))
 		return;
-	if (apply_asked_alone)
+	if (apply_asked_alone || failed_to_rebuild_set_aside_index())
 	{
 		*failure = (PrepareAnswer){.result = PREPARE_AT_TURN};
 		return;

@@ -15,6 +15,8 @@ extern void bulk_prepare_begin(const NodedbBulk *bulk);
 extern void bulk_prepare_adjust(const NodedbBulk *bulk, BulkState state);
 /* The whole body is replayed. Compares the definitions of its last record, and says yes. */
 extern void bulk_prepare_succeed(NodedbBulk *bulk, const StringInfoData *definitions);
+/* Call this while an error of an index build is being handled. */
+extern void bulk_prepare_note_failed_build(Oid schema, const char *index);
 /* The transaction has been rolled back after this error. Call this before the state is FAILED. */
 extern void bulk_prepare_fail(NodedbBulk *bulk, const ErrorData *error);
 

@@ -281,9 +281,18 @@ waits_ahead(const BlockedProcsData *blocked, const BlockedProcData *b, int pid)
 	return false;
 }
 
-/* Is the applier, or whoever has its turn, waiting for a lock, and whose, or behind whom? */
+/* Its chores may wait for a schema change's reservation, and must not make that schema change the victim of a deadlock. */
+static bool
+is_at_chore(PGPROC *proc)
+{
+	const char *type = GetBackgroundWorkerTypeByPid(proc->pid);
+
+	return type != NULL && strcmp(type, "nodedb leases") == 0 && !nodedb_slots[pg_backend(proc)].committing;
+}
+
+/* Is the applier, or whoever has its turn, waiting for a lock, and whose, or behind whom? A bulk applier that only `prepares` waits for clients like its origin. */
 static void
-free_applier(int applier)
+free_applier(int applier, bool prepares)
 {
 	PGPROC	   *proc = applier ? BackendPidGetProc(applier) : NULL;
 	BlockedProcsData *blocked;
@@ -306,7 +315,7 @@ free_applier(int applier)
 		/* Held while a page is added, by certified backends too when they write their ledger row: it ends before its transaction, by itself. */
 		if (wanted != NULL && wanted->locktag.locktag_type == LOCKTAG_RELATION_EXTEND)
 			continue;
-		if (wanted != NULL && b->pid == applier && lending_pass_queue(proc, &wanted->locktag))
+		if (wanted != NULL && b->pid == applier && !prepares && lending_pass_queue(proc, &wanted->locktag))
 			continue;
 		for (int j = 0; wanted != NULL && j < b->num_locks; j++)
 		{
@@ -327,7 +336,7 @@ free_applier(int applier)
 			/* A parallel worker's transaction is its leader's. */
 			if (other != NULL && other->lockGroupLeader != NULL)
 				other = other->lockGroupLeader;
-			if (other == NULL || pg_backend(other) < 0)
+			if (other == NULL || pg_backend(other) < 0 || (prepares && !is_at_chore(other)))
 				continue;
 			kick(other->pid, pg_backend(other),
 				 holds && (l->locktag.locktag_type != LOCKTAG_RELATION || (l->holdMask & ~(LOCKBIT_ON(AccessShareLock) | LOCKBIT_ON(RowShareLock))) != 0));
@@ -421,12 +430,15 @@ nodedb_guard_main(Datum arg)
 		{
 			PGPROC	   *applier = nodedb_replaying_applier();
 
-			free_applier(applier != NULL ? applier->pid : 0);
+			free_applier(applier != NULL ? applier->pid : 0, false);
 			for (int i = 0; i < bulk_count(); i++)
 				if (pg_atomic_read_u32(&nodedb_bulks[i].state) == BULK_TURN)
-					free_applier(nodedb_bulks[i].pid);
+					free_applier(nodedb_bulks[i].pid, false);
 			attentive = ATTENTIVE_POLLS;
 		}
+		for (int i = 0; i < bulk_count(); i++)
+			if (pg_atomic_read_u32(&nodedb_bulks[i].state) == BULK_OPEN && nodedb_bulks[i].prepares)
+				free_applier(nodedb_bulks[i].pid, true);
 		follow_durability();
 		walwriter_mind();
 		idle_ddl_watch();

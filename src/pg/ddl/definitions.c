@@ -12,6 +12,7 @@
 #include "definitions.h"
 
 #include "ddl_internal.h"
+#include "preexisting.h"
 
 #include "capture/writeset_internal.h"
 #include "session/commit_prepare.h"
@@ -502,7 +503,8 @@ static bool changes_schema(void)
 
 void definitions_init(void)
 {
-	static const CommitSchema schema = {changes_schema, record_definitions, describe_item};
+	static const CommitSchema schema = {changes_schema, record_definitions, describe_item,
+										preexisting_explain_refusal};
 
 	commit_schema = &schema;
 }

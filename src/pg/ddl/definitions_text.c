@@ -328,6 +328,7 @@ char *definitions_text(DefinitionKind kind, const ObjectAddress *object)
 		return find_printer(object->classId)(object);
 	rel = relation_open(object->objectId, AccessShareLock);
 	text = print_part_of_relation(kind, rel, (AttrNumber) object->objectSubId);
-	relation_close(rel, AccessShareLock);
+	/* A bulk applier waits for each new lock on a table that the applier holds (apply/lending.c). */
+	relation_close(rel, NoLock);
 	return text;
 }

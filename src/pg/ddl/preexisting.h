@@ -42,12 +42,15 @@ extern bool preexisting_node_is_new(void);
 
 struct DdlCommand;
 /*
- * After a replicated command has run at its origin: raise an error if it needs an object that some
- * member lacks, or has taken a name that some member uses for a listed object.
+ * After a replicated command has run at its origin: note whether it needs an object that some
+ * member lacks, or has taken a name that some member uses for a listed object. While a member runs
+ * 0.6, that raises an error.
  */
 extern void preexisting_check_command(struct DdlCommand *c);
 /* The same for an object that the command uses without recording a dependency on it. */
 extern void preexisting_check_use(const ObjectAddress *object);
+/* Raise that error, if the transaction has noted one. */
+extern void preexisting_explain_refusal(void);
 /* The name of a member that lacks the object, or NULL. Unlike the above, this writes no row. */
 extern char *preexisting_node_without(const ObjectAddress *object);
 

@@ -3,9 +3,10 @@
  * object that is older than the cluster (preexisting.h).
  *
  * The checks run at the origin after the command, while it holds the reservation for schema
- * changes. An error rolls the command back before any other node has seen it. They are needed only
- * while a member runs 0.6. Later the nodes run each command before its commit (preparation.h), and
- * this file only removes dropped objects from the list.
+ * changes. An error rolls the command back before any other node has seen it.
+ *
+ * They refuse a command only while a member runs 0.6. Later the nodes run each command before its
+ * commit (preparation.h), and a finding only explains why a node has refused it.
  *
  * Invariants:
  * 1. Once a command that needs an object has committed, the object is listed for every node,
@@ -21,6 +22,7 @@
 #include "internal.h"
 #include "shmem.h"
 
+#include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
@@ -31,7 +33,9 @@
 #include "catalog/pg_type_d.h"
 #include "commands/extension.h"
 #include "executor/spi.h"
+#include "storage/proc.h"
 #include "tsearch/ts_cache.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
 /* ---- queries about one object ---- */
@@ -122,6 +126,50 @@ static ObjectAddress whole_of(ObjectAddress object)
 
 /* ---- checks ---- */
 
+/* The last object of a transaction that a node lacks, or whose name is taken there. */
+static struct
+{
+	LocalTransactionId lxid;
+	SubTransactionId subtransaction;
+	bool is_taken;
+	char *object; /* in TopTransactionContext, like the next */
+	char *node;
+} finding;
+
+void preexisting_explain_refusal(void)
+{
+	if (finding.lxid != pg_lxid(MyProc) || !SubTransactionIsActive(finding.subtransaction))
+		return;
+	if (finding.is_taken)
+		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
+						errmsg("the name of %s is already in use on node \"%s\"", finding.object,
+							   finding.node),
+						errdetail("That node has an object with this name that is older than the "
+								  "cluster."),
+						errhint("Drop the object on that node, or choose another name.")));
+	ereport(ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("a replicated command cannot use %s, which node \"%s\" does not have",
+					finding.object, finding.node),
+			 errdetail("The object is older than the cluster. Existing objects are replicated "
+					   "only by nodedb.init_cluster(scope => 'server')."),
+			 errhint("Drop the object and create it again, or repeat its CREATE command with "
+					 "OR REPLACE or IF NOT EXISTS. To keep it on this node only, run SECURITY "
+					 "LABEL FOR nodedb ON ... IS 'local'.")));
+}
+
+static void note_finding(const ObjectAddress *object, const char *node, bool is_taken)
+{
+	finding.object =
+		MemoryContextStrdup(TopTransactionContext, getObjectDescription(object, false));
+	finding.node = MemoryContextStrdup(TopTransactionContext, node);
+	finding.is_taken = is_taken;
+	finding.subtransaction = GetCurrentSubTransactionId();
+	finding.lxid = pg_lxid(MyProc);
+	if (!cluster_runs_0_7())
+		preexisting_explain_refusal();
+}
+
 /* Returns false if the object needs no check, or has had it. */
 static bool is_unchecked(const ObjectAddress *whole, ObjectAddresses *checked)
 {
@@ -140,16 +188,9 @@ static void require_on_all_nodes(ObjectAddress object, ObjectAddresses *checked)
 		return;
 	node = query_object(node_without_object, &whole);
 	if (node != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("a replicated command cannot use %s, which node \"%s\" does not have",
-						getObjectDescription(&whole, false), node),
-				 errdetail("The object is older than the cluster. Existing objects are replicated "
-						   "only by nodedb.init_cluster(scope => 'server')."),
-				 errhint("Drop the object and create it again, or repeat its CREATE command with "
-						 "OR REPLACE or IF NOT EXISTS. To keep it on this node only, run SECURITY "
-						 "LABEL FOR nodedb ON ... IS 'local'.")));
-	(void) query_object(list_for_every_node, &whole);
+		note_finding(&whole, node, false);
+	else
+		(void) query_object(list_for_every_node, &whole);
 }
 
 static void require_free_name(const ObjectAddress *object)
@@ -157,12 +198,7 @@ static void require_free_name(const ObjectAddress *object)
 	char *node = is_listable(object) ? query_object(node_with_name, object) : NULL;
 
 	if (node != NULL)
-		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
-						errmsg("the name of %s is already in use on node \"%s\"",
-							   getObjectDescription(object, false), node),
-						errdetail("That node has an object with this name that is older than the "
-								  "cluster."),
-						errhint("Drop the object on that node, or choose another name.")));
+		note_finding(object, node, true);
 }
 
 /* With `may_exist`, the command also works on a node that already has the object. */
@@ -282,8 +318,6 @@ void preexisting_check_command(DdlCommand *c)
 	foreach (cell, c->dropped)
 		if (((ObjectAddress *) lfirst(cell))->objectSubId == 0 && is_listable(lfirst(cell)))
 			(void) query_object(forget_object, lfirst(cell));
-	if (cluster_runs_0_7())
-		return;
 	/* These commands affect whatever each node has. */
 	if (IsA(c->stmt, DropStmt) || IsA(c->stmt, DropOwnedStmt) || IsA(c->stmt, ReassignOwnedStmt))
 		return;
@@ -305,7 +339,7 @@ void preexisting_check_command(DdlCommand *c)
 
 void preexisting_check_use(const ObjectAddress *object)
 {
-	if (!cluster_runs_0_7() && is_listable(object) && preexisting_any())
+	if (is_listable(object) && preexisting_any())
 		require_on_all_nodes(*object, new_object_addresses());
 }
 

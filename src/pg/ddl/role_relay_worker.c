@@ -116,6 +116,13 @@ static List *read_names(StringInfo request)
 	return names;
 }
 
+/* Later releases run the command on the other nodes before it commits (preparation.h). */
+static void check_roles(const RoleNames *names)
+{
+	if (!cluster_runs_0_7())
+		ddl_roles_check_names(names);
+}
+
 static void handle_record(StringInfo request)
 {
 	RoleNames names;
@@ -134,8 +141,7 @@ static void handle_record(StringInfo request)
 
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_before_utility();
-	if (!cluster_runs_0_7())
-		ddl_roles_check_names(&names);
+	check_roles(&names);
 	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
 	foreach (cell, names.lost)
 		value_names_end_name(AuthIdRelationId, strVal(lfirst(cell)));
@@ -183,7 +189,7 @@ static void handle_execute(StringInfo request)
 
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_before_utility();
-	ddl_roles_check_names(&names);
+	check_roles(&names);
 	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
 	writeset_utility(data, size);
 	database_exclude_replay();

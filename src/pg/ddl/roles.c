@@ -5,8 +5,7 @@
  * nodedb.replicate_ddl off, or by a version that did not replicate the commands of other databases.
  * So each node's lease worker publishes the node's roles in nodedb.node_roles, and the view
  * nodedb.role_differences compares them. A node that lacks a role refuses a command before its
- * commit (preparation.h). Commands that the nodes cannot prepare are checked against that table
- * instead: CREATE DATABASE, and all commands while a member runs 0.6.
+ * commit (preparation.h). While a member runs 0.6, the origin checks that table instead.
  *
  * Invariants:
  * 1. A replica never substitutes another role. nodedb.node_roles can be a minute old, so a command
@@ -502,16 +501,9 @@ static char *unused_local_name(const char *name)
 	return free;
 }
 
-static bool can_log_in(Oid role)
-{
-	HeapTuple row = SearchSysCacheCopy1(AUTHOID, ObjectIdGetDatum(role));
-
-	return row != NULL && ((Form_pg_authid) GETSTRUCT(row))->rolcanlogin;
-}
-
 /*
- * The role keeps its objects. The bootstrap superuser is never renamed. Nor is a role that can log
- * in, as long as the command can be refused instead.
+ * The role keeps its objects. The bootstrap superuser is never renamed. Nor is another role while the
+ * command can still be refused, because its clients would log in as the new role.
  */
 void ddl_roles_make_room(Node *stmt)
 {
@@ -520,7 +512,7 @@ void ddl_roles_make_room(Node *stmt)
 	char *other;
 	Rights before;
 
-	if (!OidIsValid(role) || role == BOOTSTRAP_SUPERUSERID || (apply_prepares && can_log_in(role)))
+	if (!OidIsValid(role) || role == BOOTSTRAP_SUPERUSERID || apply_prepares)
 		return;
 	other = unused_local_name(name);
 	before = rights_of_nodedb(NULL);

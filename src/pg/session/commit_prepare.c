@@ -161,8 +161,13 @@ static void raise_difference(const char *node, const PrepareAnswer *answer)
 
 static void raise_refusal(const char *node, const PrepareAnswer *answer)
 {
+	int category = ERRCODE_TO_CATEGORY(answer->sqlerrcode);
+
 	if (answer->result == PREPARE_YES)
 		raise_difference(node, answer);
+	if (category == ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION ||
+		category == ERRCODE_INVALID_SCHEMA_NAME)
+		commit_schema->explain();
 	ereport(ERROR, (errcode(answer->sqlerrcode),
 					errmsg("schema change failed on node \"%s\": %s", node, answer->message),
 					errdetail("%s%sNothing has been changed on any node.", answer->detail,

@@ -18,6 +18,8 @@ typedef struct CommitSchema
 	uint64 (*record)(StringInfo out);
 	/* The name and the definition of an item of that record. Returns false if there is none. */
 	bool (*describe)(uint32 item, char **name, char **definition);
+	/* A node has missed an object or found its name taken. May raise an error that says why. */
+	void (*explain)(void);
 } CommitSchema;
 
 extern const CommitSchema *commit_schema;

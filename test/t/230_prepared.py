@@ -1,0 +1,299 @@
+#!/usr/bin/env python3
+"""Schema changes run on all nodes before they commit: refusals, waits and failures.
+
+The cluster has one data group and no bulk appliers for large transactions. The last test repeats
+the main cases with several groups and a replication factor.
+"""
+import contextlib
+import os
+import signal
+
+from harness import Cluster, equal, fails, long_test, main, poll, setup, test
+import replicas
+from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
+from unprepared import unprepared
+
+setup(nodes=3, scope="server", conf=["nodedb.bulk_appliers = 0"])
+
+ALONE = "SET nodedb.replicate_ddl = off; "
+# Each node has its own body of this function, which an index build calls.
+STEP = ("CREATE OR REPLACE FUNCTION step(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+        " AS $$BEGIN %s; RETURN n; END$$")
+REFUSES = "RAISE 'not here' USING ERRCODE = '22012', DETAIL = 'It is node-specific.'"
+BUILD = "CREATE INDEX %s ON item (step(id))"
+
+
+def create_objects(c):
+    make(c, STEP % "NULL" + "; CREATE TABLE item (id int PRIMARY KEY, n int);"
+         " INSERT INTO item SELECT generate_series(1, 3)")
+
+
+@contextlib.contextmanager
+def body_on(c, node, body):
+    unmark = "; SECURITY LABEL FOR nodedb ON FUNCTION step IS NULL"
+    c.execute(node, ALONE + STEP % body + unmark)
+    try:
+        yield
+    finally:
+        c.execute(node, ALONE + STEP % "NULL" + unmark)
+
+
+def exists(c, name):
+    return [c.value(i, "SELECT to_regclass($1) IS NOT NULL", name) == "t" for i in c.running()]
+
+
+@contextlib.contextmanager
+def held_function(c, node):
+    """A session whose uncommitted change makes every change of the function wait on this node."""
+    with Session(c, node) as holder:
+        holder.execute("BEGIN; " + ALONE + "COMMENT ON FUNCTION step IS 'held'")
+        yield holder
+
+
+def await_bulk_applier(c, node, condition):
+    return int(poll("a bulk applier with " + condition, lambda: local(
+        c, node, "SELECT max(pid) FROM pg_stat_activity"
+        " WHERE backend_type = 'nodedb bulk applier' AND " + condition), SECONDS, 0.02))
+
+
+def await_rollback(c, *nodes):
+    for node in nodes:
+        poll("the rollback on node %d" % node, lambda i=node: local(
+            c, i, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'nodedb bulk applier'"
+            " AND xact_start IS NOT NULL") == "0", SECONDS, 0.02)
+
+
+def refusal_rolls_back(c, origin, node):
+    with body_on(c, node, REFUSES):
+        error = fails("22012", c.execute, origin,
+                      "CREATE TABLE beside (id serial); CREATE ROLE also;"
+                      " INSERT INTO beside DEFAULT VALUES; " + BUILD % "refused")
+    equal('failed on node "node%d": not here' % node in str(error), True, str(error))
+    equal("It is node-specific." in error.detail, True, error.detail)
+    equal(exists(c, "beside") + exists(c, "refused"), [False] * 6)
+    for i in c:
+        c.execute(i, "UPDATE item SET n = $1", i)
+
+
+@test
+def an_error_on_one_node_reaches_the_client(c):
+    create_objects(c)
+    refusal_rolls_back(c, 1, 3)
+    refusal_rolls_back(c, 3, 1)
+
+
+@test
+def a_different_definition_is_refused(c):
+    """Node 2 resolves the same text to another function and another type."""
+    make(c, "CREATE SCHEMA first; CREATE DOMAIN amount AS int")
+    c.execute(2, ALONE + "CREATE DOMAIN first.amount AS text; CREATE FUNCTION first.step(int)"
+              " RETURNS int IMMUTABLE RETURN 0")
+    for command, name in (
+            ("CREATE TABLE public.t (a amount)", "table public.t"),
+            ("ALTER TABLE item ADD a amount", "column a of table public.item"),
+            ("ALTER TABLE item ALTER n TYPE amount", "column n of table public.item"),
+            ("ALTER TABLE item ALTER n SET DEFAULT step(1)", "the default of column n"),
+            ("ALTER TABLE item ADD CHECK (step(n) >= 0)", "constraint item_n_check"),
+            ("CREATE VIEW public.v AS SELECT step(1)", "view public.v"),
+            ("CREATE POLICY p ON item USING (step(n) > 0)", "policy p"),
+            ("CREATE DOMAIN public.d AS amount", "type public.d"),
+            ("CREATE FUNCTION public.f() RETURNS int RETURN step(1)", "function public.f()")):
+        error = fails("55000", c.execute, 1, "SET search_path = first, public; " + command)
+        equal(name in str(error) and 'differently on node "node2"' in str(error), True, str(error))
+        equal("first." in error.detail, True, error.detail)
+    c.execute(2, "DROP DOMAIN first.amount; DROP FUNCTION first.step")
+
+
+@test
+def old_differences_do_not_block_a_migration(c):
+    make(c, "CREATE TABLE worn (id int, a int DEFAULT 1) PARTITION BY LIST (id);"
+         " CREATE TABLE worn_1 PARTITION OF worn FOR VALUES IN (1); INSERT INTO worn VALUES (1);"
+         " ALTER TABLE worn ADD b int DEFAULT 2")
+    c.execute(3, "VACUUM FULL worn_1")
+    c.execute(3, ALONE + "CREATE INDEX own ON worn_1 (a); GRANT SELECT ON worn TO PUBLIC")
+    c.execute(1, "ALTER TABLE worn ADD c int DEFAULT 3, ALTER b SET NOT NULL;"
+              " CREATE TABLE worn_2 PARTITION OF worn FOR VALUES IN (2);"
+              " ALTER TABLE worn ALTER a TYPE bigint")
+    equal(c.execute(3, "TABLE worn"), [("1", "1", "2", "3")])
+    c.execute(1, "DROP TABLE worn")
+
+
+@test
+def an_index_that_is_set_aside_does_not_block_a_rewrite(c):
+    make(c, "CREATE TABLE patchy (id int, n int)")
+    with body_on(c, 3, REFUSES):
+        with unprepared(c, 1):
+            c.execute(1, "INSERT INTO patchy VALUES (1); CREATE INDEX late ON patchy (step(n))")
+        poll("the index to be set aside", lambda: c.value(
+            3, "SELECT count(*) FROM nodedb.set_aside_indexes") != "0", SECONDS)
+        c.execute(1, "ALTER TABLE patchy ALTER id TYPE bigint")
+        equal(c.value(3, "SELECT pg_typeof(id) FROM patchy"), "bigint")
+        c.execute(1, "DROP TABLE patchy")
+
+
+@test
+def the_commit_waits_for_a_lock_and_obeys_cancel_and_timeouts(c):
+    command = "COMMENT ON FUNCTION step IS 'new'"
+    with held_function(c, 2) as holder, Session(c, 1) as session:
+        session.start(command)
+        await_bulk_applier(c, 2, "wait_event_type = 'Lock'")
+        poll("nodedb.locks to name the origin", lambda: local(
+            c, 1, "SELECT 1 FROM nodedb.locks WHERE blocker_pid = $1 AND pid = $2",
+            holder.pid, session.pid), SECONDS, 0.02)
+        c.execute(2, "UPDATE item SET n = 5")
+        equal(c.value(3, "SELECT sum(n) FROM item"), "15", "other commits continue")
+        session.connection.cancel()
+        equal(session.end(), "57014")
+        await_rollback(c, 2, 3)
+        equal(session.start("SET LOCAL lock_timeout = 100; " + command).end(), "55P03")
+        equal('"node2"' in str(session.error), True, str(session.error))
+        session.execute("SET statement_timeout = 500")
+        equal(session.start(command).end(), "57014")
+        session.execute("RESET statement_timeout")
+        await_rollback(c, 2, 3)
+        equal(c.value(3, "SELECT obj_description('step'::regproc)"), None)
+        session.start(command)
+        await_bulk_applier(c, 2, "wait_event_type = 'Lock'")
+        holder.execute("ROLLBACK")
+        equal(session.end(), "ok")
+    equal(c.value(2, "SELECT obj_description('step'::regproc)"), "new")
+
+
+@test
+def a_deadlock_through_a_bulk_applier_is_detected(c):
+    with held_function(c, 2) as holder, Session(c, 1) as session:
+        session.start("UPDATE item SET n = 7 WHERE id = 1; COMMENT ON FUNCTION step IS 'cycle'")
+        await_bulk_applier(c, 2, "wait_event_type = 'Lock'")
+        holder.start("UPDATE item SET n = 8 WHERE id = 1")
+        equal(sorted([holder.end(), session.end()]), ["40P01", "ok"])
+
+
+@test
+def an_interrupted_bulk_applier_starts_again(c):
+    with held_function(c, 2) as holder, Session(c, 1) as session:
+        session.start("CREATE TABLE again (); COMMENT ON FUNCTION step IS 'again'")
+        pid = await_bulk_applier(c, 2, "wait_event_type = 'Lock'")
+        os.kill(pid, signal.SIGTERM)
+        await_bulk_applier(c, 2, "wait_event_type = 'Lock' AND pid <> %d" % pid)
+        c.lead(1, 3 if c.leader() != 3 else 2)
+        equal(session.busy(), True)
+        holder.execute("ROLLBACK")
+        equal(session.end(), "ok")
+    equal(exists(c, "again"), [True] * 3)
+
+
+@test
+def another_database_is_prepared_too(c):
+    c.execute(1, ALONE + "CREATE ROLE only_here")
+    fails("42704", c.execute, 1, "CREATE DATABASE shop OWNER only_here")
+    c.execute(1, ALONE + "DROP ROLE only_here")
+    c.execute(1, "CREATE DATABASE shop")
+    c.execute(2, ALONE + "CREATE DOMAIN price AS int", database="shop")
+    c.execute(2, ALONE + "SECURITY LABEL FOR nodedb ON DOMAIN price IS NULL", database="shop")
+    error = fails("42704", lambda: c.execute(2, "CREATE TABLE t (p price)", database="shop"))
+    equal("failed on node" in str(error), True, str(error))
+    c.execute(1, "DROP DATABASE shop")
+
+
+@test
+def a_node_that_is_behind_is_left_out_while_a_majority_remains(c):
+    with Session(c, 1, "SET nodedb.commit_timeout = 1000", "SET nodedb.schema_wait = 0") as session:
+        try:
+            for node in (3, 2):
+                stop_applier(c, node, "apply-read")
+                c.execute(1, "UPDATE item SET n = 0")
+                stopped(c, node, "apply-read")
+                equal(session.start("CREATE TABLE without_%d ()" % node).end(),
+                      "ok" if node == 3 else "57P03")
+            equal("could not run the schema change on a majority" in str(session.error), True)
+        finally:
+            for node in (2, 3):
+                local(c, node, "ALTER SYSTEM RESET nodedb.stop_at")
+                local(c, node, "SELECT pg_reload_conf()")
+            poll("the appliers", lambda: [release(c, node, "apply-read") for node in (2, 3)] and
+                 [local(c, i, "SELECT count(to_regclass('without_3'))") for i in c] == ["1"] * 3)
+    equal(exists(c, "without_2"), [False] * 3)
+
+
+@test
+def a_node_that_crashes_before_its_answer_catches_up(c):
+    c.lead(1, 1)
+    with held_function(c, 3), Session(c, 1) as session:
+        session.start("CREATE TABLE crashed (); COMMENT ON FUNCTION step IS 'crashed'")
+        await_bulk_applier(c, 3, "wait_event_type = 'Lock'")
+        c.kill(3)
+        equal(session.end(), "ok")
+    c.start(3)
+    c.wait_ready()
+    equal(exists(c, "crashed"), [True] * 3)
+    same_schema(c)
+
+
+@long_test
+def a_node_that_has_missed_the_chunks_answers(c):
+    """Node 3 restarts while node 2 keeps the origin waiting. Then the majority needs it."""
+    c.lead(1, 1)
+    c.stop(3)
+    with held_function(c, 2), Session(c, 1) as session:
+        session.start("COMMENT ON FUNCTION step IS 'missed'")
+        await_bulk_applier(c, 2, "wait_event_type = 'Lock'")
+        c.start(3)
+        await_bulk_applier(c, 3, "xact_start IS NOT NULL")
+        c.restart(3)
+        await_bulk_applier(c, 3, "xact_start IS NOT NULL")
+        c.kill(2)
+        equal(session.end(), "ok")
+    c.start(2)
+    c.wait_ready()
+    same_schema(c)
+
+
+@long_test
+def a_crash_of_the_origin_rolls_the_other_nodes_back(c):
+    with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as session:
+        session.start("ALTER TABLE item ADD lost int")
+        stopped(c, 1, "before-propose", session.pid)
+        await_bulk_applier(c, 2, "xact_start IS NOT NULL")
+        c.kill(1)
+    await_rollback(c, 2, 3)
+    c.start(1)
+    c.wait_ready()
+    for node in c:
+        fails("42703", c.execute, node, "SELECT lost FROM item")
+
+
+@long_test
+def a_drained_node_cannot_refuse(c):
+    with Session(c, 3, "SET nodedb.read_consistency = local") as admin:
+        admin.execute(ALONE + "CREATE ROLE doubled")
+        fails("42710", c.execute, 1, "CREATE ROLE doubled")
+        c.execute(1, "SELECT nodedb.drain_node(3)")
+        c.execute(1, "CREATE ROLE doubled")
+        c.execute(1, "SELECT nodedb.resume_node(3)")
+    poll("the renamed role", lambda: c.value(3, "SELECT to_regrole('doubled_local')"), SECONDS)
+    c.execute(3, ALONE + "DROP ROLE doubled_local")
+
+
+@long_test
+def several_groups_and_a_replication_factor(_):
+    for options in ("data_groups => 3", "data_groups => 3, replication_factor => 1"):
+        with Cluster(nodes=3, scope="server", init_options=options) as c:
+            create_objects(c)
+            c.execute(1, "SELECT nodedb.place_table('item', 2)")
+            if "factor" in options:
+                replicas.wait_settled(c)
+                replicas.place(c, 2, [3])
+            c.execute(1, ALONE + "CREATE ROLE only_here")
+            fails("42704", c.execute, 1, "GRANT SELECT ON item TO only_here")
+            c.execute(1, ALONE + "DROP ROLE only_here")
+            if "factor" not in options:
+                refusal_rolls_back(c, 1, 3)
+            # The rows that the command needs were committed just before, in another group.
+            for n in range(4, 14):
+                c.execute(1, "INSERT INTO item VALUES ($1)", n)
+                c.execute(2, "ALTER TABLE item ADD c%d int; UPDATE item SET c%d = id" % (n, n))
+            equal([c.value(i, "SELECT sum(c13) FROM item") for i in c], ["91"] * 3)
+            same_schema(c)
+
+
+main()
