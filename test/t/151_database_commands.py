@@ -7,6 +7,7 @@ import os
 from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
 import pq
 from scenario import Session, at_event, release, stop_applier, stopped
+from unprepared import unprepared
 
 setup(nodes=3, scope="server", conf=["nodedb.schema_wait = 60000"])
 
@@ -223,7 +224,7 @@ def local_database_makes_room(c):
 def later_schema_change_waits_for_the_origin(c):
     """If the applier locked the template ahead of its turn, the copy would wait forever."""
     stop_applier(c, 1, "database-begin")
-    with Session(c, 1) as session:
+    with unprepared(c, 2), Session(c, 1) as session:
         session.start("CREATE DATABASE slow TEMPLATE shop")
         stopped(c, 1, "database-begin")
         run(c, 2, "SET nodedb.schema_wait = 0", "SET nodedb.commit_timeout = '1min'",

@@ -15,6 +15,7 @@ from damage import a_round, behind_its_back, wait_repaired
 import pq
 from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
 from workers import stop_when_idle
+from unprepared import unprepared
 
 NODEDB_NODE = os.path.join(os.path.dirname(os.path.realpath(__file__)),
                            "..", "..", "src", "tools", "nodedb_node")
@@ -95,7 +96,7 @@ def node_that_applies_nothing_admits_only_those_who_can_use_it(c):
     rename = "SET nodedb.replicate_ddl = off; ALTER TYPE %s RENAME TO %s"
     with c.connect(3) as repair:
         repair.execute(rename % ("state", "mislaid"))
-        with Session(c, 1) as creator:
+        with unprepared(c, 1), Session(c, 1) as creator:
             creator.start("CREATE TABLE invoice (s state)")
             assert_refuses(c, 3, "not_applying", "applies nothing")
             equal(local(c, 3, "SELECT state FROM nodedb.groups WHERE group_id = 1"), "not applying")

@@ -17,6 +17,7 @@
  */
 #include "apply_fit.h"
 #include "apply_internal.h"
+#include "bulk_prepare.h"
 
 #include "index_aside.h"
 #include "shmem.h"
@@ -41,6 +42,7 @@ static struct
 	IndexUse use;
 	NameData index;
 	NameData table;
+	Oid schema;
 } current;
 
 /* What is known about the entry at the turnstile. The memory is in TopMemoryContext. */
@@ -78,6 +80,7 @@ void apply_index_use(IndexUse use, Relation table, Relation index)
 	{
 		current.index = index->rd_rel->relname;
 		current.table = table->rd_rel->relname;
+		current.schema = RelationGetNamespace(index);
 	}
 }
 
@@ -146,7 +149,10 @@ void apply_index_failed(void)
 
 	current.use = INDEX_USE_NONE;
 	apply_index_end_schema_change();
-	if (!apply_can_ask_alone || apply_asked_alone)
+	if (apply_prepares && use == INDEX_USE_BUILD)
+		bulk_prepare_note_failed_build(current.schema, NameStr(current.index));
+	/* Before its commit, a schema change can be refused instead. */
+	if (!apply_can_ask_alone || apply_asked_alone || apply_prepares)
 		return;
 	/* With fewer indexes open, the locks of the entry may fit (apply_index_locks_are_many()). */
 	if (!apply_alone)

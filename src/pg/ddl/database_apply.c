@@ -18,6 +18,7 @@
 #include "database_apply.h"
 #include "database_catalog.h"
 #include "database_cleanup.h"
+#include "database_create.h"
 #include "database_sessions.h"
 #include "database_setup.h"
 #include "dump_mark.h"
@@ -301,11 +302,22 @@ static void raise_for_applier(const ErrorData *error)
 												 "installing a missing locale.")));
 }
 
+/* The origin's checks of the owner, the template and the locale, repeated before the commit. */
+static void check_creation(CreatedbStmt *stmt)
+{
+	stmt->dbname =
+		database_hidden_name(DATABASE_PREFIX_NEW, defGetObjectId(database_option(stmt, "oid")));
+	stmt->options = list_delete_ptr(stmt->options, database_option(stmt, "tablespace"));
+	database_check_options(make_parsestate(NULL), stmt);
+}
+
 void database_apply(const DdlRecord *record, bool at_origin)
 {
 	MemoryContext context = CurrentMemoryContext;
 	Node *stmt = parse_command(record->text);
 
+	if (apply_prepares && IsA(stmt, CreatedbStmt))
+		check_creation((CreatedbStmt *) stmt);
 	if (!at_origin && !apply_alone)
 		apply_ask_alone();
 	database_exclude_replay(); /* the guard sees an applier's wait, but not its workers' */
