@@ -63,6 +63,7 @@ def installed(folder):
     for made in (programs, libraries, os.path.join(share, "extension")):
         os.makedirs(made)
     shutil.copy(os.path.join(BIN, "postgres"), programs)
+    shutil.copy(os.path.join(BIN, "pg_resetwal"), programs)     # a node copy runs it
     there = os.path.dirname(BIN)
     _link(os.path.join(there, "lib"), libraries)
     _link(there.replace("/lib/", "/share/"), share)

@@ -2,7 +2,7 @@
 """A rolling upgrade under load preserves the data of an earlier release.
 
 While old and new nodes are mixed, every kind of change replicates in both directions.
-NODEDB_RELEASED names the initial version. test/run uses 0.1 and 0.5, and also 0.3 in long runs.
+NODEDB_RELEASED names the initial version. test/run lists the versions that it uses.
 """
 import os
 import subprocess
@@ -13,13 +13,16 @@ import time
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
 import content  # noqa: E402
 import released  # noqa: E402
-from harness import LONG, Error, equal, fails, main, poll, setup, test  # noqa: E402
+import replicas  # noqa: E402
+from harness import (LONG, Cluster, Error, equal, fails, long_test, main, poll,  # noqa: E402
+                     setup, test)
 
-setup(nodes=3, programs=released.for_this_test(), init_options="data_groups => 3",
-      conf=[released.PRELOAD, "nodedb.schema_wait = 60000"])
+OLD = {"programs": released.for_this_test(),
+       "conf": [released.PRELOAD, "nodedb.schema_wait = 60000"]}
+setup(nodes=3, init_options="data_groups => 3", **OLD)
 
 # Advisory locks hold across nodes, and these settings can be stored for a role, since version 0.5.
-BEFORE_0_5 = released.VERSION != "0.5"
+BEFORE_0_5 = released.VERSION in ("0.1", "0.3")
 SECOND_LOCK = "t" if BEFORE_0_5 else "f"
 SETTINGS_OF_0_5 = ("read_consistency = bounded", "forward_tables = plain")
 
@@ -54,6 +57,67 @@ INSERT INTO plain (note, m, tags, doc) SELECT 'row ' || g, 'good', ARRAY[g, 1], 
 INSERT INTO tenant SELECT g, 'tenant ' || g FROM generate_series(1, 50) g;
 INSERT INTO bill SELECT t, g, g * 1.5 FROM generate_series(1, 50) t, generate_series(1, 20) g
 """
+
+# Release 0.7 has new formats for these values, and for the rows of tables with expression indexes.
+VALUES_SCHEMA = """
+CREATE EXTENSION hstore; CREATE EXTENSION ltree; CREATE EXTENSION citext;
+CREATE TYPE color AS ENUM ('red', 'green');
+CREATE TYPE paint AS (c color, liters numeric, labels hstore);
+CREATE TYPE colors AS RANGE (SUBTYPE = color);
+CREATE DOMAIN palette AS paint[] CHECK (cardinality(VALUE) > 0);
+CREATE TABLE typed (id int, c color, p paint, mix palette, span colors, path ltree, name citext,
+                    target regclass, PRIMARY KEY (id, c));
+CREATE UNIQUE INDEX typed_name ON typed (upper(name));
+CREATE INDEX ON typed (((p).liters + id)) WHERE c = 'green';
+CREATE TABLE keyless (LIKE typed)
+"""
+VALUES = """
+INSERT INTO typed SELECT {mark}, 'green', p, ARRAY[p, NULL], '[red,green]', 'a.b', 'Name {mark}',
+    'keyless' FROM (SELECT ROW('red', 1.50, 'a=>NULL')::paint AS p) s;
+INSERT INTO keyless SELECT id, c, p, mix, span, path, name, target FROM typed WHERE id = {mark}
+"""
+
+
+def values_cross(c, writer, other, mark):
+    """One node inserts rows and changes the schema, and another node then changes those rows."""
+    c.execute(writer, VALUES.format(mark=mark))
+    c.execute(writer, "ALTER TYPE color ADD VALUE 'shade {0}';"
+                      " CREATE INDEX ON keyless ((id + {0}));"
+                      " ALTER TABLE plain ADD at_{0} date DEFAULT current_date".format(mark))
+    for table in ("typed", "keyless"):
+        c.execute(other, "UPDATE %s SET p.c = 'shade %d', name = name || '!' WHERE id = %d"
+                  % (table, mark, mark))
+    for i in c:
+        with c.connect(i) as one:
+            one.execute("SET enable_seqscan = off")
+            equal(one.execute("SELECT p, mix, span, path, target FROM typed WHERE upper(name) = $1",
+                              "NAME %d!" % mark),
+                  [(r'''("shade %d",1.50,"""a""=>NULL")''' % mark,
+                    r'''{"(red,1.50,\"\"\"a\"\"=>NULL\")",NULL}''',
+                    "[red,green]", "a.b", "keyless")],
+                  "node %d" % i)
+
+
+def wait_for_the_new_rules(c):
+    """Under the rules of 0.6, each node computes this default itself, and gets another value."""
+    def replicates_the_result(node):
+        c.execute(node, """SET app.tenant = 7; CREATE TABLE trial AS SELECT 1 AS id;
+            CREATE FUNCTION tenant() RETURNS text STABLE LANGUAGE sql
+                RETURN current_setting('app.tenant', true);
+            ALTER TABLE trial ADD tenant text DEFAULT tenant()""")
+        found = {c.value(i, "SELECT tenant FROM trial") for i in c}
+        c.execute(node, "DROP TABLE trial; DROP FUNCTION tenant")
+        return found == {"7"}
+    for node in c:
+        poll("the rules of 0.7 on node %d" % node, lambda: replicates_the_result(node))
+
+
+def migrate(c, node, table):
+    column = "tenant_%d" % node
+    c.execute(node, "SET app.tenant = 7; ALTER TABLE %s ADD %s text"
+                    " DEFAULT current_setting('app.tenant')" % (table, column))
+    for i in c:
+        equal(c.execute(i, "SELECT DISTINCT %s FROM %s" % (column, table)), [("7",)], "node %d" % i)
 
 
 def every_kind(c, node, mark, large=False):
@@ -140,6 +204,8 @@ def filled_by_the_released_version(c):
         c.execute(1, command)
     c.execute(2, ROWS)
     every_kind(c, 3, 1, large=True)
+    c.execute(3, VALUES_SCHEMA)
+    values_cross(c, 1, 2, 1)
     content.same_everywhere(c)
 
 
@@ -155,30 +221,15 @@ def compare_tables(c, asker):
     equal(c.execute(1, "SELECT to_jsonb(d) FROM nodedb.differences d"), [])
 
 
-@test
-def nodes_are_replaced_one_by_one_under_load(c):
-    clients = [Client(c, i) for i in c]
-    for i in c:
-        before = [len(client.acknowledged) for client in clients]
-        c.stop(i)
-        c.servers[i].programs = released.BIN
-        c.start(i)
-        c.wait_ready()
-        if i < 3:                                       # the next one has no new files
-            error = fails(("55000", "58P01"), c.execute, i, "ALTER EXTENSION nodedb UPDATE")
-            equal("node%d" % (i + 1) in str(error), True, str(error))
-            for setting in SETTINGS_OF_0_5:
-                command = "ALTER ROLE keeper SET nodedb." + setting
-                if BEFORE_0_5:                          # an old node would stop at it
-                    fails("55000", c.execute, i, command)
-                else:
-                    c.execute(i, command)
-        every_kind(c, i, 10 + i, large=i == 1)          # a new node writes, old ones apply
-        every_kind(c, i % 3 + 1, 20 + i, large=i == 1)  # and the other way round
-        equal(second_lock(c, i, i % 3 + 1), SECOND_LOCK)
-        compare_tables(c, (1, 3, 2)[i - 1])             # a new node asks, an old one, a new one
-        poll("all clients go on", lambda: all(
-            len(client.acknowledged) > count for client, count in zip(clients, before)))
+def upgrade_node(c, i):
+    c.stop(i)
+    c.servers[i].programs = released.BIN
+    c.start(i)
+    c.wait_ready()
+
+
+def check_acknowledged(c, clients):
+    """Stop the clients, and return the rows that they have written."""
     for client in clients:
         client.stop = True
     for client in clients:
@@ -190,6 +241,35 @@ def nodes_are_replaced_one_by_one_under_load(c):
     content.same_everywhere(c)
     there = {row[0] for row in c.execute(1, "SELECT id FROM acknowledged")}
     equal([row for client in clients for row in client.acknowledged if row not in there], [])
+    return there
+
+
+@test
+def nodes_are_replaced_one_by_one_under_load(c):
+    clients = [Client(c, i) for i in c]
+    for i in c:
+        before = [len(client.acknowledged) for client in clients]
+        upgrade_node(c, i)
+        if i < 3:                                       # the next one has no new files
+            error = fails(("55000", "58P01"), c.execute, i, "ALTER EXTENSION nodedb UPDATE")
+            equal("node%d" % (i + 1) in str(error), True, str(error))
+            for setting in SETTINGS_OF_0_5:
+                command = "ALTER ROLE keeper SET nodedb." + setting
+                if BEFORE_0_5:                          # an old node would stop at it
+                    fails("55000", c.execute, i, command)
+                else:
+                    c.execute(i, command)
+        every_kind(c, i, 10 + i, large=i == 1)          # a new node writes, old ones apply
+        every_kind(c, i % 3 + 1, 20 + i, large=i == 1)  # and the other way round
+        values_cross(c, i, i % 3 + 1, 10 + i)
+        values_cross(c, i % 3 + 1, i, 20 + i)
+        equal(second_lock(c, i, i % 3 + 1), SECOND_LOCK)
+        compare_tables(c, (1, 3, 2)[i - 1])             # a new node asks, an old one, a new one
+        poll("all clients go on", lambda: all(
+            len(client.acknowledged) > count for client, count in zip(clients, before)))
+    wait_for_the_new_rules(c)                           # they need no ALTER EXTENSION
+    migrate(c, 2, "keyless")
+    there = check_acknowledged(c, clients)
     equal({row[0] for row in c.execute(1, "SELECT id FROM echoed")}, there if LONG else set())
 
 
@@ -256,7 +336,36 @@ def everything_survives_a_restart_of_all_nodes(c):
     c.wait_ready()
     content.same_everywhere(c)
     every_kind(c, 1, 50)
+    migrate(c, 3, "keyless")
     content.same_everywhere(c)
 
+
+def a_cluster_with_a_replication_factor_is_upgraded_under_load(_):
+    """Each group lacks one node, so old and new nodes also read and write for each other."""
+    with Cluster(nodes=4, factor=3, init_options="data_groups => 5", scope="server", **OLD) as c:
+        for command in SCHEMA.split(";\n"):
+            c.execute(1, command)
+        c.execute(2, ROWS)
+        c.execute(3, VALUES_SCHEMA)
+        c.execute(3, "SELECT nodedb.create_distributed_table('keyless', 'id', 4),"
+                     " nodedb.place_table('typed', 4), nodedb.place_table('acknowledged', 5)")
+        clients = [Client(c, i) for i in c]
+        for i in c:
+            upgrade_node(c, i)
+            replicas.wait_settled(c)
+            for mark, (one, other) in enumerate(((i, i % 4 + 1), (i % 4 + 1, i)), 10 * i):
+                every_kind(c, one, mark)
+                values_cross(c, one, other, mark)
+        wait_for_the_new_rules(c)
+        migrate(c, 1, "keyless")
+        c.execute(2, "ALTER EXTENSION nodedb UPDATE")
+        values_cross(c, 1, 2, 99)
+        migrate(c, replicas.node_without(c, 4), "typed")
+        check_acknowledged(c, clients)
+        replicas.check_stored(c)
+
+
+if released.VERSION not in ("0.1", "0.3", "0.5"):       # those have no replication factor
+    long_test(a_cluster_with_a_replication_factor_is_upgraded_under_load)
 
 main()
