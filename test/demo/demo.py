@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The demonstration: three nodes, pgbench on all of them, the leader's server killed, nothing lost. `make demo` runs it.
+"""The demonstration: three nodes, pgbench on all of them, a migration, the leader's server killed, nothing lost. `make demo` runs it.
 
 `demo.py run` makes the cluster in $NODEDB_DIR (default /tmp/nodedb-demo) and leaves it running to play with; `demo.py stop` ends it.
 Exits with 0 only when every check held.
@@ -13,6 +13,10 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
 import cluster  # noqa: E402
 import pgbench  # noqa: E402
+
+# The default reads a setting that only the migration's session has.
+TENANT = "acme"
+MIGRATION = "ALTER TABLE pgbench_accounts ADD tenant text DEFAULT current_setting('app.tenant')"
 
 _began = time.monotonic()
 
@@ -34,11 +38,22 @@ def sleep_until(moment):
 	time.sleep(max(0, moment - time.time()))
 
 
+def migrate(c):
+	node = c.leader() % c.count + 1
+	with c.connect(node) as session:
+		session.execute("SET app.tenant = '%s'" % TENANT)
+		session.execute(MIGRATION)
+	say("node %d ran a migration: %s" % (node, MIGRATION))
+
+
 def fail_over(c, options, checks):
-	"""Load on every node, SIGKILL of the leader, its return; returns the finished loads."""
+	"""Load on every node, a migration, SIGKILL of the leader, its return; returns the finished loads."""
 	began = time.time()
 	loads = [pgbench.Load(c.dsn(i), options.clients, options.seconds, c.dir, i, options.scale, tries=1) for i in c]
 	say("pgbench runs on all nodes at once: TPC-B, %d clients each, for %d s, without retries" % (options.clients, options.seconds))
+
+	sleep_until(began + options.seconds / 6)
+	migrate(c)
 
 	sleep_until(began + options.seconds / 3)
 	victim = c.leader()
@@ -89,6 +104,10 @@ def compare(c, loads, checks):
 		sums = c.execute(i, pgbench.SUMS)[0]
 		checks.add(len(set(sums)) == 1, "node %d: accounts, branches, tellers and history all sum up to %s" % (i, sums[0]) if len(set(sums)) == 1
 				   else "node %d: sums differ: %s" % (i, ", ".join(map(str, sums))))
+	tenants = {i: c.execute(i, "SELECT DISTINCT tenant FROM pgbench_accounts") for i in c}
+	migrated = all(rows == [(TENANT,)] for rows in tenants.values())
+	checks.add(migrated, "on all nodes, every account has the tenant of the migration's session" if migrated else
+			   "the accounts' tenants are not %r: %r" % (TENANT, tenants))
 	names = [name.strip() for name, in c.execute(1, "SELECT filler FROM pgbench_history")]
 	broken = pgbench.account(loads, names)
 	acknowledged = sum(len(load.acknowledged) for load in loads)
