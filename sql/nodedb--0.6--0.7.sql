@@ -27,3 +27,21 @@ COMMENT ON COLUMN set_aside_indexes.reason IS
 REVOKE ALL ON FUNCTION show_set_aside_indexes FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION show_set_aside_indexes TO pg_monitor;
 GRANT SELECT ON set_aside_indexes TO pg_monitor;
+
+CREATE FUNCTION preview_discard()
+	RETURNS TABLE (transaction text, group_id int, log_index bigint, dependent boolean,
+				   certified boolean, changes text)
+	AS 'MODULE_PATHNAME', 'nodedb_preview_discard' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION preview_discard IS
+	'Lists the committed transaction that this node cannot apply, and the transactions that depend '
+	'on it. These are what discard_transaction() would lose. It changes nothing.';
+REVOKE ALL ON FUNCTION preview_discard FROM PUBLIC;
+CREATE FUNCTION discard_transaction(id text)
+	RETURNS TABLE (transaction text, group_id int, log_index bigint, dependent boolean,
+				   certified boolean, changes text, file text)
+	AS 'MODULE_PATHNAME', 'nodedb_discard_transaction' LANGUAGE C VOLATILE STRICT;
+COMMENT ON FUNCTION discard_transaction IS
+	'Permanently discards the committed transaction that most nodes cannot apply, and the '
+	'transactions that depend on it. It first saves their changes in a file, and returns the same '
+	'list as preview_discard(). Nodes that have applied the transaction must be rebuilt.';
+REVOKE ALL ON FUNCTION discard_transaction FROM PUBLIC;

@@ -8,6 +8,10 @@
  * applied the entry once it gets that far. NodeCallbacks.disputed passes the outcomes to the host
  * in log order, and repeats all of them at every start. The applier skips voided entries.
  *
+ * The first meta record that has rows format 2 says that all members run release 0.7. From there
+ * on, only node_discard() voids an entry, and the host keeps retrying after a CANNOT. Group 0's log
+ * is never truncated and is replayed at every start, so all nodes change the rule at that record.
+ *
  * Invariants:
  * 1. A node reports CANNOT only after trying for ASK_TIMEOUTS election timeouts. An entry is
  *    therefore voided no sooner than that after it committed.
@@ -39,6 +43,7 @@
  *   entry.
  * - A node that reported HOLDS can lose the entry in a crash, and then applies it again. If that
  *   fails, its CANNOT replaces the report, unless the entry already stands.
+ * - A DISCARD that is lost is repeated while the administrator waits. A duplicate has no effect.
  * - If there is no majority either way because a member is absent, the blocked nodes wait. Removing
  *   that member lets the others decide.
  * - If some member cannot read reports, there is no vote. As in version 0.1, the entry stands
@@ -59,6 +64,7 @@
 #define CURRENT_TIMEOUTS 2
 #define PRESUME_TIMEOUTS 16
 #define ROUND_TIMEOUTS 8
+#define ROWS_FORMAT_DISCARD 2 /* of release 0.7 */
 
 /* ---- creation ---- */
 
@@ -134,9 +140,10 @@ static void notify_host(Node *n)
 			snprintf(part, sizeof(part), "the part in data group %u of ", d->only_group);
 		node__log(n, 2, "%stransaction %u.%u.%llu %s: %s", part, d->txn.node, d->txn.incarnation,
 				  (unsigned long long) d->txn.counter,
-				  d->outcome == DISPUTE_VOIDED
-					  ? "is voided because most nodes cannot apply it"
-					  : "stays committed because enough nodes have applied it",
+				  d->outcome != DISPUTE_VOIDED
+					  ? "stays committed because enough nodes have applied it"
+				  : d->discarded_by != 0 ? "is voided because an administrator has discarded it"
+										 : "is voided because most nodes cannot apply it",
 				  d->reason);
 		if (n->callbacks.disputed != NULL && !n->config.witness)
 			n->callbacks.disputed(n->callbacks.ctx, d);
@@ -176,6 +183,12 @@ void node__disputes_members(Node *n)
 	notify_host(n);
 }
 
+void node__disputes_formats(Node *n)
+{
+	if (node_format(n, WIRE_FORMAT_ROWS) >= ROWS_FORMAT_DISCARD)
+		disputes_require_discard(n->disputes.state);
+}
+
 NdStatus node__disputes_entry(Node *n, const RaftEntry *e)
 {
 	DisputeReport s;
@@ -206,6 +219,8 @@ static bool is_news(const Node *n, const DisputeReport *s)
 	const Dispute *d = disputes_find_part(n->disputes.state, s->txn, dispute_only_group(s));
 	const DisputeOpinion *o = d == NULL ? NULL : dispute_opinion(d, s->node);
 
+	if (s->says == DISPUTE_DISCARD)
+		return disputes_would_discard(n->disputes.state, s->txn, dispute_only_group(s), s->n_parts);
 	if (d == NULL)
 		return s->says != DISPUTE_HOLDS && disputes_have_room(n->disputes.state, s->n_parts);
 	return d->outcome == DISPUTE_OPEN &&
@@ -366,6 +381,8 @@ static bool outcome_of(const Node *n, TxnId txn, NdGroupId only_group, NodeDispu
 	if (d == NULL || d->outcome == DISPUTE_OPEN)
 		return false;
 	*answer = d->outcome == DISPUTE_VOIDED ? NODE_DISPUTED_VOIDED : NODE_DISPUTED_STANDS;
+	if (disputes_need_discard(n->disputes.state))
+		return true;
 	/* Invariant 4. */
 	for (uint32_t i = 0; i < disputes_count(n->disputes.state); i++)
 		if (is_presumed(n, disputes_at(n->disputes.state, i)))
@@ -391,6 +408,12 @@ static bool begin_own(Node *n, TxnId txn, NdGroupId only_group, const DisputePar
 	return true;
 }
 
+static bool lacks_room(const Node *n, TxnId txn, NdGroupId only_group, uint32_t n_parts)
+{
+	return disputes_find_part(n->disputes.state, txn, only_group) == NULL &&
+		   !disputes_have_room(n->disputes.state, n_parts);
+}
+
 static NodeDisputed report_failure(Node *n, TxnId txn, NdGroupId only_group,
 								   const DisputePart *parts, uint32_t n_parts, const char *reason)
 {
@@ -408,16 +431,15 @@ static NodeDisputed report_failure(Node *n, TxnId txn, NdGroupId only_group,
 	}
 	/* A first node that has always been alone has no configuration in its log to vote with. */
 	if ((n->goal.n < 2 && n->goal.index == 0) || !all_read_reports(n) ||
-		(disputes_find_part(n->disputes.state, txn, only_group) == NULL &&
-		 !disputes_have_room(n->disputes.state, n_parts)))
-		return NODE_DISPUTED_STANDS;
+		lacks_room(n, txn, only_group, n_parts))
+		return disputes_need_discard(n->disputes.state) ? NODE_DISPUTED_TRY : NODE_DISPUTED_STANDS;
 	if (!is_own(n, txn, only_group) && !begin_own(n, txn, only_group, parts, n_parts))
 		return NODE_DISPUTED_TRY;
 	if (n->tick - own->since_tick < ASK_TIMEOUTS * n->config.election_ticks)
 		return NODE_DISPUTED_TRY;
 	snprintf(own->reason, sizeof(own->reason), "%s", reason);
 	send_own_report(n, DISPUTE_CANNOT);
-	return NODE_DISPUTED_WAIT;
+	return disputes_need_discard(n->disputes.state) ? NODE_DISPUTED_TRY : NODE_DISPUTED_WAIT;
 }
 
 NodeDisputed node_cannot_apply(Node *n, TxnId txn, const DisputePart *parts, uint32_t n_parts,
@@ -438,10 +460,36 @@ NodeDisputed node_try_again(Node *n, TxnId txn)
 
 	if (outcome_of(n, txn, txnid_compare(own->txn, txn) == 0 ? own->only_group : 0, &answer))
 		return answer;
-	if (txnid_compare(own->txn, txn) != 0 || own->says == 0)
+	if (txnid_compare(own->txn, txn) != 0 || own->says == 0 ||
+		disputes_need_discard(n->disputes.state))
 		return NODE_DISPUTED_TRY;
 	send_own_report(n, DISPUTE_TRIES);
 	return own_report_is_logged(n) ? NODE_DISPUTED_TRY : NODE_DISPUTED_WAIT;
+}
+
+NodeDiscard node_discard(Node *n, TxnId txn, bool alone, const DisputePart *parts, uint32_t n_parts,
+						 bool propose)
+{
+	NodeDisputes *nd = &n->disputes;
+	NdGroupId only_group = alone ? parts[0].group : 0;
+	NodeDisputed outcome = NODE_DISPUTED_TRY;
+
+	(void) outcome_of(n, txn, only_group, &outcome);
+	if (outcome == NODE_DISPUTED_VOIDED)
+		return NODE_DISCARD_DONE;
+	if (!disputes_need_discard(nd->state))
+		return NODE_DISCARD_OLD_RULE;
+	if (!disputes_would_discard(nd->state, txn, only_group, n_parts))
+		return outcome == NODE_DISPUTED_STANDS			 ? NODE_DISCARD_APPLIED
+			   : lacks_room(n, txn, only_group, n_parts) ? NODE_DISCARD_NO_ROOM
+														 : NODE_DISCARD_UNCONFIRMED;
+	if (propose &&
+		(nd->discard_tick == 0 || n->tick - nd->discard_tick >= n->config.election_ticks))
+	{
+		nd->discard_tick = n->tick;
+		send_report(n, DISPUTE_DISCARD, txn, only_group, parts, n_parts, "");
+	}
+	return NODE_DISCARD_POSSIBLE;
 }
 
 void node_set_idle(Node *n, bool idle)
@@ -540,10 +588,24 @@ static const DisputePart *first_ready_part(const Node *n, const Dispute *d)
 	return NULL;
 }
 
+/* The host retries without withdrawing its CANNOT, so it can get past the entry at any time. */
+static void forget_own_if_applied(Node *n)
+{
+	DisputeOwn *own = &n->disputes.own;
+
+	if (own->n_parts == 0 || !disputes_need_discard(n->disputes.state) ||
+		n->callbacks.holds == NULL ||
+		!n->callbacks.holds(n->callbacks.ctx, own->parts[0].group, own->parts[0].index))
+		return;
+	nd_free(own->parts);
+	*own = (DisputeOwn){0};
+}
+
 static void report_on_open_disputes(Node *n)
 {
 	const NodeDisputes *nd = &n->disputes;
 
+	forget_own_if_applied(n);
 	for (uint32_t i = 0; i < disputes_count(nd->state); i++)
 	{
 		const Dispute *d = disputes_at(nd->state, i);

@@ -47,6 +47,7 @@ typedef struct NodeDisputes
 	uint64_t number;	  /* of this incarnation's last report */
 	uint32_t n_held_back; /* transactions held back by invariant 3 of dispute.c */
 	DisputeOwn own;
+	uint64_t discard_tick; /* when node_discard() last sent its report */
 	DisputeRound round;
 	uint64_t index;
 	bool informed; /* a round has completed in this incarnation */
@@ -54,6 +55,8 @@ typedef struct NodeDisputes
 	bool ended;	   /* node_set_ended() */
 } NodeDisputes;
 
+/* A meta record has been applied. It may change the rule by which disputes are decided. */
+void node__disputes_formats(Node *n);
 /* True if this node will not apply entries soon, so that other nodes should lead. */
 bool node__is_idle(const Node *n);
 

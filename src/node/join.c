@@ -37,6 +37,7 @@ NdStatus node__take_meta(Node *n, const RaftEntry *e)
 		node__unpin_leaders(n);
 	n->meta = meta;
 	n->has_meta = true;
+	node__disputes_formats(n);
 	n->changed = true;
 	return node__make_groups(n, e->index);
 }

@@ -1,11 +1,14 @@
 /*
- * deprecated.c: the settings of statement forwarding, which version 0.6 removed.
+ * deprecated.c: the settings of removed features: statement forwarding (version 0.6), and the vote
+ * that discarded an entry (version 0.7).
  *
- * Invariant: each setting accepts exactly the values that it accepted in version 0.5. Otherwise a
+ * Invariant: each setting accepts exactly the values that it accepted before. Otherwise a
  * server might not start after an upgrade, or nodes of two versions might disagree on whether a
  * replicated ALTER DATABASE ... SET succeeds.
  */
 #include "deprecated.h"
+
+#include <limits.h>
 
 #include "nodes/pg_list.h"
 #include "utils/guc.h"
@@ -24,6 +27,7 @@ static const struct config_enum_entry forward_options[] = {
 
 static int forward = FORWARD_AUTO;
 static char *forward_tables = NULL;
+static int mend_wait_ms = 60000;
 
 /* The length of the text up to the first comma outside double quotes, or up to its end. */
 static size_t list_item_length(const char *list)
@@ -69,6 +73,8 @@ void deprecated_guc_init(void)
 	DefineCustomStringVariable("nodedb.forward_tables", "Deprecated. Has no effect.", NULL,
 							   &forward_tables, "", PGC_USERSET, GUC_LIST_INPUT, check_table_names,
 							   NULL, NULL);
+	DefineCustomIntVariable("nodedb.mend_wait", "Deprecated. Has no effect.", NULL, &mend_wait_ms,
+							60000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 }
 
 bool deprecated_forward_is_off(void)

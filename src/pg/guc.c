@@ -9,7 +9,6 @@
 #include "zone.h"
 
 #include "stop_event.h"
-#include "voided.h"
 #include "transaction_limits.h"
 
 #include <limits.h>
@@ -297,16 +296,6 @@ nodedb_guc_init(void)
 							"and strong reads on this node wait while the command blocks a "
 							"change.",
 							&nodedb_maintenance_wait, 8000, -1, INT_MAX - 1, PGC_SUSET, GUC_UNIT_MS, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.mend_wait",
-							"Sets how long an administrator has to fix a problem that keeps this "
-							"node from applying a log entry.",
-							"After this time, the nodes tell each other whether they could apply "
-							"the entry. If most nodes applied the entry, this node keeps "
-							"retrying until the problem is fixed. If most nodes failed to apply "
-							"it, the cluster voids (discards) the entry's transaction, even "
-							"though the client saw it commit. Raise the value if you need more "
-							"time for a fix, such as installing a missing library.",
-							&nodedb_mend_wait, 60000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_groups",
 							"Limits the number of data groups.",
 							"The value must be greater than the number of data groups, so the "

@@ -1,5 +1,5 @@
 /*
- * voided.c: shared memory about voided transactions, which most nodes cannot apply (voided.h).
+ * voided.c: shared memory about voided transactions (voided.h).
  */
 #include "voided.h"
 
@@ -10,7 +10,6 @@
 #define RECENT_MS (24 * 3600 * 1000)
 
 VoidedShared *voided_shared = NULL;
-int nodedb_mend_wait = 60000;
 
 Size voided_shmem_size(void)
 {
@@ -25,8 +24,7 @@ void voided_shmem_init(void *at, bool found)
 	memset(voided_shared, 0, sizeof(*voided_shared));
 	pg_atomic_init_u32(&voided_shared->n, 0);
 	pg_atomic_init_u32(&voided_shared->honoured, 0);
-	pg_atomic_init_u32(&voided_shared->question, VOIDED_NO_QUESTION);
-	pg_atomic_init_u32(&voided_shared->waits_for_mending, 0);
+	stuck_shmem_init(&voided_shared->stuck);
 }
 
 static bool was_skipped(const DisputePart *part)
@@ -147,15 +145,13 @@ void voided_report_part(TxnId txn, NdGroupId group)
 	voided_shared->skipped = (VoidedPart){txn, group};
 	voided_shared->skipped_at = now;
 	LWLockRelease(nodedb_shared->status_lock);
-	ereport(WARNING,
-			(errmsg("nodedb: the part of transaction %u.%u." UINT64_FORMAT
-					" in data group %u has no effect",
-					txn.node, txn.incarnation, txn.counter, group),
-			 errdetail("Most replicas of the group cannot apply that part or an entry that it "
-					   "depends on. The transaction's other data groups apply their parts."),
-			 errhint("To see what was lost, run nodedb_logdump --transaction=%u.%u." UINT64_FORMAT
-					 " --rows.",
-					 txn.node, txn.incarnation, txn.counter)));
+	ereport(WARNING, (errmsg("nodedb: the part of transaction %u.%u." UINT64_FORMAT
+							 " in data group %u has no effect",
+							 txn.node, txn.incarnation, txn.counter, group),
+					  errdetail("That part, or an entry that it depends on, has been discarded. "
+								"The transaction's other data groups apply their parts."),
+					  errhint("The lost changes are saved in \"%s\" in the data directory.",
+							  VOIDED_DIRECTORY)));
 }
 
 bool voided_part_is_recent(void)
@@ -166,14 +162,13 @@ bool voided_part_is_recent(void)
 
 void voided_raise_partly_applied(TxnId txn, NdGroupId group)
 {
-	ereport(ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("transaction %u.%u." UINT64_FORMAT
-					" is committed, but its part in data group %u has no effect",
-					txn.node, txn.incarnation, txn.counter, group),
-			 errdetail("Most replicas of the group cannot apply that part. The transaction's other "
-					   "data groups apply theirs."),
-			 errhint("See nodedb.status() on a replica of the group.")));
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("transaction %u.%u." UINT64_FORMAT
+						   " is committed, but its part in data group %u has no effect",
+						   txn.node, txn.incarnation, txn.counter, group),
+					errdetail("That part has been discarded. The transaction's other "
+							  "data groups apply theirs."),
+					errhint("See nodedb.status() on a replica of the group.")));
 }
 
 void voided_check_parts(uint64 ticket, TxnId txn)
@@ -215,7 +210,5 @@ void voided_pass(uint64 ticket, uint32 honoured)
 
 bool voided_schema_change_fails(void)
 {
-	return voided_shared->is_schema_change &&
-		   (voided_shared->stands_at[0] != '\0' ||
-			pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED);
+	return stuck_now() && voided_shared->stuck.entry.is_schema_change;
 }

@@ -1,9 +1,10 @@
 /*
  * voided.h: this node's shared state about voided transactions.
  *
- * A committed transaction is voided when most nodes cannot apply it (core/dispute). The code calls
- * such a decision a strike. The raft worker learns of the decisions, the applier skips the voided
- * entries, and each proposal states how many decisions its node has honored.
+ * A committed transaction is voided when an administrator discards it, or in a log of release 0.6
+ * by a vote (core/dispute). The code calls such a decision a strike. The raft worker learns of the
+ * decisions, the applier skips the voided entries, and each proposal states how many decisions its
+ * node has honored.
  *
  * Invariants:
  * 1. The raft worker publishes a decision before it delivers any entry that the decision covers,
@@ -20,18 +21,13 @@
 #define NODEDB_VOIDED_H
 
 #include "shmem.h"
+#include "stuck.h"
 
 #include "core/dispute/dispute.h"
 #include "datatype/timestamp.h"
 
-/* The applier's request to the raft worker about the entry that it cannot apply. */
-typedef enum VoidedQuestion
-{
-	VOIDED_NO_QUESTION = 0,
-	VOIDED_CANNOT_APPLY,
-	VOIDED_TRY_AGAIN,
-	VOIDED_ANSWERED
-} VoidedQuestion;
+#define VOIDED_DIRECTORY "nodedb_discarded" /* in the data directory */
+#define VOIDED_ALTERED_MAX 1024
 
 typedef struct VoidedPart
 {
@@ -48,18 +44,18 @@ typedef struct VoidedShared
 	uint32 n_loaded;				  /* applier, before the node starts: from the ledger */
 	DisputePart loaded[DISPUTE_STRIKES_MAX];
 
-	pg_atomic_uint32 question; /* VoidedQuestion; the applier asks, the raft worker answers */
-	uint64 ticket;
-	TxnId txn;
-	DisputePart part;	   /* the one that has failed */
-	bool is_schema_change; /* that part is group 1's part of one */
-	char reason[DISPUTE_REASON_MAX];
-	NodeDisputed answer;
-	bool waits; /* applier: the answer is still WAIT; survives an applier restart */
+	/* Under stuck_lock(): what the files of lost changes already have (apply/lost_changes.h). */
+	uint64 saved_end[DISPUTES_MAX +
+					 1]; /* by the strike's number: the first ticket that is not saved */
+	DisputePart listed;	 /* the entry whose file an administrator's call has written */
+	uint64 listed_end;
+	uint32 altered_count; /* above VOIDED_ALTERED_MAX: any table may be among them */
+	uint64
+		altered[VOIDED_ALTERED_MAX]; /* keys of the tables that lost schema changes have locked */
 
-	pg_atomic_uint32 waits_for_mending; /* applier: 1 if the other nodes can apply the entry */
+	StuckShared stuck;
 	char stands_at[512]; /* applier, under status_lock: what it cannot apply; empty: nothing */
-	char remedy[256];	 /* likewise: what to do about it; empty: nothing special */
+	char remedy[512];	 /* likewise: what to do about it; empty: nothing special */
 
 	/* Parts that are voided alone. These fields are protected by status_lock. */
 	uint32 part_count;	  /* raft worker: the decisions so far */
@@ -69,7 +65,6 @@ typedef struct VoidedShared
 } VoidedShared;
 
 extern VoidedShared *voided_shared;
-extern int nodedb_mend_wait; /* ms that an administrator has before the other nodes are asked */
 
 extern Size voided_shmem_size(void);
 extern void voided_shmem_init(void *at, bool found);

@@ -2,6 +2,7 @@
  * wait.c: waiting for the turnstile and for watermarks (wait.h).
  */
 #include "wait.h"
+#include "stuck.h"
 #include "witness.h"
 
 #include "adoption_state.h"
@@ -77,6 +78,7 @@ check_applying(void)
 {
 	MemberState state = (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);
 
+	stuck_check_wait();
 	/* leave_cluster() keeps the node running for the transactions that began before it changed the state. */
 	if (state == MEMBER_RUNNING || state == MEMBER_STARTING ||
 		(state == MEMBER_NONE && adoption_has_left() && adoption_phase() == ADOPTION_LEAVING))

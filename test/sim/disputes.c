@@ -7,14 +7,20 @@
  * has been voided (a "strike"), the simulator removes the cause. A host that receives the entry
  * later could then apply it, but must not.
  *
+ * In half of those runs the hosts follow release 0.7, from the start or after an upgrade. An
+ * administrator then discards an entry, and the later ones apply once the cause is removed.
+ *
  * Checks:
  * 1. Only the diverged host is quarantined. If it was one of only two voters, its commits stand and
  *    the other voter may be quarantined instead.
  * 2. All hosts receive the same outcomes in the same order.
  * 3. Voided entries, and entries that depend on them, appear only in the diverged host's tables. An
  *    independent implementation of the rules computes the expected rows at the end.
+ * 4. Under the rule of release 0.7, no vote voids an entry.
  */
 #include "sim.h"
+
+#include "../../src/node/dispute_part.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -31,6 +37,14 @@ void disputes_choose(SimOptions *o, uint64_t seed)
 		return;
 	o->strange = 1 + (NdNodeId) nd_random_below(&r, o->nodes);
 	o->strange_alone = nd_random_below(&r, 2);
+}
+
+uint32_t disputes_rows_format(const Host *h)
+{
+	const Sim *s = h->sim;
+	bool awaits_upgrade = s->seed % 4 == 2 && h->id == 1 && h->incarnation == 1;
+
+	return s->o.strange != 0 && s->seed % 2 == 0 && !awaits_upgrade ? WIRE_ROWS_FORMAT : 0;
 }
 
 static const LedgerEntry *entry_of(const Sim *s, const TicketPart *p)
@@ -182,6 +196,8 @@ void disputes_outcome(Host *h, const Dispute *d)
 		s->tied |= holders == 1 && !s->o.strange_alone;
 		return;
 	}
+	if ((node_format(h->node, WIRE_FORMAT_ROWS) == WIRE_ROWS_FORMAT) != (d->discarded_by != 0))
+		sim_fail(s, "outcomes", "node %u: strike %u follows the wrong rule", h->id, d->strike);
 	for (uint32_t i = 0; i < d->n_parts && i < SIM_PARTS_MAX; i++)
 		k.parts[i] = (TicketPart){d->parts[i].group, d->parts[i].index};
 	if (d->strike != h->strikes + 1 || d->strike > SIM_STRIKES_MAX)
@@ -236,6 +252,12 @@ bool disputes_step(Host *h, Ticket *t)
 		return true;
 	answer = node_cannot_apply(h->node, e->txn, parts, t->n, "strange");
 	h->said = answer == NODE_DISPUTED_WAIT;
+	if (answer == NODE_DISPUTED_TRY && disputes_need_discard(node_disputes(h->node)))
+	{
+		h->said = true;
+		(void) node_discard(h->node, e->txn, false, parts, t->n,
+							s->n_strikes == 0 && sim_chance(&s->fault_rng, 20));
+	}
 	if (answer == NODE_DISPUTED_STANDS)
 		quarantine(h, "the entry stands");
 	return false;

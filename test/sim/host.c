@@ -607,6 +607,7 @@ void host_start(Host *h)
 	/* In a third of the runs, node 1 is upgraded by its first restart, and the sequencer writes epochs until then. */
 	if (s->seed % 3 == 0 && h->id == 1 && h->incarnation == 1)
 		config.formats.newest[WIRE_FORMAT_SEQUENCER_ENTRY] = 1;
+	config.formats.newest[WIRE_FORMAT_ROWS] = disputes_rows_format(h);
 	config.formats.newest[WIRE_FORMAT_LOCKS] = s->o.row_locks ? LOCKS_FORMAT : 0;
 	status = node_create(&config, h->store, &callbacks, on_applied, &h->node, error, sizeof error);
 	if (status != ND_OK)

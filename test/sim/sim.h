@@ -782,6 +782,7 @@ void		disputes_choose(SimOptions *o, uint64_t seed);
 void		disputes_outcome(Host *h, const Dispute *d);
 bool		disputes_holds(const Host *h, NdGroupId group, uint64_t index);
 bool		disputes_step(Host *h, Ticket *t);	/* the applier comes to it. false: it stands there */
+uint32_t	disputes_rows_format(const Host *h);	/* what it announces; 2 switches to the rule of release 0.7 */
 void		disputes_recovered(const Host *h, uint32_t kept, uint32_t *honours, bool *passed);
 void		disputes_begin(Host *h, uint32_t honours, const bool *passed);
 void		disputes_durable(Host *h);

@@ -10,9 +10,9 @@ import time
 
 from harness import (LONG, PACE, Error, equal, fails, long_test, main, poll, same_everywhere, setup,
                      test)
+import stuck
 
-setup(nodes=3, conf=["max_wal_size = 256MB", "nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB",
-                     "nodedb.mend_wait = 1s"])
+setup(nodes=3, conf=["max_wal_size = 256MB", "nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB"])
 
 # The receiver stops there, and its server is killed.
 STEPS = ["copy-files", "copy-sealed"]
@@ -152,26 +152,16 @@ def under_way(c, node):
 
 
 @long_test
-def quarantined_nodes_are_mended_by_themselves(c):
-    """A function of their own keeps them from applying what the others can. One after the other
-    gets a copy, and none as long as the others are no majority."""
-    c.execute(1, "CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1'")
+def diverged_nodes_are_rebuilt_by_themselves(c):
+    """They lack a table, so they cannot apply what the others can. One after the other gets a
+    copy, and none as long as the others are no majority."""
     c.execute(1, "CREATE TABLE unlike (id int PRIMARY KEY)")
-    c.execute(1, "CREATE UNIQUE INDEX ON unlike (f(id))")
-    c.wait_caught_up()
     strange = (3, 4)
     c.drop_other_database(*strange)
-    for i in strange:
-        with c.connect(i, consistency="local") as session:
-            session.execute("SET nodedb.replicate_ddl = off")
-            session.execute("CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql"
-                            " AS 'SELECT 0'")
-            # A copy does not replace a function that is known to be node-local.
-            session.execute("SECURITY LABEL FOR nodedb ON FUNCTION f(int) IS NULL")
+    stuck.mislay(c, "unlike", *strange)
     c.execute(1, "INSERT INTO unlike VALUES (1), (2)")
     for i in strange:
-        with c.connect(i, consistency="local") as session:
-            poll("quarantine", lambda: "QUARANTINED" in session.value("SELECT nodedb.status()"))
+        poll("the comparison", lambda: "half of the nodes have applied it" in stuck.status(c, i))
     c.execute(2, "INSERT INTO unlike VALUES (3)")
     c.kill(2)
     for i in strange:

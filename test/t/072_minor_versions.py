@@ -1,19 +1,21 @@
 #!/usr/bin/env python3
-"""A schema change that a newer minor version of PostgreSQL refuses stops only a minority of the
-nodes, and that minority can be repaired (docs/upgrading.md).
+"""A schema change that a newer minor version of PostgreSQL refuses, and that was committed without
+the newer nodes, stops them until they are repaired or it is discarded (docs/upgrading.md).
 
 Only one minor version is installed. On the "newer" nodes, a function that the command calls raises
 the error instead, so the applier sees the same thing: a replayed command that fails with 0A000.
 """
 from harness import Cluster, equal, fails, long_program, main, poll, same_everywhere, setup, test
 from scenario import local
+from stuck import discard
+from unprepared import unprepared
 
 FUNCTION = "CREATE OR REPLACE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$%s$$"
 ACCEPTS = "BEGIN RETURN $1; END"
 REFUSES = "BEGIN RAISE feature_not_supported USING MESSAGE = 'now refused'; END"
 
 long_program()
-setup(nodes=3, conf=["nodedb.mend_wait = 1000"])
+setup(nodes=3)
 
 
 def define_locally(c: Cluster, node: int, function: str, body: str) -> None:
@@ -30,7 +32,8 @@ def change_schema_on_older_node(c: Cluster, table: str, newer: list[int]) -> Non
     c.wait_caught_up()
     for node in newer:
         define_locally(c, node, function, REFUSES)
-    c.execute(1, "CREATE INDEX %s_index ON %s (%s(id))" % (table, table, function))
+    with unprepared(c, 1):
+        c.execute(1, "CREATE INDEX %s_index ON %s (%s(id))" % (table, table, function))
 
 
 def expect_stopped(c: Cluster, node: int, table: str, state: str) -> None:
@@ -74,8 +77,9 @@ def a_newer_minority_can_be_rebuilt(c: Cluster) -> None:
 
 
 @test
-def a_newer_majority_drops_the_change(c: Cluster) -> None:
+def a_newer_majority_can_discard_the_change(c: Cluster) -> None:
     change_schema_on_older_node(c, "late", newer=[2, 3])
+    discard(c, 2)
     expect_stopped(c, 1, "late", "QUARANTINED")
     rebuild(c, 1, "late")
     equal(has_index(c, "late"), ["f", "f", "f"])

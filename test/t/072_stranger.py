@@ -1,93 +1,271 @@
 #!/usr/bin/env python3
-"""One diverged node never stops the others. An entry that a majority cannot apply is voided.
+"""A committed transaction stands until an administrator discards it.
 
-The diverged node has the same libraries and settings as the others, so no comparison detects it. It
-differs only in one function that an index calls.
+Nodes that cannot apply it keep voting, retry, say why, and accept the command that repairs them.
+Most tests rename a table on some nodes only.
 """
+import contextlib
+import pathlib
 import re
+import threading
 
-from harness import equal, fails, main, poll, setup, test
-from scenario import local, metric
+from harness import (Cluster, Error, equal, fails, long_test, main, poll, same_everywhere, setup,
+                     test)
+from scenario import local, make, metric
+from stuck import (SECONDS, alone, discard, mislay, put_back, saved_changes, status,
+                   wait_quarantined, wait_stuck)
 
-SECONDS = 60
-setup(nodes=3, conf=["nodedb.election_timeout = 400", "nodedb.mend_wait = 1000"])
+setup(nodes=3, scope="server", conf=["nodedb.election_timeout = 400", "nodedb.mend_wait = 0",
+                                     "nodedb.auto_rebuild = on"])
 
-SAME = "CREATE OR REPLACE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1'"
-OTHER = "CREATE OR REPLACE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 0'"
+PREVIEW = "SELECT * FROM nodedb.preview_discard()"
 
 
-def here(c, node, *commands):
-    """Commands for this node alone."""
-    with c.connect(node, consistency="local") as session:
-        session.execute("SET nodedb.replicate_ddl = off")
+def rows(c, node, table, database=None):
+    """Wait until the node serves strong reads."""
+    def read():
+        return [c.value(node, "SELECT string_agg(id::text, ' ' ORDER BY id) FROM " + table,
+                        database=database)]
+    return poll("a read on node %d" % node, read, SECONDS)[0]
+
+
+def commit(c, node, *commands, database=None):
+    """Return the transaction's ID."""
+    with c.connect(node, database=database) as session:
+        session.execute("BEGIN")
+        transaction = session.value("SELECT nodedb.transaction_id()")
         for command in commands:
             session.execute(command)
+        session.execute("COMMIT")
+    return transaction
 
 
-def quarantined(c, node):
-    return metric(c, node, "nodedb_member_state") == 3
+def wait_reported(c, node, *others):
+    for other in others:
+        poll("the health of node %d" % other, lambda other=other: local(
+            c, node, "SELECT state FROM nodedb.health WHERE node_id = $1", other) == "not_applying")
 
 
-def table(c, name, function):
-    c.execute(2, SAME % function)
-    c.execute(2, "CREATE TABLE %s (id int PRIMARY KEY, x int)" % name)
-    c.execute(2, "CREATE UNIQUE INDEX ON %s (%s(id))" % (name, function))
+def wait_for_retries(c, node, count):
+    wanted = metric(c, node, "nodedb_apply_retries_total") + count
+    poll("retries", lambda: metric(c, node, "nodedb_apply_retries_total") >= wanted, SECONDS)
 
 
-def rows(c, node, name):
-    return c.value(node, "SELECT string_agg(id::text, ' ' ORDER BY id) FROM %s" % name)
-
-
-@test
-def what_most_nodes_cannot_apply_has_no_effect(c):
-    table(c, "most", "f")
-    for node in (2, 3):
-        here(c, node, OTHER % "f")
-    c.execute(1, "INSERT INTO most VALUES (1)")
-    equal(rows(c, 3, "most"), "1")
-    with c.connect(1) as client:
-        client.execute("BEGIN")
-        transaction = client.value("SELECT nodedb.transaction_id()")
-        client.execute("INSERT INTO most VALUES (2)")
-        client.execute("COMMIT")
-        # built on it: it reads what only this node has
-        client.execute("INSERT INTO most SELECT max(id) + 1 FROM most")
-        poll("quarantine of node 1", lambda: quarantined(c, 1), SECONDS)
-        error = fails("55000", client.execute, "SELECT * FROM most")
-        equal("nodedb.status()" in (error.hint or ""), True, "clients are told where to look")
-    status = local(c, 1, "SELECT nodedb.status()")
-    told = re.search(r"QUARANTINED.*entry \d+ of group 1.*node 1.*most_f_idx", status)
-    equal(bool(told), True, status)
-    for node in (2, 3):
-        equal(quarantined(c, node), False, "node %d" % node)
-        equal(rows(c, node, "most"), "1", "node %d" % node)
-        outcome = c.value(node, "SELECT nodedb.transaction_status('%s')" % transaction)
-        equal(outcome, "aborted", "node %d" % node)
+def rebuild(c, node):
+    copies = c.log(node).count("resuming from copied tables")
+    local(c, node, "SELECT nodedb.rebuild(discard_own => true)")
+    poll("the copy", lambda: c.log(node).count("resuming from copied tables") > copies, SECONDS)
 
 
 @test
-def who_comes_later_passes_over_it_too(c):
-    """A node that joins later skips the voided entry, although it could now apply it."""
+def what_most_nodes_cannot_apply_stands(c):
+    make(c, "CREATE TABLE most (id int PRIMARY KEY)", "CREATE TABLE other (id int PRIMARY KEY)",
+         "CREATE ROLE app LOGIN")
+    fails("55000", c.execute, 2, PREVIEW)
+    mislay(c, "most", 2, 3)
+    transaction = commit(c, 1, "INSERT INTO most VALUES (1)")
+    wait_stuck(c, 2, 3)
+    wait_reported(c, 1, 2, 3)
+    told = status(c, 2)
+    assert re.search(r'entry \d+ of group 1, a transaction of node 1.*most', told), told
+    assert "SET nodedb.replicate_ddl = off" in told and "nodedb.rebuild()" in told, told
+    with c.connect(2, consistency="local") as session:
+        session.execute("SET ROLE app")
+        assert "most" not in session.value("SELECT nodedb.status()"), "the error can contain data"
+
+    # An administrator can connect as usual, although the node has not caught up since its start.
+    c.restart(3)
+    wait_stuck(c, 3)
+    with c.connect(3) as session:
+        # Release 0.6 needed 4 election timeouts to void the entry.
+        wait_for_retries(c, 3, 7)
+        c.execute(1, "INSERT INTO other VALUES (1)")
+        equal(rows(c, 1, "most"), "1")
+        assert "has diverged" not in c.log(2) + c.log(3), "a majority is not rebuilt automatically"
+        equal([row[3:] for row in session.execute(PREVIEW)],
+              [("f", "t", "INSERT public.most ($1 = \\x01000000)"),
+               ("t", "t", "INSERT public.other (id = '1')")])
+        c.servers[2].configure("nodedb.auto_rebuild = off")
+        local(c, 2, "SELECT pg_reload_conf()")
+        session.execute("SET nodedb.replicate_ddl = off")
+        session.execute("ALTER TABLE most_mislaid RENAME TO most")
+    equal(rows(c, 3, "other"), "1")
+
+    # Node 2 is now in the minority, so it cannot discard the entry.
+    poll("the advice", lambda: "half of the nodes have applied it" in status(c, 2), SECONDS)
+    error = fails("55000", discard, c, 2)
+    assert "Nothing was discarded" in error.detail, error.detail
+    put_back(c, "most", 2)
+    equal(rows(c, 2, "most"), "1")
+    equal(c.value(2, "SELECT nodedb.transaction_status($1)", transaction), "committed")
+    same_everywhere(c, "most", "other")
+    fails("0A000", alone, c, 2, "ALTER TABLE most RENAME TO refused")
+
+
+@long_test
+def a_stuck_node_accepts_repairs(c):
+    """Each of them would make the nodes differ, so a working node refuses it."""
+    make(c, "CREATE TABLE gone (id int PRIMARY KEY)",
+         "CREATE TABLE odd (id int CONSTRAINT positive CHECK (id > 0), body text)",
+         "CREATE UNIQUE INDEX odd_id ON odd (id)")
+    mislay(c, "gone", 2)
+    c.execute(1, "INSERT INTO gone VALUES (1)")
+    wait_stuck(c, 2)
+    with c.connect(2) as session:
+        session.execute("SET nodedb.replicate_ddl = off")
+        session.execute("BEGIN")
+        for command in ("ALTER TABLE odd DROP CONSTRAINT positive", "DROP INDEX odd_id",
+                        "ALTER TABLE odd ALTER body SET STORAGE PLAIN", "DROP TABLE gone_mislaid",
+                        "CREATE TABLE gone (id int PRIMARY KEY)", "SELECT pg_sleep(2)"):
+            session.execute(command)
+        session.execute("COMMIT")
+    equal(rows(c, 2, "gone"), "1")
+    c.execute(2, "INSERT INTO gone VALUES (2)")
+    same_everywhere(c, "gone")
+
+
+@long_test
+def a_lasting_lack_of_resources_is_reported(c):
+    make(c, "CREATE TABLE big AS SELECT n AS id, md5(n::text) FROM generate_series(1, 1000) n",
+         "CREATE FUNCTION limited(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN "
+         "IF current_setting('test.limit', true) = 'on' THEN RAISE configuration_limit_exceeded; "
+         "END IF; RETURN $1; END $$")
+    c.stop(2)
+    c.execute(1, "CREATE INDEX ON big (limited(id))")
+    c.servers[2].configure("test.limit = on")
+    c.start(2)
+    wait_stuck(c, 2)
+    wait_reported(c, 1, 2)
+    told = status(c, 2)
+    assert "53400" in told and "ALTER SYSTEM" in told, told
+    with c.connect(2) as session:
+        session.execute("ALTER SYSTEM SET temp_file_limit = -1")
+        c.servers[2].configure("test.limit = off")
+        session.execute("SELECT pg_reload_conf()")
+    rows(c, 2, "big")
+
+
+@test
+def an_administrator_discards_it_and_its_changes_are_saved(c):
+    """The tables are in another database than the administrator's session."""
+    c.servers[1].configure("nodedb.auto_rebuild = off")
+    c.execute(1, "SELECT pg_reload_conf()")
+    c.execute(1, "CREATE DATABASE shop")
+    commit(c, 1, "CREATE TYPE size AS ENUM ('small', 'large')", "CREATE TABLE lost (id int)",
+           "CREATE TABLE item (id int PRIMARY KEY, price numeric, size size, note text)",
+           "INSERT INTO item VALUES (1, 1, 'small', NULL), (2, 2, 'small', NULL)", database="shop")
+    mislay(c, "lost", 2, 3, database="shop")
+    first = commit(c, 1, "INSERT INTO lost VALUES (258)", database="shop")
+    second = commit(c, 1, "INSERT INTO item VALUES (3, 9.50, 'large', 'it''s')",
+                    "UPDATE item SET note = repeat('long ', 1000) WHERE id = 1",
+                    "DELETE FROM item WHERE id = 2", database="shop")
+    wait_stuck(c, 2, 3)
+    with c.connect(2, consistency="local") as session:
+        fails("22023", session.execute, "SELECT nodedb.discard_transaction('1.1.999')")
+        name = session.value(PREVIEW)
+        call = "SELECT nodedb.discard_transaction('%s')" % name
+        fails("25001", session.execute, "BEGIN; " + call)
+        session.execute("ROLLBACK; SET ROLE pg_monitor")
+        fails("42501", session.execute, call)
+        session.execute("RESET ROLE")
+        # Nothing is discarded unless the file can be written.
+        blocker = c.servers[2].data + "/nodedb_discarded"
+        pathlib.Path(blocker).touch()
+        fails("42809", session.execute, call)
+        pathlib.Path(blocker).unlink()
+    equal(rows(c, 1, "lost", "shop"), "258")
+
+    result = discard(c, 2)
+    equal([row[3] for row in result], ["f", "t"])
+    wait_quarantined(c, 1)
+    fails("55000", c.execute, 1, "SELECT * FROM most")
     for node in (2, 3):
-        here(c, node, SAME % "f", "REINDEX TABLE most")
+        equal(rows(c, node, "item", "shop"), "1 2")
+        for transaction in (first, second):
+            equal(c.value(node, "SELECT nodedb.transaction_status($1)", transaction), "aborted")
+        saved = saved_changes(c, node, result[0][6])
+        for line in ("database shop\nINSERT public.lost ($1 = \\x02010000)\n",
+                     "public.item (id = '3', price = '9.50', size = 'large', note = 'it''s')",
+                     "note = '%s')\n" % ("long " * 1000), "DELETE public.item old (id = '2')"):
+            equal(saved.count(line), 1, "%r in %s" % (line, saved))
+    c.execute(3, "INSERT INTO other VALUES (2)")
+
+
+@long_test
+def the_decision_survives_restarts_joins_and_copies(c):
+    """A node that comes later skips the entry, although it could apply it."""
     c.restart(1)
-    poll("quarantine of node 1", lambda: quarantined(c, 1), SECONDS)
+    wait_quarantined(c, 1)
+    c.restart(2)
+    rebuild(c, 1)
     node = c.add()
-    c.execute(2, "INSERT INTO most VALUES (2), (3)")
-    for i in (2, 3, node):
-        equal(rows(c, i, "most"), "1 2 3", "node %d" % i)
+    c.execute(2, "INSERT INTO item (id) VALUES (4)", database="shop")
+    for i in (1, 2, 3, node):
+        equal(rows(c, i, "item", "shop"), "1 2 4", "node %d" % i)
 
 
-@test
-def a_node_that_is_alone_is_the_stranger(c):
-    """Node 1 is quarantined, so half of the voters decide: what was committed stands."""
-    table(c, "alone", "g")
-    here(c, 4, OTHER % "g")
-    c.execute(2, "INSERT INTO alone VALUES (1), (2)")
-    poll("quarantine of node 4", lambda: quarantined(c, 4), SECONDS)
-    for node in (2, 3):
-        equal(rows(c, node, "alone"), "1 2", "node %d" % node)
-        equal(quarantined(c, node), False, "node %d" % node)
+def new_cluster():
+    return Cluster(nodes=3, scope="server", conf=["nodedb.election_timeout = 400"])
+
+
+@long_test
+def a_majority_is_rebuilt_from_the_origin(_):
+    with new_cluster() as c:
+        make(c, "CREATE TABLE t (id int PRIMARY KEY)")
+        mislay(c, "t", 2, 3)
+        c.execute(1, "INSERT INTO t VALUES (1)")
+        wait_stuck(c, 2, 3)
+        for node in (2, 3):
+            rebuild(c, node)
+            equal(rows(c, node, "t"), "1")
+
+
+@long_test
+def a_long_backlog_is_listed_and_saved_without_the_origin(_):
+    """The origin commits more transactions than a stuck node has tickets, and a large one."""
+    count = 9000
+    with new_cluster() as c:
+        make(c, "CREATE TABLE t (id int)", "CREATE TABLE later (id int, body text)")
+        c.lead(1, 2)
+        mislay(c, "t", 2, 3)
+        c.execute(1, "INSERT INTO t VALUES (1)")
+        c.execute(1, "INSERT INTO later SELECT 0, md5(n::text) FROM generate_series(1, 70000) n")
+        c.execute(1, "DO $$ BEGIN FOR n IN 1..%d LOOP INSERT INTO later VALUES (n); COMMIT; "
+                     "END LOOP; END $$" % count)
+        c.kill(1)
+        poll("the whole list", lambda: local(
+            c, 2, "SELECT count(*) FROM nodedb.preview_discard() WHERE changes LIKE '%public.%'")
+            == str(count + 2), SECONDS)
+        result = discard(c, 2)
+        assert any(row[4] == "f" for row in result), "some are not certified"
+        for node in (2, 3):
+            equal(rows(c, node, "later"), None)
+            lines = set(saved_changes(c, node, result[0][6]).splitlines())
+            equal(sum(line.startswith("INSERT public.later") for line in lines), count + 70000)
+
+
+@long_test
+def what_the_origin_commits_during_the_call_is_saved_too(_):
+    with new_cluster() as c:
+        make(c, "CREATE TABLE t (id int)", "CREATE TABLE later (id int)")
+        mislay(c, "t", 2, 3)
+        c.execute(1, "INSERT INTO t VALUES (1)")
+        acknowledged = []
+
+        def write():
+            with c.connect(1) as session, contextlib.suppress(Error):
+                while True:
+                    session.execute("INSERT INTO later VALUES (%d)" % len(acknowledged))
+                    acknowledged.append(len(acknowledged))
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        file = discard(c, 2)[0][6]
+        writer.join()
+        for node in (2, 3):
+            equal(rows(c, node, "later"), None)
+            saved = set(re.findall(r"later \(id = '(\d+)'\)", saved_changes(c, node, file)))
+            equal([n for n in acknowledged if str(n) not in saved], [])
 
 
 main()

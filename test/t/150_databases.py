@@ -10,11 +10,12 @@ import uuid
 
 from harness import PACE, Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from scenario import SECONDS, SKIP_LOCKS, local, metric, release, stop_applier, stopped
+import stuck
 
 setup(nodes=3, init_options="data_groups => 2",
       conf=["max_worker_processes = 9", "nodedb.reserved_workers = 0",
             "nodedb.commit_timeout = 60000",
-            "nodedb.default_data_group = 1", "nodedb.mend_wait = 1000"])
+            "nodedb.default_data_group = 1"])
 
 NAMES = ("red", "green", "blue")
 ALL = (None,) + NAMES    # None is the home database
@@ -375,18 +376,15 @@ def idle_databases_have_no_processes(c):
 @long_test
 def voided_entry_of_another_database(c):
     """This quarantines node 1, so it comes last."""
-    function = "CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT %s'"
-    run(c, 1, "red", function % "$1", "CREATE TABLE most (id int)",
-        "CREATE UNIQUE INDEX ON most (f(id))")
-    for node in (2, 3):
-        run(c, node, "red", "SET nodedb.replicate_ddl = off", function % "0")
+    run(c, 1, "red", "CREATE TABLE most (id int)")
+    stuck.mislay(c, "most", 2, 3, database="red")
     with connect(c, 1, "red") as client:
-        client.execute("INSERT INTO most VALUES (1)")
         client.execute("BEGIN; INSERT INTO most VALUES (2)")
         status = "SELECT nodedb.transaction_status('%s')" % client.value(
             "SELECT nodedb.transaction_id()")
         client.execute("COMMIT")
-    poll("quarantine of node 1", lambda: metric(c, 1, "nodedb_member_state") == 3, SECONDS)
+    stuck.discard(c, 2)
+    stuck.wait_quarantined(c, 1)
     for database in ("red", None):
         equal(run(c, 2, database, status), "aborted")
     c.stop(1)

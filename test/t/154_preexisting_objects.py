@@ -109,13 +109,13 @@ def the_hint_of_init_cluster_works(_):
 def new_nodes_do_not_void_what_the_first_node_committed_alone(_):
     """Both new nodes lack a type that the log needs. They wait for it, although they are a
     majority."""
-    with Cluster(nodes=1, conf=["nodedb.mend_wait = '1s'"]) as c:
+    with Cluster(nodes=1) as c:
         c.execute(1, "SET nodedb.replicate_ddl = off; CREATE EXTENSION hstore")
         c.execute(1, "CREATE TABLE payment (h hstore); INSERT INTO payment VALUES ('a=>b')")
         for _ in range(2):
             c.join(c.new_server())
         for i in (2, 3):
-            poll("node %d waits" % i, lambda i=i: "until an administrator fixes the cause" in
+            poll("node %d waits" % i, lambda i=i: "APPLIES NOTHING" in
                  c.value(i, "SELECT nodedb.status()", consistency="local"))
         for i in (2, 3):
             c.execute(i, "SET nodedb.replicate_ddl = off; CREATE EXTENSION hstore",

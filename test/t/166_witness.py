@@ -295,7 +295,7 @@ def copy_is_installed_although_its_donor_fails(_):
 
 @long_test
 def damage_is_judged_by_the_data_nodes(_):
-    """Three data nodes name the damaged one. With two, it is quarantined and rebuilt."""
+    """Three data nodes name the damaged one. With two, it is rebuilt."""
     with Cluster(nodes=3, conf=["nodedb.compare_rate = 1GB", "nodedb.auto_rebuild = on"]) as c:
         c.add(witness=True)
         c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, n int)")
@@ -316,7 +316,7 @@ def damage_is_judged_by_the_data_nodes(_):
         behind_its_back(c, 2, "t", "DELETE FROM t WHERE id = 5")
         c.execute(1, "UPDATE t SET n = 1")
         poll("the rebuild", lambda: "resuming from copied tables" in c.log(2), 300)
-        assert "quarantined" in c.log(2)
+        assert "has diverged" in c.log(2)
         poll("node 2 to serve", lambda: c.value(2, "SELECT sum(n) FROM t") == "10")
 
 

@@ -1,46 +1,49 @@
 #!/usr/bin/env python3
-"""With a replication factor, a part that its group cannot apply is voided alone, and is reported.
+"""With a replication factor, a part that its group cannot apply is discarded alone, and reported.
 
-Node 2 has the only replica of group 2. An index function lets a change pass in the branch there,
-and then fails in the applier.
+Node 2 has the only replica of group 2. Its table is renamed there after the branch has changed it.
 """
 from harness import equal, fails, long_test, main, poll, setup
 import replicas
 from scenario import local, metric
+from stuck import (discard, put_back, rename_in_catalog, saved_changes,
+                   wait_quarantined, wait_stuck)
+from unprepared import unprepared
 
 SECONDS = 90
-setup(nodes=3, factor=1, init_options="data_groups => 3",
-      conf=["nodedb.election_timeout = 400", "nodedb.mend_wait = 1000"])
+setup(nodes=3, factor=1, init_options="data_groups => 3", conf=["nodedb.election_timeout = 400"])
 
 COORDINATOR = 1
 HOLDER = {2: 2, 3: 3}
 
-# This fails for negative values, and only in node 2's appliers.
-FUNCTION = """CREATE FUNCTION f(i int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
-    IF i < 0 AND current_setting('port') = '%s' AND EXISTS (SELECT FROM pg_catalog.pg_stat_activity
-        WHERE pid = pg_catalog.pg_backend_pid() AND backend_type LIKE 'nodedb applier%%')
-    THEN RAISE 'not in the applier'; END IF;
-    RETURN i; END $$"""
-
 
 def create_tables(c, database=None):
     with c.connect(COORDINATOR, database=database) as session:
-        session.execute(FUNCTION % c.value(HOLDER[2], "SHOW port"))
         for group in (1, 2, 3):
             session.execute("CREATE TABLE t%d (id int PRIMARY KEY)" % group)
             session.execute("SELECT nodedb.place_table('t%d', %d)" % (group, group))
-        session.execute("CREATE INDEX ON t2 (f(id))")
 
 
 def commit(c, key, groups, database=None):
-    """Return the transaction's ID."""
+    """Return the transaction's ID. With a negative key, group 2 cannot apply its part."""
     with c.connect(COORDINATOR, database=database) as session:
         session.execute("BEGIN")
         transaction = session.value("SELECT nodedb.transaction_id()")
         for group in groups:
             session.execute("INSERT INTO t%d VALUES (%d)" % (group, key))
+        if key < 0:
+            rename_in_catalog(c, HOLDER[2], "t2", "t2_mislaid", database)
         session.execute("COMMIT")
     return transaction
+
+
+def discard_part(c, database=None):
+    lost = discard(c, HOLDER[2])
+    equal([row[1] for row in lost], ["2"])
+    equal(saved_changes(c, HOLDER[2], lost[0][6]).count("INSERT public."), 1)
+    poll("the skip", lambda: "APPLIES NOTHING" not in local(c, HOLDER[2], "SELECT nodedb.status()"))
+    rename_in_catalog(c, HOLDER[2], "t2_mislaid", "t2", database)
+    c.wait_ready()
 
 
 def counts(c, node, key, database=None):
@@ -50,6 +53,7 @@ def counts(c, node, key, database=None):
 
 def void_one_part(c, key, database=None):
     transaction = commit(c, key, (1, 2, 3), database)
+    discard_part(c, database)
     name = ".".join(transaction.replace("-", ".").split(".")[:3])
     poll("the report", lambda: "HALF APPLIED (%s " % name in
          local(c, HOLDER[2], "SELECT nodedb.status()"), SECONDS)
@@ -88,8 +92,18 @@ def only_the_failing_part_is_voided(c):
 
 
 @long_test
+def a_part_waits_for_its_repair(c):
+    transaction = commit(c, -4, (1, 2, 3))
+    wait_stuck(c, HOLDER[2])
+    put_back(c, "t2", HOLDER[2])
+    poll("the part", lambda: counts(c, COORDINATOR, -4) == [1, 1, 1], SECONDS)
+    equal(c.value(COORDINATOR, "SELECT nodedb.transaction_status($1)", transaction), "committed")
+
+
+@long_test
 def a_transaction_in_one_group_is_aborted(c):
     transaction = commit(c, -2, (2,))
+    discard_part(c)
     poll("the decision", lambda: "voided parts of transactions: 2" in
          local(c, HOLDER[2], "SELECT nodedb.status()"), SECONDS)
     equal(c.value(HOLDER[2], "SELECT nodedb.transaction_status($1)", transaction), "aborted")
@@ -112,14 +126,20 @@ def the_record_outlives_the_database(c):
 
 @long_test
 def a_schema_change_is_voided_whole(c):
-    """Both other nodes fail to build the index, so the coordinator is quarantined."""
-    c.execute(COORDINATOR, FUNCTION.replace(" f(", " g(").replace("= '%s'", "<> '%s'") % "0")
-    with c.connect(COORDINATOR) as session:
+    """Both other nodes fail to build the index, so the discard quarantines the coordinator."""
+    for node in HOLDER.values():
+        rename_in_catalog(c, node, "t1", "t1_mislaid")
+    with unprepared(c, COORDINATOR), c.connect(COORDINATOR) as session:
         session.execute("BEGIN")
         transaction = session.value("SELECT nodedb.transaction_id()")
-        session.execute("INSERT INTO t3 VALUES (7); CREATE INDEX ON t1 (g(id))")
+        session.execute("INSERT INTO t3 VALUES (7); CREATE INDEX ON t1 (id)")
         session.execute("COMMIT")
-    poll("the quarantine", lambda: metric(c, COORDINATOR, "nodedb_member_state") == 3, SECONDS)
+    file = discard(c, HOLDER[2])[0][6]
+    wait_quarantined(c, COORDINATOR)
+    for node in HOLDER.values():
+        rename_in_catalog(c, node, "t1_mislaid", "t1")
+        poll("a read", lambda node=node: c.value(node, "SELECT count(*) FROM t1"), SECONDS)
+    assert "INSERT public.t3" in saved_changes(c, HOLDER[3], file)
     for node in HOLDER.values():
         equal(c.value(node, "SELECT nodedb.transaction_status($1)", transaction), "aborted")
         equal(counts(c, node, 7), [0, 0, 0])

@@ -299,7 +299,7 @@ def rows_that_contradict_a_schema_change_can_be_discarded(_):
         wait_for_advice(c, "contains null values")
         for node in (4, 5):  # most nodes have then applied the schema change
             c.start(node)
-        wait_for_advice(c, "QUARANTINED")
+        wait_for_advice(c, "APPLIES NOTHING", "contains null values")
         (body, existed), = c.execute(3, "SELECT body, nodedb.discard_row(tableoid, ctid) FROM note",
                                      consistency="local")
         equal((len(body), existed), (32000, "t"))

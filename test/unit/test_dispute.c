@@ -258,6 +258,18 @@ static void golden_bytes(void **state)
 	assert_memory_equal(buf.data + 1, golden + 1, 34);
 	assert_int_equal(dispute_decode(buf.data, buf.len, &in), ND_OK);
 	assert_int_equal(dispute_only_group(&in), 3);
+
+	/* Format 3 discards, and its third byte says whether the part is alone. */
+	s.says = DISPUTE_DISCARD;
+	nd_buf_reset(&buf);
+	assert_int_equal(dispute_encode(&s, &parts[1], &buf), ND_OK);
+	assert_memory_equal(buf.data, "\3\3\1", 3);
+	assert_memory_equal(buf.data + 3, golden + 3, 32);
+	assert_int_equal(dispute_decode(buf.data, buf.len, &in), ND_OK);
+	assert_int_equal(in.says, DISPUTE_DISCARD);
+	assert_int_equal(dispute_only_group(&in), 3);
+	buf.data[2] = 2;
+	assert_int_equal(dispute_decode(buf.data, buf.len, &in), ND_INVALID);
 	s.n_parts = 0;
 	assert_int_equal(dispute_encode(&s, parts, &buf), ND_INVALID);
 	nd_buf_free(&buf);
@@ -271,7 +283,7 @@ static void malformed_bytes(void **state)
 		uint8_t byte;
 		NdStatus status;
 	} bad[] = {
-		{0, 0, ND_INVALID},	 {0, 3, ND_VERSION},  {2, 0, ND_INVALID},  {2, 4, ND_INVALID},
+		{0, 0, ND_INVALID},	 {0, 4, ND_VERSION},  {2, 0, ND_INVALID},  {2, 4, ND_INVALID},
 		{3, 0, ND_INVALID},	 {11, 0, ND_INVALID}, {19, 0, ND_INVALID}, {27, 0, ND_INVALID},
 		{35, 0, ND_INVALID}, {35, 3, ND_INVALID}, {37, 0, ND_INVALID}, {41, 0, ND_INVALID},
 		{49, 1, ND_INVALID}, {61, 4, ND_INVALID}, {61, 2, ND_INVALID}, {0, 2, ND_INVALID},
@@ -289,6 +301,77 @@ static void malformed_bytes(void **state)
 		copy[bad[i].at] = bad[i].byte;
 		assert_int_equal(dispute_decode(copy, sizeof(copy), &s), bad[i].status);
 	}
+}
+
+/* ---- the rule of release 0.7 ---- */
+
+static Disputes *of_0_7(uint32_t voters)
+{
+	Disputes *d = of(voters);
+
+	disputes_require_discard(d);
+	return d;
+}
+
+static void only_a_discard_voids(void **state)
+{
+	Disputes *d = of_0_7(3);
+
+	(void) state;
+	say(d, 2, DISPUTE_CANNOT);
+	say(d, 2, DISPUTE_DISCARD); /* it finds no majority, and does not count later */
+	say(d, 3, DISPUTE_CANNOT);
+	say(d, 1, DISPUTE_CANNOT);
+	members(d, 2, 0);
+	assert_int_equal(outcome(d), DISPUTE_OPEN);
+	say(d, 2, DISPUTE_DISCARD);
+	say(d, 1, DISPUTE_DISCARD);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
+	assert_int_equal(disputes_find(d, E)->discarded_by, 2);
+	assert_int_equal(disputes_find(d, E)->strike, 1);
+	assert_null(disputes_decided(d, 1));
+	disputes_destroy(d);
+}
+
+static void the_rule_changes_at_one_position(void **state)
+{
+	const TxnId later = {1, 2, 4};
+	Disputes *d = of(3);
+
+	(void) state;
+	say(d, 2, DISPUTE_CANNOT);
+	say(d, 2, DISPUTE_DISCARD);
+	assert_int_equal(outcome(d), DISPUTE_OPEN);
+	say(d, 3, DISPUTE_CANNOT);
+	assert_int_equal(say_number(d, 2, 1, 1, DISPUTE_CANNOT, later), ND_OK);
+	disputes_require_discard(d);
+	assert_int_equal(say_number(d, 3, 1, 1, DISPUTE_CANNOT, later), ND_OK);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
+	assert_int_equal(disputes_find(d, later)->outcome, DISPUTE_OPEN);
+	disputes_destroy(d);
+}
+
+static void an_entry_that_stands_is_discarded_only_without_its_holders(void **state)
+{
+	Disputes *d = of_0_7(2);
+
+	(void) state;
+	say(d, 1, DISPUTE_CANNOT);
+	say(d, 2, DISPUTE_HOLDS);
+	say(d, 1, DISPUTE_DISCARD);
+	assert_int_equal(outcome(d), DISPUTE_STANDS);
+	members(d, 1, 0);
+	assert_int_equal(outcome(d), DISPUTE_STANDS);
+	say(d, 1, DISPUTE_DISCARD);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
+	assert_ptr_equal(disputes_decided(d, 1), disputes_find(d, E));
+	disputes_destroy(d);
+
+	/* The log of a node that has always been alone has no voters. */
+	d = of_0_7(0);
+	say(d, 1, DISPUTE_DISCARD);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
+	disputes_destroy(d);
 }
 
 /* ---- strikes ---- */
@@ -319,6 +402,9 @@ int main(void)
 		cmocka_unit_test(without_memory),
 		cmocka_unit_test(golden_bytes),
 		cmocka_unit_test(malformed_bytes),
+		cmocka_unit_test(only_a_discard_voids),
+		cmocka_unit_test(the_rule_changes_at_one_position),
+		cmocka_unit_test(an_entry_that_stands_is_discarded_only_without_its_holders),
 		cmocka_unit_test(what_a_strike_covers),
 	};
 

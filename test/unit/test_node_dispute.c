@@ -2,9 +2,12 @@
  * test_node_dispute.c: how the driver handles entries that some hosts cannot apply.
  *
  * The tests check which nodes are asked and what is decided. A node that was down, restarts or
- * joins must learn the decision before it receives the entry.
+ * joins must learn the decision before it receives the entry. The nodes follow the rule of
+ * release 0.6 until upgrade() is called.
  */
 #include "node_kit.h"
+
+#include "../../src/node/dispute_part.h"
 
 #define NO NODE_NO_DEADLINE
 #define LONG (20 * KIT_ELECTION)
@@ -267,6 +270,88 @@ static void an_older_member(void **state)
 	kit_free(k);
 }
 
+static void upgrade(Kit *k, NdNodeId first, NdNodeId last)
+{
+	k->config.formats.newest[WIRE_FORMAT_ROWS] = WIRE_ROWS_FORMAT;
+	for (NdNodeId id = first; id <= last; id++)
+	{
+		kit_stop(k, id, false);
+		kit_start(k, id);
+		kit_tick(k, LONG);
+	}
+}
+
+static NodeDiscard discard(Kit *k, NdNodeId id, uint64_t counter, uint64_t index, bool propose)
+{
+	const DisputePart part = {1, index};
+
+	return node_discard(k->nodes[id].node, txn_of(counter), false, &part, 1, propose);
+}
+
+static void keep_failing(Kit *k, uint64_t counter, uint64_t index)
+{
+	for (int t = 0; t < 2 * LONG; t++)
+	{
+		kit_tick(k, 1);
+		for (NdNodeId id = 2; id <= 3; id++)
+			assert_int_equal(cannot(k, id, counter, index), NODE_DISPUTED_TRY);
+	}
+}
+
+static void after_an_upgrade_only_a_discard_voids(void **state)
+{
+	Kit *k = ready(3);
+	uint64_t voted = commit(k, 1);
+	uint64_t index = commit(k, 2);
+
+	(void) state;
+	upgrade(k, 2, 3);
+	assert_int_equal(discard(k, 2, 1, voted, true), NODE_DISCARD_OLD_RULE);
+	nobody_waits(k, 2, 3, 1, voted, NODE_DISPUTED_VOIDED);
+	upgrade(k, 1, 1);
+	assert_int_equal(discard(k, 2, 2, index, true), NODE_DISCARD_UNCONFIRMED);
+	keep_failing(k, 2, index);
+	assert_int_equal(discard(k, 2, 2, index, false), NODE_DISCARD_POSSIBLE);
+
+	/* A replay of the log applies each rule to its own part. */
+	upgrade(k, 3, 3);
+	keep_failing(k, 2, index);
+	for (NdNodeId id = 1; id <= 3; id++)
+		assert_int_equal(k->nodes[id].outcomes, 1);
+
+	/* The first request is lost. */
+	cut_off(k, 2, true);
+	assert_int_equal(discard(k, 2, 2, index, true), NODE_DISCARD_POSSIBLE);
+	kit_tick(k, LONG);
+	cut_off(k, 2, false);
+	for (int t = 0; t < LONG && discard(k, 2, 2, index, true) != NODE_DISCARD_DONE; t++)
+		kit_tick(k, 1);
+	kit_stop(k, 3, true);
+	kit_start(k, 3);
+	kit_tick(k, LONG);
+	for (NdNodeId id = 1; id <= 3; id++)
+	{
+		assert_int_equal(k->nodes[id].outcomes, 2);
+		assert_int_equal(k->nodes[id].outcome_was, DISPUTE_VOIDED);
+	}
+	kit_free(k);
+}
+
+static void a_repaired_node_makes_the_entry_stand(void **state)
+{
+	Kit *k = ready(3);
+	uint64_t index = commit(k, 1);
+
+	(void) state;
+	upgrade(k, 1, 3);
+	k->nodes[1].holds[1] = index;
+	keep_failing(k, 1, index);
+	k->nodes[3].holds[1] = index;
+	nobody_waits(k, 2, 2, 1, index, NODE_DISPUTED_STANDS);
+	assert_int_equal(discard(k, 2, 1, index, true), NODE_DISCARD_APPLIED);
+	kit_free(k);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -278,6 +363,8 @@ int main(void)
 		cmocka_unit_test(who_was_away),
 		cmocka_unit_test(who_has_ended),
 		cmocka_unit_test(an_older_member),
+		cmocka_unit_test(after_an_upgrade_only_a_discard_voids),
+		cmocka_unit_test(a_repaired_node_makes_the_entry_stand),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

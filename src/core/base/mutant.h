@@ -114,6 +114,8 @@
 	X(DEPENDENCIES_LAST_SHARER_ONLY, "a writer follows only the last holder of a shared key") \
 	X(DEPENDENCIES_DROP_OPEN, "the keys of the oldest uncommitted transaction are forgotten") \
 	X(DISPUTE_ONE_STRIKES, "an entry is voided when one node cannot apply it") \
+	X(DISPUTE_VOTE_DISCARDS, "a vote voids an entry although all members run 0.7") \
+	X(DISPUTE_MINORITY_DISCARDS, "an administrator can discard an entry that most nodes have applied") \
 	X(DISPUTE_ANY_ORDER, "what a node said earlier counts when it comes later") \
 	X(DISPUTE_SUCCESSORS_STAY, "what was built on a voided entry is applied") \
 	X(RAFT_ACK_UNMATCHED, "a follower acknowledges what it stores, matched with this leader or not") \

@@ -16,12 +16,13 @@ struct Disputes
 	uint32_t n;
 	Dispute *all[DISPUTES_MAX];
 	uint32_t n_outcomes;
-	uint32_t outcomes[DISPUTES_MAX]; /* indexes into `all` */
+	uint32_t outcomes[2 * DISPUTES_MAX]; /* indexes into `all` */
 	uint32_t n_strikes;
 	uint32_t n_struck_parts;
 	uint32_t n_voters;
 	NdNodeId voters[RAFT_MEMBERS_MAX];
 	const Placement *placement; /* the caller's; may be NULL */
+	bool need_discard;
 };
 
 NdStatus disputes_create(Disputes **out)
@@ -86,26 +87,51 @@ static DisputeOutcome count_group_votes(const Disputes *d, const Dispute *disput
 	return count_votes(dispute, voters, n_voters);
 }
 
-static void decide_outcome(Disputes *d, uint32_t at)
+/* What the reports alone amount to. The groups of a dispute with several parts must agree. */
+static DisputeOutcome count_all_votes(const Disputes *d, const Dispute *dispute)
 {
-	Dispute *dispute = d->all[at];
 	NdGroupId first = dispute->parts[0].group;
-	DisputeOutcome outcome;
+	DisputeOutcome outcome = count_group_votes(d, dispute, first);
 
-	if (dispute->outcome != DISPUTE_OPEN || d->n_voters == 0)
-		return;
-	outcome = count_group_votes(d, dispute, first);
 	for (uint32_t p = 1; placement_of(d, first) != NULL && p < dispute->n_parts; p++)
 		if (count_group_votes(d, dispute, dispute->parts[p].group) != outcome)
-			return;
+			return DISPUTE_OPEN;
+	return outcome;
+}
+
+static void set_outcome(Disputes *d, uint32_t at, DisputeOutcome outcome)
+{
+	Dispute *dispute = d->all[at];
+
 	dispute->outcome = outcome;
 	if (outcome == DISPUTE_VOIDED)
 	{
 		dispute->strike = ++d->n_strikes;
 		d->n_struck_parts += dispute->n_parts;
 	}
-	if (outcome != DISPUTE_OPEN)
-		d->outcomes[d->n_outcomes++] = at;
+	d->outcomes[d->n_outcomes++] = at;
+}
+
+static void decide_outcome(Disputes *d, uint32_t at)
+{
+	DisputeOutcome outcome;
+
+	if (d->all[at]->outcome != DISPUTE_OPEN || d->n_voters == 0)
+		return;
+	outcome = count_all_votes(d, d->all[at]);
+	if (outcome == DISPUTE_STANDS ||
+		(outcome == DISPUTE_VOIDED && (!d->need_discard || MUTANT(DISPUTE_VOTE_DISCARDS))))
+		set_outcome(d, at, outcome);
+}
+
+void disputes_require_discard(Disputes *d)
+{
+	d->need_discard = true;
+}
+
+bool disputes_need_discard(const Disputes *d)
+{
+	return d->need_discard;
 }
 
 void disputes_placement(Disputes *d, const Placement *placement)
@@ -140,13 +166,18 @@ static uint32_t find_dispute_index(const Disputes *d, TxnId txn, NdGroupId only_
 	return i;
 }
 
-bool disputes_have_room(const Disputes *d, uint32_t n_parts)
+static bool has_room_for_strikes(const Disputes *d, uint32_t n_parts)
 {
 	uint32_t open = 0;
 
 	for (uint32_t i = 0; i < d->n; i++)
 		open += d->all[i]->outcome == DISPUTE_OPEN ? d->all[i]->n_parts : 0;
-	return d->n < DISPUTES_MAX && d->n_struck_parts + open + n_parts <= DISPUTE_STRIKES_MAX;
+	return d->n_struck_parts + open + n_parts <= DISPUTE_STRIKES_MAX;
+}
+
+bool disputes_have_room(const Disputes *d, uint32_t n_parts)
+{
+	return d->n < DISPUTES_MAX && has_room_for_strikes(d, n_parts);
 }
 
 static NdStatus open_dispute(Disputes *d, const DisputeReport *s)
@@ -210,11 +241,39 @@ static bool is_newer(const DisputeReport *s, const DisputeOpinion *o)
 		   (s->incarnation == o->incarnation && s->number > o->number);
 }
 
+bool disputes_would_discard(const Disputes *d, TxnId txn, NdGroupId only_group, uint32_t n_parts)
+{
+	const Dispute *dispute = disputes_find_part(d, txn, only_group);
+
+	if (!d->need_discard)
+		return false;
+	/* A first node that has always been alone has no configuration in its log, and never reports. */
+	if (dispute == NULL)
+		return d->n_voters == 0 && disputes_have_room(d, n_parts);
+	if (dispute->outcome == DISPUTE_VOIDED ||
+		(dispute->outcome == DISPUTE_STANDS && !has_room_for_strikes(d, dispute->n_parts)))
+		return false;
+	return count_all_votes(d, dispute) == DISPUTE_VOIDED || MUTANT(DISPUTE_MINORITY_DISCARDS);
+}
+
+static NdStatus take_discard(Disputes *d, uint32_t at, const DisputeReport *s)
+{
+	if (!disputes_would_discard(d, s->txn, dispute_only_group(s), s->n_parts))
+		return ND_OK;
+	if (at == d->n && open_dispute(d, s) != ND_OK)
+		return ND_NOMEM;
+	d->all[at]->discarded_by = s->node;
+	set_outcome(d, at, DISPUTE_VOIDED);
+	return ND_OK;
+}
+
 NdStatus disputes_take(Disputes *d, const DisputeReport *s)
 {
 	uint32_t at = find_dispute_index(d, s->txn, dispute_only_group(s));
 	DisputeOpinion *o;
 
+	if (s->says == DISPUTE_DISCARD)
+		return take_discard(d, at, s);
 	if (at == d->n)
 	{
 		/* TRIES also opens a dispute, because a duplicate of the withdrawn CANNOT may follow it. */

@@ -5,21 +5,25 @@
  * example, a function may be missing or return a different value there, or a node-local object may
  * conflict. Each node then appends a report (DisputeReport) to group 0's log, which states that it
  * has applied the transaction or cannot apply it. Disputes is the state machine for those reports,
- * and is the same on all nodes. The voters of group 0 decide:
+ * and is the same on all nodes. The voters of group 0 count:
  *
- * - If more than half cannot apply the entry, it is voided (DISPUTE_VOIDED; the decision is a
- *   "strike"). The nodes that have applied it have diverged.
- * - If half or more have applied it, it stands. The nodes that cannot apply it have diverged. A tie
- *   therefore keeps a commit that was acknowledged to the client.
- * - Until then the dispute is open, and the nodes that cannot apply the entry wait.
+ * - If half or more have applied the entry, it stands, and the nodes that cannot apply it have
+ *   diverged.
+ * - If more than half cannot apply it, the dispute stays open until they can, or until an
+ *   administrator discards the entry (DISPUTE_DISCARD). It is then voided (DISPUTE_VOIDED; the
+ *   decision is a "strike"), and the nodes that have applied it have diverged.
+ *
+ * Up to release 0.6, that majority voided the entry without an administrator. This rule applies to
+ * the part of the log before disputes_require_discard(), so that old logs keep their meaning.
  *
  * Invariants:
  * 1. The state depends only on the ordered entries of group 0. It uses no clock, and ignores the
  *    initial configuration, which differs between the first node and those that joined.
- * 2. An outcome is final. The two outcomes exclude each other, because only one report of each node
- *    counts at a time.
- * 3. A node that reports CANNOT does not apply the transaction until the outcome or its own TRIES
- *    is in the log. So a voided transaction has no effect on a majority of the nodes.
+ * 2. DISPUTE_VOIDED is final. After disputes_require_discard(), only a DISPUTE_DISCARD leads to it,
+ *    and only at its own position in the log: one that finds no majority never takes effect later.
+ *    An entry that stands can be discarded once the nodes that applied it have left the cluster.
+ * 3. Under the old rule, a node that reports CANNOT does not apply the transaction until the outcome
+ *    or its own TRIES is in the log. Under the new rule, only the discarding node stops retrying.
  * 4. A node's latest report counts, even if reports are delayed, duplicated or reordered. Reports
  *    are numbered in ascending order within an incarnation.
  * 5. A voided entry stays certified, and its keys still count as changed at its index. A node that
@@ -38,7 +42,7 @@
 #include "../raft/raft.h"
 #include "../wire/entry.h"
 
-#define DISPUTE_FORMAT 2		 /* the newest of a report in group 0's log */
+#define DISPUTE_FORMAT 3		 /* the newest of a report in group 0's log */
 #define DISPUTE_REASON_MAX 256	 /* bytes with the terminating zero */
 #define DISPUTES_MAX 1024		 /* in the cluster's lifetime; later ones get no vote */
 #define DISPUTE_STRIKES_MAX 4096 /* parts of voided entries, likewise */
@@ -47,7 +51,8 @@ typedef enum DisputeSays
 {
 	DISPUTE_CANNOT = 1, /* apply it */
 	DISPUTE_HOLDS = 2,	/* the node has applied it */
-	DISPUTE_TRIES = 3	/* withdraws CANNOT, because the cause may have been fixed */
+	DISPUTE_TRIES = 3,	/* withdraws CANNOT, because the cause may have been fixed */
+	DISPUTE_DISCARD = 4 /* the node cannot apply it, and an administrator gives it up */
 } DisputeSays;
 
 typedef enum DisputeOutcome
@@ -109,7 +114,8 @@ typedef struct Dispute
 	TxnId txn;
 	NdGroupId only_group; /* of the part that it concerns alone; 0: it concerns all parts */
 	DisputeOutcome outcome;
-	uint32_t strike; /* if voided: the strike's number, from 1 */
+	NdNodeId discarded_by; /* if voided: the administrator's node, or 0 after a vote */
+	uint32_t strike;	   /* if voided: the strike's number, from 1 */
 	uint32_t n_parts;
 	DisputePart *parts;
 	uint32_t n_opinions;
@@ -129,6 +135,11 @@ void disputes_members(Disputes *d, const RaftConfiguration *c);
  * Their groups must agree, because either outcome would quarantine the replicas of a whole group.
  */
 void disputes_placement(Disputes *d, const Placement *placement);
+/* From this position of the log on, no vote voids an entry. */
+void disputes_require_discard(Disputes *d);
+bool disputes_need_discard(const Disputes *d);
+/* Would a DISPUTE_DISCARD void this entry if it came next in the log? */
+bool disputes_would_discard(const Disputes *d, TxnId txn, NdGroupId only_group, uint32_t n_parts);
 /* Apply a report. After ND_NOMEM nothing has changed, and the caller must retry. */
 NdStatus disputes_take(Disputes *d, const DisputeReport *s);
 
@@ -138,7 +149,10 @@ const Dispute *disputes_find(const Disputes *d, TxnId txn); /* or NULL */
 /* The same for the dispute with this Dispute.only_group. disputes_find() stands for 0. */
 const Dispute *disputes_find_part(const Disputes *d, TxnId txn, NdGroupId only_group);
 const DisputeOpinion *dispute_opinion(const Dispute *d, NdNodeId node); /* or NULL */
-/* Return the i-th dispute that was decided, counting from 0, or NULL if there is none yet. */
+/*
+ * Return the dispute of the i-th decision, counting from 0, or NULL if there is none yet. An entry
+ * that stood and was then discarded appears twice.
+ */
 const Dispute *disputes_decided(const Disputes *d, uint32_t i);
 /* Is there room for another dispute with n_parts parts? */
 bool disputes_have_room(const Disputes *d, uint32_t n_parts);

@@ -10,6 +10,9 @@
  * Format 1 concerns a whole transaction. Format 2 has one part and concerns it alone. It is written
  * only in a cluster with a replication factor, where all members can read it.
  *
+ * Format 3 is a DISPUTE_DISCARD, which is written only once all members run release 0.7. In place of
+ * `says` it has 1 if it concerns its one part alone, and otherwise 0.
+ *
  * Version 0.1 mistakes type 3 for a newer meta record and stops its group 0. Reports are therefore
  * written only after all members have announced that they can read them (src/node/formats.c).
  */
@@ -20,6 +23,7 @@
 #define TYPE 3
 #define FORMAT_WHOLE 1
 #define FORMAT_ALONE 2
+#define FORMAT_DISCARD 3
 #define PART_BYTES 12
 
 _Static_assert(DISPUTE_REASON_MAX <= 256, "its length is a byte");
@@ -27,12 +31,13 @@ _Static_assert(DISPUTE_REASON_MAX <= 256, "its length is a byte");
 NdStatus dispute_encode(const DisputeReport *s, const DisputePart *parts, NdBuf *out)
 {
 	size_t reason = strnlen(s->reason, DISPUTE_REASON_MAX - 1);
+	bool discards = s->says == DISPUTE_DISCARD;
 
 	if (s->n_parts == 0 || s->n_parts > (s->alone ? 1 : ENTRY_GROUPS_MAX))
 		return ND_INVALID;
-	nd_buf_u8(out, s->alone ? FORMAT_ALONE : FORMAT_WHOLE);
+	nd_buf_u8(out, discards ? FORMAT_DISCARD : s->alone ? FORMAT_ALONE : FORMAT_WHOLE);
 	nd_buf_u8(out, TYPE);
-	nd_buf_u8(out, (uint8_t) s->says);
+	nd_buf_u8(out, discards ? s->alone : (uint8_t) s->says);
 	nd_buf_u32(out, s->node);
 	nd_buf_u32(out, s->incarnation);
 	nd_buf_u64(out, s->number);
@@ -83,6 +88,8 @@ NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out)
 	NdReader r;
 	uint8_t format;
 	uint8_t type;
+	uint8_t says;
+	bool says_is_valid;
 	size_t reason;
 	const uint8_t *text;
 
@@ -92,8 +99,11 @@ NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out)
 	type = nd_read_u8(&r);
 	if (!r.failed && format > DISPUTE_FORMAT)
 		return ND_VERSION;
-	out->alone = format == FORMAT_ALONE;
-	out->says = (DisputeSays) nd_read_u8(&r);
+	says = nd_read_u8(&r);
+	says_is_valid =
+		format == FORMAT_DISCARD ? says <= 1 : says >= DISPUTE_CANNOT && says <= DISPUTE_TRIES;
+	out->alone = format == FORMAT_DISCARD ? says == 1 : format == FORMAT_ALONE;
+	out->says = format == FORMAT_DISCARD ? DISPUTE_DISCARD : (DisputeSays) says;
 	out->node = nd_read_u32(&r);
 	out->incarnation = nd_read_u32(&r);
 	out->number = nd_read_u64(&r);
@@ -105,8 +115,8 @@ NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out)
 	reason = nd_read_u8(&r);
 	text = nd_read_bytes(&r, reason);
 	if (r.failed || nd_reader_left(&r) > 0 || format < 1 || type != TYPE || out->node == 0 ||
-		out->number == 0 || out->txn.node == 0 || out->txn.counter == 0 ||
-		out->says < DISPUTE_CANNOT || out->says > DISPUTE_TRIES || !parts_are_valid(out))
+		out->number == 0 || out->txn.node == 0 || out->txn.counter == 0 || !says_is_valid ||
+		!parts_are_valid(out))
 		return ND_INVALID;
 	if (reason > 0)
 		memcpy(out->reason, text, reason);

@@ -48,18 +48,21 @@ static bool diagnose_cannot_apply(Diagnosis *t)
 {
 	if (member_state() != MEMBER_RUNNING || voided_shared->stands_at[0] == '\0')
 		return false;
-	t->state = psprintf("APPLIES NOTHING (%s)", voided_shared->stands_at);
-	t->clients =
-		"Strong reads and writes on this node wait or fail. The other nodes continue, unless "
-		"they report the same state.";
-	t->remedy =
-		psprintf("%s If most nodes can apply the entry, this node is quarantined; if most "
-				 "cannot, the cluster continues without the entry. If no decision is reached, "
-				 "start the nodes that are down, or remove them with nodedb.remove_node().",
-				 voided_shared->remedy[0] != '\0'
-					 ? voided_shared->remedy
-					 : "Compare this node's functions, libraries and node-local objects with "
-					   "those of another node, and fix the cause of the error.");
+	t->state = psprintf("APPLIES NOTHING (%s)",
+						may_see_reasons() ? voided_shared->stands_at : REASON_IS_HIDDEN);
+	t->clients = "Strong reads and writes on this node wait or fail, and new sessions are refused. "
+				 "The node still votes, so the nodes that have applied the entry continue. No "
+				 "commit is lost.";
+	t->remedy = may_see_reasons() ? voided_shared->remedy : "Ask an administrator.";
+	if (stuck_now() && may_see_reasons())
+		t->remedy = psprintf(
+			"%s The node retries every second. Alternatively, run SELECT nodedb.rebuild() on this "
+			"node to copy the tables of a node that has applied the entry. %s",
+			t->remedy,
+			stuck_entry_stands()
+				? "At least half of the nodes have applied it."
+				: "If no node can be repaired, SELECT * FROM nodedb.preview_discard() lists what "
+				  "discarding the entry would lose.");
 	advise_survivor(t);
 	return true;
 }

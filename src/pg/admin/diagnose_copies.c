@@ -6,6 +6,7 @@
 
 #include "catalog/pg_authid.h"
 #include "miscadmin.h"
+#include "stuck.h"
 #include "utils/acl.h"
 
 /* A healthy node whose rebuild() was refused has no problem, and the caller has got the error. */
@@ -14,8 +15,7 @@ bool diagnose_copy_has_stopped(void)
 	CopyFailure stopped = copy_stopped(NULL, NULL);
 
 	return stopped == COPY_FAILURE_REFUSED
-			   ? copy_shared->log_needs_copy ||
-					 pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED
+			   ? copy_shared->log_needs_copy || stuck_or_quarantined_as_diverged()
 			   : stopped != COPY_FAILURE_NONE;
 }
 

@@ -160,8 +160,9 @@ static bool diagnose_voided_part(Diagnosis *t)
 						part->txn.node, part->txn.incarnation, part->txn.counter, part->group);
 	t->clients = "The transaction's changes are missing in that group for good, but are visible in "
 				 "its other groups.";
-	t->remedy = "Repeat or undo those changes by hand. The server log names each such transaction "
-				"and the cause. This report ends after a day, or when the server restarts.";
+	t->remedy =
+		"Repeat or undo those changes by hand. They are saved in " VOIDED_DIRECTORY " in the "
+		"data directory. This report ends after a day, or when the server restarts.";
 	return true;
 }
 

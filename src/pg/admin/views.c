@@ -66,9 +66,14 @@ const char *member_state_text(MemberState state)
 	return "?";
 }
 
+bool may_see_reasons(void)
+{
+	return sees_reasons;
+}
+
 const char *member_state_reason(void)
 {
-	return sees_reasons ? nodedb_shared->state_text : "members of pg_monitor can see the reason";
+	return sees_reasons ? nodedb_shared->state_text : REASON_IS_HIDDEN;
 }
 
 static NdGroupId check_group(int32 group)

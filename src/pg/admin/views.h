@@ -13,5 +13,9 @@ extern const char *member_state_text(MemberState state);
  * get the real text. The caller holds status_lock.
  */
 extern const char *member_state_reason(void);
+/* Whether the caller of require_loaded() is such a member. */
+extern bool may_see_reasons(void);
+
+#define REASON_IS_HIDDEN "members of pg_monitor can see the reason"
 
 #endif

@@ -10,10 +10,9 @@
  * 1. A batch is consecutive tickets. It commits only when the turnstile is at the first of them.
  * 2. An error while an earlier ticket is open means nothing, because that ticket's effects may be
  *    missing. The applier rolls back and restarts, as it does if an earlier ticket is handed over.
- * 3. Only an error at the turnstile, in a batch of one, counts. Transient errors are retried
- *    indefinitely. For others the nodes vote (node/dispute.c). If most cannot apply the entry, all
- *    skip it. Otherwise this node is quarantined, or waits if an administrator can fix the cause.
- *    With a replication factor, this concerns only the part that has failed (voided_parts.h).
+ * 3. Only an error at the turnstile, in a batch of one, counts. Every error is retried indefinitely,
+ *    and a lasting one is published (stuck.h). The applier skips only entries that are voided, and
+ *    saves their changes first (lost_changes.h).
  * 4. Nothing is replayed twice, because the ledger rows are in the same transaction, like all parts
  *    of a ticket.
  * 5. A ticket that has asked for it is replayed alone, and only from its turn on.
@@ -21,8 +20,7 @@
  *    applier may still need locks that later tickets take.
  * 7. A batch that logical decoding could send (logical_batch.h), or that a cluster snapshot could
  *    divide (snapshot_history.h), is one ticket.
- * 8. After reporting that it cannot apply an entry, the applier does not retry it until the vote
- *    has ended or the report has been withdrawn.
+ * 8. The applier does not retry while an administrator repairs the node or discards the entry.
  * 9. Only the applier that holds `replaying_applier` replays, and a batch stays within one
  *    database. All appliers together therefore behave like one process. A ticket without effect
  *    is passed to the home database's applier, which writes its ledger rows.
@@ -37,13 +35,14 @@
 #include "lock_space.h"
 #include "prefetch.h"
 #include "logical_batch.h"
+#include "lost_changes.h"
 #include "parallel.h"
 #include "shared/notifications.h"
+#include "remedy.h"
 #include "replay.h"
 #include "replay_steps.h"
 #include "replicas.h"
 #include "ddl/ddl.h"
-#include "ddl/preexisting.h"
 #include "voided.h"
 #include "voided_parts.h"
 #include "shared/background.h"
@@ -76,9 +75,9 @@
 #define IDLE_MS 5000
 #define BATCH_MS 100 /* a slow batch ends early, because others see progress only at its commit */
 #define UNREACHABLE_MS 2000
-#define UNCLEAR_TRIES 5
-#define TRY_AGAIN_MS 15000 /* retry an undecided entry, in case the cause has been fixed */
-#define TRY_AGAIN_MS_MAX 600000
+#define LASTING_TRIES 5
+#define LASTING_MS 5000 /* until an error that usually passes by itself is published */
+#define LOG_EVERY_TRIES 60
 
 PGDLLEXPORT void nodedb_applier_main(Datum arg);
 
@@ -100,9 +99,10 @@ static uint64 struck_ticket = 0;
 static bool newly_struck = false;
 static uint64 at_ticket; /* being replayed */
 
-static Oid my_database;			  /* database ID */
-static bool is_replaying = false; /* this process holds `replaying_applier` */
-static bool passed_on = false;	  /* the last error only gave at_ticket to another applier */
+static Oid my_database;				 /* database ID */
+static const char *my_database_name; /* as of this process's start, for messages */
+static bool is_replaying = false;	 /* this process holds `replaying_applier` */
+static bool passed_on = false;		 /* the last error only gave at_ticket to another applier */
 
 /* ---- several appliers (invariant 9) ---- */
 
@@ -336,6 +336,16 @@ static void commit_batch(uint64 first, uint32 n)
 	pg_atomic_write_u64(&nodedb_shared->applier_committing, 0);
 }
 
+static void backoff(int tries)
+{
+	long ms = Min(1000, 5L << Min(tries, 8));
+
+	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
+					 PG_WAIT_EXTENSION);
+	ResetLatch(MyLatch);
+	CHECK_FOR_INTERRUPTS();
+}
+
 /* No effect but the rows that say so. */
 static void pass_over(uint64 ticket)
 {
@@ -343,6 +353,7 @@ static void pass_over(uint64 ticket)
 		return;
 	batch.honoured = voided_begin_skipping();
 	StartTransactionCommand();
+	lost_changes_before_skip(ticket);
 	batch.first = ticket;
 	batch.passes = true;
 	ledger_insert_passed(ticket, batch.honoured);
@@ -350,10 +361,9 @@ static void pass_over(uint64 ticket)
 	commit_batch(ticket, 1);
 	ereport(
 		LOG,
-		(errmsg(
-			"nodedb: entry " UINT64_FORMAT
-			" of group %u has no effect: most nodes cannot apply it or an entry that it depends on",
-			at_part.index, at_part.group)));
+		(errmsg("nodedb: entry " UINT64_FORMAT
+				" of group %u has no effect: it or an entry that it depends on has been discarded",
+				at_part.index, at_part.group)));
 }
 
 static void apply_batch(uint64 first, uint32 n)
@@ -372,6 +382,12 @@ static void apply_batch(uint64 first, uint32 n)
 		return;
 	SetCurrentStatementStartTimestamp();
 	StartTransactionCommand();
+	if (stuck_now() && !stuck_try_lock())
+	{
+		AbortCurrentTransaction(); /* invariant 8 */
+		backoff(LASTING_TRIES);
+		return;
+	}
 	pgstat_report_activity(
 		STATE_RUNNING,
 		psprintf("applying tickets " UINT64_FORMAT " to " UINT64_FORMAT, first, first + n - 1));
@@ -451,157 +467,69 @@ static bool lock_table_is_full(const ErrorData *edata)
 		   strcmp(edata->funcname, "LockAcquireExtended") == 0;
 }
 
-static void quarantine(const ErrorData *edata)
-{
-	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
-	snprintf(nodedb_shared->state_text, sizeof(nodedb_shared->state_text),
-			 "entry " UINT64_FORMAT " of group %u could not be applied: %s", at_part.entry,
-			 at_part.group, edata->message);
-	LWLockRelease(nodedb_shared->status_lock);
-	pg_atomic_write_u32(&nodedb_shared->member_state, MEMBER_QUARANTINED);
-	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
-	ereport(
-		LOG,
-		(errmsg("nodedb: entry " UINT64_FORMAT
-				" of group %u could not be applied: this node is quarantined",
-				at_part.entry, at_part.group),
-		 errdetail("%s%s%s", edata->message, edata->detail ? " " : "",
-				   edata->detail ? edata->detail : ""),
-		 errhint("This node has stopped applying changes; the other nodes continue. Compare "
-				 "this node's objects with those of another node, fix the cause and restart "
-				 "the server. Alternatively, remove the node and join it again as a new node.")));
-}
-
-static void backoff(int tries)
-{
-	long ms = Min(1000, 5L << Min(tries, 8));
-
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
-					 PG_WAIT_EXTENSION);
-	ResetLatch(MyLatch);
-	CHECK_FOR_INTERRUPTS();
-}
-
 /* How often the current ticket has failed, since when, and whether batches are limited to one. */
 static struct
 {
 	int tries;
 	TimestampTz since;
 	bool single;
-	bool stands; /* most other nodes have applied it */
-	long
-		again_ms; /* of an entry that is not decided: when to try it again; 0: it was not compared yet */
 } retry;
-
-/* ---- what do other nodes make of it? ---- */
-
-static void show_standing(const ErrorData *edata, const char *what)
-{
-	LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
-	strlcpy(voided_shared->remedy,
-			edata != NULL && edata->hint != NULL &&
-					edata->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE
-				? edata->hint
-				: "",
-			sizeof(voided_shared->remedy));
-	if (edata == NULL)
-		voided_shared->stands_at[0] = '\0';
-	else
-		snprintf(voided_shared->stands_at, sizeof(voided_shared->stands_at),
-				 "entry " UINT64_FORMAT " of group %u, a transaction of node %u, cannot be "
-				 "applied on this node: %s (%s)",
-				 at_part.index, at_part.group, at_txn.node, edata->message, what);
-	LWLockRelease(nodedb_shared->status_lock);
-}
-
-/* About ticket, txn and reason in shared memory. */
-static NodeDisputed ask(VoidedQuestion question)
-{
-	VoidedShared *s = voided_shared;
-
-	pg_write_barrier();
-	pg_atomic_write_u32(&s->question, question);
-	nodedb_wake(&nodedb_shared->raft_latch);
-	while (pg_atomic_read_u32(&s->question) != VOIDED_ANSWERED)
-	{
-		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-	}
-	pg_read_barrier();
-	pg_atomic_write_u32(&s->question, VOIDED_NO_QUESTION);
-	s->waits = s->answer == NODE_DISPUTED_WAIT;
-	return s->answer;
-}
-
-/* Withdraw an earlier applier's report that it cannot apply the first ticket. */
-static void take_back(void)
-{
-	while (voided_shared->waits && ask(VOIDED_TRY_AGAIN) == NODE_DISPUTED_WAIT)
-	{
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
-	}
-}
-
-/* Until the answer is no WAIT; after a while, ever longer, the question is whether to try again. */
-static NodeDisputed compare(uint64 ticket, const ErrorData *edata)
-{
-	VoidedShared *s = voided_shared;
-	TimestampTz begun = GetCurrentTimestamp();
-	NodeDisputed answer;
-	bool told = false;
-
-	s->ticket = ticket;
-	s->txn = at_txn;
-	s->is_schema_change = apply_in_schema_change;
-	s->part = (DisputePart){at_part.group, at_part.index};
-	snprintf(s->reason, sizeof(s->reason), "%s (SQLSTATE %s)", edata->message,
-			 unpack_sql_state(edata->sqlerrcode));
-	answer = ask(VOIDED_CANNOT_APPLY);
-	if (answer == NODE_DISPUTED_WAIT)
-		retry.again_ms =
-			retry.again_ms == 0 ? TRY_AGAIN_MS : Min(retry.again_ms * 2, TRY_AGAIN_MS_MAX);
-	while (answer == NODE_DISPUTED_WAIT)
-	{
-		bool again = TimestampDifferenceExceeds(begun, GetCurrentTimestamp(), retry.again_ms);
-
-		show_standing(edata, "checking whether the other nodes can apply it");
-		if (!told)
-			ereport(LOG, (errmsg("nodedb: could not apply entry " UINT64_FORMAT
-								 " of group %u, checking with the other nodes: %s",
-								 at_part.index, at_part.group, edata->message),
-						  edata->detail != NULL ? errdetail_internal("%s", edata->detail) : 0,
-						  edata->context != NULL ? errcontext("%s", edata->context) : 0));
-		told = true;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
-		answer = ask(again ? VOIDED_TRY_AGAIN : VOIDED_CANNOT_APPLY);
-	}
-	return answer;
-}
 
 static void forget_failures(void)
 {
 	if (retry.tries > 0)
-	{
-		show_standing(NULL, NULL);
 		ddl_local_conflicts_forget();
-		pg_atomic_write_u32(&voided_shared->waits_for_mending, 0);
-	}
 	memset(&retry, 0, sizeof(retry));
 	apply_fit_wanted = false;
+}
+
+static bool is_lasting(const ErrorData *edata, Failure failure)
+{
+	bool is_old = TimestampDifferenceExceeds(retry.since, GetCurrentTimestamp(), LASTING_MS);
+
+	/* One attempt can take hours, but a second deadlock or cancellation still means nothing. */
+	if (failure == FAILURE_PASSES &&
+		ERRCODE_TO_CATEGORY(edata->sqlerrcode) != ERRCODE_INSUFFICIENT_RESOURCES)
+		return is_old && retry.tries >= LASTING_TRIES;
+	return is_old || (failure != FAILURE_PASSES && retry.tries >= LASTING_TRIES);
+}
+
+static void publish_failure(uint64 ticket, const ErrorData *edata, Failure failure)
+{
+	StuckEntry entry = {.txn = at_txn,
+						.part = {at_part.group, at_part.index},
+						.is_schema_change = apply_in_schema_change};
+
+	/* The attempt that knew of the others' success has had its chance to repair the table. */
+	entry.has_diverged = failure == FAILURE_UNCLEAR && apply_entry_stands;
+	snprintf(entry.reason, sizeof(entry.reason), "%s (SQLSTATE %s)", edata->message,
+			 unpack_sql_state(edata->sqlerrcode));
+	stuck_publish(ticket, &entry,
+				  psprintf("entry " UINT64_FORMAT " of group %u, a transaction of node %u in "
+						   "database \"%s\", cannot be applied on this node: %s (SQLSTATE %s)",
+						   at_part.index, at_part.group, at_txn.node, my_database_name,
+						   edata->message, unpack_sql_state(edata->sqlerrcode)),
+				  remedy_for_error(edata));
+}
+
+static void log_failure(const ErrorData *edata, bool is_news)
+{
+	bool is_due = retry.tries >= 3 && (retry.tries < 10 || retry.tries % LOG_EVERY_TRIES == 0);
+
+	ereport(is_news || is_due ? LOG : DEBUG1,
+			(errmsg("nodedb: applying entry " UINT64_FORMAT " of group %u failed, will retry: %s",
+					at_part.entry, at_part.group, edata->message),
+			 is_news && edata->detail != NULL ? errdetail_internal("%s", edata->detail) : 0,
+			 is_news ? errhint("This node is not ready until it has applied the entry. See "
+							   "nodedb.status() for the remedy.")
+					 : 0,
+			 is_news && edata->context != NULL ? errcontext("%s", edata->context) : 0));
 }
 
 static void recover(const ErrorData *edata, uint64 first, uint32 n)
 {
 	Failure failure;
-	NodeDisputed answer = NODE_DISPUTED_TRY;
+	bool was_stuck = stuck_now();
 
 	if (apply_asked_alone)
 	{
@@ -632,36 +560,9 @@ static void recover(const ErrorData *edata, uint64 first, uint32 n)
 	apply_fit_wanted |=
 		edata->sqlerrcode == ERRCODE_PROGRAM_LIMIT_EXCEEDED && !ids_have_run_out(edata);
 	failure = classify(edata);
-	if (failure == FAILURE_MENDABLE && retry.tries >= UNCLEAR_TRIES)
-		show_standing(edata, "this node keeps retrying");
-	if (failure == FAILURE_UNCLEAR
-			? retry.tries >= UNCLEAR_TRIES
-			: failure == FAILURE_MENDABLE &&
-				  TimestampDifferenceExceeds(retry.since, GetCurrentTimestamp(), nodedb_mend_wait))
-		answer = at_txn.counter == 0 || (failure == FAILURE_MENDABLE && preexisting_node_is_new())
-					 ? NODE_DISPUTED_STANDS
-					 : compare(first, edata);
-	if (failure == FAILURE_MENDABLE && answer == NODE_DISPUTED_STANDS)
-	{
-		show_standing(
-			edata,
-			"other nodes can apply it; this node retries until an administrator fixes the cause");
-		pg_atomic_write_u32(&voided_shared->waits_for_mending, 1);
-	}
-	if (answer == NODE_DISPUTED_VOIDED)
-		return;
-	if (failure == FAILURE_UNCLEAR && answer == NODE_DISPUTED_STANDS)
-	{
-		/* Try once more, because the cause may have been fixed. */
-		if (retry.stands)
-			quarantine(edata);
-		retry.stands = true;
-	}
-	else
-		ereport(
-			retry.tries < 3 ? DEBUG1 : LOG,
-			(errmsg("nodedb: applying entry " UINT64_FORMAT " of group %u failed, will retry: %s",
-					at_part.entry, at_part.group, edata->message)));
+	if (was_stuck || is_lasting(edata, failure))
+		publish_failure(first, edata, failure);
+	log_failure(edata, !was_stuck && stuck_now());
 	backoff(retry.tries);
 }
 
@@ -669,9 +570,10 @@ static void apply_or_recover(uint64 first, uint32 n, MemoryContext context)
 {
 	PG_TRY();
 	{
-		apply_entry_stands = retry.stands;
+		apply_entry_stands = stuck_entry_stands();
 		apply_batch(first, n);
-		forget_failures();
+		if (!stuck_now())
+			forget_failures();
 	}
 	PG_CATCH();
 	{
@@ -789,7 +691,8 @@ static uint32 next_batch(uint64 *first, uint32 max)
 /* Like next_batch(). If there is a batch, the caller must call end_replaying() afterwards. */
 static uint32 claim_batch(uint64 *first)
 {
-	uint32 max = retry.single || !logical_batch_is_allowed() ? 1 : nodedb_apply_batch;
+	uint32 max =
+		retry.single || stuck_now() || !logical_batch_is_allowed() ? 1 : nodedb_apply_batch;
 	uint32 n;
 
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
@@ -806,7 +709,7 @@ static uint32 claim_batch(uint64 *first)
 
 static bool needs_this_applier(uint64 first)
 {
-	return retry.single || first <= alone_ticket || first <= struck_ticket;
+	return retry.single || stuck_now() || first <= alone_ticket || first <= struck_ticket;
 }
 
 static void load_other_ledger(void *arg)
@@ -885,6 +788,9 @@ void nodedb_applier_main(Datum arg)
 	before_shmem_exit(at_exit, (Datum) 0);
 	on_shmem_exit(release_table_locks, (Datum) 0);
 	replay_init();
+	StartTransactionCommand();
+	my_database_name = MemoryContextStrdup(TopMemoryContext, get_database_name(MyDatabaseId));
+	CommitTransactionCommand();
 	apply_can_ask_alone = true;
 	RegisterXactCallback(xact_callback, NULL);
 
@@ -919,7 +825,6 @@ void nodedb_applier_main(Datum arg)
 			ResetLatch(MyLatch);
 			continue;
 		}
-		take_back();
 		pg_atomic_write_u64(&s->applier_ticket, first);
 		pg_memory_barrier(); /* the guard sets guard_asleep before it reads applier_ticket */
 		if (pg_atomic_read_u32(&s->guard_asleep) != 0)
@@ -932,6 +837,7 @@ void nodedb_applier_main(Datum arg)
 			apply_by_bulk(first);
 		else if (needs_this_applier(first) || !parallel_apply(my_database, &n))
 			apply_or_recover(first, until_alone(first, n), loop_context);
+		stuck_forget_if_passed();
 		end_replaying();
 		if (retry.tries == 0)
 			(void) database_worker_pause(false, visits_are_open());

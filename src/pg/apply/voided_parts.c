@@ -11,6 +11,7 @@
 #include "databases.h"
 #include "ddl/ddl_internal.h"
 #include "ledger.h"
+#include "lost_changes.h"
 #include "placement.h"
 #include "util/process_mode.h"
 #include "voided.h"
@@ -51,6 +52,7 @@ void voided_parts_skip(const NodedbPart *part, const EntryHeader *header)
 	if (!apply_alone)
 		apply_ask_alone();
 	skipped.honoured = voided_begin_skipping();
+	lost_changes_before_skip(pg_atomic_read_u64(&nodedb_shared->turn));
 	if (databases_current_is_home())
 		record_in_ledger(&skipped);
 	else

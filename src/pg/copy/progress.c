@@ -22,13 +22,15 @@ void copy_guc_init(void)
 							"slow down the clients.",
 							&nodedb_copy_rate, 0, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL,
 							NULL);
-	DefineCustomBoolVariable("nodedb.auto_rebuild",
-							 "Replaces this node's data automatically with a copy of another node "
-							 "if this node is quarantined.",
-							 "A node is quarantined when its data has diverged from the "
-							 "majority's. Leave the setting off if you want to examine such a "
-							 "node before its tables are replaced.",
-							 &nodedb_auto_rebuild, false, PGC_SIGHUP, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable(
+		"nodedb.auto_rebuild",
+		"Replaces this node's data automatically with a copy of another node "
+		"if this node has diverged.",
+		"A node has diverged if it cannot apply a change that at least half of the "
+		"nodes have applied, or if it is quarantined. Leave the setting off if you want to examine "
+		"such a "
+		"node before its tables are replaced.",
+		&nodedb_auto_rebuild, false, PGC_SIGHUP, 0, NULL, NULL, NULL);
 }
 
 Size copy_shmem_size(void)

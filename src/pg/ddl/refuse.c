@@ -8,6 +8,7 @@
 #include "capture/readset.h"
 
 #include "shmem.h"
+#include "stuck.h"
 
 #include "access/htup_details.h"
 #include "access/tableam.h"
@@ -157,7 +158,9 @@ ddl_refuse_alone(DdlCommand *c)
 {
 	bool		unsafe = false;
 
-	/* A node that applies nothing any more is mended by hand. */
+	/* A node that cannot apply the log is repaired by hand. */
+	if (c->scope != DDL_PASS && stuck_begin_repair())
+		return;
 	if (c->scope != DDL_CLUSTER || pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
 		return;
 	switch (nodeTag(c->stmt))

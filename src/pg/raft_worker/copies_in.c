@@ -30,6 +30,7 @@
 #include "storage/ipc.h"
 #include "postmaster/postmaster.h"
 #include "storage/proc.h"
+#include "stuck.h"
 #include "utils/backend_status.h"
 #include "utils/memutils.h"
 
@@ -632,20 +633,23 @@ static void restart_when_safe(void)
 	proc_exit(2);
 }
 
-/* Implement nodedb.auto_rebuild. Try once per process, because a refusal would only repeat. */
-static void rebuild_if_quarantined(void)
+/*
+ * Implement nodedb.auto_rebuild. Try once per process, because a refusal would only repeat. The log
+ * shows in both cases that this node is outside a majority: either an entry that it has applied
+ * was voided, or half of the voters have applied the entry at which it is stuck.
+ */
+static void rebuild_if_diverged(void)
 {
 	static bool done = false;
 	uint32 others;
 	uint32 voters;
 
 	if (done || !nodedb_auto_rebuild || copy_stopped(NULL, NULL) != COPY_FAILURE_NONE ||
-		pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_QUARANTINED ||
-		!copy_others_suffice(&others, &voters))
+		!stuck_or_quarantined_as_diverged() || !copy_others_suffice(&others, &voters))
 		return;
 	done = true;
 	copy_request(false);
-	ereport(LOG, (errmsg("nodedb: this node is quarantined and will receive a copy of another "
+	ereport(LOG, (errmsg("nodedb: this node has diverged and will receive a copy of another "
 						 "node's tables"),
 				  errhint("See nodedb.copies for the progress.")));
 }
@@ -695,8 +699,7 @@ static void stop_waiting_if_caught_up(void)
 		(receiver != NULL && GetBackgroundWorkerPid(receiver, &pid) != BGWH_STOPPED))
 		return;
 	copy_shared->log_needs_copy = false;
-	if (copy_shared->caller_pid != 0 ||
-		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
+	if (copy_shared->caller_pid != 0 || stuck_or_quarantined_as_diverged())
 		return;
 	pg_atomic_write_u32(&copy_shared->wanted, 0);
 	SpinLockAcquire(&copy_shared->lock);
@@ -717,7 +720,7 @@ void copy_in_turn(void)
 {
 	check_leftovers();
 	stop_waiting_if_caught_up();
-	rebuild_if_quarantined();
+	rebuild_if_diverged();
 	if (!pg_atomic_read_u32(&copy_shared->wanted))
 		return;
 	switch (phase)

@@ -7,6 +7,8 @@
  */
 #include "raft_worker/copies_internal.h"
 
+#include "stuck.h"
+
 #define FRESH_MS 30000 /* then accept an older checkpoint, as the tables are idle */
 
 #include "damage.h"
@@ -83,7 +85,7 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 	else if (m->total > 0)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "the copy is no longer in progress");
 	else if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING ||
-			 !pg_atomic_read_u32(&nodedb_shared->caught_up) ||
+			 !pg_atomic_read_u32(&nodedb_shared->caught_up) || stuck_now() ||
 			 pg_atomic_read_u32(&copy_shared->wanted) || copy_shared->log_needs_copy)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "its own tables are not up to date");
 	else if (damage_table_count() > 0)

@@ -10,7 +10,7 @@
 extern void disputes_outcome(void *ctx, const Dispute *d);
 extern bool disputes_holds(void *ctx, NdGroupId group, uint64_t index);
 
-extern void disputes_serve(void); /* answer the applier's request, if any */
-extern void disputes_tick(void);  /* quarantine the node if it applied a voided entry */
+extern void disputes_serve(void); /* answer a StuckRequest, if any */
+extern void disputes_tick(void); /* report a stuck applier; quarantine a node with a voided entry */
 
 #endif

@@ -10,6 +10,7 @@
  * 3. "local" and "session" promise nothing about others' changes and are always admitted. On a drained node (raft_worker/drain.c), ALTER ROLE and ALTER DATABASE do not count,
  *    because an application's clients must leave that node.
  * 4. Administrators, monitoring and replication are admitted unless the node is starting or drained. They then learn why it refuses their statements.
+ *    A starting node admits them too once it is stuck (../stuck.h), as an exception to invariant 1.
  * 5. A server that is not a member of a cluster admits everybody.
  */
 #include "session.h"
@@ -23,6 +24,7 @@
 #include "routes.h"
 #include "serving.h"
 #include "shmem.h"
+#include "stuck.h"
 #include "witness.h"
 #include "wait.h"
 
@@ -118,6 +120,13 @@ starting(void)
 	return (state == MEMBER_STARTING || state == MEMBER_RUNNING) && !pg_atomic_read_u32(&nodedb_shared->caught_up);
 }
 
+/* Such a node does not catch up until an administrator has connected and repaired it. */
+static bool
+admits_for_repair(Port *port)
+{
+	return stuck_now() && is_privileged(port);
+}
+
 /* How far this node is, as a sentence. */
 static char *
 progress(void)
@@ -170,7 +179,7 @@ await_start(Port *port)
 	{
 		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 
-		if (left <= 0 || (!privileged && serving_check().reason != SERVING_STARTING))
+		if (left <= 0 || stuck_now() || (!privileged && serving_check().reason != SERVING_STARTING))
 			break;
 		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, Min(left, POLL_MS), PG_WAIT_EXTENSION);
 	}
@@ -281,6 +290,7 @@ client_authentication(Port *port, int status)
 		login.starting = login.starting && !await_start(port);
 		refuse_if_drained();
 	}
+	login.starting = login.starting && !admits_for_repair(port);
 	login.serving = serving_check();
 	if (!login.starting && !login.serving.refuses)
 		return;
