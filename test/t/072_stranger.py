@@ -112,7 +112,11 @@ def a_stuck_node_accepts_repairs(c):
     c.execute(1, "INSERT INTO gone VALUES (1)")
     wait_stuck(c, 2)
     with c.connect(2) as session:
-        session.execute("SET nodedb.replicate_ddl = off")
+        # A commit must not wait forever, because its locks would block the repair.
+        session.execute("SET nodedb.commit_timeout = 1000; SET nodedb.row_locks = off")
+        session.execute("SET nodedb.read_consistency = local")
+        fails("40003", session.execute, "INSERT INTO odd VALUES (1)")
+        session.execute("RESET nodedb.read_consistency; SET nodedb.replicate_ddl = off")
         session.execute("BEGIN")
         for command in ("ALTER TABLE odd DROP CONSTRAINT positive", "DROP INDEX odd_id",
                         "ALTER TABLE odd ALTER body SET STORAGE PLAIN", "DROP TABLE gone_mislaid",
