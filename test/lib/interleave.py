@@ -165,7 +165,7 @@ class Site:
             if os.path.exists(server.log):
                 with open(server.log, errors="replace") as log:
                     self.problems += ["node %d: %s" % (number, line.strip()) for line in log
-                                      if "quarantined" in line][:5]
+                                      if "quarantined" in line or "is not ready until" in line][:5]
         self.servers, self.monitors, self.sessions = {}, {}, []
         shutil.rmtree(self.directory, ignore_errors=True)
 

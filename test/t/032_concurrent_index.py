@@ -7,6 +7,7 @@ import threading
 
 from harness import *
 from scenario import *
+from stuck import wait_stuck
 
 setup(nodes=3)
 
@@ -230,12 +231,12 @@ def schema_change_waits_for_the_builder(c):
 
 @long_test
 def node_that_applies_nothing_is_not_waited_for(c):
-	"""Quarantined, and connected: the session is warned of it, and it makes the index when it is mended."""
+	"""Stuck, and connected: the session is warned of it, and it makes the index when it is mended."""
 	make(c, "CREATE TABLE damaged (id int PRIMARY KEY)")
 	rename = "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relname = '%s' WHERE relname = '%s'"
 	c.execute(3, rename % ("mislaid", "damaged"))
 	c.execute(1, "INSERT INTO damaged VALUES (1)")
-	poll("quarantine of node 3", lambda: metric(c, 3, "nodedb_member_state") == 3, SECONDS)
+	wait_stuck(c, 3)
 	equal(c.value(1, "SELECT connected FROM nodedb.nodes WHERE name = 'node3'"), "t")
 	for name, unique in (("t_without_3", ""), ("t_unique_without_3", "UNIQUE")):
 		with c.connect(1) as connection:

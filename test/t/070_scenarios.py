@@ -12,6 +12,7 @@ import time
 
 from harness import *
 from scenario import *
+from stuck import wait_stuck
 from workers import stop_when_idle
 from unprepared import unprepared
 
@@ -669,14 +670,12 @@ def l6_damage_stops_one_node_loudly(c):
 	c.execute(1, "INSERT INTO damaged VALUES (1)")
 	key = new_key()
 	c.execute(2, "INSERT INTO scen (id) VALUES ($1)", key)
-	poll("quarantine of node 3", lambda: metric(c, 3, "nodedb_member_state") == 3, SECONDS)
-	equal("QUARANTINED" in local(c, 3, "SELECT nodedb.status()"), True, "status() says so")
+	wait_stuck(c, 3)
 	equal(local(c, 3, "SELECT count(*) FROM scen WHERE id = $1", key), "0", "nothing is applied behind the damage")
 	with Session(c, 3) as session:
-		equal(session.start("INSERT INTO scen (id) VALUES (%d)" % new_key()).end(), "55000")
+		equal(session.start("SET nodedb.commit_timeout = 500; SELECT FROM scen").end(), "57P03")
 	goes_on(c, "scen", 1, 2)
-	c.execute(3, rename % ("damaged", "mislaid"))
-	c.restart(3)
+	c.execute(3, rename % ("damaged", "mislaid"), consistency="local")
 	c.wait_ready()
 	same_everywhere(c, "damaged")
 	equal(c.value(3, "SELECT count(*) FROM damaged"), "1")

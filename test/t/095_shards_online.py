@@ -7,6 +7,7 @@ import threading
 
 from harness import *
 from scenario import *
+from stuck import wait_stuck
 
 ROWS = 30000
 
@@ -327,12 +328,12 @@ def node_that_dies_copies_when_it_is_back(c):
 
 @long_test
 def node_that_applies_nothing_is_not_waited_for(c):
-	"""Quarantined, and connected: the session is warned of it, and it follows when it is mended."""
+	"""Stuck, and connected: the session is warned of it, and it follows when it is mended."""
 	make(c, "CREATE TABLE damaged (id int PRIMARY KEY)", "CREATE TABLE goes (id int PRIMARY KEY)", "INSERT INTO goes SELECT generate_series(1, 1000)")
 	rename = "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relname = '%s' WHERE relname = '%s'"
 	c.execute(3, rename % ("mislaid", "damaged"))
 	c.execute(1, "INSERT INTO damaged VALUES (1)")
-	poll("quarantine of node 3", lambda: metric(c, 3, "nodedb_member_state") == 3, SECONDS)
+	wait_stuck(c, 3)
 	with c.connect(1) as connection:
 		connection.execute("SET nodedb.commit_timeout = 8000")
 		connection.execute("SELECT nodedb.create_distributed_table('goes', 'id', 3)")

@@ -21,7 +21,7 @@ NODEDB_NODE = os.path.join(os.path.dirname(os.path.realpath(__file__)),
                            "..", "..", "src", "tools", "nodedb_node")
 LOCAL_READS = "options='-c nodedb.read_consistency=local'"
 
-setup(nodes=3, conf=["nodedb.auto_rebuild = off", "nodedb.mend_wait = '1h'",
+setup(nodes=3, conf=["nodedb.auto_rebuild = off",
                      "nodedb.compare_rate = 1GB", "max_prepared_transactions = 1"])
 
 
@@ -329,21 +329,18 @@ def damaged_node_refuses_only_while_another_node_is_ready(c):
 
 
 @long_test
-def quarantined_node_is_reported_as_such(c):
+def stuck_node_is_reported_as_such(c):
     create_roles(c)
     make(c, "CREATE TABLE damaged (id int PRIMARY KEY)")
     rename = "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relname = '%s' " \
              "WHERE relname = '%s'"
-    c.servers[3].configure("nodedb.mend_wait = 0")
     with c.connect(3, consistency="local") as session:
-        session.execute("SELECT pg_reload_conf()")
         session.execute(rename % ("mislaid", "damaged"))
         c.execute(1, "INSERT INTO damaged VALUES (1)")
-        assert_refuses(c, 3, "quarantined", "is quarantined")
-        await_report(c, 1, 3, "quarantined")
-        equal(local(c, 1, "SELECT state FROM nodedb.health WHERE node_id = 3"), "quarantined")
+        assert_refuses(c, 3, "not_applying", "applies nothing from the log")
+        await_report(c, 1, 3, "not_applying")
+        equal(local(c, 1, "SELECT state FROM nodedb.health WHERE node_id = 3"), "not_applying")
         session.execute(rename % ("damaged", "mislaid"))
-    c.restart(3)
     await_service(c)
 
 

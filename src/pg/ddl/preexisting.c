@@ -198,19 +198,3 @@ void preexisting_warn(void)
 				 errhint("To replicate them, call nodedb.leave_cluster() before other nodes join, "
 						 "restart the server, and call nodedb.init_cluster(scope => 'server').")));
 }
-
-/* A node reports its extensions in its first transaction, which commits after the earlier ones. */
-bool preexisting_node_is_new(void)
-{
-	MemoryContext context = CurrentMemoryContext;
-	bool is_new;
-
-	if (pg_atomic_read_u32(&nodedb_shared->caught_up) || !databases_current_is_home())
-		return false;
-	background_begin();
-	is_new = run_query("SELECT 1 FROM nodedb.available_extensions WHERE node_id = $1 LIMIT 1",
-					   NULL) == NULL;
-	background_commit();
-	MemoryContextSwitchTo(context);
-	return is_new;
-}

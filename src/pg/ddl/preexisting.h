@@ -32,12 +32,6 @@ extern bool preexisting_publish(void);
 /* Whether any object is listed. */
 extern bool preexisting_any(void);
 
-/*
- * Whether this node is still replaying the log from before it joined. Such a node must not vote to
- * void an entry that needs an object that it lacks. Call this outside a transaction.
- */
-extern bool preexisting_node_is_new(void);
-
 /* ---- preexisting_check.c ---- */
 
 struct DdlCommand;
