@@ -149,12 +149,31 @@ def harmless_changes_commit(c):
             " SET indisclustered = true WHERE indrelid = 'own'::regclass; DROP TABLE own",
             "INSERT INTO pg_description VALUES (99999, 1259, 0, 'debris');"
             " DELETE FROM pg_description WHERE objoid = 99999",
+            "ALTER ROLE ALL SET work_mem = '5MB'; ALTER ROLE ALL RESET ALL",
             "SET search_path = pg_temp; SELECT current_schema()",
             "SET ROLE clerk; SELECT lo_unlink(lo_from_bytea(0, 'x')), lo_create(0)",
             "SELECT pg_replication_origin_create('o'), pg_replication_origin_drop('o')",
             "CREATE EXTENSION citext VERSION '1.4'; ALTER EXTENSION citext UPDATE"):
         c.execute(1, sql)
     same_schema(c)
+
+
+@test
+def extension_version_is_replicated(c):
+    """PostGIS chooses its update script in this way."""
+    version = "SELECT extversion FROM pg_extension WHERE extname = 'citext'"
+    c.execute(2, "UPDATE pg_extension SET extversion = '1.4' WHERE extname = 'citext'")
+    c.wait_caught_up()
+    equal([c.value(i, version) for i in c], ["1.4"] * 2)
+    c.execute(1, "DROP EXTENSION citext; CREATE EXTENSION citext VERSION '1.4'")
+    c.execute(1, "UPDATE pg_extension SET extversion = '1.5' WHERE extname = 'citext';"
+                 " ALTER EXTENSION citext UPDATE TO '1.6'")
+    c.wait_caught_up()
+    equal([c.value(i, version) for i in c], ["1.6"] * 2)
+    # The skipped script would have changed these operators.
+    skipped = "SELECT oprrest FROM pg_operator WHERE oid = '<=(citext, citext)'::regoperator"
+    equal([c.value(i, skipped) for i in c], ["scalarltsel"] * 2)
+    refused(c, "UPDATE pg_extension SET extrelocatable = false WHERE extname = 'citext'")
 
 
 @test

@@ -1,15 +1,23 @@
 /*
- * database_update.c: replicates UPDATE statements on pg_database.
+ * database_update.c: replicates the UPDATE statements on catalogs that common tools run.
  *
- * Installers, test runners and pg_dump set datistemplate, datallowconn and datconnlimit in the
- * catalog. After such a statement, the equivalent ALTER DATABASE runs in the same transaction for
- * each replicated database that it changed. catalog_guard.c deals with the other columns.
+ * Installers, test runners and pg_dump set datistemplate, datallowconn and datconnlimit in
+ * pg_database. After such a statement, the equivalent ALTER DATABASE runs in the same transaction
+ * for each replicated database that it changed.
+ *
+ * PostGIS sets extversion in pg_extension to choose its update script. No command does that, so the
+ * other nodes repeat the UPDATE as a schema change.
+ *
+ * catalog_guard.c refuses the changes of other columns.
  */
 #include "database_update.h"
 #include "catalog_guard.h"
+#include "ddl.h"
 #include "ddl_internal.h"
 
 #include "databases.h"
+#include "capture/writeset.h"
+#include "session/session.h"
 #include "util/process_mode.h"
 
 #include "access/genam.h"
@@ -18,6 +26,7 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_database.h"
+#include "catalog/pg_extension.h"
 #include "executor/executor.h"
 #include "utils/builtins.h"
 #include "utils/rel.h"
@@ -25,8 +34,8 @@
 
 static ExecutorFinish_hook_type prev_executor_finish = NULL;
 
-/* The columns of pg_database that the statement sets, or NULL. */
-static Bitmapset *updated_columns(EState *estate)
+/* The columns of the catalog that the statement sets, or NULL. */
+static Bitmapset *updated_columns(EState *estate, Oid catalog)
 {
 	Bitmapset *columns = NULL;
 	ListCell *cell;
@@ -35,16 +44,16 @@ static Bitmapset *updated_columns(EState *estate)
 	{
 		ResultRelInfo *result = lfirst(cell);
 
-		if (RelationGetRelid(result->ri_RelationDesc) == DatabaseRelationId)
+		if (RelationGetRelid(result->ri_RelationDesc) == catalog)
 			columns = bms_union(columns, ExecGetUpdatedCols(result, estate));
 	}
 	return columns;
 }
 
 /* Copies of the rows that a command of this transaction has written. */
-static List *written_rows(CommandId command)
+static List *written_rows(Oid relid, CommandId command)
 {
-	Relation catalog = table_open(DatabaseRelationId, AccessShareLock);
+	Relation catalog = table_open(relid, AccessShareLock);
 	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, SnapshotSelf, 0, NULL);
 	List *rows = NIL;
 	HeapTuple row;
@@ -89,29 +98,72 @@ static char *translate_row(Form_pg_database form, const Bitmapset *columns, Comm
 	return NULL;
 }
 
-static void executor_finish(QueryDesc *query)
+static void replicate_databases(const Bitmapset *columns, CommandId command)
 {
-	Bitmapset *columns;
 	List *commands = NIL;
 	ListCell *cell;
 
-	(prev_executor_finish ? prev_executor_finish : standard_ExecutorFinish)(query);
-	columns = updated_columns(query->estate);
-	if (columns == NULL || apply_active || !nodedb_replicate_ddl || !ddl_is_member())
-		return;
 	CommandCounterIncrement();
-	foreach (cell, written_rows(query->estate->es_output_cid))
+	foreach (cell, written_rows(DatabaseRelationId, command))
 	{
 		Form_pg_database form = (Form_pg_database) GETSTRUCT((HeapTuple) lfirst(cell));
 
 		if (databases_is_replicated(form->oid))
-			commands =
-				lappend(commands, translate_row(form, columns, query->estate->es_output_cid));
+			commands = lappend(commands, translate_row(form, columns, command));
 	}
 	/* The first command makes the guard examine all rows, so all must be accepted by then. */
 	foreach (cell, commands)
 		if (lfirst(cell) != NULL)
 			ddl_run(lfirst(cell));
+}
+
+static void replicate_extension_versions(CommandId command)
+{
+	Relation catalog = table_open(ExtensionRelationId, AccessShareLock);
+	ListCell *cell;
+
+	CommandCounterIncrement();
+	foreach (cell, written_rows(ExtensionRelationId, command))
+	{
+		HeapTuple row = lfirst(cell);
+		Form_pg_extension form = (Form_pg_extension) GETSTRUCT(row);
+		ObjectAddress extension = {ExtensionRelationId, form->oid, 0};
+		bool is_null;
+		Datum version =
+			heap_getattr(row, Anum_pg_extension_extversion, RelationGetDescr(catalog), &is_null);
+		char *block;
+
+		if (ddl_object_scope(&extension) != DDL_CLUSTER)
+			continue;
+		block = psprintf("BEGIN UPDATE pg_catalog.pg_extension SET extversion = %s"
+						 " WHERE extname OPERATOR(pg_catalog.=) %s; END",
+						 quote_literal_cstr(TextDatumGetCString(version)),
+						 quote_literal_cstr(NameStr(form->extname)));
+		ddl_reserve_schema();
+		writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
+		ddl_record_command(psprintf("DO %s", quote_literal_cstr(block)));
+		catalog_guard_accept(ExtensionRelationId, form->oid, command);
+	}
+	table_close(catalog, AccessShareLock);
+}
+
+static void executor_finish(QueryDesc *query)
+{
+	Bitmapset *of_database;
+	Bitmapset *of_extension;
+
+	(prev_executor_finish ? prev_executor_finish : standard_ExecutorFinish)(query);
+	of_database = updated_columns(query->estate, DatabaseRelationId);
+	of_extension = updated_columns(query->estate, ExtensionRelationId);
+	if ((of_database == NULL && of_extension == NULL) || apply_active || !nodedb_replicate_ddl ||
+		!ddl_is_member())
+		return;
+	if (bms_equal(of_extension, bms_make_singleton(Anum_pg_extension_extversion -
+												   FirstLowInvalidHeapAttributeNumber)) &&
+		session_in_replicated_database())
+		replicate_extension_versions(query->estate->es_output_cid);
+	if (of_database != NULL)
+		replicate_databases(of_database, query->estate->es_output_cid);
 }
 
 void database_update_init(void)
