@@ -18,7 +18,8 @@ ITEM = "CREATE TABLE item (id serial PRIMARY KEY); INSERT INTO item SELECT gener
 LOCAL_OBJECTS = """
 SET nodedb.replicate_ddl = off; SET default_table_access_method = heap;
 CREATE TYPE mood AS ENUM ('ok');
-CREATE TABLE before (m mood); INSERT INTO before VALUES ('ok');
+CREATE FUNCTION one() RETURNS int RETURN 1; COMMENT ON FUNCTION one IS 'kept';
+CREATE TABLE before (m mood, id serial, n int DEFAULT one()); INSERT INTO before VALUES ('ok');
 CREATE TABLE parts (a int) PARTITION BY LIST (a);
 CREATE TABLE parts_1 PARTITION OF parts DEFAULT; INSERT INTO parts VALUES (1);
 CREATE VIEW joined AS SELECT m, a FROM before, parts;
@@ -103,7 +104,27 @@ def dump_of_a_cluster_keeps_its_local_objects(c):
     c.execute(1, "CREATE DATABASE copy")
     run("pg_restore", "-j2", "-d", c.dsn(2, "copy"), c.dir + "/cluster")
     equal(tables(c, "copy"), ["item:nodedb", "before:heap item:nodedb parts_1:heap"])
+    run("pg_restore", "--clean", "--if-exists", "-1", "-d", c.dsn(2, "copy"), c.dir + "/cluster")
     equal(c.execute(2, "TABLE joined", database="copy"), [("ok", "1")])
+    equal(c.value(2, "INSERT INTO before VALUES ('ok') RETURNING id", database="copy"), "2")
+    others = """
+        SELECT num_nonnulls(to_regtype('mood'), to_regclass('parts'), to_regclass('joined'),
+                            to_regclass('before_id_seq'), obj_description(to_regproc('one')))"""
+    equal([c.value(i, others, database="copy") for i in c], ["0", "5"])
+
+
+@test
+def label_never_drops_an_existing_table(c):
+    c.execute(1, "CREATE TABLE parts (a int) PARTITION BY LIST (a);"
+                 " CREATE TABLE parts_1 PARTITION OF parts DEFAULT; INSERT INTO parts VALUES (7)")
+    script = run("pg_restore", "-f", "-", "-t", "parts", c.dir + "/cluster")
+    assert "IS 'local'" in script
+    declared = "SET row_security = off; %s IS 'heap tables are node-local';" % MARK
+    psql(c.dsn(1), script.replace("SET row_security = off;", declared)
+         .replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS"))
+    equal([c.value(i, "TABLE parts") for i in c], ["7"] * 2)
+    c.execute(2, "DROP TABLE parts")
+    same_schema(c)
 
 
 @test

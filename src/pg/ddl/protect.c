@@ -14,6 +14,7 @@
  * classes exist. PostgreSQL would allow dropping them, which would make the tables unusable.
  */
 #include "ddl_internal.h"
+#include "restore_local.h"
 
 #include "session/session.h"
 #include "shmem.h"
@@ -62,6 +63,8 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 {
 	if (prev_object_access)
 		prev_object_access(access, classid, objid, subid, arg);
+	if (access == OAT_POST_CREATE)
+		restore_local_note_created(classid, objid);
 	if (access != OAT_DROP || !ddl_is_member() || !session_in_replicated_database())
 		return;
 	if (classid == ExtensionRelationId && objid == get_extension_oid("nodedb", true))

@@ -6,8 +6,9 @@
  * - SET default_table_access_method describes the old server, so the restored tables are replicated
  *   whatever it says, and whatever the session's own default is. The setting counts only in a dump
  *   that declares its heap tables node-local (dump_mark.c).
- * - Without that declaration, the labels of node-local objects are skipped too. Otherwise the
- *   tables that depend on such an object could not be replicated.
+ * - In such a dump, an object that is labeled as node-local is withdrawn from the other nodes
+ *   (restore_local.c). In any other dump, the label is skipped, because the tables that depend on
+ *   the object could not be replicated otherwise.
  * - A view or a similar object that depends on a node-local object is created on this node only.
  * - For CREATE TABLE ... PARTITION BY, the setting is merely left over from the previous table. The
  *   table is always replicated. SET ACCESS METHOD heap, which follows since PostgreSQL 17
@@ -30,6 +31,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "dump_mark.h"
+#include "restore_local.h"
 #include "unlogged.h"
 #include "utility_call.h"
 
@@ -209,24 +211,50 @@ static bool read_dump_mark(Node *stmt)
 	return true;
 }
 
-/* Does an unmarked dump label an object as node-local that it has just created on every node? */
-static bool skips_local_label(Node *stmt)
+/* Return false if the command must be skipped, because the object stays replicated. */
+static bool follow_local_label(const SecLabelStmt *label)
 {
-	const SecLabelStmt *label = own_label(stmt);
-	ObjectAddress object;
 	Relation rel = NULL;
+	ObjectAddress object =
+		get_object_address(label->objtype, label->object, &rel, AccessShareLock, false);
 
-	if (label == NULL || dump_is_marked || !nodedb_replicate_ddl ||
-		strcmp(label->label, PLACEMENT_LOCAL) != 0)
-		return false;
-	object = get_object_address(label->objtype, label->object, &rel, AccessShareLock, false);
 	if (rel != NULL)
 		relation_close(rel, AccessShareLock);
-	if (ddl_object_scope(&object) != DDL_CLUSTER)
-		return false;
+	if (ddl_object_scope(&object) != DDL_CLUSTER ||
+		(dump_is_marked && restore_local_recreate(&object)))
+		return true;
 	ereport(WARNING, (errmsg("%s is restored on every node", getObjectDescription(&object, false)),
 					  errdetail("It was node-local in the dumped database.")));
-	return true;
+	return false;
+}
+
+/* The sequence of a serial column has no label, because it is node-local with its table. */
+static void follow_sequence_owner(const AlterSeqStmt *stmt)
+{
+	const DefElem *option = linitial(stmt->options);
+	ObjectAddress sequence = {RelationRelationId, RangeVarGetRelid(stmt->sequence, NoLock, true),
+							  0};
+	List *table;
+
+	if (strcmp(option->defname, "owned_by") != 0 || list_length((List *) option->arg) < 2)
+		return;
+	table = list_delete_last(list_copy((List *) option->arg));
+	if (ddl_relation_scope(sequence.objectId) == DDL_CLUSTER &&
+		ddl_relation_scope(RangeVarGetRelid(makeRangeVarFromNameList(table), NoLock, true)) ==
+			DDL_NODE)
+		(void) restore_local_recreate(&sequence);
+}
+
+/* Act on a command which says that an object is node-local. Returns false to skip the command. */
+static bool follow_local_object(Node *stmt)
+{
+	const SecLabelStmt *label = own_label(stmt);
+
+	if (!nodedb_replicate_ddl)
+		return true;
+	if (IsA(stmt, AlterSeqStmt))
+		follow_sequence_owner((AlterSeqStmt *) stmt);
+	return label == NULL || strcmp(label->label, PLACEMENT_LOCAL) != 0 || follow_local_label(label);
 }
 
 /* An update of the extension may make the database eligible for the label. */
@@ -329,7 +357,7 @@ static PlannedStmt *adapt_command(PlannedStmt *pstmt)
 									"is a node of a cluster")));
 			return NULL;
 		}
-		if (sets_heap_on_replicated_parent(stmt) || skips_local_label(stmt))
+		if (sets_heap_on_replicated_parent(stmt) || !follow_local_object(stmt))
 			return NULL;
 		if (IsA(stmt, VariableSetStmt))
 			adapted = (Node *) adapt_setting((VariableSetStmt *) stmt);
@@ -354,6 +382,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 	bool alters_table = (concerned || apply_active) && IsA(pstmt->utilityStmt, AlterTableStmt);
 	bool alters_extension = IsA(pstmt->utilityStmt, AlterExtensionStmt);
 	const char *method = NULL;
+	const char *remembered = NULL;
 	UtilityCall call;
 	int level = 0;
 
@@ -361,6 +390,8 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 		return;
 	if (concerned)
 	{
+		if (context == PROCESS_UTILITY_TOPLEVEL && is_restoring())
+			remembered = restore_local_before(pstmt, source);
 		if (session_in_replicated_database())
 			pstmt = adapt_command(pstmt);
 		if (pstmt == NULL)
@@ -396,6 +427,8 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 		AtEOXact_GUC(true, level);
 	if (alters_table)
 		convert_after_command(pstmt->utilityStmt);
+	if (remembered != NULL)
+		restore_local_after(remembered);
 	if (alters_extension)
 		mark_after_update(pstmt->utilityStmt);
 	if (concerned && method == NULL && IsTransactionState() && session_in_replicated_database())
