@@ -230,6 +230,74 @@ def results_do_not_depend_on_the_replica(c):
 
 
 @test
+def an_input_is_evaluated_only_if_a_row_needs_it(c):
+    compare(c, """
+        CREATE TEMP TABLE calls (n int);
+        CREATE FUNCTION pg_temp.call() RETURNS int LANGUAGE sql
+            AS 'INSERT INTO calls VALUES (1) RETURNING 7';
+        SELECT (SELECT pg_temp.call()), id FROM invoice WHERE total < 0;
+        SELECT count(*) FROM invoice WHERE total < 0 AND id + 1 > (SELECT pg_temp.call());
+        SELECT count(*) FROM calls;
+        SELECT sum(id + (SELECT pg_temp.call())) FROM invoice;
+        SELECT count(*) FROM calls;
+        SELECT id, (SELECT id FROM kind) FROM invoice WHERE total < 0;
+        SELECT id, (SELECT id FROM kind) FROM invoice WHERE total = 70.7;
+        SELECT id, current_setting('app.none') FROM invoice WHERE total < 0;
+        SELECT id FROM invoice WHERE total = 70.7 AND id > (SELECT 1) AND id < (SELECT 5000)
+            ORDER BY id;
+        SELECT k.id, (SELECT max(id + (SELECT 10 / k.id)) FROM invoice WHERE id < 2 * k.id)
+            FROM kind k ORDER BY 1;
+        SET plan_cache_mode = force_generic_plan;
+        PREPARE p (text, int) AS SELECT id, $1::date FROM invoice WHERE id + 0 = $2;
+        EXECUTE p ('never', -1);
+        EXECUTE p ('never', 1);
+        EXECUTE p ('2020-01-03', 1);
+        PREPARE d (text) AS DELETE FROM invoice WHERE id < 0 AND at + '1 day' < $1::date;
+        EXECUTE d ('never');
+        BEGIN;
+        UPDATE invoice SET total = -1 WHERE tenant = 1 AND id = 1;
+        SELECT id, (SELECT 1) FROM invoice WHERE total < 0;
+        ROLLBACK;
+    """)
+
+
+@test
+def a_replica_does_not_compare_the_oids_of_text_search_configurations(c):
+    with connect(c) as sharded, connect(c, untidy.DATABASE) as plain:
+        for node in HOLDERS.values():  # the nodes give different OIDs to the next objects
+            c.execute(node, "CREATE TEMP TABLE t (a text); DROP TABLE t;" * node)
+        for session in sharded, plain:
+            session.execute("""
+                CREATE TEXT SEARCH CONFIGURATION one (COPY = english);
+                CREATE TEXT SEARCH CONFIGURATION two (COPY = simple);
+                CREATE TABLE doc (id int PRIMARY KEY, lang regconfig, body text)""")
+        sharded.execute("SELECT nodedb.create_distributed_table('doc', 'id', shards => 4)")
+    compare(c, """
+        INSERT INTO doc SELECT i, (ARRAY['one', 'two'])[i % 2 + 1]::regconfig, 'cats'
+            FROM generate_series(1, 60) i;
+        SELECT count(*) FROM doc WHERE lang = 'one'::regconfig;
+        SELECT count(*) FROM doc WHERE lang IN ('one'::regconfig, 'simple'::regconfig);
+        SELECT count(*) FROM doc WHERE lang::bigint = 'two'::regconfig::bigint;
+        SELECT count(*) FROM doc WHERE lang = (SELECT oid FROM pg_ts_config WHERE cfgname = 'one');
+        SELECT sum(CASE lang WHEN 'one'::regconfig THEN 1 END), max(lang)::regconfig FROM doc;
+        SELECT lang, id FROM doc ORDER BY lang DESC, id LIMIT 3;
+        WITH d AS (DELETE FROM doc WHERE lang <> 'one'::regconfig RETURNING 1)
+            SELECT count(*) FROM d;
+    """)
+    check(c, "SELECT count(*) FROM doc WHERE to_tsvector(lang, body) @@ 'cat'", 4, "Aggregate")
+
+
+@test
+def settings_reach_the_replicas_before_a_library_is_loaded_and_after_set_role(c):
+    check(c, "SELECT count(*) FROM customer WHERE name % md5(tenant::text)", 400,
+          before="SET pg_trgm.similarity_threshold = 0.02")
+    check(c, "SELECT count(*) FROM customer", 4, "Aggregate", before="""
+        CREATE SCHEMA hidden; CREATE TEXT SEARCH CONFIGURATION hidden.mine (COPY = english);
+        GRANT SELECT ON customer TO pg_monitor;
+        SET default_text_search_config = 'hidden.mine'; SET ROLE pg_monitor""")
+
+
+@test
 def a_tenant_that_is_known_at_run_time_uses_one_shard(c):
     with connect(c) as session:
         session.execute("SET app.tenant = 3; SET plan_cache_mode = force_generic_plan;"

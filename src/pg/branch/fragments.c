@@ -37,7 +37,9 @@ typedef struct OpenFragment
 	QueryDesc *query;
 	TupleDesc columns; /* including the junk columns, which the query's descriptor omits */
 	const struct RowFormat *format;
-	int64 rows_left; /* below zero: no limit */
+	int64 rows_left;  /* below zero: no limit */
+	int needed_input; /* the withheld input that has interrupted the plan, from 1; 0: none */
+	bool has_rows;
 } OpenFragment;
 
 typedef struct Localizer
@@ -157,6 +159,27 @@ ParamListInfo fragments_read_inputs(StringInfo request)
 	return inputs;
 }
 
+/* The executor cannot be suspended, so a withheld input ends it (put_first_batch()). */
+static ParamExternData *fetch_input(ParamListInfo inputs, int number, bool speculative,
+									ParamExternData *workspace)
+{
+	if (inputs->params[number - 1].pflags == 0)
+	{
+		((OpenFragment *) inputs->paramFetchArg)->needed_input = number;
+		elog(ERROR, "input %d of a fragment was withheld", number);
+	}
+	return &inputs->params[number - 1];
+}
+
+/* Returns its number, or 0. */
+static int find_withheld_input(const ParamListInfoData *inputs)
+{
+	for (int i = 0; i < inputs->numParams; i++)
+		if (inputs->params[i].pflags == 0)
+			return i + 1;
+	return 0;
+}
+
 static void start_executor(QueryDesc *query)
 {
 	ExecutorCheckPerms_hook_type check_permissions = ExecutorCheckPerms_hook;
@@ -241,6 +264,7 @@ static int run_batch(OpenFragment *fragment, int limit, StringInfo rows)
 		MemoryContextSwitchTo(GetPerTupleMemoryContext(estate));
 		put_row(fragment, slot, rows);
 		fragment->rows_left -= fragment->rows_left > 0;
+		fragment->has_rows = true;
 		count++;
 	}
 	MemoryContextSwitchTo(caller);
@@ -262,6 +286,40 @@ static bool put_batch(OpenFragment *fragment, int limit, StringInfo reply)
 	fragment_statistics_put(reply, fragment->query->planstate);
 	appendBinaryStringInfo(reply, rows.data, rows.len);
 	return fragment->rows_left == 0;
+}
+
+/* A fragment that lacks an input can only start again, so it must return all rows at once or none. */
+static bool put_first_batch(OpenFragment *fragment, int limit, StringInfo reply)
+{
+	ParamListInfo inputs = fragment->query->params;
+	int withheld = find_withheld_input(inputs);
+	MemoryContext caller = CurrentMemoryContext;
+
+	if (withheld == 0)
+		return put_batch(fragment, limit, reply);
+	inputs->paramFetch = fetch_input;
+	inputs->paramFetchArg = fragment;
+	PG_TRY();
+	{
+		(void) put_batch(fragment, limit, reply);
+	}
+	PG_CATCH();
+	{
+		/* The plan holds no lightweight lock there, and closing its cursor releases the rest. */
+		if (fragment->needed_input == 0)
+			PG_RE_THROW();
+		MemoryContextSwitchTo(caller);
+		FlushErrorState();
+		PopActiveSnapshot();
+	}
+	PG_END_TRY();
+	if (fragment->needed_input == 0 && fragment->rows_left == 0)
+		return true;
+	resetStringInfo(reply);
+	pq_sendbyte(reply, FRAGMENT_NEEDS_INPUT);
+	pq_sendint32(reply, (fragment->needed_input != 0 ? fragment->needed_input : withheld) - 1);
+	pq_sendbyte(reply, !fragment->has_rows);
+	return true;
 }
 
 /* ---- requests ---- */
@@ -318,7 +376,7 @@ static void open_fragment(StringInfo request, int limit, StringInfo reply)
 	refusal = start_fragment(fragment, tables, request);
 	MemoryContextSwitchTo(caller);
 	if (refusal == NULL)
-		finished = put_batch(fragment, limit, reply);
+		finished = put_first_batch(fragment, limit, reply);
 	else if (has_index_set_aside(tables))
 		branch_decline();
 	else

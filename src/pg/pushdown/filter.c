@@ -9,6 +9,8 @@
  *    sent that follows a volatile one.
  * 4. A filtered scan never changes its direction.
  * 5. A SERIALIZABLE transaction uses no filters, because it records the rows that it has read.
+ * 6. The inputs are evaluated even if the table is empty, so no condition is sent whose input could
+ *    fail where the plan would not.
  */
 #include "filter.h"
 
@@ -57,15 +59,6 @@ static dlist_head scans = DLIST_STATIC_INIT(scans);
 
 /* ---- conditions ---- */
 
-static bool has_executor_parameter(Node *node, void *context)
-{
-	if (node == NULL)
-		return false;
-	if (IsA(node, Param))
-		return ((Param *) node)->paramkind != PARAM_EXTERN;
-	return expression_tree_walker(node, has_executor_parameter, context);
-}
-
 static List *choose_conditions(const Plan *scan)
 {
 	List *sent = NIL;
@@ -76,8 +69,8 @@ static List *choose_conditions(const Plan *scan)
 	{
 		Node *condition = lfirst(cell);
 
-		if (contain_subplans(condition) || has_executor_parameter(condition, NULL) ||
-			!portable_expression(condition, (InputContext){0}) ||
+		if (contain_subplans(condition) || portable_has_executor_parameter(condition, NULL) ||
+			!portable_expression(condition, (InputContext){.is_gated = true}) ||
 			(has_skipped && contain_leaked_vars(condition)))
 			has_skipped = true;
 		else
@@ -109,7 +102,7 @@ static StringInfo encode_filter(ScanState *node)
 	fragment_settings_put(out, fragment.object_oids != NIL);
 	protocol_put_string(out, fragment.plan_text);
 	message_put_inputs(out, ExecInitExprList(wrapper->custom_exprs, &node->ps),
-					   list_length(wrapper->custom_exprs), node->ps.ps_ExprContext);
+					   list_length(wrapper->custom_exprs), NULL, node->ps.ps_ExprContext);
 	return out;
 }
 

@@ -93,9 +93,11 @@ static List *to_nodes(const Fragment *fragment)
 {
 	List *numbers = list_make5_int(fragment->group, fragment->cohort, fragment->may_stop,
 								   fragment->needs_replica, fragment->uses_index);
+	List *nodes =
+		list_make5(lappend_int(numbers, fragment->limit_count), makeString(fragment->plan_text),
+				   fragment->tables, fragment->object_kinds, fragment->object_oids);
 
-	return list_make5(lappend_int(numbers, fragment->limit_count), makeString(fragment->plan_text),
-					  fragment->tables, fragment->object_kinds, fragment->object_oids);
+	return lappend(nodes, fragment->lazy_inputs);
 }
 
 Fragment fragment_of(const CustomScan *scan)
@@ -111,7 +113,8 @@ Fragment fragment_of(const CustomScan *scan)
 					  .plan_text = strVal(list_nth(scan->custom_private, 1)),
 					  .tables = list_nth(scan->custom_private, 2),
 					  .object_kinds = list_nth(scan->custom_private, 3),
-					  .object_oids = list_nth(scan->custom_private, 4)};
+					  .object_oids = list_nth(scan->custom_private, 4),
+					  .lazy_inputs = list_nth(scan->custom_private, 5)};
 }
 
 CustomScan *fragment_wrap(Plan *plan, Fragment *fragment, List *limits)
@@ -134,7 +137,7 @@ CustomScan *fragment_wrap(Plan *plan, Fragment *fragment, List *limits)
 	plan->initPlan = NIL;
 	plan->extParam = bms_copy(plan->allParam);
 
-	portable = portable_copy(plan, &inputs);
+	portable = portable_copy(plan, &inputs, &fragment->lazy_inputs);
 	collect(portable, &collector);
 	fragment->plan_text = nodeToString(portable);
 	fragment->limit_count = list_length(limits);

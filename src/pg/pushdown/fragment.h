@@ -24,6 +24,7 @@ typedef struct Fragment
 	List *tables;		/* range table indexes */
 	List *object_kinds; /* each catalog object whose OID differs between nodes */
 	List *object_oids;
+	List *lazy_inputs; /* positions (portable.h) */
 } Fragment;
 
 extern const CustomScanMethods fragment_methods;

@@ -22,7 +22,8 @@ typedef enum InputForm
 {
 	INPUT_NULL = 0,
 	INPUT_ENCODED = 1,
-	INPUT_IMAGE = 2
+	INPUT_IMAGE = 2,
+	INPUT_WITHHELD = 3
 } InputForm;
 
 /* ---- tables ---- */
@@ -181,16 +182,25 @@ static void put_input(StringInfo out, Oid type, Datum value, bool is_null)
 		put_image(out, type, value);
 }
 
-void message_put_inputs(StringInfo out, const List *inputs, int count, ExprContext *context)
+void message_put_inputs(StringInfo out, const List *inputs, int count, const Bitmapset *withheld,
+						ExprContext *context)
 {
 	pq_sendint32(out, count);
 	for (int i = 0; i < count; i++)
 	{
 		ExprState *input = list_nth(inputs, i);
+		Oid type = exprType((Node *) input->expr);
 		bool is_null;
-		Datum value = ExecEvalExprSwitchContext(input, context, &is_null);
+		Datum value;
 
-		put_input(out, exprType((Node *) input->expr), value, is_null);
+		if (bms_is_member(i, withheld))
+		{
+			object_name_put_type(out, type);
+			pq_sendbyte(out, INPUT_WITHHELD);
+			continue;
+		}
+		value = ExecEvalExprSwitchContext(input, context, &is_null);
+		put_input(out, type, value, is_null);
 	}
 }
 
@@ -199,8 +209,8 @@ void message_get_input(StringInfo in, ParamExternData *input)
 	InputForm form;
 
 	input->ptype = object_name_get_type(in, NULL);
-	input->pflags = PARAM_FLAG_CONST;
 	form = (InputForm) pq_getmsgbyte(in);
+	input->pflags = form == INPUT_WITHHELD ? 0 : PARAM_FLAG_CONST;
 	input->isnull = form == INPUT_NULL;
 	input->value = (Datum) 0;
 	if (form == INPUT_ENCODED)

@@ -10,7 +10,8 @@
  *                  row limit (-1: none) and the inputs
  *   FRAGMENT_MORE  the cursor's number
  *
- * A reply has a FragmentStatus. A refusal is followed by its reason. Otherwise come the cursor's
+ * A reply has a FragmentStatus. A refusal is followed by its reason. FRAGMENT_NEEDS_INPUT is followed
+ * by the input's position, and by whether the first row depends on it. Otherwise come the cursor's
  * number, the number of rows, the statistics for EXPLAIN ANALYZE and the rows.
  */
 #ifndef NODEDB_PUSHDOWN_MESSAGE_H
@@ -33,7 +34,8 @@ typedef enum FragmentStatus
 {
 	FRAGMENT_FINISHED = 0, /* the branch has closed the cursor */
 	FRAGMENT_UNFINISHED = 1,
-	FRAGMENT_REFUSED = 2
+	FRAGMENT_REFUSED = 2,
+	FRAGMENT_NEEDS_INPUT = 3 /* one that was withheld; the branch has closed the cursor */
 } FragmentStatus;
 
 /* What EXPLAIN ANALYZE shows of a plan node, since the fragment was opened. */
@@ -73,8 +75,13 @@ extern void message_put_objects(StringInfo out, const Fragment *fragment, const 
 /* Returns NULL, or the description of an object that this node lacks. */
 extern char *message_get_objects(StringInfo in, const List *tables, FragmentObjects *objects);
 
-/* Evaluate the first `count` of these ExprStates, and put their number and their values. */
-extern void message_put_inputs(StringInfo out, const List *inputs, int count, ExprContext *context);
+/*
+ * Evaluate the first `count` of these ExprStates, and put their number and their values. Those at the
+ * positions in `withheld` are not evaluated, which a branch accepts only if cluster_runs_0_7().
+ */
+extern void message_put_inputs(StringInfo out, const List *inputs, int count,
+							   const Bitmapset *withheld, ExprContext *context);
+/* A withheld input gets no flags, and any other PARAM_FLAG_CONST. */
 extern void message_get_input(StringInfo in, ParamExternData *input);
 
 #endif

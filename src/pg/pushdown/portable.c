@@ -6,7 +6,8 @@
  *    immutable and still read tables, raise notices or depend on the session.
  * 2. A stable function runs there only if it depends on nothing but the settings that are sent.
  * 3. No result depends on the OIDs, tuple IDs or transaction IDs of a node.
- * 4. An input is evaluated early, so one that can fail is never taken from behind a guard.
+ * 4. An input that can fail or run a subquery is *lazy*: it is evaluated when a replica needs it. A
+ *    replica can ask only before its first row, so such an input is never taken from behind a guard.
  */
 #include "portable.h"
 
@@ -24,6 +25,7 @@
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
+#include "parser/parsetree.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -49,14 +51,22 @@ typedef struct Translation
 	const Bitmapset *subquery_params;
 	Bitmapset *own_params; /* those that the fragment's nested loops set */
 	List *inputs;
+	Node **target_list; /* of the plan node that is being copied */
+	bool is_in_target_list;
+	Bitmapset *eager_inputs; /* positions */
 } Translation;
 
 /* ---- types and functions ---- */
 
+/* A replica may pass these on or look them up, but their OIDs are its own (exposes_oid()). */
+static bool is_sent_by_name(Oid type)
+{
+	return type == REGCONFIGOID || type == REGDICTIONARYOID;
+}
+
 bool portable_type(Oid type)
 {
-	/* Only equality is used on these, and they are sent by name. */
-	if (type == REGCONFIGOID || type == REGDICTIONARYOID)
+	if (is_sent_by_name(type))
 		return true;
 	return get_typtype(type) != TYPTYPE_PSEUDO && !value_holds_oid_aliases(type);
 }
@@ -125,6 +135,7 @@ static bool is_node_bound_function(Oid oid, void *node)
 	HeapTuple tuple;
 	Form_pg_proc function;
 	bool portable;
+	bool is_in_library;
 
 	if (!OidIsValid(oid))
 		return false;
@@ -138,7 +149,11 @@ static bool is_node_bound_function(Oid oid, void *node)
 		!depends_on_oids(oid) && !function->proretset && !function->prosecdef &&
 		(function->provolatile == PROVOLATILE_IMMUTABLE ||
 		 depends_only_on_settings(function, IsA(node, OpExpr) || IsA(node, ScalarArrayOpExpr)));
+	is_in_library = function->prolang == ClanguageId;
 	ReleaseSysCache(tuple);
+	/* A library defines its settings when it is loaded, and only defined settings are sent. */
+	if (portable && is_in_library)
+		fmgr_info(oid, &(FmgrInfo){0});
 	return !portable;
 }
 
@@ -183,6 +198,39 @@ static bool is_plain_constant(const Const *constant)
 			!value_holds_oid_aliases(constant->consttype));
 }
 
+/* An expression walker that looks only at a node's own arguments. */
+static bool is_named_object(Node *node, void *context)
+{
+	if (node == NULL || IsA(node, SortGroupClause))
+		return false;
+	if (IsA(node, List) || IsA(node, TargetEntry) || IsA(node, CaseWhen))
+		return expression_tree_walker(node, is_named_object, context);
+	return is_sent_by_name(exprType(node));
+}
+
+/*
+ * Whether the node may use a regconfig or regdictionary as a number. They have no operators of their
+ * own, so even a comparison does: it casts them to oid, and the planner folds that cast of a constant.
+ */
+static bool exposes_oid(Node *node)
+{
+	Oid *declared;
+	int count;
+	ListCell *cell;
+
+	if (IsA(node, NullTest) || !expression_tree_walker(node, is_named_object, NULL))
+		return false;
+	if (!IsA(node, FuncExpr))
+		return true;
+	(void) get_func_signature(((FuncExpr *) node)->funcid, &declared, &count);
+	foreach (cell, ((FuncExpr *) node)->args)
+		if (is_named_object(lfirst(cell), NULL) &&
+			(foreach_current_index(cell) >= count ||
+			 !is_sent_by_name(declared[foreach_current_index(cell)])))
+			return true;
+	return false;
+}
+
 /* One node, without its arguments. */
 static bool is_portable_node(Node *node, const Translation *translation)
 {
@@ -205,9 +253,10 @@ static bool is_portable_node(Node *node, const Translation *translation)
 		case T_Var:
 			return ((Var *) node)->varattno > 0 && portable_type(exprType(node));
 		case T_Aggref:
-			return is_portable_aggregate((Aggref *) node) && portable_type(exprType(node));
+			return is_portable_aggregate((Aggref *) node) && portable_type(exprType(node)) &&
+				   !exposes_oid(node);
 		default:
-			return portable_type(exprType(node)) &&
+			return portable_type(exprType(node)) && !exposes_oid(node) &&
 				   !check_functions_in_node(node, is_node_bound_function, node);
 	}
 }
@@ -233,27 +282,19 @@ bool portable_is_input(Node *expression)
 		   !expression_returns_set(expression) && portable_type(exprType(expression));
 }
 
-static Node *make_input(Node *expression, Translation *translation)
-{
-	Param *param = makeNode(Param);
-	ListCell *cell;
-
-	param->paramkind = PARAM_EXTERN;
-	param->paramtype = exprType(expression);
-	param->paramtypmod = exprTypmod(expression);
-	param->paramcollid = exprCollation(expression);
-	param->location = -1;
-	translation->inputs = list_append_unique(translation->inputs, expression);
-	foreach (cell, translation->inputs)
-		if (equal(lfirst(cell), expression))
-			param->paramid = foreach_current_index(cell) + 1;
-	return (Node *) param;
-}
-
 bool portable_has_parameter(Node *node, void *context)
 {
 	return node != NULL &&
 		   (IsA(node, Param) || expression_tree_walker(node, portable_has_parameter, context));
+}
+
+bool portable_has_executor_parameter(Node *node, void *context)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Param))
+		return ((Param *) node)->paramkind != PARAM_EXTERN;
+	return expression_tree_walker(node, portable_has_executor_parameter, context);
 }
 
 static bool cannot_fail(const Node *node, const Translation *translation)
@@ -279,6 +320,34 @@ static bool cannot_fail(const Node *node, const Translation *translation)
 		default:
 			return false;
 	}
+}
+
+/* The planner evaluates a condition's input without parameters anyway, for its estimates. */
+static bool is_eager(Node *input, const Translation *translation)
+{
+	if (portable_has_executor_parameter(input, NULL))
+		return false;
+	return cannot_fail(input, translation) ||
+		   (!translation->is_in_target_list && !portable_has_parameter(input, NULL));
+}
+
+static Node *make_input(Node *expression, Translation *translation)
+{
+	Param *param = makeNode(Param);
+	ListCell *cell;
+
+	param->paramkind = PARAM_EXTERN;
+	param->paramtype = exprType(expression);
+	param->paramtypmod = exprTypmod(expression);
+	param->paramcollid = exprCollation(expression);
+	param->location = -1;
+	translation->inputs = list_append_unique(translation->inputs, expression);
+	foreach (cell, translation->inputs)
+		if (equal(lfirst(cell), expression))
+			param->paramid = foreach_current_index(cell) + 1;
+	if (is_eager(expression, translation))
+		translation->eager_inputs = bms_add_member(translation->eager_inputs, param->paramid - 1);
+	return (Node *) param;
 }
 
 static bool may_evaluate_early(Node *input, const Translation *translation)
@@ -361,6 +430,25 @@ static void check_field(PlanVisitor *visitor, Node **expression)
 	(void) translate(*expression, (Translation *) visitor);
 }
 
+static bool has_named_key(const Plan *plan, const AttrNumber *keys, int count)
+{
+	for (int i = 0; i < count; i++)
+		if (is_named_object((Node *) get_tle_by_resno(plan->targetlist, keys[i]), NULL))
+			return true;
+	return false;
+}
+
+/* The nodes above may rely on the order, and would compare this node's OIDs. */
+static bool sorts_by_oid(const Plan *plan)
+{
+	const Sort *sort = (const Sort *) plan;
+	const MergeAppend *merge = (const MergeAppend *) plan;
+
+	if (IsA(plan, Sort) || IsA(plan, IncrementalSort))
+		return has_named_key(plan, sort->sortColIdx, sort->numCols);
+	return IsA(plan, MergeAppend) && has_named_key(plan, merge->sortColIdx, merge->numCols);
+}
+
 bool portable_plan_node(Plan *plan, InputContext context)
 {
 	Translation check = begin_check(context);
@@ -373,12 +461,16 @@ bool portable_plan_node(Plan *plan, InputContext context)
 		(void) translate((Node *) ((BitmapHeapScan *) plan)->bitmapqualorig, &check);
 		check.is_checked = false;
 	}
-	return !plan->parallel_aware && plan_walk_plan_node(plan, &check.visitor) && !check.failed;
+	return !plan->parallel_aware && !sorts_by_oid(plan) &&
+		   plan_walk_plan_node(plan, &check.visitor) && !check.failed;
 }
 
 static void translate_field(PlanVisitor *visitor, Node **expression)
 {
-	*expression = translate(*expression, (Translation *) visitor);
+	Translation *translation = (Translation *) visitor;
+
+	translation->is_in_target_list = expression == translation->target_list;
+	*expression = translate(*expression, translation);
 }
 
 static void translate_tree(Plan *plan, Translation *translation)
@@ -393,13 +485,14 @@ static void translate_tree(Plan *plan, Translation *translation)
 	/* The statistics of common values are an optimization, and name a table by its OID. */
 	if (IsA(plan, Hash))
 		((Hash *) plan)->skewTable = InvalidOid;
+	translation->target_list = (Node **) &plan->targetlist;
 	if (!plan_walk_plan_node(plan, &translation->visitor) || translation->failed)
 		elog(ERROR, "plan node %d cannot be pushed down", (int) nodeTag(plan));
 	foreach (cell, plan_walk_children(plan))
 		translate_tree(*(Plan **) lfirst(cell), translation);
 }
 
-Plan *portable_copy(const Plan *plan, List **inputs)
+Plan *portable_copy(const Plan *plan, List **inputs, List **lazy_inputs)
 {
 	Translation translation = {.visitor = {.object = check_object, .expression = translate_field},
 							   .is_checked = true};
@@ -407,5 +500,9 @@ Plan *portable_copy(const Plan *plan, List **inputs)
 
 	translate_tree(copy, &translation);
 	*inputs = translation.inputs;
+	*lazy_inputs = NIL;
+	for (int i = 0; i < list_length(*inputs); i++)
+		if (!bms_is_member(i, translation.eager_inputs))
+			*lazy_inputs = lappend_int(*lazy_inputs, i);
 	return copy;
 }

@@ -23,15 +23,17 @@ extern bool portable_type(Oid type);
 extern bool portable_expression(Node *expression, InputContext context);
 /* One plan node, without its children. */
 extern bool portable_plan_node(Plan *plan, InputContext context);
-/* An expression walker, which ignores its context. */
+/* Expression walkers, which ignore their context. */
+extern bool portable_has_executor_parameter(Node *node, void *context);
 extern bool portable_has_parameter(Node *node, void *context);
 /* Whether the coordinator can evaluate the expression once, before the first row. */
 extern bool portable_is_input(Node *expression);
 
 /*
  * Copy a tree of portable nodes, with external parameters in the place of its inputs. Parameter n
- * stands for the nth element of *inputs.
+ * stands for the nth element of *inputs. *lazy_inputs are the positions, from 0, of those that must
+ * not be evaluated until the plan needs them.
  */
-extern Plan *portable_copy(const Plan *plan, List **inputs);
+extern Plan *portable_copy(const Plan *plan, List **inputs, List **lazy_inputs);
 
 #endif

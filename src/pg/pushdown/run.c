@@ -7,13 +7,17 @@
  * 2. A fragment that has returned some of its rows is never started on another replica. The loss of
  *    its branch is then a serialization failure, and otherwise invisible.
  * 3. The coordinator holds one batch for each fragment, and a branch limits a batch's size.
+ * 4. A lazy input is withheld until a replica asks for it, and the fragment then starts again. If the
+ *    replica cannot tell before its first row, the coordinator runs the fragment itself.
  */
 #include "run.h"
 
 #include "plan_walk.h"
+#include "portable.h"
 #include "settings.h"
 
 #include "capture/readset.h"
+#include "cluster_version.h"
 #include "remote/protocol.h"
 #include "remote/storage.h"
 #include "remote/view.h"
@@ -93,6 +97,41 @@ static bool replace_bytes(StringInfo kept, const StringInfoData *bytes)
 	return changed;
 }
 
+/* A parameter that has its value costs nothing to read. */
+static bool is_known_parameter(const FragmentState *state, const Expr *input)
+{
+	const Param *param = (const Param *) input;
+
+	return IsA(input, Param) && param->paramkind == PARAM_EXEC &&
+		   state->node.ss.ps.state->es_param_exec_vals[param->paramid].execPlan == NULL;
+}
+
+static Bitmapset *choose_withheld_inputs(const FragmentState *state)
+{
+	Bitmapset *withheld = NULL;
+	ListCell *cell;
+
+	if (!cluster_runs_0_7())
+		return NULL;
+	foreach (cell, state->fragment.lazy_inputs)
+	{
+		const ExprState *input = list_nth(state->inputs, lfirst_int(cell));
+
+		if (!bms_is_member(lfirst_int(cell), state->needed_inputs) &&
+			!is_known_parameter(state, input->expr))
+			withheld = bms_add_member(withheld, lfirst_int(cell));
+	}
+	return withheld;
+}
+
+void run_forget_needed_inputs(FragmentState *state)
+{
+	for (int i = -1; (i = bms_next_member(state->needed_inputs, i)) >= 0;)
+		if (portable_has_executor_parameter(
+				(Node *) ((ExprState *) list_nth(state->inputs, i))->expr, NULL))
+			state->needed_inputs = bms_del_member(state->needed_inputs, i);
+}
+
 /* Returns true if the inputs or the settings differ from those of the previous execution. */
 static bool evaluate_inputs(FragmentState *state)
 {
@@ -103,7 +142,8 @@ static bool evaluate_inputs(FragmentState *state)
 
 	initStringInfo(&bytes);
 	pq_sendint64(&bytes, limit);
-	message_put_inputs(&bytes, state->inputs, count, state->node.ss.ps.ps_ExprContext);
+	message_put_inputs(&bytes, state->inputs, count, choose_withheld_inputs(state),
+					   state->node.ss.ps.ps_ExprContext);
 	changed = replace_bytes(&state->sent, &bytes);
 	resetStringInfo(&bytes);
 	fragment_settings_put(&bytes, may_call_extension(&state->fragment));
@@ -162,7 +202,30 @@ static void take_refusal(FragmentState *state, const char *reason)
 	state->runs_here = true;
 }
 
-static void take_reply(FragmentState *state, StringInfo reply)
+/* Returns true if the fragment must be sent again, with that input. */
+static bool take_need(FragmentState *state, StringInfo reply)
+{
+	int position = (int) pq_getmsgint(reply, 4);
+	bool is_certain = pq_getmsgbyte(reply);
+	MemoryContext caller;
+
+	if (!list_member_int(state->fragment.lazy_inputs, position) ||
+		bms_is_member(position, state->needed_inputs))
+		elog(ERROR, "node %u has asked for input %d, which was not withheld", state->replica,
+			 position);
+	if (!is_certain && !state->fragment.needs_replica)
+	{
+		state->runs_here = true;
+		return false;
+	}
+	caller = MemoryContextSwitchTo(state->node.ss.ps.state->es_query_cxt);
+	state->needed_inputs = bms_add_member(state->needed_inputs, position);
+	MemoryContextSwitchTo(caller);
+	return true;
+}
+
+/* Returns false if the fragment must be sent again. */
+static bool take_reply(FragmentState *state, StringInfo reply)
 {
 	FragmentStatus status = (FragmentStatus) pq_getmsgbyte(reply);
 
@@ -170,8 +233,10 @@ static void take_reply(FragmentState *state, StringInfo reply)
 	if (status == FRAGMENT_REFUSED)
 	{
 		take_refusal(state, pq_getmsgrawstring(reply));
-		return;
+		return true;
 	}
+	if (status == FRAGMENT_NEEDS_INPUT)
+		return !take_need(state, reply);
 	state->cursor = (int) pq_getmsgint(reply, 4);
 	if (status == FRAGMENT_FINISHED)
 	{
@@ -186,6 +251,7 @@ static void take_reply(FragmentState *state, StringInfo reply)
 	fragment_statistics_get(reply, state);
 	resetStringInfo(&state->batch);
 	appendBinaryStringInfo(&state->batch, reply->data + reply->cursor, reply->len - reply->cursor);
+	return true;
 }
 
 /* ---- execution ---- */
@@ -219,9 +285,10 @@ static List *select_states_to_send(const List *states)
 	return to_send;
 }
 
-void run_start(const List *states)
+/* Returns those that must be sent again. */
+static List *open_fragments(const List *states)
 {
-	MemoryContext caller = enter_request_context();
+	List *again = NIL;
 	List *to_send = select_states_to_send(states);
 	int count = list_length(to_send);
 	RemoteCall *calls = palloc0(count * sizeof(RemoteCall));
@@ -241,10 +308,20 @@ void run_start(const List *states)
 		if (state->reported != NULL)
 			pfree(state->reported);
 		state->reported = NULL;
-		take_reply(state, calls[i].reply);
-		state->is_started = true;
-		state->has_all_rows = state->cursor == 0;
+		state->is_started = take_reply(state, calls[i].reply);
+		state->has_all_rows = state->is_started && state->cursor == 0;
+		if (!state->is_started)
+			again = lappend(again, state);
 	}
+	return again;
+}
+
+void run_start(const List *states)
+{
+	MemoryContext caller = enter_request_context();
+
+	while (states != NIL)
+		states = open_fragments(states);
 	MemoryContextDelete(MemoryContextSwitchTo(caller));
 }
 
@@ -254,7 +331,8 @@ static void fetch_batch(FragmentState *state)
 	StringInfo request = begin_request(state, FRAGMENT_MORE);
 
 	pq_sendint32(request, state->cursor);
-	take_reply(state, remote_call(state->fragment.group, REMOTE_SERVICE_FRAGMENT, request, false));
+	(void) take_reply(state,
+					  remote_call(state->fragment.group, REMOTE_SERVICE_FRAGMENT, request, false));
 	MemoryContextDelete(MemoryContextSwitchTo(caller));
 }
 

@@ -21,6 +21,8 @@ typedef struct FragmentState
 	dlist_node link; /* among the fragments of this process's queries */
 	MemoryContextCallback on_delete;
 
+	Bitmapset *needed_inputs; /* the lazy ones that a replica has asked for */
+
 	bool is_started;
 	StringInfoData sent; /* the row limit and the inputs that it was started with */
 	StringInfoData sent_settings;
@@ -47,6 +49,8 @@ typedef struct FragmentState
 extern void run_start(const List *states);
 /* Fill the slot with the next row, or clear it. */
 extern void run_next_row(FragmentState *state, TupleTableSlot *slot);
+/* Executor parameters have changed, so the inputs that use them are lazy again. */
+extern void run_forget_needed_inputs(FragmentState *state);
 /* Stop the execution. Raises no error, and may follow an abort. */
 extern void run_stop(FragmentState *state);
 

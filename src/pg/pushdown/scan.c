@@ -196,6 +196,8 @@ static void rescan(CustomScanState *node)
 {
 	FragmentState *state = (FragmentState *) node;
 
+	if (node->ss.ps.chgParam != NULL)
+		run_forget_needed_inputs(state);
 	ExecScanReScan(&node->ss);
 	if (!state->runs_here)
 		run_stop(state);

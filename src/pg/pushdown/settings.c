@@ -1,13 +1,18 @@
 /*
  * settings.c: sends a session's settings with a fragment (settings.h).
  *
- * A branch applies them with the privileges of an ordinary user, and only for one request.
+ * A branch applies them for one request. It does so as a superuser, because the session was allowed
+ * to set them, perhaps under another role than it has now.
  */
 #include "settings.h"
 
+#include "cluster_version.h"
 #include "remote/protocol.h"
+#include "util/rights.h"
 
+#include "catalog/pg_authid.h"
 #include "libpq/pqformat.h"
+#include "miscadmin.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
 
@@ -24,9 +29,16 @@ static const char *const built_in[] = {"TimeZone",
 									   "work_mem",
 									   "hash_mem_multiplier"};
 
+/* A superuser's setting from the configuration file belongs to its node. It can be a path. */
+static bool belongs_to_session(const struct config_generic *setting)
+{
+	return setting->context == PGC_USERSET ||
+		   (setting->context == PGC_SUSET && setting->source > PGC_S_ARGV && cluster_runs_0_7());
+}
+
 static bool is_of_other_extension(const struct config_generic *setting)
 {
-	return setting->context == PGC_USERSET && strchr(setting->name, '.') != NULL &&
+	return belongs_to_session(setting) && strchr(setting->name, '.') != NULL &&
 		   !(setting->flags & GUC_CUSTOM_PLACEHOLDER) &&
 		   strncmp(setting->name, "nodedb.", 7) != 0 && strncmp(setting->name, "plpgsql.", 8) != 0;
 }
@@ -83,9 +95,17 @@ List *fragment_settings_get(StringInfo in)
 
 const char *fragment_settings_apply(const List *settings)
 {
-	for (int i = 0; i < list_length(settings); i += 2)
-		if (set_config_option(list_nth(settings, i), list_nth(settings, i + 1), PGC_USERSET,
+	Oid role = GetUserId();
+	const char *rejected = NULL;
+
+	if (settings == NIL)
+		return NULL;
+	(void) rights_of_role(BOOTSTRAP_SUPERUSERID, NULL);
+	for (int i = 0; rejected == NULL && i < list_length(settings); i += 2)
+		if (set_config_option(list_nth(settings, i), list_nth(settings, i + 1), PGC_SUSET,
 							  PGC_S_SESSION, GUC_ACTION_SAVE, true, DEBUG1, false) == 0)
-			return list_nth(settings, i);
-	return NULL;
+			rejected = list_nth(settings, i);
+	/* rights_back() would undo the settings. The request's own call of it ends both switches. */
+	(void) rights_of_role(role, NULL);
+	return rejected;
 }

@@ -9,11 +9,11 @@
 #include "lib/stringinfo.h"
 #include "nodes/pg_list.h"
 
-/* With `of_extensions`, also all settings of other extensions that any user may change. */
+/* With `of_extensions`, also the session's settings of other extensions whose library is loaded. */
 extern void fragment_settings_put(StringInfo out, bool of_extensions);
 /* Returns the names and values, in turn, that differ from this process's. */
 extern List *fragment_settings_get(StringInfo in);
-/* Until the current GUC nest level ends. Returns NULL, or a setting whose value is invalid here. */
+/* Until the branch's request ends. Returns NULL, or a setting whose value is invalid here. */
 extern const char *fragment_settings_apply(const List *settings);
 
 #endif
