@@ -10,6 +10,7 @@ import threading
 
 from harness import *
 from scenario import *
+from session_order import check_no_gaps
 
 GROUPS = 4
 setup(nodes=3, init_options="data_groups => %d" % GROUPS, conf=["nodedb.commit_timeout = 5000"])
@@ -673,6 +674,11 @@ def a_schema_change_without_locks_ends_what_began_before_it(c):
 	equal(wrong, [])
 	same_schema(c)
 	everywhere(c)
+
+
+@test
+def a_snapshot_contains_the_earlier_commits_of_a_session(c):
+	check_no_gaps(c, (2, 3, 4), writer_node=1, late_node=3, reader_node=3, level="local")
 
 
 main()

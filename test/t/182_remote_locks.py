@@ -105,6 +105,33 @@ def a_table_lock_does_not_block_its_own_branch(c):
 
 
 @test
+def a_lost_table_lock_loses_no_update(c):
+    """The holder takes no cluster locks, as if its node had stalled."""
+    make_counters(c, "lost")
+    c.execute(1, f"""
+        CREATE TABLE mutex (); CREATE VIEW lost_view AS TABLE lost; CREATE TABLE near (n int);
+        SELECT nodedb.place_table('mutex', {GROUP})""")
+    deposit = "UPDATE lost SET n = n + 10 WHERE id = 1"
+    with Sessions(c) as s:
+        holder, other = s.on(REMOTE, "SET nodedb.debug_skip_locks = 100"), s.on(2)
+        for mine, theirs, write in (
+                ("lost IN EXCLUSIVE MODE", deposit, "UPDATE lost SET n = -1 WHERE id = 1"),
+                ("lost_view IN SHARE MODE", deposit, "UPDATE lost SET n = -1 WHERE id = 1"),
+                ("lost IN SHARE MODE", deposit, "INSERT INTO near VALUES (-1)"),
+                ("mutex", "SET nodedb.debug_skip_locks = 100; BEGIN; LOCK mutex;"
+                 f" {deposit}; COMMIT", "UPDATE lost SET n = -1 WHERE id = 1")):
+            holder.run(f"BEGIN; LOCK {mine}; SELECT n FROM lost WHERE id = 1")
+            other.run(theirs)
+            c.wait_caught_up()
+            fails("40001", holder.run, write + "; COMMIT")
+            holder.run("ROLLBACK")
+        holder.run("BEGIN; SAVEPOINT s; LOCK lost; ROLLBACK TO s")
+        other.run(deposit)
+        holder.run(deposit + "; COMMIT")
+    equal(c.execute(1, "SELECT n FROM lost WHERE id = 1 UNION ALL TABLE near"), [("60",)])
+
+
+@test
 def an_index_keeps_its_name_while_a_transaction_uses_it(c):
     make_counters(c, "renamed")
     with Sessions(c) as s:

@@ -11,6 +11,7 @@ from harness import equal, fails, main, poll, setup, test
 from lock_sessions import Sessions
 import replicas
 from scenario import make
+from session_order import check_no_gaps
 
 setup(nodes=4, factor=3, init_options="data_groups => 3", conf=["nodedb.commit_timeout = 60000"])
 
@@ -34,6 +35,12 @@ def prepare(c):
              "ALTER TABLE child ADD FOREIGN KEY (item) REFERENCES item INITIALLY DEFERRED")
     c.execute(1, "DELETE FROM child; DELETE FROM item; DELETE FROM other;"
               "INSERT INTO item SELECT generate_series(1, %d), 0" % ROWS)
+
+
+def lead_from(c, group, node):
+    c.execute(node, "SELECT nodedb.transfer_leadership($1, $2)", group, node)
+    poll("the new leader", lambda: c.value(
+        HERE, "SELECT leader FROM nodedb.groups WHERE group_id = $1", group) == str(node))
 
 
 def branch_name(session):
@@ -137,14 +144,42 @@ def a_statement_that_waits_for_a_row_continues(c):
 def a_tuple_id_never_names_another_row(c):
     prepare(c)
     with Sessions(c) as s:
-        t = s.on(HERE, "BEGIN")
-        (unlocked,), = t.run("SELECT ctid FROM item WHERE id = 6")
-        (locked,), = t.run("SELECT ctid FROM item WHERE id = 7 FOR UPDATE")
+        t = s.on(HERE)
+        for level, read in (("READ COMMITTED", "SELECT ctid FROM item WHERE id = 6"),
+                            ("REPEATABLE READ", "SELECT ctid FROM item WHERE id = 6"),
+                            ("READ COMMITTED", "SELECT ctid FROM item WHERE id = 6 FOR UPDATE"),
+                            ("READ COMMITTED", "INSERT INTO item VALUES (1000) RETURNING ctid"),
+                            ("READ COMMITTED", "SELECT xmin FROM item WHERE id = 6")):
+            (value,), = t.run(f"BEGIN ISOLATION LEVEL {level}; {read}")
+            lose_branches(c, t)
+            fails("40001", t.run, f"DELETE FROM item WHERE '{value}' IN (ctid::text, xmin::text)")
+            t.run("ROLLBACK")
+        t.run("BEGIN; SELECT tableoid FROM item WHERE id = 6")
         lose_branches(c, t)
-        equal(t.run("UPDATE item SET n = 1 WHERE ctid = '%s' RETURNING id" % locked), [("7",)])
-        (new,), = t.run("SELECT ctid FROM item WHERE id = 8")
-        equal(t.run("SELECT id FROM item WHERE ctid = '%s'" % new), [("8",)])
-        fails("40001", t.run, "SELECT id FROM item WHERE ctid = '%s'" % unlocked)
+        equal(t.run("SELECT id FROM item WHERE id = 6"), [("6",)])
+
+
+@test
+def a_session_stays_with_the_replica_whose_tuple_ids_it_knows(c):
+    prepare(c)
+    with Sessions(c) as s:
+        t = s.on(HERE)
+        for node in REPLICAS:  # dead rows make the replicas' tuple IDs differ
+            c.execute(node, f"BEGIN; INSERT INTO item SELECT generate_series(1001, {1000 + node});"
+                      " ROLLBACK")
+        c.execute(1, "INSERT INTO item SELECT generate_series(2000, 2009), 0")
+        (tid,), = t.run("SELECT ctid FROM item WHERE id = 2005")
+        for node in REPLICAS:
+            lead_from(c, 2, node)
+            equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'"), [("2005",)])
+
+
+@test
+def a_cluster_snapshot_contains_the_earlier_commits_of_a_session(c):
+    prepare(c)
+    lead_from(c, 2, 2)
+    lead_from(c, 3, 2)
+    check_no_gaps(c, (1, 2, 3), writer_node=2, late_node=3, reader_node=HERE)
 
 
 @test

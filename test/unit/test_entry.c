@@ -330,6 +330,43 @@ static void names_its_database(void **state)
 	nd_buf_free(&marker);
 }
 
+static void names_its_predecessors(void **state)
+{
+	const EntryPredecessor named[] = {{2, 300}, {ENTRY_GROUPS_MAX, 1}};
+	const uint8_t prefix[] = {8, 2, 2, 0xac, 0x02, 0xfe, 0x01, 1};
+	const NdGroupId groups[] = {1, 3};
+	EntryPredecessor read[2];
+	EntryHeader h;
+	NdBuf		txn;
+	NdBuf		marker;
+
+	(void) state;
+	nd_buf_init(&txn);
+	nd_buf_init(&marker);
+	entry_encode_predecessors(&txn, named, 2);
+	assert_memory_equal(txn.data, prefix, sizeof(prefix));
+	entry_encode_database(&txn, 9);
+	assert_int_equal(entry_encode_header(&txn, ENTRY_TXN, 0, (TxnId) {1, 1, 1}, 5, NULL, 0, NULL, 0), ND_OK);
+	for (size_t len = 0; len < txn.len; len++)
+		assert_int_equal(entry_decode(txn.data, len, &h), ND_INVALID);
+	assert_int_equal(entry_decode(txn.data, txn.len, &h), ND_OK);
+	assert_int_equal(entry_encode_marker(&marker, &h, 0, 0, groups, 2), ND_OK);
+	assert_int_equal(entry_decode(marker.data, marker.len, &h), ND_OK);
+	assert_true(h.n_predecessors == 2 && h.database == 9);
+	entry_predecessors(&h, read);
+	for (int i = 0; i < 2; i++)
+		assert_true(read[i].group == named[i].group && read[i].index == named[i].index);
+
+	txn.data[2]++;				/* the last group is now too high */
+	assert_int_equal(entry_decode(txn.data, txn.len, &h), ND_INVALID);
+	nd_buf_reset(&txn);
+	entry_encode_predecessors(&txn, named, 1);
+	assert_int_equal(entry_encode_header(&txn, ENTRY_CANCEL, 0, (TxnId) {1, 1, 1}, 5, NULL, 0, NULL, 0), ND_OK);
+	assert_int_equal(entry_decode(txn.data, txn.len, &h), ND_INVALID);
+	nd_buf_free(&txn);
+	nd_buf_free(&marker);
+}
+
 static void malformed(void **state)
 {
 	(void) state;
@@ -626,6 +663,7 @@ int main(void)
 		cmocka_unit_test(marker_and_outcome),
 		cmocka_unit_test(malformed),
 		cmocka_unit_test(names_its_database),
+		cmocka_unit_test(names_its_predecessors),
 		cmocka_unit_test(advisory_locks),
 		cmocka_unit_test(chunk_index_overflows),
 		cmocka_unit_test(encode_refuses),

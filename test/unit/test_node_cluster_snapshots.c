@@ -3,11 +3,13 @@
  *
  * The test assembles each group's log from what the nodes deliver, and checks every snapshot against
  * it. A snapshot is *torn* if it has only some parts of a transaction, *stale* if it lacks one that
- * was known before it was asked for, and *passed* if a holder had applied more when it answered.
+ * was known before it was asked for, and *passed* if a holder had applied more when it answered. It
+ * has a *gap* if it contains a transaction without its predecessor.
  */
 #include "node_kit.h"
 
 #include "../../src/node/change.h"
+#include "../../src/node/predecessors.h"
 #include "../../src/node/replica_goal.h"
 #include "../../src/node/snapshots.h"
 
@@ -24,6 +26,7 @@ typedef struct Txn
 	bool commits;
 	uint64_t index[GROUPS + 1]; /* of its TXN or OUTCOME */
 	uint64_t known_at;			/* the step at which some node could have told a client; 0: never */
+	EntryPredecessor predecessor;
 } Txn;
 
 typedef struct Taken
@@ -40,6 +43,7 @@ typedef struct Faults
 	uint32_t torn;
 	uint32_t stale;
 	uint32_t passed;
+	uint32_t gaps;
 	uint32_t checked;
 	uint32_t moves;
 	uint32_t undecided; /* groups whose index depended on an OUTCOME */
@@ -56,6 +60,7 @@ static struct
 	NdNodeId muted; /* it still receives */
 	ReplicaState states[NODES + 1][GROUPS + 1];
 	uint32_t loads;
+	uint32_t overtaken; /* deliveries before a predecessor's, whether its group is local or not */
 	uint64_t delivered[NODES + 1][GROUPS + 1];
 	uint32_t n_txns;
 	Txn txns[TXNS_MAX];
@@ -92,10 +97,14 @@ static void observe(KitNode *n)
 
 	for (const KitSeen *s = n->seen; s < n->seen + n->n_seen; s++)
 	{
+		const EntryPredecessor *before;
+
 		if (!s->has_header || !(s->entry_kind == ENTRY_TXN ? s->verdict == VERDICT_COMMIT
 														   : s->entry_kind == ENTRY_OUTCOME &&
 																 s->verdict != VERDICT_REPEATED))
 			continue;
+		before = &world.txns[s->txn.counter].predecessor;
+		world.overtaken += world.delivered[n->id][before->group] < before->index;
 		note_effect(s->txn.counter, n->id, s->group, s->index);
 		for (uint32_t i = 0; i < s->n_parts; i++)
 			note_effect(s->txn.counter, n->id, s->parts[i].group, s->parts[i].index);
@@ -317,6 +326,41 @@ static void propose(NdNodeId origin, NdGroupId a, NdGroupId b)
 								   a < b ? a : b, a < b ? b : a);
 }
 
+/*
+ * Continue a session whose last commit was the newest in another group. The session would first wait
+ * for the group's open OUTCOMEs, so nothing is proposed while there is one.
+ */
+static void propose_after(NdNodeId origin, NdGroupId group, NdGroupId earlier)
+{
+	EntryPredecessor before = {.group = earlier};
+	KitNode *n = &world.kit->nodes[origin];
+	NdBlob *plain;
+	NdBlob *entry;
+	NdBuf bytes;
+
+	for (const Txn *t = world.txns + 1; t <= world.txns + world.n_txns; t++)
+	{
+		if (t->commits && t->in_group[group] && t->index[group] == 0)
+			return;
+		if (t->commits && t->index[earlier] > before.index)
+			before.index = t->index[earlier];
+	}
+	if (before.index == 0 || group == earlier)
+		return;
+	assert_true(++world.n_txns < TXNS_MAX);
+	world.txns[world.n_txns].in_group[group] = true;
+	world.txns[world.n_txns].predecessor = before;
+	plain = kit_entry((TxnId){origin, n->incarnation, world.n_txns}, 0, world.n_txns);
+	nd_buf_init(&bytes);
+	entry_encode_predecessors(&bytes, &before, 1);
+	nd_buf_bytes(&bytes, plain->data, plain->len);
+	entry = nd_blob_new(bytes.data, (uint32_t) bytes.len);
+	(void) node_propose(n->node, group, entry, NODE_NO_DEADLINE);
+	nd_blob_unref(entry);
+	nd_blob_unref(plain);
+	nd_buf_free(&bytes);
+}
+
 /* Bit g of `groups` asks for group g. */
 static Taken *take(NdNodeId asker, uint32_t groups)
 {
@@ -360,11 +404,13 @@ static void check_snapshot(const Taken *taken_one, Faults *faults)
 {
 	const NodeSnapshot *s = &taken_one->snapshot;
 	uint64_t index[GROUPS + 1] = {0};
+	bool readable[GROUPS + 1] = {0};
 
 	faults->checked++;
 	for (NdGroupId group = 1; group <= GROUPS; group++)
 	{
 		index[group] = exact_index(&s->cuts[group], group);
+		readable[group] = s->cuts[group].holders != 0;
 		faults->undecided += s->cuts[group].decision != 0;
 		for (uint32_t i = 0; i < s->n_holders; i++)
 			faults->passed += (s->cuts[group].holders >> i & 1) &&
@@ -374,16 +420,20 @@ static void check_snapshot(const Taken *taken_one, Faults *faults)
 	{
 		bool shown = false;
 		bool hidden = false;
+		bool is_readable = false;
 
 		for (NdGroupId group = 1; t->commits && group <= GROUPS; group++)
 		{
 			if (!t->in_group[group] || index[group] == 0)
 				continue;
 			assert_int_not_equal(t->index[group], 0);
+			is_readable |= readable[group];
 			shown |= t->index[group] <= index[group];
 			hidden |= t->index[group] > index[group];
 		}
 		faults->torn += shown && hidden;
+		faults->gaps += shown && readable[t->predecessor.group] && is_readable &&
+						index[t->predecessor.group] < t->predecessor.index;
 		faults->stale += hidden && t->known_at < taken_one->asked_at;
 	}
 }
@@ -440,6 +490,8 @@ static void run_schedule(uint64_t seed, Faults *faults)
 			take(id, random_below(2) == 0 ? 0xff : 1u << group | 2u << random_below(GROUPS));
 		else if (action < 96 && runs(id))
 			try_move(id, group);
+		else if (action < 136 && runs(id))
+			propose_after(id, group, 1 + random_below(GROUPS));
 		else
 			step(id);
 	}
@@ -468,7 +520,7 @@ static void snapshots_are_consistent_under_faults(void **state)
 
 	(void) state;
 	assert_true(faults.checked > 200 && faults.undecided > 20 && faults.moves > 0);
-	assert_int_equal(faults.torn + faults.stale + faults.passed, 0);
+	assert_int_equal(faults.torn + faults.stale + faults.passed + faults.gaps, 0);
 }
 
 static void the_index_covers_a_follower_that_answers_late(void **state)
@@ -488,6 +540,81 @@ static void the_index_covers_a_follower_that_answers_late(void **state)
 	heal_and_check(&faults);
 	assert_int_equal(faults.checked, 1);
 	assert_int_equal(faults.passed, 0);
+	end_world();
+}
+
+/* A follower of `group` that lacks `other`, or 0. */
+static NdNodeId find_follower_without(NdGroupId group, NdGroupId other)
+{
+	for (NdNodeId id = 1; id <= NODES; id++)
+		if (world.states[id][group] == REPLICA_READY && world.states[id][other] == REPLICA_ABSENT &&
+			id != kit_leader(world.kit, group))
+			return id;
+	return 0;
+}
+
+static void a_late_answer_brings_the_predecessors_of_its_entries(void **state)
+{
+	Faults faults = {0};
+	NdNodeId asker;
+	NdNodeId late;
+	Taken *t;
+
+	(void) state;
+	begin_world(1);
+	set_factor(3);
+	pass_ticks(10 * KIT_ELECTION);
+	asker = kit_leader(world.kit, 2);
+	late = world.muted = find_follower_without(3, 2);
+	assert_int_not_equal(late, 0);
+	t = take(asker, 1u << 2 | 1u << 3);
+	settle();
+	propose(asker, 2, 2);
+	pass_ticks(1);
+	world.muted = 0;
+	propose_after(late, 3, 2);
+	settle();
+	assert_false(t->ended);
+	heal_and_check(&faults);
+	assert_true(world.txns[2].commits && t->snapshot.cuts[3].index >= world.txns[2].index[3]);
+	assert_int_equal(faults.gaps, 0);
+	end_world();
+}
+
+static void a_node_that_catches_up_delivers_predecessors_first(void **state)
+{
+	(void) state;
+	begin_world(1);
+	crash(5);
+	pass_ticks(4 * KIT_ELECTION);
+	propose(1, 1, 1);
+	for (uint32_t i = 0; i < 40; i++)
+	{
+		settle();
+		propose_after(1, 1 + (i + 1) % GROUPS, 1 + i % GROUPS);
+	}
+	restart(5);
+	pass_ticks(4 * KIT_ELECTION);
+	assert_int_equal(world.n_txns, 41);
+	assert_int_equal(world.delivered[5][1], world.txns[41].index[1]);
+	assert_int_equal(world.overtaken, 0);
+	end_world();
+}
+
+static void a_group_without_progress_delays_the_others_only_once(void **state)
+{
+	(void) state;
+	begin_world(1);
+	/* No node will ever deliver this commit. */
+	world.txns[++world.n_txns] = (Txn){.commits = true, .index[2] = 1000};
+	propose_after(1, 3, 2);
+	pass_ticks(PREDECESSOR_TIMEOUTS * KIT_ELECTION - 1);
+	assert_false(world.txns[2].commits);
+	pass_ticks(KIT_ELECTION);
+	assert_true(world.txns[2].commits);
+	propose_after(1, 4, 2);
+	settle();
+	assert_true(world.txns[3].commits);
 	end_world();
 }
 
@@ -632,6 +759,9 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(snapshots_are_consistent_under_faults),
 		cmocka_unit_test(the_index_covers_a_follower_that_answers_late),
+		cmocka_unit_test(a_late_answer_brings_the_predecessors_of_its_entries),
+		cmocka_unit_test(a_node_that_catches_up_delivers_predecessors_first),
+		cmocka_unit_test(a_group_without_progress_delays_the_others_only_once),
 		cmocka_unit_test(a_deposed_leader_confirms_nothing),
 		cmocka_unit_test(the_index_covers_what_the_leader_has_offered),
 		cmocka_unit_test(a_silent_node_delays_only_one_round),

@@ -37,6 +37,8 @@ extern void command_ids_forget(void);
 /* ---- storage.c ---- */
 
 extern void storage_serve(StringInfo request, StringInfo reply);
+/* The request is a lock mode and tables (session/remote_table_locks.c). */
+extern void storage_serve_table_locks(StringInfo request, StringInfo reply);
 /* Open the table that a request names. Returns NULL if branch_can_serve() says no. */
 extern Relation storage_open_table(StringInfo request, LOCKMODE mode);
 /* A copy in the current memory context, or InvalidSnapshot. */

@@ -168,3 +168,14 @@ void storage_serve(StringInfo request, StringInfo reply)
 	serve_table(op, rel, request, reply);
 	table_close(rel, NoLock);
 }
+
+void storage_serve_table_locks(StringInfo request, StringInfo reply)
+{
+	LOCKMODE mode = pq_getmsgbyte(request);
+	Relation rel;
+
+	if (mode <= NoLock || mode > MaxLockMode)
+		elog(ERROR, "unknown lock mode %d in a request to a branch", mode);
+	while (request->cursor < request->len && (rel = storage_open_table(request, mode)) != NULL)
+		table_close(rel, NoLock);
+}

@@ -20,6 +20,7 @@
 #include "locks/owner.h"
 #include "locks/tables.h"
 #include "replicas.h"
+#include "session/remote_table_locks.h"
 #include "session/session.h"
 #include "util/subtransaction.h"
 
@@ -314,7 +315,7 @@ void ddl_lock_named_tables(const LockStmt *stmt, bool toplevel)
 }
 
 /* PostgreSQL has checked the privileges, and has locked here what the view reads. */
-static void lock_tables_of_view(const LockStmt *stmt, Oid view, List **seen)
+static void lock_tables_of_view(const LockStmt *stmt, Oid view, List **locked)
 {
 	Relation rel;
 	List *relids;
@@ -323,9 +324,8 @@ static void lock_tables_of_view(const LockStmt *stmt, Oid view, List **seen)
 	ListCell *cell;
 	ListCell *child;
 
-	if (get_rel_relkind(view) != RELKIND_VIEW || list_member_oid(*seen, view))
+	if (get_rel_relkind(view) != RELKIND_VIEW)
 		return;
-	*seen = lappend_oid(*seen, view);
 	rel = table_open(view, NoLock);
 	extract_query_dependencies((Node *) get_view_query(rel), &relids, &other_dependencies,
 							   &row_security);
@@ -333,21 +333,32 @@ static void lock_tables_of_view(const LockStmt *stmt, Oid view, List **seen)
 	foreach (cell, relids)
 		foreach (child, find_all_inheritors(lfirst_oid(cell), NoLock, NULL))
 		{
-			if (table_locks_local_mode(lfirst_oid(child)) < stmt->mode)
+			if (table_locks_local_mode(lfirst_oid(child)) < stmt->mode ||
+				list_member_oid(*locked, lfirst_oid(child)))
 				continue;
-			lock_replicated(stmt, lfirst_oid(child));
-			lock_tables_of_view(stmt, lfirst_oid(child), seen);
+			*locked = lappend_oid(*locked, lfirst_oid(child));
+			if (needs_all_nodes(stmt))
+				lock_replicated(stmt, lfirst_oid(child));
+			lock_tables_of_view(stmt, lfirst_oid(child), locked);
 		}
 }
 
 void ddl_lock_tables_of_views(const LockStmt *stmt)
 {
-	List *seen = NIL;
+	List *locked = NIL;
 	ListCell *cell;
 
-	if (!needs_all_nodes(stmt))
+	/* ACCESS SHARE protects only the table's definition, which every node has. */
+	if (stmt->mode == AccessShareLock)
 		return;
 	foreach (cell, stmt->relations)
-		lock_tables_of_view(stmt, RangeVarGetRelid(lfirst_node(RangeVar, cell), NoLock, false),
-							&seen);
+	{
+		RangeVar *name = lfirst_node(RangeVar, cell);
+		Oid relid = RangeVarGetRelid(name, NoLock, false);
+
+		locked = list_concat(locked, name->inh ? find_all_inheritors(relid, NoLock, NULL)
+											   : list_make1_oid(relid));
+		lock_tables_of_view(stmt, relid, &locked);
+	}
+	remote_table_locks_take(locked, stmt->mode);
 }

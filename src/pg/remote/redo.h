@@ -9,8 +9,8 @@
  *    or it fails with 40001. A change that is not recorded makes a failover impossible.
  * 2. No replica holds the row locks between the two branches. The group's base therefore stays that
  *    of the lost branch (remote.c), so the certifier sees every conflict of that time.
- * 3. Each failover of a group begins a new generation of tuple IDs. An older ID names the same row
- *    as before, or raises 40001.
+ * 3. Each failover of a group begins a new generation of tuple IDs. An older ID, which only the
+ *    executor can have (remote.h, invariant 3), names the same row as before or raises 40001.
  */
 #ifndef NODEDB_REMOTE_REDO_H
 #define NODEDB_REMOTE_REDO_H

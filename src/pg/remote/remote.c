@@ -3,7 +3,7 @@
  *
  * | Event | Result |
  * |---|---|
- * | A branch is lost, or its node has dropped the replica | If the transaction has no changes and no open scan in the group, the request goes to another replica. Otherwise the group's next use attempts a failover (redo.h), or fails with 40001. COMMIT continues with the last base. |
+ * | A branch is lost, or its node has dropped the replica | If the transaction has no changes, no open scan and no tuple IDs from the group, the request goes to another replica. Otherwise the group's next use attempts a failover (redo.h), or fails with 40001. COMMIT continues with the last base. |
  * | No replica can be reached | 57P03 after nodedb.commit_timeout |
  * | An error interrupts a request | The abort cancels it, and its reply is skipped by its number. |
  * | The coordinator ends | Its links close, and the branches roll back. |
@@ -62,6 +62,7 @@ typedef struct Place
 	int loose_pins; /* of those */
 	int generation; /* how many failovers it has had */
 	bool expects_changes;
+	bool shows_tids;	/* a query may have returned system columns of this replica */
 	bool base_is_final; /* redo.h, invariant 2 */
 	uint64 base;
 	uint32 honoured;	   /* from the same reply as the base */
@@ -87,6 +88,7 @@ static struct
 	List *branches;
 	List *shared;
 	bool spreads_places;
+	bool shows_tids;
 	bool released;
 } current;
 
@@ -94,6 +96,8 @@ static uint64 transaction_count;
 static uint64 tid_epoch;
 /* For each group, an index that everything this session reads from now on must include. */
 static uint64 required[ENTRY_GROUPS_MAX + 1];
+/* For each group, the last node whose system columns this session may have seen, or 0. */
+static NdNodeId tid_nodes[ENTRY_GROUPS_MAX + 1];
 
 int remote_tables_empty = 0;
 
@@ -270,6 +274,11 @@ void remote_spread_places(void)
 	current.spreads_places = true;
 }
 
+void remote_show_tids(void)
+{
+	current.shows_tids = true;
+}
+
 /* The groups that the branch changes, or all that it serves if places are spread. */
 static int load_of(const Branch *branch)
 {
@@ -286,7 +295,8 @@ static int load_of(const Branch *branch)
 }
 
 /*
- * Prefer a replica on which the transaction has a branch, and then the first, which is the leader.
+ * Prefer the replica whose tuple IDs the session knows, then one on which the transaction has a
+ * branch, and then the first, which is the leader.
  * A branch's changes stay on its node as dead rows, so a load of many groups is spread evenly.
  */
 static Branch *choose_branch(NdGroupId group, const List *refused)
@@ -297,6 +307,10 @@ static Branch *choose_branch(NdGroupId group, const List *refused)
 	int lowest_load = INT_MAX;
 	NdNodeId fallback = 0; /* it lacks a cluster snapshot that is in use */
 
+	for (uint32 i = 0; i < count; i++)
+		if (nodes[i] == tid_nodes[group] && !list_member_int(refused, (int) nodes[i]) &&
+			remote_view_can_use(group, nodes[i]))
+			return find_branch(nodes[i]) != NULL ? find_branch(nodes[i]) : open_branch(nodes[i]);
 	for (uint32 i = 0; i < count; i++)
 	{
 		Branch *branch = find_branch(nodes[i]);
@@ -426,7 +440,7 @@ static bool can_fail_over(NdGroupId group)
 	const Place *place = place_of(group);
 
 	return place->pins == place->loose_pins && place->generation < (int) REDO_GENERATION_MAX &&
-		   current.shared == NIL && redo_is_possible(group);
+		   !place->shows_tids && current.shared == NIL && redo_is_possible(group);
 }
 
 /* After an error, the group still has its old place and base. */
@@ -462,7 +476,7 @@ static void leave_place(NdGroupId group, PlaceSearch *search)
 	Place *place = place_of(group);
 
 	search->refused = lappend_int(search->refused, (int) place->branch->node);
-	if (!place->changed && place->pins == 0)
+	if (!place->changed && place->pins == 0 && !place->shows_tids)
 	{
 		place->branch = NULL;
 		tid_epoch++;
@@ -573,6 +587,11 @@ static StringInfo receive_from_place(Place *place, RemoteHeader *header,
 		place->base = base;
 		place->honoured = place->branch->honoured;
 		place->default_index = place->branch->default_index;
+	}
+	if (current.shows_tids)
+	{
+		place->shows_tids = true;
+		tid_nodes[header->group] = place->branch->node;
 	}
 	place->base_time = GetCurrentTimestamp();
 	remote_require(header->group, base);

@@ -10,6 +10,8 @@
  *    repeats them (redo.h).
  * 2. Every reply carries the watermarks that the branch saw while it held its row locks. The last
  *    one is a valid base, even if the branch has ended since.
+ * 3. Once a query may have returned the system columns of a replica, the place does not change at
+ *    all. On another replica, the same values would name other rows or none.
  */
 #ifndef NODEDB_REMOTE_H
 #define NODEDB_REMOTE_H
@@ -29,6 +31,8 @@ extern NdNodeId remote_place(NdGroupId group);
  * that chooses its view by the places calls this, so that they do not change at its first request.
  */
 extern NdNodeId remote_live_place(NdGroupId group);
+/* A query names ctid or xmin, or a similar column. Invariant 3 applies to all later replies. */
+extern void remote_show_tids(void);
 /* Whether this transaction has read or changed the group through a branch. */
 extern bool remote_has_place(NdGroupId group);
 
@@ -68,6 +72,7 @@ typedef enum RemoteService
 	REMOTE_SERVICE_FRAGMENT = 6,
 	REMOTE_SERVICE_SIZES = 7,
 	REMOTE_SERVICE_FAILOVER = 8,
+	REMOTE_SERVICE_TABLE_LOCK = 9, /* only if cluster_runs_0_7() */
 	REMOTE_SERVICES
 } RemoteService;
 

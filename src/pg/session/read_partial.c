@@ -30,6 +30,8 @@
 #include "replicas.h"
 #include "shmem.h"
 
+#include "access/sysattr.h"
+#include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
@@ -267,6 +269,25 @@ static ReadView *use_stand_in(QueryDesc *query, ReadView *outer, Bitmapset *grou
 	return view;
 }
 
+/* Of the system columns, only tableoid is the same on every replica. */
+static bool names_system_column(const PlannedStmt *plan)
+{
+	ListCell *cell;
+
+	foreach (cell, pg_plan_rights(plan))
+	{
+		const pg_wanted_rights *table = lfirst(cell);
+
+		if (table->relid < FirstNormalObjectId)
+			continue;
+		for (int column = SelfItemPointerAttributeNumber; column > TableOidAttributeNumber;
+			 column--)
+			if (bms_is_member(column - FirstLowInvalidHeapAttributeNumber, table->selectedCols))
+				return true;
+	}
+	return false;
+}
+
 void read_partial_before_query(QueryDesc *query, bool must_read)
 {
 	ReadView *view = read_view_of(query->snapshot);
@@ -277,6 +298,8 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 	NdNodeId node = 0;
 
 	must_read |= is_of_function;
+	if (names_system_column(query->plannedstmt))
+		remote_show_tids();
 	if (is_of_foreign_key(query) && replicas_are_partial() &&
 		!OidIsValid(reference_checked_table(query)))
 		parts_include_groups(groups);
