@@ -77,6 +77,7 @@
 #define pg_wanted_rights RangeTblEntry
 #define pg_rights_of(item) ((item)->p_rte)
 #define pg_plan_wants_rights(plan, wanted) ((void) (wanted)) /* they are in its range table */
+#define pg_plan_rights(plan) ((plan)->rtable)
 #define pg_copy_defaults(cstate, rel) ((cstate)->num_defaults)
 #define pg_copy_default_of(cstate, i) ((cstate)->defmap[i] + 1)
 #define pg_copy_has_default(cstate, i) true
@@ -132,6 +133,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_wanted_rights RTEPermissionInfo
 #define pg_rights_of(item) ((item)->p_perminfo)
 #define pg_plan_wants_rights(plan, wanted) ((plan)->permInfos = list_make1(wanted))
+#define pg_plan_rights(plan) ((plan)->permInfos)
 #define pg_copy_defaults(cstate, rel) RelationGetNumberOfAttributes(rel)
 #define pg_copy_default_of(cstate, i) ((i) + 1)
 #define pg_copy_has_default(cstate, i) ((cstate)->defexprs[i] != NULL)
