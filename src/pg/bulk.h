@@ -45,7 +45,10 @@ typedef struct BulkRequest
 {
 	int			origin_pid;
 	int			lock_timeout_ms;
-	uint32		n_pieces;		/* of the whole body */
+	uint32		n_pieces;		/* of the whole body; 0: it is in `body` */
+	uint32		body_len;		/* of what the transaction's entry will carry */
+	uint32		total_len;		/* with the record of definitions */
+	char		body[PREPARE_BODY_BYTES_MAX];
 } BulkRequest;
 
 struct NodedbBulk

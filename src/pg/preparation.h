@@ -1,8 +1,8 @@
 /*
  * preparation.h: the question whether the other nodes can apply a schema change, and their answers.
  *
- * A transaction that changes the schema puts its whole body into the log of group 1 as chunks, and
- * asks before it proposes its commit. A bulk applier on each data node replays the body, and keeps
+ * A transaction that changes the schema asks before it proposes its commit. A small body travels in
+ * the question, which saves a log round. Any other is in the log of group 1 as chunks. A bulk applier on each data node replays the body, and keeps
  * its local transaction open until the commit's turn (apply/README.md has the failure table).
  *
  *   session/commit_prepare.c       the origin's backend asks, and raises the error
@@ -15,7 +15,8 @@
  *
  *   QUESTION  u32 incarnation, u32 pid, u32 database ID, u32 lock_timeout, u32 patience in ms,
  *             varint count and a varint base for each data group,
- *             varint count and the chunks' indexes as varint differences
+ *             varint count and the chunks' indexes as varint differences,
+ *             and without chunks: varint length of the body, the body, the record of definitions
  *   ANSWER    the fields of PrepareAnswer in their order, with zero-terminated strings
  *
  * Invariants:
@@ -36,6 +37,8 @@
 
 /* Enough for the indexes of more than 100,000 chunks. */
 #define PREPARE_QUESTION_BYTES_MAX (256 * 1024)
+/* Of a body in the question, with its record of definitions. */
+#define PREPARE_BODY_BYTES_MAX (32 * 1024)
 #define PREPARE_NO_ITEM PG_UINT32_MAX
 
 /* The values of these two types are part of the wire format. */
@@ -71,7 +74,7 @@ typedef enum PrepareOutcome
 	PREPARE_AGREED,
 	PREPARE_REFUSED,	 /* by `node`, with `answer` */
 	PREPARE_NO_MAJORITY, /* in `group`; `node` is one that is missing */
-	PREPARE_CANCELED	 /* the log no longer keeps the transaction's chunks */
+	PREPARE_CANCELED	 /* the transaction has lost its chunks or its reservation */
 } PrepareOutcome;
 
 /* The one question of this node. Schema changes take turns, so a backend rarely waits for it. */
@@ -82,6 +85,7 @@ typedef struct Preparation
 	/* The backend changes these only while `asked` is 0. */
 	Latch *latch;
 	TxnId txn;
+	bool has_chunks;
 	uint64 digest;
 	int patience_ms;
 	uint32 question_len;

@@ -278,7 +278,7 @@ def materialized_view_shows_the_refresh_of_another_node(c):
 	for isolation in ("read committed", "repeatable read"):
 		with lagging(c) as resume, c.connect(READER) as session:
 			new = write(c)
-			c.execute(WRITER, "SET nodedb.schema_wait = 0; REFRESH MATERIALIZED VIEW report")
+			c.execute(WRITER, SKIP_LOCKS + "; SET nodedb.schema_wait = 0; REFRESH MATERIALIZED VIEW report")
 			session.execute("SET default_transaction_isolation = '%s'" % isolation)
 			session.send("SELECT v FROM report WHERE id = 1")
 			sleeps(c, READER, session)

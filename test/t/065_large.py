@@ -9,7 +9,6 @@ import time
 
 from large import *
 import cluster
-from unprepared import unprepared
 
 setup(nodes=3, conf=["shared_buffers = 16MB", "nodedb.log_cache = 4", "nodedb.bulk_appliers = 2", "nodedb.commit_timeout = 30000"])
 
@@ -122,7 +121,7 @@ def with_schema_changes(c):
 def schema_change_waits_for_a_reader_until_its_turn(c):
 	"""A session of node 2 reads the table and stays: the bulk applier waits for it, at its turn the reader has its grace period, and goes."""
 	before = applied(c, 2)
-	with unprepared(c, 1), Session(c, 2) as reader, Session(c, 1, SKIP_LOCKS, "SET nodedb.bulk_wait = 1000") as session:
+	with Session(c, 2) as reader, Session(c, 1, SKIP_LOCKS, "SET nodedb.bulk_wait = 1000") as session:
 		reader.execute("BEGIN; SELECT count(*) FROM changing")
 		equal(session.start("BEGIN; ALTER TABLE changing ADD COLUMN late int; UPDATE changing SET late = id, pad = pad || 'late'; COMMIT").end(60), "ok")
 		fails("40001", reader.execute, "SELECT count(*) FROM changing")
@@ -134,7 +133,7 @@ def schema_change_waits_for_a_reader_until_its_turn(c):
 def lone_select_lets_go_of_a_schema_change(c):
 	"""It waits for the transaction with a lock on the table; the bulk applier, late, comes to the schema change at its turn. The SELECT is planned again, and answers."""
 	stop_applier(c, 2, "bulk-read")
-	with unprepared(c, 1), Session(c, 2) as reader, Session(c, 1, SKIP_LOCKS, "SET nodedb.bulk_wait = 500") as session:
+	with Session(c, 2) as reader, Session(c, 1, SKIP_LOCKS, "SET nodedb.bulk_wait = 500") as session:
 		session.start("BEGIN; UPDATE changing SET late = late + 1, pad = pad || '.'; ALTER TABLE changing ADD COLUMN later int DEFAULT 7; COMMIT")
 		stopped(c, 2, "bulk-read")
 		poll("node 3 to have committed it", lambda: local(c, 3, "SELECT count(*) FROM pg_attribute WHERE attrelid = 'changing'::regclass AND attname = 'later'") == "1", SECONDS)

@@ -249,11 +249,10 @@ def extension_made_by_hand_is_made_anew(c):
                 two.execute("SET nodedb.replicate_ddl = off; CREATE EXTENSION " + own)
                 if used:
                     two.execute("INSERT INTO own_conf VALUES ('by hand')")
-                c.execute(1, "SET nodedb.schema_wait = 0; CREATE EXTENSION " + own)
-                if used:        # nobody's rows are dropped
-                    poll("word in node 2's log",
-                         lambda: "contains node-local rows" in c.log(2), 60)
+                    error = fails("55000", c.execute, 1, "CREATE EXTENSION " + own)
+                    equal("contains node-local rows" in str(error), True, str(error))
                     two.execute("DROP EXTENSION " + own)
+                c.execute(1, "CREATE EXTENSION " + own)
             c.wait_caught_up()
             c.execute(2, "INSERT INTO own_conf VALUES ('later')")
             same_everywhere(c, "own_conf")

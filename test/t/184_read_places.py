@@ -15,6 +15,7 @@ from harness import Error, equal, fails, long_test, main, poll, setup, test
 import replicas
 from cluster import BIN
 from scenario import make, metric
+from unprepared import unprepared
 from workers import paused
 
 # A frozen leader is not replaced while a test runs.
@@ -357,7 +358,7 @@ def parent_is_not_deleted_next_to_a_new_child(c):
 def reader_gives_way_to_a_schema_change(c):
     """A SELECT on several nodes waits for a TRUNCATE that its own lock blocks."""
     make(c, "CREATE TABLE emptied (id int)", "INSERT INTO emptied VALUES (1)")
-    with c.connect(HERE) as session, c.connect(2) as writer:
+    with unprepared(c, 2), c.connect(HERE) as session, c.connect(2) as writer:
         writer.execute("SET nodedb.schema_wait = 0; SET nodedb.row_locks = off")
         for mode in ("read committed", "repeatable read"):
             session.execute("SET default_transaction_isolation = '%s'" % mode)

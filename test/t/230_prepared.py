@@ -20,6 +20,7 @@ ALONE = "SET nodedb.replicate_ddl = off; "
 STEP = ("CREATE OR REPLACE FUNCTION step(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
         " AS $$BEGIN %s; RETURN n; END$$")
 REFUSES = "RAISE 'not here' USING ERRCODE = '22012', DETAIL = 'It is node-specific.'"
+IN_CHUNKS = 10000  # so many rows do not fit into the question
 BUILD = "CREATE INDEX %s ON item (step(id))"
 
 
@@ -63,11 +64,12 @@ def await_rollback(c, *nodes):
             " AND xact_start IS NOT NULL") == "0", SECONDS, 0.02)
 
 
-def refusal_rolls_back(c, origin, node):
+def refusal_rolls_back(c, origin, node, rows=1):
     with body_on(c, node, REFUSES):
         error = fails("22012", c.execute, origin,
                       "CREATE TABLE beside (id serial); CREATE ROLE also;"
-                      " INSERT INTO beside DEFAULT VALUES; " + BUILD % "refused")
+                      " INSERT INTO beside SELECT generate_series(1, %d); " % rows +
+                      BUILD % "refused")
     equal('failed on node "node%d": not here' % node in str(error), True, str(error))
     equal("It is node-specific." in error.detail, True, error.detail)
     equal(exists(c, "beside") + exists(c, "refused"), [False] * 6)
@@ -79,7 +81,7 @@ def refusal_rolls_back(c, origin, node):
 def an_error_on_one_node_reaches_the_client(c):
     create_objects(c)
     refusal_rolls_back(c, 1, 3)
-    refusal_rolls_back(c, 3, 1)
+    refusal_rolls_back(c, 3, 1, IN_CHUNKS)
 
 
 @test
@@ -183,6 +185,20 @@ def an_interrupted_bulk_applier_starts_again(c):
 
 
 @test
+def the_bulk_applier_commits_what_it_has_prepared(c):
+    for rows in (1, IN_CHUNKS):
+        with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as session:
+            session.start("CREATE TABLE kept_%d AS SELECT generate_series(1, %d)" % (rows, rows))
+            stopped(c, 1, "before-propose", session.pid)
+            xid = local(c, 2, "SELECT backend_xid FROM pg_stat_activity WHERE pid = $1",
+                        await_bulk_applier(c, 2, "backend_xid IS NOT NULL"))
+            release(c, 1, "before-propose")
+            equal(session.end(), "ok")
+        equal(c.value(2, "SELECT xmin FROM pg_class WHERE relname = $1", "kept_%d" % rows), xid)
+        equal(c.value(2, "SELECT count(*) FROM kept_%d" % rows), str(rows))
+
+
+@test
 def another_database_is_prepared_too(c):
     c.execute(1, ALONE + "CREATE ROLE only_here")
     fails("42704", c.execute, 1, "CREATE DATABASE shop OWNER only_here")
@@ -235,7 +251,8 @@ def a_node_that_has_missed_the_chunks_answers(c):
     c.lead(1, 1)
     c.stop(3)
     with held_function(c, 2), Session(c, 1) as session:
-        session.start("COMMENT ON FUNCTION step IS 'missed'")
+        session.start("COMMENT ON FUNCTION step IS 'missed';"
+                      " CREATE TABLE missed AS SELECT generate_series(1, %d)" % IN_CHUNKS)
         await_bulk_applier(c, 2, "wait_event_type = 'Lock'")
         c.start(3)
         await_bulk_applier(c, 3, "xact_start IS NOT NULL")
@@ -275,6 +292,14 @@ def a_drained_node_cannot_refuse(c):
 
 
 @long_test
+def more_new_objects_than_the_lock_table_holds(c):
+    c.execute(1, "CREATE SCHEMA many; DO $$BEGIN FOR i IN 1..30000 LOOP"
+              " EXECUTE format('CREATE FUNCTION many.f%s() RETURNS int RETURN 1', i);"
+              " END LOOP; END$$")
+    equal(c.value(3, "SELECT many.f30000()"), "1")
+
+
+@long_test
 def several_groups_and_a_replication_factor(_):
     for options in ("data_groups => 3", "data_groups => 3, replication_factor => 1"):
         with Cluster(nodes=3, scope="server", init_options=options) as c:
@@ -288,6 +313,7 @@ def several_groups_and_a_replication_factor(_):
             c.execute(1, ALONE + "DROP ROLE only_here")
             if "factor" not in options:
                 refusal_rolls_back(c, 1, 3)
+                refusal_rolls_back(c, 2, 3, IN_CHUNKS)
             # The rows that the command needs were committed just before, in another group.
             for n in range(4, 14):
                 c.execute(1, "INSERT INTO item VALUES ($1)", n)

@@ -35,7 +35,7 @@
  * Invariants:
  * 1. It commits only in state TURN, with the ledger rows, and moves the turnstile itself; the applier touches the ticket again only when the state says that it is
  *    over. A FAILED that was told is true: its transaction was rolled back before.
- * 2. It commits only what the TXN, or the MARKERs, name: the same chunks in the same order, all of them.
+ * 2. It commits only what the TXN, or the MARKERs, name: the same chunks in the same order, all of them; or the very bytes that the origin's request had.
  * 3. Unless the origin has asked, rows whose arrival has effects before a commit (nodedb's own tables) are not replayed ahead, nor are schema changes where there are several data groups.
  * 4. A process that ends, however, leaves the slot as its transaction is: PostgreSQL restarts all of the server when one dies without a word.
  *
@@ -50,6 +50,7 @@
 #include "databases.h"
 #include "ledger.h"
 #include "move_state.h"
+#include "placement.h"
 #include "shared/notifications.h"
 #include "replay.h"
 #include "replay_steps.h"
@@ -193,6 +194,7 @@ typedef struct Part
 	NdGroupId	group;
 	ApplyBody  *body;
 	List	   *indexes;		/* uint64 *: of the pieces */
+	bool		from_request;	/* instead, it has replayed the body in the request */
 } Part;
 
 typedef struct Parts
@@ -260,6 +262,8 @@ names_the_pieces(const Part *part, const EntryHeader *header)
 	for (int i = 0; right && i < list_length(part->indexes); i++)
 		right = chunks[i] == *(uint64 *) list_nth(part->indexes, i);
 	pfree(chunks);
+	if (part->from_request)
+		right = right && header->body_len == mine->request.body_len && memcmp(header->body, mine->request.body, header->body_len) == 0;
 	return right;
 }
 
@@ -276,12 +280,39 @@ fetch_entry(void *ctx, StringInfo buf)
 	r->done = true;
 	replay_read(r->position, r->group, r->index, r->term, &payload, &header);
 	right = r->names == NULL || names_the_pieces(r->names, &header);
-	if (right)
+	if (right && (r->names == NULL || !r->names->from_request))
 		appendBinaryStringInfo(buf, (const char *) header.body, header.body_len);
 	nd_buf_free(&payload);
 	if (!right)
 		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("the transaction refers to different chunks than those that were applied")));
 	return true;
+}
+
+static bool
+fetch_request(void *ctx, StringInfo buf)
+{
+	Part	   *part = ctx;
+
+	if (part->from_request)
+		return false;
+	part->from_request = true;
+	appendBinaryStringInfo(buf, mine->request.body, (int) mine->request.total_len);
+	return true;
+}
+
+static void
+feed_part(Part *part, const BulkPiece *piece, bool first, ApplyFetch fetch, void *ctx)
+{
+	wait_base(piece);
+	/* The origin may have used a table or an enum label that is newer than the previous piece. */
+	AcceptInvalidationMessages();
+	InvalidateCatalogSnapshot();
+	if (first)
+		STOP_EVENT("bulk-read");
+	/* At its turn it is the applier: who is in its way can be told of which table. */
+	apply_ahead = look() != BULK_TURN;
+	apply_feed(part->body, fetch, ctx);
+	apply_release_pins(part->body);
 }
 
 static void
@@ -294,24 +325,17 @@ replay_piece(Parts *all, uint32 number)
 
 	*index = piece->index;
 	part->indexes = lappend(part->indexes, index);
-	wait_base(piece);
-	/* The origin may have used a table or an enum label that is newer than the previous piece. */
-	AcceptInvalidationMessages();
-	InvalidateCatalogSnapshot();
-	if (number == 0)
-		STOP_EVENT("bulk-read");
-	/* At its turn it is the applier: who is in its way can be told of which table. */
-	apply_ahead = look() != BULK_TURN;
-	apply_feed(part->body, fetch_entry, &reader);
-	apply_release_pins(part->body);
+	feed_part(part, piece, number == 0, fetch_entry, &reader);
 }
 
-/* A schema change has all its pieces in one group. Its entry adds nothing, but is read into a new body like any other. */
+/* A schema change has its whole body in one group. Its entry adds nothing, but is read into a new body like any other. */
 static void
 finish_preparing(Parts *all)
 {
-	Part	   *part = &all->parts[0];
+	Part	   *part = part_of(all, PLACEMENT_DEFAULT, true);
 
+	if (mine->request.n_pieces == 0)
+		feed_part(part, &(BulkPiece) {.group = part->group}, true, fetch_request, part);
 	(void) apply_end(part->body);
 	part->body = begin_body(all, part->group);
 	bulk_prepare_succeed(mine, &all->definitions);

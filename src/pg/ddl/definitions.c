@@ -34,6 +34,7 @@
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "port/pg_bswap.h"
+#include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -274,6 +275,8 @@ static ObjectAddress find_object(const DefinitionName *name)
 	object.objectId = DatumGetObjectId(GetAttributeByNum(row, 2, &isnull));
 	if (!definitions_cover_class(object.classId))
 		malformed();
+	/* The origin has created its objects without locking them, and they may exceed the lock table. */
+	UnlockDatabaseObject(object.classId, object.objectId, 0, AccessShareLock);
 	return object;
 }
 

@@ -20,6 +20,7 @@
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_extension.h"
+#include "catalog/pg_inherits.h"
 #include "catalog/pg_policy.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_rewrite.h"
@@ -57,6 +58,23 @@ static char *print_expression(Datum tree, Oid relid)
 	if (tree == (Datum) 0)
 		return "";
 	return TextDatumGetCString(DirectFunctionCall2(pg_get_expr, tree, ObjectIdGetDatum(relid)));
+}
+
+static int compare_strings(const ListCell *a, const ListCell *b)
+{
+	return strcmp(lfirst(a), lfirst(b));
+}
+
+static char *print_sorted(const char *heading, List *names)
+{
+	StringInfoData text;
+	ListCell *cell;
+
+	list_sort(names, compare_strings);
+	initStringInfo(&text);
+	foreach (cell, names)
+		appendStringInfo(&text, "%s %s", text.len == 0 ? heading : ",", (char *) lfirst(cell));
+	return text.data;
 }
 
 /* ---- relations ---- */
@@ -116,6 +134,18 @@ static char *print_bound(Relation rel)
 							relid);
 }
 
+/* If a partition has several matching indexes, PostgreSQL attaches the one with the lowest OID. */
+static char *print_index(Oid index)
+{
+	List *attached = find_inheritance_children(index, NoLock);
+	List *names = NIL;
+	ListCell *cell;
+
+	foreach (cell, attached)
+		names = lappend(names, get_rel_name(lfirst_oid(cell)));
+	return psprintf("%s%s", print_with(pg_get_indexdef, index), print_sorted(", attaching", names));
+}
+
 static char *print_relation(Relation rel)
 {
 	char kind = rel->rd_rel->relkind;
@@ -123,7 +153,7 @@ static char *print_relation(Relation rel)
 	StringInfoData text;
 
 	if (kind == RELKIND_INDEX || kind == RELKIND_PARTITIONED_INDEX)
-		return print_with(pg_get_indexdef, RelationGetRelid(rel));
+		return print_index(RelationGetRelid(rel));
 	initStringInfo(&text);
 	appendStringInfoChar(&text, '(');
 	for (int i = 0; i < RelationGetNumberOfAttributes(rel); i++)
@@ -187,17 +217,11 @@ List *definitions_dependencies(const ObjectAddress *object)
 	return found;
 }
 
-static int compare_strings(const ListCell *a, const ListCell *b)
-{
-	return strcmp(lfirst(a), lfirst(b));
-}
-
 /* For objects that PostgreSQL cannot print: what their names have been resolved to. */
 static char *print_dependencies(const ObjectAddress *object)
 {
 	List *dependencies = definitions_dependencies(object);
 	List *names = NIL;
-	StringInfoData text;
 	ListCell *cell;
 
 	foreach (cell, dependencies)
@@ -208,11 +232,7 @@ static char *print_dependencies(const ObjectAddress *object)
 		if (on->deptype == DEPENDENCY_NORMAL)
 			names = lappend(names, getObjectIdentity(&used, false));
 	}
-	list_sort(names, compare_strings);
-	initStringInfo(&text);
-	foreach (cell, names)
-		appendStringInfo(&text, "%s %s", text.len == 0 ? "uses" : ",", (char *) lfirst(cell));
-	return text.data;
+	return print_sorted("uses", names);
 }
 
 static Oid find_owning_table(const ObjectAddress *object)

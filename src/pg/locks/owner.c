@@ -84,7 +84,8 @@ void lock_owner_guc_init(void)
 	DefineCustomIntVariable("nodedb.debug_skip_locks",
 							"Sets the percentage of transactions that take no cluster-wide locks "
 							"(for developers).",
-							"These transactions behave as if their row and table locks were lost. "
+							"These transactions behave as if their row and table locks were lost, "
+							"and the other nodes run their schema changes only after the commit. "
 							"Never set it in production.",
 							&skip_percent, 0, 0, 100, PGC_SUSET, GUC_NOT_IN_SAMPLE, NULL, NULL,
 							NULL);

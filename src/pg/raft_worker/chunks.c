@@ -386,7 +386,7 @@ uint64 bulk_prepared(NdGroupId group)
 
 static void give_request(NodedbBulk *b, const BulkRequest *request)
 {
-	b->request = *request;
+	memcpy(&b->request, request, offsetof(BulkRequest, body) + request->total_len);
 	pg_write_barrier();
 	b->prepares = true;
 }
@@ -457,6 +457,7 @@ NodedbBulk *bulk_open_prepared(TxnId txn, Oid database, const BulkRequest *reque
 	give_request(&nodedb_bulks[i], request);
 	pg_write_barrier();
 	pg_atomic_write_u32(&nodedb_bulks[i].state, BULK_OPEN);
+	nodedb_wake(&nodedb_bulks[i].latch);
 	return &nodedb_bulks[i];
 }
 

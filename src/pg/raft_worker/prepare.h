@@ -9,6 +9,8 @@
 
 /* ---- prepare_origin.c ---- */
 
+/* Whether the log still keeps the chunks of the transaction, or without chunks its reservation. */
+extern bool prepare_is_open(TxnId txn, bool has_chunks);
 /* Call this in each iteration of the loop, before node_work(). */
 extern void prepare_origin_turn(uint64 now_ms);
 extern void prepare_origin_take_answer(NdNodeId from, uint64 counter, NdReader *message);

@@ -33,6 +33,7 @@ typedef struct Peer
 static struct
 {
 	TxnId txn; /* counter 0: there is none */
+	bool has_chunks;
 	Latch *latch;
 	uint64 digest;
 	int patience_ms;
@@ -72,6 +73,18 @@ void prepare_origin_take_answer(NdNodeId from, uint64 counter, NdReader *message
 	peer->heard_ms = monotonic_ms();
 	peer->answer = answer;
 	question.changed = true;
+}
+
+bool prepare_is_open(TxnId txn, bool has_chunks)
+{
+	CertifierReservation reservation;
+
+	if (has_chunks)
+		return node_chunks_open(rw.node, PLACEMENT_DEFAULT, txn);
+	for (uint64 i = 0; node_reservation(rw.node, PLACEMENT_DEFAULT, i, &reservation); i++)
+		if (txnid_compare(reservation.txn, txn) == 0)
+			return true;
+	return false;
 }
 
 /* ---- one member ---- */
@@ -179,7 +192,7 @@ static void try_to_decide(uint64 now_ms)
 	bool ready_works = false;
 	bool any_works = false;
 
-	if (!node_chunks_open(rw.node, PLACEMENT_DEFAULT, question.txn))
+	if (!prepare_is_open(question.txn, question.has_chunks))
 	{
 		decide(PREPARE_CANCELED, NULL, 0);
 		return;
@@ -218,6 +231,7 @@ static bool copy_question(uint64 counter, uint64 now_ms)
 {
 	pg_read_barrier();
 	question.txn = preparation->txn;
+	question.has_chunks = preparation->has_chunks;
 	question.latch = preparation->latch;
 	question.digest = preparation->digest;
 	question.patience_ms = preparation->patience_ms;

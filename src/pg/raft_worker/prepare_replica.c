@@ -4,7 +4,7 @@
  *
  * The question names all chunks, so it does not matter whether chunks.c has gathered them. Schema
  * changes take turns, so there is one current question. The next one can arrive while this node
- * still lacks the entry that ends the current one, and waits until its own chunks are delivered.
+ * still lacks the entry that ends the current one, and waits until its own entries are delivered.
  *
  * Invariants:
  * 1. A bulk applier starts only when this node has applied the bases, so it holds no lock that an
@@ -12,7 +12,8 @@
  * 2. Each question is answered at once, and again whenever the answer changes.
  * 3. The answer stays WORKING only while a bulk applier runs, for the origin's patience before that,
  *    and for a bounded number of attempts.
- * 4. The current question ends with its ticket, or with the entry that ends its chunks.
+ * 4. The current question ends with its ticket, or with the entry that ends its chunks or
+ *    its reservation.
  */
 #include "worker.h"
 
@@ -36,9 +37,8 @@
 typedef struct Question
 {
 	TxnId txn;
-	int pid;
 	Oid database;
-	int lock_timeout_ms;
+	uint64 last_index; /* in group 1: of the last chunk, or else the base */
 	uint32 patience_ms;
 	uint32 group_count;
 	uint64 bases[ENTRY_GROUPS_MAX + 1]; /* by group */
@@ -49,7 +49,7 @@ typedef struct Question
 	uint64 start_ms;	/* the next attempt may start then */
 	bool lacks_process; /* the last start found no free worker slot */
 
-	uint32 chunk_count;
+	BulkRequest request;
 	uint64 chunks[FLEXIBLE_ARRAY_MEMBER];
 } Question;
 
@@ -89,33 +89,49 @@ static void change_result(Question *q, PrepareResult result)
 		change_answer(q, &(PrepareAnswer){.result = result});
 }
 
+static void read_body(BulkRequest *request, NdReader *message)
+{
+	uint64 body_len = nd_read_varint(message);
+	Size total_len = nd_reader_left(message);
+
+	message->failed |= total_len == 0 || total_len > sizeof(request->body) || body_len > total_len;
+	if (message->failed)
+		return;
+	request->body_len = (uint32) body_len;
+	request->total_len = (uint32) total_len;
+	memcpy(request->body, nd_read_bytes(message, total_len), total_len);
+}
+
 /* Returns NULL if the bytes are malformed or memory is lacking. The origin will ask again. */
 static Question *read_question(TxnId txn, NdReader *message)
 {
-	Question head = {.txn = txn, .start_ms = monotonic_ms()};
-	Question *q;
+	/* Each chunk takes at least one byte of the message. */
+	Size size = sizeof(Question) + nd_reader_left(message) * sizeof(uint64);
+	Question *q = MemoryContextAllocExtended(TopMemoryContext, size, MCXT_ALLOC_NO_OOM);
 	uint64 count;
 
-	head.pid = (int) nd_read_u32(message);
-	head.database = nd_read_u32(message);
-	head.lock_timeout_ms = (int) (nd_read_u32(message) & PG_INT32_MAX);
-	head.patience_ms = nd_read_u32(message);
-	if ((count = nd_read_varint(message)) > ENTRY_GROUPS_MAX)
-		return NULL;
-	head.group_count = (uint32) count;
-	for (NdGroupId group = 1; group <= head.group_count; group++)
-		head.bases[group] = nd_read_varint(message);
-	count = nd_read_varint(message);
-	if (count == 0 || count > nd_reader_left(message))
-		return NULL;
-	head.chunk_count = (uint32) count;
-	q = MemoryContextAllocExtended(TopMemoryContext, sizeof(Question) + count * sizeof(uint64),
-								   MCXT_ALLOC_NO_OOM);
 	if (q == NULL)
 		return NULL;
-	*q = head;
-	for (uint32 i = 0; i < q->chunk_count; i++)
-		q->chunks[i] = nd_read_varint(message) + (i > 0 ? q->chunks[i - 1] : 0);
+	memset(q, 0, offsetof(Question, request.body));
+	q->txn = txn;
+	q->start_ms = monotonic_ms();
+	q->request.origin_pid = (int) nd_read_u32(message);
+	q->database = nd_read_u32(message);
+	q->request.lock_timeout_ms = (int) (nd_read_u32(message) & PG_INT32_MAX);
+	q->patience_ms = nd_read_u32(message);
+	count = nd_read_varint(message);
+	message->failed |= count > ENTRY_GROUPS_MAX;
+	while (!message->failed && q->group_count < count)
+		q->bases[++q->group_count] = nd_read_varint(message);
+	count = nd_read_varint(message);
+	message->failed |= count > nd_reader_left(message);
+	while (!message->failed && q->request.n_pieces < count)
+		q->chunks[q->request.n_pieces++] = q->last_index += nd_read_varint(message);
+	if (count == 0)
+	{
+		q->last_index = q->bases[PLACEMENT_DEFAULT];
+		read_body(&q->request, message);
+	}
 	if (!message->failed)
 		return q;
 	pfree(q);
@@ -134,7 +150,8 @@ void prepare_replica_take_question(NdNodeId from, uint64 counter, NdReader *mess
 
 	if (!is_about(q, txn))
 	{
-		if ((q = read_question(txn, message)) == NULL)
+		if (nd_reader_left(message) > PREPARE_QUESTION_BYTES_MAX ||
+			(q = read_question(txn, message)) == NULL)
 			return;
 		if (upcoming != NULL)
 			pfree(upcoming);
@@ -152,7 +169,7 @@ static bool feed_chunks(Question *q)
 {
 	NodedbBulk *b = q->bulk;
 	uint32 shown = pg_atomic_read_u32(&b->n_pieces);
-	uint32 end = Min(q->chunk_count, pg_atomic_read_u32(&b->n_done) + BULK_PIECES_MAX);
+	uint32 end = Min(q->request.n_pieces, pg_atomic_read_u32(&b->n_done) + BULK_PIECES_MAX);
 
 	if (shown == end)
 		return true;
@@ -180,12 +197,6 @@ static void stop_attempt(Question *q, uint64 start_ms)
 	q->start_ms = start_ms;
 }
 
-static BulkRequest make_request(const Question *q)
-{
-	return (BulkRequest){
-		.origin_pid = q->pid, .lock_timeout_ms = q->lock_timeout_ms, .n_pieces = q->chunk_count};
-}
-
 /* Invariant 1. Appliers ignore the tables of the other groups. */
 static bool has_applied_bases(const Question *q)
 {
@@ -200,13 +211,12 @@ static bool has_applied_bases(const Question *q)
 
 static void start_attempt(Question *q)
 {
-	BulkRequest request = make_request(q);
-
 	/* With several groups, the base of a chunk says nothing about the tables of the others. */
-	q->bulk = bulk_take_over(q->txn, q->chunks, q->group_count == 1 ? q->chunk_count : 0, &request);
+	q->bulk = bulk_take_over(q->txn, q->chunks, q->group_count == 1 ? q->request.n_pieces : 0,
+							 &q->request);
 	q->lacks_process = false;
 	if (q->bulk == NULL)
-		q->bulk = bulk_open_prepared(q->txn, q->database, &request, &q->lacks_process);
+		q->bulk = bulk_open_prepared(q->txn, q->database, &q->request, &q->lacks_process);
 	if (q->lacks_process)
 		database_workers_free_slots();
 }
@@ -306,6 +316,11 @@ static void serve_current(uint64 now_ms)
 		note_waiting(q, now_ms);
 }
 
+static bool is_open(const Question *q)
+{
+	return prepare_is_open(q->txn, q->request.n_pieces > 0);
+}
+
 static void end_current(void)
 {
 	stop_attempt(current, 0);
@@ -317,10 +332,10 @@ static void serve_upcoming(uint64 now_ms)
 {
 	Question *q = upcoming;
 
-	if (current != NULL || pg_atomic_read_u64(&nodedb_groups[PLACEMENT_DEFAULT].delivered) <
-							   q->chunks[q->chunk_count - 1])
+	if (current != NULL ||
+		pg_atomic_read_u64(&nodedb_groups[PLACEMENT_DEFAULT].delivered) < q->last_index)
 		note_waiting(q, now_ms);
-	else if (!node_chunks_open(rw.node, PLACEMENT_DEFAULT, q->txn))
+	else if (!is_open(q))
 		change_result(q, PREPARE_BEHIND); /* the transaction is over */
 	else
 	{
@@ -351,9 +366,9 @@ void prepare_replica_delivered(const NodeDelivery *d)
 	}
 	if (d->group != PLACEMENT_DEFAULT)
 		return;
-	if (current != NULL && !node_chunks_open(rw.node, PLACEMENT_DEFAULT, current->txn))
+	if (current != NULL && !is_open(current))
 		end_current();
-	if (upcoming != NULL && d->index == upcoming->chunks[upcoming->chunk_count - 1])
+	if (upcoming != NULL && d->index == upcoming->last_index)
 		SetLatch(MyLatch);
 }
 

@@ -671,6 +671,12 @@ commit_refresh_id_base(NdGroupId group)
 		in_group[group].id_base = in_group[group].first_base = routes_known_index(group);
 }
 
+bool
+commit_owns_reservation(NdGroupId group)
+{
+	return in_group != NULL && in_group[group].owns;
+}
+
 uint64
 commit_reserving(void)
 {

@@ -384,7 +384,7 @@ static bool finish_early_chunks(uint64 *indexes, uint32 *count, uint64 *sent_byt
 	return true;
 }
 
-/* The end of the body and the trailer share a chunk, so a small schema change needs only one. */
+/* The end of the body and the trailer share a chunk, which saves a log round. */
 static void send_with_trailer(NdGroupId group, const StringInfoData *trailer, uint64 *indexes,
 							  uint32 *count, uint64 *sent_bytes)
 {
@@ -425,7 +425,8 @@ static uint64 *finish_schema_change(NdGroupId group, const StringInfoData *trail
 	}
 	else
 		commit_chunks_discard();
-	send_with_trailer(group, trailer, indexes, count, sent_bytes);
+	if (claimed || !commit_prepare_is_small())
+		send_with_trailer(group, trailer, indexes, count, sent_bytes);
 	if (claimed)
 		forget_early_chunks();
 	commit_prepare_await(indexes, *count);

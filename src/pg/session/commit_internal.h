@@ -23,6 +23,7 @@ extern uint64 commit_base(NdGroupId group);
 extern uint64 commit_chunk(NdGroupId group, uint32 number, uint64 base, const char *head, Size head_len, uint64 offset, Size len);
 /* The same without waiting. Returns the number of the request, whose answer comes into the slot. */
 extern uint64 commit_submit_chunk(NdGroupId group, uint32 number, uint64 base, const char *head, Size head_len, uint64 offset, Size len);
+extern bool commit_owns_reservation(NdGroupId group);
 /* Cancel the ID and continue under a new one. Returns false if the client knows the ID, or if it has a reservation. */
 extern bool commit_renew_id(void);
 /* Before the proposal: a base from the time of the first early chunk may be too old to prove an unknown outcome. */

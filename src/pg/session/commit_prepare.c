@@ -10,9 +10,11 @@
 #include "commit_prepare.h"
 #include "commit_internal.h"
 
+#include "capture/writeset.h"
 #include "cluster_version.h"
 #include "conflict.h"
 #include "databases.h"
+#include "locks/owner.h"
 #include "placement.h"
 #include "preparation.h"
 #include "util/apply_bugs.h"
@@ -40,10 +42,17 @@ static struct
 	TimestampTz deadline; /* 0: none */
 } state;
 
+/* Tests overtake the locks of other nodes' sessions, which a bulk applier would wait for. */
+static bool is_turned_off(void)
+{
+	return apply_bug == APPLY_BUG_UNPREPARED_SCHEMA_CHANGE ||
+		   lock_owner_policy() == LOCK_POLICY_NONE;
+}
+
 void commit_prepare_begin(void)
 {
 	state.wanted = commit_schema != NULL && commit_schema->changes() && cluster_runs_0_7() &&
-				   nodedb_shared->n_members > 1 && apply_bug != APPLY_BUG_UNPREPARED_SCHEMA_CHANGE;
+				   nodedb_shared->n_members > 1 && !is_turned_off();
 	if (!state.wanted)
 		return;
 	initStringInfo(&state.trailer);
@@ -53,6 +62,13 @@ void commit_prepare_begin(void)
 const StringInfoData *commit_prepare_trailer(void)
 {
 	return state.wanted ? &state.trailer : NULL;
+}
+
+/* Without chunks, only the end of the reservation tells the other nodes that they can roll back. */
+bool commit_prepare_is_small(void)
+{
+	return writeset_body_len() + state.trailer.len <= PREPARE_BODY_BYTES_MAX &&
+		   commit_owns_reservation(PLACEMENT_DEFAULT);
 }
 
 /*
@@ -91,11 +107,15 @@ static StringInfoData encode_question(const uint64 *chunks, uint32 count)
 	TxnId txn = commit_txn_id();
 	uint32 groups = parts_groups();
 	uint64 *bases = palloc(groups * sizeof(uint64));
+	Size body_len = count == 0 ? writeset_body_len() : 0;
+	char *body = palloc(body_len);
 	StringInfoData copy;
 	NdBuf question;
 
 	for (uint32 i = 0; i < groups; i++)
 		bases[i] = commit_base(i + 1);
+	if (body_len > 0)
+		writeset_read(0, body, body_len);
 	initStringInfo(&copy);
 	preparation_begin_message(&question, PREPARE_QUESTION, txn.counter);
 	nd_buf_u32(&question, txn.incarnation);
@@ -109,6 +129,12 @@ static StringInfoData encode_question(const uint64 *chunks, uint32 count)
 	nd_buf_varint(&question, count);
 	for (uint32 i = 0; i < count; i++)
 		nd_buf_varint(&question, chunks[i] - (i > 0 ? chunks[i - 1] : 0));
+	if (count == 0)
+	{
+		nd_buf_varint(&question, body_len);
+		nd_buf_bytes(&question, body, body_len);
+		nd_buf_bytes(&question, state.trailer.data, state.trailer.len);
+	}
 	commit_check(&question);
 	appendBinaryStringInfo(&copy, (const char *) question.data, (int) question.len);
 	nd_buf_free(&question);
@@ -130,8 +156,9 @@ static void release_preparation(int code, Datum arg)
 	(void) pg_atomic_exchange_u32(&preparation->pid, 0);
 }
 
-static void ask(const StringInfoData *question)
+static void ask(const StringInfoData *question, bool has_chunks)
 {
+	preparation->has_chunks = has_chunks;
 	preparation->latch = MyLatch;
 	preparation->txn = commit_txn_id();
 	preparation->digest = state.digest;
@@ -203,7 +230,7 @@ void commit_prepare_await(const uint64 *chunks, uint32 count)
 	claim_preparation();
 	PG_ENSURE_ERROR_CLEANUP(release_preparation, (Datum) 0);
 	{
-		ask(&question);
+		ask(&question, count > 0);
 		while (pg_atomic_read_u64(&preparation->decided) != preparation->txn.counter)
 			sleep_or_fail(POLL_MS);
 		pg_read_barrier();

@@ -28,9 +28,11 @@ extern const CommitSchema *commit_schema;
 extern void commit_prepare_begin(void);
 /*
  * NULL if the transaction is not prepared. Otherwise the caller sends the whole body and then these
- * bytes as chunks of group 1, and calls commit_prepare_await().
+ * bytes as chunks of group 1, and calls commit_prepare_await(). If commit_prepare_is_small(), it may
+ * send no chunks instead, and put the body into its entry.
  */
 extern const StringInfoData *commit_prepare_trailer(void);
+extern bool commit_prepare_is_small(void);
 /* Wait until the other nodes have agreed. Otherwise raise an error that names a node. */
 extern void commit_prepare_await(const uint64 *chunks, uint32 count);
 

@@ -83,7 +83,8 @@ send_bodies(const TxnPart *parts, uint32 n)
 	Outgoing   *out = palloc0(n * sizeof(Outgoing));
 	uint64		left = 0;
 	const StringInfoData *trailer = commit_prepare_trailer();
-	bool		ahead = trailer != NULL || writeset_body_len() > (uint64) BULK_PIECES_MIN * CHUNK_BYTES;
+	bool		sends_trailer = trailer != NULL && !commit_prepare_is_small();
+	bool		ahead = sends_trailer || writeset_body_len() > (uint64) BULK_PIECES_MIN * CHUNK_BYTES;
 
 	for (uint32 i = 0; i < n; i++)
 	{
@@ -91,7 +92,7 @@ send_bodies(const TxnPart *parts, uint32 n)
 		initStringInfo(&out[i].body);
 	}
 	parts_route(parts, n, take_body, out);
-	if (trailer != NULL)
+	if (sends_trailer)
 		take_body(out, 0, trailer->data, trailer->len);
 	for (uint32 i = 0; i < n; i++)
 		left += out[i].body.len;
