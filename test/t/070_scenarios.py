@@ -14,7 +14,6 @@ from harness import *
 from scenario import *
 from stuck import wait_stuck
 from workers import stop_when_idle
-from unprepared import unprepared
 
 NETNS = os.geteuid() == 0
 # What a schema change waits for at its end would hide the moments looked for here, and so would a second attempt.
@@ -370,8 +369,7 @@ def h3_certified_transactions_that_block_each_other(c):
 	stop_applier(c, 1, "apply-read")
 	with Session(c, 1, "SET nodedb.read_consistency = local") as session:
 		session.execute("BEGIN; PREPARE h3_plan AS INSERT INTO h3 VALUES (2); INSERT INTO keyless VALUES (%d, 'h3')" % key)
-		with unprepared(c, 2):
-			equal(Session(c, 2, SKIP_LOCKS).start("TRUNCATE h3").end(), "ok")
+		equal(Session(c, 2, SKIP_LOCKS).start("TRUNCATE h3").end(), "ok")
 		stopped(c, 1, "apply-read")
 		stop_applier(c, 1, "")
 		session.start("COMMIT")
@@ -489,9 +487,7 @@ def h4_unresolved_transaction_gives_way(c):
 	stop_applier(c, node, "apply-read")
 	with Session(c, node, *UNRESOLVED) as session:
 		session.execute("BEGIN; PREPARE h4_plan AS INSERT INTO h4_locked VALUES (2); INSERT INTO keyless VALUES (%d, 'h4')" % key)
-		origin = next(i for i in c if i != node)
-		with unprepared(c, origin):
-			equal(Session(c, origin, SKIP_LOCKS).start("TRUNCATE h4_locked").end(), "ok")
+		equal(Session(c, next(i for i in c if i != node), SKIP_LOCKS).start("TRUNCATE h4_locked").end(), "ok")
 		stopped(c, node, "apply-read")
 		without_majority(c, node, session, lambda: local(c, node, "SELECT count(*) FROM h4_locked") == "0", "40003")
 	equal(metric(c, node, "nodedb_demoted_total"), demoted + 1)
