@@ -162,7 +162,7 @@ class Player:
         raise Stopped("no answer within %d s" % ANSWER_SECONDS)
 
     def has_committed(self, error):
-        """An applier can interrupt a COMMIT. The error's hint then has the query for the outcome."""
+        """An applier can interrupt a COMMIT. The hint then has the query for the outcome."""
         query = re.search(r"SELECT nodedb.transaction_status\(.*?\)", error.hint or "")
         if not query:
             return False
