@@ -4,8 +4,10 @@
 Each migration runs in a session of node 1 with a setting that no other session has. The function
 tenant() fails without that setting, so a replica that evaluated it could not apply the command.
 """
+from pathlib import Path
+
 from harness import equal, fails, main, same_everywhere, setup, test
-from scenario import dump, make
+from scenario import make, same_schema
 
 setup(nodes=3, scope="server")
 
@@ -128,10 +130,130 @@ def bounds_are_constants(c):
 
 
 @test
-def all_nodes_have_the_same_schema(c):
+def domain_checks_and_partition_keys_are_not_evaluated(c):
+    migrate(c, "CREATE DOMAIN small AS int CHECK (VALUE < tenant())",
+            "CREATE DOMAIN smaller AS small",
+            "CREATE TABLE by_domain (k smaller CHECK (k > 0), a small[] DEFAULT '{1}',"
+            " CHECK (a <> '{2}')) PARTITION BY LIST (k)",
+            "CREATE TABLE by_domain_1 PARTITION OF by_domain FOR VALUES IN (1)",
+            "CREATE VIEW literal AS SELECT '{3}'::smaller[] AS a",
+            "CREATE FUNCTION shifted(int) RETURNS int IMMUTABLE LANGUAGE sql"
+            " AS $$SELECT $1 + %s::int$$" % TENANT,
+            "CREATE TABLE keyed (k int) PARTITION BY LIST (shifted(k))",
+            "CREATE TABLE keyed_rest PARTITION OF keyed DEFAULT", "INSERT INTO keyed VALUES (1)",
+            "CREATE TABLE keyed_9 AS SELECT 2 AS k", "CREATE INDEX ON keyed (k)",
+            "ALTER TABLE keyed ATTACH PARTITION keyed_9 FOR VALUES IN (9)",
+            "CREATE TABLE keyed_10 PARTITION OF keyed FOR VALUES IN (10)")
+    fails("23514", migrate, c, "CREATE TABLE keyed_8 PARTITION OF keyed FOR VALUES IN (8)")
+    with c.connect(2) as session:
+        session.execute("SET enable_seqscan = off")
+        equal(session.value("SELECT count(*) FROM keyed WHERE k > 0"), "2", "the indexes are full")
+
+
+@test
+def only_an_index_build_gets_custom_settings(c):
+    make(c, "CREATE TABLE indexed AS SELECT 1 AS k, 1 AS other",
+         "CREATE FUNCTION memory(int) RETURNS text IMMUTABLE LANGUAGE sql"
+         " AS $$SELECT current_setting('maintenance_work_mem') || $1$$")
+    migrate(c, "SET app.secret = 'for no log'", "ALTER TABLE indexed ADD a int DEFAULT tenant()",
+            "CREATE INDEX ON indexed (abs(k))")
+    migrate(c, "SET app.secret = 'for the build'", "CREATE INDEX ON indexed (shifted(k))",
+            "SET maintenance_work_mem = '77MB'", "CREATE INDEX ON indexed (memory(k))",
+            "ALTER TABLE indexed ALTER other TYPE bigint",
+            "CREATE INDEX CONCURRENTLY ON indexed (memory(a))")
     c.wait_caught_up()
-    for node in (2, 3):
-        equal(dump(c, node), dump(c, 1), "node %d" % node)
+    with c.connect(3) as session:
+        session.execute("SET enable_seqscan = off; SET app.tenant = 7;"
+                        " SET maintenance_work_mem = '77MB'")
+        for condition in ("shifted(k) = 8", "memory(k) = '77MB1'", "memory(a) = '77MB7'"):
+            equal(session.value("SELECT count(*) FROM indexed WHERE " + condition), "1", condition)
+    log = b"".join(path.read_bytes() for path in Path(c.servers[3].data, "nodedb").rglob("*")
+                   if path.is_file())
+    equal((b"for the build" in log, b"for no log" in log), (True, False))
+
+
+@test
+def an_index_with_other_keys_is_refused(c):
+    make(c, "CREATE FUNCTION named(int) RETURNS text IMMUTABLE LANGUAGE sql"
+         " AS $$SELECT current_setting('application_name') || $1$$",
+         "CREATE TABLE compared AS SELECT generate_series(1, 3) AS k")
+    for keys in ("(named(k))", "(k) WHERE named(k) = 'mine1'"):
+        fails("42P17", migrate, c, "SET application_name = mine",
+              "CREATE INDEX ON compared " + keys)
+    # The builds also index the old row versions, which must not count.
+    migrate(c, "BEGIN; INSERT INTO compared VALUES (4); UPDATE compared SET k = -k",
+            "CREATE INDEX ON compared (shifted(k)); COMMIT")
+
+
+@test
+def a_function_keeps_the_origins_current_setting(c):
+    migrate(c, "SET work_mem = '77MB'", "CREATE FUNCTION keeps() RETURNS int LANGUAGE sql"
+            " SET work_mem FROM CURRENT RETURN 1",
+            "ALTER FUNCTION keeps SET app.tenant FROM CURRENT")
+    everywhere(c, "SELECT proconfig FROM pg_proc WHERE proname = 'keeps'",
+               "{work_mem=77MB,app.tenant=7}")
+
+
+@test
+def indexes_are_chosen_in_the_origins_order(c):
+    make(c, "CREATE TABLE member (email text, active bool)",
+         "CREATE UNIQUE INDEX one ON member (email)", "CREATE UNIQUE INDEX two ON member (email)",
+         "CREATE INDEX three ON member (email) WHERE active",
+         "CREATE TABLE members (LIKE member) PARTITION BY LIST (email)",
+         "CREATE UNIQUE INDEX ON members (email)")
+    migrate(c, "REINDEX INDEX CONCURRENTLY one", "CREATE TABLE copied (LIKE member INCLUDING ALL)",
+            "CREATE TABLE post (a text REFERENCES member (email),"
+            " b text REFERENCES member (email))",
+            "ALTER TABLE members ATTACH PARTITION member DEFAULT")
+    everywhere(c, "SELECT string_agg(conindid::regclass::text, ' ') FROM pg_constraint"
+               " WHERE conrelid = 'post'::regclass", "two two")
+    everywhere(c, "SELECT inhrelid::regclass FROM pg_inherits"
+               " WHERE inhparent = 'members_email_idx'::regclass", "two")
+    everywhere(c, "SELECT indexrelid::regclass FROM pg_index WHERE indrelid = 'copied'::regclass"
+               " AND NOT indisunique", "copied_email_idx1")
+
+
+@test
+def internal_triggers_are_found_by_their_purpose(c):
+    make(c, "CREATE TEMP TABLE uses_oids ()", "CREATE TABLE bill (id int PRIMARY KEY)",
+         "CREATE TABLE line (a int REFERENCES bill, b int REFERENCES bill)")
+    trigger = ("SELECT %s FROM pg_trigger t JOIN pg_constraint k ON k.oid = tgconstraint"
+               " WHERE conname = 'line_b_fkey' AND tgfoid::regproc::text LIKE '%%check_ins%%'")
+    name = c.value(1, trigger % "quote_ident(tgname)")
+    migrate(c, "ALTER TABLE line DISABLE TRIGGER " + name,
+            "COMMENT ON TRIGGER %s ON line IS 'off'" % name,
+            "ALTER TRIGGER %s ON line RENAME TO check_b" % name)
+    everywhere(c, trigger % "concat_ws(' ', tgname, tgenabled, obj_description(t.oid))",
+               "check_b D off")
+
+
+@test
+def names_that_a_local_table_has_taken(c):
+    """Node 1 avoids the names in the first schema, and node 2 those in the second."""
+    for node, schema in ((1, "at_origin"), (2, "at_replica")):
+        make(c, "CREATE SCHEMA " + schema)
+        with c.connect(node) as session:
+            session.execute("SET search_path = " + schema)
+            session.execute("CREATE TABLE t_v_key (n int CONSTRAINT t_v_check CHECK (n > 0),"
+                            " CONSTRAINT d_check CHECK (n > 1)) USING heap")
+            session.execute("CREATE TABLE t_id_seq () USING heap")
+        migrate(c, "SET search_path = " + schema, "CREATE DOMAIN d AS int CHECK (VALUE > 0)",
+                "CREATE TABLE t (id serial, v int UNIQUE CHECK (v > 0), CHECK (v < 9))")
+        c.execute(3, "INSERT INTO %s.t (v) VALUES (1)" % schema)
+    names = ("SELECT string_agg(conname, ' ' ORDER BY conname) || ' ' ||"
+             " pg_get_serial_sequence('{0}.t', 'id') FROM pg_constraint WHERE contype <> 'n'"
+             " AND (conrelid = '{0}.t'::regclass OR contypid = '{0}.d'::regtype)")
+    everywhere(c, names.format("at_origin"),
+               "d_check1 t_v_check1 t_v_check2 t_v_key1 at_origin.t_id_seq1")
+    everywhere(c, names.format("at_replica"),
+               "d_check t_v_check t_v_check1 t_v_key at_replica.t_id_seq")
+    c.execute(1, "DROP TABLE at_origin.t_v_key, at_origin.t_id_seq")
+    c.execute(2, "DROP TABLE at_replica.t_v_key_local, at_replica.t_id_seq_local")
+
+
+@test
+def all_nodes_have_the_same_schema(c):
+    same_schema(c)
 
 
 main()

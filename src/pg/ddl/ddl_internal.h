@@ -238,7 +238,8 @@ typedef enum DdlRecordKind
 	DDL_RECORD_EMPTIED = 3,		/* tables that the next command finds empty: their rows follow */
 	DDL_RECORD_UNIQUE = 4,		/* the index that the next command makes is unique from here on, where it is there: its name, its table's, its definition */
 	DDL_RECORD_NAMED = 5,		/* from here on all writers name the values of these indexes: for each its name, and { "", its definition } */
-	DDL_RECORD_CHOSEN = 6		/* the names of the objects that the command before made: for each its description and its name (names.c) */
+	DDL_RECORD_CHOSEN = 6,		/* the names of the objects that the command before made: for each its description and its name (names.c) */
+	DDL_RECORD_DIGESTS = 7		/* indexes that it built: for each its qualified name and the digest of its keys (index_digest.c) */
 } DdlRecordKind;
 
 typedef struct DdlRecord
@@ -262,6 +263,8 @@ extern void ddl_record_command(const char *text);
 extern StringInfoData ddl_record_command_with_oids(const char *text, Oid type_oids, const List *results);
 /* Encode such a record without adding it to the write set. It has one more setting, unless that is NULL. */
 extern void ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value);
+/* The resource limits that this session has set for itself, as a name and a value for each. */
+extern List *ddl_record_limits(void);
 extern void ddl_record_names(DdlRecordKind kind, List *schemas, List *names);
 extern void ddl_record_decode(const char *data, Size len, DdlRecord *out);
 /* Raise an error that the applier retries if a role of the record does not exist. */

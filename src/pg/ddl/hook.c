@@ -22,7 +22,11 @@
 #include "ddl_internal.h"
 #include "extension_update.h"
 #include "gather.h"
+#include "index_digest.h"
 #include "index_early.h"
+#include "index_order.h"
+#include "session_settings.h"
+#include "names.h"
 #include "reserve.h"
 #include "results.h"
 #include "role_relay.h"
@@ -146,6 +150,12 @@ run_with_constants(void *arg)
 }
 
 static void
+run_with_digests(void *arg)
+{
+	index_digest_run(((CallWithOids *) arg)->command->results, run_with_constants, arg);
+}
+
+static void
 run_with_oids(void *arg)
 {
 	CallWithOids *with = arg;
@@ -158,9 +168,21 @@ run_with_oids(void *arg)
 		stmt = with->call->pstmt->utilityStmt;
 		invalid_keys = not_valid_begin(stmt);
 	}
-	type_oids_run(with->type_oids, run_with_constants, with);
+	type_oids_run(with->type_oids, run_with_digests, with);
 	if (invalid_keys != NIL)
 		not_valid_finish(stmt, invalid_keys);
+}
+
+static void
+find_results(DdlCommand *c)
+{
+	ddl_rewrite_look(c);
+	if (!cluster_runs_0_7())
+		return;
+	bounds_evaluate(c);
+	names_describe_triggers(c);
+	index_order_describe(c);
+	session_settings_describe(c);
 }
 
 static void
@@ -192,9 +214,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	/* Queries of the command see what the reservation waited for. */
 	if (own_snapshot)
 		PushActiveSnapshot(GetTransactionSnapshot());
-	ddl_rewrite_look(c);
-	if (cluster_runs_0_7())
-		bounds_evaluate(c);
+	find_results(c);
 	if (IsA(c->stmt, SecLabelStmt))
 		ddl_placement_lock((SecLabelStmt *) c->stmt);
 	if (ddl_is_extension(c->stmt))
@@ -230,6 +250,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	not_valid_validate(c->stmt);
 	ddl_lock_as_taken(c);
 	ddl_touched_finish(c);
+	index_digest_record(c);
 	ddl_roles_note(c->stmt);
 	ddl_placement_of_new(c);
 	if (c->rewritten != NIL)

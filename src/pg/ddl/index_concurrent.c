@@ -38,6 +38,7 @@
 #include "util/rights.h"
 #include "util/subtransaction.h"
 #include "util/worker_lookup.h"
+#include "cluster_version.h"
 #include "databases.h"
 #include "database_workers.h"
 #include "session/read.h"
@@ -95,6 +96,7 @@
 #define TRIES 5 /* of one node, when its builder was ended or met something that can pass */
 /* Ends the command of a session that uses lz4. Whether an entry fits in the index depends on the method, and older builders ignore a comment. */
 #define LZ4_COMMENT "\n-- default_toast_compression = lz4"
+#define LIMITS_COMMENT "-- session limits:"
 
 PGDLLEXPORT void nodedb_index_builder_main(Datum arg);
 
@@ -204,13 +206,47 @@ static char *session_name(int pid)
 	return psprintf("%u.%u.%d", nodedb_shared->self, nodedb_shared->incarnation, pid);
 }
 
+/* Put the session's resource limits in a first line. A command that imitates it gets one too. */
+static const char *with_limits(const char *text)
+{
+	List *limits = ddl_record_limits();
+	StringInfoData out;
+
+	if (limits == NIL && strncmp(text, LIMITS_COMMENT, strlen(LIMITS_COMMENT)) != 0)
+		return text;
+	initStringInfo(&out);
+	appendStringInfoString(&out, LIMITS_COMMENT);
+	for (int i = 0; i < list_length(limits); i += 2)
+		appendStringInfo(&out, " %s=%s", (char *) list_nth(limits, i),
+						 (char *) list_nth(limits, i + 1));
+	appendStringInfo(&out, "\n%s", text);
+	return out.data;
+}
+
+/* Use the value in that line, or else this node's own. An origin before 0.7 writes no such line. */
+static void set_limit(const char *text, const char *name)
+{
+	char *line = pnstrdup(text, strcspn(text, "\n"));
+	char *value = strstr(line, psprintf(" %s=", name));
+
+	if (value != NULL && cluster_runs_0_7() &&
+		strncmp(line, LIMITS_COMMENT, strlen(LIMITS_COMMENT)) == 0)
+	{
+		value += strlen(name) + 2;
+		value[strcspn(value, " ")] = '\0';
+	}
+	else
+		value = NULL;
+	SetConfigOption(name, value, PGC_SUSET, PGC_S_SESSION);
+}
+
 static void announce(void *arg)
 {
 	Build *b = arg;
 	Oid types[] = {TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID};
 	Datum values[] = {
 		CStringGetTextDatum(b->schema),		 CStringGetTextDatum(b->name),
-		CStringGetTextDatum(b->table),		 CStringGetTextDatum(b->text),
+		CStringGetTextDatum(b->table),		 CStringGetTextDatum(with_limits(b->text)),
 		CStringGetTextDatum(b->search_path), CStringGetTextDatum(session_name(MyProcPid)),
 		CStringGetTextDatum(b->role)};
 
@@ -841,6 +877,8 @@ static void build_here(const Build *b)
 	SetConfigOption("default_toast_compression",
 					compressed_has_lz4 && pg_str_endswith(b->text, LZ4_COMMENT) ? "lz4" : "pglz",
 					PGC_SUSET, PGC_S_SESSION);
+	set_limit(b->text, "maintenance_work_mem");
+	set_limit(b->text, "temp_file_limit");
 	begin();
 	MemoryContextSwitchTo(b->context);
 	level = NewGUCNestLevel();

@@ -5,7 +5,7 @@
  *   COMMAND: string role, string session_role, u64 transaction timestamp, u64 statement timestamp (as in PostgreSQL), varint n, n times { setting, value }, string text;
  *            from format 6 also u32 first OID of the block for its types (type_oids.c);
  *            from format 7 also varint n, n times { u8 kind, string key, string value }: the origin's results (results.h)
- *   NAMES, EMPTIED, UNIQUE, NAMED, CHOSEN:   varint n, n times { schema, name }
+ *   all other kinds:   varint n, n times { schema, name }
  * Strings are varint length + bytes.
  *
  * Invariants:
@@ -32,7 +32,7 @@
 #define FORMAT 1
 #define FORMAT_2 2				/* EMPTIED, UNIQUE */
 #define FORMAT_3 3				/* NAMED */
-#define FORMAT_RESULTS 7		/* a command's results, CHOSEN */
+#define FORMAT_RESULTS 7		/* a command's results, CHOSEN, DIGESTS */
 StaticAssertDecl(WIRE_SCHEMA_FORMAT == 7, "members tell each other which they read");
 #define PAIRS_MAX 100000
 
@@ -46,6 +46,17 @@ static const char *const settings[] = {
 
 /* A command may succeed only because its session has raised these. Otherwise each node uses its own value, which suits its hardware. */
 static const char *const limits[] = {"maintenance_work_mem", "temp_file_limit"};
+
+List *
+ddl_record_limits(void)
+{
+	List	   *pairs = NIL;
+
+	for (int i = 0; i < lengthof(limits); i++)
+		if (setting_lookup(limits[i])->source >= PGC_S_GLOBAL)
+			pairs = lappend(lappend(pairs, pstrdup(limits[i])), pstrdup(GetConfigOption(limits[i], false, false)));
+	return pairs;
+}
 
 static void
 put_string(NdBuf *buf, const char *s)
@@ -94,8 +105,8 @@ encode_command(StringInfo out, const char *text, const char *setting, const char
 	const char *role = role_name(GetUserId());
 	const char *session_role = role_name(GetSessionUserId());
 	const char *values[lengthof(settings)];
-	const char *limit_values[lengthof(limits)];
-	int			n = setting != NULL;
+	List	   *own_limits = ddl_record_limits();
+	int			n = (setting != NULL) + list_length(own_limits) / 2;
 	const ListCell *lc;
 	NdBuf		buf;
 
@@ -106,13 +117,6 @@ encode_command(StringInfo out, const char *text, const char *setting, const char
 
 		values[i] = current ? pstrdup(current) : NULL;
 		n += current != NULL;
-	}
-	for (int i = 0; i < lengthof(limits); i++)
-	{
-		bool		is_sessions = setting_lookup(limits[i])->source >= PGC_S_GLOBAL;
-
-		limit_values[i] = is_sessions ? pstrdup(GetConfigOption(limits[i], false, false)) : NULL;
-		n += is_sessions;
 	}
 	nd_buf_init(&buf);
 	nd_buf_u8(&buf, results != NIL ? FORMAT_RESULTS : OidIsValid(type_oids) ? WIRE_SCHEMA_FORMAT_TYPE_OIDS : FORMAT);
@@ -128,12 +132,8 @@ encode_command(StringInfo out, const char *text, const char *setting, const char
 			put_string(&buf, settings[i]);
 			put_string(&buf, values[i]);
 		}
-	for (int i = 0; i < lengthof(limits); i++)
-		if (limit_values[i] != NULL)
-		{
-			put_string(&buf, limits[i]);
-			put_string(&buf, limit_values[i]);
-		}
+	foreach(lc, own_limits)
+		put_string(&buf, lfirst(lc));
 	if (setting != NULL)
 	{
 		put_string(&buf, setting);
@@ -187,7 +187,7 @@ ddl_record_names(DdlRecordKind kind, List *schemas, List *names)
 	StringInfoData record;
 
 	nd_buf_init(&buf);
-	nd_buf_u8(&buf, kind == DDL_RECORD_NAMES ? FORMAT : kind == DDL_RECORD_NAMED ? FORMAT_3 : kind == DDL_RECORD_CHOSEN ? FORMAT_RESULTS : FORMAT_2);
+	nd_buf_u8(&buf, kind == DDL_RECORD_NAMES ? FORMAT : kind == DDL_RECORD_NAMED ? FORMAT_3 : kind >= DDL_RECORD_CHOSEN ? FORMAT_RESULTS : FORMAT_2);
 	nd_buf_u8(&buf, kind);
 	nd_buf_varint(&buf, list_length(names));
 	forboth(schema, schemas, name, names)
@@ -262,7 +262,7 @@ ddl_record_decode(const char *data, Size len, DdlRecord *out)
 				 errmsg("replicated command comes from a newer version of nodedb"),
 				 errhint("Upgrade nodedb on this node.")));
 	out->kind = nd_read_u8(&r);
-	if (format < FORMAT || out->kind < DDL_RECORD_COMMAND || out->kind > DDL_RECORD_CHOSEN)
+	if (format < FORMAT || out->kind < DDL_RECORD_COMMAND || out->kind > DDL_RECORD_DIGESTS)
 		malformed();
 	if (out->kind == DDL_RECORD_COMMAND)
 	{

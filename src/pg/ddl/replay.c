@@ -13,6 +13,10 @@
 #include "ddl_internal.h"
 
 #include "gather.h"
+#include "index_digest.h"
+#include "index_order.h"
+#include "session_settings.h"
+#include "names.h"
 #include "role_relay.h"
 #include "restriction.h"
 #include "results.h"
@@ -22,6 +26,7 @@
 #include "roles.h"
 #include "schema_version.h"
 #include "sharded.h"
+#include "trust_checks.h"
 #include "type_oids.h"
 
 #include "access/htup_details.h"
@@ -157,6 +162,7 @@ run_with_results(void *arg)
 {
 	const Command *command = arg;
 
+	names_translate_triggers(command->planned->utilityStmt, command->results);
 	results_run(NULL, command->planned->utilityStmt, command->results, run_planned, arg);
 }
 
@@ -223,6 +229,28 @@ run_command(void *arg)
 }
 
 static void
+run_with_digests(void *arg)
+{
+	index_digest_run(((Command *) arg)->results, run_command, arg);
+}
+
+static void
+run_in_index_order(void *arg)
+{
+	index_order_run(((Command *) arg)->results, run_with_digests, arg);
+}
+
+/* This runs as the command's role. */
+static void
+run_as_at_origin(void *arg)
+{
+	const Command *command = arg;
+
+	session_settings_apply(command->results);
+	trust_checks_run(linitial_node(RawStmt, command->parsed)->stmt, command->results, run_in_index_order, arg);
+}
+
+static void
 alter_function(void *arg)
 {
 	PushActiveSnapshot(GetTransactionSnapshot());	/* the row may have values out of line */
@@ -255,7 +283,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	PG_TRY();
 	{
 		set_times(r->xact_time, r->statement_time);
-		rights_in_session(session_role, role, ddl_restriction(stmt), run_command, &command);
+		rights_in_session(session_role, role, ddl_restriction(stmt), run_as_at_origin, &command);
 		if (settings != NULL)
 			rights_in_session(session_role, role, ddl_restriction((Node *) settings), alter_function, settings);
 	}
@@ -374,6 +402,17 @@ ddl_apply(const char *data, Size len)
 
 	ddl_record_decode(data, len, &r);
 	schema_version_will_change();
+	/* No local object can make these two fail. */
+	if (r.kind == DDL_RECORD_CHOSEN)
+	{
+		names_apply(&r);
+		return;
+	}
+	if (r.kind == DDL_RECORD_DIGESTS)
+	{
+		index_digest_compare(&r);
+		return;
+	}
 	if (r.kind == DDL_RECORD_COMMAND)
 	{
 		if (database_is_command_record(&r))

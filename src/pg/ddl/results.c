@@ -65,6 +65,16 @@ void results_add_constant(DdlCommand *c, DdlResultKind kind, const char *key, co
 	c->constants = lappend(c->constants, llast(c->results));
 }
 
+bool results_contain(const List *results, DdlResultKind kind)
+{
+	const ListCell *cell;
+
+	foreach (cell, results)
+		if (((const DdlResult *) lfirst(cell))->kind == kind)
+			return true;
+	return false;
+}
+
 /* ---- expressions ---- */
 
 Constraint *results_value_clause(const ColumnDef *column)

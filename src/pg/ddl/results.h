@@ -9,15 +9,16 @@
 /* The numbers are in the log. An expression is SQL text. */
 typedef enum DdlResultKind
 {
-	RESULT_NEW_COLUMN = 1,	/* column name; the expression that gives existing rows their value */
-	RESULT_CONVERSION = 2,	/* column name; the expression for USING */
-	RESULT_GENERATION = 3,	/* column name; the expression that SET EXPRESSION evaluates */
-	RESULT_BOUND = 4,		/* position among the statement's partition bounds; an expression */
-	RESULT_TRIGGER = 5,		/* name of an internal trigger at the origin; its purpose (names.c) */
-	RESULT_INDEX_ORDER = 6, /* qualified table name; its indexes in the origin's order (names.c) */
-	RESULT_SETTING = 7		/* name of a custom setting; its value */
+	RESULT_NEW_COLUMN = 1, /* column name; the expression that gives existing rows their value */
+	RESULT_CONVERSION = 2, /* column name; the expression for USING */
+	RESULT_GENERATION = 3, /* column name; the expression that SET EXPRESSION evaluates */
+	RESULT_BOUND = 4,	   /* position among the statement's partition bounds; an expression */
+	RESULT_TRIGGER = 5, /* name of an internal trigger at the origin; its description (names.c) */
+	RESULT_INDEX_ORDER = 6, /* qualified table name; its indexes in the origin's order */
+	RESULT_SETTING = 7,		/* name of a setting; its value */
+	RESULT_USER_CODE = 8	/* both empty: the command builds an index that runs user code */
 } DdlResultKind;
-#define RESULT_KIND_MAX RESULT_SETTING
+#define RESULT_KIND_MAX RESULT_USER_CODE
 
 typedef struct DdlResult
 {
@@ -27,6 +28,8 @@ typedef struct DdlResult
 } DdlResult;
 
 extern void results_init(void);
+
+extern bool results_contain(const List *results, DdlResultKind kind);
 
 /* Add a result for the replicas. The origin runs the command as it was written. */
 extern void results_add(DdlCommand *c, DdlResultKind kind, const char *key, const char *value);

@@ -4,14 +4,16 @@
  * Invariants:
  * 1. Every distributed table that a replicated command locks has its relation key in the write set, by its old name and by its new one.
  * 2. A replicated object never depends on a local one: the command would fail, or mean something else, on other nodes.
- * 3. The names of new relations travel, so that a replica notices when PostgreSQL generated another one there.
+ * 3. The names of new relations travel, so that a replica notices when a local object has taken one. Other names are corrected (names.c).
  */
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "definitions.h"
+#include "names.h"
 #include "preexisting.h"
 #include "table_locks.h"
 
+#include "cluster_version.h"
 #include "session/session.h"
 #include "util/process_mode.h"
 #include "capture/writeset_internal.h"
@@ -73,6 +75,8 @@ object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *
 		prev_object_access(access, classid, objid, subid, arg);
 	if (access == OAT_DROP && apply_active && classid == RelationRelationId)
 		ddl_keep_rows(objid, subid, ((ObjectAccessDrop *) arg)->dropflags);
+	if (access == OAT_POST_CREATE && apply_active && subid == 0 && !creating_extension)
+		names_note_created(classid, objid);
 	if (current == NULL || access == OAT_NAMESPACE_SEARCH || access == OAT_FUNCTION_EXECUTE)
 		return;
 	if (access == OAT_POST_CREATE)
@@ -315,6 +319,8 @@ finish_cluster(DdlCommand *c)
 		ddl_extension_made(c->stmt);
 		return;
 	}
+	if (cluster_runs_0_7())
+		names_record(c);
 	if (names != NIL && !c->adopts_remote)
 		ddl_record_names(DDL_RECORD_NAMES, schemas, names);
 	ddl_name_values(c);

@@ -10,9 +10,11 @@
 #include "tableam.h"
 
 #include "access/htup_details.h"
+#include "access/heapam.h"
 #include "access/xact.h"
 #include "capture/readset.h"
 #include "damage.h"
+#include "ddl/trust_checks.h"
 #include "index_aside.h"
 #include "replication/logicalworker.h"
 #include "locks/on_conflict.h"
@@ -27,6 +29,13 @@ TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nkeys, str
 	if (unlikely(IsolationIsSerializable()) && !(flags & (SO_TYPE_ANALYZE | SO_TYPE_BITMAPSCAN)) && snapshot != NULL && IsMVCCSnapshot(snapshot) &&
 		tableam_scan_cover.relid != RelationGetRelid(rel) && readset_wanted(rel))
 		readset_relation(rel);
+	if (unlikely(trust_checks_adds_partition) && parallel == NULL && row_storage_of(rel) == tableam_heap && trust_checks_is_validation(rel, snapshot, flags))
+	{
+		TableScanDesc empty = tableam_heap->scan_begin(rel, snapshot, nkeys, key, NULL, flags & ~SO_ALLOW_SYNC);
+
+		heap_setscanlimits(empty, 0, 0);
+		return empty;
+	}
 	return (flags & SO_TYPE_ANALYZE ? tableam_heap : row_storage_of(rel))->scan_begin(rel, snapshot, nkeys, key, parallel, flags);
 }
 

@@ -1,0 +1,395 @@
+/*
+ * names.c: makes the names that PostgreSQL generates mean the same objects on all nodes (names.h).
+ *
+ * A generated name depends on the names that node-local objects have taken, and on the physical
+ * order of catalog rows. So the origin describes each new object without its name, and a replica
+ * renames the object that it has created with the same description.
+ *
+ * The name of an internal trigger contains its OID. It stays different on each node, because the
+ * origin's name could collide with a later trigger's. A command that uses it is translated instead.
+ *
+ * Invariants:
+ * 1. Only objects that the current transaction has created are renamed.
+ * 2. If a node-local object has a name that is needed, nothing is renamed. The record of relation
+ *    names that follows then fails, which makes that object give way (local_conflicts.c).
+ */
+#include "names.h"
+
+#include "index_definition.h"
+#include "results.h"
+
+#include "capture/writeset_internal.h"
+#include "util/setting_save.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/catalog.h"
+#include "catalog/dependency.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_trigger.h"
+#include "commands/tablecmds.h"
+#include "miscadmin.h"
+#include "storage/proc.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+typedef struct Named
+{
+	ObjectAddress object;
+	char *name;
+	char *description;
+	const char *wanted; /* the origin's name */
+} Named;
+
+/* ObjectAddress *, in TopTransactionContext: replayed objects that no record has named yet. */
+static List *unnamed;
+static LocalTransactionId unnamed_lxid = InvalidLocalTransactionId;
+
+/* ---- descriptions ---- */
+
+static char *qualified_name(Oid relid)
+{
+	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
+									  get_rel_name(relid));
+}
+
+static char *describe_index(Oid index, const char *name)
+{
+	char *definition = ddl_index_definition(index);
+	char *at = strstr(definition, " INDEX ") + strlen(" INDEX ");
+	HeapTuple row = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(get_index_constraint(index)));
+
+	return psprintf("%c %.*s%s", row != NULL ? ((Form_pg_constraint) GETSTRUCT(row))->contype : 'i',
+					(int) (at - definition), definition, at + strlen(quote_identifier(name)));
+}
+
+static char *describe_relation(Oid relid, const char *name)
+{
+	char kind = get_rel_relkind(relid);
+	Oid table;
+	int32 column;
+
+	if (IsToastNamespace(get_rel_namespace(relid)))
+		return NULL;
+	if (kind == RELKIND_INDEX || kind == RELKIND_PARTITIONED_INDEX)
+		return describe_index(relid, name);
+	if (kind == RELKIND_SEQUENCE && (sequenceIsOwned(relid, DEPENDENCY_AUTO, &table, &column) ||
+									 sequenceIsOwned(relid, DEPENDENCY_INTERNAL, &table, &column)))
+		return psprintf("sequence %s %s", qualified_name(table),
+						get_attname(table, (AttrNumber) column, false));
+	return NULL;
+}
+
+/* A constraint with an index has the index's name. A trigger's constraint has the trigger's. */
+static char *describe_constraint(Oid constraint)
+{
+	Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(
+		SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(constraint)));
+
+	if (form->contype != CONSTRAINT_CHECK && form->contype != CONSTRAINT_FOREIGN &&
+		form->contype != CONSTRAINT_NOTNULL)
+		return NULL;
+	return psprintf("constraint %s %s",
+					OidIsValid(form->conrelid) ? qualified_name(form->conrelid)
+											   : format_type_be_qualified(form->contypid),
+					TextDatumGetCString(
+						DirectFunctionCall1(pg_get_constraintdef, ObjectIdGetDatum(constraint))));
+}
+
+/* Returns NULL if the object is gone, or cannot have a generated name. */
+static Named *describe_object(const ObjectAddress *object)
+{
+	Named named = {.object = *object};
+	bool is_relation = object->classId == RelationRelationId;
+
+	if (object->objectSubId != 0 || (!is_relation && object->classId != ConstraintRelationId))
+		return NULL;
+	named.name =
+		is_relation ? get_rel_name(object->objectId) : get_constraint_name(object->objectId);
+	if (named.name == NULL)
+		return NULL;
+	named.description = is_relation ? describe_relation(object->objectId, named.name)
+									: describe_constraint(object->objectId);
+	return named.description == NULL ? NULL : memcpy(palloc(sizeof(Named)), &named, sizeof(Named));
+}
+
+static List *describe_objects(const List *objects)
+{
+	int level = NewGUCNestLevel();
+	List *described = NIL;
+	const ListCell *cell;
+
+	(void) value_settings_begin(TEXT_ALL);
+	setting_save("search_path", "pg_catalog, pg_temp");
+	setting_save("standard_conforming_strings", "on");
+	PushActiveSnapshot(GetTransactionSnapshot());
+	foreach (cell, objects)
+	{
+		Named *named = describe_object(lfirst(cell));
+
+		if (named != NULL)
+			described = lappend(described, named);
+	}
+	PopActiveSnapshot();
+	AtEOXact_GUC(true, level);
+	return described;
+}
+
+void names_record(const DdlCommand *c)
+{
+	List *descriptions = NIL;
+	List *names = NIL;
+	ListCell *cell;
+
+	foreach (cell, describe_objects(c->created))
+	{
+		descriptions = lappend(descriptions, ((Named *) lfirst(cell))->description);
+		names = lappend(names, ((Named *) lfirst(cell))->name);
+	}
+	if (names != NIL)
+		ddl_record_names(DDL_RECORD_CHOSEN, descriptions, names);
+}
+
+/* ---- renaming on a replica ---- */
+
+static List *unnamed_objects(void)
+{
+	return unnamed_lxid == pg_lxid(MyProc) ? unnamed : NIL;
+}
+
+static void keep_unnamed(const ObjectAddress *object)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+	unnamed = lappend(unnamed_objects(), memcpy(palloc(sizeof(*object)), object, sizeof(*object)));
+	unnamed_lxid = pg_lxid(MyProc);
+	MemoryContextSwitchTo(caller);
+}
+
+void names_note_created(Oid classid, Oid object)
+{
+	if (classid == RelationRelationId || classid == ConstraintRelationId)
+		keep_unnamed(&(ObjectAddress){classid, object, 0});
+}
+
+/* Remove an object with this description from the list. `name` may be NULL for any name. */
+static Named *claim(List **candidates, const char *description, const char *name)
+{
+	ListCell *cell;
+
+	foreach (cell, *candidates)
+	{
+		Named *named = lfirst(cell);
+
+		if ((name == NULL || strcmp(named->name, name) == 0) &&
+			strcmp(named->description, description) == 0)
+		{
+			*candidates = foreach_delete_current(*candidates, cell);
+			return named;
+		}
+	}
+	return NULL;
+}
+
+static bool is_name_available(const Named *named, const List *misnamed)
+{
+	const ListCell *cell;
+	Oid holder;
+
+	if (named->object.classId != RelationRelationId)
+		return true;
+	holder = get_relname_relid(named->wanted, get_rel_namespace(named->object.objectId));
+	foreach (cell, misnamed)
+		if (((const Named *) lfirst(cell))->object.objectId == holder)
+			return true;
+	return !OidIsValid(holder);
+}
+
+static void rename_object(const ObjectAddress *object, const char *name)
+{
+	if (object->classId == RelationRelationId)
+		RenameRelationInternal(object->objectId, name, true,
+							   get_rel_relkind(object->objectId) != RELKIND_SEQUENCE);
+	else
+		RenameConstraintById(object->objectId, name);
+	CommandCounterIncrement();
+}
+
+static void rename_objects(const List *misnamed)
+{
+	const ListCell *cell;
+
+	foreach (cell, misnamed)
+		if (!is_name_available(lfirst(cell), misnamed))
+			return;
+	PushActiveSnapshot(GetTransactionSnapshot());
+	/* Two objects may have to exchange their names. */
+	foreach (cell, misnamed)
+	{
+		const Named *named = lfirst(cell);
+
+		rename_object(&named->object, psprintf("nodedb_renaming_%u", named->object.objectId));
+	}
+	foreach (cell, misnamed)
+		rename_object(&((const Named *) lfirst(cell))->object,
+					  ((const Named *) lfirst(cell))->wanted);
+	PopActiveSnapshot();
+}
+
+void names_apply(const DdlRecord *r)
+{
+	List *candidates = describe_objects(unnamed_objects());
+	List *missing = NIL;
+	List *misnamed = NIL;
+	ListCell *cell;
+
+	for (int i = 0; i < r->n_pairs; i++)
+		if (claim(&candidates, r->keys[i], r->values[i]) == NULL)
+			missing = lappend_int(missing, i);
+	foreach (cell, missing)
+	{
+		Named *named = claim(&candidates, r->keys[lfirst_int(cell)], NULL);
+
+		/* This node may have had the index already. */
+		if (named == NULL)
+			continue;
+		named->wanted = r->values[lfirst_int(cell)];
+		misnamed = lappend(misnamed, named);
+	}
+	/* The rest belongs to the command whose event trigger has run this one. */
+	unnamed = NIL;
+	foreach (cell, candidates)
+		keep_unnamed(&((Named *) lfirst(cell))->object);
+	rename_objects(misnamed);
+}
+
+/* ---- internal triggers ---- */
+
+static bool names_trigger(AlterTableType type)
+{
+	return type == AT_EnableTrig || type == AT_EnableAlwaysTrig || type == AT_EnableReplicaTrig ||
+		   type == AT_DisableTrig;
+}
+
+/* Returns the places (char **) where the statement names triggers, and sets their table. */
+static List *find_trigger_names(Node *stmt, RangeVar **table)
+{
+	List *places = NIL;
+	ListCell *cell;
+
+	if (IsA(stmt, AlterTableStmt))
+	{
+		*table = ((AlterTableStmt *) stmt)->relation;
+		foreach (cell, ((AlterTableStmt *) stmt)->cmds)
+			if (names_trigger(lfirst_node(AlterTableCmd, cell)->subtype))
+				places = lappend(places, &lfirst_node(AlterTableCmd, cell)->name);
+	}
+	else if (IsA(stmt, RenameStmt) && ((RenameStmt *) stmt)->renameType == OBJECT_TRIGGER)
+	{
+		*table = ((RenameStmt *) stmt)->relation;
+		places = list_make1(&((RenameStmt *) stmt)->subname);
+	}
+	else if (IsA(stmt, CommentStmt) && ((CommentStmt *) stmt)->objtype == OBJECT_TRIGGER)
+	{
+		List *name = castNode(List, ((CommentStmt *) stmt)->object);
+
+		*table = makeRangeVarFromNameList(list_truncate(list_copy(name), list_length(name) - 1));
+		places = list_make1(&llast_node(String, name)->sval);
+	}
+	else if (IsA(stmt, AlterObjectDependsStmt) &&
+			 ((AlterObjectDependsStmt *) stmt)->objectType == OBJECT_TRIGGER)
+	{
+		*table = ((AlterObjectDependsStmt *) stmt)->relation;
+		places = list_make1(
+			&llast_node(String, (List *) ((AlterObjectDependsStmt *) stmt)->object)->sval);
+	}
+	return places;
+}
+
+/* Returns a Named for each internal trigger. A constraint calls no function twice for a table. */
+static List *describe_internal_triggers(const RangeVar *table)
+{
+	Oid relid = RangeVarGetRelid(table, NoLock, true);
+	Relation catalog = table_open(TriggerRelationId, AccessShareLock);
+	List *triggers = NIL;
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple tuple;
+
+	ScanKeyInit(&key, Anum_pg_trigger_tgrelid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(relid));
+	scan = systable_beginscan(catalog, TriggerRelidNameIndexId, true, NULL, 1, &key);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		Form_pg_trigger trigger = (Form_pg_trigger) GETSTRUCT(tuple);
+		HeapTuple row = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(trigger->tgconstraint));
+		Form_pg_constraint constraint = row != NULL ? (Form_pg_constraint) GETSTRUCT(row) : NULL;
+		Named *named;
+
+		if (!trigger->tgisinternal || constraint == NULL)
+			continue;
+		named = palloc0(sizeof(Named));
+		named->name = pstrdup(NameStr(trigger->tgname));
+		named->description =
+			psprintf("%s %s %s", get_func_name(trigger->tgfoid),
+					 qualified_name(constraint->conrelid), NameStr(constraint->conname));
+		triggers = lappend(triggers, named);
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return triggers;
+}
+
+void names_describe_triggers(DdlCommand *c)
+{
+	RangeVar *table = NULL;
+	List *places = find_trigger_names(c->stmt, &table);
+	ListCell *place;
+	ListCell *cell;
+
+	if (places == NIL)
+		return;
+	foreach (cell, describe_internal_triggers(table))
+	{
+		const Named *trigger = lfirst(cell);
+
+		foreach (place, places)
+			if (strcmp(*(char **) lfirst(place), trigger->name) == 0)
+				results_add(c, RESULT_TRIGGER, trigger->name, trigger->description);
+	}
+}
+
+static char *translate_trigger(char *name, const List *results, const List *triggers)
+{
+	const ListCell *result_cell;
+	const ListCell *cell;
+
+	foreach (result_cell, results)
+	{
+		const DdlResult *result = lfirst(result_cell);
+
+		if (result->kind == RESULT_TRIGGER && strcmp(result->key, name) == 0)
+			foreach (cell, triggers)
+				if (strcmp(((const Named *) lfirst(cell))->description, result->value) == 0)
+					return ((const Named *) lfirst(cell))->name;
+	}
+	return name;
+}
+
+void names_translate_triggers(Node *stmt, const List *results)
+{
+	RangeVar *table = NULL;
+	List *places = results != NIL ? find_trigger_names(stmt, &table) : NIL;
+	List *triggers = places != NIL ? describe_internal_triggers(table) : NIL;
+	ListCell *cell;
+
+	foreach (cell, places)
+		*(char **) lfirst(cell) = translate_trigger(*(char **) lfirst(cell), results, triggers);
+}

@@ -1,0 +1,14 @@
+/*
+ * session_settings.h: gives a replayed command the settings that only this command needs.
+ */
+#ifndef NODEDB_DDL_SESSION_SETTINGS_H
+#define NODEDB_DDL_SESSION_SETTINGS_H
+
+#include "ddl_internal.h"
+
+/* At the origin: add them as results, for SET ... FROM CURRENT and for indexes with user code. */
+extern void session_settings_describe(DdlCommand *c);
+/* On a replica, as the command's role: set them until the current GUC nest level ends. */
+extern void session_settings_apply(const List *results);
+
+#endif
