@@ -13,6 +13,7 @@
 #include "tableam.h"
 #include "shared/cluster_snapshot.h"
 
+#include "ddl/index_digest.h"
 #include "held_rows.h"
 #include "index_aside.h"
 
@@ -74,6 +75,7 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 		index_info->ii_ExclusionOps = NULL;	/* or PostgreSQL would evaluate the rows to check them */
 		return Max(table_rel->rd_rel->reltuples, 0);	/* becomes the table's statistic */
 	}
+	index_digest_watch(table_rel, index_rel, index_info, scan != NULL, &callback, &callback_state);
 	swapped = &self;
 	table_rel->rd_tableam = tableam_heap;
 	PG_TRY();
