@@ -2,7 +2,8 @@
  * similar_row.c: finds a row whose values release 0.6 has replicated inexactly (similar_row.h).
  *
  * That release sent many types as text, so its rows can have other bytes on their origin than on
- * the other nodes, and it kept no record of dropped objects. Their texts are still equal.
+ * the other nodes, and it kept no record of dropped objects. Their texts are still equal. The same
+ * search finds a stored number that names an object on some nodes only.
  *
  * Invariants:
  * 1. The search runs only when the exact row is known to be absent. Before its turn, an applier can

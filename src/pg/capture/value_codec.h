@@ -35,11 +35,12 @@ typedef enum ValueUse
 	VALUE_FOR_ROW,	  /* a log entry stores it, so it is also refused if it cannot travel exactly */
 
 	/*
-	 * These two cannot be decoded. They hide what can differ between the nodes in a row that release
+	 * The others cannot be decoded. They hide what can differ between the nodes in a row that release
 	 * 0.6 has replicated, and need value_settings_begin() because they print base types.
 	 */
-	VALUE_FOR_KEY,	  /* objects that were dropped without a record are all the same */
-	VALUE_FOR_SIMILAR /* all dropped objects are the same */
+	VALUE_FOR_KEY,	   /* objects that were dropped without a record are all the same */
+	VALUE_FOR_SIMILAR, /* all dropped objects are the same */
+	VALUE_FOR_OUTLINE  /* all objects are the same */
 } ValueUse;
 
 static inline bool value_use_is_in_log(ValueUse use)

@@ -219,7 +219,8 @@ static void put_object(ValueEncoder *encoder, const NameCatalog *catalog, Oid ob
 
 void value_objects_put(ValueEncoder *encoder, Oid type, Oid object)
 {
-	put_object(encoder, value_objects_catalog_of_type(type), object);
+	if (encoder->use != VALUE_FOR_OUTLINE)
+		put_object(encoder, value_objects_catalog_of_type(type), object);
 }
 
 void value_objects_put_label(ValueEncoder *encoder, Oid label)

@@ -236,15 +236,17 @@ bool value_matches(ValueType *type, Datum value, ValueForm form, const char *dat
 
 bool value_is_similar(ValueType *type, Datum value, ValueForm form, const char *data, Size len)
 {
-	StringInfoData own;
-	StringInfoData other;
+	ValueEncoder own;
+	ValueEncoder other;
 
 	if (type->form == VALUE_RAW || form == VALUE_TEXT)
 		return value_matches(type, value, form, data, len);
-	own = value_codec_encode(type->base, value, VALUE_FOR_SIMILAR).out;
-	other =
-		value_codec_encode(type->base, decode(type, form, data, len, true), VALUE_FOR_SIMILAR).out;
-	return own.len == other.len && memcmp(own.data, other.data, own.len) == 0;
+	own = value_codec_encode(type->base, value, VALUE_FOR_SIMILAR);
+	/* A number that names nothing here can be the OID of some object on the sending node. */
+	if (own.has_dangling_oid)
+		own = value_codec_encode(type->base, value, VALUE_FOR_OUTLINE);
+	other = value_codec_encode(type->base, decode(type, form, data, len, true), own.use);
+	return own.out.len == other.out.len && memcmp(own.out.data, other.out.data, own.out.len) == 0;
 }
 
 void value_view(ValueType *type, Datum value, char *scratch, const char **data, Size *len)
