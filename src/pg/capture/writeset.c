@@ -284,6 +284,7 @@ bool writeset_command_is_running(void)
 
 void writeset_command_finished(void)
 {
+	value_names_check();
 	ws.command_running = false;
 }
 
