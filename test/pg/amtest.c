@@ -14,6 +14,7 @@
 #include "compare/compare.h"
 #include "damage.h"
 #include "databases.h"
+#include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
 #include "executor/spi.h"
 #include "fmgr.h"
@@ -110,6 +111,14 @@ void aside_list_count_addition(void)
 void aside_list_lock_table(Oid relid, LOCKMODE mode)
 {
 	LockRelationOid(relid, mode);
+}
+
+void catalog_guard_accept(Oid catalog, Oid object, CommandId command)
+{
+}
+
+void bulk_prepare_note_failed_build(Oid schema, const char *index)
+{
 }
 
 bool range_is_comparable(Oid relid)

@@ -4,7 +4,7 @@
 The test functions try to become a superuser, and then record the current role in a node-local heap
 table.
 """
-from harness import Error, equal, fails, main, poll, same_everywhere, setup, test
+from harness import Error, equal, fails, main, same_everywhere, setup, test
 import pq
 from backlog import create_local_indexes
 

@@ -3,9 +3,11 @@
 
 Node 1 writes, and node 3 gets the errors. Expression indexes get their values from the origin.
 """
-from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+import threading
+
+from harness import Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from damage import behind_its_back, wait_repaired
-from scenario import SECONDS, local, make, metric, same_schema
+from scenario import SECONDS, local, make, metric, rebuild_from_copy, same_schema
 
 setup(nodes=3, scope="server", conf=["nodedb.compare_rate = 1GB", "autovacuum = off"])
 
@@ -47,11 +49,11 @@ TRAP = """
         FUNCTION 1 compare(int, int)"""
 
 
-def configure(c, name, value):
-    """Change a setting of the failing node, and wait until its applier has it."""
-    c.servers[FAILING].configure("%s = '%s'" % (name, value))
-    local(c, FAILING, "SELECT pg_reload_conf()")
-    poll("the reload", lambda: local(c, FAILING, "SELECT current_setting($1, true)", name)
+def configure(c, name, value, node=FAILING):
+    """Change a setting of a node, and wait until its processes have been told."""
+    c.servers[node].configure("%s = '%s'" % (name, value))
+    local(c, node, "SELECT pg_reload_conf()")
+    poll("the reload", lambda: local(c, node, "SELECT current_setting($1, true)", name)
          == str(value), SECONDS, 0.01)
 
 
@@ -118,8 +120,8 @@ def origin_sends_the_values_of_expressions(c):
                $$BEGIN RETURN current_setting('app.tenant') || $1; END$$""",
          "CREATE TYPE mood AS ENUM ('7a', '7b', '7c')",
          "CREATE FUNCTION mood(text) RETURNS mood IMMUTABLE LANGUAGE sql AS 'SELECT $1::mood'",
-         """CREATE TABLE e (id int PRIMARY KEY, v text, n int,
-                            EXCLUDE USING hash (scoped(v || id) WITH =))""",
+         """CREATE TABLE e (id int PRIMARY KEY, v text, n int, note int,
+                            CONSTRAINT e_apart EXCLUDE USING hash (scoped(v || id) WITH =))""",
          "CREATE INDEX e_value ON e (scoped(v), n, mood(scoped(v)), nullif(v, 'a'))",
          "CREATE INDEX e_part ON e (n) WHERE scoped(v) = '7b'")
     before = total(c)
@@ -129,6 +131,9 @@ def origin_sends_the_values_of_expressions(c):
         session.execute("BEGIN; SAVEPOINT s; INSERT INTO e VALUES (4, 'b', 0); ROLLBACK TO s;"
                         " UPDATE e SET v = 'b' WHERE id = 3; DELETE FROM e WHERE id = 2; COMMIT")
         session.execute("INSERT INTO e VALUES (1, 'c', 0) ON CONFLICT (id) DO UPDATE SET v = 'c'")
+    make(c, "ALTER TABLE e DROP CONSTRAINT e_apart")
+    c.execute(2, "UPDATE e SET note = 1")  # a HOT update needs no setting
+    fails("42704", c.execute, 2, "UPDATE e SET n = 1")
     for i in c:
         equal(by_index(c, i, "e", "e_value", "scoped(v) = '7c' AND mood(scoped(v)) = '7c'"), "1")
         equal(by_index(c, i, "e", "e_part", "n = 0 AND scoped(v) = '7b'"), "1")
@@ -279,6 +284,71 @@ def error_that_looks_transient_also_lasts(c):
     equal(set_aside(c), ["p_n"])
     trap(c, "")
     wait_rebuilt(c)
+
+
+@long_test
+def rebuilds_under_load_give_complete_indexes(c):
+    """All nodes write, and compete for the values of a unique index."""
+    make(c, "CREATE EXTENSION amcheck",
+         "CREATE TABLE busy (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, code int UNIQUE, n int)",
+         "CREATE INDEX ON busy (n)", "CREATE INDEX ON busy ((n % 7)) WHERE n > 3")
+    done, acknowledged, errors = threading.Event(), [], []
+
+    def write(node):
+        while not done.wait(0.01):
+            try:
+                acknowledged.extend(row[0] for row in c.execute(node, """
+                    UPDATE busy SET n = n + 1 WHERE code = (SELECT (random() * 300)::int);
+                    INSERT INTO busy (code, n) VALUES (random() * 3000, 0) RETURNING id"""))
+            except Error as error:
+                errors.append(error.sqlstate)
+
+    writers = [threading.Thread(target=write, args=(i,)) for i in c]
+    for writer in writers:
+        writer.start()
+    try:
+        for number in (1, 2, 3, 2, 1, 3):
+            before = total(c)
+            configure(c, "nodedb.debug_fail_index_insertion", number)
+            poll("an index to fail", lambda before=before: total(c) > before, SECONDS)
+            configure(c, "nodedb.debug_fail_index_insertion", 0)
+            wait_rebuilt(c)
+    finally:
+        done.set()
+        for writer in writers:
+            writer.join()
+    equal(set(errors) - {SET_ASIDE, "23505", "40001", "40P01"}, set())
+    same_everywhere(c, "busy")
+    wait_rebuilt(c)
+    equal(sorted(row[0] for row in c.execute(FAILING, "SELECT id FROM busy")), sorted(acknowledged))
+    c.execute(FAILING, "SELECT bt_index_check(indexrelid, true) FROM pg_index"
+                       " WHERE indrelid = 'busy'::regclass")
+
+
+@long_test
+def record_that_arrives_in_many_pieces(c):
+    make(c, "CREATE TABLE huge (id int PRIMARY KEY, v text)",
+         "ALTER TABLE huge ALTER v SET STORAGE EXTERNAL")
+    c.execute(1, "INSERT INTO huge VALUES (1, repeat('abc', 7000000)), (2, 'small')")
+    same_everywhere(c, "huge")
+    make(c, "DROP TABLE huge")
+
+
+@long_test
+def node_copy_and_cluster_respect_the_mark(c):
+    """No rebuild succeeds, because only the writer has the setting that the index needs."""
+    make(c, """CREATE FUNCTION shifted(int) RETURNS int4range IMMUTABLE LANGUAGE plpgsql AS
+               $$BEGIN RETURN int4range($1, $1 + current_setting('app.width')::int); END$$""",
+         "CREATE TABLE k (id int PRIMARY KEY)", "CREATE INDEX k_span ON k USING gist (shifted(id))")
+    for node in (2, 3):
+        configure(c, "nodedb.debug_fail_index_insertion", 2, node)
+    c.execute(1, "SET app.width = 1; INSERT INTO k VALUES (1), (2)")
+    c.wait_caught_up()
+    fails(SET_ASIDE, c.execute, FAILING, "CLUSTER k USING k_span")
+    rebuild_from_copy(c, 1)
+    equal(c.value(1, "SELECT index_name FROM nodedb.set_aside_indexes"), "k_span")
+    equal(c.value(1, "SET app.width = 1; SET enable_seqscan = off; SET jit = off;"
+                     " SELECT count(*) FROM k WHERE shifted(id) && '(,)'"), "2")
 
 
 main()

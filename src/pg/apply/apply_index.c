@@ -199,7 +199,8 @@ static void decode_values(ApplyIndex *index, const SentValues *sent)
 
 		index->nulls[i] = value->form == VALUE_NULL;
 		if (!index->nulls[i])
-			index->values[i] = value_decode(&index->types[i], value->form, value->data, value->len);
+			index->values[i] =
+				index_values_decode(&index->types[i], value->form, value->data, value->len);
 	}
 }
 

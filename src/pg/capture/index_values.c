@@ -10,10 +10,14 @@
  */
 #include "index_values.h"
 
+#include "compressed.h"
 #include "row_storage.h"
 #include "util/setting_save.h"
+#include "util/subtransaction.h"
 
+#include "access/detoast.h"
 #include "access/genam.h"
+#include "access/heaptoast.h"
 #include "access/htup_details.h"
 #include "access/sysattr.h"
 #include "catalog/pg_language.h"
@@ -335,18 +339,13 @@ static void share_with_executor(Relation rel, const PreparedIndex *index)
 
 /* ---- evaluation ---- */
 
-/*
- * An update that changes no input of an index is often HOT here but not on another node, so the
- * values are sent even then. The exception is a compiled expression over a large value, such as
- * to_tsvector() of a document: each update of a counter would have to parse and send the document.
- */
-static bool is_left_to_replicas(const PreparedIndex *index, TupleTableSlot *slot, HeapTuple old)
+/* Whether an update leaves all inputs of the index as they were, and whether one of them is large. */
+static bool keeps_inputs(const PreparedIndex *index, TupleTableSlot *slot, HeapTuple old,
+						 bool *has_large_input)
 {
 	TupleDesc desc = slot->tts_tupleDescriptor;
-	bool has_large_input = false;
 
-	if (old == NULL || !index->is_compiled)
-		return false;
+	*has_large_input = false;
 	for (int member = -1; (member = bms_next_member(index->inputs, member)) >= 0;)
 	{
 		int at = member + FirstLowInvalidHeapAttributeNumber - 1;
@@ -359,10 +358,10 @@ static bool is_left_to_replicas(const PreparedIndex *index, TupleTableSlot *slot
 		if (was_null != slot->tts_isnull[at] ||
 			(!was_null && !value_same_image(TupleDescAttr(desc, at), was, slot->tts_values[at])))
 			return false;
-		has_large_input |=
+		*has_large_input |=
 			!was_null && value_big_unchanged(TupleDescAttr(desc, at), was, slot->tts_values[at]);
 	}
-	return has_large_input;
+	return true;
 }
 
 static IndexValues *evaluate_index(const PreparedIndex *index, ExprContext *context)
@@ -385,6 +384,51 @@ static IndexValues *evaluate_index(const PreparedIndex *index, ExprContext *cont
 	return result;
 }
 
+typedef struct Attempt
+{
+	const PreparedIndex *index;
+	ExprContext *context;
+	IndexValues *result;
+} Attempt;
+
+static void attempt_index(void *arg)
+{
+	Attempt *attempt = arg;
+
+	attempt->result = evaluate_index(attempt->index, attempt->context);
+}
+
+static bool is_error_of_function(void *arg, const ErrorData *error)
+{
+	return ERRCODE_TO_CATEGORY(error->sqlerrcode) != ERRCODE_OPERATOR_INTERVENTION &&
+		   ERRCODE_TO_CATEGORY(error->sqlerrcode) != ERRCODE_TRANSACTION_ROLLBACK;
+}
+
+/*
+ * An update that changes no input of an index is often HOT here but not on another node, so the
+ * values are sent even then. PostgreSQL would not evaluate them, which leads to two exceptions:
+ *
+ * - A function that may read the session must not make the update fail. If the update is not HOT,
+ *   the executor raises the error afterward.
+ * - A compiled expression over a large value, such as to_tsvector() of a document, is too expensive
+ *   for each update of a counter.
+ *
+ * Returns NULL in those cases, and a replica that needs the values computes them.
+ */
+static IndexValues *evaluate_for_row(const PreparedIndex *index, ExprContext *context,
+									 HeapTuple old)
+{
+	Attempt attempt = {index, context};
+	bool has_large_input;
+
+	if (old == NULL || !keeps_inputs(index, context->ecxt_scantuple, old, &has_large_input))
+		return evaluate_index(index, context);
+	if (index->is_compiled)
+		return has_large_input ? NULL : evaluate_index(index, context);
+	return subtransaction_try(attempt_index, is_error_of_function, &attempt) ? attempt.result
+																			 : NULL;
+}
+
 List *index_values_compute(Relation rel, const RelationInfo *info, TupleTableSlot *slot,
 						   HeapTuple old)
 {
@@ -401,15 +445,53 @@ List *index_values_compute(Relation rel, const RelationInfo *info, TupleTableSlo
 	foreach (cell, table->indexes)
 	{
 		PreparedIndex *index = lfirst(cell);
+		IndexValues *values = evaluate_for_row(index, table->context, old);
 
-		if (is_left_to_replicas(index, slot, old))
+		if (values == NULL)
 			continue;
-		results = lappend(results, evaluate_index(index, table->context));
+		results = lappend(results, values);
 		index->slot = slot;
 		index->tid = slot->tts_tid;
-		index->last = llast(results);
+		index->last = values;
 		share_with_executor(rel, index);
 	}
 	MemoryContextSwitchTo(caller);
 	return results;
+}
+
+/* ---- encoding ---- */
+
+static FormData_pg_attribute describe_column(const ValueType *type)
+{
+	return (FormData_pg_attribute){
+		.atttypid = type->base, .attlen = type->len, .attstorage = TYPSTORAGE_PLAIN};
+}
+
+/* The session's method is the one that the index uses here, so the entry has the same size there. */
+ValueForm index_values_encode(ValueType *type, Datum value, char *scratch, const char **data,
+							  Size *len)
+{
+	FormData_pg_attribute column = describe_column(type);
+	StringInfoData compressed;
+
+	if (type->binary_form != VALUE_RAW || type->len != -1 ||
+		toast_raw_datum_size(value) <= TOAST_TUPLE_THRESHOLD)
+		return value_encode_binary(type, value, VALUE_FOR_ROW, scratch, data, len);
+	if (!compressed_encode(NULL, 0, true, value, &compressed) &&
+		!compressed_encode(NULL, 0, true,
+						   compressed_again(&column, value, compressed_default_method()),
+						   &compressed))
+		return value_encode_binary(type, value, VALUE_FOR_ROW, scratch, data, len);
+	*data = compressed.data;
+	*len = compressed.len;
+	return VALUE_COMPRESSED;
+}
+
+Datum index_values_decode(ValueType *type, ValueForm form, const char *data, Size len)
+{
+	FormData_pg_attribute column = describe_column(type);
+
+	return form == VALUE_COMPRESSED && type->binary_form == VALUE_RAW
+			   ? compressed_decode(&column, data, len)
+			   : value_decode(type, form, data, len);
 }

@@ -44,4 +44,9 @@ extern uint64 index_values_fingerprint(Relation index);
 extern List *index_values_compute(Relation rel, const RelationInfo *info, TupleTableSlot *slot,
 								  HeapTuple old);
 
+/* Like value_encode() and value_decode(), but a large value travels compressed. */
+extern ValueForm index_values_encode(ValueType *type, Datum value, char *scratch, const char **data,
+									 Size *len);
+extern Datum index_values_decode(ValueType *type, ValueForm form, const char *data, Size len);
+
 #endif

@@ -812,7 +812,7 @@ static void put_index_values(const IndexValues *index)
 			put_u8(VALUE_NULL);
 			continue;
 		}
-		put_u8(value_encode_binary(&index->types[i], index->values[i], VALUE_FOR_ROW, bytes, &data, &len));
+		put_u8(index_values_encode(&index->types[i], index->values[i], bytes, &data, &len));
 		put_bytes(data, len);
 	}
 }
