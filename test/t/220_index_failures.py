@@ -290,7 +290,7 @@ def error_that_looks_transient_also_lasts(c):
 def rebuilds_under_load_give_complete_indexes(c):
     """All nodes write, and compete for the values of a unique index."""
     make(c, "CREATE EXTENSION amcheck",
-         "CREATE TABLE busy (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, code int UNIQUE, n int)",
+         "CREATE TABLE busy (id serial PRIMARY KEY, code int UNIQUE, n int)",
          "CREATE INDEX ON busy (n)", "CREATE INDEX ON busy ((n % 7)) WHERE n > 3")
     done, acknowledged, errors = threading.Event(), [], []
 
