@@ -28,6 +28,7 @@
 #include "catalog/pg_depend.h"
 #include "catalog/pg_extension.h"
 #include "catalog/pg_policy.h"
+#include "catalog/pg_proc.h"
 #include "catalog/pg_rewrite.h"
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
@@ -37,12 +38,15 @@
 #include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
+#include "utils/catcache.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
+
+#define CACHED_NAMES_MAX 256
 
 typedef struct Definition
 {
@@ -488,6 +492,9 @@ DefinitionsDigest definitions_compare(const char *data, Size len)
 		found.digest = chain_hash(found.digest, hash);
 		MemoryContextReset(context);
 		CHECK_FOR_INTERRUPTS();
+		/* Before PostgreSQL 17, each lookup of a function searches all names that are cached. */
+		if (number % CACHED_NAMES_MAX == CACHED_NAMES_MAX - 1)
+			CatalogCacheFlushCatalog(ProcedureRelationId);
 	}
 	MemoryContextSwitchTo(caller);
 	MemoryContextDelete(context);
