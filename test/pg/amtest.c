@@ -16,6 +16,8 @@
 #include "databases.h"
 #include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
+#include "ddl/index_digest.h"
+#include "ddl/trust_checks.h"
 #include "executor/spi.h"
 #include "fmgr.h"
 #include "largeobject/largeobject.h"
@@ -119,6 +121,17 @@ void catalog_guard_accept(Oid catalog, Oid object, CommandId command)
 
 void bulk_prepare_note_failed_build(Oid schema, const char *index)
 {
+}
+
+void index_digest_watch(Relation table, Relation index, IndexInfo *info, bool is_parallel, IndexBuildCallback *callback, void **state)
+{
+}
+
+bool		trust_checks_adds_partition = false;
+
+bool trust_checks_is_validation(Relation rel, Snapshot snapshot, uint32 flags)
+{
+	return false;
 }
 
 bool range_is_comparable(Oid relid)
