@@ -49,7 +49,7 @@ def expect_stopped(c: Cluster, node: int, table: str, state: str) -> None:
 
 def rebuild(c: Cluster, node: int, table: str) -> None:
     c.drop_other_database(node)
-    local(c, node, "SELECT nodedb.rebuild()")
+    local(c, node, "SELECT nodedb.rebuild(discard_own => true)")
     poll("the rebuilt node", lambda: c.value(node, "SELECT count(*) FROM " + table) == "2")
     c.wait_ready()
     same_everywhere(c, table)

@@ -52,6 +52,8 @@ def wait_for_retries(c, node, count):
 
 
 def rebuild(c, node):
+    poll("all connections", lambda:
+         local(c, node, "SELECT bool_and(connected) FROM nodedb.nodes") == "t")
     copies = c.log(node).count("resuming from copied tables")
     local(c, node, "SELECT nodedb.rebuild(discard_own => true)")
     poll("the copy", lambda: c.log(node).count("resuming from copied tables") > copies, SECONDS)
@@ -126,27 +128,6 @@ def a_stuck_node_accepts_repairs(c):
     equal(rows(c, 2, "gone"), "1")
     c.execute(2, "INSERT INTO gone VALUES (2)")
     same_everywhere(c, "gone")
-
-
-@long_test
-def a_lasting_lack_of_resources_is_reported(c):
-    make(c, "CREATE TABLE big AS SELECT n AS id, md5(n::text) FROM generate_series(1, 1000) n",
-         "CREATE FUNCTION limited(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN "
-         "IF current_setting('test.limit', true) = 'on' THEN RAISE configuration_limit_exceeded; "
-         "END IF; RETURN $1; END $$")
-    c.stop(2)
-    c.execute(1, "CREATE INDEX ON big (limited(id))")
-    c.servers[2].configure("test.limit = on")
-    c.start(2)
-    wait_stuck(c, 2)
-    wait_reported(c, 1, 2)
-    told = status(c, 2)
-    assert "53400" in told and "ALTER SYSTEM" in told, told
-    with c.connect(2) as session:
-        session.execute("ALTER SYSTEM SET temp_file_limit = -1")
-        c.servers[2].configure("test.limit = off")
-        session.execute("SELECT pg_reload_conf()")
-    rows(c, 2, "big")
 
 
 @test

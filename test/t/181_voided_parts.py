@@ -127,12 +127,12 @@ def the_record_outlives_the_database(c):
 @long_test
 def a_schema_change_is_voided_whole(c):
     """Both other nodes fail to build the index, so the discard quarantines the coordinator."""
-    for node in HOLDER.values():
-        rename_in_catalog(c, node, "t1", "t1_mislaid")
     with unprepared(c, COORDINATOR), c.connect(COORDINATOR) as session:
         session.execute("BEGIN")
         transaction = session.value("SELECT nodedb.transaction_id()")
         session.execute("INSERT INTO t3 VALUES (7); CREATE INDEX ON t1 (id)")
+        for node in HOLDER.values():
+            rename_in_catalog(c, node, "t1", "t1_mislaid")
         session.execute("COMMIT")
     file = discard(c, HOLDER[2])[0][6]
     wait_quarantined(c, COORDINATOR)

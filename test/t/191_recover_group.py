@@ -257,7 +257,8 @@ def strand_survivor(c):
     for group in (2, 3):
         replicas.place(c, group, [3, 4, 5])
         c.lead(group, 4)
-    c.execute(4, "INSERT INTO account VALUES (1, 7), (2, 7), (3, 8); INSERT INTO plain VALUES (1)")
+    c.execute(4, "INSERT INTO account VALUES (1, 7), (2, NULL), (3, 8)")
+    c.execute(4, "INSERT INTO plain VALUES (1)")
     c.execute(4, "INSERT INTO note SELECT 1, NULL, string_agg(md5(i::text), '')"
                  " FROM generate_series(1, 1000) i")
     c.wait_caught_up()
@@ -265,13 +266,16 @@ def strand_survivor(c):
     for sql in ("INSERT INTO account VALUES (4, 40), (5, 50), (6, 60)",
                 "COMMENT ON TABLE account IS 'x'; SELECT FROM account WHERE id = 6 FOR UPDATE;"
                 "DELETE FROM account WHERE id = 5; UPDATE account SET body = 'new' WHERE id < 5",
-                "DELETE FROM account WHERE id = 2", "CREATE UNIQUE INDEX ON account (code)",
+                "DELETE FROM account WHERE id = 2", "ALTER TABLE account ALTER code SET NOT NULL",
                 "UPDATE note SET code = 0", "ALTER TABLE note ALTER code SET NOT NULL"):
         c.execute(4, sql)
     for node in (4, 5):
         c.kill(node)
     c.start(3)
     poll("the loss", lambda: metric(c, 1, "nodedb_unavailable_groups") == 2, SECONDS)
+    for node in (1, 2):
+        poll("node 3 to connect", lambda node=node: local(
+            c, node, "SELECT connected FROM nodedb.nodes WHERE node_id = 3") == "t", SECONDS)
     with concurrent.futures.ThreadPoolExecutor() as pool:
         list(pool.map(lambda node: local(c, node, "SELECT nodedb.recover_group(%d)" % (node + 1)),
                       (1, 2)))
@@ -286,17 +290,16 @@ def wait_for_advice(c, *texts):
 def rows_that_contradict_a_schema_change_can_be_discarded(_):
     with Cluster(5, init_options="data_groups => 3, replication_factor => 3") as c:
         strand_survivor(c)
-        wait_for_advice(c, "APPLIES NOTHING", "unique index", "recovery of groups 2, 3")
+        wait_for_advice(c, "APPLIES NOTHING", '"account" contains null', "recovery of groups 2, 3")
         fails("55000", local, c, 3, "SELECT nodedb.discard_row(tableoid, ctid) FROM plain")
         fails("55000", local, c, 1, "SELECT nodedb.discard_row('account', '(0,2)')")
         for tid in ("(0,0)", "(0,99)", "(9,1)", "(4294967295,1)"):
             equal(local(c, 3, "SELECT nodedb.discard_row('account', $1)", tid), "f")
-        assert 'in database "nodedb": CREATE UNIQUE INDEX ON account' in c.log(3)
+        assert 'in database "nodedb": ALTER TABLE account ALTER code' in c.log(3)
         fails("25001", local, c, 3, "BEGIN;" + DISCARD)
-        equal(c.execute(3, DISCARD, consistency="local"), [("2", "7", "new", "t")])
-        c.restart(3)
+        equal(c.execute(3, DISCARD, consistency="local"), [("2", None, "new", "t")])
 
-        wait_for_advice(c, "contains null values")
+        wait_for_advice(c, '"note" contains null')
         for node in (4, 5):  # most nodes have then applied the schema change
             c.start(node)
         wait_for_advice(c, "APPLIES NOTHING", "contains null values")
@@ -308,7 +311,7 @@ def rows_that_contradict_a_schema_change_can_be_discarded(_):
         c.wait_ready()
         replicas.wait_settled(c)
         c.execute(1, "INSERT INTO note VALUES (1, 0, $1)", body)
-        fails("23505", c.execute, 2, "INSERT INTO account VALUES (2, 7)")
+        fails("23502", c.execute, 2, "INSERT INTO account VALUES (2, NULL)")
         fails("55000", c.execute, 3, "SELECT nodedb.discard_row(tableoid, ctid) FROM account")
         for group in (2, 3):
             replicas.place(c, group, [1, 2, 3])
