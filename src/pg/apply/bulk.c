@@ -56,6 +56,7 @@
 #include "replay_steps.h"
 
 #include "stop_event.h"
+#include "stuck.h"
 #include "wait.h"
 #include "worker_slots.h"
 #include "apply.h"
@@ -160,7 +161,8 @@ look(void)
 	pg_read_barrier();
 	if (state == BULK_DROPPED)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("the transaction did not commit")));
-	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
+	/* Its locks would block the repair of a stuck node. */
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED || stuck_now())
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("this node has stopped applying the replicated log")));
 	bulk_prepare_adjust(mine, state);
 	return state;
