@@ -288,17 +288,11 @@ static bool put_batch(OpenFragment *fragment, int limit, StringInfo reply)
 	return fragment->rows_left == 0;
 }
 
-/* A fragment that lacks an input can only start again, so it must return all rows at once or none. */
-static bool put_first_batch(OpenFragment *fragment, int limit, StringInfo reply)
+/* Like put_batch(), but a withheld input only sets needed_input. */
+static pg_noinline void try_batch(OpenFragment *fragment, int limit, StringInfo reply)
 {
-	ParamListInfo inputs = fragment->query->params;
-	int withheld = find_withheld_input(inputs);
 	MemoryContext caller = CurrentMemoryContext;
 
-	if (withheld == 0)
-		return put_batch(fragment, limit, reply);
-	inputs->paramFetch = fetch_input;
-	inputs->paramFetchArg = fragment;
 	PG_TRY();
 	{
 		(void) put_batch(fragment, limit, reply);
@@ -313,6 +307,19 @@ static bool put_first_batch(OpenFragment *fragment, int limit, StringInfo reply)
 		PopActiveSnapshot();
 	}
 	PG_END_TRY();
+}
+
+/* A fragment that lacks an input can only start again, so it must return all rows at once or none. */
+static bool put_first_batch(OpenFragment *fragment, int limit, StringInfo reply)
+{
+	ParamListInfo inputs = fragment->query->params;
+	int withheld = find_withheld_input(inputs);
+
+	if (withheld == 0)
+		return put_batch(fragment, limit, reply);
+	inputs->paramFetch = fetch_input;
+	inputs->paramFetchArg = fragment;
+	try_batch(fragment, limit, reply);
 	if (fragment->needed_input == 0 && fragment->rows_left == 0)
 		return true;
 	resetStringInfo(reply);
