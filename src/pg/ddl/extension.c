@@ -317,6 +317,26 @@ check_node(Wanted *w, const NodeMember *member, bool connected)
 				 errhint("Install the same package on that node, and try again. The node reports new extensions within a minute.")));
 }
 
+/* A successful update thereby tells the administrator that commits are safe under the new rules. */
+static void
+wait_for_rules_of_0_7(void)
+{
+	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
+
+	while (!cluster_runs_0_7())
+	{
+		if (GetCurrentTimestamp() >= until)
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("not all members of the cluster run nodedb 0.7 yet"),
+					 errdetail("Nothing has been changed on any node."),
+					 errhint("Upgrade and start all nodes, including the witnesses, and try again.")));
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, TELL_POLL_MS, PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+}
+
 void
 ddl_extension_check(Node *stmt)
 {
@@ -342,6 +362,8 @@ ddl_extension_check(Node *stmt)
 		if (members[i].node != nodedb_shared->self && !members[i].witness)
 			check_node(&w, &members[i], connected[i]);
 	pfree(members);
+	if (strcmp(w.name, "nodedb") == 0 && strverscmp(w.found, "0.7") >= 0)
+		wait_for_rules_of_0_7();
 }
 
 /* ---- what this node has ---- */
