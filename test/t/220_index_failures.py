@@ -186,6 +186,7 @@ def lasting_failure_is_a_warning(c):
         writer.execute("BEGIN; INSERT INTO w VALUES (10, 10)")
         trap(c, "22012")
         c.execute(1, "INSERT INTO w VALUES (3, 3)")
+        c.wait_caught_up()
         equal(cached.value("EXECUTE p"), "3", "the rows of a cached plan")
         fails(("40001", "57P01", None), writer.execute, "COMMIT")
     poll("a failed rebuild", lambda: set_aside(c, "index_name, refuses_writes, state, reason")
