@@ -13,7 +13,7 @@ NODEDB_SEED chooses the seed. NODEDB_CASES is a number of cases, or a list such 
 """
 import os
 
-from harness import LONG, long_test, main, setup
+from harness import LONG, long_test, main, setup, test
 import statement_player
 
 # The player creates its own clusters, because it replaces one whose node has stopped.
@@ -46,7 +46,7 @@ def play(cases, **options):
         assert counts["index scans"] > counts["cases"] / 10, "too few probes use an index"
 
 
-@long_test
+@test
 def with_one_group(_):
     play(2000 if LONG else 100, nodes=3, init_options="")
 

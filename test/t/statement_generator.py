@@ -164,7 +164,8 @@ class _Builder:
             sql += ";\nALTER TABLE t ALTER n TYPE bigint"
         condition = " AND ".join(filter(None, (
             "%s %s %s" % (key % column, operator, key % searched), predicate)))
-        probe = "SELECT x, ARRAY(SELECT id FROM t WHERE %s ORDER BY id) FROM %s" % (
+        # With ORDER BY id, the planner could prefer the primary key.
+        probe = "SELECT x, ARRAY(SELECT id FROM t WHERE %s ORDER BY -id) FROM %s" % (
             condition, SEARCHED)
         writes = ""
         if shape == "column":

@@ -70,7 +70,7 @@ def describe(error):
     """Return an error's SQLSTATE and message, without the names in it."""
     message = str(error).splitlines()[0].removeprefix("ERROR:  ").removesuffix(
         " (%s)" % error.sqlstate)
-    return "%s %s" % (error.sqlstate, re.sub(r'"[^"]*"|\b\d+\b', "_", message))
+    return "%s %s" % (error.sqlstate, re.sub(r'"[^"]*"|\bc\d+\.\w+|\b\d+\b', "_", message))
 
 
 class Player:
