@@ -105,7 +105,7 @@ static void find_loaded_flag(TypeCacheEntry *domain)
 	CacheRegisterSyscacheCallback(TYPEOID, keep_hidden, 0);
 }
 
-static void hide_domain_checks(void)
+static pg_noinline void hide_domain_checks(void)
 {
 	ListCell *cell;
 
@@ -125,7 +125,7 @@ static void hide_domain_checks(void)
 	}
 }
 
-static void restore_domain_checks(void)
+static pg_noinline void restore_domain_checks(void)
 {
 	ListCell *cell;
 
