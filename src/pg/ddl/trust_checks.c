@@ -105,7 +105,7 @@ static void find_loaded_flag(TypeCacheEntry *domain)
 	CacheRegisterSyscacheCallback(TYPEOID, keep_hidden, 0);
 }
 
-static pg_noinline void hide_domain_checks(void)
+static void hide_domain_checks(void)
 {
 	ListCell *cell;
 
@@ -125,7 +125,7 @@ static pg_noinline void hide_domain_checks(void)
 	}
 }
 
-static pg_noinline void restore_domain_checks(void)
+static void restore_domain_checks(void)
 {
 	ListCell *cell;
 
@@ -161,6 +161,12 @@ bool trust_checks_is_validation(Relation rel, Snapshot snapshot, uint32 flags)
 		   IsMVCCSnapshot(snapshot) && ActiveSnapshotSet() && snapshot != GetActiveSnapshot();
 }
 
+static void end_trusting(void)
+{
+	trust_checks_adds_partition = false;
+	restore_domain_checks();
+}
+
 void trust_checks_run(Node *stmt, const List *results, void (*run)(void *arg), void *arg)
 {
 	PG_TRY();
@@ -170,10 +176,11 @@ void trust_checks_run(Node *stmt, const List *results, void (*run)(void *arg), v
 		trust_checks_adds_partition = !ddl_in_branch && adds_partition(stmt);
 		run(arg);
 	}
-	PG_FINALLY();
+	PG_CATCH();
 	{
-		trust_checks_adds_partition = false;
-		restore_domain_checks();
+		end_trusting();
+		PG_RE_THROW();
 	}
 	PG_END_TRY();
+	end_trusting();
 }
