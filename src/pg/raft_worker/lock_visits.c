@@ -1,14 +1,15 @@
 /*
  * lock_visits.c: hands the cluster's table locks to the applier, and reports its progress.
  *
- * Invariant: a node that cannot lock a table does not hold up the cluster. If its applier has not
- * begun with a visit within the origin's patience, or there is no room for the visit, the node
- * reports it as locked. The guard then ends whatever blocks the owner's commit here.
+ * Invariant: a node that cannot lock a table does not hold up the cluster. If it is stuck, if its
+ * applier has not begun with a visit within the origin's patience, or if there is no room for the
+ * visit, the node reports it as locked. The guard then ends whatever blocks the owner's commit here.
  */
 #include "lock_host.h"
 
 #include "database_workers.h"
 #include "routes.h"
+#include "stuck.h"
 #include "worker.h"
 
 #include "nodes/pg_list.h"
@@ -16,6 +17,7 @@
 
 /* For the shared visit with the same position: when to stop waiting for the applier. */
 static uint64 deadline_ms[LOCK_VISITS];
+static uint64 left_ms[LOCK_VISITS];
 static bool unreported[LOCK_VISITS];
 static uint32 unreported_count;
 static uint64 clock_ms;
@@ -97,6 +99,22 @@ static void notify_owner(LockVisitId id)
 	}
 }
 
+/*
+ * Some commands withdraw their request before the patience ends, and ask again. The patience
+ * therefore counts from the end of the oldest visit that the applier has not noticed at all.
+ */
+static uint64 applier_absent_since_ms(Oid database)
+{
+	uint64 since_ms = clock_ms;
+	SharedVisit visit;
+
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (left_ms[i] < since_ms && lock_shared_visit(i, &visit) && visit.state == VISIT_LEFT &&
+			visit.progress == VISIT_UNSEEN && visit.note.database == database)
+			since_ms = left_ms[i];
+	return since_ms;
+}
+
 void lock_visits_begin(void *ctx, const LockVisit *visit)
 {
 	SharedVisit shared = {.state = VISIT_INACTIVE, .id = visit->id, .spec = visit->spec};
@@ -118,7 +136,8 @@ void lock_visits_begin(void *ctx, const LockVisit *visit)
 			skip_visit(visit->id);
 		return;
 	}
-	deadline_ms[i] = clock_ms + lock_shared->visits[i].note.patience_ms;
+	deadline_ms[i] = applier_absent_since_ms(lock_shared->visits[i].note.database) +
+					 lock_shared->visits[i].note.patience_ms;
 	set_unreported(i, visit->active && !own);
 	set_state(i, visit->active ? VISIT_ACTIVE : VISIT_INACTIVE, 0);
 }
@@ -130,6 +149,7 @@ void lock_visits_leave(void *ctx, LockVisitId id, uint64_t index)
 	if (i < 0)
 		return;
 	set_unreported(i, false);
+	left_ms[i] = clock_ms;
 	set_state(i, VISIT_LEFT, index);
 }
 
@@ -143,7 +163,8 @@ void lock_visits_complete(LockOwnerId owner, uint32 number, uint64 index)
 
 static bool report_visit(uint32 i)
 {
-	bool applies = pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
+	bool applies =
+		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING && !stuck_now();
 	SharedVisit visit;
 
 	if (!lock_shared_visit(i, &visit) || (visit.progress == VISIT_WAITING && applies) ||
