@@ -158,8 +158,7 @@ static void replace_value_clause(ColumnDef *column, const char *expression)
 	clause->raw_expr = results_parse(expression);
 }
 
-/* Whether another subcommand replaces the expression of a new column, as it runs later. */
-static bool replaces_expression(const AlterTableStmt *stmt, const char *column)
+bool results_default_is_replaced(const AlterTableStmt *stmt, const char *column)
 {
 	const ListCell *cell;
 
@@ -188,7 +187,7 @@ static void substitute_in_subcommands(Substitution *s, AlterTableStmt *stmt,
 		{
 			const Constraint *clause = results_value_clause(column);
 
-			if (!replaces_expression(stmt, result->key))
+			if (!results_default_is_replaced(stmt, result->key))
 				defer(s, result->key, clause != NULL ? clause->raw_expr : NULL);
 			replace_value_clause(column, result->value);
 			return; /* a second ADD COLUMN IF NOT EXISTS does nothing */

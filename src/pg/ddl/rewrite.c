@@ -638,7 +638,7 @@ draw_from_the_cluster(DdlCommand *c)
 
 			as_written->column = column->colname;
 			as_written->raw = copyObject(own->raw_expr);
-			if (sequence_raw_calls(own->raw_expr))
+			if (sequence_raw_calls(own->raw_expr) && !results_default_is_replaced(stmt, column->colname))
 				c->own_defaults = lappend(c->own_defaults, as_written);
 		}
 		else if (cmd->subtype == AT_AlterColumnType && column->raw_default != NULL)
