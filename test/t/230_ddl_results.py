@@ -6,8 +6,8 @@ tenant() fails without that setting, so a replica that evaluated it could not ap
 """
 from pathlib import Path
 
-from harness import equal, fails, main, same_everywhere, setup, test
-from scenario import make, same_schema
+from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
 
 setup(nodes=3, scope="server")
 
@@ -98,6 +98,15 @@ def other_values_travel_as_rows(c):
 
 
 @test
+def set_default_replaces_a_default_that_uses_a_sequence(c):
+    make(c, "CREATE SEQUENCE counter", "CREATE TABLE counted AS SELECT 1 AS id")
+    migrate(c, "ALTER TABLE counted ADD w text DEFAULT 'k' || nextval('counter'),"
+            " ALTER w SET DEFAULT 'm' || nextval('counter')", "INSERT INTO counted VALUES (2)")
+    everywhere(c, "SELECT string_agg(w, ' ' ORDER BY id) FROM counted", "k1 m2")
+    everywhere(c, defaults("counted"), "w=('m'::text || nextval('counter'::regclass))")
+
+
+@test
 def a_check_is_not_repeated_for_a_new_type(c):
     migrate(c, "CREATE TABLE guarded (v varchar(5) CHECK (length(v) < tenant()))",
             "CREATE TABLE guarded_child () INHERITS (guarded)", "INSERT INTO guarded VALUES ('a')")
@@ -170,6 +179,78 @@ def only_an_index_build_gets_custom_settings(c):
     log = b"".join(path.read_bytes() for path in Path(c.servers[3].data, "nodedb").rglob("*")
                    if path.is_file())
     equal((b"for the build" in log, b"for no log" in log), (True, False))
+
+
+SESSION = ("SET app.tenant = 7; SET app.note = 'a \"b\", NULL'; SET DateStyle = 'SQL, DMY';"
+           " SET IntervalStyle = iso_8601; SET default_text_search_config = simple;"
+           " SET array_nulls = off")
+KEY = '7|a "b", NULL|03/02/2020|P1D|simple|off'
+
+
+def index_finds(c, table, condition, settings):
+    c.wait_caught_up()
+    for node in c:
+        with c.connect(node) as session:
+            session.execute("SET enable_seqscan = off; " + settings)
+            query = "SELECT count(*) FROM %s WHERE %s" % (table, condition)
+            equal("Seq Scan" in str(session.execute("EXPLAIN " + query)), False)
+            equal(session.value(query), "8", "%s on node %d" % (table, node))
+
+
+@test
+def a_concurrent_build_gets_the_sessions_settings(c):
+    make(c, "CREATE FUNCTION context(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$BEGIN"
+         " RETURN concat_ws('|', current_setting('app.tenant', true),"
+         " current_setting('app.note', true), $1::date, interval '1 day',"
+         " get_current_ts_config(), current_setting('array_nulls')); END$$")
+    for table in ("whole", "split", "bare", "late"):
+        make(c, "CREATE TABLE %s (id int PRIMARY KEY, day text)" % table,
+             "INSERT INTO %s SELECT generate_series(1, 8), '03/02/2020'" % table)
+    make(c, "SELECT nodedb.create_distributed_table('split', 'id', 2)")
+    build = "CREATE INDEX CONCURRENTLY ON %s (context(day))"
+    migrate(c, SESSION, build % "whole", build % "split")
+    c.execute(1, build % "bare")
+    index_finds(c, "bare", "context(day) = context('03/02/2020')", "")
+    c.stop(3)
+    migrate(c, SESSION, build % "late")
+    c.start(3)
+    c.wait_ready()
+    for table in ("whole", "split", "late"):
+        index_finds(c, table, "context(day) = '%s'" % KEY, SESSION)
+    fails("55000", migrate, c, "CREATE INDEX CONCURRENTLY ON whole ((id / (tenant() - 7)))")
+    everywhere(c, "SELECT count(*) FROM nodedb.index_builds", "0")
+
+
+@test
+def other_users_do_not_see_the_settings_of_a_build(c):
+    make(c, "CREATE ROLE reader", "GRANT SELECT ON whole TO reader")
+    with Session(c, 1, SESSION, "SET nodedb.stop_at = 'index-built'") as session:
+        session.start("CREATE INDEX CONCURRENTLY ON whole (shifted(id))")
+        stopped(c, 1, "index-built", session.pid)
+        query = ("SELECT count(*) || ' ' || count(*) FILTER (WHERE b::text ~ 'app.note')"
+                 " FROM nodedb.index_builds b")
+        equal(c.value(2, query), "4 1")
+        equal(c.value(2, "SET ROLE reader; " + query), "3 0")
+        c.execute(1, "SELECT pg_terminate_backend($1)", session.pid)
+        session.end()
+    poll("the end of the build", lambda: c.value(2, query) == "0 0", SECONDS)
+
+
+@long_test
+def a_concurrent_build_leaves_out_a_stalled_applier(c):
+    make(c, "CREATE TABLE stalled AS SELECT generate_series(1, 8) AS id")
+    try:
+        stop_applier(c, 3, "apply-read")
+        c.execute(1, "UPDATE stalled SET id = 1")
+        stopped(c, 3, "apply-read")
+        migrate(c, "SET nodedb.commit_timeout = 3000", "SET statement_timeout = '60s'",
+                "CREATE INDEX CONCURRENTLY ON stalled (shifted(id))")
+    finally:
+        local(c, 3, "ALTER SYSTEM RESET nodedb.stop_at")
+        local(c, 3, "SELECT pg_reload_conf()")
+        poll("the applier", lambda: [release(c, 3, "apply-read")] and
+             local(c, 3, "SELECT to_regclass('stalled_shifted_idx')"), SECONDS)
+    index_finds(c, "stalled", "shifted(id) = 8", "SET app.tenant = 7")
 
 
 @test

@@ -265,6 +265,8 @@ extern StringInfoData ddl_record_command_with_oids(const char *text, Oid type_oi
 extern void ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value);
 /* The resource limits that this session has set for itself, as a name and a value for each. */
 extern List *ddl_record_limits(void);
+/* Likewise all settings of a record, including those limits. */
+extern List *ddl_record_settings(void);
 extern void ddl_record_names(DdlRecordKind kind, List *schemas, List *names);
 extern void ddl_record_decode(const char *data, Size len, DdlRecord *out);
 /* Raise an error that the applier retries if a role of the record does not exist. */

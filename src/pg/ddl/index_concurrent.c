@@ -8,6 +8,10 @@
  *   3. when all have it, the session runs CREATE INDEX IF NOT EXISTS of the same definition through the log, as any schema change: nothing to do where it was
  *      built, but a node that joins later, or was away, makes it at that place; and removes the rows
  *
+ * The builders use the session's settings, as a replay of step 3 does. Once all members run 0.7, an extra row with node_id 0 has them: `command` those of a record, and `message`
+ * the custom ones, each as an array of names and values. They may hold secrets, so the row names no table, which hides it from the users of the table. It goes when the index is
+ * adopted or unwanted.
+ *
  * A unique one is built as one that is not, and becomes unique in 3: index_unique.c has the argument.
  *
  * A sharded table gets one such index for each shard. Step 3 adopts all of them in one transaction, and then creates the table's own index, which attaches them.
@@ -31,6 +35,7 @@
 #include "ddl_internal.h"
 #include "index_definition.h"
 #include "row_access.h"
+#include "session_settings.h"
 #include "sharded.h"
 #include "table_locks.h"
 
@@ -82,6 +87,7 @@
 #include "utils/acl.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -96,7 +102,6 @@
 #define TRIES 5 /* of one node, when its builder was ended or met something that can pass */
 /* Ends the command of a session that uses lz4. Whether an entry fits in the index depends on the method, and older builders ignore a comment. */
 #define LZ4_COMMENT "\n-- default_toast_compression = lz4"
-#define LIMITS_COMMENT "-- session limits:"
 
 PGDLLEXPORT void nodedb_index_builder_main(Datum arg);
 
@@ -106,10 +111,12 @@ typedef struct Build
 	char *schema; /* of table and index */
 	char *table;
 	char *name;
-	char *text;		   /* the command, from ddl_index_command() */
-	char *search_path; /* under which its names were looked up */
-	char *role;		   /* who asks; NULL: not known, for a node of version 0.1 does not tell */
-	bool unique;	   /* it is to become unique */
+	char *text;			   /* the command, from ddl_index_command() */
+	char *search_path;	   /* under which its names were looked up */
+	char *role;			   /* who asks; NULL: not known, for a node of version 0.1 does not tell */
+	bool unique;		   /* it is to become unique */
+	char *settings;		   /* an array literal of names and values; NULL: the node's own apply */
+	char *custom_settings; /* likewise; set if `settings` is */
 	/* of the session */
 	bool sharded;
 	List *parts;	  /* the Builds of the shards; for a plain table, this one */
@@ -206,38 +213,47 @@ static char *session_name(int pid)
 	return psprintf("%u.%u.%d", nodedb_shared->self, nodedb_shared->incarnation, pid);
 }
 
-/* Put the session's resource limits in a first line. A command that imitates it gets one too. */
-static const char *with_limits(const char *text)
+static char *print_settings(List *pairs)
 {
-	List *limits = ddl_record_limits();
-	StringInfoData out;
+	Datum *texts = palloc(list_length(pairs) * sizeof(Datum));
+	ListCell *lc;
 
-	if (limits == NIL && strncmp(text, LIMITS_COMMENT, strlen(LIMITS_COMMENT)) != 0)
-		return text;
-	initStringInfo(&out);
-	appendStringInfoString(&out, LIMITS_COMMENT);
-	for (int i = 0; i < list_length(limits); i += 2)
-		appendStringInfo(&out, " %s=%s", (char *) list_nth(limits, i),
-						 (char *) list_nth(limits, i + 1));
-	appendStringInfo(&out, "\n%s", text);
-	return out.data;
+	foreach (lc, pairs)
+		texts[foreach_current_index(lc)] = CStringGetTextDatum(lfirst(lc));
+	return OidOutputFunctionCall(F_ARRAY_OUT,
+								 PointerGetDatum(construct_array(texts, list_length(pairs), TEXTOID,
+																 -1, false, TYPALIGN_INT)));
 }
 
-/* Use the value in that line, or else this node's own. An origin before 0.7 writes no such line. */
-static void set_limit(const char *text, const char *name)
+static void describe_settings(Build *b, IndexStmt *stmt, const IndexStmt *analyzed)
 {
-	char *line = pnstrdup(text, strcspn(text, "\n"));
-	char *value = strstr(line, psprintf(" %s=", name));
+	bool evaluates = analyzed->whereClause != NULL;
+	List *pairs;
+	ListCell *lc;
 
-	if (value != NULL && cluster_runs_0_7() &&
-		strncmp(line, LIMITS_COMMENT, strlen(LIMITS_COMMENT)) == 0)
-	{
-		value += strlen(name) + 2;
-		value[strcspn(value, " ")] = '\0';
-	}
-	else
-		value = NULL;
-	SetConfigOption(name, value, PGC_SUSET, PGC_S_SESSION);
+	foreach (lc, analyzed->indexParams)
+		evaluates |= lfirst_node(IndexElem, lc)->expr != NULL;
+	pairs = evaluates ? ddl_record_settings() : ddl_record_limits();
+	if (pairs == NIL || !cluster_runs_0_7())
+		return;
+	b->settings = print_settings(pairs);
+	b->custom_settings = print_settings(session_settings_for_index(stmt));
+}
+
+static void announce_settings(const Build *b)
+{
+	Oid types[] = {TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID};
+	Datum values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name),
+					  CStringGetTextDatum(b->settings),
+					  CStringGetTextDatum(session_name(MyProcPid)),
+					  CStringGetTextDatum(b->custom_settings)};
+
+	if (SPI_execute_with_args(
+			"INSERT INTO nodedb.index_builds (schema, name, node_id, table_name, command, "
+			"search_path, session, state, message) VALUES ($1, $2, 0, '', $3, '', $4, 'settings', "
+			"$5)",
+			5, types, values, NULL, false, 0) != SPI_OK_INSERT)
+		elog(ERROR, "nodedb: could not announce the settings of an index build");
 }
 
 static void announce(void *arg)
@@ -246,7 +262,7 @@ static void announce(void *arg)
 	Oid types[] = {TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID};
 	Datum values[] = {
 		CStringGetTextDatum(b->schema),		 CStringGetTextDatum(b->name),
-		CStringGetTextDatum(b->table),		 CStringGetTextDatum(with_limits(b->text)),
+		CStringGetTextDatum(b->table),		 CStringGetTextDatum(b->text),
 		CStringGetTextDatum(b->search_path), CStringGetTextDatum(session_name(MyProcPid)),
 		CStringGetTextDatum(b->role)};
 
@@ -264,6 +280,8 @@ static void announce(void *arg)
 			" SELECT $1, $2, node_id, $3, $4, $5, $6, 'waiting', $7 FROM nodedb.nodes",
 			7, types, values, NULL, false, 0) != SPI_OK_INSERT)
 		elog(ERROR, "nodedb: could not announce an index");
+	if (b->settings != NULL)
+		announce_settings(b);
 	row_applied = true;
 }
 
@@ -302,7 +320,7 @@ static void look(void *arg)
 			" pg_catalog.min(coalesce(n.name, b.node_id::pg_catalog.text) || ': ' || b.message) "
 			"FILTER (WHERE b.state = 'failed')"
 			" FROM nodedb.index_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE "
-			"b.schema = $1 AND b.name = ANY ($2)",
+			"b.schema = $1 AND b.name = ANY ($2) AND b.node_id <> 0",
 			3, types, values, NULL, true, 1) != SPI_OK_SELECT ||
 		SPI_processed != 1)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
@@ -377,7 +395,11 @@ static void make_unwanted(void *arg)
 
 	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE schema = $1 "
 							  "AND name = ANY ($2)",
-							  2, types, values, NULL, false, 0) != SPI_OK_UPDATE)
+							  2, types, values, NULL, false, 0) != SPI_OK_UPDATE ||
+		SPI_execute_with_args(
+			"DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)"
+			" AND node_id = 0",
+			2, types, values, NULL, false, 0) != SPI_OK_DELETE)
 		elog(ERROR, "nodedb: could not change nodedb.index_builds");
 	row_applied = true;
 }
@@ -635,7 +657,7 @@ static void adopt(Build *b)
 	level = NewGUCNestLevel();
 	(void) set_config_option("client_min_messages", "warning", PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_SAVE, true, 0, false);
-	ddl_index_prepare_parsing();
+	ddl_index_prepare_parsing(b->text);
 	foreach (lc, b->parts)
 		adopt_part(lfirst(lc));
 	/* PostgreSQL attaches the shards' indexes instead of building new ones. */
@@ -726,6 +748,7 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 		MemoryContextSwitchTo(old);
 		return;
 	}
+	describe_settings(&b, stmt, analyzed);
 	list_parts(&b, relid, analyzed);
 	session_internal(announce_parts, &b);
 	commit();
@@ -868,6 +891,35 @@ static IndexStmt *analyze(const Build *b, IndexStmt *stmt)
 	return stmt;
 }
 
+/* They last until the builder exits. An invalid value is reported at `level`. */
+static void use_settings(char *literal, GucContext context, Oid role, int level)
+{
+	Datum array = OidInputFunctionCall(F_ARRAY_IN, literal, TEXTOID, -1);
+	Datum *texts;
+	int count;
+
+	deconstruct_array(DatumGetArrayTypeP(array), TEXTOID, -1, false, TYPALIGN_INT, &texts, NULL,
+					  &count);
+	for (int i = 0; i + 1 < count; i += 2)
+	{
+		char *name = TextDatumGetCString(texts[i]);
+
+		/* build_here() sets these two for builds of all versions. */
+		if (strcmp(name, "search_path") != 0 && strcmp(name, "default_toast_compression") != 0)
+			(void) set_config_option_ext(name, TextDatumGetCString(texts[i + 1]), context,
+										 PGC_S_SESSION, role, GUC_ACTION_SET, true, level, false);
+	}
+}
+
+/* As in a replay, a custom setting needs the role's privileges, even if its library is loaded later. */
+static void use_session_settings(const Build *b)
+{
+	Oid role = get_role_oid(b->role, false);
+
+	use_settings(b->settings, PGC_SUSET, GetUserId(), ERROR);
+	use_settings(b->custom_settings, PGC_USERSET, role, LOG);
+}
+
 static void build_here(const Build *b)
 {
 	IndexStmt *stmt;
@@ -877,12 +929,12 @@ static void build_here(const Build *b)
 	SetConfigOption("default_toast_compression",
 					compressed_has_lz4 && pg_str_endswith(b->text, LZ4_COMMENT) ? "lz4" : "pglz",
 					PGC_SUSET, PGC_S_SESSION);
-	set_limit(b->text, "maintenance_work_mem");
-	set_limit(b->text, "temp_file_limit");
 	begin();
 	MemoryContextSwitchTo(b->context);
+	if (b->settings != NULL)
+		use_session_settings(b);
 	level = NewGUCNestLevel();
-	ddl_index_prepare_parsing();
+	ddl_index_prepare_parsing(b->text);
 	stmt = analyze(b, parse_command(b));
 	AtEOXact_GUC(true, level);
 	(void) pg_define_index(RangeVarGetRelid(stmt->relation, NoLock, false),
@@ -898,6 +950,9 @@ static char *column(const Build *b, int n)
 	return value == NULL ? NULL : MemoryContextStrdup(b->context, value);
 }
 
+#define OF_SETTINGS_ROW                                                                            \
+	" FROM nodedb.index_builds s WHERE s.schema = b.schema AND s.name = b.name AND s.node_id = 0"
+
 static void take_next(void *arg)
 {
 	Build *b = arg;
@@ -906,13 +961,14 @@ static void take_next(void *arg)
 
 	b->name = NULL;
 	if (SPI_execute_with_args(
-			"UPDATE nodedb.index_builds SET state = CASE state WHEN 'unwanted' THEN state ELSE "
+			"UPDATE nodedb.index_builds b SET state = CASE state WHEN 'unwanted' THEN state ELSE "
 			"'building' END"
 			" WHERE (schema, name, node_id) IN (SELECT schema, name, node_id FROM "
 			"nodedb.index_builds"
 			" WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY state = "
 			"'unwanted', schema, name LIMIT 1)"
-			" RETURNING schema, name, table_name, command, search_path, state, message",
+			" RETURNING schema, name, table_name, command, search_path, state, message,"
+			" (SELECT s.command" OF_SETTINGS_ROW "), (SELECT s.message" OF_SETTINGS_ROW ")",
 			1, types, values, NULL, false, 0) != SPI_OK_UPDATE_RETURNING)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	if (SPI_processed == 0)
@@ -924,6 +980,8 @@ static void take_next(void *arg)
 	b->search_path = column(b, 5);
 	b->gone = strcmp(column(b, 6), "unwanted") == 0;
 	b->role = column(b, 7);
+	b->settings = column(b, 8);
+	b->custom_settings = column(b, 9);
 }
 
 static void note_end(void *arg)
@@ -995,6 +1053,22 @@ static void try_build(Build *b)
 	MemoryContextSwitchTo(b->context);
 }
 
+/*
+ * A process cannot forget a custom setting, so it builds with one set of settings only. Returns
+ * false if this build needs a new builder.
+ */
+static bool claim_settings(const Build *b)
+{
+	static char *in_use = NULL;
+	char *wanted = b->settings == NULL ? NULL : psprintf("%s%s", b->settings, b->custom_settings);
+
+	if (in_use != NULL)
+		return wanted != NULL && strcmp(wanted, in_use) == 0;
+	if (wanted != NULL)
+		in_use = MemoryContextStrdup(TopMemoryContext, wanted);
+	return true;
+}
+
 void nodedb_index_builder_main(Datum arg)
 {
 	Build b = {0};
@@ -1023,6 +1097,8 @@ void nodedb_index_builder_main(Datum arg)
 			in_own_transaction(remove_own_row, &b);
 			continue;
 		}
+		if (!claim_settings(&b))
+			break;
 		for (int tries = 0; tries == 0 || (b.failed != NULL && tries < TRIES); tries++)
 			try_build(&b);
 		in_own_transaction(note_end, &b);
@@ -1063,9 +1139,10 @@ static void look_for_work(void *arg)
 				" session NOT IN (SELECT $2 || pid FROM pg_catalog.pg_stat_activity))",
 				nodedb_sql_has_left("pg_catalog.split_part(session, '.', 1)::int")),
 			2, types, values, NULL, false, 0) != SPI_OK_UPDATE ||
-		SPI_execute_with_args(
-			psprintf("DELETE FROM nodedb.index_builds WHERE %s", nodedb_sql_has_left("node_id")), 0,
-			NULL, NULL, NULL, false, 0) != SPI_OK_DELETE ||
+		SPI_execute_with_args(psprintf("DELETE FROM nodedb.index_builds WHERE CASE node_id WHEN 0 "
+									   "THEN state = 'unwanted' ELSE %s END",
+									   nodedb_sql_has_left("node_id")),
+							  0, NULL, NULL, NULL, false, 0) != SPI_OK_DELETE ||
 		SPI_execute_with_args(
 			"SELECT schema, name, state = 'unwanted', ROW(schema, name, session, command, state = "
 			"'unwanted') FROM nodedb.index_builds"

@@ -29,21 +29,16 @@ static bool all_members_accept_canonical_text(void)
 	return databases_are_supported();
 }
 
-static void pin_syntax(void)
-{
-	setting_save("standard_conforming_strings", "on");
-	setting_save("array_nulls", "on");
-	setting_save("lc_monetary", "C");
-}
-
 /*
  * Print constants like the values in a write set, until the caller's GUC nest level ends. Only the
- * settings of pin_syntax() affect how such a text is parsed.
+ * three settings below affect how such a text is parsed.
  */
 static void pin_output(void)
 {
 	(void) value_settings_begin(TEXT_ALL);
-	pin_syntax();
+	setting_save("standard_conforming_strings", "on");
+	setting_save("array_nulls", "on");
+	setting_save("lc_monetary", "C");
 }
 
 /* ---- an existing index ---- */
@@ -165,8 +160,15 @@ char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, 
 	return out.data;
 }
 
-void ddl_index_prepare_parsing(void)
+/* A replayed build runs with these settings too, so they change only if the text may need it. */
+void ddl_index_prepare_parsing(const char *command)
 {
-	if (all_members_accept_canonical_text())
-		pin_syntax();
+	if (!all_members_accept_canonical_text())
+		return;
+	if (strchr(command, '\\') != NULL)
+		setting_save("standard_conforming_strings", "on");
+	if (strstr(command, "NULL") != NULL && strchr(command, '{') != NULL)
+		setting_save("array_nulls", "on");
+	if (strchr(command, '$') != NULL)
+		setting_save("lc_monetary", "C");
 }

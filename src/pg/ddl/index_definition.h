@@ -20,7 +20,7 @@ extern bool ddl_index_has_definition(Oid index, const char *definition);
  */
 extern char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, char *text);
 
-/* Change the settings that parsing these commands depends on, until the GUC nest level ends. */
-extern void ddl_index_prepare_parsing(void);
+/* Change the settings that parsing this command depends on, until the GUC nest level ends. */
+extern void ddl_index_prepare_parsing(const char *command);
 
 #endif

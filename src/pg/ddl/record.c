@@ -58,6 +58,21 @@ ddl_record_limits(void)
 	return pairs;
 }
 
+List *
+ddl_record_settings(void)
+{
+	List	   *pairs = NIL;
+
+	for (int i = 0; i < lengthof(settings); i++)
+	{
+		const char *current = GetConfigOption(settings[i], true, false);
+
+		if (current != NULL)
+			pairs = lappend(lappend(pairs, pstrdup(settings[i])), pstrdup(current));
+	}
+	return list_concat(pairs, ddl_record_limits());
+}
+
 static void
 put_string(NdBuf *buf, const char *s)
 {
@@ -104,20 +119,11 @@ encode_command(StringInfo out, const char *text, const char *setting, const char
 {
 	const char *role = role_name(GetUserId());
 	const char *session_role = role_name(GetSessionUserId());
-	const char *values[lengthof(settings)];
-	List	   *own_limits = ddl_record_limits();
-	int			n = (setting != NULL) + list_length(own_limits) / 2;
+	List	   *pairs = ddl_record_settings();
 	const ListCell *lc;
 	NdBuf		buf;
 
 	/* nothing below raises before the buffer is freed */
-	for (int i = 0; i < lengthof(settings); i++)
-	{
-		const char *current = GetConfigOption(settings[i], true, false);
-
-		values[i] = current ? pstrdup(current) : NULL;
-		n += current != NULL;
-	}
 	nd_buf_init(&buf);
 	nd_buf_u8(&buf, results != NIL ? FORMAT_RESULTS : OidIsValid(type_oids) ? WIRE_SCHEMA_FORMAT_TYPE_OIDS : FORMAT);
 	nd_buf_u8(&buf, DDL_RECORD_COMMAND);
@@ -125,14 +131,8 @@ encode_command(StringInfo out, const char *text, const char *setting, const char
 	put_string(&buf, session_role);
 	nd_buf_u64(&buf, (uint64) GetCurrentTransactionStartTimestamp());
 	nd_buf_u64(&buf, (uint64) GetCurrentStatementStartTimestamp());
-	nd_buf_varint(&buf, n);
-	for (int i = 0; i < lengthof(settings); i++)
-		if (values[i] != NULL)
-		{
-			put_string(&buf, settings[i]);
-			put_string(&buf, values[i]);
-		}
-	foreach(lc, own_limits)
+	nd_buf_varint(&buf, (setting != NULL) + list_length(pairs) / 2);
+	foreach(lc, pairs)
 		put_string(&buf, lfirst(lc));
 	if (setting != NULL)
 	{

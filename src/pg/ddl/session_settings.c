@@ -200,28 +200,42 @@ static void describe_current_values(DdlCommand *c, const List *options)
 	}
 }
 
-void session_settings_describe(DdlCommand *c)
+static List *custom_settings(void)
 {
-	struct config_generic **settings;
 	int count;
+	struct config_generic **settings = pg_all_settings(&count);
+	List *pairs = NIL;
 
-	if (IsA(c->stmt, CreateFunctionStmt))
-		describe_current_values(c, ((CreateFunctionStmt *) c->stmt)->options);
-	if (IsA(c->stmt, AlterFunctionStmt))
-		describe_current_values(c, ((AlterFunctionStmt *) c->stmt)->actions);
-	/* A concurrent build has had no custom settings, so a node that builds later gets none either. */
-	if (OidIsValid(ddl_adopting) || ddl_adopting_remote || !builds_user_index(c))
-		return;
-	results_add(c, RESULT_USER_CODE, "", "");
-	settings = pg_all_settings(&count);
 	for (int i = 0; i < count; i++)
 		if (is_custom_session_setting(settings[i]))
 		{
 			const char *value = GetConfigOption(settings[i]->name, false, false);
 
-			results_add(c, RESULT_SETTING, pstrdup(settings[i]->name),
-						pstrdup(value != NULL ? value : ""));
+			pairs = lappend(pairs, pstrdup(settings[i]->name));
+			pairs = lappend(pairs, pstrdup(value != NULL ? value : ""));
 		}
+	return pairs;
+}
+
+List *session_settings_for_index(IndexStmt *stmt)
+{
+	return creates_user_index((Node *) stmt) ? custom_settings() : NIL;
+}
+
+void session_settings_describe(DdlCommand *c)
+{
+	List *pairs;
+
+	if (IsA(c->stmt, CreateFunctionStmt))
+		describe_current_values(c, ((CreateFunctionStmt *) c->stmt)->options);
+	if (IsA(c->stmt, AlterFunctionStmt))
+		describe_current_values(c, ((AlterFunctionStmt *) c->stmt)->actions);
+	if (!builds_user_index(c))
+		return;
+	results_add(c, RESULT_USER_CODE, "", "");
+	pairs = custom_settings();
+	for (int i = 0; i < list_length(pairs); i += 2)
+		results_add(c, RESULT_SETTING, list_nth(pairs, i), list_nth(pairs, i + 1));
 }
 
 void session_settings_apply(const List *results)
