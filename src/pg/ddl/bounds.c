@@ -30,6 +30,7 @@
 typedef struct Bound
 {
 	Node **raw;
+	const PartitionBoundSpec *spec;
 	const RangeVar *parent; /* NULL in CREATE SCHEMA, which may create the parent too */
 	LOCKMODE lock_mode;		/* what the command takes on the parent */
 	int key_column;
@@ -51,7 +52,7 @@ static List *add_datums(List *bounds, List *datums, Bound bound, bool is_range)
 static List *add_specification(List *bounds, PartitionBoundSpec *spec, const RangeVar *parent,
 							   LOCKMODE lock_mode)
 {
-	Bound bound = {.parent = parent, .lock_mode = lock_mode};
+	Bound bound = {.spec = spec, .parent = parent, .lock_mode = lock_mode};
 
 	if (spec == NULL)
 		return bounds;
@@ -84,6 +85,14 @@ static List *find_bounds(Node *stmt)
 	return bounds;
 }
 
+static bool fits_key(const PartitionBoundSpec *spec, const PartitionKeyData *key)
+{
+	return spec->strategy == (char) key->strategy &&
+		   (spec->strategy != PARTITION_STRATEGY_RANGE ||
+			(list_length(spec->lowerdatums) == key->partnatts &&
+			 list_length(spec->upperdatums) == key->partnatts));
+}
+
 /* Returns false if the command is going to fail because of its parent. */
 static bool find_key_type(const Bound *bound, Oid *type, int32 *typmod)
 {
@@ -97,7 +106,7 @@ static bool find_key_type(const Bound *bound, Oid *type, int32 *typmod)
 		return false;
 	parent = table_open(relid, bound->lock_mode);
 	key = RelationGetPartitionKey(parent);
-	found = bound->key_column < key->partnatts;
+	found = fits_key(bound->spec, key);
 	if (found)
 	{
 		*type = get_partition_col_typid(key, bound->key_column);
