@@ -253,6 +253,18 @@ def failing_search_falls_back_to_a_scan(c):
 
 
 @test
+def keys_that_come_from_oids_are_computed_on_each_node(c):
+    make(c, "CREATE TYPE color AS ENUM ('red')", "CREATE TABLE o (target regclass, hue color)",
+         "CREATE UNIQUE INDEX o_target ON o ((target::oid))",
+         "CREATE INDEX o_hue ON o (hashenum(hue))")
+    c.execute(1, "INSERT INTO o VALUES ('o', 'red')")
+    for node in c:
+        equal(by_index(c, node, "o", "o_target", "target = 'o'::regclass"), "1")
+        equal(by_index(c, node, "o", "o_hue", "hashenum(hue) = hashenum('red'::color)"), "1")
+        fails("23505", c.execute, node, "INSERT INTO o VALUES ('o', 'red')")
+
+
+@test
 def unchecked_deferrable_duplicate_keeps_its_index(c):
     make(c, "CREATE TABLE seat (id int PRIMARY KEY, place int UNIQUE DEFERRABLE)")
     before = total(c)

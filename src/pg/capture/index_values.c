@@ -184,6 +184,28 @@ static bool may_read_session(Node *node, void *arg)
 							expression_tree_walker(node, may_read_session, NULL));
 }
 
+static bool reads_oid_aliases(Node *node, void *arg)
+{
+	return node != NULL && ((IsA(node, Var) && value_holds_oid_aliases(exprType(node))) ||
+							expression_tree_walker(node, reads_oid_aliases, NULL));
+}
+
+static bool reads_oids(Node *node, void *arg)
+{
+	return node != NULL && ((IsA(node, Var) && value_holds_oids(exprType(node))) ||
+							expression_tree_walker(node, reads_oids, NULL));
+}
+
+bool index_values_depend_on_oids(Relation index)
+{
+	Node *expressions = stored_expression(index, Anum_pg_index_indexprs);
+	Node *predicate = stored_expression(index, Anum_pg_index_indpred);
+
+	return reads_oid_aliases(expressions, NULL) || reads_oid_aliases(predicate, NULL) ||
+		   (reads_oids(expressions, NULL) && !may_read_session(expressions, NULL) &&
+			!may_read_session(predicate, NULL));
+}
+
 static PreparedIndex *prepare_index(Relation index)
 {
 	PreparedIndex *result = palloc0(sizeof(PreparedIndex));
@@ -236,7 +258,8 @@ static PreparedTable *prepare_table(Relation rel, const RelationInfo *info)
 	{
 		Relation index = index_open(lfirst_oid(cell), AccessShareLock);
 
-		if (index->rd_index->indisready && index_values_are_computed(index))
+		if (index->rd_index->indisready && index_values_are_computed(index) &&
+			!index_values_depend_on_oids(index))
 			indexes = lappend(indexes, prepare_index(index));
 		index_close(index, AccessShareLock);
 	}

@@ -29,6 +29,13 @@ extern EState *index_values_executor;
 
 /* Whether the index has an expression or a predicate. */
 extern bool index_values_are_computed(Relation index);
+
+/*
+ * Whether the index may compute its values from the OIDs in a column, as `relation::oid` and
+ * `hashenum(mood)` do. OIDs differ between nodes, so each node computes such values itself. An SQL
+ * or procedural function of an enum is taken to depend on the label.
+ */
+extern bool index_values_depend_on_oids(Relation index);
 /* The types of its expressions. This calls no function of the index. */
 extern List *index_values_types(Relation index);
 /*
