@@ -222,6 +222,32 @@ def a_concurrent_build_gets_the_sessions_settings(c):
 
 
 @test
+def a_concurrent_unique_build_gets_the_time_zone(c):
+    make(c, "CREATE FUNCTION day(timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN $1::date; END'",
+         "CREATE TABLE daily AS SELECT timestamptz '2020-01-01 23:00+00' AS at")
+    zone = "SET TimeZone = 'Asia/Tokyo';"
+    migrate(c, zone, "CREATE UNIQUE INDEX CONCURRENTLY ON daily (day(at))")
+    for node in c:
+        fails("23505", c.execute, node, zone + "INSERT INTO daily SELECT * FROM daily")
+
+
+@test
+def builders_ignore_a_read_only_default(c):
+    make(c, "CREATE TABLE guarded (id int PRIMARY KEY)", "INSERT INTO guarded VALUES (1)")
+    with c.connect(1) as session:
+        alter = "ALTER DATABASE %s " % session.value("SELECT current_database()")
+        session.execute(alter + "SET default_transaction_read_only = on")
+        try:
+            fails("25006", c.execute, 2, "CREATE INDEX CONCURRENTLY ON guarded (abs(id))")
+            session.execute("CREATE INDEX CONCURRENTLY ON guarded (abs(id))")
+            session.execute("SELECT nodedb.create_distributed_table('guarded', 'id', 2)")
+        finally:
+            session.execute(alter + "RESET default_transaction_read_only")
+    everywhere(c, "SELECT count(*) FROM pg_indexes WHERE tablename ~ '^guarded'", "6")
+
+
+@test
 def other_users_do_not_see_the_settings_of_a_build(c):
     make(c, "CREATE ROLE reader", "GRANT SELECT ON whole TO reader")
     with Session(c, 1, SESSION, "SET nodedb.stop_at = 'index-built'") as session:

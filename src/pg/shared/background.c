@@ -87,6 +87,7 @@ bool background_start_for(Datum arg, const char *name, const char *function, con
 static void override_stored_settings(void)
 {
 	SetConfigOption("role", "none", PGC_SUSET, PGC_S_OVERRIDE);
+	SetConfigOption("default_transaction_read_only", "off", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("exit_on_error", "off", PGC_SUSET, PGC_S_OVERRIDE);
 	SetConfigOption("max_parallel_workers_per_gather", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	/* The stored path stays the reset value, which extension scripts such as PostGIS's read. */
@@ -121,7 +122,6 @@ void background_settings(void)
 		{"lock_timeout", LOCK_TIMEOUT_MS},
 		{"idle_in_transaction_session_timeout", "0"},
 		{"default_transaction_isolation", "read committed"},
-		{"default_transaction_read_only", "off"},
 		{"session_replication_role", "origin"},
 		{"row_security", "off"},
 		{"nodedb.read_consistency", "local"},
