@@ -92,6 +92,36 @@ def changes_and_savepoints_are_repeated(c):
 
 
 @test
+def indexes_get_the_values_of_the_session(c):
+    """The functions fail on a branch, which lacks the setting."""
+    prepare(c)
+    make(c, "CREATE FUNCTION factor() RETURNS int IMMUTABLE LANGUAGE plpgsql"
+         " AS $$BEGIN RETURN coalesce(current_setting('app.factor', true), ''); END$$",
+         "CREATE FUNCTION label(int) RETURNS text IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN $1 * factor(); END'",
+         "CREATE TABLE scaled (id int PRIMARY KEY, n int, pad text)",
+         "SELECT nodedb.place_table('scaled', 2)")
+    with Sessions(c) as s:
+        t = s.on(HERE, "SET app.factor = 10; SET enable_seqscan = off")
+        t.run("CREATE UNIQUE INDEX ON scaled (label(n)) WHERE id < factor()")
+        t.run("INSERT INTO scaled VALUES (1, 1)")
+        fails("23505", t.run, "INSERT INTO scaled VALUES (2, 1)")
+        t.run("BEGIN; INSERT INTO scaled VALUES (2, 2), (3, NULL), (10, 1);"
+              "UPDATE scaled SET n = 4 WHERE id = 2")
+        find = "SELECT id FROM scaled WHERE label(n) IN ('10', '20', '40') AND id < 10 ORDER BY n"
+        equal(t.run(find), [("1",), ("2",)])
+        lose_branches(c, t)
+        equal(t.run(find), [("1",), ("2",)])
+        t.run("COMMIT")
+        fails("23505", t.run, "INSERT INTO scaled VALUES (5, 5), (6, 4)")
+        fails("23505", t.run, "UPDATE scaled SET n = 1 WHERE id = 2")
+        t.run("DROP INDEX scaled_label_idx; CREATE INDEX ON scaled (label(n))")
+        unset = s.on(HERE, "UPDATE scaled SET pad = 'a HOT update' WHERE id = 1")
+        fails("22P02", unset.run, "UPDATE scaled SET n = 7 WHERE id = 1")
+    make(c, "DROP TABLE scaled")
+
+
+@test
 def constraints_still_hold(c):
     prepare(c)
     with Sessions(c) as s:

@@ -15,6 +15,7 @@
  */
 #include "insert_batch.h"
 
+#include "sent_values.h"
 #include "storage_internal.h"
 
 #include "capture/writeset_internal.h"
@@ -219,7 +220,7 @@ static TableRows *find_table_rows(Batch *batch, Relation rel)
 	return table;
 }
 
-static void keep_row(Batch *batch, Relation rel, TupleTableSlot *row)
+static void keep_row(Batch *batch, Relation rel, TupleTableSlot *row, StringInfo values)
 {
 	MemoryContext caller = MemoryContextSwitchTo(batch->memory);
 	TableRows *table = find_table_rows(batch, rel);
@@ -228,6 +229,7 @@ static void keep_row(Batch *batch, Relation rel, TupleTableSlot *row)
 
 	table->positions = lappend_int(table->positions, batch->row_count++);
 	MemoryContextSwitchTo(batch->row_memory);
+	sent_values_put(&table->bytes, values);
 	codec = row_codec_begin(rel);
 	row_codec_put(&codec, &table->bytes, row);
 	row_codec_end(&codec);
@@ -239,6 +241,7 @@ static void keep_row(Batch *batch, Relation rel, TupleTableSlot *row)
 bool insert_batch_add(Relation rel, TupleTableSlot *row, CommandId command)
 {
 	Batch *batch = current;
+	StringInfo values;
 
 	if (batch == NULL || batch->command != command ||
 		batch->level != GetCurrentTransactionNestLevel())
@@ -249,10 +252,13 @@ bool insert_batch_add(Relation rel, TupleTableSlot *row, CommandId command)
 	if (batch->is_disabled || !list_member_oid(batch->partitions, RelationGetRelid(rel)) ||
 		needs_tuple_ids(rel))
 		return false;
+	values = sent_values_for_insert(rel, row);
+	if (batch->is_disabled) /* by a function of an index */
+		return false;
 	if (batch->row_count == BATCH_ROWS_MAX || batch->byte_count >= BATCH_BYTES_MAX)
 		send_rows(batch);
 	batch->has_partial_row = true;
-	keep_row(batch, rel, row);
+	keep_row(batch, rel, row, values);
 	batch->has_partial_row = false;
 	ItemPointerSet(&row->tts_tid, MaxBlockNumber, FirstOffsetNumber);
 	row->tts_tableOid = RelationGetRelid(rel);

@@ -5,6 +5,7 @@
  * about a new version lists the unique indexes in which it may have a duplicate (index_scan.c).
  */
 #include "insert_batch.h"
+#include "sent_values.h"
 #include "storage_internal.h"
 
 #include "capture/writeset_internal.h"
@@ -64,7 +65,7 @@ static void begin_new_rows(Request *request, int count)
 	remote_count_rows(count);
 }
 
-static void put_new_rows(Request *request, TupleTableSlot **slots, int count)
+static void put_new_rows(Request *request, TupleTableSlot **slots, StringInfo *values, int count)
 {
 	RowCodec codec;
 
@@ -73,7 +74,10 @@ static void put_new_rows(Request *request, TupleTableSlot **slots, int count)
 	begin_new_rows(request, count);
 	codec = row_codec_begin(request->rel);
 	for (int i = 0; i < count; i++)
+	{
+		sent_values_put(&request->bytes, values[i]);
 		row_codec_put(&codec, &request->bytes, slots[i]);
+	}
 	row_codec_end(&codec);
 }
 
@@ -126,6 +130,7 @@ static TM_Result get_result(StringInfo reply, TM_FailureData *failure)
 static void insert_rows(Relation rel, TupleTableSlot **slots, int count, CommandId command,
 						bool speculative)
 {
+	StringInfo *values;
 	ItemPointerData *tids;
 	Request request;
 	StringInfo reply;
@@ -140,9 +145,13 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 		index_proxies_install(rel);
 		return;
 	}
+	values = palloc(count * sizeof(StringInfo));
+	for (int i = 0; i < count; i++)
+		values[i] = sent_values_for_insert(rel, slots[i]);
 	begin_change(&request, STORAGE_INSERT, rel, command);
 	pq_sendbyte(&request.bytes, speculative);
-	put_new_rows(&request, slots, count);
+	put_new_rows(&request, slots, values, count);
+	pfree(values);
 	tids = palloc(count * sizeof(ItemPointerData));
 	reply = request_send(&request, true);
 	for (int i = 0; i < count; i++)
@@ -221,6 +230,7 @@ static TM_Result update(Relation rel, ItemPointer tid, TupleTableSlot *slot, Com
 						LockTupleMode *mode, TU_UpdateIndexes *update_indexes)
 {
 	ItemPointerData old_tid = *tid; /* the pointer may be the slot's own */
+	StringInfo values = sent_values_for_update(rel, slot, tid);
 	Request request;
 	StringInfo reply;
 	TM_Result result;
@@ -229,7 +239,7 @@ static TM_Result update(Relation rel, ItemPointer tid, TupleTableSlot *slot, Com
 	protocol_put_tid(&request.bytes, tid);
 	request_put_snapshot(&request, crosscheck);
 	pq_sendbyte(&request.bytes, wait);
-	put_new_rows(&request, &slot, 1);
+	put_new_rows(&request, &slot, &values, 1);
 	reply = request_send(&request, true);
 	result = get_result(reply, failure);
 	*mode = (LockTupleMode) pq_getmsgbyte(reply);
