@@ -11,9 +11,11 @@
 #include "damage.h"
 #include "index_aside.h"
 #include "locks/holders.h"
+#include "remote/sent_values.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
 
+#include "access/genam.h"
 #include "access/heapam.h"
 #include "access/toast_compression.h"
 #include "access/xact.h"
@@ -28,6 +30,8 @@ typedef struct NewRows
 {
 	Relation rel;
 	TupleTableSlot **slots;
+	List **sent;   /* each row's values in expression and partial indexes */
+	List *current; /* those of the row that is being indexed */
 	int count;
 	Rights rights;
 	EState *estate; /* NULL until the first row is indexed */
@@ -44,16 +48,18 @@ static void get_new_rows(NewRows *rows, Relation rel, StringInfo request)
 	index_aside_check_write(rel);
 	*rows = (NewRows){.rel = rel, .count = (int) pq_getmsgint(request, 4)};
 	rows->slots = palloc(rows->count * sizeof(TupleTableSlot *));
+	rows->sent = palloc(rows->count * sizeof(List *));
 	codec = row_codec_begin(rel);
 	for (int i = 0; i < rows->count; i++)
 	{
 		TupleTableSlot *slot = MakeSingleTupleTableSlot(desc, table_slot_callbacks(rel));
 
+		rows->sent[i] = sent_values_get(request);
 		row_codec_get(&codec, request, slot->tts_values, slot->tts_isnull);
 		rows->slots[i] = ExecStoreVirtualTuple(slot);
 	}
 	row_codec_end(&codec);
-	/* Index expressions run as they do in an applier (apply/apply_rights.c). */
+	/* An index without sent values is evaluated as in an applier (apply/apply_rights.c). */
 	rows->rights = rights_of_role(superuser() ? rel->rd_rel->relowner : GetUserId(),
 								  path[0] != '\0' ? path : NULL);
 	if (compression != default_toast_compression)
@@ -61,26 +67,38 @@ static void get_new_rows(NewRows *rows, Relation rel, StringInfo request)
 					 compression == TOAST_LZ4_COMPRESSION ? "lz4" : "pglz");
 }
 
+/* The coordinator checks exclusion constraints with scans of its own. */
 static void open_indexes(NewRows *rows)
 {
+	List *oids = RelationGetIndexList(rows->rel);
+	ResultRelInfo *target = makeNode(ResultRelInfo);
+	ListCell *cell;
+
 	rows->estate = CreateExecutorState();
-	rows->target = makeNode(ResultRelInfo);
-	InitResultRelInfo(rows->target, rows->rel, 0, NULL, 0);
-	ExecOpenIndices(rows->target, false);
-	/* The coordinator checks exclusion constraints with scans of its own. */
-	for (int i = 0; i < rows->target->ri_NumIndices; i++)
-		rows->target->ri_IndexRelationInfo[i]->ii_ExclusionOps = NULL;
+	rows->target = target;
+	InitResultRelInfo(target, rows->rel, 0, NULL, 0);
+	target->ri_IndexRelationDescs = palloc(list_length(oids) * sizeof(Relation));
+	target->ri_IndexRelationInfo = palloc(list_length(oids) * sizeof(IndexInfo *));
+	foreach (cell, oids)
+	{
+		Relation index = index_open(lfirst_oid(cell), RowExclusiveLock);
+
+		target->ri_IndexRelationDescs[target->ri_NumIndices] = index;
+		target->ri_IndexRelationInfo[target->ri_NumIndices++] =
+			sent_values_index_info(index, &rows->current, rows->estate);
+	}
 }
 
 /* Returns the unique indexes in which the row may have a duplicate. */
-static List *index_row(NewRows *rows, TupleTableSlot *slot, bool only_summaries)
+static List *index_row(NewRows *rows, int row, bool only_summaries)
 {
 	if (!rows->rel->rd_rel->relhasindex)
 		return NIL;
 	if (rows->estate == NULL)
 		open_indexes(rows);
 	ResetPerTupleExprContext(rows->estate);
-	return pg_index_entries_unchecked(rows->target, slot, rows->estate, only_summaries);
+	rows->current = rows->sent[row];
+	return pg_index_entries_unchecked(rows->target, rows->slots[row], rows->estate, only_summaries);
 }
 
 static void put_new_version(StringInfo reply, TupleTableSlot *slot, const List *conflicts)
@@ -132,7 +150,7 @@ static void serve_insert(Relation rel, CommandId command, StringInfo request, St
 				SpeculativeInsertionLockAcquire(GetCurrentTransactionId()));
 		else
 			heap->tuple_insert(rel, slot, command, 0, NULL);
-		put_new_version(reply, slot, index_row(&rows, slot, false));
+		put_new_version(reply, slot, index_row(&rows, i, false));
 	}
 	end_new_rows(&rows);
 }
@@ -169,10 +187,9 @@ static void serve_update(Relation rel, CommandId command, StringInfo request, St
 	pq_sendbyte(reply, mode);
 	pq_sendbyte(reply, indexes);
 	if (result == TM_Ok)
-		put_new_version(reply, rows.slots[0],
-						pg_changed_indexes(indexes)
-							? index_row(&rows, rows.slots[0], pg_changed_summaries(indexes))
-							: NIL);
+		put_new_version(
+			reply, rows.slots[0],
+			pg_changed_indexes(indexes) ? index_row(&rows, 0, pg_changed_summaries(indexes)) : NIL);
 	end_new_rows(&rows);
 }
 
