@@ -15,6 +15,7 @@ from cluster import BIN
 from pq import Connection
 from scenario import SKIP_LOCKS, Session, overtake, release, stopped, wait_until_blocked
 from workers import stop_when_idle
+from unprepared import unprepared
 
 setup(nodes=3, conf=["max_prepared_transactions = 1"])
 
@@ -219,7 +220,8 @@ def who_waits_for_a_standby_is_not_cancelled(c: Cluster) -> None:
         one.result()
         equal(one.notices, [])
         one.execute("BEGIN; CREATE TABLE room.own (a int) USING heap; PREPARE TRANSACTION 'left'")
-        c.execute(2, "DROP SCHEMA room")
+        with unprepared(c, 2):      # otherwise COMMIT waits for the lock, as on one server
+            c.execute(2, "DROP SCHEMA room")
         poll("word in the log", lambda: "prepared transaction" in c.log(1))
         poll("word in the status", lambda: "prepared transaction" in status())
         one.execute("COMMIT PREPARED 'left'")

@@ -4,7 +4,7 @@
 The test functions try to become a superuser, and then record the current role in a node-local heap
 table.
 """
-from harness import Error, equal, fails, main, same_everywhere, setup, test
+from harness import Error, equal, fails, main, poll, same_everywhere, setup, test
 import pq
 from backlog import create_local_indexes
 
@@ -165,7 +165,8 @@ def rights_that_were_lost_on_the_way(c):
         run(keeper, function("keeper.l(n int)", "int", "inner(n)"))
         run(plain, "SET search_path = keeper", "INSERT INTO keeper.l VALUES (2)")
         same_everywhere(c, "keeper.l")
-        equal(c.value(2, "SELECT index_name FROM nodedb.set_aside_indexes"), "keeper.l_on_2")
+        # The rebuild runs as the owner and succeeds, so only the log is sure to show it.
+        poll("the report", lambda: "index keeper.l_on_2 is set aside" in c.log(2))
         run(keeper, "DROP TABLE keeper.l")
 
 
