@@ -85,6 +85,30 @@ def remote_scan_avoids_the_index(c):
 
 
 @test
+def a_build_reads_a_remote_table(c):
+    create(c, "lookup")
+    origin = replicas.holders(c, GROUP)[0]
+    for command in ("INSERT INTO lookup VALUES (1, 3), (2, 6)",
+                    "CREATE FUNCTION look_up(int) RETURNS int IMMUTABLE LANGUAGE sql"
+                    " AS 'SELECT n FROM public.lookup WHERE id = $1'",
+                    "CREATE TABLE coded AS SELECT generate_series(1, 2) AS code",
+                    "CREATE INDEX ON coded (look_up(code))"):
+        c.execute(origin, command)
+    for command, key in (("SELECT", 6),
+                         ("CREATE OR REPLACE FUNCTION look_up(int) RETURNS int IMMUTABLE"
+                          " LANGUAGE sql AS 'SELECT -n FROM public.lookup WHERE id = $1';"
+                          " REINDEX TABLE coded", -6)):
+        c.execute(origin, command)
+        c.wait_caught_up()
+        for node in c:
+            poll("the rebuild",
+                 lambda node=node: not c.execute(node, "TABLE nodedb.set_aside_indexes"), 30)
+            equal(c.value(node, "SET enable_seqscan = off; SET jit = off;"
+                                " SELECT code FROM coded WHERE look_up(code) = %d" % key), "2")
+    make(c, "DROP TABLE coded, lookup")
+
+
+@test
 def move(c):
     create(c, "moved")
     source, target = replicas.holders(c, GROUP)[0], replicas.node_without(c, GROUP)

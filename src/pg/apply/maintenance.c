@@ -99,7 +99,9 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 	MemoryContext caller = CurrentMemoryContext;
 	Maintenance *mine;
 
-	if (!is_maintenance(pstmt->utilityStmt) || apply_active || pg_backend(MyProc) < 0)
+	/* A nested command, such as a replicated REINDEX, must not end the outer one's limit. */
+	if (!is_maintenance(pstmt->utilityStmt) || apply_active || pg_backend(MyProc) < 0 ||
+		pg_atomic_read_u32(&all[pg_backend(MyProc)].wait) != 0)
 	{
 		run(pstmt, source, read_only_tree, context, params, env, dest, qc);
 		return;

@@ -11,6 +11,7 @@
 #include "row_access.h"
 
 #include "gather.h"
+#include "index_digest.h"
 #include "trust_keys.h"
 
 #include "placement.h"
@@ -129,6 +130,8 @@ static void executor_start(QueryDesc *query, int eflags)
 {
 	if (unlikely(creating_extension) && current != NULL && !apply_active)
 		check_script_query(query->plannedstmt);
+	if (unlikely(apply_active))
+		index_digest_note_query(query->plannedstmt);
 	WITH_REAL_ROWS(
 		(prev_executor_start ? prev_executor_start : standard_ExecutorStart)(query, eflags));
 }

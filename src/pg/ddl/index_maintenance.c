@@ -1,0 +1,191 @@
+/*
+ * index_maintenance.c: replicates the effects of REINDEX and CLUSTER that concern all nodes
+ * (index_maintenance.h).
+ *
+ * Both commands are node-local, but a REINDEX gives an outdated index (index_outdated.h) other keys,
+ * and CLUSTER ... USING marks its index in the catalog. So an ordinary schema change precedes the
+ * command: REINDEX INDEX or ALTER TABLE ... CLUSTER ON.
+ *
+ * Invariants:
+ * 1. The schema change comes first, so no failure leaves its effect on this node alone.
+ * 2. It commits at once if the command is a transaction of its own, so the local work that follows
+ *    blocks no other node.
+ */
+#include "index_maintenance.h"
+
+#include "ddl.h"
+#include "ddl_internal.h"
+#include "index_outdated.h"
+
+#include "cluster_version.h"
+#include "util/rights.h"
+
+#include "access/xact.h"
+#include "catalog/index.h"
+#include "catalog/namespace.h"
+#include "catalog/partition.h"
+#include "catalog/pg_database.h"
+#include "catalog/pg_inherits.h"
+#include "catalog/pg_namespace.h"
+#include "miscadmin.h"
+#include "tcop/pquery.h"
+#include "utils/acl.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+static Oid rebuilding = InvalidOid; /* the index of the running schema change */
+
+static const char *qualified_name(Oid relid)
+{
+	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
+									  get_rel_name(relid));
+}
+
+/* pgaudit considers a command to be running until its memory is freed. */
+static void run_schema_change(const char *text)
+{
+	MemoryContext context =
+		AllocSetContextCreate(CurrentMemoryContext, "nodedb maintenance", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext caller = MemoryContextSwitchTo(context);
+
+	ddl_run(text);
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(context);
+}
+
+/* PostgreSQL expects the snapshot of the portal when it begins the command. */
+static void commit_and_begin(void)
+{
+	MemoryContext caller = CurrentMemoryContext;
+
+	while (ActiveSnapshotSet())
+		PopActiveSnapshot();
+	CommitTransactionCommand();
+	StartTransactionCommand();
+	MemoryContextSwitchTo(caller);
+	EnsurePortalSnapshotExists();
+}
+
+/* ---- REINDEX ---- */
+
+bool index_maintenance_is_replicated(const ReindexStmt *stmt)
+{
+	return OidIsValid(rebuilding) && stmt->kind == REINDEX_OBJECT_INDEX &&
+		   RangeVarGetRelid(stmt->relation, NoLock, true) == rebuilding;
+}
+
+static bool names_relation(const ReindexStmt *stmt, Oid relid)
+{
+	Oid named = RangeVarGetRelid(stmt->relation, NoLock, true);
+
+	return named == relid || (get_rel_relispartition(relid) &&
+							  list_member_oid(get_partition_ancestors(relid), named));
+}
+
+static bool owns_database(void)
+{
+	return has_privs_of_role(GetUserId(), GetSysCacheOid1(DATABASEOID, Anum_pg_database_datdba,
+														  ObjectIdGetDatum(MyDatabaseId)));
+}
+
+/* The role that rebuilds the index, or InvalidOid if the command does not include it. */
+static Oid find_rebuilder(const ReindexStmt *stmt, Oid index)
+{
+	Oid table = IndexGetRelation(index, true);
+	FormData_pg_class form;
+
+	if (!nodedb_pg_class(table, &form) || !get_index_isvalid(index))
+		return InvalidOid;
+	switch (stmt->kind)
+	{
+		case REINDEX_OBJECT_INDEX:
+			return names_relation(stmt, index) ? GetUserId() : InvalidOid;
+		case REINDEX_OBJECT_TABLE:
+			return names_relation(stmt, table) ? GetUserId() : InvalidOid;
+		case REINDEX_OBJECT_SCHEMA:
+			return get_namespace_oid(stmt->name, true) == form.relnamespace &&
+						   object_ownercheck(NamespaceRelationId, form.relnamespace, GetUserId())
+					   ? form.relowner
+					   : InvalidOid;
+		case REINDEX_OBJECT_DATABASE:
+			return owns_database() ? form.relowner : InvalidOid;
+		default:
+			return InvalidOid;
+	}
+}
+
+static void rebuild_everywhere(Oid index, Oid role)
+{
+	Rights caller = rights_of_role(role, NULL);
+
+	rebuilding = index;
+	PG_TRY();
+	{
+		run_schema_change(psprintf("REINDEX INDEX %s", qualified_name(index)));
+	}
+	PG_FINALLY();
+	{
+		rebuilding = InvalidOid;
+	}
+	PG_END_TRY();
+	rights_back(&caller);
+}
+
+static void replicate_reindex(const ReindexStmt *stmt, bool may_commit)
+{
+	ListCell *cell;
+
+	foreach (cell, index_outdated_list())
+	{
+		Oid role = find_rebuilder(stmt, lfirst_oid(cell));
+
+		if (!OidIsValid(role) || !cluster_runs_0_7())
+			continue;
+		rebuild_everywhere(lfirst_oid(cell), role);
+		if (may_commit)
+			commit_and_begin();
+	}
+}
+
+/* ---- CLUSTER ---- */
+
+/* Of a partitioned index, PostgreSQL marks the partitions. */
+static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)
+{
+	Oid table = RangeVarGetRelid(stmt->relation, NoLock, true);
+	Oid named = get_relname_relid(stmt->indexname, get_rel_namespace(table));
+	bool has_changed = false;
+	ListCell *cell;
+
+	if (!OidIsValid(named) || IndexGetRelation(named, true) != table ||
+		!object_ownercheck(RelationRelationId, table, GetUserId()))
+		return;
+	foreach (cell, find_all_inheritors(named, NoLock, NULL))
+	{
+		Oid index = lfirst_oid(cell);
+
+		if (get_rel_relkind(index) != RELKIND_INDEX || ddl_relation_scope(index) != DDL_CLUSTER ||
+			get_index_isclustered(index) ||
+			!object_ownercheck(RelationRelationId, index, GetUserId()))
+			continue;
+		run_schema_change(psprintf("ALTER TABLE %s CLUSTER ON %s",
+								   qualified_name(IndexGetRelation(index, false)),
+								   quote_identifier(get_rel_name(index))));
+		has_changed = true;
+	}
+	if (has_changed && may_commit)
+		commit_and_begin();
+}
+
+void index_maintenance_replicate(const Node *stmt, bool is_top_level)
+{
+	if (!nodedb_replicate_ddl || OidIsValid(rebuilding))
+		return;
+	if (IsA(stmt, ReindexStmt))
+		replicate_reindex((const ReindexStmt *) stmt, !IsInTransactionBlock(is_top_level));
+	else if (IsA(stmt, ClusterStmt) && ((const ClusterStmt *) stmt)->indexname != NULL)
+		replicate_cluster((const ClusterStmt *) stmt, !IsInTransactionBlock(is_top_level));
+}

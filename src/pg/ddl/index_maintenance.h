@@ -1,0 +1,19 @@
+/*
+ * index_maintenance.h: replicates the effects of REINDEX and CLUSTER that concern all nodes.
+ */
+#ifndef NODEDB_DDL_INDEX_MAINTENANCE_H
+#define NODEDB_DDL_INDEX_MAINTENANCE_H
+
+#include "nodedb.h"
+
+#include "nodes/parsenodes.h"
+
+/*
+ * Call this before a client's command. It ignores all commands but REINDEX and CLUSTER. If the
+ * command is a transaction of its own, this may commit and begin another one.
+ */
+extern void index_maintenance_replicate(const Node *stmt, bool is_top_level);
+/* Whether this is the REINDEX INDEX that the function above runs as a schema change. */
+extern bool index_maintenance_is_replicated(const ReindexStmt *stmt);
+
+#endif

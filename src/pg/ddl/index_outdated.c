@@ -1,0 +1,222 @@
+/*
+ * index_outdated.c: remembers the replicated indexes whose functions have changed since their build
+ * (index_outdated.h). REINDEX rebuilds such an index on all nodes (index_maintenance.c).
+ *
+ * The mark is a dependency of the index on the handler of nodedb's access method. It is therefore
+ * transactional, goes with the index, and does not appear in a dump.
+ *
+ * Invariants:
+ * 1. All nodes set the mark when they run the command that changes the function.
+ * 2. Only a replicated REINDEX removes it, because another rebuild helps only one node.
+ * 3. The mark has no other effect. As in PostgreSQL, the index keeps its old keys until REINDEX.
+ */
+#include "index_outdated.h"
+
+#include "access_method.h"
+#include "ddl.h"
+#include "ddl_internal.h"
+
+#include "util/process_mode.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/relation.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/dependency.h"
+#include "catalog/namespace.h"
+#include "catalog/objectaccess.h"
+#include "catalog/pg_am.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_operator.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
+#include "utils/builtins.h"
+#include "utils/datum.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+static object_access_hook_type previous_object_access;
+
+/* The objects in the catalog `catalog_id` that depend on an object. */
+static List *find_dependents(Oid class_id, Oid object, Oid catalog_id)
+{
+	Relation catalog = table_open(DependRelationId, AccessShareLock);
+	List *found = NIL;
+	ScanKeyData keys[2];
+	SysScanDesc scan;
+	HeapTuple tuple;
+
+	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(class_id));
+	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(object));
+	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, lengthof(keys), keys);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+		if (((Form_pg_depend) GETSTRUCT(tuple))->classid == catalog_id)
+			found = list_append_unique_oid(found, ((Form_pg_depend) GETSTRUCT(tuple))->objid);
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return found;
+}
+
+/* ---- the mark ---- */
+
+static Oid handler_oid(void)
+{
+	return GetSysCacheOid1(AMOID, Anum_pg_am_amhandler, ObjectIdGetDatum(nodedb_am_oid()));
+}
+
+List *index_outdated_list(void)
+{
+	return find_dependents(ProcedureRelationId, handler_oid(), RelationRelationId);
+}
+
+void index_outdated_clear(const ReindexStmt *stmt)
+{
+	(void) deleteDependencyRecordsForSpecific(
+		RelationRelationId, RangeVarGetRelid(stmt->relation, NoLock, false), DEPENDENCY_NORMAL,
+		ProcedureRelationId, handler_oid());
+	CommandCounterIncrement();
+}
+
+static void mark_index(Oid oid)
+{
+	ObjectAddress index = {RelationRelationId, oid, 0};
+	ObjectAddress handler = {ProcedureRelationId, handler_oid(), 0};
+	Relation rel;
+
+	if (get_rel_relkind(oid) != RELKIND_INDEX || ddl_relation_scope(oid) != DDL_CLUSTER)
+		return;
+	/* REINDEX CONCURRENTLY may be dropping the index. */
+	rel = try_relation_open(oid, AccessShareLock);
+	if (rel == NULL)
+		return;
+	recordDependencyOn(&index, &handler, DEPENDENCY_NORMAL);
+	relation_close(rel, NoLock);
+}
+
+/* ---- the indexes that use a function ---- */
+
+/*
+ * PostgreSQL records no dependencies for a body that is a string, so this looks for the name in the
+ * bodies. A false match only makes one REINDEX run on all nodes.
+ */
+static List *find_callers(Oid function)
+{
+	const char *name = get_func_name(function);
+	List *callers = find_dependents(ProcedureRelationId, function, ProcedureRelationId);
+	Relation catalog = table_open(ProcedureRelationId, AccessShareLock);
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple tuple;
+
+	ScanKeyInit(&key, Anum_pg_proc_oid, BTGreaterEqualStrategyNumber, F_OIDGE,
+				ObjectIdGetDatum(FirstNormalObjectId));
+	scan = systable_beginscan(catalog, ProcedureOidIndexId, true, NULL, 1, &key);
+	while (name != NULL && HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		bool is_null;
+		char *body = TextDatumGetCString(
+			heap_getattr(tuple, Anum_pg_proc_prosrc, RelationGetDescr(catalog), &is_null));
+		const char *match = strcasestr(body, name);
+
+		while (match != NULL &&
+			   match[strlen(name) + strspn(match + strlen(name), "\" \t\r\n")] != '(')
+			match = strcasestr(match + 1, name);
+		if (match != NULL)
+			callers = lappend_oid(callers, ((Form_pg_proc) GETSTRUCT(tuple))->oid);
+		pfree(body);
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return callers;
+}
+
+static void mark_indexes_of(Oid changed)
+{
+	List *functions = list_make1_oid(changed);
+	List *relations = NIL;
+	ListCell *cell;
+
+	for (int i = 0; i < list_length(functions); i++)
+	{
+		Oid function = list_nth_oid(functions, i);
+
+		relations = list_concat_unique_oid(
+			relations, find_dependents(ProcedureRelationId, function, RelationRelationId));
+		foreach (cell, find_dependents(ProcedureRelationId, function, OperatorRelationId))
+			relations = list_concat_unique_oid(
+				relations,
+				find_dependents(OperatorRelationId, lfirst_oid(cell), RelationRelationId));
+		functions = list_concat_unique_oid(functions, find_callers(function));
+	}
+	foreach (cell, list_difference_oid(relations, index_outdated_list()))
+		mark_index(lfirst_oid(cell));
+}
+
+/* ---- changes of functions ---- */
+
+static bool column_differs(HeapTuple before, HeapTuple after, TupleDesc columns, AttrNumber number)
+{
+	Form_pg_attribute column = TupleDescAttr(columns, number - 1);
+	bool was_null;
+	bool is_null;
+	Datum old_value = heap_getattr(before, number, columns, &was_null);
+	Datum new_value = heap_getattr(after, number, columns, &is_null);
+
+	if (was_null || is_null)
+		return was_null != is_null;
+	/* A stored tree has positions in the text of the command, which equal() ignores. */
+	if (column->atttypid == PG_NODE_TREEOID)
+		return !equal(stringToNode(TextDatumGetCString(old_value)),
+					  stringToNode(TextDatumGetCString(new_value)));
+	return !datum_image_eq(old_value, new_value, column->attbyval, column->attlen);
+}
+
+/* The command has written the function's new row, which the caches do not show yet. */
+static bool has_changed(Oid function)
+{
+	static const AttrNumber meaning[] = {Anum_pg_proc_prosrc,	  Anum_pg_proc_probin,
+										 Anum_pg_proc_prosqlbody, Anum_pg_proc_proargdefaults,
+										 Anum_pg_proc_proconfig,  Anum_pg_proc_proisstrict};
+	HeapTuple before = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(function));
+	bool differs = false;
+	Relation catalog;
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple after;
+
+	if (before == NULL)
+		return false;
+	catalog = table_open(ProcedureRelationId, AccessShareLock);
+	ScanKeyInit(&key, Anum_pg_proc_oid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(function));
+	scan = systable_beginscan(catalog, ProcedureOidIndexId, true, SnapshotSelf, 1, &key);
+	after = systable_getnext(scan);
+	for (int i = 0; after != NULL && i < lengthof(meaning); i++)
+		differs |= column_differs(before, after, RelationGetDescr(catalog), meaning[i]);
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return differs;
+}
+
+/* PostgreSQL reports CREATE OR REPLACE FUNCTION as a creation. */
+static void object_access(ObjectAccessType access, Oid class_id, Oid object, int sub_id, void *arg)
+{
+	if (previous_object_access != NULL)
+		previous_object_access(access, class_id, object, sub_id, arg);
+	if (class_id == ProcedureRelationId &&
+		(access == OAT_POST_CREATE || access == OAT_POST_ALTER) &&
+		(apply_active || nodedb_replicate_ddl) && has_changed(object) &&
+		OidIsValid(nodedb_am_oid()))
+		mark_indexes_of(object);
+}
+
+void index_outdated_init(void)
+{
+	previous_object_access = object_access_hook;
+	object_access_hook = object_access;
+}

@@ -1,0 +1,18 @@
+/*
+ * index_outdated.h: remembers the replicated indexes whose functions have changed since their build.
+ */
+#ifndef NODEDB_DDL_INDEX_OUTDATED_H
+#define NODEDB_DDL_INDEX_OUTDATED_H
+
+#include "nodedb.h"
+
+#include "nodes/parsenodes.h"
+
+extern void index_outdated_init(void);
+
+/* The OIDs of this database's outdated indexes. They are not locked. */
+extern List *index_outdated_list(void);
+/* Call this on every node after a replicated REINDEX INDEX. */
+extern void index_outdated_clear(const ReindexStmt *stmt);
+
+#endif
