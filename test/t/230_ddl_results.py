@@ -33,6 +33,11 @@ def defaults(table):
             " WHERE adrelid = '%s'::regclass" % table)
 
 
+def status(c, node):
+    with c.connect(node, consistency="local") as session:
+        return session.execute("SELECT * FROM nodedb.status()")
+
+
 def files(c, table):
     return [c.value(node, "SELECT pg_relation_filenode($1)", table) for node in c]
 
@@ -234,17 +239,17 @@ def a_concurrent_unique_build_gets_the_time_zone(c):
 
 @test
 def builders_ignore_a_read_only_default(c):
-    make(c, "CREATE TABLE guarded (id int PRIMARY KEY)", "INSERT INTO guarded VALUES (1)")
+    make(c, "CREATE TABLE frozen (id int PRIMARY KEY)", "INSERT INTO frozen VALUES (1)")
     with c.connect(1) as session:
         alter = "ALTER DATABASE %s " % session.value("SELECT current_database()")
         session.execute(alter + "SET default_transaction_read_only = on")
         try:
-            fails("25006", c.execute, 2, "CREATE INDEX CONCURRENTLY ON guarded (abs(id))")
-            session.execute("CREATE INDEX CONCURRENTLY ON guarded (abs(id))")
-            session.execute("SELECT nodedb.create_distributed_table('guarded', 'id', 2)")
+            fails("25006", c.execute, 2, "CREATE INDEX CONCURRENTLY ON frozen (abs(id))")
+            session.execute("CREATE INDEX CONCURRENTLY ON frozen (abs(id))")
+            session.execute("SELECT nodedb.create_distributed_table('frozen', 'id', 2)")
         finally:
             session.execute(alter + "RESET default_transaction_read_only")
-    everywhere(c, "SELECT count(*) FROM pg_indexes WHERE tablename ~ '^guarded'", "6")
+    everywhere(c, "SELECT count(*) FROM pg_indexes WHERE tablename ~ '^frozen'", "6")
 
 
 @test
@@ -290,6 +295,58 @@ def an_index_with_other_keys_is_refused(c):
     # The builds also index the old row versions, which must not count.
     migrate(c, "BEGIN; INSERT INTO compared VALUES (4); UPDATE compared SET k = -k",
             "CREATE INDEX ON compared (shifted(k)); COMMIT")
+
+
+@test
+def reindex_after_a_function_change_runs_on_all_nodes(c):
+    factor = ("CREATE OR REPLACE FUNCTION factor() RETURNS int IMMUTABLE LANGUAGE plpgsql"
+              " AS 'BEGIN RETURN %d; END'")
+    scaled = "CREATE OR REPLACE FUNCTION scaled(n int) RETURNS int IMMUTABLE %s"
+    body = "LANGUAGE plpgsql AS 'BEGIN RETURN n * factor(); END'"
+    make(c, factor % 1, scaled % body, "CREATE TABLE sized AS SELECT generate_series(1, 3) AS n",
+         "CREATE UNIQUE INDEX sized_key ON sized (scaled(n))", "CREATE INDEX sized_n ON sized (n)")
+    plain = files(c, "sized_n")[1:]
+    for value, command in enumerate(("BEGIN; %s; REINDEX TABLE sized; COMMIT" % (factor % 2),
+                                     "REINDEX INDEX sized_key", "REINDEX TABLE CONCURRENTLY sized",
+                                     "REINDEX SCHEMA public", "REINDEX DATABASE nodedb"), 2):
+        c.execute(2, factor % value)
+        migrate(c, "SET client_min_messages = error", command)
+        everywhere(c, "SET enable_seqscan = off; SELECT n FROM sized WHERE scaled(n) = %d"
+                   % (3 * value), "3")
+        fails("23505", c.execute, 3, "INSERT INTO sized VALUES (3)")
+    rebuilt = files(c, "sized_key")[1:]
+    migrate(c, scaled % body, "REINDEX TABLE sized")
+    equal((files(c, "sized_key")[1:], files(c, "sized_n")[1:]), (rebuilt, plain))
+    migrate(c, scaled % "RETURN 0")
+    fails("23505", migrate, c, "REINDEX INDEX sized_key")
+    migrate(c, scaled % "RETURN -n", "REINDEX INDEX sized_key")
+    everywhere(c, "SET enable_seqscan = off; SELECT n FROM sized WHERE scaled(n) = -3", "3")
+
+
+@test
+def cluster_marks_its_index_on_all_nodes(c):
+    marked = ("SELECT string_agg(indexrelid::regclass::text, ' ') FROM pg_index"
+              " WHERE indisclustered")
+    make(c, "CREATE TABLE sorted (a int PRIMARY KEY, b int UNIQUE)",
+         "CREATE TABLE parted (a int PRIMARY KEY) PARTITION BY LIST (a)",
+         "CREATE TABLE part PARTITION OF parted DEFAULT")
+    before = files(c, "sorted")[1:]
+    migrate(c, "CLUSTER sorted USING sorted_pkey")
+    everywhere(c, marked, "sorted_pkey")
+    migrate(c, "BEGIN; CLUSTER sorted USING sorted_b_key; ROLLBACK")
+    everywhere(c, marked, "sorted_pkey")
+    migrate(c, "BEGIN; CLUSTER sorted USING sorted_b_key; COMMIT")
+    everywhere(c, marked, "sorted_b_key")
+    equal(files(c, "sorted")[1:], before, "only the origin has rewritten the table")
+    migrate(c, "DROP TABLE sorted", "CLUSTER parted USING parted_pkey")
+    everywhere(c, marked, "part_pkey")
+
+
+@test
+def a_default_can_name_a_role(c):
+    make(c, "CREATE TABLE authored AS SELECT 1 AS id")
+    migrate(c, "ALTER TABLE authored ADD author regrole DEFAULT current_user::text::regrole")
+    everywhere(c, "SELECT author::text = current_user FROM authored", "t")
 
 
 @test
@@ -356,6 +413,28 @@ def names_that_a_local_table_has_taken(c):
                "d_check t_v_check t_v_check1 t_v_key at_replica.t_id_seq")
     c.execute(1, "DROP TABLE at_origin.t_v_key, at_origin.t_id_seq")
     c.execute(2, "DROP TABLE at_replica.t_v_key_local, at_replica.t_id_seq_local")
+
+
+@test
+def a_node_without_an_extension_is_told_to_install_it(c):
+    directory = Path(c.value(1, "SELECT setting FROM pg_config WHERE name = 'SHAREDIR'"))
+    control, script = (directory / "extension" / name
+                       for name in ("nodedb_absent.control", "nodedb_absent--1.sql"))
+    c.stop(3)
+    try:
+        script.write_text("CREATE DOMAIN absent AS int")
+        control.write_text("default_version = '1'")
+        c.execute(1, "CREATE EXTENSION nodedb_absent")
+        control.unlink()
+        c.start(3)
+        poll("the remedy", lambda: "Install the package" in str(status(c, 3)), 30)
+        assert 'needs a package that this node lacks: extension "nodedb_absent"' in c.log(3)
+        control.write_text("default_version = '1'")
+        c.wait_ready(30)
+        make(c, "DROP EXTENSION nodedb_absent")
+    finally:
+        control.unlink(missing_ok=True)
+        script.unlink()
 
 
 @test

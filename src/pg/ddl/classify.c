@@ -15,6 +15,7 @@
 #include "privileges.h"
 #include "access_method.h"
 #include "ddl_internal.h"
+#include "index_maintenance.h"
 #include "dependents.h"
 #include "roles.h"
 #include "unlogged.h"
@@ -550,6 +551,15 @@ classify_index(DdlCommand *c)
 }
 
 static void
+classify_reindex(DdlCommand *c)
+{
+	ReindexStmt *stmt = castNode(ReindexStmt, c->stmt);
+
+	if (index_maintenance_is_replicated(stmt) && add_range(c, stmt->relation))
+		by_found(c);
+}
+
+static void
 classify_trigger(DdlCommand *c)
 {
 	CreateTrigStmt *stmt = castNode(CreateTrigStmt, c->stmt);
@@ -1070,7 +1080,7 @@ static const struct
 	{T_LoadStmt, classify_pass},
 	{T_VacuumStmt, classify_pass},
 	{T_ClusterStmt, classify_pass},
-	{T_ReindexStmt, classify_pass},
+	{T_ReindexStmt, classify_reindex},
 	{T_CheckPointStmt, classify_pass},
 	{T_AlterSystemStmt, classify_pass},
 	{T_CreatedbStmt, classify_pass},

@@ -24,7 +24,9 @@
 #include "gather.h"
 #include "index_digest.h"
 #include "index_early.h"
+#include "index_maintenance.h"
 #include "index_order.h"
+#include "index_outdated.h"
 #include "session_settings.h"
 #include "names.h"
 #include "reserve.h"
@@ -251,6 +253,8 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	ddl_lock_as_taken(c);
 	ddl_touched_finish(c);
 	index_digest_record(c);
+	if (IsA(c->stmt, ReindexStmt))
+		index_outdated_clear((ReindexStmt *) c->stmt);
 	ddl_roles_note(c->stmt);
 	ddl_placement_of_new(c);
 	if (c->rewritten != NIL)
@@ -465,6 +469,7 @@ run_schema_command(void *arg)
 		return;
 	}
 	ddl_extension_update_others(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL);
+	index_maintenance_replicate(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL);
 	c = palloc0(sizeof(DdlCommand));
 	c->stmt = call->pstmt->utilityStmt;
 	c->source = call->source;
@@ -579,6 +584,7 @@ ddl_init(void)
 {
 	ddl_touched_init();
 	results_init();
+	index_outdated_init();
 	ddl_concurrent_init();
 	branches_init();
 	gather_init();

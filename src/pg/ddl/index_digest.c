@@ -7,6 +7,9 @@
  * live rows' keys. If a replica has another sum before the commit, the client gets an error. A node
  * that replays the command later sets its index aside.
  *
+ * An applier finds remote tables empty. If a build reads one, its keys are wrong whatever the
+ * origin has computed. The index is then set aside, and the rebuilder reads the real rows.
+ *
  * Invariant: equal keys give equal digests, whatever the order of the rows and the nodes' OIDs.
  * Builds that cannot promise this are not compared: parallel ones, and those on remote tables or on
  * tables whose rows are shipped. Of a value whose type is not built in, only its presence counts.
@@ -16,11 +19,13 @@
 #include "results.h"
 
 #include "capture/writeset_internal.h"
+#include "aside_list.h"
 #include "index_aside.h"
 #include "replicas.h"
 #include "util/process_mode.h"
 
 #include "access/genam.h"
+#include "access/table.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_type.h"
 #include "core/wire/wire.h"
@@ -42,6 +47,7 @@ typedef struct Build
 {
 	Oid index;
 	uint64 sum;
+	bool is_set_aside;
 	IndexBuildCallback callback; /* of the index access method */
 	void *state;
 	int key_count;
@@ -152,7 +158,8 @@ void index_digest_watch(Relation table, Relation index, IndexInfo *info, bool is
 		return;
 	caller = MemoryContextSwitchTo(TopTransactionContext);
 	build = palloc(sizeof(Build));
-	*build = (Build){RelationGetRelid(index), 0, *callback, *state, info->ii_NumIndexKeyAttrs};
+	*build =
+		(Build){RelationGetRelid(index), 0, false, *callback, *state, info->ii_NumIndexKeyAttrs};
 	builds = lappend(builds, build);
 	MemoryContextSwitchTo(caller);
 	for (int i = 0; i < build->key_count; i++)
@@ -162,6 +169,40 @@ void index_digest_watch(Relation table, Relation index, IndexInfo *info, bool is
 							 : get_atttype(RelationGetRelid(table), info->ii_IndexAttrNumbers[i]));
 	*callback = digest_row;
 	*state = build;
+}
+
+static bool reads_remote_table(const PlannedStmt *plan)
+{
+	bool found = false;
+	ListCell *cell;
+
+	foreach (cell, plan->relationOids)
+		if (!found && nodedb_relid_is_distributed(lfirst_oid(cell)))
+		{
+			Relation table = table_open(lfirst_oid(cell), AccessShareLock);
+
+			found = replicas_table_is_remote(table);
+			table_close(table, NoLock);
+		}
+	return found;
+}
+
+/* No other transaction has used the index's new file, so the table needs no stronger lock. */
+void index_digest_note_query(const PlannedStmt *plan)
+{
+	IndexMark mark = {.state = INDEX_SET_ASIDE,
+					  .reason = "its build reads a table that this node does not store"};
+	Build *build = is_watching && current_builds() != NIL ? llast(builds) : NULL;
+	Relation index;
+
+	if (build == NULL || build->is_set_aside || !replicas_are_partial() ||
+		!reads_remote_table(plan))
+		return;
+	index = index_open(build->index, AccessShareLock);
+	index_aside_write_mark(index, mark);
+	index_close(index, NoLock);
+	aside_list_count_addition();
+	build->is_set_aside = true;
 }
 
 /* ---- after the command ---- */
@@ -178,7 +219,7 @@ void index_digest_record(const DdlCommand *c)
 	ListCell *cell;
 
 	if (!results_contain(c->results, RESULT_USER_CODE) || c->rewritten != NIL ||
-		(!IsA(c->stmt, IndexStmt) && !IsA(c->stmt, AlterTableStmt)))
+		(!IsA(c->stmt, IndexStmt) && !IsA(c->stmt, AlterTableStmt) && !IsA(c->stmt, ReindexStmt)))
 		return;
 	foreach (cell, current_builds())
 	{
@@ -219,7 +260,7 @@ void index_digest_compare(const DdlRecord *r)
 		const Build *build =
 			find_build(RangeVarGetRelid(makeRangeVarFromNameList(name), NoLock, true));
 
-		if (build != NULL && strcmp(print_digest(build), r->values[i]) != 0)
+		if (build != NULL && !build->is_set_aside && strcmp(print_digest(build), r->values[i]) != 0)
 			reject_index(build->index, r->keys[i]);
 	}
 }

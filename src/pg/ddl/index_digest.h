@@ -17,6 +17,8 @@ extern void index_digest_run(const List *results, void (*run)(void *arg), void *
 /* For the table access method, before it scans for a build. This may replace the callback. */
 extern void index_digest_watch(Relation table, Relation index, IndexInfo *info, bool is_parallel,
 							   IndexBuildCallback *callback, void **state);
+/* For an applier, before it starts a query, which may belong to a function of an index. */
+extern void index_digest_note_query(const PlannedStmt *plan);
 
 /* At the origin, after the command's names have been recorded: record the digests. */
 extern void index_digest_record(const struct DdlCommand *c);

@@ -147,6 +147,7 @@ List *index_order_tables(const DdlCommand *c)
 			return tables_of_subcommands(c);
 		case T_IndexStmt:
 			return list_length(c->relations) > 1 ? c->relations : NIL;
+		case T_ReindexStmt:
 		case T_CallStmt: /* shards the table */
 			return c->relations;
 		default:

@@ -15,6 +15,7 @@
 #include "gather.h"
 #include "index_digest.h"
 #include "index_order.h"
+#include "index_outdated.h"
 #include "session_settings.h"
 #include "names.h"
 #include "role_relay.h"
@@ -216,6 +217,8 @@ run_command(void *arg)
 	not_valid_finish(pstmt->utilityStmt, invalid_keys);
 	if (ddl_is_extension(pstmt->utilityStmt))
 		ddl_extension_made(pstmt->utilityStmt);
+	if (IsA(pstmt->utilityStmt, ReindexStmt))
+		index_outdated_clear((ReindexStmt *) pstmt->utilityStmt);
 	ddl_trust_finish(&trust);
 	if (IsA(pstmt->utilityStmt, SecLabelStmt) && !keeps_rows)
 		gather_drop_remote_rows(RangeVarGetRelid(makeRangeVarFromNameList((List *) ((SecLabelStmt *) pstmt->utilityStmt)->object), NoLock, true));
@@ -382,12 +385,21 @@ shown_text(const DdlRecord *r)
 	return strcasestr(r->text, "password") != NULL ? ": a command with a password" : psprintf(": %s", r->text);
 }
 
+/* PostgreSQL reports a missing control file as an unsupported feature, so only the error's untranslated text identifies it. */
+static bool
+lacks_package(const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_UNDEFINED_FILE ||
+		(error->sqlerrcode == ERRCODE_FEATURE_NOT_SUPPORTED && error->message_id != NULL &&
+		 strcmp(error->message_id, "extension \"%s\" is not available") == 0);
+}
+
 /* What to type, for whoever reads nodedb.status(). */
 static const char *
-remedy(int code)
+remedy(const ErrorData *error)
 {
-	if (code == ERRCODE_UNDEFINED_FILE)
-		return "Install the package that provides the library on this server, as on the other nodes.";
+	if (lacks_package(error))
+		return "Install the package that provides the missing file on this server, as on the other nodes.";
 	return "On this node, run SET nodedb.replicate_ddl = off, then rename, drop or create the object that the error names.";
 }
 
@@ -464,9 +476,10 @@ ddl_apply(const char *data, Size len)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 		/* in one line, for the applier logs no more than that */
-				 errmsg("a replicated schema change conflicts with this node's local objects: %s%s%s%s", error->message,
+				 errmsg("a replicated schema change %s: %s%s%s%s",
+						lacks_package(error) ? "needs a package that this node lacks" : "conflicts with this node's local objects", error->message,
 						error->detail ? ": " : "", error->detail ? error->detail : "", shown_text(&r)),
-				 errhint("%s No restart is needed.", remedy(error->sqlerrcode))));
+				 errhint("%s No restart is needed.", remedy(error))));
 	}
 	PG_END_TRY();
 }

@@ -66,6 +66,7 @@
 #include "pgstat.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
+#include "utils/builtins.h"
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -472,6 +473,10 @@ evaluate_default(Survey *s, const char *column, Node *expression, Oid type, int3
 	literal = uses_local_objects((Node *) value) ? NULL : replayable_literal(type, value->constvalue, value->constisnull);
 	if (literal == NULL || value->constisnull)
 		return literal;
+	/* PostgreSQL accepts no constant of this type in a default. */
+	if (getBaseType(type) == REGROLEOID)
+		literal = psprintf("%s::pg_catalog.text::pg_catalog.regrole",
+						   quote_literal_cstr(DatumGetCString(DirectFunctionCall1(regroleout, value->constvalue))));
 	again = results_evaluate(cookDefault(parse_state(s->rel, NULL), results_parse(literal), type, typmod, column, '\0'));
 	return !again->constisnull && datum_image_eq(value->constvalue, again->constvalue, value->constbyval, value->constlen) ? literal : NULL;
 }
