@@ -258,6 +258,7 @@ def keys_that_come_from_oids_are_computed_on_each_node(c):
          "CREATE UNIQUE INDEX o_target ON o ((target::oid))",
          "CREATE INDEX o_hue ON o (hashenum(hue))")
     c.execute(1, "INSERT INTO o VALUES ('o', 'red')")
+    c.execute(2, "CREATE INDEX o_number ON o ((target::bigint)) WHERE hue IS NOT NULL")
     for node in c:
         equal(by_index(c, node, "o", "o_target", "target = 'o'::regclass"), "1")
         equal(by_index(c, node, "o", "o_hue", "hashenum(hue) = hashenum('red'::color)"), "1")

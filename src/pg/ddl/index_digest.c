@@ -18,6 +18,7 @@
 
 #include "results.h"
 
+#include "capture/index_values.h"
 #include "capture/writeset_internal.h"
 #include "aside_list.h"
 #include "index_aside.h"
@@ -154,7 +155,7 @@ void index_digest_watch(Relation table, Relation index, IndexInfo *info, bool is
 	/* One command can build an index twice. */
 	builds = list_delete_ptr(builds, find_build(RelationGetRelid(index)));
 	if (is_parallel || (info->ii_Expressions == NIL && info->ii_Predicate == NIL) ||
-		replicas_table_is_remote(table))
+		replicas_table_is_remote(table) || index_values_depend_on_oids(index))
 		return;
 	caller = MemoryContextSwitchTo(TopTransactionContext);
 	build = palloc(sizeof(Build));
