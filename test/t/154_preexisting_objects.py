@@ -56,7 +56,6 @@ def objects_of_one_node_are_refused(c):
                     "CREATE VIEW bad AS TABLE unpaid", "CREATE INDEX ON new (twice(id))",
                     "CREATE FUNCTION bad(state) RETURNS int LANGUAGE sql AS 'SELECT 1'",
                     "ALTER TABLE new ALTER id SET DEFAULT nextval('numbers')",
-                    "ALTER TABLE new ALTER id TYPE bigint USING twice(id)",
                     "ALTER TABLE new SET SCHEMA old", "ALTER TABLE bill SET ACCESS METHOD nodedb",
                     "ALTER TYPE state ADD VALUE 'late'", "ALTER TYPE state RENAME TO other",
                     "ALTER SEQUENCE numbers RESTART", "ALTER SCHEMA old RENAME TO other",
@@ -72,6 +71,9 @@ def objects_of_one_node_are_refused(c):
     for command in ("CREATE TYPE state AS ENUM ()", "CREATE TABLE state ()", "CREATE SCHEMA old",
                     "ALTER TYPE fit RENAME TO state"):
         equal('on node "node1"' in str(fails("42710", c.execute, 2, command)), True)
+    # The other nodes receive the rewritten rows, so they do not need the function.
+    c.execute(1, "ALTER TABLE new ALTER id TYPE bigint USING twice(id)")
+    equal([c.value(i, "SELECT id FROM new") for i in c], ["2"] * 3)
     same_everywhere(c, "new")
     equal(c.value(1, "SELECT count(*) FROM unpaid"), "1")
 
