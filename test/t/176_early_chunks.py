@@ -160,12 +160,12 @@ def index_is_built_concurrently_with_the_origin(c):
         "CREATE TABLE wide (id int PRIMARY KEY, pad text) WITH (fillfactor = 10)",
         "INSERT INTO wide SELECT g, repeat('x', 900) FROM generate_series(1, 600) g",
         """CREATE FUNCTION slow(id int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
-           IF current_setting('test.slow', true) = 'on' THEN PERFORM pg_sleep(600); END IF;
+           IF current_setting('application_name') = 'slow' THEN PERFORM pg_sleep(600); END IF;
            RETURN id; END $$""",
     )
     before = counters(c)
     with Session(c, 1) as origin, Session(c, 2) as writer:
-        origin.execute("SET test.slow = on")
+        origin.execute("SET application_name = slow")   # the other nodes do not receive it
         origin.start("CREATE INDEX slow_index ON wide (slow(id))")
         await_replay(c)
         origin.connection.cancel()
@@ -173,7 +173,7 @@ def index_is_built_concurrently_with_the_origin(c):
         expect(c, before, 0, 1, "wide")
         equal(c.value(2, "SELECT to_regclass('slow_index')"), None)
 
-        origin.execute("SET test.slow = off")
+        origin.execute("RESET application_name")
         begin_large(c, origin, "CREATE INDEX slow_index ON wide (slow(id))")
         writer.start("INSERT INTO wide VALUES (0)")
         wait_until_blocked(c, writer, origin)

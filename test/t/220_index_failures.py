@@ -254,15 +254,15 @@ def failing_search_falls_back_to_a_scan(c):
 
 @test
 def keys_that_come_from_oids_are_computed_on_each_node(c):
-    make(c, "CREATE TYPE color AS ENUM ('red')", "CREATE TABLE o (target regclass, hue color)",
-         "CREATE UNIQUE INDEX o_target ON o ((target::oid))",
-         "CREATE INDEX o_hue ON o (hashenum(hue))")
-    c.execute(1, "INSERT INTO o VALUES ('o', 'red')")
-    c.execute(2, "CREATE INDEX o_number ON o ((target::bigint)) WHERE hue IS NOT NULL")
+    insert = "INSERT INTO refs VALUES ('refs', 'red')"
+    make(c, "CREATE TYPE color AS ENUM ('red')", "CREATE TABLE refs (target regclass, hue color)",
+         "CREATE UNIQUE INDEX refs_target ON refs ((target::oid))",
+         "CREATE INDEX refs_hue ON refs (hashenum(hue))", insert)
+    c.execute(2, "CREATE INDEX refs_number ON refs ((target::bigint)) WHERE hue IS NOT NULL")
     for node in c:
-        equal(by_index(c, node, "o", "o_target", "target = 'o'::regclass"), "1")
-        equal(by_index(c, node, "o", "o_hue", "hashenum(hue) = hashenum('red'::color)"), "1")
-        fails("23505", c.execute, node, "INSERT INTO o VALUES ('o', 'red')")
+        equal(by_index(c, node, "refs", "refs_target", "target = 'refs'::regclass"), "1")
+        equal(by_index(c, node, "refs", "refs_hue", "hashenum(hue) = hashenum('red'::color)"), "1")
+        fails("23505", c.execute, node, insert)
 
 
 @test
