@@ -7,9 +7,11 @@
 #include "index_limits.h"
 #include "storage_internal.h"
 
+#include "capture/index_values.h"
 #include "replicas.h"
 #include "row_storage.h"
 
+#include "access/genam.h"
 #include "access/table.h"
 #include "access/transam.h"
 #include "catalog/pg_language.h"
@@ -103,6 +105,26 @@ static bool is_in_remote_group(Oid relid)
 	return remote;
 }
 
+/* The replica's keys come from its own OIDs, and this node's search key would not find them. */
+static List *without_keys_from_oids(List *indexes)
+{
+	ListCell *cell;
+
+	foreach (cell, indexes)
+	{
+		IndexOptInfo *info = lfirst(cell);
+		Relation index;
+
+		if (info->indexprs == NIL || info->hypothetical)
+			continue;
+		index = index_open(info->indexoid, NoLock);
+		if (index_values_depend_on_oids(index))
+			indexes = foreach_delete_current(indexes, cell);
+		index_close(index, NoLock);
+	}
+	return indexes;
+}
+
 static void restrict_plan(PlannerInfo *root, Oid relid, bool inheritance_parent, RelOptInfo *rel)
 {
 	ListCell *cell;
@@ -118,6 +140,7 @@ static void restrict_plan(PlannerInfo *root, Oid relid, bool inheritance_parent,
 	}
 	if (!is_remote(relid))
 		return;
+	rel->indexlist = without_keys_from_oids(rel->indexlist);
 	index_limits_restrict(root, rel);
 	foreach (cell, rel->indexlist)
 	{
