@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Bulk appliers, parallel appliers, moves and remote scans cope with an index that fails."""
-from harness import equal, long_program, main, poll, same_everywhere, setup, test
+from harness import equal, fails, long_program, main, poll, same_everywhere, setup, test
 import replicas
 from scenario import SECONDS, local, make, metric, release, stop_applier, stopped
 
@@ -105,7 +105,18 @@ def a_build_reads_a_remote_table(c):
                  lambda node=node: not c.execute(node, "TABLE nodedb.set_aside_indexes"), 30)
             equal(c.value(node, "SET enable_seqscan = off; SET jit = off;"
                                 " SELECT code FROM coded WHERE look_up(code) = %d" % key), "2")
+    fails("0A000", c.execute, origin, "SET app.tenant = 1; CREATE INDEX ON coded (look_up(code))")
     make(c, "DROP TABLE coded, lookup")
+
+
+@test
+def remote_reads_avoid_keys_that_come_from_oids(c):
+    create(c, "named")
+    make(c, "ALTER TABLE named ADD target regclass", "CREATE INDEX ON named ((target::oid))",
+         "INSERT INTO named (id, target) VALUES (1, 'named')")
+    for node in c:
+        equal(c.value(node, "SET enable_seqscan = off; SET jit = off;"
+                            " SELECT count(*) FROM named WHERE target = 'named'::regclass"), "1")
 
 
 @test

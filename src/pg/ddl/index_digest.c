@@ -56,6 +56,7 @@ typedef struct Build
 } Build;
 
 static bool is_watching;
+static bool has_custom_settings; /* of the last command that was watched */
 /* Build *, in TopTransactionContext: those of the last command that was watched. */
 static List *builds;
 static LocalTransactionId builds_lxid = InvalidLocalTransactionId;
@@ -84,6 +85,7 @@ void index_digest_run(const List *results, void (*run)(void *arg), void *arg)
 	{
 		builds = NIL;
 		builds_lxid = pg_lxid(MyProc);
+		has_custom_settings = results_contain(results, RESULT_SETTING);
 	}
 	PG_TRY();
 	{
@@ -199,6 +201,15 @@ void index_digest_note_query(const PlannedStmt *plan)
 	if (build == NULL || build->is_set_aside || !replicas_are_partial() ||
 		!reads_remote_table(plan))
 		return;
+	/* The rebuilder lacks the session's settings, so it could silently compute other keys. */
+	if (apply_ahead && has_custom_settings)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot build index \"%s\" with this session's custom settings",
+						get_rel_name(build->index)),
+				 errdetail("A function of the index reads a table that this node does not store."),
+				 errhint("Run the command in a session without custom settings, or make the table "
+						 "a reference table.")));
 	index = index_open(build->index, AccessShareLock);
 	index_aside_write_mark(index, mark);
 	index_close(index, NoLock);
