@@ -321,7 +321,10 @@ class Player:
                 view = dict if case.exact else outline
                 pairs.append((view(held[node]), view(held[ORACLE]), "PostgreSQL"))
             # A remote or sharded table need not be read with an index-only scan.
-            recomputes = not case.exact and (self.c.factor or self.is_sharded(case))
+            # Nor can a table whose index was refused.
+            has_index = any("INDEX" in str(name) for name in held[case.origin])
+            recomputes = not case.exact and (self.c.factor or self.is_sharded(case)
+                                             or not has_index)
             if not (case.searches_index and (reported or recomputes)):
                 pairs.append((answers[node], answers[ORACLE], "PostgreSQL") if case.exact
                              else (answers[node], answers[case.origin], "the origin"))
