@@ -290,7 +290,7 @@ is_at_chore(PGPROC *proc)
 	return type != NULL && strcmp(type, "nodedb leases") == 0 && !nodedb_slots[pg_backend(proc)].committing;
 }
 
-/* Is the applier, or whoever has its turn, waiting for a lock, and whose, or behind whom? A bulk applier that only `prepares` waits for clients like its origin. */
+/* Find the lock that the applier, or the bulk applier that has its turn, waits for, and the processes that block it. A bulk applier that only `prepares` waits for clients as its origin does. */
 static void
 free_applier(int applier, bool prepares)
 {
