@@ -132,7 +132,7 @@ $(P)/pg/%.o: %.c | $(PB_H)
 	$(say)$(CC) $(PG_FLAGS) -c -o $@ $<
 
 $(P)/nodedb.so: $(patsubst %.c,$(P)/pg/%.o,$(PG_SRC)) $(B)/obj/libnodedb.a
-	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lxxhash
+	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lxxhash -lm
 
 $(P)/nodedb_worker.so: $(patsubst %.c,$(P)/pg/%.o,$(WORKER_SRC)) $(call objects,obj,$(NET_SRC)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_FLAGS) -o $@ $(filter %.o,$^) -Wl,--whole-archive $(B)/obj/libnodedb.a -Wl,--no-whole-archive $(NET_LIBS) $(CORE_LIBS)

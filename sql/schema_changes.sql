@@ -13,11 +13,12 @@ CREATE SEQUENCE round CYCLE MAXVALUE 3;
 SELECT nextval('round') FROM generate_series(1, 4);
 CREATE TABLE bill (tenant int, id int, PRIMARY KEY (tenant, id));
 INSERT INTO bill SELECT g % 5, g FROM generate_series(1, 100) g;
+-- The notice depends on the number of data groups.
+SET client_min_messages = warning;
 SELECT nodedb.create_distributed_table('bill', 'tenant', 4);
 SELECT count(*) AS shards FROM nodedb.shards WHERE table_name = 'bill'::regclass;
 SELECT tenant, count(*) FROM bill GROUP BY tenant ORDER BY tenant;
 SELECT nodedb.undistribute_table('bill');
 SELECT count(*) FROM bill;
-SET client_min_messages = warning;
 DROP SCHEMA installcheck CASCADE;
 SELECT count(*) FROM nodedb.sequences WHERE schema = 'installcheck';

@@ -3,7 +3,7 @@
 # The tests compile the core again in several flavors: build/san (sanitizers), build/mut (planted
 # bugs), build/exp (a small Raft core for test/explore), build/fuzz (clang) and build/cov (coverage).
 
-TEST_GOALS := check test test-pg test-clients test-apps test-packages test-assert test-long \
+TEST_GOALS := check test test-wide test-release test-pg test-clients test-apps test-packages test-assert test-long \
 	test-majors test-build workload history sim sim-scale mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-all bench-galera bench-report bench-account bench-arrays bench-copies bench-locks \
 	bench-contention bench-adoption bench-hot bench-large bench-rebalance bench-scale bench-several bench-core format lint
@@ -16,8 +16,10 @@ help-tests: help-build
 	@echo "                       ONLY='unit trace' selects parts: lint unit corpus transport trace explore"
 	@echo "                       sim mutants pg isolation cluster upgrade suites newer"
 	@echo "                       T=store selects the tests with that text in their name"
+	@echo "make test-wide         the other short tests; CI runs them after make test"
+	@echo "make test-release      every test, resumably (many hours); STEPS='long spin' or STEPS=--status"
 	@echo "make check             test the core, without a server"
-	@echo "make test-long         make test with the slow tests, a short test-assert and test-majors (hours)"
+	@echo "make test-long         make test and test-wide with the slow tests, a short test-assert and test-majors (hours)"
 	@echo "make test-majors       the cluster tests on PostgreSQL 16, 17 and 18; MAJORS=17 selects"
 	@echo "make test-assert       cluster tests with assertions and sanitizers; T='010 030' selects some"
 	@echo "make test-pg           PostgreSQL's regression and isolation suites, compared with heap tables"
@@ -160,11 +162,14 @@ test-build:
 .PHONY: test-programs
 test-programs: $(UNIT_BIN) $(TRANSPORT_BIN) $(TRACE_BIN) $(EXPLORE_BIN) $(SIM_BIN) $(MUT_BIN) $(REPLAY_BIN)
 
-test: export WERROR ?= -Werror
-test:
+test test-wide: export WERROR ?= -Werror
+test test-wide:
 	@test/deps
 	@mkdir -p $(B)/test-logs
-	@NAME='$(T)' test/run $(ONLY)
+	@NAME='$(T)' test/run $(if $(filter test,$@),--quick,--wide) $(ONLY)
+
+test-release:
+	@test/release $(STEPS)
 
 # The cluster tests on PostgreSQL with assertions, with nodedb under the sanitizers. The first run needs the network and builds the server.
 test-assert:
@@ -196,7 +201,7 @@ test-apps:
 test-packages:
 	@test/packages/run $(PACKAGES)
 
-# Everything in `make test`, with the long tests and the long forms of the others, on every version.
+# Everything in `make test` and `make test-wide`, with the long tests and the long forms of the others, on every version.
 test-long:
 	@test/deps long
 	@NODEDB_LONG=1 $(MAKE) --no-print-directory test

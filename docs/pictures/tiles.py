@@ -5,28 +5,30 @@ shards, and which of its pages, of 16 rows each, a slice of 8 x 8 cells reads.
     docs/pictures/tiles.py > docs/pictures/tiles.svg
 """
 import random
+from typing import Iterator
 
 SIDE, TILE, PAGE, SLICE, AT = 32, 8, 16, 8, (11, 6)
 SHARDS = ("#cfe3f5", "#fbe0c4", "#d5ecd0", "#e6d9f0")
 READ, REST, INK = "#d1495b", "#e4e4e4", "#333"
 TEXT = '<text x="%g" y="%g">%s</text>'
+Cell = tuple[int, int]
 
 
-def rect(x, y, width, height, fill, more=""):
+def rect(x: float, y: float, width: float, height: float, fill: str, more: str = "") -> str:
     return '<rect x="%g" y="%g" width="%g" height="%g" fill="%s"%s/>' % (x, y, width, height,
                                                                          fill, more)
 
 
-def in_slice(cell):
+def in_slice(cell: Cell) -> bool:
     return all(low <= at < low + SLICE for at, low in zip(cell, AT))
 
 
-def shard(cell):
+def shard(cell: Cell) -> int:
     """In the place of a hash."""
     return (cell[0] // TILE + 2 * (cell[1] // TILE)) % len(SHARDS)
 
 
-def array(left, top, size):
+def array(left: float, top: float, size: float) -> Iterator[str]:
     """Its tiles in the colours of their shards, and the slice."""
     for x in range(0, SIDE, TILE):
         for y in range(0, SIDE, TILE):
@@ -36,7 +38,7 @@ def array(left, top, size):
                ' stroke="%s" stroke-width="3"' % READ)
 
 
-def pages(cells, left, top, size):
+def pages(cells: list[Cell], left: float, top: float, size: float) -> Iterator[str]:
     """One row for each shard; what the slice reads is marked. Ends with how many that is."""
     read = 0
     for number in range(len(SHARDS)):
@@ -51,7 +53,7 @@ def pages(cells, left, top, size):
                   % (read, SIDE * SIDE // PAGE))
 
 
-def main():
+def main() -> None:
     cells = [(x, y) for x in range(SIDE) for y in range(SIDE)]
     arrived = random.Random(1).sample(cells, len(cells))
     in_order = sorted(cells, key=lambda cell: (cell[0] // TILE, cell[1] // TILE, cell))
