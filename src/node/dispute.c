@@ -480,9 +480,11 @@ NodeDiscard node_discard(Node *n, TxnId txn, bool alone, const DisputePart *part
 	if (!disputes_need_discard(nd->state))
 		return NODE_DISCARD_OLD_RULE;
 	if (!disputes_would_discard(nd->state, txn, only_group, n_parts))
-		return outcome == NODE_DISPUTED_STANDS			 ? NODE_DISCARD_APPLIED
-			   : lacks_room(n, txn, only_group, n_parts) ? NODE_DISCARD_NO_ROOM
-														 : NODE_DISCARD_UNCONFIRMED;
+	{
+		if (!disputes_have_room_to_void(nd->state, n_parts))
+			return NODE_DISCARD_NO_ROOM;
+		return outcome == NODE_DISPUTED_STANDS ? NODE_DISCARD_APPLIED : NODE_DISCARD_UNCONFIRMED;
+	}
 	if (propose &&
 		(nd->discard_tick == 0 || n->tick - nd->discard_tick >= n->config.election_ticks))
 	{

@@ -19,7 +19,7 @@ typedef enum NodeDiscard
 	NODE_DISCARD_POSSIBLE,	  /* the log shows that most nodes cannot apply it */
 	NODE_DISCARD_UNCONFIRMED, /* too few nodes have reported that so far */
 	NODE_DISCARD_APPLIED,	  /* half or more have applied it */
-	NODE_DISCARD_NO_ROOM,	  /* the log already has DISPUTES_MAX disputes */
+	NODE_DISCARD_NO_ROOM,	  /* it would exceed DISPUTE_STRIKES_MAX */
 	NODE_DISCARD_OLD_RULE	  /* some member may still run release 0.6 */
 } NodeDiscard;
 

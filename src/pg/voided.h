@@ -45,9 +45,8 @@ typedef struct VoidedShared
 	DisputePart loaded[DISPUTE_STRIKES_MAX];
 
 	/* Under stuck_lock(): what the files of lost changes already have (apply/lost_changes.h). */
-	uint64 saved_end[DISPUTES_MAX +
-					 1]; /* by the strike's number: the first ticket that is not saved */
-	DisputePart listed;	 /* the entry whose file an administrator's call has written */
+	uint64 saved_end[DISPUTE_STRIKES_MAX + 1]; /* by strike number: the first unsaved ticket */
+	DisputePart listed; /* the entry whose file an administrator's call has written */
 	uint64 listed_end;
 	uint32 altered_count; /* above VOIDED_ALTERED_MAX: any table may be among them */
 	uint64

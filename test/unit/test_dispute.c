@@ -207,7 +207,7 @@ static void without_memory(void **state)
 	Disputes *d = of(3);
 
 	(void) state;
-	assert_int_equal(nomem_call(take, unchanged, d), 2);
+	assert_int_equal(nomem_call(take, unchanged, d), 3);
 	assert_int_equal(disputes_count(d), 1);
 	disputes_destroy(d);
 }
@@ -374,6 +374,53 @@ static void an_entry_that_stands_is_discarded_only_without_its_holders(void **st
 	disputes_destroy(d);
 }
 
+static void report_on(Disputes *d, uint64_t counter, NdNodeId node, DisputeSays says)
+{
+	assert_int_equal(say_number(d, node, 1, 1, says, (TxnId){2, 1, counter}), ND_OK);
+}
+
+/* Neither open nor decided disputes use up the room that a repair or a discard needs. */
+static void earlier_disputes_block_no_later_one(void **state)
+{
+	const uint32_t count = DISPUTE_STRIKES_MAX + 2;
+	Disputes *d = of_0_7(3);
+
+	(void) state;
+	for (uint32_t i = 1; i <= count; i++)
+	{
+		report_on(d, i, 3, DISPUTE_CANNOT);
+		for (NdNodeId node = 1; node <= 2 && i % 2 == 0; node++)
+			report_on(d, i, node, DISPUTE_HOLDS);
+	}
+	assert_int_equal(disputes_count(d), count);
+	assert_int_equal(disputes_decided(d, count / 2 - 1)->txn.counter, count);
+	say(d, 2, DISPUTE_CANNOT);
+	say(d, 3, DISPUTE_CANNOT);
+	say(d, 2, DISPUTE_DISCARD);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
+	disputes_destroy(d);
+}
+
+static void entries_still_stand_after_the_last_discard(void **state)
+{
+	const uint32_t fitting = DISPUTE_STRIKES_MAX / 2; /* each has two parts */
+	Disputes *d = of_0_7(2);
+
+	(void) state;
+	for (uint32_t i = 1; i <= fitting + 1; i++)
+	{
+		report_on(d, i, 1, DISPUTE_CANNOT);
+		report_on(d, i, 2, DISPUTE_CANNOT);
+		report_on(d, i, 1, DISPUTE_DISCARD);
+	}
+	assert_int_equal(disputes_at(d, fitting - 1)->strike, fitting);
+	assert_int_equal(disputes_at(d, fitting)->outcome, DISPUTE_OPEN);
+	say(d, 1, DISPUTE_CANNOT);
+	say(d, 2, DISPUTE_HOLDS);
+	assert_int_equal(outcome(d), DISPUTE_STANDS);
+	disputes_destroy(d);
+}
+
 /* ---- strikes ---- */
 
 static void what_a_strike_covers(void **state)
@@ -405,6 +452,8 @@ int main(void)
 		cmocka_unit_test(only_a_discard_voids),
 		cmocka_unit_test(the_rule_changes_at_one_position),
 		cmocka_unit_test(an_entry_that_stands_is_discarded_only_without_its_holders),
+		cmocka_unit_test(earlier_disputes_block_no_later_one),
+		cmocka_unit_test(entries_still_stand_after_the_last_discard),
 		cmocka_unit_test(what_a_strike_covers),
 	};
 

@@ -352,6 +352,33 @@ static void a_repaired_node_makes_the_entry_stand(void **state)
 	kit_free(k);
 }
 
+/* The origin is lost, so neither entry would have a majority without the other node's report. */
+static void nodes_that_are_stuck_at_different_entries_can_discard(void **state)
+{
+	Kit *k = ready(3);
+	uint64_t index[] = {0, commit(k, 1), 0};
+
+	(void) state;
+	index[2] = commit(k, 2);
+	upgrade(k, 1, 3);
+	kit_stop(k, 1, true);
+	for (int t = 0; t < 2 * LONG; t++)
+	{
+		kit_tick(k, 1);
+		assert_int_equal(cannot(k, 2, 1, index[1]), NODE_DISPUTED_TRY);
+		assert_int_equal(cannot(k, 3, 2, index[2]), NODE_DISPUTED_TRY);
+	}
+	assert_int_equal(k->nodes[2].outcomes, 0);
+	assert_int_equal(discard(k, 3, 2, index[2], false), NODE_DISCARD_POSSIBLE);
+	assert_int_equal(discard(k, 2, 1, index[1], true), NODE_DISCARD_POSSIBLE);
+
+	/* Node 2 can now try the other entry, so it no longer counts against it. */
+	kit_tick(k, LONG);
+	assert_int_equal(discard(k, 2, 1, index[1], false), NODE_DISCARD_DONE);
+	assert_int_equal(discard(k, 3, 2, index[2], false), NODE_DISCARD_UNCONFIRMED);
+	kit_free(k);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -365,6 +392,7 @@ int main(void)
 		cmocka_unit_test(an_older_member),
 		cmocka_unit_test(after_an_upgrade_only_a_discard_voids),
 		cmocka_unit_test(a_repaired_node_makes_the_entry_stand),
+		cmocka_unit_test(nodes_that_are_stuck_at_different_entries_can_discard),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -11,12 +11,15 @@
 
 #include <string.h>
 
+#define FIRST_CAPACITY 16
+
 struct Disputes
 {
 	uint32_t n;
-	Dispute *all[DISPUTES_MAX];
+	uint32_t capacity;
+	Dispute **all;
 	uint32_t n_outcomes;
-	uint32_t outcomes[2 * DISPUTES_MAX]; /* indexes into `all` */
+	uint32_t *outcomes; /* indexes into `all`, with room for two outcomes of each dispute */
 	uint32_t n_strikes;
 	uint32_t n_struck_parts;
 	uint32_t n_voters;
@@ -40,6 +43,8 @@ void disputes_destroy(Disputes *d)
 		nd_free(d->all[i]->parts);
 		nd_free(d->all[i]);
 	}
+	nd_free(d->all);
+	nd_free(d->outcomes);
 	nd_free(d);
 }
 
@@ -156,34 +161,58 @@ NdGroupId dispute_only_group(const DisputeReport *s)
 	return s->alone ? dispute_part(s, 0).group : 0;
 }
 
+/* Returns d->n if there is none. Most reports concern the newest dispute. */
 static uint32_t find_dispute_index(const Disputes *d, TxnId txn, NdGroupId only_group)
 {
-	uint32_t i = 0;
-
-	while (i < d->n &&
-		   (txnid_compare(d->all[i]->txn, txn) != 0 || d->all[i]->only_group != only_group))
-		i++;
-	return i;
+	for (uint32_t i = d->n; i-- > 0;)
+		if (txnid_compare(d->all[i]->txn, txn) == 0 && d->all[i]->only_group == only_group)
+			return i;
+	return d->n;
 }
 
-static bool has_room_for_strikes(const Disputes *d, uint32_t n_parts)
+bool disputes_have_room_to_void(const Disputes *d, uint32_t n_parts)
 {
-	uint32_t open = 0;
-
-	for (uint32_t i = 0; i < d->n; i++)
-		open += d->all[i]->outcome == DISPUTE_OPEN ? d->all[i]->n_parts : 0;
-	return d->n_struck_parts + open + n_parts <= DISPUTE_STRIKES_MAX;
+	return d->n_struck_parts + n_parts <= DISPUTE_STRIKES_MAX;
 }
 
 bool disputes_have_room(const Disputes *d, uint32_t n_parts)
 {
-	return d->n < DISPUTES_MAX && has_room_for_strikes(d, n_parts);
+	uint32_t open = 0;
+
+	if (d->need_discard)
+		return true;
+	/* A vote can void each open dispute, and nothing could refuse that. */
+	for (uint32_t i = 0; i < d->n; i++)
+		open += d->all[i]->outcome == DISPUTE_OPEN ? d->all[i]->n_parts : 0;
+	return d->n < DISPUTES_MAX && disputes_have_room_to_void(d, open + n_parts);
+}
+
+static NdStatus reserve_dispute(Disputes *d)
+{
+	uint32_t capacity = d->capacity == 0 ? FIRST_CAPACITY : 2 * d->capacity;
+	Dispute **all;
+	uint32_t *outcomes;
+
+	if (d->n < d->capacity)
+		return ND_OK;
+	all = nd_realloc(d->all, capacity * sizeof(Dispute *));
+	if (all == NULL)
+		return ND_NOMEM;
+	d->all = all;
+	outcomes = nd_realloc(d->outcomes, 2 * sizeof(uint32_t) * capacity);
+	if (outcomes == NULL)
+		return ND_NOMEM;
+	d->outcomes = outcomes;
+	d->capacity = capacity;
+	return ND_OK;
 }
 
 static NdStatus open_dispute(Disputes *d, const DisputeReport *s)
 {
 	Dispute *dispute;
 
+	if (reserve_dispute(d) != ND_OK)
+		return ND_NOMEM;
 	dispute = nd_zalloc(sizeof(*dispute));
 	if (dispute == NULL)
 		return ND_NOMEM;
@@ -249,9 +278,8 @@ bool disputes_would_discard(const Disputes *d, TxnId txn, NdGroupId only_group, 
 		return false;
 	/* A first node that has always been alone has no configuration in its log, and never reports. */
 	if (dispute == NULL)
-		return d->n_voters == 0 && disputes_have_room(d, n_parts);
-	if (dispute->outcome == DISPUTE_VOIDED ||
-		(dispute->outcome == DISPUTE_STANDS && !has_room_for_strikes(d, dispute->n_parts)))
+		return d->n_voters == 0 && disputes_have_room_to_void(d, n_parts);
+	if (dispute->outcome == DISPUTE_VOIDED || !disputes_have_room_to_void(d, dispute->n_parts))
 		return false;
 	return count_all_votes(d, dispute) == DISPUTE_VOIDED || MUTANT(DISPUTE_MINORITY_DISCARDS);
 }

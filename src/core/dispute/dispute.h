@@ -44,8 +44,8 @@
 
 #define DISPUTE_FORMAT 3		 /* the newest of a report in group 0's log */
 #define DISPUTE_REASON_MAX 256	 /* bytes with the terminating zero */
-#define DISPUTES_MAX 1024		 /* in the cluster's lifetime; later ones get no vote */
-#define DISPUTE_STRIKES_MAX 4096 /* parts of voided entries, likewise */
+#define DISPUTES_MAX 1024		 /* under the old rule; later ones get no vote */
+#define DISPUTE_STRIKES_MAX 4096 /* parts of voided entries in the cluster's lifetime */
 
 typedef enum DisputeSays
 {
@@ -154,8 +154,10 @@ const DisputeOpinion *dispute_opinion(const Dispute *d, NdNodeId node); /* or NU
  * that stood and was then discarded appears twice.
  */
 const Dispute *disputes_decided(const Disputes *d, uint32_t i);
-/* Is there room for another dispute with n_parts parts? */
+/* Is there room for another dispute with n_parts parts? Under the new rule, there always is. */
 bool disputes_have_room(const Disputes *d, uint32_t n_parts);
+/* Is there room for voiding an entry with n_parts parts? */
+bool disputes_have_room_to_void(const Disputes *d, uint32_t n_parts);
 
 /* ---- voided entries ---- */
 

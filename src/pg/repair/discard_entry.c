@@ -72,8 +72,7 @@ pg_noreturn static void refuse_discard(const char *name, NodeDiscard answer)
 		[NODE_DISCARD_APPLIED] = {"At least half of the nodes have applied the transaction.",
 								  "Repair this node, or run nodedb.rebuild() on it. If those nodes "
 								  "are lost, remove them with nodedb.remove_node()."},
-		[NODE_DISCARD_NO_ROOM] = {"The cluster has reached its limit on records of transactions "
-								  "that a node could not apply.",
+		[NODE_DISCARD_NO_ROOM] = {"The cluster has reached its limit on discarded transactions.",
 								  "Repair this node, or run nodedb.rebuild() on it."},
 		[NODE_DISCARD_OLD_RULE] = {"Not all members run nodedb 0.7 or later.",
 								   "Upgrade the other nodes, and try again."}};
