@@ -149,13 +149,13 @@ void replicas_get(NdGroupId group, NodeGroupReplicas *out)
 	SpinLockRelease(&entry->lock);
 }
 
-/* This takes no lock, because a wrong answer only selects a replica that may refuse a table. */
-static bool has_damaged_tables(NdNodeId node)
+/* This takes no lock, because a wrong answer only selects a replica that may refuse a request. */
+static uint32 reported_reason(NdNodeId node)
 {
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 		if (nodedb_shared->members[i].node == node)
-			return member_health_reason(&nodedb_shared->member_health[i].seen) == SERVING_DAMAGED;
-	return false;
+			return member_health_reason(&nodedb_shared->member_health[i].seen);
+	return SERVING_READY;
 }
 
 /* A transaction cannot leave a replica that has its changes, so it should start on a sound one. */
@@ -164,9 +164,26 @@ static uint32 omit_damaged_nodes(NdNodeId *nodes, uint32 count)
 	uint32 sound_count = 0;
 
 	for (uint32 i = 0; i < count; i++)
-		if (!has_damaged_tables(nodes[i]))
+		if (reported_reason(nodes[i]) != SERVING_DAMAGED)
 			nodes[sound_count++] = nodes[i];
 	return sound_count > 0 ? sound_count : count;
+}
+
+/* A request would wait on these nodes, but they remain the last resort. */
+static void put_lagging_nodes_last(NdNodeId *nodes, uint32 count)
+{
+	uint32 current_count = 0;
+
+	for (uint32 i = 0; i < count; i++)
+	{
+		NdNodeId node = nodes[i];
+		uint32 reason = reported_reason(node);
+
+		if (reason == SERVING_NOT_APPLYING || reason == SERVING_BEHIND)
+			continue;
+		nodes[i] = nodes[current_count];
+		nodes[current_count++] = node;
+	}
 }
 
 uint32 replicas_ready_nodes(NdGroupId group, NdNodeId *nodes)
@@ -189,6 +206,7 @@ uint32 replicas_ready_nodes(NdGroupId group, NdNodeId *nodes)
 			nodes[0] = replica->node;
 		}
 	}
+	put_lagging_nodes_last(nodes, count);
 	return omit_damaged_nodes(nodes, count);
 }
 

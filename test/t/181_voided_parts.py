@@ -3,10 +3,10 @@
 
 Node 2 has the only replica of group 2. Its table is renamed there after the branch has changed it.
 """
-from harness import equal, fails, long_test, main, poll, setup
+from harness import Cluster, equal, fails, long_test, main, poll, setup
 import replicas
 from scenario import local, metric
-from stuck import (discard, put_back, rename_in_catalog, saved_changes,
+from stuck import (discard, mislay, put_back, rename_in_catalog, saved_changes,
                    wait_quarantined, wait_stuck)
 from unprepared import unprepared
 
@@ -146,6 +146,28 @@ def a_schema_change_is_voided_whole(c):
         equal(metric(c, node, "nodedb_half_applied_groups"), 0)
     c.execute(HOLDER[3], "INSERT INTO t1 VALUES (7); INSERT INTO t2 VALUES (7)")
     equal(counts(c, HOLDER[2], 7), [1, 1, 0])
+
+
+@long_test
+def a_client_uses_the_only_replica_that_is_not_stuck(_):
+    """Node 1 lacks group 2, whose leader gets stuck while a transaction has changes there."""
+    with Cluster(4, init_options="data_groups => 3, replication_factor => 3") as c:
+        create_tables(c)
+        replicas.wait_settled(c)
+        replicas.place(c, 2, [2, 3, 4])
+        c.lead(2, 2)
+        mislay(c, "t1", 2, 3)
+        with c.connect(COORDINATOR) as session:
+            session.execute("BEGIN; INSERT INTO t2 VALUES (0)")
+            c.execute(COORDINATOR, "INSERT INTO t1 VALUES (1)")
+            c.execute(4, "INSERT INTO t2 VALUES (1)")
+            equal(session.value("SELECT count(*) FROM t2"), "2")
+            session.execute("COMMIT")
+            for key in range(2, 30):
+                session.execute("INSERT INTO t2 VALUES (%d)" % key)
+                session.execute("INSERT INTO t1 VALUES (%d); UPDATE t2 SET id = id" % key)
+                equal(session.value("SELECT count(*) FROM t1 JOIN t2 USING (id)"), str(key))
+        wait_stuck(c, 2, 3)
 
 
 main()

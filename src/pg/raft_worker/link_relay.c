@@ -19,6 +19,7 @@
 #include "branch_pool.h"
 #include "health.h"
 #include "node/messages.h"
+#include "stuck.h"
 #include "util/monotonic.h"
 #include "worker.h"
 #include "worker_slots.h"
@@ -285,13 +286,14 @@ static void lose_link_of_branch(void *link)
 
 /*
  * A drained node still serves, and so does one that lacks a majority in some group. After a refusal,
- * the coordinator tries another replica.
+ * the coordinator tries another replica. A stuck node would make it wait for entries that the node
+ * does not apply, although another replica has them.
  */
 static bool can_serve(void)
 {
 	return worker_slots_branches_max() > 0 &&
 		   pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
-		   pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 &&
+		   pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 && !stuck_now() &&
 		   pg_atomic_read_u32(&nodedb_health->removed) == 0;
 }
 
