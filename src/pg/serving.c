@@ -52,8 +52,7 @@ static const struct
 						 "Remove the witness from connection strings and load balancers."},
 	[SERVING_STOPPING] = {"PostgreSQL is shutting down.",
 						  "A smart shutdown ends when all sessions have disconnected."},
-	[SERVING_BEHIND] = {"The node applies changes more slowly than they are committed, and needs "
-						"several seconds to catch up.",
+	[SERVING_BEHIND] = {"The node has a backlog of committed changes, and needs time to catch up.",
 						SEE_STATUS},
 };
 

@@ -11,7 +11,8 @@ import threading
 
 from harness import (Cluster, Error, equal, fails, long_test, main, poll, same_everywhere, setup,
                      test)
-from scenario import local, make, metric
+from damage import behind_its_back
+from scenario import local, make, metric, release, stop_applier, stopped
 from stuck import (SECONDS, alone, discard, mislay, put_back, saved_changes, status,
                    wait_quarantined, wait_stuck)
 
@@ -102,6 +103,41 @@ def what_most_nodes_cannot_apply_stands(c):
     equal(c.value(2, "SELECT nodedb.transaction_status($1)", transaction), "committed")
     same_everywhere(c, "most", "other")
     fails("0A000", alone, c, 2, "ALTER TABLE most RENAME TO refused")
+
+
+@test
+def a_node_is_not_ready_before_it_has_the_missed_schema_changes(c):
+    """Until then, a strong read must not be told that the new objects do not exist."""
+    def reason():
+        return local(c, 2, "SELECT reason FROM nodedb.ready()")
+
+    mislay(c, "most", 2)
+    c.execute(1, "INSERT INTO most VALUES (2)")
+    wait_reported(c, 1, 2)
+    c.execute(1, "CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE missed (id int);"
+                 "ALTER TABLE other ADD note text")
+    missed = {"TABLE missed": "42P01", "SELECT note FROM other": "42703",
+              "SELECT 'ok'::mood": "42704", "INSERT INTO other VALUES (9, 'x')": "42601"}
+    for sql, sqlstate in missed.items():
+        fails(sqlstate, local, c, 2, sql)
+        assert sqlstate in fails("57P03", c.execute, 2, sql).detail
+    for sql in ("SELEC 1", "SELECT 1 LIMIT 1, 2"):
+        fails("42601", c.execute, 2, sql)
+
+    stop_applier(c, 2, "apply-commit")
+    try:
+        put_back(c, "most", 2)
+        stopped(c, 2, "apply-commit")
+        release(c, 2, "apply-commit")
+        poll("the end of the failure", lambda: reason() != "not_applying")
+        equal(reason(), "behind")
+        fails("57P03", c.execute, 2, "TABLE missed")
+    finally:
+        stop_applier(c, 2, "")
+        release(c, 2, "apply-commit")
+    poll("readiness", lambda: local(c, 2, "SELECT ready FROM nodedb.ready()") == "t")
+    equal(c.value(2, "SELECT 'ok'::mood"), "ok")
+    fails("42P01", c.execute, 2, "TABLE never_created")
 
 
 @long_test
@@ -205,6 +241,57 @@ def a_majority_is_rebuilt_from_the_origin(_):
             equal(rows(c, node, "t"), "1")
 
 
+def commit_many(c, table, count):
+    c.execute(1, "DO $$ BEGIN FOR n IN 1..%d LOOP INSERT INTO %s VALUES (n); COMMIT; "
+                 "END LOOP; END $$" % (count, table))
+
+
+@long_test
+def the_only_working_node_serves_while_stuck_nodes_lead(_):
+    """It also commits more transactions than the stuck nodes have tickets."""
+    with Cluster(nodes=3, scope="server", init_options="data_groups => 2") as c:
+        make(c, "CREATE TABLE t (id int)", "CREATE TABLE later (id int)",
+             "CREATE TABLE one (id serial PRIMARY KEY, n int)",
+             "CREATE TABLE two (id serial PRIMARY KEY, n int)",
+             "SELECT nodedb.place_table('two', 2)")
+        c.lead(1, 2)
+        c.lead(2, 3)
+        mislay(c, "t", 2, 3)
+        c.execute(1, "INSERT INTO t VALUES (1)")
+        for total in (300, 600, 900):
+            for table in ("one", "two"):
+                c.execute(1, "INSERT INTO %s (n) SELECT 0 FROM generate_series(1, 300)" % table)
+            for level in ("READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"):
+                c.execute(1, "BEGIN ISOLATION LEVEL %s; SELECT pg_advisory_xact_lock(1);"
+                             "UPDATE one SET n = n + 1; UPDATE two SET n = n + 1; COMMIT" % level)
+            equal(c.value(1, "SELECT count(*) FROM one JOIN two USING (n) WHERE n = 3"), "90000")
+            equal(c.value(1, "SELECT count(*) FROM two"), str(total))
+            if total < 900:
+                commit_many(c, "later", 4500)
+        wait_stuck(c, 2, 3)
+        for node in (2, 3):
+            put_back(c, "t", node)
+            rows(c, node, "t")
+        same_everywhere(c, "one", "two", "later")
+
+
+@long_test
+def a_missing_row_is_repaired_behind_a_long_backlog(_):
+    """The applier is paused until more transactions wait than the node has tickets."""
+    with new_cluster() as c:
+        make(c, "CREATE TABLE t (id int PRIMARY KEY, n int)", "CREATE TABLE later (id int)",
+             "INSERT INTO t VALUES (1, 0)")
+        c.wait_caught_up()
+        behind_its_back(c, 3, "t", "DELETE FROM t")
+        stop_applier(c, 3, "apply-read")
+        c.execute(1, "UPDATE t SET n = 1")
+        commit_many(c, "later", 9000)
+        stop_applier(c, 3, "")
+        release(c, 3, "apply-read")
+        poll("the repair", lambda: c.value(1, "SELECT repaired_at FROM nodedb.repairs"), SECONDS)
+        same_everywhere(c, "t", "later")
+
+
 @long_test
 def a_long_backlog_is_listed_and_saved_without_the_origin(_):
     """The origin commits more transactions than a stuck node has tickets, and a large one."""
@@ -215,8 +302,7 @@ def a_long_backlog_is_listed_and_saved_without_the_origin(_):
         mislay(c, "t", 2, 3)
         c.execute(1, "INSERT INTO t VALUES (1)")
         c.execute(1, "INSERT INTO later SELECT 0, md5(n::text) FROM generate_series(1, 70000) n")
-        c.execute(1, "DO $$ BEGIN FOR n IN 1..%d LOOP INSERT INTO later VALUES (n); COMMIT; "
-                     "END LOOP; END $$" % count)
+        commit_many(c, "later", count)
         c.kill(1)
         poll("the whole list", lambda: local(
             c, 2, "SELECT count(*) FROM nodedb.preview_discard() WHERE changes LIKE '%public.%'")

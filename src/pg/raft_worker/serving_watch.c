@@ -4,7 +4,8 @@
  *
  * Invariants:
  * 1. An election, a reconnection or a restart of the applier is over before it counts.
- * 2. A reason ends as soon as its condition does.
+ * 2. A reason ends as soon as its condition does. But a node that was not applying stays behind until
+ *    it has the schema changes of that time, because their commits have not waited for it.
  * 3. One long transaction does not count, because all nodes replay it at the same time. A slow
  *    applier counts only while another member is ready and has no backlog.
  */
@@ -15,10 +16,12 @@
 #include "copy/copy.h"
 #include "damage.h"
 #include "health.h"
+#include "placement.h"
 #include "serving.h"
 #include "shared/applier_blocker.h"
 #include "shared/postmaster_status.h"
 #include "voided.h"
+#include "witness.h"
 
 #define CANNOT_APPLY_MS 1000 /* the applier retries an entry that has failed */
 #define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */
@@ -75,6 +78,17 @@ static bool is_not_applying(void)
 	cannot_apply = has_lasted(&cannot_apply_since_ms, cannot_apply, CANNOT_APPLY_MS);
 	no_applier = has_lasted(&no_applier_since_ms, no_applier, NO_APPLIER_MS);
 	return cannot_apply || no_applier || group_is_frozen() || applier_is_blocked(&blocker);
+}
+
+/* Invariant 2. Every schema change has a part in the default group. */
+static bool lacks_missed_entries(bool not_applying)
+{
+	static uint64 missed_index = 0;
+
+	if (not_applying)
+		missed_index = nodedb_groups[PLACEMENT_DEFAULT].status.raft.commit;
+	return missed_index != 0 && !witness_is_self() &&
+		   nodedb_watermark(PLACEMENT_DEFAULT) < missed_index;
 }
 
 /* A shutdown cannot be canceled. */
@@ -148,6 +162,7 @@ void serving_watch_turn(void)
 								serving_patience_ms());
 	bool not_applying = is_not_applying();
 	bool far_behind = is_far_behind();
+	bool catches_up = lacks_missed_entries(not_applying);
 	ServingReason reason = SERVING_READY;
 
 	(void) damage_table_count(); /* loads the list, which serving_check() must not do */
@@ -161,7 +176,7 @@ void serving_watch_turn(void)
 		reason = SERVING_NOT_APPLYING;
 	else if (no_leader)
 		reason = SERVING_NO_LEADER;
-	else if (far_behind)
+	else if (far_behind || catches_up)
 		reason = SERVING_BEHIND;
 	pg_atomic_write_u32(&nodedb_health->other_is_ready, other_member_is_ready(PG_UINT32_MAX));
 	pg_atomic_write_u32(&nodedb_health->no_sequencer, has_lost_sequencer(has_majority));

@@ -24,6 +24,7 @@
 #include "routes.h"
 #include "serving.h"
 #include "shmem.h"
+#include "stale_schema.h"
 #include "stuck.h"
 #include "witness.h"
 #include "wait.h"
@@ -283,6 +284,7 @@ client_authentication(Port *port, int status)
 			refuse_as_not_serving(&login.serving);
 		return;
 	}
+	stale_schema_watch_session();
 	login.starting = starting();
 	if (wants_newest(port))
 	{

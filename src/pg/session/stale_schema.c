@@ -1,0 +1,69 @@
+/*
+ * stale_schema.c: reports 57P03 instead of an error that an outdated schema may have caused.
+ *
+ * PostgreSQL resolves names before any hook could make a statement wait. On a node that is ready,
+ * that is harmless, because the COMMIT of a schema change waits for the node. It does not wait for
+ * a node that is stuck or cut off, which would then tell a client that a committed table does not
+ * exist. The client must try another node instead, as after any other strong read there.
+ *
+ * Invariants:
+ * 1. Only the report of an error changes, and its detail keeps the original message.
+ * 2. Sessions that accept stale data, or that repair the node's schema, get the original error.
+ */
+#include "read_internal.h"
+#include "stale_schema.h"
+
+#include "serving.h"
+#include "stuck.h"
+
+static emit_log_hook_type previous_emit_log = NULL;
+
+static bool depends_on_schema(const ErrorData *error)
+{
+	int code = error->sqlerrcode;
+
+	if (code == ERRCODE_UNDEFINED_TABLE || code == ERRCODE_UNDEFINED_COLUMN ||
+		code == ERRCODE_UNDEFINED_SCHEMA)
+		return true;
+	/* The other errors of parse analysis point into a statement, as those of the grammar do. */
+	return ERRCODE_TO_CATEGORY(code) == ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION &&
+		   (error->cursorpos > 0 || error->internalpos > 0) && error->filename != NULL &&
+		   strcmp(error->filename, "scan.l") != 0 && strcmp(error->filename, "gram.y") != 0;
+}
+
+static bool may_miss_schema_changes(ServingReason reason)
+{
+	return reason == SERVING_STARTING || reason == SERVING_NO_MAJORITY ||
+		   reason == SERVING_NOT_APPLYING || reason == SERVING_QUARANTINED ||
+		   reason == SERVING_BEHIND;
+}
+
+static void replace_error(ErrorData *error)
+{
+	ServingReason reason = stuck_now() ? SERVING_NOT_APPLYING : serving_check().reason;
+
+	if (!may_miss_schema_changes(reason))
+		return;
+	error->detail = psprintf("The statement failed with SQLSTATE %s: %s.",
+							 unpack_sql_state(error->sqlerrcode), error->message);
+	error->sqlerrcode = ERRCODE_CANNOT_CONNECT_NOW;
+	error->message = psprintf("this node %s, so its schema may be out of date",
+							  serving_reason_predicate(reason));
+	error->hint = pstrdup("Wait, use another node, or set nodedb.read_consistency to \"local\" to "
+						  "read an older state.");
+}
+
+static void emit_log(ErrorData *error)
+{
+	if (error->elevel == ERROR && nodedb_read_consistency >= READ_BOUNDED && nodedb_replicate_ddl &&
+		depends_on_schema(error))
+		replace_error(error);
+	if (previous_emit_log != NULL)
+		previous_emit_log(error);
+}
+
+void stale_schema_watch_session(void)
+{
+	previous_emit_log = emit_log_hook;
+	emit_log_hook = emit_log;
+}
