@@ -218,6 +218,13 @@ def a_survivor_that_stopped_using_its_rows_takes_them_back(c):
     bring_back(c)
 
 
+def wait_for_node_3(c):
+    """recover_group() knows only of the replicas on connected nodes."""
+    for node in (1, 2):
+        poll("node 3 to connect", lambda node=node: local(
+            c, node, "SELECT connected FROM nodedb.nodes WHERE node_id = 3") == "t", SECONDS)
+
+
 @long_test
 def a_lost_part_is_reported_on_every_node(_):
     """Node 3 misses a transfer, and is then the only replica of group 2."""
@@ -236,6 +243,7 @@ def a_lost_part_is_reported_on_every_node(_):
         c.start(3)
         poll("the group to count as lost", lambda: metric(c, 1, "nodedb_unavailable_groups"),
              SECONDS)
+        wait_for_node_3(c)
         row, = c.execute(1, "SELECT * FROM nodedb.recover_group(2)", consistency="local")
         equal(row[4] != "{}" or row[5] == "t", True, repr(row))
         c.restart(2)
@@ -273,9 +281,7 @@ def strand_survivor(c):
         c.kill(node)
     c.start(3)
     poll("the loss", lambda: metric(c, 1, "nodedb_unavailable_groups") == 2, SECONDS)
-    for node in (1, 2):
-        poll("node 3 to connect", lambda node=node: local(
-            c, node, "SELECT connected FROM nodedb.nodes WHERE node_id = 3") == "t", SECONDS)
+    wait_for_node_3(c)
     with concurrent.futures.ThreadPoolExecutor() as pool:
         list(pool.map(lambda node: local(c, node, "SELECT nodedb.recover_group(%d)" % (node + 1)),
                       (1, 2)))
