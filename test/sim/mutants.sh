@@ -72,6 +72,7 @@ declare -A ELSEWHERE=(
 	[NODE_SILENT_FOREVER]="unit/test_node_several"
 	[NODE_DISPUTE_UNINFORMED]="unit/test_node_dispute"
 	[NODE_DISPUTE_FORGOTTEN]="unit/test_node_dispute"
+	[NODE_DISPUTE_ELSEWHERE]="unit/test_node_dispute"
 	[DEPENDENCIES_NOT_INHERITED]="unit/test_dependencies"
 	[DEPENDENCIES_LAST_SHARER_ONLY]="unit/test_dependencies"
 	[DEPENDENCIES_DROP_OPEN]="unit/test_dependencies"
