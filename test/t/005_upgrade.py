@@ -116,6 +116,7 @@ def migrate(c, node, table):
     column = "tenant_%d" % node
     c.execute(node, "SET app.tenant = 7; ALTER TABLE %s ADD %s text"
                     " DEFAULT current_setting('app.tenant')" % (table, column))
+    c.execute(node, "ALTER TABLE %s ALTER %s DROP DEFAULT" % (table, column))
     for i in c:
         equal(c.execute(i, "SELECT DISTINCT %s FROM %s" % (column, table)), [("7",)], "node %d" % i)
 
