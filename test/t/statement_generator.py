@@ -1,7 +1,8 @@
 """Builds cases of schema changes and row changes from the parts in statement_grammar.py.
 
 Invariants:
-1. A case depends only on the seed, its number and the number of nodes, so it can be replayed alone.
+1. A case depends only on the seed, its number, the number of nodes and the optional extensions, so
+   it can be replayed alone.
 2. A case touches only its own schema, and objects that are named after it.
 3. All cases of a batch leave out the same node, so that the node can be down for the whole batch.
 """
@@ -65,6 +66,7 @@ class Case:
     exact: bool = True          # whether the values must equal those of the plain server
     may_shard: bool = False     # whether a cluster with several groups shards t
     searches_index: bool = False
+    outdates_keys: bool = False  # whether the last step changes what the expression returns
 
     @property
     def schema(self):
@@ -82,9 +84,12 @@ def absent_node(seed, number, nodes):
     return random.Random("%d batch %d" % (seed, number // BATCH)).randint(1, nodes)
 
 
-def generate(seed, number, nodes):
+def generate(seed, number, nodes, extensions=()):
+    """The extensions are those of grammar.EXTENSION_INDEX_METHODS that the servers have."""
     present = [i for i in range(1, nodes + 1) if i != absent_node(seed, number, nodes)]
-    return _Builder(random.Random("%d case %d" % (seed, number)), number, present).build()
+    methods = grammar.INDEX_METHODS + [method for name in extensions
+                                       for method in grammar.EXTENSION_INDEX_METHODS[name]]
+    return _Builder(random.Random("%d case %d" % (seed, number)), number, present, methods).build()
 
 
 def _join(*parts):
@@ -92,8 +97,8 @@ def _join(*parts):
 
 
 class _Builder:
-    def __init__(self, rng, number, nodes):
-        self.rng, self.nodes = rng, nodes
+    def __init__(self, rng, number, nodes, index_methods):
+        self.rng, self.nodes, self.index_methods = rng, nodes, index_methods
         self.case = Case(number, rng.choice(nodes))
         self.names = {"s": self.case.schema}
         self.index_only_probe = ""
@@ -148,7 +153,7 @@ class _Builder:
         return source, [self.fill(source.objects), objects]
 
     def index_site(self):
-        method, key, options, operator = self.rng.choice(grammar.INDEX_METHODS)
+        method, key, options, operator = self.rng.choice(self.index_methods)
         shape = self.rng.choice(("expression",) * 3 + ("predicate", "column"))
         column, searched = ("{v}", "{x}") if shape == "expression" else ("v", "x")
         predicate = "{v} <> 'same'" if shape == "predicate" else ""
@@ -157,16 +162,18 @@ class _Builder:
             "UNIQUE " * unique, "CONCURRENTLY " * self.chance(0.08), method, key % column, options)
         if method == "btree":
             sql += " INCLUDE (v)" + " NULLS NOT DISTINCT" * (unique and self.chance(0.3))
-        if method == "brin":
-            sql += " WITH (pages_per_range = 1)"
+        if method in grammar.INDEX_PARAMETERS:
+            sql += " WITH (%s)" % grammar.INDEX_PARAMETERS[method]
         sql += " WHERE " * bool(predicate) + predicate
         if "CONCURRENTLY" not in sql and self.chance(0.15):
             sql += ";\nALTER TABLE t ALTER n TYPE bigint"
-        condition = " AND ".join(filter(None, (
-            "%s %s %s" % (key % column, operator, key % searched), predicate)))
+        comparison = "%s %s %s" % (key % column, operator, key % searched)
+        rows = "t WHERE " + " AND ".join(filter(None, (comparison, predicate)))
+        if operator == "<->":
+            rows = ("(SELECT id, %s AS distance FROM t WHERE %s ORDER BY 2 LIMIT 20) nearest"
+                    " WHERE distance = 0" % (comparison, predicate or "true"))
         # With ORDER BY id, the planner could prefer the primary key.
-        probe = "SELECT x, ARRAY(SELECT id FROM t WHERE %s ORDER BY -id) FROM %s" % (
-            condition, SEARCHED)
+        probe = "SELECT x, ARRAY(SELECT id FROM %s ORDER BY -id) FROM %s" % (rows, SEARCHED)
         writes = ""
         if shape == "column":
             value = self.rng.choice(("{k}", grammar.NOISE))
@@ -245,6 +252,7 @@ class _Builder:
         self.add_change(site, self.statements(site.sql), writes)
         if source.later:
             self.add(self.rng.choice(self.nodes), self.statements(source.later))
+            case.outdates_keys = True
         if local_node:
             self.add(local_node, [DROP_LOCAL_TABLES], "alone", session="history", is_history=True)
         # A search cannot compute an inexact key again, but an index-only scan returns stored keys.

@@ -415,6 +415,24 @@ INDEX_METHODS = [
     ("brin", "%s", "text_bloom_ops", "="),
     ("bloom", "%s", "", "="),
 ]
+GEOMETRY = "ST_MakePoint(length(%s), 1)"
+VECTOR = "('[' || length(%s)::text || ',1]')::vector(2)"
+# The same for extensions that a server may lack. The operator <-> returns a distance.
+EXTENSION_INDEX_METHODS = {
+    "postgis": [
+        ("gist", GEOMETRY, "", "~="),
+        ("gist", GEOMETRY, "gist_geometry_ops_nd", "&&&"),
+        ("gist", "ST_MakePoint(length(%s) %% 90, 1)::geography", "", "&&"),
+        ("spgist", GEOMETRY, "", "&&"),
+        ("brin", GEOMETRY, "", "&&"),
+    ],
+    "vector": [
+        ("hnsw", VECTOR, "vector_l2_ops", "<->"),
+        ("ivfflat", VECTOR, "vector_l2_ops", "<->"),
+    ],
+}
+# With one list, a search of an ivfflat index is exact.
+INDEX_PARAMETERS = {"brin": "pages_per_range = 1", "ivfflat": "lists = 1"}
 
 # A value that an open transaction has stored, as the objects that it needs, its type, its text, and
 # the schema changes that may commit before that transaction does.

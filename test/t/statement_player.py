@@ -21,6 +21,7 @@ import plain
 import pq
 import replicas
 import statement_generator as generator
+import statement_grammar as grammar
 
 CONF = ["fsync = off", "jit = off", "max_locks_per_transaction = 256"]
 CLUSTER_CONF = ["nodedb.schema_wait = 60000", "nodedb.commit_timeout = 60000"]
@@ -82,7 +83,7 @@ class Player:
         self.shards = "data_groups" in options.get("init_options", "")
         self.counts, self.refusals = collections.Counter(), collections.Counter()
         self.faults, self.examples = {}, {}
-        self.resources = None
+        self.resources, self.extensions = None, []
 
     def is_sharded(self, case):
         return self.shards and case.may_shard
@@ -96,8 +97,14 @@ class Player:
         self.c.up()
         self.plain = self.resources.enter_context(plain.server(self.c, CONF + ["autovacuum = off"]))
         self.sessions, self.in_use, self.log_offsets = {}, set(), collections.Counter()
+        available = self.c.execute(1, "SELECT name FROM pg_available_extensions")
+        self.extensions = [name for name in grammar.EXTENSION_INDEX_METHODS if (name,) in available]
         for node in (1, ORACLE):
-            self.run(self.connection(node, "admin"), generator.COMMON)
+            admin = self.connection(node, "admin")
+            self.run(admin, generator.COMMON)
+            for name in self.extensions:
+                # PostGIS refuses to install while pgaudit logs.
+                self.run(admin, "SET LOCAL pgaudit.log = none; CREATE EXTENSION " + name)
         # The nodes are copies of one server, so give each its own OID counter.
         for node in self.c:
             self.c.execute(node, "SELECT count(pg_nextoid('pg_am', 'oid', 'pg_am_oid_index'))"
@@ -308,10 +315,23 @@ class Player:
                 found["probe", sql] = error.sqlstate
         return found
 
+    def answers_without_indexes(self, case):
+        session = self.session(case, ORACLE, "main")
+        self.run(session, "SET enable_seqscan = on; SET enable_bitmapscan = off;"
+                          " SET enable_indexscan = off")
+        with contextlib.suppress(Error):
+            return {("probe", sql): self.run(session, sql) for sql in case.probes}
+        return None
+
     def compare(self, case, dumps, set_aside):
         servers = [ORACLE, *self.c]
         held = {node: dict(dumps[node][case.schema]) for node in servers}
         answers = {node: self.answers(case, node) if case.probes else {} for node in servers}
+        # An index with outdated keys misses rows. A node may find them, because it builds an index
+        # later if the function reads a remote table, and does not search a remote GIN index.
+        if self.c.factor and case.searches_index and case.outdates_keys:
+            scanned = self.answers_without_indexes(case)
+            answers.update({node: answers[ORACLE] for node in self.c if answers[node] == scanned})
         self.reset_sessions()
         for node in self.c:
             reported = set_aside[node, case.schema] | set_aside[case.origin, case.schema]
@@ -430,13 +450,14 @@ class Player:
         nodes, waiting = self.options["nodes"], collections.defaultdict(list)
         for number in numbers:
             absent = generator.absent_node(self.seed, number, nodes)
-            waiting[absent].append(generator.generate(self.seed, number, nodes))
+            waiting[absent].append(generator.generate(self.seed, number, nodes, self.extensions))
             if len(waiting[absent]) == generator.BATCH:
                 yield waiting.pop(absent)
         yield from waiting.values()
 
     def play(self, numbers):
         try:
+            self.start()
             for batch in self.batches(numbers):
                 pending = [batch]
                 while pending:
@@ -452,4 +473,5 @@ class Player:
         lines = ["%6d %s" % (count, name) for name, count in sorted(self.counts.items())]
         lines += ["%6d refused (%s): %s, as in case %d" % (count, *key, self.examples[key])
                   for key, count in self.refusals.most_common()]
+        lines.append("%6d optional extensions %s" % (len(self.extensions), self.extensions))
         return "\n".join(lines + ["%6d faults" % len(self.faults)])
