@@ -3,6 +3,7 @@
 
 Node 1 writes, and node 3 gets the errors. Expression indexes get their values from the origin.
 """
+import re
 import threading
 
 from harness import Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
@@ -301,6 +302,25 @@ def error_that_looks_transient_also_lasts(c):
 
 
 @long_test
+def statement_that_is_still_being_planned_can_be_retried(c):
+    """The applier needs the table's lock to set an index aside, and cancels the statement."""
+    make(c, "CREATE TABLE planned (id int PRIMARY KEY)",
+         "CREATE FUNCTION slow() RETURNS int IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN PERFORM pg_sleep(600); RETURN 1; END'")
+    configure(c, "nodedb.debug_fail_index_insertion", 1)
+    with c.connect(FAILING) as session:
+        session.send("DELETE FROM planned WHERE id = slow()")
+        poll("the planner", lambda: local(
+            c, FAILING, "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
+        c.execute(1, "INSERT INTO planned VALUES (1)")
+        try:
+            fails("40001", session.result, SECONDS)
+        finally:
+            configure(c, "nodedb.debug_fail_index_insertion", 0)
+    wait_rebuilt(c)
+
+
+@long_test
 def rebuilds_under_load_give_complete_indexes(c):
     """All nodes write, and compete for the values of a unique index."""
     make(c, "CREATE EXTENSION amcheck",
@@ -315,7 +335,7 @@ def rebuilds_under_load_give_complete_indexes(c):
                     UPDATE busy SET n = n + 1 WHERE code = (SELECT (random() * 300)::int);
                     INSERT INTO busy (code, n) VALUES (random() * 3000, 0) RETURNING id"""))
             except Error as error:
-                errors.append(error.sqlstate)
+                errors.append(error)
 
     writers = [threading.Thread(target=write, args=(i,)) for i in c]
     for writer in writers:
@@ -331,10 +351,15 @@ def rebuilds_under_load_give_complete_indexes(c):
         done.set()
         for writer in writers:
             writer.join()
-    equal(set(errors) - {SET_ASIDE, "23505", "40001", "40P01"}, set())
+    equal({e.sqlstate for e in errors} - {SET_ASIDE, "23505", "40001", "40P01", "40003"}, set())
     same_everywhere(c, "busy")
     wait_rebuilt(c)
-    equal(sorted(row[0] for row in c.execute(FAILING, "SELECT id FROM busy")), sorted(acknowledged))
+    # The applier interrupts a COMMIT that holds the table's lock. The hint has the outcome's query.
+    outcomes = [c.value(FAILING, re.search(r"SELECT nodedb.transaction_status\(.*?\)", e.hint)[0])
+                for e in errors if e.sqlstate == "40003"]
+    stored = [row[0] for row in c.execute(FAILING, "SELECT id FROM busy")]
+    equal(set(acknowledged) - set(stored), set(), "lost rows")
+    equal(len(stored), len(acknowledged) + outcomes.count("committed"))
     c.execute(FAILING, "SELECT bt_index_check(indexrelid, true) FROM pg_index"
                        " WHERE indrelid = 'busy'::regclass")
 

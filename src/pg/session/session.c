@@ -315,6 +315,28 @@ is_kick(const ErrorData *edata)
 	return is_doomed() && (edata->sqlerrcode == ERRCODE_QUERY_CANCELED || edata->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN) && !commit_outcome_open();
 }
 
+/*
+ * Parsing and planning lock tables before the transaction is announced, so the guard can cancel a transaction that it
+ * cannot doom. Timeouts and maintenance commands have their own messages, and keep them.
+ */
+static bool
+is_unannounced_kick(const ErrorData *edata)
+{
+	NodedbSlot *slot;
+	bool		is_kicked;
+
+	if (touched || edata->sqlerrcode != ERRCODE_QUERY_CANCELED || pg_lxid(MyProc) == InvalidLocalTransactionId ||
+		edata->message_id == NULL || strcmp(edata->message_id, "canceling statement due to user request") != 0)
+		return false;
+	slot = nodedb_my_slot();
+	SpinLockAcquire(&slot->kick_lock);
+	is_kicked = slot->told && slot->kicked_pid == MyProcPid && slot->kicked_lxid == pg_lxid(MyProc);
+	if (is_kicked)
+		slot->kicked_table[0] = '\0';	/* it belongs to an earlier transaction */
+	SpinLockRelease(&slot->kick_lock);
+	return is_kicked;
+}
+
 bool
 session_take_kick(ErrorData *edata)
 {
@@ -337,7 +359,8 @@ emit_log(ErrorData *edata)
 	if (edata->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN && lock_sessions_lost())
 		conflict_turn_into_unlocked(edata);
 	/* Its savepoints are gone as well: to go back to one is what many clients do first. */
-	if (is_kick(edata) || (rolled_back_idle && (edata->sqlerrcode == ERRCODE_IN_FAILED_SQL_TRANSACTION || edata->sqlerrcode == ERRCODE_S_E_INVALID_SPECIFICATION)))
+	if (is_kick(edata) || is_unannounced_kick(edata) ||
+		(rolled_back_idle && (edata->sqlerrcode == ERRCODE_IN_FAILED_SQL_TRANSACTION || edata->sqlerrcode == ERRCODE_S_E_INVALID_SPECIFICATION)))
 		conflict_turn_into_kicked(edata);
 }
 
