@@ -2,12 +2,14 @@
  * preparation.h: the question whether the other nodes can apply a schema change, and their answers.
  *
  * A transaction that changes the schema asks before it proposes its commit. A small body travels in
- * the question, which saves a log round. Any other is in the log of group 1 as chunks. A bulk applier on each data node replays the body, and keeps
- * its local transaction open until the commit's turn (apply/README.md has the failure table).
+ * the question, which saves a log round. Any other is in the log of group 1 as chunks. A bulk
+ * applier on each data node replays the body, and keeps its local transaction open until the
+ * commit's turn (apply/README.md has the failure table).
  *
  *   session/commit_prepare.c       the origin's backend asks, and raises the error
  *   raft_worker/prepare_origin.c   repeats the question, and decides from the answers
  *   raft_worker/prepare_replica.c  runs a bulk applier, and answers
+ *   raft_worker/prepare_progress.c notices that the bulk applier is stalled
  *   apply/bulk_prepare.c           what the bulk applier reports
  *
  * Both are messages of WIRE_SERVICE_BULK. They begin with a u64 0, which distinguishes them from a
@@ -53,7 +55,7 @@ typedef enum PrepareResult
 	PREPARE_WORKING = 0,
 	PREPARE_YES = 1,
 	PREPARE_NO = 2,
-	PREPARE_BEHIND = 3, /* earlier entries have kept the node from starting for too long */
+	PREPARE_BEHIND = 3, /* the node could not start, or has made no progress, for too long */
 	PREPARE_AT_TURN = 4 /* a step cannot be rolled back, so the node runs it after the commit */
 } PrepareResult;
 

@@ -422,9 +422,10 @@ NodedbBulk *bulk_take_over(TxnId txn, const uint64 *chunks, uint32 count,
 
 /*
  * A process that is connected to the database is worth waiting for if its last schema change is
- * ending, because starting one takes longer than a small command. Returns -1 to wait.
+ * ending, because starting one takes longer than a small command. It may be stalled, so the caller
+ * limits that wait. Returns -1 to wait.
  */
-static int choose_for_schema_change(Oid database)
+static int choose_for_schema_change(Oid database, bool may_wait)
 {
 	int chosen = -1;
 
@@ -436,7 +437,7 @@ static int choose_for_schema_change(Oid database)
 
 		if (connected && state == BULK_FREE)
 			return i;
-		if (connected && b->prepares && (state == BULK_DROPPED || state == BULK_TURN))
+		if (may_wait && connected && b->prepares && (state == BULK_DROPPED || state == BULK_TURN))
 			return -1;
 		if (state == BULK_FREE && (chosen < 0 || (has_process(chosen) && !has_process(i))))
 			chosen = i;
@@ -444,10 +445,10 @@ static int choose_for_schema_change(Oid database)
 	return chosen;
 }
 
-NodedbBulk *bulk_open_prepared(TxnId txn, Oid database, const BulkRequest *request,
+NodedbBulk *bulk_open_prepared(TxnId txn, Oid database, const BulkRequest *request, bool may_wait,
 							   bool *lacks_process)
 {
-	int i = choose_for_schema_change(database);
+	int i = choose_for_schema_change(database, may_wait);
 
 	if (i < 0)
 		return NULL;

@@ -26,8 +26,8 @@ extern void bulk_mind(void);
  * From now on, the transaction is not replayed as a large one. If a bulk applier already works on exactly these chunks of group 1, it gets the request and is returned.
  */
 extern NodedbBulk *bulk_take_over(TxnId txn, const uint64 *chunks, uint32 count, const BulkRequest *request);
-/* Returns a bulk applier that has no pieces yet, or NULL if none is available. Sets *lacks_process if no worker slot is free. */
-extern NodedbBulk *bulk_open_prepared(TxnId txn, Oid database, const BulkRequest *request, bool *lacks_process);
+/* Returns a bulk applier that has no pieces yet, or NULL if none is available or, with may_wait, a better one will be. Sets *lacks_process if no worker slot is free. */
+extern NodedbBulk *bulk_open_prepared(TxnId txn, Oid database, const BulkRequest *request, bool may_wait, bool *lacks_process);
 /* Stop a bulk applier that no ticket will name. */
 extern void bulk_release(NodedbBulk *b);
 

@@ -15,6 +15,20 @@ extern bool prepare_is_open(TxnId txn, bool has_chunks);
 extern void prepare_origin_turn(uint64 now_ms);
 extern void prepare_origin_take_answer(NdNodeId from, uint64 counter, NdReader *message);
 
+/* ---- prepare_progress.c ---- */
+
+/* Both times start as the time at which the bulk applier gets its work. */
+typedef struct PrepareProgress
+{
+	uint64 sampled_ms;
+	uint64 advanced_ms;
+	uint64 used_ns; /* CPU time at the last sample */
+} PrepareProgress;
+
+/* For how long the bulk applier has made no progress. Call this regularly while it works. */
+extern uint64 prepare_progress_idle_ms(PrepareProgress *progress, const NodedbBulk *bulk,
+									   uint64 now_ms);
+
 /* ---- prepare_replica.c ---- */
 
 /* Like prepare_origin_turn(). Returns true if it must be called again in a moment. */

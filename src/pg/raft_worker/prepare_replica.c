@@ -10,8 +10,8 @@
  * 1. A bulk applier starts only when this node has applied the bases, so it holds no lock that an
  *    entry below them needs.
  * 2. Each question is answered at once, and again whenever the answer changes.
- * 3. The answer stays WORKING only while a bulk applier runs, for the origin's patience before that,
- *    and for a bounded number of attempts.
+ * 3. The answer stays WORKING only while a bulk applier makes progress, for the origin's patience
+ *    before and after that, and for a bounded number of attempts.
  * 4. The current question ends with its ticket, or with the entry that ends its chunks or
  *    its reservation.
  */
@@ -32,7 +32,8 @@
 
 #define ATTEMPTS_MAX 50
 #define BACKOFF_MS_MAX 200
-#define EAGER_FOR_MS 200 /* how long the loop polls for the bases or for a process */
+#define REUSE_FOR_MS 1000 /* how long it waits for a bulk applier that is finishing */
+#define EAGER_FOR_MS 200  /* how long the loop polls for the bases or for a process */
 
 typedef struct Question
 {
@@ -45,6 +46,7 @@ typedef struct Question
 
 	PrepareAnswer answer;
 	NodedbBulk *bulk; /* NULL: no attempt is running */
+	PrepareProgress progress;
 	int attempts;
 	uint64 start_ms;	/* the next attempt may start then */
 	bool lacks_process; /* the last start found no free worker slot */
@@ -209,14 +211,16 @@ static bool has_applied_bases(const Question *q)
 	return true;
 }
 
-static void start_attempt(Question *q)
+static void start_attempt(Question *q, uint64 now_ms)
 {
+	q->progress = (PrepareProgress){.sampled_ms = now_ms, .advanced_ms = now_ms};
 	/* With several groups, the base of a chunk says nothing about the tables of the others. */
 	q->bulk = bulk_take_over(q->txn, q->chunks, q->group_count == 1 ? q->request.n_pieces : 0,
 							 &q->request);
 	q->lacks_process = false;
 	if (q->bulk == NULL)
-		q->bulk = bulk_open_prepared(q->txn, q->database, &q->request, &q->lacks_process);
+		q->bulk = bulk_open_prepared(q->txn, q->database, &q->request,
+									 now_ms < q->start_ms + REUSE_FOR_MS, &q->lacks_process);
 	if (q->lacks_process)
 		database_workers_free_slots();
 }
@@ -245,6 +249,21 @@ static void take_failure(Question *q, uint64 now_ms)
 	change_answer(q, &failure);
 }
 
+static bool is_stalled(Question *q, uint64 now_ms)
+{
+	uint64 idle_ms = prepare_progress_idle_ms(&q->progress, q->bulk, now_ms);
+
+	if (idle_ms < Max(q->patience_ms, serving_patience_ms()))
+		return false;
+	ereport(LOG,
+			(errmsg("nodedb: bulk applier %d has made no progress for " UINT64_FORMAT " ms",
+					q->bulk->pid, idle_ms),
+			 errdetail("This node is left out of a schema change of node %u, and applies it later.",
+					   q->txn.node),
+			 errhint("Check whether the process is stopped or waits for a disk.")));
+	return true;
+}
+
 static void follow_attempt(Question *q, uint64 now_ms)
 {
 	bool failed;
@@ -258,11 +277,11 @@ static void follow_attempt(Question *q, uint64 now_ms)
 		take_failure(q, now_ms);
 	else if (prepared)
 		change_answer(q, &q->bulk->success);
-	else if (feed_chunks(q))
+	else if (feed_chunks(q) && !is_stalled(q, now_ms))
 		change_result(q, PREPARE_WORKING);
 	else
 	{
-		/* The node has received these entries as part of a snapshot, and needs a copy. */
+		/* If the log lacks a chunk, the node has received a snapshot and needs a copy. */
 		stop_attempt(q, PG_UINT64_MAX);
 		change_result(q, PREPARE_BEHIND);
 	}
@@ -309,7 +328,7 @@ static void serve_current(uint64 now_ms)
 		return;
 	}
 	if (q->bulk == NULL && now_ms >= q->start_ms && has_applied_bases(q))
-		start_attempt(q);
+		start_attempt(q, now_ms);
 	if (q->bulk != NULL)
 		follow_attempt(q, now_ms);
 	else

@@ -215,8 +215,8 @@ static void raise_unless_agreed(void)
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 				 errmsg("could not run the schema change on a majority of the nodes within %d ms",
 						nodedb_commit_timeout),
-				 errdetail("Node \"%s\" of data group %u is down or has not applied earlier "
-						   "commits. The transaction had no effect.",
+				 errdetail("Node \"%s\" of data group %u is down, is stalled or has not applied "
+						   "earlier commits. The transaction had no effect.",
 						   preparation->node, preparation->group),
 				 errhint("See nodedb.nodes, and nodedb.status() on that node. To wait longer, "
 						 "increase nodedb.commit_timeout.")));

@@ -1,0 +1,88 @@
+/*
+ * prepare_progress.c: tells a bulk applier that is stalled from one that is working (prepare.h).
+ *
+ * A command can run for hours in code that reports nothing, so progress is measured as CPU time. A
+ * process that is stopped, or that waits for a hung disk directly or behind another process, uses
+ * none. A process that sleeps on purpose is woken, so it uses some unless it is stalled too.
+ *
+ * Invariants:
+ * 1. A wait for a session's lock counts as progress, because it would delay a single server too. A
+ *    wait for an applier does not, and neither does a wait for a lock that is held only during I/O.
+ * 2. A wrong verdict only leaves the node out of one preparation.
+ */
+#include "prepare.h"
+
+#include "postmaster/bgworker.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
+#include "utils/array.h"
+#include "utils/fmgrprotos.h"
+#include "utils/wait_event.h"
+
+#include <time.h>
+
+#define SAMPLE_MS 500
+#define WAIT_CLASS_MASK 0xFF000000U
+
+static uint64 cpu_time_ns(int pid)
+{
+	clockid_t clock;
+	struct timespec used;
+
+	if (pid == 0 || clock_getcpuclockid(pid, &clock) != 0 || clock_gettime(clock, &used) != 0)
+		return 0;
+	return (uint64) used.tv_sec * 1000000000 + (uint64) used.tv_nsec;
+}
+
+static bool is_applier(int pid)
+{
+	const char *type = GetBackgroundWorkerTypeByPid(pid);
+
+	return type != NULL &&
+		   (strcmp(type, "nodedb applier") == 0 || strcmp(type, "nodedb bulk applier") == 0);
+}
+
+static bool waits_for_session(int pid)
+{
+	ArrayType *pids = DatumGetArrayTypeP(DirectFunctionCall1(pg_blocking_pids, Int32GetDatum(pid)));
+	bool found = false;
+
+	for (int i = 0; i < ArrayGetNItems(ARR_NDIM(pids), ARR_DIMS(pids)); i++)
+		found |= !is_applier(((int32 *) ARR_DATA_PTR(pids))[i]);
+	pfree(pids);
+	return found;
+}
+
+/* Returns the process's CPU time, and makes sure that it grows if the process sleeps on purpose. */
+static uint64 probe_process(PGPROC *proc)
+{
+	uint32 event = *(volatile uint32 *) &proc->wait_event_info;
+	uint64 used_ns = cpu_time_ns(proc->pid);
+
+	if ((event & WAIT_CLASS_MASK) == PG_WAIT_TIMEOUT ||
+		((event & WAIT_CLASS_MASK) == PG_WAIT_LOCK &&
+		 event != (PG_WAIT_LOCK | LOCKTAG_RELATION_EXTEND) && waits_for_session(proc->pid)))
+		SetLatch(&proc->procLatch);
+	return used_ns;
+}
+
+uint64 prepare_progress_idle_ms(PrepareProgress *progress, const NodedbBulk *bulk, uint64 now_ms)
+{
+	PGPROC *leader;
+	uint64 used_ns = 0;
+
+	if (now_ms < progress->sampled_ms + SAMPLE_MS)
+		return progress->sampled_ms - progress->advanced_ms;
+	leader = BackendPidGetProc(bulk->pid);
+	/* The other members of its lock group are the workers of a parallel index build. */
+	for (uint32 i = 0; leader != NULL && i < ProcGlobal->allProcCount; i++)
+		if (&ProcGlobal->allProcs[i] == leader || ProcGlobal->allProcs[i].lockGroupLeader == leader)
+			used_ns += probe_process(&ProcGlobal->allProcs[i]);
+	/* It uses CPU time while it polls for another process in bulk.c. */
+	if (used_ns != progress->used_ns &&
+		(leader == NULL || leader->wait_event_info != PG_WAIT_EXTENSION))
+		progress->advanced_ms = now_ms;
+	progress->used_ns = used_ns;
+	progress->sampled_ms = now_ms;
+	return now_ms - progress->advanced_ms;
+}
