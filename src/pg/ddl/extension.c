@@ -16,6 +16,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "settings.h"
 
 #include "cluster_version.h"
 #include "databases.h"
@@ -33,6 +34,7 @@
 #include "utils/wait_event.h"
 
 #define TELL_POLL_MS 20
+#define ROWS_FORMAT_OF_0_7 2	/* as in cluster_runs_0_7() */
 #define NEEDED_BYTES 8192
 #define LIBRARY "nodedb.so"
 #define LIBRARY_VERSION "0.7"	/* the newest of nodedb that this library works with: default_version of nodedb.control */
@@ -317,26 +319,6 @@ check_node(Wanted *w, const NodeMember *member, bool connected)
 				 errhint("Install the same package on that node, and try again. The node reports new extensions within a minute.")));
 }
 
-/* A successful update thereby tells the administrator that commits are safe under the new rules. */
-static void
-wait_for_rules_of_0_7(void)
-{
-	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
-
-	while (!cluster_runs_0_7())
-	{
-		if (GetCurrentTimestamp() >= until)
-			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("not all members of the cluster run nodedb 0.7 yet"),
-					 errdetail("Nothing has been changed on any node."),
-					 errhint("Upgrade and start all nodes, including the witnesses, and try again.")));
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, TELL_POLL_MS, PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
-	}
-}
-
 void
 ddl_extension_check(Node *stmt)
 {
@@ -362,8 +344,14 @@ ddl_extension_check(Node *stmt)
 		if (members[i].node != nodedb_shared->self && !members[i].witness)
 			check_node(&w, &members[i], connected[i]);
 	pfree(members);
-	if (strcmp(w.name, "nodedb") == 0 && strverscmp(w.found, "0.7") >= 0)
-		wait_for_rules_of_0_7();
+	/* A successful update thereby tells the administrator that commits are safe under the new rules. */
+	if (strcmp(w.name, "nodedb") == 0 && strverscmp(w.found, "0.7") >= 0 &&
+		!ddl_await_format(WIRE_FORMAT_ROWS, ROWS_FORMAT_OF_0_7, nodedb_commit_timeout))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("not all members of the cluster run nodedb 0.7 yet"),
+				 errdetail("Nothing has been changed on any node."),
+				 errhint("Upgrade and start all nodes, including the witnesses, and try again.")));
 }
 
 /* ---- what this node has ---- */

@@ -6,9 +6,12 @@
  * instead. The list ends with release 0.6, because later releases run each command before its commit
  * (preparation.h).
  */
+#include "settings.h"
+
 #include "ddl_internal.h"
 
 #include "cluster_version.h"
+#include "util/monotonic.h"
 
 #include "core/wire/entry.h"
 #include "core/wire/wire.h"
@@ -17,8 +20,8 @@
 #include "utils/guc.h"
 #include "utils/wait_event.h"
 
-#define POLL_MS 50
-#define POLLS_MAX 40
+#define POLL_MS 20
+#define FORMAT_WAIT_MS 2000
 
 /* For each setting, the format that was introduced by the same version. */
 static const struct
@@ -50,12 +53,13 @@ static const char *value_of(VariableSetStmt *set)
 	return set->kind == VAR_SET_CURRENT ? GetConfigOption(set->name, true, false) : NULL;
 }
 
-/* Wait briefly, because a node that has just started does not know the others' formats yet. */
-static bool all_nodes_read_format(WireFormat kind, uint32 format)
+bool ddl_await_format(WireFormat kind, uint32 format, int timeout_ms)
 {
-	for (int i = 0; pg_atomic_read_u32(&nodedb_shared->formats[kind]) < format; i++)
+	uint64 until_ms = monotonic_ms() + timeout_ms;
+
+	while (pg_atomic_read_u32(&nodedb_shared->formats[kind]) < format)
 	{
-		if (i == POLLS_MAX)
+		if (monotonic_ms() >= until_ms)
 			return false;
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
 						 PG_WAIT_EXTENSION);
@@ -74,7 +78,7 @@ static void check_setting(VariableSetStmt *set)
 		if (pg_strcasecmp(set->name, since[i].name) != 0 ||
 			(since[i].value != NULL &&
 			 (value == NULL || pg_strcasecmp(value, since[i].value) != 0)) ||
-			all_nodes_read_format(since[i].kind, since[i].format))
+			ddl_await_format(since[i].kind, since[i].format, FORMAT_WAIT_MS))
 			continue;
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("not all nodes of the cluster support %s%s%s", since[i].name,
