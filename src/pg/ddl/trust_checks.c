@@ -24,6 +24,7 @@
 #include "access/tableam.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_type.h"
+#include "port/pg_bitutils.h"
 #include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/plancache.h"
@@ -92,17 +93,32 @@ static void keep_hidden(Datum arg, int cache, uint32 hash)
 		((HiddenChecks *) lfirst(cell))->domain->flags |= loaded_flag;
 }
 
-/* The flag is private to PostgreSQL. It is the one that a change of a constraint clears. */
-static void find_loaded_flag(TypeCacheEntry *domain)
+/*
+ * PostgreSQL has no interface that turns a domain's checks off, and the flag is private. It is the
+ * one bit that a change of a constraint clears. If the type cache works differently, the checks stay
+ * on, so a failing one refuses the command before its commit.
+ */
+static bool find_loaded_flag(TypeCacheEntry *domain)
 {
 	int flags = domain->flags;
+	int cleared;
 
 	domain->flags = ~0;
 	CallSyscacheCallbacks(CONSTROID, 0);
-	loaded_flag = ~domain->flags;
-	domain->flags = flags & ~loaded_flag;
+	cleared = ~domain->flags;
+	domain->flags = flags & ~cleared;
+	if (pg_popcount32((uint32) cleared) != 1)
+	{
+		ereport(WARNING,
+				(errmsg("nodedb: cannot skip the checks of domains in a replicated command"),
+				 errdetail("The type cache of this PostgreSQL version works in an unknown way."),
+				 errhint("Upgrade nodedb on this node.")));
+		return false;
+	}
+	loaded_flag = cleared;
 	CacheRegisterSyscacheCallback(CONSTROID, keep_hidden, 0);
 	CacheRegisterSyscacheCallback(TYPEOID, keep_hidden, 0);
+	return true;
 }
 
 static void hide_domain_checks(void)
@@ -116,8 +132,8 @@ static void hide_domain_checks(void)
 		TypeCacheEntry *domain = lookup_type_cache(lfirst_oid(cell), 0);
 		HiddenChecks *entry = palloc(sizeof(HiddenChecks));
 
-		if (loaded_flag == 0)
-			find_loaded_flag(domain);
+		if (loaded_flag == 0 && !find_loaded_flag(domain))
+			return;
 		*entry = (HiddenChecks){domain, domain->domainData};
 		hidden = lappend(hidden, entry);
 		domain->domainData = NULL;
