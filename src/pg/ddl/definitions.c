@@ -23,10 +23,13 @@
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_amop.h"
+#include "catalog/pg_amproc.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_extension.h"
+#include "catalog/pg_operator.h"
 #include "catalog/pg_policy.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_rewrite.h"
@@ -34,6 +37,7 @@
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
+#include "parser/parse_oper.h"
 #include "port/pg_bswap.h"
 #include "storage/lmgr.h"
 #include "storage/proc.h"
@@ -151,13 +155,15 @@ static bool note_table_commands(const DdlCommand *c)
 	return retypes;
 }
 
-/* The catalog of the existing object whose expressions the command replaces, or InvalidOid. */
+/* The catalog of the existing object whose contents the command replaces, or InvalidOid. */
 static Oid redefined_class(const Node *stmt)
 {
 	if (IsA(stmt, AlterPolicyStmt))
 		return PolicyRelationId;
 	if (IsA(stmt, AlterDomainStmt) && ((const AlterDomainStmt *) stmt)->subtype == 'T')
 		return TypeRelationId;
+	if (IsA(stmt, AlterExtensionStmt))
+		return ExtensionRelationId;
 	return InvalidOid;
 }
 
@@ -184,10 +190,14 @@ void definitions_note_command(const DdlCommand *c)
 
 static bool exists(const ObjectAddress *object)
 {
-	Relation catalog = table_open(object->classId, AccessShareLock);
-	HeapTuple row = get_catalog_object_by_oid(catalog, get_object_attnum_oid(object->classId),
-											  object->objectId);
+	Relation catalog;
+	HeapTuple row;
 
+	if (!is_objectclass_supported(object->classId))
+		return getObjectIdentity(object, true) != NULL;
+	catalog = table_open(object->classId, AccessShareLock);
+	row = get_catalog_object_by_oid(catalog, get_object_attnum_oid(object->classId),
+									object->objectId);
 	table_close(catalog, AccessShareLock);
 	if (row == NULL)
 		return false;
@@ -209,8 +219,8 @@ static bool is_inherited_constraint(Oid constraint)
 
 /*
  * Whether PostgreSQL has derived the object from another one, as it does for array types and the
- * triggers of a foreign key. The rule of a view and the index of a constraint have contents of their
- * own.
+ * triggers of a foreign key. The rule of a view, the index of a constraint and the members of an
+ * operator class have contents of their own.
  */
 static bool is_derived(const ObjectAddress *object)
 {
@@ -223,7 +233,9 @@ static bool is_derived(const ObjectAddress *object)
 
 		if (on->deptype == DEPENDENCY_PARTITION_PRI ||
 			(on->deptype == DEPENDENCY_INTERNAL && object->classId != RelationRelationId &&
-			 object->classId != RewriteRelationId))
+			 object->classId != RewriteRelationId &&
+			 object->classId != AccessMethodOperatorRelationId &&
+			 object->classId != AccessMethodProcedureRelationId))
 			return true;
 		if (on->deptype == DEPENDENCY_INTERNAL && on->refclassid == ConstraintRelationId)
 			return is_inherited_constraint(on->refobjid);
@@ -262,6 +274,20 @@ pg_noreturn static void malformed(void)
 	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("replicated command is malformed")));
 }
 
+/* pg_get_object_address() does not accept PostgreSQL's own name for such an operator. */
+static ObjectAddress find_prefix_operator(const DefinitionName *name)
+{
+	Oid argument = DatumGetObjectId(
+		DirectFunctionCall1(regtypein, PointerGetDatum(linitial(name->arguments))));
+	List *parts = NIL;
+	ListCell *cell;
+
+	foreach (cell, name->names)
+		parts = lappend(parts, makeString(lfirst(cell)));
+	return (ObjectAddress){OperatorRelationId,
+						   LookupOperName(NULL, parts, InvalidOid, argument, false, -1), 0};
+}
+
 static ObjectAddress find_object(const DefinitionName *name)
 {
 	Datum found;
@@ -271,6 +297,8 @@ static ObjectAddress find_object(const DefinitionName *name)
 
 	if (list_length(name->type) != 1)
 		malformed();
+	if (strcmp(linitial(name->type), "operator") == 0 && list_length(name->arguments) == 1)
+		return find_prefix_operator(name);
 	found = OidFunctionCall3(F_PG_GET_OBJECT_ADDRESS, CStringGetTextDatum(linitial(name->type)),
 							 PointerGetDatum(strlist_to_textarray(name->names)),
 							 PointerGetDatum(strlist_to_textarray(name->arguments)));

@@ -51,7 +51,7 @@ extern DefinitionsDigest definitions_compare(const char *data, Size len);
 
 /* ---- definitions_text.c ---- */
 
-/* Whether definitions_text() describes the objects of this catalog as DEFINITION_OBJECT. */
+/* Whether the objects of this catalog are compared as DEFINITION_OBJECT. */
 extern bool definitions_cover_class(Oid classid);
 /*
  * The definition as a text without OIDs, under the caller's settings. Returns NULL if it does not

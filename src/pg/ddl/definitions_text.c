@@ -2,7 +2,9 @@
  * definitions_text.c: prints what a node has made of a command's names and expressions
  * (definitions.h).
  *
- * All nodes run the same text, so options that it spells out cannot differ and are not printed.
+ * All nodes run the same text, so options that it spells out cannot differ and are not printed. What
+ * can differ is the object that a name or a choice leads to. pg_depend records that for every catalog,
+ * so each text ends with the object's dependencies. Objects that contain expressions are printed too.
  *
  * Invariants:
  * 1. A text contains no OID, column number or tablespace, and nothing that VACUUM, REINDEX or a
@@ -15,12 +17,15 @@
 #include "access/htup_details.h"
 #include "access/relation.h"
 #include "access/table.h"
+#include "catalog/catalog.h"
 #include "catalog/dependency.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_extension.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_largeobject.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_policy.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_rewrite.h"
@@ -73,7 +78,8 @@ static char *print_sorted(const char *heading, List *names)
 	list_sort(names, compare_strings);
 	initStringInfo(&text);
 	foreach (cell, names)
-		appendStringInfo(&text, "%s %s", text.len == 0 ? heading : ",", (char *) lfirst(cell));
+		if (cell == list_head(names) || compare_strings(cell - 1, cell) != 0)
+			appendStringInfo(&text, "%s %s", text.len == 0 ? heading : ",", (char *) lfirst(cell));
 	return text.data;
 }
 
@@ -197,7 +203,8 @@ static char *print_part_of_relation(DefinitionKind kind, Relation rel, AttrNumbe
 
 /* ---- other objects ---- */
 
-List *definitions_dependencies(const ObjectAddress *object)
+/* The rows of pg_depend that lead from the object, or to it. */
+static List *read_dependencies(const ObjectAddress *object, bool to_object)
 {
 	Relation catalog = table_open(DependRelationId, AccessShareLock);
 	ScanKeyData keys[2];
@@ -205,11 +212,12 @@ List *definitions_dependencies(const ObjectAddress *object)
 	HeapTuple tuple;
 	List *found = NIL;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_classid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(object->classId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_objid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(object->objectId));
-	scan = systable_beginscan(catalog, DependDependerIndexId, true, NULL, 2, keys);
+	ScanKeyInit(&keys[0], to_object ? Anum_pg_depend_refclassid : Anum_pg_depend_classid,
+				BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(object->classId));
+	ScanKeyInit(&keys[1], to_object ? Anum_pg_depend_refobjid : Anum_pg_depend_objid,
+				BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(object->objectId));
+	scan = systable_beginscan(catalog, to_object ? DependReferenceIndexId : DependDependerIndexId,
+							  true, NULL, 2, keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		found = lappend(found, GETSTRUCT(heap_copytuple(tuple)));
 	systable_endscan(scan);
@@ -217,7 +225,11 @@ List *definitions_dependencies(const ObjectAddress *object)
 	return found;
 }
 
-/* For objects that PostgreSQL cannot print: what their names have been resolved to. */
+List *definitions_dependencies(const ObjectAddress *object)
+{
+	return read_dependencies(object, false);
+}
+
 static char *print_dependencies(const ObjectAddress *object)
 {
 	List *dependencies = definitions_dependencies(object);
@@ -229,10 +241,10 @@ static char *print_dependencies(const ObjectAddress *object)
 		Form_pg_depend on = lfirst(cell);
 		ObjectAddress used = {on->refclassid, on->refobjid, on->refobjsubid};
 
-		if (on->deptype == DEPENDENCY_NORMAL)
+		if (on->deptype == DEPENDENCY_NORMAL || on->deptype == DEPENDENCY_AUTO)
 			names = lappend(names, getObjectIdentity(&used, false));
 	}
-	return print_sorted("uses", names);
+	return print_sorted(" -- uses", names);
 }
 
 static Oid find_owning_table(const ObjectAddress *object)
@@ -271,7 +283,6 @@ static char *print_rule(const ObjectAddress *rule)
 	initStringInfo(&text);
 	foreach (cell, actions)
 		appendStringInfo(&text, "%s; ", pg_get_querydef(lfirst_node(Query, cell), false));
-	appendStringInfoString(&text, print_dependencies(rule));
 	return text.data;
 }
 
@@ -279,14 +290,13 @@ static char *print_type(const ObjectAddress *type)
 {
 	Datum tree = read_field(TypeRelationId, type->objectId, Anum_pg_type_typdefaultbin);
 
-	return psprintf("%s%s%s", print_dependencies(type), tree != (Datum) 0 ? " DEFAULT " : "",
-					print_expression(tree, InvalidOid));
+	return tree != (Datum) 0 ? psprintf("DEFAULT %s", print_expression(tree, InvalidOid)) : "";
 }
 
 static char *print_function(const ObjectAddress *function)
 {
 	if (get_func_prokind(function->objectId) == PROKIND_AGGREGATE)
-		return print_dependencies(function);
+		return "";
 	return print_with(pg_get_functiondef, function->objectId);
 }
 
@@ -305,12 +315,28 @@ static char *print_statistics(const ObjectAddress *statistics)
 	return print_with(pg_get_statisticsobjdef, statistics->objectId);
 }
 
+/* The members' definitions may depend on the package, as the build date of PostGIS does. */
 static char *print_extension(const ObjectAddress *extension)
 {
 	Datum version =
 		read_field(ExtensionRelationId, extension->objectId, Anum_pg_extension_extversion);
+	List *dependents = read_dependencies(extension, true);
+	List *members = NIL;
+	ListCell *cell;
 
-	return psprintf("version %s", TextDatumGetCString(version));
+	foreach (cell, dependents)
+	{
+		Form_pg_depend from = lfirst(cell);
+		ObjectAddress member = {from->classid, from->objid, 0};
+		char *name =
+			from->deptype == DEPENDENCY_EXTENSION ? getObjectIdentity(&member, true) : NULL;
+
+		/* A script's temporary objects last as long as its process. */
+		if (name != NULL && strstr(name, "pg_temp") == NULL)
+			members = lappend(members, name);
+	}
+	return psprintf("version %s with %d members%s", TextDatumGetCString(version),
+					list_length(members), print_sorted(":", members));
 }
 
 typedef char *(*PrintObject)(const ObjectAddress *object);
@@ -336,19 +362,22 @@ static PrintObject find_printer(Oid classid)
 
 bool definitions_cover_class(Oid classid)
 {
-	return find_printer(classid) != NULL;
+	/* Roles, schemas and large objects have no rows in pg_depend, and may be a node's own. */
+	return classid != RelationRelationId && classid != NamespaceRelationId &&
+		   classid != LargeObjectRelationId && !IsSharedRelation(classid);
 }
 
 char *definitions_text(DefinitionKind kind, const ObjectAddress *object)
 {
+	PrintObject print = find_printer(object->classId);
 	Relation rel;
 	char *text;
 
 	if (kind == DEFINITION_OBJECT)
-		return find_printer(object->classId)(object);
+		return psprintf("%s%s", print != NULL ? print(object) : "", print_dependencies(object));
 	rel = relation_open(object->objectId, AccessShareLock);
 	text = print_part_of_relation(kind, rel, (AttrNumber) object->objectSubId);
 	/* A bulk applier waits for each new lock on a table that the applier holds (apply/lending.c). */
 	relation_close(rel, NoLock);
-	return text;
+	return kind == DEFINITION_RELATION ? psprintf("%s%s", text, print_dependencies(object)) : text;
 }
