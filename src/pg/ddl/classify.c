@@ -533,7 +533,12 @@ classify_alter_table(DdlCommand *c)
 		}
 	}
 	if (stmt->objtype == OBJECT_TYPE && OidIsValid(get_rel_type_id(relid)))
+	{
 		add_tables_with(c, get_rel_type_id(relid));	/* CASCADE: tables of that type */
+		/* The type is locked last, because the applier needs it for the rows of the writers that the command waits for. */
+		if (c->scope == DDL_CLUSTER)
+			c->relations = lappend_oid(list_delete_oid(c->relations, relid), relid);
+	}
 	ddl_refuse_alter_table(c, stmt, relid);
 	/* Where the file lies is a matter of the node. */
 	if (only_place && c->scope == DDL_CLUSTER)
