@@ -165,6 +165,43 @@ def domain_checks_and_partition_keys_are_not_evaluated(c):
 
 
 @test
+def folding_needs_no_settings(c):
+    """PostgreSQL calls tenant() whenever it loads these keys, indexes and checks."""
+    migrate(c, "CREATE TABLE folded (k int, v text)"
+            " PARTITION BY RANGE (k, (k + tenant()), ((v || tenant()) COLLATE \"C\"))",
+            "CREATE TABLE folded_1 PARTITION OF folded FOR VALUES FROM (1, 8, 'a') TO (2, 9, 'a')",
+            "CREATE TABLE summed (k int CHECK (k < tenant()))", "INSERT INTO summed VALUES (1)",
+            "CREATE UNIQUE INDEX ON summed ((k + tenant()))",
+            "ALTER TABLE summed ALTER k SET NOT NULL",
+            "ALTER TABLE summed ADD r float8 DEFAULT random()",
+            "CREATE UNIQUE INDEX CONCURRENTLY ON summed (k) WHERE k < tenant()",
+            "BEGIN; TRUNCATE summed; INSERT INTO summed VALUES (2), (3); COMMIT")
+    everywhere(c, "SELECT pg_get_partkeydef('folded'::regclass)",
+               'RANGE (k, ((k + tenant())), ((v || tenant())) COLLATE "C")')
+    everywhere(c, "SET app.tenant = 7; SET enable_seqscan = off;"
+               " SELECT k FROM summed WHERE k + tenant() = 9", "2")
+    migrate(c, "DROP TABLE folded, summed")
+
+
+@long_test
+def folding_does_not_stop_a_node_that_catches_up(c):
+    make(c, "CREATE FUNCTION picky() RETURNS int IMMUTABLE LANGUAGE plpgsql AS"
+         " $$BEGIN RETURN 1 / (current_setting('port') <> '%d')::int; END$$" % c.servers[3].port,
+         "CREATE TABLE priced AS SELECT generate_series(1, 3) AS k")
+    c.stop(3)
+    migrate(c, "CREATE INDEX by_price ON priced ((k * picky()))", "CREATE INDEX ON priced (k)",
+            "CREATE TABLE sliced (k int) PARTITION BY LIST ((k + picky()))",
+            "CREATE TABLE sliced_1 PARTITION OF sliced FOR VALUES IN (2)",
+            "INSERT INTO sliced VALUES (1)")
+    c.start(3)
+    c.wait_ready()
+    equal(c.value(3, "SELECT k FROM sliced_1"), "1")
+    aside = c.execute(3, "SELECT * FROM nodedb.set_aside_indexes")
+    equal((len(aside), "by_price" in str(aside)), (1, True), str(aside))
+    migrate(c, "DROP TABLE priced, sliced")
+
+
+@test
 def only_an_index_build_gets_custom_settings(c):
     make(c, "CREATE TABLE indexed AS SELECT 1 AS k, 1 AS other",
          "CREATE FUNCTION memory(int) RETURNS text IMMUTABLE LANGUAGE sql"
@@ -375,6 +412,37 @@ def indexes_are_chosen_in_the_origins_order(c):
                " WHERE inhparent = 'members_email_idx'::regclass", "two")
     everywhere(c, "SELECT indexrelid::regclass FROM pg_index WHERE indrelid = 'copied'::regclass"
                " AND NOT indisunique", "copied_email_idx1")
+
+
+@test
+def a_rebuilt_foreign_key_takes_the_origins_index(c):
+    make(c, "CREATE TABLE shelf (code int)", "CREATE UNIQUE INDEX left_key ON shelf (code)",
+         "CREATE UNIQUE INDEX right_key ON shelf (code)",
+         "CREATE TABLE book (code int REFERENCES shelf (code))")
+    c.execute(2, "REINDEX INDEX CONCURRENTLY left_key")
+    migrate(c, "ALTER TABLE shelf ALTER code TYPE bigint")
+    everywhere(c, "SELECT string_agg(DISTINCT conindid::regclass || ' ' || tgconstrindid::regclass,"
+               " '') FROM pg_constraint k JOIN pg_trigger ON tgconstraint = k.oid"
+               " WHERE conrelid = 'book'::regclass", "left_key left_key")
+    migrate(c, "DROP INDEX right_key")
+    fails("2BP01", c.execute, 2, "DROP INDEX left_key")
+
+
+@test
+def an_event_trigger_sees_a_concurrent_index(c):
+    make(c, "CREATE TABLE reported (line text)",
+         "CREATE FUNCTION report() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN"
+         " INSERT INTO reported SELECT concat_ws(' ', TG_EVENT, command_tag, object_identity)"
+         " FROM pg_event_trigger_ddl_commands(); END$$",
+         "CREATE EVENT TRIGGER report_start ON ddl_command_start EXECUTE FUNCTION report()",
+         "CREATE EVENT TRIGGER report_end ON ddl_command_end EXECUTE FUNCTION report()")
+    migrate(c, "CREATE INDEX CONCURRENTLY shown ON book (code)",
+            "CREATE UNIQUE INDEX CONCURRENTLY shown_key ON book (code)",
+            "CREATE INDEX CONCURRENTLY IF NOT EXISTS shown ON book (code)",
+            "DROP EVENT TRIGGER report_start, report_end")
+    everywhere(c, "SELECT string_agg(line, ', ' ORDER BY line) FROM reported",
+               "ddl_command_end CREATE INDEX public.shown,"
+               " ddl_command_end CREATE INDEX public.shown_key")
 
 
 @test

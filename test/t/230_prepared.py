@@ -8,7 +8,7 @@ import contextlib
 import os
 import signal
 
-from harness import Cluster, equal, fails, long_test, main, poll, setup, test
+from harness import Cluster, equal, fails, long_test, main, poll, setup, skip, test
 import replicas
 from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
 from unprepared import unprepared
@@ -87,9 +87,13 @@ def an_error_on_one_node_reaches_the_client(c):
 @test
 def a_different_definition_is_refused(c):
     """Node 2 resolves the same text to another function and another type."""
-    make(c, "CREATE SCHEMA first; CREATE DOMAIN amount AS int")
+    make(c, "CREATE SCHEMA first; CREATE DOMAIN amount AS int",
+         "CREATE FUNCTION size(point) RETURNS int RETURN 1",
+         "CREATE FUNCTION sort(point, point) RETURNS int RETURN 1")
     c.execute(2, ALONE + "CREATE DOMAIN first.amount AS text; CREATE FUNCTION first.step(int)"
-              " RETURNS int IMMUTABLE RETURN 0")
+              " RETURNS int IMMUTABLE RETURN 0;"
+              " CREATE FUNCTION first.size(point) RETURNS int RETURN 0;"
+              " CREATE FUNCTION first.sort(point, point) RETURNS int RETURN 0")
     for command, name in (
             ("CREATE TABLE public.t (a amount)", "table public.t"),
             ("ALTER TABLE item ADD a amount", "column a of table public.item"),
@@ -98,12 +102,70 @@ def a_different_definition_is_refused(c):
             ("ALTER TABLE item ADD CHECK (step(n) >= 0)", "constraint item_n_check"),
             ("CREATE VIEW public.v AS SELECT step(1)", "view public.v"),
             ("CREATE POLICY p ON item USING (step(n) > 0)", "policy p"),
+            ("CREATE OPERATOR public.!! (RIGHTARG = int, FUNCTION = step)", "operator public.!!"),
+            ("CREATE CAST (point AS int) WITH FUNCTION size", "cast from point to integer"),
+            ("CREATE OPERATOR CLASS public.c FOR TYPE point USING btree AS FUNCTION 1 sort",
+             "function 1 (point, point)"),
             ("CREATE DOMAIN public.d AS amount", "type public.d"),
             ("CREATE FUNCTION public.f() RETURNS int RETURN step(1)", "function public.f()")):
         error = fails("55000", c.execute, 1, "SET search_path = first, public; " + command)
         equal(name in str(error) and 'differently on node "node2"' in str(error), True, str(error))
         equal("first." in error.detail, True, error.detail)
-    c.execute(2, "DROP DOMAIN first.amount; DROP FUNCTION first.step")
+    c.execute(2, "DROP DOMAIN first.amount; DROP FUNCTION first.step, first.size, first.sort")
+
+
+@test
+def objects_of_every_catalog_are_found_by_name(c):
+    c.execute(1, """CREATE SCHEMA kinds; SET search_path = kinds, public;
+        CREATE OPERATOR <<< (LEFTARG = int, RIGHTARG = int, FUNCTION = int4lt, COMMUTATOR = >>>);
+        CREATE OPERATOR CLASS ordered FOR TYPE int USING btree
+            AS OPERATOR 1 <<<, FUNCTION 1 btint4cmp(int, int);
+        ALTER OPERATOR FAMILY ordered USING btree ADD OPERATOR 1 < (int, bigint);
+        CREATE CAST (point AS int) WITH FUNCTION size; CREATE TYPE span AS RANGE (SUBTYPE = time);
+        CREATE COLLATION plain FROM "C"; CREATE TEXT SEARCH CONFIGURATION words (COPY = english);
+        CREATE TEXT SEARCH DICTIONARY bare (TEMPLATE = simple);
+        CREATE CONVERSION latin FOR 'LATIN1' TO 'UTF8' FROM iso8859_1_to_utf8;
+        CREATE ACCESS METHOD tree TYPE INDEX HANDLER bthandler;
+        CREATE LANGUAGE again HANDLER plpgsql_call_handler;
+        CREATE TRANSFORM FOR int LANGUAGE again (FROM SQL WITH FUNCTION prsd_lextype(internal));
+        ALTER DEFAULT PRIVILEGES IN SCHEMA kinds GRANT SELECT ON TABLES TO PUBLIC;
+        CREATE PUBLICATION everything FOR TABLE item WHERE (id > 0), TABLES IN SCHEMA kinds;
+        CREATE TABLE large AS SELECT lo_create(0) > 0 AS made""")
+    c.execute(1, "DROP PUBLICATION everything; DROP LANGUAGE again CASCADE;"
+              " DROP ACCESS METHOD tree; DROP CAST (point AS int); DROP SCHEMA kinds CASCADE;"
+              " SELECT lo_unlink(oid) FROM pg_largeobject_metadata")
+
+
+@test
+def the_members_of_an_extension_are_compared(c):
+    c.execute(2, ALONE + "CREATE EXTENSION tcn; ALTER EXTENSION tcn ADD FUNCTION step")
+    error = fails("55000", c.execute, 1, "CREATE EXTENSION tcn")
+    equal('extension tcn differently on node "node2"' in str(error), True, str(error))
+    c.execute(2, ALONE + "ALTER EXTENSION tcn DROP FUNCTION step")
+    c.execute(1, "CREATE EXTENSION tcn")
+
+
+@test
+def unchecked_duplicates_commit_with_a_schema_change(c):
+    c.execute(1, "CREATE TABLE lax (n int UNIQUE DEFERRABLE);"
+              " SET session_replication_role = replica;"
+              " INSERT INTO lax VALUES (1), (1); COMMENT ON TABLE lax IS 'twice'")
+    equal([c.value(i, "SELECT count(*) FROM lax") for i in c], ["2"] * 3)
+    c.execute(1, "DROP TABLE lax")
+
+
+@test
+def a_change_of_a_row_type_waits_for_its_writers(c):
+    make(c, "CREATE TYPE pair AS (a int, b int); CREATE TABLE pairs (p pair)")
+    for change in ("ADD ATTRIBUTE c int", "DROP ATTRIBUTE b"):
+        with Session(c, 2) as writer, Session(c, 1) as session:
+            writer.execute("BEGIN; INSERT INTO pairs (p.a) VALUES (1)")
+            session.start("ALTER TYPE pair " + change)
+            poll("the wait", lambda w=writer: local(
+                c, 1, "SELECT 1 FROM nodedb.locks WHERE blocker_pid = $1", w.pid), SECONDS, 0.02)
+            writer.execute("COMMIT")
+            equal(session.end(), "ok", change)
+    equal(c.execute(3, "TABLE pairs"), [("(1,)",)] * 2)
 
 
 @test
@@ -245,6 +307,103 @@ def a_node_that_crashes_before_its_answer_catches_up(c):
     same_schema(c)
 
 
+@contextlib.contextmanager
+def paused(pid):
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+def impatient(c):
+    return Session(c, 1, "SET nodedb.commit_timeout = 3000", "SET nodedb.schema_wait = 0")
+
+
+def await_everywhere(c, name):
+    poll("all nodes to have " + name, lambda: all(
+        local(c, i, "SELECT to_regclass($1)", name) for i in c), SECONDS)
+    c.wait_ready()
+
+
+@test
+def a_stopped_bulk_applier_is_left_out(c):
+    c.execute(1, "COMMENT ON TABLE item IS 'starts the bulk appliers'")
+    await_rollback(c, 3)
+    with paused(await_bulk_applier(c, 3, "true")), impatient(c) as session:
+        equal(session.start("CREATE TABLE despite ()").end(), "ok")
+        await_everywhere(c, "despite")
+
+
+@long_test
+def a_bulk_applier_that_stops_with_its_locks_is_left_out(c):
+    for rows in (1, IN_CHUNKS):
+        with held_function(c, 3) as holder, impatient(c) as session:
+            session.start("CREATE TABLE held_%d AS SELECT generate_series(1, %d);"
+                          " COMMENT ON FUNCTION step IS 'stopped'" % (rows, rows))
+            with paused(await_bulk_applier(c, 3, "wait_event_type = 'Lock'")):
+                equal(session.end(), "ok")
+                c.execute(2, "INSERT INTO held_%d VALUES (0)" % rows)
+                holder.execute("ROLLBACK")
+        await_everywhere(c, "held_%d" % rows)
+        equal(c.value(3, "SELECT count(*) FROM held_%d" % rows), str(rows + 1))
+
+
+@long_test
+def stopped_bulk_appliers_cannot_make_a_majority(c):
+    with paused(await_bulk_applier(c, 2, "true")), paused(await_bulk_applier(c, 3, "true")):
+        with impatient(c) as session:
+            equal(session.start("CREATE TABLE minority ()").end(), "57P03")
+    c.execute(1, "CREATE TABLE minority ()")
+
+
+@long_test
+def a_slow_node_is_awaited(c):
+    """Node 3 computes, sleeps or waits for a lock for longer than a stalled one is tolerated."""
+    busy = "WHILE clock_timestamp() < began + interval '8 s' LOOP END LOOP"
+    for body in ("DECLARE began timestamptz = clock_timestamp(); BEGIN %s; END" % busy,
+                 "PERFORM pg_sleep(8)"):
+        with body_on(c, 3, body + "; " + REFUSES), impatient(c) as session:
+            equal(session.start(BUILD % "slow").end(), "22012")
+    with held_function(c, 3), impatient(c) as session:
+        session.execute("SET lock_timeout = '8s'")
+        equal(session.start("COMMENT ON FUNCTION step IS ''").end(), "55P03")
+
+
+def leaves_out_lost_node(c, lose, recover):
+    """Node 3 is lost before the command, and then while it works on the commit."""
+    c.lead(1, 1)
+    for name in ("lost_before", "lost_during"):
+        with held_function(c, 3), impatient(c) as session:
+            if name == "lost_before":
+                lose()
+            session.start("CREATE TABLE %s (); ALTER TABLE item ADD %s int;"
+                          " COMMENT ON FUNCTION step IS 'lost'" % (name, name))
+            if name == "lost_during":
+                await_bulk_applier(c, 3, "wait_event_type = 'Lock'")
+                lose()
+            try:
+                equal(session.end(20), "ok", name)
+            finally:
+                recover()
+        await_everywhere(c, name)
+    same_schema(c)
+
+
+@long_test
+def a_paused_node_is_left_out(c):
+    leaves_out_lost_node(c, lambda: c.pause(3), lambda: c.resume(3))
+
+
+@long_test
+def a_node_that_vanishes_is_left_out(_):
+    if os.geteuid() != 0:
+        skip("network namespaces need root")
+    with Cluster(nodes=3, scope="server", netns=True) as c:
+        create_objects(c)
+        leaves_out_lost_node(c, lambda: c.isolate(3), c.heal)
+
+
 @long_test
 def a_node_that_has_missed_the_chunks_answers(c):
     """Node 3 restarts while node 2 keeps the origin waiting. Then the majority needs it."""
@@ -297,6 +456,23 @@ def more_new_objects_than_the_lock_table_holds(c):
               " EXECUTE format('CREATE FUNCTION many.f%s() RETURNS int RETURN 1', i);"
               " END LOOP; END$$")
     equal(c.value(3, "SELECT many.f30000()"), "1")
+
+
+@long_test
+def branches_use_the_origins_names(_):
+    """A local table of node 3 shifts the names that its branch would generate."""
+    with Cluster(nodes=3, scope="server",
+                 init_options="data_groups => 2, replication_factor => 1") as c:
+        make(c, "CREATE TABLE t (v int)", "INSERT INTO t VALUES (5)")
+        c.execute(1, "SELECT nodedb.place_table('t', 2)")
+        replicas.wait_settled(c)
+        replicas.place(c, 2, [3])
+        c.execute(3, "CREATE TABLE t_v_idx (n int CONSTRAINT t_v_check CHECK (n > 0)) USING heap")
+        fails("23514", c.execute, 1, "ALTER TABLE t ADD CHECK (v > 0), ADD CHECK (v > 9)")
+        c.execute(1, "ALTER TABLE t ADD CHECK (v > 0); CREATE UNIQUE INDEX ON t (v);"
+                  " ALTER TABLE t DROP CONSTRAINT t_v_check; DROP INDEX t_v_idx;"
+                  " INSERT INTO t VALUES (5), (-1)")
+        equal(c.value(2, "SELECT sum(v) FROM t"), "9")
 
 
 @long_test

@@ -15,6 +15,7 @@
 
 #include "ddl/branches.h"
 #include "ddl/index_definition.h"
+#include "ddl/names.h"
 #include "ddl/row_access.h"
 #include "ddl/validate.h"
 #include "held_rows.h"
@@ -127,18 +128,34 @@ static void replay_command(void *arg)
 	request->cursor = request->len;
 }
 
-static void run_command(StringInfo request)
+static void take_names(void *arg)
+{
+	StringInfo request = arg;
+	DdlRecord r = {.kind = DDL_RECORD_CHOSEN, .n_pairs = (int) pq_getmsgint(request, 4)};
+
+	if (r.n_pairs < 0 || r.n_pairs > request->len)
+		ereport(ERROR, (errcode(ERRCODE_PROTOCOL_VIOLATION), errmsg("invalid message format")));
+	r.keys = palloc(r.n_pairs * sizeof(char *));
+	r.values = palloc(r.n_pairs * sizeof(char *));
+	for (int i = 0; i < r.n_pairs; i++)
+	{
+		r.keys[i] = pstrdup(pq_getmsgrawstring(request));
+		r.values[i] = pstrdup(pq_getmsgrawstring(request));
+	}
+	names_apply(&r);
+}
+
+static void run_as_applier(void (*run)(void *request), StringInfo request)
 {
 	RowAccess access = {.is_empty = is_unclaimed};
 	bool was_applying = apply_active;
 	ExecutorCheckPerms_hook_type check_permissions = ExecutorCheckPerms_hook;
 
-	select_command(pq_getmsgint(request, 4));
 	ddl_in_branch = held_rows_ignore_marks = apply_active = true;
 	ExecutorCheckPerms_hook = NULL;
 	PG_TRY();
 	{
-		row_access_run(&access, replay_command, request);
+		row_access_run(&access, run, request);
 	}
 	PG_FINALLY();
 	{
@@ -192,12 +209,20 @@ static void look_for_duplicates(StringInfo request)
 	ddl_unique_look(index);
 }
 
+static void run_command(StringInfo request)
+{
+	select_command(pq_getmsgint(request, 4));
+	run_as_applier(replay_command, request);
+}
+
 void branch_schema_serve(StringInfo request, StringInfo reply)
 {
 	int kind = pq_getmsgbyte(request);
 
 	if (kind == SCHEMA_REQUEST_COMMAND)
 		run_command(request);
+	else if (kind == SCHEMA_REQUEST_NAMES)
+		run_as_applier(take_names, request);
 	else if (kind == SCHEMA_REQUEST_CLAIM)
 		claim_tables(request);
 	else if (kind == SCHEMA_REQUEST_CHECK)

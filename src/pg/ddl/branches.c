@@ -19,9 +19,11 @@
  */
 #include "branches.h"
 
+#include "names.h"
 #include "row_access.h"
 #include "validate.h"
 
+#include "cluster_version.h"
 #include "remote/protocol.h"
 #include "remote/view.h"
 #include "replicas.h"
@@ -163,6 +165,27 @@ static void send_command(RunningCommand *running, bool early)
 	MemoryContextSwitchTo(caller);
 }
 
+/* Later requests name constraints and indexes, and must not find a different one there. */
+static void send_names(const DdlCommand *c)
+{
+	StringInfo request = begin_request(SCHEMA_REQUEST_NAMES);
+	List *descriptions;
+	List *names;
+
+	if (!cluster_runs_0_7() || ddl_is_extension(c->stmt))
+		return;
+	names_describe(c, &descriptions, &names);
+	if (names == NIL)
+		return;
+	pq_sendint32(request, list_length(names));
+	for (int i = 0; i < list_length(names); i++)
+	{
+		protocol_put_string(request, list_nth(descriptions, i));
+		protocol_put_string(request, list_nth(names, i));
+	}
+	remote_call_all(REMOTE_SERVICE_SCHEMA, request);
+}
+
 static List *files_of(const List *relids)
 {
 	List *files = NIL;
@@ -259,6 +282,7 @@ void branches_run_command(DdlCommand *c, const StringInfoData *record, void (*ru
 	CommandCounterIncrement();
 	if (!running.sent)
 		send_command(&running, false);
+	send_names(c);
 	require_claims(&running);
 	validate_remote_rows(c, running.scanned);
 }

@@ -13,6 +13,8 @@ typedef enum SchemaRequest
 	SCHEMA_REQUEST_CLAIM = 1,
 	/* u32 command number, u8 whether the origin ships the rows; then the command's record */
 	SCHEMA_REQUEST_COMMAND = 2,
+	/* u32 count, and for each new object its description and the origin's name (names.h) */
+	SCHEMA_REQUEST_NAMES = 7,
 	/* the table's schema and name, the domain's (empty for none), the constraint's name */
 	SCHEMA_REQUEST_CHECK = 3,
 	/* u32 group, a view; the index's schema, name and definition */

@@ -21,6 +21,7 @@
 #include "database_hook.h"
 #include "ddl_internal.h"
 #include "extension_update.h"
+#include "folding.h"
 #include "gather.h"
 #include "index_digest.h"
 #include "index_early.h"
@@ -73,6 +74,7 @@ void		(*ddl_before_change) (List *relids) = NULL;
 bool		(*ddl_switch_is_prepared) (void) = NULL;
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
+static bool builds_on_shards;	/* the last CREATE INDEX CONCURRENTLY; event triggers see only the index of the whole table */
 
 static void
 run(const UtilityCall *call)
@@ -148,7 +150,10 @@ run_with_constants(void *arg)
 {
 	CallWithOids *with = arg;
 
-	results_run(with->command, with->call->pstmt->utilityStmt, with->command->constants, run_callback, with->call);
+	if (OidIsValid(with->command->adopted) && IsA(with->command->stmt, IndexStmt) && !builds_on_shards)
+		results_run_adoption(with->command, run_callback, with->call);
+	else
+		results_run(with->command, with->call->pstmt->utilityStmt, with->command->constants, run_callback, with->call);
 }
 
 static void
@@ -185,6 +190,7 @@ find_results(DdlCommand *c)
 	names_describe_triggers(c);
 	index_order_describe(c);
 	session_settings_describe(c);
+	folding_describe(c);
 }
 
 static void
@@ -464,6 +470,7 @@ run_schema_command(void *arg)
 
 	if (ddl_is_concurrent_build(call->pstmt->utilityStmt))
 	{
+		builds_on_shards = sharded_shards(RangeVarGetRelid(((IndexStmt *) call->pstmt->utilityStmt)->relation, NoLock, true)) != NIL;
 		ddl_build_concurrently((IndexStmt *) call->pstmt->utilityStmt, MemoryContextStrdup(PortalContext, ddl_source_text(call->pstmt, call->source)),
 							   call->context == PROCESS_UTILITY_TOPLEVEL);
 		return;
@@ -555,7 +562,7 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 		own_copy(&call);
 		ddl_role_relay(call.pstmt, source, run_callback, &call);
 	}
-	else if (apply_active && !creating_extension && results_creates_generated_column(pstmt->utilityStmt))
+	else if (apply_active && !creating_extension && results_create_table_folds(pstmt->utilityStmt))
 	{
 		/* Here and not in replay.c, because it may be an element of CREATE SCHEMA. */
 		own_copy(&call);
@@ -584,6 +591,7 @@ ddl_init(void)
 {
 	ddl_touched_init();
 	results_init();
+	folding_init();
 	index_outdated_init();
 	ddl_concurrent_init();
 	branches_init();

@@ -5,16 +5,22 @@
  * order of catalog rows. So the origin describes each new object without its name, and a replica
  * renames the object that it has created with the same description.
  *
+ * Among equal unique indexes, a foreign key takes the one with the lowest OID. If a command rebuilds
+ * them, their new OIDs follow the physical order of pg_depend. So the origin also names the index of
+ * each new foreign key, and a replica moves its key to that index.
+ *
  * The name of an internal trigger contains its OID. It stays different on each node, because the
  * origin's name could collide with a later trigger's. A command that uses it is translated instead.
  *
  * Invariants:
  * 1. Only objects that the current transaction has created are renamed.
- * 2. If a node-local object has a name that is needed, nothing is renamed. The record of relation
- *    names that follows then fails, which makes that object give way (local_conflicts.c).
+ * 2. If a node-local object has a name that is needed, nothing is renamed. The record of
+ *    relation names that follows then fails, which makes that object give way
+ *    (local_conflicts.c). A branch never commits, so it simply renames that object.
  */
 #include "names.h"
 
+#include "branches.h"
 #include "index_definition.h"
 #include "results.h"
 
@@ -27,6 +33,8 @@
 #include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
+#include "catalog/index.h"
+#include "catalog/indexing.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_trigger.h"
@@ -35,6 +43,7 @@
 #include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -142,19 +151,116 @@ static List *describe_objects(const List *objects)
 	return described;
 }
 
-void names_record(const DdlCommand *c)
+/* Returns a copy of the catalog row, or NULL unless the object is a foreign key. */
+static HeapTuple read_foreign_key(const ObjectAddress *object)
 {
-	List *descriptions = NIL;
-	List *names = NIL;
+	HeapTuple row = object->classId == ConstraintRelationId
+						? SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(object->objectId))
+						: NULL;
+
+	return row != NULL && ((Form_pg_constraint) GETSTRUCT(row))->contype == CONSTRAINT_FOREIGN
+			   ? row
+			   : NULL;
+}
+
+static char *describe_key_index(const FormData_pg_constraint *key)
+{
+	return psprintf("index of %s.%s %s", get_namespace_name(key->connamespace),
+					get_rel_name(key->conrelid), NameStr(key->conname));
+}
+
+void names_describe(const DdlCommand *c, List **descriptions, List **names)
+{
 	ListCell *cell;
 
+	*descriptions = *names = NIL;
 	foreach (cell, describe_objects(c->created))
 	{
-		descriptions = lappend(descriptions, ((Named *) lfirst(cell))->description);
-		names = lappend(names, ((Named *) lfirst(cell))->name);
+		const Named *named = lfirst(cell);
+		HeapTuple key = read_foreign_key(&named->object);
+
+		*descriptions = lappend(*descriptions, named->description);
+		*names = lappend(*names, named->name);
+		if (key == NULL)
+			continue;
+		*descriptions =
+			lappend(*descriptions, describe_key_index((Form_pg_constraint) GETSTRUCT(key)));
+		*names = lappend(*names, get_rel_name(((Form_pg_constraint) GETSTRUCT(key))->conindid));
 	}
+}
+
+void names_record(const DdlCommand *c)
+{
+	List *descriptions;
+	List *names;
+
+	names_describe(c, &descriptions, &names);
 	if (names != NIL)
 		ddl_record_names(DDL_RECORD_CHOSEN, descriptions, names);
+}
+
+/* ---- the index of a foreign key, on a replica ---- */
+
+static void move_triggers(Oid constraint, Oid index)
+{
+	Relation catalog = table_open(TriggerRelationId, RowExclusiveLock);
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple row;
+
+	ScanKeyInit(&key, Anum_pg_trigger_tgconstraint, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(constraint));
+	scan = systable_beginscan(catalog, TriggerConstraintIndexId, true, NULL, 1, &key);
+	while (HeapTupleIsValid(row = systable_getnext(scan)))
+	{
+		HeapTuple copy = heap_copytuple(row);
+
+		((Form_pg_trigger) GETSTRUCT(copy))->tgconstrindid = index;
+		CatalogTupleUpdate(catalog, &copy->t_self, copy);
+		CacheInvalidateRelcacheByRelid(((Form_pg_trigger) GETSTRUCT(copy))->tgrelid);
+	}
+	systable_endscan(scan);
+	table_close(catalog, RowExclusiveLock);
+}
+
+/* If this node lacks the index, the comparison of definitions reports that. */
+static void move_foreign_key(HeapTuple row, const char *index_name)
+{
+	Form_pg_constraint key = (Form_pg_constraint) GETSTRUCT(row);
+	Oid index = get_relname_relid(index_name, get_rel_namespace(key->confrelid));
+	Relation catalog;
+
+	if (index == key->conindid || IndexGetRelation(index, true) != key->confrelid)
+		return;
+	PushActiveSnapshot(GetTransactionSnapshot());
+	(void) changeDependencyFor(ConstraintRelationId, key->oid, RelationRelationId, key->conindid,
+							   index);
+	key->conindid = index;
+	catalog = table_open(ConstraintRelationId, RowExclusiveLock);
+	CatalogTupleUpdate(catalog, &row->t_self, row);
+	table_close(catalog, RowExclusiveLock);
+	move_triggers(key->oid, index);
+	PopActiveSnapshot();
+	CommandCounterIncrement();
+}
+
+static void choose_key_indexes(const List *created, const DdlRecord *r)
+{
+	const ListCell *cell;
+
+	foreach (cell, created)
+	{
+		HeapTuple key = read_foreign_key(lfirst(cell));
+		char *description =
+			key != NULL ? describe_key_index((Form_pg_constraint) GETSTRUCT(key)) : NULL;
+
+		for (int i = 0; description != NULL && i < r->n_pairs; i++)
+			if (strcmp(r->keys[i], description) == 0)
+			{
+				move_foreign_key(key, r->values[i]);
+				break;
+			}
+	}
 }
 
 /* ---- renaming on a replica ---- */
@@ -198,25 +304,28 @@ static Named *claim(List **candidates, const char *description, const char *name
 	return NULL;
 }
 
-static bool is_name_available(const Named *named, const List *misnamed)
+/* Returns the relation that has the wanted name and will keep it, or InvalidOid. */
+static Oid find_holder(const Named *named, const List *misnamed)
 {
 	const ListCell *cell;
 	Oid holder;
 
 	if (named->object.classId != RelationRelationId)
-		return true;
+		return InvalidOid;
 	holder = get_relname_relid(named->wanted, get_rel_namespace(named->object.objectId));
 	foreach (cell, misnamed)
 		if (((const Named *) lfirst(cell))->object.objectId == holder)
-			return true;
-	return !OidIsValid(holder);
+			return InvalidOid;
+	return holder;
 }
 
 static void rename_object(const ObjectAddress *object, const char *name)
 {
+	char kind = object->classId == RelationRelationId ? get_rel_relkind(object->objectId) : '\0';
+
 	if (object->classId == RelationRelationId)
 		RenameRelationInternal(object->objectId, name, true,
-							   get_rel_relkind(object->objectId) != RELKIND_SEQUENCE);
+							   kind == RELKIND_INDEX || kind == RELKIND_PARTITIONED_INDEX);
 	else
 		RenameConstraintById(object->objectId, name);
 	CommandCounterIncrement();
@@ -227,9 +336,16 @@ static void rename_objects(const List *misnamed)
 	const ListCell *cell;
 
 	foreach (cell, misnamed)
-		if (!is_name_available(lfirst(cell), misnamed))
+		if (!ddl_in_branch && OidIsValid(find_holder(lfirst(cell), misnamed)))
 			return;
 	PushActiveSnapshot(GetTransactionSnapshot());
+	foreach (cell, misnamed)
+	{
+		ObjectAddress holder = {RelationRelationId, find_holder(lfirst(cell), misnamed), 0};
+
+		if (OidIsValid(holder.objectId))
+			rename_object(&holder, psprintf("nodedb_renaming_%u", holder.objectId));
+	}
 	/* Two objects may have to exchange their names. */
 	foreach (cell, misnamed)
 	{
@@ -245,7 +361,8 @@ static void rename_objects(const List *misnamed)
 
 void names_apply(const DdlRecord *r)
 {
-	List *candidates = describe_objects(unnamed_objects());
+	List *created = unnamed_objects();
+	List *candidates = describe_objects(created);
 	List *missing = NIL;
 	List *misnamed = NIL;
 	ListCell *cell;
@@ -268,6 +385,7 @@ void names_apply(const DdlRecord *r)
 	foreach (cell, candidates)
 		keep_unnamed(&((Named *) lfirst(cell))->object);
 	rename_objects(misnamed);
+	choose_key_indexes(created, r);
 }
 
 /* ---- internal triggers ---- */

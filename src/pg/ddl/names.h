@@ -8,6 +8,8 @@
 
 /* At the origin, after a command: record the names of its indexes, constraints and sequences. */
 extern void names_record(const DdlCommand *c);
+/* The contents of that record as two lists of strings, for the transaction's branches. */
+extern void names_describe(const DdlCommand *c, List **descriptions, List **names);
 /* On a replica: a replayed command has created this object. */
 extern void names_note_created(Oid classid, Oid object);
 /* On a replica: give those objects the names of such a record. */

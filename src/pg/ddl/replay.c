@@ -12,6 +12,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 
+#include "folding.h"
 #include "gather.h"
 #include "index_digest.h"
 #include "index_order.h"
@@ -243,6 +244,15 @@ run_in_index_order(void *arg)
 	index_order_run(((Command *) arg)->results, run_with_digests, arg);
 }
 
+static void
+run_with_safe_folding(void *arg)
+{
+	if (results_contain(((Command *) arg)->results, RESULT_FOLDS_UNUSED))
+		folding_run(run_in_index_order, arg);
+	else
+		run_in_index_order(arg);
+}
+
 /* This runs as the command's role. */
 static void
 run_as_at_origin(void *arg)
@@ -250,7 +260,7 @@ run_as_at_origin(void *arg)
 	const Command *command = arg;
 
 	session_settings_apply(command->results);
-	trust_checks_run(linitial_node(RawStmt, command->parsed)->stmt, command->results, run_in_index_order, arg);
+	trust_checks_run(linitial_node(RawStmt, command->parsed)->stmt, command->results, run_with_safe_folding, arg);
 }
 
 static void

@@ -14,6 +14,7 @@
 #include "results.h"
 
 #include "bounds.h"
+#include "folding.h"
 
 #include "access/relation.h"
 #include "access/xact.h"
@@ -49,6 +50,7 @@ typedef struct Substitution
 } Substitution;
 
 static Substitution *current;
+static const DdlCommand *unreported; /* it adopts an index that event triggers have not seen */
 static needs_fmgr_hook_type previous_needs_fmgr;
 
 void results_add(DdlCommand *c, DdlResultKind kind, const char *key, const char *value)
@@ -222,9 +224,9 @@ static List *generated_columns(const Node *stmt)
 	return columns;
 }
 
-bool results_creates_generated_column(const Node *stmt)
+bool results_create_table_folds(const Node *stmt)
 {
-	return generated_columns(stmt) != NIL;
+	return generated_columns(stmt) != NIL || folding_affects_key(stmt);
 }
 
 /* A new table has no rows, but PostgreSQL folds the constants of a generation expression. */
@@ -315,11 +317,27 @@ static void store_deferred(Substitution *s)
 }
 
 /*
+ * CREATE INDEX CONCURRENTLY ends with a command that finds the index built, so PostgreSQL has nothing
+ * to report. It analyzes the statement between the triggers of its start and those of its end.
+ */
+static void report_adopted_index(void)
+{
+	ObjectAddress index = {RelationRelationId, unreported->adopted, 0};
+
+	if (!castNode(IndexStmt, unreported->stmt)->transformed)
+		return;
+	EventTriggerCollectSimpleCommand(index, InvalidObjectAddress, unreported->stmt);
+	unreported = NULL;
+}
+
+/*
  * PostgreSQL looks an event trigger's function up just before it calls it. It fires no trigger
  * between adding the first column of a command and the last.
  */
-static bool store_before_event_trigger(Oid function)
+static bool complete_before_event_trigger(Oid function)
 {
+	if (unlikely(unreported != NULL) && get_func_rettype(function) == EVENT_TRIGGEROID)
+		report_adopted_index();
 	if (unlikely(current != NULL) && current->deferred != NIL &&
 		get_func_rettype(function) == EVENT_TRIGGEROID)
 		store_deferred(current);
@@ -354,6 +372,20 @@ static void run_and_store(Substitution *s, DdlCommand *c, void (*run)(void *arg)
 	PG_END_TRY();
 }
 
+void results_run_adoption(const DdlCommand *c, void (*run)(void *arg), void *arg)
+{
+	unreported = c;
+	PG_TRY();
+	{
+		run(arg);
+	}
+	PG_FINALLY();
+	{
+		unreported = NULL;
+	}
+	PG_END_TRY();
+}
+
 void results_run(DdlCommand *c, Node *stmt, const List *results, void (*run)(void *arg), void *arg)
 {
 	Substitution s = {0};
@@ -369,13 +401,15 @@ void results_run(DdlCommand *c, Node *stmt, const List *results, void (*run)(voi
 void results_run_create_table(Node *stmt, void (*run)(void *arg), void *arg)
 {
 	Substitution s = {0};
+	List *protected = folding_protect_key(stmt);
 
 	defer_generated_columns(&s, stmt);
 	run_and_store(&s, NULL, run, arg);
+	folding_restore_key(stmt, protected);
 }
 
 void results_init(void)
 {
 	previous_needs_fmgr = needs_fmgr_hook;
-	needs_fmgr_hook = store_before_event_trigger;
+	needs_fmgr_hook = complete_before_event_trigger;
 }

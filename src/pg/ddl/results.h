@@ -16,9 +16,10 @@ typedef enum DdlResultKind
 	RESULT_TRIGGER = 5, /* name of an internal trigger at the origin; its description (names.c) */
 	RESULT_INDEX_ORDER = 6, /* qualified table name; its indexes in the origin's order */
 	RESULT_SETTING = 7,		/* name of a setting; its value */
-	RESULT_USER_CODE = 8	/* both empty: the command builds an index that runs user code */
+	RESULT_USER_CODE = 8,	/* both empty: the command builds an index that runs user code */
+	RESULT_FOLDS_UNUSED = 9 /* both empty: only index builds need values of user code (folding.h) */
 } DdlResultKind;
-#define RESULT_KIND_MAX RESULT_USER_CODE
+#define RESULT_KIND_MAX RESULT_FOLDS_UNUSED
 
 typedef struct DdlResult
 {
@@ -44,8 +45,11 @@ extern void results_add_constant(DdlCommand *c, DdlResultKind kind, const char *
 extern void results_run(DdlCommand *c, Node *stmt, const List *results, void (*run)(void *arg),
 						void *arg);
 
-/* Whether this is a CREATE TABLE with a generated column. */
-extern bool results_creates_generated_column(const Node *stmt);
+/* Call `run` for a CREATE INDEX that adopts an existing index, and show it to event triggers. */
+extern void results_run_adoption(const DdlCommand *c, void (*run)(void *arg), void *arg);
+
+/* Whether this is a CREATE TABLE that would fold a generation expression or a partition key. */
+extern bool results_create_table_folds(const Node *stmt);
 /* Replay such a statement, which must be the caller's own copy, without evaluating anything. */
 extern void results_run_create_table(Node *stmt, void (*run)(void *arg), void *arg);
 

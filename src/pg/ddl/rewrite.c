@@ -21,6 +21,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "folding.h"
 #include "gather.h"
 #include "replayable.h"
 #include "preexisting.h"
@@ -796,10 +797,18 @@ ddl_rewrite_finish(DdlCommand *c)
 
 /* ---- on a replica ---- */
 
+static void
+empty_indexes(void *relid)
+{
+	ReindexParams params = {0};
+
+	(void) pg_reindex_relation(*(Oid *) relid, REINDEX_REL_PROCESS_TOAST, &params);
+	CommandCounterIncrement();
+}
+
 void
 ddl_empty_table(Oid relid)
 {
-	ReindexParams params = {0};
 	Relation	rel = table_open(relid, AccessExclusiveLock);
 
 	RelationSetNewRelfilenumber(rel, rel->rd_rel->relpersistence);
@@ -813,8 +822,7 @@ ddl_empty_table(Oid relid)
 	pgstat_count_truncate(rel);
 	table_close(rel, NoLock);
 	CommandCounterIncrement();
-	(void) pg_reindex_relation(relid, REINDEX_REL_PROCESS_TOAST, &params);
-	CommandCounterIncrement();
+	folding_run(empty_indexes, &relid);
 }
 
 void

@@ -1,0 +1,414 @@
+/*
+ * folding.c: keeps a replayed command from failing where PostgreSQL folds a call of user code
+ * (folding.h).
+ *
+ * Whenever PostgreSQL loads an index expression, a predicate, a partition key or a check, it calls
+ * the IMMUTABLE functions whose arguments are constants. Such a function can fail on a replica, for
+ * example without the session's settings. A replica needs its value only to build an index on rows,
+ * because results.c and trust_checks.c leave it nothing else to compute. So a failed call gives NULL.
+ *
+ * Invariants:
+ * 1. Only PostgreSQL's own calls give NULL. An error within user code reaches that code.
+ * 2. After such a failure, no index with an expression or a predicate is built on rows. Before the
+ *    commit the error is raised then, and after the commit the index is set aside.
+ * 3. No cache keeps such a NULL after the command, and no catalog ever gets one.
+ */
+#include "folding.h"
+
+#include "branches.h"
+#include "index_order.h"
+#include "replayable.h"
+#include "results.h"
+
+#include "index_aside.h"
+#include "util/process_mode.h"
+#include "util/subtransaction.h"
+
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/indexing.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_index.h"
+#include "catalog/pg_partitioned_table.h"
+#include "catalog/pg_proc.h"
+#include "fmgr.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
+#include "nodes/nodeFuncs.h"
+#include "storage/bufmgr.h"
+#include "storage/lock.h"
+#include "utils/builtins.h"
+#include "utils/inval.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/rel.h"
+#include "utils/syscache.h"
+
+typedef bool (*SkipsBuild)(Relation table, Relation index);
+
+/* Of the replayed command. */
+static struct
+{
+	bool is_running;
+	MemoryContext context;
+	SkipsBuild previous_skips_build;
+	Oid next_call;		 /* the function that an expression is looking up */
+	int depth;			 /* of calls of user code */
+	PGFunction diverted; /* the real address of the function that is starting */
+	ErrorData *failure;	 /* of the last call that gave NULL */
+} command;
+
+static needs_fmgr_hook_type previous_needs_fmgr;
+static fmgr_hook_type previous_fmgr;
+
+static bool has_expressions(HeapTuple index)
+{
+	return !heap_attisnull(index, Anum_pg_index_indexprs, NULL) ||
+		   !heap_attisnull(index, Anum_pg_index_indpred, NULL);
+}
+
+/* ---- at the origin ---- */
+
+static bool has_expression_index(Oid table)
+{
+	ListCell *cell;
+
+	foreach (cell, index_order_list(table))
+	{
+		HeapTuple row = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(lfirst_oid(cell)));
+
+		if (row != NULL && has_expressions(row))
+			return true;
+	}
+	return false;
+}
+
+/* PostgreSQL compares folded expressions to find a partition's index that it can attach. */
+static bool may_attach_indexes(const DdlCommand *c)
+{
+	bool attaches = IsA(c->stmt, IndexStmt);
+	bool has_parent = false;
+	ListCell *cell;
+
+	if (IsA(c->stmt, AlterTableStmt))
+		foreach (cell, ((AlterTableStmt *) c->stmt)->cmds)
+		{
+			const AlterTableCmd *cmd = lfirst_node(AlterTableCmd, cell);
+
+			attaches |= cmd->subtype == AT_AttachPartition || cmd->subtype == AT_AlterColumnType ||
+						pg_sets_expression(cmd) ||
+						(cmd->subtype == AT_AddConstraint &&
+						 castNode(Constraint, cmd->def)->contype == CONSTR_EXCLUSION);
+		}
+	foreach (cell, attaches ? c->relations : NIL)
+		has_parent |= get_rel_relkind(lfirst_oid(cell)) == RELKIND_PARTITIONED_TABLE;
+	foreach (cell, has_parent ? c->relations : NIL)
+		if (has_expression_index(lfirst_oid(cell)))
+			return true;
+	return false;
+}
+
+/* An extension's script can store what it computes. */
+void folding_describe(DdlCommand *c)
+{
+	if (!ddl_is_extension(c->stmt) && !may_attach_indexes(c))
+		results_add(c, RESULT_FOLDS_UNUSED, "", "");
+}
+
+/* ---- calls ---- */
+
+typedef struct Call
+{
+	FunctionCallInfo fcinfo;
+	Datum result;
+} Call;
+
+static void make_call(void *arg)
+{
+	Call *call = arg;
+
+	call->result = FunctionCallInvoke(call->fcinfo);
+}
+
+/* Another attempt can overcome the other errors. */
+static bool keep_lasting_error(void *arg, const ErrorData *error)
+{
+	int category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
+
+	if (category == ERRCODE_TRANSACTION_ROLLBACK || category == ERRCODE_INSUFFICIENT_RESOURCES ||
+		category == ERRCODE_OPERATOR_INTERVENTION || category == ERRCODE_SYSTEM_ERROR ||
+		error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE)
+		return false;
+	command.failure = MemoryContextAllocZero(command.context, sizeof(ErrorData));
+	command.failure->sqlerrcode = error->sqlerrcode;
+	command.failure->message = MemoryContextStrdup(command.context, error->message);
+	return true;
+}
+
+static Datum call_or_give_null(PG_FUNCTION_ARGS)
+{
+	Call call = {fcinfo, (Datum) 0};
+
+	fcinfo->flinfo->fn_addr = command.diverted;
+	if (subtransaction_try(make_call, keep_lasting_error, &call))
+		return call.result;
+	index_aside_builds_serially = true;
+	/* A rollback repeats this invalidation, and so removes the NULL from the relation cache. */
+	CacheInvalidateRelcacheAll();
+	CommandCounterIncrement();
+	PG_RETURN_NULL();
+}
+
+static bool is_folded(const FmgrInfo *function)
+{
+	const ListCell *cell;
+
+	if (function->fn_expr == NULL || !IsA(function->fn_expr, FuncExpr) ||
+		func_volatile(function->fn_oid) != PROVOLATILE_IMMUTABLE ||
+		!replayable_is_user_code(function->fn_oid))
+		return false;
+	foreach (cell, ((const FuncExpr *) function->fn_expr)->args)
+		if (!IsA(lfirst(cell), Const))
+			return false;
+	return true;
+}
+
+void folding_note_call(Oid function)
+{
+	command.next_call = function;
+}
+
+/* The planner asks too, and would not inline a function that needs the hook. */
+static bool needs_watching(Oid function)
+{
+	bool is_call = command.is_running && command.depth == 0 && command.next_call == function;
+
+	command.next_call = InvalidOid;
+	return (is_call && replayable_is_user_code(function)) ||
+		   (previous_needs_fmgr != NULL && previous_needs_fmgr(function));
+}
+
+static void watch_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+{
+	if (previous_fmgr != NULL)
+		previous_fmgr(event, function, private);
+	if (!command.is_running)
+		return;
+	if (event != FHET_START)
+		command.depth--;
+	else if (command.depth++ == 0 && !IsInParallelMode() && is_folded(function))
+	{
+		command.diverted = function->fn_addr;
+		function->fn_addr = call_or_give_null;
+	}
+}
+
+/* ---- the command ---- */
+
+/* Invariant 2. */
+static bool skip_affected_build(Relation table, Relation index)
+{
+	if (command.previous_skips_build != NULL && command.previous_skips_build(table, index))
+		return true;
+	if (command.failure == NULL || !has_expressions(index->rd_indextuple) ||
+		RelationGetNumberOfBlocks(table) == 0)
+		return false;
+	if (apply_ahead || ddl_in_branch || IsInParallelMode() || command.previous_skips_build == NULL)
+		ereport(ERROR,
+				(errcode(command.failure->sqlerrcode), errmsg("%s", command.failure->message)));
+	if (index_aside_read_mark(index).state == INDEX_IN_USE)
+		index_set_aside(index, command.failure->message);
+	return true;
+}
+
+static void forget_expressions_of(Oid relid)
+{
+	Relation rel = RelationIdGetRelation(relid);
+
+	if (rel == NULL)
+		return;
+	rel->rd_indexprs = rel->rd_indpred = NIL;
+	if (rel->rd_partkeycxt != NULL)
+		MemoryContextDelete(rel->rd_partkeycxt);
+	rel->rd_partkeycxt = NULL;
+	rel->rd_partkey = NULL;
+	RelationClose(rel);
+}
+
+/* An invalidation spares the relations that are open or new. This process has locked all those. */
+static void forget_expressions(void)
+{
+	const LockData *data = GetLockStatusData();
+
+	for (const LockInstanceData *lock = data->locks; lock < data->locks + data->nelements; lock++)
+		if (lock->pid == MyProcPid && lock->locktag.locktag_type == LOCKTAG_RELATION &&
+			lock->locktag.locktag_field1 == MyDatabaseId)
+			forget_expressions_of(lock->locktag.locktag_field2);
+	InvalidateSystemCaches();
+}
+
+static void end_command(void)
+{
+	command.is_running = false;
+	index_aside_skips_build = command.previous_skips_build;
+	if (command.failure != NULL)
+		CallSyscacheCallbacks(CONSTROID, 0); /* for the checks of domains */
+}
+
+void folding_run(void (*run)(void *arg), void *arg)
+{
+	bool built_serially = index_aside_builds_serially;
+
+	if (command.is_running)
+	{
+		run(arg);
+		return;
+	}
+	memset(&command, 0, sizeof(command));
+	command.is_running = true;
+	command.context = CurrentMemoryContext;
+	command.previous_skips_build = index_aside_skips_build;
+	index_aside_skips_build = skip_affected_build;
+	PG_TRY();
+	{
+		run(arg);
+	}
+	PG_FINALLY();
+	{
+		end_command();
+		index_aside_builds_serially = built_serially;
+	}
+	PG_END_TRY();
+	if (command.failure != NULL)
+		forget_expressions();
+}
+
+/* ---- a new partition key ---- */
+
+/* A key that has become NULL would be refused as a constant. So it is wrapped while it is checked. */
+
+static bool find_column(Node *raw, void *found)
+{
+	if (raw != NULL && IsA(raw, ColumnRef))
+		*(Node **) found = raw;
+	return raw != NULL &&
+		   (IsA(raw, ColumnRef) || raw_expression_tree_walker(raw, find_column, found));
+}
+
+static bool has_constant_call(Node *raw, void *context)
+{
+	Node *column;
+
+	if (raw == NULL)
+		return false;
+	return ((IsA(raw, FuncCall) || IsA(raw, A_Expr)) && !find_column(raw, &column)) ||
+		   raw_expression_tree_walker(raw, has_constant_call, context);
+}
+
+bool folding_affects_key(const Node *stmt)
+{
+	const ListCell *cell;
+
+	if (!command.is_running || !IsA(stmt, CreateStmt) ||
+		((const CreateStmt *) stmt)->partspec == NULL)
+		return false;
+	foreach (cell, ((const CreateStmt *) stmt)->partspec->partParams)
+		if (has_constant_call(lfirst_node(PartitionElem, cell)->expr, NULL))
+			return true;
+	return false;
+}
+
+/* CASE WHEN column IS NULL THEN raw ELSE raw END */
+static Node *wrap_expression(Node *raw, Node *column)
+{
+	NullTest *test = makeNode(NullTest);
+	CaseWhen *when = makeNode(CaseWhen);
+	CaseExpr *wrapper = makeNode(CaseExpr);
+
+	test->arg = (Expr *) copyObject(column);
+	when->expr = (Expr *) test;
+	when->result = (Expr *) copyObject(raw);
+	wrapper->args = list_make1(when);
+	wrapper->defresult = (Expr *) raw;
+	test->location = when->location = wrapper->location = -1;
+	return (Node *) wrapper;
+}
+
+List *folding_protect_key(Node *stmt)
+{
+	List *protected = NIL;
+	ListCell *cell;
+
+	if (!folding_affects_key(stmt))
+		return NIL;
+	foreach (cell, castNode(CreateStmt, stmt)->partspec->partParams)
+	{
+		PartitionElem *element = lfirst_node(PartitionElem, cell);
+		Node *column = NULL;
+
+		if (!has_constant_call(element->expr, NULL) || !find_column(element->expr, &column))
+			continue;
+		element->expr = wrap_expression(element->expr, column);
+		protected = lappend_int(protected, foreach_current_index(cell));
+	}
+	return protected;
+}
+
+/* PostgreSQL does not store a COLLATE clause at the top of a key. */
+static Node *unwrap_expression(const CaseExpr *wrapper)
+{
+	Expr *expression = wrapper->defresult;
+
+	while (IsA(expression, CollateExpr))
+		expression = ((CollateExpr *) expression)->arg;
+	return (Node *) expression;
+}
+
+void folding_restore_key(const Node *stmt, const List *protected)
+{
+	int column = Anum_pg_partitioned_table_partexprs;
+	Oid relid;
+	HeapTuple row;
+	Form_pg_partitioned_table key;
+	Relation catalog;
+	List *expressions;
+	Datum stored;
+	bool is_null;
+
+	if (protected == NIL)
+		return;
+	CommandCounterIncrement();
+	relid = RangeVarGetRelid(((const CreateStmt *) stmt)->relation, NoLock, false);
+	row = SearchSysCacheCopy1(PARTRELID, ObjectIdGetDatum(relid));
+	/* IF NOT EXISTS may have found a table. */
+	if (row == NULL)
+		return;
+	key = (Form_pg_partitioned_table) GETSTRUCT(row);
+	stored = SysCacheGetAttr(PARTRELID, row, column, &is_null);
+	if (is_null)
+		return;
+	expressions = stringToNode(TextDatumGetCString(stored));
+	for (int i = 0, n = 0; i < key->partnatts; i++)
+	{
+		ListCell *cell = key->partattrs.values[i] == 0 ? list_nth_cell(expressions, n++) : NULL;
+
+		if (cell != NULL && list_member_int(protected, i) && IsA(lfirst(cell), CaseExpr))
+			lfirst(cell) = unwrap_expression(lfirst_node(CaseExpr, cell));
+	}
+	stored = CStringGetTextDatum(nodeToString(expressions));
+	catalog = table_open(PartitionedRelationId, RowExclusiveLock);
+	row = heap_modify_tuple_by_cols(row, RelationGetDescr(catalog), 1, &column, &stored, &is_null);
+	CatalogTupleUpdate(catalog, &row->t_self, row);
+	table_close(catalog, RowExclusiveLock);
+	CommandCounterIncrement();
+	forget_expressions_of(relid);
+}
+
+void folding_init(void)
+{
+	previous_needs_fmgr = needs_fmgr_hook;
+	needs_fmgr_hook = needs_watching;
+	previous_fmgr = fmgr_hook;
+	fmgr_hook = watch_call;
+}
