@@ -94,6 +94,11 @@ static void recheck_rows(void *arg)
 	FreeExecutorState(estate);
 }
 
+static bool is_violation(int sqlerrcode)
+{
+	return sqlerrcode == ERRCODE_UNIQUE_VIOLATION || sqlerrcode == ERRCODE_EXCLUSION_VIOLATION;
+}
+
 static bool note_error(void *arg, const ErrorData *error)
 {
 	RecheckRun *run = arg;
@@ -101,14 +106,15 @@ static bool note_error(void *arg, const ErrorData *error)
 	run->sqlerrcode = error->sqlerrcode;
 	run->message = pstrdup(error->message);
 	apply_writer_was_caught();
-	return apply_index_error_lasts(error->sqlerrcode);
+	/* Before its commit, any other error refuses a schema change. */
+	return apply_prepares ? is_violation(error->sqlerrcode) : apply_index_error_lasts(error->sqlerrcode);
 }
 
 static void recheck_carefully(RecheckRun *run)
 {
 	if (subtransaction_try(recheck_rows, note_error, run))
 		return;
-	if (run->sqlerrcode != ERRCODE_UNIQUE_VIOLATION && run->sqlerrcode != ERRCODE_EXCLUSION_VIOLATION)
+	if (!is_violation(run->sqlerrcode))
 	{
 		index_set_aside(run->index, run->message);
 		return;
@@ -140,7 +146,7 @@ static int64 recheck_run(ApplyRechecks *rechecks, int64 from)
 	if (!index_is_set_aside(run.index) || index_aside_read_mark(run.index).state != INDEX_SET_ASIDE)
 	{
 		apply_index_use(INDEX_USE_INSERT, NULL, NULL);
-		if (apply_index_is_careful(NULL))
+		if (apply_index_is_careful(NULL) || apply_prepares)
 			recheck_carefully(&run);
 		else
 			recheck_rows(&run);
