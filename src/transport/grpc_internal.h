@@ -210,6 +210,8 @@ struct Stream						/* network thread only */
 	bool		dialled;
 	bool		paused;			/* not read until the driver has caught up */
 	bool		sending;
+	bool		reading;		/* a read has started and not completed */
+	bool		has_status;		/* the status arrived during a read, which must complete first */
 	bool		finishing;		/* said that nothing more comes */
 	unsigned	greetings;		/* empty messages that are due before any frame */
 	unsigned	greeted;		/* ... that have come */

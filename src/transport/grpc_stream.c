@@ -156,6 +156,7 @@ static void stream_read(Stream *s)
 	memset(&op, 0, sizeof op);
 	op.op = GRPC_OP_RECV_MESSAGE;
 	op.data.recv_message.recv_message = &s->in;
+	s->reading = true;
 	start(s, &op, 1, &s->tag_read);
 }
 
@@ -455,6 +456,7 @@ static void stream_has_read(Net *net, Stream *s, bool ok)
 {
 	const char *why = NULL;
 
+	s->reading = false;
 	if (s->state == STREAM_CLOSED)
 		return;
 	s->heard_at = transport__now_ms();
@@ -463,6 +465,8 @@ static void stream_has_read(Net *net, Stream *s, bool ok)
 		/* A dialled call gets its status next, with the reason in it. */
 		if (!s->dialled)
 			stream_close(net, s, "closed by the other side");
+		else if (s->has_status)
+			stream_ended(net, s);
 		return;
 	}
 	if (s->state == STREAM_OPENING)
@@ -513,7 +517,11 @@ void transport__stream_event(Net *net, Stream *s, TagKind kind, bool ok)
 		case TAG_STREAM_FINISHED:
 			break;
 		default:
-			stream_ended(net, s);
+			/* gRPC may report the status before the read that holds the last message. */
+			if (s->dialled && s->state == STREAM_UP && s->reading)
+				s->has_status = true;
+			else
+				stream_ended(net, s);
 			break;
 	}
 	if (s->state == STREAM_CLOSED && s->ops == 0)
