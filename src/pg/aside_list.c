@@ -8,6 +8,7 @@
 
 #include "database_workers.h"
 #include "databases.h"
+#include "index_notes.h"
 #include "util/database_state.h"
 
 #include "access/heapam.h"
@@ -170,7 +171,33 @@ bool aside_list_describe(Oid oid, AsideIndex *listed)
 	return is_listed;
 }
 
-List *aside_list_indexes(void)
+static bool is_set_aside(Oid oid)
+{
+	AsideIndex listed;
+
+	return aside_list_describe(oid, &listed);
+}
+
+static bool is_unverified(Oid oid)
+{
+	Relation index;
+	bool result = false;
+
+	if (!ConditionalLockRelationOid(oid, AccessShareLock))
+		return false;
+	if ((index = try_relation_open(oid, NoLock)) != NULL)
+	{
+		IndexNotes *notes = index_notes_read(index);
+
+		result = notes->is_unverified;
+		pfree(notes);
+		relation_close(index, NoLock);
+	}
+	UnlockRelationOid(oid, AccessShareLock);
+	return result;
+}
+
+static List *find_indexes(bool (*is_wanted)(Oid oid))
 {
 	Relation catalog = table_open(RelationRelationId, AccessShareLock);
 	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
@@ -181,15 +208,19 @@ List *aside_list_indexes(void)
 	while ((tuple = heap_getnext(scan, ForwardScanDirection)) != NULL)
 	{
 		Form_pg_class form = (Form_pg_class) GETSTRUCT(tuple);
-		AsideIndex listed;
 
-		if (may_have_mark(form) && aside_list_describe(form->oid, &listed))
+		if (may_have_mark(form) && is_wanted(form->oid))
 			indexes = lappend_oid(indexes, form->oid);
 	}
 	table_endscan(scan);
 	UnregisterSnapshot(snapshot);
 	table_close(catalog, AccessShareLock);
 	return indexes;
+}
+
+List *aside_list_indexes(void)
+{
+	return find_indexes(is_set_aside);
 }
 
 /* ---- reporting ---- */
@@ -251,6 +282,22 @@ static void show_index(StringInfo out, const AsideIndex *listed)
 			name);
 }
 
+static void show_unverified(StringInfo out, Oid index)
+{
+	char *schema = get_namespace_name(get_rel_namespace(index));
+	char *name = get_rel_name(index);
+
+	if (schema == NULL || name == NULL)
+		return;
+	name = quote_qualified_identifier(schema, name);
+	appendStringInfo(out,
+					 "\nWARNING: index %s may have other keys on this node than on the other "
+					 "nodes\n  for clients: A function of the index is not really immutable, so "
+					 "queries may find other rows here.\n  what to do: Run REINDEX INDEX %s on "
+					 "every node that stores the table, with the same settings.",
+					 name, name);
+}
+
 void aside_list_show_status(StringInfo out)
 {
 	List *indexes = aside_list_indexes();
@@ -266,6 +313,8 @@ void aside_list_show_status(StringInfo out)
 			aside_list_describe(lfirst_oid(cell), &listed))
 			show_index(out, &listed);
 	}
+	foreach (cell, list_truncate(find_indexes(is_unverified), INDEXES_SHOWN))
+		show_unverified(out, lfirst_oid(cell));
 	if (elsewhere > 0)
 		appendStringInfoString(out, "\nWARNING: indexes of other databases are set aside on this "
 									"node\n  what to do: Call nodedb.status() in those databases.");

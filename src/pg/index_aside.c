@@ -5,6 +5,7 @@
 #include "index_aside.h"
 
 #include "aside_list.h"
+#include "index_notes.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -37,24 +38,56 @@ bool index_aside_builds_serially = false;
 
 /* ---- the mark ---- */
 
-static bool has_mark_page(Relation index)
+static bool has_page(Relation index, IndexPage page)
 {
 	return RELKIND_HAS_STORAGE(index->rd_rel->relkind) &&
 		   smgrexists(RelationGetSmgr(index), MARK_FORK) &&
-		   RelationGetNumberOfBlocksInFork(index, MARK_FORK) > 0;
+		   RelationGetNumberOfBlocksInFork(index, MARK_FORK) > (BlockNumber) page;
+}
+
+void index_aside_read_page(Relation index, IndexPage page, void *data, Size size)
+{
+	Buffer buffer;
+
+	if (!has_page(index, page))
+	{
+		memset(data, 0, size);
+		return;
+	}
+	buffer = ReadBufferExtended(index, MARK_FORK, page, RBM_NORMAL, NULL);
+	LockBuffer(buffer, BUFFER_LOCK_SHARE);
+	memcpy(data, PageGetContents(BufferGetPage(buffer)), size);
+	UnlockReleaseBuffer(buffer);
+}
+
+void index_aside_write_page(Relation index, IndexPage number, const void *data, Size size)
+{
+	Buffer buffer;
+	Page page;
+
+	if (!smgrexists(RelationGetSmgr(index), MARK_FORK))
+		smgrcreate(RelationGetSmgr(index), MARK_FORK, false);
+	while (!has_page(index, number))
+		ReleaseBuffer(ReadBufferExtended(index, MARK_FORK, P_NEW, RBM_NORMAL, NULL));
+	buffer = ReadBufferExtended(index, MARK_FORK, number, RBM_NORMAL, NULL);
+	LockBuffer(buffer, BUFFER_LOCK_EXCLUSIVE);
+	page = BufferGetPage(buffer);
+	START_CRIT_SECTION();
+	PageInit(page, BLCKSZ, 0);
+	memcpy(PageGetContents(page), data, size);
+	((PageHeader) page)->pd_lower = PageGetContents(page) + size - (char *) page;
+	MarkBufferDirty(buffer);
+	if (RelationNeedsWAL(index))
+		log_newpage_buffer(buffer, true); /* its replay creates the fork */
+	END_CRIT_SECTION();
+	UnlockReleaseBuffer(buffer);
 }
 
 IndexMark index_aside_read_mark(Relation index)
 {
 	IndexMark mark;
-	Buffer buffer;
 
-	if (!has_mark_page(index))
-		return (IndexMark){0};
-	buffer = ReadBufferExtended(index, MARK_FORK, 0, RBM_NORMAL, NULL);
-	LockBuffer(buffer, BUFFER_LOCK_SHARE);
-	memcpy(&mark, PageGetContents(BufferGetPage(buffer)), sizeof(mark));
-	UnlockReleaseBuffer(buffer);
+	index_aside_read_page(index, INDEX_PAGE_MARK, &mark, sizeof(mark));
 	return mark.magic == MARK_MAGIC ? mark : (IndexMark){0};
 }
 
@@ -75,26 +108,9 @@ static void invalidate_table_now(Oid relid)
 
 void index_aside_write_mark(Relation index, IndexMark mark)
 {
-	Buffer buffer;
-	Page page;
-
 	mark.magic = MARK_MAGIC;
 	mark.changed_at = GetCurrentTimestamp();
-	if (!smgrexists(RelationGetSmgr(index), MARK_FORK))
-		smgrcreate(RelationGetSmgr(index), MARK_FORK, false);
-	buffer =
-		ReadBufferExtended(index, MARK_FORK, has_mark_page(index) ? 0 : P_NEW, RBM_NORMAL, NULL);
-	LockBuffer(buffer, BUFFER_LOCK_EXCLUSIVE);
-	page = BufferGetPage(buffer);
-	START_CRIT_SECTION();
-	PageInit(page, BLCKSZ, 0);
-	memcpy(PageGetContents(page), &mark, sizeof(mark));
-	((PageHeader) page)->pd_lower = PageGetContents(page) + sizeof(mark) - (char *) page;
-	MarkBufferDirty(buffer);
-	if (RelationNeedsWAL(index))
-		log_newpage_buffer(buffer, true); /* its replay creates the fork */
-	END_CRIT_SECTION();
-	UnlockReleaseBuffer(buffer);
+	index_aside_write_page(index, INDEX_PAGE_MARK, &mark, sizeof(mark));
 	invalidate_table_now(index->rd_index->indrelid);
 	aside_list_note_change();
 }
@@ -260,13 +276,18 @@ void index_aside_check_write(Relation rel)
 	list_free(set_aside);
 }
 
+void index_aside_raise_unusable(Relation index)
+{
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("could not use index \"%s\", because it is set aside on this node",
+						   RelationGetRelationName(index)),
+					hint_at_rebuild()));
+}
+
 void index_aside_check_read(Relation index)
 {
 	if (index_is_set_aside(index))
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("could not use index \"%s\", because it is set aside on this node",
-							   RelationGetRelationName(index)),
-						hint_at_rebuild()));
+		index_aside_raise_unusable(index);
 }
 
 static get_relation_info_hook_type previous_relation_info = NULL;
@@ -292,4 +313,5 @@ void index_aside_init(void)
 {
 	previous_relation_info = get_relation_info_hook;
 	get_relation_info_hook = hide_from_planner;
+	index_notes_init();
 }

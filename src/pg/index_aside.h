@@ -54,9 +54,21 @@ extern bool index_aside_refuses_writes(Relation index);
 extern void index_aside_check_write(Relation rel);
 /* Raise an error if the index is set aside. */
 extern void index_aside_check_read(Relation index);
+pg_noreturn extern void index_aside_raise_unusable(Relation index);
 
 /* Set an index aside and log the reason. This locks its table, and waits for that lock. */
 extern void index_set_aside(Relation index, const char *reason);
+
+/* The pages of the fork. The numbers are stored. */
+typedef enum IndexPage
+{
+	INDEX_PAGE_MARK = 0,
+	INDEX_PAGE_NOTES = 1 /* index_notes.h */
+} IndexPage;
+
+/* A page that was never written reads as zeros. */
+extern void index_aside_read_page(Relation index, IndexPage page, void *data, Size size);
+extern void index_aside_write_page(Relation index, IndexPage page, const void *data, Size size);
 
 /* Read the mark of an open index. Without one, the state is INDEX_IN_USE. */
 extern IndexMark index_aside_read_mark(Relation index);

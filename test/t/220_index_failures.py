@@ -8,7 +8,7 @@ import threading
 
 from harness import Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from damage import behind_its_back, wait_repaired
-from scenario import SECONDS, local, make, metric, rebuild_from_copy, same_schema
+from scenario import SECONDS, Session, local, make, metric, rebuild_from_copy, same_schema
 
 setup(nodes=3, scope="server", conf=["nodedb.compare_rate = 1GB", "autovacuum = off"])
 
@@ -264,6 +264,139 @@ def keys_that_come_from_oids_are_computed_on_each_node(c):
         equal(by_index(c, node, "refs", "refs_target", "target = 'refs'::regclass"), "1")
         equal(by_index(c, node, "refs", "refs_hue", "hashenum(hue) = hashenum('red'::color)"), "1")
         fails("23505", c.execute, node, insert)
+
+
+@test
+def a_row_can_be_deleted_although_a_function_fails(c):
+    guarded = ("CREATE OR REPLACE FUNCTION guarded(int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+               " AS 'BEGIN RETURN $1 / %d; END'")
+    make(c, guarded % 1, "CREATE ROLE cleaner",
+         "CREATE FUNCTION built_in(int) RETURNS int IMMUTABLE STRICT LANGUAGE internal"
+         " AS 'int4abs'",
+         "CREATE TABLE d (id int PRIMARY KEY, note int, EXCLUDE (guarded(-id) WITH =))",
+         "CREATE UNIQUE INDEX ON d (guarded(id))", "CREATE UNIQUE INDEX ON d (built_in(id))",
+         "INSERT INTO d SELECT generate_series(1, 6)", "GRANT ALL ON d TO cleaner",
+         "REVOKE EXECUTE ON FUNCTION guarded, built_in FROM PUBLIC")
+    change = "UPDATE d SET note = 1; DELETE FROM d WHERE id IN (%d, %d)"
+    c.execute(2, "SET ROLE cleaner; " + change % (1, 2))
+    fails("42501", c.execute, 2, "SET ROLE cleaner; UPDATE d SET id = -id")
+    make(c, guarded % 0)
+    c.execute(2, change % (3, 4))
+    fails("22012", c.execute, 2, "UPDATE d SET id = -id")
+    for node in c:
+        equal(c.value(node, "SELECT string_agg(id || ':' || note, ' ' ORDER BY id) FROM d"),
+              "5:1 6:1")
+    make(c, "DROP TABLE d")
+
+
+@test
+def a_rebuild_uses_the_settings_of_the_build(c):
+    make(c, "CREATE FUNCTION day(timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN $1; END'",
+         "CREATE FUNCTION twice(int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN 2 * $1; END'", "CREATE TABLE z (n int, at timestamptz)")
+    zone = "SET TimeZone = 'Asia/Tokyo'; SET app.tenant = 7;"
+    c.execute(1, zone + "CREATE INDEX z_day ON z (day(at)); CREATE INDEX z_twice ON z (twice(n));"
+                        " CREATE INDEX z_scoped ON z (scoped(n::text))")
+    c.execute(2, "TRUNCATE z")
+    for number in (1, 2, 3):
+        configure(c, "nodedb.debug_fail_index_insertion", number)
+        before = total(c)
+        c.execute(1, zone + "INSERT INTO z VALUES (1, '2020-01-01 23:00+00')")
+        poll("the failure", lambda before=before: total(c) > before, SECONDS)
+        configure(c, "nodedb.debug_fail_index_insertion", 0)
+        wait_rebuilt(c)
+    equal(by_index(c, FAILING, "z", "z_day", "day(at) = '2020-01-02'"), "3")
+    equal(by_index(c, FAILING, "z", "z_scoped", "scoped(n::text) = '71'"), "3")
+    status = c.value(FAILING, "SELECT nodedb.status()")
+    equal([name for name in ("z_day", "z_twice", "z_scoped")
+           if "public.%s may have other keys" % name in status], ["z_day", "z_scoped"])
+    c.execute(FAILING, zone + "REINDEX TABLE z")
+    assert "z_day" not in c.value(FAILING, "SELECT nodedb.status()")
+
+
+@test
+def all_kinds_of_builds_compare_their_keys(c):
+    make(c, "CREATE FUNCTION port(int) RETURNS int IMMUTABLE PARALLEL SAFE LANGUAGE sql"
+         " AS $$SELECT CASE $1 WHEN 77 THEN current_setting('port')::int ELSE $1 END$$",
+         "CREATE TYPE pair AS (a int, b int)",
+         "CREATE TABLE k WITH (parallel_workers = 1) AS SELECT generate_series(1, 200) AS n")
+    for command in ("CREATE INDEX ON k (port(n))", "CREATE INDEX ON k ((ROW(port(n), 1)::pair))",
+                    "CREATE INDEX CONCURRENTLY ON k USING hash (port(n))"):
+        fails("42P17", c.execute, 1, command)
+    c.execute(1, "CREATE INDEX CONCURRENTLY k_same ON k (port(n)) WHERE n <> 77")
+    c.wait_caught_up()
+    for node in c:
+        equal(c.value(node, "SELECT string_agg(indexname, ' ') FROM pg_indexes"
+                            " WHERE tablename = 'k'"), "k_same")
+
+
+@test
+def reindex_follows_a_dictionary_and_an_operator_class(c):
+    order = ("CREATE OR REPLACE FUNCTION last_digits(int, int) RETURNS int IMMUTABLE LANGUAGE sql"
+             " AS 'SELECT btint4cmp($1 %% %d, $2 %% %d)'")
+    make(c, order % (100, 100), "CREATE OPERATOR CLASS digit_ops FOR TYPE int USING btree AS"
+         " OPERATOR 1 <, OPERATOR 3 =, FUNCTION 1 last_digits(int, int)",
+         "CREATE TEXT SEARCH DICTIONARY words (TEMPLATE = snowball, LANGUAGE = danish)",
+         "CREATE TEXT SEARCH CONFIGURATION words (COPY = simple)",
+         "ALTER TEXT SEARCH CONFIGURATION words ALTER MAPPING FOR asciiword WITH words",
+         "CREATE TABLE r AS SELECT 'running' AS word, n FROM unnest('{19, 21}'::int[]) n",
+         "CREATE INDEX r_word ON r USING gin (to_tsvector('words', word))",
+         "CREATE INDEX r_n ON r (n digit_ops)",
+         "ALTER TEXT SEARCH DICTIONARY words (LANGUAGE = english)", order % (10, 10))
+    file = "SELECT pg_relation_filenode('r_n')"
+    old_files = {node: c.value(node, file) for node in c}
+    c.execute(2, "REINDEX TABLE r")
+    c.wait_caught_up()
+    for node in c:
+        equal(by_index(c, node, "r", "r_word", "to_tsvector('words', word) @@ 'run'"), "2")
+        assert c.value(node, file) != old_files[node], node
+
+
+SCALED = ("CREATE OR REPLACE FUNCTION scaled(int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+          " AS 'BEGIN RETURN %s; END'")
+
+
+@test
+def reindex_concurrently_admits_writes_on_all_nodes(c):
+    make(c, SCALED % "$1", "CREATE TABLE q AS SELECT generate_series(1, 3) AS n",
+         "CREATE UNIQUE INDEX q_key ON q (scaled(n))", SCALED % "-$1")
+    with c.connect(2) as old, Session(c, 1) as session:
+        old.execute("BEGIN; INSERT INTO q VALUES (4)")
+        session.start("REINDEX INDEX CONCURRENTLY q_key")
+        poll("the builder", lambda: local(c, 2, "SELECT to_regclass('q_key_ccnew')"), SECONDS)
+        for node in c:
+            c.execute(node, "SET lock_timeout = '5s'; INSERT INTO q VALUES (%d)" % (10 + node))
+        built = local(c, 2, "SELECT pg_relation_filenode('q_key_ccnew')")
+        old.execute("COMMIT")
+        equal(session.end(), "ok")
+    c.wait_caught_up()
+    equal(c.value(2, "SELECT pg_relation_filenode('q_key')"), built)
+    for node in c:
+        equal(by_index(c, node, "q", "q_key", "scaled(n) < 0"), "7")
+
+
+@long_test
+def reindex_concurrently_fails_and_meets_a_late_node(c):
+    make(c, SCALED % "$1", "CREATE TABLE late AS SELECT generate_series(1, 3) AS n",
+         "CREATE UNIQUE INDEX late_key ON late (scaled(n))", SCALED % "0")
+    fails("55000", c.execute, 1, "REINDEX TABLE CONCURRENTLY late")
+    c.wait_caught_up()
+    for node in c:
+        equal(c.value(node, "SELECT string_agg(indexname, ' ') FROM pg_indexes"
+                            " WHERE tablename = 'late'"), "late_key")
+    make(c, SCALED % "-$1", "CREATE FUNCTION parsing(text) RETURNS text IMMUTABLE LANGUAGE sql AS"
+         " $$SELECT current_setting('standard_conforming_strings') || $1$$")
+    c.stop(FAILING)
+    c.execute(1, "REINDEX TABLE CONCURRENTLY late")
+    with c.connect(1) as session:
+        session.execute("SET standard_conforming_strings = off")
+        session.execute(r"CREATE INDEX CONCURRENTLY late_text ON late (parsing(n::text || E'\\'))")
+    c.start(FAILING)
+    c.wait_ready()
+    for node in c:
+        equal(by_index(c, node, "late", "late_key", "scaled(n) < 0"), "3")
+        equal(by_index(c, node, "late", "late_text", r"parsing(n::text || '\') = 'off1\'"), "1")
 
 
 @test

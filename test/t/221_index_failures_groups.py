@@ -10,6 +10,8 @@ setup(nodes=3, factor=2, init_options="data_groups => 2", scope="server",
 
 GROUP = 2
 BY_INDEX = "SET enable_seqscan = off; SET jit = off; SELECT count(*) FROM %s WHERE n > 0"
+SHIFTED = ("CREATE OR REPLACE FUNCTION shifted(int) RETURNS int IMMUTABLE LANGUAGE sql"
+           " AS $$SELECT $1 + current_setting('app.tenant')::int$$")
 
 
 def fail_insertion(c, node, number):
@@ -85,10 +87,68 @@ def remote_scan_avoids_the_index(c):
 
 
 @test
+def remote_scan_works_if_all_replicas_have_set_the_index_aside(c):
+    create(c, "shut")
+    outside = replicas.node_without(c, GROUP)
+    holders = replicas.holders(c, GROUP)
+    make(c, "CREATE INDEX shut_point ON shut USING gist (point(id, n))",
+         "INSERT INTO shut SELECT g, nullif(g % 7, 3) FROM generate_series(3, 3000) g",
+         "UPDATE shut SET pad = 'hot' WHERE id > 2990")
+    queries = ("SELECT count(*) FROM shut WHERE n = 2", "SELECT count(*) FROM shut WHERE n IS NULL",
+               "SELECT count(*) FROM shut WHERE n IN (1, 5)",
+               "SELECT md5(array(SELECT n FROM shut ORDER BY n)::text)",
+               "SELECT md5(array(SELECT n FROM shut WHERE n < 5 ORDER BY n DESC)::text)",
+               "SET enable_indexscan = off; SELECT sum(id) FROM shut WHERE n = 1 OR n > 5",
+               "SET enable_bitmapscan = off; SELECT count(pad) FROM shut WHERE n = 2",
+               "SELECT id FROM shut ORDER BY point(id, n) <-> '(50.2, 1)' LIMIT 1",
+               "SELECT count(*) FROM shut a JOIN shut b ON b.n = a.id WHERE a.id < 5")
+    with c.connect(holders[0]) as first, c.connect(holders[1]) as second:
+        for node, old in zip(holders, (first, second), strict=True):
+            old.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        for number in (3, 2):
+            for node in holders:
+                fail_insertion(c, node, number)
+            c.execute(outside, "INSERT INTO shut VALUES ($1, 1)", number - 1)
+            c.wait_caught_up()
+        for query in queries:
+            for pushdown in ("on", "off"):
+                equal(c.value(outside, "SET nodedb.pushdown = %s; SET enable_seqscan = off;"
+                              " SET enable_sort = off; SET jit = off; %s" % (pushdown, query)),
+                      c.value(holders[0], query), query)
+        for node in holders:
+            equal(c.value(node, "SELECT count(*) FROM nodedb.set_aside_indexes"), "2")
+            fail_insertion(c, node, 0)
+    make(c, "DROP TABLE shut")
+
+
+@test
+def builds_on_a_remote_table_compare_their_keys(c):
+    create(c, "apart")
+    outside = replicas.node_without(c, GROUP)
+    port = ("CREATE OR REPLACE FUNCTION port(int) RETURNS int IMMUTABLE LANGUAGE sql"
+            " AS $$SELECT %s$$")
+    make(c, port % "current_setting('port')::int", "INSERT INTO apart VALUES (1, 1)")
+    for how in ("", "CONCURRENTLY"):
+        fails("42P17", c.execute, outside, "CREATE INDEX %s ON apart (port(n))" % how)
+    make(c, port % "$1")
+    c.execute(outside, "CREATE INDEX CONCURRENTLY apart_port ON apart (port(n))")
+    make(c, port % "current_setting('port')::int")
+    fails("42P17", c.execute, outside, "REINDEX INDEX CONCURRENTLY apart_port")
+    make(c, "CREATE OR REPLACE FUNCTION port(int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN -$1; END'")
+    c.execute(outside, "REINDEX INDEX CONCURRENTLY apart_port")
+    c.wait_caught_up()
+    for node in c:
+        equal(c.value(node, "SET enable_seqscan = off; SET jit = off;"
+                            " SELECT count(*) FROM apart WHERE port(n) = -1"), "1")
+    make(c, "DROP TABLE apart")
+
+
+@test
 def a_build_reads_a_remote_table(c):
     create(c, "lookup")
     origin = replicas.holders(c, GROUP)[0]
-    for command in ("INSERT INTO lookup VALUES (1, 3), (2, 6)",
+    for command in ("INSERT INTO lookup VALUES (1, 3), (2, 6)", SHIFTED,
                     "CREATE FUNCTION look_up(int) RETURNS int IMMUTABLE LANGUAGE sql"
                     " AS 'SELECT n FROM public.lookup WHERE id = $1'",
                     "CREATE TABLE coded AS SELECT generate_series(1, 2) AS code",
@@ -105,7 +165,14 @@ def a_build_reads_a_remote_table(c):
                  lambda node=node: not c.execute(node, "TABLE nodedb.set_aside_indexes"), 30)
             equal(c.value(node, "SET enable_seqscan = off; SET jit = off;"
                                 " SELECT code FROM coded WHERE look_up(code) = %d" % key), "2")
-    fails("0A000", c.execute, origin, "SET app.tenant = 1; CREATE INDEX ON coded (look_up(code))")
+    c.execute(origin, "SET app.tenant = 100; CREATE INDEX coded_sum ON coded"
+                      " (shifted(look_up(code)))")
+    c.wait_caught_up()
+    for node in c:
+        poll("the rebuild",
+             lambda node=node: not c.execute(node, "TABLE nodedb.set_aside_indexes"), 30)
+        equal(c.value(node, "SET enable_seqscan = off; SET jit = off;"
+                            " SELECT code FROM coded WHERE shifted(look_up(code)) = 94"), "2")
     make(c, "DROP TABLE coded, lookup")
 
 
@@ -127,6 +194,33 @@ def move(c):
     fail_insertion(c, target, 50)
     replicas.move(c, GROUP, source, target)
     expect_rebuilt(c, target, "moved", 100)
+
+
+@test
+def a_rebuild_does_not_block_the_move_that_it_waits_for(c):
+    """The call has a snapshot on the target, where the move sets an index aside."""
+    create(c, "second")
+    source, target = replicas.holders(c, GROUP)[0], replicas.node_without(c, GROUP)
+    c.execute(source, "INSERT INTO second VALUES (1, 1)")
+    fail_insertion(c, target, 2)
+    c.execute(target, "SELECT nodedb.move_replica($1, nodedb.node_id($2), nodedb.node_id($3))",
+              GROUP, "node%d" % source, "node%d" % target)
+    expect_rebuilt(c, target, "second", 1)
+
+
+@test
+def a_move_uses_the_settings_of_the_build(c):
+    create(c, "there")
+    source, target = replicas.holders(c, GROUP)[0], replicas.node_without(c, GROUP)
+    make(c, SHIFTED, "INSERT INTO there VALUES (1, 1)")
+    c.execute(source, "SET app.tenant = 100; CREATE INDEX there_sum ON there (shifted(n))")
+    for leaving, joining in ((source, target), (target, source)):
+        replicas.move(c, GROUP, leaving, joining)
+        replicas.wait_settled(c)
+        equal(c.value(joining, "SET enable_seqscan = off; SET jit = off;"
+                               " SELECT count(*) FROM there WHERE shifted(n) = 101"), "1")
+        assert "there_sum may have other keys" in c.value(joining, "SELECT nodedb.status()")
+        assert "there_sum is set aside" not in c.log(joining)
 
 
 main()

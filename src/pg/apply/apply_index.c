@@ -3,7 +3,8 @@
  *
  * PostgreSQL's executor does the insertion, one index at a time. It gets the values of expressions
  * from this file, which takes them from the 'E' record that precedes the row (capture/writeset.h).
- * An expression is evaluated here only if the origin has sent no value for that index.
+ * An expression is evaluated here only if the origin has sent no value for that index, and then with
+ * the settings of the index's build (index_notes.h).
  *
  * Invariants:
  * 1. No index vetoes a row. In a careful attempt (apply_index_failure.c), an index that fails is
@@ -16,6 +17,8 @@
 
 #include "aside_list.h"
 #include "capture/index_values.h"
+#include "held_rows.h"
+#include "index_notes.h"
 #include "util/apply_bugs.h"
 #include "util/subtransaction.h"
 
@@ -24,6 +27,7 @@
 #include "miscadmin.h"
 #include "storage/lock.h"
 #include "storage/proc.h"
+#include "utils/guc.h"
 
 /* An index of an open table. */
 typedef struct ApplyIndex
@@ -41,6 +45,7 @@ typedef struct ApplyIndex
 	bool is_prepared; /* the next two fields are set */
 	ExprState *predicate;
 	List *expressions;
+	IndexNotes *notes; /* read before the first evaluation of user code */
 
 	TupleTableSlot *row; /* the row that the origin's values belong to, or NULL */
 	Datum values[INDEX_MAX_KEYS];
@@ -87,12 +92,56 @@ static void prepare_expressions(ApplyIndex *index)
 	MemoryContextSwitchTo(caller);
 }
 
+typedef struct Evaluation
+{
+	int guc_level;
+	bool is_watched;
+	Rights caller;
+} Evaluation;
+
+/* The rows of a move or a repair have keys on other nodes already, which this node may miss. */
+static Evaluation begin_evaluation(ApplyIndex *index)
+{
+	ApplyTable *table = index->table;
+	Evaluation evaluation = {.guc_level = NewGUCNestLevel()};
+
+	if (index->notes == NULL && index_values_call_user_code(index->rel))
+	{
+		MemoryContext caller = MemoryContextSwitchTo(table->cx);
+
+		index->notes = index_notes_read(index->rel);
+		MemoryContextSwitchTo(caller);
+	}
+	if (index->notes != NULL)
+		index_notes_use_settings(index->notes, table->rel->rd_rel->relowner);
+	evaluation.caller = apply_as_writer(table->rel);
+	evaluation.is_watched = index->notes != NULL && !index->notes->is_unverified &&
+							(table->repairing || OidIsValid(held_rows_loading));
+	if (evaluation.is_watched && !index->is_prepared)
+		index_notes_watch_anew(index->rel);
+	else if (evaluation.is_watched)
+		index_notes_watch();
+	prepare_expressions(index);
+	return evaluation;
+}
+
+static void end_evaluation(ApplyIndex *index, const Evaluation *evaluation)
+{
+	apply_as_end(&evaluation->caller);
+	AtEOXact_GUC(false, evaluation->guc_level);
+	if (evaluation->is_watched && index_notes_end_watch())
+	{
+		index_notes_report(index->rel);
+		index->notes->is_unverified = true;
+	}
+}
+
 /* An exclusion constraint also asks for the values of the rows that it finds. */
 static Datum expression_value(ExprState *state, ExprContext *context, bool *isnull)
 {
 	const ApplyExpression *expression = (ApplyExpression *) state;
 	ApplyIndex *index = expression->index;
-	Rights caller;
+	Evaluation evaluation;
 	Datum value;
 
 	if (context->ecxt_scantuple == index->row)
@@ -100,26 +149,24 @@ static Datum expression_value(ExprState *state, ExprContext *context, bool *isnu
 		*isnull = index->nulls[expression->number];
 		return index->values[expression->number];
 	}
-	caller = apply_as_writer(index->table->rel);
-	prepare_expressions(index);
+	evaluation = begin_evaluation(index);
 	value = ExecEvalExpr(list_nth(index->expressions, expression->number), context, isnull);
-	apply_as_end(&caller);
+	end_evaluation(index, &evaluation);
 	return value;
 }
 
 static bool satisfies_predicate(ApplyIndex *index, TupleTableSlot *slot)
 {
 	ExprContext *context = GetPerTupleExprContext(index->table->estate);
-	Rights caller;
+	Evaluation evaluation;
 	bool satisfies;
 
 	if (heap_attisnull(index->rel->rd_indextuple, Anum_pg_index_indpred, NULL))
 		return true;
-	caller = apply_as_writer(index->table->rel);
-	prepare_expressions(index);
+	evaluation = begin_evaluation(index);
 	context->ecxt_scantuple = slot;
 	satisfies = ExecQual(index->predicate, context);
-	apply_as_end(&caller);
+	end_evaluation(index, &evaluation);
 	return satisfies;
 }
 

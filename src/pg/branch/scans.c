@@ -8,6 +8,7 @@
 #include "failover.h"
 #include "request.h"
 #include "scan_filter.h"
+#include "table_search.h"
 
 #include "remote/index_limits.h"
 
@@ -72,6 +73,7 @@ static pg_tz *get_time_zone(StringInfo request)
 static void begin_index_scan(BranchScan *scan, const char *name, StringInfo request)
 {
 	scan->index = index_limits_open(scan->rel, name);
+	table_search_install(scan->index);
 	scan->cursor.relations = lappend(scan->cursor.relations, scan->index);
 	scan->time_zone = get_time_zone(request);
 	scan->keys = protocol_get_keys(request, &scan->key_count);
@@ -239,11 +241,8 @@ void scans_open(StorageOp op, Relation rel, StringInfo request, StringInfo reply
 	int number_at = reply->len;
 	bool complete;
 
-	if (index_name != NULL && index_limits_is_set_aside(rel, index_name))
-	{
-		branch_decline();
+	if (table_search_declines(index_name != NULL && index_limits_is_set_aside(rel, index_name)))
 		return;
-	}
 	scan = cursors_create(sizeof(BranchScan));
 	caller = MemoryContextSwitchTo(scan->cursor.context);
 	CurrentResourceOwner = scan->cursor.owner;

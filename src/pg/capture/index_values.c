@@ -14,14 +14,13 @@
 #include "row_storage.h"
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
+#include "util/user_code.h"
 
 #include "access/detoast.h"
 #include "access/genam.h"
 #include "access/heaptoast.h"
 #include "access/htup_details.h"
 #include "access/sysattr.h"
-#include "catalog/pg_language.h"
-#include "catalog/pg_proc.h"
 #include "executor/executor.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
@@ -60,27 +59,29 @@ List *index_values_types(Relation index)
 	return types;
 }
 
-typedef struct Fingerprint
+typedef struct IndexFacts
 {
 	Oid index;
 	Oid table;
-	uint64 hash;
-} Fingerprint;
+	bool calls_user_code;
+	bool depends_on_oids;
+	uint64 fingerprint; /* 0 until it is needed */
+} IndexFacts;
 
-static HTAB *fingerprints = NULL;
+static HTAB *facts = NULL;
 
 static void forget_relation(Datum arg, Oid relid)
 {
 	HASH_SEQ_STATUS scan;
-	Fingerprint *known;
+	IndexFacts *known;
 
-	hash_seq_init(&scan, fingerprints);
+	hash_seq_init(&scan, facts);
 	while ((known = hash_seq_search(&scan)) != NULL)
 		if (!OidIsValid(relid) || known->index == relid || known->table == relid)
-			(void) hash_search(fingerprints, &known->index, HASH_REMOVE, NULL);
+			(void) hash_search(facts, &known->index, HASH_REMOVE, NULL);
 }
 
-/* The text names functions, types and schemas, whose renaming invalidates no relation. */
+/* The facts depend on functions, types and schemas, whose changes do not invalidate the index. */
 static void forget_all(Datum arg, int cache, uint32 hash)
 {
 	forget_relation(arg, InvalidOid);
@@ -108,29 +109,94 @@ static uint64 hash_definition(Relation index)
 	return hash | 1;
 }
 
-uint64 index_values_fingerprint(Relation index)
+bool index_values_find_user_code(Node *node, void *context)
+{
+	return node != NULL &&
+		   (IsA(node, CoerceToDomain) || check_functions_in_node(node, user_code_checker, NULL) ||
+			expression_tree_walker(node, index_values_find_user_code, NULL));
+}
+
+static bool converts_text(Node *node, void *arg)
+{
+	return node != NULL &&
+		   (IsA(node, CoerceViaIO) || expression_tree_walker(node, converts_text, NULL));
+}
+
+static bool may_read_session(Node *node)
+{
+	return index_values_find_user_code(node, NULL) || converts_text(node, NULL);
+}
+
+static bool reads_oid_aliases(Node *node, void *arg)
+{
+	return node != NULL && ((IsA(node, Var) && value_holds_oid_aliases(exprType(node))) ||
+							expression_tree_walker(node, reads_oid_aliases, NULL));
+}
+
+static bool reads_oids(Node *node, void *arg)
+{
+	return node != NULL && ((IsA(node, Var) && value_holds_oids(exprType(node))) ||
+							expression_tree_walker(node, reads_oids, NULL));
+}
+
+static IndexFacts find_facts(Relation index)
+{
+	Node *expressions = stored_expression(index, Anum_pg_index_indexprs);
+	Node *both = (Node *) list_make2(expressions, stored_expression(index, Anum_pg_index_indpred));
+
+	return (IndexFacts){.index = RelationGetRelid(index),
+						.table = index->rd_index->indrelid,
+						.calls_user_code = index_values_find_user_code(both, NULL),
+						.depends_on_oids =
+							reads_oid_aliases(both, NULL) ||
+							(reads_oids(expressions, NULL) && !may_read_session(both))};
+}
+
+/* Any catalog access can remove the entry. */
+static IndexFacts *facts_of(Relation index)
 {
 	Oid oid = RelationGetRelid(index);
-	Fingerprint *known;
-	uint64 hash;
+	IndexFacts *known;
+	IndexFacts found;
 
-	if (fingerprints == NULL)
+	if (facts == NULL)
 	{
-		HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(Fingerprint)};
+		HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(IndexFacts)};
 
-		fingerprints =
-			hash_create("nodedb index fingerprints", 16, &options, HASH_ELEM | HASH_BLOBS);
+		facts = hash_create("nodedb index facts", 16, &options, HASH_ELEM | HASH_BLOBS);
 		CacheRegisterRelcacheCallback(forget_relation, (Datum) 0);
 		CacheRegisterSyscacheCallback(PROCOID, forget_all, (Datum) 0);
 		CacheRegisterSyscacheCallback(TYPEOID, forget_all, (Datum) 0);
+		CacheRegisterSyscacheCallback(ATTNUM, forget_all, (Datum) 0);
 		CacheRegisterSyscacheCallback(NAMESPACEOID, forget_all, (Datum) 0);
 	}
-	if ((known = hash_search(fingerprints, &oid, HASH_FIND, NULL)) != NULL)
-		return known->hash;
-	hash = hash_definition(index);
-	known = hash_search(fingerprints, &oid, HASH_ENTER, NULL);
-	*known = (Fingerprint){oid, index->rd_index->indrelid, hash};
-	return hash;
+	if ((known = hash_search(facts, &oid, HASH_FIND, NULL)) != NULL)
+		return known;
+	found = find_facts(index);
+	known = hash_search(facts, &oid, HASH_ENTER, NULL);
+	*known = found;
+	return known;
+}
+
+bool index_values_call_user_code(Relation index)
+{
+	return index_values_are_computed(index) && facts_of(index)->calls_user_code;
+}
+
+bool index_values_depend_on_oids(Relation index)
+{
+	return index_values_are_computed(index) && facts_of(index)->depends_on_oids;
+}
+
+uint64 index_values_fingerprint(Relation index)
+{
+	uint64 fingerprint = facts_of(index)->fingerprint;
+
+	if (fingerprint != 0)
+		return fingerprint;
+	fingerprint = hash_definition(index);
+	facts_of(index)->fingerprint = fingerprint;
+	return fingerprint;
 }
 
 /* ---- preparation, once in each transaction ---- */
@@ -139,11 +205,12 @@ typedef struct PreparedIndex
 {
 	Oid oid;
 	uint64 fingerprint;
+	bool has_states; /* the next two fields are set */
 	ExprState *predicate;
 	List *expressions;
 	ValueType *types;
 	Bitmapset *inputs; /* offset by FirstLowInvalidHeapAttributeNumber */
-	bool is_compiled;  /* it calls only functions in C, and no output function */
+	bool is_compiled;  /* it calls no user code and no output function */
 
 	/* The table's last row, and its values. `last` is NULL if they were not computed. */
 	const TupleTableSlot *slot;
@@ -166,46 +233,6 @@ static struct
 	HTAB *tables;
 } prepared;
 
-static bool is_interpreted(Oid function, void *arg)
-{
-	HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
-	Oid language =
-		HeapTupleIsValid(tuple) ? ((Form_pg_proc) GETSTRUCT(tuple))->prolang : InvalidOid;
-
-	if (HeapTupleIsValid(tuple))
-		ReleaseSysCache(tuple);
-	return language != INTERNALlanguageId && language != ClanguageId;
-}
-
-static bool may_read_session(Node *node, void *arg)
-{
-	return node != NULL && (IsA(node, CoerceViaIO) || IsA(node, CoerceToDomain) ||
-							check_functions_in_node(node, is_interpreted, NULL) ||
-							expression_tree_walker(node, may_read_session, NULL));
-}
-
-static bool reads_oid_aliases(Node *node, void *arg)
-{
-	return node != NULL && ((IsA(node, Var) && value_holds_oid_aliases(exprType(node))) ||
-							expression_tree_walker(node, reads_oid_aliases, NULL));
-}
-
-static bool reads_oids(Node *node, void *arg)
-{
-	return node != NULL && ((IsA(node, Var) && value_holds_oids(exprType(node))) ||
-							expression_tree_walker(node, reads_oids, NULL));
-}
-
-bool index_values_depend_on_oids(Relation index)
-{
-	Node *expressions = stored_expression(index, Anum_pg_index_indexprs);
-	Node *predicate = stored_expression(index, Anum_pg_index_indpred);
-
-	return reads_oid_aliases(expressions, NULL) || reads_oid_aliases(predicate, NULL) ||
-		   (reads_oids(expressions, NULL) && !may_read_session(expressions, NULL) &&
-			!may_read_session(predicate, NULL));
-}
-
 static PreparedIndex *prepare_index(Relation index)
 {
 	PreparedIndex *result = palloc0(sizeof(PreparedIndex));
@@ -216,14 +243,12 @@ static PreparedIndex *prepare_index(Relation index)
 
 	result->oid = RelationGetRelid(index);
 	result->fingerprint = index_values_fingerprint(index);
-	result->predicate = ExecPrepareQual(RelationGetIndexPredicate(index), prepared.estate);
-	result->expressions = ExecPrepareExprList(RelationGetIndexExpressions(index), prepared.estate);
 	result->types = palloc0(Max(list_length(types), 1) * sizeof(ValueType));
 	foreach (cell, types)
 		value_type_init(&result->types[foreach_current_index(cell)], lfirst_oid(cell),
 						CurrentMemoryContext);
 	pull_varattnos(stored, 1, &result->inputs);
-	result->is_compiled = !may_read_session(stored, NULL);
+	result->is_compiled = !may_read_session(stored);
 	return result;
 }
 
@@ -387,11 +412,26 @@ static bool keeps_inputs(const PreparedIndex *index, TupleTableSlot *slot, HeapT
 	return true;
 }
 
-static IndexValues *evaluate_index(const PreparedIndex *index, ExprContext *context)
+/* This folds constants and checks the EXECUTE privilege, so it can fail like an evaluation. */
+static void prepare_states(PreparedIndex *index)
+{
+	MemoryContext caller = MemoryContextSwitchTo(prepared.estate->es_query_cxt);
+	Relation rel = index_open(index->oid, AccessShareLock);
+
+	index->predicate = ExecPrepareQual(RelationGetIndexPredicate(rel), prepared.estate);
+	index->expressions = ExecPrepareExprList(RelationGetIndexExpressions(rel), prepared.estate);
+	index->has_states = true;
+	index_close(rel, AccessShareLock);
+	MemoryContextSwitchTo(caller);
+}
+
+static IndexValues *evaluate_index(PreparedIndex *index, ExprContext *context)
 {
 	IndexValues *result = palloc(sizeof(IndexValues));
 	ListCell *cell;
 
+	if (!index->has_states)
+		prepare_states(index);
 	result->fingerprint = index->fingerprint;
 	result->has_entry = ExecQual(index->predicate, context);
 	result->count = 0;
@@ -409,7 +449,7 @@ static IndexValues *evaluate_index(const PreparedIndex *index, ExprContext *cont
 
 typedef struct Attempt
 {
-	const PreparedIndex *index;
+	PreparedIndex *index;
 	ExprContext *context;
 	IndexValues *result;
 } Attempt;
@@ -421,7 +461,7 @@ static void attempt_index(void *arg)
 	attempt->result = evaluate_index(attempt->index, attempt->context);
 }
 
-static bool is_error_of_function(void *arg, const ErrorData *error)
+bool index_values_error_is_own(void *arg, const ErrorData *error)
 {
 	return ERRCODE_TO_CATEGORY(error->sqlerrcode) != ERRCODE_OPERATOR_INTERVENTION &&
 		   ERRCODE_TO_CATEGORY(error->sqlerrcode) != ERRCODE_TRANSACTION_ROLLBACK;
@@ -431,25 +471,26 @@ static bool is_error_of_function(void *arg, const ErrorData *error)
  * An update that changes no input of an index is often HOT here but not on another node, so the
  * values are sent even then. PostgreSQL would not evaluate them, which leads to two exceptions:
  *
- * - A function that may read the session must not make the update fail. If the update is not HOT,
- *   the executor raises the error afterward.
+ * - A function that fails, or that the role may not execute, must not make the update fail. If the
+ *   update is not HOT, the executor raises the error afterward.
  * - A compiled expression over a large value, such as to_tsvector() of a document, is too expensive
  *   for each update of a counter.
  *
  * Returns NULL in those cases, and a replica that needs the values computes them.
  */
-static IndexValues *evaluate_for_row(const PreparedIndex *index, ExprContext *context,
-									 HeapTuple old)
+static IndexValues *evaluate_for_row(PreparedIndex *index, ExprContext *context, HeapTuple old)
 {
 	Attempt attempt = {index, context};
 	bool has_large_input;
 
 	if (old == NULL || !keeps_inputs(index, context->ecxt_scantuple, old, &has_large_input))
 		return evaluate_index(index, context);
-	if (index->is_compiled)
-		return has_large_input ? NULL : evaluate_index(index, context);
-	return subtransaction_try(attempt_index, is_error_of_function, &attempt) ? attempt.result
-																			 : NULL;
+	if (index->is_compiled && has_large_input)
+		return NULL;
+	if (index->is_compiled && index->has_states)
+		return evaluate_index(index, context);
+	return subtransaction_try(attempt_index, index_values_error_is_own, &attempt) ? attempt.result
+																				  : NULL;
 }
 
 List *index_values_compute(Relation rel, const RelationInfo *info, TupleTableSlot *slot,

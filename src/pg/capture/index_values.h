@@ -36,6 +36,10 @@ extern bool index_values_are_computed(Relation index);
  * or procedural function of an enum is taken to depend on the label.
  */
 extern bool index_values_depend_on_oids(Relation index);
+/* Whether it calls a function in SQL or a procedural language, or may do so in a domain's check. */
+extern bool index_values_call_user_code(Relation index);
+/* The same for an analyzed expression, or a list of them. */
+extern bool index_values_find_user_code(Node *expression, void *context);
 /* The types of its expressions. This calls no function of the index. */
 extern List *index_values_types(Relation index);
 /*
@@ -50,6 +54,9 @@ extern uint64 index_values_fingerprint(Relation index);
  */
 extern List *index_values_compute(Relation rel, const RelationInfo *info, TupleTableSlot *slot,
 								  HeapTuple old);
+
+/* For subtransaction_try(): whether an error is the function's own, and not a cancellation or the like. */
+extern bool index_values_error_is_own(void *arg, const ErrorData *error);
 
 /* Like value_encode() and value_decode(), but a large value travels compressed. */
 extern ValueForm index_values_encode(ValueType *type, Datum value, char *scratch, const char **data,

@@ -13,7 +13,7 @@
  *
  * Invariants:
  * 1. Values that an index takes for equal give equal keys; different values may (then a transaction aborts in vain).
- * 2. What no hash expresses (exclusion constraints, types without hash) is expressed by the relation key in EXCLUSIVE mode.
+ * 2. What no hash expresses (exclusion constraints, types without hash, an old value whose function fails) is expressed by the relation key in EXCLUSIVE mode.
  * 3. All indexes have their values named, whoever made them, valid or not: a reader needs an index that every writer has (ddl/index_named.c), so a writer may have more.
  * 4. A value's key depends on the table, its columns and the value, not on the index's name, nor on its predicate.
  * 5. A table without replica identity or primary key names a row by its whole image. Its insertions take no row key: nobody else can mean a row
@@ -22,6 +22,8 @@
  *    naming index, in heap's mode. The image stays a key, because releases before 0.6 take no other key for an update.
  */
 #include "writeset_internal.h"
+
+#include "old_values.h"
 
 #include "access/genam.h"
 #include "catalog/index.h"
@@ -331,20 +333,14 @@ static void unique_keys(Relation rel, RelationEntry *entry, RelationInfo *info, 
 			writeset_row_key(entry, hash, KEY_ROW_UPDATE);
 }
 
-/* Does one of these columns, by attribute number offset by FirstLowInvalidHeapAttributeNumber, hold something else? */
-static bool atts_touched(Relation rel, Bitmapset *atts, Datum *old_values, bool *old_nulls, Datum *values, bool *nulls)
+/* Like keys_unique(), for a version that goes. */
+static bool old_unique_value(Relation rel, RelationEntry *entry, KeyIndex *key, Datum *values, bool *nulls, uint64 *hash)
 {
-	TupleDesc	desc = RelationGetDescr(rel);
-	int			x = -1;
+	OldValue	value = old_values_hash(rel, key, values, nulls, hash);
 
-	while ((x = bms_next_member(atts, x)) >= 0)
-	{
-		int			at = x + FirstLowInvalidHeapAttributeNumber - 1;
-
-		if (at < 0 || old_nulls[at] != nulls[at] || (!nulls[at] && !value_same_image(TupleDescAttr(desc, at), old_values[at], values[at])))
-			return true;		/* below 0: the whole row */
-	}
-	return false;
+	if (value == OLD_VALUE_UNKNOWN)
+		writeset_entry_lock(entry, ExclusiveLock);
+	return value == OLD_VALUE_HASHED;
 }
 
 /* Of a row that comes or goes. */
@@ -370,7 +366,7 @@ static void changed_value_keys(Relation rel, RelationEntry *entry, RelationInfo 
 	{
 		ValueIndex *index = info->values[i];
 
-		if (!atts_touched(rel, index->atts, old_values, old_nulls, values, nulls) || !writeset_wants_values(entry))
+		if (!old_values_differ(rel, index->atts, old_values, old_nulls, values, nulls) || !writeset_wants_values(entry))
 			continue;
 		keys_prefixes(index, old_values, old_nulls, old_hashes);
 		keys_prefixes(index, values, nulls, hashes);
@@ -401,9 +397,13 @@ void keys_insert(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *
 
 void keys_delete(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls)
 {
+	uint64		hash;
+
 	relation_keys(entry, info);
 	row_key(rel, entry, info, values, nulls, KEY_ROW_UPDATE);
-	unique_keys(rel, entry, info, values, nulls);
+	for (int i = 0; i < info->n_uniques; i++)
+		if (old_unique_value(rel, entry, info->uniques[i], values, nulls, &hash))
+			writeset_row_key(entry, hash, KEY_ROW_UPDATE);
 	value_keys(entry, info, values, nulls);
 }
 
@@ -423,9 +423,9 @@ void keys_update(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *
 		bool		had,
 					has;
 
-		if (!atts_touched(rel, key->atts, old_values, old_nulls, values, nulls))
+		if (!old_values_differ(rel, key->atts, old_values, old_nulls, values, nulls))
 			continue;
-		had = keys_unique(rel, key, old_values, old_nulls, &old_hash);
+		had = old_unique_value(rel, entry, key, old_values, old_nulls, &old_hash);
 		has = keys_unique(rel, key, values, nulls, &new_hash);
 		if (had && has && old_hash == new_hash)
 		{

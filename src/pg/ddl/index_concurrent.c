@@ -18,6 +18,11 @@
  *
  * A node builds nothing for a remote table, because its sessions would use the index before the replicas have it. It creates its empty index in step 3.
  *
+ * A build that calls user code leaves a digest of its keys, and step 3 compares those (index_digest.c).
+ *
+ * REINDEX CONCURRENTLY of an outdated index (index_maintenance.c) takes the same steps. Its builders run that command, its step 3 is a REINDEX that they have made
+ * unnecessary, and an unwanted row drops only what the command has left behind.
+ *
  * Where something fails, or the session goes away before 3, the rows become 'unwanted': each node's builder drops the index and removes its row.
  *
  * Nodes that are not connected are not waited for, nor those that are but have applied nothing for nodedb.commit_timeout though there was something (quarantined, or stuck
@@ -31,9 +36,12 @@
  * 4. The session learns of every failure: a builder notes its errors in its row, and the lease worker notes there that a builder keeps exiting or cannot start.
  * 5. A builder runs no utility statement. Event triggers and the hooks of other modules see the command only in the client's session.
  */
+#include "index_concurrent.h"
+
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "index_definition.h"
+#include "index_digest.h"
 #include "row_access.h"
 #include "session_settings.h"
 #include "sharded.h"
@@ -41,6 +49,7 @@
 
 #include "util/restarts.h"
 #include "util/rights.h"
+#include "util/setting_save.h"
 #include "util/subtransaction.h"
 #include "util/worker_lookup.h"
 #include "cluster_version.h"
@@ -49,6 +58,7 @@
 #include "session/read.h"
 #include "session/session.h"
 #include "capture/compressed.h"
+#include "capture/index_values.h"
 #include "capture/writeset.h"
 #include "locks/shown.h"
 #include "locks/waiting.h"
@@ -102,6 +112,7 @@
 #define TRIES 5 /* of one node, when its builder was ended or met something that can pass */
 /* Ends the command of a session that uses lz4. Whether an entry fits in the index depends on the method, and older builders ignore a comment. */
 #define LZ4_COMMENT "\n-- default_toast_compression = lz4"
+#define REBUILD_PREFIX "REINDEX INDEX CONCURRENTLY "
 
 PGDLLEXPORT void nodedb_index_builder_main(Datum arg);
 
@@ -119,8 +130,11 @@ typedef struct Build
 	char *custom_settings; /* likewise; set if `settings` is */
 	/* of the session */
 	bool sharded;
-	List *parts;	  /* the Builds of the shards; for a plain table, this one */
-	char *definition; /* of a part, once it is adopted */
+	List *parts;				 /* the Builds of the shards; for a plain table, this one */
+	char *definition;			 /* of a part, once it is adopted */
+	char *replayed;				 /* the same, as this session's settings read it */
+	void (*conclude)(void *arg); /* step 3 of a rebuild; NULL for a new index */
+	void *conclude_arg;
 	/* answers of queries */
 	MemoryContext context;
 	int64 open;	  /* nodes that are not done */
@@ -225,19 +239,26 @@ static char *print_settings(List *pairs)
 																 -1, false, TYPALIGN_INT)));
 }
 
-static void describe_settings(Build *b, IndexStmt *stmt, const IndexStmt *analyzed)
+/* The expressions and the predicate of an analyzed command. */
+static List *expressions_of(const IndexStmt *analyzed)
 {
-	bool evaluates = analyzed->whereClause != NULL;
-	List *pairs;
+	List *expressions = analyzed->whereClause != NULL ? list_make1(analyzed->whereClause) : NIL;
 	ListCell *lc;
 
 	foreach (lc, analyzed->indexParams)
-		evaluates |= lfirst_node(IndexElem, lc)->expr != NULL;
-	pairs = evaluates ? ddl_record_settings() : ddl_record_limits();
+		if (lfirst_node(IndexElem, lc)->expr != NULL)
+			expressions = lappend(expressions, lfirst_node(IndexElem, lc)->expr);
+	return expressions;
+}
+
+static void describe_settings(Build *b, bool evaluates, List *custom)
+{
+	List *pairs = evaluates ? ddl_record_settings() : ddl_record_limits();
+
 	if (pairs == NIL || !cluster_runs_0_7())
 		return;
 	b->settings = print_settings(pairs);
-	b->custom_settings = print_settings(session_settings_for_index(stmt));
+	b->custom_settings = print_settings(custom);
 }
 
 static void announce_settings(const Build *b)
@@ -479,11 +500,15 @@ static void wait_for_all(Build *b)
 		commit();
 	} while (b->open > 0 && b->failed == NULL && !b->gone);
 	if (b->failed != NULL)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("index \"%s\" could not be built on every node", b->name),
-						errdetail("Node %s", b->failed),
-						errhint("The index will be dropped on all nodes. Check that node's server "
-								"log, and try again.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("index \"%s\" could not be built on every node", b->name),
+				 errdetail("Node %s", b->failed),
+				 b->conclude != NULL
+					 ? errhint("Some nodes may have the new keys already. Fix the cause, and "
+							   "run REINDEX again.")
+					 : errhint("The index will be dropped on all nodes. Check that node's "
+							   "server log, and try again.")));
 	if (b->gone)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -570,17 +595,41 @@ static bool is_remote(Oid table)
 		   replicas_group_is_remote(placement_group(table));
 }
 
+/*
+ * A node that builds the index in step 3 does so with the settings of that command, which must
+ * therefore be the session's. The text is canonical except for the settings that affect parsing.
+ */
+static void print_definitions(Build *b, Oid index)
+{
+	char *monetary = pstrdup(GetConfigOption("lc_monetary", false, false));
+	int level;
+
+	b->replayed = b->definition = MemoryContextStrdup(b->context, ddl_index_definition(index));
+	if (!databases_are_supported())
+		return;
+	level = NewGUCNestLevel();
+	(void) value_settings_begin(TEXT_ALL);
+	setting_save("lc_monetary", monetary);
+	b->replayed = MemoryContextStrdup(b->context, TextDatumGetCString(DirectFunctionCall1(
+													  pg_get_indexdef, ObjectIdGetDatum(index))));
+	AtEOXact_GUC(true, level);
+}
+
 /* Define the index on the empty table, only to print it. */
 static bool try_definition(void *arg)
 {
 	Build *b = arg;
-	IndexStmt *stmt = parse_command(b);
+	int level = NewGUCNestLevel();
 	Oid table = table_here(b);
+	IndexStmt *stmt;
 
+	ddl_index_prepare_parsing(b->text);
+	stmt = transformIndexStmt(table, parse_command(b), b->text);
+	AtEOXact_GUC(true, level);
 	stmt->concurrent = stmt->if_not_exists = false;
-	(void) pg_define_index(table, transformIndexStmt(table, stmt, b->text));
+	(void) pg_define_index(table, stmt);
 	CommandCounterIncrement();
-	b->definition = MemoryContextStrdup(b->context, ddl_index_definition(index_here(b)));
+	print_definitions(b, index_here(b));
 	return false;
 }
 
@@ -604,7 +653,7 @@ static void adopt_part(Build *b)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("index \"%s\" was dropped while other nodes were building it", b->name)));
 	if (OidIsValid(index))
-		b->definition = ddl_index_definition(index);
+		print_definitions(b, index);
 	else
 		row_access_run(&empty, find_remote_definition, b);
 	UnlockRelationOid(table, AccessShareLock);
@@ -616,7 +665,7 @@ static void adopt_part(Build *b)
 	ddl_adopting = index;
 	ddl_adopting_remote = !OidIsValid(index);
 	ddl_run(psprintf("CREATE %sINDEX IF NOT EXISTS %s", b->unique ? "UNIQUE " : "",
-					 b->definition + strlen(prefix)));
+					 b->replayed + strlen(prefix)));
 }
 
 /* What follows the table's name in a definition. */
@@ -657,18 +706,26 @@ static void adopt(Build *b)
 	level = NewGUCNestLevel();
 	(void) set_config_option("client_min_messages", "warning", PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_SAVE, true, 0, false);
-	ddl_index_prepare_parsing(b->text);
+	setting_save("escape_string_warning", "off");
 	foreach (lc, b->parts)
 		adopt_part(lfirst(lc));
 	/* PostgreSQL attaches the shards' indexes instead of building new ones. */
 	if (b->sharded)
 		ddl_run(psprintf("CREATE %sINDEX %s ON %s%s", b->unique ? "UNIQUE " : "",
 						 quote_identifier(b->name), quote_qualified_identifier(b->schema, b->table),
-						 method_and_columns(((Build *) linitial(b->parts))->definition)));
+						 method_and_columns(((Build *) linitial(b->parts))->replayed)));
 	AtEOXact_GUC(true, level);
-	/* as PostgreSQL's own leaves it: the portal has no snapshot to pop any more */
-	if (ActiveSnapshotSet())
-		PopActiveSnapshot();
+	commit();
+}
+
+static void conclude_rebuild(Build *b)
+{
+	begin();
+	ddl_adopting = index_here(b);
+	if (OidIsValid(ddl_adopting))
+		b->conclude(b->conclude_arg);
+	session_internal(remove_rows, b);
+	commit();
 }
 
 static bool has_part_named(const Build *b, const char *name)
@@ -714,6 +771,69 @@ static void list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 						errhint("Run the command again.")));
 }
 
+/* Step 3 commits in here, so that an error from another node makes the rows unwanted too. */
+static void run_build(Build *b)
+{
+	MemoryContext context = b->context;
+
+	session_internal(announce_parts, b);
+	commit();
+	PG_TRY();
+	{
+		MemoryContextSwitchTo(context);
+		wait_for_all(b);
+		MemoryContextSwitchTo(context);
+		STOP_EVENT("index-built");
+		if (b->unique)
+			look_for_duplicates(b);
+		STOP_EVENT("index-looked");
+		if (b->conclude != NULL)
+			conclude_rebuild(b);
+		else
+			adopt(b);
+	}
+	PG_CATCH();
+	{
+		ErrorData *error;
+
+		ddl_becoming_unique = (DdlBecomingUnique){0};
+		ddl_adopting = InvalidOid;
+		ddl_adopting_remote = false;
+		MemoryContextSwitchTo(context);
+		error = CopyErrorData();
+		FlushErrorState();
+		AbortCurrentTransaction();
+		HOLD_INTERRUPTS();
+		PG_TRY();
+		{
+			in_own_transaction(make_unwanted, b);
+			if (error->sqlerrcode != ERRCODE_QUERY_CANCELED &&
+				error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN &&
+				error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
+				wait_until_dropped(b);
+		}
+		PG_CATCH();
+		{
+			ErrorData *second;
+
+			/* The lease worker sees to the rows of sessions that are gone. The client hears of the first error alone. */
+			MemoryContextSwitchTo(context);
+			second = CopyErrorData();
+			FlushErrorState();
+			AbortCurrentTransaction();
+			second->elevel = LOG;
+			ThrowErrorData(second);
+		}
+		PG_END_TRY();
+		RESUME_INTERRUPTS();
+		StartTransactionCommand(); /* the code that catches the error expects one */
+		MemoryContextSwitchTo(context);
+		ReThrowError(error);
+	}
+	PG_END_TRY();
+	StartTransactionCommand(); /* as PostgreSQL's own command leaves it, without a snapshot */
+}
+
 void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 {
 	Oid relid = RangeVarGetRelid(stmt->relation, NoLock, false);
@@ -748,63 +868,60 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 		MemoryContextSwitchTo(old);
 		return;
 	}
-	describe_settings(&b, stmt, analyzed);
+	describe_settings(&b, expressions_of(analyzed) != NIL, session_settings_for_index(stmt));
 	list_parts(&b, relid, analyzed);
-	session_internal(announce_parts, &b);
-	commit();
-	PG_TRY();
-	{
-		MemoryContextSwitchTo(context);
-		wait_for_all(&b);
-		MemoryContextSwitchTo(context);
-		STOP_EVENT("index-built");
-		if (b.unique)
-			look_for_duplicates(&b);
-		STOP_EVENT("index-looked");
-		adopt(&b);
-	}
-	PG_CATCH();
-	{
-		ErrorData *error;
+	run_build(&b);
+}
 
-		ddl_becoming_unique = (DdlBecomingUnique){0};
-		ddl_adopting = InvalidOid;
-		ddl_adopting_remote = false;
-		MemoryContextSwitchTo(context);
-		error = CopyErrorData();
-		FlushErrorState();
-		AbortCurrentTransaction();
-		HOLD_INTERRUPTS();
-		PG_TRY();
-		{
-			in_own_transaction(make_unwanted, &b);
-			if (error->sqlerrcode != ERRCODE_QUERY_CANCELED &&
-				error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN &&
-				error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
-				wait_until_dropped(&b);
-		}
-		PG_CATCH();
-		{
-			ErrorData *second;
+void index_concurrent_rebuild(Oid index, void (*conclude)(void *arg), void *arg)
+{
+	MemoryContext context =
+		AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
+	MemoryContext caller = MemoryContextSwitchTo(context);
+	Build b = {.context = context, .conclude = conclude, .conclude_arg = arg};
+	Relation rel;
 
-			/* The lease worker sees to the rows of sessions that are gone. The client hears of the first error alone. */
-			MemoryContextSwitchTo(context);
-			second = CopyErrorData();
-			FlushErrorState();
-			AbortCurrentTransaction();
-			second->elevel = LOG;
-			ThrowErrorData(second);
-		}
-		PG_END_TRY();
-		RESUME_INTERRUPTS();
-		StartTransactionCommand(); /* the code that catches the error expects one */
-		MemoryContextSwitchTo(context);
-		ReThrowError(error);
-	}
-	PG_END_TRY();
+	session_before_utility();
+	LockRelationOid(IndexGetRelation(index, false), AccessShareLock);
+	rel = index_open(index, AccessShareLock);
+	b.schema = get_namespace_name(RelationGetNamespace(rel));
+	b.table = get_rel_name(rel->rd_index->indrelid);
+	b.name = pstrdup(RelationGetRelationName(rel));
+	b.text = psprintf(REBUILD_PREFIX "%s%s", quote_qualified_identifier(b.schema, b.name),
+					  compressed_default_method() == WIRE_METHOD_LZ4 ? LZ4_COMMENT : "");
+	b.search_path = rights_search_path();
+	b.role = GetUserNameFromId(GetUserId(), false);
+	b.parts = list_make1(&b);
+	describe_settings(&b, true, index_values_call_user_code(rel) ? session_settings_custom() : NIL);
+	index_close(rel, NoLock);
+	run_build(&b);
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(context);
 }
 
 /* ---- on a replica ---- */
+
+static void look_at_own_row(void *arg)
+{
+	Build *b = arg;
+	Oid types[] = {TEXTOID, TEXTOID, INT4OID};
+	Datum values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name),
+					  Int32GetDatum(nodedb_shared->self)};
+
+	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND "
+							  "node_id = $3 AND state = 'valid'",
+							  3, types, values, NULL, true, 1) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not read nodedb.index_builds");
+	b->open = SPI_processed == 0;
+}
+
+bool index_concurrent_is_rebuilt(Oid index)
+{
+	Build b = {.schema = get_namespace_name(get_rel_namespace(index)), .name = get_rel_name(index)};
+
+	session_internal(look_at_own_row, &b);
+	return b.open == 0;
+}
 
 void ddl_drop_unfinished(IndexStmt *stmt)
 {
@@ -874,6 +991,29 @@ static void drop_here(const Build *b, bool unwanted)
 	commit();
 }
 
+static bool is_rebuild(const Build *b)
+{
+	return strncmp(b->text, REBUILD_PREFIX, strlen(REBUILD_PREFIX)) == 0;
+}
+
+/* Drop what an attempt has left. A rebuild leaves invalid indexes of other names, and keeps its own. */
+static void clean_up(const Build *b, bool unwanted)
+{
+	const char *const suffixes[] = {"ccnew", "ccold"};
+
+	if (!is_rebuild(b))
+		drop_here(b, unwanted);
+	for (int i = 0; is_rebuild(b) && i < lengthof(suffixes); i++)
+	{
+		Build leftover = *b;
+
+		MemoryContextSwitchTo(b->context);
+		leftover.name = makeObjectName(b->name, NULL, suffixes[i]);
+		drop_here(&leftover, false);
+	}
+	MemoryContextSwitchTo(b->context);
+}
+
 /* What names mean to the requesting role, and with its rights; what PostgreSQL evaluates behind that it evaluates as the table's owner. */
 static IndexStmt *analyze(const Build *b, IndexStmt *stmt)
 {
@@ -920,11 +1060,40 @@ static void use_session_settings(const Build *b)
 	use_settings(b->custom_settings, PGC_USERSET, role, LOG);
 }
 
+/* A digest needs a build that is not parallel (index_digest.c). */
+static void digest_next_build(bool calls_user_code)
+{
+	index_digest_enable(true);
+	SetConfigOption("max_parallel_maintenance_workers", calls_user_code ? "0" : NULL, PGC_SUSET,
+					PGC_S_SESSION);
+}
+
+/* Both of these commit and start transactions. */
+static void create_index(const Build *b)
+{
+	int level = NewGUCNestLevel();
+	IndexStmt *stmt;
+
+	ddl_index_prepare_parsing(b->text);
+	stmt = analyze(b, parse_command(b));
+	AtEOXact_GUC(true, level);
+	digest_next_build(index_values_find_user_code((Node *) expressions_of(stmt), NULL));
+	(void) pg_define_index(RangeVarGetRelid(stmt->relation, NoLock, false), stmt);
+}
+
+static void rebuild_index(const Build *b)
+{
+	ReindexStmt *stmt =
+		castNode(ReindexStmt, linitial_node(RawStmt, pg_parse_query(b->text))->stmt);
+	Relation index = relation_openrv(stmt->relation, AccessShareLock);
+
+	digest_next_build(index->rd_index != NULL && index_values_call_user_code(index));
+	relation_close(index, AccessShareLock);
+	ExecReindex(make_parsestate(NULL), stmt, true);
+}
+
 static void build_here(const Build *b)
 {
-	IndexStmt *stmt;
-	int level;
-
 	SetConfigOption("search_path", b->search_path, PGC_SUSET, PGC_S_SESSION);
 	SetConfigOption("default_toast_compression",
 					compressed_has_lz4 && pg_str_endswith(b->text, LZ4_COMMENT) ? "lz4" : "pglz",
@@ -933,12 +1102,10 @@ static void build_here(const Build *b)
 	MemoryContextSwitchTo(b->context);
 	if (b->settings != NULL)
 		use_session_settings(b);
-	level = NewGUCNestLevel();
-	ddl_index_prepare_parsing(b->text);
-	stmt = analyze(b, parse_command(b));
-	AtEOXact_GUC(true, level);
-	(void) pg_define_index(RangeVarGetRelid(stmt->relation, NoLock, false),
-						   stmt); /* commits and starts transactions */
+	if (is_rebuild(b))
+		rebuild_index(b);
+	else
+		create_index(b);
 	commit();
 	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 }
@@ -1026,13 +1193,12 @@ static void try_build(Build *b)
 		bool done;
 
 		begin();
-		done = is_valid_here(b) || is_remote(table_here(b));
+		done = (!is_rebuild(b) && is_valid_here(b)) || is_remote(table_here(b));
 		commit();
 		MemoryContextSwitchTo(b->context);
 		if (!done)
 		{
-			drop_here(b, false);
-			MemoryContextSwitchTo(b->context);
+			clean_up(b, false);
 			build_here(b);
 		}
 	}
@@ -1092,8 +1258,7 @@ void nodedb_index_builder_main(Datum arg)
 		pgstat_report_activity(STATE_RUNNING, b.text);
 		if (b.gone)
 		{
-			drop_here(&b, true);
-			MemoryContextSwitchTo(b.context);
+			clean_up(&b, true);
 			in_own_transaction(remove_own_row, &b);
 			continue;
 		}

@@ -6,6 +6,9 @@
  * and CLUSTER ... USING marks its index in the catalog. So an ordinary schema change precedes the
  * command: REINDEX INDEX or ALTER TABLE ... CLUSTER ON.
  *
+ * With CONCURRENTLY, the nodes' builders rebuild the index first (index_concurrent.c). The schema
+ * change then has work only on a node that was left out, for example because it was down.
+ *
  * Invariants:
  * 1. The schema change comes first, so no failure leaves its effect on this node alone.
  * 2. It commits at once if the command is a transaction of its own, so the local work that follows
@@ -15,11 +18,14 @@
 
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "index_concurrent.h"
 #include "index_outdated.h"
 
 #include "cluster_version.h"
+#include "util/process_mode.h"
 #include "util/rights.h"
 
+#include "access/htup_details.h"
 #include "access/xact.h"
 #include "catalog/index.h"
 #include "catalog/namespace.h"
@@ -27,8 +33,11 @@
 #include "catalog/pg_database.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_namespace.h"
+#include "commands/defrem.h"
+#include "common/string.h"
 #include "miscadmin.h"
 #include "tcop/pquery.h"
+#include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -36,7 +45,12 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
+/* Ends a REINDEX that a node skips if its builder has rebuilt the index. */
+#define CONCURRENT_COMMENT "\n-- after a concurrent rebuild"
+
 static Oid rebuilding = InvalidOid; /* the index of the running schema change */
+static int changes_before_rebuild;	/* of that index, if the builders have rebuilt it */
+static ProcessUtility_hook_type previous_process_utility;
 
 static const char *qualified_name(Oid relid)
 {
@@ -117,14 +131,14 @@ static Oid find_rebuilder(const ReindexStmt *stmt, Oid index)
 	}
 }
 
-static void rebuild_everywhere(Oid index, Oid role)
+static void rebuild_everywhere(Oid index, Oid role, const char *comment)
 {
 	Rights caller = rights_of_role(role, NULL);
 
 	rebuilding = index;
 	PG_TRY();
 	{
-		run_schema_change(psprintf("REINDEX INDEX %s", qualified_name(index)));
+		run_schema_change(psprintf("REINDEX INDEX %s%s", qualified_name(index), comment));
 	}
 	PG_FINALLY();
 	{
@@ -134,20 +148,94 @@ static void rebuild_everywhere(Oid index, Oid role)
 	rights_back(&caller);
 }
 
+/* index_concurrent_rebuild() has set ddl_adopting to the rebuilt index, which has a new OID. */
+static void conclude_rebuild(void *role)
+{
+	rebuild_everywhere(ddl_adopting, *(Oid *) role, CONCURRENT_COMMENT);
+}
+
+static bool is_concurrent(const ReindexStmt *stmt)
+{
+	bool result = false;
+	ListCell *cell;
+
+	foreach (cell, stmt->params)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, "concurrently") == 0)
+			result = defGetBoolean(lfirst(cell));
+	return result;
+}
+
+static bool is_exclusion(Oid index)
+{
+	HeapTuple tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index));
+	bool result = HeapTupleIsValid(tuple) && ((Form_pg_index) GETSTRUCT(tuple))->indisexclusion;
+
+	if (HeapTupleIsValid(tuple))
+		ReleaseSysCache(tuple);
+	return result;
+}
+
 static void replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 {
+	bool concurrently = is_concurrent(stmt);
 	ListCell *cell;
 
 	foreach (cell, index_outdated_list())
 	{
-		Oid role = find_rebuilder(stmt, lfirst_oid(cell));
+		Oid index = lfirst_oid(cell);
+		Oid role = find_rebuilder(stmt, index);
 
-		if (!OidIsValid(role) || !cluster_runs_0_7())
+		/* PostgreSQL refuses or skips these concurrent rebuilds. */
+		if (!OidIsValid(role) || !cluster_runs_0_7() ||
+			(concurrently && (!may_commit || is_exclusion(index))))
 			continue;
-		rebuild_everywhere(lfirst_oid(cell), role);
+		/* The builders check no privilege. For another role, REINDEX itself decides. */
+		if (concurrently && object_ownercheck(RelationRelationId, index, role))
+		{
+			changes_before_rebuild = index_outdated_count_changes(index);
+			index_concurrent_rebuild(index, conclude_rebuild, &role);
+			EnsurePortalSnapshotExists();
+			continue;
+		}
+		rebuild_everywhere(index, role, "");
 		if (may_commit)
 			commit_and_begin();
 	}
+}
+
+static bool is_rebuilt_already(const Node *stmt, const char *text)
+{
+	Oid index;
+
+	if (!IsA(stmt, ReindexStmt) || (!apply_active && !OidIsValid(rebuilding)) ||
+		((const ReindexStmt *) stmt)->kind != REINDEX_OBJECT_INDEX ||
+		!pg_str_endswith(text, CONCURRENT_COMMENT))
+		return false;
+	index = RangeVarGetRelid(((const ReindexStmt *) stmt)->relation, NoLock, false);
+	if (!apply_active && index_outdated_count_changes(index) != changes_before_rebuild)
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not serialize access due to a concurrent schema change"),
+				 errdetail("The definition of the keys of index \"%s\" changed during its rebuild.",
+						   get_rel_name(index)),
+				 errhint("Run the command again.")));
+	return index_concurrent_is_rebuilt(index);
+}
+
+static void process_utility(PlannedStmt *pstmt, const char *text, bool read_only_tree,
+							ProcessUtilityContext context, ParamListInfo params,
+							QueryEnvironment *environment, DestReceiver *dest, QueryCompletion *qc)
+{
+	if (!is_rebuilt_already(pstmt->utilityStmt, text))
+		(previous_process_utility != NULL ? previous_process_utility : standard_ProcessUtility)(
+			pstmt, text, read_only_tree, context, params, environment, dest, qc);
+}
+
+/* This precedes the installation of hook.c's hook, so that hook calls this one. */
+void index_maintenance_init(void)
+{
+	previous_process_utility = ProcessUtility_hook;
+	ProcessUtility_hook = process_utility;
 }
 
 /* ---- CLUSTER ---- */

@@ -8,6 +8,8 @@
 
 #include "nodes/parsenodes.h"
 
+extern void index_maintenance_init(void);
+
 /*
  * Call this before a client's command. It ignores all commands but REINDEX and CLUSTER. If the
  * command is a transaction of its own, this may commit and begin another one.

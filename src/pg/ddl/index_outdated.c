@@ -1,12 +1,13 @@
 /*
- * index_outdated.c: remembers the replicated indexes whose functions have changed since their build
- * (index_outdated.h). REINDEX rebuilds such an index on all nodes (index_maintenance.c).
+ * index_outdated.c: remembers the replicated indexes whose functions, operator classes or text search
+ * objects have changed since their build (index_outdated.h). REINDEX rebuilds such an index on all
+ * nodes (index_maintenance.c). A false mark only makes one REINDEX run on all nodes.
  *
- * The mark is a dependency of the index on the handler of nodedb's access method. It is therefore
- * transactional, goes with the index, and does not appear in a dump.
+ * The mark is a dependency of the index on the handler of nodedb's access method, one for each
+ * change. It is therefore transactional, goes with the index, and does not appear in a dump.
  *
  * Invariants:
- * 1. All nodes set the mark when they run the command that changes the function.
+ * 1. All nodes set the mark when they run the command that makes the change.
  * 2. Only a replicated REINDEX removes it, because another rebuild helps only one node.
  * 3. The mark has no other effect. As in PostgreSQL, the index keeps its old keys until REINDEX.
  */
@@ -15,7 +16,9 @@
 #include "access_method.h"
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "index_maintenance.h"
 
+#include "capture/index_values.h"
 #include "util/process_mode.h"
 
 #include "access/genam.h"
@@ -27,10 +30,18 @@
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_am.h"
+#include "catalog/pg_amop.h"
+#include "catalog/pg_amproc.h"
 #include "catalog/pg_depend.h"
+#include "catalog/pg_index.h"
+#include "catalog/pg_opclass.h"
+#include "catalog/pg_opfamily.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
+#include "catalog/pg_ts_config.h"
+#include "catalog/pg_ts_dict.h"
 #include "catalog/pg_type.h"
+#include "nodes/nodeFuncs.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
@@ -41,7 +52,7 @@
 
 static object_access_hook_type previous_object_access;
 
-/* The objects in the catalog `catalog_id` that depend on an object. */
+/* The objects in the catalog `catalog_id` that depend on an object, once for each dependency. */
 static List *find_dependents(Oid class_id, Oid object, Oid catalog_id)
 {
 	Relation catalog = table_open(DependRelationId, AccessShareLock);
@@ -57,7 +68,7 @@ static List *find_dependents(Oid class_id, Oid object, Oid catalog_id)
 	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, lengthof(keys), keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		if (((Form_pg_depend) GETSTRUCT(tuple))->classid == catalog_id)
-			found = list_append_unique_oid(found, ((Form_pg_depend) GETSTRUCT(tuple))->objid);
+			found = lappend_oid(found, ((Form_pg_depend) GETSTRUCT(tuple))->objid);
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
 	return found;
@@ -70,9 +81,24 @@ static Oid handler_oid(void)
 	return GetSysCacheOid1(AMOID, Anum_pg_am_amhandler, ObjectIdGetDatum(nodedb_am_oid()));
 }
 
-List *index_outdated_list(void)
+static List *list_marks(void)
 {
 	return find_dependents(ProcedureRelationId, handler_oid(), RelationRelationId);
+}
+
+List *index_outdated_list(void)
+{
+	return list_concat_unique_oid(NIL, list_marks());
+}
+
+int index_outdated_count_changes(Oid index)
+{
+	int count = 0;
+	ListCell *cell;
+
+	foreach (cell, list_marks())
+		count += lfirst_oid(cell) == index;
+	return count;
 }
 
 void index_outdated_clear(const ReindexStmt *stmt)
@@ -103,7 +129,7 @@ static void mark_index(Oid oid)
 
 /*
  * PostgreSQL records no dependencies for a body that is a string, so this looks for the name in the
- * bodies. A false match only makes one REINDEX run on all nodes.
+ * bodies.
  */
 static List *find_callers(Oid function)
 {
@@ -136,6 +162,41 @@ static List *find_callers(Oid function)
 	return callers;
 }
 
+/* The indexes whose operator families have the function or the operator as a member. */
+static List *find_family_users(Oid class_id, Oid object)
+{
+	bool is_function = class_id == ProcedureRelationId;
+	Oid catalog_id = is_function ? AccessMethodProcedureRelationId : AccessMethodOperatorRelationId;
+	Relation catalog = table_open(catalog_id, AccessShareLock);
+	List *indexes = NIL;
+	ListCell *member;
+	ListCell *class;
+
+	foreach (member, find_dependents(class_id, object, catalog_id))
+	{
+		HeapTuple tuple = get_catalog_object_by_oid(
+			catalog, is_function ? Anum_pg_amproc_oid : Anum_pg_amop_oid, lfirst_oid(member));
+		Oid family;
+
+		if (tuple == NULL)
+			continue;
+		family = is_function ? ((Form_pg_amproc) GETSTRUCT(tuple))->amprocfamily
+							 : ((Form_pg_amop) GETSTRUCT(tuple))->amopfamily;
+		foreach (class, find_dependents(OperatorFamilyRelationId, family, OperatorClassRelationId))
+			indexes = list_concat(indexes, find_dependents(OperatorClassRelationId,
+														   lfirst_oid(class), RelationRelationId));
+	}
+	table_close(catalog, AccessShareLock);
+	return indexes;
+}
+
+static List *add_users(List *relations, Oid class_id, Oid object)
+{
+	return list_concat_unique_oid(relations,
+								  list_concat(find_dependents(class_id, object, RelationRelationId),
+											  find_family_users(class_id, object)));
+}
+
 static void mark_indexes_of(Oid changed)
 {
 	List *functions = list_make1_oid(changed);
@@ -146,15 +207,52 @@ static void mark_indexes_of(Oid changed)
 	{
 		Oid function = list_nth_oid(functions, i);
 
-		relations = list_concat_unique_oid(
-			relations, find_dependents(ProcedureRelationId, function, RelationRelationId));
+		relations = add_users(relations, ProcedureRelationId, function);
 		foreach (cell, find_dependents(ProcedureRelationId, function, OperatorRelationId))
-			relations = list_concat_unique_oid(
-				relations,
-				find_dependents(OperatorRelationId, lfirst_oid(cell), RelationRelationId));
+			relations = add_users(relations, OperatorRelationId, lfirst_oid(cell));
 		functions = list_concat_unique_oid(functions, find_callers(function));
 	}
-	foreach (cell, list_difference_oid(relations, index_outdated_list()))
+	foreach (cell, relations)
+		mark_index(lfirst_oid(cell));
+}
+
+/* ---- the indexes that use text search ---- */
+
+static bool names_text_search_object(Node *node, void *context)
+{
+	if (node == NULL)
+		return false;
+	if ((IsA(node, Const) || IsA(node, Var) || IsA(node, FuncExpr) || IsA(node, RelabelType)) &&
+		(exprType(node) == REGCONFIGOID || exprType(node) == REGDICTIONARYOID))
+		return true;
+	return expression_tree_walker(node, names_text_search_object, context);
+}
+
+static bool may_use_text_search(HeapTuple index, TupleDesc columns, AttrNumber number)
+{
+	bool is_null;
+	Datum stored = heap_getattr(index, number, columns, &is_null);
+	Node *tree = is_null ? NULL : stringToNode(TextDatumGetCString(stored));
+
+	return names_text_search_object(tree, NULL) || index_values_find_user_code(tree, NULL);
+}
+
+/* A column or a function's body can name any configuration, so dependencies would not be enough. */
+static void mark_text_search_indexes(void)
+{
+	Relation catalog = table_open(IndexRelationId, AccessShareLock);
+	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	List *indexes = NIL;
+	HeapTuple tuple;
+	ListCell *cell;
+
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+		if (may_use_text_search(tuple, RelationGetDescr(catalog), Anum_pg_index_indexprs) ||
+			may_use_text_search(tuple, RelationGetDescr(catalog), Anum_pg_index_indpred))
+			indexes = lappend_oid(indexes, ((Form_pg_index) GETSTRUCT(tuple))->indexrelid);
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	foreach (cell, indexes)
 		mark_index(lfirst_oid(cell));
 }
 
@@ -213,10 +311,15 @@ static void object_access(ObjectAccessType access, Oid class_id, Oid object, int
 		(apply_active || nodedb_replicate_ddl) && has_changed(object) &&
 		OidIsValid(nodedb_am_oid()))
 		mark_indexes_of(object);
+	if ((class_id == TSDictionaryRelationId || class_id == TSConfigRelationId) &&
+		access == OAT_POST_ALTER && (apply_active || nodedb_replicate_ddl) &&
+		OidIsValid(nodedb_am_oid()))
+		mark_text_search_indexes();
 }
 
 void index_outdated_init(void)
 {
 	previous_object_access = object_access_hook;
 	object_access_hook = object_access;
+	index_maintenance_init();
 }

@@ -1,5 +1,5 @@
 /*
- * index_outdated.h: remembers the replicated indexes whose functions have changed since their build.
+ * index_outdated.h: remembers the replicated indexes whose keys may have changed since their build.
  */
 #ifndef NODEDB_DDL_INDEX_OUTDATED_H
 #define NODEDB_DDL_INDEX_OUTDATED_H
@@ -12,6 +12,8 @@ extern void index_outdated_init(void);
 
 /* The OIDs of this database's outdated indexes. They are not locked. */
 extern List *index_outdated_list(void);
+/* How many changes have outdated the index. */
+extern int index_outdated_count_changes(Oid index);
 /* Call this on every node after a replicated REINDEX INDEX. */
 extern void index_outdated_clear(const ReindexStmt *stmt);
 

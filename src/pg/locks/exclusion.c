@@ -12,7 +12,9 @@
  */
 #include "exclusion.h"
 
+#include "capture/index_values.h"
 #include "core/locks/locks.h"
+#include "util/subtransaction.h"
 
 #include "access/genam.h"
 #include "catalog/index.h"
@@ -194,38 +196,62 @@ static bool has_value_locks(const RelationInfo *info, Oid index)
 	return info->identity != NULL && info->identity->indexoid == index;
 }
 
+typedef struct RowChange
+{
+	Relation rel;
+	Relation index;
+	uint64 table;
+	Datum *values;
+	bool *nulls;
+	TupleTableSlot *next;
+	List *locks;
+} RowChange;
+
+static void add_index_locks(void *arg)
+{
+	RowChange *change = arg;
+	Relation rel = change->rel;
+	Relation index = change->index;
+	TupleTableSlot *next = change->next;
+	EState *estate = CreateExecutorState();
+	IndexInfo *info = BuildIndexInfo(index);
+	IndexEntry old;
+	IndexEntry new;
+
+	form_entry(rel, info, estate, change->values, change->nulls, &old);
+	form_entry(rel, info, estate, next != NULL ? next->tts_values : NULL,
+			   next != NULL ? next->tts_isnull : NULL, &new);
+	if (!old.present || !new.present || !entries_equal(rel, info, &old, &new))
+	{
+		change->locks = add_lock(change->locks, rel, index, info, &old, change->table);
+		change->locks = add_lock(change->locks, rel, index, info, &new, change->table);
+	}
+	else if (index->rd_index->indisexclusion)
+		change->locks = add_exact_lock(change->locks, rel, index, info, &old, change->table);
+	FreeExecutorState(estate);
+}
+
 List *exclusion_locks(Relation rel, const RelationEntry *entry, const RelationInfo *info,
 					  Datum *values, bool *nulls, TupleTableSlot *next)
 {
-	EState *estate = CreateExecutorState();
-	List *indexes = RelationGetIndexList(rel);
-	List *locks = NIL;
+	RowChange change = {rel, NULL, entry->hash, values, nulls, next};
 	ListCell *cell;
 
-	foreach (cell, indexes)
+	foreach (cell, RelationGetIndexList(rel))
 	{
 		Relation index = index_open(lfirst_oid(cell), AccessShareLock);
 
+		change.index = index;
 		if ((index->rd_index->indisunique || index->rd_index->indisexclusion) &&
 			!has_value_locks(info, lfirst_oid(cell)))
 		{
-			IndexInfo *index_info = BuildIndexInfo(index);
-			IndexEntry old;
-			IndexEntry new;
-
-			form_entry(rel, index_info, estate, values, nulls, &old);
-			form_entry(rel, index_info, estate, next != NULL ? next->tts_values : NULL,
-					   next != NULL ? next->tts_isnull : NULL, &new);
-			if (!old.present || !new.present || !entries_equal(rel, index_info, &old, &new))
-			{
-				locks = add_lock(locks, rel, index, index_info, &old, entry->hash);
-				locks = add_lock(locks, rel, index, index_info, &new, entry->hash);
-			}
-			else if (index->rd_index->indisexclusion)
-				locks = add_exact_lock(locks, rel, index, index_info, &old, entry->hash);
+			/* PostgreSQL does not evaluate an old version. Without a lock, certification decides. */
+			if (values != NULL && index_values_are_computed(index))
+				(void) subtransaction_try(add_index_locks, index_values_error_is_own, &change);
+			else
+				add_index_locks(&change);
 		}
 		index_close(index, AccessShareLock);
 	}
-	FreeExecutorState(estate);
-	return locks;
+	return change.locks;
 }

@@ -17,6 +17,7 @@
 #include "exclusion.h"
 #include "waiting.h"
 
+#include "capture/old_values.h"
 #include "capture/row.h"
 #include "capture/writeset_internal.h"
 #include "remote/storage.h"
@@ -25,6 +26,7 @@
 #include "access/heapam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "access/xact.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "tcop/pquery.h"
@@ -40,6 +42,9 @@ static struct
 	uint32 first_value;	 /* no lock below this number is a provisional value; 0: there is none */
 	bool searches_value; /* the values are those that ON CONFLICT looks for */
 } provisional;
+
+/* The nesting level at which lock_values() is evaluating indexes, or 0. */
+static int evaluating_level;
 
 static LockedRow remembered[ROW_LOCKS_REMEMBERED];
 static int remembered_count;
@@ -94,6 +99,11 @@ void row_locks_after(TM_Result result)
 
 void row_locks_forget(bool whole_transaction)
 {
+	/* A function of an index has failed, but the change of the row continues. */
+	if (!whole_transaction && evaluating_level != 0 &&
+		GetCurrentTransactionNestLevel() > evaluating_level)
+		return;
+	evaluating_level = 0;
 	if (!whole_transaction)
 	{
 		row_locks_settle();
@@ -295,11 +305,17 @@ static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableS
 {
 	LockSpec old = {.table = call->entry->hash, .mode = LOCKS_VALUE};
 	LockSpec new = old;
-	bool had =
-		call->values != NULL && keys_unique(call->rel, index, call->values, call->nulls, &old.key);
-	bool has =
-		next != NULL && keys_unique(call->rel, index, next->tts_values, next->tts_isnull, &new.key);
+	bool had;
+	bool has;
 
+	if (index->evaluated && call->values != NULL && next != NULL &&
+		!old_values_differ(call->rel, index->atts, call->values, call->nulls, next->tts_values,
+						   next->tts_isnull))
+		return;
+	had = call->values != NULL && old_values_hash(call->rel, index, call->values, call->nulls,
+												  &old.key) == OLD_VALUE_HASHED;
+	has =
+		next != NULL && keys_unique(call->rel, index, next->tts_values, next->tts_isnull, &new.key);
 	/* Another transaction can have a duplicate for now, which the applier would wait for. */
 	if (had && has && old.key == new.key && !index->deferrable)
 		return;
@@ -313,16 +329,19 @@ static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableS
 static void lock_values(const RowCall *call, TupleTableSlot *next, bool keys_change)
 {
 	const RelationInfo *info = call->info;
+	List *ranges = NIL;
 	ListCell *cell;
 
+	evaluating_level = GetCurrentTransactionNestLevel();
 	if (info->identity != NULL && (keys_change || info->identity->deferrable))
 		lock_unique_values(call, info->identity, next);
 	for (int i = 0; i < info->n_uniques; i++)
 		if (keys_change || info->uniques[i]->evaluated || info->uniques[i]->deferrable)
 			lock_unique_values(call, info->uniques[i], next);
-	if (!info->exclusive)
-		return;
-	foreach (cell, exclusion_locks(call->rel, call->entry, info, call->values, call->nulls, next))
+	if (info->exclusive)
+		ranges = exclusion_locks(call->rel, call->entry, info, call->values, call->nulls, next);
+	evaluating_level = 0;
+	foreach (cell, ranges)
 		lock_value(call->rel, call->entry, lfirst(cell));
 }
 

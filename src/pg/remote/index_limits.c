@@ -99,7 +99,7 @@ Relation index_limits_open(Relation rel, const char *name)
 		index_close(index, AccessShareLock);
 		return index_limits_open(rel, name);
 	}
-	if (index == NULL || !index->rd_index->indisvalid || index_is_set_aside(index))
+	if (index == NULL || !index->rd_index->indisvalid)
 		ereport(ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 				 errmsg("could not serialize access due to a concurrent schema change"),

@@ -19,7 +19,10 @@ extern Oid index_limits_column_type(Relation index, int column);
 /* The name under which a replica has this index. */
 extern const char *index_limits_name(Relation table, Relation index);
 
-/* In a branch: open the index of that name. Raises 40001 unless it is valid. */
+/*
+ * In a branch: open the index of that name. Raises 40001 unless it is valid. It may be set aside, so
+ * pass it to table_search_install().
+ */
 extern Relation index_limits_open(Relation rel, const char *name);
 /* Whether this node has set that index aside, so that another replica should serve the scan. */
 extern bool index_limits_is_set_aside(Relation rel, const char *name);

@@ -10,16 +10,14 @@
 #include "capture/index_values.h"
 #include "replicas.h"
 #include "row_storage.h"
+#include "util/user_code.h"
 
 #include "access/genam.h"
 #include "access/table.h"
 #include "access/transam.h"
-#include "catalog/pg_language.h"
-#include "catalog/pg_proc.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/plancat.h"
 #include "optimizer/planner.h"
-#include "utils/syscache.h"
 
 /* What heap assumes for a table that has never been vacuumed. */
 #define UNKNOWN_PAGES 10
@@ -47,27 +45,11 @@ static void estimate_size(Relation rel, int32 *widths, BlockNumber *pages, doubl
 	}
 }
 
-/* Functions in SQL or a procedural language can run queries. */
-static bool may_run_queries(Oid function, void *context)
-{
-	HeapTuple tuple;
-	Oid language;
-
-	if (function < FirstNormalObjectId)
-		return false;
-	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
-	if (!HeapTupleIsValid(tuple))
-		return false;
-	language = ((Form_pg_proc) GETSTRUCT(tuple))->prolang;
-	ReleaseSysCache(tuple);
-	return language != ClanguageId && language != INTERNALlanguageId;
-}
-
 static bool calls_queries(Node *node, void *context)
 {
 	if (node == NULL)
 		return false;
-	if (check_functions_in_node(node, may_run_queries, context))
+	if (check_functions_in_node(node, user_code_checker, context))
 		return true;
 	if (IsA(node, Query))
 		return query_tree_walker((Query *) node, calls_queries, context, 0);

@@ -11,8 +11,10 @@
  * 3. It waits for the snapshots that could see other rows, and returns the index to use.
  *
  * Invariants:
- * 1. The worker holds SHARE UPDATE EXCLUSIVE on the table throughout. An applier needs that lock to
- *    leave a row out of the index, so it first ends the rebuild through the guard.
+ * 1. The worker holds SHARE UPDATE EXCLUSIVE on the table in steps 1 and 2. An applier needs that lock
+ *    to leave a row out of the index, so it first ends the rebuild through the guard. The wait of
+ *    step 3 holds no lock, because the owner of a snapshot may be waiting for one, or for a move. The
+ *    index is complete afterward if its state is still INDEX_REBUILDING.
  * 2. After an error, a cancellation or a crash the index is still set aside, and the next attempt
  *    starts at step 1.
  * 3. A database's lease worker keeps running while the database has such an index.
@@ -22,6 +24,7 @@
 #include "aside_list.h"
 #include "compare/compare.h"
 #include "databases.h"
+#include "index_notes.h"
 #include "shared/background.h"
 #include "util/rights.h"
 #include "util/worker_lookup.h"
@@ -69,18 +72,26 @@ static bool skip_scan(Relation table, Relation index)
 	return true;
 }
 
-/* Functions of the index find other objects as they would in a REINDEX of a new session. */
-static Rights become_owner(Relation table)
+/*
+ * Functions of the index get the settings of its last build (index_notes.h). They also find the
+ * objects that they would in a REINDEX of a new session.
+ */
+static Rights become_owner(Relation table, Relation index)
 {
-	return rights_of_role(table->rd_rel->relowner, GetConfigOptionResetString("search_path"));
+	Rights caller =
+		rights_of_role(table->rd_rel->relowner, GetConfigOptionResetString("search_path"));
+
+	index_notes_use_settings(index_notes_read(index), table->rd_rel->relowner);
+	return caller;
 }
 
 static void replace_file(Relation table, Relation index, IndexMark mark)
 {
 	ReindexParams params = {0};
-	Rights caller = become_owner(table);
+	Rights caller = become_owner(table, index);
 	Oid oid = RelationGetRelid(index);
 
+	index_notes_keep(index);
 	index_close(index, NoLock);
 	index_aside_skips_build = skip_scan;
 	index_aside_builds_serially = true;
@@ -138,15 +149,21 @@ static bool begin_rebuild(const AsideIndex *listed, LockRelId *lock)
 static TransactionId add_rows(const AsideIndex *listed)
 {
 	Relation table;
+	Relation index;
 	Rights caller;
 	TransactionId xmin;
 
 	background_begin();
 	table = table_open(listed->table, ShareUpdateExclusiveLock);
-	caller = become_owner(table);
+	index = index_open(listed->index, AccessShareLock);
+	caller = become_owner(table, index);
 	xmin = GetActiveSnapshot()->xmin;
+	index_notes_watch_anew(index);
 	validate_index(listed->table, listed->index, GetActiveSnapshot());
+	if (index_notes_end_watch() && index_notes_exist(index))
+		index_notes_report(index);
 	rights_back(&caller);
+	index_close(index, NoLock);
 	table_close(table, NoLock);
 	background_commit();
 	return xmin;
@@ -156,9 +173,17 @@ static TransactionId add_rows(const AsideIndex *listed)
 static void end_rebuild(const AsideIndex *listed, TransactionId xmin)
 {
 	Relation index;
+	AsideIndex now;
 
 	StartTransactionCommand();
 	WaitForOlderSnapshots(xmin, false);
+	LockRelationOid(listed->table, ShareUpdateExclusiveLock);
+	LockRelationOid(listed->index, AccessShareLock);
+	if (!aside_list_describe(listed->index, &now) || now.mark.state != INDEX_REBUILDING)
+	{
+		AbortCurrentTransaction();
+		return;
+	}
 	index = index_open(listed->index, AccessShareLock);
 	index_aside_write_mark(index, (IndexMark){.state = INDEX_IN_USE});
 	ereport(LOG, (errmsg("nodedb: index %s has been rebuilt and is in use again",
@@ -176,8 +201,8 @@ static void rebuild(const AsideIndex *listed)
 	if (!begin_rebuild(listed, &lock))
 		return;
 	xmin = add_rows(listed);
-	end_rebuild(listed, xmin);
 	UnlockRelationIdForSession(&lock, ShareUpdateExclusiveLock);
+	end_rebuild(listed, xmin);
 }
 
 static void record_failure(const AsideIndex *listed, const ErrorData *error)

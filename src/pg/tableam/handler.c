@@ -16,7 +16,9 @@
 #include "ddl/index_digest.h"
 #include "held_rows.h"
 #include "index_aside.h"
+#include "index_notes.h"
 
+#include "access/parallel.h"
 #include "catalog/pg_am_d.h"
 #include "fmgr.h"
 #include "nodes/execnodes.h"
@@ -61,7 +63,13 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 {
 	SwappedRelation self = {table_rel, swapped};
 	double		tuples = 0;
+	/* BRIN also scans a range to summarize it, and amcheck brings a scan of its own. */
+	bool		is_build = numblocks == InvalidBlockNumber && (scan == NULL || scan->rs_parallel != NULL);
+	BuildScan	build = {index_info, callback, callback_state};
+	struct DigestedBuild *digested;
 
+	if (is_build && !IsParallelWorker())
+		index_digest_note_build(index_rel);
 	if (has_no_rows_here(table_rel) || (scan != NULL && remote_owns_scan(scan)))
 	{
 		if (scan != NULL)
@@ -75,13 +83,13 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 		index_info->ii_ExclusionOps = NULL;	/* or PostgreSQL would evaluate the rows to check them */
 		return Max(table_rel->rd_rel->reltuples, 0);	/* becomes the table's statistic */
 	}
-	index_digest_watch(table_rel, index_rel, index_info, scan != NULL, &callback, &callback_state);
+	digested = is_build && scan == NULL ? index_digest_begin(table_rel, index_rel, &build) : NULL;
 	swapped = &self;
 	table_rel->rd_tableam = tableam_heap;
 	PG_TRY();
 	{
-		tuples = tableam_heap->index_build_range_scan(table_rel, index_rel, index_info, allow_sync, anyvisible, progress, start_blockno,
-													  numblocks, callback, callback_state, scan);
+		tuples = tableam_heap->index_build_range_scan(table_rel, index_rel, build.info, allow_sync, anyvisible, progress, start_blockno,
+													  numblocks, build.callback, build.state, scan);
 	}
 	PG_FINALLY();
 	{
@@ -89,6 +97,8 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 		table_rel->rd_tableam = &routine;
 	}
 	PG_END_TRY();
+	if (digested != NULL)
+		index_digest_end(digested);
 	return tuples;
 }
 
@@ -118,6 +128,7 @@ static void index_validate_scan(Relation table_rel, Relation index_rel, IndexInf
 static void relation_set_new_filelocator(Relation rel, const RelFileLocator *node, char persistence, TransactionId *freeze_xid, MultiXactId *min_multi)
 {
 	direct_heap_new_file(rel);
+	index_notes_keep_settings(rel);
 	tableam_heap->relation_set_new_filelocator(rel, node, persistence, freeze_xid, min_multi);
 }
 

@@ -1,0 +1,242 @@
+/*
+ * index_notes.c: stores and uses the notes of an index that calls user code (index_notes.h).
+ */
+#include "index_notes.h"
+
+#include "index_aside.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "catalog/namespace.h"
+#include "catalog/objectaccess.h"
+#include "catalog/pg_proc.h"
+#include "optimizer/optimizer.h"
+#include "optimizer/planner.h"
+#include "storage/bufpage.h"
+#include "storage/proc.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/plancache.h"
+#include "utils/rel.h"
+
+#define NOTES_MAGIC 0x4e444e31 /* "NDN1": format 1 */
+
+StaticAssertDecl(sizeof(IndexNotes) == 8056, "IndexNotes is stored");
+StaticAssertDecl(sizeof(IndexNotes) <= BLCKSZ - MAXALIGN(SizeOfPageHeaderData),
+				 "IndexNotes must fit in a page");
+
+/* ---- storage ---- */
+
+IndexNotes *index_notes_read(Relation index)
+{
+	IndexNotes *notes = palloc(sizeof(IndexNotes));
+
+	index_aside_read_page(index, INDEX_PAGE_NOTES, notes, sizeof(IndexNotes));
+	if (notes->magic != NOTES_MAGIC || notes->settings_size >= sizeof(notes->settings))
+		memset(notes, 0, sizeof(IndexNotes));
+	notes->settings[sizeof(notes->settings) - 1] = '\0';
+	return notes;
+}
+
+bool index_notes_exist(Relation index)
+{
+	uint32 magic;
+
+	index_aside_read_page(index, INDEX_PAGE_NOTES, &magic, sizeof(magic));
+	return magic == NOTES_MAGIC;
+}
+
+void index_notes_write(Relation index, IndexNotes *notes)
+{
+	notes->magic = NOTES_MAGIC;
+	index_aside_write_page(index, INDEX_PAGE_NOTES, notes, sizeof(IndexNotes));
+}
+
+IndexNotes *index_notes_make(const List *settings)
+{
+	IndexNotes *notes = palloc0(sizeof(IndexNotes));
+
+	for (int i = 0; i + 1 < list_length(settings); i += 2)
+	{
+		const char *name = list_nth(settings, i);
+		const char *value = list_nth(settings, i + 1);
+		Size name_size = strlen(name) + 1;
+		Size value_size = strlen(value) + 1;
+
+		if (notes->settings_size + name_size + value_size >= sizeof(notes->settings))
+			continue;
+		memcpy(notes->settings + notes->settings_size, name, name_size);
+		memcpy(notes->settings + notes->settings_size + name_size, value, value_size);
+		notes->settings_size += name_size + value_size;
+	}
+	return notes;
+}
+
+/* ---- from one file to the next ---- */
+
+typedef struct KeptNotes
+{
+	Oid index;
+	IndexNotes *notes;
+} KeptNotes;
+
+static List *kept; /* in TopTransactionContext */
+static LocalTransactionId kept_lxid = InvalidLocalTransactionId;
+
+IndexNotes *index_notes_take_kept(Relation index)
+{
+	ListCell *cell;
+
+	if (kept_lxid != pg_lxid(MyProc))
+		kept = NIL;
+	kept_lxid = pg_lxid(MyProc);
+	foreach (cell, kept)
+	{
+		const KeptNotes *entry = lfirst(cell);
+
+		if (entry->index != RelationGetRelid(index))
+			continue;
+		kept = list_delete_cell(kept, cell);
+		return entry->notes;
+	}
+	return NULL;
+}
+
+static IndexNotes *keep_notes(Relation index)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	KeptNotes *entry = palloc(sizeof(KeptNotes));
+
+	(void) index_notes_take_kept(index);
+	*entry = (KeptNotes){RelationGetRelid(index), index_notes_read(index)};
+	entry->notes->has_digest = false;
+	kept = lappend(kept, entry);
+	MemoryContextSwitchTo(caller);
+	return entry->notes;
+}
+
+void index_notes_keep(Relation index)
+{
+	(void) keep_notes(index);
+}
+
+/* Empty notes are kept too, or a role that may only truncate the table would choose the settings. */
+void index_notes_keep_settings(Relation table)
+{
+	ListCell *cell;
+
+	if (!table->rd_rel->relhasindex)
+		return;
+	foreach (cell, RelationGetIndexList(table))
+	{
+		Relation index = index_open(lfirst_oid(cell), AccessShareLock);
+
+		if (!heap_attisnull(index->rd_indextuple, Anum_pg_index_indexprs, NULL) ||
+			!heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, NULL))
+			keep_notes(index)->is_unverified = false;
+		index_close(index, AccessShareLock);
+	}
+}
+
+/* ---- the settings ---- */
+
+void index_notes_use_settings(const IndexNotes *notes, Oid owner)
+{
+	const char *end = notes->settings + notes->settings_size;
+
+	for (const char *at = notes->settings; at < end;)
+	{
+		const char *name = at;
+		const char *value = Min(name + strlen(name) + 1, end);
+		const char *current = GetConfigOption(name, true, false);
+
+		at = value + strlen(value) + 1;
+		if (current != NULL && strcmp(current, value) == 0)
+			continue;
+		if (strcmp(name, "search_path") == 0)
+			value = value[0] == '\0'				   ? namespace_search_path
+					: namespace_search_path[0] == '\0' ? value
+													   : psprintf("%s, %s", value, current);
+		(void) set_config_option_ext(name, value, PGC_USERSET, PGC_S_SESSION, owner,
+									 GUC_ACTION_SAVE, true, DEBUG1, false);
+	}
+}
+
+/* ---- watching the functions ---- */
+
+static bool is_watching;
+static bool saw_mutable;
+static planner_hook_type previous_planner;
+static object_access_hook_type previous_object_access;
+
+void index_notes_watch(void)
+{
+	is_watching = true;
+	saw_mutable = false;
+}
+
+/* The relcache keeps the old trees until it frees the entry, and reads them again on demand. */
+void index_notes_watch_anew(Relation index)
+{
+	index->rd_indexprs = NIL;
+	index->rd_indpred = NIL;
+	ResetPlanCache();
+	index_notes_watch();
+}
+
+bool index_notes_end_watch(void)
+{
+	bool result = is_watching && saw_mutable;
+
+	is_watching = false;
+	return result;
+}
+
+/* SQL and PL/pgSQL plan each of their expressions. A function with mutable parts is not inlined. */
+static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
+{
+	PlannedStmt *plan;
+
+	if (unlikely(is_watching))
+		saw_mutable |= contain_mutable_functions((Node *) query);
+	plan = (previous_planner != NULL ? previous_planner : standard_planner)(query, text, options,
+																			params);
+	if (unlikely(is_watching))
+		saw_mutable |= plan->relationOids != NIL;
+	return plan;
+}
+
+/* This also sees the casts of PL/pgSQL's assignments, which are part of no query. */
+static void object_access(ObjectAccessType access, Oid class_id, Oid object, int sub_id, void *arg)
+{
+	if (previous_object_access != NULL)
+		previous_object_access(access, class_id, object, sub_id, arg);
+	if (unlikely(is_watching) && access == OAT_FUNCTION_EXECUTE)
+		saw_mutable |= func_volatile(object) != PROVOLATILE_IMMUTABLE;
+}
+
+void index_notes_report(Relation index)
+{
+	IndexNotes *notes = index_notes_read(index);
+
+	notes->is_unverified = true;
+	index_notes_write(index, notes);
+	pfree(notes);
+	ereport(WARNING,
+			(errmsg("nodedb: index %s may have other keys on this node than on the other nodes",
+					quote_qualified_identifier(get_namespace_name(RelationGetNamespace(index)),
+											   RelationGetRelationName(index))),
+			 errdetail("This node has computed the keys itself, and a function of the index is "
+					   "declared IMMUTABLE but uses something that is not."),
+			 errhint("Run REINDEX on every node that stores the table, with the same settings.")));
+}
+
+void index_notes_init(void)
+{
+	previous_planner = planner_hook;
+	planner_hook = plan_query;
+	previous_object_access = object_access_hook;
+	object_access_hook = object_access;
+}

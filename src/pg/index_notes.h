@@ -1,0 +1,79 @@
+/*
+ * index_notes.h: records how the keys of an index that calls user code were computed.
+ *
+ * A function that is declared IMMUTABLE can still read a setting, a table or the clock. Each build of
+ * such an index therefore leaves *notes* next to the mark of index_aside.h: the session's settings, and
+ * a digest of the keys (ddl/index_digest.c). A background process that must compute keys uses those
+ * settings. It also watches the functions, and reports the index as *unverified* if one of them uses
+ * anything that is not immutable, because the rows may have been written under other conditions.
+ *
+ * Invariants:
+ * 1. The notes belong to the index's file, and are not transactional.
+ * 2. The settings survive a TRUNCATE, a move and a background rebuild. Any other build replaces them.
+ * 3. No SQL function returns the settings, because they may hold secrets.
+ * 4. An unverified index stays in use, like one that was rebuilt in another session on one server.
+ */
+#ifndef NODEDB_INDEX_NOTES_H
+#define NODEDB_INDEX_NOTES_H
+
+#include "compat.h"
+
+#include "nodes/pg_list.h"
+#include "utils/relcache.h"
+
+#define DIGEST_CELLS 256
+
+/* Sums of hashes over the rows that belong to the cell. */
+typedef struct DigestCell
+{
+	uint32 inputs;
+	uint32 keys;
+} DigestCell;
+
+/* This is stored. */
+typedef struct IndexNotes
+{
+	uint32 magic;
+	bool has_digest;
+	bool is_unverified;
+	uint16 settings_size;
+	DigestCell digest[DIGEST_CELLS];
+	char settings[6000]; /* names and values, each ending with a zero byte */
+} IndexNotes;
+
+extern void index_notes_init(void);
+
+/* Returns empty notes if the index has none. */
+extern IndexNotes *index_notes_read(Relation index);
+/* After a build by this release, this is true if the index calls user code. */
+extern bool index_notes_exist(Relation index);
+/* No other process may be writing the index's notes. */
+extern void index_notes_write(Relation index, IndexNotes *notes);
+/* Notes with these names and values. A setting that does not fit is left out. */
+extern IndexNotes *index_notes_make(const List *settings);
+
+/* The index is about to be rebuilt in the background, in this transaction. */
+extern void index_notes_keep(Relation index);
+/* The table is about to be emptied, so its indexes get new files in this transaction. */
+extern void index_notes_keep_settings(Relation table);
+/* For a build: the notes that one of the two functions above has kept, or NULL. */
+extern IndexNotes *index_notes_take_kept(Relation index);
+
+/*
+ * Use the settings until the current GUC nest level ends, with the privileges of the table's owner.
+ * The recorded search path goes in front of the current one.
+ */
+extern void index_notes_use_settings(const IndexNotes *notes, Oid owner);
+
+/*
+ * Begin to watch the functions that this process calls. The first call for an index must be
+ * index_notes_watch_anew(), because cached plans and folded constants would hide calls.
+ */
+extern void index_notes_watch_anew(Relation index);
+extern void index_notes_watch(void);
+/* Stop watching. Returns true if a function has used something that is not immutable. */
+extern bool index_notes_end_watch(void);
+/* Mark the index as unverified, and log a warning. */
+extern void index_notes_report(Relation index);
+
+#endif

@@ -1,0 +1,44 @@
+/*
+ * user_code.h: tells functions in SQL or a procedural language from compiled ones.
+ */
+#ifndef NODEDB_USER_CODE_H
+#define NODEDB_USER_CODE_H
+
+#include "compat.h"
+
+#include "access/htup_details.h"
+#include "access/transam.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "utils/syscache.h"
+
+/* Returns InvalidOid unless the function is user code. */
+static inline Oid user_code_language(Oid function)
+{
+	HeapTuple tuple;
+	Oid language;
+
+	if (function < FirstUnpinnedObjectId ||
+		!HeapTupleIsValid(tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function))))
+		return InvalidOid;
+	language = ((Form_pg_proc) GETSTRUCT(tuple))->prolang;
+	ReleaseSysCache(tuple);
+	return language == INTERNALlanguageId || language == ClanguageId ? InvalidOid : language;
+}
+
+/*
+ * Whether the function is written in SQL or a procedural language, and is not built in. Whatever its
+ * declared volatility, such a function can run queries and read the session's state.
+ */
+static inline bool function_is_user_code(Oid function)
+{
+	return OidIsValid(user_code_language(function));
+}
+
+/* The same as a callback for check_functions_in_node(). */
+static inline bool user_code_checker(Oid function, void *context)
+{
+	return function_is_user_code(function);
+}
+
+#endif
