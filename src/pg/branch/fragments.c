@@ -12,6 +12,7 @@
  */
 #include "cursors.h"
 #include "request.h"
+#include "table_search.h"
 
 #include "index_aside.h"
 #include "pushdown/plan_walk.h"
@@ -213,6 +214,8 @@ static const char *start_fragment(OpenFragment *fragment, List *tables, StringIn
 	if (obstacle != NULL)
 		return psprintf("It lacks %s.", obstacle);
 	fragment->cursor.relations = list_concat(fragment->cursor.relations, objects.indexes);
+	for (int i = 0; i < list_length(objects.indexes); i++)
+		table_search_install(list_nth(objects.indexes, i));
 	fragment->settings = fragment_settings_get(request);
 	obstacle = fragment_settings_apply(fragment->settings);
 	if (obstacle != NULL)
@@ -368,7 +371,7 @@ static void open_fragment(StringInfo request, int limit, StringInfo reply)
 	bool finished = true;
 	ListCell *cell;
 
-	if (tables == NIL)
+	if (tables == NIL || table_search_declines(has_index_set_aside(tables)))
 		return;
 	fragment = cursors_create(sizeof(OpenFragment));
 	CurrentResourceOwner = fragment->cursor.owner;
@@ -384,8 +387,6 @@ static void open_fragment(StringInfo request, int limit, StringInfo reply)
 	MemoryContextSwitchTo(caller);
 	if (refusal == NULL)
 		finished = put_first_batch(fragment, limit, reply);
-	else if (has_index_set_aside(tables))
-		branch_decline();
 	else
 	{
 		pq_sendbyte(reply, FRAGMENT_REFUSED);

@@ -15,6 +15,7 @@
 
 #include "ddl/branches.h"
 #include "ddl/index_definition.h"
+#include "ddl/index_digest.h"
 #include "ddl/names.h"
 #include "ddl/row_access.h"
 #include "ddl/validate.h"
@@ -229,6 +230,8 @@ void branch_schema_serve(StringInfo request, StringInfo reply)
 		check_constraint(request);
 	else if (kind == SCHEMA_REQUEST_DUPLICATES)
 		look_for_duplicates(request);
+	else if (kind == SCHEMA_REQUEST_DIGEST)
+		index_digest_serve(request, reply);
 	else if (kind != SCHEMA_REQUEST_CONFIRM)
 		ereport(ERROR, (errcode(ERRCODE_PROTOCOL_VIOLATION),
 						errmsg("unknown request %d for a schema change", kind)));

@@ -20,7 +20,9 @@ typedef enum SchemaRequest
 	/* u32 group, a view; the index's schema, name and definition */
 	SCHEMA_REQUEST_DUPLICATES = 4,
 	/* nothing: the reply shows that the branch has run the commands before it */
-	SCHEMA_REQUEST_CONFIRM = 5
+	SCHEMA_REQUEST_CONFIRM = 5,
+	/* the index's schema and name, u8 whether cells are wanted; the reply is index_digest.c's text */
+	SCHEMA_REQUEST_DIGEST = 6
 } SchemaRequest;
 
 /* This process is a branch that is running a schema change. */

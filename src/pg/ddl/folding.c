@@ -17,12 +17,12 @@
 
 #include "branches.h"
 #include "index_order.h"
-#include "replayable.h"
 #include "results.h"
 
 #include "index_aside.h"
 #include "util/process_mode.h"
 #include "util/subtransaction.h"
+#include "util/user_code.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -166,7 +166,7 @@ static bool is_folded(const FmgrInfo *function)
 
 	if (function->fn_expr == NULL || !IsA(function->fn_expr, FuncExpr) ||
 		func_volatile(function->fn_oid) != PROVOLATILE_IMMUTABLE ||
-		!replayable_is_user_code(function->fn_oid))
+		!function_is_user_code(function->fn_oid))
 		return false;
 	foreach (cell, ((const FuncExpr *) function->fn_expr)->args)
 		if (!IsA(lfirst(cell), Const))
@@ -185,7 +185,7 @@ static bool needs_watching(Oid function)
 	bool is_call = command.is_running && command.depth == 0 && command.next_call == function;
 
 	command.next_call = InvalidOid;
-	return (is_call && replayable_is_user_code(function)) ||
+	return (is_call && function_is_user_code(function)) ||
 		   (previous_needs_fmgr != NULL && previous_needs_fmgr(function));
 }
 

@@ -9,13 +9,13 @@
 
 #include "capture/writeset_internal.h"
 #include "util/setting_save.h"
+#include "util/user_code.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/transam.h"
 #include "catalog/pg_constraint.h"
-#include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
@@ -58,21 +58,9 @@ static bool is_built_in(Oid object)
 
 /* ---- functions ---- */
 
-bool replayable_is_user_code(Oid function)
-{
-	HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
-	Oid language;
-
-	if (!HeapTupleIsValid(tuple))
-		return false;
-	language = ((Form_pg_proc) GETSTRUCT(tuple))->prolang;
-	ReleaseSysCache(tuple);
-	return !is_built_in(function) && language != INTERNALlanguageId && language != ClanguageId;
-}
-
 static bool is_immutable_c_function(Oid function)
 {
-	return func_volatile(function) == PROVOLATILE_IMMUTABLE && !replayable_is_user_code(function);
+	return func_volatile(function) == PROVOLATILE_IMMUTABLE && !function_is_user_code(function);
 }
 
 static bool is_determined(Oid function, const List *arguments)

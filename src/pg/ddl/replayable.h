@@ -15,8 +15,6 @@
 extern bool replayable_expression(Node *expression);
 /* Whether all domain checks are replayable that a value of the type, or a part of it, has to pass. */
 extern bool replayable_checks(Oid type);
-/* Whether the function is written in SQL or a procedural language, and is not PostgreSQL's own. */
-extern bool replayable_is_user_code(Oid function);
 
 /*
  * Print a value as an SQL literal that the command's settings read back. The result is NULL if the

@@ -17,6 +17,8 @@
 #include "replayable.h"
 #include "results.h"
 
+#include "util/user_code.h"
+
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -38,7 +40,7 @@
 static bool has_user_code(FuncCandidateList candidate, bool is_operator)
 {
 	for (; candidate != NULL; candidate = candidate->next)
-		if (replayable_is_user_code(is_operator ? get_opcode(candidate->oid) : candidate->oid))
+		if (function_is_user_code(is_operator ? get_opcode(candidate->oid) : candidate->oid))
 			return true;
 	return false;
 }
@@ -119,9 +121,9 @@ static bool depends_on_user_code(Oid index)
 		Form_pg_depend on = (Form_pg_depend) GETSTRUCT(tuple);
 
 		if (on->refclassid == ProcedureRelationId)
-			found = replayable_is_user_code(on->refobjid);
+			found = function_is_user_code(on->refobjid);
 		else if (on->refclassid == OperatorRelationId)
-			found = replayable_is_user_code(get_opcode(on->refobjid));
+			found = function_is_user_code(get_opcode(on->refobjid));
 		else if (on->refclassid == TypeRelationId)
 			found = !replayable_checks(on->refobjid);
 	}
@@ -200,7 +202,7 @@ static void describe_current_values(DdlCommand *c, const List *options)
 	}
 }
 
-static List *custom_settings(void)
+List *session_settings_custom(void)
 {
 	int count;
 	struct config_generic **settings = pg_all_settings(&count);
@@ -219,7 +221,7 @@ static List *custom_settings(void)
 
 List *session_settings_for_index(IndexStmt *stmt)
 {
-	return creates_user_index((Node *) stmt) ? custom_settings() : NIL;
+	return creates_user_index((Node *) stmt) ? session_settings_custom() : NIL;
 }
 
 void session_settings_describe(DdlCommand *c)
@@ -233,7 +235,7 @@ void session_settings_describe(DdlCommand *c)
 	if (!builds_user_index(c))
 		return;
 	results_add(c, RESULT_USER_CODE, "", "");
-	pairs = custom_settings();
+	pairs = session_settings_custom();
 	for (int i = 0; i < list_length(pairs); i += 2)
 		results_add(c, RESULT_SETTING, list_nth(pairs, i), list_nth(pairs, i + 1));
 }

@@ -8,6 +8,8 @@
 
 /* At the origin: add them as results, for SET ... FROM CURRENT and for indexes with user code. */
 extern void session_settings_describe(DdlCommand *c);
+/* The custom settings of this session, as a name and a value for each. */
+extern List *session_settings_custom(void);
 /* The custom settings that a concurrent build needs, as a name and a value for each. */
 extern List *session_settings_for_index(IndexStmt *stmt);
 /* On a replica, as the command's role: set them until the current GUC nest level ends. */

@@ -104,17 +104,12 @@ void message_put_objects(StringInfo out, const Fragment *fragment, const List *t
 	}
 }
 
-static Oid get_index(StringInfo in, const List *tables, FragmentObjects *objects, char **missing)
+static Oid get_index(StringInfo in, const List *tables, FragmentObjects *objects)
 {
 	const FragmentTable *table = list_nth(tables, (int) pq_getmsgint(in, 4));
 	const char *name = pq_getmsgrawstring(in);
 	Relation index;
 
-	if (index_limits_is_set_aside(table->rel, name))
-	{
-		*missing = psprintf("index \"%s\"", name);
-		return InvalidOid;
-	}
 	index = index_limits_open(table->rel, name);
 	objects->indexes = lappend(objects->indexes, index);
 	return RelationGetRelid(index);
@@ -140,7 +135,7 @@ char *message_get_objects(StringInfo in, const List *tables, FragmentObjects *ob
 		else if (kind == OBJECT_KIND_OPERATOR)
 			own = object_name_get_operator(in, &missing);
 		else
-			own = get_index(in, tables, objects, &missing);
+			own = get_index(in, tables, objects);
 		objects->own_oids = lappend_oid(objects->own_oids, own);
 	}
 	return missing;

@@ -21,6 +21,7 @@
 #include "capture/writeset_internal.h"
 #include "replicas.h"
 #include "shmem.h"
+#include "util/user_code.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -38,6 +39,7 @@
 #include "parser/parsetree.h"
 #include "storage/lwlock.h"
 #include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
@@ -294,20 +296,10 @@ static bool is_plain_multi_row_insert(const PlannedStmt *plan)
  */
 static bool may_see_new_rows(Oid function)
 {
-	HeapTuple tuple;
-	Form_pg_proc form;
-	bool result;
+	Oid language = user_code_language(function);
 
-	if (function < FirstNormalObjectId ||
-		!HeapTupleIsValid(tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function))))
-		return false;
-	form = (Form_pg_proc) GETSTRUCT(tuple);
-	if (form->prolang == SQLlanguageId)
-		result = form->provolatile == PROVOLATILE_VOLATILE;
-	else
-		result = form->prolang != ClanguageId && form->prolang != INTERNALlanguageId;
-	ReleaseSysCache(tuple);
-	return result;
+	return language == SQLlanguageId ? func_volatile(function) == PROVOLATILE_VOLATILE
+									 : OidIsValid(language);
 }
 
 /* The expressions of constraints are prepared only when the first row needs them. */

@@ -96,12 +96,6 @@ StringInfo sent_values_for_insert(Relation rel, TupleTableSlot *row)
 	return encode(new_row.indexes);
 }
 
-static bool is_error_of_function(void *arg, const ErrorData *error)
-{
-	return ERRCODE_TO_CATEGORY(error->sqlerrcode) != ERRCODE_OPERATOR_INTERVENTION &&
-		   ERRCODE_TO_CATEGORY(error->sqlerrcode) != ERRCODE_TRANSACTION_ROLLBACK;
-}
-
 /*
  * PostgreSQL evaluates nothing if the update is HOT or meets a concurrent one, so an error is ignored
  * here. If the branch does index the row, the executor evaluates it afterward and raises the error.
@@ -114,7 +108,7 @@ StringInfo sent_values_for_update(Relation rel, TupleTableSlot *row, ItemPointer
 	if (!has_values(rel))
 		return NULL;
 	new_row.old = heap_copytuple(fetch_find_recent(rel, old_tid));
-	is_computed = subtransaction_try(compute, is_error_of_function, &new_row);
+	is_computed = subtransaction_try(compute, index_values_error_is_own, &new_row);
 	if (new_row.old != NULL)
 		heap_freetuple(new_row.old);
 	return is_computed ? encode(new_row.indexes) : NULL;
