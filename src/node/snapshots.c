@@ -332,6 +332,7 @@ static bool advance_round(NodeSnapshots *s, Round *round)
 		if (n->sequencer != NULL)
 		{
 			node__prefetch_sequencer(n);
+			round->sessions_read_first = snapshots__sessions_read_first(n);
 			begin_step(s, round, ASK_SEQUENCER, 2 * n->config.election_ticks);
 		}
 	}
@@ -339,7 +340,8 @@ static bool advance_round(NodeSnapshots *s, Round *round)
 		(n->sequencer == NULL || (sequencer->confirmed && await_decisions(s, sequencer->commit))))
 		set_decisions(s, round);
 	if (round__include_predecessors(s, round) && round->has_decisions)
-		s->host.taken(s->host.ctx, round->snapshot.number, &round->snapshot);
+		s->host.taken(s->host.ctx, round->snapshot.number,
+					  round->may_be_torn ? NULL : &round->snapshot);
 	else if (!round->has_decisions && n->tick >= round->deadline_tick)
 		s->host.taken(s->host.ctx, round->snapshot.number, NULL);
 	else

@@ -12,10 +12,13 @@
  * 2. Only a holder's answer counts, and only from the incarnation that began the hold. Another
  *    replica may have skipped the entries of this round.
  * 3. A group that is not checked within half an election timeout is left out of the snapshot.
+ * 4. A session makes that read only if its node knows of a replication factor. While some node may
+ *    not, a round fails if a cut is raised after the decisions are known, and the host repeats it.
  */
 #include "snapshots_round.h"
 
 #include "predecessors.h"
+#include "replicas_internal.h"
 
 #define REPEAT_TICKS 2
 
@@ -68,6 +71,20 @@ bool snapshots__serve_check(NodeSnapshots *s, NdReader *r, NdBuf *answer)
 
 /* ---- the asker ---- */
 
+/* A member that has been silent since this node started must not make every round unsafe. */
+bool snapshots__sessions_read_first(const Node *n)
+{
+	for (uint32_t i = 0; i < n->goal.n; i++)
+	{
+		NdNodeId member = n->goal.members[i].node;
+		const ReplicaReport *report = node__report_of(n, member);
+
+		if (report != NULL ? !report->partial : node__connected(n, member))
+			return false;
+	}
+	return true;
+}
+
 void round__take_predecessors(NodeSnapshots *s, Round *round, uint64_t from, NdReader *r)
 {
 	NodeSnapshot *snapshot = &round->snapshot;
@@ -94,9 +111,12 @@ void round__take_predecessors(NodeSnapshots *s, Round *round, uint64_t from, NdR
 		uint64_t group = nd_read_varint(r);
 		uint64_t index = nd_read_varint(r);
 
-		if (!r->failed && group <= snapshot->n_groups && snapshot->cuts[group].index != 0 &&
-			snapshot->cuts[group].index < index)
-			snapshot->cuts[group].index = index;
+		if (r->failed || group > snapshot->n_groups || snapshot->cuts[group].index == 0 ||
+			snapshot->cuts[group].index >= index)
+			continue;
+		snapshot->cuts[group].index = index;
+		round->may_be_torn |= round->has_decisions && !(round->sessions_read_first &&
+														snapshots__sessions_read_first(s->node));
 	}
 }
 

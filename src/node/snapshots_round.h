@@ -49,6 +49,8 @@ struct Round
 	uint64_t asked; /* in this step, like the next */
 	uint64_t answered;
 	bool has_decisions;
+	bool sessions_read_first; /* when the second step began (snapshots_predecessors.c) */
+	bool may_be_torn;
 	Tally tallies[ENTRY_GROUPS_MAX + 1];
 	Check checks[ENTRY_GROUPS_MAX + 1];
 	NodeSnapshot snapshot;
@@ -66,6 +68,8 @@ void round__count_group(Round *round, uint64_t from, bool holds, NdReader *r);
  * every cut contains the predecessors of all others. A group that does not answer is left out.
  */
 bool round__include_predecessors(NodeSnapshots *s, Round *round);
+/* Whether all members are known to read an entry's group before they name predecessors in it. */
+bool snapshots__sessions_read_first(const Node *n);
 /* Raise the cuts by a CHECKED of the node in the set `from`, behind its number. */
 void round__take_predecessors(NodeSnapshots *s, Round *round, uint64_t from, NdReader *r);
 

@@ -44,6 +44,7 @@ typedef struct Faults
 	uint32_t stale;
 	uint32_t passed;
 	uint32_t gaps;
+	uint32_t failed;
 	uint32_t checked;
 	uint32_t moves;
 	uint32_t undecided; /* groups whose index depended on an OUTCOME */
@@ -58,6 +59,9 @@ static struct
 	uint32_t loss_percent;
 	NdNodeId isolated;
 	NdNodeId muted; /* it still receives */
+	NdNodeId deaf;	/* it receives nothing from the node `unheard` */
+	NdNodeId unheard;
+	bool skips_reads; /* sessions do not know of a replication factor */
 	ReplicaState states[NODES + 1][GROUPS + 1];
 	uint32_t loads;
 	uint32_t overtaken; /* deliveries before a predecessor's, whether its group is local or not */
@@ -205,6 +209,7 @@ static bool passes(Kit *k, KitNode *to, NdNodeId from, const uint8_t *data, size
 	(void) data;
 	(void) len;
 	return from != world.isolated && from != world.muted && to->id != world.isolated &&
+		   (from != world.unheard || to->id != world.deaf) &&
 		   random_below(100) >= world.loss_percent;
 }
 
@@ -340,7 +345,7 @@ static void propose_after(NdNodeId origin, NdGroupId group, NdGroupId earlier)
 
 	for (const Txn *t = world.txns + 1; t <= world.txns + world.n_txns; t++)
 	{
-		if (t->commits && t->in_group[group] && t->index[group] == 0)
+		if (t->commits && t->in_group[group] && t->index[group] == 0 && !world.skips_reads)
 			return;
 		if (t->commits && t->index[earlier] > before.index)
 			before.index = t->index[earlier];
@@ -440,7 +445,7 @@ static void check_snapshot(const Taken *taken_one, Faults *faults)
 
 static void heal_and_check(Faults *faults)
 {
-	world.loss_percent = world.isolated = world.muted = 0;
+	world.loss_percent = world.isolated = world.muted = world.deaf = 0;
 	for (NdNodeId id = 1; id <= NODES; id++)
 		if (world.service[id] == NULL)
 			restart(id);
@@ -579,6 +584,68 @@ static void a_late_answer_brings_the_predecessors_of_its_entries(void **state)
 	assert_true(world.txns[2].commits && t->snapshot.cuts[3].index >= world.txns[2].index[3]);
 	assert_int_equal(faults.gaps, 0);
 	end_world();
+}
+
+static void lead_from(NdGroupId group, NdNodeId id)
+{
+	for (int i = 0; kit_leader(world.kit, group) != id; i++)
+	{
+		assert_true(i < 10);
+		(void) node_transfer(world.kit->nodes[kit_leader(world.kit, group)].node, group, id);
+		pass_ticks(1);
+	}
+}
+
+/* The session's commit in group 2 precedes a late OUTCOME, and its predecessor follows a newer one. */
+static void take_behind_late_outcome(uint32_t delay_ticks, Faults *faults)
+{
+	uint64_t before_marker;
+	Taken *t;
+
+	begin_world(1);
+	world.skips_reads = true;
+	lead_from(ND_GROUP_SEQUENCER, 1);
+	lead_from(1, 3);
+	lead_from(2, 2);
+	lead_from(3, 3);
+	lead_from(4, 3);
+	before_marker = kit_status(world.kit, 2, 2)->delivered;
+	propose(3, 2, 3);
+	for (NdNodeId id = 1; kit_status(world.kit, 2, 2)->delivered == before_marker;
+		 id = id % NODES + 1)
+		step(id);
+	world.deaf = 2;
+	world.unheard = 1;
+	settle();
+	pass_ticks(delay_ticks);
+	assert_true(world.txns[1].index[2] == 0);
+	t = take(3, 0xff);
+	settle();
+	assert_false(t->ended);
+	propose(3, 1, 4);
+	settle();
+	propose(3, 4, 4);
+	settle();
+	propose_after(2, 2, 4);
+	settle();
+	assert_int_equal(world.n_txns, 4);
+	heal_and_check(faults);
+	assert_true(world.txns[4].commits && world.txns[4].index[2] < world.txns[1].index[2]);
+	assert_true(t->ended);
+	faults->failed += t->failed;
+	end_world();
+}
+
+/* With some delay, the OUTCOME is sent again while the round still waits for it. */
+static void a_late_outcome_does_not_tear_a_snapshot_before_all_nodes_know_the_factor(void **state)
+{
+	Faults faults = {0};
+
+	(void) state;
+	for (uint32_t delay = 0; delay < KIT_ELECTION; delay += 3)
+		take_behind_late_outcome(delay, &faults);
+	assert_int_equal(faults.torn + faults.gaps, 0);
+	assert_true(faults.failed > 0);
 }
 
 static void a_node_that_catches_up_delivers_predecessors_first(void **state)
@@ -760,6 +827,7 @@ int main(void)
 		cmocka_unit_test(snapshots_are_consistent_under_faults),
 		cmocka_unit_test(the_index_covers_a_follower_that_answers_late),
 		cmocka_unit_test(a_late_answer_brings_the_predecessors_of_its_entries),
+		cmocka_unit_test(a_late_outcome_does_not_tear_a_snapshot_before_all_nodes_know_the_factor),
 		cmocka_unit_test(a_node_that_catches_up_delivers_predecessors_first),
 		cmocka_unit_test(a_group_without_progress_delays_the_others_only_once),
 		cmocka_unit_test(a_deposed_leader_confirms_nothing),
