@@ -262,6 +262,40 @@ def an_input_is_evaluated_only_if_a_row_needs_it(c):
 
 
 @test
+def rows_that_the_statement_never_reaches_have_no_effect(c):
+    check(c, "SELECT id FROM invoice WHERE tenant = 1 AND tags @> '{t1}'", 16, "Bitmap Heap Scan",
+          before="SET enable_seqscan = off; SET enable_indexscan = off")
+    # The rows of tenant 1 have the IDs 1, 21, 41 and so on, and one tag belongs to 1, 501, 1001 ...
+    compare(c, """
+        CREATE TEMP SEQUENCE calls;
+        SET enable_seqscan = off;
+        SET enable_indexscan = off;
+        BEGIN;
+        DECLARE lazy NO SCROLL CURSOR FOR SELECT id FROM invoice WHERE tenant = 1
+            AND tags @> '{t1}' AND (id + 0 < 1500 OR id > (SELECT nextval('calls')));
+        FETCH 3 FROM lazy;
+        SELECT is_called FROM calls;
+        FETCH ALL FROM lazy;
+        SELECT last_value, is_called FROM calls;
+        DECLARE failing NO SCROLL CURSOR FOR
+            SELECT 1000 / (id - 1001) FROM invoice WHERE tenant = 1 AND tags @> '{t1}';
+        FETCH 2 FROM failing;
+        FETCH failing;
+        ROLLBACK;
+        SELECT EXISTS (SELECT FROM invoice WHERE tenant = 1 AND 1 / (id - 41) < 9);
+        SELECT id FROM invoice WHERE tenant = 1 AND 1 / (id - 41) < 9 AND is_odd(id) LIMIT 2;
+        SELECT id FROM invoice WHERE tenant = 1 AND 1 / (id - 41) < 9 AND is_odd(id) LIMIT 3;
+        RESET ALL;
+        SET search_path = public;
+        SELECT id FROM invoice WHERE tenant = 1 AND 1 / (id - 41) < 9 LIMIT 2 FOR UPDATE;
+        SELECT id FROM invoice WHERE tenant = 1 AND 1 / (id - 41) < 9 LIMIT 3 FOR UPDATE;
+        DO 'DECLARE i int; BEGIN SELECT 1 / (id - 41) INTO i FROM invoice WHERE tenant = 1; END';
+        SELECT count(*), sum(id) FROM (SELECT id FROM invoice
+            WHERE id + 0 < 7000 OR id > (SELECT 7500) LIMIT 9999) s;
+    """)
+
+
+@test
 def a_replica_does_not_compare_the_oids_of_text_search_configurations(c):
     with connect(c) as sharded, connect(c, untidy.DATABASE) as plain:
         for node in HOLDERS.values():  # the nodes give different OIDs to the next objects

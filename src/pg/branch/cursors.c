@@ -3,6 +3,10 @@
  */
 #include "cursors.h"
 
+#include "remote/protocol.h"
+#include "session/session.h"
+#include "util/subtransaction.h"
+
 #include "access/xact.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
@@ -66,6 +70,42 @@ void cursors_close(int number)
 
 	if (cursor != NULL)
 		close_cursor(cursor);
+}
+
+typedef struct ReadAhead
+{
+	BranchCursor *cursor;
+	void (*read)(void *arg);
+	void *arg;
+	StringInfo error;
+} ReadAhead;
+
+static void read_as_cursor(void *arg)
+{
+	ReadAhead *ahead = arg;
+
+	CurrentResourceOwner = ahead->cursor->owner;
+	ahead->read(ahead->arg);
+}
+
+static bool keep_error(void *arg, const ErrorData *error)
+{
+	int category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
+
+	if (category == ERRCODE_OPERATOR_INTERVENTION || category == ERRCODE_TRANSACTION_ROLLBACK ||
+		session_is_doomed())
+		return false;
+	((ReadAhead *) arg)->error = makeStringInfo();
+	protocol_put_error(((ReadAhead *) arg)->error, error);
+	return true;
+}
+
+StringInfo cursors_read_ahead(BranchCursor *cursor, void (*read)(void *arg), void *arg)
+{
+	ReadAhead ahead = {cursor, read, arg};
+
+	(void) subtransaction_try(read_as_cursor, keep_error, &ahead);
+	return ahead.error;
 }
 
 static bool uses_relation_of_level(const BranchCursor *cursor)

@@ -9,6 +9,7 @@
 
 #include "nodedb.h"
 
+#include "lib/stringinfo.h"
 #include "nodes/pg_list.h"
 #include "utils/resowner.h"
 
@@ -26,6 +27,11 @@ extern void *cursors_create(Size size);
 extern void *cursors_find(int number);
 /* Does nothing if the cursor has ended. */
 extern void cursors_close(int number);
+/*
+ * Read the cursor in a subtransaction. Returns NULL, or an encoded error that can wait until the
+ * coordinator wants the row that caused it. Other errors, such as a cancellation, are raised.
+ */
+extern StringInfo cursors_read_ahead(BranchCursor *cursor, void (*read)(void *arg), void *arg);
 /* Before the current subtransaction is rolled back, or with `all`, the whole transaction. */
 extern void cursors_before_rollback(bool all);
 

@@ -9,17 +9,21 @@
  *    read.
  * 2. No executor hook sees a fragment, because it is part of a statement that has already waited
  *    for its snapshot.
+ * 3. An error or a withheld input ends the fragment after the rows that precede it. The coordinator
+ *    acts on it only if its statement wants another row.
  */
 #include "cursors.h"
 #include "request.h"
 #include "table_search.h"
 
+#include "cluster_version.h"
 #include "index_aside.h"
 #include "pushdown/plan_walk.h"
 #include "pushdown/run.h"
 #include "pushdown/settings.h"
 
 #include "access/table.h"
+#include "access/tableam.h"
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
@@ -40,8 +44,17 @@ typedef struct OpenFragment
 	const struct RowFormat *format;
 	int64 rows_left;  /* below zero: no limit */
 	int needed_input; /* the withheld input that has interrupted the plan, from 1; 0: none */
-	bool has_rows;
+	bool has_withheld_inputs;
 } OpenFragment;
+
+typedef struct Batch
+{
+	OpenFragment *fragment;
+	int limit;
+	int count;
+	StringInfoData rows;
+	int len; /* of the complete rows */
+} Batch;
 
 typedef struct Localizer
 {
@@ -160,7 +173,7 @@ ParamListInfo fragments_read_inputs(StringInfo request)
 	return inputs;
 }
 
-/* The executor cannot be suspended, so a withheld input ends it (put_first_batch()). */
+/* The executor cannot be suspended, so a withheld input ends it (invariant 3). */
 static ParamExternData *fetch_input(ParamListInfo inputs, int number, bool speculative,
 									ParamExternData *workspace)
 {
@@ -172,13 +185,16 @@ static ParamExternData *fetch_input(ParamListInfo inputs, int number, bool specu
 	return &inputs->params[number - 1];
 }
 
-/* Returns its number, or 0. */
-static int find_withheld_input(const ParamListInfoData *inputs)
+static void watch_withheld_inputs(OpenFragment *fragment)
 {
+	ParamListInfo inputs = fragment->query->params;
+
 	for (int i = 0; i < inputs->numParams; i++)
-		if (inputs->params[i].pflags == 0)
-			return i + 1;
-	return 0;
+		fragment->has_withheld_inputs |= inputs->params[i].pflags == 0;
+	if (!fragment->has_withheld_inputs)
+		return;
+	inputs->paramFetch = fetch_input;
+	inputs->paramFetchArg = fragment;
 }
 
 static void start_executor(QueryDesc *query)
@@ -227,6 +243,7 @@ static const char *start_fragment(OpenFragment *fragment, List *tables, StringIn
 	fragment->query = CreateQueryDesc(statement, "", snapshot, InvalidSnapshot, None_Receiver,
 									  fragments_read_inputs(request), NULL, instrument);
 	start_executor(fragment->query);
+	watch_withheld_inputs(fragment);
 	ExecSetTupleBound(fragment->rows_left, fragment->query->planstate);
 	fragment->columns = ExecGetResultType(fragment->query->planstate);
 	fragment->format = row_codec_describe(fragment->columns, fragment->cursor.context);
@@ -244,15 +261,17 @@ static void put_row(const OpenFragment *fragment, TupleTableSlot *slot, StringIn
 	row_codec_end(&codec);
 }
 
-/* Returns the number of rows. */
-static int run_batch(OpenFragment *fragment, int limit, StringInfo rows)
+static void run_batch(void *arg)
 {
+	Batch *batch = arg;
+	OpenFragment *fragment = batch->fragment;
 	EState *estate = fragment->query->estate;
 	MemoryContext caller = CurrentMemoryContext;
-	int count = 0;
 
+	/* A fragment that starts again should return its rows in the same order. */
+	synchronize_seqscans = false;
 	PushActiveSnapshot(estate->es_snapshot);
-	while (fragment->rows_left != 0 && count < limit && rows->len < BATCH_BYTES)
+	while (fragment->rows_left != 0 && batch->count < batch->limit && batch->len < BATCH_BYTES)
 	{
 		TupleTableSlot *slot;
 
@@ -265,71 +284,43 @@ static int run_batch(OpenFragment *fragment, int limit, StringInfo rows)
 			break;
 		}
 		MemoryContextSwitchTo(GetPerTupleMemoryContext(estate));
-		put_row(fragment, slot, rows);
+		put_row(fragment, slot, &batch->rows);
 		fragment->rows_left -= fragment->rows_left > 0;
-		fragment->has_rows = true;
-		count++;
+		batch->count++;
+		batch->len = batch->rows.len;
 	}
 	MemoryContextSwitchTo(caller);
 	PopActiveSnapshot();
-	return count;
 }
 
 /* Returns true if the fragment has no more rows. */
 static bool put_batch(OpenFragment *fragment, int limit, StringInfo reply)
 {
-	StringInfoData rows;
-	int count;
+	Batch batch = {.fragment = fragment, .limit = limit};
+	StringInfo error = NULL;
+	FragmentStatus status;
 
-	initStringInfo(&rows);
-	count = run_batch(fragment, limit, &rows);
-	pq_sendbyte(reply, fragment->rows_left == 0 ? FRAGMENT_FINISHED : FRAGMENT_UNFINISHED);
+	initStringInfo(&batch.rows);
+	/* A coordinator of release 0.6 expects an error in the place of the reply. */
+	if (fragment->has_withheld_inputs || cluster_runs_0_7())
+		error = cursors_read_ahead(&fragment->cursor, run_batch, &batch);
+	else
+		run_batch(&batch);
+	if (error != NULL)
+		status = fragment->needed_input != 0 ? FRAGMENT_NEEDS_INPUT : FRAGMENT_FAILED;
+	else
+		status = fragment->rows_left == 0 ? FRAGMENT_FINISHED : FRAGMENT_UNFINISHED;
+	pq_sendbyte(reply, status);
 	pq_sendint32(reply, fragment->cursor.number);
-	pq_sendint32(reply, count);
-	fragment_statistics_put(reply, fragment->query->planstate);
-	appendBinaryStringInfo(reply, rows.data, rows.len);
-	return fragment->rows_left == 0;
-}
-
-/* Like put_batch(), but a withheld input only sets needed_input. */
-static pg_noinline void try_batch(OpenFragment *fragment, int limit, StringInfo reply)
-{
-	MemoryContext caller = CurrentMemoryContext;
-
-	PG_TRY();
-	{
-		(void) put_batch(fragment, limit, reply);
-	}
-	PG_CATCH();
-	{
-		/* The plan holds no lightweight lock there, and closing its cursor releases the rest. */
-		if (fragment->needed_input == 0)
-			PG_RE_THROW();
-		MemoryContextSwitchTo(caller);
-		FlushErrorState();
-		PopActiveSnapshot();
-	}
-	PG_END_TRY();
-}
-
-/* A fragment that lacks an input can only start again, so it must return all rows at once or none. */
-static bool put_first_batch(OpenFragment *fragment, int limit, StringInfo reply)
-{
-	ParamListInfo inputs = fragment->query->params;
-	int withheld = find_withheld_input(inputs);
-
-	if (withheld == 0)
-		return put_batch(fragment, limit, reply);
-	inputs->paramFetch = fetch_input;
-	inputs->paramFetchArg = fragment;
-	try_batch(fragment, limit, reply);
-	if (fragment->needed_input == 0 && fragment->rows_left == 0)
-		return true;
-	resetStringInfo(reply);
-	pq_sendbyte(reply, FRAGMENT_NEEDS_INPUT);
-	pq_sendint32(reply, (fragment->needed_input != 0 ? fragment->needed_input : withheld) - 1);
-	pq_sendbyte(reply, !fragment->has_rows);
-	return true;
+	pq_sendint32(reply, batch.count);
+	if (error == NULL || batch.count > 0)
+		fragment_statistics_put(reply, fragment->query->planstate);
+	appendBinaryStringInfo(reply, batch.rows.data, batch.len);
+	if (status == FRAGMENT_NEEDS_INPUT)
+		pq_sendint32(reply, fragment->needed_input - 1);
+	else if (status == FRAGMENT_FAILED)
+		appendBinaryStringInfo(reply, error->data, error->len);
+	return status != FRAGMENT_UNFINISHED;
 }
 
 /* ---- requests ---- */
@@ -386,7 +377,7 @@ static void open_fragment(StringInfo request, int limit, StringInfo reply)
 	refusal = start_fragment(fragment, tables, request);
 	MemoryContextSwitchTo(caller);
 	if (refusal == NULL)
-		finished = put_first_batch(fragment, limit, reply);
+		finished = put_batch(fragment, limit, reply);
 	else
 	{
 		pq_sendbyte(reply, FRAGMENT_REFUSED);

@@ -61,6 +61,7 @@ void fragment_statistics_put(StringInfo reply, PlanState *top)
 		Instrumentation counts = *((PlanState *) lfirst(cell))->instrument;
 		FragmentStatistics statistics;
 
+		INSTR_TIME_SET_ZERO(counts.starttime); /* an error may have interrupted the node */
 		InstrEndLoop(&counts);
 		statistics = (FragmentStatistics){.rows = counts.ntuples,
 										  .loops = counts.nloops,

@@ -10,9 +10,10 @@
  *                  row limit (-1: none) and the inputs
  *   FRAGMENT_MORE  the cursor's number
  *
- * A reply has a FragmentStatus. A refusal is followed by its reason. FRAGMENT_NEEDS_INPUT is followed
- * by the input's position, and by whether the first row depends on it. Otherwise come the cursor's
- * number, the number of rows, the statistics for EXPLAIN ANALYZE and the rows.
+ * A reply has a FragmentStatus. A refusal is followed by its reason. Otherwise come the cursor's
+ * number, the number of rows, the statistics for EXPLAIN ANALYZE and the rows. FRAGMENT_NEEDS_INPUT
+ * adds the input's position, and FRAGMENT_FAILED the error. These two have statistics only if they
+ * have rows, and are sent only once all members run release 0.7.
  */
 #ifndef NODEDB_PUSHDOWN_MESSAGE_H
 #define NODEDB_PUSHDOWN_MESSAGE_H
@@ -35,7 +36,8 @@ typedef enum FragmentStatus
 	FRAGMENT_FINISHED = 0, /* the branch has closed the cursor */
 	FRAGMENT_UNFINISHED = 1,
 	FRAGMENT_REFUSED = 2,
-	FRAGMENT_NEEDS_INPUT = 3 /* one that was withheld; the branch has closed the cursor */
+	FRAGMENT_NEEDS_INPUT = 3, /* the next row needs a withheld input; the cursor is closed */
+	FRAGMENT_FAILED = 4		  /* the next row raises an error; likewise */
 } FragmentStatus;
 
 /* What EXPLAIN ANALYZE shows of a plan node, since the fragment was opened. */

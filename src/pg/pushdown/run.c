@@ -4,11 +4,12 @@
  * Invariants:
  * 1. No request is outstanding when a function here returns, so any other use of the branches can
  *    follow.
- * 2. A fragment that has returned some of its rows is never started on another replica. The loss of
- *    its branch is then a serialization failure, and otherwise invisible.
+ * 2. If a branch is lost while it has more rows of a fragment, the result is a serialization failure.
  * 3. The coordinator holds one batch for each fragment, and a branch limits a batch's size.
- * 4. A lazy input is withheld until a replica asks for it, and the fragment then starts again. If the
- *    replica cannot tell before its first row, the coordinator runs the fragment itself.
+ * 4. A replica's error is raised, and a lazy input is evaluated, only when the statement wants the
+ *    row that depends on it.
+ * 5. A fragment starts again with that input, and skips as many rows as it has returned. If those are
+ *    not the same rows, the result is a serialization failure.
  */
 #include "run.h"
 
@@ -23,6 +24,7 @@
 #include "remote/view.h"
 
 #include "access/xact.h"
+#include "common/hashfn.h"
 #include "common/int.h"
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
@@ -137,13 +139,14 @@ static bool evaluate_inputs(FragmentState *state)
 {
 	int count = list_length(state->inputs) - state->fragment.limit_count;
 	int64 limit = evaluate_limit(state);
+	Bitmapset *withheld = choose_withheld_inputs(state);
 	StringInfoData bytes;
 	bool changed;
 
 	initStringInfo(&bytes);
 	pq_sendint64(&bytes, limit);
-	message_put_inputs(&bytes, state->inputs, count, choose_withheld_inputs(state),
-					   state->node.ss.ps.ps_ExprContext);
+	message_put_inputs(&bytes, state->inputs, count, withheld, state->node.ss.ps.ps_ExprContext);
+	state->withholds_inputs = withheld != NULL;
 	changed = replace_bytes(&state->sent, &bytes);
 	resetStringInfo(&bytes);
 	fragment_settings_put(&bytes, may_call_extension(&state->fragment));
@@ -191,8 +194,22 @@ static StringInfo build_open_request(FragmentState *state)
 
 /* ---- replies ---- */
 
+pg_noreturn static void raise_other_rows(const FragmentState *state)
+{
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+		 errmsg("could not serialize access because node %u could not resume its part of the query",
+				state->replica),
+		 errdetail("The part was started again with the result of a subquery, and did not repeat "
+				   "the rows that it had already returned."),
+		 errhint("Retry the transaction.")));
+}
+
 static void take_refusal(FragmentState *state, const char *reason)
 {
+	if (state->returned.count > 0)
+		raise_other_rows(state);
 	if (state->fragment.needs_replica)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("node %u cannot run its part of this query", state->replica),
@@ -202,43 +219,19 @@ static void take_refusal(FragmentState *state, const char *reason)
 	state->runs_here = true;
 }
 
-/* Returns true if the fragment must be sent again, with that input. */
-static bool take_need(FragmentState *state, StringInfo reply)
-{
-	int position = (int) pq_getmsgint(reply, 4);
-	bool is_certain = pq_getmsgbyte(reply);
-	MemoryContext caller;
-
-	if (!list_member_int(state->fragment.lazy_inputs, position) ||
-		bms_is_member(position, state->needed_inputs))
-		elog(ERROR, "node %u has asked for input %d, which was not withheld", state->replica,
-			 position);
-	if (!is_certain && !state->fragment.needs_replica)
-	{
-		state->runs_here = true;
-		return false;
-	}
-	caller = MemoryContextSwitchTo(state->node.ss.ps.state->es_query_cxt);
-	state->needed_inputs = bms_add_member(state->needed_inputs, position);
-	MemoryContextSwitchTo(caller);
-	return true;
-}
-
-/* Returns false if the fragment must be sent again. */
-static bool take_reply(FragmentState *state, StringInfo reply)
+static void take_reply(FragmentState *state, StringInfo reply)
 {
 	FragmentStatus status = (FragmentStatus) pq_getmsgbyte(reply);
 
+	state->status = status;
 	state->replica = remote_place(state->fragment.group);
 	if (status == FRAGMENT_REFUSED)
 	{
 		take_refusal(state, pq_getmsgrawstring(reply));
-		return true;
+		return;
 	}
-	if (status == FRAGMENT_NEEDS_INPUT)
-		return !take_need(state, reply);
 	state->cursor = (int) pq_getmsgint(reply, 4);
-	if (status == FRAGMENT_FINISHED)
+	if (status != FRAGMENT_UNFINISHED)
 	{
 		state->cursor = 0;
 		remote_unpin(&state->pin, 0);
@@ -248,10 +241,10 @@ static bool take_reply(FragmentState *state, StringInfo reply)
 	state->row_count = state->rows_left = (int) pq_getmsgint(reply, 4);
 	state->rows_received += state->row_count;
 	remote_count_rows(state->row_count);
-	fragment_statistics_get(reply, state);
+	if (state->row_count > 0 || status == FRAGMENT_FINISHED || status == FRAGMENT_UNFINISHED)
+		fragment_statistics_get(reply, state);
 	resetStringInfo(&state->batch);
 	appendBinaryStringInfo(&state->batch, reply->data + reply->cursor, reply->len - reply->cursor);
-	return true;
 }
 
 /* ---- execution ---- */
@@ -285,10 +278,9 @@ static List *select_states_to_send(const List *states)
 	return to_send;
 }
 
-/* Returns those that must be sent again. */
-static List *open_fragments(const List *states)
+void run_start(const List *states)
 {
-	List *again = NIL;
+	MemoryContext caller = enter_request_context();
 	List *to_send = select_states_to_send(states);
 	int count = list_length(to_send);
 	RemoteCall *calls = palloc0(count * sizeof(RemoteCall));
@@ -308,20 +300,10 @@ static List *open_fragments(const List *states)
 		if (state->reported != NULL)
 			pfree(state->reported);
 		state->reported = NULL;
-		state->is_started = take_reply(state, calls[i].reply);
-		state->has_all_rows = state->is_started && state->cursor == 0;
-		if (!state->is_started)
-			again = lappend(again, state);
+		take_reply(state, calls[i].reply);
+		state->is_started = true;
+		state->has_all_rows = state->cursor == 0;
 	}
-	return again;
-}
-
-void run_start(const List *states)
-{
-	MemoryContext caller = enter_request_context();
-
-	while (states != NIL)
-		states = open_fragments(states);
 	MemoryContextDelete(MemoryContextSwitchTo(caller));
 }
 
@@ -331,21 +313,16 @@ static void fetch_batch(FragmentState *state)
 	StringInfo request = begin_request(state, FRAGMENT_MORE);
 
 	pq_sendint32(request, state->cursor);
-	(void) take_reply(state,
-					  remote_call(state->fragment.group, REMOTE_SERVICE_FRAGMENT, request, false));
+	take_reply(state, remote_call(state->fragment.group, REMOTE_SERVICE_FRAGMENT, request, false));
 	MemoryContextDelete(MemoryContextSwitchTo(caller));
 }
 
-void run_next_row(FragmentState *state, TupleTableSlot *slot)
+static void read_row(FragmentState *state, TupleTableSlot *slot)
 {
+	int start = state->batch.cursor;
 	MemoryContext caller;
 	RowCodec codec;
 
-	ExecClearTuple(slot);
-	if (state->rows_left == 0 && state->cursor != 0)
-		fetch_batch(state);
-	if (state->rows_left == 0)
-		return;
 	if (state->format == NULL)
 	{
 		MemoryContext query_context = state->node.ss.ps.state->es_query_cxt;
@@ -361,7 +338,69 @@ void run_next_row(FragmentState *state, TupleTableSlot *slot)
 	row_codec_end(&codec);
 	MemoryContextSwitchTo(caller);
 	state->rows_left--;
-	ExecStoreVirtualTuple(slot);
+	state->read.count++;
+	if (state->withholds_inputs || state->read.count <= state->returned.count)
+		state->read.sum += hash_bytes_extended((const unsigned char *) state->batch.data + start,
+											   state->batch.cursor - start, 0);
+}
+
+bool run_next_row(FragmentState *state, TupleTableSlot *slot)
+{
+	StringInfoData rest;
+
+	ExecClearTuple(slot);
+	while (state->rows_left > 0 || state->cursor != 0)
+	{
+		if (state->rows_left == 0)
+		{
+			fetch_batch(state);
+			continue;
+		}
+		read_row(state, slot);
+		if (state->read.count > state->returned.count)
+		{
+			ExecStoreVirtualTuple(slot);
+			return true;
+		}
+		if (state->read.count == state->returned.count && state->read.sum != state->returned.sum)
+			raise_other_rows(state);
+	}
+	rest = state->batch;
+	if (state->status == FRAGMENT_FAILED)
+		ThrowErrorData(protocol_get_error(&rest));
+	if (state->status == FRAGMENT_FINISHED && state->read.count < state->returned.count)
+		raise_other_rows(state);
+	return state->status == FRAGMENT_FINISHED;
+}
+
+static int missing_position(const FragmentState *state)
+{
+	StringInfoData rest = state->batch;
+	int position = (int) pq_getmsgint(&rest, 4);
+
+	if (!list_member_int(state->fragment.lazy_inputs, position) ||
+		bms_is_member(position, state->needed_inputs))
+		elog(ERROR, "node %u has asked for input %d, which was not withheld", state->replica,
+			 position);
+	return position;
+}
+
+const Expr *run_missing_input(const FragmentState *state)
+{
+	if (!state->is_started || state->status != FRAGMENT_NEEDS_INPUT || state->rows_left > 0)
+		return NULL;
+	return ((const ExprState *) list_nth(state->inputs, missing_position(state)))->expr;
+}
+
+void run_release_input(FragmentState *state)
+{
+	MemoryContext caller = MemoryContextSwitchTo(state->node.ss.ps.state->es_query_cxt);
+	RowDigest returned = state->read.count > state->returned.count ? state->read : state->returned;
+
+	state->needed_inputs = bms_add_member(state->needed_inputs, missing_position(state));
+	MemoryContextSwitchTo(caller);
+	run_stop(state);
+	state->returned = returned;
 }
 
 void run_stop(FragmentState *state)
@@ -369,4 +408,5 @@ void run_stop(FragmentState *state)
 	remote_unpin(&state->pin, state->cursor);
 	state->cursor = 0;
 	state->is_started = false;
+	state->read = state->returned = (RowDigest){0};
 }

@@ -11,6 +11,13 @@
 
 #include "nodes/execnodes.h"
 
+/* Identifies a set of rows, whatever their order. */
+typedef struct RowDigest
+{
+	uint64 count;
+	uint64 sum; /* of their hashes */
+} RowDigest;
+
 typedef struct FragmentState
 {
 	CustomScanState node;
@@ -22,17 +29,21 @@ typedef struct FragmentState
 	MemoryContextCallback on_delete;
 
 	Bitmapset *needed_inputs; /* the lazy ones that a replica has asked for */
+	bool withholds_inputs;
+	RowDigest read;		/* since the last start; summed only if a later start may need it */
+	RowDigest returned; /* before that start, and therefore to be skipped */
 
 	bool is_started;
 	StringInfoData sent; /* the row limit and the inputs that it was started with */
 	StringInfoData sent_settings;
-	bool has_all_rows;	  /* they came in one batch, so a rescan can repeat them */
-	PlacePin pin;		  /* held while the branch has a cursor */
-	int cursor;			  /* 0: the branch has no more rows */
-	int batch_rows;		  /* to ask for next */
-	StringInfoData batch; /* the encoded rows of the last reply */
-	int rows_left;		  /* in the batch */
-	int row_count;		  /* of the batch */
+	bool has_all_rows;	   /* they came in one batch, so a rescan can repeat them */
+	PlacePin pin;		   /* held while the branch has a cursor */
+	int cursor;			   /* 0: the branch has no more rows */
+	FragmentStatus status; /* of the last reply */
+	int batch_rows;		   /* to ask for next */
+	StringInfoData batch;  /* the encoded rows of the last reply */
+	int rows_left;		   /* in the batch */
+	int row_count;		   /* of the batch */
 	MemoryContext row_context;
 	const struct RowFormat *format;
 
@@ -47,8 +58,12 @@ typedef struct FragmentState
 
 /* Start these fragments at the same time. One that its replica refuses gets runs_here set. */
 extern void run_start(const List *states);
-/* Fill the slot with the next row, or clear it. */
-extern void run_next_row(FragmentState *state, TupleTableSlot *slot);
+/* Fill the slot with the next row, or clear it. Returns false if that row needs a withheld input. */
+extern bool run_next_row(FragmentState *state, TupleTableSlot *slot);
+/* The withheld input that the next row is known to need, or NULL. */
+extern const Expr *run_missing_input(const FragmentState *state);
+/* Stop the fragment, so that run_start() sends it that input. */
+extern void run_release_input(FragmentState *state);
 /* Executor parameters have changed, so the inputs that use them are lazy again. */
 extern void run_forget_needed_inputs(FragmentState *state);
 /* Stop the execution. Raises no error, and may follow an abort. */

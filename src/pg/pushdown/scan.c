@@ -110,6 +110,13 @@ static void begin_scan(CustomScanState *node, EState *estate, int flags)
 	dlist_push_tail(&states, &state->link);
 }
 
+static bool is_in_cohort_of(const FragmentState *state, const FragmentState *first)
+{
+	return state != first && state->node.ss.ps.state == first->node.ss.ps.state &&
+		   first->fragment.cohort != 0 && state->fragment.cohort == first->fragment.cohort &&
+		   !state->runs_here;
+}
+
 /* The fragment itself comes first. The others have not been pruned, because they exist. */
 static List *list_cohort(FragmentState *first)
 {
@@ -123,8 +130,7 @@ static List *list_cohort(FragmentState *first)
 		FragmentState *state = dlist_container(FragmentState, link, iter.cur);
 		PlanState *node = &state->node.ss.ps;
 
-		if (state == first || node->state != first->node.ss.ps.state ||
-			state->fragment.cohort != first->fragment.cohort || state->runs_here)
+		if (!is_in_cohort_of(state, first))
 			continue;
 		/* Its parent has left this for its first row. */
 		if (node->chgParam != NULL)
@@ -155,6 +161,22 @@ static void start_cohort(FragmentState *first)
 	list_free(cohort);
 }
 
+/* The members of the cohort that wait for the same value start again together. */
+static void release_input(FragmentState *first)
+{
+	const Expr *input = run_missing_input(first);
+	dlist_iter iter;
+
+	run_release_input(first);
+	dlist_foreach (iter, &states)
+	{
+		FragmentState *state = dlist_container(FragmentState, link, iter.cur);
+
+		if (is_in_cohort_of(state, first) && equal(run_missing_input(state), input))
+			run_release_input(state);
+	}
+}
+
 static void run_outer_plan(ScanState *node)
 {
 	TupleTableSlot *row = ExecProcNode(outerPlanState(node));
@@ -173,12 +195,15 @@ static TupleTableSlot *next_row(ScanState *node)
 {
 	FragmentState *state = (FragmentState *) node;
 
-	if (!state->runs_here && !state->is_started)
-		start_cohort(state);
+	for (;; release_input(state))
+	{
+		if (!state->runs_here && !state->is_started)
+			start_cohort(state);
+		if (state->runs_here || run_next_row(state, node->ss_ScanTupleSlot))
+			break;
+	}
 	if (state->runs_here)
 		run_outer_plan(node);
-	else
-		run_next_row(state, node->ss_ScanTupleSlot);
 	return node->ss_ScanTupleSlot;
 }
 
