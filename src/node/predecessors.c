@@ -11,6 +11,7 @@
 
 #include "replicas_internal.h"
 #include "routes_internal.h"
+#include "snapshots.h"
 
 #define INCREASES_MIN 64
 #define INCREASES_MAX 65536
@@ -188,6 +189,26 @@ static bool keep_waiting(NodeGroup *g, NodeGroup *other, uint64_t index)
 	return false;
 }
 
+static bool lacks(const NodeGroup *g, uint64_t index)
+{
+	return g != NULL && g->certifier != NULL && node__rows_state(g) != REPLICA_ABSENT &&
+		   g->delivered < index && g->applied_start < index;
+}
+
+uint32_t node_missing_predecessors(const Node *n, const NodeDelivery *d, EntryPredecessor *missing)
+{
+	uint32_t count = 0;
+
+	if (!d->has_header || d->replayed || d->header.n_predecessors == 0)
+		return 0;
+	entry_predecessors(&d->header, missing);
+	for (uint32_t i = 0; i < d->header.n_predecessors; i++)
+		if (missing[i].group != d->group &&
+			lacks(node__group(n, missing[i].group), missing[i].index))
+			missing[count++] = missing[i];
+	return count;
+}
+
 bool node__awaits_predecessors(NodeGroup *g, const EntryHeader *h)
 {
 	EntryPredecessor named[ENTRY_GROUPS_MAX];
@@ -200,8 +221,7 @@ bool node__awaits_predecessors(NodeGroup *g, const EntryHeader *h)
 	{
 		NodeGroup *other = node__group(g->node, one->group);
 
-		if (other == NULL || other == g || other->certifier == NULL || node__is_skipped(other) ||
-			other->delivered >= one->index || other->applied_start >= one->index ||
+		if (other == g || !lacks(other, one->index) || node__is_skipped(other) ||
 			!keep_waiting(g, other, one->index))
 			continue;
 		g->awaited = other;

@@ -13,7 +13,8 @@
  * 2. An entry waits only for groups whose rows are on this node, and only after its verdict.
  * 3. A group that has stopped, or has delivered nothing for PREDECESSOR_TIMEOUTS although the host
  *    would accept it, is not waited for until it delivers again. The loss of one group's majority
- *    therefore does not stop the others. Strong reads of that group fail on this node meanwhile.
+ *    therefore does not stop the others. The host learns of each predecessor that is passed over
+ *    (node_missing_predecessors()), and allows no read of its group until it is applied.
  *
  * Nothing here is stored. After a restart the entries are delivered again, and wait again.
  */

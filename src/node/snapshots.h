@@ -87,7 +87,7 @@ typedef struct SnapshotHost
 	/* From now on, keep what is needed to show the tables as they are at any later entry. */
 	void (*begin_hold)(void *ctx, SnapshotHold *hold);
 	bool (*is_ready)(void *ctx, NdGroupId group);
-	/* A round has ended. `snapshot` is NULL if the sequencer was not confirmed. */
+	/* A round has ended. `snapshot` is NULL if it has failed, and another round may succeed. */
 	void (*taken)(void *ctx, uint64_t number, const NodeSnapshot *snapshot);
 	void *ctx;
 } SnapshotHost;
@@ -112,5 +112,11 @@ void node_snapshots_release(NodeSnapshots *s, uint64_t number);
 const SnapshotHold *node_snapshots_oldest_hold(const NodeSnapshots *s);
 /* End that hold, because the host can no longer keep what it needs. */
 void node_snapshots_drop_oldest_hold(NodeSnapshots *s);
+
+/*
+ * During a delivery, list the entry's predecessors that this node should have delivered first and has
+ * not (predecessors.h). `missing` has room for ENTRY_GROUPS_MAX. Returns their number.
+ */
+uint32_t node_missing_predecessors(const Node *n, const NodeDelivery *d, EntryPredecessor *missing);
 
 #endif

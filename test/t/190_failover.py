@@ -205,6 +205,47 @@ def a_session_stays_with_the_replica_whose_tuple_ids_it_knows(c):
 
 
 @test
+def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
+    prepare(c)
+    read = "SELECT ctid FROM item WHERE id = 6"
+    own_read = f"DO $$DECLARE t tid := ({read}); BEGIN DELETE FROM item WHERE ctid = t; END$$"
+    with Sessions(c) as s:
+        t, rereader, loop = s.on(HERE), s.on(HERE), s.on(HERE)
+        lead_from(c, 2, 1)
+        (tid,), = t.run(read)
+        t.run("CREATE TEMP TABLE kept AS SELECT ctid AS place FROM item WHERE id = 6")
+        rereader.run(read)
+        loop.run(read)
+        replicas.move(c, 2, 1, HERE)
+        for condition in (f"ctid = '{tid}'", f"ctid = ANY ('{{\"{tid}\"}}')",
+                          f"ctid::text = '{tid}'", "ctid IN (TABLE kept)"):
+            fails("55000", t.run, "DELETE FROM item WHERE " + condition)
+        t.run("DELETE FROM item WHERE ctid IN (SELECT ctid FROM item WHERE id = 7)")
+        rereader.run(read)
+        fails("55000", rereader.run, f"DELETE FROM item WHERE ctid = '{tid}'")
+        (tid,), = t.run(read)
+        equal(t.run(f"UPDATE item SET n = 1 WHERE ctid = '{tid}' RETURNING id"), [("6",)])
+        loop.run("BEGIN; UPDATE other SET n = 1")
+        fails("40001", loop.run, own_read)
+        loop.run("ROLLBACK; " + own_read)
+        replicas.move(c, 2, HERE, 1)
+        fails("55000", t.run, f"DELETE FROM item WHERE ctid = '{tid}'")
+        equal(t.run("SELECT count(*) FROM item"), [(str(ROWS - 2),)])
+
+
+@test
+def the_tuple_id_of_a_new_row_ends_with_its_transaction(c):
+    prepare(c)
+    with Sessions(c) as s:
+        t = s.on(HERE)
+        for row in "1000", "1001":
+            (tid,), = t.run(f"BEGIN; INSERT INTO item VALUES ({row}) RETURNING ctid")
+            equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'"), [(row,)])
+            t.run("COMMIT")
+        fails("55000", t.run, f"DELETE FROM item WHERE ctid = '{tid}'")
+
+
+@test
 def a_cluster_snapshot_contains_the_earlier_commits_of_a_session(c):
     prepare(c)
     lead_from(c, 2, 2)

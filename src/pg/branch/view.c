@@ -110,6 +110,7 @@ static KeptSnapshot *take_snapshot(StringInfo request, KeptSnapshot *made, int t
 	NdNodeId expected_node = pq_getmsgint(request, 4);
 	int staleness_ms = (int) pq_getmsgint(request, 4);
 	uint64 required[ENTRY_GROUPS_MAX + 1];
+	uint64 gap_clock;
 	int group = -1;
 
 	made->groups = remote_view_receive_groups(request);
@@ -125,7 +126,11 @@ static KeptSnapshot *take_snapshot(StringInfo request, KeptSnapshot *made, int t
 	read_wait_in_mode(made->groups, mode, staleness_ms, timeout_ms);
 	for (group = -1; (group = bms_next_member(made->groups, group)) >= 0;)
 		(void) read_wait_index((NdGroupId) group, required[group], false);
-	made->snapshot = GetLatestSnapshot();
+	do
+	{
+		gap_clock = read_gaps_await(&(ReadGroups){.some = made->groups});
+		made->snapshot = GetLatestSnapshot();
+	} while (read_gaps_since(&(ReadGroups){.some = made->groups}, gap_clock));
 	if (made->view_id == 0)
 		return made;
 	made->snapshot = RegisterSnapshotOnOwner(made->snapshot, TopTransactionResourceOwner);

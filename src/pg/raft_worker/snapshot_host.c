@@ -6,6 +6,7 @@
 
 #include "replicas.h"
 #include "shared/cluster_snapshot_internal.h"
+#include "shared/order_gaps.h"
 #include "snapshot_history.h"
 
 #define RELEASES_MAX 64 /* collected under the spinlock at a time */
@@ -125,11 +126,26 @@ bool snapshot_host_turn(void)
 		sent |= node_snapshots_work(snapshots);
 	}
 	publish_holds();
+	order_gaps_close_filled();
 	return sent;
+}
+
+/* Returns false if the entry cannot be delivered yet. */
+static bool open_gaps(const NodeDelivery *d)
+{
+	EntryPredecessor missing[ENTRY_GROUPS_MAX];
+	uint32 count = node_missing_predecessors(rw.node, d, missing);
+
+	for (uint32 i = 0; i < count; i++)
+		if (!order_gaps_open(missing[i].group, missing[i].index))
+			return false;
+	return true;
 }
 
 NdStatus snapshot_host_deliver(void *ctx, const NodeDelivery *d)
 {
+	if (!open_gaps(d))
+		return ND_BUSY;
 	/* The record must exist when the watermark moves. A delivery that is repeated adds a copy. */
 	if (d->has_header && d->header.kind == ENTRY_OUTCOME && d->verdict.kind != VERDICT_REPEATED)
 	{

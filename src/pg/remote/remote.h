@@ -35,6 +35,8 @@ extern NdNodeId remote_live_place(NdGroupId group);
 extern void remote_show_tids(void);
 /* Whether this transaction has read or changed the group through a branch. */
 extern bool remote_has_place(NdGroupId group);
+/* Whether it has changed or locked rows there. */
+extern bool remote_has_changes(NdGroupId group);
 
 /*
  * Make the branch apply the group's log up to `index` before it serves this transaction's next
@@ -63,7 +65,7 @@ extern void remote_release(void);
 /* branch/serve.c has a handler for each. The numbers are on the wire. */
 typedef enum RemoteService
 {
-	REMOTE_SERVICE_NONE = 0, /* does nothing, but the reply has new watermarks */
+	REMOTE_SERVICE_NONE = 0, /* the reply has new watermarks, and identifies the replica */
 	REMOTE_SERVICE_STORAGE = 1,
 	REMOTE_SERVICE_SCHEMA = 2,
 	REMOTE_SERVICE_SNAPSHOT = 3,

@@ -425,6 +425,7 @@ settle_transaction(QueryDesc *query)
 	const ReadGroups all = READ_ALL_GROUPS;
 	bool		old = false;	/* older than the setting allows */
 	bool		newer = false;	/* a new one would show more */
+	bool		renewed = false;
 	uint64		changes = replicas_change_count();
 
 	/*
@@ -450,6 +451,7 @@ settle_transaction(QueryDesc *query)
 		read_mark_waited(&all);
 		return;
 	}
+	newer = read_gaps_before_transaction(query);
 	if (read_wanted())
 	{
 		bool		lets_go = query != NULL && read_may_let_go(query);
@@ -464,19 +466,21 @@ settle_transaction(QueryDesc *query)
 	}
 	old |= changes != read_view_changes_seen();
 	if (IsolationIsSerializable())
-		newer = read_sample();
+		newer |= read_sample();
 	if (!FirstSnapshotSet)
 	{
 		(void) GetTransactionSnapshot();
-		sampled_lxid = pg_lxid(MyProc);
+		renewed = true;
 	}
 	else if (old || newer)
 	{
-		if (read_renew_transaction(query))
-			sampled_lxid = pg_lxid(MyProc);
-		else if (old)
+		renewed = read_renew_transaction(query);
+		if (!renewed && old)
 			read_raise_old_snapshot();
 	}
+	if (renewed)
+		sampled_lxid = pg_lxid(MyProc);
+	read_gaps_settle_transaction(renewed);
 	if (commit_fence_leave())
 		fenced_lxid = pg_lxid(MyProc);
 	if (read_view_is_needed())
@@ -527,10 +531,8 @@ before_query_of_transaction(QueryDesc *query, bool must_read)
 }
 
 static void
-before_executor(QueryDesc *query, bool must_read)
+choose_snapshot(QueryDesc *query, bool must_read)
 {
-	if (query->snapshot == NULL || !IsMVCCSnapshot(query->snapshot))
-		return;
 	reference_before_query(query);
 	if (!replicas_are_partial())
 		read_invalid_keys_before_query(query);
@@ -547,6 +549,16 @@ before_executor(QueryDesc *query, bool must_read)
 		read_partial_before_query(query, must_read);
 	else
 		read_before_statement(query, must_read);
+}
+
+static void
+before_executor(QueryDesc *query, bool must_read)
+{
+	if (query->snapshot == NULL || !IsMVCCSnapshot(query->snapshot))
+		return;
+	read_gaps_before_statement(query);
+	choose_snapshot(query, must_read);
+	read_gaps_check_query(query);
 }
 
 void
@@ -569,6 +581,8 @@ object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, void *
 	{
 		read_deferred_stop();
 		read_export_expect();
+		if (ActiveSnapshotSet())
+			read_gaps_check(GetActiveSnapshot(), &READ_ALL_GROUPS);
 	}
 }
 
@@ -596,8 +610,9 @@ start_plan(QueryDesc *query, int eflags)
 	read_upsert_started(query);
 }
 
-static void
-executor_start(QueryDesc *query, int eflags)
+/* Returns true if the plan calls a function that may read. */
+static bool
+start_after_wait(QueryDesc *query, int eflags)
 {
 	bool		outer = reader_called;
 	bool		calls;
@@ -609,7 +624,7 @@ executor_start(QueryDesc *query, int eflags)
 	calls = reader_called;
 	reader_called = outer;
 	if (!calls || (eflags & EXEC_FLAG_EXPLAIN_ONLY) || !must_wait_again(query, renewable))
-		return;
+		return calls;
 	/* Nothing was executed. End it without ExecutorFinish(), which would run data-modifying WITH queries; wait; start again. */
 	if (!(query->estate->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS))
 		AfterTriggerEndQuery(query->estate);
@@ -618,6 +633,20 @@ executor_start(QueryDesc *query, int eflags)
 	before_executor(query, true);
 	start_plan(query, eflags);
 	reader_called = outer;
+	return true;
+}
+
+static void
+executor_start(QueryDesc *query, int eflags)
+{
+	bool		calls = start_after_wait(query, eflags);
+
+	if ((eflags & EXEC_FLAG_EXPLAIN_ONLY) || !concerned())
+		return;
+	/* The queries of a function in a parallel worker are not checked there. */
+	if (calls && query->plannedstmt->parallelModeNeeded)
+		read_gaps_check(query->snapshot, &READ_ALL_GROUPS);
+	read_tids_started(query);
 }
 
 static void
@@ -905,6 +934,16 @@ view_for_copy(PlannedStmt *plan)
 }
 
 static void
+close_gaps_for_copy(PlannedStmt *plan)
+{
+	ReadGroups	groups;
+
+	if (IsA(plan->utilityStmt, CopyStmt) && concerned() && read_gaps_are_possible() && ActiveSnapshotSet() &&
+		copies_distributed((CopyStmt *) plan->utilityStmt, NoLock, &groups))
+		read_gaps_before_copy(&groups);
+}
+
+static void
 after_utility(Node *statement)
 {
 	if (!IsA(statement, LockStmt) && !imports_snapshot(statement))
@@ -928,6 +967,7 @@ utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityConte
 
 	read_before_utility(plan, context);
 	copy_view = view_for_copy(plan);
+	close_gaps_for_copy(plan);
 	if (context == PROCESS_UTILITY_TOPLEVEL)
 		utility_portal = ActivePortal;
 	/* Never in a STABLE function, which shares its caller's snapshot: PostgreSQL refuses utility statements there. */

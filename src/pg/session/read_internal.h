@@ -129,6 +129,33 @@ extern ReadWait read_fence(bool lets_go);
 /* While this node stands there: the index of the fence in group 1. */
 extern uint64 read_fence_index(void);
 
+/* ---- read_gaps.c ---- */
+
+/* Call this while the session has no snapshot that it will read tables under. */
+extern void read_gaps_between_transactions(void);
+/* Whether a gap can concern the running transaction. This is all that a healthy node executes. */
+extern bool read_gaps_are_possible(void);
+/* Wait until these groups have no gap, or raise 57P03. Returns the gap clock for the next function. */
+extern uint64 read_gaps_await(const ReadGroups *groups);
+/* Whether one of these groups may have a gap in a snapshot that was taken since that clock. */
+extern bool read_gaps_since(const ReadGroups *groups, uint64 clock);
+/* READ COMMITTED: wait for the gaps in the query's groups, and renew its snapshot if that helps. */
+extern void read_gaps_before_statement(QueryDesc *query);
+/* REPEATABLE READ: wait likewise, unless `query` is NULL. Returns true if a new snapshot would help. */
+extern bool read_gaps_before_transaction(QueryDesc *query);
+/* The transaction's snapshot is final. `is_renewed`: it was taken after the previous function. */
+extern void read_gaps_settle_transaction(bool is_renewed);
+/* Raise 40001 or 57P03 if the snapshot may have a gap in one of these groups, or of the query's. */
+extern void read_gaps_check(Snapshot snapshot, const ReadGroups *groups);
+extern void read_gaps_check_query(QueryDesc *query);
+/* All of that for COPY TO, which reads under the active snapshot. */
+extern void read_gaps_before_copy(const ReadGroups *groups);
+
+/* ---- read_tids.c ---- */
+
+/* Call this when a plan has been started. Raises an error if it may use a ctid of another replica. */
+extern void read_tids_started(QueryDesc *query);
+
 /* ---- read_invalid_keys.c ---- */
 
 /* If the query searches for the children of a NOT VALID foreign key, give the transaction a part in their groups. */

@@ -51,6 +51,7 @@ void read_view_session_starts(void)
 {
 	changes_seen = replicas_change_count();
 	read_order_session_starts();
+	read_gaps_between_transactions();
 }
 
 static ReadView *find_view(uint32 id)

@@ -73,6 +73,7 @@ read_end_of_transaction(void)
 {
 	uint32		n;
 
+	read_gaps_between_transactions();
 	if (read_seen == NULL)
 		return;
 	n = read_groups();
