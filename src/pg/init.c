@@ -66,6 +66,7 @@
 #include "preparation.h"
 #include "ddl/definitions.h"
 #include "shared/early_chunks.h"
+#include "shared/order_gaps.h"
 #include "capture/parallel_reads.h"
 #include "worker_tasks.h"
 #include "housekeeping.h"
@@ -132,6 +133,7 @@ static const ShmemModule modules[] = {
 	{request_buffer_shmem_size, request_buffer_shmem_init, request_buffer_pool_size},
 	{replicas_shmem_size, replicas_shmem_init},
 	{cluster_snapshot_shmem_size, cluster_snapshot_shmem_init},
+	{order_gaps_shmem_size, order_gaps_shmem_init},
 	{snapshot_history_shmem_size, snapshot_history_shmem_init},
 	{local_writers_shmem_size, local_writers_shmem_init},
 	{routes_shmem_size, routes_shmem_init},

@@ -42,7 +42,8 @@ typedef struct BranchScan
 	ScanKey keys;
 	int key_count;
 	ScanFilter *filter; /* or NULL; such a scan keeps its direction */
-	pg_tz *time_zone;	/* the coordinator's, if the keys depend on it */
+	bool is_filtering;
+	pg_tz *time_zone; /* the coordinator's, if the keys depend on it */
 } BranchScan;
 
 /* ---- opening ---- */
@@ -141,6 +142,16 @@ static bool next_row(BranchScan *scan, ScanDirection direction)
 	return found;
 }
 
+static bool passes_filter(BranchScan *scan)
+{
+	bool passes;
+
+	scan->is_filtering = true;
+	passes = scan->filter == NULL || scan_filter_passes(scan->filter, scan->slot);
+	scan->is_filtering = false;
+	return passes;
+}
+
 static bool needs_recheck(const BranchScan *scan)
 {
 	return scan->index_scan != NULL && scan->index_scan->xs_recheck;
@@ -158,7 +169,7 @@ static BatchMark next_wanted_row(BranchScan *scan, ScanDirection direction, int6
 		/* The filter must not see a row that the index's conditions may exclude. */
 		if (needs_recheck(scan))
 			return BATCH_ROW_RECHECK;
-		if (scan->filter == NULL || scan_filter_passes(scan->filter, scan->slot))
+		if (passes_filter(scan))
 			return BATCH_ROW;
 		if (--*patience <= 0 && !is_empty)
 			return BATCH_MORE;
@@ -188,8 +199,15 @@ static bool wait_for_writer(BranchScan *scan)
 	return true;
 }
 
+static void put_row(BranchScan *scan, BatchMark mark, RowCodec *codec, StringInfo reply)
+{
+	pq_sendbyte(reply, mark);
+	row_codec_put(codec, reply, scan->slot);
+	storage_put_version(reply, scan->slot);
+}
+
 /* Returns true if the scan has passed its last row. */
-static bool put_batch(BranchScan *scan, ScanDirection direction, int limit, StringInfo reply)
+static bool put_rows(BranchScan *scan, ScanDirection direction, int limit, StringInfo reply)
 {
 	bool unlimited = scan->one_page || scan->snapshot->snapshot_type == SNAPSHOT_DIRTY;
 	MemoryContext row_context =
@@ -215,15 +233,54 @@ static bool put_batch(BranchScan *scan, ScanDirection direction, int limit, Stri
 			reply->len = start;
 			continue;
 		}
-		pq_sendbyte(reply, mark);
-		row_codec_put(&codec, reply, scan->slot);
-		storage_put_version(reply, scan->slot);
+		put_row(scan, mark, &codec, reply);
 		MemoryContextReset(row_context);
 	}
 	MemoryContextSwitchTo(caller);
 	row_codec_end(&codec);
 	pq_sendbyte(reply, mark == BATCH_END ? BATCH_END : BATCH_MORE);
 	return mark == BATCH_END;
+}
+
+typedef struct Batch
+{
+	BranchScan *scan;
+	ScanDirection direction;
+	int limit;
+	StringInfo reply;
+	bool is_last;
+} Batch;
+
+static void fill_batch(void *arg)
+{
+	Batch *batch = arg;
+
+	batch->is_last = put_rows(batch->scan, batch->direction, batch->limit, batch->reply);
+}
+
+/*
+ * Like put_rows(). If the filter fails on a row, the scan returns that row and drops the filter. The
+ * coordinator then raises the error itself, unless its statement stops before that row.
+ */
+static bool put_batch(BranchScan *scan, ScanDirection direction, int limit, StringInfo reply)
+{
+	Batch batch = {scan, direction, limit, reply};
+	StringInfo error;
+	RowCodec codec;
+
+	if (scan->filter == NULL)
+		return put_rows(scan, direction, limit, reply);
+	error = cursors_read_ahead(&scan->cursor, fill_batch, &batch);
+	if (error == NULL)
+		return batch.is_last;
+	if (!scan->is_filtering)
+		ThrowErrorData(protocol_get_error(error));
+	scan->filter = NULL;
+	codec = row_codec_begin(scan->rel);
+	put_row(scan, BATCH_ROW, &codec, reply);
+	row_codec_end(&codec);
+	pq_sendbyte(reply, BATCH_MORE);
+	return false;
 }
 
 static ScanDirection get_direction(StringInfo request)
