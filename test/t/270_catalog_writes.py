@@ -19,6 +19,7 @@ C_CODE = """
 #include "access/table.h"
 #include "catalog/dependency.h"
 #include "catalog/indexing.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "fmgr.h"
 #include "utils/syscache.h"
@@ -37,6 +38,14 @@ Datum swap_files(PG_FUNCTION_ARGS)
     CatalogTupleUpdate(catalog, &b->t_self, b);
     table_close(catalog, RowExclusiveLock);
     PG_RETURN_BOOL(true);
+}
+PG_FUNCTION_INFO_V1(drop_labels);
+Datum drop_labels(PG_FUNCTION_ARGS)
+{
+    ObjectAddress view = {RelationRelationId, RelnameGetRelid("labels"), 0};
+
+    performDeletion(&view, DROP_RESTRICT, 0);
+    PG_RETURN_VOID();
 }
 PG_FUNCTION_INFO_V1(drop_relation);
 Datum drop_relation(PG_FUNCTION_ARGS)
@@ -69,6 +78,9 @@ def every_kind_of_statement_is_refused(c):
         CREATE PROCEDURE relabel_and_commit() LANGUAGE plpgsql AS $$ BEGIN %s; COMMIT; END $$
         """ % (RENAME, RENAME))
     assert '"enumlabel" of type stage' in refused(c, RENAME).detail
+    on_ddl = ("CREATE FUNCTION on_ddl() RETURNS event_trigger LANGUAGE plpgsql"
+              " AS $$ BEGIN %s; END $$; CREATE EVENT TRIGGER on_ddl ON ddl_command_end"
+              " EXECUTE FUNCTION on_ddl(); " % RENAME)
     for sql in (
             "DELETE FROM pg_enum WHERE enumlabel = 'payed'",
             "INSERT INTO pg_enum VALUES (99999, 'stage'::regtype, 3, 'lost')",
@@ -92,9 +104,9 @@ def every_kind_of_statement_is_refused(c):
             RENAME + "; SET nodedb.replicate_ddl = off",
             "BEGIN; %s; SAVEPOINT s; CREATE TEMP TABLE t (); ROLLBACK TO s; COMMIT" % RENAME,
             "BEGIN; %s; PREPARE TRANSACTION 'p'" % RENAME,
-            "CREATE FUNCTION on_ddl() RETURNS event_trigger LANGUAGE plpgsql"
-            " AS $$ BEGIN %s; END $$; CREATE EVENT TRIGGER on_ddl ON ddl_command_end"
-            " EXECUTE FUNCTION on_ddl(); CREATE TEMP TABLE t ()" % RENAME):
+            "CREATE TABLE t AS SELECT relabel()",
+            on_ddl + "CREATE TEMP TABLE t ()",
+            on_ddl + "CREATE TABLE t ()"):
         refused(c, sql)
     equal([c.value(i, LABELS) for i in c], ["open payed"] * 2)
 
@@ -214,6 +226,37 @@ def c_code_changes_only_local_tables(c):
     equal(c.value(1, "SELECT name FROM own"), "own2")
     c.execute(1, "SELECT drop_relation('own'), drop_relation('own2')")
     same_schema(c)
+
+
+@test
+def c_code_that_a_command_calls_is_refused(c):
+    swap = "swap_files('alice', 'bob')"
+    c.execute(1, """
+        CREATE FUNCTION drop_labels() RETURNS event_trigger LANGUAGE c AS '%s/direct.so';
+        CREATE FUNCTION hidden_swap(int) RETURNS boolean IMMUTABLE LANGUAGE plpgsql
+            AS $$ BEGIN RETURN %s; END $$;
+        CREATE TABLE single AS SELECT 1 AS a""" % (os.path.dirname(c.servers[1].data), swap))
+    for create in ("", "CREATE TEMP TABLE single AS TABLE public.single; "):
+        for change in ("ADD b boolean DEFAULT " + swap, "ALTER a TYPE boolean USING " + swap):
+            refused(c, create + "ALTER TABLE single " + change)
+    for sql in ("ALTER TABLE single ADD CHECK (%s)" % swap,
+                "CREATE INDEX ON single (hidden_swap(a))"):
+        refused(c, "CREATE TEMP TABLE single AS TABLE public.single; " + sql)
+    refused(c, "ALTER TABLE single ADD CHECK (%s)" % swap)
+    refused(c, "PREPARE p (boolean) AS SELECT $1; EXECUTE p (%s)" % swap)
+    for event in ("ddl_command_start", "ddl_command_end"):
+        for command in ("CREATE TABLE more ()", "CREATE TEMP TABLE more ()"):
+            refused(c, "CREATE EVENT TRIGGER e ON %s EXECUTE FUNCTION drop_labels(); %s"
+                    % (event, command))
+    equal([c.value(i, "SELECT name FROM bob") for i in c], ["bob"] * 2)
+    same_schema(c)
+
+
+@test
+def pg_surgery_cannot_change_a_replicated_table(c):
+    c.execute(1, "CREATE EXTENSION pg_surgery")
+    for function in ("heap_force_kill", "heap_force_freeze"):
+        fails("0A000", c.execute, 1, "SELECT %s('bob', '{\"(0,1)\"}')" % function)
 
 
 @test

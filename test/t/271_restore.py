@@ -23,6 +23,8 @@ CREATE TABLE before (m mood, id serial, n int DEFAULT one()); INSERT INTO before
 CREATE TABLE parts (a int) PARTITION BY LIST (a);
 CREATE TABLE parts_1 PARTITION OF parts DEFAULT; INSERT INTO parts VALUES (1);
 CREATE VIEW joined AS SELECT m, a FROM before, parts;
+CREATE SCHEMA mine; CREATE TABLE mine.note AS SELECT 5 AS a;
+CREATE FUNCTION mine.two() RETURNS int RETURN 2;
 CREATE FOREIGN DATA WRAPPER wrapper; CREATE SERVER server FOREIGN DATA WRAPPER wrapper;
 CREATE FOREIGN TABLE abroad (a int) SERVER server; CREATE VIEW of_abroad AS TABLE abroad"""
 
@@ -111,6 +113,9 @@ def dump_of_a_cluster_keeps_its_local_objects(c):
         SELECT num_nonnulls(to_regtype('mood'), to_regclass('parts'), to_regclass('joined'),
                             to_regclass('before_id_seq'), obj_description(to_regproc('one')))"""
     equal([c.value(i, others, database="copy") for i in c], ["0", "5"])
+    # The schema itself is restored on every node, but its contents are not.
+    contents = "SELECT num_nonnulls(to_regclass('mine.note'), to_regproc('mine.two'))"
+    equal([c.value(i, contents, database="copy") for i in c], ["0", "2"])
 
 
 @test

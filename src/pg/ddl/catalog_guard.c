@@ -6,11 +6,11 @@
  * *direct* writes, but the heap does: PostgreSQL's statistics count every row that a transaction
  * writes, and each row version has the ID of the command that wrote it.
  *
- * A backend is either *in a command* or not. A utility command enters that state, and a query or a
- * procedure that the command runs leaves it again, because replicas do not run those. Extension
- * scripts stay in the command, because every node runs them. If a catalog's count has grown outside
- * a command, the catalog is scanned for the directly written versions, and catalog_rows.c decides
- * whether they matter. A transaction without direct writes never scans.
+ * A backend is either *in a command* or not. A utility command enters that state. A query or a
+ * user's function that the command runs leaves it again, because replicas may not run those.
+ * Extension scripts stay in the command, because every node runs them. If a catalog's count has
+ * grown outside a command, the catalog is scanned for the directly written versions, and
+ * catalog_rows.c decides whether they matter. A transaction without direct writes never scans.
  *
  * Invariants:
  * 1. Direct writes are examined before the next command begins, so that command cannot hide them by
@@ -37,8 +37,11 @@
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_description.h"
+#include "catalog/pg_language.h"
 #include "catalog/pg_largeobject_metadata.h"
+#include "catalog/pg_proc.h"
 #include "catalog/pg_shdepend.h"
+#include "catalog/pg_type.h"
 #include "commands/extension.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
@@ -51,6 +54,7 @@
 #include "utils/memutils.h"
 #include "utils/pgstat_internal.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 /* A catalog that the transaction has written. */
 typedef struct WrittenCatalog
@@ -88,18 +92,22 @@ typedef struct GuardedTransaction
 
 static GuardedTransaction transaction;
 static bool in_command = false;
+/* IsBinaryUpgrade cannot tell later, because type_oids.c sets it during commands. */
+static bool runs_pg_upgrade = false;
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
 static ExecutorRun_hook_type prev_executor_run = NULL;
 static ExecutorFinish_hook_type prev_executor_finish = NULL;
 static object_access_hook_type prev_object_access = NULL;
+static needs_fmgr_hook_type prev_needs_fmgr_hook = NULL;
+static fmgr_hook_type prev_fmgr_hook = NULL;
 
 /* nodedb's workers write catalogs on purpose. Autovacuum and exit drop temporary objects. */
 static bool is_guarded(void)
 {
 	return !apply_active && IsTransactionState() && nodedb_shared != NULL &&
 		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE &&
-		   MyBackendType != B_AUTOVAC_WORKER && !proc_exit_inprogress && !IsBinaryUpgrade &&
+		   MyBackendType != B_AUTOVAC_WORKER && !proc_exit_inprogress && !runs_pg_upgrade &&
 		   (MyBgworkerEntry == NULL ||
 			strncmp(MyBgworkerEntry->bgw_library_name, "nodedb", strlen("nodedb")) != 0);
 }
@@ -501,6 +509,75 @@ static void executor_finish(QueryDesc *query)
 	RUN_IN_STATE(false, finish_query(query));
 }
 
+/* ---- functions that a command calls without the executor ---- */
+
+/*
+ * Such a function is a default, a CHECK or an event trigger, for example. An immutable function must
+ * not write, and is left alone because an index build calls it for each row. An SQL function either
+ * uses the executor or is inlined. A function with an argument of type internal is a callback.
+ */
+static bool may_write_catalogs(Oid function)
+{
+	HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	Form_pg_proc form;
+	bool may_write;
+
+	if (!HeapTupleIsValid(row))
+		return false;
+	form = (Form_pg_proc) GETSTRUCT(row);
+	may_write = form->provolatile != PROVOLATILE_IMMUTABLE && form->prolang != SQLlanguageId &&
+				form->pronamespace != nodedb_schema_oid() &&
+				(form->pronargs == 0 || form->proargtypes.values[0] != INTERNALOID);
+	ReleaseSysCache(row);
+	return may_write;
+}
+
+static bool is_guarded_call(Oid function)
+{
+	return in_command && !creating_extension && is_guarded() && may_write_catalogs(function);
+}
+
+static bool needs_function_hook(Oid function)
+{
+	return (prev_needs_fmgr_hook != NULL && prev_needs_fmgr_hook(function)) ||
+		   is_guarded_call(function);
+}
+
+/* If the start raises an error, PostgreSQL reports no end. */
+static void function_hook(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+{
+	static int depth = 0;
+	static Bitmapset *leaving_depths = NULL; /* in TopMemoryContext */
+
+	if (event == FHET_START)
+	{
+		if (prev_fmgr_hook != NULL)
+			prev_fmgr_hook(event, function, private);
+		if (is_guarded_call(function->fn_oid))
+		{
+			MemoryContext caller;
+
+			switch_state(false);
+			caller = MemoryContextSwitchTo(TopMemoryContext);
+			leaving_depths = bms_add_member(leaving_depths, depth);
+			MemoryContextSwitchTo(caller);
+		}
+		depth++;
+		return;
+	}
+	depth--;
+	if (bms_is_member(depth, leaving_depths))
+	{
+		leaving_depths = bms_del_member(leaving_depths, depth);
+		if (event == FHET_END)
+			switch_state(true);
+		else
+			set_state(true);
+	}
+	if (prev_fmgr_hook != NULL)
+		prev_fmgr_hook(event, function, private);
+}
+
 static void object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
 {
 	ObjectAddress object = {classid, objid, 0};
@@ -518,6 +595,7 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 
 void catalog_guard_init(void)
 {
+	runs_pg_upgrade = IsBinaryUpgrade;
 	prev_process_utility = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;
 	prev_executor_run = ExecutorRun_hook;
@@ -526,5 +604,9 @@ void catalog_guard_init(void)
 	ExecutorFinish_hook = executor_finish;
 	prev_object_access = object_access_hook;
 	object_access_hook = object_access;
+	prev_needs_fmgr_hook = needs_fmgr_hook;
+	needs_fmgr_hook = needs_function_hook;
+	prev_fmgr_hook = fmgr_hook;
+	fmgr_hook = function_hook;
 	RegisterXactCallback(xact_callback, NULL);
 }
