@@ -9,9 +9,11 @@ compares with a plain server. NODEDB_CASES and NODEDB_SEED set its number of cas
 import contextlib
 import functools
 import os
+import subprocess
 
 from harness import LONG, equal, fails, long_test, main, poll, setup, skip, test
 from damage import a_round, behind_its_back, wait_repaired
+from scenario import BIN, local, release, stop_applier, stopped
 import plain
 import pq
 import replicas
@@ -146,16 +148,98 @@ def references_to_dropped_objects_stay_distinct(c):
     everywhere(c, "SELECT count(*) FROM keyed JOIN far USING (t, r, n)", "2")
 
 
+def number_used_on(c, node):
+    """An OID that only this node has given to a replicated table."""
+    newest = "CREATE TEMP TABLE shift (); SELECT 'shift'::regclass::oid"
+    highest = max(int(c.value(i, newest)) for i in c)
+    while int(c.value(node, newest)) < highest + 50:
+        c.execute(node, "CREATE TEMP TABLE shift (a text); DROP TABLE shift;" * 9)
+    c.execute(1, "CREATE TABLE taken%d ()" % node)
+    return c.value(node, "SELECT 'taken%d'::regclass::oid" % node)
+
+
+NAMED = "SELECT string_agg(n || ':' || (c.oid IS NOT NULL), ' ' ORDER BY n)" \
+        " FROM %s LEFT JOIN pg_class c ON c.oid = t"
+
+
 @test
-def a_number_that_names_an_object_on_one_node_is_found(c):
-    create(c, "numbers", "t regclass, n int")
-    query = "SELECT oid FROM pg_class WHERE relnamespace = 'public'::regnamespace"
-    used = set(c.execute(1, "SELECT oid FROM pg_class"))
-    number, = max(set(c.execute(2, query)) - used, key=lambda row: int(row[0]))
-    c.execute(1, "INSERT INTO numbers SELECT $1::oid, generate_series(1, 3)", number)
-    for node in (1, 2):
-        c.execute(node, "DELETE FROM numbers WHERE n = $1", node)
-    everywhere(c, "SELECT array_agg(n) FROM numbers", "{3}")
+def a_number_names_nothing_on_any_node(c):
+    for table, key, group in (("numbers", "PRIMARY KEY", 1), ("loose", "", 1), ("apart", "", 2)):
+        create(c, table, "t regclass %s, n int" % key, group)
+    number = number_used_on(c, 2)
+    for table in ("numbers", "loose", "apart"):
+        c.execute(1, "INSERT INTO %s VALUES ($1::oid, 1), ('taken2', 2)" % table, number)
+        for node in c:
+            c.execute(node, "UPDATE %s SET n = n + 2" % table)
+        everywhere(c, NAMED % table, "7:false 8:true")
+    equal(c.value(1, "SELECT t FROM numbers WHERE n = 7"), number)
+    fails("23505", c.execute, 2, "INSERT INTO numbers SELECT * FROM apart WHERE n = 7")
+    # Node 1 has no replica of this row, so it chooses an OID while it reads.
+    c.execute(3, "INSERT INTO apart VALUES ($1::oid, 9)", number_used_on(c, 1))
+    c.execute(1, "INSERT INTO numbers SELECT * FROM apart WHERE n = 9")
+    everywhere(c, "SELECT count(*) FROM numbers JOIN apart USING (t, n)", "3")
+    everywhere(c, NAMED % "numbers", "7:false 8:true 9:false")
+
+
+@test
+def a_stored_number_is_not_given_to_a_later_object(c):
+    create(c, "future", "t regclass PRIMARY KEY, n int")
+    start = max(int(c.value(i, "SELECT max(oid) FROM pg_class")) for i in c)
+    c.execute(1, "INSERT INTO future SELECT $1::int + n, 0 FROM generate_series(1, 99) n", start)
+    c.execute(1, "CREATE TABLE later (); INSERT INTO future VALUES ('later', 1)")
+    everywhere(c, "SELECT sum(n) || '/' || count(*) FROM future JOIN pg_class ON oid = t", "1/1")
+
+
+@test
+def a_dump_with_references_to_dropped_objects_restores(c):
+    """The dump's numbers are here the OIDs of a TOAST table and its index."""
+    create(c, "restored", "t regclass PRIMARY KEY, n int, note text")
+    insert = "INSERT INTO restored " \
+             "SELECT unnest(ARRAY[indrelid, indexrelid]), unnest('{1,2}'::int[])" \
+             " FROM pg_index JOIN pg_class c ON reltoastrelid = indrelid WHERE relname = 'restored'"
+    fails("0A000", c.execute, 1, insert)
+    c.execute(1, "SET check_function_bodies = off; " + insert)
+    for node in c:
+        c.execute(node, "UPDATE restored SET n = n + 2")
+    equal(c.value(2, NAMED % "restored"), "7:false 8:false")
+    dump = subprocess.run([BIN + "/pg_dump", "-t", "restored", c.dsn(2)], check=True,
+                          stdout=subprocess.PIPE).stdout
+    c.execute(1, "DROP TABLE restored")
+    subprocess.run([BIN + "/psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(3)], input=dump,
+                   check=True, stdout=subprocess.DEVNULL)
+    c.execute(2, "DELETE FROM restored WHERE n = 7")
+    everywhere(c, "SELECT sum(n) FROM restored", "8")
+
+
+@long_test
+def unused_tokens_are_removed(c):
+    create(c, "kept", "t regclass[] PRIMARY KEY, n int")
+    create(c, "kept_far", "t regclass[], n int", 2)
+    c.execute(1, """
+        CREATE TABLE a (); CREATE TABLE b (); CREATE TABLE forgotten ();
+        INSERT INTO kept VALUES ('{a}', 1); INSERT INTO kept_far VALUES ('{b}', 2)""")
+    forgotten = {i: c.value(i, "SELECT 'forgotten'::regclass::oid") for i in c}
+    c.execute(1, "DROP TABLE a, b, forgotten")
+    before = [c.value(i, "SELECT t FROM kept") for i in c]
+
+    churn = "DO $$ BEGIN FOR i IN 1..256 LOOP CREATE SCHEMA x; DROP SCHEMA x; END LOOP; END $$"
+    is_recorded = "SELECT 1 FROM pg_seclabel WHERE provider = 'nodedb dropped OID ' || $1::text"
+    assert c.value(2, is_recorded, forgotten[2])
+
+    def is_swept():
+        c.execute(1, churn)
+        return not any(c.value(i, is_recorded, forgotten[i]) for i in c)
+
+    poll("a sweep on every node", is_swept, 120)
+    equal([c.value(i, "SELECT t FROM kept") for i in c], before)
+    c.execute(2, "INSERT INTO kept VALUES (ARRAY[$1::oid], 4)", forgotten[2])
+    c.execute(3, "INSERT INTO kept TABLE kept_far")
+    for node in c:
+        c.execute(node, "UPDATE kept SET n = n * 10; UPDATE kept_far SET n = n * 10")
+    everywhere(c, "SELECT sum(n) || '/' || count(kept_far) FROM kept"
+                  " LEFT JOIN kept_far USING (t, n)", "7000/1")
+    a_round(c)
+    equal(c.execute(1, "SELECT table_name FROM nodedb.differences"), [], "differing digests")
 
 
 @test
@@ -184,6 +268,51 @@ def rows_that_release_0_6_rounded_are_found(c):
             behind_its_back(c, node, table, "UPDATE %s SET s = s::text::seg" % table)
         c.execute(1, "UPDATE %s SET n = 1" % table)
         everywhere(c, "SELECT seg_lower(s) || ' ' || n FROM " + table, "1.2345678 1")
+
+
+@long_test
+def padding_bytes_make_no_difference(c):
+    """PostGIS leaves a part of each box2d uninitialized."""
+    if not c.value(1, "SELECT 1 FROM pg_available_extensions WHERE name = 'postgis'"):
+        skip("PostGIS is not installed")
+    c.execute(1, "CREATE EXTENSION IF NOT EXISTS postgis")
+    create(c, "boxes", "n int, b box2d, g geometry, t text, s box2d GENERATED ALWAYS AS"
+                       " (box2d(ST_Point(n, n))) STORED")
+    c.execute(1, "INSERT INTO boxes SELECT n, 'BOX(0 0,1 1)', ST_Point(n, 2), 'BOX(0 0,3 3)'"
+                 " FROM generate_series(1, 3) n")
+    for change in ("ADD d box2d DEFAULT 'BOX(1 1,2 2)'",
+                   "ADD e box2d[] DEFAULT '{\"BOX(1 1,2 2)\"}'",
+                   "ALTER g TYPE box2d", "ALTER t TYPE box2d USING t::box2d",
+                   "ADD f box2d GENERATED ALWAYS AS (box2d(ST_Point(n, 5))) STORED"):
+        c.execute(1, "ALTER TABLE boxes " + change)
+        a_round(c)
+        equal(c.execute(1, "SELECT table_name FROM nodedb.differences"), [], change)
+    for node in c:
+        c.execute(node, "UPDATE boxes SET n = n + 10 WHERE n = $1", node)
+    c.execute(2, "DELETE FROM boxes WHERE n = 11")
+    everywhere(c, "SELECT sum(n) FROM boxes", "25")
+
+
+@long_test
+def whatever_nesting_the_origin_accepts_is_applied(c):
+    prepare(c)
+    c.execute(1, """CREATE SCHEMA deep; CREATE TYPE deep.t0 AS (a int); DO $$ BEGIN
+        FOR i IN 1..520 LOOP EXECUTE format('CREATE TYPE deep.t%s AS (a deep.t%s)', i, i - 1);
+        END LOOP; END $$""")
+    create(c, "nested", "id int PRIMARY KEY, v deep.t511, w deep.t520, j jsonb")
+    nest = "json_populate_record(NULL::deep.t{0}, (repeat('{{\"a\":', {0} + 1) || 1" \
+           " || repeat('}}', {0} + 1))::json)"
+    fails("54001", c.execute, 1, "INSERT INTO nested (id, w) VALUES (0, %s)" % nest.format(520))
+    c.execute(1, "INSERT INTO nested (id, v) VALUES (0, %s)" % nest.format(511))
+    c.execute(1, "CREATE INDEX ON nested USING gin (j); CREATE INDEX ON nested USING hash (j)")
+    c.execute(1, """DO $$ BEGIN FOR i IN 1..1000 LOOP BEGIN
+        INSERT INTO nested (id, j)
+            VALUES (i, (repeat('[', i * 500) || repeat(']', i * 500))::jsonb);
+        EXCEPTION WHEN statement_too_complex THEN RETURN; END; END LOOP; END $$""")
+    query = "SELECT count(j) || md5(string_agg(concat(j, to_json(v)), '' ORDER BY id)) FROM nested"
+    assert not c.value(1, query).startswith("0")
+    everywhere(c, query, c.value(1, query))
+    c.execute(1, "DROP TABLE nested; DROP SCHEMA deep CASCADE")
 
 
 @test
@@ -274,6 +403,26 @@ def a_change_during_the_commit_is_a_conflict(c):
             resume()
             fails("40001", writer.result)
             everywhere(c, "SELECT count(*) FROM job", "0")
+
+
+@test
+def names_that_are_swapped_back_during_a_replay_keep_their_meaning(c):
+    swap = "ALTER TABLE s.t RENAME TO x; ALTER TABLE s.u RENAME TO t; ALTER TABLE s.x RENAME TO u"
+    reset_objects(c, "regclass, pad text", 1)
+    c.execute(1, "CREATE TABLE s.u ()")
+    c.wait_caught_up()
+    stop_applier(c, 2, "bulk-read")
+    with c.connect(1) as writer:
+        writer.execute("BEGIN; INSERT INTO job SELECT 's.t', repeat('x', 1000)"
+                       " FROM generate_series(1, 5000)")
+        stopped(c, 2, "bulk-read")
+        stop_applier(c, 2, "")
+        c.execute(2, swap)
+        release(c, 2, "bulk-read")
+        poll("the replay", lambda: local(c, 2, "SELECT pg_relation_size('job') > 1e6") == "t")
+        c.execute(2, swap)
+        writer.execute("COMMIT")
+    everywhere(c, "SELECT count(*) FROM job WHERE v = 's.t'::regclass", "5000")
 
 
 @test

@@ -40,6 +40,7 @@ typedef struct StoredRow
 	Relation rel;
 	ItemPointerData tid; /* invalid if the values at hand are the stored ones */
 	HeapTuple version;
+	Size applied_bytes; /* at most this much memory holds the values that were encoded so far */
 } StoredRow;
 
 /*

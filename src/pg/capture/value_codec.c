@@ -22,6 +22,7 @@
 #include "catalog/pg_type.h"
 #include "funcapi.h"
 #include "miscadmin.h"
+#include "tcop/tcopprot.h"
 #include "utils/acl.h"
 #include "utils/array.h"
 #include "utils/arrayaccess.h"
@@ -32,6 +33,7 @@
 #include "utils/rangetypes.h"
 #include "utils/typcache.h"
 
+#define LEVEL_STACK_KB 4 /* at least twice what the decoding of one container needs */
 #define RANGE_FLAGS (RANGE_EMPTY | RANGE_LB_INC | RANGE_UB_INC | RANGE_LB_INF | RANGE_UB_INF)
 
 StaticAssertDecl(RANGE_FLAGS == 0x1f, "the flags of a range are on the wire");
@@ -350,9 +352,24 @@ static void put_record(ValueEncoder *encoder, Shape shape, Datum value)
 	ReleaseTupleDesc(desc);
 }
 
+/* Decoding needs more stack than encoding, so check_stack_depth() does not protect the appliers. */
+static void check_depth(const ValueEncoder *encoder)
+{
+	int limit = max_stack_depth / LEVEL_STACK_KB;
+
+	check_stack_depth();
+	if (encoder->depth > limit && value_use_is_in_log(encoder->use))
+		ereport(ERROR,
+				(errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
+				 errmsg("value is nested too deeply to be replicated"),
+				 errdetail("The limit is %d levels of composite, array and range types.", limit),
+				 errhint("Use fewer levels, or increase max_stack_depth on all nodes.")));
+}
+
 static void put_value(ValueEncoder *encoder, Shape shape, Datum value)
 {
-	check_stack_depth();
+	check_depth(encoder);
+	encoder->depth++;
 	switch (shape.kind)
 	{
 		case KIND_RAW:
@@ -383,6 +400,7 @@ static void put_value(ValueEncoder *encoder, Shape shape, Datum value)
 		case KIND_UNSUPPORTED:
 			raise_unsupported(shape);
 	}
+	encoder->depth--;
 }
 
 ValueEncoder value_codec_encode(Oid type, Datum value, ValueUse use)

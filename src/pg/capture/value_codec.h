@@ -26,6 +26,7 @@
 #include "nodedb.h"
 
 #include "lib/stringinfo.h"
+#include "nodes/pg_list.h"
 
 /* What a value is encoded for. The first three give the same bytes. */
 typedef enum ValueUse
@@ -52,7 +53,8 @@ typedef struct ValueEncoder
 {
 	ValueUse use;
 	StringInfoData out;
-	bool has_dangling_oid; /* a reg* or aclitem value names no existing object */
+	List *dangling_oids; /* the OIDs in reg* and aclitem values that name no object */
+	int depth;			 /* of the containers around the current value */
 } ValueEncoder;
 
 typedef struct ValueDecoder

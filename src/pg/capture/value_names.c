@@ -19,6 +19,7 @@
 #include "access/table.h"
 #include "access/transam.h"
 #include "catalog/pg_attribute.h"
+#include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/hsearch.h"
@@ -77,6 +78,18 @@ static struct
 	int key_count;
 } changer;
 
+typedef struct Resolved
+{
+	Subject subject;
+	uint64 fingerprint;
+} Resolved;
+
+static struct
+{
+	LocalTransactionId lxid; /* of the transaction that watches */
+	HTAB *objects;			 /* a set of Resolved, in TopTransactionContext */
+} reader;
+
 void (*value_names_require_replicated)(Oid catalog, Oid object) = NULL;
 
 /* ---- definitions ---- */
@@ -86,12 +99,19 @@ static uint64 name_key(Oid catalog, const char *name)
 	return nd_checksum(name, strlen(name), catalog);
 }
 
+static Definition define_name(const NameCatalog *catalog, const char *name, Oid schema)
+{
+	uint64 key = name_key(catalog->relation, name);
+
+	return (Definition){key, key ^ schema};
+}
+
 static Definition define_object(const NameCatalog *catalog, HeapTuple row)
 {
 	Oid schema;
-	uint64 key = name_key(catalog->relation, value_objects_name(catalog, row, &schema));
+	const char *name = value_objects_name(catalog, row, &schema);
 
-	return (Definition){key, key ^ schema};
+	return define_name(catalog, name, schema);
 }
 
 static void define_field(Definition *definition, const FormData_pg_attribute *field)
@@ -305,6 +325,58 @@ void value_names_before_command(void)
 		((Use *) list_nth(writer.uses, writer.settled_count++))->settled_in =
 			GetCurrentSubTransactionId();
 	forget_latest();
+}
+
+/* ---- the bulk applier ---- */
+
+static bool is_watching(void)
+{
+	return reader.objects != NULL && reader.lxid == pg_lxid(MyProc);
+}
+
+void value_names_watch_resolved(void)
+{
+	HASHCTL options = {
+		.keysize = sizeof(Resolved), .entrysize = sizeof(Resolved), .hcxt = TopTransactionContext};
+
+	reader.objects =
+		hash_create("nodedb resolved names", 8, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	reader.lxid = pg_lxid(MyProc);
+}
+
+void value_names_note_resolved(const NameCatalog *catalog, Oid object, const char *name, Oid schema)
+{
+	if (is_watching())
+		(void) hash_search(reader.objects,
+						   &(Resolved){{catalog->relation, object},
+									   define_name(catalog, name, schema).fingerprint},
+						   HASH_ENTER, NULL);
+}
+
+void value_names_check_resolved(void)
+{
+	HASH_SEQ_STATUS scan;
+	Resolved *resolved;
+
+	if (!is_watching())
+		return;
+	InvalidateCatalogSnapshot();
+	hash_seq_init(&scan, reader.objects);
+	while ((resolved = hash_seq_search(&scan)) != NULL)
+	{
+		const NameCatalog *catalog = value_objects_catalog(resolved->subject.catalog);
+
+		if (read_object(catalog, resolved->subject.object, NULL).fingerprint !=
+			resolved->fingerprint)
+			ereport(ERROR,
+					(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					 errmsg("could not serialize access due to a concurrent schema change"),
+					 errdetail("Another transaction has renamed the %s that a value refers to.",
+							   catalog->noun),
+					 errhint("Retry the transaction.")));
+	}
+	/* From a command on, the transaction's reservation excludes other schema changes. */
+	reader.objects = NULL;
 }
 
 /* ---- the schema change ---- */

@@ -39,6 +39,20 @@ extern void value_names_check(void);
 /* The same before a command is added to the write set. What passes is not checked again. */
 extern void value_names_before_command(void);
 
+/* ---- the bulk applier ---- */
+
+/*
+ * A bulk applier resolves names before its turn, while other schema changes still commit. If two
+ * objects swap their names and swap them back, only that applier can notice. It therefore remembers
+ * what it resolves from the first call to the second, or to the end of its transaction. The second
+ * call raises an error if a name now means something else. Make it at the turn, and before a command.
+ */
+extern void value_names_watch_resolved(void);
+extern void value_names_check_resolved(void);
+/* `schema` is InvalidOid if the catalog's objects are in no schema. */
+extern void value_names_note_resolved(const NameCatalog *catalog, Oid object, const char *name,
+									  Oid schema);
+
 /* ---- the schema change; the catalogs must still show the old state ---- */
 
 /* The command drops the object, or has altered it, possibly without changing its name. */

@@ -1,10 +1,6 @@
 /*
  * value_objects.c: sends the OIDs inside a value as names, or as tokens (value_objects.h).
  *
- * The token of a dropped object is a hash of its name and the command's statement timestamp. It is
- * stored as two security labels on OID 0 of the object's catalog, one for each direction. They
- * commit with the DROP and are part of a node copy, and neither a dump nor pg_seclabels shows them.
- *
  * Invariants:
  * 1. Names are looked up exactly, without a search path and without privilege checks.
  * 2. Built-in objects travel by name too, because their OIDs can change with the major version.
@@ -13,6 +9,7 @@
 #include "value_objects.h"
 
 #include "value_names.h"
+#include "value_tokens.h"
 
 #include "access/htup_details.h"
 #include "access/transam.h"
@@ -27,14 +24,13 @@
 #include "catalog/pg_ts_config.h"
 #include "catalog/pg_ts_dict.h"
 #include "catalog/pg_type.h"
-#include "commands/seclabel.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/syscache.h"
 
-/* Far above the OID counter of most servers, and above the OIDs of replicated types. */
-#define UNUSED_OIDS_START 0xC0000000U
+/* What stands for an object that this node lacks, in a comparison. */
+#define MISSING_OID PG_UINT32_MAX
 
 typedef enum ObjectTag
 {
@@ -89,6 +85,8 @@ static const struct
 	 {EnumRelationId, EnumOidIndexId, ENUMOID, Anum_pg_enum_enumlabel, 0, "enum label"}},
 };
 
+bool (*value_objects_restores_number)(Oid relation) = NULL;
+
 /* ---- catalogs ---- */
 
 static int find_type(Oid type)
@@ -125,49 +123,47 @@ const char *value_objects_name(const NameCatalog *catalog, HeapTuple row, Oid *s
 	return NameStr(*DatumGetName(SysCacheGetAttr(cache, row, catalog->name_column, &is_null)));
 }
 
-/* ---- dropped objects ---- */
-
-static char *oid_provider(Oid object)
-{
-	return psprintf("nodedb dropped OID %u", object);
-}
-
-static char *token_provider(uint64 token)
-{
-	return psprintf("nodedb dropped token " UINT64_FORMAT, token);
-}
-
-/* Returns 0 if there is no such label. */
-static uint64 read_label(const NameCatalog *catalog, const char *provider)
-{
-	char *label = GetSecurityLabel(&(ObjectAddress){.classId = catalog->relation}, provider);
-
-	return label == NULL ? 0 : strtou64(label, NULL, 10);
-}
-
-static void write_label(const NameCatalog *catalog, const char *provider, uint64 number)
-{
-	SetSecurityLabel(&(ObjectAddress){.classId = catalog->relation}, provider,
-					 psprintf(UINT64_FORMAT, number));
-}
-
 /* ---- encoding ---- */
+
+static uint64 token_of(ValueUse use, const NameCatalog *catalog, Oid object)
+{
+	uint64 token;
+
+	if (use == VALUE_FOR_ROW)
+		return value_tokens_store(catalog, object);
+	token = use == VALUE_FOR_SIMILAR ? 0 : value_tokens_find(catalog, object);
+	/* A number may belong to an object that was dropped before there were tokens. */
+	if (use >= VALUE_FOR_KEY && value_token_is_number(token))
+		return FirstNormalObjectId;
+	return token != 0 ? token : object;
+}
 
 static void put_dangling(ValueEncoder *encoder, const NameCatalog *catalog, Oid object)
 {
-	uint64 token = 0;
+	uint64 token = object;
 
 	if (object >= FirstNormalObjectId)
 	{
-		encoder->has_dangling_oid = true;
-		if (encoder->use != VALUE_FOR_SIMILAR)
-			token = read_label(catalog, oid_provider(object));
-		/* The object may have been dropped before there were tokens. */
-		if (encoder->use >= VALUE_FOR_KEY)
-			object = FirstNormalObjectId;
+		encoder->dangling_oids = lappend_oid(encoder->dangling_oids, object);
+		token = token_of(encoder->use, catalog, object);
 	}
-	value_codec__put_varint(encoder, token != 0 ? TAG_DROPPED : TAG_NUMBER);
-	value_codec__put_varint(encoder, token != 0 ? token : object);
+	value_codec__put_varint(encoder, value_token_is_number(token) ? TAG_NUMBER : TAG_DROPPED);
+	value_codec__put_varint(encoder, token);
+}
+
+/* A dump's number for a dropped table can be the OID of a TOAST table here, for example. */
+static bool is_plain_number(ValueUse use, const NameCatalog *catalog, Oid object)
+{
+	if (catalog->relation != RelationRelationId || object < FirstNormalObjectId ||
+		nodedb_relid_is_distributed(object))
+		return false;
+	if (value_tokens_find(catalog, object) == object)
+		return true;
+	if (use != VALUE_FOR_ROW || value_objects_restores_number == NULL ||
+		!value_objects_restores_number(object))
+		return false;
+	value_tokens_claim(catalog, object);
+	return true;
 }
 
 /* What tells apart the objects that have the same name in a schema. */
@@ -207,14 +203,15 @@ static void put_object(ValueEncoder *encoder, const NameCatalog *catalog, Oid ob
 {
 	HeapTuple row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(object));
 
-	if (!HeapTupleIsValid(row))
-	{
+	if (!HeapTupleIsValid(row) || is_plain_number(encoder->use, catalog, object))
 		put_dangling(encoder, catalog, object);
-		return;
+	else
+	{
+		value_codec__put_varint(encoder, TAG_NAME);
+		put_name(encoder, catalog, object, row);
 	}
-	value_codec__put_varint(encoder, TAG_NAME);
-	put_name(encoder, catalog, object, row);
-	ReleaseSysCache(row);
+	if (HeapTupleIsValid(row))
+		ReleaseSysCache(row);
 }
 
 void value_objects_put(ValueEncoder *encoder, Oid type, Oid object)
@@ -234,27 +231,20 @@ void value_objects_put_label(ValueEncoder *encoder, Oid label)
 	ReleaseSysCache(row);
 }
 
-void value_objects_record_drop(const NameCatalog *catalog, Oid object)
+uint64 value_objects_record_drop(const NameCatalog *catalog, Oid object)
 {
 	ValueEncoder name = {.use = VALUE_FOR_PEER};
-	uint64 token;
 
 	initStringInfo(&name.out);
 	put_object(&name, catalog, object);
-	token = nd_checksum(name.out.data, name.out.len, (uint64) GetCurrentStatementStartTimestamp());
-	/* One statement can drop several objects of the same name, one after the other. */
-	while (token == 0 || read_label(catalog, token_provider(token)) != 0)
-		token++;
-	write_label(catalog, oid_provider(object), token);
-	write_label(catalog, token_provider(token), object);
+	/* A procedure's transactions share one statement timestamp, and sweeps run between them. */
+	value_codec__put_varint(&name, GetCurrentTransactionStartTimestamp());
+	return value_tokens_record_drop(
+		catalog, object,
+		nd_checksum(name.out.data, name.out.len, (uint64) GetCurrentStatementStartTimestamp()));
 }
 
 /* ---- decoding ---- */
-
-static Oid unused_oid(uint64 hash)
-{
-	return UNUSED_OIDS_START | (Oid) hash;
-}
 
 /* Reads what put_signature() wrote into the keys of the catalog's cache. Returns their number. */
 static int get_signature(ValueDecoder *decoder, const NameCatalog *catalog, Datum *keys)
@@ -292,13 +282,16 @@ static Oid get_named(ValueDecoder *decoder, const NameCatalog *catalog, int name
 	keys[1 + get_signature(decoder, catalog, &keys[1])] = ObjectIdGetDatum(schema);
 	object = GetSysCacheOid(name_cache, 1, keys[0], keys[1], keys[2], keys[3]);
 	if (OidIsValid(object))
+	{
+		value_names_note_resolved(catalog, object, name, schema);
 		return object;
+	}
 	if (!decoder->accepts_missing)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("%s \"%s\" does not exist", catalog->noun, name),
 						errdetail("A value from another node refers to it."),
 						errhint("Create the object on every node.")));
-	return unused_oid(nd_checksum(name, strlen(name), 0));
+	return MISSING_OID;
 }
 
 Oid value_objects_get(ValueDecoder *decoder, Oid type)
@@ -307,21 +300,21 @@ Oid value_objects_get(ValueDecoder *decoder, Oid type)
 	const NameCatalog *catalog = &catalogs[at].catalog;
 	ObjectTag tag = (ObjectTag) value_codec__get_varint(decoder, TAG_DROPPED);
 	uint64 token;
-	Oid object;
 
 	check_stack_depth();
-	if (tag == TAG_NUMBER)
-		return (Oid) value_codec__get_varint(decoder, PG_UINT32_MAX);
 	if (tag == TAG_NAME)
 		return get_named(decoder, catalog, catalogs[at].name_cache);
-	token = value_codec__get_varint(decoder, PG_UINT64_MAX);
-	object = (Oid) read_label(catalog, token_provider(token));
-	/* This node may have dropped the object just before it learned that all members run 0.7. */
-	return OidIsValid(object) ? object : unused_oid(token);
+	token = value_codec__get_varint(decoder, tag == TAG_NUMBER ? PG_UINT32_MAX : PG_UINT64_MAX);
+	/* Release 0.6 stored a number unchanged, even if it named an object. */
+	return value_tokens_resolve(catalog, token, decoder->accepts_missing);
 }
 
 Oid value_objects_get_label(ValueDecoder *decoder, Oid type)
 {
-	return GetSysCacheOid2(ENUMTYPOIDNAME, Anum_pg_enum_oid, ObjectIdGetDatum(type),
-						   CStringGetDatum(value_codec__get_name(decoder)));
+	char *name = value_codec__get_name(decoder);
+	Oid label = GetSysCacheOid2(ENUMTYPOIDNAME, Anum_pg_enum_oid, ObjectIdGetDatum(type),
+								CStringGetDatum(name));
+
+	value_names_note_resolved(value_objects_catalog(EnumRelationId), label, name, InvalidOid);
+	return label;
 }

@@ -3,14 +3,10 @@
  *
  * An object is a u8 and what follows it:
  *
- *   0   varint OID. It names nothing at the origin, and is stored unchanged.
+ *   0   varint number that names nothing (value_tokens.h)
  *   1   Its schema as an object, if it has one, and its name as a string. A function adds a varint
  *       count and its argument types, an operator its two types, and a collation its encoding + 1.
- *   2   varint token of a dropped object.
- *
- * A stored regclass outlives its table, and then has a different number on each node. Such numbers
- * can be keys, so they must stay distinct and must still find their rows. Each node therefore
- * records a token for its own OID when the object is dropped, and the token is the same everywhere.
+ *   2   varint token of a dropped object (value_tokens.h)
  */
 #ifndef NODEDB_VALUE_OBJECTS_H
 #define NODEDB_VALUE_OBJECTS_H
@@ -46,9 +42,15 @@ extern void value_objects_put_label(ValueEncoder *encoder, Oid label);
 extern Oid value_objects_get_label(ValueDecoder *decoder, Oid type);
 
 /*
- * Record the token of an object that a replicated command is about to drop. Every node must call
- * this for the same objects, with the statement timestamp of the origin.
+ * Record and return the token of an object that a replicated command is about to drop. Every node
+ * must call this for the same objects, with the origin's transaction and statement timestamps.
  */
-extern void value_objects_record_drop(const NameCatalog *catalog, Oid object);
+extern uint64 value_objects_record_drop(const NameCatalog *catalog, Oid object);
+
+/*
+ * Whether a new row should hold this relation's OID as a plain number, because the relation is
+ * node-local and the row comes from a dump. Set by ddl/named_objects.c.
+ */
+extern bool (*value_objects_restores_number)(Oid relation);
 
 #endif

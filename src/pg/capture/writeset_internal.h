@@ -65,6 +65,8 @@ extern void value_type_init(ValueType *type, Oid typid, MemoryContext cx);
 extern bool value_holds_oids(Oid typid);
 /* The same without enums, so true if nodes can sort the values of the type differently. */
 extern bool value_holds_oid_aliases(Oid typid);
+/* An extension's function may leave parts of a C struct uninitialized, so that each node would compute other bytes. */
+extern bool value_may_hold_padding(Oid typid);
 /*
  * Encode a datum in a form that all members read, and return that form. *data points into the datum, into scratch (8 bytes) or into the current
  * memory context. Before all members run 0.7, this needs value_settings_begin().

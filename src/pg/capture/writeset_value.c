@@ -30,29 +30,30 @@
 #include "utils/float.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/rangetypes.h"
 #include "utils/typcache.h"
 #include "utils/xml.h"
 
 /* A value of this length in the row itself is worth a comparison with the old one before it travels. */
 #define BIG_VALUE_BYTES 128
+/* The rest is for headers, alignment and the columns of fixed length. */
+#define APPLIED_ROW_BYTES_MAX (MaxAllocSize - 64 * 1024)
 
 static bool is_oid_alias(Oid typid)
 {
 	return typid == ACLITEMOID || value_objects_catalog_of_type(typid) != NULL;
 }
 
-static bool holds_oids(Oid typid, bool counts_enums)
+/* Whether the type, or a part of it, is a base type or an enum that passes the test. */
+static bool holds_type(Oid typid, bool (*matches) (Oid typid))
 {
 	Oid			base = getBaseType(typid);
 	Oid			element;
 
-	if (is_oid_alias(base))
-		return true;
+	check_stack_depth();
 	switch (get_typtype(base))
 	{
-		case TYPTYPE_ENUM:
-			return counts_enums;
 		case TYPTYPE_COMPOSITE:
 			{
 				TupleDesc	desc = lookup_rowtype_tupdesc(base, -1);
@@ -60,28 +61,43 @@ static bool holds_oids(Oid typid, bool counts_enums)
 
 				for (int i = 0; i < desc->natts && !holds; i++)
 					if (!TupleDescAttr(desc, i)->attisdropped)
-						holds = holds_oids(TupleDescAttr(desc, i)->atttypid, counts_enums);
+						holds = holds_type(TupleDescAttr(desc, i)->atttypid, matches);
 				ReleaseTupleDesc(desc);
 				return holds;
 			}
 		case TYPTYPE_RANGE:
-			return holds_oids(get_range_subtype(base), counts_enums);
+			return holds_type(get_range_subtype(base), matches);
 		case TYPTYPE_MULTIRANGE:
-			return holds_oids(get_multirange_range(base), counts_enums);
+			return holds_type(get_multirange_range(base), matches);
 		default:
 			element = get_element_type(base);
-			return OidIsValid(element) && holds_oids(element, counts_enums);
+			return OidIsValid(element) ? holds_type(element, matches) : matches(base);
 	}
+}
+
+static bool is_oid_alias_or_enum(Oid typid)
+{
+	return is_oid_alias(typid) || type_is_enum(typid);
 }
 
 bool value_holds_oids(Oid typid)
 {
-	return holds_oids(typid, true);
+	return holds_type(typid, is_oid_alias_or_enum);
 }
 
 bool value_holds_oid_aliases(Oid typid)
 {
-	return holds_oids(typid, false);
+	return holds_type(typid, is_oid_alias);
+}
+
+static bool is_extension_struct(Oid typid)
+{
+	return typid >= FirstNormalObjectId && get_typlen(typid) > 0 && !get_typbyval(typid);
+}
+
+bool value_may_hold_padding(Oid typid)
+{
+	return holds_type(typid, is_extension_struct);
 }
 
 static TextSettings settings_of(Oid typid)
@@ -174,6 +190,19 @@ ValueForm value_encode(ValueType *type, Datum value, ValueUse use, char *scratch
 	return encode_as(type, value, current_form(type), use, scratch, data, len);
 }
 
+/*
+ * An applier builds the whole row in memory, whereas this node may have had only TOAST pointers. A
+ * rebuilt container has the size of the original one, plus that of any fields that were compressed.
+ */
+static void count_applied_bytes(StoredRow *row, ValueForm form, Datum value, Size len)
+{
+	row->applied_bytes += len + (form == VALUE_PARTS ? toast_raw_datum_size(value) : 0);
+	if (row->applied_bytes > APPLIED_ROW_BYTES_MAX)
+		ereport(ERROR, (errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED), errmsg("changed row is too large to be replicated"),
+						errdetail("The row needs %zu bytes, but the limit is %zu.", row->applied_bytes, APPLIED_ROW_BYTES_MAX),
+						errhint("Write the large columns in separate statements.")));
+}
+
 uint8 value_encode_column(Column *column, Datum value, StoredRow *stored, ValueUse use,
 						  char *scratch, const char **data, Size *len)
 {
@@ -186,9 +215,13 @@ uint8 value_encode_column(Column *column, Datum value, StoredRow *stored, ValueU
 	{
 		*data = compressed.data;
 		*len = compressed.len;
+		if (use == VALUE_FOR_ROW)
+			count_applied_bytes(stored, VALUE_COMPRESSED, value, *len);
 		return VALUE_COMPRESSED;
 	}
 	(void) encode_as(&column->type, value, form, use, scratch, data, len);
+	if (may_compress && use == VALUE_FOR_ROW)
+		count_applied_bytes(stored, form, value, *len);
 	if (may_compress && form != VALUE_RAW)
 		return form | compressed_text_method(column->type.base, value, *len)
 						  << VALUE_TEXT_METHOD_SHIFT;
@@ -243,7 +276,7 @@ bool value_is_similar(ValueType *type, Datum value, ValueForm form, const char *
 		return value_matches(type, value, form, data, len);
 	own = value_codec_encode(type->base, value, VALUE_FOR_SIMILAR);
 	/* A number that names nothing here can be the OID of some object on the sending node. */
-	if (own.has_dangling_oid)
+	if (own.dangling_oids != NIL)
 		own = value_codec_encode(type->base, value, VALUE_FOR_OUTLINE);
 	other = value_codec_encode(type->base, decode(type, form, data, len, true), own.use);
 	return own.out.len == other.out.len && memcmp(own.out.data, other.out.data, own.out.len) == 0;
@@ -259,7 +292,7 @@ void value_view(ValueType *type, Datum value, char *scratch, const char **data, 
 
 		*data = key.out.data;
 		*len = key.out.len;
-		if (key.has_dangling_oid)
+		if (key.dangling_oids != NIL)
 			return;
 	}
 	(void) value_encode_former(type, value, scratch, data, len);

@@ -6,7 +6,7 @@
  *    (capture/value_names.h). PostgreSQL's object access hook reports them before the change is
  *    visible, also those of CASCADE and of an extension's script.
  * 2. If a replicated table can hold a reference to a dropped object, every node records the object's
- *    token (capture/value_objects.h). Tokens are never removed, so other databases get none.
+ *    token (capture/value_tokens.h). Other databases get none.
  * 3. A new value names only objects that all nodes have.
  */
 #include "named_objects.h"
@@ -15,6 +15,7 @@
 #include "ddl_internal.h"
 #include "preexisting.h"
 #include "roles.h"
+#include "token_sweep.h"
 
 #include "capture/value_names.h"
 #include "capture/writeset_internal.h"
@@ -36,13 +37,14 @@
 #include "storage/proc.h"
 #include "utils/catcache.h"
 #include "utils/fmgroids.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 static object_access_hook_type previous_object_access = NULL;
 
-/* The result of find_reference_column(), until a relation changes or the transaction ends. */
+/* The result of named_objects_reference_tables(), until a relation changes or the transaction ends. */
 static LocalTransactionId searched_lxid = InvalidLocalTransactionId;
 static bool has_reference_column;
 
@@ -102,6 +104,19 @@ static void require_replicated(Oid catalog, Oid oid)
 	require_on_all_nodes(&object);
 }
 
+/* Every dump script turns this setting off. */
+static bool restores_number(Oid relation)
+{
+	ObjectAddress object = {RelationRelationId, relation};
+
+	if (check_function_bodies || !is_node_local(&object))
+		return false;
+	ereport(WARNING,
+			(errmsg("a restored value refers to %s", getObjectDescription(&object, false)),
+			 errdetail("That object is node-local, so the value names nothing on other nodes.")));
+	return true;
+}
+
 /* ---- keys ---- */
 
 static void change_labels(Oid type)
@@ -133,11 +148,11 @@ static void take_keys(ObjectAccessType access, const NameCatalog *catalog, Oid o
 /* ---- tokens ---- */
 
 /* PostgreSQL records no dependencies on built-in types, so this reads the columns of all tables. */
-static bool find_reference_column(void)
+List *named_objects_reference_tables(bool only_first)
 {
 	Relation attributes = table_open(AttributeRelationId, AccessShareLock);
 	List *other_types = NIL;
-	bool found = false;
+	List *tables = NIL;
 	ScanKeyData key;
 	SysScanDesc scan;
 	HeapTuple row;
@@ -145,7 +160,7 @@ static bool find_reference_column(void)
 	ScanKeyInit(&key, Anum_pg_attribute_attrelid, BTGreaterEqualStrategyNumber, F_OIDGE,
 				ObjectIdGetDatum(FirstNormalObjectId));
 	scan = systable_beginscan(attributes, InvalidOid, false, NULL, 1, &key);
-	while (!found && HeapTupleIsValid(row = systable_getnext(scan)))
+	while (!(only_first && tables != NIL) && HeapTupleIsValid(row = systable_getnext(scan)))
 	{
 		Form_pg_attribute column = (Form_pg_attribute) GETSTRUCT(row);
 		Oid type = column->atttypid;
@@ -155,15 +170,20 @@ static bool find_reference_column(void)
 		/* The type of a node-local table's column can be dropped concurrently. */
 		if (type >= FirstNormalObjectId && !nodedb_relid_is_distributed(column->attrelid))
 			continue;
-		if (value_holds_oid_aliases(type))
-			found = nodedb_relid_is_distributed(column->attrelid);
-		else if (type < FirstNormalObjectId)
-			other_types = lappend_oid(other_types, type);
+		if (!value_holds_oid_aliases(type))
+		{
+			if (type < FirstNormalObjectId)
+				other_types = lappend_oid(other_types, type);
+		}
+		else if (nodedb_relid_is_distributed(column->attrelid))
+			tables = lappend_oid(tables, column->attrelid);
 	}
 	systable_endscan(scan);
 	table_close(attributes, AccessShareLock);
 	list_free(other_types);
-	return found;
+	list_sort(tables, list_oid_cmp);
+	list_deduplicate_oid(tables);
+	return tables;
 }
 
 static bool needs_token(const ObjectAddress *object, int drop_flags)
@@ -179,7 +199,7 @@ static bool needs_token(const ObjectAddress *object, int drop_flags)
 		return false;
 	if (searched_lxid != pg_lxid(MyProc))
 	{
-		has_reference_column = find_reference_column();
+		has_reference_column = named_objects_reference_tables(true) != NIL;
 		searched_lxid = pg_lxid(MyProc);
 	}
 	return has_reference_column && !is_node_local(object);
@@ -204,7 +224,12 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		take_keys(access, catalog, objid, subid);
 	if (access == OAT_DROP && subid == 0 && cluster_runs_0_7() &&
 		needs_token(&(ObjectAddress){classid, objid}, ((ObjectAccessDrop *) arg)->dropflags))
-		value_objects_record_drop(catalog, objid);
+	{
+		uint64 token = value_objects_record_drop(catalog, objid);
+
+		if (classid != AuthIdRelationId)
+			token_sweep_note_token(token);
+	}
 }
 
 void named_objects_init(void)
@@ -212,4 +237,5 @@ void named_objects_init(void)
 	previous_object_access = object_access_hook;
 	object_access_hook = object_access;
 	value_names_require_replicated = require_replicated;
+	value_objects_restores_number = restores_number;
 }

@@ -4,6 +4,13 @@
 #ifndef NODEDB_NAMED_OBJECTS_H
 #define NODEDB_NAMED_OBJECTS_H
 
+#include "compat.h"
+
+#include "nodes/pg_list.h"
+
+/* The OIDs of the replicated tables whose columns can refer to an object, or only the first one. */
+extern List *named_objects_reference_tables(bool only_first);
+
 /* Install the hooks. For _PG_init(). */
 extern void named_objects_init(void);
 

@@ -1,0 +1,362 @@
+/*
+ * value_tokens.c: maps tokens to this node's OIDs (value_tokens.h).
+ *
+ * A mapping is stored as two security labels on OID 0 of the object's catalog, one for each
+ * direction. They are part of a node copy, and neither a dump nor pg_seclabels shows them. A number
+ * that maps to itself needs no labels.
+ *
+ * Invariants:
+ * 1. While a row of this node holds an OID, that OID and its token map to each other. The labels
+ *    commit with the DROP, or with the first row that holds a stand-in.
+ * 2. Nodes never have to agree on a mapping, so each node removes unused ones at its own time.
+ * 3. A number that maps to itself is not given to a later object, because the OID counter skips it.
+ *    The exception is a number so high that the counter reaches it only on its way to wraparound.
+ * 4. A stand-in depends only on the token, the database and the OIDs in use, so sessions that cannot
+ *    record it still choose the same one.
+ */
+#include "value_tokens.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/transam.h"
+#include "access/xact.h"
+#include "access/xlog.h"
+#include "catalog/catalog.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_seclabel.h"
+#include "commands/seclabel.h"
+#include "miscadmin.h"
+#include "storage/lwlock.h"
+#include "utils/builtins.h"
+#include "utils/hsearch.h"
+#include "utils/inval.h"
+#include "utils/memutils.h"
+#include "utils/rel.h"
+#include "utils/syscache.h"
+
+#define OID_PROVIDER "nodedb dropped OID "
+#define TOKEN_PROVIDER "nodedb dropped token "
+#define USED_COUNT_PROVIDER "nodedb tokens in use"
+#define HASH_TOKEN_FLAG (UINT64CONST(1) << 63)
+
+/* Far above the OID counter of most servers, and above the OIDs of replicated types. */
+#define STAND_INS_START 0xC0000000U
+/* Half of the OIDs below those of replicated types. */
+#define SKIPPED_OIDS_END 0x20000000U
+
+/* A mapping that this process has chosen and not recorded. The key is the catalog and the OID. */
+typedef struct Choice
+{
+	RecordedToken mapping;
+	bool is_pending;
+} Choice;
+
+static HTAB *choices = NULL; /* in TopMemoryContext, because a client may send the OID back later */
+static List *pending = NIL;	 /* the choices that this transaction has used */
+
+/* ---- labels ---- */
+
+static char *provider_of(const char *prefix, uint64 number)
+{
+	return psprintf("%s" UINT64_FORMAT, prefix, number);
+}
+
+/* Returns 0 if there is no such label. */
+static uint64 read_label(Oid catalog, const char *provider)
+{
+	char *label = GetSecurityLabel(&(ObjectAddress){.classId = catalog}, provider);
+
+	return label == NULL ? 0 : strtou64(label, NULL, 10);
+}
+
+/* The number 0 removes the label. */
+static void write_label(Oid catalog, const char *provider, uint64 number)
+{
+	SetSecurityLabel(&(ObjectAddress){.classId = catalog}, provider,
+					 number == 0 ? NULL : psprintf(UINT64_FORMAT, number));
+}
+
+static uint64 recorded_token(Oid catalog, Oid object)
+{
+	return read_label(catalog, provider_of(OID_PROVIDER, object));
+}
+
+static Oid recorded_oid(Oid catalog, uint64 token)
+{
+	return (Oid) read_label(catalog, provider_of(TOKEN_PROVIDER, token));
+}
+
+static void record_mapping(Oid catalog, Oid object, uint64 token)
+{
+	write_label(catalog, provider_of(OID_PROVIDER, object), token);
+	write_label(catalog, provider_of(TOKEN_PROVIDER, token), object);
+}
+
+/* ---- locks ---- */
+
+LOCKTAG value_tokens_lock_tag(int partition)
+{
+	LOCKTAG tag;
+
+	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, SecLabelRelationId, InvalidOid, partition);
+	return tag;
+}
+
+/* Returns true if the lock is new, so that labels which the caller has read may be outdated. */
+static bool take_lock(LOCKTAG tag, LOCKMODE mode)
+{
+	if (LockAcquire(&tag, mode, false, false) != LOCKACQUIRE_OK)
+		return false;
+	AcceptInvalidationMessages();
+	return true;
+}
+
+static bool exclude_sweep(Oid object)
+{
+	return take_lock(value_tokens_lock_tag(value_tokens_partition(object)), AccessShareLock);
+}
+
+/* ---- choices ---- */
+
+pg_noreturn static void raise_ambiguous(const RecordedToken *mapping)
+{
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("could not serialize access due to a concurrent update"),
+					errdetail("Another transaction has stored the value %u under another number.",
+							  mapping->object),
+					errhint("Retry the transaction.")));
+}
+
+/* Any transaction that writes may have stored the stand-ins that it has read. */
+static void record_pending(void)
+{
+	LOCKTAG writers;
+
+	SET_LOCKTAG_OBJECT(writers, InvalidOid, SecLabelRelationId, InvalidOid, 0);
+	(void) take_lock(writers, ExclusiveLock);
+	while (pending != NIL)
+	{
+		RecordedToken mapping = ((Choice *) llast(pending))->mapping;
+		Oid object = recorded_oid(mapping.catalog, mapping.token);
+
+		pending = list_delete_last(pending);
+		(void) hash_search(choices, &mapping, HASH_REMOVE, NULL);
+		if (object == mapping.object)
+			continue;
+		if (OidIsValid(object) || recorded_token(mapping.catalog, mapping.object) != 0)
+			raise_ambiguous(&mapping);
+		record_mapping(mapping.catalog, mapping.object, mapping.token);
+	}
+}
+
+/* It is registered after the session's callback, so it runs before the commit is proposed. */
+static void xact_callback(XactEvent event, void *arg)
+{
+	ListCell *cell;
+
+	if (event == XACT_EVENT_PRE_COMMIT && pending != NIL &&
+		TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		record_pending();
+	foreach (cell, pending)
+		((Choice *) lfirst(cell))->is_pending = false;
+	pending = NIL;
+}
+
+static Choice *find_choice(Oid catalog, Oid object)
+{
+	return choices == NULL
+			   ? NULL
+			   : hash_search(choices, &(RecordedToken){catalog, object}, HASH_FIND, NULL);
+}
+
+static void choose(Oid catalog, Oid object, uint64 token)
+{
+	HASHCTL options = {.keysize = offsetof(RecordedToken, token), .entrysize = sizeof(Choice)};
+	RecordedToken mapping = {catalog, object, token};
+	MemoryContext caller;
+	Choice *choice;
+	bool found;
+
+	if (choices == NULL)
+	{
+		choices = hash_create("nodedb stand-in OIDs", 8, &options, HASH_ELEM | HASH_BLOBS);
+		RegisterXactCallback(xact_callback, NULL);
+	}
+	(void) exclude_sweep(object);
+	choice = hash_search(choices, &mapping, HASH_ENTER, &found);
+	if (found && choice->is_pending)
+		return;
+	*choice = (Choice){mapping};
+	caller = MemoryContextSwitchTo(TopTransactionContext);
+	pending = lappend(pending, choice);
+	MemoryContextSwitchTo(caller);
+	choice->is_pending = true;
+}
+
+/* ---- the mapping ---- */
+
+uint64 value_tokens_find(const NameCatalog *catalog, Oid object)
+{
+	uint64 token = recorded_token(catalog->relation, object);
+	Choice *choice = token == 0 ? find_choice(catalog->relation, object) : NULL;
+
+	return choice != NULL ? choice->mapping.token : token;
+}
+
+static bool is_available(const NameCatalog *catalog, Oid object, uint64 token)
+{
+	uint64 assigned = value_tokens_find(catalog, object);
+
+	return assigned != 0 ? assigned == token
+						 : !SearchSysCacheExists1(catalog->oid_cache, ObjectIdGetDatum(object));
+}
+
+/* Invariant 3. */
+static void skip_oid(Oid number)
+{
+	bool skips;
+
+	if (number >= SKIPPED_OIDS_END)
+		return;
+	LWLockAcquire(OidGenLock, LW_EXCLUSIVE);
+	skips = TransamVariables->nextOid <= number;
+	if (skips)
+	{
+		TransamVariables->nextOid = number;
+		TransamVariables->oidCount = 0;
+	}
+	LWLockRelease(OidGenLock);
+	/* This consumes the number and writes the counter to the WAL, ahead of the commit record. */
+	if (skips)
+		(void) GetNewObjectId();
+}
+
+static Oid choose_stand_in(const NameCatalog *catalog, uint64 token)
+{
+	/* A dump of another database may contain that database's stand-ins as plain numbers. */
+	uint64 seed = GetSystemIdentifier() + (IsSharedRelation(catalog->relation) ? 0 : MyDatabaseId);
+	Oid object = STAND_INS_START | (Oid) nd_checksum(&token, sizeof(token), seed);
+
+	while (!is_available(catalog, object, token))
+		object = STAND_INS_START | (object + 1);
+	choose(catalog->relation, object, token);
+	return object;
+}
+
+Oid value_tokens_resolve(const NameCatalog *catalog, uint64 token, bool keeps_number)
+{
+	Oid object;
+
+	if (token < FirstNormalObjectId)
+		return (Oid) token;
+	do
+		object = recorded_oid(catalog->relation, token);
+	while (OidIsValid(object) && exclude_sweep(object));
+	if (OidIsValid(object))
+		return object;
+	if (!value_token_is_number(token) ||
+		(!keeps_number && !is_available(catalog, (Oid) token, token)))
+		return choose_stand_in(catalog, token);
+	if (!keeps_number)
+		skip_oid((Oid) token);
+	return (Oid) token;
+}
+
+uint64 value_tokens_store(const NameCatalog *catalog, Oid object)
+{
+	Choice *choice;
+	uint64 token;
+	Oid stand_in;
+
+	(void) exclude_sweep(object);
+	token = recorded_token(catalog->relation, object);
+	if (token != 0)
+		return token;
+	choice = find_choice(catalog->relation, object);
+	if (choice != NULL)
+	{
+		choose(catalog->relation, object, choice->mapping.token);
+		return choice->mapping.token;
+	}
+	stand_in = recorded_oid(catalog->relation, object);
+	if (OidIsValid(stand_in))
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot replicate a value that refers to missing %s %u", catalog->noun, object),
+			 errdetail("This node stores that number as %u, because an object had that OID.",
+					   stand_in),
+			 errhint("Use %u instead, or store the number in a column of type oid.", stand_in)));
+	skip_oid(object);
+	return object;
+}
+
+void value_tokens_claim(const NameCatalog *catalog, Oid object)
+{
+	if (value_tokens_store(catalog, object) == object)
+		choose(catalog->relation, object, object);
+}
+
+uint64 value_tokens_record_drop(const NameCatalog *catalog, Oid object, uint64 hash)
+{
+	uint64 token = hash | HASH_TOKEN_FLAG;
+
+	/* One statement can drop several objects of the same name, one after the other. */
+	while (OidIsValid(recorded_oid(catalog->relation, token)))
+		token = (token + 1) | HASH_TOKEN_FLAG;
+	record_mapping(catalog->relation, object, token);
+	return token;
+}
+
+/* ---- the sweep ---- */
+
+List *value_tokens_list(void)
+{
+	Relation labels = table_open(SecLabelRelationId, AccessShareLock);
+	SysScanDesc scan = systable_beginscan(labels, InvalidOid, false, NULL, 0, NULL);
+	List *tokens = NIL;
+	HeapTuple row;
+
+	while (HeapTupleIsValid(row = systable_getnext(scan)))
+	{
+		Datum values[Natts_pg_seclabel];
+		bool nulls[Natts_pg_seclabel];
+		RecordedToken *recorded;
+		char *provider;
+
+		heap_deform_tuple(row, RelationGetDescr(labels), values, nulls);
+		provider = TextDatumGetCString(values[Anum_pg_seclabel_provider - 1]);
+		if (strncmp(provider, TOKEN_PROVIDER, strlen(TOKEN_PROVIDER)) == 0)
+		{
+			recorded = palloc(sizeof(RecordedToken));
+			*recorded =
+				(RecordedToken){DatumGetObjectId(values[Anum_pg_seclabel_classoid - 1]),
+								atooid(TextDatumGetCString(values[Anum_pg_seclabel_label - 1])),
+								strtou64(provider + strlen(TOKEN_PROVIDER), NULL, 10)};
+			tokens = lappend(tokens, recorded);
+		}
+		pfree(provider);
+	}
+	systable_endscan(scan);
+	table_close(labels, AccessShareLock);
+	return tokens;
+}
+
+void value_tokens_remove(const RecordedToken *recorded)
+{
+	/* After a wraparound, a later object with the same OID may have replaced this label. */
+	if (recorded_token(recorded->catalog, recorded->object) == recorded->token)
+		write_label(recorded->catalog, provider_of(OID_PROVIDER, recorded->object), 0);
+	write_label(recorded->catalog, provider_of(TOKEN_PROVIDER, recorded->token), 0);
+}
+
+uint64 value_tokens_used_count(void)
+{
+	return read_label(RelationRelationId, USED_COUNT_PROVIDER);
+}
+
+void value_tokens_set_used_count(uint64 count)
+{
+	write_label(RelationRelationId, USED_COUNT_PROVIDER, count);
+}
