@@ -170,6 +170,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_holder_of(vxid) BackendIdGetProc((vxid)->backendId)
 #define pg_lock_vxid(held) ((VirtualTransactionId){(held)->backend, (held)->lxid})
 #define ProcNumberGetProc BackendIdGetProc
+#define TransamVariables ShmemVariableCache
 #define pg_holds_lock(tag, mode) LockHeldByMe(tag, mode)
 #define pg_reindex_relation(relid, flags, params) reindex_relation(relid, flags, params)
 #define pg_reindex_index(relid, params) \

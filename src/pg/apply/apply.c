@@ -13,6 +13,7 @@
 #include "apply_internal.h"
 #include "visits.h"
 #include "capture/parts.h"
+#include "capture/value_names.h"
 #include "held_rows.h"
 #include "util/apply_bugs.h"
 
@@ -349,6 +350,7 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	if (apply_ahead && !apply_prepares && parts_groups() > 1)
 		not_ahead("a schema change that spans several data groups");
 	flush(a);
+	value_names_check_resolved();
 	show(a, NULL);
 	close_tables(a->open, false);
 	PopActiveSnapshot();

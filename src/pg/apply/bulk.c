@@ -46,6 +46,7 @@
  */
 #include "bulk.h"
 #include "bulk_prepare.h"
+#include "capture/value_names.h"
 #include "database_workers.h"
 #include "databases.h"
 #include "ledger.h"
@@ -450,9 +451,11 @@ replay(void)
 	StartTransactionCommand();
 	initStringInfo(&all.definitions);
 	bulk_prepare_begin(mine);
+	value_names_watch_resolved();
 	database_workers_wake_applier(my_database); /* it may hold the transaction's table locks (lending.c) */
 	pgstat_report_activity(STATE_RUNNING, psprintf(mine->prepares ? "preparing a schema change of node %u" : "replaying a large transaction of node %u", mine->txn.node));
 	replay_pieces(&all);
+	value_names_check_resolved();
 	replay_rest(&all);
 	ticket = mine->ticket;
 	ledger_insert_tickets(ticket, 1);

@@ -448,6 +448,13 @@ ship_values(Survey *s, DdlResultKind kind, const char *column)
 		results_add(s->command, kind, column, "NULL");
 }
 
+/* Whether only the origin's bytes are exact, even if every node could evaluate the expression. */
+static bool
+needs_origin_bytes(const Survey *s, Oid type)
+{
+	return s->has_results && value_may_hold_padding(type);
+}
+
 static bool
 has_storage(const List *tables)
 {
@@ -501,7 +508,7 @@ is_replayable_generation(Survey *s, Node *raw, Oid type, int32 typmod)
 	foreach(lc, castNode(AlterTableStmt, s->command->stmt)->cmds)
 		if (lfirst_node(AlterTableCmd, lc)->subtype == AT_AlterColumnType || lfirst_node(AlterTableCmd, lc)->subtype == AT_DropColumn)
 			return false;
-	return !names_missing_column(raw, s->rel) && replayable_expression(results_analyze_generation(s->rel, raw, type, typmod, s->command->source));
+	return !needs_origin_bytes(s, type) && !names_missing_column(raw, s->rel) && replayable_expression(results_analyze_generation(s->rel, raw, type, typmod, s->command->source));
 }
 
 static void
@@ -525,6 +532,11 @@ survey_new_column(Survey *s, ColumnDef *column)
 		return;
 	}
 	ddl_refuse_local_objects(value);
+	if (value != NULL && needs_origin_bytes(s, type))
+	{
+		ship_values(s, RESULT_NEW_COLUMN, column->colname);
+		return;
+	}
 	if (replayable_expression(value) && replayable_checks(type))
 		return;
 	s->even_if_empty |= !s->has_results && may_read_remote_rows(value);
@@ -546,7 +558,7 @@ survey_conversion(Survey *s, const char *name, ColumnDef *column)
 {
 	Node	   *value = converted_value(s->rel, name, column, s->command->source);
 
-	if (value != NULL && s->has_results && (!replayable_expression(value) || uses_local_objects(value)))
+	if (value != NULL && s->has_results && (!replayable_expression(value) || uses_local_objects(value) || needs_origin_bytes(s, exprType(value))))
 	{
 		/* Only a cast is evaluated without USING, and only for rows. A generated column cannot have that clause. */
 		if (column->raw_default != NULL)
