@@ -122,7 +122,9 @@ def new_nodes_do_not_void_what_the_first_node_committed_alone(_):
         for i in (2, 3):
             c.execute(i, "SET nodedb.replicate_ddl = off; CREATE EXTENSION hstore",
                       consistency="local")
-        c.wait_ready()
+        for i in (2, 3):  # wait_ready() is not enough, because a stuck node admits a superuser
+            poll("node %d to be ready" % i, lambda i=i:
+                 c.value(i, "SELECT ready FROM nodedb.ready()", consistency="local") == "t")
         equal([c.value(i, "SELECT count(*) FROM payment") for i in c], ["1"] * 3)
 
 
