@@ -205,7 +205,8 @@ def node_whose_applier_is_blocked_refuses(c):
     make(c, "CREATE SCHEMA room")
     with c.connect(3) as session:
         session.execute("BEGIN; CREATE TABLE room.own (a int) USING heap; PREPARE TRANSACTION 'p'")
-        c.execute(1, "DROP SCHEMA room")
+        with unprepared(c, 1):
+            c.execute(1, "DROP SCHEMA room")
         assert_refuses(c, 3, "not_applying", "applies nothing")
         await_report(c, 1, 3, "not_applying")
         session.execute("ROLLBACK PREPARED 'p'")
