@@ -329,6 +329,7 @@ def all_kinds_of_builds_compare_their_keys(c):
     for node in c:
         equal(c.value(node, "SELECT string_agg(indexname, ' ') FROM pg_indexes"
                             " WHERE tablename = 'k'"), "k_same")
+    make(c, "DROP TABLE k")
 
 
 @test
