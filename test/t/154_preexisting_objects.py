@@ -119,6 +119,9 @@ def new_nodes_do_not_void_what_the_first_node_committed_alone(_):
         for i in (2, 3):
             poll("node %d waits" % i, lambda i=i: "APPLIES NOTHING" in
                  c.value(i, "SELECT nodedb.status()", consistency="local"))
+            # A node stays ready for the first seconds, so the last poll could end too early.
+            poll("node %d not to be ready" % i, lambda i=i:
+                 c.value(i, "SELECT ready FROM nodedb.ready()", consistency="local") == "f")
         for i in (2, 3):
             c.execute(i, "SET nodedb.replicate_ddl = off; CREATE EXTENSION hstore",
                       consistency="local")

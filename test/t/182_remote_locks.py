@@ -220,14 +220,14 @@ def a_bulk_change_needs_few_lock_requests(c):
 @long_test
 def transactions_over_two_groups_need_no_retry_while_the_leader_changes(c):
     make_counters(c, "far")
-    c.execute(1, "CREATE TABLE near (n int); INSERT INTO near VALUES (0)")
+    c.execute(1, "CREATE TABLE nearby (n int); INSERT INTO nearby VALUES (0)")
     with Load(c, EVERYWHERE, "UPDATE far SET n = n + 1 WHERE id = 1;"
-              " UPDATE near SET n = n + 1") as load:
+              " UPDATE nearby SET n = n + 1") as load:
         for leader in (2, 1, 2):
             load.advance(5)
             lead_from(c, leader)
         load.advance(5)
-    equal(c.execute(REMOTE, "SELECT far.n, near.n FROM far, near WHERE id = 1"),
+    equal(c.execute(REMOTE, "SELECT far.n, nearby.n FROM far, nearby WHERE id = 1"),
           [(str(sum(load.commits)),) * 2])
 
 
