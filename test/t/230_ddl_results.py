@@ -446,6 +446,27 @@ def an_event_trigger_sees_a_concurrent_index(c):
 
 
 @test
+def an_event_trigger_may_have_its_own_role_and_settings(c):
+    make(c, "CREATE ROLE migrator", "CREATE SCHEMA AUTHORIZATION migrator",
+         "CREATE TABLE migrator.entry (id int)", "ALTER TABLE migrator.entry OWNER TO migrator",
+         "CREATE FUNCTION migrator.later(date) RETURNS date STABLE RETURN $1 + tenant()",
+         "CREATE TABLE audit (line text)",
+         "CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER"
+         " SET search_path = pg_catalog SET DateStyle = 'ISO, YMD' AS $$BEGIN"
+         " INSERT INTO public.audit SELECT concat_ws(' ', object_identity, (%s))"
+         " FROM pg_event_trigger_ddl_commands(); END$$" % defaults("migrator.entry"),
+         "CREATE EVENT TRIGGER audit ON ddl_command_end EXECUTE FUNCTION audit()")
+    migrate(c, "SET ROLE migrator", "SET DateStyle = 'ISO, DMY'",
+            "CREATE INDEX CONCURRENTLY entry_id ON entry (id)",
+            "ALTER TABLE entry ADD day date DEFAULT later('01/02/03')",
+            "RESET ROLE", "DROP EVENT TRIGGER audit")
+    default = "day=migrator.later('2003-02-01'::date)"
+    everywhere(c, "SELECT string_agg(line, ', ' ORDER BY length(line)) FROM audit",
+               "migrator.entry_id, migrator.entry " + default)
+    everywhere(c, defaults("migrator.entry"), default)
+
+
+@test
 def internal_triggers_are_found_by_their_purpose(c):
     make(c, "CREATE TEMP TABLE uses_oids ()", "CREATE TABLE bill (id int PRIMARY KEY)",
          "CREATE TABLE line (a int REFERENCES bill, b int REFERENCES bill)")

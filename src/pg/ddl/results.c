@@ -16,6 +16,9 @@
 #include "bounds.h"
 #include "folding.h"
 
+#include "util/rights.h"
+#include "util/setting_save.h"
+
 #include "access/relation.h"
 #include "access/xact.h"
 #include "catalog/dependency.h"
@@ -26,6 +29,7 @@
 #include "commands/event_trigger.h"
 #include "commands/tablecmds.h"
 #include "fmgr.h"
+#include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
@@ -47,11 +51,14 @@ typedef struct Substitution
 {
 	DdlCommand *command; /* its `created` lists the columns and defaults that it has made so far */
 	List *deferred;		 /* Deferred *: those that have not been stored yet */
+	Oid role;			 /* that runs the command */
+	List *settings;		 /* of the command, from ddl_record_settings() */
 } Substitution;
 
 static Substitution *current;
 static const DdlCommand *unreported; /* it adopts an index that event triggers have not seen */
 static needs_fmgr_hook_type previous_needs_fmgr;
+static fmgr_hook_type previous_fmgr;
 
 void results_add(DdlCommand *c, DdlResultKind kind, const char *key, const char *value)
 {
@@ -330,18 +337,48 @@ static void report_adopted_index(void)
 	unreported = NULL;
 }
 
-/*
- * PostgreSQL looks an event trigger's function up just before it calls it. It fires no trigger
- * between adding the first column of a command and the last.
- */
-static bool complete_before_event_trigger(Oid function)
+/* The trigger's SECURITY DEFINER and SET clauses are in force, but must not affect the expressions. */
+static void store_deferred_as_command(Substitution *s)
 {
-	if (unlikely(unreported != NULL) && get_func_rettype(function) == EVENT_TRIGGEROID)
-		report_adopted_index();
-	if (unlikely(current != NULL) && current->deferred != NIL &&
-		get_func_rettype(function) == EVENT_TRIGGEROID)
-		store_deferred(current);
-	return previous_needs_fmgr != NULL && previous_needs_fmgr(function);
+	Rights trigger = rights_of_role(s->role, NULL);
+
+	for (int i = 0; i < list_length(s->settings); i += 2)
+		setting_save(list_nth(s->settings, i), list_nth(s->settings, i + 1));
+	store_deferred(s);
+	rights_back(&trigger);
+}
+
+static bool has_deferred(void)
+{
+	return current != NULL && current->deferred != NIL;
+}
+
+static bool is_early_event_trigger(Oid function)
+{
+	return unlikely(unreported != NULL || has_deferred()) &&
+		   get_func_rettype(function) == EVENT_TRIGGEROID;
+}
+
+/* PostgreSQL does not ask this for a function with a SECURITY DEFINER or SET clause. */
+static bool needs_completion(Oid function)
+{
+	return (previous_needs_fmgr != NULL && previous_needs_fmgr(function)) ||
+		   is_early_event_trigger(function);
+}
+
+/* PostgreSQL fires no trigger between adding the first column of a command and the last. */
+static void complete_before_event_trigger(FmgrHookEventType event, FmgrInfo *function,
+										  Datum *private)
+{
+	if (event == FHET_START && is_early_event_trigger(function->fn_oid))
+	{
+		if (unreported != NULL)
+			report_adopted_index();
+		if (has_deferred())
+			store_deferred_as_command(current);
+	}
+	if (previous_fmgr != NULL)
+		previous_fmgr(event, function, private);
 }
 
 static void run_and_store(Substitution *s, DdlCommand *c, void (*run)(void *arg), void *arg)
@@ -357,6 +394,8 @@ static void run_and_store(Substitution *s, DdlCommand *c, void (*run)(void *arg)
 	s->command = c != NULL ? c : palloc0(sizeof(DdlCommand));
 	if (c == NULL)
 		s->command->scope = DDL_NODE; /* touched.c only takes notes */
+	s->role = GetUserId();
+	s->settings = ddl_record_settings();
 	outer_command = ddl_touched_begin(s->command);
 	current = s;
 	PG_TRY();
@@ -411,5 +450,7 @@ void results_run_create_table(Node *stmt, void (*run)(void *arg), void *arg)
 void results_init(void)
 {
 	previous_needs_fmgr = needs_fmgr_hook;
-	needs_fmgr_hook = complete_before_event_trigger;
+	needs_fmgr_hook = needs_completion;
+	previous_fmgr = fmgr_hook;
+	fmgr_hook = complete_before_event_trigger;
 }
