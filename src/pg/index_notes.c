@@ -54,10 +54,8 @@ void index_notes_write(Relation index, IndexNotes *notes)
 	index_aside_write_page(index, INDEX_PAGE_NOTES, notes, sizeof(IndexNotes));
 }
 
-IndexNotes *index_notes_make(const List *settings)
+static void add_settings(IndexNotes *notes, const List *settings)
 {
-	IndexNotes *notes = palloc0(sizeof(IndexNotes));
-
 	for (int i = 0; i + 1 < list_length(settings); i += 2)
 	{
 		const char *name = list_nth(settings, i);
@@ -71,6 +69,16 @@ IndexNotes *index_notes_make(const List *settings)
 		memcpy(notes->settings + notes->settings_size + name_size, value, value_size);
 		notes->settings_size += name_size + value_size;
 	}
+}
+
+/* If the empty pair does not fit, no custom setting does. */
+IndexNotes *index_notes_make(const List *standard, const List *custom)
+{
+	IndexNotes *notes = palloc0(sizeof(IndexNotes));
+
+	add_settings(notes, standard);
+	add_settings(notes, list_make2("", ""));
+	add_settings(notes, custom);
 	return notes;
 }
 
@@ -145,6 +153,7 @@ void index_notes_keep_settings(Relation table)
 void index_notes_use_settings(const IndexNotes *notes, Oid owner)
 {
 	const char *end = notes->settings + notes->settings_size;
+	GucContext context = PGC_SUSET;
 
 	for (const char *at = notes->settings; at < end;)
 	{
@@ -153,14 +162,16 @@ void index_notes_use_settings(const IndexNotes *notes, Oid owner)
 		const char *current = GetConfigOption(name, true, false);
 
 		at = value + strlen(value) + 1;
-		if (current != NULL && strcmp(current, value) == 0)
+		if (name[0] == '\0')
+			context = PGC_USERSET;
+		if (name[0] == '\0' || (current != NULL && strcmp(current, value) == 0))
 			continue;
 		if (strcmp(name, "search_path") == 0)
 			value = value[0] == '\0'				   ? namespace_search_path
 					: namespace_search_path[0] == '\0' ? value
 													   : psprintf("%s, %s", value, current);
-		(void) set_config_option_ext(name, value, PGC_USERSET, PGC_S_SESSION, owner,
-									 GUC_ACTION_SAVE, true, DEBUG1, false);
+		(void) set_config_option_ext(name, value, context, PGC_S_SESSION, owner, GUC_ACTION_SAVE,
+									 true, DEBUG1, false);
 	}
 }
 

@@ -38,7 +38,8 @@ typedef struct IndexNotes
 	bool is_unverified;
 	uint16 settings_size;
 	DigestCell digest[DIGEST_CELLS];
-	char settings[6000]; /* names and values, each ending with a zero byte */
+	/* Names and values, each ending with a zero byte. An empty pair precedes the custom ones. */
+	char settings[6000];
 } IndexNotes;
 
 extern void index_notes_init(void);
@@ -50,7 +51,7 @@ extern bool index_notes_exist(Relation index);
 /* No other process may be writing the index's notes. */
 extern void index_notes_write(Relation index, IndexNotes *notes);
 /* Notes with these names and values. A setting that does not fit is left out. */
-extern IndexNotes *index_notes_make(const List *settings);
+extern IndexNotes *index_notes_make(const List *standard, const List *custom);
 
 /* The index is about to be rebuilt in the background, in this transaction. */
 extern void index_notes_keep(Relation index);
@@ -60,8 +61,8 @@ extern void index_notes_keep_settings(Relation table);
 extern IndexNotes *index_notes_take_kept(Relation index);
 
 /*
- * Use the settings until the current GUC nest level ends, with the privileges of the table's owner.
- * The recorded search path goes in front of the current one.
+ * Use the settings until the current GUC nest level ends. As in a replay, a custom one needs the
+ * privileges of the table's owner. The recorded search path goes in front of the current one.
  */
 extern void index_notes_use_settings(const IndexNotes *notes, Oid owner);
 

@@ -316,6 +316,22 @@ def a_rebuild_uses_the_settings_of_the_build(c):
 
 
 @test
+def a_rebuild_compiles_a_function_as_the_build_did(c):
+    conflict = "SET plpgsql.variable_conflict = use_variable; "
+    make(c, "CREATE ROLE keeper", "CREATE TABLE kept (n int)", "ALTER TABLE kept OWNER TO keeper",
+         "CREATE FUNCTION ambiguous(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN (SELECT n FROM (SELECT 0 AS n) zero); END'")
+    c.execute(1, "LOAD 'plpgsql'; " + conflict + "CREATE INDEX kept_n ON kept (ambiguous(n))")
+    configure(c, "nodedb.debug_fail_index_insertion", 1)
+    before = total(c)
+    c.execute(1, conflict + "INSERT INTO kept VALUES (5)")
+    poll("the failure", lambda: total(c) > before, SECONDS)
+    configure(c, "nodedb.debug_fail_index_insertion", 0)
+    wait_rebuilt(c)
+    assert "permission denied to set parameter" not in c.log(FAILING)
+
+
+@test
 def all_kinds_of_builds_compare_their_keys(c):
     make(c, "CREATE FUNCTION port(int) RETURNS int IMMUTABLE PARALLEL SAFE LANGUAGE sql"
          " AS $$SELECT CASE $1 WHEN 77 THEN current_setting('port')::int ELSE $1 END$$",

@@ -2,7 +2,7 @@
 """Bulk appliers, parallel appliers, moves and remote scans cope with an index that fails."""
 from harness import equal, fails, long_program, main, poll, same_everywhere, setup, test
 import replicas
-from scenario import SECONDS, local, make, metric, release, stop_applier, stopped
+from scenario import SECONDS, Session, local, make, metric, release, stop_applier, stopped
 
 long_program()
 setup(nodes=3, factor=2, init_options="data_groups => 2", scope="server",
@@ -142,6 +142,25 @@ def builds_on_a_remote_table_compare_their_keys(c):
         equal(c.value(node, "SET enable_seqscan = off; SET jit = off;"
                             " SELECT count(*) FROM apart WHERE port(n) = -1"), "1")
     make(c, "DROP TABLE apart")
+
+
+@test
+def a_remote_write_works_during_a_concurrent_build(c):
+    create(c, "busy")
+    holder, writer = replicas.holders(c, GROUP)[0], replicas.node_without(c, GROUP)
+    make(c, SHIFTED)
+    with Session(c, holder, "SET app.tenant = 100", "SET nodedb.stop_at = 'index-built'") as build:
+        build.start("CREATE INDEX CONCURRENTLY ON busy (shifted(n)) WHERE shifted(id) > 0")
+        stopped(c, holder, "index-built", build.pid)
+        c.execute(writer, "SET app.tenant = 100; INSERT INTO busy VALUES (1, 1);"
+                          " UPDATE busy SET n = 2")
+        release(c, holder, "index-built")
+        equal(build.end(), "ok")
+    for node in c:
+        equal(c.value(node, "SET app.tenant = 100; SET enable_seqscan = off; SET jit = off;"
+                            " SELECT count(*) FROM busy WHERE shifted(n) = 102"
+                            " AND shifted(id) > 0"), "1")
+    make(c, "DROP TABLE busy")
 
 
 @test

@@ -116,12 +116,11 @@ void index_digest_run(const List *results, void (*run)(void *arg), void *arg)
 
 /* ---- during a build ---- */
 
-static List *current_settings(void)
+static List *standard_settings(void)
 {
 	List *pairs = ddl_record_settings();
 
-	return list_concat(list_truncate(pairs, list_length(pairs) - list_length(ddl_record_limits())),
-					   session_settings_custom());
+	return list_truncate(pairs, list_length(pairs) - list_length(ddl_record_limits()));
 }
 
 void index_digest_note_build(Relation index)
@@ -132,7 +131,7 @@ void index_digest_note_build(Relation index)
 	if (!index_values_call_user_code(index))
 		return;
 	if (notes == NULL)
-		notes = index_notes_make(current_settings());
+		notes = index_notes_make(standard_settings(), session_settings_custom());
 	index_notes_write(index, notes);
 	pfree(notes);
 	if (!is_enabled)

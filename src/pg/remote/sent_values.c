@@ -8,6 +8,7 @@
  * Invariants:
  * 1. Values are sent only when all members run 0.7, and are always accepted.
  * 2. A branch calls no function of an index whose values it has received, not even to fold constants.
+ * 3. It evaluates any other index with the settings of its build, as the group's appliers do.
  */
 #include "sent_values.h"
 
@@ -16,6 +17,7 @@
 
 #include "capture/index_values.h"
 #include "cluster_version.h"
+#include "index_notes.h"
 #include "util/subtransaction.h"
 
 #include "access/htup_details.h"
@@ -23,6 +25,7 @@
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
 #include "nodes/makefuncs.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
@@ -143,7 +146,8 @@ typedef struct SentExpression
 	EState *estate;
 	int number; /* -1 for the predicate */
 	Oid type;
-	ExprState *own; /* prepared when a row comes without values */
+	ExprState *own;	   /* prepared when a row comes without values */
+	IndexNotes *notes; /* read at that time, if the index calls user code */
 } SentExpression;
 
 List *sent_values_get(StringInfo request)
@@ -201,6 +205,35 @@ static void prepare_own(SentExpression *expression)
 	MemoryContextSwitchTo(caller);
 }
 
+static Datum evaluate_own(SentExpression *expression, ExprContext *context, bool *isnull)
+{
+	if (expression->own == NULL)
+		prepare_own(expression);
+	if (expression->number >= 0)
+		return ExecEvalExpr(expression->own, context, isnull);
+	/* A predicate that is folded to true has no ExprState, which only ExecQual() accepts. */
+	*isnull = false;
+	return BoolGetDatum(ExecQual(expression->own, context));
+}
+
+static Datum evaluate_user_code(SentExpression *expression, ExprContext *context, bool *isnull)
+{
+	const int level = NewGUCNestLevel();
+	Datum value;
+
+	if (expression->notes == NULL)
+	{
+		MemoryContext caller = MemoryContextSwitchTo(expression->estate->es_query_cxt);
+
+		expression->notes = index_notes_read(expression->index);
+		MemoryContextSwitchTo(caller);
+	}
+	index_notes_use_settings(expression->notes, expression->index->rd_rel->relowner);
+	value = evaluate_own(expression, context, isnull);
+	AtEOXact_GUC(false, level);
+	return value;
+}
+
 static Datum evaluate(ExprState *state, ExprContext *context, bool *isnull)
 {
 	SentExpression *expression = (SentExpression *) state;
@@ -209,13 +242,9 @@ static Datum evaluate(ExprState *state, ExprContext *context, bool *isnull)
 	foreach (cell, *expression->sent)
 		if (((const SentIndex *) lfirst(cell))->fingerprint == expression->fingerprint)
 			return read_value(expression, lfirst(cell), isnull);
-	if (expression->own == NULL)
-		prepare_own(expression);
-	if (expression->number >= 0)
-		return ExecEvalExpr(expression->own, context, isnull);
-	/* A predicate that is folded to true has no ExprState, which only ExecQual() accepts. */
-	*isnull = false;
-	return BoolGetDatum(ExecQual(expression->own, context));
+	return index_values_call_user_code(expression->index)
+			   ? evaluate_user_code(expression, context, isnull)
+			   : evaluate_own(expression, context, isnull);
 }
 
 static ExprState *make_expression(const SentExpression *common, int number, Oid type)
