@@ -429,6 +429,26 @@ def a_rebuilt_foreign_key_takes_the_origins_index(c):
 
 
 @test
+def equal_indexes_of_a_partition_keep_their_parents(c):
+    make(c, "CREATE TABLE twin (k int, n int) PARTITION BY LIST (k);"
+         " CREATE TABLE twin_1 PARTITION OF twin DEFAULT;"
+         " CREATE INDEX twin_a ON twin (n); CREATE INDEX twin_b ON twin (n)")
+    for node, order in ((2, "ASC"), (3, "DESC")):
+        c.execute(node, "SET nodedb.replicate_ddl = off; WITH moved AS (DELETE FROM pg_depend"
+                  " WHERE classid = 'pg_class'::regclass AND objid IN ('twin_a'::regclass,"
+                  " 'twin_b'::regclass) RETURNING *)"
+                  " INSERT INTO pg_depend SELECT * FROM moved ORDER BY objid " + order)
+    c.execute(1, "CREATE TABLE twin_n_idx () USING heap; CREATE TABLE twin_1_n_idx2 () USING heap")
+    migrate(c, "ALTER TABLE twin ALTER n TYPE bigint",
+            "CREATE INDEX ON twin (n)")
+    parents = ("SELECT string_agg(inhrelid::regclass || ' ' || inhparent::regclass, ', '"
+               " ORDER BY inhrelid::regclass::text) FROM pg_inherits"
+               " WHERE inhrelid::regclass::text LIKE 'twin%idx%'")
+    everywhere(c, parents, c.value(1, parents))
+    c.execute(1, "DROP TABLE twin_n_idx, twin_1_n_idx2")
+
+
+@test
 def an_event_trigger_sees_a_concurrent_index(c):
     make(c, "CREATE TABLE reported (line text)",
          "CREATE FUNCTION report() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN"

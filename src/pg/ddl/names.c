@@ -36,6 +36,7 @@
 #include "catalog/index.h"
 #include "catalog/indexing.h"
 #include "catalog/namespace.h"
+#include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_trigger.h"
 #include "commands/tablecmds.h"
@@ -69,14 +70,19 @@ static char *qualified_name(Oid relid)
 									  get_rel_name(relid));
 }
 
+/* A partition can have equal indexes that belong to different indexes of its parent. */
 static char *describe_index(Oid index, const char *name)
 {
 	char *definition = ddl_index_definition(index);
 	char *at = strstr(definition, " INDEX ") + strlen(" INDEX ");
 	HeapTuple row = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(get_index_constraint(index)));
+	List *ancestors = get_partition_ancestors(index);
+	const char *root =
+		ancestors != NIL ? psprintf(" of %s", qualified_name(llast_oid(ancestors))) : "";
 
-	return psprintf("%c %.*s%s", row != NULL ? ((Form_pg_constraint) GETSTRUCT(row))->contype : 'i',
-					(int) (at - definition), definition, at + strlen(quote_identifier(name)));
+	return psprintf("%c %.*s%s%s",
+					row != NULL ? ((Form_pg_constraint) GETSTRUCT(row))->contype : 'i',
+					(int) (at - definition), definition, at + strlen(quote_identifier(name)), root);
 }
 
 static char *describe_relation(Oid relid, const char *name)
@@ -359,24 +365,28 @@ static void rename_objects(const List *misnamed)
 	PopActiveSnapshot();
 }
 
-void names_apply(const DdlRecord *r)
+/* Use the pairs with these numbers. Returns those that may match because of the new names. */
+static List *apply_pairs(const DdlRecord *r, const List *numbers)
 {
-	List *created = unnamed_objects();
-	List *candidates = describe_objects(created);
+	List *candidates = describe_objects(unnamed_objects());
 	List *missing = NIL;
+	List *unmatched = NIL;
 	List *misnamed = NIL;
-	ListCell *cell;
+	const ListCell *cell;
 
-	for (int i = 0; i < r->n_pairs; i++)
-		if (claim(&candidates, r->keys[i], r->values[i]) == NULL)
-			missing = lappend_int(missing, i);
+	foreach (cell, numbers)
+		if (claim(&candidates, r->keys[lfirst_int(cell)], r->values[lfirst_int(cell)]) == NULL)
+			missing = lappend_int(missing, lfirst_int(cell));
 	foreach (cell, missing)
 	{
 		Named *named = claim(&candidates, r->keys[lfirst_int(cell)], NULL);
 
 		/* This node may have had the index already. */
 		if (named == NULL)
+		{
+			unmatched = lappend_int(unmatched, lfirst_int(cell));
 			continue;
+		}
 		named->wanted = r->values[lfirst_int(cell)];
 		misnamed = lappend(misnamed, named);
 	}
@@ -385,6 +395,19 @@ void names_apply(const DdlRecord *r)
 	foreach (cell, candidates)
 		keep_unnamed(&((Named *) lfirst(cell))->object);
 	rename_objects(misnamed);
+	return misnamed != NIL ? unmatched : NIL;
+}
+
+void names_apply(const DdlRecord *r)
+{
+	List *created = unnamed_objects();
+	List *numbers = NIL;
+
+	for (int i = 0; i < r->n_pairs; i++)
+		numbers = lappend_int(numbers, i);
+	/* The indexes of partitions match only when their root has its name. */
+	while (numbers != NIL)
+		numbers = apply_pairs(r, numbers);
 	choose_key_indexes(created, r);
 }
 
