@@ -21,10 +21,12 @@
 #include "ddl/validate.h"
 #include "held_rows.h"
 #include "replicas.h"
+#include "shmem.h"
 #include "util/own_table.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
+#include "wait.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -88,6 +90,20 @@ static void catch_up(StringInfo request)
 	NdGroupId group = (NdGroupId) pq_getmsgint(request, 4);
 
 	(void) branch_view_decode(request, group);
+}
+
+/* The same for every group that this node stores, whether or not the branch is its place. */
+static void await_reservations(StringInfo request)
+{
+	while (request->cursor < request->len)
+	{
+		NdGroupId group = (NdGroupId) pq_getmsgint(request, 4);
+		uint64 index = (uint64) pq_getmsgint64(request);
+
+		if (group < pg_atomic_read_u32(&nodedb_shared->n_groups) &&
+			!replicas_group_is_remote(group))
+			wait_watermark(group, index, nodedb_commit_timeout);
+	}
 }
 
 static void claim_tables(StringInfo request)
@@ -226,6 +242,8 @@ void branch_schema_serve(StringInfo request, StringInfo reply)
 		run_as_applier(take_names, request);
 	else if (kind == SCHEMA_REQUEST_CLAIM)
 		claim_tables(request);
+	else if (kind == SCHEMA_REQUEST_RESERVED)
+		await_reservations(request);
 	else if (kind == SCHEMA_REQUEST_CHECK)
 		check_constraint(request);
 	else if (kind == SCHEMA_REQUEST_DUPLICATES)

@@ -13,6 +13,8 @@
  *    the command has treated the table as empty.
  * 3. The branch has applied all commits before the claim. A later one is either excluded by the
  *    table's lock, or has been checked against the constraint by its own transaction.
+ * 4. A branch locks the command's unclaimed tables too. Its node first applies their earlier commits,
+ *    because an applier that waits for those locks would abort the transaction.
  *
  * If a branch is lost before it has answered, the command fails with 40001. If it is lost later,
  * its answer stays valid, because the reservation keeps the rows unchanged.
@@ -20,6 +22,7 @@
 #include "branches.h"
 
 #include "names.h"
+#include "reserve.h"
 #include "row_access.h"
 #include "validate.h"
 
@@ -126,6 +129,21 @@ static void claim_tables(RunningCommand *running, const List *relids)
 	pfree(requests);
 }
 
+static void send_reservations(const DdlCommand *c)
+{
+	StringInfo request = begin_request(SCHEMA_REQUEST_RESERVED);
+
+	if (c->relations == NIL || !cluster_runs_0_7())
+		return;
+	for (NdGroupId group = 1; group <= ENTRY_GROUPS_MAX; group++)
+		if (ddl_reserved_index(group) != 0)
+		{
+			pq_sendint32(request, group);
+			pq_sendint64(request, ddl_reserved_index(group));
+		}
+	remote_call_all(REMOTE_SERVICE_SCHEMA, request);
+}
+
 /* remote_call_all() passes over a lost branch, whose rows would then be unchecked. */
 static void confirm_places(const RunningCommand *running)
 {
@@ -160,7 +178,10 @@ static void send_command(RunningCommand *running, bool early)
 	appendBinaryStringInfo(request, running->record->data, running->record->len);
 	/* Neither changes anything that a branch uses. Placed tables are gathered (gather.c). */
 	if (!IsA(c->stmt, RefreshMatViewStmt) && !IsA(c->stmt, SecLabelStmt))
+	{
+		send_reservations(c);
 		remote_call_all(REMOTE_SERVICE_SCHEMA, request);
+	}
 	confirm_places(running);
 	MemoryContextSwitchTo(caller);
 }

@@ -11,6 +11,8 @@ typedef enum SchemaRequest
 {
 	/* u32 command number, u32 group, a view; then a schema and a name for each table */
 	SCHEMA_REQUEST_CLAIM = 1,
+	/* for each group with a reservation: u32 group, u64 the reservation's log index */
+	SCHEMA_REQUEST_RESERVED = 8,
 	/* u32 command number, u8 whether the origin ships the rows; then the command's record */
 	SCHEMA_REQUEST_COMMAND = 2,
 	/* u32 count, and for each new object its description and the origin's name (names.h) */

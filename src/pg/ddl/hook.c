@@ -505,7 +505,9 @@ run_schema_command(void *arg)
 	{
 		if (c->scope == DDL_PASS && IsA(c->stmt, LockStmt))
 			run_lock(call, (LockStmt *) c->stmt);
-		else if (c->scope == DDL_PASS && (IsA(c->stmt, ReindexStmt) || IsA(c->stmt, ClusterStmt)))
+		else if (c->scope == DDL_PASS && IsA(c->stmt, ReindexStmt))
+			index_maintenance_reindex(call, run_on_files);
+		else if (c->scope == DDL_PASS && IsA(c->stmt, ClusterStmt))
 			run_on_files(call);
 		else if (c->scope == DDL_PASS)
 			run(call);

@@ -5,6 +5,7 @@
 #define NODEDB_DDL_INDEX_MAINTENANCE_H
 
 #include "nodedb.h"
+#include "utility_call.h"
 
 #include "nodes/parsenodes.h"
 
@@ -17,5 +18,10 @@ extern void index_maintenance_init(void);
 extern void index_maintenance_replicate(const Node *stmt, bool is_top_level);
 /* Whether this is the REINDEX INDEX that the function above runs as a schema change. */
 extern bool index_maintenance_is_replicated(const ReindexStmt *stmt);
+/*
+ * Runs a node-local REINDEX through `run`, once for each partition if it names a partitioned table
+ * or index. In that case it commits after each partition, as PostgreSQL does.
+ */
+extern void index_maintenance_reindex(UtilityCall *call, void (*run)(UtilityCall *call));
 
 #endif

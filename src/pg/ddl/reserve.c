@@ -23,6 +23,7 @@
 #include "session/commit.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "shmem.h"
 #include "util/subtransaction.h"
 #include "capture/writeset.h"
 
@@ -60,6 +61,7 @@ typedef struct Reserved
 
 static HTAB *reserved = NULL;  /* in TopTransactionContext */
 static uint64 reserved_by = 0; /* commit_reserving() when `reserved` was created */
+static uint64 reserved_index[ENTRY_GROUPS_MAX + 1];
 
 static bool is_reserved(NdGroupId group, uint64 hash, uint8 mode)
 {
@@ -72,6 +74,7 @@ static bool is_reserved(NdGroupId group, uint64 hash, uint8 mode)
 	return found != NULL && found->mode >= mode;
 }
 
+/* Call this right after session_reserve(), while the slot has its answer. */
 static void remember_reserved(NdGroupId group, const EntryKey *keys, uint32 n)
 {
 	if (reserved_by == 0 || reserved_by != commit_reserving())
@@ -83,8 +86,10 @@ static void remember_reserved(NdGroupId group, const EntryKey *keys, uint32 n)
 		reserved_by = 0;
 		reserved =
 			hash_create("nodedb reservations", 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+		memset(reserved_index, 0, sizeof(reserved_index));
 		reserved_by = commit_reserving();
 	}
+	reserved_index[group] = nodedb_my_slot()->index;
 	for (uint32 i = 0; i < n; i++)
 	{
 		Reserved wanted = {.key = {group, keys[i].hash}};
@@ -93,6 +98,11 @@ static void remember_reserved(NdGroupId group, const EntryKey *keys, uint32 n)
 
 		r->mode = found ? Max(r->mode, keys[i].mode) : keys[i].mode;
 	}
+}
+
+uint64 ddl_reserved_index(NdGroupId group)
+{
+	return reserved_by != 0 && reserved_by == commit_reserving() ? reserved_index[group] : 0;
 }
 
 /* ---- what the command needs ---- */

@@ -8,5 +8,7 @@
 
 /* Classify the command on up-to-date catalogs, and reserve all relations that it locks. */
 extern void ddl_classify_and_reserve(DdlCommand *c);
+/* The log index of the transaction's last such reservation in this group, or 0. */
+extern uint64 ddl_reserved_index(NdGroupId group);
 
 #endif

@@ -1,0 +1,111 @@
+#!/usr/bin/env python3
+"""Commands on a sharded table wait for its writers without deadlocks, and let the applier run."""
+from harness import equal, fails, long_program, long_test, main, poll, setup
+import replicas
+from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
+
+long_program()
+setup(nodes=3, factor=2, scope="server")
+
+SHARDS = 4
+BACKLOG = 300  # transactions, many more than the applier takes in one batch
+
+
+def create(c, table, columns="n int"):
+    """Create a sharded table, and return one key of each shard in the order of the shards."""
+    make(c, "CREATE TABLE %s (id int PRIMARY KEY, %s)" % (table, columns),
+         "SELECT nodedb.create_distributed_table('%s', 'id', shards => %d)" % (table, SHARDS),
+         "INSERT INTO %s (id) SELECT generate_series(1, 40)" % table)
+    replicas.wait_settled(c)
+    return [int(c.value(1, "SELECT min(id) FROM %s_%d" % (table, k))) for k in range(SHARDS)]
+
+
+def await_wait(c, session):
+    poll("the wait", lambda: local(
+        c, session.node, "SELECT 1 FROM pg_stat_activity WHERE pid = $1"
+        " AND wait_event_type = 'Lock' AND clock_timestamp() - query_start > '0.5 s'",
+        session.pid), SECONDS, 0.02)
+
+
+def index_files(c, table):
+    return {row[0] for row in c.execute(
+        1, "SELECT pg_relation_filenode(relid) FROM pg_partition_tree($1) WHERE isleaf",
+        table + "_pkey")}
+
+
+@long_test
+def reindex_does_not_hold_one_shard_while_it_waits_for_another(c):
+    keys = create(c, "indexed")
+    for command in ("TABLE CONCURRENTLY indexed", "INDEX CONCURRENTLY indexed_pkey",
+                    "TABLE indexed"):
+        before = index_files(c, "indexed")
+        with Session(c, 1) as writer, Session(c, 1) as session:
+            writer.execute("BEGIN; UPDATE indexed SET n = 1 WHERE id = %d" % keys[-1])
+            session.start("REINDEX " + command)
+            await_wait(c, session)
+            for key in keys[:-1]:
+                c.execute(2, "UPDATE indexed SET n = 2 WHERE id = $1", key)
+            writer.execute("UPDATE indexed SET n = 1 WHERE id = %d; COMMIT" % keys[0])
+            equal(session.end(), "ok", command)
+        equal(index_files(c, "indexed") & before, set(), command)
+    fails("25001", c.execute, 1, "BEGIN; REINDEX TABLE indexed")
+
+
+@long_test
+def reindex_needs_privileges_only_on_the_named_table(c):
+    make(c, "CREATE ROLE keeper; CREATE TABLE mixed (id int PRIMARY KEY) PARTITION BY LIST (id);"
+         " CREATE TABLE mixed_1 PARTITION OF mixed FOR VALUES IN (1);"
+         " CREATE TABLE mixed_2 PARTITION OF mixed FOR VALUES IN (2)")
+    before = index_files(c, "mixed")
+    with Session(c, 1) as writer, Session(c, 1, "SET ROLE keeper") as session:
+        fails("42501", session.execute, "REINDEX TABLE CONCURRENTLY mixed")
+        make(c, "ALTER TABLE mixed OWNER TO keeper")
+        writer.execute("BEGIN; INSERT INTO mixed VALUES (2)")
+        session.start("REINDEX TABLE CONCURRENTLY mixed")
+        await_wait(c, session)
+        writer.execute("INSERT INTO mixed VALUES (1); COMMIT")
+        equal(session.end(), "ok")
+    equal(index_files(c, "mixed") & before, set())
+
+
+@long_test
+def a_change_of_a_type_does_not_deadlock_with_a_writer_of_two_shards(c):
+    make(c, "CREATE TYPE pair AS (a int, b int)")
+    keys = create(c, "pairs", "p pair")
+    for node, change in enumerate(("ADD ATTRIBUTE c int", "DROP ATTRIBUTE b"), 1):
+        with Session(c, node) as writer, Session(c, 1) as session:
+            writer.execute("BEGIN; UPDATE pairs SET p.a = 1 WHERE id = %d" % keys[-1])
+            session.start("ALTER TYPE pair " + change)
+            await_wait(c, session)
+            writer.execute("UPDATE pairs SET p.a = 1 WHERE id = %d; COMMIT" % keys[0])
+            equal(session.end(), "ok", change)
+    equal(c.execute(3, "SELECT p FROM pairs WHERE (p).a = 1"), [("(1,)",)] * 2)
+
+
+@long_test
+def a_branch_lets_its_node_catch_up_before_it_locks_the_other_shards(c):
+    keys = create(c, "late", "n int, pad text")
+    shards = c.execute(1, "SELECT pg_relation_size(relid) > 0, relid"
+                       " FROM pg_partition_tree('late') WHERE isleaf ORDER BY relid::text")
+    remote = next(key for key, (stored, _) in zip(keys, shards) if stored == "f")
+    own = [key for key, (stored, _) in zip(keys, shards) if stored == "t"]
+    with Session(c, 1) as session, Session(c, 1) as writer:
+        session.execute("BEGIN; UPDATE late SET n = 0 WHERE id = %d" % remote)
+        for node in (2, 3):
+            stop_applier(c, node, "apply-read")
+        for number in range(BACKLOG):
+            writer.execute("UPDATE late SET n = $1, pad = (SELECT string_agg(md5(g::text), '')"
+                           " FROM generate_series(1, 500) g) WHERE id = $2",
+                           number, own[number % len(own)])
+        for node in (2, 3):
+            stopped(c, node, "apply-read")
+            local(c, node, "ALTER SYSTEM RESET nodedb.stop_at")
+            local(c, node, "SELECT pg_reload_conf()")
+        session.start("ALTER TABLE late ADD m int; CREATE INDEX ON late (n); COMMIT")
+        for node in (2, 3):
+            release(c, node, "apply-read")
+        equal(session.end(), "ok")
+    equal([c.value(i, "SELECT max(n) FROM late") for i in c], [str(BACKLOG - 1)] * 3)
+
+
+main()
