@@ -29,6 +29,7 @@
 #include "catalog/dependency.h"
 #include "catalog/heap.h"
 #include "catalog/namespace.h"
+#include "catalog/partition.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_extension.h"
@@ -144,6 +145,20 @@ add_object(DdlCommand *c, ObjectType type, Node *object)
 	return address;
 }
 
+/*
+ * For a table that the command does not name. Writers lock partitions in any order, so the tables
+ * above a partition are locked first, from the top.
+ */
+static void
+add_after_ancestors(DdlCommand *c, Oid relid)
+{
+	List	   *ancestors = get_rel_relispartition(relid) ? get_partition_ancestors(relid) : NIL;
+
+	for (int i = list_length(ancestors) - 1; i >= 0; i--)
+		c->relations = lappend_oid(c->relations, list_nth_oid(ancestors, i));
+	c->relations = lappend_oid(c->relations, relid);
+}
+
 /* Distributed tables of a schema. */
 static void
 add_tables_of(DdlCommand *c, Oid schema)
@@ -157,7 +172,7 @@ add_tables_of(DdlCommand *c, Oid schema)
 		Form_pg_class form = (Form_pg_class) GETSTRUCT(tuple);
 
 		if (form->relnamespace == schema && nodedb_relid_is_distributed(form->oid))
-			c->relations = lappend_oid(c->relations, form->oid);
+			add_after_ancestors(c, form->oid);
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
@@ -203,7 +218,7 @@ add_tables_with(DdlCommand *c, Oid type)
 		ObjectAddress *object = lfirst(lc);
 
 		if (object->classId == RelationRelationId && nodedb_relid_is_distributed(object->objectId))
-			c->relations = lappend_oid(c->relations, object->objectId);
+			add_after_ancestors(c, object->objectId);
 	}
 }
 
