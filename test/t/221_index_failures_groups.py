@@ -242,4 +242,20 @@ def a_move_uses_the_settings_of_the_build(c):
         assert "there_sum is set aside" not in c.log(joining)
 
 
+@test
+def sharding_uses_the_settings_of_the_build(c):
+    make(c, SHIFTED, "CREATE TABLE spread (id int PRIMARY KEY, n int)",
+         "SELECT nodedb.place_table('spread', 1)",
+         "INSERT INTO spread SELECT g, 1 FROM generate_series(1, 20) g")
+    c.execute(1, "SET app.tenant = 100; CREATE INDEX ON spread (shifted(n))")
+    with Session(c, 1, "SET app.tenant = 100", "SET nodedb.shard_online_size = 0") as session:
+        session.execute("SELECT nodedb.create_distributed_table('spread', 'id', shards => 2)")
+    c.wait_caught_up()
+    for node in c:
+        equal(c.value(node, "SET app.tenant = 100; SET enable_seqscan = off; SET jit = off;"
+                            " SELECT count(*) FROM spread WHERE shifted(n) = 101"), "20")
+    status = c.value(replicas.holders(c, GROUP)[0], "SELECT nodedb.status()")
+    assert "_shifted_idx may have other keys" in status and "pkey may" not in status, status
+
+
 main()

@@ -29,6 +29,7 @@
 #include "shards.h"
 #include "online.h"
 
+#include "index_notes.h"
 #include "util/rights.h"
 
 #include "access/attmap.h"
@@ -58,6 +59,7 @@
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "storage/lock.h"
+#include "utils/guc.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
@@ -617,6 +619,23 @@ write_in_order(ShardsCopy *c, CommandId command)
 
 /* ---- passes ---- */
 
+/* A row enters all indexes at once. If their builds had different settings, the last one decides. */
+static void
+use_settings_of_indexes(const ShardsCopy *c)
+{
+	ListCell   *lc;
+
+	foreach(lc, c->n_hidden > 0 ? RelationGetIndexList(c->hidden[0].rel) : NIL)
+	{
+		Relation	index = index_open(lfirst_oid(lc), AccessShareLock);
+		IndexNotes *notes = index_notes_read(index);
+
+		index_notes_use_settings(notes, c->owner);
+		pfree(notes);
+		index_close(index, AccessShareLock);
+	}
+}
+
 int64
 ddl_shards_copy_pass(ShardsCopy *c)
 {
@@ -632,6 +651,7 @@ ddl_shards_copy_pass(ShardsCopy *c)
 	command = GetCurrentCommandId(true);
 	/* For expressions of indexes, as PostgreSQL evaluates them. */
 	before = rights_of_role(c->owner, NULL);
+	use_settings_of_indexes(c);
 	PushActiveSnapshot(snapshot);
 	for (int i = 0; i < c->n_sources; i++)
 	{
@@ -672,6 +692,7 @@ ddl_shards_copy_pass(ShardsCopy *c)
 
 /* ---- indexes ---- */
 
+/* As in a move, the keys are computed with the settings of the index's build, and reported if they may differ between nodes. */
 static void
 make_index(ShardsCopy *c, int shard, Relation index)
 {
@@ -680,14 +701,27 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	AttrMap    *columns = pg_attrmap_by_name(RelationGetDescr(h->rel), RelationGetDescr(table));
 	Oid			constraint;
 	IndexStmt  *stmt;
+	IndexNotes *notes = index_notes_read(index);
+	int			level = NewGUCNestLevel();
 
 	table_close(table, NoLock);
 	stmt = generateClonedIndexStmt(NULL, index, columns, &constraint);
 	stmt->idxname = ddl_shards_hidden_name(shard, RelationGetRelid(index));
 	stmt->unique = stmt->primary = stmt->isconstraint = stmt->nulls_not_distinct = stmt->deferrable = stmt->initdeferred = false;
 	stmt->idxcomment = NULL;
+	index_notes_use_settings(notes, c->owner);
+	index_notes_watch_anew(index);
 	(void) pg_define_index(RelationGetRelid(h->rel), stmt);
 	CommandCounterIncrement();
+	if (index_notes_end_watch())
+	{
+		Relation	built = index_open(get_relname_relid(stmt->idxname, RelationGetNamespace(h->rel)), AccessShareLock);
+
+		index_notes_report(built);
+		index_close(built, AccessShareLock);
+	}
+	AtEOXact_GUC(true, level);
+	pfree(notes);
 	free_attrmap(columns);
 }
 
@@ -716,6 +750,7 @@ ddl_shards_copy_index(ShardsCopy *c)
 	list_files(c, true);
 	/* PostgreSQL evaluates what is constant in their expressions when it opens them. */
 	before = rights_of_role(c->owner, NULL);
+	use_settings_of_indexes(c);
 	for (int i = 0; i < c->n_hidden; i++)
 	{
 		Hidden	   *h = &c->hidden[i];
