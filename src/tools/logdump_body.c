@@ -295,6 +295,8 @@ void logdump_body(const uint8_t *data, size_t len)
 			print_utility(&r);
 		else if (op == 'E')
 			(void) nd_read_bytes(&r, nd_reader_left(&r));	/* index values of the next row */
+		else if (op == 'W')
+			(void) nd_read_bytes(&r, nd_reader_left(&r));	/* where one replica has the next row */
 		else if (op == 'S')
 			(void) nd_read_bytes(&r, nd_reader_left(&r));	/* hashes of definitions, which change nothing */
 		else

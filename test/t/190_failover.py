@@ -234,6 +234,20 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
 
 
 @test
+def a_change_by_tuple_id_spares_the_identical_rows(c):
+    prepare(c)
+    make(c, "CREATE TABLE twin (n int); SELECT nodedb.place_table('twin', 2)",
+         "INSERT INTO twin SELECT 1 FROM generate_series(1, 6)")
+    with Sessions(c) as s:
+        t = s.on(HERE)
+        tids = t.run("SELECT ctid FROM twin ORDER BY ctid")
+        for change in "DELETE FROM twin", "UPDATE twin SET n = 2", "DELETE FROM twin":
+            (tid,) = tids.pop()
+            equal(t.run(f"{change} WHERE ctid = '{tid}' RETURNING true"), [("t",)])
+            equal(t.run("SELECT ctid FROM twin WHERE n = 1 ORDER BY ctid"), tids)
+
+
+@test
 def the_tuple_id_of_a_new_row_ends_with_its_transaction(c):
     prepare(c)
     with Sessions(c) as s:

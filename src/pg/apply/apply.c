@@ -15,6 +15,7 @@
 #include "capture/parts.h"
 #include "capture/value_names.h"
 #include "held_rows.h"
+#include "shmem.h"
 #include "util/apply_bugs.h"
 
 #include "access/xact.h"
@@ -342,6 +343,18 @@ static void read_notification(NdReader *r)
 	notifications_collect(strings[0], strings[1]);
 }
 
+static void read_place(ApplyTable *table, NdReader *r)
+{
+	uint64 node = nd_read_varint(r);
+	uint64 block = nd_read_varint(r);
+	uint64 offset = nd_read_varint(r);
+
+	if (r->failed || block > MaxBlockNumber || offset > PG_UINT16_MAX)
+		malformed("tuple ID");
+	if (node == nodedb_shared->self)
+		ItemPointerSet(&table->place, (BlockNumber) block, (OffsetNumber) offset);
+}
+
 static void run_utility(ApplyBody *a, NdReader *r)
 {
 	int level;
@@ -378,7 +391,7 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 	op = nd_read_u8(&r);
 	if (apply_tables_are_for_move(a->open) && (op == 'L' || op == 'T' || op == 'N' || op == 'X'))
 		return;
-	if (op == 'I' || op == 'U' || op == 'D' || op == 'M' || op == 'L' || op == 'E')
+	if (op == 'I' || op == 'U' || op == 'D' || op == 'M' || op == 'L' || op == 'E' || op == 'W')
 	{
 		table = read_table(a, &r, op != 'L');
 		if (table == NULL || table->skipped)
@@ -391,6 +404,9 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 			return;
 		case 'E':
 			apply_index_read_values(table, &r);
+			return;
+		case 'W':
+			read_place(table, &r);
 			return;
 		case 'I':
 			read_insert(a, table, &r);

@@ -82,6 +82,7 @@ typedef struct ApplyTable
 	struct ApplyIndex *indexes; /* if `writable` */
 	int n_indexes;
 	NdReader *sent;			 /* the 'E' record for the next row, or NULL */
+	ItemPointerData place;	 /* from a 'W' record for the next search, or invalid */
 	TupleTableSlot *found;	 /* the row that a search has found */
 	TupleTableSlot *changed; /* its new version */
 	bool writable;			 /* the table lock is one for changes, and its indexes are open */

@@ -33,6 +33,7 @@
 #include "catalog/pg_class.h"
 #include "ddl/ddl.h"
 #include "miscadmin.h"
+#include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "storage/procarray.h"
 #include "utils/lsyscache.h"
@@ -215,6 +216,7 @@ void apply_table_open(ApplyTable *table, bool writable)
 	table->near = 0;			/* a command of the entry may have made it shorter; while it is open, nobody can */
 	InitDirtySnapshot(table->dirty);
 	table->sent = NULL;
+	ItemPointerSetInvalid(&table->place);
 	open_columns(table);
 	apply_indexes_set_aside_condemned(table);
 	table->estate = CreateExecutorState();
@@ -585,6 +587,28 @@ static TableScanDesc begin_rows(ApplyTable *table)
 	return scan;
 }
 
+/* The row that a branch on this node has changed, if it is still there. The branch may not have finished its rollback. */
+static bool find_at_place(ApplyTable *table, MemoryContext work, const WireValue *search)
+{
+	ItemPointerData tid = table->place;
+
+	ItemPointerSetInvalid(&table->place);
+	if (!ItemPointerIsValid(&tid) || ItemPointerGetBlockNumber(&tid) >= RelationGetNumberOfBlocks(table->rel))
+		return false;
+	while (heap->tuple_fetch_row_version(table->rel, &tid, &table->dirty, table->found))
+	{
+		TransactionId doubt = doubtful_because(table);
+
+		if (!found_matches(table, work, search, false))
+			break;
+		if (!TransactionIdIsValid(doubt))
+			return true;
+		ExecClearTuple(table->found);
+		XactLockTableWait(doubt, NULL, NULL, XLTW_None);
+	}
+	return false;
+}
+
 /*
  * Byte for byte, not by the types' equality: of numeric 1.0 and 1.00 every replica must take the same (failure scenario D10). Of rows equal in
  * all bytes any will do, for what is left is the same: one that nobody holds, or else one that is only locked; what is in doubt is waited for when
@@ -593,12 +617,19 @@ static TableScanDesc begin_rows(ApplyTable *table)
 static bool find_by_image(ApplyTable *table, const WireValue *search)
 {
 	MemoryContext work = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply search", ALLOCSET_SMALL_SIZES);
-	TableScanDesc scan = table->scan != NULL ? NULL : begin_rows(table);
+	TableScanDesc scan;
 	int			level = value_settings_begin(table->settings);
 	TransactionId doubt;
 	bool		locked = false;
 	bool		found;
 
+	if (find_at_place(table, work, search))
+	{
+		value_settings_end(level);
+		MemoryContextDelete(work);
+		return true;
+	}
+	scan = table->scan != NULL ? NULL : begin_rows(table);
 	if (scan == NULL)
 	{
 		set_keys(table, search);

@@ -26,7 +26,7 @@
 #define OLD_IS_KEY 1 /* in an update or a deletion */
 
 /* Locks, the writer's search path, index values and digests, which change nothing. */
-#define RECORDS_WITHOUT_CHANGES "LTPES"
+#define RECORDS_WITHOUT_CHANGES "LTPESW"
 
 typedef struct TextColumn
 {

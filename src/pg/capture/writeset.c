@@ -22,6 +22,7 @@
 #include "row_storage.h"
 #include "databases.h"
 #include "placement.h"
+#include "replicas.h"
 #include "util/rights.h"
 #include "shmem.h"
 
@@ -130,6 +131,7 @@ uint64 writeset_epoch(void)
 }
 
 Oid			writeset_checked_reference = InvalidOid;
+NdNodeId	(*writeset_remote_place) (NdGroupId group);
 
 bool writeset_may_change_reference(void)
 {
@@ -379,7 +381,7 @@ static void record_begin(char op)
 	ws.record = ws.len;
 	put(&length, sizeof(length));
 	put_u8(op);
-	ws.n_ops += strchr("RPLTE", op) == NULL;
+	ws.n_ops += strchr("RPLTEW", op) == NULL;
 }
 
 static void record_end(void)
@@ -830,6 +832,19 @@ static void record_index_values(int64 relno, const List *indexes)
 	record_end();
 }
 
+/* The session may keep the ctids of identical rows, so the branch's node must change this very row. */
+static void record_remote_place(Relation rel, const RelationInfo *info, int64 relno, HeapTuple old)
+{
+	if (info->has_identity || !replicas_table_is_remote(rel) || !cluster_runs_0_7())
+		return;
+	record_begin('W');
+	put_varint(relno);
+	put_varint(writeset_remote_place(replicas_table_group(rel)));
+	put_varint(ItemPointerGetBlockNumber(&old->t_self));
+	put_varint(ItemPointerGetOffsetNumber(&old->t_self));
+	record_end();
+}
+
 /* A row is worked on in a context of its own, reset behind it. */
 static MemoryContext row_begin(void)
 {
@@ -946,6 +961,7 @@ void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupl
 	keys_update(rel, entry, info, old_values, old_nulls, slot->tts_values, slot->tts_isnull, identity_changed, (uint8) mode);
 	relno = announce(entry, info);
 	announce_path(info);
+	record_remote_place(rel, info, relno, old);
 	record_index_values(relno, index_values);
 	level = value_settings_begin(info->settings);
 	record_begin('U');
@@ -977,6 +993,7 @@ static void record_delete(Relation rel, HeapTuple old, char op)
 	keys_delete(rel, entry, info, values, nulls);
 	relno = announce(entry, info);
 	announce_path(info);		/* the applier opens the indexes for any change */
+	record_remote_place(rel, info, relno, old);
 	level = value_settings_begin(info->settings);
 	record_begin(op);
 	put_varint(relno);

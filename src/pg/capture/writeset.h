@@ -12,6 +12,8 @@
  *                 path alone, and reads as far as the zero byte.
  *   'E' index values: varint relno, then for each expression or partial index: u64 fingerprint, u8 whether the row has an entry, and a tuple with the values of
  *                 its expressions (index_values.h). It belongs to the 'I' or 'U' that follows. Since rows format 2.
+ *   'W' where:    varint relno, varint node, varint block, varint offset: the tuple ID under which a branch on that node has changed the row of the 'U', 'D' or
+ *                 'M' that follows. Only for a table without a key, and only a hint. Since rows format 2.
  *   'L' row lock: varint relno, u8 mode (LockTupleMode), u8 old (1 or 2), tuple; means nothing without a record that changes something
  *                 Since rows format 1, old may be 3: the tuple has the columns of unique indexes, and all others are "unchanged".
  *   'T' table lock: varint relno, u8 mode (LOCKMODE); likewise
@@ -41,6 +43,9 @@
 #include "lib/stringinfo.h"
 #include "storage/lock.h"
 #include "utils/rel.h"
+
+/* The node whose branch serves a remote group. remote_init() sets this. */
+extern NdNodeId (*writeset_remote_place) (NdGroupId group);
 
 extern bool writeset_has_utility(void);		/* a utility command is, or was, among them */
 extern bool writeset_has_ops(void);			/* rows or utility commands: the transaction must go through the log */

@@ -19,6 +19,7 @@
 #include "storage.h"
 #include "view.h"
 
+#include "capture/writeset.h"
 #include "health.h"
 #include "membership.h"
 #include "move_state.h"
@@ -816,6 +817,7 @@ void remote_init(void)
 {
 	RegisterXactCallback(xact_callback, NULL);
 	RegisterSubXactCallback(subxact_callback, NULL);
+	writeset_remote_place = remote_place;
 	remote_storage_init();
 	redo_init();
 	remote_analyze_init();
