@@ -15,6 +15,7 @@
 
 #include "automatic_moves.h"
 #include "node_keys.h"
+#include "shared/order_gaps.h"
 #include "shmem.h"
 #include "transport/transport.h"
 
@@ -337,6 +338,17 @@ static void send_seeds(void)
 	}
 }
 
+/*
+ * The backup is a snapshot of this node, and `clock` was read before it ended. Its WAL can contain a
+ * commit whose gap has opened after the files were sent.
+ */
+static void send_order_gaps(uint64 clock)
+{
+	for (NdGroupId g = 1; g < pg_atomic_read_u32(&nodedb_shared->n_groups); g++)
+		if (order_gaps_closed_at(g) > clock)
+			sender_bytes(psprintf(ORDER_GAP_FILE "%u", g), "", 0);
+}
+
 static void keep_wal(void)
 {
 	pg_create_temporary_slot(SLOT_NAME);
@@ -438,6 +450,7 @@ static void send_copy(void)
 	TimeLineID timeline;
 	XLogRecPtr from;
 	XLogRecPtr to;
+	uint64 gap_clock;
 
 	keep_wal();
 	register_persistent_abort_backup_handler();
@@ -451,7 +464,9 @@ static void send_copy(void)
 	send_control();
 	/* Ending this backup removes the record of the last real one. */
 	(void) copy_backup_is_needed();
+	gap_clock = order_gaps_clock();
 	pg_end_backup(backup, to, &timeline);
+	send_order_gaps(gap_clock);
 	copy_step(&copy_shared->out, COPY_WAL);
 	send_wal(from, to, timeline);
 	check_wal(from, to);

@@ -30,6 +30,7 @@
 
 #include "placement.h"
 #include "replicas.h"
+#include "shared/order_gaps.h"
 #include "shmem.h"
 #include "util/process_mode.h"
 #include "capture/readset.h"
@@ -551,11 +552,32 @@ choose_snapshot(QueryDesc *query, bool must_read)
 		read_before_statement(query, must_read);
 }
 
+/*
+ * A view and the check for gaps need the number of groups. Other tables stay readable on a node that
+ * cannot open its log.
+ */
+static void
+await_groups_of_table(Oid relid)
+{
+	NdGroupId	group;
+
+	if (relid < FirstNormalObjectId || !nodedb_relid_is_distributed(relid))
+		return;
+	group = writeset_group(relid);
+	if (replicas_group_is_remote(group) || order_gaps_closed_at(group) == ORDER_GAP_OPEN)
+		read_await_groups();
+}
+
 static void
 before_executor(QueryDesc *query, bool must_read)
 {
+	ListCell   *lc;
+
 	if (query->snapshot == NULL || !IsMVCCSnapshot(query->snapshot))
 		return;
+	if (read_groups_are_unknown())
+		foreach(lc, query->plannedstmt->rtable)
+			await_groups_of_table(lfirst_node(RangeTblEntry, lc)->relid);
 	read_gaps_before_statement(query);
 	choose_snapshot(query, must_read);
 	read_gaps_check_query(query);
@@ -938,9 +960,12 @@ close_gaps_for_copy(PlannedStmt *plan)
 {
 	ReadGroups	groups;
 
-	if (IsA(plan->utilityStmt, CopyStmt) && concerned() && read_gaps_are_possible() && ActiveSnapshotSet() &&
-		copies_distributed((CopyStmt *) plan->utilityStmt, NoLock, &groups))
-		read_gaps_before_copy(&groups);
+	if (!IsA(plan->utilityStmt, CopyStmt) || !concerned() || !read_gaps_are_possible() || !ActiveSnapshotSet() ||
+		!copies_distributed((CopyStmt *) plan->utilityStmt, NoLock, &groups))
+		return;
+	if (read_groups_are_unknown())
+		await_groups_of_table(RangeVarGetRelid(((CopyStmt *) plan->utilityStmt)->relation, NoLock, false));
+	read_gaps_before_copy(&groups);
 }
 
 static void

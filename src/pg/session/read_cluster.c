@@ -13,6 +13,7 @@
 #include "stop_event.h"
 #include "util/monotonic.h"
 
+#include "miscadmin.h"
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
 
@@ -80,20 +81,33 @@ static MaterializeResult materialize_here(ReadView *view)
 	return MATERIALIZE_OK;
 }
 
+/* A node that has just started names no replicas in its own round until its peers have answered. */
+static bool is_too_early(const ReadView *view, const Bitmapset *required)
+{
+	for (int group = -1; (group = bms_next_member(required, group)) >= 0;)
+		if (!replicas_group_is_remote((NdGroupId) group) &&
+			!cluster_snapshot_held_by(view->cluster, (NdGroupId) group, nodedb_shared->self))
+			return true;
+	return false;
+}
+
 bool read_cluster_take(ReadView *view, const Bitmapset *required, bool lets_go)
 {
 	uint64 deadline_ms = monotonic_ms() + nodedb_commit_timeout;
+	bool is_starting = !pg_atomic_read_u32(&nodedb_shared->caught_up);
 
 	while (take_and_await(view, required, lets_go))
 	{
 		MaterializeResult result;
 
 		STOP_EVENT("snapshot-taken");
-		result = materialize_here(view);
-		if (result == MATERIALIZE_OK)
+		if (is_starting && is_too_early(view, required) && monotonic_ms() < deadline_ms)
+			pg_usleep(READ_POLL_MS * 1000);
+		else if ((result = materialize_here(view)) == MATERIALIZE_OK)
 			return true;
-		if (result != MATERIALIZE_OUT_OF_ORDER || monotonic_ms() >= deadline_ms)
+		else if (result != MATERIALIZE_OUT_OF_ORDER || monotonic_ms() >= deadline_ms)
 			cluster_snapshot_raise(result, (NdGroupId) bms_next_member(view->local, -1));
+		CHECK_FOR_INTERRUPTS();
 		cluster_snapshot_release(view->cluster);
 		view->cluster = NULL;
 	}

@@ -159,7 +159,8 @@ void read_gaps_settle_transaction(bool is_renewed)
 	if (!read_gaps_are_possible())
 		return;
 	caller = MemoryContextSwitchTo(TopTransactionContext);
-	for (NdGroupId group = 1; group < read_groups(); group++)
+	/* A node that is starting has not counted its groups yet. */
+	for (NdGroupId group = 1; group <= ENTRY_GROUPS_MAX; group++)
 		if (order_gaps_closed_at(group) > Max(clock_seen, is_renewed ? current.clock : 0))
 			current.gaps = bms_add_member(current.gaps, (int) group);
 	MemoryContextSwitchTo(caller);

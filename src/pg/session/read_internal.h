@@ -55,6 +55,10 @@ typedef enum ReadWait
  * ereports 57P03: no majority, or not caught up, within nodedb.commit_timeout.
  */
 extern ReadWait read_wait(const ReadGroups *groups, bool lets_go);
+/* True until the raft worker has opened the log. Only sessions that connect with "local" or "session" exist then. */
+extern bool read_groups_are_unknown(void);
+/* Wait until that is over. Raises 57P03 after the level's timeout, and 55000 if the start has failed. */
+extern void read_await_groups(void);
 /* Wait for local groups as read_order.c has decided, whatever this process's settings are. */
 extern void read_wait_in_mode(const Bitmapset *groups, ReadMode mode, int staleness_ms, int wait_ms);
 /* Wait until this node has applied the index. Returns false for READ_IN_THE_WAY. */

@@ -215,6 +215,33 @@ ms_left(TimestampTz end)
 	return TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 }
 
+bool
+read_groups_are_unknown(void)
+{
+	return pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_STARTING;
+}
+
+void
+read_await_groups(void)
+{
+	TimestampTz end = begin_wait(nodedb_read_consistency == READ_BOUNDED ? nodedb_staleness_wait : nodedb_commit_timeout);
+
+	while (read_groups_are_unknown())
+	{
+		if (ms_left(end) <= 0)
+			ereport(ERROR,
+					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+					 errmsg("this node is starting: its replicated log is not ready yet"),
+					 errhint("See nodedb.status(). Wait, or use another node.")));
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, READ_POLL_MS, PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+	pg_read_barrier();
+	if (read_groups() == 0)
+		check_applying();
+}
+
 /* `group` is the first one that has not answered, or -1. */
 static void
 raise_no_majority(int group)
@@ -356,6 +383,9 @@ read_wait(const ReadGroups *wanted, bool lets_go)
 	uint32		n;
 
 	session_check_doomed();
+	/* Without groups there would be nothing to wait for. */
+	if (nodedb_read_consistency >= READ_BOUNDED && read_groups() == 0)
+		read_await_groups();
 	do
 	{
 		ReadGroups	local;

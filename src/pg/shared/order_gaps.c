@@ -13,7 +13,6 @@
 
 #include "storage/fd.h"
 
-#define FILE_FORMAT "nodedb_order_gap_%u"
 #define ASK_AGAIN_MS 1000
 
 typedef struct Gap
@@ -40,7 +39,7 @@ static const char *file_of(NdGroupId group)
 {
 	static char path[MAXPGPATH];
 
-	snprintf(path, sizeof(path), FILE_FORMAT, group);
+	snprintf(path, sizeof(path), ORDER_GAP_FILE "%u", group);
 	return path;
 }
 
@@ -97,7 +96,7 @@ static bool create_file(NdGroupId group)
 		ereport(level,
 				(errcode_for_file_access(), errmsg("could not create file \"%s\": %m", path)));
 	else if (fsync_fname_ext(path, false, false, level) == 0 &&
-			 fsync_fname_ext(".", true, false, level) == 0)
+			 fsync_fname_ext("global", true, false, level) == 0)
 		return true;
 	if (level == WARNING)
 		reported_ms = monotonic_ms();

@@ -12,6 +12,8 @@
  * 1. A gap is open and on disk before the later commit is delivered.
  * 2. Its file stays until the predecessors are durable. The file has no index, so after a restart
  *    the gap closes at a read index of the group.
+ * 3. The files belong to the tables. A node copy replaces them with the sender's, including those
+ *    of the gaps that were open at the end of its backup (raft_worker/sender.c).
  */
 #ifndef NODEDB_ORDER_GAPS_H
 #define NODEDB_ORDER_GAPS_H
@@ -19,6 +21,7 @@
 #include "nodedb.h"
 
 #define ORDER_GAP_OPEN PG_UINT64_MAX
+#define ORDER_GAP_FILE "global/nodedb_order_gap_" /* followed by the group */
 
 extern Size order_gaps_shmem_size(void);
 extern void order_gaps_shmem_init(void *at, bool found);
