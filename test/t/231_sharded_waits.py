@@ -108,4 +108,18 @@ def a_branch_lets_its_node_catch_up_before_it_locks_the_other_shards(c):
     equal([c.value(i, "SELECT max(n) FROM late") for i in c], [str(BACKLOG - 1)] * 3)
 
 
+@long_test
+def a_query_in_a_function_of_an_index_does_not_release_the_row(c):
+    keys = create(c, "busy")
+    make(c, "CREATE FUNCTION same(int) RETURNS int IMMUTABLE LANGUAGE sql"
+         " AS 'SELECT g FROM generate_series($1, $1) g'",
+         "CREATE INDEX ON busy (same(n))", "CREATE UNIQUE INDEX ON busy (id, same(n))")
+    with Session(c, 1) as holder, Session(c, 2, "SET lock_timeout = 100") as other:
+        holder.execute("BEGIN; UPDATE busy SET n = 1")
+        for key in keys:
+            fails("55P03", other.execute, "UPDATE busy SET n = 2 WHERE id = $1", key)
+        holder.execute("CREATE INDEX ON busy (n); COMMIT")
+    equal(c.value(3, "SELECT sum(n) FROM busy"), "40")
+
+
 main()

@@ -9,6 +9,8 @@
  * 2. A lock is provisional until heap has locked or changed the row. Otherwise it is released, so
  *    the transaction ends up with cluster locks on exactly what heap has locked.
  * 3. Provisional locks are the newest in the transaction's list: the row's, then those of values.
+ * 4. They stay while their change is under way, although a function of an index may run a query or
+ *    roll back a subtransaction meanwhile.
  */
 #include "rows.h"
 
@@ -43,8 +45,8 @@ static struct
 	bool searches_value; /* the values are those that ON CONFLICT looks for */
 } provisional;
 
-/* The nesting level at which lock_values() is evaluating indexes, or 0. */
-static int evaluating_level;
+/* The nesting level of the change between lock_values() and row_locks_after(), or 0. */
+static int changing_level;
 
 static LockedRow remembered[ROW_LOCKS_REMEMBERED];
 static int remembered_count;
@@ -83,12 +85,15 @@ static void release_row(void)
 
 void row_locks_settle(void)
 {
+	if (changing_level != 0)
+		return;
 	release_values();
 	release_row();
 }
 
 void row_locks_after(TM_Result result)
 {
+	changing_level = 0;
 	if (result == TM_Ok)
 		memset(&provisional, 0, sizeof(provisional));
 	else if (result == TM_Updated)
@@ -100,10 +105,10 @@ void row_locks_after(TM_Result result)
 void row_locks_forget(bool whole_transaction)
 {
 	/* A function of an index has failed, but the change of the row continues. */
-	if (!whole_transaction && evaluating_level != 0 &&
-		GetCurrentTransactionNestLevel() > evaluating_level)
+	if (!whole_transaction && changing_level != 0 &&
+		GetCurrentTransactionNestLevel() > changing_level)
 		return;
-	evaluating_level = 0;
+	changing_level = 0;
 	if (!whole_transaction)
 	{
 		row_locks_settle();
@@ -332,7 +337,7 @@ static void lock_values(const RowCall *call, TupleTableSlot *next, bool keys_cha
 	List *ranges = NIL;
 	ListCell *cell;
 
-	evaluating_level = GetCurrentTransactionNestLevel();
+	changing_level = GetCurrentTransactionNestLevel();
 	if (info->identity != NULL && (keys_change || info->identity->deferrable))
 		lock_unique_values(call, info->identity, next);
 	for (int i = 0; i < info->n_uniques; i++)
@@ -340,7 +345,6 @@ static void lock_values(const RowCall *call, TupleTableSlot *next, bool keys_cha
 			lock_unique_values(call, info->uniques[i], next);
 	if (info->exclusive)
 		ranges = exclusion_locks(call->rel, call->entry, info, call->values, call->nulls, next);
-	evaluating_level = 0;
 	foreach (cell, ranges)
 		lock_value(call->rel, call->entry, lfirst(cell));
 }

@@ -29,7 +29,10 @@ extern void row_locks_value_found(void);
 
 /* If the statement names one row by its key, asks for the row's lock ahead of the read round. */
 extern void row_locks_prefetch(QueryDesc *query);
-/* Releases the locks that heap has not confirmed: after a statement, and before other locks. */
+/*
+ * Releases the locks that heap has not confirmed: after a statement, and before other locks. It does
+ * nothing inside a function that the change of a row has called.
+ */
 extern void row_locks_settle(void);
 /* After a transaction has ended, or a subtransaction has aborted. */
 extern void row_locks_forget(bool whole_transaction);
