@@ -9,6 +9,7 @@
 #include "database_workers.h"
 #include "databases.h"
 #include "index_notes.h"
+#include "stop_event.h"
 #include "util/database_state.h"
 
 #include "access/heapam.h"
@@ -24,9 +25,11 @@
 #include "storage/lmgr.h"
 #include "storage/smgr.h"
 #include "utils/builtins.h"
+#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 #define INDEXES_SHOWN 10
 
@@ -136,17 +139,48 @@ uint64 aside_list_total_count(void)
 
 /* ---- finding them ---- */
 
-/* Looks for the fork without a lock, so that a long command on another index delays nobody. */
+static RelFileLocator file_of(const FormData_pg_class *form)
+{
+	return (RelFileLocator){.spcOid = OidIsValid(form->reltablespace) ? form->reltablespace
+																	  : MyDatabaseTableSpace,
+							.dbOid = MyDatabaseId,
+							.relNumber = form->relfilenode};
+}
+
+/* Returns false if the index has been dropped. */
+static bool find_current_file(Oid oid, RelFileLocator *file)
+{
+	HeapTuple tuple;
+
+	AcceptInvalidationMessages();
+	tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(oid));
+	if (!HeapTupleIsValid(tuple))
+		return false;
+	*file = file_of((Form_pg_class) GETSTRUCT(tuple));
+	ReleaseSysCache(tuple);
+	return true;
+}
+
+/*
+ * Looks for the fork without a lock, so that a long command on another index delays nobody. A rebuild
+ * can therefore replace the file at any time. Its commit invalidates the catalog row before it removes
+ * the old file, so a missing fork counts only if the row still names that file afterward.
+ */
 static bool may_have_mark(const FormData_pg_class *form)
 {
-	RelFileLocator file = {.spcOid = OidIsValid(form->reltablespace) ? form->reltablespace
-																	 : MyDatabaseTableSpace,
-						   .dbOid = MyDatabaseId,
-						   .relNumber = form->relfilenode};
+	RelFileLocator file = file_of(form);
 
-	return form->relkind == RELKIND_INDEX && form->oid >= FirstNormalObjectId &&
-		   form->relpersistence == RELPERSISTENCE_PERMANENT &&
-		   smgrexists(smgropen(file, INVALID_PROC_NUMBER), VISIBILITYMAP_FORKNUM);
+	if (form->relkind != RELKIND_INDEX || form->oid < FirstNormalObjectId ||
+		form->relpersistence != RELPERSISTENCE_PERMANENT)
+		return false;
+	while (!smgrexists(smgropen(file, INVALID_PROC_NUMBER), VISIBILITYMAP_FORKNUM))
+	{
+		RelFileLocator tried = file;
+
+		if (!find_current_file(form->oid, &file) || RelFileLocatorEquals(file, tried))
+			return false;
+	}
+	return true;
 }
 
 bool aside_list_describe(Oid oid, AsideIndex *listed)
@@ -205,6 +239,7 @@ static List *find_indexes(bool (*is_wanted)(Oid oid))
 	List *indexes = NIL;
 	HeapTuple tuple;
 
+	STOP_EVENT("indexes-listing");
 	while ((tuple = heap_getnext(scan, ForwardScanDirection)) != NULL)
 	{
 		Form_pg_class form = (Form_pg_class) GETSTRUCT(tuple);

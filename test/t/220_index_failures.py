@@ -3,6 +3,8 @@
 
 Node 1 writes, and node 3 gets the errors. Expression indexes get their values from the origin.
 """
+import functools
+import os
 import re
 import threading
 
@@ -71,6 +73,25 @@ def wait_rebuilt(c):
     poll("the rebuild", lambda: not set_aside(c), 60)
 
 
+def cleans_up(function):
+    """If the test fails, leave no cause of errors and no index that is set aside to later tests."""
+    @functools.wraps(function)
+    def run(c):
+        try:
+            function(c)
+        except Exception:
+            if FAILING not in c.running():
+                c.start(FAILING)
+            c.wait_ready()
+            configure(c, "trap.state", "")
+            configure(c, "nodedb.debug_fail_index_insertion", 0)
+            c.wait_caught_up()
+            for table in set(set_aside(c, "table_name")):
+                make(c, "DROP TABLE " + table)
+            raise
+    return run
+
+
 def by_index(c, node, table, index, condition):
     """Count the rows that the index finds."""
     query = "SELECT count(*) FROM %s WHERE %s" % (table, condition)
@@ -105,11 +126,13 @@ def fail_each_insertion(c, change, rows):
 
 
 @test
+@cleans_up
 def each_index_fails_in_an_insert(c):
     fail_each_insertion(c, lambda number: ROWS % (100 + number, 100 + number), 1)
 
 
 @long_test
+@cleans_up
 def each_index_fails_in_a_batch_and_an_update(c):
     fail_each_insertion(c, lambda number: ROWS % (100 + 2 * number, 101 + 2 * number), 2)
     fail_each_insertion(c, lambda number: "UPDATE t SET id = id + 1000 WHERE id = %d" % number, 1)
@@ -176,6 +199,7 @@ def trap(c, sqlstate):
 
 
 @test
+@cleans_up
 def lasting_failure_is_a_warning(c):
     trap(c, "")
     make(c, "CREATE TABLE w (id int PRIMARY KEY, code int, note varchar(10))",
@@ -213,6 +237,7 @@ def lasting_failure_is_a_warning(c):
 
 
 @test
+@cleans_up
 def replayed_builds_fail(c):
     trap(c, "")
     make(c, "CREATE TABLE b (id int, n int)", "INSERT INTO b VALUES (1, 1), (2, 2)")
@@ -234,7 +259,29 @@ def replayed_builds_fail(c):
     fails("23P01", c.execute, FAILING, "INSERT INTO b VALUES (1, 1)")
 
 
+@long_test
+@cleans_up
+def index_stays_listed_while_a_rebuild_replaces_its_file(c):
+    trap(c, "")
+    make(c, "CREATE TABLE f (n int)", "CREATE INDEX f_n ON f (n trapped_ops)",
+         "INSERT INTO f VALUES (1)")
+    trap(c, "22012")
+    make(c, "INSERT INTO f VALUES (2)")
+    with Session(c, FAILING, "SET nodedb.stop_at = 'indexes-listing'") as session:
+        session.start("SELECT index_name FROM nodedb.set_aside_indexes")
+        poll("the snapshot", lambda: local(c, FAILING, "SELECT pid FROM nodedb.stop_events"))
+        mark = os.path.join(c.servers[FAILING].data,
+                            local(c, FAILING, "SELECT pg_relation_filepath('f_n') || '_vm'"))
+        poll("the next rebuild", lambda: not os.path.exists(mark), SECONDS)
+        local(c, FAILING, "SELECT nodedb.continue_from('indexes-listing')")
+        equal(session.end(), "ok")
+        equal(session.rows, [("f_n",)])
+    trap(c, "")
+    make(c, "DROP TABLE f")
+
+
 @test
+@cleans_up
 def failing_search_falls_back_to_a_scan(c):
     trap(c, "")
     make(c, "CREATE TABLE s (id int NOT NULL, n int)",
@@ -290,6 +337,7 @@ def a_row_can_be_deleted_although_a_function_fails(c):
 
 
 @test
+@cleans_up
 def a_rebuild_uses_the_settings_of_the_build(c):
     make(c, "CREATE FUNCTION day(timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql"
          " AS 'BEGIN RETURN $1; END'",
@@ -427,6 +475,7 @@ def unchecked_deferrable_duplicate_keeps_its_index(c):
 
 
 @long_test
+@cleans_up
 def duplicate_leads_to_a_repair(c):
     make(c, "CREATE TABLE d (a int, b int, v text, PRIMARY KEY (a, b))",
          "INSERT INTO d SELECT g / 7, g, repeat('x', 900) FROM generate_series(1, 5000) g")
@@ -439,6 +488,7 @@ def duplicate_leads_to_a_repair(c):
 
 
 @long_test
+@cleans_up
 def error_that_looks_transient_also_lasts(c):
     trap(c, "")
     make(c, "CREATE TABLE p (id int PRIMARY KEY, n int)", "CREATE INDEX p_n ON p (n trapped_ops)",
@@ -452,6 +502,7 @@ def error_that_looks_transient_also_lasts(c):
 
 
 @long_test
+@cleans_up
 def statement_that_is_still_being_planned_can_be_retried(c):
     """The applier needs the table's lock to set an index aside, and cancels the statement."""
     make(c, "CREATE TABLE planned (id int PRIMARY KEY)",
@@ -471,6 +522,7 @@ def statement_that_is_still_being_planned_can_be_retried(c):
 
 
 @long_test
+@cleans_up
 def rebuilds_under_load_give_complete_indexes(c):
     """All nodes write, and compete for the values of a unique index."""
     make(c, "CREATE EXTENSION amcheck",
