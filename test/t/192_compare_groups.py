@@ -6,6 +6,7 @@ import threading
 
 from harness import PACE, Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from damage import a_round, behind_its_back, wait_repaired
+from workers import paused
 import replicas
 
 CONF = ["nodedb.compare_rate = 1GB"]
@@ -112,6 +113,26 @@ def a_replica_that_lacks_a_changed_row_repairs_itself(c):
     poll("the repair", lambda: c.value(
         writer, "SELECT repaired_at FROM nodedb.repairs WHERE table_name = 'lacking'"), 120)
     equal([c.value(node, "SELECT sum(v) FROM lacking") for node in c], ["101"] * 4)
+
+
+@long_test
+def a_difference_stays_reported_if_its_range_is_read_again_after_the_repair(c):
+    """Node 4 misses the range, and the repair does not need its vote."""
+    replicas.wait_settled(c)
+    replicas.place(c, 2, [1, 2, 3])
+    create(c, "early", 2)
+    a_round(c)  # starts the readers
+    c.expect_log("XX001|is damaged")
+    behind_its_back(c, 3, "early", "UPDATE early SET v = 1000")
+    with paused(c, 4, "reader") as resume:
+        def until_the_repair():
+            wait_repaired(c, 3, "early")
+            c.wait_caught_up()
+            resume()
+
+        a_round(c, until_the_repair)
+    equal(c.execute(3, "SELECT node_id, repaired_at IS NOT NULL FROM nodedb.differing_tables"
+                       " WHERE table_name = 'early'"), [("3", "t")])
 
 
 @contextlib.contextmanager

@@ -161,7 +161,7 @@ extern void findings_write(const char *sql, int n, Oid *types, Datum *values, co
 extern bool findings_all_answered(uint64 roll_call);
 /* Whether all nodes that answered have compared this range. Requires an SPI connection. */
 extern bool findings_all_compared(uint64 roll_call, uint64 number);
-/* Delete this round's differences for the range from before step `number`. Requires SPI. */
+/* If step `number` found a difference, delete the round's older ones in its range. Requires SPI. */
 extern void findings_supersede(const CompareRange *range, uint64 number);
 
 /* passes.c: the node whose pass follows that of `after`, which may be 0. Returns 0 after the last. */

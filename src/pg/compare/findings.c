@@ -104,7 +104,10 @@ void findings_difference(const CompareFinding *found, uint64 other_rows, MemoryC
 	compare_note_difference();
 }
 
-/* The deviating node can be identified only from results that all nodes read at the same step. */
+/*
+ * The deviating node can be identified only from results that all nodes read at the same step. If that
+ * step found no difference, the earlier reports stay, because they are the record of a repaired table.
+ */
 void findings_supersede(const CompareRange *range, uint64 number)
 {
 	Oid types[] = {TEXTOID, TEXTOID, TEXTARRAYOID, INT8OID};
@@ -114,7 +117,8 @@ void findings_supersede(const CompareRange *range, uint64 number)
 	(void) run_statement(
 		&(Statement){"DELETE FROM nodedb.differences WHERE schema = $1 AND table_name = $2"
 					 " AND after IS NOT DISTINCT FROM $3 AND number < $4"
-					 " AND round = (SELECT round FROM nodedb.comparison)",
+					 " AND round = (SELECT round FROM nodedb.comparison)"
+					 " AND EXISTS (SELECT FROM nodedb.differences WHERE number = $4)",
 					 lengthof(types), types, values, range->has_after ? NULL : "  n "});
 }
 
