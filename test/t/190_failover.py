@@ -260,6 +260,42 @@ def the_tuple_id_of_a_new_row_ends_with_its_transaction(c):
 
 
 @test
+def returning_a_tuple_id_leaves_the_earlier_ones_valid(c):
+    """A table editor reads the ctids once, and saves each row in its own transaction."""
+    prepare(c)
+    read = "SELECT ctid, id FROM item WHERE id <= 5 ORDER BY id"
+    with Sessions(c) as s:
+        t = s.on(HERE)
+        t.run("SET plan_cache_mode = force_generic_plan;"
+              "PREPARE save(tid) AS UPDATE item SET n = 1 WHERE ctid = $1 RETURNING ctid, id")
+        *edited, (deleted, _), (kept, _) = t.run(read)
+        ended = []
+        for (tid, row), save in zip(edited, (
+                "UPDATE item SET n = 1 WHERE ctid = '%s' RETURNING ctid, id", "EXECUTE save('%s')",
+                "UPDATE item SET n = 1 WHERE ctid IN ('%s', '(999,1)') RETURNING ctid, id")):
+            (new_tid, saved), = t.run(save % tid)
+            equal(saved, row)
+            ended.append(new_tid)
+        equal(t.run(f"DELETE FROM item WHERE ctid = '{deleted}' RETURNING ctid"), [(deleted,)])
+        equal(t.run(f"SELECT id FROM item WHERE ctid = '{kept}'"), [("5",)])
+        for tid in ended:
+            for condition in (f"ctid = '{tid}'", f"ctid IN ('{kept}', '{tid}')",
+                              f"ctid::text = '{tid}'"):
+                fails("55000", t.run, "DELETE FROM item WHERE " + condition)
+            fails("55000", t.run, f"EXECUTE save('{tid}')")
+        t.run(f"BEGIN; EXECUTE save('{kept}')")
+        fails("55000", t.run, f"EXECUTE save('{ended[0]}')")
+        t.run("ROLLBACK")
+        equal(t.run(CHANGED), [("1", "1"), ("2", "1"), ("3", "1")])
+        # These ctids cannot be listed, because they are text or too many.
+        for change in ("UPDATE item SET n = 2 WHERE id = 1 RETURNING ctid::text",
+                       "INSERT INTO item SELECT generate_series(1000, 2000) RETURNING ctid"):
+            t.run(read)
+            (tid,) = t.run(change)[-1]
+            fails("55000", t.run, f"EXECUTE save('{tid}')")
+
+
+@test
 def a_cluster_snapshot_contains_the_earlier_commits_of_a_session(c):
     prepare(c)
     lead_from(c, 2, 2)
