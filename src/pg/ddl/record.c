@@ -22,6 +22,7 @@
 #include "access/xact.h"
 #include "catalog/pg_authid.h"
 #include "core/wire/wire.h"
+#include "fmgr.h"
 #include "miscadmin.h"
 #include "capture/writeset.h"
 #include "utils/acl.h"
@@ -63,6 +64,9 @@ ddl_record_settings(void)
 {
 	List	   *pairs = NIL;
 
+	/* A placeholder can hold any text. PL/pgSQL replaces it with the value that the session really gets. */
+	if (GetConfigOptionFlags("plpgsql.variable_conflict", true) & GUC_CUSTOM_PLACEHOLDER)
+		load_file("$libdir/plpgsql", false);
 	for (int i = 0; i < lengthof(settings); i++)
 	{
 		const char *current = GetConfigOption(settings[i], true, false);

@@ -182,6 +182,9 @@ static bool is_custom_session_setting(const struct config_generic *setting)
 	if (strchr(setting->name, '.') == NULL || setting->context != PGC_USERSET ||
 		pg_strncasecmp(setting->name, "nodedb.", strlen("nodedb.")) == 0)
 		return false;
+	/* This is a standard setting of each record, but a placeholder until PL/pgSQL is loaded. */
+	if (pg_strcasecmp(setting->name, "plpgsql.variable_conflict") == 0)
+		return false;
 	/* A placeholder that has been reset is an empty string, while an unknown one is an error. */
 	return setting->source >= PGC_S_GLOBAL ||
 		   (setting->source == PGC_S_DEFAULT && (setting->flags & GUC_CUSTOM_PLACEHOLDER) != 0);
