@@ -380,6 +380,19 @@ def a_rebuild_compiles_a_function_as_the_build_did(c):
 
 
 @test
+def an_unusable_placeholder_is_no_setting_of_a_build(c):
+    make(c, "CREATE TABLE unset (n int)",
+         "CREATE FUNCTION same(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN n; END'")
+    c.execute(2, "SET plpgsql.variable_conflict = use_column; RESET plpgsql.variable_conflict;"
+              " CREATE INDEX ON unset (same(n))")
+    c.execute(2, "SET plpgsql.variable_conflict = mistyped; CREATE TABLE mistyped (n int)")
+    for node in c:
+        equal(c.value(node, "SELECT count(*) FROM mistyped"), "0")
+        equal(re.findall(r'applier .*parameter "plpgsql.*', c.log(node)), [])
+
+
+@test
 def all_kinds_of_builds_compare_their_keys(c):
     make(c, "CREATE FUNCTION port(int) RETURNS int IMMUTABLE PARALLEL SAFE LANGUAGE sql"
          " AS $$SELECT CASE $1 WHEN 77 THEN current_setting('port')::int ELSE $1 END$$",
