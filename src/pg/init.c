@@ -93,6 +93,7 @@
 #include "notify/notify.h"
 #include "retry/retry.h"
 #include "util/apply_bugs.h"
+#include "tableam/replayed_code.h"
 #include "util/rights.h"
 #include "shared/read_index.h"
 #include "schema_version.h"
@@ -181,6 +182,7 @@ install_inner_hooks(void)
 {
 	type_oids_init();
 	rights_check_init();
+	replayed_code_init();
 	index_aside_init();
 	walsender_init();
 	remote_init();

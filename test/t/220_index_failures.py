@@ -380,6 +380,28 @@ def a_rebuild_compiles_a_function_as_the_build_did(c):
 
 
 @test
+def a_function_of_an_index_writes_at_the_origin_only(c):
+    make(c, "CREATE TABLE noted (n int)", "CREATE TABLE calls (n int)", """
+        CREATE FUNCTION note_call() RETURNS int LANGUAGE plpgsql
+            AS 'BEGIN INSERT INTO public.calls VALUES (1); RETURN 0; END';
+        CREATE FUNCTION noting(int, int) RETURNS int IMMUTABLE LANGUAGE sql
+            AS 'SELECT btint4cmp($1, $2) + public.note_call()';
+        CREATE OPERATOR CLASS noting_ops FOR TYPE int USING btree AS
+            OPERATOR 1 <, OPERATOR 2 <=, OPERATOR 3 =, OPERATOR 4 >=, OPERATOR 5 >,
+            FUNCTION 1 noting(int, int)""", "CREATE INDEX noted_n ON noted (n noting_ops)")
+    try:
+        c.execute(1, "INSERT INTO noted VALUES (1), (2), (3)")
+        poll("the rebuild", lambda: "noted_n has been rebuilt" in c.log(FAILING), 60)
+        for node in c:
+            poll("the rebuild", lambda: not c.execute(node, "TABLE nodedb.set_aside_indexes"), 60)
+        same_everywhere(c, "noted", "calls")
+        fails("0A000", c.execute, 1, "CREATE INDEX ON noted (n noting_ops)")
+        same_everywhere(c, "calls")
+    finally:
+        make(c, "DROP TABLE noted, calls")
+
+
+@test
 def an_unusable_placeholder_is_no_setting_of_a_build(c):
     make(c, "CREATE TABLE unset (n int)",
          "CREATE FUNCTION same(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql"

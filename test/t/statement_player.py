@@ -93,6 +93,8 @@ class Player:
     def start(self):
         self.resources = contextlib.ExitStack()
         self.c = Cluster(**self.options)
+        # This is PostgreSQL's own error for an index's support function, and refuses the change.
+        self.c.expect_log(r"schema change failed on node .*: function \d+ returned NULL")
         self.resources.callback(self.c.down)
         self.c.up()
         self.plain = self.resources.enter_context(plain.server(self.c, CONF + ["autovacuum = off"]))
@@ -199,6 +201,15 @@ class Player:
         """A strong read returns once its node has applied all acknowledged commits."""
         for node in self.c.running():
             self.run(self.connection(node, "admin"), "TABLE public.heartbeat")
+
+    def wait_for_rebuilds(self):
+        """A rebuild that calls a writing function must not commit between the nodes' dumps."""
+        self.wait_for_nodes()
+        for node in self.c:
+            cluster.poll("the rebuilds of node %d" % node, lambda: not self.run(
+                self.connection(node, "admin"),
+                "SELECT 1 FROM nodedb.set_aside_indexes WHERE state <> 'failed'"))
+        self.wait_for_nodes()
 
     # ---- steps ----
 
@@ -332,6 +343,8 @@ class Player:
         if self.c.factor and case.searches_index and case.outdates_keys:
             scanned = self.answers_without_indexes(case)
             answers.update({node: answers[ORACLE] for node in self.c if answers[node] == scanned})
+        # BRIN finds such a row only if its page's other rows span the new key.
+        depends_on_pages = case.outdates_keys and "brin" in case.kind and self.is_sharded(case)
         self.reset_sessions()
         for node in self.c:
             reported = set_aside[node, case.schema] | set_aside[case.origin, case.schema]
@@ -339,13 +352,18 @@ class Player:
             # The plain server has no shards, so only the probes can be compared with it.
             if not self.is_sharded(case):
                 view = dict if case.exact else outline
-                pairs.append((view(held[node]), view(held[ORACLE]), "PostgreSQL"))
+                both = [held[node], held[ORACLE]]
+                # A rebuild calls the index's functions again, as REINDEX would.
+                if any(set_aside[other, case.schema] for other in self.c):
+                    both = [{key: lines for key, lines in one.items()
+                             if key != ("calls", "TABLE DATA")} for one in both]
+                pairs.append((*map(view, both), "PostgreSQL"))
             # A remote or sharded table need not be read with an index-only scan.
             # Nor can a table whose index was refused.
             has_index = any("INDEX" in str(name) for name in held[case.origin])
             recomputes = not case.exact and (self.c.factor or self.is_sharded(case)
                                              or not has_index)
-            if not (case.searches_index and (reported or recomputes)):
+            if not (case.searches_index and (reported or recomputes or depends_on_pages)):
                 pairs.append((answers[node], answers[ORACLE], "PostgreSQL") if case.exact
                              else (answers[node], answers[case.origin], "the origin"))
             for got, wanted, other in pairs:
@@ -389,6 +407,8 @@ class Player:
             if absent:
                 self.c.start(absent)
                 self.wait_for_replay(absent)
+            if any(case.expression.endswith("writing") for case in cases):
+                self.wait_for_rebuilds()
             with concurrent.futures.ThreadPoolExecutor() as pool:
                 servers = [ORACLE, *self.c]
                 dumps = dict(zip(servers, pool.map(dump, map(self.dsn, servers))))

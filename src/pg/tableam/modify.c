@@ -18,15 +18,21 @@
 #include "session/session.h"
 #include "storage/bufmgr.h"
 #include "util/own_table.h"
+#include "replayed_code.h"
 #include "util/process_mode.h"
 #include "capture/writeset.h"
 
 bool tableam_captures(Relation rel)
 {
 	/* The script of an extension runs on every node. */
-	if (apply_active || creating_extension || rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT || rel->rd_rel->relkind != RELKIND_RELATION ||
+	if (creating_extension || rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT || rel->rd_rel->relkind != RELKIND_RELATION ||
 		is_transient_table(rel))
 		return false;
+	if (apply_active)
+	{
+		replayed_code_check_write(rel);
+		return false;
+	}
 	/* The write set is memory of the leader. PostgreSQL plans no such writes; a function wrongly marked parallel safe could. */
 	if (IsParallelWorker())
 		ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_STATE),
