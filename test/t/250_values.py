@@ -419,7 +419,8 @@ def names_that_are_swapped_back_during_a_replay_keep_their_meaning(c):
         stop_applier(c, 2, "")
         c.execute(2, swap)
         release(c, 2, "bulk-read")
-        poll("the replay", lambda: local(c, 2, "SELECT pg_relation_size('job') > 1e6") == "t")
+        # The origin may have sent only one chunk before its statement ended.
+        poll("the replay", lambda: local(c, 2, "SELECT pg_relation_size('job') > 0") == "t")
         c.execute(2, swap)
         writer.execute("COMMIT")
     everywhere(c, "SELECT count(*) FROM job WHERE v = 's.t'::regclass", "5000")
