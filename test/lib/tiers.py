@@ -52,7 +52,8 @@ FAILURES = {
 }
 
 # The linters, the promises of compatibility, and the comparisons with a plain server.
-ALWAYS = ("lint *", "upgrade from *", "newer major", "cluster 250_*", "cluster 290_*")
+ALWAYS = ("lint *", "upgrade from *", "newer major", "suite regress on 3", "cluster 250_*",
+          "cluster 290_*")
 
 
 def _matches(name: str, patterns: tuple[str, ...]) -> bool:

@@ -123,7 +123,16 @@ void bulk_prepare_note_failed_build(Oid schema, const char *index)
 {
 }
 
-void index_digest_watch(Relation table, Relation index, IndexInfo *info, bool is_parallel, IndexBuildCallback *callback, void **state)
+void index_digest_note_build(Relation index)
+{
+}
+
+struct DigestedBuild *index_digest_begin(Relation table, Relation index, BuildScan *scan)
+{
+	return NULL;
+}
+
+void index_digest_end(struct DigestedBuild *build)
 {
 }
 
@@ -215,6 +224,8 @@ bool replica_status_is_sole_survivor(NdGroupId group)
 {
 	return false;
 }
+
+Oid			held_rows_loading = InvalidOid;
 
 bool held_rows_exist(Relation rel)
 {

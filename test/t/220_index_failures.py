@@ -382,8 +382,8 @@ def a_rebuild_compiles_a_function_as_the_build_did(c):
 @test
 def a_function_of_an_index_writes_at_the_origin_only(c):
     make(c, "CREATE TABLE noted (n int)", "CREATE TABLE calls (n int)", """
-        CREATE FUNCTION note_call() RETURNS int LANGUAGE plpgsql
-            AS 'BEGIN INSERT INTO public.calls VALUES (1); RETURN 0; END';
+        CREATE FUNCTION note_call() RETURNS int LANGUAGE sql
+            AS 'WITH added AS (INSERT INTO public.calls VALUES (1)) SELECT 0';
         CREATE FUNCTION noting(int, int) RETURNS int IMMUTABLE LANGUAGE sql
             AS 'SELECT btint4cmp($1, $2) + public.note_call()';
         CREATE OPERATOR CLASS noting_ops FOR TYPE int USING btree AS
@@ -399,6 +399,16 @@ def a_function_of_an_index_writes_at_the_origin_only(c):
         same_everywhere(c, "calls")
     finally:
         make(c, "DROP TABLE noted, calls")
+
+
+@test
+def replicas_inline_a_volatile_function_as_the_origin_does(c):
+    for number, body in enumerate(("AS 'SELECT $1 + 1'", "RETURN $1 + 1",
+                                   "BEGIN ATOMIC SELECT $1 + 1; END")):
+        make(c, "CREATE FUNCTION next%d(int) RETURNS int LANGUAGE sql %s" % (number, body),
+             "CREATE TABLE inlined (n int) PARTITION BY RANGE (next%d(n))" % number,
+             "DROP TABLE inlined")
+        equal(c.value(FAILING, "SELECT next%d(1)" % number), "2")
 
 
 @test
