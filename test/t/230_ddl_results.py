@@ -80,6 +80,27 @@ def an_event_trigger_sees_the_real_default(c):
 
 
 @test
+def event_triggers_of_an_extension_script_are_replicated(c):
+    make(c, "CREATE TABLE audited (id serial, line text)", "CREATE ROLE granted",
+         "CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql AS $$DECLARE r record;"
+         " BEGIN FOR r IN SELECT * FROM pg_event_trigger_ddl_commands() WHERE in_extension"
+         " AND object_type = 'function' LOOP"
+         " INSERT INTO public.audited (line) VALUES (r.object_identity);"
+         " EXECUTE format('GRANT ALL ON FUNCTION %s TO granted', r.object_identity);"
+         " END LOOP; END$$",
+         "CREATE EVENT TRIGGER audit ON ddl_command_end WHEN TAG IN ('CREATE FUNCTION')"
+         " EXECUTE FUNCTION audit()")
+    try:
+        c.execute(2, "CREATE EXTENSION tcn")
+        everywhere(c, "SELECT string_agg(line, ',') FROM audited",
+                   "public.triggered_change_notification()")
+        everywhere(c, "SELECT proacl::text ~ 'granted=X' FROM pg_proc"
+                      " WHERE proname = 'triggered_change_notification'", "t")
+    finally:
+        make(c, "DROP EVENT TRIGGER audit", "DROP EXTENSION IF EXISTS tcn")
+
+
+@test
 def other_values_travel_as_rows(c):
     make(c, "CREATE DOMAIN checked AS int DEFAULT tenant() CHECK (VALUE > 0)",
          "CREATE TYPE kind AS (id int)", "CREATE TABLE typed OF kind",

@@ -16,6 +16,8 @@
 #include "bounds.h"
 #include "folding.h"
 
+#include "databases.h"
+#include "util/process_mode.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
 
@@ -26,6 +28,7 @@
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_type.h"
+#include "commands/extension.h"
 #include "commands/event_trigger.h"
 #include "commands/tablecmds.h"
 #include "fmgr.h"
@@ -359,11 +362,40 @@ static bool is_early_event_trigger(Oid function)
 		   get_func_rettype(function) == EVENT_TRIGGEROID;
 }
 
+static bool is_event_trigger_of_script(Oid function)
+{
+	return unlikely(creating_extension) && !apply_active && databases_current_is_replicated() &&
+		   get_func_rettype(function) == EVENT_TRIGGEROID;
+}
+
+/*
+ * Every node runs an extension's script, but only the origin fires its event triggers. What they do
+ * must therefore be replicated, like anything outside a script.
+ */
+static void leave_script_during_trigger(FmgrHookEventType event, const FmgrInfo *function)
+{
+	static const FmgrInfo *trigger = NULL;
+	static Oid extension;
+
+	if (event == FHET_START && trigger == NULL && is_event_trigger_of_script(function->fn_oid))
+	{
+		trigger = function;
+		extension = CurrentExtensionObject;
+		creating_extension = false;
+	}
+	else if (event != FHET_START && function == trigger)
+	{
+		trigger = NULL;
+		CurrentExtensionObject = extension;
+		creating_extension = true;
+	}
+}
+
 /* PostgreSQL does not ask this for a function with a SECURITY DEFINER or SET clause. */
 static bool needs_completion(Oid function)
 {
 	return (previous_needs_fmgr != NULL && previous_needs_fmgr(function)) ||
-		   is_early_event_trigger(function);
+		   is_early_event_trigger(function) || is_event_trigger_of_script(function);
 }
 
 /* PostgreSQL fires no trigger between adding the first column of a command and the last. */
@@ -379,6 +411,7 @@ static void complete_before_event_trigger(FmgrHookEventType event, FmgrInfo *fun
 	}
 	if (previous_fmgr != NULL)
 		previous_fmgr(event, function, private);
+	leave_script_during_trigger(event, function);
 }
 
 static void run_and_store(Substitution *s, DdlCommand *c, void (*run)(void *arg), void *arg)
