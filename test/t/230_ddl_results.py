@@ -81,23 +81,24 @@ def an_event_trigger_sees_the_real_default(c):
 
 @test
 def event_triggers_of_an_extension_script_are_replicated(c):
-    make(c, "CREATE TABLE audited (id serial, line text)", "CREATE ROLE granted",
-         "CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql AS $$DECLARE r record;"
+    make(c, "CREATE TABLE script_log (id serial, line text)", "CREATE ROLE script_grantee",
+         "CREATE FUNCTION log_script() RETURNS event_trigger LANGUAGE plpgsql"
+         " AS $$DECLARE r record;"
          " BEGIN FOR r IN SELECT * FROM pg_event_trigger_ddl_commands() WHERE in_extension"
          " AND object_type = 'function' LOOP"
-         " INSERT INTO public.audited (line) VALUES (r.object_identity);"
-         " EXECUTE format('GRANT ALL ON FUNCTION %s TO granted', r.object_identity);"
+         " INSERT INTO public.script_log (line) VALUES (r.object_identity);"
+         " EXECUTE format('GRANT ALL ON FUNCTION %s TO script_grantee', r.object_identity);"
          " END LOOP; END$$",
-         "CREATE EVENT TRIGGER audit ON ddl_command_end WHEN TAG IN ('CREATE FUNCTION')"
-         " EXECUTE FUNCTION audit()")
+         "CREATE EVENT TRIGGER log_script ON ddl_command_end WHEN TAG IN ('CREATE FUNCTION')"
+         " EXECUTE FUNCTION log_script()")
     try:
         c.execute(2, "CREATE EXTENSION tcn")
-        everywhere(c, "SELECT string_agg(line, ',') FROM audited",
+        everywhere(c, "SELECT string_agg(line, ',') FROM script_log",
                    "public.triggered_change_notification()")
-        everywhere(c, "SELECT proacl::text ~ 'granted=X' FROM pg_proc"
+        everywhere(c, "SELECT proacl::text ~ 'script_grantee=X' FROM pg_proc"
                       " WHERE proname = 'triggered_change_notification'", "t")
     finally:
-        make(c, "DROP EVENT TRIGGER audit", "DROP EXTENSION IF EXISTS tcn")
+        make(c, "DROP EVENT TRIGGER log_script", "DROP EXTENSION IF EXISTS tcn")
 
 
 @test
