@@ -216,18 +216,26 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
         t.run("CREATE TEMP TABLE kept AS SELECT ctid AS place FROM item WHERE id = 6")
         rereader.run(read)
         loop.run(read)
+        batch = "SELECT id FROM item WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)'"
+        batches = s.on(HERE, batch % (0, 1))
         replicas.move(c, 2, 1, HERE)
         for condition in (f"ctid = '{tid}'", f"ctid = ANY ('{{\"{tid}\"}}')",
                           f"ctid::text = '{tid}'", "ctid IN (TABLE kept)"):
             fails("55000", t.run, "DELETE FROM item WHERE " + condition)
         t.run("DELETE FROM item WHERE ctid IN (SELECT ctid FROM item WHERE id = 7)")
-        rereader.run(read)
-        fails("55000", rereader.run, f"DELETE FROM item WHERE ctid = '{tid}'")
-        (tid,), = t.run(read)
-        equal(t.run(f"UPDATE item SET n = 1 WHERE ctid = '{tid}' RETURNING id"), [("6",)])
-        loop.run("BEGIN; UPDATE other SET n = 1")
-        fails("40001", loop.run, own_read)
-        loop.run("ROLLBACK; " + own_read)
+        for session in t, rereader:  # A new read cannot make the old value acceptable.
+            session.run("SELECT ctid FROM item")
+            error = fails("55000", session.run, f"DELETE FROM item WHERE ctid = '{tid}'")
+            equal("new session" in error.hint, True)
+        poll("the end of the session that has tried again", lambda: c.value(
+            HERE, "SELECT count(*) FROM pg_stat_activity WHERE pid = $1", t.pid) == "0")
+        fails("55000", loop.run, own_read)
+        loop.run("DELETE FROM item a WHERE ctid > (SELECT min(ctid) FROM item WHERE id = a.id)")
+        fails("55000", batches.run, batch % (1, 99))
+        equal(batches.run(batch % (0, 1)) + batches.run(batch % (1, 99)),
+              c.execute(HERE, "SELECT id FROM item ORDER BY ctid"))
+        t = s.on(HERE, own_read)
+        (tid,), = t.run("SELECT ctid FROM item WHERE id = 8")
         replicas.move(c, 2, HERE, 1)
         fails("55000", t.run, f"DELETE FROM item WHERE ctid = '{tid}'")
         equal(t.run("SELECT count(*) FROM item"), [(str(ROWS - 2),)])
@@ -256,7 +264,20 @@ def the_tuple_id_of_a_new_row_ends_with_its_transaction(c):
             (tid,), = t.run(f"BEGIN; INSERT INTO item VALUES ({row}) RETURNING ctid")
             equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'"), [(row,)])
             t.run("COMMIT")
+        t.run("SELECT ctid FROM item")
         fails("55000", t.run, f"DELETE FROM item WHERE ctid = '{tid}'")
+
+        t = s.on(HERE)
+        for _ in range(3):
+            t.run("BEGIN; INSERT INTO item VALUES (2000); CREATE TEMP TABLE kept ON COMMIT DROP"
+                  " AS SELECT ctid AS place FROM item WHERE id = 2000")
+            equal(t.run("DELETE FROM item WHERE ctid IN (TABLE kept) RETURNING id"), [("2000",)])
+            t.run("COMMIT")
+        (old,), (new,) = t.run("BEGIN; UPDATE item SET n = 1 WHERE id = 2;"
+                               "SELECT ctid::text FROM item WHERE id <= 2 ORDER BY id")
+        t.run("COMMIT")
+        equal(t.run(f"SELECT id FROM item WHERE ctid = '{old}'"), [("1",)])
+        fails("55000", t.run, f"SELECT id FROM item WHERE ctid = '{new}'")
 
 
 @test
@@ -287,12 +308,16 @@ def returning_a_tuple_id_leaves_the_earlier_ones_valid(c):
         fails("55000", t.run, f"EXECUTE save('{ended[0]}')")
         t.run("ROLLBACK")
         equal(t.run(CHANGED), [("1", "1"), ("2", "1"), ("3", "1")])
-        # These ctids cannot be listed, because they are text or too many.
+        for _ in range(2):  # An editor that recovers by reading again keeps its connection.
+            (tid, _), *_ = t.run(read)
+            (tid, _), = t.run(f"EXECUTE save('{tid}')")
+            fails("55000", t.run, f"EXECUTE save('{tid}')")
+        t.run(read)
         for change in ("UPDATE item SET n = 2 WHERE id = 1 RETURNING ctid::text",
                        "INSERT INTO item SELECT generate_series(1000, 2000) RETURNING ctid"):
-            t.run(read)
+            t = s.on(HERE)
             (tid,) = t.run(change)[-1]
-            fails("55000", t.run, f"EXECUTE save('{tid}')")
+            fails("55000", t.run, f"DELETE FROM item WHERE ctid = '{tid}'")
 
 
 @test

@@ -6,14 +6,16 @@
  * statement that brings a tuple ID from outside, such as a constant, must read the same sources.
  *
  * Invariants:
- * 1. Once a source has changed, the first such statement fails, even if the session has read new
- *    ctids since. Later ones fail until the session reads the table's ctids again after that error.
+ * 1. Once a source has changed, no such statement is accepted again, because a ctid that the session
+ *    has read since cannot be told from an old one of the same value.
  * 2. A remote source is known from a reply, after which the transaction stays with that replica
  *    (remote/remote.h, invariant 3).
- * 3. The rows that a transaction writes through a branch get other places at its commit, so the ctids
- *    that it has read since are valid only in that transaction. Those that RETURNING shows as they
- *    are get *listed*, which leaves the session's other ctids usable. Any other such read ends all
- *    ctids of the source. A tuple ID whose value is unknown at the start counts as a listed one.
+ * 3. The rows that a transaction writes through a branch get other places at its commit, so their
+ *    ctids are *provisional*. Such a value is accepted only in a transaction that has itself read it.
+ * 4. A session that has read the ctids again after a refusal is ended if their next use is refused
+ *    too. Otherwise a client that retries would fail for as long as its connection lasts.
+ * 5. A tuple ID that no row can have is a *page bound*. Batches between such bounds must all read the
+ *    same sources, and a statement with the bound (0,0) begins a new series.
  */
 #include "read_internal.h"
 
@@ -22,8 +24,10 @@
 #include "replicas.h"
 #include "shmem.h"
 
+#include "access/htup_details.h"
 #include "access/sysattr.h"
 #include "access/transam.h"
+#include "access/xact.h"
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_type.h"
@@ -33,12 +37,13 @@
 #include "parser/parsetree.h"
 #include "storage/proc.h"
 #include "utils/array.h"
+#include "utils/hsearch.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
-#define LISTED_TIDS_MAX 1000 /* for each table */
+#define PROVISIONAL_TIDS_MAX 100000 /* in all tables; about 5 MB */
 
 /* One copy of the rows of a table or a shard. */
 typedef struct TidSource
@@ -47,37 +52,34 @@ typedef struct TidSource
 	NdGroupId group;
 	NdNodeId node; /* 0: not known, because the statement only inserts */
 	uint32 incarnation;
-	uint64 arrival;				/* replicas_changed_at() on that node */
-	LocalTransactionId only_in; /* invariant 3; invalid if the ctids outlast the transaction */
-	bool has_listed;			/* whether the table's listed ctids apply to this source */
+	uint64 arrival; /* replicas_changed_at() on that node */
 } TidSource;
 
-typedef struct ListedTid
+typedef struct ProvisionalTid
 {
 	ItemPointerData tid;
-	LocalTransactionId only_in;
-} ListedTid;
+	Oid relid;					/* of the shard; invalid if several have had this tuple ID */
+	LocalTransactionId read_in; /* the last transaction that has read it, from any row */
+} ProvisionalTid;
 
-typedef enum TidState
-{
-	TIDS_VALID,
-	TIDS_STALE,
-	TIDS_REPORTED
-} TidState;
-
-/* A table with all its partitions. */
+/* A table with all its partitions. It has one entry for ctids and one for page bounds. */
 typedef struct ShownTable
 {
 	Oid root;
-	TidState state;
-	LocalTransactionId shown_in;
+	bool is_for_bounds;
+	bool has_expired;	 /* invariant 1 */
+	bool was_refused;	 /* invariant 4 */
+	bool was_read_again; /* since that refusal */
 	List *sources;
-	List *listed;
+	LocalTransactionId shown_in; /* the last transaction that has read its ctids */
+	LocalTransactionId fresh_in; /* the same, in a query that has brought none */
+	HTAB *provisional;			 /* of ProvisionalTid; may be NULL */
+	bool lacks_provisional;		 /* there was no room, so any ctid may be provisional */
 } ShownTable;
 
-static List *shown_tables; /* in TopMemoryContext, because ctids outlive their transaction */
-
-static ExecProcNodeMtd modify_table; /* PostgreSQL's function for a ModifyTable node */
+static MemoryContext tids_context; /* ctids outlive their transaction */
+static List *shown_tables;
+static int provisional_count;
 
 /* What a started plan does with tuple IDs. */
 typedef struct TidUse
@@ -87,9 +89,11 @@ typedef struct TidUse
 	const List *range_table;
 	ParamListInfo parameters;
 	bool is_in_condition;
+	List *row_nodes;  /* the PlanStates that may return a ctid of those tables */
 	List *known_tids; /* the ItemPointers that it brings as constants and parameters */
 	bool brings_unknown;
-	bool brings_tids; /* of either kind */
+	bool brings_bounds;
+	bool brings_first_bound;
 } TidUse;
 
 static Oid root_of(Oid relid)
@@ -132,16 +136,26 @@ static bool is_stored_column(const Var *var, const TidUse *use)
 		   rt_fetch(var->varno, use->range_table)->rtekind != RTE_CTE;
 }
 
+static void add_known_tid(TidUse *use, ItemPointer tid)
+{
+	OffsetNumber offset = ItemPointerGetOffsetNumberNoCheck(tid);
+
+	if (offset >= FirstOffsetNumber && offset <= MaxHeapTuplesPerPage)
+		use->known_tids = lappend(use->known_tids, tid);
+	else
+		use->brings_bounds = true;
+	use->brings_first_bound |= offset == 0 && ItemPointerGetBlockNumberNoCheck(tid) == 0;
+}
+
 static void add_known_tids(TidUse *use, Oid type, Datum value, bool is_null)
 {
 	ArrayIterator elements;
 
 	if (is_null)
 		return;
-	use->brings_tids = true;
 	if (type == TIDOID)
 	{
-		use->known_tids = lappend(use->known_tids, DatumGetPointer(value));
+		add_known_tid(use, (ItemPointer) DatumGetPointer(value));
 		return;
 	}
 	elements = array_create_iterator(DatumGetArrayTypeP(value), 0, NULL);
@@ -234,17 +248,32 @@ static TidSource *find_source(const List *sources, Oid relid)
 	return NULL;
 }
 
-static void add_source(TidUse *use, Oid relid)
+/* Returns false if the plan does not name the table's ctid. */
+static bool add_source(TidUse *use, Oid relid)
 {
 	TidSource *source;
 
-	if (find_source(use->sources, relid) != NULL || !nodedb_relid_is_distributed(relid) ||
-		!list_member_oid(use->roots, root_of(relid)))
-		return;
+	if (find_source(use->sources, relid) != NULL)
+		return true;
+	if (!nodedb_relid_is_distributed(relid) || !list_member_oid(use->roots, root_of(relid)))
+		return false;
 	source = palloc0(sizeof(TidSource));
 	source->relid = relid;
 	source->group = placement_group(relid);
 	use->sources = lappend(use->sources, source);
+	return true;
+}
+
+static bool returns_tids(const Plan *plan)
+{
+	return IsA(plan, ModifyTable) &&
+		   has_tid_column((Node *) ((const ModifyTable *) plan)->returningLists, NULL);
+}
+
+static bool scans_heap(const Plan *plan)
+{
+	return IsA(plan, SeqScan) || IsA(plan, SampleScan) || IsA(plan, IndexScan) ||
+		   IsA(plan, BitmapHeapScan) || IsA(plan, TidScan) || IsA(plan, TidRangeScan);
 }
 
 static bool examine_node(PlanState *node, TidUse *use)
@@ -256,9 +285,10 @@ static bool examine_node(PlanState *node, TidUse *use)
 	use->is_in_condition = true;
 	use->brings_unknown |=
 		brings_tid((Node *) list_make2(plan->qual, special_conditions(plan)), use);
-	if (IsA(plan, SeqScan) || IsA(plan, SampleScan) || IsA(plan, IndexScan) ||
-		IsA(plan, BitmapHeapScan) || IsA(plan, TidScan) || IsA(plan, TidRangeScan))
-		add_source(use, rt_fetch(((const Scan *) plan)->scanrelid, use->range_table)->relid);
+	if (returns_tids(plan) ||
+		(scans_heap(plan) &&
+		 add_source(use, rt_fetch(((const Scan *) plan)->scanrelid, use->range_table)->relid)))
+		use->row_nodes = lappend(use->row_nodes, node);
 	/* A fragment returns no ctid, so its tuple IDs are stored values. */
 	if (IsA(plan, CustomScan))
 		use->brings_unknown |=
@@ -266,39 +296,17 @@ static bool examine_node(PlanState *node, TidUse *use)
 	return planstate_tree_walker(node, examine_node, use);
 }
 
-static bool may_hide_tid(Node *node, void *context)
+/* Whether the statement may return or store a ctid. A condition on ctid does neither. */
+static bool shows_tids(const PlannedStmt *plan)
 {
-	if (node != NULL && IsA(node, Var))
-		return has_tid_type(node) || IS_SPECIAL_VARNO(((Var *) node)->varno);
-	return node != NULL && expression_tree_walker(node, may_hide_tid, context);
-}
-
-static Oid changed_root(const PlanState *node)
-{
-	return root_of(
-		RelationGetRelid(((const ModifyTableState *) node)->rootResultRelInfo->ri_RelationDesc));
-}
-
-/* Whether the statement shows ctids only of the table that it changes, in columns of type tid. */
-static bool returns_plain_tids(const QueryDesc *query, const TidUse *use)
-{
-	const PlanState *top = query->planstate;
-	ListCell *list;
 	ListCell *cell;
 
-	if (!IsA(top, ModifyTableState) || !query->plannedstmt->hasReturning ||
-		query->plannedstmt->subplans != NIL || list_length(use->roots) != 1 ||
-		linitial_oid(use->roots) != changed_root(top))
-		return false;
-	foreach (list, ((const ModifyTable *) top->plan)->returningLists)
-		foreach (cell, (List *) lfirst(list))
-		{
-			Node *column = (Node *) lfirst_node(TargetEntry, cell)->expr;
-
-			if (!(IsA(column, Var) && exprType(column) == TIDOID) && may_hide_tid(column, NULL))
-				return false;
-		}
-	return true;
+	if (!IsA(plan->planTree, ModifyTable) || plan->hasModifyingCTE || returns_tids(plan->planTree))
+		return true;
+	foreach (cell, outerPlan(plan->planTree)->targetlist)
+		if (!lfirst_node(TargetEntry, cell)->resjunk && has_tid_column(lfirst(cell), NULL))
+			return true;
+	return false;
 }
 
 /* ---- sources ---- */
@@ -359,7 +367,7 @@ static void add_written_sources(TidUse *use, const PlannedStmt *plan)
 	foreach (result, plan->resultRelations)
 		foreach (cell, find_all_inheritors(rt_fetch(lfirst_int(result), plan->rtable)->relid,
 										   NoLock, NULL))
-			add_source(use, lfirst_oid(cell));
+			(void) add_source(use, lfirst_oid(cell));
 	for_each_from(cell, use->sources, scanned_count)
 	{
 		if (!replicas_group_is_remote(((TidSource *) lfirst(cell))->group))
@@ -376,14 +384,27 @@ static bool differ(const TidSource *a, const TidSource *b)
 
 /* ---- the session's tables ---- */
 
-static ShownTable *find_shown_table(Oid root)
+static ShownTable *find_shown_table(Oid root, bool is_for_bounds)
 {
 	ListCell *cell;
 
 	foreach (cell, shown_tables)
-		if (((ShownTable *) lfirst(cell))->root == root)
-			return lfirst(cell);
+	{
+		ShownTable *table = lfirst(cell);
+
+		if (table->root == root && table->is_for_bounds == is_for_bounds)
+			return table;
+	}
 	return NULL;
+}
+
+static void free_table(ShownTable *table)
+{
+	if (table->provisional != NULL)
+		provisional_count -= (int) hash_get_num_entries(table->provisional);
+	hash_destroy(table->provisional);
+	list_free_deep(table->sources);
+	pfree(table);
 }
 
 static void forget_dropped_tables(void)
@@ -397,10 +418,18 @@ static void forget_dropped_tables(void)
 		if (SearchSysCacheExists1(RELOID, ObjectIdGetDatum(table->root)))
 			continue;
 		shown_tables = foreach_delete_current(shown_tables, cell);
-		list_free_deep(table->sources);
-		list_free_deep(table->listed);
-		pfree(table);
+		free_table(table);
 	}
+}
+
+static void forget_bounds(Oid root)
+{
+	ShownTable *table = find_shown_table(root, true);
+
+	if (table == NULL)
+		return;
+	shown_tables = list_delete_ptr(shown_tables, table);
+	free_table(table);
 }
 
 /* A split replaces a shard by new ones. */
@@ -414,170 +443,229 @@ static bool has_lost_shard(const ShownTable *table)
 	return false;
 }
 
-static ListedTid *find_listed(const ShownTable *table, ItemPointer tid)
+static void compare_source(ShownTable *table, const TidSource *source)
 {
-	ListCell *cell;
+	const TidSource *shown = find_source(table->sources, source->relid);
 
-	foreach (cell, table->listed)
-		if (ItemPointerCompare(&((ListedTid *) lfirst(cell))->tid, tid) == 0)
-			return lfirst(cell);
-	return NULL;
+	table->has_expired |= shown != NULL ? differ(shown, source) : has_lost_shard(table);
 }
 
-static void list_tid(ShownTable *table, ItemPointer tid)
-{
-	ListedTid *listed = find_listed(table, tid);
-	ListCell *cell;
-
-	if (listed == NULL && list_length(table->listed) < LISTED_TIDS_MAX)
-	{
-		MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
-
-		listed = palloc(sizeof(ListedTid));
-		table->listed = lappend(table->listed, listed);
-		MemoryContextSwitchTo(caller);
-	}
-	if (listed != NULL)
-		*listed = (ListedTid){*tid, pg_lxid(MyProc)};
-	else
-		foreach (cell, table->sources)
-			if (((TidSource *) lfirst(cell))->has_listed)
-				((TidSource *) lfirst(cell))->only_in = pg_lxid(MyProc);
-}
-
-static TupleTableSlot *modify_and_list(PlanState *node)
-{
-	TupleTableSlot *row = modify_table(node);
-	ShownTable *table = TupIsNull(row) ? NULL : find_shown_table(changed_root(node));
-
-	if (table == NULL)
-		return row;
-	slot_getallattrs(row);
-	for (int i = 0; i < row->tts_tupleDescriptor->natts; i++)
-		if (TupleDescAttr(row->tts_tupleDescriptor, i)->atttypid == TIDOID && !row->tts_isnull[i])
-			list_tid(table, (ItemPointer) DatumGetPointer(row->tts_values[i]));
-	return row;
-}
-
-/* Returns false if another module has replaced the node's function. */
-static bool start_listing(PlanState *node)
-{
-	if (modify_table != NULL && modify_table != node->ExecProcNodeReal)
-		return false;
-	modify_table = node->ExecProcNodeReal;
-	ExecSetExecProcNode(node, modify_and_list);
-	return true;
-}
-
-static void forget_unused_list(ShownTable *table)
-{
-	ListCell *cell;
-
-	foreach (cell, table->sources)
-		if (((TidSource *) lfirst(cell))->has_listed)
-			return;
-	list_free_deep(table->listed);
-	table->listed = NIL;
-}
-
-static bool brings_ended_tid(const ShownTable *table, const TidUse *use)
-{
-	ListCell *cell;
-	ListCell *known;
-
-	foreach (cell, table->listed)
-	{
-		ListedTid *listed = lfirst(cell);
-
-		if (listed->only_in == pg_lxid(MyProc))
-			continue;
-		if (use->brings_unknown)
-			return true;
-		foreach (known, use->known_tids)
-			if (ItemPointerCompare(&listed->tid, lfirst(known)) == 0)
-				return true;
-	}
-	return false;
-}
-
-/* A retry helps only a transaction that reads the ctids itself. */
-static void raise_stale(const ShownTable *table, bool can_retry, const char *detail)
-{
-	ereport(ERROR, (errcode(can_retry ? ERRCODE_T_R_SERIALIZATION_FAILURE
-									  : ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					errmsg("ctids that this session has read from table \"%s\" are no longer valid",
-						   get_rel_name(table->root)),
-					errdetail_internal("%s", detail),
-					errhint("Read the ctids again, or identify the rows by a key.")));
-}
-
-static void check_source(const TidSource *source, const TidUse *use)
-{
-	ShownTable *table = find_shown_table(root_of(source->relid));
-	const TidSource *shown = table != NULL ? find_source(table->sources, source->relid) : NULL;
-
-	if (table == NULL)
-		return;
-	if (table->state != TIDS_VALID ||
-		(shown != NULL ? differ(shown, source) : has_lost_shard(table)))
-	{
-		table->state = TIDS_REPORTED;
-		raise_stale(table, table->shown_in == pg_lxid(MyProc),
-					"The rows have moved, or the session has changed to another replica.");
-	}
-	if (shown == NULL)
-		return;
-	if ((shown->only_in != InvalidLocalTransactionId && shown->only_in != pg_lxid(MyProc)) ||
-		(shown->has_listed && brings_ended_tid(table, use)))
-		raise_stale(table, false,
-					"They were read by a transaction that had changed rows on another node, "
-					"and those rows moved when it ended.");
-}
-
-/* A fresh read replaces the ctids that the session knows; any other statement adds to them. */
-static void remember_source(const TidSource *source, bool is_written, bool is_listed, bool is_fresh)
+static ShownTable *remember_source(const TidSource *source, bool is_for_bounds)
 {
 	Oid root = root_of(source->relid);
-	ShownTable *table = find_shown_table(root);
+	ShownTable *table = find_shown_table(root, is_for_bounds);
 	MemoryContext caller;
 	TidSource *shown;
-	TidSource before;
 
 	if (table == NULL)
 		forget_dropped_tables();
-	caller = MemoryContextSwitchTo(TopMemoryContext);
+	else
+		compare_source(table, source);
+	if (tids_context == NULL)
+		tids_context =
+			AllocSetContextCreate(TopMemoryContext, "nodedb ctids", ALLOCSET_SMALL_SIZES);
+	caller = MemoryContextSwitchTo(tids_context);
 	if (table == NULL)
 	{
-		table = palloc0(sizeof(ShownTable));
-		table->root = root;
+		table = palloc(sizeof(ShownTable));
+		*table = (ShownTable){.root = root, .is_for_bounds = is_for_bounds};
 		shown_tables = lappend(shown_tables, table);
 	}
-	if (table->state == TIDS_REPORTED)
-	{
-		list_free_deep(table->sources);
-		list_free_deep(table->listed);
-		*table = (ShownTable){.root = root};
-	}
 	shown = find_source(table->sources, source->relid);
-	if (shown != NULL ? differ(shown, source) : has_lost_shard(table))
-		table->state = TIDS_STALE;
 	if (shown == NULL)
 		table->sources = lappend(table->sources, shown = palloc0(sizeof(TidSource)));
 	MemoryContextSwitchTo(caller);
-	before = *shown;
 	if (source->node != 0 || shown->node == 0)
 		*shown = *source;
-	shown->has_listed = before.has_listed && !is_fresh;
-	if (is_fresh)
-		forget_unused_list(table);
-	if (replicas_group_is_remote(source->group) &&
-		(is_written || remote_has_changes(source->group)))
-	{
-		shown->has_listed |= is_listed;
-		if (!is_listed || before.only_in != InvalidLocalTransactionId)
-			shown->only_in = pg_lxid(MyProc);
-	}
 	table->shown_in = pg_lxid(MyProc);
+	return table;
+}
+
+/* ---- provisional ctids ---- */
+
+static ProvisionalTid *find_provisional(const ShownTable *table, const ItemPointerData *tid)
+{
+	return table->provisional != NULL ? hash_search(table->provisional, tid, HASH_FIND, NULL)
+									  : NULL;
+}
+
+static void add_provisional(ShownTable *table, Oid relid, const ItemPointerData *tid)
+{
+	HASHCTL options = {.keysize = sizeof(ItemPointerData),
+					   .entrysize = sizeof(ProvisionalTid),
+					   .hcxt = tids_context};
+
+	if (provisional_count >= PROVISIONAL_TIDS_MAX)
+	{
+		table->lacks_provisional = true;
+		return;
+	}
+	if (table->provisional == NULL)
+		table->provisional = hash_create("nodedb provisional ctids", 16, &options,
+										 HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	*(ProvisionalTid *) hash_search(table->provisional, tid, HASH_ENTER, NULL) =
+		(ProvisionalTid){*tid, relid, pg_lxid(MyProc)};
+	provisional_count++;
+}
+
+static bool is_own_version(TupleTableSlot *row)
+{
+	bool is_null;
+
+	return TransactionIdIsCurrentTransactionId(
+		DatumGetTransactionId(slot_getsysattr(row, MinTransactionIdAttributeNumber, &is_null)));
+}
+
+static void note_row(ShownTable *table, const TidSource *source, TupleTableSlot *row, bool is_new)
+{
+	ProvisionalTid *known = find_provisional(table, &row->tts_tid);
+	bool is_provisional =
+		replicas_group_is_remote(source->group) && (is_new || is_own_version(row));
+
+	if (known == NULL && is_provisional)
+		add_provisional(table, source->relid, &row->tts_tid);
+	if (known == NULL)
+		return;
+	known->read_in = pg_lxid(MyProc);
+	if (is_provisional && known->relid != source->relid)
+		known->relid = InvalidOid;
+}
+
+/* Replaces the function of a scan, or of a ModifyTable node that has a RETURNING clause. */
+static TupleTableSlot *run_and_note_row(PlanState *node)
+{
+	bool is_new = IsA(node, ModifyTableState);
+	TupleTableSlot *result;
+	TupleTableSlot *row;
+	ListCell *cell;
+
+	if (node->instrument != NULL)
+		InstrStartNode(node->instrument);
+	result = node->ExecProcNodeReal(node);
+	if (node->instrument != NULL)
+		InstrStopNode(node->instrument, TupIsNull(result) ? 0 : 1);
+	if (TupIsNull(result))
+		return result;
+	row = is_new ? node->ps_ExprContext->ecxt_scantuple : ((ScanState *) node)->ss_ScanTupleSlot;
+	/* DELETE has cleared the slot. */
+	if (TupIsNull(row) || !ItemPointerIsValid(&row->tts_tid))
+		return result;
+	foreach (cell, shown_tables)
+	{
+		ShownTable *table = lfirst(cell);
+		const TidSource *source =
+			table->is_for_bounds ? NULL : find_source(table->sources, row->tts_tableOid);
+
+		if (source != NULL)
+			note_row(table, source, row, is_new);
+	}
+	return result;
+}
+
+/* A query that returns ctids is taken to have replaced the values that cannot be examined. */
+static bool brings_ended_tid(const ShownTable *table, const TidSource *source, const TidUse *use)
+{
+	ListCell *cell;
+	HASH_SEQ_STATUS scan;
+	const ProvisionalTid *known;
+	bool has_ended = false;
+
+	if (table->lacks_provisional && table->shown_in != pg_lxid(MyProc))
+		return true;
+	foreach (cell, use->known_tids)
+	{
+		known = find_provisional(table, lfirst(cell));
+		if (known != NULL && known->read_in != pg_lxid(MyProc) &&
+			(known->relid == source->relid || !OidIsValid(known->relid)))
+			return true;
+	}
+	if (!use->brings_unknown || table->provisional == NULL || table->fresh_in == pg_lxid(MyProc))
+		return false;
+	hash_seq_init(&scan, table->provisional);
+	while ((known = hash_seq_search(&scan)) != NULL)
+		has_ended |= known->read_in != pg_lxid(MyProc);
+	return has_ended;
+}
+
+/* ---- statements ---- */
+
+static void refuse(ShownTable *table, const char *detail, const char *hint)
+{
+	int level = table->was_read_again ? FATAL : ERROR;
+
+	table->was_refused = true;
+	ereport(level, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("ctids that this session has read from table \"%s\" are no longer valid",
+						   get_rel_name(table->root)),
+					errdetail_internal("%s", detail), errhint("%s", hint)));
+}
+
+static void check_source(const TidSource *source, const TidUse *use, bool is_for_bounds)
+{
+	ShownTable *table = find_shown_table(root_of(source->relid), is_for_bounds);
+
+	if (table == NULL)
+		return;
+	compare_source(table, source);
+	if (table->has_expired)
+		refuse(table, "The rows have moved, or the session has changed to another replica.",
+			   is_for_bounds
+				   ? "Start again at (0,0), or identify the rows by a key."
+				   : "Read the ctids again in a new session, or identify the rows by a key.");
+	if (brings_ended_tid(table, source, use))
+		refuse(table,
+			   "They were read by the transaction that wrote the rows on another node, and those "
+			   "rows moved when it ended.",
+			   "Read each ctid in the transaction that uses it, or identify the rows by a key.");
+}
+
+static void forget_refusals(const TidUse *use)
+{
+	ListCell *cell;
+
+	foreach (cell, use->roots)
+	{
+		ShownTable *table = find_shown_table(lfirst_oid(cell), false);
+
+		if (table != NULL)
+			table->was_refused = table->was_read_again = false;
+	}
+}
+
+static void check_bounds(const TidUse *use)
+{
+	ListCell *cell;
+
+	foreach (cell, use->roots)
+		if (use->brings_first_bound)
+			forget_bounds(lfirst_oid(cell));
+	foreach (cell, use->sources)
+		check_source(lfirst(cell), use, true);
+	foreach (cell, use->sources)
+		(void) remember_source(lfirst(cell), true);
+}
+
+static void remember_shown_tids(TidUse *use, const PlannedStmt *plan, bool brings_tids)
+{
+	bool writes = plan->hasReturning || plan->hasModifyingCTE;
+	bool watches_rows = false;
+	ListCell *cell;
+
+	if (writes)
+		add_written_sources(use, plan);
+	foreach (cell, use->sources)
+	{
+		const TidSource *source = lfirst(cell);
+		ShownTable *table = remember_source(source, false);
+
+		table->was_read_again |= table->was_refused && !brings_tids;
+		if (!brings_tids && !writes)
+			table->fresh_in = pg_lxid(MyProc);
+		watches_rows |= table->provisional != NULL || replicas_group_is_remote(source->group);
+	}
+	foreach (cell, use->row_nodes)
+		if (watches_rows)
+			((PlanState *) lfirst(cell))->ExecProcNode = run_and_note_row;
 }
 
 void read_tids_started(QueryDesc *query)
@@ -585,35 +673,25 @@ void read_tids_started(QueryDesc *query)
 	const PlannedStmt *plan = query->plannedstmt;
 	TidUse use = {
 		.roots = list_named_roots(plan), .range_table = plan->rtable, .parameters = query->params};
-	bool writes = plan->hasModifyingCTE ||
-				  (plan->commandType != CMD_SELECT && plan->commandType != CMD_DELETE);
-	bool shows =
-		plan->commandType == CMD_SELECT || plan->commandType == CMD_INSERT || plan->hasReturning;
-	bool is_listed;
-	bool is_fresh;
+	bool brings_tids;
+	bool shows;
 	ListCell *cell;
 
 	if (use.roots == NIL || remote_tables_empty > 0)
 		return;
 	(void) examine_node(query->planstate, &use);
-	use.brings_tids |= use.brings_unknown;
-	/* A condition on ctid does not return it. */
-	if (plan->hasReturning && IsA(plan->planTree, ModifyTable))
-		shows = has_tid_column((Node *) ((ModifyTable *) plan->planTree)->returningLists, NULL);
-	if (!shows && !use.brings_tids)
+	brings_tids = use.known_tids != NIL || use.brings_unknown;
+	shows = shows_tids(plan);
+	if (!shows && !brings_tids && !use.brings_bounds)
 		return;
 	identify_sources(use.sources);
 	foreach (cell, use.sources)
-		if (use.brings_tids)
-			check_source(lfirst(cell), &use);
-	if (!shows)
-		return;
-	writes &= plan->hasReturning || plan->hasModifyingCTE;
-	if (writes)
-		add_written_sources(&use, plan);
-	is_listed =
-		use.sources != NIL && returns_plain_tids(query, &use) && start_listing(query->planstate);
-	is_fresh = !use.brings_tids && !plan->hasReturning && !plan->hasModifyingCTE;
-	foreach (cell, use.sources)
-		remember_source(lfirst(cell), writes, is_listed, is_fresh);
+		if (brings_tids)
+			check_source(lfirst(cell), &use, false);
+	if (brings_tids)
+		forget_refusals(&use);
+	if (use.brings_bounds)
+		check_bounds(&use);
+	if (shows)
+		remember_shown_tids(&use, plan, brings_tids);
 }
