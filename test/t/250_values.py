@@ -11,7 +11,8 @@ import functools
 import os
 import subprocess
 
-from harness import LONG, equal, fails, long_test, main, poll, setup, skip, test
+from harness import LONG, Cluster, equal, fails, long_test, main, poll, setup, skip, test
+from cluster import as_postgres
 from damage import a_round, behind_its_back, wait_repaired
 from scenario import BIN, local, release, stop_applier, stopped
 import plain
@@ -188,6 +189,33 @@ def a_stored_number_is_not_given_to_a_later_object(c):
     c.execute(1, "INSERT INTO future SELECT $1::int + n, 0 FROM generate_series(1, 99) n", start)
     c.execute(1, "CREATE TABLE later (); INSERT INTO future VALUES ('later', 1)")
     everywhere(c, "SELECT sum(n) || '/' || count(*) FROM future JOIN pg_class ON oid = t", "1/1")
+
+
+@long_test
+def a_high_number_is_not_given_to_a_later_object(_):
+    """Each node's counter reaches the numbers, as if it had used that many OIDs meanwhile."""
+    with Cluster(3, scope="server") as c:
+        c.execute(1, "CREATE TABLE high (t regclass PRIMARY KEY, n int)")
+        insert = "INSERT INTO high SELECT $1::int8 + n, 0 FROM generate_series(1, 99) n"
+        for start in (3_000_000_000, 3_100_000_000):
+            c.execute(1, insert, start)
+        for node, start in ((3, 3_100_000_000), (2, 3_000_000_000)):
+            c.wait_caught_up()
+            c.stop(node)
+            subprocess.run([BIN + "/pg_resetwal", "-o", str(start), c.servers[node].data],
+                           check=True, stdout=subprocess.DEVNULL, cwd="/", **as_postgres())
+            if node == 3:  # It meets the number while it catches up.
+                c.execute(1, "CREATE TABLE later3 (a text)")
+            c.start(node)
+            c.wait_ready()
+        fails("40001", c.execute, 1, "CREATE TABLE later2 (a text)")
+        c.execute(1, "CREATE TABLE later2 (a text)")
+        c.execute(1, insert, c.value(3, "SELECT 'later2'::regclass::oid::int8 + 10"))
+        c.execute(3, "; ".join("CREATE TABLE near%d (a text)" % i for i in range(5)))
+        for node in c:
+            c.execute(node, "UPDATE high SET n = n + 1")
+        everywhere(c, "SELECT sum(n) || '/' || count(oid) FROM high LEFT JOIN pg_class ON oid = t",
+                   "891/0")
 
 
 @test

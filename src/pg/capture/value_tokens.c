@@ -3,14 +3,14 @@
  *
  * A mapping is stored as two security labels on OID 0 of the object's catalog, one for each
  * direction. They are part of a node copy, and neither a dump nor pg_seclabels shows them. A number
- * that maps to itself needs no labels.
+ * that maps to itself needs no labels, unless it is far ahead of the OID counter.
  *
  * Invariants:
  * 1. While a row of this node holds an OID, that OID and its token map to each other. The labels
  *    commit with the DROP, or with the first row that holds a stand-in.
  * 2. Nodes never have to agree on a mapping, so each node removes unused ones at its own time.
- * 3. A number that maps to itself is not given to a later object, because the OID counter skips it.
- *    The exception is a number so high that the counter reaches it only on its way to wraparound.
+ * 3. The OID counter skips a number that maps to itself, or the number is recorded. The creation of
+ *    an object with a recorded OID fails, and makes the counter skip such OIDs.
  * 4. A stand-in depends only on the token, the database and the OIDs in use, so sessions that cannot
  *    record it still choose the same one.
  */
@@ -44,6 +44,8 @@
 #define STAND_INS_START 0xC0000000U
 /* Half of the OIDs below those of replicated types. */
 #define SKIPPED_OIDS_END 0x20000000U
+/* Above that, the counter skips at most so many OIDs at once, because it must not wrap around soon. */
+#define NEAR_OIDS (1U << 20)
 
 /* A mapping that this process has chosen and not recorded. The key is the catalog and the OID. */
 typedef struct Choice
@@ -212,15 +214,16 @@ static bool is_available(const NameCatalog *catalog, Oid object, uint64 token)
 						 : !SearchSysCacheExists1(catalog->oid_cache, ObjectIdGetDatum(object));
 }
 
-/* Invariant 3. */
-static void skip_oid(Oid number)
+/* Returns false if the number is too far ahead. */
+static bool skip_oid(Oid number)
 {
+	bool is_ahead;
 	bool skips;
 
-	if (number >= SKIPPED_OIDS_END)
-		return;
 	LWLockAcquire(OidGenLock, LW_EXCLUSIVE);
-	skips = TransamVariables->nextOid <= number;
+	is_ahead = TransamVariables->nextOid <= number;
+	skips =
+		is_ahead && (number < SKIPPED_OIDS_END || number - TransamVariables->nextOid < NEAR_OIDS);
 	if (skips)
 	{
 		TransamVariables->nextOid = number;
@@ -230,6 +233,14 @@ static void skip_oid(Oid number)
 	/* This consumes the number and writes the counter to the WAL, ahead of the commit record. */
 	if (skips)
 		(void) GetNewObjectId();
+	return skips || !is_ahead;
+}
+
+/* Invariant 3. */
+static void keep_from_objects(const NameCatalog *catalog, Oid number)
+{
+	if (!skip_oid(number))
+		choose(catalog->relation, number, number);
 }
 
 static Oid choose_stand_in(const NameCatalog *catalog, uint64 token)
@@ -259,7 +270,7 @@ Oid value_tokens_resolve(const NameCatalog *catalog, uint64 token, bool keeps_nu
 		(!keeps_number && !is_available(catalog, (Oid) token, token)))
 		return choose_stand_in(catalog, token);
 	if (!keeps_number)
-		skip_oid((Oid) token);
+		keep_from_objects(catalog, (Oid) token);
 	return (Oid) token;
 }
 
@@ -288,7 +299,7 @@ uint64 value_tokens_store(const NameCatalog *catalog, Oid object)
 			 errdetail("This node stores that number as %u, because an object had that OID.",
 					   stand_in),
 			 errhint("Use %u instead, or store the number in a column of type oid.", stand_in)));
-	skip_oid(object);
+	keep_from_objects(catalog, object);
 	return object;
 }
 
@@ -307,6 +318,27 @@ uint64 value_tokens_record_drop(const NameCatalog *catalog, Oid object, uint64 h
 		token = (token + 1) | HASH_TOKEN_FLAG;
 	record_mapping(catalog->relation, object, token);
 	return token;
+}
+
+void value_tokens_check_new_object(const NameCatalog *catalog, Oid object)
+{
+	Oid last = object;
+	ListCell *cell;
+
+	if (recorded_token(catalog->relation, object) == 0)
+		return;
+	foreach (cell, value_tokens_list())
+	{
+		Oid recorded = ((RecordedToken *) lfirst(cell))->object;
+
+		if (recorded > last && recorded - object < NEAR_OIDS)
+			last = recorded;
+	}
+	(void) skip_oid(last);
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("could not create a %s with OID %u", catalog->noun, object),
+					errdetail("A replicated value may refer to a missing object by that number."),
+					errhint("Retry the transaction.")));
 }
 
 /* ---- the sweep ---- */

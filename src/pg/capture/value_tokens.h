@@ -45,6 +45,8 @@ extern void value_tokens_claim(const NameCatalog *catalog, Oid object);
 extern Oid value_tokens_resolve(const NameCatalog *catalog, uint64 token, bool keeps_number);
 /* Assign a token to an object that is being dropped. `hash` must be the same on every node. */
 extern uint64 value_tokens_record_drop(const NameCatalog *catalog, Oid object, uint64 hash);
+/* Raises 40001 if the OID counter has given a new object an OID that stands for a token. */
+extern void value_tokens_check_new_object(const NameCatalog *catalog, Oid object);
 
 /* ---- for ddl/token_sweep.c; these concern the current database, and therefore no role ---- */
 

@@ -16,8 +16,10 @@
 #include "preexisting.h"
 #include "roles.h"
 #include "token_sweep.h"
+#include "type_oids.h"
 
 #include "capture/value_names.h"
+#include "capture/value_tokens.h"
 #include "capture/writeset_internal.h"
 #include "cluster_version.h"
 #include "scope.h"
@@ -205,6 +207,20 @@ static bool needs_token(const ObjectAddress *object, int drop_flags)
 	return has_reference_column && !is_node_local(object);
 }
 
+/*
+ * CREATE OR REPLACE reports an existing object as new. The OIDs of replicated types are not from the
+ * counter. They are the same on all nodes, so a stored number gets the same meaning everywhere.
+ */
+static bool has_new_oid(const NameCatalog *catalog, Oid object)
+{
+	if (catalog->relation == EnumRelationId ||
+		(catalog->relation == TypeRelationId && object >= TYPE_OIDS_FIRST &&
+		 object <= TYPE_OIDS_LAST))
+		return false;
+	return value_tokens_find(catalog, object) != 0 &&
+		   !SearchSysCacheExists1(catalog->oid_cache, ObjectIdGetDatum(object));
+}
+
 /* ---- the hook ---- */
 
 static void object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
@@ -220,6 +236,8 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		return;
 	if (classid == RelationRelationId && access != OAT_DROP)
 		searched_lxid = InvalidLocalTransactionId;
+	if (access == OAT_POST_CREATE && subid == 0 && has_new_oid(catalog, objid))
+		value_tokens_check_new_object(catalog, objid);
 	if (ddl_is_running())
 		take_keys(access, catalog, objid, subid);
 	if (access == OAT_DROP && subid == 0 && cluster_runs_0_7() &&
