@@ -4,9 +4,12 @@
 Each test turns on only the setting that it needs, and only once the event has happened, so that a
 slow machine causes no other moves.
 """
+import concurrent.futures
+import threading
 import time
 
 from harness import Cluster, equal, long_test, main, poll, setup, test
+import pq
 import replicas
 from scenario import SECONDS, local, make, metric
 
@@ -108,6 +111,38 @@ def a_node_that_stays_down_is_replaced_and_drops_its_rows_when_it_returns(c):
     c.wait_ready()
     poll("node 2 to drop its rows", lambda: replicas.stored_bytes(c, 2, "item") == 0, SECONDS)
     check_rows(c, value)
+
+
+@long_test
+def readers_on_a_joining_node_do_not_fail(_):
+    """The readers start as early as they can, and hold locks while the node drops its rows."""
+    with Cluster(3, **OPTIONS) as c:
+        create_table(c)
+        joiner = c.new_server()
+        finished = threading.Event()
+
+        def read(level):
+            while not finished.is_set():
+                try:
+                    with c.connect(joiner, consistency=level) as session:
+                        while not finished.is_set():
+                            session.execute("SELECT count(*) FROM item; SELECT pg_sleep(0.5)")
+                except pq.Error as error:
+                    if error.sqlstate == "40001":
+                        raise
+
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            readers = [pool.submit(read, level) for level in ("local", "strong")]
+            try:
+                c.join(joiner)
+                poll("the node to be ready", lambda: local(
+                    c, joiner, "SELECT ready FROM nodedb.ready()") == "t", SECONDS, 0.01)
+                equal(c.log(joiner).count("dropping the rows of data group"), len(GROUPS))
+            finally:
+                finished.set()
+            for reader in readers:
+                reader.result()
+        equal(c.value(joiner, "SELECT count(*) FROM item"), str(ROWS))
 
 
 @long_test

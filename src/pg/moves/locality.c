@@ -185,6 +185,20 @@ static bool close_schema_gate(int wait_ms)
 	return moves__try_lock(&gate, ExclusiveLock, wait_ms);
 }
 
+/*
+ * A starting node has only sessions that asked for local reads, and it is not ready before the switch
+ * (raft_worker/reads.c). So they may finish, unless they delay the start for too long.
+ */
+static bool lets_readers_finish(void)
+{
+	static TimestampTz since = 0;
+
+	if (since == 0)
+		since = GetCurrentTimestamp();
+	return !pg_atomic_read_u32(&nodedb_shared->caught_up) &&
+		   !TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_commit_timeout);
+}
+
 void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 {
 	uint32 marked_count;
@@ -202,7 +216,9 @@ void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 			moves__run_task(lfirst_oid(cell), task);
 	}
 	lock_tables(list_all_tables(task, &marked_count), task->lock_wait_ms,
-				urgent ? "This node's replica of the table is out of date." : NULL);
+				urgent && !lets_readers_finish()
+					? "This node's replica of the table is out of date."
+					: NULL);
 	whole_node_drop_slots(task->group);
 	move_state_store(task->group, phase, task->attempt);
 	CacheInvalidateRelcacheAll();

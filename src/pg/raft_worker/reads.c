@@ -7,7 +7,9 @@
 #include "util/lease_clock.h"
 #include "replicas.h"
 #include "routes.h"
+#include "serving.h"
 #include "shared/read_index.h"
+#include "witness.h"
 
 #include "lib/ilist.h"
 #include "miscadmin.h"
@@ -194,6 +196,34 @@ static bool fetch_start_indexes(uint32 n)
 }
 
 /*
+ * Whether sessions would use rows that the log does not maintain, as on a node that has just joined.
+ * The mover would have to abort those sessions (moves/locality.c).
+ */
+static bool has_abandoned_rows(NdGroupId group)
+{
+	NodeGroupReplicas replicas;
+
+	if (replicas_group_is_remote(group) || witness_is_self())
+		return false;
+	node_group_replicas(rw.node, group, &replicas);
+	return replicas.rows_stale ||
+		   (!replicas.has_log && (!replicas.rows_wanted || !routes_is_unavailable(group)));
+}
+
+/* The wait is limited, because a mover that fails must not keep the other groups out of service. */
+static bool waits_for_mover(uint32 n)
+{
+	static uint64 end_ms = 0;
+
+	if (end_ms == 0)
+		end_ms = serving_clock_ms() + 2 * (uint64) nodedb_commit_timeout;
+	for (NdGroupId g = 2; g < n; g++)
+		if (has_abandoned_rows(g))
+			return serving_clock_ms() < end_ms;
+	return false;
+}
+
+/*
  * Set caught_up once this node has applied everything that was acknowledged before the server
  * started, schema changes in particular. A read index requested after the start covers all of that.
  * Group 0 is included because it defines the data groups, and groups that it creates meanwhile are
@@ -213,6 +243,8 @@ void requests_catch_up(void)
 	for (NdGroupId g = 0; g < n; g++)
 		if (is_needed_to_start(g) && nodedb_watermark(g) < nodedb_groups[g].start_index)
 			return;
+	if (waits_for_mover(n))
+		return;
 	pg_atomic_write_u32(&nodedb_shared->caught_up, 1);
 	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
 }

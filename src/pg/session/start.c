@@ -149,6 +149,8 @@ progress(void)
 		replicas_get(g, &replicas);
 		if (replicas.blocks_schema_change && routes_is_unavailable(g))
 			return psprintf("Data group %u has no majority. This node has a replica of it, and cannot apply a schema change that it has missed until that group returns or is recovered.", g);
+		if (!replicas_group_is_remote(g) && !replicas.rows_wanted)
+			return psprintf("The node is dropping its outdated rows of data group %u.", g);
 	}
 	for (NdGroupId g = 0; g < n; g++)
 	{
