@@ -37,6 +37,7 @@ typedef struct NodedbHealth
 	/* For serving.c. Times are those of serving_clock_ms(), and 0 means never. */
 	pg_atomic_uint32 watched_reason; /* a ServingReason from raft_worker/serving_watch.c */
 	pg_atomic_uint64 watched_at_ms;	 /* when the raft worker last wrote it */
+	pg_atomic_uint32 stalled_pid;	 /* raft_worker/stall_watch.h */
 	pg_atomic_uint32 other_is_ready; /* a connected member reports that it is ready */
 	pg_atomic_uint32 no_sequencer;	 /* see serving_lacks_sequencer() */
 	pg_atomic_uint64 probed_at_ms;	 /* any process: the last health check of a load balancer */

@@ -214,6 +214,32 @@ def node_whose_applier_is_blocked_refuses(c):
 
 
 @long_test
+def node_whose_bulk_applier_hangs_refuses(c):
+    create_roles(c)
+    make(c, "CREATE TABLE stalled (a int); CREATE SCHEMA gate")
+    waiting = "SELECT max(pid) FROM pg_stat_activity WHERE backend_type = 'nodedb bulk applier'" \
+              " AND wait_event_type = 'Lock'"
+    for commits in (True, False):
+        with Session(c, 3) as holder, Session(c, 3) as reader, Session(
+                c, 1, "SET nodedb.commit_timeout = 3000", "SET nodedb.schema_wait = 0") as origin:
+            holder.execute("BEGIN; SET nodedb.replicate_ddl = off; COMMENT ON SCHEMA gate IS 'own'")
+            origin.start(f"ALTER TABLE stalled ADD b{commits} int; COMMENT ON SCHEMA gate IS 'all'")
+            worker = int(poll("a bulk applier to wait", lambda: local(c, 3, waiting), SECONDS))
+            stop_when_idle(worker)
+            try:
+                if not commits:  # The node then has nothing to apply, but its reader hangs.
+                    c.execute(1, "SELECT pg_cancel_backend($1)", origin.pid)
+                    reader.start("TABLE stalled")
+                equal(origin.end(), "ok" if commits else "57014")
+                holder.execute("ROLLBACK")
+                assert_refuses(c, 3, "not_applying", "applies nothing")
+                equal(f"process {worker}," in local(c, 3, "SELECT nodedb.status()"), True)
+            finally:
+                os.kill(worker, signal.SIGCONT)
+        await_service(c)
+
+
+@long_test
 def every_report_shows_a_smart_shutdown(c):
     await_service(c)
     with c.connect(3, consistency="local") as session:

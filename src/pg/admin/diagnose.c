@@ -8,6 +8,7 @@
 
 #include "placement.h"
 #include "replica_status.h"
+#include "health.h"
 #include "shared/applier_blocker.h"
 #include "voided.h"
 #include "views.h"
@@ -92,6 +93,20 @@ static bool diagnose_blocked_applier(Diagnosis *t)
 	return true;
 }
 
+static bool diagnose_stalled_process(Diagnosis *t)
+{
+	uint32 pid = pg_atomic_read_u32(&nodedb_health->stalled_pid);
+
+	if (pid == 0)
+		return false;
+	t->state = psprintf("APPLIES NOTHING (it waits for process %u, which is not responding)", pid);
+	t->clients = "Strong reads and writes on this node wait or fail. The other nodes continue.";
+	t->remedy =
+		"Check whether the process is stopped or waits for a disk. If it does not continue, "
+		"end it with SIGKILL, which restarts this server but loses no committed data.";
+	return true;
+}
+
 static bool diagnose_failed(Diagnosis *t)
 {
 	if (member_state() != MEMBER_FAILED)
@@ -111,7 +126,8 @@ static bool diagnose_failed(Diagnosis *t)
 
 /* The most serious problem comes first. */
 static const DiagnosisCheck checks[] = {diagnose_quarantined, diagnose_failed,
-										diagnose_cannot_apply, diagnose_blocked_applier};
+										diagnose_cannot_apply, diagnose_blocked_applier,
+										diagnose_stalled_process};
 
 int diagnose_stopped(Diagnosis *out)
 {

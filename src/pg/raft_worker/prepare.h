@@ -25,6 +25,8 @@ typedef struct PrepareProgress
 	uint64 used_ns; /* CPU time at the last sample */
 } PrepareProgress;
 
+/* The CPU time that a process has used, or 0 if it is not known. */
+extern uint64 prepare_progress_cpu_ns(int pid);
 /* For how long the bulk applier has made no progress. Call this regularly while it works. */
 extern uint64 prepare_progress_idle_ms(PrepareProgress *progress, const NodedbBulk *bulk,
 									   uint64 now_ms);

@@ -24,7 +24,7 @@
 #define SAMPLE_MS 500
 #define WAIT_CLASS_MASK 0xFF000000U
 
-static uint64 cpu_time_ns(int pid)
+uint64 prepare_progress_cpu_ns(int pid)
 {
 	clockid_t clock;
 	struct timespec used;
@@ -57,7 +57,7 @@ static bool waits_for_session(int pid)
 static uint64 probe_process(PGPROC *proc)
 {
 	uint32 event = *(volatile uint32 *) &proc->wait_event_info;
-	uint64 used_ns = cpu_time_ns(proc->pid);
+	uint64 used_ns = prepare_progress_cpu_ns(proc->pid);
 
 	if ((event & WAIT_CLASS_MASK) == PG_WAIT_TIMEOUT ||
 		((event & WAIT_CLASS_MASK) == PG_WAIT_LOCK &&

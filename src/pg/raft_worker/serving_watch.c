@@ -11,6 +11,7 @@
  */
 #include "changes.h"
 #include "flow_control.h"
+#include "stall_watch.h"
 #include "worker.h"
 
 #include "copy/copy.h"
@@ -73,11 +74,15 @@ static bool is_not_applying(void)
 	bool no_applier =
 		pg_atomic_read_u32(&nodedb_health->no_worker) &&
 		pg_atomic_read_u64(&nodedb_shared->turn) < pg_atomic_read_u64(&nodedb_shared->tickets_end);
+	int stalled_pid = stall_watch_find();
 	int blocker;
 
+	pg_atomic_write_u32(&nodedb_health->stalled_pid, stalled_pid);
 	cannot_apply = has_lasted(&cannot_apply_since_ms, cannot_apply, CANNOT_APPLY_MS);
 	no_applier = has_lasted(&no_applier_since_ms, no_applier, NO_APPLIER_MS);
-	return cannot_apply || no_applier || group_is_frozen() || applier_is_blocked(&blocker);
+	/* A slow disk that all nodes share must not take them all out of service. */
+	return cannot_apply || no_applier || group_is_frozen() || applier_is_blocked(&blocker) ||
+		   (stalled_pid != 0 && pg_atomic_read_u32(&nodedb_health->other_is_ready));
 }
 
 /* Invariant 2. Every schema change has a part in the default group. */
