@@ -7,19 +7,27 @@
  * example without the session's settings. A replica needs its value only to build an index on rows,
  * because results.c and trust_checks.c leave it nothing else to compute. So a failed call gives NULL.
  *
+ * A committed command can fail here in ways that no call can catch. The body of an SQL function may
+ * not parse when it is inlined, or a built-in function may reject this node's value of a call. So the
+ * applier's next attempts at that entry do less: they inline no IMMUTABLE function, and if a call is
+ * the likely cause, they give NULL for all calls without making them.
+ *
  * Invariants:
  * 1. Only PostgreSQL's own calls give NULL. An error within user code reaches that code.
  * 2. After such a failure, no index with an expression or a predicate is built on rows. Before the
  *    commit the error is raised then, and after the commit the index is set aside.
- * 3. No cache keeps such a NULL after the command, and no catalog ever gets one.
+ * 3. A branch that validates a partition with such a NULL raises the error.
+ * 4. No cache keeps such a NULL after the command, and no catalog ever gets one.
  */
 #include "folding.h"
 
 #include "branches.h"
-#include "index_order.h"
 #include "results.h"
+#include "session_settings.h"
+#include "trust_checks.h"
 
 #include "index_aside.h"
+#include "shmem.h"
 #include "util/process_mode.h"
 #include "util/subtransaction.h"
 #include "util/user_code.h"
@@ -44,6 +52,9 @@
 #include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
+#include "utils/timestamp.h"
+
+#define LASTING_MS 5000
 
 typedef bool (*SkipsBuild)(Relation table, Relation index);
 
@@ -57,7 +68,19 @@ static struct
 	int depth;			 /* of calls of user code */
 	PGFunction diverted; /* the real address of the function that is starting */
 	ErrorData *failure;	 /* of the last call that gave NULL */
+	bool has_inlined;	 /* it may have inlined a function */
+	bool has_folded;	 /* a call has given its own value */
+	bool is_in_call;	 /* this stays set if a call's error is not caught */
 } command;
+
+/* What the failed attempts at a committed entry have shown. */
+static struct
+{
+	uint64 ticket;
+	TimestampTz failing_since; /* 0: no attempt has failed */
+	bool skips_inlining;
+	ErrorData *failure; /* in TopMemoryContext; if set, it stands for the error of every call */
+} attempts;
 
 static needs_fmgr_hook_type previous_needs_fmgr;
 static fmgr_hook_type previous_fmgr;
@@ -70,50 +93,71 @@ static bool has_expressions(HeapTuple index)
 
 /* ---- at the origin ---- */
 
-static bool has_expression_index(Oid table)
-{
-	ListCell *cell;
-
-	foreach (cell, index_order_list(table))
-	{
-		HeapTuple row = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(lfirst_oid(cell)));
-
-		if (row != NULL && has_expressions(row))
-			return true;
-	}
-	return false;
-}
-
-/* PostgreSQL compares folded expressions to find a partition's index that it can attach. */
-static bool may_attach_indexes(const DdlCommand *c)
-{
-	bool attaches = IsA(c->stmt, IndexStmt);
-	bool has_parent = false;
-	ListCell *cell;
-
-	if (IsA(c->stmt, AlterTableStmt))
-		foreach (cell, ((AlterTableStmt *) c->stmt)->cmds)
-		{
-			const AlterTableCmd *cmd = lfirst_node(AlterTableCmd, cell);
-
-			attaches |= cmd->subtype == AT_AttachPartition || cmd->subtype == AT_AlterColumnType ||
-						pg_sets_expression(cmd) ||
-						(cmd->subtype == AT_AddConstraint &&
-						 castNode(Constraint, cmd->def)->contype == CONSTR_EXCLUSION);
-		}
-	foreach (cell, attaches ? c->relations : NIL)
-		has_parent |= get_rel_relkind(lfirst_oid(cell)) == RELKIND_PARTITIONED_TABLE;
-	foreach (cell, has_parent ? c->relations : NIL)
-		if (has_expression_index(lfirst_oid(cell)))
-			return true;
-	return false;
-}
-
 /* An extension's script can store what it computes. */
 void folding_describe(DdlCommand *c)
 {
-	if (!ddl_is_extension(c->stmt) && !may_attach_indexes(c))
+	if (!ddl_is_extension(c->stmt))
 		results_add(c, RESULT_FOLDS_UNUSED, "", "");
+}
+
+/* ---- repeated attempts ---- */
+
+static ErrorData *copy_failure(MemoryContext context, const ErrorData *error)
+{
+	ErrorData *copy =
+		MemoryContextAllocZero(context, sizeof(ErrorData) + strlen(error->message) + 1);
+
+	copy->sqlerrcode = error->sqlerrcode;
+	copy->message = strcpy((char *) (copy + 1), error->message);
+	return copy;
+}
+
+/* Before its commit, a command can be refused instead. */
+static bool is_committed(void)
+{
+	return apply_active && !apply_ahead && !ddl_in_branch;
+}
+
+bool folding_has_failed_before(void)
+{
+	uint64 ticket = is_committed() ? pg_atomic_read_u64(&nodedb_shared->turn) : 0;
+
+	if (ticket != attempts.ticket)
+	{
+		if (attempts.failure != NULL)
+			pfree(attempts.failure);
+		memset(&attempts, 0, sizeof(attempts));
+		attempts.ticket = ticket;
+	}
+	return attempts.failing_since != 0;
+}
+
+static void note_failed_attempt(void)
+{
+	ErrorData *error;
+
+	if (!is_committed())
+		return;
+	MemoryContextSwitchTo(command.context);
+	error = CopyErrorData();
+	if (attempts.failing_since == 0)
+		attempts.failing_since = GetCurrentTimestamp();
+	attempts.skips_inlining |= command.has_inlined;
+	if (attempts.failure == NULL &&
+		(command.is_in_call
+			 ? TimestampDifferenceExceeds(attempts.failing_since, GetCurrentTimestamp(), LASTING_MS)
+			 : command.has_folded &&
+				   (ERRCODE_TO_CATEGORY(error->sqlerrcode) == ERRCODE_DATA_EXCEPTION ||
+					ERRCODE_TO_CATEGORY(error->sqlerrcode) == ERRCODE_PROGRAM_LIMIT_EXCEEDED)))
+		attempts.failure = copy_failure(TopMemoryContext, error);
+}
+
+/* A rollback repeats this invalidation, and so removes what the command has put into the caches. */
+static void invalidate_relations(void)
+{
+	CacheInvalidateRelcacheAll();
+	(void) GetCurrentCommandId(true); /* or the next call would do nothing */
+	CommandCounterIncrement();
 }
 
 /* ---- calls ---- */
@@ -140,9 +184,7 @@ static bool keep_lasting_error(void *arg, const ErrorData *error)
 		category == ERRCODE_OPERATOR_INTERVENTION || category == ERRCODE_SYSTEM_ERROR ||
 		error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE)
 		return false;
-	command.failure = MemoryContextAllocZero(command.context, sizeof(ErrorData));
-	command.failure->sqlerrcode = error->sqlerrcode;
-	command.failure->message = MemoryContextStrdup(command.context, error->message);
+	command.failure = copy_failure(command.context, error);
 	return true;
 }
 
@@ -151,12 +193,18 @@ static Datum call_or_give_null(PG_FUNCTION_ARGS)
 	Call call = {fcinfo, (Datum) 0};
 
 	fcinfo->flinfo->fn_addr = command.diverted;
-	if (subtransaction_try(make_call, keep_lasting_error, &call))
+	command.is_in_call = true;
+	if (attempts.failure != NULL)
+		command.failure = attempts.failure;
+	else if (subtransaction_try(make_call, keep_lasting_error, &call))
+	{
+		command.is_in_call = false;
+		command.has_folded = true;
 		return call.result;
+	}
+	command.is_in_call = false;
 	index_aside_builds_serially = true;
-	/* A rollback repeats this invalidation, and so removes the NULL from the relation cache. */
-	CacheInvalidateRelcacheAll();
-	CommandCounterIncrement();
+	invalidate_relations();
 	PG_RETURN_NULL();
 }
 
@@ -179,13 +227,23 @@ void folding_note_call(Oid function)
 	command.next_call = function;
 }
 
+/* A function of another volatility is allowed in a key only because it is inlined. */
+static bool prevents_inlining(Oid function)
+{
+	if (user_code_language(function) != SQLlanguageId)
+		return false;
+	command.has_inlined = true;
+	return attempts.skips_inlining && func_volatile(function) == PROVOLATILE_IMMUTABLE;
+}
+
 /* The planner asks too, and would not inline a function that needs the hook. */
 static bool needs_watching(Oid function)
 {
 	bool is_call = command.is_running && command.depth == 0 && command.next_call == function;
 
 	command.next_call = InvalidOid;
-	return (is_call && function_is_user_code(function)) ||
+	return (is_call ? function_is_user_code(function)
+					: command.is_running && command.depth == 0 && prevents_inlining(function)) ||
 		   (previous_needs_fmgr != NULL && previous_needs_fmgr(function));
 }
 
@@ -206,6 +264,11 @@ static void watch_call(FmgrHookEventType event, FmgrInfo *function, Datum *priva
 
 /* ---- the command ---- */
 
+static void raise_failure(void)
+{
+	ereport(ERROR, (errcode(command.failure->sqlerrcode), errmsg("%s", command.failure->message)));
+}
+
 /* Invariant 2. */
 static bool skip_affected_build(Relation table, Relation index)
 {
@@ -215,8 +278,7 @@ static bool skip_affected_build(Relation table, Relation index)
 		RelationGetNumberOfBlocks(table) == 0)
 		return false;
 	if (apply_ahead || ddl_in_branch || IsInParallelMode() || command.previous_skips_build == NULL)
-		ereport(ERROR,
-				(errcode(command.failure->sqlerrcode), errmsg("%s", command.failure->message)));
+		raise_failure();
 	if (index_aside_read_mark(index).state == INDEX_IN_USE)
 		index_set_aside(index, command.failure->message);
 	return true;
@@ -248,8 +310,9 @@ static void forget_expressions(void)
 	InvalidateSystemCaches();
 }
 
-static void end_command(void)
+static void end_command(bool built_serially)
 {
+	index_aside_builds_serially = built_serially;
 	command.is_running = false;
 	index_aside_skips_build = command.previous_skips_build;
 	if (command.failure != NULL)
@@ -272,15 +335,21 @@ void folding_run(void (*run)(void *arg), void *arg)
 	index_aside_skips_build = skip_affected_build;
 	PG_TRY();
 	{
+		if (folding_has_failed_before() && attempts.skips_inlining)
+			invalidate_relations();
 		run(arg);
 	}
-	PG_FINALLY();
+	PG_CATCH();
 	{
-		end_command();
-		index_aside_builds_serially = built_serially;
+		end_command(built_serially);
+		note_failed_attempt();
+		PG_RE_THROW();
 	}
 	PG_END_TRY();
-	if (command.failure != NULL)
+	end_command(built_serially);
+	if (command.failure != NULL && trust_checks_branch_validates)
+		raise_failure();
+	if (command.failure != NULL || attempts.skips_inlining)
 		forget_expressions();
 }
 
@@ -306,6 +375,12 @@ static bool has_constant_call(Node *raw, void *context)
 		   raw_expression_tree_walker(raw, has_constant_call, context);
 }
 
+/* An SQL function can contain a constant call, which is folded once the function is inlined. */
+static bool may_become_null(Node *raw)
+{
+	return has_constant_call(raw, NULL) || session_settings_may_call_user_code(raw);
+}
+
 bool folding_affects_key(const Node *stmt)
 {
 	const ListCell *cell;
@@ -314,7 +389,7 @@ bool folding_affects_key(const Node *stmt)
 		((const CreateStmt *) stmt)->partspec == NULL)
 		return false;
 	foreach (cell, ((const CreateStmt *) stmt)->partspec->partParams)
-		if (has_constant_call(lfirst_node(PartitionElem, cell)->expr, NULL))
+		if (may_become_null(lfirst_node(PartitionElem, cell)->expr))
 			return true;
 	return false;
 }
@@ -347,7 +422,7 @@ List *folding_protect_key(Node *stmt)
 		PartitionElem *element = lfirst_node(PartitionElem, cell);
 		Node *column = NULL;
 
-		if (!has_constant_call(element->expr, NULL) || !find_column(element->expr, &column))
+		if (!may_become_null(element->expr) || !find_column(element->expr, &column))
 			continue;
 		element->expr = wrap_expression(element->expr, column);
 		protected = lappend_int(protected, foreach_current_index(cell));

@@ -14,6 +14,8 @@ extern void folding_describe(DdlCommand *c);
 
 /* Call `run`, which replays a command that has that result, or indexes an empty table. */
 extern void folding_run(void (*run)(void *arg), void *arg);
+/* Whether the applier is repeating a committed entry because one of its commands has failed. */
+extern bool folding_has_failed_before(void);
 /* For the object access hook: an expression is about to look this function up. */
 extern void folding_note_call(Oid function);
 

@@ -69,6 +69,11 @@ static bool may_call_user_code(Node *raw, void *context)
 	return raw_expression_tree_walker(raw, may_call_user_code, context);
 }
 
+bool session_settings_may_call_user_code(Node *raw)
+{
+	return may_call_user_code(raw, NULL);
+}
+
 /* `element` is a statement, or a part of one. */
 static bool creates_user_index(Node *element)
 {

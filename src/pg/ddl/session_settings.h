@@ -8,6 +8,8 @@
 
 /* At the origin: add them as results, for SET ... FROM CURRENT and for indexes with user code. */
 extern void session_settings_describe(DdlCommand *c);
+/* Whether an expression that has not been analyzed may call user code. */
+extern bool session_settings_may_call_user_code(Node *raw);
 /* The custom settings of this session, as a name and a value for each. */
 extern List *session_settings_custom(void);
 /* The custom settings that a concurrent build needs, as a name and a value for each. */

@@ -10,11 +10,13 @@
  * Invariants:
  * 1. The catalogs do not change, and the type cache is restored even after an error.
  * 2. Code that may rely on a failing check keeps its checks: extension scripts and index functions.
+ *    The latter lose them if a committed command has failed, and their keys are still compared.
  * 3. A branch does scan, because it checks the rows of remote tables for the origin.
  */
 #include "trust_checks.h"
 
 #include "branches.h"
+#include "folding.h"
 #include "replayable.h"
 #include "results.h"
 
@@ -40,6 +42,7 @@ typedef struct HiddenChecks
 } HiddenChecks;
 
 bool trust_checks_adds_partition = false;
+bool trust_checks_branch_validates = false;
 
 static List *hidden;	/* HiddenChecks *, while a command runs */
 static int loaded_flag; /* the bit of TypeCacheEntry.flags that says the checks are up to date */
@@ -179,7 +182,7 @@ bool trust_checks_is_validation(Relation rel, Snapshot snapshot, uint32 flags)
 
 static void end_trusting(void)
 {
-	trust_checks_adds_partition = false;
+	trust_checks_adds_partition = trust_checks_branch_validates = false;
 	restore_domain_checks();
 }
 
@@ -187,9 +190,11 @@ void trust_checks_run(Node *stmt, const List *results, void (*run)(void *arg), v
 {
 	PG_TRY();
 	{
-		if (!results_contain(results, RESULT_USER_CODE) && !ddl_is_extension(stmt))
+		if ((!results_contain(results, RESULT_USER_CODE) || folding_has_failed_before()) &&
+			!ddl_is_extension(stmt))
 			hide_domain_checks();
 		trust_checks_adds_partition = !ddl_in_branch && adds_partition(stmt);
+		trust_checks_branch_validates = ddl_in_branch && adds_partition(stmt);
 		run(arg);
 	}
 	PG_CATCH();
