@@ -221,10 +221,7 @@ static bool is_unverified(Oid oid)
 		return false;
 	if ((index = try_relation_open(oid, NoLock)) != NULL)
 	{
-		IndexNotes *notes = index_notes_read(index);
-
-		result = notes->is_unverified;
-		pfree(notes);
+		result = index_notes_key_state(index) != KEYS_TRUSTED;
 		relation_close(index, NoLock);
 	}
 	UnlockRelationOid(oid, AccessShareLock);
@@ -327,9 +324,9 @@ static void show_unverified(StringInfo out, Oid index)
 	name = quote_qualified_identifier(schema, name);
 	appendStringInfo(out,
 					 "\nWARNING: index %s may have other keys on this node than on the other "
-					 "nodes\n  for clients: A function of the index is not really immutable, so "
+					 "nodes\n  for clients: If a function of the index is not really immutable, "
 					 "queries may find other rows here.\n  what to do: Run REINDEX INDEX %s on "
-					 "every node that stores the table, with the same settings.",
+					 "this node, which then rebuilds the index on all nodes.",
 					 name, name);
 }
 

@@ -65,10 +65,12 @@ void index_aside_write_page(Relation index, IndexPage number, const void *data, 
 	Buffer buffer;
 	Page page;
 
+	LockRelationForExtension(index, ExclusiveLock); /* the workers of a parallel build write too */
 	if (!smgrexists(RelationGetSmgr(index), MARK_FORK))
 		smgrcreate(RelationGetSmgr(index), MARK_FORK, false);
 	while (!has_page(index, number))
 		ReleaseBuffer(ReadBufferExtended(index, MARK_FORK, P_NEW, RBM_NORMAL, NULL));
+	UnlockRelationForExtension(index, ExclusiveLock);
 	buffer = ReadBufferExtended(index, MARK_FORK, number, RBM_NORMAL, NULL);
 	LockBuffer(buffer, BUFFER_LOCK_EXCLUSIVE);
 	page = BufferGetPage(buffer);

@@ -4,13 +4,15 @@
 #include "index_notes.h"
 
 #include "index_aside.h"
+#include "util/user_code.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_proc.h"
-#include "optimizer/optimizer.h"
+#include "commands/proclang.h"
+#include "nodes/nodeFuncs.h"
 #include "optimizer/planner.h"
 #include "storage/bufpage.h"
 #include "storage/proc.h"
@@ -143,7 +145,7 @@ void index_notes_keep_settings(Relation table)
 
 		if (!heap_attisnull(index->rd_indextuple, Anum_pg_index_indexprs, NULL) ||
 			!heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, NULL))
-			keep_notes(index)->is_unverified = false;
+			keep_notes(index)->key_state = KEYS_TRUSTED;
 		index_close(index, AccessShareLock);
 	}
 }
@@ -205,13 +207,49 @@ bool index_notes_end_watch(void)
 	return result;
 }
 
+/*
+ * unaccent() is STABLE only because a dictionary can change. Such a change marks the index as outdated
+ * (ddl/index_outdated.h), and a build of an outdated index is reported too.
+ */
+static bool is_mutable(Oid function, void *context)
+{
+	HeapTuple row;
+	Datum library;
+	bool is_null;
+
+	if (func_volatile(function) == PROVOLATILE_IMMUTABLE)
+		return false;
+	row = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(function));
+	library = SysCacheGetAttr(PROCOID, row, Anum_pg_proc_probin, &is_null);
+	return is_null || strcmp(TextDatumGetCString(library), "$libdir/unaccent") != 0;
+}
+
+static bool has_mutable_part(Node *node, void *context)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, has_mutable_part, NULL, 0);
+	return IsA(node, SQLValueFunction) || check_functions_in_node(node, is_mutable, NULL) ||
+		   expression_tree_walker(node, has_mutable_part, NULL);
+}
+
+/* Other languages can read the clock or a file without PostgreSQL's help. */
+static bool is_opaque(Oid function)
+{
+	Oid language = user_code_language(function);
+
+	return OidIsValid(language) && language != SQLlanguageId &&
+		   language != get_language_oid("plpgsql", true);
+}
+
 /* SQL and PL/pgSQL plan each of their expressions. A function with mutable parts is not inlined. */
 static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
 {
 	PlannedStmt *plan;
 
 	if (unlikely(is_watching))
-		saw_mutable |= contain_mutable_functions((Node *) query);
+		saw_mutable |= has_mutable_part((Node *) query, NULL);
 	plan = (previous_planner != NULL ? previous_planner : standard_planner)(query, text, options,
 																			params);
 	if (unlikely(is_watching))
@@ -225,23 +263,44 @@ static void object_access(ObjectAccessType access, Oid class_id, Oid object, int
 	if (previous_object_access != NULL)
 		previous_object_access(access, class_id, object, sub_id, arg);
 	if (unlikely(is_watching) && access == OAT_FUNCTION_EXECUTE)
-		saw_mutable |= func_volatile(object) != PROVOLATILE_IMMUTABLE;
+		saw_mutable |= is_mutable(object, NULL) || is_opaque(object);
+}
+
+/* ---- the state of the keys ---- */
+
+KeyState index_notes_key_state(Relation index)
+{
+	IndexNotes *notes = index_notes_read(index);
+	KeyState state = notes->key_state;
+
+	pfree(notes);
+	return state;
+}
+
+void index_notes_set_key_state(Relation index, KeyState state)
+{
+	IndexNotes *notes = index_notes_read(index);
+
+	notes->key_state = state;
+	index_notes_write(index, notes);
+	pfree(notes);
 }
 
 void index_notes_report(Relation index)
 {
-	IndexNotes *notes = index_notes_read(index);
+	const char *name = quote_qualified_identifier(get_namespace_name(RelationGetNamespace(index)),
+												  RelationGetRelationName(index));
 
-	notes->is_unverified = true;
-	index_notes_write(index, notes);
-	pfree(notes);
-	ereport(WARNING,
-			(errmsg("nodedb: index %s may have other keys on this node than on the other nodes",
-					quote_qualified_identifier(get_namespace_name(RelationGetNamespace(index)),
-											   RelationGetRelationName(index))),
-			 errdetail("This node has computed the keys itself, and a function of the index is "
-					   "declared IMMUTABLE but uses something that is not."),
-			 errhint("Run REINDEX on every node that stores the table, with the same settings.")));
+	if (index_notes_key_state(index) == KEYS_UNVERIFIED)
+		return;
+	index_notes_set_key_state(index, KEYS_UNVERIFIED);
+	ereport(
+		WARNING,
+		(errmsg("nodedb: index %s may have other keys on this node than on the other nodes", name),
+		 errdetail("This node has computed the keys itself. A function of the index has "
+				   "changed, or is declared IMMUTABLE but may use something that is not."),
+		 errhint("Run REINDEX INDEX %s on this node, which then rebuilds the index on all nodes.",
+				 name)));
 }
 
 void index_notes_init(void)

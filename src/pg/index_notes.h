@@ -4,14 +4,15 @@
  * A function that is declared IMMUTABLE can still read a setting, a table or the clock. Each build of
  * such an index therefore leaves *notes* next to the mark of index_aside.h: the session's settings, and
  * a digest of the keys (ddl/index_digest.c). A background process that must compute keys uses those
- * settings. It also watches the functions, and reports the index as *unverified* if one of them uses
- * anything that is not immutable, because the rows may have been written under other conditions.
+ * settings. Every build watches the functions. If one of them uses anything that is not immutable,
+ * the index is *unverified* until its keys have been compared with those of the other nodes.
  *
  * Invariants:
  * 1. The notes belong to the index's file, and are not transactional.
  * 2. The settings survive a TRUNCATE, a move and a background rebuild. Any other build replaces them.
  * 3. No SQL function returns the settings, because they may hold secrets.
- * 4. An unverified index stays in use, like one that was rebuilt in another session on one server.
+ * 4. Only a comparison of all rows or a new file ends that state.
+ * 5. An unverified index stays in use, like one that was rebuilt in another session on one server.
  */
 #ifndef NODEDB_INDEX_NOTES_H
 #define NODEDB_INDEX_NOTES_H
@@ -30,12 +31,20 @@ typedef struct DigestCell
 	uint32 keys;
 } DigestCell;
 
+/* The numbers are stored. */
+typedef enum KeyState
+{
+	KEYS_TRUSTED = 0,
+	KEYS_UNVERIFIED = 1,
+	KEYS_AWAIT_COMPARISON = 2 /* unverified, but the digest still describes all keys */
+} KeyState;
+
 /* This is stored. */
 typedef struct IndexNotes
 {
 	uint32 magic;
 	bool has_digest;
-	bool is_unverified;
+	uint8 key_state; /* KeyState */
 	uint16 settings_size;
 	DigestCell digest[DIGEST_CELLS];
 	/* Names and values, each ending with a zero byte. An empty pair precedes the custom ones. */
@@ -48,7 +57,6 @@ extern void index_notes_init(void);
 extern IndexNotes *index_notes_read(Relation index);
 /* After a build by this release, this is true if the index calls user code. */
 extern bool index_notes_exist(Relation index);
-/* No other process may be writing the index's notes. */
 extern void index_notes_write(Relation index, IndexNotes *notes);
 /* Notes with these names and values. A setting that does not fit is left out. */
 extern IndexNotes *index_notes_make(const List *standard, const List *custom);
@@ -72,9 +80,12 @@ extern void index_notes_use_settings(const IndexNotes *notes, Oid owner);
  */
 extern void index_notes_watch_anew(Relation index);
 extern void index_notes_watch(void);
-/* Stop watching. Returns true if a function has used something that is not immutable. */
+/* Stop watching. Returns true if a function has used something that is not immutable, or may have. */
 extern bool index_notes_end_watch(void);
-/* Mark the index as unverified, and log a warning. */
+
+extern KeyState index_notes_key_state(Relation index);
+extern void index_notes_set_key_state(Relation index, KeyState state);
+/* Mark the index as unverified, and log a warning unless it is so marked already. */
 extern void index_notes_report(Relation index);
 
 #endif

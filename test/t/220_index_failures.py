@@ -10,7 +10,8 @@ import threading
 
 from harness import Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from damage import behind_its_back, wait_repaired
-from scenario import SECONDS, Session, local, make, metric, rebuild_from_copy, same_schema
+from scenario import (SECONDS, Session, local, make, metric, rebuild_from_copy, release,
+                      same_schema, stopped, wait_until_blocked)
 
 setup(nodes=3, scope="server", conf=["nodedb.compare_rate = 1GB", "autovacuum = off"])
 
@@ -359,8 +360,151 @@ def a_rebuild_uses_the_settings_of_the_build(c):
     status = c.value(FAILING, "SELECT nodedb.status()")
     equal([name for name in ("z_day", "z_twice", "z_scoped")
            if "public.%s may have other keys" % name in status], ["z_day", "z_scoped"])
-    c.execute(FAILING, zone + "REINDEX TABLE z")
-    assert "z_day" not in c.value(FAILING, "SELECT nodedb.status()")
+    c.execute(FAILING, zone + "REINDEX INDEX z_day")
+    equal(unverified(c, "z_"), [[], [], ["z_scoped"]])
+    make(c, "DROP TABLE z")
+
+
+def unverified(c, prefix):
+    """Return each node's reported indexes whose names have the prefix."""
+    c.wait_caught_up()
+    return [sorted(re.findall(r"index public\.(%s\w*) may have other keys" % prefix,
+                              c.value(node, "SELECT nodedb.status()"))) for node in c]
+
+
+# The language "foreign" stands for one whose functions PostgreSQL cannot observe.
+KEYED = """
+    CREATE EXTENSION unaccent; CREATE LANGUAGE "foreign" HANDLER plpgsql_call_handler;
+    CREATE FUNCTION mode() RETURNS text IMMUTABLE LANGUAGE sql
+        AS $$SELECT coalesce(current_setting('app.mode', true), '')$$;
+    CREATE FUNCTION moded(text) RETURNS text IMMUTABLE LANGUAGE plpgsql
+        AS 'BEGIN RETURN $1 || public.mode(); END';
+    CREATE FUNCTION pure(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END';
+    CREATE FUNCTION opaque(text) RETURNS text IMMUTABLE LANGUAGE "foreign"
+        AS 'BEGIN RETURN $1; END';
+    CREATE FUNCTION plain(text) RETURNS text IMMUTABLE LANGUAGE sql
+        AS $$SELECT public.unaccent('public.unaccent', $1)$$;
+    CREATE TABLE k (id int PRIMARY KEY, v text); INSERT INTO k VALUES (1, 'a'), (2, 'b');
+    CREATE INDEX k_folded ON k ((v || mode())); CREATE INDEX k_moded ON k (moded(v));
+    CREATE INDEX k_opaque ON k (opaque(v)); CREATE INDEX k_pure ON k (pure(v));
+    CREATE INDEX k_plain ON k (plain(v))"""
+
+
+@test
+def a_rebuild_on_one_node_is_reported_until_all_nodes_compare(c):
+    make(c, KEYED)
+    equal(unverified(c, "k_"), [[], [], []])
+    doubtful = ["k_folded", "k_moded", "k_opaque"]
+    for command in ("REINDEX TABLE k", "VACUUM FULL k", "REINDEX TABLE CONCURRENTLY k"):
+        with Session(c, 2, "SET app.mode = other") as session:
+            session.execute(command)
+            equal(unverified(c, "k_"), [[], doubtful, []], command)
+            for index in doubtful:
+                session.execute("REINDEX INDEX " + "CONCURRENTLY " * ("CONC" in command) + index)
+        equal(unverified(c, "k_"), [[], [], []], command)
+    equal(by_index(c, 3, "k", "k_moded", "moded(v) = 'aother'"), "1")
+    make(c, "CREATE OR REPLACE FUNCTION pure(text) RETURNS text IMMUTABLE LANGUAGE sql RETURN 'x'",
+         "DROP INDEX " + ", ".join(doubtful), "CLUSTER k USING k_pkey")
+    equal(unverified(c, "k_"), [["k_pure"], [], []])
+    make(c, "REINDEX TABLE k")
+    equal(unverified(c, "k_"), [[], [], []])
+
+
+@test
+def a_write_during_a_concurrent_build_is_reported(c):
+    with Session(c, 1, "SET nodedb.stop_at = 'index-built'") as builder:
+        builder.start("CREATE INDEX CONCURRENTLY k_busy ON k (moded(v))")
+        stopped(c, 1, "index-built")
+        c.execute(2, "SET app.mode = other; INSERT INTO k VALUES (3, 'c')")
+        release(c, 1, "index-built")
+        equal(builder.end(), "ok")
+    equal(unverified(c, "k_"), [["k_busy"]] * 3)
+    make(c, "DROP INDEX k_busy", "CREATE INDEX CONCURRENTLY k_idle ON k (moded(v))",
+         "INSERT INTO k VALUES (4, 'd')")
+    equal(unverified(c, "k_"), [[], [], []])
+
+
+@test
+def offline_sharding_compares_the_keys(c):
+    shard = "SELECT nodedb.create_distributed_table('k', 'id', shards => 2)"
+    make(c, "CREATE FUNCTION ported(text) RETURNS text IMMUTABLE LANGUAGE sql AS $$SELECT $1 ||"
+         " coalesce(current_setting(nullif(public.mode(), ''), true), '')$$",
+         "CREATE INDEX k_ported ON k (ported(v))")
+    fails("42P17", c.execute, 1, "SET app.mode = port; " + shard)
+    c.execute(1, shard)
+    equal(unverified(c, "k_"), [[], [], []])
+    make(c, "DROP TABLE k")
+
+
+@test
+def a_reindex_on_all_nodes_follows_a_concurrent_rename_or_drop(c):
+    step = "CREATE OR REPLACE FUNCTION step(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1 + %d"
+    make(c, step % 0, "CREATE TABLE r AS SELECT 1 AS n", "CREATE INDEX r_old ON r (step(n))")
+    for number, change in enumerate(("ALTER INDEX r_old RENAME TO r_new", "DROP INDEX r_new"), 1):
+        make(c, step % number)
+        with Session(c, 2, "BEGIN", change) as changer, Session(c, 1) as rebuilder:
+            rebuilder.start("REINDEX TABLE r")
+            wait_until_blocked(c, rebuilder, changer)
+            changer.execute("COMMIT")
+            equal(rebuilder.end(), "ok")
+        if number == 1:
+            equal(by_index(c, 3, "r", "r_new", "step(n) = 2"), "1")
+    make(c, "DROP TABLE r")
+
+
+def picky(c, name, there):
+    """Define a function that returns 1, but runs a statement on the failing node."""
+    return ("CREATE FUNCTION %s() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN"
+            " IF current_setting('port') = '%d' THEN %s; END IF; RETURN 1; END$$"
+            % (name, c.servers[FAILING].port, there))
+
+
+def replay_late(c, *commands):
+    c.wait_caught_up()
+    c.stop(FAILING)
+    for command in commands:
+        c.execute(1, command)
+    c.start(FAILING)
+    c.wait_ready()
+    c.wait_caught_up()
+
+
+@test
+def no_folded_call_stops_a_node_that_catches_up(c):
+    make(c, picky(c, "failing", "RAISE 'not here'"), picky(c, "zero", "RETURN 0"),
+         "CREATE FUNCTION inlining(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1 + failing()",
+         "CREATE DOMAIN passing AS int CHECK (VALUE > -1 / zero())",
+         "CREATE TABLE f (a int, b int) PARTITION BY LIST (a)")
+    replay_late(
+        c, "CREATE INDEX f_a ON f ((a + failing())); CREATE INDEX f_b ON f ((b + failing()))",
+        "CREATE TABLE f1 AS SELECT 1 AS a, 1 AS b; CREATE INDEX f1_b ON f1 ((b + failing()))",
+        "CREATE INDEX f1_spare ON f1 (a) WHERE a > failing()",
+        "CREATE INDEX ON f1 (b) WHERE b > failing()",
+        "ALTER TABLE f ATTACH PARTITION f1 FOR VALUES IN (1)",
+        "CREATE INDEX f_partial ON f (b) WHERE b > failing()", "ALTER TABLE f ALTER b TYPE bigint",
+        "CREATE TABLE f_key (a int) PARTITION BY LIST (inlining(a))",
+        "CREATE TABLE f_ratio (a int) PARTITION BY LIST ((a + 1 / zero()))",
+        "CREATE TABLE f_key1 PARTITION OF f_key DEFAULT; INSERT INTO f_key VALUES (1);"
+        " CREATE TABLE f_ratio1 PARTITION OF f_ratio DEFAULT",
+        "CREATE INDEX ON f_key1 (inlining(a)) WHERE ARRAY[a::passing] <> '{2}'")
+    same_schema(c)
+    equal(set(set_aside(c, "table_name")), {"f1", "f_key1"})
+    make(c, "DROP TABLE f, f_key, f_ratio")
+
+
+@long_test
+def neither_a_lasting_system_error_nor_inlining_stops_a_node(c):
+    make(c, picky(c, "unreadable", "RAISE 'no such file' USING ERRCODE = '58P01'"))
+    for node in (1, 2):
+        c.execute(node, "CREATE TABLE own_rate USING heap AS SELECT 1 AS rate")
+    make(c, "SET check_function_bodies = off; CREATE FUNCTION rated(int) RETURNS int IMMUTABLE"
+         " LANGUAGE sql AS 'SELECT $1 * rate FROM public.own_rate'")
+    replay_late(c, "CREATE TABLE g (a int); CREATE INDEX ON g ((a + unreadable()))",
+                "CREATE TABLE h (a int); CREATE INDEX ON h (rated(a)) WHERE rated(a) > 0")
+    for node in (1, 2):
+        c.execute(node, "DROP TABLE own_rate")
+    same_schema(c)
+    make(c, "DROP TABLE g, h")
 
 
 @test

@@ -25,6 +25,7 @@ WRITES = ["INSERT INTO %s (id, v) VALUES (10, 'new')", "UPDATE %s SET v = 'chang
           "UPDATE %s SET n = n + 1 WHERE id = 3", "DELETE FROM %s WHERE id = 2"]
 SEARCHED = "unnest(ARRAY['r2', 'r3', 'new', 'changed']) x"
 FILL = "INSERT INTO t (id, v) SELECT g, 'filler ' || g FROM generate_series(1000, 1400) g"
+REBUILDS = ("VACUUM FULL t", "REINDEX TABLE t", "REINDEX TABLE CONCURRENTLY t")
 DROP_LOCAL_TABLES = """DO $$DECLARE r regclass; BEGIN FOR r IN SELECT oid FROM pg_class
 WHERE relnamespace = current_schema()::regnamespace AND relname ~ '^(own|t_v_idx|t_w_seq)'
 AND relkind = 'r' LOOP EXECUTE 'DROP TABLE ' || r; END LOOP; END$$"""
@@ -61,6 +62,7 @@ class Case:
     expression: str = ""
     objects: str = ""           # a superuser runs this first
     session: str = ""           # each session runs this first
+    settings: str = ""          # and then this, unless its name is "maintenance"
     steps: list = dataclasses.field(default_factory=list)
     probes: list = dataclasses.field(default_factory=list)
     exact: bool = True          # whether the values must equal those of the plain server
@@ -74,6 +76,7 @@ class Case:
 
     def __str__(self):
         return "\n".join(["-- objects\n%s;" % self.objects, "-- each session\n%s;" % self.session,
+                          "-- each session but maintenance\n%s;" % self.settings,
                           *map(str, self.steps), *("-- probe\n%s;" % sql for sql in self.probes)])
 
 
@@ -134,7 +137,8 @@ class _Builder:
             "CREATE TABLE t (id int%s, v text, n int DEFAULT 0)" % key,
             "INSERT INTO t VALUES " + ROWS, *objects, "RESET ROLE")
         # The servers have different time zones, so each session chooses one.
-        self.case.session = _join(role, path, "SET TimeZone = 'Europe/Paris'", session)
+        self.case.session = _join(role, path, "SET TimeZone = 'Europe/Paris'")
+        self.case.settings = session
 
     def choose_expression(self, immutable):
         """Define the names of grammar.ARGUMENTS, and return the source and the objects."""
@@ -253,6 +257,12 @@ class _Builder:
         if source.later:
             self.add(self.rng.choice(self.nodes), self.statements(source.later))
             case.outdates_keys = True
+        # A concurrent rebuild would wait for a snapshot of the history.
+        if case.searches_index and self.chance(0.3):
+            has_reader = any(step.form == "open" for step in case.steps)
+            self.add(self.rng.choice(self.nodes), [self.rng.choice(REBUILDS[:3 - has_reader])],
+                     "alone", session="main" if source.is_syntax else "maintenance",
+                     is_history=True)
         if local_node:
             self.add(local_node, [DROP_LOCAL_TABLES], "alone", session="history", is_history=True)
         # A search cannot compute an inexact key again, but an index-only scan returns stored keys.

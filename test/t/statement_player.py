@@ -5,7 +5,7 @@ Invariants:
    their dumps is therefore a lost commit, a changed result or a trace of a refused transaction.
 2. Every node must equal the plain server. If a case has values that no two servers share, such as
    the time, the nodes must equal each other, and have the plain server's objects and row counts.
-3. Only an index that its node has reported as set aside may differ.
+3. Only an index that its node has reported as set aside or unverified may differ.
 4. A fault is recorded under its case. If a node stops, the next case gets a new cluster.
 """
 import collections
@@ -27,6 +27,7 @@ CONF = ["fsync = off", "jit = off", "max_locks_per_transaction = 256"]
 CLUSTER_CONF = ["nodedb.schema_wait = 60000", "nodedb.commit_timeout = 60000"]
 ANSWER_SECONDS = 90
 SET_ASIDE = re.compile(r'nodedb: index "?(c\d+)"?\."?(\w+).* is set aside')
+UNVERIFIED = re.compile(r'nodedb: index "?(c\d+)"?\."?(\w+).* may have other keys')
 DUMP_HEADER = re.compile(
     r"^--\n-- (?:Data for )?Name: (.*); Type: (.*); Schema: (.*); Owner.*\n--$", re.M)
 DUMP_NOISE = re.compile(r"$|--|SET default_table|\\(un)?restrict|SECURITY LABEL FOR nodedb")
@@ -132,7 +133,7 @@ class Player:
         session = self.connection(node, name)
         if (node, name) not in self.in_use:
             self.in_use.add((node, name))
-            self.run(session, case.session)
+            self.run(session, case.session + (";" + case.settings) * (name != "maintenance"))
         return session
 
     def reset_sessions(self):
@@ -301,16 +302,22 @@ class Player:
         except AssertionError as error:
             self.fault(case, str(error))
 
-    def indexes_set_aside(self):
-        """Return {(node, schema): index names} of the reports since the last call."""
-        found = collections.defaultdict(set)
+    def reported_indexes(self):
+        """Return the indexes that were set aside since the last call, and the unverified ones.
+
+        Both are {(node, schema): index names}.
+        """
+        found = [collections.defaultdict(set), collections.defaultdict(set)]
         for node in self.c:
             with open(self.c.servers[node].log, errors="replace") as log:
                 log.seek(self.log_offsets[node])
-                for schema, index in SET_ASIDE.findall(log.read()):
-                    found[node, schema].add(index)
+                text = log.read()
                 self.log_offsets[node] = log.tell()
-        self.counts["indexes set aside, on all nodes"] += sum(map(len, found.values()))
+            for indexes, pattern in zip(found, (SET_ASIDE, UNVERIFIED)):
+                for schema, index in pattern.findall(text):
+                    indexes[node, schema].add(index)
+        for indexes, state in zip(found, ("set aside", "unverified")):
+            self.counts["indexes %s, on all nodes" % state] += sum(map(len, indexes.values()))
         return found
 
     def answers(self, case, node):
@@ -334,7 +341,7 @@ class Player:
             return {("probe", sql): self.run(session, sql) for sql in case.probes}
         return None
 
-    def compare(self, case, dumps, set_aside):
+    def compare(self, case, dumps, set_aside, unverified):
         servers = [ORACLE, *self.c]
         held = {node: dict(dumps[node][case.schema]) for node in servers}
         answers = {node: self.answers(case, node) if case.probes else {} for node in servers}
@@ -347,7 +354,10 @@ class Player:
         depends_on_pages = case.outdates_keys and "brin" in case.kind and self.is_sharded(case)
         self.reset_sessions()
         for node in self.c:
-            reported = set_aside[node, case.schema] | set_aside[case.origin, case.schema]
+            # A node without the table reads another node's index.
+            sources = self.c if self.c.factor else (node, case.origin)
+            reported = any(set_aside[other, case.schema] for other in (node, case.origin)) or any(
+                unverified[other, case.schema] for other in sources)
             pairs = [(held[node], held[case.origin], "the origin")]
             # The plain server has no shards, so only the probes can be compared with it.
             if not self.is_sharded(case):
@@ -412,9 +422,9 @@ class Player:
             with concurrent.futures.ThreadPoolExecutor() as pool:
                 servers = [ORACLE, *self.c]
                 dumps = dict(zip(servers, pool.map(dump, map(self.dsn, servers))))
-            set_aside = self.indexes_set_aside()
+            reports = self.reported_indexes()
             for case in cases:
-                self.compare(case, dumps, set_aside)
+                self.compare(case, dumps, *reports)
             self.drop_objects(cases)
             self.wait_for_nodes()
             self.c.check_logs()

@@ -17,6 +17,7 @@
 
 #include "aside_list.h"
 #include "capture/index_values.h"
+#include "ddl/index_outdated.h"
 #include "held_rows.h"
 #include "index_notes.h"
 #include "util/apply_bugs.h"
@@ -104,7 +105,11 @@ static Evaluation begin_evaluation(ApplyIndex *index)
 {
 	ApplyTable *table = index->table;
 	Evaluation evaluation = {.guc_level = NewGUCNestLevel()};
+	bool is_old_row = table->repairing || OidIsValid(held_rows_loading);
 
+	if (is_old_row && !index->is_prepared &&
+		index_outdated_count_changes(RelationGetRelid(index->rel)) > 0)
+		index_notes_report(index->rel);
 	if (index->notes == NULL && index_values_call_user_code(index->rel))
 	{
 		MemoryContext caller = MemoryContextSwitchTo(table->cx);
@@ -115,8 +120,8 @@ static Evaluation begin_evaluation(ApplyIndex *index)
 	if (index->notes != NULL)
 		index_notes_use_settings(index->notes, table->rel->rd_rel->relowner);
 	evaluation.caller = apply_as_writer(table->rel);
-	evaluation.is_watched = index->notes != NULL && !index->notes->is_unverified &&
-							(table->repairing || OidIsValid(held_rows_loading));
+	evaluation.is_watched =
+		index->notes != NULL && index->notes->key_state == KEYS_TRUSTED && is_old_row;
 	if (evaluation.is_watched && !index->is_prepared)
 		index_notes_watch_anew(index->rel);
 	else if (evaluation.is_watched)
@@ -132,7 +137,7 @@ static void end_evaluation(ApplyIndex *index, const Evaluation *evaluation)
 	if (evaluation->is_watched && index_notes_end_watch())
 	{
 		index_notes_report(index->rel);
-		index->notes->is_unverified = true;
+		index->notes->key_state = KEYS_UNVERIFIED;
 	}
 }
 
@@ -305,6 +310,7 @@ static void open_index(ApplyTable *table, ApplyIndex *index, Oid oid, bool is_ma
 	if (index_values_are_computed(rel))
 	{
 		describe_expressions(index);
+		index_values_note_write(rel);
 		table->evaluates = true;
 	}
 }

@@ -11,6 +11,7 @@
 #include "index_values.h"
 
 #include "compressed.h"
+#include "index_notes.h"
 #include "row_storage.h"
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
@@ -65,6 +66,7 @@ typedef struct IndexFacts
 	Oid table;
 	bool calls_user_code;
 	bool depends_on_oids;
+	bool is_settled;	/* it does not await the comparison of a concurrent build */
 	uint64 fingerprint; /* 0 until it is needed */
 } IndexFacts;
 
@@ -188,6 +190,16 @@ bool index_values_depend_on_oids(Relation index)
 	return index_values_are_computed(index) && facts_of(index)->depends_on_oids;
 }
 
+void index_values_note_write(Relation index)
+{
+	if (!index->rd_index->indisready || !index_values_call_user_code(index) ||
+		facts_of(index)->is_settled)
+		return;
+	if (index_notes_key_state(index) == KEYS_AWAIT_COMPARISON)
+		index_notes_report(index);
+	facts_of(index)->is_settled = true;
+}
+
 uint64 index_values_fingerprint(Relation index)
 {
 	uint64 fingerprint = facts_of(index)->fingerprint;
@@ -241,6 +253,7 @@ static PreparedIndex *prepare_index(Relation index)
 	List *types = index_values_types(index);
 	ListCell *cell;
 
+	index_values_note_write(index);
 	result->oid = RelationGetRelid(index);
 	result->fingerprint = index_values_fingerprint(index);
 	result->types = palloc0(Max(list_length(types), 1) * sizeof(ValueType));

@@ -40,6 +40,8 @@ extern bool index_values_depend_on_oids(Relation index);
 extern bool index_values_call_user_code(Relation index);
 /* The same for an analyzed expression, or a list of them. */
 extern bool index_values_find_user_code(Node *expression, void *context);
+/* Call this before a row enters the index. A digest that awaits its comparison lacks that row. */
+extern void index_values_note_write(Relation index);
 /* The types of its expressions. This calls no function of the index. */
 extern List *index_values_types(Relation index);
 /*

@@ -13,6 +13,10 @@
  * the same keys. Each level of cells gets half as many rows as the one before, so the small cells can
  * still be compared after any number of writes. Without writes, all rows are compared.
  *
+ * Other builds are not compared, such as a REINDEX on one node. So every build is watched, and leaves
+ * its index unverified if the keys may depend on more than the rows. Only a comparison that covers
+ * all rows makes them trusted. A row that is written before that comparison prevents it.
+ *
  * An applier finds remote tables empty. If a build reads one, its keys are wrong whatever the
  * origin has computed. The index is then set aside, and the rebuilder reads the real rows.
  *
@@ -24,6 +28,7 @@
 #include "index_digest.h"
 
 #include "branches.h"
+#include "index_outdated.h"
 #include "results.h"
 #include "session_settings.h"
 
@@ -38,6 +43,7 @@
 #include "util/setting_save.h"
 
 #include "access/genam.h"
+#include "access/parallel.h"
 #include "access/sysattr.h"
 #include "access/table.h"
 #include "catalog/index.h"
@@ -48,6 +54,7 @@
 #include "nodes/makefuncs.h"
 #include "optimizer/optimizer.h"
 #include "port/pg_bitutils.h"
+#include "storage/bufmgr.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -75,6 +82,7 @@ typedef struct DigestedBuild
 } DigestedBuild;
 
 static bool is_enabled;
+static bool is_everywhere; /* all nodes make the builds of this process */
 /* In TopTransactionContext: the OIDs of the indexes that the last digested command has built. */
 static List *builds;
 static LocalTransactionId builds_lxid = InvalidLocalTransactionId;
@@ -86,12 +94,13 @@ static List *current_builds(void)
 
 void index_digest_enable(bool enables)
 {
-	is_enabled = enables;
+	is_enabled = is_everywhere = enables;
 }
 
 void index_digest_run(const List *results, void (*run)(void *arg), void *arg)
 {
 	bool was_enabled = is_enabled;
+	bool was_everywhere = is_everywhere;
 	const bool enables = results_contain(results, RESULT_USER_CODE);
 	const int level = enables ? NewGUCNestLevel() : 0;
 
@@ -101,6 +110,7 @@ void index_digest_run(const List *results, void (*run)(void *arg), void *arg)
 		setting_save("max_parallel_maintenance_workers", "0");
 	}
 	is_enabled = enables;
+	is_everywhere = true;
 	PG_TRY();
 	{
 		run(arg);
@@ -108,6 +118,7 @@ void index_digest_run(const List *results, void (*run)(void *arg), void *arg)
 	PG_FINALLY();
 	{
 		is_enabled = was_enabled;
+		is_everywhere = was_everywhere;
 	}
 	PG_END_TRY();
 	if (enables)
@@ -132,6 +143,8 @@ void index_digest_note_build(Relation index)
 		return;
 	if (notes == NULL)
 		notes = index_notes_make(standard_settings(), session_settings_custom());
+	/* The workers of a parallel build have started already. */
+	notes->key_state = Max(notes->key_state, index_notes_key_state(index));
 	index_notes_write(index, notes);
 	pfree(notes);
 	if (!is_enabled)
@@ -142,6 +155,34 @@ void index_digest_note_build(Relation index)
 						 RelationGetRelid(index));
 	builds_lxid = pg_lxid(MyProc);
 	MemoryContextSwitchTo(caller);
+}
+
+/* The other nodes keep the old keys of an outdated index. Keys from OIDs are meant to differ. */
+bool index_digest_watch(Relation table, Relation index)
+{
+	if (!index_values_are_computed(index) || index_values_depend_on_oids(index) ||
+		RelationGetNumberOfBlocks(table) == 0)
+		return false;
+	if (!is_everywhere && !IsParallelWorker() &&
+		index_outdated_count_changes(RelationGetRelid(index)) > 0)
+		index_notes_report(index);
+	if (!index_values_call_user_code(index))
+		return false;
+	index_notes_watch_anew(index);
+	/* The caller's copies have their constant calls folded already. */
+	(void) RelationGetIndexExpressions(index);
+	(void) RelationGetIndexPredicate(index);
+	return true;
+}
+
+void index_digest_end_watch(Relation index, bool has_computed_keys, bool is_digested)
+{
+	if (!index_notes_end_watch())
+		return;
+	if (is_digested)
+		index_notes_set_key_state(index, KEYS_AWAIT_COMPARISON);
+	else if (has_computed_keys)
+		index_notes_report(index);
 }
 
 static uint64 hash_inputs(DigestedBuild *build, TupleTableSlot *row)
@@ -406,22 +447,45 @@ void index_digest_serve(StringInfo request, StringInfo reply)
 	protocol_put_string(reply, print_digest(index, pq_getmsgbyte(request) != 0));
 }
 
+static void end_comparison(Oid oid, bool is_complete)
+{
+	Relation index =
+		get_rel_relkind(oid) == RELKIND_INDEX ? index_open(oid, AccessShareLock) : NULL;
+
+	if (index == NULL)
+		return;
+	if (index_notes_key_state(index) == KEYS_AWAIT_COMPARISON && is_complete)
+		index_notes_set_key_state(index, KEYS_TRUSTED);
+	else if (index_notes_key_state(index) == KEYS_AWAIT_COMPARISON)
+		index_notes_report(index);
+	index_close(index, AccessShareLock);
+}
+
+/* Whether all nodes that hold a table build its indexes from the same rows. */
+static bool is_comparable(const DdlCommand *c)
+{
+	return c->rewritten == NIL &&
+		   (IsA(c->stmt, IndexStmt) || IsA(c->stmt, AlterTableStmt) || IsA(c->stmt, ReindexStmt) ||
+			(IsA(c->stmt, CallStmt) && !replicas_are_partial()));
+}
+
 void index_digest_record(const DdlCommand *c)
 {
 	List *names = NIL;
 	List *digests = NIL;
 	ListCell *cell;
 
-	if (!results_contain(c->results, RESULT_USER_CODE) || c->rewritten != NIL ||
-		(!IsA(c->stmt, IndexStmt) && !IsA(c->stmt, AlterTableStmt) && !IsA(c->stmt, ReindexStmt)))
+	if (!results_contain(c->results, RESULT_USER_CODE))
 		return;
 	foreach (cell, OidIsValid(c->adopted) ? list_make1_oid(c->adopted) : current_builds())
 	{
 		Oid index = lfirst_oid(cell);
 		const char *name = get_rel_name(index);
-		const char *digest =
-			name != NULL ? find_digest(index, OidIsValid(c->adopted) || c->adopts_remote) : "";
+		const char *digest = name != NULL && is_comparable(c)
+								 ? find_digest(index, OidIsValid(c->adopted) || c->adopts_remote)
+								 : "";
 
+		end_comparison(index, digest[0] != '\0');
 		if (digest[0] == '\0')
 			continue;
 		names = lappend(
@@ -432,14 +496,11 @@ void index_digest_record(const DdlCommand *c)
 		ddl_record_names(DDL_RECORD_DIGESTS, names, digests);
 }
 
-static bool contradicts(Oid index, const char *recorded)
+static bool contradicts(const char *own, const char *recorded)
 {
-	bool has_cells = recorded[0] != TOTAL_MARK;
-	const char *own = print_digest(index, has_cells);
-
 	if (strlen(own) != strlen(recorded))
 		return false;
-	if (!has_cells)
+	if (recorded[0] == TOTAL_MARK)
 		return strcmp(own, recorded) != 0;
 	for (Size at = 0; own[at] != '\0'; at += CELL_CHARS)
 		if (memcmp(own + at, recorded + at, CELL_CHARS / 2) == 0 &&
@@ -471,8 +532,11 @@ void index_digest_compare(const DdlRecord *r)
 	{
 		List *name = textToQualifiedNameList(cstring_to_text(r->keys[i]));
 		Oid index = RangeVarGetRelid(makeRangeVarFromNameList(name), NoLock, true);
+		const char *own = print_digest(index, r->values[i][0] != TOTAL_MARK);
 
-		if (contradicts(index, r->values[i]))
+		if (contradicts(own, r->values[i]))
 			reject_index(index, r->keys[i]);
+		else
+			end_comparison(index, strcmp(own, r->values[i]) == 0);
 	}
 }

@@ -34,6 +34,12 @@ extern void index_digest_note_build(Relation index);
 /* It then calls these two around a scan that is not parallel. The first may return NULL. */
 extern struct DigestedBuild *index_digest_begin(Relation table, Relation index, BuildScan *scan);
 extern void index_digest_end(struct DigestedBuild *build);
+/*
+ * It calls these two around every scan that computes keys, and the second only if the first returns
+ * true. They find out whether the index is unverified (index_notes.h).
+ */
+extern bool index_digest_watch(Relation table, Relation index);
+extern void index_digest_end_watch(Relation index, bool has_computed_keys, bool is_digested);
 /* For an applier, before it starts a query, which may belong to a function of an index. */
 extern void index_digest_note_query(const PlannedStmt *plan);
 

@@ -6,6 +6,9 @@
  * and CLUSTER ... USING marks its index in the catalog. So an ordinary schema change precedes the
  * command: REINDEX INDEX or ALTER TABLE ... CLUSTER ON.
  *
+ * The same schema change replaces a REINDEX INDEX that names an unverified index (index_notes.h),
+ * because only a build on all nodes is compared. Commands for whole tables stay on their node.
+ *
  * With CONCURRENTLY, the nodes' builders rebuild the index first (index_concurrent.c). The schema
  * change then has work only on a node that was left out, for example because it was down.
  *
@@ -26,12 +29,15 @@
 #include "index_outdated.h"
 
 #include "cluster_version.h"
+#include "index_aside.h"
+#include "index_notes.h"
 #include "locks/tables.h"
 #include "session/session.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 
 #include "access/htup_details.h"
+#include "access/relation.h"
 #include "access/xact.h"
 #include "catalog/index.h"
 #include "catalog/namespace.h"
@@ -43,12 +49,14 @@
 #include "common/string.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
+#include "storage/lmgr.h"
 #include "tcop/pquery.h"
 #include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
@@ -57,12 +65,17 @@
 
 static Oid rebuilding = InvalidOid; /* the index of the running schema change */
 static int changes_before_rebuild;	/* of that index, if the builders have rebuilt it */
+static const char *running_text;	/* of that schema change */
+static bool has_lost_name; /* that index was renamed or dropped while the schema change waited */
 static ProcessUtility_hook_type previous_process_utility;
 
+/* Returns NULL if the relation has been dropped. */
 static const char *qualified_name(Oid relid)
 {
-	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
-									  get_rel_name(relid));
+	const char *schema = get_namespace_name(get_rel_namespace(relid));
+	const char *name = get_rel_name(relid);
+
+	return schema != NULL && name != NULL ? quote_qualified_identifier(schema, name) : NULL;
 }
 
 /* pgaudit considers a command to be running until its memory is freed. */
@@ -138,14 +151,23 @@ static Oid find_rebuilder(const ReindexStmt *stmt, Oid index)
 	}
 }
 
-static void rebuild_everywhere(Oid index, Oid role, const char *comment)
+/* Returns false if the index has been dropped. */
+static bool rebuild_everywhere(Oid index, Oid role, const char *comment)
 {
 	Rights caller = rights_of_role(role, NULL);
 
 	rebuilding = index;
 	PG_TRY();
 	{
-		run_schema_change(psprintf("REINDEX INDEX %s%s", qualified_name(index), comment));
+		const char *name;
+
+		has_lost_name = true;
+		while (has_lost_name && (name = qualified_name(index)) != NULL)
+		{
+			has_lost_name = false;
+			running_text = psprintf("REINDEX INDEX %s%s", name, comment);
+			run_schema_change(running_text);
+		}
 	}
 	PG_FINALLY();
 	{
@@ -153,12 +175,14 @@ static void rebuild_everywhere(Oid index, Oid role, const char *comment)
 	}
 	PG_END_TRY();
 	rights_back(&caller);
+	return !has_lost_name;
 }
 
 /* index_concurrent_rebuild() has set ddl_adopting to the rebuilt index, which has a new OID. */
 static void conclude_rebuild(void *role)
 {
-	rebuild_everywhere(ddl_adopting, *(Oid *) role, CONCURRENT_COMMENT);
+	(void) rebuild_everywhere(ddl_adopting, *(Oid *) role, CONCURRENT_COMMENT);
+	ddl_adopting = InvalidOid;
 }
 
 static bool is_concurrent(const ReindexStmt *stmt)
@@ -182,12 +206,46 @@ static bool is_exclusion(Oid index)
 	return result;
 }
 
-static void replicate_reindex(const ReindexStmt *stmt, bool may_commit)
+/* The index that the command names, unless it has an option that only this node can follow. */
+static Oid find_only_index(const ReindexStmt *stmt)
 {
-	bool concurrently = is_concurrent(stmt);
 	ListCell *cell;
 
-	foreach (cell, index_outdated_list())
+	foreach (cell, stmt->params)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, "concurrently") != 0 &&
+			strcmp(lfirst_node(DefElem, cell)->defname, "verbose") != 0)
+			return InvalidOid;
+	return stmt->kind == REINDEX_OBJECT_INDEX ? RangeVarGetRelid(stmt->relation, NoLock, true)
+											  : InvalidOid;
+}
+
+/* An index that is set aside needs a repair first, which must not depend on other nodes. */
+static bool needs_comparison(Oid oid)
+{
+	Relation index;
+	bool result;
+
+	if (get_rel_relkind(oid) != RELKIND_INDEX || ddl_relation_scope(oid) != DDL_CLUSTER ||
+		!object_ownercheck(RelationRelationId, oid, GetUserId()) ||
+		(index = try_relation_open(oid, AccessShareLock)) == NULL)
+		return false;
+	result = index_notes_key_state(index) != KEYS_TRUSTED &&
+			 index_aside_read_mark(index).state == INDEX_IN_USE;
+	relation_close(index, AccessShareLock);
+	return result;
+}
+
+static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
+{
+	bool concurrently = is_concurrent(stmt);
+	Oid only = find_only_index(stmt);
+	List *indexes = index_outdated_list();
+	bool is_done = false;
+	ListCell *cell;
+
+	if (needs_comparison(only))
+		indexes = list_append_unique_oid(indexes, only);
+	foreach (cell, indexes)
 	{
 		Oid index = lfirst_oid(cell);
 		Oid role = find_rebuilder(stmt, index);
@@ -202,12 +260,14 @@ static void replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 			changes_before_rebuild = index_outdated_count_changes(index);
 			index_concurrent_rebuild(index, conclude_rebuild, &role);
 			EnsurePortalSnapshotExists();
+			is_done |= index == only;
 			continue;
 		}
-		rebuild_everywhere(index, role, "");
+		is_done |= rebuild_everywhere(index, role, "") && index == only;
 		if (may_commit)
 			commit_and_begin();
 	}
+	return is_done;
 }
 
 static bool is_rebuilt_already(const Node *stmt, const char *text)
@@ -314,6 +374,12 @@ void index_maintenance_reindex(UtilityCall *call, void (*run)(UtilityCall *call)
 	bool may_name_all = true;
 	ListCell *cell;
 
+	/* The schema change is not classified as one if its name no longer means the index. */
+	if (OidIsValid(rebuilding) && call->source == running_text)
+	{
+		has_lost_name = true;
+		return;
+	}
 	foreach (cell, tree)
 		may_name_all &= may_reindex(lfirst_oid(cell));
 	if (list_length(tree) > 1 && may_name_all)
@@ -364,12 +430,13 @@ static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)
 		commit_and_begin();
 }
 
-void index_maintenance_replicate(const Node *stmt, bool is_top_level)
+bool index_maintenance_replicate(const Node *stmt, bool is_top_level)
 {
 	if (!nodedb_replicate_ddl || OidIsValid(rebuilding))
-		return;
+		return false;
 	if (IsA(stmt, ReindexStmt))
-		replicate_reindex((const ReindexStmt *) stmt, !IsInTransactionBlock(is_top_level));
-	else if (IsA(stmt, ClusterStmt) && ((const ClusterStmt *) stmt)->indexname != NULL)
+		return replicate_reindex((const ReindexStmt *) stmt, !IsInTransactionBlock(is_top_level));
+	if (IsA(stmt, ClusterStmt) && ((const ClusterStmt *) stmt)->indexname != NULL)
 		replicate_cluster((const ClusterStmt *) stmt, !IsInTransactionBlock(is_top_level));
+	return false;
 }

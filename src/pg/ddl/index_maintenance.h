@@ -14,8 +14,9 @@ extern void index_maintenance_init(void);
 /*
  * Call this before a client's command. It ignores all commands but REINDEX and CLUSTER. If the
  * command is a transaction of its own, this may commit and begin another one.
+ * Returns true if it has done all of the command's work.
  */
-extern void index_maintenance_replicate(const Node *stmt, bool is_top_level);
+extern bool index_maintenance_replicate(const Node *stmt, bool is_top_level);
 /* Whether this is the REINDEX INDEX that the function above runs as a schema change. */
 extern bool index_maintenance_is_replicated(const ReindexStmt *stmt);
 /*

@@ -9,7 +9,8 @@
  * Invariants:
  * 1. All nodes set the mark when they run the command that makes the change.
  * 2. Only a replicated REINDEX removes it, because another rebuild helps only one node.
- * 3. The mark has no other effect. As in PostgreSQL, the index keeps its old keys until REINDEX.
+ * 3. As in PostgreSQL, the index keeps its old keys until it is rebuilt. A node that rebuilds it alone
+ *    reports it (index_digest.c).
  */
 #include "index_outdated.h"
 

@@ -158,10 +158,7 @@ static TransactionId add_rows(const AsideIndex *listed)
 	index = index_open(listed->index, AccessShareLock);
 	caller = become_owner(table, index);
 	xmin = GetActiveSnapshot()->xmin;
-	index_notes_watch_anew(index);
 	validate_index(listed->table, listed->index, GetActiveSnapshot());
-	if (index_notes_end_watch() && index_notes_exist(index))
-		index_notes_report(index);
 	rights_back(&caller);
 	index_close(index, NoLock);
 	table_close(table, NoLock);

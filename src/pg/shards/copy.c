@@ -692,7 +692,7 @@ ddl_shards_copy_pass(ShardsCopy *c)
 
 /* ---- indexes ---- */
 
-/* As in a move, the keys are computed with the settings of the index's build, and reported if they may differ between nodes. */
+/* As in a move, the keys are computed with the settings of the index's build. */
 static void
 make_index(ShardsCopy *c, int shard, Relation index)
 {
@@ -710,16 +710,8 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	stmt->unique = stmt->primary = stmt->isconstraint = stmt->nulls_not_distinct = stmt->deferrable = stmt->initdeferred = false;
 	stmt->idxcomment = NULL;
 	index_notes_use_settings(notes, c->owner);
-	index_notes_watch_anew(index);
 	(void) pg_define_index(RelationGetRelid(h->rel), stmt);
 	CommandCounterIncrement();
-	if (index_notes_end_watch())
-	{
-		Relation	built = index_open(get_relname_relid(stmt->idxname, RelationGetNamespace(h->rel)), AccessShareLock);
-
-		index_notes_report(built);
-		index_close(built, AccessShareLock);
-	}
 	AtEOXact_GUC(true, level);
 	pfree(notes);
 	free_attrmap(columns);

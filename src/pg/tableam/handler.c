@@ -19,6 +19,7 @@
 #include "index_notes.h"
 
 #include "access/parallel.h"
+#include "catalog/index.h"
 #include "catalog/pg_am_d.h"
 #include "fmgr.h"
 #include "nodes/execnodes.h"
@@ -67,6 +68,7 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 	bool		is_build = numblocks == InvalidBlockNumber && (scan == NULL || scan->rs_parallel != NULL);
 	BuildScan	build = {index_info, callback, callback_state};
 	struct DigestedBuild *digested;
+	bool		is_watched;
 
 	if (is_build && !IsParallelWorker())
 		index_digest_note_build(index_rel);
@@ -83,6 +85,7 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 		index_info->ii_ExclusionOps = NULL;	/* or PostgreSQL would evaluate the rows to check them */
 		return Max(table_rel->rd_rel->reltuples, 0);	/* becomes the table's statistic */
 	}
+	is_watched = is_build && index_digest_watch(table_rel, index_rel);
 	digested = is_build && scan == NULL ? index_digest_begin(table_rel, index_rel, &build) : NULL;
 	swapped = &self;
 	table_rel->rd_tableam = tableam_heap;
@@ -99,6 +102,8 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 	PG_END_TRY();
 	if (digested != NULL)
 		index_digest_end(digested);
+	if (is_watched)
+		index_digest_end_watch(index_rel, tuples > 0, digested != NULL);
 	return tuples;
 }
 
@@ -106,9 +111,11 @@ static void index_validate_scan(Relation table_rel, Relation index_rel, IndexInf
 								struct ValidateIndexState *state)
 {
 	SwappedRelation self = {table_rel, swapped};
+	bool		is_watched;
 
 	if (has_no_rows_here(table_rel))
 		return;
+	is_watched = index_digest_watch(table_rel, index_rel);
 	swapped = &self;
 	table_rel->rd_tableam = tableam_heap;
 	PG_TRY();
@@ -121,6 +128,9 @@ static void index_validate_scan(Relation table_rel, Relation index_rel, IndexInf
 		table_rel->rd_tableam = &routine;
 	}
 	PG_END_TRY();
+	/* A rebuild of an index that was set aside begins without entries, and may have to leave out every row. */
+	if (is_watched)
+		index_digest_end_watch(index_rel, state->tups_inserted > 0 || index_is_set_aside(index_rel), false);
 	/* PostgreSQL waits next for older snapshots, but knows only those that have reached this node. */
 	cluster_snapshot_wait_for_older();
 }
