@@ -476,7 +476,8 @@ run_schema_command(void *arg)
 		return;
 	}
 	ddl_extension_update_others(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL);
-	index_maintenance_replicate(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL);
+	if (index_maintenance_replicate(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL))
+		return;
 	c = palloc0(sizeof(DdlCommand));
 	c->stmt = call->pstmt->utilityStmt;
 	c->source = call->source;

@@ -15,6 +15,7 @@
 #include "folding.h"
 #include "gather.h"
 #include "index_digest.h"
+#include "index_match.h"
 #include "index_order.h"
 #include "index_outdated.h"
 #include "session_settings.h"
@@ -245,10 +246,16 @@ run_in_index_order(void *arg)
 }
 
 static void
+run_with_safe_matching(void *arg)
+{
+	index_match_run(linitial_node(RawStmt, ((Command *) arg)->parsed)->stmt, run_in_index_order, arg);
+}
+
+static void
 run_with_safe_folding(void *arg)
 {
 	if (results_contain(((Command *) arg)->results, RESULT_FOLDS_UNUSED))
-		folding_run(run_in_index_order, arg);
+		folding_run(run_with_safe_matching, arg);
 	else
 		run_in_index_order(arg);
 }
