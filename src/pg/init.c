@@ -34,12 +34,12 @@
  *     session/session.c        locks, isolation level, who was told to give way (Start); releases unused row locks (Run)
  *     session/read.c           waits for what the statement has to see, and renews its snapshot (Start, Run)
  *   object_access: each looks at what has happened, after the one inside it
- *     retry/retry.c, largeobject/capture.c, others, ddl/protect.c, ddl/touched.c, sequence/utility.c, session/read.c, ddl/type_oids.c
- *   planner, needs_fmgr
+ *     retry/retry.c, largeobject/capture.c, others, ddl/protect.c, ddl/touched.c, sequence/utility.c, session/read.c, util/rights_check.c, ddl/type_oids.c
+ *   planner
  *     backends/xids.c          reports statements that rely on transaction IDs across nodes (planner)
  *     sequence/rewrite.c       calls of nextval() and its like become the cluster's
- *   needs_fmgr, fmgr, object_access
- *     util/rights_check.c           refuses to run users' code with nodedb's privileges
+ *   needs_fmgr, fmgr
+ *     util/function_calls.c    calls its watchers in the order that its header lists
  *   ClientAuthentication
  *     session/start.c          nobody is let in to tables that are behind
  *     decoding/walsender.c       who sends changes says of his positions whose they are

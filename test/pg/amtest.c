@@ -317,6 +317,11 @@ bool largeobject_replay(Relation rel, TupleTableSlot **slots, int n)
 	return false;
 }
 
+bool ddl_look_ahead(const char *data, Size len, bool is_first)
+{
+	return false;
+}
+
 void ddl_apply(const char *data, Size len)
 {
 	if (ActiveSnapshotSet())

@@ -4,6 +4,7 @@
 Each migration runs in a session of node 1 with a setting that no other session has. The function
 tenant() fails without that setting, so a replica that evaluated it could not apply the command.
 """
+from contextlib import contextmanager
 from pathlib import Path
 
 from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
@@ -79,26 +80,75 @@ def an_event_trigger_sees_the_real_default(c):
     everywhere(c, "SELECT count(*) || ' ' || max(defaults) FROM seen", "2 a=tenant()")
 
 
+@contextmanager
+def for_each_new_function(c, command):
+    """An event trigger that audits each function of a script, and runs the command on it."""
+    make(c, "CREATE TABLE audited (id serial, line text)", "CREATE ROLE granted",
+         "CREATE FUNCTION audit() RETURNS event_trigger LANGUAGE plpgsql AS $$DECLARE r record;"
+         " BEGIN FOR r IN SELECT * FROM pg_event_trigger_ddl_commands() WHERE in_extension LOOP"
+         " INSERT INTO public.audited (line) VALUES (r.object_identity);"
+         " EXECUTE format('%s', r.object_identity); END LOOP; END$$" % command,
+         "CREATE EVENT TRIGGER audit ON ddl_command_end WHEN TAG IN ('CREATE FUNCTION')"
+         " EXECUTE FUNCTION audit()", "ALTER EVENT TRIGGER audit ENABLE ALWAYS")
+    try:
+        yield
+    finally:
+        make(c, "DROP FUNCTION audit CASCADE", "DROP TABLE audited",
+             "DROP EXTENSION IF EXISTS cube, pg_buffercache, tcn CASCADE", "DROP OWNED BY granted",
+             "DROP ROLE granted")
+
+
 @test
 def event_triggers_of_an_extension_script_are_replicated(c):
-    make(c, "CREATE TABLE script_log (id serial, line text)", "CREATE ROLE script_grantee",
-         "CREATE FUNCTION log_script() RETURNS event_trigger LANGUAGE plpgsql"
-         " AS $$DECLARE r record;"
-         " BEGIN FOR r IN SELECT * FROM pg_event_trigger_ddl_commands() WHERE in_extension"
-         " AND object_type = 'function' LOOP"
-         " INSERT INTO public.script_log (line) VALUES (r.object_identity);"
-         " EXECUTE format('GRANT ALL ON FUNCTION %s TO script_grantee', r.object_identity);"
-         " END LOOP; END$$",
-         "CREATE EVENT TRIGGER log_script ON ddl_command_end WHEN TAG IN ('CREATE FUNCTION')"
-         " EXECUTE FUNCTION log_script()")
-    try:
+    """The script of pg_buffercache revokes a privilege, and that of cube drops functions."""
+    with for_each_new_function(c, "GRANT ALL ON FUNCTION %s TO granted, PUBLIC"):
+        c.execute(2, "CREATE EXTENSION pg_buffercache")
+        everywhere(c, "SELECT proacl::text ~ 'granted=X' AND proacl::text !~ '[{,]=X' FROM pg_proc"
+                      " WHERE proname = 'pg_buffercache_pages'", "t")
+        c.execute(2, "CREATE EXTENSION earthdistance CASCADE")
+        everywhere(c, "SELECT count(*) FROM audited WHERE line ~ 'g_cube_compress'", "1")
+        everywhere(c, "SELECT initprivs::text ~ 'granted=X' FROM pg_init_privs"
+                      " WHERE objoid = 'cube_dim'::regproc", "t")
+        same_everywhere(c, "audited")
+        same_schema(c)
+
+
+@test
+def other_commands_of_such_a_trigger_follow_the_script(c):
+    with for_each_new_function(c, "ALTER FUNCTION %s DEPENDS ON EXTENSION plpgsql"):
+        assert "script drops" in str(fails("0A000", c.execute, 2, "CREATE EXTENSION cube"))
+    with for_each_new_function(c, "CREATE TABLE public.made AS SELECT %L::text AS name;"
+                                  " GRANT SELECT ON public.made TO granted"):
         c.execute(2, "CREATE EXTENSION tcn")
-        everywhere(c, "SELECT string_agg(line, ',') FROM script_log",
+        everywhere(c, "SELECT name FROM made"
+                      " WHERE has_table_privilege('granted', 'made', 'SELECT')",
                    "public.triggered_change_notification()")
-        everywhere(c, "SELECT proacl::text ~ 'script_grantee=X' FROM pg_proc"
-                      " WHERE proname = 'triggered_change_notification'", "t")
-    finally:
-        make(c, "DROP EVENT TRIGGER log_script", "DROP EXTENSION IF EXISTS tcn")
+        same_schema(c)
+    make(c, "DROP TABLE made")
+
+
+@test
+def objects_depend_on_an_extension_on_all_nodes(c):
+    make(c, "CREATE EXTENSION tcn", "CREATE TABLE host (a int)", "CREATE INDEX tied ON host (a)",
+         "CREATE FUNCTION tied() RETURNS int RETURN 1",
+         "CREATE TRIGGER tied BEFORE UPDATE ON host"
+         " EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+         *("ALTER %s DEPENDS ON EXTENSION tcn" % name
+           for name in ("INDEX tied", "FUNCTION tied", "TRIGGER tied ON host")))
+    c.execute(2, "DROP EXTENSION tcn")
+    everywhere(c, "SELECT num_nonnulls(to_regclass('tied'), to_regproc('tied')) + count(*)"
+                  " FROM pg_trigger WHERE tgname = 'tied'", "0")
+
+
+@test
+def a_rewrite_can_create_large_objects(c):
+    make(c, "CREATE TABLE picture (id int PRIMARY KEY, body bytea)",
+         "INSERT INTO picture VALUES (1, 'one'), (2, 'two')",
+         "ALTER TABLE picture ADD blank oid DEFAULT lo_create(0)",
+         "ALTER TABLE picture ALTER body TYPE oid USING lo_from_bytea(0, body)")
+    everywhere(c, "SELECT string_agg(encode(lo_get(body) || lo_get(blank), 'escape'), ' '"
+                  " ORDER BY id) || ' ' || count(DISTINCT blank) FROM picture", "one two 2")
+    everywhere(c, defaults("picture"), "blank=lo_create((0)::oid)")
 
 
 @test
@@ -390,7 +440,10 @@ def cluster_marks_its_index_on_all_nodes(c):
          "CREATE TABLE parted (a int PRIMARY KEY) PARTITION BY LIST (a)",
          "CREATE TABLE part PARTITION OF parted DEFAULT")
     before = files(c, "sorted")[1:]
-    migrate(c, "CLUSTER sorted USING sorted_pkey")
+    migrate(c, "CREATE FUNCTION forbid() RETURNS event_trigger LANGUAGE plpgsql"
+            " AS $$BEGIN RAISE 'fired for %', tg_tag; END$$",
+            "CREATE EVENT TRIGGER forbid ON ddl_command_end EXECUTE FUNCTION forbid()",
+            "CLUSTER sorted USING sorted_pkey", "DROP EVENT TRIGGER forbid")
     everywhere(c, marked, "sorted_pkey")
     migrate(c, "BEGIN; CLUSTER sorted USING sorted_b_key; ROLLBACK")
     everywhere(c, marked, "sorted_pkey")

@@ -445,30 +445,59 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 	a->rows += op != 'L' && op != 'T' && op != 'N';
 }
 
+/* The length of the record at this offset without its prefix, or 0 unless it has arrived whole. */
+static inline uint32 whole_record_len(const StringInfoData *buf, int offset)
+{
+	NdReader r;
+	uint32 len;
+
+	if (buf->len - offset < (int) sizeof(uint32))
+		return 0;
+	nd_reader_init(&r, buf->data + offset, sizeof(uint32));
+	len = nd_read_u32(&r);
+	if (len == 0 || len > MaxAllocSize)
+		malformed("invalid record length");
+	return (uint32) (buf->len - offset) - sizeof(uint32) < len ? 0 : len;
+}
+
+/* An extension's script needs some of the commands that follow it. */
+static bool has_needed_commands(const StringInfoData *buf)
+{
+	uint32 len;
+
+	for (int at = buf->cursor; (len = whole_record_len(buf, at)) > 0; at += sizeof(uint32) + len)
+	{
+		const char *record = buf->data + at + sizeof(uint32);
+
+		if (record[0] == 'X' && !ddl_look_ahead(record + 1, len - 1, at == buf->cursor))
+			return true;
+	}
+	return false;
+}
+
 /* Replay the records that are there as a whole. */
 static void apply_records(ApplyBody *a)
 {
 	StringInfo buf = &a->buf;
+	uint32 len;
 
-	while (buf->len - buf->cursor >= (int) sizeof(uint32))
+	while ((len = whole_record_len(buf, buf->cursor)) > 0)
 	{
-		NdReader r;
-		uint32 len;
+		const char *record = buf->data + buf->cursor + sizeof(uint32);
 		MemoryContext old;
+		bool is_ready;
 
 		CHECK_FOR_INTERRUPTS();
-		nd_reader_init(&r, buf->data + buf->cursor, sizeof(uint32));
-		len = nd_read_u32(&r);
-		if (len == 0 || len > MaxAllocSize)
-			malformed("invalid record length");
-		if ((uint32) (buf->len - buf->cursor) - sizeof(uint32) < len)
-			break;
-		buf->cursor += sizeof(uint32);
 		old = MemoryContextSwitchTo(a->record_cx);
-		apply_record(a, buf->data + buf->cursor, len);
+		is_ready =
+			record[0] != 'X' || apply_tables_are_for_move(a->open) || has_needed_commands(buf);
+		if (is_ready)
+			apply_record(a, record, len);
 		MemoryContextSwitchTo(old);
 		MemoryContextReset(a->record_cx);
-		buf->cursor += len;
+		if (!is_ready)
+			break;
+		buf->cursor += sizeof(uint32) + len;
 	}
 	memmove(buf->data, buf->data + buf->cursor, buf->len - buf->cursor);
 	buf->len -= buf->cursor;

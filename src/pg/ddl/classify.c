@@ -20,6 +20,8 @@
 #include "roles.h"
 #include "unlogged.h"
 
+#include "cluster_version.h"
+
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/relation.h"
@@ -816,6 +818,17 @@ classify_alter_object(DdlCommand *c)
 				classify_target(c, stmt->objectType, stmt->relation, stmt->object);
 				break;
 			}
+		case T_AlterObjectDependsStmt:
+			{
+				AlterObjectDependsStmt *stmt = (AlterObjectDependsStmt *) c->stmt;
+
+				/* Only preparation finds a node that lacks the extension. */
+				if (cluster_runs_0_7())
+					classify_target(c, stmt->objectType, stmt->relation, stmt->object);
+				else
+					c->scope = DDL_NODE;
+				break;
+			}
 		case T_CommentStmt:
 			{
 				CommentStmt *stmt = (CommentStmt *) c->stmt;
@@ -1060,7 +1073,7 @@ static const struct
 	{T_CreateExtensionStmt, classify_extension},
 	{T_AlterExtensionStmt, classify_extension},
 	{T_AlterExtensionContentsStmt, classify_extension},
-	{T_AlterObjectDependsStmt, classify_node},
+	{T_AlterObjectDependsStmt, classify_alter_object},
 	{T_SecLabelStmt, classify_label},
 	{T_CallStmt, classify_call},
 	{T_CreateFdwStmt, classify_node},

@@ -10,6 +10,11 @@
 
 /* Run the command of an 'X' record on a replica, inside the applier's transaction, no snapshot pushed. ereports on failure. */
 extern void ddl_apply(const char *data, Size len);
+/*
+ * Before ddl_apply(), in the same memory context: pass its record, and then the body's next 'X' records while the result is true. If the body has not
+ * arrived that far, start again later.
+ */
+extern bool ddl_look_ahead(const char *data, Size len, bool is_first);
 /* _PG_init: the utility hook. */
 extern void ddl_init(void);
 

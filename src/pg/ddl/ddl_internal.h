@@ -78,6 +78,8 @@ extern LOCKMODE ddl_lock_mode(Node *stmt);
 /* ---- hook.c ---- */
 /* A schema change of our own, one statement, in the transaction at hand, through the log. */
 extern void ddl_run(const char *text);
+/* The same for a part of another command. It fires no event triggers. */
+extern void ddl_run_unreported(const char *text);
 
 /* ---- subscription.c ---- */
 /* After a command of this node, whatever it was. */
@@ -239,7 +241,8 @@ typedef enum DdlRecordKind
 	DDL_RECORD_UNIQUE = 4,		/* the index that the next command makes is unique from here on, where it is there: its name, its table's, its definition */
 	DDL_RECORD_NAMED = 5,		/* from here on all writers name the values of these indexes: for each its name, and { "", its definition } */
 	DDL_RECORD_CHOSEN = 6,		/* the names of the objects that the command before made: for each its description and its name (names.c) */
-	DDL_RECORD_DIGESTS = 7		/* indexes that it built: for each its qualified name and the digest of its keys (index_digest.c) */
+	DDL_RECORD_DIGESTS = 7,		/* indexes that it built: for each its qualified name and the digest of its keys (index_digest.c) */
+	DDL_RECORD_SCRIPT_END = 8	/* no pairs: the last command with RESULT_SCRIPT has ended (extension_script.c) */
 } DdlRecordKind;
 
 typedef struct DdlRecord
@@ -269,6 +272,12 @@ extern List *ddl_record_limits(void);
 extern List *ddl_record_settings(void);
 extern void ddl_record_names(DdlRecordKind kind, List *schemas, List *names);
 extern void ddl_record_decode(const char *data, Size len, DdlRecord *out);
+/* Whether the record has the format that introduced results. Raises no error. */
+extern bool ddl_record_has_results_format(const char *data, Size len);
+/* Parse a command under the current settings. */
+extern RawStmt *ddl_record_parse(const DdlRecord *r);
+/* Look up a record's role or session_role. */
+extern Oid	ddl_record_role(const char *name);
 /* Raise an error that the applier retries if a role of the record does not exist. */
 extern void ddl_record_need_roles(const DdlRecord *r);
 

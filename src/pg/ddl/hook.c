@@ -20,6 +20,7 @@
 #include "branches.h"
 #include "database_hook.h"
 #include "ddl_internal.h"
+#include "extension_script.h"
 #include "extension_update.h"
 #include "folding.h"
 #include "gather.h"
@@ -75,12 +76,15 @@ bool		(*ddl_switch_is_prepared) (void) = NULL;
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
 static bool builds_on_shards;	/* the last CREATE INDEX CONCURRENTLY; event triggers see only the index of the whole table */
+static const PlannedStmt *unreported;	/* the command of ddl_run_unreported() */
 
 static void
 run(const UtilityCall *call)
 {
+	ProcessUtilityContext context = call->pstmt == unreported ? PROCESS_UTILITY_SUBCOMMAND : call->context;
+
 	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)
-		(call->pstmt, call->source, call->read_only_tree, call->context, call->params, call->env, call->dest, call->qc);
+		(call->pstmt, call->source, call->read_only_tree, context, call->params, call->env, call->dest, call->qc);
 }
 
 static void
@@ -163,6 +167,12 @@ run_with_digests(void *arg)
 }
 
 static void
+run_with_script(void *arg)
+{
+	script_run_command(((CallWithOids *) arg)->command, run_with_digests, arg);
+}
+
+static void
 run_with_oids(void *arg)
 {
 	CallWithOids *with = arg;
@@ -175,7 +185,7 @@ run_with_oids(void *arg)
 		stmt = with->call->pstmt->utilityStmt;
 		invalid_keys = not_valid_begin(stmt);
 	}
-	type_oids_run(with->type_oids, run_with_digests, with);
+	type_oids_run(with->type_oids, run_with_script, with);
 	if (invalid_keys != NIL)
 		not_valid_finish(stmt, invalid_keys);
 }
@@ -227,6 +237,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		ddl_placement_lock((SecLabelStmt *) c->stmt);
 	if (ddl_is_extension(c->stmt))
 		ddl_extension_check(c->stmt);
+	script_describe(c);
 	ddl_roles_check(c->stmt);
 	ddl_settings_check(c->stmt);
 	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
@@ -571,22 +582,46 @@ process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, Pro
 		own_copy(&call);
 		results_run_create_table(call.pstmt->utilityStmt, run_callback, &call);
 	}
+	else if (creating_extension && context != PROCESS_UTILITY_SUBCOMMAND)
+		script_run_statement(run_callback, &call);
 	else
 		run(&call);
 }
 
-void
-ddl_run(const char *text)
+static void
+run_text(const char *text, bool is_reported)
 {
 	RawStmt    *raw = linitial_node(RawStmt, pg_parse_query(text));
 	PlannedStmt *pstmt = makeNode(PlannedStmt);
+	const PlannedStmt *outer = unreported;
 
 	pstmt->commandType = CMD_UTILITY;
 	pstmt->canSetTag = false;
 	pstmt->utilityStmt = linitial_node(Query, pg_analyze_and_rewrite_fixedparams(raw, text, NULL, 0, NULL))->utilityStmt;
 	pstmt->stmt_len = strlen(text);
-	ProcessUtility(pstmt, text, false, PROCESS_UTILITY_QUERY, NULL, NULL, None_Receiver, NULL);
+	unreported = is_reported ? NULL : pstmt;
+	PG_TRY();
+	{
+		ProcessUtility(pstmt, text, false, PROCESS_UTILITY_QUERY, NULL, NULL, None_Receiver, NULL);
+	}
+	PG_FINALLY();
+	{
+		unreported = outer;
+	}
+	PG_END_TRY();
 	CommandCounterIncrement();
+}
+
+void
+ddl_run(const char *text)
+{
+	run_text(text, true);
+}
+
+void
+ddl_run_unreported(const char *text)
+{
+	run_text(text, false);
 }
 
 void
@@ -594,6 +629,7 @@ ddl_init(void)
 {
 	ddl_touched_init();
 	results_init();
+	script_init();
 	folding_init();
 	index_outdated_init();
 	ddl_concurrent_init();

@@ -25,6 +25,7 @@
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "capture/writeset.h"
+#include "tcop/tcopprot.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
@@ -33,7 +34,7 @@
 #define FORMAT 1
 #define FORMAT_2 2				/* EMPTIED, UNIQUE */
 #define FORMAT_3 3				/* NAMED */
-#define FORMAT_RESULTS 7		/* a command's results, CHOSEN, DIGESTS */
+#define FORMAT_RESULTS 7		/* a command's results, CHOSEN, DIGESTS, SCRIPT_END */
 StaticAssertDecl(WIRE_SCHEMA_FORMAT == 7, "members tell each other which they read");
 #define PAIRS_MAX 100000
 
@@ -266,7 +267,7 @@ ddl_record_decode(const char *data, Size len, DdlRecord *out)
 				 errmsg("replicated command comes from a newer version of nodedb"),
 				 errhint("Upgrade nodedb on this node.")));
 	out->kind = nd_read_u8(&r);
-	if (format < FORMAT || out->kind < DDL_RECORD_COMMAND || out->kind > DDL_RECORD_DIGESTS)
+	if (format < FORMAT || out->kind < DDL_RECORD_COMMAND || out->kind > DDL_RECORD_SCRIPT_END)
 		malformed();
 	if (out->kind == DDL_RECORD_COMMAND)
 	{
@@ -294,6 +295,28 @@ ddl_record_decode(const char *data, Size len, DdlRecord *out)
 		out->results = read_results(&r);
 	if (r.failed || nd_reader_left(&r) != 0)
 		malformed();
+}
+
+bool
+ddl_record_has_results_format(const char *data, Size len)
+{
+	return len > 0 && data[0] == FORMAT_RESULTS;
+}
+
+RawStmt *
+ddl_record_parse(const DdlRecord *r)
+{
+	List	   *parsed = pg_parse_query(r->text);
+
+	if (list_length(parsed) != 1)
+		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("replicated command is not a single statement")));
+	return linitial_node(RawStmt, parsed);
+}
+
+Oid
+ddl_record_role(const char *name)
+{
+	return name[0] == '\0' ? BOOTSTRAP_SUPERUSERID : get_role_oid(name, false);
 }
 
 void

@@ -12,6 +12,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 
+#include "extension_script.h"
 #include "folding.h"
 #include "gather.h"
 #include "index_digest.h"
@@ -36,7 +37,6 @@
 #include "access/parallel.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
-#include "catalog/pg_authid.h"
 #include "commands/dbcommands.h"
 #include "commands/defrem.h"
 #include "miscadmin.h"
@@ -45,7 +45,6 @@
 #include "tcop/dest.h"
 #include "tcop/pquery.h"
 #include "tcop/tcopprot.h"
-#include "utils/acl.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -53,13 +52,6 @@
 #include "utils/syscache.h"
 
 /* ---- as it was there ---- */
-
-/* Never another one: this node waits for the role. Empty: the superuser that initdb made. */
-static Oid
-role_here(const char *name)
-{
-	return name[0] == '\0' ? BOOTSTRAP_SUPERUSERID : get_role_oid(name, false);
-}
 
 static void
 set_times(TimestampTz xact, TimestampTz statement)
@@ -260,6 +252,14 @@ run_with_safe_folding(void *arg)
 		run_in_index_order(arg);
 }
 
+static void
+run_with_trusted_checks(void *arg)
+{
+	const Command *command = arg;
+
+	trust_checks_run(linitial_node(RawStmt, command->parsed)->stmt, command->results, run_with_safe_folding, arg);
+}
+
 /* This runs as the command's role. */
 static void
 run_as_at_origin(void *arg)
@@ -267,7 +267,7 @@ run_as_at_origin(void *arg)
 	const Command *command = arg;
 
 	session_settings_apply(command->results);
-	trust_checks_run(linitial_node(RawStmt, command->parsed)->stmt, command->results, run_with_safe_folding, arg);
+	script_replay_command(command->results, run_with_trusted_checks, arg);
 }
 
 static void
@@ -282,8 +282,8 @@ alter_function(void *arg)
 static void
 apply_command(const DdlRecord *r, const DdlRefused *refused)
 {
-	Oid			session_role = role_here(r->session_role);
-	Oid			role = role_here(r->role);
+	Oid			session_role = ddl_record_role(r->session_role);
+	Oid			role = ddl_record_role(r->role);
 	int			level = NewGUCNestLevel();
 	TimestampTz xact_time = GetCurrentTransactionStartTimestamp();
 	TimestampTz statement_time = GetCurrentStatementStartTimestamp();
@@ -295,9 +295,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 		setting_save(r->keys[i], r->values[i]);
 	setting_save("default_tablespace", "");
 	setting_save("check_function_bodies", "off");
-	command.parsed = pg_parse_query(r->text);	/* the grammar listens to some of the settings */
-	if (list_length(command.parsed) != 1)
-		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("replicated command is not a single statement")));
+	command.parsed = list_make1(ddl_record_parse(r));	/* the grammar listens to some of the settings */
 	stmt = linitial_node(RawStmt, command.parsed)->stmt;
 	settings = ddl_take_settings(stmt);
 	PG_TRY();
@@ -431,6 +429,8 @@ ddl_apply(const char *data, Size len)
 
 	ddl_record_decode(data, len, &r);
 	schema_version_will_change();
+	if (r.kind == DDL_RECORD_SCRIPT_END)
+		return;
 	/* No local object can make these two fail. */
 	if (r.kind == DDL_RECORD_CHOSEN)
 	{

@@ -16,8 +16,7 @@
 #include "bounds.h"
 #include "folding.h"
 
-#include "databases.h"
-#include "util/process_mode.h"
+#include "util/function_calls.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
 
@@ -28,10 +27,8 @@
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_type.h"
-#include "commands/extension.h"
 #include "commands/event_trigger.h"
 #include "commands/tablecmds.h"
-#include "fmgr.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -60,8 +57,6 @@ typedef struct Substitution
 
 static Substitution *current;
 static const DdlCommand *unreported; /* it adopts an index that event triggers have not seen */
-static needs_fmgr_hook_type previous_needs_fmgr;
-static fmgr_hook_type previous_fmgr;
 
 void results_add(DdlCommand *c, DdlResultKind kind, const char *key, const char *value)
 {
@@ -362,56 +357,17 @@ static bool is_early_event_trigger(Oid function)
 		   get_func_rettype(function) == EVENT_TRIGGEROID;
 }
 
-static bool is_event_trigger_of_script(Oid function)
-{
-	return unlikely(creating_extension) && !apply_active && databases_current_is_replicated() &&
-		   get_func_rettype(function) == EVENT_TRIGGEROID;
-}
-
-/*
- * Every node runs an extension's script, but only the origin fires its event triggers. What they do
- * must therefore be replicated, like anything outside a script.
- */
-static void leave_script_during_trigger(FmgrHookEventType event, const FmgrInfo *function)
-{
-	static const FmgrInfo *trigger = NULL;
-	static Oid extension;
-
-	if (event == FHET_START && trigger == NULL && is_event_trigger_of_script(function->fn_oid))
-	{
-		trigger = function;
-		extension = CurrentExtensionObject;
-		creating_extension = false;
-	}
-	else if (event != FHET_START && function == trigger)
-	{
-		trigger = NULL;
-		CurrentExtensionObject = extension;
-		creating_extension = true;
-	}
-}
-
-/* PostgreSQL does not ask this for a function with a SECURITY DEFINER or SET clause. */
-static bool needs_completion(Oid function)
-{
-	return (previous_needs_fmgr != NULL && previous_needs_fmgr(function)) ||
-		   is_early_event_trigger(function) || is_event_trigger_of_script(function);
-}
-
 /* PostgreSQL fires no trigger between adding the first column of a command and the last. */
-static void complete_before_event_trigger(FmgrHookEventType event, FmgrInfo *function,
-										  Datum *private)
+static Datum complete_before_event_trigger(WatchedCall *call)
 {
-	if (event == FHET_START && is_early_event_trigger(function->fn_oid))
+	if (is_early_event_trigger(call->function))
 	{
 		if (unreported != NULL)
 			report_adopted_index();
 		if (has_deferred())
 			store_deferred_as_command(current);
 	}
-	if (previous_fmgr != NULL)
-		previous_fmgr(event, function, private);
-	leave_script_during_trigger(event, function);
+	return function_calls_continue(call);
 }
 
 static void run_and_store(Substitution *s, DdlCommand *c, void (*run)(void *arg), void *arg)
@@ -482,8 +438,5 @@ void results_run_create_table(Node *stmt, void (*run)(void *arg), void *arg)
 
 void results_init(void)
 {
-	previous_needs_fmgr = needs_fmgr_hook;
-	needs_fmgr_hook = needs_completion;
-	previous_fmgr = fmgr_hook;
-	fmgr_hook = complete_before_event_trigger;
+	function_calls_watch(WATCHER_RESULTS, is_early_event_trigger, complete_before_event_trigger);
 }

@@ -17,9 +17,12 @@ typedef enum DdlResultKind
 	RESULT_INDEX_ORDER = 6, /* qualified table name; its indexes in the origin's order */
 	RESULT_SETTING = 7,		/* name of a setting; its value */
 	RESULT_USER_CODE = 8,	/* both empty: the command builds an index that runs user code */
-	RESULT_FOLDS_UNUSED = 9 /* both empty: only index builds need values of user code (folding.h) */
+	RESULT_FOLDS_UNUSED =
+		9,					/* both empty: only index builds need values of user code (folding.h) */
+	RESULT_SCRIPT = 10,		/* both empty: the records of a script's event triggers follow */
+	RESULT_SCRIPT_STEP = 11 /* empty; when the command runs in that script (extension_script.c) */
 } DdlResultKind;
-#define RESULT_KIND_MAX RESULT_FOLDS_UNUSED
+#define RESULT_KIND_MAX RESULT_SCRIPT_STEP
 
 typedef struct DdlResult
 {

@@ -664,9 +664,10 @@ draw_from_the_cluster(DdlCommand *c)
 		if (sequence_draws_locally(value_of(rel, cmd, c->source)))
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					 errmsg("cannot fill the rows of replicated table \"%s\" from a sequence through a default that is not the column's own",
+					 errmsg("cannot fill the rows of replicated table \"%s\" through an indirect call of a function that affects the whole cluster",
 							RelationGetRelationName(rel)),
-					 errhint("Call nextval() directly in the column's default. Alternatively, add the column without a default, fill it with UPDATE, and then set the default.")));
+					 errdetail("The default of a domain or of a function argument uses a sequence, a large object, an advisory lock or a similar function."),
+					 errhint("Call the function directly in the column's default. Alternatively, add the column without a default, fill it with UPDATE, and then set the default.")));
 	}
 	relation_close(rel, NoLock);
 }

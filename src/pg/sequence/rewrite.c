@@ -15,6 +15,7 @@
 
 #include "adoption_state.h"
 #include "session/session.h"
+#include "util/function_calls.h"
 
 #include "access/htup_details.h"
 #include "catalog/pg_language.h"
@@ -35,7 +36,6 @@
 #include "utils/syscache.h"
 
 static planner_hook_type prev_planner = NULL;
-static needs_fmgr_hook_type prev_needs_fmgr = NULL;
 
 #define LOOKED_UP 1				/* no function: what takes the place of an oid in a client's look-up */
 
@@ -200,7 +200,7 @@ rewrite_by_name(const char *name)
 	if (!is_available())
 		return false;
 	for (int i = 0; i < lengthof(functions); i++)
-		if (functions[i].kind != KIND_LARGE_OBJECT && functions[i].kind != KIND_PUBLICATION && strcmp(functions[i].name, name) == 0)
+		if (functions[i].kind != KIND_PUBLICATION && strcmp(functions[i].name, name) == 0)
 			return OidIsValid(functions[i].ours);
 	return false;
 }
@@ -415,8 +415,6 @@ needs_fmgr(Oid function)
 	bool		found;
 	bool		mentions;
 
-	if (prev_needs_fmgr && prev_needs_fmgr(function))
-		return true;
 	if (function < FirstNormalObjectId || !IsTransactionState() || !is_available())
 		return false;
 	if (bodies == NULL)
@@ -439,6 +437,5 @@ rewrite_init(void)
 {
 	prev_planner = planner_hook;
 	planner_hook = plan_query;
-	prev_needs_fmgr = needs_fmgr_hook;
-	needs_fmgr_hook = needs_fmgr;
+	function_calls_watch(WATCHER_SEQUENCES, needs_fmgr, NULL);
 }

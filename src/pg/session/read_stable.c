@@ -13,19 +13,15 @@
 #include "read_internal.h"
 
 #include "shmem.h"
+#include "util/function_calls.h"
 
 #include "access/xact.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
-#include "fmgr.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
-static needs_fmgr_hook_type prev_needs_hook = NULL;
-static fmgr_hook_type prev_hook = NULL;
-
-static int call_depth;
 static List *kept_ids; /* by depth, in TopMemoryContext; a view that has ended is ignored */
 
 /* A hook would prevent the inlining of an SQL function, whose result comes from one query. */
@@ -46,43 +42,31 @@ static bool is_stable_procedural(Oid function)
 
 static bool needs_hook(Oid function)
 {
-	return (prev_needs_hook != NULL && prev_needs_hook(function)) ||
-		   (nodedb_shared != NULL && read_view_is_needed() && is_stable_procedural(function));
+	return nodedb_shared != NULL && read_view_is_needed() && is_stable_procedural(function);
 }
 
-/* PostgreSQL also calls this for functions that are SECURITY DEFINER or have settings. */
-static void function_event(FmgrHookEventType event, FmgrInfo *function, Datum *arg)
+static Datum mark_snapshot(WatchedCall *call)
 {
-	if (prev_hook != NULL)
-		prev_hook(event, function, arg);
-	if (event != FHET_START)
-	{
-		call_depth--;
-		return;
-	}
 	if (nodedb_shared != NULL && read_view_is_needed() && !IsolationUsesXactSnapshot() &&
 		ActiveSnapshotSet() && read_view_of(GetActiveSnapshot()) == NULL &&
-		is_stable_procedural(function->fn_oid))
+		is_stable_procedural(call->function))
 		GetActiveSnapshot()->speculativeToken = READ_NEEDS_ALL_GROUPS;
-	call_depth++;
+	return function_calls_continue(call);
 }
 
 void read_stable_keep(ReadView *view)
 {
 	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
 
-	while (list_length(kept_ids) <= call_depth)
+	while (list_length(kept_ids) <= function_call_depth)
 		kept_ids = lappend_oid(kept_ids, 0);
 	MemoryContextSwitchTo(caller);
 	view->hold_count++;
-	read_view_release(list_nth_oid(kept_ids, call_depth));
-	lfirst_oid(list_nth_cell(kept_ids, call_depth)) = view->id;
+	read_view_release(list_nth_oid(kept_ids, function_call_depth));
+	lfirst_oid(list_nth_cell(kept_ids, function_call_depth)) = view->id;
 }
 
 void read_stable_init(void)
 {
-	prev_needs_hook = needs_fmgr_hook;
-	needs_fmgr_hook = needs_hook;
-	prev_hook = fmgr_hook;
-	fmgr_hook = function_event;
+	function_calls_watch(WATCHER_READ_VIEW, needs_hook, mark_snapshot);
 }

@@ -18,29 +18,23 @@
  */
 #include "rights.h"
 
-#include "access/genam.h"
+#include "function_calls.h"
+
 #include "access/htup_details.h"
-#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_amproc.h"
-#include "catalog/pg_depend.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
-#include "fmgr.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
-#include "utils/fmgroids.h"
 #include "utils/regproc.h"
 #include "utils/syscache.h"
 
-static needs_fmgr_hook_type previous_needs_fmgr = NULL;
-static fmgr_hook_type previous_fmgr = NULL;
 static object_access_hook_type previous_object_access = NULL;
 
 static Oid current_owner = InvalidOid;
-static PGFunction diverted_function = NULL; /* set only from check_call() to call_as_owner() */
 
 void rights_work_for(Oid owner)
 {
@@ -102,26 +96,8 @@ pg_noreturn static void refuse(Oid function)
 /* Whether a type or an operator family uses the function, so that the type cache may keep it. */
 static bool is_support_function(Oid function)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	ScanKeyData keys[2];
-	SysScanDesc scan;
-	HeapTuple tuple;
-	bool found = false;
-
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(ProcedureRelationId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(function));
-	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, 2, keys);
-	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
-	{
-		Oid class = ((Form_pg_depend) GETSTRUCT(tuple))->classid;
-
-		found = class == TypeRelationId || class == AccessMethodProcedureRelationId;
-	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
-	return found;
+	return function_is_used_by(function, TypeRelationId) ||
+		   function_is_used_by(function, AccessMethodProcedureRelationId);
 }
 
 /*
@@ -134,43 +110,26 @@ static bool needs_check(Oid function)
 {
 	FormData_pg_proc form;
 
-	if ((previous_needs_fmgr != NULL && previous_needs_fmgr(function)) ||
-		is_forbidden(function, false))
+	if (is_forbidden(function, false))
 		return true;
 	return is_nodedb_worker() && read_function(function, &form) && !is_compiled(&form) &&
 		   (form.prolang != SQLlanguageId || is_support_function(function));
 }
 
-static Datum call_as_owner(PG_FUNCTION_ARGS)
+static Datum check_call(WatchedCall *call)
 {
 	Rights before;
 	Datum result;
 
-	fcinfo->flinfo->fn_addr = diverted_function;
+	if (!is_forbidden(call->function, false))
+		return function_calls_continue(call);
+	if (!is_unswitched_worker() || !OidIsValid(current_owner))
+		refuse(call->function);
 	/* For a SECURITY DEFINER function, PostgreSQL has chosen the role already. */
 	before = rights_of_role(InLocalUserIdChange() ? GetUserId() : current_owner, NULL);
-	result = FunctionCallInvoke(fcinfo);
+	result = function_calls_continue(call);
 	rights_back(&before);
 	return result;
-}
-
-/*
- * The hook cannot switch roles itself, because PostgreSQL undoes a function's SET clause and
- * SECURITY DEFINER before it reports the end of the call. It diverts the call instead.
- */
-static void check_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
-{
-	bool forbidden = event == FHET_START && is_forbidden(function->fn_oid, false);
-
-	if (forbidden && (!is_unswitched_worker() || !OidIsValid(current_owner)))
-		refuse(function->fn_oid);
-	if (previous_fmgr != NULL)
-		previous_fmgr(event, function, private);
-	if (forbidden)
-	{
-		diverted_function = function->fn_addr;
-		function->fn_addr = call_as_owner;
-	}
 }
 
 static void check_expression(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
@@ -189,10 +148,7 @@ static void forget_owner(XactEvent event, void *arg)
 
 void rights_check_init(void)
 {
-	previous_needs_fmgr = needs_fmgr_hook;
-	needs_fmgr_hook = needs_check;
-	previous_fmgr = fmgr_hook;
-	fmgr_hook = check_call;
+	function_calls_watch(WATCHER_RIGHTS, needs_check, check_call);
 	previous_object_access = object_access_hook;
 	object_access_hook = check_expression;
 	RegisterXactCallback(forget_owner, NULL);

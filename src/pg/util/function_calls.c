@@ -1,0 +1,105 @@
+/*
+ * function_calls.c: owns the hooks of the function manager (function_calls.h).
+ *
+ * Invariant: the hook only diverts the call, so no watcher's error can make PostgreSQL omit the event
+ * for the call's end.
+ */
+#include "function_calls.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_proc.h"
+#include "utils/fmgroids.h"
+
+int function_call_depth;
+
+static struct
+{
+	bool (*wants)(Oid function);
+	Datum (*wrap)(WatchedCall *call);
+} watchers[WATCHER_COUNT];
+
+static needs_fmgr_hook_type previous_needs_fmgr;
+static fmgr_hook_type previous_fmgr;
+static PGFunction diverted; /* the real address of the function that is starting */
+
+static bool is_wanted(Oid function)
+{
+	for (int i = 0; i < WATCHER_COUNT; i++)
+		if (watchers[i].wants != NULL && watchers[i].wants(function))
+			return true;
+	return previous_needs_fmgr != NULL && previous_needs_fmgr(function);
+}
+
+Datum function_calls_continue(WatchedCall *call)
+{
+	while (call->next < WATCHER_COUNT)
+		if (watchers[call->next++].wrap != NULL)
+			return watchers[call->next - 1].wrap(call);
+	return call->address(call->fcinfo);
+}
+
+static Datum call_watchers(PG_FUNCTION_ARGS)
+{
+	WatchedCall call = {fcinfo, fcinfo->flinfo->fn_oid, diverted};
+
+	fcinfo->flinfo->fn_addr = diverted;
+	return function_calls_continue(&call);
+}
+
+static void divert_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+{
+	if (event != FHET_START)
+	{
+		function_call_depth--;
+		/* PostgreSQL can fail before it makes the call. */
+		if (function->fn_addr == call_watchers)
+			function->fn_addr = diverted;
+	}
+	if (previous_fmgr != NULL)
+		previous_fmgr(event, function, private);
+	if (event == FHET_START)
+	{
+		function_call_depth++;
+		diverted = function->fn_addr;
+		function->fn_addr = call_watchers;
+	}
+}
+
+void function_calls_watch(CallWatcher watcher, bool (*wants)(Oid function),
+						  Datum (*wrap)(WatchedCall *call))
+{
+	static bool is_installed = false;
+
+	watchers[watcher].wants = wants;
+	watchers[watcher].wrap = wrap;
+	if (is_installed)
+		return;
+	is_installed = true;
+	previous_needs_fmgr = needs_fmgr_hook;
+	needs_fmgr_hook = is_wanted;
+	previous_fmgr = fmgr_hook;
+	fmgr_hook = divert_call;
+}
+
+bool function_is_used_by(Oid function, Oid catalog)
+{
+	Relation dependencies = table_open(DependRelationId, AccessShareLock);
+	ScanKeyData keys[2];
+	SysScanDesc scan;
+	HeapTuple tuple;
+	bool found = false;
+
+	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(ProcedureRelationId));
+	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(function));
+	scan = systable_beginscan(dependencies, DependReferenceIndexId, true, NULL, 2, keys);
+	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
+		found = ((Form_pg_depend) GETSTRUCT(tuple))->classid == catalog;
+	systable_endscan(scan);
+	table_close(dependencies, AccessShareLock);
+	return found;
+}

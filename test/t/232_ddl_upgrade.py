@@ -1,0 +1,76 @@
+#!/usr/bin/env python3
+"""A node that runs 0.7 commits no schema change that a node of 0.6 cannot apply.
+
+No node runs such a change before its commit, so the origin alone must refuse it. Only
+`make test-long` runs this.
+"""
+import os
+import sys
+
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
+os.environ["NODEDB_RELEASED"] = "0.6"
+import released  # noqa: E402
+from harness import equal, fails, long_program, main, same_everywhere, setup, test  # noqa: E402
+from scenario import make, same_schema  # noqa: E402
+
+long_program()
+setup(nodes=3, scope="server", programs=released.for_this_test(), conf=[released.PRELOAD])
+
+GRANTED = "SELECT count(*) FROM pg_proc WHERE proacl::text ~ 'granted=X'"
+
+
+def upgrade(c, node):
+    c.stop(node)
+    c.servers[node].programs = released.BIN
+    c.start(node)
+    c.wait_ready()
+
+
+@test
+def event_triggers_change_nothing_during_a_script(c):
+    upgrade(c, 1)
+    make(c, "CREATE ROLE granted",
+         "CREATE FUNCTION grant_new() RETURNS event_trigger LANGUAGE plpgsql AS $$DECLARE r record;"
+         " BEGIN FOR r IN SELECT * FROM pg_event_trigger_ddl_commands()"
+         " WHERE object_identity ~ 'cube' LOOP"
+         " EXECUTE format('GRANT ALL ON FUNCTION %s TO granted', r.object_identity);"
+         " END LOOP; END$$",
+         "CREATE EVENT TRIGGER grant_new ON ddl_command_end WHEN TAG IN ('CREATE FUNCTION')"
+         " EXECUTE FUNCTION grant_new()")
+    error = fails("55000", c.execute, 1, "CREATE EXTENSION earthdistance CASCADE")
+    assert "grant_new()" in error.detail, error.detail
+    make(c, "CREATE EXTENSION hstore VERSION '1.7'")
+    same_schema(c)
+
+
+@test
+def old_nodes_apply_the_commands_that_are_new(c):
+    make(c, "CREATE TABLE t (id int PRIMARY KEY, b bytea)", "INSERT INTO t VALUES (1, 'one')",
+         "CREATE FUNCTION twice(int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN 2 * $1; END'",
+         "ALTER TABLE t ADD g int GENERATED ALWAYS AS (twice(id)) STORED",
+         "ALTER TABLE t ADD d int DEFAULT twice(2)",
+         "ALTER TABLE t ALTER d TYPE int USING twice(d)",
+         "ALTER TABLE t ALTER b TYPE oid USING lo_from_bytea(0, b)",
+         "CREATE INDEX CONCURRENTLY doubled ON t (twice(id))", "ALTER FUNCTION twice STRICT",
+         "REINDEX INDEX doubled", "CLUSTER t USING t_pkey",
+         "UPDATE pg_extension SET extversion = '1.8' WHERE extname = 'hstore'",
+         "UPDATE pg_database SET datconnlimit = 90 WHERE datname = current_database()")
+    same_schema(c)
+    same_everywhere(c, "t")
+    for node in c:
+        equal(c.value(node, "SELECT encode(lo_get(b), 'escape') || extversion FROM t, pg_extension"
+                            " WHERE extname = 'hstore'"), "one1.8")
+
+
+@test
+def the_script_succeeds_after_the_upgrade(c):
+    upgrade(c, 2)
+    upgrade(c, 3)
+    make(c, "ALTER EXTENSION nodedb UPDATE", "CREATE EXTENSION earthdistance CASCADE")
+    counts = {c.value(node, GRANTED) for node in c}
+    assert len(counts) == 1 and counts != {"0"}, counts
+    same_schema(c)
+
+
+main()
