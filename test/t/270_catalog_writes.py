@@ -253,6 +253,27 @@ def c_code_that_a_command_calls_is_refused(c):
 
 
 @test
+def an_immutable_declaration_hides_nothing(c):
+    c.execute(1, """
+        CREATE FUNCTION pure_swap(regclass, regclass) RETURNS boolean IMMUTABLE LANGUAGE c
+            AS '%s/direct.so', 'swap_files';
+        CREATE TABLE pair AS SELECT 'alice'::regclass AS a, 'bob'::regclass AS b"""
+              % os.path.dirname(c.servers[1].data))
+    for create in ("", "CREATE TEMP TABLE pair AS TABLE public.pair; "):
+        for sql in ("ALTER TABLE pair ADD CHECK (pure_swap(a, b))",
+                    "ALTER TABLE pair ADD c boolean DEFAULT pure_swap('alice', 'bob')",
+                    "ALTER TABLE pair ALTER a TYPE boolean USING pure_swap(a, b)",
+                    "CREATE INDEX ON pair (pure_swap(a, b))"):
+            refused(c, create + sql)
+    # PL/pgSQL keeps the inner function from the first calls, which no command has made.
+    refused(c, "BEGIN; CREATE TEMP TABLE one AS SELECT 1 AS a; SAVEPOINT s;"
+               " SELECT hidden_swap(a) FROM one; ROLLBACK TO s;"
+               " CREATE INDEX ON one (hidden_swap(a)); COMMIT")
+    equal([c.value(i, "SELECT name FROM bob") for i in c], ["bob"] * 2)
+    same_schema(c)
+
+
+@test
 def pg_surgery_cannot_change_a_replicated_table(c):
     c.execute(1, "CREATE EXTENSION pg_surgery")
     for function in ("heap_force_kill", "heap_force_freeze"):

@@ -28,14 +28,17 @@
 
 #include "session/session.h"
 #include "shmem.h"
+#include "util/function_calls.h"
 #include "util/process_mode.h"
 
 #include "access/heapam.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "catalog/catalog.h"
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
+#include "catalog/pg_amproc.h"
 #include "catalog/pg_description.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_largeobject_metadata.h"
@@ -44,6 +47,7 @@
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
 #include "executor/executor.h"
+#include "executor/instrument.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "postmaster/bgworker.h"
@@ -88,19 +92,20 @@ typedef struct GuardedTransaction
 	List *accepted;		 /* AcceptedChange */
 	List *dropped_local; /* ObjectAddress: node-local objects that C code has dropped */
 	List *refusals;		 /* Refusal */
+	int64 wal_records;	 /* that the backend had written when the counts were last read */
 } GuardedTransaction;
 
 static GuardedTransaction transaction;
 static bool in_command = false;
+static Oid next_call; /* the function that an expression is looking up */
 /* IsBinaryUpgrade cannot tell later, because type_oids.c sets it during commands. */
 static bool runs_pg_upgrade = false;
 
 static ProcessUtility_hook_type prev_process_utility = NULL;
+static ExecutorStart_hook_type prev_executor_start = NULL;
 static ExecutorRun_hook_type prev_executor_run = NULL;
 static ExecutorFinish_hook_type prev_executor_finish = NULL;
 static object_access_hook_type prev_object_access = NULL;
-static needs_fmgr_hook_type prev_needs_fmgr_hook = NULL;
-static fmgr_hook_type prev_fmgr_hook = NULL;
 
 /* nodedb's workers write catalogs on purpose. Autovacuum and exit drop temporary objects. */
 static bool is_guarded(void)
@@ -160,6 +165,14 @@ static bool update_counts(void)
 
 	if (!TransactionIdIsValid(GetTopTransactionIdIfAny()))
 		return false;
+	/* A command may call a function for each row. No catalog has changed if no WAL was written. */
+	if (transaction.wal_records == pgWalUsage.wal_records && XLogIsNeeded())
+	{
+		foreach (cell, transaction.catalogs)
+			((WrittenCatalog *) lfirst(cell))->has_grown = false;
+		return false;
+	}
+	transaction.wal_records = pgWalUsage.wal_records;
 	for (PgStat_SubXactStatus *level =
 			 pgstat_get_xact_stack_level(GetCurrentTransactionNestLevel());
 		 level != NULL; level = level->prev)
@@ -481,6 +494,13 @@ static void create_target_table_in_command(DestReceiver *self, int operation, Tu
 	RUN_IN_STATE(true, self->rStartup(self, operation, columns));
 }
 
+/* A query looks up its functions here. They need no watching, which would slow down each call. */
+static void executor_start(QueryDesc *query, int eflags)
+{
+	RUN_IN_STATE(
+		false, (prev_executor_start ? prev_executor_start : standard_ExecutorStart)(query, eflags));
+}
+
 static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 {
 	ExecutorRun_hook_type next = prev_executor_run ? prev_executor_run : standard_ExecutorRun;
@@ -512,9 +532,9 @@ static void executor_finish(QueryDesc *query)
 /* ---- functions that a command calls without the executor ---- */
 
 /*
- * Such a function is a default, a CHECK or an event trigger, for example. An immutable function must
- * not write, and is left alone because an index build calls it for each row. An SQL function either
- * uses the executor or is inlined. A function with an argument of type internal is a callback.
+ * Such a function is a default, a CHECK or an event trigger, for example. Its declared volatility
+ * proves nothing. An SQL function either uses the executor or is inlined. A function with an argument
+ * of type internal is a callback.
  */
 static bool may_write_catalogs(Oid function)
 {
@@ -525,8 +545,7 @@ static bool may_write_catalogs(Oid function)
 	if (!HeapTupleIsValid(row))
 		return false;
 	form = (Form_pg_proc) GETSTRUCT(row);
-	may_write = form->provolatile != PROVOLATILE_IMMUTABLE && form->prolang != SQLlanguageId &&
-				form->pronamespace != nodedb_schema_oid() &&
+	may_write = form->prolang != SQLlanguageId && form->pronamespace != nodedb_schema_oid() &&
 				(form->pronargs == 0 || form->proargtypes.values[0] != INTERNALOID);
 	ReleaseSysCache(row);
 	return may_write;
@@ -537,45 +556,28 @@ static bool is_guarded_call(Oid function)
 	return in_command && !creating_extension && is_guarded() && may_write_catalogs(function);
 }
 
-static bool needs_function_hook(Oid function)
+/*
+ * An index build may call its operator class's support functions billions of times, so they count as
+ * part of the command unless an expression calls them or they admit to having side effects.
+ */
+static bool needs_watching(Oid function)
 {
-	return (prev_needs_fmgr_hook != NULL && prev_needs_fmgr_hook(function)) ||
-		   is_guarded_call(function);
+	bool is_in_expression = function == next_call;
+
+	next_call = InvalidOid;
+	return is_guarded_call(function) &&
+		   (is_in_expression || func_volatile(function) != PROVOLATILE_IMMUTABLE ||
+			!function_is_used_by(function, AccessMethodProcedureRelationId));
 }
 
-/* If the start raises an error, PostgreSQL reports no end. */
-static void function_hook(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+static Datum call_outside_command(WatchedCall *call)
 {
-	static int depth = 0;
-	static Bitmapset *leaving_depths = NULL; /* in TopMemoryContext */
+	Datum result;
 
-	if (event == FHET_START)
-	{
-		if (prev_fmgr_hook != NULL)
-			prev_fmgr_hook(event, function, private);
-		if (is_guarded_call(function->fn_oid))
-		{
-			MemoryContext caller;
-
-			switch_state(false);
-			caller = MemoryContextSwitchTo(TopMemoryContext);
-			leaving_depths = bms_add_member(leaving_depths, depth);
-			MemoryContextSwitchTo(caller);
-		}
-		depth++;
-		return;
-	}
-	depth--;
-	if (bms_is_member(depth, leaving_depths))
-	{
-		leaving_depths = bms_del_member(leaving_depths, depth);
-		if (event == FHET_END)
-			switch_state(true);
-		else
-			set_state(true);
-	}
-	if (prev_fmgr_hook != NULL)
-		prev_fmgr_hook(event, function, private);
+	if (!is_guarded_call(call->function))
+		return function_calls_continue(call);
+	RUN_IN_STATE(false, result = function_calls_continue(call));
+	return result;
 }
 
 static void object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
@@ -584,6 +586,8 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 
 	if (prev_object_access)
 		prev_object_access(access, classid, objid, subid, arg);
+	if (access == OAT_FUNCTION_EXECUTE)
+		next_call = objid;
 	/* The object's rows will no longer show that it was node-local. */
 	if (access == OAT_DROP && !in_command && is_guarded() && ddl_object_scope(&object) == DDL_NODE)
 		(void) append_copy(&transaction.dropped_local, &object, sizeof(object));
@@ -598,15 +602,14 @@ void catalog_guard_init(void)
 	runs_pg_upgrade = IsBinaryUpgrade;
 	prev_process_utility = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;
+	prev_executor_start = ExecutorStart_hook;
+	ExecutorStart_hook = executor_start;
 	prev_executor_run = ExecutorRun_hook;
 	ExecutorRun_hook = executor_run;
 	prev_executor_finish = ExecutorFinish_hook;
 	ExecutorFinish_hook = executor_finish;
 	prev_object_access = object_access_hook;
 	object_access_hook = object_access;
-	prev_needs_fmgr_hook = needs_fmgr_hook;
-	needs_fmgr_hook = needs_function_hook;
-	prev_fmgr_hook = fmgr_hook;
-	fmgr_hook = function_hook;
+	function_calls_watch(WATCHER_CATALOG_GUARD, needs_watching, call_outside_command);
 	RegisterXactCallback(xact_callback, NULL);
 }
