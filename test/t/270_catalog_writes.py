@@ -263,6 +263,7 @@ def an_immutable_declaration_hides_nothing(c):
         for sql in ("ALTER TABLE pair ADD CHECK (pure_swap(a, b))",
                     "ALTER TABLE pair ADD c boolean DEFAULT pure_swap('alice', 'bob')",
                     "ALTER TABLE pair ALTER a TYPE boolean USING pure_swap(a, b)",
+                    "ALTER TABLE pair ADD CHECK (pg_import_system_collations('public') >= 0)",
                     "CREATE INDEX ON pair (pure_swap(a, b))"):
             refused(c, create + sql)
     # PL/pgSQL keeps the inner function from the first calls, which no command has made.

@@ -39,6 +39,7 @@
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_amproc.h"
+#include "catalog/pg_collation.h"
 #include "catalog/pg_description.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_largeobject_metadata.h"
@@ -53,6 +54,7 @@
 #include "postmaster/bgworker.h"
 #include "storage/bufmgr.h"
 #include "storage/ipc.h"
+#include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -588,6 +590,11 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		prev_object_access(access, classid, objid, subid, arg);
 	if (access == OAT_FUNCTION_EXECUTE)
 		next_call = objid;
+	/* Calls of built-in functions cannot be watched. Only this one creates replicated objects. */
+	if (access == OAT_FUNCTION_EXECUTE && objid == F_PG_IMPORT_SYSTEM_COLLATIONS && in_command &&
+		nodedb_replicate_ddl && !creating_extension && is_guarded() &&
+		session_in_replicated_database())
+		raise_refusal(CollationRelationId, "a schema's collations");
 	/* The object's rows will no longer show that it was node-local. */
 	if (access == OAT_DROP && !in_command && is_guarded() && ddl_object_scope(&object) == DDL_NODE)
 		(void) append_copy(&transaction.dropped_local, &object, sizeof(object));
