@@ -85,7 +85,7 @@ static void run_schema_change(const char *text)
 		AllocSetContextCreate(CurrentMemoryContext, "nodedb maintenance", ALLOCSET_DEFAULT_SIZES);
 	MemoryContext caller = MemoryContextSwitchTo(context);
 
-	ddl_run(text);
+	ddl_run_unreported(text);
 	MemoryContextSwitchTo(caller);
 	MemoryContextDelete(context);
 }

@@ -6,17 +6,26 @@
  */
 #include "replayed_code.h"
 
+#include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "util/user_code.h"
 
-#include "fmgr.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
 #include "utils/rel.h"
 
+#define CACHED_BODIES 64
+
+/* A row version of pg_proc never changes, so nothing has to invalidate this. */
+typedef struct ParsedBody
+{
+	Oid function;
+	TransactionId xmin;
+	ItemPointerData tid;
+	bool is_only_select;
+} ParsedBody;
+
 static int depth;
-static needs_fmgr_hook_type previous_needs_fmgr;
-static fmgr_hook_type previous_fmgr;
 
 /* For a body in quotes. A SELECT can change rows only in its own WITH clause. */
 static bool is_select_text(const char *text)
@@ -47,30 +56,55 @@ static bool is_only_select(HeapTuple row)
 	return is_select_text(TextDatumGetCString(body));
 }
 
+static bool is_cached_select(Oid function, HeapTuple row)
+{
+	static ParsedBody bodies[CACHED_BODIES];
+	ParsedBody *body = &bodies[function % CACHED_BODIES];
+	TransactionId xmin = HeapTupleHeaderGetRawXmin(row->t_data);
+
+	if (body->function != function || body->xmin != xmin ||
+		!ItemPointerEquals(&body->tid, &row->t_self))
+		*body = (ParsedBody){function, xmin, row->t_self, is_only_select(row)};
+	return body->is_only_select;
+}
+
 static bool can_write(Oid function)
 {
-	HeapTuple row = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(function));
-	const FormData_pg_proc *form = row != NULL ? (Form_pg_proc) GETSTRUCT(row) : NULL;
+	HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	const FormData_pg_proc *form;
+	bool result;
 
-	return form != NULL && form->provolatile == PROVOLATILE_VOLATILE &&
-		   (form->prolang != SQLlanguageId || !is_only_select(row));
+	if (row == NULL)
+		return false;
+	form = (Form_pg_proc) GETSTRUCT(row);
+	result = form->provolatile == PROVOLATILE_VOLATILE &&
+			 (form->prolang != SQLlanguageId || !is_cached_select(function, row));
+	ReleaseSysCache(row);
+	return result;
 }
 
 static bool needs_counting(Oid function)
 {
-	return (apply_active && function_is_user_code(function) && can_write(function)) ||
-		   (previous_needs_fmgr != NULL && previous_needs_fmgr(function));
+	return apply_active && function_is_user_code(function) && can_write(function);
 }
 
-/* A call for which the previous hook raises an error gets no further event. */
-static void count_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+static Datum count_call(WatchedCall *call)
 {
-	if (apply_active && event != FHET_START && depth > 0)
+	Datum result;
+
+	if (!apply_active)
+		return function_calls_continue(call);
+	depth++;
+	PG_TRY();
+	{
+		result = function_calls_continue(call);
+	}
+	PG_FINALLY();
+	{
 		depth--;
-	if (previous_fmgr != NULL)
-		previous_fmgr(event, function, private);
-	if (apply_active && event == FHET_START)
-		depth++;
+	}
+	PG_END_TRY();
+	return result;
 }
 
 void replayed_code_check_write(Relation rel)
@@ -85,8 +119,5 @@ void replayed_code_check_write(Relation rel)
 
 void replayed_code_init(void)
 {
-	previous_needs_fmgr = needs_fmgr_hook;
-	needs_fmgr_hook = needs_counting;
-	previous_fmgr = fmgr_hook;
-	fmgr_hook = count_call;
+	function_calls_watch(WATCHER_REPLAYED_CODE, needs_counting, count_call);
 }
