@@ -692,7 +692,7 @@ ddl_shards_copy_pass(ShardsCopy *c)
 
 /* ---- indexes ---- */
 
-/* As in a move, the keys are computed with the settings of the index's build. */
+/* As in a move, the keys are computed with the settings of the index's build. The hidden table is a heap table, so nothing else writes its notes. */
 static void
 make_index(ShardsCopy *c, int shard, Relation index)
 {
@@ -701,6 +701,8 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	AttrMap    *columns = pg_attrmap_by_name(RelationGetDescr(h->rel), RelationGetDescr(table));
 	Oid			constraint;
 	IndexStmt  *stmt;
+	Relation	built;
+	bool		may_differ;
 	IndexNotes *notes = index_notes_read(index);
 	int			level = NewGUCNestLevel();
 
@@ -710,8 +712,18 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	stmt->unique = stmt->primary = stmt->isconstraint = stmt->nulls_not_distinct = stmt->deferrable = stmt->initdeferred = false;
 	stmt->idxcomment = NULL;
 	index_notes_use_settings(notes, c->owner);
+	index_notes_watch_anew(index);
 	(void) pg_define_index(RelationGetRelid(h->rel), stmt);
 	CommandCounterIncrement();
+	may_differ = index_notes_end_watch();
+	built = index_open(get_relname_relid(stmt->idxname, RelationGetNamespace(h->rel)), AccessShareLock);
+	notes->has_digest = false;
+	notes->key_state = KEYS_TRUSTED;
+	if (index_notes_exist(index))
+		index_notes_write(built, notes);
+	if (may_differ)
+		index_notes_report(built);
+	index_close(built, AccessShareLock);
 	AtEOXact_GUC(true, level);
 	pfree(notes);
 	free_attrmap(columns);
