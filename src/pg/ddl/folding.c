@@ -28,6 +28,7 @@
 
 #include "index_aside.h"
 #include "shmem.h"
+#include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "util/subtransaction.h"
 #include "util/user_code.h"
@@ -40,7 +41,6 @@
 #include "catalog/pg_index.h"
 #include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_proc.h"
-#include "fmgr.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -64,13 +64,12 @@ static struct
 	bool is_running;
 	MemoryContext context;
 	SkipsBuild previous_skips_build;
-	Oid next_call;		 /* the function that an expression is looking up */
-	int depth;			 /* of calls of user code */
-	PGFunction diverted; /* the real address of the function that is starting */
-	ErrorData *failure;	 /* of the last call that gave NULL */
-	bool has_inlined;	 /* it may have inlined a function */
-	bool has_folded;	 /* a call has given its own value */
-	bool is_in_call;	 /* this stays set if a call's error is not caught */
+	Oid next_call;		/* the function that an expression is looking up */
+	int depth;			/* the function_call_depth of the command itself */
+	ErrorData *failure; /* of the last call that gave NULL */
+	bool has_inlined;	/* it may have inlined a function */
+	bool has_folded;	/* a call has given its own value */
+	bool is_in_call;	/* this stays set if a call's error is not caught */
 } command;
 
 /* What the failed attempts at a committed entry have shown. */
@@ -81,9 +80,6 @@ static struct
 	bool skips_inlining;
 	ErrorData *failure; /* in TopMemoryContext; if set, it stands for the error of every call */
 } attempts;
-
-static needs_fmgr_hook_type previous_needs_fmgr;
-static fmgr_hook_type previous_fmgr;
 
 static bool has_expressions(HeapTuple index)
 {
@@ -164,7 +160,7 @@ static void invalidate_relations(void)
 
 typedef struct Call
 {
-	FunctionCallInfo fcinfo;
+	WatchedCall *watched;
 	Datum result;
 } Call;
 
@@ -172,7 +168,7 @@ static void make_call(void *arg)
 {
 	Call *call = arg;
 
-	call->result = FunctionCallInvoke(call->fcinfo);
+	call->result = function_calls_continue(call->watched);
 }
 
 /* Another attempt can overcome the other errors. */
@@ -188,11 +184,11 @@ static bool keep_lasting_error(void *arg, const ErrorData *error)
 	return true;
 }
 
-static Datum call_or_give_null(PG_FUNCTION_ARGS)
+static Datum call_or_give_null(WatchedCall *watched)
 {
-	Call call = {fcinfo, (Datum) 0};
+	FunctionCallInfo fcinfo = watched->fcinfo;
+	Call call = {watched, (Datum) 0};
 
-	fcinfo->flinfo->fn_addr = command.diverted;
 	command.is_in_call = true;
 	if (attempts.failure != NULL)
 		command.failure = attempts.failure;
@@ -239,27 +235,19 @@ static bool prevents_inlining(Oid function)
 /* The planner asks too, and would not inline a function that needs the hook. */
 static bool needs_watching(Oid function)
 {
-	bool is_call = command.is_running && command.depth == 0 && command.next_call == function;
+	bool is_call = command.next_call == function;
 
 	command.next_call = InvalidOid;
-	return (is_call ? function_is_user_code(function)
-					: command.is_running && command.depth == 0 && prevents_inlining(function)) ||
-		   (previous_needs_fmgr != NULL && previous_needs_fmgr(function));
+	return command.is_running && command.depth == function_call_depth &&
+		   (is_call ? function_is_user_code(function) : prevents_inlining(function));
 }
 
-static void watch_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+static Datum watch_call(WatchedCall *call)
 {
-	if (previous_fmgr != NULL)
-		previous_fmgr(event, function, private);
-	if (!command.is_running)
-		return;
-	if (event != FHET_START)
-		command.depth--;
-	else if (command.depth++ == 0 && !IsInParallelMode() && is_folded(function))
-	{
-		command.diverted = function->fn_addr;
-		function->fn_addr = call_or_give_null;
-	}
+	if (command.is_running && function_call_depth == command.depth + 1 && !IsInParallelMode() &&
+		is_folded(call->fcinfo->flinfo))
+		return call_or_give_null(call);
+	return function_calls_continue(call);
 }
 
 /* ---- the command ---- */
@@ -330,6 +318,7 @@ void folding_run(void (*run)(void *arg), void *arg)
 	}
 	memset(&command, 0, sizeof(command));
 	command.is_running = true;
+	command.depth = function_call_depth;
 	command.context = CurrentMemoryContext;
 	command.previous_skips_build = index_aside_skips_build;
 	index_aside_skips_build = skip_affected_build;
@@ -482,8 +471,5 @@ void folding_restore_key(const Node *stmt, const List *protected)
 
 void folding_init(void)
 {
-	previous_needs_fmgr = needs_fmgr_hook;
-	needs_fmgr_hook = needs_watching;
-	previous_fmgr = fmgr_hook;
-	fmgr_hook = watch_call;
+	function_calls_watch(WATCHER_FOLDING, needs_watching, watch_call);
 }
