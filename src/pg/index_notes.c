@@ -4,6 +4,7 @@
 #include "index_notes.h"
 
 #include "index_aside.h"
+#include "util/setting_save.h"
 #include "util/user_code.h"
 
 #include "access/genam.h"
@@ -14,9 +15,11 @@
 #include "commands/proclang.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/planner.h"
+#include "parser/parse_coerce.h"
 #include "storage/bufpage.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -224,13 +227,46 @@ static bool is_mutable(Oid function, void *context)
 	return is_null || strcmp(TextDatumGetCString(library), "$libdir/unaccent") != 0;
 }
 
+/*
+ * PostgreSQL counts these as immutable, although they follow extra_float_digits, bytea_output,
+ * xmlbinary or quote_all_identifiers.
+ */
+static bool follows_setting(Node *node)
+{
+	Oid type;
+
+	if (!IsA(node, CoerceViaIO))
+		return IsA(node, XmlExpr) ||
+			   (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == F_QUOTE_IDENT);
+	type = getBaseType(exprType((Node *) ((CoerceViaIO *) node)->arg));
+	return type == FLOAT4OID || type == FLOAT8OID || type == BYTEAOID ||
+		   TypeCategory(type) == TYPCATEGORY_GEOMETRIC;
+}
+
+static bool has_part_that_follows_setting(Node *node, void *context)
+{
+	return node != NULL && (follows_setting(node) ||
+							expression_tree_walker(node, has_part_that_follows_setting, NULL));
+}
+
+bool index_notes_keys_follow_setting(Relation index)
+{
+	bool result = has_part_that_follows_setting(
+		(Node *) list_make2(RelationGetIndexExpressions(index), RelationGetIndexPredicate(index)),
+		NULL);
+
+	saw_mutable |= result;
+	return result;
+}
+
 static bool has_mutable_part(Node *node, void *context)
 {
 	if (node == NULL)
 		return false;
 	if (IsA(node, Query))
 		return query_tree_walker((Query *) node, has_mutable_part, NULL, 0);
-	return IsA(node, SQLValueFunction) || check_functions_in_node(node, is_mutable, NULL) ||
+	return IsA(node, SQLValueFunction) || follows_setting(node) ||
+		   check_functions_in_node(node, is_mutable, NULL) ||
 		   expression_tree_walker(node, has_mutable_part, NULL);
 }
 
@@ -286,14 +322,28 @@ void index_notes_set_key_state(Relation index, KeyState state)
 	pfree(notes);
 }
 
+/* REINDEX CONCURRENTLY builds an index under a temporary name. */
+static const char *lasting_name(Relation index)
+{
+	char *name = pstrdup(RelationGetRelationName(index));
+	char *suffix = index->rd_index->indisvalid ? NULL : strstr(name, "_ccnew");
+
+	if (suffix != NULL)
+		*suffix = '\0';
+	return quote_qualified_identifier(get_namespace_name(RelationGetNamespace(index)), name);
+}
+
 void index_notes_report(Relation index)
 {
-	const char *name = quote_qualified_identifier(get_namespace_name(RelationGetNamespace(index)),
-												  RelationGetRelationName(index));
+	const char *name = lasting_name(index);
+	int level;
 
 	if (index_notes_key_state(index) == KEYS_UNVERIFIED)
 		return;
 	index_notes_set_key_state(index, KEYS_UNVERIFIED);
+	/* The warning is for the administrator, and the client may be any writer of the table. */
+	level = NewGUCNestLevel();
+	setting_save("client_min_messages", "error");
 	ereport(
 		WARNING,
 		(errmsg("nodedb: index %s may have other keys on this node than on the other nodes", name),
@@ -301,6 +351,7 @@ void index_notes_report(Relation index)
 				   "changed, or is declared IMMUTABLE but may use something that is not."),
 		 errhint("Run REINDEX INDEX %s on this node, which then rebuilds the index on all nodes.",
 				 name)));
+	AtEOXact_GUC(true, level);
 }
 
 void index_notes_init(void)

@@ -80,6 +80,11 @@ extern void index_notes_use_settings(const IndexNotes *notes, Oid owner);
  */
 extern void index_notes_watch_anew(Relation index);
 extern void index_notes_watch(void);
+/*
+ * Whether a built-in operation in the folded expressions depends on a setting. A running watch also
+ * notes that, and sees the calls that are folded.
+ */
+extern bool index_notes_keys_follow_setting(Relation index);
 /* Stop watching. Returns true if a function has used something that is not immutable, or may have. */
 extern bool index_notes_end_watch(void);
 

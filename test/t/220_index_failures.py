@@ -399,6 +399,7 @@ def a_rebuild_on_one_node_is_reported_until_all_nodes_compare(c):
         with Session(c, 2, "SET app.mode = other") as session:
             session.execute(command)
             equal(unverified(c, "k_"), [[], doubtful, []], command)
+            assert not session.connection.notices and "ccnew may" not in c.log(2)
             for index in doubtful:
                 session.execute("REINDEX INDEX " + "CONCURRENTLY " * ("CONC" in command) + index)
         equal(unverified(c, "k_"), [[], [], []], command)

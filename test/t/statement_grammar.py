@@ -304,6 +304,11 @@ PARTITIONS = [
         "CREATE TABLE p%d PARTITION OF u FOR VALUES WITH (MODULUS 2, REMAINDER %d)" % (i, i)
         for i in (0, 1)), immutable=True),
     _new("partitioned index", "CREATE INDEX ON u (({v}))", objects=PARTITIONED, immutable=True),
+    _new("matching constant calls", "CREATE INDEX ON u ((v || {k}));\n"
+         "CREATE INDEX ON u ((v || {m}));\nCREATE TABLE p (LIKE u);\n"
+         "CREATE INDEX own ON p ((v || {m}));\n"
+         "ALTER TABLE u ATTACH PARTITION p FOR VALUES FROM (10) TO (99)",
+         objects=PARTITIONED, immutable=True),
     _new("index of a new partition", "CREATE INDEX ON u (({v}));\n"
          "ALTER TABLE u DETACH PARTITION u1;\nCREATE TABLE p AS TABLE u1;\n"
          "ALTER TABLE u ATTACH PARTITION p FOR VALUES FROM (0) TO (3)",

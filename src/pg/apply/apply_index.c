@@ -107,9 +107,6 @@ static Evaluation begin_evaluation(ApplyIndex *index)
 	Evaluation evaluation = {.guc_level = NewGUCNestLevel()};
 	bool is_old_row = table->repairing || OidIsValid(held_rows_loading);
 
-	if (is_old_row && !index->is_prepared &&
-		index_outdated_count_changes(RelationGetRelid(index->rel)) > 0)
-		index_notes_report(index->rel);
 	if (index->notes == NULL && index_values_call_user_code(index->rel))
 	{
 		MemoryContext caller = MemoryContextSwitchTo(table->cx);
@@ -126,6 +123,10 @@ static Evaluation begin_evaluation(ApplyIndex *index)
 		index_notes_watch_anew(index->rel);
 	else if (evaluation.is_watched)
 		index_notes_watch();
+	if (is_old_row && !index->is_prepared &&
+		(index_outdated_count_changes(RelationGetRelid(index->rel)) > 0 ||
+		 index_notes_keys_follow_setting(index->rel)))
+		index_notes_report(index->rel);
 	prepare_expressions(index);
 	return evaluation;
 }

@@ -167,11 +167,14 @@ bool index_digest_watch(Relation table, Relation index)
 		index_outdated_count_changes(RelationGetRelid(index)) > 0)
 		index_notes_report(index);
 	if (!index_values_call_user_code(index))
+	{
+		if (!is_everywhere && index_notes_keys_follow_setting(index))
+			index_notes_report(index);
 		return false;
+	}
 	index_notes_watch_anew(index);
 	/* The caller's copies have their constant calls folded already. */
-	(void) RelationGetIndexExpressions(index);
-	(void) RelationGetIndexPredicate(index);
+	(void) index_notes_keys_follow_setting(index);
 	return true;
 }
 

@@ -715,7 +715,7 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	index_notes_watch_anew(index);
 	(void) pg_define_index(RelationGetRelid(h->rel), stmt);
 	CommandCounterIncrement();
-	may_differ = index_notes_end_watch();
+	may_differ = index_notes_end_watch() || index_notes_keys_follow_setting(index);
 	built = index_open(get_relname_relid(stmt->idxname, RelationGetNamespace(h->rel)), AccessShareLock);
 	notes->has_digest = false;
 	notes->key_state = KEYS_TRUSTED;
