@@ -17,6 +17,7 @@
 #include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
 #include "ddl/index_digest.h"
+#include "ddl/index_outdated.h"
 #include "ddl/trust_checks.h"
 #include "executor/spi.h"
 #include "fmgr.h"
@@ -134,6 +135,20 @@ struct DigestedBuild *index_digest_begin(Relation table, Relation index, BuildSc
 
 void index_digest_end(struct DigestedBuild *build)
 {
+}
+
+bool index_digest_watch(Relation table, Relation index)
+{
+	return false;
+}
+
+void index_digest_end_watch(Relation index, bool has_computed_keys, bool is_digested)
+{
+}
+
+int index_outdated_count_changes(Oid index)
+{
+	return 0;
 }
 
 bool		trust_checks_adds_partition = false;
