@@ -388,6 +388,7 @@ CHANGES = [
     ("aclitem", "'someone=r/postgres'", "ALTER ROLE someone RENAME TO another"),
     ("s.t", "ROW(1, 2)", "ALTER TABLE s.t ADD c int"),
     ("s.t[]", "ARRAY[ROW(1, 2)::s.t]", "ALTER TABLE s.t DROP b, ADD b int"),
+    ("s.t", "ROW(1, 2)", "ALTER TABLE s.t RENAME TO old; ALTER TABLE s.old ADD c int"),
 ]
 
 
@@ -420,7 +421,7 @@ def a_change_during_the_commit_is_a_conflict(c):
         c.execute(1, "SELECT nodedb.continue_from('before-propose')")
 
     with c.connect(1) as writer:
-        for number in (0, 5, 6):
+        for number in (0, 5, 6, 8):
             column, value, change = CHANGES[number]
             reset_objects(c, column, 1 + number % 2)
             writer.execute("SET nodedb.stop_at = 'before-propose'")
@@ -457,17 +458,22 @@ def names_that_are_swapped_back_during_a_replay_keep_their_meaning(c):
 @test
 def other_changes_do_not_fail_the_writer(c):
     reset_objects(c, "regclass", 1)
-    c.execute(1, "CREATE TYPE s.size AS ENUM ('small'); ALTER TABLE job ADD e s.size")
+    c.execute(1, "CREATE TYPE s.size AS ENUM ('small'); ALTER TABLE job ADD e s.size[];"
+                 " CREATE TYPE s.pair AS (a int, b int); ALTER TABLE job ADD p s.pair;"
+                 " CREATE TYPE other.fit AS ENUM ('small'); CREATE TABLE other.t ()")
     with c.connect(1) as writer:
         writer.execute("SET nodedb.stop_at = 'before-propose'")
-        writer.execute("BEGIN; INSERT INTO job VALUES ('s.t', 'small')")
+        writer.execute("BEGIN; INSERT INTO job VALUES ('s.t', '{small}', (1, 2))")
+        c.execute(3, "ALTER TYPE s.size RENAME TO fit")
         writer.send("COMMIT")
         poll("the commit to stop", lambda: c.value(1, "SELECT pid FROM nodedb.stop_events"))
         c.execute(2, "ALTER TABLE s.t ADD c int; ALTER TABLE s.t OWNER TO someone;"
-                     " ALTER TYPE s.size ADD VALUE 'large'; DROP SCHEMA other")
+                     " ALTER TYPE s.fit ADD VALUE 'large';"
+                     " ALTER TYPE other.fit RENAME VALUE 'small' TO 'tiny';"
+                     " DROP SCHEMA other CASCADE")
         c.execute(1, "SELECT nodedb.continue_from('before-propose')")
         writer.result()
-    everywhere(c, "SELECT job::text FROM job", "(s.t,small)")
+    everywhere(c, "SELECT job::text FROM job", '(s.t,{small},"(1,2)")')
 
 
 @test

@@ -10,6 +10,7 @@
 #include "placement.h"
 #include "shmem.h"
 #include "readset.h"
+#include "value_names.h"
 #include "writeset_internal.h"
 
 #include "miscadmin.h"
@@ -172,6 +173,7 @@ TxnPart *parts_make(uint32 *n_parts)
 	TxnPart    *parts;
 	uint32		n = 0;
 
+	value_names_take_keys();
 	*n_parts = 1;
 	if (g.n == 1)
 		return one_part(reads, n_reads);

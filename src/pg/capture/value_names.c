@@ -2,9 +2,9 @@
  * value_names.c: certifies the names and row types that values depend on (value_names.h).
  *
  * Invariants:
- * 1. A key is the same on all nodes, and does not change when anything else is renamed. It is
- *    therefore made from an unqualified name, or from the built-in types among a row type's fields.
- *    Objects that share a key cause a needless conflict only while both transactions commit.
+ * 1. A key is the same on all nodes. It is made from a name and the key of the object's *parent*: a
+ *    label's type, a row type's relation, or a schema. A writer takes its keys at its commit, and
+ *    from then on uses the parents' names too, so a change that gives an object another key is noticed.
  * 2. A check reads the catalogs themselves, because a commit advances the watermark before it
  *    invalidates the caches of other processes.
  * 3. A transaction has at most KEYS_MAX such keys and two more. Beyond that number, a writer
@@ -14,18 +14,25 @@
 
 #include "writeset_internal.h"
 
+#include "databases.h"
+
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/transam.h"
 #include "catalog/pg_attribute.h"
+#include "catalog/pg_enum.h"
+#include "catalog/pg_namespace.h"
+#include "catalog/pg_type.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/hsearch.h"
+#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 #include "utils/typcache.h"
 
 #define KEYS_MAX 1000
@@ -42,7 +49,8 @@ typedef struct Subject
 /* What values rely on. It is all zeros for an object that does not exist. */
 typedef struct Definition
 {
-	uint64 key;
+	uint64 key;			/* without the parent's */
+	Subject parent;		/* all zeros if there is none */
 	uint64 fingerprint; /* exact, but made from this node's OIDs and column numbers */
 } Definition;
 
@@ -50,6 +58,7 @@ typedef struct Use
 {
 	Subject subject;
 	Definition definition;
+	uint64 key; /* 0 until it is taken */
 	NameData name;
 	bool is_replicated;	 /* value_names_require_replicated() has accepted the object */
 	bool within_command; /* the value follows the record of a command that was still running */
@@ -69,6 +78,7 @@ static struct
 	uint64 serial; /* of the transaction */
 	List *uses;	   /* in the order of the write set */
 	int settled_count;
+	int key_count;
 	HTAB *latest; /* finds some or all of the unsettled uses by their subject; may be NULL */
 } writer;
 
@@ -99,36 +109,53 @@ static uint64 name_key(Oid catalog, const char *name)
 	return nd_checksum(name, strlen(name), catalog);
 }
 
+static uint64 qualify_key(uint64 key, uint64 parent_key)
+{
+	return nd_checksum(&key, sizeof(key), parent_key);
+}
+
 static Definition define_name(const NameCatalog *catalog, const char *name, Oid schema)
 {
 	uint64 key = name_key(catalog->relation, name);
+	Definition definition = {.key = key, .fingerprint = key ^ schema};
 
-	return (Definition){key, key ^ schema};
+	if (OidIsValid(schema))
+		definition.parent = (Subject){NamespaceRelationId, schema};
+	if (catalog->relation == NamespaceRelationId)
+		definition.key += databases_current_id();
+	return definition;
 }
 
 static Definition define_object(const NameCatalog *catalog, HeapTuple row)
 {
 	Oid schema;
 	const char *name = value_objects_name(catalog, row, &schema);
+	Definition definition = define_name(catalog, name, schema);
 
-	return define_name(catalog, name, schema);
+	if (catalog->relation == EnumRelationId)
+		definition.parent = (Subject){TypeRelationId, ((Form_pg_enum) GETSTRUCT(row))->enumtypid};
+	return definition;
+}
+
+/* define_field() completes it. */
+static Definition define_row_type(Oid relation)
+{
+	return (Definition){.key = AttributeRelationId, .parent = {RelationRelationId, relation}};
 }
 
 static void define_field(Definition *definition, const FormData_pg_attribute *field)
 {
 	Oid exact[] = {field->attnum, field->atttypid};
-	Oid type = field->atttypid < FirstGenbkiObjectId ? field->atttypid : InvalidOid;
 
 	if (field->attisdropped)
 		return;
-	definition->key = nd_checksum(&type, sizeof(type), definition->key);
 	definition->fingerprint = nd_checksum(exact, sizeof(exact), definition->fingerprint);
 }
 
 static Definition read_row_type(Oid relation)
 {
 	Relation attributes = table_open(AttributeRelationId, AccessShareLock);
-	Definition definition = {0};
+	Definition definition = define_row_type(relation);
 	ScanKeyData keys[2];
 	SysScanDesc scan;
 	HeapTuple row;
@@ -171,7 +198,6 @@ static void forget_latest(void)
 	writer.latest = NULL;
 }
 
-/* The write set removes the keys of the same uses. */
 static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
 							   void *arg)
 {
@@ -242,16 +268,9 @@ static Use *find_use(Subject subject, Definition definition)
 
 static Use *add_use(Subject subject, Definition definition, const char *name)
 {
-	int count = list_length(writer.uses);
-	MemoryContext caller;
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
 	Use *use;
 
-	if (count == 0)
-		writeset_name_key(name_key(InvalidOid, KEY_OF_EVERY_WRITER));
-	if (count <= KEYS_MAX)
-		writeset_name_key(count < KEYS_MAX ? definition.key
-										   : name_key(InvalidOid, KEY_OF_EVERY_CHANGE));
-	caller = MemoryContextSwitchTo(TopTransactionContext);
 	use = palloc(sizeof(Use));
 	*use = (Use){.subject = subject,
 				 .definition = definition,
@@ -264,7 +283,7 @@ static Use *add_use(Subject subject, Definition definition, const char *name)
 	return use;
 }
 
-void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple row, bool is_stored)
+static Use *use_object(const NameCatalog *catalog, Oid object, HeapTuple row)
 {
 	Subject subject = {catalog->relation, object};
 	Definition definition = define_object(catalog, row);
@@ -273,6 +292,13 @@ void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple ro
 
 	if (use == NULL)
 		use = add_use(subject, definition, value_objects_name(catalog, row, &schema));
+	return use;
+}
+
+void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple row, bool is_stored)
+{
+	Use *use = use_object(catalog, object, row);
+
 	if (is_stored && !use->is_replicated && value_names_require_replicated != NULL)
 	{
 		value_names_require_replicated(catalog->relation, object);
@@ -283,7 +309,7 @@ void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple ro
 void value_names_use_row_type(TupleDesc desc)
 {
 	Subject subject = {AttributeRelationId, lookup_type_cache(desc->tdtypeid, 0)->typrelid};
-	Definition definition = {0};
+	Definition definition = define_row_type(subject.object);
 	const char *name;
 
 	for (int i = 0; i < desc->natts; i++)
@@ -297,6 +323,41 @@ void value_names_use_row_type(TupleDesc desc)
 bool value_names_are_used(void)
 {
 	return writer.serial == writeset_serial() && list_length(writer.uses) > writer.settled_count;
+}
+
+/* If the parent is gone, so is the object, which value_names_check() finds. */
+static uint64 take_shared_key(Use *use)
+{
+	Subject parent = use->definition.parent;
+	const NameCatalog *catalog = value_objects_catalog(parent.catalog);
+	uint64 key = use->definition.key;
+	HeapTuple row;
+
+	if (use->key != 0)
+		return use->key;
+	row = catalog != NULL ? SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(parent.object))
+						  : NULL;
+	if (HeapTupleIsValid(row))
+	{
+		key = qualify_key(key, take_shared_key(use_object(catalog, parent.object, row)));
+		ReleaseSysCache(row);
+	}
+	if (writer.key_count == 0)
+		writeset_name_key(name_key(InvalidOid, KEY_OF_EVERY_WRITER));
+	if (writer.key_count <= KEYS_MAX)
+		writeset_name_key(
+			writer.key_count++ < KEYS_MAX ? key : name_key(InvalidOid, KEY_OF_EVERY_CHANGE));
+	return use->key = key;
+}
+
+/* The reservation of the command that has settled a use excludes other schema changes. */
+void value_names_take_keys(void)
+{
+	if (!value_names_are_used())
+		return;
+	AcceptInvalidationMessages();
+	for (int i = writer.settled_count; i < list_length(writer.uses); i++)
+		(void) take_shared_key(list_nth(writer.uses, i));
 }
 
 void value_names_check(void)
@@ -396,12 +457,22 @@ static void take_exclusive_key(uint64 key)
 	writeset_key(key, KEY_REL_ACCESS_EXCLUSIVE);
 }
 
+static uint64 read_key(Definition definition)
+{
+	const NameCatalog *catalog = value_objects_catalog(definition.parent.catalog);
+
+	if (catalog == NULL)
+		return definition.key;
+	return qualify_key(definition.key,
+					   read_key(read_object(catalog, definition.parent.object, NULL)));
+}
+
 void value_names_change_object(const NameCatalog *catalog, Oid object, bool is_dropped)
 {
 	Definition old = read_object(catalog, object, NULL);
 
 	if (is_dropped || old.fingerprint != read_object(catalog, object, SnapshotSelf).fingerprint)
-		take_exclusive_key(old.key);
+		take_exclusive_key(read_key(old));
 }
 
 void value_names_end_name(Oid catalog, const char *name)
@@ -411,5 +482,5 @@ void value_names_end_name(Oid catalog, const char *name)
 
 void value_names_change_row_type(Oid relation)
 {
-	take_exclusive_key(read_row_type(relation).key);
+	take_exclusive_key(read_key(define_row_type(relation)));
 }
