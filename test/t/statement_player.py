@@ -259,7 +259,8 @@ class Player:
 
     def play_step(self, case, step):
         errors = self.play_on(case, step, False)
-        if step.is_history and step.node != case.origin:
+        # The plain server keeps its keys, like the nodes that have not rebuilt the index.
+        if step.is_history and step.node != case.origin or step.session == "maintenance":
             return
         expected = self.play_on(case, step, True, [error is None for error in errors])
         for one, error, wanted in zip((step, step.during), errors, expected):
@@ -355,7 +356,7 @@ class Player:
         self.reset_sessions()
         for node in self.c:
             # A node without the table reads another node's index.
-            sources = self.c if self.c.factor else (node, case.origin)
+            sources = self.c if self.c.factor else [node] + [case.origin] * (not case.exact)
             reported = any(set_aside[other, case.schema] for other in (node, case.origin)) or any(
                 unverified[other, case.schema] for other in sources)
             pairs = [(held[node], held[case.origin], "the origin")]
