@@ -1020,7 +1020,8 @@ nodedb_raft_worker_main(Datum arg)
 			snprintf(rw.dir, sizeof(rw.dir), "%s/nodedb", DataDir);
 		warn_of_settings();
 		start_patiently();
-		loop();
+		if (!ShutdownRequestPending)	/* otherwise nothing may have been started */
+			loop();
 	}
 	PG_CATCH();
 	{
