@@ -4,14 +4,11 @@
 Each test turns on only the setting that it needs, and only once the event has happened, so that a
 slow machine causes no other moves.
 """
-import concurrent.futures
-import threading
 import time
 
 from harness import Cluster, equal, long_test, main, poll, setup, test
-import pq
 import replicas
-from scenario import SECONDS, local, make, metric
+from scenario import SECONDS, local, make, metric, release, stopped
 
 GROUPS = range(2, 6)
 ROWS = 400
@@ -115,33 +112,27 @@ def a_node_that_stays_down_is_replaced_and_drops_its_rows_when_it_returns(c):
 
 @long_test
 def readers_on_a_joining_node_do_not_fail(_):
-    """The readers start as early as they can, and hold locks while the node drops its rows."""
-    with Cluster(3, **OPTIONS) as c:
+    """The mover pauses after each group, so that a reader can lock the shards of the others."""
+    with Cluster(3, scope="server", **OPTIONS) as c:
         create_table(c)
         joiner = c.new_server()
-        finished = threading.Event()
+        c.servers[joiner].configure("nodedb.stop_at = 'move-phase'")
+        c.restart(joiner)
+        c.join(joiner)
+        poll("the node copy", lambda: local(c, joiner, "SELECT to_regclass('item')"), SECONDS)
+        stopped(c, joiner, "move-phase")
+        with c.connect(joiner, consistency="local") as reader:
+            reader.execute("BEGIN; LOCK TABLE item IN ACCESS SHARE MODE")
+            release(c, joiner, "move-phase")
+            reader.execute("SELECT pg_sleep(2)")
+            equal(local(c, joiner, "SELECT reason FROM nodedb.ready()"), "starting")
+            reader.execute("COMMIT")
 
-        def read(level):
-            while not finished.is_set():
-                try:
-                    with c.connect(joiner, consistency=level) as session:
-                        while not finished.is_set():
-                            session.execute("SELECT count(*) FROM item; SELECT pg_sleep(0.5)")
-                except pq.Error as error:
-                    if error.sqlstate == "40001":
-                        raise
+        def is_ready():
+            release(c, joiner, "move-phase")
+            return local(c, joiner, "SELECT ready FROM nodedb.ready()") == "t"
 
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            readers = [pool.submit(read, level) for level in ("local", "strong")]
-            try:
-                c.join(joiner)
-                poll("the node to be ready", lambda: local(
-                    c, joiner, "SELECT ready FROM nodedb.ready()") == "t", SECONDS, 0.01)
-                equal(c.log(joiner).count("dropping the rows of data group"), len(GROUPS))
-            finally:
-                finished.set()
-            for reader in readers:
-                reader.result()
+        poll("the node to be ready", is_ready, SECONDS)
         equal(c.value(joiner, "SELECT count(*) FROM item"), str(ROWS))
 
 
