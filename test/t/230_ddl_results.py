@@ -125,6 +125,13 @@ def other_commands_of_such_a_trigger_follow_the_script(c):
                    "public.triggered_change_notification()")
         same_schema(c)
     make(c, "DROP TABLE made")
+    for grant in ("GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA public TO granted",
+                  "ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO granted",
+                  "GRANT SELECT ON public.made, public.audited TO granted"):
+        with for_each_new_function(c, "CREATE TABLE IF NOT EXISTS public.made AS SELECT %L::text;"
+                                      + grant):
+            error = fails("0A000", c.execute, 2, "CREATE EXTENSION fuzzystrmatch")
+            assert "may concern both" in error.detail, error
 
 
 @test

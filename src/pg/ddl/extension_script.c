@@ -16,7 +16,8 @@
  *    rows are applied. It names no object that a late command has created.
  * 2. A replica runs every interleaved command once and in order, even if it skips the script.
  * 3. The origin refuses what replicas could not apply, without relying on their preparation: a late
- *    command on an object that the script drops, and any change while a member runs 0.6.
+ *    command on an object that the script drops, a command that must be both interleaved and late,
+ *    and any change while a member runs 0.6.
  */
 #include "extension_script.h"
 
@@ -173,17 +174,31 @@ static bool changes_only_attributes(const Node *stmt)
 	return true;
 }
 
-/* A command that names no object, such as GRANT ON ALL TABLES, may include any. */
-static bool may_use_late_objects(const DdlCommand *c)
+/*
+ * A change of attributes must be late if it concerns an object that a late command has created. It
+ * would then meet all other objects in a later state than it has here, so it may not concern any. A
+ * command that names no object, such as GRANT ON ALL TABLES, may concern both kinds.
+ */
+static bool must_be_late(const DdlCommand *c)
 {
 	const ListCell *cell;
+	int late = 0;
 
 	if (current->late_created == NULL)
 		return false;
 	foreach (cell, c->named)
-		if (object_address_present(lfirst(cell), current->late_created))
-			return true;
-	return c->named == NIL;
+		late += object_address_present(lfirst(cell), current->late_created);
+	if (c->named == NIL || (late > 0 && late < list_length(c->named)))
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot replicate an event trigger's %s during an extension's script",
+					GetCommandTagName(CreateCommandTag(c->stmt))),
+			 errdetail("The command may concern both objects that an event trigger has created "
+					   "during the script, and other objects."),
+			 errhint("Create the trigger's objects beforehand, or disable the event trigger for "
+					 "this command.")));
+	return late > 0;
 }
 
 void script_describe(DdlCommand *c)
@@ -197,8 +212,7 @@ void script_describe(DdlCommand *c)
 							   GetCommandTagName(CreateCommandTag(c->stmt)))));
 	if (ddl_is_extension(c->stmt) && cluster_runs_0_7())
 		results_add(c, RESULT_SCRIPT, "", "");
-	if (is_in_script && current->has_result && changes_only_attributes(c->stmt) &&
-		!may_use_late_objects(c))
+	if (is_in_script && current->has_result && changes_only_attributes(c->stmt) && !must_be_late(c))
 		results_add(c, RESULT_SCRIPT_STEP, "", psprintf(UINT64_FORMAT, current->trigger_step));
 }
 
