@@ -135,6 +135,20 @@ def other_commands_of_such_a_trigger_follow_the_script(c):
 
 
 @test
+def all_nodes_attach_the_same_index_or_none(c):
+    """Only the origin folds seven(), so it takes the first index and the replicas the second."""
+    make(c, "CREATE FUNCTION seven() RETURNS int IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN 7; END'", "CREATE TABLE whole (id int) PARTITION BY RANGE (id)",
+         "CREATE INDEX ON whole ((id + seven()))", "CREATE TABLE piece (id int)",
+         "CREATE INDEX folded ON piece ((id + 7))", "CREATE INDEX called ON piece ((id + seven()))")
+    attach = "ALTER TABLE whole ATTACH PARTITION piece DEFAULT"
+    fails("55000", c.execute, 1, attach)
+    make(c, "DROP INDEX folded", attach)
+    same_schema(c)
+    make(c, "DROP TABLE whole", "DROP FUNCTION seven")
+
+
+@test
 def objects_depend_on_an_extension_on_all_nodes(c):
     make(c, "CREATE EXTENSION tcn", "CREATE TABLE host (a int)", "CREATE INDEX tied ON host (a)",
          "CREATE FUNCTION tied() RETURNS int RETURN 1",

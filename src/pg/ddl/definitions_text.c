@@ -13,12 +13,16 @@
  */
 #include "definitions.h"
 
+#include "ddl_internal.h"
+#include "index_order.h"
+
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/relation.h"
 #include "access/table.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
+#include "catalog/partition.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
@@ -152,6 +156,33 @@ static char *print_index(Oid index)
 	return psprintf("%s%s", print_with(pg_get_indexdef, index), print_sorted(", attaching", names));
 }
 
+/* Replicas match these without running user code (index_match.c), so they may choose others. */
+static char *print_attached_expression_indexes(Relation partition)
+{
+	List *tables = find_all_inheritors(RelationGetRelid(partition), NoLock, NULL);
+	List *pairs = NIL;
+	ListCell *table;
+	ListCell *cell;
+
+	foreach (table, tables)
+		foreach (cell, index_order_list(lfirst_oid(table)))
+		{
+			Oid index = lfirst_oid(cell);
+			HeapTuple row = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(index));
+			Oid parent;
+
+			if (!get_rel_relispartition(index) ||
+				(heap_attisnull(row, Anum_pg_index_indexprs, NULL) &&
+				 heap_attisnull(row, Anum_pg_index_indpred, NULL)))
+				continue;
+			parent = get_partition_parent(index, true);
+			if (ddl_relation_scope(parent) == DDL_CLUSTER)
+				pairs =
+					lappend(pairs, psprintf("%s to %s", get_rel_name(index), get_rel_name(parent)));
+		}
+	return print_sorted(", attaching", pairs);
+}
+
 static char *print_relation(Relation rel)
 {
 	char kind = rel->rd_rel->relkind;
@@ -195,7 +226,7 @@ static char *print_part_of_relation(DefinitionKind kind, Relation rel, AttrNumbe
 		case DEFINITION_MISSING_VALUE:
 			return print_missing_value(rel, column);
 		case DEFINITION_BOUND:
-			return print_bound(rel);
+			return psprintf("%s%s", print_bound(rel), print_attached_expression_indexes(rel));
 		default:
 			return print_relation(rel);
 	}
