@@ -88,9 +88,10 @@ typedef struct TidUse
 	List *sources; /* of those tables, as far as the plan reads or writes them */
 	const List *range_table;
 	ParamListInfo parameters;
-	bool is_in_condition;
-	List *row_nodes;  /* the PlanStates that may return a ctid of those tables */
-	List *known_tids; /* the ItemPointers that it brings as constants and parameters */
+	bool changes_rows; /* it is an UPDATE, a DELETE or a MERGE */
+	bool may_compare;  /* the current expression is a condition, or may feed one of such a change */
+	List *row_nodes;   /* the PlanStates that may return a ctid of those tables */
+	List *known_tids;  /* the ItemPointers that it brings as constants and parameters */
 	bool brings_unknown;
 	bool brings_bounds;
 	bool brings_first_bound;
@@ -181,6 +182,19 @@ static bool add_parameter_tids(TidUse *use, const Param *parameter)
 	return true;
 }
 
+/* The result can be compared with a value of any type. */
+static bool converts_tid(const Node *node)
+{
+	const ListCell *cell;
+
+	if (IsA(node, CoerceViaIO))
+		return has_tid_type(((const CoerceViaIO *) node)->arg);
+	foreach (cell, IsA(node, FuncExpr) ? ((const FuncExpr *) node)->args : NIL)
+		if (has_tid_type(lfirst(cell)) && !has_tid_type(node))
+			return true;
+	return false;
+}
+
 /*
  * Collects the tuple IDs that the statement has not read from a row's ctid itself. Returns true at the
  * first one whose value is unknown.
@@ -199,7 +213,7 @@ static bool brings_tid(Node *node, TidUse *use)
 		IsA(node, FieldSelect) || IsA(node, CoerceViaIO) || IsA(node, ArrayCoerceExpr))
 		if (has_tid_type(node))
 			return true;
-	if (IsA(node, CoerceViaIO) && use->is_in_condition && has_tid_type(((CoerceViaIO *) node)->arg))
+	if (use->may_compare && converts_tid(node))
 		return true;
 	return expression_tree_walker(node, brings_tid, use);
 }
@@ -280,9 +294,9 @@ static bool examine_node(PlanState *node, TidUse *use)
 {
 	const Plan *plan = node->plan;
 
-	use->is_in_condition = false;
+	use->may_compare = use->changes_rows && !IsA(plan, ModifyTable);
 	use->brings_unknown |= brings_tid((Node *) plan->targetlist, use);
-	use->is_in_condition = true;
+	use->may_compare = true;
 	use->brings_unknown |=
 		brings_tid((Node *) list_make2(plan->qual, special_conditions(plan)), use);
 	if (returns_tids(plan) ||
@@ -679,6 +693,7 @@ void read_tids_started(QueryDesc *query)
 
 	if (use.roots == NIL || remote_tables_empty > 0)
 		return;
+	use.changes_rows = plan->commandType != CMD_SELECT && plan->commandType != CMD_INSERT;
 	(void) examine_node(query->planstate, &use);
 	brings_tids = use.known_tids != NIL || use.brings_unknown;
 	shows = shows_tids(plan);
