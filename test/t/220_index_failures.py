@@ -11,7 +11,7 @@ import threading
 from harness import Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from damage import behind_its_back, wait_repaired
 from scenario import (SECONDS, Session, local, make, metric, rebuild_from_copy, release,
-                      same_schema, stopped, wait_until_blocked)
+                      same_schema, stop_applier, stopped, wait_until_blocked)
 
 setup(nodes=3, scope="server", conf=["nodedb.compare_rate = 1GB", "autovacuum = off"])
 
@@ -388,6 +388,31 @@ KEYED = """
     CREATE INDEX k_folded ON k ((v || mode())); CREATE INDEX k_moded ON k (moded(v));
     CREATE INDEX k_opaque ON k (opaque(v)); CREATE INDEX k_pure ON k (pure(v));
     CREATE INDEX k_plain ON k (plain(v))"""
+
+
+@test
+def maintenance_does_not_wait_for_the_applier(c):
+    """Its locks can block the applier, and its function reads no table."""
+    make(c, "CREATE TABLE busy (v text); INSERT INTO busy VALUES ('a')",
+         "CREATE FUNCTION steady(text) RETURNS text STABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN $1; END'",
+         "CREATE FUNCTION wrapper(text) RETURNS text IMMUTABLE LANGUAGE sql"
+         " AS 'SELECT public.steady($1)'", "CREATE INDEX ON busy (wrapper(v))")
+    c.wait_caught_up()
+    with Session(c, 2, "SET statement_timeout = '%d s'" % SECONDS) as session:
+        stop_applier(c, 2, "apply-read")
+        try:
+            c.execute(1, "INSERT INTO busy VALUES ('b')")
+            stopped(c, 2, "apply-read")
+            session.execute("ANALYZE busy")
+            session.execute("REINDEX TABLE busy")
+        finally:
+            with c.connect(2, consistency="local") as admin:
+                admin.execute("ALTER SYSTEM RESET nodedb.stop_at")
+                admin.execute("SELECT pg_reload_conf()")
+            poll("the applier", lambda: release(c, 2, "apply-read") == 0
+                 and local(c, 2, "SELECT count(*) FROM busy") == "2", SECONDS)
+    make(c, "DROP TABLE busy", "DROP FUNCTION wrapper, steady")
 
 
 @test

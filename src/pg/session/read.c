@@ -78,6 +78,7 @@ static LocalTransactionId sampled_lxid = InvalidLocalTransactionId;
 static bool snapshot_imported = false;	/* by the transaction settled_lxid */
 
 static int	utility_depth = 0;
+static bool in_row_command = false; /* the innermost utility statement calls functions row by row */
 static Portal utility_portal = NULL;	/* of the outermost utility statement */
 static Snapshot nested_snapshot = NULL;	/* of a utility statement in a function, when it began */
 static uint32 nested_registered = 0;	/* references to it then: of the statement itself, which reads nothing under it */
@@ -616,6 +617,12 @@ must_wait_again(const QueryDesc *query, bool renewable)
 
 	if (!concerned())
 		return false;
+	/*
+	 * The function of an index or a CHECK rarely reads, and one that does waits then. A wait here would be repeated for each row, and the
+	 * command's lock may block the applier.
+	 */
+	if (in_row_command && query->plannedstmt->relationOids == NIL)
+		return false;
 	if (!IsolationUsesXactSnapshot() && read_view_is_needed())
 		return renewable && (view == NULL || !view->all_groups);
 	return IsolationUsesXactSnapshot() ? settled_lxid != pg_lxid(MyProc) : renewable && !read_has_waited(&all) && read_wanted();
@@ -987,6 +994,7 @@ utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityConte
 {
 	Snapshot	outer_snapshot = nested_snapshot;
 	uint32		outer_registered = nested_registered;
+	bool		outer_row_command = in_row_command;
 	NodeTag		kind = nodeTag(plan->utilityStmt);
 	ReadView   *copy_view;
 
@@ -998,6 +1006,7 @@ utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityConte
 	/* Never in a STABLE function, which shares its caller's snapshot: PostgreSQL refuses utility statements there. */
 	nested_snapshot = context != PROCESS_UTILITY_TOPLEVEL && ActiveSnapshotSet() ? GetActiveSnapshot() : NULL;
 	nested_registered = nested_snapshot != NULL ? nested_snapshot->regd_count : 0;
+	in_row_command = kind == T_CopyStmt ? ((CopyStmt *) plan->utilityStmt)->is_from : !runs_queries(plan->utilityStmt);
 	utility_depth++;
 	PG_TRY();
 	{
@@ -1010,6 +1019,7 @@ utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityConte
 	{
 		nested_snapshot = outer_snapshot;
 		nested_registered = outer_registered;
+		in_row_command = outer_row_command;
 		if (--utility_depth == 0)
 			utility_portal = NULL;
 	}
