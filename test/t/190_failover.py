@@ -220,9 +220,10 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
         batches = s.on(HERE, batch % (0, 1))
         replicas.move(c, 2, 1, HERE)
         for condition in (f"ctid = '{tid}'", f"ctid = ANY ('{{\"{tid}\"}}')",
-                          f"ctid::text = '{tid}'", f"concat(ctid) = '{tid}'", "ctid IN (TABLE kept)",
-                          "id IN (WITH x AS MATERIALIZED (SELECT id, ctid::text AS place FROM item)"
-                          f" SELECT id FROM x WHERE place = '{tid}')"):
+                          f"ctid::text = '{tid}'", f"concat(ctid) = '{tid}'",
+                          "ctid IN (TABLE kept)",
+                          "id IN (WITH x AS MATERIALIZED (SELECT id, ctid::text AS tid FROM item)"
+                          f" SELECT id FROM x WHERE tid = '{tid}')"):
             fails("55000", t.run, "DELETE FROM item WHERE " + condition)
         t.run("DELETE FROM item WHERE ctid IN (SELECT ctid FROM item WHERE id = 7)")
         for session in t, rereader:  # A new read cannot make the old value acceptable.
