@@ -221,7 +221,7 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
         replicas.move(c, 2, 1, HERE)
         for condition in (f"ctid = '{tid}'", f"ctid = ANY ('{{\"{tid}\"}}')",
                           f"ctid::text = '{tid}'", f"concat(ctid) = '{tid}'",
-                          "ctid IN (TABLE kept)",
+                          "ctid IN (TABLE kept)", f"""ROW(ctid)::text = '("{tid}")'""",
                           "id IN (WITH x AS MATERIALIZED (SELECT id, ctid::text AS tid FROM item)"
                           f" SELECT id FROM x WHERE tid = '{tid}')"):
             fails("55000", t.run, "DELETE FROM item WHERE " + condition)

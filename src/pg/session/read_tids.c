@@ -88,10 +88,11 @@ typedef struct TidUse
 	List *sources; /* of those tables, as far as the plan reads or writes them */
 	const List *range_table;
 	ParamListInfo parameters;
-	bool changes_rows; /* it is an UPDATE, a DELETE or a MERGE */
-	bool may_compare;  /* the current expression is a condition, or may feed one of such a change */
-	List *row_nodes;   /* the PlanStates that may return a ctid of those tables */
-	List *known_tids;  /* the ItemPointers that it brings as constants and parameters */
+	bool changes_rows; /* it has an UPDATE, a DELETE or a MERGE */
+	bool is_in_condition;
+	bool may_compare; /* the current expression is a condition, or may feed one of such a change */
+	List *row_nodes;  /* the PlanStates that may return a ctid of those tables */
+	List *known_tids; /* the ItemPointers that it brings as constants and parameters */
 	bool brings_unknown;
 	bool brings_bounds;
 	bool brings_first_bound;
@@ -195,6 +196,17 @@ static bool converts_tid(const Node *node)
 	return false;
 }
 
+/* A row of a subquery may contain a tuple ID. Target lists have such rows for PostgreSQL's own use. */
+static bool may_hide_tid(const Node *node)
+{
+	const ListCell *cell;
+
+	foreach (cell, IsA(node, RowExpr) ? ((const RowExpr *) node)->args : NIL)
+		if (has_tid_type(lfirst(cell)))
+			return true;
+	return IsA(node, Var) && ((const Var *) node)->vartype == RECORDOID;
+}
+
 /*
  * Collects the tuple IDs that the statement has not read from a row's ctid itself. Returns true at the
  * first one whose value is unknown.
@@ -213,7 +225,7 @@ static bool brings_tid(Node *node, TidUse *use)
 		IsA(node, FieldSelect) || IsA(node, CoerceViaIO) || IsA(node, ArrayCoerceExpr))
 		if (has_tid_type(node))
 			return true;
-	if (use->may_compare && converts_tid(node))
+	if ((use->may_compare && converts_tid(node)) || (use->is_in_condition && may_hide_tid(node)))
 		return true;
 	return expression_tree_walker(node, brings_tid, use);
 }
@@ -294,9 +306,10 @@ static bool examine_node(PlanState *node, TidUse *use)
 {
 	const Plan *plan = node->plan;
 
+	use->is_in_condition = false;
 	use->may_compare = use->changes_rows && !IsA(plan, ModifyTable);
 	use->brings_unknown |= brings_tid((Node *) plan->targetlist, use);
-	use->may_compare = true;
+	use->is_in_condition = use->may_compare = true;
 	use->brings_unknown |=
 		brings_tid((Node *) list_make2(plan->qual, special_conditions(plan)), use);
 	if (returns_tids(plan) ||
@@ -693,7 +706,8 @@ void read_tids_started(QueryDesc *query)
 
 	if (use.roots == NIL || remote_tables_empty > 0)
 		return;
-	use.changes_rows = plan->commandType != CMD_SELECT && plan->commandType != CMD_INSERT;
+	use.changes_rows = plan->hasModifyingCTE ||
+					   (plan->commandType != CMD_SELECT && plan->commandType != CMD_INSERT);
 	(void) examine_node(query->planstate, &use);
 	brings_tids = use.known_tids != NIL || use.brings_unknown;
 	shows = shows_tids(plan);
