@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
-from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
+from scenario import (SECONDS, Session, local, make, overtake, release, same_schema, stop_applier,
+                      stopped, wait_until_blocked)
 
 setup(nodes=3, scope="server")
 
@@ -380,6 +381,28 @@ def builders_ignore_a_read_only_default(c):
         finally:
             session.execute(alter + "RESET default_transaction_read_only")
     everywhere(c, "SELECT count(*) FROM pg_indexes WHERE tablename ~ '^frozen'", "6")
+
+
+@test
+def the_cleanup_of_a_failed_build_gives_way_to_the_applier(c):
+    """The cleanup changes one row of the build and waits for another, while the applier needs the
+    first one."""
+    make(c, "CREATE TABLE abandoned (a int)")
+    node_at = "SELECT node_id FROM nodedb.index_builds WHERE node_id > 0 ORDER BY ctid %s LIMIT 1"
+    with Session(c, 1, "SET nodedb.stop_at = 'index-built'") as builder, Session(c, 1) as holder:
+        builder.start("CREATE INDEX CONCURRENTLY ON abandoned (a)")
+        stopped(c, 1, "index-built", builder.pid)
+        first, last = (c.value(1, node_at % order) for order in ("ASC", "DESC"))
+        holder.execute("BEGIN; SELECT FROM nodedb.index_builds WHERE node_id = %s FOR UPDATE"
+                       % last)
+        c.execute(1, "SELECT pg_cancel_backend($1)", builder.pid)
+        wait_until_blocked(c, builder, holder)
+        overtake(c, 2, "UPDATE nodedb.index_builds SET state = state WHERE node_id = " + first)
+        c.wait_caught_up(SECONDS)
+        holder.execute("ROLLBACK")
+        builder.end()
+    poll("the end of the build", lambda: not c.execute(2, "TABLE nodedb.index_builds"), SECONDS)
+    make(c, "DROP TABLE abandoned")
 
 
 @test

@@ -141,6 +141,7 @@ typedef struct Build
 	char *failed; /* "node: reason"; NULL: none */
 	bool gone;	  /* the rows have been removed, or are unwanted */
 	WaitHeadway headway;
+	bool is_cleaning_up; /* after an error */
 } Build;
 
 static bool row_applied = false; /* in this transaction */
@@ -378,6 +379,14 @@ static void commit(void)
 	CommitTransactionCommand();
 }
 
+/* The rows of a failed build would otherwise remain until the session ends. */
+static bool is_worth_retrying(const Build *b, int code)
+{
+	return ERRCODE_TO_CATEGORY(code) == ERRCODE_TO_CATEGORY(ERRCODE_T_R_SERIALIZATION_FAILURE) ||
+		   (b->is_cleaning_up &&
+			(code == ERRCODE_QUERY_CANCELED || code == ERRCODE_LOCK_NOT_AVAILABLE));
+}
+
 /* A query of ours in a transaction of its own; a conflict is tried again. */
 static void in_own_transaction(void (*run)(void *arg), Build *b)
 {
@@ -393,8 +402,7 @@ static void in_own_transaction(void (*run)(void *arg), Build *b)
 		}
 		PG_CATCH();
 		{
-			if (ERRCODE_TO_CATEGORY(geterrcode()) !=
-				ERRCODE_TO_CATEGORY(ERRCODE_T_R_SERIALIZATION_FAILURE))
+			if (!is_worth_retrying(b, geterrcode()))
 				PG_RE_THROW();
 			FlushErrorState();
 			AbortCurrentTransaction();
@@ -803,10 +811,12 @@ static void run_build(Build *b)
 		error = CopyErrorData();
 		FlushErrorState();
 		AbortCurrentTransaction();
-		HOLD_INTERRUPTS();
+		/* Interrupts stay enabled, because the applier may need a row that this session has locked. */
+		b->is_cleaning_up = true;
 		PG_TRY();
 		{
 			in_own_transaction(make_unwanted, b);
+			b->is_cleaning_up = false;
 			if (error->sqlerrcode != ERRCODE_QUERY_CANCELED &&
 				error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN &&
 				error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
@@ -825,7 +835,6 @@ static void run_build(Build *b)
 			ThrowErrorData(second);
 		}
 		PG_END_TRY();
-		RESUME_INTERRUPTS();
 		StartTransactionCommand(); /* the code that catches the error expects one */
 		MemoryContextSwitchTo(context);
 		ReThrowError(error);
