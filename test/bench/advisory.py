@@ -50,7 +50,7 @@ def wait_after(c, end):
 
 def main():
     seconds = int(sys.argv[1]) if len(sys.argv) > 1 else 4
-    with Cluster(nodes=3) as c:
+    with Cluster(nodes=3, scope="server") as c:
         c.lead(1, 1)
         c.execute(1, "CREATE TABLE b (a int)")
         for clients in (1, 8):

@@ -172,7 +172,7 @@ def main():
                         help="a setting for the cluster's session, such as nodedb.pushdown=off")
     parser.add_argument("--explain", action="store_true", help="show the cluster's plans")
     options = parser.parse_args()
-    with cluster.Cluster(options.nodes, conf=CONF, factor=options.factor,
+    with cluster.Cluster(options.nodes, conf=CONF, factor=options.factor, scope="server",
                          init_options="data_groups => %d" % (SHARDS + 1)) as c, \
             plain.server(c, PLAIN_CONF) as server:
         load(c, server, options.scale)

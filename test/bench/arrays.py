@@ -107,7 +107,8 @@ def compact(c, side):
 
 def main():
     side = int(sys.argv[1]) if len(sys.argv) > 1 else 1024
-    with Cluster(nodes=3) as c, tempfile.NamedTemporaryFile("w", suffix=".sql") as file:
+    with Cluster(nodes=3, scope="server") as c, \
+            tempfile.NamedTemporaryFile("w", suffix=".sql") as file:
         script(side, file)
         os.chmod(file.name, 0o644)
         plain = c.new_server()

@@ -51,7 +51,7 @@ def measure(c, client, fault):
 
 def main():
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 1
-    with Cluster(nodes=3, netns=True) as c:
+    with Cluster(nodes=3, scope="server", netns=True) as c:
         programs = documented.Programs(c, patient=False, seconds=5)
         try:
             programs.start()

@@ -111,7 +111,7 @@ def main():
 	options = parser.parse_args()
 
 	lines = ["| rows per statement | nodes | exponent | off: failed | retry: failed (again) | reserve: failed (again) |", "|---|---|---|---|---|---|"]
-	with cluster.Cluster(nodes=3, conf=["nodedb.retry_budget = 0"]) as c:
+	with cluster.Cluster(nodes=3, scope="server", conf=["nodedb.retry_budget = 0"]) as c:
 		c.execute(1, "CREATE TABLE hot (id int PRIMARY KEY, n bigint NOT NULL) WITH (fillfactor = 20)")
 		c.execute(1, "INSERT INTO hot SELECT g, 0 FROM generate_series(1, %d) g" % ROWS)
 		c.wait_caught_up()
@@ -127,7 +127,7 @@ def main():
 					lines.append("| %d | %d | %g | %s |" % (rows, nodes, exponent, " | ".join(cells)))
 					print(lines[-1], flush=True)
 	lines.append("")
-	with cluster.Cluster(nodes=1) as c:
+	with cluster.Cluster(nodes=1, scope="server") as c:
 		for line in cost(c, options.rounds) if options.rounds else ():
 			lines.append(line)
 			print(line, flush=True)

@@ -200,7 +200,8 @@ def main():
             c.start(i)
         c.wait_ready()
     else:
-        c = cluster.Cluster(nodes=1, directory=options.directory, conf=CONF + options.conf)
+        c = cluster.Cluster(nodes=1, directory=options.directory, conf=CONF + options.conf,
+                            scope="server")
         c.up()
         fill(c, options.gb)
     try:

@@ -56,7 +56,7 @@ def main():
 
 	lines = ["| clients on three nodes | client: committed/s | failed | longest | submit: committed/s | failed | longest |", "|---|---|---|---|---|---|---|"]
 	first = {}
-	with cluster.Cluster(nodes=3, conf=["nodedb.retry_budget = 0", "max_connections = 100"]) as c:
+	with cluster.Cluster(nodes=3, scope="server", conf=["nodedb.retry_budget = 0", "max_connections = 100"]) as c:
 		c.execute(1, "CREATE TABLE hot (id int PRIMARY KEY, n bigint NOT NULL) WITH (fillfactor = 20)")
 		c.execute(1, "CREATE FUNCTION step() RETURNS bigint LANGUAGE plpgsql AS $$ DECLARE v bigint; BEGIN SELECT n INTO v FROM hot WHERE id = 1 FOR UPDATE;"
 					 " UPDATE hot SET n = v + 1 WHERE id = 1; RETURN v + 1; END $$")

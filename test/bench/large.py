@@ -109,7 +109,7 @@ def main():
 	parser.add_argument("--conf", action="append", default=[], help="a line of postgresql.conf")
 	options = parser.parse_args()
 
-	with cluster.Cluster(nodes=3, conf=["max_wal_size = 8GB"] + options.conf) as c:
+	with cluster.Cluster(nodes=3, scope="server", conf=["max_wal_size = 8GB"] + options.conf) as c:
 		c.execute(1, "CREATE TABLE big (id int PRIMARY KEY, n int NOT NULL, pad text)")
 		for n in range(3):
 			c.execute(1, "CREATE TABLE big%d (id int PRIMARY KEY, n int NOT NULL, pad text)" % n)

@@ -124,7 +124,8 @@ def main():
                         help="imitate a separate machine for the new node")
     options = parser.parse_args()
     with cluster.Cluster(FACTOR, conf=CONF + ["nodedb.copy_rate = '%s'" % options.copy_rate],
-                         factor=FACTOR, init_options="data_groups => %d" % (GROUPS + 1)) as c:
+                         factor=FACTOR, scope="server",
+                         init_options="data_groups => %d" % (GROUPS + 1)) as c:
         report(*measure(c, options))
 
 

@@ -84,7 +84,7 @@ def main():
     options = parser.parse_args()
     print("| Factor | No foreign key | To an ordinary table | To a reference table |")
     print("|---|---|---|---|", flush=True)
-    with cluster.Cluster(options.nodes, conf=scale.CONF,
+    with cluster.Cluster(options.nodes, conf=scale.CONF, scope="server",
                          init_options="data_groups => %d" % (GROUPS + 1)) as c:
         for factor in (None, 3):
             if factor:

@@ -105,7 +105,7 @@ def ratio(runs, others):
 
 
 def compare(plain, folder, options):
-    with cluster.Cluster(3, conf=options.conf) as c:
+    with cluster.Cluster(3, conf=options.conf, scope="server") as c:
         load(lambda sql: c.execute(1, sql), c.dsn(1), options.loads)
         c.wait_caught_up()
         c.lead(1, 2)  # node 1 leads the other groups: it stays there

@@ -191,7 +191,8 @@ def main():
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
         results = measure([stack.enter_context(cluster.Cluster(
-            nodes, conf=CONF, factor=3, init_options="data_groups => %d" % (GROUPS + 1)))
+            nodes, conf=CONF, factor=3, scope="server",
+            init_options="data_groups => %d" % (GROUPS + 1)))
             for nodes in options.nodes], options)
     print("| Measure | %s |" % " | ".join("%d nodes" % nodes for nodes in options.nodes))
     print("|---" * (len(results) + 1) + "|")

@@ -67,7 +67,7 @@ def main():
         "COPY": "COPY loaded (v) FROM PROGRAM 'seq 1 %d'" % options.rows,
         "nextval() alone": "SELECT count(nextval('loaded_id_seq')) FROM generate_series(1, %d)"
                            % options.rows}
-    with Cluster(nodes=3, conf=["nodedb.election_timeout = 5000"]) as c:
+    with Cluster(nodes=3, scope="server", conf=["nodedb.election_timeout = 5000"]) as c:
         c.lead(1, 1)
         for node, place in (1, "leader"), (2, "follower"):
             report("single INSERT", place, time_inserts(c, node, options.inserts))

@@ -71,11 +71,22 @@ def poll(what, condition, seconds=READY_SECONDS, interval=0.1):
 		time.sleep(interval)
 
 
+def saved_ports(pattern):
+	"""Return the ports of the saved clusters (saved.py) whose folders match this pattern."""
+	ports = set()
+	for path in glob.glob(pattern + "/cluster.json"):
+		with contextlib.suppress(OSError, ValueError), open(path) as file:		# it may be in the middle of being saved
+			ports.update(port for node in json.load(file)["nodes"] for port in node[2:4])
+	return ports
+
+
 def free_ports(count, taken=()):
 	"""Ports that nobody listens on, all bound at once to be sure that they differ, and none of those that are taken: a node port is free until its server joins.
 	NODEDB_PORTS=low-high: of these, so that two programs side by side do not take the port of a server of the other that is down for a moment."""
 	low, high = os.environ.get("NODEDB_PORTS", "20000-32000").split("-")
 	held = []
+	if "NODEDB_INITDB" in os.environ:
+		taken = set(taken) | saved_ports(os.environ["NODEDB_INITDB"] + "/cluster-*")
 	try:
 		while len(held) < count:
 			port = random.randint(int(low), int(high))
@@ -494,6 +505,8 @@ class Cluster:
 		"""Call this after the node has joined, because joining may need a copy of another node."""
 		if self.untidy:
 			untidy.add_database(self.servers[i])
+			if self.scope == "server":
+				untidy.skip_oids(self.servers[i])
 
 	def drop_other_database(self, *nodes):
 		"""Prepare these nodes to receive a copy: a node refuses a copy that would discard one of its databases."""
@@ -615,12 +628,12 @@ class Cluster:
 	def groups(self, i):
 		return [int(group) for group, in self.execute(i, "SELECT group_id FROM nodedb.groups WHERE group_id > 0 ORDER BY 1")]
 
-	def wait_caught_up(self, seconds=READY_SECONDS):
+	def wait_caught_up(self, seconds=READY_SECONDS, nodes=None):
 		"""
 		Until every running node applied, of the groups that it holds, what any of them has applied by now; {group: index}.
 		Only when nothing writes meanwhile the nodes stand at the same index behind it.
 		"""
-		nodes = self.running()
+		nodes = nodes or self.running()
 		groups = poll("the groups of node %d" % nodes[0], lambda: self.groups(nodes[0]), seconds)
 
 		def applied(i):

@@ -29,7 +29,7 @@ DEADLOCKED_SECONDS = 2  # other lock waits end when the blocker is disconnected
 CONF = ["fsync = off", "autovacuum = off", "max_prepared_transactions = 10"]
 # The timeouts are long, so that a slow machine adds no error or notice to a step's output.
 CLUSTER_CONF = ["default_table_access_method = nodedb", "nodedb.commit_timeout = 60000",
-                "nodedb.schema_wait = 60000"]
+                "nodedb.schema_wait = 60000", "nodedb.debug_cores = 8"]
 
 # A port is free until its server listens, so two sites must not start at the same time.
 _starting = threading.Lock()
@@ -283,7 +283,8 @@ class ClusterSite(Site):
 
     def _start(self):
         self.cluster = cluster.Cluster(3, self.directory, conf=self.conf, database=self.database,
-                                       init_options="data_groups => %d" % self.groups)
+                                       init_options="data_groups => %d" % self.groups,
+                                       scope="server")
         self.servers = self.cluster.servers
         self.cluster.up()
         if self.remote:

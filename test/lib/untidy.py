@@ -58,6 +58,13 @@ def add_database(server):
                            "FROM generate_series(1, 100) g" % (TABLESPACE, server.number))
 
 
+def skip_oids(server):
+    """A node that has joined by a copy starts with the OID counter of its source."""
+    with pq.Connection(server.dsn(DATABASE)) as connection:
+        connection.execute("SELECT count(pg_nextoid('pg_class', 'oid', 'pg_class_oid_index'))"
+                           " FROM generate_series(1, %d)" % (server.number * 333))
+
+
 def drop_database(server):
     with pq.Connection(server.dsn("postgres")) as connection:
         connection.execute("DROP DATABASE IF EXISTS %s (FORCE)" % DATABASE)

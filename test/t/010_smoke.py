@@ -13,6 +13,7 @@ def table_is_created_everywhere(c):
 		equal(c.value(i, "SELECT a.amname FROM pg_class c JOIN pg_am a ON a.oid = c.relam WHERE c.oid = 'smoke'::regclass"), "nodedb")
 
 
+@needs(table_is_created_everywhere)
 @test
 def every_node_writes_and_every_node_reads(c):
 	for i in c:
@@ -21,16 +22,18 @@ def every_node_writes_and_every_node_reads(c):
 			equal(c.value(j, "SELECT node FROM smoke WHERE id = $1", i), str(i), "row of node %d on node %d" % (i, j))
 
 
+@needs(table_is_created_everywhere)
 @test
 def update_and_delete_reach_all(c):
 	c.execute(2, "INSERT INTO smoke SELECT g, 0, 'x' FROM generate_series(100, 199) g")
 	c.execute(3, "UPDATE smoke SET note = repeat('long', 5000) WHERE id = 150")
 	c.execute(1, "DELETE FROM smoke WHERE id BETWEEN 160 AND 199")
 	for i in c:
-		equal(c.execute(i, "SELECT count(*), max(length(note)) FROM smoke WHERE id >= 100"), [("60", "20000")], "node %d" % i)
+		equal(c.execute(i, "SELECT count(*), max(length(note)) FROM smoke WHERE id BETWEEN 100 AND 199"), [("60", "20000")], "node %d" % i)
 	same_everywhere(c, "smoke")
 
 
+@needs(table_is_created_everywhere)
 @test
 def own_writes_are_seen_before_commit_by_nobody_else(c):
 	with c.connect(1) as one:
@@ -43,6 +46,7 @@ def own_writes_are_seen_before_commit_by_nobody_else(c):
 		equal(c.value(i, "SELECT count(*) FROM smoke WHERE id = 300"), "0")
 
 
+@needs(table_is_created_everywhere)
 @test
 def savepoint_that_was_rolled_back_leaves_nothing(c):
 	with c.connect(2) as two:
@@ -52,6 +56,7 @@ def savepoint_that_was_rolled_back_leaves_nothing(c):
 		equal(c.execute(i, "SELECT id FROM smoke WHERE id BETWEEN 400 AND 499 ORDER BY id"), [("400",), ("402",)])
 
 
+@needs(table_is_created_everywhere)
 @test
 def second_of_two_conflicting_updates_waits(c):
 	c.execute(1, "INSERT INTO smoke VALUES (500, 0, 'base')")
@@ -67,6 +72,7 @@ def second_of_two_conflicting_updates_waits(c):
 		equal(c.value(i, "SELECT node FROM smoke WHERE id = 500"), "3", "node %d" % i)
 
 
+@needs(table_is_created_everywhere)
 @test
 def same_key_inserted_on_two_nodes_enters_once(c):
 	with Session(c, 1) as one, Session(c, 3) as three:
@@ -79,6 +85,7 @@ def same_key_inserted_on_two_nodes_enters_once(c):
 		equal(c.execute(i, "SELECT node FROM smoke WHERE id = 600"), [("3",)])
 
 
+@needs(table_is_created_everywhere)
 @test
 def cluster_goes_on_without_its_leader_and_the_node_comes_back(c):
 	dead = c.leader()
@@ -95,6 +102,7 @@ def cluster_goes_on_without_its_leader_and_the_node_comes_back(c):
 	same_everywhere(c, "smoke")
 
 
+@needs(every_node_writes_and_every_node_reads)
 @test
 def all_nodes_killed_at_once_lose_nothing(c):
 	before = c.execute(1, "SELECT count(*), sum(id) FROM smoke")

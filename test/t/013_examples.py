@@ -53,6 +53,7 @@ FIXTURES = """
          WHERE id IN (a, b)'"""
 
 FOLDER = tempfile.mkdtemp(prefix="nodedb-examples-")
+founders = []  # the servers on which an example has created another cluster
 
 
 def host_options(c, i):
@@ -62,7 +63,10 @@ def host_options(c, i):
 def node_for(c, text):
     """Return the node on which the reader types this example."""
     if SQL.match(text) and ("join_cluster(" in text or "init_cluster(" in text):
-        return c.new_server()
+        node = c.new_server()
+        if "init_cluster(" in text:
+            founders.append(node)
+        return node
     return 1
 
 
@@ -145,6 +149,8 @@ def docs(c):
     chosen = [f"docs/{name}.md" for name in os.environ.get("PAGES", "").split()]
     pages = sorted(set(glob.glob("docs/*.md", root_dir=manual.ROOT)) - {"docs/tutorial.md"})
     run_pages(c, chosen or [page for page in pages if page not in ELSEWHERE], replacements)
+    while founders:
+        c.servers.pop(founders.pop()).discard()
     if chosen:
         return
     count = "SELECT count(*) FROM "

@@ -82,8 +82,10 @@ def row_level_security_holds_on_every_node(c):
 
 @test
 def temporary_and_unlogged_tables_are_the_nodes_own(c):
+	"""Unlogged tables are local only if a session with scope `database` creates them."""
 	make(c, "CREATE TABLE shared (id int PRIMARY KEY, t text)")
 	with c.connect(1) as one:
+		one.execute("SET nodedb.scope = database")
 		one.execute("CREATE TEMP TABLE mine (id int, t text); CREATE UNLOGGED TABLE fast (id int); INSERT INTO mine VALUES (1, 'a'); INSERT INTO fast VALUES (1)")
 		one.execute("BEGIN; INSERT INTO shared SELECT * FROM mine; UPDATE mine SET t = 'b'; INSERT INTO fast SELECT id FROM shared; COMMIT")
 		equal(one.value("SELECT (SELECT t FROM mine) || (SELECT count(*) FROM fast)"), "b2")

@@ -10,12 +10,14 @@ import subprocess
 import time
 from typing import Iterator
 
-from harness import Cluster, equal, fails, main, poll, same_everywhere, setup, test
+from harness import Cluster, equal, fails, fixture, main, needs, poll, same_everywhere, setup, test
 from cluster import BIN
 from pq import Connection
 from scenario import SKIP_LOCKS, Session, overtake, release, stopped, wait_until_blocked
+from stuck import alone
 from workers import stop_when_idle
 from unprepared import unprepared
+import untidy
 
 setup(nodes=3, conf=["max_prepared_transactions = 1"])
 
@@ -96,13 +98,17 @@ def refresh_disturbs_no_reader_elsewhere(c: Cluster) -> None:
         equal(refresh.end(), "ok")
 
 
+@fixture
+def table_kept(c: Cluster) -> None:
+    c.execute(1, "CREATE TABLE kept (id int)")
+
+
 @test
 def what_one_node_alone_has_is_durable(c: Cluster) -> None:
     """Node-local changes are durable in a transaction that also writes replicated rows.
 
     The WAL writer is paused, so only the committing backend can flush the WAL.
     """
-    c.execute(1, "CREATE TABLE kept (id int)")
     c.execute(1, """SET default_table_access_method = heap; SET nodedb.replicate_ddl = off;
         CREATE TABLE diary (a int) PARTITION BY LIST (a); CREATE SEQUENCE here_no;
         CREATE TABLE diary1 PARTITION OF diary FOR VALUES IN (1);
@@ -166,12 +172,15 @@ def lost_standby(c: Cluster) -> Iterator[None]:
 WAITS = "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND $2 IN (wait_event, wait_event_type)"
 
 
+@fixture
+def table_told(c: Cluster) -> None:
+    c.execute(1, "CREATE TABLE told (id int)")
+
+
 @test
 def notifications_hold_up_nobody_else(c: Cluster) -> None:
-    """The server's lock for them is kept by a session of another database."""
-    c.execute(1, "CREATE TABLE told (id int)")
-    with Connection(c.dsn(1).replace("dbname=nodedb", "dbname=postgres")) as other, \
-            c.connect(1) as one:
+    """The server's lock for them is kept by a session of a node-local database."""
+    with Connection(c.dsn(1, untidy.DATABASE)) as other, c.connect(1) as one:
         with lost_standby(c):
             other.send("CREATE TABLE written (a int); NOTIFY a")
             poll("the lock", lambda: c.value(1, WAITS, other.pid, "SyncRep"))
@@ -262,7 +271,7 @@ def the_ledger_stays_small(c: Cluster) -> None:
 def foreign_server_commits_only_what_the_cluster_does(c: Cluster) -> None:
     """Another database of node 1's own server; a transaction that loses leaves nothing there."""
     c.execute(1, "CREATE EXTENSION postgres_fdw")
-    c.execute(1, "CREATE DATABASE other")
+    alone(c, 1, "CREATE DATABASE other")
     dsn = c.dsn(1).replace("dbname=nodedb", "dbname=other")
     with Connection(dsn) as other:
         other.execute("CREATE TABLE bill (id int)")
@@ -279,7 +288,7 @@ def foreign_server_commits_only_what_the_cluster_does(c: Cluster) -> None:
         c.execute(1, "INSERT INTO paid VALUES (1, 0), (2, 0)")
         c.wait_caught_up()
         applier = int(c.value(1, "SELECT pid FROM pg_stat_activity WHERE backend_type = "
-                                 "'nodedb applier'"))
+                                 "'nodedb applier' AND datname = current_database()"))
         for writes in (["INSERT INTO bill VALUES (1)", "UPDATE paid SET n = n + 1 WHERE id = 1"],
                        ["UPDATE paid SET n = n + 1 WHERE id = 1", "INSERT INTO bill VALUES (1)"],
                        ["WITH b AS (INSERT INTO bill VALUES (1)) "
@@ -369,6 +378,7 @@ def large_objects_are_on_all_nodes(c: Cluster) -> None:
     c.execute(2, "SELECT lo_unlink(4000003)")
 
 
+@needs(large_objects_are_on_all_nodes)
 @test
 def large_objects_conflict_like_rows(c: Cluster) -> None:
     """The second change waits, or fails if its lock is lost. New objects never conflict."""
@@ -398,6 +408,7 @@ def large_objects_conflict_like_rows(c: Cluster) -> None:
     equal(len(large_objects(c)) > 60, True)
 
 
+@needs(large_objects_are_on_all_nodes)
 @test
 def clients_use_the_fast_path(c: Cluster) -> None:
     """psql's \\lo_ commands, vacuumlo and pg_dump call libpq's functions."""

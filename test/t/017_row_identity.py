@@ -10,7 +10,7 @@ import os
 import signal
 import subprocess
 
-from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import equal, fails, fixture, long_test, main, poll, same_everywhere, setup, test
 from cluster import BIN
 from scenario import Session, local, make, release, stopped
 from workers import stop_when_idle
@@ -75,9 +75,8 @@ def commit_concurrently(c, first, second):
     return outcomes
 
 
-def make_tables(c):
-    if c.value(1, "SELECT to_regclass('note')"):
-        return
+@fixture
+def tables(c):
     for table, definition in {**PARENTS, **UNNAMED}.items():
         make(c, "CREATE TABLE %s %s" % (table, definition.format(table)))
     for table in PARENTS:
@@ -112,7 +111,6 @@ def moved_row_is_not_skipped(c):
 
 @test
 def parent_is_not_removed_under_a_new_child(c):
-    make_tables(c)
     removals = ("DELETE FROM {0} WHERE code = '{1}'",
                 "UPDATE {0} SET code = '-{1}' WHERE code = '{1}'")
     for table, removal, child_first in itertools.product(PARENTS, removals, (True, False)):
@@ -127,7 +125,6 @@ def parent_is_not_removed_under_a_new_child(c):
 
 @long_test
 def lock_of_a_child_survives_an_update_of_its_parent(c):
-    make_tables(c)
     for table, update, node in itertools.product(PARENTS, UPDATES, (1, 2)):
         code = add_parent(c, table)
         with Session(c, 1) as child:
@@ -142,7 +139,6 @@ def lock_of_a_child_survives_an_update_of_its_parent(c):
 
 @test
 def open_update_survives_a_child_from_another_node(c):
-    make_tables(c)
     for table in sorted(PARENTS.keys() - {"unhashable"}):
         code = add_parent(c, table)
         with Session(c, 1) as child, Session(c, 2) as parent:
@@ -156,7 +152,6 @@ def open_update_survives_a_child_from_another_node(c):
 
 @test
 def change_of_any_unique_column_conflicts_with_the_lock(c):
-    make_tables(c)
     for table, change in ("two_values", "other = NULL"), ("first_is_null", "a = code"):
         code = add_parent(c, table)
         with Session(c, 1) as child, Session(c, 2) as parent:
@@ -172,7 +167,6 @@ def lock_follows_an_update_that_overtook_it(c):
     """Heap loses a KEY SHARE lock if the update that it waited for aborts and another one begins
     before the waiter runs again (capture/lock_chain.c). Tables with a primary key are affected too.
     """
-    make_tables(c)
     for table, deletes in itertools.product(("plain", "identity_index"), (True, False)):
         code = add_parent(c, table)
         update = UPDATES[0].format(table, code)
@@ -206,7 +200,6 @@ def add_twins(c, table):
 
 @test
 def update_waits_for_the_lock_of_a_row_without_a_unique_value(c):
-    make_tables(c)
     for table in UNNAMED:
         code, lock = add_twins(c, table)
         with Session(c, 1) as holder, Session(c, 1) as writer:
@@ -220,7 +213,6 @@ def update_waits_for_the_lock_of_a_row_without_a_unique_value(c):
 
 @test
 def row_without_a_unique_value_is_locked_in_its_newest_version(c):
-    make_tables(c)
     for table in UNNAMED:
         code, lock = add_twins(c, table)
         with Session(c, 1) as holder, Session(c, 1) as writer:
@@ -238,7 +230,6 @@ def row_without_a_unique_value_is_locked_in_its_newest_version(c):
 
 @test
 def update_on_another_node_conflicts_with_such_a_lock(c):
-    make_tables(c)
     for table in UNNAMED:
         code, lock = add_twins(c, table)
         with Session(c, 1) as holder, Session(c, 2) as writer:

@@ -37,7 +37,7 @@ def goes_on(c, i, n=0):
 	poll("further commits, seen on node %d" % i, lambda: commits(c, i) > before + n, 120)
 
 
-@test
+@fixture
 def tables_are_made(c):
 	pgbench.initialize(c, SCALE)
 	same_everywhere(c, *pgbench.TABLES)

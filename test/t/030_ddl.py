@@ -178,6 +178,7 @@ def partitions(c):
 	same_everywhere(c, "part")
 
 
+@needs(tables)
 @test
 def all_other_objects(c):
 	alternate(c, [command for command in OTHERS if has_icu() or "icu" not in command])
@@ -244,6 +245,7 @@ def places_of_indexes_are_of_the_node(c):
 	same_schema(c)
 
 
+@needs(tables)
 @test
 def objects_of_a_session_stay_there(c):
 	"""In the schema of temporary objects, or of a temporary table's type: nobody else could make them."""
@@ -317,6 +319,7 @@ def row_that_changes_behind_a_schema_change_and_a_lock_is_in_its_indexes(c):
 			equal(s.value("SELECT id FROM behind WHERE k = 13"), "3", "node %d" % i)
 
 
+@needs(ddl_and_rows_in_one_transaction)
 @test
 def rolled_back_ddl_leaves_nothing(c):
 	before = dump(c, 1)
@@ -445,12 +448,16 @@ def d11_values_are_the_same_everywhere(c):
 	same_everywhere(c, "d11")
 
 
-@test
-def ddl_waits_for_a_writer_elsewhere_and_nobody_else(c):
+@fixture
+def conf_and_bystander(c):
 	c.execute(1, "CREATE TABLE conf (id int PRIMARY KEY, a int)")
 	c.execute(1, "ALTER TABLE conf ADD CONSTRAINT late CHECK (a > 0) NOT VALID")
 	c.execute(1, "CREATE TABLE bystander (id int PRIMARY KEY)")
 	c.wait_caught_up()
+
+
+@test
+def ddl_waits_for_a_writer_elsewhere_and_nobody_else(c):
 	with Session(c, 1) as ddl, Session(c, 2) as writer, c.connect(3) as other:
 		writer.execute("BEGIN; INSERT INTO conf VALUES (1, 1)")
 		other.execute("BEGIN; INSERT INTO bystander VALUES (1)")
@@ -474,6 +481,7 @@ def ddl_waits_for_a_writer_elsewhere_and_nobody_else(c):
 	same_everywhere(c, "conf", "bystander")
 
 
+@needs(ddl_waits_for_a_writer_elsewhere_and_nobody_else)
 @test
 def open_ddl_blocks_writers_elsewhere_until_it_ends(c):
 	with Session(c, 1) as ddl, Session(c, 2) as writer:
@@ -485,6 +493,7 @@ def open_ddl_blocks_writers_elsewhere_until_it_ends(c):
 		equal(writer.end(), "ok")
 
 
+@needs(ddl_waits_for_a_writer_elsewhere_and_nobody_else)
 @test
 def open_ddl_without_locks_refuses_writers_elsewhere_until_it_ends(c):
 	with Session(c, 1, SKIP_LOCKS) as ddl:
@@ -583,7 +592,8 @@ def heap_tables_stay_local(c):
 		one.execute("CREATE TABLE here (id serial PRIMARY KEY, a int) USING heap")
 		one.execute("ALTER TABLE here ADD COLUMN r float DEFAULT random()")
 		one.execute("CREATE INDEX ON here (a); COMMENT ON TABLE here IS 'mine'; GRANT SELECT ON here TO PUBLIC; TRUNCATE here")
-		one.execute("CREATE UNLOGGED TABLE unlogged (a int); CREATE TEMP TABLE tmp (a int); CREATE TEMP VIEW tv AS SELECT * FROM tmp")
+		one.execute("SET nodedb.scope = database; CREATE UNLOGGED TABLE unlogged (a int); RESET nodedb.scope")
+		one.execute("CREATE TEMP TABLE tmp (a int); CREATE TEMP VIEW tv AS SELECT * FROM tmp")
 		one.execute("CREATE VIEW becomes_temp AS SELECT * FROM tmp; ALTER TABLE tmp ADD COLUMN b int; DROP VIEW becomes_temp")
 		one.execute("SET nodedb.replicate_ddl = off; CREATE VIEW here_view AS SELECT * FROM here")
 		one.execute("SET nodedb.replicate_ddl = on; SET default_table_access_method = heap")
@@ -600,6 +610,7 @@ def heap_tables_stay_local(c):
 	same_schema(c)
 
 
+@needs(partitions, all_other_objects)
 @test
 def what_mixes_kinds_is_refused(c):
 	c.execute(1, "CREATE TABLE lo (id int PRIMARY KEY) USING heap; CREATE TABLE di (id int PRIMARY KEY)")
@@ -611,8 +622,8 @@ def what_mixes_kinds_is_refused(c):
 					"CREATE TABLE bad () INHERITS (lo)", "CREATE TABLE bad () INHERITS (di) USING heap", "ALTER TABLE lo INHERIT di",
 					"CREATE RULE bad AS ON INSERT TO di DO ALSO INSERT INTO lo VALUES (NEW.id)",
 					"CREATE POLICY bad ON di USING (EXISTS (SELECT 1 FROM lo))", "TRUNCATE lo, di", "DROP TABLE lo, di",
-					"ALTER TABLE di SET UNLOGGED",
-					"ALTER SEQUENCE sq SET UNLOGGED", "CREATE UNLOGGED SEQUENCE usq; ALTER SEQUENCE usq SET LOGGED",
+					"SET nodedb.scope = database; ALTER TABLE di SET UNLOGGED",
+					"SET nodedb.scope = database; ALTER SEQUENCE sq SET UNLOGGED", "SET nodedb.scope = database; CREATE UNLOGGED SEQUENCE usq; ALTER SEQUENCE usq SET LOGGED",
 					"CREATE TABLE bad PARTITION OF part FOR VALUES IN ('z') USING heap", "ALTER TABLE part ATTACH PARTITION lo FOR VALUES IN ('z')",
 					"SET nodedb.replicate_ddl = off; CREATE UNIQUE INDEX ON di ((id + 1))",
 					"SET nodedb.replicate_ddl = off; ALTER TABLE di ADD COLUMN a int", "SET nodedb.replicate_ddl = off; DROP TABLE di",

@@ -51,7 +51,7 @@ def cut_off(c, victim, key):
 	same_everywhere(c, "cut")
 
 
-@test
+@fixture
 def table_is_made(c):
 	c.execute(1, "CREATE TABLE cut (id int PRIMARY KEY, note text)")
 

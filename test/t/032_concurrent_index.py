@@ -37,9 +37,9 @@ def used(c, name, sql):
 			equal(name in str(connection.execute("EXPLAIN " + sql)), True, "node %d uses %s" % (i, name))
 
 
-@test
+@fixture
 def table_is_made(c):
-	make(c, "CREATE TABLE t (id int PRIMARY KEY, a int, b text)")
+	make(c, "CREATE TABLE t (id int PRIMARY KEY, a int, b text)", "CREATE TABLE unrelated (id int PRIMARY KEY)")
 	c.execute(1, "INSERT INTO t SELECT g, g % 100, 'b' || g FROM generate_series(1, 20000) g")
 	c.wait_caught_up()
 
@@ -59,6 +59,7 @@ def built_on_every_node(c):
 	fails("42P07", c.execute, 1, "CREATE INDEX CONCURRENTLY t_b_idx ON t (b)")
 
 
+@needs(built_on_every_node)
 @test
 def dropped_on_every_node(c):
 	c.execute(3, "DROP INDEX CONCURRENTLY t_b_idx")
@@ -83,7 +84,6 @@ def writers_go_on(c):
 				except Error as error:
 					errors.append(error)
 					return
-	c.execute(1, "CREATE TABLE unrelated (id int PRIMARY KEY)")
 	threads = [threading.Thread(target=write, args=(i,), daemon=True) for i in c]
 	for thread in threads:
 		thread.start()
@@ -378,6 +378,7 @@ def duplicates_after_it_was_looked_at(c):
 		fails("23505", c.execute, i, "INSERT INTO dupr VALUES (2005, 1000)")
 
 
+@needs(duplicates_after_it_was_looked_at)
 @test
 def enforced_between_nodes_afterwards(c):
 	with Session(c, 2) as two, Session(c, 3) as three:
@@ -460,6 +461,7 @@ def origin_dies_before_it_is_in_the_log(c):
 	same_everywhere(c, "dies")
 
 
+@needs(origin_dies_before_it_is_in_the_log)
 @long_test
 def origin_dies_when_it_is_in_the_log(c):
 	"""It finds its own entry in the log, as the others do."""
@@ -491,6 +493,7 @@ def a_node_is_away(c):
 	fails("23505", c.execute, 3, "INSERT INTO away VALUES (5000, 5)")
 
 
+@needs(a_node_is_away)
 @long_test
 def another_index_of_that_name_is_not_marked(c):
 	"""On node 3 somebody has put another one in its place meanwhile: it is made anew there. And IF NOT EXISTS by itself makes nothing unique."""
@@ -507,6 +510,7 @@ def another_index_of_that_name_is_not_marked(c):
 		equal(local(c, i, "SELECT indisunique FROM pg_index WHERE indexrelid = 'away_c'::regclass"), "f", "node %d" % i)
 
 
+@needs(built_on_every_node, writers_go_on, server_that_dies_goes_on_building, duplicates_in_the_data, a_node_is_away)
 @long_test
 def node_that_joins_later_has_it(c):
 	i = c.add()

@@ -60,6 +60,7 @@ def create_is_for_all(c):
 	same_extensions(c)
 
 
+@needs(create_is_for_all)
 @test
 def equal_values_conflict_over_nodes(c):
 	with Session(c, 1) as one, Session(c, 2) as two:
@@ -209,6 +210,7 @@ def table_of_an_extension_is_replicated(c):
 			os.unlink(path)
 
 
+@needs(create_is_for_all, version_schema_and_cascade_travel, made_by_hand_before_is_left_alone)
 @test
 def drop_is_for_all(c):
 	fails("2BP01", c.execute, 1, "DROP EXTENSION citext")
@@ -220,6 +222,7 @@ def drop_is_for_all(c):
 	same_extensions(c)
 
 
+@needs(version_schema_and_cascade_travel)
 @test
 def change_elsewhere_conflicts_with_drop(c):
 	with c.connect(2) as connection:

@@ -9,6 +9,7 @@ import cluster as cluster_module
 import pq
 from scenario import release, stop_applier, stopped
 from unprepared import unprepared
+import untidy
 
 setup(nodes=3, conf=["nodedb.schema_wait = 60000", "nodedb.commit_timeout = 5000"])
 
@@ -25,8 +26,8 @@ FROM pg_database d WHERE datname = 'nodedb'"""
 HERE_ONLY = "SET nodedb.replicate_ddl = off; "
 
 
-def connect(c, i, database="postgres", user="postgres"):
-    """By default where createuser and its like connect: a database that is not replicated."""
+def connect(c, i, database=untidy.DATABASE, user="postgres"):
+    """By default to a database that is not replicated."""
     return pq.Connection(c.servers[i].dsn(database).replace("user=postgres", "user=" + user), 60)
 
 
@@ -112,7 +113,7 @@ def programs_that_connect_to_postgres(c):
     equal(roles(c, "^made"), [[]] * 3)
     program(c, 2, "psql", "-X", "postgres", input=dumped)
     equal(roles(c, "^made"), [["made_by_program"]] * 3)
-    program(c, 2, "psql", "-X", "postgres", "--single-transaction", "-v", "ON_ERROR_STOP=1",
+    program(c, 2, "psql", "-X", untidy.DATABASE, "--single-transaction", "-v", "ON_ERROR_STOP=1",
             input="DROP ROLE made_by_program;\nCREATE ROLE in_one;\nDROP ROLE in_one;\n")
     same_roles(c)
 
@@ -203,9 +204,9 @@ def commands_run_once_if_the_commit_is_interrupted(c):
 @test
 def what_is_of_this_node_says_so(c):
     give(c, 1, "CREATE ROLE app")
-    for database in ("postgres", "nodedb"):
+    for database in (untidy.DATABASE, "nodedb"):
         out = program(c, 1, "psql", "-X", database, "-c",
-                      "ALTER ROLE app IN DATABASE postgres SET work_mem = '6MB'")
+                      "ALTER ROLE app IN DATABASE %s SET work_mem = '6MB'" % untidy.DATABASE)
         equal("on this node only" in out, True, out)
     equal(c.value(2, "SELECT count(*) FROM pg_db_role_setting WHERE setrole = 'app'::regrole"), "0")
     give(c, 1, "DROP ROLE app", HERE_ONLY + "CREATE ROLE here_only; DROP ROLE here_only")
@@ -215,7 +216,7 @@ def what_is_of_this_node_says_so(c):
 @test
 def replicated_privileges_never_change_on_one_node(c):
     give(c, 1, "CREATE ROLE tuner", "GRANT SET ON PARAMETER log_statement TO tuner")
-    mixed = "GRANT CREATE ON DATABASE postgres, nodedb TO tuner"
+    mixed = "GRANT CREATE ON DATABASE %s, nodedb TO tuner" % untidy.DATABASE
     fails("0A000", give, c, 1, mixed)
     fails("0A000", c.execute, 1, mixed)
     fails("55000", give, c, 2, "DROP OWNED BY tuner")

@@ -3,6 +3,7 @@
 nothing and write nothing to the log. `test/pg-suite/run --other-database` is the long form."""
 from harness import equal, fails, main, setup, test
 from pq import Connection
+from stuck import alone
 
 setup(nodes=2, conf=["max_prepared_transactions = 1"])
 
@@ -62,7 +63,7 @@ SCRIPT = [
 
 @test
 def every_hook_leaves_another_database_alone(c):
-    c.execute(1, "CREATE DATABASE shop")
+    alone(c, 1, "CREATE DATABASE shop TEMPLATE template0")
     # Without a majority, a statement that used the cluster would wait or fail.
     c.stop(2)
     with Connection(c.servers[1].dsn("shop")) as session:
@@ -78,7 +79,7 @@ def every_hook_leaves_another_database_alone(c):
 @test
 def errors_are_those_of_postgresql(c):
     c.wait_ready()
-    c.execute(1, "CREATE DATABASE office")
+    alone(c, 1, "CREATE DATABASE office TEMPLATE template0")
     with Connection(c.servers[1].dsn("office")) as session:
         session.execute("CREATE ROLE clerk")
         session.execute("CREATE TABLE desk (id int); ALTER TABLE desk OWNER TO clerk")

@@ -38,6 +38,7 @@ def in_postgres(c, node, *commands):
 			connection.execute(command)
 
 
+@needs(what_has_no_right_to_join_is_refused)
 @test
 def another_encoding_is_refused_with_the_command_that_mends_it(c):
 	in_postgres(c, 2, "DROP DATABASE nodedb", "CREATE DATABASE nodedb TEMPLATE template0 ENCODING 'SQL_ASCII' LC_COLLATE 'C' LC_CTYPE 'C'")
@@ -50,6 +51,7 @@ def another_encoding_is_refused_with_the_command_that_mends_it(c):
 	c.execute(2, "CREATE EXTENSION nodedb")
 
 
+@needs(one_node_alone_commits, another_encoding_is_refused_with_the_command_that_mends_it)
 @test
 def second_and_third_node_join(c):
 	c.join(2)
@@ -60,6 +62,7 @@ def second_and_third_node_join(c):
 	same_everywhere(c, "grown")
 
 
+@needs(second_and_third_node_join)
 @test
 def a_member_that_differs_since_a_restart_says_so(c):
 	c.servers[3].configure("nodedb.election_timeout = 700ms")
@@ -71,11 +74,13 @@ def a_member_that_differs_since_a_restart_says_so(c):
 		raise AssertionError("node 1 differs, too")
 
 
+@needs(second_and_third_node_join)
 @test
 def member_cannot_join_again(c):
 	refused(lambda: c.join(3), "a second joining")
 
 
+@needs(second_and_third_node_join)
 @test
 def fourth_node_joins_while_another_is_down_and_both_catch_up(c):
 	c.kill(2)
@@ -90,6 +95,7 @@ def fourth_node_joins_while_another_is_down_and_both_catch_up(c):
 	same_everywhere(c, "grown")
 
 
+@needs(fourth_node_joins_while_another_is_down_and_both_catch_up)
 @test
 def four_nodes_survive_the_death_of_one(c):
 	c.kill(4)

@@ -30,7 +30,7 @@ def prepare(c, sql):
 @contextlib.contextmanager
 def lagging(c, node=READER):
 	"""Nothing of other nodes is applied there meanwhile; yields what ends that early."""
-	pid = int(c.value(node, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb applier'"))
+	pid = int(c.value(node, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb applier' AND datname = current_database()"))
 	resume = lambda: os.kill(pid, signal.SIGCONT)
 	stop_when_idle(pid)
 	try:
@@ -147,7 +147,7 @@ def read(c, session, path, before_result):
 	return rows[0][0]
 
 
-@test
+@fixture
 def objects_are_made(c):
 	for sql in (
 		"CREATE TABLE r (id int PRIMARY KEY, v text, n int DEFAULT 0)",
@@ -303,14 +303,18 @@ def changes(session, sql):
 	return session.affected
 
 
+@fixture
+def table_named(c):
+	prepare(c, "CREATE TABLE named (id int PRIMARY KEY, v int, w text DEFAULT 'a')")
+	c.execute(1, "INSERT INTO named (id, v) SELECT g, 0 FROM generate_series(1, 100) g")
+	c.wait_caught_up()
+
+
 @test
 def change_of_a_named_row_asks_nobody_where_its_group_leads(c):
 	def rounds(i):
 		return int(c.value(i, "SELECT value FROM nodedb.metrics WHERE name = 'nodedb_read_rounds_total'"))
 
-	prepare(c, "CREATE TABLE named (id int PRIMARY KEY, v int, w text DEFAULT 'a')")
-	c.execute(1, "INSERT INTO named (id, v) SELECT g, 0 FROM generate_series(1, 100) g")
-	c.wait_caught_up()
 	leader = c.leader()
 	asked = {}
 	for i in (leader, leader % 3 + 1):
@@ -688,14 +692,18 @@ def fork(seen):
 	return None
 
 
-@test
-def fenced_reads_see_one_order(c):
+@fixture
+def fence_tables(c):
 	prepare(c, "CREATE TABLE fence_x (id int PRIMARY KEY, n int)")
 	prepare(c, "CREATE TABLE fence_y (id int PRIMARY KEY, n int)")
 	prepare(c, "SELECT nodedb.place_table('fence_x', 2)")
 	prepare(c, "SELECT nodedb.place_table('fence_y', 3)")
 	for table in ("fence_x", "fence_y"):
 		c.execute(1, "INSERT INTO %s VALUES (1, 0)" % table)
+
+
+@test
+def fenced_reads_see_one_order(c):
 	for node, group in ((1, 2), (2, 3)):
 		c.lead(group, node)
 	c.wait_caught_up()

@@ -4,7 +4,7 @@
 The test functions try to become a superuser, and then record the current role in a node-local heap
 table.
 """
-from harness import Error, equal, fails, main, poll, same_everywhere, setup, test
+from harness import Error, equal, fails, fixture, main, poll, same_everywhere, setup, test
 import pq
 from backlog import create_local_indexes
 
@@ -36,10 +36,8 @@ def run(session, *commands):
         session.execute(sql)
 
 
-def prepare(c):
-    if c.value(1, "SELECT count(*) FROM pg_roles WHERE rolname = 'plain'") != "0":
-        seen(c)
-        return
+@fixture
+def roles_and_functions(c):
     run(c.connect(1), "CREATE ROLE plain LOGIN", "CREATE ROLE keeper LOGIN",
         "GRANT CREATE ON DATABASE nodedb TO plain", "CREATE SCHEMA w",
         "GRANT USAGE ON SCHEMA w TO PUBLIC", "CREATE SCHEMA plain AUTHORIZATION plain",
@@ -65,7 +63,7 @@ def seen(c):
 
 @test
 def temporary_objects_take_no_catalogs_place(c):
-    prepare(c)
+    seen(c)
     with login(c, 1, "plain") as plain:
         run(plain, "CREATE SCHEMA mine", "CREATE SEQUENCE mine.s",
             "CREATE TABLE mine.t (id int PRIMARY KEY, n int)")
@@ -88,7 +86,7 @@ def temporary_objects_take_no_catalogs_place(c):
 
 @test
 def replayed_commands_run_as_their_role(c):
-    prepare(c)
+    seen(c)
     with login(c, 1, "plain") as plain:
         run(plain, "CREATE TABLE plain.d (id int PRIMARY KEY)", "INSERT INTO plain.d VALUES (1)",
             "ALTER TABLE plain.d ADD COLUMN n int DEFAULT w.stable('default')",
@@ -122,7 +120,7 @@ def replayed_commands_run_as_their_role(c):
 @test
 def indexes_are_evaluated_as_who_writes(c):
     """A function that a writer puts in the search path runs with only that writer's privileges."""
-    prepare(c)
+    seen(c)
     with login(c, 1, "keeper") as keeper, login(c, 2, "plain") as plain:
         run(keeper, function("keeper.helper(n int)", "int", "n"),
             function("keeper.f(n int)", "int", "helper(n)"), "SET search_path = keeper",
@@ -145,12 +143,13 @@ def indexes_are_evaluated_as_who_writes(c):
         with c.connect(i) as session:
             run(session, "SET search_path = plain", "SET enable_seqscan = off")
             equal(session.execute("SELECT id FROM keeper.t WHERE keeper.f(n) = 9"), [("8",)])
+    c.execute(1, "DROP TABLE keeper.t")
 
 
 @test
 def rights_that_were_lost_on_the_way(c):
     """Who has written may have lost a right when others replay the row."""
-    prepare(c)
+    seen(c)
     alone = "SET nodedb.replicate_ddl = off; SET nodedb.read_consistency = local; "
     with login(c, 1, "keeper") as keeper, login(c, 1, "plain") as plain:
         run(keeper, "CREATE TABLE keeper.l (id int PRIMARY KEY)",
@@ -167,13 +166,13 @@ def rights_that_were_lost_on_the_way(c):
         same_everywhere(c, "keeper.l")
         # The rebuild runs as the owner and succeeds, so only the log is sure to show it.
         poll("the report", lambda: "index keeper.l_on_2 is set aside" in c.log(2))
-        run(keeper, "DROP TABLE keeper.l")
+        run(keeper, "DROP TABLE keeper.l", "DROP FUNCTION keeper.inner")
 
 
 @test
 def policies_hold_where_rows_are_replayed(c):
     """A function that reads a table under row-level security gives the same value everywhere."""
-    prepare(c)
+    seen(c)
     run(c.connect(1), "CREATE TABLE w.rates (who name, n int)", "GRANT SELECT ON w.rates TO PUBLIC",
         "INSERT INTO w.rates VALUES ('plain', 2), ('keeper', 3)",
         "ALTER TABLE w.rates ENABLE ROW LEVEL SECURITY",
@@ -192,7 +191,7 @@ def policies_hold_where_rows_are_replayed(c):
 
 @test
 def shards_and_indexes_are_built_as_the_owner(c):
-    prepare(c)
+    seen(c)
     with login(c, 1, "plain") as plain:
         run(plain, function("plain.own(n int)", "int", "n * w.note('own')"),
             "CREATE TABLE s (id int PRIMARY KEY, n int)",
@@ -217,7 +216,7 @@ def shards_and_indexes_are_built_as_the_owner(c):
 
 @test
 def submitted_functions_run_as_the_caller(c):
-    prepare(c)
+    seen(c)
     c.execute(1, function("w.whoami()", "text", "current_user", "VOLATILE"))
     c.wait_caught_up()
     with c.connect(2) as session:
@@ -227,7 +226,7 @@ def submitted_functions_run_as_the_caller(c):
 
 @test
 def limits_protect_others(c):
-    prepare(c)
+    seen(c)
     c.execute(1, "ALTER ROLE plain SET nodedb.max_transaction_size = '10MB'")
     size = " options='-c nodedb.max_transaction_size=%s'"
     with login(c, 1, "plain") as plain:

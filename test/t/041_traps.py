@@ -8,7 +8,7 @@ these objects. A worker may spring a trap only as mallory, in a restricted opera
 import os
 import re
 
-from harness import equal, main, poll, setup, test
+from harness import equal, main, needs, poll, setup, test
 from scenario import local
 import pq
 
@@ -17,7 +17,8 @@ setup(nodes=3,
             "autovacuum = off", "max_worker_processes = 24",
             "search_path = 'shadow, pg_catalog, public'"])
 
-# The traps in the schema "shadow" ignore the test's own queries, which have this name.
+# The traps in the schema "shadow" ignore the test's own queries, which have this name. All traps
+# ignore the common check's query (agreement.py), whose planning folds constants in the indexes.
 os.environ["PGAPPNAME"] = "harness"
 
 # SET ROLE is refused in a restricted operation. Finding that out takes a subtransaction, which
@@ -26,7 +27,8 @@ TRAP = """CREATE FUNCTION m.trap(name text) RETURNS bool IMMUTABLE LANGUAGE plpg
     SET search_path = pg_catalog AS $$
     DECLARE restricted text := 'unknown';
     BEGIN
-        IF name = 'shadow' AND current_setting('application_name') = 'harness' THEN
+        IF current_setting('application_name') = 'harness'
+           AND (name = 'shadow' OR strpos(current_query(), 'sum(hashtextextended(ROW(') > 0) THEN
             RETURN true;
         END IF;
         IF name NOT IN ('difference', 'definer', 'compare', 'equals') THEN
@@ -183,6 +185,7 @@ def schema_changes(c):
     equal("predicate" in sprung_by_workers(c), True)
 
 
+@needs(schema_changes)
 @test
 def appliers(c):
     write_rows(c, 1, 1, 5)
@@ -193,6 +196,7 @@ def appliers(c):
     equal(reached - sprung_by_workers(c), set())
 
 
+@needs(appliers)
 @test
 def bulk_appliers(c):
     as_mallory(c, 3, "BEGIN", "CREATE TABLE m.ballast (t text)", "COMMIT", "BEGIN",
@@ -204,6 +208,7 @@ def bulk_appliers(c):
     as_mallory(c, 3, "DROP TABLE m.ballast")
 
 
+@needs(appliers)
 @test
 def builders(c):
     as_mallory(c, 2, "CREATE UNIQUE INDEX CONCURRENTLY ON m.computed (m.expression(id), n m.ops)",
@@ -215,6 +220,7 @@ def builders(c):
     sprung_by_workers(c)
 
 
+@needs(builders)
 @test
 def maintenance_functions(c):
     as_mallory(c, 1, "CREATE TABLE m.grid (x int, y int, n m.checked, PRIMARY KEY (x, y))",
@@ -241,6 +247,7 @@ def maintenance_functions(c):
     sprung_by_workers(c)
 
 
+@needs(appliers)
 @test
 def comparison(c):
     as_superuser(c, 1, "SELECT nodedb.compare_tables()")
@@ -250,6 +257,7 @@ def comparison(c):
     sprung_by_workers(c)
 
 
+@needs(appliers)
 @test
 def node_copy(c):
     c.drop_other_database(3)

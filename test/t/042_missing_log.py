@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from typing import Iterator
 
-from harness import Cluster, equal, fails, main, poll, setup, test
+from harness import Cluster, equal, fails, fixture, main, poll, setup, test
 from cluster import CONF, NODEDB_CONF, Server, as_postgres, free_ports
 from postgres import BIN
 
@@ -95,10 +95,14 @@ def expect_readable_backup(new: Cluster) -> None:
     fails(("55000", "25006"), new.execute, 1, "UPDATE account SET balance = 0")
 
 
-@test
-def a_member_waits_for_its_log(c: Cluster) -> None:
+@fixture
+def account(c: Cluster) -> None:
     c.execute(1, "CREATE TABLE account (id int PRIMARY KEY, balance int)")
     c.execute(1, "INSERT INTO account VALUES (1, 100)")
+
+
+@test
+def a_member_waits_for_its_log(c: Cluster) -> None:
     with started_without(c, "nodedb"):
         expect_waiting_member(c)
     equal(c.value(1, BALANCE), "100")

@@ -7,6 +7,7 @@ import threading
 from harness import *
 from scenario import *
 import pq
+import untidy
 
 BACK = 3				# the node that is killed and comes back
 setup(nodes=3, conf=["nodedb.commit_timeout = 2000"])
@@ -79,8 +80,8 @@ def it_is_refused_in_time_and_goes_on_to_the_next_host(c):
 		with pq.Connection("%s options='%s'" % (c.dsn(BACK), options)) as connection:
 			equal(connection.value("SELECT to_regclass('late')"), None, options)
 	fails("08006", c.connect, BACK, 10, "strong")
-	with pq.Connection(c.servers[BACK].dsn("postgres")) as connection:
-		equal(connection.value("SELECT 1"), "1", "another database")
+	with pq.Connection(c.servers[BACK].dsn(untidy.DATABASE)) as connection:
+		equal(connection.value("SELECT 1"), "1", "a node-local database")
 	ports = "%d,%d" % (c.servers[BACK].port, c.servers[1].port)
 	with pq.Connection("host=127.0.0.1,127.0.0.1 port=%s dbname=nodedb user=postgres" % ports) as connection:
 		equal(connection.value("SHOW port"), str(c.servers[1].port))
@@ -111,6 +112,21 @@ def without_a_majority_only_local_sessions_are_let_in(c):
 
 
 @test
+def a_shutdown_during_the_start_is_clean(c):
+	"""post_auth_delay holds the raft worker with its signals blocked, so the request to stop precedes its first step."""
+	local(c, BACK, "ALTER SYSTEM SET post_auth_delay = 1")
+	c.stop(BACK)
+	before = len(c.log(BACK))
+	c.start(BACK)
+	c.stop(BACK)
+	log = c.log(BACK)[before:]
+	c.start(BACK)
+	local(c, BACK, "ALTER SYSTEM RESET post_auth_delay")
+	c.restart(BACK)
+	assert "database system is shut down" in log and "abnormal" not in log, log
+
+
+@test
 def a_command_waits_for_the_raft_worker_to_start(c):
 	i = c.new_server()
 	server = c.servers[i]
@@ -120,6 +136,7 @@ def a_command_waits_for_the_raft_worker_to_start(c):
 	with pq.Connection(c.dsn(i) + " options='-c post_auth_delay=0 -c nodedb.commit_timeout=60s'") as connection:
 		equal(connection.value("SELECT nodedb.init_cluster('alone') IS NOT NULL"), "t")
 	server.stop()
+	del c.servers[i]
 
 
 main()

@@ -9,7 +9,7 @@ import shutil
 import signal
 import socket
 
-from harness import equal, fails, long_test, main, poll, setup, test
+from harness import equal, fails, fixture, long_test, main, poll, setup, test
 from scenario import Session, local, metric
 from workers import stop_when_idle
 
@@ -30,10 +30,14 @@ def process(c, node, name):
     return None
 
 
-@test
-def no_free_worker_is_no_reason_to_restart(c):
+@fixture
+def table(c):
     c.execute(1, "CREATE TABLE wide (id int) USING heap")
     c.execute(1, "INSERT INTO wide SELECT generate_series(1, 100000)")
+
+
+@test
+def no_free_worker_is_no_reason_to_restart(c):
     c.execute(1, "CREATE FUNCTION pause(int) RETURNS int LANGUAGE plpgsql PARALLEL SAFE"
               " AS 'BEGIN PERFORM pg_sleep(0.01); RETURN $1; END'")
     started = c.value(1, "SELECT pg_postmaster_start_time()")

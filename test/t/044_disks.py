@@ -52,6 +52,7 @@ def a_disk_that_went_back_is_found(c: Cluster) -> None:
     fails(("55000", "57P03"), c.execute, 3, "INSERT INTO pay VALUES (99)")
     c.execute(2, "INSERT INTO pay VALUES (10)")
     equal(c.value(1, "SELECT count(*) FROM pay"), "11")
+    c.leave_broken("node 3 has lost entries that it had acknowledged")
 
 
 main()

@@ -5,7 +5,7 @@ import shutil
 import subprocess
 import tempfile
 
-from harness import Cluster, equal, main, need_mounts, poll, setup, test
+from harness import Cluster, equal, fixture, main, need_mounts, needs, poll, setup, test
 
 DISK_MB = 40
 MB = 1 << 20
@@ -31,9 +31,13 @@ def write_log(c: Cluster, megabytes: int) -> None:
                             "FROM generate_series(1, 1000)")
 
 
+@fixture
+def table(c: Cluster) -> None:
+    c.execute(1, "CREATE TABLE big (t text)")
+
+
 @test
 def the_log_is_truncated_before_the_disk_fills(c: Cluster) -> None:
-    c.execute(1, "CREATE TABLE big (t text)")
     # The node truncates once a second, and on this disk a few seconds of writes would fill it.
     for _ in range(4):
         write_log(c, DISK_MB // 3)
@@ -42,6 +46,7 @@ def the_log_is_truncated_before_the_disk_fills(c: Cluster) -> None:
     equal("because of the free space on its disk" in c.log(1), True)
 
 
+@needs(the_log_is_truncated_before_the_disk_fills)
 @test
 def the_log_gives_way_to_other_files(c: Cluster) -> None:
     before = log_mb(c)
@@ -51,6 +56,7 @@ def the_log_gives_way_to_other_files(c: Cluster) -> None:
     write_log(c, 1)
 
 
+@needs(the_log_gives_way_to_other_files)
 @test
 def a_log_that_cannot_be_truncated_leaves_a_reserve(c: Cluster) -> None:
     """The log must keep the chunks of an open transaction, and this one does not fit."""

@@ -16,7 +16,7 @@ setup(nodes=3)
 BEGIN = "BEGIN ISOLATION LEVEL "
 
 
-@test
+@fixture
 def tables_are_made(c):
 	make(c, "CREATE TABLE item (id bigint PRIMARY KEY, code text NOT NULL UNIQUE, kind int NOT NULL, n int NOT NULL DEFAULT 0, note text)",
 		 "CREATE INDEX ON item (kind)",
@@ -228,7 +228,7 @@ BY_VALUE = (
 )
 
 
-@test
+@fixture
 def tables_with_other_indexes(c):
 	caseless = "text COLLATE caseless" if has_icu() else "citext"
 	make(c, "CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false)" if has_icu() else "CREATE EXTENSION citext",
@@ -569,9 +569,13 @@ def run_history(c, level, rounds, rows=6):
 	return cycle(history)
 
 
+@fixture
+def table_graph(c):
+	make(c, "CREATE TABLE graph (id int PRIMARY KEY, version int NOT NULL)")
+
+
 @test
 def random_history_is_serializable(c):
-	make(c, "CREATE TABLE graph (id int PRIMARY KEY, version int NOT NULL)")
 	equal(run_history(c, "SERIALIZABLE", 120), False, "a cycle at SERIALIZABLE")
 
 

@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import time
 
-from harness import equal, fails, long_test, main, poll, setup, test
+from harness import equal, fails, fixture, long_test, main, needs, poll, setup, test
 import certificates
 from cluster import BIN, free_ports
 from scenario import Session, local, metric, release, stopped
@@ -65,6 +65,7 @@ def all_know(c):
         poll("node %d knows the new addresses" % node, lambda: addresses(c, node) == expected)
 
 
+@needs(a_certificate_is_renewed_by_writing_the_files)
 @test
 def a_node_with_a_new_address_is_found(c):
     c.execute(1, "CREATE TABLE moved (id int)")
@@ -79,6 +80,7 @@ def a_node_with_a_new_address_is_found(c):
     fails("22023", c.execute, 1, "ALTER SYSTEM SET nodedb.addresses = '10.0.0.1:6543, 0.0.0.0:1'")
 
 
+@needs(a_node_with_a_new_address_is_found)
 @long_test
 def all_nodes_move_at_once(c):
     for node in c:
@@ -117,9 +119,13 @@ def may_stop(c, at, node):
     return local(c, at, "SELECT may_stop || ': ' || reason FROM nodedb.may_stop($1)", node)
 
 
+@fixture
+def table(c):
+    c.execute(1, "CREATE TABLE kept (id int)")
+
+
 @test
 def a_node_is_drained_in_good_order(c):
-    c.execute(1, "CREATE TABLE IF NOT EXISTS kept (id int)")
     allowed = "true: 2 of 3 voters would remain available"
     poll("all may stop", lambda: all(may_stop(c, 1, i) == allowed for i in c))
     equal(script(c, 2, "ready"), (0, ""))
@@ -153,7 +159,6 @@ def a_node_is_drained_in_good_order(c):
 
 @long_test
 def nodes_are_restarted_one_after_the_other(c):
-    c.execute(1, "CREATE TABLE IF NOT EXISTS kept (id int)")
     drain, = shipped("kubernetes/statefulset.yaml")
     equal(shipped("systemd/nodedb.conf"), [drain])
     for node in c:
@@ -172,7 +177,6 @@ def nodes_are_restarted_one_after_the_other(c):
 
 @test
 def names_voters_and_the_token_change(c):
-    c.execute(1, "CREATE TABLE IF NOT EXISTS kept (id int)")
     c.execute(2, "SELECT nodedb.rename_node(3, 'south')")
     equal(local(c, 2, "SELECT name FROM nodedb.nodes WHERE node_id = 3"), "south")
     error = fails("22023", c.execute, 1, "SELECT nodedb.rename_node(1, 'south')")
@@ -185,6 +189,7 @@ def names_voters_and_the_token_change(c):
     new = c.new_server()
     fails("28000", c.join, new, old)
     c.join(new)                                     # as a learner: there are three voters
+    poll("the new node", lambda: c.value(new, "SELECT ready FROM nodedb.ready()") == "t")
     roles = "SELECT string_agg(role, ' ' ORDER BY node_id) FROM nodedb.nodes"
     equal(c.value(1, roles), "voter voter voter learner")
     c.execute(new, "INSERT INTO kept VALUES (9)")
@@ -211,7 +216,6 @@ def leaders_move_at_a_word_to_any_node(c):
 
 @test
 def a_slow_commit_is_explained(c):
-    c.execute(1, "CREATE TABLE IF NOT EXISTS kept (id int)")
     with Session(c, 1, "SET nodedb.stop_at = 'before-turn'") as slow:
         slow.start("INSERT INTO kept VALUES (1)")
         stopped(c, 1, "before-turn", slow.pid)

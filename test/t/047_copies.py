@@ -8,8 +8,8 @@ import os
 import threading
 import time
 
-from harness import (LONG, PACE, Error, equal, fails, long_test, main, poll, same_everywhere, setup,
-                     test)
+from harness import (LONG, PACE, Error, equal, fails, fixture, long_test, main, needs, poll,
+                     same_everywhere, setup, test)
 import stuck
 
 setup(nodes=3, conf=["max_wal_size = 256MB", "nodedb.log_keep = 16MB", "nodedb.segment_size = 4MB"])
@@ -76,10 +76,14 @@ def cut_logs(c):
             fill(connection)
 
 
-@test
-def a_node_joins_behind_a_log_that_was_cut(c):
+@fixture
+def tables(c):
     c.execute(1, "CREATE TABLE written (id bigserial PRIMARY KEY, node int)")
     c.execute(1, "CREATE TABLE filled (id bigserial PRIMARY KEY, t text)")
+
+
+@test
+def a_node_joins_behind_a_log_that_was_cut(c):
     cut_logs(c)
     equal(c.new_server(), 4)
     with Writer(c, 1), Writer(c, 2), c.connect(4, consistency="local") as session:
@@ -105,6 +109,7 @@ def log_size(c, node):
     return size
 
 
+@needs(a_node_joins_behind_a_log_that_was_cut)
 @long_test
 def a_node_that_was_away_for_too_long_comes_back(c):
     """For some minutes the others keep the log for it, not longer: then it gets other tables."""
@@ -151,6 +156,7 @@ def under_way(c, node):
                              " AND node_id IS NOT NULL AND ended IS NULL") != "0"
 
 
+@needs(a_node_joins_behind_a_log_that_was_cut)
 @long_test
 def diverged_nodes_are_rebuilt_by_themselves(c):
     """They lack a table, so they cannot apply what the others can. One after the other gets a
@@ -192,6 +198,7 @@ def diverged_nodes_are_rebuilt_by_themselves(c):
     same_everywhere(c, "unlike", "written")
 
 
+@needs(diverged_nodes_are_rebuilt_by_themselves)
 @long_test
 def a_new_node_takes_the_place_of_a_dead_one(c):
     c.kill(2)

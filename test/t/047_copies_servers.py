@@ -12,14 +12,15 @@ import re
 import shutil
 import subprocess
 
-from harness import equal, fails, long_test, main, need_mounts, poll, same_everywhere, setup, test
+from harness import (equal, fails, fixture, long_test, main, need_mounts, needs, poll,
+                     same_everywhere, setup, test)
 from cluster import as_postgres, run
 from postgres import BIN
 from pq import Connection
 
-setup(nodes=3, conf=["max_prepared_transactions = 4", "min_wal_size = 128MB",
-                     "wal_level = logical", "nodedb.segment_size = 4MB", "archive_mode = on",
-                     "archive_command = 'true'"])
+setup(nodes=3, init_options="local_databases => '{postgres,template1}'",
+      conf=["max_prepared_transactions = 4", "min_wal_size = 128MB", "wal_level = logical",
+            "nodedb.segment_size = 4MB", "archive_mode = on", "archive_command = 'true'"])
 
 SENDERS = (1, 2)
 ODD = "a;\n\nb $$ ' \" \\"          # would end a command, a quotation or a name
@@ -81,19 +82,20 @@ def contains(text, *parts):
     equal([part for part in parts if part not in text], [], "missing in %r" % text[-3000:])
 
 
-def prepare_tables(c):
-    if c.value(1, "SELECT to_regclass('t')") is None:
-        c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, body text)")
-        c.execute(1, "INSERT INTO t SELECT g, string_agg(md5(random()::text), '')"
-                     " FROM generate_series(1, 20) g, generate_series(1, 200) GROUP BY g")
-        c.wait_caught_up()
+@fixture
+def table(c):
+    c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, body text)")
+    c.execute(1, "INSERT INTO t SELECT g, string_agg(md5(random()::text), '')"
+                 " FROM generate_series(1, 20) g, generate_series(1, 200) GROUP BY g")
+    c.wait_caught_up()
 
 
 def clutter(c, node):
     """One of everything that belongs to a single server."""
     local(c, node, "CREATE DATABASE reports", "CREATE DATABASE " + ODD_NAME,
           "CREATE TABLE notes USING heap AS SELECT 1 AS n", SUBSCRIBE % "here",
-          "CREATE UNLOGGED TABLE cache (id serial)", "CREATE VIEW recent AS TABLE notes",
+          "SET nodedb.scope = database", "CREATE UNLOGGED TABLE cache (id serial)",
+          "RESET nodedb.scope", "CREATE VIEW recent AS TABLE notes",
           "SET nodedb.replicate_ddl = off; CREATE FUNCTION mine() RETURNS int RETURN 1",
           "CREATE FOREIGN DATA WRAPPER wrapper", "CREATE SERVER far FOREIGN DATA WRAPPER wrapper",
           "SELECT pg_create_physical_replication_slot('standby', true)",
@@ -120,7 +122,6 @@ def has_no_clutter(c, node):
 @test
 def temporary_and_dropped_objects_do_not_prevent_a_copy(c):
     """A rewrite creates and drops types. Earlier releases left their labels behind."""
-    prepare_tables(c)
     c.drop_other_database(3)
     temporary = ("CREATE TEMP TABLE scratch (id serial PRIMARY KEY, n int);"
                  "ALTER TABLE scratch ALTER n TYPE text;"
@@ -142,7 +143,6 @@ def temporary_and_dropped_objects_do_not_prevent_a_copy(c):
 
 @test
 def a_refusal_lists_everything(c):
-    prepare_tables(c)
     clutter(c, 3)
     error = fails("55000", rebuild, c, 3)
     contains(error.detail, "database reports", ODD_NAME, "table public.notes", "subscription here",
@@ -176,9 +176,9 @@ def set_traps(c):
     c.wait_caught_up()
 
 
+@needs(a_refusal_lists_everything)
 @test
 def the_receiver_keeps_its_layout_and_gets_nothing_of_the_sender(c):
-    prepare_tables(c)
     set_traps(c)
     c.execute(1, "CREATE TABLE by_name AS SELECT 1 AS n")
     c.wait_caught_up()
@@ -242,7 +242,6 @@ def the_receiver_keeps_its_layout_and_gets_nothing_of_the_sender(c):
 @test
 def a_failed_takeover_is_rolled_back(c):
     """Its very last step fails, so every other step has to be undone."""
-    prepare_tables(c)
     c.drop_other_database(3)
     data = c.servers[3].data
     timeline = "SELECT timeline_id FROM pg_control_checkpoint()"
@@ -359,7 +358,6 @@ def a_tablespace_that_is_created_during_the_copy_is_not_replayed(c):
 
 @long_test
 def databases_have_different_default_tablespaces(c):
-    prepare_tables(c)
     place = ("SELECT spcname FROM pg_database d JOIN pg_tablespace s ON s.oid = dattablespace"
              " WHERE datname = 'nodedb'")
     for i in c:

@@ -12,7 +12,8 @@ import tempfile
 import threading
 import time
 
-from harness import PACE, Cluster, Error, equal, fails, main, poll, same_everywhere, setup, test
+from harness import (PACE, Cluster, Error, equal, fails, fixture, main, needs, poll,
+                     same_everywhere, setup, test)
 from cluster import CONF, NODEDB_CONF, Server, as_postgres, free_ports
 from postgres import BIN
 import manual
@@ -187,7 +188,7 @@ def set_point(c, writers):
         session.result()
 
 
-@test
+@fixture
 def backups_are_taken_under_load(c):
     c.execute(1, "CREATE TABLE one (id bigserial PRIMARY KEY, node int)")
     c.execute(1, "CREATE TABLE two (id bigint PRIMARY KEY)")
@@ -235,6 +236,7 @@ def a_restore_point_is_one_moment_on_all_nodes(c):
     made["new"], made["found"] = first, found
 
 
+@needs(a_restore_point_is_one_moment_on_all_nodes)
 @test
 def a_restored_server_waits_to_be_told(c):
     new = made["new"]
@@ -250,6 +252,7 @@ def a_restored_server_waits_to_be_told(c):
         raise AssertionError(error)
 
 
+@needs(a_restore_point_is_one_moment_on_all_nodes)
 @test
 def it_founds_a_cluster_that_others_join(c):
     new = made["new"]
@@ -299,6 +302,7 @@ def status(new):
     return local(new, "SELECT nodedb.status()")
 
 
+@needs(a_restore_point_is_one_moment_on_all_nodes)
 @test
 def a_time_tears_nothing(c):
     """With the log's directory where the node had it, too, and the disk not there."""
@@ -315,6 +319,7 @@ def a_time_tears_nothing(c):
     end(new)
 
 
+@needs(a_restore_point_is_one_moment_on_all_nodes)
 @test
 def a_log_is_never_taken_from_its_node(c):
     """Restore a backup next to a node, first with the node's log directory, then with a copy."""
@@ -350,7 +355,7 @@ def what_is_left_founds_a_cluster(c):
     """The majority is lost for good."""
     rows = numbers(c, 1, "two")
     for node in (2, 3):
-        c.kill(node)
+        c.servers.pop(node).discard()
     server = c.servers[1]
     shell(example("rm -r /srv/node/nodedb", {
         "/srv/node/nodedb": server.dir + "/raft", "/srv/node.log": server.dir + "/log.new",
@@ -362,6 +367,7 @@ def what_is_left_founds_a_cluster(c):
     c.execute(1, "INSERT INTO two VALUES (-2)")
 
 
+@needs(it_founds_a_cluster_that_others_join, what_is_left_founds_a_cluster)
 @test
 def every_command_of_the_manual_was_typed(_):
     equal([block for block in BLOCKS if block not in TYPED], [])

@@ -6,7 +6,7 @@ import os
 import re
 import shutil
 
-from harness import equal, long_program, main, poll, setup, skip, test
+from harness import equal, long_program, main, needs, poll, setup, skip, test
 from cluster import BIN, CONF, NODEDB_CONF, Cluster, Server, as_postgres, free_ports, run
 import initdb
 import manual
@@ -119,6 +119,7 @@ def a_copy_ends_the_old_backups_visibly(c):
     equal(recover(c, "--target-timeline=current"), 1)
 
 
+@needs(a_copy_ends_the_old_backups_visibly)
 @test
 def only_a_real_backup_ends_the_warning(c):
     c.lead(0, 2)

@@ -7,7 +7,8 @@ import signal
 import threading
 import time
 
-from harness import PACE, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import (PACE, equal, fails, fixture, long_test, main, needs, poll, same_everywhere,
+                     setup, test)
 from damage import a_round, behind_its_back, wait_repaired
 from workers import stop_when_idle
 
@@ -18,9 +19,8 @@ def differences(c):
     return c.execute(1, "SELECT node_name, table_name FROM nodedb.differing_tables")
 
 
-@test
-def equal_tables_are_equal(c):
-    """With writers, every kind of key, and values that are stored in many ways."""
+@fixture
+def tables(c):
     c.execute(1, "CREATE TYPE mood AS ENUM ('sad', 'ok')")
     c.execute(1, """CREATE TABLE many (tenant int, name text, m mood, t timestamptz DEFAULT now(),
                     f float8 DEFAULT random(), long text, PRIMARY KEY (tenant, name))""")
@@ -37,6 +37,11 @@ def equal_tables_are_equal(c):
     for i in c:
         c.execute(i, "SELECT lo_from_bytea(1000 + i, convert_to(repeat(md5(i::text), i * 900),"
                      " 'UTF8')) FROM generate_series($1::int, 40, 3) i", i)
+
+
+@test
+def equal_tables_are_equal(c):
+    """With writers, every kind of key, and values that are stored in many ways."""
     over = threading.Event()
 
     def write(node):
@@ -131,8 +136,10 @@ def a_row_that_differs_is_found(c):
     if "public.many" not in status or "on node3" not in status:
         raise AssertionError(status)
     wait_repaired(c, odd, "keyless", "many", "total")
+    c.leave_broken("only a rebuild repairs the large objects of node 3")
 
 
+@needs(a_row_that_differs_is_found)
 @test
 def what_a_busy_node_has_missed_is_read_again(c):
     """Its reader gets no processor before all ranges have had their turn."""
@@ -153,8 +160,10 @@ def what_a_busy_node_has_missed_is_read_again(c):
                        " ORDER BY 2", number),
           [("3", table) for table in ("keyless", "many", "pg_largeobject", "total")])
     wait_repaired(c, 3, "keyless", "many", "total")
+    c.leave_broken("only a rebuild repairs the large objects of node 3")
 
 
+@needs(a_row_that_differs_is_found)
 @test
 def a_damaged_page_of_the_node_that_asks_is_found(c):
     """The tables behind it are compared all the same."""
@@ -185,8 +194,10 @@ def a_damaged_page_of_the_node_that_asks_is_found(c):
     status = c.value(3, "SELECT nodedb.status()")
     if "DAMAGED (2 tables" not in status.splitlines()[0] or "nodedb.rebuild()" not in status:
         raise AssertionError(status)
+    c.leave_broken("only a rebuild repairs the pages of node 3")
 
 
+@needs(a_damaged_page_of_the_node_that_asks_is_found)
 @long_test
 def rebuild_mends_it(c):
     c.drop_other_database(3)
@@ -200,6 +211,7 @@ def rebuild_mends_it(c):
     equal(differences(c), [])
 
 
+@needs(equal_tables_are_equal)
 @long_test
 def another_node_goes_on_when_the_one_that_asks_dies(c):
     asks = c.leader(1)

@@ -85,7 +85,7 @@ def small_disk(c):
         c.wait_ready()
         yield i
     finally:
-        c.kill(i)
+        c.servers.pop(i).discard()
         subprocess.run(["umount", place], check=False)
         subprocess.run(["umount", disk], check=True)
 

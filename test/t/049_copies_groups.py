@@ -6,7 +6,7 @@ the leader of some groups.
 """
 import threading
 
-from harness import PACE, equal, main, poll, same_everywhere, setup, test
+from harness import PACE, equal, main, needs, poll, same_everywhere, setup, test
 
 GROUPS = 3
 TABLES = ["part%d" % g for g in range(1, GROUPS + 1)]
@@ -71,6 +71,7 @@ def a_node_joins_while_transactions_go_over_all_groups(c):
     equal(c.value(i, TORN), "0", "torn transactions")
 
 
+@needs(a_node_joins_while_transactions_go_over_all_groups)
 @test
 def its_logs_are_whole(c):
     """It leads every group, and the others follow."""

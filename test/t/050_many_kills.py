@@ -46,7 +46,7 @@ def settle(c, loads, harmed):
 	equal(pgbench.check(c, loads), [])
 
 
-@test
+@fixture
 def tables_are_made(c):
 	pgbench.initialize(c, 1)
 	same_everywhere(c, *pgbench.TABLES)
@@ -129,10 +129,10 @@ def one_applier_after_a_backend_crashed(c):
 	there, here = 1, 2
 	os.kill(Session(c, here).pid, signal.SIGKILL)
 	c.wait_ready()
-	poll("an applier", lambda: local(c, here, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'nodedb applier'") == "1", SECONDS)
+	poll("an applier", lambda: local(c, here, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'nodedb applier' AND datname = current_database()") == "1", SECONDS)
 	c.execute(there, "DO $$ BEGIN FOR v IN 1..2000 LOOP INSERT INTO keyless VALUES (v); COMMIT; END LOOP; END $$")
 	same_everywhere(c, "keyless")
-	equal(local(c, here, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'nodedb applier'"), "1")
+	equal(local(c, here, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'nodedb applier' AND datname = current_database()"), "1")
 
 
 main()

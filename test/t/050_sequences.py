@@ -531,8 +531,8 @@ def more_sequences_than_leases(c):
 
 @test
 def dump_is_safe(c):
-	"""What pg_dump says about a sequence lies at or behind every value that was drawn anywhere."""
-	c.execute(1, "CREATE SEQUENCE dumped")
+	"""What pg_dump says about a sequence with per-node ranges lies at or behind every value that was drawn anywhere."""
+	c.execute(1, "CREATE SEQUENCE dumped CACHE 2")
 	c.wait_caught_up()
 	highest = max(int(c.value(i, "SELECT max(nextval('dumped')) FROM generate_series(1, 50)")) for i in c)
 	goal = int(c.value(1, "SELECT last_value FROM nodedb.sequences WHERE name = 'dumped'"))
@@ -562,7 +562,7 @@ def change_of_a_sequence_holds_up_nobody_else(c):
 
 @long_test
 def without_a_majority_it_says_so(c):
-	c.execute(1, "CREATE SEQUENCE lonely MAXVALUE 1000000")
+	c.execute(1, "CREATE SEQUENCE lonely MAXVALUE 1000000 CACHE 2")		# per-node ranges
 	c.wait_caught_up()
 	equal(c.value(1, "SELECT nextval('lonely')"), "1")
 	c.kill(2)
@@ -630,4 +630,5 @@ def ids_while_nodes_come_and_go(c):
 	same_everywhere(c, "moving")
 
 
-main()
+if __name__ == "__main__":
+	main()

@@ -43,7 +43,7 @@ def amount(c, node=1):
 PAY = "UPDATE account SET n = n + 1 WHERE id = 1"
 
 
-@test
+@fixture
 def table_is_made(c):
 	make(c, "CREATE TABLE account (id int PRIMARY KEY, n int NOT NULL)", "CREATE TABLE other (id serial PRIMARY KEY, v int UNIQUE)")
 	c.execute(1, "INSERT INTO account VALUES (1, 0)")
@@ -254,9 +254,13 @@ def claim_survives_a_savepoint(c):
 		equal(amount(c), before + 2)
 
 
+@fixture
+def role_clerk(c):
+	make(c, "CREATE ROLE clerk", "GRANT ALL ON account, other TO clerk", "GRANT USAGE ON SEQUENCE other_id_seq TO clerk")
+
+
 @test
 def every_kind_of_change_claims(c):
-	make(c, "CREATE ROLE clerk", "GRANT ALL ON account, other TO clerk", "GRANT USAGE ON SEQUENCE other_id_seq TO clerk")
 	for work in ("COPY other (v) FROM PROGRAM 'echo 1000'", "DELETE FROM other WHERE v = 1000", "CREATE TABLE made_once (id int)", "TRUNCATE other", "SET ROLE clerk; " + PAY,
 				 "DO $$ BEGIN UPDATE account SET n = n; END $$", "WITH x AS (UPDATE account SET n = n RETURNING n) SELECT * FROM x", "PREPARE p AS " + PAY + "; EXECUTE p"):
 		key = new_key()
@@ -300,7 +304,8 @@ def client_that_lost_its_node_repeats_on_another(c):
 @test
 def old_keys_are_removed(c):
 	# the leader of group 1 removes them: it must stay so meanwhile
-	poll("leaders to be spread", lambda: c.value(1, "SELECT max(n) FROM (SELECT count(*) AS n FROM nodedb.groups GROUP BY leader) g") in ("1", "2"), SECONDS)
+	c.lead(1, 2)
+	c.lead(1, 1)		# automatic balancing does not undo a transfer
 	c.execute(1, "INSERT INTO nodedb.idempotency_keys SELECT 'postgres', 'old ' || g, '1.1.1.1', now() - interval '2 days' FROM generate_series(1, 2500) g")
 	key = new_key()
 	equal(attempt(c, 1, key, PAY), "ok")

@@ -62,7 +62,7 @@ def each_event(c, hit, wanted):
 				judged(c, session, event, key, wanted[event])
 
 
-@test
+@fixture
 def table_is_made(c):
 	make(c, "CREATE TABLE fail (id bigint PRIMARY KEY, note text)")
 
@@ -302,7 +302,7 @@ def log_disk_is_full(c):
 				effect(c, "fail", key, told[key])
 			same_everywhere(c, "fail")
 	finally:
-		c.kill(node)
+		c.servers.pop(node).discard()
 		subprocess.run(["umount", "-l", directory])
 
 

@@ -13,7 +13,7 @@ import cluster
 setup(nodes=3, conf=["shared_buffers = 16MB", "nodedb.log_cache = 4", "nodedb.bulk_appliers = 2", "nodedb.commit_timeout = 30000"])
 
 
-@test
+@fixture
 def tables_are_made(c):
 	make(c, "CREATE TABLE large (id int PRIMARY KEY, n int UNIQUE DEFERRABLE, pad text)", "CREATE TABLE small (id bigint PRIMARY KEY, n int)")
 	c.execute(1, INSERT % (1, 1))
@@ -46,11 +46,11 @@ def applier_ends_while_it_waits_for_the_bulk_applier(c):
 			equal(session.end(), "ok")
 		with c.connect(3) as connection:
 			connection.execute("SET nodedb.read_consistency = local")
-			pid = int(connection.value("SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb applier'"))
+			pid = int(connection.value("SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb applier' AND datname = current_database()"))
 		stop_applier(c, 3, "")
 		os.kill(pid, number)
 		if number == signal.SIGTERM:
-			poll("another applier", lambda: local(c, 3, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb applier'") not in (None, str(pid)), SECONDS)
+			poll("another applier", lambda: local(c, 3, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb applier' AND datname = current_database()") not in (None, str(pid)), SECONDS)
 			release(c, 3, "bulk-commit")
 		else:
 			poll("node 3 after its restart", lambda: local(c, 3, "SELECT 1"), SECONDS)
@@ -117,6 +117,7 @@ def with_schema_changes(c):
 				same_everywhere(c, "large", table)
 
 
+@needs(with_schema_changes)
 @long_test
 def schema_change_waits_for_a_reader_until_its_turn(c):
 	"""A session of node 2 reads the table and stays: the bulk applier waits for it, at its turn the reader has its grace period, and goes."""
@@ -129,6 +130,7 @@ def schema_change_waits_for_a_reader_until_its_turn(c):
 	equal(applied(c, 2), before + 1, "replayed ahead, and at its turn by the bulk applier")
 
 
+@needs(schema_change_waits_for_a_reader_until_its_turn)
 @long_test
 def lone_select_lets_go_of_a_schema_change(c):
 	"""It waits for the transaction with a lock on the table; the bulk applier, late, comes to the schema change at its turn. The SELECT is planned again, and answers."""

@@ -12,7 +12,7 @@ large.UPDATE = "UPDATE large SET n = n WHERE id <= 20; " + UPDATE
 setup(nodes=3, init_options="data_groups => %d" % GROUPS, conf=["shared_buffers = 16MB", "nodedb.log_cache = 4", "nodedb.commit_timeout = 30000"])
 
 
-@test
+@fixture
 def tables_are_made(c):
 	make(c, "CREATE TABLE large (id int PRIMARY KEY, n int, pad text)", "CREATE TABLE small (id bigint PRIMARY KEY, n int)",
 		 "SELECT nodedb.create_distributed_table('large', 'id', 4)")

@@ -55,7 +55,7 @@ def on_all_sessions(c, setting, value):
 		poll("%s on node %d" % (setting, i), lambda: local(c, i, "SHOW %s" % setting) == (value or ""), SECONDS)
 
 
-@test
+@fixture
 def tables_are_made(c):
 	make(c, "CREATE TABLE scen (id bigint PRIMARY KEY, n int, note text)",
 		 "CREATE TABLE keyless (x numeric, note text)")

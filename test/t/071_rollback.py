@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """ROLLBACK never fails, and its transaction blocks no other session once it has returned."""
-from harness import equal, fails, main, poll, setup, test
+from harness import equal, fails, fixture, main, poll, setup, test
 from scenario import SECONDS, Session, local, make, overtake, stopped
 
 setup(nodes=3, conf=["nodedb.commit_timeout = '100s'"])
@@ -21,9 +21,13 @@ def is_applied(c, n):
     poll("the other node's change", lambda: local(c, 1, "SELECT n FROM t") == str(n), SECONDS)
 
 
+@fixture
+def table(c):
+    make(c, "CREATE TABLE t (id int PRIMARY KEY, n int)", "INSERT INTO t VALUES (1, 0)")
+
+
 @test
 def the_guard_does_not_cancel_a_rollback(c):
-    make(c, "CREATE TABLE t (id int PRIMARY KEY, n int)", "INSERT INTO t VALUES (1, 0)")
     spellings = ("ROLLBACK", "abort;\n", " /* a /* b; */ */ -- c;\nRollback work ; /* d */")
     kicks = "SELECT value FROM nodedb.metrics WHERE name = 'nodedb_kicked_total'"
     watch = c.connect(1, consistency="local")       # the guard is patient for two seconds only

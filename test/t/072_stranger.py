@@ -9,15 +9,15 @@ import pathlib
 import re
 import threading
 
-from harness import (Cluster, Error, equal, fails, long_test, main, poll, same_everywhere, setup,
-                     test)
+from harness import (Cluster, Error, equal, fails, fixture, long_test, main, needs, poll,
+                     same_everywhere, setup, test)
 from damage import behind_its_back
 from scenario import local, make, metric, release, stop_applier, stopped
 from stuck import (SECONDS, alone, discard, mislay, put_back, saved_changes, status,
                    wait_quarantined, wait_stuck)
 
-setup(nodes=3, scope="server", conf=["nodedb.election_timeout = 400", "nodedb.mend_wait = 0",
-                                     "nodedb.auto_rebuild = on"])
+setup(nodes=3, conf=["nodedb.election_timeout = 400", "nodedb.mend_wait = 0",
+                     "nodedb.auto_rebuild = on"])
 
 PREVIEW = "SELECT * FROM nodedb.preview_discard()"
 
@@ -60,10 +60,14 @@ def rebuild(c, node):
     poll("the copy", lambda: c.log(node).count("resuming from copied tables") > copies, SECONDS)
 
 
-@test
-def what_most_nodes_cannot_apply_stands(c):
+@fixture
+def tables(c):
     make(c, "CREATE TABLE most (id int PRIMARY KEY)", "CREATE TABLE other (id int PRIMARY KEY)",
          "CREATE ROLE app LOGIN")
+
+
+@test
+def what_most_nodes_cannot_apply_stands(c):
     fails("55000", c.execute, 2, PREVIEW)
     mislay(c, "most", 2, 3)
     transaction = commit(c, 1, "INSERT INTO most VALUES (1)")
@@ -105,6 +109,7 @@ def what_most_nodes_cannot_apply_stands(c):
     fails("0A000", alone, c, 2, "ALTER TABLE most RENAME TO refused")
 
 
+@needs(what_most_nodes_cannot_apply_stands)
 @test
 def a_node_is_not_ready_before_it_has_the_missed_schema_changes(c):
     """Until then, a strong read must not be told that the new objects do not exist."""
@@ -140,6 +145,7 @@ def a_node_is_not_ready_before_it_has_the_missed_schema_changes(c):
     fails("42P01", c.execute, 2, "TABLE never_created")
 
 
+@needs(what_most_nodes_cannot_apply_stands)
 @long_test
 def a_stuck_node_accepts_repairs(c):
     """Each of them would make the nodes differ, so a working node refuses it."""
@@ -164,6 +170,7 @@ def a_stuck_node_accepts_repairs(c):
     equal(rows(c, 2, "gone"), "1")
     c.execute(2, "INSERT INTO gone VALUES (2)")
     same_everywhere(c, "gone")
+    c.expect_difference(r"public\.odd")
 
 
 @test
@@ -210,8 +217,10 @@ def an_administrator_discards_it_and_its_changes_are_saved(c):
                      "note = '%s')\n" % ("long " * 1000), "DELETE public.item old (id = '2')"):
             equal(saved.count(line), 1, "%r in %s" % (line, saved))
     c.execute(3, "INSERT INTO other VALUES (2)")
+    c.leave_broken("node 1 has applied the discarded transactions, and is quarantined")
 
 
+@needs(an_administrator_discards_it_and_its_changes_are_saved)
 @long_test
 def the_decision_survives_restarts_joins_and_copies(c):
     """A node that comes later skips the entry, although it could apply it."""
@@ -226,7 +235,7 @@ def the_decision_survives_restarts_joins_and_copies(c):
 
 
 def new_cluster():
-    return Cluster(nodes=3, scope="server", conf=["nodedb.election_timeout = 400"])
+    return Cluster(nodes=3, conf=["nodedb.election_timeout = 400"])
 
 
 @long_test
@@ -249,7 +258,7 @@ def commit_many(c, table, count):
 @long_test
 def the_only_working_node_serves_while_stuck_nodes_lead(_):
     """It also commits more transactions than the stuck nodes have tickets."""
-    with Cluster(nodes=3, scope="server", init_options="data_groups => 2") as c:
+    with Cluster(nodes=3, init_options="data_groups => 2") as c:
         make(c, "CREATE TABLE t (id int)", "CREATE TABLE later (id int)",
              "CREATE TABLE one (id serial PRIMARY KEY, n int)",
              "CREATE TABLE two (id serial PRIMARY KEY, n int)",

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """No part of a discarded multi-group transaction or schema change remains, and all are saved."""
-from harness import equal, fails, long_test, main, poll, setup, test
+from harness import equal, fails, long_test, main, needs, poll, setup, test
 from scenario import dump, metric
 from stuck import (discard, mislay, rename_in_catalog, saved_changes, status,
                    wait_quarantined)
@@ -59,8 +59,10 @@ def a_transaction_over_several_groups_is_discarded_whole(c):
     # over the same groups, and the same keys
     c.execute(3, "INSERT INTO one VALUES (2); INSERT INTO three VALUES (2)")
     equal(c.value(4, "SELECT count(*) FROM one JOIN three USING (id)"), "1")
+    c.leave_broken("node 1 has applied the discarded transactions, and is quarantined")
 
 
+@needs(a_transaction_over_several_groups_is_discarded_whole)
 @long_test
 def a_schema_change_is_discarded_with_its_rows(c):
     """Only node 2 can alter the table."""
@@ -85,6 +87,7 @@ def a_schema_change_is_discarded_with_its_rows(c):
         equal(outcome(c, node, voided), "aborted", "node %d" % node)
         equal(dump(c, node), before, "schema of node %d" % node)
         equal(c.value(node, "SELECT count(*) FROM three WHERE id = 9"), "0")
+    c.leave_broken("nodes 1 and 2 are quarantined")
 
 
 main()

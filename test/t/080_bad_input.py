@@ -19,6 +19,7 @@ from harness import *
 from scenario import *
 from forward import Forward
 import cluster
+import untidy
 
 setup(nodes=3, conf=["nodedb.segment_size = 1", "nodedb.log_keep = 16"])
 
@@ -166,7 +167,7 @@ def another(nodes, **options):
 		made.down()
 
 
-@test
+@fixture
 def tables_are_made(c):
 	make(c, "CREATE TABLE bad (id bigint PRIMARY KEY, note text)", "CREATE TABLE load (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), node int, note text)")
 	healthy(c)
@@ -334,8 +335,8 @@ def commands_that_must_not_be(c):
 		fails("42501", c.execute, 1, "SET ROLE nobody_special; SELECT nodedb." + call)
 	fails("42501", c.execute, 1, "SET ROLE nobody_special; SELECT * FROM nodedb.ledger")
 	c.execute(1, "DROP ROLE nobody_special")
-	with cluster.pq.Connection(c.servers[1].dsn("postgres")) as connection:
-		connection.execute("CREATE EXTENSION nodedb")
+	with cluster.pq.Connection(c.servers[1].dsn(untidy.DATABASE)) as connection:
+		connection.execute("CREATE EXTENSION IF NOT EXISTS nodedb")
 		error = fails("55000", connection.execute, "SELECT nodedb.init_cluster(name => 'elsewhere')")
 		says(error.hint, "nodedb.database")
 		fails("55000", connection.execute, "CREATE TABLE wrong_place (id int PRIMARY KEY) USING nodedb; INSERT INTO wrong_place VALUES (1)")
@@ -523,6 +524,7 @@ def without(c, node, paths, test):
 
 @long_test
 def lost_segment(c):
+	fill_log(c)
 	without(c, 2, segments(c, 2)[-2:-1], lambda: fails_to_start(c, 2, "segment file is lost", "remove_node"))
 
 
@@ -547,9 +549,9 @@ def lost_log_and_identity(c):
 		for sql in ("SELECT nodedb.init_cluster(name => 'node3')", "SELECT nodedb.join_cluster('%s', '%s', name => 'node3')" % (seed, c.token)):
 			error = fails("55000", c.execute, 3, sql)
 			says(error.hint, "new, empty database")
-		with cluster.pq.Connection(c.servers[3].dsn("postgres")) as connection:
+		with cluster.pq.Connection(c.servers[3].dsn(untidy.DATABASE)) as connection:
 			connection.execute("ALTER DATABASE %s RENAME TO aside" % cluster.DATABASE)
-			connection.execute("CREATE DATABASE %s" % cluster.DATABASE)
+			connection.execute("CREATE DATABASE %s TEMPLATE template0" % cluster.DATABASE)
 			c.execute(3, "CREATE EXTENSION nodedb")
 			try:
 				error = fails("28000", c.execute, 3, "SELECT nodedb.join_cluster('%s', '%s', name => 'node3')" % (seed, c.token))

@@ -8,7 +8,7 @@ from scenario import *
 setup(nodes=3, conf=["nodedb.schema_wait = 0", "nodedb.debug_skip_locks = 100"])
 
 
-@test
+@fixture
 def tables(c):
 	make(c,
 		 "CREATE TABLE item (id int PRIMARY KEY, code text, n int NOT NULL DEFAULT 0)",

@@ -27,6 +27,7 @@ def random_transactions_and_kills(c):
 	equal(workload.committed() > 50, True, "enough of them committed")
 
 
+@needs(random_transactions_and_kills)
 @test
 def the_checks_can_fail(c):
 	"""Each kind of damage, made on one node alone behind the cluster's back, is told."""

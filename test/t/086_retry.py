@@ -14,7 +14,7 @@ REPEATABLE_READ = "SET default_transaction_isolation = 'repeatable read'"
 NO_WAITING = "SET nodedb.row_locks = off"
 
 
-@test
+@fixture
 def tables(c):
 	make(c,
 		 "CREATE TABLE item (id int PRIMARY KEY, code text UNIQUE, n int NOT NULL DEFAULT 0)",

@@ -10,7 +10,7 @@ setup(nodes=3, conf=["nodedb.schema_wait = 0", "nodedb.retry_budget = 0", "noded
 ALONE = "25001"
 
 
-@test
+@fixture
 def functions(c):
 	make(c,
 		 "CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL)",

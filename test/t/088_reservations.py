@@ -24,9 +24,13 @@ def after(s, what="ok"):
 	equal(s.outcome, what, str(getattr(s, "error", "")))
 
 
+@fixture
+def tables(c):
+	make(c, "CREATE TABLE t (id int PRIMARY KEY, a int)", "CREATE TABLE log (id bigserial PRIMARY KEY, who text)")
+
+
 @test
 def first_come_first_served(c):
-	make(c, "CREATE TABLE t (id int PRIMARY KEY, a int)", "CREATE TABLE log (id bigserial PRIMARY KEY, who text)")
 	with Session(c, 1) as one, Session(c, 2) as two, Session(c, 3) as three, Session(c, 1) as four:
 		one.execute("BEGIN; ALTER TABLE t ADD COLUMN b int")
 		stands(c, [(1, "owns")])

@@ -10,7 +10,7 @@ import os
 import signal
 import threading
 
-from harness import Error, equal, fails, long_test, main, poll, setup, test
+from harness import Error, equal, fails, fixture, long_test, main, poll, setup, test
 from scenario import SECONDS, Session, local, make
 
 setup(nodes=3, netns=True, init_options="data_groups => 2", conf=["nodedb.commit_timeout = 4000"])
@@ -81,11 +81,15 @@ def two_migrations_at_once(c):
     shows(c, [])
 
 
+@fixture
+def tables(c):
+    make(c, "CREATE TABLE t (id int PRIMARY KEY, n int)", "INSERT INTO t VALUES (1, 0)",
+         "CREATE TABLE far (id int PRIMARY KEY)", "SELECT nodedb.place_table('far', 2)")
+
+
 @test
 def locks_of_transactions(c):
     """As Flyway takes them: free elsewhere with the commit, changes or none."""
-    make(c, "CREATE TABLE t (id int PRIMARY KEY, n int)", "INSERT INTO t VALUES (1, 0)",
-         "CREATE TABLE far (id int PRIMARY KEY)", "SELECT nodedb.place_table('far', 2)")
     with c.connect(1) as one, c.connect(2) as two:
         for change in ("SELECT 1", "UPDATE t SET n = n + 1",
                        "INSERT INTO far SELECT count(*) FROM far"):

@@ -5,7 +5,7 @@ import os
 import signal
 import threading
 
-from harness import Error, equal, fails, long_test, main, poll, setup, skip, test
+from harness import Error, equal, fails, fixture, long_test, main, poll, setup, skip, test
 from scenario import SECONDS, Session, local, make, overtake, stopped
 
 setup(nodes=3, conf=["nodedb.commit_timeout = 5000"])
@@ -24,9 +24,13 @@ def heard(listener, n):
     return found
 
 
+@fixture
+def table(c):
+    make(c, "CREATE TABLE t (id int PRIMARY KEY, n int)", "INSERT INTO t VALUES (1, 0)")
+
+
 @test
 def every_node_hears_once(c):
-    make(c, "CREATE TABLE t (id int PRIMARY KEY, n int)", "INSERT INTO t VALUES (1, 0)")
     listeners = [c.connect(i) for i in (1, 2, 3)]
     for listener in listeners:
         listener.execute("LISTEN news")

@@ -77,11 +77,15 @@ def the_sequencer_is_led_where_it_is_told(c):
 		c.lead(-1, i)
 
 
-@test
-def a_transaction_over_all_groups(c):
+@fixture
+def spread_table(c):
 	make(c, "CREATE TABLE spread (id bigint, g int, PRIMARY KEY (id, g)) PARTITION BY LIST (g)",
 		 *["CREATE TABLE spread_%d PARTITION OF spread FOR VALUES IN (%d)" % (g, g) for g in ALL])
 	make(c, *["SELECT nodedb.place_table('spread_%d', %d)" % (g, g) for g in ALL])
+
+
+@test
+def a_transaction_over_all_groups(c):
 	for i in c:
 		key = new_key()
 		before = metric(c, i, "nodedb_sequencer_decided")
@@ -284,6 +288,7 @@ def large_ones(c):
 	others_go_on(c, *c)
 
 
+@needs(large_ones)
 @long_test
 def a_node_that_joins_has_them_too(c):
 	i = c.add()

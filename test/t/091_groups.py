@@ -42,9 +42,10 @@ def most_led(c):
 	return int(c.value(1, "SELECT max(n) FROM (SELECT count(*) n FROM nodedb.groups GROUP BY leader) x"))
 
 
-@test
-def tables_are_made(c):
+@fixture
+def tables(c):
 	# a leader that changes writes an entry: later tests count entries
+	c.execute(1, "SELECT nodedb.balance_leadership()")
 	poll("leaders to be spread", lambda: most_led(c) <= (GROUPS + 2) / 3 + 1, SECONDS)
 	poll("all nodes have told of their extensions", lambda: c.value(1, "SELECT count(DISTINCT node_id) FROM nodedb.available_extensions") == "3", SECONDS)
 	make(c, *["CREATE TABLE %s (id int PRIMARY KEY, n int NOT NULL DEFAULT 0, v text, u int UNIQUE)" % t for t in ("a", "b", "c", "d", "plain")])
@@ -142,6 +143,7 @@ def partitions_are_touched_one_by_one(c):
 
 # ---- statements ----
 
+@needs(several_groups_commit_as_one)
 @test
 def statements_over_groups(c):
 	make(c, "CREATE TABLE log_c (id serial PRIMARY KEY, what text)", "SELECT nodedb.place_table('log_c', 3)",
@@ -202,10 +204,14 @@ def copy_and_paths(c):
 MULTI = ("UPDATE a SET n = n + 1 WHERE id = 1000", "UPDATE c SET n = n + 1 WHERE id = 1000")
 
 
+@fixture
+def contested_rows(c):
+	c.execute(1, "INSERT INTO a VALUES (1000, 0, 'x', 1000), (1001, 0, 'x', 1001); INSERT INTO c VALUES (1000, 0, 'x', 1000), (1001, 0, 'x', 1001); INSERT INTO d VALUES (1000)")
+
+
 @test
 def conflicts_in_each_group(c):
 	"""A transaction over groups 2 and 3 against another of the same row: the one that comes later hears what it lost, whatever group that is in."""
-	c.execute(1, "INSERT INTO a VALUES (1000, 0, 'x', 1000), (1001, 0, 'x', 1001); INSERT INTO c VALUES (1000, 0, 'x', 1000), (1001, 0, 'x', 1001); INSERT INTO d VALUES (1000)")
 	wrong = []
 	for others, table in ((["UPDATE a SET n = 7 WHERE id = 1000"], "a"), (["UPDATE c SET n = 7 WHERE id = 1000"], "c"),
 						  (["UPDATE c SET n = 7 WHERE id = 1000", "UPDATE d SET n = 7 WHERE id = 1000"], "c"),
@@ -324,6 +330,7 @@ def foreign_keys_over_groups(c):
 	everywhere(c, "parent", "child", "follower", "later")
 
 
+@needs(foreign_keys_over_groups)
 @long_test
 def no_orphans_under_races(c):
 	"""Parents are deleted on one node while children of them come on another, at once and with deferred checks."""
@@ -406,9 +413,13 @@ def paid(c, node=1):
 	return int(came)
 
 
+@fixture
+def accounts(c):
+	c.execute(1, "INSERT INTO a VALUES (4000), (4001); INSERT INTO c VALUES (4000), (4001)")
+
+
 @test
 def outcomes_over_groups(c):
-	c.execute(1, "INSERT INTO a VALUES (4000), (4001); INSERT INTO c VALUES (4000), (4001)")
 	wrong = []
 	for work in ((PAY,), ("UPDATE c SET n = 1 WHERE id = 4001",), ("UPDATE a SET n = 1 WHERE id = 4001", "INSERT INTO plain VALUES (%d)"),
 				 ("CREATE TABLE outcome_%d (id int)", "INSERT INTO d VALUES (%d)")):

@@ -16,8 +16,8 @@ setup(nodes=3, init_options="data_groups => %d" % GROUPS)
 _banks = []
 
 
-@test
-def tables_are_made(c):
+@fixture
+def tables(c):
 	bank.make(c, GROUPS)
 	for table in ("account", "transfer"):
 		placed = c.execute(1, "SELECT nodedb.table_group(inhrelid::regclass) FROM pg_inherits WHERE inhparent = '%s'::regclass ORDER BY 1" % table)
@@ -43,6 +43,7 @@ def the_total_never_differs(c):
 	equal(sum(told[0] == "ok" for told in one.told.values()) > 20, True, "enough transfers")
 
 
+@needs(the_total_never_differs)
 @test
 def the_checks_can_fail(c):
 	"""Money that vanishes in one group, a transfer that is gone, and one that is there though its client heard that it failed, are told."""

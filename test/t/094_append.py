@@ -92,8 +92,8 @@ def large_histories_are_judged(c):
 	equal({line.split(":")[0] for line in check(transactions, state)} & {"cycle", "fractured"} != set(), True, repr(victim))
 
 
-@test
-def tables_are_made(c):
+@fixture
+def tables(c):
 	append.make(c, GROUPS)
 
 

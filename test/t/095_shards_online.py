@@ -181,8 +181,8 @@ class Writers:
 			writer.check(self.c)
 
 
-@test
-def big_tables_are_made(c):
+@fixture
+def big_tables(c):
 	make(c, "CREATE TABLE parent (k int PRIMARY KEY)", "INSERT INTO parent SELECT generate_series(0, 100)",
 		 "CREATE TABLE main (id bigint PRIMARY KEY, gone text, n bigint, p int REFERENCES parent, writer int, v text, big text, UNIQUE (n, id))", "ALTER TABLE main DROP COLUMN gone",
 		 "CREATE INDEX main_writer ON main (writer)", "CREATE INDEX main_v ON main (lower(v)) WHERE n > 0", "CREATE TABLE child (main bigint REFERENCES main ON UPDATE CASCADE ON DELETE CASCADE, what text)",
@@ -347,6 +347,7 @@ def node_that_applies_nothing_is_not_waited_for(c):
 	nothing_is_left(c)
 
 
+@needs(node_that_dies_copies_when_it_is_back)
 @long_test
 def session_whose_server_dies_leaves_nothing(c):
 	"""Also when its builder has committed what it was about to take."""
@@ -365,6 +366,7 @@ def session_whose_server_dies_leaves_nothing(c):
 		same_everywhere(c, "main", *["main_%d" % i for i in range(4)])
 
 
+@needs(node_that_dies_copies_when_it_is_back)
 @long_test
 def switch_that_fails_leaves_nothing(c):
 	"""The session is cancelled when its builder has committed: the prepared tables are dropped, and the next one goes through."""

@@ -5,7 +5,7 @@ import random
 import subprocess
 import threading
 
-from harness import PACE, Error, equal, fails, long_test, main, same_everywhere, setup, test
+from harness import PACE, Error, equal, fails, long_test, main, needs, same_everywhere, setup, test
 from cluster import BIN
 from scenario import SECONDS, Session, make, same_schema, stop_applier, stopped
 
@@ -68,6 +68,7 @@ def tiles_are_whole_and_in_order(c):
     same_schema(c)
 
 
+@needs(tiles_are_whole_and_in_order)
 @test
 def statements_find_their_cells(c):
     plan = [row[0] for row in c.execute(2, 'EXPLAIN SELECT * FROM scene WHERE "X" = -7 AND y = 3')]
@@ -132,6 +133,7 @@ def every_type_of_dimension(c):
     same_schema(c)
 
 
+@needs(tiles_are_whole_and_in_order)
 @test
 def wrong_input_is_told(c):
     make(c, "CREATE TABLE cells (x int, y int, t timestamptz, d date, name text, v int UNIQUE)",
@@ -253,6 +255,7 @@ def compaction_beside_writers(c):
     in_order(c, "busy", "floor(x / 8.0), floor(y / 8.0)", "x, y")
 
 
+@needs(tiles_are_whole_and_in_order)
 @test
 def a_dump_restores_it(c):
     """As docs/migrating.md has it; the operator classes go and come as well."""
@@ -273,6 +276,7 @@ def a_dump_restores_it(c):
     same_schema(c)
 
 
+@needs(tiles_are_whole_and_in_order)
 @long_test
 def a_node_that_joins_has_it(c):
     new = c.add()

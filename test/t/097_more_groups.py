@@ -91,9 +91,13 @@ def refusals_change_nothing(c):
 	all_have(c, 2)
 
 
+@fixture
+def old_table(c):
+	make(c, "CREATE TABLE old (id int PRIMARY KEY, n int NOT NULL DEFAULT 0)", "SELECT nodedb.place_table('old', 2)")
+
+
 @test
 def from_any_node(c):
-	make(c, "CREATE TABLE old (id int PRIMARY KEY, n int NOT NULL DEFAULT 0)", "SELECT nodedb.place_table('old', 2)")
 	with Session(c, 1) as before:
 		before.execute("SELECT * FROM old")
 		for node in c:
@@ -150,6 +154,7 @@ def schema_changes_wait_their_turn(c):
 	same_schema(c)
 
 
+@needs(from_any_node)
 @test
 def an_id_that_was_told_stays_in_its_groups(c):
 	"""Whoever asks what became of it has its answer from all groups that there were."""
@@ -314,6 +319,7 @@ def tables_use_them(c):
 	same_everywhere(c, "spread")
 
 
+@needs(tables_use_them)
 @long_test
 def while_a_node_joins(c):
 	number = c.count + 1

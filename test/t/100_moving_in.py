@@ -6,7 +6,7 @@ import glob
 import os
 import subprocess
 
-from harness import equal, fails, main, poll, same_everywhere, setup, test
+from harness import equal, fails, fixture, main, needs, poll, same_everywhere, setup, test
 from pq import Connection
 from scenario import BIN, same_schema
 
@@ -69,6 +69,12 @@ def psql(dsn, sql, stop=True):
     return done.stderr
 
 
+def create_plain_database(c, name):
+    """A node-local database of node 1 stands in for a plain server."""
+    psql(other(c, 1, "postgres"),
+         "SET nodedb.scope = database; CREATE DATABASE %s TEMPLATE template0" % name)
+
+
 def dump(dsn, *options):
     return subprocess.run([BIN + "/pg_dump", *options, dsn], check=True,
                           stdout=subprocess.PIPE).stdout
@@ -103,14 +109,19 @@ def is_restored(c):
     c.execute(1, "DELETE FROM app.client WHERE id > 100")
 
 
+@fixture
+def old_server(c):
+    create_plain_database(c, "old")
+    psql(other(c, 1, "old"), PLAIN)
+
+
 @test
 def plain_dump_is_restored_on_every_node(c):
-    psql(other(c, 1, "postgres"), "CREATE DATABASE old")
-    psql(other(c, 1, "old"), PLAIN)
     psql(c.dsn(2), dump(other(c, 1, "old")).decode())
     is_restored(c)
 
 
+@needs(plain_dump_is_restored_on_every_node)
 @test
 def pg_restore_with_its_options(c):
     archive = archive_of(c, "old", other(c, 1, "old"))
@@ -125,6 +136,7 @@ def pg_restore_with_its_options(c):
     is_restored(c)
 
 
+@needs(plain_dump_is_restored_on_every_node)
 @test
 def dump_of_a_cluster_over_that_cluster(c):
     """With --clean it drops the extension and its schema, and local tables on their node alone."""
@@ -140,9 +152,10 @@ def dump_of_a_cluster_over_that_cluster(c):
     equal(c.value(2, "SELECT nodedb.status() LIKE '%running%'"), "t")
 
 
+@needs(plain_dump_is_restored_on_every_node)
 @test
 def dump_of_a_cluster_into_plain_postgresql(c):
-    psql(other(c, 1, "postgres"), "CREATE DATABASE plain")
+    create_plain_database(c, "plain")
     script = dump(c.dsn(3), "--no-table-access-method", "--no-security-labels", "-N", "nodedb",
                   "-e", "plpgsql", "-e", "citext").decode()
     equal([line for line in script.splitlines() if "nodedb" in line], [], "lines")
@@ -167,13 +180,17 @@ def access_method_that_a_session_sets(c):
                           " SET check_function_bodies = false;"
                           " SET default_table_access_method = heap;"
                           " CREATE TABLE public.everywhere (a int);"
+                          " CREATE UNLOGGED TABLE public.logged (a int);"
+                          " SET nodedb.scope = database;"
                           " CREATE UNLOGGED TABLE public.passing (a int)")
+    equal('"logged" is logged because it is replicated' in said, True, said)
     equal('unlogged table "passing" exists on this node only' in said, True, said)
     c.wait_caught_up()
-    equal(c.value(2, "SELECT string_agg(relname, ' ') FROM pg_class WHERE relname IN"
-                     " ('meant', 'by_hand', 'meant_too', 'everywhere', 'passing')"), "everywhere")
+    equal(c.value(2, "SELECT string_agg(relname, ' ' ORDER BY relname) FROM pg_class WHERE relname"
+                     " IN ('meant', 'by_hand', 'meant_too', 'everywhere', 'logged', 'passing')"),
+          "everywhere logged")
     c.execute(1, "DROP TABLE meant, by_hand, meant_too, passing")
-    c.execute(1, "DROP TABLE everywhere")
+    c.execute(1, "DROP TABLE everywhere, logged")
 
 
 TAKING = (
@@ -188,6 +205,7 @@ TAKING = (
 )
 
 
+@needs(plain_dump_is_restored_on_every_node)
 @test
 def what_a_member_needs_is_kept(c):
     c.execute(1, "CREATE ROLE keeper SUPERUSER")

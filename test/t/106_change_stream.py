@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Logical decoding produces the same changes on every node."""
-from harness import equal, fails, main, poll, setup, test
+from harness import equal, fails, fixture, main, needs, poll, setup, test
 from pq import Connection
+import untidy
 
 setup(nodes=3, conf=["wal_level = logical", "wal_writer_delay = 10ms",
                      "wal_retrieve_retry_interval = 200ms", "wal_sender_timeout = 0"])
@@ -9,9 +10,7 @@ setup(nodes=3, conf=["wal_level = logical", "wal_writer_delay = 10ms",
 
 def plain(c, i):
     """A database that is not replicated, for subscribers that do not use nodedb."""
-    if c.value(i, "SELECT count(*) FROM pg_database WHERE datname = 'plain'") == "0":
-        c.execute(i, "CREATE DATABASE plain")
-    return Connection(c.servers[i].dsn("plain"), 60)
+    return Connection(c.servers[i].dsn(untidy.DATABASE), 60)
 
 
 def changes(c, i):
@@ -20,9 +19,14 @@ def changes(c, i):
         if not row[0].startswith(("BEGIN", "COMMIT"))]
 
 
+@fixture
+def table(c):
+    c.execute(1, "CREATE TABLE a (id int PRIMARY KEY, n int)")
+
+
 @test
 def publications_are_the_same_on_all_nodes(c):
-    c.execute(1, "CREATE TABLE a (id int PRIMARY KEY, n int); CREATE TABLE own (id int) USING heap")
+    c.execute(1, "CREATE TABLE own (id int) USING heap")
     c.execute(1, "SET nodedb.replicate_ddl = off; CREATE PUBLICATION taken FOR TABLE own")
     c.execute(1, "CREATE PUBLICATION mixed FOR TABLE a, own")           # of this node
     c.execute(2, "CREATE PUBLICATION taken FOR TABLE a WHERE (id > 2)")
@@ -72,6 +76,7 @@ def all_tables_are_those_of_users(c):
     c.execute(1, "DROP PUBLICATION whole")
 
 
+@needs(all_tables_are_those_of_users)
 @test
 def tables_that_are_rewritten_or_spread_do_not_come_again(c):
     for i in c:

@@ -10,6 +10,7 @@ from harness import LONG, PACE, Error, equal, fails, long_test, main, poll, setu
 from postgres import BIN
 from pq import Connection
 import manual
+import untidy
 
 CONF, SUBSCRIBE, CREATE_SLOT, _, END = ("\n".join(block) for block in
                                         manual.blocks("docs/change-stream.md"))
@@ -20,9 +21,7 @@ setup(nodes=3, conf=[CONF, "wal_writer_delay = 10ms", "wal_sender_timeout = 0",
 
 def plain(c, i):
     """A database that is not replicated, for subscribers that do not use nodedb."""
-    if c.value(i, "SELECT count(*) FROM pg_database WHERE datname = 'plain'") == "0":
-        c.execute(i, "CREATE DATABASE plain")
-    return Connection(c.servers[i].dsn("plain"), 60)
+    return Connection(c.servers[i].dsn(untidy.DATABASE), 60)
 
 
 def ids(subscriber, table):

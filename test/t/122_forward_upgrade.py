@@ -12,7 +12,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..
 os.environ["NODEDB_RELEASED"] = "0.5"
 import released  # noqa: E402
 from harness import Error, equal, fails, main, poll, same_everywhere, setup, test  # noqa: E402
-from harness import long_program  # noqa: E402
+from harness import long_program, needs  # noqa: E402
 from scenario import local, make  # noqa: E402
 
 long_program()
@@ -110,6 +110,7 @@ def version_0_5_forwards(c):
     equal(is_forwarded(c, 2, 1), True)
 
 
+@needs(version_0_5_forwards)
 @test
 def nodes_are_upgraded_under_load(c):
     clients = [Client(c, i) for i in c]
@@ -141,6 +142,7 @@ def nodes_are_upgraded_under_load(c):
     equal(c.execute(1, "SELECT near.n, far.n FROM near, far"), [(str(len(committed)),) * 2])
 
 
+@needs(nodes_are_upgraded_under_load)
 @test
 def deprecated_settings_stay_accepted(c):
     c.execute(1, "ALTER EXTENSION nodedb UPDATE")

@@ -14,7 +14,7 @@ import subprocess
 import urllib.parse
 import urllib.request
 
-from harness import equal, long_program, main, poll, setup, skip, test
+from harness import equal, long_program, main, needs, poll, setup, skip, test
 from cluster import free_ports
 import endpoints
 
@@ -91,6 +91,7 @@ def every_panel_gets_data(c):
     poll("no alert", lambda: not alerts())
 
 
+@needs(every_panel_gets_data)
 @test
 def lost_nodes_set_off_alerts(c):
     c.kill(3)

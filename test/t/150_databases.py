@@ -8,7 +8,8 @@ import random
 import threading
 import uuid
 
-from harness import PACE, Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import (PACE, Error, equal, fails, fixture, long_test, main, needs, poll,
+                     same_everywhere, setup, test)
 from scenario import SECONDS, SKIP_LOCKS, local, metric, release, stop_applier, stopped
 import stuck
 
@@ -23,7 +24,6 @@ ALL = (None,) + NAMES    # None is the home database
 
 def create_database(c, name, template=None):
     with c.connect(1, timeout=SECONDS) as session:
-        session.execute("SET nodedb.scope = server")
         session.execute("CREATE DATABASE %s TEMPLATE %s" % (name, template or "template0"))
 
 
@@ -65,13 +65,17 @@ def check_all(c):
         same_everywhere(c, "item", "other", database=database)
 
 
-@test
-def equal_names_and_keys_do_not_conflict(c):
+@fixture
+def databases(c):
     for name in NAMES:
         create_database(c, name)
     for database in ALL:
         run(c, 2, database, "CREATE TABLE item (id int PRIMARY KEY, note text);"
             "CREATE TABLE other (id int PRIMARY KEY); SELECT nodedb.place_table('other', 2)")
+
+
+@test
+def equal_names_and_keys_do_not_conflict(c):
     sessions = [connect(c, 1 + i % 3, database) for i, database in enumerate(ALL)]
     for session in sessions:
         session.execute("BEGIN; INSERT INTO item VALUES (1, current_database())")
@@ -79,9 +83,10 @@ def equal_names_and_keys_do_not_conflict(c):
         session.execute("COMMIT")
         session.close()
     for name in NAMES:
-        equal(run(c, 3, name, "SELECT string_agg(note, ' ') FROM item"), name)
+        equal(run(c, 3, name, "SELECT string_agg(note, ' ') FROM item WHERE id = 1"), name)
 
 
+@needs(equal_names_and_keys_do_not_conflict)
 @test
 def row_locks_hold_within_a_database(c):
     with connect(c, 1, "red") as holder, connect(c, 2, "red") as waiter:
@@ -91,19 +96,21 @@ def row_locks_hold_within_a_database(c):
         wait_until_blocked(c, 2, waiter)
         holder.execute("COMMIT")
         waiter.result()
-    equal(run(c, 3, "red", "SELECT note FROM item"), "ab")
+    equal(run(c, 3, "red", "SELECT note FROM item WHERE id = 1"), "ab")
 
 
+@needs(equal_names_and_keys_do_not_conflict)
 @test
 def guard_frees_another_databases_applier(c):
     with connect(c, 1, "red") as loser:
         loser.execute(SKIP_LOCKS)
         loser.execute("BEGIN; UPDATE item SET note = 'lost' WHERE id = 1")
         run(c, 2, "red", SKIP_LOCKS, "UPDATE item SET note = 'won' WHERE id = 1")
-        equal(run(c, 1, "red", "SELECT note FROM item"), "won")
+        equal(run(c, 1, "red", "SELECT note FROM item WHERE id = 1"), "won")
         fails("40001", loser.execute, "COMMIT")
 
 
+@needs(equal_names_and_keys_do_not_conflict)
 @test
 def table_locks_hold_within_a_database(c):
     with connect(c, 1, "red") as holder, connect(c, 2, "red") as reader:
@@ -114,9 +121,10 @@ def table_locks_hold_within_a_database(c):
         wait_until_blocked(c, 2, reader)
         holder.execute("INSERT INTO item VALUES (2, 'locked'); COMMIT")
         reader.result()
-        equal(reader.value("SELECT count(*) FROM item"), "2")
+        equal(reader.value("SELECT count(*) FROM item WHERE id IN (1, 2)"), "2")
 
 
+@needs(equal_names_and_keys_do_not_conflict)
 @test
 def advisory_locks_hold_within_a_database(c):
     take = "SELECT pg_try_advisory_lock(7)"
@@ -170,7 +178,7 @@ def more_active_databases_than_workers(c):
     for thread in threads:
         thread.join()
     for database in ALL:
-        equal(run(c, 1, database, "SELECT count(*) FROM item WHERE id >= 100"), "9")
+        equal(run(c, 1, database, "SELECT count(*) FROM item WHERE id BETWEEN 100 AND 999"), "9")
     check_all(c)
 
 
@@ -373,6 +381,7 @@ def idle_databases_have_no_processes(c):
     poll("idle workers to exit", lambda: workers(c, 2) == 0, SECONDS)
 
 
+@needs(equal_names_and_keys_do_not_conflict)
 @long_test
 def voided_entry_of_another_database(c):
     """This quarantines node 1, so it comes last."""
@@ -391,6 +400,7 @@ def voided_entry_of_another_database(c):
     run(c, 2, None, "DROP DATABASE red (FORCE)")
     c.restart(3)
     poll("a commit", lambda: run(c, 3, "green", "DELETE FROM item WHERE id = 1; SELECT 1"), SECONDS)
+    c.leave_broken("node 1 is quarantined")
 
 
 main()

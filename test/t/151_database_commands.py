@@ -4,12 +4,12 @@ all nodes when they return."""
 import concurrent.futures
 import os
 
-from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import equal, fails, long_test, main, needs, poll, same_everywhere, setup, test
 import pq
 from scenario import Session, at_event, release, stop_applier, stopped
 from unprepared import unprepared
 
-setup(nodes=3, scope="server", conf=["nodedb.schema_wait = 60000"])
+setup(nodes=3, conf=["nodedb.schema_wait = 60000"])
 
 DATABASE = """
 SELECT oid, datdba::regrole, datacl, encoding, datcollate, datistemplate, datallowconn,
@@ -66,6 +66,7 @@ def new_database_is_replicated(c):
     equal(c.value(1, "SELECT active FROM nodedb.databases WHERE name = 'shop'"), "t")
 
 
+@needs(new_database_is_replicated)
 @test
 def options_hold_on_every_node(c):
     name = 'Odd "name\\\''
@@ -85,6 +86,7 @@ def options_hold_on_every_node(c):
     equal(described(c, "latin"), None)
 
 
+@needs(new_database_is_replicated)
 @test
 def template_gives_rows_and_sequences(c):
     """The session is connected to the template, as PostgreSQL allows."""
@@ -96,6 +98,7 @@ def template_gives_rows_and_sequences(c):
     equal(on_each(c, "shop", "SELECT count(*) FROM item"), ["3"] * 3)
 
 
+@needs(template_gives_rows_and_sequences)
 @test
 def changes_hold_from_any_database(c):
     commands = ["ALTER DATABASE clone SET work_mem = '{n}MB'",
@@ -121,6 +124,7 @@ def changes_hold_from_any_database(c):
     equal(on_each(c, "renamed", "SELECT count(*) FROM item"), ["0"] * 3)
 
 
+@needs(changes_hold_from_any_database)
 @test
 def catalog_update_holds_on_every_node(c):
     update = "UPDATE pg_database SET %s WHERE datname = 'renamed'"
@@ -132,6 +136,7 @@ def catalog_update_holds_on_every_node(c):
     assert "this node only" in fails("0A000", run, c, 1, update % "datcollate = 'POSIX'").detail
 
 
+@needs(changes_hold_from_any_database)
 @test
 def role_commands_commit_with_their_transaction(c):
     script = ("BEGIN", "CREATE ROLE clerk", "CREATE TABLE note (id int)",
@@ -148,6 +153,7 @@ def role_commands_commit_with_their_transaction(c):
     run(c, 1, "CREATE ROLE clerk", "DROP ROLE clerk", database="nodedb")
 
 
+@needs(new_database_is_replicated)
 @test
 def role_of_one_node_is_refused(c):
     poll("all nodes to publish their roles", lambda: c.value(
@@ -158,6 +164,7 @@ def role_of_one_node_is_refused(c):
     run(c, 1, HERE_ONLY, "DROP ROLE visitor")
 
 
+@needs(new_database_is_replicated)
 @test
 def administration_works_in_any_database(c):
     with connect(c, 2, "shop") as admin:
@@ -173,6 +180,7 @@ def administration_works_in_any_database(c):
     c.wait_ready()
 
 
+@needs(new_database_is_replicated)
 @test
 def errors_are_those_of_postgresql(c):
     run(c, 1, "CREATE ROLE guest LOGIN")
@@ -204,14 +212,16 @@ def errors_are_those_of_postgresql(c):
     equal(described(c, "x"), None)
 
 
+@needs(new_database_is_replicated)
 @test
-def default_scope_stays_local_and_warns(c):
+def scope_database_stays_local_and_warns(c):
     notices = run(c, 2, "SET nodedb.scope = database", "CREATE DATABASE mine TEMPLATE shop")
     assert "WARNING" in notices and "nodedb.scope = server" in notices, notices
     equal(on_each(c, "nodedb", "SELECT replicated FROM nodedb.databases WHERE name = 'mine'"),
           [None, "f", None])
 
 
+@needs(scope_database_stays_local_and_warns)
 @test
 def local_database_makes_room(c):
     local = c.value(2, "SELECT oid FROM pg_database WHERE datname = 'mine'")
@@ -220,6 +230,7 @@ def local_database_makes_room(c):
     run(c, 2, "DROP DATABASE mine_local")
 
 
+@needs(new_database_is_replicated)
 @test
 def later_schema_change_waits_for_the_origin(c):
     """If the applier locked the template ahead of its turn, the copy would wait forever."""
@@ -257,6 +268,7 @@ def node_that_publishes_its_roles_does_not_block(c):
         assert described(c, "late%d" % node)
 
 
+@needs(new_database_is_replicated)
 @test
 def session_on_another_node_counts(c):
     with connect(c, 3, "shop") as user:
@@ -275,6 +287,7 @@ def default_as_the_value_of_an_option(c):
     equal(described(c, "plain")[1], "postgres")
 
 
+@needs(default_as_the_value_of_an_option)
 @test
 def replayed_function_cannot_rename_a_database(c):
     run(c, 1, "CREATE ROLE lowly LOGIN", "GRANT CREATE ON SCHEMA public TO lowly")

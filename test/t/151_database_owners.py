@@ -7,11 +7,13 @@ from harness import equal, fails, main, poll, setup, test
 class ServerWithRole(harness.Cluster):
     def init_cluster(self):
         self.execute(1, "CREATE ROLE older")
+        self.expect_difference("'role', 'older'")
         super().init_cluster()
 
 
 harness.Cluster = ServerWithRole
-setup(nodes=2)
+# With scope "server", the joining node would receive the role with its copy.
+setup(nodes=2, scope="database")
 
 
 def create_database(c, options):

@@ -8,13 +8,13 @@ import re
 import subprocess
 import threading
 
-from harness import (PACE, Cluster, Error, equal, fails, long_test, main, poll, same_everywhere,
-                     setup, test)
+from harness import (PACE, Cluster, Error, equal, fails, fixture, long_test, main, needs, poll,
+                     same_everywhere, setup, test)
 from cluster import BIN
 import manual
 from scenario import Session, release, stopped
 
-setup(nodes=2, scope="server", initialize=False)
+setup(nodes=2, initialize=False)
 
 ADOPT = "SELECT nodedb.init_cluster(name => 'node1', scope => 'server', local_databases => %s)"
 OTHER = "shop"
@@ -126,14 +126,18 @@ def rows(c, node, database):
     return int(debits)
 
 
-@test
-def report_and_refusals(c):
+@fixture
+def application(c):
     c.execute(1, "CREATE ROLE app LOGIN")
     for database in (OTHER, "private"):
         c.execute(1, "CREATE DATABASE " + database)
     for database in DATABASES:
         c.execute(1, OBJECTS, database=database)
     c.execute(1, "CREATE TABLE mine (a int)", database="private")
+
+
+@test
+def report_and_refusals(c):
     c.execute(1, """
         CREATE UNLOGGED TABLE cache AS SELECT 1;
         ALTER DATABASE shop SET default_table_access_method = heap;
@@ -242,12 +246,14 @@ def clients_keep_writing_during_adoption(c):
     fails("55000", adopt, c)
 
 
+@needs(clients_keep_writing_during_adoption)
 @test
 def an_existing_schema_is_not_used_for_the_extension(c):
     equal(c.value(1, "SELECT nspowner::regrole FROM pg_namespace WHERE nspname = 'nodedb'",
                   database="postgres"), "postgres")
 
 
+@needs(clients_keep_writing_during_adoption)
 @test
 def joining_server_gets_everything(c):
     c.join(2)
@@ -274,6 +280,7 @@ def joining_server_gets_everything(c):
     equal(c.value(2, "SELECT count(*) FROM pg_database WHERE datname = 'private'"), "0")
 
 
+@needs(joining_server_gets_everything)
 @test
 def tables_never_become_local_silently(c):
     settings = "SELECT setdatabase, setconfig FROM pg_db_role_setting ORDER BY 1"
@@ -289,6 +296,7 @@ def tables_never_become_local_silently(c):
               ['WARNING:  table "accidental" exists on this node only'])
 
 
+@needs(joining_server_gets_everything)
 @test
 def nodes_leave_with_all_their_data(c):
     assert "decommission_node" in fails("55000", c.execute, 2, "SELECT nodedb.leave_cluster()").hint
@@ -308,6 +316,7 @@ def nodes_leave_with_all_their_data(c):
         c.execute(2, "INSERT INTO debit (ticket) VALUES (nextval('ticket'));"
                      "CREATE TABLE last (a int)", database=database)
         equal([methods(c, node, database) for node in c], [[("heap",)]] * 2)
+    c.leave_broken("the servers have left the cluster and dropped the extension")
 
 
 def kill_at(c, event, sql):
@@ -335,6 +344,7 @@ def kill_at(c, event, sql):
         pass
 
 
+@needs(nodes_leave_with_all_their_data)
 @long_test
 def each_step_resumes_after_a_kill(c):
     c.execute(1, "CREATE EXTENSION nodedb")
@@ -359,11 +369,12 @@ def each_step_resumes_after_a_kill(c):
     c.execute(1, "DROP EXTENSION nodedb")
     with Writers(c):
         equal([methods(c, 1, database) for database in DATABASES], [[("heap",)]] * 2)
+    c.leave_broken("the servers have left the cluster and dropped the extension")
 
 
 @long_test
 def node_without_a_cluster_leaves_by_force(_):
-    with Cluster(nodes=2, scope="server", conf=["nodedb.schema_wait = 60000"]) as c:
+    with Cluster(nodes=2, conf=["nodedb.schema_wait = 60000"]) as c:
         c.execute(1, "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES")
         c.wait_caught_up()
         fails("55000", c.execute, 2, "SELECT nodedb.leave_cluster(force => true)")

@@ -5,7 +5,8 @@ import os
 import shutil
 import subprocess
 
-from harness import Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import (Cluster, equal, fails, fixture, long_test, main, poll, same_everywhere, setup,
+                     test)
 from cluster import Server, as_postgres, free_ports
 from damage import behind_its_back, wait_repaired
 from postgres import BIN
@@ -58,11 +59,15 @@ def restart(c, node):
     c.wait_ready()
 
 
+@fixture
+def databases(c):
+    Database(c, "shop").create()
+    c.execute(1, "CREATE TABLE item (id int PRIMARY KEY, label text)")
+
+
 @test
 def indexes_are_built_concurrently(c):
     shop = Database(c, "shop")
-    shop.create()
-    c.execute(1, "CREATE TABLE item (id int PRIMARY KEY, label text)")
     shop.execute(3, "CREATE INDEX CONCURRENTLY by_label ON item (label)")
     fails("23505", shop.execute, 2, "CREATE UNIQUE INDEX CONCURRENTLY one_label ON item (label)")
     indexes = ("SELECT string_agg(indexrelid::regclass || ' ' || indisvalid, ',') FROM pg_index"
@@ -242,7 +247,7 @@ def a_copy_contains_every_replicated_database(c):
 
 @long_test
 def a_clone_receives_the_standard_databases(_):
-    with Cluster(nodes=1, scope="server") as source:
+    with Cluster(nodes=1) as source:
         seed = source.servers[1]
         for name in "postgres", "template1":
             source.execute(1, "CREATE TABLE note AS SELECT current_database()", database=name)

@@ -7,7 +7,7 @@ from scenario import Session, dump, same_schema, stopped
 
 setup(nodes=3)
 
-SERVER = "SET nodedb.scope = server; "
+DATABASE_SCOPE = "SET nodedb.scope = database; "
 
 SHOP = """
 CREATE ROLE keeper; CREATE ROLE clerk; CREATE ROLE guest;
@@ -190,38 +190,39 @@ def impossible_conversions_name_the_reason(c):
 
 @test
 def unlogged_relations_are_replicated_with_scope_server(c):
-    equal("is logged because it is replicated" in said(c, 1, SERVER + """
+    equal("is logged because it is replicated" in said(c, 1, """
         CREATE /* unlogged */ UNLOGGED TABLE cache (id serial PRIMARY KEY,
             unlogged text DEFAULT 'create unlogged');
         create unlogged sequence tickets;
         CREATE UNLOGGED TABLE copied AS SELECT 1 AS id; SELECT 1 AS id INTO UNLOGGED selected;
         CREATE SCHEMA inside CREATE UNLOGGED TABLE t (id int) CREATE UNLOGGED SEQUENCE s;
         CREATE TABLE visit (id int PRIMARY KEY)"""), True)
-    c.execute(2, SERVER + "ALTER TABLE visit ADD a int, SET UNLOGGED; ALTER TABLE cache SET LOGGED;"
-                          " ALTER SEQUENCE tickets SET UNLOGGED; ALTER SEQUENCE tickets SET LOGGED")
+    c.execute(2, "ALTER TABLE visit ADD a int, SET UNLOGGED; ALTER TABLE cache SET LOGGED;"
+              " ALTER SEQUENCE tickets SET UNLOGGED; ALTER SEQUENCE tickets SET LOGGED")
     for i in c:
         c.execute(i, "INSERT INTO cache DEFAULT VALUES; INSERT INTO inside.t VALUES (1);"
                      " INSERT INTO visit VALUES (nextval('tickets'), nextval('inside.s'))")
     same_everywhere(c, "cache", "visit", "copied", "selected", "inside.t")
     equal(c.value(3, "SELECT count(*) FROM cache WHERE unlogged = 'create unlogged'"), "3")
     same_schema(c)
-    fails("0A000", c.execute, 1, SERVER + "EXPLAIN ANALYZE CREATE UNLOGGED TABLE e AS SELECT 1")
-    equal(said(c, 1, SERVER + "CREATE UNLOGGED TABLE own (id int) USING heap"), "")
+    fails("0A000", c.execute, 1, "EXPLAIN ANALYZE CREATE UNLOGGED TABLE e AS SELECT 1")
+    equal(said(c, 1, "CREATE UNLOGGED TABLE own (id int) USING heap"), "")
     equal(methods(c, "own"), ["heap", None, None])
     c.execute(1, "DROP TABLE own")
 
 
 @test
-def unlogged_relations_stay_local_by_default_until_they_are_set_logged(c):
+def unlogged_relations_stay_local_with_scope_database_until_they_are_set_logged(c):
     equal('WARNING:  unlogged table "scratch" exists on this node only' in
-          said(c, 1, "CREATE UNLOGGED TABLE scratch (id serial PRIMARY KEY)"), True)
+          said(c, 1, DATABASE_SCOPE + "CREATE UNLOGGED TABLE scratch (id serial PRIMARY KEY)"),
+          True)
     equal('WARNING:  unlogged sequence "counter" exists on this node only' in
-          said(c, 1, "CREATE UNLOGGED SEQUENCE counter"), True)
+          said(c, 1, DATABASE_SCOPE + "CREATE UNLOGGED SEQUENCE counter"), True)
     c.execute(1, "INSERT INTO scratch DEFAULT VALUES; SELECT setval('counter', 41)")
     equal(methods(c, "scratch"), ["nodedb", None, None])
     for command in ("ALTER TABLE scratch SET LOGGED", "ALTER SEQUENCE counter SET LOGGED"):
-        equal("nodedb.scope" in fails("0A000", c.execute, 1, command).hint, True)
-        c.execute(1, SERVER + command)
+        equal("nodedb.scope" in fails("0A000", c.execute, 1, DATABASE_SCOPE + command).hint, True)
+        c.execute(1, command)
     equal(c.value(2, "INSERT INTO scratch DEFAULT VALUES RETURNING id"), "2")
     equal(c.value(3, "SELECT nextval('counter')"), "42")
     same_everywhere(c, "scratch")
@@ -230,7 +231,7 @@ def unlogged_relations_stay_local_by_default_until_they_are_set_logged(c):
 
 @long_test
 def unlogged_rows_survive_a_crash(c):
-    c.execute(1, SERVER + "CREATE UNLOGGED TABLE kept AS SELECT generate_series(1, 100) AS id")
+    c.execute(1, "CREATE UNLOGGED TABLE kept AS SELECT generate_series(1, 100) AS id")
     c.wait_caught_up()
     c.kill(2)
     c.start(2)
@@ -258,7 +259,7 @@ def origin_that_crashes_after_the_commit_keeps_the_old_table_too(c):
 @long_test
 def conversion_waits_for_a_writer_on_another_node(c):
     c.execute(1, "CREATE TABLE busy (id serial PRIMARY KEY)")
-    with Session(c, 2, SERVER + "BEGIN") as writer, Session(c, 1, SERVER) as converter:
+    with Session(c, 2, "BEGIN") as writer, Session(c, 1) as converter:
         writer.start("INSERT INTO busy DEFAULT VALUES")
         equal(writer.end(), "ok")
         converter.start("ALTER TABLE busy SET ACCESS METHOD heap")

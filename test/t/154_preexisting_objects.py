@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""With the default scope, objects that are older than the cluster never stop a node. A replicated
+"""With scope "database", objects that are older than the cluster never stop a node. A replicated
 command may use them only if every node has them."""
 import harness
-from harness import Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import (Cluster, equal, fails, long_test, main, needs, poll, same_everywhere, setup,
+                     test)
 
 ON_ALL = "CREATE EXTENSION citext; CREATE TYPE size AS ENUM ('s', 'm')"
 ON_FIRST = """
@@ -22,13 +23,14 @@ class UsedServers(harness.Cluster):
         for i in self:
             self.execute(i, ON_ALL)
         self.execute(1, ON_FIRST)
+        self.expect_difference(r"\b(state|pair|numbers|invoice\w*|bill|unpaid|split)\b")
         with self.connect(1) as session:
             self.token = session.value("SELECT nodedb.init_cluster(name => 'node1')")
             self.said = "".join(session.notices)
 
 
 harness.Cluster = UsedServers
-setup(nodes=3)
+setup(nodes=3, scope="database")  # scope "server" would adopt the objects
 
 
 @test
@@ -46,6 +48,7 @@ def objects_of_all_nodes_can_be_used(c):
     same_everywhere(c, "shirt")
 
 
+@needs(objects_of_all_nodes_can_be_used)
 @test
 def objects_of_one_node_are_refused(c):
     c.execute(1, "CREATE TABLE new (id int); INSERT INTO new VALUES (1)")
@@ -98,7 +101,7 @@ def the_remedies_work(c):
 
 @long_test
 def the_hint_of_init_cluster_works(_):
-    with UsedServers(nodes=1) as c:
+    with UsedServers(nodes=1, scope="database") as c:
         c.execute(1, "SELECT nodedb.leave_cluster()")
         c.restart(1)
         with c.connect(1, timeout=120) as session:
@@ -111,7 +114,7 @@ def the_hint_of_init_cluster_works(_):
 def new_nodes_do_not_void_what_the_first_node_committed_alone(_):
     """Both new nodes lack a type that the log needs. They wait for it, although they are a
     majority."""
-    with Cluster(nodes=1) as c:
+    with Cluster(nodes=1, scope="database") as c:
         c.execute(1, "SET nodedb.replicate_ddl = off; CREATE EXTENSION hstore")
         c.execute(1, "CREATE TABLE payment (h hstore); INSERT INTO payment VALUES ('a=>b')")
         for _ in range(2):

@@ -2,7 +2,7 @@
 """Replicated types have the same OID on every node, and status() reports those that do not."""
 import subprocess
 
-from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import equal, fails, long_test, main, needs, poll, same_everywhere, setup, test
 from cluster import BIN, as_postgres, run
 from scenario import Session, local, stop_applier, stopped
 
@@ -214,6 +214,7 @@ def a_node_that_joins_later_gets_the_same_oids(c):
     same_oids(c, "early", 4)
 
 
+@needs(a_replica_whose_oid_is_taken_uses_another_and_status_reports_it)
 @long_test
 def a_rebuild_removes_the_differences(c):
     equal(differing(c) != [], True, "an earlier test leaves differences")

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """With nodedb.scope = server, a CACHE 1 sequence behaves across nodes as it does on one server.
 
-CYCLE works in either scope. 050_sequences.py tests the per-node ranges of the default scope.
+CYCLE works in either scope. 050_sequences.py tests the per-node ranges of scope "database".
 """
 import os
 import re
@@ -13,11 +13,6 @@ from postgres import BIN
 
 # A failover leaves a gap, so a busy machine must not cause one.
 setup(nodes=3, conf=["nodedb.max_leased_sequences = 16", "nodedb.election_timeout = 5000"])
-
-
-def use_server_scope(c):
-    c.execute(1, "ALTER ROLE ALL SET nodedb.scope = server")
-    c.wait_caught_up()
 
 
 def draw(c, sequence, times, database=None):
@@ -35,8 +30,7 @@ def check_position(c, sequence, last, called):
                   str(last) if called else None, "pg_sequences on node %d" % i)
 
 
-@test
-def cycle_works_in_the_default_scope(c):
+def check_cycle(c):
     c.execute(1, "CREATE SEQUENCE up MINVALUE 2 MAXVALUE 5 START 4 CYCLE CACHE 3;"
               "CREATE SEQUENCE down INCREMENT -4 MINVALUE -9 MAXVALUE 0 CYCLE")
     c.wait_caught_up()
@@ -49,11 +43,21 @@ def cycle_works_in_the_default_scope(c):
     c.wait_caught_up()
     equal([c.value(2, "SELECT nextval('up')") for _ in range(3)], ["3", "4", "5"])
     fails("2200H", c.value, 2, "SELECT nextval('up')")
+    c.execute(1, "DROP SEQUENCE up, down")
+
+
+@test
+def cycle_works_in_both_scopes(c):
+    check_cycle(c)
+    c.execute(1, "ALTER ROLE postgres SET nodedb.scope = database")
+    try:
+        check_cycle(c)
+    finally:
+        c.execute(1, "ALTER ROLE postgres RESET nodedb.scope")
 
 
 @test
 def inserts_through_all_nodes_leave_no_gaps(c):
-    use_server_scope(c)
     c.execute(1, "CREATE TABLE note (id serial, g int GENERATED ALWAYS AS IDENTITY, v int);"
               "INSERT INTO note (v) VALUES (0), (0)")
     c.wait_caught_up()
@@ -79,7 +83,6 @@ def inserts_through_all_nodes_leave_no_gaps(c):
 
 @test
 def concurrent_sessions_share_the_values(c):
-    use_server_scope(c)
     c.execute(1, "CREATE SEQUENCE single; CREATE SEQUENCE bulk")
     c.wait_caught_up()
     singles, bulks = {i: [] for i in c}, {i: [] for i in c}
@@ -104,7 +107,6 @@ def concurrent_sessions_share_the_values(c):
 
 @test
 def positions_are_exact(c):
-    use_server_scope(c)
     c.execute(1, "CREATE SEQUENCE shown START 5; CREATE ROLE stranger")
     c.wait_caught_up()
     check_position(c, "shown", 5, False)
@@ -127,7 +129,6 @@ def positions_are_exact(c):
 
 @test
 def schema_changes_continue_from_the_last_value(c):
-    use_server_scope(c)
     c.execute(1, "CREATE SCHEMA a; CREATE SEQUENCE a.s; CREATE SEQUENCE a.t START 500")
 
     def change(i, command, sequence, values):
@@ -156,7 +157,6 @@ def schema_changes_continue_from_the_last_value(c):
 
 @test
 def cached_sequences_keep_their_ranges(c):
-    use_server_scope(c)
     c.execute(1, "CREATE SEQUENCE cached CACHE 2")
     c.wait_caught_up()
     equal(draw(c, "cached", 4), [1, 101, 201, 2])
@@ -164,7 +164,6 @@ def cached_sequences_keep_their_ranges(c):
 
 @test
 def scopes_can_be_mixed(c):
-    use_server_scope(c)
     c.execute(1, "CREATE SEQUENCE mixed")
     c.wait_caught_up()
     equal(draw(c, "mixed", 2), [1, 2])
@@ -175,7 +174,6 @@ def scopes_can_be_mixed(c):
 
 @test
 def more_sequences_than_fit_in_memory(c):
-    use_server_scope(c)
     c.execute(1, "".join("CREATE SEQUENCE many%d;" % n for n in range(20)))
     c.wait_caught_up()
     query = "SELECT nextval('many' || n) FROM generate_series(0, 19) n"
@@ -185,7 +183,6 @@ def more_sequences_than_fit_in_memory(c):
 
 @test
 def each_database_has_its_own_sequences(c):
-    use_server_scope(c)
     c.execute(1, "CREATE SEQUENCE twin; CREATE SEQUENCE cached_twin CACHE 2")
     c.wait_caught_up()
     equal(draw(c, "twin", 2), [1, 2])
@@ -202,7 +199,6 @@ def each_database_has_its_own_sequences(c):
 
 @test
 def values_ascend_when_the_leader_changes(c):
-    use_server_scope(c)
     c.execute(1, "CREATE SEQUENCE moved")
     c.wait_caught_up()
     first = c.leader()
@@ -216,7 +212,6 @@ def values_ascend_when_the_leader_changes(c):
 @long_test
 def values_ascend_when_the_leader_fails(c):
     """Each value exceeds all that were returned before its statement began."""
-    use_server_scope(c)
     c.execute(1, "CREATE TABLE failed (id bigserial)")
     c.wait_caught_up()
     insert = "INSERT INTO failed SELECT FROM generate_series(1, 11) RETURNING id"
@@ -261,7 +256,6 @@ def values_are_unique_across_a_partition(_):
     if os.geteuid() != 0:
         skip("network namespaces need root")
     with Cluster(nodes=3, netns=True, conf=["nodedb.election_timeout = 2000"]) as c:
-        use_server_scope(c)
         c.execute(1, "CREATE SEQUENCE split")
         c.wait_caught_up()
         values = draw(c, "split", 3)

@@ -10,7 +10,7 @@ import struct
 import subprocess
 import sys
 
-from harness import equal, fails, long_test, main, poll, setup, skip, test
+from harness import equal, fails, fixture, long_test, main, poll, setup, skip, test
 from cluster import free_ports
 from postgres import BIN
 import endpoints
@@ -42,10 +42,6 @@ SCHEMA = """
 
 def connect(c, node, role=None, scope="server"):
     """A session of the role, or of the superuser."""
-    if not hasattr(c, "has_schema"):
-        c.execute(1, SCHEMA + "; ALTER ROLE ALL SET nodedb.scope = server")
-        c.wait_caught_up()
-        c.has_schema = True
     session = pq.Connection(c.dsn(node) + (" user=" + role if role else ""), 60)
     if scope != "server":
         session.execute("SET nodedb.scope = " + scope)
@@ -67,6 +63,12 @@ def said(session, text):
     found = any(text in notice for notice in session.notices)
     session.notices.clear()
     return found
+
+
+@fixture
+def schema(c):
+    c.execute(1, SCHEMA)
+    c.wait_caught_up()
 
 
 @test
@@ -388,7 +390,6 @@ def cancel_requests_work_through_the_documented_haproxy(c):
         session.cancel()
         fails("57014", session.result)
 
-    connect(c, 1).close()
     endpoints.enable(c)
     c.wait_ready()
     with haproxy(c, sticky=False) as port, through(port) as session:

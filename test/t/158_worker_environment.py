@@ -2,9 +2,9 @@
 """Background workers do not depend on stored settings or on the relation cache file."""
 import os
 
-from harness import equal, long_test, main, setup, test
+from harness import equal, long_test, main, needs, setup, test
 
-setup(nodes=2, scope="server")
+setup(nodes=2)
 
 
 @test
@@ -22,6 +22,7 @@ def owner_stores_a_role_for_the_database(c):
         equal("row-level security" in c.log(node), False, "an error in the log of node %d" % node)
 
 
+@needs(owner_stores_a_role_for_the_database)
 @long_test
 def copy_sender_needs_no_relation_cache_file(c):
     paths = [os.path.join(c.servers[node].data, "global", "pg_internal.init") for node in c]

@@ -4,7 +4,7 @@ certificate, or a client at the node port, is reported with its cause and distur
 import subprocess
 import threading
 
-from harness import PACE, Cluster, Error, equal, long_test, main, poll, setup, test
+from harness import PACE, Cluster, Error, equal, fixture, long_test, main, needs, poll, setup, test
 from cluster import BIN
 import certificates
 
@@ -62,14 +62,19 @@ def a_client_at_the_node_port_is_named_in_the_log(c: Cluster) -> None:
     poll("the message", lambda: "a PostgreSQL client connected to the node port" in c.log(1))
 
 
+@fixture
+def table(c: Cluster) -> None:
+    c.execute(1, "CREATE TABLE written (id uuid PRIMARY KEY DEFAULT gen_random_uuid())")
+
+
 @test
 def certificates_for_the_host_are_added_node_by_node(c: Cluster) -> None:
-    c.execute(1, "CREATE TABLE written (id uuid PRIMARY KEY DEFAULT gen_random_uuid())")
     certificates.renew(100, host=c.servers[1].host)
     for node in (1, 2):
         reconfigure(c, node, WITH_CERTIFICATES)
 
 
+@needs(certificates_for_the_host_are_added_node_by_node)
 @test
 def an_expired_certificate_is_named_by_status(c: Cluster) -> None:
     """Node 3 has no certificate yet, so it still connects to both of the others."""
@@ -83,6 +88,7 @@ def an_expired_certificate_is_named_by_status(c: Cluster) -> None:
     c.wait_ready()
 
 
+@needs(certificates_for_the_host_are_added_node_by_node)
 @long_test
 def a_server_joins_with_a_certificate_for_its_host(c: Cluster) -> None:
     reconfigure(c, 3, WITH_CERTIFICATES)
@@ -99,6 +105,7 @@ def a_server_joins_with_a_certificate_for_its_host(c: Cluster) -> None:
     c.wait_ready()
 
 
+@needs(a_server_joins_with_a_certificate_for_its_host)
 @long_test
 def certificates_are_removed_node_by_node(c: Cluster) -> None:
     for node in c:

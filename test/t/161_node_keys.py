@@ -11,9 +11,9 @@ import stat
 import subprocess
 import threading
 
-from harness import Cluster, equal, fails, long_test, main, poll, setup, test
+from harness import Cluster, equal, fails, long_test, main, needs, poll, setup, test
 from cluster import free_ports
-from scenario import rebuild_from_copy
+from scenario import local, rebuild_from_copy, release, stop_applier, stopped
 
 setup(nodes=2)
 
@@ -92,22 +92,32 @@ def only_the_current_token_admits_a_server(c: Cluster) -> None:
     equal("last refused connection" in status(c, 1), True, status(c, 1))
     c.lead(0, 1)
     recorder = Recorder(c.servers[1].listen)
+    join = "SELECT nodedb.join_cluster('%s', '%s', name => 'node3')"
+    stop_applier(c, node, "copy-ready")  # the restart with the copy ends the session
     with c.connect(node) as joining:
-        pid = joining.value("SELECT pg_backend_pid()")
-        joining.execute("SELECT nodedb.join_cluster('%s', '%s', name => 'node3')"
-                        % (recorder.address, c.token))
-        equal(c.value(node, "SELECT query FROM pg_stat_activity WHERE pid = $1", pid),
-              "SELECT nodedb.join_cluster(...)")
+        def expect_hidden_token() -> None:
+            equal(local(c, node, "SELECT query FROM pg_stat_activity WHERE pid = $1", joining.pid),
+                  "SELECT nodedb.join_cluster(...)")
+        fails("28000", joining.execute, join % (recorder.address, old))
+        expect_hidden_token()
+        refused_bytes = len(recorder.recorded)
+        joining.send(join % (recorder.address, c.token))
+        stopped(c, node, "copy-ready")
+        expect_hidden_token()
+        local(c, node, "ALTER SYSTEM RESET nodedb.stop_at")
+        release(c, node, "copy-ready")
+        joining.result()
     c.wait_ready()
     expect_protected(c)
     secret = c.token.split(".tls")[1]
-    equal(len(recorder.recorded) > 0, True, "the join used the relay")
+    equal(len(recorder.recorded) > refused_bytes, True, "the join used the relay")
     for text in (secret, "node1", "node3"):
         equal(text.encode() in recorder.recorded, False, text + " in plaintext")
     for i in c:
         equal(secret in status(c, i), False, "the token in status()")
 
 
+@needs(only_the_current_token_admits_a_server)
 @test
 def a_lost_key_is_reported_and_can_be_replaced(c: Cluster) -> None:
     fails("22023", c.execute, 1, "SELECT nodedb.set_node_key(3, 'abc')")
@@ -128,6 +138,7 @@ def a_lost_key_is_reported_and_can_be_replaced(c: Cluster) -> None:
     expect_protected(c)
 
 
+@needs(only_the_current_token_admits_a_server)
 @long_test
 def a_key_that_others_can_read_is_refused(c: Cluster) -> None:
     c.stop(3)
@@ -138,6 +149,7 @@ def a_key_that_others_can_read_is_refused(c: Cluster) -> None:
     c.wait_ready()
 
 
+@needs(only_the_current_token_admits_a_server)
 @long_test
 def a_node_copy_keeps_the_receivers_key(c: Cluster) -> None:
     before = fingerprint(c, 3)
@@ -147,6 +159,7 @@ def a_node_copy_keeps_the_receivers_key(c: Cluster) -> None:
     expect_protected(c)
 
 
+@needs(only_the_current_token_admits_a_server)
 @test
 def a_removed_node_is_refused(c: Cluster) -> None:
     c.stop(3)

@@ -9,7 +9,8 @@ import shutil
 import threading
 import time
 
-from harness import PACE, Cluster, Error, equal, fails, long_program, main, poll, setup, skip, test
+from harness import (PACE, Cluster, Error, equal, fails, long_program, main, needs, poll, setup,
+                     skip, test)
 import certificates
 import released
 from scenario import rebuild_from_copy
@@ -84,6 +85,7 @@ def a_new_server_joins_the_old_cluster_with_its_token(c: Cluster) -> None:
     c.wait_ready()
 
 
+@needs(a_new_server_joins_the_old_cluster_with_its_token)
 @test
 def an_upgraded_node_sends_a_copy_to_an_old_one(c: Cluster) -> None:
     upgrade(c, 1, registers=False)
@@ -94,6 +96,7 @@ def an_upgraded_node_sends_a_copy_to_an_old_one(c: Cluster) -> None:
     rebuild_from_copy(c, 2)
 
 
+@needs(an_upgraded_node_sends_a_copy_to_an_old_one)
 @test
 def upgraded_nodes_warn_while_they_are_unprotected(c: Cluster) -> None:
     upgrade(c, 2, registers=False)
@@ -103,6 +106,7 @@ def upgraded_nodes_warn_while_they_are_unprotected(c: Cluster) -> None:
     poll("node 3's key", lambda: "node 3 has not registered" not in status(c, 1))
 
 
+@needs(upgraded_nodes_warn_while_they_are_unprotected)
 @test
 def tls_is_turned_on_under_load_while_a_node_is_down(c: Cluster) -> None:
     c.lead(1, 1)
@@ -124,6 +128,7 @@ def tls_is_turned_on_under_load_while_a_node_is_down(c: Cluster) -> None:
         equal(WARNING in status(c, i), False, status(c, i))
 
 
+@needs(tls_is_turned_on_under_load_while_a_node_is_down)
 @test
 def the_old_token_still_works_and_a_new_one_needs_tls(c: Cluster) -> None:
     c.join(add_upgraded_server(c))

@@ -9,13 +9,14 @@ import os
 import signal
 import subprocess
 
-from harness import equal, fails, long_test, main, poll, setup, test
+from harness import equal, fails, fixture, long_test, main, poll, setup, test
 from cluster import free_ports
 from damage import a_round, behind_its_back, wait_repaired
 import pq
 from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
 from workers import stop_when_idle
 from unprepared import unprepared
+import untidy
 
 NODEDB_NODE = os.path.join(os.path.dirname(os.path.realpath(__file__)),
                            "..", "..", "src", "tools", "nodedb_node")
@@ -25,11 +26,11 @@ setup(nodes=3, conf=["nodedb.auto_rebuild = off",
                      "nodedb.compare_rate = 1GB", "max_prepared_transactions = 1"])
 
 
-def create_roles(c):
-    if not c.value(1, "SELECT 1 FROM pg_roles WHERE rolname = 'app'"):
-        make(c, "CREATE ROLE app LOGIN", "CREATE ROLE monitor LOGIN IN ROLE pg_monitor",
-             "CREATE ROLE reporter LOGIN",
-             "ALTER ROLE reporter SET nodedb.read_consistency = 'local'")
+@fixture
+def roles(c):
+    make(c, "CREATE ROLE app LOGIN", "CREATE ROLE monitor LOGIN IN ROLE pg_monitor",
+         "CREATE ROLE reporter LOGIN",
+         "ALTER ROLE reporter SET nodedb.read_consistency = 'local'")
 
 
 def connect(c, nodes, user, more=""):
@@ -91,7 +92,6 @@ def paused(c, *nodes):
 
 @test
 def node_that_applies_nothing_admits_only_those_who_can_use_it(c):
-    create_roles(c)
     make(c, "CREATE TYPE state AS ENUM ('open')")
     rename = "SET nodedb.replicate_ddl = off; ALTER TYPE %s RENAME TO %s"
     with c.connect(3) as repair:
@@ -103,8 +103,9 @@ def node_that_applies_nothing_admits_only_those_who_can_use_it(c):
             await_reason(c, 1, None)
             equal(poll("a session", lambda: chosen_node(c, [3, 1], "app")), 1)
             for user, more in (("app", LOCAL_READS), ("reporter", ""), ("monitor", ""),
-                               ("postgres", ""), ("app", "dbname=postgres")):
+                               ("postgres", ""), ("app", "dbname=" + untidy.DATABASE)):
                 equal(chosen_node(c, [3, 1], user, more), 3, user + " " + more)
+            equal(chosen_node(c, [3, 1], "app", "dbname=postgres"), 1, "a replicated database")
             # The startup option overrides the role's setting.
             fails("08006", connect, c, [3], "reporter",
                   "options='-c nodedb.read_consistency=strong'")
@@ -130,7 +131,6 @@ def node_that_applies_nothing_admits_only_those_who_can_use_it(c):
 
 @test
 def node_that_hears_no_majority_refuses(c):
-    create_roles(c)
     with paused(c, 2, 3):
         assert_refuses(c, 1, "no_majority", "cannot reach a majority")
         equal(chosen_node(c, [1], "monitor"), 1)
@@ -146,7 +146,6 @@ def start_blocked_drain(c, blocker, administrator):
 
 @test
 def canceled_drain_is_undone(c):
-    create_roles(c)
     with Session(c, 2) as blocker, Session(c, 1) as administrator:
         start_blocked_drain(c, blocker, administrator)
         # A drain moves applications away whatever their roles' settings are.
@@ -186,7 +185,6 @@ def drain_without_a_majority_does_not_take_effect_later(c):
 
 @long_test
 def node_whose_raft_worker_hangs_refuses(c):
-    create_roles(c)
     worker = int(local(c, 3, "SELECT pid FROM pg_stat_activity "
                              "WHERE backend_type = 'nodedb raft worker'"))
     stop_when_idle(worker)
@@ -201,7 +199,6 @@ def node_whose_raft_worker_hangs_refuses(c):
 
 @long_test
 def node_whose_applier_is_blocked_refuses(c):
-    create_roles(c)
     make(c, "CREATE SCHEMA room")
     with c.connect(3) as session:
         session.execute("BEGIN; CREATE TABLE room.own (a int) USING heap; PREPARE TRANSACTION 'p'")
@@ -215,7 +212,6 @@ def node_whose_applier_is_blocked_refuses(c):
 
 @long_test
 def node_whose_bulk_applier_hangs_refuses(c):
-    create_roles(c)
     make(c, "CREATE TABLE stalled (a int); CREATE SCHEMA gate")
     waiting = "SELECT max(pid) FROM pg_stat_activity WHERE backend_type = 'nodedb bulk applier'" \
               " AND wait_event_type = 'Lock'"
@@ -257,7 +253,6 @@ def every_report_shows_a_smart_shutdown(c):
 
 @long_test
 def restarted_node_without_a_majority_does_not_make_applications_wait(c):
-    create_roles(c)
     c.servers[1].configure("nodedb.commit_timeout = '10min'\nauthentication_timeout = '10min'")
     with paused(c, 2, 3):
         c.restart(1)
@@ -277,7 +272,6 @@ def probe(port):
 
 @long_test
 def drain_accepts_sessions_until_the_load_balancer_has_noticed(c):
-    create_roles(c)
     port, = free_ports(1)
     c.servers[2].configure("nodedb.http_listen = '127.0.0.1:%d'" % port)
     c.servers[2].configure("nodedb.drain_delay = '1h'")
@@ -305,7 +299,6 @@ def drain_accepts_sessions_until_the_load_balancer_has_noticed(c):
 @test
 def drain_ends_a_session_that_is_never_idle(c):
     """With COMMIT AND CHAIN, the session is always inside a transaction block."""
-    create_roles(c)
     make(c, "CREATE TABLE busy (id serial PRIMARY KEY)")
     c.servers[2].configure("nodedb.drain_delay = 0")
     c.servers[2].configure("nodedb.drain_timeout = -1")
@@ -336,7 +329,6 @@ def drain_ends_a_session_that_is_never_idle(c):
 
 @long_test
 def damaged_node_refuses_only_while_another_node_is_ready(c):
-    create_roles(c)
     make(c, "CREATE TABLE account (id int PRIMARY KEY, n int)", "INSERT INTO account VALUES (1, 0)")
     behind_its_back(c, 3, "account", "UPDATE account SET n = 1")
     stop_applier(c, 3, "repair-begin")
@@ -357,7 +349,6 @@ def damaged_node_refuses_only_while_another_node_is_ready(c):
 
 @long_test
 def stuck_node_is_reported_as_such(c):
-    create_roles(c)
     make(c, "CREATE TABLE damaged (id int PRIMARY KEY)")
     rename = "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relname = '%s' " \
              "WHERE relname = '%s'"
@@ -373,7 +364,6 @@ def stuck_node_is_reported_as_such(c):
 
 @long_test
 def decommission_says_what_it_waits_for_and_the_node_remembers_its_removal(c):
-    create_roles(c)
     c.stop(2)
     await_report(c, 1, 2, "unreachable")
     with Session(c, 1) as administrator:

@@ -349,6 +349,7 @@ def the_endpoints_need_no_cluster_and_no_database(c):
                                           cwd="/", stderr=log, **as_postgres())
     equal(await_code(c, i, "starting").status, 503)
     equal((ask(c, i, "/live").status, metrics(c, i)["nodedb_ready"]), (200, 0))
+    c.leave_broken("the new server stays in recovery")
 
 
 main()

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The nodedb program turns three plain servers into a cluster with one restart and one command on
-each, and then operates that cluster. Each test continues where the previous one ended. The tests
-that need a third node are long tests, because each join copies a server."""
+each, and then operates that cluster. The tests that need a third node are long tests, because each
+join copies a server."""
 import contextlib
 import json
 import os
@@ -9,7 +9,7 @@ import re
 import shutil
 import socket
 
-from harness import equal, long_test, main, poll, same_everywhere, setup, test
+from harness import equal, long_test, main, needs, poll, same_everywhere, setup, test
 from cli import Running, address, closed_port, connection_options, nodedb, plain_server
 from manual import ROOT
 import certificates
@@ -114,6 +114,7 @@ def check_and_init(c):
     nodedb(server, "drain", status=1, says="Nothing was changed. The only node")
 
 
+@needs(check_and_init)
 @test
 def join(c):
     first = c.servers[1]
@@ -137,6 +138,7 @@ def join(c):
     nodedb(second, *arguments, "--token", c.token, status=1, says='"nodedb ready --wait"')
 
 
+@needs(join)
 @test
 def operate_two_nodes(c):
     await_working(c)
@@ -188,6 +190,7 @@ def init_options(c):
                          " WHERE NOT replicated AND name <> 'template0'"), 'a, "b"\\|Logs')
 
 
+@needs(join)
 @long_test
 def own_objects_stop_the_join(c):
     member = c.servers[1].dsn("postgres")
@@ -212,6 +215,7 @@ def own_objects_stop_the_join(c):
         equal((home_exists(c, i), stored_settings(c, i), len(states(c))), (False, [], 2))
 
 
+@needs(join)
 @long_test
 def join_with_a_seed_list(c):
     first = c.servers[1]
@@ -226,6 +230,7 @@ def join_with_a_seed_list(c):
     await_working(c)
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def status_and_ready(c):
     table = nodedb(c.servers[1], "status", says="running").stdout.splitlines()
@@ -248,6 +253,7 @@ def status_and_ready(c):
         watch.finish(130)
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def libpq_conventions(c):
     server = c.servers[2]
@@ -283,6 +289,7 @@ def libpq_conventions(c):
     nodedb(server, "drain", "-U", "viewer", PGPASSWORD="secret", status=1, says="permission denied")
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def drain_and_resume(c):
     nodedb(c.servers[1], "drain", "node2", says="drained and safe to stop")
@@ -296,6 +303,7 @@ def drain_and_resume(c):
     await_working(c)
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def interrupted_drain_changes_nothing(c):
     with c.connect(2) as busy:
@@ -308,6 +316,7 @@ def interrupted_drain_changes_nothing(c):
     await_working(c)
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def failed_restart_command_stops_the_rolling_restart(c):
     done = nodedb(c.servers[1], "rolling-restart", "-c",
@@ -317,6 +326,7 @@ def failed_restart_command_stops_the_rolling_restart(c):
     await_working(c)
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def rolling_restart(c):
     nodedb(c.servers[1], "rolling-restart", "-c", "true", "--timeout", "10", status=1,
@@ -336,6 +346,7 @@ def rolling_restart(c):
     await_working(c)
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def rebuild(c):
     nodedb(c.servers[1], "rebuild", "node2", status=1, says="connected to another node")
@@ -346,6 +357,7 @@ def rebuild(c):
     same_everywhere(c, "kept", database="postgres")
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def witness(c):
     """The first join is interrupted, and the second one uses what the first has prepared."""
@@ -377,6 +389,7 @@ def witness(c):
     shutil.rmtree(server.dir)
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def join_replaces_the_password(c):
     """After its copy, the server rejects the password with which the command has connected."""
@@ -398,6 +411,7 @@ def join_replaces_the_password(c):
     c.servers.pop(4).discard()
 
 
+@needs(join_with_a_seed_list)
 @long_test
 def without_a_majority_and_remove(c):
     c.stop(2)
@@ -417,6 +431,7 @@ def without_a_majority_and_remove(c):
         equal(len(states(c)), members)
 
 
+@needs(without_a_majority_and_remove)
 @long_test
 def replace_by_name_and_late_removal(c):
     def names():

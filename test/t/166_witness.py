@@ -6,7 +6,8 @@ The witness has another encoding than the data nodes, and never gets a table.
 import os
 import subprocess
 
-from harness import Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import (Cluster, equal, fails, long_test, main, needs, poll, same_everywhere, setup,
+                     test)
 from damage import behind_its_back
 import cluster
 import pgbench
@@ -55,6 +56,7 @@ def joins_with_other_properties(c):
         poll("node %d may stop" % node, lambda: may_stop(c, node))
 
 
+@needs(joins_with_other_properties)
 @test
 def statements_on_replicated_data_are_refused(c):
     for level in ("local", "strong"):
@@ -80,6 +82,7 @@ def statements_on_replicated_data_are_refused(c):
     assert dump.returncode != 0 and "witness" in dump.stderr, dump.stderr
 
 
+@needs(joins_with_other_properties)
 @test
 def administration_works_on_the_witness(c):
     for view in ("nodes", "groups", "health", "metrics"):
@@ -96,6 +99,7 @@ def administration_works_on_the_witness(c):
     refused("22023", "is a witness", c.execute, 1, "SELECT nodedb.transfer_leadership(1, 3)")
 
 
+@needs(joins_with_other_properties)
 @test
 def nothing_waits_for_the_witness(c):
     """Each of these statements waits until every connected data node has done its share."""
@@ -117,6 +121,7 @@ def nothing_waits_for_the_witness(c):
     equal(c.value(1, "SELECT count(*) FROM nodedb.sessions WHERE node_id = 3"), "0")
 
 
+@needs(joins_with_other_properties)
 @test
 def witness_alone_has_the_newest_entries(c):
     handed_over = "this node is a witness: transferring leadership of group 1"
@@ -142,6 +147,7 @@ def witness_alone_has_the_newest_entries(c):
     same_everywhere(c, "t", "added")
 
 
+@needs(joins_with_other_properties)
 @test
 def data_nodes_continue_without_the_witness(c):
     c.kill(WITNESS)
@@ -159,6 +165,7 @@ def wait_for_commits(c, node):
     poll("more commits on node %d" % node, lambda: count() > before + 50, 120)
 
 
+@needs(joins_with_other_properties)
 @long_test
 def each_node_is_killed_under_load(c):
     pgbench.initialize(c, 1)
@@ -182,6 +189,7 @@ def each_node_is_killed_under_load(c):
         equal(pgbench.check(c, loads)[:10], [])
 
 
+@needs(joins_with_other_properties)
 @long_test
 def backup_of_a_witness_cannot_be_adopted(c):
     backup = cluster.Server(c.dir, 9, "127.0.0.1", *cluster.free_ports(2))
@@ -203,7 +211,7 @@ def backup_of_a_witness_cannot_be_adopted(c):
 @long_test
 def adopted_server_gets_a_witness_and_a_second_data_node(_):
     """An adopted cluster's log has no beginning, so the witness joins from snapshots."""
-    with Cluster(nodes=1, scope="server") as c:
+    with Cluster(nodes=1) as c:
         c.execute(1, "CREATE TABLE t AS SELECT 1 AS id")
         witness = c.add(witness=True)
         assert "installed a snapshot" in c.log(witness) and "needs a copy" not in c.log(witness)

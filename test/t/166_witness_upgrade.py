@@ -4,7 +4,7 @@ import os
 
 os.environ["NODEDB_RELEASED"] = "0.5"
 
-from harness import equal, fails, long_program, main, poll, setup, test  # noqa: E402
+from harness import equal, fails, long_program, main, needs, poll, setup, test  # noqa: E402
 from postgres import BIN  # noqa: E402
 import released  # noqa: E402
 
@@ -39,6 +39,7 @@ def old_leader_adds_a_data_node_that_never_starts(c):
     poll("the removal", lambda: c.value(1, "SELECT count(*) FROM nodedb.nodes") == "2")
 
 
+@needs(old_leader_adds_a_data_node_that_never_starts)
 @test
 def new_leader_refuses(c):
     upgrade(c, 1)
@@ -47,6 +48,7 @@ def new_leader_refuses(c):
     equal(c.value(1, "SELECT count(*) FROM nodedb.nodes"), "2")
 
 
+@needs(new_leader_refuses)
 @test
 def witness_joins_before_the_extension_is_updated(c):
     upgrade(c, 2)

@@ -7,7 +7,7 @@ through a port forward. test/unit/test_node_zones.c covers the choice of voters 
 import contextlib
 import socket
 
-from harness import equal, fails, long_test, main, poll, setup, test
+from harness import equal, fails, long_test, main, needs, poll, setup, test
 from forward import Forward
 
 setup(nodes=3, initialize=False, conf=["nodedb.zone = 'east'"])
@@ -23,12 +23,12 @@ def says(text: str, *parts: str) -> None:
         assert part in text, "%r is not in: %s" % (part, text)
 
 
-def warns(c, node: int, *texts: str) -> None:
+def warns(c, node: int, *texts: str, state: str = "running") -> None:
     """Wait for exactly these warnings. They must leave the state line alone."""
     def matches() -> bool:
-        state, *rest = status(c, node).splitlines()
+        first, *rest = status(c, node).splitlines()
         lines = [line for line in rest if line.startswith("warning: ")]
-        return (state.endswith(": running") and len(lines) == len(texts)
+        return (first.endswith(": " + state) and len(lines) == len(texts)
                 and all(text in line for text, line in zip(texts, lines)))
     poll("the warnings %r" % (texts,), matches)
 
@@ -84,12 +84,14 @@ def wildcard_needs_an_advertised_address(c):
     warns(c, 1, "it has only one voter")
 
 
+@needs(wildcard_needs_an_advertised_address)
 @test
 def invalid_seeds_are_rejected(c):
     for seeds, cause in (("", "empty"), ("127.0.0.1:1, 127.0.0.1:x", '"127.0.0.1:x"')):
         says(str(fails("22023", join, c, 2, seeds)), cause)
 
 
+@needs(wildcard_needs_an_advertised_address)
 @test
 def dead_seeds_are_named_with_their_causes(c):
     clients = "127.0.0.1:%d" % c.servers[1].port
@@ -103,6 +105,7 @@ def dead_seeds_are_named_with_their_causes(c):
     says(error.hint, "not the port for PostgreSQL clients")
 
 
+@needs(wildcard_needs_an_advertised_address)
 @long_test
 def a_silent_seed_is_given_up(c):
     with unusable_addresses() as (_, silent):
@@ -111,17 +114,19 @@ def a_silent_seed_is_given_up(c):
     says(error.detail, silent, "timed out")
 
 
+@needs(wildcard_needs_an_advertised_address)
 @test
 def one_live_seed_is_enough(c):
     """Node 1 connects to node 2, and can do so only through node 2's port forward."""
     address = forward_to(c, 2)
     with unusable_addresses() as unusable:
         join(c, 2, ", ".join(unusable + [known_address(c, 1, 1)]))
+    warns(c, 2, "it has only two voters", state="running, but it needs a new base backup")
     equal(known_address(c, 1, 2), address)
     equal([bool(f.open) for f in forwards], [True, True], "connections through the forwards")
-    warns(c, 2, "it has only two voters")
 
 
+@needs(one_live_seed_is_enough)
 @test
 def a_seed_redirects_to_the_advertised_address(c):
     # The advertised port defaults to the bound one.
@@ -131,6 +136,7 @@ def a_seed_redirects_to_the_advertised_address(c):
     equal(known_address(c, 1, 3), "localhost:%d" % c.servers[3].listen)
 
 
+@needs(a_seed_redirects_to_the_advertised_address)
 @test
 def a_new_advertised_address_takes_effect_on_reload(c):
     old = forwards[1]
@@ -142,6 +148,7 @@ def a_new_advertised_address_takes_effect_on_reload(c):
     c.execute(2, "CREATE TABLE moved (id int)")
 
 
+@needs(a_seed_redirects_to_the_advertised_address)
 @test
 def status_names_a_zone_with_too_many_voters(c):
     warns(c, 1, 'the loss of zone "east", which has 3 of its 3 voters')
@@ -152,6 +159,7 @@ def status_names_a_zone_with_too_many_voters(c):
     equal(c.value(1, "SELECT string_agg(zone, ' ') FROM nodedb.nodes"), "east west north")
 
 
+@needs(status_names_a_zone_with_too_many_voters)
 @test
 def the_preferred_zone_attracts_the_leaders(c):
     fails("42704", c.execute, 1, "SELECT nodedb.set_preferred_zone('nowhere')")
@@ -160,6 +168,7 @@ def the_preferred_zone_attracts_the_leaders(c):
     all_led_by(c, 3)
 
 
+@needs(a_new_advertised_address_takes_effect_on_reload, the_preferred_zone_attracts_the_leaders)
 @long_test
 def leaders_leave_a_failed_zone_and_return(c):
     c.kill(3)
@@ -169,6 +178,7 @@ def leaders_leave_a_failed_zone_and_return(c):
     all_led_by(c, 3)
 
 
+@needs(status_names_a_zone_with_too_many_voters)
 @long_test
 def a_node_in_a_new_zone_takes_over_a_vote(c):
     def voters() -> str:
@@ -183,6 +193,7 @@ def a_node_in_a_new_zone_takes_over_a_vote(c):
     warns(c, 1)
 
 
+@needs(status_names_a_zone_with_too_many_voters)
 @test
 def status_names_settings_that_are_not_in_effect(c):
     c.execute(1, "SELECT nodedb.set_preferred_zone(NULL)")
@@ -197,6 +208,7 @@ def status_names_settings_that_are_not_in_effect(c):
         equal("log_keep" in session.value("SELECT nodedb.status()"), False)
 
 
+@needs(a_seed_redirects_to_the_advertised_address)
 @test
 def a_node_is_found_by_its_name(c):
     equal(c.value(1, "SELECT nodedb.node_id('node3')"), "3")

@@ -17,7 +17,7 @@ def roles(c: Cluster, node: int) -> list[str]:
 
 @long_test
 def a_server_without_its_copy_is_not_needed_for_a_quorum(_: Cluster) -> None:
-    with Cluster(nodes=1, scope="server") as c:
+    with Cluster(nodes=1) as c:
         for node in c.new_server(), c.new_server():
             c.execute(node, "CREATE DATABASE own")
             error = fails("55000", c.join, node)

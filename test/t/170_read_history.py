@@ -18,7 +18,7 @@ import random
 import threading
 import time
 
-from harness import PACE, Error, equal, long_program, main, poll, setup, test
+from harness import PACE, Error, equal, fixture, long_program, main, poll, setup, test
 from scenario import SKIP_LOCKS, make
 from workers import paused
 
@@ -141,8 +141,8 @@ def disturb_leader(c, history, number):
     history.wait_for_writes([leader], 20)
 
 
-@test
-def tables_are_created(c):
+@fixture
+def tables(c):
     make(c, "CREATE TABLE near (id int PRIMARY KEY, v int);"
          "CREATE TABLE far (id int PRIMARY KEY, v int);"
          "CREATE TABLE done (n int)", "SELECT nodedb.place_table('far', 2)",

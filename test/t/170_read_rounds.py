@@ -8,7 +8,7 @@ stale read.
 """
 import contextlib
 
-from harness import Error, equal, fails, long_test, main, poll, setup, test
+from harness import Error, equal, fails, fixture, long_test, main, poll, setup, test
 from pq import Connection
 from scenario import SKIP_LOCKS, local, make, metric, overtake
 from workers import paused
@@ -88,8 +88,8 @@ def read_and_confirm(c, session):
     return value
 
 
-@test
-def tables_are_created(c):
+@fixture
+def tables(c):
     make(c, """
         CREATE TABLE item (id int PRIMARY KEY, v int);
         CREATE TABLE far (id int PRIMARY KEY, v int);

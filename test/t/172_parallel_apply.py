@@ -11,7 +11,7 @@ import random
 import signal
 import threading
 
-from harness import equal, long_test, main, poll, same_everywhere, setup, test
+from harness import equal, fixture, long_test, main, poll, same_everywhere, setup, test
 from backlog import (FOLLOWER, SCHEMA, WORKER, activity, catch_up, counter,
                      create_index_that_reads_a_table, fall_behind, finish, generator, hold_applier,
                      no_changes, random_changes, set_on_follower, wait_for, wait_for_backlog, write)
@@ -30,8 +30,8 @@ def all_at(c, event):
     return at_event(c, FOLLOWER, event)
 
 
-@test
-def tables_are_created(c):
+@fixture
+def tables(c):
     make(c, SCHEMA)
 
 
@@ -292,7 +292,6 @@ def table_lock_of_another_node_ends_a_round(c):
 @long_test
 def another_database_has_its_own_workers(c):
     with c.connect(1, timeout=SECONDS) as session:
-        session.execute("SET nodedb.scope = server")
         session.execute("CREATE DATABASE second TEMPLATE template0")
     c.execute(1, "CREATE TABLE t (id int PRIMARY KEY, n int)", database="second")
     c.wait_caught_up()

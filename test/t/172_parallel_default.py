@@ -3,7 +3,7 @@
 
 The tables are spread over three data groups, so most transactions have several parts.
 """
-from harness import equal, long_program, main, setup, test
+from harness import equal, fixture, long_program, main, needs, setup, test
 from backlog import (FOLLOWER, SCHEMA, TABLES, WORKER, activity, catch_up, counter,
                      create_index_that_reads_a_table, fall_behind, finish, no_changes,
                      set_on_follower, wait_for, write)
@@ -60,8 +60,8 @@ def restart_follower(c, **settings):
     c.wait_caught_up()
 
 
-@test
-def tables_are_created(c):
+@fixture
+def tables(c):
     make(c, SCHEMA)
     groups = {c.value(1, "SELECT nodedb.table_group($1::regclass)", table) for table in TABLES}
     assert len(groups - {None}) > 1, groups
@@ -84,6 +84,7 @@ def backlog_starts_one_worker_for_two_cores(c):
     equal(expect_parallel_commits(c, 300), CORES // 2)
 
 
+@needs(backlog_starts_one_worker_for_two_cores)
 @test
 def idle_workers_exit_and_return_with_the_next_backlog(c):
     wait_for("the exit of the workers", lambda: not workers(c))

@@ -12,7 +12,7 @@ import signal
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import Error, equal, long_program, main, same_everywhere, setup, test
+from harness import Error, equal, fixture, long_program, main, same_everywhere, setup, test
 from scenario import local, metric
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../history"))
@@ -30,7 +30,7 @@ PASSES_MAX = 15
 AN_APPLIER = ("SELECT pid FROM pg_stat_activity WHERE backend_type IN "
               "('nodedb applier', 'nodedb parallel applier') ORDER BY random() LIMIT 1")
 setup(nodes=3, netns=True, init_options=f"data_groups => {GROUPS}",
-      conf=["nodedb.debug_cores = 8", "nodedb.apply_batch = 8"])
+      conf=["nodedb.apply_batch = 8"])
 
 
 def parallel_commits(c, node):
@@ -98,8 +98,8 @@ def check_histories(c, seed):
     raise AssertionError(f"{total} parallel commits; faults that did not occur: {missing}")
 
 
-@test
-def tables_are_created(c):
+@fixture
+def tables(c):
     print(f"HISTORY_SEED={SEED}", flush=True)
     bank.make(c, GROUPS)
     append.make(c, GROUPS)

@@ -8,12 +8,12 @@ import itertools
 import os
 import signal
 
-from harness import equal, long_test, main, poll, same_everywhere, setup, test
+from harness import equal, fixture, long_test, main, poll, same_everywhere, setup, test
 from cluster import run
 from scenario import SECONDS, at_event, local, metric, release, stop_applier, stopped
 
-setup(nodes=2, scope="server", conf=["shared_buffers = 2MB", "autovacuum = off",
-                                     "nodedb.appliers = 1"])
+# The tests compare the requests with the reads of a single applier.
+setup(nodes=2, conf=["shared_buffers = 2MB", "autovacuum = off", "nodedb.appliers = 1"])
 
 NODE = 2
 ROWS = 6000
@@ -119,10 +119,14 @@ def start_prefetcher(c, database=None):
     return int(poll("a prefetcher", find_prefetcher, 60, 0))
 
 
-@test
-def a_backlog_without_reads_starts_no_prefetcher(c):
+@fixture
+def small_table(c):
     c.execute(1, "CREATE TABLE note (id int)")
     c.execute(1, "INSERT INTO note VALUES (0)")
+
+
+@test
+def a_backlog_without_reads_starts_no_prefetcher(c):
     with backlog(c) as session:
         change_rows(session, "INSERT INTO note VALUES ({number})")
     c.wait_caught_up()

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """The applier skips the row locks and lookups that it does not need, and no others."""
-from harness import equal, fails, main, poll, same_everywhere, setup, test
+from harness import equal, fails, fixture, main, poll, same_everywhere, setup, test
 from scenario import SECONDS, local, make
 
 # Without cluster locks, only the applier's locks keep the nodes' transactions apart.
@@ -27,11 +27,15 @@ def expect_abort(c, held, *statements):
         fails("40001", session.execute, "COMMIT")
 
 
-@test
-def a_stronger_lock_is_still_taken(c):
+@fixture
+def tables(c):
     make(c, "CREATE TABLE item (id int PRIMARY KEY, n int)",
          "CREATE TABLE other (id int PRIMARY KEY, n int)", "CREATE TABLE note (n int)",
          "INSERT INTO item VALUES (1, 0), (2, 0); INSERT INTO other VALUES (1, 0)")
+
+
+@test
+def a_stronger_lock_is_still_taken(c):
     expect_abort(c, lock("KEY SHARE"), lock("KEY SHARE"), lock("UPDATE"))
     expect_abort(c, lock("KEY SHARE"), lock("NO KEY UPDATE"), lock("UPDATE"))
     expect_abort(c, lock("SHARE"), lock("SHARE"), lock("NO KEY UPDATE"))

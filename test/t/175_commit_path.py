@@ -8,7 +8,7 @@ import os
 import re
 import signal
 
-from harness import equal, main, poll, same_everywhere, setup, test
+from harness import equal, fixture, main, poll, same_everywhere, setup, test
 from scenario import SECONDS, Session, local, make, metric, release, stopped, wait_until_blocked
 from workers import paused
 
@@ -73,10 +73,14 @@ def queued_commits_keep_the_log_order(c):
     equal(handovers(c) - before >= count - len(remote) - 2, True, "the handovers are counted")
 
 
-@test
-def a_commit_above_the_slot_size_makes_no_segment(c):
+@fixture
+def blob_table(c):
     make(c, "CREATE TABLE blobs (id int PRIMARY KEY, body text)",
          "ALTER TABLE blobs ALTER body SET STORAGE EXTERNAL")
+
+
+@test
+def a_commit_above_the_slot_size_makes_no_segment(c):
     # Together they are larger than the pool, so its blocks must be returned.
     sizes = dict(enumerate([7000, 9000, 32000, 33000, 200000] + [900000] * 10))
     with Session(c, 1, "SET nodedb.stop_at = 'granted'") as session:

@@ -10,6 +10,7 @@ from large import applied
 from scenario import SECONDS, local, make, rebuild_from_copy
 
 long_program()
+# A fixed number of appliers makes even a short backlog parallel.
 setup(nodes=3, conf=["nodedb.appliers = 2", "nodedb.compare_rate = 1GB", "autovacuum = off"])
 
 TOO_LARGE = "54000"

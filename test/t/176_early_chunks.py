@@ -8,7 +8,8 @@ that it would not meet on one server. See src/pg/session/commit_chunks.c.
 import re
 
 from backlog import create_local_indexes
-from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import (equal, fails, fixture, long_test, main, needs, poll, same_everywhere, setup,
+                     test)
 from large import applied, given_up, idle, replayed
 from scenario import (
     SECONDS,
@@ -80,8 +81,8 @@ def total(c, node=2):
     return int(c.value(node, "SELECT sum(n) FROM big"))
 
 
-@test
-def tables_are_made(c):
+@fixture
+def tables(c):
     c.lead(0, 3)  # a node that leads all groups would soon give one away
     c.lead(1, 1)
     make(c, TABLE.format("big"), "CREATE TABLE small (id bigint PRIMARY KEY, n int)")
@@ -186,6 +187,7 @@ def index_is_built_concurrently_with_the_origin(c):
             equal(reader.value("SELECT count(*) FROM wide WHERE slow(id) >= 0"), "601")
 
 
+@needs(index_is_built_concurrently_with_the_origin)
 @long_test
 def failed_statements_leave_nothing(c):
     old = total(c)
@@ -226,6 +228,7 @@ def rows_of_a_new_table_are_replayed_early(c):
     same_schema(c)
 
 
+@needs(rows_of_a_new_table_are_replayed_early)
 @long_test
 def later_chunk_waits_for_a_commit_that_it_depends_on(c):
     before = counters(c)
@@ -244,6 +247,7 @@ def later_chunk_waits_for_a_commit_that_it_depends_on(c):
     equal(c.value(2, "SELECT n || pad FROM big WHERE id = 1"), "1001seenx")
 
 
+@needs(rows_of_a_new_table_are_replayed_early)
 @long_test
 def idle_transaction_gives_its_bulk_applier_to_a_commit(c):
     before = counters(c)

@@ -17,7 +17,8 @@ import os
 import random
 import threading
 
-from harness import PACE, Error, equal, long_program, main, poll, same_everywhere, setup, test
+from harness import (PACE, Error, equal, fixture, long_program, main, poll, same_everywhere, setup,
+                     test)
 from large import applied, given_up, idle
 from scenario import SKIP_LOCKS, local, make
 
@@ -128,8 +129,8 @@ def plant(c, name):
         c.execute(i, "SELECT pg_reload_conf()")
 
 
-@test
-def tables_are_created(c):
+@fixture
+def tables(c):
     make(c, "CREATE TABLE big (id int PRIMARY KEY, n int, pad text);"
          "ALTER TABLE big ALTER pad SET STORAGE EXTERNAL;"
          "CREATE TABLE receipt (id int PRIMARY KEY, added int);"
@@ -175,6 +176,7 @@ def committing_rolled_back_chunks_is_detected(c):
     plant(c, "stale_chunks")
     with History(c, History.write_large, History.read_large) as history:
         poll("a wrong snapshot", lambda: history.wrong, SECONDS)
+    c.leave_broken("the planted bug has committed rows that were rolled back")
 
 
 main()

@@ -8,7 +8,7 @@ import os
 import signal
 import time
 
-from harness import equal, fails, long_test, main, poll, setup, test
+from harness import equal, fails, fixture, long_test, main, poll, setup, test
 import replicas
 from scenario import (SKIP_LOCKS, Session, at_event, local, make, metric, overtake, release,
                       wait_until_blocked)
@@ -39,8 +39,8 @@ def await_event(session, event):
     equal(session.busy(), True, "%s: %s" % (event, getattr(session, "error", "no error")))
 
 
-@test
-def tables_are_created(c):
+@fixture
+def tables(c):
     for group, node in HOLDER.items():
         replicas.place(c, group, [node])
         make(c, "CREATE TABLE t%d (id int PRIMARY KEY, n int, filler text)" % group,

@@ -3,7 +3,7 @@
 
 Node 2 has the only replica of group 2. Its table is renamed there after the branch has changed it.
 """
-from harness import Cluster, equal, fails, long_test, main, poll, setup
+from harness import Cluster, equal, fails, fixture, long_test, main, needs, poll, setup
 import replicas
 from scenario import local, metric
 from stuck import (discard, mislay, put_back, rename_in_catalog, saved_changes,
@@ -80,11 +80,15 @@ def restart_holder(c):
     replicas.wait_settled(c)
 
 
-@long_test
-def only_the_failing_part_is_voided(c):
+@fixture
+def tables(c):
     for group, node in HOLDER.items():
         replicas.place(c, group, [node])
     create_tables(c)
+
+
+@long_test
+def only_the_failing_part_is_voided(c):
     void_one_part(c, -1)
     check_writes(c, 1)
     restart_holder(c)
@@ -100,6 +104,7 @@ def a_part_waits_for_its_repair(c):
     equal(c.value(COORDINATOR, "SELECT nodedb.transaction_status($1)", transaction), "committed")
 
 
+@needs(only_the_failing_part_is_voided)
 @long_test
 def a_transaction_in_one_group_is_aborted(c):
     transaction = commit(c, -2, (2,))
@@ -112,9 +117,7 @@ def a_transaction_in_one_group_is_aborted(c):
 
 @long_test
 def the_record_outlives_the_database(c):
-    with c.connect(COORDINATOR) as session:
-        session.execute("SET nodedb.scope = server")
-        session.execute("CREATE DATABASE other")
+    c.execute(COORDINATOR, "CREATE DATABASE other")
     create_tables(c, "other")
     void_one_part(c, -3, "other")
     check_writes(c, 4, "other")
@@ -146,6 +149,7 @@ def a_schema_change_is_voided_whole(c):
         equal(metric(c, node, "nodedb_half_applied_groups"), 0)
     c.execute(HOLDER[3], "INSERT INTO t1 VALUES (7); INSERT INTO t2 VALUES (7)")
     equal(counts(c, HOLDER[2], 7), [1, 1, 0])
+    c.leave_broken("the coordinator is quarantined")
 
 
 @long_test

@@ -9,7 +9,7 @@ import replicas
 from lock_sessions import Load, Sessions
 
 BRANCHES_MAX = 4
-setup(nodes=3, factor=2, init_options="data_groups => 2", scope="server",
+setup(nodes=3, factor=2, init_options="data_groups => 2",
       conf=["deadlock_timeout = 100ms", f"nodedb.max_branches = {BRANCHES_MAX}"])
 
 GROUP = 2

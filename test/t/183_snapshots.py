@@ -5,7 +5,7 @@ import os
 import random
 import sys
 
-from harness import equal, fails, long_test, main, setup, test
+from harness import equal, fails, fixture, long_test, main, setup, test
 import replicas
 from cluster import poll
 from lock_sessions import Load
@@ -36,8 +36,8 @@ def commit_updates(c, count):
               " COMMIT; END LOOP; END$$" % count)
 
 
-@test
-def each_group_has_its_own_node(c):
+@fixture
+def each_group_on_its_own_node(c):
     for group in GROUPS:
         replicas.place(c, group, [group])
     transfers.make(c, GROUPS)

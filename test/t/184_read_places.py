@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import threading
 
-from harness import Error, equal, fails, long_test, main, poll, setup, test
+from harness import Error, equal, fails, fixture, long_test, main, poll, setup, test
 import replicas
 from cluster import BIN
 from scenario import make, metric
@@ -39,8 +39,8 @@ def place_leaders(c):
     poll("the placement of the leaders", place)
 
 
-@test
-def tables_are_created(c):
+@fixture
+def sharded_tables(c):
     make(c, """
         CREATE TABLE account (tenant int PRIMARY KEY, balance int);
         CREATE TABLE entry (tenant int, id int, PRIMARY KEY (tenant, id));
@@ -98,8 +98,8 @@ def frozen_group_stops_only_its_own_statements(c):
             equal(waiter.result(), [("100",)])
 
 
-@test
-def groups_are_spread(c):
+@fixture
+def spread_groups(c):
     make(c, """
         CREATE TABLE a (id int PRIMARY KEY, v int);
         CREATE TABLE b (id int PRIMARY KEY, v int);

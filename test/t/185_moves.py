@@ -7,7 +7,7 @@ import shutil
 import subprocess
 import threading
 
-from harness import Error, equal, long_test, main, need_mounts, poll, setup, test
+from harness import Error, equal, fixture, long_test, main, need_mounts, poll, setup, test
 import replicas
 from scenario import (SECONDS, Session, at_event, local, make, rebuild_from_copy, release,
                       stop_applier, stopped)
@@ -24,9 +24,8 @@ def place_in_group(table):
     return "SELECT nodedb.place_table('%s', %d)" % (table, GROUP)
 
 
-def create_tables(c):
-    if c.value(1, "SELECT to_regclass('accounts')") is not None:
-        return
+@fixture
+def tables(c):
     make(c, "CREATE TYPE mood AS ENUM ('low', 'high')",
          "CREATE TABLE accounts (id int PRIMARY KEY, balance int NOT NULL) USING nodedb",
          "CREATE TABLE events (n int, note text) USING nodedb",
@@ -47,7 +46,6 @@ def create_tables(c):
 
 def next_move(c):
     """Return the node that gives its replica away, the one that keeps it, and the target."""
-    create_tables(c)
     leaving, staying = replicas.holders(c, GROUP)
     return leaving, staying, replicas.node_without(c, GROUP)
 
@@ -273,7 +271,6 @@ def source_crashes_during_a_load(c):
 
 def create_database(c, node, name, template="template0"):
     with c.connect(node) as session:
-        session.execute("SET nodedb.scope = server")
         session.execute("CREATE DATABASE %s TEMPLATE %s" % (name, template))
 
 

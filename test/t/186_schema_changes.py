@@ -6,12 +6,13 @@ Each group but the first has one replica: group 2 on node 2, group 3 on node 3 a
 """
 import subprocess
 
-from harness import equal, fails, long_test, main, setup, test
+from harness import equal, fails, fixture, long_test, main, needs, setup, test
 import replicas
 from cluster import BIN, poll
 from lock_sessions import Load
 from pq import Error
 from scenario import Session, make, same_schema
+import untidy
 
 setup(nodes=3, factor=1, init_options="data_groups => 4")
 
@@ -27,7 +28,7 @@ def outcome(session, sql, with_message):
 
 def compare(c, script, with_messages=True):
     """Run each line on both servers. A line may begin with the SQLSTATE that it must raise."""
-    with c.connect(1) as ours, c.connect(1, database="plain") as plain:
+    with c.connect(1) as ours, c.connect(1, database=untidy.DATABASE) as plain:
         for line in script.replace("\\\n", " ").strip().splitlines():
             sql = line.strip()
             sqlstate, sql = (sql[:5], sql[6:]) if sql[0].isdigit() else (None, sql)
@@ -44,15 +45,14 @@ def same_rows(c, *tables):
     same_schema(c)
     for table in tables:
         query = "SELECT t::text FROM %s t ORDER BY 1" % table
-        wanted = c.execute(1, query, database="plain")
+        wanted = c.execute(1, query, database=untidy.DATABASE)
         for node in c.running():
             equal(c.execute(node, query), wanted, "%s on node %d" % (table, node))
     replicas.check_stored(c)
 
 
-@test
-def groups_are_placed(c):
-    c.execute(1, "CREATE DATABASE plain")
+@fixture
+def placed_groups(c):
     replicas.wait_settled(c)
     for group, node in HOLDER.items():
         replicas.place(c, group, [node])
@@ -96,6 +96,7 @@ def constraints_see_remote_rows(c):
     same_rows(c, "r", "p")
 
 
+@needs(constraints_see_remote_rows)
 @long_test
 def partition_bounds_see_remote_rows(c):
     compare(c, """
@@ -141,6 +142,7 @@ def changes_of_rows_and_schema_alternate(c):
     same_rows(c, "m")
 
 
+@needs(constraints_see_remote_rows, changes_of_rows_and_schema_alternate)
 @test
 def queries_of_a_command_see_remote_rows(c):
     compare(c, """
@@ -231,6 +233,7 @@ def validity(c, node, database=None):
                          " WHERE conname = 's_f_fkey'", database=database)
 
 
+@needs(sharded_tables_are_indexed_concurrently)
 @test
 def sharded_tables_have_invalid_foreign_keys(c):
     compare(c, """
@@ -275,6 +278,7 @@ def indexes_and_invalid_keys_survive_a_dump(c):
     same_schema(c)
 
 
+@needs(sharded_tables_are_indexed_concurrently)
 @long_test
 def a_canceled_build_leaves_no_index(c):
     """An open writer holds up the build, but the build holds up no other writer."""
@@ -432,6 +436,7 @@ def tables_are_sharded_online_and_become_arrays(c):
     same_rows(c, "o")
 
 
+@needs(constraints_see_remote_rows, sharded_tables_have_invalid_foreign_keys)
 @long_test
 def a_group_without_a_majority_stops_schema_changes(c):
     c.stop(3)

@@ -178,12 +178,17 @@ def a_tuple_id_never_names_another_row(c):
         for level, read in (("READ COMMITTED", "SELECT ctid FROM item WHERE id = 6"),
                             ("REPEATABLE READ", "SELECT ctid FROM item WHERE id = 6"),
                             ("READ COMMITTED", "SELECT ctid FROM item WHERE id = 6 FOR UPDATE"),
-                            ("READ COMMITTED", "INSERT INTO item VALUES (1000) RETURNING ctid"),
-                            ("READ COMMITTED", "SELECT xmin FROM item WHERE id = 6")):
+                            ("READ COMMITTED", "INSERT INTO item VALUES (1000) RETURNING ctid")):
             (value,), = t.run(f"BEGIN ISOLATION LEVEL {level}; {read}")
             lose_branches(c, t)
-            fails("40001", t.run, f"DELETE FROM item WHERE '{value}' IN (ctid::text, xmin::text)")
+            fails("40001", t.run, f"DELETE FROM item WHERE ctid::text = '{value}'")
             t.run("ROLLBACK")
+        # Scope "server" refuses every comparison of xmin.
+        (value,), = t.run("BEGIN; SET LOCAL nodedb.scope = database;"
+                          " SELECT xmin FROM item WHERE id = 6")
+        lose_branches(c, t)
+        fails("40001", t.run, f"DELETE FROM item WHERE xmin::text = '{value}'")
+        t.run("ROLLBACK")
         t.run("BEGIN; SELECT tableoid FROM item WHERE id = 6")
         lose_branches(c, t)
         equal(t.run("SELECT id FROM item WHERE id = 6"), [("6",)])

@@ -12,7 +12,7 @@ import tempfile
 import threading
 import time
 
-from harness import PACE, Cluster, Error, equal, fails, long_program, main, poll, setup, test
+from harness import PACE, Cluster, Error, equal, fails, long_program, main, needs, poll, setup, test
 from cluster import CONF, NODEDB_CONF, Server, as_postgres, free_ports
 from postgres import BIN
 import manual
@@ -220,6 +220,7 @@ def says(text, words):
     equal(words in str(text), True, str(text))
 
 
+@needs(backups_are_taken_under_load)
 @test
 def they_restore_to_one_point(c):
     new = Cluster(nodes=0, conf=SERVER_CONF)
@@ -259,6 +260,7 @@ def they_restore_to_one_point(c):
         new.down()
 
 
+@needs(backups_are_taken_under_load)
 @test
 def other_points_and_incomplete_sets_are_refused(c):
     new = Cluster(nodes=0, conf=SERVER_CONF)
@@ -282,6 +284,7 @@ def other_points_and_incomplete_sets_are_refused(c):
         new.down()
 
 
+@needs(backups_are_taken_under_load)
 @test
 def a_restore_point_that_a_node_misses_is_reported(c):
     lacking = example("partial-backup", "bool_or", {"'one', 'two'": "'node1', 'node3'"})

@@ -293,8 +293,7 @@ def prepared_statements_and_reference_tables_follow_the_split(c):
 @long_test
 def only_the_tables_of_the_current_database_move(c):
     arrange(c, 4)
-    with Session(c, 1, "SET nodedb.scope = server") as session:
-        session.execute("CREATE DATABASE shop TEMPLATE template0")
+    c.execute(1, "CREATE DATABASE shop TEMPLATE template0")
     for table in ("one", "two"):
         c.execute(1, "SET nodedb.default_data_group = 2; CREATE TABLE %s AS"
                   " SELECT generate_series(1, 50) AS id" % table, database="shop")

@@ -12,6 +12,7 @@ from postgres import BIN
 from pq import Connection
 import replicas
 from scenario import Session, release, stop_applier, stopped
+import untidy
 
 CONF = ["wal_level = logical", "nodedb.stream_positions = log", "wal_writer_delay = 10ms",
         "wal_retrieve_retry_interval = 200ms", "logical_decoding_work_mem = 64kB"]
@@ -21,9 +22,7 @@ setup(nodes=3, init_options="data_groups => 3", conf=CONF)
 
 def plain(c, node):
     """A database that is not replicated, for a subscriber that does not use nodedb."""
-    if c.value(node, "SELECT count(*) FROM pg_database WHERE datname = 'plain'") == "0":
-        c.execute(node, "CREATE DATABASE plain")
-    return Connection(c.servers[node].dsn("plain"), 60)
+    return Connection(c.servers[node].dsn(untidy.DATABASE), 60)
 
 
 def several_hosts(c, *nodes):
@@ -405,7 +404,7 @@ def the_stream_pauses_while_a_group_has_no_majority(_):
 
 @long_test
 def another_database_has_its_own_barriers(_):
-    with Cluster(2, init_options="data_groups => 2", scope="server", conf=CONF) as c:
+    with Cluster(2, init_options="data_groups => 2", conf=CONF) as c:
         c.execute(1, "CREATE DATABASE shop")
         with c.connect(1, database="shop") as shop:
             shop.execute("CREATE TABLE first (id int); CREATE TABLE second (id int)")

@@ -4,7 +4,7 @@ everything that the others serve, and takes the place of a member that is lost o
 
 test/unit/test_node_routes.c covers the protocol, with failures at every step.
 """
-from harness import equal, fails, long_test, main, poll, setup
+from harness import equal, fails, fixture, long_test, main, poll, setup
 import replicas
 from scenario import SECONDS, local, make, metric
 
@@ -30,12 +30,15 @@ def wait_for_members(c):
     return poll("five members", agreed, SECONDS)
 
 
+@fixture
+def table(c):
+    make(c, "CREATE TABLE item (id int PRIMARY KEY, n int)",
+         "SELECT nodedb.create_distributed_table('item', 'id', %d)" % SHARDS,
+         "INSERT INTO item SELECT i, 0 FROM generate_series(1, 40) i")
+
+
 def update_all_shards(c, node):
     """Commit over all shards, and check that every running node then reads that at once."""
-    if poll("a read", lambda: [c.value(node, "SELECT to_regclass('item')")], SECONDS) == [None]:
-        make(c, "CREATE TABLE item (id int PRIMARY KEY, n int)",
-             "SELECT nodedb.create_distributed_table('item', 'id', %d)" % SHARDS,
-             "INSERT INTO item SELECT i, 0 FROM generate_series(1, 40) i")
     value = poll("a commit", lambda: c.value(node, "UPDATE item SET n = n + 1 RETURNING n"),
                  SECONDS)
     for reader in c.running():

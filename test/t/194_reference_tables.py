@@ -14,7 +14,7 @@ import subprocess
 import threading
 import time
 
-from harness import Error, equal, fails, long_test, main, poll, setup, test
+from harness import Error, equal, fails, fixture, long_test, main, needs, poll, setup, test
 import replicas
 from cluster import BIN
 from scenario import SKIP_LOCKS, Session, dump, make
@@ -68,13 +68,17 @@ def check_no_orphans(c):
         equal(c.execute(node, ORPHANS), [], "orphans on node %d" % node)
 
 
-@test
-def tables_are_created(c):
+@fixture
+def tables(c):
     make(c, create_tables("nodedb"), "SELECT nodedb.place_table('kind', 3)",
          "INSERT INTO kind VALUES (0)",
          ";".join("SELECT nodedb.place_table('%s', %d)" % (t, CHILD_GROUP) for t in CHILDREN),
          "SELECT nodedb.create_reference_table('kind')", "CREATE SCHEMA plain")
     c.execute(1, "SET search_path = plain;" + create_tables("heap"))
+
+
+@test
+def a_table_with_rows_becomes_a_reference_table(c):
     equal(c.execute(2, "SELECT nodedb.table_group('kind'), id FROM kind"), [("1", "0")])
     equal([is_reference(c, "kind", 3), is_reference(c, "strict", 3)], [True, False])
 
@@ -334,6 +338,7 @@ def deleted_parent_follows_its_children_while_their_key_is_not_valid(c):
     equal(count_entries(c, 2, deletions[10:], "book") < 4, True, "entries afterwards")
 
 
+@needs(deleted_parent_follows_its_children_while_their_key_is_not_valid)
 @long_test
 def validation_finds_no_orphan_while_its_node_catches_up(c):
     """Node 3 gets the backlog of the parents' group first. Its session never waits for a group."""
@@ -360,9 +365,13 @@ def validation_finds_no_orphan_while_its_node_catches_up(c):
 
 # ---- with a replication factor ----
 
-@test
-def factor_is_set(c):
+@fixture
+def replication_factor(c):
     replicas.set_factor(c, 1)
+
+
+@test
+def remote_children_avoid_group_1(c):
     children_avoid_group_1(c)
 
 

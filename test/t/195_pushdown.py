@@ -4,14 +4,13 @@
 Node 1 holds no shard. Each statement runs there with and without pushdown, and in a node-local
 database with plain tables. 196_queries.py does the same with generated queries.
 """
-import functools
 import json
 import os
 import re
 import signal
 import threading
 
-from harness import Error, equal, fails, long_test, main, poll, setup, test
+from harness import Error, equal, fails, fixture, long_test, main, poll, setup, test
 import replicas
 import untidy
 
@@ -44,8 +43,8 @@ ROWS = """
     ANALYZE"""
 
 
-@functools.cache
-def create_tables(c):
+@fixture
+def tables(c):
     for group, node in HOLDERS.items():
         replicas.place(c, group, [node])
     with c.connect(1) as sharded, c.connect(1, database=untidy.DATABASE) as plain:
@@ -59,7 +58,6 @@ def create_tables(c):
 
 
 def connect(c, database=None):
-    create_tables(c)
     session = c.connect(1, database=database)
     session.execute("SET search_path = public;" + SESSION)
     return session

@@ -6,7 +6,7 @@ Each of the two nodes holds one of the two groups, and so half of the tenants.
 from harness import equal, long_test, main, poll, setup, test
 import replicas
 
-setup(nodes=2, factor=1, scope="server", init_options="data_groups => 3",
+setup(nodes=2, factor=1, init_options="data_groups => 3",
       conf=["fsync = off", "autovacuum_naptime = 1"])
 
 DISTINCT = ("SELECT attname, n_distinct FROM pg_stats WHERE tablename = $1 AND attname <> 'id'"

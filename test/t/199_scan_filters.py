@@ -4,10 +4,9 @@
 Node 2 holds the table, and the sessions run on node 1. Heap tables in a node-local database give
 the expected results. 196_queries.py also generates such statements.
 """
-import functools
 import re
 
-from harness import Error, equal, main, setup, test
+from harness import Error, equal, fixture, main, setup, test
 from lock_sessions import Sessions
 import replicas
 from scenario import metric
@@ -34,8 +33,8 @@ LOAD = """
     ANALYZE t""" % ROWS
 
 
-@functools.cache
-def create_tables(c):
+@fixture
+def tables(c):
     replicas.place(c, 2, [2])
     for database in None, untidy.DATABASE:
         with c.connect(1, database=database) as session:
@@ -56,7 +55,6 @@ def outcome(c, database, statements):
 
 def check(c, rows_max, *statements):
     """The results are those of heap. Returns how many rows were transferred."""
-    create_tables(c)
     before = metric(c, 1, "nodedb_remote_rows_total")
     result = outcome(c, None, statements)
     transferred = metric(c, 1, "nodedb_remote_rows_total") - before
@@ -115,7 +113,6 @@ def conditions_keep_their_order(c):
 
 @test
 def a_row_is_checked_again_after_a_concurrent_update(c):
-    create_tables(c)
     with Sessions(c) as s:
         holder = s.on(2, "BEGIN; UPDATE t SET n = n + 1 WHERE id BETWEEN 19 AND 21")
         t = s.on(1, "BEGIN")
@@ -128,7 +125,6 @@ def a_row_is_checked_again_after_a_concurrent_update(c):
 
 @test
 def explain_shows_the_filter(c):
-    create_tables(c)
     query = "SELECT FROM t WHERE n < 9 AND is_odd(n) FOR UPDATE"
     for options, counts in ("", ""), (", ANALYZE, TIMING OFF", r" \(actual rows=8(.00)? loops=1\)"):
         plan = "\n".join(line for line, in c.execute(1, "EXPLAIN (COSTS OFF%s) %s"

@@ -13,7 +13,7 @@ from damage import behind_its_back, wait_repaired
 from scenario import (SECONDS, Session, local, make, metric, rebuild_from_copy, release,
                       same_schema, stop_applier, stopped, wait_until_blocked)
 
-setup(nodes=3, scope="server", conf=["nodedb.compare_rate = 1GB", "autovacuum = off"])
+setup(nodes=3, conf=["nodedb.compare_rate = 1GB", "autovacuum = off"])
 
 FAILING = 3
 SET_ASIDE = "55000"

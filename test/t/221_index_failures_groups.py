@@ -5,7 +5,7 @@ import replicas
 from scenario import SECONDS, Session, local, make, metric, release, stop_applier, stopped
 
 long_program()
-setup(nodes=3, factor=2, init_options="data_groups => 2", scope="server",
+setup(nodes=3, factor=2, init_options="data_groups => 2",
       conf=["nodedb.appliers = 2"])
 
 GROUP = 2

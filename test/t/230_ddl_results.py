@@ -11,7 +11,7 @@ from harness import equal, fails, long_test, main, poll, same_everywhere, setup,
 from scenario import (SECONDS, Session, local, make, overtake, release, same_schema, stop_applier,
                       stopped, wait_until_blocked)
 
-setup(nodes=3, scope="server")
+setup(nodes=3)
 
 TENANT = "current_setting('app.tenant')"
 
@@ -175,6 +175,8 @@ def a_rewrite_can_create_large_objects(c):
 
 @test
 def other_values_travel_as_rows(c):
+    # The rows that replicas receive contain the default, so only the origin has a missing value.
+    c.expect_difference(r"'public\.(filled|blank)\.d'")
     make(c, "CREATE DOMAIN checked AS int DEFAULT tenant() CHECK (VALUE > 0)",
          "CREATE TYPE kind AS (id int)", "CREATE TABLE typed OF kind",
          "INSERT INTO typed VALUES (1)")

@@ -13,7 +13,7 @@ import replicas
 from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
 from unprepared import unprepared
 
-setup(nodes=3, scope="server", conf=["nodedb.bulk_appliers = 0"])
+setup(nodes=3, conf=["nodedb.bulk_appliers = 0"])
 
 ALONE = "SET nodedb.replicate_ddl = off; "
 # Each node has its own body of this function, which an index build calls.
@@ -399,7 +399,7 @@ def a_paused_node_is_left_out(c):
 def a_node_that_vanishes_is_left_out(_):
     if os.geteuid() != 0:
         skip("network namespaces need root")
-    with Cluster(nodes=3, scope="server", netns=True) as c:
+    with Cluster(nodes=3, netns=True) as c:
         create_objects(c)
         leaves_out_lost_node(c, lambda: c.isolate(3), c.heal)
 
@@ -461,8 +461,7 @@ def more_new_objects_than_the_lock_table_holds(c):
 @long_test
 def branches_use_the_origins_names(_):
     """A local table of node 3 shifts the names that its branch would generate."""
-    with Cluster(nodes=3, scope="server",
-                 init_options="data_groups => 2, replication_factor => 1") as c:
+    with Cluster(nodes=3, init_options="data_groups => 2, replication_factor => 1") as c:
         make(c, "CREATE TABLE t (v int)", "INSERT INTO t VALUES (5)")
         c.execute(1, "SELECT nodedb.place_table('t', 2)")
         replicas.wait_settled(c)
@@ -478,7 +477,7 @@ def branches_use_the_origins_names(_):
 @long_test
 def several_groups_and_a_replication_factor(_):
     for options in ("data_groups => 3", "data_groups => 3, replication_factor => 1"):
-        with Cluster(nodes=3, scope="server", init_options=options) as c:
+        with Cluster(nodes=3, init_options=options) as c:
             create_objects(c)
             c.execute(1, "SELECT nodedb.place_table('item', 2)")
             if "factor" in options:

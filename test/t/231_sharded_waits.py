@@ -5,7 +5,7 @@ import replicas
 from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
 
 long_program()
-setup(nodes=3, factor=2, scope="server")
+setup(nodes=3, factor=2)
 
 SHARDS = 4
 BACKLOG = 300  # transactions, many more than the applier takes in one batch

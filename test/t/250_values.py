@@ -22,7 +22,8 @@ import skips
 import value_generator
 import value_samples
 
-setup(nodes=3, factor=2, scope="server", init_options="data_groups => 2",
+setup(nodes=3, factor=2, init_options="data_groups => 2",
+      fresh="the tests bring the nodes' OID counters to the same numbers",
       conf=["fsync = off", "nodedb.compare_rate = 1GB", "pgaudit.log = none"])  # for PostGIS
 # The default gives each base type a column.
 CASES = int(os.environ.get("NODEDB_CASES", 15000 if LONG else 1000))
@@ -33,6 +34,9 @@ SEED = int(os.environ.get("NODEDB_SEED", 1))
 def prepare(c):
     replicas.wait_settled(c)
     replicas.place(c, 2, [2, 3])
+    # A value that names nothing prints as a different number on each node.
+    c.expect_difference(r"^(keyed|keyless|far|numbers|loose|apart|future|restored|kept|kept_far"
+                        r"|audit|refs|members)$")
     for node in c:  # The nodes must give different OIDs to the same objects.
         c.execute(node, "CREATE TEMP TABLE shift (a text); DROP TABLE shift;" * node)
 
@@ -194,7 +198,7 @@ def a_stored_number_is_not_given_to_a_later_object(c):
 @long_test
 def a_high_number_is_not_given_to_a_later_object(_):
     """Each node's counter reaches the numbers, as if it had used that many OIDs meanwhile."""
-    with Cluster(3, scope="server") as c:
+    with Cluster(3) as c:
         c.execute(1, "CREATE TABLE high (t regclass PRIMARY KEY, n int)")
         insert = "INSERT INTO high SELECT $1::int8 + n, 0 FROM generate_series(1, 99) n"
         for start in (3_000_000_000, 3_100_000_000):

@@ -15,7 +15,7 @@ import replicas
 from scenario import SECONDS, make, metric
 import stuck
 
-setup(nodes=5, factor=3, init_options="data_groups => 3", scope="server")
+setup(nodes=5, factor=3, init_options="data_groups => 3")
 LAGGING = 3
 
 

@@ -8,7 +8,7 @@ import subprocess
 from harness import equal, fails, main, same_everywhere, setup, skip, test
 from scenario import BIN, same_schema
 
-setup(nodes=2, scope="server", conf=["max_prepared_transactions = 1"])
+setup(nodes=2, conf=["max_prepared_transactions = 1"])
 
 RENAME = "UPDATE pg_enum SET enumlabel = 'paid' WHERE enumlabel = 'payed'"
 LABELS = "SELECT string_agg(enumlabel, ' ' ORDER BY enumsortorder) FROM pg_enum"

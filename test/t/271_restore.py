@@ -7,7 +7,7 @@ import subprocess
 from harness import Cluster, equal, long_test, main, setup, test
 from scenario import BIN, same_schema
 
-setup(nodes=2, scope="server", initialize=False, tidy="the servers join in a test")
+setup(nodes=2, initialize=False, tidy="the servers join in a test")
 
 MARK = "SECURITY LABEL FOR nodedb ON SCHEMA nodedb"
 TABLES = """

@@ -133,6 +133,7 @@ def set_on_follower(c, name, value):
 
 def create_local_indexes(c, table, definition):
     """Give each node an index of its own name, whose expressions its applier must evaluate."""
+    c.expect_difference(r"\b%s_on_\d+\b" % table.split(".")[-1])
     c.wait_caught_up()
     for i in c:
         c.execute(i, "SET nodedb.replicate_ddl = off; CREATE INDEX %s_on_%d ON %s %s"

@@ -1,16 +1,28 @@
 """harness: the frame of the cluster tests.
 
 Each test is a function marked with @test; main() runs them in the order in which they stand, or those named on the command line, and
-ends with `N passed, M failed`. A test fails by raising. All tests of one file share the cluster that the file made; a test that breaks a
-node starts it again.
+ends with `N passed, M failed`. A test fails by raising. All tests of one file share one running cluster (test/lib/checked.py).
 
 	from harness import *
 	setup(nodes=3, conf=["nodedb.commit_timeout = 5000"])
+
+	@fixture
+	def tables(c):
+		...
 
 	@test
 	def insert_is_seen_everywhere(c):
 		...
 	main()
+
+Each test can run alone. A @fixture runs once, before the first chosen test that stands below it. A test that continues the work of earlier
+tests names them with @needs(...). Fixtures, and tests that run only because another one needs them, do not count as passes. To check
+this, --alone runs each chosen test on a cluster of its own, and --reverse, which is faster, runs them backward on one cluster.
+
+With --remote, only the last node stores the tables. test/lib/tiers.py lists the programs that pass that way too.
+
+After each test, the stopped nodes are started, and all nodes must become ready and hold the same data (test/lib/agreement.py). A test
+declares an intended exception with c.expect_difference(pattern) or c.leave_broken(reason).
 
 skip(reason) reports a missing prerequisite: inside a test it skips that test, and elsewhere the whole program. Only `make test-long`
 runs a test marked with @long_test, unless the command line names it, and a program that calls long_program().
@@ -18,11 +30,12 @@ runs a test marked with @long_test, unless the command line names it, and a prog
 The cluster is untidy (test/lib/untidy.py); setup(tidy="the reason") opts out. A test also fails if a server logs a crash, a PANIC or an
 XX000 while it runs, unless it has declared the line with c.expect_log(pattern).
 
-setup(scope="server") creates the cluster with init_cluster(scope => 'server'). The second database of an untidy server stays node-local.
+The cluster has scope `server`, and the second database of an untidy server stays node-local. setup(scope="database") is for tests of that scope.
 
 No sleeps and no timed assertions: poll(), or a session that waits.
 """
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -34,6 +47,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..
 from checked import Cluster  # noqa: E402
 from cluster import poll  # noqa: E402
 from pq import Error  # noqa: E402
+import replicas  # noqa: E402
 import skips  # noqa: E402
 from skips import LONG, long_program  # noqa: E402
 
@@ -41,9 +55,13 @@ from skips import LONG, long_program  # noqa: E402
 PACE = 0.004
 
 __all__ = ["LONG", "PACE", "Cluster", "Error", "poll", "test", "setup", "main", "equal", "fails", "same_everywhere",
-		   "long_test", "long_program", "skip", "need_mounts"]
+		   "fixture", "needs", "long_test", "long_program", "skip", "need_mounts"]
+
+_REMOTE = {"factor": 1, "init_options": "data_groups => 2"}
 
 _tests = []
+_prerequisites = {}		# for each test, the fixtures and tests that must have run before it
+_fixtures = []
 _long_tests = set()
 _options = {}
 _current = None
@@ -60,7 +78,23 @@ def setup(**options):
 
 def test(function):
 	_tests.append(function)
+	_prerequisites.setdefault(function, []).extend(_fixtures)
 	return function
+
+
+def fixture(function):
+	"""A setup step for all tests below it."""
+	_prerequisites[function] = list(_fixtures)
+	_fixtures.append(function)
+	return function
+
+
+def needs(*earlier):
+	"""Mark a test that continues from the state that these tests leave."""
+	def mark(function):
+		_prerequisites.setdefault(function, []).extend(earlier)
+		return function
+	return mark
 
 
 def long_test(function):
@@ -121,21 +155,56 @@ def _choose(names):
 	return [t for t in _tests if t not in left_out]
 
 
+def _steps(chosen):
+	"""Return the chosen tests, each preceded by its prerequisites in the order of the file."""
+	steps, position = [], list(_prerequisites).index
+
+	def add(function):
+		if function not in steps:
+			for earlier in sorted(_prerequisites[function], key=position):
+				add(earlier)
+			steps.append(function)
+	for function in chosen:
+		add(function)
+	return steps
+
+
+def _run_each_alone(chosen):
+	failed = 0
+	for function in chosen:
+		done = subprocess.run([sys.executable, sys.argv[0], function.__name__], stdout=subprocess.PIPE, text=True)
+		print(re.sub(r"(?m)^\d+ passed, \d+ failed\n", "", done.stdout), end="", flush=True)
+		failed += done.returncode != 0
+	print("%d passed, %d failed" % (len(chosen) - failed, failed))
+	sys.exit(1 if failed else 0)
+
+
 def main():
-	chosen = _choose(sys.argv[1:])
+	chosen = _choose([word for word in sys.argv[1:] if word not in ("--alone", "--reverse", "--remote")])
 	if _options.get("netns") and os.geteuid() != 0:
 		skip("network namespaces need root")
 	if _tests and not chosen:
 		print("0 passed, 0 failed")
 		return
+	if "--alone" in sys.argv:
+		_run_each_alone(chosen)
+	steps = _steps(chosen[::-1] if "--reverse" in sys.argv else chosen)
 	outcomes = []
 	signal.signal(signal.SIGTERM, _terminated)
 	cluster = None
 	try:
-		cluster = Cluster(**_options)
+		cluster = Cluster(**dict(_options, **(_REMOTE if "--remote" in sys.argv else {})))
 		cluster.up()
-		for function in chosen:
-			outcomes.append(_run(function, cluster))
+		if "--remote" in sys.argv:
+			replicas.place(cluster, 2, [cluster.count])
+			cluster.execute(1, "ALTER DATABASE %s SET nodedb.default_data_group = 2" % cluster.database)
+			for server in cluster.servers.values():
+				server.sessions.forget()
+		for function in steps:
+			if function in chosen:
+				outcomes.append(_run(function, cluster, function is steps[-1]))
+			else:
+				_prepare(function, cluster)
 	except (Exception, KeyboardInterrupt):
 		traceback.print_exc(file=sys.stdout)
 	finally:
@@ -157,14 +226,26 @@ def _terminated(*_):
 	raise KeyboardInterrupt("terminated")
 
 
-def _run(function, cluster):
+def _prepare(function, cluster):
+	"""Run a step that is no test of its own. If it fails, the remaining tests count as failed."""
+	global _current
+	began, _current = time.monotonic(), function
+	cluster.start_stopped()
+	try:
+		function(cluster)
+	except _Skipped:		# the tests that need it lack the same prerequisite, and report it
+		return
+	cluster.check_nodes(complete=False)
+	print("setup %s (%.1f s)" % (function.__name__, time.monotonic() - began), flush=True)
+
+
+def _run(function, cluster, is_last):
 	global _current
 	began, _current, errors = time.monotonic(), function, []
 	try:
-		for i in cluster:
-			if i not in cluster.running():
-				cluster.start(i)
+		cluster.start_stopped()
 		function(cluster)
+		cluster.check_nodes(complete=is_last)
 	except _Skipped as reason:
 		skips.report(function.__name__, str(reason))
 		return "skipped"

@@ -310,7 +310,7 @@ class Nodedb(Replicated):
 
     def _create(self) -> None:
         self.cluster = cluster.Cluster(self.node_count, self.dir, init_options=self.init_options,
-                                       conf=[self.include, *self.own_settings]).up()
+                                       conf=[self.include, *self.own_settings], scope="server").up()
         self.servers = list(self.cluster.servers.values())
         self._pin_leader()
 
