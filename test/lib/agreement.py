@@ -43,8 +43,16 @@ class Checker:
     def _is_expected(self, name: str) -> bool:
         return any(re.search(pattern, name) for pattern in self.expected)
 
+    def _has(self, node: int, lookup: str) -> bool:
+        """The SQL scripts of early releases lack some objects."""
+        query = "SELECT %s FROM (SELECT) one" % lookup
+        return self.cluster.value(node, query, consistency="local") is not None
+
     def _wait_until_applying(self, node: int) -> bool:
         """Return whether the node is a member with tables."""
+        if not self._has(node, "to_regproc('nodedb.ready')"):
+            return self._has(node, "(SELECT node_id FROM nodedb.nodes WHERE is_self)")
+
         def state() -> str:
             rows = self.cluster.execute(node, "SELECT coalesce(reason, 'ready'), detail"
                                         " FROM nodedb.ready()", consistency="local")
@@ -91,9 +99,12 @@ class Checker:
 
     def _compare(self, nodes: list[int], complete: bool) -> bool:
         c = self.cluster
-        for database, in c.execute(nodes[0], "SELECT name FROM nodedb.databases JOIN pg_database"
-                                   " ON datname = name WHERE replicated AND datallowconn",
-                                   consistency="local"):
+        databases = [(c.database,)]
+        if self._has(nodes[0], "to_regclass('nodedb.databases')"):
+            databases = c.execute(nodes[0], "SELECT name FROM nodedb.databases JOIN pg_database"
+                                  " ON datname = name WHERE replicated AND datallowconn",
+                                  consistency="local")
+        for database, in databases:
             if complete or database == c.database or database not in ("postgres", "template1"):
                 self._compare_rows(nodes, database, complete)
         if complete:

@@ -15,7 +15,7 @@ import content  # noqa: E402
 import released  # noqa: E402
 import replicas  # noqa: E402
 from harness import (LONG, Cluster, Error, equal, fails, long_test, main, poll,  # noqa: E402
-                     setup, test)
+                     needs, setup, test)
 
 OLD = {"programs": released.for_this_test(),
        "conf": [released.PRELOAD, "nodedb.schema_wait = 60000"]}
@@ -245,6 +245,7 @@ def check_acknowledged(c, clients):
     return there
 
 
+@needs(filled_by_the_released_version)
 @test
 def nodes_are_replaced_one_by_one_under_load(c):
     clients = [Client(c, i) for i in c]
@@ -274,6 +275,7 @@ def nodes_are_replaced_one_by_one_under_load(c):
     equal({row[0] for row in c.execute(1, "SELECT id FROM echoed")}, there if LONG else set())
 
 
+@needs(nodes_are_replaced_one_by_one_under_load)
 @test
 def what_was_stored_is_there_and_works(c):
     for i in c:
@@ -291,6 +293,7 @@ def what_was_stored_is_there_and_works(c):
                   "{%s}" % ",".join(ids)), "3")
 
 
+@needs(what_was_stored_is_there_and_works)
 @test
 def extension_is_updated_on_all_nodes_by_one_command(c):
     clients = [Client(c, i) for i in c]
@@ -328,6 +331,7 @@ def extension_is_updated_on_all_nodes_by_one_command(c):
     content.same_everywhere(c)
 
 
+@needs(extension_is_updated_on_all_nodes_by_one_command)
 @test
 def everything_survives_a_restart_of_all_nodes(c):
     for i in c:

@@ -19,7 +19,7 @@ Each test can run alone. A @fixture runs once, before the first chosen test that
 tests names them with @needs(...). Fixtures, and tests that run only because another one needs them, do not count as passes. To check
 this, --alone runs each chosen test on a cluster of its own, and --reverse, which is faster, runs them backward on one cluster.
 
-With --remote, only the last node stores the tables. test/lib/tiers.py lists the programs that pass that way too.
+With --remote, only the last node stores the tables.
 
 After each test, the stopped nodes are started, and all nodes must become ready and hold the same data (test/lib/agreement.py). A test
 declares an intended exception with c.expect_difference(pattern) or c.leave_broken(reason).
