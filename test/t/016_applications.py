@@ -37,8 +37,9 @@ def maintenance_ends_beside_writers(c: Cluster) -> None:
     c.execute(1, "INSERT INTO stock SELECT g, 0 FROM generate_series(1, 4) g")
     c.execute(1, "CREATE INDEX nap ON stock (nap(id))")
     c.wait_caught_up()
-    commands = ("VACUUM FULL stock", "CLUSTER stock USING stock_pkey", "REINDEX TABLE stock",
-                "REINDEX INDEX nap")
+    # After a local rebuild, REINDEX INDEX would run on all nodes, because nap() reads a setting.
+    commands = ("REINDEX INDEX nap", "VACUUM FULL stock", "CLUSTER stock USING stock_pkey",
+                "REINDEX TABLE stock")
     with c.connect(1) as one, c.connect(2) as two:
         for command in commands:
             one.execute("SET test.nap = '0.3'")
@@ -47,6 +48,7 @@ def maintenance_ends_beside_writers(c: Cluster) -> None:
             two.execute("UPDATE stock SET k = k + 1 WHERE id = 1")
             poll("an applier that waits", lambda: c.value(1, APPLIER_WAITS))
             one.result()
+        c.execute(1, "REINDEX INDEX nap")
         one.execute("SET nodedb.maintenance_wait = 50")
         for command in commands:
             one.send(command)
