@@ -388,18 +388,20 @@ def builders_ignore_a_read_only_default(c):
 @test
 def the_cleanup_of_a_failed_build_gives_way_to_the_applier(c):
     """The cleanup changes one row of the build and waits for another, while the applier needs the
-    first one."""
+    changed one."""
     make(c, "CREATE TABLE abandoned (a int)")
-    node_at = "SELECT node_id FROM nodedb.index_builds WHERE node_id > 0 ORDER BY ctid %s LIMIT 1"
+    # No plan finds this row first.
+    not_first = ("SELECT max(node_id) FROM nodedb.index_builds"
+                 " WHERE ctid > (SELECT min(ctid) FROM nodedb.index_builds)")
     with Session(c, 1, "SET nodedb.stop_at = 'index-built'") as builder, Session(c, 1) as holder:
         builder.start("CREATE INDEX CONCURRENTLY ON abandoned (a)")
         stopped(c, 1, "index-built", builder.pid)
-        first, last = (c.value(1, node_at % order) for order in ("ASC", "DESC"))
+        held = c.value(1, not_first)
         holder.execute("BEGIN; SELECT FROM nodedb.index_builds WHERE node_id = %s FOR UPDATE"
-                       % last)
+                       % held)
         c.execute(1, "SELECT pg_cancel_backend($1)", builder.pid)
         wait_until_blocked(c, builder, holder)
-        overtake(c, 2, "UPDATE nodedb.index_builds SET state = state WHERE node_id = " + first)
+        overtake(c, 2, "UPDATE nodedb.index_builds SET state = state WHERE node_id <> " + held)
         c.wait_caught_up(SECONDS)
         holder.execute("ROLLBACK")
         builder.end()
