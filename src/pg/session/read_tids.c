@@ -196,7 +196,7 @@ static bool converts_tid(const Node *node)
 	return false;
 }
 
-/* A row of a subquery may contain a tuple ID. Target lists have such rows for PostgreSQL's own use. */
+/* A whole row of a subquery may contain a tuple ID. PostgreSQL itself puts such rows in target lists. */
 static bool may_hide_tid(const Node *node)
 {
 	const ListCell *cell;
@@ -204,7 +204,9 @@ static bool may_hide_tid(const Node *node)
 	foreach (cell, IsA(node, RowExpr) ? ((const RowExpr *) node)->args : NIL)
 		if (has_tid_type(lfirst(cell)))
 			return true;
-	return IsA(node, Var) && ((const Var *) node)->vartype == RECORDOID;
+	return IsA(node, Var) && ((const Var *) node)->vartype == RECORDOID &&
+		   ((const Var *) node)->varnosyn != 0 &&
+		   ((const Var *) node)->varattnosyn == InvalidAttrNumber;
 }
 
 /*
