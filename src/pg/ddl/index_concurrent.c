@@ -396,6 +396,7 @@ static void in_own_transaction(void (*run)(void *arg), Build *b)
 
 		PG_TRY();
 		{
+			CHECK_FOR_INTERRUPTS();
 			begin();
 			session_internal(run, b);
 			commit();
@@ -412,7 +413,6 @@ static void in_own_transaction(void (*run)(void *arg), Build *b)
 		MemoryContextSwitchTo(b->context);
 		if (done)
 			return;
-		CHECK_FOR_INTERRUPTS();
 	}
 }
 
