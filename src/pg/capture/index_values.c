@@ -35,10 +35,15 @@
 
 /* ---- definitions ---- */
 
+bool index_values_row_has_expressions(HeapTuple index_row)
+{
+	return !heap_attisnull(index_row, Anum_pg_index_indexprs, NULL) ||
+		   !heap_attisnull(index_row, Anum_pg_index_indpred, NULL);
+}
+
 bool index_values_are_computed(Relation index)
 {
-	return !heap_attisnull(index->rd_indextuple, Anum_pg_index_indexprs, NULL) ||
-		   !heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, NULL);
+	return index_values_row_has_expressions(index->rd_indextuple);
 }
 
 /* Unlike RelationGetIndexExpressions(), this folds no constants. Returns NULL if there is none. */

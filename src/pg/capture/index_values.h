@@ -29,6 +29,8 @@ extern EState *index_values_executor;
 
 /* Whether the index has an expression or a predicate. */
 extern bool index_values_are_computed(Relation index);
+/* The same for a row of pg_index. */
+extern bool index_values_row_has_expressions(HeapTuple index_row);
 
 /*
  * Whether the index may compute its values from the OIDs in a column, as `relation::oid` and

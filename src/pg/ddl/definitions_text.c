@@ -16,6 +16,8 @@
 #include "ddl_internal.h"
 #include "index_order.h"
 
+#include "capture/index_values.h"
+
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/relation.h"
@@ -171,9 +173,7 @@ static char *print_attached_expression_indexes(Relation partition)
 			HeapTuple row = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(index));
 			Oid parent;
 
-			if (!get_rel_relispartition(index) ||
-				(heap_attisnull(row, Anum_pg_index_indexprs, NULL) &&
-				 heap_attisnull(row, Anum_pg_index_indpred, NULL)))
+			if (!get_rel_relispartition(index) || !index_values_row_has_expressions(row))
 				continue;
 			parent = get_partition_parent(index, true);
 			if (ddl_relation_scope(parent) == DDL_CLUSTER)

@@ -26,6 +26,7 @@
 #include "session_settings.h"
 #include "trust_checks.h"
 
+#include "capture/index_values.h"
 #include "index_aside.h"
 #include "shmem.h"
 #include "util/function_calls.h"
@@ -80,12 +81,6 @@ static struct
 	bool skips_inlining;
 	ErrorData *failure; /* in TopMemoryContext; if set, it stands for the error of every call */
 } attempts;
-
-static bool has_expressions(HeapTuple index)
-{
-	return !heap_attisnull(index, Anum_pg_index_indexprs, NULL) ||
-		   !heap_attisnull(index, Anum_pg_index_indpred, NULL);
-}
 
 /* ---- at the origin ---- */
 
@@ -262,7 +257,7 @@ static bool skip_affected_build(Relation table, Relation index)
 {
 	if (command.previous_skips_build != NULL && command.previous_skips_build(table, index))
 		return true;
-	if (command.failure == NULL || !has_expressions(index->rd_indextuple) ||
+	if (command.failure == NULL || !index_values_row_has_expressions(index->rd_indextuple) ||
 		RelationGetNumberOfBlocks(table) == 0)
 		return false;
 	if (apply_ahead || ddl_in_branch || IsInParallelMode() || command.previous_skips_build == NULL)
