@@ -45,7 +45,7 @@ class Checker:
 
     def _has(self, node: int, lookup: str) -> bool:
         """The SQL scripts of early releases lack some objects."""
-        query = "SELECT %s FROM (SELECT) one" % lookup
+        query = "SELECT %s FROM (SELECT) one" % lookup  # FROM lets kept.py reuse a session
         return self.cluster.value(node, query, consistency="local") is not None
 
     def _wait_until_applying(self, node: int) -> bool:

@@ -3,7 +3,7 @@
 Forming a cluster with scope `server` copies a node for each one that joins. The first program that
 needs a cluster of some shape forms it, stops it and saves its files in the directory NODEDB_INITDB.
 Later programs start from a copy of those files, with their own settings. Unlike a cluster that
-keeps running, a copy has no roles, settings or faults from another program, and may be broken.
+keeps running, a copy has no roles, settings or faults from another program. Tests may damage it.
 
 Invariants:
 1. A saved cluster never changes, and is used only with the installation that has formed it.

@@ -15,7 +15,7 @@ ends with `N passed, M failed`. A test fails by raising. All tests of one file s
 		...
 	main()
 
-Each test can run alone. A @fixture runs once, before the first chosen test that stands below it. A test that continues the work of earlier
+Each test must be able to run alone. A @fixture runs once, before the first chosen test that stands below it. A test that continues the work of earlier
 tests names them with @needs(...). Fixtures, and tests that run only because another one needs them, do not count as passes. To check
 this, --alone runs each chosen test on a cluster of its own, and --reverse, which is faster, runs them backward on one cluster.
 

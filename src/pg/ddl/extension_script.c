@@ -6,7 +6,7 @@
  * triggers, so the origin leaves the script while one runs. The trigger's records follow that of the
  * extension's command, up to a SCRIPT_END record, and replicas apply them after the script.
  *
- * That is too late for a GRANT, because the script may go on to revoke the privilege or to drop the
+ * That is too late for a GRANT, because the script may later revoke the privilege or drop the
  * object. So a command that only changes attributes of existing objects is *interleaved*. Its record
  * has a *step*, which counts the starts and ends of the script's statements. A replica reads ahead to
  * SCRIPT_END, and runs each such command when its script reaches that step. The others are *late*.
