@@ -115,6 +115,8 @@ class Checker:
         """Raise TimeoutError if a node does not become ready, or if the nodes stay different."""
         c = self.cluster
         nodes = [node for node in c.running() if self._wait_until_applying(node)]
+        for node in set(c.running()) - set(nodes):
+            c.servers[node].sessions.forget()  # a test may drop the database of such a server
         if len(nodes) > 1:
             c.wait_caught_up(SECONDS, nodes)
             cluster.poll("equal nodes", lambda: self._compare(nodes, complete), SECONDS / 3, 0.5)
