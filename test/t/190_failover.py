@@ -209,44 +209,61 @@ def a_session_stays_with_the_replica_whose_tuple_ids_it_knows(c):
             equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'"), [("2005",)])
 
 
+CLOSED = (
+    "DELETE FROM item WHERE ctid IN (SELECT ctid FROM item WHERE id = 0 LIMIT 5 FOR UPDATE)",
+    "DELETE FROM item WHERE ctid = ANY (ARRAY(SELECT ctid FROM item WHERE id = 0))",
+    "DELETE FROM item a WHERE ctid > (SELECT min(ctid) FROM item WHERE id = a.id)",
+    "DELETE FROM item a USING item b WHERE a.id = b.id AND a.ctid < b.ctid RETURNING a.id",
+    "DELETE FROM item WHERE (tableoid, ctid) IN (SELECT tableoid, ctid FROM (SELECT tableoid, ctid,"
+    " row_number() OVER (PARTITION BY id ORDER BY ctid) AS n FROM item) r WHERE n > 1)",
+    "WITH x AS MATERIALIZED (SELECT unnest((array_agg(ctid))[2:]) AS tid FROM item GROUP BY id)"
+    " UPDATE item SET n = 1 FROM x WHERE ctid = tid",
+    "SELECT count(DISTINCT ctid), array_agg(id ORDER BY ctid) FROM item",
+    "SELECT id FROM item ORDER BY ctid")
+
+
 @test
 def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
     prepare(c)
     read = "SELECT ctid FROM item WHERE id = 6"
-    own_read = f"DO $$DECLARE t tid := ({read}); BEGIN DELETE FROM item WHERE ctid = t; END$$"
+    batch = "SELECT id FROM item WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)'"
+    computed_batch = "SELECT id FROM item WHERE ctid >= format('(%%s,0)', %d)::tid"
     with Sessions(c) as s:
-        t, rereader, loop = s.on(HERE), s.on(HERE), s.on(HERE)
         lead_from(c, 2, 1)
-        (tid,), = t.run(read)
-        t.run("CREATE TEMP TABLE kept AS SELECT ctid AS place FROM item WHERE id = 6")
-        rereader.run(read)
-        loop.run(read)
-        batch = "SELECT id FROM item WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)'"
+        t = s.on(HERE, "CREATE TEMP TABLE kept AS SELECT ctid AS place FROM item WHERE id = 6")
+        (tid,), = t.run("TABLE kept")
+        as_text = "WITH x AS MATERIALIZED (SELECT id, ctid::text AS tid FROM item)"
+        # Each pair lets a ctid leave a statement, and then compares it with new ones.
+        rereads = [(s.on(HERE, first), again) for first, again in (
+            (read, read),
+            (f"{as_text} SELECT tid FROM x", f"{as_text} SELECT id FROM x WHERE tid = '{tid}'"),
+            ("SELECT to_jsonb(r) FROM (SELECT ctid FROM item) r",
+             "DO $$DECLARE r record; BEGIN FOR r IN SELECT ctid, id FROM item LOOP"
+             f" DELETE FROM item WHERE id = r.id AND r.ctid = '{tid}'; END LOOP; END$$"),
+            ("SELECT FROM item WHERE set_config('app.tid', ctid::text, false) = ''",
+             "SELECT jsonb_object_agg(ctid, id) -> current_setting('app.tid') FROM item"),
+            (computed_batch % 0, computed_batch % 1))]
         batches = s.on(HERE, batch % (0, 1))
+        closed = s.on(HERE, ";".join(CLOSED))
         replicas.move(c, 2, 1, HERE)
         for condition in (f"ctid = '{tid}'", f"ctid = ANY ('{{\"{tid}\"}}')",
                           f"ctid::text = '{tid}'", f"concat(ctid) = '{tid}'",
                           "ctid IN (TABLE kept)", f"""ROW(ctid)::text = '("{tid}")'""",
-                          "id IN (WITH x AS MATERIALIZED (SELECT id, ctid::text AS tid FROM item)"
-                          f" SELECT id FROM x WHERE tid = '{tid}')"):
+                          f"id IN ({as_text} SELECT id FROM x WHERE tid = '{tid}')"):
             fails("55000", t.run, "DELETE FROM item WHERE " + condition)
-        t.run("DELETE FROM item WHERE ctid IN (SELECT ctid FROM item WHERE id = 7)")
-        for session in t, rereader:  # A new read cannot make the old value acceptable.
-            session.run("SELECT ctid FROM item")
-            error = fails("55000", session.run, f"DELETE FROM item WHERE ctid = '{tid}'")
-            equal("new session" in error.hint, True)
-        poll("the end of the session that has tried again", lambda: c.value(
-            HERE, "SELECT count(*) FROM pg_stat_activity WHERE pid = $1", t.pid) == "0")
-        fails("55000", loop.run, own_read)
-        loop.run("DELETE FROM item a WHERE ctid > (SELECT min(ctid) FROM item WHERE id = a.id)")
+        t.run(";".join(CLOSED))
+        closed.run(f"DO $$DECLARE t tid := ({read}); BEGIN DELETE FROM item WHERE ctid = t; END$$")
+        for session, again in rereads:
+            fails("55000", session.run, again)
+            poll("the end of the session that has read again", lambda: c.value(
+                HERE, "SELECT count(*) FROM pg_stat_activity WHERE pid = $1", session.pid) == "0")
         fails("55000", batches.run, batch % (1, 99))
         equal(batches.run(batch % (0, 1)) + batches.run(batch % (1, 99)),
               c.execute(HERE, "SELECT id FROM item ORDER BY ctid"))
-        t = s.on(HERE, own_read)
-        (tid,), = t.run("SELECT ctid FROM item WHERE id = 8")
+        (tid,), = closed.run("SELECT ctid FROM item WHERE id = 8")
         replicas.move(c, 2, HERE, 1)
-        fails("55000", t.run, f"DELETE FROM item WHERE ctid = '{tid}'")
-        equal(t.run("SELECT count(*) FROM item"), [(str(ROWS - 2),)])
+        fails("55000", closed.run, f"DELETE FROM item WHERE ctid = '{tid}'")
+        equal(t.run("SELECT count(*) FROM item"), [(str(ROWS - 1),)])
 
 
 @test
@@ -309,7 +326,7 @@ def returning_a_tuple_id_leaves_the_earlier_ones_valid(c):
         equal(t.run(f"SELECT id FROM item WHERE ctid = '{kept}'"), [("5",)])
         for tid in ended:
             for condition in (f"ctid = '{tid}'", f"ctid IN ('{kept}', '{tid}')",
-                              f"ctid::text = '{tid}'"):
+                              f"ctid = '{tid}'::varchar::tid"):
                 fails("55000", t.run, "DELETE FROM item WHERE " + condition)
             fails("55000", t.run, f"EXECUTE save('{tid}')")
         t.run(f"BEGIN; EXECUTE save('{kept}')")
@@ -320,7 +337,9 @@ def returning_a_tuple_id_leaves_the_earlier_ones_valid(c):
             (tid, _), *_ = t.run(read)
             (tid, _), = t.run(f"EXECUTE save('{tid}')")
             fails("55000", t.run, f"EXECUTE save('{tid}')")
-        t.run(read)
+        (tid, _), *_ = t.run(read)
+        equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'::varchar::tid"), [("1",)])
+        fails("55000", t.run, f"DELETE FROM item WHERE ctid::text = '{tid}'")
         for change in ("UPDATE item SET n = 2 WHERE id = 1 RETURNING ctid::text",
                        "INSERT INTO item SELECT generate_series(1000, 2000) RETURNING ctid"):
             t = s.on(HERE)

@@ -27,6 +27,8 @@
  */
 #include "read_internal.h"
 
+#include "tid_flow.h"
+
 #include "database_workers.h"
 #include "shmem.h"
 
@@ -232,10 +234,12 @@ static void confirm_error(MemoryContext context)
 /* The planner evaluates functions with constant arguments, and they may read tables. */
 static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
 {
+	List *tid_flow = tid_flow_examine(query);
 	PlannedStmt *plan;
 
 	CONFIRMING_ERRORS(
 		plan = (prev_planner ? prev_planner : standard_planner)(query, text, options, params));
+	tid_flow_attach(plan, tid_flow);
 	return plan;
 }
 

@@ -2,22 +2,24 @@
  * read_tids.c: refuses a ctid that the session has read from another copy of a table's rows.
  *
  * Each replica stores the rows in its own places, and a ctid does not say which replica it came from.
- * So the session remembers the *source* of each table whose ctids a statement has returned. A
- * statement that brings a tuple ID from outside, such as a constant, must read the same sources.
+ * So the session remembers the *source* of each table whose ctids a statement has shown. Every later
+ * statement that names that ctid must read the same sources, unless it is closed (tid_flow.h).
  *
  * Invariants:
- * 1. Once a source has changed, no such statement is accepted again, because a ctid that the session
- *    has read since cannot be told from an old one of the same value.
+ * 1. Once a source has changed, the session is shown no further ctid of the table, and may bring none.
+ *    Neither nodedb nor the session's own code could tell a new ctid from an old one.
  * 2. A remote source is known from a reply, after which the transaction stays with that replica
  *    (remote/remote.h, invariant 3).
  * 3. The rows that a transaction writes through a branch get other places at its commit, so their
  *    ctids are *provisional*. Such a value is accepted only in a transaction that has itself read it.
- * 4. A session that has read the ctids again after a refusal is ended if their next use is refused
- *    too. Otherwise a client that retries would fail for as long as its connection lasts.
+ * 4. A refused statement that only reads ctids ends the session, so that a pool replaces it. One that
+ *    brings a ctid does not, because a client might repeat it on its next connection.
  * 5. A tuple ID that no row can have is a *page bound*. Batches between such bounds must all read the
  *    same sources, and a statement with the bound (0,0) begins a new series.
  */
 #include "read_internal.h"
+
+#include "tid_flow.h"
 
 #include "placement.h"
 #include "remote/remote.h"
@@ -36,7 +38,6 @@
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
 #include "storage/proc.h"
-#include "utils/array.h"
 #include "utils/hsearch.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -44,6 +45,10 @@
 #include "utils/syscache.h"
 
 #define PROVISIONAL_TIDS_MAX 100000 /* in all tables; about 5 MB */
+#define MOVED_DETAIL "The rows have moved, or the session has changed to another replica."
+#define PROVISIONAL_DETAIL                                                                         \
+	"They were read by the transaction that wrote the rows on another node, and those rows moved " \
+	"when it ended."
 
 /* One copy of the rows of a table or a shard. */
 typedef struct TidSource
@@ -67,14 +72,12 @@ typedef struct ShownTable
 {
 	Oid root;
 	bool is_for_bounds;
-	bool has_expired;	 /* invariant 1 */
-	bool was_refused;	 /* invariant 4 */
-	bool was_read_again; /* since that refusal */
+	bool has_expired; /* invariant 1 */
 	List *sources;
 	LocalTransactionId shown_in; /* the last transaction that has read its ctids */
 	LocalTransactionId fresh_in; /* the same, in a query that has brought none */
 	HTAB *provisional;			 /* of ProvisionalTid; may be NULL */
-	bool lacks_provisional;		 /* there was no room, so any ctid may be provisional */
+	bool lacks_provisional;		 /* any ctid may be provisional, as when there was no room */
 } ShownTable;
 
 static MemoryContext tids_context; /* ctids outlive their transaction */
@@ -87,13 +90,10 @@ typedef struct TidUse
 	List *roots;   /* of the tables whose ctid it names */
 	List *sources; /* of those tables, as far as the plan reads or writes them */
 	const List *range_table;
-	ParamListInfo parameters;
-	bool changes_rows; /* it has an UPDATE, a DELETE or a MERGE */
-	bool is_in_condition;
-	bool may_compare; /* the current expression is a condition, or may feed one of such a change */
-	List *row_nodes;  /* the PlanStates that may return a ctid of those tables */
-	List *known_tids; /* the ItemPointers that it brings as constants and parameters */
-	bool brings_unknown;
+	List *row_nodes;	 /* the PlanStates that may return a ctid of those tables */
+	List *known_tids;	 /* the ItemPointers of rows that it brings as constants and parameters */
+	bool brings_unknown; /* it may compare ctids with other values */
+	bool only_reads;	 /* invariant 4 */
 	bool brings_bounds;
 	bool brings_first_bound;
 } TidUse;
@@ -124,20 +124,6 @@ static List *list_named_roots(const PlannedStmt *plan)
 	return roots;
 }
 
-static bool has_tid_type(const void *expression)
-{
-	Oid type = exprType(expression);
-
-	return type == TIDOID || type == TIDARRAYOID;
-}
-
-static bool is_stored_column(const Var *var, const TidUse *use)
-{
-	return var->varattno > 0 && !IS_SPECIAL_VARNO(var->varno) &&
-		   rt_fetch(var->varno, use->range_table)->rtekind != RTE_SUBQUERY &&
-		   rt_fetch(var->varno, use->range_table)->rtekind != RTE_CTE;
-}
-
 static void add_known_tid(TidUse *use, ItemPointer tid)
 {
 	OffsetNumber offset = ItemPointerGetOffsetNumberNoCheck(tid);
@@ -149,121 +135,11 @@ static void add_known_tid(TidUse *use, ItemPointer tid)
 	use->brings_first_bound |= offset == 0 && ItemPointerGetBlockNumberNoCheck(tid) == 0;
 }
 
-static void add_known_tids(TidUse *use, Oid type, Datum value, bool is_null)
-{
-	ArrayIterator elements;
-
-	if (is_null)
-		return;
-	if (type == TIDOID)
-	{
-		add_known_tid(use, (ItemPointer) DatumGetPointer(value));
-		return;
-	}
-	elements = array_create_iterator(DatumGetArrayTypeP(value), 0, NULL);
-	while (array_iterate(elements, &value, &is_null))
-		add_known_tids(use, TIDOID, value, is_null);
-	array_free_iterator(elements);
-}
-
-/* Returns false if the parameter's value is not available. */
-static bool add_parameter_tids(TidUse *use, const Param *parameter)
-{
-	ParamListInfo all = use->parameters;
-	ParamExternData workspace;
-	const ParamExternData *given;
-
-	if (all == NULL || parameter->paramid < 1 || parameter->paramid > all->numParams)
-		return false;
-	given = all->paramFetch != NULL ? all->paramFetch(all, parameter->paramid, true, &workspace)
-									: &all->params[parameter->paramid - 1];
-	if (given->ptype != parameter->paramtype)
-		return false;
-	add_known_tids(use, given->ptype, given->value, given->isnull);
-	return true;
-}
-
-/* The result can be compared with a value of any type. */
-static bool converts_tid(const Node *node)
-{
-	const ListCell *cell;
-
-	if (IsA(node, CoerceViaIO))
-		return has_tid_type(((const CoerceViaIO *) node)->arg);
-	foreach (cell, IsA(node, FuncExpr) ? ((const FuncExpr *) node)->args : NIL)
-		if (has_tid_type(lfirst(cell)) && !has_tid_type(node))
-			return true;
-	return false;
-}
-
-/* A whole row of a subquery may contain a tuple ID. PostgreSQL itself puts such rows in target lists. */
-static bool may_hide_tid(const Node *node)
-{
-	const ListCell *cell;
-
-	foreach (cell, IsA(node, RowExpr) ? ((const RowExpr *) node)->args : NIL)
-		if (has_tid_type(lfirst(cell)))
-			return true;
-	return IsA(node, Var) && ((const Var *) node)->vartype == RECORDOID &&
-		   ((const Var *) node)->varnosyn != 0 &&
-		   ((const Var *) node)->varattnosyn == InvalidAttrNumber;
-}
-
-/*
- * Collects the tuple IDs that the statement has not read from a row's ctid itself. Returns true at the
- * first one whose value is unknown.
- */
-static bool brings_tid(Node *node, TidUse *use)
-{
-	if (node == NULL)
-		return false;
-	if (IsA(node, Const) && has_tid_type(node))
-		add_known_tids(use, exprType(node), ((Const *) node)->constvalue,
-					   ((Const *) node)->constisnull);
-	if (IsA(node, Param) && ((Param *) node)->paramkind == PARAM_EXTERN && has_tid_type(node))
-		return !add_parameter_tids(use, (Param *) node);
-	if ((IsA(node, Var) && is_stored_column((Var *) node, use)) ||
-		(IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid >= FirstNormalObjectId) ||
-		IsA(node, FieldSelect) || IsA(node, CoerceViaIO) || IsA(node, ArrayCoerceExpr))
-		if (has_tid_type(node))
-			return true;
-	if ((use->may_compare && converts_tid(node)) || (use->is_in_condition && may_hide_tid(node)))
-		return true;
-	return expression_tree_walker(node, brings_tid, use);
-}
-
 static bool has_tid_column(Node *node, void *context)
 {
 	if (node != NULL && IsA(node, Var))
-		return has_tid_type(node);
+		return ((Var *) node)->vartype == TIDOID;
 	return node != NULL && expression_tree_walker(node, has_tid_column, context);
-}
-
-static List *special_conditions(const Plan *plan)
-{
-	switch (nodeTag(plan))
-	{
-		case T_TidScan:
-			return ((const TidScan *) plan)->tidquals;
-		case T_TidRangeScan:
-			return ((const TidRangeScan *) plan)->tidrangequals;
-		case T_IndexOnlyScan:
-			return ((const IndexOnlyScan *) plan)->indextlist;
-		case T_IndexScan:
-			return ((const IndexScan *) plan)->indexqualorig;
-		case T_BitmapHeapScan:
-			return ((const BitmapHeapScan *) plan)->bitmapqualorig;
-		case T_NestLoop:
-			return ((const Join *) plan)->joinqual;
-		case T_HashJoin:
-			return list_make2(((const Join *) plan)->joinqual,
-							  ((const HashJoin *) plan)->hashclauses);
-		case T_MergeJoin:
-			return list_make2(((const Join *) plan)->joinqual,
-							  ((const MergeJoin *) plan)->mergeclauses);
-		default:
-			return NIL;
-	}
 }
 
 static TidSource *find_source(const List *sources, Oid relid)
@@ -308,34 +184,11 @@ static bool examine_node(PlanState *node, TidUse *use)
 {
 	const Plan *plan = node->plan;
 
-	use->is_in_condition = false;
-	use->may_compare = use->changes_rows && !IsA(plan, ModifyTable);
-	use->brings_unknown |= brings_tid((Node *) plan->targetlist, use);
-	use->is_in_condition = use->may_compare = true;
-	use->brings_unknown |=
-		brings_tid((Node *) list_make2(plan->qual, special_conditions(plan)), use);
 	if (returns_tids(plan) ||
 		(scans_heap(plan) &&
 		 add_source(use, rt_fetch(((const Scan *) plan)->scanrelid, use->range_table)->relid)))
 		use->row_nodes = lappend(use->row_nodes, node);
-	/* A fragment returns no ctid, so its tuple IDs are stored values. */
-	if (IsA(plan, CustomScan))
-		use->brings_unknown |=
-			has_tid_column((Node *) ((const CustomScan *) plan)->custom_scan_tlist, NULL);
 	return planstate_tree_walker(node, examine_node, use);
-}
-
-/* Whether the statement may return or store a ctid. A condition on ctid does neither. */
-static bool shows_tids(const PlannedStmt *plan)
-{
-	ListCell *cell;
-
-	if (!IsA(plan->planTree, ModifyTable) || plan->hasModifyingCTE || returns_tids(plan->planTree))
-		return true;
-	foreach (cell, outerPlan(plan->planTree)->targetlist)
-		if (!lfirst_node(TargetEntry, cell)->resjunk && has_tid_column(lfirst(cell), NULL))
-			return true;
-	return false;
 }
 
 /* ---- sources ---- */
@@ -592,15 +445,13 @@ static TupleTableSlot *run_and_note_row(PlanState *node)
 }
 
 /* A query that returns ctids is taken to have replaced the values that cannot be examined. */
-static bool brings_ended_tid(const ShownTable *table, const TidSource *source, const TidUse *use)
+static bool brings_ended_tid(ShownTable *table, const TidSource *source, const TidUse *use)
 {
 	ListCell *cell;
 	HASH_SEQ_STATUS scan;
 	const ProvisionalTid *known;
 	bool has_ended = false;
 
-	if (table->lacks_provisional && table->shown_in != pg_lxid(MyProc))
-		return true;
 	foreach (cell, use->known_tids)
 	{
 		known = find_provisional(table, lfirst(cell));
@@ -613,52 +464,48 @@ static bool brings_ended_tid(const ShownTable *table, const TidSource *source, c
 	hash_seq_init(&scan, table->provisional);
 	while ((known = hash_seq_search(&scan)) != NULL)
 		has_ended |= known->read_in != pg_lxid(MyProc);
+	/* This refusal would recur in each transaction, so let the next read end the session. */
+	table->lacks_provisional |= has_ended;
 	return has_ended;
 }
 
 /* ---- statements ---- */
 
-static void refuse(ShownTable *table, const char *detail, const char *hint)
+static void refuse(const ShownTable *table, bool ends_session, const char *detail, const char *hint)
 {
-	int level = table->was_read_again ? FATAL : ERROR;
-
-	table->was_refused = true;
-	ereport(level, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					errmsg("ctids that this session has read from table \"%s\" are no longer valid",
-						   get_rel_name(table->root)),
-					errdetail_internal("%s", detail), errhint("%s", hint)));
+	ereport(ends_session ? FATAL : ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("ctids that this session has read from table \"%s\" are no longer valid",
+					get_rel_name(table->root)),
+			 errdetail_internal("%s", detail), errhint("%s", hint)));
 }
 
-static void check_source(const TidSource *source, const TidUse *use, bool is_for_bounds)
+static void check_shown_source(const TidSource *source, const TidUse *use)
 {
-	ShownTable *table = find_shown_table(root_of(source->relid), is_for_bounds);
+	ShownTable *table = find_shown_table(root_of(source->relid), false);
+
+	if (table == NULL)
+		return;
+	compare_source(table, source);
+	if (table->has_expired || (table->lacks_provisional && table->shown_in != pg_lxid(MyProc)))
+		refuse(table, use->only_reads, table->has_expired ? MOVED_DETAIL : PROVISIONAL_DETAIL,
+			   "Read the ctids again in a new session, or identify the rows by a key.");
+	if (brings_ended_tid(table, source, use))
+		refuse(table, use->only_reads, PROVISIONAL_DETAIL,
+			   "Read each ctid in the transaction that uses it, or identify the rows by a key.");
+}
+
+/* A computed bound cannot be recognized as (0,0), so only a new session can start again. */
+static void check_batch_source(const TidSource *source, const TidUse *use)
+{
+	ShownTable *table = find_shown_table(root_of(source->relid), true);
 
 	if (table == NULL)
 		return;
 	compare_source(table, source);
 	if (table->has_expired)
-		refuse(table, "The rows have moved, or the session has changed to another replica.",
-			   is_for_bounds
-				   ? "Start again at (0,0), or identify the rows by a key."
-				   : "Read the ctids again in a new session, or identify the rows by a key.");
-	if (brings_ended_tid(table, source, use))
-		refuse(table,
-			   "They were read by the transaction that wrote the rows on another node, and those "
-			   "rows moved when it ended.",
-			   "Read each ctid in the transaction that uses it, or identify the rows by a key.");
-}
-
-static void forget_refusals(const TidUse *use)
-{
-	ListCell *cell;
-
-	foreach (cell, use->roots)
-	{
-		ShownTable *table = find_shown_table(lfirst_oid(cell), false);
-
-		if (table != NULL)
-			table->was_refused = table->was_read_again = false;
-	}
+		refuse(table, !use->brings_bounds, MOVED_DETAIL,
+			   "Start again at (0,0), or identify the rows by a key.");
 }
 
 static void check_bounds(const TidUse *use)
@@ -669,12 +516,12 @@ static void check_bounds(const TidUse *use)
 		if (use->brings_first_bound)
 			forget_bounds(lfirst_oid(cell));
 	foreach (cell, use->sources)
-		check_source(lfirst(cell), use, true);
+		check_batch_source(lfirst(cell), use);
 	foreach (cell, use->sources)
 		(void) remember_source(lfirst(cell), true);
 }
 
-static void remember_shown_tids(TidUse *use, const PlannedStmt *plan, bool brings_tids)
+static void remember_shown_tids(TidUse *use, const PlannedStmt *plan)
 {
 	bool writes = plan->hasReturning || plan->hasModifyingCTE;
 	bool watches_rows = false;
@@ -687,8 +534,7 @@ static void remember_shown_tids(TidUse *use, const PlannedStmt *plan, bool bring
 		const TidSource *source = lfirst(cell);
 		ShownTable *table = remember_source(source, false);
 
-		table->was_read_again |= table->was_refused && !brings_tids;
-		if (!brings_tids && !writes)
+		if (use->known_tids == NIL && !use->brings_unknown && !writes)
 			table->fresh_in = pg_lxid(MyProc);
 		watches_rows |= table->provisional != NULL || replicas_group_is_remote(source->group);
 	}
@@ -700,29 +546,29 @@ static void remember_shown_tids(TidUse *use, const PlannedStmt *plan, bool bring
 void read_tids_started(QueryDesc *query)
 {
 	const PlannedStmt *plan = query->plannedstmt;
-	TidUse use = {
-		.roots = list_named_roots(plan), .range_table = plan->rtable, .parameters = query->params};
-	bool brings_tids;
-	bool shows;
+	TidUse use = {.roots = list_named_roots(plan), .range_table = plan->rtable};
+	bool changes_rows = plan->hasModifyingCTE ||
+						(plan->commandType != CMD_SELECT && plan->commandType != CMD_INSERT);
+	TidFlow flow;
 	ListCell *cell;
 
 	if (use.roots == NIL || remote_tables_empty > 0)
 		return;
-	use.changes_rows = plan->hasModifyingCTE ||
-					   (plan->commandType != CMD_SELECT && plan->commandType != CMD_INSERT);
-	(void) examine_node(query->planstate, &use);
-	brings_tids = use.known_tids != NIL || use.brings_unknown;
-	shows = shows_tids(plan);
-	if (!shows && !brings_tids && !use.brings_bounds)
+	flow = tid_flow_of(plan, query->params);
+	if (!flow.shows && flow.known == NIL && !flow.brings_unknown)
 		return;
+	foreach (cell, flow.known)
+		add_known_tid(&use, lfirst(cell));
+	use.brings_unknown = flow.brings_unknown || flow.converts;
+	use.only_reads =
+		use.known_tids == NIL && !flow.brings_unknown && !(flow.converts && changes_rows);
+	(void) examine_node(query->planstate, &use);
 	identify_sources(use.sources);
 	foreach (cell, use.sources)
-		if (brings_tids)
-			check_source(lfirst(cell), &use, false);
-	if (brings_tids)
-		forget_refusals(&use);
-	if (use.brings_bounds)
+		if (flow.shows || !use.only_reads)
+			check_shown_source(lfirst(cell), &use);
+	if (use.brings_bounds || flow.brings_unknown)
 		check_bounds(&use);
-	if (shows)
-		remember_shown_tids(&use, plan, brings_tids);
+	if (flow.shows)
+		remember_shown_tids(&use, plan);
 }

@@ -1,0 +1,288 @@
+/*
+ * tid_flow.c: tells whether tuple IDs can enter or leave a statement (tid_flow.h).
+ *
+ * The rule looks only at types. A tuple ID *enters* at an expression of type tid or tid[] that has no
+ * such argument and is not a ctid. It *leaves* at any other expression that has such an argument,
+ * except for a built-in test or count, and at the statement's result.
+ */
+#include "tid_flow.h"
+
+#include "access/sysattr.h"
+#include "access/transam.h"
+#include "catalog/pg_type.h"
+#include "nodes/nodeFuncs.h"
+#include "parser/parsetree.h"
+#include "storage/itemptr.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+
+#define FLOW_SHOWS 1
+#define FLOW_CONVERTS 2
+
+typedef struct Examination
+{
+	List *queries;	   /* the current query, then those around it */
+	bool is_in_result; /* the current expression is returned or stored by the statement */
+	int flags;
+	List *inputs; /* the expressions at which tuple IDs enter */
+} Examination;
+
+static bool is_ctid(const Node *node)
+{
+	return IsA(node, Var) && ((const Var *) node)->varattno == SelfItemPointerAttributeNumber;
+}
+
+static bool names_ctid(Node *node, void *context)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, names_ctid, context, QTW_IGNORE_JOINALIASES);
+	return is_ctid(node) || expression_tree_walker(node, names_ctid, context);
+}
+
+/* ---- expressions ---- */
+
+/* A walker also visits clauses, which have no type. */
+static bool is_value(const Node *node)
+{
+	return nodeTag(node) >= T_Var && nodeTag(node) < T_TargetEntry && !IsA(node, CaseWhen) &&
+		   !IsA(node, MergeAction);
+}
+
+static bool is_tid(const Node *node)
+{
+	return node != NULL && is_value(node) &&
+		   (exprType(node) == TIDOID || exprType(node) == TIDARRAYOID);
+}
+
+static bool is_tid_argument(Node *node, void *context)
+{
+	if (node == NULL || IsA(node, Query) ||
+		(IsA(node, TargetEntry) && ((TargetEntry *) node)->resjunk))
+		return false;
+	return is_value(node) ? is_tid(node) : expression_tree_walker(node, is_tid_argument, context);
+}
+
+static bool is_user_function(Oid function, void *context)
+{
+	return function >= FirstNormalObjectId;
+}
+
+static bool is_test_or_count(const Node *node)
+{
+	return exprType(node) == BOOLOID ||
+		   (IsA(node, Aggref) && ((const Aggref *) node)->aggfnoid == F_COUNT_ANY);
+}
+
+/* The values of a subquery, a join or a VALUES list are examined where they are computed. */
+static void examine_column(Var *var, Examination *exam)
+{
+	const Query *query = list_nth(exam->queries, (int) var->varlevelsup);
+	RTEKind kind = rt_fetch(var->varno, query->rtable)->rtekind;
+	bool is_stored = kind == RTE_RELATION || kind == RTE_FUNCTION || kind == RTE_TABLEFUNC ||
+					 kind == RTE_NAMEDTUPLESTORE;
+
+	if (is_stored && is_tid((Node *) var) && !is_ctid((Node *) var))
+		exam->inputs = lappend(exam->inputs, var);
+	else if (!is_stored && var->varattno == InvalidAttrNumber)
+		exam->flags |= FLOW_SHOWS | (exam->is_in_result ? 0 : FLOW_CONVERTS);
+}
+
+static bool comes_from_subquery(const Node *node)
+{
+	return IsA(node, SubLink) ||
+		   (IsA(node, Param) && ((const Param *) node)->paramkind != PARAM_EXTERN);
+}
+
+static void examine_value(Node *node, Examination *exam)
+{
+	bool takes_tid = expression_tree_walker(node, is_tid_argument, NULL);
+	bool gives_tid = is_tid(node);
+	bool is_opaque = check_functions_in_node(node, is_user_function, NULL);
+
+	if (takes_tid && (is_opaque || !(gives_tid || is_test_or_count(node))))
+		exam->flags |= FLOW_SHOWS | (exam->is_in_result ? 0 : FLOW_CONVERTS);
+	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
+		exam->inputs = lappend(exam->inputs, node);
+}
+
+/* ---- queries ---- */
+
+static bool examine(Node *node, Examination *exam);
+
+static void examine_query(Query *query, Examination *exam)
+{
+	bool was_in_result = exam->is_in_result;
+
+	exam->queries = lcons(query, exam->queries);
+	exam->is_in_result = false;
+	(void) query_tree_walker(query, examine, exam, 0);
+	exam->is_in_result = was_in_result;
+	exam->queries = list_delete_first(exam->queries);
+}
+
+/* The entries of a statement that changes rows are stored or returned, even in a WITH query. */
+static bool is_result(const TargetEntry *entry, const Examination *exam)
+{
+	const Query *query = linitial(exam->queries);
+
+	return !entry->resjunk &&
+		   (list_length(exam->queries) == 1 ||
+			(query->commandType != CMD_SELECT && !list_member_ptr(query->returningList, entry)));
+}
+
+static void examine_entry(TargetEntry *entry, Examination *exam)
+{
+	exam->is_in_result = is_result(entry, exam);
+	if (exam->is_in_result && is_tid((Node *) entry->expr))
+		exam->flags |= FLOW_SHOWS;
+	(void) examine((Node *) entry->expr, exam);
+	exam->is_in_result = false;
+}
+
+/* Its arguments are target entries too, but no results. */
+static void examine_aggregate(Aggref *aggregate, Examination *exam)
+{
+	ListCell *cell;
+
+	examine_value((Node *) aggregate, exam);
+	foreach (cell, aggregate->args)
+		(void) examine((Node *) lfirst_node(TargetEntry, cell)->expr, exam);
+	(void) examine((Node *) list_make2(aggregate->aggdirectargs, aggregate->aggfilter), exam);
+}
+
+static bool examine(Node *node, Examination *exam)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		examine_query((Query *) node, exam);
+	else if (IsA(node, Var))
+		examine_column((Var *) node, exam);
+	else if (IsA(node, TargetEntry))
+		examine_entry((TargetEntry *) node, exam);
+	else if (IsA(node, Aggref))
+		examine_aggregate((Aggref *) node, exam);
+	else
+	{
+		/* The planner can inline such a function, whose query is then part of the plan. */
+		if (IsA(node, RangeTblFunction) &&
+			check_functions_in_node(((RangeTblFunction *) node)->funcexpr, is_user_function, NULL))
+			exam->flags |= FLOW_SHOWS | FLOW_CONVERTS;
+		if (is_value(node))
+			examine_value(node, exam);
+		(void) expression_tree_walker(node, examine, exam);
+	}
+	return false;
+}
+
+List *tid_flow_examine(Query *query)
+{
+	Examination exam = {0};
+
+	if (!names_ctid((Node *) query, NULL))
+		return NIL;
+	examine_query(query, &exam);
+	return lcons(makeInteger(exam.flags), copyObject(exam.inputs));
+}
+
+/* A plan has no field for extensions. The planner clears this one, and nothing reads it afterward. */
+void tid_flow_attach(PlannedStmt *plan, List *examined)
+{
+	if (examined != NIL && plan->rtable != NIL)
+		linitial_node(RangeTblEntry, plan->rtable)->values_lists = examined;
+}
+
+/* ---- the values that enter ---- */
+
+/* Returns false unless the expression is a constant or an available parameter. */
+static bool get_value(const Node *node, ParamListInfo parameters, NullableDatum *value)
+{
+	const Param *parameter = (const Param *) node;
+	ParamExternData workspace;
+	const ParamExternData *given;
+
+	if (IsA(node, Const))
+	{
+		*value = (NullableDatum){((const Const *) node)->constvalue,
+								 ((const Const *) node)->constisnull};
+		return true;
+	}
+	if (!IsA(node, Param) || parameter->paramkind != PARAM_EXTERN || parameters == NULL ||
+		parameter->paramid < 1 || parameter->paramid > parameters->numParams)
+		return false;
+	given = parameters->paramFetch != NULL
+				? parameters->paramFetch(parameters, parameter->paramid, true, &workspace)
+				: &parameters->params[parameter->paramid - 1];
+	*value = (NullableDatum){given->value, given->isnull};
+	return given->ptype == parameter->paramtype;
+}
+
+static void add_array(TidFlow *flow, Datum array)
+{
+	ArrayIterator elements = array_create_iterator(DatumGetArrayTypeP(array), 0, NULL);
+	NullableDatum element;
+
+	while (array_iterate(elements, &element.value, &element.isnull))
+		if (!element.isnull)
+			flow->known = lappend(flow->known, DatumGetPointer(element.value));
+	array_free_iterator(elements);
+}
+
+/* tidin() would raise an error for text that the statement may never cast. */
+static bool add_text(TidFlow *flow, const char *text)
+{
+	ItemPointer tid = palloc(sizeof(ItemPointerData));
+	char *end;
+	unsigned long block;
+	unsigned long offset;
+
+	if (text[0] != '(')
+		return false;
+	block = strtoul(text + 1, &end, 10);
+	if (*end != ',')
+		return false;
+	offset = strtoul(end + 1, &end, 10);
+	ItemPointerSetBlockNumber(tid, (BlockNumber) block);
+	ItemPointerSetOffsetNumber(tid, (OffsetNumber) offset);
+	flow->known = lappend(flow->known, tid);
+	return *end == ')';
+}
+
+/* Returns false if the value is not known. Many drivers send a tuple ID as text. */
+static bool add_input(TidFlow *flow, const Node *input, ParamListInfo parameters)
+{
+	NullableDatum value;
+	Oid type;
+
+	if (IsA(input, CoerceViaIO))
+		input = (const Node *) ((const CoerceViaIO *) input)->arg;
+	if (!get_value(input, parameters, &value))
+		return false;
+	type = exprType(input);
+	if (value.isnull)
+		return true;
+	if (type == TIDOID)
+		flow->known = lappend(flow->known, DatumGetPointer(value.value));
+	else if (type == TIDARRAYOID)
+		add_array(flow, value.value);
+	else
+		return (type == TEXTOID || type == VARCHAROID) &&
+			   add_text(flow, TextDatumGetCString(value.value));
+	return true;
+}
+
+TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
+{
+	const List *examined = linitial_node(RangeTblEntry, plan->rtable)->values_lists;
+	/* Without a result, the ctid is in an inlined function. */
+	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_SHOWS | FLOW_CONVERTS;
+	TidFlow flow = {.shows = (flags & FLOW_SHOWS) != 0, .converts = (flags & FLOW_CONVERTS) != 0};
+	const ListCell *cell;
+
+	for_each_from(cell, examined, 1) flow.brings_unknown |=
+		!add_input(&flow, lfirst(cell), parameters);
+	return flow;
+}
