@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Logical decoding produces the same changes on every node."""
-from harness import equal, fails, fixture, main, needs, poll, setup, test
+import shutil
+
+from harness import equal, fails, fixture, long_test, main, needs, poll, setup, test
 from pq import Connection
 import untidy
 
@@ -123,6 +125,38 @@ def a_position_of_another_node_is_refused(c):
             equal("belongs to another node" in str(error), True, str(error))
         subscriber.execute("DROP SUBSCRIPTION b")
     c.execute(2, "SELECT pg_drop_replication_slot('b')")
+
+
+@long_test
+def a_position_of_a_node_with_the_same_remainder_is_refused(c):
+    """A position has room for only 24 node IDs, so those of nodes 1 and 25 look alike."""
+    c.execute(1, "CREATE TABLE d (id int); CREATE PUBLICATION d FOR TABLE d")
+    while int(c.value(1, "SELECT max(node_id) FROM nodedb.nodes")) < 25:
+        witness = c.add(witness=True)
+        node_id = int(c.value(1, "SELECT max(node_id) FROM nodedb.nodes"))
+        if node_id < 25:
+            c.execute(1, "SELECT nodedb.remove_node(%d)" % node_id)
+            server = c.servers.pop(witness)
+            server.discard()
+            shutil.rmtree(server.dir)
+    c.execute(1, "SELECT pg_create_logical_replication_slot('unused', 'pgoutput')")
+    with plain(c, 3) as subscriber:
+        subscriber.execute("CREATE TABLE d (id int)")
+        subscriber.execute("CREATE SUBSCRIPTION d CONNECTION '%s' PUBLICATION d"
+                           " WITH (copy_data = false)" % c.dsn(1))
+        c.execute(2, "INSERT INTO d VALUES (1)")
+        poll("the first row", lambda: ids(subscriber, "d") == "1")
+        c.kill(1)  # the slot may lose its confirmed position
+        c.start(1)
+        c.wait_ready()
+        c.execute(2, "INSERT INTO d VALUES (2)")
+        poll("the second row", lambda: ids(subscriber, "d") == "1 2")
+        position = subscriber.value("SELECT remote_lsn FROM pg_replication_origin_status")
+        with Connection(c.dsn(1) + " replication=database") as other:
+            fails("55000", other.execute, "START_REPLICATION SLOT unused LOGICAL %s"
+                  " (proto_version '1', publication_names 'd')" % position)
+        subscriber.execute("DROP SUBSCRIPTION d")
+    c.execute(1, "SELECT pg_drop_replication_slot('unused')")
 
 
 main()
