@@ -99,7 +99,6 @@ typedef struct GuardedTransaction
 
 static GuardedTransaction transaction;
 static bool in_command = false;
-static Oid next_call; /* the function that an expression is looking up */
 /* IsBinaryUpgrade cannot tell later, because type_oids.c sets it during commands. */
 static bool runs_pg_upgrade = false;
 
@@ -564,11 +563,8 @@ static bool is_guarded_call(Oid function)
  */
 static bool needs_watching(Oid function)
 {
-	bool is_in_expression = function == next_call;
-
-	next_call = InvalidOid;
 	return is_guarded_call(function) &&
-		   (is_in_expression || func_volatile(function) != PROVOLATILE_IMMUTABLE ||
+		   (function_calls_is_next(function) || func_volatile(function) != PROVOLATILE_IMMUTABLE ||
 			!function_is_used_by(function, AccessMethodProcedureRelationId));
 }
 
@@ -588,8 +584,6 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 
 	if (prev_object_access)
 		prev_object_access(access, classid, objid, subid, arg);
-	if (access == OAT_FUNCTION_EXECUTE)
-		next_call = objid;
 	/* Calls of built-in functions cannot be watched. Only this one creates replicated objects. */
 	if (access == OAT_FUNCTION_EXECUTE && objid == F_PG_IMPORT_SYSTEM_COLLATIONS && in_command &&
 		nodedb_replicate_ddl && !creating_extension && is_guarded() &&

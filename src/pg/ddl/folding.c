@@ -65,7 +65,6 @@ static struct
 	bool is_running;
 	MemoryContext context;
 	SkipsBuild previous_skips_build;
-	Oid next_call;		/* the function that an expression is looking up */
 	int depth;			/* the function_call_depth of the command itself */
 	ErrorData *failure; /* of the last call that gave NULL */
 	bool has_inlined;	/* it may have inlined a function */
@@ -213,11 +212,6 @@ static bool is_folded(const FmgrInfo *function)
 	return true;
 }
 
-void folding_note_call(Oid function)
-{
-	command.next_call = function;
-}
-
 /* A function of another volatility is allowed in a key only because it is inlined. */
 static bool prevents_inlining(Oid function)
 {
@@ -230,11 +224,9 @@ static bool prevents_inlining(Oid function)
 /* The planner asks too, and would not inline a function that needs the hook. */
 static bool needs_watching(Oid function)
 {
-	bool is_call = command.next_call == function;
-
-	command.next_call = InvalidOid;
 	return command.is_running && command.depth == function_call_depth &&
-		   (is_call ? function_is_user_code(function) : prevents_inlining(function));
+		   (function_calls_is_next(function) ? function_is_user_code(function)
+											 : prevents_inlining(function));
 }
 
 static Datum watch_call(WatchedCall *call)

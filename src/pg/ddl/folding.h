@@ -16,8 +16,6 @@ extern void folding_describe(DdlCommand *c);
 extern void folding_run(void (*run)(void *arg), void *arg);
 /* Whether the applier is repeating a committed entry because one of its commands has failed. */
 extern bool folding_has_failed_before(void);
-/* For the object access hook: an expression is about to look this function up. */
-extern void folding_note_call(Oid function);
 
 /* Whether this is a replayed CREATE TABLE whose partition key needs the next two functions. */
 extern bool folding_affects_key(const Node *stmt);

@@ -9,7 +9,6 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "definitions.h"
-#include "folding.h"
 #include "names.h"
 #include "preexisting.h"
 #include "table_locks.h"
@@ -78,8 +77,6 @@ object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *
 		ddl_keep_rows(objid, subid, ((ObjectAccessDrop *) arg)->dropflags);
 	if (access == OAT_POST_CREATE && apply_active && subid == 0 && !creating_extension)
 		names_note_created(classid, objid);
-	if (access == OAT_FUNCTION_EXECUTE)
-		folding_note_call(objid);
 	if (current == NULL || access == OAT_NAMESPACE_SEARCH || access == OAT_FUNCTION_EXECUTE)
 		return;
 	if (access == OAT_POST_CREATE)

@@ -9,6 +9,7 @@
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "catalog/objectaccess.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_proc.h"
 #include "utils/fmgroids.h"
@@ -23,14 +24,31 @@ static struct
 
 static needs_fmgr_hook_type previous_needs_fmgr;
 static fmgr_hook_type previous_fmgr;
+static object_access_hook_type previous_object_access;
 static PGFunction diverted; /* the real address of the function that is starting */
+static Oid next_call;		/* the function that an expression is looking up */
+
+static void note_call(ObjectAccessType access, Oid catalog, Oid object, int subid, void *arg)
+{
+	if (previous_object_access != NULL)
+		previous_object_access(access, catalog, object, subid, arg);
+	if (access == OAT_FUNCTION_EXECUTE)
+		next_call = object;
+}
+
+bool function_calls_is_next(Oid function)
+{
+	return function == next_call;
+}
 
 static bool is_wanted(Oid function)
 {
-	for (int i = 0; i < WATCHER_COUNT; i++)
-		if (watchers[i].wants != NULL && watchers[i].wants(function))
-			return true;
-	return previous_needs_fmgr != NULL && previous_needs_fmgr(function);
+	bool wanted = false;
+
+	for (int i = 0; i < WATCHER_COUNT && !wanted; i++)
+		wanted = watchers[i].wants != NULL && watchers[i].wants(function);
+	next_call = InvalidOid;
+	return wanted || (previous_needs_fmgr != NULL && previous_needs_fmgr(function));
 }
 
 Datum function_calls_continue(WatchedCall *call)
@@ -82,6 +100,8 @@ void function_calls_watch(CallWatcher watcher, bool (*wants)(Oid function),
 	needs_fmgr_hook = is_wanted;
 	previous_fmgr = fmgr_hook;
 	fmgr_hook = divert_call;
+	previous_object_access = object_access_hook;
+	object_access_hook = note_call;
 }
 
 bool function_is_used_by(Oid function, Oid catalog)

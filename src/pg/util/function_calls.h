@@ -44,6 +44,8 @@ extern int function_call_depth;
 extern void function_calls_watch(CallWatcher watcher, bool (*wants)(Oid function),
 								 Datum (*wrap)(WatchedCall *call));
 extern Datum function_calls_continue(WatchedCall *call);
+/* For `wants`: whether an expression asks in order to call it, unlike the planner or an index. */
+extern bool function_calls_is_next(Oid function);
 
 /* Whether an object in this catalog, such as pg_amproc, depends on the function. */
 extern bool function_is_used_by(Oid function, Oid catalog);
