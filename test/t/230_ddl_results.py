@@ -7,7 +7,8 @@ tenant() fails without that setting, so a replica that evaluated it could not ap
 from contextlib import contextmanager
 from pathlib import Path
 
-from harness import equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import (equal, fails, fixture, long_test, main, needs, poll, same_everywhere, setup,
+                     test)
 from scenario import (SECONDS, Session, local, make, overtake, release, same_schema, stop_applier,
                       stopped, wait_until_blocked)
 
@@ -44,13 +45,19 @@ def files(c, table):
     return [c.value(node, "SELECT pg_relation_filenode($1)", table) for node in c]
 
 
-@test
-def a_stable_default_is_a_constant(c):
+@fixture
+def functions_that_need_the_setting(c):
     make(c, "CREATE FUNCTION tenant() RETURNS int IMMUTABLE LANGUAGE plpgsql"
          " AS $$BEGIN RETURN %s; END$$" % TENANT,
-         "CREATE FUNCTION drawn() RETURNS float8 STABLE LANGUAGE plpgsql"
+         "CREATE FUNCTION shifted(int) RETURNS int IMMUTABLE LANGUAGE sql"
+         " AS $$SELECT $1 + %s::int$$" % TENANT,
+         "CREATE DOMAIN owned AS int DEFAULT tenant()")
+
+
+@test
+def a_stable_default_is_a_constant(c):
+    make(c, "CREATE FUNCTION drawn() RETURNS float8 STABLE LANGUAGE plpgsql"
          " AS 'BEGIN RETURN random(); END'",
-         "CREATE DOMAIN owned AS int DEFAULT tenant()",
          "CREATE TABLE doc (id int PRIMARY KEY, gone int)", "INSERT INTO doc VALUES (1), (2)",
          "CREATE TABLE memo (a int DEFAULT 3) INHERITS (doc)", "INSERT INTO memo VALUES (3)")
     before = files(c, "doc")
@@ -139,14 +146,14 @@ def other_commands_of_such_a_trigger_follow_the_script(c):
 def all_nodes_attach_the_same_index_or_none(c):
     """Only the origin folds seven(), so it takes the first index and the replicas the second."""
     make(c, "CREATE FUNCTION seven() RETURNS int IMMUTABLE LANGUAGE plpgsql"
-         " AS 'BEGIN RETURN 7; END'", "CREATE TABLE whole (id int) PARTITION BY RANGE (id)",
-         "CREATE INDEX ON whole ((id + seven()))", "CREATE TABLE piece (id int)",
+         " AS 'BEGIN RETURN 7; END'", "CREATE TABLE total (id int) PARTITION BY RANGE (id)",
+         "CREATE INDEX ON total ((id + seven()))", "CREATE TABLE piece (id int)",
          "CREATE INDEX folded ON piece ((id + 7))", "CREATE INDEX called ON piece ((id + seven()))")
-    attach = "ALTER TABLE whole ATTACH PARTITION piece DEFAULT"
+    attach = "ALTER TABLE total ATTACH PARTITION piece DEFAULT"
     fails("55000", c.execute, 1, attach)
     make(c, "DROP INDEX folded", attach)
     same_schema(c)
-    make(c, "DROP TABLE whole", "DROP FUNCTION seven")
+    make(c, "DROP TABLE total", "DROP FUNCTION seven")
 
 
 @test
@@ -247,8 +254,6 @@ def domain_checks_and_partition_keys_are_not_evaluated(c):
             " CHECK (a <> '{2}')) PARTITION BY LIST (k)",
             "CREATE TABLE by_domain_1 PARTITION OF by_domain FOR VALUES IN (1)",
             "CREATE VIEW literal AS SELECT '{3}'::smaller[] AS a",
-            "CREATE FUNCTION shifted(int) RETURNS int IMMUTABLE LANGUAGE sql"
-            " AS $$SELECT $1 + %s::int$$" % TENANT,
             "CREATE TABLE keyed (k int) PARTITION BY LIST (shifted(k))",
             "CREATE TABLE keyed_rest PARTITION OF keyed DEFAULT", "INSERT INTO keyed VALUES (1)",
             "CREATE TABLE keyed_9 AS SELECT 2 AS k", "CREATE INDEX ON keyed (k)",
@@ -409,6 +414,7 @@ def the_cleanup_of_a_failed_build_gives_way_to_the_applier(c):
     make(c, "DROP TABLE abandoned")
 
 
+@needs(a_concurrent_build_gets_the_sessions_settings)
 @test
 def other_users_do_not_see_the_settings_of_a_build(c):
     make(c, "CREATE ROLE reader", "GRANT SELECT ON whole TO reader")
@@ -571,6 +577,7 @@ def equal_indexes_of_a_partition_keep_their_parents(c):
     c.execute(1, "DROP TABLE twin_n_idx, twin_1_n_idx2")
 
 
+@needs(a_rebuilt_foreign_key_takes_the_origins_index)
 @test
 def an_event_trigger_sees_a_concurrent_index(c):
     make(c, "CREATE TABLE reported (line text)",
@@ -602,7 +609,7 @@ def an_event_trigger_may_have_its_own_role_and_settings(c):
     migrate(c, "SET ROLE migrator", "SET DateStyle = 'ISO, DMY'",
             "CREATE INDEX CONCURRENTLY entry_id ON entry (id)",
             "ALTER TABLE entry ADD day date DEFAULT later('01/02/03')",
-            "RESET ROLE", "DROP EVENT TRIGGER audit")
+            "RESET ROLE", "DROP FUNCTION audit CASCADE")
     default = "day=migrator.later('2003-02-01'::date)"
     everywhere(c, "SELECT string_agg(line, ', ' ORDER BY length(line)) FROM audit",
                "migrator.entry_id, migrator.entry " + default)
@@ -661,7 +668,11 @@ def a_node_without_an_extension_is_told_to_install_it(c):
         c.start(3)
         poll("the remedy", lambda: "Install the package" in str(status(c, 3)), 30)
         assert 'needs a package that this node lacks: extension "nodedb_absent"' in c.log(3)
+        # An error of the script is no conflict with local objects (233_late_replay.py).
+        script.write_text("SELECT current_setting('app.absent')")
         control.write_text("default_version = '1'")
+        poll("the script's error", lambda: "(SQLSTATE 42704)" in str(status(c, 3)), 30)
+        script.write_text("CREATE DOMAIN absent AS int")
         c.wait_ready(30)
         make(c, "DROP EXTENSION nodedb_absent")
     finally:
