@@ -81,6 +81,11 @@ bool stuck_entry_stands(void)
 							  pg_atomic_read_u64(&voided_shared->stuck.ticket);
 }
 
+bool stuck_needs_copy(void)
+{
+	return stuck_now() && voided_shared->stuck.entry.needs_copy;
+}
+
 bool stuck_or_quarantined_as_diverged(void)
 {
 	return pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED ||

@@ -14,6 +14,10 @@
  *    the guard has no reason to abort a repair.
  * 3. Only the exclusive holder of that lock uses the StuckRequest.
  * 4. Nothing here is durable. After a restart, the applier fails and publishes again.
+ * 5. Code that a schema change runs can fail on one node for ever, and no local command can repair
+ *    that. Such a node *needs a copy*, like one that is behind the log, and requests it even without
+ *    nodedb.auto_rebuild (raft_worker/copies_in.c). This requires that half of the voters have applied
+ *    the entry, and that the error has lasted and is not about resources, locks, files or rows.
  */
 #ifndef NODEDB_STUCK_H
 #define NODEDB_STUCK_H
@@ -30,6 +34,7 @@ typedef struct StuckEntry
 	DisputePart part;	   /* the one that has failed */
 	bool is_schema_change; /* with a replication factor: that part is group 1's part of one */
 	bool has_diverged;	   /* its data is the cause, and half of the voters have applied it */
+	bool needs_copy;	   /* invariant 5; it implies has_diverged */
 	char reason[DISPUTE_REASON_MAX];
 } StuckEntry;
 
@@ -95,6 +100,8 @@ extern bool stuck_now(void);
 extern bool stuck_for(uint64 duration_ms);
 /* Whether the node is stuck at an entry that at least half of the voters have applied. */
 extern bool stuck_entry_stands(void);
+/* Invariant 5. */
+extern bool stuck_needs_copy(void);
 /* Whether only a node copy or a manual repair can bring this node's tables into line. */
 extern bool stuck_or_quarantined_as_diverged(void);
 /* In a client's session, raise an error if the node has been stuck for nodedb.commit_timeout during this statement. */

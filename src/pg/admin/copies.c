@@ -62,20 +62,29 @@ static void require_majority_of_others(void)
 }
 
 /* The copy would replace the only rows of such a group, so the driver would never let it finish. */
-static void require_other_replicas(void)
+NdGroupId copy_last_replica(void)
 {
 	NdNodeId nodes[RAFT_MEMBERS_MAX];
 
 	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
 		if (replica_status_is_placed(group) && !replicas_group_is_remote(group) &&
 			replicas_ready_nodes(group, nodes) == 0)
-			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("cannot rebuild this node because it has the last replica of group %u",
-							group),
-					 errdetail("No other connected node has the group's rows."),
-					 errhint("Start the group's other nodes, raise the replication factor, or move "
-							 "the replica with nodedb.move_replica().")));
+			return group;
+	return 0;
+}
+
+static void require_other_replicas(void)
+{
+	NdGroupId group = copy_last_replica();
+
+	if (group != 0)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("cannot rebuild this node because it has the last replica of group %u", group),
+			 errdetail("No other connected node has the group's rows."),
+			 errhint("Start the group's other nodes, raise the replication factor, or move "
+					 "the replica with nodedb.move_replica().")));
 }
 
 bool copy_is_wanted(void)

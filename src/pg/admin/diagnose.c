@@ -47,6 +47,8 @@ static bool diagnose_quarantined(Diagnosis *t)
 
 static bool diagnose_cannot_apply(Diagnosis *t)
 {
+	Diagnosis copy;
+
 	if (member_state() != MEMBER_RUNNING || voided_shared->stands_at[0] == '\0')
 		return false;
 	t->state = psprintf("APPLIES NOTHING (%s)",
@@ -55,7 +57,15 @@ static bool diagnose_cannot_apply(Diagnosis *t)
 				 "The node still votes, so the nodes that have applied the entry continue. No "
 				 "commit is lost.";
 	t->remedy = may_see_reasons() ? voided_shared->remedy : "Ask an administrator.";
-	if (stuck_now() && may_see_reasons())
+	if (stuck_needs_copy() && may_see_reasons())
+		t->remedy = psprintf(
+			"The schema change runs code that fails on this node, so the node needs a copy of "
+			"another node. %s",
+			diagnose_copy_stopped(&copy)
+				? copy.remedy
+				: "It requests one by itself. If nodedb.copies shows no progress, run SELECT "
+				  "nodedb.rebuild() on this node.");
+	else if (stuck_now() && may_see_reasons())
 		t->remedy = psprintf(
 			"%s The node retries every second. Alternatively, run SELECT nodedb.rebuild() on this "
 			"node to copy the tables of a node that has applied the entry. %s",

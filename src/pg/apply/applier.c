@@ -76,7 +76,8 @@
 #define BATCH_MS 100 /* a slow batch ends early, because others see progress only at its commit */
 #define UNREACHABLE_MS 2000
 #define LASTING_TRIES 5
-#define LASTING_MS 5000 /* until an error that usually passes by itself is published */
+#define LASTING_MS 5000		/* until an error that usually passes by itself is published */
+#define COPY_AFTER_MS 10000 /* the later attempts of ddl/folding.c must come first */
 #define LOG_EVERY_TRIES 60
 
 PGDLLEXPORT void nodedb_applier_main(Datum arg);
@@ -502,6 +503,8 @@ static void publish_failure(uint64 ticket, const ErrorData *edata, Failure failu
 
 	/* The attempt that knew of the others' success has had its chance to repair the table. */
 	entry.has_diverged = failure == FAILURE_UNCLEAR && apply_entry_stands;
+	entry.needs_copy = entry.has_diverged && ddl_code_has_failed && retry.tries > LASTING_TRIES &&
+					   stuck_for(COPY_AFTER_MS);
 	snprintf(entry.reason, sizeof(entry.reason), "%s (SQLSTATE %s)", edata->message,
 			 unpack_sql_state(edata->sqlerrcode));
 	stuck_publish(ticket, &entry,
@@ -571,6 +574,7 @@ static void apply_or_recover(uint64 first, uint32 n, MemoryContext context)
 	PG_TRY();
 	{
 		apply_entry_stands = stuck_entry_stands();
+		ddl_code_has_failed = false;
 		apply_batch(first, n);
 		if (!stuck_now())
 			forget_failures();

@@ -177,6 +177,8 @@ extern void copy_end(CopyProgress *p, CopyStep step);
 extern bool copy_is_wanted(void);
 /* Whether the others form a quorum without this node, which is down during the takeover. */
 extern bool copy_others_suffice(uint32 *others, uint32 *voters);
+/* Returns a group whose rows no other connected node has, or 0. */
+extern NdGroupId copy_last_replica(void);
 extern void copy_await(void);
 
 /* failures.c, in the receiver: record the error that ends this attempt. */

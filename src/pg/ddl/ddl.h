@@ -10,6 +10,8 @@
 
 /* Run the command of an 'X' record on a replica, inside the applier's transaction, no snapshot pushed. ereports on failure. */
 extern void ddl_apply(const char *data, Size len);
+/* ddl_apply() sets this if the likely cause of its error is code that the command runs. The caller resets it. */
+extern bool ddl_code_has_failed;
 /*
  * Before ddl_apply(), in the same memory context: pass its record, and then the body's next 'X' records while the result is true. If the body has not
  * arrived that far, start again later.

@@ -7,6 +7,7 @@
  * 3. What is a matter of the node is not taken over: tablespaces, CONCURRENTLY, checks of function bodies.
  * 4. An error that this node's own objects may cause (a name that is taken, a missing extension) is class 55, which the applier tries again, for ever. What
  *    stands in the way gives way (local_conflicts.c); what is missing waits for an administrator. The other nodes go on meanwhile.
+ * 5. An error of code that the command runs keeps its class, so that the node can replace the replay with a node copy (stuck.h).
  */
 #include "database_apply.h"
 #include "ddl.h"
@@ -24,6 +25,7 @@
 #include "role_relay.h"
 #include "restriction.h"
 #include "results.h"
+#include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
@@ -50,6 +52,10 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
+
+bool		ddl_code_has_failed = false;
+
+static uint64 calls_before;		/* function_calls_prepared when the record's own work began */
 
 /* ---- as it was there ---- */
 
@@ -197,6 +203,7 @@ run_command(void *arg)
 		if (refused->by_name)
 			ddl_roles_make_room(pstmt->utilityStmt);
 		renamed = ddl_local_rename(pstmt->utilityStmt, text, refused);
+		calls_before = function_calls_prepared;	/* those were nodedb's own queries */
 	}
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
@@ -404,9 +411,22 @@ shown_text(const DdlRecord *r)
 static bool
 lacks_package(const ErrorData *error)
 {
-	return error->sqlerrcode == ERRCODE_UNDEFINED_FILE ||
+	return error->sqlerrcode == ERRCODE_UNDEFINED_FILE || (error->filename != NULL && strcmp(error->filename, "dfmgr.c") == 0) ||
 		(error->sqlerrcode == ERRCODE_FEATURE_NOT_SUPPORTED && error->message_id != NULL &&
 		 strcmp(error->message_id, "extension \"%s\" is not available") == 0);
+}
+
+/*
+ * A function in SQL or a procedural language adds a context to its errors, and all other code runs in an expression. A node copy would not
+ * supply a missing file, and would hide that this node's rows violate a constraint or are damaged.
+ */
+static bool
+is_error_of_code(const ErrorData *error)
+{
+	int			category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
+
+	return (error->context != NULL || function_calls_prepared != calls_before) && !lacks_package(error) && category != ERRCODE_CONFIG_FILE_ERROR &&
+		category != ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION && category != ERRCODE_INTERNAL_ERROR;
 }
 
 /* What to type, for whoever reads nodedb.status(). */
@@ -456,6 +476,7 @@ ddl_apply(const char *data, Size len)
 	if (!apply_prepares)
 		ddl_record_need_roles(&r);
 	refused = ddl_local_conflicts_begin(&in_the_way, &r, nd_checksum(data, len, 0));
+	calls_before = function_calls_prepared;
 	PG_TRY();
 	{
 		if (r.kind == DDL_RECORD_COMMAND)
@@ -476,6 +497,7 @@ ddl_apply(const char *data, Size len)
 
 		MemoryContextSwitchTo(caller);
 		error = CopyErrorData();
+		ddl_code_has_failed = is_error_of_code(error);
 		if (!can_be_mended(code_of(error)))
 		{
 			error->context = psprintf("replaying a schema change in database \"%s\"%s", database, shown_text(&r));
@@ -484,8 +506,8 @@ ddl_apply(const char *data, Size len)
 		}
 		ended = ddl_local_conflicts_refused(&in_the_way, &r, code_of(error));
 		FlushErrorState();
-		if (apply_prepares && ended == 0)
-			ReThrowError(error);	/* for the origin's client */
+		if ((apply_prepares || ddl_code_has_failed) && ended == 0)
+			ReThrowError(error);	/* for the origin's client, or invariant 5 */
 		if (ended != 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

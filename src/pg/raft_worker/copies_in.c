@@ -460,25 +460,31 @@ static void read_seeds(void)
 	}
 }
 
+/* Whether the copied tables contain this entry. Index 0 stands for no entry. */
+static bool has_entry(NdGroupId wanted_group, uint64 wanted_index)
+{
+	FILE *file = AllocateFile(COPY_VECTOR_FILE, "r");
+	bool found = wanted_index == 0;
+	unsigned group;
+	unsigned long long index;
+
+	while (file != NULL && fscanf(file, "%u %llu", &group, &index) == 2)
+		found |= group == wanted_group && index >= wanted_index;
+	if (file != NULL)
+		FreeFile(file);
+	return found;
+}
+
 /*
  * Check the invariant of copy_checkpoint.h: the copied tables contain everything up to the
  * checkpoint from which the log will continue.
  */
 static bool covers_checkpoints(void)
 {
-	FILE *file = AllocateFile(COPY_VECTOR_FILE, "r");
-	uint32 found = 0;
-	unsigned group;
-	unsigned long long index;
-
-	while (file != NULL && fscanf(file, "%u %llu", &group, &index) == 2)
-		for (uint32 i = 0; i < n_seeds; i++)
-			found += seeds[i].group == group && index >= seeds[i].last_commit;
-	if (file != NULL)
-		FreeFile(file);
 	for (uint32 i = 0; i < n_seeds; i++)
-		found += seeds[i].last_commit == 0;
-	return found >= n_seeds;
+		if (!has_entry(seeds[i].group, seeds[i].last_commit))
+			return false;
+	return true;
 }
 
 /*
@@ -499,6 +505,7 @@ static void track_transfer(void)
 	static NdStatus held = ND_BUSY;
 	CopyInState state = (CopyInState) pg_atomic_read_u32(&copy_shared->in_state);
 	TimestampTz now = GetCurrentTimestamp();
+	StuckSubject stuck;
 
 	answer_slots();
 	if (receiver_failed())
@@ -542,6 +549,14 @@ static void track_transfer(void)
 		{
 			end_attempt(COPY_FAILURE_ERROR,
 						"the copy's tables are older than the state of its logs");
+			return;
+		}
+		/* The node would restart, fail at the same entry and request the next copy. */
+		if (stuck_needs_copy() && stuck_get_subject(&stuck) &&
+			!has_entry(stuck.entry.part.group, stuck.entry.part.index))
+		{
+			end_attempt(COPY_FAILURE_ERROR,
+						"the copy lacks the transaction that this node cannot apply");
 			return;
 		}
 		pg_atomic_write_u32(&copy_shared->in_state, COPY_IN_APPROVED);
@@ -634,23 +649,30 @@ static void restart_when_safe(void)
 }
 
 /*
- * Implement nodedb.auto_rebuild. Try once per process, because a refusal would only repeat. The log
- * shows in both cases that this node is outside a majority: either an entry that it has applied
- * was voided, or half of the voters have applied the entry at which it is stuck.
+ * Implement nodedb.auto_rebuild, and invariant 5 of stuck.h. The log shows that this node is outside
+ * a majority: either an entry that it has applied was voided, or half of the voters have applied the
+ * entry at which it is stuck. The conditions of nodedb.rebuild() apply too. Try once for each entry,
+ * because a refusal would only repeat, and not at all after copies have failed.
  */
 static void rebuild_if_diverged(void)
 {
-	static bool done = false;
+	static uint64 tried_turn = PG_UINT64_MAX;
+	uint64 turn = pg_atomic_read_u64(&nodedb_shared->turn);
+	CopyFailure stopped;
 	uint32 others;
 	uint32 voters;
 
-	if (done || !nodedb_auto_rebuild || copy_stopped(NULL, NULL) != COPY_FAILURE_NONE ||
-		!stuck_or_quarantined_as_diverged() || !copy_others_suffice(&others, &voters))
+	if (turn == tried_turn || copy_is_wanted() ||
+		!(nodedb_auto_rebuild ? stuck_or_quarantined_as_diverged() : stuck_needs_copy()))
 		return;
-	done = true;
+	stopped = copy_stopped(NULL, NULL);
+	if ((stopped != COPY_FAILURE_NONE && stopped != COPY_FAILURE_REFUSED) ||
+		!copy_others_suffice(&others, &voters) || copy_last_replica() != 0)
+		return;
+	tried_turn = turn;
 	copy_request(false);
-	ereport(LOG, (errmsg("nodedb: this node has diverged and will receive a copy of another "
-						 "node's tables"),
+	ereport(LOG, (errmsg("nodedb: this node %s and will receive a copy of another node's tables",
+						 stuck_needs_copy() ? "cannot replay a schema change" : "has diverged"),
 				  errhint("See nodedb.copies for the progress.")));
 }
 

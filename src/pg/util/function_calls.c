@@ -15,6 +15,7 @@
 #include "utils/fmgroids.h"
 
 int function_call_depth;
+uint64 function_calls_prepared;
 
 static struct
 {
@@ -32,8 +33,10 @@ static void note_call(ObjectAccessType access, Oid catalog, Oid object, int subi
 {
 	if (previous_object_access != NULL)
 		previous_object_access(access, catalog, object, subid, arg);
-	if (access == OAT_FUNCTION_EXECUTE)
-		next_call = object;
+	if (access != OAT_FUNCTION_EXECUTE)
+		return;
+	next_call = object;
+	function_calls_prepared++;
 }
 
 bool function_calls_is_next(Oid function)

@@ -35,6 +35,8 @@ typedef struct WatchedCall
 
 /* The number of reported calls that are running. */
 extern int function_call_depth;
+/* The number of calls that this process's expressions have prepared, including built-in ones. */
+extern uint64 function_calls_prepared;
 
 /*
  * For _PG_init(). PostgreSQL asks `wants` when it looks a function up, and may keep the answer for
