@@ -4,6 +4,7 @@
 #include "index_notes.h"
 
 #include "index_aside.h"
+#include "index_literals.h"
 #include "util/setting_save.h"
 #include "util/user_code.h"
 
@@ -14,6 +15,7 @@
 #include "catalog/pg_proc.h"
 #include "commands/proclang.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
 #include "optimizer/planner.h"
 #include "parser/parse_coerce.h"
 #include "storage/bufpage.h"
@@ -184,8 +186,23 @@ void index_notes_use_settings(const IndexNotes *notes, Oid owner)
 
 static bool is_watching;
 static bool saw_mutable;
+static bool counts_backslashes;
 static planner_hook_type previous_planner;
 static object_access_hook_type previous_object_access;
+
+static Node *stored_expression(Relation index, AttrNumber column)
+{
+	bool isnull;
+	Datum tree = SysCacheGetAttr(INDEXRELID, index->rd_indextuple, column, &isnull);
+
+	return isnull ? NULL : stringToNode(TextDatumGetCString(tree));
+}
+
+List *index_notes_expressions(Relation index)
+{
+	return list_make2(stored_expression(index, Anum_pg_index_indexprs),
+					  stored_expression(index, Anum_pg_index_indpred));
+}
 
 void index_notes_watch(void)
 {
@@ -193,13 +210,15 @@ void index_notes_watch(void)
 	saw_mutable = false;
 }
 
-/* The relcache keeps the old trees until it frees the entry, and reads them again on demand. */
-void index_notes_watch_anew(Relation index)
+void index_notes_watch_anew(Relation index, bool with_backslashes)
 {
-	index->rd_indexprs = NIL;
-	index->rd_indpred = NIL;
 	ResetPlanCache();
 	index_notes_watch();
+	counts_backslashes = with_backslashes;
+	if (index_notes_keys_follow_setting(index) ||
+		index_literals_follow_session((Node *) index_notes_expressions(index), NULL,
+									  counts_backslashes))
+		saw_mutable = true;
 }
 
 bool index_notes_end_watch(void)
@@ -207,12 +226,25 @@ bool index_notes_end_watch(void)
 	bool result = is_watching && saw_mutable;
 
 	is_watching = false;
+	/* Another index may call the same function, and its watch must see that plan too. */
+	if (result)
+		ResetPlanCache();
 	return result;
+}
+
+/* These are STABLE only because they call their arguments' output functions. */
+static bool prints_arguments(Oid function)
+{
+	return function == F_ARRAY_TO_STRING_ANYARRAY_TEXT ||
+		   function == F_ARRAY_TO_STRING_ANYARRAY_TEXT_TEXT || function == F_CONCAT ||
+		   function == F_CONCAT_WS || function == F_FORMAT_TEXT_ANY || function == F_ANYTEXTCAT ||
+		   function == F_TEXTANYCAT;
 }
 
 /*
  * unaccent() is STABLE only because a dictionary can change. Such a change marks the index as outdated
- * (ddl/index_outdated.h), and a build of an outdated index is reported too.
+ * (ddl/index_outdated.h), and a build of an outdated index is reported too. follows_setting() judges
+ * the calls of functions that print their arguments.
  */
 static bool is_mutable(Oid function, void *context)
 {
@@ -220,27 +252,59 @@ static bool is_mutable(Oid function, void *context)
 	Datum library;
 	bool is_null;
 
-	if (func_volatile(function) == PROVOLATILE_IMMUTABLE)
+	if (func_volatile(function) == PROVOLATILE_IMMUTABLE || prints_arguments(function))
 		return false;
 	row = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(function));
 	library = SysCacheGetAttr(PROCOID, row, Anum_pg_proc_probin, &is_null);
 	return is_null || strcmp(TextDatumGetCString(library), "$libdir/unaccent") != 0;
 }
 
-/*
- * PostgreSQL counts these as immutable, although they follow extra_float_digits, bytea_output,
- * xmlbinary or quote_all_identifiers.
- */
-static bool follows_setting(Node *node)
+/* PostgreSQL counts these as immutable, although they follow extra_float_digits or bytea_output. */
+static bool output_follows_setting(Oid type)
 {
-	Oid type;
-
-	if (!IsA(node, CoerceViaIO))
-		return IsA(node, XmlExpr) ||
-			   (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == F_QUOTE_IDENT);
-	type = getBaseType(exprType((Node *) ((CoerceViaIO *) node)->arg));
+	type = getBaseType(type);
 	return type == FLOAT4OID || type == FLOAT8OID || type == BYTEAOID ||
 		   TypeCategory(type) == TYPCATEGORY_GEOMETRIC;
+}
+
+static bool call_follows_setting(Oid function, List *arguments)
+{
+	ListCell *cell;
+
+	if (!prints_arguments(function))
+		return function == F_QUOTE_IDENT;
+	foreach (cell, arguments)
+	{
+		Oid type = exprType(lfirst(cell));
+		Oid output;
+		bool is_varlena;
+
+		type = OidIsValid(get_element_type(type)) ? get_element_type(type) : type;
+		getTypeOutputInfo(type, &output, &is_varlena);
+		if (is_mutable(output, NULL) || output_follows_setting(type))
+			return true;
+	}
+	/* format() quotes an identifier for %I. */
+	if (function == F_FORMAT_TEXT_ANY)
+	{
+		const Const *format = linitial(arguments);
+
+		return !IsA(format, Const) || format->constisnull ||
+			   strchr(TextDatumGetCString(format->constvalue), 'I') != NULL;
+	}
+	return false;
+}
+
+/* XML follows xmlbinary, and quoted identifiers follow quote_all_identifiers. */
+static bool follows_setting(Node *node)
+{
+	if (IsA(node, FuncExpr))
+		return call_follows_setting(((FuncExpr *) node)->funcid, ((FuncExpr *) node)->args);
+	if (IsA(node, OpExpr))
+		return call_follows_setting(((OpExpr *) node)->opfuncid, ((OpExpr *) node)->args);
+	if (IsA(node, CoerceViaIO))
+		return output_follows_setting(exprType((Node *) ((CoerceViaIO *) node)->arg));
+	return IsA(node, XmlExpr);
 }
 
 static bool has_part_that_follows_setting(Node *node, void *context)
@@ -249,14 +313,11 @@ static bool has_part_that_follows_setting(Node *node, void *context)
 							expression_tree_walker(node, has_part_that_follows_setting, NULL));
 }
 
+/* The relcache's trees are folded already, which would hide calls from a watch. */
 bool index_notes_keys_follow_setting(Relation index)
 {
-	bool result = has_part_that_follows_setting(
-		(Node *) list_make2(RelationGetIndexExpressions(index), RelationGetIndexPredicate(index)),
-		NULL);
-
-	saw_mutable |= result;
-	return result;
+	return has_part_that_follows_setting(
+		eval_const_expressions(NULL, (Node *) index_notes_expressions(index)), NULL);
 }
 
 static bool has_mutable_part(Node *node, void *context)
@@ -285,7 +346,8 @@ static PlannedStmt *plan_query(Query *query, const char *text, int options, Para
 	PlannedStmt *plan;
 
 	if (unlikely(is_watching))
-		saw_mutable |= has_mutable_part((Node *) query, NULL);
+		saw_mutable |= has_mutable_part((Node *) query, NULL) ||
+					   index_literals_follow_session((Node *) query, text, counts_backslashes);
 	plan = (previous_planner != NULL ? previous_planner : standard_planner)(query, text, options,
 																			params);
 	if (unlikely(is_watching))
@@ -347,8 +409,8 @@ void index_notes_report(Relation index)
 	ereport(
 		WARNING,
 		(errmsg("nodedb: index %s may have other keys on this node than on the other nodes", name),
-		 errdetail("This node has computed the keys itself. A function of the index has "
-				   "changed, or is declared IMMUTABLE but may use something that is not."),
+		 errdetail("A function of the index has changed, or is declared IMMUTABLE but may use "
+				   "something that is not. The nodes may have called it at different times."),
 		 errhint("Run REINDEX INDEX %s on this node, which then rebuilds the index on all nodes.",
 				 name)));
 	AtEOXact_GUC(true, level);

@@ -74,16 +74,17 @@ extern IndexNotes *index_notes_take_kept(Relation index);
  */
 extern void index_notes_use_settings(const IndexNotes *notes, Oid owner);
 
+/* The list of the index's expressions, and its predicate. Either may be NULL. Nothing is folded. */
+extern List *index_notes_expressions(Relation index);
+
 /*
  * Begin to watch the functions that this process calls. The first call for an index must be
  * index_notes_watch_anew(), because cached plans and folded constants would hide calls.
+ * `with_backslashes` also counts the strings that depend on standard_conforming_strings.
  */
-extern void index_notes_watch_anew(Relation index);
+extern void index_notes_watch_anew(Relation index, bool with_backslashes);
 extern void index_notes_watch(void);
-/*
- * Whether a built-in operation in the folded expressions depends on a setting. A running watch also
- * notes that, and sees the calls that are folded.
- */
+/* Whether a built-in operation in the folded expressions depends on a setting. */
 extern bool index_notes_keys_follow_setting(Relation index);
 /* Stop watching. Returns true if a function has used something that is not immutable, or may have. */
 extern bool index_notes_end_watch(void);

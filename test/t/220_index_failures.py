@@ -450,6 +450,76 @@ def a_write_during_a_concurrent_build_is_reported(c):
     equal(unverified(c, "k_"), [[], [], []])
 
 
+def wrapper(name, body, language="sql"):
+    """Return a function and an index on it for the table that the name begins with."""
+    text = "SELECT %s" if language == "sql" else "BEGIN RETURN %s; END"
+    return ("CREATE FUNCTION {0}(text) RETURNS text IMMUTABLE LANGUAGE {1} AS $f${2}$f$;"
+            " CREATE INDEX {0} ON {3} ({0}(v))").format(name, language, text % body, name[0])
+
+
+HONEST = ["lower($1) || (length($1) * 2)::text", """('{"a": 1}'::jsonb ->> $1)""",
+          "to_tsvector('english'::regconfig, $1)::text", "$1 || ('{a, b}'::text[])[1]",
+          "$1 || (date '2020-01-01' + length($1) - date 'epoch')::text",
+          "$1 || (timestamptz '2020-01-01 00:00Z' IS NULL OR interval '1 hour' > '-1 day')::text",
+          "array_to_string(ARRAY[$1], ',') || format('%s', $1) || concat($1, 1) || length($1)",
+          r"regexp_replace($1, E'\\s', '')"]
+PARSED = ["$1 || (timestamptz 'now' > 'epoch')::text",
+          "$1 || (timestamptz '2020-01-01 00:00' > 'epoch')::text",
+          "$1 || (date '01/02/2020' - date 'epoch')::text",
+          "$1 || (interval '-1 2:03' > '-1 day')::text", "$1 || ('{NULL}'::text[])[1]",
+          "$1 || ($1 = NULL)::text", r"$1 || 'a\tb'", "format('%I', $1)"]
+
+
+def wrappers(prefix, bodies):
+    """Return {name: statements}. SQL functions are inlined, and the others are planned."""
+    return {name: wrapper(name, body, language) for number, body in enumerate(bodies)
+            for language in ("sql", "plpgsql") for name in ["%s%d_%s" % (prefix, number, language)]}
+
+
+@test
+def a_rebuild_reports_a_body_whose_parsing_depends_on_the_session(c):
+    doubtful = wrappers("p_parsed", PARSED)
+    make(c, "CREATE TABLE p (v text)", "; ".join(wrappers("p_honest", HONEST).values()),
+         "; ".join(doubtful.values()), "INSERT INTO p VALUES ('a')")
+    c.execute(2, "REINDEX TABLE p")
+    # nodedb.status() would list only the first ones.
+    equal(sorted(re.findall(r"index public\.(p_\w+) may have other", c.log(2))), sorted(doubtful))
+    make(c, "DROP TABLE p")
+
+
+@test
+def an_update_that_is_hot_on_some_nodes_only_is_reported(c):
+    make(c, "CREATE TABLE h (id int PRIMARY KEY, v text, filler text)",
+         "ALTER TABLE h ALTER filler SET STORAGE PLAIN",
+         "; ".join(wrappers("h_ok", HONEST).values()),
+         wrapper("h_mode", "$1 || current_setting('application_name')", "plpgsql"),
+         wrapper("h_date", PARSED[2]), wrapper("h_escape", PARSED[6]),
+         wrapper("h_failing", "$1 || current_setting('app.writer')"))
+
+    def write(node, sql):
+        c.execute(node, "SET app.writer = 1; " + sql)
+
+    def update_with_full_page(node, origin):
+        """Only the node's page is full. Return whether each node has moved the row."""
+        write(1, "TRUNCATE h; INSERT INTO h VALUES (1, 'a', repeat('x', 2000))")
+        with Session(c, node, "SET app.writer = 1") as session:
+            session.execute("BEGIN; INSERT INTO h VALUES (2, 'b', repeat('x', 5000))")
+            write(origin, "UPDATE h SET filler = repeat('y', 2000)")
+            c.wait_caught_up()
+        return [c.value(i, "SELECT ctid >= '(1,0)' FROM h") for i in c]
+
+    write(1, "INSERT INTO h VALUES (1, 'a'); UPDATE h SET filler = ''; UPDATE h SET id = 2")
+    equal(unverified(c, "h_"), [[], [], []])
+    doubtful = ["h_date", "h_failing", "h_mode"]
+    equal(update_with_full_page(3, origin=1), ["f", "f", "t"])
+    equal(unverified(c, "h_"), [[], [], doubtful])
+    equal(update_with_full_page(1, origin=1), ["t", "f", "f"])
+    equal(unverified(c, "h_"), [[], doubtful, doubtful])
+    write(1, "SET standard_conforming_strings = off; INSERT INTO h VALUES (3, 'c')")
+    equal(unverified(c, "h_")[1], sorted(doubtful + ["h_escape"]))
+    make(c, "DROP TABLE h")
+
+
 @test
 def offline_sharding_compares_the_keys(c):
     shard = "SELECT nodedb.create_distributed_table('k', 'id', shards => 2)"

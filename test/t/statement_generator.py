@@ -261,8 +261,7 @@ class _Builder:
         if case.searches_index and self.chance(0.3):
             has_reader = any(step.form == "open" for step in case.steps)
             self.add(self.rng.choice(self.nodes), [self.rng.choice(REBUILDS[:3 - has_reader])],
-                     "alone", session="main" if source.is_syntax else "maintenance",
-                     is_history=True)
+                     "alone", session="maintenance", is_history=True)
         if local_node:
             self.add(local_node, [DROP_LOCAL_TABLES], "alone", session="history", is_history=True)
         # A search cannot compute an inexact key again, but an index-only scan returns stored keys.

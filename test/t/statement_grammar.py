@@ -23,7 +23,6 @@ class Source:
     later: str = ""         # changes those objects after the site's statements
     exact: bool = True      # whether two servers compute the same value
     query: bool = False     # whether it has a subquery, and so needs a function around it
-    is_syntax: bool = False  # whether the session changes only how the parser reads the expression
 
 
 TENANT = "SET app.{s} = '7'"
@@ -58,12 +57,11 @@ SOURCES = {
         Source("text search", "to_tsvector({x} || ' running')::text",
                "SET default_text_search_config = simple"),
         Source("array_nulls", "{x} || coalesce(('{{NULL}}'::text[])[1], 'absent')",
-               "SET array_nulls = off", is_syntax=True),
+               "SET array_nulls = off"),
         Source("backslash", "{x} || 'a\\tb'",
-               "SET standard_conforming_strings = off; SET escape_string_warning = off",
-               is_syntax=True),
+               "SET standard_conforming_strings = off; SET escape_string_warning = off"),
         Source("transform_null_equals", "{x} || coalesce(({x} = NULL)::text, 'null')",
-               "SET transform_null_equals = on", is_syntax=True),
+               "SET transform_null_equals = on"),
         Source("xmlbinary", "xmlelement(name a, {x}::bytea)::text", "SET xmlbinary = hex"),
         Source("work_mem", "{x} || current_setting('work_mem')", "SET work_mem = '77MB'"),
         Source("application_name", "{x} || current_setting('application_name')",

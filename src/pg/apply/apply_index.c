@@ -11,12 +11,15 @@
  *    set aside, and the row stays.
  * 2. The insertion waits for a local transaction that has a conflicting key, so that the guard
  *    aborts it. If the index is set aside there is no such transaction (index_aside.h).
+ * 3. A HOT update keeps the row's old keys, and any other gets the origin's new values. If this node
+ *    and the origin choose differently, the functions are watched for that row (check_keys()).
  */
 #include "apply_fit.h"
 #include "apply_internal.h"
 
 #include "aside_list.h"
 #include "capture/index_values.h"
+#include "cluster_version.h"
 #include "ddl/index_outdated.h"
 #include "held_rows.h"
 #include "index_notes.h"
@@ -26,6 +29,7 @@
 #include "access/htup_details.h"
 #include "catalog/index.h"
 #include "miscadmin.h"
+#include "parser/parser.h"
 #include "storage/lock.h"
 #include "storage/proc.h"
 #include "utils/guc.h"
@@ -47,6 +51,8 @@ typedef struct ApplyIndex
 	ExprState *predicate;
 	List *expressions;
 	IndexNotes *notes; /* read before the first evaluation of user code */
+	bool is_checked;   /* check_keys() has prepared the expressions under a watch */
+	bool has_escapes;  /* it has met a row with INDEX_ROW_ESCAPES */
 
 	TupleTableSlot *row; /* the row that the origin's values belong to, or NULL */
 	Datum values[INDEX_MAX_KEYS];
@@ -100,12 +106,17 @@ typedef struct Evaluation
 	Rights caller;
 } Evaluation;
 
-/* The rows of a move or a repair have keys on other nodes already, which this node may miss. */
-static Evaluation begin_evaluation(ApplyIndex *index)
+/*
+ * The rows of a move or a repair have keys on other nodes already, which this node may miss.
+ *
+ * Checks are frequent and regular expressions are common, so a check counts backslashes only if the
+ * build or a writer has had standard_conforming_strings off.
+ */
+static Evaluation begin_evaluation(ApplyIndex *index, bool is_check)
 {
 	ApplyTable *table = index->table;
 	Evaluation evaluation = {.guc_level = NewGUCNestLevel()};
-	bool is_old_row = table->repairing || OidIsValid(held_rows_loading);
+	bool is_old_row = is_check || table->repairing || OidIsValid(held_rows_loading);
 
 	if (index->notes == NULL && index_values_call_user_code(index->rel))
 	{
@@ -120,12 +131,13 @@ static Evaluation begin_evaluation(ApplyIndex *index)
 	evaluation.is_watched =
 		index->notes != NULL && index->notes->key_state == KEYS_TRUSTED && is_old_row;
 	if (evaluation.is_watched && !index->is_prepared)
-		index_notes_watch_anew(index->rel);
+		index_notes_watch_anew(index->rel,
+							   !is_check || index->has_escapes || !standard_conforming_strings);
 	else if (evaluation.is_watched)
 		index_notes_watch();
 	if (is_old_row && !index->is_prepared &&
 		(index_outdated_count_changes(RelationGetRelid(index->rel)) > 0 ||
-		 index_notes_keys_follow_setting(index->rel)))
+		 (index->notes == NULL && index_notes_keys_follow_setting(index->rel))))
 		index_notes_report(index->rel);
 	prepare_expressions(index);
 	return evaluation;
@@ -155,7 +167,7 @@ static Datum expression_value(ExprState *state, ExprContext *context, bool *isnu
 		*isnull = index->nulls[expression->number];
 		return index->values[expression->number];
 	}
-	evaluation = begin_evaluation(index);
+	evaluation = begin_evaluation(index, false);
 	value = ExecEvalExpr(list_nth(index->expressions, expression->number), context, isnull);
 	end_evaluation(index, &evaluation);
 	return value;
@@ -169,7 +181,7 @@ static bool satisfies_predicate(ApplyIndex *index, TupleTableSlot *slot)
 
 	if (heap_attisnull(index->rel->rd_indextuple, Anum_pg_index_indpred, NULL))
 		return true;
-	evaluation = begin_evaluation(index);
+	evaluation = begin_evaluation(index, false);
 	context->ecxt_scantuple = slot;
 	satisfies = ExecQual(index->predicate, context);
 	end_evaluation(index, &evaluation);
@@ -230,6 +242,7 @@ void apply_index_read_values(ApplyTable *table, NdReader *r)
 	memcpy(table->sent + 1, r->p, len);
 	nd_reader_init(table->sent, table->sent + 1, len);
 	/* A malformed record is the entry's fault, so it must not fail in an index. */
+	(void) nd_read_u8(r);
 	while (nd_reader_left(r) > 0)
 		(void) read_sent_values(r);
 }
@@ -257,12 +270,19 @@ static void decode_values(ApplyIndex *index, const SentValues *sent)
 	}
 }
 
+static uint8 sent_flags(const NdReader *record)
+{
+	return record != NULL ? record->p[0] : 0;
+}
+
 /* Returns whether the row belongs in the index. `record` may be NULL. */
 static bool find_values(ApplyIndex *index, TupleTableSlot *slot, const NdReader *record)
 {
 	NdReader r = record != NULL ? *record : (NdReader){0};
 
 	index->row = NULL;
+	if (record != NULL)
+		(void) nd_read_u8(&r);
 	while (record != NULL && nd_reader_left(&r) > 0)
 	{
 		SentValues sent = read_sent_values(&r);
@@ -468,12 +488,73 @@ static bool is_injected(const ApplyIndex *index)
 	return ++counts.insertions == apply_failing_insertion;
 }
 
+static void evaluate_under_watch(void *arg)
+{
+	const Insertion *insertion = arg;
+	ApplyIndex *index = insertion->index;
+	ExprContext *context = GetPerTupleExprContext(index->table->estate);
+	MemoryContext caller = MemoryContextSwitchTo(context->ecxt_per_tuple_memory);
+	Evaluation evaluation = begin_evaluation(index, true);
+	ListCell *cell;
+	bool is_null;
+
+	context->ecxt_scantuple = insertion->slot;
+	if (evaluation.is_watched && ExecQual(index->predicate, context))
+		foreach (cell, index->expressions)
+			(void) ExecEvalExpr(lfirst(cell), context, &is_null);
+	end_evaluation(index, &evaluation);
+	MemoryContextSwitchTo(caller);
+}
+
+/* Reports each index whose functions use more than the row, or fail without the origin's session. */
+static void check_keys(ApplyTable *table, TupleTableSlot *slot, const NdReader *sent)
+{
+	for (int i = 0; i < table->n_indexes; i++)
+	{
+		ApplyIndex *index = &table->indexes[i];
+		Insertion insertion = {index, slot};
+
+		/* The answer for an index without user code is the same for all rows. */
+		if (index->fingerprint == 0 || !index->takes_entries ||
+			index_values_depend_on_oids(index->rel) ||
+			(index->notes != NULL ? index->notes->key_state != KEYS_TRUSTED : index->is_checked))
+			continue;
+		if (!index->has_escapes && (sent_flags(sent) & INDEX_ROW_ESCAPES))
+		{
+			index->has_escapes = true;
+			index->is_checked = false;
+		}
+		index->is_prepared &= index->is_checked;
+		apply_index_use(INDEX_USE_INSERT, table->rel, index->rel);
+		index->is_checked = subtransaction_try(evaluate_under_watch, note_error, &insertion);
+		if (index->is_checked)
+			continue;
+		(void) index_notes_end_watch();
+		index_notes_report(index->rel);
+		index->is_prepared = false;
+		if (index->notes != NULL)
+			index->notes->key_state = KEYS_UNVERIFIED;
+	}
+	apply_index_use(INDEX_USE_NONE, NULL, NULL);
+	ResetPerTupleExprContext(table->estate);
+}
+
+void apply_index_check_update(ApplyTable *table, const NdReader *sent, bool is_hot)
+{
+	bool was_hot = !(sent_flags(sent) & INDEX_ROW_NOT_HOT);
+
+	if (is_hot != was_hot && cluster_runs_0_7())
+		check_keys(table, table->changed, sent);
+}
+
 void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, const NdReader *sent,
 								bool update, bool summaries)
 {
 	bool is_careful = apply_index_is_careful(table);
 
 	slot->tts_tableOid = RelationGetRelid(table->rel);
+	if (unlikely(sent_flags(sent) & INDEX_ROW_ESCAPES))
+		check_keys(table, slot, sent);
 	for (int i = 0; i < table->n_indexes; i++)
 	{
 		ApplyIndex *index = &table->indexes[i];

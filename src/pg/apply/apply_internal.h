@@ -204,6 +204,8 @@ extern NdReader *apply_index_take_values(ApplyTable *table);
 /* Index a stored row. `sent` is its 'E' record, or NULL. */
 extern void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot,
 									   const NdReader *sent, bool update, bool summaries);
+/* Report the indexes in which an updated row may have other keys than on its origin. */
+extern void apply_index_check_update(ApplyTable *table, const NdReader *sent, bool is_hot);
 
 extern Relation apply_index_relation(const ApplyTable *table, int number);
 /* Find a row that would keep `slot` out of a unique or exclusion index. */

@@ -803,6 +803,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	TM_FailureData failure;
 	LockTupleMode mode = LockTupleExclusive;
 	TU_UpdateIndexes update_indexes = (TU_UpdateIndexes) 0;
+	bool		is_hot = false;
 	TM_Result	result;
 	HeldRow		held;
 	NdReader   *sent = apply_index_take_values(table);
@@ -830,6 +831,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 		}
 		result = heap->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
 											InvalidSnapshot, InvalidSnapshot, true, &failure, &mode, &update_indexes);
+		is_hot = !pg_changed_indexes(update_indexes) || pg_changed_summaries(update_indexes);
 	} while (!changed_here(table, result, "update"));
 	if (search == tuple)
 		apply_held_remember(&held, mode, &table->changed->tts_tid);
@@ -837,6 +839,8 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 		apply_held_forget(&held);
 	if (pg_changed_indexes(update_indexes))
 		apply_insert_index_entries(table, table->changed, sent, true, pg_changed_summaries(update_indexes));
+	if (table->evaluates)
+		apply_index_check_update(table, sent, is_hot);
 	if (sent != NULL)
 		pfree(sent);
 	sequence_row_applied(table->rel, table->changed);

@@ -46,21 +46,12 @@ bool index_values_are_computed(Relation index)
 	return index_values_row_has_expressions(index->rd_indextuple);
 }
 
-/* Unlike RelationGetIndexExpressions(), this folds no constants. Returns NULL if there is none. */
-static Node *stored_expression(Relation index, AttrNumber column)
-{
-	bool isnull;
-	Datum tree = SysCacheGetAttr(INDEXRELID, index->rd_indextuple, column, &isnull);
-
-	return isnull ? NULL : stringToNode(TextDatumGetCString(tree));
-}
-
 List *index_values_types(Relation index)
 {
 	List *types = NIL;
 	ListCell *cell;
 
-	foreach (cell, (List *) stored_expression(index, Anum_pg_index_indexprs))
+	foreach (cell, (List *) linitial(index_notes_expressions(index)))
 		types = lappend_oid(types, exprType(lfirst(cell)));
 	return types;
 }
@@ -97,16 +88,16 @@ static void forget_all(Datum arg, int cache, uint32 hash)
 static uint64 hash_definition(Relation index)
 {
 	const char *name = RelationGetRelationName(index);
-	const AttrNumber columns[] = {Anum_pg_index_indexprs, Anum_pg_index_indpred};
+	List *parts = index_notes_expressions(index);
 	List *context = deparse_context_for("t", index->rd_index->indrelid);
 	uint64 hash = nd_checksum(name, strlen(name), 0);
 	int level = NewGUCNestLevel();
 
 	(void) value_settings_begin(TEXT_ALL);
 	setting_save("standard_conforming_strings", "on");
-	for (int i = 0; i < lengthof(columns); i++)
+	for (int i = 0; i < list_length(parts); i++)
 	{
-		Node *expression = stored_expression(index, columns[i]);
+		Node *expression = list_nth(parts, i);
 		char *text =
 			expression != NULL ? deparse_expression(expression, context, false, false) : "";
 
@@ -148,8 +139,8 @@ static bool reads_oids(Node *node, void *arg)
 
 static IndexFacts find_facts(Relation index)
 {
-	Node *expressions = stored_expression(index, Anum_pg_index_indexprs);
-	Node *both = (Node *) list_make2(expressions, stored_expression(index, Anum_pg_index_indpred));
+	Node *both = (Node *) index_notes_expressions(index);
+	Node *expressions = linitial((List *) both);
 
 	return (IndexFacts){.index = RelationGetRelid(index),
 						.table = index->rd_index->indrelid,
@@ -253,8 +244,7 @@ static struct
 static PreparedIndex *prepare_index(Relation index)
 {
 	PreparedIndex *result = palloc0(sizeof(PreparedIndex));
-	Node *stored = (Node *) list_make2(stored_expression(index, Anum_pg_index_indexprs),
-									   stored_expression(index, Anum_pg_index_indpred));
+	Node *stored = (Node *) index_notes_expressions(index);
 	List *types = index_values_types(index);
 	ListCell *cell;
 

@@ -10,6 +10,10 @@
 
 #include "writeset_internal.h"
 
+/* The flags of an 'E' record. A row without that record has none. */
+#define INDEX_ROW_NOT_HOT 1 /* the origin's update has made new index entries */
+#define INDEX_ROW_ESCAPES 2 /* the origin has standard_conforming_strings off */
+
 /* A row's values in one index. */
 typedef struct IndexValues
 {

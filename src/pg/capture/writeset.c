@@ -31,6 +31,7 @@
 #include "catalog/namespace.h"
 #include "commands/tablespace.h"
 #include "miscadmin.h"
+#include "parser/parser.h"
 #include "storage/lock.h"
 #include "storage/fd.h"
 #include "utils/builtins.h"
@@ -819,14 +820,15 @@ static void put_index_values(const IndexValues *index)
 	}
 }
 
-static void record_index_values(int64 relno, const List *indexes)
+static void record_index_values(const RelationInfo *info, int64 relno, const List *indexes, uint8 flags)
 {
 	ListCell   *cell;
 
-	if (indexes == NIL)
+	if (indexes == NIL && (flags == 0 || !info->evaluates || !cluster_runs_0_7()))
 		return;
 	record_begin('E');
 	put_varint(relno);
+	put_u8(flags | (standard_conforming_strings ? 0 : INDEX_ROW_ESCAPES));
 	foreach(cell, indexes)
 		put_index_values(lfirst(cell));
 	record_end();
@@ -912,7 +914,7 @@ static void record_insert(Relation rel, TupleTableSlot *slot, bool keys)
 		keys_insert(rel, entry, info, slot->tts_values, slot->tts_isnull);
 	relno = announce(entry, info);
 	announce_path(info);
-	record_index_values(relno, index_values);
+	record_index_values(info, relno, index_values, 0);
 	level = value_settings_begin(info->settings);
 	record_begin('I');
 	put_varint(relno);
@@ -938,7 +940,7 @@ void writeset_emptied(Relation rel)
 	announce_path(relation_entry_full(rel)->info);
 }
 
-void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupleMode mode)
+void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupleMode mode, bool is_hot)
 {
 	RelationEntry *entry = relation_entry_full(rel);
 	RelationInfo *info = entry->info;
@@ -962,7 +964,7 @@ void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupl
 	relno = announce(entry, info);
 	announce_path(info);
 	record_remote_place(rel, info, relno, old);
-	record_index_values(relno, index_values);
+	record_index_values(info, relno, index_values, is_hot ? 0 : INDEX_ROW_NOT_HOT);
 	level = value_settings_begin(info->settings);
 	record_begin('U');
 	put_varint(relno);

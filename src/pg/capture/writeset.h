@@ -10,7 +10,7 @@
  *   'P' path:     string search path, zero byte, role: under which path and as whom the rows behind it were put into indexes with expressions or predicates,
  *                 which may call functions that look up others by unqualified names. Before the first such row, and when it changes. Version 0.1 writes the
  *                 path alone, and reads as far as the zero byte.
- *   'E' index values: varint relno, then for each expression or partial index: u64 fingerprint, u8 whether the row has an entry, and a tuple with the values of
+ *   'E' index values: varint relno, u8 flags, then for each expression or partial index: u64 fingerprint, u8 whether the row has an entry, and a tuple with the values of
  *                 its expressions (index_values.h). It belongs to the 'I' or 'U' that follows. Since rows format 2.
  *   'W' where:    varint relno, varint node, varint block, varint offset: the tuple ID under which a branch on that node has changed the row of the 'U', 'D' or
  *                 'M' that follows. Only for a table without a key, and only a hint. Since rows format 2.
@@ -97,7 +97,7 @@ extern void writeset_notification(const char *channel, const char *payload);
 
 /* Row changes, called by the access method after heap has done its part. */
 extern void writeset_insert(Relation rel, TupleTableSlot *slot);
-extern void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupleMode mode);
+extern void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupleMode mode, bool is_hot);
 extern void writeset_delete(Relation rel, HeapTuple old);
 /* The deletion that moves a row to another partition. The insertion is reported separately. */
 extern void writeset_move(Relation rel, HeapTuple old);

@@ -172,9 +172,7 @@ bool index_digest_watch(Relation table, Relation index)
 			index_notes_report(index);
 		return false;
 	}
-	index_notes_watch_anew(index);
-	/* The caller's copies have their constant calls folded already. */
-	(void) index_notes_keys_follow_setting(index);
+	index_notes_watch_anew(index, true);
 	return true;
 }
 

@@ -712,10 +712,10 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	stmt->unique = stmt->primary = stmt->isconstraint = stmt->nulls_not_distinct = stmt->deferrable = stmt->initdeferred = false;
 	stmt->idxcomment = NULL;
 	index_notes_use_settings(notes, c->owner);
-	index_notes_watch_anew(index);
+	index_notes_watch_anew(index, true);
 	(void) pg_define_index(RelationGetRelid(h->rel), stmt);
 	CommandCounterIncrement();
-	may_differ = index_notes_end_watch() || index_notes_keys_follow_setting(index);
+	may_differ = index_notes_end_watch();
 	built = index_open(get_relname_relid(stmt->idxname, RelationGetNamespace(h->rel)), AccessShareLock);
 	notes->has_digest = false;
 	notes->key_state = KEYS_TRUSTED;

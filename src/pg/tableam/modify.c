@@ -171,7 +171,7 @@ TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *s
 		Buffer		buffer;
 		HeapTuple	old = fetch_old(rel, &old_tid, &stored, &buffer);
 
-		writeset_update(rel, old, slot, *lockmode);
+		writeset_update(rel, old, slot, *lockmode, !pg_changed_indexes(*update_indexes) || pg_changed_summaries(*update_indexes));
 		release_old(old, buffer);
 	}
 	return result;
