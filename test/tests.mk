@@ -41,7 +41,7 @@ help-tests: help-build
 	@echo "make bench             compare with synchronous streaming replication on the main workloads"
 	@echo "make bench-all         all workloads, also compared with MariaDB Galera and one server"
 	@echo "make bench-galera      the main workloads, also compared with MariaDB Galera"
-	@echo "make bench-report      put the last results and their chart in docs/performance.md"
+	@echo "make bench-report      put the last results in docs/performance.md and test/bench/README.md"
 	@echo "make bench-account     CPU time, wake-ups and system calls of a commit and of a strong read"
 	@echo "make bench-arrays      slices and loads of an array, compared with a plain table"
 	@echo "make bench-copies      node copies, compared with pg_basebackup"

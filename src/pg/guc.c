@@ -139,7 +139,8 @@ nodedb_guc_init(void)
 	DefineCustomStringVariable("nodedb.tls_cert_file",
 							"Sets the file with this node's TLS certificate (PEM) for the node "
 							"port.",
-							"Unless you trust the network, set this file, nodedb.tls_key_file and "
+							"Nodes encrypt their traffic without it. To use your own certificates, "
+							"set this file, nodedb.tls_key_file and "
 							"nodedb.tls_ca_file on every node. Nodes then accept only peers whose "
 							"certificate is signed by the authority in nodedb.tls_ca_file.",
 							&nodedb_tls_cert_file, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
@@ -184,7 +185,7 @@ nodedb_guc_init(void)
 							"With \"bounded\", the data may be as old "
 							"as nodedb.max_staleness. With \"session\", a read sees at least "
 							"what the session has already read or written. With \"local\", a "
-							"read never waits and may return stale data.",
+							"read does not wait for other commits and may return stale data.",
 							&nodedb_read_consistency, READ_STRONG, read_consistency_options, PGC_USERSET, 0, check_read_consistency, NULL, NULL);
 	DefineCustomIntVariable("nodedb.max_staleness",
 							"Sets how stale a read may be when nodedb.read_consistency is "

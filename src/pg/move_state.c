@@ -204,7 +204,7 @@ static void refuse_binary_upgrade(void)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot use pg_upgrade on a server that lacks data groups"),
 				 errdetail("This server does not have the rows of group %u.", missing),
-				 errhint("Upgrade the cluster with logical replication (docs/next-major.md).")));
+				 errhint("Upgrade the cluster with logical replication (docs/upgrading.md).")));
 }
 
 static void restore_at_login(Port *port, int status)

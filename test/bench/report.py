@@ -1,18 +1,21 @@
 #!/usr/bin/python3
-"""Put the results of run.py into docs/performance.md, as tables and a chart (`make bench-report`).
+"""Put the results of run.py into the documentation (`make bench-report`).
+
+docs/performance.md gets the headline figures and a chart, and test/bench/README.md all figures.
 
 The interpreter is the system's, because that one finds Debian's matplotlib.
 """
 import argparse
 import io
 import os
+import re
 import sys
 
 import matplotlib
 import matplotlib.figure
 
 sys.dont_write_bytecode = True
-from suite.results import COLUMNS, Figure, Results, format_number  # noqa: E402
+from suite.results import COLUMNS, Figure, Results, format_number, markdown_table  # noqa: E402
 import postgres  # noqa: E402
 
 BEGIN = "<!-- begin of the results; `make bench-report` writes them -->\n"
@@ -20,6 +23,18 @@ END = "<!-- end of the results -->\n"
 COLORS = {"nodedb": "#0072b2", "streaming": "#999999", "galera": "#e69f00"}
 BAR_HEIGHT = 0.27
 TITLE = "Speed relative to synchronous streaming replication (longer is faster)"
+# For each table of the manual, the measurement and a pattern for the title of each row.
+HEADLINES = {
+    "Clients on all nodes": (
+        ("tpcc", ".* over three nodes"), ("sysbench", ".* over three nodes"),
+        ("pgbench-nodes", ".* over three nodes")),
+    "Clients on the leader": (
+        ("tpcc", ".* at the leader"), ("sysbench", ".* at the leader"), ("pgbench-16", ".*"),
+        ("slow-fsync-16", ".*"), ("reads", ".* clients")),
+    "Nodes 20 ms apart": (("orm", "ORM .*"),),
+    "Reads on a follower and large statements": (
+        ("read-levels", ".* at a follower"), ("bulk-three", ".* until COMMIT returns")),
+}
 
 
 def relative_speed(figure: Figure, column: str) -> float:
@@ -53,21 +68,47 @@ def draw_chart(figures: list[Figure]) -> str:
     return "".join(line.rstrip() + "\n" for line in svg.getvalue().splitlines())
 
 
+def headline_tables(results: Results) -> str:
+    """Return the conditions and the tables of HEADLINES. Warn about rows that have no result."""
+    parts = [results.conditions()]
+    header = ["Workload", *(COLUMNS[column] for column in COLORS), "Benchmark"]
+    for heading, wanted in HEADLINES.items():
+        rows = []
+        for name, pattern in wanted:
+            measured = results.measurements.get(name)
+            found = [figure for figure in (measured.figures if measured else [])
+                     if figure.samples and re.fullmatch(pattern, figure.title)]
+            if not found:
+                print(f'warning: no result of {name} for "{heading}"', file=sys.stderr)
+            rows += [[figure.title, *map(figure.cell, COLORS), f"`{name}`"] for figure in found]
+        if rows:
+            parts += [f"### {heading}", markdown_table(header, rows)]
+    return "\n\n".join(parts) + "\n"
+
+
+def read_around_results(path: str) -> tuple[str, str]:
+    """Return the text before and after the block of results."""
+    with open(path, encoding="utf-8") as file:
+        page = file.read()
+    if BEGIN not in page or END not in page:
+        sys.exit(f"{path} has no block of results")
+    return page[:page.index(BEGIN)], page[page.index(END):]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--results", default=f"{postgres.BUILD}/bench.json", metavar="FILE")
     parser.add_argument("--page", default="docs/performance.md", metavar="FILE",
                         help="the chart is written next to it")
+    parser.add_argument("--details", default="test/bench/README.md", metavar="FILE",
+                        help="the page for all figures")
     arguments = parser.parse_args()
     if not os.path.exists(arguments.results):
         parser.error(f"{arguments.results} does not exist; run `make bench-all` first")
     results = Results(arguments.results).load()
-    with open(arguments.page, encoding="utf-8") as file:
-        page = file.read()
-    if BEGIN not in page or END not in page:
-        parser.error(f"{arguments.page} has no block of results")
+    pages = {path: read_around_results(path) for path in (arguments.page, arguments.details)}
 
-    text = results.markdown()
+    text = headline_tables(results)
     charted = [figure for figures in results.sections().values() for figure in figures
                if figure.chart and figure.ratio("nodedb")]
     if charted:
@@ -76,8 +117,10 @@ def main() -> None:
         with open(chart_path, "w", encoding="utf-8") as file:
             file.write(svg)
         text = f"![{TITLE}]({os.path.basename(chart_path)})\n\n{text}"
-    with open(arguments.page, "w", encoding="utf-8") as file:
-        file.write(page[:page.index(BEGIN)] + f"{BEGIN}\n{text}\n" + page[page.index(END):])
+    for path, block in ((arguments.page, text), (arguments.details, results.markdown())):
+        before, after = pages[path]
+        with open(path, "w", encoding="utf-8") as file:
+            file.write(f"{before}{BEGIN}\n{block}\n{after}")
     for failure in results.failures():
         print("warning: failed measurement", failure, file=sys.stderr)
 

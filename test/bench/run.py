@@ -2,7 +2,7 @@
 """Compare nodedb with streaming replication, Galera and one server (`make bench`).
 
 Without names or --only, the program runs the short form, which leaves out Galera and the single
-server. docs/performance.md describes the method and the workloads.
+server. test/bench/README.md describes the method and the workloads.
 """
 import argparse
 import datetime

@@ -1,7 +1,12 @@
 """Read the examples of the manual, so that tests can run them.
 
 An example is a block of lines that are indented by four columns. A fenced block with the language
-"output" directly after an example shows what the example prints. Other fenced blocks are ignored.
+"output" directly after an example shows what the example prints. Other fenced blocks hold
+configuration files, messages and code in other languages, and are ignored.
+
+013_examples.py runs all examples, except in a section that names another test in a comment such as
+`<!-- tested by test/t/048_backup.py -->`. A section begins with a heading of level two. A comment
+before the first section applies to the whole page.
 """
 import collections
 import os
@@ -9,27 +14,38 @@ import re
 
 ROOT = os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..")
 
-Example = collections.namedtuple("Example", "lines output")
+Example = collections.namedtuple("Example", "lines output section tested_by")
 
 _BLOCK = re.compile(r"""
     ^[ ]*```.*\n (?:.*\n)*? [ ]*```$
   | (?<=\n\n) (?P<example> (?:[ ]{4}.*\S.*\n \n*)+ )
     (?: ```output\n (?P<output> (?:.*\n)*? ) ```$ )?""", re.M | re.X)
+_TESTED_BY = re.compile(r"<!-- tested by (\S+) -->")
 
 
-def examples(page):
-    """Return the page's examples in order. The output is None if the page shows none."""
+def examples(page, *sections):
+    """Return the examples of these sections, or of the whole page, in order.
+
+    The output is None if the page shows none.
+    """
     with open(os.path.join(ROOT, page), encoding="utf-8") as file:
-        found = list(_BLOCK.finditer(file.read()))
-    if any(match[0].startswith("```output") for match in found):
-        raise AssertionError("%s: an output block must directly follow an example" % page)
-    return [Example(_without_margin(match["example"]), match["output"])
-            for match in found if match["example"]]
+        opening, *parts = re.split(r"^## (.*)$", file.read(), flags=re.M)
+    texts = {"": opening, **dict(zip(parts[::2], parts[1::2]))}
+    found = []
+    for section in sections or texts:
+        tester = _TESTED_BY.search(texts[section]) or _TESTED_BY.search(opening)
+        for match in _BLOCK.finditer(texts[section]):
+            if match[0].startswith("```output"):
+                raise AssertionError("%s: an output block must directly follow an example" % page)
+            if match["example"]:
+                found.append(Example(_without_margin(match["example"]), match["output"], section,
+                                     tester and tester[1]))
+    return found
 
 
-def blocks(page):
-    """Return the page's examples in order, each as a list of lines."""
-    return [example.lines for example in examples(page)]
+def blocks(page, *sections):
+    """Return the same examples, each as a list of lines."""
+    return [example.lines for example in examples(page, *sections)]
 
 
 def output_matches(shown, printed):

@@ -18,12 +18,14 @@ def _read(path):
 
 
 def _prose(path):
-    """What people read: pages, and comments without their stars."""
+    """What people read: pages, comments without their stars, and messages that name a page."""
     text = _read(path)
     if path.endswith(".md"):
         return text
     comments = re.findall(r"/\*.*?\*/|//[^\n]*", text, re.S)
-    return re.sub(r"\n[ \t]*\* ?", " ", "\n".join(comments))
+    joined = re.sub(r'(?<!\\)"\s+"', "", text).replace('\\"', '"')
+    messages = re.findall(r'docs/\S+, "[^"]+"', joined)
+    return re.sub(r"\n[ \t]*\* ?", " ", "\n".join(comments + messages))
 
 
 def _page(name, path):

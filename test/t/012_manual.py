@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The reference pages match the catalog, docs/errors.md explains every SQLSTATE that the source
-raises, and the files for Prometheus use only metrics that exist."""
+"""The reference pages match the catalog and the program's help, docs/errors.md explains every
+SQLSTATE that the source raises, and the files for Prometheus use only metrics that exist."""
 import difflib
 import glob
 import os
@@ -26,6 +26,11 @@ def every_setting_has_an_entry(c):
     there = c.execute(1, "SELECT name FROM pg_settings WHERE name LIKE 'nodedb.%'")
     equal(sorted("nodedb." + name for name in reference.listed_names("settings.md")),
           sorted(row[0] for row in there))
+
+
+@test
+def every_command_has_an_entry(_):
+    equal(sorted(reference.listed_names("cli.md")), sorted(reference.command_names()))
 
 
 @test

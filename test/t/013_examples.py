@@ -25,15 +25,10 @@ setup(nodes=3, init_options="data_groups => 3", conf=CONF)
 SQL = re.compile(r"(SELECT|SET|CREATE|ALTER|UPDATE|VACUUM|INSERT|DELETE|BEGIN|DROP|GRANT|WITH|SHOW"
                  r"|LISTEN|NOTIFY|CALL|DO|EXPLAIN)\b|\\\w")
 
-# Lines that are skipped: the harness builds, starts and stops the cluster itself, and 047_copies,
-# 048_clone and 046_operators cover the others.
-SKIPPED_LINES = ("make ", "test/cluster up", "test/cluster down", "SELECT nodedb.rebuild(",
-                 "nodedb_clone ", "nodedb_node drain", "until nodedb_node")
-# Pages that other tests run: test/packages/run, 048_backup.py, 107_log_positions.py,
-# 115_next_major.py, 036_other_extensions.py, 152_adoption.py and 191_*.py
-ELSEWHERE = ("docs/install.md", "docs/backup.md", "docs/change-stream.md", "docs/next-major.md",
-             "docs/extensions.md", "docs/adoption.md", "docs/group-recovery.md",
-             "docs/partial-backup.md", "docs/group-split.md")
+# Lines that are skipped: the harness builds, starts and stops the cluster itself, and 046_operators
+# covers the others.
+SKIPPED_LINES = ("make ", "test/cluster up", "test/cluster down", "nodedb_node drain",
+                 "until nodedb_node")
 
 # The objects that the examples assume.
 FIXTURES = """
@@ -92,9 +87,9 @@ def run(c, i, text, may_fail=False):
 def run_page(c, page, replacements):
     """Run all examples of a page, and return a description of each wrong output."""
     wrong = []
-    for lines, shown in manual.examples(page):
+    for lines, shown, _, tested_by in manual.examples(page):
         text = "\n".join(line for line in lines if not line.startswith(SKIPPED_LINES))
-        if not text.strip() or text.startswith(("ERROR:", "LOG:")):
+        if tested_by or not text.strip() or text.startswith(("ERROR:", "LOG:")):
             continue
         node = node_for(c, text)
         for placeholder, value in replacements.items():
@@ -148,7 +143,7 @@ def docs(c):
     }
     chosen = [f"docs/{name}.md" for name in os.environ.get("PAGES", "").split()]
     pages = sorted(set(glob.glob("docs/*.md", root_dir=manual.ROOT)) - {"docs/tutorial.md"})
-    run_pages(c, chosen or [page for page in pages if page not in ELSEWHERE], replacements)
+    run_pages(c, chosen or pages, replacements)
     while founders:
         c.servers.pop(founders.pop()).discard()
     if chosen:

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""The outbox reader of docs/outbox.md gets every event once, whichever node wrote it."""
+"""The outbox reader of docs/change-stream.md gets every event once, whichever node wrote it."""
 from harness import equal, main, setup, test
 import manual
 
-CREATE, TAKE = ("\n".join(block) for block in manual.blocks("docs/outbox.md"))
+CREATE, TAKE = map("\n".join, manual.blocks("docs/change-stream.md", "Outbox tables"))
 
 setup(nodes=2)
 

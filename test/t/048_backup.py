@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Point-in-time recovery with the commands of docs/backup.md.
+"""Point-in-time recovery with the commands of docs/backup.md and docs/recovery.md.
 
 Backups are taken from single nodes under load, and restored to a named restore point and to a time.
 They become new clusters with the same rows, while the old cluster keeps running.
@@ -14,6 +14,7 @@ import time
 
 from harness import (PACE, Cluster, Error, equal, fails, fixture, main, needs, poll,
                      same_everywhere, setup, test)
+from cli import address, connection_options
 from cluster import CONF, NODEDB_CONF, Server, as_postgres, free_ports
 from postgres import BIN
 import manual
@@ -21,7 +22,8 @@ import manual
 FOLDER = tempfile.mkdtemp(prefix="nodedb-backup-")
 if os.geteuid() == 0:
     shutil.chown(FOLDER, "postgres", "postgres")
-BLOCKS = ["\n".join(block) for block in manual.blocks("docs/backup.md")]
+BLOCKS = ["\n".join(example.lines) for page in ("docs/backup.md", "docs/recovery.md")
+          for example in manual.examples(page) if example.tested_by == "test/t/048_backup.py"]
 TYPED = set()
 ARCHIVING = 2
 
@@ -65,6 +67,11 @@ def base_backup(c, node, name):
     shell(example("pg_basebackup", {
         "-h 10.0.0.2": "-h %s -p %d -U postgres" % (server.host, server.port),
         "/backup/monday": path}))
+    # As on Debian, the backup has no postgresql.conf, and the saved one names the node's directory.
+    etc = folder(name + "-etc")
+    shell("mv {0}/postgresql.conf {1} && echo \"data_directory = '{2}'\" >> {1}/postgresql.conf"
+          .format(path, etc, server.data))
+    shell(example("cp -R /etc", {"/etc/postgresql/15/main": etc, "/backup/monday": path}))
     return path
 
 
@@ -94,7 +101,8 @@ def restore(c, backup, wal, target=None, log="", copy_log=None):
     settings = example("recovery_target_name", places)
     if target:
         settings = re.sub("recovery_target_name = .*", target, settings)
-    shell(example("cp -R", places))
+    shell(example("chmod 700", places))
+    shell(example("sed -i", places))
     shell(settings)
     if copy_log:
         shell("cp -R %s/raft %s/nodedb" % (c.servers[copy_log].dir, server.data))
@@ -265,10 +273,10 @@ def it_founds_a_cluster_that_others_join(c):
         equal(set(new.execute(1, keys)) & set(c.execute(1, keys)), set(), "the original's key")
         equal(".tls" in new.token, True, "a token that requires TLS")
         new.execute(1, "INSERT INTO two VALUES (-1)")
-        joining = new.new_server()
-        new.execute(joining, example("join_cluster", {
-            "10.1.0.1:6543": "127.0.0.1:%d" % new.servers[1].listen, "<token>": new.token,
-            "'two'": "'node2'"}))
+        joining = new.servers[new.new_server()]
+        shell("echo %s | " % new.token + example("nodedb join", {
+            "10.1.0.1": address(new.servers[1]), "10.1.0.2": address(joining), "two": "node2",
+            "--token-file token": " ".join(["--token-file -", *connection_options(joining)])}))
         new.wait_ready()
     same_everywhere(new, "one", "two", "spread", "nodedb.sequences")
     for node in new:
@@ -356,6 +364,7 @@ def what_is_left_founds_a_cluster(c):
     rows = numbers(c, 1, "two")
     for node in (2, 3):
         c.servers.pop(node).discard()
+    equal(len(c.execute(1, example("applied_index", {}), consistency="local")), 2)
     server = c.servers[1]
     shell(example("rm -r /srv/node/nodedb", {
         "/srv/node/nodedb": server.dir + "/raft", "/srv/node.log": server.dir + "/log.new",

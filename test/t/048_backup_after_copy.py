@@ -39,8 +39,9 @@ setup(nodes=3, conf=["archive_mode = on", "archive_command = 'true'", "nodedb.se
       tidy="a backup on the same machine would share the tablespaces")
 
 with open(os.path.join(manual.ROOT, "docs/backup.md"), encoding="utf-8") as page:
-    FENCED = re.findall(r"```\w+\n(.*?)```", page.read(), re.S)
-CONFIGURATION, BACKUP, RESTORE = (block for block in FENCED if "pgbackrest" in block)
+    CONFIGURATION, = re.findall(r"```ini\n(.*?)```", page.read(), re.S)
+BACKUP, RESTORE = ("\n".join(block) + "\n"
+                   for block in manual.blocks("docs/backup.md", "pgBackRest"))
 
 
 def home(c):

@@ -12,8 +12,8 @@ from pq import Connection
 import manual
 import untidy
 
-CONF, SUBSCRIBE, CREATE_SLOT, _, END = ("\n".join(block) for block in
-                                        manual.blocks("docs/change-stream.md"))
+CONF, SUBSCRIBE, CREATE_SLOT, END = map("\n".join, manual.blocks(
+    "docs/change-stream.md", "Set up a consumer", "Resynchronize a consumer"))
 
 setup(nodes=3, conf=[CONF, "wal_writer_delay = 10ms", "wal_sender_timeout = 0",
                      "wal_retrieve_retry_interval = 200ms"])

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A major upgrade from PostgreSQL 15, with the commands of docs/next-major.md.
+"""A major upgrade from PostgreSQL 15, with the commands of docs/upgrading.md.
 
 Clients use the old cluster until a short switchover, and no row is lost or duplicated.
 """
@@ -116,7 +116,8 @@ def clients_go_over(new):
 
 
 def move(old, new, where, clients):
-    without_key, copy, not_copied, switch, drop = manual.blocks("docs/next-major.md")
+    without_key, copy, not_copied, switch, drop = manual.blocks("docs/upgrading.md",
+                                                                "PostgreSQL major versions")
     equal([tuple(row) for row in old.execute(1, "\n".join(without_key))], [("bare",)])
     old.execute(1, "ALTER TABLE bare REPLICA IDENTITY FULL")
     said = type_in(old, new, copy)

@@ -10,6 +10,7 @@ import threading
 
 from harness import (PACE, Cluster, Error, equal, fails, fixture, long_test, main, needs, poll,
                      same_everywhere, setup, test)
+import cli
 from cluster import BIN
 import manual
 from scenario import Session, release, stopped
@@ -390,25 +391,51 @@ def node_without_a_cluster_leaves_by_force(_):
         equal(c.value(2, "SELECT count(*) FROM t"), "2")
 
 
+def run_example(server, example, addresses, token):
+    """Run an example of docs/install.md on this server, and return what it printed."""
+    text, shown = "\n".join(example.lines), example.output or "..."
+    for documented, real in addresses.items():
+        text, shown = text.replace(documented, real), shown.replace(documented + ":6543", real)
+    command = [BIN + "/psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-f", "-", "nodedb"]
+    if text.startswith("sudo"):
+        command, text = ["bash", "-e"], text.replace("sudo -u postgres ", "")
+    done = subprocess.run(
+        command, input=text, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        env=cli.environment(PATH=BIN + ":" + os.environ["PATH"], PGHOST=server.host,
+                            PGPORT=str(server.port), PGUSER="postgres", NODEDB_TOKEN=token))
+    assert done.returncode == 0 and manual.output_matches(shown, done.stdout), done.stdout
+    return done.stdout
+
+
 @long_test
 def examples_of_the_manual(_):
-    with Cluster(nodes=2, initialize=False, database="shop", tidy="as the page shows them") as c:
-        c.execute(1, "DROP EXTENSION nodedb; CREATE UNLOGGED TABLE cache AS SELECT 1")
-        c.execute(1, "ANALYZE cache")
-        for lines, shown in manual.examples("docs/adoption.md"):
-            text = "\n".join(lines)
-            joins = "join_cluster" in text
-            text = text.replace("10.0.0.1:6543", "127.0.0.1:%d" % c.servers[1].listen)
-            printed = subprocess.run(
-                [BIN + "/psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-f", "-", c.dsn(1 + joins)],
-                input=text.replace("<token>", c.token or ""), check=True, text=True,
-                stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout
-            assert shown is None or manual.output_matches(shown, printed), printed
-            c.token = c.token or "".join(re.findall(r"ndb1\S+", printed))
-            if joins:
-                poll("the second voter", lambda: c.value(
-                    1, "SELECT count(*) = 2 FROM nodedb.nodes WHERE role = 'voter'") == "t")
+    """A plain server with data becomes three nodes, and then a plain server again."""
+    page = "docs/install.md"
+    with Cluster(nodes=0, initialize=False, tidy="as the page shows them") as c:
+        first, *others = servers = [cli.plain_server(c) for _ in range(3)]
+        addresses = {"10.0.0.%d" % server.number: cli.address(server) for server in servers}
+        c.execute(1, "CREATE DATABASE shop", database="postgres")
+        c.execute(1, "CREATE UNLOGGED TABLE cache AS SELECT 1; ANALYZE cache", database="shop")
+
+        (setting,), (check, _restart) = manual.blocks(page, "Load the library")
+        for server in servers:
+            server.configure(setting)
+            cli.nodedb(server, check.split()[-1], status=1, says="Restart the server")
+            c.restart(server.number)
+        for example in manual.examples(page, "Prepare a server that has data",
+                                       "Create the cluster"):
+            printed = run_example(first, example, addresses, "")
+        token, = re.findall(r"ndb1\S+", printed)
+        for server, example in zip(others, manual.examples(page, "Join the other servers"),
+                                   strict=True):
+            run_example(server, example, addresses, token)
+        c.execute(3, "INSERT INTO cache VALUES (2)", database="shop")
+        poll("three working nodes", lambda: cli.nodedb(first, "status").stdout.count(
+            " working ") == 3)
+        for example in manual.examples(page, "Check the cluster", "Leave a cluster"):
+            run_example(first, example, addresses, token)
         equal(methods(c, 1, "shop"), [("heap",)])
+        equal(c.value(1, "SELECT count(*) FROM cache", database="shop"), "2")
 
 
 main()

@@ -29,9 +29,9 @@ setup(nodes=4, factor=2, init_options="data_groups => 4", conf=SERVER_CONF + ["a
       tidy="a backup on the same machine would share the tablespaces")
 
 
-def example(page, word, places=None):
+def example(word, places=None):
     """The manual's example that has this word, with its places replaced by ours."""
-    text, = [text for text in map("\n".join, manual.blocks("docs/" + page + ".md")) if word in text]
+    text, = [text for text in map("\n".join, manual.blocks("docs/backup.md")) if word in text]
     for place, ours in (places or {}).items():
         text = text.replace(place, ours)
     return text
@@ -61,15 +61,15 @@ def places_of(node):
 def back_up(c, node):
     server, places = c.servers[node], places_of(node)
     own_folder(places["/backup/wal"])
-    for command in example("backup", "archive_command = 'test", places).split("\n"):
+    for command in example("archive_command = 'test", places).split("\n"):
         c.execute(node, command)
     c.execute(node, "SELECT pg_reload_conf()")
     places["-h 10.0.0.2"] = "-h %s -p %d -U postgres" % (server.host, server.port)
-    shell(example("backup", "pg_basebackup -h", places))
+    shell(example("pg_basebackup -h", places))
 
 
 def finish_archive(c, node):
-    last = c.value(node, example("backup", "pg_switch_wal"))
+    last = c.value(node, example("pg_switch_wal"))
     poll("the archive", lambda: os.path.exists(places_of(node)["/backup/wal"] + "/" + last))
 
 
@@ -84,10 +84,10 @@ def restore(c, new, node, point):
     places = dict(places_of(node), **{
         "/srv/restored": server.data, "10.1.0.1:6543": "127.0.0.1:%d" % server.listen,
         "recovery_target_name = 'before-42'": target})
-    shell(example("backup", "cp -R /backup/monday /srv", places))
-    shell(example("backup", "recovery_target_name", places))
+    shell(example("cp -R /backup/monday /srv", places))
+    shell(example("recovery_target_name", places))
     server.configure(CONF + NODEDB_CONF)
-    shell(example("backup", "touch /srv/restored/recovery.signal", places))
+    shell(example("touch /srv/restored/recovery.signal", places))
     poll("the end of recovery", lambda: local(
         new, number, "SELECT 1 FROM pg_stat_activity WHERE backend_type LIKE '%raft worker'"))
     return number
@@ -96,7 +96,7 @@ def restore(c, new, node, point):
 def join(new, number):
     """Returns the notices."""
     with new.connect(number) as session:
-        session.execute(example("partial-backup", "join_cluster", {
+        session.execute(example("join_cluster", {
             "10.1.0.1:6543": "127.0.0.1:%d" % new.servers[1].listen, "<token>": new.token,
             "'two'": "'node%d'" % number}))
         return "".join(session.notices)
@@ -183,9 +183,9 @@ made = {}
 def backups_are_taken_under_load(c):
     own_folder(FOLDER)
     arrange(c)
-    equal([list(row) for row in c.execute(2, example("partial-backup", "backup_nodes"))],
+    equal([list(row) for row in c.execute(2, example("backup_nodes"))],
           [["node1", "{1,2,4}"], ["node3", "{1,3}"]])
-    lacking = example("partial-backup", "bool_or", {"'one', 'two'": "'node1', 'node3'"})
+    lacking = example("bool_or", {"'one', 'two'": "'node1', 'node3'"})
     with Transfers(c) as load:
         for node in (1, 3):
             back_up(c, node)
@@ -199,7 +199,7 @@ def backups_are_taken_under_load(c):
         made["missing"] = [str(g) for g in c.groups(1)[1:] if 1 not in replicas.holders(c, g)]
         equal(made["missing"][:3], ["3", "4", "5"])
         made["before"] = set(load.done)
-        equal(notices_of(c, 2, example("partial-backup", "restore_point('")), "")
+        equal(notices_of(c, 2, example("restore_point('hourly")), "")
         equal(c.execute(1, lacking), [])
         load.wait()
         replicas.move(c, 4, 3, 4)
@@ -212,7 +212,7 @@ def backups_are_taken_under_load(c):
 
 def adopt(new):
     with new.connect(1) as session:
-        new.token = session.value(example("partial-backup", "adopt_cluster", {"'one'": "'node1'"}))
+        new.token = session.value(example("adopt_cluster", {"'one'": "'node1'"}))
         return "".join(session.notices)
 
 
@@ -252,7 +252,7 @@ def they_restore_to_one_point(c):
         new.execute(joining, "SELECT nodedb.join_cluster('127.0.0.1:%d', $1, 'node3')"
                     % new.servers[1].listen, new.token)
         new.wait_ready()
-        new.execute(1, example("partial-backup", "set_replication_factor"))
+        new.execute(1, example("set_replication_factor"))
         replicas.wait_settled(new)
         for node in new:
             equal(len(check_whole(new, node)), len(found) + 2)
@@ -287,7 +287,7 @@ def other_points_and_incomplete_sets_are_refused(c):
 @needs(backups_are_taken_under_load)
 @test
 def a_restore_point_that_a_node_misses_is_reported(c):
-    lacking = example("partial-backup", "bool_or", {"'one', 'two'": "'node1', 'node3'"})
+    lacking = example("bool_or", {"'one', 'two'": "'node1', 'node3'"})
     replicas.set_factor(c, 3)
     replicas.place(c, 3, [2, 3, 4])
     equal(c.execute(1, lacking), [])

@@ -16,7 +16,7 @@ from scenario import SECONDS, local, make, metric, same_schema
 
 setup(nodes=3, factor=2, init_options="data_groups => 3")
 
-RECOVER, DISCARD = ["\n".join(block) for block in manual.blocks("docs/group-recovery.md")]
+RECOVER, DISCARD = map("\n".join, manual.blocks("docs/recovery.md", "Recover a lost data group"))
 
 
 def arrange(c):

@@ -31,7 +31,8 @@ sale_ids = itertools.count(1)
 
 
 def example(word):
-    text, = [text for text in map("\n".join, manual.blocks("docs/group-split.md")) if word in text]
+    blocks = manual.blocks("docs/scale-out.md", "Split a data group")
+    text, = [text for text in map("\n".join, blocks) if word in text]
     return text
 
 

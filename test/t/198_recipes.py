@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """The recipes of the manual run as written on a sharded cluster, with their work on the replicas.
 
-Each of the two nodes lacks half the shards. A page's examples take turns among the nodes, and an
+Each of the two nodes lacks half the shards. A recipe's examples take turns among the nodes, and an
 example that only reads runs on both. It must print what the manual shows, and what a plain
 server prints.
 """
@@ -23,9 +23,12 @@ import plain
 setup(nodes=2, factor=1, init_options="data_groups => 5",
       conf=["fsync = off", "nodedb.schema_wait = 60000"])
 
-PAGES = ["full-text-search", "multi-tenant", "spatial", "time-series", "vector-search"]
+PAGE = "docs/recipes.md"
+TENANTS, SERIES, TEXT, VECTORS, SPATIAL = RECIPES = (
+    "Multi-tenant application", "Time series with retention", "Full-text search",
+    "Vector search with pgvector", "Spatial queries with PostGIS")
 WRITES = re.compile(r"\b(INSERT|UPDATE|DELETE|CREATE|ALTER|CALL)\b|\bnodedb\.create_")
-# PostGIS refuses to install while pgaudit logs, and the pages show times in the ISO style.
+# PostGIS refuses to install while pgaudit logs, and the recipes show times in the ISO style.
 OPTIONS = "-c pgaudit.log=none -c datestyle=ISO"
 # The tables of the examples are too small for the planner to choose an index.
 PREFER_INDEXES = "SET enable_seqscan = off"
@@ -143,9 +146,9 @@ def run_example(c, turn, text, shown=None, pushed=None):
             check_pushdown(c, node, text, pushed)
 
 
-def run_recipe(c, page, expectations):
+def run_recipe(c, recipe, expectations):
     """Each key of `expectations` is a part of the text of one example."""
-    for turn, (lines, shown) in enumerate(manual.examples("docs/recipes/" + page + ".md")):
+    for turn, (lines, shown, *_) in enumerate(manual.examples(PAGE, recipe)):
         text = "\n".join(lines)
         key = next((key for key in expectations if key in text), None)
         run_example(c, turn, text, shown, expectations.pop(key, None))
@@ -154,23 +157,22 @@ def run_recipe(c, page, expectations):
 
 @test
 def every_recipe_has_a_test(_):
-    equal(sorted(os.listdir(os.path.join(manual.ROOT, "docs", "recipes"))),
-          ["README.md"] + [page + ".md" for page in PAGES])
+    equal({example.section for example in manual.examples(PAGE)}, set(RECIPES))
 
 
 @test
 def multi_tenant_application(c):
-    run_recipe(c, "multi-tenant", {"open_tasks": Pushed("tenant, task", 2, {"join", "aggregate"})})
+    run_recipe(c, TENANTS, {"open_tasks": Pushed("tenant, task", 2, {"join", "aggregate"})})
 
 
 @test
 def full_text_search(c):
-    run_recipe(c, "full-text-search", {"ts_headline": Pushed("article", 2, {"gin"})})
+    run_recipe(c, TEXT, {"ts_headline": Pushed("article", 2, {"gin"})})
 
 
 @test
 def time_series_with_retention(c):
-    run_recipe(c, "time-series", {"date_bin": Pushed("reading", 2, {"brin", "aggregate"})})
+    run_recipe(c, SERIES, {"date_bin": Pushed("reading", 2, {"brin", "aggregate"})})
 
 
 @test
@@ -195,16 +197,16 @@ def slices_and_aggregates_of_arrays(c):
 def vector_search(c):
     """Debian 12 has no pgvector, so `make test-long` runs this on the later major versions."""
     need_extension(c, "vector")
-    run_recipe(c, "vector-search", {"AS distance": Pushed("passage", 3, {"hnsw", "nearest"}),
-                                    "ef_search": Pushed("passage", 2, {"hnsw", "nearest"})})
+    run_recipe(c, VECTORS, {"AS distance": Pushed("passage", 3, {"hnsw", "nearest"}),
+                            "ef_search": Pushed("passage", 2, {"hnsw", "nearest"})})
 
 
 @long_test
 def spatial_queries(c):
     need_extension(c, "postgis")
-    run_recipe(c, "spatial", {"ST_DWithin": Pushed("place", 3, {"gist"}),
-                              "AS meters": Pushed("place", 2, {"gist", "nearest"}),
-                              "ST_Intersects": Pushed("place, district", 90, {"gist"})})
+    run_recipe(c, SPATIAL, {"ST_DWithin": Pushed("place", 3, {"gist"}),
+                            "AS meters": Pushed("place", 2, {"gist", "nearest"}),
+                            "ST_Intersects": Pushed("place, district", 90, {"gist"})})
 
 
 @long_test

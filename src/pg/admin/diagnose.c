@@ -28,7 +28,7 @@ static void advise_survivor(Diagnosis *t)
 		if (voided_schema_change_fails() && replica_status_is_sole_survivor(group))
 			t->remedy = "This node has the only rows of a recovered data group. If the schema "
 						"change fails because commits were lost, remove the offending rows with "
-						"nodedb.discard_row() (docs/group-recovery.md).";
+						"nodedb.discard_row() (docs/recovery.md, \"Recover a lost data group\").";
 }
 
 static bool diagnose_quarantined(Diagnosis *t)

@@ -313,7 +313,7 @@ bool diagnose_no_majority(Diagnosis *t)
 	}
 	t->remedy = "Start the nodes that are NOT CONNECTED below, or repair the network to them. "
 				"Nothing is wrong with this node. If they are permanently lost, see "
-				"docs/operations.md, \"A majority is lost for good\".";
+				"docs/recovery.md, \"A majority is lost for good\".";
 	if (!is_healthy)
 		t->remedy = "First fix this node's problem that is described above. Then start any node "
 					"that is still NOT CONNECTED, or repair the network to it.";

@@ -101,7 +101,7 @@ static void warn_about_zone_failure(StringInfo out, const MemberCounts *all)
 						  "%u voters",
 						  zone, voters, all->voters),
 				 "Place the nodes in at least three zones, so that each zone has fewer than half "
-				 "of the voters. See docs/topologies.md.");
+				 "of the voters. See docs/operations.md, \"Zones\".");
 	}
 }
 

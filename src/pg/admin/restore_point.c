@@ -98,7 +98,7 @@ static void warn_about_missing_nodes(const char *name)
 				(errmsg("not all nodes have written restore point \"%s\"", name),
 				 errdetail("These nodes have not confirmed it: %s.", names.data),
 				 errhint("Do not rely on the backups of these nodes for this restore point. Check "
-						 "that your other backups hold all groups (docs/partial-backup.md).")));
+						 "that your other backups hold all groups (docs/backup.md).")));
 }
 
 /* restore_point(name text) returns void */

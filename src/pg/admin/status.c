@@ -221,7 +221,7 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 			"DATA GROUPS, such as group %u\n  for clients: Clients can read only the tables of "
 			"the groups that the node held.\n  what to do: If recovery stopped at a restore point, "
 			"run SELECT nodedb.adopt_cluster(), or nodedb.join_cluster() with adopt => true if "
-			"another backup has created the cluster (docs/partial-backup.md). Otherwise, restore "
+			"another backup has created the cluster (docs/backup.md). Otherwise, restore "
 			"the backup of a node with nodedb.keep_all_data, or a dump.",
 			replica_status_missing_group());
 	else if (restored)

@@ -232,7 +232,7 @@ void pushdown_init(void)
 		"With a replication factor, filters, joins of colocated shards, aggregates, sorts and "
 		"limits "
 		"run on a replica of each shard. If this is off, the rows are fetched and processed on the "
-		"client's node. The results are the same.",
+		"client's node.",
 		&pushdown_enabled, true, PGC_USERSET, GUC_EXPLAIN, NULL, assign_pushdown, NULL);
 	RegisterCustomScanMethods(&fragment_methods);
 	costs_init();

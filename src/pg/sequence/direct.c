@@ -60,7 +60,7 @@ static void check_relation(Oid relid)
 					errdetail("The code calls PostgreSQL's nextval() directly, which would return "
 							  "the same values on every node."),
 					errhint("Use DEFAULT nextval(...) or a PL/pgSQL trigger. If an extension makes "
-							"the call, see \"Extensions that write in C\" in docs/migrating.md.")));
+							"the call, see docs/differences.md, \"Unsupported features\".")));
 }
 
 /* Check the locks that did not fit in the fast path, or that a strong locker moved out of it. */

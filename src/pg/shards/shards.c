@@ -88,7 +88,7 @@
 #define LOCK_WAIT_MS "200"
 #define PARTITIONING_LIMITS \
 	"The table is now partitioned, so unique indexes must include %s, which cannot be dropped or given another type. " \
-	"Exclusion constraints, ADD CONSTRAINT USING INDEX and COPY TO without a query are not available. See \"Limits\" in docs/sharding.md."
+	"Exclusion constraints, ADD CONSTRAINT USING INDEX and COPY TO without a query are not available. See docs/differences.md, \"Sharded tables\"."
 
 PG_FUNCTION_INFO_V1(nodedb_create_distributed_table);
 PG_FUNCTION_INFO_V1(nodedb_undistribute_table);

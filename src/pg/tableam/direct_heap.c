@@ -154,8 +154,8 @@ pg_noreturn static void raise_bypassed(Relation rel, const char *why)
 			 errmsg("C code bypassed the table access method to change replicated table \"%s\"",
 					RelationGetRelationName(rel)),
 			 errdetail("%s", why),
-			 errhint("Make such tables node-local. See \"Extensions that write in C\" in "
-					 "docs/migrating.md.")));
+			 errhint("Make such tables node-local. See "
+					 "docs/differences.md, \"Unsupported features\".")));
 }
 
 /* Capture deletions first, because a new row may reuse a deleted row's unique value. */

@@ -61,12 +61,16 @@ def _row(cells: list[str]) -> str:
     return "| " + " | ".join(cells) + " |"
 
 
+def markdown_table(header: list[str], rows: list[list[str]]) -> str:
+    return "\n".join([_row(header), "|---" * len(header) + "|", *map(_row, rows)])
+
+
 def _table(figures: list[Figure]) -> str:
     columns = [column for column in COLUMNS if any(column in f.samples for f in figures)]
     header = ["Measurement", *(COLUMNS[column] for column in columns), "Range of nodedb's rounds"]
-    return "\n".join([_row(header), "|---" * len(header) + "|"] + [
-        _row([figure.title + " (computed)" * figure.computed, *map(figure.cell, columns),
-              figure.spread()]) for figure in figures])
+    return markdown_table(header, [
+        [figure.title + " (computed)" * figure.computed, *map(figure.cell, columns),
+         figure.spread()] for figure in figures])
 
 
 class Results:
@@ -112,7 +116,7 @@ class Results:
                 lines.append(_row([label, f"{mb:.0f} MB", process, f"`{name}`"]))
         return "\n".join(lines)
 
-    def _conditions(self) -> str:
+    def conditions(self) -> str:
         names: dict[str, list[str]] = {}
         for name, measured in self.measurements.items():
             names.setdefault(measured.conditions, []).append(f"`{name}`")
@@ -122,7 +126,7 @@ class Results:
             for conditions in names if conditions != most_common])
 
     def markdown(self) -> str:
-        parts = [self._conditions()]
+        parts = [self.conditions()]
         for section, figures in self.sections().items():
             parts += [f"### {section}", _table(figures)]
         parts += ["### Memory", self._memory_table()]
