@@ -273,6 +273,7 @@ def it_founds_a_cluster_that_others_join(c):
         equal(set(new.execute(1, keys)) & set(c.execute(1, keys)), set(), "the original's key")
         equal(".tls" in new.token, True, "a token that requires TLS")
         new.execute(1, "INSERT INTO two VALUES (-1)")
+        new.token = new.value(1, "SELECT nodedb.rotate_token()", database="postgres")
         joining = new.servers[new.new_server()]
         shell("echo %s | " % new.token + example("nodedb join", {
             "10.1.0.1": address(new.servers[1]), "10.1.0.2": address(joining), "two": "node2",

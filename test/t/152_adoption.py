@@ -238,6 +238,9 @@ def clients_keep_writing_during_adoption(c):
         reader.execute("COMMIT")
         equal(old.value("SHOW nodedb.scope"), "server")
         old.execute("CREATE TABLE newer (a int)")
+        poll("the old sessions to count as clients, so that a drain waits for them",
+             lambda: old.value("SELECT clients = (SELECT count(*) FROM pg_stat_activity WHERE"
+                               " backend_type = 'client backend') FROM nodedb.health") == "t")
     equal(writers.errors, [])
     equal(files(c), before, "files of the tables")
     for database in DATABASES:

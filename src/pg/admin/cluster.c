@@ -79,12 +79,10 @@ NodedbCommand *command_begin(void)
 	/* The home database's properties become the cluster's, or are compared with them. */
 	if (!databases_current_is_replicated() ||
 		(!databases_current_is_home() &&
-		 (membership_is_restored() ||
-		  pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)))
+		 pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("the replicated database is \"%s\"", nodedb_database),
-						errhint("Call the function in that database, or change nodedb.database and "
-								"restart the server.")));
+						errmsg("cannot call this function in the current database"),
+						errhint("Connect to the home database \"%s\".", nodedb_database)));
 	if (!LWLockConditionalAcquire(nodedb_shared->command_lock, LW_EXCLUSIVE))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
 						errmsg("another session is changing the cluster from this node"),

@@ -11,6 +11,7 @@
 
 #include "databases.h"
 #include "health.h"
+#include "shmem.h"
 
 #include "access/xact.h"
 #include "executor/executor.h"
@@ -37,6 +38,15 @@ static bool must_leave(void)
 		   databases_current_is_replicated();
 }
 
+/* start.c does this at login, but a session may be older than the adoption of its database. */
+static void count_as_client(void)
+{
+	if (nodedb_shared != NULL && MyBackendType == B_BACKEND && pg_backend(MyProc) >= 0 &&
+		nodedb_slots[pg_backend(MyProc)].client_pid != MyProcPid &&
+		databases_current_is_replicated())
+		nodedb_slots[pg_backend(MyProc)].client_pid = MyProcPid;
+}
+
 static void exit_if_drained(void)
 {
 	bool is_new_message;
@@ -46,6 +56,7 @@ static void exit_if_drained(void)
 		return;
 	is_new_message = ending_message_time != GetCurrentStatementStartTimestamp();
 	ending_message_time = 0;
+	count_as_client();
 	if (is_new_message && must_leave())
 		ereport(FATAL, (errcode(ERRCODE_ADMIN_SHUTDOWN),
 						errmsg("terminating connection due to administrator command"),
