@@ -218,6 +218,10 @@ CLOSED = (
     " row_number() OVER (PARTITION BY id ORDER BY ctid) AS n FROM item) r WHERE n > 1)",
     "WITH x AS MATERIALIZED (SELECT unnest((array_agg(ctid))[2:]) AS tid FROM item GROUP BY id)"
     " UPDATE item SET n = 1 FROM x WHERE ctid = tid",
+    "WITH d AS (DELETE FROM item WHERE ctid IN (SELECT ctid FROM item WHERE id = 0) RETURNING *)"
+    " SELECT to_jsonb(d) FROM d",
+    "DELETE FROM item USING (SELECT array_agg(ctid) AS a FROM item GROUP BY id) d, unnest(a[2:]) u"
+    " WHERE ctid = u",
     "SELECT count(DISTINCT ctid), array_agg(id ORDER BY ctid) FROM item",
     "SELECT id FROM item ORDER BY ctid")
 
@@ -244,7 +248,9 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
              "SELECT jsonb_object_agg(ctid, id) -> current_setting('app.tid') FROM item"),
             (computed_batch % 0, computed_batch % 1))]
         batches = s.on(HERE, batch % (0, 1))
-        closed = s.on(HERE, ";".join(CLOSED))
+        by_text = ("DELETE FROM item WHERE ctid::text NOT IN"
+                   " (SELECT min(ctid::text) FROM item GROUP BY id)")
+        closed = s.on(HERE, ";".join(CLOSED + (by_text,)))
         replicas.move(c, 2, 1, HERE)
         for condition in (f"ctid = '{tid}'", f"ctid = ANY ('{{\"{tid}\"}}')",
                           f"ctid::text = '{tid}'", f"concat(ctid) = '{tid}'",
@@ -252,6 +258,7 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
                           f"id IN ({as_text} SELECT id FROM x WHERE tid = '{tid}')"):
             fails("55000", t.run, "DELETE FROM item WHERE " + condition)
         t.run(";".join(CLOSED))
+        closed.run(by_text)
         closed.run(f"DO $$DECLARE t tid := ({read}); BEGIN DELETE FROM item WHERE ctid = t; END$$")
         for session, again in rereads:
             fails("55000", session.run, again)
@@ -264,6 +271,27 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
         replicas.move(c, 2, HERE, 1)
         fails("55000", closed.run, f"DELETE FROM item WHERE ctid = '{tid}'")
         equal(t.run("SELECT count(*) FROM item"), [(str(ROWS - 1),)])
+
+
+@test
+def a_tuple_id_alone_is_refused_across_shards(c):
+    make(c, "CREATE TABLE spread (id int, old bool)",
+         "SELECT nodedb.create_distributed_table('spread', 'id', 4)",
+         "INSERT INTO spread SELECT g, g <= 2 FROM generate_series(1, 100) g")
+    batch = ("DELETE FROM spread WHERE {0} IN (SELECT {1} FROM spread WHERE old LIMIT 1)"
+             " RETURNING old")
+    for node in 1, HERE:
+        with c.connect(node) as session:
+            for refused in (batch.format("ctid", "ctid"), batch.format("ctid::text", "ctid::text"),
+                            "SELECT * FROM spread WHERE ctid = '(0,1)'"):
+                fails("0A000", session.execute, refused)
+            equal(session.execute(batch.format("(tableoid, ctid)", "tableoid, ctid")), [("t",)])
+            equal(session.execute("SELECT id FROM spread WHERE id = 50 AND ctid IN"
+                                  " (SELECT ctid FROM spread WHERE id = 50)"), [("50",)])
+            session.execute("DELETE FROM spread a USING spread b"
+                            " WHERE a.id = b.id AND a.ctid < b.ctid")
+    equal(c.value(1, "SELECT count(*) FROM spread WHERE ctid >= '(0,0)'"), "98")
+    c.execute(1, "DROP TABLE spread")
 
 
 @test
@@ -339,7 +367,10 @@ def returning_a_tuple_id_leaves_the_earlier_ones_valid(c):
             fails("55000", t.run, f"EXECUTE save('{tid}')")
         (tid, _), *_ = t.run(read)
         equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'::varchar::tid"), [("1",)])
+        t.run("SELECT FROM item WHERE ctid >= format('(%s,0)', 0)::tid")
         fails("55000", t.run, f"DELETE FROM item WHERE ctid::text = '{tid}'")
+        (tid, _), *_ = t.run(read)
+        equal(t.run(f"SELECT id FROM item WHERE ctid::text = '{tid}'"), [("1",)])
         for change in ("UPDATE item SET n = 2 WHERE id = 1 RETURNING ctid::text",
                        "INSERT INTO item SELECT generate_series(1000, 2000) RETURNING ctid"):
             t = s.on(HERE)

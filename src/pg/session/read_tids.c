@@ -12,10 +12,12 @@
  *    (remote/remote.h, invariant 3).
  * 3. The rows that a transaction writes through a branch get other places at its commit, so their
  *    ctids are *provisional*. Such a value is accepted only in a transaction that has itself read it.
- * 4. A refused statement that only reads ctids ends the session, so that a pool replaces it. One that
+ * 4. A refused statement that only shows ctids ends the session, so that a pool replaces it. One that
  *    brings a ctid does not, because a client might repeat it on its next connection.
  * 5. A tuple ID that no row can have is a *page bound*. Batches between such bounds must all read the
  *    same sources, and a statement with the bound (0,0) begins a new series.
+ * 6. The shards of a table have the same ctids. A statement that matches ctids across shards must name
+ *    tableoid too, because it was probably written for the table before it was sharded.
  */
 #include "read_internal.h"
 
@@ -32,6 +34,7 @@
 #include "access/xact.h"
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
@@ -77,7 +80,8 @@ typedef struct ShownTable
 	LocalTransactionId shown_in; /* the last transaction that has read its ctids */
 	LocalTransactionId fresh_in; /* the same, in a query that has brought none */
 	HTAB *provisional;			 /* of ProvisionalTid; may be NULL */
-	bool lacks_provisional;		 /* any ctid may be provisional, as when there was no room */
+	bool forgets_provisional;	 /* at the next read, because a refusal has told the client */
+	bool lacks_provisional;		 /* there was no room, so any ctid may be provisional */
 } ShownTable;
 
 static MemoryContext tids_context; /* ctids outlive their transaction */
@@ -92,7 +96,7 @@ typedef struct TidUse
 	const List *range_table;
 	List *row_nodes;	 /* the PlanStates that may return a ctid of those tables */
 	List *known_tids;	 /* the ItemPointers of rows that it brings as constants and parameters */
-	bool brings_unknown; /* it may compare ctids with other values */
+	bool brings_unknown; /* it may match ctids with other values */
 	bool only_reads;	 /* invariant 4 */
 	bool brings_bounds;
 	bool brings_first_bound;
@@ -107,7 +111,8 @@ static Oid root_of(Oid relid)
 
 /* ---- the plan ---- */
 
-static List *list_named_roots(const PlannedStmt *plan)
+/* The tables of which the plan names this system column. */
+static List *list_named_roots(const PlannedStmt *plan, AttrNumber column)
 {
 	List *roots = NIL;
 	ListCell *cell;
@@ -117,8 +122,7 @@ static List *list_named_roots(const PlannedStmt *plan)
 		const pg_wanted_rights *table = lfirst(cell);
 
 		if (table->relid >= FirstNormalObjectId &&
-			bms_is_member(SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber,
-						  table->selectedCols))
+			bms_is_member(column - FirstLowInvalidHeapAttributeNumber, table->selectedCols))
 			roots = list_append_unique_oid(roots, root_of(table->relid));
 	}
 	return roots;
@@ -280,11 +284,18 @@ static ShownTable *find_shown_table(Oid root, bool is_for_bounds)
 	return NULL;
 }
 
-static void free_table(ShownTable *table)
+static void forget_provisional(ShownTable *table)
 {
 	if (table->provisional != NULL)
 		provisional_count -= (int) hash_get_num_entries(table->provisional);
 	hash_destroy(table->provisional);
+	table->provisional = NULL;
+	table->forgets_provisional = false;
+}
+
+static void free_table(ShownTable *table)
+{
+	forget_provisional(table);
 	list_free_deep(table->sources);
 	pfree(table);
 }
@@ -464,8 +475,7 @@ static bool brings_ended_tid(ShownTable *table, const TidSource *source, const T
 	hash_seq_init(&scan, table->provisional);
 	while ((known = hash_seq_search(&scan)) != NULL)
 		has_ended |= known->read_in != pg_lxid(MyProc);
-	/* This refusal would recur in each transaction, so let the next read end the session. */
-	table->lacks_provisional |= has_ended;
+	table->forgets_provisional |= has_ended;
 	return has_ended;
 }
 
@@ -536,6 +546,8 @@ static void remember_shown_tids(TidUse *use, const PlannedStmt *plan)
 
 		if (use->known_tids == NIL && !use->brings_unknown && !writes)
 			table->fresh_in = pg_lxid(MyProc);
+		if (table->forgets_provisional && table->fresh_in == pg_lxid(MyProc))
+			forget_provisional(table);
 		watches_rows |= table->provisional != NULL || replicas_group_is_remote(source->group);
 	}
 	foreach (cell, use->row_nodes)
@@ -543,29 +555,65 @@ static void remember_shown_tids(TidUse *use, const PlannedStmt *plan)
 			((PlanState *) lfirst(cell))->ExecProcNode = run_and_note_row;
 }
 
+static bool is_shard(Oid relid)
+{
+	HeapTuple key = SearchSysCacheCopy1(PARTRELID, ObjectIdGetDatum(root_of(relid)));
+
+	return key != NULL &&
+		   ((Form_pg_partitioned_table) GETSTRUCT(key))->partstrat == PARTITION_STRATEGY_HASH;
+}
+
+/* Invariant 6. A statement whose conditions select one shard is safe. */
+static void refuse_several_shards(const List *sources, const List *with_tableoid)
+{
+	List *roots = NIL;
+	const ListCell *cell;
+
+	foreach (cell, sources)
+	{
+		Oid relid = ((const TidSource *) lfirst(cell))->relid;
+		Oid root = root_of(relid);
+
+		if (list_member_oid(roots, root) && !list_member_oid(with_tableoid, root) &&
+			is_shard(relid))
+			ereport(ERROR,
+					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					 errmsg("cannot identify rows of sharded table \"%s\" by ctid alone",
+							get_rel_name(root)),
+					 errdetail("Each shard has its own ctids, so the statement would also find "
+							   "rows of other shards."),
+					 errhint("Compare the pair (tableoid, ctid), or identify the rows by a key.")));
+		roots = lappend_oid(roots, root);
+	}
+}
+
 void read_tids_started(QueryDesc *query)
 {
 	const PlannedStmt *plan = query->plannedstmt;
-	TidUse use = {.roots = list_named_roots(plan), .range_table = plan->rtable};
+	TidUse use = {.roots = list_named_roots(plan, SelfItemPointerAttributeNumber),
+				  .range_table = plan->rtable};
 	bool changes_rows = plan->hasModifyingCTE ||
 						(plan->commandType != CMD_SELECT && plan->commandType != CMD_INSERT);
 	TidFlow flow;
+	bool brings_tids;
 	ListCell *cell;
 
 	if (use.roots == NIL || remote_tables_empty > 0)
 		return;
 	flow = tid_flow_of(plan, query->params);
-	if (!flow.shows && flow.known == NIL && !flow.brings_unknown)
-		return;
+	(void) examine_node(query->planstate, &use);
+	if (flow.matches || (flow.converts && changes_rows))
+		refuse_several_shards(use.sources, list_named_roots(plan, TableOidAttributeNumber));
 	foreach (cell, flow.known)
 		add_known_tid(&use, lfirst(cell));
-	use.brings_unknown = flow.brings_unknown || flow.converts;
-	use.only_reads =
-		use.known_tids == NIL && !flow.brings_unknown && !(flow.converts && changes_rows);
-	(void) examine_node(query->planstate, &use);
+	use.brings_unknown = flow.converts || (flow.brings_unknown && flow.matches);
+	brings_tids = use.known_tids != NIL || flow.brings_unknown;
+	use.only_reads = flow.shows && !brings_tids;
+	if (!flow.shows && !flow.converts && !brings_tids && !use.brings_bounds)
+		return;
 	identify_sources(use.sources);
 	foreach (cell, use.sources)
-		if (flow.shows || !use.only_reads)
+		if (flow.shows || flow.converts || brings_tids)
 			check_shown_source(lfirst(cell), &use);
 	if (use.brings_bounds || flow.brings_unknown)
 		check_bounds(&use);

@@ -7,23 +7,32 @@
  */
 #include "tid_flow.h"
 
+#include "util/user_code.h"
+
 #include "access/sysattr.h"
 #include "access/transam.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_operator.h"
+#include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
 #include "parser/parsetree.h"
 #include "storage/itemptr.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
 
 #define FLOW_SHOWS 1
 #define FLOW_CONVERTS 2
+#define FLOW_MATCHES 4
 
 typedef struct Examination
 {
-	List *queries;	   /* the current query, then those around it */
-	bool is_in_result; /* the current expression is returned or stored by the statement */
+	List *queries;		 /* the current query, then those around it */
+	bool is_in_result;	 /* the current expression is returned or stored by the statement */
+	int condition_depth; /* above 0, it only decides which rows the statement uses */
 	int flags;
 	List *inputs; /* the expressions at which tuple IDs enter */
 } Examination;
@@ -76,18 +85,45 @@ static bool is_test_or_count(const Node *node)
 		   (IsA(node, Aggref) && ((const Aggref *) node)->aggfnoid == F_COUNT_ANY);
 }
 
-/* The values of a subquery, a join or a VALUES list are examined where they are computed. */
+static void note_conversion(Examination *exam)
+{
+	exam->flags |=
+		(exam->condition_depth > 0 ? 0 : FLOW_SHOWS) | (exam->is_in_result ? 0 : FLOW_CONVERTS);
+}
+
+/* Whether the statement computes a column of tuple IDs, which is then examined at that place. */
+static bool computes_tids(const RangeTblEntry *source)
+{
+	if (source->rtekind == RTE_TABLEFUNC || source->rtekind == RTE_NAMEDTUPLESTORE)
+		return false;
+	if (source->rtekind == RTE_FUNCTION)
+		return list_length(source->functions) == 1 &&
+			   is_tid_argument((Node *) source->functions, NULL);
+	if (source->rtekind == RTE_SUBQUERY)
+		return is_tid_argument((Node *) source->subquery->targetList, NULL);
+	if (source->rtekind == RTE_JOIN)
+		return is_tid_argument((Node *) source->joinaliasvars, NULL);
+	return source->coltypes != NIL ? list_member_oid(source->coltypes, TIDOID) ||
+										 list_member_oid(source->coltypes, TIDARRAYOID)
+								   : source->rtekind != RTE_RELATION;
+}
+
 static void examine_column(Var *var, Examination *exam)
 {
 	const Query *query = list_nth(exam->queries, (int) var->varlevelsup);
-	RTEKind kind = rt_fetch(var->varno, query->rtable)->rtekind;
-	bool is_stored = kind == RTE_RELATION || kind == RTE_FUNCTION || kind == RTE_TABLEFUNC ||
-					 kind == RTE_NAMEDTUPLESTORE;
+	const RangeTblEntry *source = rt_fetch(var->varno, query->rtable);
 
-	if (is_stored && is_tid((Node *) var) && !is_ctid((Node *) var))
+	if (var->varattno == InvalidAttrNumber && computes_tids(source))
+		note_conversion(exam);
+	else if (is_tid((Node *) var) && !is_ctid((Node *) var) && !computes_tids(source))
 		exam->inputs = lappend(exam->inputs, var);
-	else if (!is_stored && var->varattno == InvalidAttrNumber)
-		exam->flags |= FLOW_SHOWS | (exam->is_in_result ? 0 : FLOW_CONVERTS);
+}
+
+static bool is_match(const Node *node)
+{
+	Oid test = IsA(node, OpExpr) ? ((const OpExpr *) node)->opno : InvalidOid;
+
+	return IsA(node, ScalarArrayOpExpr) || test == TIDEqualOperator;
 }
 
 static bool comes_from_subquery(const Node *node)
@@ -103,7 +139,9 @@ static void examine_value(Node *node, Examination *exam)
 	bool is_opaque = check_functions_in_node(node, is_user_function, NULL);
 
 	if (takes_tid && (is_opaque || !(gives_tid || is_test_or_count(node))))
-		exam->flags |= FLOW_SHOWS | (exam->is_in_result ? 0 : FLOW_CONVERTS);
+		note_conversion(exam);
+	if (takes_tid && is_match(node))
+		exam->flags |= FLOW_MATCHES;
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
 		exam->inputs = lappend(exam->inputs, node);
 }
@@ -153,6 +191,13 @@ static void examine_aggregate(Aggref *aggregate, Examination *exam)
 	(void) examine((Node *) list_make2(aggregate->aggdirectargs, aggregate->aggfilter), exam);
 }
 
+/* The planner can inline such a function, whose query is then part of the plan. */
+static bool may_be_inlined(Oid function, void *context)
+{
+	return function >= FirstNormalObjectId && user_code_language(function) == SQLlanguageId &&
+		   func_volatile(function) != PROVOLATILE_VOLATILE;
+}
+
 static bool examine(Node *node, Examination *exam)
 {
 	if (node == NULL)
@@ -165,11 +210,16 @@ static bool examine(Node *node, Examination *exam)
 		examine_entry((TargetEntry *) node, exam);
 	else if (IsA(node, Aggref))
 		examine_aggregate((Aggref *) node, exam);
+	else if (IsA(node, FromExpr))
+	{
+		exam->condition_depth++;
+		(void) expression_tree_walker(node, examine, exam);
+		exam->condition_depth--;
+	}
 	else
 	{
-		/* The planner can inline such a function, whose query is then part of the plan. */
 		if (IsA(node, RangeTblFunction) &&
-			check_functions_in_node(((RangeTblFunction *) node)->funcexpr, is_user_function, NULL))
+			check_functions_in_node(((RangeTblFunction *) node)->funcexpr, may_be_inlined, NULL))
 			exam->flags |= FLOW_SHOWS | FLOW_CONVERTS;
 		if (is_value(node))
 			examine_value(node, exam);
@@ -185,6 +235,9 @@ List *tid_flow_examine(Query *query)
 	if (!names_ctid((Node *) query, NULL))
 		return NIL;
 	examine_query(query, &exam);
+	/* Even in a condition, such a function can keep a converted value. */
+	if ((exam.flags & FLOW_CONVERTS) != 0 && contain_volatile_functions((Node *) query))
+		exam.flags |= FLOW_SHOWS;
 	return lcons(makeInteger(exam.flags), copyObject(exam.inputs));
 }
 
@@ -279,7 +332,9 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	const List *examined = linitial_node(RangeTblEntry, plan->rtable)->values_lists;
 	/* Without a result, the ctid is in an inlined function. */
 	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_SHOWS | FLOW_CONVERTS;
-	TidFlow flow = {.shows = (flags & FLOW_SHOWS) != 0, .converts = (flags & FLOW_CONVERTS) != 0};
+	TidFlow flow = {.shows = (flags & FLOW_SHOWS) != 0,
+					.converts = (flags & FLOW_CONVERTS) != 0,
+					.matches = (flags & FLOW_MATCHES) != 0};
 	const ListCell *cell;
 
 	for_each_from(cell, examined, 1) flow.brings_unknown |=
