@@ -323,24 +323,32 @@ def l2_reservation_does_not_outlive_its_transaction(c):
 
 @long_test
 def l2_reservation_ends_though_its_cancel_was_lost(c):
-	"""The raft worker hangs while a schema change fails, for longer than its session waits to hand in the CANCEL."""
-	node = follower(c)
-	with Session(c, node, "SET nodedb.stop_at = 'reserved'") as changer:
-		changer.start("ALTER TABLE l2 ADD COLUMN lost int")
-		stopped(c, node, "reserved", changer.pid)
-		worker = worker_pid(c, node)
-		stop_when_idle(worker)
-		try:
-			release(c, node, "reserved")
-			poll("its commit", lambda: not at_event(c, node, "reserved", changer.pid) and local(c, node, "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND wait_event_type = 'Extension'", changer.pid), SECONDS)
-			os.kill(changer.pid, signal.SIGTERM)
-			equal(changer.end(), "40003")
-		finally:
-			os.kill(worker, signal.SIGCONT)
-	c.wait_ready()
-	goes_on(c, "l2", *[i for i in c if i != node])
-	goes_on(c, "l2", *c)
-	same_everywhere(c, "l2")
+	"""
+	The raft worker hangs while a schema change fails. While the other nodes are to prepare the change, nothing is proposed, and the CANCEL waits for the
+	worker. Later the commit occupies the session's slot for longer than the session waits to hand in the CANCEL.
+	"""
+	make(c, "CREATE TABLE l2_lost (id bigint PRIMARY KEY)")
+	for event, told in (("reserved", "57P01"), ("before-propose", "40003")):
+		node = follower(c)
+		with Session(c, node, "SET nodedb.stop_at = '%s'" % event) as changer:
+			changer.start("ALTER TABLE l2_lost ADD COLUMN lost int")
+			stopped(c, node, event, changer.pid)
+			worker = worker_pid(c, node)
+			stop_when_idle(worker)
+			try:
+				release(c, node, event)
+				poll("its commit", lambda: not at_event(c, node, event, changer.pid) and local(c, node, "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND wait_event_type = 'Extension'", changer.pid), SECONDS)
+				os.kill(changer.pid, signal.SIGTERM)
+				equal(changer.end(), told, event)
+				poll("its exit", lambda: not local(c, node, "SELECT 1 FROM pg_stat_activity WHERE pid = $1", changer.pid), SECONDS)
+			finally:
+				os.kill(worker, signal.SIGCONT)
+		c.wait_ready()
+		goes_on(c, "l2_lost", *[i for i in c if i != node])
+		goes_on(c, "l2_lost", *c)
+		poll("the end of the reservation", lambda: not any(local(c, i, "SELECT 1 FROM nodedb.reservations") for i in c), SECONDS)
+		same_everywhere(c, "l2_lost")
+		equal([c.value(i, "SELECT count(*) FROM pg_attribute WHERE attrelid = 'l2_lost'::regclass AND attname = 'lost'") for i in c], ["0"] * 3, event)
 
 
 @test
