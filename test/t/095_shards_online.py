@@ -66,6 +66,117 @@ def smoke(c):
 		rows = c.digest(1, "t")
 
 
+# ---- transactions that strengthen their locks ----
+
+def sharding_commands(table):
+	return ["SELECT nodedb." + command % table for command in ("create_distributed_table('%s', 'id', 2)", "change_shard_count('%s', 3)", "undistribute_table('%s')")]
+
+
+def make_related(c, table):
+	make(c, "CREATE TABLE {0}_parent (id int PRIMARY KEY, n int); CREATE TABLE {0} (id int PRIMARY KEY, n int, parent int REFERENCES {0}_parent);"
+		 " INSERT INTO {0}_parent SELECT g, 0 FROM generate_series(1, 9) g; INSERT INTO {0} SELECT g, 0, g FROM generate_series(1, 9) g".format(table))
+
+
+def await_lock(c, node, condition):
+	poll("a lock on node %d with %s" % (node, condition), lambda: local(c, node, "SELECT count(*) FROM pg_locks WHERE " + condition) != "0", SECONDS, 0.02)
+
+
+# The command's attempts to lock several tables last for a part of this time.
+PATIENT = "SET deadlock_timeout = '1h'"
+
+
+@test
+def update_of_a_locked_row_passes_the_command(c):
+	"""At the origin and on another node. The command must not hold a lock that blocks the UPDATE while it waits for the transaction."""
+	make_related(c, "locked")
+	for node, command in zip((1, 2, 1), sharding_commands("locked")):
+		with c.connect(node) as writer, Session(c, 1, PATIENT) as session:
+			writer.execute("BEGIN; SELECT FROM locked WHERE id = 1 FOR UPDATE")
+			session.start(command)
+			await_lock(c, node, "relation = 'locked'::regclass AND NOT granted")
+			writer.execute("UPDATE locked SET n = n + 1 WHERE id = 1; COMMIT")
+			equal(session.end(), "ok", command)
+	same_everywhere(c, "locked")
+	equal(c.value(3, "SELECT n FROM locked WHERE id = 1"), "3")
+	equal([ways(c, i, "locked") for i in c], [(3, 0)] * 3)
+
+
+def reader_writes(c, node, command, table, written, early):
+	"""A transaction reads the table. It writes before (early) or after the command has begun to wait for the readers."""
+	with Session(c, node) as reader, c.connect(1) as holder, Session(c, 1, PATIENT) as session:
+		update = "UPDATE %s SET n = n + 1 WHERE id = 1" % written
+		reader.execute("BEGIN; SELECT FROM %s" % table)
+		if early:
+			holder.execute("BEGIN; UPDATE %s SET n = n WHERE id = 2" % table)
+			session.start(command)
+			await_lock(c, node, "relation = '%s'::regclass AND mode = 'ExclusiveLock'" % written)
+			reader.start(update)
+			await_lock(c, node, "pid = %d AND NOT granted" % reader.pid)
+			holder.execute("COMMIT")
+		else:
+			session.start(command)
+			await_lock(c, node, "NOT granted AND (mode = 'AccessExclusiveLock' OR locktype = 'virtualxid')")
+			reader.start(update)
+		what = "%s, reader on node %d, %s" % (command, node, "early" if early else "late")
+		equal(reader.end(), "40001", what)
+		reader.execute("ROLLBACK")
+		equal(session.end(), "ok", what)
+	c.wait_caught_up()
+
+
+@test
+def reader_that_writes_gets_a_serialization_failure(c):
+	"""It is in a cycle with the command, and PostgreSQL would give 40P01 to the one that comes second."""
+	make(c, "CREATE TABLE seen (id int PRIMARY KEY, n int); INSERT INTO seen VALUES (1, 0), (2, 0)")
+	for command, (node, early) in zip(sharding_commands("seen") * 2, itertools.product((1, 2), (False, True))):
+		reader_writes(c, node, command, "seen", "seen", early)
+	equal([ways(c, i, "seen") for i in c], [(4, 0)] * 3)
+
+
+@long_test
+def reader_that_writes_a_related_table_gets_a_serialization_failure(c):
+	make_related(c, "related")
+	cases = itertools.product((1, 2), ("related", "related_parent"), (False, True))
+	for command, (node, written, early) in zip(sharding_commands("related") * 3, cases):
+		reader_writes(c, node, command, "related", written, early)
+	equal([ways(c, i, "related") for i in c], [(8, 0)] * 3)
+
+
+@long_test
+def transactions_that_strengthen_their_locks_do_not_starve_the_command(c):
+	"""On every node some transaction is between its SELECT and its UPDATE at almost any time."""
+	make_related(c, "busy")
+	ended, commits, errors = threading.Event(), [0] * 9, []
+
+	def work(node, row, clause):
+		with c.connect(node) as connection:
+			while not ended.is_set():
+				try:
+					connection.execute("BEGIN; SELECT FROM busy WHERE id = {0} {1}; SELECT pg_sleep(0.03); UPDATE busy SET n = n + 1 WHERE id = {0}; COMMIT".format(row + 1, clause))
+					commits[row] += 1
+				except Error as error:
+					errors.append(error)
+					connection.execute("ROLLBACK")
+
+	threads = [threading.Thread(target=work, args=(row % 3 + 1, row, "FOR UPDATE" if row < 6 else ""), daemon=True) for row in range(9)]
+	for thread in threads:
+		thread.start()
+	try:
+		for node, command in zip(c, sharding_commands("busy")):
+			before = list(commits)
+			poll("commits of all clients", lambda: all(now > then for now, then in zip(commits, before)), SECONDS)
+			with Session(c, node) as session:
+				equal(session.start(command).end(), "ok", command)
+	finally:
+		ended.set()
+		for thread in threads:
+			thread.join(SECONDS)
+	equal([str(error) for error in errors if error.sqlstate != "40001"], [])
+	same_everywhere(c, "busy")
+	equal([int(n) for n, in c.execute(1, "SELECT n FROM busy ORDER BY id")], commits)
+	equal([ways(c, i, "busy") for i in c], [(3, 0)] * 3)
+
+
 # ---- writers on all nodes ----
 
 class Writer(threading.Thread):
@@ -193,12 +304,28 @@ def big_tables(c):
 	same_everywhere(c, "main", "child")
 
 
+def start_with(c, shards=0):
+	"""Give table main this many shards, and remove the stop events that a failed test has left."""
+	for i in c:
+		if c.value(i, "SHOW nodedb.stop_at"):
+			go_on(c, (i,))
+	now = int(c.value(1, "SELECT count(*) FROM pg_inherits WHERE inhparent = 'main'::regclass"))
+	if now and now != shards:
+		c.execute(1, "SELECT nodedb.undistribute_table('main')")
+	if shards and now != shards:
+		c.execute(1, "SELECT nodedb.create_distributed_table('main', 'id', $1)", shards)
+	c.wait_caught_up()
+	nothing_is_left(c)
+
+
 COMMANDS = ("create_distributed_table('main', 'id', 4)", "change_shard_count('main', 3)", "undistribute_table('main')")
 
 
 @test
 def all_nodes_write_meanwhile(c):
 	"""Commits of all of them fall between the beginning and the end of the copy, nobody hears anything but 40001, and all rows are where they belong."""
+	start_with(c)
+	before = {i: ways(c, i, "main") for i in c}
 	for n, command in enumerate(COMMANDS, 1):
 		with Writers(c) as writers, Session(c, n % 3 + 1) as session:
 			stop_applier(c, 2, "shards-copied")
@@ -214,7 +341,7 @@ def all_nodes_write_meanwhile(c):
 		writers.check()
 		nothing_is_left(c)
 		for i in c:
-			equal(ways(c, i, "main"), (n, 0), "%s on node %d" % (command, i))
+			equal(ways(c, i, "main"), (before[i][0] + n, before[i][1]), "%s on node %d" % (command, i))
 		same_schema(c)
 		for i in c:
 			with c.connect(i) as connection:
@@ -231,6 +358,7 @@ def all_nodes_write_meanwhile(c):
 @long_test
 def what_is_open_during_the_copy(c):
 	"""Transactions that have changed pages before the copy begins, and end behind it, without touching the pages again: committed, rolled back, in part."""
+	start_with(c)
 	make(c, "CREATE TABLE slow (id int PRIMARY KEY, v text)", "INSERT INTO slow SELECT g, 'v' FROM generate_series(1, 30000) g")
 	for n, command in enumerate(("create_distributed_table('slow', 'id', 4)", "change_shard_count('slow', 2)", "undistribute_table('slow')"), 1):
 		with c.connect(1) as one, c.connect(1) as undone, c.connect(3) as three, Session(c, 2, "SET nodedb.stop_at = 'shards-ready'") as session:
@@ -277,6 +405,7 @@ def go_on(c, stops):
 
 @test
 def cancelled_one_leaves_nothing(c):
+	start_with(c)
 	rows = c.digest(1, "main")
 	session = in_the_middle(c, 1, "SELECT nodedb.create_distributed_table('main', 'id', 4)", (1, 2))
 	c.execute(1, "SELECT pg_cancel_backend($1)", session.pid)
@@ -295,6 +424,7 @@ def cancelled_one_leaves_nothing(c):
 
 @long_test
 def builder_that_is_ended_begins_anew(c):
+	start_with(c)
 	before = [ways(c, i, "main") for i in c]
 	with in_the_middle(c, 1, "SELECT nodedb.create_distributed_table('main', 'id', 4)", (1, 2)) as session:
 		for i in (1, 2):
@@ -311,6 +441,7 @@ def builder_that_is_ended_begins_anew(c):
 
 @long_test
 def node_that_dies_copies_when_it_is_back(c):
+	start_with(c)
 	before = ways(c, 3, "main")
 	with in_the_middle(c, 1, "SELECT nodedb.create_distributed_table('main', 'id', 4)", (3,)) as session:
 		c.kill(3)
@@ -329,6 +460,7 @@ def node_that_dies_copies_when_it_is_back(c):
 @long_test
 def node_that_applies_nothing_is_not_waited_for(c):
 	"""Stuck, and connected: the session is warned of it, and it follows when it is mended."""
+	start_with(c)
 	make(c, "CREATE TABLE damaged (id int PRIMARY KEY)", "CREATE TABLE goes (id int PRIMARY KEY)", "INSERT INTO goes SELECT generate_series(1, 1000)")
 	rename = "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relname = '%s' WHERE relname = '%s'"
 	c.execute(3, rename % ("mislaid", "damaged"))
@@ -347,10 +479,10 @@ def node_that_applies_nothing_is_not_waited_for(c):
 	nothing_is_left(c)
 
 
-@needs(node_that_dies_copies_when_it_is_back)
 @long_test
 def session_whose_server_dies_leaves_nothing(c):
 	"""Also when its builder has committed what it was about to take."""
+	start_with(c, shards=4)
 	for event in ("shards-ready", "shards-taken"):
 		with Session(c, 1, "SET nodedb.stop_at = '%s'" % event) as session:
 			session.start("SELECT nodedb.change_shard_count('main', 2)")
@@ -366,10 +498,10 @@ def session_whose_server_dies_leaves_nothing(c):
 		same_everywhere(c, "main", *["main_%d" % i for i in range(4)])
 
 
-@needs(node_that_dies_copies_when_it_is_back)
 @long_test
 def switch_that_fails_leaves_nothing(c):
 	"""The session is cancelled when its builder has committed: the prepared tables are dropped, and the next one goes through."""
+	start_with(c, shards=4)
 	with Session(c, 1, "SET nodedb.stop_at = 'shards-taken'") as session:
 		session.start("SELECT nodedb.change_shard_count('main', 2)")
 		stopped(c, 1, "shards-taken", session.pid)
@@ -385,6 +517,7 @@ def switch_that_fails_leaves_nothing(c):
 @long_test
 def schema_change_in_the_middle(c):
 	"""It has its way, whichever node it comes from; what was prepared begins anew, or the rows are copied under the lock. An index that is made in between is built at the switch."""
+	start_with(c)
 	rows = c.digest(1, "main")[0]
 	with Session(c, 1, "SET nodedb.stop_at = 'shards-ready'") as session:
 		session.start("SELECT nodedb.create_distributed_table('main', 'id', 4)")
@@ -434,6 +567,7 @@ def schema_change_in_the_middle(c):
 @long_test
 def who_waits_for_the_table_gets_it(c):
 	"""The builder gives way to LOCK TABLE, and to VACUUM FULL, which has no record in the log, and begins anew."""
+	start_with(c)
 	make(c, "CREATE TABLE wanted (id int PRIMARY KEY)", "INSERT INTO wanted SELECT generate_series(1, 1000)")
 	with Session(c, 1, "SET nodedb.stop_at = 'shards-ready'") as session:
 		session.start("SELECT nodedb.create_distributed_table('wanted', 'id', 2)")
@@ -451,6 +585,7 @@ def who_waits_for_the_table_gets_it(c):
 @long_test
 def node_that_cannot_is_named(c):
 	"""Here: there is no room for the map. Nothing has changed anywhere."""
+	start_with(c)
 	c.execute(3, "ALTER SYSTEM SET temp_file_limit = '100kB'")
 	c.execute(3, "SELECT pg_reload_conf()")
 	try:
@@ -466,6 +601,7 @@ def node_that_cannot_is_named(c):
 @test
 def where_the_rows_are_copied_under_the_lock(c):
 	"""In a transaction block, above READ COMMITTED, and small tables; sessions that want it at once stand in line."""
+	start_with(c)
 	make(c, "CREATE TABLE few (id int PRIMARY KEY)", "INSERT INTO few SELECT generate_series(1, 1000)")
 	with c.connect(1) as one:
 		one.execute("BEGIN; SELECT nodedb.create_distributed_table('few', 'id', 2); COMMIT")

@@ -19,6 +19,7 @@
 #include "locks/ended.h"
 #include "locks/owner.h"
 #include "locks/tables.h"
+#include "locks/upgrade.h"
 #include "replicas.h"
 #include "session/remote_table_locks.h"
 #include "session/session.h"
@@ -112,7 +113,8 @@ bool ddl_locks_relations(const DdlCommand *c)
 typedef struct Locking
 {
 	const DdlCommand *command;
-	List *writers_first; /* tables whose writers are excluded before the stronger locks */
+	List *first; /* tables that are locked before the command's own list */
+	LOCKMODE first_mode;
 	bool any;
 } Locking;
 
@@ -122,8 +124,9 @@ static void lock_in_order(void *arg)
 	const DdlCommand *c = locking->command;
 	ListCell *cell;
 
-	foreach (cell, locking->writers_first)
-		(void) table_locks_acquire(lfirst_oid(cell), ShareRowExclusiveLock, TABLE_LOCK_QUEUE);
+	foreach (cell, locking->first)
+		locking->any |=
+			table_locks_acquire(lfirst_oid(cell), locking->first_mode, TABLE_LOCK_QUEUE);
 	foreach (cell, c->as_named)
 	{
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
@@ -142,11 +145,26 @@ static bool is_lock_failure(void *arg, const ErrorData *error)
 		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
 }
 
+static void lock_in_two_steps(void *arg)
+{
+	lock_upgrade_run(lock_in_order, arg);
+}
+
+static bool try_to_lock_all(Locking *locking, LOCKMODE first_mode)
+{
+	locking->first_mode = first_mode;
+	return subtransaction_try(first_mode == ExclusiveLock ? lock_in_order : lock_in_two_steps,
+							  is_lock_failure, locking);
+}
+
 /*
  * Online sharding locks a table and those that foreign keys connect it with, which writers lock in
- * any order. It first takes a mode that lets foreign key checks pass, referenced tables first, as
- * cascades do. If a table stays busy it releases them all before a cycle would be checked, and
- * begins with another one. So neither it nor a writer fails with a deadlock.
+ * any order. It begins with the referenced tables, as cascades do. If a table stays busy it releases
+ * them all before a cycle would be checked, and later begins with another one.
+ *
+ * The attempts alternate between two methods, because each can starve. Taking EXCLUSIVE at once lets
+ * a transaction go from SELECT FOR UPDATE to UPDATE, but blocks the foreign key checks of the writers
+ * that the command waits for next. Taking SHARE ROW EXCLUSIVE first does the opposite.
  */
 static void lock_all_or_none(Locking *locking)
 {
@@ -154,15 +172,16 @@ static void lock_all_or_none(Locking *locking)
 
 	foreach (cell, ddl_sharding_tables((CallStmt *) locking->command->stmt))
 		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
-			locking->writers_first = lcons_oid(lfirst_oid(cell), locking->writers_first);
+			locking->first = lcons_oid(lfirst_oid(cell), locking->first);
 	LockTimeout = Max(1, DeadlockTimeout / 4);
 	PG_TRY();
 	{
-		while (!subtransaction_try(lock_in_order, is_lock_failure, locking))
+		while (!try_to_lock_all(locking, ExclusiveLock) &&
+			   !try_to_lock_all(locking, ShareRowExclusiveLock))
 		{
-			Oid first = linitial_oid(locking->writers_first);
+			Oid first = linitial_oid(locking->first);
 
-			locking->writers_first = lappend_oid(list_delete_first(locking->writers_first), first);
+			locking->first = lappend_oid(list_delete_first(locking->first), first);
 		}
 	}
 	PG_FINALLY();

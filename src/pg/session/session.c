@@ -33,6 +33,7 @@
 #include "locks/on_conflict.h"
 #include "locks/owner.h"
 #include "locks/rows.h"
+#include "locks/upgrade.h"
 #include "locks/waiting.h"
 
 #include "access/parallel.h"
@@ -356,6 +357,7 @@ emit_log(ErrorData *edata)
 	if (edata->elevel < ERROR || nodedb_shared == NULL || AmBackgroundWorkerProcess() || MyProc == NULL)
 		return;
 	lock_waiting_explain(edata);
+	lock_upgrade_explain(edata);
 	if (edata->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN && lock_sessions_lost())
 		conflict_turn_into_unlocked(edata);
 	/* Its savepoints are gone as well: to go back to one is what many clients do first. */

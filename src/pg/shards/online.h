@@ -107,6 +107,10 @@ extern void ddl_shards_prepare(Oid relid, const char *column, int n_shards);
 /* Has a builder left tables or files in this database? Needs an SPI connection. */
 extern bool ddl_shards_have_leftovers(void);
 
+/* ---- lock.c ---- */
+/* Locks the table, its shards and the tables that foreign keys connect it with, on this node and in the modes that the switch needs. */
+extern void ddl_shards_lock(Oid relid);
+
 /* ---- switch.c ---- */
 /* Another schema change of these tables is about to run here: the builder of one of them begins anew behind it. */
 extern void ddl_shards_give_way(List *relids);

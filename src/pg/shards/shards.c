@@ -30,6 +30,7 @@
 #include "placement.h"
 #include "replicas.h"
 #include "util/rights.h"
+#include "util/subtransaction.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "stop_event.h"
@@ -84,8 +85,6 @@
 #define SHARDS_MAX 1024
 #define SHARDS_A_GROUP 4		/* by default: groups that come later get some, too */
 #define SHARDS_DEFAULT_MIN 8
-#define LOCK_TRIES 100			/* then as PostgreSQL does it */
-#define LOCK_WAIT_MS "200"
 #define PARTITIONING_LIMITS \
 	"The table is now partitioned, so unique indexes must include %s, which cannot be dropped or given another type. " \
 	"Exclusion constraints, ADD CONSTRAINT USING INDEX and COPY TO without a query are not available. See docs/differences.md, \"Sharded tables\"."
@@ -590,83 +589,6 @@ undistribute(Oid relid, Rows rows)
 
 /* ---- the command that travels ---- */
 
-/* keep: its locks stay, too. False: it has failed with this SQLSTATE; other errors are raised again. */
-static bool
-in_subtransaction(void (*run) (void *arg), void *arg, bool keep, int can_fail)
-{
-	MemoryContext context = CurrentMemoryContext;
-	ResourceOwner owner = CurrentResourceOwner;
-	ErrorData  *volatile error = NULL;
-
-	BeginInternalSubTransaction(NULL);
-	MemoryContextSwitchTo(context);
-	PG_TRY();
-	{
-		run(arg);
-		if (keep)
-			ReleaseCurrentSubTransaction();
-		else
-			RollbackAndReleaseCurrentSubTransaction();
-	}
-	PG_CATCH();
-	{
-		MemoryContextSwitchTo(context);
-		error = CopyErrorData();
-		FlushErrorState();
-		RollbackAndReleaseCurrentSubTransaction();
-	}
-	PG_END_TRY();
-	MemoryContextSwitchTo(context);
-	CurrentResourceOwner = owner;
-	if (error != NULL && error->sqlerrcode != can_fail)
-		ReThrowError(error);
-	return error == NULL;
-}
-
-typedef struct Locks
-{
-	Oid			relid;
-	List	   *tables;
-	LOCKMODE	mode;			/* of the others */
-} Locks;
-
-static LOCKMODE
-mode_of(const Locks *l, Oid relid)
-{
-	return relid == l->relid ? AccessExclusiveLock : l->mode;
-}
-
-/* Each within LOCK_WAIT_MS. */
-static void
-lock_all(void *arg)
-{
-	const Locks *l = arg;
-	int			level = NewGUCNestLevel();
-	ListCell   *lc;
-
-	(void) set_config_option("lock_timeout", LOCK_WAIT_MS, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-	foreach(lc, l->tables)
-		LockRelationOid(lfirst_oid(lc), mode_of(l, lfirst_oid(lc)));
-	AtEOXact_GUC(true, level);
-}
-
-/*
- * Writers lock a table and then, for a foreign key, the other, in either direction. Whoever waits for one while he holds the other makes some of them hear of a deadlock, unless he gives up before
- * they look for one (deadlock_timeout). Of writers of this node only: an applier has the guard.
- */
-static void
-lock_without_deadlock(Oid relid)
-{
-	Locks		l = {relid, ddl_sharding_locks(relid), get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE ? AccessExclusiveLock : ShareRowExclusiveLock};
-	ListCell   *lc;
-
-	if (list_length(l.tables) == 1)
-		return;
-	for (int tries = 0; tries < LOCK_TRIES && !in_subtransaction(lock_all, &l, true, ERRCODE_LOCK_NOT_AVAILABLE); tries++)
-		foreach(lc, l.tables)
-			ddl_wait_for_holders(lfirst_oid(lc), mode_of(&l, lfirst_oid(lc)));
-}
-
 static void
 read_groups(Sharding *p, ArrayType *array)
 {
@@ -697,8 +619,7 @@ shard(text *table, char *column, ArrayType *groups)
 	p.relid = RangeVarGetRelidExtended(name, NoLock, 0, RangeVarCallbackOwnsRelation, NULL);
 	/* The origin keeps the new shards until it commits, so a branch needs only the catalogs. */
 	prepared = !ddl_in_branch && ddl_shards_yield(p.relid, p.column, p.column == NULL ? 1 : p.n_shards);
-	if (!apply_active)
-		lock_without_deadlock(p.relid);
+	ddl_shards_lock(p.relid);
 	p.relid = RangeVarGetRelidExtended(name, AccessExclusiveLock, 0, RangeVarCallbackOwnsRelation, NULL);
 	locked = GetCurrentTimestamp();
 	if (!apply_active && !ddl_is_running())
@@ -903,6 +824,21 @@ ask_change(void *arg)
 	ddl_shards_check(p);
 }
 
+typedef struct Asking
+{
+	void		(*ask) (void *arg);
+	ShardsAsked *asked;
+} Asking;
+
+static bool
+ask_and_roll_back(void *arg)
+{
+	const Asking *asking = arg;
+
+	asking->ask(asking->asked);
+	return false;
+}
+
 /* What is asked for is looked at in a subtransaction that is undone: while nodes prepare, which may take long, this session holds no lock on any of the tables. */
 void
 ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask) (void *arg))
@@ -910,7 +846,7 @@ ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask) (void *arg))
 	ShardsAsked a = {.fcinfo = fcinfo};
 
 	session_check_node();
-	(void) in_subtransaction(ask, &a, false, 0);
+	(void) subtransaction_keep_if(ask_and_roll_back, &(Asking) {ask, &a});
 	ddl_shards_prepare(a.p.relid, a.p.column, a.p.column == NULL ? 1 : a.p.n_shards);
 	AcceptInvalidationMessages();	/* it may have been dropped or renamed */
 	check_relation(&a.p);

@@ -1,0 +1,31 @@
+/*
+ * upgrade.h: lets a command strengthen its table locks without a deadlock error.
+ *
+ * Sharding first blocks the writers of a table, and later its readers too. A transaction that has
+ * read the table and then wants to write it deadlocks with that second step, although on its own it
+ * has done nothing wrong. Releasing the first lock would starve the command under a load of such
+ * transactions. So the transaction fails with 40001, as it does if it blocks the applier.
+ */
+#ifndef NODEDB_LOCKS_UPGRADE_H
+#define NODEDB_LOCKS_UPGRADE_H
+
+#include "nodedb.h"
+
+#include "nodes/pg_list.h"
+#include "storage/lockdefs.h"
+
+/* Calls `run`. Meanwhile the deadlock victims in this database on this node get 40001. */
+extern void lock_upgrade_run(void (*run)(void *arg), void *arg);
+
+/*
+ * For use within lock_upgrade_run(). Fails the transactions whose lock on the relation conflicts
+ * with the mode, and that are waiting to write one of the tables or to lock its rows.
+ */
+extern void lock_upgrade_fail_writers(Oid relid, LOCKMODE mode, const List *tables);
+/* The same for transactions that are waiting for any lock. This ends a longer cycle too. */
+extern void lock_upgrade_fail_waiters(Oid relid, LOCKMODE mode);
+
+/* For the error hook: turns a victim's 40P01 into 40001. */
+extern void lock_upgrade_explain(ErrorData *edata);
+
+#endif

@@ -1,0 +1,117 @@
+/*
+ * lock.c: takes this node's locks for sharding a table (ddl_shards_lock() in online.h).
+ *
+ * The cluster's locks already block the writers (ddl/table_locks.c), but they admit readers because
+ * the builder is one. This step blocks the readers too, at the origin and in each replay.
+ *
+ * Invariants:
+ * 1. A transaction that has read one of the tables and waits to write fails with 40001
+ *    (locks/upgrade.h), so it can neither fail the command nor starve it.
+ * 2. At the origin the command backs off before a reader of several tables would find a deadlock.
+ */
+#include "online.h"
+
+#include "locks/upgrade.h"
+#include "util/process_mode.h"
+#include "util/subtransaction.h"
+
+#include "catalog/pg_inherits.h"
+#include "storage/lmgr.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+
+#define ATTEMPTS_MAX 100 /* after these, the command waits as PostgreSQL does */
+#define BACK_OFF_AFTER_MS "200"
+
+typedef struct Locks
+{
+	List *own;	  /* the table and its shards */
+	List *tables; /* those, and the tables that foreign keys connect them with */
+	LOCKMODE connected_mode;
+	bool backs_off;
+	bool deadlocked; /* the last attempt has ended with a deadlock */
+} Locks;
+
+static LOCKMODE mode_of(const Locks *locks, Oid relid)
+{
+	return list_member_oid(locks->own, relid) ? AccessExclusiveLock : locks->connected_mode;
+}
+
+static void lock_tables(void *arg)
+{
+	const Locks *locks = arg;
+	int level = NewGUCNestLevel();
+	ListCell *cell;
+
+	if (locks->backs_off)
+		(void) set_config_option("lock_timeout", BACK_OFF_AFTER_MS, PGC_USERSET, PGC_S_SESSION,
+								 GUC_ACTION_SAVE, true, 0, false);
+	foreach (cell, locks->tables)
+	{
+		Oid relid = lfirst_oid(cell);
+
+		lock_upgrade_fail_writers(relid, mode_of(locks, relid), locks->tables);
+		LockRelationOid(relid, mode_of(locks, relid));
+	}
+	AtEOXact_GUC(true, level);
+}
+
+static void wait_for_holders(void *arg)
+{
+	const Locks *locks = arg;
+	ListCell *cell;
+
+	foreach (cell, locks->tables)
+	{
+		Oid relid = lfirst_oid(cell);
+
+		lock_upgrade_fail_writers(relid, mode_of(locks, relid), locks->tables);
+		ddl_wait_for_holders(relid, mode_of(locks, relid));
+	}
+}
+
+static bool is_deadlock(void *arg, const ErrorData *error)
+{
+	Locks *locks = arg;
+
+	locks->deadlocked = error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
+	return locks->deadlocked;
+}
+
+static bool ends_only_attempt(void *arg, const ErrorData *error)
+{
+	const Locks *locks = arg;
+
+	return is_deadlock(arg, error) ||
+		   (locks->backs_off && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE);
+}
+
+static void lock_with_retries(void *arg)
+{
+	Locks *locks = arg;
+	ListCell *cell;
+
+	for (int attempts = 0; attempts < ATTEMPTS_MAX; attempts++)
+	{
+		if (subtransaction_try(lock_tables, ends_only_attempt, locks))
+			return;
+		if (!locks->deadlocked && subtransaction_try(wait_for_holders, is_deadlock, locks))
+			continue;
+		foreach (cell, locks->tables)
+			lock_upgrade_fail_waiters(lfirst_oid(cell), mode_of(locks, lfirst_oid(cell)));
+	}
+	locks->backs_off = false;
+	lock_tables(locks);
+}
+
+void ddl_shards_lock(Oid relid)
+{
+	bool is_sharded = get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE;
+	Locks locks = {.own = find_all_inheritors(relid, NoLock, NULL),
+				   .tables = ddl_sharding_locks(relid),
+				   .connected_mode = is_sharded ? AccessExclusiveLock : ShareRowExclusiveLock};
+
+	locks.backs_off = !apply_active && list_length(locks.tables) > 1;
+	locks.tables = list_concat_unique_oid(locks.tables, locks.own);
+	lock_upgrade_run(lock_with_retries, &locks);
+}
