@@ -159,7 +159,7 @@ void nodedb_lease_worker_main(Datum arg)
 			(void) run_task(prune_ledger, context);
 			sequences.done |= pruning;
 		}
-		(void) pgstat_report_stat(false);
+		background_report_statistics();
 		pgstat_report_activity(STATE_IDLE, NULL);
 
 		unfinished = sequences.open > 0 || sequences.late || !tasks_done || builds || pruning;

@@ -225,11 +225,15 @@ def a_dump_is_restored_through_another_node(c):
 
 @long_test
 def autovacuum_hears_of_replicated_rows(c):
+	"""Also of the last ones before a pause, which come too soon after others for PostgreSQL to report them at once."""
 	make(c, "CREATE TABLE counted (id int PRIMARY KEY, pad text)")
 	c.execute(1, "INSERT INTO counted SELECT g, repeat('x', 1000) FROM generate_series(1, 5000) g")	# a bulk applier's
-	c.execute(2, "UPDATE counted SET pad = 'y' WHERE id <= 10; DELETE FROM counted WHERE id > 4990")
+	for n in range(10):
+		c.execute(2, "UPDATE counted SET pad = 'y' WHERE id = %d; DELETE FROM counted WHERE id = %d" % (1 + n, 5000 - n))
+		c.wait_caught_up()
 	for i in c:
-		poll("statistics of node %d" % i, lambda: local(c, i, "SELECT (n_tup_ins, n_tup_upd, n_tup_del) FROM pg_stat_user_tables WHERE relname = 'counted'") == "(5000,10,10)", SECONDS)
+		poll("statistics of node %d" % i, lambda: local(c, i, "SELECT n_tup_ins + n_tup_upd + n_tup_del >= 5020 FROM pg_stat_user_tables WHERE relname = 'counted'") == "t", SECONDS)
+		equal(local(c, i, "SELECT (n_tup_ins, n_tup_upd, n_tup_del) FROM pg_stat_user_tables WHERE relname = 'counted'"), "(5000,10,10)", "node %d" % i)
 
 
 

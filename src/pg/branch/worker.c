@@ -185,7 +185,7 @@ void nodedb_branch_main(Datum arg)
 		HOLD_CANCEL_INTERRUPTS();
 		if (catchupInterruptPending)
 			ProcessCatchupInterrupt();
-		(void) pgstat_report_stat(false);
+		background_report_statistics();
 		RESUME_CANCEL_INTERRUPTS();
 		wait_for_work();
 	}

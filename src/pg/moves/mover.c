@@ -344,7 +344,7 @@ static bool serve_groups(MemoryContext context)
 		MemoryContextReset(context);
 		has_stepped = true;
 	}
-	(void) pgstat_report_stat(false);
+	background_report_statistics();
 	if (!has_stepped)
 		pgstat_report_activity(STATE_IDLE, NULL);
 	background_sleep(has_stepped ? 0 : POLL_MS);

@@ -9,14 +9,17 @@
 
 #include "access/xact.h"
 #include "miscadmin.h"
+#include "pgstat.h"
 #include "postmaster/interrupt.h"
 #include "storage/latch.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
 #define LOCK_TIMEOUT_MS "10"
+#define STATISTICS_DELAY_MS 1000
 
 static bool had_conflict = false;
 
@@ -137,6 +140,18 @@ void background_reload_config(void)
 		return;
 	ConfigReloadPending = false;
 	ProcessConfigFile(PGC_SIGHUP);
+}
+
+/*
+ * PostgreSQL limits the rate of reports by the time at which the last transaction ended. A report
+ * that it has postponed would therefore wait for the next transaction, however late that comes.
+ */
+void background_report_statistics(void)
+{
+	if (pgstat_report_stat(false) > 0 &&
+		TimestampDifferenceExceeds(GetCurrentTransactionStopTimestamp(), GetCurrentTimestamp(),
+								   STATISTICS_DELAY_MS))
+		(void) pgstat_report_stat(true);
 }
 
 void background_begin(void)

@@ -38,6 +38,11 @@ extern void background_connect_by_oid(Oid database);
 extern void background_settings(void);
 /* Read the configuration files if a reload is pending. A loop that may never sleep calls this. */
 extern void background_reload_config(void);
+/*
+ * Report pending table statistics, which autovacuum needs. Call this between transactions in each
+ * iteration of a main loop, also while the worker is idle.
+ */
+extern void background_report_statistics(void);
 /* Process a pending reload, and start a transaction with an active snapshot. */
 extern void background_begin(void);
 extern void background_commit(void);
