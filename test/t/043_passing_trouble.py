@@ -153,6 +153,7 @@ def what_is_no_address_is_refused_with_the_cause(c):
     server.configure("nodedb.listen = '127.0.0.1:%d'" % server.listen)
     c.restart(new)
     c.join(new)
+    c.wait_ready()  # the server restarts with its copy
 
 
 main()
