@@ -344,9 +344,10 @@ def l2_reservation_ends_though_its_cancel_was_lost(c):
 			finally:
 				os.kill(worker, signal.SIGCONT)
 		c.wait_ready()
+		# The other nodes have prepared the change and block even readers. That must end before a periodic task happens to conflict with the reservation.
+		poll("the end of the reservation", lambda: not any(local(c, i, "SELECT 1 FROM nodedb.reservations") for i in c), SECONDS / 4)
 		goes_on(c, "l2_lost", *[i for i in c if i != node])
 		goes_on(c, "l2_lost", *c)
-		poll("the end of the reservation", lambda: not any(local(c, i, "SELECT 1 FROM nodedb.reservations") for i in c), SECONDS)
 		same_everywhere(c, "l2_lost")
 		equal([c.value(i, "SELECT count(*) FROM pg_attribute WHERE attrelid = 'l2_lost'::regclass AND attname = 'lost'") for i in c], ["0"] * 3, event)
 

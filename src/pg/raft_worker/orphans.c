@@ -6,6 +6,8 @@
  * server starts again. (What other nodes leave, and earlier lives of this one: src/node/orphan.c.)
  *
  * So whenever an entry is refused because of a reservation, the owner's node looks at it: an id of this life that no slot works on is cancelled.
+ * The node also looks at all its reservations periodically. A prepared schema change keeps its tables locked on the other nodes, so their writers wait
+ * and propose no entry that could be refused.
  *
  * Invariant: a CANCEL is always safe. It is a tombstone: were the owner alive after all, its TXN would abort, and its client hear 40001.
  */
@@ -47,6 +49,17 @@ orphans_suspect(NdGroupId group, TxnId owner)
 			return;
 	suspects[n_suspects].group = group;
 	suspects[n_suspects++].owner = owner;
+}
+
+void
+orphans_sweep(void)
+{
+	CertifierReservation r;
+
+	for (NdGroupId group = 1; rw.node != NULL && group < raft_worker_groups(); group++)
+		for (uint64 i = 0; node_reservation(rw.node, group, i, &r); i++)
+			if (!r.marker)
+				orphans_suspect(group, r.txn);
 }
 
 void

@@ -9,5 +9,7 @@
 extern void orphans_work(void); /* in every round of the raft worker */
 /* Something that `owner` has reserved stood in the way of a transaction, of whatever node. */
 extern void orphans_suspect(NdGroupId group, TxnId owner);
+/* Suspects the owner of every reservation that this node's certifiers know. */
+extern void orphans_sweep(void);
 
 #endif

@@ -57,6 +57,7 @@ typedef struct Pending
 #define REASON_TICKS (1000 / TICK_MS)	/* how long an abort is not told because the MARKER that says why may be on its way */
 
 #define CIRCLE_TICKS (100 / TICK_MS)	/* how often those who wait for reservations look whether they wait in a circle */
+#define SWEEP_TICKS (1000 / TICK_MS)	/* how often reservations are checked for an owner that has ended */
 
 typedef struct WaitingKey
 {
@@ -637,6 +638,8 @@ requests_tick(void)
 
 	tick++;
 	disputes_tick();
+	if (tick % SWEEP_TICKS == 0)
+		orphans_sweep();
 	if (tick % CIRCLE_TICKS == 0 && hash_get_num_entries(waiting) > 0)
 		check_waiting();
 	if (replicas_are_partial())
