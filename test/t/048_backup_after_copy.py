@@ -62,6 +62,8 @@ def needs_backup(c, node):
 
 def rebuild(c, node):
     data = c.servers[node].data
+    # The restart interrupts a running archive command. Its segment stays and is archived later.
+    c.expect_log("archiver FATAL:  archive command was terminated by signal 3")
     c.execute(node, "SELECT nodedb.rebuild(discard_own => true)")
     poll("the takeover", lambda: not os.path.exists(data + "/nodedb_incoming"))
     c.wait_ready()
