@@ -26,7 +26,7 @@ MAY_USE = {
     "backends": set(),
     "ddl": {"backends", "sequence", "session", "locks", "capture", "remote"},
     "arrays": set(),
-    "shards": {"arrays", "ddl", "sequence", "session", "capture", "remote"},
+    "shards": {"arrays", "ddl", "sequence", "session", "locks", "capture", "remote"},
     "tableam": {"ddl", "session", "locks", "capture", "remote"},
     "apply": {"remote", "compare", "ddl", "largeobject", "sequence", "session", "locks", "capture"},
     "moves": {"apply", "ddl", "session", "remote", "capture"},

@@ -813,7 +813,7 @@ void nodedb_applier_main(Datum arg)
 		MemoryContextReset(loop_context);
 		CHECK_FOR_INTERRUPTS();
 		background_reload_config();
-		(void) pgstat_report_stat(false); /* autovacuum lives on it */
+		background_report_statistics();
 		(void) database_worker_take_requests();
 		visit_ms = visits_serve();
 		n = claim_batch(&first);
