@@ -86,6 +86,11 @@ bool stuck_needs_copy(void)
 	return stuck_now() && voided_shared->stuck.entry.needs_copy;
 }
 
+bool stuck_in_code(void)
+{
+	return stuck_now() && voided_shared->stuck.entry.code_has_failed;
+}
+
 bool stuck_or_quarantined_as_diverged(void)
 {
 	return pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED ||

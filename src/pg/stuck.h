@@ -34,6 +34,7 @@ typedef struct StuckEntry
 	DisputePart part;	   /* the one that has failed */
 	bool is_schema_change; /* with a replication factor: that part is group 1's part of one */
 	bool has_diverged;	   /* its data is the cause, and half of the voters have applied it */
+	bool code_has_failed;  /* the error comes from code that a schema change runs */
 	bool needs_copy;	   /* invariant 5; it implies has_diverged */
 	char reason[DISPUTE_REASON_MAX];
 } StuckEntry;
@@ -102,6 +103,8 @@ extern bool stuck_for(uint64 duration_ms);
 extern bool stuck_entry_stands(void);
 /* Invariant 5. */
 extern bool stuck_needs_copy(void);
+/* Whether the node is stuck because code in a schema change fails, for however long. */
+extern bool stuck_in_code(void);
 /* Whether only a node copy or a manual repair can bring this node's tables into line. */
 extern bool stuck_or_quarantined_as_diverged(void);
 /* In a client's session, raise an error if the node has been stuck for nodedb.commit_timeout during this statement. */

@@ -133,6 +133,45 @@ def local_data_needs_a_command_with_a_factor(_):
 
 
 @test
+def local_objects_of_replicated_tables_survive(_):
+    local = ("index public.mine_keep", "policy mine_policy on public.kept",
+             "trigger mine_tg on public.kept", "index public.mine_item in database shop")
+
+    def count_local():
+        return c.value(3, "SELECT count(*) FROM (SELECT relname FROM pg_class UNION ALL"
+                       " SELECT tgname FROM pg_trigger UNION ALL SELECT polname FROM pg_policy) o"
+                       " WHERE relname LIKE 'mine%'", consistency="local")
+
+    with cluster(nodes=3, scope="server") as c:
+        c.execute(1, "CREATE DATABASE shop")
+        c.execute(1, "CREATE TABLE item (k int PRIMARY KEY)", database="shop")
+        make(c, "CREATE TABLE m (id int PRIMARY KEY, w text)", "INSERT INTO m VALUES (1, '7')")
+        stuck.alone(c, 3, "CREATE INDEX mine_item ON item (k)", database="shop")
+        stuck.alone(c, 3, "CREATE INDEX mine_ix ON m (lower(w))",
+                    "CREATE INDEX mine_keep ON kept (k)",
+                    "CREATE TRIGGER mine_tg BEFORE UPDATE ON kept FOR EACH ROW"
+                    " EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+                    "CREATE POLICY mine_policy ON kept USING (true)")
+        miss(c, "ALTER TABLE m ALTER w TYPE int USING w::int * (60 * 60)")
+        c.start(3)
+        wait_status(c, "conflicts with this node's local objects", "lower(integer)", "DROP INDEX")
+        stuck.alone(c, 3, "DROP INDEX mine_ix")
+        wait_repaired(c)
+        equal(c.value(3, "SELECT w FROM m"), "25200")
+        equal(c.log(3).count(REQUEST), 0)
+
+        miss(c, CASES["script"][1])
+        c.start(3)
+        names = ", ".join(local)
+        wait_status(c, "runs code that fails", "renamed them: %s." % names, "nodedb.rebuild()")
+        equal(count_local(), "3")
+        c.execute(3, "SELECT nodedb.rebuild()", consistency="local")
+        wait_repaired(c)
+        equal(count_local(), "0")
+        equal(c.log(3).count("the copy lacks these objects of this node: %s\n" % names), 1)
+
+
+@test
 def an_outdated_library_gets_no_copy(_):
     def keeps_retrying(node, *texts):
         """The applier retries every second, so 25 attempts outlast the delay before a copy."""

@@ -136,7 +136,7 @@ Datum nodedb_rebuild(PG_FUNCTION_ARGS)
 	witness_refuse();
 	require_majority_of_others();
 	require_other_replicas();
-	copy_request(PG_GETARG_BOOL(0));
+	copy_request(PG_GETARG_BOOL(0), false);
 	nodedb_wake(&nodedb_shared->raft_latch);
 	copy_await();
 	PG_RETURN_VOID();

@@ -503,6 +503,7 @@ static void publish_failure(uint64 ticket, const ErrorData *edata, Failure failu
 
 	/* The attempt that knew of the others' success has had its chance to repair the table. */
 	entry.has_diverged = failure == FAILURE_UNCLEAR && apply_entry_stands;
+	entry.code_has_failed = ddl_code_has_failed;
 	entry.needs_copy = entry.has_diverged && ddl_code_has_failed && retry.tries > LASTING_TRIES &&
 					   stuck_for(COPY_AFTER_MS);
 	snprintf(entry.reason, sizeof(entry.reason), "%s (SQLSTATE %s)", edata->message,

@@ -261,6 +261,7 @@ static void clean_database(StringInfo script, CopiedDatabase *database)
 	appendStringInfoString(script, drop_labelled_objects);
 	appendStringInfoString(script, delete_extension_rows);
 	appendStringInfoString(script, drop_local_large_objects);
+	appendStringInfoString(script, own_export_objects(database));
 	tablespaces_move_database(script, database);
 	if (OidIsValid(database->own_oid) && database->own_oid != MyDatabaseId)
 		fetch_own_part(script, database);

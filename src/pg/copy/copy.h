@@ -138,6 +138,7 @@ typedef struct CopyShared
 
 	pg_atomic_uint32 wanted; /* set by backends and the raft worker: a copy is needed */
 	bool discard_own;		 /* with `wanted`: node-local objects may be discarded */
+	bool keeps_objects;		 /* with `wanted`: refuse a copy that lacks any object of this node */
 	int caller_pid;			 /* the backend that waits for the copy, or 0 */
 
 	/* D: by the receiver before it ends; the raft worker resets them before it starts one */
@@ -193,7 +194,7 @@ extern CopyFailure copy_stopped(CopyError *error, uint64 *stops);
 /* In the raft worker: an attempt has passed the checks that refused the last one. */
 extern void copy_forget_refusal(void);
 /* Request a copy, even if the node has stopped trying. */
-extern void copy_request(bool discard_own);
+extern void copy_request(bool discard_own, bool keeps_objects);
 
 /* archive.c: has this server received a copy since the last base backup of its WAL archive? */
 extern bool copy_backup_is_needed(void);

@@ -75,6 +75,7 @@ bool copy_failure_count(CopyFailure failure, const char *why)
 		copy_shared->stop_error = error;
 		copy_shared->stops++;
 		copy_shared->discard_own = false;
+		copy_shared->keeps_objects = false;
 		pg_atomic_write_u32(&copy_shared->wanted, 0);
 		n_remembered = 0;
 	}
@@ -104,11 +105,12 @@ void copy_forget_refusal(void)
 	SpinLockRelease(&copy_shared->lock);
 }
 
-void copy_request(bool discard_own)
+void copy_request(bool discard_own, bool keeps_objects)
 {
 	SpinLockAcquire(&copy_shared->lock);
 	copy_shared->stopped = COPY_FAILURE_NONE;
 	copy_shared->discard_own = discard_own;
+	copy_shared->keeps_objects = keeps_objects;
 	pg_write_barrier();
 	pg_atomic_write_u32(&copy_shared->wanted, 1);
 	SpinLockRelease(&copy_shared->lock);

@@ -9,8 +9,13 @@
  * Invariants:
  * 1. A refusal lists everything that was found, or says how much it has omitted.
  * 2. The check runs before the first file is requested, and again before the copy is sealed.
+ * 3. Nothing marks an index, a trigger or a similar object of a replicated table as node-local. Only
+ *    a comparison with the prepared copy finds those, together with the objects that other nodes
+ *    have dropped or renamed since. It causes a refusal or a warning (`keeps_objects` in copy.h).
  */
 #include "copy/prepare.h"
+
+#include <unistd.h>
 
 #include "access/xact.h"
 #include "core/base/created_objects.h"
@@ -71,6 +76,25 @@ static const char local_objects[] =
 static const char labelled_objects[] =
 	"SELECT pg_catalog.concat_ws(' ', type, identity) FROM (" OWN_LABELLED_OBJECTS ") o "
 	"WHERE NOT (type = 'schema' AND pg_catalog.starts_with(identity, 'pg_'))";
+
+/* The sorted digests of the objects in one database of the copy, by this server's OID for it. */
+#define OBJECTS_FILE COPY_INCOMING "/objects_%u"
+
+/*
+ * The digest and name of each object in a database, of any kind. Every part of a table has a
+ * dependency, and every other node-local object has a label. An object that belongs to an extension
+ * or is created with another object is left out.
+ */
+static const char all_objects[] =
+	"SELECT pg_catalog.encode(pg_catalog.sha256(pg_catalog.textsend(title)), 'hex') digest, title "
+	"FROM (SELECT classid, objid FROM pg_catalog.pg_depend "
+	"UNION SELECT classoid, objoid FROM pg_catalog.pg_seclabel "
+	"WHERE provider = 'nodedb' AND label = 'local' "
+	"EXCEPT SELECT classid, objid FROM pg_catalog.pg_depend WHERE deptype IN ('e', 'i', 'P')) d, "
+	"pg_catalog.pg_identify_object(classid, objid, 0) o, "
+	"pg_catalog.concat_ws(' ', o.type, o.identity) title "
+	"WHERE objid >= 16384::pg_catalog.oid "
+	"AND o.identity !~ '(^| )pg_(temp|toast|toast_temp)(_[0-9]+)?([.]|$)'";
 
 /* ---- queries ---- */
 
@@ -176,6 +200,44 @@ static List *add_local_objects(List *found)
 							: ""));
 }
 
+char *own_export_objects(const CopiedDatabase *database)
+{
+	if (!OidIsValid(database->own_oid))
+		return "";
+	return standalone_export(
+		psprintf("SELECT digest FROM (%s) o ORDER BY digest COLLATE pg_catalog.\"C\"", all_objects),
+		psprintf(OBJECTS_FILE, database->own_oid));
+}
+
+static int compare_digest(const void *digest, const void *cell)
+{
+	return strcmp(digest, lfirst((const ListCell *) cell));
+}
+
+/* Append the objects of the current database that the prepared copy lacks. */
+static List *add_missing_objects(List *found)
+{
+	char *file = psprintf(OBJECTS_FILE, MyDatabaseId);
+	List *copied;
+	List *rows;
+	ListCell *cell;
+
+	/* The cluster has dropped the database. */
+	if (access(file, F_OK) != 0 && errno == ENOENT)
+		return found;
+	copied = standalone_import(file);
+	rows = own_query(psprintf("%s ORDER BY title", all_objects));
+	foreach (cell, rows)
+	{
+		char **row = lfirst(cell);
+
+		if (copied == NIL || bsearch(row[0], list_head(copied), list_length(copied),
+									 sizeof(ListCell), compare_digest) == NULL)
+			found = lappend(found, row[1]);
+	}
+	return found;
+}
+
 /* ---- other databases: a process can read the catalogs of only one database ---- */
 
 void nodedb_copy_inspector_main(Datum arg)
@@ -183,14 +245,18 @@ void nodedb_copy_inspector_main(Datum arg)
 	List *found;
 	ListCell *cell;
 	char *text;
+	bool compares = MyBgworkerEntry->bgw_extra[0];
 
 	pqsignal(SIGTERM, die);
 	BackgroundWorkerUnblockSignals();
 	databases_connect(DatumGetObjectId(arg));
 	background_settings();
 	background_begin();
-	found = databases_current_is_replicated() ? add_local_objects(NIL)
-											  : add_found(NIL, CREATED_OBJECTS_QUERY);
+	if (compares)
+		found = add_missing_objects(NIL);
+	else
+		found = databases_current_is_replicated() ? add_local_objects(NIL)
+												  : add_found(NIL, CREATED_OBJECTS_QUERY);
 	foreach (cell, found)
 		lfirst(cell) = psprintf("%s in database %s", (char *) lfirst(cell),
 								quote_identifier(get_database_name(MyDatabaseId)));
@@ -205,13 +271,13 @@ void nodedb_copy_inspector_main(Datum arg)
 	copy_shared->inspected = true;
 }
 
-static List *inspect_database(List *found, Oid database, const char *name)
+static List *inspect_database(List *found, Oid database, const char *name, bool compares)
 {
 	BackgroundWorkerHandle *inspector;
 
 	copy_shared->inspected = false;
 	if (!databases_start_worker(database, "nodedb copy inspector", "nodedb_copy_inspector_main",
-								NULL, 0, &inspector))
+								&compares, sizeof(compares), &inspector))
 	{
 		copy_shared->failure = COPY_FAILURE_REFUSED;
 		ereport(
@@ -262,10 +328,83 @@ void receiver_refuse_own(void)
 	{
 		char **row = lfirst(cell);
 
-		found = inspect_database(found, atooid(row[0]), row[1]);
+		found = inspect_database(found, atooid(row[0]), row[1], false);
 	}
 	found = add_local_objects(found);
 	refuse_copy(found, COPY_FAILURE_REFUSED, "Move these objects to another server or drop them");
+}
+
+static List *find_missing_objects(void)
+{
+	List *found = add_missing_objects(NIL);
+	List *others = own_query("SELECT oid, datname FROM pg_catalog.pg_database WHERE "
+							 "datname <> pg_catalog.current_database() AND " OWN_MARKED("oid"));
+	ListCell *cell;
+
+	foreach (cell, others)
+	{
+		char **row = lfirst(cell);
+
+		found = inspect_database(found, atooid(row[0]), row[1], true);
+	}
+	return found;
+}
+
+/* Damaged catalogs are a reason for a copy, so an error in reading them must not prevent it. */
+static void warn_of_missing_objects(void)
+{
+	MemoryContext caller = CurrentMemoryContext;
+
+	PG_TRY();
+	{
+		List *found = find_missing_objects();
+
+		if (found != NIL)
+			ereport(WARNING,
+					(errmsg("nodedb: the copy lacks these objects of this node: %s",
+							join_found(found, PG_INT32_MAX)),
+					 errdetail("They are node-local, or other nodes have dropped or renamed them."),
+					 errhint("Create the node-local objects again after the copy.")));
+	}
+	PG_CATCH();
+	{
+		ErrorData *error;
+
+		MemoryContextSwitchTo(caller);
+		error = CopyErrorData();
+		FlushErrorState();
+		AbortOutOfAnyTransaction();
+		MemoryContextSwitchTo(caller);
+		copy_shared->failure = COPY_FAILURE_NONE;
+		ereport(WARNING, (errmsg("nodedb: could not list the objects that the copy lacks: %s",
+								 error->message)));
+	}
+	PG_END_TRY();
+}
+
+void receiver_compare_objects(void)
+{
+	List *found;
+
+	if (!copy_shared->keeps_objects || copy_shared->log_needs_copy)
+	{
+		warn_of_missing_objects();
+		return;
+	}
+	found = find_missing_objects();
+	if (found == NIL)
+		return;
+	copy_shared->failure = COPY_FAILURE_REFUSED;
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("an automatic copy would discard objects that it lacks: %s",
+					join_found(found, 150)),
+			 errdetail("These objects are node-local, or other nodes have dropped or renamed "
+					   "them: %s.",
+					   join_found(found, LIST_BYTES - 50)),
+			 errhint("If one of them causes the error, run SET nodedb.replicate_ddl = off and drop "
+					 "it. Otherwise, save their definitions and call nodedb.rebuild(), which "
+					 "discards them.")));
 }
 
 /*

@@ -64,6 +64,8 @@ extern List *own_query(const char *query);
 	"rolname FROM pg_catalog.pg_authid"
 /* Refuse the copy if it lacks a role that only this server has. copied: names, as above. */
 extern void own_refuse_roles(List *copied);
+/* A command that must run in each database of the copy before receiver_compare_objects(). */
+extern char *own_export_objects(const CopiedDatabase *database);
 
 /* Conditions on a database's OID (databases.h). The second is for use in the home database. */
 #define OWN_MARKED(oid)                                                                            \

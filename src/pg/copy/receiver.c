@@ -318,6 +318,10 @@ void nodedb_copy_receiver_main(Datum arg)
 		if (segment == NULL)
 			elog(ERROR, "nodedb: the raft worker has canceled this copy");
 		prepare_directory();
+		if (copy_shared->keeps_objects)
+			(void) unlink(COPY_MAY_DISCARD);
+		else
+			copy_write_text(COPY_MAY_DISCARD, "");
 		copy_shared->receiver_pgprocno = pg_procno(MyProc);
 		if (access(ALL_FILE, F_OK) != 0)
 			enter_state(COPY_IN_FILES);
@@ -329,6 +333,7 @@ void nodedb_copy_receiver_main(Datum arg)
 		STOP_EVENT("copy-ready");
 		await_approval();
 		receiver_refuse_own(); /* objects may have been created meanwhile */
+		receiver_compare_objects();
 		receiver_seal();
 		STOP_EVENT("copy-sealed");
 		copy_end(&copy_shared->in, COPY_READY);

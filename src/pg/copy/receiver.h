@@ -14,6 +14,11 @@ extern void receiver_seal(void);
 
 /* Raise an error if a copy would destroy objects that only this server has (own.c). */
 extern void receiver_refuse_own(void);
+/* Raise an error or a warning if the prepared copy lacks objects of this server (own.c). */
+extern void receiver_compare_objects(void);
+
+/* Exists if `keeps_objects` is false, so that a resumed copy is treated as before the restart. */
+#define COPY_MAY_DISCARD COPY_INCOMING "/MAY_DISCARD"
 
 /* What remains of a copy that was started before the last restart. */
 typedef enum CopyRest

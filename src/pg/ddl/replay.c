@@ -56,6 +56,7 @@
 bool		ddl_code_has_failed = false;
 
 static uint64 calls_before;		/* function_calls_prepared when the record's own work began */
+static bool runs_script;		/* the record's command runs an extension's script */
 
 /* ---- as it was there ---- */
 
@@ -207,6 +208,7 @@ run_command(void *arg)
 	}
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
+	runs_script = ddl_is_extension(pstmt->utilityStmt);
 	has_rows = ddl_matview_begin(pstmt->utilityStmt);
 	((Command *) arg)->planned = pstmt;
 	if (not_valid_is_added(pstmt->utilityStmt))
@@ -419,22 +421,28 @@ lacks_package(const ErrorData *error)
 /*
  * A function in SQL or a procedural language adds a context to its errors, and all other code runs in an expression. A node copy would not
  * supply a missing file, and would hide that this node's rows violate a constraint or are damaged.
+ *
+ * An expression that ran earlier in the command says nothing about an error that local objects can cause. Only a script has no other sign.
  */
 static bool
 is_error_of_code(const ErrorData *error)
 {
 	int			category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
+	bool		is_of_expression = function_calls_prepared != calls_before && (runs_script || !can_be_mended(code_of(error)));
 
-	return (error->context != NULL || function_calls_prepared != calls_before) && !lacks_package(error) && category != ERRCODE_CONFIG_FILE_ERROR &&
+	return (error->context != NULL || is_of_expression) && !lacks_package(error) && category != ERRCODE_CONFIG_FILE_ERROR &&
 		category != ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION && category != ERRCODE_INTERNAL_ERROR;
 }
 
 /* What to type, for whoever reads nodedb.status(). */
 static const char *
-remedy(const ErrorData *error)
+remedy(const ErrorData *error, const List *retyped)
 {
 	if (lacks_package(error))
 		return "Install the package that provides the missing file on this server, as on the other nodes.";
+	if (retyped != NIL)
+		return "If a node-local index or another local object uses a column whose type changes, run SET nodedb.replicate_ddl = off on this node, then "
+			"DROP INDEX or drop that object. Otherwise, rename, drop or create the object that the error names in the same way.";
 	return "On this node, run SET nodedb.replicate_ddl = off, then rename, drop or create the object that the error names.";
 }
 
@@ -477,6 +485,7 @@ ddl_apply(const char *data, Size len)
 		ddl_record_need_roles(&r);
 	refused = ddl_local_conflicts_begin(&in_the_way, &r, nd_checksum(data, len, 0));
 	calls_before = function_calls_prepared;
+	runs_script = false;
 	PG_TRY();
 	{
 		if (r.kind == DDL_RECORD_COMMAND)
@@ -518,7 +527,7 @@ ddl_apply(const char *data, Size len)
 				 errmsg("a replicated schema change %s: %s%s%s%s",
 						lacks_package(error) ? "needs a package that this node lacks" : "conflicts with this node's local objects", error->message,
 						error->detail ? ": " : "", error->detail ? error->detail : "", shown_text(&r)),
-				 errhint("%s No restart is needed.", remedy(error))));
+				 errhint("%s No restart is needed.", remedy(error, in_the_way.retyped))));
 	}
 	PG_END_TRY();
 }

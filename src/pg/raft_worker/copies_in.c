@@ -670,7 +670,7 @@ static void rebuild_if_diverged(void)
 		!copy_others_suffice(&others, &voters) || copy_last_replica() != 0)
 		return;
 	tried_turn = turn;
-	copy_request(false);
+	copy_request(false, stuck_in_code());
 	ereport(LOG, (errmsg("nodedb: this node %s and will receive a copy of another node's tables",
 						 stuck_needs_copy() ? "cannot replay a schema change" : "has diverged"),
 				  errhint("See nodedb.copies for the progress.")));
@@ -690,7 +690,11 @@ static void check_leftovers(void)
 		if (abandoned != NULL)
 			end_attempt(COPY_FAILURE_FINAL, abandoned);
 		else
+		{
+			if (!copy_is_wanted())
+				copy_shared->keeps_objects = access(COPY_MAY_DISCARD, F_OK) != 0;
 			pg_atomic_write_u32(&copy_shared->wanted, 1);
+		}
 	}
 	leftovers_checked = true;
 	if (cleaned || !pg_atomic_read_u32(&nodedb_shared->caught_up))
