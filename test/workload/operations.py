@@ -155,7 +155,7 @@ def keyless(rng):
 		"INSERT INTO keyless VALUES (%d, %s, %s)" % (a, rng.choice(["1.0", "1.00", "NULL"]), quote(rng.choice("xyz"))),
 		"COPY keyless FROM PROGRAM 'printf ''%s'''" % rows.replace("\\\\N", "\\\\N"),
 		"UPDATE keyless SET t = %s WHERE a = %d" % (quote(rng.choice("xyz")), a),
-		"DELETE FROM keyless WHERE ctid = (SELECT min(ctid) FROM keyless WHERE a = %d)" % a,
+		"DELETE FROM keyless WHERE a = %d AND ctid = (SELECT min(ctid) FROM keyless WHERE a = %d)" % (a, a),
 		"DELETE FROM keyless WHERE a = %d" % a,
 		"INSERT INTO full_identity VALUES (%d, %s)" % (a, quote(rng.choice("xyz"))),
 		"UPDATE full_identity SET a = a + 1 WHERE t = %s AND a < 9" % quote(rng.choice("xyz")),
