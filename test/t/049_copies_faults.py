@@ -43,6 +43,7 @@ def came_back(c, node):
 @test
 def the_network_is_lost_for_a_while(c):
     make_tables(c)
+    earlier = {i: len(c.log(i)) for i in c}  # the nodes have joined with copies too
     session = in_the_middle(c, 3)
     sender = int(c.value(3, COPY % "node_id"))
     c.isolate(3)
@@ -52,8 +53,8 @@ def the_network_is_lost_for_a_while(c):
     c.heal()
     came_back(c, 3)
     session.close()
-    equal(c.log(sender).count("has sent a copy of this server"), 1, "it went on")
-    equal("could not get a copy yet" in c.log(3), False, "it went on")
+    equal(c.log(sender)[earlier[sender]:].count("has sent a copy of this server"), 1, "it went on")
+    equal("could not get a copy yet" in c.log(3)[earlier[3]:], False, "it went on")
 
 
 @test
