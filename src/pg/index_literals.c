@@ -18,6 +18,7 @@
 #include "regex/regex.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
+#include "utils/catcache.h"
 #include "utils/lsyscache.h"
 
 #define TOKEN_STRING 261 /* SCONST, whose number parser/scanner.h guarantees */
@@ -97,6 +98,34 @@ static bool equals_null(Node *node, const Source *source)
 	return false;
 }
 
+static char *body_of(HeapTuple function)
+{
+	bool is_null;
+
+	return TextDatumGetCString(SysCacheGetAttr(PROCOID, function, Anum_pg_proc_prosrc, &is_null));
+}
+
+/* Whether the call names no schema, and another search path would find a different function. */
+static bool is_ambiguous(const FuncExpr *call, const Source *source)
+{
+	const char *text = text_at(source, call->location);
+	HeapTuple row;
+	Form_pg_proc form;
+	CatCList *namesakes;
+	bool result = false;
+
+	if (call->funcformat != COERCE_EXPLICIT_CALL || text[strcspn(text, ".(")] != '(')
+		return false;
+	row = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(call->funcid));
+	form = (Form_pg_proc) GETSTRUCT(row);
+	namesakes = SearchSysCacheList2(PROCNAMEARGSNSP, NameGetDatum(&form->proname),
+									PointerGetDatum(&form->proargtypes));
+	for (int i = 0; i < namesakes->n_members; i++)
+		result |= strcmp(body_of(&namesakes->members[i]->tuple), body_of(row)) != 0;
+	ReleaseSysCacheList(namesakes);
+	return result;
+}
+
 static bool follows_session(Node *node, void *context);
 
 /* No hook sees the body of a function that is inlined, so it is parsed here under the same terms. */
@@ -123,7 +152,7 @@ static bool body_follows_session(Oid function, Node *call, List *arguments, cons
 		source.text = NULL;
 		return follows_session(stringToNode(TextDatumGetCString(body)), &source);
 	}
-	source.text = TextDatumGetCString(SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &is_null));
+	source.text = body_of(row);
 	statements = pg_parse_query(source.text);
 	call = (Node *) makeFuncExpr(function, exprType(call),
 								 expand_function_arguments(arguments, false, exprType(call), row),
@@ -145,6 +174,7 @@ static bool follows_session(Node *node, void *context)
 	if (IsA(node, Const))
 		return literal_follows_session((Const *) node, context);
 	return equals_null(node, context) ||
+		   (IsA(node, FuncExpr) && is_ambiguous((FuncExpr *) node, context)) ||
 		   (IsA(node, FuncExpr) && body_follows_session(((FuncExpr *) node)->funcid, node,
 														((FuncExpr *) node)->args, context)) ||
 		   (IsA(node, OpExpr) && body_follows_session(((OpExpr *) node)->opfuncid, node,

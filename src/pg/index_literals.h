@@ -3,6 +3,8 @@
  *
  * The parser turns 'now'::timestamptz or '01/02/2020'::date into a constant, so the watch of
  * index_notes.h sees no call. It asks this file, which looks at the literal's source text.
+ * It does the same for the names of functions. Trying another search path instead would run code
+ * that the table's owner has not chosen.
  */
 #ifndef NODEDB_INDEX_LITERALS_H
 #define NODEDB_INDEX_LITERALS_H

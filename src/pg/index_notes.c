@@ -10,6 +10,7 @@
 
 #include "access/genam.h"
 #include "access/htup_details.h"
+#include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_proc.h"
@@ -186,6 +187,8 @@ void index_notes_use_settings(const IndexNotes *notes, Oid owner)
 
 static bool is_watching;
 static bool saw_mutable;
+static bool saw_conversion;
+static bool is_probing; /* stays set after an error */
 static bool counts_backslashes;
 static planner_hook_type previous_planner;
 static object_access_hook_type previous_object_access;
@@ -207,7 +210,7 @@ List *index_notes_expressions(Relation index)
 void index_notes_watch(void)
 {
 	is_watching = true;
-	saw_mutable = false;
+	saw_mutable = saw_conversion = is_probing = false;
 }
 
 void index_notes_watch_anew(Relation index, bool with_backslashes)
@@ -223,7 +226,7 @@ void index_notes_watch_anew(Relation index, bool with_backslashes)
 
 bool index_notes_end_watch(void)
 {
-	bool result = is_watching && saw_mutable;
+	bool result = is_watching && (saw_mutable || is_probing);
 
 	is_watching = false;
 	/* Another index may call the same function, and its watch must see that plan too. */
@@ -232,19 +235,64 @@ bool index_notes_end_watch(void)
 	return result;
 }
 
-/* These are STABLE only because they call their arguments' output functions. */
-static bool prints_arguments(Oid function)
+/* A parallel build could not catch an error of the probe, so there the watch is stricter instead. */
+bool index_notes_saw_conversion(void)
 {
-	return function == F_ARRAY_TO_STRING_ANYARRAY_TEXT ||
-		   function == F_ARRAY_TO_STRING_ANYARRAY_TEXT_TEXT || function == F_CONCAT ||
-		   function == F_CONCAT_WS || function == F_FORMAT_TEXT_ANY || function == F_ANYTEXTCAT ||
-		   function == F_TEXTANYCAT;
+	return is_watching && saw_conversion && !saw_mutable && !IsInParallelMode();
+}
+
+/* The time zones are more than a day apart, so that any instant has two dates. */
+void index_notes_probe(uint64 (*hash_keys)(void *arg), void *arg)
+{
+	static const char *const settings[][3] = {{"DateStyle", "ISO, MDY", "German, DMY"},
+											  {"IntervalStyle", "postgres", "sql_standard"},
+											  {"TimeZone", "-12", "14.25"},
+											  {"extra_float_digits", "1", "-15"},
+											  {"bytea_output", "hex", "escape"},
+											  {"quote_all_identifiers", "off", "on"},
+											  {"array_nulls", "on", "off"}};
+	uint64 hashes[2];
+
+	is_probing = true;
+	for (int side = 0; side < 2; side++)
+	{
+		int level = NewGUCNestLevel();
+
+		for (int i = 0; i < lengthof(settings); i++)
+			setting_save(settings[i][0], settings[i][side + 1]);
+		hashes[side] = hash_keys(arg);
+		AtEOXact_GUC(true, level);
+	}
+	saw_mutable |= hashes[0] != hashes[1];
+	is_probing = false;
+}
+
+static bool is_date(Oid type)
+{
+	return type == DATEOID || type == TIMESTAMPOID || type == TIMESTAMPTZOID;
+}
+
+/* A built-in function that takes a date or a value of any type is STABLE because it converts it. */
+static bool converts_arguments(Oid function)
+{
+	Oid *types;
+	int count;
+
+	/* age() of one date reads the clock. A folded operator may not name its function yet. */
+	if (!OidIsValid(function) || function >= FirstUnpinnedObjectId || function == F_AGE_TIMESTAMP ||
+		function == F_AGE_TIMESTAMPTZ || func_volatile(function) != PROVOLATILE_STABLE)
+		return false;
+	(void) get_func_signature(function, &types, &count);
+	for (int i = 0; i < count; i++)
+		if (is_date(types[i]) || types[i] == ANYOID || IsPolymorphicType(types[i]))
+			return true;
+	return function == F_CONVERT_TO || strcmp(get_func_name(function), "to_char") == 0;
 }
 
 /*
  * unaccent() is STABLE only because a dictionary can change. Such a change marks the index as outdated
  * (ddl/index_outdated.h), and a build of an outdated index is reported too. follows_setting() judges
- * the calls of functions that print their arguments.
+ * the calls of functions that convert their arguments.
  */
 static bool is_mutable(Oid function, void *context)
 {
@@ -252,7 +300,7 @@ static bool is_mutable(Oid function, void *context)
 	Datum library;
 	bool is_null;
 
-	if (func_volatile(function) == PROVOLATILE_IMMUTABLE || prints_arguments(function))
+	if (func_volatile(function) == PROVOLATILE_IMMUTABLE || converts_arguments(function))
 		return false;
 	row = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(function));
 	library = SysCacheGetAttr(PROCOID, row, Anum_pg_proc_probin, &is_null);
@@ -267,32 +315,44 @@ static bool output_follows_setting(Oid type)
 		   TypeCategory(type) == TYPCATEGORY_GEOMETRIC;
 }
 
+/* The probe cannot vary the catalogs, which the text of an enum needs, or choose another locale. */
+static bool prints_beyond_probe(Node *value)
+{
+	Oid type = getBaseType(exprType(value));
+	Oid output;
+	bool is_varlena;
+
+	type = OidIsValid(get_element_type(type)) ? get_element_type(type) : type;
+	getTypeOutputInfo(type, &output, &is_varlena);
+	if (IsInParallelMode())
+		return func_volatile(output) != PROVOLATILE_IMMUTABLE || output_follows_setting(type);
+	return func_volatile(output) != PROVOLATILE_IMMUTABLE && !is_date(type) && type != INTERVALOID;
+}
+
 static bool call_follows_setting(Oid function, List *arguments)
 {
+	bool is_format = function == F_FORMAT_TEXT_ANY && IsInParallelMode();
+	const Const *constant;
+	const char *pattern;
 	ListCell *cell;
 
-	if (!prints_arguments(function))
+	if (!converts_arguments(function))
 		return function == F_QUOTE_IDENT;
 	foreach (cell, arguments)
-	{
-		Oid type = exprType(lfirst(cell));
-		Oid output;
-		bool is_varlena;
-
-		type = OidIsValid(get_element_type(type)) ? get_element_type(type) : type;
-		getTypeOutputInfo(type, &output, &is_varlena);
-		if (is_mutable(output, NULL) || output_follows_setting(type))
+		if (prints_beyond_probe(lfirst(cell)))
 			return true;
-	}
-	/* format() quotes an identifier for %I. */
-	if (function == F_FORMAT_TEXT_ANY)
-	{
-		const Const *format = linitial(arguments);
-
-		return !IsA(format, Const) || format->constisnull ||
-			   strchr(TextDatumGetCString(format->constvalue), 'I') != NULL;
-	}
-	return false;
+	if (!is_format && strcmp(get_func_name(function), "to_char") != 0)
+		return false;
+	constant = list_nth(arguments, is_format ? 0 : 1);
+	if (!IsA(constant, Const) || constant->constisnull)
+		return true;
+	pattern = TextDatumGetCString(constant->constvalue);
+	if (is_format)
+		return strchr(pattern, 'I') != NULL; /* %I quotes an identifier */
+	/* The locale decides the names after TM, and a number's separators, sign and currency. */
+	return strstr(pattern, "TM") || strstr(pattern, "tm") ||
+		   (TypeCategory(exprType(linitial(arguments))) == TYPCATEGORY_NUMERIC &&
+			strpbrk(pattern, "DGLSdgls"));
 }
 
 /* XML follows xmlbinary, and quoted identifiers follow quote_all_identifiers. */
@@ -303,7 +363,8 @@ static bool follows_setting(Node *node)
 	if (IsA(node, OpExpr))
 		return call_follows_setting(((OpExpr *) node)->opfuncid, ((OpExpr *) node)->args);
 	if (IsA(node, CoerceViaIO))
-		return output_follows_setting(exprType((Node *) ((CoerceViaIO *) node)->arg));
+		return output_follows_setting(exprType((Node *) ((CoerceViaIO *) node)->arg)) ||
+			   prints_beyond_probe((Node *) ((CoerceViaIO *) node)->arg);
 	return IsA(node, XmlExpr);
 }
 
@@ -331,13 +392,13 @@ static bool has_mutable_part(Node *node, void *context)
 		   expression_tree_walker(node, has_mutable_part, NULL);
 }
 
-/* Other languages can read the clock or a file without PostgreSQL's help. */
+/* Other languages can read the clock or a file without PostgreSQL's help. PL/pgSQL needs the probe. */
 static bool is_opaque(Oid function)
 {
 	Oid language = user_code_language(function);
 
 	return OidIsValid(language) && language != SQLlanguageId &&
-		   language != get_language_oid("plpgsql", true);
+		   (language != get_language_oid("plpgsql", true) || IsInParallelMode());
 }
 
 /* SQL and PL/pgSQL plan each of their expressions. A function with mutable parts is not inlined. */
@@ -355,13 +416,15 @@ static PlannedStmt *plan_query(Query *query, const char *text, int options, Para
 	return plan;
 }
 
-/* This also sees the casts of PL/pgSQL's assignments, which are part of no query. */
+/* No hook sees a cast through text, which PL/pgSQL may add by itself, so any user code may convert. */
 static void object_access(ObjectAccessType access, Oid class_id, Oid object, int sub_id, void *arg)
 {
 	if (previous_object_access != NULL)
 		previous_object_access(access, class_id, object, sub_id, arg);
-	if (unlikely(is_watching) && access == OAT_FUNCTION_EXECUTE)
-		saw_mutable |= is_mutable(object, NULL) || is_opaque(object);
+	if (likely(!is_watching) || access != OAT_FUNCTION_EXECUTE)
+		return;
+	saw_mutable |= is_mutable(object, NULL) || is_opaque(object);
+	saw_conversion |= function_is_user_code(object);
 }
 
 /* ---- the state of the keys ---- */

@@ -86,6 +86,13 @@ extern void index_notes_watch_anew(Relation index, bool with_backslashes);
 extern void index_notes_watch(void);
 /* Whether a built-in operation in the folded expressions depends on a setting. */
 extern bool index_notes_keys_follow_setting(Relation index);
+/* Whether the watch has no objection yet, but only index_notes_probe() can judge what it has seen. */
+extern bool index_notes_saw_conversion(void);
+/*
+ * Under a watch, call `hash_keys` with two opposite choices of the settings for input and output.
+ * The watch objects if the results differ, or if the caller catches an error.
+ */
+extern void index_notes_probe(uint64 (*hash_keys)(void *arg), void *arg);
 /* Stop watching. Returns true if a function has used something that is not immutable, or may have. */
 extern bool index_notes_end_watch(void);
 

@@ -462,12 +462,31 @@ HONEST = ["lower($1) || (length($1) * 2)::text", """('{"a": 1}'::jsonb ->> $1)""
           "$1 || (date '2020-01-01' + length($1) - date 'epoch')::text",
           "$1 || (timestamptz '2020-01-01 00:00Z' IS NULL OR interval '1 hour' > '-1 day')::text",
           "array_to_string(ARRAY[$1], ',') || format('%s', $1) || concat($1, 1) || length($1)",
-          r"regexp_replace($1, E'\\s', '')"]
+          r"regexp_replace($1, E'\\s', '')",
+          "format('%L ID', $1) || jsonb_build_object('t', $1, 'n', 1) || to_jsonb(ARRAY[$1])",
+          "ARRAY[$1]::text || encode(convert_to($1, 'UTF8'), 'hex') || to_char(length($1), 'FM00')",
+          "to_char(date '2020-01-01' + length($1), 'YYYY-MM-DD')", "(NOT $1 = 'b')::text",
+          "extract(epoch FROM to_timestamp(length($1)))::text"]
 PARSED = ["$1 || (timestamptz 'now' > 'epoch')::text",
           "$1 || (timestamptz '2020-01-01 00:00' > 'epoch')::text",
           "$1 || (date '01/02/2020' - date 'epoch')::text",
           "$1 || (interval '-1 2:03' > '-1 day')::text", "$1 || ('{NULL}'::text[])[1]",
-          "$1 || ($1 = NULL)::text", r"$1 || 'a\tb'", "format('%I', $1)"]
+          "$1 || ($1 = NULL)::text", r"$1 || 'a\tb'", "format('%I', $1)",
+          "to_timestamp(length($1))::date::text", "ARRAY[length($1) / 7::float8]::text",
+          "to_char(length($1), '9D9')", "to_char(date '2020-01-01' + length($1), 'TMDay')",
+          "$1 || age(date '2020-01-01' + length($1))", "twin($1)"]
+# PL/pgSQL converts these values by itself.
+HIDDEN = """
+    CREATE FUNCTION {0}_return(text) RETURNS date IMMUTABLE LANGUAGE plpgsql
+        AS $$BEGIN RETURN '01/{1}/202' || length($1); END$$;
+    CREATE FUNCTION {0}_declare(text) RETURNS date IMMUTABLE LANGUAGE plpgsql
+        AS $$DECLARE d date := '01/02/2020'; BEGIN RETURN d; END$$;
+    CREATE INDEX {0}_return ON {0} ({0}_return(v));
+    CREATE INDEX {0}_declare ON {0} (v) WHERE {0}_declare(v) < '2020-01-15'"""
+TWINS = """
+    CREATE SCHEMA other;
+    CREATE FUNCTION twin(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';
+    CREATE FUNCTION other.twin(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT upper($1)'"""
 
 
 def wrappers(prefix, bodies):
@@ -479,12 +498,23 @@ def wrappers(prefix, bodies):
 @test
 def a_rebuild_reports_a_body_whose_parsing_depends_on_the_session(c):
     doubtful = wrappers("p_parsed", PARSED)
-    make(c, "CREATE TABLE p (v text)", "; ".join(wrappers("p_honest", HONEST).values()),
+    make(c, TWINS, "CREATE TABLE p (v text)", HIDDEN.format("p", 13),
+         "; ".join(wrappers("p_honest", HONEST + ["other.twin($1)"]).values()),
          "; ".join(doubtful.values()), "INSERT INTO p VALUES ('a')")
     c.execute(2, "REINDEX TABLE p")
     # nodedb.status() would list only the first ones.
-    equal(sorted(re.findall(r"index public\.(p_\w+) may have other", c.log(2))), sorted(doubtful))
-    make(c, "DROP TABLE p")
+    equal(sorted(re.findall(r"index public\.(p_\w+) may have other", c.log(2))),
+          sorted([*doubtful, "p_declare", "p_return"]))
+
+    # A parallel build makes no probe.
+    names = {"q_honest": (HONEST[6], "sql"), "q_zone": (PARSED[8], "sql"),
+             "q_pl": ("$1", "plpgsql")}
+    make(c, "CREATE TABLE q (v text) WITH (parallel_workers = 1); INSERT INTO q VALUES ('a')",
+         *(wrapper(name, *how).replace("IMMUTABLE", "IMMUTABLE PARALLEL SAFE")
+           for name, how in names.items()))
+    c.execute(2, "REINDEX TABLE q")
+    equal(set(re.findall(r"index public\.(q_\w+) may have other", c.log(2))), {"q_pl", "q_zone"})
+    make(c, "DROP TABLE p, q", "DROP FUNCTION twin", "DROP SCHEMA other CASCADE")
 
 
 @test
@@ -499,12 +529,12 @@ def an_update_that_is_hot_on_some_nodes_only_is_reported(c):
     def write(node, sql):
         c.execute(node, "SET app.writer = 1; " + sql)
 
-    def update_with_full_page(node, origin):
+    def update_with_full_page(node, origin, inserter="", updater=""):
         """Only the node's page is full. Return whether each node has moved the row."""
-        write(1, "TRUNCATE h; INSERT INTO h VALUES (1, 'a', repeat('x', 2000))")
+        write(1, inserter + "TRUNCATE h; INSERT INTO h VALUES (1, 'a', repeat('x', 2000))")
         with Session(c, node, "SET app.writer = 1") as session:
             session.execute("BEGIN; INSERT INTO h VALUES (2, 'b', repeat('x', 5000))")
-            write(origin, "UPDATE h SET filler = repeat('y', 2000)")
+            write(origin, updater + "UPDATE h SET filler = repeat('y', 2000)")
             c.wait_caught_up()
         return [c.value(i, "SELECT ctid >= '(1,0)' FROM h") for i in c]
 
@@ -517,7 +547,39 @@ def an_update_that_is_hot_on_some_nodes_only_is_reported(c):
     equal(unverified(c, "h_"), [[], doubtful, doubtful])
     write(1, "SET standard_conforming_strings = off; INSERT INTO h VALUES (3, 'c')")
     equal(unverified(c, "h_")[1], sorted(doubtful + ["h_escape"]))
-    make(c, "DROP TABLE h")
+
+    # The old keys come from another DateStyle, and the new ones agree with the build's.
+    make(c, "DROP INDEX h_escape, " + ", ".join(doubtful), HIDDEN.format("h", 12))
+    update_with_full_page(3, origin=1, inserter="SET DateStyle = 'ISO, DMY';")
+    equal(unverified(c, "h_"), [[], [], ["h_declare", "h_return"]])
+
+    # Only the comparison with the origin's values can see this operator.
+    make(c, "DROP INDEX h_declare, h_return", "CREATE SCHEMA first",
+         "CREATE OPERATOR public.# (LEFTARG = text, RIGHTARG = int, FUNCTION = lpad)",
+         "CREATE OPERATOR first.# (LEFTARG = text, RIGHTARG = int, FUNCTION = repeat)",
+         wrapper("h_path", "$1 # 2", "plpgsql"))
+    update_with_full_page(3, origin=1, updater="SET search_path = first, public;")
+    equal(unverified(c, "h_"), [[], [], ["h_path"]])
+    make(c, "DROP TABLE h", "DROP SCHEMA first CASCADE", "DROP OPERATOR # (text, int)")
+
+
+@long_test
+def online_sharding_and_a_repair_probe_the_keys(c):
+    for table in "mo":
+        make(c, "CREATE TABLE %s (id int PRIMARY KEY, v text)" % table, HIDDEN.format(table, 12),
+             wrapper(table + "_honest", HONEST[8], "plpgsql"),
+             "INSERT INTO %s SELECT g, 'a' FROM generate_series(1, 20) g" % table)
+    c.wait_caught_up()
+    behind_its_back(c, FAILING, "m", "DELETE FROM m WHERE id = 1")
+    c.execute(1, "SELECT nodedb.compare_tables()")
+    wait_repaired(c, FAILING, "m")
+    equal(set(re.findall(r"index public\.m_(\w+) may have other", c.log(FAILING))),
+          {"declare", "return"})
+    with Session(c, 1, "SET nodedb.shard_online_size = 0") as session:
+        session.execute("SELECT nodedb.create_distributed_table('o', 'id', shards => 2)")
+    status = c.value(1, "SELECT nodedb.status()")
+    assert "_o_return_idx may have other keys" in status and "honest" not in status, status
+    make(c, "DROP TABLE m, o")
 
 
 @test

@@ -12,7 +12,7 @@
  * 2. The insertion waits for a local transaction that has a conflicting key, so that the guard
  *    aborts it. If the index is set aside there is no such transaction (index_aside.h).
  * 3. A HOT update keeps the row's old keys, and any other gets the origin's new values. If this node
- *    and the origin choose differently, the functions are watched for that row (check_keys()).
+ *    and the origin choose differently, that row's keys are computed again (check_keys()).
  */
 #include "apply_fit.h"
 #include "apply_internal.h"
@@ -52,6 +52,7 @@ typedef struct ApplyIndex
 	List *expressions;
 	IndexNotes *notes; /* read before the first evaluation of user code */
 	bool is_checked;   /* check_keys() has prepared the expressions under a watch */
+	bool converts;	   /* a watch has asked for index_notes_probe() */
 	bool has_escapes;  /* it has met a row with INDEX_ROW_ESCAPES */
 
 	TupleTableSlot *row; /* the row that the origin's values belong to, or NULL */
@@ -106,9 +107,13 @@ typedef struct Evaluation
 	Rights caller;
 } Evaluation;
 
+/* The rows of a move or a repair have keys on other nodes already, which this node may miss. */
+static bool is_old_row(const ApplyTable *table)
+{
+	return table->repairing || OidIsValid(held_rows_loading);
+}
+
 /*
- * The rows of a move or a repair have keys on other nodes already, which this node may miss.
- *
  * Checks are frequent and regular expressions are common, so a check counts backslashes only if the
  * build or a writer has had standard_conforming_strings off.
  */
@@ -116,7 +121,10 @@ static Evaluation begin_evaluation(ApplyIndex *index, bool is_check)
 {
 	ApplyTable *table = index->table;
 	Evaluation evaluation = {.guc_level = NewGUCNestLevel()};
-	bool is_old_row = is_check || table->repairing || OidIsValid(held_rows_loading);
+	bool has_keys = is_check || is_old_row(table);
+	/* With the writer's search path, a check would only repeat what the origin has computed. */
+	bool is_like_rebuild = is_check && !is_old_row(table);
+	Oid owner = table->rel->rd_rel->relowner;
 
 	if (index->notes == NULL && index_values_call_user_code(index->rel))
 	{
@@ -125,17 +133,20 @@ static Evaluation begin_evaluation(ApplyIndex *index, bool is_check)
 		index->notes = index_notes_read(index->rel);
 		MemoryContextSwitchTo(caller);
 	}
+	if (is_like_rebuild)
+		evaluation.caller = rights_of_role(owner, GetConfigOptionResetString("search_path"));
 	if (index->notes != NULL)
-		index_notes_use_settings(index->notes, table->rel->rd_rel->relowner);
-	evaluation.caller = apply_as_writer(table->rel);
+		index_notes_use_settings(index->notes, owner);
+	if (!is_like_rebuild)
+		evaluation.caller = apply_as_writer(table->rel);
 	evaluation.is_watched =
-		index->notes != NULL && index->notes->key_state == KEYS_TRUSTED && is_old_row;
+		index->notes != NULL && index->notes->key_state == KEYS_TRUSTED && has_keys;
 	if (evaluation.is_watched && !index->is_prepared)
 		index_notes_watch_anew(index->rel,
 							   !is_check || index->has_escapes || !standard_conforming_strings);
 	else if (evaluation.is_watched)
 		index_notes_watch();
-	if (is_old_row && !index->is_prepared &&
+	if (has_keys && !index->is_prepared &&
 		(index_outdated_count_changes(RelationGetRelid(index->rel)) > 0 ||
 		 (index->notes == NULL && index_notes_keys_follow_setting(index->rel))))
 		index_notes_report(index->rel);
@@ -145,6 +156,7 @@ static Evaluation begin_evaluation(ApplyIndex *index, bool is_check)
 
 static void end_evaluation(ApplyIndex *index, const Evaluation *evaluation)
 {
+	index->converts |= evaluation->is_watched && index_notes_saw_conversion();
 	apply_as_end(&evaluation->caller);
 	AtEOXact_GUC(false, evaluation->guc_level);
 	if (evaluation->is_watched && index_notes_end_watch())
@@ -488,6 +500,29 @@ static bool is_injected(const ApplyIndex *index)
 	return ++counts.insertions == apply_failing_insertion;
 }
 
+static uint64 hash_keys(void *arg)
+{
+	ApplyIndex *index = arg;
+
+	return index_values_hash_row(index->predicate, index->expressions, index->types,
+								 GetPerTupleExprContext(index->table->estate));
+}
+
+/* Returns `own` if the origin has sent no values. */
+static uint64 hash_sent_keys(const Insertion *insertion, uint64 own)
+{
+	ApplyIndex *index = insertion->index;
+	uint64 hash = find_values(index, insertion->slot, insertion->sent) ? 1 : 0;
+
+	if (hash != 0 && index->row == NULL)
+		return own;
+	for (int i = 0; hash != 0 && i < index->n_expressions; i++)
+		hash = index_values_hash(&index->types[i], index->values[i], index->nulls[i], hash);
+	index->row = NULL;
+	return hash;
+}
+
+/* The old keys may come from any session, so agreement with the origin is not enough. */
 static void evaluate_under_watch(void *arg)
 {
 	const Insertion *insertion = arg;
@@ -495,14 +530,15 @@ static void evaluate_under_watch(void *arg)
 	ExprContext *context = GetPerTupleExprContext(index->table->estate);
 	MemoryContext caller = MemoryContextSwitchTo(context->ecxt_per_tuple_memory);
 	Evaluation evaluation = begin_evaluation(index, true);
-	ListCell *cell;
-	bool is_null;
+	uint64 own;
 
 	context->ecxt_scantuple = insertion->slot;
-	if (evaluation.is_watched && ExecQual(index->predicate, context))
-		foreach (cell, index->expressions)
-			(void) ExecEvalExpr(lfirst(cell), context, &is_null);
+	own = evaluation.is_watched ? hash_keys(index) : 0;
+	if (evaluation.is_watched && (index->converts || index_notes_saw_conversion()))
+		index_notes_probe(hash_keys, index);
 	end_evaluation(index, &evaluation);
+	if (evaluation.is_watched && hash_sent_keys(insertion, own) != own)
+		index_notes_report(index->rel);
 	MemoryContextSwitchTo(caller);
 }
 
@@ -512,7 +548,7 @@ static void check_keys(ApplyTable *table, TupleTableSlot *slot, const NdReader *
 	for (int i = 0; i < table->n_indexes; i++)
 	{
 		ApplyIndex *index = &table->indexes[i];
-		Insertion insertion = {index, slot};
+		Insertion insertion = {index, slot, sent};
 
 		/* The answer for an index without user code is the same for all rows. */
 		if (index->fingerprint == 0 || !index->takes_entries ||
@@ -551,10 +587,9 @@ void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, const N
 								bool update, bool summaries)
 {
 	bool is_careful = apply_index_is_careful(table);
+	bool needs_check = (sent_flags(sent) & INDEX_ROW_ESCAPES) != 0;
 
 	slot->tts_tableOid = RelationGetRelid(table->rel);
-	if (unlikely(sent_flags(sent) & INDEX_ROW_ESCAPES))
-		check_keys(table, slot, sent);
 	for (int i = 0; i < table->n_indexes; i++)
 	{
 		ApplyIndex *index = &table->indexes[i];
@@ -572,10 +607,13 @@ void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, const N
 			insert_entry(&insertion, &index->rel);
 		}
 		index->row = NULL;
+		needs_check |= index->converts && is_old_row(table);
 		if (insertion.needs_recheck)
 			apply_recheck_add(table->rechecks, table->rel, &slot->tts_tid,
 							  RelationGetRelid(index->rel));
 	}
+	if (unlikely(needs_check))
+		check_keys(table, slot, sent);
 	apply_index_use(INDEX_USE_NONE, NULL, NULL);
 	ResetPerTupleExprContext(table->estate);
 }

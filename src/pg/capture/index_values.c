@@ -19,6 +19,7 @@
 
 #include "access/detoast.h"
 #include "access/genam.h"
+#include "access/heapam.h"
 #include "access/heaptoast.h"
 #include "access/htup_details.h"
 #include "access/sysattr.h"
@@ -31,6 +32,7 @@
 #include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/ruleutils.h"
+#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 /* ---- definitions ---- */
@@ -241,20 +243,25 @@ static struct
 	HTAB *tables;
 } prepared;
 
+static ValueType *describe_types(Relation index)
+{
+	List *types = index_values_types(index);
+	ValueType *result = palloc0(Max(list_length(types), 1) * sizeof(ValueType));
+
+	for (int i = 0; i < list_length(types); i++)
+		value_type_init(&result[i], list_nth_oid(types, i), CurrentMemoryContext);
+	return result;
+}
+
 static PreparedIndex *prepare_index(Relation index)
 {
 	PreparedIndex *result = palloc0(sizeof(PreparedIndex));
 	Node *stored = (Node *) index_notes_expressions(index);
-	List *types = index_values_types(index);
-	ListCell *cell;
 
 	index_values_note_write(index);
 	result->oid = RelationGetRelid(index);
 	result->fingerprint = index_values_fingerprint(index);
-	result->types = palloc0(Max(list_length(types), 1) * sizeof(ValueType));
-	foreach (cell, types)
-		value_type_init(&result->types[foreach_current_index(cell)], lfirst_oid(cell),
-						CurrentMemoryContext);
+	result->types = describe_types(index);
 	pull_varattnos(stored, 1, &result->inputs);
 	result->is_compiled = !may_read_session(stored);
 	return result;
@@ -529,6 +536,81 @@ List *index_values_compute(Relation rel, const RelationInfo *info, TupleTableSlo
 	}
 	MemoryContextSwitchTo(caller);
 	return results;
+}
+
+/* ---- hashes ---- */
+
+/* Computed values of an extension's type may have undefined padding, so their text is hashed. */
+uint64 index_values_hash(ValueType *type, Datum value, bool is_null, uint64 hash)
+{
+	const char *data = "";
+	char scratch[8];
+	Size len = 0;
+
+	if (!is_null && OidIsValid(type->base))
+	{
+		int level = value_settings_begin(type->settings);
+
+		value_view(type, value, scratch, &data, &len);
+		value_settings_end(level);
+	}
+	return nd_checksum(data, len, hash + is_null);
+}
+
+uint64 index_values_hash_row(ExprState *predicate, List *expressions, ValueType *types,
+							 ExprContext *context)
+{
+	MemoryContext caller = MemoryContextSwitchTo(context->ecxt_per_tuple_memory);
+	uint64 hash = ExecQual(predicate, context) ? 1 : 0;
+
+	for (int i = 0; hash != 0 && i < list_length(expressions); i++)
+	{
+		bool is_null;
+		Datum value = ExecEvalExpr(list_nth(expressions, i), context, &is_null);
+
+		hash = index_values_hash(&types[i], value, is_null, hash);
+	}
+	MemoryContextSwitchTo(caller);
+	return hash;
+}
+
+/* Both calls of a probe use one snapshot. */
+static uint64 hash_table(void *index)
+{
+	Relation table = table_open(((Relation) index)->rd_index->indrelid, NoLock);
+	EState *estate = CreateExecutorState();
+	ExprContext *context = GetPerTupleExprContext(estate);
+	ExprState *predicate = ExecPrepareQual(RelationGetIndexPredicate(index), estate);
+	List *expressions = ExecPrepareExprList(RelationGetIndexExpressions(index), estate);
+	ValueType *types = describe_types(index);
+	TableScanDesc scan = heap_beginscan(table, GetActiveSnapshot(), 0, NULL, NULL,
+										SO_TYPE_SEQSCAN | SO_ALLOW_STRAT | SO_ALLOW_PAGEMODE);
+	uint64 hash = 0;
+
+	context->ecxt_scantuple = table_slot_create(table, &estate->es_tupleTable);
+	while (heap_getnextslot(scan, ForwardScanDirection, context->ecxt_scantuple))
+	{
+		hash = hash * 31 + index_values_hash_row(predicate, expressions, types, context);
+		ResetExprContext(context);
+	}
+	heap_endscan(scan);
+	ExecResetTupleTable(estate->es_tupleTable, true);
+	FreeExecutorState(estate);
+	table_close(table, NoLock);
+	return hash;
+}
+
+static void probe_table(void *index)
+{
+	PushActiveSnapshot(GetLatestSnapshot());
+	index_notes_probe(hash_table, index);
+	PopActiveSnapshot();
+}
+
+void index_values_probe_table(Relation index)
+{
+	if (index_notes_saw_conversion())
+		(void) subtransaction_try(probe_table, index_values_error_is_own, index);
 }
 
 /* ---- encoding ---- */

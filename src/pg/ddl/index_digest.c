@@ -178,6 +178,9 @@ bool index_digest_watch(Relation table, Relation index)
 
 void index_digest_end_watch(Relation index, bool has_computed_keys, bool is_digested)
 {
+	/* A build on all nodes has the same settings everywhere, but concurrent writers have their own. */
+	if (has_computed_keys && (!is_everywhere || !index->rd_index->indisvalid))
+		index_values_probe_table(index);
 	if (!index_notes_end_watch())
 		return;
 	if (is_digested)
@@ -207,27 +210,12 @@ static uint64 hash_inputs(DigestedBuild *build, TupleTableSlot *row)
 	return hash;
 }
 
-/* Computed values of an extension's type may have undefined padding, so their text is hashed. */
 static uint64 hash_keys(DigestedBuild *build, const Datum *values, const bool *nulls)
 {
 	uint64 hash = nd_checksum("", 0, 1);
 
 	for (int i = 0; i < build->own.info->ii_NumIndexKeyAttrs; i++)
-	{
-		ValueType *type = &build->key_types[i];
-		const char *data = "";
-		char scratch[8];
-		Size len = 0;
-
-		if (!nulls[i] && OidIsValid(type->base))
-		{
-			int level = value_settings_begin(type->settings);
-
-			value_view(type, values[i], scratch, &data, &len);
-			value_settings_end(level);
-		}
-		hash = nd_checksum(data, len, hash + nulls[i]);
-	}
+		hash = index_values_hash(&build->key_types[i], values[i], nulls[i], hash);
 	return hash;
 }
 

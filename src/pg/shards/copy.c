@@ -29,6 +29,7 @@
 #include "shards.h"
 #include "online.h"
 
+#include "capture/index_values.h"
 #include "index_notes.h"
 #include "util/rights.h"
 
@@ -703,6 +704,7 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	IndexStmt  *stmt;
 	Relation	built;
 	bool		may_differ;
+	Rights		before;
 	IndexNotes *notes = index_notes_read(index);
 	int			level = NewGUCNestLevel();
 
@@ -715,8 +717,11 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	index_notes_watch_anew(index, true);
 	(void) pg_define_index(RelationGetRelid(h->rel), stmt);
 	CommandCounterIncrement();
-	may_differ = index_notes_end_watch();
 	built = index_open(get_relname_relid(stmt->idxname, RelationGetNamespace(h->rel)), AccessShareLock);
+	before = rights_of_role(c->owner, NULL);
+	index_values_probe_table(built);
+	rights_back(&before);
+	may_differ = index_notes_end_watch();
 	notes->has_digest = false;
 	notes->key_state = KEYS_TRUSTED;
 	if (index_notes_exist(index))
