@@ -2,26 +2,28 @@
 """A schema change that a newer minor version of PostgreSQL refuses, and that was committed without
 the newer nodes, stops them until they are repaired or it is discarded (docs/upgrading.md).
 
-Only one minor version is installed. On the "newer" nodes, a function that the command calls raises
-the error instead, so the applier sees the same thing: a replayed command that fails with 0A000.
+Only one minor version is installed. On the "newer" nodes, the function of a new index is volatile
+instead, so the applier sees the same thing: PostgreSQL refuses a replayed command. A function that
+raises an error would not do, because the node would only set the index aside.
 """
 from harness import Cluster, equal, fails, long_program, main, poll, same_everywhere, setup, test
 from scenario import local
 from stuck import discard
 from unprepared import unprepared
 
-FUNCTION = "CREATE OR REPLACE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$%s$$"
-ACCEPTS = "BEGIN RETURN $1; END"
-REFUSES = "BEGIN RAISE feature_not_supported USING MESSAGE = 'now refused'; END"
+FUNCTION = ("CREATE OR REPLACE FUNCTION %s(int) RETURNS int %s LANGUAGE plpgsql"
+            " AS 'BEGIN RETURN $1; END'")
+ACCEPTS = "IMMUTABLE"
+REFUSES = "VOLATILE"
 
 long_program()
 setup(nodes=3)
 
 
-def define_locally(c: Cluster, node: int, function: str, body: str) -> None:
+def define_locally(c: Cluster, node: int, function: str, volatility: str) -> None:
     with c.connect(node, consistency="local") as session:
         session.execute("SET nodedb.replicate_ddl = off")
-        session.execute(FUNCTION % (function, body))
+        session.execute(FUNCTION % (function, volatility))
 
 
 def change_schema_on_older_node(c: Cluster, table: str, newer: list[int]) -> None:
@@ -40,7 +42,7 @@ def expect_stopped(c: Cluster, node: int, table: str, state: str) -> None:
     """The node names the cause and answers no strong read, and the others continue."""
     poll(state, lambda: state in local(c, node, "SELECT nodedb.status()"))
     status = local(c, node, "SELECT nodedb.status()")
-    equal("now refused" in status, True, status)
+    equal("must be marked IMMUTABLE" in status, True, status)
     c.execute(2, "INSERT INTO %s VALUES (2)" % table)
     with c.connect(node) as session:
         session.execute("SET nodedb.commit_timeout = 500")
