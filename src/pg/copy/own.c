@@ -108,6 +108,7 @@ List *own_query(const char *query)
 	/* These settings include local reads, because a node that needs a copy cannot catch up. */
 	background_settings();
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
+	SetConfigOption("quote_all_identifiers", "off", PGC_SUSET, PGC_S_OVERRIDE);
 	if (begins)
 		background_begin();
 	before = rights_of_nodedb(NULL);

@@ -208,8 +208,8 @@ void standalone_sql(const char *database, const char *script)
 		psprintf("--search_path=%s", RIGHTS_OWN_PATH), "--allow_system_table_mods=on",
 		/* The sender's tablespaces arrive as directories. */
 		"--allow_in_place_tablespaces=on", "--nodedb.replicate_ddl=off",
-		inherit_setting("shared_preload_libraries"), inherit_setting("dynamic_library_path"),
-		inherit_setting("nodedb.database"),
+		"--quote_all_identifiers=off", inherit_setting("shared_preload_libraries"),
+		inherit_setting("dynamic_library_path"), inherit_setting("nodedb.database"),
 		psprintf("--max_prepared_transactions=%d", control->max_prepared_xacts),
 		psprintf("--max_connections=%d", Max(control->MaxConnections, MaxConnections)),
 		psprintf("--max_locks_per_transaction=%d", Max(control->max_locks_per_xact, 64)),
