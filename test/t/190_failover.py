@@ -283,11 +283,17 @@ def a_tuple_id_alone_is_refused_across_shards(c):
     for node in 1, HERE:
         with c.connect(node) as session:
             for refused in (batch.format("ctid", "ctid"), batch.format("ctid::text", "ctid::text"),
+                            batch.format("ctid", "ctid") + ", tableoid",
+                            "DELETE FROM spread WHERE ctid IS NOT DISTINCT FROM '(0,1)'",
+                            "SELECT FROM (SELECT ctid AS c FROM spread) s WHERE c = '(0,1)'",
                             "SELECT * FROM spread WHERE ctid = '(0,1)'"):
                 fails("0A000", session.execute, refused)
             equal(session.execute(batch.format("(tableoid, ctid)", "tableoid, ctid")), [("t",)])
             equal(session.execute("SELECT id FROM spread WHERE id = 50 AND ctid IN"
                                   " (SELECT ctid FROM spread WHERE id = 50)"), [("50",)])
+            equal(session.execute("SELECT id FROM spread WHERE (id, ctid) IN"
+                                  " (SELECT id, ctid FROM spread WHERE id % 51 = 0)"), [("51",)])
+            session.execute("UPDATE spread SET id = id WHERE (ctid::text::point)[0] = 5")
             session.execute("DELETE FROM spread a USING spread b"
                             " WHERE a.id = b.id AND a.ctid < b.ctid")
     equal(c.value(1, "SELECT count(*) FROM spread WHERE ctid >= '(0,0)'"), "98")

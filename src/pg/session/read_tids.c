@@ -16,12 +16,13 @@
  *    brings a ctid does not, because a client might repeat it on its next connection.
  * 5. A tuple ID that no row can have is a *page bound*. Batches between such bounds must all read the
  *    same sources, and a statement with the bound (0,0) begins a new series.
- * 6. The shards of a table have the same ctids. A statement that matches ctids across shards must name
- *    tableoid too, because it was probably written for the table before it was sharded.
+ * 6. A statement that reads several shards of a table does not identify rows by ctid alone
+ *    (tid_match.h).
  */
 #include "read_internal.h"
 
 #include "tid_flow.h"
+#include "tid_match.h"
 
 #include "placement.h"
 #include "remote/remote.h"
@@ -34,7 +35,6 @@
 #include "access/xact.h"
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
-#include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
@@ -111,8 +111,7 @@ static Oid root_of(Oid relid)
 
 /* ---- the plan ---- */
 
-/* The tables of which the plan names this system column. */
-static List *list_named_roots(const PlannedStmt *plan, AttrNumber column)
+static List *list_named_roots(const PlannedStmt *plan)
 {
 	List *roots = NIL;
 	ListCell *cell;
@@ -122,7 +121,8 @@ static List *list_named_roots(const PlannedStmt *plan, AttrNumber column)
 		const pg_wanted_rights *table = lfirst(cell);
 
 		if (table->relid >= FirstNormalObjectId &&
-			bms_is_member(column - FirstLowInvalidHeapAttributeNumber, table->selectedCols))
+			bms_is_member(SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber,
+						  table->selectedCols))
 			roots = list_append_unique_oid(roots, root_of(table->relid));
 	}
 	return roots;
@@ -555,27 +555,17 @@ static void remember_shown_tids(TidUse *use, const PlannedStmt *plan)
 			((PlanState *) lfirst(cell))->ExecProcNode = run_and_note_row;
 }
 
-static bool is_shard(Oid relid)
-{
-	HeapTuple key = SearchSysCacheCopy1(PARTRELID, ObjectIdGetDatum(root_of(relid)));
-
-	return key != NULL &&
-		   ((Form_pg_partitioned_table) GETSTRUCT(key))->partstrat == PARTITION_STRATEGY_HASH;
-}
-
 /* Invariant 6. A statement whose conditions select one shard is safe. */
-static void refuse_several_shards(const List *sources, const List *with_tableoid)
+static void refuse_several_shards(const List *sources)
 {
 	List *roots = NIL;
 	const ListCell *cell;
 
 	foreach (cell, sources)
 	{
-		Oid relid = ((const TidSource *) lfirst(cell))->relid;
-		Oid root = root_of(relid);
+		Oid root = root_of(((const TidSource *) lfirst(cell))->relid);
 
-		if (list_member_oid(roots, root) && !list_member_oid(with_tableoid, root) &&
-			is_shard(relid))
+		if (list_member_oid(roots, root) && tid_match_distribution_column(root) >= 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					 errmsg("cannot identify rows of sharded table \"%s\" by ctid alone",
@@ -590,10 +580,7 @@ static void refuse_several_shards(const List *sources, const List *with_tableoid
 void read_tids_started(QueryDesc *query)
 {
 	const PlannedStmt *plan = query->plannedstmt;
-	TidUse use = {.roots = list_named_roots(plan, SelfItemPointerAttributeNumber),
-				  .range_table = plan->rtable};
-	bool changes_rows = plan->hasModifyingCTE ||
-						(plan->commandType != CMD_SELECT && plan->commandType != CMD_INSERT);
+	TidUse use = {.roots = list_named_roots(plan), .range_table = plan->rtable};
 	TidFlow flow;
 	bool brings_tids;
 	ListCell *cell;
@@ -602,8 +589,8 @@ void read_tids_started(QueryDesc *query)
 		return;
 	flow = tid_flow_of(plan, query->params);
 	(void) examine_node(query->planstate, &use);
-	if (flow.matches || (flow.converts && changes_rows))
-		refuse_several_shards(use.sources, list_named_roots(plan, TableOidAttributeNumber));
+	if (flow.ignores_shard)
+		refuse_several_shards(use.sources);
 	foreach (cell, flow.known)
 		add_known_tid(&use, lfirst(cell));
 	use.brings_unknown = flow.converts || (flow.brings_unknown && flow.matches);

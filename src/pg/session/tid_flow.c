@@ -7,12 +7,13 @@
  */
 #include "tid_flow.h"
 
+#include "tid_match.h"
+
 #include "util/user_code.h"
 
 #include "access/sysattr.h"
 #include "access/transam.h"
 #include "catalog/pg_language.h"
-#include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "nodes/nodeFuncs.h"
@@ -27,12 +28,14 @@
 #define FLOW_SHOWS 1
 #define FLOW_CONVERTS 2
 #define FLOW_MATCHES 4
+#define FLOW_IGNORES_SHARD 8
 
 typedef struct Examination
 {
 	List *queries;		 /* the current query, then those around it */
 	bool is_in_result;	 /* the current expression is returned or stored by the statement */
 	int condition_depth; /* above 0, it only decides which rows the statement uses */
+	List *conditions;	 /* those of the current query that AND joins to the expression */
 	int flags;
 	List *inputs; /* the expressions at which tuple IDs enter */
 } Examination;
@@ -119,13 +122,6 @@ static void examine_column(Var *var, Examination *exam)
 		exam->inputs = lappend(exam->inputs, var);
 }
 
-static bool is_match(const Node *node)
-{
-	Oid test = IsA(node, OpExpr) ? ((const OpExpr *) node)->opno : InvalidOid;
-
-	return IsA(node, ScalarArrayOpExpr) || test == TIDEqualOperator;
-}
-
 static bool comes_from_subquery(const Node *node)
 {
 	return IsA(node, SubLink) ||
@@ -140,8 +136,11 @@ static void examine_value(Node *node, Examination *exam)
 
 	if (takes_tid && (is_opaque || !(gives_tid || is_test_or_count(node))))
 		note_conversion(exam);
-	if (takes_tid && is_match(node))
-		exam->flags |= FLOW_MATCHES;
+	if (tid_match_is_test(node))
+		exam->flags |=
+			FLOW_MATCHES |
+			(tid_match_ignores_shard(node, exam->conditions, exam->queries) ? FLOW_IGNORES_SHARD
+																			: 0);
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
 		exam->inputs = lappend(exam->inputs, node);
 }
@@ -153,10 +152,13 @@ static bool examine(Node *node, Examination *exam);
 static void examine_query(Query *query, Examination *exam)
 {
 	bool was_in_result = exam->is_in_result;
+	List *conditions = exam->conditions;
 
 	exam->queries = lcons(query, exam->queries);
 	exam->is_in_result = false;
+	exam->conditions = NIL;
 	(void) query_tree_walker(query, examine, exam, 0);
+	exam->conditions = conditions;
 	exam->is_in_result = was_in_result;
 	exam->queries = list_delete_first(exam->queries);
 }
@@ -210,6 +212,14 @@ static bool examine(Node *node, Examination *exam)
 		examine_entry((TargetEntry *) node, exam);
 	else if (IsA(node, Aggref))
 		examine_aggregate((Aggref *) node, exam);
+	else if (is_andclause(node))
+	{
+		List *outer = exam->conditions;
+
+		exam->conditions = list_concat_copy(outer, ((BoolExpr *) node)->args);
+		(void) expression_tree_walker(node, examine, exam);
+		exam->conditions = outer;
+	}
 	else if (IsA(node, FromExpr))
 	{
 		exam->condition_depth++;
@@ -334,7 +344,8 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_SHOWS | FLOW_CONVERTS;
 	TidFlow flow = {.shows = (flags & FLOW_SHOWS) != 0,
 					.converts = (flags & FLOW_CONVERTS) != 0,
-					.matches = (flags & FLOW_MATCHES) != 0};
+					.matches = (flags & FLOW_MATCHES) != 0,
+					.ignores_shard = (flags & FLOW_IGNORES_SHARD) != 0};
 	const ListCell *cell;
 
 	for_each_from(cell, examined, 1) flow.brings_unknown |=
