@@ -170,6 +170,8 @@ def a_stuck_node_accepts_repairs(c):
     equal(rows(c, 2, "gone"), "1")
     c.execute(2, "INSERT INTO gone VALUES (2)")
     same_everywhere(c, "gone")
+    equal(c.execute(2, "SELECT label FROM pg_seclabel WHERE classoid = 'pg_type'::regclass"
+                       " AND objoid IN ('gone'::regtype, 'gone[]'::regtype)"), [], "local labels")
     c.expect_difference(r"public\.odd")
 
 
