@@ -239,6 +239,18 @@ check_altered(DdlCommand *c)
 	}
 }
 
+/* The row type of a plain table, or its array. It has the table's scope, also if a repair has created a replicated table on one node. */
+static bool
+is_row_type_of_table(const ObjectAddress *object)
+{
+	Oid			element;
+
+	if (object->classId != TypeRelationId)
+		return false;
+	element = get_element_type(object->objectId);
+	return get_rel_relkind(get_typ_typrelid(OidIsValid(element) ? element : object->objectId)) == RELKIND_RELATION;
+}
+
 static void
 finish_node(DdlCommand *c)
 {
@@ -265,7 +277,7 @@ finish_node(DdlCommand *c)
 				 relkind != RELKIND_PARTITIONED_TABLE && relkind != RELKIND_COMPOSITE_TYPE))
 				continue;		/* tables say it by their access method */
 		}
-		else if (OidIsValid(ddl_owning_table(object)) || IsSharedRelation(object->classId))
+		else if (OidIsValid(ddl_owning_table(object)) || IsSharedRelation(object->classId) || is_row_type_of_table(object))
 			continue;
 		/* sequences of a local table, its row type: they go with it */
 		if (ddl_object_scope(object) == DDL_CLUSTER)
