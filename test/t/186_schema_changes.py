@@ -11,7 +11,7 @@ import replicas
 from cluster import BIN, poll
 from lock_sessions import Load
 from pq import Error
-from scenario import Session, make, same_schema
+from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
 import untidy
 
 setup(nodes=3, factor=1, init_options="data_groups => 4")
@@ -340,6 +340,71 @@ def a_replay_skips_only_the_checks_of_foreign_keys(c):
         ALTER TABLE down ADD twin bigint GENERATED ALWAYS AS (same(id)) STORED
     """, with_messages=False)
     same_rows(c, "up", "down", "secret")
+
+
+def await_lock(c, node, condition):
+    poll("a lock on node %d with %s" % (node, condition),
+         lambda: local(c, node, "SELECT count(*) FROM pg_locks WHERE " + condition) != "0",
+         SECONDS, 0.02)
+
+
+def make_sharded(c, table, extra=""):
+    """Return a key of the shard that each node stores."""
+    make(c, "CREATE TABLE %s (id int PRIMARY KEY, n int%s)" % (table, extra),
+         "INSERT INTO %s SELECT g, 0 FROM generate_series(1, 30) g" % table,
+         "SELECT nodedb.create_distributed_table('%s', 'id', 3)" % table)
+    return {HOLDER[2 + shard]: c.value(1, "SELECT min(id) FROM %s_%d" % (table, shard))
+            for shard in range(3)}
+
+
+def reshard_past_remote_reader(c, table, extra, place):
+    """The reader's branch holds a shard on node `place`, and its UPDATE waits on node 1. That wait
+    is past its deadlock_timeout when the command on node 2 closes the cycle."""
+    keys = make_sharded(c, table, extra)
+    update = "UPDATE %s SET n = 1 WHERE id = " % table
+    with Session(c, 1, "SET deadlock_timeout = 50") as reader, c.connect(2) as holder, \
+            Session(c, 2, "SET lock_timeout = '1h'") as session:
+        reader.execute("BEGIN; SELECT FROM %s WHERE id = %s" % (table, keys[place]))
+        holder.execute("BEGIN; " + update + keys[2])
+        session.start("SELECT nodedb.change_shard_count('%s', 2)" % table)
+        await_lock(c, 1, "relation = '%s'::regclass AND mode = 'ExclusiveLock'" % table)
+        reader.start(update + keys[place])
+        await_lock(c, 1, "pid = %d AND clock_timestamp() - waitstart > '0.5 s'" % reader.pid)
+        holder.execute("COMMIT")
+        equal(reader.end(), "40001", table)
+        reader.execute("ROLLBACK")
+        equal(session.end(), "ok", table)
+    equal(c.execute(3, "SELECT count(*), sum(n) FROM " + table), [("30", "1")])
+
+
+@test
+def resharding_fails_a_waiting_writer_whose_branch_has_read(c):
+    reshard_past_remote_reader(c, "read_elsewhere", "", 3)
+
+
+@long_test
+def resharding_fails_a_waiting_writer_whose_branch_is_at_the_origin(c):
+    reshard_past_remote_reader(c, "read_at_origin", "", 2)
+    make(c, "CREATE TABLE read_parent (id int PRIMARY KEY)")
+    reshard_past_remote_reader(c, "read_child", ", parent int REFERENCES read_parent", 2)
+
+
+@long_test
+def a_reader_that_writes_does_not_fail_the_preparation_of_resharding(c):
+    keys = make_sharded(c, "read_late")
+    with Session(c, 1) as reader, Session(c, 2) as session:
+        stop_applier(c, 1, "bulk-read")
+        session.start("SELECT nodedb.change_shard_count('read_late', 2)")
+        stopped(c, 1, "bulk-read")
+        reader.execute("BEGIN; SELECT FROM read_late WHERE id = " + keys[1])
+        local(c, 1, "ALTER SYSTEM RESET nodedb.stop_at")
+        local(c, 1, "SELECT pg_reload_conf()")
+        release(c, 1, "bulk-read")
+        await_lock(c, 1, "mode = 'AccessExclusiveLock' AND clock_timestamp() - waitstart > '0.1 s'")
+        reader.start("UPDATE read_late SET n = 1 WHERE id = " + keys[1])
+        equal(reader.end(), "40001")
+        reader.execute("ROLLBACK")
+        equal(session.end(), "ok")
 
 
 @long_test

@@ -66,6 +66,22 @@ static void a_check_that_came_before_the_cycle_does_not_count(void **state)
 	expect_verdicts("victim 31");
 }
 
+static void a_preferred_wait_fails_last(void **state)
+{
+	LockWait *other = add_wait(21, 5000, 3600000);
+	LockWait *preferred = add_wait(31, 2000, LOCKS_PREFERRED);
+
+	(void) state;
+	cross_locks(0);
+	expect_verdicts("");
+	other->timeout_ms = 1000;
+	expect_verdicts("victim 21");
+
+	*other = (LockWait){.pid = 21, .id = 121, .age_ms = 5000, .timeout_ms = 3600000};
+	preferred->age_ms = LOCKS_PREFERRED_TIMEOUT_MS;
+	expect_verdicts("victim 31");
+}
+
 static void a_shorter_timeout_fails_first_and_alone(void **state)
 {
 	(void) state;
@@ -238,6 +254,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		KIT_TEST(the_first_check_that_sees_the_cycle_fails),
 		KIT_TEST(a_check_that_came_before_the_cycle_does_not_count),
+		KIT_TEST(a_preferred_wait_fails_last),
 		KIT_TEST(a_shorter_timeout_fails_first_and_alone),
 		KIT_TEST(each_cycle_has_one_victim_and_bystanders_have_none),
 		KIT_TEST(both_rounds_must_show_the_same_waits),

@@ -5,7 +5,8 @@
  * that its owner has not got on all nodes yet. A cycle with a soft edge is broken without an error.
  *
  * For other cycles the victim is the one that PostgreSQL would choose. There every waiter checks
- * once, when its deadlock_timeout expires, and the first one that finds a cycle fails.
+ * once, when its deadlock_timeout expires, and the first one that finds a cycle fails. A wait with
+ * LOCKS_PREFERRED is the exception (locks.h).
  *
  * Invariants:
  * 1. Only waits and edges that two rounds in a row have shown are used.
@@ -256,6 +257,11 @@ static bool trim_graph(Search *s)
 	return left;
 }
 
+static bool is_younger(const LockWait *wait, int64_t age_ms)
+{
+	return wait->timeout_ms != LOCKS_PREFERRED && wait->age_ms < age_ms;
+}
+
 /* Is there a path of at least one arc, through waits that are at least age_min_ms old? */
 static bool has_path(Search *s, uint32_t from, uint32_t to, ArcKind kinds, int64_t age_min_ms)
 {
@@ -272,7 +278,7 @@ static bool has_path(Search *s, uint32_t from, uint32_t to, ArcKind kinds, int64
 		{
 			uint32_t next = s->arcs[a].to;
 
-			if (!is_usable(s, &s->arcs[a], kinds) || s->graph->waits[next].age_ms < age_min_ms)
+			if (!is_usable(s, &s->arcs[a], kinds) || is_younger(&s->graph->waits[next], age_min_ms))
 				continue;
 			if (next == to)
 				return true;
@@ -320,7 +326,8 @@ static void remove_earlier_victims(Locks *locks, Search *s)
 
 static int64_t overdue_ms(const LockWait *wait)
 {
-	return (int64_t) wait->age_ms - wait->timeout_ms;
+	return (int64_t) wait->age_ms -
+		   (wait->timeout_ms == LOCKS_PREFERRED ? LOCKS_PREFERRED_TIMEOUT_MS : wait->timeout_ms);
 }
 
 /* The untried waiter whose deadlock_timeout expired first, or NONE. */

@@ -143,6 +143,13 @@ typedef struct LockVisit
 
 /* ---- waits ---- */
 
+/*
+ * A timeout_ms that no setting can have. Such a wait counts as older than all others, so another
+ * member of its cycle is the victim, however long that one has already waited.
+ */
+#define LOCKS_PREFERRED UINT32_MAX
+#define LOCKS_PREFERRED_TIMEOUT_MS 60000 /* in case no other member of the cycle fails */
+
 /* A process that waits, reported by its own node. */
 typedef struct LockWait
 {
@@ -151,7 +158,7 @@ typedef struct LockWait
 	uint64_t id;	/* differs from the ids of the process's other waits */
 	uint64_t alias; /* see LockEdge; 0: none */
 	uint32_t age_ms;
-	uint32_t timeout_ms; /* its deadlock_timeout */
+	uint32_t timeout_ms; /* its deadlock_timeout, or LOCKS_PREFERRED */
 	uint32_t number;	 /* of the lock that it has asked for; 0: it waits for something else */
 	/* For display only: */
 	uint8_t kind;

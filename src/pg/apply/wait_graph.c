@@ -312,6 +312,19 @@ static void describe_heavyweight_wait(LockWait *wait, const LockInstanceData *lo
 	}
 }
 
+/* Whether the process works for a command that strengthens its table locks (locks/upgrade.h). */
+static bool serves_an_upgrade(const Collection *c, uint32 pid)
+{
+	NdNodeId node = nodedb_shared->self;
+
+	(void) name_coordinator(&node, &pid);
+	for (const SharedVisit *visit = c->visits; visit < c->visits + c->visit_count; visit++)
+		if (visit->note.upgrades && visit->state != VISIT_LEFT && visit->id.node == node &&
+			locks_owner_pid(visit->id.owner) == pid)
+			return true;
+	return false;
+}
+
 static void add_process(const Collection *c, PGPROC *proc, TimestampTz now)
 {
 	const LockInstanceData *lock;
@@ -330,6 +343,9 @@ static void add_process(const Collection *c, PGPROC *proc, TimestampTz now)
 		uint64 table = add_edges_to_visits(c, lock);
 
 		add_edges_to_processes(c, lock);
+		/* While it still waits for the cluster's locks, such a command backs off by itself. */
+		if (wait.kind == 0 && serves_an_upgrade(c, wait.pid))
+			wait.timeout_ms = LOCKS_PREFERRED;
 		if (wait.kind == 0)
 			describe_heavyweight_wait(&wait, lock, table, &last_row);
 	}

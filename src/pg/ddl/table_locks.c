@@ -95,6 +95,8 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 
 static TableLockWait wait_of(const DdlCommand *c)
 {
+	if (IsA(c->stmt, CallStmt))
+		return TABLE_LOCK_UPGRADE;
 	return c->concurrently || OidIsValid(ddl_adopting) || OidIsValid(c->adopted) ? TABLE_LOCK_POLITE
 																				 : TABLE_LOCK_QUEUE;
 }
@@ -125,8 +127,7 @@ static void lock_in_order(void *arg)
 	ListCell *cell;
 
 	foreach (cell, locking->first)
-		locking->any |=
-			table_locks_acquire(lfirst_oid(cell), locking->first_mode, TABLE_LOCK_QUEUE);
+		locking->any |= table_locks_acquire(lfirst_oid(cell), locking->first_mode, wait_of(c));
 	foreach (cell, c->as_named)
 	{
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));

@@ -84,8 +84,10 @@ void lock_shared_encode_note(const TableLockNote *note, NdBuf *out)
 	nd_buf_u32(out, note->patience_ms);
 	put_name(out, note->schema);
 	put_name(out, note->name);
-	if (OidIsValid(note->database))
+	if (OidIsValid(note->database) || note->upgrades)
 		nd_buf_u32(out, note->database);
+	if (note->upgrades)
+		nd_buf_u8(out, 1);
 }
 
 static void read_name(NdReader *in, char *name)
@@ -111,5 +113,7 @@ bool lock_shared_decode_note(const uint8 *data, size_t len, TableLockNote *note)
 	read_name(&in, note->name);
 	if (nd_reader_left(&in) > 0)
 		note->database = nd_read_u32(&in);
+	if (nd_reader_left(&in) > 0)
+		note->upgrades = nd_read_u8(&in) != 0;
 	return !in.failed && note->group < nodedb_shared->max_groups;
 }

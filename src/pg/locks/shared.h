@@ -58,8 +58,9 @@ typedef struct TableLockNote
 	char name[NAMEDATALEN];
 	uint64 schema_index; /* of LOCKS_TABLE_GROUP: once it is applied, the name means this table */
 	NdGroupId group;	 /* of the table's rows */
-	Oid database;		 /* database ID; it travels last, and only if it is not 0 */
+	Oid database;		 /* database ID; it may be left out at the end if it is 0 */
 	uint32 patience_ms;	 /* how long a node's applier may take to begin */
+	bool upgrades;		 /* TABLE_LOCK_UPGRADE; it travels last, and only if it is true */
 } TableLockNote;
 
 /* The leader's last word about a backend's request. */

@@ -17,6 +17,7 @@
 #include "waiting.h"
 
 #include "capture/writeset.h"
+#include "cluster_version.h"
 #include "databases.h"
 #include "placement.h"
 #include "shmem.h"
@@ -93,6 +94,8 @@ static bool describe_request(TableRequest *request)
 	request->note.database = databases_current_id();
 	request->note.group = placement_group(request->relid);
 	request->note.patience_ms = (uint32) Max(nodedb_schema_wait, 1000);
+	/* An older node's deadlock detector would find no victim in such a command's cycle. */
+	request->note.upgrades = request->wait == TABLE_LOCK_UPGRADE && cluster_runs_0_7();
 	return !lock_owner_has(&request->spec);
 }
 

@@ -5,13 +5,21 @@
  * The command therefore fails the transactions that are already waiting before it queues. Those
  * that come later fail by themselves.
  *
+ * That does not reach a transaction that holds the table through a branch and waits on another node.
+ * So the command's cluster locks tell all nodes about it (TABLE_LOCK_UPGRADE), and the cluster's
+ * deadlock detector chooses another victim (apply/wait_graph.c).
+ *
  * Invariants:
  * 1. Only a client's transaction is failed, and only in the wait in which it was seen.
  * 2. A slot's mark names a process ID, so it means nothing once that process has exited.
  */
 #include "upgrade.h"
 
+#include "tables.h"
 #include "waiting.h"
+
+#include "databases.h"
+#include "shmem.h"
 
 #include "miscadmin.h"
 #include "storage/proc.h"
@@ -116,17 +124,36 @@ static bool is_upgrading(PGPROC *proc)
 	return marked;
 }
 
-void lock_upgrade_explain(ErrorData *edata)
+static bool any_process_is_upgrading(void)
 {
-	if (edata->sqlerrcode != ERRCODE_T_R_DEADLOCK_DETECTED)
-		return;
 	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
 		if (is_upgrading(&ProcGlobal->allProcs[i]))
-		{
-			edata->sqlerrcode = ERRCODE_T_R_SERIALIZATION_FAILURE;
-			edata->message = MemoryContextStrdup(edata->assoc_context, VICTIM_MESSAGE);
-			edata->detail = MemoryContextStrdup(edata->assoc_context, VICTIM_DETAIL);
-			edata->hint = MemoryContextStrdup(edata->assoc_context, VICTIM_HINT);
-			return;
-		}
+			return true;
+	return false;
+}
+
+/* The command may be waiting on another node, or outside lock_upgrade_run(). */
+static bool holds_table_of_upgrade(void)
+{
+	SharedVisit visit;
+
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (lock_shared_visit(i, &visit) && visit.note.upgrades && visit.state != VISIT_LEFT &&
+			visit.note.database == databases_current_id() &&
+			(visit.id.node != nodedb_shared->self ||
+			 locks_owner_pid(visit.id.owner) != (uint32) MyProcPid) &&
+			table_locks_local_mode(visit.relid) != NoLock)
+			return true;
+	return false;
+}
+
+void lock_upgrade_explain(ErrorData *edata)
+{
+	if (edata->sqlerrcode != ERRCODE_T_R_DEADLOCK_DETECTED ||
+		(!any_process_is_upgrading() && !holds_table_of_upgrade()))
+		return;
+	edata->sqlerrcode = ERRCODE_T_R_SERIALIZATION_FAILURE;
+	edata->message = MemoryContextStrdup(edata->assoc_context, VICTIM_MESSAGE);
+	edata->detail = MemoryContextStrdup(edata->assoc_context, VICTIM_DETAIL);
+	edata->hint = MemoryContextStrdup(edata->assoc_context, VICTIM_HINT);
 }

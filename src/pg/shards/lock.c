@@ -21,6 +21,7 @@
 #include "utils/lsyscache.h"
 
 #define ATTEMPTS_MAX 100 /* after these, the command waits as PostgreSQL does */
+#define DEADLOCKS_MAX 10 /* likewise, because a retry may not end the cycle, and writers wait */
 #define BACK_OFF_AFTER_MS "200"
 
 typedef struct Locks
@@ -89,14 +90,16 @@ static bool ends_only_attempt(void *arg, const ErrorData *error)
 static void lock_with_retries(void *arg)
 {
 	Locks *locks = arg;
+	int deadlocks = 0;
 	ListCell *cell;
 
-	for (int attempts = 0; attempts < ATTEMPTS_MAX; attempts++)
+	for (int attempts = 0; attempts < ATTEMPTS_MAX && deadlocks < DEADLOCKS_MAX; attempts++)
 	{
 		if (subtransaction_try(lock_tables, ends_only_attempt, locks))
 			return;
 		if (!locks->deadlocked && subtransaction_try(wait_for_holders, is_deadlock, locks))
 			continue;
+		deadlocks++;
 		foreach (cell, locks->tables)
 			lock_upgrade_fail_waiters(lfirst_oid(cell), mode_of(locks, lfirst_oid(cell)));
 	}
