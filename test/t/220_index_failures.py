@@ -517,6 +517,24 @@ def a_rebuild_reports_a_body_whose_parsing_depends_on_the_session(c):
     make(c, "DROP TABLE p, q", "DROP FUNCTION twin", "DROP SCHEMA other CASCADE")
 
 
+@long_test
+def a_function_that_never_returns_under_the_probe_stops_nothing(c):
+    make(c, "CREATE TABLE loop (id int PRIMARY KEY, v text, filler text)",
+         "ALTER TABLE loop ALTER filler SET STORAGE PLAIN",
+         """CREATE FUNCTION days(t text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
+            DECLARE n int := 0;
+            BEGIN WHILE concat(make_date(2020, 1, 1) + n) <> t LOOP n := n + 1; END LOOP;
+            RETURN n; END$$""", "CREATE INDEX loop_days ON loop (days(v))",
+         "INSERT INTO loop VALUES (1, '2020-01-13', repeat('x', 2000))")
+    with Session(c, 2) as session:  # only this node's page is full, so its update is not HOT
+        session.execute("BEGIN; INSERT INTO loop VALUES (2, '2020-01-02', repeat('x', 5000))")
+        c.execute(1, "UPDATE loop SET filler = repeat('y', 2000)")
+        c.wait_caught_up()
+    c.execute(3, "REINDEX TABLE loop")
+    equal(unverified(c, "loop_"), [[], ["loop_days"], ["loop_days"]])
+    make(c, "DROP TABLE loop", "DROP FUNCTION days")
+
+
 @test
 def an_update_that_is_hot_on_some_nodes_only_is_reported(c):
     make(c, "CREATE TABLE h (id int PRIMARY KEY, v text, filler text)",

@@ -562,7 +562,8 @@ static void check_keys(ApplyTable *table, TupleTableSlot *slot, const NdReader *
 		}
 		index->is_prepared &= index->is_checked;
 		apply_index_use(INDEX_USE_INSERT, table->rel, index->rel);
-		index->is_checked = subtransaction_try(evaluate_under_watch, note_error, &insertion);
+		index->is_checked =
+			subtransaction_try_briefly(evaluate_under_watch, note_error, &insertion);
 		if (index->is_checked)
 			continue;
 		(void) index_notes_end_watch();

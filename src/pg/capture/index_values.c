@@ -592,6 +592,7 @@ static uint64 hash_table(void *index)
 	{
 		hash = hash * 31 + index_values_hash_row(predicate, expressions, types, context);
 		ResetExprContext(context);
+		subtransaction_note_progress();
 	}
 	heap_endscan(scan);
 	ExecResetTupleTable(estate->es_tupleTable, true);
@@ -610,7 +611,7 @@ static void probe_table(void *index)
 void index_values_probe_table(Relation index)
 {
 	if (index_notes_saw_conversion())
-		(void) subtransaction_try(probe_table, index_values_error_is_own, index);
+		(void) subtransaction_try_briefly(probe_table, index_values_error_is_own, index);
 }
 
 /* ---- encoding ---- */

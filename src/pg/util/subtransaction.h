@@ -13,6 +13,14 @@
  */
 extern bool subtransaction_try(void (*run)(void *arg),
 							   bool (*expected)(void *arg, const ErrorData *error), void *arg);
+/*
+ * The same for user code that may never return. It is canceled, with the result false, once it has
+ * run for a few seconds without a call of subtransaction_note_progress().
+ */
+extern bool subtransaction_try_briefly(void (*run)(void *arg),
+									   bool (*expected)(void *arg, const ErrorData *error),
+									   void *arg);
+extern void subtransaction_note_progress(void);
 /* Keeps what `run` did if it returns true, and rolls it back otherwise. Errors are raised again. */
 extern bool subtransaction_keep_if(bool (*run)(void *arg), void *arg);
 
