@@ -293,6 +293,11 @@ def a_tuple_id_alone_is_refused_across_shards(c):
                                   " (SELECT ctid FROM spread WHERE id = 50)"), [("50",)])
             equal(session.execute("SELECT id FROM spread WHERE (id, ctid) IN"
                                   " (SELECT id, ctid FROM spread WHERE id % 51 = 0)"), [("51",)])
+            equal(session.value("SELECT count(*) FROM spread a JOIN spread b ON a.ctid = b.ctid"
+                                " WHERE a.tableoid = b.tableoid AND a.id > 2"), "98")
+            for other in "NOT IN", "<> ALL", "IS DISTINCT FROM":
+                session.execute(f"DELETE FROM spread a WHERE ctid {other}"
+                                " (SELECT min(ctid) FROM spread b WHERE b.id = a.id)")
             session.execute("UPDATE spread SET id = id WHERE (ctid::text::point)[0] = 5")
             session.execute("DELETE FROM spread a USING spread b"
                             " WHERE a.id = b.id AND a.ctid < b.ctid")

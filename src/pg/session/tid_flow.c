@@ -16,6 +16,7 @@
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
+#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
 #include "parser/parsetree.h"
@@ -36,6 +37,7 @@ typedef struct Examination
 	bool is_in_result;	 /* the current expression is returned or stored by the statement */
 	int condition_depth; /* above 0, it only decides which rows the statement uses */
 	List *conditions;	 /* those of the current query that AND joins to the expression */
+	const SubLink *link; /* the last one that was met */
 	int flags;
 	List *inputs; /* the expressions at which tuple IDs enter */
 } Examination;
@@ -136,11 +138,16 @@ static void examine_value(Node *node, Examination *exam)
 
 	if (takes_tid && (is_opaque || !(gives_tid || is_test_or_count(node))))
 		note_conversion(exam);
+	if (IsA(node, SubLink))
+		exam->link = (SubLink *) node;
 	if (tid_match_is_test(node))
-		exam->flags |=
-			FLOW_MATCHES |
-			(tid_match_ignores_shard(node, exam->conditions, exam->queries) ? FLOW_IGNORES_SHARD
-																			: 0);
+		exam->flags |= FLOW_MATCHES |
+					   (tid_match_ignores_shard(
+							node, exam->conditions,
+							exam->link != NULL && exam->link->testexpr == node ? exam->link : NULL,
+							exam->queries)
+							? FLOW_IGNORES_SHARD
+							: 0);
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
 		exam->inputs = lappend(exam->inputs, node);
 }
@@ -156,7 +163,8 @@ static void examine_query(Query *query, Examination *exam)
 
 	exam->queries = lcons(query, exam->queries);
 	exam->is_in_result = false;
-	exam->conditions = NIL;
+	exam->conditions =
+		query->jointree != NULL ? make_ands_implicit((Expr *) query->jointree->quals) : NIL;
 	(void) query_tree_walker(query, examine, exam, 0);
 	exam->conditions = conditions;
 	exam->is_in_result = was_in_result;

@@ -7,6 +7,7 @@
 #include "access/sysattr.h"
 #include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_type.h"
+#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
 #include "utils/fmgroids.h"
@@ -74,8 +75,8 @@ static bool is_of_other_row(const Node *node)
 		   (IsA(node, Param) && ((const Param *) node)->paramkind == PARAM_SUBLINK);
 }
 
-/* `ctid` is NULL if the table is not known. Any comparison of OIDs is taken for one of tableoid. */
-static bool identifies_shard(const List *conditions, const Var *ctid, int column)
+/* Whether a condition equates this column of the ctid's row with a value of another row. */
+static bool is_joined_by(const List *conditions, const Var *ctid, int column)
 {
 	const ListCell *cell;
 
@@ -83,11 +84,7 @@ static bool identifies_shard(const List *conditions, const Var *ctid, int column
 	{
 		List *sides = is_operator(lfirst(cell), "=") ? list_operands(lfirst(cell)) : NIL;
 
-		if (list_length(sides) != 2)
-			continue;
-		if (get_opcode(lfirst_node(OpExpr, cell)->opno) == F_OIDEQ)
-			return true;
-		for (int i = 0; ctid != NULL && i < 2; i++)
+		for (int i = 0; list_length(sides) == 2 && i < 2; i++)
 			if (is_column(list_nth(sides, i), ctid, column) &&
 				is_of_other_row(list_nth(sides, 1 - i)))
 				return true;
@@ -95,11 +92,42 @@ static bool identifies_shard(const List *conditions, const Var *ctid, int column
 	return false;
 }
 
-bool tid_match_ignores_shard(Node *test, const List *conditions, const List *queries)
+/* Any such condition is taken for one on tableoid, which a view may have renamed. */
+static bool compares_oids(const List *conditions)
+{
+	const ListCell *cell;
+
+	foreach (cell, conditions)
+		if (IsA(lfirst(cell), OpExpr) && get_opcode(lfirst_node(OpExpr, cell)->opno) == F_OIDEQ)
+			return true;
+	return false;
+}
+
+/* Whether the subquery reads only the shard of the outer row whose ctid is tested. */
+static bool is_correlated_by(const SubLink *link, const Var *ctid, int column)
+{
+	Var from_inside = *ctid;
+	List *conditions;
+
+	if (link == NULL)
+		return false;
+	conditions = make_ands_implicit((Expr *) castNode(Query, link->subselect)->jointree->quals);
+	from_inside.varlevelsup++;
+	return is_joined_by(conditions, &from_inside, column) ||
+		   is_joined_by(conditions, &from_inside, TableOidAttributeNumber);
+}
+
+bool tid_match_ignores_shard(Node *test, const List *conditions, const SubLink *link,
+							 const List *queries)
 {
 	bool has_ctid = false;
 	ListCell *cell;
 
+	if (compares_oids(conditions))
+		return false;
+	foreach (cell, list_operands(test))
+		if (IsA(lfirst(cell), SubLink))
+			link = lfirst(cell);
 	foreach (cell, list_operands(test))
 	{
 		const Var *var = lfirst(cell);
@@ -111,8 +139,9 @@ bool tid_match_ignores_shard(Node *test, const List *conditions, const List *que
 		has_ctid = true;
 		query = list_nth(queries, (int) var->varlevelsup);
 		column = tid_match_distribution_column(rt_fetch(var->varno, query->rtable)->relid);
-		if (column >= 0 && !identifies_shard(conditions, var, column))
+		if (column >= 0 && !is_joined_by(conditions, var, column) &&
+			!is_correlated_by(link, var, column))
 			return true;
 	}
-	return !has_ctid && !identifies_shard(conditions, NULL, 0);
+	return !has_ctid;
 }

@@ -9,7 +9,7 @@
 
 #include "postgres.h"
 
-#include "nodes/pg_list.h"
+#include "nodes/primnodes.h"
 
 /* The column by which a table is hashed, 0 for an expression, or -1 if it is not sharded. */
 extern int tid_match_distribution_column(Oid relid);
@@ -17,8 +17,10 @@ extern int tid_match_distribution_column(Oid relid);
 extern bool tid_match_is_test(Node *node);
 /*
  * Whether such a test may concern a sharded table, and none of the conditions that are joined to it
- * by AND identifies the shard. `queries` are the test's own query, then those around it.
+ * by AND identifies the shard. `link` is the IN or ANY that the test belongs to, or NULL. `queries`
+ * are the test's own query, then those around it.
  */
-extern bool tid_match_ignores_shard(Node *test, const List *conditions, const List *queries);
+extern bool tid_match_ignores_shard(Node *test, const List *conditions, const SubLink *link,
+									const List *queries);
 
 #endif
