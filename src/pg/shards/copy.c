@@ -714,7 +714,9 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	stmt->unique = stmt->primary = stmt->isconstraint = stmt->nulls_not_distinct = stmt->deferrable = stmt->initdeferred = false;
 	stmt->idxcomment = NULL;
 	index_notes_use_settings(notes, c->owner);
+	before = rights_of_role(c->owner, NULL);	/* the watch folds the expressions */
 	index_notes_watch_anew(index, true);
+	rights_back(&before);
 	(void) pg_define_index(RelationGetRelid(h->rel), stmt);
 	CommandCounterIncrement();
 	built = index_open(get_relname_relid(stmt->idxname, RelationGetNamespace(h->rel)), AccessShareLock);
