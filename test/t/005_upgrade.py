@@ -205,7 +205,8 @@ def filled_by_the_released_version(c):
         c.execute(1, command)
     c.execute(2, ROWS)
     every_kind(c, 3, 1, large=True)
-    c.execute(3, VALUES_SCHEMA)
+    # An old release refuses CREATE EXTENSION until all nodes have reported their extensions.
+    poll("the extensions and their types", lambda: c.execute(3, VALUES_SCHEMA) or True, 90)
     values_cross(c, 1, 2, 1)
     content.same_everywhere(c)
 
