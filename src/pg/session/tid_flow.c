@@ -124,6 +124,16 @@ static void examine_column(Var *var, Examination *exam)
 		exam->inputs = lappend(exam->inputs, var);
 }
 
+static void note_match(Node *test, Examination *exam)
+{
+	bool belongs_to_link = exam->link != NULL && exam->link->testexpr == test;
+
+	exam->flags |= FLOW_MATCHES;
+	if (tid_match_ignores_shard(test, exam->conditions, belongs_to_link ? exam->link : NULL,
+								exam->queries))
+		exam->flags |= FLOW_IGNORES_SHARD;
+}
+
 static bool comes_from_subquery(const Node *node)
 {
 	return IsA(node, SubLink) ||
@@ -141,13 +151,7 @@ static void examine_value(Node *node, Examination *exam)
 	if (IsA(node, SubLink))
 		exam->link = (SubLink *) node;
 	if (tid_match_is_test(node))
-		exam->flags |= FLOW_MATCHES |
-					   (tid_match_ignores_shard(
-							node, exam->conditions,
-							exam->link != NULL && exam->link->testexpr == node ? exam->link : NULL,
-							exam->queries)
-							? FLOW_IGNORES_SHARD
-							: 0);
+		note_match(node, exam);
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
 		exam->inputs = lappend(exam->inputs, node);
 }
