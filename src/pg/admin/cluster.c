@@ -82,7 +82,8 @@ NodedbCommand *command_begin(void)
 		 pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot call this function in the current database"),
-						errhint("Connect to the home database \"%s\".", nodedb_database)));
+						errhint("Connect to the home database \"%s\", which nodedb.database names.",
+								nodedb_database)));
 	if (!LWLockConditionalAcquire(nodedb_shared->command_lock, LW_EXCLUSIVE))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
 						errmsg("another session is changing the cluster from this node"),
