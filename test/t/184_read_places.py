@@ -18,7 +18,7 @@ from scenario import make, metric
 from unprepared import unprepared
 from workers import paused
 
-# A frozen leader is not replaced while a test runs.
+# A frozen leader is not replaced until its connections end (while_frozen()).
 setup(nodes=3, init_options="data_groups => 4", conf=["nodedb.election_timeout = 30000"])
 
 HERE = 1
@@ -69,6 +69,27 @@ CHANGES = ("UPDATE account SET balance = balance + 0 WHERE tenant = $1",
            "MERGE INTO entry USING (SELECT) s ON tenant = $1 WHEN MATCHED THEN DELETE")
 
 
+def while_frozen(c, check):
+    """Run the check while the leader of FROZEN_GROUP is paused.
+
+    After two seconds of silence, the other nodes close their connections and elect another leader.
+    An attempt that has taken so long shows nothing, and is repeated."""
+    def attempt():
+        with paused(c, LEADER[FROZEN_GROUP], "raft worker"):
+            try:
+                check()
+                return True
+            except AssertionError:
+                if c.leader(FROZEN_GROUP, of=HERE) == LEADER[FROZEN_GROUP]:
+                    raise
+        c.wait_ready()
+        c.execute(HERE, CHANGES[2], tenant[FROZEN_GROUP])
+        place_leaders(c)
+        return False
+
+    equal(any(attempt() for _ in range(5)), True, "an attempt within the two seconds")
+
+
 @test
 def frozen_group_stops_only_its_own_statements(c):
     with contextlib.ExitStack() as stack:
@@ -76,26 +97,48 @@ def frozen_group_stops_only_its_own_statements(c):
         # More sessions wait for the frozen group than there used to be room for rounds.
         waiters = [stack.enter_context(c.connect(HERE)) for _ in range(18)]
         read = "SELECT balance FROM account WHERE tenant = %d" % tenant[FROZEN_GROUP]
-        with paused(c, LEADER[FROZEN_GROUP], "raft worker"):
-            for waiter in waiters:
-                waiter.send(read)
-                session.execute("SELECT FROM account WHERE tenant = $1", tenant[4])
-            for mode in ("force_custom_plan", "force_generic_plan"):
-                session.execute("SET plan_cache_mode = " + mode)
-                for group in (2, 4):
-                    for change in CHANGES:
-                        session.execute(change, tenant[group])
-            session.execute("SET app.tenant = %d" % tenant[2])
-            equal(session.value("UPDATE account SET balance = 100 WHERE tenant ="
-                                " current_setting('app.tenant')::int RETURNING balance"), "100")
-            equal([waiter.waiting() for waiter in waiters], [True] * len(waiters))
+        sent = []
 
-            session.execute("SET nodedb.commit_timeout = 200")
-            for change in CHANGES[:3]:
-                error = fails("57P03", session.execute, change, tenant[FROZEN_GROUP])
-                equal("group %d " % FROZEN_GROUP in error.detail, True, str(error))
-        for waiter in waiters:
-            equal(waiter.result(), [("100",)])
+        def collect():
+            while sent:
+                equal(sent.pop().result(), [("100",)])
+
+        def others_continue(statements):
+            for waiter in set(waiters) - set(sent):
+                waiter.send(read)
+                sent.append(waiter)
+            try:
+                for statement, group in statements:
+                    session.execute(statement, tenant[group])
+                equal([waiter.waiting() for waiter in waiters], [True] * len(waiters))
+            except AssertionError:
+                if c.leader(FROZEN_GROUP, of=HERE) != LEADER[FROZEN_GROUP]:
+                    collect()
+                raise
+
+        def fails_in_time(change):
+            error = fails("57P03", session.execute, change, tenant[FROZEN_GROUP])
+            equal("group %d " % FROZEN_GROUP in error.detail, True, str(error))
+
+        def check(statements):
+            while_frozen(c, lambda: others_continue(statements))
+            collect()
+
+        check([("SELECT FROM account WHERE tenant = $1", 4)] * len(waiters))
+        for mode in ("force_custom_plan", "force_generic_plan"):
+            session.execute("SET plan_cache_mode = " + mode)
+            for group in (2, 4):
+                check([(change, group) for change in CHANGES])
+        session.execute("SET app.tenant = %d" % tenant[2])
+        check([("UPDATE account SET balance = -$1::int"
+                " WHERE tenant = current_setting('app.tenant')::int", 2)])
+        equal(session.value("SELECT -balance FROM account WHERE tenant = $1", tenant[2]),
+              str(tenant[2]))
+        session.execute(CHANGES[2], tenant[2])
+
+        session.execute("SET nodedb.commit_timeout = 200")
+        for change in CHANGES[:3]:
+            while_frozen(c, lambda: fails_in_time(change))
 
 
 @fixture
