@@ -76,7 +76,7 @@ typedef struct NodedbSlot
 	int			pid;
 	int			pgprocno;
 
-	int			client_pid;		/* at login, if the session is in a replicated database other than the home database */
+	int			client_pid;		/* set if the session is in a replicated database; the home database needs no mark */
 
 	/* written by the backend, before SUBMITTED */
 	NdGroupId	group;

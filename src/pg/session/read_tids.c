@@ -2,8 +2,9 @@
  * read_tids.c: refuses a ctid that the session has read from another copy of a table's rows.
  *
  * Each replica stores the rows in its own places, and a ctid does not say which replica it came from.
- * So the session remembers the *source* of each table whose ctids a statement has shown. Every later
- * statement that names that ctid must read the same sources, unless it is closed (tid_flow.h).
+ * A statement *shows* a ctid if it returns or stores it, and *brings* one that it is given, such as a
+ * constant. The session remembers the copy, or *source*, of each table whose ctids it has been shown.
+ * Every later statement that shows or brings a ctid of that table must read the same sources.
  *
  * Invariants:
  * 1. Once a source has changed, the session is shown no further ctid of the table, and may bring none.
@@ -97,7 +98,7 @@ typedef struct TidUse
 	List *row_nodes;	 /* the PlanStates that may return a ctid of those tables */
 	List *known_tids;	 /* the ItemPointers of rows that it brings as constants and parameters */
 	bool brings_unknown; /* it may match ctids with other values */
-	bool only_reads;	 /* invariant 4 */
+	bool only_shows;	 /* a refusal ends the session (invariant 4) */
 	bool brings_bounds;
 	bool brings_first_bound;
 } TidUse;
@@ -498,10 +499,10 @@ static void check_shown_source(const TidSource *source, const TidUse *use)
 		return;
 	compare_source(table, source);
 	if (table->has_expired || (table->lacks_provisional && table->shown_in != pg_lxid(MyProc)))
-		refuse(table, use->only_reads, table->has_expired ? MOVED_DETAIL : PROVISIONAL_DETAIL,
+		refuse(table, use->only_shows, table->has_expired ? MOVED_DETAIL : PROVISIONAL_DETAIL,
 			   "Read the ctids again in a new session, or identify the rows by a key.");
 	if (brings_ended_tid(table, source, use))
-		refuse(table, use->only_reads, PROVISIONAL_DETAIL,
+		refuse(table, use->only_shows, PROVISIONAL_DETAIL,
 			   "Read each ctid in the transaction that uses it, or identify the rows by a key.");
 }
 
@@ -595,7 +596,7 @@ void read_tids_started(QueryDesc *query)
 		add_known_tid(&use, lfirst(cell));
 	use.brings_unknown = flow.converts || (flow.brings_unknown && flow.matches);
 	brings_tids = use.known_tids != NIL || flow.brings_unknown;
-	use.only_reads = flow.shows && !brings_tids;
+	use.only_shows = flow.shows && !brings_tids;
 	if (!flow.shows && !flow.converts && !brings_tids && !use.brings_bounds)
 		return;
 	identify_sources(use.sources);

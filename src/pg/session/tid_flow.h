@@ -21,7 +21,7 @@ typedef struct TidFlow
 {
 	bool shows;			 /* a ctid, or a value computed from it, may outlive the statement */
 	bool converts;		 /* the statement may compare such a computed value itself */
-	bool matches;		 /* it tests tuple IDs for equality */
+	bool matches;		 /* it tests tuple IDs other than by order (tid_match.h) */
 	bool ignores_shard;	 /* one such test may find rows of another shard (tid_match.h) */
 	List *known;		 /* the ItemPointers that it is given as constants and parameters */
 	bool brings_unknown; /* it may get other tuple IDs, for example from a table */
