@@ -6,8 +6,8 @@
 #   nodedb.so                src/pg except raft_worker, http and check; it is preloaded
 #   nodedb_worker.so         src/pg/raft_worker, the network code and all of libnodedb.a; only the
 #                            Raft worker loads it
-#   nodedb_http.so           src/pg/http, with libmicrohttpd; only the HTTP worker loads it
-#   nodedb_check.so          src/pg/check, with OpenSSL; only "nodedb check" loads it
+#   nodedb_http.so           src/pg/operate/http, with libmicrohttpd; only the HTTP worker loads it
+#   nodedb_check.so          src/pg/operate/check, with OpenSSL; only "nodedb check" loads it
 #   nodedb                   the command-line tool; needs only libpq
 #   nodedb_logdump           prints the Raft log of a node
 #
@@ -72,11 +72,11 @@ CC := $(CHOSEN_CC)
 # ---- sources ----
 
 NET_SRC    := $(wildcard $(addprefix src/transport/,grpc*.c tcp*.c tls*.c))
-CORE_SRC   := $(filter-out $(NET_SRC),$(wildcard src/core/*/*.c src/store/*.c src/node/*.c src/transport/*.c))
+CORE_SRC   := $(filter-out $(NET_SRC),$(wildcard src/core/*/*.c src/store/*.c src/node/*.c src/node/*/*.c src/transport/*.c))
 WORKER_SRC := $(wildcard src/pg/raft_worker/*.c)
-HTTP_SRC   := $(wildcard src/pg/http/*.c)
-CHECK_SRC  := $(wildcard src/pg/check/*.c)
-PG_SRC     := $(filter-out $(WORKER_SRC) $(HTTP_SRC) $(CHECK_SRC),$(wildcard src/pg/*.c src/pg/*/*.c))
+HTTP_SRC   := $(wildcard src/pg/operate/http/*.c)
+CHECK_SRC  := $(wildcard src/pg/operate/check/*.c)
+PG_SRC     := $(filter-out $(WORKER_SRC) $(HTTP_SRC) $(CHECK_SRC),$(wildcard src/pg/*.c src/pg/*/*.c src/pg/*/*/*.c))
 PROTO      := $(wildcard src/core/wire/*.proto src/transport/*.proto)
 PB         := $(patsubst %.proto,$(B)/gen/%.pb-c,$(notdir $(PROTO)))
 PB_C       := $(addsuffix .c,$(PB))

@@ -16,7 +16,7 @@
  * Nothing is durable before the node's first flush, which writes all groups atomically.
  */
 #include "adopt.h"
-#include "recovery_internal.h"
+#include "node/recovery/recovery_internal.h"
 
 NdStatus node__start_log_after(Store *store, NdNodeId voter, NdGroupId group, uint64_t shown,
 							   CertifierLimits limits)

@@ -24,7 +24,7 @@
 #include <string.h>
 
 #include "node_internal.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #define REQUEST_FORMAT 1
 #define REQUEST_TYPE 0x4d /* "M"; distinct from the types in operate.c, address.c and change.c */

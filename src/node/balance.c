@@ -18,7 +18,7 @@
 #include "node_internal.h"
 #include "serving_reason.h"
 #include "zones.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #define EVERY 2					/* election timeouts between two moves; a transfer is given up after one */
 #define SETTLED 4				/* election timeouts for which a node must have been connected */

@@ -30,8 +30,8 @@
 
 #include "node_internal.h"
 #include "witness.h"
-#include "replicas_internal.h"
-#include "sequencer_members.h"
+#include "node/placement/replicas_internal.h"
+#include "node/placement/sequencer_members.h"
 
 #define WISH_FORMAT 1
 #define WISH_CHANGE 0x43   /* "C"; distinct from the types in operate.c and address.c */

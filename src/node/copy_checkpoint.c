@@ -12,7 +12,7 @@
 #include <string.h>
 
 #include "node_internal.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #define MAGIC UINT32_C(0x44534e4e) /* "NNSD" */
 

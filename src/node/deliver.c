@@ -20,9 +20,9 @@
 #include "../core/certifier/checkpoint.h"
 #include "donors.h"
 #include "predecessors.h"
-#include "recovery_internal.h"
-#include "relay.h"
-#include "split_internal.h"
+#include "node/recovery/recovery_internal.h"
+#include "node/relay/relay.h"
+#include "node/placement/split_internal.h"
 
 #define DELIVER_BATCH 32
 #define DELIVER_BATCH_BYTES (1u << 20)

@@ -42,7 +42,7 @@
 #include <string.h>
 
 #include "node_internal.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #define MAGIC UINT32_C(0x5453504e) /* "NPST" */
 #define VERSION 1

@@ -54,7 +54,7 @@
 #include "dispute_part.h"
 #include "node_internal.h"
 #include "witness.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -32,7 +32,7 @@
  */
 #include "donors.h"
 #include "witness.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #define GIVE_UP_FORMAT 5 /* of WIRE_FORMAT_META */
 

@@ -38,7 +38,7 @@
 
 #include "node_internal.h"
 #include "operate.h"
-#include "split_internal.h"
+#include "node/placement/split_internal.h"
 
 /* ---- making ---- */
 

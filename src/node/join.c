@@ -16,7 +16,7 @@
 #include "donors.h"
 #include "zones.h"
 #include "witness.h"
-#include "recovery_internal.h"
+#include "node/recovery/recovery_internal.h"
 
 NdStatus node__take_meta(Node *n, const RaftEntry *e)
 {

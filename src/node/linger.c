@@ -7,7 +7,7 @@
  *
  * Invariant: nothing waits once a flush is under way, nor for what came behind it.
  */
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #define TRANSACTIONS_MAX 4
 #define VOTES UINT8_MAX			/* beside kinds of entries of data groups */

@@ -7,7 +7,7 @@
 #include "lock_service.h"
 
 #include "node_internal.h"
-#include "replicas.h"
+#include "node/placement/replicas.h"
 #include "witness.h"
 
 #define QUIET_MS 100

@@ -23,8 +23,8 @@
 #include "donors.h"
 #include "promotion.h"
 #include "witness.h"
-#include "replicas_internal.h"
-#include "sequencer_members.h"
+#include "node/placement/replicas_internal.h"
+#include "node/placement/sequencer_members.h"
 
 /* ---- founding ---- */
 

@@ -17,9 +17,9 @@
 #include <string.h>
 
 #include "node_internal.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 #include "routes.h"
-#include "sequencer_members.h"
+#include "node/placement/sequencer_members.h"
 
 #define FLAPS_MS 300000		  /* three lost connections in this time are flapping */
 #define ROUND_MAX_US 60000000 /* a longer round trip means that a clock was set */

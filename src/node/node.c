@@ -11,8 +11,8 @@
 
 #include "predecessors.h"
 #include "node_internal.h"
-#include "replicas_internal.h"
-#include "sequencer_members.h"
+#include "node/placement/replicas_internal.h"
+#include "node/placement/sequencer_members.h"
 
 #define CHECKPOINT_EVERY 4096
 #define HOLD 300				/* election timeouts */

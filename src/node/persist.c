@@ -12,7 +12,7 @@
  * 3. `durable` counts only entries that the log still has: a completion whose (index, term) is gone says nothing (ABA).
  */
 #include "node_internal.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 enum
 {

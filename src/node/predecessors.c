@@ -9,7 +9,7 @@
 
 #include <string.h>
 
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 #include "routes_internal.h"
 #include "snapshots.h"
 

@@ -17,7 +17,7 @@
 #include "promotion.h"
 
 #include "donors.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 static bool is_awaiting_promotion(const Node *n, NdNodeId id)
 {

@@ -19,7 +19,7 @@
  *    same until it has certified its predecessors' entries, on which they may have voted.
  */
 #include "routes_internal.h"
-#include "sequencer_members.h"
+#include "node/placement/sequencer_members.h"
 
 static bool has_open_markers(const NodeGroup *g)
 {

@@ -3,7 +3,7 @@
  */
 #include "node_internal.h"
 #include "promotion.h"
-#include "recovery_internal.h"
+#include "node/recovery/recovery_internal.h"
 
 typedef struct Receiving
 {

@@ -17,7 +17,7 @@
  * 5. A proposal waits for a local delivery only while the rows are here. Neither a snapshot of a
  *    group without ready rows nor the loss of the rows makes its outcome unknown.
  */
-#include "relay.h"
+#include "node/relay/relay.h"
 
 #define WATCHES_MAX NODE_PENDING_MAX /* of one group */
 #define WATCH_TIMEOUTS 8			 /* the origin repeats its proposal well before that */

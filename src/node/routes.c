@@ -14,7 +14,7 @@
  * A message is a byte with ROUTE_FORMAT, and then the fields of RouteMessage as varints.
  */
 #include "routes_internal.h"
-#include "sequencer_members.h"
+#include "node/placement/sequencer_members.h"
 
 #define ROUTE_FORMAT 1
 #define ANNOUNCE_ALL_TIMEOUTS 16 /* an idle leader repeats its announcement this rarely */

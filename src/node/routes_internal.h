@@ -12,7 +12,7 @@
 #define ND_NODE_ROUTES_INTERNAL_H
 
 #include "node_internal.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 #include "routes.h"
 
 /* Set in WireProposal.request if the leader must send the verdict back. */

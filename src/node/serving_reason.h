@@ -1,6 +1,6 @@
 /*
  * serving_reason.h: the reasons why a node cannot serve clients. The host decides which one applies
- * (pg/serving.h), and health reports carry it to the other members (member_health.h).
+ * (pg/state/member/serving.h), and health reports carry it to the other members (member_health.h).
  */
 #ifndef ND_SERVING_REASON_H
 #define ND_SERVING_REASON_H

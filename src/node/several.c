@@ -19,7 +19,7 @@
  * Nobody waits for an acknowledgement, and one is for all outcomes before: it goes with the group's next votes, or after a while. At once it would make a flush of its own, and what comes
  * just then, the next votes or outcomes, would have to wait for that.
  */
-#include "relay.h"
+#include "node/relay/relay.h"
 
 #define DUTIES_MAX 64			/* of one group in one round: groups take turns */
 #define VOTE_TIMEOUTS 20

@@ -16,7 +16,7 @@
 
 #include "node_internal.h"
 #include "copy_checkpoint.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #define PATIENCE 32				/* election timeouts of silence, then the shipment is given up and the log let go */
 #define PAUSE 2					/* election timeouts after a failure. Who gets a copy of other tables is left alone for PATIENCE: he comes with a new connection */

@@ -10,8 +10,8 @@
 
 #include <string.h>
 
-#include "replicas.h"
-#include "sequencer_members.h"
+#include "node/placement/replicas.h"
+#include "node/placement/sequencer_members.h"
 
 #define REPEAT_TICKS 2
 

@@ -9,7 +9,7 @@
 
 #include <string.h>
 
-#include "sequencer_members.h"
+#include "node/placement/sequencer_members.h"
 
 #define HOLD_TIMEOUTS                                                                              \
 	20 /* election timeouts without a message, after which an asker has vanished */

@@ -18,7 +18,7 @@
 #include "snapshots_round.h"
 
 #include "predecessors.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #define REPEAT_TICKS 2
 

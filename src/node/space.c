@@ -15,7 +15,7 @@
  */
 #include "node_internal.h"
 #include "witness.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 bool node__room(Node *n, uint64_t bytes)
 {

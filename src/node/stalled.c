@@ -6,7 +6,7 @@
  * that state, because the group serves no strong read, but an administrator must know of it before
  * giving the group up. Every node can tell from the sequencer's state alone.
  */
-#include "recovery_internal.h"
+#include "node/recovery/recovery_internal.h"
 #include "routes_internal.h"
 
 #define STALLED_TIMEOUTS 5 /* an acknowledgment normally takes half an election timeout */

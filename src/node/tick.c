@@ -15,7 +15,7 @@
 #include "node_internal.h"
 #include "promotion.h"
 #include "routes_internal.h"
-#include "sequencer_members.h"
+#include "node/placement/sequencer_members.h"
 
 #define CAMPAIGNS 4
 #define RANKS 3					/* beyond it all wait about as long */

@@ -23,8 +23,8 @@
 #include "retention.h"
 #include "donors.h"
 #include "witness.h"
-#include "replicas_internal.h"
-#include "sequencer_members.h"
+#include "node/placement/replicas_internal.h"
+#include "node/placement/sequencer_members.h"
 
 #define HOLD_BYTES_LEAST (UINT64_C(1) << 30)
 

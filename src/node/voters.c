@@ -29,7 +29,7 @@
 #include "donors.h"
 #include "node_internal.h"
 #include "zones.h"
-#include "replicas_internal.h"
+#include "node/placement/replicas_internal.h"
 
 #define AWAY_MS 300000
 #define VOTERS_MIN 3 /* also the fewest zones of which one can fail */

@@ -16,7 +16,7 @@
 #ifndef NODEDB_BULK_H
 #define NODEDB_BULK_H
 
-#include "preparation.h"
+#include "state/commit/preparation.h"
 #include "shmem.h"
 
 #define BULK_PIECES_MIN 2		/* less is replayed in its turn: what everybody waits for then (test/bench/README.md) is about as long as a commit with its wait would take */

@@ -5,11 +5,11 @@
  */
 #include "nodedb.h"
 #include "util/lease_clock.h"
-#include "listen_address.h"
-#include "zone.h"
+#include "state/member/listen_address.h"
+#include "state/member/zone.h"
 
 #include "stop_event.h"
-#include "transaction_limits.h"
+#include "state/commit/transaction_limits.h"
 
 #include <limits.h>
 

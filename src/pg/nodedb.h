@@ -19,7 +19,7 @@ typedef enum ReadConsistency
 	READ_BOUNDED,				/* and what comes behind it: it depends on other nodes */
 	READ_STRONG,				/* and what comes behind it: by asking a majority */
 	READ_TRANSACTION,			/* ... once in a transaction (session/read_rounds.c) */
-	READ_LEASED,				/* ... if this node has no lease (shared/read_index.h) */
+	READ_LEASED,				/* ... if this node has no lease (read_index.h) */
 	READ_FENCED
 } ReadConsistency;
 

@@ -2,9 +2,9 @@
  * shmem.c: lays out and initialises the shared memory of shmem.h, and the few operations on it that more than one process performs.
  */
 #include "shmem.h"
-#include "database_workers.h"
-#include "membership.h"
-#include "turnstile.h"
+#include "state/worker/database_workers.h"
+#include "state/member/membership.h"
+#include "state/commit/turnstile.h"
 #include "wait.h"
 
 #include "miscadmin.h"

@@ -214,7 +214,7 @@ typedef struct NodedbCommand
 	char		name[ND_NAME_MAX];
 	char		seeds[HOST_PORT_LIST_MAX * ND_ADDRESS_MAX];	/* JOIN */
 	char		token[256];
-	char		traits[WIRE_TRAITS_MAX];	/* INIT, JOIN: this server's (shared/node_properties.h) */
+	char		traits[WIRE_TRAITS_MAX];	/* INIT, JOIN: this server's (node_properties.h) */
 	bool		witness;		/* JOIN */
 	/* answer */
 	pg_atomic_uint32 done;
@@ -276,7 +276,7 @@ typedef struct NodedbShared
 	char		applying_table[NAMEDATALEN];
 	ConditionVariable applied_cv;	/* the watermark of some group moved */
 
-	slock_t		read_lock;		/* of shared/read_index.c; start_index of the groups; who is applier and who is guard */
+	slock_t		read_lock;		/* of read_index.c; start_index of the groups; who is applier and who is guard */
 	pg_atomic_uint32 caught_up;	/* raft worker: since its start this server has shown every group's start_index (session/start.c) */
 
 	/* applier asks the raft worker where an entry stands */
@@ -313,7 +313,7 @@ typedef struct NodedbShared
 	NodeGroupStatus sequencer;	/* under status_lock, as the next */
 	uint32		n_reservations;	/* raft worker, under status_lock: the first of each group, owners before those who wait */
 	NodedbReservation reservations[SHOWN_RESERVATIONS];
-	char		traits[WIRE_TRAITS_MAX];	/* lease worker: what must be equal on all nodes, as it is here (shared/node_properties.h); empty: not known yet */
+	char		traits[WIRE_TRAITS_MAX];	/* lease worker: what must be equal on all nodes, as it is here (node_properties.h); empty: not known yet */
 	char		listen[ND_ADDRESS_MAX];	/* raft worker: nodedb.listen as it was when the node started; empty before that */
 	char		preferred_zone[ND_ZONE_MAX];	/* raft worker: empty if there is none */
 	char		cluster_traits[WIRE_TRAITS_MAX];	/* ... and as the cluster has it; empty: not known */

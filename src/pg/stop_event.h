@@ -53,7 +53,7 @@
  *             copy-all           every file is here
  *             copy-ready         it is this server's and durable, but does not count yet
  *             copy-sealed        from now on every start takes it over
- *   backend   adoption-prepared, adoption-ledger, adoption-founded, adoption-converted, leaving-converted, leaving-forgotten: after these steps of adoption/README.md
+ *   backend   adoption-prepared, adoption-ledger, adoption-founded, adoption-converted, leaving-converted, leaving-forgotten: after these steps of operate/adoption/README.md
  *   task      adoption-relation  a relation has been converted, in either direction
  */
 #ifndef NODEDB_STOP_EVENT_H
@@ -61,7 +61,7 @@
 
 #include "compat.h"
 
-#include "slow_commits.h"
+#include "state/commit/slow_commits.h"
 
 extern char *nodedb_stop_at;
 

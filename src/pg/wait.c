@@ -2,11 +2,11 @@
  * wait.c: waiting for the turnstile and for watermarks (wait.h).
  */
 #include "wait.h"
-#include "stuck.h"
-#include "witness.h"
+#include "state/applier/stuck.h"
+#include "state/member/witness.h"
 
-#include "adoption_state.h"
-#include "membership.h"
+#include "state/member/adoption_state.h"
+#include "state/member/membership.h"
 #include "placement.h"
 
 #include "catalog/pg_type_d.h"

@@ -10,10 +10,10 @@
 
 #include "access/xact.h"
 #include "catalog/pg_type.h"
-#include "aside_list.h"
-#include "compare/compare.h"
-#include "damage.h"
-#include "databases.h"
+#include "state/applier/aside_list.h"
+#include "operate/compare/compare.h"
+#include "state/member/damage.h"
+#include "state/member/databases.h"
 #include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
 #include "ddl/index_digest.h"
@@ -28,7 +28,7 @@
 #include "session/local_writers.h"
 #include "session/read.h"
 #include "session/session.h"
-#include "shared/node_properties.h"
+#include "state/member/node_properties.h"
 #include "shmem.h"
 #include "storage/fd.h"
 #include "storage/lmgr.h"
@@ -40,8 +40,8 @@
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/snapmgr.h"
-#include "wal_mark.h"
-#include "witness.h"
+#include "state/commit/wal_mark.h"
+#include "state/member/witness.h"
 
 PG_MODULE_MAGIC;
 

@@ -15,8 +15,8 @@
 #ifndef ND_SIM_SUBSETS_H
 #define ND_SIM_SUBSETS_H
 
-#include "../../src/node/healing.h"
-#include "../../src/node/replica_goal.h"
+#include "../../src/node/placement/healing.h"
+#include "../../src/node/placement/replica_goal.h"
 #include "../../src/node/routes.h"
 #include "../../src/node/snapshots.h"
 #include "../../src/transport/loopback.h"

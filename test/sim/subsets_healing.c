@@ -7,7 +7,7 @@
  */
 #include <string.h>
 
-#include "../../src/node/replicas_internal.h"
+#include "../../src/node/placement/replicas_internal.h"
 #include "subsets.h"
 
 #define FACTOR 3

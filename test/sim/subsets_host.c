@@ -1,5 +1,5 @@
 /*
- * subsets_host.c: a simulated server that follows the contract of src/node/replicas.h (subsets.h).
+ * subsets_host.c: a simulated server that follows the contract of src/node/placement/replicas.h (subsets.h).
  *
  * Its applier lags, and a crash loses what it has applied since the last flush of the tables. A
  * change of a replica's state flushes the tables. Rows are loaded in one step from a ready replica.

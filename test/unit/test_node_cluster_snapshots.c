@@ -10,7 +10,7 @@
 
 #include "../../src/node/change.h"
 #include "../../src/node/predecessors.h"
-#include "../../src/node/replica_goal.h"
+#include "../../src/node/placement/replica_goal.h"
 #include "../../src/node/snapshots.h"
 
 #define NODES 5

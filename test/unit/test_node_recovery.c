@@ -6,11 +6,11 @@
  */
 #include "../../src/node/change.h"
 #include "../../src/node/operate.h"
-#include "../../src/node/recovery.h"
-#include "../../src/node/replica_goal.h"
-#include "../../src/node/replicas_internal.h"
+#include "../../src/node/recovery/recovery.h"
+#include "../../src/node/placement/replica_goal.h"
+#include "../../src/node/placement/replicas_internal.h"
 #include "../../src/node/routes.h"
-#include "../../src/node/sequencer_members.h"
+#include "../../src/node/placement/sequencer_members.h"
 #include "node_kit.h"
 
 #define GROUP 2

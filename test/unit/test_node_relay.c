@@ -1,11 +1,11 @@
 /*
- * test_node_relay.c: relayed multi-group transactions (node/relay.h) with the real driver, when
+ * test_node_relay.c: relayed multi-group transactions (node/relay/relay.h) with the real driver, when
  * single messages are lost or come late, and while a cluster switches from epochs.
  *
  * Node 1 leads the sequencer, node 2 leads group 1 and node 3 leads group 2, so that every message
  * of the protocol crosses the network.
  */
-#include "../../src/node/relay.h"
+#include "../../src/node/relay/relay.h"
 #include "node_kit.h"
 
 #define PATIENCE (40 * KIT_ELECTION)

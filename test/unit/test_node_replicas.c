@@ -7,8 +7,8 @@
 #include "../../src/node/change.h"
 #include "../../src/node/dispute_part.h"
 #include "../../src/node/operate.h"
-#include "../../src/node/replica_goal.h"
-#include "../../src/node/split.h"
+#include "../../src/node/placement/replica_goal.h"
+#include "../../src/node/placement/split.h"
 #include "node_kit.h"
 
 #define GROUPS 8

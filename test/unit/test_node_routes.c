@@ -3,8 +3,8 @@
  * with the real driver. Most tests repeat an interruption after each step of the protocol.
  */
 #include "../../src/node/change.h"
-#include "../../src/node/relay.h"
-#include "../../src/node/replica_goal.h"
+#include "../../src/node/relay/relay.h"
+#include "../../src/node/placement/replica_goal.h"
 #include "../../src/node/routes.h"
 #include "node_kit.h"
 

@@ -2,7 +2,7 @@
  * test_node_several.c: transactions over several groups through the driver: real Raft groups, stores and certifiers of three nodes.
  * Those that are listed with WITH_EPOCHS run the protocol of a cluster that is not upgraded yet. test_node_relay.c has the cases that only relayed transactions have.
  */
-#include "../../src/node/relay.h"
+#include "../../src/node/relay/relay.h"
 #include "node_kit.h"
 #include "nomem_kit.h"
 

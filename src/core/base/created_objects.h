@@ -1,6 +1,6 @@
 /*
  * created_objects.h: the query for users' objects in postgres and template1, which a copy would
- * destroy. It is here because both the server (src/pg/copy/own.c) and the nodedb program run it.
+ * destroy. It is here because both the server (src/pg/operate/copy/own.c) and the nodedb program run it.
  */
 #ifndef NODEDB_CREATED_OBJECTS_H
 #define NODEDB_CREATED_OBJECTS_H

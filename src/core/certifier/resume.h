@@ -1,5 +1,5 @@
 /*
- * resume.h: the certifier of a group whose log restarts at a higher index (src/node/RECOVERY.md).
+ * resume.h: the certifier of a group whose log restarts at a higher index (src/node/recovery/README.md).
  */
 #ifndef ND_CERTIFIER_RESUME_H
 #define ND_CERTIFIER_RESUME_H

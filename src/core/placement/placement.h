@@ -5,7 +5,7 @@
  * Invariants:
  * 1. The replicas of a group are sorted by node ID, and name each node once.
  * 2. The planner never releases or forgets a replica. It marks an unwanted one as LEAVING, and the
- *    driver releases it once the wanted ones are ready (src/node/replica_goal.c).
+ *    driver releases it once the wanted ones are ready (src/node/placement/replica_goal.c).
  * 3. The planner leaves a RELEASED replica alone, because its node may be dropping the rows.
  * 4. The same input gives the same plan, and planning again changes nothing.
  * 5. A rebalancing move either puts fewer replicas of its group into one zone, or keeps that number

@@ -1,7 +1,7 @@
 /*
  * participant.h: what the leader of a data group owes to the sequencer: markers, votes, outcomes, acknowledgements (docs/internals/rules.md, "Several data groups").
  *
- * These are the duties for the transactions of EPOCHs, which a cluster has until all its nodes are upgraded. For relayed ones, see src/node/relay_group.c.
+ * These are the duties for the transactions of EPOCHs, which a cluster has until all its nodes are upgraded. For relayed ones, see src/node/relay/relay_group.c.
  *
  * Inputs: the sequencer's state as this node has applied it, and the group's certifier as of the entries committed and certified here. Both may lag behind; then the
  * duties come later, for what they follow from is never taken back.

@@ -1,6 +1,6 @@
 /*
  * wire_backends.h: the messages with which a node lists and signals another node's sessions
- * (src/pg/backends). They travel as messages of WIRE_SERVICE_BACKENDS.
+ * (src/pg/activity). They travel as messages of WIRE_SERVICE_BACKENDS.
  *
  * Invariants:
  * 1. A message is accepted only as a whole. Its strings are terminated, and point into the message.

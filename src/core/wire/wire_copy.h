@@ -1,5 +1,5 @@
 /*
- * wire_copy.h: the messages of a node copy (src/pg/copy).
+ * wire_copy.h: the messages of a node copy (src/pg/operate/copy).
  *
  * Each message is a transport request with one response. The receiver of the copy sends ASK to the
  * donor. The donor sends PIECES and END with the same key. Any message may be duplicated or

@@ -7,15 +7,15 @@
  * after that point (src/node/adopt.c). raft_worker/adopt.c describes what a crash leaves on disk.
  */
 #include "admin/command.h"
-#include "witness.h"
+#include "state/member/witness.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 #include "internal.h"
-#include "membership.h"
-#include "replica_status.h"
-#include "replicas.h"
-#include "restored_part.h"
-#include "shared/node_properties.h"
+#include "state/member/membership.h"
+#include "state/replica/replica_status.h"
+#include "state/replica/replicas.h"
+#include "state/replica/restored_part.h"
+#include "state/member/node_properties.h"
 
 #include "access/xlog.h"
 #include "executor/spi.h"

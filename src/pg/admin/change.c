@@ -9,12 +9,12 @@
 #include "admin/command.h"
 
 #include "admin/replica_moves.h"
-#include "health.h"
+#include "state/member/health.h"
 #include "node/change.h"
-#include "replicas.h"
-#include "serving.h"
+#include "state/replica/replicas.h"
+#include "state/member/serving.h"
 #include "shmem.h"
-#include "zone.h"
+#include "state/member/zone.h"
 
 #include "fmgr.h"
 #include "miscadmin.h"

@@ -1,13 +1,13 @@
 /*
  * copies.c: nodedb.rebuild() and the view nodedb.copies.
  */
-#include "copy/copy.h"
+#include "operate/copy/copy.h"
 
 #include "placement.h"
-#include "replica_status.h"
-#include "replicas.h"
+#include "state/replica/replica_status.h"
+#include "state/replica/replicas.h"
 #include "shmem.h"
-#include "witness.h"
+#include "state/member/witness.h"
 #include "admin/views.h"
 
 #include "access/xlog.h"

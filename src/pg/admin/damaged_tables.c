@@ -3,8 +3,8 @@
  */
 #include "damaged_tables.h"
 
-#include "damage.h"
-#include "databases.h"
+#include "state/member/damage.h"
+#include "state/member/databases.h"
 
 #include "commands/dbcommands.h"
 #include "executor/spi.h"

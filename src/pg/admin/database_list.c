@@ -4,9 +4,9 @@
  */
 #include "views.h"
 
-#include "databases.h"
-#include "ddl/database_cleanup.h"
-#include "ddl/database_sessions.h"
+#include "state/member/databases.h"
+#include "ddl/database/database_cleanup.h"
+#include "ddl/database/database_sessions.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"

@@ -7,10 +7,10 @@
 #include "diagnose.h"
 
 #include "placement.h"
-#include "replica_status.h"
-#include "health.h"
-#include "shared/applier_blocker.h"
-#include "voided.h"
+#include "state/replica/replica_status.h"
+#include "state/member/health.h"
+#include "state/applier/applier_blocker.h"
+#include "state/commit/voided.h"
 #include "views.h"
 
 /* Returns true, with all fields of *t set, if the problem is present. */

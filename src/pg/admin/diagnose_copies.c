@@ -1,12 +1,12 @@
 /*
  * diagnose_copies.c: diagnoses problems with node copies, for nodedb.status() and nodedb.metrics.
  */
-#include "copy/copy.h"
+#include "operate/copy/copy.h"
 #include "diagnose.h"
 
 #include "catalog/pg_authid.h"
 #include "miscadmin.h"
-#include "stuck.h"
+#include "state/applier/stuck.h"
 #include "utils/acl.h"
 
 /* A healthy node whose rebuild() was refused has no problem, and the caller has got the error. */

@@ -2,12 +2,12 @@
  * diagnose_environment.c: diagnoses problems with the node's disk, certificates, membership and
  * connections, and provides the related metrics (health.h). diagnose_all() ranks all problems.
  */
-#include "copy/copy.h"
-#include "aside_list.h"
-#include "damage.h"
+#include "operate/copy/copy.h"
+#include "state/applier/aside_list.h"
+#include "state/member/damage.h"
 #include "damaged_tables.h"
-#include "health.h"
-#include "listen_address.h"
+#include "state/member/health.h"
+#include "state/member/listen_address.h"
 #include "util/slot_wal.h"
 #include "diagnose.h"
 #include "metrics.h"

@@ -1,10 +1,10 @@
 /*
- * diagnose_flow.c: what nodedb.status() says about nodes that apply too slowly (../throttle.h).
+ * diagnose_flow.c: what nodedb.status() says about nodes that apply too slowly (../state/commit/throttle.h).
  */
 #include "diagnose.h"
 
-#include "serving.h"
-#include "throttle.h"
+#include "state/member/serving.h"
+#include "state/commit/throttle.h"
 
 bool diagnose_far_behind(Diagnosis *t)
 {

@@ -2,7 +2,7 @@
  * diagnose_http.c: reports that the HTTP endpoints are configured but not available.
  */
 #include "diagnose.h"
-#include "http_listen.h"
+#include "state/member/http_listen.h"
 
 bool diagnose_http(Diagnosis *t)
 {

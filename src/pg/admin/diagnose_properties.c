@@ -1,11 +1,11 @@
 /*
  * diagnose_properties.c: diagnoses a node property that differs from the cluster's
- * (shared/node_properties.h). That can happen after a system update or a configuration change, or
+ * (node_properties.h). That can happen after a system update or a configuration change, or
  * if the node joined under a release that did not compare properties.
  */
 #include "diagnose.h"
 
-#include "shared/node_properties.h"
+#include "state/member/node_properties.h"
 
 /* The effect on clients of a difference in the named property. */
 static char *effect_on_clients(const char *name)

@@ -3,7 +3,7 @@
  */
 #include "diagnose.h"
 
-#include "serving.h"
+#include "state/member/serving.h"
 
 /* The other reasons have diagnoses of their own, which know more details. */
 bool diagnose_not_serving(Diagnosis *t)

@@ -3,7 +3,7 @@
  */
 #include "diagnose.h"
 
-#include "node_keys.h"
+#include "state/member/node_keys.h"
 #include "transport/tls_key_access.h"
 
 #include "utils/timestamp.h"

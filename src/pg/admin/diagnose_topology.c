@@ -5,9 +5,9 @@
 #include "diagnose_topology.h"
 
 #include "internal.h"
-#include "listen_address.h"
+#include "state/member/listen_address.h"
 #include "shmem.h"
-#include "zone.h"
+#include "state/member/zone.h"
 
 #include "executor/spi.h"
 

@@ -1,12 +1,12 @@
 /*
  * group_split.c: nodedb.split_group(). One transaction locks half of a group's tables, reserves the
- * schema, adds a group on the same nodes, and changes the tables' labels (../moves/README.md).
+ * schema, adds a group on the same nodes, and changes the tables' labels (../scale/moves/README.md).
  *
  * Invariants:
  * 1. The group is added only when the transaction has all its locks, so a call that is canceled while
  *    it waits for them changes nothing.
  * 2. The transaction holds its reservation from before the group is added until it ends. That keeps
- *    both groups on their nodes (src/node/split.c).
+ *    both groups on their nodes (src/node/placement/split.c).
  * 3. Unless lock_timeout is set, the transaction gives up all its locks before a deadlock with the
  *    application would be detected, and tries again.
  */
@@ -15,16 +15,16 @@
 #include "capture/writeset.h"
 #include "ddl/ddl.h"
 #include "ddl/ddl_internal.h"
-#include "health.h"
+#include "state/member/health.h"
 #include "locks/tables.h"
-#include "move_state.h"
-#include "moves/split_plan.h"
+#include "state/replica/move_state.h"
+#include "scale/moves/split_plan.h"
 #include "placement.h"
-#include "regroup.h"
-#include "replica_status.h"
+#include "state/replica/regroup.h"
+#include "state/replica/replica_status.h"
 #include "session/read.h"
 #include "session/session.h"
-#include "shared/background.h"
+#include "state/worker/background.h"
 #include "stop_event.h"
 #include "util/subtransaction.h"
 

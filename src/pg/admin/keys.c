@@ -3,7 +3,7 @@
  */
 #include "nodedb.h"
 
-#include "node_keys.h"
+#include "state/member/node_keys.h"
 #include "views.h"
 
 #include "fmgr.h"

@@ -7,7 +7,7 @@
 #include "views.h"
 
 #include "capture/writeset.h"
-#include "databases.h"
+#include "state/member/databases.h"
 #include "locks/shown.h"
 #include "session/session.h"
 

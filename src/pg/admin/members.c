@@ -4,7 +4,7 @@
  */
 #include "nodedb.h"
 
-#include "serving.h"
+#include "state/member/serving.h"
 #include "shmem.h"
 #include "views.h"
 

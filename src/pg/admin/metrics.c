@@ -3,9 +3,9 @@
  */
 #include "metrics.h"
 
-#include "copy/copy.h"
-#include "serving.h"
-#include "throttle.h"
+#include "operate/copy/copy.h"
+#include "state/member/serving.h"
+#include "state/commit/throttle.h"
 #include "views.h"
 
 #include "fmgr.h"

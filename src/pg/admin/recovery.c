@@ -1,16 +1,16 @@
 /*
  * recovery.c: nodedb.recover_group() and nodedb.backup_nodes(), and the wait for the groups of a
- * restored server. src/node/RECOVERY.md has the protocol.
+ * restored server. src/node/recovery/README.md has the protocol.
  */
 #include "admin/command.h"
 #include "admin/views.h"
-#include "group_recovery.h"
-#include "node/recovery.h"
+#include "state/replica/group_recovery.h"
+#include "node/recovery/recovery.h"
 #include "placement.h"
-#include "replica_status.h"
-#include "replicas.h"
-#include "restored_part.h"
-#include "shared/background.h"
+#include "state/replica/replica_status.h"
+#include "state/replica/replicas.h"
+#include "state/replica/restored_part.h"
+#include "state/worker/background.h"
 
 #include "access/xact.h"
 #include "funcapi.h"

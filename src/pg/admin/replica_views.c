@@ -2,11 +2,11 @@
  * replica_views.c: the rows of nodedb.replicas, which show the nodes that hold each data group.
  */
 #include "admin/views.h"
-#include "move_state.h"
+#include "state/replica/move_state.h"
 #include "placement.h"
-#include "replica_status.h"
-#include "replicas.h"
-#include "restored_part.h"
+#include "state/replica/replica_status.h"
+#include "state/replica/replicas.h"
+#include "state/replica/restored_part.h"
 
 #include "catalog/pg_authid.h"
 #include "funcapi.h"

@@ -1,19 +1,19 @@
 /*
- * restore_point.c: nodedb.restore_point(name). shared/restore_point.h explains why it is
+ * restore_point.c: nodedb.restore_point(name). restore_point.h explains why it is
  * consistent.
  *
  * LOCK TABLE gives the transaction a part in every data group (capture/parts.h). Nothing else uses
  * the table, so the lock blocks no other work.
  */
-#include "shared/restore_point.h"
+#include "state/replica/restore_point.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 #include "internal.h"
 #include "placement.h"
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "session/session.h"
-#include "shared/background.h"
-#include "shared/node_properties.h"
+#include "state/worker/background.h"
+#include "state/member/node_properties.h"
 #include "shmem.h"
 #include "wait.h"
 

@@ -17,7 +17,7 @@
  */
 #include "advisory_internal.h"
 
-#include "shared/lock_sessions.h"
+#include "state/commit/lock_sessions.h"
 #include "locks/waiting.h"
 #include "node/locks.h"
 #include "session/commit.h"

@@ -5,8 +5,8 @@
  */
 #include "advisory_internal.h"
 
-#include "shared/lock_sessions.h"
-#include "databases.h"
+#include "state/commit/lock_sessions.h"
+#include "state/member/databases.h"
 #include "shmem.h"
 
 #include "access/parallel.h"

@@ -26,7 +26,7 @@ typedef struct ApplyBody ApplyBody;
 typedef struct ApplyTables ApplyTables;
 extern ApplyTables *apply_tables_begin(void);
 /*
- * For loading a replica (../moves): the bodies that share these tables change only the named one, and logical decoding gets none of the changes.
+ * For loading a replica (../scale/moves): the bodies that share these tables change only the named one, and logical decoding gets none of the changes.
  * Schema changes, locks and notifications are skipped.
  */
 extern ApplyTables *apply_tables_begin_only(const char *schema, const char *name);

@@ -17,12 +17,12 @@
 #include "apply_fit.h"
 #include "apply_internal.h"
 
-#include "aside_list.h"
+#include "state/applier/aside_list.h"
 #include "capture/index_values.h"
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 #include "ddl/index_outdated.h"
-#include "held_rows.h"
-#include "index_notes.h"
+#include "state/replica/held_rows.h"
+#include "state/applier/index_notes.h"
 #include "util/apply_bugs.h"
 #include "util/subtransaction.h"
 

@@ -19,7 +19,7 @@
 #include "apply_internal.h"
 #include "bulk_prepare.h"
 
-#include "index_aside.h"
+#include "state/applier/index_aside.h"
 #include "shmem.h"
 
 #include "storage/bufmgr.h"

@@ -16,7 +16,7 @@
  */
 #include "apply_internal.h"
 
-#include "aside_list.h"
+#include "state/applier/aside_list.h"
 #include "util/subtransaction.h"
 
 #include "access/table.h"

@@ -12,13 +12,13 @@
 #include "similar_row.h"
 
 #include "capture/lock_chain.h"
-#include "compare/compare.h"
+#include "operate/compare/compare.h"
 #include "largeobject/largeobject.h"
-#include "held_rows.h"
-#include "index_aside.h"
-#include "shared/restore_point.h"
+#include "state/replica/held_rows.h"
+#include "state/applier/index_aside.h"
+#include "state/replica/restore_point.h"
 #include "sequence/sequence.h"
-#include "wal_mark.h"
+#include "state/commit/wal_mark.h"
 
 #include "access/heapam.h"
 #include "access/htup_details.h"

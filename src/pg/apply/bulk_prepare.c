@@ -10,7 +10,7 @@
 #include "ddl/ddl.h"
 #include "ddl/definitions.h"
 #include "ddl/local_conflicts.h"
-#include "index_aside.h"
+#include "state/applier/index_aside.h"
 #include "replay_steps.h"
 
 #include "access/relation.h"

@@ -25,9 +25,9 @@
 #include "maintenance.h"
 #include "walwriter.h"
 
-#include "aside_list.h"
+#include "state/applier/aside_list.h"
 #include "util/activity.h"
-#include "shared/background.h"
+#include "state/worker/background.h"
 #include "shmem.h"
 #include "wait.h"
 #include "wait_graph.h"

@@ -15,7 +15,7 @@
 #include "lending.h"
 
 #include "bulk.h"
-#include "move_state.h"
+#include "state/replica/move_state.h"
 
 #include "storage/proc.h"
 #include "storage/procarray.h"

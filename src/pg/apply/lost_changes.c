@@ -6,10 +6,10 @@
 
 #include "body_text.h"
 #include "capture/writeset.h"
-#include "databases.h"
+#include "state/member/databases.h"
 #include "replay.h"
-#include "replica_status.h"
-#include "voided.h"
+#include "state/replica/replica_status.h"
+#include "state/commit/voided.h"
 
 #include <sys/stat.h>
 

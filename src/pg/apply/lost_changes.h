@@ -14,7 +14,7 @@
 #ifndef NODEDB_LOST_CHANGES_H
 #define NODEDB_LOST_CHANGES_H
 
-#include "stuck.h"
+#include "state/applier/stuck.h"
 
 #define LOST_EXCERPT_BYTES 500
 

@@ -15,7 +15,7 @@
  */
 #include "parallel_internal.h"
 
-#include "damage.h"
+#include "state/member/damage.h"
 #include "locks/shared.h"
 #include "logical_batch.h"
 #include "visits.h"

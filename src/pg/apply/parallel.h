@@ -6,7 +6,7 @@
 #define NODEDB_APPLY_PARALLEL_H
 
 #include "nodedb.h"
-#include "parallel_appliers.h"
+#include "state/applier/parallel_appliers.h"
 
 extern void parallel_guc_init(void);
 extern Size parallel_shmem_size(void);

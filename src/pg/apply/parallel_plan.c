@@ -20,7 +20,7 @@
 #include "apply_internal.h"
 #include "core/certifier/dependencies.h"
 #include "replay.h"
-#include "snapshot_history.h"
+#include "state/replica/snapshot_history.h"
 
 #include "utils/memutils.h"
 

@@ -3,10 +3,10 @@
  */
 #include "parallel_internal.h"
 
-#include "database_workers.h"
-#include "shared/background.h"
+#include "state/worker/database_workers.h"
+#include "state/worker/background.h"
 #include "util/idle_cores.h"
-#include "worker_slots.h"
+#include "state/worker/worker_slots.h"
 
 #include "miscadmin.h"
 #include "utils/guc.h"

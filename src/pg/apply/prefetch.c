@@ -15,13 +15,13 @@
  * 2. A database has at most one prefetcher.
  * 3. A prefetcher does not run while few worker slots are free.
  */
-#include "prefetch.h"
+#include "state/applier/prefetch.h"
 #include "prefetch_internal.h"
 
-#include "database_workers.h"
-#include "databases.h"
-#include "shared/background.h"
-#include "worker_slots.h"
+#include "state/worker/database_workers.h"
+#include "state/member/databases.h"
+#include "state/worker/background.h"
+#include "state/worker/worker_slots.h"
 
 #include <sys/resource.h>
 

@@ -14,7 +14,7 @@
  * 3. A table or index whose lock is not available is skipped until the end of the transaction.
  */
 #include "apply_internal.h"
-#include "held_rows.h"
+#include "state/replica/held_rows.h"
 #include "prefetch_internal.h"
 
 #include "access/relation.h"

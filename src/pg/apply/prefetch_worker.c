@@ -19,8 +19,8 @@
 #include "replay.h"
 #include "replay_steps.h"
 
-#include "databases.h"
-#include "shared/background.h"
+#include "state/member/databases.h"
+#include "state/worker/background.h"
 #include "stop_event.h"
 
 #include "access/xact.h"

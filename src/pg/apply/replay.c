@@ -5,7 +5,7 @@
 
 #include "util/rights.h"
 #include "apply.h"
-#include "move_state.h"
+#include "state/replica/move_state.h"
 #include "shmem.h"
 #include "store/store_window.h"
 

@@ -3,7 +3,7 @@
  */
 #include "replay_steps.h"
 
-#include "move_state.h"
+#include "state/replica/move_state.h"
 #include "replay.h"
 
 #include "access/xact.h"

@@ -11,9 +11,9 @@
  */
 #include "visit_branches.h"
 
-#include "remote/link_port.h"
+#include "scale/remote/link_port.h"
 #include "shmem.h"
-#include "worker_slots.h"
+#include "state/worker/worker_slots.h"
 
 #include "miscadmin.h"
 #include "storage/procarray.h"

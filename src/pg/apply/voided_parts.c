@@ -8,13 +8,13 @@
  */
 #include "voided_parts.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 #include "ddl/ddl_internal.h"
-#include "ledger.h"
+#include "state/commit/ledger.h"
 #include "lost_changes.h"
 #include "placement.h"
 #include "util/process_mode.h"
-#include "voided.h"
+#include "state/commit/voided.h"
 
 typedef struct SkippedPart
 {

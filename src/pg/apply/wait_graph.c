@@ -16,9 +16,9 @@
 #include "locks/holders.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
-#include "database_workers.h"
+#include "state/worker/database_workers.h"
 #include "parallel.h"
-#include "remote/link_port.h"
+#include "scale/remote/link_port.h"
 #include "shmem.h"
 #include "visit_branches.h"
 

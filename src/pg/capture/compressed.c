@@ -11,7 +11,7 @@
  */
 #include "compressed.h"
 
-#include "row_storage.h"
+#include "state/replica/row_storage.h"
 
 #include "access/detoast.h"
 #include "access/heapam.h"

@@ -3,7 +3,7 @@
  */
 #include "capture/content.h"
 
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 
 #include "libpq/pqformat.h"
 #include "utils/memutils.h"

@@ -11,8 +11,8 @@
 #include "index_values.h"
 
 #include "compressed.h"
-#include "index_notes.h"
-#include "row_storage.h"
+#include "state/applier/index_notes.h"
+#include "state/replica/row_storage.h"
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
 #include "util/user_code.h"

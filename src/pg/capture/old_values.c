@@ -3,7 +3,7 @@
  */
 #include "old_values.h"
 
-#include "index_aside.h"
+#include "state/applier/index_aside.h"
 #include "index_values.h"
 #include "util/rights.h"
 #include "util/subtransaction.h"

@@ -6,7 +6,7 @@
  */
 #include "parts.h"
 
-#include "shared/lock_sessions.h"
+#include "state/commit/lock_sessions.h"
 #include "placement.h"
 #include "shmem.h"
 #include "readset.h"

@@ -14,7 +14,7 @@
 
 #include "writeset_internal.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"

@@ -13,16 +13,16 @@
  */
 #include "writeset_internal.h"
 
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 #include "compressed.h"
-#include "index_aside.h"
+#include "state/applier/index_aside.h"
 #include "index_values.h"
 #include "lock_chain.h"
 #include "value_names.h"
-#include "row_storage.h"
-#include "databases.h"
+#include "state/replica/row_storage.h"
+#include "state/member/databases.h"
 #include "placement.h"
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "util/rights.h"
 #include "shmem.h"
 

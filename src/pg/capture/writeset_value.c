@@ -16,7 +16,7 @@
 #include "value_objects.h"
 #include "value_read.h"
 
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 #include "util/setting_save.h"
 
 #include "access/detoast.h"

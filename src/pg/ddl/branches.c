@@ -26,10 +26,10 @@
 #include "row_access.h"
 #include "validate.h"
 
-#include "cluster_version.h"
-#include "remote/protocol.h"
-#include "remote/view.h"
-#include "replicas.h"
+#include "state/member/cluster_version.h"
+#include "scale/remote/protocol.h"
+#include "scale/remote/view.h"
+#include "state/replica/replicas.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"

@@ -12,9 +12,9 @@
  */
 #include "catalog_rows.h"
 
-#include "role_local.h"
+#include "ddl/role/role_local.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 #include "placement.h"
 #include "scope.h"
 #include "session/session.h"

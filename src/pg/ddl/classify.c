@@ -17,10 +17,10 @@
 #include "ddl_internal.h"
 #include "index_maintenance.h"
 #include "dependents.h"
-#include "roles.h"
+#include "ddl/role/roles.h"
 #include "unlogged.h"
 
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"

@@ -24,7 +24,7 @@
 #include "gather.h"
 #include "table_definition.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 #include "internal.h"
 #include "placement.h"
 #include "session/read.h"

@@ -16,7 +16,7 @@
  */
 #include "dump_mark.h"
 
-#include "database_setup.h"
+#include "ddl/database/database_setup.h"
 
 #include "placement.h"
 #include "session/session.h"

@@ -18,8 +18,8 @@
 #include "ddl_internal.h"
 #include "settings.h"
 
-#include "cluster_version.h"
-#include "databases.h"
+#include "state/member/cluster_version.h"
+#include "state/member/databases.h"
 #include "session/session.h"
 #include "shmem.h"
 

@@ -27,8 +27,8 @@
 #include "results.h"
 
 #include "capture/writeset.h"
-#include "cluster_version.h"
-#include "databases.h"
+#include "state/member/cluster_version.h"
+#include "state/member/databases.h"
 #include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "util/rights.h"

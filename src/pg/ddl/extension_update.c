@@ -9,7 +9,7 @@
  */
 #include "ddl/extension_update.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 #include "ddl/ddl.h"
 #include "ddl/ddl_internal.h"
 

@@ -27,7 +27,7 @@
 #include "trust_checks.h"
 
 #include "capture/index_values.h"
-#include "index_aside.h"
+#include "state/applier/index_aside.h"
 #include "shmem.h"
 #include "util/function_calls.h"
 #include "util/process_mode.h"

@@ -20,11 +20,11 @@
 #include "ddl.h"
 #include "row_access.h"
 
-#include "held_rows.h"
+#include "state/replica/held_rows.h"
 #include "placement.h"
-#include "regroup.h"
-#include "replica_status.h"
-#include "replicas.h"
+#include "state/replica/regroup.h"
+#include "state/replica/replica_status.h"
+#include "state/replica/replicas.h"
 #include "session/read.h"
 #include "util/process_mode.h"
 

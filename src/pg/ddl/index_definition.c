@@ -14,7 +14,7 @@
 #include "util/setting_save.h"
 
 #include "capture/writeset_internal.h"
-#include "databases.h"
+#include "state/member/databases.h"
 
 #include "catalog/namespace.h"
 #include "commands/defrem.h"

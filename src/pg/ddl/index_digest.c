@@ -32,13 +32,13 @@
 #include "results.h"
 #include "session_settings.h"
 
-#include "aside_list.h"
+#include "state/applier/aside_list.h"
 #include "capture/index_values.h"
 #include "capture/writeset_internal.h"
-#include "index_aside.h"
-#include "index_notes.h"
-#include "remote/protocol.h"
-#include "replicas.h"
+#include "state/applier/index_aside.h"
+#include "state/applier/index_notes.h"
+#include "scale/remote/protocol.h"
+#include "state/replica/replicas.h"
 #include "util/process_mode.h"
 #include "util/setting_save.h"
 

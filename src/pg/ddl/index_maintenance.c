@@ -28,9 +28,9 @@
 #include "index_concurrent.h"
 #include "index_outdated.h"
 
-#include "cluster_version.h"
-#include "index_aside.h"
-#include "index_notes.h"
+#include "state/member/cluster_version.h"
+#include "state/applier/index_aside.h"
+#include "state/applier/index_notes.h"
 #include "locks/tables.h"
 #include "session/session.h"
 #include "util/process_mode.h"

@@ -34,8 +34,8 @@
 #include "ddl_internal.h"
 #include "index_definition.h"
 
-#include "index_aside.h"
-#include "replicas.h"
+#include "state/applier/index_aside.h"
+#include "state/replica/replicas.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"

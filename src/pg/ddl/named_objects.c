@@ -14,14 +14,14 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "preexisting.h"
-#include "roles.h"
+#include "ddl/role/roles.h"
 #include "token_sweep.h"
 #include "type_oids.h"
 
 #include "capture/value_names.h"
 #include "capture/value_tokens.h"
 #include "capture/writeset_internal.h"
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 #include "scope.h"
 #include "util/process_mode.h"
 

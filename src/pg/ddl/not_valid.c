@@ -12,7 +12,7 @@
 
 #include "validate.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"

@@ -15,11 +15,11 @@
 #include "ddl_internal.h"
 
 #include "capture/writeset.h"
-#include "databases.h"
+#include "state/member/databases.h"
 #include "internal.h"
-#include "shared/background.h"
+#include "state/worker/background.h"
 #include "shmem.h"
-#include "voided.h"
+#include "state/commit/voided.h"
 
 #include "catalog/pg_type_d.h"
 #include "executor/spi.h"

@@ -18,7 +18,7 @@
 #include "ddl_internal.h"
 #include "definitions.h"
 
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 #include "internal.h"
 #include "shmem.h"
 

@@ -16,7 +16,7 @@
  */
 #include "ddl_internal.h"
 #include "results.h"
-#include "schema_version.h"
+#include "state/commit/schema_version.h"
 #include "util/setting_lookup.h"
 
 #include "access/xact.h"

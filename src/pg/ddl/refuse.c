@@ -8,7 +8,7 @@
 #include "capture/readset.h"
 
 #include "shmem.h"
-#include "stuck.h"
+#include "state/applier/stuck.h"
 
 #include "access/htup_details.h"
 #include "access/tableam.h"

@@ -9,7 +9,7 @@
  *    stands in the way gives way (local_conflicts.c); what is missing waits for an administrator. The other nodes go on meanwhile.
  * 5. An error of code that the command runs keeps its class, so that the node can replace the replay with a node copy (stuck.h).
  */
-#include "database_apply.h"
+#include "ddl/database/database_apply.h"
 #include "ddl.h"
 #include "ddl_internal.h"
 
@@ -22,15 +22,15 @@
 #include "index_outdated.h"
 #include "session_settings.h"
 #include "names.h"
-#include "role_relay.h"
+#include "ddl/role/role_relay.h"
 #include "restriction.h"
 #include "results.h"
 #include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
-#include "roles.h"
-#include "schema_version.h"
+#include "ddl/role/roles.h"
+#include "state/commit/schema_version.h"
 #include "sharded.h"
 #include "trust_checks.h"
 #include "type_oids.h"

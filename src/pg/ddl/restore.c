@@ -39,7 +39,7 @@
 #include "access/tableam.h"
 #include "access/xact.h"
 #include "access/relation.h"
-#include "adoption_state.h"
+#include "state/member/adoption_state.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
 #include "placement.h"

@@ -28,8 +28,8 @@
 #include "results.h"
 #include "validate.h"
 
-#include "cluster_version.h"
-#include "replicas.h"
+#include "state/member/cluster_version.h"
+#include "state/replica/replicas.h"
 #include "util/rights.h"
 #include "sequence/sequence.h"
 #include "capture/writeset_internal.h"

@@ -15,8 +15,8 @@
 #include "trust_keys.h"
 
 #include "placement.h"
-#include "remote/remote.h"
-#include "replicas.h"
+#include "scale/remote/remote.h"
+#include "state/replica/replicas.h"
 #include "util/process_mode.h"
 
 #include "commands/extension.h"

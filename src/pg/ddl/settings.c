@@ -10,7 +10,7 @@
 
 #include "ddl_internal.h"
 
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 #include "util/monotonic.h"
 
 #include "core/wire/entry.h"

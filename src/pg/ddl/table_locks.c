@@ -20,7 +20,7 @@
 #include "locks/owner.h"
 #include "locks/tables.h"
 #include "locks/upgrade.h"
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "session/remote_table_locks.h"
 #include "session/session.h"
 #include "util/subtransaction.h"

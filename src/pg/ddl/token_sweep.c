@@ -19,10 +19,10 @@
 
 #include "capture/value_tokens.h"
 #include "capture/writeset_internal.h"
-#include "databases.h"
-#include "held_rows.h"
-#include "shared/background.h"
-#include "worker_slots.h"
+#include "state/member/databases.h"
+#include "state/replica/held_rows.h"
+#include "state/worker/background.h"
+#include "state/worker/worker_slots.h"
 
 #include "access/heapam.h"
 #include "access/relation.h"

@@ -13,7 +13,7 @@
 #include "preexisting.h"
 #include "table_locks.h"
 
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 #include "session/session.h"
 #include "util/process_mode.h"
 #include "capture/writeset_internal.h"

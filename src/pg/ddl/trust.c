@@ -11,7 +11,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "replayable.h"
-#include "roles.h"
+#include "ddl/role/roles.h"
 #include "sharded.h"
 
 #include "access/htup_details.h"

@@ -18,7 +18,7 @@
 #include "branches.h"
 #include "utility_call.h"
 
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "util/process_mode.h"
 
 #include "commands/extension.h"

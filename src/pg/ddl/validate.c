@@ -10,7 +10,7 @@
 
 #include "branches.h"
 
-#include "replicas.h"
+#include "state/replica/replicas.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"

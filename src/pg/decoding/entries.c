@@ -25,7 +25,7 @@
 #include "util/position.h"
 #include "shmem.h"
 #include "slots.h"
-#include "wal_mark.h"
+#include "state/commit/wal_mark.h"
 
 #include "access/rmgr.h"
 #include "access/xact.h"

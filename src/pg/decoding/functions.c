@@ -5,8 +5,8 @@
 
 #include "internal.h"
 #include "plugin.h"
-#include "replicas.h"
-#include "shared/whole_node.h"
+#include "state/replica/replicas.h"
+#include "state/replica/whole_node.h"
 #include "util/position.h"
 #include "shmem.h"
 

@@ -22,7 +22,7 @@
 
 #include "nodedb.h"
 
-#include "wal_mark.h"
+#include "state/commit/wal_mark.h"
 
 #include "access/xact.h"
 #include "replication/decode.h"

@@ -25,9 +25,9 @@
 #include "decoding.h"
 
 #include "barrier.h"
-#include "shared/background.h"
-#include "shared/whole_node.h"
-#include "databases.h"
+#include "state/worker/background.h"
+#include "state/replica/whole_node.h"
+#include "state/member/databases.h"
 #include "internal.h"
 #include "placement.h"
 #include "lsn_map.h"
@@ -35,7 +35,7 @@
 #include "util/slot_wal.h"
 #include "util/worker_lookup.h"
 #include "slots.h"
-#include "wal_mark.h"
+#include "state/commit/wal_mark.h"
 
 #include <signal.h>
 

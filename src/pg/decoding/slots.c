@@ -4,14 +4,14 @@
 #include "slots.h"
 
 #include "barrier.h"
-#include "databases.h"
-#include "database_workers.h"
+#include "state/member/databases.h"
+#include "state/worker/database_workers.h"
 #include "internal.h"
-#include "ledger.h"
+#include "state/commit/ledger.h"
 #include "placement.h"
 #include "shmem.h"
 #include "decoding.h"
-#include "wal_mark.h"
+#include "state/commit/wal_mark.h"
 
 #include "access/xact.h"
 #include "catalog/pg_type_d.h"

@@ -18,14 +18,14 @@
 #include "decoding.h"
 
 #include "barrier.h"
-#include "databases.h"
+#include "state/member/databases.h"
 #include "entries.h"
 #include "placement.h"
 #include "util/position.h"
 #include "shmem.h"
 #include "util/slot_wal.h"
 #include "slots.h"
-#include "shared/whole_node.h"
+#include "state/replica/whole_node.h"
 
 /* libpq-be.h would include GSSAPI headers, which may not be installed. */
 #undef ENABLE_GSS

@@ -22,7 +22,7 @@
 #include "shmem.h"
 #include "util/process_mode.h"
 #include "capture/writeset.h"
-#include "shared/node_properties.h"
+#include "state/member/node_properties.h"
 
 #include "access/genam.h"
 #include "access/table.h"

@@ -16,7 +16,7 @@
 #include "acquire.h"
 #include "events.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 #include "shmem.h"
 #include "util/subtransaction.h"
 #include "wait.h"

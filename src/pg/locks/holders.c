@@ -4,8 +4,8 @@
 #include "holders.h"
 
 #include "events.h"
-#include "remote/link_port.h"
-#include "replicas.h"
+#include "scale/remote/link_port.h"
+#include "state/replica/replicas.h"
 #include "util/monotonic.h"
 
 #include "access/heapam.h"

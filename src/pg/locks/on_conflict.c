@@ -11,7 +11,7 @@
 #include "rows.h"
 
 #include "capture/writeset_internal.h"
-#include "remote/storage.h"
+#include "scale/remote/storage.h"
 
 #include "access/nbtree.h"
 #include "storage/proc.h"

@@ -11,7 +11,7 @@
 
 #include "deprecated.h"
 #include "events.h"
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "waiting.h"
 
 #include "common/hashfn.h"

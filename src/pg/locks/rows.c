@@ -22,8 +22,8 @@
 #include "capture/old_values.h"
 #include "capture/row.h"
 #include "capture/writeset_internal.h"
-#include "remote/storage.h"
-#include "row_storage.h"
+#include "scale/remote/storage.h"
+#include "state/replica/row_storage.h"
 
 #include "access/heapam.h"
 #include "access/htup_details.h"

@@ -5,7 +5,7 @@
  */
 #include "shared.h"
 
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "shmem.h"
 
 #include "miscadmin.h"

@@ -17,8 +17,8 @@
 #include "waiting.h"
 
 #include "capture/writeset.h"
-#include "cluster_version.h"
-#include "databases.h"
+#include "state/member/cluster_version.h"
+#include "state/member/databases.h"
 #include "placement.h"
 #include "shmem.h"
 #include "util/subtransaction.h"

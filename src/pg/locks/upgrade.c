@@ -18,7 +18,7 @@
 #include "tables.h"
 #include "waiting.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 #include "shmem.h"
 
 #include "miscadmin.h"

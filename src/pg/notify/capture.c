@@ -7,7 +7,7 @@
  */
 #include "notify/notify.h"
 
-#include "shared/notifications.h"
+#include "state/commit/notifications.h"
 #include "util/process_mode.h"
 #include "shmem.h"
 

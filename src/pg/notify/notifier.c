@@ -1,16 +1,16 @@
 /*
  * notifier.c: the process that delivers other nodes' notifications to this node's listeners
- * (shared/notifications.h). Each database has its own.
+ * (notifications.h). Each database has its own.
  *
  * It uses one local transaction for each remote transaction. PostgreSQL drops duplicate
  * notifications within a transaction, and two remote transactions may send the same one.
  */
 #include "notify/notify.h"
 
-#include "database_workers.h"
-#include "databases.h"
-#include "shared/background.h"
-#include "shared/notifications.h"
+#include "state/worker/database_workers.h"
+#include "state/member/databases.h"
+#include "state/worker/background.h"
+#include "state/commit/notifications.h"
 #include "util/process_mode.h"
 
 #include "access/xact.h"

@@ -3,7 +3,7 @@
  * creates a new cluster.
  *
  * A restored server never participates in the old cluster, whether it has no log or a copy of a
- * node's log, and whether or not it is known to be restored (../membership.h). A call of
+ * node's log, and whether or not it is known to be restored (../state/member/membership.h). A call of
  * nodedb.adopt_cluster() confirms that it is restored. The copied log and the member mark are then
  * removed, and the server starts outside any cluster. commands.c creates the new cluster as usual,
  * but with groups that continue after the restored tables.
@@ -22,7 +22,7 @@
 #include "adopt_server.h"
 #include "join_answer.h"
 #include "keys.h"
-#include "restored_part.h"
+#include "state/replica/restored_part.h"
 
 #include "access/xlog.h"
 #include "miscadmin.h"

@@ -5,11 +5,11 @@
  * Invariant: the node and its applier have stopped before the log is removed.
  */
 #include "adopt_server.h"
-#include "listen_address.h"
+#include "state/member/listen_address.h"
 
-#include "adoption_state.h"
-#include "databases.h"
-#include "health.h"
+#include "state/member/adoption_state.h"
+#include "state/member/databases.h"
+#include "state/member/health.h"
 
 #include <signal.h>
 

@@ -1,6 +1,6 @@
 /*
  * adopt_server.h: the raft worker's part in adopting a server and in leaving a cluster
- * (../adoption/README.md).
+ * (../operate/adoption/README.md).
  */
 #ifndef NODEDB_RAFT_ADOPT_SERVER_H
 #define NODEDB_RAFT_ADOPT_SERVER_H

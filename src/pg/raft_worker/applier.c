@@ -10,7 +10,7 @@
  */
 #include "worker.h"
 
-#include "database_workers.h"
+#include "state/worker/database_workers.h"
 
 #define AWAITED_MS 100 /* time after a session's request in which the applier is woken at once */
 

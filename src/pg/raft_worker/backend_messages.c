@@ -10,7 +10,7 @@
 
 #include "backend_messages.h"
 
-#include "backends/mailbox.h"
+#include "activity/mailbox.h"
 #include "node/messages.h"
 
 #include "utils/timestamp.h"

@@ -1,6 +1,6 @@
 /*
  * backend_messages.h: moves requests about sessions, and their replies, between the mailbox
- * (backends/mailbox.h) and the other nodes.
+ * (activity/mailbox.h) and the other nodes.
  */
 #ifndef NODEDB_BACKEND_MESSAGES_H
 #define NODEDB_BACKEND_MESSAGES_H

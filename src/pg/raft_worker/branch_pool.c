@@ -10,9 +10,9 @@
  */
 #include "branch_pool.h"
 
-#include "database_workers.h"
+#include "state/worker/database_workers.h"
 #include "worker.h"
-#include "worker_slots.h"
+#include "state/worker/worker_slots.h"
 
 #include "utils/memutils.h"
 

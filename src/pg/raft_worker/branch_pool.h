@@ -4,7 +4,7 @@
 #ifndef NODEDB_BRANCH_POOL_H
 #define NODEDB_BRANCH_POOL_H
 
-#include "remote/link_port.h"
+#include "scale/remote/link_port.h"
 
 typedef struct PooledBranch PooledBranch;
 

@@ -10,8 +10,8 @@
 #include "worker.h"
 
 #include "core/wire/join_token.h"
-#include "group_recovery.h"
-#include "health.h"
+#include "state/replica/group_recovery.h"
+#include "state/member/health.h"
 #include "node/change.h"
 #include "node/keys.h"
 

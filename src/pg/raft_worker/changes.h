@@ -27,7 +27,7 @@ extern void removal_check_recall(void);
 
 /* Publish the members' health for the views. The caller holds status_lock. */
 extern void health_members(void);
-/* Publish the factor and the moves (../replica_status.h), after the members' health. Likewise. */
+/* Publish the factor and the moves (../state/replica/replica_status.h), after the members' health. Likewise. */
 extern void health_replicas(void);
 
 #endif

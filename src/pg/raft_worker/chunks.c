@@ -19,7 +19,7 @@
 #include "prepare.h"
 
 #include "core/wire/chunk.h"
-#include "database_workers.h"
+#include "state/worker/database_workers.h"
 #include "node/messages.h"
 
 #include <signal.h>

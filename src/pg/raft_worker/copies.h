@@ -6,7 +6,7 @@
 #ifndef NODEDB_COPIES_H
 #define NODEDB_COPIES_H
 
-#include "copy/copy.h"
+#include "operate/copy/copy.h"
 #include "node/node.h"
 #include "store/store.h"
 

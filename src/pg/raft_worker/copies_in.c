@@ -22,7 +22,7 @@
 #include <signal.h>
 #include <unistd.h>
 
-#include "copy/receiver.h"
+#include "operate/copy/receiver.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/dsm.h"
@@ -30,7 +30,7 @@
 #include "storage/ipc.h"
 #include "postmaster/postmaster.h"
 #include "storage/proc.h"
-#include "stuck.h"
+#include "state/applier/stuck.h"
 #include "utils/backend_status.h"
 #include "utils/memutils.h"
 

@@ -7,11 +7,11 @@
  */
 #include "raft_worker/copies_internal.h"
 
-#include "stuck.h"
+#include "state/applier/stuck.h"
 
 #define FRESH_MS 30000 /* then accept an older checkpoint, as the tables are idle */
 
-#include "damage.h"
+#include "state/member/damage.h"
 
 #include "postmaster/bgworker.h"
 #include "storage/dsm.h"

@@ -13,7 +13,7 @@
 
 #include <unistd.h>
 
-#include "copy/receiver.h"
+#include "operate/copy/receiver.h"
 
 #define PERMIT_MS 30000
 #define RENEW_MS 2000

@@ -8,11 +8,11 @@
  */
 #include "disputes.h"
 
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 #include "node/dispute_part.h"
-#include "node/replicas.h"
-#include "serving.h"
-#include "voided.h"
+#include "node/placement/replicas.h"
+#include "state/member/serving.h"
+#include "state/commit/voided.h"
 
 static void check_for_voided_entry(void);
 

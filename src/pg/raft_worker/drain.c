@@ -19,9 +19,9 @@
 #include "worker.h"
 
 #include "util/drain.h"
-#include "health.h"
+#include "state/member/health.h"
 #include "node/change.h"
-#include "serving.h"
+#include "state/member/serving.h"
 
 #include <signal.h>
 

@@ -14,9 +14,9 @@
 #include "changes.h"
 #include "worker.h"
 
-#include "health.h"
+#include "state/member/health.h"
 #include "node/change.h"
-#include "serving.h"
+#include "state/member/serving.h"
 
 typedef struct Undo
 {

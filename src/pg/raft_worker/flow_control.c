@@ -5,9 +5,9 @@
 #include "flow_control.h"
 #include "worker.h"
 
-#include "replicas.h"
-#include "serving.h"
-#include "throttle.h"
+#include "state/replica/replicas.h"
+#include "state/member/serving.h"
+#include "state/commit/throttle.h"
 
 #define MEASURE_EVERY_MS 100
 

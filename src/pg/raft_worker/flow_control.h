@@ -9,7 +9,7 @@
 /* Count a delivered entry that has a header and is not replayed. */
 extern void flow_control_delivered(const NodeDelivery *d);
 
-/* Set the pace of this node's commits (../throttle.h). */
+/* Set the pace of this node's commits (../state/commit/throttle.h). */
 extern void flow_control_tick(void);
 
 /* Measure this node's applier, and fill in `applied` and `catch_up_ms`. `lag` must be set. */

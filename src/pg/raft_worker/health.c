@@ -1,22 +1,22 @@
 /*
  * health.c: checks the node's disk, certificates and groups about once a second, publishes the
- * results in ../health.h, and reports this node's health to the other members
+ * results in ../state/member/health.h, and reports this node's health to the other members
  * (node/member_health.h).
  */
 #include "changes.h"
 #include "flow_control.h"
-#include "voided.h"
+#include "state/commit/voided.h"
 #include "worker.h"
 
 #include <sys/statvfs.h>
 #include <time.h>
 
-#include "group_recovery.h"
-#include "health.h"
+#include "state/replica/group_recovery.h"
+#include "state/member/health.h"
 #include "node/change.h"
 #include "node/operate.h"
-#include "replicas.h"
-#include "serving.h"
+#include "state/replica/replicas.h"
+#include "state/member/serving.h"
 
 #include "miscadmin.h"
 #include "utils/timestamp.h"

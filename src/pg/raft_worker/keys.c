@@ -17,7 +17,7 @@
 
 #include "node/attributes.h"
 #include "node/keys.h"
-#include "node_keys.h"
+#include "state/member/node_keys.h"
 
 #include "utils/timestamp.h"
 

@@ -13,12 +13,12 @@
 #include "launcher.h"
 
 #include "chunks.h"
-#include "database_workers.h"
-#include "databases.h"
+#include "state/worker/database_workers.h"
+#include "state/member/databases.h"
 #include "locks/shared.h"
-#include "parallel_appliers.h"
+#include "state/applier/parallel_appliers.h"
 #include "worker.h"
-#include "worker_slots.h"
+#include "state/worker/worker_slots.h"
 
 #include "miscadmin.h"
 #include "storage/procarray.h"

@@ -17,12 +17,12 @@
 #include "link_relay.h"
 
 #include "branch_pool.h"
-#include "health.h"
+#include "state/member/health.h"
 #include "node/messages.h"
-#include "stuck.h"
+#include "state/applier/stuck.h"
 #include "util/monotonic.h"
 #include "worker.h"
-#include "worker_slots.h"
+#include "state/worker/worker_slots.h"
 
 #include "lib/ilist.h"
 #include "utils/hsearch.h"

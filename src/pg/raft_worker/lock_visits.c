@@ -7,9 +7,9 @@
  */
 #include "lock_host.h"
 
-#include "database_workers.h"
-#include "routes.h"
-#include "stuck.h"
+#include "state/worker/database_workers.h"
+#include "state/replica/routes.h"
+#include "state/applier/stuck.h"
 #include "worker.h"
 
 #include "nodes/pg_list.h"

@@ -10,7 +10,7 @@
 
 #include "worker.h"
 
-#include "shared/lock_sessions.h"
+#include "state/commit/lock_sessions.h"
 #include "node/locks.h"
 
 static bool collecting;

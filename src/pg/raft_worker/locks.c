@@ -10,7 +10,7 @@
 
 #include <signal.h>
 
-#include "shared/lock_sessions.h"
+#include "state/commit/lock_sessions.h"
 #include "node/locks.h"
 #include "worker.h"
 

@@ -1,5 +1,5 @@
 /*
- * move_host.c: the raft worker's share of loading and dropping rows (../moves/README.md).
+ * move_host.c: the raft worker's share of loading and dropping rows (../scale/moves/README.md).
  *
  * It reports the state of the rows to the driver, publishes the driver's placement, starts the mover
  * when the two differ, and writes the journal of the table that is being loaded.
@@ -12,13 +12,13 @@
  */
 #include "move_host.h"
 
-#include "automatic_moves.h"
-#include "database_workers.h"
+#include "state/replica/automatic_moves.h"
+#include "state/worker/database_workers.h"
 #include "move_reports.h"
-#include "move_state.h"
-#include "node/recovery.h"
+#include "state/replica/move_state.h"
+#include "node/recovery/recovery.h"
 #include "placement.h"
-#include "witness.h"
+#include "state/member/witness.h"
 #include "worker.h"
 
 #include "storage/fd.h"

@@ -1,5 +1,5 @@
 /*
- * move_host.h: connects the driver's placement (node/replicas.h) with this node's rows.
+ * move_host.h: connects the driver's placement (node/placement/replicas.h) with this node's rows.
  */
 #ifndef NODEDB_RAFT_WORKER_MOVE_HOST_H
 #define NODEDB_RAFT_WORKER_MOVE_HOST_H

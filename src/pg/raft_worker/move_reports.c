@@ -7,7 +7,7 @@
  */
 #include "move_reports.h"
 
-#include "move_state.h"
+#include "state/replica/move_state.h"
 #include "node/messages.h"
 #include "worker.h"
 

@@ -13,8 +13,8 @@
  */
 #include "orphans.h"
 
-#include "routes.h"
-#include "shared/lock_sessions.h"
+#include "state/replica/routes.h"
+#include "state/commit/lock_sessions.h"
 #include "worker.h"
 
 #define SUSPECTS 16

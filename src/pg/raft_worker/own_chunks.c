@@ -1,6 +1,6 @@
 /*
  * own_chunks.c: watches the early chunks of this node's transactions, and withdraws them when they
- * are abandoned (shared/early_chunks.h).
+ * are abandoned (early_chunks.h).
  *
  * The log cannot be truncated beyond the first chunk of an open transaction. That transaction may
  * be idle, so its backend cannot be relied on to notice. The raft worker abandons the chunks itself
@@ -18,7 +18,7 @@
 
 #include "core/wire/chunk.h"
 #include "node/messages.h"
-#include "shared/early_chunks.h"
+#include "state/commit/early_chunks.h"
 
 #include "miscadmin.h"
 #include "utils/memutils.h"

@@ -13,10 +13,10 @@
 #include "prepare.h"
 
 #include "node/messages.h"
-#include "node/replicas.h"
+#include "node/placement/replicas.h"
 #include "placement.h"
-#include "preparation.h"
-#include "serving.h"
+#include "state/commit/preparation.h"
+#include "state/member/serving.h"
 #include "util/monotonic.h"
 
 #define REPEAT_MS 100

@@ -20,11 +20,11 @@
 #include "chunks.h"
 #include "prepare.h"
 
-#include "database_workers.h"
-#include "move_state.h"
+#include "state/worker/database_workers.h"
+#include "state/replica/move_state.h"
 #include "node/messages.h"
 #include "placement.h"
-#include "serving.h"
+#include "state/member/serving.h"
 #include "util/monotonic.h"
 
 #include "miscadmin.h"

@@ -1,15 +1,15 @@
 /*
- * reads.c: runs ReadIndex rounds for this node's sessions (shared/read_index.h). A round queries
+ * reads.c: runs ReadIndex rounds for this node's sessions (read_index.h). A round queries
  * the leader of each group that a session wants to read from.
  */
 #include "worker.h"
 
 #include "util/lease_clock.h"
-#include "replicas.h"
-#include "routes.h"
-#include "serving.h"
-#include "shared/read_index.h"
-#include "witness.h"
+#include "state/replica/replicas.h"
+#include "state/replica/routes.h"
+#include "state/member/serving.h"
+#include "state/commit/read_index.h"
+#include "state/member/witness.h"
 
 #include "lib/ilist.h"
 #include "miscadmin.h"

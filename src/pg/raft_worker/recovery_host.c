@@ -1,14 +1,14 @@
 /*
  * recovery_host.c: runs node_recover_group() for a backend, and publishes the recent recoveries
- * (../group_recovery.h).
+ * (../state/replica/group_recovery.h).
  */
 #include "worker.h"
 
-#include "group_recovery.h"
-#include "health.h"
-#include "node/recovery.h"
-#include "serving.h"
-#include "voided.h"
+#include "state/replica/group_recovery.h"
+#include "state/member/health.h"
+#include "node/recovery/recovery.h"
+#include "state/member/serving.h"
+#include "state/commit/voided.h"
 
 #include "lib/stringinfo.h"
 #include "utils/timestamp.h"

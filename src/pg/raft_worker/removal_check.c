@@ -12,7 +12,7 @@
 #include "changes.h"
 #include "worker.h"
 
-#include "health.h"
+#include "state/member/health.h"
 #include "node/operate.h"
 
 #include <fcntl.h>

@@ -22,9 +22,9 @@
 #include "locks.h"
 #include "move_host.h"
 #include "orphans.h"
-#include "replicas.h"
-#include "request_buffer.h"
-#include "routes.h"
+#include "state/replica/replicas.h"
+#include "state/commit/request_buffer.h"
+#include "state/replica/routes.h"
 
 #include "utils/hsearch.h"
 #include "utils/memutils.h"

@@ -11,11 +11,11 @@
  * receiver has been silent for COPY_PATIENCE_MS, so a chunk may arrive twice.
  */
 #include "raft_worker/sender.h"
-#include "shared/background.h"
+#include "state/worker/background.h"
 
-#include "automatic_moves.h"
-#include "node_keys.h"
-#include "shared/order_gaps.h"
+#include "state/replica/automatic_moves.h"
+#include "state/member/node_keys.h"
+#include "state/commit/order_gaps.h"
 #include "shmem.h"
 #include "transport/transport.h"
 

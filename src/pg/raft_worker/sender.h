@@ -4,7 +4,7 @@
 #ifndef NODEDB_SENDER_H
 #define NODEDB_SENDER_H
 
-#include "copy/copy.h"
+#include "operate/copy/copy.h"
 
 #include "access/xlogdefs.h"
 

@@ -8,7 +8,7 @@
  */
 #include "raft_worker/sender.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 
 #include <dirent.h>
 #include <fcntl.h>

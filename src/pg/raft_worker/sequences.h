@@ -4,7 +4,7 @@
 #ifndef NODEDB_RAFT_WORKER_SEQUENCES_H
 #define NODEDB_RAFT_WORKER_SEQUENCES_H
 
-#include "shared/sequence_holder.h"
+#include "state/commit/sequence_holder.h"
 
 /* Call this once the node exists. */
 extern void sequences_start(void);

@@ -1,5 +1,5 @@
 /*
- * serving_watch.c: finds the reasons for not serving (../serving.h) that only the raft worker can
+ * serving_watch.c: finds the reasons for not serving (../state/member/serving.h) that only the raft worker can
  * see, or that count only after they have lasted for a while.
  *
  * Invariants:
@@ -14,15 +14,15 @@
 #include "stall_watch.h"
 #include "worker.h"
 
-#include "copy/copy.h"
-#include "damage.h"
-#include "health.h"
+#include "operate/copy/copy.h"
+#include "state/member/damage.h"
+#include "state/member/health.h"
 #include "placement.h"
-#include "serving.h"
-#include "shared/applier_blocker.h"
-#include "shared/postmaster_status.h"
-#include "voided.h"
-#include "witness.h"
+#include "state/member/serving.h"
+#include "state/applier/applier_blocker.h"
+#include "state/member/postmaster_status.h"
+#include "state/commit/voided.h"
+#include "state/member/witness.h"
 
 #define CANNOT_APPLY_MS 1000 /* the applier retries an entry that has failed */
 #define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */

@@ -4,10 +4,10 @@
  */
 #include "snapshot_host.h"
 
-#include "replicas.h"
-#include "shared/cluster_snapshot_internal.h"
-#include "shared/order_gaps.h"
-#include "snapshot_history.h"
+#include "state/replica/replicas.h"
+#include "state/replica/cluster_snapshot_internal.h"
+#include "state/commit/order_gaps.h"
+#include "state/replica/snapshot_history.h"
 
 #define RELEASES_MAX 64 /* collected under the spinlock at a time */
 

@@ -14,7 +14,7 @@
 #include "prepare.h"
 
 #include "bulk.h"
-#include "serving.h"
+#include "state/member/serving.h"
 
 #include "storage/procarray.h"
 #include "utils/array.h"

@@ -3,8 +3,8 @@
  */
 #include "witness_host.h"
 
-#include "shared/node_properties.h"
-#include "witness.h"
+#include "state/member/node_properties.h"
+#include "state/member/witness.h"
 
 void witness_host_join(const WireJoinAnswer *answer, bool as_witness)
 {

@@ -1,5 +1,5 @@
 /*
- * witness_host.h: what the raft worker does differently on a witness (../witness.h).
+ * witness_host.h: what the raft worker does differently on a witness (../state/member/witness.h).
  */
 #ifndef NODEDB_WITNESS_HOST_H
 #define NODEDB_WITNESS_HOST_H

@@ -15,7 +15,7 @@
  */
 #include "worker.h"
 #include "util/monotonic.h"
-#include "witness.h"
+#include "state/member/witness.h"
 #include "lock_host.h"
 #include "backend_messages.h"
 #include "sequences.h"
@@ -38,10 +38,10 @@
 #include "node/copy_checkpoint.h"
 
 #include "util/activity.h"
-#include "health.h"
-#include "listen_address.h"
-#include "zone.h"
-#include "membership.h"
+#include "state/member/health.h"
+#include "state/member/listen_address.h"
+#include "state/member/zone.h"
+#include "state/member/membership.h"
 #include "wait.h"
 
 #include <fcntl.h>

@@ -15,8 +15,8 @@
  */
 #include "sequence_internal.h"
 
-#include "databases.h"
-#include "shared/read_index.h"
+#include "state/member/databases.h"
+#include "state/commit/read_index.h"
 #include "shmem.h"
 
 #include "storage/lwlock.h"

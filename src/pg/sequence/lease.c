@@ -16,7 +16,7 @@
  */
 #include "sequence_internal.h"
 
-#include "shared/background.h"
+#include "state/worker/background.h"
 #include "internal.h"
 
 #include "catalog/namespace.h"

@@ -14,7 +14,7 @@
  */
 #include "sequence_internal.h"
 
-#include "shared/read_index.h"
+#include "state/commit/read_index.h"
 #include "shmem.h"
 #include "wait.h"
 

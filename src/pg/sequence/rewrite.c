@@ -13,7 +13,7 @@
  */
 #include "sequence_internal.h"
 
-#include "adoption_state.h"
+#include "state/member/adoption_state.h"
 #include "session/session.h"
 #include "util/function_calls.h"
 

@@ -4,7 +4,7 @@
 #ifndef NODEDB_SEQUENCE_INTERNAL_H
 #define NODEDB_SEQUENCE_INTERNAL_H
 
-#include "shared/sequence_holder.h"
+#include "state/commit/sequence_holder.h"
 #include "sequence.h"
 
 #include "access/xact.h"

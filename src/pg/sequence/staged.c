@@ -12,7 +12,7 @@
  */
 #include "sequence_internal.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"

@@ -17,8 +17,8 @@
  */
 #include "sequence_internal.h"
 
-#include "database_workers.h"
-#include "databases.h"
+#include "state/worker/database_workers.h"
+#include "state/member/databases.h"
 #include "shmem.h"
 
 #include "miscadmin.h"

@@ -25,10 +25,10 @@
 #include "bulk.h"
 #include "capture/writeset_internal.h"
 #include "core/wire/chunk.h"
-#include "databases.h"
+#include "state/member/databases.h"
 #include "placement.h"
-#include "replicas.h"
-#include "shared/early_chunks.h"
+#include "state/replica/replicas.h"
+#include "state/commit/early_chunks.h"
 #include "util/apply_bugs.h"
 #include "wait.h"
 

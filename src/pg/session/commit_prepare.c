@@ -11,12 +11,12 @@
 #include "commit_internal.h"
 
 #include "capture/writeset.h"
-#include "cluster_version.h"
+#include "state/member/cluster_version.h"
 #include "conflict.h"
-#include "databases.h"
+#include "state/member/databases.h"
 #include "locks/owner.h"
 #include "placement.h"
-#include "preparation.h"
+#include "state/commit/preparation.h"
 #include "util/apply_bugs.h"
 #include "wait.h"
 

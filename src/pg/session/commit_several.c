@@ -21,7 +21,7 @@
 #include "bulk.h"
 #include "notify.h"
 #include "placement.h"
-#include "routes.h"
+#include "state/replica/routes.h"
 #include "wait.h"
 
 #include "miscadmin.h"

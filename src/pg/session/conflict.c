@@ -16,7 +16,7 @@
 #include "capture/readset.h"
 #include "capture/writeset.h"
 #include "capture/writeset_internal.h"
-#include "replicas.h"
+#include "state/replica/replicas.h"
 
 #include "access/genam.h"
 #include "access/heapam.h"

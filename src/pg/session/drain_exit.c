@@ -9,8 +9,8 @@
  */
 #include "drain_exit.h"
 
-#include "databases.h"
-#include "health.h"
+#include "state/member/databases.h"
+#include "state/member/health.h"
 #include "shmem.h"
 
 #include "access/xact.h"

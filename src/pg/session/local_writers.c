@@ -7,7 +7,7 @@
 
 #include "capture/writeset.h"
 #include "shmem.h"
-#include "snapshot_history.h"
+#include "state/replica/snapshot_history.h"
 #include "util/process_mode.h"
 
 #include "access/xact.h"

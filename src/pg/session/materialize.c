@@ -10,13 +10,13 @@
  * 3. In the process that took the snapshot, the visible writers of node-local tables are a prefix of
  *    their commit order. Branches read no such tables.
  */
-#include "shared/cluster_snapshot_internal.h"
+#include "state/replica/cluster_snapshot_internal.h"
 
 #include "local_writers.h"
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "read_internal.h"
 #include "shmem.h"
-#include "snapshot_history.h"
+#include "state/replica/snapshot_history.h"
 #include "util/monotonic.h"
 #include "wait.h"
 

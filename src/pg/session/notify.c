@@ -19,7 +19,7 @@
 #include "notify.h"
 
 #include "util/lock_tags.h"
-#include "shared/notifications.h"
+#include "state/commit/notifications.h"
 
 #include "catalog/pg_database.h"
 #include "commands/async.h"

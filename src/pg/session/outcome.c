@@ -20,11 +20,11 @@
 
 #include "shmem.h"
 #include "capture/parts.h"
-#include "databases.h"
-#include "ledger.h"
-#include "remote/remote.h"
-#include "replicas.h"
-#include "voided.h"
+#include "state/member/databases.h"
+#include "state/commit/ledger.h"
+#include "scale/remote/remote.h"
+#include "state/replica/replicas.h"
+#include "state/commit/voided.h"
 #include "wait.h"
 
 #include "fmgr.h"

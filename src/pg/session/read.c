@@ -29,8 +29,8 @@
 #include "reference.h"
 
 #include "placement.h"
-#include "replicas.h"
-#include "shared/order_gaps.h"
+#include "state/replica/replicas.h"
+#include "state/commit/order_gaps.h"
 #include "shmem.h"
 #include "util/process_mode.h"
 #include "capture/readset.h"

@@ -27,8 +27,8 @@
 
 #include "capture/row.h"
 #include "capture/writeset.h"
-#include "replicas.h"
-#include "shared/read_index.h"
+#include "state/replica/replicas.h"
+#include "state/commit/read_index.h"
 #include "shmem.h"
 
 #include "access/htup_details.h"

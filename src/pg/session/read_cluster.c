@@ -6,9 +6,9 @@
 #include "read_internal.h"
 
 #include "commit.h"
-#include "remote/remote.h"
-#include "replicas.h"
-#include "serving.h"
+#include "scale/remote/remote.h"
+#include "state/replica/replicas.h"
+#include "state/member/serving.h"
 #include "shmem.h"
 #include "stop_event.h"
 #include "util/monotonic.h"

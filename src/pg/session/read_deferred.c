@@ -29,7 +29,7 @@
 
 #include "tid_flow.h"
 
-#include "database_workers.h"
+#include "state/worker/database_workers.h"
 #include "shmem.h"
 
 #include "access/parallel.h"

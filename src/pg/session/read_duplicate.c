@@ -13,8 +13,8 @@
 #include "read.h"
 #include "capture/writeset.h"
 #include "read_partial.h"
-#include "replicas.h"
-#include "row_storage.h"
+#include "state/replica/replicas.h"
+#include "state/replica/row_storage.h"
 
 #include "access/tableam.h"
 #include "executor/tuptable.h"

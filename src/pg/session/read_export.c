@@ -17,7 +17,7 @@
  */
 #include "read_partial.h"
 
-#include "remote/view.h"
+#include "scale/remote/view.h"
 
 #include <fcntl.h>
 #include <unistd.h>

@@ -1,6 +1,6 @@
 /*
  * read_gaps.c: keeps queries from reading a group under a snapshot that was taken while the group had
- * a gap in the order of a session's commits (shared/order_gaps.h).
+ * a gap in the order of a session's commits (order_gaps.h).
  *
  * A query first waits for the gaps in its groups to close, and gets a newer snapshot if that is
  * possible. Its final snapshot is then checked, because a gap can open at any moment.
@@ -15,9 +15,9 @@
 
 #include "read_view.h"
 
-#include "replicas.h"
-#include "routes.h"
-#include "shared/order_gaps.h"
+#include "state/replica/replicas.h"
+#include "state/replica/routes.h"
+#include "state/commit/order_gaps.h"
 #include "shmem.h"
 #include "wait.h"
 

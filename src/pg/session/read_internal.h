@@ -6,7 +6,7 @@
 
 #include "read.h"
 #include "read_order.h"
-#include "shared/read_index.h"
+#include "state/commit/read_index.h"
 #include "lib/stringinfo.h"
 #include "utils/portal.h"
 

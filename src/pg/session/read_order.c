@@ -21,7 +21,7 @@
 #include "read_internal.h"
 
 #include "capture/writeset.h"
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "shmem.h"
 
 #include "access/xact.h"

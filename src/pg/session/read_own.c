@@ -18,7 +18,7 @@
 #include "read_internal.h"
 
 #include "capture/row.h"
-#include "shared/read_index.h"
+#include "state/commit/read_index.h"
 
 #include "storage/proc.h"
 

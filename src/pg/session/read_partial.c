@@ -26,8 +26,8 @@
 
 #include "capture/parts.h"
 #include "capture/writeset.h"
-#include "remote/remote.h"
-#include "replicas.h"
+#include "scale/remote/remote.h"
+#include "state/replica/replicas.h"
 #include "shmem.h"
 
 #include "access/sysattr.h"

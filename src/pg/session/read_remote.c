@@ -12,9 +12,9 @@
 #include "read_internal.h"
 #include "read_partial.h"
 
-#include "remote/remote.h"
-#include "remote/view.h"
-#include "replicas.h"
+#include "scale/remote/remote.h"
+#include "scale/remote/view.h"
+#include "state/replica/replicas.h"
 #include "shmem.h"
 
 #include "libpq/pqformat.h"

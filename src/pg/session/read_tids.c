@@ -26,8 +26,8 @@
 #include "tid_match.h"
 
 #include "placement.h"
-#include "remote/remote.h"
-#include "replicas.h"
+#include "scale/remote/remote.h"
+#include "state/replica/replicas.h"
 #include "shmem.h"
 
 #include "access/htup_details.h"

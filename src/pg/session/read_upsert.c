@@ -10,8 +10,8 @@
 
 #include "capture/writeset.h"
 #include "read_partial.h"
-#include "remote/remote.h"
-#include "replicas.h"
+#include "scale/remote/remote.h"
+#include "state/replica/replicas.h"
 #include "util/process_mode.h"
 
 #include "access/xact.h"

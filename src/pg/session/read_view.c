@@ -13,7 +13,7 @@
 
 #include "read_internal.h"
 
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "shmem.h"
 
 #include "access/xact.h"

@@ -8,7 +8,7 @@
 #define NODEDB_READ_VIEW_H
 
 #include "read_order.h"
-#include "shared/cluster_snapshot.h"
+#include "state/replica/cluster_snapshot.h"
 
 #include "executor/execdesc.h"
 #include "lib/ilist.h"

@@ -2,7 +2,7 @@
  * read_wait.c: how far this node's tables must have come before a snapshot counts, and waiting for it.
  *
  * A strong read is one ReadIndex round that began after the read arrived (Ongaro's thesis, 6.4): a round that was confirmed earlier would be a
- * lease in disguise. All sessions that wait at that moment share it (shared/read_index.h). It asks for the data groups that they read from, and for no others.
+ * lease in disguise. All sessions that wait at that moment share it (read_index.h). It asks for the data groups that they read from, and for no others.
  *
  * Later reads of a transaction often need no round of their own (read_rounds.c).
  *
@@ -21,14 +21,14 @@
  */
 #include "read_internal.h"
 
-#include "membership.h"
+#include "state/member/membership.h"
 #include "placement.h"
 #include "read_partial.h"
-#include "replicas.h"
-#include "routes.h"
-#include "shared/read_index.h"
+#include "state/replica/replicas.h"
+#include "state/replica/routes.h"
+#include "state/commit/read_index.h"
 #include "shmem.h"
-#include "slow_commits.h"
+#include "state/commit/slow_commits.h"
 #include "bulk.h"
 #include "wait.h"
 

@@ -8,8 +8,8 @@
 
 #include "capture/writeset_internal.h"
 #include "placement.h"
-#include "remote/remote.h"
-#include "shared/background.h"
+#include "scale/remote/remote.h"
+#include "state/worker/background.h"
 #include "wait.h"
 
 #include "miscadmin.h"

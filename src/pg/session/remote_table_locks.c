@@ -15,12 +15,12 @@
 #include "read.h"
 
 #include "capture/parts.h"
-#include "cluster_version.h"
-#include "remote/planner.h"
-#include "remote/protocol.h"
-#include "remote/remote.h"
-#include "replicas.h"
-#include "row_storage.h"
+#include "state/member/cluster_version.h"
+#include "scale/remote/planner.h"
+#include "scale/remote/protocol.h"
+#include "scale/remote/remote.h"
+#include "state/replica/replicas.h"
+#include "state/replica/row_storage.h"
 
 #include "access/table.h"
 #include "libpq/pqformat.h"

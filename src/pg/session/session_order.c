@@ -6,8 +6,8 @@
 
 #include "read_internal.h"
 
-#include "replicas.h"
-#include "routes.h"
+#include "state/replica/replicas.h"
+#include "state/replica/routes.h"
 #include "shmem.h"
 
 typedef struct GroupCommit

@@ -13,8 +13,8 @@
 #include "read_internal.h"
 #include "stale_schema.h"
 
-#include "serving.h"
-#include "stuck.h"
+#include "state/member/serving.h"
+#include "state/applier/stuck.h"
 
 static emit_log_hook_type previous_emit_log = NULL;
 

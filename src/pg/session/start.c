@@ -1,5 +1,5 @@
 /*
- * start.c: refuses new sessions while this node cannot serve them (../serving.h).
+ * start.c: refuses new sessions while this node cannot serve them (../state/member/serving.h).
  *
  * The refusal has SQLSTATE 57P03, as during crash recovery, so a client with several hosts tries the next one. It applies to replicated databases only.
  *
@@ -10,23 +10,23 @@
  * 3. "local" and "session" promise nothing about others' changes and are always admitted. On a drained node (raft_worker/drain.c), ALTER ROLE and ALTER DATABASE do not count,
  *    because an application's clients must leave that node.
  * 4. Administrators, monitoring and replication are admitted unless the node is starting or drained. They then learn why it refuses their statements.
- *    A starting node admits them too once it is stuck (../stuck.h), as an exception to invariant 1.
+ *    A starting node admits them too once it is stuck (../state/applier/stuck.h), as an exception to invariant 1.
  * 5. A server that is not a member of a cluster admits everybody.
  */
 #include "session.h"
 
 #include "util/drain.h"
-#include "databases.h"
+#include "state/member/databases.h"
 #include "greeting.h"
-#include "health.h"
+#include "state/member/health.h"
 #include "read_view.h"
-#include "replicas.h"
-#include "routes.h"
-#include "serving.h"
+#include "state/replica/replicas.h"
+#include "state/replica/routes.h"
+#include "state/member/serving.h"
 #include "shmem.h"
 #include "stale_schema.h"
-#include "stuck.h"
-#include "witness.h"
+#include "state/applier/stuck.h"
+#include "state/member/witness.h"
 #include "wait.h"
 
 /* Kerberos' headers are not wanted for this; Port has a pointer in their place, so that its layout is the same. */

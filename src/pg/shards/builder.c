@@ -13,12 +13,12 @@
  */
 #include "shards.h"
 #include "online.h"
-#include "shared/background.h"
+#include "state/worker/background.h"
 
 #include "util/database_state.h"
 #include "util/rights.h"
-#include "databases.h"
-#include "database_workers.h"
+#include "state/member/databases.h"
+#include "state/worker/database_workers.h"
 #include "shmem.h"
 #include "stop_event.h"
 

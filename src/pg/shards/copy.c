@@ -30,7 +30,7 @@
 #include "online.h"
 
 #include "capture/index_values.h"
-#include "index_notes.h"
+#include "state/applier/index_notes.h"
 #include "util/rights.h"
 
 #include "access/attmap.h"

@@ -11,7 +11,7 @@
 #include "shards.h"
 #include "online.h"
 
-#include "databases.h"
+#include "state/member/databases.h"
 
 #include "access/relation.h"
 #include "miscadmin.h"

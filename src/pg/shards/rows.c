@@ -14,7 +14,7 @@
 #include "shards.h"
 
 #include "arrays/arrays.h"
-#include "replicas.h"
+#include "state/replica/replicas.h"
 
 #include "access/attmap.h"
 #include "access/heapam.h"

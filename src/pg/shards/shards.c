@@ -26,9 +26,9 @@
 #include "shards.h"
 #include "online.h"
 
-#include "damage.h"
+#include "state/member/damage.h"
 #include "placement.h"
-#include "replicas.h"
+#include "state/replica/replicas.h"
 #include "util/rights.h"
 #include "util/subtransaction.h"
 #include "session/session.h"

@@ -5,7 +5,7 @@
  */
 #include "dispatch.h"
 
-#include "index_aside.h"
+#include "state/applier/index_aside.h"
 
 static inline const TableAmRoutine *of_scan(TableScanDesc scan)
 {

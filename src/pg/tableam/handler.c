@@ -11,12 +11,12 @@
 #include "direct_heap.h"
 #include "dispatch.h"
 #include "tableam.h"
-#include "shared/cluster_snapshot.h"
+#include "state/replica/cluster_snapshot.h"
 
 #include "ddl/index_digest.h"
-#include "held_rows.h"
-#include "index_aside.h"
-#include "index_notes.h"
+#include "state/replica/held_rows.h"
+#include "state/applier/index_aside.h"
+#include "state/applier/index_notes.h"
 
 #include "access/parallel.h"
 #include "catalog/index.h"

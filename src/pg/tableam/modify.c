@@ -12,7 +12,7 @@
 #include "access/parallel.h"
 #include "catalog/pg_class.h"
 #include "commands/extension.h"
-#include "damage.h"
+#include "state/member/damage.h"
 #include "ddl/ddl.h"
 #include "locks/rows.h"
 #include "session/session.h"

@@ -6,8 +6,8 @@
 
 #include "nodedb.h"
 #include "capture/readset.h"
-#include "remote/storage.h"
-#include "row_storage.h"
+#include "scale/remote/storage.h"
+#include "state/replica/row_storage.h"
 
 #include "access/heapam.h"
 #include "access/tableam.h"

@@ -10,8 +10,8 @@
 typedef enum DatabaseSubobject
 {
 	SUBOBJECT_NOTIFY = 1,  /* session/notify.c */
-	SUBOBJECT_CLEANUP,	   /* ddl/database_cleanup.c */
-	SUBOBJECT_COMMANDS,	   /* ddl/database_apply.c */
+	SUBOBJECT_CLEANUP,	   /* ddl/database/database_cleanup.c */
+	SUBOBJECT_COMMANDS,	   /* ddl/database/database_apply.c */
 	SUBOBJECT_ADOPTION,	   /* adoption/state.c */
 	SUBOBJECT_SCHEMA_GATE, /* held_rows.c */
 	SUBOBJECT_STUCK		   /* stuck.c */

@@ -2,7 +2,7 @@
  * check.c: the command check, which inspects a server before it creates or joins a cluster.
  *
  * The server may not have loaded the library yet, so the queries use only PostgreSQL's catalogs.
- * They predict what the server checks when it joins (src/pg/shared/node_properties.c).
+ * They predict what the server checks when it joins (src/pg/state/member/node_properties.c).
  *
  * Invariants:
  * 1. Nothing is changed on either server.

@@ -2,7 +2,7 @@
  * own_objects.c: predicts whether a server would refuse the copy that it receives when it joins
  * (own_objects.h).
  *
- * The server decides in src/pg/copy/own.c, but only after it has become a member. These queries
+ * The server decides in src/pg/operate/copy/own.c, but only after it has become a member. These queries
  * need neither the library nor the extension.
  *
  * Invariants:

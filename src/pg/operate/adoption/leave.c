@@ -1,0 +1,293 @@
+/*
+ * leave.c: nodedb.leave_cluster(), which turns a node into a plain PostgreSQL server.
+ *
+ * README.md lists the steps, and what a crash leaves after each of them.
+ *
+ * Invariants:
+ * 1. Only the last member, a removed node or a server in no cluster leaves. So no cluster loses a
+ *    vote, and no other node misses a commit. With `force`, so does a node without contact to its
+ *    cluster, which then treats it like any lost node.
+ * 2. The log is removed only when no user table is replicated and every sequence is past its
+ *    leases.
+ * 3. Each step can be repeated, so a new call resumes the work.
+ */
+#include "operate/adoption/adoption_internal.h"
+#include "state/member/witness.h"
+
+#include "state/member/databases.h"
+#include "ddl/dump_mark.h"
+#include "state/member/health.h"
+#include "state/member/membership.h"
+#include "state/replica/replica_status.h"
+#include "state/worker/background.h"
+#include "stop_event.h"
+#include "util/subtransaction.h"
+
+#include <unistd.h>
+
+#include "access/xact.h"
+#include "commands/dbcommands.h"
+#include "miscadmin.h"
+#include "utils/guc.h"
+#include "utils/timestamp.h"
+
+PG_FUNCTION_INFO_V1(nodedb_leave_cluster);
+
+#define POLL_MS 50
+
+typedef struct Others
+{
+	int members;
+	int connected;
+	bool keep_this_node; /* this node is a member, and is not being removed */
+} Others;
+
+static Others count_others(void)
+{
+	Others others = {0};
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+	{
+		if (nodedb_shared->members[i].node == nodedb_shared->self)
+		{
+			others.keep_this_node = !nodedb_shared->members[i].leaving;
+			continue;
+		}
+		others.members++;
+		others.connected += nodedb_shared->member_connected[i];
+	}
+	LWLockRelease(nodedb_shared->status_lock);
+	return others;
+}
+
+static bool is_last_member(void)
+{
+	return adoption_member_state() == MEMBER_RUNNING && count_others().members == 0 &&
+		   pg_atomic_read_u32(&nodedb_shared->caught_up);
+}
+
+static bool may_leave(void)
+{
+	return adoption_member_state() == MEMBER_NONE || pg_atomic_read_u32(&nodedb_health->removed) ||
+		   is_last_member();
+}
+
+static bool stays_member(void)
+{
+	Others others = count_others();
+
+	return others.keep_this_node && others.connected > 0;
+}
+
+/* A node needs a few seconds to find out that it was removed (raft_worker/removal_check.c). */
+static void check_membership(bool force)
+{
+	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
+
+	if (force && nodedb_shared->raft_started && count_others().members > 0 && !stays_member())
+		return;
+	while (!may_leave() && !stays_member() && GetCurrentTimestamp() < end)
+		background_sleep(POLL_MS);
+	if (may_leave() || (adoption_phase() == ADOPTION_LEAVING && !stays_member()))
+		return;
+	if (count_others().members > 0 && !stays_member())
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("could not confirm that this node was removed from its cluster"),
+				 errdetail("No other member has reported the removal."),
+				 errhint("If the node was removed, or its cluster no longer exists, call "
+						 "nodedb.leave_cluster(force => true). The server then keeps the data that "
+						 "it has now, which may lack the cluster's last commits.")));
+	if (count_others().members == 0)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("this node is not currently participating in its cluster"),
+						errhint("See nodedb.status().")));
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("cannot leave a cluster that has other members"),
+					errhint("First call nodedb.decommission_node(%u) on another node. To keep this "
+							"server and give up the "
+							"cluster, decommission the other nodes instead.",
+							nodedb_shared->self)));
+}
+
+/* As heap tables, its remote shards would look empty. */
+static void refuse_partial_node(void)
+{
+	NdGroupId missing = replica_status_missing_group();
+
+	if (missing != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("a node that lacks data groups cannot leave its cluster"),
+				 errdetail("This node does not have the rows of group %u.", missing),
+				 errhint("Set nodedb.keep_all_data on a member, and let that node leave when "
+						 "all its replicas are ready.")));
+}
+
+/* ---- functions for databases_run() ---- */
+
+static void remove_settings(void *arg)
+{
+	List *databases = databases_list();
+	ListCell *cell;
+
+	foreach (cell, databases)
+		sessions_store_setting(lfirst_oid(cell), false);
+	sessions_store_setting(InvalidOid, false);
+	ForceSyncCommit();
+}
+
+static void discard_plans(void *arg)
+{
+	sessions_discard_plans();
+}
+
+static bool has_dependents(void *arg, const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST;
+}
+
+static void drop_extension(void *arg)
+{
+	objects_execute("DROP EXTENSION nodedb; DROP SCHEMA nodedb");
+}
+
+/* A later cluster must not find this one's ledger, leases or keys. */
+static void empty_own_tables(void)
+{
+	objects_execute(
+		"DO $$DECLARE t regclass; BEGIN FOR t IN SELECT c.oid FROM pg_catalog.pg_class c"
+		" JOIN pg_catalog.pg_depend d ON d.classid = c.tableoid AND d.objid = c.oid"
+		" JOIN pg_catalog.pg_extension e ON e.oid = d.refobjid"
+		" WHERE d.deptype = 'e' AND e.extname = 'nodedb' AND c.relkind = 'r'"
+		" LOOP EXECUTE format('TRUNCATE %s', t); END LOOP; END$$");
+}
+
+/* The argument is set to true if the extension remains in a database other than the home one. */
+static void clean_database(void *arg)
+{
+	bool is_home = databases_current_is_home();
+
+	SetConfigOption("session_replication_role", "replica", PGC_SUSET, PGC_S_OVERRIDE);
+	objects_execute("DELETE FROM pg_catalog.pg_seclabel WHERE provider = 'nodedb'");
+	if (OidIsValid(nodedb_am_oid()))
+	{
+		/* The marks of partitioned indexes (ddl/index_named.c). */
+		objects_execute(
+			psprintf("DELETE FROM pg_catalog.pg_depend d USING pg_catalog.pg_class c"
+					 " WHERE d.refclassid = 'pg_am'::pg_catalog.regclass AND d.refobjid = '%u'"
+					 " AND d.classid = c.tableoid AND d.objid = c.oid"
+					 " AND c.relkind = 'I'",
+					 nodedb_am_oid()));
+		if (is_home || !subtransaction_try(drop_extension, has_dependents, NULL))
+		{
+			empty_own_tables();
+			*(bool *) arg = !is_home;
+		}
+	}
+	if (is_home)
+		objects_execute("DELETE FROM pg_catalog.pg_shseclabel WHERE provider = 'nodedb'");
+	else
+		databases_unmark(MyDatabaseId);
+	ForceSyncCommit();
+}
+
+/* ---- steps ---- */
+
+/* A removed node must not apply its remaining entries to heap tables. */
+static void stop_applying(void)
+{
+	List *databases = databases_list();
+	ListCell *cell;
+
+	state_ask_raft_worker(ADOPTION_REQUEST_STOP);
+	foreach (cell, databases)
+		databases_stop_workers(lfirst_oid(cell));
+}
+
+static void convert_databases(void)
+{
+	bool changed;
+
+	do
+	{
+		List *databases = databases_list();
+		ListCell *cell;
+
+		databases_run(MyDatabaseId, remove_settings, NULL, 0);
+		sessions_reload_settings();
+		/* They may be creating replicated tables. */
+		sessions_wait_for_writers(databases);
+		changed = false;
+		foreach (cell, databases)
+		{
+			if (convert_database(lfirst_oid(cell), convert_to_heap) == 0)
+				continue;
+			changed = true;
+			ereport(NOTICE, (errmsg("converted database \"%s\" (%d of %d)",
+									get_database_name(lfirst_oid(cell)),
+									foreach_current_index(cell) + 1, list_length(databases))));
+		}
+	} while (changed);
+}
+
+/* Transactions that have begun before this step may still need the raft worker and the extension. */
+static void release_sessions(void)
+{
+	pg_atomic_write_u32(&adoption_shared->has_left, nodedb_shared->raft_started);
+	pg_memory_barrier();
+	if (adoption_member_state() == MEMBER_RUNNING)
+		pg_atomic_write_u32(&nodedb_shared->member_state, MEMBER_NONE);
+	databases_run_in_each(discard_plans, NULL, 0);
+	sessions_wait_for_all(databases_list());
+}
+
+/* The home database comes last, because its step removes the marks of all databases. */
+static void clean_databases(void)
+{
+	List *databases = databases_list();
+
+	for (int i = list_length(databases) - 1; i >= 0; i--)
+	{
+		Oid database = list_nth_oid(databases, i);
+		bool remains = false;
+
+		databases_stop_workers(database);
+		databases_run(database, clean_database, &remains, sizeof(remains));
+		if (remains)
+			ereport(WARNING,
+					(errmsg("extension nodedb remains in database \"%s\" because other objects "
+							"depend on it",
+							get_database_name(database)),
+					 errhint("Run DROP EXTENSION nodedb in that database to list them. Remove "
+							 "them and the extension before you remove the library.")));
+	}
+}
+
+Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
+{
+	witness_refuse();
+	state_lock("nodedb.leave_cluster()");
+	refuse_partial_node();
+	check_membership(PG_GETARG_BOOL(0));
+	state_begin(ADOPTION_LEAVING, NIL);
+	if (adoption_member_state() != MEMBER_NONE && !is_last_member())
+		stop_applying();
+	databases_run_in_each(dump_mark_remove, NULL, 0);
+	convert_databases();
+	STOP_EVENT("leaving-converted");
+
+	release_sessions();
+	state_ask_raft_worker(ADOPTION_REQUEST_FORGET);
+	STOP_EVENT("leaving-forgotten");
+	clean_databases();
+	membership_forget_restore();
+	(void) rmdir(NODEDB_MEMBER_DIR);
+	state_finish();
+
+	/* init_cluster() and join_cluster() may have set it for this session. */
+	if (strcmp(GetConfigOption("default_table_access_method", false, false), "nodedb") == 0)
+		SetConfigOption("default_table_access_method", "heap", PGC_USERSET, PGC_S_SESSION);
+	PG_RETURN_VOID();
+}

@@ -1,0 +1,319 @@
+/*
+ * serve.c: runs a branch's transaction and passes each request to its handler (branch.h).
+ *
+ * Invariants:
+ * 1. The transaction never commits, takes no cluster lock and captures nothing.
+ * 2. An error rolls back the current level, as it will at the coordinator when that raises it.
+ * 3. Once the whole transaction has been rolled back, every request fails. No base is reported
+ *    that was sampled without the row locks.
+ */
+#include "branch.h"
+#include "cursors.h"
+#include "failover.h"
+#include "request.h"
+#include "table_search.h"
+#include "schema.h"
+#include "view.h"
+
+#include "state/member/damage.h"
+#include "locks/waiting.h"
+#include "scale/moves/moves.h"
+#include "scale/moves/split_plan.h"
+#include "placement.h"
+#include "state/replica/replicas.h"
+#include "session/commit_internal.h"
+#include "util/rights.h"
+#include "state/commit/voided.h"
+#include "wait.h"
+
+#include "access/xact.h"
+#include "catalog/pg_authid.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "utils/acl.h"
+#include "utils/inval.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+static void identify_replica(StringInfo request, StringInfo reply);
+
+static const RemoteHandler handlers[REMOTE_SERVICES] = {
+	[REMOTE_SERVICE_NONE] = identify_replica,
+	[REMOTE_SERVICE_STORAGE] = storage_serve,
+	[REMOTE_SERVICE_SCHEMA] = branch_schema_serve,
+	[REMOTE_SERVICE_SNAPSHOT] = branch_view_serve,
+	[REMOTE_SERVICE_MAINTENANCE] = analyze_serve,
+	[REMOTE_SERVICE_COPY] = moves_serve_copy,
+	[REMOTE_SERVICE_FRAGMENT] = fragments_serve,
+	[REMOTE_SERVICE_SIZES] = split_plan_serve_sizes,
+	[REMOTE_SERVICE_FAILOVER] = branch_failover_serve,
+	[REMOTE_SERVICE_TABLE_LOCK] = storage_serve_table_locks,
+};
+
+RemoteHeader branch_request;
+
+static MemoryContext request_context;
+static bool in_transaction;
+static StringInfo failure; /* invariant 3: the encoded error, in TopMemoryContext */
+static RemoteStatus status;
+static uint64 status_index;
+static uint64 default_index; /* group 1's watermark at the moment of the base */
+
+/* ---- the transaction ---- */
+
+static void begin_transaction(void)
+{
+	SetCurrentStatementStartTimestamp();
+	StartTransactionCommand();
+	in_transaction = true;
+	XactIsoLevel = XACT_READ_COMMITTED;
+	XactReadOnly = false;
+	session_announce();
+	/* Tuple IDs that the coordinator has been given must not be pruned and reused. */
+	(void) RegisterSnapshotOnOwner(GetTransactionSnapshot(), TopTransactionResourceOwner);
+}
+
+static void roll_back_transaction(void)
+{
+	if (!in_transaction)
+		return;
+	HOLD_INTERRUPTS();
+	cursors_before_rollback(true);
+	branch_view_forget();
+	branch_failover_forget();
+	command_ids_forget();
+	AbortOutOfAnyTransaction();
+	in_transaction = false;
+	RESUME_INTERRUPTS();
+}
+
+static void roll_back_level(void)
+{
+	cursors_before_rollback(false);
+	RollbackAndReleaseCurrentSubTransaction();
+}
+
+static void follow_savepoints(int kept, int level)
+{
+	HOLD_INTERRUPTS();
+	while (GetCurrentTransactionNestLevel() > kept)
+		ReleaseCurrentSubTransaction();
+	while (GetCurrentTransactionNestLevel() > level)
+		roll_back_level();
+	while (GetCurrentTransactionNestLevel() < level)
+		BeginInternalSubTransaction(NULL);
+	RESUME_INTERRUPTS();
+	MemoryContextSwitchTo(request_context);
+}
+
+/* ---- requests ---- */
+
+bool branch_can_serve(Relation rel)
+{
+	status_index = schema_version_is_behind(&branch_request.schema);
+	if (status_index != 0)
+		status = REMOTE_OLD_SCHEMA;
+	else if (rel != NULL &&
+			 (replicas_table_is_remote(rel) || damage_is_listed(RelationGetRelid(rel))))
+		status = REMOTE_NOT_HERE;
+	return status == REMOTE_OK;
+}
+
+void branch_decline(void)
+{
+	status = REMOTE_NOT_HERE;
+}
+
+/* Tuple IDs keep their meaning while these values stay the same (session/read_tids.c). */
+static void identify_replica(StringInfo request, StringInfo reply)
+{
+	(void) table_search_declines(false); /* the transaction can no longer leave this replica */
+	pq_sendint32(reply, nodedb_shared->incarnation);
+	pq_sendint64(reply, replicas_changed_at(branch_request.group));
+}
+
+/* A role that exists only on the coordinator's node gets no privilege here, as in an applier. */
+static Oid request_role(void)
+{
+	Oid role;
+
+	if (branch_request.role[0] == '\0')
+		return BOOTSTRAP_SUPERUSERID;
+	role = get_role_oid(branch_request.role, true);
+	return OidIsValid(role) ? role : ROLE_PG_STAT_SCAN_TABLES;
+}
+
+static void run_handler(StringInfo request, StringInfo reply)
+{
+	RemoteService service = branch_request.service;
+	bool runs_commands = service == REMOTE_SERVICE_SCHEMA || service == REMOTE_SERVICE_MAINTENANCE;
+	Rights rights;
+
+	if (service >= REMOTE_SERVICES || handlers[service] == NULL)
+		elog(ERROR, "unknown request %d to a branch", service);
+	if (runs_commands)
+		command_ids_before(branch_request.command);
+	rights = rights_of_role(request_role(), NULL);
+	PushActiveSnapshot(GetTransactionSnapshot());
+	handlers[service](request, reply);
+	PopActiveSnapshot();
+	rights_back(&rights);
+	if (runs_commands)
+		command_ids_after(branch_request.command);
+}
+
+/* Both watermarks are read at once, so each covers a transaction only if the other one does. */
+static void sample_base(NdGroupId group)
+{
+	(void) commit_base(group); /* waits for a commit that is already visible */
+	SpinLockAcquire(&nodedb_shared->watermark_lock);
+	status_index = nodedb_watermark(group);
+	default_index = nodedb_watermark(PLACEMENT_DEFAULT);
+	SpinLockRelease(&nodedb_shared->watermark_lock);
+}
+
+static void serve_request(StringInfo request, StringInfo reply)
+{
+	NdGroupId group = branch_request.group;
+	ListCell *cell;
+
+	foreach (cell, branch_request.closed)
+		cursors_close(lfirst_int(cell));
+	LockTimeout = branch_request.lock_timeout_ms;
+	DeadlockTimeout = branch_request.deadlock_timeout_ms;
+	lock_waiting_note_timeout();
+	session_check_doomed();
+	schema_version_await(&branch_request.schema);
+	if (group != 0 && (group > placement_groups() || replicas_group_is_remote(group)))
+	{
+		status = REMOTE_NOT_HERE;
+		return;
+	}
+	if (branch_request.required_default > 0)
+		wait_watermark(PLACEMENT_DEFAULT, branch_request.required_default, nodedb_commit_timeout);
+	if (group != 0)
+		wait_watermark(group, branch_request.required, nodedb_commit_timeout);
+	AcceptInvalidationMessages();
+	run_handler(request, reply);
+	if (status == REMOTE_OK && group != 0)
+		sample_base(group);
+}
+
+/* Call this in PG_CATCH. `whole` also gives up the levels outside the current one. */
+static void handle_error(StringInfo reply, bool whole)
+{
+	ErrorData *error;
+
+	HOLD_INTERRUPTS();
+	MemoryContextSwitchTo(request_context);
+	error = CopyErrorData();
+	FlushErrorState();
+	whole |= session_take_kick(error);
+	status = REMOTE_ERROR;
+	resetStringInfo(reply);
+	protocol_put_error(reply, error);
+	if (!whole && GetCurrentTransactionNestLevel() == (int) branch_request.level &&
+		branch_request.level > 1)
+	{
+		LWLockReleaseAll();
+		roll_back_level();
+	}
+	else
+	{
+		roll_back_transaction();
+		MemoryContextSwitchTo(TopMemoryContext);
+		failure = makeStringInfo();
+		appendBinaryStringInfo(failure, reply->data, reply->len);
+	}
+	RESUME_INTERRUPTS();
+}
+
+static void send_reply(const StringInfoData *body)
+{
+	StringInfoData message;
+
+	initStringInfo(&message);
+	pq_sendint32(&message, branch_request.number);
+	pq_sendbyte(&message, status);
+	pq_sendint64(&message, status_index);
+	pq_sendint32(&message, voided_honoured()); /* after the base (voided.h, invariant 3) */
+	pq_sendint64(&message, default_index);
+	appendBinaryStringInfo(&message, body->data, body->len);
+	HOLD_CANCEL_INTERRUPTS();
+	branch_send(message.data, message.len);
+	RESUME_CANCEL_INTERRUPTS();
+}
+
+static MemoryContext enter_request_context(void)
+{
+	if (request_context == NULL)
+		request_context =
+			AllocSetContextCreate(TopMemoryContext, "nodedb request", ALLOCSET_DEFAULT_SIZES);
+	return MemoryContextSwitchTo(request_context);
+}
+
+static void try_request(StringInfo message, StringInfo reply)
+{
+	PG_TRY();
+	{
+		HOLD_INTERRUPTS();
+		if (!in_transaction)
+			begin_transaction();
+		follow_savepoints((int) branch_request.kept, (int) branch_request.level);
+		RESUME_INTERRUPTS();
+		if (branch_request.number != 0)
+			serve_request(message, reply);
+	}
+	PG_CATCH();
+	{
+		handle_error(reply, branch_request.number == 0);
+	}
+	PG_END_TRY();
+}
+
+void branch_serve(StringInfo message)
+{
+	MemoryContext caller = enter_request_context();
+	StringInfo reply = failure != NULL ? failure : makeStringInfo();
+
+	status = failure != NULL ? REMOTE_ERROR : REMOTE_OK;
+	status_index = 0;
+	protocol_get_header(message, &branch_request);
+	if (failure == NULL)
+		try_request(message, reply);
+	MemoryContextSwitchTo(request_context);
+	if (branch_request.number != 0)
+		send_reply(reply);
+	MemoryContextSwitchTo(caller);
+	MemoryContextReset(request_context);
+}
+
+void branch_check_idle(void)
+{
+	MemoryContext caller;
+
+	if (!in_transaction || !session_is_doomed())
+		return;
+	caller = enter_request_context();
+	PG_TRY();
+	{
+		session_raise_kicked();
+	}
+	PG_CATCH();
+	{
+		MemoryContextSwitchTo(request_context);
+		handle_error(makeStringInfo(), true);
+	}
+	PG_END_TRY();
+	MemoryContextSwitchTo(caller);
+}
+
+void branch_end(void)
+{
+	roll_back_transaction();
+	if (failure == NULL)
+		return;
+	pfree(failure->data);
+	pfree(failure);
+	failure = NULL;
+}

@@ -1,0 +1,271 @@
+/*
+ * locality.c: makes a data group local or remote for this node's sessions.
+ *
+ * The mover locks the group's tables in all replicated databases. A lock tag names its database, so
+ * one process can hold them all. The schema gate keeps the list of tables from changing.
+ *
+ * Invariants:
+ * 1. The new phase is published, and all relation caches are invalidated, before a lock is released.
+ * 2. Sessions wait for a bounded time. After that the attempt fails, and releases its locks.
+ * 3. The replaying applier does not wait at all (apply/lending.c). It may change rows during the
+ *    switch, because it holds the same tables before and after it, or the tables are emptied later.
+ * 4. The mover does not wait for transactions that can only be waiting for it. If no other replica
+ *    can serve the group, it aborts them.
+ */
+#include "moves_internal.h"
+
+#include "apply/kick.h"
+#include "state/member/databases.h"
+#include "state/replica/held_rows.h"
+#include "node/recovery/recovery.h"
+#include "state/replica/whole_node.h"
+#include "stop_event.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "storage/procarray.h"
+#include "storage/sinvaladt.h"
+#include "utils/inval.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+
+#define REMEMBERED_TABLES 32
+#define WAITS_PER_ATTEMPT 3
+#define TERMINATE_MS 2000
+#define UNSERVED_MS 200 /* a backend that waits for a replica says so much more often */
+
+/*
+ * The tables that were busy in earlier attempts, the latest first. Locking those first converges on
+ * the order in which the application locks them, so that it does not deadlock with the mover.
+ */
+static LOCKTAG busy_tables[REMEMBERED_TABLES];
+static int busy_count = 0;
+
+static bool is_same_tag(const LOCKTAG *a, const LOCKTAG *b)
+{
+	return memcmp(a, b, sizeof(LOCKTAG)) == 0;
+}
+
+static void remember_busy_table(const LOCKTAG *tag)
+{
+	int at = 0;
+
+	while (at < busy_count && !is_same_tag(&busy_tables[at], tag))
+		at++;
+	if (at == busy_count && busy_count < REMEMBERED_TABLES)
+		busy_count++;
+	memmove(&busy_tables[1], &busy_tables[0], Min(at, busy_count - 1) * sizeof(LOCKTAG));
+	busy_tables[0] = *tag;
+}
+
+static int busy_rank(const ListCell *cell)
+{
+	int at = 0;
+
+	while (at < busy_count && !is_same_tag(&busy_tables[at], lfirst(cell)))
+		at++;
+	return at;
+}
+
+static int compare_busy_ranks(const ListCell *a, const ListCell *b)
+{
+	return busy_rank(a) - busy_rank(b);
+}
+
+/* Returns the lock tags of the group's tables in all databases. */
+static List *list_all_tables(MoveTask *task, uint32 *marked_count)
+{
+	List *databases = databases_list();
+	List *tags = NIL;
+	ListCell *cell;
+
+	*marked_count = 0;
+	task->run = moves__list_tables;
+	foreach (cell, databases)
+		do
+		{
+			moves__run_task(lfirst_oid(cell), task);
+			*marked_count += task->marked_count;
+			for (uint32 i = 0; i < task->count; i++)
+			{
+				LOCKTAG *tag = palloc(sizeof(LOCKTAG));
+
+				SET_LOCKTAG_RELATION(*tag, lfirst_oid(cell), task->relids[i]);
+				tags = lappend(tags, tag);
+			}
+		} while (!task->done);
+	list_sort(tags, compare_busy_ranks);
+	return tags;
+}
+
+/*
+ * Whether this transaction has outlived an attempt to abort it. That happens if a session catches
+ * the error, or is idle and has only parsed a statement.
+ */
+static bool must_terminate(const PGPROC *proc, LocalTransactionId lxid)
+{
+	static struct
+	{
+		int pid;
+		LocalTransactionId lxid;
+		TimestampTz since;
+	} *kicked = NULL;
+	int at = pg_procno(proc);
+
+	if (kicked == NULL) /* It must outlast the attempt's transaction. */
+		kicked =
+			MemoryContextAllocZero(TopMemoryContext, ProcGlobal->allProcCount * sizeof(*kicked));
+	if (kicked[at].pid != proc->pid || kicked[at].lxid != lxid)
+	{
+		kicked[at].pid = proc->pid;
+		kicked[at].lxid = lxid;
+		kicked[at].since = GetCurrentTimestamp();
+	}
+	return !pg_is_worker(proc) &&
+		   TimestampDifferenceExceeds(kicked[at].since, GetCurrentTimestamp(), TERMINATE_MS);
+}
+
+static void abort_holders(const LOCKTAG *tag, const char *reason)
+{
+	for (VirtualTransactionId *holder = GetLockConflicts(tag, AccessExclusiveLock, NULL);
+		 VirtualTransactionIdIsValid(*holder); holder++)
+	{
+		PGPROC *proc = pg_holder_of(holder);
+		bool terminate;
+
+		if (proc == NULL || proc == nodedb_replaying_applier() ||
+			pg_lxid(proc) != holder->localTransactionId)
+			continue;
+		terminate = must_terminate(proc, holder->localTransactionId);
+		if (kick_out(proc, reason, terminate) && terminate)
+			ereport(
+				LOG,
+				(errmsg("nodedb: terminating process %d, which did not release its lock on a table",
+						proc->pid),
+				 errdetail_internal("%s", reason)));
+	}
+}
+
+static void stop_sharing_locks(XactEvent event, void *arg)
+{
+	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
+		(void) pg_atomic_exchange_u32(&move_shared->switcher, 0);
+}
+
+/* Unless `abort_reason` is NULL, the transactions that hold a lock fail with that detail. */
+static void lock_tables(const List *tags, int wait_ms, const char *abort_reason)
+{
+	static bool has_callback = false;
+	TimestampTz end =
+		TimestampTzPlusMilliseconds(GetCurrentTimestamp(), (int64) WAITS_PER_ATTEMPT * wait_ms);
+	ListCell *cell;
+
+	if (!has_callback)
+		RegisterXactCallback(stop_sharing_locks, NULL);
+	has_callback = true;
+	pg_atomic_write_u32(&move_shared->switcher, pg_procno(MyProc) + 1);
+	foreach (cell, tags)
+	{
+		long left_ms = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
+
+		if (abort_reason != NULL)
+			abort_holders(lfirst(cell), abort_reason);
+		if (moves__try_lock(lfirst(cell), AccessExclusiveLock, (int) Max(1, Min(wait_ms, left_ms))))
+			continue;
+		remember_busy_table(lfirst(cell));
+		moves__raise_busy();
+	}
+	STOP_EVENT("move-switch");
+}
+
+static bool close_schema_gate(int wait_ms)
+{
+	LOCKTAG gate = held_rows_schema_gate();
+
+	return moves__try_lock(&gate, ExclusiveLock, wait_ms);
+}
+
+/*
+ * A starting node has only sessions that asked for local reads, and it is not ready before the switch
+ * (raft_worker/reads.c). So they may finish, unless they delay the start for too long.
+ */
+static bool lets_readers_finish(void)
+{
+	static TimestampTz since = 0;
+
+	if (since == 0)
+		since = GetCurrentTimestamp();
+	return !pg_atomic_read_u32(&nodedb_shared->caught_up) &&
+		   !TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_commit_timeout);
+}
+
+void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
+{
+	uint32 marked_count;
+
+	/* A schema change may itself be waiting until the driver learns that the rows are gone. */
+	if (!close_schema_gate(task->lock_wait_ms) && !urgent)
+		moves__raise_busy();
+	if (phase == MOVE_LOADING)
+	{
+		List *databases = databases_list();
+		ListCell *cell;
+
+		task->run = moves__mark_tables;
+		foreach (cell, databases)
+			moves__run_task(lfirst_oid(cell), task);
+	}
+	lock_tables(list_all_tables(task, &marked_count), task->lock_wait_ms,
+				urgent && !lets_readers_finish()
+					? "This node's replica of the table is out of date."
+					: NULL);
+	whole_node_drop_slots(task->group);
+	move_state_store(task->group, phase, task->attempt);
+	CacheInvalidateRelcacheAll();
+}
+
+/*
+ * Whether this node's sessions can use the group on another node. A replica that a recovery has
+ * evicted keeps its rows until the survivor is ready, but is not wanted, and the group has no leader.
+ */
+static bool is_served_elsewhere(NdGroupId group)
+{
+	TimestampTz unserved_at = pg_atomic_read_u64(&move_shared->groups[group].unserved_at);
+	NodeGroupReplicas all;
+	bool has_leader;
+
+	if (!TimestampDifferenceExceeds(unserved_at, GetCurrentTimestamp(), UNSERVED_MS))
+		return false;
+	replicas_get(group, &all);
+	has_leader = all.leader != 0 && all.leader != RECOVERY_AWAITED_NODE;
+	for (uint32 i = 0; i < all.count; i++)
+	{
+		const NodeReplica *replica = &all.replicas[i];
+
+		if (replica->state == REPLICA_READY && replica->connected &&
+			(replica->wanted || has_leader))
+			return true;
+	}
+	return false;
+}
+
+bool moves__make_local(MoveTask *task)
+{
+	uint32 marked_count;
+	List *tags;
+
+	if (!close_schema_gate(task->lock_wait_ms))
+		moves__raise_busy();
+	tags = list_all_tables(task, &marked_count);
+	if (marked_count < (uint32) list_length(tags))
+		return false;
+	lock_tables(tags, task->lock_wait_ms,
+				is_served_elsewhere(task->group)
+					? NULL
+					: "The table's data group is returning to service on this node.");
+	moves__record_watermark(task->group, nodedb_watermark(task->group));
+	moves__record_voided_entries(task->group, nodedb_watermark(task->group));
+	move_state_store(task->group, MOVE_READY, 0);
+	CacheInvalidateRelcacheAll();
+	return true;
+}

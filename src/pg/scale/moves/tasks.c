@@ -1,0 +1,351 @@
+/*
+ * tasks.c: the mover's work in one database, apart from loading rows (moves_internal.h).
+ *
+ * Invariant: these transactions are local. They run with apply_active set, so nothing is captured.
+ */
+#include "moves_internal.h"
+
+#include "apply/replay.h"
+#include "state/member/damage.h"
+#include "state/member/databases.h"
+#include "state/replica/held_rows.h"
+#include "state/commit/ledger.h"
+#include "placement.h"
+#include "stop_event.h"
+#include "util/rights.h"
+#include "util/subtransaction.h"
+#include "state/commit/voided.h"
+
+#include "access/genam.h"
+#include "access/heapam.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/index.h"
+#include "catalog/indexing.h"
+#include "catalog/pg_seclabel.h"
+#include "catalog/storage.h"
+#include "miscadmin.h"
+#include "pgstat.h"
+#include "storage/bufmgr.h"
+#include "storage/lmgr.h"
+#include "storage/smgr.h"
+#include "utils/builtins.h"
+#include "utils/inval.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+typedef struct LockRequest
+{
+	const LOCKTAG *tag;
+	LOCKMODE mode;
+} LockRequest;
+
+static void run_in_task_worker(void *arg)
+{
+	MoveTask *task = arg;
+
+	replay_init();
+	LockTimeout = task->lock_wait_ms;
+	task->run(task);
+}
+
+void moves__run_task(Oid database, MoveTask *task)
+{
+	task->done = false;
+	LockTimeout = task->lock_wait_ms;
+	if (database == MyDatabaseId)
+		task->run(task);
+	else
+		databases_run(database, run_in_task_worker, task, sizeof(*task));
+}
+
+/* ---- locks ---- */
+
+static void acquire_lock(void *arg)
+{
+	const LockRequest *request = arg;
+
+	(void) LockAcquire(request->tag, request->mode, false, false);
+}
+
+static bool is_lock_failure(void *arg, const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE ||
+		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
+}
+
+bool moves__try_lock(const LOCKTAG *tag, LOCKMODE mode, int wait_ms)
+{
+	LockTimeout = wait_ms;
+	return LockAcquire(tag, mode, false, true) != LOCKACQUIRE_NOT_AVAIL ||
+		   subtransaction_try(acquire_lock, is_lock_failure, &(LockRequest){tag, mode});
+}
+
+void moves__raise_busy(void)
+{
+	ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+					errmsg("waiting for transactions that use the group's tables")));
+}
+
+/* ---- the group's tables ---- */
+
+List *moves__group_tables(NdGroupId group)
+{
+	Relation catalog = table_open(SecLabelRelationId, AccessShareLock);
+	List *relids = NIL;
+	SysScanDesc scan;
+	HeapTuple row;
+
+	AcceptInvalidationMessages();
+	InvalidateCatalogSnapshot();
+	scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		const FormData_pg_seclabel *form = (const FormData_pg_seclabel *) GETSTRUCT(row);
+		FormData_pg_class table;
+
+		if (form->classoid == RelationRelationId && form->objsubid == 0 &&
+			nodedb_pg_class(form->objoid, &table) && table.relkind == RELKIND_RELATION &&
+			nodedb_relid_is_distributed(form->objoid) && placement_group(form->objoid) == group)
+			relids = lappend_oid(relids, form->objoid);
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	list_sort(relids, list_oid_cmp);
+	list_deduplicate_oid(relids); /* a table can have labels of other providers too */
+	return relids;
+}
+
+uint64 moves__estimate_bytes(Oid relid)
+{
+	FormData_pg_class table;
+
+	return nodedb_pg_class(relid, &table) ? (uint64) (BlockNumber) table.relpages * BLCKSZ : 0;
+}
+
+void moves__list_tables(MoveTask *task)
+{
+	List *relids = moves__group_tables(task->group);
+	ListCell *cell;
+
+	task->count = task->marked_count = 0;
+	task->bytes = task->marked_bytes = 0;
+	foreach (cell, relids)
+	{
+		Oid relid = lfirst_oid(cell);
+
+		if (relid <= task->after)
+			continue;
+		if (task->count == MOVE_LISTED_TABLES)
+			return;
+		task->after = task->relids[task->count++] = relid;
+		task->bytes += moves__estimate_bytes(relid);
+		if (!held_rows_is_marked(relid, task->group))
+			continue;
+		task->marked_count++;
+		task->marked_bytes += moves__estimate_bytes(relid);
+	}
+	task->after = InvalidOid;
+	task->done = true;
+}
+
+void moves__mark_tables(MoveTask *task)
+{
+	List *relids = moves__group_tables(task->group);
+	ListCell *cell;
+
+	foreach (cell, relids)
+		held_rows_mark(lfirst_oid(cell), task->group, task->attempt);
+	task->done = true;
+}
+
+void moves__unmark_tables(MoveTask *task)
+{
+	held_rows_unmark_group(task->group);
+	task->done = true;
+}
+
+/* ---- the ledger ---- */
+
+/* ledger_insert() would also tell logical decoding that this transaction commits that entry. */
+static void insert_ledger_row(int32 group, uint64 index)
+{
+	Relation ledger =
+		table_open(get_relname_relid("ledger", nodedb_schema_oid()), RowExclusiveLock);
+	Datum values[2] = {Int32GetDatum(group), Int64GetDatum((int64) index)};
+	bool nulls[2] = {false, false};
+
+	simple_heap_insert(ledger, heap_form_tuple(RelationGetDescr(ledger), values, nulls));
+	table_close(ledger, NoLock);
+}
+
+void moves__record_watermark(NdGroupId group, uint64 watermark)
+{
+	insert_ledger_row((int32) group, watermark);
+}
+
+/* Setting `passed` before the commit is safe, because it means nothing until the group is ready. */
+void moves__record_voided_entries(NdGroupId group, uint64 watermark)
+{
+	uint32 count = voided_count();
+	bool has_any = false;
+	DisputePart held;
+
+	pg_read_barrier();
+	for (uint32 i = 0; i < count; i++)
+	{
+		const Strike *strike = &voided_shared->strikes[i];
+
+		if (strike->group != group || strike->index > watermark)
+			continue;
+		if (!ledger_has_passed(group, strike->index))
+			insert_ledger_row(-(int32) group, strike->index);
+		voided_shared->passed[i] = has_any = true;
+	}
+	/* Otherwise this node's transactions would count as depending on those entries. */
+	if (has_any && !voided_held(&held))
+	{
+		uint32 number = voided_shared->strikes[count - 1].number;
+
+		insert_ledger_row(LEDGER_HONOURED, number);
+		pg_atomic_write_u32(&voided_shared->honoured, Max(voided_honoured(), number));
+	}
+}
+
+/* ---- emptying ---- */
+
+/* A function of an index may rely on its writers' path, which is not known here. */
+const char *moves__index_path(const MoveTask *task, Oid relid)
+{
+	if (ERRCODE_TO_CATEGORY(task->last_sqlerrcode) != ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION)
+		return RIGHTS_OWN_PATH;
+	return psprintf("pg_catalog, %s, public, pg_temp",
+					quote_identifier(get_namespace_name(get_rel_namespace(relid))));
+}
+
+static bool has_pages(Relation rel)
+{
+	return smgrnblocks(RelationGetSmgr(rel), MAIN_FORKNUM) > 0;
+}
+
+static void replace_file(Oid relid)
+{
+	Relation rel = table_open(relid, AccessExclusiveLock);
+
+	RelationSetNewRelfilenumber(rel, rel->rd_rel->relpersistence);
+	table_close(rel, NoLock);
+}
+
+/* The planner needs the sizes that the table and its indexes have on a replica. */
+static void restore_size(const FormData_pg_class *old)
+{
+	Relation catalog = table_open(RelationRelationId, RowExclusiveLock);
+	HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(old->oid));
+
+	if (HeapTupleIsValid(row))
+	{
+		((Form_pg_class) GETSTRUCT(row))->relpages = old->relpages;
+		((Form_pg_class) GETSTRUCT(row))->reltuples = old->reltuples;
+		CatalogTupleUpdate(catalog, &row->t_self, row);
+	}
+	table_close(catalog, RowExclusiveLock);
+}
+
+static void truncate_table(const MoveTask *task, Relation rel)
+{
+	Oid relid = RelationGetRelid(rel);
+	List *relids = lcons_oid(relid, RelationGetIndexList(rel));
+	FormData_pg_class *old = palloc0(list_length(relids) * sizeof(FormData_pg_class));
+	ReindexParams params = {0};
+	Rights caller;
+
+	for (int i = 0; i < list_length(relids); i++)
+		(void) nodedb_pg_class(list_nth_oid(relids, i), &old[i]);
+	replace_file(relid);
+	if (OidIsValid(old[0].reltoastrelid))
+		replace_file(old[0].reltoastrelid);
+	pgstat_count_truncate(rel);
+	CommandCounterIncrement();
+	caller = rights_of_role(old[0].relowner, moves__index_path(task, relid));
+	(void) pg_reindex_relation(relid, REINDEX_REL_PROCESS_TOAST, &params);
+	rights_back(&caller);
+	CommandCounterIncrement();
+	for (int i = 0; i < list_length(relids); i++)
+		restore_size(&old[i]);
+	CommandCounterIncrement();
+}
+
+bool moves__empty_table(const MoveTask *task, Oid relid)
+{
+	Relation rel = try_table_open(relid, AccessShareLock);
+	bool is_empty = rel == NULL || !has_pages(rel);
+
+	if (rel != NULL)
+		table_close(rel, AccessShareLock);
+	if (is_empty)
+		return false;
+	rel = try_table_open(relid, AccessExclusiveLock);
+	if (rel == NULL)
+		return true;
+	/* A schema change may have placed it in a group that this node holds. */
+	if (nodedb_is_distributed(rel) && placement_group(relid) == task->group)
+	{
+		truncate_table(task, rel);
+		if (damage_is_listed(relid))
+			(void) damage_remove(relid, damage_mismatch_count(relid));
+		STOP_EVENT("move-emptied");
+	}
+	table_close(rel, NoLock);
+	return true;
+}
+
+void moves__empty_next_table(MoveTask *task)
+{
+	List *relids = moves__group_tables(task->group);
+	ListCell *cell;
+
+	foreach (cell, relids)
+		if (moves__empty_table(task, lfirst_oid(cell)))
+			return;
+	moves__unmark_tables(task);
+}
+
+/*
+ * This cannot be rolled back, and leaves the indexes invalid. The table therefore keeps its first
+ * page, which makes moves__empty_table() replace all its files before they are used again.
+ */
+static void shrink_table(Relation rel)
+{
+	if (smgrnblocks(RelationGetSmgr(rel), MAIN_FORKNUM) > 1)
+		RelationTruncate(rel, 1);
+	if (has_pages(rel) && OidIsValid(rel->rd_rel->reltoastrelid))
+	{
+		Relation toast = table_open(rel->rd_rel->reltoastrelid, AccessExclusiveLock);
+
+		RelationTruncate(toast, 0);
+		table_close(toast, AccessExclusiveLock);
+	}
+}
+
+void moves__shrink_tables(MoveTask *task)
+{
+	List *relids = moves__group_tables(task->group);
+	ListCell *cell;
+
+	foreach (cell, relids)
+	{
+		Oid relid = lfirst_oid(cell);
+		Relation rel;
+
+		if (!ConditionalLockRelationOid(relid, AccessExclusiveLock))
+			continue;
+		rel = try_table_open(relid, NoLock);
+		if (rel != NULL && nodedb_is_distributed(rel) && placement_group(relid) == task->group)
+			shrink_table(rel);
+		if (rel != NULL)
+			table_close(rel, NoLock);
+		UnlockRelationOid(relid, AccessExclusiveLock);
+	}
+	task->done = true;
+}

@@ -1,0 +1,129 @@
+/*
+ * costs.c: adds the cost of requests and received rows to the planner's paths (costs.h).
+ *
+ * Without it, a nested loop that probes a remote index for each row would look as cheap as a local
+ * one. Only the paths of whole tables are charged. A join or an aggregate of single shards uses the
+ * paths of those shards, and can run where they are stored.
+ */
+#include "costs.h"
+
+#include "state/replica/replicas.h"
+#include "state/replica/row_storage.h"
+
+#include "access/table.h"
+#include "access/transam.h"
+#include "optimizer/optimizer.h"
+#include "optimizer/pathnode.h"
+#include "optimizer/paths.h"
+
+/*
+ * As multiples of cpu_tuple_cost. In test/bench/analytics.py, a request takes about 500 us of CPU time
+ * on all nodes together, a received row 2 us, and a row of a sequential scan 0.1 us.
+ */
+#define REQUEST_COST 5000
+#define ROW_COST 20
+
+/* Where the rows of some relations are. */
+typedef struct Spread
+{
+	Bitmapset *groups; /* the remote ones */
+	int remote_count;  /* of tables and shards */
+	int local_count;
+} Spread;
+
+static set_rel_pathlist_hook_type previous_hook;
+
+static void add_table(Spread *spread, Oid relid)
+{
+	Relation rel = table_open(relid, NoLock);
+
+	if (row_storage_is_remote(rel))
+	{
+		spread->groups = bms_add_member(spread->groups, (int) replicas_table_group(rel));
+		spread->remote_count++;
+	}
+	else
+		spread->local_count++;
+	table_close(rel, NoLock);
+}
+
+/* The planner has already removed the partitions that it could prune. */
+static void add_relation(Spread *spread, const PlannerInfo *root, Index index)
+{
+	const RangeTblEntry *entry = root->simple_rte_array[index];
+	ListCell *cell;
+
+	if (entry->inh)
+	{
+		foreach (cell, root->append_rel_list)
+			if (lfirst_node(AppendRelInfo, cell)->parent_relid == index)
+				add_relation(spread, root, lfirst_node(AppendRelInfo, cell)->child_relid);
+	}
+	else if (entry->rtekind == RTE_RELATION && entry->relid >= FirstNormalObjectId)
+		add_table(spread, entry->relid);
+	else
+		spread->local_count++;
+}
+
+bool costs_has_remote_table(const PlannerInfo *root, Relids relids)
+{
+	Spread spread = {0};
+	int index = -1;
+
+	while ((index = bms_next_member(relids, index)) >= 0)
+		if (root->simple_rel_array[index] != NULL)
+			add_relation(&spread, root, (Index) index);
+	return spread.remote_count > 0;
+}
+
+/* Whether a join of a relation with these others can be one fragment. */
+static bool is_in_one_group(const PlannerInfo *root, const Spread *own, Relids others)
+{
+	Spread spread = *own;
+	int index = -1;
+
+	spread.groups = bms_copy(own->groups);
+	while (spread.local_count == 0 && bms_membership(spread.groups) == BMS_SINGLETON)
+	{
+		index = bms_next_member(others, index);
+		if (index < 0)
+			return true;
+		if (root->simple_rel_array[index] != NULL)
+			add_relation(&spread, root, (Index) index);
+	}
+	return false;
+}
+
+static void charge_paths(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)
+{
+	Spread spread = {0};
+	double remote_share;
+	ListCell *cell;
+
+	if (previous_hook != NULL)
+		previous_hook(root, rel, index, entry);
+	/* Without a join, all paths would be charged the same. */
+	if (!replicas_lack_groups() || rel->reloptkind != RELOPT_BASEREL || IS_DUMMY_REL(rel) ||
+		bms_membership(root->all_baserels) != BMS_MULTIPLE)
+		return;
+	add_relation(&spread, root, index);
+	if (spread.remote_count == 0 || is_in_one_group(root, &spread, root->all_baserels))
+		return;
+	remote_share = (double) spread.remote_count / (spread.remote_count + spread.local_count);
+	foreach (cell, rel->pathlist)
+	{
+		Path *path = lfirst(cell);
+		Cost requests = cpu_tuple_cost * REQUEST_COST * bms_num_members(spread.groups);
+
+		if (path->param_info != NULL && is_in_one_group(root, &spread, PATH_REQ_OUTER(path)))
+			continue;
+		path->startup_cost += requests;
+		path->total_cost += requests + cpu_tuple_cost * ROW_COST * path->rows * remote_share;
+	}
+}
+
+void costs_init(void)
+{
+	previous_hook = set_rel_pathlist_hook;
+	set_rel_pathlist_hook = charge_paths;
+}

@@ -1,0 +1,246 @@
+/*
+ * planner.c: plans a query so that its work can be done where the rows are (pushdown.h).
+ *
+ * PostgreSQL plans the query as if all rows were here, with joins and aggregates for each shard. The
+ * finished plan is then split into fragments. If that leaves the coordinator with a scan that it
+ * cannot run on a remote table, the query is planned again without such scans.
+ *
+ * Invariant: a statement that updates, deletes or locks rows has no fragments, because it needs
+ * tuple IDs and must be able to check a row again after a concurrent update. Its scans send filters
+ * instead (filter.h).
+ */
+#include "pushdown.h"
+
+#include "aggregates.h"
+#include "costs.h"
+#include "filter.h"
+#include "fragment.h"
+#include "portable.h"
+#include "split.h"
+
+#include "placement.h"
+#include "scale/remote/planner.h"
+#include "state/replica/replicas.h"
+#include "state/member/node_properties.h"
+#include "util/process_mode.h"
+
+#include "access/table.h"
+#include "access/transam.h"
+#include "access/xact.h"
+#include "nodes/nodeFuncs.h"
+#include "optimizer/cost.h"
+#include "optimizer/optimizer.h"
+#include "optimizer/plancat.h"
+#include "optimizer/planner.h"
+#include "utils/guc.h"
+#include "utils/guc_tables.h"
+#include "utils/plancache.h"
+
+static bool pushdown_enabled = true;
+static int planner_depth;
+/* The query that is being planned must not be joined or aggregated shard by shard. */
+static bool needs_whole_tables;
+
+static planner_hook_type previous_planner;
+static get_relation_info_hook_type previous_relation_info;
+static create_upper_paths_hook_type previous_upper_paths;
+
+/* ---- joins and aggregates for each shard ---- */
+
+static const struct config_generic *find_setting(const char *name)
+{
+	int count;
+	struct config_generic **settings = pg_all_settings(&count);
+
+	for (int i = 0; i < count; i++)
+		if (strcmp(settings[i]->name, name) == 0)
+			return settings[i];
+	elog(ERROR, "parameter \"%s\" does not exist", name);
+}
+
+/* Until the query has been planned. A value that the user has chosen stays. */
+static void set_partitionwise_plans(bool enabled)
+{
+	static const struct config_generic *join;
+	static const struct config_generic *aggregate;
+
+	if (aggregate == NULL)
+	{
+		join = find_setting("enable_partitionwise_join");
+		aggregate = find_setting("enable_partitionwise_aggregate");
+	}
+	if (join->source == PGC_S_DEFAULT)
+		enable_partitionwise_join = enabled;
+	if (aggregate->source == PGC_S_DEFAULT)
+		enable_partitionwise_aggregate = enabled;
+}
+
+static bool is_key_known_at_run_time(const RelOptInfo *table)
+{
+	Bitmapset *key = NULL;
+	ListCell *cell;
+
+	for (int i = 0; table->part_scheme != NULL && i < table->part_scheme->partnatts; i++)
+		pull_varattnos((Node *) table->partexprs[i], table->relid, &key);
+	foreach (cell, table->baserestrictinfo)
+	{
+		Node *condition = (Node *) lfirst_node(RestrictInfo, cell)->clause;
+		Bitmapset *columns = NULL;
+
+		pull_varattnos(condition, table->relid, &columns);
+		if (bms_overlap(columns, key) &&
+			(portable_has_parameter(condition, NULL) || contain_mutable_functions(condition)))
+			return true;
+	}
+	return false;
+}
+
+/*
+ * With partitionwise joins, PostgreSQL 18.6 fails to plan grouping sets over a correlated IN, which it
+ * turns into a lateral subquery. The error is "variable not found in subplan target list".
+ */
+static bool has_grouping_sets_over_lateral(const Query *query)
+{
+	ListCell *cell;
+
+	if (query->groupingSets == NIL)
+		return false;
+	foreach (cell, query->rtable)
+		if (lfirst_node(RangeTblEntry, cell)->lateral)
+			return true;
+	return false;
+}
+
+/*
+ * The planner looks at all partitions before it consults the two settings. PostgreSQL cannot prune a
+ * join or an aggregate of single shards at run time, so a query for one tenant would use all groups.
+ */
+static void note_relation(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *info)
+{
+	Relation rel;
+
+	if (previous_relation_info != NULL)
+		previous_relation_info(root, relid, is_parent, info);
+	if (planner_depth == 0 || info->reloptkind != RELOPT_OTHER_MEMBER_REL ||
+		relid < FirstNormalObjectId || placement_groups() <= 1)
+		return;
+	rel = table_open(relid, NoLock);
+	if (rel->rd_rel->relispartition && nodedb_is_distributed(rel) &&
+		replicas_table_group(rel) != PLACEMENT_DEFAULT)
+	{
+		Index parent = root->append_rel_array[info->relid]->parent_relid;
+
+		needs_whole_tables |= is_key_known_at_run_time(root->simple_rel_array[parent]);
+		needs_whole_tables |= has_grouping_sets_over_lateral(root->parse);
+		set_partitionwise_plans(!needs_whole_tables);
+	}
+	table_close(rel, NoLock);
+}
+
+static void adjust_upper_paths(PlannerInfo *root, UpperRelationKind stage, RelOptInfo *input,
+							   RelOptInfo *output, void *extra)
+{
+	if (previous_upper_paths != NULL)
+		previous_upper_paths(root, stage, input, output, extra);
+	if (stage == UPPERREL_GROUP_AGG && pushdown_enabled && replicas_lack_groups())
+		aggregates_prefer_partial(root, input, output, extra);
+}
+
+/* ---- fragments ---- */
+
+/* The format of a plan can change in any release of PostgreSQL. */
+static bool may_push_down(void)
+{
+	return pushdown_enabled && replicas_lack_groups() && !remote_is_empty() &&
+		   node_properties_agree(PROPERTY_MINOR_VERSION);
+}
+
+static bool may_have_fragments(const Query *query)
+{
+	if ((query->commandType != CMD_SELECT && query->commandType != CMD_INSERT) ||
+		query->rowMarks != NIL || query->hasModifyingCTE)
+		return false;
+	if (query->jointree->fromlist == NIL && query->setOperations == NULL && !query->hasSubLinks)
+		return false;
+	return may_push_down();
+}
+
+static PlannedStmt *run_planner(Query *query, const char *text, int options, ParamListInfo params,
+								bool all_scans)
+{
+	remote_planner_allows_all_scans = all_scans;
+	return (previous_planner != NULL ? previous_planner : standard_planner)(query, text, options,
+																			params);
+}
+
+static PlannedStmt *plan_with_fragments(Query *query, const char *text, int options,
+										ParamListInfo params)
+{
+	bool is_cursor = (options & (CURSOR_OPT_FAST_PLAN | CURSOR_OPT_SCROLL)) != 0;
+	PlannedStmt *plan;
+
+	/* A scan in a fragment counts as a read of the whole table, which causes more conflicts. */
+	if (!IsolationIsSerializable() || XactReadOnly)
+	{
+		plan = run_planner(copyObjectImpl(query), text, options, params, true);
+		if (plan->rowMarks == NIL && split_plan(plan, is_cursor))
+			return plan;
+	}
+	plan = run_planner(query, text, options, params, false);
+	if (plan->rowMarks == NIL)
+		(void) split_plan(plan, is_cursor);
+	return plan;
+}
+
+static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
+{
+	bool join = enable_partitionwise_join;
+	bool aggregate = enable_partitionwise_aggregate;
+	bool all_scans = remote_planner_allows_all_scans;
+	bool outer_needs_whole_tables = needs_whole_tables;
+	PlannedStmt *volatile plan = NULL;
+
+	needs_whole_tables = false;
+	planner_depth++;
+	PG_TRY();
+	{
+		plan = may_have_fragments(query) ? plan_with_fragments(query, text, options, params)
+										 : run_planner(query, text, options, params, false);
+	}
+	PG_FINALLY();
+	{
+		planner_depth--;
+		needs_whole_tables = outer_needs_whole_tables;
+		enable_partitionwise_join = join;
+		enable_partitionwise_aggregate = aggregate;
+		remote_planner_allows_all_scans = all_scans;
+	}
+	PG_END_TRY();
+	return plan;
+}
+
+static void assign_pushdown(bool value, void *extra)
+{
+	if (value != pushdown_enabled)
+		ResetPlanCache();
+}
+
+void pushdown_init(void)
+{
+	DefineCustomBoolVariable(
+		"nodedb.pushdown", "Runs parts of a query on the nodes that store its tables.",
+		"With a replication factor, filters, joins of colocated shards, aggregates, sorts and "
+		"limits "
+		"run on a replica of each shard. If this is off, the rows are fetched and processed on the "
+		"client's node.",
+		&pushdown_enabled, true, PGC_USERSET, GUC_EXPLAIN, NULL, assign_pushdown, NULL);
+	RegisterCustomScanMethods(&fragment_methods);
+	costs_init();
+	pushdown_filter_init(may_push_down);
+	previous_planner = planner_hook;
+	planner_hook = plan_query;
+	previous_relation_info = get_relation_info_hook;
+	get_relation_info_hook = note_relation;
+	previous_upper_paths = create_upper_paths_hook;
+	create_upper_paths_hook = adjust_upper_paths;
+}

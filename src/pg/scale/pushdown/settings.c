@@ -1,0 +1,111 @@
+/*
+ * settings.c: sends a session's settings with a fragment (settings.h).
+ *
+ * A branch applies them for one request. It does so as a superuser, because the session was allowed
+ * to set them, perhaps under another role than it has now.
+ */
+#include "settings.h"
+
+#include "state/member/cluster_version.h"
+#include "scale/remote/protocol.h"
+#include "util/rights.h"
+
+#include "catalog/pg_authid.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "utils/guc.h"
+#include "utils/guc_tables.h"
+
+/* What the functions that portable.c accepts depend on, and the memory that a plan may use. */
+static const char *const built_in[] = {"TimeZone",
+									   "timezone_abbreviations",
+									   "DateStyle",
+									   "IntervalStyle",
+									   "lc_time",
+									   "extra_float_digits",
+									   "bytea_output",
+									   "default_text_search_config",
+									   "quote_all_identifiers",
+									   "work_mem",
+									   "hash_mem_multiplier"};
+
+/* A superuser's setting from the configuration file belongs to its node. It can be a path. */
+static bool belongs_to_session(const struct config_generic *setting)
+{
+	return setting->context == PGC_USERSET ||
+		   (setting->context == PGC_SUSET && setting->source > PGC_S_ARGV && cluster_runs_0_7());
+}
+
+static bool is_of_other_extension(const struct config_generic *setting)
+{
+	return belongs_to_session(setting) && strchr(setting->name, '.') != NULL &&
+		   !(setting->flags & GUC_CUSTOM_PLACEHOLDER) &&
+		   strncmp(setting->name, "nodedb.", 7) != 0 && strncmp(setting->name, "plpgsql.", 8) != 0;
+}
+
+static void put_setting(StringInfo out, const char *name, const char *value)
+{
+	protocol_put_string(out, name);
+	protocol_put_string(out, value != NULL ? value : "");
+}
+
+static void put_settings_of_extensions(StringInfo out)
+{
+	int count;
+	struct config_generic **settings = pg_all_settings(&count);
+
+	for (int i = 0; i < count; i++)
+	{
+		const struct config_generic *setting = settings[i];
+
+		if (!is_of_other_extension(setting))
+			continue;
+		/* PostgreSQL would round a real number to six digits. */
+		put_setting(out, setting->name,
+					setting->vartype == PGC_REAL
+						? psprintf("%.17g", *((const struct config_real *) setting)->variable)
+						: GetConfigOption(setting->name, false, false));
+	}
+}
+
+void fragment_settings_put(StringInfo out, bool of_extensions)
+{
+	for (size_t i = 0; i < lengthof(built_in); i++)
+		put_setting(out, built_in[i], GetConfigOption(built_in[i], false, false));
+	if (of_extensions)
+		put_settings_of_extensions(out);
+	protocol_put_string(out, "");
+}
+
+List *fragment_settings_get(StringInfo in)
+{
+	List *settings = NIL;
+	const char *name;
+
+	while ((name = pq_getmsgrawstring(in))[0] != '\0')
+	{
+		const char *value = pq_getmsgrawstring(in);
+		const char *own = GetConfigOption(name, true, false);
+
+		if (own == NULL || strcmp(own, value) != 0)
+			settings = lappend(lappend(settings, pstrdup(name)), pstrdup(value));
+	}
+	return settings;
+}
+
+const char *fragment_settings_apply(const List *settings)
+{
+	Oid role = GetUserId();
+	const char *rejected = NULL;
+
+	if (settings == NIL)
+		return NULL;
+	(void) rights_of_role(BOOTSTRAP_SUPERUSERID, NULL);
+	for (int i = 0; rejected == NULL && i < list_length(settings); i += 2)
+		if (set_config_option(list_nth(settings, i), list_nth(settings, i + 1), PGC_SUSET,
+							  PGC_S_SESSION, GUC_ACTION_SAVE, true, DEBUG1, false) == 0)
+			rejected = list_nth(settings, i);
+	/* rights_back() would undo the settings. The request's own call of it ends both switches. */
+	(void) rights_of_role(role, NULL);
+	return rejected;
+}

@@ -1,0 +1,311 @@
+/*
+ * index_scan.c: index scans and index insertions for a remote table.
+ *
+ * Each index has its own copy of its access method's routine in this backend's relcache. PostgreSQL
+ * always calls the table's access method before it reads or changes an index, and that call replaces
+ * three callbacks. The replacements call the originals whenever the table is local.
+ *
+ * A branch inserts a row's index entries together with the row, and reports possible duplicates. The
+ * executor's insertion here only confirms those, so errors come at the same point as in PostgreSQL.
+ */
+#include "index_limits.h"
+#include "storage_internal.h"
+
+#include "state/replica/row_storage.h"
+
+#include "access/amapi.h"
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/relscan.h"
+#include "access/stratnum.h"
+#include "libpq/pqformat.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+typedef struct RemoteFetch
+{
+	IndexFetchHeapData heap; /* only to be told apart from heap's */
+	Cursor *cursor;
+	bool empty;
+	bool lacks_keys; /* the branch evaluates only some of the conditions */
+	HeapTuple row;	 /* that the index scan has just returned */
+} RemoteFetch;
+
+typedef struct OriginalRoutine
+{
+	Oid handler;
+	IndexAmRoutine *routine;
+} OriginalRoutine;
+
+void (*remote_before_dirty_scan)(IndexScanDesc scan, ScanKey keys, int count) = NULL;
+
+static List *originals; /* in TopMemoryContext */
+static bool checking_duplicate;
+
+static const IndexAmRoutine *original_routine(Relation index)
+{
+	MemoryContext caller;
+	OriginalRoutine *original;
+	ListCell *cell;
+
+	foreach (cell, originals)
+		if (((OriginalRoutine *) lfirst(cell))->handler == index->rd_amhandler)
+			return ((OriginalRoutine *) lfirst(cell))->routine;
+	caller = MemoryContextSwitchTo(TopMemoryContext);
+	original = palloc(sizeof(OriginalRoutine));
+	*original = (OriginalRoutine){index->rd_amhandler, GetIndexAmRoutine(index->rd_amhandler)};
+	originals = lappend(originals, original);
+	MemoryContextSwitchTo(caller);
+	return original->routine;
+}
+
+/* ---- scans ---- */
+
+static RemoteFetch *fetch_of(IndexScanDesc scan)
+{
+	return scan->xs_heapfetch != NULL && remote_owns_fetch(scan->xs_heapfetch)
+			   ? (RemoteFetch *) scan->xs_heapfetch
+			   : NULL;
+}
+
+static void proxy_rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orderings,
+						 int ordering_count)
+{
+	RemoteFetch *fetch = fetch_of(scan);
+
+	if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && !checking_duplicate &&
+		remote_before_dirty_scan != NULL)
+		remote_before_dirty_scan(scan, keys, key_count);
+	checking_duplicate = false;
+	if (fetch == NULL)
+	{
+		original_routine(scan->indexRelation)
+			->amrescan(scan, keys, key_count, orderings, ordering_count);
+		return;
+	}
+	if (scan->numberOfOrderBys > 0)
+		elog(ERROR, "unexpected ordering operator in a scan of remote index \"%s\"",
+			 RelationGetRelationName(scan->indexRelation));
+	if (keys != NULL && scan->numberOfKeys > 0)
+		memmove(scan->keyData, keys, scan->numberOfKeys * sizeof(ScanKeyData));
+	cursor_reset(fetch->cursor);
+}
+
+/* A constraint's scan keeps all its conditions, because their operators must be immutable. */
+static void put_conditions(StringInfo out, IndexScanDesc scan, RemoteFetch *fetch)
+{
+	ScanKey keys = scan->keyData;
+	int count = scan->numberOfKeys;
+
+	if (IsMVCCSnapshot(scan->xs_snapshot))
+	{
+		keys = palloc(count * sizeof(ScanKeyData));
+		count = index_limits_portable_keys(scan->indexRelation, scan->keyData, count, keys);
+	}
+	fetch->lacks_keys = count < scan->numberOfKeys;
+	protocol_put_string(out, index_limits_time_zone(keys, count));
+	protocol_put_keys(out, scan->indexRelation, keys, count);
+}
+
+static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection direction)
+{
+	const StringInfoData *filter;
+	Request request;
+
+	/* The planner looks for the ends of an index under this snapshot, and can do without them. */
+	if (fetch->empty || scan->xs_snapshot->snapshot_type == SNAPSHOT_NON_VACUUMABLE)
+	{
+		cursor_start(fetch->cursor, NULL, NULL, direction);
+		return;
+	}
+	filter = request_find_filter(scan);
+	request_begin(&request, STORAGE_INDEX_SCAN, scan->heapRelation);
+	protocol_put_string(&request.bytes, index_limits_name(scan->heapRelation, scan->indexRelation));
+	put_conditions(&request.bytes, scan, fetch);
+	/* The filter must not see a row that one of the missing conditions excludes. */
+	request_put_filter(&request, fetch->lacks_keys ? NULL : filter);
+	cursor_start(fetch->cursor, &request, scan->xs_snapshot, direction);
+}
+
+/* An index-only scan is planned only if it needs no column, as for count(*). */
+static void provide_null_columns(IndexScanDesc scan)
+{
+	Datum values[INDEX_MAX_KEYS] = {0};
+	bool nulls[INDEX_MAX_KEYS];
+	MemoryContext caller = MemoryContextSwitchTo(GetMemoryChunkContext(scan));
+
+	memset(nulls, true, sizeof(nulls));
+	scan->xs_hitupdesc = RelationGetDescr(scan->indexRelation);
+	scan->xs_hitup = heap_form_tuple(scan->xs_hitupdesc, values, nulls);
+	MemoryContextSwitchTo(caller);
+}
+
+static bool proxy_next(IndexScanDesc scan, ScanDirection direction)
+{
+	RemoteFetch *fetch = fetch_of(scan);
+
+	if (fetch == NULL)
+		return original_routine(scan->indexRelation)->amgettuple(scan, direction);
+	if (!cursor_is_started(fetch->cursor))
+		start_scan(scan, fetch, direction);
+	fetch->row = cursor_next(fetch->cursor, direction, &scan->xs_recheck);
+	if (fetch->row == NULL)
+		return false;
+	scan->xs_recheck |= fetch->lacks_keys;
+	scan->xs_heaptid = fetch->row->t_self;
+	if (scan->xs_want_itup && scan->xs_hitup == NULL)
+		provide_null_columns(scan);
+	return true;
+}
+
+/* ---- insertions ---- */
+
+static void init_equality_key(ScanKey key, Relation index, int column, Datum value, bool isnull)
+{
+	Oid type = index->rd_opcintype[column];
+	Oid equality =
+		get_opfamily_member(index->rd_opfamily[column], type, type, BTEqualStrategyNumber);
+
+	ScanKeyEntryInitialize(key, isnull ? SK_ISNULL | SK_SEARCHNULL : 0, (AttrNumber) (column + 1),
+						   BTEqualStrategyNumber, InvalidOid, index->rd_indcollation[column],
+						   get_opcode(equality), value);
+}
+
+/* The row that was inserted is one of those that the scan finds. The branch waits for writers. */
+static bool has_duplicate(Relation rel, Relation index, const Datum *values, const bool *nulls)
+{
+	int key_count = IndexRelationGetNumberOfKeyAttributes(index);
+	ScanKeyData keys[INDEX_MAX_KEYS];
+	TupleTableSlot *slot;
+	SnapshotData dirty;
+	IndexScanDesc scan;
+	int found = 0;
+
+	for (int i = 0; i < key_count; i++)
+	{
+		if (nulls[i] && !index->rd_index->indnullsnotdistinct)
+			return false;
+		init_equality_key(&keys[i], index, i, values[i], nulls[i]);
+	}
+	InitDirtySnapshot(dirty);
+	slot = table_slot_create(rel, NULL);
+	scan = pg_index_beginscan(rel, index, &dirty, key_count);
+	checking_duplicate = true;
+	index_rescan(scan, keys, key_count, NULL, 0);
+	while (found < 2 && index_getnext_slot(scan, ForwardScanDirection, slot))
+		found++;
+	index_endscan(scan);
+	ExecDropSingleTupleTableSlot(slot);
+	return found == 2;
+}
+
+void index_check_duplicate(Relation rel, Relation index, Datum *values, bool *nulls)
+{
+	char *key;
+
+	if (!has_duplicate(rel, index, values, nulls))
+		return;
+	key = BuildIndexValueDescription(index, values, nulls);
+	ereport(ERROR, (errcode(ERRCODE_UNIQUE_VIOLATION),
+					errmsg("duplicate key value violates unique constraint \"%s\"",
+						   RelationGetRelationName(index)),
+					key != NULL ? errdetail("Key %s already exists.", key) : 0,
+					errtableconstraint(rel, RelationGetRelationName(index))));
+}
+
+static bool proxy_insert(Relation index, Datum *values, bool *nulls, ItemPointer tid, Relation rel,
+						 IndexUniqueCheck check, bool unchanged, struct IndexInfo *info)
+{
+	if (!row_storage_is_remote(rel))
+		return original_routine(index)->aminsert(index, values, nulls, tid, rel, check, unchanged,
+												 info);
+	if (check == UNIQUE_CHECK_NO || remote_is_empty() ||
+		(check != UNIQUE_CHECK_EXISTING && !modify_may_conflict(index, tid)))
+		return true;
+	if (check == UNIQUE_CHECK_PARTIAL)
+		return false;
+	index_check_duplicate(rel, index, values, nulls);
+	return true;
+}
+
+void index_proxies_install(Relation rel)
+{
+	List *indexes = RelationGetIndexList(rel);
+	ListCell *cell;
+
+	foreach (cell, indexes)
+	{
+		Relation index = RelationIdGetRelation(lfirst_oid(cell));
+
+		if (!RelationIsValid(index))
+			continue;
+		index->rd_indam->aminsert = proxy_insert;
+		index->rd_indam->amrescan = proxy_rescan;
+		if (index->rd_indam->amgettuple != NULL)
+			index->rd_indam->amgettuple = proxy_next;
+		RelationClose(index);
+	}
+	list_free(indexes);
+}
+
+/* ---- the table's side of an index scan ---- */
+
+static IndexFetchTableData *fetch_begin(Relation rel)
+{
+	RemoteFetch *fetch = palloc0(sizeof(RemoteFetch));
+
+	index_proxies_install(rel);
+	fetch->heap.xs_base.rel = rel;
+	fetch->heap.xs_cbuf = REMOTE_FETCH_BUFFER;
+	fetch->cursor = cursor_create(rel);
+	fetch->empty = remote_is_empty();
+	return &fetch->heap.xs_base;
+}
+
+static void fetch_reset(IndexFetchTableData *base)
+{
+	((RemoteFetch *) base)->row = NULL;
+}
+
+static void fetch_end(IndexFetchTableData *base)
+{
+	cursor_destroy(((RemoteFetch *) base)->cursor);
+	pfree(base);
+}
+
+static bool fetch_tuple(IndexFetchTableData *base, ItemPointer tid, Snapshot snapshot,
+						TupleTableSlot *slot, bool *call_again, bool *all_dead)
+{
+	const RemoteFetch *fetch = (RemoteFetch *) base;
+
+	*call_again = false;
+	if (all_dead != NULL)
+		*all_dead = false;
+	/* The branch has already waited for the row's writers. */
+	if (snapshot->snapshot_type == SNAPSHOT_DIRTY)
+	{
+		snapshot->xmin = InvalidTransactionId;
+		snapshot->xmax = InvalidTransactionId;
+		snapshot->speculativeToken = 0;
+	}
+	if (fetch->row != NULL)
+	{
+		remote_store_row(fetch->row, slot);
+		return true;
+	}
+	/* Without an index scan, this is the recheck of a deferred constraint. */
+	if (!fetch_row(base->rel, STORAGE_FETCH_CHAIN, tid, snapshot, slot))
+		return false;
+	*tid = slot->tts_tid;
+	index_proxies_install(base->rel);
+	return true;
+}
+
+void index_scan_install(TableAmRoutine *routine)
+{
+	routine->index_fetch_begin = fetch_begin;
+	routine->index_fetch_reset = fetch_reset;
+	routine->index_fetch_end = fetch_end;
+	routine->index_fetch_tuple = fetch_tuple;
+}

@@ -1,0 +1,211 @@
+/*
+ * redo.c: records a transaction's changes of remote rows, and builds the requests that repeat them
+ * (redo.h).
+ */
+#include "redo.h"
+
+#include "storage_internal.h"
+
+#include "state/replica/replicas.h"
+
+#include "access/table.h"
+#include "access/xact.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+
+#define REDO_BYTES_MAX (1 << 20) /* of a transaction */
+
+typedef struct Change
+{
+	NdGroupId group;
+	Oid relid;
+	RedoRequest request; /* as it was sent to the storage service */
+	ItemPointerData tid;
+	HeapTuple row; /* the version that `tid` names, or NULL if it was not at hand */
+	int version_count;
+	ItemPointerData versions[FLEXIBLE_ARRAY_MEMBER];
+} Change;
+
+/* All of it is in TopTransactionContext. */
+static struct
+{
+	List *changes; /* their levels never decrease */
+	Size bytes;
+	Bitmapset *incomplete; /* groups */
+} recorded;
+
+/* ---- recording ---- */
+
+void redo_give_up(NdGroupId group)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+	recorded.incomplete = bms_add_member(recorded.incomplete, (int) group);
+	MemoryContextSwitchTo(caller);
+}
+
+/* At the higher levels, the new branch would have to find the rows under the old snapshot. */
+bool redo_is_possible(NdGroupId group)
+{
+	return !IsolationUsesXactSnapshot() && !bms_is_member((int) group, recorded.incomplete);
+}
+
+void redo_record(Request *request, TM_Result result, ItemPointer tid,
+				 const ItemPointerData *versions, int count)
+{
+	Size size = offsetof(Change, versions) + count * sizeof(ItemPointerData);
+	HeapTuple row = tid != NULL ? fetch_find_recent(request->rel, tid) : NULL;
+	Size bytes = size + request->bytes.len + (row != NULL ? row->t_len : 0);
+	MemoryContext caller;
+	Change *change;
+
+	request->is_unrecorded = result == TM_Ok;
+	if (result != TM_Ok || !redo_is_possible(request->group) ||
+		recorded.bytes + bytes > REDO_BYTES_MAX)
+		return;
+	caller = MemoryContextSwitchTo(TopTransactionContext);
+	change = palloc0(size);
+	change->group = request->group;
+	change->relid = RelationGetRelid(request->rel);
+	change->request = (RedoRequest){.level = GetCurrentTransactionNestLevel(),
+									.command = GetCurrentCommandId(false),
+									.role = GetUserId(),
+									.bytes = {palloc(request->bytes.len), request->bytes.len}};
+	memcpy(change->request.bytes.data, request->bytes.data, request->bytes.len);
+	if (tid != NULL)
+		change->tid = *tid;
+	change->row = heap_copytuple(row);
+	for (; change->version_count < count; change->version_count++)
+		change->versions[change->version_count] = versions[change->version_count];
+	recorded.changes = lappend(recorded.changes, change);
+	recorded.bytes += bytes;
+	request->is_unrecorded = false;
+	MemoryContextSwitchTo(caller);
+}
+
+uint32 redo_first_level(NdGroupId group)
+{
+	ListCell *cell;
+
+	foreach (cell, recorded.changes)
+	{
+		const Change *change = lfirst(cell);
+
+		if (change->group == group)
+			return change->request.level;
+	}
+	return 0;
+}
+
+/* ---- repeating ---- */
+
+static RedoRequest *add_request(List **requests, RedoOp op)
+{
+	RedoRequest *request = palloc(sizeof(RedoRequest));
+
+	*request = (RedoRequest){.level = 1, .role = GetUserId()};
+	initStringInfo(&request->bytes);
+	pq_sendbyte(&request->bytes, op);
+	*requests = lappend(*requests, request);
+	return request;
+}
+
+static void put_row(StringInfo out, Relation rel, HeapTuple row)
+{
+	TupleTableSlot *slot = MakeSingleTupleTableSlot(RelationGetDescr(rel), &TTSOpsHeapTuple);
+	RowCodec codec = row_codec_begin(rel);
+
+	row_codec_put(&codec, out, ExecStoreHeapTuple(row, slot, false));
+	row_codec_end(&codec);
+	ExecDropSingleTupleTableSlot(slot);
+}
+
+static void add_change(List **requests, const Change *change)
+{
+	Relation rel = table_open(change->relid, AccessShareLock);
+	RedoRequest *request = add_request(requests, REDO_CHANGE);
+	StringInfo out = &request->bytes;
+
+	request->level = change->request.level;
+	request->command = change->request.command;
+	request->role = change->request.role;
+	protocol_put_table(out, rel);
+	protocol_put_tid(out, &change->tid);
+	pq_sendbyte(out, change->row != NULL);
+	if (change->row != NULL)
+		put_row(out, rel, change->row);
+	pq_sendint32(out, change->version_count);
+	for (int i = 0; i < change->version_count; i++)
+		protocol_put_tid(out, &change->versions[i]);
+	appendBinaryStringInfo(out, change->request.bytes.data, change->request.bytes.len);
+	table_close(rel, AccessShareLock);
+}
+
+static void add_row(List **requests, NdGroupId group, HeapTuple row)
+{
+	Relation rel = try_table_open(row->t_tableOid, AccessShareLock);
+
+	/* The transaction may have dropped a table of another group. */
+	if (rel == NULL)
+		return;
+	if (replicas_table_group(rel) == group)
+	{
+		StringInfo out = &add_request(requests, REDO_ROW)->bytes;
+
+		protocol_put_table(out, rel);
+		protocol_put_tid(out, &row->t_self);
+		put_row(out, rel, row);
+	}
+	table_close(rel, AccessShareLock);
+}
+
+List *redo_requests(NdGroupId group, int generation)
+{
+	List *requests = NIL;
+	ListCell *cell;
+
+	pq_sendbyte(&add_request(&requests, REDO_BEGIN)->bytes, generation);
+	foreach (cell, recorded.changes)
+		if (((const Change *) lfirst(cell))->group == group)
+			add_change(&requests, lfirst(cell));
+	/* The running statement may be about to change these. */
+	foreach (cell, list_concat(fetch_recent_rows(), cursor_rows_for_change(group)))
+		add_row(&requests, group, lfirst(cell));
+	return requests;
+}
+
+/* ---- transaction callbacks ---- */
+
+static void end_transaction(XactEvent event, void *arg)
+{
+	if (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PARALLEL_PRE_COMMIT &&
+		event != XACT_EVENT_PRE_PREPARE)
+		memset(&recorded, 0, sizeof(recorded));
+}
+
+static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
+							   void *arg)
+{
+	uint32 level = GetCurrentTransactionNestLevel();
+	int kept = list_length(recorded.changes);
+
+	if (event != SUBXACT_EVENT_ABORT_SUB && event != SUBXACT_EVENT_COMMIT_SUB)
+		return;
+	for (; kept > 0; kept--)
+	{
+		Change *change = list_nth(recorded.changes, kept - 1);
+
+		if (change->request.level < level)
+			break;
+		change->request.level = level - 1;
+	}
+	if (event == SUBXACT_EVENT_ABORT_SUB)
+		recorded.changes = list_truncate(recorded.changes, kept);
+}
+
+void redo_init(void)
+{
+	RegisterXactCallback(end_transaction, NULL);
+	RegisterSubXactCallback(end_subtransaction, NULL);
+}

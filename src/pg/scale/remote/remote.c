@@ -1,0 +1,824 @@
+/*
+ * remote.c: a transaction's branches and the places of its groups (remote.h).
+ *
+ * | Event | Result |
+ * |---|---|
+ * | A branch is lost, or its node has dropped the replica | If the transaction has no changes, no open scan and no tuple IDs from the group, the request goes to another replica. Otherwise the group's next use attempts a failover (redo.h), or fails with 40001. COMMIT continues with the last base. |
+ * | No replica can be reached | 57P03 after nodedb.commit_timeout |
+ * | An error interrupts a request | The abort cancels it, and its reply is skipped by its number. |
+ * | The coordinator ends | Its links close, and the branches roll back. |
+ *
+ * Savepoints reach a branch with its next request. Only a rollback is sent at once, because it
+ * releases locks.
+ */
+#include "link.h"
+#include "places.h"
+#include "protocol.h"
+#include "redo.h"
+#include "statistics.h"
+#include "storage.h"
+#include "view.h"
+
+#include "capture/writeset.h"
+#include "state/member/health.h"
+#include "state/member/membership.h"
+#include "state/replica/move_state.h"
+#include "state/replica/replicas.h"
+#include "state/replica/restored_part.h"
+#include "state/replica/routes.h"
+#include "wait.h"
+
+#include "access/parallel.h"
+#include "access/xact.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+#include "utils/wait_event.h"
+
+/* A base must stay inside the certifier's window, so COMMIT renews one that is older than this. */
+#define BASE_AGE_MS 100
+#define PLACE_RETRY_MS 20
+/* A branch with changes in this many groups gets another only if no replica has fewer. */
+#define CHANGED_GROUPS_PER_BRANCH 2
+
+typedef struct Branch
+{
+	NdNodeId node;
+	Link *link;		 /* NULL: lost or released */
+	uint32 level;	 /* the innermost transaction level that the branch shares with this backend */
+	uint32 number;	 /* of the last request */
+	bool busy;		 /* that request has had no reply */
+	int replayed;	 /* how many of the shared requests it has run */
+	List *closed;	 /* cursors to close with the next request */
+	uint32 honoured; /* from its last reply */
+	uint64 default_index; /* likewise: the node's watermark of group 1 */
+} Branch;
+
+typedef struct Place
+{
+	Branch *branch; /* NULL: none yet */
+	bool changed;
+	int pins;
+	int loose_pins; /* of those */
+	int generation; /* how many failovers it has had */
+	bool expects_changes;
+	bool shows_tids;	/* a query may have returned system columns of this replica */
+	bool base_is_final; /* redo.h, invariant 2 */
+	uint64 base;
+	uint32 honoured;	   /* from the same reply as the base */
+	uint64 default_index;  /* likewise */
+	TimestampTz base_time; /* 0: there is no base */
+} Place;
+
+/* A request of remote_call_all(), or of a failover. */
+typedef struct SharedRequest
+{
+	RemoteService service;
+	NdGroupId group; /* 0: none */
+	uint32 level;
+	CommandId command;
+	const char *role;
+	StringInfoData bytes;
+} SharedRequest;
+
+/* All of it is in TopTransactionContext. */
+static struct
+{
+	Place *places; /* by group; NULL until the first is needed */
+	List *branches;
+	List *shared;
+	bool spreads_places;
+	bool shows_tids;
+	bool released;
+} current;
+
+static uint64 transaction_count;
+static uint64 tid_epoch;
+/* For each group, an index that everything this session reads from now on must include. */
+static uint64 required[ENTRY_GROUPS_MAX + 1];
+/* For each group, the last node whose system columns this session may have seen, or 0. */
+static NdNodeId tid_nodes[ENTRY_GROUPS_MAX + 1];
+
+int remote_tables_empty = 0;
+
+/* ---- branches ---- */
+
+static Branch *find_branch(NdNodeId node)
+{
+	ListCell *cell;
+
+	foreach (cell, current.branches)
+	{
+		Branch *branch = lfirst(cell);
+
+		if (branch->node == node && branch->link != NULL && !link_is_lost(branch->link))
+			return branch;
+	}
+	return NULL;
+}
+
+static Branch *open_branch(NdNodeId node)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	Branch *branch = palloc0(sizeof(Branch));
+
+	current.branches = lappend(current.branches, branch);
+	branch->node = node;
+	branch->level = 1;
+	branch->link = link_open(node);
+	MemoryContextSwitchTo(caller);
+	return branch;
+}
+
+static void close_branch(Branch *branch)
+{
+	if (branch->link != NULL)
+		link_close(branch->link);
+	branch->link = NULL;
+}
+
+static const char *role_name(Oid role)
+{
+	return superuser_arg(role) ? "" : GetUserNameFromId(role, false);
+}
+
+static const char *current_role(void)
+{
+	return role_name(GetUserId());
+}
+
+static void send_request(Branch *branch, RemoteHeader *header, const StringInfoData *request)
+{
+	StringInfo message;
+
+	if (branch->link == NULL)
+		return;
+	message = makeStringInfo();
+	header->number = ++branch->number;
+	header->kept = branch->level;
+	header->required_default = required[1];
+	header->schema = schema_version_get();
+	header->lock_timeout_ms = LockTimeout;
+	header->deadlock_timeout_ms = DeadlockTimeout;
+	header->closed = branch->closed;
+	protocol_put_header(message, header);
+	if (request != NULL)
+		appendBinaryStringInfo(message, request->data, request->len);
+	link_send(branch->link, message->data, message->len);
+	list_free(branch->closed);
+	branch->closed = NIL;
+	branch->level = header->level;
+	branch->busy = true;
+	pfree(message->data);
+}
+
+/* Returns the reply behind its number, or NULL if the branch is lost. */
+static StringInfo receive_reply(Branch *branch)
+{
+	StringInfo message;
+
+	if (branch->link == NULL)
+		return NULL;
+	message = makeStringInfo();
+	do
+	{
+		resetStringInfo(message);
+		if (!link_receive(branch->link, message))
+		{
+			close_branch(branch);
+			return NULL;
+		}
+	} while (pq_getmsgint(message, 4) != branch->number);
+	branch->busy = false;
+	return message;
+}
+
+/* Returns the handler's reply, or NULL if this branch cannot serve the request. */
+static StringInfo await_answer(Branch *branch, RemoteHeader *header, const StringInfoData *request,
+							   uint64 *base)
+{
+	for (;;)
+	{
+		StringInfo reply = receive_reply(branch);
+		RemoteStatus status;
+
+		if (reply == NULL)
+			return NULL;
+		status = (RemoteStatus) pq_getmsgbyte(reply);
+		*base = pq_getmsgint64(reply);
+		branch->honoured = pq_getmsgint(reply, 4);
+		branch->default_index = pq_getmsgint64(reply);
+		if (status == REMOTE_ERROR)
+			ThrowErrorData(protocol_get_error(reply));
+		if (status != REMOTE_OLD_SCHEMA)
+			return status == REMOTE_OK ? reply : NULL;
+		wait_watermark(1, *base, nodedb_commit_timeout);
+		send_request(branch, header, request);
+	}
+}
+
+/* Returns false if the branch is lost. */
+static bool replay_shared_request(Branch *branch, const SharedRequest *shared)
+{
+	RemoteHeader header = {.service = shared->service,
+						   .group = shared->group,
+						   .required = required[shared->group],
+						   .level = Max(shared->level, branch->level),
+						   .command = shared->command,
+						   .role = shared->role};
+	uint64 base;
+
+	PG_TRY();
+	{
+		send_request(branch, &header, &shared->bytes);
+		if (await_answer(branch, &header, &shared->bytes, &base) == NULL)
+			close_branch(branch);
+	}
+	PG_CATCH();
+	{
+		/* The branch may have rolled back a level that continues here. */
+		if ((int) header.level < GetCurrentTransactionNestLevel())
+			close_branch(branch);
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
+	return branch->link != NULL;
+}
+
+static bool replay_shared_requests(Branch *branch)
+{
+	for (; branch->replayed < list_length(current.shared); branch->replayed++)
+		if (!replay_shared_request(branch, list_nth(current.shared, branch->replayed)))
+			return false;
+	return true;
+}
+
+/* ---- places ---- */
+
+static Place *place_of(NdGroupId group)
+{
+	if (current.places == NULL)
+		current.places = MemoryContextAllocZero(TopTransactionContext,
+												nodedb_shared->max_groups * sizeof(Place));
+	return &current.places[group];
+}
+
+void remote_expect_changes(NdGroupId group)
+{
+	(void) remote_place(group);
+	place_of(group)->expects_changes = true;
+}
+
+void remote_spread_places(void)
+{
+	current.spreads_places = true;
+}
+
+void remote_show_tids(void)
+{
+	current.shows_tids = true;
+}
+
+/* The groups that the branch changes, or all that it serves if places are spread. */
+static int load_of(const Branch *branch)
+{
+	int count = 0;
+
+	for (NdGroupId group = 0; branch != NULL && group < nodedb_shared->max_groups; group++)
+	{
+		const Place *place = &current.places[group];
+
+		count += place->branch == branch &&
+				 (place->changed || place->expects_changes || current.spreads_places);
+	}
+	return count;
+}
+
+/*
+ * Prefer the replica whose tuple IDs the session knows, then one on which the transaction has a
+ * branch, and then the first, which is the leader.
+ * A branch's changes stay on its node as dead rows, so a load of many groups is spread evenly.
+ */
+static Branch *choose_branch(NdGroupId group, const List *refused)
+{
+	NdNodeId nodes[RAFT_MEMBERS_MAX];
+	uint32 count = replicas_ready_nodes(group, nodes);
+	NdNodeId best = 0;
+	int lowest_load = INT_MAX;
+	NdNodeId fallback = 0; /* it lacks a cluster snapshot that is in use */
+
+	for (uint32 i = 0; i < count; i++)
+		if (nodes[i] == tid_nodes[group] && !list_member_int(refused, (int) nodes[i]) &&
+			remote_view_can_use(group, nodes[i]))
+			return find_branch(nodes[i]) != NULL ? find_branch(nodes[i]) : open_branch(nodes[i]);
+	for (uint32 i = 0; i < count; i++)
+	{
+		Branch *branch = find_branch(nodes[i]);
+		int load = load_of(branch);
+
+		if (list_member_int(refused, (int) nodes[i]))
+			continue;
+		if (!remote_view_can_use(group, nodes[i]))
+		{
+			fallback = nodes[i];
+			continue;
+		}
+		if (branch != NULL && load < CHANGED_GROUPS_PER_BRANCH && !current.spreads_places)
+			return branch;
+		if (load < lowest_load)
+		{
+			best = nodes[i];
+			lowest_load = load;
+		}
+	}
+	if (best == 0)
+		best = fallback;
+	if (best == 0)
+		return NULL;
+	return find_branch(best) != NULL ? find_branch(best) : open_branch(best);
+}
+
+/* The nodes that have refused a request, and when to give up. */
+typedef struct PlaceSearch
+{
+	List *refused;
+	TimestampTz deadline; /* 0: not set yet */
+} PlaceSearch;
+
+static void wait_for_replica(NdGroupId group, PlaceSearch *search)
+{
+	if (nodedb_shared->self == 0 && membership_is_restored())
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("this server does not have the rows of data group %u", group),
+						errdetail("It is a backup or a standby of a node that lacked the group."),
+						errhint("Use a backup or a standby of a node with nodedb.keep_all_data.")));
+	if (restored_part_is_awaited(group))
+		routes_raise_unavailable(group);
+	if (pg_atomic_read_u32(&nodedb_health->removed) != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot use data group %u because this node was removed from its cluster",
+						group),
+				 errhint("Connect to another node.")));
+	if (search->deadline == 0)
+		search->deadline =
+			TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
+	if (GetCurrentTimestamp() >= search->deadline)
+		ereport(ERROR,
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+				 errmsg("could not reach a replica of data group %u within %d ms", group,
+						nodedb_commit_timeout),
+				 errdetail("This node does not store the group's rows, and no connected node can "
+						   "serve them."),
+				 errhint("See nodedb.replicas and nodedb.health. A node serves no rows while it is "
+						 "starting, or if its nodedb.max_branches is 0.")));
+	/* This node's own replica may be waiting for the locks of this transaction. */
+	pg_atomic_write_u64(&move_shared->groups[group].unserved_at, GetCurrentTimestamp());
+	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, PLACE_RETRY_MS,
+					 PG_WAIT_EXTENSION);
+	ResetLatch(MyLatch);
+	CHECK_FOR_INTERRUPTS();
+	search->refused = NIL;
+}
+
+static Place *settle_place(NdGroupId group, PlaceSearch *search)
+{
+	Place *place = place_of(group);
+
+	if (IsParallelWorker())
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("a parallel worker cannot read data group %u, which is stored on "
+							   "other nodes",
+							   group),
+						errhint("Mark the function that reads the table PARALLEL RESTRICTED.")));
+	if (current.released)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_STATE),
+						errmsg("cannot use data group %u while the transaction commits", group)));
+	while (place->branch == NULL && (place->branch = choose_branch(group, search->refused)) == NULL)
+		wait_for_replica(group, search);
+	return place;
+}
+
+pg_noreturn static void raise_lost_place(NdGroupId group)
+{
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("could not serialize access because a replica of data group %u was lost",
+						   group),
+					errdetail("The transaction was using the replica on node %u.",
+							  place_of(group)->branch->node),
+					errhint("Retry the transaction.")));
+}
+
+/* A branch that has repeated only some of the requests is closed, also by an error. */
+static void repeat_requests(Branch *branch, NdGroupId group, const List *requests)
+{
+	PG_TRY();
+	{
+		for (int i = 0; branch->link != NULL && i < list_length(requests); i++)
+		{
+			const RedoRequest *request = list_nth(requests, i);
+
+			(void) replay_shared_request(branch,
+										 &(SharedRequest){.service = REMOTE_SERVICE_FAILOVER,
+														  .group = group,
+														  .level = request->level,
+														  .command = request->command,
+														  .role = role_name(request->role),
+														  .bytes = request->bytes});
+		}
+	}
+	PG_CATCH();
+	{
+		close_branch(branch);
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
+}
+
+static bool can_fail_over(NdGroupId group)
+{
+	const Place *place = place_of(group);
+
+	return place->pins == place->loose_pins && place->generation < (int) REDO_GENERATION_MAX &&
+		   !place->shows_tids && current.shared == NIL && redo_is_possible(group);
+}
+
+/* After an error, the group still has its old place and base. */
+static void fail_over(NdGroupId group, PlaceSearch *search)
+{
+	Place *place = place_of(group);
+	uint32 first_level = redo_first_level(group);
+	List *requests = redo_requests(group, place->generation + 1);
+	Branch *branch;
+
+	/* If its node is chosen again, the changes must not be there twice. */
+	if (first_level > 0)
+		close_branch(place->branch);
+	for (;;)
+	{
+		while ((branch = choose_branch(group, search->refused)) == NULL)
+			wait_for_replica(group, search);
+		/* A rollback to a later savepoint would undo the changes there. */
+		if (first_level > 0 && branch->level > first_level)
+			raise_lost_place(group);
+		repeat_requests(branch, group, requests);
+		if (branch->link != NULL)
+			break;
+		search->refused = lappend_int(search->refused, (int) branch->node);
+	}
+	place->branch = branch;
+	place->generation++;
+	place->base_is_final |= first_level > 0;
+}
+
+static void leave_place(NdGroupId group, PlaceSearch *search)
+{
+	Place *place = place_of(group);
+
+	search->refused = lappend_int(search->refused, (int) place->branch->node);
+	if (!place->changed && place->pins == 0 && !place->shows_tids)
+	{
+		place->branch = NULL;
+		tid_epoch++;
+	}
+	else if (can_fail_over(group))
+		fail_over(group, search);
+	else
+		raise_lost_place(group);
+}
+
+NdNodeId remote_place(NdGroupId group)
+{
+	PlaceSearch search = {0};
+
+	return settle_place(group, &search)->branch->node;
+}
+
+NdNodeId remote_live_place(NdGroupId group)
+{
+	PlaceSearch search = {0};
+	const Place *place = settle_place(group, &search);
+
+	if ((place->branch->link == NULL || link_is_lost(place->branch->link)) && can_fail_over(group))
+		leave_place(group, &search);
+	return settle_place(group, &search)->branch->node;
+}
+
+bool remote_has_place(NdGroupId group)
+{
+	return current.places != NULL && current.places[group].branch != NULL;
+}
+
+bool remote_has_changes(NdGroupId group)
+{
+	return current.places != NULL && current.places[group].changed;
+}
+
+void remote_require(NdGroupId group, uint64 index)
+{
+	required[group] = Max(required[group], index);
+}
+
+void remote_note_commit(NdGroupId group, uint64 index)
+{
+	remote_require(group, index);
+}
+
+void remote_pin(PlacePin *pin, NdGroupId group)
+{
+	*pin = (PlacePin){group, transaction_count};
+	place_of(group)->pins++;
+}
+
+void remote_set_pin_loose(PlacePin *pin, bool is_loose)
+{
+	if (pin->group != 0 && pin->transaction == transaction_count)
+		current.places[pin->group].loose_pins += is_loose - pin->is_loose;
+	pin->is_loose = is_loose;
+}
+
+void remote_unpin(PlacePin *pin, int cursor)
+{
+	if (pin->group != 0 && pin->transaction == transaction_count)
+	{
+		Place *place = &current.places[pin->group];
+		MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+		place->pins--;
+		place->loose_pins -= pin->is_loose;
+		if (cursor != 0 && place->branch->link != NULL)
+			place->branch->closed = lappend_int(place->branch->closed, cursor);
+		MemoryContextSwitchTo(caller);
+	}
+	pin->group = 0;
+}
+
+uint64 remote_tid_epoch(void)
+{
+	return tid_epoch;
+}
+
+/* ---- requests ---- */
+
+static RemoteHeader send_to_place(Place *place, NdGroupId group, RemoteService service,
+								  const StringInfoData *request)
+{
+	RemoteHeader header = {.service = service,
+						   .group = group,
+						   .required = required[group],
+						   .level = GetCurrentTransactionNestLevel(),
+						   .command = GetCurrentCommandId(false),
+						   .role = current_role()};
+
+	/* Without the shared requests, the branch must not get ahead of their savepoints. */
+	if (service == REMOTE_SERVICE_NONE)
+		header.level = place->branch->level;
+	if (service == REMOTE_SERVICE_NONE || replay_shared_requests(place->branch))
+		send_request(place->branch, &header, request);
+	return header;
+}
+
+/* Returns NULL if the place cannot serve the request. */
+static StringInfo receive_from_place(Place *place, RemoteHeader *header,
+									 const StringInfoData *request)
+{
+	uint64 base;
+	StringInfo reply = await_answer(place->branch, header, request, &base);
+
+	if (reply == NULL)
+		return NULL;
+	if (!place->base_is_final)
+	{
+		place->base = base;
+		place->honoured = place->branch->honoured;
+		place->default_index = place->branch->default_index;
+	}
+	if (current.shows_tids)
+	{
+		place->shows_tids = true;
+		tid_nodes[header->group] = place->branch->node;
+	}
+	place->base_time = GetCurrentTimestamp();
+	remote_require(header->group, base);
+	return reply;
+}
+
+static StringInfo call_place(Place *place, NdGroupId group, RemoteService service,
+							 const StringInfoData *request)
+{
+	RemoteHeader header = send_to_place(place, group, service, request);
+
+	return receive_from_place(place, &header, request);
+}
+
+StringInfo remote_call(NdGroupId group, RemoteService service, const StringInfoData *request,
+					   bool changes)
+{
+	PlaceSearch search = {0};
+
+	for (;;)
+	{
+		Place *place = settle_place(group, &search);
+		StringInfo reply = call_place(place, group, service, request);
+
+		if (reply != NULL)
+		{
+			place->changed |= changes;
+			if (changes && service != REMOTE_SERVICE_STORAGE)
+				redo_give_up(group);
+			return reply;
+		}
+		leave_place(group, &search);
+	}
+}
+
+/* Send the first request from `start` on that is meant for the branch. Returns its position. */
+static int send_next_call(const Branch *branch, RemoteService service, const RemoteCall *calls,
+						  int start, int count, RemoteHeader *header)
+{
+	while (start < count && place_of(calls[start].group)->branch != branch)
+		start++;
+	if (start < count)
+		*header = send_to_place(place_of(calls[start].group), calls[start].group, service,
+								calls[start].request);
+	return start;
+}
+
+/* A request that its place cannot serve is left without a reply. */
+static void call_places(RemoteService service, RemoteCall *calls, int count)
+{
+	int branch_count = list_length(current.branches);
+	RemoteHeader *headers = palloc(branch_count * sizeof(RemoteHeader));
+	int *sent = palloc(branch_count * sizeof(int));
+
+	for (int i = 0; i < branch_count; i++)
+		sent[i] =
+			send_next_call(list_nth(current.branches, i), service, calls, 0, count, &headers[i]);
+	for (int i = 0, left = count; left > 0; i = (i + 1) % branch_count)
+	{
+		RemoteCall *call = &calls[sent[i]];
+
+		if (sent[i] == count)
+			continue;
+		call->reply = receive_from_place(place_of(call->group), &headers[i], call->request);
+		sent[i] = send_next_call(list_nth(current.branches, i), service, calls, sent[i] + 1, count,
+								 &headers[i]);
+		left--;
+	}
+}
+
+void remote_call_many(RemoteService service, RemoteCall *calls, int count)
+{
+	Bitmapset *repeated = NULL; /* groups */
+
+	for (int i = 0; i < count; i++)
+		(void) remote_place(calls[i].group);
+	call_places(service, calls, count);
+	/* A reply may name a cursor in its branch, so all requests of a group move together. */
+	for (int i = 0; i < count; i++)
+		for (int j = 0; calls[i].reply == NULL && j < count; j++)
+			if (calls[j].group == calls[i].group)
+				calls[j].reply = NULL;
+	for (int i = 0; i < count; i++)
+	{
+		NdGroupId group = calls[i].group;
+
+		if (calls[i].reply != NULL)
+			continue;
+		if (bms_is_member((int) group, repeated))
+			calls[i].reply = call_place(place_of(group), group, service, calls[i].request);
+		else
+			calls[i].reply = remote_call(group, service, calls[i].request, false);
+		if (calls[i].reply == NULL)
+			raise_lost_place(group);
+		repeated = bms_add_member(repeated, (int) group);
+	}
+}
+
+void remote_call_all(RemoteService service, const StringInfoData *request)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	SharedRequest *shared = palloc(sizeof(SharedRequest));
+	ListCell *cell;
+
+	*shared = (SharedRequest){.service = service,
+							  .level = GetCurrentTransactionNestLevel(),
+							  .command = GetCurrentCommandId(false),
+							  .role = current_role()};
+	initStringInfo(&shared->bytes);
+	appendBinaryStringInfo(&shared->bytes, request->data, request->len);
+	current.shared = lappend(current.shared, shared);
+	MemoryContextSwitchTo(caller);
+	tid_epoch++;
+	/* The loss of a branch shows when one of its groups is used again. */
+	foreach (cell, current.branches)
+		(void) replay_shared_requests(lfirst(cell));
+}
+
+/* ---- commit ---- */
+
+uint64 remote_base(NdGroupId group)
+{
+	Place *place = place_of(group);
+
+	if (place->base_time == 0)
+		(void) remote_call(group, REMOTE_SERVICE_NONE, NULL, false);
+	else if (place->branch != NULL &&
+			 TimestampDifferenceExceeds(place->base_time, GetCurrentTimestamp(), BASE_AGE_MS))
+		(void) call_place(place, group, REMOTE_SERVICE_NONE, NULL);
+	return place->base;
+}
+
+uint64 remote_default_group_index(NdGroupId group)
+{
+	return place_of(group)->default_index;
+}
+
+uint32 remote_honoured_strikes(NdGroupId group)
+{
+	return place_of(group)->honoured;
+}
+
+void remote_release(void)
+{
+	ListCell *cell;
+
+	foreach (cell, current.branches)
+		close_branch(lfirst(cell));
+	current.released = current.branches != NIL;
+}
+
+/* ---- transaction callbacks ---- */
+
+static void xact_callback(XactEvent event, void *arg)
+{
+	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PARALLEL_PRE_COMMIT ||
+		event == XACT_EVENT_PRE_PREPARE)
+		return;
+	remote_release();
+	memset(&current, 0, sizeof(current));
+	transaction_count++;
+	tid_epoch++;
+}
+
+static void roll_back_branch(Branch *branch, uint32 level)
+{
+	RemoteHeader header = {.kept = branch->level, .level = level - 1};
+	char bytes[32];
+	StringInfoData message = {.data = bytes, .maxlen = sizeof(bytes)};
+
+	if (branch->busy)
+		link_cancel(branch->link);
+	branch->busy = false;
+	protocol_put_header(&message, &header);
+	link_send_quietly(branch->link, message.data, message.len);
+}
+
+static void end_shared_requests(uint32 level, bool aborted)
+{
+	for (int i = list_length(current.shared) - 1; i >= 0; i--)
+	{
+		SharedRequest *shared = list_nth(current.shared, i);
+
+		if (shared->level < level)
+			break;
+		shared->level = level - 1;
+		if (aborted)
+			current.shared = list_truncate(current.shared, i);
+	}
+}
+
+static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
+							 void *arg)
+{
+	uint32 level = GetCurrentTransactionNestLevel();
+	bool aborted = event == SUBXACT_EVENT_ABORT_SUB;
+	ListCell *cell;
+
+	if (!aborted && event != SUBXACT_EVENT_COMMIT_SUB)
+		return;
+	tid_epoch += aborted;
+	end_shared_requests(level, aborted);
+	foreach (cell, current.branches)
+	{
+		Branch *branch = lfirst(cell);
+
+		branch->replayed = Min(branch->replayed, list_length(current.shared));
+		if (branch->level < level || branch->link == NULL)
+			continue;
+		if (aborted)
+			roll_back_branch(branch, level);
+		branch->level = level - 1;
+	}
+}
+
+void remote_init(void)
+{
+	RegisterXactCallback(xact_callback, NULL);
+	RegisterSubXactCallback(subxact_callback, NULL);
+	writeset_remote_place = remote_place;
+	remote_storage_init();
+	redo_init();
+	remote_analyze_init();
+}

@@ -1,0 +1,234 @@
+/*
+ * statistics_worker.c: the background worker "nodedb statistics", which does for remote tables and
+ * for sharded tables as a whole what autovacuum does for local tables (statistics.h).
+ *
+ * It runs once every autovacuum_naptime, and visits one database after another. For each remote
+ * table it asks a replica for the current size, and for the column statistics if they differ from
+ * this node's. Then it analyzes the parents that are due.
+ *
+ * Invariants:
+ * 1. The worker keeps no state and changes only this node's statistics, so it can end at any time.
+ * 2. Each table has its own transaction. A table that is locked, has no reachable replica or causes
+ *    an error is skipped until the next round.
+ */
+#include "statistics.h"
+
+#include "state/member/databases.h"
+#include "placement.h"
+#include "state/replica/replicas.h"
+#include "state/worker/background.h"
+#include "util/rights.h"
+
+#include "access/heapam.h"
+#include "access/relation.h"
+#include "access/table.h"
+#include "access/tableam.h"
+#include "access/xact.h"
+#include "catalog/pg_inherits.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "pgstat.h"
+#include "postmaster/autovacuum.h"
+#include "storage/ipc.h"
+#include "storage/lmgr.h"
+#include "tcop/tcopprot.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+
+#define WORKER_NAME "nodedb statistics"
+#define WORKER_MAIN "nodedb_statistics_main"
+/* The replicas have caught up with a manual ANALYZE after this many rounds (branch/analyze.c). */
+#define MANUAL_ROUNDS 2
+
+PGDLLEXPORT void nodedb_statistics_main(Datum arg);
+
+static bool is_worker = false;
+
+bool statistics_worker_is_this_process(void)
+{
+	return is_worker;
+}
+
+static bool is_reachable(Oid relid)
+{
+	NdNodeId nodes[RAFT_MEMBERS_MAX];
+	NdGroupId group = placement_group(relid);
+
+	return !replicas_group_is_remote(group) || replicas_ready_nodes(group, nodes) > 0;
+}
+
+static bool was_just_analyzed(Relation rel)
+{
+	const PgStat_StatTabEntry *entry = pgstat_fetch_stat_tabentry(RelationGetRelid(rel));
+
+	return entry != NULL && GetCurrentTimestamp() - pg_last_analyze_time(entry) <
+								(int64) MANUAL_ROUNDS * autovacuum_naptime * USECS_PER_SEC;
+}
+
+static void copy_from_replica(Relation rel)
+{
+	StringInfo request = statistics_begin_request(STATISTICS_COPY, rel);
+	uint64 fingerprint = statistics_fingerprint(rel);
+	/* A type's input function runs as the table's owner. */
+	Rights rights = rights_of_role(rel->rd_rel->relowner, NULL);
+
+	pq_sendbyte(request, fingerprint == 0 || !was_just_analyzed(rel));
+	pq_sendint64(request, fingerprint);
+	statistics_import(statistics_send_request(request, rel), rel);
+	rights_back(&rights);
+}
+
+static bool has_reachable_partitions(Oid parent)
+{
+	ListCell *cell;
+
+	foreach (cell, find_all_inheritors(parent, NoLock, NULL))
+		if (!is_reachable(lfirst_oid(cell)))
+			return false;
+	return true;
+}
+
+static void refresh_table(Oid relid)
+{
+	Relation rel;
+
+	if (!ConditionalLockRelationOid(relid, ShareUpdateExclusiveLock))
+		return;
+	rel = try_relation_open(relid, NoLock);
+	if (rel == NULL)
+		return;
+	pgstat_report_activity(STATE_RUNNING, psprintf("updating the statistics of table \"%s\"",
+												   RelationGetRelationName(rel)));
+	if (replicas_table_is_remote(rel) && is_reachable(relid))
+		copy_from_replica(rel);
+	else if (statistics_parent_is_spread(relid) && has_reachable_partitions(relid) &&
+			 statistics_parent_is_due(rel))
+		statistics_analyze_parent(rel);
+	relation_close(rel, NoLock);
+}
+
+/* Busy tables, schema changes and failovers cause these. */
+static bool is_transient(int sqlerrcode)
+{
+	int category = ERRCODE_TO_CATEGORY(sqlerrcode);
+
+	return sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE || category == ERRCODE_TRANSACTION_ROLLBACK ||
+		   category == ERRCODE_OPERATOR_INTERVENTION;
+}
+
+static void try_to_refresh(Oid relid, MemoryContext context)
+{
+	PG_TRY();
+	{
+		background_begin();
+		refresh_table(relid);
+		background_commit();
+	}
+	PG_CATCH();
+	{
+		HOLD_INTERRUPTS();
+		if (!is_transient(geterrcode()))
+			EmitErrorReport();
+		MemoryContextSwitchTo(context);
+		FlushErrorState();
+		AbortCurrentTransaction();
+		RESUME_INTERRUPTS();
+	}
+	PG_END_TRY();
+	MemoryContextSwitchTo(context);
+}
+
+/* The remote tables, and then the partitioned tables, which need the partitions' sizes. */
+static List *list_tables(MemoryContext context)
+{
+	Relation catalog = table_open(RelationRelationId, AccessShareLock);
+	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
+	List *relids = NIL;
+	HeapTuple row;
+
+	MemoryContextSwitchTo(context);
+	while ((row = heap_getnext(scan, ForwardScanDirection)) != NULL)
+	{
+		Form_pg_class form = (Form_pg_class) GETSTRUCT(row);
+
+		if (form->oid < FirstNormalObjectId || form->relpersistence == RELPERSISTENCE_TEMP)
+			continue;
+		if (form->relkind == RELKIND_PARTITIONED_TABLE && statistics_parent_is_spread(form->oid))
+			relids = lappend_oid(relids, form->oid);
+		else if (form->relkind == RELKIND_RELATION &&
+				 replicas_group_is_remote(placement_group(form->oid)))
+			relids = lcons_oid(form->oid, relids);
+	}
+	table_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return relids;
+}
+
+static void visit_database(Oid database)
+{
+	BackgroundWorkerHandle *worker;
+
+	if (!databases_start_worker(database, WORKER_NAME, WORKER_MAIN, NULL, 0, &worker))
+		return;
+	(void) WaitForBackgroundWorkerShutdown(worker);
+	pfree(worker);
+}
+
+/* The guard and DROP DATABASE terminate this worker routinely, which is no error. */
+static void exit_with_success(int code, Datum arg)
+{
+	if (code != 0)
+		proc_exit(0);
+}
+
+void nodedb_statistics_main(Datum arg)
+{
+	MemoryContext context =
+		AllocSetContextCreate(TopMemoryContext, WORKER_NAME, ALLOCSET_DEFAULT_SIZES);
+	List *databases = NIL;
+	List *relids;
+	ListCell *cell;
+
+	is_worker = true;
+	pqsignal(SIGTERM, die);
+	BackgroundWorkerUnblockSignals();
+	on_proc_exit(exit_with_success, (Datum) 0);
+	databases_connect(DatumGetObjectId(arg));
+	background_settings();
+	background_begin();
+	relids = list_tables(context);
+	if (databases_current_is_home())
+		databases = list_delete_first(databases_list());
+	background_commit();
+	foreach (cell, relids)
+		try_to_refresh(lfirst_oid(cell), context);
+	pgstat_report_activity(STATE_IDLE, NULL);
+	foreach (cell, databases)
+		visit_database(lfirst_oid(cell));
+	proc_exit(0);
+}
+
+long statistics_worker_start_if_due(void)
+{
+	static BackgroundWorkerHandle *worker = NULL;
+	static TimestampTz last_round = 0;
+	TimestampTz now = GetCurrentTimestamp();
+	long interval_ms = autovacuum_naptime * 1000L;
+	long elapsed_ms;
+	pid_t pid;
+
+	if (last_round == 0 || last_round > now)
+		last_round = now;
+	elapsed_ms = TimestampDifferenceMilliseconds(last_round, now);
+	if (elapsed_ms < interval_ms)
+		return interval_ms - elapsed_ms;
+	last_round = now;
+	if (placement_groups() <= 1 || !AutoVacuumingActive() ||
+		(worker != NULL && GetBackgroundWorkerPid(worker, &pid) != BGWH_STOPPED))
+		return interval_ms;
+	if (worker != NULL)
+		pfree(worker);
+	(void) background_start(WORKER_NAME, WORKER_MAIN, &worker);
+	return interval_ms;
+}

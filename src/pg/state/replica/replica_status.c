@@ -1,0 +1,147 @@
+/*
+ * replica_status.c: interprets what the raft worker publishes about replicas (replica_status.h).
+ */
+#include "replica_status.h"
+
+#include "state/member/health.h"
+#include "move_state.h"
+#include "placement.h"
+#include "replicas.h"
+#include "shmem.h"
+
+uint32 replica_status_factor(void)
+{
+	return nodedb_health == NULL ? 0 : pg_atomic_read_u32(&nodedb_health->replicas.factor);
+}
+
+NdGroupId replica_status_missing_group(void)
+{
+	if (!replicas_are_partial())
+		return 0;
+	/* A restored backup is in no cluster, so the number of groups is not known. */
+	for (NdGroupId group = PLACEMENT_DEFAULT + 1; group <= ENTRY_GROUPS_MAX; group++)
+		if (replicas_group_is_remote(group))
+			return group;
+	return 0;
+}
+
+bool replica_status_is_placed(NdGroupId group)
+{
+	return group > PLACEMENT_DEFAULT && group <= ENTRY_GROUPS_MAX && replicas_are_partial();
+}
+
+bool replica_status_has_log(NdGroupId group)
+{
+	NodeGroupReplicas all;
+
+	if (!replica_status_is_placed(group))
+		return true;
+	replicas_get(group, &all);
+	return all.has_log;
+}
+
+const NodeMember *replica_status_member(NdNodeId node)
+{
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+		if (nodedb_shared->members[i].node == node)
+			return &nodedb_shared->members[i];
+	return NULL;
+}
+
+bool replica_status_is_connected(NdNodeId node)
+{
+	const NodeMember *member = replica_status_member(node);
+
+	return member != NULL && nodedb_shared->member_connected[member - nodedb_shared->members];
+}
+
+ReplicaCounts replica_status_count(NdGroupId group)
+{
+	NodeGroupReplicas all;
+	ReplicaCounts regular = {0};
+	ReplicaCounts extra = {0};
+
+	replicas_get(group, &all);
+	for (uint32 i = 0; i < all.count; i++)
+	{
+		const NodeReplica *replica = &all.replicas[i];
+		const NodeMember *member = replica_status_member(replica->node);
+		ReplicaCounts *counts = member != NULL && member->keep_all_data ? &extra : &regular;
+
+		if (replica->state != REPLICA_READY)
+			continue;
+		counts->ready++;
+		counts->connected += replica->connected;
+	}
+	/* A node that keeps all data votes only while there are too few others. */
+	if (regular.ready >= replica_status_factor() && replica_status_factor() > 0)
+		return regular;
+	return (ReplicaCounts){regular.ready + extra.ready, regular.connected + extra.connected};
+}
+
+bool replica_status_is_unavailable(NdGroupId group)
+{
+	ReplicaCounts counts;
+
+	if (!replica_status_is_placed(group))
+		return false;
+	counts = replica_status_count(group);
+	return counts.connected <= counts.ready / 2;
+}
+
+bool replica_status_is_under_replicated(NdGroupId group)
+{
+	return replica_status_is_placed(group) &&
+		   replica_status_count(group).connected < replica_status_factor();
+}
+
+bool replica_status_is_sole_survivor(NdGroupId group)
+{
+	const ReplicaStatus *status = &nodedb_health->replicas;
+
+	for (const RecoveryStatus *r = status->recoveries;
+		 r < status->recoveries + status->recovery_count; r++)
+		if (r->group == group)
+			return r->survivor == nodedb_shared->self && replica_status_has_lost_parts(r) &&
+				   replica_status_count(group).ready == 1;
+	return false;
+}
+
+static bool last_step_has_failed(NdNodeId node, NdGroupId group)
+{
+	MoveProgress progress;
+
+	return node != 0 && move_progress_of(node, group, &progress) && progress.error[0] != '\0';
+}
+
+char *replica_status_obstacle(const NodeMove *move)
+{
+	const NodeMember *target = replica_status_member(move->to);
+	NdNodeId worker = move->to == 0 || move->state == REPLICA_READY ? move->from : move->to;
+	uint32 reason;
+
+	if (move->from == RECOVERY_AWAITED_NODE)
+		return psprintf("no restored backup holds group %u", move->group);
+	if (replica_status_is_unavailable(move->group))
+		return psprintf("group %u has no majority", move->group);
+	if (last_step_has_failed(worker, move->group))
+		return psprintf("node %u has to retry a step (nodedb.replicas shows why)", worker);
+	if (target == NULL)
+		return NULL;
+	if (!replica_status_is_connected(move->to))
+		return psprintf("node %u is not connected", move->to);
+	reason =
+		member_health_reason(&nodedb_shared->member_health[target - nodedb_shared->members].seen);
+	if (serving_reason_is_healthy(reason) || reason == SERVING_STARTING)
+		return NULL;
+	return psprintf("node %u %s", move->to, serving_reason_predicate(reason));
+}
+
+char *replica_status_describe(const NodeMove *move)
+{
+	if (move->from == 0 || move->from == RECOVERY_AWAITED_NODE)
+		return psprintf("group %u to node %u", move->group, move->to);
+	if (move->to == 0)
+		return psprintf("group %u away from node %u", move->group, move->from);
+	return psprintf("group %u from node %u to node %u", move->group, move->from, move->to);
+}
