@@ -131,6 +131,13 @@ $(P)/pg/%.o: %.c | $(PB_H)
 	@mkdir -p $(@D)
 	$(say)$(CC) $(PG_FLAGS) -c -o $@ $<
 
+# The tests install a library with PLANTED_BUGS=1, which differs from a release only in this object.
+$(P)/pg/src/pg/guc.o: PG_FLAGS += $(if $(filter 1,$(PLANTED_BUGS)),-DPLANTED_BUGS)
+$(P)/pg/src/pg/guc.o: $(P)/planted-bugs
+.PHONY: always
+$(P)/planted-bugs: always
+	@mkdir -p $(@D); echo '$(PLANTED_BUGS)' | cmp -s - $@ || echo '$(PLANTED_BUGS)' >$@
+
 $(P)/nodedb.so: $(patsubst %.c,$(P)/pg/%.o,$(PG_SRC)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lxxhash -lm
 

@@ -223,13 +223,13 @@ test-majors:
 workload:
 	@test/deps
 	@$(MAKE) --no-print-directory -j$(JOBS) all
-	@$(INSTALL_AS_ROOT)
+	@$(INSTALL_AS_ROOT) PLANTED_BUGS=1
 	@test/workload/run --seconds $(or $(SECONDS),60) $(if $(SEED),--seed $(SEED)) $(if $(GROUPS),--groups $(GROUPS))
 
 history:
 	@test/deps
 	@$(MAKE) --no-print-directory -j$(JOBS) all
-	@$(INSTALL_AS_ROOT)
+	@$(INSTALL_AS_ROOT) PLANTED_BUGS=1
 	@test/history/run --seconds $(or $(SECONDS),60) $(if $(SEED),--seed $(SEED))
 
 SEED        ?=

@@ -6,10 +6,9 @@
 
 #include "compat.h"
 
-/* Define the settings. Called once, from _PG_init(). */
-extern void deprecated_guc_init(void);
+#include "utils/guc.h"
 
-/* Whether nodedb.forward is off, which means that the session does not wait for other nodes. */
-extern bool deprecated_forward_is_off(void);
+/* The check hook of nodedb.forward_tables. */
+extern bool deprecated_check_table_names(char **value, void **extra, GucSource source);
 
 #endif

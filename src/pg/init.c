@@ -78,7 +78,6 @@
 #include "ddl/ddl.h"
 #include "ddl/named_objects.h"
 #include "ddl/type_oids.h"
-#include "deprecated.h"
 #include "state/member/health.h"
 #include "state/commit/commit_latency.h"
 #include "state/commit/throttle.h"
@@ -92,7 +91,6 @@
 #include "state/commit/notifications.h"
 #include "notify/notify.h"
 #include "retry/retry.h"
-#include "util/apply_bugs.h"
 #include "tableam/replayed_code.h"
 #include "util/rights.h"
 #include "state/commit/read_index.h"
@@ -104,6 +102,8 @@
 #include "shards/online.h"
 #include "shmem.h"
 #include "stop_event.h"
+#include "state/commit/slow_commits.h"
+#include "state/commit/transaction_limits.h"
 #include "scale/pushdown/pushdown.h"
 #include "scale/remote/link_port.h"
 #include "scale/remote/remote.h"
@@ -226,20 +226,10 @@ _PG_init(void)
 				 errhint("Add nodedb to shared_preload_libraries and restart the server.")));
 
 	takeover_init();			/* nothing has read the tables yet */
-	worker_slots_reserve();
-	copy_guc_init();
-	deprecated_guc_init();
-	advisory_guc_init();
-	apply_bugs_init();
-	automatic_moves_guc_init();
-	lock_owner_guc_init();
-	node_keys_guc_init();
-	notify_guc_init();
-	parallel_guc_init();
-	snapshot_history_guc_init();
-	compare_guc_init();
-	decoding_guc_init();
 	nodedb_guc_init();
+	worker_slots_reserve();
+	transaction_limits_init();
+	slow_commits_init();		/* before the session's callback, so that it runs after that */
 	nodedb_shmem_init(modules, install_outer_hooks);
 	install_inner_hooks();
 	housekeeping_register();

@@ -30,6 +30,26 @@ typedef enum ClusterScope
 	SCOPE_SERVER
 } ClusterScope;
 
+/* Whether advisory locks and notifications apply to this node, as in PostgreSQL, or to all. */
+typedef enum Reach
+{
+	REACH_LOCAL = 0,
+	REACH_CLUSTER
+} Reach;
+
+typedef enum Positions
+{
+	POSITIONS_NODE,
+	POSITIONS_LOG
+} Positions;
+
+typedef enum ForwardMode
+{
+	FORWARD_OFF,
+	FORWARD_AUTO,
+	FORWARD_ON
+} ForwardMode;
+
 /* In the data directory, when nodedb.directory is another disk: this server is a node, whatever that disk says. */
 #define NODEDB_MEMBER_DIR "nodedb.member"
 
@@ -69,6 +89,28 @@ extern int	nodedb_bulk_appliers;	/* how many large transactions of other nodes a
 extern int	nodedb_bulk_wait;		/* ms without headway; 0: not at all */
 extern int	nodedb_maintenance_wait;	/* ms; -1: no limit */
 extern int	nodedb_apply_batch;			/* entries per local transaction of the applier */
+extern int	nodedb_advisory_locks;	/* Reach */
+extern int	nodedb_appliers;	/* 0: by the number of cores */
+extern int	nodedb_debug_cores;
+extern int	nodedb_stream_positions;	/* Positions */
+extern int	nodedb_forward;	/* ForwardMode */
+extern bool nodedb_row_locks;
+extern int	nodedb_notify;	/* Reach */
+extern int	nodedb_compare_rate;	/* kB per second; 0: off */
+extern int	nodedb_compare_interval;	/* minutes; 0: on request */
+extern int	nodedb_copy_rate;	/* kB per second; 0: no limit */
+extern bool nodedb_auto_rebuild;
+extern bool nodedb_pushdown;
+extern char *nodedb_http_listen;
+extern char *nodedb_advertise;
+extern int	nodedb_replace_after;	/* ms; 0: never */
+extern bool nodedb_auto_rebalance;
+extern int	nodedb_rebalance_delay;	/* ms */
+extern int	nodedb_snapshot_history;
+extern int	nodedb_reserved_workers;
+extern int	nodedb_max_branches;	/* -1: max_connections */
+extern int	nodedb_drain_delay;	/* ms */
+extern int	nodedb_drain_timeout;	/* ms; -1: no limit */
 
 extern void nodedb_guc_init(void);
 

@@ -62,19 +62,6 @@ stop_event_shmem_init(void *at, bool found)
 	}
 }
 
-void
-stop_event_guc_init(void)
-{
-	slow_commits_init();		/* they are timed at the same places. Before the session's callback, so that it runs behind that */
-	DefineCustomStringVariable("nodedb.stop_at",
-							"Lists the stop events (named points in the code), separated by "
-							"commas, at which this process pauses (for developers).",
-							"Never set it in production, because a paused process can block all "
-							"commits on its node. See nodedb.stop_events and "
-							"nodedb.continue_from().",
-							&nodedb_stop_at, "", PGC_SUSET, GUC_NOT_IN_SAMPLE | GUC_LIST_INPUT | GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
-}
-
 /* No parsing that allocates or raises: this may run where neither is allowed. */
 static bool
 listed(const char *name)

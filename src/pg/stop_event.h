@@ -67,7 +67,6 @@ extern char *nodedb_stop_at;
 
 extern Size stop_event_shmem_size(void);
 extern void stop_event_shmem_init(void *at, bool found);
-extern void stop_event_guc_init(void);
 extern void stop_event_wait(const char *name);
 
 /* The steps of a commit are timed at these places, too. */

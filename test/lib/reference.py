@@ -40,6 +40,13 @@ _FUNCTIONS = "FROM pg_proc WHERE pronamespace = 'nodedb'::regnamespace"
 _RELATIONS = "FROM pg_class WHERE relnamespace = 'nodedb'::regnamespace AND relkind IN ('r', 'v')"
 
 
+def defined_settings():
+    """Return the name, the context and "is hidden" of each row of the table in guc.c."""
+    with open(os.path.join(DOCS, "..", "src", "pg", "guc.c"), encoding="utf-8") as file:
+        rows = re.findall(r'^\t{"nodedb\.(\w+)", (\w+), (\w+)', file.read(), re.M)
+    return [(name, context, flag == "HIDDEN") for name, context, flag in rows]
+
+
 def _wrap(text, indent=""):
     return textwrap.fill(text, 100, subsequent_indent=indent, break_on_hyphens=False)
 

@@ -24,8 +24,10 @@ def read(*path):
 @test
 def every_setting_has_an_entry(c):
     there = c.execute(1, "SELECT name FROM pg_settings WHERE name LIKE 'nodedb.%'")
-    equal(sorted("nodedb." + name for name in reference.listed_names("settings.md")),
-          sorted(row[0] for row in there))
+    defined = reference.defined_settings()
+    equal(sorted(reference.listed_names("settings.md")), sorted(row[0] for row in defined))
+    equal(sorted(row[0] for row in there),
+          sorted("nodedb." + name for name, _, is_hidden in defined if not is_hidden))
 
 
 @test

@@ -1,13 +1,10 @@
 #!/usr/bin/env python3
 """Every setting takes effect from postgresql.conf. The list comes from pg_settings and from
 the source, so a new setting is covered without a change here."""
-import glob
-import os
 import re
 
 from harness import Cluster, equal, main, setup, test
-
-SOURCE = os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..", "src")
+import reference
 
 # A value that is valid and differs from the current one. A string cannot be varied blindly, but
 # pg_settings.source shows whether its line was taken.
@@ -23,11 +20,8 @@ setup(nodes=1)
 
 
 def settings_in_source() -> set[str]:
-    names = set()
-    for path in glob.glob(SOURCE + "/**/*.c", recursive=True):
-        with open(path) as file:
-            names.update(re.findall(r'DefineCustom\w+Variable\(\s*"([\w.]+)"', file.read()))
-    return names
+    return {"nodedb." + name for name, context, _ in reference.defined_settings()
+            if context != "PGC_INTERNAL"}
 
 
 @test
@@ -35,7 +29,7 @@ def all_settings_are_taken_from_the_configuration_file(c: Cluster) -> None:
     node = c.new_server()
     wanted = dict(c.execute(node, OTHER_VALUES))
     hidden = settings_in_source() - set(wanted)
-    for name in hidden:  # pg_settings does not show deprecated settings
+    for name in hidden:  # pg_settings does not show developer and deprecated settings
         wanted[name] = c.value(node, "SELECT current_setting($1)", name)
     lines = "\n".join("%s = '%s'" % pair for pair in wanted.items())
     c.servers[node].configure(lines)

@@ -54,7 +54,7 @@ bool cluster_is_meant(void)
 {
 	MemberState state;
 
-	if (nodedb_advisory_locks == ADVISORY_LOCAL || nodedb_shared == NULL ||
+	if (nodedb_advisory_locks == REACH_LOCAL || nodedb_shared == NULL ||
 		!session_in_replicated_database())
 		return false;
 	state = (MemberState) pg_atomic_read_u32(&nodedb_shared->member_state);

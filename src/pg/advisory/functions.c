@@ -17,26 +17,8 @@
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/tuplestore.h"
-
-int nodedb_advisory_locks = ADVISORY_CLUSTER;
-
-static const struct config_enum_entry advisory_options[] = {
-	{"cluster", ADVISORY_CLUSTER, false}, {"local", ADVISORY_LOCAL, false}, {NULL, 0, false}};
-
-void advisory_guc_init(void)
-{
-	DefineCustomEnumVariable("nodedb.advisory_locks",
-							 "Sets whether advisory locks apply to the whole cluster or only to "
-							 "this node.",
-							 "Acquiring a cluster-wide lock takes as long as a commit. Use "
-							 "\"local\" if a program acquires very many locks and runs on only "
-							 "one node.",
-							 &nodedb_advisory_locks, ADVISORY_CLUSTER, advisory_options,
-							 PGC_USERSET, 0, NULL, NULL, NULL);
-}
 
 /* A replacement requires the EXECUTE privilege on PostgreSQL's original function. */
 static void check_privilege(Oid theirs)

@@ -16,14 +16,13 @@
 #include "capture/value_names.h"
 #include "state/replica/held_rows.h"
 #include "shmem.h"
-#include "util/apply_bugs.h"
+#include "util/planted_bugs.h"
 
 #include "access/xact.h"
 #include "ddl/ddl.h"
 #include "miscadmin.h"
 #include "state/commit/notifications.h"
 #include "storage/lmgr.h"
-#include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 

@@ -23,7 +23,7 @@
 #include "ddl/index_outdated.h"
 #include "state/replica/held_rows.h"
 #include "state/applier/index_notes.h"
-#include "util/apply_bugs.h"
+#include "util/planted_bugs.h"
 #include "util/subtransaction.h"
 
 #include "access/htup_details.h"

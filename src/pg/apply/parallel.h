@@ -8,7 +8,6 @@
 #include "nodedb.h"
 #include "state/applier/parallel_appliers.h"
 
-extern void parallel_guc_init(void);
 extern Size parallel_shmem_size(void);
 extern void parallel_shmem_init(void *at, bool found);
 

@@ -8,7 +8,6 @@
 
 #include "shmem.h"
 
-#define PARALLEL_WORKERS_MAX 16 /* of one database */
 #define PARALLEL_SLOTS (2 * PARALLEL_WORKERS_MAX)
 #define RUN_TICKETS_MAX 128
 #define NO_LIMIT PG_UINT64_MAX

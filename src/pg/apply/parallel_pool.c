@@ -9,7 +9,6 @@
 #include "state/worker/worker_slots.h"
 
 #include "miscadmin.h"
-#include "utils/guc.h"
 #include "utils/timestamp.h"
 
 #define START_AGAIN_MS 1000
@@ -18,26 +17,7 @@
 
 ParallelShared *parallel_shared = NULL;
 
-static int appliers = 0;
-static int debug_cores = 0;
 static BackgroundWorkerHandle *handles[PARALLEL_WORKERS_MAX]; /* those that this applier started */
-
-void parallel_guc_init(void)
-{
-	DefineCustomIntVariable(
-		"nodedb.appliers",
-		"Sets how many processes apply transactions from other nodes (for developers).",
-		"With 0, a node that falls behind uses one process for every two processor cores, up to "
-		"16. With 1, it always uses one process. With a higher value, it uses that many whenever "
-		"two transactions are waiting, even if one process would be faster.",
-		&appliers, 0, 0, PARALLEL_WORKERS_MAX, PGC_SIGHUP, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
-	DefineCustomIntVariable(
-		"nodedb.debug_cores",
-		"Sets the number of processor cores that nodedb.appliers = 0 assumes (for developers).",
-		"With 0, nodedb detects the number. Tests use this setting to get the default behavior of "
-		"a large machine on a small one.",
-		&debug_cores, 0, 0, 1024, PGC_SIGHUP, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
-}
 
 Size parallel_shmem_size(void)
 {
@@ -91,15 +71,15 @@ void parallel__lower_limit(uint64 ticket)
 
 int parallel__workers_wanted(void)
 {
-	int cores = debug_cores > 0 ? debug_cores : idle_cores_usable();
-	int wanted = appliers > 0 ? appliers : Min(cores / 2, PARALLEL_WORKERS_MAX);
+	int cores = nodedb_debug_cores > 0 ? nodedb_debug_cores : idle_cores_usable();
+	int wanted = nodedb_appliers > 0 ? nodedb_appliers : Min(cores / 2, PARALLEL_WORKERS_MAX);
 
 	return wanted > 1 ? wanted : 0;
 }
 
 bool parallel__is_forced(void)
 {
-	return appliers > 1;
+	return nodedb_appliers > 1;
 }
 
 /* ---- starting workers ---- */

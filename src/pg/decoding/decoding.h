@@ -6,7 +6,6 @@
 
 #include "nodedb.h"
 
-extern void decoding_guc_init(void);
 extern void walsender_init(void); /* installs the hook */
 extern void slot_sync_register(void);
 /* A task of the lease worker. Returns false while this database needs a slot sync worker. */

@@ -42,23 +42,11 @@
 #include "replication/walsender_private.h"
 #include "storage/fd.h"
 #include "tcop/tcopprot.h"
-#include "utils/guc.h"
 #include "utils/snapmgr.h"
 
 #define DROP_POLL_US 100000
 #define DROP_POLLS 50 /* limits the wait for a slow node, or one with another wal_level */
 #define HEADER 25	  /* of a data message: 'w', two positions and a timestamp */
-
-typedef enum Positions
-{
-	POSITIONS_NODE,
-	POSITIONS_LOG
-} Positions;
-
-static const struct config_enum_entry positions_options[] = {
-	{"node", POSITIONS_NODE, false}, {"log", POSITIONS_LOG, false}, {NULL, 0, false}};
-
-static int stream_positions = POSITIONS_NODE;
 
 static ClientAuthentication_hook_type prev_client_authentication = NULL;
 static const PQcommMethods *theirs;
@@ -320,7 +308,7 @@ static void begin_stream(void)
 {
 	if (!whole_node_may_stream())
 		whole_node_refuse();
-	positions = stream_positions;
+	positions = nodedb_stream_positions;
 	if (positions == POSITIONS_LOG)
 		begin_in_log(requested_position());
 	else
@@ -459,7 +447,7 @@ static int put_message(char type, const char *data, size_t len)
 		rewrite_positions(unconstify(char *, data), len); /* the walsender's own buffer */
 	else if (type == 'D' && !whole_node_may_create_slot() && is_command("CREATE_REPLICATION_SLOT"))
 		refuse_new_slot();
-	else if (type == 'D' && !streams && stream_positions == POSITIONS_LOG &&
+	else if (type == 'D' && !streams && nodedb_stream_positions == POSITIONS_LOG &&
 			 is_command("CREATE_REPLICATION_SLOT"))
 		return put_new_slot(data, len);
 	if (type == 'C' && is_command("DROP_REPLICATION_SLOT"))
@@ -583,30 +571,6 @@ static void client_authentication(Port *port, int status)
 	ours.flush_if_writable = flush_if_writable;
 	ours.is_send_pending = is_send_pending;
 	PqCommMethods = &ours;
-}
-
-void decoding_guc_init(void)
-{
-	DefineCustomIntVariable("nodedb.slot_keep",
-							"Sets the maximum amount of WAL that a node retains for a logical "
-							"replication slot that exists on all nodes.",
-							"0 means no limit. If the slot's consumer, such as a subscriber, lags "
-							"by more than this amount, the node drops its own copy of the slot. "
-							"The consumer must then continue on a node that still has the slot, "
-							"or resynchronize. Raise the limit if consumers stay offline for a "
-							"long time, or lower it for small disks.",
-							&nodedb_slot_keep, 65536, 0, MAX_KILOBYTES, PGC_SIGHUP, GUC_UNIT_MB,
-							NULL, NULL, NULL);
-	DefineCustomEnumVariable("nodedb.stream_positions",
-							 "Selects the kind of position (LSN) that logical replication "
-							 "consumers use to track their progress.",
-							 "With \"node\", a position refers to one node's WAL and is valid "
-							 "only on that node. With \"log\", a position refers to the "
-							 "replicated log and is valid on all nodes, so a consumer can fail "
-							 "over. An existing consumer cannot switch to the other kind of "
-							 "position without resynchronizing.",
-							 &stream_positions, POSITIONS_NODE, positions_options, PGC_USERSET, 0,
-							 NULL, NULL, NULL);
 }
 
 void walsender_init(void)

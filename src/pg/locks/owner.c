@@ -9,7 +9,7 @@
  */
 #include "owner.h"
 
-#include "deprecated.h"
+#include "util/planted_bugs.h"
 #include "events.h"
 #include "state/replica/replicas.h"
 #include "waiting.h"
@@ -18,7 +18,6 @@
 #include "common/pg_prng.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
-#include "utils/guc.h"
 #include "utils/memutils.h"
 
 #define GROUP_WORDS (ENTRY_GROUPS_MAX / 64 + 1)
@@ -51,9 +50,6 @@ typedef struct ModeSet
 #define SH_DEFINE
 #include "lib/simplehash.h"
 
-static bool row_locks_setting = true;
-static int skip_percent = 0;
-
 /* Zeroed at the end of each transaction. What it points to is in TopTransactionContext. */
 static struct
 {
@@ -72,35 +68,16 @@ static struct
 	uint64 remote_groups[GROUP_WORDS]; /* a subset */
 } owner;
 
-void lock_owner_guc_init(void)
-{
-	DefineCustomBoolVariable("nodedb.row_locks",
-							 "Makes statements wait for rows that are locked on other nodes.",
-							 "If this setting is off, a conflict with a transaction on another "
-							 "node causes a serialization failure instead of a wait. The failure "
-							 "can occur during a statement or at COMMIT. Turn the setting off if "
-							 "the application prefers retrying to waiting.",
-							 &row_locks_setting, true, PGC_USERSET, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable("nodedb.debug_skip_locks",
-							"Sets the percentage of transactions that take no cluster-wide locks "
-							"(for developers).",
-							"These transactions behave as if their row and table locks were lost, "
-							"and the other nodes run their schema changes only after the commit. "
-							"Never set it in production.",
-							&skip_percent, 0, 0, 100, PGC_SUSET, GUC_NOT_IN_SAMPLE, NULL, NULL,
-							NULL);
-}
-
 LockPolicy lock_owner_policy(void)
 {
-	if (unlikely(skip_percent > 0) && !owner.skip_decided)
+	if (unlikely(skipped_locks_percent > 0) && !owner.skip_decided)
 	{
 		owner.skip_decided = true;
-		owner.skips = pg_prng_uint64_range(&pg_global_prng_state, 0, 99) < skip_percent;
+		owner.skips = pg_prng_uint64_range(&pg_global_prng_state, 0, 99) < skipped_locks_percent;
 	}
 	if (owner.skips || !lock_shared_enabled())
 		return LOCK_POLICY_NONE;
-	return owner.insists || (row_locks_setting && !deprecated_forward_is_off())
+	return owner.insists || (nodedb_row_locks && nodedb_forward != FORWARD_OFF)
 			   ? LOCK_POLICY_WAIT
 			   : LOCK_POLICY_AT_COMMIT;
 }

@@ -8,8 +8,6 @@
 
 #include "access/xact.h"
 
-extern void lock_owner_guc_init(void);
-
 typedef enum LockPolicy
 {
 	LOCK_POLICY_NONE,	   /* the cluster has no locks yet, or a test skips them */

@@ -23,38 +23,16 @@
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 
-typedef enum Notify
-{
-	NOTIFY_LOCAL = 0,
-	NOTIFY_CLUSTER
-} Notify;
-
-static int nodedb_notify = NOTIFY_CLUSTER;
-static const struct config_enum_entry notify_options[] = {
-	{"cluster", NOTIFY_CLUSTER, false}, {"local", NOTIFY_LOCAL, false}, {NULL, 0, false}};
 static ProcessUtility_hook_type prev_utility = NULL;
 static bool listening = false;	 /* notifications_listen() was called */
 static bool unlistening = false; /* this transaction's commit ends all listening */
 
-void notify_guc_init(void)
-{
-	DefineCustomEnumVariable("nodedb.notify",
-							 "Sets whether LISTEN and NOTIFY work across the cluster or only on "
-							 "this node.",
-							 "Sending a cluster-wide notification takes as long as a commit. Use "
-							 "\"local\" if a program notifies very often and its listeners are on "
-							 "the same node.",
-							 &nodedb_notify, NOTIFY_CLUSTER, notify_options, PGC_USERSET, 0, NULL,
-							 NULL, NULL);
-}
-
 /* Notifications stay node-local while a member's release is too old to read them. */
 static bool is_cluster_wide(void)
 {
-	return nodedb_notify == NOTIFY_CLUSTER && nodedb_shared != NULL && !apply_active &&
+	return nodedb_notify == REACH_CLUSTER && nodedb_shared != NULL && !apply_active &&
 		   session_in_replicated_database() &&
 		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE &&
 		   pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_ENTRY]) >= ENTRY_FORMAT_LOCKS;

@@ -6,7 +6,6 @@
 
 #include "nodedb.h"
 
-extern void notify_guc_init(void);
 extern void notify_init(void); /* installs the hooks */
 
 #endif

@@ -18,7 +18,6 @@
 #include "changes.h"
 #include "worker.h"
 
-#include "util/drain.h"
 #include "state/member/health.h"
 #include "node/change.h"
 #include "state/member/serving.h"

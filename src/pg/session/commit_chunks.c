@@ -29,7 +29,7 @@
 #include "placement.h"
 #include "state/replica/replicas.h"
 #include "state/commit/early_chunks.h"
-#include "util/apply_bugs.h"
+#include "util/planted_bugs.h"
 #include "wait.h"
 
 #include "miscadmin.h"

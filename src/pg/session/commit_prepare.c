@@ -17,7 +17,7 @@
 #include "locks/owner.h"
 #include "placement.h"
 #include "state/commit/preparation.h"
-#include "util/apply_bugs.h"
+#include "util/planted_bugs.h"
 #include "wait.h"
 
 #include "miscadmin.h"

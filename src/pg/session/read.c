@@ -1058,5 +1058,4 @@ read_init(void)
 	read_remote_init();
 	read_stable_init();
 	read_deferred_init();
-	read_bugs_init();
 }

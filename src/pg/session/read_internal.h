@@ -7,6 +7,7 @@
 #include "read.h"
 #include "read_order.h"
 #include "state/commit/read_index.h"
+#include "util/planted_bugs.h"
 #include "lib/stringinfo.h"
 #include "utils/portal.h"
 
@@ -104,22 +105,6 @@ extern bool read_deferred_begin(const ReadGroups *groups, uint32 n, uint64 *inde
 extern void read_deferred_stop(void);
 /* In PG_CATCH(): whether stale rows could have caused the error. */
 extern bool read_error_may_depend_on_rows(void);
-
-/* ---- read_bugs.c ---- */
-
-/* The values of nodedb.debug_read_bug. */
-typedef enum ReadBug
-{
-	READ_BUG_NONE,
-	READ_BUG_NO_FIRST_ROUND,
-	READ_BUG_NO_WAIT,
-	READ_BUG_NO_CONFIRMATION,
-	READ_BUG_ANY_TERM,
-	READ_BUG_NO_EXPIRY
-} ReadBug;
-
-extern int read_bug;
-extern void read_bugs_init(void);
 
 /* ---- read_fence.c ---- */
 

@@ -15,7 +15,6 @@
  */
 #include "session.h"
 
-#include "util/drain.h"
 #include "state/member/databases.h"
 #include "greeting.h"
 #include "state/member/health.h"
@@ -305,7 +304,6 @@ client_authentication(Port *port, int status)
 void
 start_init(void)
 {
-	drain_guc_init();
 	prev_client_authentication = ClientAuthentication_hook;
 	ClientAuthentication_hook = client_authentication;
 }

@@ -10,20 +10,7 @@
 #include <string.h>
 #include <time.h>
 
-#include "utils/guc.h"
-
-typedef enum LeaseClock
-{
-	LEASE_CLOCK_CHECKED,
-	LEASE_CLOCK_TRUSTED
-} LeaseClock;
-
-static const struct config_enum_entry lease_clock_options[] = {
-	{"checked", LEASE_CLOCK_CHECKED, false},
-	{"trusted", LEASE_CLOCK_TRUSTED, false},
-	{NULL, 0, false}};
-
-static int lease_clock = LEASE_CLOCK_CHECKED;
+int nodedb_lease_clock = LEASE_CLOCK_CHECKED;
 
 uint64 lease_clock_us(void)
 {
@@ -73,25 +60,10 @@ const char *lease_clock_trouble(void)
 	static bool detected = false;
 	static const char *problem = NULL;
 
-	if (lease_clock == LEASE_CLOCK_TRUSTED)
+	if (nodedb_lease_clock == LEASE_CLOCK_TRUSTED)
 		return NULL;
 	if (!detected)
 		problem = detect_virtual_machine();
 	detected = true;
 	return problem;
-}
-
-void lease_clock_guc_init(void)
-{
-	DefineCustomEnumVariable("nodedb.lease_clock",
-							 "Sets whether nodedb.read_consistency = \"leased\" is allowed on a "
-							 "server that nodedb cannot identify as a physical machine.",
-							 "A leased read can miss committed changes after a virtual machine "
-							 "is paused, live-migrated or resumed from a snapshot. With "
-							 "\"checked\", nodedb therefore refuses leased reads on any server "
-							 "that might be a virtual machine. With \"trusted\", nodedb allows "
-							 "them. Use \"trusted\" only if none of these events can happen to "
-							 "the server.",
-							 &lease_clock, LEASE_CLOCK_CHECKED, lease_clock_options, PGC_SIGHUP, 0,
-							 NULL, NULL, NULL);
 }

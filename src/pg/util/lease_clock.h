@@ -11,6 +11,14 @@
 
 #include "compat.h"
 
+typedef enum LeaseClock
+{
+	LEASE_CLOCK_CHECKED,
+	LEASE_CLOCK_TRUSTED
+} LeaseClock;
+
+extern int nodedb_lease_clock;
+
 extern uint64 lease_clock_us(void);
 
 /*
@@ -18,7 +26,5 @@ extern uint64 lease_clock_us(void);
  * a constant sentence that explains why it may not be.
  */
 extern const char *lease_clock_trouble(void);
-
-extern void lease_clock_guc_init(void);
 
 #endif

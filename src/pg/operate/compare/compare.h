@@ -103,11 +103,8 @@ typedef struct CompareShared
 } CompareShared;
 
 extern CompareShared *compare_shared;
-extern int nodedb_compare_rate;		/* kB per second; 0 disables comparison */
-extern int nodedb_compare_interval; /* minutes between rounds; 0 means only on request */
 
 extern CompareState *compare_state(void);
-extern void compare_guc_init(void);
 extern Size compare_shmem_size(void);
 extern void compare_shmem_init(void *at, bool found);
 

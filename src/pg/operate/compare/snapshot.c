@@ -17,36 +17,11 @@
 #include "util/database_state.h"
 #include "shmem.h"
 
-#include <limits.h>
-
-#include "utils/guc.h"
 #include "utils/timestamp.h"
 
 #define SNAPSHOT_MS 50
 
 CompareShared *compare_shared = NULL;
-int nodedb_compare_rate = 1024;
-int nodedb_compare_interval = 1440;
-
-void compare_guc_init(void)
-{
-	DefineCustomIntVariable("nodedb.compare_rate",
-							"Sets how much table data each node reads per second to check that "
-							"all nodes have the same rows.",
-							"0 disables this check. Lower the rate if the disks are busy. The "
-							"whole cluster uses the value that is set on the leader of data group "
-							"1.",
-							&nodedb_compare_rate, 1024, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL,
-							NULL, NULL);
-	DefineCustomIntVariable("nodedb.compare_interval",
-							"Sets the pause between background comparisons, which check that all "
-							"nodes have the same rows.",
-							"The pause runs from the end of one comparison to the start of the "
-							"next. With 0, only nodedb.compare_tables() starts a comparison. "
-							"Shorten the pause to detect damaged tables sooner.",
-							&nodedb_compare_interval, 1440, 0, INT_MAX / 60000, PGC_SIGHUP,
-							GUC_UNIT_MIN, NULL, NULL, NULL);
-}
 
 static void init_state(void *arg)
 {

@@ -158,9 +158,6 @@ typedef struct CopyShared
 
 extern CopyShared *copy_shared;
 
-extern bool nodedb_auto_rebuild;
-extern void copy_guc_init(void);
-
 extern Size copy_shmem_size(void);
 extern void copy_shmem_init(void *at, bool found);
 

@@ -6,32 +6,7 @@
 #include "state/replica/automatic_moves.h"
 #include "shmem.h"
 
-#include <limits.h>
-
-#include "utils/guc.h"
-
 CopyShared *copy_shared = NULL;
-bool nodedb_auto_rebuild = false;
-
-void copy_guc_init(void)
-{
-	DefineCustomIntVariable("nodedb.copy_rate",
-							"Sets the maximum amount of data per second that this node sends when "
-							"another node copies it, or loads when it gets a replica.",
-							"0 means no limit. Set a limit if node copies or moves of replicas "
-							"slow down the clients.",
-							&nodedb_copy_rate, 0, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_KB, NULL, NULL,
-							NULL);
-	DefineCustomBoolVariable(
-		"nodedb.auto_rebuild",
-		"Replaces this node's data automatically with a copy of another node "
-		"if this node has diverged.",
-		"A node has diverged if it cannot apply a change that at least half of the "
-		"nodes have applied, or if it is quarantined. Leave the setting off if you want to examine "
-		"such a "
-		"node before its tables are replaced.",
-		&nodedb_auto_rebuild, false, PGC_SIGHUP, 0, NULL, NULL, NULL);
-}
 
 Size copy_shmem_size(void)
 {

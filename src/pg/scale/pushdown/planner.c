@@ -36,7 +36,6 @@
 #include "utils/guc_tables.h"
 #include "utils/plancache.h"
 
-static bool pushdown_enabled = true;
 static int planner_depth;
 /* The query that is being planned must not be joined or aggregated shard by shard. */
 static bool needs_whole_tables;
@@ -142,7 +141,7 @@ static void adjust_upper_paths(PlannerInfo *root, UpperRelationKind stage, RelOp
 {
 	if (previous_upper_paths != NULL)
 		previous_upper_paths(root, stage, input, output, extra);
-	if (stage == UPPERREL_GROUP_AGG && pushdown_enabled && replicas_lack_groups())
+	if (stage == UPPERREL_GROUP_AGG && nodedb_pushdown && replicas_lack_groups())
 		aggregates_prefer_partial(root, input, output, extra);
 }
 
@@ -151,7 +150,7 @@ static void adjust_upper_paths(PlannerInfo *root, UpperRelationKind stage, RelOp
 /* The format of a plan can change in any release of PostgreSQL. */
 static bool may_push_down(void)
 {
-	return pushdown_enabled && replicas_lack_groups() && !remote_is_empty() &&
+	return nodedb_pushdown && replicas_lack_groups() && !remote_is_empty() &&
 		   node_properties_agree(PROPERTY_MINOR_VERSION);
 }
 
@@ -219,21 +218,8 @@ static PlannedStmt *plan_query(Query *query, const char *text, int options, Para
 	return plan;
 }
 
-static void assign_pushdown(bool value, void *extra)
-{
-	if (value != pushdown_enabled)
-		ResetPlanCache();
-}
-
 void pushdown_init(void)
 {
-	DefineCustomBoolVariable(
-		"nodedb.pushdown", "Runs parts of a query on the nodes that store its tables.",
-		"With a replication factor, filters, joins of colocated shards, aggregates, sorts and "
-		"limits "
-		"run on a replica of each shard. If this is off, the rows are fetched and processed on the "
-		"client's node.",
-		&pushdown_enabled, true, PGC_USERSET, GUC_EXPLAIN, NULL, assign_pushdown, NULL);
 	RegisterCustomScanMethods(&fragment_methods);
 	costs_init();
 	pushdown_filter_init(may_push_down);

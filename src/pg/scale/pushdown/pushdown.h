@@ -6,7 +6,7 @@
 
 #include "nodedb.h"
 
-/* Defines nodedb.pushdown and installs the planner hooks. Call it after remote_init(). */
+/* Installs the planner hooks. Call it after remote_init(). */
 extern void pushdown_init(void);
 
 #endif

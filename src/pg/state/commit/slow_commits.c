@@ -14,15 +14,12 @@
 #include "commit_latency.h"
 #include "state/member/health.h"
 
-#include <limits.h>
-
 #include "access/xact.h"
 #include "fmgr.h"
 #include "funcapi.h"
 #include "miscadmin.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
-#include "utils/guc.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
@@ -166,13 +163,6 @@ static void on_transaction_end(XactEvent event, void *arg)
 
 void slow_commits_init(void)
 {
-	DefineCustomIntVariable("nodedb.log_min_commit_duration",
-							"Sets how long a commit must take to be reported in the server log "
-							"and in nodedb.slow_commits.",
-							"-1 disables the reports. Each report shows where the commit spent "
-							"its time, so lower the value to investigate commit latency.",
-							&nodedb_log_min_commit_duration, 1000, -1, INT_MAX, PGC_SUSET,
-							GUC_UNIT_MS, NULL, NULL, NULL);
 	RegisterXactCallback(on_transaction_end, NULL);
 }
 

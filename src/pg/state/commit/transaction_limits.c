@@ -33,7 +33,6 @@ typedef struct GuardedLimit
 	const char *unit;
 	int given;		/* the limit that an administrator has set */
 	bool by_client; /* the connection set the value, and stored settings are not yet checked */
-	struct config_generic *setting;
 } GuardedLimit;
 
 static GuardedLimit transaction_size = {"nodedb.max_transaction_size", &nodedb_max_transaction_size,
@@ -91,22 +90,22 @@ static bool check_limit(GuardedLimit *l, const int *value, void **extra, GucSour
 	return false;
 }
 
-static bool check_transaction_size(int *value, void **extra, GucSource source)
+bool check_transaction_size(int *value, void **extra, GucSource source)
 {
 	return check_limit(&transaction_size, value, extra, source);
 }
 
-static void assign_transaction_size(int value, void *extra)
+void assign_transaction_size(int value, void *extra)
 {
 	transaction_size.given = *(int *) extra;
 }
 
-static bool check_bulk_keys(int *value, void **extra, GucSource source)
+bool check_bulk_keys(int *value, void **extra, GucSource source)
 {
 	return check_limit(&bulk_keys, value, extra, source);
 }
 
-static void assign_bulk_keys(int value, void *extra)
+void assign_bulk_keys(int value, void *extra)
 {
 	bulk_keys.given = *(int *) extra;
 }
@@ -126,8 +125,8 @@ static bool resets_stored_setting(Node *stmt)
 
 static void set_context(GucContext context)
 {
-	transaction_size.setting->context = context;
-	bulk_keys.setting->context = context;
+	setting_lookup(transaction_size.name)->context = context;
+	setting_lookup(bulk_keys.name)->context = context;
 }
 
 static void process_utility(PlannedStmt *plan, const char *text, bool read_only,
@@ -156,27 +155,6 @@ static void process_utility(PlannedStmt *plan, const char *text, bool read_only,
 
 void transaction_limits_init(void)
 {
-	DefineCustomIntVariable(transaction_size.name,
-							"Sets the maximum size of one transaction's changes.",
-							"A larger transaction fails. Lower the limit to protect the log and "
-							"the other nodes from bulk loads. Only an administrator can raise it "
-							"above the value that is configured for the server, database or role.",
-							transaction_size.value, 4096, 1, 1024 * 1024, PGC_USERSET, GUC_UNIT_MB,
-							check_transaction_size, assign_transaction_size, NULL);
-	DefineCustomIntVariable(bulk_keys.name,
-							"Sets how many rows and unique values nodedb tracks individually for "
-							"one transaction.",
-							"A transaction that exceeds this number locks every row of the "
-							"tables that it writes. Its conflicts are also detected per table "
-							"instead of per row. Writers on other nodes then wait even for rows "
-							"that the transaction has not touched. Raise the value so that large "
-							"transactions block fewer writers, or lower it to save memory on all "
-							"nodes. Only an administrator can raise it above the value that is "
-							"configured for the server, database or role.",
-							bulk_keys.value, 100000, 100, 10000000, PGC_USERSET, 0, check_bulk_keys,
-							assign_bulk_keys, NULL);
-	transaction_size.setting = setting_lookup(transaction_size.name);
-	bulk_keys.setting = setting_lookup(bulk_keys.name);
 	prev_utility = ProcessUtility_hook;
 	ProcessUtility_hook = process_utility;
 }

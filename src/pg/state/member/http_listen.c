@@ -3,6 +3,8 @@
  */
 #include "http_listen.h"
 
+#include "nodedb.h"
+
 #include "postmaster/bgworker.h"
 #include "storage/spin.h"
 #include "utils/builtins.h"
@@ -16,7 +18,6 @@ typedef struct HttpShared
 	char problem[HTTP_PROBLEM_BYTES]; /* written by the HTTP worker, under `lock` */
 } HttpShared;
 
-static char *http_listen = NULL;
 static HttpShared *http_shared = NULL;
 
 static bool is_off(const char *value)
@@ -26,7 +27,7 @@ static bool is_off(const char *value)
 	return value == NULL || value[0] == '\0' || (parse_bool(value, &on) && !on);
 }
 
-static bool check_http_listen(char **value, void **extra, GucSource source)
+bool http_listen_check(char **value, void **extra, GucSource source)
 {
 	HostPort address;
 	char why[HOST_PORT_WHY_BYTES];
@@ -64,14 +65,7 @@ static void register_worker(void)
 
 void http_listen_init(void)
 {
-	DefineCustomStringVariable(
-		"nodedb.http_listen",
-		"Sets the address on which the node answers health checks and serves metrics over HTTP.",
-		"The form is host:port. The host * means all addresses, and the port defaults to 6580. "
-		"Empty or off turns the endpoints off. They need no authentication, so choose an address "
-		"that only load balancers and monitoring systems can reach.",
-		&http_listen, "", PGC_POSTMASTER, 0, check_http_listen, NULL, NULL);
-	if (!is_off(http_listen))
+	if (!is_off(nodedb_http_listen))
 		register_worker();
 }
 
@@ -94,7 +88,7 @@ HostPort http_listen_address(void)
 	HostPort address;
 	char why[HOST_PORT_WHY_BYTES];
 
-	if (!host_port_parse_bound(http_listen, HTTP_PORT_DEFAULT, &address, why))
+	if (!host_port_parse_bound(nodedb_http_listen, HTTP_PORT_DEFAULT, &address, why))
 		elog(ERROR, "invalid nodedb.http_listen: %s", why);
 	return address;
 }

@@ -9,6 +9,8 @@
 
 #include "node/host_port.h"
 
+#include "utils/guc.h"
+
 #define HTTP_PROBLEM_BYTES 400
 
 /* Define the setting, and register the HTTP worker if it is set. Call this from _PG_init(). */
@@ -23,5 +25,8 @@ extern HostPort http_listen_address(void);
 extern void http_listen_set_problem(const char *problem);
 /* Copy that text. Returns false if there is no problem. */
 extern bool http_listen_get_problem(char problem[HTTP_PROBLEM_BYTES]);
+
+/* The setting's check hook. */
+extern bool http_listen_check(char **value, void **extra, GucSource source);
 
 #endif

@@ -13,11 +13,9 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-static char *advertise = NULL;
-
 static bool is_advertise_set(void)
 {
-	return advertise != NULL && advertise[0] != '\0';
+	return nodedb_advertise != NULL && nodedb_advertise[0] != '\0';
 }
 
 static const char *listen_in_effect(void)
@@ -39,7 +37,7 @@ bool listen_address_needs_restart(void)
 	return strcmp(listen_in_effect(), nodedb_listen) != 0;
 }
 
-static bool check_advertise(char **value, void **extra, GucSource source)
+bool listen_address_check_advertise(char **value, void **extra, GucSource source)
 {
 	HostPort address;
 	char why[HOST_PORT_WHY_BYTES];
@@ -49,17 +47,6 @@ static bool check_advertise(char **value, void **extra, GucSource source)
 		return true;
 	GUC_check_errdetail("This cannot be the address of a node: %s.", why);
 	return false;
-}
-
-void listen_address_guc_init(void)
-{
-	DefineCustomStringVariable(
-		"nodedb.advertise",
-		"Sets the address (host or host:port) at which the other nodes reach this node.",
-		"If this setting is empty, the other nodes connect to nodedb.listen. Set it if "
-		"nodedb.listen is a wildcard address, or if the node is behind NAT or in a container with "
-		"a published port. The port defaults to the port of nodedb.listen.",
-		&advertise, "", PGC_SIGHUP, 0, check_advertise, NULL, NULL);
 }
 
 static bool parse_bound(HostPort *out, char why[HOST_PORT_WHY_BYTES])
@@ -72,8 +59,8 @@ static bool parse_advertised(HostPort *out, char why[HOST_PORT_WHY_BYTES])
 	HostPort bound;
 
 	return parse_bound(&bound, why) &&
-		   host_port_parse(is_advertise_set() ? advertise : listen_in_effect(), bound.port, out,
-						   why);
+		   host_port_parse(is_advertise_set() ? nodedb_advertise : listen_in_effect(), bound.port,
+						   out, why);
 }
 
 const char *listen_address_bound(void)
@@ -114,7 +101,7 @@ static char *setting_problem(bool is_advertise, const char *why)
 {
 	return psprintf("%s = \"%s\" cannot be the address of a node: %s",
 					is_advertise ? "nodedb.advertise" : "nodedb.listen",
-					is_advertise ? advertise : listen_in_effect(), why);
+					is_advertise ? nodedb_advertise : listen_in_effect(), why);
 }
 
 static char *loopback_problem(const HostPort *own, const HostPort *other)

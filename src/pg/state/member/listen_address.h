@@ -11,14 +11,13 @@
 
 #include "shmem.h"
 
+#include "utils/guc.h"
+
 #define LISTEN_ADDRESS_HINT                                                                        \
 	"Set nodedb.listen to an address of this server that the other nodes can reach, such as "      \
 	"10.0.0.1:6543, or set nodedb.advertise to the reachable address if nodedb.listen is a "       \
 	"wildcard or the server is behind NAT. Then reload the configuration. If the server is "       \
 	"already a node, a change of nodedb.listen requires a restart."
-
-/* Define nodedb.advertise. */
-extern void listen_address_guc_init(void);
 
 /*
  * A running node keeps its socket, so a reloaded nodedb.listen must not change its addresses. The
@@ -58,5 +57,8 @@ extern char *listen_address_problem_list(const char *addresses);
 extern char *listen_address_check_seeds(const char *seeds);
 /* Return a valid list with all ports filled in. */
 extern char *listen_address_complete_list(const char *addresses);
+
+/* The check hook of nodedb.advertise. */
+extern bool listen_address_check_advertise(char **value, void **extra, GucSource source);
 
 #endif

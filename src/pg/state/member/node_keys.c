@@ -7,20 +7,9 @@
 
 #include "miscadmin.h"
 #include "utils/builtins.h"
-#include "utils/guc.h"
 
 NodeKeysShared *node_keys = NULL;
 bool nodedb_register_key = true;
-
-void node_keys_guc_init(void)
-{
-	DefineCustomBoolVariable(
-		"nodedb.register_key", "Registers this node's key, so that the cluster can use TLS.",
-		"Turn this off only to measure the cost of TLS or to test an upgrade. A cluster does not "
-		"require TLS while any node has no registered key. The setting has no effect once the "
-		"key is registered, or if the join token requires TLS.",
-		&nodedb_register_key, true, PGC_SIGHUP, GUC_NOT_IN_SAMPLE, NULL, NULL, NULL);
-}
 
 Size node_keys_shmem_size(void)
 {

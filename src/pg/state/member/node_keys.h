@@ -33,7 +33,6 @@ typedef struct NodeKeysShared
 extern NodeKeysShared *node_keys;
 extern bool nodedb_register_key;
 
-extern void node_keys_guc_init(void);
 extern Size node_keys_shmem_size(void);
 extern void node_keys_shmem_init(void *at, bool found);
 

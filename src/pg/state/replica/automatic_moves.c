@@ -11,44 +11,16 @@
 #include "move_state.h"
 
 #include "miscadmin.h"
-#include "utils/guc.h"
 
 #include <sys/statvfs.h>
 
 #define AMPLE_BYTES ((uint64) 1 << 30) /* of each disk, or 10 % if that is less */
 
-int nodedb_copy_rate = 0;
-
-static int replace_after_ms = 300000;
-static bool auto_rebalance = true;
-static int rebalance_delay_ms = 30000;
-
-void automatic_moves_guc_init(void)
-{
-	DefineCustomIntVariable(
-		"nodedb.replace_after",
-		"Sets how long a node can be down before its replicas are recreated on other nodes.",
-		"0 turns replacement off. It applies only with a replication factor. Set the same value on "
-		"all nodes, and raise it before maintenance that takes longer.",
-		&replace_after_ms, 300000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
-	DefineCustomBoolVariable(
-		"nodedb.auto_rebalance", "Spreads the replicas over the nodes and zones automatically.",
-		"It applies only with a replication factor. Set the same value on all nodes. If it is off, "
-		"call nodedb.rebalance() after a node has joined or returned.",
-		&auto_rebalance, true, PGC_SIGHUP, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable(
-		"nodedb.rebalance_delay",
-		"Sets how long automatic rebalancing waits after a node has joined or returned.",
-		"Raise it if you add several nodes with longer pauses between them, so that no replica "
-		"moves twice.",
-		&rebalance_delay_ms, 30000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
-}
-
 NodeHealingSettings automatic_moves_settings(void)
 {
-	return (NodeHealingSettings){.replace_after_ms = replace_after_ms,
-								 .auto_rebalance = auto_rebalance,
-								 .rebalance_delay_ms = rebalance_delay_ms};
+	return (NodeHealingSettings){.replace_after_ms = nodedb_replace_after,
+								 .auto_rebalance = nodedb_auto_rebalance,
+								 .rebalance_delay_ms = nodedb_rebalance_delay};
 }
 
 static uint64 measure_disks(bool *is_ample)

@@ -9,10 +9,6 @@
 
 #include "node/placement/healing.h"
 
-/* The limit for moves and for node copies, in kB per second; 0: none. */
-extern int nodedb_copy_rate;
-
-extern void automatic_moves_guc_init(void);
 extern NodeHealingSettings automatic_moves_settings(void);
 
 /* The free space of the data disk or the log disk, whichever has less. */

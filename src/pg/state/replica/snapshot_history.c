@@ -12,7 +12,6 @@
 #include "access/transam.h"
 #include "access/xact.h"
 #include "storage/procarray.h"
-#include "utils/guc.h"
 #include "utils/snapmgr.h"
 
 #define NO_TICKET PG_UINT64_MAX
@@ -37,32 +36,21 @@ typedef struct History
 	pg_atomic_uint64 unready_until[ENTRY_GROUPS_MAX + 1]; /* holds up to this one lack the group */
 } History;
 
-static int history_size = 100000;
 static History *history;
 static HistoryCommit *commits;
 static HistoryOutcome *outcomes;
 
-void snapshot_history_guc_init(void)
-{
-	DefineCustomIntVariable(
-		"nodedb.snapshot_history",
-		"Sets how many commits a node remembers for snapshots that span several nodes.",
-		"It matters only with a replication factor. A transaction that first reads a data group "
-		"after its replicas have committed more than this fails with SQLSTATE 72000. A commit "
-		"counts once for each data group that it changes. Each takes 64 bytes of shared memory.",
-		&history_size, 100000, 100, 10000000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-}
-
 Size snapshot_history_shmem_size(void)
 {
-	return sizeof(History) + (sizeof(HistoryCommit) + sizeof(HistoryOutcome)) * history_size;
+	return sizeof(History) +
+		   (sizeof(HistoryCommit) + sizeof(HistoryOutcome)) * nodedb_snapshot_history;
 }
 
 void snapshot_history_shmem_init(void *at, bool found)
 {
 	history = at;
 	commits = (HistoryCommit *) (history + 1);
-	outcomes = (HistoryOutcome *) (commits + history_size);
+	outcomes = (HistoryOutcome *) (commits + nodedb_snapshot_history);
 	if (found)
 		return;
 	pg_atomic_init_u64(&history->commits_head, 0);
@@ -85,7 +73,7 @@ static uint64 read_head(pg_atomic_uint64 *head)
 static bool is_overwritten(pg_atomic_uint64 *head, uint64 position)
 {
 	pg_read_barrier();
-	return pg_atomic_read_u64(head) - position >= (uint64) history_size;
+	return pg_atomic_read_u64(head) - position >= (uint64) nodedb_snapshot_history;
 }
 
 /* ---- processes that commit tickets ---- */
@@ -120,7 +108,7 @@ void snapshot_history_note_commit(uint64 ticket)
 	{
 		commit.group = ticket_part(t, i)->group;
 		commit.index = ticket_part(t, i)->index;
-		commits[pg_atomic_read_u64(&history->commits_head) % history_size] = commit;
+		commits[pg_atomic_read_u64(&history->commits_head) % nodedb_snapshot_history] = commit;
 		pg_atomic_fetch_add_u64(&history->commits_head, 1);
 	}
 }
@@ -173,7 +161,7 @@ void snapshot_history_note_outcome(NdGroupId group, uint64 decision, uint64 inde
 {
 	if (snapshot_history_oldest_hold() == 0)
 		return;
-	outcomes[pg_atomic_read_u64(&history->outcomes_head) % history_size] =
+	outcomes[pg_atomic_read_u64(&history->outcomes_head) % nodedb_snapshot_history] =
 		(HistoryOutcome){snapshot_history_newest_hold(), decision, index, group};
 	pg_atomic_fetch_add_u64(&history->outcomes_head, 1);
 }
@@ -212,8 +200,8 @@ bool snapshot_history_is_lost(const SnapshotHolder *holder)
 {
 	uint64 head = read_head(&history->commits_head);
 
-	return head >= (uint64) history_size &&
-		   commits[(head + 1) % history_size].ticket >= holder->ticket;
+	return head >= (uint64) nodedb_snapshot_history &&
+		   commits[(head + 1) % nodedb_snapshot_history].ticket >= holder->ticket;
 }
 
 bool snapshot_history_find_outcome(const SnapshotHolder *holder, NdGroupId group, uint64 decision,
@@ -222,7 +210,7 @@ bool snapshot_history_find_outcome(const SnapshotHolder *holder, NdGroupId group
 	*index = 0;
 	for (uint64 at = read_head(&history->outcomes_head); at > 0; at--)
 	{
-		HistoryOutcome outcome = outcomes[(at - 1) % history_size];
+		HistoryOutcome outcome = outcomes[(at - 1) % nodedb_snapshot_history];
 
 		if (is_overwritten(&history->outcomes_head, at - 1))
 			return false;
@@ -242,7 +230,7 @@ bool snapshot_history_find_decision(const SnapshotHolder *holder, NdGroupId grou
 {
 	for (uint64 at = read_head(&history->outcomes_head); at > 0; at--)
 	{
-		HistoryOutcome outcome = outcomes[(at - 1) % history_size];
+		HistoryOutcome outcome = outcomes[(at - 1) % nodedb_snapshot_history];
 
 		if (is_overwritten(&history->outcomes_head, at - 1) || outcome.newest_hold < holder->hold)
 			break;
@@ -261,13 +249,13 @@ HistoryCommit *snapshot_history_read(const SnapshotHolder *holder, uint32 *count
 	uint64 start = end;
 	HistoryCommit *copy;
 
-	while (start > 0 && end - start < (uint64) history_size &&
-		   commits[(start - 1) % history_size].ticket >= holder->ticket)
+	while (start > 0 && end - start < (uint64) nodedb_snapshot_history &&
+		   commits[(start - 1) % nodedb_snapshot_history].ticket >= holder->ticket)
 		start--;
 	*count = (uint32) (end - start);
 	copy = palloc(sizeof(HistoryCommit) * (*count + 1));
 	for (uint32 i = 0; i < *count; i++)
-		copy[i] = commits[(start + i) % history_size];
+		copy[i] = commits[(start + i) % nodedb_snapshot_history];
 	/* The record before the first one proves that none is missing. */
 	if (!is_overwritten(&history->commits_head, start > 0 ? start - 1 : 0))
 		return copy;

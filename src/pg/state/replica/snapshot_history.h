@@ -28,7 +28,6 @@ typedef struct HistoryCommit
 	bool has_subxacts;
 } HistoryCommit;
 
-extern void snapshot_history_guc_init(void);
 extern Size snapshot_history_shmem_size(void);
 extern void snapshot_history_shmem_init(void *at, bool found);
 

@@ -5,7 +5,7 @@
  * value. If the library only overrode the value at startup, every reload would find a different
  * value in the configuration file and ask for a restart.
  */
-#include "compat.h"
+#include "nodedb.h"
 
 #include "util/setting_lookup.h"
 #include "worker_slots.h"
@@ -17,51 +17,28 @@
 #define SETTING "max_worker_processes"
 #define SPARE_SLOTS 8
 
-static int reserved_workers = 40;
-static int max_branches = -1;
 static const struct config_int *setting = NULL;
 static GucIntCheckHook previous_check = NULL;
 
 int worker_slots_branches_max(void)
 {
-	return max_branches < 0 ? MaxConnections : max_branches;
+	return nodedb_max_branches < 0 ? MaxConnections : nodedb_max_branches;
 }
 
 int worker_slots_for_branches(void)
 {
-	return reserved_workers == 0 ? 0 : worker_slots_branches_max();
+	return nodedb_reserved_workers == 0 ? 0 : worker_slots_branches_max();
 }
 
 static bool add_reserved_workers(int *value, void **extra, GucSource source)
 {
-	*value = Min(*value + reserved_workers + worker_slots_for_branches(), setting->max);
+	*value = Min(*value + nodedb_reserved_workers + worker_slots_for_branches(), setting->max);
 	return previous_check == NULL || previous_check(value, extra, source);
 }
 
 void worker_slots_reserve(void)
 {
 	struct config_int *found = (struct config_int *) setting_lookup(SETTING);
-
-	DefineCustomIntVariable(
-		"nodedb.reserved_workers",
-		"Sets how many background worker slots nodedb adds to max_worker_processes.",
-		"nodedb runs a few workers permanently, and starts others for large transactions, index "
-		"builds and node copies. Each additional replicated database uses up to three while it is "
-		"active. With too few slots, the databases take turns, which is slower. SHOW "
-		"max_worker_processes reports the sum, which includes nodedb.max_branches. A physical "
-		"standby or a point-in-time recovery "
-		"needs at least that sum, so set max_worker_processes to it if such a server does not "
-		"load nodedb 0.6.",
-		&reserved_workers, 40, 0, 10000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-	DefineCustomIntVariable(
-		"nodedb.max_branches",
-		"Sets how many transactions of other nodes can use this node's rows at once.",
-		"With a replication factor, a transaction that needs rows of another node occupies one "
-		"background worker there until it ends. If none is free, it waits for "
-		"nodedb.commit_timeout and then fails. -1 means max_connections. With 0, other nodes use "
-		"other replicas, also as the source of a move. nodedb adds this many "
-		"slots to max_worker_processes, unless nodedb.reserved_workers is 0.",
-		&max_branches, -1, -1, 100000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 
 	setting = found;
 	previous_check = found->check_hook;
