@@ -339,4 +339,5 @@ format:
 
 lint:
 	@test/deps
+	@$(MAKE) --no-print-directory -j$(JOBS) all
 	@test/lint/lint

@@ -55,7 +55,7 @@
 #include "state/member/adoption_state.h"
 #include "advisory/advisory.h"
 #include "apply/maintenance.h"
-#include "state/applier/prefetch.h"
+#include "apply/prefetch.h"
 #include "apply/parallel.h"
 #include "state/applier/aside_list.h"
 #include "state/replica/automatic_moves.h"

@@ -1,70 +1,97 @@
-"""Check the direction of includes below src/pg.
+"""Check that the folders below src/pg depend on each other in one direction only.
 
-The three lowest layers are util/, the files in src/pg itself, and shared/. Every other folder may
-use all three, and the folders that MAY_USE lists for it.
+util/ is the lowest layer. The files in src/pg itself and state/ form the next one. Every other
+folder may use both, and the folders that MAY_USE lists for it. A subfolder that MAY_USE does not
+list is part of its parent.
+
+Includes do not show every dependency, because a lower header can declare a higher function. The
+second rule therefore reads the symbols of the compiled objects.
 """
 import glob
 import os
 import re
+import subprocess
 
-BASE_LAYERS = ["util", "", "shared"]
+import postgres
+
+BASE = ""
+REMOTE, PUSHDOWN, BRANCH, MOVES = ("scale/" + name for name in ("remote", "pushdown", "branch",
+                                                                "moves"))
+COPY, COMPARE, REPAIR, ADOPTION = ("operate/" + name for name in ("copy", "compare", "repair",
+                                                                  "adoption"))
 MAY_USE = {
     "util": set(),
-    "": set(),
-    "shared": set(),
+    BASE: set(),
     "capture": set(),
-    "remote": {"capture"},
-    "pushdown": {"remote", "capture"},
-    "locks": {"remote", "capture"},
-    "session": {"locks", "capture", "remote"},
-    "retry": {"session", "locks", "capture", "remote"},
+    REMOTE: {"capture"},
+    PUSHDOWN: {REMOTE, "capture"},
+    "locks": {REMOTE, "capture"},
+    "session": {"locks", "capture", REMOTE},
+    "retry": {"session", "locks", "capture", REMOTE},
     "largeobject": {"session", "capture"},
     "sequence": {"session", "capture"},
     "advisory": {"session", "locks"},
     "notify": {"session", "capture"},
-    "compare": {"sequence", "session", "capture", "remote"},
-    "backends": set(),
-    "ddl": {"backends", "sequence", "session", "locks", "capture", "remote"},
+    "activity": set(),
+    "redirect": {"activity", "advisory", "largeobject", "notify", "sequence", "session"},
+    COMPARE: {"sequence", "session", "capture", REMOTE},
+    "ddl": {"activity", "sequence", "session", "locks", "capture", REMOTE},
     "arrays": set(),
-    "shards": {"arrays", "ddl", "sequence", "session", "locks", "capture", "remote"},
-    "tableam": {"ddl", "session", "locks", "capture", "remote"},
-    "apply": {"remote", "compare", "ddl", "largeobject", "sequence", "session", "locks", "capture"},
-    "moves": {"apply", "ddl", "session", "remote", "capture"},
-    "branch": {"pushdown", "moves", "apply", "ddl", "session", "locks", "remote", "capture"},
-    "repair": {"apply", "compare", "tableam"},
-    "copy": set(),
+    "shards": {"arrays", "ddl", "sequence", "session", "locks", "capture", REMOTE},
+    "tableam": {"ddl", "session", "locks", "capture", REMOTE},
+    "apply": {REMOTE, COMPARE, "ddl", "largeobject", "sequence", "session", "locks", "capture"},
+    MOVES: {"apply", "ddl", "session", REMOTE, "capture"},
+    BRANCH: {PUSHDOWN, MOVES, "apply", "ddl", "session", "locks", REMOTE, "capture"},
+    REPAIR: {"apply", COMPARE, "tableam"},
+    COPY: set(),
     "decoding": {"session", "capture"},
-    "raft_worker": {"backends", "copy", "locks", "remote"},
-    "adoption": {"ddl", "sequence", "capture"},
-    "admin": {"adoption", "compare", "copy", "ddl", "session", "locks", "capture", "remote",
-              "moves"},
-    "http": {"admin"},
-    "check": set(),
+    "raft_worker": {"activity", COPY, "locks", REMOTE, "sequence"},
+    ADOPTION: {"ddl", "sequence", "capture"},
+    "admin": {ADOPTION, COMPARE, COPY, "ddl", "session", "locks", "capture", REMOTE, MOVES,
+              "apply"},
+    "operate/http": {"admin"},
+    "operate/check": set(),
 }
-# What puts the modules together.
-ABOVE_ALL = {"src/pg/init.c", "src/pg/housekeeping.c", "src/pg/worker_tasks.c"}
+# These files put the modules together. They may use any folder, and no folder may use them.
+ABOVE_ALL = {"src/pg/%s" % name for name in ("init", "hooks", "transaction_end", "housekeeping",
+                                             "worker_tasks")}
 BELOW_ALL = {"src/pg/compat.h", "src/pg/nodedb.h"}
 
 
-def layers_below(folder):
-    return set(BASE_LAYERS[:BASE_LAYERS.index(folder)] if folder in BASE_LAYERS else BASE_LAYERS)
+def part_of(path):
+    """Return the key of MAY_USE that a file belongs to, or None."""
+    names = path.split("/")[2:-1]
+    if not names or names[0] == "state":
+        return BASE
+    return next((name for name in ("/".join(names[:2]), names[0]) if name in MAY_USE), None)
 
 
-def has_a_cycle(may_use):
+def is_above_all(path):
+    return os.path.splitext(path)[0] in ABOVE_ALL
+
+
+def may_use(path, target):
+    if is_above_all(path) or is_above_all(target):
+        return is_above_all(path)
+    part = part_of(path)
+    lower = set() if part == "util" else {"util", BASE}
+    return part_of(target) in MAY_USE.get(part, set()) | lower | {part}
+
+
+def has_a_cycle(uses):
     """May a folder use, through others, itself?"""
-    reached = {folder: set(used) for folder, used in may_use.items()}
-    for _ in may_use:
-        for folder, used in reached.items():
+    reached = {folder: set(used) for folder, used in uses.items()}
+    for _ in uses:
+        for used in reached.values():
             used.update(*(reached[other] for other in used))
     return any(folder in used for folder, used in reached.items())
 
 
 def folders_of_pg_point_down():
-    if has_a_cycle(MAY_USE):
+    if has_a_cycle(MAY_USE) or MAY_USE["util"] or MAY_USE[BASE]:
         yield "test/lint/folders.py lets folders use each other in a circle"
     for path in sorted(glob.glob("src/pg/**/*.[ch]", recursive=True)):
-        folder = os.path.dirname(path)[len("src/pg/"):]
-        if folder not in MAY_USE:
+        if part_of(path) is None:
             yield "%s: say in test/lint/folders.py what this folder may use" % path
             continue
         with open(path, encoding="utf-8") as file:
@@ -72,10 +99,25 @@ def folders_of_pg_point_down():
         for name in names:
             beside = os.path.join(os.path.dirname(path), name)
             found = beside if os.path.exists(beside) else os.path.join("src/pg", name)
-            target = os.path.dirname(found)[len("src/pg/"):]
             if ".." in name:
                 yield "%s includes %s: name it from src/pg" % (path, name)
-            elif (os.path.exists(found) and path not in ABOVE_ALL
-                  and target not in MAY_USE[folder] | layers_below(folder) | {folder}
-                  and found not in BELOW_ALL):
+            elif os.path.exists(found) and found not in BELOW_ALL and not may_use(path, found):
                 yield "%s includes %s" % (path, name)
+
+
+def linked_symbols_point_down():
+    """This rule needs a build."""
+    objects = {"%s/pg/%s.o" % (postgres.BUILD, path[:-2]): path
+               for path in sorted(glob.glob("src/pg/**/*.c", recursive=True))}
+    missing = [name for name in objects if not os.path.exists(name)]
+    if missing:
+        yield "%s is missing: run make first" % missing[0]
+        return
+    symbols = subprocess.run(["nm", "-APg", *objects], stdout=subprocess.PIPE, text=True,
+                             check=True).stdout
+    rows = [(objects[name], symbol, kind in "Uvw")
+            for name, symbol, kind in re.findall(r"^(\S+): (\S+) (\w)", symbols, re.M)]
+    definitions = {symbol: path for path, symbol, is_use in rows if not is_use}
+    for path, symbol, is_use in rows:
+        if is_use and symbol in definitions and not may_use(path, definitions[symbol]):
+            yield "%s uses %s of %s" % (path, symbol, definitions[symbol])

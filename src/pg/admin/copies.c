@@ -3,9 +3,6 @@
  */
 #include "operate/copy/copy.h"
 
-#include "placement.h"
-#include "state/replica/replica_status.h"
-#include "state/replica/replicas.h"
 #include "shmem.h"
 #include "state/member/witness.h"
 #include "admin/views.h"
@@ -31,22 +28,6 @@ static void forget_caller(int code, Datum arg)
 		copy_shared->caller_pid = 0;
 }
 
-bool copy_others_suffice(uint32 *others, uint32 *voters)
-{
-	*others = *voters = 0;
-	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
-	{
-		if (nodedb_shared->members[i].role != RAFT_VOTER)
-			continue;
-		(*voters)++;
-		*others += nodedb_shared->members[i].node != nodedb_shared->self &&
-				   nodedb_shared->member_connected[i];
-	}
-	LWLockRelease(nodedb_shared->status_lock);
-	return *others > *voters / 2;
-}
-
 static void require_majority_of_others(void)
 {
 	uint32 others;
@@ -61,18 +42,6 @@ static void require_majority_of_others(void)
 			 errhint("See nodedb.nodes. Start the nodes that are down, then try again.")));
 }
 
-/* The copy would replace the only rows of such a group, so the driver would never let it finish. */
-NdGroupId copy_last_replica(void)
-{
-	NdNodeId nodes[RAFT_MEMBERS_MAX];
-
-	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
-		if (replica_status_is_placed(group) && !replicas_group_is_remote(group) &&
-			replicas_ready_nodes(group, nodes) == 0)
-			return group;
-	return 0;
-}
-
 static void require_other_replicas(void)
 {
 	NdGroupId group = copy_last_replica();
@@ -85,11 +54,6 @@ static void require_other_replicas(void)
 			 errdetail("No other connected node has the group's rows."),
 			 errhint("Start the group's other nodes, raise the replication factor, or move "
 					 "the replica with nodedb.move_replica().")));
-}
-
-bool copy_is_wanted(void)
-{
-	return pg_atomic_read_u32(&copy_shared->wanted) != 0;
 }
 
 /* Wait until the copy is sealed. If the caller stops waiting, the copy continues without it. */

@@ -236,19 +236,6 @@ Datum nodedb_backup_nodes(PG_FUNCTION_ARGS)
 
 /* ---- a restored server ---- */
 
-bool restored_part_is_awaited(NdGroupId group)
-{
-	NodeGroupReplicas all;
-
-	if (!replica_status_is_placed(group))
-		return false;
-	replicas_get(group, &all);
-	for (uint32 i = 0; i < all.count; i++)
-		if (all.replicas[i].node == RECOVERY_AWAITED_NODE)
-			return true;
-	return false;
-}
-
 char *restored_part_awaited_groups(void)
 {
 	Bitmapset *awaited = NULL;

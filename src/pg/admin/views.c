@@ -3,7 +3,7 @@
  */
 #include "nodedb.h"
 
-#include "state/applier/prefetch.h"
+#include "apply/prefetch.h"
 #include "state/applier/parallel_appliers.h"
 #include "operate/compare/compare.h"
 #include "state/commit/read_index.h"

@@ -33,7 +33,7 @@
 #include "state/member/databases.h"
 #include "state/commit/ledger.h"
 #include "lock_space.h"
-#include "state/applier/prefetch.h"
+#include "apply/prefetch.h"
 #include "logical_batch.h"
 #include "lost_changes.h"
 #include "parallel.h"

@@ -16,7 +16,7 @@
 #include "state/member/databases.h"
 #include "state/commit/ledger.h"
 #include "logical_batch.h"
-#include "state/applier/prefetch.h"
+#include "apply/prefetch.h"
 #include "replay.h"
 #include "replay_steps.h"
 #include "state/worker/background.h"

@@ -15,7 +15,7 @@
  * 2. A database has at most one prefetcher.
  * 3. A prefetcher does not run while few worker slots are free.
  */
-#include "state/applier/prefetch.h"
+#include "apply/prefetch.h"
 #include "prefetch_internal.h"
 
 #include "state/worker/database_workers.h"

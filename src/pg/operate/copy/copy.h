@@ -168,15 +168,13 @@ extern void copy_moved(CopyProgress *p, uint64 bytes, uint64 total);
 extern void copy_trouble(CopyProgress *p, const char *fmt, ...) pg_attribute_printf(2, 3);
 extern void copy_end(CopyProgress *p, CopyStep step);
 
-/*
- * admin/copies.c: whether this node needs a copy. copy_await() waits for the copy, and raises an
- * error if it cannot be made.
- */
+/* need.c: whether this node needs a copy. */
 extern bool copy_is_wanted(void);
 /* Whether the others form a quorum without this node, which is down during the takeover. */
 extern bool copy_others_suffice(uint32 *others, uint32 *voters);
 /* Returns a group whose rows no other connected node has, or 0. */
 extern NdGroupId copy_last_replica(void);
+/* admin/copies.c: wait for the copy, and raise an error if it cannot be made. */
 extern void copy_await(void);
 
 /* failures.c, in the receiver: record the error that ends this attempt. */

@@ -9,6 +9,7 @@
 
 #include "state/member/membership.h"
 #include "node/recovery/recovery.h"
+#include "replica_status.h"
 #include "replicas.h"
 #include "store/store.h"
 
@@ -123,4 +124,17 @@ bool restored_part_is_adopting(void)
 
 	return c->kind == COMMAND_ADOPT ||
 		   (c->kind == COMMAND_JOIN && wire_trait_find(c->traits, RECOVERY_POINT_TRAIT, &point));
+}
+
+bool restored_part_is_awaited(NdGroupId group)
+{
+	NodeGroupReplicas all;
+
+	if (!replica_status_is_placed(group))
+		return false;
+	replicas_get(group, &all);
+	for (uint32 i = 0; i < all.count; i++)
+		if (all.replicas[i].node == RECOVERY_AWAITED_NODE)
+			return true;
+	return false;
 }

@@ -22,6 +22,9 @@ extern void restored_part_fill(NodedbCommand *c, const char *point, const uint64
 /* Whether the current command makes a restored server's tables those of a new cluster. */
 extern bool restored_part_is_adopting(void);
 
+/* Whether no server has brought this group's rows so far. */
+extern bool restored_part_is_awaited(NdGroupId group);
+
 /* admin/adopt.c: claim the command slot for join_cluster(adopt => true), after all checks. */
 extern NodedbCommand *restored_part_begin_join(void);
 
@@ -31,8 +34,6 @@ extern NodedbCommand *restored_part_begin_join(void);
 	"Recover the backups of the nodes that held these groups to the same restore point, and call " \
 	"nodedb.join_cluster() with adopt => true on each."
 
-/* Whether no server has brought this group's rows so far. */
-extern bool restored_part_is_awaited(NdGroupId group);
 /* A list of the groups whose rows no server has brought so far, or NULL. */
 extern char *restored_part_awaited_groups(void);
 /* Wait until this server's groups are in service, and tell the client which ones are missing. */
