@@ -273,11 +273,24 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
         equal(t.run("SELECT count(*) FROM item"), [(str(ROWS - 1),)])
 
 
+UNSAFE_TESTS = (
+    "ctid BETWEEN '(0,1)' AND '(0,1)'", "ctid > '(0,5)'", "same(ctid, '(0,1)')",
+    "ctid = '(0,1)' AND 'spread'::regclass::oid = 'spread'::regclass::oid",
+    "ctid > (SELECT min(ctid) FROM spread WHERE old = a.old)",
+    "ctid NOT IN (SELECT min(ctid) FROM spread GROUP BY id)",
+    "ctid IN (SELECT ctid FROM spread WHERE old OR id = a.id)",
+    "id IN (SELECT id FROM spread) AND ctid IN (SELECT ctid FROM spread WHERE old)",
+    "md5(ctid::text) = md5('(0,1)')")
+
+
 @test
 def a_tuple_id_alone_is_refused_across_shards(c):
     make(c, "CREATE TABLE spread (id int, old bool)",
          "SELECT nodedb.create_distributed_table('spread', 'id', 4)",
-         "INSERT INTO spread SELECT g, g <= 2 FROM generate_series(1, 100) g")
+         "INSERT INTO spread SELECT g, g <= 2 FROM generate_series(1, 100) g",
+         "CREATE FUNCTION same(tid, tid) RETURNS bool RETURN $1 = $2",
+         "CREATE FUNCTION rows_at(tid) RETURNS SETOF int LANGUAGE sql STABLE"
+         " AS 'SELECT id FROM spread WHERE ctid = $1'")
     batch = ("DELETE FROM spread WHERE {0} IN (SELECT {1} FROM spread WHERE old LIMIT 1)"
              " RETURNING old")
     for node in 1, HERE:
@@ -286,7 +299,13 @@ def a_tuple_id_alone_is_refused_across_shards(c):
                             batch.format("ctid", "ctid") + ", tableoid",
                             "DELETE FROM spread WHERE ctid IS NOT DISTINCT FROM '(0,1)'",
                             "SELECT FROM (SELECT ctid AS c FROM spread) s WHERE c = '(0,1)'",
-                            "SELECT * FROM spread WHERE ctid = '(0,1)'"):
+                            "SELECT * FROM spread WHERE ctid = '(0,1)'",
+                            *(f"DELETE FROM spread a WHERE {test}" for test in UNSAFE_TESTS),
+                            "SELECT count(DISTINCT ctid) FROM spread",
+                            "SELECT count(*) FROM spread GROUP BY ctid",
+                            "SELECT DISTINCT ctid::text FROM spread",
+                            "SELECT ctid FROM spread UNION SELECT ctid FROM spread",
+                            "SELECT * FROM rows_at('(0,1)')"):
                 fails("0A000", session.execute, refused)
             equal(session.execute(batch.format("(tableoid, ctid)", "tableoid, ctid")), [("t",)])
             equal(session.execute("SELECT id FROM spread WHERE id = 50 AND ctid IN"
@@ -298,11 +317,35 @@ def a_tuple_id_alone_is_refused_across_shards(c):
             for other in "NOT IN", "<> ALL", "IS DISTINCT FROM":
                 session.execute(f"DELETE FROM spread a WHERE ctid {other}"
                                 " (SELECT min(ctid) FROM spread b WHERE b.id = a.id)")
-            session.execute("UPDATE spread SET id = id WHERE (ctid::text::point)[0] = 5")
+            equal(len(session.execute("SELECT ctid::text, ctid FROM spread ORDER BY id")), 99
+                  if node == 1 else 98)
+            session.execute("DO $$BEGIN FOR page IN 0..1 LOOP UPDATE spread SET id = id WHERE ctid"
+                            " >= format('(%s,0)', page)::tid AND ctid < '(2,0)'; END LOOP; END$$")
+            session.execute("DELETE FROM spread a USING (SELECT id, min(ctid) FROM spread GROUP BY"
+                            " id) kept WHERE a.id = kept.id AND a.ctid <> kept.min")
             session.execute("DELETE FROM spread a USING spread b"
                             " WHERE a.id = b.id AND a.ctid < b.ctid")
     equal(c.value(1, "SELECT count(*) FROM spread WHERE ctid >= '(0,0)'"), "98")
-    c.execute(1, "DROP TABLE spread")
+    c.execute(1, "DROP TABLE spread; DROP FUNCTION same, rows_at")
+
+
+@test
+def a_tuple_id_from_another_connection_is_refused(c):
+    make(c, "CREATE TABLE note (id int, seen bool); INSERT INTO note VALUES (1), (2)",
+         "CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS"
+         " 'BEGIN UPDATE note SET seen = true WHERE ctid = NEW.ctid; RETURN NULL; END'",
+         "CREATE TRIGGER see AFTER INSERT ON note FOR EACH ROW EXECUTE FUNCTION see()")
+    read = "SELECT ctid FROM note WHERE id = 1"
+    with Sessions(c) as s:
+        (tid,), = s.on(1).run(read)
+        t = s.on(2, "SET nodedb.scope = server")
+        for statement in "DELETE FROM note", "SELECT * FROM note":
+            fails("55000", t.run, f"{statement} WHERE ctid = '{tid}'")
+        t.run("INSERT INTO note VALUES (3)")
+        (tid,), = t.run(read)
+        t.run(f"DELETE FROM note WHERE ctid = '{tid}'")
+    equal(c.execute(1, "SELECT * FROM note ORDER BY id"), [("2", None), ("3", "t")])
+    c.execute(1, "DROP TABLE note; DROP FUNCTION see")
 
 
 @test

@@ -4,28 +4,20 @@
 #include "sharded.h"
 
 #include "scope.h"
+#include "util/hash_partitions.h"
 
-#include "access/htup_details.h"
 #include "access/table.h"
 #include "catalog/pg_inherits.h"
-#include "catalog/pg_partitioned_table.h"
 #include "utils/lsyscache.h"
 #include "utils/partcache.h"
 #include "utils/rel.h"
-#include "utils/syscache.h"
 
 List *sharded_shards(Oid relid)
 {
-	HeapTuple tuple = SearchSysCache1(PARTRELID, ObjectIdGetDatum(relid));
-	bool by_hash;
 	List *shards;
 	ListCell *cell;
 
-	if (!HeapTupleIsValid(tuple))
-		return NIL;
-	by_hash = ((Form_pg_partitioned_table) GETSTRUCT(tuple))->partstrat == PARTITION_STRATEGY_HASH;
-	ReleaseSysCache(tuple);
-	if (!by_hash || get_rel_relispartition(relid))
+	if (hash_partition_column(relid) < 0 || get_rel_relispartition(relid))
 		return NIL;
 	shards = find_inheritance_children(relid, NoLock);
 	foreach (cell, shards)

@@ -11,6 +11,7 @@
 #include "branches.h"
 
 #include "state/replica/replicas.h"
+#include "util/user_code.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -151,16 +152,12 @@ void validate_check_constraint(Oid relid, Oid constraint)
 	table_close(check.rel, NoLock);
 }
 
-static bool is_user_function(Oid function, void *context)
-{
-	return function >= FirstNormalObjectId;
-}
-
 static bool user_code_walker(Node *node, void *context)
 {
 	if (node == NULL)
 		return false;
-	return IsA(node, CoerceToDomain) || check_functions_in_node(node, is_user_function, NULL) ||
+	return IsA(node, CoerceToDomain) ||
+		   check_functions_in_node(node, user_function_checker, NULL) ||
 		   expression_tree_walker(node, user_code_walker, context);
 }
 

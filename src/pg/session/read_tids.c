@@ -17,18 +17,20 @@
  *    brings a ctid does not, because a client might repeat it on its next connection.
  * 5. A tuple ID that no row can have is a *page bound*. Batches between such bounds must all read the
  *    same sources, and a statement with the bound (0,0) begins a new series.
- * 6. A statement that reads several shards of a table does not identify rows by ctid alone
- *    (tid_match.h).
+ * 6. The shards of a table have the same ctids. A statement that reads several of them must name
+ *    tableoid too, and so be written for partitions, or else be known to be safe (tid_flow.h).
+ * 7. A session that has been shown no ctid of a table has its value from another connection, which a
+ *    load balancer may have sent to another node. It may not look up rows by that value.
  */
 #include "read_internal.h"
 
 #include "tid_flow.h"
-#include "tid_match.h"
 
 #include "placement.h"
 #include "scale/remote/remote.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
+#include "util/hash_partitions.h"
 
 #include "access/htup_details.h"
 #include "access/sysattr.h"
@@ -42,6 +44,7 @@
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
 #include "storage/proc.h"
+#include "utils/fmgrprotos.h"
 #include "utils/hsearch.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -112,6 +115,11 @@ static Oid root_of(Oid relid)
 
 /* ---- the plan ---- */
 
+static bool names_column(const pg_wanted_rights *table, AttrNumber column)
+{
+	return bms_is_member(column - FirstLowInvalidHeapAttributeNumber, table->selectedCols);
+}
+
 static List *list_named_roots(const PlannedStmt *plan)
 {
 	List *roots = NIL;
@@ -122,8 +130,7 @@ static List *list_named_roots(const PlannedStmt *plan)
 		const pg_wanted_rights *table = lfirst(cell);
 
 		if (table->relid >= FirstNormalObjectId &&
-			bms_is_member(SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber,
-						  table->selectedCols))
+			names_column(table, SelfItemPointerAttributeNumber))
 			roots = list_append_unique_oid(roots, root_of(table->relid));
 	}
 	return roots;
@@ -131,13 +138,11 @@ static List *list_named_roots(const PlannedStmt *plan)
 
 static void add_known_tid(TidUse *use, ItemPointer tid)
 {
-	OffsetNumber offset = ItemPointerGetOffsetNumberNoCheck(tid);
-
-	if (offset >= FirstOffsetNumber && offset <= MaxHeapTuplesPerPage)
-		use->known_tids = lappend(use->known_tids, tid);
-	else
+	if (tid_is_page_bound(tid))
 		use->brings_bounds = true;
-	use->brings_first_bound |= offset == 0 && ItemPointerGetBlockNumberNoCheck(tid) == 0;
+	else
+		use->known_tids = lappend(use->known_tids, tid);
+	use->brings_first_bound |= tid->ip_posid == 0 && ItemPointerGetBlockNumberNoCheck(tid) == 0;
 }
 
 static bool has_tid_column(Node *node, void *context)
@@ -556,26 +561,47 @@ static void remember_shown_tids(TidUse *use, const PlannedStmt *plan)
 			((PlanState *) lfirst(cell))->ExecProcNode = run_and_note_row;
 }
 
-/* Invariant 6. A statement whose conditions select one shard is safe. */
-static void refuse_several_shards(const List *sources)
+/* Invariant 6. The privileges of a plan list every use of a column, also in views and functions. */
+static void check_shards(const TidUse *use, const QueryDesc *query)
 {
-	List *roots = NIL;
 	const ListCell *cell;
+	const ListCell *source;
 
-	foreach (cell, sources)
+	foreach (cell, pg_plan_rights(query->plannedstmt))
 	{
-		Oid root = root_of(((const TidSource *) lfirst(cell))->relid);
+		const pg_wanted_rights *table = lfirst(cell);
+		int shard_count = 0;
 
-		if (list_member_oid(roots, root) && tid_match_distribution_column(root) >= 0)
+		if (!names_column(table, SelfItemPointerAttributeNumber) ||
+			names_column(table, TableOidAttributeNumber) || hash_partition_column(table->relid) < 0)
+			continue;
+		foreach (source, use->sources)
+			shard_count += root_of(((const TidSource *) lfirst(source))->relid) == table->relid;
+		if (shard_count > 1 && !tid_flow_is_safe_across_shards(query->plannedstmt, query->params))
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					 errmsg("cannot identify rows of sharded table \"%s\" by ctid alone",
-							get_rel_name(root)),
-					 errdetail("Each shard has its own ctids, so the statement would also find "
-							   "rows of other shards."),
-					 errhint("Compare the pair (tableoid, ctid), or identify the rows by a key.")));
-		roots = lappend_oid(roots, root);
+							get_rel_name(table->relid)),
+					 errdetail("Each shard has its own ctids, so the statement could confuse rows "
+							   "of different shards."),
+					 errhint("Use the pair (tableoid, ctid), or identify the rows by a key.")));
 	}
+}
+
+/* Invariant 7. A trigger has the ctids of its rows without a query. */
+static void check_origin(const TidSource *source)
+{
+	Oid root = root_of(source->relid);
+
+	if (find_shown_table(root, false) == NULL && nodedb_scope == SCOPE_SERVER &&
+		nodedb_shared->n_members > 1 && DatumGetInt32(pg_trigger_depth(NULL)) == 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this session has not read a ctid of table \"%s\"", get_rel_name(root)),
+				 errdetail("Each node has its own ctids, so one from another connection can belong "
+						   "to another row."),
+				 errhint("Select the ctid in the session that uses it, or identify the row by a "
+						 "key.")));
 }
 
 void read_tids_started(QueryDesc *query)
@@ -590,8 +616,7 @@ void read_tids_started(QueryDesc *query)
 		return;
 	flow = tid_flow_of(plan, query->params);
 	(void) examine_node(query->planstate, &use);
-	if (flow.ignores_shard)
-		refuse_several_shards(use.sources);
+	check_shards(&use, query);
 	foreach (cell, flow.known)
 		add_known_tid(&use, lfirst(cell));
 	use.brings_unknown = flow.converts || (flow.brings_unknown && flow.matches);
@@ -599,6 +624,10 @@ void read_tids_started(QueryDesc *query)
 	use.only_shows = flow.shows && !brings_tids;
 	if (!flow.shows && !flow.converts && !brings_tids && !use.brings_bounds)
 		return;
+	foreach (cell, use.sources)
+		if (flow.matches &&
+			(use.known_tids != NIL || (flow.brings_unknown && query->operation != CMD_SELECT)))
+			check_origin(lfirst(cell));
 	identify_sources(use.sources);
 	foreach (cell, use.sources)
 		if (flow.shows || flow.converts || brings_tids)

@@ -14,10 +14,11 @@
 #include "access/sysattr.h"
 #include "access/transam.h"
 #include "catalog/pg_language.h"
+#include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
-#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
+#include "nodes/pathnodes.h"
 #include "optimizer/optimizer.h"
 #include "parser/parsetree.h"
 #include "storage/itemptr.h"
@@ -29,15 +30,16 @@
 #define FLOW_SHOWS 1
 #define FLOW_CONVERTS 2
 #define FLOW_MATCHES 4
-#define FLOW_IGNORES_SHARD 8
+#define FLOW_COMPARES 8
+#define FLOW_WITHIN_SHARD 16
+#define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES)
 
 typedef struct Examination
 {
 	List *queries;		 /* the current query, then those around it */
 	bool is_in_result;	 /* the current expression is returned or stored by the statement */
 	int condition_depth; /* above 0, it only decides which rows the statement uses */
-	List *conditions;	 /* those of the current query that AND joins to the expression */
-	const SubLink *link; /* the last one that was met */
+	const Node *result;	 /* the current entry's expression, if it is only returned or stored */
 	int flags;
 	List *inputs; /* the expressions at which tuple IDs enter */
 } Examination;
@@ -79,11 +81,6 @@ static bool is_tid_argument(Node *node, void *context)
 	return is_value(node) ? is_tid(node) : expression_tree_walker(node, is_tid_argument, context);
 }
 
-static bool is_user_function(Oid function, void *context)
-{
-	return function >= FirstNormalObjectId;
-}
-
 static bool is_test_or_count(const Node *node)
 {
 	return exprType(node) == BOOLOID ||
@@ -119,19 +116,39 @@ static void examine_column(Var *var, Examination *exam)
 	const RangeTblEntry *source = rt_fetch(var->varno, query->rtable);
 
 	if (var->varattno == InvalidAttrNumber && computes_tids(source))
+	{
 		note_conversion(exam);
+		exam->flags |= FLOW_COMPARES;
+	}
 	else if (is_tid((Node *) var) && !is_ctid((Node *) var) && !computes_tids(source))
 		exam->inputs = lappend(exam->inputs, var);
 }
 
-static void note_match(Node *test, Examination *exam)
+static bool is_order_test(const Node *node)
 {
-	bool belongs_to_link = exam->link != NULL && exam->link->testexpr == test;
+	Oid operator= IsA(node, OpExpr) ? ((const OpExpr *) node)->opno : InvalidOid;
 
-	exam->flags |= FLOW_MATCHES;
-	if (tid_match_ignores_shard(test, exam->conditions, belongs_to_link ? exam->link : NULL,
-								exam->queries))
-		exam->flags |= FLOW_IGNORES_SHARD;
+	return operator== TIDLessOperator || operator== TIDLessEqOperator || operator==
+		TIDGreaterOperator ||
+		operator== TIDGreaterEqOperator;
+}
+
+static bool depends_on_rows(Node *node, void *context)
+{
+	return node != NULL && (IsA(node, Var) || IsA(node, SubLink) ||
+							(IsA(node, Param) && ((Param *) node)->paramkind != PARAM_EXTERN) ||
+							expression_tree_walker(node, depends_on_rows, context));
+}
+
+/* Whether an expression that takes tuple IDs never treats them as the identities of rows. */
+static bool only_passes_tids(Node *node, const Examination *exam)
+{
+	if (is_order_test(node))
+		return !depends_on_rows(linitial(((OpExpr *) node)->args), NULL) ||
+			   !depends_on_rows(lsecond(((OpExpr *) node)->args), NULL);
+	if (IsA(node, Aggref))
+		return ((Aggref *) node)->aggdistinct == NIL && (is_tid(node) || is_test_or_count(node));
+	return IsA(node, NullTest) || (IsA(node, CoerceViaIO) && node == exam->result);
 }
 
 static bool comes_from_subquery(const Node *node)
@@ -144,14 +161,14 @@ static void examine_value(Node *node, Examination *exam)
 {
 	bool takes_tid = expression_tree_walker(node, is_tid_argument, NULL);
 	bool gives_tid = is_tid(node);
-	bool is_opaque = check_functions_in_node(node, is_user_function, NULL);
+	bool is_opaque = check_functions_in_node(node, user_function_checker, NULL);
 
 	if (takes_tid && (is_opaque || !(gives_tid || is_test_or_count(node))))
 		note_conversion(exam);
-	if (IsA(node, SubLink))
-		exam->link = (SubLink *) node;
-	if (tid_match_is_test(node))
-		note_match(node, exam);
+	if (takes_tid && exprType(node) == BOOLOID && !is_order_test(node) && !IsA(node, NullTest))
+		exam->flags |= FLOW_MATCHES;
+	if (takes_tid && (is_opaque || !only_passes_tids(node, exam)))
+		exam->flags |= FLOW_COMPARES;
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
 		exam->inputs = lappend(exam->inputs, node);
 }
@@ -163,14 +180,12 @@ static bool examine(Node *node, Examination *exam);
 static void examine_query(Query *query, Examination *exam)
 {
 	bool was_in_result = exam->is_in_result;
-	List *conditions = exam->conditions;
 
 	exam->queries = lcons(query, exam->queries);
 	exam->is_in_result = false;
-	exam->conditions =
-		query->jointree != NULL ? make_ands_implicit((Expr *) query->jointree->quals) : NIL;
+	if (query->setOperations != NULL)
+		exam->flags |= FLOW_COMPARES;
 	(void) query_tree_walker(query, examine, exam, 0);
-	exam->conditions = conditions;
 	exam->is_in_result = was_in_result;
 	exam->queries = list_delete_first(exam->queries);
 }
@@ -187,7 +202,15 @@ static bool is_result(const TargetEntry *entry, const Examination *exam)
 
 static void examine_entry(TargetEntry *entry, Examination *exam)
 {
+	const Query *query = linitial(exam->queries);
+	bool is_key =
+		entry->ressortgroupref != 0 &&
+		(query->groupClause != NIL || query->distinctClause != NIL || query->windowClause != NIL);
+
+	if (is_key && is_tid((Node *) entry->expr))
+		exam->flags |= FLOW_COMPARES;
 	exam->is_in_result = is_result(entry, exam);
+	exam->result = exam->is_in_result && !is_key ? (Node *) entry->expr : NULL;
 	if (exam->is_in_result && is_tid((Node *) entry->expr))
 		exam->flags |= FLOW_SHOWS;
 	(void) examine((Node *) entry->expr, exam);
@@ -224,14 +247,6 @@ static bool examine(Node *node, Examination *exam)
 		examine_entry((TargetEntry *) node, exam);
 	else if (IsA(node, Aggref))
 		examine_aggregate((Aggref *) node, exam);
-	else if (is_andclause(node))
-	{
-		List *outer = exam->conditions;
-
-		exam->conditions = list_concat_copy(outer, ((BoolExpr *) node)->args);
-		(void) expression_tree_walker(node, examine, exam);
-		exam->conditions = outer;
-	}
 	else if (IsA(node, FromExpr))
 	{
 		exam->condition_depth++;
@@ -242,7 +257,7 @@ static bool examine(Node *node, Examination *exam)
 	{
 		if (IsA(node, RangeTblFunction) &&
 			check_functions_in_node(((RangeTblFunction *) node)->funcexpr, may_be_inlined, NULL))
-			exam->flags |= FLOW_SHOWS | FLOW_CONVERTS;
+			exam->flags |= FLOW_UNKNOWN;
 		if (is_value(node))
 			examine_value(node, exam);
 		(void) expression_tree_walker(node, examine, exam);
@@ -260,6 +275,8 @@ List *tid_flow_examine(Query *query)
 	/* Even in a condition, such a function can keep a converted value. */
 	if ((exam.flags & FLOW_CONVERTS) != 0 && contain_volatile_functions((Node *) query))
 		exam.flags |= FLOW_SHOWS;
+	if (tid_match_is_within_shard(query))
+		exam.flags |= FLOW_WITHIN_SHARD;
 	return lcons(makeInteger(exam.flags), copyObject(exam.inputs));
 }
 
@@ -353,14 +370,38 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 {
 	const List *examined = linitial_node(RangeTblEntry, plan->rtable)->values_lists;
 	/* Without a result, the ctid is in an inlined function. */
-	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_SHOWS | FLOW_CONVERTS;
+	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_UNKNOWN;
 	TidFlow flow = {.shows = (flags & FLOW_SHOWS) != 0,
 					.converts = (flags & FLOW_CONVERTS) != 0,
-					.matches = (flags & FLOW_MATCHES) != 0,
-					.ignores_shard = (flags & FLOW_IGNORES_SHARD) != 0};
+					.matches = (flags & FLOW_MATCHES) != 0};
 	const ListCell *cell;
 
 	for_each_from(cell, examined, 1) flow.brings_unknown |=
 		!add_input(&flow, lfirst(cell), parameters);
 	return flow;
+}
+
+/* A bound such as format('(%s,0)', page)::tid is computed here, as the planner would estimate it. */
+bool tid_flow_is_safe_across_shards(const PlannedStmt *plan, ParamListInfo parameters)
+{
+	const List *examined = linitial_node(RangeTblEntry, plan->rtable)->values_lists;
+	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_UNKNOWN;
+	PlannerGlobal global = {.type = T_PlannerGlobal, .boundParams = parameters};
+	PlannerInfo root = {.type = T_PlannerInfo, .glob = &global};
+	TidFlow flow = {0};
+	const ListCell *cell;
+
+	if ((flags & FLOW_COMPARES) != 0)
+		return (flags & (FLOW_WITHIN_SHARD | FLOW_CONVERTS)) == FLOW_WITHIN_SHARD &&
+			   list_length(examined) == 1;
+	for_each_from(cell, examined, 1)
+	{
+		if (depends_on_rows(lfirst(cell), NULL) ||
+			!add_input(&flow, estimate_expression_value(&root, lfirst(cell)), parameters))
+			return false;
+	}
+	foreach (cell, flow.known)
+		if (!tid_is_page_bound(lfirst(cell)))
+			return false;
+	return true;
 }

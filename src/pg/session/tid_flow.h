@@ -13,6 +13,7 @@
 
 #include "postgres.h"
 
+#include "access/htup_details.h"
 #include "nodes/params.h"
 #include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
@@ -21,8 +22,7 @@ typedef struct TidFlow
 {
 	bool shows;			 /* a ctid, or a value computed from it, may outlive the statement */
 	bool converts;		 /* the statement may compare such a computed value itself */
-	bool matches;		 /* it tests tuple IDs other than by order (tid_match.h) */
-	bool ignores_shard;	 /* one such test may find rows of another shard (tid_match.h) */
+	bool matches;		 /* it tests tuple IDs other than by order */
 	List *known;		 /* the ItemPointers that it is given as constants and parameters */
 	bool brings_unknown; /* it may get other tuple IDs, for example from a table */
 } TidFlow;
@@ -33,5 +33,16 @@ extern List *tid_flow_examine(Query *query);
 extern void tid_flow_attach(PlannedStmt *plan, List *examined);
 /* The flow of one execution of a plan that names a ctid. */
 extern TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters);
+/*
+ * Whether that execution is known not to confuse rows of different shards that have the same ctid. It
+ * may show ctids, compare them with page bounds, or compare them within one shard (tid_match.h).
+ */
+extern bool tid_flow_is_safe_across_shards(const PlannedStmt *plan, ParamListInfo parameters);
+
+/* No row can have such a tuple ID. */
+static inline bool tid_is_page_bound(const ItemPointerData *tid)
+{
+	return tid->ip_posid < FirstOffsetNumber || tid->ip_posid > MaxHeapTuplesPerPage;
+}
 
 #endif

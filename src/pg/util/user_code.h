@@ -41,4 +41,10 @@ static inline bool user_code_checker(Oid function, void *context)
 	return function_is_user_code(function);
 }
 
+/* A callback for check_functions_in_node() that also counts the compiled functions of users. */
+static inline bool user_function_checker(Oid function, void *context)
+{
+	return function >= FirstNormalObjectId;
+}
+
 #endif
