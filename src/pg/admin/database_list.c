@@ -7,10 +7,8 @@
 #include "state/member/databases.h"
 #include "ddl/database/database_cleanup.h"
 #include "ddl/database/database_sessions.h"
+#include "util/catalog_scan.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "funcapi.h"
 
 PG_FUNCTION_INFO_V1(nodedb_show_databases);
@@ -18,7 +16,6 @@ PG_FUNCTION_INFO_V1(nodedb_show_databases);
 Datum nodedb_show_databases(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
-	Relation catalog;
 	SysScanDesc scan;
 	HeapTuple row;
 	bool member;
@@ -26,8 +23,7 @@ Datum nodedb_show_databases(PG_FUNCTION_ARGS)
 	require_loaded();
 	InitMaterializedSRF(fcinfo, 0);
 	member = pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE;
-	catalog = table_open(DatabaseRelationId, AccessShareLock);
-	scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	scan = catalog_scan_all(DatabaseRelationId);
 	while ((row = systable_getnext(scan)) != NULL)
 	{
 		Form_pg_database form = (Form_pg_database) GETSTRUCT(row);
@@ -39,7 +35,6 @@ Datum nodedb_show_databases(PG_FUNCTION_ARGS)
 		if (!database_is_leftover(form))
 			tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return (Datum) 0;
 }

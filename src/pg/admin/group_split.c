@@ -26,6 +26,7 @@
 #include "session/session.h"
 #include "state/worker/background.h"
 #include "stop_event.h"
+#include "util/relation_name.h"
 #include "util/subtransaction.h"
 
 #include "access/xact.h"
@@ -192,8 +193,7 @@ static NdGroupId add_group(NdGroupId source)
 
 static void relabel_table(Oid relid, NdGroupId target)
 {
-	const char *name = quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
-												  get_rel_name(relid));
+	const char *name = relation_qualified_name(relid);
 
 	regroup_table = relid;
 	PG_TRY();

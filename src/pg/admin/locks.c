@@ -10,10 +10,8 @@
 #include "state/member/databases.h"
 #include "locks/shown.h"
 #include "session/session.h"
+#include "util/catalog_scan.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "access/transam.h"
 #include "catalog/pg_authid_d.h"
 #include "funcapi.h"
@@ -52,8 +50,7 @@ static HTAB *tables_by_hash(void)
 		.keysize = sizeof(uint64), .entrysize = sizeof(NamedTable), .hcxt = CurrentMemoryContext};
 	HTAB *tables =
 		hash_create("nodedb tables by hash", 256, &control, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
-	Relation catalog = table_open(RelationRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(RelationRelationId);
 	HeapTuple tuple;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
@@ -69,8 +66,7 @@ static HTAB *tables_by_hash(void)
 		((NamedTable *) hash_search(tables, &hash, HASH_ENTER, NULL))->relid = form->oid;
 		pfree(schema);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return tables;
 }
 

@@ -3,9 +3,8 @@
  */
 #include "parallel_reads.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
+#include "util/catalog_scan.h"
+
 #include "catalog/pg_class.h"
 #include "miscadmin.h"
 #include "port/atomics.h"
@@ -50,8 +49,7 @@ void parallel_reads_report(Oid relid)
 
 static List *all_distributed_tables(void)
 {
-	Relation catalog = table_open(RelationRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(RelationRelationId);
 	List *relids = NIL;
 	HeapTuple tuple;
 
@@ -63,8 +61,7 @@ static List *all_distributed_tables(void)
 			nodedb_relid_is_distributed(form->oid))
 			relids = lappend_oid(relids, form->oid);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return relids;
 }
 

@@ -16,9 +16,8 @@
  */
 #include "value_tokens.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
+#include "util/catalog_scan.h"
+
 #include "access/transam.h"
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -345,8 +344,7 @@ void value_tokens_check_new_object(const NameCatalog *catalog, Oid object)
 
 List *value_tokens_list(void)
 {
-	Relation labels = table_open(SecLabelRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(labels, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(SecLabelRelationId);
 	List *tokens = NIL;
 	HeapTuple row;
 
@@ -357,7 +355,7 @@ List *value_tokens_list(void)
 		RecordedToken *recorded;
 		char *provider;
 
-		heap_deform_tuple(row, RelationGetDescr(labels), values, nulls);
+		heap_deform_tuple(row, RelationGetDescr(scan->heap_rel), values, nulls);
 		provider = TextDatumGetCString(values[Anum_pg_seclabel_provider - 1]);
 		if (strncmp(provider, TOKEN_PROVIDER, strlen(TOKEN_PROVIDER)) == 0)
 		{
@@ -370,8 +368,7 @@ List *value_tokens_list(void)
 		}
 		pfree(provider);
 	}
-	systable_endscan(scan);
-	table_close(labels, AccessShareLock);
+	catalog_scan_end(scan);
 	return tokens;
 }
 

@@ -22,6 +22,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "gather.h"
+#include "locked_rows.h"
 #include "table_definition.h"
 
 #include "state/member/databases.h"
@@ -29,10 +30,10 @@
 #include "placement.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "util/relation_name.h"
 #include "util/sequence_tuple.h"
 #include "util/setting_save.h"
 
-#include "access/detoast.h"
 #include "access/relation.h"
 #include "access/table.h"
 #include "access/tableam.h"
@@ -44,7 +45,6 @@
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_type_d.h"
 #include "commands/tablecmds.h"
-#include "executor/executor.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
@@ -53,19 +53,10 @@
 #include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
-#include "utils/memutils.h"
 #include "utils/rel.h"
-#include "utils/snapmgr.h"
-#include "utils/tuplestore.h"
 
 /* The table whose ALTER TABLE make_local() is running. */
 static Oid running = InvalidOid;
-
-static char *qualified_name(Oid relid)
-{
-	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
-									  get_rel_name(relid));
-}
 
 /* ---- refusals ---- */
 
@@ -249,84 +240,25 @@ static void hand_sequence_to_nodes(Oid sequence)
 
 /* ---- rows ---- */
 
-typedef struct SavedRows
-{
-	TupleDesc columns; /* without dropped ones */
-	Tuplestorestate *store;
-} SavedRows;
-
-static TupleDesc live_columns(TupleDesc all)
-{
-	TupleDesc live;
-	int n = 0;
-
-	for (int i = 0; i < all->natts; i++)
-		n += !TupleDescAttr(all, i)->attisdropped;
-	live = CreateTemplateTupleDesc(n);
-	n = 0;
-	for (int i = 0; i < all->natts; i++)
-		if (!TupleDescAttr(all, i)->attisdropped)
-			TupleDescCopyEntry(live, (AttrNumber) ++n, all, (AttrNumber) (i + 1));
-	return live;
-}
-
-/* Values are fetched from the TOAST table, because it is dropped before they are needed. */
-static void save_row(const SavedRows *rows, TupleTableSlot *slot)
-{
-	TupleDesc all = slot->tts_tupleDescriptor;
-	Datum *values = palloc(all->natts * sizeof(Datum));
-	bool *nulls = palloc(all->natts * sizeof(bool));
-	int n = 0;
-
-	slot_getallattrs(slot);
-	for (int i = 0; i < all->natts; i++)
-	{
-		if (TupleDescAttr(all, i)->attisdropped)
-			continue;
-		values[n] = slot->tts_values[i];
-		nulls[n] = slot->tts_isnull[i];
-		if (!nulls[n] && TupleDescAttr(all, i)->attlen == -1)
-			values[n] = PointerGetDatum(
-				detoast_external_attr((struct varlena *) DatumGetPointer(values[n])));
-		n++;
-	}
-	tuplestore_putvalues(rows->store, rows->columns, values, nulls);
-}
-
 static SavedRows save_rows(Oid relid)
 {
 	Relation rel = table_open(relid, NoLock);
-	SavedRows rows = {live_columns(RelationGetDescr(rel)),
-					  tuplestore_begin_heap(false, false, work_mem)};
-	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
-	TupleTableSlot *slot = table_slot_create(rel, NULL);
-	TableScanDesc scan = table_beginscan_strat(rel, snapshot, 0, NULL, true, false);
-	MemoryContext row_context =
-		AllocSetContextCreate(CurrentMemoryContext, "nodedb saved row", ALLOCSET_DEFAULT_SIZES);
+	SavedRows rows = locked_rows_save(rel);
 
-	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
-	{
-		MemoryContext caller = MemoryContextSwitchTo(row_context);
-
-		CHECK_FOR_INTERRUPTS();
-		save_row(&rows, slot);
-		MemoryContextSwitchTo(caller);
-		MemoryContextReset(row_context);
-	}
-	MemoryContextDelete(row_context);
-	table_endscan(scan);
-	ExecDropSingleTupleTableSlot(slot);
-	UnregisterSnapshot(snapshot);
 	table_close(rel, NoLock);
 	return rows;
+}
+
+/* Unlike a RowSink, this passes the access method, which replicates the row. */
+static void insert_row(TupleTableSlot *row, void *rel)
+{
+	table_tuple_insert(rel, row, GetCurrentCommandId(true), 0, NULL);
 }
 
 /* The table has no index and no trigger yet, as in CREATE TABLE AS. */
 static void restore_rows(Oid relid, const SavedRows *rows)
 {
 	Relation rel = table_open(relid, RowExclusiveLock);
-	TupleTableSlot *slot = MakeSingleTupleTableSlot(rows->columns, &TTSOpsMinimalTuple);
-	CommandId command = GetCurrentCommandId(true);
 	Rights caller = rights_of_role(rel->rd_rel->relowner, NULL);
 
 	if (RelationGetNumberOfAttributes(rel) != rows->columns->natts ||
@@ -335,14 +267,8 @@ static void restore_rows(Oid relid, const SavedRows *rows)
 						errmsg("cannot replicate relation \"%s\"", RelationGetRelationName(rel)),
 						errdetail("An event trigger has changed the new table."),
 						errhint("Disable the event trigger while you run the command.")));
-	while (tuplestore_gettupleslot(rows->store, true, false, slot))
-	{
-		CHECK_FOR_INTERRUPTS();
-		table_tuple_insert(rel, slot, command, 0, NULL);
-	}
+	locked_rows_read_saved(rows, insert_row, rel);
 	rights_back(&caller);
-	ExecDropSingleTupleTableSlot(slot);
-	tuplestore_end(rows->store);
 	table_close(rel, NoLock);
 	CommandCounterIncrement();
 }
@@ -403,7 +329,8 @@ static void make_replicated(Oid relid)
 	restarts = restarts_of_local_sequences(relid);
 	if (is_table)
 		rows = save_rows(relid);
-	run_command(psprintf("DROP %s %s", is_table ? "TABLE" : "SEQUENCE", qualified_name(relid)));
+	run_command(
+		psprintf("DROP %s %s", is_table ? "TABLE" : "SEQUENCE", relation_qualified_name(relid)));
 	run_steps(definition.before_rows);
 	relid = get_relname_relid(name, schema);
 	if (is_table)
@@ -433,14 +360,14 @@ static void make_local(Oid relid, const char *method)
 	/* Every node keeps a copy, so the nodes that lack the rows must get them first. */
 	if (gather_must_ship(relid))
 		run_command(psprintf("SECURITY LABEL FOR " PLACEMENT_PROVIDER " ON TABLE %s IS NULL",
-							 qualified_name(relid)));
+							 relation_qualified_name(relid)));
 	sequences = getOwnedSequences(relid);
 	foreach (cell, sequences)
 		hand_sequence_to_nodes(lfirst_oid(cell));
 	running = relid;
 	PG_TRY();
 	{
-		ddl_run(psprintf("ALTER TABLE %s SET ACCESS METHOD %s", qualified_name(relid),
+		ddl_run(psprintf("ALTER TABLE %s SET ACCESS METHOD %s", relation_qualified_name(relid),
 						 quote_identifier(method)));
 	}
 	PG_FINALLY();
@@ -538,7 +465,7 @@ bool convert_run(Node *stmt)
 			return false;
 		check_command(alter, relid);
 		if (scope == DDL_NODE)
-			ddl_run(psprintf("LOCK TABLE ONLY %s", qualified_name(relid)));
+			ddl_run(psprintf("LOCK TABLE ONLY %s", relation_qualified_name(relid)));
 		else
 			LockRelationOid(relid, AccessExclusiveLock);
 		if (convert_find_relation(alter->relation) != relid || scope_after(alter, relid) != scope)

@@ -17,9 +17,8 @@
 #include "index_order.h"
 
 #include "capture/index_values.h"
+#include "util/catalog_scan.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/relation.h"
 #include "access/table.h"
 #include "catalog/catalog.h"
@@ -40,7 +39,6 @@
 #include "catalog/pg_type.h"
 #include "commands/defrem.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/ruleutils.h"
@@ -237,22 +235,14 @@ static char *print_part_of_relation(DefinitionKind kind, Relation rel, AttrNumbe
 /* The rows of pg_depend that lead from the object, or to it. */
 static List *read_dependencies(const ObjectAddress *object, bool to_object)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	ScanKeyData keys[2];
-	SysScanDesc scan;
+	SysScanDesc scan = to_object ? catalog_scan_dependents(object->classId, object->objectId)
+								 : catalog_scan_dependencies(object->classId, object->objectId);
 	HeapTuple tuple;
 	List *found = NIL;
 
-	ScanKeyInit(&keys[0], to_object ? Anum_pg_depend_refclassid : Anum_pg_depend_classid,
-				BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(object->classId));
-	ScanKeyInit(&keys[1], to_object ? Anum_pg_depend_refobjid : Anum_pg_depend_objid,
-				BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(object->objectId));
-	scan = systable_beginscan(catalog, to_object ? DependReferenceIndexId : DependDependerIndexId,
-							  true, NULL, 2, keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		found = lappend(found, GETSTRUCT(heap_copytuple(tuple)));
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

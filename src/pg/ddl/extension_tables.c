@@ -14,9 +14,6 @@
  */
 #include "ddl_internal.h"
 
-#include "access/genam.h"
-#include "access/heapam.h"
-#include "access/htup_details.h"
 #include "access/table.h"
 #include "access/tableam.h"
 #include "access/xact.h"
@@ -28,8 +25,8 @@
 #include "commands/extension.h"
 #include "commands/seclabel.h"
 #include "placement.h"
+#include "util/catalog_scan.h"
 #include "util/process_mode.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -40,16 +37,9 @@
 static List *relations_of(Oid extension, char relkind)
 {
 	List *found = NIL;
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	ScanKeyData keys[2];
-	SysScanDesc scan;
+	SysScanDesc scan = catalog_scan_dependents(ExtensionRelationId, extension);
 	HeapTuple tuple;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(ExtensionRelationId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(extension));
-	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, 2, keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_depend form = (Form_pg_depend) GETSTRUCT(tuple);
@@ -59,8 +49,7 @@ static List *relations_of(Oid extension, char relkind)
 			get_rel_persistence(form->objid) == RELPERSISTENCE_PERMANENT)
 			found = lappend_oid(found, form->objid);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 
@@ -145,19 +134,14 @@ const char *ddl_extension_method(Node *stmt)
 /* Return the transaction that created the extension. */
 static TransactionId creating_xid(Oid extension)
 {
-	Relation catalog = table_open(ExtensionRelationId, AccessShareLock);
-	ScanKeyData key;
-	SysScanDesc scan;
+	SysScanDesc scan = catalog_scan_by_oid(ExtensionRelationId, ExtensionOidIndexId,
+										   Anum_pg_extension_oid, extension);
 	HeapTuple tuple;
 	TransactionId xid = InvalidTransactionId;
 
-	ScanKeyInit(&key, Anum_pg_extension_oid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(extension));
-	scan = systable_beginscan(catalog, ExtensionOidIndexId, true, NULL, 1, &key);
 	if (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		xid = HeapTupleHeaderGetRawXmin(tuple->t_data);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return xid;
 }
 

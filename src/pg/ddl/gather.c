@@ -18,6 +18,7 @@
 
 #include "branches.h"
 #include "ddl.h"
+#include "locked_rows.h"
 #include "row_access.h"
 
 #include "state/replica/held_rows.h"
@@ -28,9 +29,7 @@
 #include "session/read.h"
 #include "util/process_mode.h"
 
-#include "access/heapam.h"
 #include "access/table.h"
-#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/index.h"
 #include "catalog/namespace.h"
@@ -42,7 +41,6 @@
 #include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
-#include "utils/tuplestore.h"
 
 typedef struct Gathered
 {
@@ -83,50 +81,18 @@ void gather_keep(Oid relid)
 
 /* ---- copying remote rows ---- */
 
-static Tuplestorestate *fetch_rows(Relation rel)
+static void store_row(TupleTableSlot *row, void *sink)
 {
-	Tuplestorestate *rows = tuplestore_begin_heap(false, false, work_mem);
-	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
-	TupleTableSlot *slot = table_slot_create(rel, NULL);
-	TableScanDesc scan = table_beginscan_strat(rel, snapshot, 0, NULL, true, false);
-
-	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
-	{
-		CHECK_FOR_INTERRUPTS();
-		tuplestore_puttupleslot(rows, slot);
-	}
-	table_endscan(scan);
-	ExecDropSingleTupleTableSlot(slot);
-	UnregisterSnapshot(snapshot);
-	return rows;
-}
-
-static void store_rows(Relation rel, Tuplestorestate *rows)
-{
-	TupleDesc desc = RelationGetDescr(rel);
-	TupleTableSlot *slot = MakeSingleTupleTableSlot(desc, &TTSOpsMinimalTuple);
-	BulkInsertState bulk = GetBulkInsertState();
-	CommandId command = GetCurrentCommandId(true);
-
-	while (tuplestore_gettupleslot(rows, true, false, slot))
-	{
-		HeapTuple tuple;
-
-		CHECK_FOR_INTERRUPTS();
-		slot_getallattrs(slot);
-		tuple = heap_form_tuple(desc, slot->tts_values, slot->tts_isnull);
-		heap_insert(rel, tuple, command, TABLE_INSERT_SKIP_FSM | TABLE_INSERT_NO_LOGICAL, bulk);
-		heap_freetuple(tuple);
-	}
-	FreeBulkInsertState(bulk);
-	ExecDropSingleTupleTableSlot(slot);
+	slot_getallattrs(row);
+	locked_rows_put(sink, row->tts_values, row->tts_isnull);
 }
 
 static void gather_table(Oid relid)
 {
 	Relation rel = table_open(relid, AccessExclusiveLock);
 	ReindexParams params = {0};
-	Tuplestorestate *rows;
+	SavedRows rows;
+	RowSink sink;
 
 	if (!replicas_table_is_remote(rel))
 	{
@@ -135,15 +101,14 @@ static void gather_table(Oid relid)
 	}
 	/* Open scans and pending triggers refer to the branch's tuple IDs. */
 	CheckTableNotInUse(rel, "ALTER TABLE");
-	rows = fetch_rows(rel);
+	rows = locked_rows_save(rel);
 	table_close(rel, NoLock);
 
 	gather_keep(relid);
 	ddl_empty_table(relid);
-	rel = table_open(relid, NoLock);
-	store_rows(rel, rows);
-	table_close(rel, NoLock);
-	tuplestore_end(rows);
+	sink = locked_rows_open_sink(relid, rows.columns);
+	locked_rows_read_saved(&rows, store_row, &sink);
+	locked_rows_close_sink(&sink);
 	CommandCounterIncrement();
 	(void) pg_reindex_relation(relid, 0, &params);
 	CommandCounterIncrement();

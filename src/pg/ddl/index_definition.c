@@ -11,6 +11,7 @@
  */
 #include "index_definition.h"
 
+#include "util/relation_name.h"
 #include "util/setting_save.h"
 
 #include "capture/writeset_internal.h"
@@ -145,9 +146,7 @@ char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, 
 	initStringInfo(&out);
 	appendStringInfo(&out, "CREATE %sINDEX CONCURRENTLY %s ON %s USING %s",
 					 analyzed->unique ? "UNIQUE " : "", quote_identifier(name),
-					 quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)),
-												get_rel_name(table)),
-					 quote_identifier(analyzed->accessMethod));
+					 relation_qualified_name(table), quote_identifier(analyzed->accessMethod));
 	print_columns(&out, " (", analyzed->indexParams, context);
 	print_columns(&out, " INCLUDE (", analyzed->indexIncludingParams, context);
 	if (analyzed->nulls_not_distinct)

@@ -34,6 +34,7 @@
 #include "locks/tables.h"
 #include "session/session.h"
 #include "util/process_mode.h"
+#include "util/relation_name.h"
 #include "util/rights.h"
 
 #include "access/htup_details.h"
@@ -68,15 +69,6 @@ static int changes_before_rebuild;	/* of that index, if the builders have rebuil
 static const char *running_text;	/* of that schema change */
 static bool has_lost_name; /* that index was renamed or dropped while the schema change waited */
 static ProcessUtility_hook_type previous_process_utility;
-
-/* Returns NULL if the relation has been dropped. */
-static const char *qualified_name(Oid relid)
-{
-	const char *schema = get_namespace_name(get_rel_namespace(relid));
-	const char *name = get_rel_name(relid);
-
-	return schema != NULL && name != NULL ? quote_qualified_identifier(schema, name) : NULL;
-}
 
 /* pgaudit considers a command to be running until its memory is freed. */
 static void run_schema_change(const char *text)
@@ -162,7 +154,7 @@ static bool rebuild_everywhere(Oid index, Oid role, const char *comment)
 		const char *name;
 
 		has_lost_name = true;
-		while (has_lost_name && (name = qualified_name(index)) != NULL)
+		while (has_lost_name && (name = relation_qualified_name(index)) != NULL)
 		{
 			has_lost_name = false;
 			running_text = psprintf("REINDEX INDEX %s%s", name, comment);
@@ -422,7 +414,7 @@ static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)
 			!object_ownercheck(RelationRelationId, index, GetUserId()))
 			continue;
 		run_schema_change(psprintf("ALTER TABLE %s CLUSTER ON %s",
-								   qualified_name(IndexGetRelation(index, false)),
+								   relation_qualified_name(IndexGetRelation(index, false)),
 								   quote_identifier(get_rel_name(index))));
 		has_changed = true;
 	}

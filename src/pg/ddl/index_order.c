@@ -15,11 +15,10 @@
 #include "index_order.h"
 
 #include "results.h"
+#include "util/catalog_scan.h"
+#include "util/relation_name.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/relation.h"
-#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_index.h"
@@ -27,7 +26,6 @@
 #include "storage/lmgr.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -43,19 +41,14 @@ static List *orders; /* IndexOrder *, while a command runs */
 
 List *index_order_list(Oid table)
 {
-	Relation catalog = table_open(IndexRelationId, AccessShareLock);
+	SysScanDesc scan =
+		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, table);
 	List *indexes = NIL;
-	ScanKeyData key;
-	SysScanDesc scan;
 	HeapTuple tuple;
 
-	ScanKeyInit(&key, Anum_pg_index_indrelid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(table));
-	scan = systable_beginscan(catalog, IndexIndrelidIndexId, true, NULL, 1, &key);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		indexes = lappend_oid(indexes, ((Form_pg_index) GETSTRUCT(tuple))->indexrelid);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	list_sort(indexes, list_oid_cmp);
 	return indexes;
 }
@@ -176,10 +169,7 @@ void index_order_describe(DdlCommand *c)
 			if (name != NULL)
 				appendStringInfo(&names, "%s%s", names.len > 0 ? "," : "", quote_identifier(name));
 		}
-		results_add(c, RESULT_INDEX_ORDER,
-					quote_qualified_identifier(get_namespace_name(get_rel_namespace(table)),
-											   get_rel_name(table)),
-					names.data);
+		results_add(c, RESULT_INDEX_ORDER, relation_qualified_name(table), names.data);
 	}
 }
 

@@ -20,10 +20,10 @@
 #include "index_maintenance.h"
 
 #include "capture/index_values.h"
+#include "util/catalog_scan.h"
 #include "util/process_mode.h"
 
 #include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/relation.h"
 #include "access/table.h"
 #include "access/xact.h"
@@ -56,22 +56,14 @@ static object_access_hook_type previous_object_access;
 /* The objects in the catalog `catalog_id` that depend on an object, once for each dependency. */
 static List *find_dependents(Oid class_id, Oid object, Oid catalog_id)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
+	SysScanDesc scan = catalog_scan_dependents(class_id, object);
 	List *found = NIL;
-	ScanKeyData keys[2];
-	SysScanDesc scan;
 	HeapTuple tuple;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(class_id));
-	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(object));
-	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, lengthof(keys), keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		if (((Form_pg_depend) GETSTRUCT(tuple))->classid == catalog_id)
 			found = lappend_oid(found, ((Form_pg_depend) GETSTRUCT(tuple))->objid);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 
@@ -241,18 +233,16 @@ static bool may_use_text_search(HeapTuple index, TupleDesc columns, AttrNumber n
 /* A column or a function's body can name any configuration, so dependencies would not be enough. */
 static void mark_text_search_indexes(void)
 {
-	Relation catalog = table_open(IndexRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(IndexRelationId);
 	List *indexes = NIL;
 	HeapTuple tuple;
 	ListCell *cell;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
-		if (may_use_text_search(tuple, RelationGetDescr(catalog), Anum_pg_index_indexprs) ||
-			may_use_text_search(tuple, RelationGetDescr(catalog), Anum_pg_index_indpred))
+		if (may_use_text_search(tuple, RelationGetDescr(scan->heap_rel), Anum_pg_index_indexprs) ||
+			may_use_text_search(tuple, RelationGetDescr(scan->heap_rel), Anum_pg_index_indpred))
 			indexes = lappend_oid(indexes, ((Form_pg_index) GETSTRUCT(tuple))->indexrelid);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	foreach (cell, indexes)
 		mark_index(lfirst_oid(cell));
 }

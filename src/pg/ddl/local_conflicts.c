@@ -20,10 +20,8 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "local_conflicts.h"
+#include "util/catalog_scan.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
@@ -42,7 +40,6 @@
 #include "storage/sinvaladt.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -84,22 +81,6 @@ static ConflictLock *add_lock(DdlLocalConflicts *t, int pid, const ObjectAddress
 	return h;
 }
 
-/* Scan pg_depend or pg_shdepend for one object, identified by class and OID. */
-static SysScanDesc begin_scan(Relation catalog, Oid index, AttrNumber class_column, Oid classid,
-							  AttrNumber object_column, Oid objid)
-{
-	ScanKeyData keys[3];
-	int n = 0;
-
-	if (index == SharedDependDependerIndexId)
-		ScanKeyInit(&keys[n++], Anum_pg_shdepend_dbid, BTEqualStrategyNumber, F_OIDEQ,
-					ObjectIdGetDatum(MyDatabaseId));
-	ScanKeyInit(&keys[n++], class_column, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(classid));
-	ScanKeyInit(&keys[n++], object_column, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(objid));
-	return systable_beginscan(catalog, index, true, NULL, n, keys);
-}
-
 /* Is the object outside the session's temporary schema? */
 static bool is_outside_schema(const ObjectAddress *object, Oid schema)
 {
@@ -110,9 +91,7 @@ static bool is_outside_schema(const ObjectAddress *object, Oid schema)
 
 static void add_dependencies(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAddress *object)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	SysScanDesc scan = begin_scan(catalog, DependDependerIndexId, Anum_pg_depend_classid,
-								  object->classId, Anum_pg_depend_objid, object->objectId);
+	SysScanDesc scan = catalog_scan_dependencies(object->classId, object->objectId);
 	HeapTuple tuple;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
@@ -131,12 +110,9 @@ static void add_dependencies(DdlLocalConflicts *t, int pid, Oid schema, const Ob
 			add_lock(t, pid, &on, ShareUpdateExclusiveLock);
 		}
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 
-	catalog = table_open(SharedDependRelationId, AccessShareLock);
-	scan = begin_scan(catalog, SharedDependDependerIndexId, Anum_pg_shdepend_classid,
-					  object->classId, Anum_pg_shdepend_objid, object->objectId);
+	scan = catalog_scan_shared_dependencies(object->classId, object->objectId);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_shdepend form = (Form_pg_shdepend) GETSTRUCT(tuple);
@@ -145,17 +121,14 @@ static void add_dependencies(DdlLocalConflicts *t, int pid, Oid schema, const Ob
 		ObjectAddressSet(on, form->refclassid, form->refobjid);
 		add_lock(t, pid, &on, ShareUpdateExclusiveLock);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 }
 
 /* Add the objects in the schema and their rules, defaults, constraints and row types. */
 static void add_dependents(DdlLocalConflicts *t, int pid, Oid schema, const ObjectAddress *on,
 						   int depth)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	SysScanDesc scan = begin_scan(catalog, DependReferenceIndexId, Anum_pg_depend_refclassid,
-								  on->classId, Anum_pg_depend_refobjid, on->objectId);
+	SysScanDesc scan = catalog_scan_dependents(on->classId, on->objectId);
 	HeapTuple tuple;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
@@ -169,8 +142,7 @@ static void add_dependents(DdlLocalConflicts *t, int pid, Oid schema, const Obje
 		if (depth > 0)
 			add_dependents(t, pid, schema, &object, depth - 1);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 }
 
 /*
@@ -189,8 +161,7 @@ static void drop_orphaned_objects(const ObjectAddress *schema)
 
 static void list_temporary(DdlLocalConflicts *t)
 {
-	Relation catalog = table_open(NamespaceRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(NamespaceRelationId);
 	List *schemas = NIL;
 	ListCell *lc;
 	HeapTuple tuple;
@@ -198,8 +169,7 @@ static void list_temporary(DdlLocalConflicts *t)
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		if (strncmp(NameStr(((Form_pg_namespace) GETSTRUCT(tuple))->nspname), "pg_temp_", 8) == 0)
 			schemas = lappend_oid(schemas, ((Form_pg_namespace) GETSTRUCT(tuple))->oid);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 
 	foreach (lc, schemas)
 	{
@@ -242,9 +212,7 @@ static void add_needed_by(DdlLocalConflicts *t, Form_pg_depend form, const Objec
 /* Add the replicated objects that this node-local object depends on. */
 static void add_permanent(DdlLocalConflicts *t, const ObjectAddress *object)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	SysScanDesc scan = begin_scan(catalog, DependDependerIndexId, Anum_pg_depend_classid,
-								  object->classId, Anum_pg_depend_objid, object->objectId);
+	SysScanDesc scan = catalog_scan_dependencies(object->classId, object->objectId);
 	HeapTuple tuple;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
@@ -264,16 +232,13 @@ static void add_permanent(DdlLocalConflicts *t, const ObjectAddress *object)
 		ObjectAddressSet(on, RelationRelationId, relid);
 		add_needed_by(t, form, &on);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 }
 
 /* Add a table's rules, defaults, constraints, triggers, indexes and row type. */
 static void add_parts(DdlLocalConflicts *t, const ObjectAddress *whole)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	SysScanDesc scan = begin_scan(catalog, DependReferenceIndexId, Anum_pg_depend_refclassid,
-								  whole->classId, Anum_pg_depend_refobjid, whole->objectId);
+	SysScanDesc scan = catalog_scan_dependents(whole->classId, whole->objectId);
 	HeapTuple tuple;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
@@ -285,8 +250,7 @@ static void add_parts(DdlLocalConflicts *t, const ObjectAddress *whole)
 		if (form->deptype != DEPENDENCY_NORMAL)
 			add_permanent(t, &part);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 }
 
 static void list_permanent(DdlLocalConflicts *t)
@@ -295,8 +259,7 @@ static void list_permanent(DdlLocalConflicts *t)
 
 	for (int i = 0; i < lengthof(catalogs); i++)
 	{
-		Relation catalog = table_open(catalogs[i], AccessShareLock);
-		SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+		SysScanDesc scan = catalog_scan_all(catalogs[i]);
 		HeapTuple tuple;
 
 		while (HeapTupleIsValid(tuple = systable_getnext(scan)))
@@ -305,17 +268,16 @@ static void list_permanent(DdlLocalConflicts *t)
 			ObjectAddress object;
 
 			/* The OID is the first column of each of these catalogs. */
-			ObjectAddressSet(
-				object, catalogs[i],
-				DatumGetObjectId(heap_getattr(tuple, 1, RelationGetDescr(catalog), &isnull)));
+			ObjectAddressSet(object, catalogs[i],
+							 DatumGetObjectId(heap_getattr(
+								 tuple, 1, RelationGetDescr(scan->heap_rel), &isnull)));
 			if (object.objectId < FirstNormalObjectId || ddl_object_scope(&object) != DDL_NODE)
 				continue;
 			add_permanent(t, &object);
 			if (catalogs[i] == RelationRelationId)
 				add_parts(t, &object);
 		}
-		systable_endscan(scan);
-		table_close(catalog, AccessShareLock);
+		catalog_scan_end(scan);
 	}
 }
 

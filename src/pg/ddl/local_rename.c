@@ -10,12 +10,9 @@
  * 2. All renaming happens in the command's transaction.
  */
 #include "ddl_internal.h"
+#include "util/catalog_scan.h"
 #include "util/rights.h"
 
-#include "access/heapam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
-#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
@@ -185,36 +182,33 @@ static Oid schema_of(Relation catalog, HeapTuple tuple)
 
 static void add_others(List **found, Oid classid, const DdlRefused *refused, const char *text)
 {
-	Relation catalog = table_open(classid, AccessShareLock);
-	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(classid);
 	HeapTuple tuple;
 
-	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
-		TupleDesc columns = RelationGetDescr(catalog);
+		TupleDesc columns = RelationGetDescr(scan->heap_rel);
 		bool isnull;
 		Oid objid =
 			DatumGetObjectId(heap_getattr(tuple, get_object_attnum_oid(classid), columns, &isnull));
-		Oid schema = schema_of(catalog, tuple);
+		Oid schema = schema_of(scan->heap_rel, tuple);
 		Name name =
 			DatumGetName(heap_getattr(tuple, get_object_attnum_name(classid), columns, &isnull));
 
 		if (objid >= FirstNormalObjectId && !isAnyTempNamespace(schema))
 			add_candidate(found, classid, objid, schema, NameStr(*name), refused, text);
 	}
-	table_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 }
 
 /* Find the node-local objects that the text mentions, or all of them if text is NULL. */
 static List *objects_with_names_in(const char *text, const DdlRefused *refused)
 {
 	List *found = NIL;
-	Relation catalog = table_open(RelationRelationId, AccessShareLock);
-	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(RelationRelationId);
 	HeapTuple tuple;
 
-	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_class form = (Form_pg_class) GETSTRUCT(tuple);
 
@@ -223,12 +217,10 @@ static List *objects_with_names_in(const char *text, const DdlRefused *refused)
 			add_candidate(&found, RelationRelationId, form->oid, form->relnamespace,
 						  NameStr(form->relname), refused, text);
 	}
-	table_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 
-	catalog = table_open(TypeRelationId, AccessShareLock);
-	scan = table_beginscan_catalog(catalog, 0, NULL);
-	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
+	scan = catalog_scan_all(TypeRelationId);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_type form = (Form_pg_type) GETSTRUCT(tuple);
 
@@ -239,8 +231,7 @@ static List *objects_with_names_in(const char *text, const DdlRefused *refused)
 			add_candidate(&found, TypeRelationId, form->oid, form->typnamespace,
 						  NameStr(form->typname), refused, text);
 	}
-	table_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 
 	for (int i = 0; i < lengthof(others); i++)
 		add_others(&found, others[i].classid, refused, text);

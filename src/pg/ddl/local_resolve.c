@@ -19,13 +19,10 @@
  * 2. These changes are made in the command's transaction, so both commit or neither does.
  */
 #include "ddl_internal.h"
+#include "util/catalog_scan.h"
+#include "util/relation_name.h"
 #include "util/rights.h"
 
-#include "access/genam.h"
-#include "access/heapam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
-#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
@@ -83,18 +80,11 @@ static void drop_object(const ObjectAddress *object);
 /* Drop the views one at a time, so that the server log records each definition. */
 static void drop_views_on(const ObjectAddress *view)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	ScanKeyData keys[2];
-	SysScanDesc scan;
+	SysScanDesc scan = catalog_scan_dependents(view->classId, view->objectId);
 	HeapTuple tuple;
 	List *found = NIL;
 	ListCell *lc;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(view->classId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(view->objectId));
-	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, 2, keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_depend form = (Form_pg_depend) GETSTRUCT(tuple);
@@ -104,8 +94,7 @@ static void drop_views_on(const ObjectAddress *view)
 		if (form->classid == RewriteRelationId && form->deptype == DEPENDENCY_NORMAL)
 			found = list_append_unique_oid(found, ddl_owning_table(&rule));
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	foreach (lc, found)
 	{
 		ObjectAddress other;
@@ -155,8 +144,7 @@ static void alter_as(Oid owner, const char *command)
 static void convert_column_to_text(Oid relid, const char *column)
 {
 	const char *name = quote_identifier(column);
-	char *table = quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
-											 get_rel_name(relid));
+	char *table = relation_qualified_name(relid);
 	FormData_pg_class form;
 
 	if (!nodedb_pg_class(relid, &form))
@@ -185,8 +173,7 @@ static bool is_of_a_type(Oid relid)
 
 static void dissociate_from_type(Oid relid)
 {
-	char *table = quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
-											 get_rel_name(relid));
+	char *table = relation_qualified_name(relid);
 	FormData_pg_class form;
 
 	if (!nodedb_pg_class(relid, &form))
@@ -290,13 +277,12 @@ List *ddl_shelter_owned(DropOwnedStmt *stmt)
 {
 	List *owners = roleSpecsToIds(stmt->roles);
 	List *sheltered = NIL;
-	Relation catalog = table_open(RelationRelationId, AccessShareLock);
-	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(RelationRelationId);
 	HeapTuple tuple;
 	ListCell *lc;
 	Rights before;
 
-	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_class form = (Form_pg_class) GETSTRUCT(tuple);
 
@@ -306,8 +292,7 @@ List *ddl_shelter_owned(DropOwnedStmt *stmt)
 		add_sheltered(&sheltered, owners, NamespaceRelationId, form->relnamespace,
 					  owner_of_schema(form->relnamespace));
 	}
-	table_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	before = rights_of_nodedb(NULL);
 	foreach (lc, sheltered)
 		change_owner(lfirst(lc), BOOTSTRAP_SUPERUSERID);

@@ -25,10 +25,11 @@
 #include "results.h"
 
 #include "capture/writeset_internal.h"
+#include "util/catalog_scan.h"
+#include "util/relation_name.h"
 #include "util/setting_save.h"
 
 #include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/catalog.h"
@@ -64,12 +65,6 @@ static LocalTransactionId unnamed_lxid = InvalidLocalTransactionId;
 
 /* ---- descriptions ---- */
 
-static char *qualified_name(Oid relid)
-{
-	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
-									  get_rel_name(relid));
-}
-
 /* A partition can have equal indexes that belong to different indexes of its parent. */
 static char *describe_index(Oid index, const char *name)
 {
@@ -78,7 +73,7 @@ static char *describe_index(Oid index, const char *name)
 	HeapTuple row = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(get_index_constraint(index)));
 	List *ancestors = get_partition_ancestors(index);
 	const char *root =
-		ancestors != NIL ? psprintf(" of %s", qualified_name(llast_oid(ancestors))) : "";
+		ancestors != NIL ? psprintf(" of %s", relation_qualified_name(llast_oid(ancestors))) : "";
 
 	return psprintf("%c %.*s%s%s",
 					row != NULL ? ((Form_pg_constraint) GETSTRUCT(row))->contype : 'i',
@@ -97,7 +92,7 @@ static char *describe_relation(Oid relid, const char *name)
 		return describe_index(relid, name);
 	if (kind == RELKIND_SEQUENCE && (sequenceIsOwned(relid, DEPENDENCY_AUTO, &table, &column) ||
 									 sequenceIsOwned(relid, DEPENDENCY_INTERNAL, &table, &column)))
-		return psprintf("sequence %s %s", qualified_name(table),
+		return psprintf("sequence %s %s", relation_qualified_name(table),
 						get_attname(table, (AttrNumber) column, false));
 	return NULL;
 }
@@ -112,7 +107,7 @@ static char *describe_constraint(Oid constraint)
 		form->contype != CONSTRAINT_NOTNULL)
 		return NULL;
 	return psprintf("constraint %s %s",
-					OidIsValid(form->conrelid) ? qualified_name(form->conrelid)
+					OidIsValid(form->conrelid) ? relation_qualified_name(form->conrelid)
 											   : format_type_be_qualified(form->contypid),
 					TextDatumGetCString(
 						DirectFunctionCall1(pg_get_constraintdef, ObjectIdGetDatum(constraint))));
@@ -458,15 +453,11 @@ static List *find_trigger_names(Node *stmt, RangeVar **table)
 static List *describe_internal_triggers(const RangeVar *table)
 {
 	Oid relid = RangeVarGetRelid(table, NoLock, true);
-	Relation catalog = table_open(TriggerRelationId, AccessShareLock);
+	SysScanDesc scan = catalog_scan_by_oid(TriggerRelationId, TriggerRelidNameIndexId,
+										   Anum_pg_trigger_tgrelid, relid);
 	List *triggers = NIL;
-	ScanKeyData key;
-	SysScanDesc scan;
 	HeapTuple tuple;
 
-	ScanKeyInit(&key, Anum_pg_trigger_tgrelid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(relid));
-	scan = systable_beginscan(catalog, TriggerRelidNameIndexId, true, NULL, 1, &key);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_trigger trigger = (Form_pg_trigger) GETSTRUCT(tuple);
@@ -480,11 +471,10 @@ static List *describe_internal_triggers(const RangeVar *table)
 		named->name = pstrdup(NameStr(trigger->tgname));
 		named->description =
 			psprintf("%s %s %s", get_func_name(trigger->tgfoid),
-					 qualified_name(constraint->conrelid), NameStr(constraint->conname));
+					 relation_qualified_name(constraint->conrelid), NameStr(constraint->conname));
 		triggers = lappend(triggers, named);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return triggers;
 }
 

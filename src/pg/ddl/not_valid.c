@@ -13,15 +13,13 @@
 #include "validate.h"
 
 #include "state/member/databases.h"
+#include "util/catalog_scan.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/indexing.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
-#include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -58,19 +56,14 @@ static Form_pg_constraint read_constraint(Oid constraint)
 /* The constraints that PostgreSQL has derived from this one for partitions on either side. */
 static List *find_parts(Oid constraint)
 {
-	Relation catalog = table_open(ConstraintRelationId, AccessShareLock);
+	SysScanDesc scan = catalog_scan_by_oid(ConstraintRelationId, ConstraintParentIndexId,
+										   Anum_pg_constraint_conparentid, constraint);
 	List *parts = NIL;
-	ScanKeyData key;
-	SysScanDesc scan;
 	HeapTuple tuple;
 
-	ScanKeyInit(&key, Anum_pg_constraint_conparentid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(constraint));
-	scan = systable_beginscan(catalog, ConstraintParentIndexId, true, NULL, 1, &key);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		parts = lappend_oid(parts, ((Form_pg_constraint) GETSTRUCT(tuple))->oid);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return parts;
 }
 

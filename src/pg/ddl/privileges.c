@@ -12,8 +12,9 @@
  */
 #include "privileges.h"
 
+#include "util/catalog_scan.h"
+
 #include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/table.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
@@ -42,18 +43,13 @@
 static List *parents(Oid relid)
 {
 	List *found = NIL;
-	Relation catalog = table_open(InheritsRelationId, AccessShareLock);
-	ScanKeyData key;
-	SysScanDesc scan;
+	SysScanDesc scan = catalog_scan_by_oid(InheritsRelationId, InheritsRelidSeqnoIndexId,
+										   Anum_pg_inherits_inhrelid, relid);
 	HeapTuple tuple;
 
-	ScanKeyInit(&key, Anum_pg_inherits_inhrelid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(relid));
-	scan = systable_beginscan(catalog, InheritsRelidSeqnoIndexId, true, NULL, 1, &key);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		found = lappend_oid(found, ((Form_pg_inherits) GETSTRUCT(tuple))->inhparent);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

@@ -8,12 +8,10 @@
 #include "replayable.h"
 
 #include "capture/writeset_internal.h"
+#include "util/catalog_scan.h"
 #include "util/setting_save.h"
 #include "util/user_code.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "access/transam.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_proc.h"
@@ -24,7 +22,6 @@
 #include "parser/parse_coerce.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 #include "utils/typcache.h"
@@ -111,27 +108,22 @@ static bool is_unreplayable_io_function(Oid function, void *context)
 /* The type cache is of no use here, because it has folded the constants of the checks. */
 static bool has_replayable_own_checks(Oid domain)
 {
-	Relation catalog = table_open(ConstraintRelationId, AccessShareLock);
+	SysScanDesc scan = catalog_scan_by_oid(ConstraintRelationId, ConstraintTypidIndexId,
+										   Anum_pg_constraint_contypid, domain);
 	bool replayable = true;
-	ScanKeyData key;
-	SysScanDesc scan;
 	HeapTuple tuple;
 
-	ScanKeyInit(&key, Anum_pg_constraint_contypid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(domain));
-	scan = systable_beginscan(catalog, ConstraintTypidIndexId, true, NULL, 1, &key);
 	while (replayable && HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		bool is_null;
-		Datum stored =
-			heap_getattr(tuple, Anum_pg_constraint_conbin, RelationGetDescr(catalog), &is_null);
+		Datum stored = heap_getattr(tuple, Anum_pg_constraint_conbin,
+									RelationGetDescr(scan->heap_rel), &is_null);
 		Node *check = is_null ? NULL : stringToNode(TextDatumGetCString(stored));
 
 		/* Releases before 0.7 expect the rows whenever a check is not immutable (trust.c). */
 		replayable = !contain_mutable_functions(check) && replayable_expression(check);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return replayable;
 }
 

@@ -23,6 +23,7 @@
 #include "ddl_internal.h"
 #include "folding.h"
 #include "gather.h"
+#include "locked_rows.h"
 #include "replayable.h"
 #include "preexisting.h"
 #include "results.h"
@@ -760,30 +761,23 @@ finish_created(DdlCommand *c)
 	EventTriggerUndoInhibitCommandCollection();
 }
 
+static void
+ship_row(TupleTableSlot *row, void *rel)
+{
+	writeset_rewritten(rel, row);
+}
+
 void
 ddl_ship_rows(Oid relid)
 {
 	Relation	rel = try_table_open(relid, NoLock);	/* an event trigger may have dropped it */
-	Snapshot	snapshot;
-	TupleTableSlot *slot;
-	TableScanDesc scan;
 	Rights		caller;
 
 	if (rel == NULL)
 		return;
 	/* Whoever runs the command may have more rights than the owner, whose functions in indexes are looked into, and evaluated where their arguments are constants. */
 	caller = rights_of_role(rel->rd_rel->relowner, NULL);
-	snapshot = RegisterSnapshot(GetLatestSnapshot());
-	slot = table_slot_create(rel, NULL);
-	scan = table_beginscan_strat(rel, snapshot, 0, NULL, true, false);
-	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
-	{
-		CHECK_FOR_INTERRUPTS();
-		writeset_rewritten(rel, slot);
-	}
-	table_endscan(scan);
-	ExecDropSingleTupleTableSlot(slot);
-	UnregisterSnapshot(snapshot);
+	locked_rows_read(rel, ship_row, rel);
 	table_close(rel, NoLock);
 	rights_back(&caller);
 }

@@ -10,8 +10,8 @@
  */
 #include "ddl_internal.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
+#include "util/catalog_scan.h"
+
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/dependency.h"
@@ -23,7 +23,6 @@
 #include "commands/schemacmds.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
-#include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
@@ -34,17 +33,10 @@
  */
 static List *objects_in(Oid schema, bool attached)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
-	ScanKeyData keys[2];
-	SysScanDesc scan;
+	SysScanDesc scan = catalog_scan_dependents(NamespaceRelationId, schema);
 	HeapTuple tuple;
 	List *found = NIL;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(NamespaceRelationId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(schema));
-	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, 2, keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_depend form = (Form_pg_depend) GETSTRUCT(tuple);
@@ -59,8 +51,7 @@ static List *objects_in(Oid schema, bool attached)
 			ObjectAddressSet(*object, form->classid, form->objid);
 		found = lappend(found, object);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

@@ -17,11 +17,9 @@
 #include "replayable.h"
 #include "results.h"
 
+#include "util/catalog_scan.h"
 #include "util/user_code.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_operator.h"
@@ -30,7 +28,6 @@
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parse_type.h"
-#include "utils/fmgroids.h"
 #include "utils/guc_tables.h"
 #include "utils/lsyscache.h"
 #include "utils/typcache.h"
@@ -110,17 +107,10 @@ static bool creates_user_index(Node *element)
 
 static bool depends_on_user_code(Oid index)
 {
-	Relation catalog = table_open(DependRelationId, AccessShareLock);
+	SysScanDesc scan = catalog_scan_dependencies(RelationRelationId, index);
 	bool found = false;
-	ScanKeyData keys[2];
-	SysScanDesc scan;
 	HeapTuple tuple;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_classid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(RelationRelationId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_objid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(index));
-	scan = systable_beginscan(catalog, DependDependerIndexId, true, NULL, lengthof(keys), keys);
 	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_depend on = (Form_pg_depend) GETSTRUCT(tuple);
@@ -132,8 +122,7 @@ static bool depends_on_user_code(Oid index)
 		else if (on->refclassid == TypeRelationId)
 			found = !replayable_checks(on->refobjid);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

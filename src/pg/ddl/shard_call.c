@@ -4,9 +4,8 @@
  */
 #include "ddl_internal.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
+#include "util/catalog_scan.h"
+
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
 #include "utils/builtins.h"
@@ -27,8 +26,7 @@ bool ddl_is_sharding(CallStmt *stmt)
 List *ddl_sharding_locks(Oid relid)
 {
 	List *tables = list_make1_oid(relid);
-	Relation catalog = table_open(ConstraintRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(ConstraintRelationId);
 	HeapTuple tuple;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
@@ -41,8 +39,7 @@ List *ddl_sharding_locks(Oid relid)
 			tables = list_member_oid(tables, form->conrelid) ? tables
 															 : lcons_oid(form->conrelid, tables);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return tables;
 }
 

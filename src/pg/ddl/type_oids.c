@@ -38,6 +38,7 @@
 #include "common/pg_prng.h"
 #include "common/relpath.h"
 #include "core/wire/wire.h"
+#include "util/catalog_scan.h"
 #include "miscadmin.h"
 #include "parser/parse_type.h"
 #include "tcop/utility.h"
@@ -210,8 +211,7 @@ static bool oids_are_free(Oid first, uint32 count, const char *name)
 
 static bool file_exists_in_any_tablespace(Oid number)
 {
-	Relation catalog = table_open(TableSpaceRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(TableSpaceRelationId);
 	HeapTuple tuple;
 	bool found = false;
 
@@ -223,8 +223,7 @@ static bool file_exists_in_any_tablespace(Oid number)
 			tablespace != GLOBALTABLESPACE_OID &&
 			access(psprintf("%s/%u", GetDatabasePath(MyDatabaseId, tablespace), number), F_OK) == 0;
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

@@ -9,13 +9,13 @@
 #include "validate.h"
 
 #include "branches.h"
+#include "locked_rows.h"
 
 #include "state/replica/replicas.h"
 #include "util/user_code.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"
-#include "access/tableam.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_type.h"
 #include "commands/trigger.h"
@@ -54,28 +54,6 @@ static bool read_constraint(Oid constraint, ConstraintInfo *info)
 	return true;
 }
 
-/* Call `visit` for each row, in a memory context that is reset between rows. */
-static void scan_rows(Relation rel, EState *estate, void (*visit)(TupleTableSlot *row, void *arg),
-					  void *arg)
-{
-	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
-	TupleTableSlot *slot = table_slot_create(rel, NULL);
-	TableScanDesc scan = table_beginscan(rel, snapshot, 0, NULL);
-
-	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
-	{
-		MemoryContext caller = MemoryContextSwitchTo(GetPerTupleMemoryContext(estate));
-
-		CHECK_FOR_INTERRUPTS();
-		visit(slot, arg);
-		MemoryContextSwitchTo(caller);
-		ResetPerTupleExprContext(estate);
-	}
-	table_endscan(scan);
-	ExecDropSingleTupleTableSlot(slot);
-	UnregisterSnapshot(snapshot);
-}
-
 /* ---- CHECK constraints ---- */
 
 typedef struct Check
@@ -91,6 +69,7 @@ static void check_table_row(TupleTableSlot *row, void *arg)
 {
 	Check *check = arg;
 
+	ResetExprContext(check->context);
 	check->context->ecxt_scantuple = row;
 	if (!ExecCheck(check->state, check->context))
 		ereport(ERROR, (errcode(ERRCODE_CHECK_VIOLATION),
@@ -104,6 +83,7 @@ static void check_domain_row(TupleTableSlot *row, void *arg)
 	Check *check = arg;
 	ListCell *cell;
 
+	ResetExprContext(check->context);
 	foreach (cell, check->columns)
 	{
 		int column = lfirst_int(cell);
@@ -146,8 +126,8 @@ void validate_check_constraint(Oid relid, Oid constraint)
 		if (is_based_on(TupleDescAttr(desc, i)->atttypid, info.form.contypid))
 			check.columns = lappend_int(check.columns, i + 1);
 	check.state = ExecPrepareExpr((Expr *) pg_expand_generated(info.expression, check.rel), estate);
-	scan_rows(check.rel, estate,
-			  OidIsValid(info.form.contypid) ? check_domain_row : check_table_row, &check);
+	locked_rows_read(check.rel, OidIsValid(info.form.contypid) ? check_domain_row : check_table_row,
+					 &check);
 	FreeExecutorState(estate);
 	table_close(check.rel, NoLock);
 }
@@ -241,14 +221,12 @@ void validate_foreign_key(Oid constraint)
 	trigger.tgconstrindid = info.form.conindid;
 	if (!check_with_one_query(&trigger, rel, referenced))
 	{
-		EState *estate = CreateExecutorState();
 		TriggerData event = {.type = T_TriggerData,
 							 .tg_event = TRIGGER_EVENT_INSERT | TRIGGER_EVENT_ROW,
 							 .tg_relation = rel,
 							 .tg_trigger = &trigger};
 
-		scan_rows(rel, estate, check_referencing_row, &event);
-		FreeExecutorState(estate);
+		locked_rows_read(rel, check_referencing_row, &event);
 	}
 	table_close(referenced, NoLock);
 	table_close(rel, NoLock);

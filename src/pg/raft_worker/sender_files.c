@@ -9,16 +9,13 @@
 #include "raft_worker/sender.h"
 
 #include "state/member/databases.h"
+#include "util/catalog_scan.h"
 
 #include <dirent.h>
 #include <fcntl.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "access/heapam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
-#include "access/tableam.h"
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "access/xlog_internal.h"
@@ -60,15 +57,13 @@ static bool is_wanted(Form_pg_database form)
 
 static void read_databases(void)
 {
-	Relation rel;
-	TableScanDesc scan;
+	SysScanDesc scan;
 	HeapTuple row;
 
 	StartTransactionCommand();
 	(void) GetTransactionSnapshot();
-	rel = table_open(DatabaseRelationId, AccessShareLock);
-	scan = table_beginscan_catalog(rel, 0, NULL);
-	while (HeapTupleIsValid(row = heap_getnext(scan, ForwardScanDirection)))
+	scan = catalog_scan_all(DatabaseRelationId);
+	while (HeapTupleIsValid(row = systable_getnext(scan)))
 	{
 		Form_pg_database form = (Form_pg_database) GETSTRUCT(row);
 		MemoryContext old;
@@ -79,8 +74,7 @@ static void read_databases(void)
 		skipped_databases = lappend_oid(skipped_databases, form->oid);
 		MemoryContextSwitchTo(old);
 	}
-	table_endscan(scan);
-	table_close(rel, AccessShareLock);
+	catalog_scan_end(scan);
 	CommitTransactionCommand();
 }
 

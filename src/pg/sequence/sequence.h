@@ -36,8 +36,6 @@ extern void sequence_was_used_alone(Oid sequence);
  * lock that conflicts with nextval(). This changes no replicated table, and works on a node that has left its cluster.
  */
 extern void sequence_make_local(Oid sequence);
-/* Have the current database's lease worker start the workers that its tables ask for. */
-extern void sequence_wake_worker(void);
 
 /* For housekeeping.c, whose process takes the leases: once, and again and again. */
 typedef struct SequenceWork

@@ -250,12 +250,6 @@ table_wake_worker(Oid database)
 }
 
 void
-sequence_wake_worker(void)
-{
-	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
-}
-
-void
 table_rows_changed(Oid database)
 {
 	LWLockAcquire(shared->lock, LW_EXCLUSIVE);

@@ -101,12 +101,6 @@ static InGroup *in_group = NULL;
 const CommitLocks *commit_locks = NULL;
 
 bool
-commit_granted(void)
-{
-	return tx.granted;
-}
-
-bool
 commit_outcome_open(void)
 {
 	return tx.outcome_open;

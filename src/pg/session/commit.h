@@ -14,7 +14,6 @@ extern void commit_prepared(void);		/* XACT_EVENT_PREPARE */
 extern void commit_aborted(void);		/* XACT_EVENT_ABORT: never raises */
 extern void commit_subxact(SubXactEvent event);	/* never raises */
 extern uint64 commit_reserving(void);	/* what the transaction has reserved stands as long as this is the same; 0: nothing */
-extern bool commit_granted(void);		/* certified, waiting for its turn or committing */
 extern bool commit_outcome_open(void);	/* proposed, no definite answer yet */
 /* Text of this transaction's id, palloc'd: node.incarnation.counter, and .base for each data group. Gives it one if it has none. */
 extern char *commit_transaction_id(void);

@@ -14,13 +14,10 @@
 #include "shards.h"
 
 #include "arrays/arrays.h"
+#include "ddl/locked_rows.h"
 #include "state/replica/replicas.h"
 
-#include "access/attmap.h"
-#include "access/heapam.h"
-#include "access/htup_details.h"
 #include "access/table.h"
-#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/index.h"
 #include "commands/progress.h"
@@ -32,110 +29,78 @@
 #include "utils/memutils.h"
 #include "utils/partcache.h"
 #include "utils/rel.h"
-#include "utils/snapmgr.h"
 
 /* Where rows go. */
 typedef struct Target
 {
-	Relation	rel;
-	AttrMap    *columns;		/* of the target, in the row at hand */
-	BulkInsertState bulk;
-	int64		rows;
+	RowSink		sink;
 	bool		remote;			/* this node does not store its rows */
 } Target;
 
 typedef struct Move
 {
-	CommandId	command;
-	MemoryContext row_cx;
+	Target	   *targets;
+	int			n_targets;
+	PartitionKey key;			/* chooses among the targets; NULL: there is only one */
+	TileOrder  *order;			/* NULL, or the rows are only set aside there */
 	int64		rows;
 	int64		blocks;			/* of the sources before this one */
 } Move;
 
-static void
-target_open(Target *t, Oid relid, TupleDesc from)
+static Target
+target_open(Oid relid, TupleDesc from)
 {
-	t->rel = table_open(relid, AccessExclusiveLock);
-	t->columns = pg_attrmap_by_name(from, RelationGetDescr(t->rel));
-	t->bulk = GetBulkInsertState();
-	t->rows = 0;
-	t->remote = replicas_table_is_remote(t->rel);
+	RowSink		sink = locked_rows_open_sink(relid, from);
+
+	return (Target) {sink, replicas_table_is_remote(sink.rel)};
 }
 
-static void
-target_close(Target *t)
+static int
+remainder_of(const Move *m, Datum *row, bool *nulls)
 {
-	FreeBulkInsertState(t->bulk);
-	free_attrmap(t->columns);
-	table_close(t->rel, NoLock);
-}
+	Datum		hashed[PARTITION_MAX_KEYS];
+	bool		hashed_null[PARTITION_MAX_KEYS];
 
-static void
-put(Target *t, Move *m, const Datum *row, const bool *is_null)
-{
-	TupleDesc	desc = RelationGetDescr(t->rel);
-	Datum	   *values;
-	bool	   *nulls;
-
-	if (t->remote)
-		return;
-	values = palloc(desc->natts * sizeof(Datum));
-	nulls = palloc(desc->natts * sizeof(bool));
-	for (int i = 0; i < desc->natts; i++)
+	for (int i = 0; i < m->key->partnatts; i++)
 	{
-		AttrNumber	at = t->columns->attnums[i];
-
-		nulls[i] = at == 0 || is_null[at - 1];
-		values[i] = nulls[i] ? (Datum) 0 : row[at - 1];
+		hashed[i] = row[m->key->partattrs[i] - 1];
+		hashed_null[i] = nulls[m->key->partattrs[i] - 1];
 	}
-	/* Who follows the node's changes has these rows. */
-	heap_insert(t->rel, heap_form_tuple(desc, values, nulls), m->command, TABLE_INSERT_SKIP_FSM | TABLE_INSERT_NO_LOGICAL, t->bulk);
-	t->rows++;
+	return (int) (compute_partition_hash_value(m->key->partnatts, m->key->partsupfunc, m->key->partcollation, hashed, hashed_null) % (uint64) m->n_targets);
+}
+
+static void
+put(Move *m, Datum *row, bool *nulls)
+{
+	Target	   *t = &m->targets[m->key == NULL ? 0 : remainder_of(m, row, nulls)];
+
+	if (!t->remote)
+		locked_rows_put(&t->sink, row, nulls);
 }
 
 /* ---- one source, some targets ---- */
 
-typedef int (*Choose) (void *context, Datum *row, bool *nulls);
-
-/* desc: as the rows of `from` are to be understood. order: NULL, or they are only set aside there. */
 static void
-move_rows(Move *m, Relation from, TupleDesc desc, Target *targets, Choose choose, void *context, TileOrder *order)
+move_row(TupleTableSlot *slot, void *arg)
 {
-	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
-	TupleTableSlot *slot = MakeSingleTupleTableSlot(desc, &TTSOpsBufferHeapTuple);
-	TableScanDesc scan = table_beginscan_strat(from, snapshot, 0, NULL, true, false);
+	Move	   *m = arg;
 
-	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
+	slot_getallattrs(slot);
+	if (m->order != NULL)
+		tile_order_put(m->order, 0, slot->tts_values, slot->tts_isnull);
+	else
+		put(m, slot->tts_values, slot->tts_isnull);
+	m->rows++;
+	if (m->rows % 1000 == 0)
 	{
-		MemoryContext old = MemoryContextSwitchTo(m->row_cx);
-
-		CHECK_FOR_INTERRUPTS();
-		slot_getallattrs(slot);
-		if (order != NULL)
-			tile_order_put(order, 0, slot->tts_values, slot->tts_isnull);
-		else
-			put(&targets[choose == NULL ? 0 : choose(context, slot->tts_values, slot->tts_isnull)], m, slot->tts_values, slot->tts_isnull);
-		MemoryContextSwitchTo(old);
-		MemoryContextReset(m->row_cx);
-		m->rows++;
-		if (m->rows % 1000 == 0)
-		{
-			pgstat_progress_update_param(PROGRESS_CLUSTER_HEAP_TUPLES_WRITTEN, m->rows);
-			pgstat_progress_update_param(PROGRESS_CLUSTER_HEAP_BLKS_SCANNED, m->blocks + ((HeapScanDesc) scan)->rs_cblock + 1);
-		}
+		pgstat_progress_update_param(PROGRESS_CLUSTER_HEAP_TUPLES_WRITTEN, m->rows);
+		pgstat_progress_update_param(PROGRESS_CLUSTER_HEAP_BLKS_SCANNED, m->blocks + ItemPointerGetBlockNumber(&slot->tts_tid) + 1);
 	}
-	m->blocks += ((HeapScanDesc) scan)->rs_nblocks;
-	table_endscan(scan);
-	ExecDropSingleTupleTableSlot(slot);
-	UnregisterSnapshot(snapshot);
 }
 
 static void
-begin(Move *m, Oid table, int64 blocks)
+begin(Oid table, int64 blocks)
 {
-	m->command = GetCurrentCommandId(true);
-	m->row_cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb row of a shard", ALLOCSET_DEFAULT_SIZES);
-	m->rows = m->blocks = 0;
 	pgstat_progress_start_command(PROGRESS_COMMAND_CLUSTER, table);
 	pgstat_progress_update_param(PROGRESS_CLUSTER_COMMAND, PROGRESS_CLUSTER_COMMAND_VACUUM_FULL);
 	pgstat_progress_update_param(PROGRESS_CLUSTER_PHASE, PROGRESS_CLUSTER_PHASE_SEQ_SCAN_HEAP);
@@ -152,55 +117,29 @@ ddl_shards_build_indexes(Oid relid)
 	CommandCounterIncrement();
 }
 
-static void
-end(Move *m)
-{
-	pgstat_progress_end_command();
-	MemoryContextDelete(m->row_cx);
-}
-
 /* ---- a table becomes shards ---- */
-
-typedef struct ByHash
-{
-	PartitionKey key;
-	int			n;
-} ByHash;
-
-static int
-remainder_of(void *context, Datum *row, bool *nulls)
-{
-	ByHash	   *h = context;
-	Datum		hashed[PARTITION_MAX_KEYS];
-	bool		hashed_null[PARTITION_MAX_KEYS];
-
-	for (int i = 0; i < h->key->partnatts; i++)
-	{
-		hashed[i] = row[h->key->partattrs[i] - 1];
-		hashed_null[i] = nulls[h->key->partattrs[i] - 1];
-	}
-	return (int) (compute_partition_hash_value(h->key->partnatts, h->key->partsupfunc, h->key->partcollation, hashed, hashed_null) % (uint64) h->n);
-}
 
 /* The rows of an array, tile by tile. */
 static void
-write_in_order(Move *m, TileOrder *order, Target *targets, ByHash *hash)
+write_in_order(Move *m)
 {
+	MemoryContext row_cx = AllocSetContextCreate(CurrentMemoryContext, "nodedb row of a shard", ALLOCSET_DEFAULT_SIZES);
 	int64		place;
 	Datum	   *row;
 	bool	   *nulls;
 
 	pgstat_progress_update_param(PROGRESS_CLUSTER_PHASE, PROGRESS_CLUSTER_PHASE_WRITE_NEW_HEAP);
-	while (tile_order_next(order, &place, &row, &nulls))
+	while (tile_order_next(m->order, &place, &row, &nulls))
 	{
-		MemoryContext old = MemoryContextSwitchTo(m->row_cx);
+		MemoryContext old = MemoryContextSwitchTo(row_cx);
 
 		CHECK_FOR_INTERRUPTS();
-		put(&targets[remainder_of(hash, row, nulls)], m, row, nulls);
+		put(m, row, nulls);
 		MemoryContextSwitchTo(old);
-		MemoryContextReset(m->row_cx);
+		MemoryContextReset(row_cx);
 	}
-	tile_order_end(order);
+	tile_order_end(m->order);
+	MemoryContextDelete(row_cx);
 }
 
 void
@@ -209,32 +148,30 @@ ddl_shards_spread(Oid table, Oid from, const Oid *shards, int n_shards)
 	Relation	rel = table_open(table, NoLock);
 	Relation	source = table_open(from, NoLock);
 	Target	   *targets = palloc(n_shards * sizeof(Target));
-	ByHash		hash = {RelationGetPartitionKey(rel), n_shards};
+	Move		m = {targets, n_shards, RelationGetPartitionKey(rel)};
 	Dimensions	dimensions;
-	TileOrder  *order = NULL;
-	Move		m;
 
-	begin(&m, table, RelationGetNumberOfBlocks(source));
+	begin(table, RelationGetNumberOfBlocks(source));
 	for (int i = 0; i < n_shards; i++)
-		target_open(&targets[i], shards[i], RelationGetDescr(rel));
+		targets[i] = target_open(shards[i], RelationGetDescr(rel));
 	/* By the columns of the table, not of its copy: rows from before an ADD COLUMN have the values that the table's catalog has for them. */
-	if (dimensions_read(dimensions_of_partitions(hash.key, RelationGetDescr(rel)), RelationGetDescr(rel), &dimensions) == NULL && dimensions_have_tiles(&dimensions))
-		order = tile_order_begin(&dimensions, RelationGetDescr(rel));
-	move_rows(&m, source, RelationGetDescr(rel), targets, remainder_of, &hash, order);
-	if (order != NULL)
-		write_in_order(&m, order, targets, &hash);
+	if (dimensions_read(dimensions_of_partitions(m.key, RelationGetDescr(rel)), RelationGetDescr(rel), &dimensions) == NULL && dimensions_have_tiles(&dimensions))
+		m.order = tile_order_begin(&dimensions, RelationGetDescr(rel));
+	locked_rows_read_as(source, RelationGetDescr(rel), move_row, &m);
+	if (m.order != NULL)
+		write_in_order(&m);
 	for (int i = 0; i < n_shards; i++)
-		target_close(&targets[i]);
+		locked_rows_close_sink(&targets[i].sink);
 	table_close(source, NoLock);
 	table_close(rel, NoLock);
 	pgstat_progress_update_param(PROGRESS_CLUSTER_PHASE, PROGRESS_CLUSTER_PHASE_REBUILD_INDEX);
 	for (int i = 0; i < n_shards; i++)
 	{
-		if (targets[i].rows > 0)
+		if (targets[i].sink.row_count > 0)
 			ddl_shards_build_indexes(shards[i]);
 		pgstat_progress_update_param(PROGRESS_CLUSTER_INDEX_REBUILD_COUNT, i + 1);
 	}
-	end(&m);
+	pgstat_progress_end_command();
 }
 
 /* ---- and back ---- */
@@ -243,7 +180,8 @@ void
 ddl_shards_gather(Oid table, const Oid *shards, int n_shards, Oid to)
 {
 	int64		blocks = 0;
-	Move		m;
+	Target		target;
+	Move		m = {&target, 1};
 
 	for (int i = 0; i < n_shards; i++)
 	{
@@ -252,19 +190,19 @@ ddl_shards_gather(Oid table, const Oid *shards, int n_shards, Oid to)
 		blocks += RelationGetNumberOfBlocks(source);
 		table_close(source, NoLock);
 	}
-	begin(&m, table, blocks);
+	begin(table, blocks);
 	for (int i = 0; i < n_shards; i++)
 	{
 		Relation	source = table_open(shards[i], NoLock);
-		Target		target;
 
-		target_open(&target, to, RelationGetDescr(source));
+		target = target_open(to, RelationGetDescr(source));
 		/* The origin ships the rows of remote shards. */
 		if (!replicas_table_is_remote(source))
-			move_rows(&m, source, RelationGetDescr(source), &target, NULL, NULL, NULL);
-		target_close(&target);
+			locked_rows_read(source, move_row, &m);
+		m.blocks += RelationGetNumberOfBlocks(source);
+		locked_rows_close_sink(&target.sink);
 		table_close(source, NoLock);
 	}
 	CommandCounterIncrement();
-	end(&m);
+	pgstat_progress_end_command();
 }

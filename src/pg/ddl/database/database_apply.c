@@ -25,15 +25,13 @@
 #include "ddl/role/roles.h"
 #include "ddl/type_oids.h"
 
+#include "util/catalog_scan.h"
 #include "util/lock_tags.h"
 #include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "stop_event.h"
 #include "util/process_mode.h"
 
-#include "access/heapam.h"
-#include "access/table.h"
-#include "access/tableam.h"
 #include "catalog/pg_tablespace.h"
 #include "commands/dbcommands.h"
 #include "commands/defrem.h"
@@ -108,12 +106,11 @@ static void drop_earlier_attempt(void *arg)
 
 static List *existing_directories(Oid database)
 {
-	Relation catalog = table_open(TableSpaceRelationId, AccessShareLock);
-	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(TableSpaceRelationId);
 	List *paths = NIL;
 	HeapTuple row;
 
-	while ((row = heap_getnext(scan, ForwardScanDirection)) != NULL)
+	while ((row = systable_getnext(scan)) != NULL)
 	{
 		Oid tablespace = ((Form_pg_tablespace) GETSTRUCT(row))->oid;
 
@@ -121,8 +118,7 @@ static List *existing_directories(Oid database)
 			access(GetDatabasePath(database, tablespace), F_OK) == 0)
 			paths = lappend(paths, GetDatabasePath(database, tablespace));
 	}
-	table_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return paths;
 }
 

@@ -12,13 +12,11 @@
  */
 #include "database_cleanup.h"
 
+#include "util/catalog_scan.h"
 #include "util/lock_tags.h"
 #include "state/member/databases.h"
 #include "state/worker/background.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "access/xact.h"
 #include "commands/dbcommands.h"
 #include "pgstat.h"
@@ -50,16 +48,14 @@ bool database_is_leftover(Form_pg_database database)
 
 static List *find_leftovers(void)
 {
-	Relation catalog = table_open(DatabaseRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(DatabaseRelationId);
 	List *found = NIL;
 	HeapTuple row;
 
 	while ((row = systable_getnext(scan)) != NULL)
 		if (database_is_leftover((Form_pg_database) GETSTRUCT(row)))
 			found = lappend_oid(found, ((Form_pg_database) GETSTRUCT(row))->oid);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

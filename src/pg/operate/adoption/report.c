@@ -12,9 +12,8 @@
 #include "capture/writeset_internal.h"
 #include "state/member/databases.h"
 #include "internal.h"
+#include "util/catalog_scan.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/table.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_type.h"
@@ -288,8 +287,7 @@ List *report_local_databases(FunctionCallInfo fcinfo, int argument)
 List *report_databases(List *local)
 {
 	Oid home = databases_home_oid();
-	Relation catalog = table_open(DatabaseRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(DatabaseRelationId);
 	List *others = NIL;
 	HeapTuple row;
 
@@ -301,8 +299,7 @@ List *report_databases(List *local)
 			!database_is_invalid_form(form) && !list_member_oid(local, form->oid))
 			others = lappend_oid(others, form->oid);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	list_sort(others, list_oid_cmp);
 	return lcons_oid(home, others);
 }

@@ -11,9 +11,8 @@
 #include "scale/remote/protocol.h"
 #include "scale/remote/remote.h"
 #include "state/replica/replicas.h"
+#include "util/catalog_scan.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/table.h"
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
@@ -168,8 +167,7 @@ static const SplitTable *find_unsharded(const List *tables, Oid relid)
 
 static void follow_foreign_keys(const List *tables)
 {
-	Relation catalog = table_open(ConstraintRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(ConstraintRelationId);
 	HeapTuple row;
 
 	while ((row = systable_getnext(scan)) != NULL)
@@ -182,8 +180,7 @@ static void follow_foreign_keys(const List *tables)
 		if (parent != NULL)
 			unite_sets(tables, child, parent);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 }
 
 static List *describe_tables(const List *relids)

@@ -11,12 +11,11 @@
 
 #include "placement.h"
 #include "state/replica/replicas.h"
+#include "util/catalog_scan.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 
 #include "access/relation.h"
-#include "access/table.h"
-#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
@@ -52,18 +51,13 @@ static bool may_maintain(Oid relid)
 
 static List *all_tables(void)
 {
-	Relation catalog = table_open(RelationRelationId, AccessShareLock);
-	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
-	TupleTableSlot *slot = table_slot_create(catalog, NULL);
+	SysScanDesc scan = catalog_scan_all(RelationRelationId);
 	List *relids = NIL;
-	bool isnull;
+	HeapTuple row;
 
-	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
-		relids =
-			lappend_oid(relids, DatumGetObjectId(slot_getattr(slot, Anum_pg_class_oid, &isnull)));
-	ExecDropSingleTupleTableSlot(slot);
-	table_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	while ((row = systable_getnext(scan)) != NULL)
+		relids = lappend_oid(relids, ((Form_pg_class) GETSTRUCT(row))->oid);
+	catalog_scan_end(scan);
 	return relids;
 }
 

@@ -21,11 +21,10 @@
 #include "capture/writeset_internal.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
+#include "util/catalog_scan.h"
 #include "util/user_code.h"
 
 #include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/index.h"
 #include "catalog/objectaccess.h"
@@ -38,7 +37,6 @@
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
 #include "storage/lwlock.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -165,23 +163,18 @@ static void disable_batch(Batch *batch)
 static bool has_before_row_trigger(Oid relid)
 {
 	FormData_pg_class form;
-	Relation triggers;
 	SysScanDesc scan;
-	ScanKeyData key;
 	HeapTuple tuple;
 	bool found = false;
 
 	if (!nodedb_pg_class(relid, &form) || !form.relhastriggers)
 		return false;
-	triggers = table_open(TriggerRelationId, AccessShareLock);
-	ScanKeyInit(&key, Anum_pg_trigger_tgrelid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(relid));
-	scan = systable_beginscan(triggers, TriggerRelidNameIndexId, true, NULL, 1, &key);
+	scan = catalog_scan_by_oid(TriggerRelationId, TriggerRelidNameIndexId, Anum_pg_trigger_tgrelid,
+							   relid);
 	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
 		found = TRIGGER_TYPE_MATCHES(((Form_pg_trigger) GETSTRUCT(tuple))->tgtype, TRIGGER_TYPE_ROW,
 									 TRIGGER_TYPE_BEFORE, TRIGGER_TYPE_INSERT);
-	systable_endscan(scan);
-	table_close(triggers, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

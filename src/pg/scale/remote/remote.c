@@ -510,11 +510,6 @@ bool remote_has_place(NdGroupId group)
 	return current.places != NULL && current.places[group].branch != NULL;
 }
 
-bool remote_has_changes(NdGroupId group)
-{
-	return current.places != NULL && current.places[group].changed;
-}
-
 void remote_require(NdGroupId group, uint64 index)
 {
 	required[group] = Max(required[group], index);

@@ -35,8 +35,6 @@ extern NdNodeId remote_live_place(NdGroupId group);
 extern void remote_show_tids(void);
 /* Whether this transaction has read or changed the group through a branch. */
 extern bool remote_has_place(NdGroupId group);
-/* Whether it has changed or locked rows there. */
-extern bool remote_has_changes(NdGroupId group);
 
 /*
  * Make the branch apply the group's log up to `index` before it serves this transaction's next

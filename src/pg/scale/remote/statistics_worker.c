@@ -17,12 +17,10 @@
 #include "placement.h"
 #include "state/replica/replicas.h"
 #include "state/worker/background.h"
+#include "util/catalog_scan.h"
 #include "util/rights.h"
 
-#include "access/heapam.h"
 #include "access/relation.h"
-#include "access/table.h"
-#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/pg_inherits.h"
 #include "libpq/pqformat.h"
@@ -142,13 +140,12 @@ static void try_to_refresh(Oid relid, MemoryContext context)
 /* The remote tables, and then the partitioned tables, which need the partitions' sizes. */
 static List *list_tables(MemoryContext context)
 {
-	Relation catalog = table_open(RelationRelationId, AccessShareLock);
-	TableScanDesc scan = table_beginscan_catalog(catalog, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(RelationRelationId);
 	List *relids = NIL;
 	HeapTuple row;
 
 	MemoryContextSwitchTo(context);
-	while ((row = heap_getnext(scan, ForwardScanDirection)) != NULL)
+	while ((row = systable_getnext(scan)) != NULL)
 	{
 		Form_pg_class form = (Form_pg_class) GETSTRUCT(row);
 
@@ -160,8 +157,7 @@ static List *list_tables(MemoryContext context)
 				 replicas_group_is_remote(placement_group(form->oid)))
 			relids = lcons_oid(form->oid, relids);
 	}
-	table_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return relids;
 }
 

@@ -11,6 +11,7 @@
 #include "index_notes.h"
 #include "stop_event.h"
 #include "util/database_state.h"
+#include "util/relation_name.h"
 
 #include "access/heapam.h"
 #include "access/relation.h"
@@ -291,12 +292,10 @@ Datum nodedb_set_aside_indexes(PG_FUNCTION_ARGS)
 
 static void show_index(StringInfo out, const AsideIndex *listed)
 {
-	char *schema = get_namespace_name(get_rel_namespace(listed->index));
-	char *name = get_rel_name(listed->index);
+	const char *name = relation_qualified_name(listed->index);
 
-	if (schema == NULL || name == NULL)
+	if (name == NULL)
 		return;
-	name = quote_qualified_identifier(schema, name);
 	appendStringInfo(out,
 					 "\nWARNING: index %s is set aside on this node: %s\n  for clients: Queries on "
 					 "this node do not use the index%s.\n  what to do: ",
@@ -316,12 +315,10 @@ static void show_index(StringInfo out, const AsideIndex *listed)
 
 static void show_unverified(StringInfo out, Oid index)
 {
-	char *schema = get_namespace_name(get_rel_namespace(index));
-	char *name = get_rel_name(index);
+	const char *name = relation_qualified_name(index);
 
-	if (schema == NULL || name == NULL)
+	if (name == NULL)
 		return;
-	name = quote_qualified_identifier(schema, name);
 	appendStringInfo(out,
 					 "\nWARNING: index %s may have other keys on this node than on the other "
 					 "nodes\n  for clients: If a function of the index is not really immutable, "

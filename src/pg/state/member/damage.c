@@ -11,6 +11,7 @@
 #include "databases.h"
 #include "util/database_state.h"
 #include "util/process_mode.h"
+#include "util/relation_name.h"
 #include "shmem.h"
 
 #include <unistd.h>
@@ -353,9 +354,7 @@ void damage_inherit(List *relids)
 
 		if (get_rel_relkind(relid) != RELKIND_RELATION)
 			continue;
-		damage_add(relid,
-				   quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
-											  get_rel_name(relid)),
+		damage_add(relid, relation_qualified_name(relid),
 				   "It has received rows from a damaged table.");
 		(void) damage_note_mismatch(relid);
 	}

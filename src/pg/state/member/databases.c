@@ -8,10 +8,8 @@
 #include "databases.h"
 
 #include "shmem.h"
+#include "util/catalog_scan.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_db_role_setting.h"
@@ -59,8 +57,7 @@ bool databases_is_replicated(Oid database)
 List *databases_list(void)
 {
 	Oid home = databases_home_oid();
-	Relation catalog = table_open(DatabaseRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(DatabaseRelationId);
 	List *databases = NIL;
 	HeapTuple row;
 
@@ -71,8 +68,7 @@ List *databases_list(void)
 		if (database != home && databases_is_marked(database))
 			databases = lappend_oid(databases, database);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	list_sort(databases, list_oid_cmp);
 	return OidIsValid(home) ? lcons_oid(home, databases) : databases;
 }
@@ -85,8 +81,7 @@ Oid databases_id(Oid database)
 DatabaseAtLogin databases_look_up_at_login(const char *name)
 {
 	DatabaseAtLogin result = {0};
-	Relation catalog = table_open(DatabaseRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(DatabaseRelationId);
 	List *all = NIL;
 	HeapTuple row;
 
@@ -100,8 +95,7 @@ DatabaseAtLogin databases_look_up_at_login(const char *name)
 		result.exists = true;
 		result.marked = databases_is_marked(form->oid);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	for (int i = 0; !result.exists && !result.others_marked && i < list_length(all); i++)
 		result.others_marked = databases_is_marked(list_nth_oid(all, i));
 	list_free(all);

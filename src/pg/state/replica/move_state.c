@@ -4,10 +4,8 @@
 #include "move_state.h"
 
 #include "replica_status.h"
+#include "util/catalog_scan.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/pg_shseclabel.h"
@@ -124,8 +122,7 @@ static StoredPhase parse_label(const char *label)
 /* This uses no index and no cache, because it also runs during authentication. */
 static void read_phases(StoredPhase *phases)
 {
-	Relation catalog = table_open(SharedSecLabelRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(SharedSecLabelRelationId);
 	HeapTuple row;
 
 	while ((row = systable_getnext(scan)) != NULL)
@@ -135,11 +132,10 @@ static void read_phases(StoredPhase *phases)
 
 		if (form->classoid == SharedSecLabelRelationId && form->objoid > 1 &&
 			form->objoid <= ENTRY_GROUPS_MAX)
-			phases[form->objoid] = parse_label(TextDatumGetCString(
-				heap_getattr(row, Anum_pg_shseclabel_label, RelationGetDescr(catalog), &isnull)));
+			phases[form->objoid] = parse_label(TextDatumGetCString(heap_getattr(
+				row, Anum_pg_shseclabel_label, RelationGetDescr(scan->heap_rel), &isnull)));
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 }
 
 void move_state_restore(void)
