@@ -15,8 +15,6 @@
  * Invariant: no task waits for a lock for more than a moment, because sessions may be waiting for
  * sequence ranges.
  */
-#include "housekeeping.h"
-
 #include "state/worker/background.h"
 #include "worker_tasks.h"
 #include "state/worker/database_workers.h"
@@ -35,16 +33,12 @@
 
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
-#include "postmaster/interrupt.h"
 #include "storage/latch.h"
-#include "tcop/tcopprot.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
-#define MEMBER_POLL_MS 200
 #define IDLE_MS 60000
 #define RETRY_FIRST_MS 2
 #define RETRY_LAST_MS 100
@@ -53,8 +47,6 @@
 typedef bool (*Task)(void); /* runs in a transaction; false: call it again soon */
 
 static bool pruning = false; /* pruning of the ledger is in progress */
-
-PGDLLEXPORT void nodedb_lease_worker_main(Datum arg);
 
 static bool in_transaction(void *arg)
 {
@@ -100,33 +92,16 @@ static bool run_periodic_tasks(bool home, MemoryContext context)
 	return done;
 }
 
-/* A node that is not running has nothing to do, and its errors would fill the server log. */
-static void wait_for_membership(void)
+void nodedb_lease_worker_main(Oid database, MemoryContext context)
 {
-	while (nodedb_shared == NULL ||
-		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
-		background_sleep(MEMBER_POLL_MS);
-}
-
-void nodedb_lease_worker_main(Datum arg)
-{
-	Oid database = DatumGetObjectId(arg);
 	bool home = database == DATABASE_ID_HOME;
-	MemoryContext context;
 	bool tasks_done = true;
 	bool builds = true; /* resume builds that began before this start */
 	TimestampTz tasks_due = home ? 0 : DT_NOEND;
 	long retry_ms = RETRY_FIRST_MS;
 
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	wait_for_membership();
-	databases_connect(database);
-	background_settings();
-	database_worker_attach(DATABASE_WORKER_LEASES, database);
+	database_worker_attach(WORKER_LEASES, database);
 	sequence_work_begin();
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb leases", ALLOCSET_DEFAULT_SIZES);
 
 	for (;;)
 	{
@@ -136,7 +111,7 @@ void nodedb_lease_worker_main(Datum arg)
 		long sleep_ms;
 		long statistics_ms;
 
-		wait_for_membership();
+		worker_await_membership();
 		MemoryContextSwitchTo(context);
 		MemoryContextReset(context);
 		CHECK_FOR_INTERRUPTS();
@@ -178,9 +153,4 @@ void nodedb_lease_worker_main(Datum arg)
 		else
 			background_sleep(unfinished ? TASK_RETRY_MS : Min(sleep_ms, IDLE_MS));
 	}
-}
-
-void housekeeping_register(void)
-{
-	background_register("nodedb leases", "nodedb", "nodedb_lease_worker_main", true);
 }

@@ -61,7 +61,7 @@
 #include "state/replica/automatic_moves.h"
 #include "activity/mailbox.h"
 #include "activity/xids.h"
-#include "state/worker/background.h"
+#include "state/worker/workers.h"
 #include "bulk.h"
 #include "state/commit/preparation.h"
 #include "ddl/definitions.h"
@@ -69,7 +69,6 @@
 #include "state/commit/order_gaps.h"
 #include "capture/parallel_reads.h"
 #include "worker_tasks.h"
-#include "housekeeping.h"
 #include "operate/compare/compare.h"
 #include "state/member/damage.h"
 #include "operate/copy/copy.h"
@@ -121,6 +120,7 @@
 #include "state/worker/worker_slots.h"
 
 #include "fmgr.h"
+#include "access/xlog.h"
 #include "miscadmin.h"
 #include "utils/guc.h"
 
@@ -232,9 +232,10 @@ _PG_init(void)
 	slow_commits_init();		/* before the session's callback, so that it runs after that */
 	nodedb_shmem_init(modules, install_outer_hooks);
 	install_inner_hooks();
-	housekeeping_register();
-	slot_sync_register();
-	background_register("nodedb raft worker", "nodedb_worker", "nodedb_raft_worker_main", false);
+	worker_register(WORKER_LEASES);
+	if (wal_level >= WAL_LEVEL_LOGICAL)
+		worker_register(WORKER_SLOTS);
+	worker_register(WORKER_RAFT);
 	http_listen_init();
 
 	/* This must come last, because it discards the configured values of settings that are not defined yet. */

@@ -26,13 +26,11 @@
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
-#include "tcop/tcopprot.h"
 #include "utils/lsyscache.h"
-#include "utils/memutils.h"
 
 #define SURVEY_AGAIN_MS 10000
 
-PGDLLEXPORT void nodedb_survey_main(Datum arg);
+PGDLLEXPORT void nodedb_survey_prepare(void);
 
 typedef bool (*WorkerTask)(void); /* runs in a transaction; false: call it again soon */
 
@@ -89,7 +87,7 @@ static bool survey_database(void *arg)
 		databases_run(database, find_work, &found, sizeof(found));
 	background_commit();
 	if (found)
-		database_workers_wake(DATABASE_WORKER_LEASES, database, DATABASE_WORK_BUILDS);
+		database_workers_wake(WORKER_LEASES, database, DATABASE_WORK_BUILDS);
 	return true;
 }
 
@@ -99,18 +97,16 @@ static void repeat_after_failure(int code, Datum arg)
 		pg_atomic_write_u32(survey_wanted, 1);
 }
 
-void nodedb_survey_main(Datum arg)
+void nodedb_survey_prepare(void)
 {
-	MemoryContext context;
+	before_shmem_exit(repeat_after_failure, (Datum) 0);
+}
+
+void nodedb_survey_main(Oid database, MemoryContext context)
+{
 	List *databases;
 	ListCell *cell;
 
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	before_shmem_exit(repeat_after_failure, (Datum) 0);
-	databases_connect(DATABASE_ID_HOME);
-	background_settings();
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb survey", ALLOCSET_DEFAULT_SIZES);
 	background_begin();
 	MemoryContextSwitchTo(context);
 	databases = list_delete_first(databases_list());
@@ -123,14 +119,12 @@ void nodedb_survey_main(Datum arg)
 		if (databases != NIL)
 			background_sleep(SURVEY_AGAIN_MS);
 	}
-	proc_exit(0);
 }
 
 static bool start_survey(void)
 {
 	if (!databases_current_is_home() || pg_atomic_exchange_u32(survey_wanted, 0) == 0 ||
-		list_length(databases_list()) <= 1 ||
-		background_start("nodedb survey", "nodedb_survey_main", NULL))
+		list_length(databases_list()) <= 1 || worker_start(WORKER_SURVEY, DATABASE_ID_HOME, NULL))
 		return true;
 	pg_atomic_write_u32(survey_wanted, 1);
 	return false;

@@ -11,13 +11,10 @@
 #include "state/worker/background.h"
 
 #include "miscadmin.h"
-#include "tcop/tcopprot.h"
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
 #define IDLE_MS 1000
-
-PGDLLEXPORT void nodedb_sessions_main(Datum arg);
 
 /* A request is taken only when the previous reply has been sent. */
 static bool take_request(MailboxRequest *request)
@@ -79,13 +76,10 @@ static void answer_request(const MailboxRequest *request)
 	mailbox_wake_raft_worker();
 }
 
-void nodedb_sessions_main(Datum arg)
+void nodedb_sessions_main(Oid database, MemoryContext context)
 {
 	MailboxRequest request;
 
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	background_connect(NULL);
 	for (TimestampTz busy_at = GetCurrentTimestamp();
 		 !TimestampDifferenceExceeds(busy_at, GetCurrentTimestamp(), IDLE_MS);)
 	{

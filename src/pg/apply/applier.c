@@ -60,11 +60,8 @@
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
 #include "storage/procsignal.h"
-#include "tcop/tcopprot.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -79,8 +76,6 @@
 #define LASTING_MS 5000		/* until an error that usually passes by itself is published */
 #define COPY_AFTER_MS 10000 /* the later attempts of ddl/folding.c must come first */
 #define LOG_EVERY_TRIES 60
-
-PGDLLEXPORT void nodedb_applier_main(Datum arg);
 
 /* The batch that the current local transaction carries; 0 tickets = none. */
 static struct
@@ -776,20 +771,15 @@ static void start_home_applier(void)
 	s->applier_latch = MyLatch;
 }
 
-void nodedb_applier_main(Datum arg)
+void nodedb_applier_main(Oid database, MemoryContext context)
 {
 	NodedbShared *s = nodedb_shared;
-	MemoryContext loop_context;
 
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	my_database = DatumGetObjectId(arg);
-	databases_connect(my_database);
+	my_database = database;
 	if (my_database != DATABASE_ID_HOME)
-		database_worker_attach(DATABASE_WORKER_APPLIER, my_database);
-	else if (!worker_claim(&s->applier_pid))
-		proc_exit(0);
+		database_worker_attach(WORKER_APPLIER, my_database);
+	else
+		worker_claim_or_exit(&s->applier_pid);
 	before_shmem_exit(at_exit, (Datum) 0);
 	on_shmem_exit(release_table_locks, (Datum) 0);
 	replay_init();
@@ -801,8 +791,6 @@ void nodedb_applier_main(Datum arg)
 
 	if (my_database == DATABASE_ID_HOME)
 		start_home_applier();
-	loop_context =
-		AllocSetContextCreate(TopMemoryContext, "nodedb applier", ALLOCSET_DEFAULT_SIZES);
 
 	for (;;)
 	{
@@ -810,8 +798,8 @@ void nodedb_applier_main(Datum arg)
 		uint32 n;
 		long visit_ms;
 
-		MemoryContextSwitchTo(loop_context);
-		MemoryContextReset(loop_context);
+		MemoryContextSwitchTo(context);
+		MemoryContextReset(context);
 		CHECK_FOR_INTERRUPTS();
 		background_reload_config();
 		background_report_statistics();
@@ -841,7 +829,7 @@ void nodedb_applier_main(Datum arg)
 		if (nodedb_tickets[first % TICKETS].bulk != 0)
 			apply_by_bulk(first);
 		else if (needs_this_applier(first) || !parallel_apply(my_database, &n))
-			apply_or_recover(first, until_alone(first, n), loop_context);
+			apply_or_recover(first, until_alone(first, n), context);
 		stuck_forget_if_passed();
 		end_replaying();
 		if (retry.tries == 0)

@@ -67,11 +67,8 @@
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
 #include "storage/procsignal.h"
-#include "tcop/tcopprot.h"
 #include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
@@ -79,8 +76,6 @@
 #include "utils/wait_event.h"
 
 #define SCARCE_IDLE_MS 100		/* how long it keeps a worker slot that others may need */
-
-PGDLLEXPORT void nodedb_bulk_main(Datum arg);
 
 static NodedbBulk *mine = NULL;
 static Oid	my_database;		/* database ID */
@@ -512,23 +507,16 @@ retire(void)
 }
 
 void
-nodedb_bulk_main(Datum arg)
+nodedb_bulk_main(Oid database, MemoryContext context)
 {
-	MemoryContext context;
-
-	mine = &nodedb_bulks[DatumGetInt32(arg)];
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	my_database = mine->database;
-	databases_connect(my_database);
+	mine = &nodedb_bulks[(uint8) MyBgworkerEntry->bgw_extra[0]];
+	my_database = database;
 	before_shmem_exit(at_exit, (Datum) 0);
 	(void) nodedb_my_slot();	/* so that the guard knows that nobody's last request stands there */
 	replay_init();
 	RegisterXactCallback(xact_callback, NULL);
 	mine->pid = MyProcPid;
 	mine->latch = MyLatch;
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb bulk applier", ALLOCSET_DEFAULT_SIZES);
 	HOLD_CANCEL_INTERRUPTS();	/* a cancel is for a transaction; between two it would end the process */
 
 	for (;;)

@@ -37,7 +37,6 @@
 #include "access/xlog_internal.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
 #include "replication/syncrep.h"
 #include "storage/ipc.h"
@@ -57,8 +56,6 @@
 #define TERMINATE_MS 2000
 #define FORCE_FLUSH_MS 5000
 #define ALARM_MS 5000
-
-PGDLLEXPORT void nodedb_guard_main(Datum arg);
 
 /* ---- kick-out ---- */
 
@@ -285,9 +282,7 @@ waits_ahead(const BlockedProcsData *blocked, const BlockedProcData *b, int pid)
 static bool
 is_at_chore(PGPROC *proc)
 {
-	const char *type = GetBackgroundWorkerTypeByPid(proc->pid);
-
-	return type != NULL && strcmp(type, "nodedb leases") == 0 && !nodedb_slots[pg_backend(proc)].committing;
+	return worker_kind_of(proc->pid) == WORKER_LEASES && !nodedb_slots[pg_backend(proc)].committing;
 }
 
 /* Find the lock that the applier, or the bulk applier that has its turn, waits for, and the processes that block it. A bulk applier that only `prepares` waits for clients as its origin does. */
@@ -395,27 +390,20 @@ at_exit(int code, Datum arg)
 	walwriter_leave();
 	nodedb_shared->guard_latch = NULL;
 	pg_atomic_write_u32(&nodedb_shared->guard_asleep, 0);
-	worker_leave(&nodedb_shared->guard_pid);
 }
 
 void
-nodedb_guard_main(Datum arg)
+nodedb_guard_main(Oid database, MemoryContext context)
 {
-	MemoryContext context;
 	int			attentive = 0;
 
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
-	BackgroundWorkerUnblockSignals();
-	if (!worker_claim(&nodedb_shared->guard_pid))
-		proc_exit(0);
+	worker_claim_or_exit(&nodedb_shared->guard_pid);
 	before_shmem_exit(at_exit, (Datum) 0);
 	nodedb_shared->guard_latch = MyLatch;
 	activity_begin();
 	pgstat_report_activity(STATE_RUNNING, "watching for sessions that block the applier, and tracking WAL flushes");
 	/* Process life. */
 	durable.watermarks = MemoryContextAllocZero(TopMemoryContext, sizeof(uint64) * nodedb_shared->max_groups);
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb guard", ALLOCSET_DEFAULT_SIZES);
 	MemoryContextSwitchTo(context);
 
 	while (!ShutdownRequestPending)
@@ -459,5 +447,4 @@ nodedb_guard_main(Datum arg)
 		pg_atomic_write_u32(&nodedb_shared->guard_asleep, 0);
 		CHECK_FOR_INTERRUPTS();
 	}
-	proc_exit(0);
 }

@@ -100,17 +100,9 @@ static int count_ready(Oid database)
 static int count_started(void)
 {
 	int started = 0;
-	pid_t pid;
 
 	for (int i = 0; i < PARALLEL_WORKERS_MAX; i++)
-	{
-		if (handles[i] != NULL && GetBackgroundWorkerPid(handles[i], &pid) == BGWH_STOPPED)
-		{
-			pfree(handles[i]);
-			handles[i] = NULL;
-		}
-		started += handles[i] != NULL;
-	}
+		started += worker_is_running(&handles[i]);
 	return started;
 }
 
@@ -120,8 +112,7 @@ static void start_missing(Oid database, int missing)
 	{
 		if (handles[i] != NULL)
 			continue;
-		if (!background_start_for(ObjectIdGetDatum(database), PARALLEL_WORKER_TYPE,
-								  "nodedb_parallel_applier_main", NULL, 0, &handles[i]))
+		if (!worker_start(WORKER_PARALLEL_APPLIER, database, &handles[i]))
 			return;
 		missing--;
 	}

@@ -4,7 +4,7 @@
  * Invariants:
  * 1. A ticket is replayed only after its dependency has passed the turnstile.
  * 2. A run commits only at its turn, together with its ledger rows, and advances the turnstile.
- * 3. No lock wait lasts longer than LOCK_TIMEOUT_MS, and all other waits are for earlier tickets.
+ * 3. No lock wait lasts longer than its short lock_timeout, and all other waits are for earlier tickets.
  *    So a run cannot be part of a lasting deadlock, and the guard does not have to free it.
  * 4. An error means nothing. The run and all later ones roll back, and the applier takes over.
  * 5. The worker counts as busy until its transaction has ended, even when it exits.
@@ -29,10 +29,7 @@
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
-#include "tcop/tcopprot.h"
-#include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
@@ -40,10 +37,7 @@
 
 #include <time.h>
 
-#define LOCK_TIMEOUT_MS "50"
 #define POLL_MS 1000
-
-PGDLLEXPORT void nodedb_parallel_applier_main(Datum arg);
 
 static ParallelWorker *me = NULL;
 static Oid my_database; /* database ID */
@@ -299,24 +293,16 @@ static void wait_for_run(TimestampTz idle_since)
 		(void) pgstat_report_stat(true);
 }
 
-void nodedb_parallel_applier_main(Datum arg)
+void nodedb_parallel_applier_main(Oid database, MemoryContext context)
 {
 	TimestampTz idle_since = GetCurrentTimestamp();
-	MemoryContext context;
 
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	my_database = DatumGetObjectId(arg);
-	databases_connect(my_database);
+	my_database = database;
 	replay_init();
-	SetConfigOption("lock_timeout", LOCK_TIMEOUT_MS, PGC_SUSET, PGC_S_OVERRIDE);
 	apply_ahead = true;
 	previous_executor_start = ExecutorStart_hook;
 	ExecutorStart_hook = refuse_table_reads;
 	RegisterXactCallback(xact_callback, NULL);
-	context =
-		AllocSetContextCreate(TopMemoryContext, "nodedb parallel applier", ALLOCSET_DEFAULT_SIZES);
 	HOLD_CANCEL_INTERRUPTS(); /* between two runs, a cancel would end the process */
 	attach();
 

@@ -177,8 +177,7 @@ static void request_prefetching(void)
 	if (prefetcher != NULL)
 		nodedb_wake(&prefetcher->latch);
 	else if (start && !prefetch__slots_are_scarce())
-		(void) background_start_for(ObjectIdGetDatum(database), "nodedb prefetcher",
-									"nodedb_prefetcher_main", NULL, 0, NULL);
+		(void) worker_start(WORKER_PREFETCHER, database, NULL);
 }
 
 /* Unlike elapsed time, this does not grow when the process only waits for a CPU. */

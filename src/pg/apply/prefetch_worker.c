@@ -19,17 +19,14 @@
 #include "replay.h"
 #include "replay_steps.h"
 
-#include "state/member/databases.h"
 #include "state/worker/background.h"
 #include "stop_event.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/interrupt.h"
 #include "storage/bufmgr.h"
 #include "storage/ipc.h"
-#include "tcop/tcopprot.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
@@ -39,8 +36,6 @@
 #define IDLE_EXIT_MS 5000
 #define AHEAD_TICKETS_MAX 1024
 #define AHEAD_PAGES_MAX 1024
-
-PGDLLEXPORT void nodedb_prefetcher_main(Datum arg);
 
 static Prefetcher *me = NULL;
 
@@ -230,20 +225,13 @@ static void exit_if_slots_are_scarce(void)
 		proc_exit(0);
 }
 
-void nodedb_prefetcher_main(Datum arg)
+void nodedb_prefetcher_main(Oid database, MemoryContext context)
 {
-	MemoryContext context;
-
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	me = prefetch__attach(DatumGetObjectId(arg));
+	me = prefetch__attach(database);
 	if (me == NULL)
 		proc_exit(0);
-	databases_connect(me->database);
 	replay_init();
 	nd_buf_init(&cursor.payload);
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb prefetcher", ALLOCSET_SMALL_SIZES);
 
 	for (;;)
 	{

@@ -11,38 +11,14 @@
 
 #include "executor/executor.h"
 #include "miscadmin.h"
-#include "utils/guc.h"
 
 static char log_dir[MAXPGPATH];
 static StoreReader reader = {.dir = log_dir};	/* process life */
 static StoreWindow window;
 
-static void
-pin_settings(void)
-{
-	static const char *const settings[][2] = {
-		{"session_replication_role", "replica"},
-		{"synchronous_commit", "off"},
-		{"statement_timeout", "0"},
-		{"lock_timeout", "0"},
-		{"idle_in_transaction_session_timeout", "0"},
-		{"default_transaction_isolation", "read committed"},
-		{"default_transaction_read_only", "off"},
-		{"row_security", "off"},
-		{"check_function_bodies", "off"},
-		{"DateStyle", "ISO"},
-		{"IntervalStyle", "postgres"},
-		{"extra_float_digits", "3"},
-	};
-
-	for (int i = 0; i < lengthof(settings); i++)
-		SetConfigOption(settings[i][0], settings[i][1], PGC_SUSET, PGC_S_OVERRIDE);
-}
-
 void
 replay_init(void)
 {
-	pin_settings();
 	move_state_restore();
 	apply_active = true;
 	/*
@@ -50,9 +26,6 @@ replay_init(void)
 	 * subcommand, so its hook finds no current statement when PostgreSQL validates a foreign key.
 	 */
 	ExecutorCheckPerms_hook = NULL;
-	/* PostGIS's script refuses to run while pgaudit logs, and the client can turn that off only on the origin. */
-	if (GetConfigOption("pgaudit.log", true, false) != NULL)
-		SetConfigOption("pgaudit.log", "none", PGC_SUSET, PGC_S_OVERRIDE);
 	if (nodedb_directory[0] != '\0')
 		strlcpy(log_dir, nodedb_directory, sizeof(log_dir));
 	else

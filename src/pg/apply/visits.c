@@ -39,9 +39,7 @@
 #include "catalog/namespace.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "storage/ipc.h"
 #include "storage/procarray.h"
-#include "tcop/tcopprot.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -53,8 +51,6 @@
 #define EAGER_POLL_MS 1
 #define EAGER_FOR_MS 100 /* most transactions that are in the way end sooner */
 #define POLL_MS 10
-
-PGDLLEXPORT void nodedb_queue_worker_main(Datum arg);
 
 /* The applier's local state for the shared visit with the same array index. */
 typedef struct HeldVisit
@@ -105,48 +101,21 @@ static void set_queue_state(uint32 i, bool starting, int pid)
 	SpinLockRelease(&lock_shared->visit_lock);
 }
 
-/* Being stopped is the normal end, so it leaves no message in the log. */
-static void exit_quietly(ErrorData *error)
-{
-	error->output_to_server &= error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN;
-}
-
-/* The postmaster would log any other exit code. */
-static void exit_with_success(int code, Datum arg)
-{
-	if (code != 0)
-		proc_exit(0);
-}
-
-void nodedb_queue_worker_main(Datum arg)
+void nodedb_queue_worker_main(Oid database, MemoryContext context)
 {
 	QueueRequest request;
 
 	memcpy(&request, MyBgworkerEntry->bgw_extra, sizeof(request));
-	pqsignal(SIGTERM, die);
-	emit_log_hook = exit_quietly;
-	BackgroundWorkerUnblockSignals();
-	background_connect(NULL);
-	before_shmem_exit(exit_with_success, (Datum) 0);
-	LockTimeout = 0;
 	set_queue_state(request.position, false, MyProcPid);
 	StartTransactionCommand();
 	pgstat_report_activity(STATE_RUNNING, "waiting for a table lock of another node");
 	(void) LockAcquire(&request.tag, request.mode, false, false);
-	proc_exit(0);
 }
 
 static bool queue_worker_runs(HeldVisit *visit)
 {
-	pid_t pid;
-
-	if (visit->queue_worker != NULL &&
-		GetBackgroundWorkerPid(visit->queue_worker, &pid) == BGWH_STOPPED)
-	{
-		pfree(visit->queue_worker);
-		visit->queue_worker = NULL;
+	if (visit->queue_worker != NULL && !worker_is_running(&visit->queue_worker))
 		set_queue_state((uint32) (visit - held), false, 0);
-	}
 	return visit->queue_worker != NULL;
 }
 
@@ -158,8 +127,8 @@ static void start_queue_worker(uint32 i)
 	if (queue_worker_runs(&held[i]) || database_workers->starved)
 		return;
 	set_queue_state(i, true, 0);
-	if (!background_start_with("nodedb queue worker", "nodedb_queue_worker_main", &request,
-							   sizeof(request), &held[i].queue_worker))
+	if (!worker_start_with(WORKER_LOCK_QUEUE, InvalidOid, &request, sizeof(request),
+						   &held[i].queue_worker))
 		set_queue_state(i, false, 0);
 }
 

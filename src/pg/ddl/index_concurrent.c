@@ -51,7 +51,6 @@
 #include "util/rights.h"
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
-#include "util/worker_lookup.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "state/worker/database_workers.h"
@@ -89,8 +88,6 @@
 #include "nodes/makefuncs.h"
 #include "parser/parse_utilcmd.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
-#include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/lmgr.h"
 #include "tcop/tcopprot.h"
@@ -113,8 +110,6 @@
 /* Ends the command of a session that uses lz4. Whether an entry fits in the index depends on the method, and older builders ignore a comment. */
 #define LZ4_COMMENT "\n-- default_toast_compression = lz4"
 #define REBUILD_PREFIX "REINDEX INDEX CONCURRENTLY "
-
-PGDLLEXPORT void nodedb_index_builder_main(Datum arg);
 
 /* An index that is being made; strings live until the end of the command. */
 typedef struct Build
@@ -161,7 +156,7 @@ void ddl_build_row_applied(Relation rel)
 static void xact_callback(XactEvent event, void *arg)
 {
 	if (row_applied && event == XACT_EVENT_COMMIT)
-		database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+		database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		row_applied = false;
 }
@@ -1244,19 +1239,10 @@ static bool claim_settings(const Build *b)
 	return true;
 }
 
-void nodedb_index_builder_main(Datum arg)
+void nodedb_index_builder_main(Oid database, MemoryContext context)
 {
-	Build b = {0};
+	Build b = {.context = context};
 
-	pqsignal(SIGTERM, die);
-	pqsignal(SIGINT, StatementCancelHandler); /* the guard, when a build is in the applier's way */
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DatumGetObjectId(arg));
-	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("nodedb.replicate_ddl", "off", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("nodedb.read_consistency", "local", PGC_SUSET, PGC_S_OVERRIDE);
-	b.context =
-		AllocSetContextCreate(TopMemoryContext, "nodedb index builder", ALLOCSET_DEFAULT_SIZES);
 	for (;;)
 	{
 		MemoryContextReset(b.context);
@@ -1277,12 +1263,10 @@ void nodedb_index_builder_main(Datum arg)
 			try_build(&b);
 		in_own_transaction(note_end, &b);
 	}
-	proc_exit(0);
 }
 
 /* ---- starting it: the lease worker ---- */
 
-#define BUILDER "nodedb index builder"
 #define DROP_AGAIN_MS 60000
 
 /* The row that the builder takes next. */
@@ -1348,7 +1332,6 @@ bool ddl_start_builder(void)
 	Work work = {.build.context = CurrentMemoryContext};
 	TimestampTz now = GetCurrentTimestamp();
 	char *exhausted;
-	pid_t pid;
 
 	session_internal(look_for_work, &work);
 	if (work.job == NULL)
@@ -1358,18 +1341,16 @@ bool ddl_start_builder(void)
 		/* Only the home database has a periodic check for sessions that are gone. */
 		return !work.has_rows || databases_current_is_home();
 	}
-	if ((running != NULL && GetBackgroundWorkerPid(running, &pid) != BGWH_STOPPED) ||
-		worker_is_connected(BUILDER))
+	if (worker_is_running(&running) || worker_is_connected(WORKER_INDEX_BUILDER))
 		return false; /* it may have looked before this row came: look again */
-	exhausted = restarts_exhausted(&restarts, work.job, BUILDER);
+	exhausted = restarts_exhausted(&restarts, work.job, worker_rows[WORKER_INDEX_BUILDER].name);
 	if (exhausted != NULL && !work.is_drop)
 		fail_build(&work.build, exhausted);
 	/* No client waits for a drop, and the index must go, so a drop is only slowed down. */
 	if (exhausted != NULL &&
 		(!work.is_drop || !TimestampDifferenceExceeds(started, now, DROP_AGAIN_MS)))
 		return false;
-	if (databases_start_worker(databases_current_id(), BUILDER, "nodedb_index_builder_main", NULL,
-							   0, &running))
+	if (worker_start(WORKER_INDEX_BUILDER, databases_current_id(), &running))
 	{
 		restarts_count(&restarts, work.job);
 		started = now;

@@ -31,9 +31,7 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/bufmgr.h"
-#include "storage/ipc.h"
 #include "storage/lmgr.h"
-#include "tcop/tcopprot.h"
 #include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
@@ -44,8 +42,6 @@
 #define ROWS_PER_LOCK_CHECK 256
 /* As for ANALYZE. PostgreSQL cannot report the waiters for a weaker lock. */
 #define TABLE_LOCK ShareUpdateExclusiveLock
-
-PGDLLEXPORT void nodedb_token_sweep_main(Datum arg);
 
 typedef struct Sweep
 {
@@ -220,15 +216,10 @@ static bool run_sweep(void *unused)
 	return true;
 }
 
-void nodedb_token_sweep_main(Datum arg)
+void nodedb_token_sweep_main(Oid database, MemoryContext context)
 {
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DatumGetObjectId(arg));
-	background_settings();
 	pgstat_report_activity(STATE_RUNNING, "removing the records of dropped objects");
-	(void) background_try(run_sweep, NULL, TopMemoryContext);
-	proc_exit(0);
+	(void) background_try(run_sweep, NULL, context);
 }
 
 /* ---- starting it ---- */
@@ -236,8 +227,7 @@ void nodedb_token_sweep_main(Datum arg)
 static void xact_callback(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_COMMIT && is_wanted && worker_slots_for_optional() > 0)
-		(void) databases_start_worker(wanted_database, "nodedb token sweep",
-									  "nodedb_token_sweep_main", NULL, 0, NULL);
+		(void) worker_start(WORKER_TOKEN_SWEEP, wanted_database, NULL);
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		is_wanted = false;
 }

@@ -8,7 +8,6 @@
 
 #include "capture/parts.h"
 #include "capture/writeset.h"
-#include "state/member/databases.h"
 #include "internal.h"
 #include "placement.h"
 #include "session/read_internal.h"
@@ -24,10 +23,7 @@
 #include "access/xlog.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
-#include "tcop/tcopprot.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -37,8 +33,6 @@
 #define IDLE_MS 10000
 #define SNAPSHOT_MS 50 /* how long a barrier holds up this node's commits for a snapshot */
 #define SNAPSHOT_POLL_US 200
-
-PGDLLEXPORT void nodedb_barriers_main(Datum arg);
 
 typedef struct BarrierState
 {
@@ -181,8 +175,7 @@ static void start_worker(void)
 		ereport(FATAL, (errcode(ERRCODE_ADMIN_SHUTDOWN),
 						errmsg("terminating walsender process because the server is shutting down"),
 						errhint("Connect to another node to receive the remaining changes.")));
-	(void) databases_start_worker(MyDatabaseId, "nodedb stream barriers", "nodedb_barriers_main",
-								  NULL, 0, NULL);
+	(void) worker_start(WORKER_BARRIERS, MyDatabaseId, NULL);
 }
 
 void barrier_request(XLogRecPtr lsn)
@@ -273,24 +266,13 @@ static void at_exit(int code, Datum arg)
 	worker_leave(&barrier_state()->worker_pid);
 }
 
-void nodedb_barriers_main(Datum arg)
+void nodedb_barriers_main(Oid database, MemoryContext context)
 {
 	uint64 served_ms = monotonic_ms();
-	MemoryContext context;
-	BarrierState *state;
+	BarrierState *state = barrier_state();
 
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DatumGetObjectId(arg));
-	state = barrier_state();
-	if (!worker_claim(&state->worker_pid))
-		proc_exit(0);
+	worker_claim_or_exit(&state->worker_pid);
 	before_shmem_exit(at_exit, (Datum) 0);
-	background_settings();
-	/* The row may be locked by another node's barrier. */
-	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb barriers", ALLOCSET_DEFAULT_SIZES);
 	state->worker = MyLatch;
 	while (monotonic_ms() < served_ms + IDLE_MS)
 	{
@@ -314,5 +296,4 @@ void nodedb_barriers_main(Datum arg)
 	pg_memory_barrier();
 	if (is_wanted(state))
 		start_worker();
-	proc_exit(0);
 }

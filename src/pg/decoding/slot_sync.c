@@ -33,7 +33,6 @@
 #include "lsn_map.h"
 #include "shmem.h"
 #include "util/slot_wal.h"
-#include "util/worker_lookup.h"
 #include "slots.h"
 #include "state/commit/wal_mark.h"
 
@@ -44,12 +43,9 @@
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/interrupt.h"
 #include "replication/slot.h"
 #include "storage/ipc.h"
-#include "tcop/tcopprot.h"
 #include "utils/builtins.h"
-#include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/pg_lsn.h"
 #include "utils/timestamp.h"
@@ -61,8 +57,6 @@
 #define ENTRIES_AHEAD 200000	 /* headroom for entries without a commit */
 #define ENTRIES_UNMERGED 10000	 /* entries without a barrier, while no consumer asks for one */
 #define ENTRIES_UNPUBLISHED 1000 /* entries with nothing for the consumer */
-
-PGDLLEXPORT void nodedb_slots_main(Datum arg);
 
 /* ---- mapping entries to LSNs ---- */
 
@@ -505,21 +499,8 @@ static void try_sync_slot(Slot *slot, MemoryContext context)
 
 /* ---- the process ---- */
 
-void nodedb_slots_main(Datum arg)
+void nodedb_slots_main(Oid database, MemoryContext context)
 {
-	MemoryContext context;
-
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	while (nodedb_shared == NULL ||
-		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
-		background_sleep(ROUND_MS);
-	databases_connect(DatumGetObjectId(arg));
-	background_settings();
-	/* Creating a slot waits for all running transactions to end. */
-	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb slots", ALLOCSET_DEFAULT_SIZES);
 	for (;; rounds++)
 	{
 		bool done = true;
@@ -528,12 +509,12 @@ void nodedb_slots_main(Datum arg)
 		MemoryContextReset(context);
 		if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING)
 		{
-			if (DatumGetObjectId(arg) == DATABASE_ID_HOME && !wal_reaches(ENTRIES_AHEAD))
+			if (database == DATABASE_ID_HOME && !wal_reaches(ENTRIES_AHEAD))
 				wal_lengthen();
 			(void) background_try(update_lsn_map, NULL, context);
 			pgstat_report_activity(STATE_RUNNING, "synchronizing replication slots");
 			done = background_try(read_slots, context, context);
-			if (done && n_slots == 0 && DatumGetObjectId(arg) != DATABASE_ID_HOME)
+			if (done && n_slots == 0 && database != DATABASE_ID_HOME)
 				proc_exit(0);
 			for (int i = 0; done && i < n_slots; i++)
 				try_sync_slot(&slots[i], context);
@@ -549,25 +530,14 @@ void nodedb_slots_main(Datum arg)
 bool slot_sync_start_if_needed(void)
 {
 	static BackgroundWorkerHandle *running = NULL;
-	pid_t pid;
 
 	if (wal_level < WAL_LEVEL_LOGICAL || databases_current_is_home() || !slots_exist())
 		return true;
-	if ((running != NULL && GetBackgroundWorkerPid(running, &pid) != BGWH_STOPPED) ||
-		worker_is_connected("nodedb slots"))
+	if (worker_is_running(&running) || worker_is_connected(WORKER_SLOTS))
 		return false;
 	session_internal(read_rows, CurrentMemoryContext);
 	if (n_slots == 0)
 		return true;
-	if (running != NULL)
-		pfree(running);
-	(void) databases_start_worker(databases_current_id(), "nodedb slots", "nodedb_slots_main", NULL,
-								  0, &running);
+	(void) worker_start(WORKER_SLOTS, databases_current_id(), &running);
 	return false;
-}
-
-void slot_sync_register(void)
-{
-	if (wal_level >= WAL_LEVEL_LOGICAL)
-		background_register("nodedb slots", "nodedb", "nodedb_slots_main", true);
 }

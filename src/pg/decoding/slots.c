@@ -232,7 +232,7 @@ static bool wakes_at_commit = false;
 static void wake_lease_worker(XactEvent event, void *arg)
 {
 	if (wakes_at_commit && event == XACT_EVENT_COMMIT)
-		database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+		database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		wakes_at_commit = false;
 }

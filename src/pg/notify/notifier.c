@@ -17,16 +17,11 @@
 #include "commands/async.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
-#include "tcop/tcopprot.h"
 #include "utils/fmgrprotos.h"
-#include "utils/guc.h"
 #include "utils/memutils.h"
 
 #define RETRY_MS 1000
-
-PGDLLEXPORT void nodedb_notifier_main(Datum arg);
 
 /* Send one transaction's notifications. Returns 0, or the SQLSTATE of the error. */
 static int send_notifications(const char *all, Size size, MemoryContext context)
@@ -68,23 +63,12 @@ static bool queue_is_full(void)
 		   NOTIFICATIONS_QUEUE_FULL;
 }
 
-void nodedb_notifier_main(Datum arg)
+void nodedb_notifier_main(Oid database, MemoryContext context)
 {
-	Oid database = DatumGetObjectId(arg);
-	MemoryContext context;
-
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(database);
-	background_settings();
-	/* A schema change that notifies holds PostgreSQL's queue lock until other nodes apply it. */
-	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	/* The notifier's transactions must not be replicated. */
 	apply_active = true;
 	if (database != DATABASE_ID_HOME)
-		database_worker_attach(DATABASE_WORKER_NOTIFIER, database);
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb notifier", ALLOCSET_DEFAULT_SIZES);
+		database_worker_attach(WORKER_NOTIFIER, database);
 	MemoryContextSwitchTo(context);
 	(void) database_worker_take_requests();
 	if (!notifications_attach())

@@ -11,6 +11,7 @@
 #include "backend_messages.h"
 
 #include "activity/mailbox.h"
+#include "state/worker/workers.h"
 #include "node/messages.h"
 
 #include "utils/timestamp.h"
@@ -115,17 +116,13 @@ static void expire_requests(int age_ms, bool refuse)
 static bool ensure_worker(void)
 {
 	TimestampTz now = GetCurrentTimestamp();
-	pid_t pid;
 
-	if ((worker != NULL && GetBackgroundWorkerPid(worker, &pid) != BGWH_STOPPED) ||
+	if (worker_is_running(&worker) ||
 		(now >= start_tried_at &&
 		 !TimestampDifferenceExceeds(start_tried_at, now, START_INTERVAL_MS)))
 		return true;
-	if (worker != NULL)
-		pfree(worker);
-	worker = NULL;
 	start_tried_at = now;
-	return raft_worker_start_helper("sessions", "nodedb_sessions_main", true, 0, &worker);
+	return worker_start(WORKER_SESSIONS, InvalidOid, &worker);
 }
 
 void backend_messages_turn(void)

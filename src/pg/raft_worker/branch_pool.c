@@ -86,17 +86,6 @@ static void dismiss_branch(PooledBranch *branch)
 static bool start_branch(int number, Oid database)
 {
 	BranchSlot *slot = &link_shared->branches[number];
-	BackgroundWorker worker = {.bgw_name = "nodedb branch",
-							   .bgw_type = "nodedb branch",
-							   .bgw_flags =
-								   BGWORKER_SHMEM_ACCESS | BGWORKER_BACKEND_DATABASE_CONNECTION,
-							   .bgw_start_time = BgWorkerStart_RecoveryFinished,
-							   .bgw_restart_time = BGW_NEVER_RESTART,
-							   .bgw_library_name = "nodedb",
-							   .bgw_function_name = "nodedb_branch_main",
-							   .bgw_main_arg = ObjectIdGetDatum(database)};
-	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext); /* for the handle */
-	bool started;
 
 	pg_atomic_init_u32(&slot->assigned, 0);
 	pg_atomic_init_u32(&slot->ended, 0);
@@ -106,15 +95,11 @@ static bool start_branch(int number, Oid database)
 	pg_atomic_init_u32(&slot->serving, 0);
 	pg_atomic_init_u32(&slot->pid, 0);
 	pg_atomic_init_u32(&slot->exited, 0);
-	memcpy(worker.bgw_extra, &number, sizeof(number));
 	pool[number] = (PooledBranch){.slot = slot, .database = database};
-	started = RegisterDynamicBackgroundWorker(&worker, &pool[number].handle);
-	MemoryContextSwitchTo(old);
-	if (started)
-		pool_end = Max(pool_end, number + 1);
-	else
-		database_workers_free_slots();
-	return started;
+	if (!worker_start_with(WORKER_BRANCH, database, &number, sizeof(number), &pool[number].handle))
+		return false;
+	pool_end = Max(pool_end, number + 1);
+	return true;
 }
 
 /* Free a slot for a waiting link, unless one is about to become free. */

@@ -25,7 +25,6 @@
 #include <signal.h>
 
 #include "miscadmin.h"
-#include "postmaster/bgworker.h"
 #include "utils/memutils.h"
 
 #define GATHERED_MAX 64 /* transactions; more are replayed in their turn */
@@ -100,9 +99,7 @@ static void forget(Gathered *g)
 
 static bool has_process(int i)
 {
-	pid_t pid;
-
-	return handles[i] != NULL && GetBackgroundWorkerPid(handles[i], &pid) != BGWH_STOPPED;
+	return worker_is_running(&handles[i]);
 }
 
 static bool start_process(int i)
@@ -112,7 +109,8 @@ static bool start_process(int i)
 	handles[i] = NULL;
 	nodedb_bulks[i].retired = false;
 	return !database_workers->starved &&
-		   raft_worker_start_helper("bulk applier", "nodedb_bulk_main", true, i, &handles[i]);
+		   worker_start_with(WORKER_BULK_APPLIER, nodedb_bulks[i].database, &(uint8){i}, 1,
+							 &handles[i]);
 }
 
 static bool is_early(const Gathered *g)

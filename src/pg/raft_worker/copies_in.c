@@ -31,6 +31,7 @@
 #include "postmaster/postmaster.h"
 #include "storage/proc.h"
 #include "state/applier/stuck.h"
+#include "state/worker/workers.h"
 #include "utils/backend_status.h"
 #include "utils/memutils.h"
 
@@ -273,8 +274,7 @@ static void begin_attempt(NdNodeId from, CopyStep step)
 	copy_begin(&copy_shared->in, from, step);
 	pg_atomic_write_u32(&copy_shared->in_state, COPY_IN_BEGUN);
 	copy_keep_memory(true);
-	if (make_slots() &&
-		raft_worker_start_helper("copy receiver", "nodedb_copy_receiver_main", true, 0, &receiver))
+	if (make_slots() && worker_start(WORKER_COPY_RECEIVER, InvalidOid, &receiver))
 		phase = BEGUN;
 	else
 		fail_attempt("no background worker is available (max_worker_processes)");
@@ -298,7 +298,6 @@ static bool resume_attempt(void)
 static void try_next_donor(void)
 {
 	const NodeMember *from;
-	pid_t pid;
 
 	/* A user has requested a copy again. */
 	if (has_stopped && copy_stopped(NULL, NULL) == COPY_FAILURE_NONE)
@@ -309,9 +308,8 @@ static void try_next_donor(void)
 	}
 	if (GetCurrentTimestamp() < next_try)
 		return;
-	if (receiver != NULL && GetBackgroundWorkerPid(receiver, &pid) != BGWH_STOPPED)
+	if (worker_is_running(&receiver))
 		return;
-	receiver = NULL;
 	if (!resumed)
 	{
 		resumed = true;
@@ -349,10 +347,8 @@ static void try_next_donor(void)
 static bool receiver_failed(void)
 {
 	CopyInState state = (CopyInState) pg_atomic_read_u32(&copy_shared->in_state);
-	pid_t pid;
 
-	if (state != COPY_IN_FAILED &&
-		(state == COPY_IN_SEALED || GetBackgroundWorkerPid(receiver, &pid) != BGWH_STOPPED))
+	if (state != COPY_IN_FAILED && (state == COPY_IN_SEALED || worker_is_running(&receiver)))
 		return false;
 	pg_read_barrier();
 	if (copy_shared->failure != COPY_FAILURE_NONE)
@@ -680,7 +676,6 @@ static void rebuild_if_diverged(void)
 static void check_leftovers(void)
 {
 	static bool cleaned = false;
-	BackgroundWorkerHandle *cleaner;
 
 	if (!leftovers_checked && access(COPY_INCOMING, F_OK) == 0)
 	{
@@ -701,8 +696,7 @@ static void check_leftovers(void)
 		return;
 	cleaned = true;
 	if (access(COPY_REPLACED, F_OK) == 0)
-		(void) raft_worker_start_helper("copy cleaner", "nodedb_copy_cleaner_main", false, 0,
-										&cleaner);
+		(void) worker_start(WORKER_COPY_CLEANER, InvalidOid, NULL);
 }
 
 static bool has_missing_entries(void)
@@ -719,10 +713,8 @@ static bool has_missing_entries(void)
  */
 static void stop_waiting_if_caught_up(void)
 {
-	pid_t pid;
-
 	if (!copy_shared->log_needs_copy || phase != CHOOSING || has_missing_entries() ||
-		(receiver != NULL && GetBackgroundWorkerPid(receiver, &pid) != BGWH_STOPPED))
+		worker_is_running(&receiver))
 		return;
 	copy_shared->log_needs_copy = false;
 	if (copy_shared->caller_pid != 0 || stuck_or_quarantined_as_diverged())
@@ -736,10 +728,8 @@ static void stop_waiting_if_caught_up(void)
 	ereport(LOG, (errmsg("nodedb: this node is catching up from the log, and no longer needs a "
 						 "copy of another node's tables")));
 	/* A partial copy would be resumed at the next start. A later attempt waits for the cleaner. */
-	receiver = NULL;
 	if (access(COPY_INCOMING, F_OK) == 0)
-		(void) raft_worker_start_helper("copy cleaner", "nodedb_copy_cleaner_main", false, true,
-										&receiver);
+		(void) worker_start_with(WORKER_COPY_CLEANER, InvalidOid, &(bool){true}, 1, &receiver);
 }
 
 void copy_in_turn(void)

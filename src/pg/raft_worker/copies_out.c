@@ -12,8 +12,8 @@
 #define FRESH_MS 30000 /* then accept an older checkpoint, as the tables are idle */
 
 #include "state/member/damage.h"
+#include "state/worker/workers.h"
 
-#include "postmaster/bgworker.h"
 #include "storage/dsm.h"
 #include "utils/memutils.h"
 
@@ -23,38 +23,12 @@ static NdGroupId seeding = 0;
 static uint64_t fresh = 0;
 static TimestampTz seeding_since = 0;
 
-static bool sender_runs(void)
-{
-	pid_t pid;
-
-	return sender != NULL && GetBackgroundWorkerPid(sender, &pid) != BGWH_STOPPED;
-}
-
 static const WireMember *find_member(NdNodeId node)
 {
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 		if (nodedb_shared->members[i].node == node && !nodedb_shared->members[i].leaving)
 			return &nodedb_shared->members[i];
 	return NULL;
-}
-
-static bool start_sender(void)
-{
-	BackgroundWorker worker;
-	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext); /* the handle: process life */
-	bool registered;
-
-	memset(&worker, 0, sizeof(worker));
-	worker.bgw_flags = BGWORKER_SHMEM_ACCESS | BGWORKER_BACKEND_DATABASE_CONNECTION;
-	worker.bgw_start_time = BgWorkerStart_RecoveryFinished;
-	worker.bgw_restart_time = BGW_NEVER_RESTART;
-	strlcpy(worker.bgw_name, "nodedb copy sender", BGW_MAXLEN);
-	strlcpy(worker.bgw_type, "nodedb copy sender", BGW_MAXLEN);
-	strlcpy(worker.bgw_library_name, "nodedb_worker", BGW_MAXLEN);
-	strlcpy(worker.bgw_function_name, "nodedb_copy_sender_main", BGW_MAXLEN);
-	registered = RegisterDynamicBackgroundWorker(&worker, &sender);
-	MemoryContextSwitchTo(old);
-	return registered;
 }
 
 /*
@@ -80,7 +54,7 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 
 	if (to == NULL || to->node == nodedb_shared->self)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "it does not know the requesting node");
-	else if (sender_runs() && same)
+	else if (worker_is_running(&sender) && same)
 		copy_answer(request_id, m, WIRE_COPY_OK, "");
 	else if (m->total > 0)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "the copy is no longer in progress");
@@ -90,7 +64,7 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "its own tables are not up to date");
 	else if (damage_table_count() > 0)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "it has damaged tables");
-	else if (sender_runs())
+	else if (worker_is_running(&sender))
 		copy_answer(request_id, m, WIRE_COPY_LATER, "it is sending a copy to another node");
 	else if ((stopped = frozen_group_reason()) != NULL)
 		copy_answer(request_id, m, WIRE_COPY_OVER, stopped);
@@ -100,7 +74,7 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 		strlcpy(copy_shared->out_address, to->address, sizeof(copy_shared->out_address));
 		pg_atomic_write_u32(&copy_shared->seed_state, COPY_SEED_NONE);
 		copy_begin(&copy_shared->out, to->node, COPY_CHECKPOINT);
-		if (start_sender())
+		if (worker_start(WORKER_COPY_SENDER, InvalidOid, &sender))
 			copy_answer(request_id, m, WIRE_COPY_OK, "");
 		else
 		{

@@ -16,7 +16,6 @@
 #include "state/worker/database_workers.h"
 #include "state/member/databases.h"
 #include "locks/shared.h"
-#include "state/applier/parallel_appliers.h"
 #include "worker.h"
 #include "state/worker/worker_slots.h"
 
@@ -43,16 +42,6 @@ typedef struct Launch
 	uint64 retry_at;
 	uint64 yield_asked_at; /* 0: not asked */
 } Launch;
-
-static const struct
-{
-	const char *name;
-	const char *function;
-} kinds[] = {
-	[DATABASE_WORKER_APPLIER] = {"applier", "nodedb_applier_main"},
-	[DATABASE_WORKER_LEASES] = {"leases", "nodedb_lease_worker_main"},
-	[DATABASE_WORKER_NOTIFIER] = {"notifier", "nodedb_notifier_main"},
-};
 
 static Launch *launches = NULL; /* process life, like the next */
 static HTAB *changed = NULL;	/* databases with commits since their last periodic tasks */
@@ -105,7 +94,7 @@ static void request_periodic_tasks(void)
 	hash_seq_init(&scan, changed);
 	while ((database = hash_seq_search(&scan)) != NULL)
 	{
-		database_workers_wake(DATABASE_WORKER_LEASES, *database, DATABASE_WORK_PERIODIC);
+		database_workers_wake(WORKER_LEASES, *database, DATABASE_WORK_PERIODIC);
 		(void) hash_search(changed, database, HASH_REMOVE, NULL);
 	}
 }
@@ -113,7 +102,7 @@ static void request_periodic_tasks(void)
 static int find_applier(Oid database)
 {
 	for (uint32 i = 1; i < database_workers->end; i++)
-		if (read_entry(i).kind == DATABASE_WORKER_APPLIER && read_entry(i).database == database)
+		if (read_entry(i).kind == WORKER_APPLIER && read_entry(i).database == database)
 			return (int) i;
 	return -1;
 }
@@ -167,12 +156,9 @@ static void reap_worker(uint32 i)
 	DatabaseWorker *worker = &database_workers->entries[i];
 	bool failed;
 	bool interrupted;
-	pid_t pid;
 
-	if (launches[i].handle == NULL ||
-		GetBackgroundWorkerPid(launches[i].handle, &pid) != BGWH_STOPPED)
+	if (launches[i].handle == NULL || worker_is_running(&launches[i].handle))
 		return;
-	pfree(launches[i].handle);
 	running--;
 	SpinLockAcquire(&database_workers->lock);
 	worker->launched = false;
@@ -183,8 +169,7 @@ static void reap_worker(uint32 i)
 	SpinLockRelease(&database_workers->lock);
 	launches[i] = (Launch){0};
 	if (interrupted)
-		launches[i].retry_at =
-			clock_ms + (worker->kind == DATABASE_WORKER_APPLIER ? RETRY_MS : RESTART_MS);
+		launches[i].retry_at = clock_ms + (worker->kind == WORKER_APPLIER ? RETRY_MS : RESTART_MS);
 	/* The home applier checks whether the database is gone. */
 	if (failed)
 		database_workers_wake_applier(DATABASE_ID_HOME);
@@ -223,24 +208,20 @@ static int64 eviction_cost(const DatabaseWorker *worker)
 		return worker->idle_since;
 	if (worker->holds_locks)
 		return PG_INT64_MAX - 1;
-	return PG_INT64_MAX - (worker->kind == DATABASE_WORKER_APPLIER ? 3 : 2);
+	return PG_INT64_MAX - (worker->kind == WORKER_APPLIER ? 3 : 2);
 }
 
 /* Some kinds of workers are optional, and an applier finishes a worker's commit. */
 static bool is_dispensable(const PGPROC *proc)
 {
-	const char *type = GetBackgroundWorkerTypeByPid(proc->pid);
+	WorkerKind kind = worker_kind_of(proc->pid);
 	NodedbSlot *slot;
 
-	if (type == NULL || strncmp(type, "nodedb ", strlen("nodedb ")) != 0 || pg_backend(proc) < 0)
-		return false;
-	if (strcmp(type, PARALLEL_WORKER_TYPE) == 0)
-		return true;
-	if (strcmp(type, "nodedb bulk applier") == 0 || strcmp(type, "nodedb queue worker") == 0)
-		return true;
 	/* A permanent worker would keep its slot. */
-	if (strcmp(type, "nodedb leases") == 0 || strcmp(type, "nodedb slots") == 0)
+	if (kind == WORKER_NONE || worker_rows[kind].restart != RESTART_NEVER || pg_backend(proc) < 0)
 		return false;
+	if (kind == WORKER_PARALLEL_APPLIER || kind == WORKER_BULK_APPLIER || kind == WORKER_LOCK_QUEUE)
+		return true;
 	slot = &nodedb_slots[pg_backend(proc)];
 	return slot->pid == proc->pid && (slot->kind == ENTRY_TXN || slot->kind == ENTRY_MARKER) &&
 		   slot_state(pg_atomic_read_u64(&slot->word)) == SLOT_GRANTED;
@@ -300,7 +281,8 @@ static void make_room(int urgent, bool for_urgent)
 static void dismiss_idle_workers(int urgent)
 {
 	for (uint32 i = 1; i < database_workers->end; i++)
-		if (launches[i].handle != NULL && (int) i != urgent && read_entry(i).idle_since != 0)
+		if (launches[i].handle != NULL && (int) i != urgent && launches[i].yield_asked_at == 0 &&
+			read_entry(i).idle_since != 0)
 			ask_to_yield(i);
 }
 
@@ -338,8 +320,7 @@ static bool start_worker(uint32 i, bool is_urgent)
 	worker->connected = worker->must_yield = worker->holds_locks = false;
 	worker->idle_since = 0;
 	SpinLockRelease(&database_workers->lock);
-	if (!raft_worker_start_helper(kinds[worker->kind].name, kinds[worker->kind].function, true,
-								  (int) worker->database, &launches[i].handle))
+	if (!worker_start(worker->kind, worker->database, &launches[i].handle))
 		return false;
 	worker->launched = true;
 	running++;

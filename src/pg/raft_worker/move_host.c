@@ -13,7 +13,7 @@
 #include "move_host.h"
 
 #include "state/replica/automatic_moves.h"
-#include "state/worker/database_workers.h"
+#include "state/worker/workers.h"
 #include "move_reports.h"
 #include "state/replica/move_state.h"
 #include "node/recovery/recovery.h"
@@ -273,14 +273,11 @@ static void serve_mover(void)
 static void start_mover_if_needed(uint64 now_ms)
 {
 	bool needed = false;
-	pid_t pid;
 
 	if (mover != NULL)
 	{
-		if (GetBackgroundWorkerPid(mover, &pid) != BGWH_STOPPED)
+		if (worker_is_running(&mover))
 			return;
-		pfree(mover);
-		mover = NULL;
 		stop_journal();
 	}
 	for (NdGroupId group = 2; !needed && group < raft_worker_groups(); group++)
@@ -289,11 +286,7 @@ static void start_mover_if_needed(uint64 now_ms)
 		pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
 		return;
 	restart_at = now_ms + RESTART_MS;
-	if (!raft_worker_start_helper("replica mover", "nodedb_mover_main", true, 0, &mover))
-	{
-		mover = NULL;
-		database_workers_free_slots();
-	}
+	(void) worker_start(WORKER_MOVER, InvalidOid, &mover);
 }
 
 bool move_host_turn(uint64 now_ms)

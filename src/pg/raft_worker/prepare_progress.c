@@ -11,8 +11,8 @@
  * 2. A wrong verdict only leaves the node out of one preparation.
  */
 #include "prepare.h"
+#include "state/worker/workers.h"
 
-#include "postmaster/bgworker.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "utils/array.h"
@@ -36,10 +36,9 @@ uint64 prepare_progress_cpu_ns(int pid)
 
 static bool is_applier(int pid)
 {
-	const char *type = GetBackgroundWorkerTypeByPid(pid);
+	WorkerKind kind = worker_kind_of(pid);
 
-	return type != NULL &&
-		   (strcmp(type, "nodedb applier") == 0 || strcmp(type, "nodedb bulk applier") == 0);
+	return kind == WORKER_APPLIER || kind == WORKER_BULK_APPLIER;
 }
 
 static bool waits_for_session(int pid)

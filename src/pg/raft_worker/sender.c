@@ -31,15 +31,12 @@
 #include "commands/dbcommands_xlog.h"
 #include "commands/tablespace.h"
 #include "miscadmin.h"
-#include "postmaster/bgworker.h"
 #include "postmaster/bgwriter.h"
-#include "postmaster/interrupt.h"
 #include "replication/slot.h"
 #include "storage/fd.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
-#include "tcop/tcopprot.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/wait_event.h"
@@ -50,8 +47,6 @@
 #define SLOT_NAME "nodedb_copy"
 #define ROOM_SEGMENTS 16 /* abort if fewer WAL segments fit on the disk ... */
 #define KEPT_SEGMENTS 4	 /* ... and the copy retains at least this many */
-
-PGDLLEXPORT void nodedb_copy_sender_main(Datum arg);
 
 typedef struct Message
 {
@@ -514,13 +509,8 @@ static void at_exit(int code, Datum arg)
 	transport = NULL;
 }
 
-void nodedb_copy_sender_main(Datum arg)
+void nodedb_copy_sender_main(Oid database, MemoryContext context)
 {
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	/* Connect to no database. The sender only needs to read pg_database. */
-	background_connect(NULL);
 	before_shmem_exit(at_exit, (Datum) 0);
 	copy_keep_memory(true);
 	PG_TRY();

@@ -42,6 +42,7 @@
 #include "state/member/listen_address.h"
 #include "state/member/zone.h"
 #include "state/member/membership.h"
+#include "state/worker/workers.h"
 #include "wait.h"
 
 #include <fcntl.h>
@@ -52,7 +53,6 @@
 #include "access/xlog.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
 #include "postmaster/postmaster.h"
 #include "storage/ipc.h"
@@ -66,8 +66,6 @@ PG_MODULE_MAGIC;
 
 #define RETRY_MS 2000			/* between two attempts to start */
 #define SAY_AGAIN_MS 60000		/* ... of which the log tells again after so long */
-
-PGDLLEXPORT void nodedb_raft_worker_main(Datum arg);
 
 RaftWorker	rw;
 
@@ -233,46 +231,12 @@ groups_in_store(void)
 static BackgroundWorkerHandle *applier_handle = NULL;
 static BackgroundWorkerHandle *guard_handle = NULL;
 
-bool
-raft_worker_start_helper(const char *name, const char *function, bool connects, int number, BackgroundWorkerHandle **handle)
-{
-	BackgroundWorker worker;
-	MemoryContext old;
-	bool		registered;
-
-	memset(&worker, 0, sizeof(worker));
-	worker.bgw_flags = BGWORKER_SHMEM_ACCESS | (connects ? BGWORKER_BACKEND_DATABASE_CONNECTION : 0);
-	worker.bgw_start_time = BgWorkerStart_RecoveryFinished;
-	/* Not PostgreSQL but mind_helpers() starts it again: after a crash of a backend PostgreSQL would, and then our successor a second one. */
-	worker.bgw_restart_time = BGW_NEVER_RESTART;
-	snprintf(worker.bgw_name, BGW_MAXLEN, "nodedb %s", name);
-	snprintf(worker.bgw_type, BGW_MAXLEN, "nodedb %s", name);
-	strlcpy(worker.bgw_library_name, "nodedb", BGW_MAXLEN);
-	strlcpy(worker.bgw_function_name, function, BGW_MAXLEN);
-	worker.bgw_main_arg = Int32GetDatum(number);
-	old = MemoryContextSwitchTo(TopMemoryContext);	/* the handle: process life */
-	registered = RegisterDynamicBackgroundWorker(&worker, handle);
-	MemoryContextSwitchTo(old);
-	return registered;
-}
-
-static bool
-start_needed(const char *name, const char *function, bool connects, BackgroundWorkerHandle **handle)
-{
-	pid_t		pid;
-
-	if (*handle != NULL && GetBackgroundWorkerPid(*handle, &pid) != BGWH_STOPPED)
-		return true;
-	*handle = NULL;
-	return raft_worker_start_helper(name, function, connects, 0, handle);
-}
-
 /* Applier and guard run as long as the node does: start those that do not. Parallel queries may have all slots for a while: called each second, this tries again. */
 static void
 mind_helpers(void)
 {
-	bool		applier = start_needed("applier", "nodedb_applier_main", true, &applier_handle) && !launcher_is_starved();
-	bool		guard = start_needed("guard", "nodedb_guard_main", false, &guard_handle);
+	bool		applier = (worker_is_running(&applier_handle) || worker_start(WORKER_APPLIER, InvalidOid, &applier_handle)) && !launcher_is_starved();
+	bool		guard = worker_is_running(&guard_handle) || worker_start(WORKER_GUARD, InvalidOid, &guard_handle);
 	bool		missing = !applier || !guard;
 
 	if (missing && !pg_atomic_read_u32(&nodedb_health->no_worker))
@@ -743,7 +707,7 @@ until(uint64 moment, uint64 now, long timeout)
 }
 
 static void
-loop(void)
+loop(MemoryContext message_context)
 {
 	WaitEventSet *set = wait_set();
 	uint32		set_transport = rw.transport_number;
@@ -757,7 +721,6 @@ loop(void)
 	uint64		linger_end = 0;
 	bool		awaited = false;
 	bool		more = false;	/* the node was not through with what there was */
-	MemoryContext message_context = AllocSetContextCreate(TopMemoryContext, "nodedb raft worker", ALLOCSET_DEFAULT_SIZES);
 
 	MemoryContextSwitchTo(message_context);
 	while (!ShutdownRequestPending)
@@ -992,11 +955,8 @@ warn_of_settings(void)
 }
 
 void
-nodedb_raft_worker_main(Datum arg)
+nodedb_raft_worker_main(Oid database, MemoryContext context)
 {
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
-	BackgroundWorkerUnblockSignals();
 	/* A successor of one that gave out tickets: let PostgreSQL begin anew, with fresh shared memory. */
 	if (nodedb_shared->raft_started)
 		proc_exit(2);
@@ -1021,7 +981,7 @@ nodedb_raft_worker_main(Datum arg)
 		warn_of_settings();
 		start_patiently();
 		if (!ShutdownRequestPending)	/* otherwise nothing may have been started */
-			loop();
+			loop(context);
 	}
 	PG_CATCH();
 	{

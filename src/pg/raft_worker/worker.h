@@ -48,8 +48,6 @@ extern NdStatus raft_worker_open_store(char *error, Size size);
 /* Sets the formats that depend on this host, and not on the core. */
 extern void raft_worker_add_formats(WireFormats *formats);
 extern void raft_worker_start_node(const WireMember *seeds, uint32 n_seeds);	/* identity is in rw; ereports */
-/* False: there is no room for one more worker. */
-extern bool raft_worker_start_helper(const char *name, const char *function, bool connects, int number, BackgroundWorkerHandle **handle);
 extern void raft_worker_log(void *ctx, int level, const char *text);
 extern Transport *raft_worker_connect(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *listen);
 extern void raft_worker_disconnect(void);	/* NULL is fine */

@@ -246,7 +246,7 @@ table_drop_database(Oid database_oid)
 void
 table_wake_worker(Oid database)
 {
-	database_workers_wake(DATABASE_WORKER_LEASES, database, DATABASE_WORK_ANY);
+	database_workers_wake(WORKER_LEASES, database, DATABASE_WORK_ANY);
 }
 
 void

@@ -35,7 +35,7 @@ static bool has_key(const EntryKey *keys, uint32 count, uint64 hash, bool table_
 
 bool commit_tables_refused(const TxnPart *parts, uint32 n, const Verdict *verdict)
 {
-	/* The workers of background.c do not wait for locks, and try again later. */
+	/* A worker with a lock_timeout (worker_list.h) does not wait, and tries again later. */
 	if (AmBackgroundWorkerProcess() && LockTimeout > 0)
 		return false;
 	if (lock_owner_policy() != LOCK_POLICY_WAIT ||

@@ -32,14 +32,11 @@
 #include "catalog/pg_class.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/lmgr.h"
 #include "storage/procarray.h"
-#include "tcop/tcopprot.h"
 #include "utils/fmgroids.h"
-#include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
@@ -49,8 +46,6 @@
 #define PASSES_MAX 20			/* ... or it does not get nearer */
 #define PASS_EVERY_MS 500		/* while the others are waited for; and no more than a fifth of the time */
 #define POLL_MS 50
-
-PGDLLEXPORT void nodedb_shard_builder_main(Datum arg);
 
 /* ---- shared state ---- */
 
@@ -86,7 +81,7 @@ ddl_shards_set_phase(ShardsPhase phase)
 	SpinLockAcquire(&shards_shared->lock);
 	shards_shared->phase = phase;
 	SpinLockRelease(&shards_shared->lock);
-	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 }
 
 static bool
@@ -119,7 +114,7 @@ at_exit(int code, Datum arg)
 	if (shards_shared->phase != SHARDS_FAILED && shards_shared->phase != SHARDS_DONE)
 		shards_shared->phase = SHARDS_IDLE;
 	SpinLockRelease(&shards_shared->lock);
-	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	forget_files();
 }
 
@@ -350,16 +345,11 @@ try_build(const ShardsJob *job, MemoryContext context, bool last)
 }
 
 void
-nodedb_shard_builder_main(Datum arg)
+nodedb_shard_builder_main(Oid database, MemoryContext context)
 {
-	MemoryContext context;
 	ShardsJob	job;
 	bool		first;
 
-	pqsignal(SIGTERM, die);
-	pqsignal(SIGINT, StatementCancelHandler);	/* the guard, and whoever does not want it any more */
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DatumGetObjectId(arg));
 	SpinLockAcquire(&shards_shared->lock);
 	first = shards_shared->pid == 0;
 	if (first)
@@ -372,15 +362,6 @@ nodedb_shard_builder_main(Datum arg)
 	if (!first)
 		proc_exit(0);
 	before_shmem_exit(at_exit, (Datum) 0);
-	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("idle_in_transaction_session_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("default_transaction_isolation", "read committed", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("default_tablespace", "", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("synchronous_commit", "off", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("nodedb.replicate_ddl", "off", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("nodedb.read_consistency", "local", PGC_SUSET, PGC_S_OVERRIDE);
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb shard builder", ALLOCSET_DEFAULT_SIZES);
 	MemoryContextSwitchTo(context);
 	drop_leftovers();
 	if (job.session[0] != '\0')
@@ -395,5 +376,4 @@ nodedb_shard_builder_main(Datum arg)
 		forget_files();
 		drop_leftovers();
 	}
-	proc_exit(0);
 }

@@ -32,7 +32,6 @@
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
 #include "storage/bufmgr.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
@@ -74,7 +73,7 @@ xact_callback(XactEvent event, void *arg)
 	if (shards_shared->want_pid == MyProcPid)
 		shards_shared->want_pid = 0;
 	SpinLockRelease(&shards_shared->lock);
-	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 }
 
 /* To be copied. */
@@ -114,7 +113,7 @@ ask(Wait *w)
 	}
 	SpinLockRelease(&shards_shared->lock);
 	if (free)
-		database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+		database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	return free;
 }
 
@@ -319,7 +318,7 @@ start(const ShardsJob *job, BackgroundWorkerHandle **running)
 		return;
 	}
 	restarts_count(&restarts, job->session);
-	if (!databases_start_worker(databases_current_id(), "nodedb shard builder", "nodedb_shard_builder_main", NULL, 0, running))
+	if (!worker_start(WORKER_SHARD_BUILDER, databases_current_id(), running))
 	{
 		fail_job("no background worker is free to prepare shards");
 		ereport(LOG,
@@ -371,7 +370,6 @@ ddl_start_shard_builder(void)
 	static TimestampTz published = 0;
 	Mind		m = {0};
 	ShardsShared now;
-	pid_t		pid;
 	bool		over;
 
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
@@ -388,7 +386,7 @@ ddl_start_shard_builder(void)
 	if (m.job.session[0] == '\0' && m.mine.session[0] == '\0' && !m.leftovers && now.pid == 0)
 		return true;
 	mind_owner(&m);
-	over = (running == NULL || GetBackgroundWorkerPid(running, &pid) == BGWH_STOPPED) && now.pid == 0;
+	over = !worker_is_running(&running) && now.pid == 0;
 	if (!over && strcmp(now.job.session, m.job.session) != 0)
 		end(&m.job);
 	else if (over && m.job.session[0] != '\0')

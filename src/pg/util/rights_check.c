@@ -43,9 +43,7 @@ void rights_work_for(Oid owner)
 
 static bool is_nodedb_worker(void)
 {
-	return MyBgworkerEntry != NULL &&
-		   (strcmp(MyBgworkerEntry->bgw_library_name, "nodedb") == 0 ||
-			strcmp(MyBgworkerEntry->bgw_library_name, "nodedb_worker") == 0);
+	return MyBgworkerEntry != NULL && strcmp(MyBgworkerEntry->bgw_library_name, "nodedb") == 0;
 }
 
 static bool is_unswitched_worker(void)

@@ -20,14 +20,8 @@
 #include "access/xact.h"
 #include "commands/dbcommands.h"
 #include "pgstat.h"
-#include "storage/ipc.h"
 #include "storage/lock.h"
-#include "tcop/tcopprot.h"
-#include "utils/guc.h"
-#include "utils/memutils.h"
 #include "utils/syscache.h"
-
-PGDLLEXPORT void nodedb_database_cleanup_main(Datum arg);
 
 static bool wanted_at_commit = false;
 
@@ -85,36 +79,25 @@ static bool drop_leftover(void *arg)
 	return true;
 }
 
-void nodedb_database_cleanup_main(Datum arg)
+void nodedb_database_cleanup_main(Oid database, MemoryContext context)
 {
 	List *leftovers;
 	ListCell *cell;
 
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DATABASE_ID_HOME);
-	background_settings();
-	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
 	pgstat_report_activity(STATE_RUNNING, "removing the files of dropped databases");
 	background_begin();
-	MemoryContextSwitchTo(TopMemoryContext); /* the worker exits after one pass */
+	MemoryContextSwitchTo(context);
 	leftovers = find_leftovers();
 	background_commit();
 	foreach (cell, leftovers)
-		(void) background_try(drop_leftover, &lfirst_oid(cell), TopMemoryContext);
-	proc_exit(0);
+		(void) background_try(drop_leftover, &lfirst_oid(cell), context);
 }
 
 /* ---- starting it ---- */
 
-static bool start_worker(void)
-{
-	return background_start("nodedb database cleanup", "nodedb_database_cleanup_main", NULL);
-}
-
 bool database_cleanup_start(void)
 {
-	return find_leftovers() == NIL || start_worker();
+	return find_leftovers() == NIL || worker_start(WORKER_DATABASE_CLEANUP, DATABASE_ID_HOME, NULL);
 }
 
 void database_cleanup_at_commit(void)
@@ -125,7 +108,7 @@ void database_cleanup_at_commit(void)
 static void xact_callback(XactEvent event, void *arg)
 {
 	if (event == XACT_EVENT_COMMIT && wanted_at_commit)
-		(void) start_worker();
+		(void) worker_start(WORKER_DATABASE_CLEANUP, DATABASE_ID_HOME, NULL);
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		wanted_at_commit = false;
 }

@@ -9,12 +9,12 @@
 #include "activity/backends.h"
 #include "internal.h"
 #include "shmem.h"
+#include "state/worker/workers.h"
 
 #include "catalog/pg_type_d.h"
 #include "commands/dbcommands.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
-#include "postmaster/bgworker.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
@@ -46,18 +46,13 @@ static int connected_pid(const PGPROC *proc, Oid database)
 	return BackendPidGetProc(pid) == proc ? pid : 0;
 }
 
-static bool is_own_worker(const char *type)
-{
-	return type != NULL && strncmp(type, "nodedb ", strlen("nodedb ")) == 0;
-}
-
 bool database_has_workers(Oid database)
 {
 	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
 	{
 		int pid = connected_pid(&ProcGlobal->allProcs[i], database);
 
-		if (pid != 0 && is_own_worker(GetBackgroundWorkerTypeByPid(pid)))
+		if (pid != 0 && worker_kind_of(pid) != WORKER_NONE)
 			return true;
 	}
 	return false;
@@ -76,7 +71,8 @@ static List *find_sessions(Oid database)
 		const char *type = session->backend_type != NULL ? session->backend_type : "";
 
 		if ((session->node == nodedb_shared->self && session->pid == MyProcPid) ||
-			is_own_worker(type) || strcmp(type, GetBackendTypeDesc(B_AUTOVAC_WORKER)) == 0)
+			worker_kind_named(type) != WORKER_NONE ||
+			strcmp(type, GetBackendTypeDesc(B_AUTOVAC_WORKER)) == 0)
 			sessions = foreach_delete_current(sessions, cell);
 	}
 	return sessions;

@@ -35,6 +35,7 @@
 #include "session/session.h"
 #include "shmem.h"
 #include "stop_event.h"
+#include "state/worker/background.h"
 
 #include "access/xact.h"
 #include "catalog/pg_authid.h"
@@ -43,7 +44,6 @@
 #include "libpq/pqmq.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
 #include "storage/dsm.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
@@ -95,19 +95,10 @@ bool ddl_is_relayed(PlannedStmt *pstmt)
 static void start_worker(RoleRelay *f)
 {
 	TimestampTz began = GetCurrentTimestamp();
-	BackgroundWorker worker;
+	dsm_handle handle = dsm_segment_handle(f->segment);
 
-	memset(&worker, 0, sizeof(worker));
-	worker.bgw_flags = BGWORKER_SHMEM_ACCESS | BGWORKER_BACKEND_DATABASE_CONNECTION;
-	worker.bgw_start_time = BgWorkerStart_RecoveryFinished;
-	worker.bgw_restart_time = BGW_NEVER_RESTART;
-	worker.bgw_main_arg = UInt32GetDatum(dsm_segment_handle(f->segment));
-	worker.bgw_notify_pid = MyProcPid;
-	strlcpy(worker.bgw_name, "nodedb role commands", BGW_MAXLEN);
-	strlcpy(worker.bgw_type, "nodedb role commands", BGW_MAXLEN);
-	strlcpy(worker.bgw_library_name, "nodedb", BGW_MAXLEN);
-	strlcpy(worker.bgw_function_name, "nodedb_role_worker_main", BGW_MAXLEN);
-	while (!RegisterDynamicBackgroundWorker(&worker, &f->worker))
+	while (
+		!worker_start_with(WORKER_ROLE_COMMANDS, InvalidOid, &handle, sizeof(handle), &f->worker))
 	{
 		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
 			ereport(
@@ -116,10 +107,7 @@ static void start_worker(RoleRelay *f)
 				 errmsg("no background worker is free to change roles on every node"),
 				 errhint("Try again, increase max_worker_processes, or connect to database \"%s\".",
 						 nodedb_database)));
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, SLOT_POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		background_sleep(SLOT_POLL_MS);
 	}
 }
 
@@ -267,6 +255,8 @@ void ddl_role_relay_reserve(void)
 void ddl_role_relay_release(void)
 {
 	dsm_detach(relay->segment);
+	if (relay->worker != NULL)
+		pfree(relay->worker);
 	relay = NULL;
 }
 

@@ -27,12 +27,9 @@
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
 #include "storage/dsm.h"
-#include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/shm_mq.h"
-#include "tcop/tcopprot.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -42,7 +39,7 @@
 #define TURN_TIMEOUT_MS 2000
 #define POLL_MS 1000
 
-PGDLLEXPORT void nodedb_role_worker_main(Datum arg);
+PGDLLEXPORT void nodedb_role_worker_prepare(void);
 
 static shm_mq_handle *requests = NULL;
 static shm_mq_handle *replies = NULL;
@@ -239,8 +236,10 @@ static void handle_request(StringInfo request)
 	PG_END_TRY();
 }
 
-static void attach_queues(dsm_segment *segment)
+/* The queues come first, so that the session receives an error of the connection too. */
+void nodedb_role_worker_prepare(void)
 {
+	dsm_segment *segment = worker_attach_segment();
 	shm_mq *from = dsm_segment_address(segment);
 	shm_mq *to = (shm_mq *) ((char *) from + RELAY_QUEUE_BYTES);
 
@@ -251,30 +250,10 @@ static void attach_queues(dsm_segment *segment)
 	pq_redirect_to_shm_mq(segment, replies);
 }
 
-void nodedb_role_worker_main(Datum arg)
+void nodedb_role_worker_main(Oid database, MemoryContext context)
 {
-	dsm_segment *segment;
-	MemoryContext context;
 	StringInfoData request;
 
-	pqsignal(SIGTERM, die);
-	pqsignal(SIGINT, StatementCancelHandler);
-	BackgroundWorkerUnblockSignals();
-	segment = dsm_attach(DatumGetUInt32(arg));
-	if (segment == NULL)
-		proc_exit(0); /* the session is gone */
-	attach_queues(segment);
-
-	background_connect(nodedb_database);
-	/* The session logs the errors. */
-	SetConfigOption("log_min_messages", "fatal", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("statement_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("client_encoding", GetDatabaseEncodingName(), PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("default_transaction_isolation", "read committed", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("default_transaction_read_only", "off", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("nodedb.replicate_ddl", "on", PGC_SUSET, PGC_S_OVERRIDE);
-	context =
-		AllocSetContextCreate(TopMemoryContext, "nodedb role commands", ALLOCSET_DEFAULT_SIZES);
 	for (;;)
 	{
 		/* A cancel that arrives now was meant for the previous request. */
@@ -291,5 +270,4 @@ void nodedb_role_worker_main(Datum arg)
 	}
 	if (IsTransactionState())
 		AbortCurrentTransaction();
-	proc_exit(0);
 }

@@ -831,5 +831,5 @@ void ddl_roles_republish(Node *stmt)
 {
 	if (ddl_is_of_server(stmt) && ddl_is_member() && !databases_current_is_home() &&
 		databases_current_is_replicated())
-		database_workers_wake(DATABASE_WORKER_LEASES, DATABASE_ID_HOME, DATABASE_WORK_PERIODIC);
+		database_workers_wake(WORKER_LEASES, DATABASE_ID_HOME, DATABASE_WORK_PERIODIC);
 }

@@ -10,15 +10,12 @@
  */
 #include "operate/compare/compare.h"
 
-#include "state/member/databases.h"
 #include "state/worker/background.h"
 #include "shmem.h"
 
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
-#include "tcop/tcopprot.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
@@ -29,8 +26,6 @@
 #define AGAIN_MS 1000
 #define IDLE_PASSES_MAX 5
 #define LAST_STEPS 2 /* after the last range: one to read it and one to compare it */
-
-PGDLLEXPORT void nodedb_compare_coordinator_main(Datum arg);
 
 /* A range that not all nodes are known to have compared. */
 typedef struct OpenRange
@@ -205,25 +200,13 @@ static void end_stretch(Coordinator *c)
 
 /* ---- the process ---- */
 
-static void at_exit(int code, Datum arg)
-{
-	worker_leave(&compare_state()->coordinator_pid);
-}
-
-void nodedb_compare_coordinator_main(Datum arg)
+void nodedb_compare_coordinator_main(Oid database, MemoryContext context)
 {
 	Coordinator *c = MemoryContextAllocZero(TopMemoryContext, sizeof(Coordinator));
 	int last = 0;
 
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DatumGetObjectId(arg));
-	if (!worker_claim(&compare_state()->coordinator_pid))
-		proc_exit(0);
-	before_shmem_exit(at_exit, (Datum) 0);
-	background_settings();
-	c->context = AllocSetContextCreate(TopMemoryContext, "nodedb comparer", ALLOCSET_DEFAULT_SIZES);
+	worker_claim_or_exit(&compare_state()->coordinator_pid);
+	c->context = context;
 	pgstat_report_activity(STATE_RUNNING, "comparing the tables of all nodes");
 	while (last < LAST_STEPS)
 	{
@@ -245,5 +228,4 @@ void nodedb_compare_coordinator_main(Datum arg)
 	}
 	worker_leave(&compare_state()->coordinator_pid);
 	compare_wake(NULL); /* for the queue of other databases */
-	proc_exit(0);
 }

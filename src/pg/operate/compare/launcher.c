@@ -82,11 +82,6 @@ static bool requested_recently(void)
 									   GetCurrentTimestamp(), ASKED_MS);
 }
 
-static void start_worker(const char *name, const char *function)
-{
-	(void) databases_start_worker(databases_current_id(), name, function, NULL, 0, NULL);
-}
-
 /* If no background worker is available, this retries at the next turn or after a minute. */
 static bool start_workers(void)
 {
@@ -96,7 +91,7 @@ static bool start_workers(void)
 	/* A node answers votes whatever its nodedb.compare_rate is. */
 	if (pg_atomic_exchange_u32(&compare_state()->reader_wanted, 0) != 0 &&
 		compare_state()->reader_pid == 0)
-		start_worker("nodedb reader", "nodedb_compare_reader_main");
+		(void) worker_start(WORKER_READER, databases_current_id(), NULL);
 	if (nodedb_compare_rate == 0 ||
 		!OidIsValid(get_relname_relid("comparison", nodedb_schema_oid())))
 		return true;
@@ -105,7 +100,7 @@ static bool start_workers(void)
 		return !requested_recently();
 	if (compare_state()->reader_pid == 0 &&
 		pg_atomic_exchange_u64(&compare_state()->missed_turn, 0) != 0)
-		start_worker("nodedb reader", "nodedb_compare_reader_main");
+		(void) worker_start(WORKER_READER, databases_current_id(), NULL);
 	if (compare_state()->coordinator_pid != 0)
 		return !replicas_are_partial() || !requested_recently();
 	if (replicas_are_partial())
@@ -113,7 +108,7 @@ static bool start_workers(void)
 	if (!due && leads)
 		session_internal(check_round_due, &due);
 	if (due)
-		start_worker("nodedb comparer", "nodedb_compare_coordinator_main");
+		(void) worker_start(WORKER_COMPARER, databases_current_id(), NULL);
 	if (!leads)
 		return due || !replicas_are_partial() || !requested_recently();
 	return queue_start_if_needed() && (due || !requested_recently());

@@ -19,17 +19,13 @@
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
-#include "tcop/tcopprot.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
 #define POLL_FIRST_MS 500
 #define POLL_LAST_MS 10000
 #define FAILED_MS 10000
-
-PGDLLEXPORT void nodedb_compare_queue_main(Datum arg);
 
 static bool has_queue(void)
 {
@@ -76,8 +72,7 @@ bool queue_start_if_needed(void)
 
 	if (has_queue() && compare_state()->queue_pid == 0)
 		session_internal(find_next_database, &database);
-	return !OidIsValid(database) ||
-		   background_start("nodedb comparison queue", "nodedb_compare_queue_main", NULL);
+	return !OidIsValid(database) || worker_start(WORKER_COMPARISON_QUEUE, DATABASE_ID_HOME, NULL);
 }
 
 /* ---- the worker ---- */
@@ -132,37 +127,22 @@ static bool compare_database(void *arg)
 	return true;
 }
 
-static void at_exit(int code, Datum arg)
+void nodedb_compare_queue_main(Oid database, MemoryContext context)
 {
-	worker_leave(&compare_state()->queue_pid);
-}
-
-void nodedb_compare_queue_main(Datum arg)
-{
-	MemoryContext context;
-
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DATABASE_ID_HOME);
-	if (!worker_claim(&compare_state()->queue_pid))
-		proc_exit(0);
-	before_shmem_exit(at_exit, (Datum) 0);
-	background_settings();
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb queue", ALLOCSET_DEFAULT_SIZES);
+	worker_claim_or_exit(&compare_state()->queue_pid);
 	pgstat_report_activity(STATE_RUNNING, "comparing the other databases");
 	for (;;)
 	{
-		Oid database = InvalidOid;
+		Oid next = InvalidOid;
 		bool done;
 
 		MemoryContextReset(context);
 		exit_unless_in_charge();
-		done = background_try_queries(find_next_database, &database, context);
-		if (done && !OidIsValid(database))
+		done = background_try_queries(find_next_database, &next, context);
+		if (done && !OidIsValid(next))
 			proc_exit(0);
-		if (!done || !background_try(compare_database, &database, context) ||
-			!background_try_queries(remove_database, &database, context))
+		if (!done || !background_try(compare_database, &next, context) ||
+			!background_try_queries(remove_database, &next, context))
 			background_sleep(FAILED_MS);
 	}
 }

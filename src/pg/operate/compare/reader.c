@@ -28,11 +28,8 @@
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/bgworker.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
 #include "storage/lmgr.h"
-#include "tcop/tcopprot.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
@@ -45,8 +42,6 @@
 #define IDLE_MS 60000
 #define ROUND_OVER_MS 5000 /* outside the home database, which may be one of many */
 #define KEPT 4
-
-PGDLLEXPORT void nodedb_compare_reader_main(Datum arg);
 
 typedef struct Kept
 {
@@ -243,24 +238,16 @@ static void take_turn(uint64 turn)
 static void at_exit(int code, Datum arg)
 {
 	compare_state()->reader = NULL;
-	worker_leave(&compare_state()->reader_pid);
 }
 
-void nodedb_compare_reader_main(Datum arg)
+void nodedb_compare_reader_main(Oid database, MemoryContext context)
 {
-	CompareState *s;
+	CompareState *s = compare_state();
 	bool woken = true;
 
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DatumGetObjectId(arg));
-	s = compare_state();
-	if (!worker_claim(&s->reader_pid))
-		proc_exit(0);
+	worker_claim_or_exit(&s->reader_pid);
 	before_shmem_exit(at_exit, (Datum) 0);
-	background_settings();
-	loop_context = AllocSetContextCreate(TopMemoryContext, "nodedb reader", ALLOCSET_DEFAULT_SIZES);
+	loop_context = context;
 	for (int i = 0; i < KEPT; i++)
 		kept[i].context =
 			AllocSetContextCreate(TopMemoryContext, "nodedb range", ALLOCSET_SMALL_SIZES);
@@ -293,5 +280,4 @@ void nodedb_compare_reader_main(Datum arg)
 				 WL_LATCH_SET) != 0;
 		ResetLatch(MyLatch);
 	}
-	proc_exit(0);
 }

@@ -61,7 +61,7 @@ void compare_shmem_init(void *at, bool found)
 
 static void wake_lease_worker(void)
 {
-	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 }
 
 void compare_wake(void *arg)

@@ -150,10 +150,6 @@ typedef struct CopyShared
 	uint64 stops;		  /* since the start */
 	uint64 failures;	  /* attempts that ended with an error, since the start */
 	bool log_needs_copy;  /* the node cannot catch up from the log */
-
-	/* D: by the inspector of another database, while the receiver waits for it to exit (own.c) */
-	bool inspected;
-	char inspection[COPY_DETAIL_BYTES];
 } CopyShared;
 
 extern CopyShared *copy_shared;

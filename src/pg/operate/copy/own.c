@@ -25,16 +25,13 @@
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "util/rights.h"
+#include "util/setting_save.h"
 #include "shmem.h"
-#include "tcop/tcopprot.h"
 #include "utils/builtins.h"
-#include "utils/guc.h"
 #include "utils/snapmgr.h"
 
 /* Leaves room for the number of omitted objects. */
 #define LIST_BYTES (COPY_DETAIL_BYTES - 100)
-
-PGDLLEXPORT void nodedb_copy_inspector_main(Datum arg);
 
 #define IS_STANDARD "datname IN ('postgres', 'template1')"
 
@@ -105,13 +102,10 @@ List *own_query(const char *query)
 	bool begins = !IsTransactionState();
 	Rights before;
 
-	/* These settings include local reads, because a node that needs a copy cannot catch up. */
-	background_settings();
-	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("quote_all_identifiers", "off", PGC_SUSET, PGC_S_OVERRIDE);
 	if (begins)
 		background_begin();
 	before = rights_of_nodedb(NULL);
+	setting_save("quote_all_identifiers", "off");
 	if (SPI_connect() != SPI_OK_CONNECT || SPI_execute(query, true, 0) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not run query: %s", query);
 	MemoryContextSwitchTo(caller);
@@ -241,19 +235,20 @@ static List *add_missing_objects(List *found)
 
 /* ---- other databases: a process can read the catalogs of only one database ---- */
 
-void nodedb_copy_inspector_main(Datum arg)
+typedef struct Inspection
 {
+	bool compares;
+	char found[COPY_DETAIL_BYTES];
+} Inspection;
+
+static void run_inspection(void *arg)
+{
+	Inspection *inspection = arg;
 	List *found;
 	ListCell *cell;
 	char *text;
-	bool compares = MyBgworkerEntry->bgw_extra[0];
 
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DatumGetObjectId(arg));
-	background_settings();
-	background_begin();
-	if (compares)
+	if (inspection->compares)
 		found = add_missing_objects(NIL);
 	else
 		found = databases_current_is_replicated() ? add_local_objects(NIL)
@@ -266,35 +261,16 @@ void nodedb_copy_inspector_main(Datum arg)
 	for (char *c = text; *c != '\0'; c++)
 		if (IS_HIGHBIT_SET(*c))
 			*c = '?';
-	strlcpy(copy_shared->inspection, text, sizeof(copy_shared->inspection));
-	background_commit();
-	pg_write_barrier();
-	copy_shared->inspected = true;
+	strlcpy(inspection->found, text, sizeof(inspection->found));
 }
 
-static List *inspect_database(List *found, Oid database, const char *name, bool compares)
+static List *inspect_database(List *found, Oid database, bool compares)
 {
-	BackgroundWorkerHandle *inspector;
+	Inspection inspection = {.compares = compares};
 
-	copy_shared->inspected = false;
-	if (!databases_start_worker(database, "nodedb copy inspector", "nodedb_copy_inspector_main",
-								&compares, sizeof(compares), &inspector))
-	{
-		copy_shared->failure = COPY_FAILURE_REFUSED;
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-			 errmsg("could not inspect database \"%s\": no background worker is available", name),
-			 errhint("Increase max_worker_processes.")));
-	}
-	(void) WaitForBackgroundWorkerShutdown(inspector);
-	if (!copy_shared->inspected)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("could not inspect database \"%s\"", name),
-						errhint("See the server log for the error.")));
-	pg_read_barrier();
-	return copy_shared->inspection[0] != '\0' ? lappend(found, pstrdup(copy_shared->inspection))
-											  : found;
+	databases_run_as(WORKER_COPY_INSPECTOR, database, run_inspection, &inspection,
+					 sizeof(inspection));
+	return inspection.found[0] != '\0' ? lappend(found, pstrdup(inspection.found)) : found;
 }
 
 /* ---- refusals ---- */
@@ -323,14 +299,10 @@ void receiver_refuse_own(void)
 		return;
 	found = add_found(NIL, server_objects);
 	others = own_query(
-		"SELECT oid, datname FROM pg_catalog.pg_database WHERE (" IS_STANDARD
+		"SELECT oid FROM pg_catalog.pg_database WHERE (" IS_STANDARD
 		" AND datallowconn OR " OWN_MARKED("oid") ") AND datname <> pg_catalog.current_database()");
 	foreach (cell, others)
-	{
-		char **row = lfirst(cell);
-
-		found = inspect_database(found, atooid(row[0]), row[1], false);
-	}
+		found = inspect_database(found, atooid(((char **) lfirst(cell))[0]), false);
 	found = add_local_objects(found);
 	refuse_copy(found, COPY_FAILURE_REFUSED, "Move these objects to another server or drop them");
 }
@@ -338,16 +310,12 @@ void receiver_refuse_own(void)
 static List *find_missing_objects(void)
 {
 	List *found = add_missing_objects(NIL);
-	List *others = own_query("SELECT oid, datname FROM pg_catalog.pg_database WHERE "
+	List *others = own_query("SELECT oid FROM pg_catalog.pg_database WHERE "
 							 "datname <> pg_catalog.current_database() AND " OWN_MARKED("oid"));
 	ListCell *cell;
 
 	foreach (cell, others)
-	{
-		char **row = lfirst(cell);
-
-		found = inspect_database(found, atooid(row[0]), row[1], true);
-	}
+		found = inspect_database(found, atooid(((char **) lfirst(cell))[0]), true);
 	return found;
 }
 

@@ -19,7 +19,6 @@
 
 #include "common/file_perm.h"
 #include "miscadmin.h"
-#include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
 #include "port.h"
 #include "shmem.h"
@@ -27,15 +26,11 @@
 #include "storage/fd.h"
 #include "storage/ipc.h"
 #include "storage/proc.h"
-#include "tcop/tcopprot.h"
 #include "utils/memutils.h"
 #include "utils/wait_event.h"
 
 #define ALL_FILE COPY_INCOMING "/ALL"
 #define BOOT_ID "/proc/sys/kernel/random/boot_id"
-
-PGDLLEXPORT void nodedb_copy_receiver_main(Datum arg);
-PGDLLEXPORT void nodedb_copy_cleaner_main(Datum arg);
 
 static uint64 expected = 0;
 
@@ -300,15 +295,12 @@ static void at_exit(int code, Datum arg)
 	}
 }
 
-void nodedb_copy_receiver_main(Datum arg)
+void nodedb_copy_receiver_main(Oid database, MemoryContext context)
 {
 	dsm_segment *segment;
 
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
 	if (nodedb_has_joined()) /* otherwise it has no clients yet */
 		copy_stand_back();
-	background_connect(nodedb_database);
 	MemoryContextSwitchTo(TopMemoryContext); /* the process ends with the copy */
 	before_shmem_exit(at_exit, (Datum) 0);
 	PG_TRY();
@@ -356,13 +348,11 @@ void nodedb_copy_receiver_main(Datum arg)
 }
 
 /*
- * Remove the files that a copy has replaced. This runs once the node has caught up. If the argument
- * is not 0, remove a partial copy that is no longer needed instead.
+ * Remove the files that a copy has replaced. This runs once the node has caught up. If its `extra`
+ * is true, remove a partial copy that is no longer needed instead.
  */
-void nodedb_copy_cleaner_main(Datum arg)
+void nodedb_copy_cleaner_main(Oid database, MemoryContext context)
 {
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
 	copy_stand_back();
-	takeover_remove(DatumGetInt32(arg) != 0 ? COPY_INCOMING : COPY_REPLACED);
+	takeover_remove(MyBgworkerEntry->bgw_extra[0] != 0 ? COPY_INCOMING : COPY_REPLACED);
 }

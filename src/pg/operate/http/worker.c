@@ -27,8 +27,6 @@
 
 PG_MODULE_MAGIC;
 
-PGDLLEXPORT void nodedb_http_main(Datum arg);
-
 /* Returns false after it has reported why the server could not start. */
 static bool start_server(void)
 {
@@ -81,15 +79,10 @@ static void refresh_metrics(MemoryContext context)
 	PG_END_TRY();
 }
 
-void nodedb_http_main(Datum arg)
+void nodedb_http_main(Oid database, MemoryContext context)
 {
-	MemoryContext context =
-		AllocSetContextCreate(TopMemoryContext, "nodedb http", ALLOCSET_DEFAULT_SIZES);
 	bool listening = false;
 
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
-	BackgroundWorkerUnblockSignals();
 	before_shmem_exit(stop_server, (Datum) 0);
 	MemoryContextSwitchTo(context);
 	while (!ShutdownRequestPending)

@@ -27,7 +27,6 @@
 #include "state/applier/index_notes.h"
 #include "state/worker/background.h"
 #include "util/rights.h"
-#include "util/worker_lookup.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -36,10 +35,8 @@
 #include "commands/defrem.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "storage/ipc.h"
 #include "storage/lmgr.h"
 #include "storage/proc.h"
-#include "tcop/tcopprot.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
@@ -48,12 +45,9 @@
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
-#define REBUILDER "nodedb index rebuilder"
 #define INDEX_LOCK_TIMEOUT_MS 100 /* queries on the table queue behind the request */
 #define RETRY_FIRST_MS 1000
 #define RETRY_DOUBLINGS_MAX 9
-
-PGDLLEXPORT void nodedb_index_rebuilder_main(Datum arg);
 
 static bool is_due(const AsideIndex *listed)
 {
@@ -242,19 +236,11 @@ static void try_rebuild(const AsideIndex *listed, MemoryContext context)
 		record_failure(listed, error);
 }
 
-void nodedb_index_rebuilder_main(Datum arg)
+void nodedb_index_rebuilder_main(Oid database, MemoryContext context)
 {
-	MemoryContext context;
 	List *due = NIL;
 	ListCell *cell;
 
-	pqsignal(SIGTERM, die);
-	pqsignal(SIGINT, StatementCancelHandler); /* the guard, if the applier needs the table */
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DatumGetObjectId(arg));
-	background_settings();
-	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	context = AllocSetContextCreate(TopMemoryContext, REBUILDER, ALLOCSET_DEFAULT_SIZES);
 	background_begin();
 	MemoryContextSwitchTo(context);
 	foreach (cell, aside_list_indexes())
@@ -268,7 +254,6 @@ void nodedb_index_rebuilder_main(Datum arg)
 	pgstat_report_activity(STATE_RUNNING, "rebuilding indexes");
 	foreach (cell, due)
 		try_rebuild(lfirst(cell), context);
-	proc_exit(0);
 }
 
 /* ---- the lease worker ---- */
@@ -306,9 +291,8 @@ bool index_rebuild_start_if_needed(void)
 			has_work |= is_due(&listed);
 	}
 	if (has_work && TimestampDifferenceExceeds(started_at, GetCurrentTimestamp(), RETRY_FIRST_MS) &&
-		!worker_is_connected(REBUILDER) &&
-		databases_start_worker(databases_current_id(), REBUILDER, "nodedb_index_rebuilder_main",
-							   NULL, 0, NULL))
+		!worker_is_connected(WORKER_INDEX_REBUILDER) &&
+		worker_start(WORKER_INDEX_REBUILDER, databases_current_id(), NULL))
 		started_at = GetCurrentTimestamp();
 	if (pg_atomic_read_u32(&state->wants_comparison) != 0 && nodedb_compare_rate != 0)
 	{

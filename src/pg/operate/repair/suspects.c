@@ -198,7 +198,7 @@ static void wake_damaged_databases(void)
 	ids = damage_databases();
 	foreach (cell, ids)
 		if (lfirst_oid(cell) != DATABASE_ID_HOME)
-			database_workers_wake(DATABASE_WORKER_LEASES, lfirst_oid(cell), DATABASE_WORK_BUILDS);
+			database_workers_wake(WORKER_LEASES, lfirst_oid(cell), DATABASE_WORK_BUILDS);
 }
 
 bool repair_start_if_needed(void)
@@ -222,7 +222,6 @@ bool repair_start_if_needed(void)
 		return settled;
 	/* A node with an older version of the extension could not apply the rows of a vote. */
 	return node_properties_agree(PROPERTY_EXTENSION) &&
-		   databases_start_worker(databases_current_id(), "nodedb repair", "nodedb_repair_main",
-								  NULL, 0, NULL) &&
-		   settled && databases_current_is_home();
+		   worker_start(WORKER_REPAIR, databases_current_id(), NULL) && settled &&
+		   databases_current_is_home();
 }

@@ -12,7 +12,6 @@
 
 #include "state/worker/background.h"
 #include "state/member/damage.h"
-#include "state/member/databases.h"
 #include "util/process_mode.h"
 #include "shmem.h"
 #include "stop_event.h"
@@ -20,9 +19,7 @@
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
-#include "tcop/tcopprot.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/memutils.h"
@@ -34,8 +31,6 @@
 /* A failed repair is retried after this long, or after ten times as long as it took. */
 #define RETRY_MS 10000
 #define RETRY_FACTOR 10
-
-PGDLLEXPORT void nodedb_repair_main(Datum arg);
 
 typedef struct Failure
 {
@@ -364,19 +359,10 @@ static void at_exit(int code, Datum arg)
 		compare_note_difference();
 }
 
-void nodedb_repair_main(Datum arg)
+void nodedb_repair_main(Oid database, MemoryContext context)
 {
-	MemoryContext context;
-
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DatumGetObjectId(arg));
-	if (!worker_claim(&damage_repair_state()->repair_pid))
-		proc_exit(0);
+	worker_claim_or_exit(&damage_repair_state()->repair_pid);
 	before_shmem_exit(at_exit, (Datum) 0);
-	background_settings();
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb repairs", ALLOCSET_DEFAULT_SIZES);
 	while (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING)
 	{
 		List *repairs;
@@ -393,5 +379,4 @@ void nodedb_repair_main(Datum arg)
 		pgstat_report_activity(STATE_IDLE, NULL);
 		background_sleep(POLL_MS);
 	}
-	proc_exit(0);
 }

@@ -10,7 +10,6 @@
  */
 #include "branch.h"
 
-#include "state/member/databases.h"
 #include "scale/remote/link.h"
 #include "scale/remote/link_port.h"
 #include "state/worker/background.h"
@@ -18,16 +17,13 @@
 
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/interrupt.h"
 #include "storage/ipc.h"
 #include "storage/sinval.h"
-#include "tcop/tcopprot.h"
-#include "utils/guc.h"
 #include "utils/memutils.h"
 
 #define IDLE_POLL_MS 1000
 
-PGDLLEXPORT void nodedb_branch_main(Datum arg);
+PGDLLEXPORT void nodedb_branch_prepare(void);
 
 static BranchSlot *slot;
 static Link *current_link = NULL;
@@ -145,30 +141,22 @@ static void leave_pool(int code, Datum arg)
 	notify_pool();
 }
 
-void nodedb_branch_main(Datum arg)
+/* The pool learns of the process first, so that it also learns of a failure to connect. */
+void nodedb_branch_prepare(void)
 {
-	MemoryContext context =
-		AllocSetContextCreate(TopMemoryContext, "nodedb branch", ALLOCSET_DEFAULT_SIZES);
 	int number;
 
 	memcpy(&number, MyBgworkerEntry->bgw_extra, sizeof(number));
 	slot = &link_shared->branches[number];
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
 	pqsignal(SIGUSR2, handle_cancel_signal);
-	BackgroundWorkerUnblockSignals();
 	on_shmem_exit(leave_pool, (Datum) 0);
 	slot->port = pg_procno(MyProc);
 	(void) pg_atomic_exchange_u32(&slot->pid, (uint32) MyProcPid);
 	notify_pool();
+}
 
-	databases_connect(DatumGetObjectId(arg));
-	background_settings();
-	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("gin_fuzzy_search_limit", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	/* A parallel worker would wait forever for a table lock that the applier lends to this process. */
-	SetConfigOption("max_parallel_maintenance_workers", "0", PGC_SUSET, PGC_S_OVERRIDE);
-	SetConfigOption("max_parallel_workers_per_gather", "0", PGC_SUSET, PGC_S_OVERRIDE);
+void nodedb_branch_main(Oid database, MemoryContext context)
+{
 	wait_event = pg_wait_event("NodedbBranchMain");
 
 	while (pg_atomic_read_u32(&slot->must_exit) == 0)
@@ -189,5 +177,4 @@ void nodedb_branch_main(Datum arg)
 		RESUME_CANCEL_INTERRUPTS();
 		wait_for_work();
 	}
-	proc_exit(0);
 }

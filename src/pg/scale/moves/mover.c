@@ -24,9 +24,6 @@
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "postmaster/interrupt.h"
-#include "storage/ipc.h"
-#include "tcop/tcopprot.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
@@ -38,8 +35,6 @@
 #define DISK_FULL_RETRY_MS 60000
 #define QUIET_FAILURES 10  /* so many failures of a transient kind are not logged */
 #define QUIET_LOCK_WAITS 3 /* so many failures to get a lock do not count as a stuck move */
-
-PGDLLEXPORT void nodedb_mover_main(Datum arg);
 
 typedef struct GroupWork
 {
@@ -351,23 +346,15 @@ static bool serve_groups(MemoryContext context)
 	return has_work;
 }
 
-void nodedb_mover_main(Datum arg)
+void nodedb_mover_main(Oid database, MemoryContext context)
 {
 	TimestampTz busy_at = GetCurrentTimestamp();
-	MemoryContext context;
 
-	pqsignal(SIGHUP, SignalHandlerForConfigReload);
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	databases_connect(DATABASE_ID_HOME);
-	background_settings();
 	replay_init();
-	context = AllocSetContextCreate(TopMemoryContext, "nodedb mover", ALLOCSET_DEFAULT_SIZES);
 	MemoryContextSwitchTo(context);
 	HOLD_CANCEL_INTERRUPTS(); /* see replay_try() */
 	while (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
 		   !TimestampDifferenceExceeds(busy_at, GetCurrentTimestamp(), IDLE_MS))
 		if (serve_groups(context))
 			busy_at = GetCurrentTimestamp();
-	proc_exit(0);
 }

@@ -15,6 +15,7 @@
 #include "util/rights.h"
 #include "util/subtransaction.h"
 #include "state/commit/voided.h"
+#include "state/worker/worker_settings.h"
 
 #include "access/genam.h"
 #include "access/heapam.h"
@@ -30,6 +31,7 @@
 #include "storage/lmgr.h"
 #include "storage/smgr.h"
 #include "utils/builtins.h"
+#include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -45,6 +47,7 @@ static void run_in_task_worker(void *arg)
 {
 	MoveTask *task = arg;
 
+	worker_settings_fix(worker_rows[WORKER_MOVER].fixed);
 	replay_init();
 	LockTimeout = task->lock_wait_ms;
 	task->run(task);
@@ -215,12 +218,14 @@ void moves__record_voided_entries(NdGroupId group, uint64 watermark)
 
 /* ---- emptying ---- */
 
-/* A function of an index may rely on its writers' path, which is not known here. */
+/* A function of an index may rely on its writers' path. The database's is the best guess. */
 const char *moves__index_path(const MoveTask *task, Oid relid)
 {
+	const char *stored = GetConfigOptionResetString("search_path");
+
 	if (ERRCODE_TO_CATEGORY(task->last_sqlerrcode) != ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION)
 		return RIGHTS_OWN_PATH;
-	return psprintf("pg_catalog, %s, public, pg_temp",
+	return psprintf("pg_catalog, %s, %s, public, pg_temp", stored[0] != '\0' ? stored : "\"\"",
 					quote_identifier(get_namespace_name(get_rel_namespace(relid))));
 }
 

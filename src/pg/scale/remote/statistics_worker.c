@@ -27,19 +27,12 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "postmaster/autovacuum.h"
-#include "storage/ipc.h"
 #include "storage/lmgr.h"
-#include "tcop/tcopprot.h"
 #include "utils/lsyscache.h"
-#include "utils/memutils.h"
 #include "utils/timestamp.h"
 
-#define WORKER_NAME "nodedb statistics"
-#define WORKER_MAIN "nodedb_statistics_main"
 /* The replicas have caught up with a manual ANALYZE after this many rounds (branch/analyze.c). */
 #define MANUAL_ROUNDS 2
-
-PGDLLEXPORT void nodedb_statistics_main(Datum arg);
 
 static bool is_worker = false;
 
@@ -165,33 +158,19 @@ static void visit_database(Oid database)
 {
 	BackgroundWorkerHandle *worker;
 
-	if (!databases_start_worker(database, WORKER_NAME, WORKER_MAIN, NULL, 0, &worker))
+	if (!worker_start(WORKER_STATISTICS, database, &worker))
 		return;
 	(void) WaitForBackgroundWorkerShutdown(worker);
 	pfree(worker);
 }
 
-/* The guard and DROP DATABASE terminate this worker routinely, which is no error. */
-static void exit_with_success(int code, Datum arg)
+void nodedb_statistics_main(Oid database, MemoryContext context)
 {
-	if (code != 0)
-		proc_exit(0);
-}
-
-void nodedb_statistics_main(Datum arg)
-{
-	MemoryContext context =
-		AllocSetContextCreate(TopMemoryContext, WORKER_NAME, ALLOCSET_DEFAULT_SIZES);
 	List *databases = NIL;
 	List *relids;
 	ListCell *cell;
 
 	is_worker = true;
-	pqsignal(SIGTERM, die);
-	BackgroundWorkerUnblockSignals();
-	on_proc_exit(exit_with_success, (Datum) 0);
-	databases_connect(DatumGetObjectId(arg));
-	background_settings();
 	background_begin();
 	relids = list_tables(context);
 	if (databases_current_is_home())
@@ -202,7 +181,6 @@ void nodedb_statistics_main(Datum arg)
 	pgstat_report_activity(STATE_IDLE, NULL);
 	foreach (cell, databases)
 		visit_database(lfirst_oid(cell));
-	proc_exit(0);
 }
 
 long statistics_worker_start_if_due(void)
@@ -212,7 +190,6 @@ long statistics_worker_start_if_due(void)
 	TimestampTz now = GetCurrentTimestamp();
 	long interval_ms = autovacuum_naptime * 1000L;
 	long elapsed_ms;
-	pid_t pid;
 
 	if (last_round == 0 || last_round > now)
 		last_round = now;
@@ -220,11 +197,7 @@ long statistics_worker_start_if_due(void)
 	if (elapsed_ms < interval_ms)
 		return interval_ms - elapsed_ms;
 	last_round = now;
-	if (placement_groups() <= 1 || !AutoVacuumingActive() ||
-		(worker != NULL && GetBackgroundWorkerPid(worker, &pid) != BGWH_STOPPED))
-		return interval_ms;
-	if (worker != NULL)
-		pfree(worker);
-	(void) background_start(WORKER_NAME, WORKER_MAIN, &worker);
+	if (placement_groups() > 1 && AutoVacuumingActive() && !worker_is_running(&worker))
+		(void) worker_start(WORKER_STATISTICS, DATABASE_ID_HOME, &worker);
 	return interval_ms;
 }

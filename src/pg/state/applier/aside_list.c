@@ -84,7 +84,7 @@ static void announce_news(XactEvent event, void *arg)
 		return;
 	has_news = false;
 	pg_atomic_write_u32(&aside_list_state()->has_changed, 1);
-	database_workers_wake(DATABASE_WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 }
 
 void aside_list_note_change(void)

@@ -10,7 +10,6 @@
 #include "port/atomics.h"
 
 #define PARALLEL_WORKERS_MAX 16 /* of one database */
-#define PARALLEL_WORKER_TYPE "nodedb parallel applier"
 
 typedef struct ParallelCounters
 {

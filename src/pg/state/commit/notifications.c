@@ -304,7 +304,7 @@ void notifications_publish(void)
 		if (is_home_spool())
 			nodedb_wake(&shared->latch);
 		else
-			database_workers_wake(DATABASE_WORKER_NOTIFIER, MyDatabaseId, DATABASE_WORK_ANY);
+			database_workers_wake(WORKER_NOTIFIER, MyDatabaseId, DATABASE_WORK_ANY);
 	}
 	notifications_forget();
 }
@@ -361,7 +361,7 @@ void notifications_listen(void)
 	while (pg_atomic_read_u32(&shared->active) == 0)
 	{
 		/* Keep trying, because parallel queries may briefly use all worker slots. */
-		started = started || background_start("nodedb notifier", "nodedb_notifier_main", NULL);
+		started = started || worker_start(WORKER_NOTIFIER, DATABASE_ID_HOME, NULL);
 		if (GetCurrentTimestamp() > end && !started)
 			ereport(ERROR,
 					(errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),

@@ -5,9 +5,9 @@
 
 #include "util/monotonic.h"
 #include "wait.h"
+#include "state/worker/workers.h"
 
 #include "miscadmin.h"
-#include "postmaster/bgworker.h"
 #include "storage/latch.h"
 #include "storage/spin.h"
 #include "tcop/pquery.h"
@@ -49,12 +49,6 @@ void throttle_shmem_init(void *at, bool found)
 void throttle_note_entry(Size bytes)
 {
 	transaction_work += bytes + FLOW_ENTRY_WORK;
-}
-
-static bool is_own_worker(void)
-{
-	return MyBgworkerEntry != NULL &&
-		   strncmp(MyBgworkerEntry->bgw_library_name, "nodedb", strlen("nodedb")) == 0;
 }
 
 static void wait_at_gate(uint64 work)
@@ -110,7 +104,7 @@ static void on_resource_release(ResourceReleasePhase phase, bool is_commit, bool
 	if (work == 0 || phase != RESOURCE_RELEASE_AFTER_LOCKS || !is_top_level)
 		return;
 	transaction_work = 0;
-	if (is_commit && pg_atomic_read_u32(&shared->paced) && !is_own_worker())
+	if (is_commit && pg_atomic_read_u32(&shared->paced) && worker_own_kind() == WORKER_NONE)
 		wait_at_gate(work);
 }
 

@@ -13,6 +13,7 @@
 #include "util/process_mode.h"
 #include "util/relation_name.h"
 #include "shmem.h"
+#include "state/worker/workers.h"
 
 #include <unistd.h>
 
@@ -20,7 +21,6 @@
 #include "catalog/pg_namespace.h"
 #include "miscadmin.h"
 #include "nodes/pg_list.h"
-#include "postmaster/bgworker.h"
 #include "storage/fd.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
@@ -423,8 +423,7 @@ static bool serves_clients(void)
 {
 	if (apply_active || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		return false;
-	return MyBgworkerEntry == NULL || strcmp(MyBgworkerEntry->bgw_library_name, "nodedb") != 0 ||
-		   strcmp(MyBgworkerEntry->bgw_function_name, "nodedb_branch_main") == 0;
+	return worker_own_kind() == WORKER_NONE || worker_own_kind() == WORKER_BRANCH;
 }
 
 pg_noreturn static void refuse_table(const char *name)

@@ -34,7 +34,6 @@
 #include "nodedb.h"
 
 #include "nodes/pg_list.h"
-#include "postmaster/bgworker.h"
 
 #define DATABASE_ID_HOME InvalidOid
 
@@ -78,18 +77,6 @@ extern Oid databases_current_id(void);
 extern bool databases_are_supported(void);
 
 /* ---- Workers (databases_run.c) ---- */
-
-/*
- * Start a worker for a database, like background_start_with(). Its main function passes its
- * argument to databases_connect(). `extra` and `handle` may be NULL.
- */
-extern bool databases_start_worker(Oid database, const char *name, const char *function,
-								   const void *extra, Size size, BackgroundWorkerHandle **handle);
-/*
- * Connect this worker to a database by OID or ID, even if the database does not allow it. If the
- * database has been dropped, the worker exits without a message.
- */
-extern void databases_connect(Oid database);
 
 /*
  * Call `function` in a transaction of a new worker in the database, as the bootstrap superuser, and

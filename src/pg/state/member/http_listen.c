@@ -4,8 +4,8 @@
 #include "http_listen.h"
 
 #include "nodedb.h"
+#include "state/worker/workers.h"
 
-#include "postmaster/bgworker.h"
 #include "storage/spin.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
@@ -46,27 +46,10 @@ bool http_listen_check(char **value, void **extra, GucSource source)
 	return false;
 }
 
-/*
- * The worker starts before recovery. Otherwise a liveness probe would fail during a long crash
- * recovery, and restart the server again and again.
- */
-static void register_worker(void)
-{
-	BackgroundWorker worker = {.bgw_name = "nodedb http",
-							   .bgw_type = "nodedb http",
-							   .bgw_flags = BGWORKER_SHMEM_ACCESS,
-							   .bgw_start_time = BgWorkerStart_PostmasterStart,
-							   .bgw_restart_time = 1,
-							   .bgw_library_name = "nodedb_http",
-							   .bgw_function_name = "nodedb_http_main"};
-
-	RegisterBackgroundWorker(&worker);
-}
-
 void http_listen_init(void)
 {
 	if (!is_off(nodedb_http_listen))
-		register_worker();
+		worker_register(WORKER_HTTP);
 }
 
 Size http_listen_shmem_size(void)

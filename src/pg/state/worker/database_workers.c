@@ -40,14 +40,13 @@ void database_workers_shmem_init(void *at, bool found)
 	SpinLockInit(&database_workers->lock);
 	pg_atomic_init_u32(&database_workers->launch_wanted, 0);
 	pg_atomic_init_u32(&database_workers->slot_wanted, 0);
-	database_workers->entries[0] =
-		(DatabaseWorker){.kind = DATABASE_WORKER_LEASES, .launched = true};
+	database_workers->entries[0] = (DatabaseWorker){.kind = WORKER_LEASES, .launched = true};
 	database_workers->end = 1;
 }
 
 /* ---- requests ---- */
 
-static DatabaseWorker *find_entry(DatabaseWorkerKind kind, Oid database)
+static DatabaseWorker *find_entry(WorkerKind kind, Oid database)
 {
 	for (uint32 i = 0; i < database_workers->end; i++)
 		if (database_workers->entries[i].kind == kind &&
@@ -57,20 +56,20 @@ static DatabaseWorker *find_entry(DatabaseWorkerKind kind, Oid database)
 }
 
 /* Returns NULL if the table is full. The last entry is kept for an applier. */
-static DatabaseWorker *add_entry(DatabaseWorkerKind kind, Oid database)
+static DatabaseWorker *add_entry(WorkerKind kind, Oid database)
 {
 	uint32 i = 0;
 
 	while (i < database_workers->end && database_workers->entries[i].kind != 0)
 		i++;
-	if (i + (kind != DATABASE_WORKER_APPLIER) >= database_workers_capacity())
+	if (i + (kind != WORKER_APPLIER) >= database_workers_capacity())
 		return NULL;
 	database_workers->end = Max(database_workers->end, i + 1);
 	database_workers->entries[i] = (DatabaseWorker){.kind = kind, .database = database};
 	return &database_workers->entries[i];
 }
 
-void database_workers_wake(DatabaseWorkerKind kind, Oid database, uint32 requests)
+void database_workers_wake(WorkerKind kind, Oid database, uint32 requests)
 {
 	DatabaseWorker *worker;
 	Latch *latch = NULL;
@@ -100,7 +99,7 @@ void database_workers_wake_applier(Oid database)
 	if (database == DATABASE_ID_HOME)
 		nodedb_wake(&nodedb_shared->applier_latch);
 	else
-		database_workers_wake(DATABASE_WORKER_APPLIER, database, DATABASE_WORK_ANY);
+		database_workers_wake(WORKER_APPLIER, database, DATABASE_WORK_ANY);
 }
 
 bool database_workers_next_ticket(uint64 *ticket, Oid *database)
@@ -143,7 +142,7 @@ bool database_workers_applier_failed(Oid database)
 	bool failed;
 
 	SpinLockAcquire(&database_workers->lock);
-	worker = find_entry(DATABASE_WORKER_APPLIER, database);
+	worker = find_entry(WORKER_APPLIER, database);
 	failed = worker != NULL && worker->failed;
 	SpinLockRelease(&database_workers->lock);
 	return failed;
@@ -155,7 +154,7 @@ bool database_workers_is_applier(int pid)
 
 	SpinLockAcquire(&database_workers->lock);
 	for (uint32 i = 0; !found && i < database_workers->end; i++)
-		found = database_workers->entries[i].kind == DATABASE_WORKER_APPLIER &&
+		found = database_workers->entries[i].kind == WORKER_APPLIER &&
 				database_workers->entries[i].pid == pid;
 	SpinLockRelease(&database_workers->lock);
 	return found;
@@ -179,7 +178,7 @@ static void detach_worker(int code, Datum arg)
 	nodedb_wake(&nodedb_shared->raft_latch);
 }
 
-void database_worker_attach(DatabaseWorkerKind kind, Oid database)
+void database_worker_attach(WorkerKind kind, Oid database)
 {
 	bool replicated;
 

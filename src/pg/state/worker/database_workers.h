@@ -16,13 +16,7 @@
 #define NODEDB_DATABASE_WORKERS_H
 
 #include "shmem.h"
-
-typedef enum DatabaseWorkerKind
-{
-	DATABASE_WORKER_APPLIER = 1,
-	DATABASE_WORKER_LEASES,
-	DATABASE_WORKER_NOTIFIER
-} DatabaseWorkerKind;
+#include "workers.h"
 
 /* Requests. The last two are for lease workers. */
 #define DATABASE_WORK_ANY 1
@@ -33,8 +27,8 @@ typedef enum DatabaseWorkerKind
 
 typedef struct DatabaseWorker
 {
-	DatabaseWorkerKind kind; /* 0: the entry is free */
-	Oid database;			 /* database ID */
+	WorkerKind kind; /* applier, leases or notifier; WORKER_NONE: the entry is free */
+	Oid database;	 /* database ID */
 	uint32 requests;
 	bool launched;	 /* launcher: a process is starting or running */
 	bool must_yield; /* launcher: the process should exit as soon as it can */
@@ -66,7 +60,7 @@ extern void database_workers_shmem_init(void *at, bool found);
 /* ---- any process; these never wait or raise an error ---- */
 
 /* Wake or start a worker. `database` is a database ID. */
-extern void database_workers_wake(DatabaseWorkerKind kind, Oid database, uint32 requests);
+extern void database_workers_wake(WorkerKind kind, Oid database, uint32 requests);
 /* Wake or start one database's applier. */
 extern void database_workers_wake_applier(Oid database);
 /* Wake the applier that is replaying, and the one whose ticket is next. */
@@ -82,7 +76,7 @@ extern void database_workers_free_slots(void);
 /* ---- the worker itself ---- */
 
 /* Call this once connected. It exits the process if the database is not replicated. */
-extern void database_worker_attach(DatabaseWorkerKind kind, Oid database);
+extern void database_worker_attach(WorkerKind kind, Oid database);
 /* Take the requests. Call it before looking for work, so that no request is missed. */
 extern uint32 database_worker_take_requests(void);
 /*
