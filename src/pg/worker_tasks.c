@@ -56,9 +56,7 @@ static bool has_rows(const char *table, const char *condition)
 {
 	if (!OidIsValid(get_relname_relid(table, nodedb_schema_oid())))
 		return false;
-	if (SPI_execute(psprintf("SELECT FROM nodedb.%s WHERE %s", table, condition), true, 1) !=
-		SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.%s", table);
+	internal_read(psprintf("SELECT FROM nodedb.%s WHERE %s", table, condition), NULL, 1);
 	return SPI_processed > 0;
 }
 

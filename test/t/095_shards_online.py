@@ -133,6 +133,26 @@ def reader_that_writes_gets_a_serialization_failure(c):
 	equal([ways(c, i, "seen") for i in c], [(4, 0)] * 3)
 
 
+@test
+def deadlock_on_other_tables_keeps_its_sqlstate(c):
+	"""The command waits for a reader meanwhile, but it is not in the cycle."""
+	make(c, "CREATE TABLE awaited (id int PRIMARY KEY); CREATE TABLE apart (id int PRIMARY KEY); INSERT INTO apart VALUES (1), (2)")
+	lock = "SELECT FROM apart WHERE id = %d FOR UPDATE"
+	with c.connect(1) as reader, Session(c, 1) as session, Session(c, 1, PATIENT) as winner, Session(c, 1, "SET deadlock_timeout = 50") as victim:
+		reader.execute("BEGIN; SELECT FROM awaited")
+		session.start(sharding_commands("awaited")[0])
+		await_lock(c, 1, "NOT granted AND (mode = 'AccessExclusiveLock' OR locktype = 'virtualxid')")
+		winner.execute("BEGIN; " + lock % 1)
+		victim.execute("BEGIN; " + lock % 2)
+		winner.start(lock % 2)
+		await_lock(c, 1, "pid = %d AND NOT granted" % winner.pid)
+		victim.start(lock % 1)
+		equal((victim.end(), winner.end()), ("40P01", "ok"))
+		winner.execute("COMMIT")
+		reader.execute("COMMIT")
+		equal(session.end(), "ok")
+
+
 @long_test
 def reader_that_writes_a_related_table_gets_a_serialization_failure(c):
 	make_related(c, "related")

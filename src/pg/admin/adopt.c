@@ -53,10 +53,9 @@ static void read_ledger(void *arg)
 	if (!OidIsValid(nodedb_am_oid()))
 		return;
 	session_internal_begin(&caller);
-	if (SPI_execute("SELECT group_id, pg_catalog.max(index) FROM nodedb.ledger WHERE group_id > 0 "
-					"GROUP BY 1",
-					true, 0) != SPI_OK_SELECT)
-		elog(ERROR, "could not read nodedb.ledger");
+	internal_read("SELECT group_id, pg_catalog.max(index) FROM nodedb.ledger WHERE group_id > 0 "
+				  "GROUP BY 1",
+				  NULL, 0);
 	n = SPI_processed;
 	for (uint64 i = 0; i < n; i++)
 	{

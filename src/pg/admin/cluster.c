@@ -24,6 +24,7 @@
 #include "state/member/witness.h"
 #include "state/worker/background.h"
 #include "state/member/node_properties.h"
+#include "util/latch_sleep.h"
 
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -34,7 +35,6 @@
 #include "utils/backend_status.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 PG_FUNCTION_INFO_V1(nodedb_init_cluster);
 PG_FUNCTION_INFO_V1(nodedb_join_cluster);
@@ -123,9 +123,7 @@ char *command_wait(NodedbCommand *c, CommandKind kind)
 			LWLockRelease(nodedb_shared->command_lock);
 			CHECK_FOR_INTERRUPTS();
 		}
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(1000, PG_WAIT_EXTENSION);
 	}
 	pg_read_barrier();
 	text = pstrdup(c->text);
@@ -168,8 +166,7 @@ static void set_default_access_method(void)
 	level = NewGUCNestLevel();
 	(void) set_config_option("nodedb.replicate_ddl", "off", PGC_SUSET, PGC_S_SESSION,
 							 GUC_ACTION_SAVE, true, 0, false);
-	if (SPI_execute(sql.data, false, 0) != SPI_OK_UTILITY)
-		elog(ERROR, "could not set default_table_access_method");
+	internal_run(sql.data, NULL);
 	AtEOXact_GUC(true, level);
 	SPI_finish();
 	/* This session, too. */
@@ -197,25 +194,23 @@ static void refuse_used_database(void)
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE)
 		return;
 	session_internal_begin(&caller);
-	if (SPI_execute("SELECT c.oid::pg_catalog.regclass::pg_catalog.text FROM pg_catalog.pg_class c "
-					"JOIN pg_catalog.pg_am a ON a.oid = c.relam WHERE a.amname = 'nodedb' AND "
-					"c.relkind IN ('r', 'm')"
-					" AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = "
-					"'pg_catalog.pg_class'::pg_catalog.regclass AND d.objid = c.oid AND d.deptype "
-					"= 'e') LIMIT 1",
-					true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "could not look for replicated tables");
+	internal_read("SELECT c.oid::pg_catalog.regclass::pg_catalog.text FROM pg_catalog.pg_class c "
+				  "JOIN pg_catalog.pg_am a ON a.oid = c.relam WHERE a.amname = 'nodedb' AND "
+				  "c.relkind IN ('r', 'm')"
+				  " AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = "
+				  "'pg_catalog.pg_class'::pg_catalog.regclass AND d.objid = c.oid AND d.deptype "
+				  "= 'e') LIMIT 1",
+				  NULL, 1);
 	if (SPI_processed > 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this database already contains the replicated table %s",
-						SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1)),
-				 errhint("A new node needs a new, empty database; a joining node receives all "
-						 "replicated tables from the cluster. To create a cluster from a "
-						 "restored backup, use nodedb.adopt_cluster().%s",
-						 further_backup_hint())));
-	if (SPI_execute("SELECT FROM nodedb.ledger LIMIT 1", true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "could not read nodedb.ledger");
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("this database already contains the replicated table %s", internal_text(0, 1)),
+			 errhint("A new node needs a new, empty database; a joining node receives all "
+					 "replicated tables from the cluster. To create a cluster from a "
+					 "restored backup, use nodedb.adopt_cluster().%s",
+					 further_backup_hint())));
+	internal_read("SELECT FROM nodedb.ledger LIMIT 1", NULL, 1);
 	if (SPI_processed > 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("this database has already been part of a nodedb cluster"),
@@ -373,9 +368,7 @@ Datum nodedb_join_cluster(PG_FUNCTION_ARGS)
 			PG_RETURN_INT32((int32) nodedb_shared->self);
 		}
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(100, PG_WAIT_EXTENSION);
 	}
 	if (adopts)
 		restored_part_await_groups();

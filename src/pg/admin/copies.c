@@ -6,6 +6,7 @@
 #include "shmem.h"
 #include "state/member/witness.h"
 #include "admin/views.h"
+#include "util/latch_sleep.h"
 
 #include "access/xlog.h"
 #include "fmgr.h"
@@ -15,7 +16,6 @@
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
-#include "utils/wait_event.h"
 
 PG_FUNCTION_INFO_V1(nodedb_rebuild);
 PG_FUNCTION_INFO_V1(nodedb_show_copies);
@@ -81,9 +81,7 @@ void copy_await(void)
 					 error.detail[0] != '\0' ? errdetail("%s", error.detail) : 0,
 					 errhint("%s", error.hint)));
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(100, PG_WAIT_EXTENSION);
 	}
 }
 

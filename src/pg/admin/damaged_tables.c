@@ -5,6 +5,7 @@
 
 #include "state/member/damage.h"
 #include "state/member/databases.h"
+#include "internal.h"
 
 #include "commands/dbcommands.h"
 #include "executor/spi.h"
@@ -52,12 +53,11 @@ void damaged_tables_show(void *out)
 {
 	show_other_databases(out);
 	/* The view has the columns about repairs since version 0.6 of the extension. */
-	if (SPI_execute("SELECT pg_catalog.format('%I.%I on %s (node %s)', schema, table_name,"
-					" node_name, node_id), node_id, j ? 'repaired_at', j ->> 'repaired_at',"
-					" j ->> 'repair_error' FROM nodedb.differing_tables d, pg_catalog.to_jsonb(d) j"
-					" ORDER BY j ->> 'repaired_at' NULLS FIRST, 2, 1",
-					true, TABLES_SHOWN) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.differing_tables");
+	internal_read("SELECT pg_catalog.format('%I.%I on %s (node %s)', schema, table_name,"
+				  " node_name, node_id), node_id, j ? 'repaired_at', j ->> 'repaired_at',"
+				  " j ->> 'repair_error' FROM nodedb.differing_tables d, pg_catalog.to_jsonb(d) j"
+				  " ORDER BY j ->> 'repaired_at' NULLS FIRST, 2, 1",
+				  NULL, TABLES_SHOWN);
 	for (uint64 i = 0; i < SPI_processed; i++)
 	{
 		HeapTuple row = SPI_tuptable->vals[i];

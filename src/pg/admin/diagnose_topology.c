@@ -143,21 +143,17 @@ static void query_rejected_settings(void *out)
 	 * pg_file_settings reports the same error for a valid value that needs a restart. Reading the
 	 * view sets pending_restart for those, so pg_settings must be read in a later statement.
 	 */
-	if (SPI_execute("SELECT FROM pg_catalog.pg_file_settings WHERE error IS NOT NULL", true, 0) !=
-		SPI_OK_SELECT)
-		elog(ERROR, "could not read pg_file_settings");
+	internal_read("SELECT FROM pg_catalog.pg_file_settings WHERE error IS NOT NULL", NULL, 0);
 	if (SPI_processed == 0)
 		return;
-	if (SPI_execute(
-			"SELECT pg_catalog.format('the server rejects the setting %s = %L (%s, line %s)',"
-			" name, setting, sourcefile, sourceline) FROM pg_catalog.pg_file_settings f"
-			" WHERE error IS NOT NULL AND name ILIKE 'nodedb.%' AND NOT EXISTS"
-			" (SELECT FROM pg_catalog.pg_settings s"
-			" WHERE s.name = pg_catalog.lower(f.name) AND s.pending_restart) ORDER BY seqno",
-			true, 0) != SPI_OK_SELECT)
-		elog(ERROR, "could not read pg_file_settings");
+	internal_read("SELECT pg_catalog.format('the server rejects the setting %s = %L (%s, line %s)',"
+				  " name, setting, sourcefile, sourceline) FROM pg_catalog.pg_file_settings f"
+				  " WHERE error IS NOT NULL AND name ILIKE 'nodedb.%' AND NOT EXISTS"
+				  " (SELECT FROM pg_catalog.pg_settings s"
+				  " WHERE s.name = pg_catalog.lower(f.name) AND s.pending_restart) ORDER BY seqno",
+				  NULL, 0);
 	for (uint64 i = 0; i < SPI_processed; i++)
-		warn(out, SPI_getvalue(SPI_tuptable->vals[i], SPI_tuptable->tupdesc, 1),
+		warn(out, internal_text(i, 1),
 			 "Correct the name or the value, and reload the configuration. The server log has the "
 			 "reason.");
 }

@@ -11,6 +11,7 @@
 #include "locks/shown.h"
 #include "session/session.h"
 #include "util/catalog_scan.h"
+#include "util/hash_table.h"
 
 #include "access/transam.h"
 #include "catalog/pg_authid_d.h"
@@ -18,7 +19,6 @@
 #include "miscadmin.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
-#include "utils/hsearch.h"
 #include "utils/lsyscache.h"
 #include "utils/timestamp.h"
 
@@ -46,10 +46,8 @@ typedef struct NamedTable
 
 static HTAB *tables_by_hash(void)
 {
-	HASHCTL control = {
-		.keysize = sizeof(uint64), .entrysize = sizeof(NamedTable), .hcxt = CurrentMemoryContext};
-	HTAB *tables =
-		hash_create("nodedb tables by hash", 256, &control, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	HTAB *tables = hash_table_create("nodedb tables by hash", 256, sizeof(uint64),
+									 sizeof(NamedTable), CurrentMemoryContext);
 	SysScanDesc scan = catalog_scan_all(RelationRelationId);
 	HeapTuple tuple;
 

@@ -34,22 +34,16 @@ PG_FUNCTION_INFO_V1(nodedb_restore_point);
 static void insert_row(void *arg)
 {
 	const char *name = arg;
-	Oid types[] = {TEXTOID};
-	Datum values[] = {CStringGetTextDatum(name)};
+	const Argument *arguments = ARGUMENTS(ARGUMENT_TEXT(name));
 
-	if (SPI_execute("LOCK TABLE nodedb.restore_points IN SHARE ROW EXCLUSIVE MODE", false, 0) !=
-			SPI_OK_UTILITY ||
-		SPI_execute_with_args("SELECT FROM nodedb.restore_points WHERE name = $1", 1, types, values,
-							  NULL, false, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.restore_points");
+	internal_run("LOCK TABLE nodedb.restore_points IN SHARE ROW EXCLUSIVE MODE", NULL);
+	internal_run("SELECT FROM nodedb.restore_points WHERE name = $1 LIMIT 1", arguments);
 	if (SPI_processed > 0)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("restore point \"%s\" already exists", name),
 						errdetail("Recovery would stop at the older restore point."),
 						errhint("Choose another name.")));
-	if (SPI_execute_with_args("INSERT INTO nodedb.restore_points VALUES ($1, pg_catalog.now())", 1,
-							  types, values, NULL, false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not change nodedb.restore_points");
+	internal_run("INSERT INTO nodedb.restore_points VALUES ($1, pg_catalog.now())", arguments);
 }
 
 static void create_point(void *name)

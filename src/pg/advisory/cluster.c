@@ -26,13 +26,13 @@
 #include "session/session.h"
 #include "shmem.h"
 #include "wait.h"
+#include "util/latch_sleep.h"
 
 #include "miscadmin.h"
 #include "storage/ipc.h"
 #include "storage/proc.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 /* How often a queued session checks again for holders on this node. */
 #define RECHECK_MS 1000
@@ -199,9 +199,7 @@ static SlotState await_answer(EntryKey *lock)
 			recheck_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), RECHECK_MS);
 			continue;
 		}
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep_ms,
-						 queued ? PG_WAIT_LOCK | LOCKTAG_ADVISORY : PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(sleep_ms, queued ? PG_WAIT_LOCK | LOCKTAG_ADVISORY : PG_WAIT_EXTENSION);
 	}
 }
 

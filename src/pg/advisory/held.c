@@ -16,12 +16,11 @@
 #include "advisory_internal.h"
 
 #include "session/commit.h"
+#include "util/hash_table.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "tcop/utility.h"
-#include "utils/hsearch.h"
-#include "utils/memutils.h"
 
 typedef struct HeldKey
 {
@@ -63,12 +62,8 @@ static Held *lookup_held(EntryKey lock, HASHACTION action)
 	if (all == NULL && action == HASH_FIND)
 		return NULL;
 	if (all == NULL)
-	{
-		HASHCTL ctl = {
-			.keysize = sizeof(HeldKey), .entrysize = sizeof(Held), .hcxt = TopMemoryContext};
-
-		all = hash_create("nodedb advisory locks", 16, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
-	}
+		all = hash_table_create("nodedb advisory locks", 16, sizeof(HeldKey), sizeof(Held),
+								TopMemoryContext);
 	h = hash_search(all, &key, action, &found);
 	if (action == HASH_ENTER && !found)
 	{

@@ -55,6 +55,7 @@
 #include "wait.h"
 #include "apply.h"
 #include "apply_fit.h"
+#include "util/latch_sleep.h"
 
 #include "access/xact.h"
 #include "commands/dbcommands.h"
@@ -67,7 +68,6 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define IDLE_MS 5000
 #define BATCH_MS 100 /* a slow batch ends early, because others see progress only at its commit */
@@ -336,10 +336,7 @@ static void backoff(int tries)
 {
 	long ms = Min(1000, 5L << Min(tries, 8));
 
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
-					 PG_WAIT_EXTENSION);
-	ResetLatch(MyLatch);
-	CHECK_FOR_INTERRUPTS();
+	latch_sleep(ms, PG_WAIT_EXTENSION);
 }
 
 /* No effect but the rows that say so. */
@@ -627,9 +624,7 @@ static void apply_by_bulk(uint64 first)
 		long visit_ms = visits_serve();
 
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-						 visit_ms >= 0 ? visit_ms : 1000, PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(visit_ms >= 0 ? visit_ms : 1000, PG_WAIT_EXTENSION);
 	}
 	if (pg_atomic_read_u64(&nodedb_shared->turn) != first)
 		return;
@@ -812,10 +807,7 @@ void nodedb_applier_main(Oid database, MemoryContext context)
 
 			parallel_note_idle();
 			pgstat_report_activity(STATE_IDLE, NULL);
-			(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-							 visit_ms >= 0 ? visit_ms : Min(idle_ms, IDLE_MS),
-							 wait_events[WAIT_APPLIER]);
-			ResetLatch(MyLatch);
+			latch_wait(visit_ms >= 0 ? visit_ms : Min(idle_ms, IDLE_MS), wait_events[WAIT_APPLIER]);
 			continue;
 		}
 		pg_atomic_write_u64(&s->applier_ticket, first);

@@ -19,13 +19,13 @@
 
 #include "bulk.h"
 #include "kick.h"
+#include "util/hash_table.h"
 
 #include "access/twophase.h"
 #include "miscadmin.h"
 #include "storage/lock.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
-#include "utils/hsearch.h"
 #include "utils/timestamp.h"
 
 #include <signal.h>
@@ -49,10 +49,8 @@ static uint32 lock_table_capacity(void)
 static Holder find_largest_holder(uint32 *all)
 {
 	LockData *data = GetLockStatusData();
-	HASHCTL ctl = {
-		.keysize = sizeof(int), .entrysize = sizeof(Holder), .hcxt = CurrentMemoryContext};
-	HTAB *holders =
-		hash_create("nodedb lock holders", 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	HTAB *holders = hash_table_create("nodedb lock holders", 64, sizeof(int), sizeof(Holder),
+									  CurrentMemoryContext);
 	Holder most = {0, 0};
 
 	*all = 0;

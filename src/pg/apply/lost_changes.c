@@ -10,6 +10,7 @@
 #include "replay.h"
 #include "state/replica/replica_status.h"
 #include "state/commit/voided.h"
+#include "util/hash_table.h"
 
 #include <sys/stat.h>
 
@@ -18,7 +19,6 @@
 #include "miscadmin.h"
 #include "storage/fd.h"
 #include "utils/builtins.h"
-#include "utils/hsearch.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
@@ -272,10 +272,8 @@ static List *search_group(const LostSearch *search, HTAB *txns, NdGroupId group,
  */
 static void search_log(LostSearch *search, const uint64 *delivered, uint32 group_count)
 {
-	HASHCTL control = {
-		.keysize = sizeof(TxnId), .entrysize = sizeof(LoggedTxn), .hcxt = CurrentMemoryContext};
-	HTAB *txns = hash_create("nodedb lost transactions", 1024, &control,
-							 HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	HTAB *txns = hash_table_create("nodedb lost transactions", 1024, sizeof(TxnId),
+								   sizeof(LoggedTxn), CurrentMemoryContext);
 	List *covered = NIL;
 
 	for (int i = 0; i < list_length(search->parts); i++)

@@ -19,12 +19,12 @@
 #include "locks/shared.h"
 #include "logical_batch.h"
 #include "visits.h"
+#include "util/latch_sleep.h"
 
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "postmaster/interrupt.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #include <signal.h>
 
@@ -162,9 +162,7 @@ static bool plan_next(PoolState pool)
 
 static void wait_for_workers(void)
 {
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-					 PG_WAIT_EXTENSION);
-	ResetLatch(MyLatch);
+	latch_wait(POLL_MS, PG_WAIT_EXTENSION);
 }
 
 static void run_round(void)

@@ -5,10 +5,10 @@
 
 #include "state/replica/move_state.h"
 #include "replay.h"
+#include "util/latch_sleep.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
-#include "utils/wait_event.h"
 
 /* ---- one part ---- */
 
@@ -36,9 +36,7 @@ static NdStatus find_for_applier(NdGroupId group, uint64 index, StorePosition *p
 	while (pg_atomic_read_u32(&s->find_state) != 2)
 	{
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(100, PG_WAIT_EXTENSION);
 	}
 	pg_read_barrier();
 	pg_atomic_write_u32(&s->find_state, 0);

@@ -212,18 +212,12 @@ static void wait_for_lock(void *arg)
 	CHECK_FOR_INTERRUPTS(); /* the timeout may have expired as the lock was granted */
 }
 
-static bool is_lock_timeout(void *arg, const ErrorData *error)
-{
-	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE ||
-		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
-}
-
 static bool wait_briefly(HeldVisit *visit, int timeout_ms)
 {
 	bool got;
 
 	LockTimeout = timeout_ms;
-	got = subtransaction_try(wait_for_lock, is_lock_timeout, visit);
+	got = subtransaction_try(wait_for_lock, subtransaction_is_lock_failure, visit);
 	LockTimeout = 0;
 	/*
 	 * The lock can be granted in spite of the error, and the rollback releases no session lock. It is

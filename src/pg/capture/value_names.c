@@ -15,6 +15,7 @@
 #include "writeset_internal.h"
 
 #include "state/member/databases.h"
+#include "util/hash_table.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -27,10 +28,8 @@
 #include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
-#include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
-#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 #include "utils/typcache.h"
@@ -218,9 +217,6 @@ static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTra
 
 static void prepare_writer(void)
 {
-	HASHCTL options = {
-		.keysize = sizeof(Subject), .entrysize = sizeof(UseEntry), .hcxt = TopTransactionContext};
-
 	if (writer.serial == 0)
 		RegisterSubXactCallback(end_subtransaction, NULL);
 	if (writer.serial != writeset_serial())
@@ -229,8 +225,8 @@ static void prepare_writer(void)
 		writer.serial = writeset_serial();
 	}
 	if (writer.latest == NULL)
-		writer.latest = hash_create("nodedb names in values", 8, &options,
-									HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+		writer.latest = hash_table_create("nodedb names in values", 8, sizeof(Subject),
+										  sizeof(UseEntry), TopTransactionContext);
 }
 
 pg_noreturn static void raise_changed(const Use *use)
@@ -397,11 +393,8 @@ static bool is_watching(void)
 
 void value_names_watch_resolved(void)
 {
-	HASHCTL options = {
-		.keysize = sizeof(Resolved), .entrysize = sizeof(Resolved), .hcxt = TopTransactionContext};
-
-	reader.objects =
-		hash_create("nodedb resolved names", 8, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	reader.objects = hash_table_create("nodedb resolved names", 8, sizeof(Resolved),
+									   sizeof(Resolved), TopTransactionContext);
 	reader.lxid = pg_lxid(MyProc);
 }
 

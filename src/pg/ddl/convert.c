@@ -163,17 +163,14 @@ static void run_steps(const List *steps)
 static char *query_sequence(Oid sequence, const char *query)
 {
 	MemoryContext context = CurrentMemoryContext;
-	Oid type = OIDOID;
-	Datum value = ObjectIdGetDatum(sequence);
 	char *result = NULL;
 	Rights caller;
 
 	session_internal_begin(&caller);
-	if (SPI_execute_with_args(query, 1, &type, &value, NULL, false, 0) < 0)
-		elog(ERROR, "nodedb: could not run query: %s", query);
+	internal_run(query, ARGUMENTS(ARGUMENT_OID(sequence)));
 	MemoryContextSwitchTo(context);
 	if (SPI_processed > 0 && SPI_tuptable != NULL)
-		result = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1);
+		result = internal_text(0, 1);
 	session_internal_end(&caller);
 	return result;
 }

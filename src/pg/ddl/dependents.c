@@ -7,6 +7,7 @@
 #include "dependents.h"
 
 #include "scope.h"
+#include "util/hash_table.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -17,7 +18,6 @@
 #include "catalog/pg_depend.h"
 #include "catalog/pg_statistic_ext.h"
 #include "utils/fmgroids.h"
-#include "utils/hsearch.h"
 #include "utils/lsyscache.h"
 
 typedef struct Walk
@@ -79,14 +79,11 @@ static List *add_replicated(List *relids, Oid relid)
 
 List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior)
 {
-	HASHCTL control = {.keysize = sizeof(ObjectAddress),
-					   .entrysize = sizeof(ObjectAddress),
-					   .hcxt = CurrentMemoryContext};
 	Walk walk = {.catalog = table_open(DependRelationId, AccessShareLock), .behavior = behavior};
 	List *relids = NIL;
 
-	walk.seen =
-		hash_create("nodedb dependents", 64, &control, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	walk.seen = hash_table_create("nodedb dependents", 64, sizeof(ObjectAddress),
+								  sizeof(ObjectAddress), CurrentMemoryContext);
 	enqueue(&walk, object);
 	for (int i = 0; i < list_length(walk.queue); i++)
 	{

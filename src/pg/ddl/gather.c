@@ -27,6 +27,7 @@
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
 #include "session/read.h"
+#include "util/hash_table.h"
 #include "util/process_mode.h"
 
 #include "access/table.h"
@@ -39,7 +40,6 @@
 #include "storage/lmgr.h"
 #include "utils/acl.h"
 #include "utils/inval.h"
-#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
 typedef struct Gathered
@@ -64,12 +64,9 @@ void gather_keep(Oid relid)
 		return;
 	if (gathered == NULL)
 	{
-		HASHCTL options = {
-			.keysize = sizeof(Oid), .entrysize = sizeof(Gathered), .hcxt = TopTransactionContext};
-
 		row_access_enable();
-		gathered = hash_create("nodedb gathered tables", 16, &options,
-							   HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+		gathered = hash_table_create("nodedb gathered tables", 16, sizeof(Oid), sizeof(Gathered),
+									 TopTransactionContext);
 	}
 	entry = hash_search(gathered, &relid, HASH_ENTER, &found);
 	if (!found)

@@ -47,6 +47,8 @@
 #include "sharded.h"
 #include "table_locks.h"
 
+#include "internal.h"
+#include "util/latch_sleep.h"
 #include "util/restarts.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
@@ -88,7 +90,6 @@
 #include "nodes/makefuncs.h"
 #include "parser/parse_utilcmd.h"
 #include "pgstat.h"
-#include "storage/latch.h"
 #include "storage/lmgr.h"
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
@@ -259,44 +260,32 @@ static void describe_settings(Build *b, bool evaluates, List *custom)
 
 static void announce_settings(const Build *b)
 {
-	Oid types[] = {TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID};
-	Datum values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name),
-					  CStringGetTextDatum(b->settings),
-					  CStringGetTextDatum(session_name(MyProcPid)),
-					  CStringGetTextDatum(b->custom_settings)};
-
-	if (SPI_execute_with_args(
-			"INSERT INTO nodedb.index_builds (schema, name, node_id, table_name, command, "
-			"search_path, session, state, message) VALUES ($1, $2, 0, '', $3, '', $4, 'settings', "
-			"$5)",
-			5, types, values, NULL, false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not announce the settings of an index build");
+	internal_run(
+		"INSERT INTO nodedb.index_builds (schema, name, node_id, table_name, command, "
+		"search_path, session, state, message) VALUES ($1, $2, 0, '', $3, '', $4, 'settings', "
+		"$5)",
+		ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name), ARGUMENT_TEXT(b->settings),
+				  ARGUMENT_TEXT(session_name(MyProcPid)), ARGUMENT_TEXT(b->custom_settings)));
 }
 
 static void announce(void *arg)
 {
 	Build *b = arg;
-	Oid types[] = {TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, TEXTOID};
-	Datum values[] = {
-		CStringGetTextDatum(b->schema),		 CStringGetTextDatum(b->name),
-		CStringGetTextDatum(b->table),		 CStringGetTextDatum(b->text),
-		CStringGetTextDatum(b->search_path), CStringGetTextDatum(session_name(MyProcPid)),
-		CStringGetTextDatum(b->role)};
+	const Argument *arguments =
+		ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name), ARGUMENT_TEXT(b->table),
+				  ARGUMENT_TEXT(b->text), ARGUMENT_TEXT(b->search_path),
+				  ARGUMENT_TEXT(session_name(MyProcPid)), ARGUMENT_TEXT(b->role));
 
-	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2", 2,
-							  types, values, NULL, true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.index_builds");
+	internal_read("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2", arguments, 1);
 	if (SPI_processed > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_IN_USE),
 				 errmsg("index \"%s\" is being built or removed by another session", b->name),
 				 errhint("See nodedb.index_builds.")));
-	if (SPI_execute_with_args(
-			"INSERT INTO nodedb.index_builds (schema, name, node_id, table_name, command, "
-			"search_path, session, state, message)"
-			" SELECT $1, $2, node_id, $3, $4, $5, $6, 'waiting', $7 FROM nodedb.nodes",
-			7, types, values, NULL, false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not announce an index");
+	internal_run("INSERT INTO nodedb.index_builds (schema, name, node_id, table_name, command, "
+				 "search_path, session, state, message)"
+				 " SELECT $1, $2, node_id, $3, $4, $5, $6, 'waiting', $7 FROM nodedb.nodes",
+				 arguments);
 	if (b->settings != NULL)
 		announce_settings(b);
 	row_applied = true;
@@ -324,41 +313,32 @@ static Datum names_of_parts(const Build *b)
 static void look(void *arg)
 {
 	Build *b = arg;
-	Oid types[] = {TEXTOID, TEXTARRAYOID, INT4ARRAYOID};
-	Datum values[] = {CStringGetTextDatum(b->schema), names_of_parts(b),
-					  wait_headway_still(&b->headway)};
 	bool isnull;
 	char *failed;
 
-	if (SPI_execute_with_args(
-			"SELECT pg_catalog.count(*) FILTER (WHERE b.state <> 'unwanted'), pg_catalog.count(*) "
-			"FILTER (WHERE b.state IN ('waiting', 'building') AND (n.connected AND b.node_id <> "
-			"ALL ($3) OR n.is_self)),"
-			" pg_catalog.min(coalesce(n.name, b.node_id::pg_catalog.text) || ': ' || b.message) "
-			"FILTER (WHERE b.state = 'failed')"
-			" FROM nodedb.index_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE "
-			"b.schema = $1 AND b.name = ANY ($2) AND b.node_id <> 0",
-			3, types, values, NULL, true, 1) != SPI_OK_SELECT ||
-		SPI_processed != 1)
-		elog(ERROR, "nodedb: could not read nodedb.index_builds");
-	b->gone =
-		DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull)) == 0;
-	b->open =
-		DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2, &isnull));
-	failed = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 3);
+	internal_read(
+		"SELECT pg_catalog.count(*) FILTER (WHERE b.state <> 'unwanted'), pg_catalog.count(*) "
+		"FILTER (WHERE b.state IN ('waiting', 'building') AND (n.connected AND b.node_id <> "
+		"ALL ($3) OR n.is_self)),"
+		" pg_catalog.min(coalesce(n.name, b.node_id::pg_catalog.text) || ': ' || b.message) "
+		"FILTER (WHERE b.state = 'failed')"
+		" FROM nodedb.index_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE "
+		"b.schema = $1 AND b.name = ANY ($2) AND b.node_id <> 0",
+		ARGUMENTS(ARGUMENT_TEXT(b->schema), {TEXTARRAYOID, names_of_parts(b)},
+				  {INT4ARRAYOID, wait_headway_still(&b->headway)}),
+		1);
+	b->gone = DatumGetInt64(internal_value(0, 1, &isnull)) == 0;
+	b->open = DatumGetInt64(internal_value(0, 2, &isnull));
+	failed = internal_text(0, 3);
 	b->failed = failed == NULL ? NULL : MemoryContextStrdup(b->context, failed);
 }
 
 static void remove_rows(void *arg)
 {
 	Build *b = arg;
-	Oid types[] = {TEXTOID, TEXTARRAYOID};
-	Datum values[] = {CStringGetTextDatum(b->schema), names_of_parts(b)};
 
-	if (SPI_execute_with_args(
-			"DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)", 2, types,
-			values, NULL, false, 0) != SPI_OK_DELETE)
-		elog(ERROR, "nodedb: could not remove rows of nodedb.index_builds");
+	internal_run("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)",
+				 ARGUMENTS(ARGUMENT_TEXT(b->schema), {TEXTARRAYOID, names_of_parts(b)}));
 }
 
 static void begin(void)
@@ -414,17 +394,15 @@ static void in_own_transaction(void (*run)(void *arg), Build *b)
 static void make_unwanted(void *arg)
 {
 	Build *b = arg;
-	Oid types[] = {TEXTOID, TEXTARRAYOID};
-	Datum values[] = {CStringGetTextDatum(b->schema), names_of_parts(b)};
+	const Argument *arguments =
+		ARGUMENTS(ARGUMENT_TEXT(b->schema), {TEXTARRAYOID, names_of_parts(b)});
 
-	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE schema = $1 "
-							  "AND name = ANY ($2)",
-							  2, types, values, NULL, false, 0) != SPI_OK_UPDATE ||
-		SPI_execute_with_args(
-			"DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)"
-			" AND node_id = 0",
-			2, types, values, NULL, false, 0) != SPI_OK_DELETE)
-		elog(ERROR, "nodedb: could not change nodedb.index_builds");
+	internal_run("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE schema = $1 "
+				 "AND name = ANY ($2)",
+				 arguments);
+	internal_run("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)"
+				 " AND node_id = 0",
+				 arguments);
 	row_applied = true;
 }
 
@@ -488,10 +466,7 @@ static void wait_for_all(Build *b)
 	{
 		wait_headway(&b->headway, nodedb_commit_timeout);
 		wait_headway_warn(&b->headway, "The node will build the index when it resumes.");
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 		begin();
 		session_internal(look, b);
 		if (LockTimeout > 0 &&
@@ -521,16 +496,14 @@ static void wait_for_all(Build *b)
 static void look_for_rest(void *arg)
 {
 	Build *b = arg;
-	Oid types[] = {TEXTOID, TEXTARRAYOID, INT4ARRAYOID};
-	Datum values[] = {CStringGetTextDatum(b->schema), names_of_parts(b),
-					  wait_headway_still(&b->headway)};
 
-	if (SPI_execute_with_args(
-			"SELECT FROM nodedb.index_builds b JOIN nodedb.nodes n ON n.node_id = b.node_id"
-			" WHERE b.schema = $1 AND b.name = ANY ($2) AND (n.connected AND b.node_id <> ALL ($3) "
-			"OR n.is_self)",
-			3, types, values, NULL, true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.index_builds");
+	internal_read(
+		"SELECT FROM nodedb.index_builds b JOIN nodedb.nodes n ON n.node_id = b.node_id"
+		" WHERE b.schema = $1 AND b.name = ANY ($2) AND (n.connected AND b.node_id <> ALL ($3) "
+		"OR n.is_self)",
+		ARGUMENTS(ARGUMENT_TEXT(b->schema), {TEXTARRAYOID, names_of_parts(b)},
+				  {INT4ARRAYOID, wait_headway_still(&b->headway)}),
+		1);
 	b->open = SPI_processed;
 }
 
@@ -545,9 +518,7 @@ static void wait_until_dropped(Build *b)
 		if (b->open == 0 || QueryCancelPending || ProcDiePending ||
 			TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
 			return;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(POLL_MS, PG_WAIT_EXTENSION);
 	}
 }
 
@@ -908,14 +879,12 @@ void index_concurrent_rebuild(Oid index, void (*conclude)(void *arg), void *arg)
 static void look_at_own_row(void *arg)
 {
 	Build *b = arg;
-	Oid types[] = {TEXTOID, TEXTOID, INT4OID};
-	Datum values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name),
-					  Int32GetDatum(nodedb_shared->self)};
 
-	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND "
-							  "node_id = $3 AND state = 'valid'",
-							  3, types, values, NULL, true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.index_builds");
+	internal_read("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND "
+				  "node_id = $3 AND state = 'valid'",
+				  ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name),
+							ARGUMENT_INT4(nodedb_shared->self)),
+				  1);
 	b->open = SPI_processed == 0;
 }
 
@@ -1116,7 +1085,7 @@ static void build_here(const Build *b)
 
 static char *column(const Build *b, int n)
 {
-	char *value = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, n);
+	char *value = internal_text(0, n);
 
 	return value == NULL ? NULL : MemoryContextStrdup(b->context, value);
 }
@@ -1127,21 +1096,18 @@ static char *column(const Build *b, int n)
 static void take_next(void *arg)
 {
 	Build *b = arg;
-	Oid types[] = {INT4OID};
-	Datum values[] = {Int32GetDatum(nodedb_shared->self)};
 
 	b->name = NULL;
-	if (SPI_execute_with_args(
-			"UPDATE nodedb.index_builds b SET state = CASE state WHEN 'unwanted' THEN state ELSE "
-			"'building' END"
-			" WHERE (schema, name, node_id) IN (SELECT schema, name, node_id FROM "
-			"nodedb.index_builds"
-			" WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY state = "
-			"'unwanted', schema, name LIMIT 1)"
-			" RETURNING schema, name, table_name, command, search_path, state, message,"
-			" (SELECT s.command" OF_SETTINGS_ROW "), (SELECT s.message" OF_SETTINGS_ROW ")",
-			1, types, values, NULL, false, 0) != SPI_OK_UPDATE_RETURNING)
-		elog(ERROR, "nodedb: could not read nodedb.index_builds");
+	internal_run(
+		"UPDATE nodedb.index_builds b SET state = CASE state WHEN 'unwanted' THEN state ELSE "
+		"'building' END"
+		" WHERE (schema, name, node_id) IN (SELECT schema, name, node_id FROM "
+		"nodedb.index_builds"
+		" WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY state = "
+		"'unwanted', schema, name LIMIT 1)"
+		" RETURNING schema, name, table_name, command, search_path, state, message,"
+		" (SELECT s.command" OF_SETTINGS_ROW "), (SELECT s.message" OF_SETTINGS_ROW ")",
+		ARGUMENTS(ARGUMENT_INT4(nodedb_shared->self)));
 	if (SPI_processed == 0)
 		return;
 	b->schema = column(b, 1);
@@ -1158,31 +1124,23 @@ static void take_next(void *arg)
 static void note_end(void *arg)
 {
 	Build *b = arg;
-	Oid types[] = {TEXTOID, TEXTOID, INT4OID, TEXTOID};
-	Datum values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name),
-					  Int32GetDatum(nodedb_shared->self),
-					  b->failed ? CStringGetTextDatum(b->failed) : (Datum) 0};
-	char nulls[] = {' ', ' ', ' ', b->failed ? ' ' : 'n'};
 
-	if (SPI_execute_with_args("UPDATE nodedb.index_builds SET state = CASE WHEN $4 IS NULL THEN "
-							  "'valid' ELSE 'failed' END, message = $4"
-							  " WHERE schema = $1 AND name = $2 AND node_id = $3 AND (state = "
-							  "'building' OR state = 'waiting' AND $4 IS NOT NULL)",
-							  4, types, values, nulls, false, 0) != SPI_OK_UPDATE)
-		elog(ERROR, "nodedb: could not record the end of an index build");
+	internal_run("UPDATE nodedb.index_builds SET state = CASE WHEN $4 IS NULL THEN "
+				 "'valid' ELSE 'failed' END, message = $4"
+				 " WHERE schema = $1 AND name = $2 AND node_id = $3 AND (state = "
+				 "'building' OR state = 'waiting' AND $4 IS NOT NULL)",
+				 ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name),
+						   ARGUMENT_INT4(nodedb_shared->self), ARGUMENT_TEXT_OR_NULL(b->failed)));
 }
 
 static void remove_own_row(void *arg)
 {
 	Build *b = arg;
-	Oid types[] = {TEXTOID, TEXTOID, INT4OID};
-	Datum values[] = {CStringGetTextDatum(b->schema), CStringGetTextDatum(b->name),
-					  Int32GetDatum(nodedb_shared->self)};
 
-	if (SPI_execute_with_args("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND "
-							  "node_id = $3 AND state = 'unwanted'",
-							  3, types, values, NULL, false, 0) != SPI_OK_DELETE)
-		elog(ERROR, "nodedb: could not change nodedb.index_builds");
+	internal_run("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND "
+				 "node_id = $3 AND state = 'unwanted'",
+				 ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name),
+						   ARGUMENT_INT4(nodedb_shared->self)));
 }
 
 /* Try once, and put any error into b->failed. The next try, or the row becoming unwanted, drops what a failure leaves. */
@@ -1281,32 +1239,29 @@ typedef struct Work
 static void look_for_work(void *arg)
 {
 	Work *work = arg;
-	Oid types[] = {INT4OID, TEXTOID};
-	Datum values[] = {
-		Int32GetDatum(nodedb_shared->self),
-		CStringGetTextDatum(psprintf("%u.%u.", nodedb_shared->self, nodedb_shared->incarnation))};
+	const Argument *arguments = ARGUMENTS(
+		ARGUMENT_INT4(nodedb_shared->self),
+		ARGUMENT_TEXT(psprintf("%u.%u.", nodedb_shared->self, nodedb_shared->incarnation)));
 
-	if (SPI_execute("SELECT FROM nodedb.index_builds", true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.index_builds");
+	internal_read("SELECT FROM nodedb.index_builds", NULL, 1);
 	work->has_rows = SPI_processed > 0;
 	/* Sessions of this node that are gone, of this life or an earlier one; and those of nodes that left the cluster. And rows that nobody will see to. */
-	if (SPI_execute_with_args(
-			psprintf(
-				"UPDATE nodedb.index_builds SET state = 'unwanted' WHERE state <> 'unwanted' AND"
-				" (%s OR pg_catalog.split_part(session, '.', 1)::int = $1 AND"
-				" session NOT IN (SELECT $2 || pid FROM pg_catalog.pg_stat_activity))",
-				nodedb_sql_has_left("pg_catalog.split_part(session, '.', 1)::int")),
-			2, types, values, NULL, false, 0) != SPI_OK_UPDATE ||
-		SPI_execute_with_args(psprintf("DELETE FROM nodedb.index_builds WHERE CASE node_id WHEN 0 "
-									   "THEN state = 'unwanted' ELSE %s END",
-									   nodedb_sql_has_left("node_id")),
-							  0, NULL, NULL, NULL, false, 0) != SPI_OK_DELETE ||
-		SPI_execute_with_args(
-			"SELECT schema, name, state = 'unwanted', ROW(schema, name, session, command, state = "
-			"'unwanted') FROM nodedb.index_builds"
-			" WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY 3, 1, 2",
-			1, types, values, NULL, false, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.index_builds");
+	internal_run(
+		psprintf("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE state <> 'unwanted' AND"
+				 " (%s OR pg_catalog.split_part(session, '.', 1)::int = $1 AND"
+				 " session NOT IN (SELECT $2 || pid FROM pg_catalog.pg_stat_activity))",
+				 nodedb_sql_has_left("pg_catalog.split_part(session, '.', 1)::int")),
+		arguments);
+	internal_run(psprintf("DELETE FROM nodedb.index_builds WHERE CASE node_id WHEN 0 "
+						  "THEN state = 'unwanted' ELSE %s END",
+						  nodedb_sql_has_left("node_id")),
+				 NULL);
+	internal_run(
+		"SELECT schema, name, state = 'unwanted', ROW(schema, name, session, command, state = "
+		"'unwanted') FROM nodedb.index_builds"
+		" WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY 3, 1, 2 "
+		"LIMIT 1",
+		arguments);
 	if (SPI_processed == 0)
 		return;
 	work->build.schema = column(&work->build, 1);

@@ -20,15 +20,14 @@
 #include "state/worker/background.h"
 #include "shmem.h"
 #include "state/commit/voided.h"
+#include "util/latch_sleep.h"
 
 #include "catalog/pg_type_d.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
-#include "storage/latch.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
-#include "utils/wait_event.h"
 
 #define POLL_MS 50
 #define NO_OBJECTS "{}"
@@ -91,7 +90,7 @@ static char *run_query(const char *query, const char *parameter)
 		elog(ERROR, "nodedb: could not run query: %s", query);
 	MemoryContextSwitchTo(context);
 	if (SPI_tuptable != NULL && SPI_processed > 0)
-		result = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1);
+		result = internal_text(0, 1);
 	session_internal_end(&caller);
 	PopActiveSnapshot();
 	return result;
@@ -165,9 +164,7 @@ static bool wait_until_caught_up(void)
 			voided_shared->stands_at[0] != '\0')
 			return false;
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(POLL_MS, PG_WAIT_EXTENSION);
 	}
 	return true;
 }

@@ -91,7 +91,7 @@ static char *query_object(const char *query, const ObjectAddress *object)
 		elog(ERROR, "nodedb: could not use nodedb.preexisting_objects");
 	MemoryContextSwitchTo(context);
 	if (read_only && SPI_processed > 0)
-		result = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1);
+		result = internal_text(0, 1);
 	session_internal_end(&caller);
 	PopActiveSnapshot();
 	return result;

@@ -24,18 +24,16 @@
 #include "session/read.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "util/hash_table.h"
+#include "util/latch_sleep.h"
 #include "util/subtransaction.h"
 #include "capture/writeset.h"
 
 #include "miscadmin.h"
-#include "pgstat.h"
-#include "storage/latch.h"
-#include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define BACKOFF_FIRST_MS 5
 #define BACKOFF_LAST_MS 500
@@ -79,13 +77,9 @@ static void remember_reserved(NdGroupId group, const EntryKey *keys, uint32 n)
 {
 	if (reserved_by == 0 || reserved_by != commit_reserving())
 	{
-		HASHCTL ctl = {.keysize = sizeof(((Reserved *) 0)->key),
-					   .entrysize = sizeof(Reserved),
-					   .hcxt = TopTransactionContext};
-
 		reserved_by = 0;
-		reserved =
-			hash_create("nodedb reservations", 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+		reserved = hash_table_create("nodedb reservations", 64, sizeof(((Reserved *) 0)->key),
+									 sizeof(Reserved), TopTransactionContext);
 		memset(reserved_index, 0, sizeof(reserved_index));
 		reserved_by = commit_reserving();
 	}
@@ -193,10 +187,7 @@ static void reserve_in_group(NdGroupId group, EntryKey *keys, uint32 n, Timestam
 				 errhint(
 					 "Retry the transaction. To wait longer, increase nodedb.commit_timeout.")));
 		/* Back off with jitter, so that two conflicting sessions do not retry in lockstep. */
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-						 wait_ms + MyProcPid % wait_ms, PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(wait_ms + MyProcPid % wait_ms, PG_WAIT_EXTENSION);
 		session_check_doomed();
 		wait_ms = Min(BACKOFF_LAST_MS, wait_ms * 2);
 	}

@@ -11,14 +11,13 @@
 #include "ddl_internal.h"
 
 #include "state/member/cluster_version.h"
+#include "util/latch_sleep.h"
 #include "util/monotonic.h"
 
 #include "core/wire/entry.h"
 #include "core/wire/wire.h"
 #include "miscadmin.h"
-#include "storage/latch.h"
 #include "utils/guc.h"
-#include "utils/wait_event.h"
 
 #define POLL_MS 20
 #define FORMAT_WAIT_MS 2000
@@ -61,10 +60,7 @@ bool ddl_await_format(WireFormat kind, uint32 format, int timeout_ms)
 	{
 		if (monotonic_ms() >= until_ms)
 			return false;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}
 	return true;
 }

@@ -26,35 +26,27 @@ typedef struct Change
 	bool other_publisher;
 } Change;
 
-static void execute_delete(const char *query, int n, Oid *types, Datum *values)
-{
-	if (SPI_execute_with_args(query, n, types, values, NULL, false, 0) != SPI_OK_DELETE)
-		elog(ERROR, "nodedb: could not look after a subscription");
-}
-
 #define SUBSCRIPTION_OID                                                                           \
 	"(SELECT oid FROM pg_catalog.pg_subscription WHERE subname = $1 AND subdbid = $2)"
 
 static void clean_up_subscription(void *arg)
 {
 	const Change *change = arg;
-	Oid types[] = {TEXTOID, OIDOID, OIDOID, BOOLOID, INT8OID};
-	Datum values[] = {CStringGetTextDatum(change->name), ObjectIdGetDatum(MyDatabaseId),
-					  ObjectIdGetDatum(nodedb_schema_oid()), BoolGetDatum(change->other_publisher),
-					  Int64GetDatum(nodedb_shared->self)};
+	const Argument *arguments = ARGUMENTS(
+		ARGUMENT_TEXT(change->name), ARGUMENT_OID(MyDatabaseId), ARGUMENT_OID(nodedb_schema_oid()),
+		{BOOLOID, BoolGetDatum(change->other_publisher)}, ARGUMENT_INT8(nodedb_shared->self));
 
-	execute_delete("DELETE FROM pg_catalog.pg_subscription_rel r USING pg_catalog.pg_class c"
-				   " WHERE srsubid = " SUBSCRIPTION_OID
-				   " AND c.oid = srrelid AND relnamespace = $3",
-				   5, types, values);
+	internal_run("DELETE FROM pg_catalog.pg_subscription_rel r USING pg_catalog.pg_class c"
+				 " WHERE srsubid = " SUBSCRIPTION_OID " AND c.oid = srrelid AND relnamespace = $3",
+				 arguments);
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING ||
 		!OidIsValid(get_relname_relid("subscription_progress", nodedb_schema_oid())))
 		return;
-	execute_delete("DELETE FROM nodedb.subscription_progress WHERE node = $5 AND subscription "
-				   "= " SUBSCRIPTION_OID " AND (relation = 0 AND $4 OR relation IN (SELECT srrelid"
-				   " FROM pg_catalog.pg_subscription_rel WHERE srsubid = subscription"
-				   " AND xmin = pg_catalog.pg_current_xact_id()::pg_catalog.xid))",
-				   5, types, values);
+	internal_run("DELETE FROM nodedb.subscription_progress WHERE node = $5 AND subscription "
+				 "= " SUBSCRIPTION_OID " AND (relation = 0 AND $4 OR relation IN (SELECT srrelid"
+				 " FROM pg_catalog.pg_subscription_rel WHERE srsubid = subscription"
+				 " AND xmin = pg_catalog.pg_current_xact_id()::pg_catalog.xid))",
+				 arguments);
 }
 
 /* slot_name = NONE is excluded. It prepares DROP SUBSCRIPTION, and must work without a quorum. */

@@ -218,16 +218,12 @@ static const char obstacles[] =
 static List *query_rows(Oid relid, const char *query)
 {
 	MemoryContext context = CurrentMemoryContext;
-	Oid type = OIDOID;
-	Datum value = ObjectIdGetDatum(relid);
 	List *rows = NIL;
 	Rights caller;
 
 	PushActiveSnapshot(GetLatestSnapshot());
 	session_internal_begin(&caller);
-	if (SPI_execute_with_args(psprintf("%s%s", common_tables, query), 1, &type, &value, NULL, true,
-							  0) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read the definition of relation %u", relid);
+	internal_read(psprintf("%s%s", common_tables, query), ARGUMENTS(ARGUMENT_OID(relid)), 0);
 	MemoryContextSwitchTo(context);
 	for (uint64 i = 0; i < SPI_processed; i++)
 	{

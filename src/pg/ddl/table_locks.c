@@ -140,12 +140,6 @@ static void lock_in_order(void *arg)
 	}
 }
 
-static bool is_lock_failure(void *arg, const ErrorData *error)
-{
-	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE ||
-		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
-}
-
 static void lock_in_two_steps(void *arg)
 {
 	lock_upgrade_run(lock_in_order, arg);
@@ -155,7 +149,7 @@ static bool try_to_lock_all(Locking *locking, LOCKMODE first_mode)
 {
 	locking->first_mode = first_mode;
 	return subtransaction_try(first_mode == ExclusiveLock ? lock_in_order : lock_in_two_steps,
-							  is_lock_failure, locking);
+							  subtransaction_is_lock_failure, locking);
 }
 
 /*

@@ -23,6 +23,7 @@
 #include "state/replica/held_rows.h"
 #include "state/worker/background.h"
 #include "state/worker/worker_slots.h"
+#include "util/hash_table.h"
 
 #include "access/heapam.h"
 #include "access/relation.h"
@@ -32,7 +33,6 @@
 #include "pgstat.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
-#include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -172,10 +172,8 @@ static bool is_due(void)
 /* The caller commits, which releases the partitions. */
 static void sweep_tokens(void)
 {
-	HASHCTL options = {
-		.keysize = sizeof(Oid), .entrysize = sizeof(Oid), .hcxt = CurrentMemoryContext};
-	Sweep sweep = {.unused = hash_create("nodedb unused tokens", TOKENS_PER_START, &options,
-										 HASH_ELEM | HASH_BLOBS | HASH_CONTEXT),
+	Sweep sweep = {.unused = hash_table_create("nodedb unused tokens", TOKENS_PER_START,
+											   sizeof(Oid), sizeof(Oid), CurrentMemoryContext),
 				   .row_context = AllocSetContextCreate(CurrentMemoryContext, "nodedb swept row",
 														ALLOCSET_DEFAULT_SIZES)};
 	uint64 pages = 0;

@@ -19,6 +19,7 @@
 #include "session/session.h"
 #include "shmem.h"
 #include "type_oids.h"
+#include "internal.h"
 
 #include "access/transam.h"
 #include "catalog/pg_type.h"
@@ -56,18 +57,15 @@ static bool table_exists(void)
 /* Returns an array of OIDs. */
 static Datum find_types_to_list(void)
 {
-	Oid types[] = {INT4OID, OIDOID, OIDOID, OIDOID};
-	Datum values[] = {Int32GetDatum(nodedb_shared->self), ObjectIdGetDatum(TYPE_OIDS_FIRST),
-					  ObjectIdGetDatum(TYPE_OIDS_LAST), ObjectIdGetDatum(FirstNormalObjectId)};
 	ArrayBuildState *found = initArrayResult(OIDOID, CurrentMemoryContext, false);
 
-	if (SPI_execute_with_args(CANDIDATES, lengthof(types), types, values, NULL, false, 0) !=
-		SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read the OIDs of types");
+	internal_run(CANDIDATES,
+				 ARGUMENTS(ARGUMENT_INT4(nodedb_shared->self), ARGUMENT_OID(TYPE_OIDS_FIRST),
+						   ARGUMENT_OID(TYPE_OIDS_LAST), ARGUMENT_OID(FirstNormalObjectId)));
 	for (uint64 i = 0; i < SPI_processed; i++)
 	{
 		bool is_null;
-		Datum oid = SPI_getbinval(SPI_tuptable->vals[i], SPI_tuptable->tupdesc, 1, &is_null);
+		Datum oid = internal_value(i, 1, &is_null);
 		ObjectAddress type;
 
 		ObjectAddressSet(type, TypeRelationId, DatumGetObjectId(oid));
@@ -79,19 +77,17 @@ static Datum find_types_to_list(void)
 
 static void update_own_rows(void *arg)
 {
-	Oid types[] = {INT4OID, OIDARRAYOID};
-	Datum values[] = {Int32GetDatum(nodedb_shared->self), find_types_to_list()};
+	const Argument *arguments =
+		ARGUMENTS(ARGUMENT_INT4(nodedb_shared->self), {OIDARRAYOID, find_types_to_list()});
 	char *delete_stale = psprintf("DELETE FROM nodedb.node_type_oids o WHERE %s OR"
 								  " (node_id, schema, type_name) IN (SELECT node_id, schema,"
 								  " type_name FROM (" LISTED_ROWS " EXCEPT " OWN_ROWS ") stale)",
 								  nodedb_sql_has_left("o.node_id"));
 
-	if (SPI_execute_with_args(delete_stale, lengthof(types), types, values, NULL, false, 0) !=
-			SPI_OK_DELETE ||
-		SPI_execute_with_args("INSERT INTO nodedb.node_type_oids " OWN_ROWS " EXCEPT " LISTED_ROWS
-							  " ON CONFLICT DO NOTHING",
-							  lengthof(types), types, values, NULL, false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not update nodedb.node_type_oids");
+	internal_run(delete_stale, arguments);
+	internal_run("INSERT INTO nodedb.node_type_oids " OWN_ROWS " EXCEPT " LISTED_ROWS
+				 " ON CONFLICT DO NOTHING",
+				 arguments);
 }
 
 bool type_oids_publish(void)
@@ -103,16 +99,14 @@ bool type_oids_publish(void)
 
 static void show_differences(void *out)
 {
-	if (SPI_execute("SELECT pg_catalog.format('%I.%I', schema, type_name)"
-					" FROM nodedb.type_oid_differences GROUP BY schema, type_name ORDER BY 1",
-					true, TYPES_SHOWN + 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.type_oid_differences");
+	internal_read("SELECT pg_catalog.format('%I.%I', schema, type_name)"
+				  " FROM nodedb.type_oid_differences GROUP BY schema, type_name ORDER BY 1",
+				  NULL, TYPES_SHOWN + 1);
 	if (SPI_processed == 0)
 		return;
 	appendStringInfoString(out, "\ntypes whose OIDs differ between nodes: ");
 	for (uint64 i = 0; i < Min(SPI_processed, TYPES_SHOWN); i++)
-		appendStringInfo(out, "%s%s", i > 0 ? ", " : "",
-						 SPI_getvalue(SPI_tuptable->vals[i], SPI_tuptable->tupdesc, 1));
+		appendStringInfo(out, "%s%s", i > 0 ? ", " : "", internal_text(i, 1));
 	if (SPI_processed > TYPES_SHOWN)
 		appendStringInfoString(out, ", ...");
 	appendStringInfoString(

@@ -87,12 +87,10 @@ uint64 barrier_count(void)
 
 	if (!barrier_is_installed())
 		return 0;
-	if (SPI_execute("SELECT count FROM nodedb.stream_barrier", false, 0) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.stream_barrier");
+	internal_run("SELECT count FROM nodedb.stream_barrier", NULL);
 	if (SPI_processed == 0)
 		return 0;
-	return (uint64) DatumGetInt64(
-		SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull));
+	return (uint64) DatumGetInt64(internal_value(0, 1, &isnull));
 }
 
 uint64 barrier_watermark_sum(void)
@@ -133,10 +131,9 @@ static void at_turn(void *arg)
 
 static void write_barrier(void *number)
 {
-	if (SPI_execute("INSERT INTO nodedb.stream_barrier AS b VALUES (true, 1)"
-					" ON CONFLICT (id) DO UPDATE SET count = b.count + 1",
-					false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not update nodedb.stream_barrier");
+	internal_run("INSERT INTO nodedb.stream_barrier AS b VALUES (true, 1)"
+				 " ON CONFLICT (id) DO UPDATE SET count = b.count + 1",
+				 NULL);
 	/* Invariant 1. LOCK TABLE would do the same, but it also waits for every node. */
 	parts_include_groups(bms_add_range(NULL, PLACEMENT_DEFAULT, (int) parts_groups()));
 	writeset_key(placement_key(), KEY_REL_ACCESS_SHARE);

@@ -22,6 +22,7 @@
 #include "placement.h"
 #include "lsn_map.h"
 #include "merge.h"
+#include "util/hash_table.h"
 #include "util/position.h"
 #include "shmem.h"
 #include "slots.h"
@@ -37,8 +38,6 @@
 #include "replication/slot.h"
 #include "replication/snapbuild.h"
 #include "replication/walsender_private.h"
-#include "utils/hsearch.h"
-#include "utils/memutils.h"
 
 typedef void (*Decode)(LogicalDecodingContext *ctx, XLogRecordBuffer *buf);
 
@@ -339,12 +338,8 @@ static void decode_message_record(LogicalDecodingContext *ctx, XLogRecordBuffer 
 
 static void install_decode_wrappers(void)
 {
-	HASHCTL ctl = {.keysize = sizeof(TransactionId),
-				   .entrysize = sizeof(MarkedTransaction),
-				   .hcxt = TopMemoryContext};
-
-	marked = hash_create("nodedb: entries of transactions", 256, &ctl,
-						 HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	marked = hash_table_create("nodedb: entries of transactions", 256, sizeof(TransactionId),
+							   sizeof(MarkedTransaction), TopMemoryContext);
 	decode_xlog = RmgrTable[RM_XLOG_ID].rm_decode;
 	decode_xact = RmgrTable[RM_XACT_ID].rm_decode;
 	decode_message = RmgrTable[RM_LOGICALMSG_ID].rm_decode;

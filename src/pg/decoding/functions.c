@@ -7,6 +7,7 @@
 #include "plugin.h"
 #include "state/replica/replicas.h"
 #include "state/replica/whole_node.h"
+#include "util/latch_sleep.h"
 #include "util/position.h"
 #include "shmem.h"
 
@@ -18,12 +19,10 @@
 #include "funcapi.h"
 #include "miscadmin.h"
 #include "replication/slot.h"
-#include "storage/latch.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/pg_lsn.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define POLL_MS 100
 
@@ -39,14 +38,9 @@ typedef struct Request
 	uint64 begins;
 } Request;
 
-static void execute_query(const Request *r, const char *query, int expected)
+static void execute_query(const Request *r, const char *query)
 {
-	Oid types[] = {TEXTOID, INT8ARRAYOID};
-	Datum values[] = {r->name, r->keepers};
-
-	if (SPI_execute_with_args(query, 2, types, values, r->keepers == 0 ? " n" : NULL, false, 0) !=
-		expected)
-		elog(ERROR, "nodedb: could not manage a replication slot");
+	internal_run(query, ARGUMENTS({TEXTOID, r->name}, {INT8ARRAYOID, r->keepers, r->keepers == 0}));
 }
 
 static void insert_slot_row(void *arg)
@@ -80,15 +74,13 @@ static void find_missing_node(void *arg)
 	char *missing;
 
 	execute_query(
-		r,
-		"SELECT m.name FROM nodedb.nodes m LEFT JOIN nodedb.slot_nodes n ON n.node = m.node_id"
-		" AND n.slot = $1 WHERE n.begins IS NULL AND (m.connected OR m.is_self)"
-		" AND ($2 IS NULL OR m.node_id = ANY ($2)) LIMIT 1",
-		SPI_OK_SELECT);
+		r, "SELECT m.name FROM nodedb.nodes m LEFT JOIN nodedb.slot_nodes n ON n.node = m.node_id"
+		   " AND n.slot = $1 WHERE n.begins IS NULL AND (m.connected OR m.is_self)"
+		   " AND ($2 IS NULL OR m.node_id = ANY ($2)) LIMIT 1");
 	r->missing = NULL;
 	if (SPI_processed == 0)
 		return;
-	missing = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1);
+	missing = internal_text(0, 1);
 	old = MemoryContextSwitchTo(TopTransactionContext);
 	r->missing = pstrdup(missing);
 	MemoryContextSwitchTo(old);
@@ -105,11 +97,9 @@ static void advance_to_common_start(void *arg)
 
 	execute_query(r,
 				  "UPDATE nodedb.slots SET confirmed = greatest(confirmed, (SELECT max(begins)"
-				  " FROM nodedb.slot_nodes WHERE slot = $1)) WHERE name = $1 RETURNING confirmed",
-				  SPI_OK_UPDATE_RETURNING);
+				  " FROM nodedb.slot_nodes WHERE slot = $1)) WHERE name = $1 RETURNING confirmed");
 	if (SPI_processed > 0)
-		r->begins = (uint64) DatumGetInt64(
-			SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull));
+		r->begins = (uint64) DatumGetInt64(internal_value(0, 1, &isnull));
 }
 
 static void wait_for_all_nodes(Request *r)
@@ -122,10 +112,7 @@ static void wait_for_all_nodes(Request *r)
 		if (r->missing == NULL || GetCurrentTimestamp() >= end)
 			return;
 		SPI_commit();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}
 }
 

@@ -162,25 +162,9 @@ static uint32 rounds = 0;
 static Slot *slots; /* in the context of the round */
 static int n_slots;
 
-static uint64 execute_query(const char *query, int n, Datum *values, int expected)
-{
-	static Oid types[] = {TEXTOID, INT8OID, INT8OID, TEXTOID};
-
-	if (SPI_execute_with_args(query, n, types, values, NULL, false, 0) != expected)
-		elog(ERROR, "nodedb: could not manage replication slots");
-	return SPI_processed;
-}
-
-static Datum get_column(uint64 row, int i, bool *isnull)
-{
-	return SPI_getbinval(SPI_tuptable->vals[row], SPI_tuptable->tupdesc, i, isnull);
-}
-
 static void read_rows(void *arg)
 {
-	Datum values[] = {CStringGetTextDatum(""), Int64GetDatum(nodedb_shared->self)};
-
-	n_slots = (int) execute_query(
+	n_slots = (int) internal_run(
 		psprintf(
 			"SELECT coalesce(s.name, n.slot), coalesce(s.plugin, ''), s.confirmed, n.slot,"
 			" n.begins, s.cluster, (SELECT max(begins) FROM nodedb.slot_nodes WHERE slot = s.name),"
@@ -188,30 +172,32 @@ static void read_rows(void *arg)
 			" FROM nodedb.slots s FULL JOIN (SELECT * FROM nodedb.slot_nodes WHERE node = $2) n"
 			" ON n.slot = s.name",
 			slots_barriers_column()),
-		2, values, SPI_OK_SELECT);
+		ARGUMENTS(ARGUMENT_TEXT(""), ARGUMENT_INT8(nodedb_shared->self)));
 	slots = MemoryContextAllocZero(arg, sizeof(Slot) * Max(n_slots, 1));
 	for (int i = 0; i < n_slots; i++)
 	{
 		Slot *slot = &slots[i];
 		bool isnull;
 
-		text_to_cstring_buffer(DatumGetTextPP(get_column(i, 1, &isnull)), slot->name, NAMEDATALEN);
-		text_to_cstring_buffer(DatumGetTextPP(get_column(i, 2, &isnull)), slot->plugin,
+		text_to_cstring_buffer(DatumGetTextPP(internal_value(i, 1, &isnull)), slot->name,
 							   NAMEDATALEN);
-		slot->confirmed = (uint64) DatumGetInt64(get_column(i, 3, &isnull));
+		text_to_cstring_buffer(DatumGetTextPP(internal_value(i, 2, &isnull)), slot->plugin,
+							   NAMEDATALEN);
+		slot->confirmed = (uint64) DatumGetInt64(internal_value(i, 3, &isnull));
 		slot->is_wanted = !isnull;
-		(void) get_column(i, 4, &isnull);
+		(void) internal_value(i, 4, &isnull);
 		slot->is_ours = !isnull;
-		(void) get_column(i, 5, &isnull);
+		(void) internal_value(i, 5, &isnull);
 		slot->is_made = !isnull;
-		slot->is_foreign = slot->is_wanted && (uint64) DatumGetInt64(get_column(i, 6, &isnull)) !=
-												  nodedb_shared->cluster_id;
-		slot->begins = (uint64) DatumGetInt64(get_column(i, 7, &isnull));
-		slot->made = (uint64) DatumGetInt64(get_column(i, 8, &isnull));
-		slot->is_former = slot->is_ours && DatumGetBool(get_column(i, 9, &isnull));
-		slot->lost = (uint64) DatumGetInt64(get_column(i, 10, &isnull));
+		slot->is_foreign =
+			slot->is_wanted &&
+			(uint64) DatumGetInt64(internal_value(i, 6, &isnull)) != nodedb_shared->cluster_id;
+		slot->begins = (uint64) DatumGetInt64(internal_value(i, 7, &isnull));
+		slot->made = (uint64) DatumGetInt64(internal_value(i, 8, &isnull));
+		slot->is_former = slot->is_ours && DatumGetBool(internal_value(i, 9, &isnull));
+		slot->lost = (uint64) DatumGetInt64(internal_value(i, 10, &isnull));
 		slot->is_lost = !isnull;
-		slot->uses_barriers = DatumGetBool(get_column(i, 11, &isnull));
+		slot->uses_barriers = DatumGetBool(internal_value(i, 11, &isnull));
 	}
 }
 
@@ -230,26 +216,26 @@ typedef struct Step
 	const Slot *slot;
 	const char *query;
 	uint64 number;
-	int expected;
 	uint64 rows;
 } Step;
 
 static void run_step(void *arg)
 {
 	Step *step = arg;
-	Datum values[] = {CStringGetTextDatum(step->slot->name), Int64GetDatum((int64) step->number),
-					  Int64GetDatum(nodedb_shared->self), CStringGetTextDatum(step->slot->plugin)};
 
-	step->rows = execute_query(step->query, 4, values, step->expected);
+	step->rows = internal_run(step->query, ARGUMENTS(ARGUMENT_TEXT(step->slot->name),
+													 ARGUMENT_INT8((int64) step->number),
+													 ARGUMENT_INT8(nodedb_shared->self),
+													 ARGUMENT_TEXT(step->slot->plugin)));
 }
 
 /*
  * Run a query in its own transaction and return its row count. $1 is the slot name, $2 is `number`,
  * $3 is this node and $4 is the slot's plugin.
  */
-static uint64 in_transaction(const Slot *slot, const char *query, uint64 number, int expected)
+static uint64 in_transaction(const Slot *slot, const char *query, uint64 number)
 {
-	Step step = {slot, query, number, expected, 0};
+	Step step = {slot, query, number, 0};
 
 	background_begin();
 	session_internal(run_step, &step);
@@ -290,10 +276,10 @@ static void create_local_slot(const Slot *slot)
 	(void) in_transaction(slot,
 						  "SELECT pg_catalog.pg_create_logical_replication_slot("
 						  "$1::pg_catalog.name, $4::pg_catalog.name)",
-						  0, SPI_OK_SELECT);
+						  0);
 	if (in_transaction(slot,
 					   "UPDATE nodedb.slot_nodes SET begins = $2 WHERE slot = $1 AND node = $3",
-					   slot->uses_barriers ? barrier_commit() : last_entry(), SPI_OK_UPDATE) == 0)
+					   slot->uses_barriers ? barrier_commit() : last_entry()) == 0)
 		(void) drop_local_slot(slot); /* it was dropped meanwhile */
 	else
 		ereport(LOG, (errmsg("nodedb: replication slot \"%s\" is ready on this node", slot->name)));
@@ -316,7 +302,7 @@ static void give_up_slot(const Slot *slot)
 	(void) in_transaction(slot,
 						  "UPDATE nodedb.slot_nodes SET begins = NULL, lost = $2"
 						  " WHERE slot = $1 AND node = $3",
-						  slot->confirmed, SPI_OK_UPDATE);
+						  slot->confirmed);
 	ereport(LOG, (errmsg("nodedb: dropped replication slot \"%s\" on this node because it retained "
 						 "too much WAL",
 						 slot->name),
@@ -333,13 +319,12 @@ static void handle_lost_slot(const Slot *slot, const ReplicationSlot *here)
 {
 	if (here == NULL && slot->confirmed > slot->lost)
 		(void) in_transaction(
-			slot, "UPDATE nodedb.slot_nodes SET lost = NULL WHERE slot = $1 AND node = $3", 0,
-			SPI_OK_UPDATE);
+			slot, "UPDATE nodedb.slot_nodes SET lost = NULL WHERE slot = $1 AND node = $3", 0);
 	else
 		(void) in_transaction(slot,
 							  "DELETE FROM nodedb.slots WHERE name = $1 AND NOT EXISTS ("
 							  "SELECT FROM nodedb.slot_nodes WHERE slot = $1 AND lost IS NULL)",
-							  0, SPI_OK_DELETE);
+							  0);
 }
 
 /* ---- following the consumer ---- */
@@ -363,7 +348,7 @@ static void advance_local_slot(const Slot *slot, ReplicationSlot *here)
 		(void) in_transaction(slot,
 							  "SELECT pg_catalog.pg_replication_slot_advance($1::pg_catalog.name,"
 							  " '0/0'::pg_catalog.pg_lsn + $2::pg_catalog.numeric)",
-							  target, SPI_OK_SELECT);
+							  target);
 }
 
 /*
@@ -382,7 +367,7 @@ static void publish_confirmed(const Slot *slot)
 		 entry - slot->confirmed > unpublished_max))
 		(void) in_transaction(
 			slot, "UPDATE nodedb.slots SET confirmed = $2 WHERE name = $1 AND confirmed < $2",
-			entry, SPI_OK_UPDATE);
+			entry);
 }
 
 static bool sync_slot(void *arg)
@@ -394,21 +379,21 @@ static bool sync_slot(void *arg)
 
 	if (slot->is_foreign)
 		(void) in_transaction(slot, "DELETE FROM nodedb.slots WHERE name = $1 AND cluster <> $2",
-							  nodedb_shared->cluster_id, SPI_OK_DELETE);
+							  nodedb_shared->cluster_id);
 	else if (slot->is_former ? slot->is_lost || drop_local_slot(slot) : is_given_up)
 		(void) in_transaction(slot, "DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $3",
-							  0, SPI_OK_DELETE);
+							  0);
 	else if (!slot->is_ours && may_create && SearchNamedReplicationSlot(slot->name, true) == NULL)
 	{
 		(void) in_transaction(
 			slot, "INSERT INTO nodedb.slot_nodes (slot, node, made) VALUES ($1, $3, $2)",
-			slot->made, SPI_OK_INSERT);
+			slot->made);
 		/* A drop that committed before that row does not wait for this node, so check for one. */
 		if (in_transaction(
 				slot,
 				"DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $3 AND NOT EXISTS"
 				" (SELECT FROM nodedb.slots WHERE name = $1 AND made = $2)",
-				slot->made, SPI_OK_DELETE) == 0)
+				slot->made) == 0)
 			create_local_slot(slot);
 	}
 	if (!slot->is_ours || slot->is_foreign || slot->is_former || is_given_up)
@@ -419,8 +404,7 @@ static bool sync_slot(void *arg)
 		create_local_slot(slot);
 	else if (here == NULL)
 		(void) in_transaction(
-			slot, "UPDATE nodedb.slot_nodes SET begins = NULL WHERE slot = $1 AND node = $3", 0,
-			SPI_OK_UPDATE);
+			slot, "UPDATE nodedb.slot_nodes SET begins = NULL WHERE slot = $1 AND node = $3", 0);
 	else
 	{
 		publish_confirmed(slot);

@@ -170,12 +170,6 @@ static void run_in_transaction(void (*what)(void *arg), void *arg, bool must)
 	CurrentResourceOwner = owner;
 }
 
-static void execute_query(const char *query, int n, Oid *types, Datum *values, int expected)
-{
-	if (SPI_execute_with_args(query, n, types, values, NULL, false, 0) != expected)
-		elog(ERROR, "nodedb: could not manage a replication slot");
-}
-
 /* ---- rows ---- */
 
 typedef struct Row
@@ -190,33 +184,29 @@ typedef struct Row
 
 static uint64 get_uint64_column(int column, bool *isnull)
 {
-	return (uint64) DatumGetInt64(
-		SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, column, isnull));
+	return (uint64) DatumGetInt64(internal_value(0, column, isnull));
 }
 
 static void select_slot(void *arg)
 {
 	const Row *row = arg;
-	Oid types[] = {TEXTOID, INT8OID, INT8OID};
-	Datum values[] = {CStringGetTextDatum(row->name), Int64GetDatum(nodedb_shared->self),
-					  Int64GetDatum(nodedb_shared->cluster_id)};
 	bool isnull;
 
-	execute_query(
+	internal_run(
 		psprintf(
 			"SELECT s.confirmed, n.begins, %s FROM nodedb.slots s"
 			" LEFT JOIN nodedb.slot_nodes n ON n.slot = s.name AND n.node = $2 AND n.made = s.made"
 			" WHERE s.name = $1 AND s.cluster = $3",
 			slots_barriers_column()),
-		3, types, values, SPI_OK_SELECT);
+		ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self),
+				  ARGUMENT_INT8(nodedb_shared->cluster_id)));
 	if (SPI_processed == 0)
 		return;
 	row->slot->known = true;
 	row->slot->confirmed = get_uint64_column(1, &isnull);
 	row->slot->begins = get_uint64_column(2, &isnull);
 	row->slot->is_here = !isnull;
-	row->slot->uses_barriers =
-		DatumGetBool(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 3, &isnull));
+	row->slot->uses_barriers = DatumGetBool(internal_value(0, 3, &isnull));
 }
 
 void slots_find(const char *name, ClusterSlot *slot)
@@ -266,35 +256,31 @@ bool slots_lack_barriers(void)
 int64 slots_insert(const char *name, const char *plugin, uint64 confirmed)
 {
 	int64 made = GetCurrentTimestamp();
-	Oid types[] = {TEXTOID, TEXTOID, INT8OID, INT8OID, INT8OID};
-	Datum values[] = {CStringGetTextDatum(name), CStringGetTextDatum(plugin),
-					  Int64GetDatum(confirmed), Int64GetDatum(nodedb_shared->cluster_id),
-					  Int64GetDatum(made)};
+	const Argument *arguments =
+		ARGUMENTS(ARGUMENT_TEXT(name), ARGUMENT_TEXT(plugin), ARGUMENT_INT8(confirmed),
+				  ARGUMENT_INT8(nodedb_shared->cluster_id), ARGUMENT_INT8(made));
 
 	wake_at_commit();
-	execute_query("INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
-				  " VALUES ($1, $2, $3, $4, $5)",
-				  5, types, values, SPI_OK_INSERT);
+	internal_run("INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
+				 " VALUES ($1, $2, $3, $4, $5)",
+				 arguments);
 	/* The row of a dropped slot has no effect, and stays until the next slot is created. */
 	if (slots_need_barriers())
-		execute_query("WITH dropped AS (DELETE FROM nodedb.barrier_slots b WHERE NOT EXISTS"
-					  " (SELECT FROM nodedb.slots s WHERE s.name = b.name AND s.made = b.made))"
-					  " INSERT INTO nodedb.barrier_slots VALUES ($1, $5)",
-					  5, types, values, SPI_OK_INSERT);
+		internal_run("WITH dropped AS (DELETE FROM nodedb.barrier_slots b WHERE NOT EXISTS"
+					 " (SELECT FROM nodedb.slots s WHERE s.name = b.name AND s.made = b.made))"
+					 " INSERT INTO nodedb.barrier_slots VALUES ($1, $5)",
+					 arguments);
 	return made;
 }
 
 static void insert_slot_rows(void *arg)
 {
 	const Row *row = arg;
-	Oid types[] = {TEXTOID, INT8OID, INT8OID, INT8OID};
-	Datum values[] = {CStringGetTextDatum(row->name), Int64GetDatum(nodedb_shared->self),
-					  Int64GetDatum(slots_insert(row->name, row->plugin, row->done)),
-					  Int64GetDatum(row->done)};
 
-	execute_query(
-		"INSERT INTO nodedb.slot_nodes (slot, node, made, begins) VALUES ($1, $2, $3, $4)", 4,
-		types, values, SPI_OK_INSERT);
+	internal_run("INSERT INTO nodedb.slot_nodes (slot, node, made, begins) VALUES ($1, $2, $3, $4)",
+				 ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self),
+						   ARGUMENT_INT8(slots_insert(row->name, row->plugin, row->done)),
+						   ARGUMENT_INT8(row->done)));
 }
 
 void slots_adopt(const char *name, const char *plugin, uint64 done)
@@ -312,10 +298,10 @@ void slots_adopt(const char *name, const char *plugin, uint64 done)
 static void delete_slot_rows(void *arg)
 {
 	const Row *row = arg;
-	Oid types[] = {TEXTOID, INT8OID};
-	Datum values[] = {CStringGetTextDatum(row->name), Int64GetDatum(nodedb_shared->self)};
+	const Argument *arguments =
+		ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self));
 
-	execute_query("DELETE FROM nodedb.slots WHERE name = $1", 2, types, values, SPI_OK_DELETE);
+	internal_run("DELETE FROM nodedb.slots WHERE name = $1", arguments);
 	if (!row->is_gone)
 		return;
 	/*
@@ -323,12 +309,11 @@ static void delete_slot_rows(void *arg)
 	 * have recreated the slot since it was dropped, and then needs the row to drop it again. The
 	 * worker clears `begins` before it creates a slot, which the row lock prevents from now on.
 	 */
-	execute_query("SELECT FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2"
-				  " AND begins IS NOT NULL FOR UPDATE",
-				  2, types, values, SPI_OK_SELECT);
+	internal_run("SELECT FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2"
+				 " AND begins IS NOT NULL FOR UPDATE",
+				 arguments);
 	if (SPI_processed > 0 && SearchNamedReplicationSlot(row->name, true) == NULL)
-		execute_query("DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2", 2, types,
-					  values, SPI_OK_DELETE);
+		internal_run("DELETE FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2", arguments);
 }
 
 void slots_drop(const char *name, bool is_gone)
@@ -345,12 +330,10 @@ void slots_drop(const char *name, bool is_gone)
 static void find_remaining(void *arg)
 {
 	Row *row = arg;
-	Oid types[] = {TEXTOID};
-	Datum values[] = {CStringGetTextDatum(row->name)};
 
-	execute_query("SELECT FROM nodedb.slot_nodes JOIN nodedb.nodes ON node_id = node AND connected"
-				  " WHERE slot = $1",
-				  1, types, values, SPI_OK_SELECT);
+	internal_run("SELECT FROM nodedb.slot_nodes JOIN nodedb.nodes ON node_id = node AND connected"
+				 " WHERE slot = $1",
+				 ARGUMENTS(ARGUMENT_TEXT(row->name)));
 	row->remains = SPI_processed > 0;
 }
 
@@ -365,11 +348,9 @@ bool slots_remain(const char *name)
 static void find_own_row(void *arg)
 {
 	Row *row = arg;
-	Oid types[] = {TEXTOID, INT8OID};
-	Datum values[] = {CStringGetTextDatum(row->name), Int64GetDatum(nodedb_shared->self)};
 
-	execute_query("SELECT FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2 AND lost IS NULL", 2,
-				  types, values, SPI_OK_SELECT);
+	internal_run("SELECT FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2 AND lost IS NULL",
+				 ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self)));
 	row->remains = SPI_processed > 0;
 }
 
@@ -383,13 +364,10 @@ bool slots_remain_here(const char *name)
 
 static void find_entry(void *arg)
 {
-	Oid types[] = {INT4OID};
-	Datum values[] = {Int32GetDatum(PLACEMENT_DEFAULT)};
 	bool isnull;
 
-	if (SPI_execute_with_args("SELECT max(index) FROM nodedb.ledger WHERE group_id = $1", 1, types,
-							  values, NULL, true, 0) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read the ledger");
+	internal_read("SELECT max(index) FROM nodedb.ledger WHERE group_id = $1",
+				  ARGUMENTS(ARGUMENT_INT4(PLACEMENT_DEFAULT)), 0);
 	*(uint64 *) arg = get_uint64_column(1, &isnull);
 }
 

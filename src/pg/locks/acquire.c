@@ -19,13 +19,13 @@
 #include "shmem.h"
 #include "wait.h"
 #include "waiting.h"
+#include "util/latch_sleep.h"
 
 #include "miscadmin.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define CROWDED_LOCKS_MAX 1000
 #define BATCH_FROM 16		  /* locks of one statement in one table and mode */
@@ -160,9 +160,7 @@ static void await_reply(const LockWanted *wanted, uint32 number, LockReply *repl
 			lock_acquire_check_leader(asking_since);
 		if (queued || asking_since == 0)
 			asking_since = queued ? 0 : GetCurrentTimestamp();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep_ms,
-						 queued ? PG_WAIT_LOCK | LOCKTAG_TUPLE : wait_events[WAIT_LOCK_LEADER]);
-		ResetLatch(MyLatch);
+		latch_wait(sleep_ms, queued ? PG_WAIT_LOCK | LOCKTAG_TUPLE : wait_events[WAIT_LOCK_LEADER]);
 	}
 	lock_waiting_end();
 }

@@ -18,6 +18,7 @@
 
 #include "state/member/databases.h"
 #include "shmem.h"
+#include "util/latch_sleep.h"
 #include "util/subtransaction.h"
 #include "wait.h"
 
@@ -28,9 +29,7 @@
 
 static void pause_briefly(void)
 {
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-					 wait_events[WAIT_LOCK_LEADER]);
-	ResetLatch(MyLatch);
+	latch_wait(POLL_MS, wait_events[WAIT_LOCK_LEADER]);
 	check_applying();
 	CHECK_FOR_INTERRUPTS();
 }

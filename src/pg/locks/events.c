@@ -8,6 +8,7 @@
 
 #include "shmem.h"
 #include "wait.h"
+#include "util/latch_sleep.h"
 
 #include "miscadmin.h"
 #include "storage/ipc.h"
@@ -155,9 +156,7 @@ void lock_events_await_released(uint64 token, uint32 count)
 		SpinLockRelease(&slot->lock);
 		if (confirmed || left <= 0 || ProcDiePending)
 			break;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, left,
-						 wait_events[WAIT_LOCK_LEADER]);
-		ResetLatch(MyLatch);
+		latch_wait(left, wait_events[WAIT_LOCK_LEADER]);
 	}
 	SetLatch(MyLatch); /* something else may have set it meanwhile */
 }

@@ -6,6 +6,7 @@
 #include "events.h"
 #include "scale/remote/link_port.h"
 #include "state/replica/replicas.h"
+#include "util/latch_sleep.h"
 #include "util/monotonic.h"
 
 #include "access/heapam.h"
@@ -18,7 +19,6 @@
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "utils/snapmgr.h"
-#include "utils/wait_event.h"
 
 #define BRANCH_WAIT_MS 250 /* the limit is for a branch whose transaction takes no cluster locks */
 #define BRANCH_POLL_MS 1
@@ -110,10 +110,7 @@ void lock_holders_await_branches(Relation rel, ItemPointer tid, uint8 mode)
 	while (TransactionIdIsValid(blocker = read_blocker(rel, tid, mode)) && may_be_branch(blocker) &&
 		   monotonic_ms() < deadline_ms)
 	{
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, BRANCH_POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(BRANCH_POLL_MS, PG_WAIT_EXTENSION);
 	}
 }
 

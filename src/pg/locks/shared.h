@@ -106,7 +106,8 @@ typedef struct LockSlot
 	LockOwnerId pinned_owner;
 	int passing_pid; /* applier: its pid while it wants to pass the branches of `passing`; or 0 */
 	LockVisitId passing;
-	int upgrading_pid; /* backend or applier: its pid within lock_upgrade_run(); or 0 */
+	int upgrading_pid;	 /* backend or applier: its pid within lock_upgrade_run(); or 0 */
+	Oid upgrading_table; /* the same process: the table whose holders it waits for, or 0 */
 
 	/* Raft worker, before the reply that they belong to. */
 	union

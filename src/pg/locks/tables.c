@@ -21,6 +21,7 @@
 #include "state/member/databases.h"
 #include "placement.h"
 #include "shmem.h"
+#include "util/latch_sleep.h"
 #include "util/subtransaction.h"
 #include "wait.h"
 
@@ -30,7 +31,6 @@
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define POLL_MS 10
 #define POLITE_ATTEMPT_MS 50
@@ -181,10 +181,7 @@ static void finish_without_waiting(TableRequest *request, uint64 index)
 	while (!is_pinned(request) && !TimestampDifferenceExceeds(request->began, GetCurrentTimestamp(),
 															  (int) request->note.patience_ms))
 	{
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 wait_events[WAIT_LOCK_LEADER]);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(POLL_MS, wait_events[WAIT_LOCK_LEADER]);
 	}
 	if (!ConditionalLockRelationOid(request->relid, request->mode))
 		raise_busy(request);
@@ -234,10 +231,8 @@ static void make_attempt(void *arg)
 		lock_waiting_set_number(request->number);
 	while (!advance_request(request))
 	{
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 request->wait != TABLE_LOCK_NOWAIT ? PG_WAIT_LOCK | LOCKTAG_RELATION
-															: wait_events[WAIT_LOCK_LEADER]);
-		ResetLatch(MyLatch);
+		latch_wait(POLL_MS, request->wait != TABLE_LOCK_NOWAIT ? PG_WAIT_LOCK | LOCKTAG_RELATION
+															   : wait_events[WAIT_LOCK_LEADER]);
 	}
 	if (!request->locked)
 		lock_owner_release(request->number, request->number);
@@ -260,10 +255,7 @@ static void pause_politely(int attempts)
 
 	while ((pause_ms = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end)) > 0)
 	{
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-						 Min(pause_ms, lock_waiting_check()), PG_WAIT_LOCK | LOCKTAG_RELATION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(Min(pause_ms, lock_waiting_check()), PG_WAIT_LOCK | LOCKTAG_RELATION);
 	}
 }
 

@@ -12,12 +12,14 @@
  * Invariants:
  * 1. Only a client's transaction is failed, and only in the wait in which it was seen.
  * 2. A slot's mark names a process ID, so it means nothing once that process has exited.
+ * 3. Only a transaction that holds one of the command's tables gets 40001 instead of 40P01.
  */
 #include "upgrade.h"
 
 #include "tables.h"
 #include "waiting.h"
 
+#include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "shmem.h"
 
@@ -30,25 +32,26 @@
 #define VICTIM_DETAIL "This transaction and the sharding of a table were waiting for each other."
 #define VICTIM_HINT "Retry the transaction."
 
-static void mark_slot(int pid)
+static void mark_slot(int pid, Oid table)
 {
 	LockSlot *slot = &lock_slots[pg_backend(MyProc)];
 
 	SpinLockAcquire(&slot->lock);
 	slot->upgrading_pid = pid;
+	slot->upgrading_table = table;
 	SpinLockRelease(&slot->lock);
 }
 
 void lock_upgrade_run(void (*run)(void *arg), void *arg)
 {
-	mark_slot(MyProcPid);
+	mark_slot(MyProcPid, InvalidOid);
 	PG_TRY();
 	{
 		run(arg);
 	}
 	PG_FINALLY();
 	{
-		mark_slot(0);
+		mark_slot(0, InvalidOid);
 	}
 	PG_END_TRY();
 }
@@ -82,6 +85,7 @@ static void fail_holders(Oid relid, LOCKMODE mode, const List *tables)
 {
 	LOCKTAG tag;
 
+	mark_slot(MyProcPid, relid);
 	SET_LOCKTAG_RELATION(tag, MyDatabaseId, relid);
 	for (VirtualTransactionId *holder = GetLockConflicts(&tag, mode, NULL);
 		 VirtualTransactionIdIsValid(*holder); holder++)
@@ -111,7 +115,8 @@ void lock_upgrade_fail_waiters(Oid relid, LOCKMODE mode)
 
 /* ---- in the victim ---- */
 
-static bool is_upgrading(PGPROC *proc)
+/* Sets *table to the table whose holders the process waits for, which may be InvalidOid. */
+static bool is_upgrading(PGPROC *proc, Oid *table)
 {
 	int number = pg_backend(proc);
 	bool marked;
@@ -120,26 +125,19 @@ static bool is_upgrading(PGPROC *proc)
 		return false;
 	SpinLockAcquire(&lock_slots[number].lock);
 	marked = lock_slots[number].upgrading_pid == proc->pid;
+	*table = lock_slots[number].upgrading_table;
 	SpinLockRelease(&lock_slots[number].lock);
 	return marked;
 }
 
-static bool any_process_is_upgrading(void)
-{
-	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
-		if (is_upgrading(&ProcGlobal->allProcs[i]))
-			return true;
-	return false;
-}
-
-/* The command may be waiting on another node, or outside lock_upgrade_run(). */
-static bool holds_table_of_upgrade(void)
+/* While a member runs 0.6 no lock has the mark of an upgrade, and `unmarked_too` accepts them all. */
+static bool holds_visited_table(bool unmarked_too)
 {
 	SharedVisit visit;
 
 	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
-		if (lock_shared_visit(i, &visit) && visit.note.upgrades && visit.state != VISIT_LEFT &&
-			visit.note.database == databases_current_id() &&
+		if (lock_shared_visit(i, &visit) && (visit.note.upgrades || unmarked_too) &&
+			visit.state != VISIT_LEFT && visit.note.database == databases_current_id() &&
 			(visit.id.node != nodedb_shared->self ||
 			 locks_owner_pid(visit.id.owner) != (uint32) MyProcPid) &&
 			table_locks_local_mode(visit.relid) != NoLock)
@@ -147,10 +145,26 @@ static bool holds_table_of_upgrade(void)
 	return false;
 }
 
+/* The command may be waiting on another node, or outside lock_upgrade_run(). */
+static bool holds_table_of_upgrade(void)
+{
+	bool runs_here = false;
+	Oid table;
+
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		if (!is_upgrading(&ProcGlobal->allProcs[i], &table))
+			continue;
+		if (OidIsValid(table) && table_locks_local_mode(table) != NoLock)
+			return true;
+		runs_here = true;
+	}
+	return holds_visited_table(runs_here && !cluster_runs_0_7());
+}
+
 void lock_upgrade_explain(ErrorData *edata)
 {
-	if (edata->sqlerrcode != ERRCODE_T_R_DEADLOCK_DETECTED ||
-		(!any_process_is_upgrading() && !holds_table_of_upgrade()))
+	if (edata->sqlerrcode != ERRCODE_T_R_DEADLOCK_DETECTED || !holds_table_of_upgrade())
 		return;
 	edata->sqlerrcode = ERRCODE_T_R_SERIALIZATION_FAILURE;
 	edata->message = MemoryContextStrdup(edata->assoc_context, VICTIM_MESSAGE);

@@ -14,7 +14,7 @@
 #include "nodes/pg_list.h"
 #include "storage/lockdefs.h"
 
-/* Calls `run`. Meanwhile the deadlock victims in this database on this node get 40001. */
+/* Calls `run`. Meanwhile the deadlock victims on this node that hold one of its tables get 40001. */
 extern void lock_upgrade_run(void (*run)(void *arg), void *arg);
 
 /*
@@ -25,7 +25,7 @@ extern void lock_upgrade_fail_writers(Oid relid, LOCKMODE mode, const List *tabl
 /* The same for transactions that are waiting for any lock. This ends a longer cycle too. */
 extern void lock_upgrade_fail_waiters(Oid relid, LOCKMODE mode);
 
-/* For the error hook: turns a victim's 40P01 into 40001. */
+/* For the error hook: turns the 40P01 of such a victim into 40001. */
 extern void lock_upgrade_explain(ErrorData *edata);
 
 #endif

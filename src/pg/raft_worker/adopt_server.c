@@ -10,6 +10,7 @@
 #include "state/member/adoption_state.h"
 #include "state/member/databases.h"
 #include "state/member/health.h"
+#include "util/latch_sleep.h"
 
 #include <signal.h>
 
@@ -68,10 +69,7 @@ bool adopt_refuse_join(const uint8 *request, size_t len, NdBuf *answer)
 
 static void sleep_ms(long ms)
 {
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
-					 PG_WAIT_EXTENSION);
-	ResetLatch(MyLatch);
-	CHECK_FOR_INTERRUPTS();
+	latch_sleep(ms, PG_WAIT_EXTENSION);
 	if (ShutdownRequestPending)
 		proc_exit(1);
 }

@@ -11,10 +11,9 @@
 #include "miscadmin.h"
 #include "postmaster/interrupt.h"
 #include "shmem.h"
+#include "util/latch_sleep.h"
 #include "storage/fd.h"
 #include "storage/ipc.h"
-#include "storage/latch.h"
-#include "utils/wait_event.h"
 
 void copies_turn(void)
 {
@@ -90,10 +89,7 @@ char *copy_seed_read(const char *directory, NdGroupId group, size_t *len)
 /* Wait for the disk, or for memory to become available. */
 static void wait_a_moment(void)
 {
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1,
-					 PG_WAIT_EXTENSION);
-	ResetLatch(MyLatch);
-	CHECK_FOR_INTERRUPTS();
+	latch_sleep(1, PG_WAIT_EXTENSION);
 	if (ShutdownRequestPending)
 		proc_exit(1);
 }

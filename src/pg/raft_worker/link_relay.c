@@ -20,12 +20,12 @@
 #include "state/member/health.h"
 #include "node/messages.h"
 #include "state/applier/stuck.h"
+#include "util/hash_table.h"
 #include "util/monotonic.h"
 #include "worker.h"
 #include "state/worker/worker_slots.h"
 
 #include "lib/ilist.h"
-#include "utils/hsearch.h"
 #include "utils/memutils.h"
 
 #define PEER_WINDOW_BYTES (1 << 20)
@@ -491,11 +491,9 @@ void link_relay_turn(uint64 now_ms)
 
 void link_relay_start(void)
 {
-	HASHCTL ctl = {.keysize = sizeof(LinkKey), .entrysize = sizeof(RelayLink)};
-
 	relay_context =
 		AllocSetContextCreate(TopMemoryContext, "nodedb link relay", ALLOCSET_DEFAULT_SIZES);
-	ctl.hcxt = relay_context;
-	links = hash_create("nodedb links", 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	links =
+		hash_table_create("nodedb links", 64, sizeof(LinkKey), sizeof(RelayLink), relay_context);
 	node_message_set_handler(rw.node, WIRE_SERVICE_BRANCHES, receive_message, NULL);
 }

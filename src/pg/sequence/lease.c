@@ -18,15 +18,14 @@
 
 #include "state/worker/background.h"
 #include "internal.h"
+#include "util/hash_table.h"
 
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "executor/spi.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
-#include "utils/hsearch.h"
 #include "utils/lsyscache.h"
-#include "utils/memutils.h"
 
 #define ASKS_MAX 64
 
@@ -159,21 +158,18 @@ static List *find_behind(MemoryContext context)
 	background_begin();
 	if (OidIsValid(row_table()))
 	{
-		if (SPI_connect() != SPI_OK_CONNECT ||
-			SPI_execute(
-				"SELECT schema, name, last_value, is_called, generation FROM nodedb.sequences",
-				false, 0) != SPI_OK_SELECT)
-			elog(ERROR, "nodedb: could not read nodedb.sequences");
+		Rights caller;
+
+		session_internal_begin(&caller);
+		internal_run("SELECT schema, name, last_value, is_called, generation FROM nodedb.sequences",
+					 NULL);
 		for (uint64 i = 0; i < SPI_processed; i++)
 		{
-			HeapTuple row = SPI_tuptable->vals[i];
-			TupleDesc desc = SPI_tuptable->tupdesc;
 			bool isnull;
-			Behind b = {.sequence =
-							sequence_named(SPI_getvalue(row, desc, 1), SPI_getvalue(row, desc, 2)),
-						.last = DatumGetInt64(SPI_getbinval(row, desc, 3, &isnull)),
-						.called = DatumGetBool(SPI_getbinval(row, desc, 4, &isnull)),
-						.generation = DatumGetInt64(SPI_getbinval(row, desc, 5, &isnull))};
+			Behind b = {.sequence = sequence_named(internal_text(i, 1), internal_text(i, 2)),
+						.last = DatumGetInt64(internal_value(i, 3, &isnull)),
+						.called = DatumGetBool(internal_value(i, 4, &isnull)),
+						.generation = DatumGetInt64(internal_value(i, 5, &isnull))};
 			Followed *f =
 				OidIsValid(b.sequence) ? hash_search(followed, &b.sequence, HASH_FIND, NULL) : NULL;
 
@@ -188,7 +184,7 @@ static List *find_behind(MemoryContext context)
 				MemoryContextSwitchTo(old);
 			}
 		}
-		SPI_finish();
+		session_internal_end(&caller);
 	}
 	background_commit();
 	return found;
@@ -260,20 +256,18 @@ static List *used_without_row(MemoryContext context)
 		Rights caller;
 
 		session_internal_begin(&caller);
-		if (SPI_execute("SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON "
-						"n.oid = c.relnamespace"
-						" WHERE CASE WHEN c.relkind = 'S' AND c.relpersistence = 'p' THEN "
-						"pg_catalog.pg_sequence_last_value(c.oid) IS NOT NULL ELSE false END"
-						" AND NOT EXISTS (SELECT FROM nodedb.sequences s WHERE s.schema = "
-						"n.nspname AND s.name = c.relname)"
-						" ORDER BY n.nspname, c.relname",
-						false, 0) != SPI_OK_SELECT)
-			elog(ERROR, "nodedb: could not look for sequences");
+		internal_run("SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON "
+					 "n.oid = c.relnamespace"
+					 " WHERE CASE WHEN c.relkind = 'S' AND c.relpersistence = 'p' THEN "
+					 "pg_catalog.pg_sequence_last_value(c.oid) IS NOT NULL ELSE false END"
+					 " AND NOT EXISTS (SELECT FROM nodedb.sequences s WHERE s.schema = "
+					 "n.nspname AND s.name = c.relname)"
+					 " ORDER BY n.nspname, c.relname",
+					 NULL);
 		for (uint64 i = 0; i < SPI_processed; i++)
 		{
 			bool isnull;
-			Datum sequence =
-				SPI_getbinval(SPI_tuptable->vals[i], SPI_tuptable->tupdesc, 1, &isnull);
+			Datum sequence = internal_value(i, 1, &isnull);
 			MemoryContext old = MemoryContextSwitchTo(context);
 
 			found = lappend_oid(found, DatumGetObjectId(sequence));
@@ -321,10 +315,9 @@ static bool behind = false;
 
 void sequence_work_begin(void)
 {
-	HASHCTL ctl = {.keysize = sizeof(Oid), .entrysize = sizeof(Followed)};
-
 	asks = MemoryContextAlloc(TopMemoryContext, sizeof(Ask) * 2 * ASKS_MAX);
-	followed = hash_create("nodedb local sequences", 64, &ctl, HASH_ELEM | HASH_BLOBS);
+	followed = hash_table_create("nodedb local sequences", 64, sizeof(Oid), sizeof(Followed),
+								 TopMemoryContext);
 }
 
 SequenceWork sequence_work(MemoryContext context)

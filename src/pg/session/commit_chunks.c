@@ -29,6 +29,7 @@
 #include "placement.h"
 #include "state/replica/replicas.h"
 #include "state/commit/early_chunks.h"
+#include "util/latch_sleep.h"
 #include "util/planted_bugs.h"
 #include "wait.h"
 
@@ -36,7 +37,6 @@
 #include "storage/ipc.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define LARGE_BYTES ((uint64) BULK_PIECES_MIN * CHUNK_BYTES)
 /* The newest bytes are not sent, so that the rollback of a small subtransaction costs nothing. */
@@ -68,9 +68,7 @@ static uint32 my_slot_number(void)
 
 static void sleep_briefly(long ms)
 {
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
-					 wait_events[WAIT_COMMIT_LOG]);
-	ResetLatch(MyLatch);
+	latch_wait(ms, wait_events[WAIT_COMMIT_LOG]);
 }
 
 /* The question also makes the leader tell all nodes at once that the index is committed. */

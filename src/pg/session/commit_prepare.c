@@ -17,13 +17,13 @@
 #include "locks/owner.h"
 #include "placement.h"
 #include "state/commit/preparation.h"
+#include "util/latch_sleep.h"
 #include "util/planted_bugs.h"
 #include "wait.h"
 
 #include "miscadmin.h"
 #include "storage/ipc.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define CLAIM_POLL_MS 5
 #define POLL_MS 100
@@ -95,9 +95,7 @@ static void sleep_or_fail(long ms)
 						errmsg("canceling statement due to statement timeout"),
 						errdetail("The commit was waiting for the other nodes to run the schema "
 								  "change. The transaction had no effect.")));
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
-					 wait_events[WAIT_COMMIT_LOG]);
-	ResetLatch(MyLatch);
+	latch_wait(ms, wait_events[WAIT_COMMIT_LOG]);
 }
 
 /* ---- asking ---- */

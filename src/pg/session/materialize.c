@@ -17,6 +17,7 @@
 #include "read_internal.h"
 #include "shmem.h"
 #include "state/replica/snapshot_history.h"
+#include "util/latch_sleep.h"
 #include "util/monotonic.h"
 #include "wait.h"
 
@@ -25,7 +26,6 @@
 #include "storage/procarray.h"
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
-#include "utils/wait_event.h"
 
 #define POLL_MS 100
 #define RUNNING_XIDS_MAX 1024 /* visibility checks search the list linearly */
@@ -385,9 +385,6 @@ void cluster_snapshot_wait_for_older(void)
 
 	while (snapshot_history_is_held(&newest))
 	{
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}
 }

@@ -20,6 +20,7 @@
 #include "state/commit/order_gaps.h"
 #include "shmem.h"
 #include "wait.h"
+#include "util/latch_sleep.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -27,7 +28,6 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 /* The gap clock before the running transaction took any snapshot. */
 static uint64 clock_seen;
@@ -86,10 +86,7 @@ static void await_group(NdGroupId group)
 				 errdetail("This node has applied a session's commit in another group, and "
 						   "lacks that session's earlier commit in this group."),
 				 errhint("Wait, or use another node. See nodedb.groups for the group's state.")));
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, READ_POLL_MS,
-						 wait_events[WAIT_READ_APPLIED]);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(READ_POLL_MS, wait_events[WAIT_READ_APPLIED]);
 		if (read_in_the_way())
 			read_raise_in_the_way();
 	}

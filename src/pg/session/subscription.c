@@ -23,6 +23,7 @@
 #include "session.h"
 #include "shmem.h"
 #include "capture/writeset.h"
+#include "internal.h"
 
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -88,8 +89,7 @@ static void restore_progress(void *arg)
 	if (SPI_processed == 0)
 		return;
 	session_note_local_write();
-	move_origin(
-		DatumGetLSN(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull)));
+	move_origin(DatumGetLSN(internal_value(0, 1, &isnull)));
 	/* The initial copy is committed, so mark it as finished. */
 	if (OidIsValid(MyLogicalRepWorker->relid))
 		execute("UPDATE pg_catalog.pg_subscription_rel SET srsubstate = 'f', srsublsn = NULL"

@@ -138,3 +138,9 @@ bool subtransaction_try_briefly(void (*run)(void *arg),
 	return subtransaction_try(run_under_timer, is_stall_or_expected,
 							  &(BriefRun){run, expected, arg});
 }
+
+bool subtransaction_is_lock_failure(void *arg, const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE ||
+		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
+}

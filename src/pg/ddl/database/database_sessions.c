@@ -10,30 +10,21 @@
 #include "internal.h"
 #include "shmem.h"
 #include "state/worker/workers.h"
+#include "util/latch_sleep.h"
 
 #include "catalog/pg_type_d.h"
 #include "commands/dbcommands.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
-#include "storage/latch.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #include <signal.h>
 
 #define EXIT_WAIT_MS 5000
 #define CHECK_POLL_MS 50
 #define EXIT_POLL_MS 5
-
-static void sleep_briefly(long ms)
-{
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms,
-					 PG_WAIT_EXTENSION);
-	ResetLatch(MyLatch);
-	CHECK_FOR_INTERRUPTS();
-}
 
 /* Returns 0 unless the process is another one that is connected to the database. */
 static int connected_pid(const PGPROC *proc, Oid database)
@@ -88,15 +79,12 @@ static int report_in_use(const char *name, bool as_template)
 static void check_prepared_transactions(Oid database, bool as_template)
 {
 	const char *name = get_database_name(database);
-	Oid type = OIDOID;
-	Datum value = ObjectIdGetDatum(database);
 	Rights caller;
 	int n;
 
 	session_internal_begin(&caller);
-	if (SPI_execute_with_args("SELECT FROM pg_catalog.pg_prepared_xact() WHERE dbid = $1", 1, &type,
-							  &value, NULL, false, 0) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not look for prepared transactions");
+	internal_run("SELECT FROM pg_catalog.pg_prepared_xact() WHERE dbid = $1",
+				 ARGUMENTS(ARGUMENT_OID(database)));
 	n = (int) SPI_processed;
 	session_internal_end(&caller);
 	if (n > 0)
@@ -116,7 +104,7 @@ void database_check_unused(Oid database, bool as_template)
 
 	while ((sessions = find_sessions(database)) != NIL &&
 		   !TimestampDifferenceExceeds(began, GetCurrentTimestamp(), EXIT_WAIT_MS))
-		sleep_briefly(CHECK_POLL_MS);
+		latch_sleep(CHECK_POLL_MS, PG_WAIT_EXTENSION);
 	check_prepared_transactions(database, as_template);
 	if (sessions == NIL)
 		return;
@@ -163,5 +151,5 @@ void database_end_processes(Oid database)
 
 	while (signal_processes(database) &&
 		   !TimestampDifferenceExceeds(began, GetCurrentTimestamp(), EXIT_WAIT_MS))
-		sleep_briefly(EXIT_POLL_MS);
+		latch_sleep(EXIT_POLL_MS, PG_WAIT_EXTENSION);
 }

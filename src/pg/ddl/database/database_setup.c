@@ -101,9 +101,8 @@ static void delete_template_rows(void *arg)
 										 "vote_answers"};
 
 	for (int i = 0; i < lengthof(tables); i++)
-		if (OidIsValid(get_relname_relid(tables[i], nodedb_schema_oid())) &&
-			SPI_execute(psprintf("DELETE FROM nodedb.%s", tables[i]), false, 0) != SPI_OK_DELETE)
-			elog(ERROR, "nodedb: could not empty nodedb.%s", tables[i]);
+		if (OidIsValid(get_relname_relid(tables[i], nodedb_schema_oid())))
+			internal_run(psprintf("DELETE FROM nodedb.%s", tables[i]), NULL);
 }
 
 void database_forget_template(void)

@@ -17,6 +17,7 @@
 #include "ddl/database/database_apply.h"
 #include "ddl/database/database_hook.h"
 #include "ddl/ddl_internal.h"
+#include "internal.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 #include "role_local.h"
@@ -240,25 +241,20 @@ void ddl_roles_refuse_owned(Node *stmt)
 /* Remove a role's attributes, password and memberships. */
 static void strip_privileges(void *name)
 {
-	Oid types[] = {TEXTOID};
-	Datum values[] = {CStringGetTextDatum(name)};
 	SPITupleTable *commands;
 
-	if (SPI_execute_with_args(
-			"SELECT pg_catalog.format('ALTER ROLE %I NOSUPERUSER NOCREATEDB NOCREATEROLE NOLOGIN"
-			" NOREPLICATION NOBYPASSRLS PASSWORD NULL', $1)"
-			" UNION ALL SELECT pg_catalog.format('REVOKE %I FROM %I', g.rolname, m.rolname)"
-			" FROM pg_catalog.pg_auth_members a"
-			" JOIN pg_catalog.pg_authid g ON g.oid = a.roleid"
-			" JOIN pg_catalog.pg_authid m ON m.oid = a.member"
-			" WHERE $1 IN (g.rolname, m.rolname)",
-			1, types, values, NULL, true, 0) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not look up the privileges of a role");
+	internal_read(
+		"SELECT pg_catalog.format('ALTER ROLE %I NOSUPERUSER NOCREATEDB NOCREATEROLE NOLOGIN"
+		" NOREPLICATION NOBYPASSRLS PASSWORD NULL', $1)"
+		" UNION ALL SELECT pg_catalog.format('REVOKE %I FROM %I', g.rolname, m.rolname)"
+		" FROM pg_catalog.pg_auth_members a"
+		" JOIN pg_catalog.pg_authid g ON g.oid = a.roleid"
+		" JOIN pg_catalog.pg_authid m ON m.oid = a.member"
+		" WHERE $1 IN (g.rolname, m.rolname)",
+		ARGUMENTS(ARGUMENT_TEXT(name)), 0);
 	commands = SPI_tuptable;
 	for (uint64 i = 0; i < commands->numvals; i++)
-		if (SPI_execute(SPI_getvalue(commands->vals[i], commands->tupdesc, 1), false, 0) !=
-			SPI_OK_UTILITY)
-			elog(ERROR, "nodedb: could not revoke the privileges of a role");
+		internal_run(SPI_getvalue(commands->vals[i], commands->tupdesc, 1), NULL);
 }
 
 typedef struct Dropped
@@ -270,16 +266,13 @@ typedef struct Dropped
 static void find_temporary_dependents(void *arg)
 {
 	Dropped *d = arg;
-	Oid types[] = {OIDOID};
-	Datum values[] = {ObjectIdGetDatum(d->role)};
 
-	if (SPI_execute_with_args(
-			"SELECT FROM pg_catalog.pg_shdepend d JOIN pg_catalog.pg_database b ON b.oid = d.dbid"
-			" WHERE b.datname = pg_catalog.current_database() AND d.refobjid = $1"
-			" AND d.refclassid = 'pg_catalog.pg_authid'::pg_catalog.regclass"
-			" AND (pg_catalog.pg_identify_object(d.classid, d.objid, 0)).schema LIKE 'pg\\_temp%'",
-			1, types, values, NULL, true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not look for the objects of a role");
+	internal_read(
+		"SELECT FROM pg_catalog.pg_shdepend d JOIN pg_catalog.pg_database b ON b.oid = d.dbid"
+		" WHERE b.datname = pg_catalog.current_database() AND d.refobjid = $1"
+		" AND d.refclassid = 'pg_catalog.pg_authid'::pg_catalog.regclass"
+		" AND (pg_catalog.pg_identify_object(d.classid, d.objid, 0)).schema LIKE 'pg\\_temp%'",
+		ARGUMENTS(ARGUMENT_OID(d->role)), 1);
 	d->in_session = SPI_processed > 0;
 }
 
@@ -563,26 +556,21 @@ static Datum name_array(List *names)
 static void find_role_mismatch(void *arg)
 {
 	RoleCheck *l = arg;
-	Oid types[] = {TEXTARRAYOID, TEXTOID};
-	Datum values[] = {name_array(l->needed), l->made ? CStringGetTextDatum(l->made) : (Datum) 0};
-	char nulls[] = {' ', l->made ? ' ' : 'n'};
 
-	if (SPI_execute_with_args("SELECT w.role, n.name FROM nodedb.nodes n CROSS JOIN"
-							  " (SELECT unnest($1) COLLATE \"C\" AS role, true AS needed"
-							  "  UNION ALL SELECT $2 COLLATE \"C\", false WHERE $2 IS NOT NULL) w"
-							  " WHERE NOT n.is_self AND EXISTS (SELECT FROM nodedb.node_roles r "
-							  "WHERE r.node_id = n.node_id)"
-							  " AND w.needed <> EXISTS (SELECT FROM nodedb.node_roles r"
-							  "  WHERE r.node_id = n.node_id AND r.role = w.role)"
-							  " ORDER BY n.node_id, w.role LIMIT 1",
-							  2, types, values, nulls, true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.node_roles");
+	internal_read("SELECT w.role, n.name FROM nodedb.nodes n CROSS JOIN"
+				  " (SELECT unnest($1) COLLATE \"C\" AS role, true AS needed"
+				  "  UNION ALL SELECT $2 COLLATE \"C\", false WHERE $2 IS NOT NULL) w"
+				  " WHERE NOT n.is_self AND EXISTS (SELECT FROM nodedb.node_roles r "
+				  "WHERE r.node_id = n.node_id)"
+				  " AND w.needed <> EXISTS (SELECT FROM nodedb.node_roles r"
+				  "  WHERE r.node_id = n.node_id AND r.role = w.role)"
+				  " ORDER BY n.node_id, w.role LIMIT 1",
+				  ARGUMENTS({TEXTARRAYOID, name_array(l->needed)}, ARGUMENT_TEXT_OR_NULL(l->made)),
+				  1);
 	if (SPI_processed == 0)
 		return;
-	l->role = MemoryContextStrdup(l->context,
-								  SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1));
-	l->node = MemoryContextStrdup(l->context,
-								  SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2));
+	l->role = MemoryContextStrdup(l->context, internal_text(0, 1));
+	l->node = MemoryContextStrdup(l->context, internal_text(0, 2));
 }
 
 static void check_published(const RoleNames *names)
@@ -617,13 +605,12 @@ static void mark_roles_that_others_lack(void *arg)
 {
 	SPITupleTable *roles;
 
-	if (SPI_execute(
-			"SELECT a.oid FROM pg_catalog.pg_authid a WHERE EXISTS (SELECT FROM nodedb.nodes n"
-			" WHERE NOT n.is_self AND NOT EXISTS (SELECT FROM nodedb.node_roles r"
-			"  WHERE r.node_id = n.node_id AND r.role = a.rolname)"
-			" AND EXISTS (SELECT FROM nodedb.node_roles r WHERE r.node_id = n.node_id))",
-			true, 0) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.node_roles");
+	internal_read(
+		"SELECT a.oid FROM pg_catalog.pg_authid a WHERE EXISTS (SELECT FROM nodedb.nodes n"
+		" WHERE NOT n.is_self AND NOT EXISTS (SELECT FROM nodedb.node_roles r"
+		"  WHERE r.node_id = n.node_id AND r.role = a.rolname)"
+		" AND EXISTS (SELECT FROM nodedb.node_roles r WHERE r.node_id = n.node_id))",
+		NULL, 0);
 	roles = SPI_tuptable;
 	for (uint64 i = 0; i < roles->numvals; i++)
 		role_local_mark(atooid(SPI_getvalue(roles->vals[i], roles->tupdesc, 1)));
@@ -698,17 +685,13 @@ RoleNames ddl_roles_names(Node *stmt)
 static const char *query_text(const char *query, const char *parameter)
 {
 	MemoryContext context = CurrentMemoryContext;
-	Oid type = TEXTOID;
-	Datum value = CStringGetTextDatum(parameter);
 	Rights caller;
 	char *result;
 
 	PushActiveSnapshot(GetLatestSnapshot());
 	session_internal_begin(&caller);
-	if (SPI_execute_with_args(query, 1, &type, &value, NULL, true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read the roles");
-	result =
-		MemoryContextStrdup(context, SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1));
+	internal_read(query, ARGUMENTS(ARGUMENT_TEXT(parameter)), 1);
+	result = MemoryContextStrdup(context, internal_text(0, 1));
 	session_internal_end(&caller);
 	PopActiveSnapshot();
 	return result;
@@ -737,34 +720,28 @@ const char *ddl_roles_read(const char *query)
 void ddl_roles_note_names(const RoleNames *names, const char *all_roles)
 {
 	const char *roles = all_roles == NULL ? "nodedb.own_roles" : "unnest($4::nodedb.own_roles[])";
-	Oid types[] = {INT4OID, TEXTOID, TEXTARRAYOID, TEXTOID};
-	Datum values[] = {Int32GetDatum(nodedb_shared->self),
-					  names->made ? CStringGetTextDatum(names->made) : (Datum) 0,
-					  name_array(names->lost),
-					  CStringGetTextDatum(all_roles != NULL ? all_roles : "")};
-	char nulls[] = {' ', names->made ? ' ' : 'n', ' ', ' '};
+	const Argument *arguments = ARGUMENTS(
+		ARGUMENT_INT4(nodedb_shared->self), ARGUMENT_TEXT_OR_NULL(names->made),
+		{TEXTARRAYOID, name_array(names->lost)}, ARGUMENT_TEXT(all_roles != NULL ? all_roles : ""));
 	Rights caller;
 
 	session_internal_begin(&caller);
-	if (SPI_execute_with_args("DELETE FROM nodedb.node_roles WHERE role = ANY ($3)", 4, types,
-							  values, nulls, false, 0) != SPI_OK_DELETE ||
-		SPI_execute_with_args(
-			psprintf(
-				"UPDATE nodedb.node_roles t SET (" COLUMNS ") ="
-				" (m.role, m.attributes, m.password, m.settings, m.member_of)"
-				" FROM %s m JOIN nodedb.node_roles o ON o.node_id = $1 AND o.role = m.role"
-				" WHERE t.role = m.role AND (o.attributes, o.password, o.settings, o.member_of)"
-				" IS DISTINCT FROM (m.attributes, m.password, m.settings, m.member_of)",
-				roles),
-			4, types, values, nulls, false, 0) != SPI_OK_UPDATE ||
-		SPI_execute_with_args(
-			psprintf("INSERT INTO nodedb.node_roles (node_id, " COLUMNS ") SELECT n.node_id, m.*"
-					 " FROM %s m CROSS JOIN nodedb.nodes n WHERE m.role = $2"
-					 " AND EXISTS (SELECT FROM nodedb.node_roles r WHERE r.node_id = n.node_id)"
-					 " ON CONFLICT DO NOTHING",
-					 roles),
-			4, types, values, nulls, false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not change nodedb.node_roles");
+	internal_run("DELETE FROM nodedb.node_roles WHERE role = ANY ($3)", arguments);
+	internal_run(
+		psprintf("UPDATE nodedb.node_roles t SET (" COLUMNS ") ="
+				 " (m.role, m.attributes, m.password, m.settings, m.member_of)"
+				 " FROM %s m JOIN nodedb.node_roles o ON o.node_id = $1 AND o.role = m.role"
+				 " WHERE t.role = m.role AND (o.attributes, o.password, o.settings, o.member_of)"
+				 " IS DISTINCT FROM (m.attributes, m.password, m.settings, m.member_of)",
+				 roles),
+		arguments);
+	internal_run(
+		psprintf("INSERT INTO nodedb.node_roles (node_id, " COLUMNS ") SELECT n.node_id, m.*"
+				 " FROM %s m CROSS JOIN nodedb.nodes n WHERE m.role = $2"
+				 " AND EXISTS (SELECT FROM nodedb.node_roles r WHERE r.node_id = n.node_id)"
+				 " ON CONFLICT DO NOTHING",
+				 roles),
+		arguments);
 	session_internal_end(&caller);
 }
 
@@ -776,23 +753,20 @@ void ddl_roles_note(Node *stmt)
 
 static void publish_own_roles(void *arg)
 {
-	Oid types[] = {INT4OID};
-	Datum values[] = {Int32GetDatum(nodedb_shared->self)};
+	const Argument *arguments = ARGUMENTS(ARGUMENT_INT4(nodedb_shared->self));
 	uint64 changed;
 
-	if (SPI_execute_with_args(
-			psprintf("DELETE FROM nodedb.node_roles t WHERE %s OR t.node_id = $1 AND NOT EXISTS"
-					 " (SELECT FROM nodedb.own_roles m WHERE (" COLUMNS ") IS NOT DISTINCT FROM"
-					 " (t.role, t.attributes, t.password, t.settings, t.member_of))",
-					 nodedb_sql_has_left("t.node_id")),
-			1, types, values, NULL, false, 0) != SPI_OK_DELETE)
-		elog(ERROR, "nodedb: could not update nodedb.node_roles");
+	internal_run(
+		psprintf("DELETE FROM nodedb.node_roles t WHERE %s OR t.node_id = $1 AND NOT EXISTS"
+				 " (SELECT FROM nodedb.own_roles m WHERE (" COLUMNS ") IS NOT DISTINCT FROM"
+				 " (t.role, t.attributes, t.password, t.settings, t.member_of))",
+				 nodedb_sql_has_left("t.node_id")),
+		arguments);
 	changed = SPI_processed;
-	if (SPI_execute_with_args("INSERT INTO nodedb.node_roles (node_id, " COLUMNS
-							  ") SELECT $1, m.* FROM nodedb.own_roles m WHERE NOT EXISTS (SELECT "
-							  "FROM nodedb.node_roles t WHERE t.node_id = $1 AND t.role = m.role)",
-							  1, types, values, NULL, false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not update nodedb.node_roles");
+	internal_run("INSERT INTO nodedb.node_roles (node_id, " COLUMNS
+				 ") SELECT $1, m.* FROM nodedb.own_roles m WHERE NOT EXISTS (SELECT "
+				 "FROM nodedb.node_roles t WHERE t.node_id = $1 AND t.role = m.role)",
+				 arguments);
 	/* Conflict with any concurrent schema change, because it may have changed roles. */
 	if (changed + SPI_processed > 0)
 	{

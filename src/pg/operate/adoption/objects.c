@@ -43,12 +43,6 @@ const char objects_of_local_extension[] =
 	" WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e'"
 	" AND e.extname IN ('nodedb', 'pg_cron'))";
 
-static void execute(const char *sql)
-{
-	if (SPI_execute(sql, false, 0) < 0)
-		elog(ERROR, "could not run query: %s", sql);
-}
-
 List *objects_query(const char *query)
 {
 	MemoryContext context = CurrentMemoryContext;
@@ -56,12 +50,12 @@ List *objects_query(const char *query)
 	Rights caller;
 
 	session_internal_begin(&caller);
-	execute(query);
+	internal_run(query, NULL);
 	MemoryContextSwitchTo(context);
 	for (uint64 i = 0; i < SPI_processed; i++)
 	{
 		bool is_null;
-		Datum oid = SPI_getbinval(SPI_tuptable->vals[i], SPI_tuptable->tupdesc, 1, &is_null);
+		Datum oid = internal_value(i, 1, &is_null);
 
 		oids = lappend_oid(oids, DatumGetObjectId(oid));
 	}
@@ -74,6 +68,6 @@ void objects_execute(const char *command)
 	Rights caller;
 
 	session_internal_begin(&caller);
-	execute(command);
+	internal_run(command, NULL);
 	session_internal_end(&caller);
 }

@@ -236,12 +236,11 @@ static void find_in_database(void *arg)
 		if ((checks[i].of_server && !databases_current_is_home()) ||
 			(findings->outcome[0] != '\0' && strcmp(findings->outcome, checks[i].outcome) != 0))
 			continue;
-		if (SPI_execute(psprintf("%s%s%s ORDER BY 1", objects_local, given, checks[i].query), true,
-						0) != SPI_OK_SELECT)
-			elog(ERROR, "could not run query: %s", checks[i].query);
+		internal_read(psprintf("%s%s%s ORDER BY 1", objects_local, given, checks[i].query), NULL,
+					  0);
 		for (uint64 row = 0; row < SPI_processed; row++)
 		{
-			char *object = SPI_getvalue(SPI_tuptable->vals[row], SPI_tuptable->tupdesc, 1);
+			char *object = internal_text(row, 1);
 
 			if (object != NULL) /* else it was dropped meanwhile */
 				add_finding(findings, i, object);

@@ -7,6 +7,8 @@
 
 #include "nodedb.h"
 
+#include "internal.h"
+
 #include "executor/tuptable.h"
 #include "port/atomics.h"
 #include "storage/latch.h"
@@ -152,8 +154,7 @@ extern void findings_difference(const CompareFinding *found, uint64 other_rows,
 								MemoryContext context);
 extern void findings_answer(uint64 roll_call, const uint64 *ranges, int n, MemoryContext context);
 /* Run one statement in its own transaction, with a few retries. */
-extern void findings_write(const char *sql, int n, Oid *types, Datum *values, const char *nulls,
-						   MemoryContext context);
+extern void findings_write(const char *sql, const Argument *arguments, MemoryContext context);
 /* Whether all connected nodes have answered the roll call. Requires an SPI connection. */
 extern bool findings_all_answered(uint64 roll_call);
 /* Whether all nodes that answered have compared this range. Requires an SPI connection. */

@@ -6,6 +6,7 @@
 
 #include "state/worker/background.h"
 #include "shmem.h"
+#include "internal.h"
 
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
@@ -18,37 +19,24 @@
 typedef struct Statement
 {
 	const char *sql;
-	int n;
-	Oid *types;
-	Datum *values;
-	const char *nulls;
+	const Argument *arguments;
 } Statement;
 
-/* Returns the number of rows processed. */
-static uint64 run_statement(const Statement *s)
+static void run_statement(void *arg)
 {
-	if (SPI_execute_with_args(s->sql, s->n, s->types, s->values, s->nulls, false, 0) < 0)
-		elog(ERROR, "nodedb: could not run \"%s\"", s->sql);
-	return SPI_processed;
+	const Statement *statement = arg;
+
+	internal_run(statement->sql, statement->arguments);
 }
 
-static void run_statement_callback(void *statement)
+void findings_write(const char *sql, const Argument *arguments, MemoryContext context)
 {
-	(void) run_statement(statement);
-}
+	Statement statement = {sql, arguments};
 
-static void write_with_retries(Statement *s, MemoryContext context)
-{
 	for (int tries = 0;
-		 tries < WRITE_TRIES && !background_try_queries(run_statement_callback, s, context);
+		 tries < WRITE_TRIES && !background_try_queries(run_statement, &statement, context);
 		 tries++)
 		background_sleep(WRITE_AGAIN_MS);
-}
-
-void findings_write(const char *sql, int n, Oid *types, Datum *values, const char *nulls,
-					MemoryContext context)
-{
-	write_with_retries(&(Statement){sql, n, types, values, nulls}, context);
 }
 
 /* ---- differences ---- */
@@ -64,25 +52,7 @@ bool findings_is_damage(const ErrorData *edata)
 void findings_difference(const CompareFinding *found, uint64 other_rows, MemoryContext context)
 {
 	const CompareRange *range = &found->range;
-	Oid types[] = {INT4OID,		 INT8OID, INT8OID, TEXTOID, TEXTOID, TEXTARRAYOID,
-				   TEXTARRAYOID, INT4OID, INT8OID, INT8OID, INT8OID, TEXTOID};
-	Datum values[] = {Int32GetDatum((int32) nodedb_shared->self),
-					  Int64GetDatum(found->content.number),
-					  Int64GetDatum(found->round),
-					  CStringGetTextDatum(range->schema),
-					  CStringGetTextDatum(range->table),
-					  range->after,
-					  range->up_to,
-					  Int32GetDatum(found->asked_by),
-					  Int64GetDatum(found->content.rows & ~COMPARE_ROWS_BINARY),
-					  Int64GetDatum(other_rows & ~COMPARE_ROWS_BINARY),
-					  Int64GetDatum(found->content.digest),
-					  found->damage != NULL ? CStringGetTextDatum(found->damage) : (Datum) 0};
-	char nulls[] = "            ";
 
-	nulls[5] = range->has_after ? ' ' : 'n';
-	nulls[6] = range->has_up_to ? ' ' : 'n';
-	nulls[11] = found->damage != NULL ? ' ' : 'n';
 	pg_atomic_fetch_add_u64(&compare_shared->differences, 1);
 	if (found->damage != NULL)
 		ereport(LOG, (errmsg("nodedb: table %s.%s cannot be read on this node: %s", range->schema,
@@ -96,10 +66,16 @@ void findings_difference(const CompareFinding *found, uint64 other_rows, MemoryC
 								found->content.rows & ~COMPARE_ROWS_BINARY,
 								other_rows & ~COMPARE_ROWS_BINARY),
 					  errhint("See nodedb.differences.")));
-	write_with_retries(
-		&(Statement){"INSERT INTO nodedb.differences VALUES ($1, $2, $3, $4, $5, $6, $7, $8,"
-					 " $9, $10, $11, $12, pg_catalog.now()) ON CONFLICT DO NOTHING",
-					 lengthof(types), types, values, nulls},
+	findings_write(
+		"INSERT INTO nodedb.differences VALUES ($1, $2, $3, $4, $5, $6, $7, $8,"
+		" $9, $10, $11, $12, pg_catalog.now()) ON CONFLICT DO NOTHING",
+		ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self), ARGUMENT_INT8(found->content.number),
+				  ARGUMENT_INT8(found->round), ARGUMENT_TEXT(range->schema),
+				  ARGUMENT_TEXT(range->table), {TEXTARRAYOID, range->after, !range->has_after},
+				  {TEXTARRAYOID, range->up_to, !range->has_up_to}, ARGUMENT_INT4(found->asked_by),
+				  ARGUMENT_INT8(found->content.rows & ~COMPARE_ROWS_BINARY),
+				  ARGUMENT_INT8(other_rows & ~COMPARE_ROWS_BINARY),
+				  ARGUMENT_INT8(found->content.digest), ARGUMENT_TEXT_OR_NULL(found->damage)),
 		context);
 	compare_note_difference();
 }
@@ -110,16 +86,12 @@ void findings_difference(const CompareFinding *found, uint64 other_rows, MemoryC
  */
 void findings_supersede(const CompareRange *range, uint64 number)
 {
-	Oid types[] = {TEXTOID, TEXTOID, TEXTARRAYOID, INT8OID};
-	Datum values[] = {CStringGetTextDatum(range->schema), CStringGetTextDatum(range->table),
-					  range->after, Int64GetDatum(number)};
-
-	(void) run_statement(
-		&(Statement){"DELETE FROM nodedb.differences WHERE schema = $1 AND table_name = $2"
-					 " AND after IS NOT DISTINCT FROM $3 AND number < $4"
-					 " AND round = (SELECT round FROM nodedb.comparison)"
-					 " AND EXISTS (SELECT FROM nodedb.differences WHERE number = $4)",
-					 lengthof(types), types, values, range->has_after ? NULL : "  n "});
+	internal_run("DELETE FROM nodedb.differences WHERE schema = $1 AND table_name = $2"
+				 " AND after IS NOT DISTINCT FROM $3 AND number < $4"
+				 " AND round = (SELECT round FROM nodedb.comparison)"
+				 " AND EXISTS (SELECT FROM nodedb.differences WHERE number = $4)",
+				 ARGUMENTS(ARGUMENT_TEXT(range->schema), ARGUMENT_TEXT(range->table),
+						   {TEXTARRAYOID, range->after, !range->has_after}, ARGUMENT_INT8(number)));
 }
 
 /* ---- roll calls ---- */
@@ -127,32 +99,27 @@ void findings_supersede(const CompareRange *range, uint64 number)
 void findings_answer(uint64 roll_call, const uint64 *ranges, int n, MemoryContext context)
 {
 	Datum *numbers = palloc(n * sizeof(Datum));
-	Oid types[] = {INT4OID, INT8OID, INT8ARRAYOID};
-	Datum values[] = {Int32GetDatum((int32) nodedb_shared->self), Int64GetDatum(roll_call), 0};
 
 	for (int i = 0; i < n; i++)
 		numbers[i] = Int64GetDatum(ranges[i]);
-	values[2] = PointerGetDatum(
-		construct_array(numbers, n, INT8OID, sizeof(int64), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
-	write_with_retries(
-		&(Statement){"INSERT INTO nodedb.compared VALUES ($1, $2, $3) ON CONFLICT (node_id)"
-					 " DO UPDATE SET roll_call = $2, ranges = $3",
-					 lengthof(types), types, values, NULL},
-		context);
+	findings_write("INSERT INTO nodedb.compared VALUES ($1, $2, $3) ON CONFLICT (node_id)"
+				   " DO UPDATE SET roll_call = $2, ranges = $3",
+				   ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self), ARGUMENT_INT8(roll_call),
+							 {INT8ARRAYOID,
+							  PointerGetDatum(construct_array(numbers, n, INT8OID, sizeof(int64),
+															  FLOAT8PASSBYVAL, TYPALIGN_DOUBLE))}),
+				   context);
 }
 
 bool findings_all_answered(uint64 roll_call)
 {
-	return run_statement(
-			   &(Statement){"SELECT FROM nodedb.nodes n WHERE connected AND NOT EXISTS (SELECT FROM"
-							" nodedb.compared WHERE node_id = n.node_id AND roll_call = $1)",
-							1, (Oid[]){INT8OID}, (Datum[]){Int64GetDatum(roll_call)}, NULL}) == 0;
+	return internal_run("SELECT FROM nodedb.nodes n WHERE connected AND NOT EXISTS (SELECT FROM"
+						" nodedb.compared WHERE node_id = n.node_id AND roll_call = $1)",
+						ARGUMENTS(ARGUMENT_INT8(roll_call))) == 0;
 }
 
 bool findings_all_compared(uint64 roll_call, uint64 number)
 {
-	return run_statement(&(Statement){
-			   "SELECT FROM nodedb.compared WHERE roll_call = $1 AND $2 <> ALL (ranges)", 2,
-			   (Oid[]){INT8OID, INT8OID},
-			   (Datum[]){Int64GetDatum(roll_call), Int64GetDatum(number)}, NULL}) == 0;
+	return internal_run("SELECT FROM nodedb.compared WHERE roll_call = $1 AND $2 <> ALL (ranges)",
+						ARGUMENTS(ARGUMENT_INT8(roll_call), ARGUMENT_INT8(number))) == 0;
 }

@@ -37,17 +37,13 @@ static void check_round_due(void *arg)
 	bool *due = arg;
 	int64 number = -1;
 	bool isnull;
-	Oid types[] = {INT4OID};
-	Datum values[] = {Int32GetDatum(nodedb_compare_interval)};
 
-	if (SPI_execute(
-			"SELECT CASE WHEN schema IS NOT NULL THEN number ELSE -1 END FROM nodedb.comparison "
-			"WHERE " COMPARE_IS_PENDING,
-			true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.comparison");
+	internal_read(
+		"SELECT CASE WHEN schema IS NOT NULL THEN number ELSE -1 END FROM nodedb.comparison "
+		"WHERE " COMPARE_IS_PENDING,
+		NULL, 1);
 	if (SPI_processed > 0)
-		number =
-			DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull));
+		number = DatumGetInt64(internal_value(0, 1, &isnull));
 	if (number != last_number)
 	{
 		last_number = number;
@@ -55,23 +51,19 @@ static void check_round_due(void *arg)
 	}
 	*due = SPI_processed > 0 &&
 		   (number == -1 || TimestampDifferenceExceeds(since, GetCurrentTimestamp(), STALLED_MS));
-	if (SPI_processed == 0 && databases_current_is_home() &&
-		SPI_execute_with_args(
+	if (SPI_processed == 0 && databases_current_is_home())
+		internal_run(
 			"INSERT INTO nodedb.comparison (due) SELECT CASE WHEN $1 = 0 THEN 'infinity' ELSE "
 			"pg_catalog.now() + pg_catalog.make_interval(mins => $1) END WHERE NOT EXISTS "
 			"(SELECT FROM nodedb.comparison)",
-			1, types, values, NULL, false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not change nodedb.comparison");
+			ARGUMENTS(ARGUMENT_INT4(nodedb_compare_interval)));
 }
 
 /* Check whether another coordinator has handed the round over to this node (passes.c). */
 static void check_pass_due(void *due)
 {
-	if (SPI_execute_with_args("SELECT FROM nodedb.comparison WHERE schema = '' AND asked_by = $1",
-							  1, (Oid[]){INT4OID},
-							  (Datum[]){Int32GetDatum((int32) nodedb_shared->self)}, NULL, true,
-							  1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.comparison");
+	internal_read("SELECT FROM nodedb.comparison WHERE schema = '' AND asked_by = $1",
+				  ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self)), 1);
 	*(bool *) due = SPI_processed > 0;
 }
 
@@ -116,9 +108,7 @@ static bool start_workers(void)
 
 static void query_pending(void *pending)
 {
-	if (SPI_execute("SELECT FROM nodedb.comparison WHERE " COMPARE_IS_PENDING, true, 1) !=
-		SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.comparison");
+	internal_read("SELECT FROM nodedb.comparison WHERE " COMPARE_IS_PENDING, NULL, 1);
 	*(bool *) pending = SPI_processed > 0;
 }
 
@@ -143,11 +133,10 @@ bool compare_start_if_needed(void)
 /* A round that is already running satisfies the request. */
 static void request_round(void *arg)
 {
-	if (SPI_execute(
-			"INSERT INTO nodedb.comparison (due) VALUES (pg_catalog.now()) ON CONFLICT (only_row) "
-			"DO UPDATE SET due = pg_catalog.now() WHERE comparison.schema IS NULL",
-			false, 0) != SPI_OK_INSERT)
-		elog(ERROR, "nodedb: could not change nodedb.comparison");
+	internal_run(
+		"INSERT INTO nodedb.comparison (due) VALUES (pg_catalog.now()) ON CONFLICT (only_row) "
+		"DO UPDATE SET due = pg_catalog.now() WHERE comparison.schema IS NULL",
+		NULL);
 }
 
 void compare_request(void)

@@ -33,22 +33,15 @@ static bool has_queue(void)
 		   OidIsValid(get_relname_relid("comparison_queue", nodedb_schema_oid()));
 }
 
-static void change_queue(const char *sql, Oid database)
-{
-	if (SPI_execute_with_args(sql, 1, (Oid[]){OIDOID}, (Datum[]){ObjectIdGetDatum(database)}, NULL,
-							  false, 0) < 0)
-		elog(ERROR, "nodedb: could not change nodedb.comparison_queue");
-}
-
 void queue_fill(void)
 {
 	List *databases = has_queue() ? databases_list() : NIL;
 	ListCell *cell;
 
 	for_each_from(cell, databases, 1)
-		change_queue("INSERT INTO nodedb.comparison_queue VALUES ($1, pg_catalog.now()) "
+		internal_run("INSERT INTO nodedb.comparison_queue VALUES ($1, pg_catalog.now()) "
 					 "ON CONFLICT DO NOTHING",
-					 lfirst_oid(cell));
+					 ARGUMENTS(ARGUMENT_OID(lfirst_oid(cell))));
 }
 
 /* The result is InvalidOid while the home database has a round of its own. */
@@ -56,14 +49,11 @@ static void find_next_database(void *database)
 {
 	bool isnull;
 
-	if (SPI_execute("SELECT datid FROM nodedb.comparison_queue WHERE NOT EXISTS (SELECT FROM "
-					"nodedb.comparison WHERE schema IS NOT NULL) ORDER BY queued_at, datid",
-					true, 1) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.comparison_queue");
-	*(Oid *) database = SPI_processed == 0
-							? InvalidOid
-							: DatumGetObjectId(SPI_getbinval(SPI_tuptable->vals[0],
-															 SPI_tuptable->tupdesc, 1, &isnull));
+	internal_read("SELECT datid FROM nodedb.comparison_queue WHERE NOT EXISTS (SELECT FROM "
+				  "nodedb.comparison WHERE schema IS NOT NULL) ORDER BY queued_at, datid",
+				  NULL, 1);
+	*(Oid *) database =
+		SPI_processed == 0 ? InvalidOid : DatumGetObjectId(internal_value(0, 1, &isnull));
 }
 
 bool queue_start_if_needed(void)
@@ -79,7 +69,8 @@ bool queue_start_if_needed(void)
 
 static void remove_database(void *database)
 {
-	change_queue("DELETE FROM nodedb.comparison_queue WHERE datid = $1", *(Oid *) database);
+	internal_run("DELETE FROM nodedb.comparison_queue WHERE datid = $1",
+				 ARGUMENTS(ARGUMENT_OID(*(Oid *) database)));
 }
 
 /* These two run in the other database, which may not have the extension yet. */

@@ -12,6 +12,7 @@
 #include "state/member/databases.h"
 #include "state/replica/replicas.h"
 #include "state/worker/background.h"
+#include "internal.h"
 #include "util/commit_action.h"
 #include "shmem.h"
 
@@ -34,18 +35,11 @@
 /* The first version of WIRE_FORMAT_META whose nodes can compare large objects. */
 #define OBJECTS_SINCE_META 5
 
-static void run_sql(const char *sql, int n, Oid *types, Datum *values, const char *nulls,
-					int wanted)
-{
-	if (SPI_execute_with_args(sql, n, types, values, nulls, false, 0) != wanted)
-		elog(ERROR, "nodedb: could not change nodedb.comparison");
-}
-
 static bool get_column(int i, Datum *value)
 {
 	bool isnull;
 
-	*value = SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, i, &isnull);
+	*value = internal_value(0, i, &isnull);
 	return !isnull;
 }
 
@@ -61,13 +55,10 @@ static void name_column(int i, char *to)
 /* Move the range to the next table in name order. Returns false if there is none. */
 static bool next_table(CompareRange *range)
 {
-	Oid types[] = {TEXTOID, TEXTOID, BOOLOID};
 	bool objects =
 		pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_META]) >= OBJECTS_SINCE_META;
-	Datum values[] = {CStringGetTextDatum(range->schema), CStringGetTextDatum(range->table),
-					  BoolGetDatum(objects)};
 
-	run_sql(
+	internal_run(
 		"SELECT n.nspname::pg_catalog.text, c.relname::pg_catalog.text FROM pg_catalog.pg_class c"
 		" JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace"
 		" JOIN pg_catalog.pg_am a ON a.oid = c.relam"
@@ -76,7 +67,8 @@ static bool next_table(CompareRange *range)
 		" OR $3 AND c.oid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass)"
 		" AND ROW(n.nspname, c.relname) > ROW($1::pg_catalog.name, $2::pg_catalog.name)"
 		" ORDER BY n.nspname, c.relname LIMIT 1",
-		lengthof(types), types, values, NULL, SPI_OK_SELECT);
+		ARGUMENTS(ARGUMENT_TEXT(range->schema), ARGUMENT_TEXT(range->table),
+				  {BOOLOID, BoolGetDatum(objects)}));
 	if (SPI_processed == 0)
 		return false;
 	name_column(1, range->schema);
@@ -141,9 +133,10 @@ static NdNodeId read_row(CompareStep *s, CompareRange *previous)
 	Datum value;
 	NdNodeId asked_by;
 
-	run_sql("SELECT number, round, asked_by, schema, table_name, up_to, due <= pg_catalog.now()"
-			" FROM nodedb.comparison FOR UPDATE",
-			0, NULL, NULL, NULL, SPI_OK_SELECT);
+	internal_run(
+		"SELECT number, round, asked_by, schema, table_name, up_to, due <= pg_catalog.now()"
+		" FROM nodedb.comparison FOR UPDATE",
+		NULL);
 	if (SPI_processed == 0)
 		elog(ERROR, "nodedb: nodedb.comparison is empty");
 	(void) get_column(3, &value);
@@ -260,27 +253,22 @@ static void write_row(const CompareStep *s)
 {
 	const CompareRange *range = &s->range;
 	bool reads = s->kind == STEP_NEXT || s->kind == STEP_AGAIN;
-	Oid types[] = {INT8OID, TEXTOID, TEXTOID, TEXTARRAYOID, TEXTARRAYOID, INT8OID,
-				   INT8OID, INT8OID, INT4OID, INT8OID,		INT4OID};
-	char nulls[] = "           ";
 	NdNodeId asked_by = s->successor != 0 ? s->successor : nodedb_shared->self;
 
-	nulls[1] = nulls[2] = s->over ? 'n' : ' ';
-	nulls[3] = (range->has_after || !reads) && !s->over ? ' ' : 'n';
-	nulls[4] = range->has_up_to && !s->over ? ' ' : 'n';
-	run_sql(
+	internal_run(
 		"UPDATE nodedb.comparison SET number = $1, schema = $2, table_name = $3, after = $4,"
 		" up_to = $5, told = $6, told_rows = $7, told_digest = $8, asked_by = $9, round = $10,"
 		" due = CASE WHEN $2 IS NOT NULL OR schema IS NULL THEN due WHEN $11 = 0 THEN 'infinity'"
 		" ELSE pg_catalog.now() + pg_catalog.make_interval(mins => $11) END",
-		lengthof(types), types,
-		(Datum[]){Int64GetDatum(s->number), CStringGetTextDatum(range->schema),
-				  CStringGetTextDatum(range->table), reads ? range->after : no_key(s->kind),
-				  range->up_to, Int64GetDatum(s->told.number), Int64GetDatum(s->told.rows),
-				  Int64GetDatum(s->told.digest), Int32GetDatum((int32) asked_by),
-				  Int64GetDatum(s->round),
-				  Int32GetDatum(databases_current_is_home() ? nodedb_compare_interval : 0)},
-		nulls, SPI_OK_UPDATE);
+		ARGUMENTS(ARGUMENT_INT8(s->number), {TEXTOID, CStringGetTextDatum(range->schema), s->over},
+				  {TEXTOID, CStringGetTextDatum(range->table), s->over},
+				  {TEXTARRAYOID, reads ? range->after : no_key(s->kind),
+				   (reads && !range->has_after) || s->over},
+				  {TEXTARRAYOID, range->up_to, !range->has_up_to || s->over},
+				  ARGUMENT_INT8(s->told.number), ARGUMENT_INT8(s->told.rows),
+				  ARGUMENT_INT8(s->told.digest), ARGUMENT_INT4((int32) asked_by),
+				  ARGUMENT_INT8(s->round),
+				  ARGUMENT_INT4(databases_current_is_home() ? nodedb_compare_interval : 0)));
 }
 
 static void run_step(void *arg)
@@ -292,8 +280,7 @@ static void run_step(void *arg)
 
 	/* The lock gives the step a part in every data group, so it is ordered in all of them. */
 	if (!has_passes)
-		run_sql("LOCK TABLE nodedb.comparison IN SHARE ROW EXCLUSIVE MODE", 0, NULL, NULL, NULL,
-				SPI_OK_UTILITY);
+		internal_run("LOCK TABLE nodedb.comparison IN SHARE ROW EXCLUSIVE MODE", NULL);
 	s->has_roll_calls = OidIsValid(get_relname_relid("compared", nodedb_schema_oid()));
 	asked_by = read_row(s, &previous);
 	if (s->displaced)
@@ -313,9 +300,9 @@ static void run_step(void *arg)
 		queue_fill();
 	/* Delete the differences that are older than the previous round. */
 	if (s->begins)
-		run_sql("DELETE FROM nodedb.differences WHERE round < (SELECT round - 1 FROM "
-				"nodedb.comparison)",
-				0, NULL, NULL, NULL, SPI_OK_DELETE);
+		internal_run("DELETE FROM nodedb.differences WHERE round < (SELECT round - 1 FROM "
+					 "nodedb.comparison)",
+					 NULL);
 	commit_action_set(read_ranges, s, false);
 }
 

@@ -11,6 +11,7 @@
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
 #include "state/worker/background.h"
+#include "internal.h"
 #include "util/commit_action.h"
 #include "util/process_mode.h"
 #include "shmem.h"
@@ -40,17 +41,11 @@ typedef struct Ballot
 	bool some_missed;  /* a node answered that it could not read at the right moment */
 } Ballot;
 
-static void run_sql(const char *sql, int n, Oid *types, Datum *values, const char *nulls)
-{
-	if (SPI_execute_with_args(sql, n, types, values, nulls, false, 0) < 0)
-		elog(ERROR, "nodedb: could not run \"%s\"", sql);
-}
-
 static bool get_column(uint64 row, int column, Datum *value)
 {
 	bool isnull;
 
-	*value = SPI_getbinval(SPI_tuptable->vals[row], SPI_tuptable->tupdesc, column, &isnull);
+	*value = internal_value(row, column, &isnull);
 	return !isnull;
 }
 
@@ -71,21 +66,17 @@ static void write_question(void *arg)
 {
 	Ballot *ballot = arg;
 	const CompareRange *range = &ballot->vote->range;
-	Oid types[] = {INT4OID, TEXTOID, TEXTOID, TEXTARRAYOID, TEXTARRAYOID, INT4OID};
-	Datum values[] = {Int32GetDatum((int32) nodedb_shared->self),
-					  CStringGetTextDatum(range->schema),
-					  CStringGetTextDatum(range->table),
-					  range->after,
-					  range->up_to,
-					  Int32GetDatum(ballot->vote->source)};
-	char nulls[] = {' ', ' ', ' ', range->has_after ? ' ' : 'n', range->has_up_to ? ' ' : 'n', ' '};
 	Datum number;
 
-	run_sql("INSERT INTO nodedb.votes AS v VALUES ($1, 1, $2, $3, $4, $5, $6, false)"
-			" ON CONFLICT (asked_by) DO UPDATE SET number = v.number + 1, schema = $2,"
-			" table_name = $3, after = $4, up_to = $5, source = $6, reading = false"
-			" RETURNING number",
-			lengthof(types), types, values, nulls);
+	internal_run("INSERT INTO nodedb.votes AS v VALUES ($1, 1, $2, $3, $4, $5, $6, false)"
+				 " ON CONFLICT (asked_by) DO UPDATE SET number = v.number + 1, schema = $2,"
+				 " table_name = $3, after = $4, up_to = $5, source = $6, reading = false"
+				 " RETURNING number",
+				 ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self), ARGUMENT_TEXT(range->schema),
+						   ARGUMENT_TEXT(range->table),
+						   {TEXTARRAYOID, range->after, !range->has_after},
+						   {TEXTARRAYOID, range->up_to, !range->has_up_to},
+						   ARGUMENT_INT4(ballot->vote->source)));
 	(void) get_column(0, 1, &number);
 	ballot->number = DatumGetInt64(number);
 }
@@ -104,11 +95,11 @@ static void start_reading(void *arg)
 
 	/* The lock gives the transaction a part in every data group. */
 	if (!replicas_are_partial())
-		run_sql("LOCK TABLE nodedb.votes IN SHARE ROW EXCLUSIVE MODE", 0, NULL, NULL, NULL);
+		internal_run("LOCK TABLE nodedb.votes IN SHARE ROW EXCLUSIVE MODE", NULL);
 	else if (!passes_order_with_table(&ballot->vote->range))
 		return;
-	run_sql("UPDATE nodedb.votes SET reading = true WHERE asked_by = $1", 1, (Oid[]){INT4OID},
-			(Datum[]){Int32GetDatum((int32) nodedb_shared->self)}, NULL);
+	internal_run("UPDATE nodedb.votes SET reading = true WHERE asked_by = $1",
+				 ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self)));
 	commit_action_set(take_snapshot, arg, false);
 }
 
@@ -134,10 +125,8 @@ void vote_row_applied(TupleTableSlot *row)
 
 static void query_answers(const Ballot *ballot, const char *sql, int32 node)
 {
-	run_sql(sql, 3, (Oid[]){INT4OID, INT8OID, INT4OID},
-			(Datum[]){Int32GetDatum((int32) nodedb_shared->self), Int64GetDatum(ballot->number),
-					  Int32GetDatum(node)},
-			NULL);
+	internal_run(sql, ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self),
+								ARGUMENT_INT8(ballot->number), ARGUMENT_INT4(node)));
 }
 
 /* An SQL query for the nodes that hold the range's table, and whether each of them votes. */
@@ -206,7 +195,7 @@ static void fetch_details(void *arg)
 
 	query_answer_of(ballot, (int32) nodedb_shared->self);
 	vote->own_digests = keep_column(ballot, 1);
-	error = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 3);
+	error = internal_text(0, 3);
 	vote->read_error = error != NULL ? MemoryContextStrdup(ballot->context, error) : NULL;
 
 	query_answer_of(ballot, vote->majority_node);

@@ -11,6 +11,7 @@
 #include "capture/content.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
+#include "internal.h"
 
 #include "access/table.h"
 #include "access/tableam.h"
@@ -135,24 +136,20 @@ static void read_answer(Answer *answer)
 static void write_answer(Answer *answer)
 {
 	bool has_list = answer->scanned && answer->list.data != NULL;
-	Oid types[] = {INT4OID, INT4OID, INT8OID, INT8OID, TEXTARRAYOID, TEXTOID, BYTEAOID};
-	Datum values[] = {Int32GetDatum(answer->asked_by),
-					  Int32GetDatum((int32) nodedb_shared->self),
-					  Int64GetDatum(answer->number),
-					  Int64GetDatum((int64) hash_combine64(answer->digest, answer->rows)),
-					  answer->stopped_at,
-					  answer->error != NULL ? CStringGetTextDatum(answer->error) : (Datum) 0,
-					  has_list ? PointerGetDatum(pq_endtypsend(&answer->list)) : (Datum) 0};
-	char nulls[] = "       ";
 
-	nulls[3] = answer->scanned && answer->error == NULL ? ' ' : 'n';
-	nulls[4] = answer->stopped ? ' ' : 'n';
-	nulls[5] = answer->error != NULL ? ' ' : 'n';
-	nulls[6] = has_list ? ' ' : 'n';
-	findings_write("INSERT INTO nodedb.vote_answers VALUES ($1, $2, $3, $4, $5, $6, $7)"
-				   " ON CONFLICT (asked_by, node_id) DO UPDATE SET number = $3, digest = $4,"
-				   " stopped_at = $5, error = $6, list = $7",
-				   lengthof(types), types, values, nulls, answer->context);
+	findings_write(
+		"INSERT INTO nodedb.vote_answers VALUES ($1, $2, $3, $4, $5, $6, $7)"
+		" ON CONFLICT (asked_by, node_id) DO UPDATE SET number = $3, digest = $4,"
+		" stopped_at = $5, error = $6, list = $7",
+		ARGUMENTS(ARGUMENT_INT4(answer->asked_by), ARGUMENT_INT4((int32) nodedb_shared->self),
+				  ARGUMENT_INT8(answer->number),
+				  {INT8OID, Int64GetDatum((int64) hash_combine64(answer->digest, answer->rows)),
+				   !answer->scanned || answer->error != NULL},
+				  {TEXTARRAYOID, answer->stopped_at, !answer->stopped},
+				  ARGUMENT_TEXT_OR_NULL(answer->error),
+				  {BYTEAOID, has_list ? PointerGetDatum(pq_endtypsend(&answer->list)) : (Datum) 0,
+				   !has_list}),
+		answer->context);
 }
 
 void vote_answer(uint64 turn, MemoryContext context)

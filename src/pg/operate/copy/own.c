@@ -24,6 +24,7 @@
 #include "commands/dbcommands.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
+#include "internal.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
 #include "shmem.h"
@@ -104,10 +105,9 @@ List *own_query(const char *query)
 
 	if (begins)
 		background_begin();
-	before = rights_of_nodedb(NULL);
+	session_internal_begin(&before);
 	setting_save("quote_all_identifiers", "off");
-	if (SPI_connect() != SPI_OK_CONNECT || SPI_execute(query, true, 0) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not run query: %s", query);
+	internal_read(query, NULL, 0);
 	MemoryContextSwitchTo(caller);
 	for (uint64 i = 0; i < SPI_processed; i++)
 	{
@@ -118,8 +118,7 @@ List *own_query(const char *query)
 			row[column] = SPI_getvalue(SPI_tuptable->vals[i], columns, column + 1);
 		rows = lappend(rows, row);
 	}
-	SPI_finish();
-	rights_back(&before);
+	session_internal_end(&before);
 	if (begins)
 		background_commit();
 	MemoryContextSwitchTo(caller);

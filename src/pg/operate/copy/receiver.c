@@ -23,11 +23,11 @@
 #include "port.h"
 #include "shmem.h"
 #include "stop_event.h"
+#include "util/latch_sleep.h"
 #include "storage/fd.h"
 #include "storage/ipc.h"
 #include "storage/proc.h"
 #include "utils/memutils.h"
-#include "utils/wait_event.h"
 
 #define ALL_FILE COPY_INCOMING "/ALL"
 #define BOOT_ID "/proc/sys/kernel/random/boot_id"
@@ -257,9 +257,7 @@ static void receive_all_files(CopySlot *slots)
 			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 							errmsg("node %u has sent nothing for %d s", copy_shared->in.peer,
 								   COPY_PATIENCE_MS / 1000)));
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(1000, PG_WAIT_EXTENSION);
 	}
 	MemoryContextSwitchTo(old);
 	MemoryContextDelete(context);
@@ -279,9 +277,7 @@ static void await_approval(void)
 	while (pg_atomic_read_u32(&copy_shared->in_state) != COPY_IN_APPROVED)
 	{
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1000,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(1000, PG_WAIT_EXTENSION);
 	}
 }
 

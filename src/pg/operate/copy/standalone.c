@@ -21,12 +21,11 @@
 #include "common/controldata_utils.h"
 #include "libpq/pqsignal.h"
 #include "miscadmin.h"
+#include "util/latch_sleep.h"
 #include "util/rights.h"
 #include "storage/fd.h"
-#include "storage/latch.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
-#include "utils/wait_event.h"
 
 #define SCRIPT COPY_INCOMING "/script"
 #define LOG_FILE COPY_INCOMING "/log"
@@ -103,9 +102,7 @@ void standalone_run(char *const *argv, const char *input, const char *what)
 	{
 		if (ProcDiePending)
 			(void) kill(pid, SIGKILL);
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 20,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(20, PG_WAIT_EXTENSION);
 	}
 	CHECK_FOR_INTERRUPTS();
 	if (!WIFEXITED(status) || WEXITSTATUS(status) != 0)

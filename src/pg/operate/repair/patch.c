@@ -16,10 +16,10 @@
 #include "access/tableam.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
+#include "util/hash_table.h"
 #include "util/rights.h"
 #include "storage/lmgr.h"
 #include "utils/guc.h"
-#include "utils/hsearch.h"
 #include "utils/snapmgr.h"
 
 /* The applier queues behind this request for the table lock, so the wait is short. */
@@ -85,14 +85,12 @@ static Surplus *surplus_of(const Patch *patch, uint64 digest)
 /* Returns how many more rows this node had than the majority. */
 static int64 count_surplus(Patch *patch, const Vote *vote)
 {
-	HASHCTL table = {
-		.keysize = sizeof(uint64), .entrysize = sizeof(Surplus), .hcxt = CurrentMemoryContext};
 	StringInfoData own = open_list(vote->own_digests);
 	StringInfoData source = open_list(vote->source_rows);
 	int64 total = 0;
 
-	patch->surplus =
-		hash_create("nodedb repair", 1024, &table, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	patch->surplus = hash_table_create("nodedb repair", 1024, sizeof(uint64), sizeof(Surplus),
+									   CurrentMemoryContext);
 	for (; own.cursor < own.len; total++)
 		surplus_of(patch, (uint64) pq_getmsgint64(&own))->count++;
 	for (; source.cursor < source.len; total--)

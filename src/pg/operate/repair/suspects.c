@@ -40,10 +40,7 @@ typedef struct SuspectList
 
 static void query_for_this_node(const char *sql)
 {
-	if (SPI_execute_with_args(sql, 1, (Oid[]){INT4OID},
-							  (Datum[]){Int32GetDatum((int32) nodedb_shared->self)}, NULL, false,
-							  0) < 0)
-		elog(ERROR, "nodedb: could not run \"%s\"", sql);
+	internal_run(sql, ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self)));
 }
 
 /* ---- listing ---- */
@@ -159,12 +156,6 @@ bool repair__list(List **repairs)
 void repair__record(Repair *repair)
 {
 	bool failed = repair->error != NULL;
-	Oid types[] = {INT4OID, TEXTOID, TEXTOID, INT8OID, TEXTOID};
-	Datum values[] = {Int32GetDatum((int32) nodedb_shared->self),
-					  CStringGetTextDatum(repair->whole.schema),
-					  CStringGetTextDatum(repair->whole.table),
-					  Int64GetDatum(failed ? 0 : repair->difference_number),
-					  failed ? CStringGetTextDatum(repair->error) : (Datum) 0};
 
 	/* The answers hold copies of the table's rows, which should not stay around. */
 	findings_write(
@@ -173,7 +164,11 @@ void repair__record(Repair *repair)
 		" CASE WHEN $5 IS NULL THEN pg_catalog.now() END, $5)"
 		" ON CONFLICT (node_id, schema, table_name) DO UPDATE SET number = greatest(r.number, $4),"
 		" repaired_at = excluded.repaired_at, error = $5",
-		lengthof(types), types, values, failed ? NULL : "    n", CurrentMemoryContext);
+		ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self), ARGUMENT_TEXT(repair->whole.schema),
+				  ARGUMENT_TEXT(repair->whole.table),
+				  ARGUMENT_INT8(failed ? 0 : repair->difference_number),
+				  ARGUMENT_TEXT_OR_NULL(repair->error)),
+		CurrentMemoryContext);
 	compare_note_difference(); /* for the gauge */
 }
 

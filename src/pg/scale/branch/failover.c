@@ -18,6 +18,7 @@
 
 #include "state/applier/index_aside.h"
 #include "scale/remote/redo.h"
+#include "util/hash_table.h"
 
 #include "access/genam.h"
 #include "access/stratnum.h"
@@ -27,9 +28,7 @@
 #include "libpq/pqformat.h"
 #include "storage/lmgr.h"
 #include "utils/datum.h"
-#include "utils/hsearch.h"
 #include "utils/lsyscache.h"
-#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
 typedef struct AliasKey
@@ -277,12 +276,9 @@ static void adopt_row(Relation rel, const ItemPointerData *old, const TupleTable
 
 static void begin_generation(uint8 generation)
 {
-	HASHCTL table = {
-		.keysize = sizeof(AliasKey), .entrysize = sizeof(TidAlias), .hcxt = TopTransactionContext};
-
 	if (current.aliases == NULL)
-		current.aliases =
-			hash_create("nodedb aliases", 64, &table, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+		current.aliases = hash_table_create("nodedb aliases", 64, sizeof(AliasKey),
+											sizeof(TidAlias), TopTransactionContext);
 	if (current.generations == NULL)
 		current.generations = MemoryContextAllocZero(TopTransactionContext, ENTRY_GROUPS_MAX + 1);
 	current.generations[branch_request.group] = generation;

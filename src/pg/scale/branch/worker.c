@@ -14,6 +14,7 @@
 #include "scale/remote/link_port.h"
 #include "state/worker/background.h"
 #include "shmem.h"
+#include "util/latch_sleep.h"
 
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -63,9 +64,7 @@ void branch_send(const char *data, Size len)
 
 static void wait_for_work(void)
 {
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, IDLE_POLL_MS,
-					 wait_event);
-	ResetLatch(MyLatch);
+	latch_wait(IDLE_POLL_MS, wait_event);
 	HOLD_CANCEL_INTERRUPTS();
 	QueryCancelPending = false;
 	CHECK_FOR_INTERRUPTS();

@@ -72,17 +72,12 @@ static void acquire_lock(void *arg)
 	(void) LockAcquire(request->tag, request->mode, false, false);
 }
 
-static bool is_lock_failure(void *arg, const ErrorData *error)
-{
-	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE ||
-		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
-}
-
 bool moves__try_lock(const LOCKTAG *tag, LOCKMODE mode, int wait_ms)
 {
 	LockTimeout = wait_ms;
 	return LockAcquire(tag, mode, false, true) != LOCKACQUIRE_NOT_AVAIL ||
-		   subtransaction_try(acquire_lock, is_lock_failure, &(LockRequest){tag, mode});
+		   subtransaction_try(acquire_lock, subtransaction_is_lock_failure,
+							  &(LockRequest){tag, mode});
 }
 
 void moves__raise_busy(void)

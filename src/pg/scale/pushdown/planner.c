@@ -23,6 +23,7 @@
 #include "state/replica/replicas.h"
 #include "state/member/node_properties.h"
 #include "util/process_mode.h"
+#include "util/setting_lookup.h"
 
 #include "access/table.h"
 #include "access/transam.h"
@@ -46,17 +47,6 @@ static create_upper_paths_hook_type previous_upper_paths;
 
 /* ---- joins and aggregates for each shard ---- */
 
-static const struct config_generic *find_setting(const char *name)
-{
-	int count;
-	struct config_generic **settings = pg_all_settings(&count);
-
-	for (int i = 0; i < count; i++)
-		if (strcmp(settings[i]->name, name) == 0)
-			return settings[i];
-	elog(ERROR, "parameter \"%s\" does not exist", name);
-}
-
 /* Until the query has been planned. A value that the user has chosen stays. */
 static void set_partitionwise_plans(bool enabled)
 {
@@ -65,8 +55,8 @@ static void set_partitionwise_plans(bool enabled)
 
 	if (aggregate == NULL)
 	{
-		join = find_setting("enable_partitionwise_join");
-		aggregate = find_setting("enable_partitionwise_aggregate");
+		join = setting_lookup("enable_partitionwise_join");
+		aggregate = setting_lookup("enable_partitionwise_aggregate");
 	}
 	if (join->source == PGC_S_DEFAULT)
 		enable_partitionwise_join = enabled;

@@ -14,13 +14,13 @@
 #include "link_port.h"
 #include "shmem.h"
 #include "statistics.h"
+#include "util/latch_sleep.h"
 #include "util/monotonic.h"
 
 #include "lib/ilist.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
 #include "utils/memutils.h"
-#include "utils/wait_event.h"
 
 #define CREDIT_BYTES_MIN (LINK_WINDOW_BYTES / 4)
 #define POLL_MS 1000		 /* notices a raft worker that has exited */
@@ -209,8 +209,7 @@ static void read_records(void)
 
 static void wait_for_relay(void)
 {
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, wait_event);
-	ResetLatch(MyLatch);
+	latch_wait(POLL_MS, wait_event);
 }
 
 bool link_is_lost(Link *link)

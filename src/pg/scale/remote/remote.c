@@ -27,6 +27,7 @@
 #include "state/replica/restored_part.h"
 #include "state/replica/routes.h"
 #include "wait.h"
+#include "util/latch_sleep.h"
 
 #include "access/parallel.h"
 #include "access/xact.h"
@@ -34,7 +35,6 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 /* A base must stay inside the certifier's window, so COMMIT renews one that is older than this. */
 #define BASE_AGE_MS 100
@@ -375,10 +375,7 @@ static void wait_for_replica(NdGroupId group, PlaceSearch *search)
 						 "starting, or if its nodedb.max_branches is 0.")));
 	/* This node's own replica may be waiting for the locks of this transaction. */
 	pg_atomic_write_u64(&move_shared->groups[group].unserved_at, GetCurrentTimestamp());
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, PLACE_RETRY_MS,
-					 PG_WAIT_EXTENSION);
-	ResetLatch(MyLatch);
-	CHECK_FOR_INTERRUPTS();
+	latch_sleep(PLACE_RETRY_MS, PG_WAIT_EXTENSION);
 	search->refused = NIL;
 }
 

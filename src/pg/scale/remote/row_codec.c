@@ -8,6 +8,7 @@
 
 #include "capture/writeset_internal.h"
 #include "state/member/cluster_version.h"
+#include "util/hash_table.h"
 #include "util/rights.h"
 
 #include "access/detoast.h"
@@ -16,7 +17,6 @@
 #include "catalog/pg_type.h"
 #include "libpq/pqformat.h"
 #include "utils/datum.h"
-#include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -80,14 +80,12 @@ static void forget_formats(Datum arg, Oid relid)
 
 static void create_cache(void)
 {
-	HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(CachedFormat)};
-
 	if (cache_context == NULL)
 		CacheRegisterRelcacheCallback(forget_formats, (Datum) 0);
 	cache_context =
 		AllocSetContextCreate(TopMemoryContext, "nodedb row formats", ALLOCSET_SMALL_SIZES);
-	options.hcxt = cache_context;
-	cache = hash_create("nodedb row formats", 16, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	cache = hash_table_create("nodedb row formats", 16, sizeof(Oid), sizeof(CachedFormat),
+							  cache_context);
 }
 
 const RowFormat *row_codec_describe(TupleDesc desc, MemoryContext context)

@@ -6,6 +6,7 @@
 
 #include "aside_list.h"
 #include "index_notes.h"
+#include "util/hash_table.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -21,10 +22,8 @@
 #include "storage/smgr.h"
 #include "storage/standby.h"
 #include "utils/builtins.h"
-#include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
-#include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/timestamp.h"
 
@@ -213,9 +212,8 @@ List *index_aside_of_table(Oid relid)
 
 	if (unlikely(tables == NULL))
 	{
-		HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(TableEntry)};
-
-		tables = hash_create("nodedb indexes set aside", 64, &options, HASH_ELEM | HASH_BLOBS);
+		tables = hash_table_create("nodedb indexes set aside", 64, sizeof(Oid), sizeof(TableEntry),
+								   TopMemoryContext);
 		CacheRegisterRelcacheCallback(forget_table, (Datum) 0);
 	}
 	entry = hash_search(tables, &relid, HASH_FIND, NULL);

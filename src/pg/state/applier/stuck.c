@@ -5,6 +5,7 @@
 
 #include "state/replica/replicas.h"
 #include "state/member/serving.h"
+#include "util/latch_sleep.h"
 #include "util/lock_tags.h"
 #include "state/commit/voided.h"
 
@@ -14,7 +15,6 @@
 #include "miscadmin.h"
 #include "storage/lock.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define POLL_MS 100
 
@@ -191,9 +191,7 @@ static StuckRequest *await_closed_request(void)
 	while (pg_atomic_read_u32(&request->is_open) != 0)
 	{
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(POLL_MS, PG_WAIT_EXTENSION);
 	}
 	pg_memory_barrier();
 	return request;

@@ -11,6 +11,7 @@
 #include "state/worker/database_workers.h"
 #include "state/member/databases.h"
 #include "shmem.h"
+#include "util/latch_sleep.h"
 
 #include "access/xact.h"
 #include "common/file_perm.h"
@@ -22,7 +23,6 @@
 #include "utils/backend_status.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #include <fcntl.h>
 #include <signal.h>
@@ -377,9 +377,7 @@ void notifications_listen(void)
 							"start"),
 					 errhint("Try again in a moment, and see the server log.")));
 		CHECK_FOR_INTERRUPTS();
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 5,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
+		latch_wait(5, PG_WAIT_EXTENSION);
 	}
 }
 

@@ -22,6 +22,7 @@
 #include "state/replica/snapshot_history.h"
 #include "shmem.h"
 #include "util/idle_cores.h"
+#include "util/latch_sleep.h"
 #include "util/monotonic.h"
 
 #include "miscadmin.h"
@@ -248,9 +249,7 @@ bool turnstile_wait(uint64 first, uint32 count, long timeout_ms, uint32 wait_eve
 		snapshot_history_note_commit(first);
 		return true;
 	}
-	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, timeout_ms,
-					 wait_event);
-	ResetLatch(MyLatch);
+	latch_wait(timeout_ms, wait_event);
 	return false;
 }
 

@@ -10,6 +10,7 @@
 #include "node_properties.h"
 
 #include "shmem.h"
+#include "util/latch_sleep.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -19,7 +20,6 @@
 #include "catalog/pg_extension.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
-#include "storage/latch.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
@@ -27,7 +27,6 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define POLL_MS 50
 
@@ -221,10 +220,7 @@ bool node_properties_extension_everywhere(void)
 		if (pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_META]) < 3 ||
 			GetCurrentTimestamp() > end)
 			return false;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}
 	return true;
 }

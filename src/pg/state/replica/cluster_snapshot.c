@@ -9,6 +9,7 @@
 #include "routes.h"
 #include "state/member/serving.h"
 #include "shmem.h"
+#include "util/latch_sleep.h"
 #include "util/monotonic.h"
 #include "wait.h"
 
@@ -211,10 +212,7 @@ static void take_snapshot(ClusterSnapshot *snapshot, const Bitmapset *required,
 		drop_reference(snapshot);
 		if (monotonic_ms() + RETRY_MS >= deadline_ms)
 			raise_not_taken(table_is_full, unconfirmed, timeout_ms);
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, RETRY_MS,
-						 wait_events[WAIT_READ_ROUND]);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(RETRY_MS, wait_events[WAIT_READ_ROUND]);
 	}
 }
 

@@ -5,6 +5,7 @@
 
 #include "replica_status.h"
 #include "util/catalog_scan.h"
+#include "util/latch_sleep.h"
 
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -17,7 +18,6 @@
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
-#include "utils/wait_event.h"
 
 #define LABEL_PROVIDER "nodedb"
 #define RESTORING 1
@@ -286,10 +286,7 @@ void move_await_raft_worker(pg_atomic_uint32 *answered, uint32 asked)
 	while ((int32) (pg_atomic_read_u32(answered) - asked) < 0)
 	{
 		nodedb_wake(&nodedb_shared->raft_latch);
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 100,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
+		latch_sleep(100, PG_WAIT_EXTENSION);
 	}
 	pg_read_barrier();
 }

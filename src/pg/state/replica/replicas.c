@@ -5,9 +5,9 @@
 
 #include "placement.h"
 #include "shmem.h"
+#include "util/hash_table.h"
 
 #include "catalog/pg_class.h"
-#include "utils/hsearch.h"
 #include "utils/inval.h"
 
 typedef struct SharedGroup
@@ -114,9 +114,8 @@ NdGroupId replicas_table_group(Relation rel)
 
 	if (cached_groups == NULL)
 	{
-		HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(CachedGroup)};
-
-		cached_groups = hash_create("nodedb table groups", 64, &options, HASH_ELEM | HASH_BLOBS);
+		cached_groups = hash_table_create("nodedb table groups", 64, sizeof(Oid),
+										  sizeof(CachedGroup), TopMemoryContext);
 		CacheRegisterRelcacheCallback(forget_cached_group, (Datum) 0);
 	}
 	entry = hash_search(cached_groups, &relid, HASH_FIND, NULL);
