@@ -466,7 +466,10 @@ HONEST = ["lower($1) || (length($1) * 2)::text", """('{"a": 1}'::jsonb ->> $1)""
           "format('%L ID', $1) || jsonb_build_object('t', $1, 'n', 1) || to_jsonb(ARRAY[$1])",
           "ARRAY[$1]::text || encode(convert_to($1, 'UTF8'), 'hex') || to_char(length($1), 'FM00')",
           "to_char(date '2020-01-01' + length($1), 'YYYY-MM-DD')", "(NOT $1 = 'b')::text",
-          "extract(epoch FROM to_timestamp(length($1)))::text"]
+          "extract(epoch FROM to_timestamp(length($1)))::text",
+          "unaccent('unaccent', $1) || replace($1::varchar || 'x', 'x', 'y') || ($1 IN ('a', 'b'))",
+          "other.twin($1) || ($1 OPERATOR(public.#) 2) || tenant($1) || 'a'::other.code",
+          "($1::citext OPERATOR(public.=) 'A')::text || (hstore('a', $1) -> 'a')"]
 PARSED = ["$1 || (timestamptz 'now' > 'epoch')::text",
           "$1 || (timestamptz '2020-01-01 00:00' > 'epoch')::text",
           "$1 || (date '01/02/2020' - date 'epoch')::text",
@@ -474,7 +477,32 @@ PARSED = ["$1 || (timestamptz 'now' > 'epoch')::text",
           "$1 || ($1 = NULL)::text", r"$1 || 'a\tb'", "format('%I', $1)",
           "to_timestamp(length($1))::date::text", "ARRAY[length($1) / 7::float8]::text",
           "to_char(length($1), '9D9')", "to_char(date '2020-01-01' + length($1), 'TMDay')",
-          "$1 || age(date '2020-01-01' + length($1))", "twin($1)"]
+          "$1 || age(date '2020-01-01' + length($1))", "twin($1)",
+          "(to_timestamp(length($1)) + interval '1 day' > 'epoch')::text",
+          "($1::citext = 'A')::text", "($1::citext IN ('A', 'B'))::text", "$1 # 2", "$1::code",
+          "overload($1::varchar)", "standard($1)", "upper($1 COLLATE sorting)",
+          "to_tsvector('stems', $1)::text", "quoted($1)"]
+# The signatures and bodies of PL/pgSQL functions that have no RETURN of a plain expression.
+HONEST_BLOCKS = [
+    "RETURNS text AS $$DECLARE d date := date '2020-01-01' + length($1); s text; n int := '1';"
+    " BEGIN IF d IS NULL THEN RAISE 'none'; END IF; SELECT to_char(d, 'YYYY') INTO s;"
+    " FOR i IN 1..n LOOP s := s || i; END LOOP; RETURN s; END$$",
+    "RETURNS date AS $$BEGIN RETURN date '2020-01-01' + length($1); END$$",
+    "RETURNS bool SET search_path = public AS $$DECLARE c code := $1;"
+    " BEGIN RETURN c::citext = 'A'; END$$",
+    "RETURNS bool LANGUAGE sql SET search_path = public AS $$SELECT $1::citext = 'A'$$",
+    "RETURNS bool LANGUAGE sql RETURN $1::citext = 'A'"]
+DOUBTFUL_BLOCKS = [
+    "RETURNS timestamptz AS $$BEGIN RETURN 'now'; END$$",
+    "RETURNS bool AS $$DECLARE t timestamptz := 'now'; BEGIN RETURN t > 'epoch'; END$$",
+    "RETURNS bool AS $$DECLARE t timestamptz; BEGIN SELECT 'now' INTO t; RETURN t > 'epoch'; END$$",
+    "RETURNS bool AS $$DECLARE t timestamptz; BEGIN FOREACH t IN ARRAY ARRAY['now'] LOOP END LOOP;"
+    " RETURN t > 'epoch'; END$$",
+    "RETURNS text AS $$BEGIN RETURN dated($1); END$$",
+    "RETURNS money AS $$DECLARE s text := '1'; BEGIN RETURN s; END$$",
+    "RETURNS text AS $$DECLARE c code := $1; BEGIN RETURN c; END$$",
+    "RETURNS text AS $$BEGIN RETURN tenant($1); EXCEPTION WHEN others THEN RETURN ''; END$$",
+    "RETURNS text AS $$BEGIN EXECUTE 'SELECT 1'; RETURN $1; END$$"]
 # PL/pgSQL converts these values by itself.
 HIDDEN = """
     CREATE FUNCTION {0}_return(text) RETURNS date IMMUTABLE LANGUAGE plpgsql
@@ -484,9 +512,25 @@ HIDDEN = """
     CREATE INDEX {0}_return ON {0} ({0}_return(v));
     CREATE INDEX {0}_declare ON {0} (v) WHERE {0}_declare(v) < '2020-01-15'"""
 TWINS = """
-    CREATE SCHEMA other;
+    CREATE SCHEMA other; CREATE EXTENSION citext; CREATE EXTENSION hstore;
+    CREATE EXTENSION IF NOT EXISTS unaccent;
     CREATE FUNCTION twin(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';
-    CREATE FUNCTION other.twin(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT upper($1)'"""
+    CREATE FUNCTION other.twin(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT upper($1)';
+    CREATE FUNCTION tenant(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';
+    CREATE FUNCTION other.tenant(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';
+    CREATE FUNCTION standard(text) RETURNS text IMMUTABLE RETURN lower($1);
+    CREATE FUNCTION other.standard(text) RETURNS text IMMUTABLE RETURN upper($1);
+    CREATE FUNCTION overload(text) RETURNS text IMMUTABLE RETURN lower($1);
+    CREATE FUNCTION other.overload(varchar) RETURNS text IMMUTABLE RETURN upper($1);
+    CREATE FUNCTION quoted(text) RETURNS text IMMUTABLE RETURN $1 || quote_ident('a');
+    CREATE FUNCTION dated(text, date = current_date) RETURNS text IMMUTABLE LANGUAGE plpgsql
+        AS $$BEGIN RETURN $1 || ($2 > 'epoch'); END$$;
+    CREATE OPERATOR # (LEFTARG = text, RIGHTARG = int, FUNCTION = lpad);
+    CREATE OPERATOR other.# (LEFTARG = text, RIGHTARG = int, FUNCTION = repeat);
+    CREATE DOMAIN code AS varchar(1); CREATE DOMAIN other.code AS varchar(2);
+    CREATE COLLATION sorting FROM "C"; CREATE COLLATION other.sorting FROM "POSIX";
+    CREATE TEXT SEARCH CONFIGURATION stems (COPY = english);
+    CREATE TEXT SEARCH CONFIGURATION other.stems (COPY = simple)"""
 
 
 def wrappers(prefix, bodies):
@@ -495,36 +539,49 @@ def wrappers(prefix, bodies):
             for language in ("sql", "plpgsql") for name in ["%s%d_%s" % (prefix, number, language)]}
 
 
+def blocks(prefix, definitions):
+    """Return {name: statements}. The default language is PL/pgSQL."""
+    result = {}
+    for number, text in enumerate(definitions):
+        name = "%s%d" % (prefix, number)
+        language = "" if "LANGUAGE" in text else " LANGUAGE plpgsql"
+        text = re.sub(r"^RETURNS \w+", r"\g<0> IMMUTABLE" + language, text)
+        result[name] = "CREATE FUNCTION {0}(text) {1}; CREATE INDEX {0} ON {2} ({0}(v))".format(
+            name, text, name[0])
+    return result
+
+
 @test
 def a_rebuild_reports_a_body_whose_parsing_depends_on_the_session(c):
-    doubtful = wrappers("p_parsed", PARSED)
+    doubtful = {**wrappers("p_parsed", PARSED), **blocks("p_block", DOUBTFUL_BLOCKS)}
     make(c, TWINS, "CREATE TABLE p (v text)", HIDDEN.format("p", 13),
-         "; ".join(wrappers("p_honest", HONEST + ["other.twin($1)"]).values()),
+         "; ".join(wrappers("p_honest", HONEST).values()),
+         "; ".join(blocks("p_safe", HONEST_BLOCKS).values()),
          "; ".join(doubtful.values()), "INSERT INTO p VALUES ('a')")
     c.execute(2, "REINDEX TABLE p")
     # nodedb.status() would list only the first ones.
     equal(sorted(re.findall(r"index public\.(p_\w+) may have other", c.log(2))),
           sorted([*doubtful, "p_declare", "p_return"]))
 
-    # A parallel build makes no probe.
+    # The workers of a parallel build watch too.
     names = {"q_honest": (HONEST[6], "sql"), "q_zone": (PARSED[8], "sql"),
-             "q_pl": ("$1", "plpgsql")}
+             "q_pl": ("$1", "plpgsql"), "q_path": ("$1 # 2", "plpgsql")}
     make(c, "CREATE TABLE q (v text) WITH (parallel_workers = 1); INSERT INTO q VALUES ('a')",
          *(wrapper(name, *how).replace("IMMUTABLE", "IMMUTABLE PARALLEL SAFE")
            for name, how in names.items()))
     c.execute(2, "REINDEX TABLE q")
-    equal(set(re.findall(r"index public\.(q_\w+) may have other", c.log(2))), {"q_pl", "q_zone"})
-    make(c, "DROP TABLE p, q", "DROP FUNCTION twin", "DROP SCHEMA other CASCADE")
+    equal(set(re.findall(r"index public\.(q_\w+) may have other", c.log(2))), {"q_path", "q_zone"})
+    make(c, "DROP TABLE p, q")
 
 
 @long_test
-def a_function_that_never_returns_under_the_probe_stops_nothing(c):
+def a_function_that_never_returns_in_another_session_stops_nothing(c):
     make(c, "CREATE TABLE loop (id int PRIMARY KEY, v text, filler text)",
          "ALTER TABLE loop ALTER filler SET STORAGE PLAIN",
          """CREATE FUNCTION days(t text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
             DECLARE n int := 0;
             BEGIN WHILE concat(make_date(2020, 1, 1) + n) <> t LOOP n := n + 1; END LOOP;
-            RETURN n; END$$""", "CREATE INDEX loop_days ON loop (days(v))",
+            RETURN n; END$$""", "SET DateStyle = German; CREATE INDEX loop_days ON loop (days(v))",
          "INSERT INTO loop VALUES (1, '2020-01-13', repeat('x', 2000))")
     with Session(c, 2) as session:  # only this node's page is full, so its update is not HOT
         session.execute("BEGIN; INSERT INTO loop VALUES (2, '2020-01-02', repeat('x', 5000))")
@@ -571,18 +628,16 @@ def an_update_that_is_hot_on_some_nodes_only_is_reported(c):
     update_with_full_page(3, origin=1, inserter="SET DateStyle = 'ISO, DMY';")
     equal(unverified(c, "h_"), [[], [], ["h_declare", "h_return"]])
 
-    # Only the comparison with the origin's values can see this operator.
-    make(c, "DROP INDEX h_declare, h_return", "CREATE SCHEMA first",
-         "CREATE OPERATOR public.# (LEFTARG = text, RIGHTARG = int, FUNCTION = lpad)",
-         "CREATE OPERATOR first.# (LEFTARG = text, RIGHTARG = int, FUNCTION = repeat)",
-         wrapper("h_path", "$1 # 2", "plpgsql"))
-    update_with_full_page(3, origin=1, updater="SET search_path = first, public;")
-    equal(unverified(c, "h_"), [[], [], ["h_path"]])
-    make(c, "DROP TABLE h", "DROP SCHEMA first CASCADE", "DROP OPERATOR # (text, int)")
+    # Again only the old keys differ, because of a search path or the clock.
+    make(c, "DROP INDEX h_declare, h_return", wrapper("h_path", "$1 # 2", "plpgsql"),
+         *blocks("h_clock", DOUBTFUL_BLOCKS[:1]).values())
+    update_with_full_page(3, origin=1, inserter="SET search_path = other, public;")
+    equal(unverified(c, "h_"), [[], [], ["h_clock0", "h_path"]])
+    make(c, "DROP TABLE h")
 
 
 @long_test
-def online_sharding_and_a_repair_probe_the_keys(c):
+def online_sharding_and_a_repair_watch_the_keys(c):
     for table in "mo":
         make(c, "CREATE TABLE %s (id int PRIMARY KEY, v text)" % table, HIDDEN.format(table, 12),
              wrapper(table + "_honest", HONEST[8], "plpgsql"),

@@ -52,7 +52,6 @@ typedef struct ApplyIndex
 	List *expressions;
 	IndexNotes *notes; /* read before the first evaluation of user code */
 	bool is_checked;   /* check_keys() has prepared the expressions under a watch */
-	bool converts;	   /* a watch has asked for index_notes_probe() */
 	bool has_escapes;  /* it has met a row with INDEX_ROW_ESCAPES */
 
 	TupleTableSlot *row; /* the row that the origin's values belong to, or NULL */
@@ -141,6 +140,8 @@ static Evaluation begin_evaluation(ApplyIndex *index, bool is_check)
 		evaluation.caller = apply_as_writer(table->rel);
 	evaluation.is_watched =
 		index->notes != NULL && index->notes->key_state == KEYS_TRUSTED && has_keys;
+	if (evaluation.is_watched && is_check)
+		index_notes_stop_at_objection();
 	if (evaluation.is_watched && !index->is_prepared)
 		index_notes_watch_anew(index->rel,
 							   !is_check || index->has_escapes || !standard_conforming_strings);
@@ -156,7 +157,6 @@ static Evaluation begin_evaluation(ApplyIndex *index, bool is_check)
 
 static void end_evaluation(ApplyIndex *index, const Evaluation *evaluation)
 {
-	index->converts |= evaluation->is_watched && index_notes_saw_conversion();
 	apply_as_end(&evaluation->caller);
 	AtEOXact_GUC(false, evaluation->guc_level);
 	if (evaluation->is_watched && index_notes_end_watch())
@@ -500,12 +500,19 @@ static bool is_injected(const ApplyIndex *index)
 	return ++counts.insertions == apply_failing_insertion;
 }
 
-static uint64 hash_keys(void *arg)
+/* The hash of a row's expressions, starting from 1. It is 0 if the row fails the predicate. */
+static uint64 hash_keys(ApplyIndex *index, ExprContext *context)
 {
-	ApplyIndex *index = arg;
+	uint64 hash = ExecQual(index->predicate, context) ? 1 : 0;
 
-	return index_values_hash_row(index->predicate, index->expressions, index->types,
-								 GetPerTupleExprContext(index->table->estate));
+	for (int i = 0; hash != 0 && i < index->n_expressions; i++)
+	{
+		bool is_null;
+		Datum value = ExecEvalExpr(list_nth(index->expressions, i), context, &is_null);
+
+		hash = index_values_hash(&index->types[i], value, is_null, hash);
+	}
+	return hash;
 }
 
 /* Returns `own` if the origin has sent no values. */
@@ -533,13 +540,17 @@ static void evaluate_under_watch(void *arg)
 	uint64 own;
 
 	context->ecxt_scantuple = insertion->slot;
-	own = evaluation.is_watched ? hash_keys(index) : 0;
-	if (evaluation.is_watched && (index->converts || index_notes_saw_conversion()))
-		index_notes_probe(hash_keys, index);
+	own = evaluation.is_watched ? hash_keys(index, context) : 0;
 	end_evaluation(index, &evaluation);
 	if (evaluation.is_watched && hash_sent_keys(insertion, own) != own)
 		index_notes_report(index->rel);
 	MemoryContextSwitchTo(caller);
+}
+
+static bool end_check(void *insertion, const ErrorData *error)
+{
+	(void) index_notes_end_watch();
+	return note_error(insertion, error);
 }
 
 /* Reports each index whose functions use more than the row, or fail without the origin's session. */
@@ -562,11 +573,9 @@ static void check_keys(ApplyTable *table, TupleTableSlot *slot, const NdReader *
 		}
 		index->is_prepared &= index->is_checked;
 		apply_index_use(INDEX_USE_INSERT, table->rel, index->rel);
-		index->is_checked =
-			subtransaction_try_briefly(evaluate_under_watch, note_error, &insertion);
+		index->is_checked = subtransaction_try(evaluate_under_watch, end_check, &insertion);
 		if (index->is_checked)
 			continue;
-		(void) index_notes_end_watch();
 		index_notes_report(index->rel);
 		index->is_prepared = false;
 		if (index->notes != NULL)
@@ -588,7 +597,6 @@ void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, const N
 								bool update, bool summaries)
 {
 	bool is_careful = apply_index_is_careful(table);
-	bool needs_check = (sent_flags(sent) & INDEX_ROW_ESCAPES) != 0;
 
 	slot->tts_tableOid = RelationGetRelid(table->rel);
 	for (int i = 0; i < table->n_indexes; i++)
@@ -608,12 +616,11 @@ void apply_insert_index_entries(ApplyTable *table, TupleTableSlot *slot, const N
 			insert_entry(&insertion, &index->rel);
 		}
 		index->row = NULL;
-		needs_check |= index->converts && is_old_row(table);
 		if (insertion.needs_recheck)
 			apply_recheck_add(table->rechecks, table->rel, &slot->tts_tid,
 							  RelationGetRelid(index->rel));
 	}
-	if (unlikely(needs_check))
+	if (unlikely(sent_flags(sent) & INDEX_ROW_ESCAPES))
 		check_keys(table, slot, sent);
 	apply_index_use(INDEX_USE_NONE, NULL, NULL);
 	ResetPerTupleExprContext(table->estate);

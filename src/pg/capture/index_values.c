@@ -19,7 +19,6 @@
 
 #include "access/detoast.h"
 #include "access/genam.h"
-#include "access/heapam.h"
 #include "access/heaptoast.h"
 #include "access/htup_details.h"
 #include "access/sysattr.h"
@@ -32,7 +31,6 @@
 #include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/ruleutils.h"
-#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 /* ---- definitions ---- */
@@ -555,63 +553,6 @@ uint64 index_values_hash(ValueType *type, Datum value, bool is_null, uint64 hash
 		value_settings_end(level);
 	}
 	return nd_checksum(data, len, hash + is_null);
-}
-
-uint64 index_values_hash_row(ExprState *predicate, List *expressions, ValueType *types,
-							 ExprContext *context)
-{
-	MemoryContext caller = MemoryContextSwitchTo(context->ecxt_per_tuple_memory);
-	uint64 hash = ExecQual(predicate, context) ? 1 : 0;
-
-	for (int i = 0; hash != 0 && i < list_length(expressions); i++)
-	{
-		bool is_null;
-		Datum value = ExecEvalExpr(list_nth(expressions, i), context, &is_null);
-
-		hash = index_values_hash(&types[i], value, is_null, hash);
-	}
-	MemoryContextSwitchTo(caller);
-	return hash;
-}
-
-/* Both calls of a probe use one snapshot. */
-static uint64 hash_table(void *index)
-{
-	Relation table = table_open(((Relation) index)->rd_index->indrelid, NoLock);
-	EState *estate = CreateExecutorState();
-	ExprContext *context = GetPerTupleExprContext(estate);
-	ExprState *predicate = ExecPrepareQual(RelationGetIndexPredicate(index), estate);
-	List *expressions = ExecPrepareExprList(RelationGetIndexExpressions(index), estate);
-	ValueType *types = describe_types(index);
-	TableScanDesc scan = heap_beginscan(table, GetActiveSnapshot(), 0, NULL, NULL,
-										SO_TYPE_SEQSCAN | SO_ALLOW_STRAT | SO_ALLOW_PAGEMODE);
-	uint64 hash = 0;
-
-	context->ecxt_scantuple = table_slot_create(table, &estate->es_tupleTable);
-	while (heap_getnextslot(scan, ForwardScanDirection, context->ecxt_scantuple))
-	{
-		hash = hash * 31 + index_values_hash_row(predicate, expressions, types, context);
-		ResetExprContext(context);
-		subtransaction_note_progress();
-	}
-	heap_endscan(scan);
-	ExecResetTupleTable(estate->es_tupleTable, true);
-	FreeExecutorState(estate);
-	table_close(table, NoLock);
-	return hash;
-}
-
-static void probe_table(void *index)
-{
-	PushActiveSnapshot(GetLatestSnapshot());
-	index_notes_probe(hash_table, index);
-	PopActiveSnapshot();
-}
-
-void index_values_probe_table(Relation index)
-{
-	if (index_notes_saw_conversion())
-		(void) subtransaction_try_briefly(probe_table, index_values_error_is_own, index);
 }
 
 /* ---- encoding ---- */

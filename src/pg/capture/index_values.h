@@ -68,11 +68,6 @@ extern bool index_values_error_is_own(void *arg, const ErrorData *error);
 
 /* Add a key to a hash. Equal keys give equal hashes on all nodes. */
 extern uint64 index_values_hash(ValueType *type, Datum value, bool is_null, uint64 hash);
-/* The hash of a row's expressions, starting from 1. It is 0 if the row fails the predicate. */
-extern uint64 index_values_hash_row(ExprState *predicate, List *expressions, ValueType *types,
-									ExprContext *context);
-/* Gives all rows to index_notes_probe() if needed. Call it as the owner, before a build's watch ends. */
-extern void index_values_probe_table(Relation index);
 
 /* Like value_encode() and value_decode(), but a large value travels compressed. */
 extern ValueForm index_values_encode(ValueType *type, Datum value, char *scratch, const char **data,

@@ -178,9 +178,6 @@ bool index_digest_watch(Relation table, Relation index)
 
 void index_digest_end_watch(Relation index, bool has_computed_keys, bool is_digested)
 {
-	/* A build on all nodes has the same settings everywhere, but concurrent writers have their own. */
-	if (has_computed_keys && (!is_everywhere || !index->rd_index->indisvalid))
-		index_values_probe_table(index);
 	if (!index_notes_end_watch())
 		return;
 	if (is_digested)

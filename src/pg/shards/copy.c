@@ -29,7 +29,6 @@
 #include "shards.h"
 #include "online.h"
 
-#include "capture/index_values.h"
 #include "state/applier/index_notes.h"
 #include "util/rights.h"
 
@@ -720,9 +719,6 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	(void) pg_define_index(RelationGetRelid(h->rel), stmt);
 	CommandCounterIncrement();
 	built = index_open(get_relname_relid(stmt->idxname, RelationGetNamespace(h->rel)), AccessShareLock);
-	before = rights_of_role(c->owner, NULL);
-	index_values_probe_table(built);
-	rights_back(&before);
 	may_differ = index_notes_end_watch();
 	notes->has_digest = false;
 	notes->key_state = KEYS_TRUSTED;

@@ -15,14 +15,6 @@ extern bool subtransaction_try(void (*run)(void *arg),
 							   bool (*expected)(void *arg, const ErrorData *error), void *arg);
 /* For `expected`: whether a wait for a lock has ended with a timeout or a deadlock. */
 extern bool subtransaction_is_lock_failure(void *arg, const ErrorData *error);
-/*
- * subtransaction_try() for user code that may never return. It is canceled, with the result false, once it has
- * run for a few seconds without a call of subtransaction_note_progress().
- */
-extern bool subtransaction_try_briefly(void (*run)(void *arg),
-									   bool (*expected)(void *arg, const ErrorData *error),
-									   void *arg);
-extern void subtransaction_note_progress(void);
 /* Keeps what `run` did if it returns true, and rolls it back otherwise. Errors are raised again. */
 extern bool subtransaction_keep_if(bool (*run)(void *arg), void *arg);
 

@@ -19,6 +19,7 @@
 #include "optimizer/optimizer.h"
 #include "optimizer/planner.h"
 #include "parser/parse_coerce.h"
+#include "plpgsql.h"
 #include "storage/bufpage.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
@@ -187,9 +188,11 @@ void index_notes_use_settings(const IndexNotes *notes, Oid owner)
 
 static bool is_watching;
 static bool saw_mutable;
-static bool saw_conversion;
-static bool is_probing; /* stays set after an error */
+static bool stops_at_objection;
 static bool counts_backslashes;
+static const char *watched_path;			/* another pointer means that a function has set it */
+static const ErrorContextCallback *watcher; /* the contexts above it belong to watched functions */
+static PLpgSQL_plugin plugin;
 static planner_hook_type previous_planner;
 static object_access_hook_type previous_object_access;
 
@@ -207,10 +210,25 @@ List *index_notes_expressions(Relation index)
 					  stored_expression(index, Anum_pg_index_indpred));
 }
 
+static void object_if(bool may_depend)
+{
+	saw_mutable |= may_depend;
+	if (may_depend && stops_at_objection)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_OBJECT_DEFINITION),
+						errmsg_internal("a function of the index may not be immutable")));
+}
+
+void index_notes_stop_at_objection(void)
+{
+	stops_at_objection = true;
+}
+
 void index_notes_watch(void)
 {
 	is_watching = true;
-	saw_mutable = saw_conversion = is_probing = false;
+	saw_mutable = false;
+	watched_path = namespace_search_path;
+	watcher = error_context_stack;
 }
 
 void index_notes_watch_anew(Relation index, bool with_backslashes)
@@ -218,75 +236,39 @@ void index_notes_watch_anew(Relation index, bool with_backslashes)
 	ResetPlanCache();
 	index_notes_watch();
 	counts_backslashes = with_backslashes;
-	if (index_notes_keys_follow_setting(index) ||
-		index_literals_follow_session((Node *) index_notes_expressions(index), NULL,
-									  counts_backslashes))
-		saw_mutable = true;
+	object_if(index_notes_keys_follow_setting(index) ||
+			  index_literals_follow_session((Node *) index_notes_expressions(index), NULL,
+											counts_backslashes, false));
 }
 
 bool index_notes_end_watch(void)
 {
-	bool result = is_watching && (saw_mutable || is_probing);
+	bool result = is_watching && saw_mutable;
 
-	is_watching = false;
+	is_watching = stops_at_objection = false;
 	/* Another index may call the same function, and its watch must see that plan too. */
 	if (result)
 		ResetPlanCache();
 	return result;
 }
 
-/* A parallel build could not catch an error of the probe, so there the watch is stricter instead. */
-bool index_notes_saw_conversion(void)
-{
-	return is_watching && saw_conversion && !saw_mutable && !IsInParallelMode();
-}
-
-/* The time zones are more than a day apart, so that any instant has two dates. */
-void index_notes_probe(uint64 (*hash_keys)(void *arg), void *arg)
-{
-	static const char *const settings[][3] = {{"DateStyle", "ISO, MDY", "German, DMY"},
-											  {"IntervalStyle", "postgres", "sql_standard"},
-											  {"TimeZone", "-12", "14.25"},
-											  {"extra_float_digits", "1", "-15"},
-											  {"bytea_output", "hex", "escape"},
-											  {"quote_all_identifiers", "off", "on"},
-											  {"array_nulls", "on", "off"}};
-	uint64 hashes[2];
-
-	is_probing = true;
-	for (int side = 0; side < 2; side++)
-	{
-		int level = NewGUCNestLevel();
-
-		for (int i = 0; i < lengthof(settings); i++)
-			setting_save(settings[i][0], settings[i][side + 1]);
-		hashes[side] = hash_keys(arg);
-		AtEOXact_GUC(true, level);
-	}
-	saw_mutable |= hashes[0] != hashes[1];
-	is_probing = false;
-}
-
-static bool is_date(Oid type)
-{
-	return type == DATEOID || type == TIMESTAMPOID || type == TIMESTAMPTZOID;
-}
-
-/* A built-in function that takes a date or a value of any type is STABLE because it converts it. */
+/* A built-in function that takes a value of any type, or formats one, is STABLE because of that value. */
 static bool converts_arguments(Oid function)
 {
 	Oid *types;
 	int count;
 
-	/* age() of one date reads the clock. A folded operator may not name its function yet. */
-	if (!OidIsValid(function) || function >= FirstUnpinnedObjectId || function == F_AGE_TIMESTAMP ||
-		function == F_AGE_TIMESTAMPTZ || func_volatile(function) != PROVOLATILE_STABLE)
+	/* A folded operator may not name its function yet. The functions pg_* examine the server. */
+	if (!OidIsValid(function) || function >= FirstUnpinnedObjectId ||
+		func_volatile(function) != PROVOLATILE_STABLE ||
+		strncmp(get_func_name(function), "pg_", 3) == 0)
 		return false;
 	(void) get_func_signature(function, &types, &count);
 	for (int i = 0; i < count; i++)
-		if (is_date(types[i]) || types[i] == ANYOID || IsPolymorphicType(types[i]))
+		if (types[i] == ANYOID || IsPolymorphicType(types[i]))
 			return true;
-	return function == F_CONVERT_TO || strcmp(get_func_name(function), "to_char") == 0;
+	return function == F_CONVERT_TO || function == F_EXTRACT_TEXT_TIMESTAMPTZ ||
+		   function == F_TIMESTAMPTZ_DATE || strcmp(get_func_name(function), "to_char") == 0;
 }
 
 /*
@@ -307,52 +289,54 @@ static bool is_mutable(Oid function, void *context)
 	return is_null || strcmp(TextDatumGetCString(library), "$libdir/unaccent") != 0;
 }
 
-/* PostgreSQL counts these as immutable, although they follow extra_float_digits or bytea_output. */
-static bool output_follows_setting(Oid type)
+/* Some output functions count as immutable, although they follow extra_float_digits or bytea_output. */
+static bool has_fixed_output(Oid type)
 {
-	type = getBaseType(type);
-	return type == FLOAT4OID || type == FLOAT8OID || type == BYTEAOID ||
-		   TypeCategory(type) == TYPCATEGORY_GEOMETRIC;
-}
-
-/* The probe cannot vary the catalogs, which the text of an enum needs, or choose another locale. */
-static bool prints_beyond_probe(Node *value)
-{
-	Oid type = getBaseType(exprType(value));
 	Oid output;
 	bool is_varlena;
 
-	type = OidIsValid(get_element_type(type)) ? get_element_type(type) : type;
+	type = getBaseType(type);
+	if (OidIsValid(get_element_type(type)))
+		return TypeCategory(type) == TYPCATEGORY_ARRAY && has_fixed_output(get_element_type(type));
 	getTypeOutputInfo(type, &output, &is_varlena);
-	if (IsInParallelMode())
-		return func_volatile(output) != PROVOLATILE_IMMUTABLE || output_follows_setting(type);
-	return func_volatile(output) != PROVOLATILE_IMMUTABLE && !is_date(type) && type != INTERVALOID;
+	return func_volatile(output) == PROVOLATILE_IMMUTABLE && type != FLOAT4OID &&
+		   type != FLOAT8OID && type != BYTEAOID && TypeCategory(type) != TYPCATEGORY_GEOMETRIC;
+}
+
+static bool may_match(Node *argument, const char *pattern)
+{
+	return !IsA(argument, Const) || ((Const *) argument)->constisnull ||
+		   index_literals_match(TextDatumGetCString(((Const *) argument)->constvalue), pattern);
+}
+
+/* The locale decides the names after TM, and a number's separators, sign and currency. */
+static bool to_char_follows_setting(List *arguments)
+{
+	Oid type = getBaseType(exprType(strip_implicit_coercions(linitial(arguments))));
+
+	if (type == TIMESTAMPOID || type == INTERVALOID)
+		return may_match(lsecond(arguments), "TM");
+	/* A date becomes midnight in the session's time zone, where that hour may not exist. */
+	if (type == DATEOID)
+		return may_match(lsecond(arguments), "TM|TZ|OF|HH|MI|SS");
+	return TypeCategory(type) != TYPCATEGORY_NUMERIC || may_match(lsecond(arguments), "[DGLS]");
 }
 
 static bool call_follows_setting(Oid function, List *arguments)
 {
-	bool is_format = function == F_FORMAT_TEXT_ANY && IsInParallelMode();
-	const Const *constant;
-	const char *pattern;
 	ListCell *cell;
 
 	if (!converts_arguments(function))
 		return function == F_QUOTE_IDENT;
+	if (strcmp(get_func_name(function), "to_char") == 0)
+		return to_char_follows_setting(arguments);
+	if (function == F_EXTRACT_TEXT_TIMESTAMPTZ)
+		return may_match(linitial(arguments), "^(?!epoch$)");
 	foreach (cell, arguments)
-		if (prints_beyond_probe(lfirst(cell)))
+		if (!has_fixed_output(exprType(lfirst(cell))))
 			return true;
-	if (!is_format && strcmp(get_func_name(function), "to_char") != 0)
-		return false;
-	constant = list_nth(arguments, is_format ? 0 : 1);
-	if (!IsA(constant, Const) || constant->constisnull)
-		return true;
-	pattern = TextDatumGetCString(constant->constvalue);
-	if (is_format)
-		return strchr(pattern, 'I') != NULL; /* %I quotes an identifier */
-	/* The locale decides the names after TM, and a number's separators, sign and currency. */
-	return strstr(pattern, "TM") || strstr(pattern, "tm") ||
-		   (TypeCategory(exprType(linitial(arguments))) == TYPCATEGORY_NUMERIC &&
-			strpbrk(pattern, "DGLSdgls"));
+	/* %I quotes an identifier. */
+	return function == F_FORMAT_TEXT_ANY && may_match(linitial(arguments), "%[-0-9$*]*I");
 }
 
 /* XML follows xmlbinary, and quoted identifiers follow quote_all_identifiers. */
@@ -363,42 +347,159 @@ static bool follows_setting(Node *node)
 	if (IsA(node, OpExpr))
 		return call_follows_setting(((OpExpr *) node)->opfuncid, ((OpExpr *) node)->args);
 	if (IsA(node, CoerceViaIO))
-		return output_follows_setting(exprType((Node *) ((CoerceViaIO *) node)->arg)) ||
-			   prints_beyond_probe((Node *) ((CoerceViaIO *) node)->arg);
-	return IsA(node, XmlExpr);
+		return !has_fixed_output(exprType((Node *) ((CoerceViaIO *) node)->arg));
+	return IsA(node, XmlExpr) || IsA(node, SQLValueFunction);
 }
 
-static bool has_part_that_follows_setting(Node *node, void *context)
+bool index_notes_find_mutable(Node *node, void *context)
 {
-	return node != NULL && (follows_setting(node) ||
-							expression_tree_walker(node, has_part_that_follows_setting, NULL));
+	FuncExpr *call = (FuncExpr *) node;
+
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, index_notes_find_mutable, NULL, 0);
+	if (follows_setting(node) || check_functions_in_node(node, is_mutable, NULL))
+		return true;
+	/* to_char_follows_setting() has judged the cast of a date. */
+	if (IsA(node, FuncExpr) && call->funcid == F_TO_CHAR_TIMESTAMPTZ_TEXT)
+		return index_notes_find_mutable(strip_implicit_coercions(linitial(call->args)), NULL);
+	/* The planner has not added the default arguments yet. */
+	if (IsA(node, FuncExpr) && call->funcid >= FirstUnpinnedObjectId)
+		node = (Node *) expand_function_arguments(
+			call->args, false, call->funcresulttype,
+			SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(call->funcid)));
+	return expression_tree_walker(node, index_notes_find_mutable, NULL);
 }
 
 /* The relcache's trees are folded already, which would hide calls from a watch. */
 bool index_notes_keys_follow_setting(Relation index)
 {
-	return has_part_that_follows_setting(
+	return index_notes_find_mutable(
 		eval_const_expressions(NULL, (Node *) index_notes_expressions(index)), NULL);
 }
 
-static bool has_mutable_part(Node *node, void *context)
+/* PL/pgSQL converts a value without a plan: by an assignment cast, or else through text. */
+static bool converts_alike(Oid source, Oid target)
 {
-	if (node == NULL)
-		return false;
-	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, has_mutable_part, NULL, 0);
-	return IsA(node, SQLValueFunction) || follows_setting(node) ||
-		   check_functions_in_node(node, is_mutable, NULL) ||
-		   expression_tree_walker(node, has_mutable_part, NULL);
+	Oid function;
+	Oid parameter;
+	CoercionPathType path = find_coercion_pathway(target, source, COERCION_ASSIGNMENT, &function);
+
+	if (path == COERCION_PATH_RELABELTYPE || path == COERCION_PATH_FUNC)
+		return !OidIsValid(function) || func_volatile(function) == PROVOLATILE_IMMUTABLE;
+	getTypeInputInfo(getBaseType(target), &function, &parameter);
+	return has_fixed_output(source) && func_volatile(function) == PROVOLATILE_IMMUTABLE;
 }
 
-/* Other languages can read the clock or a file without PostgreSQL's help. PL/pgSQL needs the probe. */
+static bool stores_alike(const PLpgSQL_execstate *state, Oid source, const PLpgSQL_datum *target)
+{
+	const PLpgSQL_row *row = (const PLpgSQL_row *) target;
+
+	if (target->dtype == PLPGSQL_DTYPE_VAR)
+		return converts_alike(source, ((const PLpgSQL_var *) target)->datatype->typoid);
+	if (target->dtype == PLPGSQL_DTYPE_REC)
+		return ((const PLpgSQL_rec *) target)->rectypeid == RECORDOID;
+	for (int i = 0; target->dtype == PLPGSQL_DTYPE_ROW && i < row->nfields; i++)
+		if (!stores_alike(state, source, state->datums[row->varnos[i]]))
+			return false;
+	return target->dtype == PLPGSQL_DTYPE_ROW;
+}
+
+/* Whether the running statement or declaration treats a value of this type alike in all sessions. */
+static bool uses_alike(const PLpgSQL_execstate *state, Oid type)
+{
+	const PLpgSQL_stmt *statement = state->err_stmt;
+	const void *target = state->err_var;
+
+	if (target != NULL || statement == NULL)
+		return target == NULL || stores_alike(state, type, target);
+	if (statement->cmd_type == PLPGSQL_STMT_ASSIGN)
+		target = state->datums[((const PLpgSQL_stmt_assign *) statement)->varno];
+	else if (statement->cmd_type == PLPGSQL_STMT_FOREACH_A)
+		target = state->datums[((const PLpgSQL_stmt_foreach_a *) statement)->varno];
+	else if (statement->cmd_type == PLPGSQL_STMT_FORS)
+		target = ((const PLpgSQL_stmt_fors *) statement)->var;
+	else if (statement->cmd_type == PLPGSQL_STMT_EXECSQL)
+		target = ((const PLpgSQL_stmt_execsql *) statement)->target;
+	else if (statement->cmd_type != PLPGSQL_STMT_RETURN &&
+			 statement->cmd_type != PLPGSQL_STMT_RAISE)
+		return converts_alike(type, INT4OID); /* a condition or the bound of a loop */
+	return target == NULL || stores_alike(state, type, target);
+}
+
+/* Any other statement is unknown. Which errors a handler catches can depend on the session too. */
+static void begin_statement(PLpgSQL_execstate *state, PLpgSQL_stmt *statement)
+{
+	PLpgSQL_stmt_type type = statement->cmd_type;
+
+	if (unlikely(is_watching))
+		object_if(type == PLPGSQL_STMT_BLOCK
+					  ? ((PLpgSQL_stmt_block *) statement)->exceptions != NULL
+					  : type > PLPGSQL_STMT_FORS && type != PLPGSQL_STMT_FOREACH_A &&
+							type != PLPGSQL_STMT_EXIT && type != PLPGSQL_STMT_RETURN &&
+							type != PLPGSQL_STMT_RAISE && type != PLPGSQL_STMT_EXECSQL);
+}
+
+/* RETURN of a variable has no plan. A row is returned only if its columns have the right types. */
+static void end_function(PLpgSQL_execstate *state, PLpgSQL_function *function)
+{
+	if (unlikely(is_watching) && !state->retisnull && !state->retistuple)
+		object_if(!converts_alike(state->rettype, state->fn_rettype));
+}
+
+/* PL/pgSQL has one place for a plugin. A debugger keeps it, and then the language is not watched. */
+static bool watch_plpgsql(void)
+{
+	PLpgSQL_plugin **place = (PLpgSQL_plugin **) find_rendezvous_variable("PLpgSQL_plugin");
+
+	plugin.stmt_beg = begin_statement;
+	plugin.func_end = end_function;
+	if (*place == NULL)
+		*place = &plugin;
+	return *place == &plugin;
+}
+
+/* Other languages can read the clock or a file without PostgreSQL's help. */
 static bool is_opaque(Oid function)
 {
 	Oid language = user_code_language(function);
 
 	return OidIsValid(language) && language != SQLlanguageId &&
-		   (language != get_language_oid("plpgsql", true) || IsInParallelMode());
+		   (language != get_language_oid("plpgsql", true) || !watch_plpgsql());
+}
+
+static bool query_follows_session(Query *query, const char *source)
+{
+	const ErrorContextCallback *context = error_context_stack;
+	bool has_own_path =
+		namespace_search_path != watched_path && !strstr(namespace_search_path, "$user");
+	ListCell *cell;
+
+	while (context != NULL && context != watcher && context->callback != plugin.error_callback)
+		context = context->previous;
+	if (context != NULL && context != watcher)
+	{
+		const PLpgSQL_execstate *state = context->arg;
+		HeapTuple row = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(state->func->fn_oid));
+		bool is_null;
+		Datum body;
+
+		if (row == NULL)
+			return true;
+		/* PL/pgSQL keeps its types and plans for other callers, so a caller's path is not enough. */
+		has_own_path &= !heap_attisnull(row, Anum_pg_proc_proconfig, NULL);
+		body = SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &is_null);
+		if (index_literals_follow_session(NULL, TextDatumGetCString(body), false, has_own_path))
+			return true;
+		foreach (cell, query->targetList)
+			if (!uses_alike(state, exprType((Node *) lfirst_node(TargetEntry, cell)->expr)))
+				return true;
+	}
+	else /* from PostgreSQL 17 on, a build sets this path itself */
+		has_own_path &= strcmp(namespace_search_path, "pg_catalog, pg_temp") != 0;
+	return index_notes_find_mutable((Node *) query, NULL) ||
+		   index_literals_follow_session((Node *) query, source, counts_backslashes, has_own_path);
 }
 
 /* SQL and PL/pgSQL plan each of their expressions. A function with mutable parts is not inlined. */
@@ -406,25 +507,22 @@ static PlannedStmt *plan_query(Query *query, const char *text, int options, Para
 {
 	PlannedStmt *plan;
 
-	if (unlikely(is_watching))
-		saw_mutable |= has_mutable_part((Node *) query, NULL) ||
-					   index_literals_follow_session((Node *) query, text, counts_backslashes);
+	if (unlikely(is_watching) && !saw_mutable)
+		object_if(query_follows_session(query, text));
 	plan = (previous_planner != NULL ? previous_planner : standard_planner)(query, text, options,
 																			params);
 	if (unlikely(is_watching))
-		saw_mutable |= plan->relationOids != NIL;
+		object_if(plan->relationOids != NIL);
 	return plan;
 }
 
-/* No hook sees a cast through text, which PL/pgSQL may add by itself, so any user code may convert. */
 static void object_access(ObjectAccessType access, Oid class_id, Oid object, int sub_id, void *arg)
 {
 	if (previous_object_access != NULL)
 		previous_object_access(access, class_id, object, sub_id, arg);
 	if (likely(!is_watching) || access != OAT_FUNCTION_EXECUTE)
 		return;
-	saw_mutable |= is_mutable(object, NULL) || is_opaque(object);
-	saw_conversion |= function_is_user_code(object);
+	object_if(is_mutable(object, NULL) || is_opaque(object));
 }
 
 /* ---- the state of the keys ---- */

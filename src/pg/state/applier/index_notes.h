@@ -4,8 +4,8 @@
  * A function that is declared IMMUTABLE can still read a setting, a table or the clock. Each build of
  * such an index therefore leaves *notes* next to the mark of index_aside.h: the session's settings, and
  * a digest of the keys (ddl/index_digest.c). A background process that must compute keys uses those
- * settings. Every build watches the functions. If one of them uses anything that is not immutable,
- * the index is *unverified* until its keys have been compared with those of the other nodes.
+ * settings. Every build watches the functions. Unless all that they use is known to be
+ * immutable, the index is *unverified* until its keys have been compared with those of the other nodes.
  *
  * Invariants:
  * 1. The notes belong to the index's file, and are not transactional.
@@ -84,15 +84,15 @@ extern List *index_notes_expressions(Relation index);
  */
 extern void index_notes_watch_anew(Relation index, bool with_backslashes);
 extern void index_notes_watch(void);
+/*
+ * Make the next watch raise an error at its first objection. Code that depends on the session may
+ * never return here, although it did for the writer. Call index_notes_end_watch() after any error.
+ */
+extern void index_notes_stop_at_objection(void);
 /* Whether a built-in operation in the folded expressions depends on a setting. */
 extern bool index_notes_keys_follow_setting(Relation index);
-/* Whether the watch has no objection yet, but only index_notes_probe() can judge what it has seen. */
-extern bool index_notes_saw_conversion(void);
-/*
- * Under a watch, call `hash_keys` with two opposite choices of the settings for input and output.
- * The watch objects if the results differ, or if the caller catches an error.
- */
-extern void index_notes_probe(uint64 (*hash_keys)(void *arg), void *arg);
+/* A tree walker that finds a part which is not known to be immutable. */
+extern bool index_notes_find_mutable(Node *node, void *context);
 /* Stop watching. Returns true if a function has used something that is not immutable, or may have. */
 extern bool index_notes_end_watch(void);
 
