@@ -6,6 +6,7 @@
 #   nodedb.so                src/pg except raft_worker, http and check; it is preloaded
 #   nodedb_worker.so         src/pg/raft_worker, the network code and all of libnodedb.a; only the
 #                            Raft worker loads it
+#   nodedb_grpc.so           src/transport/grpc*.c, with gRPC; nodedb_worker.so loads it on demand
 #   nodedb_http.so           src/pg/operate/http, with libmicrohttpd; only the HTTP worker loads it
 #   nodedb_check.so          src/pg/operate/check, with OpenSSL; only "nodedb check" loads it
 #   nodedb                   the command-line tool; needs only libpq
@@ -13,8 +14,8 @@
 #
 # Invariants:
 # 1. Only src/pg is compiled with PostgreSQL's include path.
-# 2. Both libraries hide the symbols of libnodedb.a and bind their own symbols first, so that
-#    neither uses the other's copy.
+# 2. The libraries hide the symbols of libnodedb.a and bind their own symbols first, so that
+#    none uses another's copy.
 # 3. All output is in build/. Objects for a PostgreSQL version other than 15 are in a subdirectory
 #    such as build/18.
 
@@ -71,8 +72,9 @@ CC := $(CHOSEN_CC)
 
 # ---- sources ----
 
-NET_SRC    := $(wildcard $(addprefix src/transport/,grpc*.c tcp*.c tls*.c))
-CORE_SRC   := $(filter-out $(NET_SRC),$(wildcard src/core/*/*.c src/store/*.c src/node/*.c src/node/*/*.c src/transport/*.c))
+NET_SRC    := $(wildcard $(addprefix src/transport/,tcp*.c tls*.c))
+GRPC_SRC   := $(wildcard src/transport/grpc*.c)
+CORE_SRC   := $(filter-out $(NET_SRC) $(GRPC_SRC),$(wildcard src/core/*/*.c src/store/*.c src/node/*.c src/node/*/*.c src/transport/*.c))
 WORKER_SRC := $(wildcard src/pg/raft_worker/*.c)
 HTTP_SRC   := $(wildcard src/pg/operate/http/*.c)
 CHECK_SRC  := $(wildcard src/pg/operate/check/*.c)
@@ -88,7 +90,8 @@ STD        := -std=c11 -D_GNU_SOURCE -pthread -fPIC -g -Wall -Wextra -Wno-format
 FLAGS_obj  := $(or $(SO_SAN),-O2)
 CC_obj     := $(CC)
 CORE_LIBS  := -lprotobuf-c -lxxhash -pthread
-NET_LIBS   := -lgrpc -lgpr -lssl -lcrypto
+NET_LIBS   := -lssl -lcrypto -ldl
+GRPC_LIBS  := -lgrpc -lgpr
 # PostgreSQL's own headers do not pass -Wextra without these three.
 # A server built with gcc 14 adds a warning flag that gcc 12 does not know.
 PG_FLAGS   := $(CPPFLAGS) $(filter-out -Wmissing-variable-declarations,$(CFLAGS)) -std=gnu11 -fPIC -Wextra -Wno-unused-parameter -Wno-sign-compare -Wno-missing-field-initializers \
@@ -144,6 +147,9 @@ $(P)/nodedb.so: $(patsubst %.c,$(P)/pg/%.o,$(PG_SRC)) $(B)/obj/libnodedb.a
 $(P)/nodedb_worker.so: $(patsubst %.c,$(P)/pg/%.o,$(WORKER_SRC)) $(call objects,obj,$(NET_SRC)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_FLAGS) -o $@ $(filter %.o,$^) -Wl,--whole-archive $(B)/obj/libnodedb.a -Wl,--no-whole-archive $(NET_LIBS) $(CORE_LIBS)
 
+$(P)/nodedb_grpc.so: $(call objects,obj,$(GRPC_SRC)) $(B)/obj/libnodedb.a
+	$(say)$(CC) $(SO_FLAGS) -o $@ $^ $(GRPC_LIBS) $(CORE_LIBS)
+
 $(P)/nodedb_http.so: $(patsubst %.c,$(P)/pg/%.o,$(HTTP_SRC))
 	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lmicrohttpd -pthread
 
@@ -164,7 +170,7 @@ $(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c))
 	$(say)$(CC) $(SO_SAN) -o $@ $^ -L$(libdir) $(if $(filter yes,$(enable_rpath)),$(rpath)) -lpq
 
 PROGRAMS_BUILT := $(B)/nodedb_logdump $(P)/nodedb
-SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so) $(P)/nodedb_http.so $(P)/nodedb_check.so
+SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so) $(P)/nodedb_grpc.so $(P)/nodedb_http.so $(P)/nodedb_check.so
 
 .PHONY: help deps all core install-shlibs uninstall-shlibs demo demo-scale demo-stop clean-build
 .SECONDARY:

@@ -103,8 +103,13 @@ $(B)/mut/test/unit/test_%: $(B)/mut/test/unit/test_%.o $$(call objects,mut,$$(wi
 $(B)/mut/test/trace/trace: $(call objects,mut,$(wildcard test/trace/*.c)) $(B)/mut/test/unit/mutant_env.o $(B)/mut/libtest.a $(B)/mut/libnodedb.a
 	$(say)gcc -o $@ $^ $(CORE_LIBS)
 
-$(B)/san/test/transport/test_%: $(B)/san/test/transport/test_%.o $(call objects,san,$(NET_SRC)) $(B)/san/libtest.a $(B)/san/libnodedb.a
-	$(say)gcc $(FLAGS_san) -o $@ $^ -lcmocka $(NET_LIBS) $(CORE_LIBS)
+$(B)/san/test/transport/test_%: $(B)/san/test/transport/test_%.o $(call objects,san,$(NET_SRC)) $(B)/san/libtest.a $(B)/san/libnodedb.a \
+	| $(B)/san/test/transport/nodedb_grpc.so
+	$(say)gcc $(FLAGS_san) -o $@ $^ -lcmocka $(NET_LIBS) $(GRPC_LIBS) $(CORE_LIBS)
+
+$(B)/san/test/transport/nodedb_grpc.so: $(call objects,san,$(GRPC_SRC)) $(B)/san/libnodedb.a
+	@mkdir -p $(@D)
+	$(say)gcc $(FLAGS_san) $(SO_FLAGS) -o $@ $^ $(GRPC_LIBS) $(CORE_LIBS)
 
 $(B)/san/test/trace/trace: $(call objects,san,$(wildcard test/trace/*.c)) $(B)/san/libtest.a $(B)/san/libnodedb.a
 	$(say)gcc $(FLAGS_san) -o $@ $^ $(CORE_LIBS)

@@ -32,6 +32,7 @@ char	   *nodedb_directory;
 char	   *nodedb_tls_cert_file;
 char	   *nodedb_tls_key_file;
 char	   *nodedb_tls_ca_file;
+int			nodedb_transport;
 int			nodedb_commit_timeout;
 int			nodedb_schema_wait;
 int			nodedb_read_consistency;
@@ -141,6 +142,12 @@ assign_pushdown(bool value, void *extra)
 static const struct config_enum_entry scope_options[] = {
 	{"database", SCOPE_DATABASE, false},
 	{"server", SCOPE_SERVER, false},
+	{NULL, 0, false}
+};
+
+static const struct config_enum_entry transport_options[] = {
+	{"tcp", TRANSPORT_TCP, false},
+	{"grpc", TRANSPORT_GRPC, false},
 	{NULL, 0, false}
 };
 
@@ -298,6 +305,11 @@ static const Setting settings[] = {
 	 "certificates.",
 	 NULL,
 	 STRING_VALUE(&nodedb_tls_ca_file, "")},
+	{"nodedb.transport", PGC_POSTMASTER, 0,
+	 "Sets the protocol that carries the messages between nodes.",
+	 "Two nodes use gRPC if both set this to grpc, and plain TCP otherwise. The port, the "
+	 "authentication and the encryption are the same. TCP needs less CPU time.",
+	 ENUM_VALUE(&nodedb_transport, TRANSPORT_TCP, transport_options)},
 
 	/* Transactions */
 	{"nodedb.commit_timeout", PGC_USERSET, GUC_UNIT_MS,

@@ -30,6 +30,12 @@ typedef enum ClusterScope
 	SCOPE_SERVER
 } ClusterScope;
 
+typedef enum TransportChoice
+{
+	TRANSPORT_TCP = 0,
+	TRANSPORT_GRPC
+} TransportChoice;
+
 /* Whether advisory locks and notifications apply to this node, as in PostgreSQL, or to all. */
 typedef enum Reach
 {
@@ -60,6 +66,7 @@ extern char *nodedb_directory;			/* log directory; empty: <data directory>/noded
 extern char *nodedb_tls_cert_file;
 extern char *nodedb_tls_key_file;
 extern char *nodedb_tls_ca_file;
+extern int	nodedb_transport;			/* TransportChoice */
 extern int	nodedb_commit_timeout;		/* ms */
 extern int	nodedb_schema_wait;			/* ms; 0: not at all */
 extern int	nodedb_read_consistency;	/* ReadConsistency */

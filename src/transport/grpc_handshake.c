@@ -7,23 +7,20 @@
 
 #define HELLO_KEY "nodedb-hello"
 
-grpc_metadata transport__hello_metadata(const Net *net)
+grpc_metadata transport__hello_metadata(const Item *hello)
 {
-	Hello		hello = hello_own(net->cluster_id, net->self, net->incarnation);
 	grpc_metadata md;
-	char		text[HELLO_TEXT_BYTES];
 
-	hello_write(&hello, text);
 	memset(&md, 0, sizeof md);
 	md.key = grpc_slice_from_static_string(HELLO_KEY);
-	md.value = grpc_slice_from_copied_string(text);
+	md.value = grpc_slice_from_copied_buffer((const char *) hello->data, hello->len);
 	return md;
 }
 
-bool transport__hello_read(const grpc_metadata_array *metadata, Hello *hello)
+grpc_slice transport__hello_read(const grpc_metadata_array *metadata)
 {
 	for (size_t i = 0; i < metadata->count; i++)
 		if (grpc_slice_str_cmp(metadata->metadata[i].key, HELLO_KEY) == 0)
-			return hello_read(GRPC_SLICE_START_PTR(metadata->metadata[i].value), GRPC_SLICE_LENGTH(metadata->metadata[i].value), hello);
-	return false;
+			return metadata->metadata[i].value;
+	return grpc_empty_slice();
 }

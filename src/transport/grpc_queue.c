@@ -78,7 +78,6 @@ void transport__queue_close(ItemQueue *q)
 	{
 		Item	   *next = item->next;
 
-		nd_free(item->reserve);
 		nd_free(item);
 		item = next;
 	}

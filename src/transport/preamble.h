@@ -6,7 +6,8 @@
  * Release 0.5 sends no flags and ignores them.
  *
  * The preamble is not authenticated. It only selects a handshake, and each side then applies its
- * own policy (tcp_trust.c), so a modified preamble can only make a connection fail.
+ * own policy (tcp_trust.c), so a modified preamble can only make a connection fail, or use
+ * plain frames instead of gRPC.
  */
 #ifndef ND_PREAMBLE_H
 #define ND_PREAMBLE_H
@@ -24,8 +25,9 @@ typedef enum PreambleFlag
 	PREAMBLE_NODE_KEY = 1 << 1,	 /* it has a node key */
 	PREAMBLE_PREFERS_TLS = 1 << 2,
 	PREAMBLE_REQUIRES_TLS = 1 << 3,
-	PREAMBLE_REQUEST = 1 << 4, /* the connection is for one-shot requests */
-	PREAMBLE_JOIN_KEY = 1 << 5 /* the dialer wants to use a join key, or the listener has one */
+	PREAMBLE_REQUEST = 1 << 4,	/* the connection is for one-shot requests */
+	PREAMBLE_JOIN_KEY = 1 << 5, /* the dialer wants to use a join key, or the listener has one */
+	PREAMBLE_GRPC = 1 << 6		/* the connection uses gRPC if both sides set this */
 } PreambleFlag;
 
 typedef struct Preamble

@@ -181,8 +181,9 @@ static int64_t conn_timers(Tcp *tcp, Conn *c, bool all_read)
 	if (c->state != CONN_UP)
 	{
 		if (c->deadline > tcp->now)
-			return c->watch.wanted == 0 && tcp->tls_free_at < c->deadline ? tcp->tls_free_at
-																		  : c->deadline;
+			return c->state == CONN_TLS && c->watch.wanted == 0 && tcp->tls_free_at < c->deadline
+					   ? tcp->tls_free_at
+					   : c->deadline;
 		if (c->dialled)
 			tcp__peer_failed(tcp, c, "timed out waiting for a response");
 		else
@@ -223,8 +224,6 @@ static void run_timers(Tcp *tcp, bool all_read)
 	next = at < next ? at : next;
 	at = tcp__requests_timers(tcp);
 	next = at < next ? at : next;
-	at = tcp__grpc_timers(tcp);
-	next = at < next ? at : next;
 	if (next != INT64_MAX)
 		tcp__wake_at(tcp, next);
 }
@@ -234,7 +233,6 @@ static void free_closed_connections(Tcp *tcp)
 {
 	tcp->swept = true;
 	tcp__peers_tell_down(tcp);
-	tcp__grpc_sweep(tcp);
 	for (Conn **p = &tcp->conns; *p != NULL;)
 	{
 		Conn *c = *p;
@@ -242,7 +240,7 @@ static void free_closed_connections(Tcp *tcp)
 		if (c->state == CONN_CLOSED)
 		{
 			*p = c->next;
-			tcp__conn_free(c);
+			tcp__conn_free(tcp, c);
 		}
 		else
 			p = &c->next;
@@ -310,15 +308,9 @@ static NdStatus tcp_send(Transport *t, NdNodeId id, const uint8_t *data, size_t 
 		return ND_TOOBIG;
 	if (peer == NULL || !peer->wanted || !peer->up_told)
 		return ND_NOTFOUND;
-	if (peer->by_grpc)
-	{
-		Transport *grpc = tcp__grpc_running(tcp);
-
-		return grpc != NULL ? grpc->ops->send(grpc, id, data, len) : ND_NOTFOUND;
-	}
 	if (peer->active == NULL)
 		return ND_NOTFOUND; /* broken, but poll() has not reported it yet */
-	unsent = tcp__conn_unsent(peer->active);
+	unsent = tcp__conn_unsent(peer->active) + tcp__grpc_unsent(tcp, peer->active);
 	if (unsent > 0 && unsent + len > tcp->config.send_queue_bytes_max)
 		return ND_BUSY;
 	return tcp__conn_send(tcp, peer->active, data, len) ? ND_OK : ND_NOMEM;
@@ -351,6 +343,7 @@ static void tcp_link(Transport *t, NdNodeId id, TransportLink *out)
 	const Peer *peer = tcp__peer_find((Tcp *) t, id);
 
 	out->protection = peer != NULL ? tcp__protection((Tcp *) t, peer) : TRANSPORT_NOT_CONNECTED;
+	out->grpc = out->protection != TRANSPORT_NOT_CONNECTED && peer->active->carrier != NULL;
 	snprintf(out->problem, sizeof out->problem, "%s",
 			 peer != NULL && out->protection == TRANSPORT_NOT_CONNECTED ? peer->problem : "");
 }
@@ -359,7 +352,6 @@ static void tcp_link(Transport *t, NdNodeId id, TransportLink *out)
 
 static void release(Tcp *tcp)
 {
-	tcp__grpc_stop(tcp);
 	for (int i = 0; i < LISTENERS_MAX; i++)
 		if (tcp->listeners[i].fd > 0)
 			close(tcp->listeners[i].fd);
@@ -368,8 +360,9 @@ static void release(Tcp *tcp)
 		Conn *c = tcp->conns;
 
 		tcp->conns = c->next;
-		tcp__conn_free(c);
+		tcp__conn_free(tcp, c);
 	}
+	tcp__grpc_stop(tcp);
 	tcp__peers_free(tcp);
 	tcp__requests_free(tcp);
 	tcp__tls_close(tcp);
@@ -396,6 +389,16 @@ static void drain_connection(Tcp *tcp, Conn *c, int64_t until)
 {
 	int in_flight = 1;
 
+	/* gRPC needs the incoming data for its flow control. The driver receives none of it. */
+	while (c->carrier != NULL && c->state != CONN_CLOSED && !tcp__grpc_flush(tcp, c) &&
+		   tcp->now < until)
+	{
+		struct pollfd p = {.fd = c->watch.fd, .events = POLLIN};
+
+		(void) poll(&p, 1, 1);
+		c->watch.ready(tcp, &c->watch, EPOLLIN | EPOLLOUT);
+		tcp->now = tcp__now_us() / 1000;
+	}
 	while (c->state == CONN_UP && in_flight > 0 && tcp->now < until)
 	{
 		struct pollfd p = {.fd = c->watch.fd, .events = POLLIN};
@@ -490,6 +493,8 @@ static NdStatus start(Tcp *tcp, char *error, size_t error_len)
 		return ND_IO;
 	}
 	status = tcp__tls_open(tcp, &tcp->config, error, error_len);
+	if (status == ND_OK && tcp->config.grpc && !tcp__grpc_start(tcp, error, error_len))
+		return ND_INVALID;
 	if (status != ND_OK || tcp->config.listen == NULL)
 		return status;
 	n = tcp__listen(tcp->config.listen, fds, error, error_len);

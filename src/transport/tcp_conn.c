@@ -20,7 +20,7 @@
 #include <unistd.h>
 
 #define KEPT_BYTES_MAX (1U << 20) /* a larger buffer is freed when it is empty */
-#define LENGTH_BYTES 4
+#define TLS_HANDSHAKE_RECORD 0x16
 
 static void put_length(uint8_t *p, uint32_t value)
 {
@@ -40,10 +40,8 @@ size_t tcp__conn_unsent(const Conn *c)
 	return c->out.len - c->out_at;
 }
 
-void tcp__conn_flush(Tcp *tcp, Conn *c)
+static void write_output(Tcp *tcp, Conn *c)
 {
-	if (c->held)
-		return;
 	while (tcp__conn_unsent(c) > 0)
 	{
 		const uint8_t *data = c->out.data + c->out_at;
@@ -67,8 +65,16 @@ void tcp__conn_flush(Tcp *tcp, Conn *c)
 		nd_buf_free(&c->out);
 	nd_buf_reset(&c->out);
 	tcp__want(tcp, &c->watch, EPOLLIN);
-	if (c->state == CONN_REFUSING)
+	if (c->state == CONN_REFUSING && c->carrier == NULL)
 		shutdown(c->watch.fd, SHUT_WR);
+}
+
+void tcp__conn_flush(Tcp *tcp, Conn *c)
+{
+	if (!c->held)
+		write_output(tcp, c);
+	if (c->carrier != NULL)
+		tcp__grpc_watch(tcp, c);
 }
 
 /* Write without blocking, and return the number of bytes written. */
@@ -125,6 +131,9 @@ bool tcp__conn_send(Tcp *tcp, Conn *c, const void *data, size_t len)
 	uint8_t head[LENGTH_BYTES];
 
 	put_length(head, (uint32_t) len);
+	if (c->carrier != NULL)
+		return tcp__grpc_send(tcp, c, ITEM_MESSAGE, head, c->for_requests ? 0 : sizeof head, data,
+							  len);
 	return conn_write(tcp, c, head, sizeof head, data, len);
 }
 
@@ -138,7 +147,11 @@ void tcp__conn_signal(Tcp *tcp, Conn *c, uint32_t signal)
 	uint8_t head[LENGTH_BYTES];
 
 	put_length(head, signal);
-	(void) conn_write(tcp, c, head, sizeof head, NULL, 0);
+	if (c->carrier != NULL)
+		(void) tcp__grpc_send(tcp, c, ITEM_MESSAGE, head, signal == SIGN_OF_LIFE ? 0 : sizeof head,
+							  NULL, 0);
+	else
+		(void) conn_write(tcp, c, head, sizeof head, NULL, 0);
 }
 
 void tcp__conn_greet(Tcp *tcp, Conn *c, char kind, const char *text)
@@ -146,28 +159,46 @@ void tcp__conn_greet(Tcp *tcp, Conn *c, char kind, const char *text)
 	char greeting[GREETING_BYTES_MAX];
 	int len = snprintf(greeting, sizeof greeting, "%c%s", kind, text);
 
-	(void) tcp__conn_send(tcp, c, greeting,
-						  (size_t) len < sizeof greeting ? (size_t) len : sizeof greeting - 1);
+	if (c->carrier != NULL)
+		tcp__grpc_greet(tcp, c, kind, text);
+	else
+		(void) tcp__conn_send(tcp, c, greeting,
+							  (size_t) len < sizeof greeting ? (size_t) len : sizeof greeting - 1);
+}
+
+void tcp__conn_hello(Tcp *tcp, Conn *c)
+{
+	char text[HELLO_TEXT_BYTES];
+
+	hello_write(&tcp->hello, text);
+	tcp__conn_greet(tcp, c, GREETING_HELLO, text);
 }
 
 /* ---- receiving ---- */
 
-/* Handle a connection that uses gRPC or an unknown protocol. */
+/* Handle a connection that uses gRPC without TLS, or an unknown protocol. */
 static void handle_other_protocol(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 {
-	int fd = c->watch.fd;
-
 	if (c->dialled)
-	{
 		tcp__peer_foreign(tcp, c, false);
-		return;
-	}
-	(void) epoll_ctl(tcp->epoll, EPOLL_CTL_DEL, fd, NULL);
-	if (tcp__grpc_pass(tcp, fd, c->address, data, len))
-		c->watch.fd = -1;
+	else if (memcmp(data, "PRI ", PREAMBLE_MAGIC_BYTES) != 0 || !tcp__allows_legacy(tcp))
+		tcp__reject(tcp, c, preamble_describe_other(data, len));
 	else
-		tcp__refused(tcp, c->address, preamble_describe_other(data, len));
-	tcp__peer_close(tcp, c, "the peer uses a different protocol");
+	{
+		tcp__handshake_legacy(tcp, c);
+		if (c->carrier != NULL)
+			tcp__grpc_input(tcp, c, data, len);
+	}
+}
+
+/* Is this caller beginning TLS without a preamble? OpenSSL must read those bytes itself. */
+static bool begins_legacy_tls(const Tcp *tcp, const Conn *c)
+{
+	uint8_t first;
+
+	return c->state == CONN_PREAMBLE && !c->dialled && c->in_len == 0 && tcp->tls != NULL &&
+		   tcp__allows_legacy(tcp) && recv(c->watch.fd, &first, 1, MSG_PEEK | MSG_DONTWAIT) == 1 &&
+		   first == TLS_HANDSHAKE_RECORD;
 }
 
 /*
@@ -196,7 +227,10 @@ static size_t consume_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t le
 		tcp__peer_close(tcp, c, "statement forwarding is no longer supported");
 	}
 	else if (memcmp(data, PREAMBLE_MAGIC, PREAMBLE_MAGIC_BYTES) != 0)
+	{
 		handle_other_protocol(tcp, c, data, len);
+		return len;
+	}
 	else if (len < PREAMBLE_BYTES)
 		return 0;
 	else
@@ -210,7 +244,7 @@ static uint32_t message_bytes_max(const Conn *c)
 		return TRANSPORT_FRAME_BYTES_MAX;
 	if (c->state == CONN_PROOF || c->state == CONN_GREETING)
 		return GREETING_BYTES_MAX;
-	return c->dialled || c->is_member ? REQUEST_BYTES_MAX : IN_BYTES - LENGTH_BYTES;
+	return tcp__request_bytes_max(c);
 }
 
 static void handle_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
@@ -223,6 +257,14 @@ static void handle_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 		tcp__request_message(tcp, c, data, len);
 	else if (tcp->callbacks.frame != NULL)
 		tcp->callbacks.frame(tcp->callbacks.ctx, c->peer->id, data, len);
+}
+
+static void handle_sign_of_life(Tcp *tcp, Conn *c)
+{
+	if (c->state == CONN_ACCEPTED)
+		tcp__peer_up(tcp, c);
+	else if (c->held && !c->dialled)
+		tcp__upgrade_finish(tcp, c->peer);
 }
 
 /*
@@ -243,10 +285,7 @@ static size_t consume_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len
 	size = get_length(data);
 	if (size == SIGN_OF_LIFE && (c->state == CONN_ACCEPTED || c->state == CONN_UP))
 	{
-		if (c->state == CONN_ACCEPTED)
-			tcp__peer_up(tcp, c);
-		else if (c->held && !c->dialled)
-			tcp__upgrade_finish(tcp, c->peer);
+		handle_sign_of_life(tcp, c);
 		return LENGTH_BYTES;
 	}
 	if (size == END_OF_STREAM && c->state == CONN_UP)
@@ -264,6 +303,24 @@ static size_t consume_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len
 		return 0;
 	handle_message(tcp, c, data + LENGTH_BYTES, size);
 	return *want;
+}
+
+void tcp__conn_take_batch(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
+{
+	size_t at = 0;
+	size_t took = 1;
+	size_t want;
+
+	if (c->for_requests)
+	{
+		tcp__request_message(tcp, c, data, len);
+		return;
+	}
+	handle_sign_of_life(tcp, c);
+	for (; at < len && took > 0 && c->state == CONN_UP; at += took)
+		took = consume_message(tcp, c, data + at, len - at, &want);
+	if (took == 0 || c->state == CONN_GREETING)
+		malformed(tcp, c);
 }
 
 static bool resize(Tcp *tcp, Conn *c, size_t bytes)
@@ -288,8 +345,12 @@ static bool consume_messages(Tcp *tcp, Conn *c)
 
 	while (at < c->in_len && c->state != CONN_CLOSED)
 	{
-		size_t took = consume_message(tcp, c, c->in + at, c->in_len - at, &want);
+		size_t took = c->in_len - at;
 
+		if (c->carrier != NULL && c->state != CONN_REFUSING)
+			tcp__grpc_input(tcp, c, c->in + at, took);
+		else
+			took = consume_message(tcp, c, c->in + at, took, &want);
 		if (took == 0)
 			break;
 		at += took < c->in_len - at ? took : c->in_len - at;
@@ -306,14 +367,20 @@ static bool consume_messages(Tcp *tcp, Conn *c)
 	return c->state != CONN_TLS;
 }
 
+void tcp__conn_lost(Tcp *tcp, Conn *c, const char *why)
+{
+	if (c->dialled && c->state != CONN_UP)
+		tcp__peer_failed(tcp, c, why);
+	else
+		tcp__peer_close(tcp, c, why);
+}
+
 static void handle_disconnect(Tcp *tcp, Conn *c, const char *why)
 {
 	if (c->dialled && c->state == CONN_PREAMBLE && c->in_len == 0)
 		tcp__peer_foreign(tcp, c, true);
-	else if (c->dialled && c->state != CONN_UP)
-		tcp__peer_failed(tcp, c, why);
-	else
-		tcp__peer_close(tcp, c, why);
+	else if (c->carrier == NULL || !tcp__grpc_linger(tcp, c))
+		tcp__conn_lost(tcp, c, why);
 }
 
 /* Read and handle what has arrived. Returns true if more can probably be read at once. */
@@ -387,6 +454,12 @@ static void conn_ready(Tcp *tcp, Watch *watch, uint32_t events)
 		connected(tcp, c);
 		return;
 	}
+	if (begins_legacy_tls(tcp, c))
+	{
+		c->security = SECURITY_CERTIFICATE;
+		tcp__handshake_legacy(tcp, c);
+		return;
+	}
 	if (c->state == CONN_TLS)
 	{
 		tcp__handshake_tls(tcp, c);
@@ -428,8 +501,10 @@ Conn *tcp__conn_new(Tcp *tcp, int fd, bool dialed, const char *address)
 	return c;
 }
 
-void tcp__conn_free(Conn *c)
+void tcp__conn_free(Tcp *tcp, Conn *c)
 {
+	if (c->carrier != NULL)
+		tcp__grpc_free(tcp, c->carrier);
 	SSL_free(c->ssl);
 	if (c->watch.fd >= 0)
 		close(c->watch.fd);

@@ -1,455 +1,340 @@
 /*
- * tcp_grpc.c: runs the gRPC transport on the TCP transport's port.
+ * tcp_grpc.c: carries a connection's greetings and messages in gRPC calls.
  *
- * gRPC serves version 0.1 nodes, and the one-shot requests of releases 0.1 and 0.5. It is never
- * started in a cluster that requires TLS. The TCP transport owns the node port. It relays a
- * connection that starts like gRPC, unchanged, to a local socket on which gRPC listens, so TLS runs
- * between gRPC and the caller.
+ * Dialing, TLS, authorization, timeouts and the checks of greetings are those of every connection.
+ * Once the other side is authenticated, this file relays the decrypted bytes to gRPC through a
+ * socket pair, and handles what gRPC (grpc_library.h) decodes from them:
  *
- * gRPC uses about ten threads. It is therefore started on demand, and stopped LINGER_MS after its
- * last use.
+ *   tcp__grpc_send() -> gRPC -> socket pair -> Conn.out -> TLS -> network
+ *   network -> TLS -> tcp__grpc_input() -> socket pair -> gRPC -> receive_item()
+ *
+ * Invariants:
+ * 1. The library is loaded when it is first needed, and never unloaded, because gRPC's threads run
+ *    until the process ends.
+ * 2. gRPC receives only bytes that tcp_http2.c has accepted.
+ * 3. Neither socket is read while bytes from it wait for the other one.
  */
 #include "tcp_internal.h"
 
+#include <dlfcn.h>
 #include <errno.h>
-#include <inttypes.h>
-#include <pthread.h>
+#include <limits.h>
+#include <poll.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
-#include <sys/un.h>
 #include <unistd.h>
 
-#define LINGER_MS 10000
-#define RETRY_MS 1000 /* after gRPC could not be started */
-#define STOP_MS 100	  /* for the last bytes after gRPC has stopped */
-#define CLOSE_MS 1000 /* for a caller to hang up after gRPC has */
-#define PASS_BYTES (16U << 10)
+#include "tcp_http2.h"
 
-typedef struct Relay Relay;
+#define FLUSH_MS 50 /* for gRPC to encode the last messages of a connection that is closed */
+#define CLOSED_BY_PEER "closed by the other side"
 
-/* One end of a relayed connection, and the bytes that it has sent. */
-typedef struct End
+struct Carrier
 {
-	Watch watch;
-	Relay *relay;
-	struct End *other;
-	bool finished; /* this end has shut down its sending side */
-	bool told;	   /* the other end has been notified of that */
-	size_t at;
-	size_t len; /* the bytes from `at` onward wait for the other end */
-	uint8_t data[PASS_BYTES];
-} End;
-
-struct Relay
-{
-	Relay *next;
-	bool closed;
-	int64_t close_at; /* 0 until gRPC has hung up */
-	End caller;
-	End grpc;
-};
-
-struct Behind
-{
-	Watch watch;
-	Transport *transport; /* NULL while gRPC is stopped */
-	Relay *relays;
-	unsigned asked; /* requests that await a response */
-	int64_t needed_at;
-	int64_t failed_at;
-	char listen[80];
-	char last_caller[ADDRESS_BYTES];
+	Watch watch; /* this end of the socket pair */
+	Conn *conn;
+	Link *link;
+	Http2Scanner scanner;
+	NdBuf in; /* the bytes from in_at onward wait for gRPC */
+	size_t in_at;
+	bool disconnected; /* the network connection has ended, but gRPC still has messages from it */
 };
 
 /* ---- relaying ---- */
 
-static void relay_close(Tcp *tcp, Relay *relay)
+void tcp__grpc_watch(Tcp *tcp, Conn *c)
 {
-	if (relay->closed)
-		return;
-	relay->closed = true;
-	close(relay->caller.watch.fd);
-	close(relay->grpc.watch.fd);
-	tcp->swept = false;
-	tcp__wake_at(tcp, tcp->now);
+	bool has_input = c->carrier->in.len > 0;
+	bool has_output = tcp__conn_unsent(c) > 0;
+
+	tcp__want(tcp, &c->watch, (has_input ? 0 : EPOLLIN) | (has_output && !c->held ? EPOLLOUT : 0));
+	tcp__want(tcp, &c->carrier->watch, (has_output ? 0 : EPOLLIN) | (has_input ? EPOLLOUT : 0));
 }
 
-/* Write as many of the bytes from `from` as the other end accepts. Returns false on an error. */
-static bool relay_bytes(End *from)
+/* An error means that gRPC has closed its end, which the next read detects. */
+static void relay_input(Carrier *carrier)
 {
-	while (from->len > 0)
-	{
-		ssize_t n = send(from->other->watch.fd, from->data + from->at, from->len,
-						 MSG_NOSIGNAL | MSG_DONTWAIT);
+	ssize_t n = send(carrier->watch.fd, carrier->in.data + carrier->in_at,
+					 carrier->in.len - carrier->in_at, MSG_NOSIGNAL);
 
-		if (n < 0 && errno == EINTR)
-			continue;
-		if (n < 0)
-			return errno == EAGAIN;
-		from->at += (size_t) n;
-		from->len -= (size_t) n;
-	}
-	from->at = 0;
-	if (from->finished && !from->told)
+	carrier->in_at += n > 0 ? (size_t) n : 0;
+	if (carrier->in_at < carrier->in.len)
+		return;
+	carrier->in_at = 0;
+	nd_buf_reset(&carrier->in);
+}
+
+/* Returns false if gRPC has closed its end, or if memory runs out. */
+static bool relay_output(Tcp *tcp, Conn *c)
+{
+	uint8_t data[IN_BYTES];
+	ssize_t n = sizeof data;
+
+	for (int i = 0; i < READS_MAX && n == sizeof data && tcp__conn_unsent(c) == 0; i++)
 	{
-		from->told = true;
-		return shutdown(from->other->watch.fd, SHUT_WR) == 0;
+		n = recv(c->carrier->watch.fd, data, sizeof data, 0);
+		if (n <= 0)
+			return n < 0 && (errno == EAGAIN || errno == EINTR);
+		nd_buf_bytes(&c->out, data, (size_t) n);
+		if (c->out.failed)
+			return false;
+		tcp__conn_flush(tcp, c);
 	}
 	return true;
 }
 
-static void end_ready(Tcp *tcp, Watch *watch, uint32_t events)
+static void carrier_ready(Tcp *tcp, Watch *watch, uint32_t events)
 {
-	End *end = (End *) watch;
-	Relay *relay = end->relay;
-	bool good = !relay->closed;
+	Carrier *carrier = (Carrier *) watch;
+	Conn *c = carrier->conn;
 
-	if (good && (events & EPOLLOUT))
-		good = relay_bytes(end->other);
-	if (good && (events & (EPOLLIN | EPOLLHUP | EPOLLERR)))
-	{
-		ssize_t n = -1;
+	if (c->state == CONN_CLOSED)
+		return;
+	if (carrier->in.len > 0)
+		relay_input(carrier);
+	if (relay_output(tcp, c) && (events & (EPOLLHUP | EPOLLERR)) == 0)
+		tcp__grpc_watch(tcp, c);
+	else
+		tcp__conn_lost(tcp, c, "gRPC ended the connection");
+}
 
-		/*
-		 * No read is possible until the buffer is empty, so epoll would report a broken end
-		 * forever.
-		 */
-		errno = EPIPE;
-		if (end->len == 0)
-			n = recv(end->watch.fd, end->data, sizeof end->data, MSG_DONTWAIT);
-		good = n >= 0 || errno == EAGAIN || errno == EINTR;
-		end->finished = n == 0;
-		end->len = n > 0 ? (size_t) n : end->len;
-		good = good && relay_bytes(end);
-	}
-	if (!good || (relay->caller.told && relay->grpc.told))
+void tcp__grpc_input(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
+{
+	Carrier *carrier = c->carrier;
+	bool is_stream = c->state == CONN_ACCEPTED || c->state == CONN_UP;
+	uint32_t bytes_max =
+		is_stream ? LENGTH_BYTES + TRANSPORT_FRAME_BYTES_MAX : tcp__request_bytes_max(c);
+
+	if (!http2_scan(&carrier->scanner, data, len, bytes_max, is_stream))
 	{
-		relay_close(tcp, relay);
+		tcp__reject(tcp, c, "the peer sent a gRPC message that is too long or malformed");
 		return;
 	}
-	if (relay->grpc.told && relay->close_at == 0)
+	nd_buf_bytes(&carrier->in, data, len);
+	if (carrier->in.failed)
 	{
-		/*
-		 * A silent caller would never close its end. An immediate close could reset the connection
-		 * before the caller has read the last bytes. epoll would report gRPC's hangup meanwhile.
-		 */
-		(void) epoll_ctl(tcp->epoll, EPOLL_CTL_DEL, relay->grpc.watch.fd, NULL);
-		relay->close_at = tcp->now + CLOSE_MS;
-		tcp__wake_at(tcp, relay->close_at);
+		tcp__peer_close(tcp, c, "out of memory");
+		return;
 	}
-	for (int i = 0; i < 2; i++, end = end->other)
-		tcp__want(tcp, &end->watch,
-				  (end->len == 0 && !end->finished ? EPOLLIN : 0) |
-					  (end->other->len > 0 ? EPOLLOUT : 0));
+	relay_input(carrier);
+	tcp__grpc_watch(tcp, c);
 }
 
-/* Connect to the socket on which gRPC listens. Returns -1 on failure. */
-static int connect_to_grpc(const Behind *b)
+bool tcp__grpc_linger(Tcp *tcp, Conn *c)
 {
-	const char *name = strchr(b->listen, ':') + 1;
-	struct sockaddr_un to = {.sun_family = AF_UNIX};
-	socklen_t len = (socklen_t) (offsetof(struct sockaddr_un, sun_path) + 1 + strlen(name));
-	int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-
-	memcpy(to.sun_path + 1, name, strlen(name));
-	if (fd >= 0 && connect(fd, (struct sockaddr *) &to, len) == 0)
-		return fd;
-	if (fd >= 0)
-		close(fd);
-	return -1;
-}
-
-static unsigned count_relays(const Behind *b)
-{
-	unsigned n = 0;
-
-	for (const Relay *relay = b->relays; relay != NULL; relay = relay->next)
-		n++;
-	return n;
-}
-
-bool tcp__grpc_pass(Tcp *tcp, int fd, const char *address, const uint8_t *data, size_t len)
-{
-	bool http2 = len >= 4 && memcmp(data, "PRI ", 4) == 0;
-	bool tls = len >= 2 && data[0] == 0x16 && data[1] == 0x03;
-	Relay *relay;
-
-	if ((!http2 && !tls) || len > PASS_BYTES || tcp__grpc_start(tcp) == NULL ||
-		count_relays(tcp->behind) >= STRANGERS_MAX)
+	if (c->carrier->scanner.messages == 0 || c->state == CONN_REFUSING || c->carrier->disconnected)
 		return false;
-	relay = nd_zalloc(sizeof *relay);
-	if (relay == NULL)
-		return false;
-	relay->caller.relay = relay->grpc.relay = relay;
-	relay->caller.other = &relay->grpc;
-	relay->grpc.other = &relay->caller;
-	relay->caller.watch.ready = relay->grpc.watch.ready = end_ready;
-	relay->grpc.watch.fd = connect_to_grpc(tcp->behind);
-	if (relay->grpc.watch.fd < 0 ||
-		!tcp__watch(tcp, &relay->grpc.watch, relay->grpc.watch.fd, EPOLLIN | EPOLLOUT) ||
-		!tcp__watch(tcp, &relay->caller.watch, fd, 0))
-	{
-		if (relay->grpc.watch.fd >= 0)
-			close(relay->grpc.watch.fd);
-		nd_free(relay);
-		return false;
-	}
-	memcpy(relay->caller.data, data, len);
-	relay->caller.len = len;
-	relay->next = tcp->behind->relays;
-	tcp->behind->relays = relay;
-	snprintf(tcp->behind->last_caller, ADDRESS_BYTES, "%s", address);
+	c->carrier->disconnected = true;
+	(void) epoll_ctl(tcp->epoll, EPOLL_CTL_DEL, c->watch.fd, NULL);
 	return true;
 }
 
-void tcp__grpc_sweep(Tcp *tcp)
-{
-	Relay **p = tcp->behind != NULL ? &tcp->behind->relays : NULL;
+/* ---- sending ---- */
 
-	while (p != NULL && *p != NULL)
+bool tcp__grpc_send(Tcp *tcp, Conn *c, ItemKind kind, const void *head, size_t head_len,
+					const void *data, size_t len)
+{
+	if (tcp->grpc->send(c->carrier->link, kind, head, head_len, data, len))
+		return true;
+	tcp__peer_close(tcp, c, "out of memory");
+	return false;
+}
+
+void tcp__grpc_greet(Tcp *tcp, Conn *c, char kind, const char *text)
+{
+	ItemKind item = c->for_requests ? ITEM_REQUEST_HELLO : ITEM_STREAM_HELLO;
+
+	if (kind != GREETING_HELLO)
+		item = kind == REFUSAL_FINAL ? ITEM_REFUSAL : ITEM_END;
+	(void) tcp__grpc_send(tcp, c, item, NULL, 0, text, strlen(text));
+}
+
+size_t tcp__grpc_unsent(const Tcp *tcp, const Conn *c)
+{
+	return c->carrier != NULL ? tcp->grpc->unsent(c->carrier->link) : 0;
+}
+
+bool tcp__grpc_flush(Tcp *tcp, Conn *c)
+{
+	int64_t until = tcp__now_us() + (int64_t) FLUSH_MS * 1000;
+	struct pollfd pair = {.fd = c->carrier->watch.fd, .events = POLLIN};
+	bool encoded;
+
+	if (c->carrier->in.len > 0)
+		relay_input(c->carrier);
+	do
 	{
-		Relay *relay = *p;
+		encoded = tcp__grpc_unsent(tcp, c) == 0;
+		if (poll(&pair, 1, encoded ? 0 : 1) == 0 && encoded)
+			return true;
+	} while (relay_output(tcp, c) && tcp__conn_unsent(c) == 0 && tcp__now_us() < until);
+	return false;
+}
 
-		if (relay->closed)
-		{
-			*p = relay->next;
-			nd_free(relay);
-		}
-		else
-			p = &relay->next;
+/* ---- receiving ---- */
+
+static void receive_hello(Tcp *tcp, Conn *c, bool for_request, const uint8_t *text, size_t len)
+{
+	uint8_t greeting[GREETING_BYTES_MAX] = {GREETING_HELLO};
+
+	len = len < TEXT_BYTES ? len : TEXT_BYTES;
+	memcpy(greeting + 1, text, len);
+	/* Without a preamble, the first call shows what the connection is for. */
+	if (c->legacy && !c->dialled && c->state == CONN_GREETING)
+		c->for_requests = for_request;
+	if (for_request == c->for_requests &&
+		(c->state == CONN_GREETING || c->state == CONN_REQUEST_IDLE))
+		tcp__peer_greeted(tcp, c, greeting, 1 + len);
+	else
+		tcp__peer_close(tcp, c, "the peer sent a message out of turn");
+}
+
+static void receive_end(Tcp *tcp, Conn *c, bool is_final, const uint8_t *text, size_t len)
+{
+	uint8_t refusal[GREETING_BYTES_MAX];
+
+	len = len < TEXT_BYTES ? len : TEXT_BYTES;
+	memcpy(refusal + 1, text, len);
+	/* Version 0.1 refuses a node that it does not know yet as if that were permanent. */
+	is_final = is_final && memmem(text, len, UNKNOWN_MEMBER, strlen(UNKNOWN_MEMBER)) == NULL;
+	refusal[0] = is_final ? REFUSAL_FINAL : REFUSAL_TEMPORARY;
+	if (c->state == CONN_UP || len == 0 || !tcp__take_refusal(tcp, c, refusal, 1 + len))
+		tcp__conn_lost(tcp, c, CLOSED_BY_PEER);
+}
+
+static void receive_item(void *ctx, void *owner, ItemKind kind, const uint8_t *data, size_t len)
+{
+	Tcp *tcp = ctx;
+	Conn *c = owner;
+
+	if (kind == ITEM_LOG)
+	{
+		if (tcp__worth_saying(tcp, "gRPC", (const char *) data))
+			tcp__log(tcp, 1, "%s", (const char *) data);
 	}
+	else if (c->state == CONN_CLOSED || c->state == CONN_REFUSING)
+		return;
+	else if (kind == ITEM_MESSAGE)
+	{
+		c->carrier->scanner.messages--;
+		tcp__conn_take_batch(tcp, c, data, len);
+		if (c->carrier->disconnected && c->carrier->scanner.messages == 0)
+			tcp__peer_close(tcp, c, CLOSED_BY_PEER);
+	}
+	else if (kind == ITEM_REFUSAL || kind == ITEM_END)
+		receive_end(tcp, c, kind == ITEM_REFUSAL, data, len);
+	else
+		receive_hello(tcp, c, kind == ITEM_REQUEST_HELLO, data, len);
 }
 
-/* ---- callbacks from gRPC ---- */
-
-static void on_frame(void *ctx, NdNodeId from, const uint8_t *data, size_t len)
+static void library_ready(Tcp *tcp, Watch *watch, uint32_t events)
 {
-	Tcp *tcp = ctx;
-	const Peer *peer = tcp__peer_find(tcp, from);
-
-	if (peer != NULL && peer->by_grpc && tcp->callbacks.frame != NULL)
-		tcp->callbacks.frame(tcp->callbacks.ctx, from, data, len);
-}
-
-static void on_up(void *ctx, NdNodeId peer, uint32_t incarnation)
-{
-	tcp__peer_grpc_up(ctx, peer, incarnation);
-}
-
-static void on_down(void *ctx, NdNodeId peer)
-{
-	tcp__peer_grpc_down(ctx, peer);
-}
-
-static void on_refused(void *ctx, const char *address, const char *text)
-{
-	Tcp *tcp = ctx;
-
-	/* A relayed caller appears to be local. */
-	if (strncmp(address, "unix", 4) == 0)
-		address = tcp->behind->last_caller;
-	if (tcp->callbacks.refused != NULL)
-		tcp->callbacks.refused(tcp->callbacks.ctx, address, text);
-}
-
-static void on_request(void *ctx, uint64_t id, const uint8_t *data, size_t len)
-{
-	Tcp *tcp = ctx;
-
-	if (tcp__allows_grpc(tcp) && tcp->callbacks.request != NULL)
-		tcp->callbacks.request(tcp->callbacks.ctx, id, data, len);
-}
-
-static void on_answer(void *ctx, uint64_t id, bool ok, const uint8_t *data, size_t len)
-{
-	Tcp *tcp = ctx;
-
-	tcp->behind->asked--;
-	tcp__request_grpc_answer(tcp, id, ok, data, len);
-}
-
-static void on_log(void *ctx, int level, const char *text)
-{
-	tcp__log(ctx, level, "%s", text);
-}
-
-static void grpc_ready(Tcp *tcp, Watch *watch, uint32_t events)
-{
-	Behind *b = (Behind *) watch;
-
-	(void) tcp;
+	(void) watch;
 	(void) events;
-	if (b->transport != NULL)
-		b->transport->ops->poll(b->transport);
+	tcp->grpc->poll(tcp->grpc_net, receive_item, tcp);
 }
 
 /* ---- starting and stopping ---- */
 
-Transport *tcp__grpc_running(const Tcp *tcp)
+/* The library is in the directory of the file that contains this code. */
+static const GrpcLibrary *load_library(const char *name, char *error, size_t error_len)
 {
-	return tcp->behind != NULL ? tcp->behind->transport : NULL;
+	static const char anchor;
+	Dl_info self;
+	const char *own = dladdr(&anchor, &self) != 0 ? self.dli_fname : "";
+	const char *slash = strrchr(own, '/');
+	const GrpcLibrary *library;
+	char path[PATH_MAX];
+	sigset_t all;
+	sigset_t old;
+	void *handle;
+
+	snprintf(path, sizeof path, "%.*s%s", slash != NULL ? (int) (slash + 1 - own) : 0, own, name);
+	/* A thread that a constructor starts must not receive signals either. */
+	sigfillset(&all);
+	pthread_sigmask(SIG_SETMASK, &all, &old);
+	handle = dlopen(path, RTLD_NOW | RTLD_NODELETE);
+	pthread_sigmask(SIG_SETMASK, &old, NULL);
+	library = handle != NULL ? dlsym(handle, GRPC_LIBRARY_SYMBOL) : NULL;
+	if (library == NULL)
+		snprintf(error, error_len,
+				 "could not load the gRPC transport, which nodedb.transport = 'grpc' and nodes "
+				 "before version 0.6 need: %s",
+				 dlerror());
+	return library;
 }
 
-static Transport *start(Tcp *tcp, Behind *b)
+bool tcp__grpc_start(Tcp *tcp, char *error, size_t error_len)
 {
-	const TransportCallbacks callbacks = {.frame = on_frame,
-										  .peer_up = on_up,
-										  .peer_down = on_down,
-										  .refused = on_refused,
-										  .request = on_request,
-										  .answer = on_answer,
-										  .log = on_log,
-										  .ctx = tcp};
-	TransportConfig config = tcp->config;
-	char error[TEXT_BYTES] = "";
+	const char *name = tcp->config.grpc_library;
+	int fd;
 
-	snprintf(b->listen, sizeof b->listen, "unix-abstract:nodedb-%d-%" PRId64, (int) getpid(),
-			 tcp__now_us());
-	config.listen = tcp->config.listen != NULL ? b->listen : NULL;
-	if (transport_grpc_create(&config, &callbacks, &b->transport, error, sizeof error) != ND_OK)
-	{
-		tcp__log(tcp, 2, "could not start the gRPC server for join requests: %s", error);
-		b->transport = NULL;
-		return NULL;
-	}
-	b->watch.ready = grpc_ready;
-	if (!tcp__watch(tcp, &b->watch, b->transport->ops->fd(b->transport), EPOLLIN))
-	{
-		b->transport->ops->destroy(b->transport);
-		b->transport = NULL;
-		return NULL;
-	}
-	for (Peer *peer = tcp->peers; peer != NULL; peer = peer->next)
-		if (peer->wanted && peer->id < tcp->hello.node)
-			(void) b->transport->ops->set_peer(b->transport, peer->id, peer->address);
-	return b->transport;
-}
-
-Transport *tcp__grpc_start(Tcp *tcp)
-{
-	Behind *b = tcp->behind;
-
-	if (!tcp__allows_grpc(tcp))
-		return NULL;
-	if (b == NULL)
-		b = tcp->behind = nd_zalloc(sizeof *b);
-	if (b == NULL)
-		return NULL;
-	b->needed_at = tcp->now;
-	if (b->transport != NULL || (b->failed_at != 0 && tcp->now - b->failed_at < RETRY_MS))
-		return b->transport;
-	b->failed_at = start(tcp, b) != NULL ? 0 : tcp->now;
-	tcp__wake_at(tcp, tcp->now + LINGER_MS);
-	return b->transport;
-}
-
-void tcp__grpc_asked(Tcp *tcp)
-{
-	tcp->behind->asked++;
-}
-
-static bool grpc_is_needed(const Tcp *tcp)
-{
-	if (tcp->behind->asked > 0 || tcp->behind->relays != NULL)
+	if (tcp->grpc == NULL)
+		tcp->grpc = load_library(name != NULL ? name : GRPC_LIBRARY_FILE, error, error_len);
+	if (tcp->grpc == NULL || tcp->grpc_net != NULL)
+		return tcp->grpc != NULL;
+	tcp->grpc_watch.ready = library_ready;
+	tcp->grpc_net = tcp->grpc->create(tcp->config.keepalive_ms, &fd);
+	if (tcp->grpc_net != NULL && tcp__watch(tcp, &tcp->grpc_watch, fd, EPOLLIN))
 		return true;
-	for (const Peer *peer = tcp->peers; peer != NULL; peer = peer->next)
-		if (peer->by_grpc || peer->old_at != 0)
-			return true;
+	snprintf(error, error_len, "could not start gRPC: %s", strerror(errno));
+	tcp__grpc_stop(tcp);
 	return false;
-}
-
-static void stop(Behind *b)
-{
-	if (b->transport != NULL)
-		b->transport->ops->destroy(b->transport);
-	b->transport = NULL;
-}
-
-/* Close the relays whose time is over. Returns when the next one is due. */
-static int64_t expire_relays(Tcp *tcp)
-{
-	int64_t next = INT64_MAX;
-
-	for (Relay *relay = tcp->behind->relays; relay != NULL; relay = relay->next)
-	{
-		if (!tcp__allows_grpc(tcp))
-			relay_close(tcp, relay);
-		if (relay->close_at == 0)
-			continue;
-		if (relay->close_at <= tcp->now)
-			relay_close(tcp, relay);
-		else if (relay->close_at < next)
-			next = relay->close_at;
-	}
-	return next;
-}
-
-int64_t tcp__grpc_timers(Tcp *tcp)
-{
-	Behind *b = tcp->behind;
-	int64_t next;
-
-	if (b == NULL || b->transport == NULL)
-		return INT64_MAX;
-	next = expire_relays(tcp);
-	if (grpc_is_needed(tcp))
-		b->needed_at = tcp->now;
-	else if (tcp->now - b->needed_at >= LINGER_MS)
-	{
-		stop(b);
-		return INT64_MAX;
-	}
-	return next < b->needed_at + LINGER_MS ? next : b->needed_at + LINGER_MS;
-}
-
-/*
- * The driver blocks while gRPC shuts down, but frames that gRPC has accepted must still be relayed.
- * This thread does that, with exclusive access to the relays, until gRPC has closed them.
- */
-static void *relay_until_closed(void *arg)
-{
-	Tcp *tcp = arg;
-	int64_t until = tcp__now_us() + ((int64_t) tcp->config.drain_ms + STOP_MS) * 1000;
-	bool open = true;
-
-	while (open && tcp__now_us() < until)
-	{
-		open = false;
-		for (Relay *relay = tcp->behind->relays; relay != NULL; relay = relay->next)
-		{
-			end_ready(tcp, &relay->grpc.watch, relay->grpc.len == 0 ? EPOLLIN : 0);
-			end_ready(tcp, &relay->caller.watch, EPOLLOUT | (relay->caller.len == 0 ? EPOLLIN : 0));
-			end_ready(tcp, &relay->grpc.watch, EPOLLOUT);
-			open = open || !relay->closed;
-		}
-		usleep(1000);
-	}
-	return NULL;
 }
 
 void tcp__grpc_stop(Tcp *tcp)
 {
-	Behind *b = tcp->behind;
-	sigset_t all;
-	sigset_t old;
-	pthread_t thread;
-	bool passing;
+	if (tcp->grpc_net != NULL)
+		tcp->grpc->destroy(tcp->grpc_net);
+	tcp->grpc_net = NULL;
+}
 
-	if (b == NULL)
-		return;
-	sigfillset(&all);
-	pthread_sigmask(SIG_SETMASK, &all, &old);
-	passing = b->relays != NULL && pthread_create(&thread, NULL, relay_until_closed, tcp) == 0;
-	pthread_sigmask(SIG_SETMASK, &old, NULL);
-	stop(b);
-	if (passing)
-		pthread_join(thread, NULL);
-	for (Relay *relay = b->relays; relay != NULL; relay = relay->next)
-		relay_close(tcp, relay);
-	tcp__grpc_sweep(tcp);
-	nd_free(b);
-	tcp->behind = NULL;
+/* Returns NULL and sets errno on failure. */
+static Carrier *new_carrier(Tcp *tcp, Conn *c)
+{
+	Carrier *carrier;
+	int pair[2];
+
+	if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, pair) != 0)
+		return NULL;
+	carrier = nd_zalloc(sizeof *carrier);
+	if (carrier != NULL && tcp__watch(tcp, &carrier->watch, pair[0], EPOLLIN) &&
+		(carrier->link = tcp->grpc->open(tcp->grpc_net, pair[1], c->dialled, c)) != NULL)
+	{
+		carrier->watch.ready = carrier_ready;
+		carrier->conn = c;
+		carrier->scanner = http2_scanner(c->dialled);
+		nd_buf_init(&carrier->in);
+		return carrier;
+	}
+	close(pair[0]);
+	close(pair[1]);
+	nd_free(carrier);
+	errno = ENOMEM;
+	return NULL;
+}
+
+void tcp__grpc_begin(Tcp *tcp, Conn *c)
+{
+	char why[TEXT_BYTES];
+
+	if (!tcp__grpc_start(tcp, why, sizeof why))
+		tcp__reject(tcp, c, why);
+	else if ((c->carrier = new_carrier(tcp, c)) == NULL)
+		tcp__conn_lost(tcp, c, strerror(errno));
+	else if (c->dialled && c->for_requests)
+		tcp__request_send(tcp, c);
+	else if (c->dialled)
+		tcp__conn_hello(tcp, c);
+}
+
+void tcp__grpc_free(Tcp *tcp, Carrier *carrier)
+{
+	tcp->grpc->close(carrier->link);
+	close(carrier->watch.fd);
+	nd_buf_free(&carrier->in);
+	nd_free(carrier);
 }

@@ -43,7 +43,7 @@ void tcp__refuse(Tcp *tcp, Conn *c, char kind, const char *why)
 	tcp__peer_note_problem(tcp, c, why);
 	begin_refusing(tcp, c);
 	tcp__conn_greet(tcp, c, kind, why);
-	if (c->state == CONN_REFUSING && tcp__conn_unsent(c) == 0)
+	if (c->state == CONN_REFUSING && tcp__conn_unsent(c) == 0 && c->carrier == NULL)
 		shutdown(c->watch.fd, SHUT_WR);
 }
 
@@ -79,29 +79,37 @@ bool tcp__take_refusal(Tcp *tcp, Conn *c, const uint8_t *message, size_t len)
 
 /* ---- authentication ---- */
 
+bool tcp__agreed_on_grpc(const Conn *c)
+{
+	return (c->preamble.flags & c->peer_flags & PREAMBLE_GRPC) != 0;
+}
+
 static void authenticate(Tcp *tcp, Conn *c)
 {
 	char why[TEXT_BYTES];
-	char text[HELLO_TEXT_BYTES];
 	char refusal;
 
-	if (!c->dialled)
+	if (!c->dialled && (refusal = tcp__check_caller(tcp, c, why, sizeof why)) != 0)
 	{
-		refusal = tcp__check_caller(tcp, c, why, sizeof why);
-		if (refusal != 0)
-			tcp__refuse(tcp, c, refusal, why);
-		else
-			c->state = CONN_GREETING;
+		tcp__refuse(tcp, c, refusal, why);
 		return;
 	}
-	if (!tcp__check_listener(tcp, c, why, sizeof why))
+	if (c->dialled && !tcp__check_listener(tcp, c, why, sizeof why))
 	{
 		tcp__reject(tcp, c, why);
 		return;
 	}
 	c->state = CONN_GREETING;
-	hello_write(&tcp->hello, text);
-	tcp__conn_greet(tcp, c, GREETING_HELLO, text);
+	if (c->legacy)
+		tcp__grpc_begin(tcp, c);
+	else if (c->dialled && !tcp__agreed_on_grpc(c))
+		tcp__conn_hello(tcp, c);
+	else if (!c->dialled && tcp__agreed_on_grpc(c))
+	{
+		tcp__conn_greet(tcp, c, GREETING_GRPC, "");
+		if (c->state != CONN_CLOSED)
+			tcp__grpc_begin(tcp, c);
+	}
 }
 
 void tcp__handshake_proof(Tcp *tcp, Conn *c, const uint8_t *proof, size_t len)
@@ -195,6 +203,26 @@ void tcp__handshake_tls(Tcp *tcp, Conn *c)
 		finish_tls(tcp, c);
 }
 
+static void begin_security(Tcp *tcp, Conn *c)
+{
+	if (c->security == SECURITY_NONE)
+		authenticate(tcp, c);
+	else if (!tcp__tls_begin(tcp, c))
+		tcp__peer_close(tcp, c, "out of memory");
+	else
+	{
+		c->state = CONN_TLS;
+		if (c->dialled)
+			tcp__handshake_tls(tcp, c);
+	}
+}
+
+void tcp__handshake_legacy(Tcp *tcp, Conn *c)
+{
+	c->legacy = true;
+	begin_security(tcp, c);
+}
+
 /* ---- the preamble ---- */
 
 static Preamble own_preamble(const Tcp *tcp, const Conn *c)
@@ -209,6 +237,8 @@ static Preamble own_preamble(const Tcp *tcp, const Conn *c)
 		preamble.flags |= PREAMBLE_PREFERS_TLS;
 	if (c->for_requests)
 		preamble.flags |= PREAMBLE_REQUEST;
+	if (tcp->config.grpc)
+		preamble.flags |= PREAMBLE_GRPC;
 	if (c->dialled ? tcp__is_joining(tcp) : tcp->trust.has_join_key)
 		preamble.flags |= PREAMBLE_JOIN_KEY;
 	return preamble;
@@ -224,7 +254,17 @@ static void send_preamble(Tcp *tcp, Conn *c, Preamble preamble)
 
 void tcp__handshake_begin(Tcp *tcp, Conn *c)
 {
+	bool legacy = c->for_requests ? tcp__request_is_legacy(c) : c->peer->try_legacy;
+
+	if (c->peer != NULL)
+		c->peer->try_legacy = false;
 	c->state = CONN_PREAMBLE;
+	if (legacy && tcp__allows_legacy(tcp))
+	{
+		c->security = tcp->tls != NULL ? SECURITY_CERTIFICATE : SECURITY_NONE;
+		tcp__handshake_legacy(tcp, c);
+		return;
+	}
 	c->preamble = own_preamble(tcp, c);
 	send_preamble(tcp, c, c->preamble);
 }
@@ -245,7 +285,7 @@ void tcp__handshake_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 		if (c->state == CONN_CLOSED)
 			return;
 	}
-	else if (!has_flags && tcp__allows_grpc(tcp))
+	else if (!has_flags && tcp__allows_legacy(tcp))
 		c->preamble.flags &= (uint8_t) ~PREAMBLE_JOIN_KEY; /* release 0.5 has no join key */
 	problem = preamble_negotiate(&c->preamble, &theirs, c->dialled, &c->security);
 	/* A node that has just started may get its join key soon. */
@@ -255,15 +295,9 @@ void tcp__handshake_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 		tcp__reject(tcp, c, problem);
 	else if (c->dialled && c->for_requests && !has_flags)
 		tcp__request_foreign(tcp, c, true);
-	else if (c->security == SECURITY_NONE)
-		authenticate(tcp, c);
-	/* Neither side begins the handshake before it has seen the other's preamble. */
-	else if (len > PREAMBLE_BYTES || !tcp__tls_begin(tcp, c))
-		tcp__peer_close(tcp, c, "the peer's preamble is malformed, or memory ran out");
+	/* Neither side begins the TLS handshake before it has seen the other's preamble. */
+	else if (c->security != SECURITY_NONE && len > PREAMBLE_BYTES)
+		tcp__peer_close(tcp, c, "the peer's preamble is malformed");
 	else
-	{
-		c->state = CONN_TLS;
-		if (c->dialled)
-			tcp__handshake_tls(tcp, c);
-	}
+		begin_security(tcp, c);
 }

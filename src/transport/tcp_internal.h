@@ -2,7 +2,7 @@
  * tcp_internal.h: declarations that are private to the TCP transport.
  *
  * The transport runs on the driver's thread. send() writes to the socket at once, and poll() does
- * the rest. gRPC runs only while a node of an earlier release needs it. README.md lists the files.
+ * the rest. Only gRPC has threads of its own. README.md lists the files.
  *
  * Each side sends the following, in this order:
  *   preamble   8 unencrypted bytes (preamble.h)
@@ -16,6 +16,12 @@
  * side's greeting. The other side reports the connection as up only then. The length END_OF_STREAM
  * moves the stream to another connection (tcp_upgrade.c).
  *
+ * If both preambles ask for gRPC, the listener sends GREETING_GRPC or a refusal once it has
+ * authenticated the dialer, and HTTP/2 follows (tcp_grpc.c). The greetings are then the metadata of
+ * a call, and each gRPC message counts as a keepalive. A legacy connection is the same without the
+ * preamble, the proof and GREETING_GRPC. Version 0.1 uses it for everything, and the releases
+ * before 0.6 for requests.
+ *
  * Invariants:
  * 1. A Watch is freed only at the end of poll(), because a callback may close any connection.
  * 2. peer_up and peer_down alternate for each peer, and are called only from poll().
@@ -27,6 +33,7 @@
 
 #include <netdb.h>
 
+#include "grpc_library.h"
 #include "hello.h"
 #include "preamble.h"
 #include "quiet.h"
@@ -36,13 +43,14 @@
 #define ADDRESS_BYTES 256 /* host:port with the terminating zero */
 #define TEXT_BYTES 320	  /* a log message with its terminating zero */
 #define GREETING_BYTES_MAX (1 + TEXT_BYTES)
+#define LENGTH_BYTES 4
 #define SIGN_OF_LIFE UINT32_MAX
 #define END_OF_STREAM (UINT32_MAX - 1)
 #define REQUEST_BYTES_MAX (1U << 20) /* of a request or an answer */
 #define IN_BYTES (64U << 10)
 #define READS_MAX 16	  /* per connection and poll, for fairness */
 #define BURST_MAX 16	  /* immediate writes per poll; later sends are combined */
-#define STRANGERS_MAX 256 /* unidentified and relayed connections */
+#define STRANGERS_MAX 256 /* unidentified connections */
 #define HANDSHAKE_MS 5000
 #define TLS_SHARE 10 /* incoming TLS handshakes may take 1/10 of the time */
 #define LISTENERS_MAX 8
@@ -53,6 +61,7 @@
 
 /* The first byte of a greeting. */
 #define GREETING_HELLO 'H'
+#define GREETING_GRPC 'P' /* proceed with HTTP/2 */
 #define REFUSAL_FINAL 'R'
 #define REFUSAL_TEMPORARY 'L' /* the caller is not a member yet, as at the start of every join */
 #define REFUSAL_REMOVED 'G'
@@ -60,6 +69,7 @@
 typedef struct Tcp Tcp;
 typedef struct Peer Peer;
 typedef struct Conn Conn;
+typedef struct Carrier Carrier;
 typedef struct Lookup Lookup;
 typedef struct Request Request;
 
@@ -84,8 +94,8 @@ typedef struct Watch
 /*
  * The states of a connection, and their successors:
  *
- *   CONNECTING    dialing                                -> PREAMBLE
- *   PREAMBLE      waiting for the peer's preamble        -> TLS, GREETING, or relayed to gRPC
+ *   CONNECTING    dialing                                -> PREAMBLE; if legacy, TLS or GREETING
+ *   PREAMBLE      waiting for the peer's preamble        -> TLS, GREETING
  *   TLS           in the TLS handshake                   -> PROOF, GREETING, REFUSING
  *   PROOF         waiting for the proof of the node key  -> GREETING, REFUSING
  *   GREETING      waiting for the peer's greeting        -> ACCEPTED, UP, REQUEST_*, REFUSING
@@ -120,6 +130,8 @@ struct Conn
 	Peer *peer;			/* NULL for requests, and for an incoming connection until its greeting */
 	Preamble preamble;	/* this side's */
 	uint8_t peer_flags; /* of the other side's preamble */
+	bool legacy;		/* gRPC without a preamble */
+	Carrier *carrier;	/* NULL unless gRPC has taken over */
 	Security security;
 	SSL *ssl;	  /* NULL without TLS */
 	bool has_key; /* the other side has proved that it has the key with this fingerprint */
@@ -156,15 +168,24 @@ void tcp__conn_send_raw(Tcp *tcp, Conn *c, const uint8_t *data, size_t len);
 /* Send SIGN_OF_LIFE or END_OF_STREAM. */
 void tcp__conn_signal(Tcp *tcp, Conn *c, uint32_t signal);
 void tcp__conn_greet(Tcp *tcp, Conn *c, char kind, const char *text);
+void tcp__conn_hello(Tcp *tcp, Conn *c);
+/* Handle a gRPC message: a request, an answer, or any number of frames with their lengths. */
+void tcp__conn_take_batch(Tcp *tcp, Conn *c, const uint8_t *data, size_t len);
+/* Close a connection that has broken, as a failed attempt if it was being dialed. */
+void tcp__conn_lost(Tcp *tcp, Conn *c, const char *why);
 /* Write as much of the pending output as the socket accepts. */
 void tcp__conn_flush(Tcp *tcp, Conn *c);
 size_t tcp__conn_unsent(const Conn *c);
-void tcp__conn_free(Conn *c);
+void tcp__conn_free(Tcp *tcp, Conn *c);
 
 /* ---- the handshake (tcp_handshake.c) ---- */
 
 /* Start the handshake of a dialed connection. */
 void tcp__handshake_begin(Tcp *tcp, Conn *c);
+/* Start the handshake of a legacy connection in either direction, with c->security. */
+void tcp__handshake_legacy(Tcp *tcp, Conn *c);
+/* Do both preambles ask for gRPC? */
+bool tcp__agreed_on_grpc(const Conn *c);
 /* Handle the other side's preamble; len counts all bytes that have arrived. */
 void tcp__handshake_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t len);
 void tcp__handshake_tls(Tcp *tcp, Conn *c);
@@ -191,7 +212,7 @@ NdNodeId tcp__key_owner(const Tcp *tcp, const Conn *c);
 bool tcp__prefers_tls(const Tcp *tcp, const Peer *peer);
 /* Does this transport authenticate itself with the join key? */
 bool tcp__is_joining(const Tcp *tcp);
-bool tcp__allows_grpc(const Tcp *tcp);
+bool tcp__allows_legacy(const Tcp *tcp);
 TransportProtection tcp__protection(const Tcp *tcp, const Peer *peer);
 
 /* ---- one-shot requests (tcp_request.c) ---- */
@@ -199,13 +220,16 @@ TransportProtection tcp__protection(const Tcp *tcp, const Peer *peer);
 NdStatus tcp__request_ask(Tcp *tcp, const char *address, uint64_t id, const uint8_t *data,
 						  size_t len, uint32_t timeout_ms);
 NdStatus tcp__request_answer(Tcp *tcp, uint64_t id, const uint8_t *data, size_t len);
+/* Does this dialed connection's request need a legacy connection? */
+bool tcp__request_is_legacy(const Conn *c);
+uint32_t tcp__request_bytes_max(const Conn *c);
+void tcp__request_send(Tcp *tcp, Conn *c);
 void tcp__request_greeted(Tcp *tcp, Conn *c, const Hello *theirs);
 void tcp__request_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len);
 /* The connection is about to be closed. Fail its request, if it has one. */
 void tcp__request_closed(Tcp *tcp, Conn *c, const char *why);
-/* The listener does not serve requests in this protocol. Close the connection and try gRPC. */
+/* The listener does not serve requests in this protocol. Retry on a legacy connection. */
 void tcp__request_foreign(Tcp *tcp, Conn *c, bool is_node);
-void tcp__request_grpc_answer(Tcp *tcp, uint64_t grpc_id, bool ok, const uint8_t *data, size_t len);
 /* Connect for new requests and report failed ones. Returns when to check again. */
 int64_t tcp__requests_timers(Tcp *tcp);
 void tcp__requests_free(Tcp *tcp);
@@ -230,12 +254,8 @@ struct Peer
 	bool up_told; /* between peer_up and peer_down */
 	Conn *active; /* UP */
 	Conn *opening;
-	Conn *retiring;	  /* the plaintext connection that `active` is replacing */
-	bool by_grpc;	  /* connected through gRPC */
-	int64_t old_at;	  /* when the fallback to gRPC began, or 0 */
-	int64_t probe_ms; /* pause between tries of TCP while gRPC is connected; 0: no more tries */
-	int64_t probe_at;
-	unsigned silent_ends;	   /* consecutive connections closed without any data */
+	Conn *retiring;			   /* the plaintext connection that `active` is replacing */
+	bool try_legacy;		   /* the next attempt opens a legacy connection */
 	uint32_t incarnation;	   /* of the connection */
 	uint32_t incarnation_seen; /* the highest one */
 	Dialer dialer;
@@ -267,9 +287,6 @@ void tcp__peers_tell_down(Tcp *tcp);
 /* Dial the peers that are due. Returns when to check again. */
 int64_t tcp__peers_timers(Tcp *tcp);
 void tcp__peers_free(Tcp *tcp);
-/* The corresponding events from gRPC. */
-void tcp__peer_grpc_up(Tcp *tcp, NdNodeId id, uint32_t incarnation);
-void tcp__peer_grpc_down(Tcp *tcp, NdNodeId id);
 
 /* ---- TLS (tcp_tls.c) ---- */
 
@@ -294,24 +311,26 @@ unsigned tcp__listen(const char *address, int fds[LISTENERS_MAX], char *error, s
 
 /* ---- gRPC (tcp_grpc.c) ---- */
 
-typedef struct Behind Behind;
-/*
- * If these first bytes are gRPC's, take ownership of fd and relay the connection. Otherwise return
- * false and leave fd alone.
- */
-bool tcp__grpc_pass(Tcp *tcp, int fd, const char *address, const uint8_t *data, size_t len);
-/*
- * Return the gRPC transport, starting it if necessary. Returns NULL if gRPC is not allowed, or after logging a failure.
- */
-Transport *tcp__grpc_start(Tcp *tcp);
-/* Return the gRPC transport if it is running, or NULL. */
-Transport *tcp__grpc_running(const Tcp *tcp);
-/* Count one more outstanding gRPC request. */
-void tcp__grpc_asked(Tcp *tcp);
-/* Stop gRPC if it is no longer needed. Returns when to check again. */
-int64_t tcp__grpc_timers(Tcp *tcp);
-void tcp__grpc_sweep(Tcp *tcp);
+/* Load and start gRPC, unless it is running. Returns false with a message in `error`. */
+bool tcp__grpc_start(Tcp *tcp, char *error, size_t error_len);
 void tcp__grpc_stop(Tcp *tcp);
+/* Hand an authenticated connection over to gRPC, or close it. A dialer starts its call. */
+void tcp__grpc_begin(Tcp *tcp, Conn *c);
+/* The bytes that gRPC has not encoded yet; 0 for a connection without gRPC. */
+size_t tcp__grpc_unsent(const Tcp *tcp, const Conn *c);
+/* The following need c->carrier. */
+bool tcp__grpc_send(Tcp *tcp, Conn *c, ItemKind kind, const void *head, size_t head_len,
+					const void *data, size_t len);
+void tcp__grpc_greet(Tcp *tcp, Conn *c, char kind, const char *text);
+/* Pass on decrypted bytes from the network. */
+void tcp__grpc_input(Tcp *tcp, Conn *c, const uint8_t *data, size_t len);
+/* Update the events of both sockets, after bytes were written to one. */
+void tcp__grpc_watch(Tcp *tcp, Conn *c);
+/* Wait briefly for gRPC to encode the queued messages, and write them. True if none is left. */
+bool tcp__grpc_flush(Tcp *tcp, Conn *c);
+/* The network connection has ended. Returns true if it closes after gRPC's last message. */
+bool tcp__grpc_linger(Tcp *tcp, Conn *c);
+void tcp__grpc_free(Tcp *tcp, Carrier *carrier);
 
 /* ---- the transport (tcp.c) ---- */
 
@@ -343,7 +362,9 @@ struct Tcp
 	unsigned n_requests;
 	uint64_t last_request_id;
 	char dial_problem[TEXT_BYTES];
-	Behind *behind;
+	const GrpcLibrary *grpc; /* NULL until it is needed */
+	Net *grpc_net;
+	Watch grpc_watch;
 	Quiet quiet;
 };
 

@@ -6,12 +6,13 @@
  * been noticed yet. However, a higher incarnation must wait until the previous one has disconnected
  * (hello_incarnation_fits()).
  *
- * A peer that does not know this protocol runs version 0.1, and is reached through gRPC until that
- * connection ends. TCP is then tried first again, because the peer may have been upgraded.
+ * A peer that does not know this protocol runs version 0.1, so the next attempt opens a legacy
+ * connection. The attempt after that uses the preamble again, because the peer may have been
+ * upgraded.
  *
- * With TLS, version 0.1 closes the connection without sending anything, and so does a proxy in
- * front of a node that is down. If that was the only evidence, TCP is retried at growing intervals
- * while gRPC is connected, and replaces gRPC when it succeeds.
+ * With certificates, version 0.1 closes the connection without sending anything, and so does a proxy
+ * in front of a node that is down. Two current nodes may therefore share a legacy connection, but
+ * only until they have registered their keys.
  */
 #include "tcp_internal.h"
 
@@ -23,9 +24,6 @@
 #define REDIAL_MAX_MS 1000
 #define DIAL_MIN_MS 1000 /* for one attempt; doubles to allow for slow networks */
 #define DIAL_MAX_MS 8000
-#define OLD_MS 5000 /* for gRPC to connect, before this protocol is tried again */
-#define PROBE_MIN_MS 500
-#define PROBE_MAX_MS 600000
 #define UNREACHABLE_QUIET_MS 600000 /* between identical log messages about a peer */
 
 Peer *tcp__peer_find(const Tcp *tcp, NdNodeId id)
@@ -59,7 +57,6 @@ static void report_peer_up(Tcp *tcp, Peer *peer, uint32_t incarnation)
 	if (incarnation > peer->incarnation_seen)
 		peer->incarnation_seen = incarnation;
 	peer->redial_ms = peer->dial_ms = 0;
-	peer->silent_ends = 0;
 	peer->told = 0;
 	peer->problem[0] = '\0';
 	peer->up_told = true;
@@ -70,7 +67,7 @@ static void report_peer_up(Tcp *tcp, Peer *peer, uint32_t incarnation)
 void tcp__peers_tell_down(Tcp *tcp)
 {
 	for (Peer *peer = tcp->peers; peer != NULL; peer = peer->next)
-		if (peer->active == NULL && !peer->by_grpc)
+		if (peer->active == NULL)
 			report_peer_down(tcp, peer);
 }
 
@@ -99,6 +96,9 @@ void tcp__peer_close(Tcp *tcp, Conn *c, const char *why)
 		return;
 	if (c->state == CONN_UP && c != peer->retiring)
 		tcp__log(tcp, 1, "connection to node %u ended: %s", peer->id, why);
+	/* What was sent just before, for example to a removed node, must reach the kernel. */
+	if (c->carrier != NULL)
+		(void) tcp__grpc_flush(tcp, c);
 	tcp__request_closed(tcp, c, why);
 	c->state = CONN_CLOSED;
 	if (c->watch.fd >= 0)
@@ -131,7 +131,8 @@ static void log_unreachable(Tcp *tcp, Peer *peer, const char *why)
 	uint64_t hash = nd_checksum(why, strlen(why), 0) | 1;
 
 	snprintf(peer->problem, sizeof peer->problem, "%s", why);
-	if (peer->by_grpc || (hash == peer->told && tcp->now - peer->told_at < UNREACHABLE_QUIET_MS))
+	peer->try_legacy = false;
+	if (hash == peer->told && tcp->now - peer->told_at < UNREACHABLE_QUIET_MS)
 		return;
 	peer->told = hash;
 	peer->told_at = tcp->now;
@@ -148,45 +149,23 @@ void tcp__peer_failed(Tcp *tcp, Conn *c, const char *why)
 void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent)
 {
 	Peer *peer = c->peer;
-	Transport *grpc;
+	/* Version 0.1 is silent only with certificates. A proxy must not cause a downgrade. */
+	bool may_be_old = !silent || tcp->tls != NULL;
+	const char *why = silent ? "closed by the other side" : "the peer uses a different protocol";
 
-	if (c->for_requests)
+	if (c->for_requests && may_be_old)
+		tcp__request_foreign(tcp, c, false);
+	else if (c->for_requests)
+		tcp__peer_close(tcp, c, NOT_A_NODE_PORT);
+	else if (!may_be_old || !tcp__allows_legacy(tcp) || tcp__prefers_tls(tcp, peer))
+		tcp__peer_failed(tcp, c, why);
+	else
 	{
-		/* Version 0.1 is silent only with certificates. A proxy must not cause a downgrade. */
-		if (silent && tcp__is_joining(tcp) && tcp->tls == NULL)
-			tcp__peer_close(tcp, c, NOT_A_NODE_PORT);
-		else
-			tcp__request_foreign(tcp, c, false);
-		return;
+		tcp__dialer_reset(&peer->dialer);
+		tcp__peer_close(tcp, c, why);
+		peer->try_legacy = true;
+		peer->redial_at = tcp->now;
 	}
-	if (!tcp__allows_grpc(tcp) || peer->active != NULL)
-	{
-		tcp__peer_failed(
-			tcp, c, silent ? "closed by the other side" : "the peer uses a different protocol");
-		return;
-	}
-	if (peer->by_grpc)
-	{
-		if (!silent)
-			peer->probe_ms = 0;
-		tcp__peer_close(tcp, c, "the peer uses a different protocol");
-		return;
-	}
-	/*
-	 * A proxy may close connections at once while the node is down, so one such close is not
-	 * enough.
-	 */
-	if (silent && ++peer->silent_ends < 2)
-	{
-		tcp__peer_failed(tcp, c, "closed by the other side");
-		return;
-	}
-	peer->silent_ends = 0;
-	peer->probe_ms = silent ? PROBE_MIN_MS : 0;
-	tcp__peer_close(tcp, c, "the peer uses a different protocol");
-	grpc = tcp__grpc_start(tcp);
-	if (grpc != NULL && grpc->ops->set_peer(grpc, peer->id, peer->address) == ND_OK)
-		peer->old_at = tcp->now;
 }
 
 /* ---- greetings ---- */
@@ -194,8 +173,8 @@ void tcp__peer_foreign(Tcp *tcp, Conn *c, bool silent)
 /* Return the peer's incarnation if it is connected and has recently sent data, or 0. */
 static uint32_t live_incarnation(const Tcp *tcp, const Peer *peer)
 {
-	bool heard = peer->by_grpc || (peer->active != NULL && tcp->now - peer->active->heard_at <
-															   (int64_t) tcp->config.keepalive_ms);
+	bool heard = peer->active != NULL &&
+				 tcp->now - peer->active->heard_at < (int64_t) tcp->config.keepalive_ms;
 
 	return heard ? peer->incarnation : 0;
 }
@@ -204,7 +183,6 @@ static void handle_incoming_greeting(Tcp *tcp, Conn *c, const Hello *theirs)
 {
 	Peer *peer = tcp__peer_find(tcp, theirs->node);
 	char why[TEXT_BYTES];
-	char text[HELLO_TEXT_BYTES];
 	char kind = REFUSAL_FINAL;
 
 	if (!hello_fits(&tcp->hello, theirs, false, why, sizeof why))
@@ -229,8 +207,7 @@ static void handle_incoming_greeting(Tcp *tcp, Conn *c, const Hello *theirs)
 		c->peer = peer;
 		c->incarnation = theirs->incarnation;
 		c->state = CONN_ACCEPTED;
-		hello_write(&tcp->hello, text);
-		tcp__conn_greet(tcp, c, GREETING_HELLO, text);
+		tcp__conn_hello(tcp, c);
 		return;
 	}
 	c->claimed_node = theirs->node;
@@ -275,25 +252,12 @@ void tcp__peer_greeted(Tcp *tcp, Conn *c, const uint8_t *greeting, size_t len)
 		else
 			handle_incoming_greeting(tcp, c, &theirs);
 	}
+	else if (len > 0 && greeting[0] == GREETING_GRPC && c->dialled && tcp__agreed_on_grpc(c))
+		tcp__grpc_begin(tcp, c);
 	else if (!c->dialled)
 		tcp__refuse(tcp, c, REFUSAL_FINAL, "the peer's handshake message is missing or malformed");
 	else if (!tcp__take_refusal(tcp, c, greeting, len))
 		tcp__peer_failed(tcp, c, "the peer's handshake message is missing or malformed");
-}
-
-/*
- * Stop using gRPC for a peer that is connected by TCP. A peer that dials may still return by gRPC.
- */
-static void leave_grpc(Tcp *tcp, Peer *peer)
-{
-	Transport *grpc = tcp__grpc_running(tcp);
-
-	peer->old_at = 0;
-	if (grpc == NULL)
-		return;
-	(void) grpc->ops->remove_peer(grpc, peer->id);
-	if (peer->wanted && !dials(tcp, peer))
-		(void) grpc->ops->set_peer(grpc, peer->id, peer->address);
 }
 
 void tcp__peer_up(Tcp *tcp, Conn *c)
@@ -302,11 +266,6 @@ void tcp__peer_up(Tcp *tcp, Conn *c)
 
 	if (peer->active != NULL)
 		tcp__peer_close(tcp, peer->active, "replaced by a newer connection");
-	if (peer->by_grpc)
-	{
-		peer->by_grpc = false;
-		leave_grpc(tcp, peer);
-	}
 	report_peer_down(tcp, peer);
 	c->state = CONN_UP;
 	c->deadline = 0;
@@ -314,50 +273,9 @@ void tcp__peer_up(Tcp *tcp, Conn *c)
 		peer->opening = NULL;
 	peer->active = c;
 	tcp__wake_at(tcp, tcp->now + tcp->config.keepalive_ms / 2);
+	if (c->carrier != NULL)
+		tcp__log(tcp, 1, "the connection to node %u uses gRPC", peer->id);
 	report_peer_up(tcp, peer, c->incarnation);
-}
-
-/* ---- by gRPC ---- */
-
-void tcp__peer_grpc_up(Tcp *tcp, NdNodeId id, uint32_t incarnation)
-{
-	Peer *peer = tcp__peer_find(tcp, id);
-	Hello theirs = {.node = id, .incarnation = incarnation};
-	char why[TEXT_BYTES];
-
-	if (peer == NULL || !peer->wanted || !tcp__allows_grpc(tcp))
-		return;
-	if (!hello_incarnation_fits(&theirs, peer->incarnation_seen, live_incarnation(tcp, peer), why,
-								sizeof why))
-	{
-		tcp__refused(tcp, peer->address, why);
-		leave_grpc(tcp, peer);
-		return;
-	}
-	if (peer->active != NULL)
-		tcp__peer_close(tcp, peer->active, "replaced by a newer connection");
-	if (peer->opening != NULL)
-		tcp__peer_close(tcp, peer->opening, "replaced by a newer connection");
-	report_peer_down(tcp, peer);
-	peer->by_grpc = true;
-	peer->probe_at = tcp->now + peer->probe_ms;
-	tcp__wake_at(tcp, peer->probe_at);
-	report_peer_up(tcp, peer, incarnation);
-}
-
-void tcp__peer_grpc_down(Tcp *tcp, NdNodeId id)
-{
-	Peer *peer = tcp__peer_find(tcp, id);
-
-	if (peer == NULL || !peer->by_grpc)
-		return;
-	peer->by_grpc = false;
-	report_peer_down(tcp, peer);
-	if (dials(tcp, peer))
-	{
-		leave_grpc(tcp, peer);
-		redial_later(tcp, peer);
-	}
 }
 
 /* ---- dialing ---- */
@@ -385,21 +303,6 @@ static void dial(Tcp *tcp, Peer *peer)
 	peer->opening = c;
 }
 
-/* Try TCP for a peer that is connected by gRPC, if that is due. Returns when to look again. */
-static int64_t probe_tcp(Tcp *tcp, Peer *peer)
-{
-	if (peer->probe_ms == 0)
-		return INT64_MAX;
-	if (peer->probe_at > tcp->now)
-		return peer->probe_at;
-	dial(tcp, peer);
-	if (peer->dialer.lookup != NULL)
-		return peer->redial_at;
-	peer->probe_ms = 2 * peer->probe_ms < PROBE_MAX_MS ? 2 * peer->probe_ms : PROBE_MAX_MS;
-	peer->probe_at = tcp->now + peer->probe_ms;
-	return peer->opening != NULL ? peer->opening->deadline : peer->probe_at;
-}
-
 int64_t tcp__peers_timers(Tcp *tcp)
 {
 	int64_t next = INT64_MAX;
@@ -408,27 +311,12 @@ int64_t tcp__peers_timers(Tcp *tcp)
 	{
 		int64_t at;
 
-		if (!tcp__allows_grpc(tcp) && (peer->by_grpc || peer->old_at != 0))
-		{
-			leave_grpc(tcp, peer);
-			tcp__peer_grpc_down(tcp, peer->id);
-		}
 		if (!peer->wanted || !dials(tcp, peer) || peer->opening != NULL ||
 			(peer->active != NULL && !tcp__upgrade_is_due(tcp, peer)))
 			continue;
-		if (peer->by_grpc)
-		{
-			at = probe_tcp(tcp, peer);
-			next = at < next ? at : next;
-			continue;
-		}
-		if (peer->old_at != 0 && tcp->now - peer->old_at >= OLD_MS)
-			leave_grpc(tcp, peer);
-		if (peer->old_at == 0 && peer->redial_at <= tcp->now)
+		if (peer->redial_at <= tcp->now)
 			dial(tcp, peer);
-		at = peer->old_at != 0		 ? peer->old_at + OLD_MS
-			 : peer->opening != NULL ? peer->opening->deadline
-									 : peer->redial_at;
+		at = peer->opening != NULL ? peer->opening->deadline : peer->redial_at;
 		if (at < next)
 			next = at;
 	}
@@ -443,9 +331,7 @@ static void hang_up(Tcp *tcp, Peer *peer, const char *why)
 		tcp__peer_close(tcp, peer->active, why);
 	if (peer->opening != NULL)
 		tcp__peer_close(tcp, peer->opening, why);
-	if (peer->by_grpc || peer->old_at != 0)
-		leave_grpc(tcp, peer);
-	peer->by_grpc = false;
+	peer->try_legacy = false;
 	tcp->swept = false; /* poll() reports it */
 	tcp__dialer_reset(&peer->dialer);
 	peer->redial_at = peer->redial_ms = peer->dial_ms = 0;
@@ -455,7 +341,6 @@ static void hang_up(Tcp *tcp, Peer *peer, const char *why)
 NdStatus tcp__peer_set(Tcp *tcp, NdNodeId id, const char *address)
 {
 	Peer *peer = tcp__peer_find(tcp, id);
-	Transport *grpc = tcp__grpc_running(tcp);
 	bool moved;
 
 	if (peer == NULL)
@@ -473,8 +358,6 @@ NdStatus tcp__peer_set(Tcp *tcp, NdNodeId id, const char *address)
 	snprintf(peer->address, sizeof peer->address, "%s", address);
 	if (dials(tcp, peer))
 		hang_up(tcp, peer, "the node's address has changed");
-	else if (grpc != NULL)
-		(void) grpc->ops->set_peer(grpc, id, address);
 	peer->wanted = true;
 	return ND_OK;
 }
@@ -487,7 +370,6 @@ NdStatus tcp__peer_remove(Tcp *tcp, NdNodeId id)
 		return ND_NOTFOUND;
 	peer->wanted = false;
 	hang_up(tcp, peer, "the node was removed");
-	leave_grpc(tcp, peer);
 	return ND_OK;
 }
 

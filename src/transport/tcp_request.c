@@ -3,8 +3,8 @@
  *
  * A connection carries one request at a time: a message and its answer. Closing the connection
  * cancels the request. An idle connection is kept for IDLE_MS, so a node copy needs few handshakes.
- * If the other side runs a release without this protocol and the cluster allows gRPC, the request
- * is passed to gRPC. It has not been sent at that point.
+ * If the other side runs a release without this protocol and the cluster allows that, the request
+ * is retried on a legacy connection. It has not been sent at that point.
  *
  * Invariants:
  * 1. Every accepted request() gets exactly one `answer` callback, from poll().
@@ -22,17 +22,16 @@
 #define IDLE_MS 5000
 #define SERVED_IDLE_MS (2 * IDLE_MS) /* longer, so that the dialer closes first */
 #define SERVED_CONNS_MAX 256
-#define SERVED_IDS (UINT64_C(1) << 63) /* gRPC counts its requests from 1 */
 
 struct Request
 {
 	Request *next;
 	uint64_t id;
-	uint64_t grpc_id; /* not 0 once gRPC has the request */
 	int64_t deadline;
 	Dialer dialer;
 	Conn *conn;
 	bool reached_node;
+	bool legacy;
 	bool failed;
 	char why[TEXT_BYTES];
 	char address[ADDRESS_BYTES];
@@ -88,12 +87,28 @@ static Request *detach_request(Conn *c)
 	return r;
 }
 
-static void send_request(Tcp *tcp, Conn *c)
+bool tcp__request_is_legacy(const Conn *c)
 {
+	return c->request->legacy;
+}
+
+uint32_t tcp__request_bytes_max(const Conn *c)
+{
+	return c->dialled || c->is_member ? REQUEST_BYTES_MAX : IN_BYTES - LENGTH_BYTES;
+}
+
+void tcp__request_send(Tcp *tcp, Conn *c)
+{
+	Request *r = c->request;
+
 	c->state = CONN_REQUEST_OPEN;
-	c->request->reached_node = true;
-	tcp__dialer_reset(&c->request->dialer);
-	(void) tcp__conn_send(tcp, c, c->request->data, c->request->len);
+	/* A legacy request is sent before the other side has shown that it is a node. */
+	r->reached_node = r->reached_node || !r->legacy;
+	tcp__dialer_reset(&r->dialer);
+	if (c->carrier != NULL)
+		tcp__conn_hello(tcp, c); /* each request is a call of its own */
+	if (c->state != CONN_CLOSED)
+		(void) tcp__conn_send(tcp, c, r->data, r->len);
 }
 
 static Conn *find_idle_connection(Tcp *tcp, const char *address)
@@ -148,7 +163,7 @@ NdStatus tcp__request_ask(Tcp *tcp, const char *address, uint64_t id, const uint
 	if (c != NULL)
 	{
 		attach_request(c, r);
-		send_request(tcp, c);
+		tcp__request_send(tcp, c);
 	}
 	tcp__wake_at(tcp, c != NULL ? r->deadline : tcp->now); /* the timers connect */
 	return ND_OK;
@@ -162,51 +177,26 @@ void tcp__request_closed(Tcp *tcp, Conn *c, const char *why)
 	if (r == NULL)
 		return;
 	if (tcp->now >= r->deadline)
-		fail_request(tcp, r, r->reached_node ? TRANSPORT_UNANSWERED : "the connection timed out");
+		fail_request(tcp, r,
+					 r->reached_node || r->legacy ? TRANSPORT_UNANSWERED
+												  : "the connection timed out");
 	else if (connecting && r->dialer.left != NULL)
 		tcp__wake_at(tcp, tcp->now); /* try the name's next address */
 	else
-		fail_request(tcp, r, why);
+		fail_request(tcp, r, r->legacy && !r->reached_node ? NOT_A_NODE_PORT : why);
 }
 
 void tcp__request_foreign(Tcp *tcp, Conn *c, bool is_node)
 {
 	Request *r = detach_request(c);
-	Transport *grpc = tcp__grpc_start(tcp);
-	int64_t left_ms = r->deadline > tcp->now ? r->deadline - tcp->now : 1;
 
 	tcp__peer_close(tcp, c, "the peer uses a different protocol");
 	r->reached_node = is_node;
-	if (grpc != NULL && grpc->ops->request(grpc, r->address, ++tcp->last_request_id, r->data,
-										   r->len, (uint32_t) left_ms) == ND_OK)
-	{
-		r->grpc_id = tcp->last_request_id;
-		tcp__grpc_asked(tcp);
-	}
-	else
+	r->legacy = true;
+	tcp__dialer_reset(&r->dialer); /* the timers connect again */
+	if (!tcp__allows_legacy(tcp))
 		fail_request(tcp, r,
 					 is_node ? "the node runs an older version of nodedb" : NOT_A_NODE_PORT);
-}
-
-void tcp__request_grpc_answer(Tcp *tcp, uint64_t grpc_id, bool ok, const uint8_t *data, size_t len)
-{
-	Request *r = tcp->requests;
-	const char *why = NOT_A_NODE_PORT;
-
-	while (r != NULL && r->grpc_id != grpc_id)
-		r = r->next;
-	if (r == NULL)
-		return;
-	if (ok && tcp__allows_grpc(tcp))
-	{
-		finish_request(tcp, r, true, data, len);
-		return;
-	}
-	if (tcp->now >= r->deadline)
-		why = TRANSPORT_UNANSWERED;
-	else if (r->reached_node)
-		why = "the node refused the request or closed the connection";
-	finish_request(tcp, r, false, why, strlen(why));
 }
 
 static Request *find_failed_request(const Tcp *tcp)
@@ -227,7 +217,7 @@ int64_t tcp__requests_timers(Tcp *tcp)
 	{
 		int64_t at;
 
-		if (r->failed || r->grpc_id != 0)
+		if (r->failed)
 			continue;
 		if (r->conn == NULL && tcp->now >= r->deadline)
 			fail_request(tcp, r, "could not resolve the host name in time");
@@ -290,7 +280,7 @@ static void serve_request(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 		return;
 	}
 	c->state = CONN_REQUEST_OPEN;
-	c->served_id = SERVED_IDS | ++tcp->last_request_id;
+	c->served_id = ++tcp->last_request_id;
 	c->deadline = tcp->now + REQUEST_AGE_MAX_MS;
 	if (c->is_member)
 		tcp->callbacks.request(tcp->callbacks.ctx, c->served_id, data, len);
@@ -300,15 +290,11 @@ static void serve_request(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 
 NdStatus tcp__request_answer(Tcp *tcp, uint64_t id, const uint8_t *data, size_t len)
 {
-	Transport *grpc = tcp__grpc_running(tcp);
-
 	if (len > REQUEST_BYTES_MAX)
 		return ND_TOOBIG;
-	if ((id & SERVED_IDS) == 0)
-		return grpc != NULL ? grpc->ops->answer(grpc, id, data, len) : ND_NOTFOUND;
 	for (Conn *c = tcp->conns; c != NULL; c = c->next)
 	{
-		if (c->state != CONN_REQUEST_OPEN || c->served_id != id)
+		if (c->dialled || c->state != CONN_REQUEST_OPEN || c->served_id != id)
 			continue;
 		become_idle(tcp, c);
 		return tcp__conn_send(tcp, c, data, len) ? ND_OK : ND_NOMEM;
@@ -321,11 +307,10 @@ NdStatus tcp__request_answer(Tcp *tcp, uint64_t id, const uint8_t *data, size_t 
 void tcp__request_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
 {
 	char why[TEXT_BYTES];
-	char text[HELLO_TEXT_BYTES];
 	bool fits = hello_fits(&tcp->hello, theirs, true, why, sizeof why);
 
 	if (c->dialled && fits)
-		send_request(tcp, c);
+		tcp__request_send(tcp, c);
 	else if (c->dialled)
 		tcp__reject(tcp, c, why);
 	else if (!fits)
@@ -335,8 +320,7 @@ void tcp__request_greeted(Tcp *tcp, Conn *c, const Hello *theirs)
 	else
 	{
 		become_idle(tcp, c);
-		hello_write(&tcp->hello, text);
-		tcp__conn_greet(tcp, c, GREETING_HELLO, text);
+		tcp__conn_hello(tcp, c);
 	}
 }
 

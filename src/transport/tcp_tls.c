@@ -116,6 +116,8 @@ bool tcp__tls_begin(Tcp *tcp, Conn *c)
 	tcp__tls_refresh(tcp);
 	context = find_context(tcp, c->security);
 	c->ssl = context != NULL ? tls_begin(context, c->watch.fd, c->dialled) : NULL;
+	if (c->ssl != NULL && c->dialled && c->legacy)
+		return tls_ask_for_grpc(c->ssl);
 	if (c->ssl == NULL || !c->dialled || tcp->hello.node == 0)
 		return c->ssl != NULL;
 	server_name_write(tcp->hello.node, name);

@@ -56,7 +56,7 @@ bool tcp__is_joining(const Tcp *tcp)
 	return tcp->hello.node == 0 && tcp->trust.has_join_key;
 }
 
-bool tcp__allows_grpc(const Tcp *tcp)
+bool tcp__allows_legacy(const Tcp *tcp)
 {
 	return !tcp->trust.require_tls && (!tcp__is_joining(tcp) || tcp->trust.join_may_fall_back);
 }
@@ -175,7 +175,9 @@ bool tcp__check_listener(const Tcp *tcp, const Conn *c, char *why, size_t why_le
 		return false;
 	if (tcp__key_owner(tcp, c) != 0)
 		return true;
-	if (tcp__is_joining(tcp) ? c->security == SECURITY_CERTIFICATE : allows_unregistered(tcp, c))
+	if (c->legacy			   ? tcp__allows_legacy(tcp)
+		: tcp__is_joining(tcp) ? c->security == SECURITY_CERTIFICATE
+							   : allows_unregistered(tcp, c))
 		return check_name(c, c->address, why, why_len);
 	snprintf(why, why_len, "%s",
 			 tcp->trust.require_tls
@@ -278,17 +280,15 @@ void tcp__set_trust(Tcp *tcp, const TransportTrust *trust)
 		recheck_link(tcp, peer->active);
 		recheck_link(tcp, peer->opening);
 	}
-	tcp__wake_at(tcp, tcp->now); /* the timers move links to TLS and end the use of gRPC */
+	tcp__wake_at(tcp, tcp->now); /* the timers move links to TLS */
 }
 
 TransportProtection tcp__protection(const Tcp *tcp, const Peer *peer)
 {
 	const Conn *c = peer->active;
 
-	if (!peer->up_told || (c == NULL && !peer->by_grpc))
+	if (!peer->up_told || c == NULL)
 		return TRANSPORT_NOT_CONNECTED;
-	if (c == NULL)
-		return tcp->tls != NULL ? TRANSPORT_CERTIFICATE : TRANSPORT_PLAINTEXT;
 	if (c->security == SECURITY_NONE)
 		return TRANSPORT_PLAINTEXT;
 	if (c->security == SECURITY_CERTIFICATE)

@@ -27,7 +27,7 @@ bool tcp__upgrade_begin(Tcp *tcp, Conn *c)
 	Conn *old = peer->active;
 
 	if (old == NULL || old->security != SECURITY_NONE || c->security == SECURITY_NONE ||
-		old->incarnation != c->incarnation)
+		old->legacy || old->incarnation != c->incarnation)
 		return false;
 	c->state = CONN_UP;
 	c->deadline = 0;
@@ -46,7 +46,8 @@ void tcp__upgrade_finish(Tcp *tcp, Peer *peer)
 	peer->active->held = false;
 	if (peer->retiring != NULL)
 		tcp__peer_close(tcp, peer->retiring, "replaced by a TLS connection");
-	tcp__log(tcp, 1, "the connection to node %u now uses TLS", peer->id);
+	tcp__log(tcp, 1, "the connection to node %u now uses TLS%s", peer->id,
+			 peer->active->carrier != NULL ? " and gRPC" : "");
 	tcp__conn_flush(tcp, peer->active);
 }
 

@@ -97,10 +97,32 @@ static SSL_CTX *new_context(int version_min, int (*verify)(X509_STORE_CTX *, voi
 	return NULL;
 }
 
+/* The gRPC of releases before 0.6 runs TLS itself, and requires that it negotiates HTTP/2. */
+static const unsigned char http2_protocol[] = {2, 'h', '2'};
+
+static int select_http2(SSL *ssl, const unsigned char **out, unsigned char *out_len,
+						const unsigned char *offered, unsigned offered_len, void *arg)
+{
+	int result = SSL_select_next_proto((unsigned char **) out, out_len, http2_protocol,
+									   sizeof http2_protocol, offered, offered_len);
+
+	(void) ssl;
+	(void) arg;
+	return result == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_NOACK;
+}
+
+bool tls_ask_for_grpc(SSL *ssl)
+{
+	return SSL_set_alpn_protos(ssl, http2_protocol, sizeof http2_protocol) == 0 &&
+		   SSL_set_tlsext_host_name(ssl, TLS_NAME) == 1;
+}
+
 SSL_CTX *tls_context_new(const TlsFiles *files)
 {
 	SSL_CTX *context = new_context(TLS1_2_VERSION, verify_peer, files);
 
+	if (context != NULL)
+		SSL_CTX_set_alpn_select_cb(context, select_http2, NULL);
 	if (context != NULL && each_certificate(files->pem[TLS_CERT], take_own, context) &&
 		take_key(context, files->pem[TLS_KEY]) &&
 		each_certificate(files->pem[TLS_CA], take_authority, context))

@@ -129,17 +129,3 @@ bool tls_is_revoked(const char *ca_pem, X509 *certificate)
 {
 	return certificate == NULL || !passes_all_lists(ca_pem, certificate);
 }
-
-bool tls_pem_is_revoked(const char *ca_pem, const char *pem, size_t pem_len)
-{
-	X509 *certificate;
-	bool revoked;
-
-	/* gRPC asks for every request, and most clusters have no list. */
-	if (!tls_has_revocation_list(ca_pem))
-		return false;
-	certificate = pem != NULL ? parse_certificate(pem, pem_len) : NULL;
-	revoked = tls_is_revoked(ca_pem, certificate);
-	X509_free(certificate);
-	return revoked;
-}

@@ -1,6 +1,5 @@
 /*
- * tls_checks.h: checks of keys and certificates beyond those of the TLS handshake. The TCP and the
- * gRPC transport share them, so that neither accepts a peer that the other refuses.
+ * tls_checks.h: checks of keys and certificates beyond those of the TLS handshake.
  */
 #ifndef ND_TLS_CHECKS_H
 #define ND_TLS_CHECKS_H
@@ -33,6 +32,5 @@ bool tls_has_revocation_list(const char *ca_pem);
 
 /* Does a list in the CA file name this certificate? Also true if the answer cannot be found. */
 bool tls_is_revoked(const char *ca_pem, X509 *certificate);
-bool tls_pem_is_revoked(const char *ca_pem, const char *pem, size_t pem_len);
 
 #endif

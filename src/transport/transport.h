@@ -2,7 +2,7 @@
  * transport.h: bytes between nodes. One ordered, unreliable stream per pair of nodes carries frames (core/wire encodes them);
  * a frame may be lost when a stream breaks, never torn, doubled or reordered inside one stream's life. Raft above tolerates all of it anyway.
  *
- * tcp.c is what servers use; behind it stands grpc.c, for nodes of the first release and for requests. loopback.c connects nodes in one process
+ * tcp.c is what servers use; its connections carry plain frames or gRPC calls (tcp_grpc.c). loopback.c connects nodes in one process
  * for tests. All functions here are called from one thread, the driver's; callbacks run inside transport_poll() on that thread.
  *
  * Handshake, both directions, before the first frame: cluster id, node id, incarnation, wire version range, endianness.
@@ -36,11 +36,11 @@ typedef struct TransportMember
  */
 typedef struct TransportTrust
 {
-	/* Refuse plaintext, gRPC and members without a key, in both directions. Set this only if every member has a key. */
+	/* Refuse plaintext, releases before 0.6 and members without a key, in both directions. Set this only if every member has a key. */
 	bool		require_tls;
 	/*
 	 * The pre-shared key that both sides derive from the join token. A member accepts join requests with it. A transport with
-	 * self = 0 uses it for its requests, and never falls back to plaintext or gRPC.
+	 * self = 0 uses it for its requests, and never falls back to plaintext.
 	 */
 	bool		has_join_key;
 	uint8_t		join_key[TRANSPORT_JOIN_KEY_BYTES];
@@ -63,6 +63,7 @@ typedef enum TransportProtection
 typedef struct TransportLink
 {
 	TransportProtection protection;
+	bool		grpc;			/* the link is up and uses gRPC */
 	char		problem[TRANSPORT_PROBLEM_BYTES];	/* why the last attempt failed or was refused; empty while connected */
 } TransportLink;
 
@@ -96,11 +97,12 @@ typedef struct TransportConfig
 	const char *tls_ca_file;
 	bool		tls_strict;		/* TCP: creation fails, instead of warning, if the key is not private or the certificate lacks a usage */
 	uint64_t	send_queue_bytes_max;	/* per peer; above it send says ND_BUSY */
-	uint64_t	receive_queue_bytes_max;	/* not yet polled; above it the stream is not read */
 	uint32_t	keepalive_ms;
 	uint32_t	drain_ms;		/* destroy: how long frames that were taken may need to arrive; 0: 100 */
 	const char *node_key_file;	/* TCP: from transport_key_prepare(); NULL: this node has no key */
 	const char *address;		/* TCP: host:port at which the others reach this node, to check tls_cert_file's names; NULL: no check */
+	bool		grpc;			/* TCP: use gRPC with every server that also sets this */
+	const char *grpc_library;	/* TCP: a constant file name, in the directory of the caller's code; NULL: nodedb_grpc.so */
 } TransportConfig;
 
 typedef struct Transport Transport;
@@ -128,7 +130,6 @@ struct Transport
 
 /* error gets a sentence for people (address in use, unreadable certificate ...). SIGPIPE must be ignored. */
 NdStatus	transport_tcp_create(const TransportConfig *config, const TransportCallbacks *callbacks, Transport **out, char *error, size_t error_len);
-NdStatus	transport_grpc_create(const TransportConfig *config, const TransportCallbacks *callbacks, Transport **out, char *error, size_t error_len);
 
 /*
  * Load the node key in this file and return its fingerprint. With `create`, a missing file is first created durably, with mode 0600;

@@ -37,6 +37,7 @@ FAILURES = {
     "workers": "cluster 039_failing_workers.py",
     "disks": "cluster 044_disks.py",
     "certificates": "cluster 160_*",
+    "gRPC": "cluster 240_grpc.py",
     "health checks": "cluster 163_*",
     "witnesses": "cluster 166_witness.py",
     "node copies": "cluster 047_copies_servers.py",
@@ -64,8 +65,12 @@ def is_quick(name: str) -> bool:
     return _matches(name, QUICK) and not _matches(name, NOT_QUICK)
 
 
+def tests_failures(name: str) -> bool:
+    return _matches(name, tuple(FAILURES.values()))
+
+
 def is_required(name: str) -> bool:
-    return is_quick(name) or _matches(name, ALWAYS + tuple(FAILURES.values()))
+    return is_quick(name) or tests_failures(name) or _matches(name, ALWAYS)
 
 
 def obsolete_patterns(names: list[str]) -> list[str]:

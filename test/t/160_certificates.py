@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """A running cluster adds and removes company certificates one node at a time. An expired
 certificate, or a client at the node port, is reported with its cause and disturbs no other node."""
+import socket
 import subprocess
 import threading
 
@@ -60,6 +61,22 @@ def a_client_at_the_node_port_is_named_in_the_log(c: Cluster) -> None:
     psql = [BIN + "/psql", "-X", "-h", server.host, "-p", str(server.listen), "-c", "SELECT 1"]
     equal(subprocess.run(psql, capture_output=True, timeout=60).returncode, 2)
     poll("the message", lambda: "a PostgreSQL client connected to the node port" in c.log(1))
+
+
+@test
+def grpc_is_loaded_only_on_request(c: Cluster) -> None:
+    """This holds even after a gRPC client has called, as releases before 0.6 do."""
+    server = c.servers[1]
+    with socket.create_connection((server.host, server.listen), 60) as caller:
+        caller.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        poll("the refusal", lambda: "the caller uses gRPC" in c.log(1))
+    for node in c:
+        pid = c.value(node, "SELECT pid FROM pg_stat_activity "
+                            "WHERE backend_type = 'nodedb raft worker'")
+        with open("/proc/%s/maps" % pid, encoding="utf-8") as file:
+            mapped = file.read()
+        equal("nodedb_worker.so" in mapped, True)
+        equal("libgrpc" in mapped, c.value(node, "SHOW nodedb.transport") == "grpc")
 
 
 @fixture

@@ -51,6 +51,7 @@ typedef struct TestNode
 } TestNode;
 
 static TestNode nodes[NODES + 1];
+static bool use_grpc;
 static char directory[] = "/tmp/nodedb-security-XXXXXX";
 
 /* ---- callbacks ---- */
@@ -245,6 +246,7 @@ static TransportLink link_of(int i, int peer)
 	TransportLink link;
 
 	nodes[i].t->ops->link(nodes[i].t, (NdNodeId) peer, &link);
+	assert_int_equal(link.grpc, use_grpc && link.protection != TRANSPORT_NOT_CONNECTED);
 	return link;
 }
 
@@ -337,7 +339,8 @@ static int setup(void **state)
 									  .incarnation = 1,
 									  .listen = n->address,
 									  .keepalive_ms = PATIENCE_MS,
-									  .node_key_file = n->files[0]};
+									  .node_key_file = n->files[0],
+									  .grpc = use_grpc};
 	}
 	for (int i = 1; i <= NODES; i++)
 		close(fds[i]);
@@ -608,11 +611,12 @@ static void test_other_protocols_start_nothing(void **state)
 				   {"NDBT\1\0\0\0", "does not use TLS"}};
 	const size_t n_callers = sizeof callers / sizeof callers[0];
 	struct sockaddr_in to = loopback(nodes[1].port);
-	int threads = count_threads();
+	int threads;
 
 	(void) state;
 	secure(1, 1);
 	restart(1);
+	threads = count_threads();
 	for (size_t i = 0; i < 2 * n_callers; i++)
 	{
 		int fd = socket(AF_INET, SOCK_STREAM, 0);
@@ -626,7 +630,8 @@ static void test_other_protocols_start_nothing(void **state)
 	}
 	assert_in_range(nodes[1].refusals, n_callers,
 					2 * n_callers - 1); /* repetitions are not logged */
-	assert_int_equal(count_threads(), threads);
+	/* The threads of a running gRPC come and go. */
+	assert_true(use_grpc || count_threads() == threads);
 }
 
 static void test_idle_callers_do_not_keep_members_out(void **state)
@@ -747,6 +752,32 @@ static void test_a_revoked_node_cannot_fall_back_to_its_key(void **state)
 	assert_int_equal(nodes[1].ups + nodes[2].ups, 0);
 }
 
+static void write_ca_file(const char *source)
+{
+	char command[2 * PATH_BYTES];
+
+	snprintf(command, sizeof command, "cd %s && %s >live.crt", directory, source);
+	assert_int_equal(system(command), 0); /* NOLINT(cert-env33-c) */
+}
+
+/* A half-written file is ignored, and a revocation also applies to a connection that is kept open. */
+static void test_a_changed_ca_file(void **state)
+{
+	(void) state;
+	secure(1, 2);
+	secure(2, 2);
+	write_ca_file("cat ca.crt");
+	use_certificate(1, "shared", "live");
+	use_certificate(2, "ip", "ca");
+	restart(1);
+	restart(2);
+	write_ca_file("head -n 3 ca.crt");
+	ask(1, 2, NULL);
+	write_ca_file("cat revoking.crt");
+	ask(1, 2, "revoked");
+	assert_int_equal(nodes[2].requests, 1);
+}
+
 static int make_certificates(void **state)
 {
 	char command[2 * TEXT_BYTES];
@@ -783,7 +814,6 @@ int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 	const struct CMUnitTest tests[] = {
-		TEST(test_key_file),
 		TEST(test_members_exchange_frames_and_requests),
 		TEST(test_requests_of_a_copy_sender),
 		TEST(test_a_node_id_needs_its_key),
@@ -800,10 +830,16 @@ int main(void)
 		TEST(test_host_certificates),
 		TEST(test_both_sides_learn_of_an_expired_certificate),
 		TEST(test_a_revoked_node_cannot_fall_back_to_its_key),
+		TEST(test_a_changed_ca_file),
 	};
+	const struct CMUnitTest files[] = {TEST(test_key_file)};
+	int failed;
 
 	signal(SIGPIPE, SIG_IGN);
 	if (getenv("TEST_FILTER") != NULL)
 		cmocka_set_test_filter(getenv("TEST_FILTER"));
-	return cmocka_run_group_tests_name("security", tests, make_certificates, remove_certificates);
+	failed = cmocka_run_group_tests_name("files", files, make_certificates, NULL);
+	failed += cmocka_run_group_tests_name("TCP", tests, NULL, NULL);
+	use_grpc = true;
+	return failed + cmocka_run_group_tests_name("gRPC", tests, NULL, remove_certificates);
 }

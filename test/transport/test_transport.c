@@ -30,10 +30,10 @@
 #include <sys/mount.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
-#include <sys/un.h>
 #include <time.h>
 #include <unistd.h>
 
+#include "../../src/transport/tcp_http2.h"
 #include "../../src/transport/transport.h"
 
 #define PATIENCE_MS 20000
@@ -65,10 +65,8 @@ typedef struct TestNode
 	NdNodeId	reply_to_frames;	/* send each frame back */
 } TestNode;
 
-typedef NdStatus (*Create) (const TransportConfig *config, const TransportCallbacks *callbacks, Transport **out, char *error, size_t error_len);
-
 static TestNode nodes[NODES_MAX];
-static Create create[2];		/* of nodes with an even and with an odd number */
+static bool use_grpc[2];		/* of nodes with an even and with an odd number */
 static uint16_t ports[NODES_MAX];
 
 static int64_t now_ms(void)
@@ -157,8 +155,8 @@ static void on_answer(void *ctx, uint64_t id, bool ok, const uint8_t *data, size
 	(void) id;
 	n->answers++;
 	n->answer_ok = ok;
-	if (!ok && n->t->ops->link != NULL)
-		assert_true(len > 0);	/* the TCP transport names the cause */
+	if (!ok)
+		assert_true(len > 0);	/* the cause */
 	snprintf(n->answer, sizeof n->answer, "%.*s", (int) len, (const char *) data);
 }
 
@@ -179,7 +177,7 @@ static void reset_nodes(void)
 		ports[i] = free_port();
 		snprintf(nodes[i].address, sizeof nodes[i].address, "127.0.0.1:%u", ports[i]);
 		nodes[i].config = (TransportConfig) {.cluster_id = CLUSTER, .self = i + 1, .incarnation = 1, .listen = nodes[i].address,
-			.send_queue_bytes_max = 8u << 20, .receive_queue_bytes_max = 8u << 20, .keepalive_ms = 1000, .drain_ms = PATIENCE_MS};
+			.send_queue_bytes_max = 8u << 20, .grpc = use_grpc[i % 2], .keepalive_ms = 1000, .drain_ms = PATIENCE_MS};
 	}
 }
 
@@ -188,13 +186,8 @@ static void start_node(unsigned i)
 	TestNode   *n = &nodes[i];
 	TransportCallbacks callbacks = {on_frame, on_up, on_down, on_refused, on_request, on_answer, on_log, n, NULL, NULL};
 	char		error[256] = "";
-	int64_t		deadline = now_ms() + PATIENCE_MS;
-	NdStatus	status;
 
-	/* gRPC closes the port of a transport that is gone a moment later, in a thread of its own. */
-	while ((status = create[i % 2] (&n->config, &callbacks, &n->t, error, sizeof error)) == ND_IO && now_ms() < deadline)
-		sched_yield();
-	if (status != ND_OK)
+	if (transport_tcp_create(&n->config, &callbacks, &n->t, error, sizeof error) != ND_OK)
 		fail_msg("no transport: %s", error);
 }
 
@@ -242,6 +235,14 @@ static bool step(int64_t deadline)
 				fail_msg("did not come: %s", #condition); \
 	} while (0)
 
+static bool uses_grpc(unsigned i, unsigned j)
+{
+	TransportLink link;
+
+	nodes[i].t->ops->link(nodes[i].t, j + 1, &link);
+	return link.grpc;
+}
+
 static void start_pair(void)
 {
 	start_node(0);
@@ -249,6 +250,7 @@ static void start_pair(void)
 	knows(0, 1);
 	knows(1, 0);
 	WAIT_FOR(is_connected(0, 1) && is_connected(1, 0));
+	assert_int_equal(uses_grpc(0, 1) + uses_grpc(1, 0), 2 * (nodes[0].config.grpc && nodes[1].config.grpc));
 }
 
 static int setup(void **state)
@@ -341,7 +343,6 @@ static void test_busy(void **state)
 
 	(void) state;
 	nodes[0].config.send_queue_bytes_max = 1u << 20;
-	nodes[1].config.receive_queue_bytes_max = 1u << 20;
 	start_pair();
 	deadline = now_ms() + 500;
 	while (now_ms() < deadline && sent < enough)
@@ -487,7 +488,6 @@ static void test_destroy_busy(void **state)
 	int64_t		began;
 
 	(void) state;
-	nodes[1].config.receive_queue_bytes_max = 1u << 20;
 	nodes[0].config.drain_ms = 100;
 	start_pair();
 	for (uint64_t i = 0; send_number(0, 1, i, 100000) == ND_OK; i++)
@@ -523,7 +523,7 @@ static void test_port_in_use(void **state)
 	(void) state;
 	start_node(0);
 	nodes[1].config.listen = nodes[0].address;
-	assert_int_equal(create[1] (&nodes[1].config, &callbacks, &nodes[1].t, error, sizeof error), ND_IO);
+	assert_int_equal(transport_tcp_create(&nodes[1].config, &callbacks, &nodes[1].t, error, sizeof error), ND_IO);
 	assert_non_null(strstr(error, "Address already in use"));
 	nodes[1].t = NULL;
 }
@@ -572,7 +572,7 @@ static void test_signals_blocked(void **state)
 	print_message("%u threads besides the driver's, two transports\n", threads);
 }
 
-/* ---- strangers: a raw gRPC client that says what it likes ---- */
+/* ---- strangers: a raw gRPC client that says what it likes, on a legacy connection ---- */
 
 typedef struct Stranger
 {
@@ -605,13 +605,24 @@ static void stranger_read(Stranger *s)
 	assert_int_equal(grpc_call_start_batch(s->call, &op, 1, (void *) 4, NULL), GRPC_CALL_OK);
 }
 
+/* The nodes must run too, because they relay for their gRPC. */
+static grpc_event stranger_step(grpc_completion_queue *cq)
+{
+	(void) step(now_ms() + 2);
+	return grpc_completion_queue_next(cq, gpr_time_from_millis(1, GPR_TIMESPAN), NULL);
+}
+
 static void stranger_wait(Stranger *s, intptr_t tag)
 {
+	int64_t		deadline = now_ms() + PATIENCE_MS;
+
 	while (!s->came[tag])
 	{
-		grpc_event	e = grpc_completion_queue_next(s->cq, gpr_time_add(gpr_now(GPR_CLOCK_MONOTONIC), gpr_time_from_millis(PATIENCE_MS, GPR_TIMESPAN)),
-												   NULL);
+		grpc_event	e = stranger_step(s->cq);
 
+		assert_true(now_ms() < deadline);
+		if (e.type == GRPC_QUEUE_TIMEOUT)
+			continue;
 		assert_int_equal(e.type, GRPC_OP_COMPLETE);
 		s->came[(intptr_t) e.tag] = true;
 		if ((intptr_t) e.tag == 4)
@@ -619,15 +630,17 @@ static void stranger_wait(Stranger *s, intptr_t tag)
 	}
 }
 
-static void stranger_call(Stranger *s, unsigned to, const char *hello)
+/* Takes the credentials. */
+static void stranger_open(Stranger *s, unsigned to, const char *hello, grpc_channel_credentials *creds)
 {
-	grpc_channel_credentials *creds = grpc_insecure_credentials_create();
+	grpc_arg	name = {.type = GRPC_ARG_STRING, .key = GRPC_SSL_TARGET_NAME_OVERRIDE_ARG, .value.string = "nodedb"};
+	grpc_channel_args args = {1, &name};
 	grpc_metadata md = {.key = grpc_slice_from_static_string("nodedb-hello"), .value = grpc_slice_from_copied_string(hello)};
 	grpc_op		ops[2];
 
 	memset(s, 0, sizeof *s);
 	s->cq = grpc_completion_queue_create_for_next(NULL);
-	s->channel = grpc_channel_create(nodes[to].address, creds, NULL);
+	s->channel = grpc_channel_create(nodes[to].address, creds, &args);
 	s->call = grpc_channel_create_call(s->channel, NULL, GRPC_PROPAGATE_DEFAULTS, s->cq,
 									   grpc_slice_from_static_string("/nodedb.Transport/Stream"), NULL, gpr_inf_future(GPR_CLOCK_MONOTONIC), NULL);
 	grpc_metadata_array_init(&s->initial);
@@ -650,6 +663,11 @@ static void stranger_call(Stranger *s, unsigned to, const char *hello)
 	stranger_read(s);
 	grpc_slice_unref(md.value);
 	grpc_channel_credentials_release(creds);
+}
+
+static void stranger_call(Stranger *s, unsigned to, const char *hello)
+{
+	stranger_open(s, to, hello, grpc_insecure_credentials_create());
 }
 
 static void stranger_send(Stranger *s, const void *data, size_t len)
@@ -848,7 +866,7 @@ static void test_malformed_messages(void **state)
 	}			cases[] = {
 		{"\x05\0\0\0hell", 8},			/* too short */
 		{"\x05\0\0", 3},				/* not even a length */
-		{"\x01\0\0\0a\xff\xff\xff\xff", 9},	/* the second frame is enormous */
+		{"\xff\xff\xff\x7f" "a", 5},	/* enormous */
 	};
 
 	(void) state;
@@ -1070,6 +1088,26 @@ static void test_late_name(void **state)
 	assert_true(now_ms() - began < 4000);
 }
 
+/* gRPC would take this address for a URI that names a socket file. */
+static void test_host_named_unix(void **state)
+{
+	char		address[64];
+	FILE	   *file;
+
+	(void) state;
+	if (!has_own_names)
+		skip();
+	file = fopen(HOSTS, "w");
+	fputs("127.0.0.1 unix\n", file);
+	fclose(file);
+	start_node(0);
+	start_node(1);
+	knows(1, 0);
+	snprintf(address, sizeof address, "unix:%u", ports[1]);
+	assert_int_equal(nodes[0].t->ops->set_peer(nodes[0].t, 2, address), ND_OK);
+	WAIT_FOR(uses_grpc(0, 1));
+}
+
 /* ---- garbage on the port ---- */
 
 static int raw_connect(unsigned to)
@@ -1264,6 +1302,16 @@ static void make_certificate(const char *name, const char *ca, const char *cn)
 	assert_int_equal(system(command), 0);
 }
 
+static void make_named_certificate(const char *name, const char *alternative_name)
+{
+	char		command[512];
+
+	snprintf(command, sizeof command, "cd %s && echo subjectAltName=%s > names && cp mailserver.key %s.key && "
+			 "openssl x509 -req -in mailserver.csr -CA ca.crt -CAkey ca.key -days 30 -extfile names -out %s.crt 2>/dev/null",
+			 tls_dir, alternative_name, name, name);
+	assert_int_equal(system(command), 0);
+}
+
 static void make_ca(const char *name)
 {
 	char		command[512];
@@ -1287,6 +1335,9 @@ static int tls_group_setup(void **state)
 	make_certificate("mailserver", "ca", "mailserver");
 	make_certificate("foreign", "otherca", "nodedb");
 	make_certificate("webserver", "ca", "nodedb");
+	make_named_certificate("uri", "URI:nodedb");
+	make_named_certificate("capitals", "DNS:NodeDB");
+	make_named_certificate("host", "IP:127.0.0.1");
 	snprintf(command, sizeof command, "cd %s && echo subjectAltName=DNS:www.example.com > names && "
 			 "openssl x509 -req -in webserver.csr -CA ca.crt -CAkey ca.key -CAcreateserial -days 30 -extfile names -out webserver.crt 2>/dev/null", tls_dir);
 	return system(command);
@@ -1369,6 +1420,7 @@ static void test_tls_outsiders(void **state)
 	tls_outsider("foreign", "ca");
 	tls_outsider("mailserver", "ca");
 	tls_outsider("webserver", "ca");	/* for other names, whatever its common name says */
+	tls_outsider("uri", "ca");
 }
 
 static void put_live(const char *name, const char *ca)
@@ -1427,13 +1479,13 @@ static void test_tls_files(void **state)
 	(void) state;
 	use_certificate(0, "good", "ca");
 	nodes[0].config.tls_key_file = NULL;
-	assert_int_equal(create[0] (&nodes[0].config, &callbacks, &t, error, sizeof error), ND_INVALID);
+	assert_int_equal(transport_tcp_create(&nodes[0].config, &callbacks, &t, error, sizeof error), ND_INVALID);
 	assert_non_null(strstr(error, "all three files"));
 	use_certificate(0, "nosuch", "ca");
-	assert_int_equal(create[0] (&nodes[0].config, &callbacks, &t, error, sizeof error), ND_INVALID);
+	assert_int_equal(transport_tcp_create(&nodes[0].config, &callbacks, &t, error, sizeof error), ND_INVALID);
 	assert_non_null(strstr(error, "nosuch.crt\": No such file"));
 	nodes[0].config.tls_cert_file = "/proc/self/status";
-	assert_int_equal(create[0] (&nodes[0].config, &callbacks, &t, error, sizeof error), ND_INVALID);
+	assert_int_equal(transport_tcp_create(&nodes[0].config, &callbacks, &t, error, sizeof error), ND_INVALID);
 	assert_non_null(strstr(error, "is not a PEM file"));
 }
 
@@ -1559,47 +1611,270 @@ static void test_tcp_one_side_tls(void **state)
 	assert_int_equal(nodes[0].ups + nodes[1].ups, 0);
 }
 
-/* What was sent right before an orderly end still arrives. (test_restart would need a second thread here: one side of the pair passes on what the other sends.) */
+/* What was sent right before a node is removed still arrives. */
 static void test_last_words(void **state)
 {
 	(void) state;
 	start_pair();
 	for (uint64_t i = 0; i < 10; i++)
 		assert_int_equal(send_number(1, 0, i, 100), ND_OK);
-	stop_node(1);
+	assert_int_equal(nodes[1].t->ops->remove_peer(nodes[1].t, 1), ND_OK);
 	WAIT_FOR(nodes[0].downs == 1);
 	assert_int_equal(nodes[0].frames, 10);
 	assert_int_equal(nodes[0].out_of_order, 0);
 }
 
-/* A node of the first release is replaced by a new one, and the other way round, while the other side stays. */
-static void test_upgraded(void **state)
+/* Each side turns gRPC off and on again, while the other side stays. */
+static void test_switched(void **state)
 {
-	Create		was[2] = {create[0], create[1]};
+	(void) state;
+	start_pair();
+	for (unsigned round = 0; round < 4; round++)
+	{
+		unsigned	changed = round / 2;
+
+		stop_node(changed);
+		WAIT_FOR(!is_connected(1 - changed, changed));
+		nodes[changed].config.grpc = round % 2;
+		start_node(changed);
+		knows(changed, 1 - changed);
+		WAIT_FOR(is_connected(0, 1) && is_connected(1, 0));
+		assert_int_equal(uses_grpc(0, 1) + uses_grpc(1, 0), 2 * (round % 2));
+		assert_int_equal(send_number(0, 1, round, 100), ND_OK);
+		assert_int_equal(send_number(1, 0, round, 100), ND_OK);
+		WAIT_FOR(nodes[0].frames == round + 1 && nodes[1].frames == round + 1);
+	}
+}
+
+/* ---- gRPC's contracts ---- */
+
+static void test_missing_library(void **state)
+{
+	TransportCallbacks callbacks = {.ctx = &nodes[0]};
+	char		error[512] = "";
+	uint8_t		answer[8];
+	int			fd;
 
 	(void) state;
-	for (unsigned changed = 0; changed < 2; changed++)
-	{
-		start_pair();
-		for (unsigned round = 0; round < 2; round++)
-		{
-			uint32_t	downs = nodes[1 - changed].downs;
+	nodes[0].config.grpc_library = "missing_grpc.so";
+	assert_int_equal(transport_tcp_create(&nodes[0].config, &callbacks, &nodes[0].t, error, sizeof error), ND_INVALID);
+	assert_non_null(strstr(error, "could not load the gRPC transport"));
+	assert_non_null(strstr(error, "missing_grpc.so: cannot open"));
+	/* A node that does not ask for gRPC starts, and names the cause when an old release calls. */
+	nodes[0].config.grpc = false;
+	start_node(0);
+	fd = raw_connect(0);
+	raw_send(fd, "PRI * HT", 8);
+	assert_int_equal(raw_answer(fd, answer, sizeof answer), 0);
+	close(fd);
+	assert_non_null(strstr(nodes[0].refusal, "missing_grpc.so: cannot open"));
+}
 
-			stop_node(changed);
-			WAIT_FOR(nodes[1 - changed].downs == downs + 1);
-			create[changed] = create[changed] == transport_tcp_create ? transport_grpc_create : transport_tcp_create;
-			start_node(changed);
-			knows(changed, 1 - changed);
-			WAIT_FOR(is_connected(0, 1) && is_connected(1, 0));
-			assert_int_equal(send_number(0, 1, nodes[1].next_number, 100), ND_OK);
-			assert_int_equal(send_number(1, 0, nodes[0].next_number, 100), ND_OK);
-			WAIT_FOR(nodes[0].frames == round + 1 && nodes[1].frames == round + 1);
+/* gRPC is neither shut down nor configured through the environment. */
+static void test_process_state(void **state)
+{
+	(void) state;
+	unsetenv("GRPC_POLL_STRATEGY");
+	unsetenv("GRPC_EXPERIMENTS");
+	start_pair();
+	stop_node(0);
+	stop_node(1);
+	assert_true(grpc_is_initialized());
+	assert_null(getenv("GRPC_POLL_STRATEGY"));
+	assert_null(getenv("GRPC_EXPERIMENTS"));
+}
+
+#define DATA(length, flags, stream) "\0\0" length "\0" flags "\0\0\0" stream
+
+static void test_http2_sizes(void **state)
+{
+#define CASE(bytes, is_stream, messages) {bytes, sizeof bytes - 1, is_stream, messages}
+	static const struct
+	{
+		const char *data;
+		size_t		len;
+		bool		is_stream;
+		int			messages;	/* -1: refused */
+	}			cases[] = {
+		CASE(DATA("\x0c", "\0", "\1") "\0\0\0\0\2ab" "\0\0\0\0\0", true, 2),
+		CASE(DATA("\x0c", "\0", "\1") "\0\0\0\0\2ab" "\0\0\0\0\0", false, -1),
+		/* a prefix in two frames, with a frame of another type between them */
+		CASE(DATA("\2", "\0", "\1") "\0\0" "\0\0\1\6\0\0\0\0\0\xff" DATA("\4", "\0", "\1") "\0\0\1a", false, 1),
+		CASE(DATA("\5", "\0", "\1") "\0\0\0\1\0", true, 0),	/* the limit */
+		CASE(DATA("\5", "\0", "\1") "\0\0\0\1\1", true, -1),
+		CASE(DATA("\5", "\0", "\1") "\0\1\0\0\0", true, -1),
+		CASE(DATA("\5", "\0", "\1") "\1\0\0\0\0", true, -1),	/* compressed */
+		CASE(DATA("\5", "\x08", "\1"), true, -1),	/* padded */
+		CASE(DATA("\5", "\0", "\1") "\0\0\0\0\1" DATA("\1", "\0", "\3"), true, -1),	/* interleaved */
+		CASE("\0\0\1\x09\0\0\0\0\1", true, -1),	/* continued headers */
+		CASE("\0\x40\1\1\0\0\0\0\1", true, -1),	/* long headers */
+	};
+
+	(void) state;
+	for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++)
+		for (size_t cut = 0; cut < cases[i].len; cut++)
+		{
+			const uint8_t *data = (const uint8_t *) cases[i].data;
+			Http2Scanner s = http2_scanner(true);
+			bool		good = http2_scan(&s, data, cut, 256, cases[i].is_stream) &&
+				http2_scan(&s, data + cut, cases[i].len - cut, 256, cases[i].is_stream);
+
+			assert_int_equal(good ? (int) s.messages : -1, cases[i].messages);
 		}
-		stop_node(0);
-		stop_node(1);
-		reset_nodes();
-		memcpy(create, was, sizeof was);
+}
+
+/* The announcement of a 128 MB request is enough for its refusal. */
+static void test_size_is_checked_first(void **state)
+{
+	static const char start[] = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" "\0\0\0\4\0\0\0\0\0" DATA("\5", "\0", "\1") "\0\x08\0\0\0";
+	int			fd;
+
+	(void) state;
+	start_node(1);
+	fd = raw_connect(1);
+	raw_send(fd, start, sizeof start - 1);
+	WAIT_FOR(strstr(nodes[1].refusal, "too long") != NULL);
+	close(fd);
+}
+
+/* ---- old releases, whose gRPC has its own sockets and TLS ---- */
+
+static const char *pem_of(const char *name, const char *suffix)
+{
+	static char texts[3][8192];
+	static unsigned next;
+	char	   *text = texts[next++ % 3];
+	FILE	   *file;
+
+	snprintf(text, sizeof texts[0], "%s/%s.%s", tls_dir, name, suffix);
+	file = fopen(text, "r");
+	assert_non_null(file);
+	text[fread(text, 1, sizeof texts[0] - 1, file)] = '\0';
+	fclose(file);
+	return text;
+}
+
+/* The names in a caller's certificate are checked as on any other connection. */
+static void test_old_callers_with_certificates(void **state)
+{
+	static const char *const names[] = {"good", "capitals", "host", "uri", "foreign"};
+
+	(void) state;
+	use_certificate(1, "good", "ca");
+	start_node(1);
+	knows(1, 0);
+	for (uint32_t i = 0; i < 5; i++)
+	{
+		grpc_ssl_pem_key_cert_pair pair = {pem_of(names[i], "key"), pem_of(names[i], "crt")};
+		Stranger	s;
+
+		stranger_open(&s, 1, "1 1234abcd5678ef00 1 1 1 1 l",
+					  grpc_ssl_credentials_create(pem_of("ca", "crt"), &pair, NULL, NULL));
+		if (i < 3)
+		{
+			stranger_send(&s, "\x05\0\0\0hello", 9);
+			WAIT_FOR(nodes[1].frames == i + 1);
+		}
+		else
+			WAIT_FOR(strstr(nodes[1].refusal, i == 3 ? "issued neither for" : "not accepted") != NULL);
+		stranger_end(&s, true);
 	}
+	assert_int_equal(nodes[1].ups, 3);
+}
+
+/* Node 1 as a gRPC server that answers each call's greeting, and each request with "yes". It sends no signs of life. */
+static struct
+{
+	grpc_completion_queue *cq;
+	grpc_server *server;
+	grpc_call  *calls[4];
+	unsigned	n_calls;
+	grpc_call_details details;
+	grpc_metadata_array metadata;
+}			old;
+
+static void old_accept(void)
+{
+	grpc_call_details_init(&old.details);
+	grpc_metadata_array_init(&old.metadata);
+	assert_in_range(old.n_calls, 0, 3);
+	grpc_server_request_call(old.server, &old.calls[old.n_calls], &old.details, &old.metadata, old.cq, old.cq, &old);
+}
+
+static void old_step(void)
+{
+	grpc_event	e = stranger_step(old.cq);
+	grpc_metadata md = {.key = grpc_slice_from_static_string("nodedb-hello"), .value = grpc_slice_from_static_string("1 1234abcd5678ef00 2 1 1 1 l")};
+	grpc_slice	yes = grpc_slice_from_static_string("yes");
+	grpc_op		ops[3] = {{.op = GRPC_OP_SEND_INITIAL_METADATA}, {.op = GRPC_OP_SEND_MESSAGE}, {.op = GRPC_OP_SEND_STATUS_FROM_SERVER}};
+	bool		request;
+
+	if (e.type != GRPC_OP_COMPLETE || e.tag != &old)
+		return;
+	request = grpc_slice_str_cmp(old.details.method, "/nodedb.Transport/Request") == 0;
+	ops[0].data.send_initial_metadata.count = !request;
+	ops[0].data.send_initial_metadata.metadata = &md;
+	ops[1].data.send_message.send_message = grpc_raw_byte_buffer_create(&yes, 1);
+	assert_int_equal(grpc_call_start_batch(old.calls[old.n_calls++], ops, request ? 3 : 1, NULL, NULL), GRPC_CALL_OK);
+	grpc_byte_buffer_destroy(ops[1].data.send_message.send_message);
+	old_accept();
+}
+
+#define OLD_WAIT_FOR(condition) \
+	for (int64_t deadline_ = now_ms() + PATIENCE_MS; !(condition); old_step()) \
+		assert_true(now_ms() < deadline_)
+
+static void call_old_node(grpc_server_credentials *credentials)
+{
+	int64_t		began;
+
+	memset(&old, 0, sizeof old);
+	old.cq = grpc_completion_queue_create_for_next(NULL);
+	old.server = grpc_server_create(NULL, NULL);
+	grpc_server_register_completion_queue(old.server, old.cq, NULL);
+	assert_int_equal(grpc_server_add_http2_port(old.server, nodes[1].address, credentials), ports[1]);
+	grpc_server_credentials_release(credentials);
+	grpc_server_start(old.server);
+	old_accept();
+	start_node(0);
+	for (uint32_t i = 1; i <= 2; i++)
+	{
+		assert_int_equal(ask(0, 1, "hello", PATIENCE_MS), ND_OK);
+		OLD_WAIT_FOR(nodes[0].answers == i);
+		assert_string_equal(nodes[0].answer, "yes");
+	}
+	knows(0, 1);
+	OLD_WAIT_FOR(uses_grpc(0, 1));
+	began = now_ms();
+	OLD_WAIT_FOR(nodes[0].config.tls_ca_file != NULL || now_ms() - began > 2500);
+	assert_int_equal(nodes[0].downs, 0);
+	for (unsigned i = 0; i < old.n_calls; i++)
+		grpc_call_unref(old.calls[i]);
+	grpc_server_shutdown_and_notify(old.server, old.cq, &old.server);
+	grpc_server_cancel_all_calls(old.server);
+	while (stranger_step(old.cq).tag != &old.server)
+		;
+	grpc_server_destroy(old.server);
+	/* The node is upgraded. */
+	start_node(1);
+	knows(1, 0);
+	WAIT_FOR(is_connected(0, 1) && is_connected(1, 0) && !uses_grpc(0, 1));
+}
+
+static void test_old_listener(void **state)
+{
+	(void) state;
+	call_old_node(grpc_insecure_server_credentials_create());
+}
+
+static void test_old_listener_with_certificates(void **state)
+{
+	grpc_ssl_pem_key_cert_pair pair = {pem_of("good", "key"), pem_of("good", "crt")};
+
+	(void) state;
+	use_certificate(0, "good", "ca");
+	use_certificate(1, "good", "ca");
+	call_old_node(grpc_ssl_server_credentials_create(pem_of("ca", "crt"), &pair, 1, 1, NULL));
 }
 
 /* ---- revoked certificates ---- */
@@ -1648,13 +1923,13 @@ static void test_tls_revoked(void **state)
 	WAIT_FOR(is_connected(0, 1) && is_connected(1, 0));
 
 	use_certificate(3, "good", "cutca");
-	assert_int_equal(create[1] (&nodes[3].config, &callbacks, &nodes[3].t, error, sizeof error), ND_INVALID);
+	assert_int_equal(transport_tcp_create(&nodes[3].config, &callbacks, &nodes[3].t, error, sizeof error), ND_INVALID);
 	assert_non_null(strstr(error, "malformed certificate revocation list"));
 }
 
 /* ---- callers that stay silent, and a port that cannot accept ---- */
 
-/* The number of this process's sockets that are connected to this local TCP port, or with port 0 to gRPC's local socket. */
+/* The number of this process's sockets that are connected to this local TCP port. */
 static unsigned sockets_connected_to(uint16_t port)
 {
 	unsigned	n = 0;
@@ -1665,16 +1940,12 @@ static unsigned sockets_connected_to(uint16_t port)
 		{
 			struct sockaddr any;
 			struct sockaddr_in in;
-			struct sockaddr_un un;
 		}			peer = {0};
 		socklen_t	len = sizeof peer;
 
 		if (getpeername(fd, &peer.any, &len) != 0)
 			continue;
-		if (port != 0)
-			n += peer.any.sa_family == AF_INET && ntohs(peer.in.sin_port) == port;
-		else
-			n += peer.any.sa_family == AF_UNIX && strncmp(peer.un.sun_path + 1, "nodedb-", 7) == 0;
+		n += peer.any.sa_family == AF_INET && ntohs(peer.in.sin_port) == port;
 	}
 	return n;
 }
@@ -1754,7 +2025,7 @@ static void test_removed_node_is_refused(void **state)
 	assert_int_equal(send_number(0, 1, 0, 8), ND_NOTFOUND);
 }
 
-/* A proxy accepts and hangs up while its node is down, until the dialler tries gRPC. The pair must end up on TCP all the same. */
+/* A proxy accepts and hangs up while its node is down, and the dialler must not take it for an old release. */
 static void test_proxy_that_hangs_up(void **state)
 {
 	int			proxy = line_listen(ports[1]);
@@ -1764,7 +2035,7 @@ static void test_proxy_that_hangs_up(void **state)
 	(void) state;
 	start_node(0);
 	knows(0, 1);
-	while (memcmp(start, "PRI ", 4) != 0)
+	for (unsigned attempts = 0; attempts < 4;)
 	{
 		struct pollfd waiting = {.fd = proxy, .events = POLLIN};
 		int			caller;
@@ -1776,12 +2047,14 @@ static void test_proxy_that_hangs_up(void **state)
 		caller = accept(proxy, NULL, NULL);
 		while (recv(caller, start, 4, MSG_DONTWAIT) < 0 && errno == EAGAIN)
 			(void) step(now_ms() + 10);
+		assert_memory_equal(start, PREAMBLE, 4);
+		attempts++;
 		close(caller);
 	}
 	close(proxy);
 	start_node(1);
 	knows(1, 0);
-	WAIT_FOR(is_connected(0, 1) && is_connected(1, 0) && sockets_connected_to(0) == 0);
+	WAIT_FOR(is_connected(0, 1) && is_connected(1, 0) && !uses_grpc(0, 1));
 	assert_int_equal(send_number(0, 1, 0, 8), ND_OK);
 	WAIT_FOR(nodes[1].frames == 1);
 }
@@ -1805,49 +2078,48 @@ int main(void)
 		TEST(test_tls_outsiders), \
 		TEST(test_tls_renewed), \
 		TEST(test_tls_revoked), \
-		TEST(test_tls_files)
+		TEST(test_frames_in_order), \
+		TEST(test_busy), \
+		TEST(test_round_trips), \
+		TEST(test_throughput), \
+		TEST(test_destroy_busy), \
+		TEST(test_dead_line), \
+		TEST(test_last_words), \
+		TEST(test_removed_node_is_refused)
 	const struct CMUnitTest grpc[] = {
+		TEST(test_process_state),
 		BOTH,
-		TEST(test_busy),
-		TEST(test_destroy_busy),
 		TEST(test_signals_blocked),
-		TEST(test_greetings_refused),
-		TEST(test_newer_stream_replaces),
-		TEST(test_copy_of_a_live_node),
-		TEST(test_malformed_messages),
+		TEST(test_switched),
+		TEST(test_missing_library),
+		TEST(test_host_named_unix),
+		TEST(test_http2_sizes),
 	};
 	const struct CMUnitTest tcp[] = {
 		BOTH,
-		TEST(test_frames_in_order),
-		TEST(test_busy),
-		TEST(test_round_trips),
-		TEST(test_throughput),
+		TEST(test_tls_files),
 		TEST(test_not_connected),
-		TEST(test_destroy_busy),
 		TEST(test_moved),
 		TEST(test_port_in_use),
 		TEST(test_slow_line),
 		TEST(test_long_frame),
-		TEST(test_dead_line),
 		TEST(test_late_name),
 		TEST(test_tcp_strangers),
 		TEST(test_tcp_malformed),
 		TEST(test_tcp_one_side_tls),
 		TEST(test_silent_callers),
 		TEST(test_no_descriptors),
-		TEST(test_removed_node_is_refused),
 		TEST(test_proxy_that_hangs_up),
 	};
-	const struct CMUnitTest mixed[] = {
-		TEST(test_large_and_too_large),
-		TEST(test_last_words),
-		TEST(test_three_nodes_and_removal),
-		TEST(test_lower_incarnation),
-		TEST(test_request),
-		TEST(test_tls),
-		TEST(test_tls_outsiders),
-		TEST(test_tls_renewed),
-		TEST(test_upgraded),
+	const struct CMUnitTest legacy[] = {
+		TEST(test_greetings_refused),
+		TEST(test_newer_stream_replaces),
+		TEST(test_copy_of_a_live_node),
+		TEST(test_malformed_messages),
+		TEST(test_size_is_checked_first),
+		TEST(test_old_callers_with_certificates),
+		TEST(test_old_listener),
+		TEST(test_old_listener_with_certificates),
 	};
 	int			failed = 0;
 
@@ -1855,14 +2127,11 @@ int main(void)
 	if (getenv("TEST_FILTER") != NULL)
 		cmocka_set_test_filter(getenv("TEST_FILTER"));
 	has_own_names = own_names();
-	create[0] = create[1] = transport_tcp_create;
 	failed += cmocka_run_group_tests_name("TCP", tcp, tls_group_setup, NULL);
-	create[0] = transport_grpc_create;
-	failed += cmocka_run_group_tests_name("gRPC calls TCP", mixed, NULL, NULL);
-	create[0] = transport_tcp_create;
-	create[1] = transport_grpc_create;
-	failed += cmocka_run_group_tests_name("TCP calls gRPC", mixed, NULL, NULL);
-	create[0] = transport_grpc_create;
-	failed += cmocka_run_group_tests_name("gRPC", grpc, NULL, tls_group_teardown);
+	use_grpc[0] = use_grpc[1] = true;
+	failed += cmocka_run_group_tests_name("gRPC", grpc, NULL, NULL);
+	use_grpc[0] = use_grpc[1] = false;
+	grpc_init();
+	failed += cmocka_run_group_tests_name("legacy", legacy, NULL, tls_group_teardown);
 	return failed;
 }

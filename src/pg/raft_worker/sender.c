@@ -286,7 +286,7 @@ static void connect_to_receiver(void)
 							  .tls_key_file = nodedb_tls_key_file[0] ? nodedb_tls_key_file : NULL,
 							  .tls_ca_file = nodedb_tls_ca_file[0] ? nodedb_tls_ca_file : NULL,
 							  .send_queue_bytes_max = 16 << 20,
-							  .receive_queue_bytes_max = 16 << 20,
+							  .grpc = nodedb_transport == TRANSPORT_GRPC,
 							  .keepalive_ms = 1000,
 							  .node_key_file = node_keys_path()};
 	TransportCallbacks callbacks = {.answer = on_answer, .refused = on_refused, .log = on_log};

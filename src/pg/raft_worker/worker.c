@@ -155,7 +155,7 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 	config.tls_ca_file = none_if_empty(nodedb_tls_ca_file);
 	config.tls_strict = is_new_member;
 	config.send_queue_bytes_max = 64 << 20;
-	config.receive_queue_bytes_max = 64 << 20;
+	config.grpc = nodedb_transport == TRANSPORT_GRPC;
 	config.keepalive_ms = 1000;
 	keys_configure(&config);
 	memset(&callbacks, 0, sizeof(callbacks));
@@ -173,7 +173,7 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 		ereport(ERROR,
 				(errcode(nodedb_sqlstate(status)),
 				 errmsg("could not open the node port: %s", error[0] ? error : nd_status_text(status)),
-				 errhint("Check nodedb.listen and the nodedb.tls_* settings.")));
+				 errhint("Check nodedb.listen, nodedb.transport and the nodedb.tls_* settings.")));
 	rw.transport_number++;
 	return t;
 }
