@@ -256,6 +256,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_expand_generated(expression, rel) (expression) /* virtual columns */
 #define PG_PARTITIONED_TABLES_HAVE_INVALID_KEYS false
 #define PG_ONCE , bool once /* a parameter of ExecutorRun() */
+#define PG_ONCE_VALUE once
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count, once)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \
 	index_beginscan(rel, index, snapshot, n_keys, 0)
@@ -294,6 +295,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_expand_generated(expression, rel) expand_generated_columns_in_expr(expression, rel, 1)
 #define PG_PARTITIONED_TABLES_HAVE_INVALID_KEYS true
 #define PG_ONCE
+#define PG_ONCE_VALUE true
 #define pg_executor_run(run, query, direction, count, once) (run)(query, direction, count)
 #define pg_index_beginscan(rel, index, snapshot, n_keys) \
 	index_beginscan(rel, index, snapshot, NULL, n_keys, 0)

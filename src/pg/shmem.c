@@ -18,11 +18,8 @@ NodedbPart *nodedb_parts = NULL;
 NodedbGroup *nodedb_groups = NULL;
 NodedbBulk *nodedb_bulks = NULL;
 
-static shmem_request_hook_type prev_shmem_request = NULL;
-static shmem_startup_hook_type prev_shmem_startup = NULL;
 static NodedbSlot *my_slot = NULL;
 static const ShmemModule *modules = NULL;
-static void (*when_loaded) (void) = NULL;
 
 extern int	nodedb_max_groups;
 
@@ -41,11 +38,9 @@ shared_size(void)
 	return size;
 }
 
-static void
-shmem_request(void)
+void
+nodedb_shmem_request(void)
 {
-	if (prev_shmem_request)
-		prev_shmem_request();
 	RequestAddinShmemSpace(shared_size());
 	RequestNamedLWLockTranche("nodedb", 2);
 	for (const ShmemModule *m = modules; m->size != NULL; m++)
@@ -57,14 +52,11 @@ shmem_request(void)
 	}
 }
 
-static void
-shmem_startup(void)
+void
+nodedb_shmem_startup(void)
 {
 	bool		found;
 	char	   *p;
-
-	if (prev_shmem_startup)
-		prev_shmem_startup();
 
 	LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
 	p = ShmemInitStruct("nodedb", shared_size(), &found);
@@ -158,20 +150,12 @@ shmem_startup(void)
 	}
 	LWLockRelease(AddinShmemInitLock);
 	wait_name_events();
-	if (when_loaded != NULL)	/* shared memory is made anew when a backend has crashed; hooks stay */
-		when_loaded();
-	when_loaded = NULL;
 }
 
 void
-nodedb_shmem_init(const ShmemModule *all_modules, void (*all_loaded) (void))
+nodedb_shmem_init(const ShmemModule *all_modules)
 {
 	modules = all_modules;
-	when_loaded = all_loaded;
-	prev_shmem_request = shmem_request_hook;
-	shmem_request_hook = shmem_request;
-	prev_shmem_startup = shmem_startup_hook;
-	shmem_startup_hook = shmem_startup;
 }
 
 NodedbSlot *

@@ -345,8 +345,11 @@ typedef struct ShmemModule
 	const char *lock;			/* a tranche of one lock; NULL: none */
 } ShmemModule;
 
-/* _PG_init. when_loaded: called once, when shared memory is there and all libraries are loaded. The modules end with one without size. */
-extern void nodedb_shmem_init(const ShmemModule *modules, void (*when_loaded) (void));
+/* For _PG_init(). The modules end with one without size. */
+extern void nodedb_shmem_init(const ShmemModule *modules);
+/* For hooks.c. */
+extern void nodedb_shmem_request(void);
+extern void nodedb_shmem_startup(void);
 
 /* This backend's slot, claimed at first use; never NULL once shared memory is there. */
 extern NodedbSlot *nodedb_my_slot(void);

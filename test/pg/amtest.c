@@ -30,6 +30,7 @@
 #include "session/session.h"
 #include "state/member/node_properties.h"
 #include "shmem.h"
+#include "transaction_end.h"
 #include "storage/fd.h"
 #include "storage/lmgr.h"
 #include "apply/apply.h"
@@ -372,6 +373,8 @@ static void append_body(void)
 
 static void transaction_event(XactEvent event, void *arg)
 {
+	direct_heap_at_xact(event);
+	value_tokens_at_xact(event);
 	if (event == XACT_EVENT_PRE_COMMIT && writeset_has_ops() && log_path != NULL && log_path[0] != '\0')
 	{
 		if (before_write_calls == 0)
@@ -387,6 +390,8 @@ static void transaction_event(XactEvent event, void *arg)
 
 static void subtransaction_event(SubXactEvent event, SubTransactionId self, SubTransactionId parent, void *arg)
 {
+	value_names_at_subxact(event, self);
+	direct_heap_at_subxact(event);
 	writeset_subxact(event);
 }
 

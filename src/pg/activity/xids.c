@@ -15,10 +15,11 @@
  * 2. A session gets each warning and each notice only once.
  * 3. nodedb's own queries and replayed commands are not checked.
  */
-#include "xids.h"
+#include "nodedb.h"
 
 #include "xid_sources.h"
 
+#include "hooks.h"
 #include "state/member/databases.h"
 #include "shmem.h"
 #include "util/process_mode.h"
@@ -27,7 +28,6 @@
 #include "access/sysattr.h"
 #include "catalog/pg_type_d.h"
 #include "nodes/nodeFuncs.h"
-#include "optimizer/planner.h"
 #include "parser/parsetree.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
@@ -43,7 +43,6 @@ typedef enum Finding
 	FINDINGS
 } Finding;
 
-static planner_hook_type previous_planner;
 static bool reported[FINDINGS];
 
 /* ---- messages ---- */
@@ -216,7 +215,7 @@ static bool mentions_xid(Node *node, void *context)
 	return expression_tree_walker(node, mentions_xid, context);
 }
 
-static PlannedStmt *plan_query(Query *query, const char *source, int options, ParamListInfo params)
+PlannedStmt *xids_plan(Query *query, PlannerCall *call)
 {
 	if (!apply_active && databases_current_is_replicated() && mentions_xid((Node *) query, NULL) &&
 		!rights_are_nodedbs())
@@ -225,12 +224,5 @@ static PlannedStmt *plan_query(Query *query, const char *source, int options, Pa
 		if (nodedb_scope == SCOPE_SERVER)
 			check_returned_values(query);
 	}
-	return (previous_planner != NULL ? previous_planner : standard_planner)(query, source, options,
-																			params);
-}
-
-void xids_init(void)
-{
-	previous_planner = planner_hook;
-	planner_hook = plan_query;
+	return planner_next(query, call);
 }

@@ -15,12 +15,13 @@
  */
 #include "advisory_internal.h"
 
+#include "hooks.h"
 #include "session/commit.h"
+#include "transaction_end.h"
 #include "util/hash_table.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
-#include "tcop/utility.h"
 
 typedef struct HeldKey
 {
@@ -37,7 +38,6 @@ typedef struct Held
 } Held;
 
 static HTAB *all = NULL;
-static ProcessUtility_hook_type prev_utility = NULL;
 
 LOCKTAG held_tag(EntryKey lock)
 {
@@ -315,8 +315,7 @@ static bool has_transaction_locks(void)
 	return any;
 }
 
-static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							 void *arg)
+void advisory_at_subxact(SubXactEvent event)
 {
 	int level = GetCurrentTransactionNestLevel();
 
@@ -331,15 +330,12 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 
 /* ---- DISCARD ALL ---- */
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void advisory_utility(UtilityCall *call)
 {
-	bool discards = IsA(pstmt->utilityStmt, DiscardStmt) &&
-					((DiscardStmt *) pstmt->utilityStmt)->target == DISCARD_ALL;
+	bool discards = IsA(call->pstmt->utilityStmt, DiscardStmt) &&
+					((DiscardStmt *) call->pstmt->utilityStmt)->target == DISCARD_ALL;
 
-	(prev_utility ? prev_utility : standard_ProcessUtility)(pstmt, source, read_only_tree, context,
-															params, env, dest, qc);
+	utility_next(call);
 	if (discards)
 		release_session_locks();
 }
@@ -353,7 +349,4 @@ void advisory_init(void)
 									  .of_transaction = has_transaction_locks};
 
 	commit_locks = &locks;
-	RegisterSubXactCallback(subxact_callback, NULL);
-	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 }

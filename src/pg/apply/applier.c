@@ -52,6 +52,7 @@
 #include "stop_event.h"
 #include "state/commit/turnstile.h"
 #include "visits.h"
+#include "transaction_end.h"
 #include "wait.h"
 #include "apply.h"
 #include "apply_fit.h"
@@ -281,7 +282,7 @@ static void forget_batch(void)
 	batch.n = 0;
 }
 
-static void xact_callback(XactEvent event, void *arg)
+void applier_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_COMMIT && batch.n > 0)
 	{
@@ -295,7 +296,7 @@ static void xact_callback(XactEvent event, void *arg)
 		notifications_publish();
 		nodedb_advance(first, n);
 	}
-	else if (event == XACT_EVENT_ABORT)
+	else if (event == XACT_EVENT_ABORT && my_database_name != NULL) /* only in an applier */
 	{
 		notifications_forget();
 		visits_note_abort();
@@ -782,7 +783,6 @@ void nodedb_applier_main(Oid database, MemoryContext context)
 	my_database_name = MemoryContextStrdup(TopMemoryContext, get_database_name(MyDatabaseId));
 	CommitTransactionCommand();
 	apply_can_ask_alone = true;
-	RegisterXactCallback(xact_callback, NULL);
 
 	if (my_database == DATABASE_ID_HOME)
 		start_home_applier();

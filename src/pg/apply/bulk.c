@@ -58,6 +58,7 @@
 
 #include "stop_event.h"
 #include "state/applier/stuck.h"
+#include "transaction_end.h"
 #include "wait.h"
 #include "state/worker/worker_slots.h"
 #include "apply.h"
@@ -394,11 +395,14 @@ replay_rest(Parts *all)
 
 /* ---- one transaction ---- */
 
-static void
-xact_callback(XactEvent event, void *arg)
+void
+bulk_applier_at_xact(XactEvent event)
 {
-	uint64		ticket = mine->ticket;
+	uint64		ticket;
 
+	if (mine == NULL)
+		return;
+	ticket = mine->ticket;
 	if (event == XACT_EVENT_COMMIT && now.committing)
 	{
 		now.committed = true;
@@ -514,7 +518,6 @@ nodedb_bulk_main(Oid database, MemoryContext context)
 	before_shmem_exit(at_exit, (Datum) 0);
 	(void) nodedb_my_slot();	/* so that the guard knows that nobody's last request stands there */
 	replay_init();
-	RegisterXactCallback(xact_callback, NULL);
 	mine->pid = MyProcPid;
 	mine->latch = MyLatch;
 	HOLD_CANCEL_INTERRUPTS();	/* a cancel is for a transaction; between two it would end the process */

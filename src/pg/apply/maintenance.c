@@ -17,6 +17,7 @@
 #include "maintenance.h"
 
 #include "apply.h"
+#include "hooks.h"
 
 #include "miscadmin.h"
 #include "nodes/parsenodes.h"
@@ -32,7 +33,6 @@ typedef struct Maintenance
 } Maintenance;
 
 static Maintenance *all = NULL;
-static ProcessUtility_hook_type prev_process_utility = NULL;
 
 Size maintenance_shmem_size(void)
 {
@@ -90,20 +90,16 @@ pg_noreturn static void raise_stopped(Node *stmt)
 					 "clients can wait that long. REINDEX CONCURRENTLY does not block changes.")));
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void maintenance_utility(UtilityCall *call)
 {
-	ProcessUtility_hook_type run =
-		prev_process_utility ? prev_process_utility : standard_ProcessUtility;
 	MemoryContext caller = CurrentMemoryContext;
 	Maintenance *mine;
 
 	/* A nested command, such as a replicated REINDEX, must not end the outer one's limit. */
-	if (!is_maintenance(pstmt->utilityStmt) || apply_active || pg_backend(MyProc) < 0 ||
+	if (!is_maintenance(call->pstmt->utilityStmt) || apply_active || pg_backend(MyProc) < 0 ||
 		pg_atomic_read_u32(&all[pg_backend(MyProc)].wait) != 0)
 	{
-		run(pstmt, source, read_only_tree, context, params, env, dest, qc);
+		utility_next(call);
 		return;
 	}
 	mine = &all[pg_backend(MyProc)];
@@ -114,7 +110,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 			1);
 	PG_TRY();
 	{
-		run(pstmt, source, read_only_tree, context, params, env, dest, qc);
+		utility_next(call);
 	}
 	PG_CATCH();
 	{
@@ -123,14 +119,8 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 			PG_RE_THROW();
 		MemoryContextSwitchTo(caller);
 		FlushErrorState();
-		raise_stopped(pstmt->utilityStmt);
+		raise_stopped(call->pstmt->utilityStmt);
 	}
 	PG_END_TRY();
 	pg_atomic_write_u32(&mine->wait, 0);
-}
-
-void maintenance_init(void)
-{
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 }

@@ -8,8 +8,6 @@
 
 #include "storage/proc.h"
 
-/* Install the utility hook. Call after all libraries are loaded (shmem_startup). */
-extern void maintenance_init(void);
 extern Size maintenance_shmem_size(void);
 extern void maintenance_shmem_init(void *at, bool found);
 

@@ -12,6 +12,7 @@
 #include "parallel_internal.h"
 
 #include "apply.h"
+#include "hooks.h"
 #include "state/worker/database_workers.h"
 #include "state/member/databases.h"
 #include "state/commit/ledger.h"
@@ -24,9 +25,9 @@
 #include "stop_event.h"
 #include "state/commit/turnstile.h"
 #include "state/commit/voided.h"
+#include "transaction_end.h"
 
 #include "access/xact.h"
-#include "executor/executor.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/ipc.h"
@@ -45,7 +46,6 @@ static Run run;
 static bool committing = false;
 static bool committed = false;
 static uint64 serial_since_us; /* processor time at which the run's serial part began, or 0 */
-static ExecutorStart_hook_type previous_executor_start = NULL;
 
 pg_noreturn static void give_up(const char *reason)
 {
@@ -56,14 +56,11 @@ pg_noreturn static void give_up(const char *reason)
  * An index function that is declared immutable can still read a table. No key orders it after the
  * transactions that wrote the rows, so it must run in log order.
  */
-static void refuse_table_reads(QueryDesc *query, int flags)
+void parallel_applier_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
-	if (query->plannedstmt->relationOids != NIL)
+	if (me != NULL && query->plannedstmt->relationOids != NIL)
 		give_up("a function of an index reads a table");
-	if (previous_executor_start != NULL)
-		previous_executor_start(query, flags);
-	else
-		standard_ExecutorStart(query, flags);
+	executor_next(query, call);
 }
 
 /* ---- waiting ---- */
@@ -183,7 +180,7 @@ static void replay_run(void)
 	commit_run();
 }
 
-static void xact_callback(XactEvent event, void *arg)
+void parallel_applier_at_xact(XactEvent event)
 {
 	ParallelCounters *counters = &parallel_shared->counters;
 	uint64 first = run.first;
@@ -199,7 +196,7 @@ static void xact_callback(XactEvent event, void *arg)
 		pg_atomic_fetch_add_u64(&counters->serial_us,
 								(int64) (processor_time_us() - serial_since_us));
 	}
-	else if (event == XACT_EVENT_ABORT)
+	else if (event == XACT_EVENT_ABORT && me != NULL)
 	{
 		if (committing)
 			pg_atomic_compare_exchange_u64(&nodedb_shared->applier_committing, &first, 0);
@@ -300,9 +297,6 @@ void nodedb_parallel_applier_main(Oid database, MemoryContext context)
 	my_database = database;
 	replay_init();
 	apply_ahead = true;
-	previous_executor_start = ExecutorStart_hook;
-	ExecutorStart_hook = refuse_table_reads;
-	RegisterXactCallback(xact_callback, NULL);
 	HOLD_CANCEL_INTERRUPTS(); /* between two runs, a cancel would end the process */
 	attach();
 

@@ -3,6 +3,7 @@
  */
 #include "replay.h"
 
+#include "util/permission_hook.h"
 #include "util/rights.h"
 #include "apply.h"
 #include "state/replica/move_state.h"
@@ -25,7 +26,7 @@ replay_init(void)
 	 * Other modules checked and audited table access on the origin. Here a refusal would stop the node, and pgaudit would crash: a replayed command is a
 	 * subcommand, so its hook finds no current statement when PostgreSQL validates a foreign key.
 	 */
-	ExecutorCheckPerms_hook = NULL;
+	(void) permission_hook_replace(NULL);
 	if (nodedb_directory[0] != '\0')
 		strlcpy(log_dir, nodedb_directory, sizeof(log_dir));
 	else

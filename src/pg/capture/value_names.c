@@ -15,6 +15,7 @@
 #include "writeset_internal.h"
 
 #include "state/member/databases.h"
+#include "transaction_end.h"
 #include "util/hash_table.h"
 
 #include "access/genam.h"
@@ -197,8 +198,7 @@ static void forget_latest(void)
 	writer.latest = NULL;
 }
 
-static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							   void *arg)
+void value_names_at_subxact(SubXactEvent event, SubTransactionId mine)
 {
 	if (event != SUBXACT_EVENT_ABORT_SUB || writer.serial != writeset_serial())
 		return;
@@ -217,8 +217,6 @@ static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTra
 
 static void prepare_writer(void)
 {
-	if (writer.serial == 0)
-		RegisterSubXactCallback(end_subtransaction, NULL);
 	if (writer.serial != writeset_serial())
 	{
 		memset(&writer, 0, sizeof(writer));

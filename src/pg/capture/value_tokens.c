@@ -16,6 +16,7 @@
  */
 #include "value_tokens.h"
 
+#include "transaction_end.h"
 #include "util/catalog_scan.h"
 
 #include "access/transam.h"
@@ -151,8 +152,7 @@ static void record_pending(void)
 	}
 }
 
-/* It is registered after the session's callback, so it runs before the commit is proposed. */
-static void xact_callback(XactEvent event, void *arg)
+void value_tokens_at_xact(XactEvent event)
 {
 	ListCell *cell;
 
@@ -180,10 +180,7 @@ static void choose(Oid catalog, Oid object, uint64 token)
 	bool found;
 
 	if (choices == NULL)
-	{
 		choices = hash_create("nodedb stand-in OIDs", 8, &options, HASH_ELEM | HASH_BLOBS);
-		RegisterXactCallback(xact_callback, NULL);
-	}
 	(void) exclude_sweep(object);
 	choice = hash_search(choices, &mapping, HASH_ENTER, &found);
 	if (found && choice->is_pending)

@@ -30,6 +30,7 @@
 #include "scale/remote/protocol.h"
 #include "scale/remote/view.h"
 #include "state/replica/replicas.h"
+#include "transaction_end.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -309,8 +310,7 @@ void branches_run_command(DdlCommand *c, const StringInfoData *record, void (*ru
 }
 
 /* A function may roll back the subtransaction of its query, and the branches' command with it. */
-static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							 void *arg)
+void branches_at_subxact(SubXactEvent event, SubTransactionId mine)
 {
 	for (RunningCommand *running = innermost; running != NULL; running = running->outer)
 		if (event == SUBXACT_EVENT_ABORT_SUB && running->sent && running->sent_in >= mine)
@@ -318,11 +318,6 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 			running->sent = false;
 			running->claimed = running->groups = NIL;
 		}
-}
-
-void branches_init(void)
-{
-	RegisterSubXactCallback(subxact_callback, NULL);
 }
 
 /* ---- checks at a table's place ---- */

@@ -37,8 +37,6 @@ extern bool ddl_in_branch;
 extern void branches_run_command(DdlCommand *c, const StringInfoData *record,
 								 void (*run)(void *arg), void *arg);
 
-extern void branches_init(void);
-
 /* validate_check_constraint() at the place of a remote table. `domain` may be InvalidOid. */
 extern void branches_check_constraint(Relation rel, Oid domain, const char *constraint);
 /* ddl_unique_look() at the place of a remote table. This node need not have the index. */

@@ -24,10 +24,11 @@
 
 #include "catalog_rows.h"
 #include "ddl_internal.h"
-#include "utility_call.h"
 
+#include "hooks.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "transaction_end.h"
 #include "util/function_calls.h"
 #include "util/process_mode.h"
 
@@ -37,7 +38,6 @@
 #include "access/xlog.h"
 #include "catalog/catalog.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_amproc.h"
 #include "catalog/pg_collation.h"
 #include "catalog/pg_description.h"
@@ -47,7 +47,6 @@
 #include "catalog/pg_shdepend.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
-#include "executor/executor.h"
 #include "executor/instrument.h"
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -101,12 +100,6 @@ static GuardedTransaction transaction;
 static bool in_command = false;
 /* IsBinaryUpgrade cannot tell later, because type_oids.c sets it during commands. */
 static bool runs_pg_upgrade = false;
-
-static ProcessUtility_hook_type prev_process_utility = NULL;
-static ExecutorStart_hook_type prev_executor_start = NULL;
-static ExecutorRun_hook_type prev_executor_run = NULL;
-static ExecutorFinish_hook_type prev_executor_finish = NULL;
-static object_access_hook_type prev_object_access = NULL;
 
 /* nodedb's workers write catalogs on purpose. Autovacuum and exit drop temporary objects. */
 static bool is_guarded(void)
@@ -375,7 +368,7 @@ pg_noreturn static void raise_refusal(Oid catalog, const char *object)
 							"nodedb.replicate_ddl = off first.")));
 }
 
-static void xact_callback(XactEvent event, void *arg)
+void catalog_guard_at_xact(XactEvent event)
 {
 	ListCell *cell;
 
@@ -462,9 +455,7 @@ static void run_utility(const UtilityCall *call)
 	bool writes_table = IsA(copy, CopyStmt) && copy->is_from;
 	CommandId command = GetCurrentCommandId(false);
 
-	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
-		call->pstmt, call->source, call->read_only_tree, call->context, call->params, call->env,
-		call->dest, call->qc);
+	utility_next(call);
 	if (writes_table)
 		note_statement(RangeVarGetRelid(copy->relation, NoLock, true), command);
 	/* Later direct writes must not share a command ID with the command's last writes. */
@@ -473,17 +464,14 @@ static void run_utility(const UtilityCall *call)
 		CommandCounterIncrement();
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void catalog_guard_utility(UtilityCall *call)
 {
-	UtilityCall call = {pstmt, source, read_only_tree, context, params, env, dest, qc};
-	bool command = is_command(pstmt->utilityStmt);
+	bool command = is_command(call->pstmt->utilityStmt);
 
 	/* session.c does the same for queries. */
 	if (!command && !pgstat_track_counts && is_guarded() && session_in_replicated_database())
 		pgstat_track_counts = true;
-	RUN_IN_STATE(command, run_utility(&call));
+	RUN_IN_STATE(command, run_utility(call));
 }
 
 /* CREATE TABLE AS creates its table from within the executor. */
@@ -496,38 +484,35 @@ static void create_target_table_in_command(DestReceiver *self, int operation, Tu
 }
 
 /* A query looks up its functions here. They need no watching, which would slow down each call. */
-static void executor_start(QueryDesc *query, int eflags)
+void catalog_guard_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
-	RUN_IN_STATE(
-		false, (prev_executor_start ? prev_executor_start : standard_ExecutorStart)(query, eflags));
+	RUN_IN_STATE(false, executor_next(query, call));
 }
 
-static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+void catalog_guard_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
-	ExecutorRun_hook_type next = prev_executor_run ? prev_executor_run : standard_ExecutorRun;
-
 	if (query->dest->mydest == DestIntoRel &&
 		query->dest->rStartup != create_target_table_in_command)
 	{
 		create_target_table = query->dest->rStartup;
 		query->dest->rStartup = create_target_table_in_command;
 	}
-	RUN_IN_STATE(false, pg_executor_run(next, query, direction, count, once));
+	RUN_IN_STATE(false, executor_next(query, call));
 }
 
-static void finish_query(QueryDesc *query)
+static void finish_query(QueryDesc *query, const ExecutorCall *call)
 {
 	ListCell *cell;
 
 	foreach (cell, query->estate->es_opened_result_relations)
 		note_statement(RelationGetRelid(((ResultRelInfo *) lfirst(cell))->ri_RelationDesc),
 					   query->estate->es_output_cid);
-	(prev_executor_finish ? prev_executor_finish : standard_ExecutorFinish)(query);
+	executor_next(query, call);
 }
 
-static void executor_finish(QueryDesc *query)
+void catalog_guard_executor_finish(QueryDesc *query, const ExecutorCall *call)
 {
-	RUN_IN_STATE(false, finish_query(query));
+	RUN_IN_STATE(false, finish_query(query, call));
 }
 
 /* ---- functions that a command calls without the executor ---- */
@@ -561,14 +546,14 @@ static bool is_guarded_call(Oid function)
  * An index build may call its operator class's support functions billions of times, so they count as
  * part of the command unless an expression calls them or they admit to having side effects.
  */
-static bool needs_watching(Oid function)
+bool catalog_guard_wants_call(Oid function)
 {
 	return is_guarded_call(function) &&
 		   (function_calls_is_next(function) || func_volatile(function) != PROVOLATILE_IMMUTABLE ||
 			!function_is_used_by(function, AccessMethodProcedureRelationId));
 }
 
-static Datum call_outside_command(WatchedCall *call)
+Datum catalog_guard_wrap_call(WatchedCall *call)
 {
 	Datum result;
 
@@ -578,12 +563,11 @@ static Datum call_outside_command(WatchedCall *call)
 	return result;
 }
 
-static void object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
+void catalog_guard_object_access(ObjectAccessType access, Oid classid, Oid objid, int subid,
+								 void *arg)
 {
 	ObjectAddress object = {classid, objid, 0};
 
-	if (prev_object_access)
-		prev_object_access(access, classid, objid, subid, arg);
 	/* Calls of built-in functions cannot be watched. Only this one creates replicated objects. */
 	if (access == OAT_FUNCTION_EXECUTE && objid == F_PG_IMPORT_SYSTEM_COLLATIONS && in_command &&
 		nodedb_replicate_ddl && !creating_extension && is_guarded() &&
@@ -601,16 +585,4 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 void catalog_guard_init(void)
 {
 	runs_pg_upgrade = IsBinaryUpgrade;
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
-	prev_executor_start = ExecutorStart_hook;
-	ExecutorStart_hook = executor_start;
-	prev_executor_run = ExecutorRun_hook;
-	ExecutorRun_hook = executor_run;
-	prev_executor_finish = ExecutorFinish_hook;
-	ExecutorFinish_hook = executor_finish;
-	prev_object_access = object_access_hook;
-	object_access_hook = object_access;
-	function_calls_watch(WATCHER_CATALOG_GUARD, needs_watching, call_outside_command);
-	RegisterXactCallback(xact_callback, NULL);
 }

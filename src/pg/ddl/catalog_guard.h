@@ -12,7 +12,7 @@
  */
 extern void catalog_guard_accept(Oid catalog, Oid object, CommandId command);
 
-/* Install the hooks. They must enclose every utility hook that writes to a catalog. */
+/* For _PG_init(). */
 extern void catalog_guard_init(void);
 
 #endif

@@ -17,11 +17,6 @@ extern bool ddl_code_has_failed;
  * arrived that far, start again later.
  */
 extern bool ddl_look_ahead(const char *data, Size len, bool is_first);
-/* _PG_init: the utility hook. */
-extern void ddl_init(void);
-
-/* _PG_init, last: what scripts of pg_dump mean here, and what a node keeps (restore.c, protect.c). */
-extern void ddl_restore_init(void);
 
 /* Tables whose rows travel when the running command ends (rewrite.c); whoever changes a row of one meanwhile asks ddl_rewrite_check(), which refuses it. */
 extern List *ddl_rewriting;

@@ -138,7 +138,6 @@ extern bool ddl_is_concurrent_build(Node *stmt);	/* of a distributed table */
 extern void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel);
 /* On a replica, before CREATE INDEX IF NOT EXISTS: an index of that name that this node's builder is not done with goes. */
 extern void ddl_drop_unfinished(IndexStmt *stmt);
-extern void ddl_concurrent_init(void);
 
 /* ---- index_unique.c: the index that CREATE UNIQUE INDEX CONCURRENTLY has built becomes unique ---- */
 /* 23505 when two live rows have one value. */
@@ -217,7 +216,6 @@ extern bool ddl_schemas_create(CreateSchemaStmt *stmt); /* false: it was there, 
 extern bool ddl_is_member(void);
 /* ereports if the command would take from the node what nodedb keeps there; in any database. */
 extern void ddl_keep(Node *stmt);
-extern void ddl_protect_init(void);
 
 /* ---- matview.c: rows of materialized views travel ---- */
 extern void ddl_matview_rows(DdlCommand *c);
@@ -226,7 +224,6 @@ extern bool ddl_matview_begin(Node *stmt);
 extern void ddl_matview_finish(Node *stmt);
 
 /* ---- touched.c: what a running command touches ---- */
-extern void ddl_touched_init(void);
 extern DdlCommand *ddl_touched_begin(DdlCommand *c);	/* returns the outer one, for ddl_touched_end() */
 extern void ddl_touched_end(DdlCommand *outer);
 /* After it ran: keys of new names, refusal of what depends on local objects, the record of generated names, labels. */

@@ -27,6 +27,7 @@
 #include "results.h"
 
 #include "capture/writeset.h"
+#include "hooks.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "util/function_calls.h"
@@ -108,7 +109,7 @@ static void run_with(Script *script, bool is_interleaved, void (*run)(void *arg)
 
 /* ---- event triggers ---- */
 
-static bool is_trigger_of_script(Oid function)
+bool script_wants_call(Oid function)
 {
 	return unlikely(creating_extension) &&
 		   (apply_active ? current != NULL : databases_current_is_replicated()) &&
@@ -137,12 +138,12 @@ static Datum call_outside_script(WatchedCall *call, Script *script)
 	return result;
 }
 
-static Datum call_trigger(WatchedCall *call)
+Datum script_wrap_call(WatchedCall *call)
 {
 	uint64 body_len;
 	Datum result;
 
-	if (!is_trigger_of_script(call->function) || !CALLED_AS_EVENT_TRIGGER(call->fcinfo))
+	if (!script_wants_call(call->function) || !CALLED_AS_EVENT_TRIGGER(call->fcinfo))
 		return function_calls_continue(call);
 	/* The trigger is marked ENABLE ALWAYS or ENABLE REPLICA. */
 	if (apply_active)
@@ -378,9 +379,4 @@ void script_replay_command(const List *results, void (*run)(void *arg), void *ar
 	/* A branch gets the commands one by one, after the script. It never commits. */
 	else if (ddl_in_branch)
 		(void) subtransaction_try(run, is_missing_object, arg);
-}
-
-void script_init(void)
-{
-	function_calls_watch(WATCHER_SCRIPT, is_trigger_of_script, call_trigger);
 }

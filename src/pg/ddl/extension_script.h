@@ -6,9 +6,6 @@
 
 #include "ddl_internal.h"
 
-/* For _PG_init(). */
-extern void script_init(void);
-
 /* On any node: call `run` for a complete statement of a script. */
 extern void script_run_statement(void (*run)(void *arg), void *arg);
 

@@ -27,6 +27,7 @@
 #include "trust_checks.h"
 
 #include "capture/index_values.h"
+#include "hooks.h"
 #include "state/applier/index_aside.h"
 #include "shmem.h"
 #include "util/function_calls.h"
@@ -222,14 +223,14 @@ static bool prevents_inlining(Oid function)
 }
 
 /* The planner asks too, and would not inline a function that needs the hook. */
-static bool needs_watching(Oid function)
+bool folding_wants_call(Oid function)
 {
 	return command.is_running && command.depth == function_call_depth &&
 		   (function_calls_is_next(function) ? function_is_user_code(function)
 											 : prevents_inlining(function));
 }
 
-static Datum watch_call(WatchedCall *call)
+Datum folding_wrap_call(WatchedCall *call)
 {
 	if (command.is_running && function_call_depth == command.depth + 1 && !IsInParallelMode() &&
 		is_folded(call->fcinfo->flinfo))
@@ -454,9 +455,4 @@ void folding_restore_key(const Node *stmt, const List *protected)
 	table_close(catalog, RowExclusiveLock);
 	CommandCounterIncrement();
 	forget_expressions_of(relid);
-}
-
-void folding_init(void)
-{
-	function_calls_watch(WATCHER_FOLDING, needs_watching, watch_call);
 }

@@ -6,9 +6,6 @@
 
 #include "ddl_internal.h"
 
-/* For _PG_init(). */
-extern void folding_init(void);
-
 /* At the origin, before a command: add RESULT_FOLDS_UNUSED if that is true of it. */
 extern void folding_describe(DdlCommand *c);
 

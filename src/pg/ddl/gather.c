@@ -27,6 +27,7 @@
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
 #include "session/read.h"
+#include "transaction_end.h"
 #include "util/hash_table.h"
 #include "util/process_mode.h"
 
@@ -286,8 +287,7 @@ static void drop_gathered_rows(void)
 	PG_END_TRY();
 }
 
-/* Registered after session.c's callback, so it runs before the transaction is proposed. */
-static void xact_callback(XactEvent event, void *arg)
+void gather_at_xact(XactEvent event)
 {
 	if (gathered == NULL)
 		return;
@@ -297,8 +297,7 @@ static void xact_callback(XactEvent event, void *arg)
 		gathered = NULL;
 }
 
-static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							 void *arg)
+void gather_at_subxact(SubXactEvent event, SubTransactionId mine)
 {
 	HASH_SEQ_STATUS scan;
 	Gathered *entry;
@@ -309,10 +308,4 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 	while ((entry = hash_seq_search(&scan)) != NULL)
 		if (entry->since >= mine)
 			(void) hash_search(gathered, &entry->relid, HASH_REMOVE, NULL);
-}
-
-void gather_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
-	RegisterSubXactCallback(subxact_callback, NULL);
 }

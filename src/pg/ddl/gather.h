@@ -8,8 +8,6 @@
 
 #include "ddl_internal.h"
 
-extern void gather_init(void);
-
 extern bool gather_has_table(Oid relid);
 /* Keep using this node's file, which has all of the table's rows, whatever its group becomes. */
 extern void gather_keep(Oid relid);

@@ -39,8 +39,8 @@
 #include "sharded.h"
 #include "table_locks.h"
 #include "type_oids.h"
-#include "utility_call.h"
 
+#include "hooks.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "locks/waiting.h"
@@ -74,17 +74,17 @@
 void		(*ddl_before_change) (List *relids) = NULL;
 bool		(*ddl_switch_is_prepared) (void) = NULL;
 
-static ProcessUtility_hook_type prev_process_utility = NULL;
 static bool builds_on_shards;	/* the last CREATE INDEX CONCURRENTLY; event triggers see only the index of the whole table */
 static const PlannedStmt *unreported;	/* the command of ddl_run_unreported() */
 
 static void
 run(const UtilityCall *call)
 {
-	ProcessUtilityContext context = call->pstmt == unreported ? PROCESS_UTILITY_SUBCOMMAND : call->context;
+	UtilityCall inner = *call;
 
-	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)
-		(call->pstmt, call->source, call->read_only_tree, context, call->params, call->env, call->dest, call->qc);
+	if (call->pstmt == unreported)
+		inner.context = PROCESS_UTILITY_SUBCOMMAND;
+	utility_next(&inner);
 }
 
 static void
@@ -556,36 +556,35 @@ is_forwarded(const UtilityCall *call)
 	return ddl_is_relayed(call->pstmt);
 }
 
-static void
-process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUtilityContext context, ParamListInfo params,
-				QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void
+ddl_utility(UtilityCall *call)
 {
-	UtilityCall call = {pstmt, source, read_only_tree, context, params, env, dest, qc};
+	PlannedStmt *pstmt = call->pstmt;
 
 	if (IsA(pstmt->utilityStmt, SecLabelStmt))
 		ddl_labels_register((SecLabelStmt *) pstmt->utilityStmt);
 	if (nodedb_shared != NULL && !apply_active && IsA(pstmt->utilityStmt, TransactionStmt))
-		run_transaction_command(&call);
-	else if (is_active(&call))
+		run_transaction_command(call);
+	else if (is_active(call))
 	{
-		row_access_run_query(run_with_own_oids, &call);
+		row_access_run_query(run_with_own_oids, call);
 		lock_waiting_note_timeout();	/* it may have been SET */
 	}
-	else if (is_forwarded(&call))
+	else if (is_forwarded(call))
 	{
-		own_copy(&call);
-		ddl_role_relay(call.pstmt, source, run_callback, &call);
+		own_copy(call);
+		ddl_role_relay(call->pstmt, call->source, run_callback, call);
 	}
 	else if (apply_active && !creating_extension && results_create_table_folds(pstmt->utilityStmt))
 	{
 		/* Here and not in replay.c, because it may be an element of CREATE SCHEMA. */
-		own_copy(&call);
-		results_run_create_table(call.pstmt->utilityStmt, run_callback, &call);
+		own_copy(call);
+		results_run_create_table(call->pstmt->utilityStmt, run_callback, call);
 	}
-	else if (creating_extension && context != PROCESS_UTILITY_SUBCOMMAND)
-		script_run_statement(run_callback, &call);
+	else if (creating_extension && call->context != PROCESS_UTILITY_SUBCOMMAND)
+		script_run_statement(run_callback, call);
 	else
-		run(&call);
+		run(call);
 }
 
 static void
@@ -622,22 +621,4 @@ void
 ddl_run_unreported(const char *text)
 {
 	run_text(text, false);
-}
-
-void
-ddl_init(void)
-{
-	ddl_touched_init();
-	results_init();
-	script_init();
-	folding_init();
-	index_outdated_init();
-	ddl_concurrent_init();
-	branches_init();
-	gather_init();
-	row_access_init();
-	database_hook_init();
-	ddl_role_relay_init();
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 }

@@ -48,6 +48,7 @@
 #include "table_locks.h"
 
 #include "internal.h"
+#include "transaction_end.h"
 #include "util/latch_sleep.h"
 #include "util/restarts.h"
 #include "util/rights.h"
@@ -154,7 +155,7 @@ void ddl_build_row_applied(Relation rel)
 		row_applied = true;
 }
 
-static void xact_callback(XactEvent event, void *arg)
+void index_concurrent_at_xact(XactEvent event)
 {
 	if (row_applied && event == XACT_EVENT_COMMIT)
 		database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
@@ -1321,9 +1322,4 @@ bool ddl_start_builder(void)
 			 TimestampDifferenceExceeds(no_worker_since, now, nodedb_commit_timeout))
 		fail_build(&work.build, "no background worker is free (max_worker_processes)");
 	return false;
-}
-
-void ddl_concurrent_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
 }

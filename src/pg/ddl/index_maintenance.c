@@ -28,6 +28,7 @@
 #include "index_concurrent.h"
 #include "index_outdated.h"
 
+#include "hooks.h"
 #include "state/member/cluster_version.h"
 #include "state/applier/index_aside.h"
 #include "state/applier/index_notes.h"
@@ -52,7 +53,6 @@
 #include "nodes/makefuncs.h"
 #include "storage/lmgr.h"
 #include "tcop/pquery.h"
-#include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -68,7 +68,6 @@ static Oid rebuilding = InvalidOid; /* the index of the running schema change */
 static int changes_before_rebuild;	/* of that index, if the builders have rebuilt it */
 static const char *running_text;	/* of that schema change */
 static bool has_lost_name; /* that index was renamed or dropped while the schema change waited */
-static ProcessUtility_hook_type previous_process_utility;
 
 /* pgaudit considers a command to be running until its memory is freed. */
 static void run_schema_change(const char *text)
@@ -281,20 +280,10 @@ static bool is_rebuilt_already(const Node *stmt, const char *text)
 	return index_concurrent_is_rebuilt(index);
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *text, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *environment, DestReceiver *dest, QueryCompletion *qc)
+void index_maintenance_utility(UtilityCall *call)
 {
-	if (!is_rebuilt_already(pstmt->utilityStmt, text))
-		(previous_process_utility != NULL ? previous_process_utility : standard_ProcessUtility)(
-			pstmt, text, read_only_tree, context, params, environment, dest, qc);
-}
-
-/* This precedes the installation of hook.c's hook, so that hook calls this one. */
-void index_maintenance_init(void)
-{
-	previous_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
+	if (!is_rebuilt_already(call->pstmt->utilityStmt, call->source))
+		utility_next(call);
 }
 
 /* ---- REINDEX of partitions ---- */

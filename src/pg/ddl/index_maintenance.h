@@ -5,11 +5,9 @@
 #define NODEDB_DDL_INDEX_MAINTENANCE_H
 
 #include "nodedb.h"
-#include "utility_call.h"
+#include "hooks.h"
 
 #include "nodes/parsenodes.h"
-
-extern void index_maintenance_init(void);
 
 /*
  * Call this before a client's command. It ignores all commands but REINDEX and CLUSTER. If the

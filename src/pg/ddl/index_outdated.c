@@ -20,6 +20,7 @@
 #include "index_maintenance.h"
 
 #include "capture/index_values.h"
+#include "hooks.h"
 #include "util/catalog_scan.h"
 #include "util/process_mode.h"
 
@@ -29,7 +30,6 @@
 #include "access/xact.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_amop.h"
 #include "catalog/pg_amproc.h"
@@ -50,8 +50,6 @@
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
-
-static object_access_hook_type previous_object_access;
 
 /* The objects in the catalog `catalog_id` that depend on an object, once for each dependency. */
 static List *find_dependents(Oid class_id, Oid object, Oid catalog_id)
@@ -293,10 +291,9 @@ static bool has_changed(Oid function)
 }
 
 /* PostgreSQL reports CREATE OR REPLACE FUNCTION as a creation. */
-static void object_access(ObjectAccessType access, Oid class_id, Oid object, int sub_id, void *arg)
+void index_outdated_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub_id,
+								  void *arg)
 {
-	if (previous_object_access != NULL)
-		previous_object_access(access, class_id, object, sub_id, arg);
 	if (class_id == ProcedureRelationId &&
 		(access == OAT_POST_CREATE || access == OAT_POST_ALTER) &&
 		(apply_active || nodedb_replicate_ddl) && has_changed(object) &&
@@ -306,11 +303,4 @@ static void object_access(ObjectAccessType access, Oid class_id, Oid object, int
 		access == OAT_POST_ALTER && (apply_active || nodedb_replicate_ddl) &&
 		OidIsValid(nodedb_am_oid()))
 		mark_text_search_indexes();
-}
-
-void index_outdated_init(void)
-{
-	previous_object_access = object_access_hook;
-	object_access_hook = object_access;
-	index_maintenance_init();
 }

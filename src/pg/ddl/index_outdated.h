@@ -8,8 +8,6 @@
 
 #include "nodes/parsenodes.h"
 
-extern void index_outdated_init(void);
-
 /* The OIDs of this database's outdated indexes. They are not locked. */
 extern List *index_outdated_list(void);
 /* How many changes have outdated the index. */

@@ -21,6 +21,7 @@
 #include "capture/value_names.h"
 #include "capture/value_tokens.h"
 #include "capture/writeset_internal.h"
+#include "hooks.h"
 #include "state/member/cluster_version.h"
 #include "scope.h"
 #include "util/process_mode.h"
@@ -30,7 +31,6 @@
 #include "access/table.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_enum.h"
 #include "catalog/pg_namespace.h"
@@ -43,8 +43,6 @@
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
-
-static object_access_hook_type previous_object_access = NULL;
 
 /* The result of named_objects_reference_tables(), until a relation changes or the transaction ends. */
 static LocalTransactionId searched_lxid = InvalidLocalTransactionId;
@@ -223,12 +221,11 @@ static bool has_new_oid(const NameCatalog *catalog, Oid object)
 
 /* ---- the hook ---- */
 
-static void object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
+void named_objects_object_access(ObjectAccessType access, Oid classid, Oid objid, int subid,
+								 void *arg)
 {
 	const NameCatalog *catalog;
 
-	if (previous_object_access)
-		previous_object_access(access, classid, objid, subid, arg);
 	if (access != OAT_POST_CREATE && access != OAT_POST_ALTER && access != OAT_DROP)
 		return;
 	catalog = value_objects_catalog(classid);
@@ -252,8 +249,6 @@ static void object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 
 void named_objects_init(void)
 {
-	previous_object_access = object_access_hook;
-	object_access_hook = object_access;
 	value_names_require_replicated = require_replicated;
 	value_objects_restores_number = restores_number;
 }

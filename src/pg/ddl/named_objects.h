@@ -11,7 +11,7 @@
 /* The OIDs of the replicated tables whose columns can refer to an object, or only the first one. */
 extern List *named_objects_reference_tables(bool only_first);
 
-/* Install the hooks. For _PG_init(). */
+/* For _PG_init(). */
 extern void named_objects_init(void);
 
 #endif

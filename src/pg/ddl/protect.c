@@ -16,12 +16,12 @@
 #include "ddl_internal.h"
 #include "restore_local.h"
 
+#include "hooks.h"
 #include "session/session.h"
 #include "shmem.h"
 
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_extension.h"
 #include "catalog/pg_namespace.h"
@@ -31,8 +31,6 @@
 #include "nodes/value.h"
 #include "parser/parse_func.h"
 #include "utils/lsyscache.h"
-
-static object_access_hook_type prev_object_access = NULL;
 
 bool ddl_is_member(void)
 {
@@ -59,10 +57,8 @@ static bool is_own_table(Oid relid)
 		   getExtensionOfObject(RelationRelationId, relid) == get_extension_oid("nodedb", true);
 }
 
-static void object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
+void protect_object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
 {
-	if (prev_object_access)
-		prev_object_access(access, classid, objid, subid, arg);
 	if (access == OAT_POST_CREATE)
 		restore_local_note_created(classid, objid);
 	if (access != OAT_DROP || !ddl_is_member() || !session_in_replicated_database())
@@ -243,10 +239,4 @@ void ddl_keep(Node *stmt)
 		default:
 			break;
 	}
-}
-
-void ddl_protect_init(void)
-{
-	prev_object_access = object_access_hook;
-	object_access_hook = object_access;
 }

@@ -33,12 +33,12 @@
 #include "dump_mark.h"
 #include "restore_local.h"
 #include "unlogged.h"
-#include "utility_call.h"
 
 #include "access/parallel.h"
 #include "access/tableam.h"
 #include "access/xact.h"
 #include "access/relation.h"
+#include "hooks.h"
 #include "state/member/adoption_state.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
@@ -51,8 +51,6 @@
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/rls.h"
-
-static ProcessUtility_hook_type prev_process_utility = NULL;
 
 /* The dump that this session is restoring has declared its heap tables node-local. */
 static bool dump_is_marked = false;
@@ -291,15 +289,6 @@ static bool concerns_nodedb_alone(Node *stmt)
 
 /* ---- objects that depend on node-local ones ---- */
 
-static void run_call(void *arg)
-{
-	const UtilityCall *call = arg;
-
-	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
-		call->pstmt, call->source, call->read_only_tree, call->context, call->params, call->env,
-		call->dest, call->qc);
-}
-
 /* Only a superuser may run a command on one node. */
 static bool may_depend_on_local_objects(Node *stmt)
 {
@@ -322,11 +311,11 @@ static void create_where_possible(UtilityCall *call)
 	int level;
 
 	call->read_only_tree = true;
-	if (subtransaction_try(run_call, is_local_dependency, call))
+	if (subtransaction_try(utility_next_callback, is_local_dependency, call))
 		return;
 	level = NewGUCNestLevel();
 	setting_save("nodedb.replicate_ddl", "off");
-	run_call(call);
+	utility_next(call);
 	AtEOXact_GUC(true, level);
 	if (!dump_is_marked)
 		ereport(WARNING, (errmsg("%s takes effect on this node only",
@@ -373,25 +362,23 @@ static PlannedStmt *adapt_command(PlannedStmt *pstmt)
 	return pstmt;
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void restore_utility(UtilityCall *call)
 {
-	bool concerned = needs_inspection(pstmt, context);
+	PlannedStmt *pstmt = call->pstmt;
+	bool concerned = needs_inspection(pstmt, call->context);
 	/* Other commands may end the transaction and free their parse tree. */
 	bool alters_table = (concerned || apply_active) && IsA(pstmt->utilityStmt, AlterTableStmt);
 	bool alters_extension = IsA(pstmt->utilityStmt, AlterExtensionStmt);
 	const char *method = NULL;
 	const char *remembered = NULL;
-	UtilityCall call;
 	int level = 0;
 
 	if (!apply_active && read_dump_mark(pstmt->utilityStmt))
 		return;
 	if (concerned)
 	{
-		if (context == PROCESS_UTILITY_TOPLEVEL && is_restoring())
-			remembered = restore_local_before(pstmt, source);
+		if (call->context == PROCESS_UTILITY_TOPLEVEL && is_restoring())
+			remembered = restore_local_before(pstmt, call->source);
 		if (session_in_replicated_database())
 			pstmt = adapt_command(pstmt);
 		if (pstmt == NULL)
@@ -405,7 +392,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 		{
 			/* A conversion takes locks, after which the snapshot cannot be exchanged. */
 			if (alters_table && IsolationUsesXactSnapshot())
-				read_before_utility(pstmt, context);
+				read_before_utility(pstmt, call->context);
 			if (convert_run(pstmt->utilityStmt))
 				return;
 		}
@@ -416,13 +403,13 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 									 PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 		}
 		if (session_in_replicated_database() && OidIsValid(nodedb_am_oid()))
-			unlogged_adapt(&pstmt, &source, is_restoring());
+			unlogged_adapt(&pstmt, &call->source, is_restoring());
 	}
-	call = (UtilityCall){pstmt, source, read_only_tree, context, params, env, dest, qc};
+	call->pstmt = pstmt;
 	if (concerned && may_depend_on_local_objects(pstmt->utilityStmt))
-		create_where_possible(&call);
+		create_where_possible(call);
 	else
-		run_call(&call);
+		utility_next(call);
 	if (level > 0)
 		AtEOXact_GUC(true, level);
 	if (alters_table)
@@ -433,11 +420,4 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 		mark_after_update(pstmt->utilityStmt);
 	if (concerned && method == NULL && IsTransactionState() && session_in_replicated_database())
 		warn_of_local_tables(pstmt->utilityStmt);
-}
-
-void ddl_restore_init(void)
-{
-	ddl_protect_init();
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 }

@@ -16,6 +16,7 @@
 #include "bounds.h"
 #include "folding.h"
 
+#include "hooks.h"
 #include "util/function_calls.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
@@ -351,16 +352,16 @@ static bool has_deferred(void)
 	return current != NULL && current->deferred != NIL;
 }
 
-static bool is_early_event_trigger(Oid function)
+bool results_wants_call(Oid function)
 {
 	return unlikely(unreported != NULL || has_deferred()) &&
 		   get_func_rettype(function) == EVENT_TRIGGEROID;
 }
 
 /* PostgreSQL fires no trigger between adding the first column of a command and the last. */
-static Datum complete_before_event_trigger(WatchedCall *call)
+Datum results_wrap_call(WatchedCall *call)
 {
-	if (is_early_event_trigger(call->function))
+	if (results_wants_call(call->function))
 	{
 		if (unreported != NULL)
 			report_adopted_index();
@@ -434,9 +435,4 @@ void results_run_create_table(Node *stmt, void (*run)(void *arg), void *arg)
 	defer_generated_columns(&s, stmt);
 	run_and_store(&s, NULL, run, arg);
 	folding_restore_key(stmt, protected);
-}
-
-void results_init(void)
-{
-	function_calls_watch(WATCHER_RESULTS, is_early_event_trigger, complete_before_event_trigger);
 }

@@ -31,8 +31,6 @@ typedef struct DdlResult
 	const char *value;
 } DdlResult;
 
-extern void results_init(void);
-
 extern bool results_contain(const List *results, DdlResultKind kind);
 
 /* Add a result for the replicas. The origin runs the command as it was written. */

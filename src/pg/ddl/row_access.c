@@ -14,23 +14,16 @@
 #include "index_digest.h"
 #include "trust_keys.h"
 
+#include "hooks.h"
 #include "placement.h"
 #include "scale/remote/remote.h"
 #include "state/replica/replicas.h"
 #include "util/process_mode.h"
 
 #include "commands/extension.h"
-#include "executor/executor.h"
-#include "optimizer/planner.h"
 #include "utils/lsyscache.h"
 
 static RowAccess *current; /* NULL while remote tables have their real rows */
-
-static planner_hook_type prev_planner;
-static ExecutorStart_hook_type prev_executor_start;
-static ExecutorRun_hook_type prev_executor_run;
-static ExecutorFinish_hook_type prev_executor_finish;
-static ExecutorEnd_hook_type prev_executor_end;
 
 static bool decide_locality(Relation rel, bool remote)
 {
@@ -117,55 +110,36 @@ static void check_script_query(const PlannedStmt *plan)
 
 /* ---- hooks ---- */
 
-static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
+PlannedStmt *row_access_plan(Query *query, PlannerCall *call)
 {
 	PlannedStmt *plan = NULL;
 
-	WITH_REAL_ROWS(
-		(plan = (prev_planner ? prev_planner : standard_planner)(query, text, options, params)));
+	WITH_REAL_ROWS((plan = planner_next(query, call)));
 	return plan;
 }
 
-static void executor_start(QueryDesc *query, int eflags)
+void row_access_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	if (unlikely(creating_extension) && current != NULL && !apply_active)
 		check_script_query(query->plannedstmt);
 	if (unlikely(apply_active))
 		index_digest_note_query(query->plannedstmt);
-	WITH_REAL_ROWS(
-		(prev_executor_start ? prev_executor_start : standard_ExecutorStart)(query, eflags));
+	WITH_REAL_ROWS(executor_next(query, call));
 }
 
-static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+void row_access_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
-	ExecutorRun_hook_type next = prev_executor_run ? prev_executor_run : standard_ExecutorRun;
-
 	if (unlikely(apply_active) && trust_keys_answer(query))
 		return;
-	WITH_REAL_ROWS(pg_executor_run(next, query, direction, count, once));
+	WITH_REAL_ROWS(executor_next(query, call));
 }
 
-static void executor_finish(QueryDesc *query)
+void row_access_executor_finish(QueryDesc *query, const ExecutorCall *call)
 {
-	WITH_REAL_ROWS((prev_executor_finish ? prev_executor_finish : standard_ExecutorFinish)(query));
+	WITH_REAL_ROWS(executor_next(query, call));
 }
 
-static void executor_end(QueryDesc *query)
+void row_access_executor_end(QueryDesc *query, const ExecutorCall *call)
 {
-	WITH_REAL_ROWS((prev_executor_end ? prev_executor_end : standard_ExecutorEnd)(query));
-}
-
-void row_access_init(void)
-{
-	trust_keys_init();
-	prev_planner = planner_hook;
-	planner_hook = plan_query;
-	prev_executor_start = ExecutorStart_hook;
-	ExecutorStart_hook = executor_start;
-	prev_executor_run = ExecutorRun_hook;
-	ExecutorRun_hook = executor_run;
-	prev_executor_finish = ExecutorFinish_hook;
-	ExecutorFinish_hook = executor_finish;
-	prev_executor_end = ExecutorEnd_hook;
-	ExecutorEnd_hook = executor_end;
+	WITH_REAL_ROWS(executor_next(query, call));
 }

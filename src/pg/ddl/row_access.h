@@ -17,8 +17,6 @@ typedef struct RowAccess
 	void (*before_query)(struct RowAccess *access);
 } RowAccess;
 
-extern void row_access_init(void);
-
 /*
  * Run a function with remote tables empty, because other processes handle their rows. Queries and
  * commands that it calls still see the real rows.

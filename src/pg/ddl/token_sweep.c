@@ -23,6 +23,7 @@
 #include "state/replica/held_rows.h"
 #include "state/worker/background.h"
 #include "state/worker/worker_slots.h"
+#include "transaction_end.h"
 #include "util/hash_table.h"
 
 #include "access/heapam.h"
@@ -222,7 +223,7 @@ void nodedb_token_sweep_main(Oid database, MemoryContext context)
 
 /* ---- starting it ---- */
 
-static void xact_callback(XactEvent event, void *arg)
+void token_sweep_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_COMMIT && is_wanted && worker_slots_for_optional() > 0)
 		(void) worker_start(WORKER_TOKEN_SWEEP, wanted_database, NULL);
@@ -233,13 +234,8 @@ static void xact_callback(XactEvent event, void *arg)
 /* Tokens are hashes, so this counts drops without any shared state. */
 void token_sweep_note_token(uint64 token)
 {
-	static bool is_registered = false;
-
 	if (token % TOKENS_PER_START != 0)
 		return;
-	if (!is_registered)
-		RegisterXactCallback(xact_callback, NULL);
-	is_registered = true;
 	wanted_database = databases_current_id();
 	is_wanted = true;
 }

@@ -13,6 +13,7 @@
 #include "preexisting.h"
 #include "table_locks.h"
 
+#include "hooks.h"
 #include "state/member/cluster_version.h"
 #include "session/session.h"
 #include "util/process_mode.h"
@@ -25,7 +26,6 @@
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
 #include "catalog/indexing.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_class.h"
@@ -42,7 +42,6 @@
 #include "utils/partcache.h"
 #include "utils/syscache.h"
 
-static object_access_hook_type prev_object_access = NULL;
 static DdlCommand *current = NULL;
 
 static void
@@ -68,11 +67,9 @@ note_object(List **list, Oid classid, Oid objid, int subid)
 	MemoryContextSwitchTo(old);
 }
 
-static void
-object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
+void
+ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
 {
-	if (prev_object_access)
-		prev_object_access(access, classid, objid, subid, arg);
 	if (access == OAT_DROP && apply_active && classid == RelationRelationId)
 		ddl_keep_rows(objid, subid, ((ObjectAccessDrop *) arg)->dropflags);
 	if (access == OAT_POST_CREATE && apply_active && subid == 0 && !creating_extension)
@@ -365,11 +362,4 @@ ddl_touched_finish(DdlCommand *c)
 		finish_node(c);
 	else
 		finish_cluster(c);
-}
-
-void
-ddl_touched_init(void)
-{
-	prev_object_access = object_access_hook;
-	object_access_hook = object_access;
 }

@@ -16,15 +16,14 @@
 #include "trust_keys.h"
 
 #include "branches.h"
-#include "utility_call.h"
 
+#include "hooks.h"
 #include "state/replica/replicas.h"
+#include "util/permission_hook.h"
 #include "util/process_mode.h"
 
 #include "commands/extension.h"
-#include "executor/executor.h"
 #include "miscadmin.h"
-#include "tcop/utility.h"
 
 /* The innermost command that is being replayed. */
 typedef struct Replay
@@ -34,7 +33,6 @@ typedef struct Replay
 } Replay;
 
 static Replay *current;
-static ProcessUtility_hook_type prev_process_utility;
 
 static bool note_privilege_test(PG_CHECK_PERMISSIONS_PARAMETERS)
 {
@@ -88,49 +86,31 @@ static bool is_detach(const Node *stmt)
 	return cmds != NIL && linitial_node(AlterTableCmd, cmds)->subtype == AT_DetachPartition;
 }
 
-static void run_utility(const UtilityCall *call)
-{
-	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
-		call->pstmt, call->source, call->read_only_tree, call->context, call->params, call->env,
-		call->dest, call->qc);
-}
-
 /* A replay has no other permission hook (apply/replay.c). */
 static void run_replay(const UtilityCall *call)
 {
 	Replay replay = {.detaches = is_detach(call->pstmt->utilityStmt)};
 	Replay *outer = current;
-	ExecutorCheckPerms_hook_type outer_hook = ExecutorCheckPerms_hook;
+	ExecutorCheckPerms_hook_type outer_checker = permission_hook_replace(note_privilege_test);
 
 	current = &replay;
-	ExecutorCheckPerms_hook = note_privilege_test;
 	PG_TRY();
 	{
-		run_utility(call);
+		utility_next(call);
 	}
 	PG_FINALLY();
 	{
 		current = outer;
-		ExecutorCheckPerms_hook = outer_hook;
+		(void) permission_hook_replace(outer_checker);
 	}
 	PG_END_TRY();
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void trust_keys_utility(UtilityCall *call)
 {
-	const UtilityCall call = {pstmt, source, read_only_tree, context, params, env, dest, qc};
-
 	if (apply_active && (replicas_are_partial() || ddl_in_branch ||
-						 (IsA(pstmt->utilityStmt, AlterTableStmt) && !creating_extension)))
-		run_replay(&call);
+						 (IsA(call->pstmt->utilityStmt, AlterTableStmt) && !creating_extension)))
+		run_replay(call);
 	else
-		run_utility(&call);
-}
-
-void trust_keys_init(void)
-{
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
+		utility_next(call);
 }

@@ -8,8 +8,6 @@
 
 #include "executor/execdesc.h"
 
-extern void trust_keys_init(void);
-
 /* If the query is part of such a validation, produce the result that passes it, and return true. */
 extern bool trust_keys_answer(QueryDesc *query);
 

@@ -23,8 +23,8 @@
  *    OID of a dropped type is reused only by chance, as on a server whose counter has wrapped.
  */
 #include "type_oids.h"
-#include "utility_call.h"
 
+#include "hooks.h"
 #include "shmem.h"
 
 #include "access/genam.h"
@@ -32,7 +32,6 @@
 #include "access/xact.h"
 #include "catalog/binary_upgrade.h"
 #include "catalog/catalog.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_tablespace.h"
 #include "catalog/pg_type.h"
 #include "common/pg_prng.h"
@@ -41,7 +40,6 @@
 #include "util/catalog_scan.h"
 #include "miscadmin.h"
 #include "parser/parse_type.h"
-#include "tcop/utility.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrtab.h"
 #include "utils/lsyscache.h"
@@ -102,9 +100,6 @@ static pg_atomic_uint32 *next_block = NULL;
 static bool enabled = false;
 static Block *current_block = NULL;
 static Creation *pending = NULL; /* the innermost statement, until it has created its type */
-
-static ProcessUtility_hook_type previous_process_utility = NULL;
-static object_access_hook_type previous_object_access = NULL;
 
 /* ---- which statements create types ---- */
 
@@ -400,22 +395,9 @@ void type_oids_run(Oid first, TypeOidsCallback callback, void *arg)
 
 /* ---- hooks ---- */
 
-static void call_next_hook(void *arg)
+void type_oids_utility(UtilityCall *call)
 {
-	const UtilityCall *call = arg;
-
-	(previous_process_utility != NULL ? previous_process_utility : standard_ProcessUtility)(
-		call->pstmt, call->source, call->read_only_tree, call->context, call->params, call->env,
-		call->dest, call->qc);
-}
-
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
-{
-	UtilityCall call = {pstmt, source, read_only_tree, context, params, env, dest, qc};
-
-	type_oids_run_statement(pstmt->utilityStmt, call_next_hook, &call);
+	type_oids_run_statement(call->pstmt->utilityStmt, utility_next_callback, call);
 }
 
 static bool is_upgrade_function(Oid function)
@@ -428,7 +410,8 @@ static bool is_upgrade_function(Oid function)
 				   strlen(UPGRADE_FUNCTION_PREFIX)) == 0;
 }
 
-static void object_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *arg)
+void type_oids_object_access(ObjectAccessType access, Oid catalog, Oid object, int column,
+							 void *arg)
 {
 	if (access == OAT_POST_CREATE && catalog == TypeRelationId && pending != NULL)
 		finish_creation(object);
@@ -436,12 +419,10 @@ static void object_access(ObjectAccessType access, Oid catalog, Oid object, int 
 	 * This is PostgreSQL's own error. Raise it even while the mode is off, because an expression
 	 * that is prepared now could be evaluated while the mode is on.
 	 */
-	if (access == OAT_FUNCTION_EXECUTE && is_upgrade_function(object))
+	if (access == OAT_FUNCTION_EXECUTE && enabled && is_upgrade_function(object))
 		ereport(ERROR,
 				(errcode(ERRCODE_CANT_CHANGE_RUNTIME_PARAM),
 				 errmsg("function can only be called when server is in binary upgrade mode")));
-	if (previous_object_access != NULL)
-		previous_object_access(access, catalog, object, column, arg);
 }
 
 Size type_oids_shmem_size(void)
@@ -482,8 +463,4 @@ void type_oids_init(void)
 		return;
 	}
 	enabled = true;
-	previous_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
-	previous_object_access = object_access_hook;
-	object_access_hook = object_access;
 }

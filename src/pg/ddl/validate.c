@@ -12,6 +12,7 @@
 #include "locked_rows.h"
 
 #include "state/replica/replicas.h"
+#include "util/permission_hook.h"
 #include "util/user_code.h"
 
 #include "access/htup_details.h"
@@ -173,14 +174,6 @@ static void check_referencing_row(TupleTableSlot *row, void *arg)
 	(void) RI_FKey_check_ins(call);
 }
 
-static ExecutorCheckPerms_hook_type suspended_hook;
-
-static bool pass_first_permission_check(PG_CHECK_PERMISSIONS_PARAMETERS)
-{
-	ExecutorCheckPerms_hook = suspended_hook;
-	return true;
-}
-
 /*
  * RI_Initial_Check() tests the privileges before it runs its query. Other modules see only the
  * query's own test, because pgaudit crashes on one outside a statement that it knows.
@@ -189,17 +182,8 @@ static bool check_with_one_query(Trigger *trigger, Relation rel, Relation refere
 {
 	volatile bool checked = false;
 
-	suspended_hook = ExecutorCheckPerms_hook;
-	ExecutorCheckPerms_hook = pass_first_permission_check;
-	PG_TRY();
-	{
-		checked = RI_Initial_Check(trigger, rel, referenced);
-	}
-	PG_FINALLY();
-	{
-		ExecutorCheckPerms_hook = suspended_hook;
-	}
-	PG_END_TRY();
+	WITH_PERMISSION_HOOK(permission_hook_skip_once,
+						 checked = RI_Initial_Check(trigger, rel, referenced));
 	return checked;
 }
 

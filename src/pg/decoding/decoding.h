@@ -6,7 +6,6 @@
 
 #include "nodedb.h"
 
-extern void walsender_init(void); /* installs the hook */
 /* A task of the lease worker. Returns false while this database needs a slot sync worker. */
 extern bool slot_sync_start_if_needed(void);
 extern Size slots_shmem_size(void);

@@ -12,6 +12,7 @@
 #include "shmem.h"
 #include "decoding.h"
 #include "state/commit/wal_mark.h"
+#include "transaction_end.h"
 
 #include "access/xact.h"
 #include "catalog/pg_type_d.h"
@@ -219,23 +220,13 @@ void slots_find(const char *name, ClusterSlot *slot)
 
 static bool wakes_at_commit = false;
 
-static void wake_lease_worker(XactEvent event, void *arg)
+/* This node's slot sync worker must start if the transaction adds a slot. */
+void slots_at_xact(XactEvent event)
 {
 	if (wakes_at_commit && event == XACT_EVENT_COMMIT)
 		database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		wakes_at_commit = false;
-}
-
-/* This node's slot sync worker must start if the transaction adds a slot. */
-static void wake_at_commit(void)
-{
-	static bool is_registered = false;
-
-	if (!is_registered)
-		RegisterXactCallback(wake_lease_worker, NULL);
-	is_registered = true;
-	wakes_at_commit = true;
 }
 
 static void check_barriers(void *is_installed)
@@ -260,7 +251,7 @@ int64 slots_insert(const char *name, const char *plugin, uint64 confirmed)
 		ARGUMENTS(ARGUMENT_TEXT(name), ARGUMENT_TEXT(plugin), ARGUMENT_INT8(confirmed),
 				  ARGUMENT_INT8(nodedb_shared->cluster_id), ARGUMENT_INT8(made));
 
-	wake_at_commit();
+	wakes_at_commit = true;
 	internal_run("INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
 				 " VALUES ($1, $2, $3, $4, $5)",
 				 arguments);

@@ -18,9 +18,11 @@
 #include "decoding.h"
 
 #include "barrier.h"
+#include "hooks.h"
 #include "state/member/databases.h"
 #include "entries.h"
 #include "placement.h"
+#include "transaction_end.h"
 #include "util/position.h"
 #include "shmem.h"
 #include "util/slot_wal.h"
@@ -30,7 +32,6 @@
 /* libpq-be.h would include GSSAPI headers, which may not be installed. */
 #undef ENABLE_GSS
 #include "access/xact.h"
-#include "libpq/auth.h"
 #include "libpq/libpq.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
@@ -48,7 +49,6 @@
 #define DROP_POLLS 50 /* limits the wait for a slow node, or one with another wal_level */
 #define HEADER 25	  /* of a data message: 'w', two positions and a timestamp */
 
-static ClientAuthentication_hook_type prev_client_authentication = NULL;
 static const PQcommMethods *theirs;
 static PQcommMethods ours;
 static bool is_replicated = false; /* the walsender's database */
@@ -550,32 +550,22 @@ static bool is_send_pending(void)
 /* ---- the hook ---- */
 
 /* The database is not known at authentication, but it is when the startup transaction commits. */
-static void note_database(XactEvent event, void *arg)
+void walsender_at_xact(XactEvent event)
 {
-	if (event == XACT_EVENT_PRE_COMMIT && !is_replicated)
+	if (event == XACT_EVENT_PRE_COMMIT && theirs != NULL && !is_replicated)
 		is_replicated = databases_current_is_replicated();
 }
 
-static void client_authentication(Port *port, int status)
+void walsender_authentication(Port *port, int status)
 {
-	if (prev_client_authentication)
-		prev_client_authentication(port, status);
 	if (status != STATUS_OK || !am_db_walsender || nodedb_shared == NULL ||
 		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		return;
 	applied_before = nodedb_watermark(PLACEMENT_DEFAULT);
-	RegisterXactCallback(note_database, NULL);
 	theirs = PqCommMethods;
 	ours = *theirs;
 	ours.putmessage = put_message;
 	ours.flush_if_writable = flush_if_writable;
 	ours.is_send_pending = is_send_pending;
 	PqCommMethods = &ours;
-}
-
-void walsender_init(void)
-{
-	whole_node_init();
-	prev_client_authentication = ClientAuthentication_hook;
-	ClientAuthentication_hook = client_authentication;
 }

@@ -17,6 +17,7 @@
 #include "largeobject.h"
 
 #include "core/base/base.h"
+#include "hooks.h"
 #include "nodedb.h"
 #include "session/session.h"
 #include "shmem.h"
@@ -29,7 +30,6 @@
 #include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_largeobject.h"
 #include "catalog/pg_proc.h"
 #include "common/pg_prng.h"
@@ -38,7 +38,6 @@
 #include "miscadmin.h"
 #include "storage/large_object.h"
 #include "storage/proc.h"
-#include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -62,8 +61,6 @@ PG_FUNCTION_INFO_V1(nodedb_lo_truncate);
 PG_FUNCTION_INFO_V1(nodedb_lo_truncate64);
 PG_FUNCTION_INFO_V1(nodedb_lo_unlink);
 PG_FUNCTION_INFO_V1(nodedb_lo_function);
-
-static object_access_hook_type prev_object_access = NULL;
 
 /* ---- the two tables ---- */
 
@@ -574,18 +571,10 @@ static void refuse_unseen(Oid object)
 							 fast_path[i].name)));
 }
 
-static void object_access(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
+void largeobject_object_access(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
 {
-	if (prev_object_access)
-		prev_object_access(access, class, object, sub, arg);
 	if (access == OAT_FUNCTION_EXECUTE)
 		refuse_unseen(object);
 	else if (access == OAT_DROP && class == LargeObjectRelationId)
 		capture_drop(object);
-}
-
-void largeobject_capture_init(void)
-{
-	prev_object_access = object_access_hook;
-	object_access_hook = object_access;
 }

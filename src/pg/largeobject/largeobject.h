@@ -26,9 +26,6 @@ typedef enum LargeObjectChange
 
 /* ---- capture.c, owner.c: at the origin ---- */
 
-/* Call after all libraries are loaded (shmem_startup). */
-extern void largeobject_init(void);
-extern void largeobject_capture_init(void);
 /* Whether this session's changes to large objects are currently replicated. */
 extern bool largeobject_is_shared(void);
 /*
@@ -41,7 +38,6 @@ extern void largeobject_capture(LargeObjectChange change, Oid object, int64 posi
 
 /* ---- unseen.c: at the origin ---- */
 
-extern void largeobject_unseen_init(void);
 /*
  * Call one of PostgreSQL's functions that create or write a large object, on behalf of a caller
  * that captures the change. Unused arguments are 0. A write by any other route fails with 0A000.

@@ -7,6 +7,7 @@
  */
 #include "largeobject.h"
 
+#include "hooks.h"
 #include "nodedb.h"
 
 #include "access/genam.h"
@@ -22,12 +23,9 @@
 #include "commands/defrem.h"
 #include "miscadmin.h"
 #include "nodes/parsenodes.h"
-#include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
-
-static ProcessUtility_hook_type prev_process_utility = NULL;
 
 static HeapTuple fetch_metadata(Relation rel, Oid object)
 {
@@ -234,10 +232,9 @@ static List *lock_objects(List *names, List *objects)
 	return objects;
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void largeobject_utility(UtilityCall *call)
 {
+	PlannedStmt *pstmt = call->pstmt;
 	List *names = objects_of(pstmt->utilityStmt);
 	char *comment = names != NIL && IsA(pstmt->utilityStmt, CommentStmt)
 						? ((CommentStmt *) pstmt->utilityStmt)->comment
@@ -246,8 +243,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 	List *objects = lock_objects(names, NIL);
 	ListCell *lc;
 
-	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
-		pstmt, source, read_only_tree, context, params, env, dest, qc);
+	utility_next(call);
 	objects = lock_objects(names, objects); /* the role may have gained the privilege meanwhile */
 	foreach (lc, objects)
 		if (is_comment)
@@ -257,12 +253,4 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 			CommandCounterIncrement();
 			capture_rights(lfirst_oid(lc));
 		}
-}
-
-void largeobject_init(void)
-{
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
-	largeobject_capture_init();
-	largeobject_unseen_init();
 }

@@ -13,6 +13,7 @@
  */
 #include "largeobject.h"
 
+#include "transaction_end.h"
 #include "util/process_mode.h"
 
 #include "access/xact.h"
@@ -61,7 +62,7 @@ Datum largeobject_call(PGFunction function, Datum first, Datum second, Datum thi
 	return result;
 }
 
-static void at_transaction_event(XactEvent event, void *arg)
+void largeobject_at_xact(XactEvent event)
 {
 	if (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PRE_PREPARE)
 		accounted_rows = 0;
@@ -69,8 +70,7 @@ static void at_transaction_event(XactEvent event, void *arg)
 		refuse_unaccounted_rows();
 }
 
-static void at_subtransaction_event(SubXactEvent event, SubTransactionId id,
-									SubTransactionId parent, void *arg)
+void largeobject_at_subxact(SubXactEvent event)
 {
 	if (event == SUBXACT_EVENT_ABORT_SUB && accounted_rows > 0)
 	{
@@ -78,11 +78,4 @@ static void at_subtransaction_event(SubXactEvent event, SubTransactionId id,
 
 		accounted_rows = Min(accounted_rows, surviving);
 	}
-}
-
-/* Callbacks run newest first, so this check comes before the transaction is proposed. */
-void largeobject_unseen_init(void)
-{
-	RegisterXactCallback(at_transaction_event, NULL);
-	RegisterSubXactCallback(at_subtransaction_event, NULL);
 }

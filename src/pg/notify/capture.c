@@ -5,9 +5,11 @@
  * into the transaction's log entry for the other nodes. PostgreSQL's function runs first, so a
  * notification that it rejects never enters the log.
  */
-#include "notify/notify.h"
+#include "nodedb.h"
 
+#include "hooks.h"
 #include "state/commit/notifications.h"
+#include "transaction_end.h"
 #include "util/process_mode.h"
 #include "shmem.h"
 
@@ -19,13 +21,11 @@
 #include "commands/async.h"
 #include "fmgr.h"
 #include "miscadmin.h"
-#include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
-static ProcessUtility_hook_type prev_utility = NULL;
 static bool listening = false;	 /* notifications_listen() was called */
 static bool unlistening = false; /* this transaction's commit ends all listening */
 
@@ -67,11 +67,9 @@ static bool stops_listening(const Node *stmt)
 		   (IsA(stmt, DiscardStmt) && ((const DiscardStmt *) stmt)->target == DISCARD_ALL);
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void notify_utility(UtilityCall *call)
 {
-	Node *stmt = pstmt->utilityStmt;
+	Node *stmt = call->pstmt->utilityStmt;
 
 	if (IsA(stmt, ListenStmt) && is_cluster_wide())
 	{
@@ -79,8 +77,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 		unlistening = false;
 		notifications_listen();
 	}
-	(prev_utility ? prev_utility : standard_ProcessUtility)(pstmt, source, read_only_tree, context,
-															params, env, dest, qc);
+	utility_next(call);
 	/* Under a savepoint the statement could still be rolled back. */
 	if (listening && stops_listening(stmt) && !IsSubTransaction())
 		unlistening = true;
@@ -92,7 +89,7 @@ static void process_utility(PlannedStmt *pstmt, const char *source, bool read_on
 	}
 }
 
-static void xact_callback(XactEvent event, void *arg)
+void notify_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_COMMIT && unlistening)
 	{
@@ -101,11 +98,4 @@ static void xact_callback(XactEvent event, void *arg)
 	}
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		unlistening = false;
-}
-
-void notify_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
-	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 }

@@ -5,7 +5,7 @@
  * It uses one local transaction for each remote transaction. PostgreSQL drops duplicate
  * notifications within a transaction, and two remote transactions may send the same one.
  */
-#include "notify/notify.h"
+#include "nodedb.h"
 
 #include "state/worker/database_workers.h"
 #include "state/member/databases.h"

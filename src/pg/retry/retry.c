@@ -24,8 +24,10 @@
  */
 #include "retry.h"
 
+#include "hooks.h"
 #include "shmem.h"
 #include "stop_event.h"
+#include "transaction_end.h"
 #include "util/process_mode.h"
 #include "lock_first.h"
 #include "scale/remote/remote.h"
@@ -38,7 +40,6 @@
 #include "access/parallel.h"
 #include "access/transam.h"
 #include "access/xact.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_proc.h"
 #include "commands/portalcmds.h"
@@ -50,7 +51,6 @@
 #include "pgstat.h"
 #include "storage/proc.h"
 #include "tcop/pquery.h"
-#include "tcop/utility.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
@@ -59,13 +59,6 @@
 
 #define BACKOFF_FIRST_MS 1
 #define BACKOFF_LAST_MS 100
-
-static ExecutorStart_hook_type prev_start = NULL;
-static ExecutorRun_hook_type prev_run = NULL;
-static ExecutorFinish_hook_type prev_finish = NULL;
-static ExecutorEnd_hook_type prev_end = NULL;
-static ProcessUtility_hook_type prev_utility = NULL;
-static object_access_hook_type prev_object_access = NULL;
 
 static QueryDesc *managed = NULL;	/* has a stand-in */
 static bool managed_alone = false;	/* nothing ran before it in its transaction */
@@ -112,35 +105,24 @@ changes_distributed(PlannedStmt *plan)
 	return false;
 }
 
-static void retry_start(QueryDesc *query, int eflags);
-static void retry_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE);
-static void retry_finish(QueryDesc *query);
-static void retry_end(QueryDesc *query);
-
-static bool
-outermost(void)
-{
-	return ExecutorStart_hook == retry_start && ExecutorRun_hook == retry_run && ExecutorFinish_hook == retry_finish && ExecutorEnd_hook == retry_end;
-}
-
 /* Whether it is alone is looked at when it runs: in the extended protocol that is a message later. */
 static bool
-eligible_submit(QueryDesc *query, int eflags)
+eligible_submit(QueryDesc *query, const ExecutorCall *call)
 {
 	Portal		p = ActivePortal;
 
-	return managed == NULL && eflags == 0 && nodedb_shared != NULL && !apply_active && !IsParallelWorker() && p != NULL && p->name[0] == '\0' &&
+	return managed == NULL && call->eflags == 0 && nodedb_shared != NULL && !apply_active && !IsParallelWorker() && p != NULL && p->name[0] == '\0' &&
 		p->status == PORTAL_DEFINED && p->strategy == PORTAL_ONE_SELECT && list_length(p->stmts) == 1 &&
-		linitial(p->stmts) == (void *) query->plannedstmt && submit_is(query->plannedstmt) && outermost();
+		linitial(p->stmts) == (void *) query->plannedstmt && submit_is(query->plannedstmt) && call->is_outermost;
 }
 
 static bool
-eligible(QueryDesc *query, int eflags, bool fresh)
+eligible(QueryDesc *query, const ExecutorCall *call, bool fresh)
 {
 	PlannedStmt *plan = query->plannedstmt;
 	Portal		p = ActivePortal;
 
-	if (plan->resultRelations == NIL || eflags != 0 || managed != NULL || nodedb_shared == NULL || apply_active || IsParallelWorker() ||
+	if (plan->resultRelations == NIL || call->eflags != 0 || managed != NULL || nodedb_shared == NULL || apply_active || IsParallelWorker() ||
 		p == NULL || p->status != PORTAL_ACTIVE || p->name[0] != '\0' || list_length(p->stmts) != 1 || linitial(p->stmts) != (void *) plan ||
 		(p->strategy != PORTAL_MULTI_QUERY && p->strategy != PORTAL_ONE_RETURNING && p->strategy != PORTAL_ONE_MOD_WITH) ||
 		pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING || !session_in_replicated_database() || !changes_distributed(plan))
@@ -149,7 +131,7 @@ eligible(QueryDesc *query, int eflags, bool fresh)
 		return false;			/* retry_hint() tells by itself */
 	if (nodedb_statement_retries == 0)
 		set_hint("The server did not retry it because nodedb.statement_retries is 0.");
-	else if (!outermost())
+	else if (!call->is_outermost)
 		set_hint("The server did not retry it because another module installed its hooks after nodedb.");
 	else
 		return true;
@@ -161,6 +143,7 @@ eligible(QueryDesc *query, int eflags, bool fresh)
 typedef struct Statement
 {
 	QueryDesc  *query;			/* the stand-in */
+	const ExecutorCall *call;	/* of its ExecutorRun() */
 	Portal		portal;
 	char	   *text;
 	DestReceiver *dest;
@@ -180,11 +163,11 @@ execute(Statement *s, PlannedStmt *plan)
 										outer->instrument_options);
 
 	retry_watch_plan(plan);
-	prev_start ? prev_start(query, 0) : standard_ExecutorStart(query, 0);
-	pg_executor_run(prev_run ? prev_run : standard_ExecutorRun, query, ForwardScanDirection, 0, true);
-	prev_finish ? prev_finish(query) : standard_ExecutorFinish(query);
+	executor_next_phase(query, s->call, EXECUTOR_START);
+	executor_next_phase(query, s->call, EXECUTOR_RUN);
+	executor_next_phase(query, s->call, EXECUTOR_FINISH);
 	s->processed = query->estate->es_processed;
-	prev_end ? prev_end(query) : standard_ExecutorEnd(query);
+	executor_next_phase(query, s->call, EXECUTOR_END);
 	FreeQueryDesc(query);
 	PopActiveSnapshot();
 	CommitTransactionCommand();
@@ -386,10 +369,10 @@ send_rows(Statement *s)
 }
 
 static void
-run_managed(QueryDesc *query)
+run_managed(QueryDesc *query, const ExecutorCall *call)
 {
 	NdGroupId	group;
-	Statement	s = {.query = query, .portal = ActivePortal, .dest = query->dest, .context = CurrentMemoryContext};
+	Statement	s = {.query = query, .call = call, .portal = ActivePortal, .dest = query->dest, .context = CurrentMemoryContext};
 
 	s.text = pstrdup(query->sourceText);	/* a cached plan may go away with the transaction */
 	s.returning = s.portal->strategy != PORTAL_MULTI_QUERY;
@@ -427,8 +410,8 @@ run_managed(QueryDesc *query)
 
 /* ---- hooks ---- */
 
-static void
-retry_start(QueryDesc *query, int eflags)
+void
+retry_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	bool		fresh = true;
 
@@ -441,7 +424,7 @@ retry_start(QueryDesc *query, int eflags)
 	}
 	if (retry_watching)
 		retry_watch_plan(query->plannedstmt);
-	else if (eligible(query, eflags, fresh) || eligible_submit(query, eflags))
+	else if (eligible(query, call, fresh) || eligible_submit(query, call))
 	{
 		managed = query;
 		managed_alone = fresh;
@@ -451,20 +434,20 @@ retry_start(QueryDesc *query, int eflags)
 			query->tupDesc = ExecCleanTypeFromTL(query->plannedstmt->planTree->targetlist);
 		return;
 	}
-	prev_start ? prev_start(query, eflags) : standard_ExecutorStart(query, eflags);
+	executor_next(query, call);
 }
 
-static void
-retry_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+void
+retry_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	if (query != managed)
 	{
-		pg_executor_run(prev_run ? prev_run : standard_ExecutorRun, query, direction, count, once);
+		executor_next(query, call);
 		return;
 	}
 	PG_TRY();
 	{
-		run_managed(query);
+		run_managed(query, call);
 	}
 	PG_CATCH();
 	{
@@ -475,19 +458,19 @@ retry_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 	PG_END_TRY();
 }
 
-static void
-retry_finish(QueryDesc *query)
+void
+retry_executor_finish(QueryDesc *query, const ExecutorCall *call)
 {
 	if (query != managed)
-		prev_finish ? prev_finish(query) : standard_ExecutorFinish(query);
+		executor_next(query, call);
 }
 
-static void
-retry_end(QueryDesc *query)
+void
+retry_executor_end(QueryDesc *query, const ExecutorCall *call)
 {
 	if (query != managed)
 	{
-		prev_end ? prev_end(query) : standard_ExecutorEnd(query);
+		executor_next(query, call);
 		return;
 	}
 	FreeExecutorState(query->estate);
@@ -495,30 +478,27 @@ retry_end(QueryDesc *query)
 	managed = NULL;
 }
 
-static void
-retry_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *environment,
-			  DestReceiver *dest, QueryCompletion *completion)
+void
+retry_utility(UtilityCall *call)
 {
 	if (retry_watching)
-		retry_watch_utility(plan->utilityStmt);
+		retry_watch_utility(call->pstmt->utilityStmt);
 	if (MyProc != NULL)
 		used_lxid = pg_lxid(MyProc);
 	if (!retry_watching)
 		started++;
-	(prev_utility ? prev_utility : standard_ProcessUtility) (plan, text, read_only, context, params, environment, dest, completion);
+	utility_next(call);
 }
 
-static void
+void
 retry_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, void *arg)
 {
-	if (prev_object_access)
-		prev_object_access(access, class_id, object, sub, arg);
 	if (retry_watching && access == OAT_FUNCTION_EXECUTE)
 		retry_watch_function(object);
 }
 
-static void
-xact_callback(XactEvent event, void *arg)
+void
+retry_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_ABORT)
 		cancel_held = false;	/* an error takes back every hold */
@@ -536,17 +516,4 @@ void
 retry_init(void)
 {
 	conflict_hint = retry_hint;
-	RegisterXactCallback(xact_callback, NULL);
-	prev_start = ExecutorStart_hook;
-	ExecutorStart_hook = retry_start;
-	prev_run = ExecutorRun_hook;
-	ExecutorRun_hook = retry_run;
-	prev_finish = ExecutorFinish_hook;
-	ExecutorFinish_hook = retry_finish;
-	prev_end = ExecutorEnd_hook;
-	ExecutorEnd_hook = retry_end;
-	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = retry_utility;
-	prev_object_access = object_access_hook;
-	object_access_hook = retry_object_access;
 }

@@ -9,7 +9,7 @@
 #include "nodes/plannodes.h"
 #include "utils/timestamp.h"
 
-/* Hooks around those of every other module: when all libraries are loaded (shmem_startup). */
+/* For _PG_init(). */
 extern void retry_init(void);
 
 /* ---- retry_effects.c: what an attempt did that a rollback does not undo ---- */

@@ -18,6 +18,7 @@
 
 #include "session/session.h"
 #include "shmem.h"
+#include "transaction_end.h"
 #include "util/process_mode.h"
 #include "capture/writeset.h"
 
@@ -104,16 +105,10 @@ static void check_locks(void)
 	check_lock_table();
 }
 
-/* Registered after session.c's callback, so it runs first, before anything is proposed. */
-static void xact_callback(XactEvent event, void *arg)
+void sequence_direct_at_xact(XactEvent event)
 {
 	if (event != XACT_EVENT_PRE_COMMIT || nodedb_shared == NULL || apply_active)
 		return;
 	if (sequences_active() && !is_own_worker())
 		check_locks();
-}
-
-void direct_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
 }

@@ -9,6 +9,8 @@
  */
 #include "sequence_internal.h"
 
+#include "transaction_end.h"
+
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
@@ -65,7 +67,7 @@ static bool has_changed(const FormerName *former)
 		   strcmp(name, former->sequence.name) != 0;
 }
 
-static void xact_callback(XactEvent event, void *arg)
+void sequence_names_at_xact(XactEvent event)
 {
 	ListCell *lc;
 
@@ -84,9 +86,4 @@ static void xact_callback(XactEvent event, void *arg)
 	}
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
 		former_names = NIL;
-}
-
-void names_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
 }

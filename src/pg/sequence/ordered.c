@@ -14,11 +14,12 @@
  */
 #include "sequence_internal.h"
 
+#include "hooks.h"
 #include "state/commit/read_index.h"
 #include "shmem.h"
+#include "transaction_end.h"
 #include "wait.h"
 
-#include "executor/executor.h"
 #include "storage/lmgr.h"
 #include "utils/inval.h"
 
@@ -26,9 +27,6 @@
 #define SINGLE_VALUES 8
 /* An older batch is given back, so that a slow statement does not fall far behind the others. */
 #define BATCH_AGE_MS 1000
-
-static ExecutorRun_hook_type prev_executor_run = NULL;
-static ExecutorFinish_hook_type prev_executor_finish = NULL;
 
 static int depth = 0;			   /* of nested statements */
 static uint64 listed_rows = 0;	   /* length of the VALUES list of a top-level INSERT, or 0 */
@@ -272,15 +270,14 @@ static uint64 count_listed_rows(const PlannedStmt *statement)
 	return list_length(((const ValuesScan *) source)->values_lists);
 }
 
-static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+void ordered_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	if (depth == 0)
 		listed_rows = count_listed_rows(query->plannedstmt);
 	ordered_enter_statement();
 	PG_TRY();
 	{
-		pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query,
-						direction, count, once);
+		executor_next(query, call);
 	}
 	PG_FINALLY();
 	{
@@ -291,12 +288,12 @@ static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count
 }
 
 /* AFTER triggers run here. */
-static void executor_finish(QueryDesc *query)
+void ordered_executor_finish(QueryDesc *query, const ExecutorCall *call)
 {
 	ordered_enter_statement();
 	PG_TRY();
 	{
-		(prev_executor_finish ? prev_executor_finish : standard_ExecutorFinish)(query);
+		executor_next(query, call);
 	}
 	PG_FINALLY();
 	{
@@ -306,7 +303,7 @@ static void executor_finish(QueryDesc *query)
 	ordered_statement_done();
 }
 
-static void xact_callback(XactEvent event, void *arg)
+void ordered_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
 		give_back_batches(true);
@@ -314,19 +311,8 @@ static void xact_callback(XactEvent event, void *arg)
 		give_back_batches(false);
 }
 
-static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							 void *arg)
+void ordered_at_subxact(SubXactEvent event)
 {
 	if (event == SUBXACT_EVENT_ABORT_SUB && depth == 0)
 		give_back_batches(false);
-}
-
-void ordered_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
-	RegisterSubXactCallback(subxact_callback, NULL);
-	prev_executor_run = ExecutorRun_hook;
-	ExecutorRun_hook = executor_run;
-	prev_executor_finish = ExecutorFinish_hook;
-	ExecutorFinish_hook = executor_finish;
 }

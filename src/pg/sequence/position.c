@@ -10,6 +10,7 @@
  */
 #include "sequence_internal.h"
 
+#include "hooks.h"
 #include "shmem.h"
 #include "util/rights.h"
 
@@ -23,7 +24,6 @@
 #include "nodes/extensible.h"
 #include "optimizer/optimizer.h"
 #include "optimizer/pathnode.h"
-#include "optimizer/paths.h"
 #include "optimizer/restrictinfo.h"
 #include "utils/acl.h"
 #include "utils/fmgrprotos.h"
@@ -41,8 +41,6 @@ typedef struct PositionScan
 	bool exact;
 	SequencePosition position;
 } PositionScan;
-
-static set_rel_pathlist_hook_type prev_set_rel_pathlist = NULL;
 
 /* nodedb's own queries want the local sequence. */
 static SequenceInfo *find_ordered(Oid sequence)
@@ -205,13 +203,11 @@ static bool needs_stored_tuple(const RelOptInfo *rel)
 	return first >= 0 && first + FirstLowInvalidHeapAttributeNumber < 0;
 }
 
-static void set_rel_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *rte)
+void position_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *rte)
 {
 	static const CustomPathMethods methods = {SCAN_NAME, plan_scan};
 	CustomPath *path;
 
-	if (prev_set_rel_pathlist)
-		prev_set_rel_pathlist(root, rel, index, rte);
 	if (rte->rtekind != RTE_RELATION || rte->relkind != RELKIND_SEQUENCE || IS_DUMMY_REL(rel) ||
 		needs_stored_tuple(rel) || find_ordered(rte->relid) == NULL)
 		return;
@@ -230,6 +226,4 @@ static void set_rel_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, Ra
 void position_init(void)
 {
 	RegisterCustomScanMethods(&scan_methods);
-	prev_set_rel_pathlist = set_rel_pathlist_hook;
-	set_rel_pathlist_hook = set_rel_pathlist;
 }

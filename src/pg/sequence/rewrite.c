@@ -13,6 +13,7 @@
  */
 #include "sequence_internal.h"
 
+#include "hooks.h"
 #include "state/member/adoption_state.h"
 #include "session/session.h"
 #include "util/function_calls.h"
@@ -25,7 +26,6 @@
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
-#include "optimizer/planner.h"
 #include "catalog/namespace.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -34,8 +34,6 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/syscache.h"
-
-static planner_hook_type prev_planner = NULL;
 
 #define LOOKED_UP 1				/* no function: what takes the place of an oid in a client's look-up */
 
@@ -355,14 +353,14 @@ tell_ours(Query *query)
 	}
 }
 
-static PlannedStmt *
-plan_query(Query *query, const char *source, int options, ParamListInfo params)
+PlannedStmt *
+rewrite_plan(Query *query, PlannerCall *call)
 {
 	if (rewrite_wanted((Node *) query))
 		query = query_tree_mutator(query, mutate, NULL, QTW_DONT_COPY_QUERY);
-	if (looks_functions_up(query, source))
+	if (looks_functions_up(query, call->source))
 		tell_ours(query);
-	return prev_planner ? prev_planner(query, source, options, params) : standard_planner(query, source, options, params);
+	return planner_next(query, call);
 }
 
 /* ---- SQL functions ---- */
@@ -408,8 +406,8 @@ look_at_body(Oid function)
 	return mentions;
 }
 
-static bool
-needs_fmgr(Oid function)
+bool
+rewrite_wants_call(Oid function)
 {
 	BodyFact   *fact;
 	bool		found;
@@ -430,12 +428,4 @@ needs_fmgr(Oid function)
 	fact = hash_search(bodies, &function, HASH_ENTER, &found);
 	fact->mentions = mentions;
 	return mentions;
-}
-
-void
-rewrite_init(void)
-{
-	prev_planner = planner_hook;
-	planner_hook = plan_query;
-	function_calls_watch(WATCHER_SEQUENCES, needs_fmgr, NULL);
 }

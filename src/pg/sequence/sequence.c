@@ -89,15 +89,3 @@ sequence_shmem_init(void *at, bool found)
 	holder_shmem_init(holder, found);
 	relay_shmem_init(holder + MAXALIGN(holder_shmem_size()), found);
 }
-
-void
-sequence_init(void)
-{
-	staged_init();
-	names_init();
-	ordered_init();
-	position_init();
-	rewrite_init();
-	utility_init();
-	direct_init();
-}

@@ -9,7 +9,7 @@
 #include "nodes/nodes.h"
 #include "utils/rel.h"
 
-extern void sequence_init(void);	/* hooks; init.c says when */
+extern void position_init(void);	/* registers the scan of ordered sequences */
 
 /* For init.c: what is shared; the leases, a hash table beside it; the name of its lock. */
 #define SEQUENCE_LOCK "nodedb leases"

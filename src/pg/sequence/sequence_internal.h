@@ -170,7 +170,6 @@ extern bool relay_call(const HolderRequest *request, HolderReply *reply);
 extern void relay_send(const HolderRequest *request);
 
 /* ---- ordered.c: sequences whose values come from the holder ---- */
-extern void ordered_init(void);
 /* Can all nodes act as the holder? */
 extern bool ordered_is_available(void);
 extern bool ordered_applies(const SequenceInfo *info);
@@ -188,14 +187,10 @@ extern void ordered_leave_statement(void);
 extern void ordered_statement_done(void);
 
 /* ---- names.c: names that stop meaning a sequence ---- */
-extern void names_init(void);
 /* A sequence, or a schema if `name` is empty, is being altered or dropped under this name. */
 extern void names_note(Oid object, const char *schema, const char *name);
 /* Could the holder know another sequence by this name, because of this transaction's commands? */
 extern bool names_reused(Oid oid, const SequenceName *sequence);
-
-/* ---- position.c ---- */
-extern void position_init(void);
 
 /* ---- row.c: a sequence's row in nodedb.sequences, changed in the current transaction ---- */
 extern Oid	row_table(void);	/* InvalidOid: the extension is older, or not here */
@@ -224,7 +219,6 @@ extern void row_rename_schema(const char *schema, const char *new_schema);
 extern bool row_adopt(const SequenceInfo *info);
 
 /* ---- staged.c: leases that take effect at the end of the transaction ---- */
-extern void staged_init(void);
 /* Of the newest lease that this (sub)transaction has taken of a sequence; NULL when none. */
 extern Lease *staged_lease(Oid sequence);
 /* lease NULL: nothing is left, and this node's leases end. */
@@ -233,7 +227,6 @@ extern Staged *staged_add(Oid sequence, const SequenceName *name, const Lease *l
 extern void staged_rows_changed(void);
 
 /* ---- rewrite.c: calls of PostgreSQL's own functions become calls of ours ---- */
-extern void rewrite_init(void);
 extern bool rewrite_wanted(Node *node);
 extern bool rewrite_by_name(const char *name);	/* does a call that is not analyzed yet become one of nodedb's function of this name? */
 extern Node *rewrite_expression(Node *node);
@@ -246,11 +239,7 @@ extern bool copy_with_leases(PlannedStmt *pstmt, const char *source, QueryEnviro
 /* ---- draw.c ---- */
 extern void draw_forget_last(void);
 
-/* ---- utility.c ---- */
-extern void utility_init(void);
-
 /* ---- direct.c: values that C code draws past draw.c ---- */
-extern void direct_init(void);
 /* pg_sequence_last_value() is called. */
 extern void direct_positions_are_read(void);
 

@@ -13,6 +13,7 @@
 #include "sequence_internal.h"
 
 #include "state/member/databases.h"
+#include "transaction_end.h"
 
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -95,8 +96,8 @@ staged_rows_changed(void)
 	rows_changed = true;
 }
 
-static void
-xact_callback(XactEvent event, void *arg)
+void
+staged_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
 		give_back();
@@ -110,8 +111,8 @@ xact_callback(XactEvent event, void *arg)
 	}
 }
 
-static void
-subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent, void *arg)
+void
+staged_at_subxact(SubXactEvent event)
 {
 	int			level = GetCurrentTransactionNestLevel();
 
@@ -121,11 +122,4 @@ subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId par
 	else if (event == SUBXACT_EVENT_COMMIT_SUB)
 		for (Staged *s = newest; s != NULL && s->level >= level; s = s->outer)
 			s->level = level - 1;
-}
-
-void
-staged_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
-	RegisterSubXactCallback(subxact_callback, NULL);
 }

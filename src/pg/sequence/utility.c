@@ -11,13 +11,13 @@
  */
 #include "sequence_internal.h"
 
+#include "hooks.h"
 #include "shmem.h"
 #include "util/process_mode.h"
 
 #include "access/parallel.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_namespace.h"
@@ -26,13 +26,9 @@
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "tcop/cmdtag.h"
-#include "tcop/utility.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
-
-static ProcessUtility_hook_type prev_utility = NULL;
-static object_access_hook_type prev_object_access = NULL;
 
 typedef enum NoteKind
 {
@@ -102,11 +98,9 @@ note_schema(Oid oid)
 		note(NOTE_SCHEMA_ALTERED, oid, name, "");
 }
 
-static void
-object_access(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
+void
+sequence_object_access(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
 {
-	if (prev_object_access)
-		prev_object_access(access, class, object, sub, arg);
 	if (nodedb_shared == NULL || sub != 0)
 		return;
 	if (access == OAT_FUNCTION_EXECUTE && object == F_PG_SEQUENCE_LAST_VALUE)
@@ -377,19 +371,18 @@ with_our_calls(PlannedStmt *pstmt)
 /* ---- the hook ---- */
 
 static void
-run(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *env,
-	DestReceiver *dest, QueryCompletion *qc)
+run(UtilityCall *call)
 {
-	Node	   *stmt = pstmt->utilityStmt;
+	Node	   *stmt = call->pstmt->utilityStmt;
 	uint64		processed;
 
-	if (IsA(stmt, CopyStmt) && copy_with_leases(pstmt, source, env, &processed))
+	if (IsA(stmt, CopyStmt) && copy_with_leases(call->pstmt, call->source, call->env, &processed))
 	{
-		if (qc)
-			SetQueryCompletion(qc, CMDTAG_COPY, processed);
+		if (call->qc)
+			SetQueryCompletion(call->qc, CMDTAG_COPY, processed);
 		return;
 	}
-	(prev_utility ? prev_utility : standard_ProcessUtility) (pstmt, source, read_only_tree, context, params, env, dest, qc);
+	utility_next(call);
 }
 
 static bool
@@ -400,9 +393,9 @@ is_concerned(Node *stmt)
 
 /* Run it, with what it touches noted down and worked off. */
 static void
-run_noted(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *env,
-		  DestReceiver *dest, QueryCompletion *qc)
+run_noted(UtilityCall *call)
 {
+	PlannedStmt *pstmt = call->pstmt;
 	List	   *outer_notes = notes;
 	bool		outer_noting = noting;
 	bool		outer_restarting = restarting;
@@ -415,7 +408,7 @@ run_noted(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUt
 	{
 		if (IsA(pstmt->utilityStmt, AlterSeqStmt))
 			prepare_alter((AlterSeqStmt *) pstmt->utilityStmt);
-		run(pstmt, source, read_only_tree, context, params, env, dest, qc);
+		run(call);
 		/* CALL and DO may have ended the transaction; commands that concern sequences do not. */
 		if (IsTransactionState())
 			finish(pstmt->utilityStmt);
@@ -436,10 +429,9 @@ run_noted(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUt
  * PostgreSQL skip that check. The local sequence then returns to its position, as far as the bounds allow.
  */
 static void
-replay_new_bounds(PlannedStmt *pstmt, const char *source, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *env,
-				  DestReceiver *dest, QueryCompletion *qc)
+replay_new_bounds(UtilityCall *call)
 {
-	PlannedStmt *copy = copyObject(pstmt);
+	PlannedStmt *copy = copyObject(call->pstmt);
 	AlterSeqStmt *stmt = (AlterSeqStmt *) copy->utilityStmt;
 	SequenceInfo *info = replicated(stmt->sequence);
 	SequencePosition position;
@@ -449,7 +441,9 @@ replay_new_bounds(PlannedStmt *pstmt, const char *source, ProcessUtilityContext 
 		row_local_position(info, &position.last, &position.called);
 		stmt->options = lappend(stmt->options, makeDefElem("restart", NULL, -1));
 	}
-	(prev_utility ? prev_utility : standard_ProcessUtility) (copy, source, false, context, params, env, dest, qc);
+	call->pstmt = copy;
+	call->read_only_tree = false;
+	utility_next(call);
 	CommandCounterIncrement();
 	if (info == NULL || info_get(info->oid) == NULL)
 		return;
@@ -457,23 +451,16 @@ replay_new_bounds(PlannedStmt *pstmt, const char *source, ProcessUtilityContext 
 	row_set_local(info->oid, position);
 }
 
-static void
-utility(PlannedStmt *pstmt, const char *source, bool read_only_tree, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *env,
-		DestReceiver *dest, QueryCompletion *qc)
-{
-	if (is_concerned(pstmt->utilityStmt))
-		run_noted(with_our_calls(pstmt), source, read_only_tree, context, params, env, dest, qc);
-	else if (apply_active && IsA(pstmt->utilityStmt, AlterSeqStmt) && changes_bounds((AlterSeqStmt *) pstmt->utilityStmt))
-		replay_new_bounds(pstmt, source, context, params, env, dest, qc);
-	else
-		(prev_utility ? prev_utility : standard_ProcessUtility) (pstmt, source, read_only_tree, context, params, env, dest, qc);
-}
-
 void
-utility_init(void)
+sequence_utility(UtilityCall *call)
 {
-	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = utility;
-	prev_object_access = object_access_hook;
-	object_access_hook = object_access;
+	if (is_concerned(call->pstmt->utilityStmt))
+	{
+		call->pstmt = with_our_calls(call->pstmt);
+		run_noted(call);
+	}
+	else if (apply_active && IsA(call->pstmt->utilityStmt, AlterSeqStmt) && changes_bounds((AlterSeqStmt *) call->pstmt->utilityStmt))
+		replay_new_bounds(call);
+	else
+		utility_next(call);
 }

@@ -7,24 +7,21 @@
  * Invariant: a session ends only at the first statement of a transaction, and only if that
  * transaction belongs to a new message. So the client knows the outcome of all earlier transactions.
  */
-#include "drain_exit.h"
+#include "nodedb.h"
 
+#include "hooks.h"
 #include "state/member/databases.h"
 #include "state/member/health.h"
 #include "shmem.h"
+#include "transaction_end.h"
 
 #include "access/xact.h"
-#include "executor/executor.h"
 #include "miscadmin.h"
-#include "tcop/utility.h"
-
-static ExecutorStart_hook_type prev_executor_start = NULL;
-static ProcessUtility_hook_type prev_utility = NULL;
 
 /* The arrival time of the message that ended the last transaction, or 0 once the next one runs. */
 static TimestampTz ending_message_time = 0;
 
-static void note_transaction_end(XactEvent event, void *arg)
+void drain_exit_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
 		ending_message_time = GetCurrentStatementStartTimestamp();
@@ -64,26 +61,14 @@ static void exit_if_drained(void)
 						errhint("Connect to another node.")));
 }
 
-static void executor_start(QueryDesc *query, int flags)
+void drain_exit_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	exit_if_drained();
-	(prev_executor_start ? prev_executor_start : standard_ExecutorStart)(query, flags);
+	executor_next(query, call);
 }
 
-static void utility(PlannedStmt *plan, const char *text, bool read_only,
-					ProcessUtilityContext context, ParamListInfo params,
-					QueryEnvironment *environment, DestReceiver *dest, QueryCompletion *completion)
+void drain_exit_utility(UtilityCall *call)
 {
 	exit_if_drained();
-	(prev_utility ? prev_utility : standard_ProcessUtility)(plan, text, read_only, context, params,
-															environment, dest, completion);
-}
-
-void drain_exit_init(void)
-{
-	RegisterXactCallback(note_transaction_end, NULL);
-	prev_executor_start = ExecutorStart_hook;
-	ExecutorStart_hook = executor_start;
-	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = utility;
+	utility_next(call);
 }

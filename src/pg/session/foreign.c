@@ -18,11 +18,12 @@
  * A SERIALIZABLE transaction is refused, because its reads hold no locks and so the reservation
  * does not protect them.
  */
-#include "foreign.h"
+#include "nodedb.h"
 
 #include "read.h"
 #include "session.h"
 
+#include "hooks.h"
 #include "shmem.h"
 #include "util/process_mode.h"
 #include "capture/parts.h"
@@ -33,19 +34,16 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_inherits.h"
 #include "common/pg_prng.h"
-#include "executor/executor.h"
 #include "miscadmin.h"
 #include "storage/proc.h"
-#include "tcop/utility.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/timestamp.h"
 
 /* With more keys than this, whole tables are reserved instead of rows. */
 #define KEYS_MAX 10000
 #define PAUSE_MS 20
 
-static ExecutorRun_hook_type prev_executor_run = NULL;
-static ProcessUtility_hook_type prev_process_utility = NULL;
 static LocalTransactionId wrote_lxid =
 	InvalidLocalTransactionId; /* the transaction that has written to a foreign table */
 
@@ -145,10 +143,9 @@ static bool any_is_foreign(List *opened)
 	return false;
 }
 
-static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+void foreign_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
-	pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction,
-					count, once);
+	executor_next(query, call);
 	if (query->operation != CMD_SELECT || query->plannedstmt->hasModifyingCTE)
 	{
 		EState *estate = query->estate;
@@ -187,24 +184,13 @@ static bool writes_to_foreign_table(Node *stmt)
 	return false;
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void foreign_utility(UtilityCall *call)
 {
-	bool writes = (IsA(pstmt->utilityStmt, CopyStmt) || IsA(pstmt->utilityStmt, TruncateStmt)) &&
-				  IsTransactionState() && !apply_active &&
-				  writes_to_foreign_table(pstmt->utilityStmt);
+	bool writes =
+		(IsA(call->pstmt->utilityStmt, CopyStmt) || IsA(call->pstmt->utilityStmt, TruncateStmt)) &&
+		IsTransactionState() && !apply_active && writes_to_foreign_table(call->pstmt->utilityStmt);
 
-	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
-		pstmt, source, read_only_tree, context, params, env, dest, qc);
+	utility_next(call);
 	if (writes)
 		record_foreign_write();
-}
-
-void foreign_init(void)
-{
-	prev_executor_run = ExecutorRun_hook;
-	ExecutorRun_hook = executor_run;
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 }

@@ -8,6 +8,7 @@
 #include "capture/writeset.h"
 #include "shmem.h"
 #include "state/replica/snapshot_history.h"
+#include "transaction_end.h"
 #include "util/process_mode.h"
 
 #include "access/xact.h"
@@ -57,18 +58,13 @@ static void record_writer(void)
 }
 
 /* Only a transaction that changes replicated tables is sure to report its other changes. */
-static void xact_callback(XactEvent event, void *arg)
+void local_writers_at_xact(XactEvent event)
 {
 	if ((event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE) && ring != NULL &&
 		snapshot_history_oldest_hold() != 0 && !apply_active &&
 		TransactionIdIsValid(GetTopTransactionIdIfAny()) && (has_changed || !writeset_has_ops()))
 		record_writer();
 	has_changed = false;
-}
-
-void local_writers_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
 }
 
 static uint64 read_head(void)

@@ -24,8 +24,6 @@ typedef struct LocalWriter
 
 extern Size local_writers_shmem_size(void);
 extern void local_writers_shmem_init(void *at, bool found);
-/* Call this before session_init(), so that its callback runs after the commit has got its turn. */
-extern void local_writers_init(void);
 
 /* The committing transaction has changed a node-local table that other sessions can read. */
 extern void local_writers_note_change(void);

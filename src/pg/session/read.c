@@ -28,10 +28,12 @@
 #include "read_partial.h"
 #include "reference.h"
 
+#include "hooks.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
 #include "state/commit/order_gaps.h"
 #include "shmem.h"
+#include "transaction_end.h"
 #include "util/process_mode.h"
 #include "capture/readset.h"
 #include "capture/writeset_internal.h"
@@ -41,7 +43,6 @@
 #include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
@@ -59,11 +60,6 @@
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
-
-static ExecutorStart_hook_type prev_executor_start = NULL;
-static ExecutorRun_hook_type prev_executor_run = NULL;
-static ProcessUtility_hook_type prev_utility = NULL;
-static object_access_hook_type prev_object_access = NULL;
 
 /* READ COMMITTED: the client message that has waited, in this transaction, and for which groups (in TopTransactionContext). */
 static TimestampTz waited_message = 0;
@@ -592,11 +588,9 @@ read_before_executor(QueryDesc *query)
 
 /* ---- functions that read ---- */
 
-static void
-object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, void *arg)
+void
+read_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, void *arg)
 {
-	if (prev_object_access)
-		prev_object_access(access, class_id, object, sub, arg);
 	if (access == OAT_FUNCTION_EXECUTE && !reader_called && concerned() && function_reads(object))
 		reader_called = true;
 	/* The transaction that imports a snapshot does not depend on this transaction's commit. */
@@ -629,19 +623,16 @@ must_wait_again(const QueryDesc *query, bool renewable)
 }
 
 static void
-start_plan(QueryDesc *query, int eflags)
+start_plan(QueryDesc *query, const ExecutorCall *call)
 {
-	if (prev_executor_start)
-		prev_executor_start(query, eflags);
-	else
-		standard_ExecutorStart(query, eflags);
+	executor_next(query, call);
 	read_view_started(query);
 	read_upsert_started(query);
 }
 
 /* Returns true if the plan calls a function that may read. */
 static bool
-start_after_wait(QueryDesc *query, int eflags)
+start_after_wait(QueryDesc *query, const ExecutorCall *call)
 {
 	bool		outer = reader_called;
 	bool		calls;
@@ -649,10 +640,10 @@ start_after_wait(QueryDesc *query, int eflags)
 	bool		renewable = query->snapshot != NULL && read_is_renewable(query);
 
 	reader_called = false;
-	start_plan(query, eflags);
+	start_plan(query, call);
 	calls = reader_called;
 	reader_called = outer;
-	if (!calls || (eflags & EXEC_FLAG_EXPLAIN_ONLY) || !must_wait_again(query, renewable))
+	if (!calls || (call->eflags & EXEC_FLAG_EXPLAIN_ONLY) || !must_wait_again(query, renewable))
 		return calls;
 	/* Nothing was executed. End it without ExecutorFinish(), which would run data-modifying WITH queries; wait; start again. */
 	if (!(query->estate->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS))
@@ -660,17 +651,17 @@ start_after_wait(QueryDesc *query, int eflags)
 	query->estate->es_finished = true;
 	standard_ExecutorEnd(query);
 	before_executor(query, true);
-	start_plan(query, eflags);
+	start_plan(query, call);
 	reader_called = outer;
 	return true;
 }
 
-static void
-executor_start(QueryDesc *query, int eflags)
+void
+read_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
-	bool		calls = start_after_wait(query, eflags);
+	bool		calls = start_after_wait(query, call);
 
-	if ((eflags & EXEC_FLAG_EXPLAIN_ONLY) || !concerned())
+	if ((call->eflags & EXEC_FLAG_EXPLAIN_ONLY) || !concerned())
 		return;
 	/* The queries of a function in a parallel worker are not checked there. */
 	if (calls && query->plannedstmt->parallelModeNeeded)
@@ -679,13 +670,7 @@ executor_start(QueryDesc *query, int eflags)
 }
 
 static void
-run_plan(QueryDesc *query)
-{
-	pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, ForwardScanDirection, 0, true);
-}
-
-static void
-run_after_wait(QueryDesc *query, DestReceiver *dest)
+run_after_wait(QueryDesc *query, const ExecutorCall *call, DestReceiver *dest)
 {
 	ReadGroups	groups;
 	QueryDesc  *again;
@@ -698,8 +683,8 @@ run_after_wait(QueryDesc *query, DestReceiver *dest)
 	again = CreateQueryDesc(query->plannedstmt, query->sourceText, GetActiveSnapshot(), InvalidSnapshot, dest, query->params, query->queryEnv, 0);
 	read_snapshot_keep(again->snapshot);
 	read_snapshot_mark(again->snapshot, &groups);
-	start_plan(again, 0);
-	run_plan(again);
+	start_plan(again, &(ExecutorCall) {call->next, EXECUTOR_START});
+	executor_next_phase(again, call, EXECUTOR_RUN);
 	standard_ExecutorFinish(again);
 	query->estate->es_processed = again->estate->es_processed;
 	standard_ExecutorEnd(again);
@@ -709,14 +694,14 @@ run_after_wait(QueryDesc *query, DestReceiver *dest)
 
 /* A change that has not waited (read_change.c). */
 static void
-run_change(QueryDesc *query)
+run_change(QueryDesc *query, const ExecutorCall *call)
 {
 	MemoryContext context = CurrentMemoryContext;
 
 	read_change_hide_changed_rows(query);
 	PG_TRY();
 	{
-		run_plan(query);
+		executor_next_phase(query, call, EXECUTOR_RUN);
 	}
 	PG_CATCH();
 	{
@@ -726,7 +711,7 @@ run_change(QueryDesc *query)
 	}
 	PG_END_TRY();
 	if (query->estate->es_processed == 0)
-		run_after_wait(query, query->dest);
+		run_after_wait(query, call, query->dest);
 }
 
 /* Triggers of a cascade run in the same security context, so the text has to match as well. */
@@ -748,7 +733,7 @@ continue_receiving(DestReceiver *self, int operation, TupleDesc columns)
  * reference table at every strong level, because it has not waited at all.
  */
 static void
-repeat_foreign_key_check(QueryDesc *query)
+repeat_foreign_key_check(QueryDesc *query, const ExecutorCall *call)
 {
 	DestReceiver dest;
 	ReadGroups	groups;
@@ -765,7 +750,7 @@ repeat_foreign_key_check(QueryDesc *query)
 	/* SPI's receiver has no state of its own, and must not be started twice. */
 	dest = *query->dest;
 	dest.rStartup = continue_receiving;
-	run_after_wait(query, &dest);
+	run_after_wait(query, call, &dest);
 }
 
 /* In PG_CATCH(), of a statement that inserts and may not have waited. */
@@ -785,14 +770,14 @@ insert_failed(MemoryContext context)
 }
 
 static void
-run_insert(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+run_insert(QueryDesc *query, const ExecutorCall *call)
 {
 	MemoryContext context = CurrentMemoryContext;
 
 	read_duplicate_forget();
 	PG_TRY();
 	{
-		pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
+		executor_next(query, call);
 	}
 	PG_CATCH();
 	{
@@ -802,8 +787,8 @@ run_insert(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 	PG_END_TRY();
 }
 
-static void
-executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+void
+read_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	ScanCover	outer = tableam_scan_cover;
 	Oid			outer_reference = writeset_checked_reference;
@@ -813,13 +798,13 @@ executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 	tableam_scan_cover.relid = InvalidOid;
 	writeset_checked_reference = InNoForceRLSOperation() && concerned() ? reference_checked_table(query) : InvalidOid;
 	if (read_change_runs_early(query))
-		run_change(query);
+		run_change(query, call);
 	else if (query->operation == CMD_INSERT || query->plannedstmt->hasModifyingCTE)
-		pg_executor_run(run_insert, query, direction, count, once);
+		run_insert(query, call);
 	else
-		pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
+		executor_next(query, call);
 	if (nodedb_read_consistency == READ_TRANSACTION || (nodedb_read_consistency >= READ_STRONG && OidIsValid(writeset_checked_reference)))
-		repeat_foreign_key_check(query);
+		repeat_foreign_key_check(query, call);
 	writeset_checked_reference = outer_reference;
 	tableam_scan_cover = outer;
 	read_own_ran(query);
@@ -925,22 +910,14 @@ read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 }
 
 static void
-run_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *environment,
-			DestReceiver *dest, QueryCompletion *completion)
-{
-	(prev_utility ? prev_utility : standard_ProcessUtility) (plan, text, read_only, context, params, environment, dest, completion);
-}
-
-static void
-run_copy(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *environment,
-		 DestReceiver *dest, QueryCompletion *completion)
+run_copy(UtilityCall *call)
 {
 	MemoryContext memory = CurrentMemoryContext;
 
 	read_duplicate_forget();
 	PG_TRY();
 	{
-		run_utility(plan, text, read_only, context, params, environment, dest, completion);
+		utility_next(call);
 	}
 	PG_CATCH();
 	{
@@ -988,32 +965,32 @@ after_utility(Node *statement)
 		read_export_import(strVal(&linitial_node(A_Const, ((VariableSetStmt *) statement)->args)->val));
 }
 
-static void
-utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *environment,
-		DestReceiver *dest, QueryCompletion *completion)
+void
+read_utility(UtilityCall *call)
 {
+	PlannedStmt *plan = call->pstmt;
 	Snapshot	outer_snapshot = nested_snapshot;
 	uint32		outer_registered = nested_registered;
 	bool		outer_row_command = in_row_command;
 	NodeTag		kind = nodeTag(plan->utilityStmt);
 	ReadView   *copy_view;
 
-	read_before_utility(plan, context);
+	read_before_utility(plan, call->context);
 	copy_view = view_for_copy(plan);
 	close_gaps_for_copy(plan);
-	if (context == PROCESS_UTILITY_TOPLEVEL)
+	if (call->context == PROCESS_UTILITY_TOPLEVEL)
 		utility_portal = ActivePortal;
 	/* Never in a STABLE function, which shares its caller's snapshot: PostgreSQL refuses utility statements there. */
-	nested_snapshot = context != PROCESS_UTILITY_TOPLEVEL && ActiveSnapshotSet() ? GetActiveSnapshot() : NULL;
+	nested_snapshot = call->context != PROCESS_UTILITY_TOPLEVEL && ActiveSnapshotSet() ? GetActiveSnapshot() : NULL;
 	nested_registered = nested_snapshot != NULL ? nested_snapshot->regd_count : 0;
 	in_row_command = kind == T_CopyStmt ? ((CopyStmt *) plan->utilityStmt)->is_from : !runs_queries(plan->utilityStmt);
 	utility_depth++;
 	PG_TRY();
 	{
 		if (IsA(plan->utilityStmt, CopyStmt))
-			run_copy(plan, text, read_only, context, params, environment, dest, completion);
+			run_copy(call);
 		else
-			run_utility(plan, text, read_only, context, params, environment, dest, completion);
+			utility_next(call);
 	}
 	PG_FINALLY();
 	{
@@ -1032,30 +1009,12 @@ utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityConte
 }
 
 /* An aborted transaction saw nothing that its successor could miss. */
-static void
-xact_callback(XactEvent event, void *arg)
+void
+read_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_ABORT && nodedb_shared != NULL && !apply_active)
 	{
 		reader_called = false;
 		read_end_of_transaction();
 	}
-}
-
-void
-read_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
-	prev_executor_start = ExecutorStart_hook;
-	ExecutorStart_hook = executor_start;
-	prev_executor_run = ExecutorRun_hook;
-	ExecutorRun_hook = executor_run;
-	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = utility;
-	prev_object_access = object_access_hook;
-	object_access_hook = object_access;
-	read_view_init();
-	read_remote_init();
-	read_stable_init();
-	read_deferred_init();
 }

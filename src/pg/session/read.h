@@ -9,8 +9,6 @@
 #include "tcop/utility.h"
 #include "utils/rel.h"
 
-/* _PG_init, before session.c installs its own ExecutorStart hook: what a plan's functions read shows only after standard_ExecutorStart. */
-extern void read_init(void);
 /* Before standard_ExecutorStart of a statement in the replicated database: wait as nodedb.read_consistency says and renew the snapshot. */
 /* Waits, and then takes the transaction's snapshot. One that has locked rows could not exchange it later. */
 extern void read_take_first_snapshot(void);

@@ -29,22 +29,16 @@
 
 #include "tid_flow.h"
 
+#include "hooks.h"
 #include "state/worker/database_workers.h"
 #include "shmem.h"
 
 #include "access/parallel.h"
 #include "access/xact.h"
-#include "executor/executor.h"
 #include "miscadmin.h"
-#include "optimizer/planner.h"
 #include "storage/lwlock.h"
 #include "storage/proc.h"
 #include "utils/memutils.h"
-
-static planner_hook_type prev_planner = NULL;
-static ExecutorRun_hook_type prev_executor_run = NULL;
-static ExecutorFinish_hook_type prev_executor_finish = NULL;
-static ProcessUtility_hook_type prev_utility = NULL;
 
 /* By group, in TopTransactionContext. Valid only in the transaction deferred_lxid. */
 static DeferredRead *deferred;
@@ -232,45 +226,27 @@ static void confirm_error(MemoryContext context)
 	} while (0)
 
 /* The planner evaluates functions with constant arguments, and they may read tables. */
-static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
+PlannedStmt *read_deferred_plan(Query *query, PlannerCall *call)
 {
 	List *tid_flow = tid_flow_examine(query);
 	PlannedStmt *plan;
 
-	CONFIRMING_ERRORS(
-		plan = (prev_planner ? prev_planner : standard_planner)(query, text, options, params));
+	CONFIRMING_ERRORS(plan = planner_next(query, call));
 	tid_flow_attach(plan, tid_flow);
 	return plan;
 }
 
-static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+void read_deferred_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
-	CONFIRMING_ERRORS(pg_executor_run(prev_executor_run, query, direction, count, once));
+	CONFIRMING_ERRORS(executor_next(query, call));
 }
 
-static void executor_finish(QueryDesc *query)
+void read_deferred_executor_finish(QueryDesc *query, const ExecutorCall *call)
 {
-	CONFIRMING_ERRORS(
-		(prev_executor_finish ? prev_executor_finish : standard_ExecutorFinish)(query));
+	CONFIRMING_ERRORS(executor_next(query, call));
 }
 
-static void utility(PlannedStmt *plan, const char *text, bool read_only,
-					ProcessUtilityContext context, ParamListInfo params,
-					QueryEnvironment *environment, DestReceiver *dest, QueryCompletion *completion)
+void read_deferred_utility(UtilityCall *call)
 {
-	CONFIRMING_ERRORS(
-		prev_utility(plan, text, read_only, context, params, environment, dest, completion));
-}
-
-/* read.c has installed its hooks before. */
-void read_deferred_init(void)
-{
-	prev_planner = planner_hook;
-	planner_hook = plan_query;
-	prev_executor_run = ExecutorRun_hook;
-	ExecutorRun_hook = executor_run;
-	prev_executor_finish = ExecutorFinish_hook;
-	ExecutorFinish_hook = executor_finish;
-	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = utility;
+	CONFIRMING_ERRORS(utility_next(call));
 }

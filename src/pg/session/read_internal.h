@@ -98,7 +98,6 @@ extern bool read_rounds_reuse(const ReadGroups *groups, uint32 n, uint64 *indexe
 
 /* ---- read_deferred.c ---- */
 
-extern void read_deferred_init(void);
 /* Like read_rounds_reuse(), if this node leads all of these groups. */
 extern bool read_deferred_begin(const ReadGroups *groups, uint32 n, uint64 *indexes);
 /* Confirm the transaction's deferred reads, and defer no more of them. */

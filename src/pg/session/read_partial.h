@@ -60,7 +60,6 @@ extern void read_remote_wait(NdGroupId group, ReadDemand demand);
 
 /* ---- read_stable.c ---- */
 
-extern void read_stable_init(void);
 /* Keep the view that was made for a snapshot with READ_NEEDS_ALL_GROUPS beyond its first query. */
 extern void read_stable_keep(ReadView *view);
 

@@ -10,6 +10,8 @@
  */
 #include "read_internal.h"
 
+#include "util/permission_hook.h"
+
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
@@ -72,29 +74,11 @@ static bool collect_relations(PlanState *node, void *context)
 	return planstate_tree_walker(node, collect_relations, context);
 }
 
-static ExecutorCheckPerms_hook_type saved_check_permissions;
-
 /* Other extensions, such as pgaudit, have not been told of the trial and must not see it. */
-static bool skip_permission_hook(PG_CHECK_PERMISSIONS_PARAMETERS)
-{
-	ExecutorCheckPerms_hook = saved_check_permissions;
-	return true;
-}
-
 static void start_trial(QueryDesc *trial)
 {
-	saved_check_permissions = ExecutorCheckPerms_hook;
-	ExecutorCheckPerms_hook = skip_permission_hook;
-	PG_TRY();
-	{
-		standard_ExecutorStart(trial, EXEC_FLAG_EXPLAIN_ONLY);
-	}
-	PG_FINALLY();
-	{
-		if (ExecutorCheckPerms_hook == skip_permission_hook)
-			ExecutorCheckPerms_hook = saved_check_permissions;
-	}
-	PG_END_TRY();
+	WITH_PERMISSION_HOOK(permission_hook_skip_once,
+						 standard_ExecutorStart(trial, EXEC_FLAG_EXPLAIN_ONLY));
 }
 
 Bitmapset *read_prune_plan(const QueryDesc *query)

@@ -12,6 +12,7 @@
 
 #include "read_internal.h"
 
+#include "hooks.h"
 #include "shmem.h"
 #include "util/function_calls.h"
 
@@ -40,12 +41,12 @@ static bool is_stable_procedural(Oid function)
 	return result;
 }
 
-static bool needs_hook(Oid function)
+bool read_stable_wants_call(Oid function)
 {
 	return nodedb_shared != NULL && read_view_is_needed() && is_stable_procedural(function);
 }
 
-static Datum mark_snapshot(WatchedCall *call)
+Datum read_stable_wrap_call(WatchedCall *call)
 {
 	if (nodedb_shared != NULL && read_view_is_needed() && !IsolationUsesXactSnapshot() &&
 		ActiveSnapshotSet() && read_view_of(GetActiveSnapshot()) == NULL &&
@@ -64,9 +65,4 @@ void read_stable_keep(ReadView *view)
 	view->hold_count++;
 	read_view_release(list_nth_oid(kept_ids, function_call_depth));
 	lfirst_oid(list_nth_cell(kept_ids, function_call_depth)) = view->id;
-}
-
-void read_stable_init(void)
-{
-	function_calls_watch(WATCHER_READ_VIEW, needs_hook, mark_snapshot);
 }

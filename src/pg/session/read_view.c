@@ -15,6 +15,7 @@
 
 #include "state/replica/replicas.h"
 #include "shmem.h"
+#include "transaction_end.h"
 
 #include "access/xact.h"
 #include "utils/memutils.h"
@@ -204,7 +205,7 @@ void read_view_check(const ReadView *view, NdGroupId group)
 
 /* ---- the ends of transactions ---- */
 
-static void end_transaction(XactEvent event, void *arg)
+void read_view_at_xact(XactEvent event)
 {
 	if (nodedb_shared == NULL ||
 		(event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT && event != XACT_EVENT_PREPARE))
@@ -215,8 +216,7 @@ static void end_transaction(XactEvent event, void *arg)
 	changes_seen = replicas_change_count();
 }
 
-static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							   void *arg)
+void read_view_at_subxact(SubXactEvent event, SubTransactionId mine)
 {
 	dlist_iter iter;
 
@@ -238,10 +238,4 @@ static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTra
 			return;
 		read_view_let_go(abandoned, abandoned->starter);
 	}
-}
-
-void read_view_init(void)
-{
-	RegisterXactCallback(end_transaction, NULL);
-	RegisterSubXactCallback(end_subtransaction, NULL);
 }

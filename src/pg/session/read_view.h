@@ -52,7 +52,6 @@ typedef struct ReadView
 	List *files; /* the paths of the exported snapshots that it was written to or read from */
 } ReadView;
 
-extern void read_view_init(void);
 /* Whether statements need views. If not, every group is local and was so for all snapshots. */
 extern bool read_view_is_needed(void);
 /* Whether a group's locality has changed since this session's previous transaction ended. */

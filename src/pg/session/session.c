@@ -12,6 +12,7 @@
  */
 #include "session.h"
 
+#include "hooks.h"
 #include "shmem.h"
 #include "state/member/witness.h"
 #include "commit.h"
@@ -23,9 +24,11 @@
 #include "state/member/membership.h"
 #include "state/commit/lock_sessions.h"
 #include "read.h"
+#include "read_partial.h"
 #include "rollback.h"
 #include "serial.h"
 #include "subscription.h"
+#include "transaction_end.h"
 #include "util/process_mode.h"
 #include "capture/index_values.h"
 #include "capture/readset.h"
@@ -45,16 +48,11 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/proc.h"
-#include "tcop/utility.h"
 #include "utils/backend_status.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 #include "utils/timeout.h"
-
-static emit_log_hook_type prev_emit_log = NULL;
-static ExecutorStart_hook_type prev_executor_start = NULL;
-static ExecutorRun_hook_type prev_executor_run = NULL;
 
 static bool rolled_back_idle = false;	/* this block was rolled back under an idle client */
 static bool touched = false;			/* this transaction has announced itself in its slot */
@@ -251,8 +249,8 @@ note_relations(QueryDesc *query)
 	return claims;
 }
 
-static void
-executor_start(QueryDesc *query, int eflags)
+void
+session_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	bool		ours = nodedb_shared != NULL && !apply_active && !IsParallelWorker() && IsNormalProcessingMode() && session_in_replicated_database();
 	ScanCover	outer = tableam_scan_cover;
@@ -263,7 +261,7 @@ executor_start(QueryDesc *query, int eflags)
 		bool		changes = note_relations(query);	/* EXPLAIN holds its locks, too */
 
 		pgstat_track_counts = true; /* tableam/direct_heap.c finds by them what C code changes */
-		if (!(eflags & EXEC_FLAG_EXPLAIN_ONLY))
+		if (!(call->eflags & EXEC_FLAG_EXPLAIN_ONLY))
 		{
 			lock_waiting_note_timeout();
 			on_conflict_note_plan(query->plannedstmt);
@@ -274,20 +272,17 @@ executor_start(QueryDesc *query, int eflags)
 				idempotency_claim();
 		}
 	}
-	if (prev_executor_start)
-		prev_executor_start(query, eflags);
-	else
-		standard_ExecutorStart(query, eflags);
+	executor_next(query, call);
 	if (ours || IsParallelWorker())
-		serial_executor_started(query, eflags);
+		serial_executor_started(query, call->eflags);
 	tableam_scan_cover = outer;
 }
 
-static void
-executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+void
+session_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	if (query->operation == CMD_SELECT && !query->plannedstmt->hasModifyingCTE)
-		pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
+		executor_next(query, call);
 	else
 	{
 		EState	   *outer = index_values_executor;
@@ -295,7 +290,7 @@ executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
 		index_values_executor = query->estate;
 		PG_TRY();
 		{
-			pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query, direction, count, once);
+			executor_next(query, call);
 		}
 		PG_FINALLY();
 		{
@@ -349,11 +344,9 @@ session_take_kick(ErrorData *edata)
 	return true;
 }
 
-static void
-emit_log(ErrorData *edata)
+void
+session_emit_log(ErrorData *edata)
 {
-	if (prev_emit_log)
-		prev_emit_log(edata);
 	if (edata->elevel < ERROR || nodedb_shared == NULL || AmBackgroundWorkerProcess() || MyProc == NULL)
 		return;
 	lock_waiting_explain(edata);
@@ -430,8 +423,8 @@ end_of_transaction(void)
 	serial_forget();
 }
 
-static void
-xact_callback(XactEvent event, void *arg)
+void
+session_at_xact(XactEvent event)
 {
 	if (nodedb_shared == NULL || apply_active)
 		return;
@@ -476,8 +469,8 @@ xact_callback(XactEvent event, void *arg)
 	}
 }
 
-static void
-subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent, void *arg)
+void
+session_at_subxact(SubXactEvent event, SubTransactionId mine)
 {
 	if (nodedb_shared == NULL || apply_active)
 		return;
@@ -496,14 +489,6 @@ subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId par
 void
 session_init(void)
 {
-	read_init();
-	RegisterXactCallback(xact_callback, NULL);
-	RegisterSubXactCallback(subxact_callback, NULL);
+	read_remote_init();
 	CacheRegisterRelcacheCallback(relcache_callback, (Datum) 0);
-	prev_emit_log = emit_log_hook;
-	emit_log_hook = emit_log;
-	prev_executor_start = ExecutorStart_hook;
-	ExecutorStart_hook = executor_start;
-	prev_executor_run = ExecutorRun_hook;
-	ExecutorRun_hook = executor_run;
 }

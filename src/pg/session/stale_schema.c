@@ -13,10 +13,11 @@
 #include "read_internal.h"
 #include "stale_schema.h"
 
+#include "hooks.h"
 #include "state/member/serving.h"
 #include "state/applier/stuck.h"
 
-static emit_log_hook_type previous_emit_log = NULL;
+static bool is_watched = false;
 
 static bool depends_on_schema(const ErrorData *error)
 {
@@ -53,17 +54,14 @@ static void replace_error(ErrorData *error)
 						  "read an older state.");
 }
 
-static void emit_log(ErrorData *error)
+void stale_schema_emit_log(ErrorData *error)
 {
-	if (error->elevel == ERROR && nodedb_read_consistency >= READ_BOUNDED && nodedb_replicate_ddl &&
-		depends_on_schema(error))
+	if (is_watched && error->elevel == ERROR && nodedb_read_consistency >= READ_BOUNDED &&
+		nodedb_replicate_ddl && depends_on_schema(error))
 		replace_error(error);
-	if (previous_emit_log != NULL)
-		previous_emit_log(error);
 }
 
 void stale_schema_watch_session(void)
 {
-	previous_emit_log = emit_log_hook;
-	emit_log_hook = emit_log;
+	is_watched = true;
 }

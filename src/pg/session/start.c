@@ -15,6 +15,7 @@
  */
 #include "session.h"
 
+#include "hooks.h"
 #include "state/member/databases.h"
 #include "greeting.h"
 #include "state/member/health.h"
@@ -31,7 +32,6 @@
 /* Kerberos' headers are not wanted for this; Port has a pointer in their place, so that its layout is the same. */
 #undef ENABLE_GSS
 #include "catalog/pg_authid.h"
-#include "libpq/auth.h"
 #include "libpq/libpq-be.h"
 #include "miscadmin.h"
 #include "postmaster/postmaster.h"
@@ -46,8 +46,6 @@
 #define START_WAIT_MS 1000		/* for an application, which may have other hosts to try */
 
 #define LOCAL_READS_HINT "Use another node, or connect with the option -c nodedb.read_consistency=local."
-
-static ClientAuthentication_hook_type prev_client_authentication = NULL;
 
 /* ---- what the client asks for ---- */
 
@@ -269,11 +267,9 @@ is_replicated(Port *port)
 	return database.marked;
 }
 
-static void
-client_authentication(Port *port, int status)
+void
+start_authentication(Port *port, int status)
 {
-	if (prev_client_authentication)
-		prev_client_authentication(port, status);
 	if (status != STATUS_OK || nodedb_shared == NULL)
 		return;
 	read_view_session_starts();
@@ -299,11 +295,4 @@ client_authentication(Port *port, int status)
 		return;
 	login.privileged = is_privileged(port);
 	greeting_intercept(check_with_settings);
-}
-
-void
-start_init(void)
-{
-	prev_client_authentication = ClientAuthentication_hook;
-	ClientAuthentication_hook = client_authentication;
 }

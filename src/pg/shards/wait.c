@@ -19,6 +19,7 @@
 #include "state/member/databases.h"
 #include "state/worker/database_workers.h"
 #include "session/session.h"
+#include "transaction_end.h"
 #include "wait.h"
 #include "state/worker/background.h"
 #include "util/restarts.h"
@@ -63,8 +64,8 @@ typedef struct Wait
 
 static bool wanting = false;	/* this transaction does */
 
-static void
-xact_callback(XactEvent event, void *arg)
+void
+shards_at_xact(XactEvent event)
 {
 	if (!wanting || (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT))
 		return;
@@ -413,5 +414,4 @@ ddl_shards_init(void)
 {
 	ddl_before_change = ddl_shards_give_way;
 	ddl_switch_is_prepared = ddl_shards_are_prepared;
-	RegisterXactCallback(xact_callback, NULL);
 }

@@ -31,6 +31,7 @@
 #include "ddl/ddl.h"
 #include "session/local_writers.h"
 #include "session/session.h"
+#include "transaction_end.h"
 #include "util/own_table.h"
 #include "shmem.h"
 #include "util/process_mode.h"
@@ -109,14 +110,13 @@ static void forget_counts(void)
 }
 
 /* Entries added during the scan belong to the parent level, so the scan may skip them. */
-static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							 void *arg)
+void direct_heap_at_subxact(SubXactEvent event)
 {
 	int level = GetCurrentTransactionNestLevel();
 	HASH_SEQ_STATUS scan;
 	Count *count;
 
-	if ((event != SUBXACT_EVENT_COMMIT_SUB && event != SUBXACT_EVENT_ABORT_SUB) ||
+	if ((event != SUBXACT_EVENT_COMMIT_SUB && event != SUBXACT_EVENT_ABORT_SUB) || counts == NULL ||
 		hash_get_num_entries(counts) == 0)
 		return;
 	last = NULL;
@@ -249,9 +249,10 @@ static void capture_direct_changes(void)
 	list_free(relids);
 }
 
-/* Registered after session.c's callback, so it runs first, before the write set is read. */
-static void xact_callback(XactEvent event, void *arg)
+void direct_heap_at_xact(XactEvent event)
 {
+	if (counts == NULL)
+		return; /* this process has never opened a replicated table */
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
 		forget_counts();
 	if (event != XACT_EVENT_PRE_COMMIT || nodedb_shared == NULL || apply_active ||
@@ -305,6 +306,4 @@ void direct_heap_init(void)
 
 	counts =
 		hash_create("nodedb changes by table", 32, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
-	RegisterXactCallback(xact_callback, NULL);
-	RegisterSubXactCallback(subxact_callback, NULL);
 }

@@ -6,6 +6,7 @@
  */
 #include "replayed_code.h"
 
+#include "hooks.h"
 #include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "util/user_code.h"
@@ -83,12 +84,12 @@ static bool can_write(Oid function)
 	return result;
 }
 
-static bool needs_counting(Oid function)
+bool replayed_code_wants_call(Oid function)
 {
 	return apply_active && function_is_user_code(function) && can_write(function);
 }
 
-static Datum count_call(WatchedCall *call)
+Datum replayed_code_wrap_call(WatchedCall *call)
 {
 	Datum result;
 
@@ -115,9 +116,4 @@ void replayed_code_check_write(Relation rel)
 							   RelationGetRelationName(rel)),
 						errdetail("Every node calls the function, and would add its own changes."),
 						errhint("Change the table in a trigger instead.")));
-}
-
-void replayed_code_init(void)
-{
-	function_calls_watch(WATCHER_REPLAYED_CODE, needs_counting, count_call);
 }

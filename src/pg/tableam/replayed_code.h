@@ -12,8 +12,6 @@
 
 #include "utils/relcache.h"
 
-extern void replayed_code_init(void);
-
 /* Call this before an applier writes to a replicated table. */
 extern void replayed_code_check_write(Relation rel);
 

@@ -61,8 +61,6 @@ extern void rights_work_for(Oid owner);
 extern bool rights_are_switched(void);
 /* Whether nodedb's own statements are running, under rights_of_nodedb(NULL). */
 extern bool rights_are_nodedbs(void);
-/* Install the hooks that enforce these rules (rights_check.c). For _PG_init(). */
-extern void rights_check_init(void);
 
 /* Return the effective search_path with names resolved, because "$user" depends on the role. */
 extern char *rights_search_path(void);

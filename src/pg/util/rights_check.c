@@ -19,10 +19,11 @@
 #include "rights.h"
 
 #include "function_calls.h"
+#include "hooks.h"
+#include "transaction_end.h"
 
 #include "access/htup_details.h"
 #include "access/xact.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_amproc.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
@@ -31,8 +32,6 @@
 #include "postmaster/bgworker.h"
 #include "utils/regproc.h"
 #include "utils/syscache.h"
-
-static object_access_hook_type previous_object_access = NULL;
 
 static Oid current_owner = InvalidOid;
 
@@ -104,7 +103,7 @@ static bool is_support_function(Oid function)
  * left out, because the planner does not inline a hooked function, and inlining can decide whether
  * a replayed schema change is valid.
  */
-static bool needs_check(Oid function)
+bool rights_wants_call(Oid function)
 {
 	FormData_pg_proc form;
 
@@ -114,7 +113,7 @@ static bool needs_check(Oid function)
 		   (form.prolang != SQLlanguageId || is_support_function(function));
 }
 
-static Datum check_call(WatchedCall *call)
+Datum rights_wrap_call(WatchedCall *call)
 {
 	Rights before;
 	Datum result;
@@ -130,24 +129,14 @@ static Datum check_call(WatchedCall *call)
 	return result;
 }
 
-static void check_expression(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
+void rights_object_access(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
 {
 	if (access == OAT_FUNCTION_EXECUTE && is_forbidden(object, true))
 		refuse(object);
-	if (previous_object_access != NULL)
-		previous_object_access(access, class, object, sub, arg);
 }
 
 /* An error can skip the caller's rights_work_for(InvalidOid). */
-static void forget_owner(XactEvent event, void *arg)
+void rights_at_xact(XactEvent event)
 {
 	current_owner = InvalidOid;
-}
-
-void rights_check_init(void)
-{
-	function_calls_watch(WATCHER_RIGHTS, needs_check, check_call);
-	previous_object_access = object_access_hook;
-	object_access_hook = check_expression;
-	RegisterXactCallback(forget_owner, NULL);
 }

@@ -12,6 +12,7 @@
  */
 #include "database_cleanup.h"
 
+#include "transaction_end.h"
 #include "util/catalog_scan.h"
 #include "util/lock_tags.h"
 #include "state/member/databases.h"
@@ -105,15 +106,10 @@ void database_cleanup_at_commit(void)
 	wanted_at_commit = true;
 }
 
-static void xact_callback(XactEvent event, void *arg)
+void database_cleanup_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_COMMIT && wanted_at_commit)
 		(void) worker_start(WORKER_DATABASE_CLEANUP, DATABASE_ID_HOME, NULL);
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		wanted_at_commit = false;
-}
-
-void database_cleanup_init(void)
-{
-	RegisterXactCallback(xact_callback, NULL);
 }

@@ -25,6 +25,5 @@ extern void database_cleanup_exclude(Oid database);
 extern bool database_cleanup_start(void);
 /* Start the cleanup worker when the current transaction commits. */
 extern void database_cleanup_at_commit(void);
-extern void database_cleanup_init(void);
 
 #endif

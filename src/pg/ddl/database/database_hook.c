@@ -15,10 +15,10 @@
 #include "database_create.h"
 #include "database_sessions.h"
 #include "database_setup.h"
-#include "database_update.h"
 #include "ddl/role/role_relay.h"
 #include "ddl/role/roles.h"
 
+#include "hooks.h"
 #include "state/member/databases.h"
 #include "util/process_mode.h"
 
@@ -33,8 +33,6 @@
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/syscache.h"
-
-static ProcessUtility_hook_type prev_process_utility = NULL;
 
 /* The OID of a replicated database other than the home database, or InvalidOid. */
 static Oid find_marked(const char *name)
@@ -299,27 +297,16 @@ static bool is_database_command(Node *stmt)
 		   (IsA(stmt, RenameStmt) && ((RenameStmt *) stmt)->renameType == OBJECT_DATABASE);
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void database_utility(UtilityCall *call)
 {
-	Node *stmt = pstmt->utilityStmt;
+	Node *stmt = call->pstmt->utilityStmt;
 	bool concerned =
 		is_database_command(stmt) && IsUnderPostmaster && !IsBinaryUpgrade && ddl_is_member();
 
-	if (concerned && handle_command(stmt, source, context))
+	if (concerned && handle_command(stmt, call->source, call->context))
 		return;
-	(prev_process_utility ? prev_process_utility : standard_ProcessUtility)(
-		pstmt, source, read_only_tree, context, params, env, dest, qc);
+	utility_next(call);
 	if (concerned)
 		finish_command(stmt);
 	ddl_roles_republish(stmt);
-}
-
-void database_hook_init(void)
-{
-	database_cleanup_init();
-	database_update_init();
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 }

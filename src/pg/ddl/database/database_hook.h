@@ -10,7 +10,5 @@
 
 /* Whether this is ALTER DATABASE SET TABLESPACE, which affects one node only. */
 extern bool database_moves_files(const AlterDatabaseStmt *stmt);
-/* Call this before hook.c installs its hook, so that this one runs inside it. */
-extern void database_hook_init(void);
 
 #endif

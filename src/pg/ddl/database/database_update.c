@@ -10,11 +10,12 @@
  *
  * catalog_guard.c refuses the changes of other columns.
  */
-#include "database_update.h"
+#include "nodedb.h"
 #include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
 #include "ddl/ddl_internal.h"
 
+#include "hooks.h"
 #include "state/member/databases.h"
 #include "capture/writeset.h"
 #include "session/session.h"
@@ -31,8 +32,6 @@
 #include "utils/builtins.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
-
-static ExecutorFinish_hook_type prev_executor_finish = NULL;
 
 /* The columns of the catalog that the statement sets, or NULL. */
 static Bitmapset *updated_columns(EState *estate, Oid catalog)
@@ -147,12 +146,12 @@ static void replicate_extension_versions(CommandId command)
 	table_close(catalog, AccessShareLock);
 }
 
-static void executor_finish(QueryDesc *query)
+void database_executor_finish(QueryDesc *query, const ExecutorCall *call)
 {
 	Bitmapset *of_database;
 	Bitmapset *of_extension;
 
-	(prev_executor_finish ? prev_executor_finish : standard_ExecutorFinish)(query);
+	executor_next(query, call);
 	of_database = updated_columns(query->estate, DatabaseRelationId);
 	of_extension = updated_columns(query->estate, ExtensionRelationId);
 	if ((of_database == NULL && of_extension == NULL) || apply_active || !nodedb_replicate_ddl ||
@@ -164,10 +163,4 @@ static void executor_finish(QueryDesc *query)
 		replicate_extension_versions(query->estate->es_output_cid);
 	if (of_database != NULL)
 		replicate_databases(of_database, query->estate->es_output_cid);
-}
-
-void database_update_init(void)
-{
-	prev_executor_finish = ExecutorFinish_hook;
-	ExecutorFinish_hook = executor_finish;
 }

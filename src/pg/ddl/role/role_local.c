@@ -11,16 +11,14 @@
 #include "role_local.h"
 #include "ddl/ddl_internal.h"
 
+#include "hooks.h"
 #include "util/process_mode.h"
 
-#include "catalog/objectaccess.h"
 #include "catalog/pg_auth_members.h"
 #include "catalog/pg_authid.h"
 #include "commands/seclabel.h"
 
 #define MARK_PROVIDER "nodedb"
-
-static object_access_hook_type prev_object_access = NULL;
 
 void role_local_mark(Oid role)
 {
@@ -32,17 +30,9 @@ bool role_local_is_marked(Oid role)
 	return GetSecurityLabel(&(ObjectAddress){AuthMemRelationId, role, 0}, MARK_PROVIDER) != NULL;
 }
 
-static void object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
+void role_local_object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
 {
-	if (prev_object_access)
-		prev_object_access(access, classid, objid, subid, arg);
 	if (access == OAT_POST_CREATE && classid == AuthIdRelationId && !nodedb_replicate_ddl &&
 		!apply_active && ddl_is_member())
 		role_local_mark(objid);
-}
-
-void role_local_init(void)
-{
-	prev_object_access = object_access_hook;
-	object_access_hook = object_access;
 }

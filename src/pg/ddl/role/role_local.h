@@ -9,7 +9,5 @@
 /* Record that other nodes may lack the role, as part of the current transaction. */
 extern void role_local_mark(Oid role);
 extern bool role_local_is_marked(Oid role);
-/* Install the hook that marks the roles that are created with nodedb.replicate_ddl off. */
-extern void role_local_init(void);
 
 #endif

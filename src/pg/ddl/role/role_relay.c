@@ -36,6 +36,7 @@
 #include "shmem.h"
 #include "stop_event.h"
 #include "state/worker/background.h"
+#include "transaction_end.h"
 
 #include "access/xact.h"
 #include "catalog/pg_authid.h"
@@ -376,7 +377,7 @@ static void report_commit(RoleRelay *f)
 	(void) call_worker(f, &request);
 }
 
-static void xact_callback(XactEvent event, void *arg)
+void role_relay_at_xact(XactEvent event)
 {
 	if (relay == NULL)
 		return;
@@ -395,8 +396,7 @@ static void xact_callback(XactEvent event, void *arg)
 	}
 }
 
-static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							 void *arg)
+void role_relay_at_subxact(SubXactEvent event, SubTransactionId mine, SubTransactionId parent)
 {
 	if (relay == NULL)
 		return;
@@ -408,11 +408,4 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 			else if (event == SUBXACT_EVENT_ABORT_SUB)
 				relay->keep = i;
 		}
-}
-
-void ddl_role_relay_init(void)
-{
-	role_local_init();
-	RegisterXactCallback(xact_callback, NULL);
-	RegisterSubXactCallback(subxact_callback, NULL);
 }

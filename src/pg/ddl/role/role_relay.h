@@ -28,6 +28,5 @@ extern void ddl_role_relay_release(void);
  */
 struct DdlRecord;
 extern bool ddl_role_relay_has_run(const struct DdlRecord *record);
-extern void ddl_role_relay_init(void);
 
 #endif

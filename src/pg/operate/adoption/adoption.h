@@ -11,9 +11,6 @@
 /* The logs of an adopted server begin after this index. */
 #define ADOPTION_SKIPPED_INDEX 1
 
-/* Install the hooks. For init.c. */
-extern void adoption_init(void);
-
 /*
  * Implement init_cluster(scope => 'server'), given its arguments. Unless an interrupted call has
  * done so, this calls `create_cluster` when the ledger has a row for each data group.

@@ -11,6 +11,7 @@
  */
 #include "operate/adoption/adoption_internal.h"
 
+#include "hooks.h"
 #include "state/member/databases.h"
 #include "state/worker/background.h"
 #include "util/process_mode.h"
@@ -25,9 +26,7 @@
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
-#include "parser/analyze.h"
 #include "storage/ipc.h"
-#include "tcop/utility.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -51,8 +50,6 @@ static const Setting of_database = {"default_table_access_method", "nodedb", "he
 									PGC_S_DATABASE};
 static const Setting of_server = {"nodedb.scope", "server", "database", PGC_S_GLOBAL};
 
-static post_parse_analyze_hook_type prev_post_parse_analyze = NULL;
-static ProcessUtility_hook_type prev_process_utility = NULL;
 static uint32 seen_changes = 0;
 
 /* ---- stored settings ---- */
@@ -260,38 +257,25 @@ void sessions_wait_for_all(List *databases)
 
 /* ---- hooks ---- */
 
-static void post_parse_analyze(ParseState *state, Query *query, JumbleState *jumble)
+void adoption_after_parse(void)
 {
 	reload_if_changed();
-	if (prev_post_parse_analyze != NULL)
-		prev_post_parse_analyze(state, query, jumble);
 }
 
 /* A prepared utility statement is not parsed again. */
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void adoption_utility(UtilityCall *call)
 {
 	Oid database = InvalidOid;
-	bool resets = resets_setting(pstmt->utilityStmt, &database);
+	bool resets = resets_setting(call->pstmt->utilityStmt, &database);
 
-	if (context != PROCESS_UTILITY_SUBCOMMAND)
+	if (call->context != PROCESS_UTILITY_SUBCOMMAND)
 		reload_if_changed();
-	if (IsA(pstmt->utilityStmt, ListenStmt))
+	if (IsA(call->pstmt->utilityStmt, ListenStmt))
 		note_listener();
-	(prev_process_utility != NULL ? prev_process_utility : standard_ProcessUtility)(
-		pstmt, source, read_only_tree, context, params, env, dest, qc);
+	utility_next(call);
 	if (resets)
 	{
 		CommandCounterIncrement();
 		sessions_store_setting(database, true);
 	}
-}
-
-void adoption_init(void)
-{
-	prev_post_parse_analyze = post_parse_analyze_hook;
-	post_parse_analyze_hook = post_parse_analyze;
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 }

@@ -22,6 +22,7 @@
  */
 #include "nodedb.h"
 
+#include "hooks.h"
 #include "operate/copy/copy.h"
 #include "operate/copy/takeover.h"
 
@@ -60,8 +61,6 @@ typedef struct Exchange
 	char *staged;
 	char *live;
 } Exchange;
-
-static shmem_startup_hook_type prev_shmem_startup = NULL;
 
 static bool exists(const char *path)
 {
@@ -353,18 +352,14 @@ static void at_shmem_exit(int code, Datum arg)
 }
 
 /* Register the callback for each new shared memory, because releasing it clears the callbacks. */
-static void shmem_startup(void)
+void takeover_shmem_startup(void)
 {
-	if (prev_shmem_startup)
-		prev_shmem_startup();
 	if (!IsUnderPostmaster)
 		on_shmem_exit(at_shmem_exit, (Datum) 0);
 }
 
 void takeover_init(void)
 {
-	prev_shmem_startup = shmem_startup_hook;
-	shmem_startup_hook = shmem_startup;
 	if (IsUnderPostmaster || !is_alone(false))
 		return;
 	if (takeover_sealed())

@@ -21,6 +21,7 @@
 #include "scale/pushdown/plan_walk.h"
 #include "scale/pushdown/run.h"
 #include "scale/pushdown/settings.h"
+#include "util/permission_hook.h"
 
 #include "access/table.h"
 #include "access/tableam.h"
@@ -199,19 +200,8 @@ static void watch_withheld_inputs(OpenFragment *fragment)
 
 static void start_executor(QueryDesc *query)
 {
-	ExecutorCheckPerms_hook_type check_permissions = ExecutorCheckPerms_hook;
-
-	ExecutorCheckPerms_hook = NULL;
 	PushActiveSnapshot(query->snapshot);
-	PG_TRY();
-	{
-		standard_ExecutorStart(query, EXEC_FLAG_SKIP_TRIGGERS);
-	}
-	PG_FINALLY();
-	{
-		ExecutorCheckPerms_hook = check_permissions;
-	}
-	PG_END_TRY();
+	WITH_PERMISSION_HOOK(NULL, standard_ExecutorStart(query, EXEC_FLAG_SKIP_TRIGGERS));
 	PopActiveSnapshot();
 }
 

@@ -23,6 +23,7 @@
 #include "state/replica/replicas.h"
 #include "shmem.h"
 #include "util/own_table.h"
+#include "util/permission_hook.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
@@ -166,10 +167,9 @@ static void run_as_applier(void (*run)(void *request), StringInfo request)
 {
 	RowAccess access = {.is_empty = is_unclaimed};
 	bool was_applying = apply_active;
-	ExecutorCheckPerms_hook_type check_permissions = ExecutorCheckPerms_hook;
+	ExecutorCheckPerms_hook_type check_permissions = permission_hook_replace(NULL);
 
 	ddl_in_branch = held_rows_ignore_marks = apply_active = true;
-	ExecutorCheckPerms_hook = NULL;
 	PG_TRY();
 	{
 		row_access_run(&access, run, request);
@@ -178,7 +178,7 @@ static void run_as_applier(void (*run)(void *request), StringInfo request)
 	{
 		ddl_in_branch = held_rows_ignore_marks = false;
 		apply_active = was_applying;
-		ExecutorCheckPerms_hook = check_permissions;
+		(void) permission_hook_replace(check_permissions);
 	}
 	PG_END_TRY();
 }

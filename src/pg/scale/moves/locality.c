@@ -20,6 +20,7 @@
 #include "node/recovery/recovery.h"
 #include "state/replica/whole_node.h"
 #include "stop_event.h"
+#include "transaction_end.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -146,23 +147,24 @@ static void abort_holders(const LOCKTAG *tag, const char *reason)
 	}
 }
 
-static void stop_sharing_locks(XactEvent event, void *arg)
+static bool is_switcher = false; /* this transaction has set move_shared->switcher */
+
+void locality_at_xact(XactEvent event)
 {
-	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
-		(void) pg_atomic_exchange_u32(&move_shared->switcher, 0);
+	if (!is_switcher || (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT))
+		return;
+	is_switcher = false;
+	(void) pg_atomic_exchange_u32(&move_shared->switcher, 0);
 }
 
 /* Unless `abort_reason` is NULL, the transactions that hold a lock fail with that detail. */
 static void lock_tables(const List *tags, int wait_ms, const char *abort_reason)
 {
-	static bool has_callback = false;
 	TimestampTz end =
 		TimestampTzPlusMilliseconds(GetCurrentTimestamp(), (int64) WAITS_PER_ATTEMPT * wait_ms);
 	ListCell *cell;
 
-	if (!has_callback)
-		RegisterXactCallback(stop_sharing_locks, NULL);
-	has_callback = true;
+	is_switcher = true;
 	pg_atomic_write_u32(&move_shared->switcher, pg_procno(MyProc) + 1);
 	foreach (cell, tags)
 	{

@@ -19,6 +19,7 @@
 #include "state/replica/held_rows.h"
 #include "state/worker/background.h"
 #include "stop_event.h"
+#include "transaction_end.h"
 
 #include "access/xact.h"
 #include "mb/pg_wchar.h"
@@ -54,18 +55,12 @@ static MoveTask task;
 
 /* ---- schema changes of this node's sessions ---- */
 
-static void check_marks_before_commit(XactEvent event, void *arg)
+void moves_at_xact(XactEvent event)
 {
 	if (event != XACT_EVENT_PRE_COMMIT || apply_active || !writeset_has_utility())
 		return;
 	held_rows_begin_schema_change();
 	held_rows_end_schema_change(true);
-}
-
-void moves_init(void)
-{
-	move_state_init();
-	RegisterXactCallback(check_marks_before_commit, NULL);
 }
 
 /* ---- steps ---- */

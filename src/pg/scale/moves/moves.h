@@ -8,8 +8,6 @@
 
 #include "lib/stringinfo.h"
 
-extern void moves_init(void);
-
 /* The branch's handler of REMOTE_SERVICE_COPY. */
 extern void moves_serve_copy(StringInfo request, StringInfo reply);
 

@@ -7,6 +7,7 @@
  */
 #include "costs.h"
 
+#include "hooks.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
 
@@ -14,7 +15,6 @@
 #include "access/transam.h"
 #include "optimizer/optimizer.h"
 #include "optimizer/pathnode.h"
-#include "optimizer/paths.h"
 
 /*
  * As multiples of cpu_tuple_cost. In test/bench/analytics.py, a request takes about 500 us of CPU time
@@ -30,8 +30,6 @@ typedef struct Spread
 	int remote_count;  /* of tables and shards */
 	int local_count;
 } Spread;
-
-static set_rel_pathlist_hook_type previous_hook;
 
 static void add_table(Spread *spread, Oid relid)
 {
@@ -94,14 +92,12 @@ static bool is_in_one_group(const PlannerInfo *root, const Spread *own, Relids o
 	return false;
 }
 
-static void charge_paths(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)
+void costs_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)
 {
 	Spread spread = {0};
 	double remote_share;
 	ListCell *cell;
 
-	if (previous_hook != NULL)
-		previous_hook(root, rel, index, entry);
 	/* Without a join, all paths would be charged the same. */
 	if (!replicas_lack_groups() || rel->reloptkind != RELOPT_BASEREL || IS_DUMMY_REL(rel) ||
 		bms_membership(root->all_baserels) != BMS_MULTIPLE)
@@ -120,10 +116,4 @@ static void charge_paths(PlannerInfo *root, RelOptInfo *rel, Index index, RangeT
 		path->startup_cost += requests;
 		path->total_cost += requests + cpu_tuple_cost * ROW_COST * path->rows * remote_share;
 	}
-}
-
-void costs_init(void)
-{
-	previous_hook = set_rel_pathlist_hook;
-	set_rel_pathlist_hook = charge_paths;
 }

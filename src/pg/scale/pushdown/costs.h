@@ -8,7 +8,6 @@
 
 #include "nodes/pathnodes.h"
 
-extern void costs_init(void);
 extern bool costs_has_remote_table(const PlannerInfo *root, Relids relids);
 
 #endif

@@ -19,6 +19,7 @@
 #include "portable.h"
 #include "settings.h"
 
+#include "hooks.h"
 #include "scale/remote/protocol.h"
 #include "scale/remote/storage.h"
 #include "state/replica/row_storage.h"
@@ -52,7 +53,6 @@ typedef struct ExplainedFilter
 	const PlanState *scan;
 } ExplainedFilter;
 
-static ExecutorStart_hook_type previous_executor_start;
 static bool (*filters_are_on)(void);
 /* A scan leaves this list when its query's memory is freed, which an abort also does. */
 static dlist_head scans = DLIST_STATIC_INIT(scans);
@@ -250,13 +250,13 @@ static bool changes_or_locks_rows(const PlannedStmt *plan)
 		   plan->rowMarks != NIL || plan->hasModifyingCTE;
 }
 
-static void executor_start(QueryDesc *query, int eflags)
+void pushdown_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	MemoryContext caller;
 
-	(previous_executor_start ? previous_executor_start : standard_ExecutorStart)(query, eflags);
+	executor_next(query, call);
 	if (nodedb_shared == NULL || !changes_or_locks_rows(query->plannedstmt) ||
-		(eflags & EXEC_FLAG_BACKWARD) || IsolationIsSerializable() || !filters_are_on())
+		(call->eflags & EXEC_FLAG_BACKWARD) || IsolationIsSerializable() || !filters_are_on())
 		return;
 	caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
 	(void) add_scans(query->planstate, NULL);
@@ -267,6 +267,4 @@ void pushdown_filter_init(bool (*is_on)(void))
 {
 	filters_are_on = is_on;
 	remote_scan_filter = find_filter;
-	previous_executor_start = ExecutorStart_hook;
-	ExecutorStart_hook = executor_start;
 }

@@ -18,6 +18,7 @@
 #include "portable.h"
 #include "split.h"
 
+#include "hooks.h"
 #include "placement.h"
 #include "scale/remote/planner.h"
 #include "state/replica/replicas.h"
@@ -31,8 +32,6 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/cost.h"
 #include "optimizer/optimizer.h"
-#include "optimizer/plancat.h"
-#include "optimizer/planner.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
 #include "utils/plancache.h"
@@ -40,10 +39,6 @@
 static int planner_depth;
 /* The query that is being planned must not be joined or aggregated shard by shard. */
 static bool needs_whole_tables;
-
-static planner_hook_type previous_planner;
-static get_relation_info_hook_type previous_relation_info;
-static create_upper_paths_hook_type previous_upper_paths;
 
 /* ---- joins and aggregates for each shard ---- */
 
@@ -104,12 +99,10 @@ static bool has_grouping_sets_over_lateral(const Query *query)
  * The planner looks at all partitions before it consults the two settings. PostgreSQL cannot prune a
  * join or an aggregate of single shards at run time, so a query for one tenant would use all groups.
  */
-static void note_relation(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *info)
+void pushdown_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *info)
 {
 	Relation rel;
 
-	if (previous_relation_info != NULL)
-		previous_relation_info(root, relid, is_parent, info);
 	if (planner_depth == 0 || info->reloptkind != RELOPT_OTHER_MEMBER_REL ||
 		relid < FirstNormalObjectId || placement_groups() <= 1)
 		return;
@@ -126,11 +119,9 @@ static void note_relation(PlannerInfo *root, Oid relid, bool is_parent, RelOptIn
 	table_close(rel, NoLock);
 }
 
-static void adjust_upper_paths(PlannerInfo *root, UpperRelationKind stage, RelOptInfo *input,
-							   RelOptInfo *output, void *extra)
+void pushdown_upper_paths(PlannerInfo *root, UpperRelationKind stage, RelOptInfo *input,
+						  RelOptInfo *output, void *extra)
 {
-	if (previous_upper_paths != NULL)
-		previous_upper_paths(root, stage, input, output, extra);
 	if (stage == UPPERREL_GROUP_AGG && nodedb_pushdown && replicas_lack_groups())
 		aggregates_prefer_partial(root, input, output, extra);
 }
@@ -154,34 +145,31 @@ static bool may_have_fragments(const Query *query)
 	return may_push_down();
 }
 
-static PlannedStmt *run_planner(Query *query, const char *text, int options, ParamListInfo params,
-								bool all_scans)
+static PlannedStmt *run_planner(Query *query, PlannerCall *call, bool all_scans)
 {
 	remote_planner_allows_all_scans = all_scans;
-	return (previous_planner != NULL ? previous_planner : standard_planner)(query, text, options,
-																			params);
+	return planner_next(query, call);
 }
 
-static PlannedStmt *plan_with_fragments(Query *query, const char *text, int options,
-										ParamListInfo params)
+static PlannedStmt *plan_with_fragments(Query *query, PlannerCall *call)
 {
-	bool is_cursor = (options & (CURSOR_OPT_FAST_PLAN | CURSOR_OPT_SCROLL)) != 0;
+	bool is_cursor = (call->options & (CURSOR_OPT_FAST_PLAN | CURSOR_OPT_SCROLL)) != 0;
 	PlannedStmt *plan;
 
 	/* A scan in a fragment counts as a read of the whole table, which causes more conflicts. */
 	if (!IsolationIsSerializable() || XactReadOnly)
 	{
-		plan = run_planner(copyObjectImpl(query), text, options, params, true);
+		plan = run_planner(copyObjectImpl(query), call, true);
 		if (plan->rowMarks == NIL && split_plan(plan, is_cursor))
 			return plan;
 	}
-	plan = run_planner(query, text, options, params, false);
+	plan = run_planner(query, call, false);
 	if (plan->rowMarks == NIL)
 		(void) split_plan(plan, is_cursor);
 	return plan;
 }
 
-static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
+PlannedStmt *pushdown_plan(Query *query, PlannerCall *call)
 {
 	bool join = enable_partitionwise_join;
 	bool aggregate = enable_partitionwise_aggregate;
@@ -193,8 +181,8 @@ static PlannedStmt *plan_query(Query *query, const char *text, int options, Para
 	planner_depth++;
 	PG_TRY();
 	{
-		plan = may_have_fragments(query) ? plan_with_fragments(query, text, options, params)
-										 : run_planner(query, text, options, params, false);
+		plan = may_have_fragments(query) ? plan_with_fragments(query, call)
+										 : run_planner(query, call, false);
 	}
 	PG_FINALLY();
 	{
@@ -211,12 +199,5 @@ static PlannedStmt *plan_query(Query *query, const char *text, int options, Para
 void pushdown_init(void)
 {
 	RegisterCustomScanMethods(&fragment_methods);
-	costs_init();
 	pushdown_filter_init(may_push_down);
-	previous_planner = planner_hook;
-	planner_hook = plan_query;
-	previous_relation_info = get_relation_info_hook;
-	get_relation_info_hook = note_relation;
-	previous_upper_paths = create_upper_paths_hook;
-	create_upper_paths_hook = adjust_upper_paths;
 }

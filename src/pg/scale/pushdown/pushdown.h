@@ -6,7 +6,7 @@
 
 #include "nodedb.h"
 
-/* Installs the planner hooks. Call it after remote_init(). */
+/* For _PG_init(). */
 extern void pushdown_init(void);
 
 #endif

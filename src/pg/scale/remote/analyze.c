@@ -9,6 +9,7 @@
 
 #include "protocol.h"
 
+#include "hooks.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
 #include "util/catalog_scan.h"
@@ -26,7 +27,6 @@
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
-#include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -39,8 +39,6 @@ typedef struct Target
 	BlockNumber pages; /* before the command */
 	double tuples;
 } Target;
-
-static ProcessUtility_hook_type previous_hook;
 
 static bool may_maintain(Oid relid)
 {
@@ -175,30 +173,20 @@ static void complete_command(const VacuumStmt *command, const List *targets)
 	PopActiveSnapshot();
 }
 
-static void process_utility(PlannedStmt *plan, const char *text, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo parameters,
-							QueryEnvironment *environment, DestReceiver *destination,
-							QueryCompletion *completion)
+void remote_analyze_utility(UtilityCall *call)
 {
 	List *targets = NIL;
 
 	/* The list must outlive the command's transactions. */
-	if (IsA(plan->utilityStmt, VacuumStmt) && replicas_lack_groups() && !apply_active)
+	if (IsA(call->pstmt->utilityStmt, VacuumStmt) && replicas_lack_groups() && !apply_active)
 	{
 		MemoryContext caller =
 			MemoryContextSwitchTo(PortalContext != NULL ? PortalContext : CurrentMemoryContext);
 
-		targets = find_targets((VacuumStmt *) plan->utilityStmt);
+		targets = find_targets((VacuumStmt *) call->pstmt->utilityStmt);
 		MemoryContextSwitchTo(caller);
 	}
-	(previous_hook != NULL ? previous_hook : standard_ProcessUtility)(
-		plan, text, read_only_tree, context, parameters, environment, destination, completion);
+	utility_next(call);
 	if (targets != NIL)
-		complete_command((VacuumStmt *) plan->utilityStmt, targets);
-}
-
-void remote_analyze_init(void)
-{
-	previous_hook = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
+		complete_command((VacuumStmt *) call->pstmt->utilityStmt, targets);
 }

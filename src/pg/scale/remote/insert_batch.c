@@ -19,6 +19,7 @@
 #include "storage_internal.h"
 
 #include "capture/writeset_internal.h"
+#include "hooks.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
 #include "util/catalog_scan.h"
@@ -27,7 +28,6 @@
 #include "access/genam.h"
 #include "access/xact.h"
 #include "catalog/index.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
@@ -74,10 +74,6 @@ typedef struct Batch
 	int row_count;
 	Size byte_count;
 } Batch;
-
-static ExecutorStart_hook_type prev_executor_start;
-static ExecutorRun_hook_type prev_executor_run;
-static object_access_hook_type prev_object_access;
 
 static Batch *current;			   /* of the innermost running statement that has one */
 static const QueryDesc *candidate; /* the statement that was started last, if it can have a batch */
@@ -296,10 +292,9 @@ static bool may_see_new_rows(Oid function)
 }
 
 /* The expressions of constraints are prepared only when the first row needs them. */
-static void object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, void *arg)
+void insert_batch_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub,
+								void *arg)
 {
-	if (prev_object_access)
-		prev_object_access(access, class_id, object, sub, arg);
 	if (access != OAT_FUNCTION_EXECUTE || (!is_starting && current == NULL) ||
 		!may_see_new_rows(object))
 		return;
@@ -308,14 +303,14 @@ static void object_access(ObjectAccessType access, Oid class_id, Oid object, int
 		disable_batch(current);
 }
 
-static void executor_start(QueryDesc *query, int eflags)
+void insert_batch_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	bool is_possible = nodedb_shared != NULL && query->operation == CMD_INSERT &&
 					   replicas_are_partial() && is_plain_multi_row_insert(query->plannedstmt);
 
 	is_starting = is_possible;
 	calls_reader = false;
-	(prev_executor_start ? prev_executor_start : standard_ExecutorStart)(query, eflags);
+	executor_next(query, call);
 	/* A query that was started meanwhile has cleared the flag, and may have hidden a function. */
 	candidate = is_possible && is_starting && !calls_reader ? query : NULL;
 	is_starting = false;
@@ -346,7 +341,7 @@ pg_noreturn static void raise_first_error(Batch *batch)
 	ReThrowError(error);
 }
 
-static void run_with_batch(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+static void run_with_batch(QueryDesc *query, const ExecutorCall *call)
 {
 	Batch *batch = current;
 	MemoryContext caller = CurrentMemoryContext;
@@ -355,8 +350,7 @@ static void run_with_batch(QueryDesc *query, ScanDirection direction, uint64 cou
 
 	PG_TRY();
 	{
-		pg_executor_run(prev_executor_run ? prev_executor_run : standard_ExecutorRun, query,
-						direction, count, once);
+		executor_next(query, call);
 		send_rows(batch);
 	}
 	PG_CATCH();
@@ -386,16 +380,15 @@ static Batch *create_batch(const QueryDesc *query)
 	return batch;
 }
 
-static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)
+void insert_batch_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
-	ExecutorRun_hook_type run = prev_executor_run ? prev_executor_run : standard_ExecutorRun;
 	Batch *outer = current;
 	bool has_batch = query == candidate;
 
 	candidate = NULL;
 	if (outer == NULL && !has_batch)
 	{
-		pg_executor_run(run, query, direction, count, once);
+		executor_next(query, call);
 		return;
 	}
 	/* A function in C can run a query under a newer snapshot. */
@@ -405,21 +398,11 @@ static void executor_run(QueryDesc *query, ScanDirection direction, uint64 count
 	{
 		if (has_batch)
 			current = create_batch(query);
-		pg_executor_run(has_batch ? run_with_batch : run, query, direction, count, once);
+		(has_batch ? run_with_batch : executor_next)(query, call);
 	}
 	PG_FINALLY();
 	{
 		current = outer;
 	}
 	PG_END_TRY();
-}
-
-void insert_batch_init(void)
-{
-	prev_executor_start = ExecutorStart_hook;
-	ExecutorStart_hook = executor_start;
-	prev_executor_run = ExecutorRun_hook;
-	ExecutorRun_hook = executor_run;
-	prev_object_access = object_access_hook;
-	object_access_hook = object_access;
 }

@@ -9,9 +9,6 @@
 #include "executor/tuptable.h"
 #include "utils/rel.h"
 
-/* Installs executor hooks, which must run inside those of session/read.c. */
-extern void insert_batch_init(void);
-
 /*
  * Keep a new row of a remote table for a later request, and give it a placeholder tuple ID. Returns
  * false if the caller must send the row itself. Can raise the error of an earlier row.

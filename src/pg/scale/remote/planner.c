@@ -8,6 +8,7 @@
 #include "storage_internal.h"
 
 #include "capture/index_values.h"
+#include "hooks.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
 #include "util/user_code.h"
@@ -17,16 +18,12 @@
 #include "access/transam.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/plancat.h"
-#include "optimizer/planner.h"
 
 /* What heap assumes for a table that has never been vacuumed. */
 #define UNKNOWN_PAGES 10
 
 bool remote_planner_allows_all_scans;
 bool remote_scans_are_only_explained;
-
-static get_relation_info_hook_type previous_hook;
-static planner_hook_type previous_planner;
 
 static void estimate_size(Relation rel, int32 *widths, BlockNumber *pages, double *tuples,
 						  double *all_visible)
@@ -56,13 +53,12 @@ static bool calls_queries(Node *node, void *context)
 	return expression_tree_walker(node, calls_queries, context);
 }
 
-static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
+PlannedStmt *remote_plan(Query *query, PlannerCall *call)
 {
-	if ((options & CURSOR_OPT_PARALLEL_OK) && replicas_lack_groups() &&
+	if ((call->options & CURSOR_OPT_PARALLEL_OK) && replicas_lack_groups() &&
 		calls_queries((Node *) query, NULL))
-		options &= ~CURSOR_OPT_PARALLEL_OK;
-	return (previous_planner != NULL ? previous_planner : standard_planner)(query, text, options,
-																			params);
+		call->options &= ~CURSOR_OPT_PARALLEL_OK;
+	return planner_next(query, call);
 }
 
 static bool is_remote(Oid relid)
@@ -107,12 +103,10 @@ static List *without_keys_from_oids(List *indexes)
 	return indexes;
 }
 
-static void restrict_plan(PlannerInfo *root, Oid relid, bool inheritance_parent, RelOptInfo *rel)
+void remote_relation_info(PlannerInfo *root, Oid relid, bool inheritance_parent, RelOptInfo *rel)
 {
 	ListCell *cell;
 
-	if (previous_hook != NULL)
-		previous_hook(root, relid, inheritance_parent, rel);
 	if (!replicas_lack_groups() || relid < FirstNormalObjectId)
 		return;
 	if (is_in_remote_group(relid))
@@ -140,8 +134,4 @@ static void restrict_plan(PlannerInfo *root, Oid relid, bool inheritance_parent,
 void planner_install(TableAmRoutine *routine)
 {
 	routine->relation_estimate_size = estimate_size;
-	previous_hook = get_relation_info_hook;
-	get_relation_info_hook = restrict_plan;
-	previous_planner = planner_hook;
-	planner_hook = plan_query;
 }

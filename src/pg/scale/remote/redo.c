@@ -7,6 +7,7 @@
 #include "storage_internal.h"
 
 #include "state/replica/replicas.h"
+#include "transaction_end.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -177,15 +178,14 @@ List *redo_requests(NdGroupId group, int generation)
 
 /* ---- transaction callbacks ---- */
 
-static void end_transaction(XactEvent event, void *arg)
+void redo_at_xact(XactEvent event)
 {
 	if (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PARALLEL_PRE_COMMIT &&
 		event != XACT_EVENT_PRE_PREPARE)
 		memset(&recorded, 0, sizeof(recorded));
 }
 
-static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							   void *arg)
+void redo_at_subxact(SubXactEvent event)
 {
 	uint32 level = GetCurrentTransactionNestLevel();
 	int kept = list_length(recorded.changes);
@@ -202,10 +202,4 @@ static void end_subtransaction(SubXactEvent event, SubTransactionId mine, SubTra
 	}
 	if (event == SUBXACT_EVENT_ABORT_SUB)
 		recorded.changes = list_truncate(recorded.changes, kept);
-}
-
-void redo_init(void)
-{
-	RegisterXactCallback(end_transaction, NULL);
-	RegisterSubXactCallback(end_subtransaction, NULL);
 }

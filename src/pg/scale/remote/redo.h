@@ -44,8 +44,6 @@ typedef struct RedoRequest
 	StringInfoData bytes;
 } RedoRequest;
 
-extern void redo_init(void);
-
 /* The transaction has changed the group in a way that cannot be repeated. */
 extern void redo_give_up(NdGroupId group);
 extern bool redo_is_possible(NdGroupId group);

@@ -26,6 +26,7 @@
 #include "state/replica/replicas.h"
 #include "state/replica/restored_part.h"
 #include "state/replica/routes.h"
+#include "transaction_end.h"
 #include "wait.h"
 #include "util/latch_sleep.h"
 
@@ -743,7 +744,7 @@ void remote_release(void)
 
 /* ---- transaction callbacks ---- */
 
-static void xact_callback(XactEvent event, void *arg)
+void remote_at_xact(XactEvent event)
 {
 	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PARALLEL_PRE_COMMIT ||
 		event == XACT_EVENT_PRE_PREPARE)
@@ -781,8 +782,7 @@ static void end_shared_requests(uint32 level, bool aborted)
 	}
 }
 
-static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
-							 void *arg)
+void remote_at_subxact(SubXactEvent event)
 {
 	uint32 level = GetCurrentTransactionNestLevel();
 	bool aborted = event == SUBXACT_EVENT_ABORT_SUB;
@@ -807,10 +807,6 @@ static void subxact_callback(SubXactEvent event, SubTransactionId mine, SubTrans
 
 void remote_init(void)
 {
-	RegisterXactCallback(xact_callback, NULL);
-	RegisterSubXactCallback(subxact_callback, NULL);
 	writeset_remote_place = remote_place;
 	remote_storage_init();
-	redo_init();
-	remote_analyze_init();
 }

@@ -32,7 +32,6 @@ void remote_storage_init(void)
 	modify_install(&routine);
 	planner_install(&routine);
 	row_storage_remote = &routine;
-	insert_batch_init();
 }
 
 bool remote_is_empty(void)

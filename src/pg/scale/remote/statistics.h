@@ -65,7 +65,4 @@ extern void statistics_analyze_parent(Relation parent);
 extern long statistics_worker_start_if_due(void);
 extern bool statistics_worker_is_this_process(void);
 
-/* Installs the utility hook for ANALYZE and VACUUM (analyze.c). */
-extern void remote_analyze_init(void);
-
 #endif

@@ -10,6 +10,7 @@
 #include "state/member/databases.h"
 #include "index_notes.h"
 #include "stop_event.h"
+#include "transaction_end.h"
 #include "util/database_state.h"
 #include "util/relation_name.h"
 
@@ -78,7 +79,7 @@ AsideState *aside_list_state(void)
 
 static bool has_news = false; /* in this transaction */
 
-static void announce_news(XactEvent event, void *arg)
+void aside_list_at_xact(XactEvent event)
 {
 	if (!has_news || (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT))
 		return;
@@ -89,11 +90,6 @@ static void announce_news(XactEvent event, void *arg)
 
 void aside_list_note_change(void)
 {
-	static bool is_registered = false;
-
-	if (!is_registered)
-		RegisterXactCallback(announce_news, NULL);
-	is_registered = true;
 	(void) aside_list_state(); /* the callback must not be the first to ask for it */
 	has_news = true;
 }

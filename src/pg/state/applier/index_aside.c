@@ -6,6 +6,7 @@
 
 #include "aside_list.h"
 #include "index_notes.h"
+#include "hooks.h"
 #include "util/hash_table.h"
 
 #include "access/genam.h"
@@ -15,7 +16,6 @@
 #include "access/xloginsert.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
-#include "optimizer/plancat.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "storage/sinval.h"
@@ -290,10 +290,8 @@ void index_aside_check_read(Relation index)
 		index_aside_raise_unusable(index);
 }
 
-static get_relation_info_hook_type previous_relation_info = NULL;
-
 /* This ignores the access method, because a table can become node-local and keep its indexes. */
-static void hide_from_planner(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *rel)
+void index_aside_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *rel)
 {
 	List *set_aside =
 		rel->indexlist != NIL && relid >= FirstNormalObjectId ? index_aside_of_table(relid) : NIL;
@@ -303,15 +301,6 @@ static void hide_from_planner(PlannerInfo *root, Oid relid, bool is_parent, RelO
 		foreach (cell, rel->indexlist)
 			if (list_member_oid(set_aside, lfirst_node(IndexOptInfo, cell)->indexoid))
 				rel->indexlist = foreach_delete_current(rel->indexlist, cell);
-	if (previous_relation_info != NULL)
-		previous_relation_info(root, relid, is_parent, rel);
 	if (index_aside_builds_serially)
 		rel->rel_parallel_workers = 0;
-}
-
-void index_aside_init(void)
-{
-	previous_relation_info = get_relation_info_hook;
-	get_relation_info_hook = hide_from_planner;
-	index_notes_init();
 }

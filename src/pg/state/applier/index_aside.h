@@ -43,8 +43,6 @@ typedef struct IndexMark
 	char reason[488]; /* the last error */
 } IndexMark;
 
-extern void index_aside_init(void); /* _PG_init */
-
 /* The OIDs of a locked table's indexes that are set aside. The answer is cached, and usually NIL. */
 extern List *index_aside_of_table(Oid relid);
 extern bool index_is_set_aside(Relation index);

@@ -5,6 +5,7 @@
 
 #include "index_aside.h"
 #include "index_literals.h"
+#include "hooks.h"
 #include "util/setting_save.h"
 #include "util/user_code.h"
 
@@ -12,12 +13,10 @@
 #include "access/htup_details.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaccess.h"
 #include "catalog/pg_proc.h"
 #include "commands/proclang.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
-#include "optimizer/planner.h"
 #include "parser/parse_coerce.h"
 #include "plpgsql.h"
 #include "storage/bufpage.h"
@@ -193,8 +192,6 @@ static bool counts_backslashes;
 static const char *watched_path;			/* another pointer means that a function has set it */
 static const ErrorContextCallback *watcher; /* the contexts above it belong to watched functions */
 static PLpgSQL_plugin plugin;
-static planner_hook_type previous_planner;
-static object_access_hook_type previous_object_access;
 
 static Node *stored_expression(Relation index, AttrNumber column)
 {
@@ -503,23 +500,21 @@ static bool query_follows_session(Query *query, const char *source)
 }
 
 /* SQL and PL/pgSQL plan each of their expressions. A function with mutable parts is not inlined. */
-static PlannedStmt *plan_query(Query *query, const char *text, int options, ParamListInfo params)
+PlannedStmt *index_notes_plan(Query *query, PlannerCall *call)
 {
 	PlannedStmt *plan;
 
 	if (unlikely(is_watching) && !saw_mutable)
-		object_if(query_follows_session(query, text));
-	plan = (previous_planner != NULL ? previous_planner : standard_planner)(query, text, options,
-																			params);
+		object_if(query_follows_session(query, call->source));
+	plan = planner_next(query, call);
 	if (unlikely(is_watching))
 		object_if(plan->relationOids != NIL);
 	return plan;
 }
 
-static void object_access(ObjectAccessType access, Oid class_id, Oid object, int sub_id, void *arg)
+void index_notes_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub_id,
+							   void *arg)
 {
-	if (previous_object_access != NULL)
-		previous_object_access(access, class_id, object, sub_id, arg);
 	if (likely(!is_watching) || access != OAT_FUNCTION_EXECUTE)
 		return;
 	object_if(is_mutable(object, NULL) || is_opaque(object));
@@ -575,12 +570,4 @@ void index_notes_report(Relation index)
 		 errhint("Run REINDEX INDEX %s on this node, which then rebuilds the index on all nodes.",
 				 name)));
 	AtEOXact_GUC(true, level);
-}
-
-void index_notes_init(void)
-{
-	previous_planner = planner_hook;
-	planner_hook = plan_query;
-	previous_object_access = object_access_hook;
-	object_access_hook = object_access;
 }

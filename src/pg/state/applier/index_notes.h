@@ -51,8 +51,6 @@ typedef struct IndexNotes
 	char settings[6000];
 } IndexNotes;
 
-extern void index_notes_init(void);
-
 /* Returns empty notes if the index has none. */
 extern IndexNotes *index_notes_read(Relation index);
 /* After a build by this release, this is true if the index calls user code. */

@@ -13,6 +13,7 @@
 
 #include "commit_latency.h"
 #include "state/member/health.h"
+#include "transaction_end.h"
 
 #include "access/xact.h"
 #include "fmgr.h"
@@ -133,7 +134,7 @@ static void log_slow_commit(const SlowCommit *c, int64 total)
 			 errhint("See nodedb.health for the network and disk latency of each node.")));
 }
 
-static void on_transaction_end(XactEvent event, void *arg)
+void slow_commits_at_xact(XactEvent event)
 {
 	SlowCommit c = {0};
 	int64 total = 0;
@@ -159,11 +160,6 @@ static void on_transaction_end(XactEvent event, void *arg)
 	c.role = GetSessionUserId();
 	record_slow_commit(&c);
 	log_slow_commit(&c, total);
-}
-
-void slow_commits_init(void)
-{
-	RegisterXactCallback(on_transaction_end, NULL);
 }
 
 /* ---- views ---- */

@@ -48,7 +48,6 @@ typedef struct SlowCommits
 
 extern int nodedb_log_min_commit_duration;
 
-extern void slow_commits_init(void); /* _PG_init */
 extern Size slow_commits_size(void);
 extern void slow_commits_shmem_init(void *at, bool found);
 /* Record that the commit has reached the named stop event (stop_event.h). */

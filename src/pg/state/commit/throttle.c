@@ -3,6 +3,7 @@
  */
 #include "throttle.h"
 
+#include "transaction_end.h"
 #include "util/monotonic.h"
 #include "wait.h"
 #include "state/worker/workers.h"
@@ -96,8 +97,8 @@ static void wait_at_gate(uint64 work)
 }
 
 /* Unlike a transaction callback, this runs after the transaction's locks have been released. */
-static void on_resource_release(ResourceReleasePhase phase, bool is_commit, bool is_top_level,
-								void *arg)
+void throttle_at_resource_release(ResourceReleasePhase phase, bool is_commit, bool is_top_level,
+								  void *arg)
 {
 	uint64 work = transaction_work;
 
@@ -106,11 +107,6 @@ static void on_resource_release(ResourceReleasePhase phase, bool is_commit, bool
 	transaction_work = 0;
 	if (is_commit && pg_atomic_read_u32(&shared->paced) && worker_own_kind() == WORKER_NONE)
 		wait_at_gate(work);
-}
-
-void throttle_init(void)
-{
-	RegisterResourceReleaseCallback(on_resource_release, NULL);
 }
 
 /* ---- the raft worker and monitoring ---- */

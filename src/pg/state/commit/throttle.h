@@ -26,7 +26,6 @@ typedef struct ThrottleStatus
 
 extern Size throttle_shmem_size(void);
 extern void throttle_shmem_init(void *at, bool found);
-extern void throttle_init(void);
 
 /* Count an entry with changes of the current transaction. */
 extern void throttle_note_entry(Size bytes);

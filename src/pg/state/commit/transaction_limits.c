@@ -13,13 +13,13 @@
  */
 #include "transaction_limits.h"
 
+#include "hooks.h"
 #include "nodedb.h"
 #include "util/setting_lookup.h"
 
 #include "access/parallel.h"
 #include "miscadmin.h"
 #include "nodes/parsenodes.h"
-#include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/guc.h"
 
@@ -38,8 +38,6 @@ typedef struct GuardedLimit
 static GuardedLimit transaction_size = {"nodedb.max_transaction_size", &nodedb_max_transaction_size,
 										" MB"};
 static GuardedLimit bulk_keys = {"nodedb.bulk_keys", &nodedb_bulk_keys, ""};
-
-static ProcessUtility_hook_type prev_utility = NULL;
 
 static bool may_raise(const GuardedLimit *l)
 {
@@ -129,32 +127,22 @@ static void set_context(GucContext context)
 	setting_lookup(bulk_keys.name)->context = context;
 }
 
-static void process_utility(PlannedStmt *plan, const char *text, bool read_only,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *environment, DestReceiver *dest,
-							QueryCompletion *completion)
+void transaction_limits_utility(UtilityCall *call)
 {
-	ProcessUtility_hook_type next = prev_utility ? prev_utility : standard_ProcessUtility;
 
-	if (!resets_stored_setting(plan->utilityStmt))
+	if (!resets_stored_setting(call->pstmt->utilityStmt))
 	{
-		next(plan, text, read_only, context, params, environment, dest, completion);
+		utility_next(call);
 		return;
 	}
 	set_context(PGC_SUSET);
 	PG_TRY();
 	{
-		next(plan, text, read_only, context, params, environment, dest, completion);
+		utility_next(call);
 	}
 	PG_FINALLY();
 	{
 		set_context(PGC_USERSET);
 	}
 	PG_END_TRY();
-}
-
-void transaction_limits_init(void)
-{
-	prev_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
 }

@@ -14,6 +14,4 @@ extern void assign_transaction_size(int value, void *extra);
 extern bool check_bulk_keys(int *value, void **extra, GucSource source);
 extern void assign_bulk_keys(int value, void *extra);
 
-extern void transaction_limits_init(void);
-
 #endif

@@ -5,6 +5,7 @@
 #include "witness.h"
 
 #include "membership.h"
+#include "hooks.h"
 #include "shmem.h"
 #include "util/rights.h"
 
@@ -16,10 +17,8 @@
 #include "catalog/pg_largeobject.h"
 #include "catalog/pg_largeobject_metadata.h"
 #include "commands/extension.h"
-#include "executor/executor.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
-#include "tcop/utility.h"
 
 #define WITNESS_FILE "nodedb.witness"
 
@@ -29,10 +28,6 @@
 
 /* Whether WITNESS_FILE exists. The postmaster and the raft worker write it. */
 static pg_atomic_uint32 *has_file = NULL;
-
-static ExecutorStart_hook_type prev_executor_start = NULL;
-static ProcessUtility_hook_type prev_process_utility = NULL;
-static emit_log_hook_type prev_emit_log = NULL;
 
 Size witness_shmem_size(void)
 {
@@ -113,7 +108,7 @@ static bool shows_replicated_data(Oid relid)
 		   (OidIsValid(relid) && nodedb_relid_is_distributed(relid));
 }
 
-static void executor_start(QueryDesc *query, int eflags)
+void witness_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	ListCell *cell;
 
@@ -121,10 +116,7 @@ static void executor_start(QueryDesc *query, int eflags)
 		foreach (cell, query->plannedstmt->rtable)
 			if (shows_replicated_data(lfirst_node(RangeTblEntry, cell)->relid))
 				witness_refuse();
-	if (prev_executor_start != NULL)
-		prev_executor_start(query, eflags);
-	else
-		standard_ExecutorStart(query, eflags);
+	executor_next(query, call);
 }
 
 /* Commands that change replicated data need MEMBER_RUNNING. These two only read it. */
@@ -136,14 +128,11 @@ static bool reads_replicated_data(const Node *statement)
 		   (copied != NULL && shows_replicated_data(RangeVarGetRelid(copied, NoLock, true)));
 }
 
-static void process_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
-							ProcessUtilityContext context, ParamListInfo params,
-							QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+void witness_utility(UtilityCall *call)
 {
-	if (is_client_of_witness() && reads_replicated_data(pstmt->utilityStmt))
+	if (is_client_of_witness() && reads_replicated_data(call->pstmt->utilityStmt))
 		witness_refuse();
-	(prev_process_utility != NULL ? prev_process_utility : standard_ProcessUtility)(
-		pstmt, source, read_only_tree, context, params, env, dest, qc);
+	utility_next(call);
 }
 
 static bool reports_missing_object(const ErrorData *edata)
@@ -159,7 +148,7 @@ static bool reports_missing_object(const ErrorData *edata)
 }
 
 /* PostgreSQL resolves names before any other hook runs. The object may exist on the data nodes. */
-static void emit_log(ErrorData *edata)
+void witness_emit_log(ErrorData *edata)
 {
 	if (edata->elevel == ERROR && reports_missing_object(edata) && is_client_of_witness())
 	{
@@ -171,16 +160,4 @@ static void emit_log(ErrorData *edata)
 		edata->hint = pstrdup(HINT);
 		MemoryContextSwitchTo(caller);
 	}
-	if (prev_emit_log != NULL)
-		prev_emit_log(edata);
-}
-
-void witness_init(void)
-{
-	prev_executor_start = ExecutorStart_hook;
-	ExecutorStart_hook = executor_start;
-	prev_process_utility = ProcessUtility_hook;
-	ProcessUtility_hook = process_utility;
-	prev_emit_log = emit_log_hook;
-	emit_log_hook = emit_log;
 }

@@ -32,6 +32,5 @@ extern void witness_remember(bool is_witness);
 
 extern Size witness_shmem_size(void);
 extern void witness_shmem_init(void *at, bool found);
-extern void witness_init(void);
 
 #endif

@@ -4,6 +4,8 @@
 #include "move_state.h"
 
 #include "replica_status.h"
+#include "hooks.h"
+#include "transaction_end.h"
 #include "util/catalog_scan.h"
 #include "util/latch_sleep.h"
 
@@ -11,9 +13,6 @@
 #include "access/xlog.h"
 #include "catalog/pg_shseclabel.h"
 #include "commands/seclabel.h"
-/* Kerberos' headers are not needed, and Port has the same layout without them. */
-#undef ENABLE_GSS
-#include "libpq/auth.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
@@ -38,7 +37,6 @@ static const char *const phase_names[] = {[MOVE_ALIGNING] = "aligning",
 
 MoveShared *move_shared = NULL;
 
-static ClientAuthentication_hook_type previous_authentication = NULL;
 static NdGroupId pending_group = 0; /* the group that this transaction changes */
 static StoredPhase pending;
 
@@ -181,7 +179,7 @@ void move_state_store(NdGroupId group, MovePhase phase, uint64 attempt)
 	pending = (StoredPhase){phase, attempt};
 }
 
-static void publish_at_commit(XactEvent event, void *arg)
+void move_state_at_xact(XactEvent event)
 {
 	if (pending_group == 0 || (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT))
 		return;
@@ -203,22 +201,13 @@ static void refuse_binary_upgrade(void)
 				 errhint("Upgrade the cluster with logical replication (docs/upgrading.md).")));
 }
 
-static void restore_at_login(Port *port, int status)
+void move_state_authentication(struct Port *port, int status)
 {
 	if (status == STATUS_OK)
 	{
 		move_state_restore();
 		refuse_binary_upgrade();
 	}
-	if (previous_authentication != NULL)
-		previous_authentication(port, status);
-}
-
-void move_state_init(void)
-{
-	previous_authentication = ClientAuthentication_hook;
-	ClientAuthentication_hook = restore_at_login;
-	RegisterXactCallback(publish_at_commit, NULL);
 }
 
 bool move_is_needed(NdGroupId group)

@@ -114,8 +114,6 @@ extern MoveShared *move_shared;
 
 extern Size move_shmem_size(void);
 extern void move_shmem_init(void *at, bool found);
-/* For _PG_init(). */
-extern void move_state_init(void);
 
 /* Publish the stored phases, unless that has been done. Starts a transaction if there is none. */
 extern void move_state_restore(void);

@@ -5,6 +5,7 @@
  */
 #include "state/replica/whole_node.h"
 
+#include "hooks.h"
 #include "state/member/databases.h"
 #include "replica_status.h"
 #include "replicas.h"
@@ -13,13 +14,10 @@
 
 #include <signal.h>
 
-#include "catalog/objectaccess.h"
 #include "replication/slot.h"
 #include "utils/fmgroids.h"
 
 #define RELEASE_POLL_MS 10
-
-static object_access_hook_type previous_object_access;
 
 bool whole_node_may_stream(void)
 {
@@ -67,19 +65,11 @@ static void check_function(Oid function)
 		whole_node_refuse();
 }
 
-static void object_access(ObjectAccessType access, Oid class_id, Oid object_id, int sub_id,
-						  void *arg)
+void whole_node_object_access(ObjectAccessType access, Oid class_id, Oid object_id, int sub_id,
+							  void *arg)
 {
-	if (previous_object_access != NULL)
-		previous_object_access(access, class_id, object_id, sub_id, arg);
 	if (access == OAT_FUNCTION_EXECUTE)
 		check_function(object_id);
-}
-
-void whole_node_init(void)
-{
-	previous_object_access = object_access_hook;
-	object_access_hook = object_access;
 }
 
 /* Find a logical slot of one of the databases. *pid is the process that uses it, or 0. */

@@ -17,8 +17,6 @@
 
 #include "nodedb.h"
 
-extern void whole_node_init(void);
-
 /* Whether this node may create a logical slot in a replicated database, or stream from one. */
 extern bool whole_node_may_create_slot(void);
 extern bool whole_node_may_stream(void);

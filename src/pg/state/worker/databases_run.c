@@ -4,6 +4,7 @@
 #include "state/member/databases.h"
 
 #include "background.h"
+#include "hooks.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -37,7 +38,7 @@ static DatabaseCall *my_call = NULL;
 
 /* ---- calling a function ---- */
 
-static void report_to_caller(ErrorData *error)
+void databases_run_emit_log(ErrorData *error)
 {
 	if (error->elevel < ERROR || my_call == NULL)
 		return;
@@ -58,7 +59,6 @@ void nodedb_database_call_prepare(void)
 
 	my_call = dsm_segment_address(segment);
 	on_dsm_detach(segment, forget_call, (Datum) 0);
-	emit_log_hook = report_to_caller;
 }
 
 void nodedb_database_call_main(Oid database, MemoryContext context)

@@ -8,6 +8,7 @@
 
 #include "background.h"
 #include "database_workers.h"
+#include "hooks.h"
 #include "state/member/databases.h"
 #include "worker_settings.h"
 
@@ -128,18 +129,15 @@ bool worker_is_connected(WorkerKind kind)
 
 /* ---- exiting ---- */
 
-static emit_log_hook_type previous_log_hook = NULL;
 static bool may_lack_database = false;
 static bool is_quiet = false;
 
 /* A request can outlive its database. A missing directory is damage, and is still logged. */
-static void hide_routine_exit(ErrorData *error)
+void worker_emit_log(ErrorData *error)
 {
 	bool is_dropped = may_lack_database && error->sqlerrcode == ERRCODE_UNDEFINED_DATABASE &&
 					  (error->detail == NULL || strchr(error->detail, '/') == NULL);
 
-	if (previous_log_hook != NULL)
-		previous_log_hook(error);
 	is_quiet |= is_dropped;
 	if (is_dropped || (is_quiet && error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN))
 		error->output_to_server = false;
@@ -219,8 +217,6 @@ void worker_set_up(const WorkerRow *row, Oid database)
 	if (row->connection == CONNECT_NONE)
 		return;
 	is_quiet = row->exits_quietly;
-	previous_log_hook = emit_log_hook;
-	emit_log_hook = hide_routine_exit;
 	on_proc_exit(exit_with_success_if_quiet, (Datum) 0);
 	worker_settings_before_connection(row);
 	connect_worker(row->connection, database);

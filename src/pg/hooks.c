@@ -1,0 +1,422 @@
+/*
+ * hooks.c: installs nodedb's hooks, and lists the modules that each one runs, in order.
+ *
+ * There are up to two hooks of each kind. The inner one is installed when nodedb is loaded, and
+ * encloses the "earlier" libraries, which precede nodedb in shared_preload_libraries. The outer one
+ * is installed when shared memory is created, and also encloses the "later" ones. So a call passes
+ * through the outer list, the later libraries, the inner list, the earlier libraries and PostgreSQL.
+ *
+ * Invariants:
+ * 1. No other file installs a hook (test/lint/one_place.py). transaction_end.c has the callbacks.
+ * 2. Every process has the same lists. A function that concerns only some processes returns at once
+ *    in the others.
+ */
+#include "hooks.h"
+
+#include "shmem.h"
+
+/* Kerberos' headers are not needed, and Port has the same layout without them. */
+#undef ENABLE_GSS
+#include "executor/executor.h"
+#include "libpq/auth.h"
+#include "miscadmin.h"
+#include "optimizer/paths.h"
+#include "optimizer/plancat.h"
+#include "optimizer/planner.h"
+#include "parser/analyze.h"
+#include "storage/ipc.h"
+
+/* The hooks that nodedb has found, or PostgreSQL's own functions. */
+typedef struct OtherHooks
+{
+	ProcessUtility_hook_type utility;
+	ExecutorStart_hook_type start;
+	ExecutorRun_hook_type run;
+	ExecutorFinish_hook_type finish;
+	ExecutorEnd_hook_type end;
+	planner_hook_type planner;
+	object_access_hook_type object_access;
+	get_relation_info_hook_type relation_info;
+	set_rel_pathlist_hook_type pathlist;
+	create_upper_paths_hook_type upper_paths;
+	post_parse_analyze_hook_type after_parse;
+	ClientAuthentication_hook_type authentication;
+	emit_log_hook_type emit_log;
+	needs_fmgr_hook_type needs_fmgr;
+	fmgr_hook_type fmgr;
+	shmem_request_hook_type shmem_request;
+	shmem_startup_hook_type shmem_startup;
+} OtherHooks;
+
+static OtherHooks earlier;
+static OtherHooks later;
+
+static UtilityHook later_utility, earlier_utility;
+static ExecutorHook later_executor, earlier_executor;
+static PlannerHook earlier_planner;
+static ObjectAccessHook later_object_access, earlier_object_access;
+
+/* ---- hooks that enclose the later rows, outermost first ---- */
+
+static UtilityHook *const outer_utility_rows[] = {
+	retry_utility,		   /* sees all that an attempt does, to know whether it may run again */
+	catalog_guard_utility, /* must enclose every hook that writes to a catalog */
+	adoption_utility,	   /* applies stored settings that have changed since the login */
+	witness_utility,	   /* refuses COPY and LISTEN on a witness */
+	largeobject_utility,   /* records a large object's new owner, privileges and comment */
+	foreign_utility,	   /* notes COPY and TRUNCATE of foreign tables */
+	maintenance_utility,   /* limits how long a command such as VACUUM blocks the applier */
+	later_utility,
+};
+
+static UtilityHook *const inner_utility_rows[] = {
+	drain_exit_utility,			/* ends a drained node's session before a new transaction */
+	restore_utility,			/* adapts or refuses the command before it is recorded */
+	ddl_utility,				/* reserves and records it, so the rest runs in log order */
+	database_utility,			/* replicates commands on databases */
+	trust_keys_utility,			/* keeps a replay from validating foreign keys */
+	index_maintenance_utility,	/* skips a REINDEX that has nothing left to rebuild */
+	notify_utility,				/* captures NOTIFY, and connects LISTEN to the other nodes */
+	advisory_utility,			/* makes DISCARD ALL release cluster-wide advisory locks */
+	sequence_utility,			/* makes the command draw the cluster's sequence values */
+	read_deferred_utility,		/* confirms the transaction's reads before an error leaves */
+	read_utility,				/* waits for the commits that the command must see */
+	remote_analyze_utility,		/* fetches the statistics of remote tables after ANALYZE */
+	type_oids_utility,			/* gives new types the OIDs in the command's record */
+	transaction_limits_utility, /* protects the limits that an administrator has stored */
+	earlier_utility,
+};
+
+/* The columns are ExecutorStart, ExecutorRun, ExecutorFinish and ExecutorEnd. */
+static ExecutorRow outer_executor_rows[] = {
+	/* Only in a parallel applier: gives up if an index function reads a table. */
+	{parallel_applier_executor_start},
+	/* Runs the whole statement again, so it must enclose everything that a session runs. */
+	{retry_executor_start, retry_executor_run, retry_executor_finish, retry_executor_end},
+	/* Tells the catalog writes of queries from those of commands. */
+	{catalog_guard_executor_start, catalog_guard_executor_run, catalog_guard_executor_finish},
+	/* Refuses reads of replicated data on a witness. */
+	{witness_executor_start},
+	/* Notes writes to foreign tables. */
+	{NULL, foreign_executor_run},
+	{later_executor, later_executor, later_executor, later_executor},
+};
+
+static ExecutorRow inner_executor_rows[] = {
+	/* Ends a drained node's session before a new transaction. */
+	{drain_exit_executor_start},
+	/* Replicates an UPDATE of pg_database or pg_extension. */
+	{NULL, NULL, database_executor_finish},
+	/* Shows the real rows of remote tables to the queries inside a schema change. */
+	{row_access_executor_start, row_access_executor_run, row_access_executor_finish,
+	 row_access_executor_end},
+	/* Returns unused sequence values when the outermost statement ends. */
+	{NULL, ordered_executor_run, ordered_executor_finish},
+	/* Takes locks and waits before the statement, and releases unused row locks after it. */
+	{session_executor_start, session_executor_run},
+	/* Confirms the transaction's reads before an error leaves. */
+	{NULL, read_deferred_executor_run, read_deferred_executor_finish},
+	/* Waits again if the started plan calls functions that read, and may run the rest twice. */
+	{read_executor_start, read_executor_run},
+	/* Sends the filters of a statement that changes rows to the nodes that store them. */
+	{pushdown_executor_start},
+	/* Batches an INSERT's remote rows. It is inside read.c, which must see their errors. */
+	{insert_batch_executor_start, insert_batch_executor_run},
+	{earlier_executor, earlier_executor, earlier_executor, earlier_executor},
+};
+
+static PlannerHook *const inner_planner_rows[] = {
+	row_access_plan,	/* shows the real rows of remote tables inside a schema change */
+	xids_plan,			/* reports statements that rely on transaction IDs across nodes */
+	rewrite_plan,		/* replaces calls of nextval() and similar functions */
+	read_deferred_plan, /* confirms reads before an error leaves, and follows tuple IDs */
+	pushdown_plan,		/* splits the plan into fragments, and may plan twice */
+	remote_plan,		/* keeps queries that may read remote tables out of parallel workers */
+	index_notes_plan,	/* notes mutable expressions during an index build */
+	earlier_planner,
+};
+
+static const CallWatcher call_watchers[] = {
+	/* Leaves an extension's script during an event trigger. */
+	{script_wants_call, script_wrap_call},
+	/* Completes a command before an event trigger. */
+	{results_wants_call, results_wrap_call},
+	/* Leaves a command during a call. */
+	{catalog_guard_wants_call, catalog_guard_wrap_call},
+	/* Replaces a replayed command's failing call with NULL. */
+	{folding_wants_call, folding_wrap_call},
+	/* Gives a STABLE function one view. */
+	{read_stable_wants_call, read_stable_wrap_call},
+	/* Refuses writes in an applier's calls. */
+	{replayed_code_wants_call, replayed_code_wrap_call},
+	/* Prevents the inlining of functions that may call nextval(). */
+	{rewrite_wants_call, NULL},
+	/* Keeps nodedb's privileges from user code. */
+	{rights_wants_call, rights_wrap_call},
+	{NULL},
+};
+
+/* ---- hooks that are notified, first to last ---- */
+
+static ObjectAccessHook *const outer_object_access_rows[] = {
+	later_object_access,
+	largeobject_object_access,	 /* captures drops, and refuses calls that bypass replication */
+	catalog_guard_object_access, /* refuses catalog changes that leave no rows to examine */
+	retry_object_access,		 /* notes functions whose effects a rollback cannot undo */
+};
+
+static ObjectAccessHook *const inner_object_access_rows[] = {
+	rights_object_access,	 /* refuses user code that would run with nodedb's privileges */
+	type_oids_object_access, /* ends binary upgrade mode before any other code sees it */
+	earlier_object_access,
+	function_calls_object_access, /* notes which function an expression is looking up */
+	index_notes_object_access,	  /* notes mutable functions during an index build */
+	whole_node_object_access,	  /* checks functions that need all tables on this node */
+	insert_batch_object_access,	  /* ends batching if a function may read the new rows */
+	read_object_access,			  /* notes functions that may read tables */
+	sequence_object_access,		  /* notes changed and dropped sequences */
+	ddl_touched_object_access,	  /* records and locks the objects that a command touches */
+	index_outdated_object_access, /* marks the indexes of a changed function */
+	role_local_object_access,	  /* marks roles that are created on this node only */
+	named_objects_object_access,  /* keeps values that name an object valid */
+	protect_object_access,		  /* refuses to drop nodedb's own objects */
+};
+
+static void inner_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *rel)
+{
+	if (earlier.relation_info != NULL)
+		earlier.relation_info(root, relid, is_parent, rel);
+	index_aside_relation_info(root, relid, is_parent, rel); /* hides indexes that are set aside */
+	remote_relation_info(root, relid, is_parent, rel);		/* limits scans of remote tables */
+	pushdown_relation_info(root, relid, is_parent, rel);	/* enables partitionwise plans */
+}
+
+static void inner_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)
+{
+	if (earlier.pathlist != NULL)
+		earlier.pathlist(root, rel, index, entry);
+	costs_pathlist(root, rel, index, entry);	/* charges for fetching remote rows */
+	position_pathlist(root, rel, index, entry); /* shows an ordered sequence's true position */
+}
+
+static void inner_upper_paths(PlannerInfo *root, UpperRelationKind stage, RelOptInfo *input,
+							  RelOptInfo *output, void *extra)
+{
+	if (earlier.upper_paths != NULL)
+		earlier.upper_paths(root, stage, input, output, extra);
+	pushdown_upper_paths(root, stage, input, output, extra); /* prefers partial aggregates */
+}
+
+static void outer_after_parse(ParseState *state, Query *query, JumbleState *jumble)
+{
+	adoption_after_parse(); /* applies stored settings that have changed since the login */
+	if (later.after_parse != NULL)
+		later.after_parse(state, query, jumble);
+}
+
+static void outer_authentication(Port *port, int status)
+{
+	move_state_authentication(port, status); /* loads the phases of moves, which the rest needs */
+	if (later.authentication != NULL)
+		later.authentication(port, status);
+}
+
+static void inner_authentication(Port *port, int status)
+{
+	if (earlier.authentication != NULL)
+		earlier.authentication(port, status);
+	walsender_authentication(port, status); /* makes a change stream's positions name this node */
+	start_authentication(port, status);		/* admits no client while the tables are behind */
+}
+
+static void outer_emit_log(ErrorData *error)
+{
+	stale_schema_emit_log(error); /* says that a missing object may be due to an old schema */
+	witness_emit_log(error);	  /* says that a missing object may exist on the data nodes */
+	if (later.emit_log != NULL)
+		later.emit_log(error);
+	databases_run_emit_log(error); /* passes a worker's error to its caller */
+	worker_emit_log(error);		   /* hides a worker's routine exit */
+}
+
+static void inner_emit_log(ErrorData *error)
+{
+	if (earlier.emit_log != NULL)
+		earlier.emit_log(error);
+	session_emit_log(error); /* explains errors that the guard or another node has caused */
+}
+
+/* ---- between PostgreSQL and the tables above ---- */
+
+static void call_utility(const OtherHooks *others, const UtilityCall *call)
+{
+	others->utility(call->pstmt, call->source, call->read_only_tree, call->context, call->params,
+					call->env, call->dest, call->qc);
+}
+
+static void later_utility(UtilityCall *call)
+{
+	call_utility(&later, call);
+}
+
+static void earlier_utility(UtilityCall *call)
+{
+	call_utility(&earlier, call);
+}
+
+static void call_executor(const OtherHooks *others, QueryDesc *query, const ExecutorCall *call)
+{
+	if (call->phase == EXECUTOR_START)
+		others->start(query, call->eflags);
+	else if (call->phase == EXECUTOR_RUN)
+		pg_executor_run(others->run, query, call->direction, call->count, call->once);
+	else if (call->phase == EXECUTOR_FINISH)
+		others->finish(query);
+	else
+		others->end(query);
+}
+
+static void later_executor(QueryDesc *query, const ExecutorCall *call)
+{
+	call_executor(&later, query, call);
+}
+
+static void earlier_executor(QueryDesc *query, const ExecutorCall *call)
+{
+	call_executor(&earlier, query, call);
+}
+
+static PlannedStmt *earlier_planner(Query *query, PlannerCall *call)
+{
+	return earlier.planner(query, call->source, call->options, call->params);
+}
+
+static void later_object_access(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
+{
+	later.object_access(access, class, object, sub, arg); /* at least the inner hook is there */
+}
+
+static void earlier_object_access(ObjectAccessType access, Oid class, Oid object, int sub,
+								  void *arg)
+{
+	if (earlier.object_access != NULL)
+		earlier.object_access(access, class, object, sub, arg);
+}
+
+/* Define the functions outer_utility(), inner_utility() and so on, which enter the tables. */
+#define DEFINE_ENTRIES(side)                                                                       \
+	static void side##_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,        \
+							   ProcessUtilityContext context, ParamListInfo params,                \
+							   QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)     \
+	{                                                                                              \
+		utility_next(&(UtilityCall){pstmt, source, read_only_tree, context, params, env, dest, qc, \
+									side##_utility_rows});                                         \
+	}                                                                                              \
+	static void side##_run(QueryDesc *query, ScanDirection direction, uint64 count PG_ONCE)        \
+	{                                                                                              \
+		executor_next(query, &(ExecutorCall){side##_executor_rows, EXECUTOR_RUN, 0, direction,     \
+											 PG_ONCE_VALUE, count});                               \
+	}                                                                                              \
+	static void side##_finish(QueryDesc *query)                                                    \
+	{                                                                                              \
+		executor_next(query, &(ExecutorCall){side##_executor_rows, EXECUTOR_FINISH});              \
+	}                                                                                              \
+	static void side##_end(QueryDesc *query)                                                       \
+	{                                                                                              \
+		executor_next(query, &(ExecutorCall){side##_executor_rows, EXECUTOR_END});                 \
+	}                                                                                              \
+	static void side##_start(QueryDesc *query, int eflags)                                         \
+	{                                                                                              \
+		bool is_outermost =                                                                        \
+			ExecutorStart_hook == side##_start && ExecutorRun_hook == side##_run &&                \
+			ExecutorFinish_hook == side##_finish && ExecutorEnd_hook == side##_end;                \
+                                                                                                   \
+		executor_next(query, &(ExecutorCall){side##_executor_rows, EXECUTOR_START, eflags,         \
+											 .is_outermost = is_outermost});                       \
+	}                                                                                              \
+	static void side##_object_access(ObjectAccessType access, Oid class, Oid object, int sub,      \
+									 void *arg)                                                    \
+	{                                                                                              \
+		for (size_t i = 0; i < lengthof(side##_object_access_rows); i++)                           \
+			side##_object_access_rows[i](access, class, object, sub, arg);                         \
+	}
+
+DEFINE_ENTRIES(outer)
+DEFINE_ENTRIES(inner)
+
+static PlannedStmt *inner_planner(Query *query, const char *text, int options, ParamListInfo params)
+{
+	return planner_next(query, &(PlannerCall){text, options, params, inner_planner_rows});
+}
+
+static bool inner_needs_fmgr(Oid function)
+{
+	return function_calls_are_wanted(call_watchers, function) ||
+		   (earlier.needs_fmgr != NULL && earlier.needs_fmgr(function));
+}
+
+static void inner_fmgr(FmgrHookEventType event, FmgrInfo *function, Datum *private)
+{
+	if (event != FHET_START)
+		function_calls_end(function);
+	if (earlier.fmgr != NULL)
+		earlier.fmgr(event, function, private);
+	if (event == FHET_START)
+		function_calls_divert(call_watchers, function);
+}
+
+/* ---- installation ---- */
+
+#define INSTALL(hook, ours, other, standard)                                                       \
+	((other) = (hook) != NULL ? (hook) : (standard), (hook) = (ours))
+
+static void install_outer_hooks(void)
+{
+	INSTALL(ProcessUtility_hook, outer_utility, later.utility, NULL);
+	INSTALL(ExecutorStart_hook, outer_start, later.start, NULL);
+	INSTALL(ExecutorRun_hook, outer_run, later.run, NULL);
+	INSTALL(ExecutorFinish_hook, outer_finish, later.finish, NULL);
+	INSTALL(ExecutorEnd_hook, outer_end, later.end, NULL);
+	INSTALL(object_access_hook, outer_object_access, later.object_access, NULL);
+	INSTALL(post_parse_analyze_hook, outer_after_parse, later.after_parse, NULL);
+	INSTALL(ClientAuthentication_hook, outer_authentication, later.authentication, NULL);
+	INSTALL(emit_log_hook, outer_emit_log, later.emit_log, NULL);
+}
+
+static void inner_shmem_request(void)
+{
+	if (earlier.shmem_request != NULL)
+		earlier.shmem_request();
+	nodedb_shmem_request();
+}
+
+static void inner_shmem_startup(void)
+{
+	if (earlier.shmem_startup != NULL)
+		earlier.shmem_startup();
+	takeover_shmem_startup();
+	nodedb_shmem_startup();
+	/* After a crash, the postmaster creates shared memory again, but it still has the hooks. */
+	if (later.utility == NULL)
+		install_outer_hooks();
+}
+
+void hooks_install(void)
+{
+	INSTALL(ProcessUtility_hook, inner_utility, earlier.utility, standard_ProcessUtility);
+	INSTALL(ExecutorStart_hook, inner_start, earlier.start, standard_ExecutorStart);
+	INSTALL(ExecutorRun_hook, inner_run, earlier.run, standard_ExecutorRun);
+	INSTALL(ExecutorFinish_hook, inner_finish, earlier.finish, standard_ExecutorFinish);
+	INSTALL(ExecutorEnd_hook, inner_end, earlier.end, standard_ExecutorEnd);
+	INSTALL(planner_hook, inner_planner, earlier.planner, standard_planner);
+	INSTALL(object_access_hook, inner_object_access, earlier.object_access, NULL);
+	INSTALL(get_relation_info_hook, inner_relation_info, earlier.relation_info, NULL);
+	INSTALL(set_rel_pathlist_hook, inner_pathlist, earlier.pathlist, NULL);
+	INSTALL(create_upper_paths_hook, inner_upper_paths, earlier.upper_paths, NULL);
+	INSTALL(ClientAuthentication_hook, inner_authentication, earlier.authentication, NULL);
+	INSTALL(emit_log_hook, inner_emit_log, earlier.emit_log, NULL);
+	INSTALL(needs_fmgr_hook, inner_needs_fmgr, earlier.needs_fmgr, NULL);
+	INSTALL(fmgr_hook, inner_fmgr, earlier.fmgr, NULL);
+	INSTALL(shmem_request_hook, inner_shmem_request, earlier.shmem_request, NULL);
+	INSTALL(shmem_startup_hook, inner_shmem_startup, earlier.shmem_startup, NULL);
+}
