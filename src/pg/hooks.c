@@ -128,7 +128,7 @@ static ExecutorRow inner_executor_rows[] = {
 static PlannerHook *const inner_planner_rows[] = {
 	row_access_plan,	/* shows the real rows of remote tables inside a schema change */
 	xids_plan,			/* reports statements that rely on transaction IDs across nodes */
-	rewrite_plan,		/* replaces calls of nextval() and similar functions */
+	rewrite_plan,		/* turns identity columns into calls of nextval() */
 	read_deferred_plan, /* confirms reads before an error leaves, and follows tuple IDs */
 	pushdown_plan,		/* splits the plan into fragments, and may plan twice */
 	remote_plan,		/* keeps queries that may read remote tables out of parallel workers */
@@ -149,8 +149,8 @@ static const CallWatcher call_watchers[] = {
 	{read_stable_wants_call, read_stable_wrap_call},
 	/* Refuses writes in an applier's calls. */
 	{replayed_code_wants_call, replayed_code_wrap_call},
-	/* Prevents the inlining of functions that may call nextval(). */
-	{rewrite_wants_call, NULL},
+	/* Keeps JIT-compiled code from bypassing the redirection of built-in functions. */
+	{redirect_wants_call, NULL},
 	/* Keeps nodedb's privileges from user code. */
 	{rights_wants_call, rights_wrap_call},
 	{NULL},
@@ -159,8 +159,7 @@ static const CallWatcher call_watchers[] = {
 /* ---- hooks that are notified, first to last ---- */
 
 static ObjectAccessHook *const outer_object_access_rows[] = {
-	later_object_access,
-	largeobject_object_access,	 /* captures drops, and refuses calls that bypass replication */
+	later_object_access, largeobject_object_access, /* captures drops */
 	catalog_guard_object_access, /* refuses catalog changes that leave no rows to examine */
 	retry_object_access,		 /* notes functions whose effects a rollback cannot undo */
 };

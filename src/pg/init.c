@@ -8,6 +8,7 @@
 #include "hooks.h"
 #include "state/member/adoption_state.h"
 #include "advisory/advisory.h"
+#include "redirect/redirect.h"
 #include "apply/maintenance.h"
 #include "apply/prefetch.h"
 #include "apply/parallel.h"
@@ -134,6 +135,7 @@ _PG_init(void)
 	nodedb_guc_init();
 	worker_slots_reserve();
 	nodedb_shmem_init(modules);
+	redirect_init();
 	hooks_install();
 	transaction_end_install();
 

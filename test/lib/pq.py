@@ -129,6 +129,14 @@ class Connection:
 		self._take(result)
 		return value.value
 
+	def call_binary(self, function, *arguments):
+		"""Call a function by the fast path. The arguments and the short result are in binary format."""
+		buffers = [ctypes.create_string_buffer(argument, len(argument)) for argument in arguments]
+		passed = (_Argument * len(buffers))(*(_Argument(len(buffer), 0, ctypes.addressof(buffer)) for buffer in buffers))
+		value, length = (_I * 16)(), _I()
+		self._take(_fn(self._conn, function, value, length, 0, passed, len(passed)))
+		return bytes(value)[:length.value]
+
 	def send(self, sql, *params):
 		"""Start a statement; result() waits for it."""
 		if params:

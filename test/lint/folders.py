@@ -33,7 +33,7 @@ MAY_USE = {
     "advisory": {"session", "locks"},
     "notify": {"session", "capture"},
     "activity": set(),
-    "redirect": {"activity", "advisory", "largeobject", "notify", "sequence", "session"},
+    "redirect": {"activity", "advisory", "ddl", "largeobject", "notify", "sequence"},
     COMPARE: {"sequence", "session", "capture", REMOTE},
     "ddl": {"activity", "sequence", "session", "locks", "capture", REMOTE},
     "arrays": set(),

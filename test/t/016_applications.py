@@ -422,8 +422,8 @@ def clients_use_the_fast_path(c: Cluster) -> None:
         return subprocess.run([os.path.join(BIN, program), *arguments], check=True, text=True,
                               stdout=subprocess.PIPE).stdout
 
-    with c.connect(1) as one:       # 957: PostgreSQL's lo_creat(), looked up before ours was there
-        fails("0A000", one.call, 957, 0)
+    with c.connect(1) as one:       # 957: lo_creat()
+        equal(c.value(2, f"SELECT lo_unlink({one.call(957, 0)})"), "1")
     for i in (1, 2):
         told = client("psql", "-X", c.dsn(i), "-c", f"\\lo_import '{blob}' 'a blob'")
         c.wait_caught_up()

@@ -331,7 +331,7 @@ def what_stays_refused(c):
 	before = {i: dump(c, i) for i in c}
 	for command in ("empty ADD COLUMN m text DEFAULT mine('a')", "target ADD COLUMN m text DEFAULT mine('a')",
 					"target ALTER COLUMN v SET DEFAULT mine('a')",
-					"target ADD COLUMN d drawn", "target ADD COLUMN s int DEFAULT self()"):
+					"target ADD COLUMN s int DEFAULT self()"):
 		try:
 			equal(bool(fails("0A000", c.execute, 1, "ALTER TABLE " + command).hint), True, "hint")
 		except AssertionError as error:

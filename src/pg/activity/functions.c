@@ -1,7 +1,7 @@
 /*
  * functions.c: the view nodedb.sessions, and the SQL functions that signal a session on any node.
  *
- * sequence/rewrite.c redirects calls of pg_cancel_backend() and pg_terminate_backend() here.
+ * redirect/ sends the calls of pg_cancel_backend() and pg_terminate_backend() here.
  *
  * Invariant: each function requires the privileges on its PostgreSQL counterpart, so revoking those
  * also closes the way through nodedb.

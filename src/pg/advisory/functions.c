@@ -1,6 +1,6 @@
 /*
  * functions.c: replacements for PostgreSQL's advisory lock functions, with the same names,
- * arguments and results. sequence/rewrite.c redirects calls to them. This file also implements
+ * arguments and results. redirect/ sends the calls here. This file also implements
  * nodedb.lock_token() and the view nodedb.advisory_locks.
  */
 #include "advisory_internal.h"
@@ -8,26 +8,15 @@
 #include "state/commit/lock_sessions.h"
 #include "state/member/databases.h"
 #include "shmem.h"
+#include "util/function_calls.h"
 
 #include "access/parallel.h"
-#include "catalog/pg_proc.h"
 #include "fmgr.h"
 #include "funcapi.h"
 #include "miscadmin.h"
-#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
-#include "utils/lsyscache.h"
 #include "utils/tuplestore.h"
-
-/* A replacement requires the EXECUTE privilege on PostgreSQL's original function. */
-static void check_privilege(Oid theirs)
-{
-	AclResult result = object_aclcheck(ProcedureRelationId, theirs, GetUserId(), ACL_EXECUTE);
-
-	if (result != ACLCHECK_OK)
-		aclcheck_error(result, OBJECT_FUNCTION, get_func_name(theirs));
-}
 
 /* The key is either one bigint or two integers. */
 static EntryKey lock_of(FunctionCallInfo fcinfo, LockMode mode)
@@ -48,7 +37,7 @@ static EntryKey lock_of(FunctionCallInfo fcinfo, LockMode mode)
 	PG_FUNCTION_INFO_V1(name);                                                                     \
 	Datum name(PG_FUNCTION_ARGS)                                                                   \
 	{                                                                                              \
-		check_privilege(PG_NARGS() == 1 ? (of_one) : (of_two));                                    \
+		function_check_original(fcinfo, PG_NARGS() == 1 ? (of_one) : (of_two));                    \
 		(void) held_lock(lock_of(fcinfo, mode), of_session, true);                                 \
 		PG_RETURN_VOID();                                                                          \
 	}
@@ -57,7 +46,7 @@ static EntryKey lock_of(FunctionCallInfo fcinfo, LockMode mode)
 	PG_FUNCTION_INFO_V1(name);                                                                     \
 	Datum name(PG_FUNCTION_ARGS)                                                                   \
 	{                                                                                              \
-		check_privilege(PG_NARGS() == 1 ? (of_one) : (of_two));                                    \
+		function_check_original(fcinfo, PG_NARGS() == 1 ? (of_one) : (of_two));                    \
 		PG_RETURN_BOOL(held_lock(lock_of(fcinfo, mode), of_session, false));                       \
 	}
 
@@ -65,7 +54,7 @@ static EntryKey lock_of(FunctionCallInfo fcinfo, LockMode mode)
 	PG_FUNCTION_INFO_V1(name);                                                                     \
 	Datum name(PG_FUNCTION_ARGS)                                                                   \
 	{                                                                                              \
-		check_privilege(PG_NARGS() == 1 ? (of_one) : (of_two));                                    \
+		function_check_original(fcinfo, PG_NARGS() == 1 ? (of_one) : (of_two));                    \
 		PG_RETURN_BOOL(held_unlock(lock_of(fcinfo, mode)));                                        \
 	}
 
@@ -93,7 +82,7 @@ UNLOCKS(nodedb_advisory_unlock_shared, F_PG_ADVISORY_UNLOCK_SHARED_INT8,
 PG_FUNCTION_INFO_V1(nodedb_advisory_unlock_all);
 Datum nodedb_advisory_unlock_all(PG_FUNCTION_ARGS)
 {
-	check_privilege(F_PG_ADVISORY_UNLOCK_ALL);
+	function_check_original(fcinfo, F_PG_ADVISORY_UNLOCK_ALL);
 	held_unlock_all();
 	PG_RETURN_VOID();
 }

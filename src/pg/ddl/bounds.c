@@ -12,8 +12,6 @@
 #include "replayable.h"
 #include "results.h"
 
-#include "sequence/sequence.h"
-
 #include "access/table.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_type.h"
@@ -129,7 +127,6 @@ static Node *analyze_bound(const Bound *bound, const char *source)
 	if (IsA(raw, ColumnRef) || (bound->parent != NULL && !find_key_type(bound, &type, &typmod)))
 		return NULL;
 	pstate->p_sourcetext = source;
-	(void) sequence_raw_calls(raw);
 	value = transformExpr(pstate, raw, EXPR_KIND_PARTITION_BOUND);
 	if (OidIsValid(type))
 		value = coerce_to_target_type(pstate, value, exprType(value), type, typmod,

@@ -47,7 +47,6 @@ typedef struct DdlCommand
 
 	/* rewrite.c */
 	List	   *rewritten;		/* oids of tables whose rows travel behind the command */
-	List	   *own_defaults;	/* OwnDefault * */
 
 	/* results.c */
 	List	   *results;		/* DdlResult *: they are part of its record */
@@ -177,8 +176,7 @@ pg_noreturn extern void ddl_refuse_mixed(const char *what);
 extern void ddl_rewrite_look(DdlCommand *c);
 /* Raise an error if an analyzed expression uses a node-local object. */
 extern void ddl_refuse_local_objects(Node *expression);
-/* For a command with c->rewritten, whose statement is the caller's own copy: before its record is written, and after it ran. */
-extern void ddl_rewrite_begin(DdlCommand *c);
+/* For a command with c->rewritten, after it ran. */
 extern void ddl_rewrite_finish(DdlCommand *c);
 /* Record that replicas empty these tables, and gather their remote rows. Call this before the command's record. */
 extern void ddl_rewrite_announce(List *relids);

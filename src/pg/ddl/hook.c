@@ -251,7 +251,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		c->stmt = call->pstmt->utilityStmt;
 	}
 	if (c->rewritten != NIL)
-		ddl_rewrite_begin(c);
+		ddl_rewrite_announce(c->rewritten);
 	moved = gather_begin_move(c);
 	if (OidIsValid(ddl_becoming_unique.index) || OidIsValid(ddl_becoming_unique.remote_table))
 		ddl_unique_begin();

@@ -5,11 +5,13 @@
  * created before version 0.4 of the extension. It is renamed if a replicated publication needs its
  * name (local_rename.c).
  *
- * Subscribers list the tables with pg_get_publication_tables(). The planner hook
- * (sequence/rewrite.c) redirects those calls to nodedb's function of the same name, which omits
- * nodedb's own tables. Changes to these tables are not decoded either (util/own_table.h).
+ * Subscribers list the tables with pg_get_publication_tables(). redirect/ sends those calls to a
+ * replacement, which omits nodedb's own tables. Changes to these tables are not decoded either
+ * (util/own_table.h).
  */
 #include "ddl_internal.h"
+
+#include "util/function_calls.h"
 
 #include "catalog/namespace.h"
 #include "catalog/pg_namespace.h"
@@ -115,6 +117,7 @@ Datum nodedb_publication_tables(PG_FUNCTION_ARGS)
 	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
 	Datum row;
 
+	function_check_original(fcinfo, F_PG_GET_PUBLICATION_TABLES);
 	do
 		row = pg_get_publication_tables(fcinfo);
 	while (result->isDone == ExprMultipleResult && !fcinfo->isnull && is_own(row));

@@ -166,7 +166,8 @@ static void replace_value_clause(ColumnDef *column, const char *expression)
 	clause->raw_expr = results_parse(expression);
 }
 
-bool results_default_is_replaced(const AlterTableStmt *stmt, const char *column)
+/* Whether SET DEFAULT replaces the default of a new column. It runs after ADD COLUMN. */
+static bool default_is_replaced(const AlterTableStmt *stmt, const char *column)
 {
 	const ListCell *cell;
 
@@ -195,7 +196,7 @@ static void substitute_in_subcommands(Substitution *s, AlterTableStmt *stmt,
 		{
 			const Constraint *clause = results_value_clause(column);
 
-			if (!results_default_is_replaced(stmt, result->key))
+			if (!default_is_replaced(stmt, result->key))
 				defer(s, result->key, clause != NULL ? clause->raw_expr : NULL);
 			replace_value_clause(column, result->value);
 			return; /* a second ADD COLUMN IF NOT EXISTS does nothing */

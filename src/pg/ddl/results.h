@@ -56,8 +56,6 @@ extern void results_run_create_table(Node *stmt, void (*run)(void *arg), void *a
 
 /* The DEFAULT or GENERATED clause of a column that has not been analyzed, or NULL. */
 extern Constraint *results_value_clause(const ColumnDef *column);
-/* Whether SET DEFAULT replaces the default of a new column. It runs after ADD COLUMN. */
-extern bool results_default_is_replaced(const AlterTableStmt *stmt, const char *column);
 /* Parse an expression of a result. */
 extern Node *results_parse(const char *expression);
 /* Evaluate an analyzed expression that has no column references. */

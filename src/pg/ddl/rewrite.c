@@ -44,7 +44,6 @@
 #include "catalog/heap.h"
 #include "catalog/index.h"
 #include "catalog/namespace.h"
-#include "catalog/pg_attrdef.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_collation.h"
@@ -55,7 +54,6 @@
 #include "catalog/pg_proc.h"
 #include "catalog/pg_ts_config.h"
 #include "catalog/pg_type.h"
-#include "commands/event_trigger.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -77,13 +75,6 @@
 #include "utils/typcache.h"
 
 List	   *ddl_rewriting = NIL;
-
-/* A default that was made to draw from the cluster's sequence while the command runs. */
-typedef struct OwnDefault
-{
-	char	   *column;
-	Node	   *raw;			/* as the user wrote it */
-} OwnDefault;
 
 /* ---- for members that run 0.6, which evaluate more than they should ---- */
 
@@ -328,14 +319,6 @@ does_nothing(AlterTableStmt *stmt, Relation rel, AlterTableCmd *cmd)
 			added = true;
 	}
 	return exists || added;
-}
-
-static Node *
-value_of(Relation rel, AlterTableCmd *cmd, const char *source)
-{
-	if (cmd->subtype == AT_AddColumn)
-		return new_column_value(rel, (ColumnDef *) cmd->def, source);
-	return converted_value(rel, cmd->name, (ColumnDef *) cmd->def, source);
 }
 
 /* ---- which tables' rows travel ---- */
@@ -633,46 +616,6 @@ ddl_rewrite_look(DdlCommand *c)
 
 /* ---- before it runs ---- */
 
-/* PostgreSQL's rewrite calls its own nextval(): the command gets calls of ours, in place of those that its text holds. */
-static void
-draw_from_the_cluster(DdlCommand *c)
-{
-	AlterTableStmt *stmt = castNode(AlterTableStmt, c->stmt);
-	Relation	rel = relation_openrv(stmt->relation, AccessExclusiveLock);
-	ListCell   *lc;
-
-	foreach(lc, stmt->cmds)
-	{
-		AlterTableCmd *cmd = lfirst_node(AlterTableCmd, lc);
-		ColumnDef  *column;
-		Constraint *own;
-
-		if (!gives_values(cmd) || does_nothing(stmt, rel, cmd))
-			continue;
-		column = (ColumnDef *) cmd->def;
-		own = cmd->subtype == AT_AddColumn ? default_of(column) : NULL;
-		if (own != NULL)
-		{
-			OwnDefault *as_written = palloc(sizeof(OwnDefault));
-
-			as_written->column = column->colname;
-			as_written->raw = copyObject(own->raw_expr);
-			if (sequence_raw_calls(own->raw_expr) && !results_default_is_replaced(stmt, column->colname))
-				c->own_defaults = lappend(c->own_defaults, as_written);
-		}
-		else if (cmd->subtype == AT_AlterColumnType && column->raw_default != NULL)
-			(void) sequence_raw_calls(column->raw_default);
-		if (sequence_draws_locally(value_of(rel, cmd, c->source)))
-			ereport(ERROR,
-					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					 errmsg("cannot fill the rows of replicated table \"%s\" through an indirect call of a function that affects the whole cluster",
-							RelationGetRelationName(rel)),
-					 errdetail("The default of a domain or of a function argument uses a sequence, a large object, an advisory lock or a similar function."),
-					 errhint("Call the function directly in the column's default. Alternatively, add the column without a default, fill it with UPDATE, and then set the default.")));
-	}
-	relation_close(rel, NoLock);
-}
-
 static void
 add_name(Oid relid, List **schemas, List **names)
 {
@@ -701,13 +644,6 @@ ddl_rewrite_announce(List *relids)
 }
 
 void
-ddl_rewrite_begin(DdlCommand *c)
-{
-	draw_from_the_cluster(c);
-	ddl_rewrite_announce(c->rewritten);
-}
-
-void
 ddl_rewrite_check(Oid relid)
 {
 	if (list_member_oid(ddl_rewriting, relid))
@@ -721,44 +657,17 @@ ddl_rewrite_check(Oid relid)
 /* ---- behind it ---- */
 
 static void
-set_default_as_written(DdlCommand *c, ObjectAddress of)
-{
-	char	   *column = OidIsValid(of.objectId) ? get_attname(of.objectId, of.objectSubId, true) : NULL;
-	ListCell   *lc;
-
-	foreach(lc, c->own_defaults)
-	{
-		OwnDefault *own = lfirst(lc);
-		AlterTableCmd *cmd;
-
-		if (column == NULL || strcmp(own->column, column) != 0)
-			continue;
-		cmd = makeNode(AlterTableCmd);
-		cmd->subtype = AT_ColumnDefault;
-		cmd->name = column;
-		cmd->def = copyObject(own->raw);
-		AlterTableInternal(of.objectId, list_make1(cmd), false);
-		CommandCounterIncrement();
-	}
-}
-
-static void
 finish_created(DdlCommand *c)
 {
-	List	   *created = list_copy(c->created);	/* setting a default makes one */
 	ListCell   *lc;
 
-	EventTriggerInhibitCommandCollection();
-	foreach(lc, created)
+	foreach(lc, c->created)
 	{
 		ObjectAddress *object = lfirst(lc);
 
-		if (object->classId == AttrDefaultRelationId)
-			set_default_as_written(c, GetAttrDefaultColumnAddress(object->objectId));
-		else if (object->classId == RelationRelationId && object->objectSubId == 0 && get_rel_relkind(object->objectId) == RELKIND_SEQUENCE)
+		if (object->classId == RelationRelationId && object->objectSubId == 0 && get_rel_relkind(object->objectId) == RELKIND_SEQUENCE)
 			sequence_was_used_alone(object->objectId);
 	}
-	EventTriggerUndoInhibitCommandCollection();
 }
 
 static void

@@ -1,10 +1,6 @@
 /*
  * capture.c: replacements for PostgreSQL's functions that change large objects. Each one calls the
- * original function and adds the change to the write set.
- *
- * sequence/rewrite.c redirects calls in queries. Clients that use the fast-path protocol (libpq's
- * lo_ functions, pgjdbc) look up functions by name in pg_proc, and that query returns the OIDs of
- * the replacements (lo_function).
+ * original function and adds the change to the write set. redirect/ sends the calls here.
  *
  * Invariants:
  * 1. A transaction locks an object's row in nodedb.large_objects before it changes the object. The
@@ -21,6 +17,7 @@
 #include "nodedb.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "capture/writeset.h"
 #include "state/member/node_properties.h"
@@ -31,21 +28,18 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_largeobject.h"
-#include "catalog/pg_proc.h"
 #include "common/pg_prng.h"
 #include "executor/executor.h"
 #include "libpq/libpq-fs.h"
 #include "miscadmin.h"
 #include "storage/large_object.h"
 #include "storage/proc.h"
-#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
-#include "utils/syscache.h"
 
 /* The data size limit for one record, which the applier holds in memory. */
 #define PIECE_BYTES (512 * 1024)
@@ -214,16 +208,7 @@ static void delete_row(Oid object)
 	CommandCounterIncrement();
 }
 
-/* ---- privileges and scope ---- */
-
-/* Require EXECUTE on the original function. For example, lo_import() reads server files. */
-static void check_privilege(Oid function)
-{
-	AclResult result = object_aclcheck(ProcedureRelationId, function, GetUserId(), ACL_EXECUTE);
-
-	if (result != ACLCHECK_OK)
-		aclcheck_error(result, OBJECT_FUNCTION, get_func_name(function));
-}
+/* ---- scope ---- */
 
 /* Whether every node has the tables that it needs to replay captured changes. */
 static bool all_have_tables(void)
@@ -344,7 +329,7 @@ static void note_opened(int fd, Oid object)
 	opened.objects[fd] = object;
 }
 
-/* Returns InvalidOid for an unknown descriptor, for which PostgreSQL then raises an error. */
+/* Returns InvalidOid if the descriptor is invalid or was opened from C. */
 static Oid object_of(int fd)
 {
 	return fd >= 0 && fd < opened.n && opened.lxid == pg_lxid(MyProc) ? opened.objects[fd]
@@ -355,13 +340,13 @@ static Oid object_of(int fd)
 
 Datum nodedb_lo_create(PG_FUNCTION_ARGS)
 {
-	check_privilege(F_LO_CREATE);
+	function_check_original(fcinfo, F_LO_CREATE);
 	PG_RETURN_OID(create_object(PG_GETARG_OID(0)));
 }
 
 Datum nodedb_lo_creat(PG_FUNCTION_ARGS)
 {
-	check_privilege(F_LO_CREAT);
+	function_check_original(fcinfo, F_LO_CREAT);
 	PG_RETURN_OID(create_object(InvalidOid));
 }
 
@@ -370,7 +355,7 @@ Datum nodedb_lo_import(PG_FUNCTION_ARGS)
 	Oid object = PG_NARGS() > 1 ? PG_GETARG_OID(1) : InvalidOid;
 	int64 position = 0;
 
-	check_privilege(PG_NARGS() > 1 ? F_LO_IMPORT_TEXT_OID : F_LO_IMPORT_TEXT);
+	function_check_original(fcinfo, PG_NARGS() > 1 ? F_LO_IMPORT_TEXT_OID : F_LO_IMPORT_TEXT);
 	if (!largeobject_is_shared())
 		return PG_NARGS() > 1 ? largeobject_call(be_lo_import_with_oid, PG_GETARG_DATUM(0),
 												 PG_GETARG_DATUM(1), 0)
@@ -406,7 +391,7 @@ Datum nodedb_lo_from_bytea(PG_FUNCTION_ARGS)
 	Oid object = PG_GETARG_OID(0);
 	bytea *data = PG_GETARG_BYTEA_PP(1);
 
-	check_privilege(F_LO_FROM_BYTEA);
+	function_check_original(fcinfo, F_LO_FROM_BYTEA);
 	if (!largeobject_is_shared())
 		return largeobject_call(be_lo_from_bytea, ObjectIdGetDatum(object), PointerGetDatum(data),
 								0);
@@ -426,7 +411,7 @@ Datum nodedb_lo_put(PG_FUNCTION_ARGS)
 	bytea *data = PG_GETARG_BYTEA_PP(2);
 	bool shared;
 
-	check_privilege(F_LO_PUT);
+	function_check_original(fcinfo, F_LO_PUT);
 	PreventCommandIfReadOnly("lo_put()");
 	shared = is_shared_object(object);
 	(void) largeobject_call(be_lo_put, ObjectIdGetDatum(object), Int64GetDatum(position),
@@ -440,7 +425,7 @@ Datum nodedb_lo_open(PG_FUNCTION_ARGS)
 {
 	int fd;
 
-	check_privilege(F_LO_OPEN);
+	function_check_original(fcinfo, F_LO_OPEN);
 	fd = DatumGetInt32(DirectFunctionCall2(be_lo_open, PG_GETARG_DATUM(0), PG_GETARG_DATUM(1)));
 	note_opened(fd, PG_GETARG_OID(0));
 	PG_RETURN_INT32(fd);
@@ -455,9 +440,11 @@ Datum nodedb_lowrite(PG_FUNCTION_ARGS)
 	int64 position = 0;
 	int written;
 
-	check_privilege(F_LOWRITE);
+	function_check_original(fcinfo, F_LOWRITE);
 	PreventCommandIfReadOnly("lowrite()");
-	shared = OidIsValid(object) && is_shared_object(object);
+	if (!OidIsValid(object))
+		return be_lowrite(fcinfo); /* unseen.c refuses the write */
+	shared = is_shared_object(object);
 	if (shared)
 		position = DatumGetInt64(DirectFunctionCall1(be_lo_tell64, Int32GetDatum(fd)));
 	written =
@@ -474,7 +461,9 @@ static Datum truncate_object(int fd, int64 len)
 	Datum result;
 
 	PreventCommandIfReadOnly("lo_truncate()");
-	shared = OidIsValid(object) && is_shared_object(object);
+	if (!OidIsValid(object))
+		return DirectFunctionCall2(be_lo_truncate64, Int32GetDatum(fd), Int64GetDatum(len));
+	shared = is_shared_object(object);
 	result = largeobject_call(be_lo_truncate64, Int32GetDatum(fd), Int64GetDatum(len), 0);
 	if (shared)
 		largeobject_capture(LO_TRUNCATED, object, len, NULL, 0, NULL);
@@ -483,13 +472,13 @@ static Datum truncate_object(int fd, int64 len)
 
 Datum nodedb_lo_truncate(PG_FUNCTION_ARGS)
 {
-	check_privilege(F_LO_TRUNCATE);
+	function_check_original(fcinfo, F_LO_TRUNCATE);
 	return truncate_object(PG_GETARG_INT32(0), PG_GETARG_INT32(1));
 }
 
 Datum nodedb_lo_truncate64(PG_FUNCTION_ARGS)
 {
-	check_privilege(F_LO_TRUNCATE64);
+	function_check_original(fcinfo, F_LO_TRUNCATE64);
 	return truncate_object(PG_GETARG_INT32(0), PG_GETARG_INT64(1));
 }
 
@@ -497,7 +486,7 @@ Datum nodedb_lo_unlink(PG_FUNCTION_ARGS)
 {
 	Oid object = PG_GETARG_OID(0);
 
-	check_privilege(F_LO_UNLINK);
+	function_check_original(fcinfo, F_LO_UNLINK);
 	PreventCommandIfReadOnly("lo_unlink()");
 	/* Wait for other writers before PostgreSQL takes a lock that their applier may need. */
 	(void) is_shared_object(object);
@@ -513,68 +502,14 @@ static void capture_drop(Oid object)
 	largeobject_capture(LO_DROPPED, object, 0, NULL, 0, NULL);
 }
 
-/* ---- the fast path ---- */
-
-static const struct
-{
-	const char *name;
-	Oid theirs;
-	int n_args;
-	Oid args[2];
-} fast_path[] = {
-	{"lo_create", F_LO_CREATE, 1, {OIDOID}},
-	{"lo_creat", F_LO_CREAT, 1, {INT4OID}},
-	{"lo_open", F_LO_OPEN, 2, {OIDOID, INT4OID}},
-	{"lowrite", F_LOWRITE, 2, {INT4OID, BYTEAOID}},
-	{"lo_truncate", F_LO_TRUNCATE, 2, {INT4OID, INT4OID}},
-	{"lo_truncate64", F_LO_TRUNCATE64, 2, {INT4OID, INT8OID}},
-	{"lo_unlink", F_LO_UNLINK, 1, {OIDOID}},
-};
-
-/* Map the OID of a function that a client has looked up to the OID of its replacement. */
+/* Released scripts declare this. A fast-path client now calls the function that it looked up. */
 Datum nodedb_lo_function(PG_FUNCTION_ARGS)
 {
-	Oid function = PG_GETARG_OID(0);
-
-	for (int i = 0; i < lengthof(fast_path); i++)
-		if (fast_path[i].theirs == function)
-		{
-			Oid ours = GetSysCacheOid3(
-				PROCNAMEARGSNSP, Anum_pg_proc_oid, CStringGetDatum(fast_path[i].name),
-				PointerGetDatum(buildoidvector(fast_path[i].args, fast_path[i].n_args)),
-				ObjectIdGetDatum(nodedb_schema_oid()));
-
-			PG_RETURN_OID(OidIsValid(ours) ? ours : function);
-		}
-	PG_RETURN_OID(function);
-}
-
-/*
- * Queries never call the original functions, but a fast-path client does if it looked them up
- * before the replacements existed. Refuse the call, because it would write only on this node.
- */
-static void refuse_unseen(Oid object)
-{
-	if (object < F_LO_CREATE || object > F_LO_TRUNCATE64)
-		return;
-	for (int i = 0; i < lengthof(fast_path); i++)
-		if (fast_path[i].theirs == object && object != F_LO_OPEN && IsNormalProcessingMode() &&
-			session_in_replicated_database() && OidIsValid(nodedb_am_oid()) &&
-			largeobject_is_shared())
-			ereport(ERROR,
-					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					 errmsg("this call of %s() would change a large object only on this node",
-							fast_path[i].name),
-					 errhint("Reconnect, because the client looked up the function before large "
-							 "objects were replicated. Alternatively, call it in SQL: SELECT "
-							 "%s(...).",
-							 fast_path[i].name)));
+	PG_RETURN_OID(PG_GETARG_OID(0));
 }
 
 void largeobject_object_access(ObjectAccessType access, Oid class, Oid object, int sub, void *arg)
 {
-	if (access == OAT_FUNCTION_EXECUTE)
-		refuse_unseen(object);
-	else if (access == OAT_DROP && class == LargeObjectRelationId)
+	if (access == OAT_DROP && class == LargeObjectRelationId)
 		capture_drop(object);
 }

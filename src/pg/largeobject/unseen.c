@@ -47,8 +47,7 @@ static void refuse_unaccounted_rows(void)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot replicate a change of a large object"),
-				 errdetail("The transaction wrote to a large object from C code, or from an "
-						   "expression outside a query, such as a check constraint."),
+				 errdetail("The transaction wrote to a large object from C code."),
 				 errhint("Call the large object functions in a query, for example through SPI.")));
 }
 

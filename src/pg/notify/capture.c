@@ -10,6 +10,7 @@
 #include "hooks.h"
 #include "state/commit/notifications.h"
 #include "transaction_end.h"
+#include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "shmem.h"
 
@@ -17,14 +18,11 @@
 #include "session/session.h"
 
 #include "access/xact.h"
-#include "catalog/pg_proc.h"
 #include "commands/async.h"
 #include "fmgr.h"
 #include "miscadmin.h"
-#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
-#include "utils/lsyscache.h"
 
 static bool listening = false;	 /* notifications_listen() was called */
 static bool unlistening = false; /* this transaction's commit ends all listening */
@@ -51,10 +49,8 @@ Datum nodedb_pg_notify(PG_FUNCTION_ARGS)
 {
 	const char *channel = PG_ARGISNULL(0) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(0));
 	const char *payload = PG_ARGISNULL(1) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(1));
-	AclResult result = object_aclcheck(ProcedureRelationId, F_PG_NOTIFY, GetUserId(), ACL_EXECUTE);
 
-	if (result != ACLCHECK_OK)
-		aclcheck_error(result, OBJECT_FUNCTION, "pg_notify");
+	function_check_original(fcinfo, F_PG_NOTIFY);
 	Async_Notify(channel, payload);
 	capture_notification(channel, payload);
 	PG_RETURN_VOID();

@@ -144,7 +144,7 @@ language_is_trusted(Oid language)
 	return trusted && language != INTERNALlanguageId && language != ClanguageId;
 }
 
-/* nodedb's own that stand for PostgreSQL's (sequence/rewrite.c), or tell something. */
+/* nodedb's own that stand for PostgreSQL's (redirect/), or tell something. */
 static bool
 ours_is_safe(const char *name)
 {

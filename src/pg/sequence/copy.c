@@ -1,7 +1,7 @@
 /*
- * copy.c: COPY FROM into tables whose omitted columns draw from replicated sequences.
+ * copy.c: COPY FROM into tables whose omitted columns include an identity column.
  *
- * COPY evaluates the defaults of omitted columns without the planner, and identity columns besides, so the command is driven from here: the same steps,
+ * COPY evaluates the defaults of identity columns without the planner (rewrite.c), so the command is driven from here: the same steps,
  * between which the defaults' expressions are replaced.
  *
  * Invariant: who may copy what is decided as PostgreSQL decides it: roles for files and programs, INSERT on the columns, no row security.
@@ -28,7 +28,7 @@
 #include "utils/rls.h"
 #include "utils/snapmgr.h"
 
-/* Does an omitted column draw from a sequence? */
+/* Is an identity column omitted? */
 static bool
 draws(Relation rel, List *given)
 {
@@ -120,7 +120,7 @@ where_clause(ParseState *pstate, ParseNamespaceItem *item, Node *raw)
 	clause = transformExpr(pstate, copyObject(raw), EXPR_KIND_COPY_WHERE);
 	clause = coerce_to_boolean(pstate, clause, "WHERE");
 	assign_expr_collations(pstate, clause);
-	clause = eval_const_expressions(NULL, rewrite_expression(clause));
+	clause = eval_const_expressions(NULL, clause);
 	clause = (Node *) canonicalize_qual((Expr *) clause, false);
 	return (Node *) make_ands_implicit((Expr *) clause);
 }

@@ -1,15 +1,16 @@
 /*
  * direct.c: refuses transactions in which C code bypassed draw.c to get a sequence value.
  *
- * contrib/spi's autoinc(), pg_cron and others call PostgreSQL's nextval() as a C function, so there
- * is no expression to rewrite. That function ignores leases, and two nodes would get the same
+ * contrib/spi's autoinc(), pg_cron and others call PostgreSQL's nextval() as a C function, which
+ * redirect/ cannot see. That function ignores leases, and two nodes would get the same
  * value. The transaction is refused even if it did not store the value, because pg_cron uses it in
  * the next transaction. Positioning the local sequence inside this node's lease would not help:
  * nextval() stops only at the sequence's bounds, so it would run into another node's lease.
  *
  * The call is detected by its lock. nextval() holds ROW EXCLUSIVE on the sequence until the
- * transaction ends, and draw.c holds no lock. pg_sequence_last_value(), which the view pg_sequences
- * uses, holds the same lock, so a transaction that calls it is exempt.
+ * transaction ends, and draw.c holds no lock. PostgreSQL's currval() and pg_sequence_last_value()
+ * hold the same lock, even after an error. If nodedb has called one of them, the call of nextval()
+ * is detected by the change in the result of PostgreSQL's currval().
  *
  * The same check detects the use of a node-local sequence. Such a transaction must be durable
  * locally at commit, because the replicated log cannot redo it.
@@ -20,23 +21,79 @@
 #include "shmem.h"
 #include "transaction_end.h"
 #include "util/process_mode.h"
-#include "capture/writeset.h"
+#include "util/rights.h"
 
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
 #include "postmaster/bgworker_internals.h"
 #include "storage/lock.h"
 #include "storage/proc.h"
+#include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
+#include "utils/resowner.h"
 
 /* The fast-path bit in PGPROC. PostgreSQL's lock.c does not export this definition. */
 #define FAST_PATH_ROW_EXCLUSIVE (UINT64CONST(1) << (RowExclusiveLock - 1))
 
-static LocalTransactionId reader = InvalidLocalTransactionId; /* called pg_sequence_last_value() */
-
-void direct_positions_are_read(void)
+/*
+ * The result of PostgreSQL's currval(), with `called` false if it has none. That case is an error,
+ * which leaves only the open sequence behind. A resource owner therefore replaces a subtransaction,
+ * which is not possible everywhere.
+ */
+static SequencePosition local_currval(Oid sequence)
 {
-	reader = pg_lxid(MyProc);
+	Rights caller = rights_of_nodedb(NULL);
+	MemoryContext context = CurrentMemoryContext;
+	ResourceOwner outer = CurrentResourceOwner;
+	ResourceOwner inner = ResourceOwnerCreate(outer, "nodedb currval");
+	volatile SequencePosition position = {0};
+
+	CurrentResourceOwner = inner;
+	PG_TRY();
+	{
+		position.last = DatumGetInt64(DirectFunctionCall1(currval_oid, ObjectIdGetDatum(sequence)));
+		position.called = true;
+	}
+	PG_CATCH();
+	{
+		if (geterrcode() != ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE)
+			PG_RE_THROW();
+		MemoryContextSwitchTo(context);
+		FlushErrorState();
+	}
+	PG_END_TRY();
+	ResourceOwnerRelease(inner, RESOURCE_RELEASE_BEFORE_LOCKS, false, false);
+	ResourceOwnerRelease(inner, RESOURCE_RELEASE_LOCKS, false, false);
+	ResourceOwnerRelease(inner, RESOURCE_RELEASE_AFTER_LOCKS, false, false);
+	CurrentResourceOwner = outer;
+	ResourceOwnerDelete(inner);
+	rights_back(&caller);
+	return position;
+}
+
+void direct_before_read(Oid sequence)
+{
+	SequenceInfo *info = sequences_active() ? info_get(sequence) : NULL;
+	LOCKTAG tag;
+
+	if (info == NULL || !info->replicated || info->read_in == pg_lxid(MyProc))
+		return;
+	/* If the lock is held already, C code has taken it, and the commit must fail. */
+	SET_LOCKTAG_RELATION(tag, MyDatabaseId, sequence);
+	if (LockAcquire(&tag, RowExclusiveLock, false, false) != LOCKACQUIRE_OK)
+		return;
+	info->before_read = local_currval(sequence);
+	info->read_in = pg_lxid(MyProc);
+}
+
+static bool was_only_read(const SequenceInfo *info)
+{
+	SequencePosition now;
+
+	if (info->read_in != pg_lxid(MyProc))
+		return false;
+	now = local_currval(info->oid);
+	return !now.called || (info->before_read.called && now.last == info->before_read.last);
 }
 
 static void check_relation(Oid relid)
@@ -52,8 +109,8 @@ static void check_relation(Oid relid)
 			session_note_local_write();
 		return;
 	}
-	/* A schema change may use the sequences that it creates. */
-	if (reader == pg_lxid(MyProc) || writeset_has_utility() || info->mine)
+	/* A schema change locks its sequences, even if it is rolled back, and may use new ones. */
+	if (info->mine_in == pg_lxid(MyProc) || was_only_read(info))
 		return;
 	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					errmsg("C code bypassed nodedb to get a value from replicated sequence \"%s\"",
@@ -67,8 +124,8 @@ static void check_relation(Oid relid)
 /* Check the locks that did not fit in the fast path, or that a strong locker moved out of it. */
 static void check_lock_table(void)
 {
-	Oid relids[64];
-	int n = 0;
+	List *relids = NIL;
+	ListCell *cell;
 
 	for (int i = 0; i < NUM_LOCK_PARTITIONS; i++)
 	{
@@ -76,19 +133,18 @@ static void check_lock_table(void)
 			continue;
 		LWLockAcquire(LockHashPartitionLockByIndex(i), LW_SHARED);
 		for (PROCLOCK *held = pg_next_lock(&MyProc->myProcLocks[i], (PROCLOCK *) NULL);
-			 held != NULL && n < lengthof(relids);
-			 held = pg_next_lock(&MyProc->myProcLocks[i], held))
+			 held != NULL; held = pg_next_lock(&MyProc->myProcLocks[i], held))
 		{
 			const LOCKTAG *tag = &held->tag.myLock->tag;
 
 			if (tag->locktag_type == LOCKTAG_RELATION && tag->locktag_field1 == MyDatabaseId &&
 				(held->holdMask & LOCKBIT_ON(RowExclusiveLock)))
-				relids[n++] = tag->locktag_field2;
+				relids = lappend_oid(relids, tag->locktag_field2);
 		}
 		LWLockRelease(LockHashPartitionLockByIndex(i));
 	}
-	for (int i = 0; i < n; i++)
-		check_relation(relids[i]);
+	foreach (cell, relids)
+		check_relation(lfirst_oid(cell));
 }
 
 /* nodedb's own workers advance the local sequences, and are exempt. */

@@ -10,12 +10,14 @@
 #include "sequence_internal.h"
 
 #include "shmem.h"
+#include "util/function_calls.h"
 
 #include "commands/sequence.h"
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
+#include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -27,6 +29,7 @@ PG_FUNCTION_INFO_V1(nodedb_setval);
 PG_FUNCTION_INFO_V1(nodedb_setval_called);
 
 static Oid	last_drawn = InvalidOid;	/* by the last nextval() of this session; InvalidOid: PostgreSQL knows */
+static Oid	last_drawn_locally = InvalidOid;	/* by the last call that was passed on to PostgreSQL */
 
 void
 draw_forget_last(void)
@@ -40,7 +43,7 @@ replicated(Oid sequence)
 {
 	SequenceInfo *info = sequences_active() ? info_get(sequence) : NULL;
 
-	return info != NULL && info->replicated ? info : NULL;
+	return info != NULL && info->replicated && !info->awaits_column ? info : NULL;
 }
 
 static void
@@ -133,6 +136,8 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 	SequenceInfo *info;
 	int64		value;
 
+	if (!identity)
+		function_check_original(fcinfo, F_NEXTVAL);
 	while ((info = replicated_after_changes(sequence)) != NULL)
 	{
 		if (!identity)
@@ -149,6 +154,7 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 	}
 	value = nextval_internal(sequence, !identity);
 	last_drawn = InvalidOid;
+	last_drawn_locally = sequence;
 	/* currval() must not return an older value if the sequence becomes replicated again. */
 	if ((info = info_get(sequence)) != NULL)
 		info->drawn = false;
@@ -160,8 +166,12 @@ nodedb_currval(PG_FUNCTION_ARGS)
 {
 	SequenceInfo *info = replicated(PG_GETARG_OID(0));
 
+	function_check_original(fcinfo, F_CURRVAL);
 	if (info == NULL || !info->drawn)
+	{
+		direct_before_read(PG_GETARG_OID(0));
 		PG_RETURN_DATUM(DirectFunctionCall1(currval_oid, PG_GETARG_DATUM(0)));
+	}
 	check_right(info, ACL_SELECT | ACL_USAGE);
 	PG_RETURN_INT64(info->last);
 }
@@ -171,8 +181,12 @@ nodedb_lastval(PG_FUNCTION_ARGS)
 {
 	SequenceInfo *info = OidIsValid(last_drawn) ? info_get(last_drawn) : NULL;
 
+	function_check_original(fcinfo, F_LASTVAL);
 	if (!OidIsValid(last_drawn))
+	{
+		direct_before_read(last_drawn_locally);
 		PG_RETURN_DATUM(DirectFunctionCall1(lastval, (Datum) 0));
+	}
 	if (info == NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -217,11 +231,13 @@ set_value(Oid sequence, int64 value, bool called)
 Datum
 nodedb_setval(PG_FUNCTION_ARGS)
 {
+	function_check_original(fcinfo, F_SETVAL_REGCLASS_INT8);
 	PG_RETURN_DATUM(set_value(PG_GETARG_OID(0), PG_GETARG_INT64(1), true));
 }
 
 Datum
 nodedb_setval_called(PG_FUNCTION_ARGS)
 {
+	function_check_original(fcinfo, F_SETVAL_REGCLASS_INT8_BOOL);
 	PG_RETURN_DATUM(set_value(PG_GETARG_OID(0), PG_GETARG_INT64(1), PG_GETARG_BOOL(2)));
 }

@@ -20,6 +20,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_sequence.h"
+#include "storage/proc.h"
 #include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
@@ -133,6 +134,10 @@ look_up(SequenceInfo *info)
 	info->index = nodedb_shared != NULL ? nodedb_watermark(HOLDER_GROUP) : 0;
 	info->lookups++;
 	any_mine |= info->mine;
+	if (info->mine)
+		info->mine_in = pg_lxid(MyProc);
+	else
+		info->awaits_column = false;
 	return true;
 }
 

@@ -12,6 +12,7 @@
 
 #include "hooks.h"
 #include "shmem.h"
+#include "util/function_calls.h"
 #include "util/rights.h"
 
 #include "access/htup_details.h"
@@ -26,6 +27,7 @@
 #include "optimizer/pathnode.h"
 #include "optimizer/restrictinfo.h"
 #include "utils/acl.h"
+#include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 
 #define SCAN_NAME "nodedb sequence"
@@ -65,10 +67,12 @@ static bool get_exact_position(Oid sequence, SequencePosition *position)
 Datum nodedb_sequence_last_value(PG_FUNCTION_ARGS)
 {
 	Oid sequence = PG_GETARG_OID(0);
-	Datum local = pg_sequence_last_value(fcinfo);
+	Datum local;
 	SequencePosition position;
 
-	direct_positions_are_read();
+	function_check_original(fcinfo, F_PG_SEQUENCE_LAST_VALUE);
+	direct_before_read(sequence);
+	local = pg_sequence_last_value(fcinfo);
 	if (pg_class_aclcheck(sequence, GetUserId(), ACL_SELECT | ACL_USAGE) != ACLCHECK_OK ||
 		!get_exact_position(sequence, &position))
 		return local;
@@ -79,17 +83,19 @@ Datum nodedb_sequence_last_value(PG_FUNCTION_ARGS)
 Datum nodedb_get_sequence_data(PG_FUNCTION_ARGS)
 {
 	Oid sequence = PG_GETARG_OID(0);
-	Datum local = pg_sequence_data(fcinfo);
+	Datum local;
 	SequencePosition position;
 	TupleDesc desc;
 	Datum values[2];
 	bool nulls[2] = {false, false};
 	bool hidden;
 
-	if (local == (Datum) 0)
+	if (!OidIsValid(PG_SEQUENCE_DATA_OID))
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("pg_get_sequence_data() requires PostgreSQL 18 or later")));
-	direct_positions_are_read();
+	function_check_original(fcinfo, PG_SEQUENCE_DATA_OID);
+	direct_before_read(sequence);
+	local = pg_sequence_data(fcinfo);
 	(void) GetAttributeByNum(DatumGetHeapTupleHeader(local), 1, &hidden);
 	if (hidden || !get_exact_position(sequence, &position))
 		return local;

@@ -22,13 +22,6 @@ extern void sequence_shmem_init(void *at, bool found);
  * dropped. Cheap for other tables. Call it after the row is changed, in the transaction that changed it.
  */
 extern void sequence_row_applied(Relation rel, TupleTableSlot *slot);
-/*
- * For rewrites of tables (ddl/rewrite.c), whose expressions no planner sees. Calls in an expression that is not analyzed yet become ours, in place; true:
- * there were some.
- */
-extern bool sequence_raw_calls(Node *expr);
-/* Would this expression, as it is, draw from PostgreSQL's own sequence where the cluster's is meant? */
-extern bool sequence_draws_locally(Node *expr);
 /* This transaction made the sequence, and PostgreSQL drew from it without us: the cluster's goes on from there. */
 extern void sequence_was_used_alone(Oid sequence);
 /*

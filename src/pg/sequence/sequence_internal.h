@@ -90,6 +90,12 @@ typedef struct SequenceInfo
 	/* what currval() answers: survives invalidations */
 	bool		drawn;
 	int64		last;
+
+	/* These survive invalidations too. */
+	bool		awaits_column;	/* ALTER TABLE is adding its column, and fills that from the local sequence */
+	LocalTransactionId mine_in; /* the last transaction in which `mine` was true */
+	LocalTransactionId read_in; /* the last one that called direct_before_read() */
+	SequencePosition before_read;	/* what PostgreSQL's currval() returned then */
 } SequenceInfo;
 
 /* NULL: no such sequence. The pointer lasts as long as the session; its facts until the next invalidation. */
@@ -226,21 +232,20 @@ extern Staged *staged_add(Oid sequence, const SequenceName *name, const Lease *l
 /* Local sequences should follow when this transaction has committed. */
 extern void staged_rows_changed(void);
 
-/* ---- rewrite.c: calls of PostgreSQL's own functions become calls of ours ---- */
+/* ---- rewrite.c: identity columns become calls of nodedb.nextval() ---- */
 extern bool rewrite_wanted(Node *node);
-extern bool rewrite_by_name(const char *name);	/* does a call that is not analyzed yet become one of nodedb's function of this name? */
 extern Node *rewrite_expression(Node *node);
 extern bool rewrite_is_identity(Node *call);	/* of nodedb.nextval(): made from an identity column, whose owner needs no right on the sequence */
 
 /* ---- copy.c ---- */
-/* Run COPY FROM when omitted columns draw from replicated sequences; false: PostgreSQL's own way is right. */
+/* Run COPY FROM when it omits an identity column; false: PostgreSQL's own way is right. */
 extern bool copy_with_leases(PlannedStmt *pstmt, const char *source, QueryEnvironment *env, uint64 *processed);
 
 /* ---- draw.c ---- */
 extern void draw_forget_last(void);
 
 /* ---- direct.c: values that C code draws past draw.c ---- */
-/* pg_sequence_last_value() is called. */
-extern void direct_positions_are_read(void);
+/* Call this before a function of PostgreSQL that locks the sequence like nextval(), but only reads it. */
+extern void direct_before_read(Oid sequence);
 
 #endif

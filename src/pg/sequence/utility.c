@@ -1,5 +1,5 @@
 /*
- * utility.c: commands that make, change, restart, rename or drop sequences, and those whose expressions no planner sees.
+ * utility.c: commands that make, change, restart, rename or drop sequences.
  *
  * Stands inside the hook of src/pg/ddl, which has reserved and recorded the command before it runs. What changes in nodedb.sequences is a row
  * change of the same transaction, so it reaches the other nodes with the command, and is undone with it.
@@ -24,9 +24,7 @@
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
-#include "nodes/nodeFuncs.h"
 #include "tcop/cmdtag.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
@@ -103,8 +101,6 @@ sequence_object_access(ObjectAccessType access, Oid class, Oid object, int sub, 
 {
 	if (nodedb_shared == NULL || sub != 0)
 		return;
-	if (access == OAT_FUNCTION_EXECUTE && object == F_PG_SEQUENCE_LAST_VALUE)
-		direct_positions_are_read();
 	if (access == OAT_DROP && class == RelationRelationId && get_rel_relkind(object) == RELKIND_SEQUENCE)
 	{
 		note_sequence(NOTE_DROPPED, object);
@@ -206,6 +202,9 @@ finish_create(CreateSeqStmt *stmt)
 {
 	SequenceInfo *info = replicated(stmt->sequence);
 
+	/* Only ALTER TABLE names an owner. Its OWNED BY follows after it has filled the new column. */
+	if (info != NULL)
+		info->awaits_column = OidIsValid(stmt->ownerId);
 	/* Whose the sequence of a column is, is not known yet: nextval() would refuse. */
 	if (info != NULL && !stmt->for_identity)
 		row_check_cycle(info);
@@ -246,9 +245,11 @@ prepare_alter(AlterSeqStmt *stmt)
 static void
 finish_alter(AlterSeqStmt *stmt)
 {
-	SequenceInfo *info = has_option(stmt->options, "owned_by", true) ? replicated(stmt->sequence) : NULL;
+	SequenceInfo *info = replicated(stmt->sequence);
 
-	if (info == NULL)
+	if (info != NULL)
+		info->awaits_column = false;
+	if (info == NULL || !has_option(stmt->options, "owned_by", true))
 		return;
 	if (has_option(stmt->options, "cycle", false))
 		row_check_cycle(info);
@@ -280,46 +281,6 @@ finish(Node *stmt)
 	}
 }
 
-/* ---- expressions without a planner ---- */
-
-/* What is not analyzed yet: the names are changed. context: bool, set when there was one. */
-static bool
-rename_calls(Node *node, void *context)
-{
-	if (node == NULL)
-		return false;
-	if (IsA(node, FuncCall))
-	{
-		FuncCall   *call = (FuncCall *) node;
-		const char *name = strVal(llast(call->funcname));
-
-		if ((list_length(call->funcname) == 1 ||
-			 (list_length(call->funcname) == 2 && strcmp(strVal(linitial(call->funcname)), "pg_catalog") == 0)) &&
-			rewrite_by_name(name))
-		{
-			call->funcname = list_make2(makeString("nodedb"), makeString(pstrdup(name)));
-			*(bool *) context = true;
-		}
-	}
-	return raw_expression_tree_walker(node, rename_calls, context);
-}
-
-bool
-sequence_raw_calls(Node *expr)
-{
-	bool		found = false;
-
-	if (OidIsValid(row_table()))
-		(void) rename_calls(expr, &found);
-	return found;
-}
-
-bool
-sequence_draws_locally(Node *expr)
-{
-	return expr != NULL && rewrite_wanted(expr);
-}
-
 void
 sequence_was_used_alone(Oid sequence)
 {
@@ -327,45 +288,6 @@ sequence_was_used_alone(Oid sequence)
 
 	if (info != NULL && info->replicated)
 		(void) row_adopt(info);
-}
-
-/* EXECUTE, alone or below EXPLAIN or CREATE TABLE AS. */
-static ExecuteStmt *
-find_execute(Node *stmt)
-{
-	Node	   *query;
-
-	if (IsA(stmt, ExecuteStmt))
-		return (ExecuteStmt *) stmt;
-	if (IsA(stmt, CreateTableAsStmt))
-		query = ((CreateTableAsStmt *) stmt)->query;
-	else if (IsA(stmt, ExplainStmt))
-		query = ((ExplainStmt *) stmt)->query;
-	else
-		return NULL;
-	if (query == NULL || !IsA(query, Query) || ((Query *) query)->commandType != CMD_UTILITY)
-		return NULL;
-	return find_execute(((Query *) query)->utilityStmt);
-}
-
-static PlannedStmt *
-with_our_calls(PlannedStmt *pstmt)
-{
-	Node	   *stmt = pstmt->utilityStmt;
-	ExecuteStmt *execute = find_execute(stmt);
-
-	if (execute != NULL && execute->params != NIL)
-	{
-		pstmt = copyObject(pstmt);
-		(void) sequence_raw_calls((Node *) find_execute(pstmt->utilityStmt)->params);
-	}
-	else if (IsA(stmt, CallStmt) && ((CallStmt *) stmt)->funcexpr != NULL && rewrite_wanted((Node *) ((CallStmt *) stmt)->funcexpr))
-	{
-		pstmt = copyObject(pstmt);
-		((CallStmt *) pstmt->utilityStmt)->funcexpr =
-			castNode(FuncExpr, rewrite_expression((Node *) ((CallStmt *) pstmt->utilityStmt)->funcexpr));
-	}
-	return pstmt;
 }
 
 /* ---- the hook ---- */
@@ -455,10 +377,7 @@ void
 sequence_utility(UtilityCall *call)
 {
 	if (is_concerned(call->pstmt->utilityStmt))
-	{
-		call->pstmt = with_our_calls(call->pstmt);
 		run_noted(call);
-	}
 	else if (apply_active && IsA(call->pstmt->utilityStmt, AlterSeqStmt) && changes_bounds((AlterSeqStmt *) call->pstmt->utilityStmt))
 		replay_new_bounds(call);
 	else

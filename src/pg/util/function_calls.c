@@ -12,8 +12,13 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "catalog/pg_depend.h"
+#include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
+#include "miscadmin.h"
+#include "utils/acl.h"
 #include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
 
 int function_call_depth;
 uint64 function_calls_prepared;
@@ -76,6 +81,19 @@ void function_calls_end(FmgrInfo *function)
 	/* PostgreSQL can fail before it makes the call. */
 	if (function->fn_addr == call_watchers)
 		function->fn_addr = diverted;
+}
+
+void function_check_original(FunctionCallInfo fcinfo, Oid original)
+{
+	Oid called = fcinfo->flinfo->fn_oid;
+
+	/* PostgreSQL has checked the original, or an alias, which has privileges of its own. */
+	if (called == original ||
+		object_aclcheck(ProcedureRelationId, original, GetUserId(), ACL_EXECUTE) == ACLCHECK_OK ||
+		GetSysCacheOid1(PROCOID, Anum_pg_proc_prolang, ObjectIdGetDatum(called)) ==
+			INTERNALlanguageId)
+		return;
+	aclcheck_error(ACLCHECK_NO_PRIV, OBJECT_FUNCTION, get_func_name(original));
 }
 
 bool function_is_used_by(Oid function, Oid catalog)

@@ -48,6 +48,12 @@ extern Datum function_calls_continue(WatchedCall *call);
 /* For `wants`: whether an expression asks in order to call it, unlike the planner or an index. */
 extern bool function_calls_is_next(Oid function);
 
+/*
+ * For a function that replaces the built-in function `original` (redirect/). If it was called under
+ * its own name in the schema nodedb, require the EXECUTE privilege on the original.
+ */
+extern void function_check_original(FunctionCallInfo fcinfo, Oid original);
+
 /* Whether an object in this catalog, such as pg_amproc, depends on the function. */
 extern bool function_is_used_by(Oid function, Oid catalog);
 

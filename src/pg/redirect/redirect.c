@@ -1,0 +1,182 @@
+/*
+ * redirect.c: lists the built-in functions that nodedb replaces, and dispatches their calls.
+ *
+ * Invariants:
+ * 1. Each call chooses between the original and the replacement, so no cached plan or
+ *    expression keeps an outdated choice.
+ * 2. All functions of one kind are replaced together, because they share state. For example,
+ *    PostgreSQL's currval() does not know the values of nodedb's nextval().
+ * 3. Queries and catalogs still name the original, so PostgreSQL checks its EXECUTE privilege.
+ */
+#include "redirect.h"
+
+#include "hooks.h"
+#include "nodedb.h"
+#include "state/member/adoption_state.h"
+#include "state/member/databases.h"
+#include "util/process_mode.h"
+
+#include "access/htup_details.h"
+#include "access/transam.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "utils/builtins.h"
+#include "utils/catcache.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrtab.h"
+#include "utils/syscache.h"
+
+typedef Datum Replacement(PG_FUNCTION_ARGS);
+
+/* sequence/draw.c and sequence/position.c */
+extern Replacement nodedb_nextval, nodedb_currval, nodedb_lastval, nodedb_setval,
+	nodedb_setval_called, nodedb_sequence_last_value, nodedb_get_sequence_data;
+/* largeobject/capture.c */
+extern Replacement nodedb_lo_create, nodedb_lo_creat, nodedb_lo_import, nodedb_lo_from_bytea,
+	nodedb_lo_put, nodedb_lo_open, nodedb_lo_truncate, nodedb_lo_truncate64, nodedb_lo_unlink,
+	nodedb_lowrite;
+/* advisory/functions.c */
+extern Replacement nodedb_advisory_lock, nodedb_advisory_lock_shared, nodedb_try_advisory_lock,
+	nodedb_try_advisory_lock_shared, nodedb_advisory_xact_lock, nodedb_advisory_xact_lock_shared,
+	nodedb_try_advisory_xact_lock, nodedb_try_advisory_xact_lock_shared, nodedb_advisory_unlock,
+	nodedb_advisory_unlock_shared, nodedb_advisory_unlock_all;
+/* notify/capture.c, ddl/publication.c and activity/functions.c */
+extern Replacement nodedb_pg_notify, nodedb_publication_tables, nodedb_pg_cancel_backend,
+	nodedb_pg_terminate_backend;
+
+/* A version of the extension, identified by the name of a function that its script adds. */
+#define SINCE_0_1 "nextval"
+#define SINCE_0_2 "lo_open"
+#define SINCE_0_4 "pg_notify"
+#define SINCE_0_6 "pg_cancel_backend"
+
+typedef struct Redirection
+{
+	Oid function; /* InvalidOid if this version of PostgreSQL lacks it */
+	PGFunction replacement;
+	const char *since; /* the replacement applies from this version of the extension */
+} Redirection;
+
+static const Redirection redirections[] = {
+	{F_NEXTVAL, nodedb_nextval, SINCE_0_1},
+	{F_CURRVAL, nodedb_currval, SINCE_0_1},
+	{F_LASTVAL, nodedb_lastval, SINCE_0_1},
+	{F_SETVAL_REGCLASS_INT8, nodedb_setval, SINCE_0_1},
+	{F_SETVAL_REGCLASS_INT8_BOOL, nodedb_setval_called, SINCE_0_1},
+	{F_PG_SEQUENCE_LAST_VALUE, nodedb_sequence_last_value, SINCE_0_1},
+	{PG_SEQUENCE_DATA_OID, nodedb_get_sequence_data, SINCE_0_1},
+	{F_LO_CREATE, nodedb_lo_create, SINCE_0_2},
+	{F_LO_CREAT, nodedb_lo_creat, SINCE_0_2},
+	{F_LO_IMPORT_TEXT, nodedb_lo_import, SINCE_0_2},
+	{F_LO_IMPORT_TEXT_OID, nodedb_lo_import, SINCE_0_2},
+	{F_LO_FROM_BYTEA, nodedb_lo_from_bytea, SINCE_0_2},
+	{F_LO_PUT, nodedb_lo_put, SINCE_0_2},
+	{F_LO_OPEN, nodedb_lo_open, SINCE_0_2},
+	{F_LO_TRUNCATE, nodedb_lo_truncate, SINCE_0_2},
+	{F_LO_TRUNCATE64, nodedb_lo_truncate64, SINCE_0_2},
+	{F_LO_UNLINK, nodedb_lo_unlink, SINCE_0_2},
+	{F_LOWRITE, nodedb_lowrite, SINCE_0_2},
+	{F_PG_ADVISORY_LOCK_INT8, nodedb_advisory_lock, SINCE_0_4},
+	{F_PG_ADVISORY_LOCK_INT4_INT4, nodedb_advisory_lock, SINCE_0_4},
+	{F_PG_ADVISORY_LOCK_SHARED_INT8, nodedb_advisory_lock_shared, SINCE_0_4},
+	{F_PG_ADVISORY_LOCK_SHARED_INT4_INT4, nodedb_advisory_lock_shared, SINCE_0_4},
+	{F_PG_TRY_ADVISORY_LOCK_INT8, nodedb_try_advisory_lock, SINCE_0_4},
+	{F_PG_TRY_ADVISORY_LOCK_INT4_INT4, nodedb_try_advisory_lock, SINCE_0_4},
+	{F_PG_TRY_ADVISORY_LOCK_SHARED_INT8, nodedb_try_advisory_lock_shared, SINCE_0_4},
+	{F_PG_TRY_ADVISORY_LOCK_SHARED_INT4_INT4, nodedb_try_advisory_lock_shared, SINCE_0_4},
+	{F_PG_ADVISORY_XACT_LOCK_INT8, nodedb_advisory_xact_lock, SINCE_0_4},
+	{F_PG_ADVISORY_XACT_LOCK_INT4_INT4, nodedb_advisory_xact_lock, SINCE_0_4},
+	{F_PG_ADVISORY_XACT_LOCK_SHARED_INT8, nodedb_advisory_xact_lock_shared, SINCE_0_4},
+	{F_PG_ADVISORY_XACT_LOCK_SHARED_INT4_INT4, nodedb_advisory_xact_lock_shared, SINCE_0_4},
+	{F_PG_TRY_ADVISORY_XACT_LOCK_INT8, nodedb_try_advisory_xact_lock, SINCE_0_4},
+	{F_PG_TRY_ADVISORY_XACT_LOCK_INT4_INT4, nodedb_try_advisory_xact_lock, SINCE_0_4},
+	{F_PG_TRY_ADVISORY_XACT_LOCK_SHARED_INT8, nodedb_try_advisory_xact_lock_shared, SINCE_0_4},
+	{F_PG_TRY_ADVISORY_XACT_LOCK_SHARED_INT4_INT4, nodedb_try_advisory_xact_lock_shared, SINCE_0_4},
+	{F_PG_ADVISORY_UNLOCK_INT8, nodedb_advisory_unlock, SINCE_0_4},
+	{F_PG_ADVISORY_UNLOCK_INT4_INT4, nodedb_advisory_unlock, SINCE_0_4},
+	{F_PG_ADVISORY_UNLOCK_SHARED_INT8, nodedb_advisory_unlock_shared, SINCE_0_4},
+	{F_PG_ADVISORY_UNLOCK_SHARED_INT4_INT4, nodedb_advisory_unlock_shared, SINCE_0_4},
+	{F_PG_ADVISORY_UNLOCK_ALL, nodedb_advisory_unlock_all, SINCE_0_4},
+	{F_PG_NOTIFY, nodedb_pg_notify, SINCE_0_4},
+	{F_PG_GET_PUBLICATION_TABLES, nodedb_publication_tables, SINCE_0_4},
+	{F_PG_CANCEL_BACKEND, nodedb_pg_cancel_backend, SINCE_0_6},
+	{F_PG_TERMINATE_BACKEND, nodedb_pg_terminate_backend, SINCE_0_6},
+};
+
+static PGFunction originals[lengthof(redirections)];
+
+/* For a function in LANGUAGE internal, return the built-in function that it names. */
+static Oid resolve_alias(Oid function)
+{
+	HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	Oid builtin = InvalidOid;
+	bool isnull;
+
+	if (!HeapTupleIsValid(tuple))
+		return InvalidOid;
+	if (((Form_pg_proc) GETSTRUCT(tuple))->prolang == INTERNALlanguageId)
+	{
+		char *symbol =
+			TextDatumGetCString(SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_prosrc, &isnull));
+
+		builtin = fmgr_internal_function(symbol);
+		pfree(symbol);
+	}
+	ReleaseSysCache(tuple);
+	return builtin;
+}
+
+/* Return the function's position in the table, or -1. */
+static int find_redirection(Oid function)
+{
+	Oid builtin = function <= fmgr_last_builtin_oid ? function : resolve_alias(function);
+
+	for (int i = 0; OidIsValid(builtin) && i < lengthof(redirections); i++)
+		if (redirections[i].function == builtin)
+			return i;
+	return -1;
+}
+
+static bool extension_has_function(const char *name)
+{
+	Oid schema = nodedb_schema_oid();
+	CatCList *functions = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum(name));
+	bool found = false;
+
+	for (int i = 0; i < functions->n_members && !found; i++)
+		found = ((Form_pg_proc) GETSTRUCT(&functions->members[i]->tuple))->pronamespace == schema;
+	ReleaseSysCacheList(functions);
+	return found;
+}
+
+/* A replayed command has had its cluster-wide effects at its origin. */
+static bool is_replaced(const Redirection *redirection)
+{
+	return !apply_active && databases_current_is_replicated() && !adoption_has_left() &&
+		   extension_has_function(redirection->since);
+}
+
+static Datum dispatch_call(PG_FUNCTION_ARGS)
+{
+	int i = fcinfo->flinfo != NULL ? find_redirection(fcinfo->flinfo->fn_oid) : -1;
+
+	if (i < 0)
+		elog(ERROR, "a redirected built-in function was called without its OID");
+	return (is_replaced(&redirections[i]) ? redirections[i].replacement : originals[i])(fcinfo);
+}
+
+/*
+ * JIT-compiled code calls a built-in function by its symbol instead of through the table, unless
+ * needs_fmgr_hook asks for the function.
+ */
+bool redirect_wants_call(Oid function)
+{
+	return find_redirection(function) >= 0;
+}
+
+void redirect_init(void)
+{
+	for (int i = 0; i < lengthof(redirections); i++)
+		if (OidIsValid(redirections[i].function))
+			originals[i] = builtin_table_replace(redirections[i].function, dispatch_call);
+}
