@@ -16,11 +16,11 @@ setup(nodes=3, conf=["nodedb.shard_online_size = 0", "nodedb.commit_timeout = 20
 
 def builds(c, i=1):
 	with c.connect(i, consistency="local") as connection:
-		return connection.execute("SELECT node_id, state, rows_copied, passes FROM nodedb.shard_builds ORDER BY node_id")
+		return connection.execute("SELECT node_id, state, rows_copied, passes FROM nodedb.shard_builds WHERE node_id <> 0 ORDER BY node_id")
 
 
 def nothing_is_left(c):
-	poll("no rows are left", lambda: builds(c) == [], SECONDS)
+	poll("no rows are left", lambda: local(c, 1, "SELECT count(*) FROM nodedb.shard_builds") == "0", SECONDS)
 	for i in c.running():
 		poll("no builder is left on node %d" % i, lambda: local(c, i, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'nodedb shard builder'") == "0", SECONDS)
 		poll("no table is left on node %d" % i, lambda: local(c, i, "SELECT count(*) FROM pg_class WHERE starts_with(relname, 'shard_build_')") == "0", SECONDS)

@@ -21,12 +21,17 @@
 static bool is_delegated = false; /* this process updates one database for a client */
 
 /* A database that was just created gets the extension in the home database's version. */
-static void update_database(void *command)
+static void run_update(void *command)
 {
 	is_delegated = true;
 	SetConfigOption("nodedb.replicate_ddl", "on", PGC_SUSET, PGC_S_OVERRIDE);
 	if (OidIsValid(nodedb_am_oid()))
 		ddl_run(command);
+}
+
+static void update_database(void *command)
+{
+	databases_call_as_caller(run_update, command);
 }
 
 static void describe_database(void *name)

@@ -8,8 +8,8 @@
  *   3. when all have it, the session runs CREATE INDEX IF NOT EXISTS of the same definition through the log, as any schema change: nothing to do where it was
  *      built, but a node that joins later, or was away, makes it at that place; and removes the rows
  *
- * The builders use the session's settings, as a replay of step 3 does. Once all members run 0.7, an extra row with node_id 0 has them: `command` those of a record, and `message`
- * the custom ones, each as an array of names and values. They may hold secrets, so the row names no table, which hides it from the users of the table. It goes when the index is
+ * The builders use the session's settings, as a replay of step 3 does. Once all members run 0.7, an extra row with node_id 0 has them: `command` those of a record as an
+ * array of names and values, and `message` the session's description (worker_session.h). They may hold secrets, so the row names no table, which hides it from the users of the table. It goes when the index is
  * adopted or unwanted.
  *
  * A unique one is built as one that is not, and becomes unique in 3: index_unique.c has the argument.
@@ -69,6 +69,7 @@
 #include "state/replica/replicas.h"
 #include "wait.h"
 #include "state/worker/background.h"
+#include "state/worker/worker_session.h"
 #include "shmem.h"
 #include "stop_event.h"
 
@@ -119,12 +120,12 @@ typedef struct Build
 	char *schema; /* of table and index */
 	char *table;
 	char *name;
-	char *text;			   /* the command, from ddl_index_command() */
-	char *search_path;	   /* under which its names were looked up */
-	char *role;			   /* who asks; NULL: not known, for a node of version 0.1 does not tell */
-	bool unique;		   /* it is to become unique */
-	char *settings;		   /* an array literal of names and values; NULL: the node's own apply */
-	char *custom_settings; /* likewise; set if `settings` is */
+	char *text;		   /* the command, from ddl_index_command() */
+	char *search_path; /* under which its names were looked up */
+	char *role;		   /* who asks; NULL: not known, for a node of version 0.1 does not tell */
+	bool unique;	   /* it is to become unique */
+	char *settings;	   /* an array literal of names and values; NULL: the node's own apply */
+	char *session;	   /* its description; set if `settings` is */
 	/* of the session */
 	bool sharded;
 	List *parts;				 /* the Builds of the shards; for a plain table, this one */
@@ -249,14 +250,12 @@ static List *expressions_of(const IndexStmt *analyzed)
 	return expressions;
 }
 
-static void describe_settings(Build *b, bool evaluates, List *custom)
+static void describe_settings(Build *b, bool evaluates, bool calls_user_code)
 {
-	List *pairs = evaluates ? ddl_record_settings() : ddl_record_limits();
-
-	if (pairs == NIL || !cluster_runs_0_7())
+	if (!cluster_runs_0_7())
 		return;
-	b->settings = print_settings(pairs);
-	b->custom_settings = print_settings(custom);
+	b->settings = print_settings(evaluates ? ddl_record_settings() : NIL);
+	b->session = pstrdup(worker_session_describe(calls_user_code));
 }
 
 static void announce_settings(const Build *b)
@@ -266,7 +265,7 @@ static void announce_settings(const Build *b)
 		"search_path, session, state, message) VALUES ($1, $2, 0, '', $3, '', $4, 'settings', "
 		"$5)",
 		ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name), ARGUMENT_TEXT(b->settings),
-				  ARGUMENT_TEXT(session_name(MyProcPid)), ARGUMENT_TEXT(b->custom_settings)));
+				  ARGUMENT_TEXT(session_name(MyProcPid)), ARGUMENT_TEXT(b->session)));
 }
 
 static void announce(void *arg)
@@ -844,7 +843,8 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 		MemoryContextSwitchTo(old);
 		return;
 	}
-	describe_settings(&b, expressions_of(analyzed) != NIL, session_settings_for_index(stmt));
+	describe_settings(&b, expressions_of(analyzed) != NIL,
+					  session_settings_creates_user_index(stmt));
 	list_parts(&b, relid, analyzed);
 	run_build(&b);
 }
@@ -868,7 +868,7 @@ void index_concurrent_rebuild(Oid index, void (*conclude)(void *arg), void *arg)
 	b.search_path = rights_search_path();
 	b.role = GetUserNameFromId(GetUserId(), false);
 	b.parts = list_make1(&b);
-	describe_settings(&b, true, index_values_call_user_code(rel) ? session_settings_custom() : NIL);
+	describe_settings(&b, true, index_values_call_user_code(rel));
 	index_close(rel, NoLock);
 	run_build(&b);
 	MemoryContextSwitchTo(caller);
@@ -1005,8 +1005,8 @@ static IndexStmt *analyze(const Build *b, IndexStmt *stmt)
 	return stmt;
 }
 
-/* They last until the builder exits. An invalid value is reported at `level`. */
-static void use_settings(char *literal, GucContext context, Oid role, int level)
+/* These decide what the command means, so an invalid value is an error. */
+static void use_settings(char *literal)
 {
 	Datum array = OidInputFunctionCall(F_ARRAY_IN, literal, TEXTOID, -1);
 	Datum *texts;
@@ -1020,18 +1020,8 @@ static void use_settings(char *literal, GucContext context, Oid role, int level)
 
 		/* build_here() sets these two for builds of all versions. */
 		if (strcmp(name, "search_path") != 0 && strcmp(name, "default_toast_compression") != 0)
-			(void) set_config_option_ext(name, TextDatumGetCString(texts[i + 1]), context,
-										 PGC_S_SESSION, role, GUC_ACTION_SET, true, level, false);
+			SetConfigOption(name, TextDatumGetCString(texts[i + 1]), PGC_SUSET, PGC_S_SESSION);
 	}
-}
-
-/* As in a replay, a custom setting needs the role's privileges, even if its library is loaded later. */
-static void use_session_settings(const Build *b)
-{
-	Oid role = get_role_oid(b->role, false);
-
-	use_settings(b->settings, PGC_SUSET, GetUserId(), ERROR);
-	use_settings(b->custom_settings, PGC_USERSET, role, LOG);
 }
 
 /* A digest needs a build that is not parallel (index_digest.c). */
@@ -1075,13 +1065,12 @@ static void build_here(const Build *b)
 	begin();
 	MemoryContextSwitchTo(b->context);
 	if (b->settings != NULL)
-		use_session_settings(b);
+		use_settings(b->settings);
 	if (is_rebuild(b))
 		rebuild_index(b);
 	else
 		create_index(b);
 	commit();
-	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 }
 
 static char *column(const Build *b, int n)
@@ -1119,7 +1108,7 @@ static void take_next(void *arg)
 	b->gone = strcmp(column(b, 6), "unwanted") == 0;
 	b->role = column(b, 7);
 	b->settings = column(b, 8);
-	b->custom_settings = column(b, 9);
+	b->session = column(b, 9);
 }
 
 static void note_end(void *arg)
@@ -1156,6 +1145,7 @@ static void try_build(Build *b)
 		bool done;
 
 		begin();
+		worker_session_adopt(b->session);
 		done = (!is_rebuild(b) && is_valid_here(b)) || is_remote(table_here(b));
 		commit();
 		MemoryContextSwitchTo(b->context);
@@ -1175,10 +1165,10 @@ static void try_build(Build *b)
 		FlushErrorState();
 		AbortCurrentTransaction();
 		MemoryContextSwitchTo(b->context);
-		SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 		b->failed = pstrdup(error->message);
 	}
 	PG_END_TRY();
+	worker_session_forget();
 	MemoryContextSwitchTo(b->context);
 }
 
@@ -1189,7 +1179,7 @@ static void try_build(Build *b)
 static bool claim_settings(const Build *b)
 {
 	static char *in_use = NULL;
-	char *wanted = b->settings == NULL ? NULL : psprintf("%s%s", b->settings, b->custom_settings);
+	char *wanted = b->settings == NULL ? NULL : psprintf("%s%s", b->settings, b->session);
 
 	if (in_use != NULL)
 		return wanted != NULL && strcmp(wanted, in_use) == 0;

@@ -216,9 +216,9 @@ List *session_settings_custom(void)
 	return pairs;
 }
 
-List *session_settings_for_index(IndexStmt *stmt)
+bool session_settings_creates_user_index(IndexStmt *stmt)
 {
-	return creates_user_index((Node *) stmt) ? session_settings_custom() : NIL;
+	return creates_user_index((Node *) stmt);
 }
 
 void session_settings_describe(DdlCommand *c)

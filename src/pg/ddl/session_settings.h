@@ -12,8 +12,8 @@ extern void session_settings_describe(DdlCommand *c);
 extern bool session_settings_may_call_user_code(Node *raw);
 /* The custom settings of this session, as a name and a value for each. */
 extern List *session_settings_custom(void);
-/* The custom settings that a concurrent build needs, as a name and a value for each. */
-extern List *session_settings_for_index(IndexStmt *stmt);
+/* Whether the new index may call user code, so that its build needs the custom settings. */
+extern bool session_settings_creates_user_index(IndexStmt *stmt);
 /* On a replica, as the command's role: set them until the current GUC nest level ends. */
 extern void session_settings_apply(const List *results);
 

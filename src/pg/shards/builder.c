@@ -19,6 +19,7 @@
 #include "util/rights.h"
 #include "state/member/databases.h"
 #include "state/worker/database_workers.h"
+#include "state/worker/worker_session.h"
 #include "shmem.h"
 #include "stop_event.h"
 
@@ -37,6 +38,7 @@
 #include "storage/lmgr.h"
 #include "storage/procarray.h"
 #include "utils/fmgroids.h"
+#include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
@@ -287,6 +289,7 @@ build(const ShardsJob *job)
 
 	StartTransactionCommand();
 	PushActiveSnapshot(GetTransactionSnapshot());
+	ddl_shards_adopt_session(job);
 	c = ddl_shards_copy_begin(job);
 	estimate = (int64) ddl_shards_copy_estimate(c);
 	PopActiveSnapshot();
@@ -304,6 +307,8 @@ build(const ShardsJob *job)
 	check_wanted();
 	ddl_shards_copy_index(c);
 	ddl_shards_set_phase(SHARDS_FOLLOWING);
+	/* From here on the builder waits for the schema change, which enforces its own timeout. */
+	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_SESSION);
 	follow(c);
 	hand_over(c);
 }
@@ -340,6 +345,7 @@ try_build(const ShardsJob *job, MemoryContext context, bool last)
 		wake_switcher();
 	}
 	PG_END_TRY();
+	worker_session_forget();
 	MemoryContextSwitchTo(context);
 	return done;
 }

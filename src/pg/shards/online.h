@@ -30,6 +30,7 @@
 
 #include "arrays/arrays.h"
 
+#include "storage/dsm.h"
 #include "storage/spin.h"
 #include "utils/rel.h"
 
@@ -66,6 +67,7 @@ typedef struct ShardsShared
 	int			want_pid;		/* 0: none */
 	uint32		want_number;
 	ShardsJob	want;
+	dsm_handle	want_description;	/* worker_session_describe() */
 
 	/* lease worker, while there is no builder */
 	ShardsJob	job;
@@ -95,6 +97,8 @@ extern ShardsShared *ddl_shards_state(void);
 extern void ddl_shards_init(void);	/* _PG_init */
 extern Size ddl_shards_shmem_size(void);
 extern void ddl_shards_shmem_init(void *at, bool found);
+/* For the builder, in a transaction: adopt the session that has asked for the job (worker_session.h). */
+extern void ddl_shards_adopt_session(const ShardsJob *job);
 /* The phase, and a word to the lease worker, which tells the other nodes. */
 extern void ddl_shards_set_phase(ShardsPhase phase);
 /* Of a builder's table, and of its index that stands for one of the table's. */

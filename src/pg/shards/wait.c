@@ -3,7 +3,7 @@
  *
  * The session stands in a transaction, where nothing can be committed: the lease worker puts rows into nodedb.shard_builds for it, one for each member, and takes them out again when the session's
  * transaction is over, whichever way. It also writes down how far this node's builder is, and starts and ends it. One table at a time in each database, because a node prepares one there;
- * sessions stand in line.
+ * sessions stand in line. Once all members run 0.7, an extra row with node_id 0 describes the session to the builders. It names no table, which hides it from the table's users.
  *
  * Not waited for are nodes that are not connected or stand still (wait_headway()): they copy the rows at the schema change's place in the log. A node that reports that it cannot prepare the
  * table is an error, nothing has changed anywhere: at the schema change it would most likely fail as well, and stop applying.
@@ -22,6 +22,8 @@
 #include "transaction_end.h"
 #include "wait.h"
 #include "state/worker/background.h"
+#include "state/worker/worker_session.h"
+#include "state/member/cluster_version.h"
 #include "util/restarts.h"
 #include "shmem.h"
 #include "stop_event.h"
@@ -55,6 +57,7 @@ typedef struct Wait
 {
 	ShardsJob	job;
 	WaitHeadway headway;
+	dsm_segment *description;
 	MemoryContext context;
 	/* answers */
 	int64		rows;			/* of this session, in nodedb.shard_builds */
@@ -110,6 +113,7 @@ ask(Wait *w)
 		shards_shared->want_pid = MyProcPid;
 		snprintf(w->job.session, NAMEDATALEN, "%u.%u.%d.%u", nodedb_shared->self, nodedb_shared->incarnation, MyProcPid, ++shards_shared->want_number);
 		shards_shared->want = w->job;
+		shards_shared->want_description = dsm_segment_handle(w->description);
 		wanting = true;
 	}
 	SpinLockRelease(&shards_shared->lock);
@@ -159,6 +163,7 @@ ddl_shards_prepare(Oid relid, const char *column, int n_shards)
 {
 	Wait	   *w;
 	char	   *name;
+	const char *session;
 	bool		announced = false;
 
 	if (!nodedb_replicate_ddl || IsTransactionBlock() || IsolationUsesXactSnapshot() || TransactionIdIsValid(GetTopTransactionIdIfAny()) ||
@@ -173,6 +178,9 @@ ddl_shards_prepare(Oid relid, const char *column, int n_shards)
 	strlcpy(w->job.schema, get_namespace_name(get_rel_namespace(relid)), NAMEDATALEN);
 	strlcpy(w->job.column, column == NULL ? "" : column, sizeof(w->job.column));
 	w->job.n_shards = n_shards;
+	session = worker_session_describe(false);	/* the notes of each index have its custom settings */
+	w->description = dsm_create(strlen(session) + 1, 0);
+	memcpy(dsm_segment_address(w->description), session, strlen(session) + 1);
 	do
 	{
 		sleep_and_look(w);
@@ -188,6 +196,7 @@ ddl_shards_prepare(Oid relid, const char *column, int n_shards)
 					 errdetail("Node %s", w->failed),
 					 errhint("Nothing has been changed. Check that node's server log, and try again.")));
 	} while (!announced || w->open > 0);
+	dsm_detach(w->description);
 	STOP_EVENT("shards-ready");
 }
 
@@ -196,6 +205,7 @@ ddl_shards_prepare(Oid relid, const char *column, int n_shards)
 typedef struct Mind
 {
 	ShardsJob	mine;			/* what a session of this node wants; no session: none */
+	dsm_handle	description;	/* of that session */
 	ShardsJob	job;			/* what this node is to prepare */
 	char		state[NAMEDATALEN]; /* as it has told */
 	bool		owner_is_gone;	/* the session's node is not connected */
@@ -224,6 +234,37 @@ ddl_shards_have_leftovers(void)
 	return SPI_processed > 0 || (shards_shared->pid == 0 && ddl_shards_files_left());
 }
 
+/* The segment is gone if the session has stopped waiting. */
+static void
+announce_session(const Mind *m)
+{
+	dsm_segment *segment = dsm_attach(m->description);
+
+	if (segment == NULL)
+		return;
+	run("INSERT INTO nodedb.shard_builds (node_id, schema, table_name, shards, session, state, message) VALUES (0, '', '', 0, $1, 'settings', $2)",
+		2, (Oid[]) {TEXTOID, TEXTOID}, (Datum[]) {CStringGetTextDatum(m->mine.session), CStringGetTextDatum(dsm_segment_address(segment))}, SPI_OK_INSERT);
+	dsm_detach(segment);
+}
+
+static void
+read_description(void *arg)
+{
+	char	  **text = arg;
+
+	run("SELECT message FROM nodedb.shard_builds WHERE node_id = 0 AND session = $1", 1, (Oid[]) {TEXTOID}, (Datum[]) {CStringGetTextDatum(*text)}, SPI_OK_SELECT);
+	*text = SPI_processed > 0 ? MemoryContextStrdup(TopTransactionContext, text_at(1)) : NULL;
+}
+
+void
+ddl_shards_adopt_session(const ShardsJob *job)
+{
+	char	   *text = pstrdup(job->session);
+
+	session_internal(read_description, &text);
+	worker_session_adopt(text);
+}
+
 static void
 mind_rows(void *arg)
 {
@@ -236,6 +277,8 @@ mind_rows(void *arg)
 	if (m->mine.session[0] != '\0')
 		run("INSERT INTO nodedb.shard_builds (node_id, schema, table_name, column_name, shards, session, state) SELECT node_id, $3, $4, nullif($5, ''), $6, $2, 'waiting' FROM nodedb.nodes"
 			" WHERE NOT EXISTS (SELECT FROM nodedb.shard_builds)", 6, types, values, SPI_OK_INSERT);
+	if (m->mine.session[0] != '\0' && SPI_processed > 0 && cluster_runs_0_7())
+		announce_session(m);
 	run("SELECT b.session, b.schema, b.table_name, coalesce(b.column_name, ''), b.shards, b.state, coalesce(n.connected, false) FROM nodedb.shard_builds b"
 		" LEFT JOIN nodedb.nodes n ON n.node_id = split_part(b.session, '.', 1)::int WHERE b.node_id = $1", 1, types, values, SPI_OK_SELECT);
 	if (SPI_processed > 0)
@@ -381,6 +424,7 @@ ddl_start_shard_builder(void)
 	SpinLockAcquire(&shards_shared->lock);
 	if (shards_shared->want_pid != 0)
 		m.mine = shards_shared->want;
+	m.description = shards_shared->want_description;
 	now = *shards_shared;
 	SpinLockRelease(&shards_shared->lock);
 	session_internal(mind_rows, &m);

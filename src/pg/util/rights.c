@@ -73,6 +73,12 @@ static void set_session_role(Oid role, bool is_superuser)
 	SetSessionAuthorization(role, is_superuser);
 }
 
+void rights_set_session_user(Oid role)
+{
+	set_session_role(role, role == BOOTSTRAP_SUPERUSERID || superuser_arg(role));
+	SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID, 0);
+}
+
 void rights_in_session(Oid session_role, Oid role, int restriction, void (*run)(void *arg),
 					   void *arg)
 {

@@ -50,6 +50,9 @@ extern void rights_back(const Rights *before);
 extern void rights_in_session(Oid session_role, Oid role, int restriction, void (*run)(void *arg),
 							  void *arg);
 
+/* Change a worker's session user until the next call. Its current role stays the superuser. */
+extern void rights_set_session_user(Oid role);
+
 /*
  * Name the owner of the object that a worker is about to process, and InvalidOid afterwards. A
  * support function of a type or an index then runs as that role. This costs nothing unless such a

@@ -3,6 +3,15 @@
  */
 #include "util/setting_lookup.h"
 
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "catalog/pg_db_role_setting.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/rel.h"
+
 struct config_generic *setting_lookup(const char *name)
 {
 	int n;
@@ -12,4 +21,47 @@ struct config_generic *setting_lookup(const char *name)
 		if (strcmp(all[i]->name, name) == 0)
 			return all[i];
 	elog(ERROR, "configuration parameter \"%s\" does not exist", name);
+}
+
+const char *setting_exact_value(const struct config_generic *setting)
+{
+	const char *value = setting->vartype == PGC_REAL
+							? psprintf("%.17g", *((const struct config_real *) setting)->variable)
+							: GetConfigOption(setting->name, false, false);
+
+	return value != NULL ? value : "";
+}
+
+char *setting_stored_value(Oid database, const char *name)
+{
+	Relation catalog = table_open(DbRoleSettingRelationId, AccessShareLock);
+	char *prefix = psprintf("%s=", name);
+	char *value = NULL;
+	ScanKeyData keys[2];
+	SysScanDesc scan;
+	HeapTuple row;
+	Datum array = 0;
+	bool is_null = true;
+
+	ScanKeyInit(&keys[0], Anum_pg_db_role_setting_setdatabase, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(database));
+	ScanKeyInit(&keys[1], Anum_pg_db_role_setting_setrole, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(InvalidOid));
+	scan = systable_beginscan(catalog, DbRoleSettingDatidRolidIndexId, true, NULL, 2, keys);
+	row = systable_getnext(scan);
+	if (HeapTupleIsValid(row))
+		array = heap_getattr(row, Anum_pg_db_role_setting_setconfig, RelationGetDescr(catalog),
+							 &is_null);
+	if (!is_null)
+	{
+		ArrayIterator items = array_create_iterator(DatumGetArrayTypeP(array), 0, NULL);
+		Datum item;
+
+		while (array_iterate(items, &item, &is_null))
+			if (!is_null && strncmp(TextDatumGetCString(item), prefix, strlen(prefix)) == 0)
+				value = TextDatumGetCString(item) + strlen(prefix);
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return value;
 }

@@ -1,5 +1,5 @@
 /*
- * setting_lookup.h: finds PostgreSQL's record of a configuration parameter.
+ * setting_lookup.h: finds PostgreSQL's record and the values of a configuration parameter.
  */
 #ifndef NODEDB_SETTING_LOOKUP_H
 #define NODEDB_SETTING_LOOKUP_H
@@ -10,5 +10,9 @@
 
 /* Raises an error if no parameter has exactly this name. The record is never freed. */
 extern struct config_generic *setting_lookup(const char *name);
+/* Like GetConfigOption(), which would round a real number to six digits. Never NULL. */
+extern const char *setting_exact_value(const struct config_generic *setting);
+/* What ALTER DATABASE has stored now, or with InvalidOid ALTER ROLE ALL. NULL if nothing. */
+extern char *setting_stored_value(Oid database, const char *name);
 
 #endif

@@ -37,6 +37,7 @@
 #include "stop_event.h"
 #include "state/worker/background.h"
 #include "transaction_end.h"
+#include "state/worker/worker_session.h"
 
 #include "access/xact.h"
 #include "catalog/pg_authid.h"
@@ -184,12 +185,9 @@ static bool receive_reply(RoleRelay *f, StringInfo reply)
 
 static void begin_request(StringInfo request, RelayMessage kind)
 {
-	static const char *const settings[] = {RELAY_SETTINGS};
-
 	initStringInfo(request);
 	pq_sendbyte(request, kind);
-	for (int i = 0; i < lengthof(settings); i++)
-		protocol_put_string(request, GetConfigOption(settings[i], false, false));
+	protocol_put_string(request, worker_session_describe(false));
 }
 
 pg_noreturn static void raise_worker_ended(bool committing)
@@ -238,8 +236,6 @@ static void reserve_schema(RoleRelay *f)
 	StringInfoData request;
 
 	begin_request(&request, RELAY_RESERVE);
-	pq_sendint32(&request, GetSessionUserId());
-	pq_sendint32(&request, GetUserId());
 	f->roles_query = MemoryContextStrdup(TopTransactionContext, call_worker(f, &request) + 1);
 	AcceptInvalidationMessages();
 }

@@ -1,7 +1,7 @@
 /*
  * role_relay_protocol.h: the messages between a session in another database and its role worker.
  *
- * Each request starts with its kind and with the values of RELAY_SETTINGS. The worker answers
+ * Each request starts with its kind and with worker_session_describe(). The worker answers
  * with notices and errors in the client protocol's format, and with one of the replies below.
  * Strings are not converted, because shared catalogs store them in the session's encoding too.
  */
@@ -12,13 +12,10 @@
 
 #define RELAY_QUEUE_BYTES 16384
 
-#define RELAY_SETTINGS                                                                             \
-	"client_min_messages", "lock_timeout", "nodedb.commit_timeout", "nodedb.schema_wait"
-
 typedef enum RelayMessage
 {
 	/* Requests. "Levels" is the number of the worker's subtransactions that survive. */
-	RELAY_RESERVE = 'b',   /* session role, role; the reply has ddl_roles_query() */
+	RELAY_RESERVE = 'b',   /* the reply has ddl_roles_query() */
 	RELAY_RECORD = 'r',	   /* levels, nested, needed, made and lost roles, all roles, record */
 	RELAY_COMMIT = 'c',	   /* levels */
 	RELAY_EXECUTE = 'x',   /* needed roles, record; the worker runs it and commits */

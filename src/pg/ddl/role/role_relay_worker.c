@@ -15,8 +15,8 @@
 #include "capture/value_names.h"
 #include "capture/writeset.h"
 #include "state/member/cluster_version.h"
+#include "state/worker/worker_session.h"
 #include "util/commit_action.h"
-#include "util/rights.h"
 #include "session/session.h"
 #include "shmem.h"
 
@@ -82,15 +82,12 @@ static void reserve_schema(void *arg)
 	ddl_classify_and_reserve(&command);
 }
 
-static const char *handle_reserve(StringInfo request)
+static const char *handle_reserve(const char *session)
 {
-	Oid session_role = pq_getmsgint(request, sizeof(Oid));
-	Oid role = pq_getmsgint(request, sizeof(Oid));
 	const char *query;
 
-	StartTransactionCommand();
 	PushActiveSnapshot(GetTransactionSnapshot());
-	rights_in_session(session_role, role, 0, reserve_schema, NULL);
+	worker_session_call(session, reserve_schema, NULL);
 	query = ddl_roles_query();
 	PopActiveSnapshot();
 	return query;
@@ -126,7 +123,6 @@ static void handle_record(StringInfo request)
 	const char *all_roles;
 	ListCell *cell;
 
-	roll_back_levels(request);
 	if (pq_getmsgbyte(request) != 0)
 		BeginInternalSubTransaction(NULL);
 	names.needed = read_names(request);
@@ -161,9 +157,8 @@ static void let_session_commit(void *arg)
 						errmsg("the session did not commit its role commands in time")));
 }
 
-static void handle_commit(StringInfo request)
+static void handle_commit(void)
 {
-	roll_back_levels(request);
 	while (GetCurrentTransactionNestLevel() > 1)
 		ReleaseCurrentSubTransaction();
 	commit_action_set(let_session_commit, NULL, false);
@@ -202,24 +197,27 @@ static void handle_execute(StringInfo request)
 /* An error aborts the command's subtransaction if it has one, and otherwise the transaction. */
 static void handle_request(StringInfo request)
 {
-	static const char *const settings[] = {RELAY_SETTINGS};
 	RelayMessage kind = (RelayMessage) pq_getmsgbyte(request);
 
 	PG_TRY();
 	{
 		const char *result = "";
+		const char *session = pq_getmsgrawstring(request);
 
-		for (int i = 0; i < lengthof(settings); i++)
-			SetConfigOption(settings[i], pq_getmsgrawstring(request), PGC_SUSET, PGC_S_SESSION);
 		SetCurrentStatementStartTimestamp();
+		if (!IsTransactionState())
+			StartTransactionCommand();
+		if (kind == RELAY_RECORD || kind == RELAY_COMMIT)
+			roll_back_levels(request);
+		worker_session_adopt(session);
 		if (kind == RELAY_RESERVE)
-			result = handle_reserve(request);
+			result = handle_reserve(session);
 		else if (kind == RELAY_RECORD)
 			handle_record(request);
 		else if (kind == RELAY_EXECUTE)
 			handle_execute(request);
 		else
-			handle_commit(request);
+			handle_commit();
 		send_reply(RELAY_DONE, result);
 	}
 	PG_CATCH();

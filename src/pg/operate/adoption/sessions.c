@@ -15,11 +15,9 @@
 #include "state/member/databases.h"
 #include "state/worker/background.h"
 #include "util/process_mode.h"
+#include "util/setting_lookup.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
 #include "access/parallel.h"
-#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_db_role_setting.h"
 #include "catalog/pg_namespace.h"
@@ -27,12 +25,9 @@
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "storage/ipc.h"
-#include "utils/array.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/inval.h"
-#include "utils/rel.h"
 #include "utils/timestamp.h"
 
 #define POLL_MS 10
@@ -81,44 +76,9 @@ void sessions_discard_plans(void)
 	CacheInvalidateCatalog(NamespaceRelationId);
 }
 
-/* Returns NULL if no value is stored. */
-static char *stored_value(Oid database, const char *name)
-{
-	Relation catalog = table_open(DbRoleSettingRelationId, AccessShareLock);
-	char *prefix = psprintf("%s=", name);
-	char *value = NULL;
-	ScanKeyData keys[2];
-	SysScanDesc scan;
-	HeapTuple row;
-	Datum array = 0;
-	bool is_null = true;
-
-	ScanKeyInit(&keys[0], Anum_pg_db_role_setting_setdatabase, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(database));
-	ScanKeyInit(&keys[1], Anum_pg_db_role_setting_setrole, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(InvalidOid));
-	scan = systable_beginscan(catalog, DbRoleSettingDatidRolidIndexId, true, NULL, 2, keys);
-	row = systable_getnext(scan);
-	if (HeapTupleIsValid(row))
-		array = heap_getattr(row, Anum_pg_db_role_setting_setconfig, RelationGetDescr(catalog),
-							 &is_null);
-	if (!is_null)
-	{
-		ArrayIterator items = array_create_iterator(DatumGetArrayTypeP(array), 0, NULL);
-		Datum item;
-
-		while (array_iterate(items, &item, &is_null))
-			if (!is_null && strncmp(TextDatumGetCString(item), prefix, strlen(prefix)) == 0)
-				value = TextDatumGetCString(item) + strlen(prefix);
-	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
-	return value;
-}
-
 static void reload_setting(Oid database, const Setting *setting)
 {
-	const char *value = stored_value(database, setting->name);
+	const char *value = setting_stored_value(database, setting->name);
 
 	if (value == NULL && strcmp(GetConfigOption(setting->name, false, false), setting->value) == 0)
 		value = setting->plain_value;
@@ -142,7 +102,7 @@ static void reload_if_changed(void)
 
 static bool is_stored(Oid database, const Setting *setting)
 {
-	const char *value = stored_value(database, setting->name);
+	const char *value = setting_stored_value(database, setting->name);
 
 	return value != NULL && strcmp(value, setting->value) == 0;
 }

@@ -24,6 +24,7 @@
 #include "session/commit_internal.h"
 #include "util/rights.h"
 #include "state/commit/voided.h"
+#include "state/worker/worker_session.h"
 #include "wait.h"
 
 #include "access/xact.h"
@@ -138,13 +139,20 @@ static Oid request_role(void)
 	Oid role;
 
 	if (branch_request.role[0] == '\0')
-		return BOOTSTRAP_SUPERUSERID;
+		return superuser() ? GetUserId() : BOOTSTRAP_SUPERUSERID;
 	role = get_role_oid(branch_request.role, true);
 	return OidIsValid(role) ? role : ROLE_PG_STAT_SCAN_TABLES;
 }
 
-static void run_handler(StringInfo request, StringInfo reply)
+typedef struct Exchange
 {
+	StringInfo request;
+	StringInfo reply;
+} Exchange;
+
+static void run_handler(void *arg)
+{
+	const Exchange *exchange = arg;
 	RemoteService service = branch_request.service;
 	bool runs_commands = service == REMOTE_SERVICE_SCHEMA || service == REMOTE_SERVICE_MAINTENANCE;
 	Rights rights;
@@ -155,7 +163,7 @@ static void run_handler(StringInfo request, StringInfo reply)
 		command_ids_before(branch_request.command);
 	rights = rights_of_role(request_role(), NULL);
 	PushActiveSnapshot(GetTransactionSnapshot());
-	handlers[service](request, reply);
+	handlers[service](exchange->request, exchange->reply);
 	PopActiveSnapshot();
 	rights_back(&rights);
 	if (runs_commands)
@@ -194,7 +202,11 @@ static void serve_request(StringInfo request, StringInfo reply)
 	if (group != 0)
 		wait_watermark(group, branch_request.required, nodedb_commit_timeout);
 	AcceptInvalidationMessages();
-	run_handler(request, reply);
+	if (branch_request.session != NULL)
+		worker_session_call(branch_request.session, run_handler, &(Exchange){request, reply});
+	else /* the request of release 0.6 names only the current role */
+		rights_in_session(request_role(), request_role(), 0, run_handler,
+						  &(Exchange){request, reply});
 	if (status == REMOTE_OK && group != 0)
 		sample_base(group);
 }

@@ -16,6 +16,7 @@
 #include "util/subtransaction.h"
 #include "state/commit/voided.h"
 #include "state/worker/worker_settings.h"
+#include "util/setting_lookup.h"
 
 #include "access/genam.h"
 #include "access/heapam.h"
@@ -216,10 +217,14 @@ void moves__record_voided_entries(NdGroupId group, uint64 watermark)
 /* A function of an index may rely on its writers' path. The database's is the best guess. */
 const char *moves__index_path(const MoveTask *task, Oid relid)
 {
-	const char *stored = GetConfigOptionResetString("search_path");
+	const char *stored;
 
 	if (ERRCODE_TO_CATEGORY(task->last_sqlerrcode) != ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION)
 		return RIGHTS_OWN_PATH;
+	/* The mover keeps running while it fails, so it must notice an ALTER DATABASE. */
+	stored = setting_stored_value(MyDatabaseId, "search_path");
+	if (stored == NULL)
+		stored = GetConfigOptionResetString("search_path");
 	return psprintf("pg_catalog, %s, %s, public, pg_temp", stored[0] != '\0' ? stored : "\"\"",
 					quote_identifier(get_namespace_name(get_rel_namespace(relid))));
 }

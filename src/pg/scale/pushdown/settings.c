@@ -9,12 +9,12 @@
 #include "state/member/cluster_version.h"
 #include "scale/remote/protocol.h"
 #include "util/rights.h"
+#include "util/setting_lookup.h"
 
 #include "catalog/pg_authid.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "utils/guc.h"
-#include "utils/guc_tables.h"
 
 /* What the functions that portable.c accepts depend on, and the memory that a plan may use. */
 static const char *const built_in[] = {"TimeZone",
@@ -55,17 +55,8 @@ static void put_settings_of_extensions(StringInfo out)
 	struct config_generic **settings = pg_all_settings(&count);
 
 	for (int i = 0; i < count; i++)
-	{
-		const struct config_generic *setting = settings[i];
-
-		if (!is_of_other_extension(setting))
-			continue;
-		/* PostgreSQL would round a real number to six digits. */
-		put_setting(out, setting->name,
-					setting->vartype == PGC_REAL
-						? psprintf("%.17g", *((const struct config_real *) setting)->variable)
-						: GetConfigOption(setting->name, false, false));
-	}
+		if (is_of_other_extension(settings[i]))
+			put_setting(out, settings[i]->name, setting_exact_value(settings[i]));
 }
 
 void fragment_settings_put(StringInfo out, bool of_extensions)

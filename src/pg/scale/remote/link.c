@@ -11,9 +11,9 @@
 #include "link.h"
 
 #include "state/member/databases.h"
+#include "state/worker/workers.h"
 #include "link_port.h"
 #include "shmem.h"
-#include "statistics.h"
 #include "util/latch_sleep.h"
 #include "util/monotonic.h"
 
@@ -309,7 +309,7 @@ static void send_message(Link *link, const char *data, Size len, bool quiet)
 	} while (sent < len);
 	link->messages_sent++;
 	wake_relay();
-	if (link->has_ended == NULL && !statistics_worker_is_this_process())
+	if (link->has_ended == NULL && worker_own_kind() != WORKER_STATISTICS)
 		(void) pg_atomic_fetch_add_u64(&link_shared->requests, 1);
 }
 

@@ -8,6 +8,8 @@
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 
+#define SESSION_FOLLOWS 0x80 /* in the byte of the service */
+
 /* The text fields of an error that a client can see. */
 static const size_t error_fields[] = {
 	offsetof(ErrorData, message),
@@ -35,7 +37,9 @@ void protocol_put_header(StringInfo out, const RemoteHeader *header)
 	pq_sendint32(out, header->level);
 	if (header->number == 0)
 		return;
-	pq_sendbyte(out, header->service);
+	pq_sendbyte(out, header->service | (header->session != NULL ? SESSION_FOLLOWS : 0));
+	if (header->session != NULL)
+		protocol_put_string(out, header->session);
 	pq_sendint32(out, header->group);
 	pq_sendint64(out, header->required);
 	pq_sendint64(out, header->required_default);
@@ -52,13 +56,18 @@ void protocol_put_header(StringInfo out, const RemoteHeader *header)
 
 void protocol_get_header(StringInfo in, RemoteHeader *header)
 {
+	int service;
+
 	*header = (RemoteHeader){0};
 	header->number = pq_getmsgint(in, 4);
 	header->kept = pq_getmsgint(in, 4);
 	header->level = pq_getmsgint(in, 4);
 	if (header->number == 0)
 		return;
-	header->service = (RemoteService) pq_getmsgbyte(in);
+	service = pq_getmsgbyte(in);
+	header->service = (RemoteService) (service & ~SESSION_FOLLOWS);
+	if ((service & SESSION_FOLLOWS) != 0)
+		header->session = pq_getmsgrawstring(in);
 	header->group = pq_getmsgint(in, 4);
 	header->required = pq_getmsgint64(in);
 	header->required_default = pq_getmsgint64(in);

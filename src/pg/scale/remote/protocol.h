@@ -33,8 +33,9 @@ typedef struct RemoteHeader
 	CommandId command;
 	int lock_timeout_ms; /* the coordinator's settings, for waits in the branch */
 	int deadlock_timeout_ms;
-	const char *role; /* empty for a superuser */
-	List *closed;	  /* the numbers of the cursors that the coordinator has finished with */
+	const char *role;	 /* empty for a superuser */
+	const char *session; /* worker_session_describe(); NULL until all members run 0.7 */
+	List *closed;		 /* the numbers of the cursors that the coordinator has finished with */
 } RemoteHeader;
 
 /*

@@ -27,6 +27,8 @@
 #include "state/replica/restored_part.h"
 #include "state/replica/routes.h"
 #include "transaction_end.h"
+#include "state/worker/worker_session.h"
+#include "state/member/cluster_version.h"
 #include "wait.h"
 #include "util/latch_sleep.h"
 
@@ -162,6 +164,8 @@ static void send_request(Branch *branch, RemoteHeader *header, const StringInfoD
 	header->schema = schema_version_get();
 	header->lock_timeout_ms = LockTimeout;
 	header->deadlock_timeout_ms = DeadlockTimeout;
+	if (header->service != REMOTE_SERVICE_NONE && cluster_runs_0_7())
+		header->session = worker_session_describe(true);
 	header->closed = branch->closed;
 	protocol_put_header(message, header);
 	if (request != NULL)

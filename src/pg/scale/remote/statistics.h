@@ -63,6 +63,5 @@ extern void statistics_analyze_parent(Relation parent);
 
 /* For the home database's lease worker. Returns the milliseconds until the next call is due. */
 extern long statistics_worker_start_if_due(void);
-extern bool statistics_worker_is_this_process(void);
 
 #endif

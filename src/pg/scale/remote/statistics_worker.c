@@ -34,13 +34,6 @@
 /* The replicas have caught up with a manual ANALYZE after this many rounds (branch/analyze.c). */
 #define MANUAL_ROUNDS 2
 
-static bool is_worker = false;
-
-bool statistics_worker_is_this_process(void)
-{
-	return is_worker;
-}
-
 static bool is_reachable(Oid relid)
 {
 	NdNodeId nodes[RAFT_MEMBERS_MAX];
@@ -170,7 +163,6 @@ void nodedb_statistics_main(Oid database, MemoryContext context)
 	List *relids;
 	ListCell *cell;
 
-	is_worker = true;
 	background_begin();
 	relids = list_tables(context);
 	if (databases_current_is_home())

@@ -82,10 +82,13 @@ extern bool databases_are_supported(void);
  * Call `function` in a transaction of a new worker in the database, as the bootstrap superuser, and
  * wait until it has committed. The function gets a copy of the `size` bytes at `arg`, which is
  * copied back afterwards. Its error is raised in the caller. This waits for a free worker slot, and
- * can be canceled. The function's transaction is replicated like a session's.
+ * can be canceled. The function's transaction is replicated like a session's. A session must call
+ * this in a transaction, and the worker adopts it (worker_session.h).
  */
 extern void databases_run(Oid database, void (*function)(void *arg), void *arg, Size size);
-/* The same for each replicated database in turn, including the current one. */
+/* Inside such a function of a session: run the user's own command, with its current role. */
+extern void databases_call_as_caller(void (*run)(void *arg), void *arg);
+/* Like databases_run() for each replicated database in turn, including the current one. */
 extern void databases_run_in_each(void (*function)(void *arg), void *arg, Size size);
 
 /* Terminate nodedb's workers in a database other than the home database, and wait for their end. */

@@ -5,6 +5,7 @@
 
 #include "background.h"
 #include "hooks.h"
+#include "worker_session.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -26,7 +27,8 @@ PGDLLEXPORT void nodedb_database_call_prepare(void);
 typedef struct DatabaseCall
 {
 	void (*function)(void *arg); /* valid in every process, because the library is preloaded */
-	bool done;					 /* worker, like the following fields */
+	Size session_at; /* the offset from `arg` of the caller's description, which may be empty */
+	bool done;		 /* worker, like the following fields */
 	int sqlerrcode;
 	char message[MESSAGE_BYTES];
 	char detail[MESSAGE_BYTES];
@@ -63,10 +65,23 @@ void nodedb_database_call_prepare(void)
 
 void nodedb_database_call_main(Oid database, MemoryContext context)
 {
+	const char *session = (const char *) my_call->arg + my_call->session_at;
+
+	if (session[0] != '\0')
+	{
+		background_begin();
+		worker_session_adopt(session);
+		background_commit();
+	}
 	background_begin();
 	my_call->function(my_call->arg);
 	background_commit();
 	my_call->done = true;
+}
+
+void databases_call_as_caller(void (*run)(void *arg), void *arg)
+{
+	worker_session_call((const char *) my_call->arg + my_call->session_at, run, arg);
 }
 
 static void terminate_worker(int code, Datum arg)
@@ -88,13 +103,15 @@ static void raise_call_error(const DatabaseCall *call, Oid database)
 void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
 					  Size size)
 {
-	dsm_segment *segment = dsm_create(offsetof(DatabaseCall, arg) + size, 0);
+	const char *session = worker_own_kind() == WORKER_NONE ? worker_session_describe(true) : "";
+	dsm_segment *segment = dsm_create(offsetof(DatabaseCall, arg) + size + strlen(session) + 1, 0);
 	DatabaseCall *call = dsm_segment_address(segment);
 	dsm_handle handle = dsm_segment_handle(segment);
 	BackgroundWorkerHandle *worker;
 	DatabaseCall result;
 
-	*call = (DatabaseCall){.function = function};
+	*call = (DatabaseCall){.function = function, .session_at = size};
+	memcpy((char *) call->arg + size, session, strlen(session) + 1);
 	if (size > 0)
 		memcpy(call->arg, arg, size);
 	while (!worker_start_with(kind, database, &handle, sizeof(handle), &worker))

@@ -11,7 +11,9 @@
 #include "util/rights.h"
 
 #include "mb/pg_wchar.h"
+#include "nodes/value.h"
 #include "utils/guc_tables.h"
+#include "utils/memutils.h"
 
 /* These override the configuration file too. Only a session can replace lock_timeout. */
 static const char fixed_for_all[] =
@@ -42,21 +44,31 @@ typedef struct HiddenSource
 } HiddenSource;
 
 static List *hidden_sources = NIL;
+static List *fixed_names = NIL; /* in TopMemoryContext */
 
 /* A setting that this server lacks is skipped. */
 void worker_settings_fix(const char *fixed)
 {
+	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
 	char *rest = pstrdup(fixed);
 
 	while (rest != NULL)
 	{
-		const char *name = strsep(&rest, "=");
+		char *name = strsep(&rest, "=");
 		const char *value = strsep(&rest, ",");
 
 		name += strspn(name, " ");
 		if (GetConfigOption(name, true, false) != NULL)
 			SetConfigOption(name, value, PGC_SUSET, PGC_S_OVERRIDE);
+		if (strcmp(name, "lock_timeout") != 0)
+			fixed_names = lappend(fixed_names, makeString(name));
 	}
+	MemoryContextSwitchTo(caller);
+}
+
+bool worker_settings_is_fixed(char *name)
+{
+	return list_member(fixed_names, makeString(name));
 }
 
 static bool is_accepted(const WorkerRow *row, const struct config_generic *setting)
@@ -121,7 +133,7 @@ void worker_settings_after_connection(const WorkerRow *row)
 		hidden->setting->reset_source = hidden->reset_source;
 	}
 	reset_new_placeholders(row);
-	SetConfigOption("client_encoding", GetDatabaseEncodingName(), PGC_SUSET, PGC_S_OVERRIDE);
+	worker_settings_fix(psprintf("client_encoding=%s", GetDatabaseEncodingName()));
 	/* The stored path stays the reset value, which extension scripts such as PostGIS's read. */
 	SetConfigOption("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION);
 }

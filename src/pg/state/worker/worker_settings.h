@@ -2,7 +2,7 @@
  * worker_settings.h: the settings of a worker that connects to a database.
  *
  * In ascending priority, a value comes from the configuration file, from a stored setting that the
- * worker's row accepts, from the session that it acts for, or from its row.
+ * worker's row accepts, from the session that it acts for (worker_session.h), or from its row.
  */
 #ifndef NODEDB_WORKER_SETTINGS_H
 #define NODEDB_WORKER_SETTINGS_H
@@ -15,5 +15,6 @@ extern void worker_settings_after_connection(const WorkerRow *row);
 
 /* Take the `fixed` settings of a row, for the rest of this process's life. */
 extern void worker_settings_fix(const char *fixed);
+extern bool worker_settings_is_fixed(char *name);
 
 #endif

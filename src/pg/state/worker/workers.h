@@ -63,7 +63,7 @@ typedef struct WorkerRow
 	bool polls_shutdown;	/* SIGTERM only sets ShutdownRequestPending */
 	bool exits_quietly;		/* it is terminated routinely, so that is not logged */
 	bool awaits_membership; /* it connects only once the node is a running member */
-	bool acts_for_session;	/* it takes a session's identity and settings */
+	bool acts_for_session;	/* it takes a session's identity and settings (worker_session.h) */
 } WorkerRow;
 
 extern const WorkerRow worker_rows[WORKER_KINDS];
